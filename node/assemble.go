@@ -11,7 +11,9 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/internal/roster"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/tuning"
 	"github.com/carillon-scheduler/carillon/node/clock"
 	"github.com/carillon-scheduler/carillon/node/control"
@@ -84,21 +86,21 @@ type namedLoop struct {
 	run  func(context.Context) error
 }
 
-// backend combines the parts that implement rpc.Backend.
-type backend struct {
-	rpc.Sharding
-	rpc.Proposer
-	rpc.Viewer
-	rpc.Poller
-	rpc.Admitter
-	rpc.QueueStore
-	rpc.PauseStore
-	rpc.TenantStore
-	rpc.TaskRunner
-	rpc.Operator
-	rpc.Verifier
-	rpc.StatusReporter
-	rpc.Timekeeper
+// apiBackend combines the parts that implement rpc.Backend.
+type apiBackend struct {
+	shard.Sharding
+	shard.Proposer
+	shard.Viewer
+	backend.Poller
+	backend.Admitter
+	backend.QueueStore
+	backend.PauseStore
+	backend.TenantStore
+	backend.TaskRunner
+	backend.Operator
+	backend.Verifier
+	backend.StatusReporter
+	backend.Timekeeper
 }
 
 // assemble creates the services. ctx ends when the node begins to stop.
@@ -125,7 +127,7 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 	}
 	n.assembleAdmin(s)
 	s.clock.Expander, s.clock.Tasks, s.clock.Housekeeper = s.expander, s.tasks, s.housekeeper
-	n.publicAPI = &backend{
+	n.publicAPI = &apiBackend{
 		Sharding: s.gateway, Proposer: s.gateway, Viewer: s.gateway, Poller: s.gateway, Admitter: s.admission,
 		QueueStore: s.settings, PauseStore: s.settings, TenantStore: s.tenants, TaskRunner: s.tasks,
 		Operator: s.operator, Verifier: s.verifier, StatusReporter: s.status, Timekeeper: s.clock,

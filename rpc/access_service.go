@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -26,26 +27,11 @@ const (
 	maxAccessRequestBytes = 1 << 20
 )
 
-// AccessStore keeps tokens, bindings and the mode. Its arguments have been validated. A change applies on this node when its method
-// returns. Errors: *Refused, *Unavailable.
-type AccessStore interface {
-	SetMode(ctx context.Context, mode access.Mode) error
-	// CreateToken stores t and returns it. If a token with the same name, hash and grants exists, it returns that one.
-	CreateToken(ctx context.Context, t access.Token) (access.Token, error)
-	// Tokens and Bindings return all current records. The caller must not change them.
-	Tokens(ctx context.Context) ([]access.Token, error)
-	RevokeToken(ctx context.Context, name string) error
-	// PutBinding creates or replaces a binding.
-	PutBinding(ctx context.Context, b access.Binding) error
-	Bindings(ctx context.Context) ([]access.Binding, error)
-	DeleteBinding(ctx context.Context, name string) error
-}
-
 // accessService implements AccessService. It uses the real clock, because a virtual one must not extend or end a credential.
-type accessService struct{ store AccessStore }
+type accessService struct{ store backend.AccessStore }
 
 // accessMethods lists the methods of AccessService.
-func (s *server) accessMethods(store AccessStore) []*method {
+func (s *server) accessMethods(store backend.AccessStore) []*method {
 	api := &accessService{store: store}
 	const most = maxAccessRequestBytes
 	return []*method{
@@ -61,7 +47,7 @@ func (s *server) accessMethods(store AccessStore) []*method {
 }
 
 // needingStore returns handle, or a handler that always fails if there is no store.
-func needingStore[Req, Res any](store AccessStore, handle func(context.Context, *Req) (*Res, error)) func(context.Context, *Req) (*Res, error) {
+func needingStore[Req, Res any](store backend.AccessStore, handle func(context.Context, *Req) (*Res, error)) func(context.Context, *Req) (*Res, error) {
 	if store != nil {
 		return handle
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/internal/roster"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -161,7 +162,7 @@ func TestClaimsAndHeartbeatsKeepAWorkerListed(t *testing.T) {
 		t.Errorf("a silent worker is listed: %v", list())
 	}
 	var waiting uint32
-	s.b.onPoll = func(PollRequest) { waiting = list()[0].WaitingClaims }
+	s.b.onPoll = func(backend.PollRequest) { waiting = list()[0].WaitingClaims }
 	must(s.claim(t.Context(), &carillonv1.ClaimRequest{Worker: "w", Queues: []string{"q"}, Wait: durationpb.New(time.Second)}))
 	if after := list()[0].WaitingClaims; waiting != 1 || after != 0 {
 		t.Errorf("%d claims were waiting during the poll and %d after it", waiting, after)

@@ -11,31 +11,10 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
-
-// AuditReader reads the audit log.
-type AuditReader interface {
-	// ListAudit returns one page of matching records, newest first, and the cursor of the next page, which is nil after the last.
-	// A page may be short or empty although more follow. It returns an error rather than omit records that it cannot read.
-	ListAudit(ctx context.Context, q AuditQuery) (records []*storagev1.AuditRecord, next []byte, err error)
-}
-
-// AuditQuery selects one page of audit records.
-type AuditQuery struct {
-	// SinceMS is inclusive and UntilMS is exclusive. Both are always set.
-	SinceMS, UntilMS int64
-	// Actor and Target match everything if they are empty, and a prefix if they end with "*".
-	Actor, Target string
-	// Category is a value of carillon.v1.AuditCategory, or 0 for all.
-	Category int32
-	// Limit is the maximum number of records, at least 1.
-	Limit int
-	// Cursor is empty for the first page.
-	Cursor []byte
-}
 
 const (
 	// maxAuditFilterBytes is the length of the longest stored target, plus a final "*".
@@ -46,10 +25,10 @@ const (
 )
 
 // auditService implements AuditService.
-type auditService struct{ reader AuditReader }
+type auditService struct{ reader backend.AuditReader }
 
 // auditMethods lists the methods of AuditService.
-func (s *server) auditMethods(reader AuditReader) []*method {
+func (s *server) auditMethods(reader backend.AuditReader) []*method {
 	api := &auditService{reader}
 	return []*method{unary(s, carillonv1connect.AuditServiceListAuditRecordsProcedure, maxAuditRequestBytes, api.listAuditRecords)}
 }
@@ -80,9 +59,9 @@ func (s *auditService) listAuditRecords(
 }
 
 // auditQuery validates and translates a request.
-func auditQuery(req *carillonv1.ListAuditRecordsRequest) (AuditQuery, error) {
+func auditQuery(req *carillonv1.ListAuditRecordsRequest) (backend.AuditQuery, error) {
 	var v violations
-	q := AuditQuery{
+	q := backend.AuditQuery{
 		SinceMS: v.timeBound("since", req.Since, -unboundedMS), UntilMS: v.timeBound("until", req.Until, unboundedMS),
 		Actor: req.Actor, Target: req.Target, Category: int32(req.Category), Limit: v.pageSize(req.PageSize),
 	}

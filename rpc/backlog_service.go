@@ -10,6 +10,8 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
@@ -26,7 +28,7 @@ const (
 // groups dead letters.
 type backlogService struct {
 	shards shardClient
-	tasks  TaskRunner
+	tasks  backend.TaskRunner
 	clock  timeSource
 	log    *slog.Logger
 	// countingAll is a semaphore that lets one call at a time examine all of a tenant's dead letters.
@@ -65,7 +67,7 @@ func (s *backlogService) retryExecution(ctx context.Context, req *carillonv1.Ret
 			return err
 		}
 		found, err = s.lookUpRetry(ctx, id, req)
-		return PartlyDone(err)
+		return shard.PartlyDone(err)
 	})
 	if err != nil {
 		return nil, err
@@ -158,8 +160,8 @@ func (s *backlogService) runFilterTask(
 		Kind: kind, Filter: filter, DryRun: req.GetDryRun(), Reason: reason,
 	}
 	start.Origin = callOf(ctx).origin()
-	progress, err := awaitTaskFor(ctx, filterTaskWait, func(ctx context.Context) (TaskProgress, error) { return s.tasks.RunTask(ctx, start) })
-	if !start.DryRun && !nothingDone(err) {
+	progress, err := awaitTaskFor(ctx, filterTaskWait, func(ctx context.Context) (backend.TaskProgress, error) { return s.tasks.RunTask(ctx, start) })
+	if !start.DryRun && !shard.NothingDone(err) {
 		// The audit record does not say how many were affected.
 		s.log.Info(filterTaskTexts[kind].logged, slog.String("request", id), slog.Uint64("done", progress.Done),
 			slog.Bool("finished", progress.Finished),

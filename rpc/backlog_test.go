@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -124,7 +125,7 @@ func TestClaimsThatWaitAreCounted(t *testing.T) {
 		return must(s.listQueues(t.Context(), &carillonv1.ListQueuesRequest{})).Queues[0].Backlog.WaitingClaims
 	}
 	polls := 0
-	s.b.onPoll = func(req PollRequest) {
+	s.b.onPoll = func(req backend.PollRequest) {
 		polls++
 		if got, want := count(), uint32(min(req.Wait, 1)); got != want {
 			t.Errorf("during a poll that waits %s: %d", req.Wait, got)

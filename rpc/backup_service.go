@@ -10,19 +10,11 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
-
-// BackupSource exports a cluster's data, as carillon.v1.BackupService describes. Its methods return the errors of Backend.
-type BackupSource interface {
-	Layout(ctx context.Context) (*carillonv1.GetBackupLayoutResponse, error)
-	// ShardPage and ControlPage return the first page if token is empty.
-	ShardPage(ctx context.Context, shard uint32, token string) (*carillonv1.ExportShardResponse, error)
-	ControlPage(ctx context.Context, token string) (*carillonv1.ExportControlRecordsResponse, error)
-	// Record notes the recovery point of a completed backup.
-	Record(ctx context.Context, timeMS int64) error
-}
 
 var backupRules = map[protoreflect.Name]rule{
 	"GetBackupLayout": clusterWide(access.Administer, notAudited, "backup", unnamed),
@@ -39,12 +31,12 @@ var backupRules = map[protoreflect.Name]rule{
 
 // backupService implements BackupService.
 type backupService struct {
-	source BackupSource
-	shards Sharding
+	source backend.BackupSource
+	shards shard.Sharding
 }
 
 // backupMethods lists the methods of BackupService.
-func (s *server) backupMethods(source BackupSource) []*method {
+func (s *server) backupMethods(source backend.BackupSource) []*method {
 	api := &backupService{source, s.services.shards}
 	return []*method{
 		unary(s, carillonv1connect.BackupServiceGetBackupLayoutProcedure, maxOtherBytes, needsSource(source, api.getBackupLayout)),
@@ -55,7 +47,7 @@ func (s *server) backupMethods(source BackupSource) []*method {
 }
 
 // needsSource returns handle, or a handler that refuses every call if there is no source.
-func needsSource[Req, Res any](source BackupSource, handle func(context.Context, *Req) (*Res, error)) func(context.Context, *Req) (*Res, error) {
+func needsSource[Req, Res any](source backend.BackupSource, handle func(context.Context, *Req) (*Res, error)) func(context.Context, *Req) (*Res, error) {
 	if source != nil {
 		return handle
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -78,7 +79,7 @@ func (s shardClient) proposeChunks(
 			return
 		}
 		var now, later []*chunk
-		var cmds []ShardCommand
+		var cmds []shard.Command
 		atShard, hasOrdered := map[uint32]int{}, map[uint32]bool{}
 		for _, c := range all {
 			if len(now) == maxProposals || atShard[c.shard] == maxProposalsPerShard || c.ordered && hasOrdered[c.shard] {
@@ -89,7 +90,7 @@ func (s shardClient) proposeChunks(
 				hasOrdered[c.shard] = true
 			}
 			now = append(now, c)
-			cmds = append(cmds, ShardCommand{c.shard, command(c)})
+			cmds = append(cmds, shard.Command{Shard: c.shard, Command: command(c)})
 		}
 		for n, outcome := range s.DoAll(ctx, cmds) {
 			items, err := itemsOf(now[n].shard, outcome.Result, outcome.Err, len(now[n].items))
@@ -112,23 +113,23 @@ func (s shardClient) proposeItems(ctx context.Context, shard uint32, cmd *storag
 }
 
 // itemsOf returns the results of a command's n items. A rejection of the whole command becomes an error.
-func itemsOf(shard uint32, result fsm.Result, err error, n int) ([]fsm.Item, error) {
+func itemsOf(shardID uint32, result fsm.Result, err error, n int) ([]fsm.Item, error) {
 	switch {
 	case err != nil:
 		return nil, err
 	case result.Refusal != nil:
-		return nil, &Refused{result.Refusal}
+		return nil, &shard.Refused{Refusal: result.Refusal}
 	case len(result.Items) != n:
-		return nil, fmt.Errorf("propose to shard %d: %d results for %d items", shard, len(result.Items), n)
+		return nil, fmt.Errorf("propose to shard %d: %d results for %d items", shardID, len(result.Items), n)
 	}
 	return result.Items, nil
 }
 
 // propose proposes a command. A rejection of the whole command becomes an error.
-func (s shardClient) propose(ctx context.Context, shard uint32, cmd *storagev1.Command) (fsm.Result, error) {
-	result, err := s.Do(ctx, shard, cmd)
+func (s shardClient) propose(ctx context.Context, shardID uint32, cmd *storagev1.Command) (fsm.Result, error) {
+	result, err := s.Do(ctx, shardID, cmd)
 	if err == nil && result.Refusal != nil {
-		err = &Refused{result.Refusal}
+		err = &shard.Refused{Refusal: result.Refusal}
 	}
 	return result, err
 }

@@ -3,6 +3,7 @@ package rpc
 import (
 	"context"
 
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -18,7 +19,7 @@ func (s *clusterService) advanceClock(
 	ctx context.Context, req *carillonv1.AdvanceClockRequest,
 ) (*carillonv1.AdvanceClockResponse, error) {
 	var v violations
-	var goal ClockGoal
+	var goal backend.ClockGoal
 	switch g := req.GetGoal().(type) {
 	case *carillonv1.AdvanceClockRequest_By:
 		goal.ByMS = v.duration("by", g.By, 0, 0, horizon)
@@ -39,6 +40,6 @@ func (s *clusterService) advanceClock(
 	}, nil
 }
 
-func clockOf(c ClockStatus) *carillonv1.Clock {
+func clockOf(c backend.ClockStatus) *carillonv1.Clock {
 	return &carillonv1.Clock{Time: timeOf(c.NowMS), Virtual: c.Virtual, NextDueTime: optionalTime(c.NextDueMS)}
 }

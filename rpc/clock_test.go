@@ -11,25 +11,27 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // fakeClock says where it was to go, and gets half way.
 type fakeClock struct {
-	goals   []ClockGoal
+	goals   []backend.ClockGoal
 	refusal *fsm.Refusal
 }
 
-func (c *fakeClock) Clock(context.Context) (ClockStatus, error) {
-	return ClockStatus{NowMS: startMS, Virtual: true, NextDueMS: startMS + 1}, nil
+func (c *fakeClock) Clock(context.Context) (backend.ClockStatus, error) {
+	return backend.ClockStatus{NowMS: startMS, Virtual: true, NextDueMS: startMS + 1}, nil
 }
 
-func (c *fakeClock) AdvanceClock(_ context.Context, goal ClockGoal) (ClockAdvance, error) {
+func (c *fakeClock) AdvanceClock(_ context.Context, goal backend.ClockGoal) (backend.ClockAdvance, error) {
 	c.goals = append(c.goals, goal)
 	if c.refusal != nil {
-		return ClockAdvance{}, &Refused{c.refusal}
+		return backend.ClockAdvance{}, &shard.Refused{Refusal: c.refusal}
 	}
-	return ClockAdvance{Clock: ClockStatus{NowMS: startMS + 5, Virtual: true}, ToMS: startMS + 10, Fired: 3}, nil
+	return backend.ClockAdvance{Clock: backend.ClockStatus{NowMS: startMS + 5, Virtual: true}, ToMS: startMS + 10, Fired: 3}, nil
 }
 
 func TestGetClock(t *testing.T) {
@@ -55,7 +57,7 @@ func TestAdvanceClock(t *testing.T) {
 	}
 	must(s.advanceClock(t.Context(), to(timestamppb.New(time.UnixMilli(startMS+10)))))
 	must(s.advanceClock(t.Context(), by(durationpb.New(0))))
-	if want := fmt.Sprint([]ClockGoal{{ByMS: 129_600_000}, {ToMS: startMS + 10}, {}}); fmt.Sprint(s.b.goals) != want {
+	if want := fmt.Sprint([]backend.ClockGoal{{ByMS: 129_600_000}, {ToMS: startMS + 10}, {}}); fmt.Sprint(s.b.goals) != want {
 		t.Errorf("asked for %v; want %v", s.b.goals, want)
 	}
 	for what, req := range map[string]*carillonv1.AdvanceClockRequest{

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -81,7 +82,7 @@ func (s *clusterService) getCluster(ctx context.Context, req *carillonv1.GetClus
 	return res, nil
 }
 
-func hotSpots(from []HotSpot) (list []*carillonv1.HotSpot) {
+func hotSpots(from []backend.HotSpot) (list []*carillonv1.HotSpot) {
 	for _, h := range from {
 		list = append(list, &carillonv1.HotSpot{
 			Tenant: h.Tenant, Queue: h.Queue, FairnessKey: h.FairnessKey, Started: uint64(h.Started), Ready: uint64(h.Ready),
@@ -90,7 +91,7 @@ func hotSpots(from []HotSpot) (list []*carillonv1.HotSpot) {
 	return list
 }
 
-func controlRole(n *NodeStatus) carillonv1.ControlRole {
+func controlRole(n *backend.NodeStatus) carillonv1.ControlRole {
 	switch {
 	case n.EtcdVoter:
 		return carillonv1.ControlRole_CONTROL_ROLE_VOTER
@@ -101,7 +102,7 @@ func controlRole(n *NodeStatus) carillonv1.ControlRole {
 }
 
 // members converts a shard's replicas to their API form, sorted by node name.
-func members(from []ReplicaStatus, nameOfStore map[string]string) (list []*carillonv1.Replica) {
+func members(from []backend.ReplicaStatus, nameOfStore map[string]string) (list []*carillonv1.Replica) {
 	for _, r := range from {
 		list = append(list, &carillonv1.Replica{
 			Node: cmp.Or(nameOfStore[r.Store], r.Store), Learner: r.Learner, Lag: r.Lag, Snapshot: r.Snapshot, Active: r.Active,
@@ -111,7 +112,7 @@ func members(from []ReplicaStatus, nameOfStore map[string]string) (list []*caril
 	return list
 }
 
-func backlogOf(s *ShardStatus) *carillonv1.Backlog {
+func backlogOf(s *backend.ShardStatus) *carillonv1.Backlog {
 	return &carillonv1.Backlog{
 		Jobs: s.Jobs, Waiting: s.Waiting, Ready: s.Ready, Leased: s.Leased, Retrying: s.Retrying, Dead: s.Dead, Held: s.Held,
 		OldestWaitingTime: optionalTime(s.OldestWaitingMS),

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -170,7 +171,7 @@ func (s *workerService) proposeOnce(ctx context.Context, pending []*completion) 
 		return cmd
 	}, func(i int, item fsm.Item, err error) {
 		if err == nil && item.Refusal != nil {
-			err = &Refused{item.Refusal}
+			err = &shard.Refused{Refusal: item.Refusal}
 		}
 		pending[i].state, pending[i].err = item.State, err
 	})

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -173,7 +175,7 @@ func (s *jobService) proposeCreates(ctx context.Context, creates []*storagev1.Cr
 			release[i](mayHaveCreated(item, err))
 			made = made || err == nil && mayHaveCreated(item, nil)
 			left[i] = nil
-			refused[i] = err == nil && item.Refusal != nil && item.Refusal.Code == fsm.ResourceExhausted && !isDiskReserve(item.Refusal)
+			refused[i] = err == nil && item.Refusal != nil && item.Refusal.Code == fsm.ResourceExhausted && !backend.IsDiskReserve(item.Refusal)
 			if c := creates[i]; c.DebounceKey != "" && err == nil && item.Refusal == nil {
 				debounced[jobRef{c.Tenant, c.JobId}] = i
 			}
@@ -302,9 +304,9 @@ func (s *jobService) takeQuota(ctx context.Context, c *storagev1.CreateJob, time
 // mayHaveCreated reports whether a proposal created something new or might have.
 func mayHaveCreated(item fsm.Item, err error) bool {
 	var (
-		unavailable *Unavailable
-		overloaded  *Overloaded
-		refused     *Refused
+		unavailable *shard.Unavailable
+		overloaded  *shard.Overloaded
+		refused     *shard.Refused
 	)
 	switch {
 	case err == nil:

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -25,7 +26,7 @@ func TestW5RetriedCreate(t *testing.T) {
 	req := func(queue string) *carillonv1.CreateJobRequest {
 		return &carillonv1.CreateJobRequest{IdempotencyKey: "k", Job: &carillonv1.JobSpec{Queue: queue, Schedule: in(time.Hour)}}
 	}
-	s.b.fail, s.b.applied = func(uint32, *storagev1.Command) error { return &Unavailable{Reason: "lost", Ambiguous: true} }, true
+	s.b.fail, s.b.applied = func(uint32, *storagev1.Command) error { return &shard.Unavailable{Reason: "lost", Ambiguous: true} }, true
 	_, err := s.createJob(t.Context(), req("q"))
 	wantCode(t, err, connect.CodeUnavailable)
 	s.b.fail = nil
@@ -166,9 +167,9 @@ func TestBatchItemsFailAlone(t *testing.T) {
 	req.Items[8] = nil
 	req.Items[9].Job = nil
 	down := s.b.ShardOf(defaultName, "job-100")
-	s.b.fail = func(shard uint32, _ *storagev1.Command) error {
-		if shard == down {
-			return &Unavailable{Reason: "no leader", RetryAfter: time.Second}
+	s.b.fail = func(shardID uint32, _ *storagev1.Command) error {
+		if shardID == down {
+			return &shard.Unavailable{Reason: "no leader", RetryAfter: time.Second}
 		}
 		return nil
 	}

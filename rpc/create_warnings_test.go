@@ -13,6 +13,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -36,7 +37,7 @@ func (s *scene) warningsOfCreate(job *carillonv1.JobSpec, idempotencyKey string)
 
 // viewCounter counts the reads of shards.
 type viewCounter struct {
-	Viewer
+	shard.Viewer
 	n int
 }
 

@@ -13,6 +13,7 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -66,7 +67,7 @@ func TestAPurgeOfAGroupTouchesOnlyWhatWasCounted(t *testing.T) {
 
 // interruptedViewer calls interrupt once, after the first view.
 type interruptedViewer struct {
-	Viewer
+	shard.Viewer
 	interrupt func()
 	hasViewed atomic.Bool
 }
@@ -107,7 +108,7 @@ func TestANodeCountsAllDeadLettersForOneCallAtATime(t *testing.T) {
 		var second, bounded error
 		service.shards.Viewer = &interruptedViewer{Viewer: s.b, interrupt: func() { second, bounded = count(true), count(false) }}
 		first, later := count(true), count(true)
-		if _, isRefused := errors.AsType[*Overloaded](second); !isRefused || first != nil || bounded != nil || later != nil {
+		if _, isRefused := errors.AsType[*shard.Overloaded](second); !isRefused || first != nil || bounded != nil || later != nil {
 			t.Errorf("first: %v; meanwhile a second: %v, and a bounded one: %v; afterwards: %v", first, second, bounded, later)
 		}
 	})

@@ -6,6 +6,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -15,7 +16,7 @@ func TestALackOfDiskSpaceIsRejectedWithARetryHint(t *testing.T) {
 		return &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Id: id, Schedule: in(time.Hour)}}
 	}
 	must(s.createJob(t.Context(), job("old")))
-	reason := DiskReserveReason("n2")
+	reason := backend.DiskReserveReason("n2")
 	s.b.full = map[string]string{defaultName: reason}
 
 	apiErr, _ := callError(errorAlone(s.createJob(t.Context(), job("new"))))

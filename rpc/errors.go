@@ -15,6 +15,8 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -123,8 +125,8 @@ func refusalError(r *fsm.Refusal) error {
 	case connect.CodeResourceExhausted:
 		// An exhausted quota has no retry hint, because it lasts until the tenant's work finishes. Clients use the missing
 		// hint to distinguish it from overload.
-		if isDiskReserve(r) {
-			addRetryHint(err, diskReserveRetryAfter)
+		if backend.IsDiskReserve(r) {
+			addRetryHint(err, backend.DiskReserveRetryAfter)
 		}
 	}
 	return err
@@ -147,10 +149,10 @@ func callError(err error) (apiErr *connect.Error, known bool) {
 		return apiErr, true
 	}
 	var (
-		unavailable *Unavailable
-		overloaded  *Overloaded
+		unavailable *shard.Unavailable
+		overloaded  *shard.Overloaded
 		limited     *access.Limited
-		refused     *Refused
+		refused     *shard.Refused
 	)
 	switch {
 	case errors.As(err, &unavailable):

@@ -5,13 +5,14 @@ import (
 	"runtime"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // evalSlotTimeout is how long a call waits for a slot to evaluate a schedule.
 const evalSlotTimeout = 2 * time.Second
 
-var errEvalBusy = &Overloaded{Reason: "too many expensive schedules are being evaluated at once", RetryAfter: time.Second}
+var errEvalBusy = &shard.Overloaded{Reason: "too many expensive schedules are being evaluated at once", RetryAfter: time.Second}
 
 // evalSlots is a semaphore for evaluating schedules that may be expensive. It has slots for half of the
 // CPUs, so that the rest remain available to other calls.

@@ -9,6 +9,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -25,7 +26,7 @@ func TestEvalSlots(t *testing.T) {
 		if _, err := places.take(ctx, time.Second); !errors.Is(err, context.Canceled) {
 			t.Errorf("who gives up waiting gets %v", err)
 		}
-		var overloaded *Overloaded
+		var overloaded *shard.Overloaded
 		if _, err := places.take(t.Context(), time.Second); !errors.As(err, &overloaded) || overloaded.RetryAfter <= 0 {
 			t.Errorf("who waited in vain gets %v", err)
 		}

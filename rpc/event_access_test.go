@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -46,8 +47,8 @@ func TestOnlyTheOwnerAdoptsAConsumerWithoutStoredGrants(t *testing.T) {
 
 // fixedRecords has one consumer and one token, and ignores deletions.
 type fixedRecords struct {
-	ConsumerStore
-	AccessStore
+	backend.ConsumerStore
+	backend.AccessStore
 	consumer *carillonv1.EventConsumer
 	token    access.Token
 }

@@ -10,7 +10,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/internal/eventlog"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -23,26 +25,9 @@ const (
 	consumerChangeAttempts = 5
 )
 
-// ErrConsumerChanged means that a stored consumer does not have the expected version.
-var ErrConsumerChanged = errors.New("the consumer was changed concurrently")
-
-// ConsumerStore stores named event consumers, without their lag and expiry. A stored cursor that is empty stands for the oldest
-// event. The methods are safe for concurrent use, and fail with *Unavailable if the store cannot be reached.
-type ConsumerStore interface {
-	// Consumer returns a consumer, or nil if there is none with this name.
-	Consumer(ctx context.Context, name string) (*carillonv1.EventConsumer, error)
-	// Consumers returns all consumers, ordered by name.
-	Consumers(ctx context.Context) ([]*carillonv1.EventConsumer, error)
-	// PutConsumer stores c and returns its new version. It fails with ErrConsumerChanged unless c.Version is the stored version,
-	// or 0 if there is none.
-	PutConsumer(ctx context.Context, c *carillonv1.EventConsumer) (version uint64, err error)
-	// DeleteConsumer deletes a consumer. It fails with ErrConsumerChanged unless version is the stored version.
-	DeleteConsumer(ctx context.Context, name string, version uint64) error
-}
-
 // consumerService implements the calls of EventService that manage named consumers.
 type consumerService struct {
-	store ConsumerStore
+	store backend.ConsumerStore
 	log   *eventlog.Reader
 	clock timeSource
 	// creating is a semaphore with one slot, so that concurrent creates on this node cannot exceed the limits.
@@ -51,7 +36,7 @@ type consumerService struct {
 
 // withConsumerStore makes a handler fail if the server has no store.
 func withConsumerStore[Req, Res any](
-	store ConsumerStore, handle func(context.Context, *Req) (*Res, error),
+	store backend.ConsumerStore, handle func(context.Context, *Req) (*Res, error),
 ) func(context.Context, *Req) (*Res, error) {
 	if store != nil {
 		return handle
@@ -119,7 +104,7 @@ func (s *consumerService) checkLimits(ctx context.Context, added *carillonv1.Eve
 	owned := 0
 	for _, other := range all {
 		if other.Name == added.Name {
-			return ErrConsumerChanged
+			return backend.ErrConsumerChanged
 		}
 		if other.Owner == added.Owner && mayChangeConsumer(callOf(ctx).effective, other) {
 			owned++
@@ -259,11 +244,11 @@ func (s *consumerService) change(
 
 func retryChange(try func() (*carillonv1.EventConsumer, error)) (*carillonv1.EventConsumer, error) {
 	for range consumerChangeAttempts {
-		if stored, err := try(); !errors.Is(err, ErrConsumerChanged) {
+		if stored, err := try(); !errors.Is(err, backend.ErrConsumerChanged) {
 			return stored, err
 		}
 	}
-	return nil, &Unavailable{Reason: ErrConsumerChanged.Error(), RetryAfter: movedRetryAfter}
+	return nil, &shard.Unavailable{Reason: backend.ErrConsumerChanged.Error(), RetryAfter: movedRetryAfter}
 }
 
 // move stores c with a new checkpoint, and updates its version.

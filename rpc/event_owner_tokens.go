@@ -6,13 +6,14 @@ import (
 	"strings"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // tokenGrantStore completes the consumers that an earlier release wrote last, and so without grants, from their owners' tokens.
 type tokenGrantStore struct {
-	ConsumerStore
-	records AccessStore
+	backend.ConsumerStore
+	records backend.AccessStore
 }
 
 func (s tokenGrantStore) Consumer(ctx context.Context, name string) (*carillonv1.EventConsumer, error) {

@@ -14,6 +14,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/internal/eventlog"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -21,7 +22,7 @@ import (
 // eventService implements ReadEvents.
 type eventService struct {
 	log    *eventlog.Reader
-	shards Sharding
+	shards shard.Sharding
 	clock  timeSource
 	// stopping is closed when the node begins to shut down. It may be nil.
 	stopping <-chan struct{}
@@ -140,13 +141,13 @@ func eventLogError(err error) error {
 	case errors.As(err, new(*eventlog.TooEarlyError)):
 		return connect.NewError(connect.CodeOutOfRange, fmt.Errorf("%w; start at a later time, or from the oldest event", err))
 	case errors.Is(err, eventlog.ErrTooManyPollers):
-		return &Overloaded{Reason: err.Error(), RetryAfter: time.Second}
+		return &shard.Overloaded{Reason: err.Error(), RetryAfter: time.Second}
 	case errors.Is(err, eventlog.ErrStopped):
 		return errStopping
 	case errors.As(err, new(fsm.CorruptRow)): // its key belongs only in the log
 		return err
 	case errors.As(err, &unreadable):
-		return &Unavailable{Reason: strings.Replace(unreadable.Error(), "unavailable: ", "", 1), RetryAfter: time.Second}
+		return &shard.Unavailable{Reason: strings.Replace(unreadable.Error(), "unavailable: ", "", 1), RetryAfter: time.Second}
 	}
 	return err
 }

@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -65,10 +66,10 @@ func (s *executionService) cancelExecution(
 	if err := v.err(); err != nil {
 		return nil, err
 	}
-	shard := s.shards.shardOfExecution(id)
+	shardID := s.shards.shardOfExecution(id)
 	err := retryIfMoved(func() error {
 		var hint []byte
-		err := s.shards.View(ctx, shard, false, func(r fsm.Reader) error {
+		err := s.shards.View(ctx, shardID, false, func(r fsm.Reader) error {
 			_, key, ok := fsm.Find(r, req.Id)
 			if !ok {
 				return notFound("no execution %q", req.Id)
@@ -81,9 +82,9 @@ func (s *executionService) cancelExecution(
 		}
 		cmd := callOf(ctx).command()
 		cmd.CancelExecution = &storagev1.CancelExecution{ExecutionId: req.Id, Hint: hint, Reason: req.Reason}
-		items, err := s.shards.proposeItems(ctx, shard, cmd, 1)
+		items, err := s.shards.proposeItems(ctx, shardID, cmd, 1)
 		if err == nil && items[0].Refusal != nil {
-			err = &Refused{items[0].Refusal}
+			err = &shard.Refused{Refusal: items[0].Refusal}
 		}
 		return err
 	})

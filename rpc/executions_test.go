@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -67,7 +68,7 @@ func TestMovedIsTriedAgain(t *testing.T) {
 		t.Errorf("after %d tries: %v", tries, err)
 	}
 	s.b.fail = func(uint32, *storagev1.Command) error {
-		return &Refused{&fsm.Refusal{Code: fsm.Moved, Message: "moved"}}
+		return &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.Moved, Message: "moved"}}
 	}
 	_, err := s.cancelExecution(t.Context(), &carillonv1.CancelExecutionRequest{Id: id})
 	wantCode(t, err, connect.CodeUnavailable)
@@ -276,9 +277,9 @@ func TestPurgeIsLoggedIfAPartFails(t *testing.T) {
 		at[s.b.ShardOf(defaultName, job)] = true
 	}
 	down := map[uint32]bool{1: true, 2: true}
-	s.b.fail = func(shard uint32, _ *storagev1.Command) error {
-		if down[shard] {
-			return &Unavailable{Reason: "no leader"}
+	s.b.fail = func(shardID uint32, _ *storagev1.Command) error {
+		if down[shardID] {
+			return &shard.Unavailable{Reason: "no leader"}
 		}
 		return nil
 	}

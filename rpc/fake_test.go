@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -28,7 +30,7 @@ type fakeBackend struct {
 	queues  map[string]*storagev1.QueueSettings
 	tenants map[string]*storagev1.TenantSettings
 	rules   map[string]*storagev1.PauseRule
-	cluster ClusterStatus
+	cluster backend.ClusterStatus
 	// strained are queues whose new work below a priority is refused.
 	strained map[string]uint32
 	// full says what tenants have used up of their quotas.
@@ -46,7 +48,7 @@ type fakeBackend struct {
 	// failPoll is what Poll answers.
 	failPoll error
 	// onPoll is called at the start of each Poll.
-	onPoll   func(PollRequest)
+	onPoll   func(backend.PollRequest)
 	released []*storagev1.Execution
 	commands int
 }
@@ -112,8 +114,8 @@ func (b *fakeBackend) pass(ms int64) {
 	}
 }
 
-func (b *fakeBackend) DoAll(ctx context.Context, cmds []ShardCommand) []Outcome {
-	all := make([]Outcome, len(cmds))
+func (b *fakeBackend) DoAll(ctx context.Context, cmds []shard.Command) []shard.Outcome {
+	all := make([]shard.Outcome, len(cmds))
 	for i, c := range cmds {
 		all[i].Result, all[i].Err = b.Do(ctx, c.Shard, c.Command)
 	}
@@ -148,7 +150,7 @@ func (b *fakeBackend) Do(ctx context.Context, shard uint32, cmd *storagev1.Comma
 
 func (b *fakeBackend) Admit(_ uint32, queue string, priority uint32) error {
 	if priority < b.strained[queue] {
-		return &Overloaded{Reason: "too old", RetryAfter: 5 * time.Second}
+		return &shard.Overloaded{Reason: "too old", RetryAfter: 5 * time.Second}
 	}
 	return nil
 }
@@ -171,7 +173,7 @@ func (b *fakeBackend) View(_ context.Context, shard uint32, _ bool, fn func(fsm.
 }
 
 // Poll never waits: what is ready now is what there is.
-func (b *fakeBackend) Poll(_ context.Context, req PollRequest) ([]*storagev1.Execution, error) {
+func (b *fakeBackend) Poll(_ context.Context, req backend.PollRequest) ([]*storagev1.Execution, error) {
 	if b.onPoll != nil {
 		b.onPoll(req)
 	}
@@ -223,11 +225,11 @@ func put[S interface{ GetVersion() uint64 }](all map[string]S, name string, expe
 	var none S
 	switch {
 	case ok && expected == 0:
-		return none, &Refused{&fsm.Refusal{Code: fsm.AlreadyExists, Message: name + " exists"}}
+		return none, &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.AlreadyExists, Message: name + " exists"}}
 	case !ok && expected != 0:
-		return none, &Refused{&fsm.Refusal{Code: fsm.NotFound, Message: name + " is unknown"}}
-	case ok && expected != AnyVersion && expected != current.GetVersion():
-		return none, &Refused{&fsm.Refusal{Code: fsm.Aborted, Message: "stale version", Version: current.GetVersion()}}
+		return none, &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.NotFound, Message: name + " is unknown"}}
+	case ok && expected != backend.AnyVersion && expected != current.GetVersion():
+		return none, &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.Aborted, Message: "stale version", Version: current.GetVersion()}}
 	}
 	version := uint64(1)
 	if ok {
@@ -254,7 +256,7 @@ func (b *fakeBackend) Queue(_ context.Context, name string) (*storagev1.QueueSet
 	if s := b.queues[name]; s != nil {
 		return s, nil
 	}
-	return nil, &Refused{&fsm.Refusal{Code: fsm.NotFound, Message: "no queue " + name}}
+	return nil, &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.NotFound, Message: "no queue " + name}}
 }
 
 func (b *fakeBackend) Queues(context.Context) ([]*storagev1.QueueSettings, error) {
@@ -265,9 +267,9 @@ func (b *fakeBackend) DeleteQueue(_ context.Context, name string, expected uint6
 	current := b.queues[name]
 	switch {
 	case current == nil:
-		return &Refused{&fsm.Refusal{Code: fsm.NotFound, Message: "no queue " + name}}
-	case expected != AnyVersion && expected != current.Version:
-		return &Refused{&fsm.Refusal{Code: fsm.Aborted, Message: "stale version", Version: current.Version}}
+		return &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.NotFound, Message: "no queue " + name}}
+	case expected != backend.AnyVersion && expected != current.Version:
+		return &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.Aborted, Message: "stale version", Version: current.Version}}
 	}
 	delete(b.queues, name)
 	return nil
@@ -290,7 +292,7 @@ func (b *fakeBackend) Tenant(_ context.Context, name string) (*storagev1.TenantS
 	if s := b.tenants[name]; s != nil {
 		return s, nil
 	}
-	return nil, &Refused{&fsm.Refusal{Code: fsm.NotFound, Message: "no tenant " + name}}
+	return nil, &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.NotFound, Message: "no tenant " + name}}
 }
 
 func (b *fakeBackend) Tenants(context.Context) ([]*storagev1.TenantSettings, error) {
@@ -314,7 +316,7 @@ func (b *fakeBackend) PauseRule(_ context.Context, id string) (*storagev1.PauseR
 	if r := b.rules[id]; r != nil && !r.Deleted {
 		return r, nil
 	}
-	return nil, &Refused{&fsm.Refusal{Code: fsm.NotFound, Message: "no pause rule " + id}}
+	return nil, &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.NotFound, Message: "no pause rule " + id}}
 }
 
 func (b *fakeBackend) PauseRules(context.Context) ([]*storagev1.PauseRule, error) {
@@ -322,33 +324,33 @@ func (b *fakeBackend) PauseRules(context.Context) ([]*storagev1.PauseRule, error
 	return slices.DeleteFunc(all, (*storagev1.PauseRule).GetDeleted), nil
 }
 
-func (b *fakeBackend) DeleteTenant(ctx context.Context, name string, expected uint64) (TaskProgress, error) {
+func (b *fakeBackend) DeleteTenant(ctx context.Context, name string, expected uint64) (backend.TaskProgress, error) {
 	current, err := b.Tenant(ctx, name)
 	if err != nil {
-		return TaskProgress{}, err
+		return backend.TaskProgress{}, err
 	}
 	marked := current.CloneVT()
 	marked.Deleting = true
 	if _, err := b.PutTenant(ctx, marked, expected); err != nil {
-		return TaskProgress{}, err
+		return backend.TaskProgress{}, err
 	}
 	return b.RunTask(ctx, &storagev1.StartTask{
 		Id: "delete-tenant:" + name, Kind: storagev1.TaskKind_TASK_KIND_DELETE_TENANT, Filter: &storagev1.Filter{Tenant: name},
 	})
 }
 
-func (b *fakeBackend) RunTask(ctx context.Context, task *storagev1.StartTask) (TaskProgress, error) {
-	sum := TaskProgress{ID: task.Id, Finished: true}
-	for _, shard := range b.Shards() {
-		result, err := b.Do(ctx, shard, &storagev1.Command{StartTask: task.CloneVT()})
+func (b *fakeBackend) RunTask(ctx context.Context, task *storagev1.StartTask) (backend.TaskProgress, error) {
+	sum := backend.TaskProgress{ID: task.Id, Finished: true}
+	for _, shardID := range b.Shards() {
+		result, err := b.Do(ctx, shardID, &storagev1.Command{StartTask: task.CloneVT()})
 		for err == nil && result.Refusal == nil && !result.Task.Finished {
-			result, err = b.Do(ctx, shard, &storagev1.Command{StepTask: &storagev1.StepTask{Id: task.Id, Limit: 1000}})
+			result, err = b.Do(ctx, shardID, &storagev1.Command{StepTask: &storagev1.StepTask{Id: task.Id, Limit: 1000}})
 		}
 		if err != nil {
 			return sum, err
 		}
 		if result.Refusal != nil {
-			return sum, &Refused{result.Refusal}
+			return sum, &shard.Refused{Refusal: result.Refusal}
 		}
 		sum.Done += result.Task.DoneCount
 		sum.Seen += result.Task.SeenCount
@@ -357,7 +359,7 @@ func (b *fakeBackend) RunTask(ctx context.Context, task *storagev1.StartTask) (T
 	return sum, nil
 }
 
-func (b *fakeBackend) Cluster(_ context.Context, topTenants, _ int) (ClusterStatus, error) {
+func (b *fakeBackend) Cluster(_ context.Context, topTenants, _ int) (backend.ClusterStatus, error) {
 	status := b.cluster
 	status.Tenants = status.Tenants[:min(topTenants, len(status.Tenants))]
 	return status, nil
@@ -369,10 +371,10 @@ type fakeOperator struct {
 	fail  error
 }
 
-func (o *fakeOperator) TransferLeaders(_ context.Context, req TransferRequest) (moved []LeaderTransfer, err error) {
+func (o *fakeOperator) TransferLeaders(_ context.Context, req backend.TransferRequest) (moved []backend.LeaderTransfer, err error) {
 	o.asked = append(o.asked, fmt.Sprintf("transfer %v %s %s", req.Shards, req.From, req.To))
 	for _, shard := range req.Shards {
-		t := LeaderTransfer{Shard: shard, From: req.From, To: req.To}
+		t := backend.LeaderTransfer{Shard: shard, From: req.From, To: req.To}
 		if shard == 2 {
 			t.Reason = "no"
 		}
@@ -381,24 +383,24 @@ func (o *fakeOperator) TransferLeaders(_ context.Context, req TransferRequest) (
 	return moved, o.fail
 }
 
-func (o *fakeOperator) change(what, node string) (NodeChange, error) {
+func (o *fakeOperator) change(what, node string) (backend.NodeChange, error) {
 	o.asked = append(o.asked, what+" "+node)
-	return NodeChange{Node: node, Store: "s2", State: StateDraining, Led: 1, Replicas: 2, Staying: 1, Message: what}, o.fail
+	return backend.NodeChange{Node: node, Store: "s2", State: backend.StateDraining, Led: 1, Replicas: 2, Staying: 1, Message: what}, o.fail
 }
 
-func (o *fakeOperator) Drain(_ context.Context, node string) (NodeChange, error) {
+func (o *fakeOperator) Drain(_ context.Context, node string) (backend.NodeChange, error) {
 	return o.change("drain", node)
 }
 
-func (o *fakeOperator) Undrain(_ context.Context, node string) (NodeChange, error) {
+func (o *fakeOperator) Undrain(_ context.Context, node string) (backend.NodeChange, error) {
 	return o.change("undrain", node)
 }
 
-func (o *fakeOperator) RemoveNode(_ context.Context, node string) (NodeChange, error) {
+func (o *fakeOperator) RemoveNode(_ context.Context, node string) (backend.NodeChange, error) {
 	return o.change("remove", node)
 }
 
-func (o *fakeOperator) ReplaceStore(_ context.Context, node string) (NodeChange, error) {
+func (o *fakeOperator) ReplaceStore(_ context.Context, node string) (backend.NodeChange, error) {
 	return o.change("replace", node)
 }
 

@@ -12,7 +12,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/internal/idhash"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -27,7 +29,7 @@ type guard struct {
 	audit         access.AuditLog
 	// shards and pauses are read to find the queue or tenant of something that a request names only by id.
 	shards shardReader
-	pauses PauseStore
+	pauses backend.PauseStore
 	log    *slog.Logger
 	pools  *pools
 }
@@ -57,7 +59,7 @@ func (g *guard) authenticate(c *call) error {
 	case c.mode == access.Off:
 		return nil
 	case c.mode == access.Enforce && errors.Is(err, access.ErrUnverifiable):
-		return &Unavailable{Reason: err.Error(), RetryAfter: securityRetryAfter}
+		return &shard.Unavailable{Reason: err.Error(), RetryAfter: securityRetryAfter}
 	}
 	c.principal = nil
 	denial := connect.NewError(connect.CodeUnauthenticated, err)

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -84,7 +85,7 @@ func (c *call) auditFailure(category access.Category, err error) error {
 		return connect.NewError(connect.CodeFailedPrecondition,
 			fmt.Errorf("changes of access must be audited, and %w and --raise-level-after has passed", err))
 	}
-	return &Unavailable{Reason: "the call cannot be recorded in the audit log: " + err.Error(), RetryAfter: securityRetryAfter}
+	return &shard.Unavailable{Reason: "the call cannot be recorded in the audit log: " + err.Error(), RetryAfter: securityRetryAfter}
 }
 
 // outcomeOf names the result of a handler. One that returned neither a response nor an error has panicked.
@@ -92,7 +93,7 @@ func outcomeOf(responded bool, err error) string {
 	if err == nil && responded {
 		return access.OutcomeOK
 	}
-	var unavailable *Unavailable
+	var unavailable *shard.Unavailable
 	if err == nil || errors.As(err, &unavailable) && unavailable.Ambiguous {
 		return outcomeUnknown
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/internal/eventlog"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -80,7 +81,7 @@ func (p *pool) enter(identity string) (leave func(), err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if held := p.held[identity]; !isWithinShare(held, p.used, p.size) {
-		return nil, &Overloaded{RetryAfter: time.Second, Reason: fmt.Sprintf(
+		return nil, &shard.Overloaded{RetryAfter: time.Second, Reason: fmt.Sprintf(
 			"%s already has %d calls waiting for %s on this node, which is its share of the limit of %d", identity, held, p.awaited, p.size)}
 	}
 	if p.held == nil {

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 )
 
 // signLease signs a token for an execution, once the cluster has a key.
@@ -59,7 +60,7 @@ func (c *call) needsSealedPages() bool { return !c.mayRead(access.All, access.Al
 func (c *call) pageCipher() (cipher.AEAD, error) {
 	key := c.guard.authenticator.SigningKey()
 	if key == nil {
-		return nil, &Unavailable{Reason: "the cluster's signing key has not been loaded yet", RetryAfter: securityRetryAfter}
+		return nil, &shard.Unavailable{Reason: "the cluster's signing key has not been loaded yet", RetryAfter: securityRetryAfter}
 	}
 	key, err := hkdf.Expand(sha256.New, key, "page tokens", 32)
 	if err != nil {

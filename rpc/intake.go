@@ -7,12 +7,13 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/httpserver"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 )
 
 // envelopeBytes is the prefix of a gRPC or gRPC-web message.
 const envelopeBytes = 5
 
-var errNoMemory = &Overloaded{Reason: "the node has no memory left for more requests", RetryAfter: time.Second}
+var errNoMemory = &shard.Overloaded{Reason: "the node has no memory left for more requests", RetryAfter: time.Second}
 
 // intake is a request's body. It limits the body's size and charges what arrives to the node's budget. Like any body it is
 // not safe for concurrent use.
@@ -58,7 +59,7 @@ func (in *intake) Read(p []byte) (int, error) {
 	n, err := in.body.Read(p)
 	switch {
 	case errors.Is(err, httpserver.ErrTooSlow):
-		return 0, asAPIError(&Unavailable{Reason: err.Error(), RetryAfter: time.Second})
+		return 0, asAPIError(&shard.Unavailable{Reason: err.Error(), RetryAfter: time.Second})
 	case errors.Is(err, httpserver.ErrInterrupted):
 		return 0, asAPIError(errNoMemory)
 	case n == 0:

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
@@ -253,7 +254,7 @@ func TestBodiesWithoutALengthAreCharged(t *testing.T) {
 	}
 	free()
 	var waiting int64
-	b.onPoll = func(PollRequest) { waiting = s.inflight.used }
+	b.onPoll = func(backend.PollRequest) { waiting = s.inflight.used }
 	body := zip(t, []byte(`{"worker":"w","queues":["q"]}`))
 	for _, w := range []*httptest.ResponseRecorder{
 		post("/v1/jobs", unannounced(oneJob), ""), post(create, unannounced(job), ""),

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/carillon-scheduler/carillon/internal/shard"
 )
 
 // isolatedHeader is "true" in the responses of a node that is cut off from its cluster. Clients then prefer another node.
@@ -37,14 +39,14 @@ func whileConnected[Req, Res any](
 			return handle(ctx, req)
 		}
 		if period.Err() != nil {
-			return nil, &Unavailable{Reason: isolatedReason, RetryAfter: isolatedRetryAfter}
+			return nil, &shard.Unavailable{Reason: isolatedReason, RetryAfter: isolatedRetryAfter}
 		}
 		inner, cancel := context.WithCancel(ctx)
 		defer cancel()
 		defer context.AfterFunc(period, cancel)()
 		res, err := handle(inner, req)
 		if errors.Is(err, context.Canceled) && period.Err() != nil {
-			return nil, &Unavailable{Reason: isolatedReason, Ambiguous: true}
+			return nil, &shard.Unavailable{Reason: isolatedReason, Ambiguous: true}
 		}
 		return res, err
 	}

@@ -10,6 +10,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
@@ -21,7 +22,7 @@ type isolatingBackend struct {
 	isolate func()
 }
 
-func (b isolatingBackend) Poll(ctx context.Context, _ PollRequest) ([]*storagev1.Execution, error) {
+func (b isolatingBackend) Poll(ctx context.Context, _ backend.PollRequest) ([]*storagev1.Execution, error) {
 	b.isolate()
 	<-ctx.Done()
 	return nil, ctx.Err()

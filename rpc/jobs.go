@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/schedule"
@@ -133,8 +134,8 @@ func (s *jobService) applyUpdate(ctx context.Context, u *jobUpdate) (job *carill
 		job, err = s.proposeUpdate(ctx, u.ref, update, "update", u.key)
 		return err
 	})
-	if refused := (*Refused)(nil); errors.As(err, &refused) {
-		return nil, &Refused{withJobPrefix(refused.Refusal)}
+	if refused := (*shard.Refused)(nil); errors.As(err, &refused) {
+		return nil, &shard.Refused{Refusal: withJobPrefix(refused.Refusal)}
 	}
 	return job, err
 }

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -160,7 +161,7 @@ func TestCallersWithoutAVersionHaveNoConflict(t *testing.T) {
 	tries := 0
 	s.b.fail = func(uint32, *storagev1.Command) error {
 		tries++
-		return &Refused{&fsm.Refusal{Code: fsm.Aborted, Message: "the job is at version 7", Version: 7}}
+		return &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.Aborted, Message: "the job is at version 7", Version: 7}}
 	}
 	req := &carillonv1.UpdateJobRequest{Id: "j", Job: &carillonv1.JobPatch{Payload: []byte("x")}}
 	_, err := s.updateJob(t.Context(), req)

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -175,7 +176,7 @@ func TestARetriedKeyedCreateKeepsItsResult(t *testing.T) {
 	var results []*carillonv1.CreateJobResponse
 	for i, job := range []*carillonv1.JobSpec{{UniqueKey: "u"}, {UniqueKey: "u"}, {DebounceKey: "d"}, {DebounceKey: "d"}} {
 		req := &carillonv1.CreateJobRequest{Job: job, IdempotencyKey: fmt.Sprint(i)}
-		s.b.fail, s.b.applied = func(uint32, *storagev1.Command) error { return &Unavailable{Reason: "lost", Ambiguous: true} }, true
+		s.b.fail, s.b.applied = func(uint32, *storagev1.Command) error { return &shard.Unavailable{Reason: "lost", Ambiguous: true} }, true
 		_, err := s.createJob(t.Context(), req)
 		wantCode(t, err, connect.CodeUnavailable)
 		s.b.fail = nil
@@ -260,9 +261,9 @@ func TestItemsOfABatchWithOneKeyAreAppliedInOrder(t *testing.T) {
 }
 
 // reversingProposer applies the commands of each DoAll last to first, as a backend may.
-type reversingProposer struct{ Proposer }
+type reversingProposer struct{ shard.Proposer }
 
-func (p reversingProposer) DoAll(ctx context.Context, cmds []ShardCommand) []Outcome {
+func (p reversingProposer) DoAll(ctx context.Context, cmds []shard.Command) []shard.Outcome {
 	slices.Reverse(cmds)
 	outcomes := p.Proposer.DoAll(ctx, cmds)
 	slices.Reverse(outcomes)

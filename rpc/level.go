@@ -10,6 +10,7 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -36,7 +37,7 @@ func (g *levelGate) isOpen(ctx context.Context) (bool, error) {
 			return ok, err
 		}
 		if waited >= formingWait {
-			return false, &Unavailable{Reason: "the new cluster is still forming", RetryAfter: time.Second}
+			return false, &shard.Unavailable{Reason: "the new cluster is still forming", RetryAfter: time.Second}
 		}
 		select {
 		case <-ctx.Done():

@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -23,7 +24,7 @@ func TestANewClustersFirstCallsWaitForItsLevel(t *testing.T) {
 		b := newFakeBackend(1)
 		sh := b.restartAtLevel1()
 		gate := &levelGate{shards: b, forming: func() bool { return true }}
-		if err := gate.require(t.Context(), "feature"); !errors.As(err, new(*Unavailable)) {
+		if err := gate.require(t.Context(), "feature"); !errors.As(err, new(*shard.Unavailable)) {
 			t.Errorf("a cluster that keeps forming: %v", err)
 		}
 		checks := 0

@@ -10,6 +10,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cron"
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -36,7 +37,7 @@ type listing[T any] struct {
 
 // page returns the page that starts at token, visiting the shards in ascending order. It doubles the number of shards that
 // it reads concurrently for as long as the page is not full.
-func (l *listing[T]) page(ctx context.Context, viewer Viewer, token string) (items []T, next string, err error) {
+func (l *listing[T]) page(ctx context.Context, viewer shard.Viewer, token string) (items []T, next string, err error) {
 	var at pageToken
 	if token != "" {
 		if at, err = parsePageToken(token, l.id); err != nil {
@@ -79,7 +80,7 @@ func (l *listing[T]) page(ctx context.Context, viewer Viewer, token string) (ite
 }
 
 // readWindow reads one page from each shard concurrently. cursor applies to the first shard only.
-func (l *listing[T]) readWindow(ctx context.Context, viewer Viewer, shards []uint32, cursor []byte, limit int) ([]shardPage[T], error) {
+func (l *listing[T]) readWindow(ctx context.Context, viewer shard.Viewer, shards []uint32, cursor []byte, limit int) ([]shardPage[T], error) {
 	pages := make([]shardPage[T], len(shards))
 	group, groupCtx := errgroup.WithContext(ctx)
 	for k, shard := range shards {

@@ -4,15 +4,16 @@ import (
 	"context"
 	"slices"
 
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // maxTransfers limits the shards in one TransferLeader request. No cluster has more.
 const maxTransfers = 4096
 
-var storeStates = map[StoreState]carillonv1.StoreState{
-	StateUnknown: carillonv1.StoreState_STORE_STATE_UNSPECIFIED, StateUp: carillonv1.StoreState_STORE_STATE_UP,
-	StateDraining: carillonv1.StoreState_STORE_STATE_DRAINING, StateGone: carillonv1.StoreState_STORE_STATE_GONE,
+var storeStates = map[backend.StoreState]carillonv1.StoreState{
+	backend.StateUnknown: carillonv1.StoreState_STORE_STATE_UNSPECIFIED, backend.StateUp: carillonv1.StoreState_STORE_STATE_UP,
+	backend.StateDraining: carillonv1.StoreState_STORE_STATE_DRAINING, backend.StateGone: carillonv1.StoreState_STORE_STATE_GONE,
 }
 
 func (s *clusterService) transferLeader(
@@ -33,7 +34,7 @@ func (s *clusterService) transferLeader(
 		return nil, err
 	}
 	shards := slices.Compact(slices.Sorted(slices.Values(req.GetShards())))
-	moved, err := s.operator.TransferLeaders(ctx, TransferRequest{Shards: shards, From: req.GetFrom(), To: req.GetTo()})
+	moved, err := s.operator.TransferLeaders(ctx, backend.TransferRequest{Shards: shards, From: req.GetFrom(), To: req.GetTo()})
 	if err != nil {
 		return nil, err
 	}
@@ -79,7 +80,7 @@ func (s *clusterService) replaceStore(ctx context.Context, req *carillonv1.Repla
 }
 
 func changeNode(
-	ctx context.Context, node string, change func(context.Context, string) (NodeChange, error),
+	ctx context.Context, node string, change func(context.Context, string) (backend.NodeChange, error),
 ) (*carillonv1.NodeChange, error) {
 	var v violations
 	v.name("node", node)

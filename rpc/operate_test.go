@@ -7,6 +7,8 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -54,7 +56,7 @@ func TestChangesOfNodes(t *testing.T) {
 	}
 	_, err := s.drainNode(t.Context(), &carillonv1.DrainNodeRequest{})
 	wantCode(t, err, connect.CodeInvalidArgument)
-	s.b.fakeOperator.fail = &Refused{Refusal: &fsm.Refusal{Code: fsm.FailedPrecondition, Message: "it lives"}}
+	s.b.fakeOperator.fail = &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.FailedPrecondition, Message: "it lives"}}
 	_, err = s.removeNode(t.Context(), &carillonv1.RemoveNodeRequest{Node: "n2"})
 	wantCode(t, err, connect.CodeFailedPrecondition)
 }
@@ -62,15 +64,15 @@ func TestChangesOfNodes(t *testing.T) {
 // The status shows what operators need of nodes and replicas, by the nodes' names.
 func TestTheStatusShowsNodesAndReplicas(t *testing.T) {
 	s := newScene(t, 1)
-	s.b.cluster = ClusterStatus{
-		Nodes: []NodeStatus{
-			{Name: "a", Store: "s1", State: StateUp, EtcdVoter: true, Controller: true, ClockKnown: true, ClockOffsetMS: -120, Replicas: 1},
-			{Name: "b", Store: "s2", State: StateGone, EtcdLearner: true, SilentSinceMS: 5},
+	s.b.cluster = backend.ClusterStatus{
+		Nodes: []backend.NodeStatus{
+			{Name: "a", Store: "s1", State: backend.StateUp, EtcdVoter: true, Controller: true, ClockKnown: true, ClockOffsetMS: -120, Replicas: 1},
+			{Name: "b", Store: "s2", State: backend.StateGone, EtcdLearner: true, SilentSinceMS: 5},
 		},
-		Shards: []ShardStatus{{ID: 1, LeaderStore: "s1", Members: []ReplicaStatus{
+		Shards: []backend.ShardStatus{{ID: 1, LeaderStore: "s1", Members: []backend.ReplicaStatus{
 			{Store: "s2", Learner: true, Lag: 7, Snapshot: true}, {Store: "s1", Active: true},
 		}}},
-		Alarms: []Alarm{{Name: "node-silent", Node: "a"}, {Name: "node-silent", Node: "c"}},
+		Alarms: []backend.Alarm{{Name: "node-silent", Node: "a"}, {Name: "node-silent", Node: "c"}},
 	}
 	res := must(s.getCluster(t.Context(), &carillonv1.GetClusterRequest{}))
 	a, b := res.Nodes[0], res.Nodes[1]

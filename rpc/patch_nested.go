@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -62,7 +63,7 @@ func (s *jobService) tryNested(ctx context.Context, u *nestedUpdate) (*carillonv
 	case stored == nil:
 		return nil, notFound("no job %q in tenant %q", u.ref.id, u.ref.tenant)
 	case u.expectedVersion != 0 && u.expectedVersion != stored.Version:
-		return nil, &Refused{&fsm.Refusal{
+		return nil, &shard.Refused{Refusal: &fsm.Refusal{
 			Code: fsm.Aborted, Message: fmt.Sprintf("the job is at version %d", stored.Version), Version: stored.Version,
 		}}
 	}

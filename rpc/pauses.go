@@ -12,6 +12,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -71,7 +72,7 @@ func (s *pauseService) checkRuleLimit(ctx context.Context, id string) error {
 	default:
 		return nil
 	}
-	return &Refused{&fsm.Refusal{Code: fsm.FailedPrecondition, Field: "rule", Message: problem + "; delete some first"}}
+	return &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.FailedPrecondition, Field: "rule", Message: problem + "; delete some first"}}
 }
 
 func (s *pauseService) getPauseRule(

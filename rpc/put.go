@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -37,8 +38,8 @@ func (s *jobService) putJob(ctx context.Context, req *carillonv1.PutJobRequest) 
 	cmd.PutJob = put
 	result, err := s.shards.propose(ctx, s.shards.ShardOf(ref.tenant, ref.id), cmd)
 	done(mayHaveCreated(fsm.Item{Duplicate: result.Put != storagev1.PutOutcome_PUT_OUTCOME_CREATED}, err))
-	if refused := (*Refused)(nil); errors.As(err, &refused) {
-		return nil, &Refused{withJobPrefix(refused.Refusal)}
+	if refused := (*shard.Refused)(nil); errors.As(err, &refused) {
+		return nil, &shard.Refused{Refusal: withJobPrefix(refused.Refusal)}
 	}
 	if err != nil {
 		return nil, err
@@ -142,7 +143,7 @@ func (s *jobService) planPut(ctx context.Context, ref jobRef, put *storagev1.Put
 	case err != nil:
 		return nil, err
 	case result.Refusal != nil:
-		return nil, &Refused{withJobPrefix(result.Refusal)}
+		return nil, &shard.Refused{Refusal: withJobPrefix(result.Refusal)}
 	}
 	job := jobOfResult(s.eval.calendar, ref, &result)
 	job.Payload = put.Job.Template.Payload

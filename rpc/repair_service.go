@@ -14,6 +14,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -23,15 +24,6 @@ const (
 	// repairAuditTimeout limits the wait for the audit record of one step.
 	repairAuditTimeout = 10 * time.Second
 )
-
-// Repairer repairs what a verification finds.
-type Repairer interface {
-	// PlanRepair verifies shards and returns their plans in order. An empty list means all shards. It changes nothing.
-	PlanRepair(ctx context.Context, shards []uint32) ([]*carillonv1.ShardRepair, error)
-	// ApplyRepair repairs a shard and verifies it again. discard holds the keys of unreadable rows to remove. It calls record, on the
-	// caller's goroutine, for each step that has taken effect.
-	ApplyRepair(ctx context.Context, shard uint32, discard [][]byte, record func(*carillonv1.RepairStep)) (*carillonv1.ShardRepair, error)
-}
 
 var repairRules = map[protoreflect.Name]rule{
 	"PlanRepair": clusterWide(access.Operate, notAudited, "cluster", unnamed),
@@ -43,12 +35,12 @@ var repairRules = map[protoreflect.Name]rule{
 }
 
 // repairService implements RepairService.
-type repairService struct{ repairer Repairer }
+type repairService struct{ repairer backend.Repairer }
 
 var errNoRepairer = errors.New("this server was built without repair")
 
 // repairMethods lists the methods of RepairService.
-func (s *server) repairMethods(repairer Repairer) []*method {
+func (s *server) repairMethods(repairer backend.Repairer) []*method {
 	api := &repairService{repairer}
 	return []*method{
 		unary(s, carillonv1connect.RepairServicePlanRepairProcedure, maxRepairRequestBytes, api.planRepair),

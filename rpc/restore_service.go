@@ -17,6 +17,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
@@ -199,7 +200,7 @@ func (s *restoreService) releaseQuarantine(
 	}
 	q, err = s.awaitRelease(ctx)
 	if err != nil {
-		return nil, PartlyDone(err)
+		return nil, shard.PartlyDone(err)
 	}
 	return &carillonv1.ReleaseQuarantineResponse{Quarantine: q}, nil
 }
@@ -222,11 +223,11 @@ func checkRelease(q *carillonv1.Quarantine, mode carillonv1.ReleaseMode, untilMS
 // begin records the release in every shard, even if the caller disconnects. The first shard goes ahead of the others, so that it
 // decides between concurrent requests that differ.
 func (s *restoreService) begin(ctx context.Context, mode storagev1.ReleaseMode, untilMS int64) error {
-	var cmds []ShardCommand
-	for _, shard := range s.shards.Shards() {
+	var cmds []shard.Command
+	for _, shardID := range s.shards.Shards() {
 		cmd := callOf(ctx).command()
 		cmd.ReleaseQuarantine = &storagev1.ReleaseQuarantine{Mode: mode, UntilMs: untilMS}
-		cmds = append(cmds, ShardCommand{Shard: shard, Command: cmd})
+		cmds = append(cmds, shard.Command{Shard: shardID, Command: cmd})
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseBeginTimeout)
 	defer cancel()
@@ -236,9 +237,9 @@ func (s *restoreService) begin(ctx context.Context, mode storagev1.ReleaseMode, 
 	for _, o := range s.shards.DoAll(ctx, cmds[1:]) {
 		switch {
 		case o.Err != nil:
-			return PartlyDone(o.Err)
+			return shard.PartlyDone(o.Err)
 		case o.Result.Refusal != nil:
-			return &Refused{o.Result.Refusal}
+			return &shard.Refused{Refusal: o.Result.Refusal}
 		}
 	}
 	return nil

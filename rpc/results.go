@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
@@ -22,7 +23,7 @@ const (
 	rereadDelay = 250 * time.Millisecond
 )
 
-var errStopping = &Unavailable{Reason: "the node is shutting down", RetryAfter: movedRetryAfter}
+var errStopping = &shard.Unavailable{Reason: "the node is shutting down", RetryAfter: movedRetryAfter}
 
 // resultService implements the calls that read the shards' event logs: WaitJob, ListFailures and GetExecution with a wait.
 type resultService struct {
@@ -164,7 +165,7 @@ func (s *resultService) await(ctx context.Context, a awaited, wait time.Duration
 			if failingSince.IsZero() {
 				failingSince = time.Now()
 			}
-			if !errors.As(err, new(*Unavailable)) || time.Since(failingSince) >= maxWatchOutage {
+			if !errors.As(err, new(*shard.Unavailable)) || time.Since(failingSince) >= maxWatchOutage {
 				return nil, err
 			}
 			reread = time.After(rereadDelay) // a leader may be elected soon

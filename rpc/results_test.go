@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
@@ -28,12 +29,12 @@ type watchedBackend struct {
 	noQuorum atomic.Bool
 }
 
-func (b *watchedBackend) View(ctx context.Context, shard uint32, stale bool, fn func(fsm.Reader) error) error {
+func (b *watchedBackend) View(ctx context.Context, shardID uint32, stale bool, fn func(fsm.Reader) error) error {
 	b.views.Add(1)
 	if !stale && b.noQuorum.Load() {
-		return &Unavailable{Reason: "no leader"}
+		return &shard.Unavailable{Reason: "no leader"}
 	}
-	return b.fakeBackend.View(ctx, shard, stale, fn)
+	return b.fakeBackend.View(ctx, shardID, stale, fn)
 }
 
 // waitScene is a scene in which calls wait in the background. It must be used in a synctest bubble.
@@ -315,7 +316,7 @@ func TestWaitersAreBounded(t *testing.T) {
 			defer s.services.results.waiters.remove(must(s.services.results.waiters.add(1, jobRef{}, nil)))
 		}
 		last := s.waitForJob("a")
-		var overloaded *Overloaded
+		var overloaded *shard.Overloaded
 		if err := s.outcome(s.waitForJob("a")).err; !errors.As(err, &overloaded) || overloaded.RetryAfter == 0 {
 			t.Errorf("one waiter too many got %v", err)
 		}

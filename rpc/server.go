@@ -22,6 +22,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/internal/openapi"
 	"github.com/carillon-scheduler/carillon/internal/roster"
 	"github.com/carillon-scheduler/carillon/internal/spans"
@@ -72,21 +73,21 @@ type Options struct {
 	ClusterID string
 	// Consumers stores event consumers, Backups exports the cluster's data, and Repairer repairs it. The calls that need one of them
 	// fail with failed_precondition if it is nil.
-	Consumers ConsumerStore
-	Backups   BackupSource
-	Repairer  Repairer
+	Consumers backend.ConsumerStore
+	Backups   backend.BackupSource
+	Repairer  backend.Repairer
 
 	// The remaining options connect the handler to a node's security. With their defaults every call is served, without rate
 	// limits and without an audit log.
 
 	// Authenticator identifies callers, and Access stores their tokens and bindings.
 	Authenticator access.Authenticator
-	Access        AccessStore
+	Access        backend.AccessStore
 	// Limiter applies rate limits.
 	Limiter access.Limiter
 	// Audit records privileged calls, and AuditReader lists the records.
 	Audit       access.AuditLog
-	AuditReader AuditReader
+	AuditReader backend.AuditReader
 	// MetricsPage, if not nil, serves GET /metrics to callers that may read all tenants and queues.
 	MetricsPage http.Handler
 }

@@ -6,7 +6,9 @@ import (
 	"log/slog"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/internal/roster"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/schedule"
 )
 
@@ -71,7 +73,7 @@ func newServices(b Backend, opts Options, log *slog.Logger) (*services, error) {
 // jobService implements JobService: it creates, changes, triggers and backfills jobs, and reads them and their history.
 type jobService struct {
 	shards     shardClient
-	admitter   Admitter
+	admitter   backend.Admitter
 	clock      timeSource
 	eval       *evaluator
 	maxPayload int
@@ -89,7 +91,7 @@ type scheduleService struct {
 // workerService implements WorkerService: claims, heartbeats and completions.
 type workerService struct {
 	shards shardClient
-	poller Poller
+	poller backend.Poller
 	clock  timeSource
 	// claims is updated here and read by queueService.
 	claims *claimsWaiting
@@ -101,7 +103,7 @@ type workerService struct {
 // executionService implements ExecutionService: it reads and cancels executions, and requeues or purges dead letters.
 type executionService struct {
 	shards     shardClient
-	tasks      TaskRunner
+	tasks      backend.TaskRunner
 	clock      timeSource
 	maxPayload int
 	// results serves GetExecution with a wait.
@@ -111,7 +113,7 @@ type executionService struct {
 
 // queueService implements QueueService: it manages the settings of queues and reports their backlog.
 type queueService struct {
-	store  QueueStore
+	store  backend.QueueStore
 	shards shardReader
 	clock  timeSource
 	claims *claimsWaiting
@@ -121,23 +123,23 @@ type queueService struct {
 
 // tenantService implements TenantService: it manages the settings of tenants and reports their quota usage.
 type tenantService struct {
-	store TenantStore
+	store backend.TenantStore
 	usage usageReader
 	clock timeSource
 }
 
 // pauseService implements PauseService: it manages the rules that pause jobs by label.
 type pauseService struct {
-	store PauseStore
+	store backend.PauseStore
 	clock timeSource
 }
 
 // clusterService implements ClusterService: status, operator commands, verification and the virtual clock.
 type clusterService struct {
-	status   StatusReporter
-	operator Operator
-	verifier Verifier
-	clock    Timekeeper
+	status   backend.StatusReporter
+	operator backend.Operator
+	verifier backend.Verifier
+	clock    backend.Timekeeper
 }
 
 // timeSource is the read-only part of Timekeeper.
@@ -152,16 +154,16 @@ type usageReader interface {
 
 // shardReader finds and reads shards, but cannot change them.
 type shardReader interface {
-	Sharding
-	Viewer
+	shard.Sharding
+	shard.Viewer
 }
 
 // shardClient reads shards and proposes commands to them. Its methods in batch.go split batches into commands and turn the
 // state machine's rejections into errors.
 type shardClient struct {
-	Sharding
-	Viewer
-	Proposer
+	shard.Sharding
+	shard.Viewer
+	shard.Proposer
 	level *levelGate
 }
 

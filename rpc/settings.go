@@ -7,19 +7,21 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 )
 
 // anyIfZero converts the API's expected version, where 0 means any, to the backend's.
 func anyIfZero(expected uint64) uint64 {
 	if expected == 0 {
-		return AnyVersion
+		return backend.AnyVersion
 	}
 	return expected
 }
 
 // refusedWith reports whether err is a refusal with this code.
 func refusedWith(err error, code fsm.Code) bool {
-	var refused *Refused
+	var refused *shard.Refused
 	return errors.As(err, &refused) && refused.Refusal.Code == code
 }
 
@@ -59,7 +61,7 @@ func replaceSettings[S settings](
 			return none, err
 		}
 		if version := current.GetVersion(); expected != 0 && version != expected {
-			return none, &Refused{&fsm.Refusal{Code: fsm.Aborted, Message: "expected_version is not the current version", Version: version}}
+			return none, &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.Aborted, Message: "expected_version is not the current version", Version: version}}
 		}
 		var now S
 		now, err = put(ctx, change(current), current.GetVersion())
@@ -73,7 +75,7 @@ func replaceSettings[S settings](
 
 // lagging separates a *Lagging, which means that the change succeeded, from real errors.
 func lagging(err error) (shards []uint32, other error) {
-	var l *Lagging
+	var l *backend.Lagging
 	if errors.As(err, &l) {
 		return l.Shards, nil
 	}
@@ -138,4 +140,4 @@ func keepsChanging(err error) error {
 	return errKeepsChanging
 }
 
-var errKeepsChanging = &Refused{&fsm.Refusal{Code: fsm.Moved, Message: "too many concurrent updates; try again"}}
+var errKeepsChanging = &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.Moved, Message: "too many concurrent updates; try again"}}

@@ -12,6 +12,8 @@ import (
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -80,7 +82,7 @@ func TestSettingsUpdatesStartOver(t *testing.T) {
 			version++
 		}
 		if expected != version {
-			return nil, &Refused{&fsm.Refusal{Code: fsm.Aborted, Version: version}}
+			return nil, &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.Aborted, Version: version}}
 		}
 		return q, nil
 	}
@@ -154,19 +156,19 @@ func TestSettingsArePaged(t *testing.T) {
 // The cluster at a glance: names in place of stores, sums over the shards.
 func TestCluster(t *testing.T) {
 	s := newScene(t, 1)
-	s.b.cluster = ClusterStatus{
+	s.b.cluster = backend.ClusterStatus{
 		ClusterID: "c",
-		Nodes:     []NodeStatus{{Name: "b", Store: "s2", ClockOK: true}, {Name: "a", Store: "s1", Ready: true, StartedMS: 5}},
-		Shards: []ShardStatus{
+		Nodes:     []backend.NodeStatus{{Name: "b", Store: "s2", ClockOK: true}, {Name: "a", Store: "s1", Ready: true, StartedMS: 5}},
+		Shards: []backend.ShardStatus{
 			{ID: 2, LeaderStore: "s1", ReplicaStores: []string{"s1", "s2"}, Epoch: 3, Ready: 1, Jobs: 2, OldestWaitingMS: 2000},
 			{ID: 1, LeaderStore: "s1", Ready: 4, OldestWaitingMS: 1000, Established: true},
 			{ID: 3},
 		},
-		Alarms:          []Alarm{{Name: "slot_map_missing", Message: "The slot map is missing.", SinceMS: 7}},
-		Tenants:         []TenantLoad{{Tenant: "big", Jobs: 9, More: true}, {Tenant: "small", Jobs: 1}},
+		Alarms:          []backend.Alarm{{Name: "slot_map_missing", Message: "The slot map is missing.", SinceMS: 7}},
+		Tenants:         []backend.TenantLoad{{Tenant: "big", Jobs: 9, More: true}, {Tenant: "small", Jobs: 1}},
 		UncountedShards: 1,
-		HotTenants:      []HotSpot{{Tenant: "big", Started: 8, Ready: 2}}, Started: 10,
-		HotKeys: []HotSpot{{Tenant: "big", Queue: "q", FairnessKey: "k", Started: 7, Ready: 1}},
+		HotTenants:      []backend.HotSpot{{Tenant: "big", Started: 8, Ready: 2}}, Started: 10,
+		HotKeys: []backend.HotSpot{{Tenant: "big", Queue: "q", FairnessKey: "k", Started: 7, Ready: 1}},
 	}
 	res := must(s.getCluster(t.Context(), &carillonv1.GetClusterRequest{}))
 	if a := res.Nodes[0]; a.Name != "a" || a.ShardsLed != 2 || !a.Ready || !a.ClockHeld || res.Nodes[1].ShardsLed != 0 {

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/staleness"
 )
 
@@ -100,13 +101,13 @@ func withoutStaleReads(ctx context.Context) context.Context {
 type ageLimitedBackend struct{ Backend }
 
 // View repeats a stale read as a linearizable one if the replica is too old. It calls fn at most once.
-func (b ageLimitedBackend) View(ctx context.Context, shard uint32, stale bool, fn func(fsm.Reader) error) error {
+func (b ageLimitedBackend) View(ctx context.Context, shardID uint32, stale bool, fn func(fsm.Reader) error) error {
 	if !stale {
-		return b.Backend.View(ctx, shard, false, fn)
+		return b.Backend.View(ctx, shardID, false, fn)
 	}
 	var age staleness.Age
 	isTooOld := false
-	err := b.Backend.View(ctx, shard, true, func(r fsm.Reader) error {
+	err := b.Backend.View(ctx, shardID, true, func(r fsm.Reader) error {
 		age = staleness.Of(r)
 		if isTooOld = !acceptAge(ctx, age); isTooOld {
 			return nil
@@ -116,11 +117,11 @@ func (b ageLimitedBackend) View(ctx context.Context, shard uint32, stale bool, f
 	if err != nil || !isTooOld {
 		return err
 	}
-	err = b.Backend.View(ctx, shard, false, func(r fsm.Reader) error {
+	err = b.Backend.View(ctx, shardID, false, func(r fsm.Reader) error {
 		acceptAge(ctx, staleness.Age{})
 		return fn(r)
 	})
-	var unavailable *Unavailable
+	var unavailable *shard.Unavailable
 	if !errors.As(err, &unavailable) {
 		return err
 	}
@@ -128,8 +129,8 @@ func (b ageLimitedBackend) View(ctx context.Context, shard uint32, stale bool, f
 	if age.IsUnknown {
 		problem = "is of unknown age, so it may exceed max_staleness"
 	}
-	return &Unavailable{
-		Reason:     fmt.Sprintf("the replica of shard %d %s, and an up-to-date read failed: %s", shard, problem, unavailable.Reason),
+	return &shard.Unavailable{
+		Reason:     fmt.Sprintf("the replica of shard %d %s, and an up-to-date read failed: %s", shardID, problem, unavailable.Reason),
 		RetryAfter: unavailable.RetryAfter,
 	}
 }

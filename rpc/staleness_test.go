@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/staleness"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -38,14 +39,14 @@ type agedRows struct {
 
 func (r agedRows) Staleness() staleness.Age { return r.age }
 
-func (b *agedBackend) View(ctx context.Context, shard uint32, stale bool, fn func(fsm.Reader) error) error {
+func (b *agedBackend) View(ctx context.Context, shardID uint32, stale bool, fn func(fsm.Reader) error) error {
 	var age staleness.Age
 	if stale {
-		age = b.ages[shard-1]
+		age = b.ages[shardID-1]
 	} else if b.isCutOff.Load() {
-		return &Unavailable{Reason: "no leader", RetryAfter: time.Second}
+		return &shard.Unavailable{Reason: "no leader", RetryAfter: time.Second}
 	}
-	return b.fakeBackend.View(ctx, shard, stale, func(r fsm.Reader) error { return fn(agedRows{r, age}) })
+	return b.fakeBackend.View(ctx, shardID, stale, func(r fsm.Reader) error { return fn(agedRows{r, age}) })
 }
 
 // newAgedAPI serves one shard for each age, and the job "j".

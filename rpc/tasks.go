@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -101,7 +103,7 @@ func (s *executionService) deadLetters(
 	order.By, order.RequestId = req.GetRequestedBy(), id
 	if filter == nil {
 		task, err := s.deadLettersByID(ctx, kind, order, ids)
-		if task != nil && !nothingDone(err) {
+		if task != nil && !shard.NothingDone(err) {
 			s.logDeadLetterRequest(kind, order, task, slog.Int("ids", len(ids)))
 		}
 		if err != nil {
@@ -111,14 +113,14 @@ func (s *executionService) deadLetters(
 	}
 	// The task id has a prefix because the same request id may be used for a requeue and for a purge.
 	taskID := taskPrefix[kind] + callOf(ctx).owned(id)
-	progress, err := awaitTask(ctx, func(ctx context.Context) (TaskProgress, error) {
+	progress, err := awaitTask(ctx, func(ctx context.Context) (backend.TaskProgress, error) {
 		return s.tasks.RunTask(ctx, &storagev1.StartTask{Id: taskID, Kind: kind, Filter: selected, Order: order, Origin: callOf(ctx).origin()})
 	})
 	task := taskOf(progress)
 	task.Id = id
 	warnNotRequeued(ctx, progress.Refused, "each conflicts with an unfinished job that has its unique key, belongs to a deleted job "+
 		"or is in a draining queue; requeue one by its id to see which")
-	if !nothingDone(err) {
+	if !shard.NothingDone(err) {
 		s.logDeadLetterRequest(kind, order, task, slog.Group("filter", "tenant", selected.Tenant, "queue", selected.Queue, "job", selected.JobId,
 			"before_ms", selected.BeforeMs, "by_error_text", selected.ErrorContains != "" || group != nil, "reason", selected.Reason.String()))
 	}
@@ -220,7 +222,7 @@ func (s *executionService) deadLettersByID(
 	}, func(_ int, item fsm.Item, err error) {
 		switch {
 		case err != nil:
-			failed, open = cmp.Or(failed, err), open || !nothingDone(err)
+			failed, open = cmp.Or(failed, err), open || !shard.NothingDone(err)
 		case item.Refusal == nil:
 			task.DoneCount++
 		case item.Refusal.Code != fsm.NotFound:
@@ -229,11 +231,11 @@ func (s *executionService) deadLettersByID(
 	})
 	var refused error
 	if len(refusals) > 0 {
-		refused = &Refused{refusals[0]}
+		refused = &shard.Refused{Refusal: refusals[0]}
 		warnNotRequeued(ctx, uint64(len(refusals)), "for the first, "+refusals[0].Message)
 	}
 	if task.DoneCount > 0 || open {
-		failed = PartlyDone(failed)
+		failed = shard.PartlyDone(failed)
 	} else {
 		failed = cmp.Or(failed, refused)
 	}
@@ -242,23 +244,23 @@ func (s *executionService) deadLettersByID(
 }
 
 // awaitTask runs a bulk operation and waits up to taskWait for it. An unfinished operation continues in the background.
-func awaitTask(ctx context.Context, run func(context.Context) (TaskProgress, error)) (TaskProgress, error) {
+func awaitTask(ctx context.Context, run func(context.Context) (backend.TaskProgress, error)) (backend.TaskProgress, error) {
 	return awaitTaskFor(ctx, taskWait, run)
 }
 
 // awaitTaskFor is awaitTask with another waiting time.
-func awaitTaskFor(ctx context.Context, wait time.Duration, run func(context.Context) (TaskProgress, error)) (TaskProgress, error) {
+func awaitTaskFor(ctx context.Context, wait time.Duration, run func(context.Context) (backend.TaskProgress, error)) (backend.TaskProgress, error) {
 	waitCtx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	progress, err := run(waitCtx)
 	if err != nil && ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded) {
 		// The wait expired, not the caller's deadline. A successful response would claim that the task has started in every
 		// shard, which is not known.
-		err = &Unavailable{Reason: "timed out waiting for the shards", Ambiguous: true}
+		err = &shard.Unavailable{Reason: "timed out waiting for the shards", Ambiguous: true}
 	}
 	return progress, err
 }
 
-func taskOf(p TaskProgress) *carillonv1.Task {
+func taskOf(p backend.TaskProgress) *carillonv1.Task {
 	return &carillonv1.Task{Id: p.ID, DoneCount: p.Done, SeenCount: p.Seen, Finished: p.Finished}
 }

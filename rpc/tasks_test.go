@@ -11,13 +11,15 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // A purge that may have done something is logged, and its error has no hint, which would say that nothing was done.
 func TestAPurgeThatFailsTellsWhetherItBegan(t *testing.T) {
-	noLeader, lost, busy := &Unavailable{Reason: "no leader"}, &Unavailable{Reason: "lost", Ambiguous: true}, &Overloaded{Reason: "busy"}
+	noLeader, lost, busy := &shard.Unavailable{Reason: "no leader"}, &shard.Unavailable{Reason: "lost", Ambiguous: true}, &shard.Overloaded{Reason: "busy"}
 	for name, c := range map[string]struct {
 		byFilter bool
 		fail     [2]error // of the two shards
@@ -64,9 +66,9 @@ func TestAPurgeThatFailsTellsWhetherItBegan(t *testing.T) {
 // An answer says that the task goes on, which is not known of one that had not begun everywhere.
 func TestAWaitThatEndsBeforeTheStartIsNoProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, err := awaitTask(t.Context(), func(ctx context.Context) (TaskProgress, error) {
+		_, err := awaitTask(t.Context(), func(ctx context.Context) (backend.TaskProgress, error) {
 			<-ctx.Done()
-			return TaskProgress{}, ctx.Err()
+			return backend.TaskProgress{}, ctx.Err()
 		})
 		if wantCode(t, err, connect.CodeUnavailable); itemError(err).RetryAfter != nil {
 			t.Errorf("%v has a hint", err)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -120,7 +121,7 @@ func (s *tenantService) deleteTenant(ctx context.Context, req *carillonv1.Delete
 	if v.name("name", req.Name); len(v.list) > 0 {
 		return nil, v.err()
 	}
-	progress, err := awaitTask(ctx, func(ctx context.Context) (TaskProgress, error) {
+	progress, err := awaitTask(ctx, func(ctx context.Context) (backend.TaskProgress, error) {
 		return s.store.DeleteTenant(ctx, req.Name, anyIfZero(req.ExpectedVersion))
 	})
 	if err != nil {

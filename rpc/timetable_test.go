@@ -6,6 +6,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -39,7 +40,7 @@ func TestARetryOverALoweredLimitIsUnavailableWithoutAQuorum(t *testing.T) {
 	}
 	expect("within the limit", "")
 	s.jobService.eval.maxFires = 1
-	s.b.failView = &Unavailable{Reason: "no quorum", RetryAfter: time.Second}
+	s.b.failView = &shard.Unavailable{Reason: "no quorum", RetryAfter: time.Second}
 	expect("without a quorum", connect.CodeUnavailable.String())
 	s.b.failView = nil
 	expect("after the quorum has returned", "")

@@ -23,6 +23,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
@@ -209,7 +210,7 @@ func TestInflightBytesAreBounded(t *testing.T) {
 // Every refusal of the backend has its code, its details and its HTTP status.
 func TestErrorsAreMapped(t *testing.T) {
 	refuse := func(code fsm.Code) error {
-		return &Refused{&fsm.Refusal{Code: code, Message: "because", Field: "state", Fields: []string{"queue"}, Version: 7}}
+		return &shard.Refused{Refusal: &fsm.Refusal{Code: code, Message: "because", Field: "state", Fields: []string{"queue"}, Version: 7}}
 	}
 	for _, c := range []struct {
 		err        error
@@ -227,9 +228,9 @@ func TestErrorsAreMapped(t *testing.T) {
 		{refuse(fsm.StaleTerm), connect.CodeUnavailable, 503, "1", `"retryAfter":"0.100s"`},
 		{refuse(fsm.Moved), connect.CodeUnavailable, 503, "1", "RetryHint"},
 		{refuse(200), connect.CodeInternal, 500, "", "internal error"},
-		{&Unavailable{Reason: "no leader", RetryAfter: 1200 * time.Millisecond}, connect.CodeUnavailable, 503, "2", `"retryAfter":"1.200s"`},
-		{fmt.Errorf("wrapped: %w", &Unavailable{Reason: "lost", Ambiguous: true}), connect.CodeUnavailable, 503, "", "same identity"},
-		{&Overloaded{Reason: "queue full", RetryAfter: 5 * time.Second}, connect.CodeResourceExhausted, 429, "5", "RetryHint"},
+		{&shard.Unavailable{Reason: "no leader", RetryAfter: 1200 * time.Millisecond}, connect.CodeUnavailable, 503, "2", `"retryAfter":"1.200s"`},
+		{fmt.Errorf("wrapped: %w", &shard.Unavailable{Reason: "lost", Ambiguous: true}), connect.CodeUnavailable, 503, "", "same identity"},
+		{&shard.Overloaded{Reason: "queue full", RetryAfter: 5 * time.Second}, connect.CodeResourceExhausted, 429, "5", "RetryHint"},
 		{context.DeadlineExceeded, connect.CodeDeadlineExceeded, 504, "", "outcome is unknown"},
 		{context.Canceled, connect.CodeCanceled, 499, "", ""},
 		{errors.New("secret path /var/lib"), connect.CodeInternal, 500, "", "internal error"},

@@ -8,57 +8,16 @@ import (
 	"strings"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // maxVerified limits the shards in one VerifyCluster request. No cluster has more.
 const maxVerified = 4096
 
-// Verifier checks the consistency of replicas.
-type Verifier interface {
-	// VerifyShards makes every replica of each shard check its rows at the same log index, and compares the results. An
-	// empty list means all shards. The reports are ordered by shard.
-	VerifyShards(ctx context.Context, shards []uint32) ([]ShardVerification, error)
-}
-
-// VerifyResult is how a verification ended.
-type VerifyResult uint8
-
-const (
-	// VerifyOK means that the replicas agree and all invariants hold.
-	VerifyOK VerifyResult = iota + 1
-	// VerifyIncomplete means that some replicas could not be checked.
-	VerifyIncomplete
-	// VerifyWrong means that replicas differ or an invariant is violated.
-	VerifyWrong
-)
-
-// ShardVerification is the result of checking a shard at the log entry Index, which is 0 if nothing was checked.
-type ShardVerification struct {
-	Shard    uint32
-	Result   VerifyResult
-	Index    uint64
-	Problems []string
-	Replicas []ReplicaVerification
-	// ClusterViolations holds the first few violations of the rules that span shards.
-	ClusterViolations []fsm.Violation
-}
-
-// ReplicaVerification is one replica's result. If Done is false, Reason explains why.
-type ReplicaVerification struct {
-	Node   string
-	Done   bool
-	Reason string
-
-	Index, Chain, Digest, Rows uint64
-	// ViolationCount is the total, and Violations holds the first few.
-	ViolationCount uint64
-	Violations     []fsm.Violation
-}
-
-var verifyResults = map[VerifyResult]carillonv1.VerifyResult{
-	VerifyOK: carillonv1.VerifyResult_VERIFY_RESULT_OK, VerifyIncomplete: carillonv1.VerifyResult_VERIFY_RESULT_INCOMPLETE,
-	VerifyWrong: carillonv1.VerifyResult_VERIFY_RESULT_WRONG,
+var verifyResults = map[backend.VerifyResult]carillonv1.VerifyResult{
+	backend.VerifyOK: carillonv1.VerifyResult_VERIFY_RESULT_OK, backend.VerifyIncomplete: carillonv1.VerifyResult_VERIFY_RESULT_INCOMPLETE,
+	backend.VerifyWrong: carillonv1.VerifyResult_VERIFY_RESULT_WRONG,
 }
 
 func (s *clusterService) verifyCluster(
@@ -75,7 +34,7 @@ func (s *clusterService) verifyCluster(
 	if err != nil {
 		return nil, err
 	}
-	res, worst := &carillonv1.VerifyClusterResponse{}, VerifyOK
+	res, worst := &carillonv1.VerifyClusterResponse{}, backend.VerifyOK
 	for i := range reports {
 		worst = max(worst, reports[i].Result)
 		res.Shards = append(res.Shards, verificationOf(&reports[i]))
@@ -84,7 +43,7 @@ func (s *clusterService) verifyCluster(
 	return res, nil
 }
 
-func verificationOf(report *ShardVerification) *carillonv1.ShardVerification {
+func verificationOf(report *backend.ShardVerification) *carillonv1.ShardVerification {
 	shard := &carillonv1.ShardVerification{
 		Shard: report.Shard, Result: verifyResults[report.Result], Index: report.Index, ClusterViolations: ruleViolationsOf(report.ClusterViolations),
 	}

@@ -10,23 +10,24 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // fakeVerifier finds shard 2 wrong and says what it was asked for.
 type fakeVerifier struct{ verified []string }
 
-func (v *fakeVerifier) VerifyShards(_ context.Context, shards []uint32) (reports []ShardVerification, err error) {
+func (v *fakeVerifier) VerifyShards(_ context.Context, shards []uint32) (reports []backend.ShardVerification, err error) {
 	v.verified = append(v.verified, fmt.Sprint(shards))
 	for _, shard := range shards {
-		r := ShardVerification{Shard: shard, Result: VerifyOK, Index: 7, Replicas: []ReplicaVerification{
+		r := backend.ShardVerification{Shard: shard, Result: backend.VerifyOK, Index: 7, Replicas: []backend.ReplicaVerification{
 			{Node: "n1", Done: true, Digest: 0xAB, Chain: 1, Rows: 3, Index: 7},
 		}}
 		if shard == 2 {
-			r.Result, r.Problems = VerifyWrong, []string{"not \xff as it should be"}
+			r.Result, r.Problems = backend.VerifyWrong, []string{"not \xff as it should be"}
 			r.Replicas[0].ViolationCount = 1
 			r.Replicas[0].Violations = []fsm.Violation{{Rule: fsm.RuleRow, Key: []byte("j\x00\xff"), Detail: "bad \xfe"}}
-			r.Replicas = append(r.Replicas, ReplicaVerification{Node: "n2", Reason: "away"})
+			r.Replicas = append(r.Replicas, backend.ReplicaVerification{Node: "n2", Reason: "away"})
 		}
 		reports = append(reports, r)
 	}

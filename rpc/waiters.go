@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 )
 
 const (
@@ -29,7 +30,7 @@ const (
 	noOffset = math.MaxUint64
 )
 
-var errTooManyWaiters = &Overloaded{
+var errTooManyWaiters = &shard.Overloaded{
 	Reason: fmt.Sprintf("%d calls are already waiting for results on this node", maxResultWaiters), RetryAfter: time.Second,
 }
 
@@ -38,7 +39,7 @@ var errTooManyWaiters = &Overloaded{
 // It starts no goroutines. All waiters of a shard receive from one ticker, and the one that gets a tick reads the shard's event
 // log for all of them. A shard without waiters is not read.
 type waiters struct {
-	viewer Viewer
+	viewer shard.Viewer
 
 	mu      sync.Mutex
 	count   int
@@ -47,7 +48,7 @@ type waiters struct {
 
 // shardWatch is the position in a shard's event log that its waiters share.
 type shardWatch struct {
-	viewer Viewer
+	viewer shard.Viewer
 	shard  uint32
 	ticker *time.Ticker
 
@@ -183,7 +184,7 @@ func (s *shardWatch) noteFailure(began time.Time, err error) {
 	}
 	if time.Since(s.failingSince) >= maxWatchOutage {
 		s.failingSince = time.Now()
-		s.wakeAll(&Unavailable{Reason: fmt.Sprintf("cannot read shard %d: %v", s.shard, err), RetryAfter: time.Second})
+		s.wakeAll(&shard.Unavailable{Reason: fmt.Sprintf("cannot read shard %d: %v", s.shard, err), RetryAfter: time.Second})
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -26,7 +27,7 @@ func (s *workerService) claim(ctx context.Context, req *carillonv1.ClaimRequest)
 	call, res := callOf(ctx), &carillonv1.ClaimResponse{ClaimId: poll.ClaimID}
 	poll.ClaimID = call.owned(poll.ClaimID)
 	granted, err := s.poll(ctx, poll)
-	if errors.Is(err, ErrHeartbeatNow) {
+	if errors.Is(err, backend.ErrHeartbeatNow) {
 		res.HeartbeatNow = true
 		return res, nil
 	}
@@ -84,7 +85,7 @@ func (s *workerService) dropWithoutPayload(ctx context.Context, e *storagev1.Exe
 }
 
 // poll records the worker, waits for work, and counts the claim as waiting meanwhile.
-func (s *workerService) poll(ctx context.Context, poll PollRequest) ([]*storagev1.Execution, error) {
+func (s *workerService) poll(ctx context.Context, poll backend.PollRequest) ([]*storagev1.Execution, error) {
 	if s.roster.BeginClaim(poll.Worker, poll.Queues, poll.Wait > 0, s.clock.NowMS()) {
 		defer func() { s.roster.EndClaim(poll.Worker, s.clock.NowMS()) }()
 	}
@@ -96,7 +97,7 @@ func (s *workerService) poll(ctx context.Context, poll PollRequest) ([]*storagev
 }
 
 // pollOf validates a claim.
-func pollOf(req *carillonv1.ClaimRequest) (PollRequest, error) {
+func pollOf(req *carillonv1.ClaimRequest) (backend.PollRequest, error) {
 	var v violations
 	v.name("worker", req.Worker)
 	v.key("claim_id", req.ClaimId)
@@ -113,7 +114,7 @@ func pollOf(req *carillonv1.ClaimRequest) (PollRequest, error) {
 	if req.MaxBytes > maxClaimBytes {
 		v.add("max_bytes", "is %d; at most %d are allowed", req.MaxBytes, maxClaimBytes)
 	}
-	poll := PollRequest{
+	poll := backend.PollRequest{
 		ClaimID: req.ClaimId, Worker: req.Worker, Queues: req.Queues, Weights: req.Weights, Max: max(1, int(req.MaxExecutions)),
 		MaxBytes: cmp.Or(int(req.MaxBytes), defaultClaimBytes),
 		LeaseMS:  v.duration("lease", req.Lease, 0, minLease, maxLease),

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -59,7 +60,7 @@ func TestW7PayloadsAndResults(t *testing.T) {
 // A claim that ends because of a cancel is an answer, not an error.
 func TestCancellationEndsAClaimWithHeartbeatNow(t *testing.T) {
 	s := newScene(t, 1)
-	s.b.failPoll = ErrHeartbeatNow
+	s.b.failPoll = backend.ErrHeartbeatNow
 	res := must(s.claim(t.Context(), &carillonv1.ClaimRequest{Worker: "w", Queues: []string{"q"}, ClaimId: "c", Wait: durationpb.New(time.Second)}))
 	if !res.HeartbeatNow || res.ClaimId != "c" || len(res.Leases) > 0 {
 		t.Errorf("the answer is %v", res)
@@ -242,7 +243,7 @@ func TestLeasesOfVanishedCallersAreReleased(t *testing.T) {
 	s.create(&carillonv1.JobSpec{Id: "j", Schedule: in(0)})
 	s.b.pass(1)
 	ctx, cancel := context.WithCancel(t.Context())
-	s.b.onPoll = func(PollRequest) { cancel() }
+	s.b.onPoll = func(backend.PollRequest) { cancel() }
 	req := &carillonv1.ClaimRequest{Worker: "w", Queues: []string{defaultName}}
 	_, err := s.claim(ctx, req)
 	if !errors.Is(err, context.Canceled) || len(s.b.released) != 1 {

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/node/control"
-	"github.com/carillon-scheduler/carillon/rpc"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -167,7 +167,7 @@ func (r *partitionRun) runJobThrough(n *node) {
 	})
 	var leases []*storagev1.Execution
 	r.require(n, "claim", func(ctx context.Context) bool {
-		leases, _ = n.routing.poller.Poll(ctx, rpc.PollRequest{ClaimID: job.JobId, Worker: "w", Queues: []string{"q0"}, Max: 1, Wait: time.Second})
+		leases, _ = n.routing.poller.Poll(ctx, backend.PollRequest{ClaimID: job.JobId, Worker: "w", Queues: []string{"q0"}, Max: 1, Wait: time.Second})
 		return len(leases) == 1
 	})
 	r.require(n, "complete", func(ctx context.Context) bool {

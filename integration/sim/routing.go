@@ -5,11 +5,11 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/tuning"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/node/route"
-	"github.com/carillon-scheduler/carillon/rpc"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -65,11 +65,11 @@ func newRouting(n *node) *routing {
 
 // do sends a command to its shard. A real node lets the completions of mostly idle workers wait for the next tick; here a random
 // half of all completions may.
-func (r *routing) do(ctx context.Context, shard uint32, cmd *storagev1.Command) (fsm.Result, error) {
+func (r *routing) do(ctx context.Context, shardID uint32, cmd *storagev1.Command) (fsm.Result, error) {
 	if cmd.Completions == nil || r.n.c.rng.IntN(2) == 0 {
-		return r.router.Do(ctx, shard, cmd)
+		return r.router.Do(ctx, shardID, cmd)
 	}
-	out := r.router.Piggyback(ctx, []rpc.ShardCommand{{Shard: shard, Command: cmd}})[0]
+	out := r.router.Piggyback(ctx, []shard.Command{{Shard: shardID, Command: cmd}})[0]
 	return out.Result, out.Err
 }
 
@@ -192,7 +192,7 @@ type local struct{ n *node }
 
 var _ route.Piggybacker = local{}
 
-func (l local) Propose(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome {
+func (l local) Propose(ctx context.Context, cmds []shard.Command) []shard.Outcome {
 	n := l.n
 	return l.submit(ctx, cmds, func(proposals []dispatch.Proposal) {
 		for _, p := range proposals {
@@ -206,18 +206,18 @@ func (l local) Propose(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outco
 	})
 }
 
-func (l local) Piggyback(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome {
+func (l local) Piggyback(ctx context.Context, cmds []shard.Command) []shard.Outcome {
 	return l.submit(ctx, cmds, l.n.dispatcher.piggyback)
 }
 
 // submit passes the commands to propose, and waits for their outcomes until ctx ends.
-func (l local) submit(ctx context.Context, cmds []rpc.ShardCommand, propose func([]dispatch.Proposal)) []rpc.Outcome {
+func (l local) submit(ctx context.Context, cmds []shard.Command, propose func([]dispatch.Proposal)) []shard.Outcome {
 	n, pending := l.n, len(cmds)
-	outcomes := slices.Repeat([]rpc.Outcome{{Err: replica.ErrAmbiguous}}, len(cmds))
+	outcomes := slices.Repeat([]shard.Outcome{{Err: replica.ErrAmbiguous}}, len(cmds))
 	proposals := make([]dispatch.Proposal, len(cmds))
 	for i, cmd := range cmds {
 		proposals[i] = dispatch.Proposal{Shard: cmd.Shard, Command: cmd.Command, Done: func(r fsm.Result, err error) {
-			outcomes[i] = rpc.Outcome{Result: r, Err: err}
+			outcomes[i] = shard.Outcome{Result: r, Err: err}
 			pending--
 		}}
 	}

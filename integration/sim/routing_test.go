@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/rpc"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 )
 
 // A poll that begins while its node leads every shard must still get work after the leaderships have moved.
@@ -15,7 +15,7 @@ func TestWaitingPollFollowsLeadersThatMoveAway(t *testing.T) {
 		s.moveLeadersTo(first)
 		leased := false
 		first.spawn(func() {
-			leases, _ := first.routing.poller.Poll(context.Background(), rpc.PollRequest{
+			leases, _ := first.routing.poller.Poll(context.Background(), backend.PollRequest{
 				ClaimID: "claim", Worker: "w", Queues: []string{"q0"}, Max: 1, Wait: 30 * time.Second, FirstTry: true,
 			})
 			leased = len(leases) == 1

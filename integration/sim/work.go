@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/rpc"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -65,7 +65,7 @@ func (w *crew) claim(k claim, firstTry bool, got func([]*storagev1.Execution)) {
 	n.spawn(func() {
 		respond := retry // unless there is a response: the node may stop during the call
 		defer func() { c.after(c.between(100, 2*millisecond), respond) }()
-		leases, err := n.routing.poller.Poll(ctx, rpc.PollRequest{
+		leases, err := n.routing.poller.Poll(ctx, backend.PollRequest{
 			ClaimID: k.id, Worker: k.worker, Queues: k.queues, Max: k.max, Wait: time.Second, FirstTry: firstTry,
 		})
 		// A third of a lease is the least that a node waits for a shard before it gives up.

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/rpc"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 )
 
 // BenchmarkForward measures what it costs, both sides together, to take commands to another node: CPU per command.
@@ -36,8 +36,8 @@ func BenchmarkForward(b *testing.B) {
 
 func forward(b *testing.B, over func(*httptest.Server) *http.Client, n int) {
 	far := &node{store: "b", leads: map[uint32]bool{1: true}}
-	far.propose = func(_ context.Context, cmds []rpc.ShardCommand) []rpc.Outcome {
-		out := make([]rpc.Outcome, len(cmds))
+	far.propose = func(_ context.Context, cmds []shard.Command) []shard.Outcome {
+		out := make([]shard.Outcome, len(cmds))
 		for i := range out {
 			out[i].Result.ExecutionID = cmds[i].Command.RequestId
 		}

@@ -15,9 +15,9 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/replica"
-	"github.com/carillon-scheduler/carillon/rpc"
 
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -46,9 +46,9 @@ type node struct {
 	// hint is what it says of a shard that it does not lead.
 	hint string
 	// propose, if set, answers in its place.
-	propose func(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome
+	propose func(ctx context.Context, cmds []shard.Command) []shard.Outcome
 	// calls are the commands that came, by call.
-	calls [][]rpc.ShardCommand
+	calls [][]shard.Command
 	// dropAnswers makes the server cut the connection instead of answering.
 	dropAnswers bool
 	work        *work
@@ -127,7 +127,7 @@ func (c *cluster) believe(shard uint32, store string) {
 }
 
 // Propose answers with the request's id where the node leads.
-func (n *node) Propose(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome {
+func (n *node) Propose(ctx context.Context, cmds []shard.Command) []shard.Outcome {
 	n.mu.Lock()
 	n.calls = append(n.calls, cmds)
 	propose := n.propose
@@ -137,7 +137,7 @@ func (n *node) Propose(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outco
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	out := make([]rpc.Outcome, len(cmds))
+	out := make([]shard.Outcome, len(cmds))
 	for i, c := range cmds {
 		if !n.leads[c.Shard] {
 			out[i].Err = &replica.NotLeaderError{Shard: c.Shard, Term: 3, Store: n.hint}
@@ -216,11 +216,11 @@ func (m member) Transfer(_ context.Context, req *clusterv1.TransferRequest) (*cl
 }
 
 // commands makes n commands for each of the shards.
-func commands(n int, shards ...uint32) (cmds []rpc.ShardCommand) {
+func commands(n int, shards ...uint32) (cmds []shard.Command) {
 	for i := range n {
-		for _, shard := range shards {
-			cmds = append(cmds, rpc.ShardCommand{Shard: shard, Command: &storagev1.Command{
-				RequestId: fmt.Sprintf("%d-%d", shard, i), TraceId: "trace",
+		for _, shardID := range shards {
+			cmds = append(cmds, shard.Command{Shard: shardID, Command: &storagev1.Command{
+				RequestId: fmt.Sprintf("%d-%d", shardID, i), TraceId: "trace",
 				TriggerJob: &storagev1.TriggerJob{Tenant: "t", JobId: fmt.Sprint("job", i), Discriminator: "d"},
 			}})
 		}

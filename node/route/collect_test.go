@@ -4,8 +4,8 @@ import (
 	"context"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
-	"github.com/carillon-scheduler/carillon/rpc"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -25,7 +25,7 @@ func TestALeaseFromTwoLeadersIsReturnedOnce(t *testing.T) {
 	second := &storagev1.Execution{Tenant: "t", JobId: "b", Fencing: 2, Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE}
 	call := &pollCall{
 		p:   &Poller{local: successor{leases: []*storagev1.Execution{first.CloneVT(), second}}},
-		ctx: t.Context(), req: &rpc.PollRequest{Max: 5}, got: []*storagev1.Execution{first},
+		ctx: t.Context(), req: &backend.PollRequest{Max: 5}, got: []*storagev1.Execution{first},
 	}
 	if err := call.askLocal(call.lacks(), 0, nil); err != nil || len(call.got) != 2 {
 		t.Errorf("got the leases %v and the error %v, want two leases", call.got, err)

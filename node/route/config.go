@@ -8,8 +8,8 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
-	"github.com/carillon-scheduler/carillon/rpc"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -19,7 +19,7 @@ type Local interface {
 	// Propose appends commands to the logs of their shards and waits for the results. It returns a new slice of outcomes in
 	// the order of the commands, with the errors of package replica. An outcome that is unknown when ctx ends is
 	// replica.ErrAmbiguous.
-	Propose(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome
+	Propose(ctx context.Context, cmds []shard.Command) []shard.Outcome
 	// Poll, Offers, Held and Release are the methods of dispatch.Dispatcher.
 	Poll(ctx context.Context, req dispatch.PollRequest) ([]*storagev1.Execution, error)
 	Offers(queues []string) []string
@@ -33,12 +33,12 @@ type Local interface {
 // Piggybacker is an optional interface of a Local.
 type Piggybacker interface {
 	// Piggyback is like Local.Propose for commands that may wait briefly to share a commit with other work.
-	Piggyback(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome
+	Piggyback(ctx context.Context, cmds []shard.Command) []shard.Outcome
 }
 
 // proposeLocally proposes commands to this node's replicas. With canWait, they may be delayed; see Piggybacker.
-func proposeLocally(ctx context.Context, local Local, cmds []rpc.ShardCommand, canWait bool) []rpc.Outcome {
-	return traced(ctx, "commit", trace.SpanKindInternal, cmds, func(ctx context.Context) []rpc.Outcome {
+func proposeLocally(ctx context.Context, local Local, cmds []shard.Command, canWait bool) []shard.Outcome {
+	return traced(ctx, "commit", trace.SpanKindInternal, cmds, func(ctx context.Context) []shard.Outcome {
 		if p, ok := local.(Piggybacker); ok && canWait {
 			return p.Piggyback(ctx, cmds)
 		}

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/rpc"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -25,7 +25,7 @@ var errNoShardReports = errors.New("no shard has a leader")
 //
 // One unavailable shard must not block the others, so the wait ends 3 s after any shard first reports, or after a third of
 // the duration of a lease that was found, if that is sooner. If no shard reports for 3 s, look fails or ctx ends, the error
-// is an ambiguous rpc.Unavailable, and the worker must retry the same claim.
+// is an ambiguous shard.Unavailable, and the worker must retry the same claim.
 func FindLeases(
 	ctx context.Context, shards int, look func() (*clusterv1.HeldResponse, error),
 ) (leases []*storagev1.Execution, whole bool, err error) {
@@ -70,7 +70,7 @@ func findLeases(
 
 // stillOpen returns the error that makes a worker retry under the same claim id.
 func stillOpen(why error) error {
-	return &rpc.Unavailable{Reason: "the leases of this claim are not known yet: " + why.Error(), RetryAfter: retryAfter, Ambiguous: true}
+	return &shard.Unavailable{Reason: "the leases of this claim are not known yet: " + why.Error(), RetryAfter: retryAfter, Ambiguous: true}
 }
 
 // distinct removes duplicate leases in place.

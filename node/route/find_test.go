@@ -9,15 +9,16 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
-	"github.com/carillon-scheduler/carillon/rpc"
 
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 func isOpen(err error) bool {
-	var unavailable *rpc.Unavailable
+	var unavailable *shard.Unavailable
 	return errors.As(err, &unavailable) && unavailable.Ambiguous
 }
 
@@ -160,7 +161,7 @@ func TestAClaimThatIsInterruptedInDoubtStaysOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, a, b, _ := three(t)
 		ctx, interrupt := context.WithCancelCause(t.Context())
-		b.leads[2], b.onHeld = false, func() { interrupt(rpc.ErrHeartbeatNow) }
+		b.leads[2], b.onHeld = false, func() { interrupt(backend.ErrHeartbeatNow) }
 		retry := poll("c1", 5, time.Minute)
 		retry.FirstTry = false
 		if got, err := a.poller.Poll(ctx, retry); !isOpen(err) {

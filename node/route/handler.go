@@ -13,11 +13,11 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/carillon-scheduler/carillon/internal/httpserver"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1/clusterv1connect"
 	"github.com/carillon-scheduler/carillon/proto/codec"
-	"github.com/carillon-scheduler/carillon/rpc"
 
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -217,12 +217,12 @@ func (s *server) Propose(
 	if n := len(req.Commands); n > maxCallCommands {
 		return nil, connect.NewError(connect.CodeInvalidArgument, fmt.Errorf("%d commands; at most %d are allowed", n, maxCallCommands))
 	}
-	cmds := make([]rpc.ShardCommand, len(req.Commands))
+	cmds := make([]shard.Command, len(req.Commands))
 	for i, c := range req.Commands {
 		if c.Command == nil {
 			return nil, connect.NewError(connect.CodeInvalidArgument, fmt.Errorf("command %d is missing", i))
 		}
-		cmds[i] = rpc.ShardCommand{Shard: c.Shard, Command: c.Command}
+		cmds[i] = shard.Command{Shard: c.Shard, Command: c.Command}
 	}
 	ctx, cancel := s.beforeDeadline(ctx)
 	defer cancel()

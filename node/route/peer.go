@@ -12,9 +12,9 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/spans"
 	"github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1/clusterv1connect"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
 // peer is the connection to another node: its address, a limit on concurrent calls, and a circuit breaker. Its methods are
@@ -72,7 +72,7 @@ func (p *peer) open() bool {
 	return open
 }
 
-// call makes one call within attemptTimeout. Its error is a *rpc.Unavailable, or a *rpc.Overloaded if no slot became free.
+// call makes one call within attemptTimeout. Its error is a *shard.Unavailable, or a *shard.Overloaded if no slot became free.
 // The error is ambiguous only if the request may have been sent and no response rules out an effect. An error that the peer
 // returned is wrapped, so callers can inspect it.
 func (p *peer) call(ctx context.Context, do func(context.Context) error) error {
@@ -134,7 +134,7 @@ func (p *peer) callWithin(ctx context.Context, limit time.Duration, do func(ctx 
 	if err == nil {
 		return nil
 	}
-	return &callError{err: err, unavailable: rpc.Unavailable{
+	return &callError{err: err, unavailable: shard.Unavailable{
 		Reason:     fmt.Sprintf("call store %s at %s: %v", p.store, p.addr, err),
 		RetryAfter: retryAfter, Ambiguous: sent.Load() && !hadNoEffect(err),
 	}}
@@ -175,7 +175,7 @@ func call[Req, Res any](
 
 // breakerError returns the error for a call that the breaker rejects.
 func (p *peer) breakerError(wait time.Duration) error {
-	return &rpc.Unavailable{
+	return &shard.Unavailable{
 		Reason:     fmt.Sprintf("store %s at %s is not responding", p.store, p.addr),
 		RetryAfter: max(wait, minCoolDown/10),
 	}
@@ -187,12 +187,12 @@ func (p *peer) slotError(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		reason = fmt.Sprintf("%s: %v", reason, err)
 	}
-	return &rpc.Overloaded{Reason: reason, RetryAfter: retryAfter}
+	return &shard.Overloaded{Reason: reason, RetryAfter: retryAfter}
 }
 
-// callError is a *rpc.Unavailable that also wraps the error that the call returned.
+// callError is a *shard.Unavailable that also wraps the error that the call returned.
 type callError struct {
-	unavailable rpc.Unavailable
+	unavailable shard.Unavailable
 	err         error
 }
 

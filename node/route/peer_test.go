@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/rpc"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 )
 
 // fullPeer is a peer to which all calls that may be are under way.
@@ -30,7 +30,7 @@ func TestCallsThatWaitForAPlaceEndAsUnavailableWhenTheirPeerIsSuspect(t *testing
 		var calls sync.WaitGroup
 		for range 200 {
 			calls.Go(func() {
-				var unavailable *rpc.Unavailable
+				var unavailable *shard.Unavailable
 				if err := p.call(t.Context(), notCalled); !errors.As(err, &unavailable) || unavailable.Ambiguous {
 					t.Errorf("%v", err)
 				}
@@ -49,7 +49,7 @@ func TestACallThatFindsNoPlaceSaysWhoseTimeIsOver(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), patience)
 			began := time.Now()
 			err := p.call(ctx, notCalled)
-			var overloaded *rpc.Overloaded
+			var overloaded *shard.Overloaded
 			if !errors.As(err, &overloaded) || strings.Contains(overloaded.Reason, "deadline") != callersOwn {
 				t.Errorf("%v: %v", patience, err)
 			}

@@ -10,8 +10,9 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
-	"github.com/carillon-scheduler/carillon/rpc"
 
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -82,7 +83,7 @@ func (p *Poller) Interest() []string { return p.hints.interest(p.env.Now()) }
 // Poll returns between one and req.Max leases, or none when the wait is over. A retry of a claim returns the leases that are
 // live under it. If ctx ends first, Poll releases the leases that it has collected and returns an error. Errors are those of
 // rpc.Backend. The returned slice and its executions are shared and must not be modified.
-func (p *Poller) Poll(ctx context.Context, req rpc.PollRequest) ([]*storagev1.Execution, error) {
+func (p *Poller) Poll(ctx context.Context, req backend.PollRequest) ([]*storagev1.Execution, error) {
 	if p.cutOff() {
 		return nil, errCutOff
 	}
@@ -105,7 +106,7 @@ func (p *Poller) Poll(ctx context.Context, req rpc.PollRequest) ([]*storagev1.Ex
 }
 
 // errCutOff makes a worker try another node.
-var errCutOff = &rpc.Unavailable{Reason: "this node leads no shard and cannot reach any leader", RetryAfter: retryAfter}
+var errCutOff = &shard.Unavailable{Reason: "this node leads no shard and cannot reach any leader", RetryAfter: retryAfter}
 
 // cutOff reports whether this node can reach no leader and will not after the next election either, so that a worker that
 // stayed here would get no work. A node that reaches a majority will learn of the next leader, or can reach the current one
@@ -142,11 +143,11 @@ func pollError(err error) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, dispatch.ErrTooManyPolls):
-		return &rpc.Overloaded{Reason: err.Error(), RetryAfter: overloadRetryAfter}
+		return &shard.Overloaded{Reason: err.Error(), RetryAfter: overloadRetryAfter}
 	case errors.Is(err, dispatch.ErrClaimInUse):
-		return &rpc.Refused{Refusal: &fsm.Refusal{Code: fsm.AlreadyExists, Field: "claim_id", Message: err.Error()}}
+		return &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.AlreadyExists, Field: "claim_id", Message: err.Error()}}
 	case errors.Is(err, dispatch.ErrInvalidPoll):
-		return &rpc.Refused{Refusal: &fsm.Refusal{Code: fsm.InvalidArgument, Message: err.Error()}}
+		return &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.InvalidArgument, Message: err.Error()}}
 	}
 	return apiError(err, true)
 }
@@ -155,7 +156,7 @@ func pollError(err error) error {
 // breaker's probe of a suspected store.
 func (p *Poller) reachable(store string) (*peer, error) {
 	if p.router.Suspects(store) {
-		return nil, &rpc.Unavailable{Reason: fmt.Sprintf("store %s is unreachable", store), RetryAfter: retryAfter}
+		return nil, &shard.Unavailable{Reason: fmt.Sprintf("store %s is unreachable", store), RetryAfter: retryAfter}
 	}
 	return p.router.peer(store)
 }
@@ -164,7 +165,7 @@ func (p *Poller) reachable(store string) (*peer, error) {
 type pollCall struct {
 	p     *Poller
 	ctx   context.Context
-	req   *rpc.PollRequest
+	req   *backend.PollRequest
 	until time.Time
 	got   []*storagev1.Execution
 	// cursor selects the shard whose leader is polled first.
@@ -302,7 +303,7 @@ func (f *pollCall) ask(store string) error {
 	f.p.hints.empty(store, without(f.req.Queues, res.GetMore()))
 	if err != nil {
 		f.p.log.Debug("cannot poll a leader", slog.String("store", store), slog.Any("error", err))
-		var unavailable *rpc.Unavailable
+		var unavailable *shard.Unavailable
 		if errors.As(err, &unavailable) && unavailable.Ambiguous {
 			f.ambiguous = unavailable
 		}
@@ -331,7 +332,7 @@ func (f *pollCall) collect(leases []*storagev1.Execution) {
 }
 
 // errInDoubt is dispatch.ErrInDoubt as an error of rpc.Backend.
-var errInDoubt = &rpc.Unavailable{Reason: dispatch.ErrInDoubt.Error(), RetryAfter: retryAfter, Ambiguous: true}
+var errInDoubt = &shard.Unavailable{Reason: dispatch.ErrInDoubt.Error(), RetryAfter: retryAfter, Ambiguous: true}
 
 // askLocal polls the local dispatcher. Closing hurry ends the wait.
 func (f *pollCall) askLocal(lacks int, wait time.Duration, hurry <-chan struct{}) error {
@@ -450,7 +451,7 @@ func (p *Poller) askPeer(ctx context.Context, store string, req dispatch.PollReq
 		MaxBytes: uint32(req.MaxBytes), Continued: req.Continued, CanWait: req.CanWait, LeaseMs: req.LeaseMS, Relay: via != store,
 	}
 	res, err := call(ctx, peer, peer.client.Poll, msg)
-	var unavailable *rpc.Unavailable
+	var unavailable *shard.Unavailable
 	if errors.As(err, &unavailable) && unavailable.Ambiguous {
 		ambiguous := unavailable
 		if res, err = call(ctx, peer, peer.client.Poll, msg); err != nil {

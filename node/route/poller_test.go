@@ -17,17 +17,18 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/proto/codec"
-	"github.com/carillon-scheduler/carillon/rpc"
 
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-func poll(claim string, most int, wait time.Duration) rpc.PollRequest {
-	return rpc.PollRequest{ClaimID: claim, Worker: "w", Queues: []string{"q"}, Max: most, Wait: wait, FirstTry: true}
+func poll(claim string, most int, wait time.Duration) backend.PollRequest {
+	return backend.PollRequest{ClaimID: claim, Worker: "w", Queues: []string{"q"}, Max: most, Wait: wait, FirstTry: true}
 }
 
 func jobs(leases []*storagev1.Execution) (ids []string) {
@@ -126,7 +127,7 @@ func TestANodeThatIsCutOffKeepsNoPoll(t *testing.T) {
 		<-a.work.waits // it hears c
 		a.router.Suspect("c", true)
 		a.poller.Disturbed()
-		var unavailable *rpc.Unavailable
+		var unavailable *shard.Unavailable
 		if err := <-ended; !errors.As(err, &unavailable) || unavailable.Ambiguous || unavailable.RetryAfter <= 0 {
 			t.Errorf("the waiting poll ends with %v", err)
 		}
@@ -502,7 +503,7 @@ func TestAPollInDoubtIsNotAnsweredWithNothing(t *testing.T) {
 		}
 		drop(true)
 		got, err := a.poller.Poll(t.Context(), poll("c1", 5, 0))
-		var unavailable *rpc.Unavailable
+		var unavailable *shard.Unavailable
 		if !errors.As(err, &unavailable) || !unavailable.Ambiguous || len(got) != 0 {
 			t.Fatalf("%v, %v; must be in doubt", jobs(got), err)
 		}
@@ -554,7 +555,7 @@ func TestAStoppedDispatcherEndsPolls(t *testing.T) {
 
 func TestErrorsOfTheDispatcherAreTheAPIs(t *testing.T) {
 	for sent, want := range map[error]string{
-		dispatch.ErrTooManyPolls: "*rpc.Overloaded", dispatch.ErrClaimInUse: "*rpc.Refused", dispatch.ErrInvalidPoll: "*rpc.Refused",
+		dispatch.ErrTooManyPolls: "*shard.Overloaded", dispatch.ErrClaimInUse: "*shard.Refused", dispatch.ErrInvalidPoll: "*shard.Refused",
 	} {
 		if got := fmt.Sprintf("%T", pollError(sent)); got != want {
 			t.Errorf("%v became %s", sent, got)

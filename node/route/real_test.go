@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
-	"github.com/carillon-scheduler/carillon/rpc"
 	"github.com/carillon-scheduler/carillon/store"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -206,7 +206,7 @@ func TestTheByteLimitSpansLeaders(t *testing.T) {
 			}
 		}
 		for claim, delivered := 0, 0; delivered < each*len(leaders); claim++ {
-			req := rpc.PollRequest{ClaimID: fmt.Sprint("c", claim), Worker: "w", Queues: []string{"q"}, Max: 100, MaxBytes: maxBytes, Wait: time.Minute}
+			req := backend.PollRequest{ClaimID: fmt.Sprint("c", claim), Worker: "w", Queues: []string{"q"}, Max: 100, MaxBytes: maxBytes, Wait: time.Minute}
 			leases, err := leaders[0].poller.Poll(t.Context(), req)
 			if err != nil || len(leases) < 1 || len(leases) > 5 {
 				t.Fatalf("claim %d: %d leases, %v", claim, len(leases), err)

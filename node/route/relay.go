@@ -7,7 +7,7 @@ import (
 
 	"connectrpc.com/connect"
 
-	"github.com/carillon-scheduler/carillon/rpc"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -71,7 +71,7 @@ func (p *Poller) heldAt(ctx context.Context, store, via, claimID string) (*clust
 // relayError maps the error of a relayed call to a status code that preserves whether the leader may have granted leases.
 func relayError(err error) error {
 	var answer *connect.Error
-	var unavailable *rpc.Unavailable
+	var unavailable *shard.Unavailable
 	switch {
 	case errors.As(err, &unavailable) && unavailable.Ambiguous:
 		return connect.NewError(connect.CodeUnknown, err)

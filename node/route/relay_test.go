@@ -9,7 +9,7 @@ import (
 
 	"connectrpc.com/connect"
 
-	"github.com/carillon-scheduler/carillon/rpc"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 )
@@ -81,7 +81,7 @@ func TestARelayThatFails(t *testing.T) {
 		}
 		cut(other, b, false)
 		drop(true)
-		var unavailable *rpc.Unavailable
+		var unavailable *shard.Unavailable
 		if _, err := a.poller.Poll(t.Context(), poll("c2", 7, 0)); !errors.As(err, &unavailable) || !unavailable.Ambiguous {
 			t.Errorf("an answer lost between the leader and the third node: %v", err)
 		}

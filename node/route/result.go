@@ -4,14 +4,14 @@ import (
 	"errors"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/replica"
-	"github.com/carillon-scheduler/carillon/rpc"
 
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 )
 
 // encodeOutcome returns the wire form of a command's outcome. The errors are those of Local.Propose.
-func encodeOutcome(o *rpc.Outcome) *clusterv1.Outcome {
+func encodeOutcome(o *shard.Outcome) *clusterv1.Outcome {
 	if o.Err != nil {
 		return &clusterv1.Outcome{Failure: encodeFailure(o.Err)}
 	}
@@ -19,14 +19,14 @@ func encodeOutcome(o *rpc.Outcome) *clusterv1.Outcome {
 }
 
 // decodeOutcome is the inverse of encodeOutcome.
-func decodeOutcome(o *clusterv1.Outcome) rpc.Outcome {
+func decodeOutcome(o *clusterv1.Outcome) shard.Outcome {
 	switch {
 	case o.GetFailure() != nil:
-		return rpc.Outcome{Err: decodeFailure(o.Failure)}
+		return shard.Outcome{Err: decodeFailure(o.Failure)}
 	case o.GetResult() != nil:
-		return rpc.Outcome{Result: decodeResult(o.Result)}
+		return shard.Outcome{Result: decodeResult(o.Result)}
 	}
-	return rpc.Outcome{Err: errors.New("decode outcome: it has neither a result nor a failure")}
+	return shard.Outcome{Err: errors.New("decode outcome: it has neither a result nor a failure")}
 }
 
 // encodeResult returns the wire form of r, which shares memory with r.

@@ -11,17 +11,17 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/proto/codec"
-	"github.com/carillon-scheduler/carillon/rpc"
 
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // carried is what arrives of an outcome.
-func carried(t interface{ Fatal(...any) }, o rpc.Outcome) rpc.Outcome {
+func carried(t interface{ Fatal(...any) }, o shard.Outcome) shard.Outcome {
 	data, err := codec.Proto{}.Marshal(&clusterv1.ProposeResponse{Outcomes: []*clusterv1.Outcome{encodeOutcome(&o)}})
 	if err != nil {
 		t.Fatal(err)
@@ -121,7 +121,7 @@ func fill(t *testing.T, v reflect.Value) {
 func TestEveryFieldOfAResultTravels(t *testing.T) {
 	var full fsm.Result
 	fill(t, reflect.ValueOf(&full).Elem())
-	got := carried(t, rpc.Outcome{Result: full})
+	got := carried(t, shard.Outcome{Result: full})
 	if got.Err != nil {
 		t.Fatal(got.Err)
 	}
@@ -160,7 +160,7 @@ func TestAnyResultTravels(t *testing.T) {
 		for range rapid.IntRange(0, 3).Draw(t, "leases") {
 			result.Leases = append(result.Leases, &storagev1.Execution{JobId: rapid.String().Draw(t, "job"), Fencing: rapid.Uint64().Draw(t, "fencing")})
 		}
-		got := carried(t, rpc.Outcome{Result: result})
+		got := carried(t, shard.Outcome{Result: result})
 		if got.Err != nil {
 			t.Fatal(got.Err)
 		}
@@ -193,16 +193,16 @@ func TestErrorsTravel(t *testing.T) {
 	for _, err := range []error{
 		replica.ErrAmbiguous, replica.ErrOverloaded, replica.ErrTooLarge, replica.ErrNoReplica, replica.ErrStopped,
 	} {
-		if got := carried(t, rpc.Outcome{Err: fmt.Errorf("propose: %w", err)}); !errors.Is(got.Err, err) {
+		if got := carried(t, shard.Outcome{Err: fmt.Errorf("propose: %w", err)}); !errors.Is(got.Err, err) {
 			t.Errorf("%v became %v", err, got.Err)
 		}
 	}
 	want := replica.NotLeaderError{Shard: 3, Term: 1 << 40, Store: "s2"}
 	var got *replica.NotLeaderError
-	if out := carried(t, rpc.Outcome{Err: &want}); !errors.As(out.Err, &got) || *got != want {
+	if out := carried(t, shard.Outcome{Err: &want}); !errors.As(out.Err, &got) || *got != want {
 		t.Errorf("%v became %v", &want, out.Err)
 	}
-	if out := carried(t, rpc.Outcome{Err: errors.New("disk on fire")}); out.Err == nil || out.Err.Error() != "disk on fire" {
+	if out := carried(t, shard.Outcome{Err: errors.New("disk on fire")}); out.Err == nil || out.Err.Error() != "disk on fire" {
 		t.Errorf("an error without a kind became %v", out.Err)
 	}
 	if out := decodeOutcome(new(clusterv1.Outcome)); out.Err == nil {
@@ -212,8 +212,8 @@ func TestErrorsTravel(t *testing.T) {
 
 // FuzzOutcome: whatever comes is decoded or refused, and what was decoded once is the same when it is carried again.
 func FuzzOutcome(f *testing.F) {
-	full := rpc.Outcome{Result: fsm.Result{Refusal: &fsm.Refusal{Code: fsm.Moved, Fields: []string{"a"}}, Items: make([]fsm.Item, 2)}}
-	for _, o := range []rpc.Outcome{full, {Err: &replica.NotLeaderError{Shard: 1, Store: "s"}}, {Err: replica.ErrAmbiguous}} {
+	full := shard.Outcome{Result: fsm.Result{Refusal: &fsm.Refusal{Code: fsm.Moved, Fields: []string{"a"}}, Items: make([]fsm.Item, 2)}}
+	for _, o := range []shard.Outcome{full, {Err: &replica.NotLeaderError{Shard: 1, Store: "s"}}, {Err: replica.ErrAmbiguous}} {
 		data, err := codec.Proto{}.Marshal(encodeOutcome(&o))
 		if err != nil {
 			f.Fatal(err)

@@ -12,8 +12,8 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/replica"
-	"github.com/carillon-scheduler/carillon/rpc"
 	"github.com/carillon-scheduler/carillon/store"
 
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
@@ -43,10 +43,10 @@ func New(cfg Config) *Router {
 
 // Do is DoAll for one command. If ctx ends while the outcome is unknown, the error wraps ctx's error and the command may
 // still take effect.
-func (r *Router) Do(ctx context.Context, shard uint32, cmd *storagev1.Command) (fsm.Result, error) {
-	out := r.DoAll(ctx, []rpc.ShardCommand{{Shard: shard, Command: cmd}})[0]
-	if unavailable, ok := errors.AsType[*rpc.Unavailable](out.Err); ok && unavailable.Ambiguous && ctx.Err() != nil {
-		return fsm.Result{}, fmt.Errorf("wait for shard %d: %w", shard, ctx.Err())
+func (r *Router) Do(ctx context.Context, shardID uint32, cmd *storagev1.Command) (fsm.Result, error) {
+	out := r.DoAll(ctx, []shard.Command{{Shard: shardID, Command: cmd}})[0]
+	if unavailable, ok := errors.AsType[*shard.Unavailable](out.Err); ok && unavailable.Ambiguous && ctx.Err() != nil {
+		return fsm.Result{}, fmt.Errorf("wait for shard %d: %w", shardID, ctx.Err())
 	}
 	return out.Result, out.Err
 }
@@ -55,23 +55,23 @@ func (r *Router) Do(ctx context.Context, shard uint32, cmd *storagev1.Command) (
 // per node. It returns the outcomes in the order of the commands, with the errors of rpc.Backend. A command that had no
 // effect because it reached the wrong node is redirected at most twice. A command whose outcome is unknown is never sent
 // again.
-func (r *Router) DoAll(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome {
+func (r *Router) DoAll(ctx context.Context, cmds []shard.Command) []shard.Outcome {
 	return r.doAll(ctx, cmds, false)
 }
 
 // Piggyback is DoAll for commands that may wait for their leaders' next tick, to share its commit.
-func (r *Router) Piggyback(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome {
+func (r *Router) Piggyback(ctx context.Context, cmds []shard.Command) []shard.Outcome {
 	return r.doAll(ctx, cmds, true)
 }
 
-func (r *Router) doAll(ctx context.Context, cmds []rpc.ShardCommand, canWait bool) []rpc.Outcome {
+func (r *Router) doAll(ctx context.Context, cmds []shard.Command, canWait bool) []shard.Outcome {
 	if len(cmds) == 0 {
-		return []rpc.Outcome{}
+		return []shard.Outcome{}
 	}
-	if !slices.ContainsFunc(cmds, func(c rpc.ShardCommand) bool { return r.leader(c.Shard) != r.cfg.Self }) {
+	if !slices.ContainsFunc(cmds, func(c shard.Command) bool { return r.leader(c.Shard) != r.cfg.Self }) {
 		return r.doLocal(ctx, cmds, canWait)
 	}
-	b := &batch{r: r, cmds: cmds, canWait: canWait, outcomes: make([]rpc.Outcome, len(cmds))}
+	b := &batch{r: r, cmds: cmds, canWait: canWait, outcomes: make([]shard.Outcome, len(cmds))}
 	var groups []group
 	for i := range cmds {
 		groups = addToGroup(groups, r.leader(cmds[i].Shard), i)
@@ -81,7 +81,7 @@ func (r *Router) doAll(ctx context.Context, cmds []rpc.ShardCommand, canWait boo
 }
 
 // doLocal is DoAll for commands that all go to this node first. It allocates nothing unless a command is redirected.
-func (r *Router) doLocal(ctx context.Context, cmds []rpc.ShardCommand, canWait bool) []rpc.Outcome {
+func (r *Router) doLocal(ctx context.Context, cmds []shard.Command, canWait bool) []shard.Outcome {
 	b := batch{r: r, cmds: cmds, outcomes: proposeLocally(ctx, r.cfg.Local, cmds, canWait)}
 	var redirected []group
 	for i := range b.outcomes {
@@ -216,7 +216,7 @@ func (r *Router) peer(store string) (*peer, error) {
 		delete(r.peers, store)
 	}
 	if !ok {
-		return nil, &rpc.Unavailable{Reason: fmt.Sprintf("the address of store %s is not known", store), RetryAfter: retryAfter}
+		return nil, &shard.Unavailable{Reason: fmt.Sprintf("the address of store %s is not known", store), RetryAfter: retryAfter}
 	}
 	p = newPeer(store, addr, r.cfg.Env, &r.counters)
 	r.peers[store] = p
@@ -227,9 +227,9 @@ func (r *Router) peer(store string) (*peer, error) {
 // outcome.
 type batch struct {
 	r        *Router
-	cmds     []rpc.ShardCommand
+	cmds     []shard.Command
 	canWait  bool
-	outcomes []rpc.Outcome
+	outcomes []shard.Outcome
 }
 
 // group is the commands of a batch, by index, that go to one store.
@@ -286,7 +286,7 @@ func (b *batch) pieces(store string, at []int) func(yield func([]int) bool) {
 func (b *batch) sendTo(ctx context.Context, store string, at []int, attempt int) {
 	cmds := b.cmds
 	if len(at) < len(cmds) {
-		cmds = make([]rpc.ShardCommand, len(at))
+		cmds = make([]shard.Command, len(at))
 		for k, i := range at {
 			cmds[k] = b.cmds[i]
 		}
@@ -302,7 +302,7 @@ func (b *batch) sendTo(ctx context.Context, store string, at []int, attempt int)
 }
 
 // record stores the outcome of command i at store, or adds the command to redirected if it should be sent elsewhere.
-func (b *batch) record(ctx context.Context, store string, i int, out *rpc.Outcome, attempt int, redirected []group) []group {
+func (b *batch) record(ctx context.Context, store string, i int, out *shard.Outcome, attempt int, redirected []group) []group {
 	if attempt < maxAttempts {
 		if next := b.r.redirect(store, b.cmds[i].Shard, out); next != "" && ctx.Err() == nil {
 			b.r.counters.commandsAgain.Add(1)
@@ -314,17 +314,17 @@ func (b *batch) record(ctx context.Context, store string, i int, out *rpc.Outcom
 }
 
 // propose makes one attempt at one store, which may be this one.
-func (r *Router) propose(ctx context.Context, store string, cmds []rpc.ShardCommand, canWait bool) []rpc.Outcome {
+func (r *Router) propose(ctx context.Context, store string, cmds []shard.Command, canWait bool) []shard.Outcome {
 	if store == r.cfg.Self {
 		return proposeLocally(ctx, r.cfg.Local, cmds, canWait)
 	}
-	return traced(ctx, "forward", trace.SpanKindClient, cmds, func(ctx context.Context) []rpc.Outcome {
+	return traced(ctx, "forward", trace.SpanKindClient, cmds, func(ctx context.Context) []shard.Outcome {
 		return r.forward(ctx, store, cmds, canWait)
 	})
 }
 
 // forward makes one attempt at another node.
-func (r *Router) forward(ctx context.Context, store string, cmds []rpc.ShardCommand, canWait bool) []rpc.Outcome {
+func (r *Router) forward(ctx context.Context, store string, cmds []shard.Command, canWait bool) []shard.Outcome {
 	p, err := r.peer(store)
 	if err != nil {
 		return all(len(cmds), err)
@@ -341,7 +341,7 @@ func (r *Router) forward(ctx context.Context, store string, cmds []rpc.ShardComm
 	case len(res.Outcomes) != len(cmds):
 		return all(len(cmds), fmt.Errorf("call store %s: %d outcomes for %d commands", store, len(res.Outcomes), len(cmds)))
 	}
-	outcomes := make([]rpc.Outcome, len(cmds))
+	outcomes := make([]shard.Outcome, len(cmds))
 	for i, o := range res.Outcomes {
 		outcomes[i] = decodeOutcome(o)
 	}
@@ -349,16 +349,16 @@ func (r *Router) forward(ctx context.Context, store string, cmds []rpc.ShardComm
 }
 
 // all returns n outcomes with the same error.
-func all(n int, err error) []rpc.Outcome { return slices.Repeat([]rpc.Outcome{{Err: err}}, n) }
+func all(n int, err error) []shard.Outcome { return slices.Repeat([]shard.Outcome{{Err: err}}, n) }
 
 // redirect returns the store to try after a command had no effect at store. It returns "" if there is no better store, or if
 // the command may have had an effect.
-func (r *Router) redirect(store string, shard uint32, out *rpc.Outcome) string {
+func (r *Router) redirect(store string, shardID uint32, out *shard.Outcome) string {
 	if out.Err == nil && (out.Result.Refusal == nil || out.Result.Refusal.Code != fsm.StaleTerm) {
 		return ""
 	}
 	var notLeader *replica.NotLeaderError
-	var unavailable *rpc.Unavailable
+	var unavailable *shard.Unavailable
 	hint := ""
 	switch {
 	case out.Err == nil, errors.Is(out.Err, replica.ErrNoReplica), errors.Is(out.Err, replica.ErrStopped):
@@ -369,7 +369,7 @@ func (r *Router) redirect(store string, shard uint32, out *rpc.Outcome) string {
 		return ""
 	}
 	if hint == "" {
-		hint = r.cfg.Leader(shard)
+		hint = r.cfg.Leader(shardID)
 	}
 	if hint == store {
 		return ""
@@ -378,12 +378,12 @@ func (r *Router) redirect(store string, shard uint32, out *rpc.Outcome) string {
 }
 
 // apiOutcome maps the outcome of a command at store to the errors of rpc.Backend.
-func (r *Router) apiOutcome(store string, out rpc.Outcome) rpc.Outcome {
+func (r *Router) apiOutcome(store string, out shard.Outcome) shard.Outcome {
 	switch {
 	case out.Err != nil:
 		out.Err = apiError(out.Err, store == r.cfg.Self)
 	case out.Result.Refusal != nil && out.Result.Refusal.Code == fsm.StaleTerm:
-		return rpc.Outcome{Err: &rpc.Unavailable{Reason: "the shard's leader has changed", RetryAfter: retryAfter}}
+		return shard.Outcome{Err: &shard.Unavailable{Reason: "the shard's leader has changed", RetryAfter: retryAfter}}
 	}
 	return out
 }
@@ -395,21 +395,21 @@ func APIError(err error) error { return apiError(err, true) }
 // the replica is on this node.
 func apiError(err error, here bool) error {
 	var notLeader *replica.NotLeaderError
-	var unavailable *rpc.Unavailable
+	var unavailable *shard.Unavailable
 	switch {
 	case errors.As(err, &unavailable):
 		return unavailable // Drop the wrapped transport error.
 	case errors.As(err, &notLeader), errors.Is(err, replica.ErrNoReplica), errors.Is(err, store.ErrReplaced),
 		errors.Is(err, replica.ErrStopped) && !here:
-		return &rpc.Unavailable{Reason: err.Error(), RetryAfter: retryAfter}
+		return &shard.Unavailable{Reason: err.Error(), RetryAfter: retryAfter}
 	case errors.Is(err, replica.ErrAmbiguous):
-		return &rpc.Unavailable{Reason: err.Error(), RetryAfter: retryAfter, Ambiguous: true}
+		return &shard.Unavailable{Reason: err.Error(), RetryAfter: retryAfter, Ambiguous: true}
 	case errors.Is(err, replica.ErrOverloaded):
-		return &rpc.Overloaded{Reason: err.Error(), RetryAfter: overloadRetryAfter}
+		return &shard.Overloaded{Reason: err.Error(), RetryAfter: overloadRetryAfter}
 	case errors.Is(err, replica.ErrStopped):
-		return &rpc.Unavailable{Reason: "the node is stopping", RetryAfter: stoppedRetryAfter}
+		return &shard.Unavailable{Reason: "the node is stopping", RetryAfter: stoppedRetryAfter}
 	case errors.Is(err, replica.ErrTooLarge):
-		return &rpc.Refused{Refusal: &fsm.Refusal{Code: fsm.InvalidArgument, Message: err.Error()}}
+		return &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.InvalidArgument, Message: err.Error()}}
 	}
 	return err
 }

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/replica"
-	"github.com/carillon-scheduler/carillon/rpc"
 
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -21,7 +21,7 @@ import (
 // unavailable checks that err says so.
 func unavailable(t *testing.T, err error, ambiguous bool) {
 	t.Helper()
-	var u *rpc.Unavailable
+	var u *shard.Unavailable
 	if !errors.As(err, &u) || u.Ambiguous != ambiguous || u.RetryAfter <= 0 {
 		t.Fatalf("got %#v (%v), want unavailable with ambiguous=%v and a hint", err, err, ambiguous)
 	}
@@ -88,16 +88,16 @@ func TestAStaleTermIsTriedAtTheNewLeader(t *testing.T) {
 		c := newCluster(t, "a", "b", "c")
 		c.lead(1, "c")
 		c.believe(1, "b")
-		c.nodes["b"].propose = func(context.Context, []rpc.ShardCommand) []rpc.Outcome {
+		c.nodes["b"].propose = func(context.Context, []shard.Command) []shard.Outcome {
 			c.believe(1, "c")
-			return []rpc.Outcome{{Result: fsm.Result{Refusal: &fsm.Refusal{Code: fsm.StaleTerm}}}}
+			return []shard.Outcome{{Result: fsm.Result{Refusal: &fsm.Refusal{Code: fsm.StaleTerm}}}}
 		}
 		if res, err := c.nodes["a"].router.Do(t.Context(), 1, commands(1, 1)[0].Command); err != nil || res.ExecutionID != "c/1-0" {
 			t.Fatalf("%+v, %v", res, err)
 		}
 		c.believe(1, "b")
-		c.nodes["b"].propose = func(context.Context, []rpc.ShardCommand) []rpc.Outcome {
-			return []rpc.Outcome{{Result: fsm.Result{Refusal: &fsm.Refusal{Code: fsm.StaleTerm}}}}
+		c.nodes["b"].propose = func(context.Context, []shard.Command) []shard.Outcome {
+			return []shard.Outcome{{Result: fsm.Result{Refusal: &fsm.Refusal{Code: fsm.StaleTerm}}}}
 		}
 		_, err := c.nodes["a"].router.Do(t.Context(), 1, commands(1, 1)[0].Command)
 		unavailable(t, err, false)
@@ -109,8 +109,8 @@ func TestAnUnknownOutcomeIsNotRepeated(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, "a", "b")
 			c.lead(1, "b")
-			c.nodes["b"].propose = func(context.Context, []rpc.ShardCommand) []rpc.Outcome {
-				return []rpc.Outcome{{Err: replica.ErrAmbiguous}}
+			c.nodes["b"].propose = func(context.Context, []shard.Command) []shard.Outcome {
+				return []shard.Outcome{{Err: replica.ErrAmbiguous}}
 			}
 			_, err := c.nodes["a"].router.Do(t.Context(), 1, commands(1, 1)[0].Command)
 			unavailable(t, err, true)
@@ -124,9 +124,9 @@ func TestAnUnknownOutcomeIsNotRepeated(t *testing.T) {
 			c := newCluster(t, "a", "b")
 			c.lead(1, "b")
 			c.nodes["b"].dropAnswers = true
-			c.nodes["b"].propose = func(context.Context, []rpc.ShardCommand) []rpc.Outcome {
+			c.nodes["b"].propose = func(context.Context, []shard.Command) []shard.Outcome {
 				c.believe(1, "a") // the leader changes: a second attempt would go there
-				return []rpc.Outcome{{}}
+				return []shard.Outcome{{}}
 			}
 			_, err := c.nodes["a"].router.Do(t.Context(), 1, commands(1, 1)[0].Command)
 			unavailable(t, err, true)
@@ -196,10 +196,10 @@ func TestErrorsInTheAPIsTerms(t *testing.T) {
 				caller = at.router
 			}
 			for sent, want := range map[error]error{
-				replica.ErrOverloaded: &rpc.Overloaded{}, replica.ErrTooLarge: &rpc.Refused{}, replica.ErrStopped: &rpc.Unavailable{},
-				replica.ErrNoReplica: &rpc.Unavailable{},
+				replica.ErrOverloaded: &shard.Overloaded{}, replica.ErrTooLarge: &shard.Refused{}, replica.ErrStopped: &shard.Unavailable{},
+				replica.ErrNoReplica: &shard.Unavailable{},
 			} {
-				at.propose = func(context.Context, []rpc.ShardCommand) []rpc.Outcome { return []rpc.Outcome{{Err: sent}} }
+				at.propose = func(context.Context, []shard.Command) []shard.Outcome { return []shard.Outcome{{Err: sent}} }
 				_, err := caller.Do(t.Context(), 1, commands(1, 1)[0].Command)
 				if fmt.Sprintf("%T", err) != fmt.Sprintf("%T", want) {
 					t.Errorf("%v (here: %v) became %T %v", sent, here, err, err)
@@ -214,9 +214,9 @@ func TestAShardThatStandsStillDoesNotHideTheOthers(t *testing.T) {
 		c := newCluster(t, "a", "b")
 		c.lead(1, "b")
 		c.lead(2, "b")
-		c.nodes["b"].propose = func(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome {
+		c.nodes["b"].propose = func(ctx context.Context, cmds []shard.Command) []shard.Outcome {
 			<-ctx.Done()
-			return []rpc.Outcome{{Result: fsm.Result{ExecutionID: "done"}}, {Err: replica.ErrAmbiguous}}
+			return []shard.Outcome{{Result: fsm.Result{ExecutionID: "done"}}, {Err: replica.ErrAmbiguous}}
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 400*time.Millisecond)
 		defer cancel()
@@ -236,9 +236,9 @@ func TestADeadlineEndsACall(t *testing.T) {
 		c := newCluster(t, "a", "b")
 		c.lead(1, "b")
 		release := make(chan struct{})
-		c.nodes["b"].propose = func(context.Context, []rpc.ShardCommand) []rpc.Outcome {
+		c.nodes["b"].propose = func(context.Context, []shard.Command) []shard.Outcome {
 			<-release
-			return []rpc.Outcome{{}}
+			return []shard.Outcome{{}}
 		}
 		defer close(release)
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
@@ -284,10 +284,10 @@ func TestSuspicionEndsCallsUnderWay(t *testing.T) {
 		c := newCluster(t, "a", "b")
 		c.lead(1, "b")
 		called, release := make(chan struct{}), make(chan struct{})
-		c.nodes["b"].propose = func(context.Context, []rpc.ShardCommand) []rpc.Outcome {
+		c.nodes["b"].propose = func(context.Context, []shard.Command) []shard.Outcome {
 			close(called)
 			<-release
-			return []rpc.Outcome{{}}
+			return []shard.Outcome{{}}
 		}
 		defer close(release)
 		router := c.nodes["a"].router

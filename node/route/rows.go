@@ -13,9 +13,9 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/staleness"
 	"github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1/clusterv1connect"
-	"github.com/carillon-scheduler/carillon/rpc"
 
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 )
@@ -23,8 +23,8 @@ import (
 // View calls fn once with a consistent snapshot of a shard, read from the first of stores that responds. Unless stale is
 // set, the snapshot includes every write acknowledged before the call. Each read must complete within 2 s, and the whole
 // call within 2 minutes. Errors are those of rpc.Backend, or the one that fn returns.
-func (r *Router) View(ctx context.Context, shard uint32, stale bool, stores []string, fn func(fsm.Reader) error) error {
-	var err error = &rpc.Unavailable{Reason: fmt.Sprintf("no store with a replica of shard %d is known", shard), RetryAfter: retryAfter}
+func (r *Router) View(ctx context.Context, shardID uint32, stale bool, stores []string, fn func(fsm.Reader) error) error {
+	var err error = &shard.Unavailable{Reason: fmt.Sprintf("no store with a replica of shard %d is known", shardID), RetryAfter: retryAfter}
 	callerErr := ctx.Err
 	for _, store := range stores {
 		var p *peer
@@ -38,7 +38,7 @@ func (r *Router) View(ctx context.Context, shard uint32, stale bool, stores []st
 			defer cancel()
 			watchdog := time.AfterFunc(attemptTimeout, cancel)
 			defer watchdog.Stop()
-			rows, err := openRows(ctx, p.client, watchdog, &clusterv1.RowsOpen{Store: store, From: r.cfg.Self, Shard: shard, Stale: stale})
+			rows, err := openRows(ctx, p.client, watchdog, &clusterv1.RowsOpen{Store: store, From: r.cfg.Self, Shard: shardID, Stale: stale})
 			if err != nil {
 				return err
 			}
@@ -58,9 +58,9 @@ func (r *Router) View(ctx context.Context, shard uint32, stale bool, stores []st
 			break
 		}
 	}
-	var unavailable *rpc.Unavailable
+	var unavailable *shard.Unavailable
 	if errors.As(err, &unavailable) {
-		return &rpc.Unavailable{Reason: unavailable.Reason, RetryAfter: unavailable.RetryAfter} // a read is never ambiguous
+		return &shard.Unavailable{Reason: unavailable.Reason, RetryAfter: unavailable.RetryAfter} // a read is never ambiguous
 	}
 	return err
 }

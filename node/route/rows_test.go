@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/rpc"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/store"
 
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
@@ -217,7 +217,7 @@ func TestRowsThatCannotBeRead(t *testing.T) {
 		<-s.viewed
 		called := false
 		err := router.View(t.Context(), 9, false, []string{"s"}, func(fsm.Reader) error { called = true; return nil })
-		var unavailable *rpc.Unavailable
+		var unavailable *shard.Unavailable
 		if !errors.As(err, &unavailable) || unavailable.Ambiguous || !strings.Contains(err.Error(), "no replica of shard 9") || called {
 			t.Errorf("%v", err)
 		}

@@ -8,14 +8,14 @@ import (
 	"go.opentelemetry.io/otel/codes"
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/spans"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
 // traced calls propose, within a child span if the call that the commands belong to is being traced.
 func traced(
-	ctx context.Context, name string, kind trace.SpanKind, cmds []rpc.ShardCommand, propose func(context.Context) []rpc.Outcome,
-) []rpc.Outcome {
+	ctx context.Context, name string, kind trace.SpanKind, cmds []shard.Command, propose func(context.Context) []shard.Outcome,
+) []shard.Outcome {
 	if !spans.Recording(ctx) {
 		return propose(ctx)
 	}

@@ -11,11 +11,11 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
 const (
@@ -37,7 +37,7 @@ type SettingsLister interface {
 // reports only what a change in progress cannot explain. It is safe for concurrent use.
 type CrossChecker struct {
 	Plane  SettingsLister
-	Viewer rpc.Viewer
+	Viewer shard.Viewer
 	Slots  *hosted.SlotMap
 }
 

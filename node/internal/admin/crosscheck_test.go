@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
-	"github.com/carillon-scheduler/carillon/rpc"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -66,16 +66,16 @@ func (c *twoShards) permit(shard uint32, p *storagev1.Permits) {
 }
 
 // want checks shard 1 and expects a result, and a problem that contains text.
-func (c *twoShards) want(result rpc.VerifyResult, text string) {
+func (c *twoShards) want(result backend.VerifyResult, text string) {
 	c.t.Helper()
 	slots := &hosted.SlotMap{IDs: []uint32{1, 2}}
 	for slot := range slots.Slots {
 		slots.Slots[slot] = 1
 	}
-	report := rpc.ShardVerification{Shard: 1, Result: rpc.VerifyOK}
+	report := backend.ShardVerification{Shard: 1, Result: backend.VerifyOK}
 	vf := &Verifier{Cross: &CrossChecker{Plane: c.plane.Plane(), Viewer: c, Slots: slots}}
 	vf.checkAcrossShards(c.t.Context(), &report)
-	if report.Result != result || !strings.Contains(fmt.Sprint(report.Problems), text) || (result == rpc.VerifyWrong) != (len(report.ClusterViolations) == 1) {
+	if report.Result != result || !strings.Contains(fmt.Sprint(report.Problems), text) || (result == backend.VerifyWrong) != (len(report.ClusterViolations) == 1) {
 		c.t.Errorf("got %+v, want result %d and %q", report, result, text)
 	}
 }
@@ -84,17 +84,17 @@ func TestSettingsThatStayDifferentAreReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTwoShards(t)
 		c.set(1, fsm.QueueKey("q"), &storagev1.QueueSettings{Name: "q", Version: 1, Paused: true})
-		c.want(rpc.VerifyWrong, `the control plane lacks the settings of queue "q"`)
+		c.want(backend.VerifyWrong, `the control plane lacks the settings of queue "q"`)
 		q := c.putQueue(&storagev1.QueueSettings{})
-		c.want(rpc.VerifyWrong, `version 1 of queue "q" differs`)
+		c.want(backend.VerifyWrong, `version 1 of queue "q" differs`)
 		q = c.putQueue(q)
-		c.want(rpc.VerifyWrong, "the shard has version 1 of queue \"q\", but the control plane has version 2")
+		c.want(backend.VerifyWrong, "the shard has version 1 of queue \"q\", but the control plane has version 2")
 		c.putQueue(q, 1)
-		c.want(rpc.VerifyOK, "")
+		c.want(backend.VerifyOK, "")
 
 		c = newTwoShards(t)
 		c.putQueue(&storagev1.QueueSettings{}, 2)
-		c.want(rpc.VerifyWrong, `the shard lacks the settings of queue "q"`)
+		c.want(backend.VerifyWrong, `the shard lacks the settings of queue "q"`)
 	})
 }
 
@@ -107,15 +107,15 @@ func TestSettingsInFlightAndEndedPausesAreAccepted(t *testing.T) {
 				c.set(shard, fsm.QueueKey("q"), q)
 			}
 		}
-		c.want(rpc.VerifyOK, "")
+		c.want(backend.VerifyOK, "")
 		c.beforeView = func(shard uint32) { // the shard is always one change behind
 			c.set(shard, fsm.QueueKey("q"), q)
 			q = c.putQueue(q)
 		}
-		c.want(rpc.VerifyOK, "")
+		c.want(backend.VerifyOK, "")
 		c.beforeView, q.Pause.Over = nil, true
 		c.set(1, fsm.QueueKey("q"), q)
-		c.want(rpc.VerifyOK, "")
+		c.want(backend.VerifyOK, "")
 	})
 }
 
@@ -125,13 +125,13 @@ func TestPermitsMustNotExceedTheirLimit(t *testing.T) {
 		c.putQueue(&storagev1.QueueSettings{Limits: &storagev1.Limits{Era: 5, Concurrency: 10, Rate: rate}}, 1, 2)
 		c.permit(1, &storagev1.Permits{Era: 5, Version: 1, Concurrency: 6, Parts: 1})
 		c.permit(2, &storagev1.Permits{Era: 5, Version: 2, Concurrency: 4})
-		c.want(rpc.VerifyOK, "")
+		c.want(backend.VerifyOK, "")
 		c.permit(2, &storagev1.Permits{Era: 5, Version: 2, Concurrency: 5})
-		c.want(rpc.VerifyWrong, `the shards hold 11 permits of queue "q", whose concurrency limit is 10`)
+		c.want(backend.VerifyWrong, `the shards hold 11 permits of queue "q", whose concurrency limit is 10`)
 		c.permit(2, &storagev1.Permits{Era: 5, Version: 2, Parts: 1})
-		c.want(rpc.VerifyWrong, "the shards hold 2 shares of the rate limit")
+		c.want(backend.VerifyWrong, "the shards hold 2 shares of the rate limit")
 		c.permit(2, &storagev1.Permits{Era: 4, Version: 2, Concurrency: 10})
-		c.want(rpc.VerifyOK, "")
+		c.want(backend.VerifyOK, "")
 
 		version := uint64(2)
 		c.beforeView = func(shard uint32) { // the permits always move to the shard that is read next
@@ -139,7 +139,7 @@ func TestPermitsMustNotExceedTheirLimit(t *testing.T) {
 			c.permit(3-shard, &storagev1.Permits{Era: 5, Version: version})
 			c.permit(shard, &storagev1.Permits{Era: 5, Version: version + 1, Concurrency: 10})
 		}
-		c.want(rpc.VerifyOK, "")
+		c.want(backend.VerifyOK, "")
 	})
 }
 
@@ -147,9 +147,9 @@ func TestUnreadableSettingsLeaveAVerificationIncomplete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTwoShards(t)
 		c.plane.SetUnavailable(true)
-		c.want(rpc.VerifyIncomplete, "read the control plane's settings")
+		c.want(backend.VerifyIncomplete, "read the control plane's settings")
 		c.beforeView = func(shard uint32) { c.set(shard, fsm.QueueKey("q"), undecodable{}) }
-		c.want(rpc.VerifyIncomplete, "read shard 1: corrupt row")
+		c.want(backend.VerifyIncomplete, "read shard 1: corrupt row")
 	})
 }
 

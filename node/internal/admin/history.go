@@ -15,11 +15,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
 const (
@@ -88,7 +88,7 @@ func NewHistory(cfg HistoryConfig) *History {
 }
 
 // outcomeOf summarizes a verification that has just ended.
-func outcomeOf(report *rpc.ShardVerification, took time.Duration) *outcome {
+func outcomeOf(report *backend.ShardVerification, took time.Duration) *outcome {
 	o, missing := &outcome{ended: time.Now(), took: took}, 0
 	for _, r := range report.Replicas {
 		if o.rows = max(o.rows, r.Rows); !r.Done {
@@ -96,10 +96,10 @@ func outcomeOf(report *rpc.ShardVerification, took time.Duration) *outcome {
 		}
 	}
 	// The problems begin with one for each missing replica.
-	if report.Result == rpc.VerifyIncomplete || missing > 0 {
+	if report.Result == backend.VerifyIncomplete || missing > 0 {
 		o.incomplete = recordedText(report.Problems[0])
 	}
-	if report.Result == rpc.VerifyWrong {
+	if report.Result == backend.VerifyWrong {
 		o.problem = recordedText(report.Problems[missing])
 	}
 	return o

@@ -9,9 +9,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
 // startHistory runs the history of a node that has replicas of shards 1 and 2, leads some of them, and verifies hourly.
@@ -39,16 +39,16 @@ func wantAlarms(t *testing.T, h *History, want ...string) {
 }
 
 // verdict returns the outcome of a verification with these replicas.
-func verdict(replicas ...rpc.ReplicaVerification) *outcome {
-	report := rpc.ShardVerification{Replicas: replicas}
+func verdict(replicas ...backend.ReplicaVerification) *outcome {
+	report := backend.ShardVerification{Replicas: replicas}
 	judge(&report)
 	return outcomeOf(&report, time.Second)
 }
 
 var (
-	soundReplica   = rpc.ReplicaVerification{Node: "n1", Done: true, Rows: 5}
-	damagedReplica = rpc.ReplicaVerification{Node: "n2", Done: true, Rows: 5, ViolationCount: 1}
-	missingReplica = rpc.ReplicaVerification{Node: "n3", Reason: "unreachable"}
+	soundReplica   = backend.ReplicaVerification{Node: "n1", Done: true, Rows: 5}
+	damagedReplica = backend.ReplicaVerification{Node: "n2", Done: true, Rows: 5, ViolationCount: 1}
+	missingReplica = backend.ReplicaVerification{Node: "n3", Reason: "unreachable"}
 )
 
 func TestVerdictsSurviveRestartsAndReachEveryNode(t *testing.T) {
@@ -110,10 +110,10 @@ func TestShardIsOverdueAfterThreeIntervalsDespiteRestarts(t *testing.T) {
 }
 
 func TestPeriodicVerificationIsScheduledBySize(t *testing.T) {
-	large := rpc.ReplicaVerification{Node: "n1", Done: true, Rows: 72_000_000} // two hours for each of the two shards
+	large := backend.ReplicaVerification{Node: "n1", Done: true, Rows: 72_000_000} // two hours for each of the two shards
 	for _, c := range []struct {
 		name    string
-		replica rpc.ReplicaVerification
+		replica backend.ReplicaVerification
 		during  time.Duration
 		runs    int
 	}{

@@ -18,15 +18,16 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/gateway"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
-// Operator implements rpc.Operator: it transfers leaderships, and drains, removes and replaces nodes. It records the desired state
+// Operator implements backend.Operator: it transfers leaderships, and drains, removes and replaces nodes. It records the desired state
 // of a store in the control plane, and the controller then moves the replicas. Each call does what it can immediately and reports
 // the progress, so a client repeats it until it is done.
 type Operator struct {
@@ -81,7 +82,7 @@ func (op *Operator) operate(ctx context.Context) (*operation, error) {
 // controlError maps an error of the control plane to an API error.
 func controlError(err error) error {
 	if errors.Is(err, control.ErrUnavailable) || errors.Is(err, control.ErrBusy) {
-		return &rpc.Unavailable{Reason: err.Error(), RetryAfter: time.Second}
+		return &shard.Unavailable{Reason: err.Error(), RetryAfter: time.Second}
 	}
 	if errors.Is(err, control.ErrStoreGone) {
 		return gateway.Refuse(fsm.FailedPrecondition, "node", "the node's store has been declared gone: start the node with an empty data directory")
@@ -135,7 +136,7 @@ func (o *operation) successor(shard control.Shard, except string) string {
 
 // TransferLeaders moves the leadership of the requested shards, or of all shards that req.From leads, and returns the outcome for
 // each.
-func (op *Operator) TransferLeaders(ctx context.Context, req rpc.TransferRequest) ([]rpc.LeaderTransfer, error) {
+func (op *Operator) TransferLeaders(ctx context.Context, req backend.TransferRequest) ([]backend.LeaderTransfer, error) {
 	o, err := op.operate(ctx)
 	if err != nil {
 		return nil, err
@@ -163,9 +164,9 @@ func (op *Operator) TransferLeaders(ctx context.Context, req rpc.TransferRequest
 		moves[i] = o.plan(s, from.UUID, to.UUID)
 	}
 	o.execute(ctx, moves)
-	transfers := make([]rpc.LeaderTransfer, len(moves))
+	transfers := make([]backend.LeaderTransfer, len(moves))
 	for i, m := range moves {
-		transfers[i] = rpc.LeaderTransfer{Shard: m.shard, From: o.name(m.from), To: o.name(m.to), Reason: m.reason}
+		transfers[i] = backend.LeaderTransfer{Shard: m.shard, From: o.name(m.from), To: o.name(m.to), Reason: m.reason}
 	}
 	return transfers, nil
 }

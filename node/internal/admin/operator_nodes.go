@@ -7,10 +7,10 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
 	"github.com/carillon-scheduler/carillon/node/internal/gateway"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
 // operateOn begins an operation and looks up the store of the node that it concerns.
@@ -24,23 +24,23 @@ func (op *Operator) operateOn(ctx context.Context, node string) (*operation, con
 }
 
 // Drain marks a node as draining, transfers its leaderships, and reports what remains on it. The controller moves its replicas.
-func (op *Operator) Drain(ctx context.Context, node string) (rpc.NodeChange, error) {
+func (op *Operator) Drain(ctx context.Context, node string) (backend.NodeChange, error) {
 	o, s, err := op.operateOn(ctx, node)
 	if err != nil {
-		return rpc.NodeChange{}, err
+		return backend.NodeChange{}, err
 	}
 	switch {
 	case s.State == control.StoreGone:
-		return rpc.NodeChange{}, gateway.Refuse(fsm.FailedPrecondition, "node", "the store of node %s is gone: there is nothing to drain", s.Name)
+		return backend.NodeChange{}, gateway.Refuse(fsm.FailedPrecondition, "node", "the store of node %s is gone: there is nothing to drain", s.Name)
 	case !slices.ContainsFunc(o.view.Stores, func(other control.StoreView) bool { return other.UUID != s.UUID && o.isAvailable(other.UUID) }):
-		return rpc.NodeChange{}, gateway.Refuse(fsm.FailedPrecondition, "node", "no other node is available to take over from %s", s.Name)
+		return backend.NodeChange{}, gateway.Refuse(fsm.FailedPrecondition, "node", "no other node is available to take over from %s", s.Name)
 	}
 	if err := o.setState(ctx, s, control.StoreDraining); err != nil {
-		return rpc.NodeChange{}, err
+		return backend.NodeChange{}, err
 	}
 	shards, err := o.shards(nil, s.UUID)
 	if err != nil {
-		return rpc.NodeChange{}, err
+		return backend.NodeChange{}, err
 	}
 	var moves []move
 	for _, shard := range shards {
@@ -48,13 +48,13 @@ func (op *Operator) Drain(ctx context.Context, node string) (rpc.NodeChange, err
 	}
 	o.execute(ctx, moves)
 	if o, s, err = op.operateOn(ctx, s.UUID); err != nil {
-		return rpc.NodeChange{}, err
+		return backend.NodeChange{}, err
 	}
 	return o.drainProgress(s), nil
 }
 
 // drainProgress reports the progress of a drain. A drain is done when nothing is left that another node could take.
-func (o *operation) drainProgress(s control.StoreRecord) rpc.NodeChange {
+func (o *operation) drainProgress(s control.StoreRecord) backend.NodeChange {
 	c := o.change(s)
 	stuck := 0 // leaderships that no other node can take
 	for _, shard := range o.view.Wanted {
@@ -78,17 +78,17 @@ func (o *operation) drainProgress(s control.StoreRecord) rpc.NodeChange {
 }
 
 // Undrain lets a draining node receive replicas and leaderships again.
-func (op *Operator) Undrain(ctx context.Context, node string) (rpc.NodeChange, error) {
+func (op *Operator) Undrain(ctx context.Context, node string) (backend.NodeChange, error) {
 	o, s, err := op.operateOn(ctx, node)
 	if err != nil {
-		return rpc.NodeChange{}, err
+		return backend.NodeChange{}, err
 	}
 	if s.State == control.StoreGone {
-		return rpc.NodeChange{}, gateway.Refuse(fsm.FailedPrecondition, "node",
+		return backend.NodeChange{}, gateway.Refuse(fsm.FailedPrecondition, "node",
 			"the store of node %s is permanently gone: start the node with an empty data directory", s.Name)
 	}
 	if err := o.setState(ctx, s, control.StoreUp); err != nil {
-		return rpc.NodeChange{}, err
+		return backend.NodeChange{}, err
 	}
 	s.State = control.StoreUp
 	c := o.change(s)
@@ -98,26 +98,26 @@ func (op *Operator) Undrain(ctx context.Context, node string) (rpc.NodeChange, e
 
 // ReplaceStore declares a node's store permanently lost, so that its replicas are recreated elsewhere. It refuses if the node is
 // running or a shard would lose its majority.
-func (op *Operator) ReplaceStore(ctx context.Context, node string) (rpc.NodeChange, error) {
+func (op *Operator) ReplaceStore(ctx context.Context, node string) (backend.NodeChange, error) {
 	o, s, err := op.operateOn(ctx, node)
 	if err != nil {
-		return rpc.NodeChange{}, err
+		return backend.NodeChange{}, err
 	}
 	if s.State != control.StoreGone {
 		isAlive, err := o.isAlive(ctx, s)
 		switch {
 		case err != nil:
-			return rpc.NodeChange{}, err
+			return backend.NodeChange{}, err
 		case isAlive:
-			return rpc.NodeChange{}, gateway.Refuse(fsm.FailedPrecondition, "node", "node %s is still running, so its store is not lost", s.Name)
+			return backend.NodeChange{}, gateway.Refuse(fsm.FailedPrecondition, "node", "node %s is still running, so its store is not lost", s.Name)
 		case s.Live:
 			return o.awaitingLeaseExpiry(s), nil
 		}
 		if err := o.checkShardMajorities(s); err != nil {
-			return rpc.NodeChange{}, err
+			return backend.NodeChange{}, err
 		}
 		if err := o.setState(ctx, s, control.StoreGone); err != nil {
-			return rpc.NodeChange{}, err
+			return backend.NodeChange{}, err
 		}
 		s.State = control.StoreGone
 	}
@@ -126,35 +126,35 @@ func (op *Operator) ReplaceStore(ctx context.Context, node string) (rpc.NodeChan
 
 // RemoveNode permanently removes a drained or dead node, including its control plane member. It refuses if a shard or the control
 // plane would lose its majority.
-func (op *Operator) RemoveNode(ctx context.Context, node string) (rpc.NodeChange, error) {
+func (op *Operator) RemoveNode(ctx context.Context, node string) (backend.NodeChange, error) {
 	o, s, err := op.operateOn(ctx, node)
 	if err != nil {
-		return rpc.NodeChange{}, err
+		return backend.NodeChange{}, err
 	}
 	if s.UUID == op.Local.Store {
-		return rpc.NodeChange{}, gateway.Refuse(fsm.FailedPrecondition, "node", "%s is the node that was called and cannot remove itself: call another node with --addr", s.Name)
+		return backend.NodeChange{}, gateway.Refuse(fsm.FailedPrecondition, "node", "%s is the node that was called and cannot remove itself: call another node with --addr", s.Name)
 	}
 	if s.State != control.StoreGone {
 		isAlive, err := o.isAlive(ctx, s)
 		switch {
 		case err != nil:
-			return rpc.NodeChange{}, err
+			return backend.NodeChange{}, err
 		case isAlive && s.State != control.StoreDraining:
-			return rpc.NodeChange{}, gateway.Refuse(fsm.FailedPrecondition, "node",
+			return backend.NodeChange{}, gateway.Refuse(fsm.FailedPrecondition, "node",
 				"node %s is still running: drain it first, and remove it once it has no replicas", s.Name)
 		case isAlive && (o.change(s).Replicas > 0 || o.leads[s.UUID] > 0):
-			return rpc.NodeChange{}, gateway.Refuse(fsm.FailedPrecondition, "node", "node %s is still running and is not drained yet: %s", s.Name, o.drainProgress(s).Message)
+			return backend.NodeChange{}, gateway.Refuse(fsm.FailedPrecondition, "node", "node %s is still running and is not drained yet: %s", s.Name, o.drainProgress(s).Message)
 		case !isAlive && s.Live:
 			return o.awaitingLeaseExpiry(s), nil
 		}
 		if err := o.checkShardMajorities(s); err != nil {
-			return rpc.NodeChange{}, err
+			return backend.NodeChange{}, err
 		}
 		if err := o.checkControlMajority(ctx, s); err != nil {
-			return rpc.NodeChange{}, err
+			return backend.NodeChange{}, err
 		}
 		if err := o.setState(ctx, s, control.StoreGone); err != nil {
-			return rpc.NodeChange{}, err
+			return backend.NodeChange{}, err
 		}
 		s.State = control.StoreGone
 	}
@@ -162,14 +162,14 @@ func (op *Operator) RemoveNode(ctx context.Context, node string) (rpc.NodeChange
 	if err := op.Members().RemoveMember(ctx, s.UUID); errors.Is(err, control.ErrBusy) || errors.Is(err, control.ErrUnavailable) {
 		c.Done, c.Message = false, "its control plane member has not been removed yet: "+err.Error()
 	} else if err != nil {
-		return rpc.NodeChange{}, err
+		return backend.NodeChange{}, err
 	}
 	return c, nil
 }
 
 // change returns a node's state, its numbers of leaderships and replicas, and how many of the replicas have nowhere to go.
-func (o *operation) change(s control.StoreRecord) rpc.NodeChange {
-	c := rpc.NodeChange{Node: s.Name, Store: s.UUID, State: storeState(s.State), Led: o.leads[s.UUID]}
+func (o *operation) change(s control.StoreRecord) backend.NodeChange {
+	c := backend.NodeChange{Node: s.Name, Store: s.UUID, State: storeState(s.State), Led: o.leads[s.UUID]}
 	for _, shard := range o.view.Wanted {
 		wanted, actual := hasReplica(shard.Replicas, s.UUID), o.view.Actual[shard.ID]
 		if !wanted && !hasReplica(actual.Voters, s.UUID) && !hasReplica(actual.Learners, s.UUID) {
@@ -195,7 +195,7 @@ func (o *operation) hasCapacity(shard control.Shard) bool {
 }
 
 // replacementProgress reports how far the replicas of a gone store have been recreated.
-func (o *operation) replacementProgress(s control.StoreRecord) rpc.NodeChange {
+func (o *operation) replacementProgress(s control.StoreRecord) backend.NodeChange {
 	c := o.change(s)
 	c.Done = c.Replicas == c.Staying
 	switch {
@@ -211,7 +211,7 @@ func (o *operation) replacementProgress(s control.StoreRecord) rpc.NodeChange {
 }
 
 // awaitingLeaseExpiry is the response for a node that is unreachable but whose liveness lease has not expired yet.
-func (o *operation) awaitingLeaseExpiry(s control.StoreRecord) rpc.NodeChange {
+func (o *operation) awaitingLeaseExpiry(s control.StoreRecord) backend.NodeChange {
 	c := o.change(s)
 	c.Message = "it was running a moment ago; waiting for its liveness lease to expire"
 	return c
@@ -334,14 +334,14 @@ func (o *operation) checkControlMajority(ctx context.Context, s control.StoreRec
 	return nil
 }
 
-func storeState(s control.StoreState) rpc.StoreState {
+func storeState(s control.StoreState) backend.StoreState {
 	switch s {
 	case control.StoreUp:
-		return rpc.StateUp
+		return backend.StateUp
 	case control.StoreDraining:
-		return rpc.StateDraining
+		return backend.StateDraining
 	case control.StoreGone:
-		return rpc.StateGone
+		return backend.StateGone
 	}
-	return rpc.StateUnknown
+	return backend.StateUnknown
 }

@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
 // scene is a cluster of n1 to n4 with stores s1 to s4; s0 is n1's store of before. Each of the shards is on three of them.
@@ -71,7 +71,7 @@ func TestNodesAreFoundByNameOrStore(t *testing.T) {
 		t.Errorf("n2: %s %v", s.UUID, err)
 	}
 	_, err := o.find("node", "n9")
-	var refused *rpc.Refused
+	var refused *shard.Refused
 	if !errors.As(err, &refused) || refused.Refusal.Code != fsm.NotFound {
 		t.Errorf("n9: %v", err)
 	}

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/internal/roster"
 	"github.com/carillon-scheduler/carillon/internal/throughput"
 	"github.com/carillon-scheduler/carillon/node/control"
@@ -18,11 +19,10 @@ import (
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/node/route"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
-	"github.com/carillon-scheduler/carillon/rpc"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
-// Status implements rpc.StatusReporter, and responds to the status requests of peers. It keeps no state: every call reads the
+// Status implements backend.StatusReporter, and responds to the status requests of peers. It keeps no state: every call reads the
 // local replicas and, for the cluster status, queries all peers. Its methods are safe for concurrent use.
 type Status struct {
 	ClusterID string
@@ -63,20 +63,20 @@ const (
 // Cluster collects the status of every node and merges the responses. Each shard is described by its leader or, if no leader
 // responds, by the replica that has applied the most. topTenants and topHot are the lengths of the optional rankings of tenants by
 // jobs and of hot spots; 0 omits a ranking.
-func (st *Status) Cluster(ctx context.Context, topTenants, topHot int) (rpc.ClusterStatus, error) {
+func (st *Status) Cluster(ctx context.Context, topTenants, topHot int) (backend.ClusterStatus, error) {
 	req := &clusterv1.NodeStatusRequest{CountTenants: topTenants > 0, TellLoads: topHot > 0}
 	own, err := st.NodeStatus(ctx, req)
 	if err != nil {
-		return rpc.ClusterStatus{}, err
+		return backend.ClusterStatus{}, err
 	}
-	status := rpc.ClusterStatus{ClusterID: st.ClusterID, Version: st.Self().GetVersion()}
+	status := backend.ClusterStatus{ClusterID: st.ClusterID, Version: st.Self().GetVersion()}
 	responses := append([]*clusterv1.NodeStatusResponse{own}, st.gatherStatus(ctx, req, silentStores(st.Peers.Status()))...)
-	shards := map[uint32]rpc.ShardStatus{}
+	shards := map[uint32]backend.ShardStatus{}
 	counts := map[uint32]*clusterv1.ShardTenants{}
 	for _, a := range responses {
 		status.Nodes = append(status.Nodes, nodeStatus(a.GetNode()))
 		for _, alarm := range a.GetAlarms() {
-			status.Alarms = append(status.Alarms, rpc.Alarm{
+			status.Alarms = append(status.Alarms, backend.Alarm{
 				Name: alarm.GetName(), Message: alarm.GetMessage(), SinceMS: alarm.GetSinceMs(), Node: a.GetNode().GetName(),
 			})
 		}
@@ -100,16 +100,16 @@ func (st *Status) Cluster(ctx context.Context, topTenants, topHot int) (rpc.Clus
 		addLoads(&status, responses, topHot)
 	}
 	st.describeNodes(&status)
-	slices.SortFunc(status.Shards, func(a, b rpc.ShardStatus) int { return int(a.ID) - int(b.ID) })
-	slices.SortFunc(status.Nodes, func(a, b rpc.NodeStatus) int { return int(a.ID) - int(b.ID) })
+	slices.SortFunc(status.Shards, func(a, b backend.ShardStatus) int { return int(a.ID) - int(b.ID) })
+	slices.SortFunc(status.Nodes, func(a, b backend.NodeStatus) int { return int(a.ID) - int(b.ID) })
 	return status, nil
 }
 
 // addUnreportedShards adds the shards whose replicas are all on unreachable nodes, with the stores that they are placed on.
-func addUnreportedShards(reported map[uint32]rpc.ShardStatus, all []uint32, placed func(shard uint32) map[uint64]string) {
+func addUnreportedShards(reported map[uint32]backend.ShardStatus, all []uint32, placed func(shard uint32) map[uint64]string) {
 	for _, shard := range all {
 		if _, ok := reported[shard]; !ok {
-			reported[shard] = rpc.ShardStatus{ID: shard, ReplicaStores: slices.Sorted(maps.Values(placed(shard)))}
+			reported[shard] = backend.ShardStatus{ID: shard, ReplicaStores: slices.Sorted(maps.Values(placed(shard)))}
 		}
 	}
 }
@@ -145,8 +145,8 @@ func (st *Status) gatherStatus(ctx context.Context, req *clusterv1.NodeStatusReq
 	return responses
 }
 
-func nodeStatus(s *clusterv1.NodeStatus) rpc.NodeStatus {
-	return rpc.NodeStatus{
+func nodeStatus(s *clusterv1.NodeStatus) backend.NodeStatus {
+	return backend.NodeStatus{
 		ID: s.GetId(), Name: s.GetName(), Store: s.GetStore(), Address: s.GetAddress(), Version: s.GetVersion(),
 		StartedMS: s.GetStartedMs(), Ready: s.GetReady(), ClockOK: s.GetClockOk(), ClockVirtual: s.GetClockVirtual(),
 		EtcdVoter: s.GetEtcdVoter(), EtcdLearner: s.GetEtcdLearner(), Controller: s.GetController(),
@@ -154,8 +154,8 @@ func nodeStatus(s *clusterv1.NodeStatus) rpc.NodeStatus {
 	}
 }
 
-func shardStatus(s *clusterv1.ShardStatus) rpc.ShardStatus {
-	return rpc.ShardStatus{
+func shardStatus(s *clusterv1.ShardStatus) backend.ShardStatus {
+	return backend.ShardStatus{
 		ID: s.GetId(), LeaderStore: s.GetLeaderStore(), ReplicaStores: s.GetReplicaStores(), Epoch: s.GetEpoch(),
 		Established: s.GetEstablished(), Degraded: s.GetDegraded(), Applied: s.GetApplied(), Jobs: s.GetJobs(),
 		Waiting: s.GetWaiting(), Ready: s.GetReady(), Leased: s.GetLeased(), Retrying: s.GetRetrying(), Dead: s.GetDead(),

@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
 const (
@@ -15,37 +15,37 @@ const (
 )
 
 // ByStarts orders hot spots by the executions that they started in the last minute.
-func ByStarts(h rpc.HotSpot) int64 { return h.Started }
+func ByStarts(h backend.HotSpot) int64 { return h.Started }
 
 // ByReady orders hot spots by their ready executions.
-func ByReady(h rpc.HotSpot) int64 { return h.Ready }
+func ByReady(h backend.HotSpot) int64 { return h.Ready }
 
 // Top returns the n hot spots with the highest value of the measure of, in descending order. It omits those whose value is zero or
 // below least, and does not modify list.
-func Top(of func(rpc.HotSpot) int64, list []rpc.HotSpot, n int, least int64) []rpc.HotSpot {
-	list = slices.DeleteFunc(slices.Clone(list), func(h rpc.HotSpot) bool { return of(h) < max(least, 1) })
-	slices.SortFunc(list, func(a, b rpc.HotSpot) int { return cmp.Or(cmp.Compare(of(b), of(a)), compareHot(a, b)) })
+func Top(of func(backend.HotSpot) int64, list []backend.HotSpot, n int, least int64) []backend.HotSpot {
+	list = slices.DeleteFunc(slices.Clone(list), func(h backend.HotSpot) bool { return of(h) < max(least, 1) })
+	slices.SortFunc(list, func(a, b backend.HotSpot) int { return cmp.Or(cmp.Compare(of(b), of(a)), compareHot(a, b)) })
 	return list[:min(n, len(list))]
 }
 
 // compareHot orders by starts and then by ready executions, both descending, and then by name.
-func compareHot(a, b rpc.HotSpot) int {
+func compareHot(a, b backend.HotSpot) int {
 	return cmp.Or(cmp.Compare(b.Started, a.Started), cmp.Compare(b.Ready, a.Ready), cmp.Compare(a.Tenant, b.Tenant),
 		cmp.Compare(a.Queue, b.Queue), cmp.Compare(a.FairnessKey, b.FairnessKey))
 }
 
 // hottest returns the union of the top n by starts and the top n by ready executions.
-func hottest(list []rpc.HotSpot, n int) []rpc.HotSpot {
+func hottest(list []backend.HotSpot, n int) []backend.HotSpot {
 	top := append(Top(ByStarts, list, n, 1), Top(ByReady, list, n, 1)...)
 	slices.SortFunc(top, compareHot)
 	return slices.Compact(top)
 }
 
 // HotSpots returns the load of each tenant and fairness key in the shards that this node leads, and the total.
-func (st *Status) HotSpots() (tenants, keys []rpc.HotSpot, all dispatch.Load) {
+func (st *Status) HotSpots() (tenants, keys []backend.HotSpot, all dispatch.Load) {
 	loads, all := st.Local.Dispatcher.Loads()
 	for p, l := range loads {
-		one := rpc.HotSpot{Tenant: p.Tenant, Queue: p.Queue, FairnessKey: p.Key, Started: l.Started, Ready: l.Ready}
+		one := backend.HotSpot{Tenant: p.Tenant, Queue: p.Queue, FairnessKey: p.Key, Started: l.Started, Ready: l.Ready}
 		if p.Key == "" {
 			tenants = append(tenants, one)
 		} else {
@@ -68,14 +68,14 @@ func (st *Status) loads() *clusterv1.Loads {
 }
 
 // addLoads sums the loads that the nodes reported, and adds the hottest tenants and fairness keys to status.
-func addLoads(status *rpc.ClusterStatus, responses []*clusterv1.NodeStatusResponse, top int) {
-	sums := map[dispatch.Party]rpc.HotSpot{}
+func addLoads(status *backend.ClusterStatus, responses []*clusterv1.NodeStatusResponse, top int) {
+	sums := map[dispatch.Party]backend.HotSpot{}
 	for _, a := range responses {
 		status.Started += a.GetLoads().GetStarted()
 		for _, l := range a.GetLoads().GetParties() {
 			p := dispatch.Party{Tenant: l.GetTenant(), Queue: l.GetQueue(), Key: l.GetFairnessKey()}
 			sum := sums[p]
-			sums[p] = rpc.HotSpot{
+			sums[p] = backend.HotSpot{
 				Tenant: p.Tenant, Queue: p.Queue, FairnessKey: p.Key, Started: sum.Started + l.GetStarted(), Ready: sum.Ready + l.GetReady(),
 			}
 		}

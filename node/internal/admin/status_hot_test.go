@@ -5,12 +5,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/rpc"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 )
 
-func hotText(list []rpc.HotSpot) string {
+func hotText(list []backend.HotSpot) string {
 	var texts []string
 	for _, h := range list {
 		texts = append(texts, fmt.Sprintf("%s/%s/%s=%d+%d", h.Tenant, h.Queue, h.FairnessKey, h.Started, h.Ready))
@@ -38,7 +38,7 @@ func TestLoadsAreSummedOverNodes(t *testing.T) {
 		2:  {"b//=25+2 a//=20+1 c//=0+9", "a/q/k=20+1 b/q/k=19+0 a/other/k=0+5"},
 		10: {"b//=25+2 a//=20+1 c//=0+9", "a/q/k=20+1 b/q/k=19+0 a/other/k=0+5"},
 	} {
-		var status rpc.ClusterStatus
+		var status backend.ClusterStatus
 		addLoads(&status, answers, top)
 		if got := [2]string{hotText(status.HotTenants), hotText(status.HotKeys)}; got != want || status.Started != 45 {
 			t.Errorf("the top %d are %q of %d starts, want %q of 45", top, got, status.Started, want)

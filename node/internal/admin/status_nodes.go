@@ -4,12 +4,12 @@ import (
 	"context"
 	"slices"
 
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/peer"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
 // silentStores returns the peers whose heartbeats have stopped. A peer that only appears so because this process was paused is not
@@ -25,10 +25,10 @@ func silentStores(peers []peer.PeerStatus) (stores []string) {
 
 // describeNodes adds what this node knows about each node: its store's state, its locality, its replica count, its clock offset,
 // and since when it has been unreachable. It also lists gone stores whose replicas have not been replaced yet.
-func (st *Status) describeNodes(status *rpc.ClusterStatus) {
+func (st *Status) describeNodes(status *backend.ClusterStatus) {
 	if !st.Clustered {
 		for i := range status.Nodes {
-			status.Nodes[i].State, status.Nodes[i].Replicas = rpc.StateUp, len(status.Shards)
+			status.Nodes[i].State, status.Nodes[i].Replicas = backend.StateUp, len(status.Shards)
 			status.Nodes[i].Region, status.Nodes[i].Zone = st.Locality.Region, st.Locality.Zone
 			status.Nodes[i].ClockKnown = true
 		}
@@ -43,7 +43,7 @@ func (st *Status) describeNodes(status *rpc.ClusterStatus) {
 	for _, s := range st.Peers.Records() {
 		records[s.UUID] = s
 		if s.State == control.StoreGone && replicas[s.UUID] > 0 && !shown[s.UUID] {
-			status.Nodes = append(status.Nodes, rpc.NodeStatus{ID: s.NodeID, Name: s.Name, Store: s.UUID, Address: s.Addr})
+			status.Nodes = append(status.Nodes, backend.NodeStatus{ID: s.NodeID, Name: s.Name, Store: s.UUID, Address: s.Addr})
 		}
 	}
 	for i := range status.Nodes {
@@ -94,9 +94,9 @@ func voting(c replica.Conf) []uint64 {
 }
 
 // members returns a shard's replicas as its leader sees them.
-func members(s *clusterv1.ShardStatus) (list []rpc.ReplicaStatus) {
+func members(s *clusterv1.ShardStatus) (list []backend.ReplicaStatus) {
 	for _, p := range s.GetProgress() {
-		list = append(list, rpc.ReplicaStatus{
+		list = append(list, backend.ReplicaStatus{
 			Store: p.GetStore(), Learner: p.GetLearner(), Lag: p.GetLag(), Snapshot: p.GetSnapshot(), Active: p.GetActive(),
 		})
 	}

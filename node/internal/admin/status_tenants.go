@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
-	"github.com/carillon-scheduler/carillon/rpc"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -82,13 +82,13 @@ func countShard(r fsm.Reader, limit, step int, proceed func() bool) *clusterv1.S
 
 // sumTenants returns the top tenants by their jobs in all shards, and the number of shards that were not counted completely. More
 // is set for a tenant whose count is only a lower bound.
-func sumTenants(shards []uint32, counts map[uint32]*clusterv1.ShardTenants, top int) (list []rpc.TenantLoad, uncounted int) {
-	sums := map[string]*rpc.TenantLoad{}
+func sumTenants(shards []uint32, counts map[uint32]*clusterv1.ShardTenants, top int) (list []backend.TenantLoad, uncounted int) {
+	sums := map[string]*backend.TenantLoad{}
 	for _, c := range counts {
 		for _, l := range c.GetLoads() {
 			sum := sums[l.GetTenant()]
 			if sum == nil {
-				sum = &rpc.TenantLoad{Tenant: l.GetTenant()}
+				sum = &backend.TenantLoad{Tenant: l.GetTenant()}
 				sums[l.GetTenant()] = sum
 			}
 			sum.Jobs += l.GetJobs()
@@ -98,7 +98,7 @@ func sumTenants(shards []uint32, counts map[uint32]*clusterv1.ShardTenants, top 
 	for _, sum := range sums {
 		list = append(list, *sum)
 	}
-	slices.SortFunc(list, func(a, b rpc.TenantLoad) int {
+	slices.SortFunc(list, func(a, b backend.TenantLoad) int {
 		return cmp.Or(cmp.Compare(b.Jobs, a.Jobs), cmp.Compare(a.Tenant, b.Tenant))
 	})
 	list = list[:min(top, len(list))]

@@ -16,16 +16,17 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/internal/gateway"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	"github.com/carillon-scheduler/carillon/node/route"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
-// Verifier implements rpc.Verifier. It proposes a Verify command, so that every replica of a shard takes a snapshot at the same
+// Verifier implements backend.Verifier. It proposes a Verify command, so that every replica of a shard takes a snapshot at the same
 // log index. It then polls the Checker on each voter and compares the results. If they are clean, it checks the rules that span
 // shards. Every result goes into the History. Its methods are safe for concurrent use.
 type Verifier struct {
@@ -33,9 +34,9 @@ type Verifier struct {
 	Checker  *Checker
 	Cross    *CrossChecker
 	History  *History
-	Proposer rpc.Proposer
+	Proposer shard.Proposer
 	Router   *route.Router
-	Status   rpc.StatusReporter
+	Status   backend.StatusReporter
 	Logger   *slog.Logger
 
 	runs, problems atomic.Uint64
@@ -65,8 +66,8 @@ const (
 	stallTimeout   = 10 * time.Minute
 )
 
-// VerifyShards verifies shards, all if none is named, and returns a report for each in order. It implements rpc.Verifier.
-func (vf *Verifier) VerifyShards(ctx context.Context, shards []uint32) ([]rpc.ShardVerification, error) {
+// VerifyShards verifies shards, all if none is named, and returns a report for each in order. It implements backend.Verifier.
+func (vf *Verifier) VerifyShards(ctx context.Context, shards []uint32) ([]backend.ShardVerification, error) {
 	known := vf.Local.Slots.IDs
 	if len(shards) == 0 {
 		shards = known
@@ -76,7 +77,7 @@ func (vf *Verifier) VerifyShards(ctx context.Context, shards []uint32) ([]rpc.Sh
 			return nil, gateway.Refuse(fsm.NotFound, "shards", "there is no shard %d", shard)
 		}
 	}
-	reports, voters := make([]rpc.ShardVerification, len(shards)), &voterCache{describe: vf.Status.Cluster}
+	reports, voters := make([]backend.ShardVerification, len(shards)), &voterCache{describe: vf.Status.Cluster}
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.SetLimit(verifyConcurrency)
 	for i, shard := range shards {
@@ -93,7 +94,7 @@ func (vf *Verifier) VerifyShards(ctx context.Context, shards []uint32) ([]rpc.Sh
 
 // verifyShard verifies one shard, and retries if that may complete an incomplete result. Problems of the shard go into the report;
 // an error means that ctx ended or this node failed.
-func (vf *Verifier) verifyShard(ctx context.Context, cache *voterCache, shard uint32) (report rpc.ShardVerification, err error) {
+func (vf *Verifier) verifyShard(ctx context.Context, cache *voterCache, shard uint32) (report backend.ShardVerification, err error) {
 	began := time.Now()
 	for attempt := range verifyAttempts {
 		if attempt > 0 && loop.Sleep(ctx, verifyRetryPause) != nil {
@@ -108,7 +109,7 @@ func (vf *Verifier) verifyShard(ctx context.Context, cache *voterCache, shard ui
 			break
 		}
 	}
-	if report.Result == rpc.VerifyOK {
+	if report.Result == backend.VerifyOK {
 		vf.checkAcrossShards(ctx, &report)
 	}
 	if err := ctx.Err(); err != nil {
@@ -120,12 +121,12 @@ func (vf *Verifier) verifyShard(ctx context.Context, cache *voterCache, shard ui
 
 // verifyOnce makes one attempt, without waiting for unreachable voters. retry is set if the result is incomplete for a reason
 // other than unreachable voters.
-func (vf *Verifier) verifyOnce(ctx context.Context, shard uint32, voters []voter) (report rpc.ShardVerification, retry bool) {
-	report = rpc.ShardVerification{Shard: shard, Replicas: unreachableReplicas(voters)}
+func (vf *Verifier) verifyOnce(ctx context.Context, shard uint32, voters []voter) (report backend.ShardVerification, retry bool) {
+	report = backend.ShardVerification{Shard: shard, Replicas: unreachableReplicas(voters)}
 	reachable := slices.DeleteFunc(slices.Clone(voters), func(v voter) bool { return v.unreachable })
 	giveUp := func(problem string) {
 		judge(&report)
-		report.Result, report.Problems = rpc.VerifyIncomplete, append(report.Problems, problem)
+		report.Result, report.Problems = backend.VerifyIncomplete, append(report.Problems, problem)
 	}
 	switch {
 	case len(voters) == 0:
@@ -144,7 +145,7 @@ func (vf *Verifier) verifyOnce(ctx context.Context, shard uint32, voters []voter
 		giveUp("the verify command could not be committed: " + err.Error())
 		return report, true
 	}
-	found := make([]rpc.ReplicaVerification, len(reachable))
+	found := make([]backend.ReplicaVerification, len(reachable))
 	var polls sync.WaitGroup
 	for i, voter := range reachable {
 		poll := func() (*clusterv1.VerificationResponse, error) { return vf.findings(ctx, voter.store, shard, id) }
@@ -152,27 +153,27 @@ func (vf *Verifier) verifyOnce(ctx context.Context, shard uint32, voters []voter
 	}
 	polls.Wait()
 	report.Replicas = append(report.Replicas, found...)
-	slices.SortFunc(report.Replicas, func(a, b rpc.ReplicaVerification) int { return cmp.Compare(a.Node, b.Node) })
+	slices.SortFunc(report.Replicas, func(a, b backend.ReplicaVerification) int { return cmp.Compare(a.Node, b.Node) })
 	judge(&report)
-	missing := slices.ContainsFunc(found, func(r rpc.ReplicaVerification) bool { return !r.Done })
-	return report, missing && report.Result == rpc.VerifyIncomplete
+	missing := slices.ContainsFunc(found, func(r backend.ReplicaVerification) bool { return !r.Done })
+	return report, missing && report.Result == backend.VerifyIncomplete
 }
 
 // checkAcrossShards adds the violations of the rules that span shards to a clean report.
-func (vf *Verifier) checkAcrossShards(ctx context.Context, report *rpc.ShardVerification) {
+func (vf *Verifier) checkAcrossShards(ctx context.Context, report *backend.ShardVerification) {
 	violations, err := vf.Cross.Check(ctx, report.Shard)
 	if len(violations) > 0 {
-		report.Result, report.ClusterViolations = rpc.VerifyWrong, violations[:min(len(violations), maxViolations)]
+		report.Result, report.ClusterViolations = backend.VerifyWrong, violations[:min(len(violations), maxViolations)]
 		report.Problems = append(report.Problems, fmt.Sprintf("%d violations across shards, the first: %s", len(violations), violations[0]))
 	}
 	if err != nil {
-		report.Result = max(report.Result, rpc.VerifyIncomplete)
+		report.Result = max(report.Result, backend.VerifyIncomplete)
 		report.Problems = append(report.Problems, "the checks across shards did not finish: "+err.Error())
 	}
 }
 
 // awaitFindings polls a node until its check has finished, or has stopped making progress.
-func awaitFindings(ctx context.Context, node string, poll func() (*clusterv1.VerificationResponse, error)) rpc.ReplicaVerification {
+func awaitFindings(ctx context.Context, node string, poll func() (*clusterv1.VerificationResponse, error)) backend.ReplicaVerification {
 	began := time.Now()
 	lastSeen, deadline := began, began.Add(catchUpTimeout)
 	var last *clusterv1.VerificationResponse // the last response that showed the check as pending
@@ -185,11 +186,11 @@ func awaitFindings(ctx context.Context, node string, poll func() (*clusterv1.Ver
 		case found.State == clusterv1.VerificationState_VERIFICATION_STATE_DONE:
 			return replicaVerification(node, found)
 		case found.State == clusterv1.VerificationState_VERIFICATION_STATE_FAILED:
-			return rpc.ReplicaVerification{Node: node, Reason: found.Reason}
+			return backend.ReplicaVerification{Node: node, Reason: found.Reason}
 		case found.State == clusterv1.VerificationState_VERIFICATION_STATE_NO_REPLICA:
 			reason = "the node has no replica of the shard"
 		case found.Index == 0 && last != nil:
-			return rpc.ReplicaVerification{Node: node, Reason: "the node restarted during its check"}
+			return backend.ReplicaVerification{Node: node, Reason: "the node restarted during its check"}
 		case found.Index == 0:
 			lastSeen, reason = time.Now(), "it has not applied the verify command yet"
 		default:
@@ -200,7 +201,7 @@ func awaitFindings(ctx context.Context, node string, poll func() (*clusterv1.Ver
 		}
 		unreachableTimeout := min(max(lastSeen.Sub(began)/10, minUnreachableTimeout), maxUnreachableTimeout)
 		if time.Since(lastSeen) > unreachableTimeout || time.Now().After(deadline) || loop.Sleep(ctx, wait) != nil {
-			return rpc.ReplicaVerification{Node: node, Reason: reason}
+			return backend.ReplicaVerification{Node: node, Reason: reason}
 		}
 	}
 }
@@ -213,8 +214,8 @@ func (vf *Verifier) findings(ctx context.Context, store string, shard uint32, id
 	return vf.Router.Verification(ctx, store, shard, id)
 }
 
-func replicaVerification(node string, found *clusterv1.VerificationResponse) rpc.ReplicaVerification {
-	r := rpc.ReplicaVerification{
+func replicaVerification(node string, found *clusterv1.VerificationResponse) backend.ReplicaVerification {
+	r := backend.ReplicaVerification{
 		Node: node, Done: true, Index: found.Index, Chain: found.Chain, Digest: found.Digest, Rows: found.Rows,
 		ViolationCount: found.ViolationCount,
 	}
@@ -225,19 +226,19 @@ func replicaVerification(node string, found *clusterv1.VerificationResponse) rpc
 }
 
 // judge compares the results of a shard's replicas, and sets the report's result, index and problems.
-func judge(report *rpc.ShardVerification) {
-	report.Result = rpc.VerifyOK
+func judge(report *backend.ShardVerification) {
+	report.Result = backend.VerifyOK
 	wrong := func(problem string) {
-		report.Result = rpc.VerifyWrong
+		report.Result = backend.VerifyWrong
 		report.Problems = append(report.Problems, problem)
 	}
-	var done []rpc.ReplicaVerification
+	var done []backend.ReplicaVerification
 	for _, r := range report.Replicas {
 		if r.Done {
 			done = append(done, r)
 			continue
 		}
-		report.Result = rpc.VerifyIncomplete
+		report.Result = backend.VerifyIncomplete
 		report.Problems = append(report.Problems, fmt.Sprintf("the replica on %s was not verified: %s", r.Node, r.Reason))
 	}
 	if len(done) == 0 {
@@ -246,11 +247,11 @@ func judge(report *rpc.ShardVerification) {
 	report.Index = done[0].Index
 	for _, what := range []struct {
 		name string
-		of   func(rpc.ReplicaVerification) string
+		of   func(backend.ReplicaVerification) string
 	}{
-		{"applied entries", func(r rpc.ReplicaVerification) string { return fmt.Sprint(r.Index) }},
-		{"hash chains", func(r rpc.ReplicaVerification) string { return fmt.Sprintf("%016x", r.Chain) }},
-		{"rows", func(r rpc.ReplicaVerification) string { return fmt.Sprintf("%016x (%d)", r.Digest, r.Rows) }},
+		{"applied entries", func(r backend.ReplicaVerification) string { return fmt.Sprint(r.Index) }},
+		{"hash chains", func(r backend.ReplicaVerification) string { return fmt.Sprintf("%016x", r.Chain) }},
+		{"rows", func(r backend.ReplicaVerification) string { return fmt.Sprintf("%016x (%d)", r.Digest, r.Rows) }},
 	} {
 		if groups := groupsBy(done, what.of); len(groups) > 1 {
 			wrong(fmt.Sprintf("replicas have different %s: %s", what.name, strings.Join(groups, "; ")))
@@ -267,7 +268,7 @@ func judge(report *rpc.ShardVerification) {
 }
 
 // groupsBy groups replicas by a value, and formats each group as "n1, n3: value".
-func groupsBy(replicas []rpc.ReplicaVerification, of func(rpc.ReplicaVerification) string) (groups []string) {
+func groupsBy(replicas []backend.ReplicaVerification, of func(backend.ReplicaVerification) string) (groups []string) {
 	var values []string
 	nodes := map[string][]string{}
 	for _, r := range replicas {
@@ -284,15 +285,15 @@ func groupsBy(replicas []rpc.ReplicaVerification, of func(rpc.ReplicaVerificatio
 }
 
 // note counts, logs and records a verification.
-func (vf *Verifier) note(ctx context.Context, report *rpc.ShardVerification, took time.Duration) {
+func (vf *Verifier) note(ctx context.Context, report *backend.ShardVerification, took time.Duration) {
 	vf.runs.Add(1)
 	switch report.Result {
-	case rpc.VerifyWrong:
+	case backend.VerifyWrong:
 		vf.problems.Add(uint64(len(report.Problems)))
 		vf.Logger.Error("shard verification found problems", "shard", report.Shard, "index", report.Index, "problems", report.Problems)
-	case rpc.VerifyIncomplete:
+	case backend.VerifyIncomplete:
 		vf.Logger.Warn("shard verification is incomplete", "shard", report.Shard, "problems", report.Problems)
-	case rpc.VerifyOK:
+	case backend.VerifyOK:
 	}
 	vf.History.note(ctx, report.Shard, outcomeOf(report, took))
 }
@@ -301,7 +302,7 @@ func (vf *Verifier) note(ctx context.Context, report *rpc.ShardVerification, too
 func (vf *Verifier) Run(ctx context.Context) error {
 	vf.History.verifyPeriodically(ctx, func(shard uint32) {
 		if _, err := vf.verifyShard(ctx, &voterCache{describe: vf.Status.Cluster}, shard); err != nil && ctx.Err() == nil {
-			vf.note(ctx, &rpc.ShardVerification{Shard: shard, Result: rpc.VerifyIncomplete, Problems: []string{err.Error()}}, 0)
+			vf.note(ctx, &backend.ShardVerification{Shard: shard, Result: backend.VerifyIncomplete, Problems: []string{err.Error()}}, 0)
 		}
 	})
 	return nil

@@ -9,9 +9,9 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/node/expand"
 	"github.com/carillon-scheduler/carillon/node/replica"
-	"github.com/carillon-scheduler/carillon/rpc"
 	"github.com/carillon-scheduler/carillon/schedule"
 	"github.com/carillon-scheduler/carillon/store"
 
@@ -21,8 +21,8 @@ import (
 
 // Replicas that agree are fine; who differs from whom is said, and what is missing is not taken for right.
 func TestJudge(t *testing.T) {
-	seen := func(node string, digest uint64) rpc.ReplicaVerification {
-		return rpc.ReplicaVerification{Node: node, Done: true, Index: 9, Chain: 1, Digest: digest, Rows: 5}
+	seen := func(node string, digest uint64) backend.ReplicaVerification {
+		return backend.ReplicaVerification{Node: node, Done: true, Index: 9, Chain: 1, Digest: digest, Rows: 5}
 	}
 	spoiled := seen("n3", 2)
 	spoiled.ViolationCount, spoiled.Violations = 3, []fsm.Violation{{Rule: fsm.RuleTimer, Key: []byte("t"), Detail: "gone"}}
@@ -32,30 +32,30 @@ func TestJudge(t *testing.T) {
 	late.Index, late.Chain = 10, 7
 	for _, c := range []struct {
 		name     string
-		replicas []rpc.ReplicaVerification
-		result   rpc.VerifyResult
+		replicas []backend.ReplicaVerification
+		result   backend.VerifyResult
 		problems string
 	}{
-		{"agreed", []rpc.ReplicaVerification{seen("n1", 2), seen("n2", 2), seen("n3", 2)}, rpc.VerifyOK, ""},
-		{"alone", []rpc.ReplicaVerification{seen("n1", 2)}, rpc.VerifyOK, ""},
-		{"one row", []rpc.ReplicaVerification{seen("n1", 2), seen("n2", 4), seen("n3", 2)}, rpc.VerifyWrong,
+		{"agreed", []backend.ReplicaVerification{seen("n1", 2), seen("n2", 2), seen("n3", 2)}, backend.VerifyOK, ""},
+		{"alone", []backend.ReplicaVerification{seen("n1", 2)}, backend.VerifyOK, ""},
+		{"one row", []backend.ReplicaVerification{seen("n1", 2), seen("n2", 4), seen("n3", 2)}, backend.VerifyWrong,
 			"replicas have different rows: n1, n3: 0000000000000002 (5); n2: 0000000000000004 (5)"},
-		{"another entry", []rpc.ReplicaVerification{seen("n1", 2), late}, rpc.VerifyWrong,
+		{"another entry", []backend.ReplicaVerification{seen("n1", 2), late}, backend.VerifyWrong,
 			"replicas have different applied entries: n1: 9; n2: 10\n" +
 				"replicas have different hash chains: n1: 0000000000000001; n2: 0000000000000007"},
-		{"violations", []rpc.ReplicaVerification{seen("n1", 2), spoiled}, rpc.VerifyWrong,
+		{"violations", []backend.ReplicaVerification{seen("n1", 2), spoiled}, backend.VerifyWrong,
 			"3 invariant violations on n3, the first: timer: gone (row \"t\")"},
-		{"violations that are not named", []rpc.ReplicaVerification{seen("n1", 2), unnamed}, rpc.VerifyWrong,
+		{"violations that are not named", []backend.ReplicaVerification{seen("n1", 2), unnamed}, backend.VerifyWrong,
 			"2 invariant violations on n2"},
-		{"away", []rpc.ReplicaVerification{seen("n1", 2), {Node: "n2", Reason: "dead"}}, rpc.VerifyIncomplete,
+		{"away", []backend.ReplicaVerification{seen("n1", 2), {Node: "n2", Reason: "dead"}}, backend.VerifyIncomplete,
 			"the replica on n2 was not verified: dead"},
-		{"away and wrong", []rpc.ReplicaVerification{{Node: "n2", Reason: "dead"}, spoiled}, rpc.VerifyWrong,
+		{"away and wrong", []backend.ReplicaVerification{{Node: "n2", Reason: "dead"}, spoiled}, backend.VerifyWrong,
 			"the replica on n2 was not verified: dead\n3 invariant violations on n3, the first: timer: gone (row \"t\")"},
-		{"nobody", []rpc.ReplicaVerification{{Node: "n2", Reason: "dead"}}, rpc.VerifyIncomplete,
+		{"nobody", []backend.ReplicaVerification{{Node: "n2", Reason: "dead"}}, backend.VerifyIncomplete,
 			"the replica on n2 was not verified: dead"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			report := rpc.ShardVerification{Replicas: c.replicas}
+			report := backend.ShardVerification{Replicas: c.replicas}
 			judge(&report)
 			if got := strings.Join(report.Problems, "\n"); report.Result != c.result || got != c.problems {
 				t.Errorf("%d: %s", report.Result, got)

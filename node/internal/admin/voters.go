@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/rpc"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 )
 
 // voterCacheAge is how long one cluster status serves the shards of a verification. It is shorter than verifyRetryPause, so a
@@ -24,10 +24,10 @@ type voter struct {
 // voterCache finds the voters of shards. Collecting a cluster status waits for nodes that do not respond, so the shards of one
 // verification share it. It is safe for concurrent use.
 type voterCache struct {
-	describe func(ctx context.Context, topTenants, topHot int) (rpc.ClusterStatus, error)
+	describe func(ctx context.Context, topTenants, topHot int) (backend.ClusterStatus, error)
 
 	mu      sync.Mutex
-	status  rpc.ClusterStatus
+	status  backend.ClusterStatus
 	expires time.Time
 }
 
@@ -41,7 +41,7 @@ func (c *voterCache) of(ctx context.Context, shard uint32) (voters []voter, err 
 		}
 		c.expires = time.Now().Add(voterCacheAge)
 	}
-	nodes := map[string]rpc.NodeStatus{}
+	nodes := map[string]backend.NodeStatus{}
 	for _, node := range c.status.Nodes {
 		nodes[node.Store] = node
 	}
@@ -58,12 +58,12 @@ func (c *voterCache) of(ctx context.Context, shard uint32) (voters []voter, err 
 }
 
 // unreachableReplicas returns a result for each unreachable voter, sorted by node name.
-func unreachableReplicas(voters []voter) (replicas []rpc.ReplicaVerification) {
+func unreachableReplicas(voters []voter) (replicas []backend.ReplicaVerification) {
 	for _, v := range voters {
 		if v.unreachable {
-			replicas = append(replicas, rpc.ReplicaVerification{Node: v.node, Reason: "the node is unreachable"})
+			replicas = append(replicas, backend.ReplicaVerification{Node: v.node, Reason: "the node is unreachable"})
 		}
 	}
-	slices.SortFunc(replicas, func(a, b rpc.ReplicaVerification) int { return cmp.Compare(a.Node, b.Node) })
+	slices.SortFunc(replicas, func(a, b backend.ReplicaVerification) int { return cmp.Compare(a.Node, b.Node) })
 	return replicas
 }

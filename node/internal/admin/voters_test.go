@@ -7,18 +7,18 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/rpc"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 )
 
 func TestShardsOfAVerificationShareOneStatusUntilARetry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		requests := 0
-		cache := &voterCache{describe: func(context.Context, int, int) (rpc.ClusterStatus, error) {
+		cache := &voterCache{describe: func(context.Context, int, int) (backend.ClusterStatus, error) {
 			requests++
 			time.Sleep(statusTimeout)
-			return rpc.ClusterStatus{
-				Nodes:  []rpc.NodeStatus{{Name: "n1", Store: "a", StartedMS: 1}, {Name: "n2", Store: "b"}},
-				Shards: []rpc.ShardStatus{{ID: 1, ReplicaStores: []string{"a"}}, {ID: 2, ReplicaStores: []string{"b", "c"}}},
+			return backend.ClusterStatus{
+				Nodes:  []backend.NodeStatus{{Name: "n1", Store: "a", StartedMS: 1}, {Name: "n2", Store: "b"}},
+				Shards: []backend.ShardStatus{{ID: 1, ReplicaStores: []string{"a"}}, {ID: 2, ReplicaStores: []string{"b", "c"}}},
 			}, nil
 		}}
 		for shard, want := range map[uint32][]voter{1: {{"a", "n1", false}}, 2: {{"b", "n2", true}, {"c", "c", false}}, 3: nil} {

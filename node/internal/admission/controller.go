@@ -13,12 +13,12 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
-	"github.com/carillon-scheduler/carillon/rpc"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -32,7 +32,7 @@ type Config struct {
 	Local    *hosted.Shards
 	Leaders  *cluster.Leaders
 	Gossip   *cluster.Gossip
-	Proposer rpc.Proposer
+	Proposer shard.Proposer
 	// Tenants reads the settings of all tenants from the control plane.
 	Tenants func(context.Context) ([]*storagev1.TenantSettings, error)
 	// Clustered is true if other nodes may lead shards. VirtualClock turns load shedding off, because nobody waits in virtual time.
@@ -40,7 +40,7 @@ type Config struct {
 	Logger                  *slog.Logger
 }
 
-// Controller implements rpc.Admitter. The API's handlers call Admit and TakeQuota before they propose new work. The replica loop
+// Controller implements backend.Admitter. The API's handlers call Admit and TakeQuota before they propose new work. The replica loop
 // keeps the controller current through Established, Applied and SteppedDown, and the gossip loop exchanges its measurements with
 // other nodes.
 type Controller struct {
@@ -102,14 +102,14 @@ func newQuotas(local *hosted.Shards, clustered bool) *quotas {
 }
 
 // Admit returns nil if new work of this priority may be proposed to the shard.
-func (c *Controller) Admit(shard uint32, queue string, priority uint32) error {
+func (c *Controller) Admit(shardID uint32, queue string, priority uint32) error {
 	if c.Starting() {
-		return &rpc.Unavailable{Reason: "the node is starting", RetryAfter: startingRetryAfter}
+		return &shard.Unavailable{Reason: "the node is starting", RetryAfter: startingRetryAfter}
 	}
 	if !c.pressure.any.Load() {
 		return nil
 	}
-	return c.pressure.admit(c.Leaders.Of(shard), queue, int(priority), time.Now())
+	return c.pressure.admit(c.Leaders.Of(shardID), queue, int(priority), time.Now())
 }
 
 // Starting reports whether the usage of tenants is still too incomplete to enforce their quotas.

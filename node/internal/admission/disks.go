@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
 // lowDisk is the report of a node whose free disk space is below its reserve. It lists every shard that has a replica there,
@@ -117,7 +117,7 @@ func (d *disks) rejection(shard uint32) string {
 		return ""
 	}
 	d.refused.Add(1)
-	return rpc.DiskReserveReason(node)
+	return backend.DiskReserveReason(node)
 }
 
 // state returns this node's report for the gossip loop.

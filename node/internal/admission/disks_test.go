@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/rpc"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 )
 
 // disksOf returns the view of a node that has replicas of some of the shards 1, 2, 3 and 300.
@@ -32,7 +32,7 @@ func expectRejected(t *testing.T, d *disks, node string, shards ...uint32) {
 	for _, shard := range d.shards {
 		want := ""
 		if slices.Contains(shards, shard) {
-			want = rpc.DiskReserveReason(node)
+			want = backend.DiskReserveReason(node)
 		}
 		if got := d.rejection(shard); got != want {
 			t.Errorf("shard %d at %s: %q, want %q", shard, d.node, got, want)

@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/peer"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
-	"github.com/carillon-scheduler/carillon/rpc"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -112,7 +112,7 @@ func (p *pressure) learn(store string, s shedLevels, now time.Time) {
 	p.any.Store(len(p.byStore) > 0)
 }
 
-// admit returns an *rpc.Overloaded if new work of this queue and priority must be rejected. leader is the store that leads the
+// admit returns an *shard.Overloaded if new work of this queue and priority must be rejected. leader is the store that leads the
 // work's shard.
 func (p *pressure) admit(leader, queue string, priority int, now time.Time) error {
 	p.mu.Lock()
@@ -122,13 +122,13 @@ func (p *pressure) admit(leader, queue string, priority int, now time.Time) erro
 		case now.After(s.until):
 		case store == leader && priority < s.lag:
 			p.refusedLag.Add(1)
-			return &rpc.Overloaded{
+			return &shard.Overloaded{
 				Reason:     fmt.Sprintf("jobs are firing late, so new work of priority %d is rejected for now", priority),
 				RetryAfter: shedRetryAfter,
 			}
 		case priority < s.queues[queue]:
 			p.refusedAge.Add(1)
-			return &rpc.Overloaded{
+			return &shard.Overloaded{
 				Reason:     fmt.Sprintf("the backlog of queue %q is too old to accept new work of priority %d", queue, priority),
 				RetryAfter: agedRetryAfter,
 			}

@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/clock"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/replica"
-	"github.com/carillon-scheduler/carillon/rpc"
 	"github.com/carillon-scheduler/carillon/store"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -84,7 +84,7 @@ func TestShedLevelsApplyUntilTheyExpire(t *testing.T) {
 		{"c", "mail", 5, levelsTTL + 1, 0},
 	} {
 		err := p.admit(tc.leader, tc.queue, tc.priority, now.Add(tc.after))
-		var overloaded *rpc.Overloaded
+		var overloaded *shard.Overloaded
 		if (err != nil) != (tc.want > 0) || err != nil && (!errors.As(err, &overloaded) || overloaded.RetryAfter != tc.want) {
 			t.Errorf("%v: got %v", tc, err)
 		}

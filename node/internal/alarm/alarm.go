@@ -9,7 +9,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/carillon-scheduler/carillon/rpc"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 )
 
 // maxNames limits how many shards or nodes a message lists.
@@ -21,7 +21,7 @@ type Board struct {
 	nowMS  func() int64
 
 	mu     sync.Mutex
-	raised []rpc.Alarm
+	raised []backend.Alarm
 }
 
 // NewBoard returns a board without alarms.
@@ -33,10 +33,10 @@ func NewBoard(logger *slog.Logger, nowMS func() int64) *Board {
 func (b *Board) Set(name string, on bool, message string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	i := slices.IndexFunc(b.raised, func(r rpc.Alarm) bool { return r.Name == name })
+	i := slices.IndexFunc(b.raised, func(r backend.Alarm) bool { return r.Name == name })
 	switch {
 	case on && i < 0:
-		b.raised = append(b.raised, rpc.Alarm{Name: name, Message: message, SinceMS: b.nowMS()})
+		b.raised = append(b.raised, backend.Alarm{Name: name, Message: message, SinceMS: b.nowMS()})
 		b.logger.Error("alarm raised", "alarm", name, "message", message)
 	case on:
 		b.raised[i].Message = message
@@ -47,7 +47,7 @@ func (b *Board) Set(name string, on bool, message string) {
 }
 
 // List returns the raised alarms, oldest first.
-func (b *Board) List() []rpc.Alarm {
+func (b *Board) List() []backend.Alarm {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return slices.Clone(b.raised)

@@ -18,9 +18,9 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
 const (
@@ -37,7 +37,7 @@ const (
 type Shards interface {
 	Shards() []uint32
 	Do(ctx context.Context, shard uint32, cmd *storagev1.Command) (fsm.Result, error)
-	rpc.Viewer
+	shard.Viewer
 }
 
 // Config is what New needs.
@@ -118,7 +118,7 @@ func (l *Log) newRecord(a access.Action) *storagev1.AuditRecord {
 	return newRecord(l.ids.next(), l.cfg.Now(), l.cfg.Node, a)
 }
 
-var errNotStored = &rpc.Unavailable{
+var errNotStored = &shard.Unavailable{
 	Reason:     "no shard accepts writes; check `carillon cluster status`",
 	RetryAfter: time.Second,
 }

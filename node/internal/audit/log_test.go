@@ -14,8 +14,8 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
 func action(name string) access.Action {
@@ -53,9 +53,9 @@ func TestOneWorkingShardIsEnough(t *testing.T) {
 	for working := uint32(1); working <= 4; working++ {
 		withLog(t, fsm.MaxLevel, func(t *testing.T, c *cluster, log *Log) {
 			c.setDown(true, working%4+1)
-			c.change(func(s *shard) { s.hangs = true }, (working+1)%4+1, (working+2)%4+1)
+			c.change(func(s *testShard) { s.hangs = true }, (working+1)%4+1, (working+2)%4+1)
 			begin(t, log, "RemoveNode")("ok")
-			if _, _, err := (Reader{c}).ListAudit(t.Context(), rpc.AuditQuery{UntilMS: 1 << 60, Limit: 1}); !errors.Is(err, errNoQuorum) {
+			if _, _, err := (Reader{c}).ListAudit(t.Context(), backend.AuditQuery{UntilMS: 1 << 60, Limit: 1}); !errors.Is(err, errNoQuorum) {
 				t.Errorf("a list without one shard returns %v", err)
 			}
 			c.setDown(false)
@@ -72,7 +72,7 @@ func TestTheOutcomeSurvivesTheLossOfTheIntentsShard(t *testing.T) {
 		finish("ok")
 		c.setDown(false)
 		c.expect("Purge=ok") // the two copies are merged
-		c.change(func(s *shard) { clear(s.rows) }, first)
+		c.change(func(s *testShard) { clear(s.rows) }, first)
 		c.expect("Purge=ok")
 	})
 }
@@ -143,7 +143,7 @@ func TestConcurrentRecordsShareLogEntries(t *testing.T) {
 			})
 		}
 		calls.Wait()
-		if records, _ := c.list(rpc.AuditQuery{}); len(records) != 600 || c.entries > 4 {
+		if records, _ := c.list(backend.AuditQuery{}); len(records) != 600 || c.entries > 4 {
 			t.Errorf("%d records took %d entries", len(records), c.entries)
 		}
 	})
@@ -171,7 +171,7 @@ func TestLongAndInvalidTextIsRepaired(t *testing.T) {
 		if err := log.Record(t.Context(), a, long); err != nil {
 			t.Fatal(err)
 		}
-		records, _ := c.list(rpc.AuditQuery{})
+		records, _ := c.list(backend.AuditQuery{})
 		rec := records[0]
 		for text, limit := range map[string]int{rec.Actor: maxActorBytes, rec.Detail: maxLongBytes, rec.Address: maxShortBytes, rec.Outcome: maxShortBytes} {
 			if !utf8.ValidString(text) || len(text) > limit || len(text) < limit-1 || !strings.HasSuffix(text, "…") {
@@ -194,7 +194,7 @@ func TestAFloodOfDenialsAddsElevenRecordsPerMinute(t *testing.T) {
 			time.Sleep(time.Second / perSecond)
 		}
 		time.Sleep(2 * denialFlushEvery)
-		records, _ := c.list(rpc.AuditQuery{})
+		records, _ := c.list(backend.AuditQuery{})
 		total := uint64(0)
 		for _, rec := range records {
 			total += rec.Count
@@ -222,7 +222,7 @@ func TestUnwrittenRecordsSurviveAStop(t *testing.T) {
 		c.start(dir)
 		time.Sleep(time.Second)
 		c.expect("GetJob=permission_denied", "Drain=ok")
-		if records, _ := c.list(rpc.AuditQuery{}); records[0].Count != 3 {
+		if records, _ := c.list(backend.AuditQuery{}); records[0].Count != 3 {
 			t.Errorf("%d of 3 denials are counted", records[0].Count)
 		}
 	})
@@ -271,19 +271,19 @@ func TestPagesMergeTheShardsNewestFirst(t *testing.T) {
 		a.Caller.Identity, a.Target, a.Category = fmt.Sprint("token:", i%1000), fmt.Sprint("job/", i), access.Category(i%2+1)
 		put := &storagev1.PutAudit{Records: []*storagev1.AuditRecord{newRecord(ids.next(), int64(i/3), "n1", a)}}
 		// Shard 1 has most records, and many have a copy.
-		c.change(func(s *shard) { s.apply(&storagev1.Command{PutAudit: put}) }, uint32(i%4+1), uint32(min(i%5, 1)))
+		c.change(func(s *testShard) { s.apply(&storagev1.Command{PutAudit: put}) }, uint32(i%4+1), uint32(min(i%5, 1)))
 	}
 	for _, test := range []struct {
-		query    rpc.AuditQuery
+		query    backend.AuditQuery
 		selects  func(i int) bool
 		minPages int
 	}{
-		{rpc.AuditQuery{Limit: 700}, func(int) bool { return true }, total / 700},
-		{rpc.AuditQuery{Actor: "token:7"}, func(i int) bool { return i%1000 == 7 }, 3},
-		{rpc.AuditQuery{Actor: "token:99*", Category: 2}, func(i int) bool { return i%2 == 1 && (i%1000 == 99 || i%1000 >= 990) }, 3},
-		{rpc.AuditQuery{Target: "job/1"}, func(i int) bool { return i == 1 }, 3},
-		{rpc.AuditQuery{SinceMS: 10, UntilMS: 12, Limit: 1}, func(i int) bool { return i >= 30 && i < 36 }, 6},
-		{rpc.AuditQuery{SinceMS: 10, UntilMS: 10}, func(int) bool { return false }, 1},
+		{backend.AuditQuery{Limit: 700}, func(int) bool { return true }, total / 700},
+		{backend.AuditQuery{Actor: "token:7"}, func(i int) bool { return i%1000 == 7 }, 3},
+		{backend.AuditQuery{Actor: "token:99*", Category: 2}, func(i int) bool { return i%2 == 1 && (i%1000 == 99 || i%1000 >= 990) }, 3},
+		{backend.AuditQuery{Target: "job/1"}, func(i int) bool { return i == 1 }, 3},
+		{backend.AuditQuery{SinceMS: 10, UntilMS: 12, Limit: 1}, func(i int) bool { return i >= 30 && i < 36 }, 6},
+		{backend.AuditQuery{SinceMS: 10, UntilMS: 10}, func(int) bool { return false }, 1},
 	} {
 		var got, want []string
 		for i := total - 1; i >= 0; i-- {

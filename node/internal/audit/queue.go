@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
 // New actions are refused once maxQueued records are unwritten. The same number again is reserved for the outcomes of actions
@@ -16,8 +16,8 @@ import (
 const maxQueued = 4096
 
 var (
-	errQueueFull = &rpc.Overloaded{Reason: "too many calls are waiting for the audit log", RetryAfter: time.Second}
-	errStopped   = &rpc.Unavailable{Reason: "the node is stopping", RetryAfter: time.Second}
+	errQueueFull = &shard.Overloaded{Reason: "too many calls are waiting for the audit log", RetryAfter: time.Second}
+	errStopped   = &shard.Unavailable{Reason: "the node is stopping", RetryAfter: time.Second}
 )
 
 // entry is a record in the queue.

@@ -7,18 +7,18 @@ import (
 	"strings"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
 // maxScannedRows is how many rows one page reads from each shard. It exceeds the largest page, so only a filter makes a page short.
 const maxScannedRows = 2000
 
-// Reader implements rpc.AuditReader.
+// Reader implements backend.AuditReader.
 type Reader struct{ Shards Shards }
 
-// ListAudit implements rpc.AuditReader. Any shard may hold any record, so it fails if one of them cannot be read.
-func (r Reader) ListAudit(ctx context.Context, q rpc.AuditQuery) (records []*storagev1.AuditRecord, next []byte, err error) {
+// ListAudit implements backend.AuditReader. Any shard may hold any record, so it fails if one of them cannot be read.
+func (r Reader) ListAudit(ctx context.Context, q backend.AuditQuery) (records []*storagev1.AuditRecord, next []byte, err error) {
 	p := &page{query: q, start: fsm.AuditKeysBefore(q.UntilMS), end: fsm.AuditKeysBefore(q.SinceMS)}
 	if bytes.Compare(q.Cursor, p.start) > 0 {
 		p.start = q.Cursor
@@ -43,7 +43,7 @@ func (r Reader) ListAudit(ctx context.Context, q rpc.AuditQuery) (records []*sto
 // page collects one page from all shards in turn. It always holds every matching record in [start, end) of the shards scanned so
 // far. When the page overflows or a shard's scan reaches its limit, end moves towards start, and the next page begins there.
 type page struct {
-	query      rpc.AuditQuery
+	query      backend.AuditQuery
 	start, end []byte
 	// more is set once end has moved.
 	more bool
@@ -94,7 +94,7 @@ func (p *page) search(key []byte) (i int, found bool) {
 	return slices.BinarySearchFunc(p.rows, key, func(r row, key []byte) int { return bytes.Compare(r.key, key) })
 }
 
-func matches(q *rpc.AuditQuery, rec *storagev1.AuditRecord) bool {
+func matches(q *backend.AuditQuery, rec *storagev1.AuditRecord) bool {
 	return (q.Category == 0 || q.Category == rec.Category) && matchesText(q.Actor, rec.Actor) && matchesText(q.Target, rec.Target)
 }
 

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
 // rows is an fsm.State in memory.
@@ -36,7 +36,7 @@ func (r rows) Scan(start, end []byte, fn func(key, value []byte) bool) {
 	}
 }
 
-type shard struct {
+type testShard struct {
 	rows    rows
 	machine *fsm.Machine
 	// A shard that is down has no leader. One that hangs has a leader that never responds.
@@ -49,15 +49,15 @@ type cluster struct {
 	forming atomic.Bool
 
 	mu      sync.Mutex
-	shards  map[uint32]*shard
+	shards  map[uint32]*testShard
 	entries int
 	last    uint32
 }
 
 func newCluster(t *testing.T, level uint32) *cluster {
-	c := &cluster{t: t, shards: map[uint32]*shard{}}
+	c := &cluster{t: t, shards: map[uint32]*testShard{}}
 	for id := range uint32(4) {
-		s := &shard{rows: rows{}}
+		s := &testShard{rows: rows{}}
 		s.machine = fsm.Open(id+1, s.rows)
 		s.apply(&storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: 1}})
 		c.shards[id+1] = s
@@ -66,13 +66,13 @@ func newCluster(t *testing.T, level uint32) *cluster {
 	return c
 }
 
-func (s *shard) apply(cmd *storagev1.Command) fsm.Result {
+func (s *testShard) apply(cmd *storagev1.Command) fsm.Result {
 	results, _ := s.machine.Apply(s.rows, 1, &storagev1.Entry{Term: 1, StampMs: time.Now().UnixMilli(), Commands: []*storagev1.Command{cmd}})
 	return results[0]
 }
 
 // change calls fn for the given shards, or for all.
-func (c *cluster) change(fn func(*shard), ids ...uint32) {
+func (c *cluster) change(fn func(*testShard), ids ...uint32) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for id, s := range c.shards {
@@ -83,24 +83,24 @@ func (c *cluster) change(fn func(*shard), ids ...uint32) {
 }
 
 func (c *cluster) raise(level uint32, ids ...uint32) {
-	c.change(func(s *shard) { s.apply(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: level}}) }, ids...)
+	c.change(func(s *testShard) { s.apply(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: level}}) }, ids...)
 }
 
 func (c *cluster) setDown(down bool, ids ...uint32) {
-	c.change(func(s *shard) { s.down = down }, ids...)
+	c.change(func(s *testShard) { s.down = down }, ids...)
 }
 
 func (c *cluster) Shards() []uint32 { return []uint32{1, 2, 3, 4} }
 
 func (c *cluster) hasLeader(id uint32) (has bool) {
-	c.change(func(s *shard) { has = !s.down }, id)
+	c.change(func(s *testShard) { has = !s.down }, id)
 	return has
 }
 
 func (c *cluster) Do(ctx context.Context, id uint32, cmd *storagev1.Command) (res fsm.Result, err error) {
 	time.Sleep(time.Millisecond)
 	hangs := false
-	c.change(func(s *shard) {
+	c.change(func(s *testShard) {
 		if s.machine.Meta().Level < fsm.AuditLevel {
 			c.t.Errorf("shard %d is at level 1 and was sent an audit record", id)
 		}
@@ -118,7 +118,7 @@ func (c *cluster) Do(ctx context.Context, id uint32, cmd *storagev1.Command) (re
 var errNoQuorum = errors.New("no quorum")
 
 func (c *cluster) View(_ context.Context, id uint32, stale bool, fn func(fsm.Reader) error) (err error) {
-	c.change(func(s *shard) {
+	c.change(func(s *testShard) {
 		if err = errNoQuorum; stale || !s.down {
 			err = fn(s.rows)
 		}
@@ -145,7 +145,7 @@ func (c *cluster) start(dir string) (log *Log, stop func()) {
 }
 
 // list returns all pages of a query. An unset limit or end of the time range selects everything.
-func (c *cluster) list(q rpc.AuditQuery) (all []*storagev1.AuditRecord, pages int) {
+func (c *cluster) list(q backend.AuditQuery) (all []*storagev1.AuditRecord, pages int) {
 	c.t.Helper()
 	q.Limit, q.UntilMS = cmp.Or(q.Limit, 1000), cmp.Or(q.UntilMS, 1<<60)
 	for {
@@ -163,7 +163,7 @@ func (c *cluster) list(q rpc.AuditQuery) (all []*storagev1.AuditRecord, pages in
 func (c *cluster) expect(want ...string) {
 	c.t.Helper()
 	var got []string
-	records, _ := c.list(rpc.AuditQuery{})
+	records, _ := c.list(backend.AuditQuery{})
 	for _, rec := range records {
 		got = append(got, rec.Action+"="+rec.Outcome)
 	}

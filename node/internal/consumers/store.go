@@ -12,10 +12,11 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/internal/eventlog"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
 // record is the stored form of a consumer, as JSON. Its name is in the key, and its version is the record's revision. Backups
@@ -82,7 +83,7 @@ func decode(stored control.Record) (*carillonv1.EventConsumer, error) {
 	}, nil
 }
 
-// Store implements rpc.ConsumerStore.
+// Store implements backend.ConsumerStore.
 type Store struct{ Records control.RecordPlane }
 
 // Consumer returns a consumer, or nil if there is none with this name.
@@ -125,13 +126,13 @@ func (s Store) DeleteConsumer(ctx context.Context, name string, version uint64) 
 	return apiError(err, true)
 }
 
-// apiError converts an error of the control plane to one of rpc.ConsumerStore.
+// apiError converts an error of the control plane to one of backend.ConsumerStore.
 func apiError(err error, isWrite bool) error {
 	switch {
 	case errors.Is(err, control.ErrRecordChanged):
-		return rpc.ErrConsumerChanged
+		return backend.ErrConsumerChanged
 	case errors.Is(err, control.ErrUnavailable):
-		return &rpc.Unavailable{Reason: err.Error(), RetryAfter: time.Second, Ambiguous: isWrite}
+		return &shard.Unavailable{Reason: err.Error(), RetryAfter: time.Second, Ambiguous: isWrite}
 	}
 	return err
 }

@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/gateway"
 	"github.com/carillon-scheduler/carillon/node/internal/identity"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
 const (
@@ -101,7 +101,7 @@ func (c *Control) settings(
 // apiError makes an outage of the control plane an error that callers retry.
 func apiError(err error) error {
 	if errors.Is(err, control.ErrUnavailable) {
-		return &rpc.Unavailable{Reason: err.Error(), RetryAfter: time.Second}
+		return &shard.Unavailable{Reason: err.Error(), RetryAfter: time.Second}
 	}
 	return err
 }

@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
-	"github.com/carillon-scheduler/carillon/rpc"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -81,7 +81,7 @@ func TestSnapshotsAreLimitedInNumberAndTime(t *testing.T) {
 	for i := range maxSnapshots {
 		ok(t, addSnapshot(t, ss, engine, fmt.Sprint(i)))
 	}
-	if err := addSnapshot(t, ss, engine, "extra"); !errors.As(err, new(*rpc.Overloaded)) {
+	if err := addSnapshot(t, ss, engine, "extra"); !errors.As(err, new(*shard.Overloaded)) {
 		t.Fatalf("one snapshot too many: %v", err)
 	}
 	ok(t, read("7")) // its only page
@@ -133,7 +133,7 @@ func TestControlRecordsArePagedAndLeaveOutTheSigningKey(t *testing.T) {
 		t.Errorf("the pages are %v, want %s", got, want)
 	}
 	for _, token := range []string{"x", "0/a", "6/a"} {
-		var refused *rpc.Refused
+		var refused *shard.Refused
 		if _, err := c.ControlPage(t.Context(), token); !errors.As(err, &refused) || refused.Refusal.Code != fsm.InvalidArgument {
 			t.Errorf("token %q: %v", token, err)
 		}
@@ -148,7 +148,7 @@ func TestTheRecordedBackupOnlyMovesForwardAndNotIntoTheFuture(t *testing.T) {
 			t.Errorf("after recording %d, the last backup is at %d, want %d", step[0], h.LastMS(), step[1])
 		}
 	}
-	if err := h.Record(t.Context(), latest+1); !errors.As(err, new(*rpc.Refused)) {
+	if err := h.Record(t.Context(), latest+1); !errors.As(err, new(*shard.Refused)) {
 		t.Errorf("a backup in the future: %v", err)
 	}
 }

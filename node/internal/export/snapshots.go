@@ -16,13 +16,13 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/internal/gateway"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/node/route"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
-	"github.com/carillon-scheduler/carillon/rpc"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -109,25 +109,25 @@ func (ss *Snapshots) voter(shard uint32) uint64 {
 }
 
 // take opens a snapshot that includes everything that was acknowledged before the call.
-func (ss *Snapshots) take(ctx context.Context, shard uint32) (*snapshot, error) {
-	s := &snapshot{id: rand.Text(), shard: shard, timeMS: ss.Local.Clock.Now()}
-	moved := &rpc.Unavailable{Reason: fmt.Sprintf("the replica of shard %d is being moved", shard), RetryAfter: time.Second}
-	replicaID := ss.voter(shard)
+func (ss *Snapshots) take(ctx context.Context, shardID uint32) (*snapshot, error) {
+	s := &snapshot{id: rand.Text(), shard: shardID, timeMS: ss.Local.Clock.Now()}
+	moved := &shard.Unavailable{Reason: fmt.Sprintf("the replica of shard %d is being moved", shardID), RetryAfter: time.Second}
+	replicaID := ss.voter(shardID)
 	if replicaID == 0 {
 		return nil, moved
 	}
-	err := ss.Local.Host.Read(ctx, shard, false)
+	err := ss.Local.Host.Read(ctx, shardID, false)
 	if err != nil {
 		return nil, route.APIError(err)
 	}
 	if s.rows, err = ss.Local.Engine.NewSnapshot(); err != nil {
 		return nil, err
 	}
-	rows := store.NewReader(s.rows, shard)
+	rows := store.NewReader(s.rows, shardID)
 	meta := fsm.ReadMeta(rows)
 	s.level, s.jobs = max(1, meta.GetLevel()), meta.GetJobs()
-	s.index, err = replica.AppliedIndex(s.rows, shard)
-	if err = errors.Join(err, rows.Err()); ss.voter(shard) != replicaID {
+	s.index, err = replica.AppliedIndex(s.rows, shardID)
+	if err = errors.Join(err, rows.Err()); ss.voter(shardID) != replicaID {
 		err = moved // its rows may have been deleted before the snapshot
 	}
 	if err != nil {
@@ -141,7 +141,7 @@ func (ss *Snapshots) add(s *snapshot) error {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
 	if ss.stopped {
-		return &rpc.Unavailable{Reason: "the node is stopping", RetryAfter: time.Second}
+		return &shard.Unavailable{Reason: "the node is stopping", RetryAfter: time.Second}
 	}
 	if i := slices.IndexFunc(ss.open, func(s *snapshot) bool { return s.finished }); i >= 0 && len(ss.open) == maxSnapshots {
 		oldest := ss.open[i]
@@ -150,7 +150,7 @@ func (ss *Snapshots) add(s *snapshot) error {
 		}
 	}
 	if len(ss.open) == maxSnapshots {
-		return &rpc.Overloaded{Reason: fmt.Sprintf("%d shards are already being exported from this node", maxSnapshots), RetryAfter: 5 * time.Second}
+		return &shard.Overloaded{Reason: fmt.Sprintf("%d shards are already being exported from this node", maxSnapshots), RetryAfter: 5 * time.Second}
 	}
 	s.lastRead = time.Now()
 	ss.open = append(ss.open, s)

@@ -10,13 +10,13 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/internal/gateway"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
-// Source implements rpc.BackupSource.
+// Source implements backend.BackupSource.
 type Source struct {
 	*Control
 	*History
@@ -61,19 +61,19 @@ func (s *Source) ShardPage(ctx context.Context, shard uint32, token string) (*ca
 }
 
 // firstPage takes a snapshot of this node's replica if it has a voter, and otherwise of the first replica that responds.
-func (s *Source) firstPage(ctx context.Context, shard uint32) (*clusterv1.ExportRowsResponse, error) {
-	if s.Snapshots.voter(shard) != 0 {
-		return s.Snapshots.Page(ctx, &clusterv1.ExportRowsRequest{Shard: shard})
+func (s *Source) firstPage(ctx context.Context, shardID uint32) (*clusterv1.ExportRowsResponse, error) {
+	if s.Snapshots.voter(shardID) != 0 {
+		return s.Snapshots.Page(ctx, &clusterv1.ExportRowsRequest{Shard: shardID})
 	}
 	last := errors.New("none is known")
-	for _, store := range s.Readers(shard) {
-		page, err := s.Peers.page(ctx, &clusterv1.ExportRowsRequest{Store: store, Shard: shard})
+	for _, store := range s.Readers(shardID) {
+		page, err := s.Peers.page(ctx, &clusterv1.ExportRowsRequest{Store: store, Shard: shardID})
 		if err == nil {
 			return page, nil
 		}
 		last = err
 	}
-	return nil, &rpc.Unavailable{Reason: fmt.Sprintf("no replica of shard %d can be exported: %v", shard, last), RetryAfter: time.Second}
+	return nil, &shard.Unavailable{Reason: fmt.Sprintf("no replica of shard %d can be exported: %v", shardID, last), RetryAfter: time.Second}
 }
 
 func (s *Source) nextPage(ctx context.Context, shard uint32, token string) (*clusterv1.ExportRowsResponse, error) {

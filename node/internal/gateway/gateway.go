@@ -13,12 +13,13 @@ import (
 	"sync/atomic"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/tuning"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/route"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
 // maxCancelled limits the workers that are notified at once of the cancellations in one log entry. The others learn of them from
@@ -38,8 +39,8 @@ type Config struct {
 }
 
 // Gateway sends commands, reads and polls to the shards that they concern, on this node or on another. It also exchanges the
-// queue interest, hints and cancellations that keep polls responsive across nodes. It implements rpc.Sharding, rpc.Proposer,
-// rpc.Viewer and rpc.Poller, and is safe for concurrent use.
+// queue interest, hints and cancellations that keep polls responsive across nodes. It implements shard.Sharding, shard.Proposer,
+// shard.Viewer and backend.Poller, and is safe for concurrent use.
 type Gateway struct {
 	Config
 	Router *route.Router
@@ -90,7 +91,7 @@ func (gw *Gateway) Do(ctx context.Context, shard uint32, cmd *storagev1.Command)
 }
 
 // DoAll is Do for several commands at once. The completions of a mostly idle worker may wait for the next tick.
-func (gw *Gateway) DoAll(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome {
+func (gw *Gateway) DoAll(ctx context.Context, cmds []shard.Command) []shard.Outcome {
 	if gw.waiting.canDelay(cmds) {
 		return gw.handovers.propose(ctx, cmds, gw.Router.Piggyback)
 	}
@@ -138,20 +139,20 @@ func (gw *Gateway) ReadersOf(shard uint32) (stores []string) {
 }
 
 // Poll claims executions from the shards of any node. If it is waiting when one of the worker's executions is cancelled, it
-// returns rpc.ErrHeartbeatNow.
-func (gw *Gateway) Poll(ctx context.Context, req rpc.PollRequest) ([]*storagev1.Execution, error) {
+// returns backend.ErrHeartbeatNow.
+func (gw *Gateway) Poll(ctx context.Context, req backend.PollRequest) ([]*storagev1.Execution, error) {
 	if req.Wait <= 0 {
 		return gw.Poller.Poll(ctx, req)
 	}
 	ctx, leave := gw.waiting.enter(ctx, req.Worker, req.Max)
 	defer leave()
 	leases, err := gw.Poller.Poll(ctx, req)
-	var unavailable *rpc.Unavailable
+	var unavailable *shard.Unavailable
 	if errors.As(err, &unavailable) && unavailable.Ambiguous {
 		return nil, err // the claim may hold leases, so the worker must retry it
 	}
-	if err != nil && errors.Is(context.Cause(ctx), rpc.ErrHeartbeatNow) {
-		return nil, rpc.ErrHeartbeatNow
+	if err != nil && errors.Is(context.Cause(ctx), backend.ErrHeartbeatNow) {
+		return nil, backend.ErrHeartbeatNow
 	}
 	return leases, err
 }
@@ -182,5 +183,5 @@ func (gw *Gateway) Cancelled(leases []fsm.LeaseRef) {
 
 // Refuse returns an error that the API reports as a rejection with the given code, naming the given field of the request.
 func Refuse(code fsm.Code, field, format string, args ...any) error {
-	return &rpc.Refused{Refusal: &fsm.Refusal{Code: code, Field: field, Message: fmt.Sprintf(format, args...)}}
+	return &shard.Refused{Refusal: &fsm.Refusal{Code: code, Field: field, Message: fmt.Sprintf(format, args...)}}
 }

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/rpc"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 )
 
 const (
@@ -29,38 +29,38 @@ type handovers struct {
 type outage struct{ first, last time.Time }
 
 // shouldRepeat records the result of an attempt, and reports whether to make another.
-func (h *handovers) shouldRepeat(shard uint32, err error, repeated bool) bool {
-	unavailable, failed := errors.AsType[*rpc.Unavailable](err)
+func (h *handovers) shouldRepeat(shardID uint32, err error, repeated bool) bool {
+	unavailable, failed := errors.AsType[*shard.Unavailable](err)
 	if !failed && !repeated {
 		return false
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if !failed {
-		delete(h.outages, shard)
+		delete(h.outages, shardID)
 		return false
 	}
-	o, now := h.outages[shard], time.Now()
+	o, now := h.outages[shardID], time.Now()
 	if now.Sub(o.last) > outageMemory {
 		o.first = now
 	}
 	if h.outages == nil {
 		h.outages = map[uint32]outage{}
 	}
-	h.outages[shard] = outage{o.first, now}
+	h.outages[shardID] = outage{o.first, now}
 	return !unavailable.Ambiguous && now.Add(unavailable.RetryAfter).Sub(o.first) < handoverWait
 }
 
 // propose sends commands, and sends again those that a handover has rejected.
-func (h *handovers) propose(ctx context.Context, cmds []rpc.ShardCommand, send sender) []rpc.Outcome {
+func (h *handovers) propose(ctx context.Context, cmds []shard.Command, send sender) []shard.Outcome {
 	return h.attempt(ctx, cmds, send, false)
 }
 
-type sender func(context.Context, []rpc.ShardCommand) []rpc.Outcome
+type sender func(context.Context, []shard.Command) []shard.Outcome
 
-func (h *handovers) attempt(ctx context.Context, cmds []rpc.ShardCommand, send sender, repeated bool) []rpc.Outcome {
+func (h *handovers) attempt(ctx context.Context, cmds []shard.Command, send sender, repeated bool) []shard.Outcome {
 	outcomes := send(ctx, cmds)
-	var again []rpc.ShardCommand
+	var again []shard.Command
 	var at []int
 	for i := range outcomes {
 		if h.shouldRepeat(cmds[i].Shard, outcomes[i].Err, repeated) {

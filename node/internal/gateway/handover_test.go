@@ -6,19 +6,19 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/rpc"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 )
 
 func TestOnlyCommandsWithoutEffectAreRepeatedDuringAHandover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const healthy, handedOver, ambiguous = 0, 1, 2
 		var sent [3]int
-		cmds := []rpc.ShardCommand{{Shard: healthy}, {Shard: handedOver}, {Shard: ambiguous}}
-		got := new(handovers).propose(t.Context(), cmds, func(_ context.Context, cmds []rpc.ShardCommand) []rpc.Outcome {
-			outcomes := make([]rpc.Outcome, len(cmds))
+		cmds := []shard.Command{{Shard: healthy}, {Shard: handedOver}, {Shard: ambiguous}}
+		got := new(handovers).propose(t.Context(), cmds, func(_ context.Context, cmds []shard.Command) []shard.Outcome {
+			outcomes := make([]shard.Outcome, len(cmds))
 			for i, c := range cmds {
 				if sent[c.Shard]++; c.Shard != healthy && sent[c.Shard] < 3 {
-					outcomes[i].Err = &rpc.Unavailable{Ambiguous: c.Shard == ambiguous}
+					outcomes[i].Err = &shard.Unavailable{Ambiguous: c.Shard == ambiguous}
 				}
 			}
 			return outcomes
@@ -38,7 +38,7 @@ func TestRequestsWaitOnlyAtTheBeginningOfAnOutage(t *testing.T) {
 		}{{final: true}, {waits: handoverWait}, {}, {after: outageMemory}, {after: outageMemory + 1, waits: handoverWait}} {
 			time.Sleep(step.after)
 			began := time.Now()
-			err := h.call(t.Context(), 1, func() (bool, error) { return step.final, &rpc.Unavailable{} })
+			err := h.call(t.Context(), 1, func() (bool, error) { return step.final, &shard.Unavailable{} })
 			if waited := time.Since(began); err == nil || waited != step.waits {
 				t.Errorf("request %d: %v after %v, want an error after %v", i, err, waited, step.waits)
 			}

@@ -4,7 +4,8 @@ import (
 	"context"
 	"sync"
 
-	"github.com/carillon-scheduler/carillon/rpc"
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 )
 
 // waitingPolls indexes the polls waiting at this node by worker, so that a worker can be interrupted when one of its
@@ -20,7 +21,7 @@ type waitingPoll struct {
 	max int
 }
 
-// enter registers a poll and returns its context, which ends with the cause rpc.ErrHeartbeatNow when one of the worker's
+// enter registers a poll and returns its context, which ends with the cause backend.ErrHeartbeatNow when one of the worker's
 // executions is cancelled. The caller must call leave when the poll ends.
 func (c *waitingPolls) enter(ctx context.Context, worker string, maxLeases int) (_ context.Context, leave func()) {
 	ctx, end := context.WithCancelCause(ctx)
@@ -50,7 +51,7 @@ func (c *waitingPolls) cancelled(workers []string) {
 	defer c.mu.Unlock()
 	for _, worker := range workers {
 		for one := range c.waiting[worker] {
-			one.end(rpc.ErrHeartbeatNow)
+			one.end(backend.ErrHeartbeatNow)
 		}
 	}
 }
@@ -60,7 +61,7 @@ const spareFactor = 4
 
 // canDelay reports whether cmds are completions of a mostly idle worker. It has already sent its next claim and has free slots,
 // so a later response does not slow it down.
-func (c *waitingPolls) canDelay(cmds []rpc.ShardCommand) bool {
+func (c *waitingPolls) canDelay(cmds []shard.Command) bool {
 	worker, completions := "", 0
 	for _, one := range cmds {
 		items := one.Command.GetCompletions().GetItems()

@@ -5,8 +5,9 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
 // A cancellation ends all polls of the worker that runs the execution, and no others. Finished polls are forgotten.
@@ -17,7 +18,7 @@ func TestACancelEndsTheWorkersPolls(t *testing.T) {
 	other, leaveOther := c.enter(t.Context(), "other", 1)
 	c.cancelled([]string{"nobody", "affected"})
 	for _, ctx := range []context.Context{first, second} {
-		if cause := context.Cause(ctx); !errors.Is(cause, rpc.ErrHeartbeatNow) {
+		if cause := context.Cause(ctx); !errors.Is(cause, backend.ErrHeartbeatNow) {
 			t.Errorf("the worker's poll ended with %v", cause)
 		}
 	}
@@ -33,12 +34,12 @@ func TestACancelEndsTheWorkersPolls(t *testing.T) {
 }
 
 func TestOnlyTheCompletionsOfAMostlyIdleWorkerMayWait(t *testing.T) {
-	completions := func(worker string, n int) rpc.ShardCommand {
+	completions := func(worker string, n int) shard.Command {
 		cmd := &storagev1.Command{Completions: &storagev1.Completions{}}
 		for range n {
 			cmd.Completions.Items = append(cmd.Completions.Items, &storagev1.Completion{Worker: worker})
 		}
-		return rpc.ShardCommand{Command: cmd}
+		return shard.Command{Command: cmd}
 	}
 	var c waitingPolls
 	for _, worker := range []string{"idle", ""} {
@@ -46,14 +47,14 @@ func TestOnlyTheCompletionsOfAMostlyIdleWorkerMayWait(t *testing.T) {
 		defer leave()
 	}
 	for name, test := range map[string]struct {
-		cmds []rpc.ShardCommand
+		cmds []shard.Command
 		want bool
 	}{
-		"a quarter of its claim":   {[]rpc.ShardCommand{completions("idle", 2), completions("idle", 1)}, true},
-		"more than a quarter":      {[]rpc.ShardCommand{completions("idle", 2), completions("idle", 2)}, false},
-		"a worker without a claim": {[]rpc.ShardCommand{completions("busy", 1)}, false},
-		"a worker without a name":  {[]rpc.ShardCommand{completions("", 1)}, false},
-		"another command":          {[]rpc.ShardCommand{completions("idle", 1), {Command: &storagev1.Command{}}}, false},
+		"a quarter of its claim":   {[]shard.Command{completions("idle", 2), completions("idle", 1)}, true},
+		"more than a quarter":      {[]shard.Command{completions("idle", 2), completions("idle", 2)}, false},
+		"a worker without a claim": {[]shard.Command{completions("busy", 1)}, false},
+		"a worker without a name":  {[]shard.Command{completions("", 1)}, false},
+		"another command":          {[]shard.Command{completions("idle", 1), {Command: &storagev1.Command{}}}, false},
 	} {
 		if got := c.canDelay(test.cmds); got != test.want {
 			t.Errorf("%s: canDelay is %t, want %t", name, got, test.want)

@@ -7,13 +7,13 @@ import (
 	"errors"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/staleness"
 	"github.com/carillon-scheduler/carillon/node/clock"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/internal/quarantine"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
-	"github.com/carillon-scheduler/carillon/rpc"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -42,12 +42,12 @@ type Shards struct {
 
 // Propose appends commands to the logs of their shards and returns their outcomes in the same order. If ctx ends first, the
 // commands that have no outcome yet fail with replica.ErrAmbiguous, because they may still be applied.
-func (h *Shards) Propose(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome {
+func (h *Shards) Propose(ctx context.Context, cmds []shard.Command) []shard.Outcome {
 	return submit(ctx, cmds, h.proposeNow)
 }
 
 // Piggyback is like Propose, but the commands may wait for the dispatcher's next tick. It implements route.Piggybacker.
-func (h *Shards) Piggyback(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome {
+func (h *Shards) Piggyback(ctx context.Context, cmds []shard.Command) []shard.Outcome {
 	return submit(ctx, cmds, h.Dispatcher.Piggyback)
 }
 
@@ -60,7 +60,7 @@ func (h *Shards) proposeNow(all []dispatch.Proposal) {
 }
 
 // submit passes the commands to propose, and waits for their outcomes until ctx ends.
-func submit(ctx context.Context, cmds []rpc.ShardCommand, propose func([]dispatch.Proposal)) []rpc.Outcome {
+func submit(ctx context.Context, cmds []shard.Command, propose func([]dispatch.Proposal)) []shard.Outcome {
 	type delivery struct {
 		i      int
 		result fsm.Result
@@ -74,7 +74,7 @@ func submit(ctx context.Context, cmds []rpc.ShardCommand, propose func([]dispatc
 		}}
 	}
 	propose(proposals)
-	all := make([]rpc.Outcome, len(cmds))
+	all := make([]shard.Outcome, len(cmds))
 	for i := range all {
 		all[i].Err = replica.ErrAmbiguous
 	}

@@ -9,16 +9,17 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
-// This file implements rpc.AccessStore, which documents the methods.
+// This file implements backend.AccessStore, which documents the methods.
 
-var _ rpc.AccessStore = (*Store)(nil)
+var _ backend.AccessStore = (*Store)(nil)
 
 func refuse(code fsm.Code, format string, args ...any) error {
-	return &rpc.Refused{Refusal: &fsm.Refusal{Code: code, Message: fmt.Sprintf(format, args...)}}
+	return &shard.Refused{Refusal: &fsm.Refusal{Code: code, Message: fmt.Sprintf(format, args...)}}
 }
 
 // apiError translates the errors of the control plane. isChange says whether the call may have been applied despite them.
@@ -27,7 +28,7 @@ func apiError(err error, isChange bool) error {
 	case errors.Is(err, control.ErrUpgradeIncomplete):
 		return refuse(fsm.FailedPrecondition, "%s", err)
 	case errors.Is(err, control.ErrUnavailable):
-		return &rpc.Unavailable{Reason: err.Error(), RetryAfter: time.Second, Ambiguous: isChange}
+		return &shard.Unavailable{Reason: err.Error(), RetryAfter: time.Second, Ambiguous: isChange}
 	}
 	return err
 }

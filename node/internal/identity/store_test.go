@@ -18,8 +18,8 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -38,7 +38,7 @@ func must(t testing.TB, err error) {
 
 func wantRefusal(t *testing.T, err error, code fsm.Code) {
 	t.Helper()
-	if refused, ok := errors.AsType[*rpc.Refused](err); !ok || refused.Refusal.Code != code {
+	if refused, ok := errors.AsType[*shard.Refused](err); !ok || refused.Refusal.Code != code {
 		t.Fatalf("got %v, want a refusal with code %v", err, code)
 	}
 }
@@ -170,7 +170,7 @@ func TestTheLastKnownRecordsApplyDuringAnOutageAndTokensStillExpire(t *testing.T
 		if !accepts(s, "ci") || s.Mode() != access.Enforce {
 			t.Fatal("the outage changed the node's decisions")
 		}
-		if _, ok := errors.AsType[*rpc.Unavailable](s.RevokeToken(t.Context(), "ci")); !ok {
+		if _, ok := errors.AsType[*shard.Unavailable](s.RevokeToken(t.Context(), "ci")); !ok {
 			t.Error("a change did not fail as unavailable")
 		}
 		if time.Sleep(time.Millisecond); accepts(s, "ci") {

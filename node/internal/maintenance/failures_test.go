@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
-	"github.com/carillon-scheduler/carillon/rpc"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -25,8 +25,8 @@ func TestFailuresToCopySettingsAreLoggedAndCounted(t *testing.T) {
 			plane: control.NewMemory().Plane(), shards: []uint32{1}, logger: logger, now: func() int64 { return 1 },
 			wake: loop.NewSignal(), led: map[uint32]bool{1: true}, behind: map[uint32]bool{}, failures: NewFailures(logger),
 			view: func(shard uint32, fn func(fsm.Reader) error) error { return fn(store.NewReader(engine, shard)) },
-			doAll: func(context.Context, []rpc.ShardCommand) []rpc.Outcome {
-				return []rpc.Outcome{{Err: errors.New("no quorum")}}
+			doAll: func(context.Context, []shard.Command) []shard.Outcome {
+				return []shard.Outcome{{Err: errors.New("no quorum")}}
 			},
 		}
 		if _, err := s.PutQueue(t.Context(), &storagev1.QueueSettings{Name: "q"}, 0); err == nil || !strings.Contains(log.String(), "no quorum") {

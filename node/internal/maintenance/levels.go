@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
-	"github.com/carillon-scheduler/carillon/rpc"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -21,7 +21,7 @@ import (
 type Levels struct {
 	Local    *hosted.Shards
 	Plane    control.Plane
-	Proposer rpc.Proposer
+	Proposer shard.Proposer
 	// After is how long every node must have supported a level before it is used.
 	After time.Duration
 	// Founding is set if this node has begun to form the cluster and has not finished, as hosted.LoadFounding reports. A new
@@ -128,10 +128,10 @@ func (lv *Levels) raiseNewCluster(ctx context.Context) {
 
 // raise proposes level to the shards that this node leads and that are below it, and returns those that have applied it.
 func (lv *Levels) raise(ctx context.Context, replicas replicaLevels, level uint32) (raised []uint32) {
-	var cmds []rpc.ShardCommand
+	var cmds []shard.Command
 	for _, r := range replicas {
 		if r.led && r.level < level {
-			cmds = append(cmds, rpc.ShardCommand{Shard: r.shard, Command: &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: level}}})
+			cmds = append(cmds, shard.Command{Shard: r.shard, Command: &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: level}}})
 		}
 	}
 	for i, out := range lv.Proposer.DoAll(ctx, cmds) {

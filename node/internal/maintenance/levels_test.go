@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
 func TestASecuredClusterCanRollBackToAReleaseThatAuthenticates(t *testing.T) {
@@ -42,13 +42,13 @@ func (upgradedPlane) Stores(context.Context) ([]control.StoreRecord, error) {
 
 // raiseRecorder accepts and keeps all commands.
 type raiseRecorder struct {
-	rpc.Proposer
-	cmds []rpc.ShardCommand
+	shard.Proposer
+	cmds []shard.Command
 }
 
-func (r *raiseRecorder) DoAll(_ context.Context, cmds []rpc.ShardCommand) []rpc.Outcome {
+func (r *raiseRecorder) DoAll(_ context.Context, cmds []shard.Command) []shard.Outcome {
 	r.cmds = append(r.cmds, cmds...)
-	return make([]rpc.Outcome, len(cmds))
+	return make([]shard.Outcome, len(cmds))
 }
 
 func TestTheWaitForALevelDoesNotRestartWithANewLeader(t *testing.T) {

@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
 // permitsTimeout limits one step of a permit exchange. Each step has its own timeout, because a shard without a leader uses all
@@ -24,7 +24,7 @@ type Permits struct {
 	wants    func() []dispatch.Want
 	shards   []uint32
 	shardOf  func(tenant, jobID string) uint32
-	doAll    func(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome
+	doAll    func(ctx context.Context, cmds []shard.Command) []shard.Outcome
 	failures *Failures
 	wake     loop.Signal
 	// mu is held during an exchange, so that only one runs at a time.
@@ -32,7 +32,7 @@ type Permits struct {
 }
 
 // NewPermits returns a Permits for the shards in local.
-func NewPermits(local *hosted.Shards, proposer rpc.Proposer, failures *Failures) *Permits {
+func NewPermits(local *hosted.Shards, proposer shard.Proposer, failures *Failures) *Permits {
 	return &Permits{
 		wants: func() []dispatch.Want { return local.Dispatcher.Wants() }, shards: local.Slots.IDs, shardOf: local.Slots.ShardOf,
 		doAll: proposer.DoAll, failures: failures, wake: loop.NewSignal(),
@@ -89,9 +89,9 @@ func (p *Permits) Ask(ctx context.Context) *dispatch.Asking {
 // that failed.
 func (p *Permits) runExchange(ctx context.Context, exchange *dispatch.Asking) (err error) {
 	for messages := exchange.Next(); len(messages) > 0; messages = exchange.Next() {
-		cmds, results := make([]rpc.ShardCommand, len(messages)), make([]fsm.Result, len(messages))
+		cmds, results := make([]shard.Command, len(messages)), make([]fsm.Result, len(messages))
 		for i, w := range messages {
-			cmds[i] = rpc.ShardCommand{Shard: w.Shard, Command: w.Command}
+			cmds[i] = shard.Command{Shard: w.Shard, Command: w.Command}
 		}
 		within, cancel := context.WithTimeout(ctx, permitsTimeout)
 		for i, o := range p.doAll(within, cmds) {
@@ -105,7 +105,7 @@ func (p *Permits) runExchange(ctx context.Context, exchange *dispatch.Asking) (e
 
 // errorOf returns the error of a command that failed as a whole. A limit that has changed in the meantime is not an error here:
 // it is reported in the result of its item.
-func errorOf(o rpc.Outcome) error {
+func errorOf(o shard.Outcome) error {
 	if o.Err == nil && o.Result.Refusal != nil {
 		return fmt.Errorf("refused: %s", o.Result.Refusal.Message)
 	}

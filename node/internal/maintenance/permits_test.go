@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
-	"github.com/carillon-scheduler/carillon/rpc"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -25,9 +25,9 @@ func TestManyLimitsAreStarvedAtOnce(t *testing.T) {
 	taken := map[string]bool{}
 	p := &Permits{
 		wants: func() []dispatch.Want { return wants }, shards: []uint32{1}, shardOf: func(string, string) uint32 { return 1 },
-		doAll: func(_ context.Context, cmds []rpc.ShardCommand) (outcomes []rpc.Outcome) {
+		doAll: func(_ context.Context, cmds []shard.Command) (outcomes []shard.Outcome) {
 			for _, c := range cmds {
-				outcomes = append(outcomes, rpc.Outcome{Result: permit(c.Command, taken)})
+				outcomes = append(outcomes, shard.Outcome{Result: permit(c.Command, taken)})
 			}
 			return outcomes
 		},
@@ -44,8 +44,8 @@ func TestManyLimitsAreStarvedAtOnce(t *testing.T) {
 func TestAnUnreachableShardDoesNotBlockTheExchange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		told := false
-		p := &Permits{doAll: func(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome {
-			outcomes := make([]rpc.Outcome, len(cmds))
+		p := &Permits{doAll: func(ctx context.Context, cmds []shard.Command) []shard.Outcome {
+			outcomes := make([]shard.Outcome, len(cmds))
 			for i, c := range cmds {
 				switch {
 				case ctx.Err() != nil || c.Shard == 2:

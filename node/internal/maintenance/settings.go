@@ -18,11 +18,12 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
 // settingsRetry is the delay before a failed update of the shards' settings is retried.
@@ -32,7 +33,7 @@ const settingsRetry = time.Second
 const settingsBatch = 200
 
 // Settings copies queue settings, tenant settings and pause rules from the control plane, which is their source of truth, into
-// the logs of the shards. It implements rpc.QueueStore and rpc.PauseStore. A write is proposed to every shard at once. In
+// the logs of the shards. It implements backend.QueueStore and backend.PauseStore. A write is proposed to every shard at once. In
 // addition, Run updates the shards that this node leads after a takeover and after any change in the control plane.
 type Settings struct {
 	// KeyLimits follows the control plane while Run is running.
@@ -40,7 +41,7 @@ type Settings struct {
 
 	plane    control.Plane
 	shards   []uint32
-	doAll    func(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome
+	doAll    func(ctx context.Context, cmds []shard.Command) []shard.Outcome
 	view     shardViewer
 	now      func() int64
 	logger   *slog.Logger
@@ -56,7 +57,7 @@ type Settings struct {
 }
 
 // NewSettings returns the settings of the cluster whose control plane is plane.
-func NewSettings(plane control.Plane, local *hosted.Shards, proposer rpc.Proposer, failures *Failures, logger *slog.Logger) *Settings {
+func NewSettings(plane control.Plane, local *hosted.Shards, proposer shard.Proposer, failures *Failures, logger *slog.Logger) *Settings {
 	return &Settings{
 		plane: plane, shards: local.Slots.IDs, doAll: proposer.DoAll, view: local.Snapshot, now: local.Clock.Now, logger: logger,
 		wake: loop.NewSignal(), led: map[uint32]bool{}, behind: map[uint32]bool{}, failures: failures,
@@ -176,27 +177,27 @@ func (s *Settings) restoreFromNewlyLed(ctx context.Context) error {
 }
 
 // update proposes to a shard those settings that are newer than the shard's own.
-func (s *Settings) update(ctx context.Context, shard uint32, all []control.Setting) error {
-	var cmds []rpc.ShardCommand
-	err := s.view(shard, func(r fsm.Reader) error {
+func (s *Settings) update(ctx context.Context, shardID uint32, all []control.Setting) error {
+	var cmds []shard.Command
+	err := s.view(shardID, func(r fsm.Reader) error {
 		for _, one := range all {
 			if one.Version() > versionIn(r, one) {
-				cmds = append(cmds, rpc.ShardCommand{Shard: shard, Command: putCommand(one)})
+				cmds = append(cmds, shard.Command{Shard: shardID, Command: putCommand(one)})
 			}
 		}
 		return nil
 	})
 	if err != nil {
-		return fmt.Errorf("read settings of shard %d: %w", shard, err)
+		return fmt.Errorf("read settings of shard %d: %w", shardID, err)
 	}
 	for len(cmds) > 0 {
 		part := cmds[:min(len(cmds), settingsBatch)]
 		for _, o := range s.doAll(ctx, part) {
 			if o.Err == nil && o.Result.Refusal != nil {
-				o.Err = &rpc.Refused{Refusal: o.Result.Refusal}
+				o.Err = &shard.Refused{Refusal: o.Result.Refusal}
 			}
 			if o.Err != nil {
-				return fmt.Errorf("put settings into shard %d: %w", shard, o.Err)
+				return fmt.Errorf("put settings into shard %d: %w", shardID, o.Err)
 			}
 		}
 		cmds = cmds[len(part):]
@@ -223,7 +224,7 @@ func putCommand(one control.Setting) *storagev1.Command {
 }
 
 // put stores a setting and returns when every shard has applied it. If some have not, it returns the stored setting together
-// with an *rpc.Lagging that lists them. Their leaders update them later.
+// with an *backend.Lagging that lists them. Their leaders update them later.
 func (s *Settings) put(ctx context.Context, one control.Setting, expected uint64) (control.Setting, error) {
 	one.Stamp(s.now())
 	stored, err := s.store(ctx, one, expected)
@@ -231,9 +232,9 @@ func (s *Settings) put(ctx context.Context, one control.Setting, expected uint64
 		return control.Setting{}, settingsError(err)
 	}
 	s.KeyLimits.update(stored.Queue)
-	cmds := make([]rpc.ShardCommand, len(s.shards))
-	for i, shard := range s.shards {
-		cmds[i] = rpc.ShardCommand{Shard: shard, Command: putCommand(stored)}
+	cmds := make([]shard.Command, len(s.shards))
+	for i, shardID := range s.shards {
+		cmds[i] = shard.Command{Shard: shardID, Command: putCommand(stored)}
 	}
 	var pending []uint32
 	for i, o := range s.doAll(ctx, cmds) {
@@ -245,16 +246,16 @@ func (s *Settings) put(ctx context.Context, one control.Setting, expected uint64
 	}
 	if len(pending) > 0 {
 		s.markStale(pending)
-		return stored, &rpc.Lagging{Shards: pending}
+		return stored, &backend.Lagging{Shards: pending}
 	}
 	return stored, nil
 }
 
-// store writes a setting to the control plane if its version there is expected. rpc.AnyVersion replaces any version.
+// store writes a setting to the control plane if its version there is expected. backend.AnyVersion replaces any version.
 func (s *Settings) store(ctx context.Context, one control.Setting, expected uint64) (control.Setting, error) {
 	for attempt := 0; ; attempt++ {
 		want := expected
-		if expected == rpc.AnyVersion {
+		if expected == backend.AnyVersion {
 			current, ok, err := s.plane.GetSetting(ctx, one.Kind(), one.Name())
 			if err != nil {
 				return control.Setting{}, err
@@ -269,7 +270,7 @@ func (s *Settings) store(ctx context.Context, one control.Setting, expected uint
 		}
 		stored, err := s.plane.PutSetting(ctx, one, want)
 		var version *control.VersionError
-		if errors.As(err, &version) && expected == rpc.AnyVersion && attempt < 10 {
+		if errors.As(err, &version) && expected == backend.AnyVersion && attempt < 10 {
 			continue // a concurrent write changed the version
 		}
 		return stored, err
@@ -283,7 +284,7 @@ func (s *Settings) get(ctx context.Context, kind control.SettingKind, name strin
 		return control.Setting{}, settingsError(err)
 	}
 	if !ok || one.Deleted() {
-		return control.Setting{}, &rpc.Refused{Refusal: &fsm.Refusal{
+		return control.Setting{}, &shard.Refused{Refusal: &fsm.Refusal{
 			Code: fsm.NotFound, Field: "name", Message: missing(kind, name),
 		}}
 	}
@@ -310,20 +311,20 @@ func settingsError(err error) error {
 	var version *control.VersionError
 	switch {
 	case errors.As(err, &version) && version.Expected == 0:
-		return &rpc.Refused{Refusal: &fsm.Refusal{
+		return &shard.Refused{Refusal: &fsm.Refusal{
 			Code: fsm.AlreadyExists, Field: "name", Version: version.Current,
 			Message: fmt.Sprintf("%s %q exists at version %d", version.Kind, version.Name, version.Current),
 		}}
 	case errors.As(err, &version) && version.Current == 0:
-		return &rpc.Refused{Refusal: &fsm.Refusal{
+		return &shard.Refused{Refusal: &fsm.Refusal{
 			Code: fsm.NotFound, Field: "name", Message: fmt.Sprintf("%s %q does not exist", version.Kind, version.Name),
 		}}
 	case errors.As(err, &version):
-		return &rpc.Refused{Refusal: &fsm.Refusal{Code: fsm.Aborted, Version: version.Current, Message: err.Error()}}
+		return &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.Aborted, Version: version.Current, Message: err.Error()}}
 	case errors.Is(err, control.ErrTooMany):
-		return &rpc.Overloaded{Reason: err.Error(), RetryAfter: time.Minute}
+		return &shard.Overloaded{Reason: err.Error(), RetryAfter: time.Minute}
 	case errors.Is(err, control.ErrUnavailable):
-		return &rpc.Unavailable{Reason: err.Error(), RetryAfter: time.Second, Ambiguous: true}
+		return &shard.Unavailable{Reason: err.Error(), RetryAfter: time.Second, Ambiguous: true}
 	default:
 		return err
 	}

@@ -9,9 +9,9 @@ import (
 	"testing/synctest"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
-	"github.com/carillon-scheduler/carillon/rpc"
 	"github.com/carillon-scheduler/carillon/store"
 	"golang.org/x/sync/errgroup"
 
@@ -28,13 +28,13 @@ func TestOnlyTheLeaderCopiesSettingsToAShard(t *testing.T) {
 			plane: plane, shards: []uint32{1, 2, 3}, logger: slog.New(slog.DiscardHandler), now: func() int64 { return 1 },
 			wake: loop.NewSignal(), led: map[uint32]bool{}, behind: map[uint32]bool{},
 			view: func(shard uint32, fn func(fsm.Reader) error) error { return fn(store.NewReader(engine, shard)) },
-			doAll: func(_ context.Context, cmds []rpc.ShardCommand) []rpc.Outcome {
+			doAll: func(_ context.Context, cmds []shard.Command) []shard.Outcome {
 				mu.Lock()
 				defer mu.Unlock()
 				for _, c := range cmds {
 					brought = append(brought, c.Shard)
 				}
-				return make([]rpc.Outcome, len(cmds))
+				return make([]shard.Outcome, len(cmds))
 			},
 		}
 		ctx, cancel := context.WithCancel(t.Context())

@@ -12,10 +12,11 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
-	"github.com/carillon-scheduler/carillon/rpc"
 	"github.com/carillon-scheduler/carillon/schedule"
 )
 
@@ -37,7 +38,7 @@ type taskRef struct {
 	id    string
 }
 
-// Tasks runs bulk operations, and implements rpc.TaskRunner. A task is a durable row in each shard, which the shard's leader
+// Tasks runs bulk operations, and implements backend.TaskRunner. A task is a durable row in each shard, which the shard's leader
 // advances in bounded steps. A new leader finds unfinished tasks in the rows and continues them. The node that received the
 // request proposes steps too, to learn when the task ends. That is safe because the cursor and the counts are in the row, so an
 // extra step repeats nothing.
@@ -73,7 +74,7 @@ type taskRun struct {
 }
 
 // NewTasks returns a runner without tasks. It calls ended whenever it may have become idle.
-func NewTasks(local *hosted.Shards, proposer rpc.Proposer, calendar *schedule.Calendar, ended func(), failures *Failures) *Tasks {
+func NewTasks(local *hosted.Shards, proposer shard.Proposer, calendar *schedule.Calendar, ended func(), failures *Failures) *Tasks {
 	unfinished := func(shard uint32) (list []*storagev1.Task, err error) {
 		err = local.Snapshot(shard, func(r fsm.Reader) error {
 			meta := fsm.ReadMeta(r) // a shard in quarantine is searched again when it is released
@@ -184,7 +185,7 @@ func (t *Tasks) advance(ctx context.Context, run *taskRun) {
 			case <-time.After(min(taskRetry<<min(failures, 10), taskRetryMax)):
 			}
 		case res.Refusal != nil:
-			run.err = &rpc.Refused{Refusal: res.Refusal}
+			run.err = &shard.Refused{Refusal: res.Refusal}
 			return
 		case !res.More: // the task has finished, or continues without further steps
 			run.task.Store(res.Task)
@@ -223,21 +224,21 @@ func addInstants(cal *schedule.Calendar, step *storagev1.StepTask, b *storagev1.
 }
 
 // RunTask starts a bulk operation in every shard, or joins it if it exists, and waits until it finishes or ctx ends. See
-// rpc.TaskRunner. The shards are started in order, so if the id belongs to a different operation, the first shard rejects it and
+// backend.TaskRunner. The shards are started in order, so if the id belongs to a different operation, the first shard rejects it and
 // no other is changed.
-func (t *Tasks) RunTask(ctx context.Context, task *storagev1.StartTask) (rpc.TaskProgress, error) {
+func (t *Tasks) RunTask(ctx context.Context, task *storagev1.StartTask) (backend.TaskProgress, error) {
 	var parts shardTasks
-	for i, shard := range t.shards {
-		started, err := t.start(ctx, shard, task)
+	for i, shardID := range t.shards {
+		started, err := t.start(ctx, shardID, task)
 		switch {
 		case err != nil && i == 0:
 			return parts.progress(task.Id), err
 		case err != nil:
-			return parts.progress(task.Id), rpc.PartlyDone(err)
+			return parts.progress(task.Id), shard.PartlyDone(err)
 		case started.GetFinished():
 			parts = append(parts, shardTask{started: started})
 		default:
-			parts = append(parts, shardTask{started, t.enqueue(taskRef{shard, task.Id})})
+			parts = append(parts, shardTask{started, t.enqueue(taskRef{shardID, task.Id})})
 		}
 	}
 	finished, err := parts.wait(ctx)
@@ -264,7 +265,7 @@ func (parts shardTasks) wait(ctx context.Context) (finished bool, err error) {
 		select {
 		case <-part.run.done:
 			if part.run.err != nil {
-				return false, rpc.PartlyDone(part.run.err)
+				return false, shard.PartlyDone(part.run.err)
 			}
 		case <-ctx.Done():
 			return false, nil
@@ -274,8 +275,8 @@ func (parts shardTasks) wait(ctx context.Context) (finished bool, err error) {
 }
 
 // progress sums the latest known counts of the parts, including unfinished ones.
-func (parts shardTasks) progress(id string) rpc.TaskProgress {
-	sum := rpc.TaskProgress{ID: id}
+func (parts shardTasks) progress(id string) backend.TaskProgress {
+	sum := backend.TaskProgress{ID: id}
 	for _, part := range parts {
 		latest := part.started
 		if part.run != nil {
@@ -290,12 +291,12 @@ func (parts shardTasks) progress(id string) rpc.TaskProgress {
 
 // start starts a task in a shard even if ctx has ended, so that a caller that disconnects does not leave the task in only some
 // shards.
-func (t *Tasks) start(ctx context.Context, shard uint32, task *storagev1.StartTask) (*storagev1.Task, error) {
+func (t *Tasks) start(ctx context.Context, shardID uint32, task *storagev1.StartTask) (*storagev1.Task, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), taskStartTimeout)
 	defer cancel()
-	res, err := t.do(ctx, shard, &storagev1.Command{StartTask: task.CloneVT()})
+	res, err := t.do(ctx, shardID, &storagev1.Command{StartTask: task.CloneVT()})
 	if err == nil && res.Refusal != nil {
-		err = &rpc.Refused{Refusal: res.Refusal}
+		err = &shard.Refused{Refusal: res.Refusal}
 	}
 	return res.Task, err
 }

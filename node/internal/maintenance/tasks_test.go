@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/rpc"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -31,13 +31,13 @@ func instantTasks(fail func(shard uint32) error) *Tasks {
 
 func TestATaskThatHasBegunFailsAmbiguously(t *testing.T) {
 	for down, want := range map[uint32]bool{1: false, 2: true, 3: true} {
-		progress, err := instantTasks(func(shard uint32) error {
-			if shard == down {
-				return &rpc.Unavailable{Reason: "no leader"}
+		progress, err := instantTasks(func(shardID uint32) error {
+			if shardID == down {
+				return &shard.Unavailable{Reason: "no leader"}
 			}
 			return nil
 		}).RunTask(t.Context(), purgeTask())
-		var unavailable *rpc.Unavailable
+		var unavailable *shard.Unavailable
 		if !errors.As(err, &unavailable) || unavailable.Ambiguous != want || progress.Finished || progress.Done != 10*uint64(down-1) {
 			t.Errorf("shard %d is down: %+v, %#v", down, progress, err)
 		}

@@ -7,17 +7,18 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
-// Tenants implements rpc.TenantStore. It stores the settings of tenants through Settings, and deletes tenants together with
+// Tenants implements backend.TenantStore. It stores the settings of tenants through Settings, and deletes tenants together with
 // their jobs.
 type Tenants struct {
 	Settings *Settings
-	Tasks    rpc.TaskRunner
-	Viewer   rpc.Viewer
+	Tasks    backend.TaskRunner
+	Viewer   shard.Viewer
 }
 
 // tenantScanRows bounds the search for a tenant's jobs in a shard.
@@ -26,7 +27,7 @@ const tenantScanRows = 1000
 // deletionsInterval is how often Run checks for unfinished deletions of tenants.
 const deletionsInterval = time.Minute
 
-// PutTenant stores a tenant's settings. See rpc.TenantStore.
+// PutTenant stores a tenant's settings. See backend.TenantStore.
 func (ts *Tenants) PutTenant(ctx context.Context, t *storagev1.TenantSettings, expected uint64) (*storagev1.TenantSettings, error) {
 	stored, err := ts.Settings.put(ctx, control.Setting{Tenant: t}, expected)
 	return stored.Tenant, err
@@ -50,10 +51,10 @@ func (ts *Tenants) Tenants(ctx context.Context) ([]*storagev1.TenantSettings, er
 
 // DeleteTenant blocks the creation of jobs for the tenant, removes its jobs from every shard, and then removes its settings. If
 // a deletion is already in progress, it waits for that one. A tenant without settings can be deleted as long as it has jobs.
-func (ts *Tenants) DeleteTenant(ctx context.Context, name string, expected uint64) (rpc.TaskProgress, error) {
+func (ts *Tenants) DeleteTenant(ctx context.Context, name string, expected uint64) (backend.TaskProgress, error) {
 	current, ok, err := ts.Settings.plane.GetSetting(ctx, control.Tenant, name)
 	if err != nil {
-		return rpc.TaskProgress{}, settingsError(err)
+		return backend.TaskProgress{}, settingsError(err)
 	}
 	if ok && current.Tenant.GetDeleting() {
 		return ts.finishDeletion(ctx, name, current.Version())
@@ -61,21 +62,21 @@ func (ts *Tenants) DeleteTenant(ctx context.Context, name string, expected uint6
 	if !ok || current.Deleted() {
 		has, err := ts.tenantHasJobs(ctx, name)
 		if err != nil {
-			return rpc.TaskProgress{}, err
+			return backend.TaskProgress{}, err
 		}
 		if !has {
-			return rpc.TaskProgress{}, settingsError(&control.VersionError{Kind: control.Tenant, Name: name, Expected: rpc.AnyVersion})
+			return backend.TaskProgress{}, settingsError(&control.VersionError{Kind: control.Tenant, Name: name, Expected: backend.AnyVersion})
 		}
 	}
 	if err := ts.checkDeletable(ctx); err != nil {
-		return rpc.TaskProgress{}, err
+		return backend.TaskProgress{}, err
 	}
 	// Every shard must reject the tenant's new jobs before the existing ones are removed, so a lagging shard is an error here.
 	deleting, err := ts.Settings.put(ctx, control.Setting{
 		Tenant: &storagev1.TenantSettings{Name: name, Deleting: true},
 	}, expected)
 	if err != nil {
-		return rpc.TaskProgress{}, lagIsUnavailable(err)
+		return backend.TaskProgress{}, lagIsUnavailable(err)
 	}
 	return ts.finishDeletion(ctx, name, deleting.Version())
 }
@@ -97,10 +98,10 @@ func (ts *Tenants) tenantHasJobs(ctx context.Context, name string) (has bool, er
 
 // checkDeletable returns an error if a shard is in quarantine at a level where it would refuse the task that deletes a tenant.
 func (ts *Tenants) checkDeletable(ctx context.Context) error {
-	for _, shard := range ts.Settings.shards {
-		err := ts.Viewer.View(ctx, shard, false, func(r fsm.Reader) error {
+	for _, shardID := range ts.Settings.shards {
+		err := ts.Viewer.View(ctx, shardID, false, func(r fsm.Reader) error {
 			if !fsm.MayRunTask(fsm.ReadMeta(r), storagev1.TaskKind_TASK_KIND_DELETE_TENANT) {
-				return &rpc.Refused{Refusal: fsm.QuarantineRefusal()}
+				return &shard.Refused{Refusal: fsm.QuarantineRefusal()}
 			}
 			return nil
 		})
@@ -112,9 +113,9 @@ func (ts *Tenants) checkDeletable(ctx context.Context) error {
 }
 
 // finishDeletion removes a tenant's jobs and then its settings. version is that of the settings that began the deletion.
-func (ts *Tenants) finishDeletion(ctx context.Context, name string, version uint64) (rpc.TaskProgress, error) {
+func (ts *Tenants) finishDeletion(ctx context.Context, name string, version uint64) (backend.TaskProgress, error) {
 	if err := ts.checkDeletable(ctx); err != nil {
-		return rpc.TaskProgress{}, err
+		return backend.TaskProgress{}, err
 	}
 	id := fmt.Sprintf("delete-tenant/%s/%d", name, version)
 	progress, err := ts.Tasks.RunTask(ctx, &storagev1.StartTask{
@@ -131,7 +132,7 @@ func (ts *Tenants) finishDeletion(ctx context.Context, name string, version uint
 		return progress, nil // another caller has finished the deletion
 	}
 	_, err = ts.Settings.put(ctx, control.Setting{Tenant: &storagev1.TenantSettings{Name: name, Deleted: true}}, current.Version())
-	var refused *rpc.Refused
+	var refused *shard.Refused
 	if errors.As(err, &refused) && (refused.Refusal.Code == fsm.Aborted || refused.Refusal.Code == fsm.NotFound) {
 		return progress, nil // another caller has just finished it, and the current settings may be those of a new tenant
 	}
@@ -160,11 +161,11 @@ func (ts *Tenants) Run(ctx context.Context) error {
 	}
 }
 
-// lagIsUnavailable turns an *rpc.Lagging into a retryable error, for operations that must not continue without every shard.
+// lagIsUnavailable turns an *backend.Lagging into a retryable error, for operations that must not continue without every shard.
 func lagIsUnavailable(err error) error {
-	var lag *rpc.Lagging
+	var lag *backend.Lagging
 	if errors.As(err, &lag) {
-		return &rpc.Unavailable{Reason: err.Error(), RetryAfter: settingsRetry, Ambiguous: true}
+		return &shard.Unavailable{Reason: err.Error(), RetryAfter: settingsRetry, Ambiguous: true}
 	}
 	return err
 }

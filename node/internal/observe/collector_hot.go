@@ -3,9 +3,9 @@ package observe
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/internal/admin"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
 const (
@@ -25,14 +25,14 @@ var (
 )
 
 // collectHot sends the metrics of the busiest tenants and fairness keys.
-func collectHot(out chan<- prometheus.Metric, tenants, keys []rpc.HotSpot, all dispatch.Load) {
-	send := func(desc *prometheus.Desc, of func(rpc.HotSpot) int64, list []rpc.HotSpot, sum int64, labels func(rpc.HotSpot) []string) {
+func collectHot(out chan<- prometheus.Metric, tenants, keys []backend.HotSpot, all dispatch.Load) {
+	send := func(desc *prometheus.Desc, of func(backend.HotSpot) int64, list []backend.HotSpot, sum int64, labels func(backend.HotSpot) []string) {
 		for _, h := range admin.Top(of, list, maxHotMetrics, (sum+hotShareDivisor-1)/hotShareDivisor) {
 			out <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(of(h)), labels(h)...)
 		}
 	}
-	ofTenant := func(h rpc.HotSpot) []string { return []string{h.Tenant} }
-	ofKey := func(h rpc.HotSpot) []string { return []string{h.Tenant, h.Queue, h.FairnessKey} }
+	ofTenant := func(h backend.HotSpot) []string { return []string{h.Tenant} }
+	ofKey := func(h backend.HotSpot) []string { return []string{h.Tenant, h.Queue, h.FairnessKey} }
 	send(descTenantStarted, admin.ByStarts, tenants, all.Started, ofTenant)
 	send(descTenantReady, admin.ByReady, tenants, all.Ready, ofTenant)
 	send(descKeyStarted, admin.ByStarts, keys, all.Started, ofKey)
@@ -42,7 +42,7 @@ func collectHot(out chan<- prometheus.Metric, tenants, keys []rpc.HotSpot, all d
 }
 
 // share returns the largest fraction of all starts that belongs to one element of list.
-func share(list []rpc.HotSpot, all dispatch.Load) float64 {
+func share(list []backend.HotSpot, all dispatch.Load) float64 {
 	top := admin.Top(admin.ByStarts, list, 1, 1)
 	if len(top) == 0 {
 		return 0

@@ -8,13 +8,13 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
 // hotCollector exports the hot spot metrics of fixed loads.
 type hotCollector struct {
-	tenants, keys []rpc.HotSpot
+	tenants, keys []backend.HotSpot
 	all           dispatch.Load
 }
 
@@ -26,7 +26,7 @@ func (c hotCollector) Collect(out chan<- prometheus.Metric) {
 
 // However many tenants and keys there are, ten at most have metrics, and none where nobody stands out.
 func TestFewHotSpotsHaveMetrics(t *testing.T) {
-	collected := func(tenants, keys []rpc.HotSpot, all dispatch.Load) (lines []string) {
+	collected := func(tenants, keys []backend.HotSpot, all dispatch.Load) (lines []string) {
 		registry := prometheus.NewPedanticRegistry()
 		registry.MustRegister(hotCollector{tenants, keys, all})
 		families, err := registry.Gather()
@@ -44,17 +44,17 @@ func TestFewHotSpotsHaveMetrics(t *testing.T) {
 		}
 		return lines
 	}
-	var even []rpc.HotSpot
+	var even []backend.HotSpot
 	for i := range 1000 {
-		even = append(even, rpc.HotSpot{Tenant: fmt.Sprint("t", i), Started: 1, Ready: 1})
+		even = append(even, backend.HotSpot{Tenant: fmt.Sprint("t", i), Started: 1, Ready: 1})
 	}
 	if got := collected(even, nil, dispatch.Load{Started: 1000, Ready: 1000}); !slices.Equal(got, []string{
 		"hottest_key_share 0", "hottest_tenant_share 0.001",
 	}) {
 		t.Errorf("where nobody stands out: %v", got)
 	}
-	hot := append(slices.Clone(even[:50]), rpc.HotSpot{Tenant: "hot", Started: 50})
-	keys := []rpc.HotSpot{{Tenant: "hot", Queue: "q", FairnessKey: "k", Started: 25, Ready: 3}}
+	hot := append(slices.Clone(even[:50]), backend.HotSpot{Tenant: "hot", Started: 50})
+	keys := []backend.HotSpot{{Tenant: "hot", Queue: "q", FairnessKey: "k", Started: 25, Ready: 3}}
 	got := collected(hot, keys, dispatch.Load{Started: 100, Ready: 50})
 	for _, want := range []string{
 		"hot_tenant_started hot 50", "hot_key_started k q hot 25", "hot_key_ready k q hot 3", "hottest_tenant_share 0.5", "hottest_key_share 0.25",

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
-	"github.com/carillon-scheduler/carillon/rpc"
 	"github.com/carillon-scheduler/carillon/schedule"
 	"github.com/carillon-scheduler/carillon/store"
 )
@@ -27,7 +27,7 @@ const (
 // LocalShards reads and changes the replicas on this node.
 type LocalShards interface {
 	Snapshot(shard uint32, fn func(fsm.Reader) error) error
-	Propose(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome
+	Propose(ctx context.Context, cmds []shard.Command) []shard.Outcome
 }
 
 // Releaser proposes the steps of the releases that have begun in the shards of a Gate. All progress is in the shards' rows, so a
@@ -58,15 +58,15 @@ func (r *Releaser) Run(ctx context.Context) error {
 
 // round proposes one step to each shard that is being released, and reports whether there was any.
 func (r *Releaser) round(ctx context.Context) (more bool, err error) {
-	var steps []rpc.ShardCommand
-	for _, shard := range r.Gate.Shards() {
-		step, err := r.nextStep(shard)
+	var steps []shard.Command
+	for _, shardID := range r.Gate.Shards() {
+		step, err := r.nextStep(shardID)
 		switch {
 		case errors.Is(err, store.ErrReplaced): // the shard has moved away
 		case err != nil:
-			return false, fmt.Errorf("read shard %d: %w", shard, err)
+			return false, fmt.Errorf("read shard %d: %w", shardID, err)
 		case step != nil:
-			steps = append(steps, rpc.ShardCommand{Shard: shard, Command: &storagev1.Command{ReleaseQuarantine: step}})
+			steps = append(steps, shard.Command{Shard: shardID, Command: &storagev1.Command{ReleaseQuarantine: step}})
 		}
 	}
 	if len(steps) == 0 {

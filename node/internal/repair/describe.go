@@ -9,9 +9,9 @@ import (
 	"strings"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
 // rowActions describes each action on rows.
@@ -53,7 +53,7 @@ var remedies = map[storagev1.Remedy]string{
 func (e *examination) plan() *carillonv1.ShardRepair {
 	shard, d := e.report.Shard, e.diagnosis
 	p := &carillonv1.ShardRepair{
-		Shard: shard, Healthy: e.report.Result == rpc.VerifyOK && len(e.obstacles) == 0, MoreLosses: d.GetMoreLosses(),
+		Shard: shard, Healthy: e.report.Result == backend.VerifyOK && len(e.obstacles) == 0, MoreLosses: d.GetMoreLosses(),
 	}
 	if e.rebuild != nil {
 		p.Planned = append(p.Planned, e.rebuild.step())
@@ -70,7 +70,7 @@ func (e *examination) plan() *carillonv1.ShardRepair {
 	p.NeedsDecision = e.isDisputed || len(p.Losses) > 0
 	if !p.Healthy && len(p.Planned)+len(p.Losses) == 0 {
 		// If nothing is in the way either, the problem is one that no step addresses, such as a job in the wrong shard.
-		p.NeedsDecision = p.NeedsDecision || len(obstacles) == 0 && e.report.Result == rpc.VerifyWrong
+		p.NeedsDecision = p.NeedsDecision || len(obstacles) == 0 && e.report.Result == backend.VerifyWrong
 		obstacles = append(obstacles, e.report.Problems...)
 	}
 	for _, c := range d.GetWithheld() {

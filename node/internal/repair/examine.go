@@ -6,16 +6,16 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/node/control"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
 const replicasMoving = "the shard's replicas are being moved; try again when that has finished"
 
 // examination is what a verification and a diagnosis found in one shard.
 type examination struct {
-	report rpc.ShardVerification
+	report backend.ShardVerification
 	// obstacles are the reasons why nothing may be done now.
 	obstacles []string
 	// isRebuilding means that the shard has two replicas, and the controller has yet to add the third.
@@ -28,7 +28,7 @@ type examination struct {
 	rebuild *rebuild
 	// agreeing are the results of the replicas that count as right. diagnosis is that of the one on the store source, if they violate
 	// invariants.
-	agreeing  []rpc.ReplicaVerification
+	agreeing  []backend.ReplicaVerification
 	source    string
 	diagnosis *storagev1.Diagnosis
 }
@@ -84,7 +84,7 @@ func (e *examination) obstruct(format string, args ...any) {
 }
 
 // judge decides from a verification which replicas are right, whether one must be rebuilt, and which one to diagnose.
-func judge(view control.View, report rpc.ShardVerification) *examination {
+func judge(view control.View, report backend.ShardVerification) *examination {
 	e := &examination{report: report}
 	shard, _ := view.Shard(report.Shard)
 	if e.isRebuilding = len(shard.Replicas) == 2 || len(view.Actual[shard.ID].Voters) == 2; e.isRebuilding {
@@ -92,10 +92,10 @@ func judge(view control.View, report rpc.ShardVerification) *examination {
 		return e
 	}
 	// The verifier learns of new replicas later than the control plane, so it may not have checked one that was just rebuilt.
-	if report.Result == rpc.VerifyOK && len(report.Replicas) >= len(shard.Replicas) {
+	if report.Result == backend.VerifyOK && len(report.Replicas) >= len(shard.Replicas) {
 		return e
 	}
-	isMissing := func(r rpc.ReplicaVerification) bool { return !r.Done }
+	isMissing := func(r backend.ReplicaVerification) bool { return !r.Done }
 	if e.isUnsettled = len(report.Replicas) == 0 || slices.ContainsFunc(report.Replicas, isMissing); e.isUnsettled {
 		e.obstruct("every replica must be running and verified before the shard is repaired")
 		return e
@@ -139,9 +139,9 @@ func (e *examination) planRebuild(view control.View, node string) {
 }
 
 // groupByContent groups the replicas that have the same rows and history, largest group first.
-func groupByContent(replicas []rpc.ReplicaVerification) (groups [][]rpc.ReplicaVerification) {
+func groupByContent(replicas []backend.ReplicaVerification) (groups [][]backend.ReplicaVerification) {
 	for _, r := range replicas {
-		i := slices.IndexFunc(groups, func(g []rpc.ReplicaVerification) bool {
+		i := slices.IndexFunc(groups, func(g []backend.ReplicaVerification) bool {
 			return g[0].Index == r.Index && g[0].Chain == r.Chain && g[0].Digest == r.Digest && g[0].Rows == r.Rows
 		})
 		if i < 0 {
@@ -149,7 +149,7 @@ func groupByContent(replicas []rpc.ReplicaVerification) (groups [][]rpc.ReplicaV
 		}
 		groups[i] = append(groups[i], r)
 	}
-	slices.SortStableFunc(groups, func(a, b []rpc.ReplicaVerification) int { return len(b) - len(a) })
+	slices.SortStableFunc(groups, func(a, b []backend.ReplicaVerification) int { return len(b) - len(a) })
 	return groups
 }
 

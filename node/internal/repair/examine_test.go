@@ -7,10 +7,10 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/node/control"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
 // threeNodes is a placement of shard 1 on n1, n2 and n3.
@@ -25,20 +25,20 @@ func threeNodes() control.View {
 	return control.View{Stores: stores, Wanted: []control.Shard{shard}, Actual: map[uint32]control.Actual{1: {Gen: 1, Voters: shard.Replicas}}}
 }
 
-func verified(node string, digest, violations uint64) rpc.ReplicaVerification {
-	return rpc.ReplicaVerification{Node: node, Done: true, Digest: digest, ViolationCount: violations}
+func verified(node string, digest, violations uint64) backend.ReplicaVerification {
+	return backend.ReplicaVerification{Node: node, Done: true, Digest: digest, ViolationCount: violations}
 }
 
-func reportOf(result rpc.VerifyResult, replicas ...rpc.ReplicaVerification) rpc.ShardVerification {
-	return rpc.ShardVerification{Shard: 1, Result: result, Replicas: replicas}
+func reportOf(result backend.VerifyResult, replicas ...backend.ReplicaVerification) backend.ShardVerification {
+	return backend.ShardVerification{Shard: 1, Result: result, Replicas: replicas}
 }
 
 func TestAReplicaIsRebuiltOnlyIfTwoOthersAgreeAndAreNoWorse(t *testing.T) {
-	const wrong = rpc.VerifyWrong
+	const wrong = backend.VerifyWrong
 	n1, n2, n3 := verified("n1", 1, 0), verified("n2", 1, 0), verified("n3", 1, 0)
 	for _, c := range []struct {
 		name              string
-		report            rpc.ShardVerification
+		report            backend.ShardVerification
 		rebuilt, obstacle string
 		needsDecision     bool
 	}{
@@ -49,10 +49,10 @@ func TestAReplicaIsRebuiltOnlyIfTwoOthersAgreeAndAreNoWorse(t *testing.T) {
 			name: "the odd one is better", report: reportOf(wrong, verified("n1", 2, 1), verified("n2", 2, 1), n3),
 			obstacle: "may be the best copy", needsDecision: true,
 		},
-		{name: "one is away", report: reportOf(wrong, n1, verified("n2", 2, 1), rpc.ReplicaVerification{Node: "n3"}), obstacle: "must be running"},
+		{name: "one is away", report: reportOf(wrong, n1, verified("n2", 2, 1), backend.ReplicaVerification{Node: "n3"}), obstacle: "must be running"},
 		{name: "a fourth is joining", report: reportOf(wrong, n1, n2, verified("n3", 2, 1), verified("n4", 1, 0)), obstacle: "being moved"},
-		{name: "the third was not asked", report: reportOf(rpc.VerifyOK, n1, n2), obstacle: "being moved"},
-		{name: "the checks across shards were incomplete", report: reportOf(rpc.VerifyIncomplete, n1, n2, n3)},
+		{name: "the third was not asked", report: reportOf(backend.VerifyOK, n1, n2), obstacle: "being moved"},
+		{name: "the checks across shards were incomplete", report: reportOf(backend.VerifyIncomplete, n1, n2, n3)},
 		{name: "a problem that no step addresses", report: reportOf(wrong, n1, n2, n3), needsDecision: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -72,7 +72,7 @@ func TestAReplicaIsRebuiltOnlyIfTwoOthersAgreeAndAreNoWorse(t *testing.T) {
 // scriptedCluster returns its reports in turn, and replaces a dropped replica at once.
 type scriptedCluster struct {
 	view    control.View
-	reports []rpc.ShardVerification
+	reports []backend.ShardVerification
 }
 
 func (c *scriptedCluster) Placement(context.Context) (control.View, error) { return c.view, nil }
@@ -83,7 +83,7 @@ func (c *scriptedCluster) DropReplica(_ context.Context, next control.Shard, _ c
 	return nil
 }
 
-func (c *scriptedCluster) VerifyShards(context.Context, []uint32) ([]rpc.ShardVerification, error) {
+func (c *scriptedCluster) VerifyShards(context.Context, []uint32) ([]backend.ShardVerification, error) {
 	next := c.reports[:1]
 	c.reports = c.reports[1:]
 	return next, nil
@@ -104,10 +104,10 @@ func (c *scriptedCluster) apply(t *testing.T, d *storagev1.Diagnosis) *carillonv
 
 func TestARebuildIsHealthyOnlyOnceTheNewReplicaHasBeenVerified(t *testing.T) {
 	n1, n2 := verified("n1", 1, 0), verified("n2", 1, 0)
-	c := &scriptedCluster{view: threeNodes(), reports: []rpc.ShardVerification{
-		reportOf(rpc.VerifyWrong, n1, n2, verified("n3", 2, 1)),
-		reportOf(rpc.VerifyOK, n1, n2),
-		reportOf(rpc.VerifyOK, n1, n2, verified("n3", 1, 0)),
+	c := &scriptedCluster{view: threeNodes(), reports: []backend.ShardVerification{
+		reportOf(backend.VerifyWrong, n1, n2, verified("n3", 2, 1)),
+		reportOf(backend.VerifyOK, n1, n2),
+		reportOf(backend.VerifyOK, n1, n2, verified("n3", 1, 0)),
 	}}
 	if result := c.apply(t, nil); !result.Healthy || len(result.Applied) != 1 || len(c.reports) > 0 {
 		t.Errorf("%d verifications are left after %v", len(c.reports), result)
@@ -115,8 +115,8 @@ func TestARebuildIsHealthyOnlyOnceTheNewReplicaHasBeenVerified(t *testing.T) {
 }
 
 func TestRowsAreNotRepairedAtLevel1(t *testing.T) {
-	c := &scriptedCluster{view: threeNodes(), reports: []rpc.ShardVerification{
-		reportOf(rpc.VerifyWrong, verified("n1", 1, 1), verified("n2", 1, 1), verified("n3", 1, 1)),
+	c := &scriptedCluster{view: threeNodes(), reports: []backend.ShardVerification{
+		reportOf(backend.VerifyWrong, verified("n1", 1, 1), verified("n2", 1, 1), verified("n3", 1, 1)),
 	}}
 	result := c.apply(t, &storagev1.Diagnosis{Level: 1, Recount: &storagev1.Recount{}})
 	if len(result.Applied) > 0 || len(result.Obstacles) != 1 || !strings.Contains(result.Obstacles[0], "needs state machine level 2") {
@@ -125,7 +125,7 @@ func TestRowsAreNotRepairedAtLevel1(t *testing.T) {
 }
 
 func TestAJobInTheWrongShardIsListedForAPerson(t *testing.T) {
-	report := reportOf(rpc.VerifyWrong, verified("n1", 1, 1), verified("n2", 1, 1), verified("n3", 1, 1))
+	report := reportOf(backend.VerifyWrong, verified("n1", 1, 1), verified("n2", 1, 1), verified("n3", 1, 1))
 	report.Replicas[0].Violations = []fsm.Violation{{Rule: fsm.RuleSlot, Key: fsm.JobKey("t", "stray")}}
 	if plan := judge(threeNodes(), report).plan(); len(plan.Losses) != 1 || plan.Losses[0].JobId != "stray" || !plan.NeedsDecision {
 		t.Errorf("plan: %v", plan)

@@ -19,11 +19,12 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
 const (
@@ -43,11 +44,11 @@ type Plane interface {
 	control.ReplicaDropper
 }
 
-// Repairer implements rpc.Repairer. All fields are required.
+// Repairer implements backend.Repairer. All fields are required.
 type Repairer struct {
 	Plane    Plane
-	Verifier rpc.Verifier
-	Proposer rpc.Proposer
+	Verifier backend.Verifier
+	Proposer shard.Proposer
 	// Diagnose examines the replica of a shard on a store.
 	Diagnose func(ctx context.Context, store string, shard uint32) (*storagev1.Diagnosis, error)
 	Logger   *slog.Logger
@@ -279,7 +280,7 @@ func (r *run) proposeRecount(ctx context.Context, recount *storagev1.Recount) er
 func (r *run) propose(ctx context.Context, repair *storagev1.Repair) (fsm.Result, error) {
 	res, err := r.Proposer.Do(ctx, r.shard, &storagev1.Command{Repair: repair})
 	if err == nil && res.Refusal != nil {
-		err = &rpc.Refused{Refusal: res.Refusal}
+		err = &shard.Refused{Refusal: res.Refusal}
 	}
 	return res, err
 }
@@ -287,7 +288,7 @@ func (r *run) propose(ctx context.Context, repair *storagev1.Repair) (fsm.Result
 // planeError maps an error of the control plane to one of the API. isWrite means that the call may have taken effect.
 func planeError(err error, isWrite bool) error {
 	if errors.Is(err, control.ErrUnavailable) {
-		return &rpc.Unavailable{Reason: err.Error(), RetryAfter: time.Second, Ambiguous: isWrite}
+		return &shard.Unavailable{Reason: err.Error(), RetryAfter: time.Second, Ambiguous: isWrite}
 	}
 	return err
 }

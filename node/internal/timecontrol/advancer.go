@@ -5,9 +5,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/clock"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
 const (
@@ -64,7 +64,7 @@ func (a *advancer) waitUntilIdle(ctx context.Context) (nextMS int64, err error) 
 		case <-ctx.Done():
 			return 0, ctx.Err()
 		case <-a.stopping:
-			return 0, &rpc.Unavailable{Reason: "the node is stopping", RetryAfter: time.Second}
+			return 0, &shard.Unavailable{Reason: "the node is stopping", RetryAfter: time.Second}
 		case <-a.changed:
 		}
 	}

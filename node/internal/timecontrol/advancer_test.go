@@ -11,9 +11,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/node/clock"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
 // timers is a fake dispatcher whose shards are sorted lists of due times. It fires the due ones whenever the clock moves.
@@ -149,7 +149,7 @@ func TestAdvanceEndsWhenTheNodeStops(t *testing.T) {
 	stopping := make(chan struct{})
 	close(stopping)
 	w.stuck, w.a.stopping = true, stopping
-	var unavailable *rpc.Unavailable
+	var unavailable *shard.Unavailable
 	if err := w.advance(t.Context(), 30); !errors.As(err, &unavailable) {
 		t.Errorf("%v", err)
 	}

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/clock"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/expand"
@@ -18,14 +20,13 @@ import (
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/node/route"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
-	"github.com/carillon-scheduler/carillon/rpc"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
 // LastInstant is the latest time that a virtual clock can show.
 var LastInstant = time.Date(9999, time.December, 31, 23, 59, 59, 999_000_000, time.UTC)
 
-// Keeper implements rpc.Timekeeper. Package node sets its fields before any goroutine uses it.
+// Keeper implements backend.Timekeeper. Package node sets its fields before any goroutine uses it.
 type Keeper struct {
 	// Local has the shards, the dispatcher and the clock.
 	Local *hosted.Shards
@@ -119,8 +120,8 @@ func (k *Keeper) Idle() (nextMS int64, idle bool, err error) {
 }
 
 // Clock returns the current time. For a virtual clock it also returns the next due time.
-func (k *Keeper) Clock(ctx context.Context) (rpc.ClockStatus, error) {
-	status := rpc.ClockStatus{NowMS: k.Local.Clock.Now(), Virtual: k.advancer != nil}
+func (k *Keeper) Clock(ctx context.Context) (backend.ClockStatus, error) {
+	status := backend.ClockStatus{NowMS: k.Local.Clock.Now(), Virtual: k.advancer != nil}
 	if k.advancer == nil {
 		return status, nil
 	}
@@ -130,7 +131,7 @@ func (k *Keeper) Clock(ctx context.Context) (rpc.ClockStatus, error) {
 	for _, shard := range k.Local.Slots.IDs {
 		at, ok, err := k.Local.FirstTimer(shard)
 		if err != nil {
-			return rpc.ClockStatus{}, err
+			return backend.ClockStatus{}, err
 		}
 		if ok && (status.NextDueMS == 0 || at < status.NextDueMS) {
 			status.NextDueMS = at
@@ -141,10 +142,10 @@ func (k *Keeper) Clock(ctx context.Context) (rpc.ClockStatus, error) {
 
 // AdvanceClock moves a virtual clock towards goal. It stops early when ctx's deadline is near or after maxAdvanceDuration. The result
 // says which time the clock has reached and whether the advance is complete; the caller can repeat the call to continue.
-func (k *Keeper) AdvanceClock(ctx context.Context, goal rpc.ClockGoal) (rpc.ClockAdvance, error) {
+func (k *Keeper) AdvanceClock(ctx context.Context, goal backend.ClockGoal) (backend.ClockAdvance, error) {
 	a := k.advancer
 	if a == nil {
-		return rpc.ClockAdvance{}, gateway.Refuse(fsm.FailedPrecondition, "",
+		return backend.ClockAdvance{}, gateway.Refuse(fsm.FailedPrecondition, "",
 			"this server uses the system clock; only a server started with --virtual-clock can be advanced")
 	}
 	bounded, cancel := withAdvanceDeadline(ctx)
@@ -153,7 +154,7 @@ func (k *Keeper) AdvanceClock(ctx context.Context, goal rpc.ClockGoal) (rpc.Cloc
 	case a.semaphore <- struct{}{}:
 		defer func() { <-a.semaphore }()
 	case <-bounded.Done():
-		return rpc.ClockAdvance{}, &rpc.Unavailable{Reason: "another call is advancing the clock", RetryAfter: time.Second}
+		return backend.ClockAdvance{}, &shard.Unavailable{Reason: "another call is advancing the clock", RetryAfter: time.Second}
 	}
 	now := a.clock.Now()
 	toMS := goal.ToMS
@@ -161,29 +162,29 @@ func (k *Keeper) AdvanceClock(ctx context.Context, goal rpc.ClockGoal) (rpc.Cloc
 		toMS = now + goal.ByMS
 	}
 	if toMS < now {
-		return rpc.ClockAdvance{}, gateway.Refuse(fsm.FailedPrecondition, "to",
+		return backend.ClockAdvance{}, gateway.Refuse(fsm.FailedPrecondition, "to",
 			"the clock is at %s and does not go back to %s", rfc3339(now), rfc3339(toMS))
 	}
 	if toMS > LastInstant.UnixMilli() {
-		return rpc.ClockAdvance{}, gateway.Refuse(fsm.InvalidArgument, "by",
+		return backend.ClockAdvance{}, gateway.Refuse(fsm.InvalidArgument, "by",
 			"the clock is at %s and cannot go beyond the year 9999", rfc3339(now))
 	}
-	res := rpc.ClockAdvance{ToMS: toMS}
+	res := backend.ClockAdvance{ToMS: toMS}
 	fired, err := k.firedTotal()
 	if err != nil {
-		return rpc.ClockAdvance{}, err
+		return backend.ClockAdvance{}, err
 	}
 	a.setGoal(toMS, fired)
 	err = k.advanceToGoal(bounded)
 	if err != nil && bounded.Err() == nil {
-		return rpc.ClockAdvance{}, err
+		return backend.ClockAdvance{}, err
 	}
 	res.Done = err == nil
 	if err := k.persistTime(ctx); err != nil {
-		return rpc.ClockAdvance{}, err
+		return backend.ClockAdvance{}, err
 	}
 	if fired, err = k.firedTotal(); err != nil {
-		return rpc.ClockAdvance{}, err
+		return backend.ClockAdvance{}, err
 	}
 	res.Fired, a.steps.reported = fired-a.steps.reported, fired
 	res.Clock, err = k.Clock(ctx)

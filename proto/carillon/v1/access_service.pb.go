@@ -1392,7 +1392,7 @@ var File_carillon_v1_access_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_access_service_proto_rawDesc = "" +
 	"\n" +
-	" carillon/v1/access_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x85\x01\n" +
+	" carillon/v1/access_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x85\x01\n" +
 	"\x05Grant\x12%\n" +
 	"\x04role\x18\x01 \x01(\x0e2\x11.carillon.v1.RoleR\x04role\x12\x18\n" +
 	"\atenants\x18\x02 \x03(\tR\atenants\x12\x16\n" +
@@ -1407,7 +1407,7 @@ const file_carillon_v1_access_service_proto_rawDesc = "" +
 	"expireTime\x12\x1d\n" +
 	"\n" +
 	"created_by\x18\x05 \x01(\tR\tcreatedBy\x12\x18\n" +
-	"\aexpired\x18\x06 \x01(\bR\aexpired\"\xa0\x02\n" +
+	"\aexpired\x18\x06 \x01(\bR\aexpired\"\xa8\x02\n" +
 	"\aBinding\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
 	"\vcertificate\x18\x02 \x01(\tR\vcertificate\x12\x14\n" +
@@ -1417,8 +1417,8 @@ const file_carillon_v1_access_service_proto_rawDesc = "" +
 	"\vupdate_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"updateTime\x12\x1d\n" +
 	"\n" +
-	"updated_by\x18\a \x01(\tR\tupdatedBy\x12+\n" +
-	"\x03jwt\x18\b \x01(\v2\x19.carillon.v1.JwtConditionR\x03jwt\"\x81\x01\n" +
+	"updated_by\x18\a \x01(\tR\tupdatedBy\x123\n" +
+	"\x03jwt\x18\b \x01(\v2\x19.carillon.v1.JwtConditionB\x06ڙ*\x02\b\x03R\x03jwt\"\x81\x01\n" +
 	"\fJwtCondition\x12\x16\n" +
 	"\x06issuer\x18\x01 \x01(\tR\x06issuer\x12\x14\n" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\x12\x14\n" +
@@ -1487,20 +1487,20 @@ const file_carillon_v1_access_service_proto_rawDesc = "" +
 	"\x17CLAIM_MATCH_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11CLAIM_MATCH_EXACT\x10\x01\x12\x14\n" +
 	"\x10CLAIM_MATCH_WORD\x10\x02\x12\x16\n" +
-	"\x12CLAIM_MATCH_PREFIX\x10\x032\xe5\x06\n" +
-	"\rAccessService\x12Z\n" +
-	"\x06WhoAmI\x12\x1a.carillon.v1.WhoAmIRequest\x1a\x1b.carillon.v1.WhoAmIResponse\"\x17\x82\xd3\xe4\x93\x02\x11\x12\x0f/v1/auth/whoami\x12j\n" +
-	"\vSetAuthMode\x12\x1f.carillon.v1.SetAuthModeRequest\x1a .carillon.v1.SetAuthModeResponse\"\x18\x82\xd3\xe4\x93\x02\x12:\x01*\x1a\r/v1/auth/mode\x12g\n" +
-	"\vCreateToken\x12\x1f.carillon.v1.CreateTokenRequest\x1a .carillon.v1.CreateTokenResponse\"\x15\x82\xd3\xe4\x93\x02\x0f:\x01*\"\n" +
-	"/v1/tokens\x12a\n" +
+	"\x12CLAIM_MATCH_PREFIX\x10\x032\xac\b\n" +
+	"\rAccessService\x12f\n" +
+	"\x06WhoAmI\x12\x1a.carillon.v1.WhoAmIRequest\x1a\x1b.carillon.v1.WhoAmIResponse\"#ڙ*\b\b\x01\x10\x01@\x01P\x01\x82\xd3\xe4\x93\x02\x11\x12\x0f/v1/auth/whoami\x12\x81\x01\n" +
+	"\vSetAuthMode\x12\x1f.carillon.v1.SetAuthModeRequest\x1a .carillon.v1.SetAuthModeResponse\"/ڙ*\x13\b\x06\x10\x06*\tauth-mode0\x02P\x01\x82\xd3\xe4\x93\x02\x12:\x01*\x1a\r/v1/auth/mode\x12\x87\x01\n" +
+	"\vCreateToken\x12\x1f.carillon.v1.CreateTokenRequest\x1a .carillon.v1.CreateTokenResponse\"5ڙ*\x1c\b\x06\x10\x06*\ftoken/{name}0\x02b\x06secret\x82\xd3\xe4\x93\x02\x0f:\x01*\"\n" +
+	"/v1/tokens\x12s\n" +
 	"\n" +
-	"ListTokens\x12\x1e.carillon.v1.ListTokensRequest\x1a\x1f.carillon.v1.ListTokensResponse\"\x12\x82\xd3\xe4\x93\x02\f\x12\n" +
-	"/v1/tokens\x12k\n" +
-	"\vRevokeToken\x12\x1f.carillon.v1.RevokeTokenRequest\x1a .carillon.v1.RevokeTokenResponse\"\x19\x82\xd3\xe4\x93\x02\x13*\x11/v1/tokens/{name}\x12s\n" +
+	"ListTokens\x12\x1e.carillon.v1.ListTokensRequest\x1a\x1f.carillon.v1.ListTokensResponse\"$ڙ*\x0e\b\x06\x10\x06*\x06tokensP\x01\x82\xd3\xe4\x93\x02\f\x12\n" +
+	"/v1/tokens\x12\x85\x01\n" +
+	"\vRevokeToken\x12\x1f.carillon.v1.RevokeTokenRequest\x1a .carillon.v1.RevokeTokenResponse\"3ڙ*\x16\b\x06\x10\x06*\ftoken/{name}0\x02P\x02\x82\xd3\xe4\x93\x02\x13*\x11/v1/tokens/{name}\x12\x8f\x01\n" +
 	"\n" +
-	"PutBinding\x12\x1e.carillon.v1.PutBindingRequest\x1a\x1f.carillon.v1.PutBindingResponse\"$\x82\xd3\xe4\x93\x02\x1e:\abinding\x1a\x13/v1/bindings/{name}\x12i\n" +
-	"\fListBindings\x12 .carillon.v1.ListBindingsRequest\x1a!.carillon.v1.ListBindingsResponse\"\x14\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/bindings\x12s\n" +
-	"\rDeleteBinding\x12!.carillon.v1.DeleteBindingRequest\x1a\".carillon.v1.DeleteBindingResponse\"\x1b\x82\xd3\xe4\x93\x02\x15*\x13/v1/bindings/{name}BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"PutBinding\x12\x1e.carillon.v1.PutBindingRequest\x1a\x1f.carillon.v1.PutBindingResponse\"@ڙ*\x18\b\x06\x10\x06*\x0ebinding/{name}0\x02P\x01\x82\xd3\xe4\x93\x02\x1e:\abinding\x1a\x13/v1/bindings/{name}\x12}\n" +
+	"\fListBindings\x12 .carillon.v1.ListBindingsRequest\x1a!.carillon.v1.ListBindingsResponse\"(ڙ*\x10\b\x06\x10\x06*\bbindingsP\x01\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/bindings\x12\x8f\x01\n" +
+	"\rDeleteBinding\x12!.carillon.v1.DeleteBindingRequest\x1a\".carillon.v1.DeleteBindingResponse\"7ڙ*\x18\b\x06\x10\x06*\x0ebinding/{name}0\x02P\x02\x82\xd3\xe4\x93\x02\x15*\x13/v1/bindings/{name}\x1a\x05ؙ*\x80\bBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_access_service_proto_rawDescOnce sync.Once
@@ -1595,6 +1595,7 @@ func file_carillon_v1_access_service_proto_init() {
 		return
 	}
 	file_carillon_v1_errors_proto_init()
+	file_carillon_v1_options_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -877,7 +877,7 @@ var File_carillon_v1_activity_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_activity_service_proto_rawDesc = "" +
 	"\n" +
-	"\"carillon/v1/activity_service.proto\x12\vcarillon.v1\x1a\x1bcarillon/v1/execution.proto\x1a\x16carillon/v1/load.proto\x1a\x1ccarillon/v1/throughput.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xaa\x01\n" +
+	"\"carillon/v1/activity_service.proto\x12\vcarillon.v1\x1a\x1bcarillon/v1/execution.proto\x1a\x16carillon/v1/load.proto\x1a\x19carillon/v1/options.proto\x1a\x1ccarillon/v1/throughput.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xaa\x01\n" +
 	"\x0eWaitJobRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12-\n" +
@@ -943,14 +943,16 @@ const file_carillon_v1_activity_service_proto_rawDesc = "" +
 	"\x06worker\x18\t \x01(\tR\x06worker\x121\n" +
 	"\x05state\x18\n" +
 	" \x01(\x0e2\x1b.carillon.v1.ExecutionStateR\x05state\x12\x1a\n" +
-	"\bredacted\x18\v \x01(\bR\bredacted2\xa5\x05\n" +
-	"\x0fActivityService\x12`\n" +
-	"\aWaitJob\x12\x1b.carillon.v1.WaitJobRequest\x1a\x1c.carillon.v1.WaitJobResponse\"\x1a\x82\xd3\xe4\x93\x02\x14\x12\x12/v1/jobs/{id}/wait\x12e\n" +
-	"\vListWorkers\x12\x1f.carillon.v1.ListWorkersRequest\x1a .carillon.v1.ListWorkersResponse\"\x13\x82\xd3\xe4\x93\x02\r\x12\v/v1/workers\x12u\n" +
-	"\x10ListUpcomingRuns\x12$.carillon.v1.ListUpcomingRunsRequest\x1a%.carillon.v1.ListUpcomingRunsResponse\"\x14\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/upcoming\x12w\n" +
-	"\x0fGetUpcomingLoad\x12#.carillon.v1.GetUpcomingLoadRequest\x1a$.carillon.v1.GetUpcomingLoadResponse\"\x19\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/upcoming/load\x12i\n" +
-	"\fListFailures\x12 .carillon.v1.ListFailuresRequest\x1a!.carillon.v1.ListFailuresResponse\"\x14\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/failures\x12n\n" +
-	"\rGetThroughput\x12!.carillon.v1.GetThroughputRequest\x1a\".carillon.v1.GetThroughputResponse\"\x16\x82\xd3\xe4\x93\x02\x10\x12\x0e/v1/throughputBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"\bredacted\x18\v \x01(\bR\bredacted2\xe0\x06\n" +
+	"\x0fActivityService\x12j\n" +
+	"\aWaitJob\x12\x1b.carillon.v1.WaitJobRequest\x1a\x1c.carillon.v1.WaitJobResponse\"$ڙ*\x06\b\x02\x10\tP\x01\x82\xd3\xe4\x93\x02\x14\x12\x12/v1/jobs/{id}/wait\x12\x81\x01\n" +
+	"\vListWorkers\x12\x1f.carillon.v1.ListWorkersRequest\x1a .carillon.v1.ListWorkersResponse\"/ڙ*\x18\b\x02\x10\x02\"\x05queue*\aworkers@\x01P\x01\x82\xd3\xe4\x93\x02\r\x12\v/v1/workers\x12\x94\x01\n" +
+	"\x10ListUpcomingRuns\x12$.carillon.v1.ListUpcomingRunsRequest\x1a%.carillon.v1.ListUpcomingRunsResponse\"3ڙ*\x1b\b\x02\x10\x03\x1a\x06tenant\"\x05queue*\x04jobsP\x01\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/upcoming\x12\x96\x01\n" +
+	"\x0fGetUpcomingLoad\x12#.carillon.v1.GetUpcomingLoadRequest\x1a$.carillon.v1.GetUpcomingLoadResponse\"8ڙ*\x1b\b\x02\x10\x04\x1a\x06tenant\"\x05queue*\x04jobsP\x01\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/upcoming/load\x12\x8e\x01\n" +
+	"\fListFailures\x12 .carillon.v1.ListFailuresRequest\x1a!.carillon.v1.ListFailuresResponse\"9ڙ*!\b\x02\x10\x03\x1a\x06tenant\"\x05queue*\n" +
+	"executionsP\x01\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/failures\x12\x95\x01\n" +
+	"\rGetThroughput\x12!.carillon.v1.GetThroughputRequest\x1a\".carillon.v1.GetThroughputResponse\"=ڙ*#\b\x02\x10\x02\x1a\x06tenant\"\x05queue*\n" +
+	"throughput@\x01P\x01\x82\xd3\xe4\x93\x02\x10\x12\x0e/v1/throughput\x1a\x04ؙ*@BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_activity_service_proto_rawDescOnce sync.Once
@@ -1029,6 +1031,7 @@ func file_carillon_v1_activity_service_proto_init() {
 	}
 	file_carillon_v1_execution_proto_init()
 	file_carillon_v1_load_proto_init()
+	file_carillon_v1_options_proto_init()
 	file_carillon_v1_throughput_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -399,7 +399,7 @@ var File_carillon_v1_audit_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_audit_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1fcarillon/v1/audit_service.proto\x12\vcarillon.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe0\x02\n" +
+	"\x1fcarillon/v1/audit_service.proto\x12\vcarillon.v1\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe0\x02\n" +
 	"\vAuditRecord\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x14\n" +
@@ -435,9 +435,9 @@ const file_carillon_v1_audit_service_proto_rawDesc = "" +
 	"\x15AUDIT_CATEGORY_EXPORT\x10\x04\x12\x1f\n" +
 	"\x1bAUDIT_CATEGORY_PAYLOAD_READ\x10\x05\x12\x1b\n" +
 	"\x17AUDIT_CATEGORY_RECOVERY\x10\x06\x12\x19\n" +
-	"\x15AUDIT_CATEGORY_DENIAL\x10\a2\x82\x01\n" +
-	"\fAuditService\x12r\n" +
-	"\x10ListAuditRecords\x12$.carillon.v1.ListAuditRecordsRequest\x1a%.carillon.v1.ListAuditRecordsResponse\"\x11\x82\xd3\xe4\x93\x02\v\x12\t/v1/auditBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"\x15AUDIT_CATEGORY_DENIAL\x10\a2\x9a\x01\n" +
+	"\fAuditService\x12\x83\x01\n" +
+	"\x10ListAuditRecords\x12$.carillon.v1.ListAuditRecordsRequest\x1a%.carillon.v1.ListAuditRecordsResponse\"\"ڙ*\r\b\x06\x10\x06*\x05auditP\x01\x82\xd3\xe4\x93\x02\v\x12\t/v1/audit\x1a\x04ؙ*@BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_audit_service_proto_rawDescOnce sync.Once
@@ -481,6 +481,7 @@ func file_carillon_v1_audit_service_proto_init() {
 	if File_carillon_v1_audit_service_proto != nil {
 		return
 	}
+	file_carillon_v1_options_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -762,7 +762,7 @@ var File_carillon_v1_backlog_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_backlog_service_proto_rawDesc = "" +
 	"\n" +
-	"!carillon/v1/backlog_service.proto\x12\vcarillon.v1\x1a\x1bcarillon/v1/execution.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"P\n" +
+	"!carillon/v1/backlog_service.proto\x12\vcarillon.v1\x1a\x1bcarillon/v1/execution.proto\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"P\n" +
 	"\x15RetryExecutionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12'\n" +
 	"\x0fidempotency_key\x18\x02 \x01(\tR\x0eidempotencyKey\"N\n" +
@@ -821,13 +821,16 @@ const file_carillon_v1_backlog_service_proto_rawDesc = "" +
 	"last_error\x18\b \x01(\tR\tlastError\x12\x16\n" +
 	"\x06queues\x18\t \x03(\tR\x06queues\x12\x1a\n" +
 	"\bredacted\x18\n" +
-	" \x01(\bR\bredacted2\x8f\x04\n" +
-	"\x0eBacklogService\x12\x8a\x01\n" +
-	"\x0eRetryExecution\x12\".carillon.v1.RetryExecutionRequest\x1a#.carillon.v1.RetryExecutionResponse\"/\x82\xd3\xe4\x93\x02):\x01*b\texecution\"\x19/v1/executions/{id}/retry\x12\x81\x01\n" +
-	"\x10CancelExecutions\x12$.carillon.v1.CancelExecutionsRequest\x1a%.carillon.v1.CancelExecutionsResponse\" \x82\xd3\xe4\x93\x02\x1a:\x01*\"\x15/v1/executions:cancel\x12i\n" +
+	" \x01(\bR\bredacted2\xd7\x05\n" +
+	"\x0eBacklogService\x12\xa7\x01\n" +
+	"\x0eRetryExecution\x12\".carillon.v1.RetryExecutionRequest\x1a#.carillon.v1.RetryExecutionResponse\"Lڙ*\x19\b\x03\x10\f0\x018\x02Z\x0fidempotency_key\x82\xd3\xe4\x93\x02):\x01*b\texecution\"\x19/v1/executions/{id}/retry\x12\xc2\x01\n" +
+	"\x10CancelExecutions\x12$.carillon.v1.CancelExecutionsRequest\x1a%.carillon.v1.CancelExecutionsResponse\"aڙ*=\b\x05\x10\x04\x1a\rfilter.tenant\"\ffilter.queue*\n" +
+	"executions0\x018\x02Z\n" +
+	"request_id\x82\xd3\xe4\x93\x02\x1a:\x01*\"\x15/v1/executions:cancel\x12\xa4\x01\n" +
 	"\n" +
-	"DeleteJobs\x12\x1e.carillon.v1.DeleteJobsRequest\x1a\x1f.carillon.v1.DeleteJobsResponse\"\x1a\x82\xd3\xe4\x93\x02\x14:\x01*\"\x0f/v1/jobs:delete\x12\x80\x01\n" +
-	"\x10GroupDeadLetters\x12$.carillon.v1.GroupDeadLettersRequest\x1a%.carillon.v1.GroupDeadLettersResponse\"\x1f\x82\xd3\xe4\x93\x02\x19\x12\x17/v1/dead-letters/groupsBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"DeleteJobs\x12\x1e.carillon.v1.DeleteJobsRequest\x1a\x1f.carillon.v1.DeleteJobsResponse\"Uڙ*7\b\x05\x10\x04\x1a\rfilter.tenant\"\ffilter.queue*\x04jobs0\x038\x02Z\n" +
+	"request_id\x82\xd3\xe4\x93\x02\x14:\x01*\"\x0f/v1/jobs:delete\x12\xa7\x01\n" +
+	"\x10GroupDeadLetters\x12$.carillon.v1.GroupDeadLettersRequest\x1a%.carillon.v1.GroupDeadLettersResponse\"Fڙ*#\b\x02\x10\x03\x1a\x06tenant\"\x05queue*\fdead-lettersP\x01\x82\xd3\xe4\x93\x02\x19\x12\x17/v1/dead-letters/groups\x1a\x05ؙ*\x80\bBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_backlog_service_proto_rawDescOnce sync.Once
@@ -892,6 +895,7 @@ func file_carillon_v1_backlog_service_proto_init() {
 		return
 	}
 	file_carillon_v1_execution_proto_init()
+	file_carillon_v1_options_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -679,7 +679,7 @@ var File_carillon_v1_backup_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_backup_service_proto_rawDesc = "" +
 	"\n" +
-	" carillon/v1/backup_service.proto\x12\vcarillon.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x18\n" +
+	" carillon/v1/backup_service.proto\x12\vcarillon.v1\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x18\n" +
 	"\x16GetBackupLayoutRequest\"\xa4\x02\n" +
 	"\x17GetBackupLayoutResponse\x12\x1d\n" +
 	"\n" +
@@ -724,12 +724,12 @@ const file_carillon_v1_backup_service_proto_rawDesc = "" +
 	"\x1aCONTROL_RECORD_KIND_TENANT\x10\x02\x12\"\n" +
 	"\x1eCONTROL_RECORD_KIND_PAUSE_RULE\x10\x03\x12\x1e\n" +
 	"\x1aCONTROL_RECORD_KIND_ACCESS\x10\x04\x12&\n" +
-	"\"CONTROL_RECORD_KIND_EVENT_CONSUMER\x10\x052\x85\x04\n" +
-	"\rBackupService\x12w\n" +
-	"\x0fGetBackupLayout\x12#.carillon.v1.GetBackupLayoutRequest\x1a$.carillon.v1.GetBackupLayoutResponse\"\x19\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/backup/layout\x12t\n" +
-	"\vExportShard\x12\x1f.carillon.v1.ExportShardRequest\x1a .carillon.v1.ExportShardResponse\"\"\x82\xd3\xe4\x93\x02\x1c:\x01*\"\x17/v1/backup/shard/export\x12\x91\x01\n" +
-	"\x14ExportControlRecords\x12(.carillon.v1.ExportControlRecordsRequest\x1a).carillon.v1.ExportControlRecordsResponse\"$\x82\xd3\xe4\x93\x02\x1e:\x01*\"\x19/v1/backup/control/export\x12q\n" +
-	"\fRecordBackup\x12 .carillon.v1.RecordBackupRequest\x1a!.carillon.v1.RecordBackupResponse\"\x1c\x82\xd3\xe4\x93\x02\x16:\x01*\"\x11/v1/backup/recordBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"\"CONTROL_RECORD_KIND_EVENT_CONSUMER\x10\x052\xea\x04\n" +
+	"\rBackupService\x12\x89\x01\n" +
+	"\x0fGetBackupLayout\x12#.carillon.v1.GetBackupLayoutRequest\x1a$.carillon.v1.GetBackupLayoutResponse\"+ڙ*\x0e\b\x06\x10\x06*\x06backupP\x01\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/backup/layout\x12\x8f\x01\n" +
+	"\vExportShard\x12\x1f.carillon.v1.ExportShardRequest\x1a .carillon.v1.ExportShardResponse\"=ڙ*\x17\b\x06\x10\x06*\rshard/{shard}0\x04P\x01\x82\xd3\xe4\x93\x02\x1c:\x01*\"\x17/v1/backup/shard/export\x12\xac\x01\n" +
+	"\x14ExportControlRecords\x12(.carillon.v1.ExportControlRecordsRequest\x1a).carillon.v1.ExportControlRecordsResponse\"?ڙ*\x17\b\x06\x10\x06*\rcontrol-plane0\x04P\x01\x82\xd3\xe4\x93\x02\x1e:\x01*\"\x19/v1/backup/control/export\x12\x85\x01\n" +
+	"\fRecordBackup\x12 .carillon.v1.RecordBackupRequest\x1a!.carillon.v1.RecordBackupResponse\"0ڙ*\x10\b\x06\x10\x06*\x06backup0\x01P\x01\x82\xd3\xe4\x93\x02\x16:\x01*\"\x11/v1/backup/record\x1a\x04ؙ*@BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_backup_service_proto_rawDescOnce sync.Once
@@ -787,6 +787,7 @@ func file_carillon_v1_backup_service_proto_init() {
 	if File_carillon_v1_backup_service_proto != nil {
 		return
 	}
+	file_carillon_v1_options_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

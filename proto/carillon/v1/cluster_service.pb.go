@@ -2303,8 +2303,11 @@ func (*GetClockRequest) Descriptor() ([]byte, []int) {
 
 // GetClockResponse is the clock.
 type GetClockResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Clock         *Clock                 `protobuf:"bytes,1,opt,name=clock,proto3" json:"clock,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Clock *Clock                 `protobuf:"bytes,1,opt,name=clock,proto3" json:"clock,omitempty"`
+	// The revision of the API that this node understands; see Since in options.proto. Revisions 1 and 2 leave it unset, and of those
+	// only revision 2 sends the header Carillon-Max-Level.
+	ApiRevision   uint32 `protobuf:"varint,2,opt,name=api_revision,json=apiRevision,proto3" json:"api_revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2344,6 +2347,13 @@ func (x *GetClockResponse) GetClock() *Clock {
 		return x.Clock
 	}
 	return nil
+}
+
+func (x *GetClockResponse) GetApiRevision() uint32 {
+	if x != nil {
+		return x.ApiRevision
+	}
+	return 0
 }
 
 // Clock is the clock by which jobs are scheduled.
@@ -2577,7 +2587,7 @@ var File_carillon_v1_cluster_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_cluster_service_proto_rawDesc = "" +
 	"\n" +
-	"!carillon/v1/cluster_service.proto\x12\vcarillon.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"M\n" +
+	"!carillon/v1/cluster_service.proto\x12\vcarillon.v1\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"M\n" +
 	"\x11GetClusterRequest\x12\x1f\n" +
 	"\vtop_tenants\x18\x01 \x01(\rR\n" +
 	"topTenants\x12\x17\n" +
@@ -2736,9 +2746,10 @@ const file_carillon_v1_cluster_service_proto_rawDesc = "" +
 	"\x04rule\x18\x01 \x01(\tR\x04rule\x12\x10\n" +
 	"\x03row\x18\x02 \x01(\tR\x03row\x12\x16\n" +
 	"\x06detail\x18\x03 \x01(\tR\x06detail\"\x11\n" +
-	"\x0fGetClockRequest\"<\n" +
+	"\x0fGetClockRequest\"_\n" +
 	"\x10GetClockResponse\x12(\n" +
-	"\x05clock\x18\x01 \x01(\v2\x12.carillon.v1.ClockR\x05clock\"\x91\x01\n" +
+	"\x05clock\x18\x01 \x01(\v2\x12.carillon.v1.ClockR\x05clock\x12!\n" +
+	"\fapi_revision\x18\x02 \x01(\rR\vapiRevision\"\x91\x01\n" +
 	"\x05Clock\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x18\n" +
 	"\avirtual\x18\x02 \x01(\bR\avirtual\x12>\n" +
@@ -2766,19 +2777,19 @@ const file_carillon_v1_cluster_service_proto_rawDesc = "" +
 	"\x19VERIFY_RESULT_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10VERIFY_RESULT_OK\x10\x01\x12\x1c\n" +
 	"\x18VERIFY_RESULT_INCOMPLETE\x10\x02\x12\x17\n" +
-	"\x13VERIFY_RESULT_WRONG\x10\x032\xb0\b\n" +
-	"\x0eClusterService\x12b\n" +
+	"\x13VERIFY_RESULT_WRONG\x10\x032\xf8\t\n" +
+	"\x0eClusterService\x12w\n" +
 	"\n" +
-	"GetCluster\x12\x1e.carillon.v1.GetClusterRequest\x1a\x1f.carillon.v1.GetClusterResponse\"\x13\x82\xd3\xe4\x93\x02\r\x12\v/v1/cluster\x12z\n" +
-	"\x0eTransferLeader\x12\".carillon.v1.TransferLeaderRequest\x1a#.carillon.v1.TransferLeaderResponse\"\x1f\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/cluster/transfer\x12u\n" +
-	"\tDrainNode\x12\x1d.carillon.v1.DrainNodeRequest\x1a\x1e.carillon.v1.DrainNodeResponse\")\x82\xd3\xe4\x93\x02#:\x01*\"\x1e/v1/cluster/nodes/{node}/drain\x12}\n" +
-	"\vUndrainNode\x12\x1f.carillon.v1.UndrainNodeRequest\x1a .carillon.v1.UndrainNodeResponse\"+\x82\xd3\xe4\x93\x02%:\x01*\" /v1/cluster/nodes/{node}/undrain\x12y\n" +
+	"GetCluster\x12\x1e.carillon.v1.GetClusterRequest\x1a\x1f.carillon.v1.GetClusterResponse\"(ڙ*\x11\b\x02\x10\x06*\acluster@\x01P\x01\x82\xd3\xe4\x93\x02\r\x12\v/v1/cluster\x12\x8f\x01\n" +
+	"\x0eTransferLeader\x12\".carillon.v1.TransferLeaderRequest\x1a#.carillon.v1.TransferLeaderResponse\"4ڙ*\x11\b\x05\x10\x06*\acluster0\x01P\x01\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/cluster/transfer\x12\x8e\x01\n" +
+	"\tDrainNode\x12\x1d.carillon.v1.DrainNodeRequest\x1a\x1e.carillon.v1.DrainNodeResponse\"Bڙ*\x15\b\x05\x10\x06*\vnode/{node}0\x01P\x01\x82\xd3\xe4\x93\x02#:\x01*\"\x1e/v1/cluster/nodes/{node}/drain\x12\x96\x01\n" +
+	"\vUndrainNode\x12\x1f.carillon.v1.UndrainNodeRequest\x1a .carillon.v1.UndrainNodeResponse\"Dڙ*\x15\b\x05\x10\x06*\vnode/{node}0\x01P\x01\x82\xd3\xe4\x93\x02%:\x01*\" /v1/cluster/nodes/{node}/undrain\x12\x92\x01\n" +
 	"\n" +
-	"RemoveNode\x12\x1e.carillon.v1.RemoveNodeRequest\x1a\x1f.carillon.v1.RemoveNodeResponse\"*\x82\xd3\xe4\x93\x02$:\x01*\"\x1f/v1/cluster/nodes/{node}/remove\x12\x86\x01\n" +
-	"\fReplaceStore\x12 .carillon.v1.ReplaceStoreRequest\x1a!.carillon.v1.ReplaceStoreResponse\"1\x82\xd3\xe4\x93\x02+:\x01*\"&/v1/cluster/nodes/{node}/replace-store\x12u\n" +
-	"\rVerifyCluster\x12!.carillon.v1.VerifyClusterRequest\x1a\".carillon.v1.VerifyClusterResponse\"\x1d\x82\xd3\xe4\x93\x02\x17:\x01*\"\x12/v1/cluster/verify\x12Z\n" +
-	"\bGetClock\x12\x1c.carillon.v1.GetClockRequest\x1a\x1d.carillon.v1.GetClockResponse\"\x11\x82\xd3\xe4\x93\x02\v\x12\t/v1/clock\x12q\n" +
-	"\fAdvanceClock\x12 .carillon.v1.AdvanceClockRequest\x1a!.carillon.v1.AdvanceClockResponse\"\x1c\x82\xd3\xe4\x93\x02\x16:\x01*\"\x11/v1/clock/advanceBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"RemoveNode\x12\x1e.carillon.v1.RemoveNodeRequest\x1a\x1f.carillon.v1.RemoveNodeResponse\"Cڙ*\x15\b\x06\x10\x06*\vnode/{node}0\x06P\x01\x82\xd3\xe4\x93\x02$:\x01*\"\x1f/v1/cluster/nodes/{node}/remove\x12\x9f\x01\n" +
+	"\fReplaceStore\x12 .carillon.v1.ReplaceStoreRequest\x1a!.carillon.v1.ReplaceStoreResponse\"Jڙ*\x15\b\x06\x10\x06*\vnode/{node}0\x06P\x01\x82\xd3\xe4\x93\x02+:\x01*\"&/v1/cluster/nodes/{node}/replace-store\x12\x8a\x01\n" +
+	"\rVerifyCluster\x12!.carillon.v1.VerifyClusterRequest\x1a\".carillon.v1.VerifyClusterResponse\"2ڙ*\x11\b\x05\x10\x06*\acluster@\x01P\x01\x82\xd3\xe4\x93\x02\x17:\x01*\"\x12/v1/cluster/verify\x12f\n" +
+	"\bGetClock\x12\x1c.carillon.v1.GetClockRequest\x1a\x1d.carillon.v1.GetClockResponse\"\x1dڙ*\b\b\x01\x10\x01@\x01P\x01\x82\xd3\xe4\x93\x02\v\x12\t/v1/clock\x12\x84\x01\n" +
+	"\fAdvanceClock\x12 .carillon.v1.AdvanceClockRequest\x1a!.carillon.v1.AdvanceClockResponse\"/ڙ*\x0f\b\x05\x10\x06*\x05clockb\x02to\x82\xd3\xe4\x93\x02\x16:\x01*\"\x11/v1/clock/advanceBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_cluster_service_proto_rawDescOnce sync.Once
@@ -2904,6 +2915,7 @@ func file_carillon_v1_cluster_service_proto_init() {
 	if File_carillon_v1_cluster_service_proto != nil {
 		return
 	}
+	file_carillon_v1_options_proto_init()
 	file_carillon_v1_cluster_service_proto_msgTypes[10].OneofWrappers = []any{}
 	file_carillon_v1_cluster_service_proto_msgTypes[31].OneofWrappers = []any{
 		(*AdvanceClockRequest_By)(nil),

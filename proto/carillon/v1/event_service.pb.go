@@ -1377,7 +1377,7 @@ var File_carillon_v1_event_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_event_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1fcarillon/v1/event_service.proto\x12\vcarillon.v1\x1a carillon/v1/access_service.proto\x1a\x15carillon/v1/job.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf0\x05\n" +
+	"\x1fcarillon/v1/event_service.proto\x12\vcarillon.v1\x1a carillon/v1/access_service.proto\x1a\x15carillon/v1/job.proto\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf0\x05\n" +
 	"\x05Event\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12*\n" +
 	"\x04type\x18\x02 \x01(\x0e2\x16.carillon.v1.EventTypeR\x04type\x12%\n" +
@@ -1494,17 +1494,17 @@ const file_carillon_v1_event_service_proto_rawDesc = "" +
 	"\x13EVENT_TYPE_POISONED\x10$\x12\x18\n" +
 	"\x14EVENT_TYPE_TIMED_OUT\x10%\x12\x1a\n" +
 	"\x16EVENT_TYPE_PAUSE_BEGAN\x10(\x12\x1a\n" +
-	"\x16EVENT_TYPE_PAUSE_ENDED\x10)2\xc4\a\n" +
-	"\fEventService\x12a\n" +
+	"\x16EVENT_TYPE_PAUSE_ENDED\x10)2\xcc\t\n" +
+	"\fEventService\x12\x90\x01\n" +
 	"\n" +
-	"ReadEvents\x12\x1e.carillon.v1.ReadEventsRequest\x1a\x1f.carillon.v1.ReadEventsResponse\"\x12\x82\xd3\xe4\x93\x02\f\x12\n" +
-	"/v1/events\x12\x88\x01\n" +
-	"\x13CreateEventConsumer\x12'.carillon.v1.CreateEventConsumerRequest\x1a(.carillon.v1.CreateEventConsumerResponse\"\x1e\x82\xd3\xe4\x93\x02\x18:\x01*\"\x13/v1/event-consumers\x12\x83\x01\n" +
-	"\x10GetEventConsumer\x12$.carillon.v1.GetEventConsumerRequest\x1a%.carillon.v1.GetEventConsumerResponse\"\"\x82\xd3\xe4\x93\x02\x1c\x12\x1a/v1/event-consumers/{name}\x12\x82\x01\n" +
-	"\x12ListEventConsumers\x12&.carillon.v1.ListEventConsumersRequest\x1a'.carillon.v1.ListEventConsumersResponse\"\x1b\x82\xd3\xe4\x93\x02\x15\x12\x13/v1/event-consumers\x12\x96\x01\n" +
-	"\x13CommitEventConsumer\x12'.carillon.v1.CommitEventConsumerRequest\x1a(.carillon.v1.CommitEventConsumerResponse\",\x82\xd3\xe4\x93\x02&:\x01*\"!/v1/event-consumers/{name}/commit\x12\x92\x01\n" +
-	"\x12ResetEventConsumer\x12&.carillon.v1.ResetEventConsumerRequest\x1a'.carillon.v1.ResetEventConsumerResponse\"+\x82\xd3\xe4\x93\x02%:\x01*\" /v1/event-consumers/{name}/reset\x12\x8c\x01\n" +
-	"\x13DeleteEventConsumer\x12'.carillon.v1.DeleteEventConsumerRequest\x1a(.carillon.v1.DeleteEventConsumerResponse\"\"\x82\xd3\xe4\x93\x02\x1c*\x1a/v1/event-consumers/{name}BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"ReadEvents\x12\x1e.carillon.v1.ReadEventsRequest\x1a\x1f.carillon.v1.ReadEventsResponse\"Aڙ*+\b\x02\x10\x02\x1a\rfilter.tenant\"\ffilter.queue*\x06eventsP\x01\x82\xd3\xe4\x93\x02\f\x12\n" +
+	"/v1/events\x12\xc8\x01\n" +
+	"\x13CreateEventConsumer\x12'.carillon.v1.CreateEventConsumerRequest\x1a(.carillon.v1.CreateEventConsumerResponse\"^ڙ*<\b\x02\x10\x02\x1a\rfilter.tenant\"\ffilter.queue*\x15event-consumer/{name}0\x01P\x01\x82\xd3\xe4\x93\x02\x18:\x01*\"\x13/v1/event-consumers\x12\xa4\x01\n" +
+	"\x10GetEventConsumer\x12$.carillon.v1.GetEventConsumerRequest\x1a%.carillon.v1.GetEventConsumerResponse\"Cڙ*\x1d\b\x02\x10\x01*\x15event-consumer/{name}P\x01\x82\xd3\xe4\x93\x02\x1c\x12\x1a/v1/event-consumers/{name}\x12\x8c\x01\n" +
+	"\x12ListEventConsumers\x12&.carillon.v1.ListEventConsumersRequest\x1a'.carillon.v1.ListEventConsumersResponse\"%ڙ*\x06\b\x02\x10\x01P\x01\x82\xd3\xe4\x93\x02\x15\x12\x13/v1/event-consumers\x12\xb7\x01\n" +
+	"\x13CommitEventConsumer\x12'.carillon.v1.CommitEventConsumerRequest\x1a(.carillon.v1.CommitEventConsumerResponse\"Mڙ*\x1d\b\x02\x10\x01*\x15event-consumer/{name}P\x01\x82\xd3\xe4\x93\x02&:\x01*\"!/v1/event-consumers/{name}/commit\x12\xb5\x01\n" +
+	"\x12ResetEventConsumer\x12&.carillon.v1.ResetEventConsumerRequest\x1a'.carillon.v1.ResetEventConsumerResponse\"Nڙ*\x1f\b\x02\x10\x01*\x15event-consumer/{name}0\x01P\x01\x82\xd3\xe4\x93\x02%:\x01*\" /v1/event-consumers/{name}/reset\x12\xaf\x01\n" +
+	"\x13DeleteEventConsumer\x12'.carillon.v1.DeleteEventConsumerRequest\x1a(.carillon.v1.DeleteEventConsumerResponse\"Eڙ*\x1f\b\x02\x10\x01*\x15event-consumer/{name}0\x01P\x02\x82\xd3\xe4\x93\x02\x1c*\x1a/v1/event-consumers/{name}\x1a\x04ؙ*@BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_event_service_proto_rawDescOnce sync.Once
@@ -1598,6 +1598,7 @@ func file_carillon_v1_event_service_proto_init() {
 	}
 	file_carillon_v1_access_service_proto_init()
 	file_carillon_v1_job_proto_init()
+	file_carillon_v1_options_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -1240,7 +1240,7 @@ var File_carillon_v1_execution_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_execution_proto_rawDesc = "" +
 	"\n" +
-	"\x1bcarillon/v1/execution.proto\x12\vcarillon.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xcf\x02\n" +
+	"\x1bcarillon/v1/execution.proto\x12\vcarillon.v1\x1a\x19carillon/v1/options.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xcf\x02\n" +
 	"\aAttempt\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12%\n" +
 	"\x0efencing_number\x18\x02 \x01(\x04R\rfencingNumber\x12\x16\n" +
@@ -1355,13 +1355,13 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"\x14EXECUTION_STATE_DEAD\x10\x06\x12\x1d\n" +
 	"\x19EXECUTION_STATE_CANCELLED\x10\a\x12\x1b\n" +
 	"\x17EXECUTION_STATE_EXPIRED\x10\b\x12\x1b\n" +
-	"\x17EXECUTION_STATE_SKIPPED\x10\t*u\n" +
+	"\x17EXECUTION_STATE_SKIPPED\x10\t*}\n" +
 	"\n" +
 	"DeadReason\x12\x1b\n" +
 	"\x17DEAD_REASON_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12DEAD_REASON_FAILED\x10\x01\x12\x18\n" +
-	"\x14DEAD_REASON_POISONED\x10\x02\x12\x18\n" +
-	"\x14DEAD_REASON_RESTORED\x10\x03*\xe4\x01\n" +
+	"\x14DEAD_REASON_POISONED\x10\x02\x12 \n" +
+	"\x14DEAD_REASON_RESTORED\x10\x03\x1a\x06ڙ*\x02\b\x02*\xe4\x01\n" +
 	"\aOutcome\x12\x17\n" +
 	"\x13OUTCOME_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11OUTCOME_SUCCEEDED\x10\x01\x12\x12\n" +
@@ -1444,6 +1444,7 @@ func file_carillon_v1_execution_proto_init() {
 	if File_carillon_v1_execution_proto != nil {
 		return
 	}
+	file_carillon_v1_options_proto_init()
 	file_carillon_v1_execution_proto_msgTypes[1].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -969,16 +969,16 @@ var File_carillon_v1_execution_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\n" +
-	"#carillon/v1/execution_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x90\x02\n" +
+	"#carillon/v1/execution_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xbb\x02\n" +
 	"\x13GetExecutionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
-	"\x05stale\x18\x02 \x01(\bR\x05stale\x12>\n" +
-	"\rmax_staleness\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\fmaxStaleness\x12-\n" +
-	"\x04wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12A\n" +
-	"\x0epayload_format\x18\x04 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\x12!\n" +
-	"\fwith_payload\x18\x05 \x01(\bR\vwithPayload\"L\n" +
+	"\x05stale\x18\x02 \x01(\bR\x05stale\x12M\n" +
+	"\rmax_staleness\x18\x06 \x01(\v2\x19.google.protobuf.DurationB\rڙ*\t\b\x02\x1a\x05staleR\fmaxStaleness\x127\n" +
+	"\x04wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationB\bڙ*\x04\b\x02\x10\x01R\x04wait\x12K\n" +
+	"\x0epayload_format\x18\x04 \x01(\x0e2\x1a.carillon.v1.PayloadFormatB\bڙ*\x04\b\x02\x10\x01R\rpayloadFormat\x12)\n" +
+	"\fwith_payload\x18\x05 \x01(\bB\x06ڙ*\x02\b\x02R\vwithPayload\"L\n" +
 	"\x14GetExecutionResponse\x124\n" +
-	"\texecution\x18\x01 \x01(\v2\x16.carillon.v1.ExecutionR\texecution\"\x89\x05\n" +
+	"\texecution\x18\x01 \x01(\v2\x16.carillon.v1.ExecutionR\texecution\"\xb2\x05\n" +
 	"\x15ListExecutionsRequest\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x03 \x01(\tR\x05jobId\x12\x14\n" +
@@ -988,19 +988,19 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\tpage_size\x18\a \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\b \x01(\tR\tpageToken\x12\x14\n" +
-	"\x05stale\x18\t \x01(\bR\x05stale\x12>\n" +
-	"\rmax_staleness\x18\x11 \x01(\v2\x19.google.protobuf.DurationR\fmaxStaleness\x128\n" +
+	"\x05stale\x18\t \x01(\bR\x05stale\x12M\n" +
+	"\rmax_staleness\x18\x11 \x01(\v2\x19.google.protobuf.DurationB\rڙ*\t\b\x02\x1a\x05staleR\fmaxStaleness\x128\n" +
 	"\vdead_reason\x18\n" +
 	" \x01(\x0e2\x17.carillon.v1.DeadReasonR\n" +
 	"deadReason\x12\x1a\n" +
 	"\bpayloads\x18\v \x01(\bR\bpayloads\x12;\n" +
 	"\vdead_before\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"deadBefore\x12%\n" +
-	"\x0eerror_contains\x18\r \x01(\tR\rerrorContains\x12A\n" +
-	"\x0epayload_format\x18\x0e \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\x12\x1d\n" +
+	"\x0eerror_contains\x18\r \x01(\tR\rerrorContains\x12K\n" +
+	"\x0epayload_format\x18\x0e \x01(\x0e2\x1a.carillon.v1.PayloadFormatB\bڙ*\x04\b\x02\x10\x01R\rpayloadFormat\x12%\n" +
 	"\n" +
-	"dead_group\x18\x0f \x01(\tR\tdeadGroup\x12\x14\n" +
-	"\x05label\x18\x10 \x03(\tR\x05labelJ\x04\b\x01\x10\x02\"x\n" +
+	"dead_group\x18\x0f \x01(\tB\x06ڙ*\x02\b\x02R\tdeadGroup\x12\x1c\n" +
+	"\x05label\x18\x10 \x03(\tB\x06ڙ*\x02\b\x02R\x05labelJ\x04\b\x01\x10\x02\"x\n" +
 	"\x16ListExecutionsResponse\x126\n" +
 	"\n" +
 	"executions\x18\x01 \x03(\v2\x16.carillon.v1.ExecutionR\n" +
@@ -1021,7 +1021,7 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\x06reason\x18\x06 \x01(\x0e2\x17.carillon.v1.DeadReasonR\x06reason\"^\n" +
 	"\x15DeadLetterGroupFilter\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x125\n" +
-	"\x06filter\x18\x02 \x01(\v2\x1d.carillon.v1.DeadLetterFilterR\x06filter\"\xe4\x03\n" +
+	"\x06filter\x18\x02 \x01(\v2\x1d.carillon.v1.DeadLetterFilterR\x06filter\"\xfc\x03\n" +
 	"\x19RequeueDeadLettersRequest\x12#\n" +
 	"\rexecution_ids\x18\x01 \x03(\tR\fexecutionIds\x125\n" +
 	"\x06filter\x18\x02 \x01(\v2\x1d.carillon.v1.DeadLetterFilterR\x06filter\x12\x1d\n" +
@@ -1030,11 +1030,11 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\frequested_by\x18\x04 \x01(\tR\vrequestedBy\x12\x19\n" +
 	"\bto_queue\x18\x05 \x01(\tR\atoQueue\x12\x1d\n" +
 	"\apayload\x18\x06 \x01(\fH\x00R\apayload\x88\x01\x01\x12&\n" +
-	"\fcontent_type\x18\a \x01(\tH\x01R\vcontentType\x88\x01\x01\x12&\n" +
-	"\fpayload_text\x18\b \x01(\tH\x02R\vpayloadText\x88\x01\x01\x12&\n" +
-	"\fpayload_json\x18\t \x01(\tH\x03R\vpayloadJson\x88\x01\x01\x128\n" +
+	"\fcontent_type\x18\a \x01(\tH\x01R\vcontentType\x88\x01\x01\x12.\n" +
+	"\fpayload_text\x18\b \x01(\tB\x06ڙ*\x02\b\x02H\x02R\vpayloadText\x88\x01\x01\x12.\n" +
+	"\fpayload_json\x18\t \x01(\tB\x06ڙ*\x02\b\x02H\x03R\vpayloadJson\x88\x01\x01\x12@\n" +
 	"\x05group\x18\n" +
-	" \x01(\v2\".carillon.v1.DeadLetterGroupFilterR\x05groupB\n" +
+	" \x01(\v2\".carillon.v1.DeadLetterGroupFilterB\x06ڙ*\x02\b\x02R\x05groupB\n" +
 	"\n" +
 	"\b_payloadB\x0f\n" +
 	"\r_content_typeB\x0f\n" +
@@ -1042,22 +1042,25 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\r_payload_json\"u\n" +
 	"\x1aRequeueDeadLettersResponse\x12%\n" +
 	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task\x120\n" +
-	"\bwarnings\x18\x02 \x03(\v2\x14.carillon.v1.WarningR\bwarnings\"\xf1\x01\n" +
+	"\bwarnings\x18\x02 \x03(\v2\x14.carillon.v1.WarningR\bwarnings\"\xf9\x01\n" +
 	"\x17PurgeDeadLettersRequest\x12#\n" +
 	"\rexecution_ids\x18\x01 \x03(\tR\fexecutionIds\x125\n" +
 	"\x06filter\x18\x02 \x01(\v2\x1d.carillon.v1.DeadLetterFilterR\x06filter\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x03 \x01(\tR\trequestId\x12!\n" +
-	"\frequested_by\x18\x04 \x01(\tR\vrequestedBy\x128\n" +
-	"\x05group\x18\x05 \x01(\v2\".carillon.v1.DeadLetterGroupFilterR\x05group\"A\n" +
+	"\frequested_by\x18\x04 \x01(\tR\vrequestedBy\x12@\n" +
+	"\x05group\x18\x05 \x01(\v2\".carillon.v1.DeadLetterGroupFilterB\x06ڙ*\x02\b\x02R\x05group\"A\n" +
 	"\x18PurgeDeadLettersResponse\x12%\n" +
-	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task2\xa5\x05\n" +
-	"\x10ExecutionService\x12{\n" +
-	"\fGetExecution\x12 .carillon.v1.GetExecutionRequest\x1a!.carillon.v1.GetExecutionResponse\"&\x82\xd3\xe4\x93\x02 b\texecution\x12\x13/v1/executions/{id}\x12q\n" +
-	"\x0eListExecutions\x12\".carillon.v1.ListExecutionsRequest\x1a#.carillon.v1.ListExecutionsResponse\"\x16\x82\xd3\xe4\x93\x02\x10\x12\x0e/v1/executions\x12\x8e\x01\n" +
-	"\x0fCancelExecution\x12#.carillon.v1.CancelExecutionRequest\x1a$.carillon.v1.CancelExecutionResponse\"0\x82\xd3\xe4\x93\x02*:\x01*b\texecution\"\x1a/v1/executions/{id}/cancel\x12\x8a\x01\n" +
-	"\x12RequeueDeadLetters\x12&.carillon.v1.RequeueDeadLettersRequest\x1a'.carillon.v1.RequeueDeadLettersResponse\"#\x82\xd3\xe4\x93\x02\x1d:\x01*\"\x18/v1/dead-letters/requeue\x12\x82\x01\n" +
-	"\x10PurgeDeadLetters\x12$.carillon.v1.PurgeDeadLettersRequest\x1a%.carillon.v1.PurgeDeadLettersResponse\"!\x82\xd3\xe4\x93\x02\x1b:\x01*\"\x16/v1/dead-letters/purgeBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task2\x90\x06\n" +
+	"\x10ExecutionService\x12\x85\x01\n" +
+	"\fGetExecution\x12 .carillon.v1.GetExecutionRequest\x1a!.carillon.v1.GetExecutionResponse\"0ڙ*\x06\b\x02\x10\fP\x01\x82\xd3\xe4\x93\x02 b\texecution\x12\x13/v1/executions/{id}\x12\x98\x01\n" +
+	"\x0eListExecutions\x12\".carillon.v1.ListExecutionsRequest\x1a#.carillon.v1.ListExecutionsResponse\"=ڙ*#\b\x02\x10\x03\x1a\x06tenant\"\x05queue*\n" +
+	"executions0\x04P\x01\x82\xd3\xe4\x93\x02\x10\x12\x0e/v1/executions\x12\x9a\x01\n" +
+	"\x0fCancelExecution\x12#.carillon.v1.CancelExecutionRequest\x1a$.carillon.v1.CancelExecutionResponse\"<ڙ*\b\b\x03\x10\f0\x01P\x01\x82\xd3\xe4\x93\x02*:\x01*b\texecution\"\x1a/v1/executions/{id}/cancel\x12\xa0\x01\n" +
+	"\x12RequeueDeadLetters\x12&.carillon.v1.RequeueDeadLettersRequest\x1a'.carillon.v1.RequeueDeadLettersResponse\"9ڙ*\x12\b\x05\x10\r0\x01Z\n" +
+	"request_id\x82\xd3\xe4\x93\x02\x1d:\x01*\"\x18/v1/dead-letters/requeue\x12\x98\x01\n" +
+	"\x10PurgeDeadLetters\x12$.carillon.v1.PurgeDeadLettersRequest\x1a%.carillon.v1.PurgeDeadLettersResponse\"7ڙ*\x12\b\x05\x10\r0\x03Z\n" +
+	"request_id\x82\xd3\xe4\x93\x02\x1b:\x01*\"\x16/v1/dead-letters/purgeBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_execution_service_proto_rawDescOnce sync.Once
@@ -1142,6 +1145,7 @@ func file_carillon_v1_execution_service_proto_init() {
 	}
 	file_carillon_v1_errors_proto_init()
 	file_carillon_v1_execution_proto_init()
+	file_carillon_v1_options_proto_init()
 	file_carillon_v1_execution_service_proto_msgTypes[8].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

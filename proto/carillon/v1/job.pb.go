@@ -2322,7 +2322,7 @@ var File_carillon_v1_job_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_job_proto_rawDesc = "" +
 	"\n" +
-	"\x15carillon/v1/job.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x1ccarillon/v1/occurrence.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa6\x02\n" +
+	"\x15carillon/v1/job.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x1ccarillon/v1/occurrence.proto\x1a\x19carillon/v1/options.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa6\x02\n" +
 	"\bSchedule\x12,\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampH\x00R\x02at\x121\n" +
 	"\x05delay\x18\x02 \x01(\v2\x19.google.protobuf.DurationH\x00R\x05delay\x12*\n" +
@@ -2336,7 +2336,7 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\x06anchor\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x06anchor\x120\n" +
 	"\x05start\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05start\x12,\n" +
 	"\x03end\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x03end\x12\x19\n" +
-	"\bmax_runs\x18\x05 \x01(\x04R\amaxRuns\"\xe3\x02\n" +
+	"\bmax_runs\x18\x05 \x01(\x04R\amaxRuns\"\xed\x02\n" +
 	"\x04Cron\x12\x14\n" +
 	"\x05lines\x18\x01 \x03(\tR\x05lines\x12\x12\n" +
 	"\x04zone\x18\x02 \x01(\tR\x04zone\x12\"\n" +
@@ -2345,13 +2345,13 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\aexclude\x18\x05 \x01(\v2\x17.carillon.v1.ExclusionsR\aexclude\x120\n" +
 	"\x05start\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x05start\x12,\n" +
 	"\x03end\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x03end\x12\x19\n" +
-	"\bmax_runs\x18\b \x01(\x04R\amaxRuns\x122\n" +
-	"\adialect\x18\t \x01(\x0e2\x18.carillon.v1.CronDialectR\adialect\"T\n" +
+	"\bmax_runs\x18\b \x01(\x04R\amaxRuns\x12<\n" +
+	"\adialect\x18\t \x01(\x0e2\x18.carillon.v1.CronDialectB\bڙ*\x04\b\x02\x10\x01R\adialect\"T\n" +
 	"\n" +
 	"Exclusions\x12\x14\n" +
 	"\x05dates\x18\x01 \x03(\tR\x05dates\x12\x1a\n" +
 	"\bweekdays\x18\x02 \x01(\tR\bweekdays\x12\x14\n" +
-	"\x05lines\x18\x03 \x03(\tR\x05lines\"\xf5\x02\n" +
+	"\x05lines\x18\x03 \x03(\tR\x05lines\"\xfd\x02\n" +
 	"\vRetryPolicy\x12!\n" +
 	"\fmax_attempts\x18\x01 \x01(\rR\vmaxAttempts\x12:\n" +
 	"\vfirst_delay\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\n" +
@@ -2359,10 +2359,10 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\x12factor_thousandths\x18\x03 \x01(\rR\x11factorThousandths\x126\n" +
 	"\tmax_delay\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\bmaxDelay\x122\n" +
 	"\x12jitter_thousandths\x18\x05 \x01(\rH\x00R\x11jitterThousandths\x88\x01\x01\x12\x19\n" +
-	"\bmax_lost\x18\x06 \x01(\rR\amaxLost\x12:\n" +
-	"\vmax_elapsed\x18\a \x01(\v2\x19.google.protobuf.DurationR\n" +
+	"\bmax_lost\x18\x06 \x01(\rR\amaxLost\x12B\n" +
+	"\vmax_elapsed\x18\a \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x02R\n" +
 	"maxElapsedB\x15\n" +
-	"\x13_jitter_thousandths\"\xae\n" +
+	"\x13_jitter_thousandths\"\xe6\n" +
 	"\n" +
 	"\aJobSpec\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
@@ -2386,15 +2386,15 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\tretention\x18\x11 \x01(\v2\x19.google.protobuf.DurationR\tretention\x12.\n" +
 	"\aoverlap\x18\x12 \x01(\x0e2\x14.carillon.v1.OverlapR\aoverlap\x12-\n" +
 	"\x13catch_up_per_minute\x18\x13 \x01(\rR\x10catchUpPerMinute\x120\n" +
-	"\x14pause_after_failures\x18\x14 \x01(\rR\x12pauseAfterFailures\x12B\n" +
-	"\x0fattempt_timeout\x18< \x01(\v2\x19.google.protobuf.DurationR\x0eattemptTimeout\x12&\n" +
-	"\fpayload_text\x18= \x01(\tH\x01R\vpayloadText\x88\x01\x01\x12&\n" +
-	"\fpayload_json\x18> \x01(\tH\x02R\vpayloadJson\x88\x01\x01\x12\x1d\n" +
+	"\x14pause_after_failures\x18\x14 \x01(\rR\x12pauseAfterFailures\x12J\n" +
+	"\x0fattempt_timeout\x18< \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x02R\x0eattemptTimeout\x12.\n" +
+	"\fpayload_text\x18= \x01(\tB\x06ڙ*\x02\b\x02H\x01R\vpayloadText\x88\x01\x01\x12.\n" +
+	"\fpayload_json\x18> \x01(\tB\x06ڙ*\x02\b\x02H\x02R\vpayloadJson\x88\x01\x01\x12%\n" +
 	"\n" +
-	"unique_key\x18? \x01(\tR\tuniqueKey\x12!\n" +
-	"\fdebounce_key\x18@ \x01(\tR\vdebounceKey\x12%\n" +
-	"\x0estrict_overlap\x18A \x01(\bR\rstrictOverlap\x12\x15\n" +
-	"\x06tag_id\x18B \x01(\bR\x05tagId\x1a9\n" +
+	"unique_key\x18? \x01(\tB\x06ڙ*\x02\b\x02R\tuniqueKey\x12)\n" +
+	"\fdebounce_key\x18@ \x01(\tB\x06ڙ*\x02\b\x02R\vdebounceKey\x12-\n" +
+	"\x0estrict_overlap\x18A \x01(\bB\x06ڙ*\x02\b\x02R\rstrictOverlap\x12\x1d\n" +
+	"\x06tag_id\x18B \x01(\bB\x06ڙ*\x02\b\x02R\x05tagId\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
@@ -2481,7 +2481,7 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\aremoved\x18\t \x01(\bR\aremoved\"P\n" +
 	"\bFireTime\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x14\n" +
-	"\x05local\x18\x02 \x01(\tR\x05local\"\xfc\v\n" +
+	"\x05local\x18\x02 \x01(\tR\x05local\"\x9c\f\n" +
 	"\bJobPatch\x12\x19\n" +
 	"\x05queue\x18\x01 \x01(\tH\x00R\x05queue\x88\x01\x01\x121\n" +
 	"\bschedule\x18\x02 \x01(\v2\x15.carillon.v1.ScheduleR\bschedule\x124\n" +
@@ -2505,11 +2505,11 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\x14pause_after_failures\x18\x14 \x01(\rH\tR\x12pauseAfterFailures\x88\x01\x01\x120\n" +
 	"\x05state\x18\x10 \x01(\x0e2\x15.carillon.v1.JobStateH\n" +
 	"R\x05state\x88\x01\x01\x12&\n" +
-	"\fpause_reason\x18\x11 \x01(\tH\vR\vpauseReason\x88\x01\x01\x12B\n" +
-	"\x0fattempt_timeout\x18< \x01(\v2\x19.google.protobuf.DurationR\x0eattemptTimeout\x12&\n" +
-	"\fpayload_text\x18= \x01(\tH\fR\vpayloadText\x88\x01\x01\x12&\n" +
-	"\fpayload_json\x18> \x01(\tH\rR\vpayloadJson\x88\x01\x01\x12*\n" +
-	"\x0estrict_overlap\x18A \x01(\bH\x0eR\rstrictOverlap\x88\x01\x01\x1a9\n" +
+	"\fpause_reason\x18\x11 \x01(\tH\vR\vpauseReason\x88\x01\x01\x12J\n" +
+	"\x0fattempt_timeout\x18< \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x02R\x0eattemptTimeout\x12.\n" +
+	"\fpayload_text\x18= \x01(\tB\x06ڙ*\x02\b\x02H\fR\vpayloadText\x88\x01\x01\x12.\n" +
+	"\fpayload_json\x18> \x01(\tB\x06ڙ*\x02\b\x02H\rR\vpayloadJson\x88\x01\x01\x122\n" +
+	"\x0estrict_overlap\x18A \x01(\bB\x06ڙ*\x02\b\x02H\x0eR\rstrictOverlap\x88\x01\x01\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
@@ -2548,12 +2548,12 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\aoutcome\x18\t \x01(\x0e2\x1a.carillon.v1.CreateOutcomeR\aoutcome\"K\n" +
 	"\x04Rate\x12\x16\n" +
 	"\x06starts\x18\x01 \x01(\rR\x06starts\x12+\n" +
-	"\x03per\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x03per*}\n" +
+	"\x03per\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x03per*\x8d\x01\n" +
 	"\vCronDialect\x12\x1c\n" +
 	"\x18CRON_DIALECT_UNSPECIFIED\x10\x00\x12\x19\n" +
-	"\x15CRON_DIALECT_STANDARD\x10\x01\x12\x17\n" +
-	"\x13CRON_DIALECT_QUARTZ\x10\x02\x12\x1c\n" +
-	"\x18CRON_DIALECT_EVENTBRIDGE\x10\x03*7\n" +
+	"\x15CRON_DIALECT_STANDARD\x10\x01\x12\x1f\n" +
+	"\x13CRON_DIALECT_QUARTZ\x10\x02\x1a\x06ڙ*\x02\b\x02\x12$\n" +
+	"\x18CRON_DIALECT_EVENTBRIDGE\x10\x03\x1a\x06ڙ*\x02\b\x02*7\n" +
 	"\x03Gap\x12\x13\n" +
 	"\x0fGAP_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tGAP_SHIFT\x10\x01\x12\f\n" +
@@ -2721,6 +2721,7 @@ func file_carillon_v1_job_proto_init() {
 	file_carillon_v1_errors_proto_init()
 	file_carillon_v1_execution_proto_init()
 	file_carillon_v1_occurrence_proto_init()
+	file_carillon_v1_options_proto_init()
 	file_carillon_v1_job_proto_msgTypes[0].OneofWrappers = []any{
 		(*Schedule_At)(nil),
 		(*Schedule_Delay)(nil),

@@ -2541,7 +2541,7 @@ var File_carillon_v1_job_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1dcarillon/v1/job_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x15carillon/v1/job.proto\x1a\x1ccarillon/v1/occurrence.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"c\n" +
+	"\x1dcarillon/v1/job_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x15carillon/v1/job.proto\x1a\x1ccarillon/v1/occurrence.proto\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"c\n" +
 	"\x10CreateJobRequest\x12&\n" +
 	"\x03job\x18\x01 \x01(\v2\x14.carillon.v1.JobSpecR\x03job\x12'\n" +
 	"\x0fidempotency_key\x18\x02 \x01(\tR\x0eidempotencyKey\"\xaf\x03\n" +
@@ -2558,12 +2558,12 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\rfires_per_day\x18\b \x01(\rR\vfiresPerDay\x124\n" +
 	"\aoutcome\x18\t \x01(\x0e2\x1a.carillon.v1.CreateOutcomeR\aoutcome\x120\n" +
 	"\bwarnings\x18\n" +
-	" \x03(\v2\x14.carillon.v1.WarningR\bwarnings\"\x8f\x01\n" +
+	" \x03(\v2\x14.carillon.v1.WarningR\bwarnings\"\x99\x01\n" +
 	"\x16BatchCreateJobsRequest\x123\n" +
 	"\x05items\x18\x01 \x03(\v2\x1d.carillon.v1.CreateJobRequestR\x05items\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\x02 \x01(\tR\trequestId\x12!\n" +
-	"\fwith_details\x18\x03 \x01(\bR\vwithDetails\"W\n" +
+	"request_id\x18\x02 \x01(\tR\trequestId\x12+\n" +
+	"\fwith_details\x18\x03 \x01(\bB\bڙ*\x04\b\x02\x10\x01R\vwithDetails\"W\n" +
 	"\x17BatchCreateJobsResponse\x12<\n" +
 	"\aresults\x18\x01 \x03(\v2\".carillon.v1.BatchCreateJobsResultR\aresults\"\xd2\x01\n" +
 	"\x15BatchCreateJobsResult\x123\n" +
@@ -2571,15 +2571,15 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\x05error\x18\x02 \x01(\v2\x16.carillon.v1.ItemErrorH\x00R\x05error\x12\x18\n" +
 	"\aexisted\x18\x03 \x01(\bR\aexisted\x120\n" +
 	"\bwarnings\x18\x04 \x03(\v2\x14.carillon.v1.WarningR\bwarningsB\b\n" +
-	"\x06result\"\xd0\x01\n" +
+	"\x06result\"\xe9\x01\n" +
 	"\rGetJobRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
-	"\x05stale\x18\x03 \x01(\bR\x05stale\x12>\n" +
-	"\rmax_staleness\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\fmaxStaleness\x12A\n" +
-	"\x0epayload_format\x18\x04 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\"4\n" +
+	"\x05stale\x18\x03 \x01(\bR\x05stale\x12M\n" +
+	"\rmax_staleness\x18\x05 \x01(\v2\x19.google.protobuf.DurationB\rڙ*\t\b\x02\x1a\x05staleR\fmaxStaleness\x12K\n" +
+	"\x0epayload_format\x18\x04 \x01(\x0e2\x1a.carillon.v1.PayloadFormatB\bڙ*\x04\b\x02\x10\x01R\rpayloadFormat\"4\n" +
 	"\x0eGetJobResponse\x12\"\n" +
-	"\x03job\x18\x01 \x01(\v2\x10.carillon.v1.JobR\x03job\"\xfa\x02\n" +
+	"\x03job\x18\x01 \x01(\v2\x10.carillon.v1.JobR\x03job\"\x9d\x03\n" +
 	"\x0fListJobsRequest\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05queue\x18\x03 \x01(\tR\x05queue\x12+\n" +
@@ -2589,12 +2589,12 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\tpage_size\x18\a \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\b \x01(\tR\tpageToken\x12\x14\n" +
-	"\x05stale\x18\t \x01(\bR\x05stale\x12>\n" +
-	"\rmax_staleness\x18\f \x01(\v2\x19.google.protobuf.DurationR\fmaxStaleness\x12\x1d\n" +
+	"\x05stale\x18\t \x01(\bR\x05stale\x12M\n" +
+	"\rmax_staleness\x18\f \x01(\v2\x19.google.protobuf.DurationB\rڙ*\t\b\x02\x1a\x05staleR\fmaxStaleness\x12'\n" +
 	"\n" +
 	"for_export\x18\n" +
-	" \x01(\bR\tforExport\x12\"\n" +
-	"\rwith_last_run\x18\v \x01(\bR\vwithLastRunJ\x04\b\x01\x10\x02\"`\n" +
+	" \x01(\bB\bڙ*\x04\b\x02\x10\x01R\tforExport\x12,\n" +
+	"\rwith_last_run\x18\v \x01(\bB\bڙ*\x04\b\x02\x10\x01R\vwithLastRunJ\x04\b\x01\x10\x02\"`\n" +
 	"\x10ListJobsResponse\x12$\n" +
 	"\x04jobs\x18\x01 \x03(\v2\x10.carillon.v1.JobR\x04jobs\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xf4\x01\n" +
@@ -2640,14 +2640,14 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\vresume_rule\x18\x05 \x01(\x0e2\x14.carillon.v1.CatchUpR\n" +
 	"resumeRule\"7\n" +
 	"\x11ResumeJobResponse\x12\"\n" +
-	"\x03job\x18\x01 \x01(\v2\x10.carillon.v1.JobR\x03job\"\xcb\x01\n" +
+	"\x03job\x18\x01 \x01(\v2\x10.carillon.v1.JobR\x03job\"\xda\x01\n" +
 	"\x14PreviewResumeRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x125\n" +
 	"\vresume_rule\x18\x03 \x01(\x0e2\x14.carillon.v1.CatchUpR\n" +
 	"resumeRule\x12\x14\n" +
-	"\x05stale\x18\x04 \x01(\bR\x05stale\x12>\n" +
-	"\rmax_staleness\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\fmaxStaleness\"\xae\x01\n" +
+	"\x05stale\x18\x04 \x01(\bR\x05stale\x12M\n" +
+	"\rmax_staleness\x18\x05 \x01(\v2\x19.google.protobuf.DurationB\rڙ*\t\b\x02\x1a\x05staleR\fmaxStaleness\"\xae\x01\n" +
 	"\x15PreviewResumeResponse\x12\x14\n" +
 	"\x05fired\x18\x01 \x01(\x04R\x05fired\x123\n" +
 	"\askipped\x18\x02 \x03(\v2\x19.carillon.v1.SkippedCountR\askipped\x12\x12\n" +
@@ -2671,22 +2671,22 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\x0fidempotency_key\x18\x03 \x01(\tR\x0eidempotencyKey\"i\n" +
 	"\x12TriggerJobResponse\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x120\n" +
-	"\bwarnings\x18\x02 \x03(\v2\x14.carillon.v1.WarningR\bwarnings\"\xd0\x01\n" +
+	"\bwarnings\x18\x02 \x03(\v2\x14.carillon.v1.WarningR\bwarnings\"\xdf\x01\n" +
 	"\x14GetJobHistoryRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x1b\n" +
 	"\tpage_size\x18\x03 \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\x12\x14\n" +
-	"\x05stale\x18\x05 \x01(\bR\x05stale\x12>\n" +
-	"\rmax_staleness\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\fmaxStaleness\"\xed\x01\n" +
+	"\x05stale\x18\x05 \x01(\bR\x05stale\x12M\n" +
+	"\rmax_staleness\x18\x06 \x01(\v2\x19.google.protobuf.DurationB\rڙ*\t\b\x02\x1a\x05staleR\fmaxStaleness\"\xed\x01\n" +
 	"\x15GetJobHistoryResponse\x126\n" +
 	"\n" +
 	"executions\x18\x01 \x03(\v2\x16.carillon.v1.ExecutionR\n" +
 	"executions\x125\n" +
 	"\bverdicts\x18\x02 \x03(\v2\x19.carillon.v1.RangeVerdictR\bverdicts\x12=\n" +
 	"\rlate_attempts\x18\x03 \x03(\v2\x18.carillon.v1.LateAttemptR\flateAttempts\x12&\n" +
-	"\x0fnext_page_token\x18\x04 \x01(\tR\rnextPageToken\"\x85\x03\n" +
+	"\x0fnext_page_token\x18\x04 \x01(\tR\rnextPageToken\"\x94\x03\n" +
 	"\x16ListOccurrencesRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12.\n" +
@@ -2696,8 +2696,8 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\tpage_size\x18\x06 \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\a \x01(\tR\tpageToken\x12\x14\n" +
-	"\x05stale\x18\b \x01(\bR\x05stale\x12>\n" +
-	"\rmax_staleness\x18\v \x01(\v2\x19.google.protobuf.DurationR\fmaxStaleness\x12\x1d\n" +
+	"\x05stale\x18\b \x01(\bR\x05stale\x12M\n" +
+	"\rmax_staleness\x18\v \x01(\v2\x19.google.protobuf.DurationB\rڙ*\t\b\x02\x1a\x05staleR\fmaxStaleness\x12\x1d\n" +
 	"\n" +
 	"from_local\x18\t \x01(\tR\tfromLocal\x12\x19\n" +
 	"\bto_local\x18\n" +
@@ -2737,26 +2737,28 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\x17PUT_OUTCOME_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13PUT_OUTCOME_CREATED\x10\x01\x12\x17\n" +
 	"\x13PUT_OUTCOME_CHANGED\x10\x02\x12\x19\n" +
-	"\x15PUT_OUTCOME_UNCHANGED\x10\x032\x9e\r\n" +
+	"\x15PUT_OUTCOME_UNCHANGED\x10\x032\x97\x10\n" +
 	"\n" +
-	"JobService\x12a\n" +
-	"\tCreateJob\x12\x1d.carillon.v1.CreateJobRequest\x1a\x1e.carillon.v1.CreateJobResponse\"\x15\x82\xd3\xe4\x93\x02\x0f:\x03job\"\b/v1/jobs\x12}\n" +
-	"\x0fBatchCreateJobs\x12#.carillon.v1.BatchCreateJobsRequest\x1a$.carillon.v1.BatchCreateJobsResponse\"\x1f\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/jobs:batchCreate\x12]\n" +
-	"\x06GetJob\x12\x1a.carillon.v1.GetJobRequest\x1a\x1b.carillon.v1.GetJobResponse\"\x1a\x82\xd3\xe4\x93\x02\x14b\x03job\x12\r/v1/jobs/{id}\x12Y\n" +
-	"\bListJobs\x12\x1c.carillon.v1.ListJobsRequest\x1a\x1d.carillon.v1.ListJobsResponse\"\x10\x82\xd3\xe4\x93\x02\n" +
-	"\x12\b/v1/jobs\x12k\n" +
-	"\tUpdateJob\x12\x1d.carillon.v1.UpdateJobRequest\x1a\x1e.carillon.v1.UpdateJobResponse\"\x1f\x82\xd3\xe4\x93\x02\x19:\x03jobb\x03job2\r/v1/jobs/{id}\x12]\n" +
-	"\x06PutJob\x12\x1a.carillon.v1.PutJobRequest\x1a\x1b.carillon.v1.PutJobResponse\"\x1a\x82\xd3\xe4\x93\x02\x14:\x03job\x1a\r/v1/jobs/{id}\x12l\n" +
-	"\bPauseJob\x12\x1c.carillon.v1.PauseJobRequest\x1a\x1d.carillon.v1.PauseJobResponse\"#\x82\xd3\xe4\x93\x02\x1d:\x01*b\x03job\"\x13/v1/jobs/{id}/pause\x12p\n" +
-	"\tResumeJob\x12\x1d.carillon.v1.ResumeJobRequest\x1a\x1e.carillon.v1.ResumeJobResponse\"$\x82\xd3\xe4\x93\x02\x1e:\x01*b\x03job\"\x14/v1/jobs/{id}/resume\x12|\n" +
-	"\rPreviewResume\x12!.carillon.v1.PreviewResumeRequest\x1a\".carillon.v1.PreviewResumeResponse\"$\x82\xd3\xe4\x93\x02\x1e\x12\x1c/v1/jobs/{id}/resume-preview\x12f\n" +
-	"\tDeleteJob\x12\x1d.carillon.v1.DeleteJobRequest\x1a\x1e.carillon.v1.DeleteJobResponse\"\x1a\x82\xd3\xe4\x93\x02\x14b\x03job*\r/v1/jobs/{id}\x12o\n" +
+	"JobService\x12|\n" +
+	"\tCreateJob\x12\x1d.carillon.v1.CreateJobRequest\x1a\x1e.carillon.v1.CreateJobResponse\"0ڙ*\x17\b\x03\x10\b0\x01Z\x0fidempotency_key\x82\xd3\xe4\x93\x02\x0f:\x03job\"\b/v1/jobs\x12\xb2\x01\n" +
+	"\x0fBatchCreateJobs\x12#.carillon.v1.BatchCreateJobsRequest\x1a$.carillon.v1.BatchCreateJobsResponse\"Tڙ*1\b\x03\x10\x01*\x04jobs0\x01H\x01Z\n" +
+	"request_idb\x15items.idempotency_key\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/jobs:batchCreate\x12y\n" +
+	"\x06GetJob\x12\x1a.carillon.v1.GetJobRequest\x1a\x1b.carillon.v1.GetJobResponse\"6ڙ*\x18\b\x02\x10\x03\x1a\x06tenant*\bjob/{id}P\x01\x82\xd3\xe4\x93\x02\x14b\x03job\x12\r/v1/jobs/{id}\x12z\n" +
+	"\bListJobs\x12\x1c.carillon.v1.ListJobsRequest\x1a\x1d.carillon.v1.ListJobsResponse\"1ڙ*\x1d\b\x02\x10\x03\x1a\x06tenant\"\x05queue*\x04jobs0\x04P\x01\x82\xd3\xe4\x93\x02\n" +
+	"\x12\b/v1/jobs\x12\x86\x01\n" +
+	"\tUpdateJob\x12\x1d.carillon.v1.UpdateJobRequest\x1a\x1e.carillon.v1.UpdateJobResponse\":ڙ*\x17\b\x03\x10\t0\x01Z\x0fidempotency_key\x82\xd3\xe4\x93\x02\x19:\x03jobb\x03job2\r/v1/jobs/{id}\x12x\n" +
+	"\x06PutJob\x12\x1a.carillon.v1.PutJobRequest\x1a\x1b.carillon.v1.PutJobResponse\"5ڙ*\x17\b\x03\x10\n" +
+	"0\x01Z\x0fidempotency_key\x82\xd3\xe4\x93\x02\x14:\x03job\x1a\r/v1/jobs/{id}\x12\x87\x01\n" +
+	"\bPauseJob\x12\x1c.carillon.v1.PauseJobRequest\x1a\x1d.carillon.v1.PauseJobResponse\">ڙ*\x17\b\x03\x10\v0\x01Z\x0fidempotency_key\x82\xd3\xe4\x93\x02\x1d:\x01*b\x03job\"\x13/v1/jobs/{id}/pause\x12\x8b\x01\n" +
+	"\tResumeJob\x12\x1d.carillon.v1.ResumeJobRequest\x1a\x1e.carillon.v1.ResumeJobResponse\"?ڙ*\x17\b\x03\x10\v0\x01Z\x0fidempotency_key\x82\xd3\xe4\x93\x02\x1e:\x01*b\x03job\"\x14/v1/jobs/{id}/resume\x12\x86\x01\n" +
+	"\rPreviewResume\x12!.carillon.v1.PreviewResumeRequest\x1a\".carillon.v1.PreviewResumeResponse\".ڙ*\x06\b\x02\x10\tP\x01\x82\xd3\xe4\x93\x02\x1e\x12\x1c/v1/jobs/{id}/resume-preview\x12\x81\x01\n" +
+	"\tDeleteJob\x12\x1d.carillon.v1.DeleteJobRequest\x1a\x1e.carillon.v1.DeleteJobResponse\"5ڙ*\x17\b\x03\x10\v0\x01Z\x0fidempotency_key\x82\xd3\xe4\x93\x02\x14b\x03job*\r/v1/jobs/{id}\x12\x8a\x01\n" +
 	"\n" +
-	"TriggerJob\x12\x1e.carillon.v1.TriggerJobRequest\x1a\x1f.carillon.v1.TriggerJobResponse\" \x82\xd3\xe4\x93\x02\x1a:\x01*\"\x15/v1/jobs/{id}/trigger\x12u\n" +
-	"\rGetJobHistory\x12!.carillon.v1.GetJobHistoryRequest\x1a\".carillon.v1.GetJobHistoryResponse\"\x1d\x82\xd3\xe4\x93\x02\x17\x12\x15/v1/jobs/{id}/history\x12\x7f\n" +
-	"\x0fListOccurrences\x12#.carillon.v1.ListOccurrencesRequest\x1a$.carillon.v1.ListOccurrencesResponse\"!\x82\xd3\xe4\x93\x02\x1b\x12\x19/v1/jobs/{id}/occurrences\x12s\n" +
-	"\vBackfillJob\x12\x1f.carillon.v1.BackfillJobRequest\x1a .carillon.v1.BackfillJobResponse\"!\x82\xd3\xe4\x93\x02\x1b:\x01*\"\x16/v1/jobs/{id}/backfill\x12\x83\x01\n" +
-	"\x0eCancelBackfill\x12\".carillon.v1.CancelBackfillRequest\x1a#.carillon.v1.CancelBackfillResponse\"(\x82\xd3\xe4\x93\x02\":\x01*\"\x1d/v1/jobs/{id}/backfill/cancelBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"TriggerJob\x12\x1e.carillon.v1.TriggerJobRequest\x1a\x1f.carillon.v1.TriggerJobResponse\";ڙ*\x17\b\x03\x10\t0\x01Z\x0fidempotency_key\x82\xd3\xe4\x93\x02\x1a:\x01*\"\x15/v1/jobs/{id}/trigger\x12\x7f\n" +
+	"\rGetJobHistory\x12!.carillon.v1.GetJobHistoryRequest\x1a\".carillon.v1.GetJobHistoryResponse\"'ڙ*\x06\b\x02\x10\tP\x01\x82\xd3\xe4\x93\x02\x17\x12\x15/v1/jobs/{id}/history\x12\x89\x01\n" +
+	"\x0fListOccurrences\x12#.carillon.v1.ListOccurrencesRequest\x1a$.carillon.v1.ListOccurrencesResponse\"+ڙ*\x06\b\x02\x10\tP\x01\x82\xd3\xe4\x93\x02\x1b\x12\x19/v1/jobs/{id}/occurrences\x12\x8a\x01\n" +
+	"\vBackfillJob\x12\x1f.carillon.v1.BackfillJobRequest\x1a .carillon.v1.BackfillJobResponse\"8ڙ*\x13\b\x03\x10\t0\x01Z\vbackfill_id\x82\xd3\xe4\x93\x02\x1b:\x01*\"\x16/v1/jobs/{id}/backfill\x12\x8f\x01\n" +
+	"\x0eCancelBackfill\x12\".carillon.v1.CancelBackfillRequest\x1a#.carillon.v1.CancelBackfillResponse\"4ڙ*\b\b\x03\x10\t0\x01P\x01\x82\xd3\xe4\x93\x02\":\x01*\"\x1d/v1/jobs/{id}/backfill/cancelBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_job_service_proto_rawDescOnce sync.Once
@@ -2923,6 +2925,7 @@ func file_carillon_v1_job_service_proto_init() {
 	file_carillon_v1_execution_proto_init()
 	file_carillon_v1_job_proto_init()
 	file_carillon_v1_occurrence_proto_init()
+	file_carillon_v1_options_proto_init()
 	file_carillon_v1_job_service_proto_msgTypes[4].OneofWrappers = []any{
 		(*BatchCreateJobsResult_Receipt)(nil),
 		(*BatchCreateJobsResult_Error)(nil),

@@ -573,7 +573,7 @@ var File_carillon_v1_pause_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_pause_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1fcarillon/v1/pause_service.proto\x12\vcarillon.v1\x1a\x15carillon/v1/job.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd2\x02\n" +
+	"\x1fcarillon/v1/pause_service.proto\x12\vcarillon.v1\x1a\x15carillon/v1/job.proto\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd2\x02\n" +
 	"\tPauseRule\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
@@ -610,14 +610,14 @@ const file_carillon_v1_pause_service_proto_rawDesc = "" +
 	"\vresume_rule\x18\x03 \x01(\x0e2\x14.carillon.v1.CatchUpR\n" +
 	"resumeRule\"@\n" +
 	"\x17DeletePauseRuleResponse\x12%\n" +
-	"\x0epending_shards\x18\x01 \x03(\rR\rpendingShards2\xe0\x03\n" +
-	"\fPauseService\x12v\n" +
-	"\x0fCreatePauseRule\x12#.carillon.v1.CreatePauseRuleRequest\x1a$.carillon.v1.CreatePauseRuleResponse\"\x18\x82\xd3\xe4\x93\x02\x12:\x04rule\"\n" +
-	"/v1/pauses\x12r\n" +
-	"\fGetPauseRule\x12 .carillon.v1.GetPauseRuleRequest\x1a!.carillon.v1.GetPauseRuleResponse\"\x1d\x82\xd3\xe4\x93\x02\x17b\x04rule\x12\x0f/v1/pauses/{id}\x12m\n" +
-	"\x0eListPauseRules\x12\".carillon.v1.ListPauseRulesRequest\x1a#.carillon.v1.ListPauseRulesResponse\"\x12\x82\xd3\xe4\x93\x02\f\x12\n" +
-	"/v1/pauses\x12u\n" +
-	"\x0fDeletePauseRule\x12#.carillon.v1.DeletePauseRuleRequest\x1a$.carillon.v1.DeletePauseRuleResponse\"\x17\x82\xd3\xe4\x93\x02\x11*\x0f/v1/pauses/{id}BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"\x0epending_shards\x18\x01 \x03(\rR\rpendingShards2\xb3\x04\n" +
+	"\fPauseService\x12\xa7\x01\n" +
+	"\x0fCreatePauseRule\x12#.carillon.v1.CreatePauseRuleRequest\x1a$.carillon.v1.CreatePauseRuleResponse\"Iڙ*-\b\x05\x10\x06\x1a\vrule.tenant*\x0fpause/{rule.id}0\x01b\arule.id\x82\xd3\xe4\x93\x02\x12:\x04rule\"\n" +
+	"/v1/pauses\x12|\n" +
+	"\fGetPauseRule\x12 .carillon.v1.GetPauseRuleRequest\x1a!.carillon.v1.GetPauseRuleResponse\"'ڙ*\x06\b\x02\x10\x01P\x01\x82\xd3\xe4\x93\x02\x17b\x04rule\x12\x0f/v1/pauses/{id}\x12w\n" +
+	"\x0eListPauseRules\x12\".carillon.v1.ListPauseRulesRequest\x1a#.carillon.v1.ListPauseRulesResponse\"\x1cڙ*\x06\b\x02\x10\x01P\x01\x82\xd3\xe4\x93\x02\f\x12\n" +
+	"/v1/pauses\x12\x81\x01\n" +
+	"\x0fDeletePauseRule\x12#.carillon.v1.DeletePauseRuleRequest\x1a$.carillon.v1.DeletePauseRuleResponse\"#ڙ*\b\b\x05\x10\x0e0\x01P\x02\x82\xd3\xe4\x93\x02\x11*\x0f/v1/pauses/{id}BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_pause_service_proto_rawDescOnce sync.Once
@@ -675,6 +675,7 @@ func file_carillon_v1_pause_service_proto_init() {
 		return
 	}
 	file_carillon_v1_job_proto_init()
+	file_carillon_v1_options_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -1370,7 +1370,7 @@ var File_carillon_v1_queue_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_queue_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1fcarillon/v1/queue_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x15carillon/v1/job.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb4\b\n" +
+	"\x1fcarillon/v1/queue_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x15carillon/v1/job.proto\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc4\b\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
@@ -1382,9 +1382,9 @@ const file_carillon_v1_queue_service_proto_rawDesc = "" +
 	"\vcreate_time\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"createTime\x12;\n" +
 	"\vupdate_time\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"updateTime\x123\n" +
+	"updateTime\x12;\n" +
 	"\abacklog\x18\n" +
-	" \x01(\v2\x19.carillon.v1.QueueBacklogR\abacklog\x12\x1b\n" +
+	" \x01(\v2\x19.carillon.v1.QueueBacklogB\x06ڙ*\x02\x10\x01R\abacklog\x12\x1b\n" +
 	"\tpaused_by\x18\v \x01(\tR\bpausedBy\x12;\n" +
 	"\vpause_until\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"pauseUntil\x125\n" +
@@ -1398,8 +1398,8 @@ const file_carillon_v1_queue_service_proto_rawDesc = "" +
 	"\x0fkey_concurrency\x18  \x01(\rR\x0ekeyConcurrency\x127\n" +
 	"\x0ekey_start_rate\x18! \x01(\v2\x11.carillon.v1.RateR\fkeyStartRate\x128\n" +
 	"\n" +
-	"shed_after\x18) \x01(\v2\x19.google.protobuf.DurationR\tshedAfter\x12B\n" +
-	"\x0fattempt_timeout\x18* \x01(\v2\x19.google.protobuf.DurationR\x0eattemptTimeout\x1a9\n" +
+	"shed_after\x18) \x01(\v2\x19.google.protobuf.DurationR\tshedAfter\x12J\n" +
+	"\x0fattempt_timeout\x18* \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x02R\x0eattemptTimeout\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"g\n" +
@@ -1427,7 +1427,7 @@ const file_carillon_v1_queue_service_proto_rawDesc = "" +
 	"\awaiting\x18\x01 \x01(\x04R\awaiting\x12\x18\n" +
 	"\arunning\x18\x02 \x01(\x04R\arunning\x12%\n" +
 	"\x0erecurring_jobs\x18\x03 \x01(\x04R\rrecurringJobs\x12\x12\n" +
-	"\x04more\x18\x04 \x01(\bR\x04more\"\xef\a\n" +
+	"\x04more\x18\x04 \x01(\bR\x04more\"\xf7\a\n" +
 	"\n" +
 	"QueuePatch\x12\x1b\n" +
 	"\x06paused\x18\x01 \x01(\bH\x00R\x06paused\x88\x01\x01\x12&\n" +
@@ -1448,8 +1448,8 @@ const file_carillon_v1_queue_service_proto_rawDesc = "" +
 	"\x0fkey_concurrency\x18  \x01(\rH\x06R\x0ekeyConcurrency\x88\x01\x01\x127\n" +
 	"\x0ekey_start_rate\x18! \x01(\v2\x11.carillon.v1.RateR\fkeyStartRate\x128\n" +
 	"\n" +
-	"shed_after\x18) \x01(\v2\x19.google.protobuf.DurationR\tshedAfter\x12B\n" +
-	"\x0fattempt_timeout\x18* \x01(\v2\x19.google.protobuf.DurationR\x0eattemptTimeout\x1a9\n" +
+	"shed_after\x18) \x01(\v2\x19.google.protobuf.DurationR\tshedAfter\x12J\n" +
+	"\x0fattempt_timeout\x18* \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x02R\x0eattemptTimeout\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\t\n" +
@@ -1466,25 +1466,25 @@ const file_carillon_v1_queue_service_proto_rawDesc = "" +
 	"\x13CreateQueueResponse\x12(\n" +
 	"\x05queue\x18\x01 \x01(\v2\x12.carillon.v1.QueueR\x05queue\x12%\n" +
 	"\x0epending_shards\x18\x02 \x03(\rR\rpendingShards\x120\n" +
-	"\bwarnings\x18\x03 \x03(\v2\x14.carillon.v1.WarningR\bwarnings\"\xb9\x01\n" +
+	"\bwarnings\x18\x03 \x03(\v2\x14.carillon.v1.WarningR\bwarnings\"\xd2\x01\n" +
 	"\x0fGetQueueRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
-	"\x05stale\x18\x02 \x01(\bR\x05stale\x12>\n" +
-	"\rmax_staleness\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\fmaxStaleness\x12\x1b\n" +
-	"\tcount_all\x18\x03 \x01(\bR\bcountAll\x12\x1f\n" +
-	"\vwith_counts\x18\x04 \x01(\bR\n" +
+	"\x05stale\x18\x02 \x01(\bR\x05stale\x12M\n" +
+	"\rmax_staleness\x18\x05 \x01(\v2\x19.google.protobuf.DurationB\rڙ*\t\b\x02\x1a\x05staleR\fmaxStaleness\x12\x1b\n" +
+	"\tcount_all\x18\x03 \x01(\bR\bcountAll\x12)\n" +
+	"\vwith_counts\x18\x04 \x01(\bB\bڙ*\x04\b\x02\x10\x01R\n" +
 	"withCounts\"<\n" +
 	"\x10GetQueueResponse\x12(\n" +
-	"\x05queue\x18\x01 \x01(\v2\x12.carillon.v1.QueueR\x05queue\"\xe1\x01\n" +
+	"\x05queue\x18\x01 \x01(\v2\x12.carillon.v1.QueueR\x05queue\"\x84\x02\n" +
 	"\x11ListQueuesRequest\x12\x1b\n" +
 	"\tpage_size\x18\x01 \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x02 \x01(\tR\tpageToken\x12\x14\n" +
-	"\x05stale\x18\x03 \x01(\bR\x05stale\x12>\n" +
-	"\rmax_staleness\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\fmaxStaleness\x12\x1b\n" +
-	"\tcount_all\x18\x04 \x01(\bR\bcountAll\x12\x1d\n" +
+	"\x05stale\x18\x03 \x01(\bR\x05stale\x12M\n" +
+	"\rmax_staleness\x18\x06 \x01(\v2\x19.google.protobuf.DurationB\rڙ*\t\b\x02\x1a\x05staleR\fmaxStaleness\x12%\n" +
+	"\tcount_all\x18\x04 \x01(\bB\bڙ*\x04\b\x02\x10\x01R\bcountAll\x12'\n" +
 	"\n" +
-	"all_states\x18\x05 \x01(\bR\tallStates\"\x88\x01\n" +
+	"all_states\x18\x05 \x01(\bB\bڙ*\x04\b\x02\x10\x01R\tallStates\"\x88\x01\n" +
 	"\x12ListQueuesResponse\x12*\n" +
 	"\x06queues\x18\x01 \x03(\v2\x12.carillon.v1.QueueR\x06queues\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x1e\n" +
@@ -1505,16 +1505,17 @@ const file_carillon_v1_queue_service_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12)\n" +
 	"\x10expected_version\x18\x02 \x01(\x04R\x0fexpectedVersion\"<\n" +
 	"\x13DeleteQueueResponse\x12%\n" +
-	"\x0epending_shards\x18\x01 \x03(\rR\rpendingShards2\xaa\x04\n" +
-	"\fQueueService\x12k\n" +
-	"\vCreateQueue\x12\x1f.carillon.v1.CreateQueueRequest\x1a .carillon.v1.CreateQueueResponse\"\x19\x82\xd3\xe4\x93\x02\x13:\x05queue\"\n" +
-	"/v1/queues\x12i\n" +
-	"\bGetQueue\x12\x1c.carillon.v1.GetQueueRequest\x1a\x1d.carillon.v1.GetQueueResponse\" \x82\xd3\xe4\x93\x02\x1ab\x05queue\x12\x11/v1/queues/{name}\x12a\n" +
+	"\x0epending_shards\x18\x01 \x03(\rR\rpendingShards2\xd2\x05\n" +
+	"\fQueueService\x12\x97\x01\n" +
+	"\vCreateQueue\x12\x1f.carillon.v1.CreateQueueRequest\x1a .carillon.v1.CreateQueueResponse\"Eڙ*(\b\x05\x10\x06\"\n" +
+	"queue.name*\x12queue/{queue.name}0\x01P\x01\x82\xd3\xe4\x93\x02\x13:\x05queue\"\n" +
+	"/v1/queues\x12\x87\x01\n" +
+	"\bGetQueue\x12\x1c.carillon.v1.GetQueueRequest\x1a\x1d.carillon.v1.GetQueueResponse\">ڙ*\x1a\b\x02\x10\a\"\x04name*\fqueue/{name}P\x01\x82\xd3\xe4\x93\x02\x1ab\x05queue\x12\x11/v1/queues/{name}\x12k\n" +
 	"\n" +
-	"ListQueues\x12\x1e.carillon.v1.ListQueuesRequest\x1a\x1f.carillon.v1.ListQueuesResponse\"\x12\x82\xd3\xe4\x93\x02\f\x12\n" +
-	"/v1/queues\x12r\n" +
-	"\vUpdateQueue\x12\x1f.carillon.v1.UpdateQueueRequest\x1a .carillon.v1.UpdateQueueResponse\" \x82\xd3\xe4\x93\x02\x1a:\x05queue2\x11/v1/queues/{name}\x12k\n" +
-	"\vDeleteQueue\x12\x1f.carillon.v1.DeleteQueueRequest\x1a .carillon.v1.DeleteQueueResponse\"\x19\x82\xd3\xe4\x93\x02\x13*\x11/v1/queues/{name}BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"ListQueues\x12\x1e.carillon.v1.ListQueuesRequest\x1a\x1f.carillon.v1.ListQueuesResponse\"\x1cڙ*\x06\b\x02\x10\x01P\x01\x82\xd3\xe4\x93\x02\f\x12\n" +
+	"/v1/queues\x12\xa2\x01\n" +
+	"\vUpdateQueue\x12\x1f.carillon.v1.UpdateQueueRequest\x1a .carillon.v1.UpdateQueueResponse\"Pڙ*,\b\x05\x10\x06\"\x04name*\fqueue/{name}0\x01j\x10expected_version\x82\xd3\xe4\x93\x02\x1a:\x05queue2\x11/v1/queues/{name}\x12\x8b\x01\n" +
+	"\vDeleteQueue\x12\x1f.carillon.v1.DeleteQueueRequest\x1a .carillon.v1.DeleteQueueResponse\"9ڙ*\x1c\b\x05\x10\x06\"\x04name*\fqueue/{name}0\x01P\x02\x82\xd3\xe4\x93\x02\x13*\x11/v1/queues/{name}BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_queue_service_proto_rawDescOnce sync.Once
@@ -1616,6 +1617,7 @@ func file_carillon_v1_queue_service_proto_init() {
 	}
 	file_carillon_v1_errors_proto_init()
 	file_carillon_v1_job_proto_init()
+	file_carillon_v1_options_proto_init()
 	file_carillon_v1_queue_service_proto_msgTypes[4].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -734,7 +734,7 @@ var File_carillon_v1_reconcile_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_reconcile_service_proto_rawDesc = "" +
 	"\n" +
-	"#carillon/v1/reconcile_service.proto\x12\vcarillon.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xab\x02\n" +
+	"#carillon/v1/reconcile_service.proto\x12\vcarillon.v1\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xab\x02\n" +
 	"\x10ReconcileRequest\x12.\n" +
 	"\x04from\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04from\x12*\n" +
 	"\x02to\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02to\x12\x16\n" +
@@ -802,9 +802,9 @@ const file_carillon_v1_reconcile_service_proto_rawDesc = "" +
 	"$RECONCILE_UNKNOWN_REASON_JOB_CHANGED\x10\x04\x12&\n" +
 	"\"RECONCILE_UNKNOWN_REASON_TIME_ZONE\x10\x05\x12$\n" +
 	" RECONCILE_UNKNOWN_REASON_BACKLOG\x10\x06\x12*\n" +
-	"&RECONCILE_UNKNOWN_REASON_NOT_PERMITTED\x10\a2z\n" +
-	"\x10ReconcileService\x12f\n" +
-	"\tReconcile\x12\x1d.carillon.v1.ReconcileRequest\x1a\x1e.carillon.v1.ReconcileResponse\"\x1a\x82\xd3\xe4\x93\x02\x14\x12\x12/v1/reconciliationBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"&RECONCILE_UNKNOWN_REASON_NOT_PERMITTED\x10\a2\xa0\x01\n" +
+	"\x10ReconcileService\x12\x85\x01\n" +
+	"\tReconcile\x12\x1d.carillon.v1.ReconcileRequest\x1a\x1e.carillon.v1.ReconcileResponse\"9ڙ*\x1b\b\x02\x10\x02\x1a\x06tenant\"\x05queue*\x04jobsP\x01\x82\xd3\xe4\x93\x02\x14\x12\x12/v1/reconciliation\x1a\x04ؙ*@BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_reconcile_service_proto_rawDescOnce sync.Once
@@ -862,6 +862,7 @@ func file_carillon_v1_reconcile_service_proto_init() {
 	if File_carillon_v1_reconcile_service_proto != nil {
 		return
 	}
+	file_carillon_v1_options_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -645,7 +645,7 @@ var File_carillon_v1_restore_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_restore_service_proto_rawDesc = "" +
 	"\n" +
-	"!carillon/v1/restore_service.proto\x12\vcarillon.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x98\x04\n" +
+	"!carillon/v1/restore_service.proto\x12\vcarillon.v1\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x98\x04\n" +
 	"\n" +
 	"Quarantine\x122\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1c.carillon.v1.QuarantineStateR\x05state\x12;\n" +
@@ -701,10 +701,10 @@ const file_carillon_v1_restore_service_proto_rawDesc = "" +
 	"\x15QUARANTINE_STATE_NONE\x10\x01\x12 \n" +
 	"\x1cQUARANTINE_STATE_QUARANTINED\x10\x02\x12\x1e\n" +
 	"\x1aQUARANTINE_STATE_RELEASING\x10\x03\x12\x1d\n" +
-	"\x19QUARANTINE_STATE_RELEASED\x10\x042\x88\x02\n" +
-	"\x0eRestoreService\x12n\n" +
-	"\rGetQuarantine\x12!.carillon.v1.GetQuarantineRequest\x1a\".carillon.v1.GetQuarantineResponse\"\x16\x82\xd3\xe4\x93\x02\x10\x12\x0e/v1/quarantine\x12\x85\x01\n" +
-	"\x11ReleaseQuarantine\x12%.carillon.v1.ReleaseQuarantineRequest\x1a&.carillon.v1.ReleaseQuarantineResponse\"!\x82\xd3\xe4\x93\x02\x1b:\x01*\"\x16/v1/quarantine/releaseBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"\x19QUARANTINE_STATE_RELEASED\x10\x042\xb7\x02\n" +
+	"\x0eRestoreService\x12\x81\x01\n" +
+	"\rGetQuarantine\x12!.carillon.v1.GetQuarantineRequest\x1a\".carillon.v1.GetQuarantineResponse\")ڙ*\x0f\b\x05\x10\x06*\aclusterP\x01\x82\xd3\xe4\x93\x02\x10\x12\x0e/v1/quarantine\x12\x9a\x01\n" +
+	"\x11ReleaseQuarantine\x12%.carillon.v1.ReleaseQuarantineRequest\x1a&.carillon.v1.ReleaseQuarantineResponse\"6ڙ*\x11\b\x06\x10\x06*\acluster0\x06P\x01\x82\xd3\xe4\x93\x02\x1b:\x01*\"\x16/v1/quarantine/release\x1a\x04ؙ*\x04BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_restore_service_proto_rawDescOnce sync.Once
@@ -760,6 +760,7 @@ func file_carillon_v1_restore_service_proto_init() {
 	if File_carillon_v1_restore_service_proto != nil {
 		return
 	}
+	file_carillon_v1_options_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -702,7 +702,7 @@ var File_carillon_v1_schedule_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_schedule_service_proto_rawDesc = "" +
 	"\n" +
-	"\"carillon/v1/schedule_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x15carillon/v1/job.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xbe\x01\n" +
+	"\"carillon/v1/schedule_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x15carillon/v1/job.proto\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xbe\x01\n" +
 	"\x16PreviewScheduleRequest\x121\n" +
 	"\bschedule\x18\x01 \x01(\v2\x15.carillon.v1.ScheduleR\bschedule\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x120\n" +
@@ -726,7 +726,7 @@ const file_carillon_v1_schedule_service_proto_rawDesc = "" +
 	"\x04rule\x18\x04 \x01(\x0e2\x15.carillon.v1.FireRuleR\x04rule\x12\x14\n" +
 	"\x05named\x18\x05 \x01(\tR\x05named\x127\n" +
 	"\tlast_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\blastTime\x12\x14\n" +
-	"\x05count\x18\a \x01(\rR\x05count\"\xe3\x01\n" +
+	"\x05count\x18\a \x01(\rR\x05count\"\xf2\x01\n" +
 	"\x16ListZoneChangesRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1f\n" +
 	"\vall_tenants\x18\x02 \x01(\bR\n" +
@@ -734,8 +734,8 @@ const file_carillon_v1_schedule_service_proto_rawDesc = "" +
 	"\tpage_size\x18\x03 \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\x12\x14\n" +
-	"\x05stale\x18\x05 \x01(\bR\x05stale\x12>\n" +
-	"\rmax_staleness\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\fmaxStaleness\"t\n" +
+	"\x05stale\x18\x05 \x01(\bR\x05stale\x12M\n" +
+	"\rmax_staleness\x18\x06 \x01(\v2\x19.google.protobuf.DurationB\rڙ*\t\b\x02\x1a\x05staleR\fmaxStaleness\"t\n" +
 	"\x17ListZoneChangesResponse\x121\n" +
 	"\achanges\x18\x01 \x03(\v2\x17.carillon.v1.ZoneChangeR\achanges\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xb2\x02\n" +
@@ -760,10 +760,10 @@ const file_carillon_v1_schedule_service_proto_rawDesc = "" +
 	"\x15FIRE_RULE_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12FIRE_RULE_AS_NAMED\x10\x01\x12\x15\n" +
 	"\x11FIRE_RULE_SHIFTED\x10\x02\x12\x1e\n" +
-	"\x1aFIRE_RULE_SECOND_OF_REPEAT\x10\x032\x94\x02\n" +
-	"\x0fScheduleService\x12~\n" +
-	"\x0fPreviewSchedule\x12#.carillon.v1.PreviewScheduleRequest\x1a$.carillon.v1.PreviewScheduleResponse\" \x82\xd3\xe4\x93\x02\x1a:\x01*\"\x15/v1/schedules:preview\x12\x80\x01\n" +
-	"\x0fListZoneChanges\x12#.carillon.v1.ListZoneChangesRequest\x1a$.carillon.v1.ListZoneChangesResponse\"\"\x82\xd3\xe4\x93\x02\x1c\x12\x1a/v1/schedules/zone-changesBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"\x1aFIRE_RULE_SECOND_OF_REPEAT\x10\x032\xab\x02\n" +
+	"\x0fScheduleService\x12\x8a\x01\n" +
+	"\x0fPreviewSchedule\x12#.carillon.v1.PreviewScheduleRequest\x1a$.carillon.v1.PreviewScheduleResponse\",ڙ*\b\b\x02\x10\x01@\x01P\x01\x82\xd3\xe4\x93\x02\x1a:\x01*\"\x15/v1/schedules:preview\x12\x8a\x01\n" +
+	"\x0fListZoneChanges\x12#.carillon.v1.ListZoneChangesRequest\x1a$.carillon.v1.ListZoneChangesResponse\",ڙ*\x06\b\x02\x10\x05P\x01\x82\xd3\xe4\x93\x02\x1c\x12\x1a/v1/schedules/zone-changesBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_schedule_service_proto_rawDescOnce sync.Once
@@ -830,6 +830,7 @@ func file_carillon_v1_schedule_service_proto_init() {
 	}
 	file_carillon_v1_errors_proto_init()
 	file_carillon_v1_job_proto_init()
+	file_carillon_v1_options_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -1008,7 +1008,7 @@ var File_carillon_v1_tenant_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_tenant_service_proto_rawDesc = "" +
 	"\n" +
-	" carillon/v1/tenant_service.proto\x12\vcarillon.v1\x1a\x1bcarillon/v1/execution.proto\x1a\x15carillon/v1/job.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc5\x06\n" +
+	" carillon/v1/tenant_service.proto\x12\vcarillon.v1\x1a\x1bcarillon/v1/execution.proto\x1a\x15carillon/v1/job.proto\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc5\x06\n" +
 	"\x06Tenant\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
@@ -1101,13 +1101,13 @@ const file_carillon_v1_tenant_service_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12)\n" +
 	"\x10expected_version\x18\x02 \x01(\x04R\x0fexpectedVersion\"=\n" +
 	"\x14DeleteTenantResponse\x12%\n" +
-	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task2\xc2\x04\n" +
-	"\rTenantService\x12p\n" +
-	"\fCreateTenant\x12 .carillon.v1.CreateTenantRequest\x1a!.carillon.v1.CreateTenantResponse\"\x1b\x82\xd3\xe4\x93\x02\x15:\x06tenant\"\v/v1/tenants\x12n\n" +
-	"\tGetTenant\x12\x1d.carillon.v1.GetTenantRequest\x1a\x1e.carillon.v1.GetTenantResponse\"\"\x82\xd3\xe4\x93\x02\x1cb\x06tenant\x12\x12/v1/tenants/{name}\x12e\n" +
-	"\vListTenants\x12\x1f.carillon.v1.ListTenantsRequest\x1a .carillon.v1.ListTenantsResponse\"\x13\x82\xd3\xe4\x93\x02\r\x12\v/v1/tenants\x12w\n" +
-	"\fUpdateTenant\x12 .carillon.v1.UpdateTenantRequest\x1a!.carillon.v1.UpdateTenantResponse\"\"\x82\xd3\xe4\x93\x02\x1c:\x06tenant2\x12/v1/tenants/{name}\x12o\n" +
-	"\fDeleteTenant\x12 .carillon.v1.DeleteTenantRequest\x1a!.carillon.v1.DeleteTenantResponse\"\x1a\x82\xd3\xe4\x93\x02\x14*\x12/v1/tenants/{name}BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task2\xd0\x05\n" +
+	"\rTenantService\x12\x92\x01\n" +
+	"\fCreateTenant\x12 .carillon.v1.CreateTenantRequest\x1a!.carillon.v1.CreateTenantResponse\"=ڙ*\x1e\b\x05\x10\x06*\x14tenant/{tenant.name}0\x01P\x01\x82\xd3\xe4\x93\x02\x15:\x06tenant\"\v/v1/tenants\x12\x86\x01\n" +
+	"\tGetTenant\x12\x1d.carillon.v1.GetTenantRequest\x1a\x1e.carillon.v1.GetTenantResponse\":ڙ*\x14\b\x02\x10\x03\x1a\x04name*\x06tenantP\x01\x82\xd3\xe4\x93\x02\x1cb\x06tenant\x12\x12/v1/tenants/{name}\x12o\n" +
+	"\vListTenants\x12\x1f.carillon.v1.ListTenantsRequest\x1a .carillon.v1.ListTenantsResponse\"\x1dڙ*\x06\b\x02\x10\x01P\x01\x82\xd3\xe4\x93\x02\r\x12\v/v1/tenants\x12\xa2\x01\n" +
+	"\fUpdateTenant\x12 .carillon.v1.UpdateTenantRequest\x1a!.carillon.v1.UpdateTenantResponse\"Mڙ*'\b\x05\x10\x06*\rtenant/{name}0\x01j\x10expected_version\x82\xd3\xe4\x93\x02\x1c:\x06tenant2\x12/v1/tenants/{name}\x12\x8a\x01\n" +
+	"\fDeleteTenant\x12 .carillon.v1.DeleteTenantRequest\x1a!.carillon.v1.DeleteTenantResponse\"5ڙ*\x17\b\x06\x10\x06*\rtenant/{name}0\x03P\x01\x82\xd3\xe4\x93\x02\x14*\x12/v1/tenants/{name}BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_tenant_service_proto_rawDescOnce sync.Once
@@ -1191,6 +1191,7 @@ func file_carillon_v1_tenant_service_proto_init() {
 	}
 	file_carillon_v1_execution_proto_init()
 	file_carillon_v1_job_proto_init()
+	file_carillon_v1_options_proto_init()
 	file_carillon_v1_tenant_service_proto_msgTypes[2].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

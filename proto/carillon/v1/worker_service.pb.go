@@ -1674,7 +1674,7 @@ var File_carillon_v1_worker_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\n" +
-	" carillon/v1/worker_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xdb\x03\n" +
+	" carillon/v1/worker_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xef\x03\n" +
 	"\fClaimRequest\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x19\n" +
 	"\bclaim_id\x18\x02 \x01(\tR\aclaimId\x12\x16\n" +
@@ -1683,10 +1683,10 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\x05lease\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x05lease\x12-\n" +
 	"\x04wait\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12@\n" +
 	"\aweights\x18\a \x03(\v2&.carillon.v1.ClaimRequest.WeightsEntryR\aweights\x12\x1b\n" +
-	"\tfirst_try\x18\b \x01(\bR\bfirstTry\x12\x1b\n" +
-	"\tmax_bytes\x18\t \x01(\rR\bmaxBytes\x12A\n" +
+	"\tfirst_try\x18\b \x01(\bR\bfirstTry\x12%\n" +
+	"\tmax_bytes\x18\t \x01(\rB\bڙ*\x04\b\x02\x10\x01R\bmaxBytes\x12K\n" +
 	"\x0epayload_format\x18\n" +
-	" \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\x1a:\n" +
+	" \x01(\x0e2\x1a.carillon.v1.PayloadFormatB\bڙ*\x04\b\x02\x10\x01R\rpayloadFormat\x1a:\n" +
 	"\fWeightsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"{\n" +
@@ -1754,12 +1754,12 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\t_progress\"\x8a\x01\n" +
 	"\x1aHeartbeatExecutionResponse\x124\n" +
 	"\x06status\x18\x01 \x01(\x0e2\x1c.carillon.v1.HeartbeatStatusR\x06status\x126\n" +
-	"\bdeadline\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\bdeadline\"\x8f\x01\n" +
+	"\bdeadline\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\bdeadline\"\x9f\x01\n" +
 	"\tSucceeded\x12\x16\n" +
-	"\x06result\x18\x01 \x01(\fR\x06result\x12$\n" +
-	"\vresult_text\x18\x02 \x01(\tH\x00R\n" +
-	"resultText\x88\x01\x01\x12$\n" +
-	"\vresult_json\x18\x03 \x01(\tH\x01R\n" +
+	"\x06result\x18\x01 \x01(\fR\x06result\x12,\n" +
+	"\vresult_text\x18\x02 \x01(\tB\x06ڙ*\x02\b\x02H\x00R\n" +
+	"resultText\x88\x01\x01\x12,\n" +
+	"\vresult_json\x18\x03 \x01(\tB\x06ڙ*\x02\b\x02H\x01R\n" +
 	"resultJson\x88\x01\x01B\x0e\n" +
 	"\f_result_textB\x0e\n" +
 	"\f_result_json\"\x7f\n" +
@@ -1808,13 +1808,13 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\x1cHEARTBEAT_STATUS_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13HEARTBEAT_STATUS_OK\x10\x01\x12%\n" +
 	"!HEARTBEAT_STATUS_CANCEL_REQUESTED\x10\x02\x12\x19\n" +
-	"\x15HEARTBEAT_STATUS_LOST\x10\x032\xe5\x04\n" +
-	"\rWorkerService\x12\\\n" +
-	"\x05Claim\x12\x19.carillon.v1.ClaimRequest\x1a\x1a.carillon.v1.ClaimResponse\"\x1c\x82\xd3\xe4\x93\x02\x16:\x01*\"\x11/v1/workers/claim\x12l\n" +
-	"\tHeartbeat\x12\x1d.carillon.v1.HeartbeatRequest\x1a\x1e.carillon.v1.HeartbeatResponse\" \x82\xd3\xe4\x93\x02\x1a:\x01*\"\x15/v1/workers/heartbeat\x12h\n" +
-	"\bComplete\x12\x1c.carillon.v1.CompleteRequest\x1a\x1d.carillon.v1.CompleteResponse\"\x1f\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/workers/complete\x12\x8f\x01\n" +
-	"\x12HeartbeatExecution\x12&.carillon.v1.HeartbeatExecutionRequest\x1a'.carillon.v1.HeartbeatExecutionResponse\"(\x82\xd3\xe4\x93\x02\":\x01*\"\x1d/v1/executions/{id}/heartbeat\x12\x8b\x01\n" +
-	"\x11CompleteExecution\x12%.carillon.v1.CompleteExecutionRequest\x1a&.carillon.v1.CompleteExecutionResponse\"'\x82\xd3\xe4\x93\x02!:\x01*\"\x1c/v1/executions/{id}/completeBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"\x15HEARTBEAT_STATUS_LOST\x10\x032\xa3\x05\n" +
+	"\rWorkerService\x12n\n" +
+	"\x05Claim\x12\x19.carillon.v1.ClaimRequest\x1a\x1a.carillon.v1.ClaimResponse\".ڙ*\x0e\b\x04\x10\x0fZ\bclaim_id\x82\xd3\xe4\x93\x02\x16:\x01*\"\x11/v1/workers/claim\x12x\n" +
+	"\tHeartbeat\x12\x1d.carillon.v1.HeartbeatRequest\x1a\x1e.carillon.v1.HeartbeatResponse\",ڙ*\b\b\x04\x10\x10H\x01P\x01\x82\xd3\xe4\x93\x02\x1a:\x01*\"\x15/v1/workers/heartbeat\x12t\n" +
+	"\bComplete\x12\x1c.carillon.v1.CompleteRequest\x1a\x1d.carillon.v1.CompleteResponse\"+ڙ*\b\b\x04\x10\x10H\x01P\x01\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/workers/complete\x12\x99\x01\n" +
+	"\x12HeartbeatExecution\x12&.carillon.v1.HeartbeatExecutionRequest\x1a'.carillon.v1.HeartbeatExecutionResponse\"2ڙ*\x06\b\x04\x10\x10P\x01\x82\xd3\xe4\x93\x02\":\x01*\"\x1d/v1/executions/{id}/heartbeat\x12\x95\x01\n" +
+	"\x11CompleteExecution\x12%.carillon.v1.CompleteExecutionRequest\x1a&.carillon.v1.CompleteExecutionResponse\"1ڙ*\x06\b\x04\x10\x10P\x01\x82\xd3\xe4\x93\x02!:\x01*\"\x1c/v1/executions/{id}/completeBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_worker_service_proto_rawDescOnce sync.Once
@@ -1922,6 +1922,7 @@ func file_carillon_v1_worker_service_proto_init() {
 	}
 	file_carillon_v1_errors_proto_init()
 	file_carillon_v1_execution_proto_init()
+	file_carillon_v1_options_proto_init()
 	file_carillon_v1_worker_service_proto_msgTypes[2].OneofWrappers = []any{}
 	file_carillon_v1_worker_service_proto_msgTypes[4].OneofWrappers = []any{}
 	file_carillon_v1_worker_service_proto_msgTypes[7].OneofWrappers = []any{}

@@ -64,11 +64,16 @@ func createAdminToken(t *testing.T, addr, name string) string {
 	return secret
 }
 
-// awaitWhoAmI waits until WhoAmI has the wanted status. Any other than those in meanwhile fails the test.
 func awaitWhoAmI(t *testing.T, addr, token string, want int, meanwhile ...int) {
 	t.Helper()
+	awaitHTTPStatus(t, addr, token, "/v1/auth/whoami", want, meanwhile...)
+}
+
+// awaitHTTPStatus waits until a GET has the wanted status. Any other than those in meanwhile fails the test.
+func awaitHTTPStatus(t *testing.T, addr, token, path string, want int, meanwhile ...int) {
+	t.Helper()
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
-		status, res := callWithToken(t, addr, token, "GET", "/v1/auth/whoami", "")
+		status, res := callWithToken(t, addr, token, "GET", path, "")
 		if status == want {
 			return
 		}
@@ -155,6 +160,9 @@ func TestThreeNewNodesEnforceFromTheFirstRequestAndShareRevocations(t *testing.T
 	}
 	for _, peer := range peers {
 		awaitWhoAmI(t, peer.Addr, "", http.StatusUnauthorized, 0, http.StatusServiceUnavailable)
+	}
+	for _, peer := range peers {
+		awaitHTTPStatus(t, peer.Addr, "", "/readyz", http.StatusOK, http.StatusServiceUnavailable)
 	}
 	secret := createAdminToken(t, peers[2].Addr, "ci")
 	for _, peer := range peers {

@@ -13,8 +13,13 @@ import (
 	"github.com/carillon-scheduler/carillon/node/peer"
 )
 
-// isolationEvery is how often Isolation checks the peers.
-const isolationEvery = 200 * time.Millisecond
+const (
+	// isolationEvery is how often Isolation checks the peers.
+	isolationEvery = 200 * time.Millisecond
+	// firstContactTimeout is how long a peer that has never been seen counts as starting. The nodes of a cluster start at slightly
+	// different times, and calls to the first one should wait for the others.
+	firstContactTimeout = 10 * time.Second
+)
 
 // Isolation notices when this node is cut off from the cluster, so that the API can reject calls instead of letting them time out.
 type Isolation struct {
@@ -79,7 +84,8 @@ func (i *Isolation) isolated() bool {
 func isIsolated(peers []peer.PeerStatus, leaders func() []string, members func() []control.Member) bool {
 	var lostStores, lostAddrs []string
 	for _, p := range peers {
-		if p.Suspect || !p.Connected {
+		isStarting := p.LastHeard.IsZero() && p.SilentFor < firstContactTimeout
+		if !isStarting && (p.Suspect || !p.Connected) {
 			lostStores, lostAddrs = append(lostStores, p.Store), append(lostAddrs, p.Addr)
 		}
 	}

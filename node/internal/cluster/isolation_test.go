@@ -3,6 +3,7 @@ package cluster
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/peer"
@@ -27,7 +28,7 @@ func TestANodeIsIsolatedOnlyIfItCanServeNothing(t *testing.T) {
 	} {
 		var peers []peer.PeerStatus
 		for name := range strings.SplitSeq(c.peers, "") {
-			peers = append(peers, peer.PeerStatus{Store: name, Addr: name + ":1", Connected: true, Suspect: strings.Contains(c.lost, name)})
+			peers = append(peers, peer.PeerStatus{Store: name, Addr: name + ":1", LastHeard: time.Unix(1, 0), Connected: true, Suspect: strings.Contains(c.lost, name)})
 		}
 		var members []control.Member
 		for name := range strings.SplitSeq(c.voters, "") {
@@ -35,6 +36,15 @@ func TestANodeIsIsolatedOnlyIfItCanServeNothing(t *testing.T) {
 		}
 		if got := isIsolated(peers, func() []string { return strings.Split(c.leaders, "") }, func() []control.Member { return members }); got != c.want {
 			t.Errorf("%s: isolated is %t", c.name, got)
+		}
+	}
+}
+
+func TestANodeThatStartsBeforeItsPeersIsNotIsolatedAtOnce(t *testing.T) {
+	for waited, want := range map[time.Duration]bool{0: false, firstContactTimeout - 1: false, firstContactTimeout: true} {
+		peers := []peer.PeerStatus{{Store: "b", SilentFor: waited}, {Store: "c", SilentFor: waited, Suspect: true}}
+		if got := isIsolated(peers, func() []string { return nil }, func() []control.Member { return nil }); got != want {
+			t.Errorf("after %v without contact, isolated is %t", waited, got)
 		}
 	}
 }

@@ -6,12 +6,15 @@ import (
 	"testing"
 )
 
-const runbook = "../docs/operations/runbook.md"
+const (
+	runbook      = "../docs/operations/runbook.md"
+	restoreGuide = "../docs/operations/restore.md"
+)
 
 func TestTheRunbookBacksUpAndRestores(t *testing.T) {
 	parallel(t)
 	old := newReader(t, startServer(t, "", "--shards", "2"))
-	backUp := fences(t, runbook, "Taking a backup", 1)[0].text
+	backUp := fences(t, "../docs/operations/backup.md", "Creating a backup", 1)[0].text
 	old.types(backUp) // an earlier backup must not be in the way, nor be restored
 	old.types("carillon jobs create --id due --in 0s && carillon jobs create --id later --in 24h")
 	old.types(backUp)
@@ -21,7 +24,7 @@ func TestTheRunbookBacksUpAndRestores(t *testing.T) {
 	}
 
 	r := &reader{server: &server{t: t, addr: freeAddr(t), http: newHTTPClient()}, dir: old.dir}
-	shown := fences(t, runbook, "Restoring a backup", 3)
+	shown := fences(t, restoreGuide, "Steps", 3)
 	r.types(shown[0].text)
 	node := r.serves(shown[1].text)
 	r.outputs(shown[2].text, "default~due~")
@@ -40,7 +43,7 @@ func TestTheRunbookReplacesAMachineAndGoesBackToOneNode(t *testing.T) {
 	replacement := r.serves(fences(t, runbook, "Replacing a machine", 1)[0].text)
 	r.awaitStatus("three voters everywhere", whole)
 
-	shown := fences(t, runbook, "Going back to one node", 3)
+	shown := fences(t, restoreGuide, "Going back to one node", 3)
 	r.types(shown[0].text)
 	replacement.ctrlC()
 	f.nodes[0].kill()
@@ -62,7 +65,7 @@ func TestTheRunbookRepairsAShard(t *testing.T) {
 	plantWrongCounter(t, s.dir, 1)
 	s.start()
 
-	shown := fences(t, runbook, "verify", 2)
+	shown := fences(t, "../docs/operations/repair.md", "Steps", 2)
 	plan := r.shell(r.dir, shown[0].text)
 	if out, _ := plan.CombinedOutput(); plan.ProcessState.ExitCode() != 1 || !strings.Contains(string(out), "correct the jobs counter") {
 		t.Fatalf("%s\nexits with %d:\n%s", shown[0].text, plan.ProcessState.ExitCode(), out)

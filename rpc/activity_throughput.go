@@ -33,12 +33,6 @@ func (s *server) throughputMethods(clock timeSource, opts Options) []*method {
 	return []*method{unary(s, carillonv1connect.ActivityServiceGetThroughputProcedure, maxOtherBytes, api.getThroughput)}
 }
 
-// inspectGetThroughput checks only the names in the request. The nodes leave out whatever else the caller may not read.
-func inspectGetThroughput(s *scope, r *carillonv1.GetThroughputRequest) error {
-	s.kind, s.tenant = "throughput", r.Tenant
-	return s.need(access.Read, named(r.Tenant, anyName), named(r.Queue, anyName))
-}
-
 func (s *throughputService) getThroughput(
 	ctx context.Context, req *carillonv1.GetThroughputRequest,
 ) (*carillonv1.GetThroughputResponse, error) {

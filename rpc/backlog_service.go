@@ -53,9 +53,6 @@ func (s *backlogService) retryExecution(ctx context.Context, req *carillonv1.Ret
 	if err := v.err(); err != nil {
 		return nil, err
 	}
-	if err := s.shards.level.require(ctx, "retrying an execution early"); err != nil {
-		return nil, err
-	}
 	var found retryLookup
 	err := retryIfMoved(func() (err error) {
 		if found, err = s.lookUpRetry(ctx, id, req); err != nil || found.hint == nil {
@@ -133,10 +130,10 @@ type filterTaskRequest interface {
 	GetDryRun() bool
 }
 
-// filterTaskTexts names each kind of task, as a feature in errors and as a message in the log.
-var filterTaskTexts = map[storagev1.TaskKind]struct{ feature, logged string }{
-	storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS: {"cancelling executions by filter", "executions cancelled"},
-	storagev1.TaskKind_TASK_KIND_DELETE_JOBS:       {"deleting jobs by filter", "jobs deleted"},
+// filterTaskTexts has the log message for each kind of task.
+var filterTaskTexts = map[storagev1.TaskKind]string{
+	storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS: "executions cancelled",
+	storagev1.TaskKind_TASK_KIND_DELETE_JOBS:       "jobs deleted",
 }
 
 // runFilterTask starts a task, or joins the one with the same request id, and returns its progress.
@@ -150,9 +147,6 @@ func (s *backlogService) runFilterTask(
 	if err := v.err(); err != nil {
 		return nil, err
 	}
-	if err := s.shards.level.require(ctx, filterTaskTexts[kind].feature); err != nil {
-		return nil, err
-	}
 	id := cmp.Or(req.GetRequestId(), newID())
 	start := &storagev1.StartTask{
 		// A tenant's name has no tilde, so two tenants never share a task.
@@ -163,7 +157,7 @@ func (s *backlogService) runFilterTask(
 	progress, err := awaitTaskFor(ctx, filterTaskWait, func(ctx context.Context) (backend.TaskProgress, error) { return s.tasks.RunTask(ctx, start) })
 	if !start.DryRun && !shard.NothingDone(err) {
 		// The audit record does not say how many were affected.
-		s.log.Info(filterTaskTexts[kind].logged, slog.String("request", id), slog.Uint64("done", progress.Done),
+		s.log.Info(filterTaskTexts[kind], slog.String("request", id), slog.Uint64("done", progress.Done),
 			slog.Bool("finished", progress.Finished),
 			slog.Group("filter", "tenant", filter.Tenant, "queue", filter.Queue, "id_prefix", filter.IdPrefix, "labels", len(filter.Labels)))
 	}

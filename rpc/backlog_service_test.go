@@ -130,11 +130,9 @@ func TestBacklogServiceProposesNothingBeforeItsLevel(t *testing.T) {
 		}
 		return nil
 	}
-	all := &carillonv1.JobFilter{All: true}
-	_, retryErr := s.retryNow("default~a~1~s~1000", "")
-	_, cancelErr := s.services.backlog.cancelExecutions(t.Context(), &carillonv1.CancelExecutionsRequest{Filter: all})
-	_, deleteErr := s.services.backlog.deleteJobs(t.Context(), &carillonv1.DeleteJobsRequest{Filter: all})
-	for _, err := range []error{retryErr, cancelErr, deleteErr} {
-		wantCode(t, err, connect.CodeFailedPrecondition)
-	}
+	g := &guardedScene{scene: s, handler: must(NewHandler(s.b, Options{Logger: testLogger(t)}))}
+	const all = `{"filter":{"all":true}}`
+	shows(t, g.as("", "POST /v1/executions/default~a~1~s~1000/retry", `{}`, 412), "RetryExecution needs state machine level 2")
+	shows(t, g.as("", "POST /v1/executions:cancel", all, 412), "CancelExecutions needs state machine level 2")
+	shows(t, g.as("", "POST /v1/jobs:delete", all, 412), "DeleteJobs needs state machine level 2")
 }

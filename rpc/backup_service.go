@@ -4,30 +4,14 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strconv"
 
 	"connectrpc.com/connect"
-	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
-
-var backupRules = map[protoreflect.Name]rule{
-	"GetBackupLayout": clusterWide(access.Administer, notAudited, "backup", unnamed),
-	"ExportShard": ruleFor(access.Administer, access.CategoryExport, func(s *scope, r *carillonv1.ExportShardRequest) error {
-		s.skipAudit = r.PageToken != "" // it names a snapshot whose first page was audited
-		if err := s.object(access.Administer, "shard", strconv.FormatUint(uint64(r.Shard), 10), allNames, allNames); err != nil {
-			return err
-		}
-		return s.need(access.ReadPayloads, allNames, allNames) // rows cannot be redacted
-	}),
-	"ExportControlRecords": clusterWide(access.Administer, access.CategoryExport, "control-plane", unnamed),
-	"RecordBackup":         clusterWide(access.Administer, access.CategoryChange, "backup", unnamed),
-}
 
 // backupService implements BackupService.
 type backupService struct {

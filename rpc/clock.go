@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/callspec"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -12,7 +13,7 @@ func (s *clusterService) getClock(ctx context.Context, _ *carillonv1.GetClockReq
 	if err != nil {
 		return nil, err
 	}
-	return &carillonv1.GetClockResponse{Clock: clockOf(clock)}, nil
+	return &carillonv1.GetClockResponse{Clock: clockOf(clock), ApiRevision: callspec.Revision}, nil
 }
 
 func (s *clusterService) advanceClock(

@@ -14,19 +14,7 @@ import (
 // This file checks the changes to jobs that reach beyond a job's own queue: into the queue that it moves to, or into those in which it
 // still has executions. Cancelling, holding or releasing an execution through its job needs the same grant as cancelling it directly.
 
-// inspectJobAndExecutions checks a delete, pause or resume.
-func inspectJobAndExecutions(s *scope, r jobRequest) error {
-	if err := s.job(access.Write, r.GetTenant(), r.GetId()); err != nil {
-		return err
-	}
-	return needExecutionQueues(s)
-}
-
 func inspectUpdateJob(s *scope, r *v1.UpdateJobRequest) error {
-	s.detail = describeUpdate(r.UpdateMask, r.Job)
-	if err := s.job(access.Write, r.Tenant, r.Id); err != nil {
-		return err
-	}
 	fields := updatedFields(r.UpdateMask, r.Job)
 	if queue := named(r.Job.GetQueue(), anyName); queue != anyName {
 		if err := s.need(access.Write, namedOrDefault(r.Tenant), queue); err != nil {
@@ -42,7 +30,6 @@ func inspectUpdateJob(s *scope, r *v1.UpdateJobRequest) error {
 }
 
 func inspectPutJob(s *scope, r *v1.PutJobRequest) error {
-	s.skipAudit = r.ValidateOnly
 	if err := s.putJob(cmp.Or(r.Tenant, r.Job.GetTenant()), r.Id, r.Job.GetQueue()); err != nil {
 		return err
 	}
@@ -54,8 +41,8 @@ func inspectPutJob(s *scope, r *v1.PutJobRequest) error {
 }
 
 func inspectDeleteJobs(s *scope, r *v1.DeleteJobsRequest) error {
-	if err := byFilter("jobs")(s, r); err != nil || s.principal.Allows(access.Write, s.tenant, access.All) {
-		return err
+	if s.principal.Allows(access.Write, s.tenant, access.All) {
+		return nil
 	}
 	var v violations
 	filter := v.taskFilter(r.Filter)

@@ -12,9 +12,9 @@ import (
 	"testing"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
-	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/callspec"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -22,22 +22,30 @@ import (
 const marker = "MARKER00"
 
 func TestEveryCallHasAnAuthorizationRule(t *testing.T) {
-	calls := 0
-	protoregistry.GlobalFiles.RangeFilesByPackage("carillon.v1", func(file protoreflect.FileDescriptor) bool {
-		for i := range file.Services().Len() {
-			methods := file.Services().Get(i).Methods()
-			for k := range methods.Len() {
-				calls++
-				name := methods.Get(k).Name()
-				if r, ok := rules[name]; !ok || r.permission == 0 && name != "WhoAmI" && name != "GetClock" {
-					t.Errorf("%s has no authorization rule", name)
-				}
-			}
+	for _, method := range callspec.Methods() {
+		name := method.Name()
+		r, err := newRule(method)
+		if err != nil || r.permission == 0 && name != "WhoAmI" && name != "GetClock" {
+			t.Fatalf("%s has no authorization rule: %v", name, err)
 		}
-		return true
-	})
-	if calls != len(rules) {
-		t.Errorf("%d calls have %d rules", calls, len(rules))
+		if got := carillonv1.AuditCategory(r.category).String(); strings.Replace(got, "_CATEGORY", "", 1) != r.facts.Audit.String() {
+			t.Errorf("%s declares %s, but is recorded as %s", name, r.facts.Audit, got)
+		}
+	}
+}
+
+// withInput is a method with the request of another.
+type withInput struct {
+	protoreflect.MethodDescriptor
+	input protoreflect.MessageDescriptor
+}
+
+func (m withInput) Input() protoreflect.MessageDescriptor { return m.input }
+
+func TestAScopeMustFitItsRequest(t *testing.T) {
+	methods := carillonv1.File_carillon_v1_job_service_proto.Services().Get(0).Methods()
+	if _, err := newRule(withInput{methods.ByName("GetJobHistory"), methods.ByName("ListJobs").Input()}); err == nil {
+		t.Error("SCOPE_JOB was accepted for a request without an id")
 	}
 }
 

@@ -5,8 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"google.golang.org/protobuf/reflect/protoreflect"
-
+	"github.com/carillon-scheduler/carillon/internal/callspec"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 )
 
@@ -18,15 +17,9 @@ const (
 	isolatedRetryAfter = 100 * time.Millisecond
 )
 
-// servedInIsolation lists the calls that need no quorum. Stale reads need none either.
-var servedInIsolation = map[protoreflect.Name]bool{
-	"GetClock": true, "GetCluster": true, "PreviewSchedule": true, "WhoAmI": true, "ListWorkers": true, "GetThroughput": true,
-	"VerifyCluster": true, // It reports the nodes that it cannot reach.
-}
-
 // whileConnected wraps a handler so that an isolated node rejects the call at once, and ends it if it is in flight.
 func whileConnected[Req, Res any](
-	connected func() context.Context, name protoreflect.Name, handle func(context.Context, *Req) (*Res, error),
+	connected func() context.Context, facts *callspec.Call, handle func(context.Context, *Req) (*Res, error),
 ) func(context.Context, *Req) (*Res, error) {
 	if connected == nil {
 		return handle
@@ -35,7 +28,7 @@ func whileConnected[Req, Res any](
 		period := connected()
 		defer callOf(ctx).markIfIsolated(period)
 		read, isRead := any(req).(staleRequest)
-		if servedInIsolation[name] || isRead && (read.GetStale() || read.GetMaxStaleness() != nil) {
+		if facts.ServedInIsolation || isRead && (read.GetStale() || read.GetMaxStaleness() != nil) {
 			return handle(ctx, req)
 		}
 		if period.Err() != nil {

@@ -14,13 +14,13 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// levelGate refuses features that need fsm.JobFeaturesLevel until every shard has reached it. It is safe for concurrent use.
+// levelGate refuses calls and features until every shard has reached the level that they need. It is safe for concurrent use.
 type levelGate struct {
 	shards shardReader
 	// forming is Options.Forming.
 	forming func() bool
-	// reached is permanent, because a level is never lowered.
-	reached atomic.Bool
+	// reached is a level that every shard is known to have. A level is never lowered.
+	reached atomic.Uint32
 }
 
 const (
@@ -30,10 +30,10 @@ const (
 )
 
 // isOpen reports whether every shard has reached the level. A new cluster serves calls shortly before that, so it is waited for.
-func (g *levelGate) isOpen(ctx context.Context) (bool, error) {
-	for waited := time.Duration(0); !g.reached.Load(); waited += formingPoll {
+func (g *levelGate) isOpen(ctx context.Context, level uint32) (bool, error) {
+	for waited := time.Duration(0); g.reached.Load() < level; waited += formingPoll {
 		isForming := g.forming != nil && g.forming() // before the read, because the level may be reached during it
-		if ok, err := g.check(ctx); ok || err != nil || !isForming {
+		if ok, err := g.check(ctx, level); ok || err != nil || !isForming {
 			return ok, err
 		}
 		if waited >= formingWait {
@@ -49,36 +49,53 @@ func (g *levelGate) isOpen(ctx context.Context) (bool, error) {
 }
 
 // check reads the level of every shard. A stale read is enough to prove that it is reached, and needs no quorum.
-func (g *levelGate) check(ctx context.Context) (bool, error) {
+func (g *levelGate) check(ctx context.Context, level uint32) (bool, error) {
 	for _, shard := range g.shards.Shards() {
-		ok, err := g.hasLevel(ctx, shard, true)
+		ok, err := g.hasLevel(ctx, level, shard, true)
 		if !ok {
-			ok, err = g.hasLevel(ctx, shard, false)
+			ok, err = g.hasLevel(ctx, level, shard, false)
 		}
 		if !ok {
 			return false, err
 		}
 	}
-	g.reached.Store(true)
+	g.reached.Store(level)
 	return true, nil
 }
 
-func (g *levelGate) hasLevel(ctx context.Context, shard uint32, stale bool) (ok bool, err error) {
+func (g *levelGate) hasLevel(ctx context.Context, level, shard uint32, stale bool) (ok bool, err error) {
 	err = g.shards.View(ctx, shard, stale, func(r fsm.Reader) error {
-		ok = fsm.ReadMeta(r).GetLevel() >= fsm.JobFeaturesLevel
+		ok = fsm.ReadMeta(r).GetLevel() >= level
 		return nil
 	})
 	return ok && err == nil, err
 }
 
-// require returns failed_precondition, naming the feature, unless the gate is open.
+// atLevel wraps the handler of a call so that it is refused below the level that the call declares, which may be 0.
+func atLevel[Req, Res any](
+	g *levelGate, level uint32, name string, handle func(context.Context, *Req) (*Res, error),
+) func(context.Context, *Req) (*Res, error) {
+	return func(ctx context.Context, req *Req) (*Res, error) {
+		if err := g.requireLevel(ctx, level, name); err != nil {
+			return nil, err
+		}
+		return handle(ctx, req)
+	}
+}
+
+// require is requireLevel for fsm.JobFeaturesLevel.
 func (g *levelGate) require(ctx context.Context, feature string) error {
-	if ok, err := g.isOpen(ctx); ok || err != nil {
+	return g.requireLevel(ctx, fsm.JobFeaturesLevel, feature)
+}
+
+// requireLevel returns failed_precondition, naming the feature, unless every shard has reached the level.
+func (g *levelGate) requireLevel(ctx context.Context, level uint32, feature string) error {
+	if ok, err := g.isOpen(ctx, level); ok || err != nil {
 		return err
 	}
 	return connect.NewError(connect.CodeFailedPrecondition, fmt.Errorf(
 		"%s needs state machine level %d, which the cluster reaches once every node is upgraded and --raise-level-after has passed",
-		feature, fsm.JobFeaturesLevel))
+		feature, level))
 }
 
 // requireForJob is require for the features that a job's definition uses, if any.

@@ -8,8 +8,6 @@ import (
 	"strconv"
 	"time"
 
-	"google.golang.org/protobuf/reflect/protoreflect"
-
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/internal/reconcile"
@@ -26,14 +24,6 @@ const (
 	maxReconcileWork = 50_000
 	maxReconcileTime = 2 * time.Second
 )
-
-var reconcileRules = map[protoreflect.Name]rule{
-	// The handler leaves out the jobs that the caller may not read.
-	"Reconcile": ruleFor(access.Read, notAudited, func(s *scope, r *carillonv1.ReconcileRequest) error {
-		s.tenant = r.Tenant
-		return s.object(access.Read, "jobs", "", named(r.Tenant, anyName), named(r.Queue, anyName))
-	}),
-}
 
 // reconcileService implements ReconcileService.
 type reconcileService struct {

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"connectrpc.com/connect"
-	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
@@ -24,15 +23,6 @@ const (
 	// repairAuditTimeout limits the wait for the audit record of one step.
 	repairAuditTimeout = 10 * time.Second
 )
-
-var repairRules = map[protoreflect.Name]rule{
-	"PlanRepair": clusterWide(access.Operate, notAudited, "cluster", unnamed),
-	"ApplyRepair": detailed(
-		clusterWide(access.Administer, access.CategoryRecovery, "shard", func(r *carillonv1.ApplyRepairRequest) string { return fmt.Sprint(r.Shard) }),
-		func(r *carillonv1.ApplyRepairRequest) string {
-			return fmt.Sprintf("discard_rows=%d", len(r.DiscardRows))
-		}),
-}
 
 // repairService implements RepairService.
 type repairService struct{ repairer backend.Repairer }

@@ -12,11 +12,9 @@ import (
 	"time"
 
 	"connectrpc.com/connect"
-	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -36,18 +34,6 @@ const (
 	// releaseBeginTimeout limits the commands that begin a release.
 	releaseBeginTimeout = 10 * time.Second
 )
-
-var restoreRules = map[protoreflect.Name]rule{
-	"GetQuarantine": clusterWide(access.Operate, notAudited, "cluster", unnamed),
-	"ReleaseQuarantine": detailed(clusterWide(access.Administer, access.CategoryRecovery, "cluster", unnamed),
-		func(r *carillonv1.ReleaseQuarantineRequest) string {
-			text := "mode=" + cmp.Or(r.Mode, carillonv1.ReleaseMode_RELEASE_MODE_DEAD_LETTERS).String()
-			if r.Until != nil {
-				text += " until=" + r.Until.AsTime().Format(time.RFC3339Nano)
-			}
-			return text
-		}),
-}
 
 // restoreService implements RestoreService. It only begins a release; each shard's leader carries it out.
 type restoreService struct {

@@ -126,6 +126,8 @@ type method struct {
 	maxBytes int
 	// report marks heartbeats and completions, for which memory is reserved; see budget.
 	report bool
+	// err says why the method cannot be served.
+	err error
 }
 
 // NewHandler returns a handler for the whole public API: Connect, gRPC and gRPC-Web at their procedure paths, REST under
@@ -147,8 +149,8 @@ func NewHandler(backend Backend, opts Options) (http.Handler, error) {
 		s.eventMethods(backend, opts), s.backupMethods(opts.Backups), s.restoreMethods(backend), s.reconcileMethods(backend), s.repairMethods(opts.Repairer),
 		s.throughputMethods(backend, opts),
 	) {
-		if _, ok := rules[m.schema.Name()]; !ok {
-			return nil, fmt.Errorf("serve %s: it has no authorization rule", m.procedure)
+		if m.err != nil {
+			return nil, fmt.Errorf("serve %s: %w", m.procedure, m.err)
 		}
 		s.procedures[m.procedure] = m
 		rt, err := newRoute(m)
@@ -390,8 +392,12 @@ func unary[Req, Res any, ReqMsg interface {
 	proto.Message
 }](s *server, procedure string, maxBytes int, handle func(context.Context, *Req) (*Res, error)) *method {
 	schema := methodSchema(procedure)
-	rule := rules[schema.Name()]
-	run := traced(s, observed(s, procedure, whileConnected(s.connected, schema.Name(), withPayloadForms(guarded(rule, withStaleness(handle))))))
+	rule, err := newRule(schema)
+	if err != nil {
+		return &method{procedure: procedure, err: err}
+	}
+	handle = atLevel(s.services.shards.level, rule.facts.Level, string(schema.Name()), handle)
+	run := traced(s, observed(s, procedure, whileConnected(s.connected, rule.facts, withPayloadForms(guarded(rule, withStaleness(handle))))))
 	m := &method{
 		procedure:  procedure,
 		schema:     schema,

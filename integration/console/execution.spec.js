@@ -17,7 +17,7 @@ test("an execution is retried early, requeued and completed", async ({ page, ope
   await expect(heading(page)).toContainText("Ready");
   await work({ failed: { error: "mailbox is full" } });
   await page.reload();
-  await expect(heading(page)).toContainText("Dead letter");
+  await expect(heading(page)).toContainText("Dead");
   await page.getByRole("button", { name: "Requeue" }).click();
   await expect(page.getByRole("main")).toContainText("requeued after attempt 2 by admin-token");
 
@@ -34,7 +34,7 @@ test("an execution is retried early, requeued and completed", async ({ page, ope
   const download = await page.getByRole("link", { name: "Download: Result" }).getAttribute("href");
   expect((await (await page.request.get(new URL(download, page.url()).href)).body()).equals(result)).toBe(true);
   await page.getByRole("link", { name: "invoice-42" }).first().click();
-  await expect(heading(page)).toContainText("No more runs");
+  await expect(heading(page)).toContainText("Exhausted");
 
   await signInAs("viewer");
   await open("execution", { id });
@@ -57,7 +57,7 @@ test("waiting and running executions are cancelled after a confirmation", async 
 
   await signInAs("viewer");
   await open("execution", { id: waiting.id });
-  await expect(heading(page)).toContainText("Scheduled");
+  await expect(heading(page)).toContainText("Waiting");
   await expect(page.getByRole("main").locator(".button, button")).toHaveCount(0);
 
   await signInAs("operator", { readPayloads: true });
@@ -69,7 +69,7 @@ test("waiting and running executions are cancelled after a confirmation", async 
 
   await askToCancel(running.executionId);
   await page.getByRole("button", { name: "Cancel the execution" }).click();
-  await expect(heading(page)).toContainText("Stopping");
+  await expect(heading(page)).toContainText("Running, cancel requested");
   expect((await open("execution", { id: waiting.id.replace("later", "never") })).status()).toBe(404);
 });
 

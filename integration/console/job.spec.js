@@ -58,13 +58,13 @@ test("the timeline says why a job did not run at 02:30", async ({ page, virtual,
   await expect(page.getByRole("status")).toHaveText("The job is resumed.");
 
   await expect(timelineRows(page)).toHaveText([
-    /2026-04-04 02:30.*Scheduled/s,
+    /2026-04-04 02:30.*Waiting/s,
     /2026-04-01 02:30.*to Fri 2026-04-03 02:30.*3 runs.*was paused/s,
     /2026-03-31 02:30.*overlap policy/s,
     /2026-03-30 02:30:00 \+02:00.*Succeeded/s,
     /2026-03-29.*daylight saving time/s,
     /2026-03-28 02:30.*excludes/s,
-    /2026-03-27 02:30.*Dead letter.*12 min late.*connection refused/s,
+    /2026-03-27 02:30.*Dead.*12 min late.*connection refused/s,
     /2026-03-26 02:30:00 \+01:00.*2026-03-25 21:30:00.*Succeeded/s,
   ]);
   await expect(page.getByRole("region", { name: "Next runs" }).locator("tbody tr").first()).toContainText(/2026-04-04 02:30.*2026-04-03 20:30/s);

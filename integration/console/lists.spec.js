@@ -102,7 +102,7 @@ test("executions are listed by state, and a viewer sees no errors", async ({ pag
   await tab(page, "All").click();
   await expect(rows(page)).toHaveCount(6);
   await checkPage("executions");
-  const expected = { Scheduled: "reminder", Ready: "run now", Running: "worker-7", Retrying: "connection reset", Succeeded: "sent", "Dead letter": MARKUP };
+  const expected = { Waiting: "reminder", Ready: "run now", Running: "worker-7", Retrying: "connection reset", Succeeded: "sent", Dead: MARKUP };
   for (const [name, text] of Object.entries(expected)) {
     await tab(page, name).click();
     await expect(tab(page, name)).toHaveAttribute("aria-current", "page");

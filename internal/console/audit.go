@@ -2,8 +2,6 @@ package console
 
 import (
 	"cmp"
-	"maps"
-	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -11,33 +9,21 @@ import (
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-var auditCategories = map[v1.AuditCategory]stateName{
-	v1.AuditCategory_AUDIT_CATEGORY_CHANGE:       {"change", "Change", "accent"},
-	v1.AuditCategory_AUDIT_CATEGORY_ACCESS:       {"access", "Access", "violet"},
-	v1.AuditCategory_AUDIT_CATEGORY_PURGE:        {"purge", "Purge", "warn"},
-	v1.AuditCategory_AUDIT_CATEGORY_EXPORT:       {"export", "Export", "neutral"},
-	v1.AuditCategory_AUDIT_CATEGORY_PAYLOAD_READ: {"payload-read", "Payload read", "neutral"},
-	v1.AuditCategory_AUDIT_CATEGORY_RECOVERY:     {"recovery", "Recovery", "warn"},
-	v1.AuditCategory_AUDIT_CATEGORY_DENIAL:       {"denial", "Denial", "bad"},
-}
-
 // auditList is the data of the page "audit".
 type auditList struct {
 	listing
 	Records []*v1.AuditRecord
 }
 
-func (*auditList) Category(c v1.AuditCategory) stateName { return auditCategories[c] }
-
 // Outcome turns the outcome of a record, which is "ok", "unknown" or an error code, into words.
-func (*auditList) Outcome(outcome string) stateName {
+func (*auditList) Outcome(outcome string) badge {
 	switch outcome {
 	case "ok":
-		return stateName{Label: "Done", Tone: "good"}
+		return badge{Label: "OK", Tone: "good"}
 	case "unknown":
-		return stateName{Label: "Unknown", Tone: "warn"}
+		return badge{Label: "Unknown", Tone: "warn"}
 	}
-	return stateName{Label: strings.TrimSuffix(sentence(strings.ReplaceAll(outcome, "_", " ")), "."), Tone: "bad"}
+	return badge{Label: strings.TrimSuffix(sentence(strings.ReplaceAll(outcome, "_", " ")), "."), Tone: "bad"}
 }
 
 func auditPage(r *request) error {
@@ -51,10 +37,7 @@ func (l *auditList) read(r *request) (err error) {
 		Actor:  l.filter(r, listFilter{Name: "actor", Label: "Who", Placeholder: "token:ci or oidc:*"}),
 		Target: l.filter(r, listFilter{Name: "target", Label: "Target", Placeholder: "queue/mail or job/*"}),
 	}
-	categories := []fact{{"Any", ""}}
-	for _, c := range slices.Sorted(maps.Keys(auditCategories)) {
-		categories = append(categories, fact{auditCategories[c].Label, auditCategories[c].Param})
-	}
+	categories := enumOptions("Any", req.Category)
 	req.Category, err = enumFilter[v1.AuditCategory](l.filter(r, listFilter{Name: "category", Label: "Category", Options: categories}), "category")
 	instant := func(name, label string) *timestamppb.Timestamp {
 		t, timeErr := pastTimeFilter(r, l.filter(r, listFilter{Name: name, Label: label, Placeholder: "a time, or 2h ago"}))

@@ -4,19 +4,17 @@ import (
 	"cmp"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/carillon-scheduler/carillon/internal/statename"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-const (
-	// maxShardRows is the number of shards in the table, unless the visitor asks for all.
-	maxShardRows = 16
-	// notableReplicaLag is the number of log entries from which a replica counts as behind. A busy shard is always a few ahead.
-	notableReplicaLag = 1000
-)
+// maxShardRows is the number of shards in the table, unless the visitor asks for all.
+const maxShardRows = 16
 
 // clusterView is the data of the page "cluster".
 type clusterView struct {
@@ -34,14 +32,14 @@ type clusterView struct {
 
 type nodeRow struct {
 	*v1.Node
-	Badge        stateName
+	Badge        badge
 	Role, Offset string
 }
 
 type shardRow struct {
 	*v1.Shard
-	Badge    stateName
-	Replicas []stateName
+	Badge    badge
+	Replicas []badge
 }
 
 func (s shardRow) isHealthy() bool { return s.Badge.Tone == "good" }
@@ -63,15 +61,13 @@ func newClusterView(res *v1.GetClusterResponse) *clusterView {
 			page.ReadyNodes++
 		}
 	}
-	alarms := map[uint32][]string{}
 	for _, a := range res.Alarms {
-		alarms[a.GetShard()] = append(alarms[a.GetShard()], a.Name)
 		if a.Name == verifyAlarm {
 			page.VerificationTone = "bad"
 		}
 	}
 	for _, s := range res.Shards {
-		row := newShardRow(s, alarms[s.Id])
+		row := newShardRow(s, res.Alarms)
 		if page.Tiles = append(page.Tiles, row); !row.isHealthy() {
 			page.Unhealthy++
 		}
@@ -87,7 +83,7 @@ func newClusterView(res *v1.GetClusterResponse) *clusterView {
 			page.OldestVerification = s.LastVerified
 		}
 	}
-	if page.MaxLag >= notableReplicaLag {
+	if page.MaxLag >= statename.NotableLag {
 		page.LagTone = "warn"
 	}
 	return page
@@ -106,18 +102,16 @@ func (c *clusterView) selectShards(shard, leader string) {
 }
 
 func newNodeRow(n *v1.Node) nodeRow {
-	row := nodeRow{Node: n, Badge: stateName{Label: "Ready", Tone: "good"}}
+	state := cmp.Or(statename.Node(n), "up")
+	row := nodeRow{Node: n, Badge: badge{Label: labelOf(state), Tone: cmp.Or(tones[state], "neutral")}}
 	switch {
 	case n.State == v1.StoreState_STORE_STATE_GONE:
-		row.Badge = stateName{Label: "Removed", Tone: "neutral"}
-	case n.Unreachable || n.SilentSince != nil:
-		row.Badge = stateName{Label: "Unreachable", Tone: "bad"}
+	case strings.HasSuffix(state, statename.Unreachable):
+		row.Badge.Tone = "bad"
 	case n.ClockHeld:
-		row.Badge = stateName{Label: "Clock not trusted", Tone: "bad"}
-	case n.State == v1.StoreState_STORE_STATE_DRAINING:
-		row.Badge = stateName{Label: "Draining", Tone: "violet"}
-	case !n.Ready:
-		row.Badge = stateName{Label: "Not ready", Tone: "warn"}
+		row.Badge = badge{Label: row.Badge.Label + ", clock held", Tone: "bad"}
+	case !n.Ready && n.State != v1.StoreState_STORE_STATE_DRAINING:
+		row.Badge = badge{Label: row.Badge.Label + ", not ready", Tone: "warn"}
 	}
 	row.Role = map[v1.ControlRole]string{v1.ControlRole_CONTROL_ROLE_VOTER: "Voter", v1.ControlRole_CONTROL_ROLE_LEARNER: "Learner"}[n.ControlRole]
 	if n.Controller {
@@ -132,38 +126,25 @@ func newNodeRow(n *v1.Node) nodeRow {
 // verifyAlarm is raised for a shard whose last verification found a difference or a broken invariant.
 const verifyAlarm = "verify"
 
-// newShardRow finds the state of a shard, given the names of its alarms.
-func newShardRow(s *v1.Shard, alarms []string) shardRow {
-	row := shardRow{Shard: s, Badge: stateName{Label: "Healthy", Tone: "good"}}
+var shardTones = map[string]string{statename.Healthy: "good", statename.NoLeader: "bad", statename.FailedVerification: "bad"}
+
+func newShardRow(s *v1.Shard, alarms []*v1.Alarm) shardRow {
+	state := statename.Shard(s, alarms)
+	row := shardRow{Shard: s, Badge: badge{Label: labelOf(state), Tone: cmp.Or(shardTones[state], "warn")}}
 	for _, m := range s.Members {
-		replica := stateName{Label: m.Node, Tone: "neutral"}
-		switch {
-		case !m.Active:
-			replica, row.Badge = stateName{Label: m.Node + ": unreachable", Tone: "bad"}, stateName{Label: "Replica unreachable", Tone: "warn"}
-		case m.Snapshot || m.Learner:
-			replica = stateName{Label: m.Node + ": catching up", Tone: "warn"}
+		replica := badge{Label: m.Node, Tone: "neutral"}
+		switch state := statename.Replica(m); {
+		case state == statename.Unreachable:
+			replica = badge{Label: m.Node + ": " + state, Tone: "bad"}
+		case state != "":
+			replica = badge{Label: m.Node + ": " + state, Tone: "warn"}
 		case m.Lag > 0:
 			replica.Label += ": " + formatCount(m.Lag) + " behind"
-			if m.Lag >= notableReplicaLag {
+			if m.Lag >= statename.NotableLag {
 				replica.Tone = "warn"
 			}
 		}
-		if row.Replicas = append(row.Replicas, replica); replica.Tone == "warn" && row.isHealthy() {
-			row.Badge = stateName{Label: "Replica behind", Tone: "warn"}
-		}
-	}
-	switch {
-	case s.Leader == "":
-		row.Badge = stateName{Label: "No leader", Tone: "bad"}
-	case slices.Contains(alarms, verifyAlarm):
-		row.Badge = stateName{Label: "Failed verification", Tone: "bad"}
-	case !row.isHealthy():
-	case !s.Established:
-		row.Badge = stateName{Label: "Leader starting", Tone: "warn"}
-	case s.Degraded:
-		row.Badge = stateName{Label: "No control plane", Tone: "warn"}
-	case len(alarms) > 0:
-		row.Badge = stateName{Label: "Alarm: " + alarms[0], Tone: "warn"}
+		row.Replicas = append(row.Replicas, replica)
 	}
 	return row
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/internal/statename"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -11,7 +12,7 @@ func TestShardsThatNeedAttentionComeFirstAmongMany(t *testing.T) {
 	res := &v1.GetClusterResponse{Alarms: []*v1.Alarm{{Name: verifyAlarm, Shard: new(uint32(250))}, {Name: "disk"}}}
 	for id := uint32(1); id <= 256; id++ {
 		res.Shards = append(res.Shards, &v1.Shard{
-			Id: id, Leader: "a", Established: true, Members: []*v1.Replica{{Node: "a", Active: true}, {Node: "b", Active: true, Lag: notableReplicaLag - 1}},
+			Id: id, Leader: "a", Established: true, Members: []*v1.Replica{{Node: "a", Active: true}, {Node: "b", Active: true, Lag: statename.NotableLag - 1}},
 		})
 	}
 	res.Shards[99].Members[1].Lag++

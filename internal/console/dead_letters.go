@@ -5,14 +5,13 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/statename"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-var deadReasons = map[v1.DeadReason]stateName{
-	v1.DeadReason_DEAD_REASON_FAILED:   {"failed", "Failed", "bad"},
-	v1.DeadReason_DEAD_REASON_POISONED: {"poisoned", "Kept losing its worker", "violet"},
-	v1.DeadReason_DEAD_REASON_RESTORED: {"restored", "Restored from a backup", "warn"},
-}
+var deadReasonFilter = listFilter{Name: "reason", Label: "Reason", Options: []fact{
+	{"Any", ""}, {"Failed", "failed"}, {"Poisoned (kept losing its worker)", "poisoned"}, {"Restored from a backup", "restored"},
+}}
 
 // deadFilterParams are the parameters that select dead letters, in addresses and in the forms of the bulk actions.
 var deadFilterParams = []string{"queue", "job", "error", "reason", "before", "group", "count"}
@@ -64,18 +63,18 @@ type deadGroupRow struct {
 	*v1.DeadLetterGroup
 	// Title is the error, with placeholders only if there is more than one.
 	Title, Address string
-	Badge          stateName
+	Badge          badge
 	Selection      deadSelection
 }
 
 func newDeadGroupRow(r *request, g *v1.DeadLetterGroup) deadGroupRow {
-	row := deadGroupRow{DeadLetterGroup: g, Title: g.Pattern, Badge: deadReasons[g.Reason]}
+	row := deadGroupRow{DeadLetterGroup: g, Title: g.Pattern, Badge: badgeOf(g.Reason)}
 	if g.Count == 1 {
 		row.Title = g.LastError
 	}
 	changes := map[string]string{"group": g.Id}
 	if g.Redacted {
-		changes["reason"] = row.Badge.Param
+		changes["reason"] = statename.Of(g.Reason)
 	}
 	// A visitor whose grants name queues can select a group only within one of them.
 	isLimited := !r.can(access.Operate, r.tenant, access.All) || !g.Redacted && !r.can(access.ReadPayloads, r.tenant, access.All)
@@ -131,11 +130,7 @@ func deadLettersPage(r *request) error {
 	if r.can(access.ReadPayloads, r.tenant, access.Any) || r.form.Get("error") != "" {
 		list.Filters = append(list.Filters, listFilter{Name: "error", Label: "Error contains", Value: r.form.Get("error")})
 	}
-	reasons := []fact{{"Any", ""}}
-	for _, reason := range []v1.DeadReason{v1.DeadReason_DEAD_REASON_FAILED, v1.DeadReason_DEAD_REASON_POISONED, v1.DeadReason_DEAD_REASON_RESTORED} {
-		reasons = append(reasons, fact{deadReasons[reason].Label, deadReasons[reason].Param})
-	}
-	list.filter(r, listFilter{Name: "reason", Label: "Reason", Options: reasons})
+	list.filter(r, deadReasonFilter)
 	list.filter(r, listFilter{Name: "before", Label: "Died before", Placeholder: "a time, or 2h ago"})
 	_, err := list.count(r)
 	return list.render(r, "dead-letters", "Dead letters", &list, err)

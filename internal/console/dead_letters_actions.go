@@ -128,7 +128,7 @@ func (a deadLetterAction) preview(r *request, req *v1.GroupDeadLettersRequest) e
 // deadLetterFacts describes a selection and its largest groups.
 func deadLetterFacts(r *request, req *v1.GroupDeadLettersRequest, res *v1.GroupDeadLettersResponse) []fact {
 	facts := []fact{{"Tenant", r.tenant}, {"Queue", cmp.Or(req.Queue, "Any")}}
-	for _, f := range []fact{{"Job", req.JobId}, {"Error contains", req.ErrorContains}, {"Reason", deadReasons[req.Reason].Label}} {
+	for _, f := range []fact{{"Job", req.JobId}, {"Error contains", req.ErrorContains}, {"Reason", badgeOf(req.Reason).Label}} {
 		if f.Value != "" {
 			facts = append(facts, f)
 		}
@@ -144,7 +144,7 @@ func deadLetterFacts(r *request, req *v1.GroupDeadLettersRequest, res *v1.GroupD
 			cause = "Hidden"
 		}
 		if g.Reason != v1.DeadReason_DEAD_REASON_FAILED {
-			cause = deadReasons[g.Reason].Label + ": " + cause
+			cause = badgeOf(g.Reason).Label + ": " + cause
 		}
 		facts, others = append(facts, fact{formatCount(g.Count) + orMore + " with the error", cause}), others-g.Count
 	}

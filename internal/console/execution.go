@@ -14,7 +14,7 @@ import (
 // executionView is the data of an execution's page.
 type executionView struct {
 	*v1.Execution
-	Status                 outcome
+	Status                 badge
 	Origin, RunTime, Delay string
 	// Obstacle is a reason why a ready execution does not start, if one was found.
 	Obstacle string
@@ -32,7 +32,7 @@ type executionView struct {
 
 type attemptRow struct {
 	*v1.Attempt
-	Status  outcome
+	Status  badge
 	RunTime string
 	Failure errorText
 }
@@ -89,7 +89,7 @@ func executionPage(r *request) error {
 		page.LastError = errorText{ID: "cancel-reason", Text: e.Error, protection: page.Protection}
 	}
 	for _, a := range slices.Backward(e.Attempts) {
-		row := attemptRow{Attempt: a, Status: attemptOutcomes[a.Outcome], RunTime: formatElapsed(a.StartTime, a.EndTime)}
+		row := attemptRow{Attempt: a, Status: badgeOf(a.Outcome).because(attemptReasons[a.Outcome]), RunTime: formatElapsed(a.StartTime, a.EndTime)}
 		row.Failure = errorText{ID: fmt.Sprintf("error-%d-%d", a.FencingNumber, a.Outcome), Text: a.Error}
 		if a.Outcome != v1.Outcome_OUTCOME_UNSPECIFIED && a.Outcome != v1.Outcome_OUTCOME_SUCCEEDED {
 			row.Failure.protection = page.Protection

@@ -2,7 +2,6 @@ package console
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"time"
 
@@ -57,10 +56,7 @@ func executionsPage(r *request) error {
 	if !list.IsFailures {
 		state, err = enumFilter[v1.ExecutionState](r.value("state"), "state")
 	}
-	list.addTab(r, "All", "", state == 0 && !list.IsFailures)
-	for _, s := range slices.Sorted(maps.Keys(executionStates)) {
-		list.addTab(r, executionStates[s].Label, executionStates[s].Param, s == state)
-	}
+	list.addStateTabs(r, state, !list.IsFailures)
 	list.addTab(r, "Recent failures", failuresTab, list.IsFailures)
 	if list.IsFailures {
 		err = list.readFailures(r)
@@ -111,9 +107,7 @@ func (l *executionList) filterDeadLetters(r *request, req *v1.ListExecutionsRequ
 		req.ErrorContains = l.filter(r, listFilter{Name: "error", Label: "Error contains"})
 	}
 	var reasonErr, timeErr error
-	req.DeadReason, reasonErr = enumFilter[v1.DeadReason](l.filter(r, listFilter{Name: "reason", Label: "Reason", Options: []fact{
-		{"Any", ""}, {"Failed", "failed"}, {"Kept losing its worker", "poisoned"}, {"Restored from a backup", "restored"},
-	}}), "reason")
+	req.DeadReason, reasonErr = enumFilter[v1.DeadReason](l.filter(r, deadReasonFilter), "reason")
 	req.DeadBefore, timeErr = l.timeFilter(r, "before", "Died before")
 	return cmp.Or(reasonErr, timeErr)
 }
@@ -164,15 +158,4 @@ func newExecutionRow(e *v1.Execution) executionRow {
 		row.Origin = "backfill"
 	}
 	return row
-}
-
-// Outcome says how a failed attempt ended.
-func (*executionList) Outcome(o v1.Outcome) string {
-	switch o {
-	case v1.Outcome_OUTCOME_FAILED_FINAL:
-		return "failed permanently"
-	case v1.Outcome_OUTCOME_LOST:
-		return "lost its worker"
-	}
-	return formatEnum(o)
 }

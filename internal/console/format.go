@@ -12,13 +12,14 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/cron"
-	"github.com/carillon-scheduler/carillon/internal/userinput"
+	"github.com/carillon-scheduler/carillon/internal/statename"
 )
 
 const timeLayout = "2006-01-02 15:04:05"
 
 var templateFuncs = template.FuncMap{
 	"asset":    assetAddress,
+	"badge":    badgeOf,
 	"bytes":    func(n any) string { return formatBytes(reflect.ValueOf(n).Convert(reflect.TypeFor[int64]()).Int()) },
 	"count":    formatCount,
 	"duration": func(d *durationpb.Duration) string { return formatDuration(d.AsDuration()) },
@@ -125,13 +126,7 @@ func formatBytes(n int64) string {
 }
 
 // formatEnum writes an enum value as lower-case words, such as "dead letters" for RELEASE_MODE_DEAD_LETTERS.
-func formatEnum(e protoreflect.Enum) string {
-	value := e.Descriptor().Values().ByNumber(e.Number())
-	if value == nil {
-		return fmt.Sprintf("unknown (%d)", e.Number())
-	}
-	return strings.NewReplacer("_", " ", "-", " ").Replace(strings.ToLower(userinput.ShortName(value)))
-}
+func formatEnum(e protoreflect.Enum) string { return wordSeparators.Replace(statename.Of(e)) }
 
 // truncate shortens text to at most limit characters, and marks the cut with an ellipsis.
 func truncate(limit int, text string) string {

@@ -15,9 +15,9 @@ import (
 // jobView is the data of a job's page. Exactly one of Timeline, Settings and Changes is set.
 type jobView struct {
 	*v1.Job
-	Status     outcome
+	Status     badge
 	InWords    string
-	LastStatus outcome
+	LastStatus badge
 	// JobZone is the time zone of a cron schedule, and otherwise the visitor's.
 	JobZone                                    string
 	NextRuns                                   []nextRun
@@ -117,7 +117,7 @@ func (r *request) zoneOfJob(job *v1.Job) *cron.Zone {
 }
 
 // jobStatus returns a job's state, with the reason to show if it has no next runs.
-func jobStatus(job *v1.Job) outcome {
+func jobStatus(job *v1.Job) badge {
 	state, reason := job.State, "The next time has not been computed yet."
 	switch {
 	case state == v1.JobState_JOB_STATE_DELETED:
@@ -127,7 +127,7 @@ func jobStatus(job *v1.Job) outcome {
 	case state == v1.JobState_JOB_STATE_PAUSED, len(job.StoppedBy) > 0:
 		state, reason = v1.JobState_JOB_STATE_PAUSED, "Nothing runs until the pause ends."
 	}
-	return outcome{jobStates[state].Label, jobStates[state].Tone, reason}
+	return badgeOf(state).because(reason)
 }
 
 // jobStops describes the values of Job.stopped_by.

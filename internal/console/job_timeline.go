@@ -108,7 +108,7 @@ type timeline struct {
 
 type timelineRow struct {
 	*v1.Occurrence
-	Outcome outcome
+	Outcome badge
 	// InJobZone and UntilInJobZone are Time and Until in the job's time zone.
 	InJobZone, UntilInJobZone string
 	Origin, RunTime           string

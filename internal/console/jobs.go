@@ -51,10 +51,7 @@ func jobRows(jobs []*v1.Job) (rows []jobRow) {
 func jobsPage(r *request) error {
 	var list jobList
 	state, err := enumFilter[v1.JobState](r.value("state"), "state")
-	list.addTab(r, "All", "", state == 0)
-	for _, s := range slices.Sorted(maps.Keys(jobStates)) {
-		list.addTab(r, jobStates[s].Label, jobStates[s].Param, s == state)
-	}
+	list.addStateTabs(r, state, true)
 	req := &v1.ListJobsRequest{
 		Tenant: r.tenant, State: state, WithLastRun: true,
 		IdPrefix: list.filter(r, listFilter{Name: "prefix", Label: "ID starts with"}),

@@ -47,6 +47,13 @@ func (l *listing) addTab(r *request, label, state string, isCurrent bool) {
 	l.Tabs = append(l.Tabs, menuItem{Label: label, Address: r.here("state", state), IsCurrent: isCurrent})
 }
 
+// addStateTabs adds a tab for all states and one for each, in the order of their numbers. That of state is current if isShown.
+func (l *listing) addStateTabs(r *request, state protoreflect.Enum, isShown bool) {
+	for i, tab := range enumOptions("All", state) {
+		l.addTab(r, tab.Name, tab.Value, isShown && i == int(state.Number()))
+	}
+}
+
 // filter adds a field to the form, and returns its value.
 func (l *listing) filter(r *request, f listFilter) string {
 	f.Value = r.value(f.Name)
@@ -136,7 +143,11 @@ func enumFilter[E interface {
 	}
 	found, ok := userinput.ParseEnum(text, value.Descriptor())
 	if !ok {
-		return value, badInput("there is no %s %.60q; use one of %s", noun, text, userinput.ShortNames(value.Descriptor()))
+		var words []string
+		for _, option := range enumOptions("", value)[1:] {
+			words = append(words, option.Value)
+		}
+		return value, badInput("there is no %s %.60q; use one of %s", noun, text, strings.Join(words, ", "))
 	}
 	return E(found.Number()), nil
 }

@@ -8,9 +8,6 @@ import (
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// outcome says what happened to something: Label and Tone make a badge, and Reason explains it.
-type outcome struct{ Label, Tone, Reason string }
-
 // notableLateness is the delay from which a start is worth mentioning.
 const notableLateness = 5 * time.Second
 
@@ -43,29 +40,28 @@ func skipReason(why string) string {
 	return cmp.Or(skipReasons[why], "The server's reason is "+why+".")
 }
 
-func stateOutcome(state v1.ExecutionState) outcome {
-	name := executionStates[state]
-	return outcome{name.Label, name.Tone, executionStateReasons[state]}
+func stateOutcome(state v1.ExecutionState) badge {
+	return badgeOf(state).because(executionStateReasons[state])
 }
 
 // occurrenceOutcome explains an entry of a job's timeline.
-func occurrenceOutcome(o *v1.Occurrence, now time.Time) outcome {
+func occurrenceOutcome(o *v1.Occurrence, now time.Time) badge {
 	isFuture := o.Time.AsTime().After(now)
 	switch {
 	case o.Verdict == v1.Verdict_VERDICT_SKIPPED && isFuture:
-		return outcome{"Will be skipped", "neutral", skipReason(o.Why)}
+		return badge{"Will be skipped", "neutral", skipReason(o.Why)}
 	case o.Verdict == v1.Verdict_VERDICT_SKIPPED:
-		return outcome{"Skipped", "neutral", skipReason(o.Why)}
+		return badgeOf(o.Verdict).because(skipReason(o.Why))
 	case o.Verdict == v1.Verdict_VERDICT_COALESCED:
-		return outcome{"Skipped", "neutral", skipReason("coalesced")}
+		return badgeOf(o.Verdict).because(skipReason("coalesced"))
 	case o.Verdict == v1.Verdict_VERDICT_QUEUED:
-		return outcome{"Queued", "accent", "An earlier run has not ended, and the overlap policy makes this one wait for it."}
+		return badgeOf(o.Verdict).because("An earlier run has not ended, and the overlap policy makes this one wait for it.")
 	case o.Why == "paused":
-		return outcome{"Paused", "warn", "The job is paused. Whether this runs is decided when the pause ends."}
+		return badge{"Paused", "warn", "The job is paused. Whether this runs is decided when the pause ends."}
 	case o.Verdict == v1.Verdict_VERDICT_WAITING && isFuture:
 		return stateOutcome(v1.ExecutionState_EXECUTION_STATE_WAITING)
 	case o.Verdict == v1.Verdict_VERDICT_WAITING:
-		return outcome{"Due", "neutral", "It has not started yet. Jitter, catching up or an overloaded cluster can delay it."}
+		return badgeOf(o.Verdict).because("It has not started yet. Jitter, catching up or an overloaded cluster can delay it.")
 	}
 	out := stateOutcome(o.State)
 	switch lateness := o.Lateness.AsDuration(); {
@@ -80,11 +76,11 @@ func occurrenceOutcome(o *v1.Occurrence, now time.Time) outcome {
 }
 
 // executionOutcome explains the state of an execution.
-func executionOutcome(e *v1.Execution) outcome {
+func executionOutcome(e *v1.Execution) badge {
 	out := stateOutcome(e.State)
 	switch {
 	case e.State == v1.ExecutionState_EXECUTION_STATE_LEASED && e.CancelRequested:
-		return outcome{"Stopping", "warn", "It was cancelled. Its worker learns that with its next heartbeat, and there will be no further attempt."}
+		return badge{out.Label + ", cancel requested", "warn", "Its worker learns that it was cancelled with its next heartbeat, and there will be no further attempt."}
 	case e.DeadReason == v1.DeadReason_DEAD_REASON_POISONED:
 		out.Reason = "Several workers in a row stopped responding while they ran it, so it may be crashing them. It runs again only if it is requeued."
 	case e.DeadReason == v1.DeadReason_DEAD_REASON_RESTORED:
@@ -93,17 +89,13 @@ func executionOutcome(e *v1.Execution) outcome {
 	return out
 }
 
-var attemptOutcomes = map[v1.Outcome]outcome{
-	v1.Outcome_OUTCOME_UNSPECIFIED:  {"Running", "violet", ""},
-	v1.Outcome_OUTCOME_SUCCEEDED:    {"Succeeded", "good", ""},
-	v1.Outcome_OUTCOME_FAILED:       {"Failed", "bad", ""},
-	v1.Outcome_OUTCOME_FAILED_FINAL: {"Failed", "bad", "The worker reported that a retry would not help."},
-	v1.Outcome_OUTCOME_SNOOZED:      {"Snoozed", "neutral", "The worker postponed it."},
-	v1.Outcome_OUTCOME_RELEASED:     {"Released", "neutral", "The worker gave it back, which does not count as an attempt."},
-	v1.Outcome_OUTCOME_LOST:         {"Lost", "bad", "The lease expired without a heartbeat or a result. The worker may have crashed."},
-	v1.Outcome_OUTCOME_CANCELLED:    {"Cancelled", "neutral", ""},
-	v1.Outcome_OUTCOME_LATE:         {"Too late", "warn", "The worker reported after its lease had ended, so the report had no effect."},
-	v1.Outcome_OUTCOME_TIMED_OUT:    {"Timed out", "bad", "It was still running at the end of the attempt timeout."},
+var attemptReasons = map[v1.Outcome]string{
+	v1.Outcome_OUTCOME_FAILED_FINAL: "The worker reported that a retry would not help.",
+	v1.Outcome_OUTCOME_SNOOZED:      "The worker postponed it.",
+	v1.Outcome_OUTCOME_RELEASED:     "The worker gave it back, which does not count as an attempt.",
+	v1.Outcome_OUTCOME_LOST:         "The lease expired without a heartbeat or a result. The worker may have crashed.",
+	v1.Outcome_OUTCOME_LATE:         "The worker reported after its lease had ended, so the report had no effect.",
+	v1.Outcome_OUTCOME_TIMED_OUT:    "It was still running at the end of the attempt timeout.",
 }
 
 // originOf names what created an execution, and is empty for the schedule.

@@ -23,21 +23,21 @@ func TestOccurrencesAreExplainedInPlainWords(t *testing.T) {
 		{&v1.Occurrence{Time: past, Verdict: v1.Verdict_VERDICT_SKIPPED, Why: "paused"}, "Skipped", "was paused"},
 		{&v1.Occurrence{Time: past, Verdict: v1.Verdict_VERDICT_SKIPPED, Why: "novel"}, "Skipped", "reason is novel"},
 		{&v1.Occurrence{Time: future, Verdict: v1.Verdict_VERDICT_SKIPPED, Why: "excluded"}, "Will be skipped", "excludes"},
-		{&v1.Occurrence{Time: past, Verdict: v1.Verdict_VERDICT_COALESCED}, "Skipped", "only the latest"},
+		{&v1.Occurrence{Time: past, Verdict: v1.Verdict_VERDICT_COALESCED}, "Coalesced", "only the latest"},
 		{&v1.Occurrence{Time: past, Verdict: v1.Verdict_VERDICT_QUEUED}, "Queued", "overlap policy"},
 		{&v1.Occurrence{Time: past, Verdict: v1.Verdict_VERDICT_WAITING, Why: "paused"}, "Paused", "when the pause ends"},
-		{&v1.Occurrence{Time: past, Verdict: v1.Verdict_VERDICT_WAITING}, "Due", "Jitter"},
-		{&v1.Occurrence{Time: future, Verdict: v1.Verdict_VERDICT_WAITING}, "Scheduled", "not due"},
+		{&v1.Occurrence{Time: past, Verdict: v1.Verdict_VERDICT_WAITING}, "Waiting", "Jitter"},
+		{&v1.Occurrence{Time: future, Verdict: v1.Verdict_VERDICT_WAITING}, "Waiting", "not due"},
 		{&v1.Occurrence{Time: past, Verdict: v1.Verdict_VERDICT_LATE, State: succeeded}, "Succeeded", "made up for it"},
 		{&v1.Occurrence{Time: past, Verdict: v1.Verdict_VERDICT_FIRED, State: succeeded, Lateness: durationpb.New(time.Minute)}, "Succeeded", "1 min late"},
-		{&v1.Occurrence{Time: past, Verdict: v1.Verdict_VERDICT_FIRED, State: v1.ExecutionState_EXECUTION_STATE_DEAD, Why: "restored"}, "Dead letter", "backup"},
+		{&v1.Occurrence{Time: past, Verdict: v1.Verdict_VERDICT_FIRED, State: v1.ExecutionState_EXECUTION_STATE_DEAD, Why: "restored"}, "Dead", "backup"},
 	} {
 		if got := occurrenceOutcome(c.o, now); got.Label != c.label || !strings.Contains(got.Reason, c.reason) {
 			t.Errorf("%v: %+v", c.o, got)
 		}
 	}
 	for number, name := range v1.Outcome_name {
-		if attemptOutcomes[v1.Outcome(number)].Label == "" {
+		if badgeOf(v1.Outcome(number)).Label == "" {
 			t.Errorf("%s has no label", name)
 		}
 	}

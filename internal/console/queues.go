@@ -29,7 +29,7 @@ type queueRow struct {
 	Workers int
 	// IsUnserved means that executions are ready and no worker is there to take them.
 	IsUnserved bool
-	State      stateName
+	State      badge
 }
 
 // newQueueRow finds the state of a queue. Its backlog is nil if the visitor may not read the jobs of every tenant in it.
@@ -39,17 +39,17 @@ func newQueueRow(q *v1.Queue, workers workerList) queueRow {
 	row.IsUnserved = !q.Paused && b.GetReady() > 0 && b.GetRunning() == 0 && row.Workers == 0 && workers.IsComplete
 	switch {
 	case q.Paused:
-		row.State = stateName{Label: "Paused", Tone: "warn"}
+		row.State = badge{Label: "Paused", Tone: "warn"}
 	case row.IsUnserved:
-		row.State = stateName{Label: "No workers", Tone: "bad"}
+		row.State = badge{Label: "No workers", Tone: "bad"}
 	case q.Draining:
-		row.State = stateName{Label: "Draining", Tone: "violet"}
+		row.State = badge{Label: "Draining", Tone: "violet"}
 	case q.Concurrency > 0 && b.GetReady() > 0 && b.GetRunning() >= uint64(q.Concurrency):
-		row.State = stateName{Label: "At its limit", Tone: "accent"}
+		row.State = badge{Label: "At its limit", Tone: "accent"}
 	case b != nil && b.Ready+b.Running+b.Retrying == 0:
-		row.State = stateName{Label: "Idle", Tone: "neutral"}
+		row.State = badge{Label: "Idle", Tone: "neutral"}
 	default:
-		row.State = stateName{Label: "Active", Tone: "good"}
+		row.State = badge{Label: "Active", Tone: "good"}
 	}
 	return row
 }

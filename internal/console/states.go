@@ -1,32 +1,51 @@
 package console
 
-import v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+import (
+	"cmp"
+	"strings"
 
-// stateName is how the console presents a state.
-type stateName struct {
-	// Param is the state's name in addresses, Label its name for the visitor, and Tone the class that colors it.
-	Param, Label, Tone string
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/carillon-scheduler/carillon/internal/statename"
+)
+
+// badge is the data of the part "state". Tone is the class that colors it, and Reason explains it on the pages that have room.
+type badge struct{ Label, Tone, Reason string }
+
+// tones colors the words of package statename. The others are neutral.
+var tones = map[string]string{
+	"active": "good", "succeeded": "good", "up": "good",
+	"ready": "accent", "queued": "accent", "change": "accent",
+	"running": "violet", "draining": "violet", "poisoned": "violet", "access": "violet",
+	"paused": "warn", "retrying": "warn", "expired": "warn", "late": "warn", "restored": "warn", "purge": "warn", "recovery": "warn",
+	"dead": "bad", "failed": "bad", "failed-final": "bad", "lost": "bad", "timed-out": "bad", "denial": "bad",
 }
 
-var executionStates = map[v1.ExecutionState]stateName{
-	v1.ExecutionState_EXECUTION_STATE_WAITING:   {"waiting", "Scheduled", "neutral"},
-	v1.ExecutionState_EXECUTION_STATE_READY:     {"ready", "Ready", "accent"},
-	v1.ExecutionState_EXECUTION_STATE_LEASED:    {"running", "Running", "violet"},
-	v1.ExecutionState_EXECUTION_STATE_RETRYING:  {"retrying", "Retrying", "warn"},
-	v1.ExecutionState_EXECUTION_STATE_SUCCEEDED: {"succeeded", "Succeeded", "good"},
-	v1.ExecutionState_EXECUTION_STATE_DEAD:      {"dead", "Dead letter", "bad"},
-	v1.ExecutionState_EXECUTION_STATE_CANCELLED: {"cancelled", "Cancelled", "neutral"},
-	v1.ExecutionState_EXECUTION_STATE_EXPIRED:   {"expired", "Expired", "warn"},
-	v1.ExecutionState_EXECUTION_STATE_SKIPPED:   {"skipped", "Skipped", "neutral"},
+var wordSeparators = strings.NewReplacer("-", " ", ",", ", ", ":", ": ")
+
+// labelOf writes a word of the command line as a label, such as "Timed out" for timed-out.
+func labelOf(word string) string { return strings.ToUpper(word[:1]) + wordSeparators.Replace(word[1:]) }
+
+// badgeOf presents a value of any API enum.
+func badgeOf(e protoreflect.Enum) badge {
+	word := statename.Of(e)
+	if word == "unspecified" {
+		return badge{}
+	}
+	return badge{Label: labelOf(word), Tone: cmp.Or(tones[word], "neutral")}
 }
 
-var jobStates = map[v1.JobState]stateName{
-	v1.JobState_JOB_STATE_ACTIVE:    {"active", "Active", "good"},
-	v1.JobState_JOB_STATE_PAUSED:    {"paused", "Paused", "warn"},
-	v1.JobState_JOB_STATE_EXHAUSTED: {"exhausted", "No more runs", "neutral"},
-	v1.JobState_JOB_STATE_DELETED:   {"deleted", "Deleted", "neutral"},
+func (b badge) because(reason string) badge {
+	b.Reason = reason
+	return b
 }
 
-// ExecutionState and JobState return the data of the part "state".
-func (view) ExecutionState(s v1.ExecutionState) stateName { return executionStates[s] }
-func (view) JobState(s v1.JobState) stateName             { return jobStates[s] }
+// enumOptions returns the label and the parameter of each value of e's type, in order. The first one, labelled all, selects everything.
+func enumOptions(all string, e protoreflect.Enum) []fact {
+	options, values := []fact{{all, ""}}, e.Descriptor().Values()
+	for i := 1; i < values.Len(); i++ {
+		word := statename.Of(e.Type().New(values.Get(i).Number()))
+		options = append(options, fact{labelOf(word), word})
+	}
+	return options
+}

@@ -69,16 +69,16 @@ func (t tenantRow) IsAtQuota() bool {
 	return slices.ContainsFunc(t.Quotas(), func(q quotaUsage) bool { return q.Percent == 100 })
 }
 
-func (t tenantRow) State() stateName {
+func (t tenantRow) State() badge {
 	switch {
 	case t.Deleting:
-		return stateName{Label: "Being deleted", Tone: "bad"}
+		return badge{Label: "Deleting", Tone: "bad"}
 	case t.Paused:
-		return stateName{Label: "Paused", Tone: "warn"}
+		return badge{Label: "Paused", Tone: "warn"}
 	case t.IsAtQuota():
-		return stateName{Label: "At its quota", Tone: "bad"}
+		return badge{Label: "At its quota", Tone: "bad"}
 	}
-	return stateName{Label: "Active", Tone: "good"}
+	return badge{Label: "Active", Tone: "good"}
 }
 
 // Limits summarizes the limits that are not quotas.

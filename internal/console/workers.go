@@ -32,7 +32,7 @@ type workerList struct {
 
 type workerRow struct {
 	*v1.ConnectedWorker
-	State stateName
+	State badge
 	// MoreQueues is the number of queues that were left out.
 	MoreQueues int
 }
@@ -57,9 +57,9 @@ func newWorkerList(res *v1.ListWorkersResponse, nameContains string, now time.Ti
 		list.IsComplete = true
 	}
 	for _, w := range res.Workers {
-		row := workerRow{ConnectedWorker: w, State: stateName{Label: "No recent contact", Tone: "warn"}}
+		row := workerRow{ConnectedWorker: w, State: badge{Label: "No recent contact", Tone: "warn"}}
 		if w.WaitingClaims > 0 || now.Sub(w.LastContactTime.AsTime()) <= workerContactTimeout {
-			row.State = stateName{Label: "In contact", Tone: "good"}
+			row.State = badge{Label: "In contact", Tone: "good"}
 			for _, queue := range w.Queues {
 				list.inContact[queue]++
 			}

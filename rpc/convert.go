@@ -1,7 +1,6 @@
 package rpc
 
 import (
-	"cmp"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -111,39 +110,6 @@ func jobOf(view *fsm.JobView) *carillonv1.Job {
 func jobOfResult(cal *schedule.Calendar, ref jobRef, result *fsm.Result) *carillonv1.Job {
 	out := jobOfRow(ref, result.Job)
 	showTimes(cal, out, result.Job)
-	return out
-}
-
-// jobOfRow converts a job's row and template to the API form. A one-shot job that has fired no longer has a template, but
-// its row keeps the queue, priority and fairness key.
-func jobOfRow(ref jobRef, j *storagev1.Job) *carillonv1.Job {
-	t := j.GetTemplate()
-	out := &carillonv1.Job{
-		Id: ref.id, Tenant: ref.tenant, Queue: cmp.Or(t.GetQueue(), j.Queue), Schedule: scheduleOf(j.Schedule), CatchUp: carillonv1.CatchUp(j.CatchUp),
-		CatchUpWindow: optionalDuration(j.CatchUpWindowMs), ContentType: t.GetContentType(), PayloadRef: t.GetPayloadRef(),
-		Labels: mapOf(j.Labels), Headers: mapOf(t.GetHeaders()), FairnessKey: cmp.Or(t.GetFairnessKey(), j.FairnessKey), Retry: retryOf(t.GetRetry()),
-		Lease: optionalDuration(t.GetLeaseMs()), StartDeadline: optionalDuration(t.GetStartDeadlineMs()),
-		Retention: optionalDuration(t.GetRetentionMs()), Version: j.Version, Incarnation: j.Incarnation,
-		State: jobStates[j.State], CreateTime: timeOf(j.CreatedMs), UpdateTime: timeOf(max(j.CreatedMs, j.UpdatedMs)),
-		NextTime: optionalTime(j.NextMs), Runs: j.Runs, PauseReason: j.PauseReason,
-		PausedBy: j.GetPause().GetBy(), PauseUntil: optionalTime(j.GetPause().GetUntilMs()),
-		ResumeRule: carillonv1.CatchUp(j.GetPause().GetResume()), Parked: j.Parked,
-		AttemptTimeout: optionalDuration(t.GetAttemptTimeoutMs()), StrictOverlap: j.StrictOverlap,
-		UniqueKey: j.UniqueKey, DebounceKey: j.DebounceKey,
-	}
-	switch {
-	case t != nil:
-		out.Priority = &t.Priority
-	case j.Queue != "":
-		out.Priority = &j.Priority
-	}
-	if isRecurring(out.Schedule) {
-		out.Overlap = carillonv1.Overlap(cmp.Or(j.Overlap, storagev1.Overlap_OVERLAP_ALLOW))
-		out.PauseAfterFailures = j.PauseAfterFailures
-		if out.CatchUp == carillonv1.CatchUp_CATCH_UP_ALL {
-			out.CatchUpPerMinute = j.CatchUpPerMinute
-		}
-	}
 	return out
 }
 

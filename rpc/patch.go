@@ -4,6 +4,8 @@ import (
 	"context"
 	"slices"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/carillon-scheduler/carillon/fsm"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -25,57 +27,40 @@ func (s *jobService) patch(v *violations, p *carillonv1.JobPatch, fields []strin
 	return u
 }
 
-// patchField sets one named field. Absent ones take their default, except those that have none.
+// patchField sets one named field. Only those whose rules differ from a create's are listed.
 func (s *jobService) patchField(v *violations, u *storagev1.UpdateJob, p *carillonv1.JobPatch, field string) {
-	t := u.Template
 	switch field {
 	case "queue":
 		v.name(pathQueue, p.GetQueue())
-		t.Queue = p.GetQueue()
+		u.Template.Queue = p.GetQueue()
 	case "schedule":
 		u.Schedule = v.schedule(s.eval.calendar, p.Schedule, s.clock.NowMS())
-	case "overlap":
-		u.Overlap = v.overlap(p.GetOverlap())
-	case "catch_up_per_minute":
-		u.CatchUpPerMinute = v.perMinute(p.GetCatchUpPerMinute())
-	case "pause_after_failures":
-		u.PauseAfterFailures = v.failures(p.GetPauseAfterFailures())
 	case "catch_up":
 		u.CatchUp = v.catchUpPatch(p)
-	case "catch_up_window":
-		u.CatchUpWindowMs = v.positive(pathWindow, p.CatchUpWindow, maxWindow)
 	case "payload":
-		t.Payload = p.Payload
-	case "content_type":
-		t.ContentType = p.GetContentType()
-	case "payload_ref":
-		t.PayloadRef = p.GetPayloadRef()
-	case "labels":
-		u.Labels = v.jobLabels(p.Labels)
-	case "headers":
-		t.Headers = v.headers(p.Headers)
-	case "priority":
-		t.Priority = v.priority(p.Priority)
-	case "fairness_key":
-		v.text(pathFairness, p.GetFairnessKey(), maxFairnessBytes)
-		t.FairnessKey = p.GetFairnessKey()
-	case "retry":
-		t.Retry = v.retry(p.Retry)
-	case "lease":
-		t.LeaseMs = v.duration(pathLease, p.Lease, defaultLease, minLease, maxLease)
-	case "start_deadline":
-		t.StartDeadlineMs = v.positive(pathStartDeadline, p.StartDeadline, maxStartDeadline)
-	case "attempt_timeout":
-		t.AttemptTimeoutMs = v.duration(pathAttemptTimeout, p.AttemptTimeout, 0, minAttemptTimeout, maxAttemptTimeout)
-	case "strict_overlap":
-		u.StrictOverlap = p.GetStrictOverlap()
-	case "retention":
-		t.RetentionMs = v.duration(pathRetention, p.Retention, 0, minJobRetention, maxRetention)
+		u.Template.Payload = p.Payload
 	case "state":
 		u.State = v.pauseState(p.GetState())
 	case "pause_reason":
 		v.text(pathPauseReason, p.GetPauseReason(), maxReasonBytes)
 		u.PauseReason = p.GetPauseReason()
+	default:
+		// Translate a job that has only this setting, and is of the kind that allows them all. An absent value becomes the default.
+		spec := &carillonv1.JobSpec{Schedule: &carillonv1.Schedule{When: &carillonv1.Schedule_Every{}}, CatchUp: carillonv1.CatchUp_CATCH_UP_ALL}
+		copyJobField(spec, p, field)
+		stored := storeJobFields(v, spec)
+		copyJobField(u, stored, field)
+		copyJobField(u.Template, stored.Template, field)
+	}
+}
+
+// copyJobField copies the field with an API name between messages of any two types, if from has a value for it.
+func copyJobField(to, from proto.Message, name string) {
+	target := to.ProtoReflect()
+	for field, value := range from.ProtoReflect().Range {
+		if publicName(field) == name {
+			target.Set(target.Descriptor().Fields().ByName(field.Name()), value)
+		}
 	}
 }
 

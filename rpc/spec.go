@@ -18,30 +18,24 @@ const defaultName = "default"
 // These are the field paths used in error details. They are constants so that validating a correct request builds no
 // strings.
 const (
-	pathTenant         = "job.tenant"
-	pathQueue          = "job.queue"
-	pathPayload        = "job.payload"
-	pathContentType    = "job.content_type"
-	pathPayloadRef     = "job.payload_ref"
-	pathLabels         = "job.labels"
-	pathHeaders        = "job.headers"
-	pathPriority       = "job.priority"
-	pathFairness       = "job.fairness_key"
-	pathLease          = "job.lease"
-	pathStartDeadline  = "job.start_deadline"
-	pathAttemptTimeout = "job.attempt_timeout"
-	pathStrictOverlap  = "job.strict_overlap"
-	pathRetention      = "job.retention"
-	pathWindow         = "job.catch_up_window"
-	pathCatchUp        = "job.catch_up"
-	pathState          = "job.state"
-	pathPauseReason    = "job.pause_reason"
-	pathSchedule       = "job.schedule"
-	pathSpread         = "job.schedule.spread"
-	pathMaxFires       = "job.schedule.max_fires_per_day"
-	pathOverlap        = "job.overlap"
-	pathPerMinute      = "job.catch_up_per_minute"
-	pathFailures       = "job.pause_after_failures"
+	pathTenant        = "job.tenant"
+	pathQueue         = "job.queue"
+	pathPayload       = "job.payload"
+	pathContentType   = "job.content_type"
+	pathPayloadRef    = "job.payload_ref"
+	pathLabels        = "job.labels"
+	pathHeaders       = "job.headers"
+	pathPriority      = "job.priority"
+	pathStrictOverlap = "job.strict_overlap"
+	pathCatchUp       = "job.catch_up"
+	pathState         = "job.state"
+	pathPauseReason   = "job.pause_reason"
+	pathSchedule      = "job.schedule"
+	pathSpread        = "job.schedule.spread"
+	pathMaxFires      = "job.schedule.max_fires_per_day"
+	pathOverlap       = "job.overlap"
+	pathPerMinute     = "job.catch_up_per_minute"
+	pathFailures      = "job.pause_after_failures"
 )
 
 // immediately is the schedule of a job that has none. It must not be modified.
@@ -67,31 +61,11 @@ func (s *jobService) jobDefinition(v *violations, spec *carillonv1.JobSpec, nowM
 	v.optionalName(pathTenant, spec.Tenant)
 	v.optionalName(pathQueue, spec.Queue)
 	payload := v.data(pathPayload, spec.Payload, spec.PayloadText, spec.PayloadJson)
-	c := &storagev1.CreateJob{
-		Tenant:   cmp.Or(spec.Tenant, defaultName),
-		JobId:    spec.Id,
-		Schedule: v.schedule(s.eval.calendar, cmp.Or(spec.Schedule, immediately), nowMS),
-		Labels:   v.jobLabels(spec.Labels),
-		Template: &storagev1.Template{
-			Queue:            cmp.Or(spec.Queue, defaultName),
-			Priority:         v.priority(spec.Priority),
-			FairnessKey:      spec.FairnessKey,
-			Payload:          payload,
-			ContentType:      spec.ContentType,
-			PayloadRef:       spec.PayloadRef,
-			Headers:          v.headers(spec.Headers),
-			Retry:            v.retry(spec.Retry),
-			LeaseMs:          v.duration(pathLease, spec.Lease, defaultLease, minLease, maxLease),
-			StartDeadlineMs:  v.positive(pathStartDeadline, spec.StartDeadline, maxStartDeadline),
-			AttemptTimeoutMs: v.duration(pathAttemptTimeout, spec.AttemptTimeout, 0, minAttemptTimeout, maxAttemptTimeout),
-			RetentionMs:      v.duration(pathRetention, spec.Retention, 0, minJobRetention, maxRetention),
-		},
-		CatchUp:         v.catchUp(spec.CatchUp, spec.Schedule),
-		CatchUpWindowMs: v.positive(pathWindow, spec.CatchUpWindow, maxWindow),
-	}
-	v.recurring(c, spec)
+	when := v.schedule(s.eval.calendar, cmp.Or(spec.Schedule, immediately), nowMS)
+	c := storeJobFields(v, spec)
+	c.Tenant, c.JobId, c.Schedule = cmp.Or(spec.Tenant, defaultName), spec.Id, when
+	c.Template.Queue, c.Template.Payload = cmp.Or(spec.Queue, defaultName), payload
 	v.warnOfMonitoredOneShot(c)
-	v.text(pathFairness, spec.FairnessKey, maxFairnessBytes)
 	s.payload(v, payload, spec.ContentType, spec.PayloadRef)
 	return c
 }

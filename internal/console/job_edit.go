@@ -92,6 +92,14 @@ func (e *jobEditor) Inputs(names ...string) (inputs []jobform.Input) {
 	return inputs
 }
 
+// Sections returns the folded parts of the form.
+func (*jobEditor) Sections() []jobform.Section {
+	return []jobform.Section{jobform.Retries, jobform.MissedRuns, jobform.Other}
+}
+
+// InputsOf returns the fields of a section.
+func (e *jobEditor) InputsOf(s jobform.Section) []jobform.Input { return e.Inputs(s.Names()...) }
+
 // NeedsAttention reports whether a folded section must be open, because a field has an error or the user has typed into it.
 func (e *jobEditor) NeedsAttention(inputs []jobform.Input) bool {
 	return slices.ContainsFunc(inputs, func(in jobform.Input) bool { return in.Error != "" || in.IsEdited })

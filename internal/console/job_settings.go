@@ -7,8 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"google.golang.org/protobuf/types/known/durationpb"
-
+	"github.com/carillon-scheduler/carillon/internal/jobform"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -62,8 +61,7 @@ func schedulingFacts(job *v1.Job) []fact {
 	if job.CatchUp == v1.CatchUp_CATCH_UP_ALL && job.CatchUpPerMinute > 0 {
 		missed += fmt.Sprintf(", %s per minute", formatCount(job.CatchUpPerMinute))
 	}
-	facts = append(facts, fact{"Missed runs", missed}, fact{"Catch-up window", durationOr(job.CatchUpWindow, "No limit")},
-		fact{"Start deadline", durationOr(job.StartDeadline, "None")})
+	facts = slices.Concat(facts, []fact{{"Missed runs", missed}}, plainFacts(job, jobform.MissedRuns))
 	if isRecurring(job) {
 		overlap, failures := cmp.Or(overlapInWords[job.Overlap], "Run both"), "Never"
 		if job.StrictOverlap {
@@ -81,24 +79,21 @@ func deliveryFacts(job *v1.Job) []fact {
 	retry := job.Retry
 	backoff := fmt.Sprintf("%s, multiplied by %s each time, up to %s", formatDuration(retry.GetFirstDelay().AsDuration()),
 		strconv.FormatFloat(float64(retry.GetFactorThousandths())/1000, 'f', -1, 64), formatDuration(retry.GetMaxDelay().AsDuration()))
-	return []fact{
+	return slices.Concat([]fact{
 		{"Queue", job.Queue},
 		{"Priority", fmt.Sprintf("%d (0 is the lowest, 9 the highest)", job.GetPriority())},
 		{"Fairness key", job.FairnessKey},
 		{"Attempts", "At most " + formatCount(retry.GetMaxAttempts())},
 		{"Delay between attempts", backoff},
-		{"Time limit for all attempts", durationOr(retry.GetMaxElapsed(), "None")},
-		{"Attempt timeout", durationOr(job.AttemptTimeout, "The queue's, if it has one")},
-		{"Lease duration", durationOr(job.Lease, "")},
-		{"Retention", durationOr(job.Retention, "That of the queue, the tenant or the server")},
+	}, plainFacts(job, jobform.Retries), plainFacts(job, jobform.Other), []fact{
 		{"Content type", job.ContentType},
 		{"Payload reference", job.PayloadRef},
-	}
+	})
 }
 
-func durationOr(d *durationpb.Duration, unset string) string {
-	if d.AsDuration() == 0 {
-		return unset
+func plainFacts(job *v1.Job, section jobform.Section) (facts []fact) {
+	for _, f := range section.Facts(job, formatDuration) {
+		facts = append(facts, fact(f))
 	}
-	return formatDuration(d.AsDuration())
+	return facts
 }

@@ -7,7 +7,13 @@
 // The package does no I/O. A Form must not be used concurrently.
 package jobform
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
 
 // The kinds of schedule, which are the values of the field "kind".
 const (
@@ -41,6 +47,43 @@ type Field struct {
 	// path is the field's place in Job, JobSpec and JobPatch, where * stands for every or cron. It is empty for a field that only
 	// says how to read another.
 	path string
+	// section is empty for a field that the page places by its name.
+	section Section
+	// fact, if it has a name, lists the field on the job's page. Its value is shown if the job has none.
+	fact Fact
+}
+
+// Section is the title of a folded part of the form.
+type Section string
+
+// The sections.
+const (
+	Retries    Section = "Retries and timeouts"
+	MissedRuns Section = "Overlapping and missed runs"
+	Other      Section = "Headers, fairness and retention"
+)
+
+// Names returns the names of the section's fields.
+func (s Section) Names() (names []string) {
+	for i := range fields {
+		if fields[i].section == s {
+			names = append(names, fields[i].Name)
+		}
+	}
+	return names
+}
+
+// Fact is a setting as the job's page lists it.
+type Fact struct{ Name, Value string }
+
+// Facts returns those of the section's settings that need no wording of their own.
+func (s Section) Facts(job *carillonv1.Job, formatDuration func(time.Duration) string) (facts []Fact) {
+	for i := range fields {
+		if f := &fields[i]; f.section == s && f.fact.Name != "" {
+			facts = append(facts, Fact{f.fact.Name, cmp.Or(f.describe(show(job.ProtoReflect(), f.path, "UTC", formatDuration)), f.fact.Value)})
+		}
+	}
+	return facts
 }
 
 func (f *Field) appliesTo(kind string) bool {
@@ -126,60 +169,78 @@ var fields = []Field{
 	}},
 	{Name: "content_type", path: "content_type", Label: "Content type", Control: Line, Hint: "For the worker, such as application/json."},
 	{Name: "labels", path: "labels", Label: "Labels", Control: Lines, Hint: "One key=value per line."},
-	{Name: "headers", path: "headers", Label: "Headers", Control: Lines, Hint: "One name=value per line. They are passed to the worker."},
+	{Name: "headers", path: "headers", section: Other, Label: "Headers", Control: Lines, Hint: "One name=value per line. They are passed to the worker."},
 	{
-		Name: "payload_ref", path: "payload_ref", Label: "Payload reference", Control: Line,
+		Name: "payload_ref", path: "payload_ref", section: Other, Label: "Payload reference", Control: Line,
 		Hint: "Instead of a payload: a URL or object name for the worker to fetch.",
 	},
 
-	{Name: "max_attempts", path: "retry.max_attempts", Label: "Maximum attempts", Control: Line, Placeholder: "5", Hint: "Including the first."},
-	{Name: "first_delay", path: "retry.first_delay", Label: "First retry delay", Control: Line, Placeholder: "1s"},
-	{Name: "factor", path: "retry.factor_thousandths", Label: "Backoff factor", Control: Line, Placeholder: "2", Hint: "From 1 to 10."},
-	{Name: "max_delay", path: "retry.max_delay", Label: "Longest retry delay", Control: Line, Placeholder: "1h"},
 	{
-		Name: "jitter", path: "retry.jitter_thousandths", Label: "Retry jitter", Control: Line, Placeholder: "0.1",
+		Name: "max_attempts", path: "retry.max_attempts", section: Retries, Label: "Maximum attempts", Control: Line, Placeholder: "5",
+		Hint: "Including the first.",
+	},
+	{Name: "first_delay", path: "retry.first_delay", section: Retries, Label: "First retry delay", Control: Line, Placeholder: "1s"},
+	{
+		Name: "factor", path: "retry.factor_thousandths", section: Retries, Label: "Backoff factor", Control: Line, Placeholder: "2",
+		Hint: "From 1 to 10.",
+	},
+	{Name: "max_delay", path: "retry.max_delay", section: Retries, Label: "Longest retry delay", Control: Line, Placeholder: "1h"},
+	{
+		Name: "jitter", path: "retry.jitter_thousandths", section: Retries, Label: "Retry jitter", Control: Line, Placeholder: "0.1",
 		Hint: "A fraction of the delay, from 0 to 1.",
 	},
-	{Name: "max_elapsed", path: "retry.max_elapsed", Label: "Time limit for all attempts", Control: Line, Placeholder: "no limit"},
-	{Name: "attempt_timeout", path: "attempt_timeout", Label: "Time limit for one attempt", Control: Line, Placeholder: "as the queue"},
 	{
-		Name: "lease", path: "lease", Label: "Lease duration", Control: Line, Placeholder: "30s",
-		Hint: "How long a worker may go without a heartbeat.",
+		Name: "max_elapsed", path: "retry.max_elapsed", section: Retries, Label: "Time limit for all attempts", Control: Line, Placeholder: "no limit",
+		fact: Fact{"Time limit for all attempts", "None"},
 	},
 	{
-		Name: "max_lost", path: "retry.max_lost", Label: "Maximum lost leases", Control: Line, Placeholder: "3",
+		Name: "attempt_timeout", path: "attempt_timeout", section: Retries, Label: "Time limit for one attempt", Control: Line, Placeholder: "as the queue",
+		fact: Fact{"Attempt timeout", "The queue's, if it has one"},
+	},
+	{
+		Name: "lease", path: "lease", section: Retries, Label: "Lease duration", Control: Line, Placeholder: "30s",
+		Hint: "How long a worker may go without a heartbeat.", fact: Fact{"Lease duration", ""},
+	},
+	{
+		Name: "max_lost", path: "retry.max_lost", section: Retries, Label: "Maximum lost leases", Control: Line, Placeholder: "3",
 		Hint: "After this many in a row, the execution becomes a dead letter.",
 	},
 	{
-		Name: "pause_after_failures", path: "pause_after_failures", Kinds: recurring, Label: "Pause after failed runs", Control: Line,
+		Name: "pause_after_failures", path: "pause_after_failures", section: Retries, Kinds: recurring, Label: "Pause after failed runs", Control: Line,
 		Placeholder: "never", Hint: "The number of consecutive dead letters that pauses the job.",
 	},
 
-	{Name: "overlap", path: "overlap", Kinds: recurring, Label: "If the previous run has not ended", Control: Select, Options: []Option{
+	{Name: "overlap", path: "overlap", section: MissedRuns, Kinds: recurring, Label: "If the previous run has not ended", Control: Select, Options: []Option{
 		{"allow", "Run both"}, {"skip", "Skip the new run"}, {"queue-one", "Queue one run"}, {"queue-all", "Queue every run"},
 		{"cancel-running", "Cancel the previous run"},
 	}},
-	{Name: "strict_overlap", path: "strict_overlap", Kinds: recurring, Label: "Apply this to manual runs too", Control: Checkbox},
+	{Name: "strict_overlap", path: "strict_overlap", section: MissedRuns, Kinds: recurring, Label: "Apply this to manual runs too", Control: Checkbox},
 	{
-		Name: "catch_up", path: "catch_up", Label: "If runs were missed", Control: Select, Hint: "During an outage, for example.",
+		Name: "catch_up", path: "catch_up", section: MissedRuns, Label: "If runs were missed", Control: Select, Hint: "During an outage, for example.",
 		Options: []Option{{"", "Run the latest (default)"}, {"latest", "Run the latest"}, {"all", "Run them all"}, {"none", "Skip them all"}},
 	},
-	{Name: "catch_up_window", path: "catch_up_window", Label: "Skip missed runs older than", Control: Line, Placeholder: "no limit"},
 	{
-		Name: "catch_up_per_minute", path: "catch_up_per_minute", Kinds: recurring, Label: "Missed runs per minute", Control: Line,
+		Name: "catch_up_window", path: "catch_up_window", section: MissedRuns, Label: "Skip missed runs older than", Control: Line, Placeholder: "no limit",
+		fact: Fact{"Catch-up window", "No limit"},
+	},
+	{
+		Name: "catch_up_per_minute", path: "catch_up_per_minute", section: MissedRuns, Kinds: recurring, Label: "Missed runs per minute", Control: Line,
 		Placeholder: "60", Hint: "Only if all missed runs are run.",
 	},
 	{
-		Name: "start_deadline", path: "start_deadline", Label: "Start deadline", Control: Line, Placeholder: "none",
-		Hint: "A run expires if it has not started this long after its time.",
+		Name: "start_deadline", path: "start_deadline", section: MissedRuns, Label: "Start deadline", Control: Line, Placeholder: "none",
+		Hint: "A run expires if it has not started this long after its time.", fact: Fact{"Start deadline", "None"},
 	},
 
 	{Name: "priority", path: "priority", Label: "Priority", Control: Line, Placeholder: "5", Hint: "0 (lowest) to 9 (highest)."},
 	{
-		Name: "fairness_key", path: "fairness_key", Label: "Fairness key", Control: Line,
+		Name: "fairness_key", path: "fairness_key", section: Other, Label: "Fairness key", Control: Line,
 		Hint: "Each key, such as a customer ID, gets an equal share of the workers.",
 	},
-	{Name: "retention", path: "retention", Label: "Keep finished runs for", Control: Line, Placeholder: "as the queue"},
+	{
+		Name: "retention", path: "retention", section: Other, Label: "Keep finished runs for", Control: Line, Placeholder: "as the queue",
+		fact: Fact{"Retention", "That of the queue, the tenant or the server"},
+	},
 }
 
 // fieldNamed returns the field with a name. It panics for an unknown name, which is a programming error.

@@ -45,7 +45,7 @@ func Open(job *carillonv1.Job, zone string) *Form {
 	}
 	for i := range fields {
 		if field := &fields[i]; field.path != "" && field.appliesTo(kind) {
-			f.values[field.Name] = field.normalize(show(job.ProtoReflect(), field.pathFor(kind), zone))
+			f.values[field.Name] = field.normalize(show(job.ProtoReflect(), field.pathFor(kind), zone, showDuration))
 		}
 	}
 	f.values["kind"], f.values["zone"] = kind, zone

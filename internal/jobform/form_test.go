@@ -67,6 +67,20 @@ func TestEverySettingSurvivesTheForm(t *testing.T) {
 	}
 }
 
+func TestEveryFieldOfAJobIsInTheForm(t *testing.T) {
+	covered := []string{"tenant", "payload_text", "payload_json", "unique_key", "debounce_key", "tag_id"} // left out on purpose
+	for _, f := range fields {
+		name, _, _ := strings.Cut(f.path, ".")
+		covered = append(covered, name)
+	}
+	all := (&carillonv1.JobSpec{}).ProtoReflect().Descriptor().Fields()
+	for i := range all.Len() {
+		if name := string(all.Get(i).Name()); !slices.Contains(covered, name) {
+			t.Errorf("the form has no field for %s", name)
+		}
+	}
+}
+
 func TestAnUpdateNamesOnlyWhatChanged(t *testing.T) {
 	for _, test := range []struct {
 		job   string

@@ -25,8 +25,8 @@ const checked = "yes"
 // checked here, because the API's errors would name numbers that the user did not type.
 var thousandthsRanges = map[protoreflect.Name][2]float64{"factor_thousandths": {1, 10}, "jitter_thousandths": {0, 1}}
 
-// show returns the text for the value at a path of a job, or "" if it is unset. parse reverses it exactly.
-func show(message protoreflect.Message, path, zone string) string {
+// show returns the text for the value at a path of a job, or "" if it is unset. With showDuration, parse reverses it exactly.
+func show(message protoreflect.Message, path, zone string, formatDuration func(time.Duration) string) string {
 	name, rest, isNested := strings.Cut(path, ".")
 	field := descriptorOf(message, name)
 	if !message.Has(field) {
@@ -36,7 +36,7 @@ func show(message protoreflect.Message, path, zone string) string {
 	_, isThousandths := thousandthsRanges[field.Name()]
 	switch {
 	case isNested:
-		return show(value.Message(), rest, zone)
+		return show(value.Message(), rest, zone, formatDuration)
 	case field.IsMap():
 		return showPairs(value.Map())
 	case field.IsList():
@@ -59,7 +59,7 @@ func show(message protoreflect.Message, path, zone string) string {
 		if t, ok := value.Message().Interface().(*timestamppb.Timestamp); ok {
 			return showTime(t.AsTime(), zone)
 		}
-		return showDuration(value.Message().Interface().(*durationpb.Duration).AsDuration())
+		return formatDuration(value.Message().Interface().(*durationpb.Duration).AsDuration())
 	}
 	return value.String()
 }

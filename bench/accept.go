@@ -69,19 +69,11 @@ func (s *session) acceptOnePhase(ctx context.Context, variant string,
 func (s *session) acceptPhase(ctx context.Context, create func(*creates) error) (Result, error) {
 	r := s.result(s.n)
 	c := &creates{plan: s.plan(s.n, at(time.Now().Add(farAhead))), print: &s.print}
-	from, err := s.usage(ctx)
+	p, err := s.measure(ctx, func() error { return create(c) })
 	if err != nil {
 		return r, err
 	}
-	if err := create(c); err != nil {
-		return r, err
-	}
-	elapsed := time.Since(from.at)
-	to, err := s.usage(ctx)
-	if err != nil {
-		return r, err
-	}
-	r.JobsPerSecond = perSecond(s.n, elapsed)
-	r.cost(phase{from, to}, s.n)
+	r.JobsPerSecond = perSecond(s.n, p.elapsed())
+	r.cost(p, s.n)
 	return r, s.audit(ctx, &r)
 }

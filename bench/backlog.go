@@ -84,23 +84,17 @@ func growth(a, b *float64) *float64 {
 // pile creates the already due jobs first to end-1 of l, and waits until the given number are ready and the server is idle.
 func (s *session) pile(ctx context.Context, r *Result, l *ledger, first, end, ready int) error {
 	s.log.Info("creating jobs", "n", end-first)
-	from, err := s.usage(ctx)
+	p, err := s.measure(ctx, func() error {
+		if err := createBatches(ctx, s.producers, &creates{plan: l.plan, first: first, end: end, ledger: l, print: &s.print}); err != nil {
+			return err
+		}
+		return s.allReady(ctx, ready, later(time.UnixMilli(l.plan.due(end-1)), time.Now()))
+	})
 	if err != nil {
 		return err
 	}
-	if err := createBatches(ctx, s.producers, &creates{plan: l.plan, first: first, end: end, ledger: l, print: &s.print}); err != nil {
-		return err
-	}
-	due := time.UnixMilli(l.plan.due(end - 1))
-	if err := s.allReady(ctx, ready, later(due, time.Now())); err != nil {
-		return err
-	}
-	to, err := s.usage(ctx)
-	if err != nil {
-		return err
-	}
-	r.cost(phase{from, to}, end-first)
-	r.CreateJobsPerSecond = perSecond(end-first, to.at.Sub(from.at))
+	r.cost(p, end-first)
+	r.CreateJobsPerSecond = perSecond(end-first, p.elapsed())
 	if s.fleet != nil {
 		_, _, err = s.settled(ctx)
 	}

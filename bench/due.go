@@ -71,23 +71,16 @@ func (s *session) foresee(n int, speed float64) time.Time {
 // createDue creates the jobs of l, the first of which is due at start.
 func (s *session) createDue(ctx context.Context, r *Result, l *ledger, start time.Time) error {
 	s.log.Info("creating jobs", "n", l.plan.n, "due", start.UTC().Format(time.RFC3339))
-	from, err := s.usage(ctx)
-	if err != nil {
-		return err
-	}
-	if err := createBatches(ctx, s.producers, &creates{plan: l.plan, ledger: l, print: &s.print}); err != nil {
-		return err
-	}
-	elapsed := time.Since(from.at)
-	to, err := s.usage(ctx)
+	all := &creates{plan: l.plan, ledger: l, print: &s.print}
+	p, err := s.measure(ctx, func() error { return createBatches(ctx, s.producers, all) })
 	if err != nil {
 		return err
 	}
 	if late := time.Since(start.Add(-workersAhead)); late > 0 {
-		return fmt.Errorf("create %d jobs: took %v, %v longer than planned, so they are already due", l.plan.n, elapsed, late)
+		return fmt.Errorf("create %d jobs: took %v, %v longer than planned, so they are already due", l.plan.n, p.elapsed(), late)
 	}
-	c := phase{from, to}.cost(l.plan.n)
-	r.CreateJobsPerSecond = perSecond(l.plan.n, elapsed)
+	c := p.cost(l.plan.n)
+	r.CreateJobsPerSecond = perSecond(l.plan.n, p.elapsed())
 	r.CreateCPUMicrosPerJob, r.CreateKeysPerJob = c.cpu, c.keys
 	return nil
 }

@@ -17,22 +17,15 @@ func runIdle(ctx context.Context, s *session) ([]Result, error) {
 	if err := wait(ctx, s.waits.idle); err != nil {
 		return nil, err
 	}
-	from, err := s.usage(ctx)
+	p, err := s.measure(ctx, func() error { return wait(ctx, s.span) })
 	if err != nil {
 		return nil, err
 	}
-	if err := wait(ctx, s.span); err != nil {
-		return nil, err
-	}
-	to, err := s.usage(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if from.serverCPU == nil || to.serverCPU == nil {
+	if p.from.serverCPU == nil || p.to.serverCPU == nil {
 		return nil, fmt.Errorf("measure idle CPU: the server's CPU time can neither be read from /proc nor from its metrics")
 	}
 	r := s.result(s.n)
-	r.CPUPercent = ratio(100*float64(*to.serverCPU-*from.serverCPU), float64(to.at.Sub(from.at))*float64(max(1, len(s.endpoints.admin.bases))))
-	r.ServerRSSMB = megabytes(to.rssBytes)
+	r.CPUPercent = ratio(100*float64(*p.to.serverCPU-*p.from.serverCPU), float64(p.elapsed())*float64(max(1, len(s.endpoints.admin.bases))))
+	r.ServerRSSMB = megabytes(p.to.rssBytes)
 	return []Result{r}, nil
 }

@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"math"
 	"slices"
 )
@@ -29,12 +30,7 @@ func quantiles(samplesUS []int32) *Quantiles {
 // job not yet received. Perfect order gives all zeros.
 func overtaking(receipts []receipt) *Quantiles {
 	slices.SortFunc(receipts, func(a, b receipt) int {
-		switch {
-		case a.atUS() != b.atUS():
-			return int(min(1, max(-1, a.atUS()-b.atUS())))
-		default: // the order within one response is not checked
-			return int(min(1, max(-1, a.dueMS-b.dueMS)))
-		}
+		return cmp.Or(cmp.Compare(a.atUS(), b.atUS()), cmp.Compare(a.dueMS, b.dueMS)) // the order within one response is not checked
 	})
 	by := make([]int32, len(receipts))
 	oldest := int64(math.MaxInt64)

@@ -78,20 +78,13 @@ func (g *growingStore) grow(ctx context.Context, r *Result) error {
 	for g.pending < r.N {
 		n := (r.N-g.pending-1)%scaleChunk + 1 // a partial chunk comes first, so that the measured one is whole
 		s.log.Info("creating jobs", "stored", g.pending, "of", r.N, "last_chunk", g.pending+n == r.N)
-		from, err := s.usage(ctx)
-		if err != nil {
-			return err
-		}
 		chunk := &creates{plan: s.plan(n, uniform(g.nextDue, scaleChunkSpan, n)), print: &s.print}
-		if err := createBatches(ctx, s.producers, chunk); err != nil {
-			return err
-		}
-		to, err := s.usage(ctx)
+		p, err := s.measure(ctx, func() error { return createBatches(ctx, s.producers, chunk) })
 		if err != nil {
 			return err
 		}
-		r.cost(phase{from, to}, n)
-		r.JobsPerSecond = perSecond(n, to.at.Sub(from.at))
+		r.cost(p, n)
+		r.JobsPerSecond = perSecond(n, p.elapsed())
 		g.pending, g.nextDue = g.pending+n, g.nextDue.Add(scaleChunkSpan)
 	}
 	return nil

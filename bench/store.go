@@ -42,26 +42,18 @@ func (s *session) fill(ctx context.Context, r *Result) error {
 	if err != nil {
 		return err
 	}
-	from, err := s.usage(ctx)
-	if err != nil {
-		return err
-	}
 	due := uniform(time.Now().Add(storeAhead), storeSpan, s.n)
-	if err := s.createTimingTenths(ctx, r, s.plan(s.n, due)); err != nil {
-		return err
-	}
-	elapsed := time.Since(from.at)
-	created, err := s.usage(ctx)
+	p, err := s.measure(ctx, func() error { return s.createTimingTenths(ctx, r, s.plan(s.n, due)) })
 	if err != nil {
 		return err
 	}
-	s.log.Info("created jobs", "n", s.n, "took", elapsed.String())
+	s.log.Info("created jobs", "n", s.n, "took", p.elapsed().String())
 	full, memory, err := s.settled(ctx)
 	if err != nil {
 		return err
 	}
-	r.cost(phase{from, created}, s.n)
-	r.JobsPerSecond = perSecond(s.n, elapsed)
+	r.cost(p, s.n)
+	r.JobsPerSecond = perSecond(s.n, p.elapsed())
 	r.DiskBytesPerJob = ratio(float64(full-empty), float64(s.n))
 	r.ServerRSSMB = megabytes(memory)
 	return nil

@@ -23,6 +23,20 @@ type usage struct {
 	metrics samples
 }
 
+// measure runs work between two samples of usage.
+func (s *session) measure(ctx context.Context, work func() error) (p phase, err error) {
+	if p.from, err = s.usage(ctx); err != nil {
+		return p, err
+	}
+	if err := work(); err != nil {
+		return p, err
+	}
+	p.to, err = s.usage(ctx)
+	return p, err
+}
+
+func (p phase) elapsed() time.Duration { return p.to.at.Sub(p.from.at) }
+
 // clockTick is the unit of CPU times in /proc: USER_HZ is 100 on every platform that Go runs on.
 const clockTick = 10 * time.Millisecond
 

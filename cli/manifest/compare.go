@@ -2,13 +2,12 @@ package manifest
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"slices"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
-	"google.golang.org/protobuf/types/known/durationpb"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -67,17 +66,10 @@ func shown(m protoreflect.Message, field protoreflect.FieldDescriptor) string {
 }
 
 func showValue(field protoreflect.FieldDescriptor, v protoreflect.Value) string {
-	if field.Kind() == protoreflect.MessageKind {
-		switch v.Message().Interface().(type) {
-		case *durationpb.Duration, *timestamppb.Timestamp:
-		default:
-			return "{}"
-		}
+	if field.Kind() == protoreflect.MessageKind && !isScalar(field.Message()) {
+		return "{}"
 	}
-	if n := encodeValue(field, v); n.text != "" {
-		return n.text
-	}
-	return `""`
+	return orQuotes(encodeValue(field, v).text)
 }
 
 // showBytes formats a payload as text if it is short, and otherwise as its length and hash.
@@ -113,12 +105,7 @@ func compareMap(a, b protoreflect.Map, path string) (changes []Change) {
 }
 
 // orQuotes writes an empty string as a pair of quotes, to distinguish it from an absent value.
-func orQuotes(s string) string {
-	if s == "" {
-		return `""`
-	}
-	return s
-}
+func orQuotes(s string) string { return cmp.Or(s, `""`) }
 
 // compareList reports the elements that were removed from and added to a list. If only the order differs, it reports that.
 func compareList(field protoreflect.FieldDescriptor, a, b protoreflect.List, path string) (changes []Change) {

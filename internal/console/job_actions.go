@@ -37,20 +37,24 @@ func jobResumeRule(r *request) (v1.CatchUp, error) {
 	return rule, nil
 }
 
-func pauseJob(r *request) error {
+// readPause returns the resume rule and the end, if any, from the form that pauses a job, queue or tenant.
+func readPause(r *request) (v1.CatchUp, *timestamppb.Timestamp, error) {
 	rule, err := jobResumeRule(r)
+	if err != nil || r.value("until") == "" {
+		return rule, nil, err
+	}
+	until, err := parseWallTime("the end of the pause", r.value("until"), r.zone)
+	return rule, timestamppb.New(until.first), err
+}
+
+func pauseJob(r *request) error {
+	rule, until, err := readPause(r)
 	if err != nil {
 		return err
 	}
 	req := &v1.PauseJobRequest{
-		Tenant: r.tenant, Id: r.value("id"), Reason: r.value("reason"), PausedBy: r.actorName(), ResumeRule: rule, IdempotencyKey: r.requestID(),
-	}
-	if text := r.value("until"); text != "" {
-		until, err := parseWallTime("the end of the pause", text, r.zone)
-		if err != nil {
-			return err
-		}
-		req.Until = timestamppb.New(until.first)
+		Tenant: r.tenant, Id: r.value("id"), IdempotencyKey: r.requestID(),
+		Reason: r.value("reason"), PausedBy: r.actorName(), ResumeRule: rule, Until: until,
 	}
 	if _, err := callRedacted(r, r.api.Jobs.PauseJob, req); err != nil {
 		return err

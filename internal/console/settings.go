@@ -13,7 +13,6 @@ import (
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/internal/userinput"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -84,21 +83,14 @@ func (s settingsStore) save(r *request, values proto.Message, fields ...string) 
 func (s settingsStore) address(r *request) string { return r.link(s.noun, "name", r.value("name")) }
 
 func (s settingsStore) pause(r *request) error {
-	rule, err := jobResumeRule(r)
+	rule, until, err := readPause(r)
 	if err != nil {
 		return err
 	}
-	values := &v1.Queue{Paused: true, PauseReason: r.value("reason"), PausedBy: r.actorName(), ResumeRule: rule}
-	if text := r.value("until"); text != "" {
-		until, err := parseWallTime("the end of the pause", text, r.zone)
-		if err != nil {
-			return err
-		}
-		if !until.first.After(r.now) {
-			return badInput("the end of the pause, %s, is in the past", r.formatTime(until.first))
-		}
-		values.PauseUntil = timestamppb.New(until.first)
+	if until != nil && !until.AsTime().After(r.now) {
+		return badInput("the end of the pause, %s, is in the past", r.formatTime(until.AsTime()))
 	}
+	values := &v1.Queue{Paused: true, PauseReason: r.value("reason"), PausedBy: r.actorName(), PauseUntil: until, ResumeRule: rule}
 	if err := s.save(r, values, "paused", "pause_reason", "paused_by", "pause_until", "resume_rule"); err != nil {
 		return err
 	}

@@ -4,12 +4,13 @@ import (
 	"context"
 
 	"github.com/carillon-scheduler/carillon/internal/roster"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
 // activityService implements ListWorkers and ListUpcomingRuns of ActivityService.
 type activityService struct {
-	shards shardReader
+	shards shard.Source
 	clock  timeSource
 	roster *roster.Table
 	// peers returns the workers of all nodes. It is nil if the handler does not belong to a node.

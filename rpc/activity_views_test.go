@@ -18,9 +18,13 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/internal/roster"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
+
+// These limits are those of package query.
+const maxRowsPerPage, minTimersPerShard = 20_000, 2_000
 
 // upcomingRuns reads all pages of upcoming runs.
 func (s *scene) upcomingRuns(req *carillonv1.ListUpcomingRunsRequest) (runs []*carillonv1.UpcomingRun, pages int) {
@@ -45,7 +49,7 @@ func jobsOfRuns(runs []*carillonv1.UpcomingRun) (ids []string) {
 }
 
 func TestUpcomingRunsAreInTimeOrderAcrossShardsAndPages(t *testing.T) {
-	s := newScene(t, maxShardWindow+3)
+	s := newScene(t, shard.Concurrency+3)
 	var all, inMail []string
 	for i := range 60 {
 		id, queue, delay := fmt.Sprintf("%d-%d", 99-i/3, i%3), []string{"mail", "other"}[i%2], time.Duration(1+i/3)*time.Minute

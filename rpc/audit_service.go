@@ -12,6 +12,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -23,6 +24,9 @@ const (
 	// unboundedMS is beyond every valid timestamp.
 	unboundedMS = 1 << 60
 )
+
+// auditList has no filters, because a position in the log is valid with any.
+var auditList = shard.ListOf("audit")
 
 // auditService implements AuditService.
 type auditService struct{ reader backend.AuditReader }
@@ -47,7 +51,7 @@ func (s *auditService) listAuditRecords(
 	if err != nil {
 		return nil, err
 	}
-	res := &carillonv1.ListAuditRecordsResponse{NextPageToken: base64.RawURLEncoding.EncodeToString(next)}
+	res := &carillonv1.ListAuditRecordsResponse{NextPageToken: auditList.Next(0, next)}
 	for _, rec := range records {
 		res.Records = append(res.Records, &carillonv1.AuditRecord{
 			Id: hex.EncodeToString(rec.Id), Time: timeOf(rec.AtMs), Actor: rec.Actor, Address: rec.Address,
@@ -74,8 +78,11 @@ func auditQuery(req *carillonv1.ListAuditRecordsRequest) (backend.AuditQuery, er
 		v.add("category", "is %d, which is not a category", q.Category)
 	}
 	if req.PageToken != "" {
-		var err error
-		if q.Cursor, err = base64.RawURLEncoding.DecodeString(req.PageToken); err != nil || !fsm.IsAuditKey(q.Cursor) {
+		at, err := auditList.Parse(req.PageToken)
+		if err != nil { // release b177a15 issues the bare key
+			at.Key, err = base64.RawURLEncoding.DecodeString(req.PageToken)
+		}
+		if q.Cursor = at.Key; err != nil || !fsm.IsAuditKey(q.Cursor) {
 			v.add("page_token", "is not the next_page_token of a list of audit records")
 		}
 	}

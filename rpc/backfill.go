@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -37,7 +38,7 @@ func (s *jobService) backfillJob(
 	var task *storagev1.Task
 	err := retryIfMoved(func() (err error) {
 		cmd := callOf(ctx).command()
-		if cmd.StartBackfill, err = s.checkBackfillSize(ctx, shard, start); err != nil {
+		if cmd.StartBackfill, err = s.checkBackfillSize(ctx, ref, start); err != nil {
 			return err
 		}
 		result, err := s.shards.propose(ctx, shard, cmd)
@@ -46,7 +47,7 @@ func (s *jobService) backfillJob(
 	})
 	done(mayHaveCreated(fsm.Item{}, err))
 	if err == nil && !task.Finished && !start.InTurn {
-		task, err = s.awaitBackfill(ctx, shard, task)
+		task, err = s.awaitBackfill(ctx, ref, task)
 	}
 	if err != nil {
 		return nil, err
@@ -90,15 +91,13 @@ func (v *violations) backfill(req *carillonv1.BackfillJobRequest, nowMS int64) *
 
 // checkBackfillSize checks that the range holds no more than start.Max occurrences of a cron job, which the state machine
 // cannot count itself. It returns a copy of start that is tied to the job version that was checked.
-func (s *jobService) checkBackfillSize(ctx context.Context, shard uint32, start *storagev1.StartBackfill) (*storagev1.StartBackfill, error) {
+func (s *jobService) checkBackfillSize(ctx context.Context, ref jobRef, start *storagev1.StartBackfill) (*storagev1.StartBackfill, error) {
 	start = start.CloneVT()
-	var cron *storagev1.Cron
-	err := s.shards.View(ctx, shard, false, func(r fsm.Reader) error {
-		if view, ok := fsm.GetJob(r, start.Tenant, start.JobId); ok {
-			cron, start.ExpectedVersion = view.Job.Schedule.GetCron(), view.Job.Version
-		}
-		return nil
-	})
+	view, err := query.FindJob(ctx, s.shards, ref.key(), false)
+	cron := view.Job.GetSchedule().GetCron()
+	if view.Job != nil {
+		start.ExpectedVersion = view.Job.Version
+	}
 	if err != nil || cron == nil {
 		return start, err
 	}
@@ -120,7 +119,7 @@ func (s *jobService) checkBackfillSize(ctx context.Context, shard uint32, start 
 }
 
 // awaitBackfill waits up to taskWait for a backfill to finish and returns its latest progress.
-func (s *jobService) awaitBackfill(ctx context.Context, shard uint32, task *storagev1.Task) (*storagev1.Task, error) {
+func (s *jobService) awaitBackfill(ctx context.Context, ref jobRef, task *storagev1.Task) (*storagev1.Task, error) {
 	end := time.NewTimer(taskWait)
 	defer end.Stop()
 	tick := time.NewTicker(backfillPoll)
@@ -133,15 +132,11 @@ func (s *jobService) awaitBackfill(ctx context.Context, shard uint32, task *stor
 			return task, nil
 		case <-tick.C:
 		}
-		err := s.shards.View(ctx, shard, false, func(r fsm.Reader) error {
-			if now := fsm.ReadTask(r, task.Id); now != nil {
-				task = now
-			}
-			return nil
-		})
+		latest, err := query.FindBackfill(ctx, s.shards, ref.key(), task.Id)
 		if err != nil {
 			return nil, err
 		}
+		task = cmp.Or(latest, task)
 	}
 	return task, nil
 }

@@ -1,16 +1,15 @@
 package rpc
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"log/slog"
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/query"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -53,56 +52,27 @@ func (s *backlogService) retryExecution(ctx context.Context, req *carillonv1.Ret
 	if err := v.err(); err != nil {
 		return nil, err
 	}
-	var found retryLookup
+	var found query.Retry
 	err := retryIfMoved(func() (err error) {
-		if found, err = s.lookUpRetry(ctx, id, req); err != nil || found.hint == nil {
+		if found, err = query.GetRetry(ctx, s.shards, id, req.IdempotencyKey); err != nil || found.Key == nil {
 			return err
 		}
 		cmd := callOf(ctx).command()
-		cmd.RetryExecution = &storagev1.RetryExecution{ExecutionId: req.Id, IdempotencyKey: req.IdempotencyKey, Hint: found.hint}
+		cmd.RetryExecution = &storagev1.RetryExecution{ExecutionId: req.Id, IdempotencyKey: req.IdempotencyKey, Hint: found.Key}
 		if _, err = s.shards.propose(ctx, s.shards.shardOfExecution(id), cmd); err != nil {
 			return err
 		}
-		found, err = s.lookUpRetry(ctx, id, req)
+		found, err = query.GetRetry(ctx, s.shards, id, req.IdempotencyKey)
 		return shard.PartlyDone(err)
 	})
 	if err != nil {
 		return nil, err
 	}
-	if found.paused {
+	if found.Paused {
 		warnOfState(ctx, "execution_paused", "the execution is ready, but will not start while its job, queue or tenant is paused or a "+
 			"pause rule matches it; 'carillon jobs get' shows the pause to end")
 	}
-	return &carillonv1.RetryExecutionResponse{Execution: found.execution}, nil
-}
-
-// retryLookup is an execution as RetryExecution reads it.
-type retryLookup struct {
-	execution *carillonv1.Execution
-	// hint is the key of the execution's row, or nil if execution is the recorded result of the idempotency key.
-	hint []byte
-	// paused means that the execution is ready but cannot start.
-	paused bool
-}
-
-// lookUpRetry reads the result recorded for the request's idempotency key or, if there is none, the execution.
-func (s *backlogService) lookUpRetry(ctx context.Context, id fsm.Identity, req *carillonv1.RetryExecutionRequest) (found retryLookup, err error) {
-	err = s.shards.View(ctx, s.shards.shardOfExecution(id), false, func(r fsm.Reader) error {
-		var key []byte
-		e := fsm.RetryResult(r, id, req.IdempotencyKey)
-		if e == nil {
-			e, key, _ = fsm.Find(r, req.Id)
-		}
-		if e == nil {
-			return notFound("no execution %q", req.Id)
-		}
-		found = retryLookup{
-			execution: executionOf(e, req.Id, true), hint: bytes.Clone(key),
-			paused: e.State == storagev1.ExecutionState_EXECUTION_STATE_READY && fsm.PausedExecution(r, e),
-		}
-		return nil
-	})
-	return found, err
+	return &carillonv1.RetryExecutionResponse{Execution: executionOf(found.Row, req.Id, true)}, nil
 }
 
 func (s *backlogService) cancelExecutions(

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/query"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -186,31 +187,23 @@ func (s *workerService) proposeOnce(ctx context.Context, pending []*completion) 
 // addHints looks up the executions and returns the completions that can be proposed again. An execution that is not found
 // never existed or was removed by retention.
 func (s *workerService) addHints(ctx context.Context, moved []*completion) (again []*completion) {
-	parts := chunks(len(moved), func(i int) (chunkKey, int, bool) { return chunkKey{shard: moved[i].shard}, 0, true })
-	for _, part := range parts {
-		ids := make([]string, len(part.items))
-		for k, i := range part.items {
-			ids[k] = moved[i].cmd.ExecutionId
+	ids, hints := make([]fsm.Identity, len(moved)), make([][]byte, len(moved))
+	for i, c := range moved {
+		ids[i] = c.id
+	}
+	failed, _ := query.FindExecutions(ctx, s.shards, ids, func(i int, e *storagev1.Execution, key []byte) {
+		if e != nil {
+			hints[i] = append([]byte{}, key...)
 		}
-		err := s.shards.View(ctx, part.shard, false, func(r fsm.Reader) error {
-			fsm.FindAll(r, ids, func(k int, e *storagev1.Execution, key []byte) {
-				c := moved[part.items[k]]
-				if e == nil {
-					c.err = notFound("no execution %q", c.cmd.ExecutionId)
-					return
-				}
-				// The log owns the first command and may still be using it.
-				c.cmd = c.cmd.CloneVT()
-				c.cmd.Hint = append([]byte(nil), key...)
-				c.err = nil
-				again = append(again, c)
-			})
-			return nil
-		})
-		if err != nil {
-			for _, i := range part.items {
-				moved[i].err = err
-			}
+	})
+	for i, c := range moved {
+		switch c.err = failed[i]; {
+		case c.err != nil:
+		case hints[i] == nil:
+			c.err = notFound("no execution %q", c.cmd.ExecutionId)
+		default:
+			c.cmd = c.cmd.CloneVT() // the log owns the first command and may still be using it
+			c.cmd.Hint, again = hints[i], append(again, c)
 		}
 	}
 	return again

@@ -186,8 +186,8 @@ func verdictOf(r *storagev1.RangeVerdict) *carillonv1.RangeVerdict {
 }
 
 // historyOf converts a page of a job's history to its API form.
-func historyOf(h *fsm.History, list uint64, shard uint32) *carillonv1.GetJobHistoryResponse {
-	out := &carillonv1.GetJobHistoryResponse{}
+func historyOf(h *fsm.History, next string) *carillonv1.GetJobHistoryResponse {
+	out := &carillonv1.GetJobHistoryResponse{NextPageToken: next}
 	for _, e := range h.Executions {
 		out.Executions = append(out.Executions, executionOf(e, fsm.ExecutionID(e), false))
 	}
@@ -196,9 +196,6 @@ func historyOf(h *fsm.History, list uint64, shard uint32) *carillonv1.GetJobHist
 	}
 	for _, late := range h.Late {
 		out.LateAttempts = append(out.LateAttempts, lateOf(late))
-	}
-	if h.Next != nil {
-		out.NextPageToken = pageToken{list: list, shard: shard, cursor: h.Next}.String()
 	}
 	return out
 }

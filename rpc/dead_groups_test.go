@@ -145,16 +145,6 @@ func TestAScanOfDeadLettersStopsAtItsLimits(t *testing.T) {
 	}
 }
 
-func TestDeadLettersBeyondTheTrackedGroupsAreStillCounted(t *testing.T) {
-	tally := newDeadTally()
-	for i := range maxTrackedGroups + 1 {
-		tally.add(&storagev1.Execution{Error: strings.Repeat("x", i), FinishedMs: 1, Template: &storagev1.Template{Queue: "q"}}, false)
-	}
-	if len(tally.groups) != maxTrackedGroups || len(tally.largest()) != maxListedGroups || tally.count != maxTrackedGroups+1 {
-		t.Errorf("%d groups are tracked and %d listed, with %d dead letters", len(tally.groups), len(tally.largest()), tally.count)
-	}
-}
-
 func TestGroupsRevealNoErrorsOrQueuesOutsideTheGrants(t *testing.T) {
 	g := newGuardedScene(t)
 	g.plantDead("acme", "mail", "a")

@@ -153,6 +153,7 @@ func callError(err error) (apiErr *connect.Error, known bool) {
 		overloaded  *shard.Overloaded
 		limited     *access.Limited
 		refused     *shard.Refused
+		corrupt     *shard.CorruptError
 	)
 	switch {
 	case errors.As(err, &unavailable):
@@ -177,6 +178,8 @@ func callError(err error) (apiErr *connect.Error, known bool) {
 		if errors.As(refusalError(refused.Refusal), &apiErr) {
 			return apiErr, true
 		}
+	case errors.As(err, &corrupt):
+		return connect.NewError(connect.CodeInternal, corrupt), true
 	case errors.Is(err, context.Canceled):
 		return connect.NewError(connect.CodeCanceled, errors.New("the caller cancelled the request or disconnected")), true
 	case errors.Is(err, context.DeadlineExceeded):

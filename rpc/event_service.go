@@ -1,7 +1,6 @@
 package rpc
 
 import (
-	"github.com/carillon-scheduler/carillon/internal/eventlog"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
@@ -10,7 +9,7 @@ const consumerKind = "event-consumer"
 
 // eventMethods lists the methods of EventService.
 func (s *server) eventMethods(b Backend, opts Options) []*method {
-	log, store := eventlog.NewReader(b, opts.ClusterID), opts.Consumers
+	log, store := s.services.events, opts.Consumers
 	if store != nil && opts.Access != nil {
 		store = tokenGrantStore{store, opts.Access}
 	}

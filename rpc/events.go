@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
-	"time"
 
 	"connectrpc.com/connect"
 
@@ -133,21 +131,12 @@ func (v *violations) eventCursor(text string) eventlog.Cursor {
 
 // eventLogError converts an error of package eventlog to an API error.
 func eventLogError(err error) error {
-	var unreadable *eventlog.ShardError
 	switch {
 	case errors.Is(err, eventlog.ErrTrimmed), errors.Is(err, eventlog.ErrOtherHistory):
 		return connect.NewError(connect.CodeOutOfRange, fmt.Errorf(
 			"%w; start again from the oldest event or from a time (for a named consumer, use `carillon events consumers reset`)", err))
 	case errors.As(err, new(*eventlog.TooEarlyError)):
 		return connect.NewError(connect.CodeOutOfRange, fmt.Errorf("%w; start at a later time, or from the oldest event", err))
-	case errors.Is(err, eventlog.ErrTooManyPollers):
-		return &shard.Overloaded{Reason: err.Error(), RetryAfter: time.Second}
-	case errors.Is(err, eventlog.ErrStopped):
-		return errStopping
-	case errors.As(err, new(fsm.CorruptRow)): // its key belongs only in the log
-		return err
-	case errors.As(err, &unreadable):
-		return &shard.Unavailable{Reason: strings.Replace(unreadable.Error(), "unavailable: ", "", 1), RetryAfter: time.Second}
 	}
 	return err
 }

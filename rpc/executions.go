@@ -2,10 +2,10 @@ package rpc
 
 import (
 	"context"
-	"slices"
-	"strconv"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/eventlog"
+	"github.com/carillon-scheduler/carillon/internal/query"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -21,40 +21,24 @@ func (s *executionService) getExecution(ctx context.Context, req *carillonv1.Get
 	if err := v.err(); err != nil {
 		return nil, err
 	}
+	var found query.Execution
+	var err error
 	if req.Wait != nil {
 		releaseMemory(ctx, req)
-		found, err := s.results.waitExecution(ctx, id, req.Stale, wait)
-		if err != nil {
-			return nil, err
-		}
-		return &carillonv1.GetExecutionResponse{Execution: found}, nil
+		found.Row, err = query.WaitExecution(ctx, s.events, id, eventlog.Wait{Timeout: wait, Stop: s.stopping, Stale: req.Stale})
+	} else {
+		found, err = query.GetExecution(ctx, s.shards, id, req.Stale, req.WithPayload)
 	}
-	found, err := s.readExecution(ctx, id, req)
 	if err != nil {
 		return nil, err
 	}
-	return &carillonv1.GetExecutionResponse{Execution: found}, nil
+	return &carillonv1.GetExecutionResponse{Execution: showExecution(found, true)}, nil
 }
 
-// readExecution reads an execution with its result, and with its payload if req asks for that.
-func (s *executionService) readExecution(
-	ctx context.Context, id fsm.Identity, req *carillonv1.GetExecutionRequest,
-) (*carillonv1.Execution, error) {
-	var found *carillonv1.Execution
-	err := s.shards.View(ctx, s.shards.shardOfExecution(id), req.Stale, func(r fsm.Reader) error {
-		found = nil
-		if e, _, ok := fsm.Find(r, req.Id); ok {
-			found = executionOf(e, req.Id, true)
-			if req.WithPayload {
-				found.Payload, _ = fsm.Payload(r, e.Tenant, e.JobId, e.Incarnation, e.Template)
-			}
-		}
-		return nil
-	})
-	if err == nil && found == nil {
-		err = notFound("no execution %q", req.Id)
-	}
-	return found, err
+func showExecution(found query.Execution, withResult bool) *carillonv1.Execution {
+	shown := executionOf(found.Row, fsm.ExecutionID(found.Row), withResult)
+	shown.Payload = found.Payload
+	return shown
 }
 
 func (s *executionService) cancelExecution(
@@ -66,23 +50,14 @@ func (s *executionService) cancelExecution(
 	if err := v.err(); err != nil {
 		return nil, err
 	}
-	shardID := s.shards.shardOfExecution(id)
 	err := retryIfMoved(func() error {
-		var hint []byte
-		err := s.shards.View(ctx, shardID, false, func(r fsm.Reader) error {
-			_, key, ok := fsm.Find(r, req.Id)
-			if !ok {
-				return notFound("no execution %q", req.Id)
-			}
-			hint = append([]byte(nil), key...)
-			return nil
-		})
+		found, err := query.GetExecution(ctx, s.shards, id, false, false)
 		if err != nil {
 			return err
 		}
 		cmd := callOf(ctx).command()
-		cmd.CancelExecution = &storagev1.CancelExecution{ExecutionId: req.Id, Hint: hint, Reason: req.Reason}
-		items, err := s.shards.proposeItems(ctx, shardID, cmd, 1)
+		cmd.CancelExecution = &storagev1.CancelExecution{ExecutionId: req.Id, Hint: found.Key, Reason: req.Reason}
+		items, err := s.shards.proposeItems(ctx, s.shards.shardOfExecution(id), cmd, 1)
 		if err == nil && items[0].Refusal != nil {
 			err = &shard.Refused{Refusal: items[0].Refusal}
 		}
@@ -91,11 +66,11 @@ func (s *executionService) cancelExecution(
 	if err != nil {
 		return nil, err
 	}
-	found, err := s.readExecution(ctx, id, &carillonv1.GetExecutionRequest{Id: req.Id})
+	found, err := query.GetExecution(ctx, s.shards, id, false, false)
 	if err != nil {
 		return nil, err
 	}
-	return &carillonv1.CancelExecutionResponse{Execution: found}, nil
+	return &carillonv1.CancelExecutionResponse{Execution: showExecution(found, true)}, nil
 }
 
 func (s *executionService) listExecutions(
@@ -131,31 +106,9 @@ func (s *executionService) listExecutions(
 	if filter.Tenant == "" {
 		filter.Tenant = defaultName
 	}
-	shards := s.shards.Shards()
-	if filter.JobID != "" {
-		shards = []uint32{s.shards.ShardOf(filter.Tenant, filter.JobID)}
-	}
-	// The group extends the list's name, so that page tokens of lists without one stay valid across releases.
-	list := listing[*carillonv1.Execution]{
-		id: listID(append([]string{
-			"executions" + filter.DeadGroup, filter.Tenant, filter.JobID, filter.Queue, strconv.Itoa(int(filter.State)),
-			strconv.Itoa(int(filter.Kind)), strconv.Itoa(int(filter.Reason)), strconv.FormatInt(before, 10), filter.ErrorContains,
-		}, req.Label...)...),
-		shards: slices.Clone(shards), stale: req.Stale, limit: limit,
-		read: func(r fsm.Reader, cursor []byte, limit int) shardPage[*carillonv1.Execution] {
-			found, next := fsm.ListExecutionsByLabel(r, filter, labels, cursor, limit, maxRowsPerPage)
-			page := shardPage[*carillonv1.Execution]{next: next}
-			for _, e := range found {
-				shown := executionOf(e, fsm.ExecutionID(e), false)
-				if req.Payloads {
-					shown.Payload, _ = fsm.Payload(r, e.Tenant, e.JobId, e.Incarnation, e.Template)
-				}
-				page.items = append(page.items, shown)
-			}
-			return page
-		},
-	}
-	executions, next, err := list.page(ctx, s.shards, req.PageToken)
+	paging := query.Paging{Token: req.PageToken, Limit: limit, Stale: req.Stale}
+	executions, next, err := query.ListExecutions(ctx, s.shards, filter, labels, req.Payloads, paging,
+		func(found query.Execution) *carillonv1.Execution { return showExecution(found, false) })
 	if err != nil {
 		return nil, err
 	}

@@ -15,6 +15,9 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
+// maxFailureLookups is the limit of package query.
+const maxFailureLookups = 2_000
+
 // allFailures returns the failures on all pages of a list, and the number of pages.
 func (s *scene) allFailures(req *carillonv1.ListFailuresRequest) (all []*carillonv1.Failure, pages int) {
 	s.t.Helper()

@@ -4,13 +4,12 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -36,31 +35,15 @@ func (s *jobService) eachFinished(ctx context.Context, jobs map[int]jobRef, fn f
 	if len(jobs) == 0 {
 		return
 	}
-	byShard := map[uint32][]int{}
+	keys := map[int]fsm.JobRef{}
 	for i, ref := range jobs {
-		shard := s.shards.ShardOf(ref.tenant, ref.id)
-		byShard[shard] = append(byShard[shard], i)
+		keys[i] = ref.key()
 	}
-	call := callOf(ctx)
 	ctx, cancel := context.WithTimeout(ctx, warningReadTimeout)
 	defer cancel()
-	for _, shard := range slices.Sorted(maps.Keys(byShard)) {
-		found := map[int]callWarning{}
-		err := s.shards.View(ctx, shard, false, func(r fsm.Reader) error {
-			clear(found) // a failed read may be repeated on another replica
-			for _, i := range byShard[shard] {
-				f, ok := fsm.ReadFinished(r, jobs[i].tenant, jobs[i].id)
-				if ok && call.mayRead(jobs[i].tenant, cmp.Or(f.Job.GetTemplate().GetQueue(), f.Job.Queue, access.All)) {
-					found[i] = finishedWarning(jobs[i].id, f)
-				}
-			}
-			return nil
-		})
-		if err != nil {
-			continue
-		}
-		for i, w := range found {
-			fn(i, w)
+	for i, f := range query.FinishedJobs(ctx, s.shards, keys) {
+		if callOf(ctx).mayRead(jobs[i].tenant, cmp.Or(f.Job.GetTemplate().GetQueue(), f.Job.Queue, access.All)) {
+			fn(i, finishedWarning(jobs[i].id, f))
 		}
 	}
 }

@@ -28,7 +28,7 @@ type guard struct {
 	limiter       access.Limiter
 	audit         access.AuditLog
 	// shards and pauses are read to find the queue or tenant of something that a request names only by id.
-	shards shardReader
+	shards shard.Source
 	pauses backend.PauseStore
 	log    *slog.Logger
 	pools  *pools

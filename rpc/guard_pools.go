@@ -26,7 +26,7 @@ type pools struct {
 func newPools() *pools {
 	return &pools{
 		events:  pool{awaited: "events", size: eventlog.MaxPollers},
-		results: pool{awaited: "results", size: maxResultWaiters},
+		results: pool{awaited: "results", size: eventlog.MaxAwaiters},
 		claims:  pool{awaited: "work", size: maxWaitingClaims},
 		audit:   pool{awaited: "the audit log", size: maxWaitingAudits},
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/internal/callspec"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -231,7 +232,7 @@ func TestListsRevealNothingOutsideTheGrants(t *testing.T) {
 		}
 	}
 	g.as("operator", "GET /v1/pauses/hidden-all", "", 403)
-	g.as("operator", "GET /v1/jobs?tenant=acme&page_token="+pageToken{list: listID("jobs", "acme", "", "", "0")}.String(), "", 400)
+	g.as("operator", "GET /v1/jobs?tenant=acme&page_token="+shard.ListOf("jobs", "acme", "", "", "0").Token(shard.Position{Shard: 1}), "", 400)
 }
 
 func TestBatchItemsAreCheckedOneByOne(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -18,14 +19,7 @@ import (
 func inspect[T any](ctx context.Context, shards shardClient, ref jobRef, stale bool, read func(fsm.Reader) T) T {
 	ctx, cancel := context.WithTimeout(ctx, warningReadTimeout)
 	defer cancel()
-	var found, none T
-	err := shards.View(ctx, shards.ShardOf(ref.tenant, ref.id), stale, func(r fsm.Reader) error {
-		found = read(r)
-		return nil
-	})
-	if err != nil {
-		return none
-	}
+	found, _ := query.OfJob(ctx, shards, ref.key(), stale, func(r fsm.Reader) (T, error) { return read(r), nil })
 	return found
 }
 

@@ -6,10 +6,10 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/query"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	"github.com/carillon-scheduler/carillon/schedule"
 )
 
 // jobRef names a job.
@@ -25,50 +25,22 @@ func (v *violations) job(id, tenant string) jobRef {
 	return jobRef{tenant: tenant, id: id}
 }
 
+func (r jobRef) key() fsm.JobRef { return fsm.JobRef{Tenant: r.tenant, JobID: r.id} }
+
 func (s *jobService) getJob(ctx context.Context, req *carillonv1.GetJobRequest) (*carillonv1.GetJobResponse, error) {
 	var v violations
 	ref := v.job(req.Id, req.Tenant)
 	if err := v.err(); err != nil {
 		return nil, err
 	}
-	var found *carillonv1.Job
-	var row *storagev1.Job
-	err := s.shards.View(ctx, s.shards.ShardOf(ref.tenant, ref.id), req.Stale, func(r fsm.Reader) error {
-		found = nil
-		view, ok := fsm.GetJob(r, ref.tenant, ref.id)
-		if !ok || view.State == storagev1.JobState_JOB_STATE_DELETED {
-			return nil
-		}
-		found, row = jobOf(&view), view.Job
-		found.Payload = view.Payload
-		found.StoppedBy = stoppedBy(fsm.NewStops(r, ref.tenant), &view)
-		found.LastRun = lastRunOf(callOf(ctx), s.eval.calendar, r, &view)
-		return nil
-	})
-	switch {
-	case err != nil:
+	found, err := query.GetJob(ctx, s.shards, ref.key(), req.Stale)
+	if err != nil {
 		return nil, err
-	case found == nil:
-		return nil, notFound("no job %q in tenant %q", ref.id, ref.tenant)
 	}
-	showTimes(s.eval.calendar, found, row)
-	return &carillonv1.GetJobResponse{Job: found}, nil
-}
-
-// stoppedBy lists the queue, tenant and rule pauses that apply to a job. It returns nil for an exhausted or deleted job.
-func stoppedBy(stops *fsm.Stops, view *fsm.JobView) []string {
-	if view.State != storagev1.JobState_JOB_STATE_ACTIVE && view.State != storagev1.JobState_JOB_STATE_PAUSED {
-		return nil
-	}
-	return stops.Of(view.Job)
-}
-
-func lastRunOf(call *call, cal *schedule.Calendar, r fsm.Reader, view *fsm.JobView) *carillonv1.LastRun {
-	last, removed := fsm.LastRun(r, view)
-	if last != nil {
-		call.noteQueue(fsm.ExecutionID(last), last.Template.GetQueue())
-	}
-	return describeLastRun(cal, view, last, removed)
+	job := s.showJob(found).sendTo(callOf(ctx))
+	job.Payload = found.View.Payload
+	showTimes(s.eval.calendar, job, found.View.Job)
+	return &carillonv1.GetJobResponse{Job: job}, nil
 }
 
 // jobUpdate is an update in API form whose mask has been resolved.
@@ -209,14 +181,7 @@ func (s *jobService) resumeJob(ctx context.Context, req *carillonv1.ResumeJobReq
 		update.Fields, update.Pause = append(update.Fields, "pause"), &storagev1.Pause{Resume: rule}
 	}
 	// Read the other pauses first, so that a failed read cannot turn an accepted resume into an error.
-	var stopped []string
-	err := s.shards.View(ctx, s.shards.ShardOf(ref.tenant, ref.id), false, func(r fsm.Reader) error {
-		stopped = nil
-		if view, ok := fsm.GetJob(r, ref.tenant, ref.id); ok {
-			stopped = stoppedBy(fsm.NewStops(r, ref.tenant), &view)
-		}
-		return nil
-	})
+	stopped, err := query.StoppedBy(ctx, s.shards, ref.key())
 	if err != nil {
 		return nil, err
 	}
@@ -269,17 +234,14 @@ func (s *jobService) deleteJob(ctx context.Context, req *carillonv1.DeleteJobReq
 	remove.Hash = hashOf("delete", &storagev1.DeleteJob{Tenant: ref.tenant, JobId: ref.id})
 	var result fsm.Result
 	err := retryIfMoved(func() error {
-		err := s.shards.View(ctx, shard, false, func(r fsm.Reader) error {
-			remove = remove.CloneVT()
-			// Executions beyond the limit are cancelled lazily, when they are next touched and the job's tombstone is found.
-			remove.Hints, _ = fsm.LiveExecutionKeys(r, ref.tenant, ref.id, fsm.MaxBatch)
-			return nil
-		})
+		// Executions beyond the limit are cancelled lazily, when they are next touched and the job's tombstone is found.
+		hints, err := query.LiveExecutionKeys(ctx, s.shards, ref.key(), fsm.MaxBatch)
 		if err != nil {
 			return err
 		}
 		cmd := callOf(ctx).command()
-		cmd.DeleteJob = remove
+		cmd.DeleteJob = remove.CloneVT()
+		cmd.DeleteJob.Hints = hints
 		result, err = s.shards.propose(ctx, shard, cmd)
 		return err
 	})

@@ -129,7 +129,7 @@ func TestListsPageOverShards(t *testing.T) {
 	}
 	page := must(s.listJobs(t.Context(), &carillonv1.ListJobsRequest{Tenant: "test", PageSize: 1}))
 	_, err := s.listJobs(t.Context(), &carillonv1.ListJobsRequest{Tenant: "test-1", PageSize: 1, PageToken: page.NextPageToken})
-	wantViolation(t, err, "page_token")
+	wantViolation(t, answered(err), "page_token")
 	seen := map[string]int{}
 	for token := ""; ; {
 		res := must(s.listExecutions(t.Context(), &carillonv1.ListExecutionsRequest{

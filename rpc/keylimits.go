@@ -5,6 +5,8 @@ import (
 	"context"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/query"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -26,13 +28,9 @@ func (s *jobService) warnIfKeyLimitInexact(ctx context.Context, c *storagev1.Cre
 }
 
 // readKeyLimits is the default of Options.HasKeyLimits. Every shard has a copy of the settings, and a failed read only omits a warning.
-func readKeyLimits(shards shardReader, queue string) (limited bool) {
+func readKeyLimits(shards shard.Source, queue string) (limited bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), warningReadTimeout)
 	defer cancel()
-	err := shards.View(ctx, shards.Shards()[0], true, func(r fsm.Reader) error {
-		limits := fsm.ReadQueue(r, queue).GetLimits()
-		limited = limits.GetKeyConcurrency() != 0 || limits.GetKeyRate().GetStarts() != 0
-		return nil
-	})
+	limited, err := query.HasKeyLimits(ctx, shards, queue)
 	return limited && err == nil
 }

@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/schedule"
@@ -24,21 +25,24 @@ func describeLastRun(cal *schedule.Calendar, view *fsm.JobView, last *storagev1.
 	}
 }
 
-// listedJob is a job on a page of a list.
-type listedJob struct {
+// shownJob is a job in its API form.
+type shownJob struct {
 	job *carillonv1.Job
 	// lastRunQueue is the queue of the job's last run, which decides whether the caller may see that run.
 	lastRunQueue string
 }
 
-// addLastRuns adds the last run to each job of a page. If that takes too many reads, it ends the page early. It copies the
-// strings that it keeps, because they share memory with whole rows.
-func addLastRuns(cal *schedule.Calendar, r fsm.Reader, views []fsm.JobView, page *shardPage[listedJob]) {
-	n := fsm.LastRuns(r, views, maxRowsPerPage, func(i int, last *storagev1.Execution, removed bool) {
-		page.items[i].job.LastRun = describeLastRun(cal, &views[i], last, removed)
-		page.items[i].lastRunQueue = strings.Clone(last.GetTemplate().GetQueue())
-	})
-	if n < len(views) {
-		page.items, page.next = page.items[:n], fsm.JobKey(views[n].Tenant, views[n].JobID)
+// showJob converts a job. It copies the strings of the last run, because they share memory with its whole row.
+func (s *jobService) showJob(found query.Job) shownJob {
+	job := jobOf(found.View)
+	job.StoppedBy, job.LastRun = found.StoppedBy, describeLastRun(s.eval.calendar, found.View, found.LastRun, found.LastRunRemoved)
+	return shownJob{job, strings.Clone(found.LastRun.GetTemplate().GetQueue())}
+}
+
+// sendTo returns the job for the response of c, whose filter needs the queue of the last run.
+func (j shownJob) sendTo(c *call) *carillonv1.Job {
+	if id := j.job.LastRun.GetExecutionId(); id != "" {
+		c.noteQueue(id, j.lastRunQueue)
 	}
+	return j.job
 }

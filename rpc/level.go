@@ -16,7 +16,7 @@ import (
 
 // levelGate refuses calls and features until every shard has reached the level that they need. It is safe for concurrent use.
 type levelGate struct {
-	shards shardReader
+	shards shard.Source
 	// forming is Options.Forming.
 	forming func() bool
 	// reached is a level that every shard is known to have. A level is never lowered.

@@ -57,12 +57,6 @@ const (
 	maxTopHot         = 100
 	maxViolations     = 32
 	maxViolationBytes = 1 << 10
-	maxRowsPerPage    = 20_000
-	// maxReadyCounted limits how many ready executions of a queue are counted per shard. Metrics have the exact number.
-	maxReadyCounted = 1_000
-	// maxLeftCounted limits how many rows per shard are scanned to count the remaining work of draining queues.
-	maxLeftCounted    = 10_000
-	maxPageTokenBytes = 4 << 10
 	// maxParts limits the nested messages in a request, and is checked before decoding: an empty item takes two bytes on the
 	// wire but a hundred in memory. A batch of 10,000 fully populated items stays below it.
 	maxParts = 200_000

@@ -5,12 +5,12 @@ import (
 	"context"
 	"time"
 
-	"google.golang.org/protobuf/types/known/durationpb"
-
+	"github.com/carillon-scheduler/carillon/internal/query"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 const (
+	minuteMS       = 60_000
 	maxLoadHorizon = 14 * 24 * time.Hour
 	// maxLoadBuckets limits the horizon divided by the bucket width. Alignment can add one more bucket.
 	maxLoadBuckets = 1440
@@ -18,47 +18,40 @@ const (
 	defaultLoadBuckets = 48
 )
 
-// loadQuery is a validated GetUpcomingLoadRequest. It identifies a count.
-type loadQuery struct {
-	tenant, queue      string
-	horizonMS, widthMS int64
+// loadService implements GetUpcomingLoad.
+type loadService struct {
+	clock timeSource
+	// busy is a semaphore that lets one call count at a time, which leaves the other CPUs to scheduling. It guards counter.
+	busy    chan struct{}
+	counter *query.LoadCounter
 }
 
 func (s *loadService) getUpcomingLoad(
 	ctx context.Context, req *carillonv1.GetUpcomingLoadRequest,
 ) (*carillonv1.GetUpcomingLoadResponse, error) {
-	query, err := loadQueryOf(req)
+	q, err := loadQueryOf(req)
 	if err != nil {
 		return nil, err
 	}
-	release, err := s.acquire(ctx)
+	release, err := acquireScan(ctx, s.busy, "too many calls are counting upcoming load at once")
 	if err != nil {
 		return nil, err
 	}
 	defer release()
-	count, err := s.advance(ctx, query)
-	if err != nil {
-		return nil, err
-	}
-	minutes, accuracy := count.estimate()
-	return &carillonv1.GetUpcomingLoadResponse{
-		Buckets: loadBuckets(count.window.startMS, query.widthMS, minutes), Accuracy: accuracy,
-		BucketWidth: durationpb.New(time.Duration(query.widthMS) * time.Millisecond), CountTime: timeOf(count.window.fromMS),
-		CountedShards: uint32(count.totalShards - len(count.pending)), TotalShards: uint32(count.totalShards),
-	}, nil
+	return s.counter.Count(ctx, q, s.clock.NowMS())
 }
 
-func loadQueryOf(req *carillonv1.GetUpcomingLoadRequest) (loadQuery, error) {
+func loadQueryOf(req *carillonv1.GetUpcomingLoadRequest) (query.LoadQuery, error) {
 	var v violations
 	v.optionalName("tenant", req.Tenant)
 	v.optionalName("queue", req.Queue)
-	q := loadQuery{tenant: cmp.Or(req.Tenant, defaultName), queue: req.Queue}
-	q.horizonMS = v.duration("horizon", req.Horizon, 24*time.Hour, time.Minute, maxLoadHorizon)
-	q.widthMS = v.duration("bucket_width", req.BucketWidth, defaultBucketWidth(q.horizonMS), time.Minute, 24*time.Hour)
+	q := query.LoadQuery{Tenant: cmp.Or(req.Tenant, defaultName), Queue: req.Queue}
+	q.HorizonMS = v.duration("horizon", req.Horizon, 24*time.Hour, time.Minute, maxLoadHorizon)
+	q.WidthMS = v.duration("bucket_width", req.BucketWidth, defaultBucketWidth(q.HorizonMS), time.Minute, 24*time.Hour)
 	switch {
-	case q.widthMS%minuteMS != 0:
+	case q.WidthMS%minuteMS != 0:
 		v.add("bucket_width", "is %s; it must be a whole number of minutes", showDuration(req.BucketWidth))
-	case q.widthMS != 0 && q.horizonMS > maxLoadBuckets*q.widthMS:
+	case q.WidthMS != 0 && q.HorizonMS > maxLoadBuckets*q.WidthMS:
 		v.add("bucket_width", "is %s, which divides the horizon into more than %d buckets", showDuration(req.BucketWidth), maxLoadBuckets)
 	}
 	return q, v.err()
@@ -71,22 +64,4 @@ func defaultBucketWidth(horizonMS int64) time.Duration {
 		}
 	}
 	return 12 * time.Hour
-}
-
-// loadBuckets groups consecutive minutes, of which the first begins at startMS, into buckets.
-func loadBuckets(startMS, widthMS int64, minutes loadMinutes) []*carillonv1.LoadBucket {
-	var buckets []*carillonv1.LoadBucket
-	for i, minute := range minutes {
-		atMS := startMS + int64(i)*minuteMS
-		if atMS%widthMS == 0 {
-			buckets = append(buckets, &carillonv1.LoadBucket{StartTime: timeOf(atMS)})
-		}
-		b := buckets[len(buckets)-1]
-		b.OneShot += minute.oneShot
-		b.Recurring += minute.recurring
-		if runs := minute.oneShot + minute.recurring; runs > b.PeakMinuteRuns {
-			b.PeakMinute, b.PeakMinuteRuns = timeOf(atMS), runs
-		}
-	}
-	return buckets
 }

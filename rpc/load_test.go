@@ -15,7 +15,10 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/query"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/schedule"
 )
 
 const (
@@ -33,7 +36,7 @@ func (s *scene) exactLoad(req *carillonv1.GetUpcomingLoadRequest) *carillonv1.Ge
 	s.t.Helper()
 	for range 1000 {
 		if res := must(s.services.load.getUpcomingLoad(s.t.Context(), req)); res.Accuracy == loadExact {
-			clear(s.services.load.counts)
+			s.services.load.counter = query.NewLoadCounter(s.b, schedule.Builtin(), query.DefaultLoadBudget)
 			return res
 		}
 	}
@@ -80,14 +83,14 @@ func TestUpcomingLoadHasEveryOccurrenceInItsMinute(t *testing.T) {
 	const horizon = 26 * time.Hour
 	endMS := (nowMS + horizon.Milliseconds() + 2*minuteMS - 1) / (2 * minuteMS) * (2 * minuteMS)
 	perMinute := map[int64]uint64{}
-	for i, schedule := range schedules {
+	for i, when := range schedules {
 		for k, spread := range []time.Duration{0, 0, 45 * time.Second, 45 * time.Second, 3 * time.Hour, 3 * time.Hour} {
 			id := fmt.Sprintf("job-%d-%d", i, k)
-			schedule.Spread = durationpb.New(spread)
-			s.create(&carillonv1.JobSpec{Id: id, Schedule: schedule})
+			when.Spread = durationpb.New(spread)
+			s.create(&carillonv1.JobSpec{Id: id, Schedule: when})
 			if err := s.b.View(t.Context(), s.b.ShardOf(defaultName, id), false, func(r fsm.Reader) error {
 				stored, runs := fsm.ReadJob(r, defaultName, id).Schedule, uint64(0)
-				for nominal := range timetableOf(s.services.load.calendar, stored, nowMS).all(nowMS) {
+				for nominal := range timetableOf(schedule.Builtin(), stored, nowMS).all(nowMS) {
 					if runs++; nominal+stored.OffsetMs >= endMS || runs == maxRuns(stored)+1 && runs > 1 {
 						break
 					}
@@ -183,22 +186,35 @@ func TestUpcomingLoadLeavesOutRunsDuringAPause(t *testing.T) {
 
 // rowCounter counts the rows that are read through it.
 type rowCounter struct {
-	shardReader
+	shard.Source
 	rows atomic.Int64
 }
 
 func (c *rowCounter) View(ctx context.Context, shard uint32, stale bool, fn func(fsm.Reader) error) error {
-	return c.shardReader.View(ctx, shard, stale, func(r fsm.Reader) error {
-		return fn(interruptibleReader{r, func() error { c.rows.Add(1); return nil }})
+	return c.Source.View(ctx, shard, stale, func(r fsm.Reader) error {
+		return fn(countedRows{r, &c.rows})
 	})
+}
+
+type countedRows struct {
+	fsm.Reader
+	rows *atomic.Int64
+}
+
+func (c countedRows) Scan(start, end []byte, fn func(key, value []byte) bool) {
+	c.Reader.Scan(start, end, func(key, value []byte) bool { c.rows.Add(1); return fn(key, value) })
+}
+
+func slowLoadCounter(shards shard.Source, rows int) *query.LoadCounter {
+	return query.NewLoadCounter(shards, schedule.Builtin(), query.LoadBudget{Probe: 200, MinProbe: 1, Step: 100, Rows: rows, Duration: time.Hour})
 }
 
 func TestALargeLoadIsCountedOverSeveralBoundedCalls(t *testing.T) {
 	const shards, jobs = 4, 2000
 	s := newScene(t, shards)
 	s.fillQueue("q", "job", jobs, time.Hour)
-	load, reads := s.services.load, &rowCounter{shardReader: s.b}
-	load.shards, load.budget = reads, loadBudget{probe: 200, minProbe: 1, step: 100, rows: 400, duration: time.Hour}
+	load, reads := s.services.load, &rowCounter{Source: s.b}
+	load.counter = slowLoadCounter(reads, 400)
 	var accuracies []carillonv1.LoadAccuracy
 	for req := loadRequest(2*time.Hour, time.Hour); len(accuracies) == 0 || accuracies[len(accuracies)-1] != loadExact; {
 		res := must(load.getUpcomingLoad(t.Context(), req))
@@ -220,15 +236,9 @@ func TestALargeLoadIsCountedOverSeveralBoundedCalls(t *testing.T) {
 	if res := must(load.getUpcomingLoad(t.Context(), req)); res.Accuracy != loadExact || reads.rows.Load() > 0 {
 		t.Errorf("the finished count was not reused: %v", res)
 	}
-	s.b.pass(maxLoadAge.Milliseconds())
+	s.b.pass(15 * minuteMS)
 	if res := must(load.getUpcomingLoad(t.Context(), req)); res.Accuracy != loadPartial || res.CountTime.AsTime().UnixMilli() != s.b.NowMS() {
 		t.Errorf("an old count was reused: %v", res)
-	}
-	for i := range maxLoadCounts + 1 {
-		must(load.getUpcomingLoad(t.Context(), loadRequest(time.Duration(3+i)*time.Hour, time.Hour)))
-	}
-	if len(load.counts) != maxLoadCounts {
-		t.Errorf("%d counts are kept", len(load.counts))
 	}
 }
 
@@ -246,7 +256,7 @@ func TestASmallLoadIsCountedAgainOnEveryCall(t *testing.T) {
 func TestJobsUnderOneTagAreNotMultipliedByTheShards(t *testing.T) {
 	s := newScene(t, 4)
 	s.fillQueue("q", "{a}job", 500, time.Hour)
-	s.services.load.budget = loadBudget{probe: 200, minProbe: 1, step: 100, rows: 100, duration: time.Hour}
+	s.services.load.counter = slowLoadCounter(s.b, 100)
 	for res := (&carillonv1.GetUpcomingLoadResponse{}); res.Accuracy != loadExact; {
 		res = must(s.services.load.getUpcomingLoad(t.Context(), &carillonv1.GetUpcomingLoadRequest{}))
 		if total, _ := loadTotals(res); total > 500 || res.Accuracy == loadExact && total != 500 {

@@ -1,13 +1,14 @@
 package rpc
 
 import (
+	"cmp"
 	"context"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/cron"
-	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/schedule"
 )
@@ -54,15 +55,11 @@ func (s *jobService) resolveLocalRange(
 	if err != nil {
 		return err
 	}
-	err = s.shards.View(ctx, s.shards.ShardOf(ref.tenant, ref.id), stale, func(r fsm.Reader) error {
-		if view, ok := fsm.GetJob(r, ref.tenant, ref.id); ok && zoneOf(s.eval.calendar, view.Job.Schedule) != nil {
-			zone = zoneOf(s.eval.calendar, view.Job.Schedule)
-		}
-		return nil
-	})
+	view, err := query.FindJob(ctx, s.shards, ref.key(), stale)
 	if err != nil {
 		return err
 	}
+	zone = cmp.Or(zoneOf(s.eval.calendar, view.Job.GetSchedule()), zone)
 	if fromLocal != "" {
 		first, _ := zone.Instants(begin)
 		*from = timestamppb.New(first)

@@ -2,10 +2,10 @@ package rpc
 
 import (
 	"context"
-	"strconv"
 	"strings"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/schedule"
@@ -24,47 +24,30 @@ func (s *jobService) listOccurrences(
 		return nil, err
 	}
 	now := s.clock.NowMS()
-	query := fsm.OccurrenceQuery{
+	q := fsm.OccurrenceQuery{
 		Tenant: ref.tenant, JobID: ref.id, FromMS: v.instant("from", req.From, now), ToMS: v.instant("to", req.To, now),
 		AllKinds: req.AllKinds, NowMS: now,
 	}
-	if query.ToMS != 0 && query.ToMS < query.FromMS {
+	if q.ToMS != 0 && q.ToMS < q.FromMS {
 		v.add("to", "is before from")
 	}
 	if err := v.err(); err != nil {
 		return nil, err
 	}
-	list := listID("occurrences", ref.tenant, ref.id, strconv.FormatInt(query.FromMS, 10), strconv.FormatInt(query.ToMS, 10),
-		strconv.FormatBool(query.AllKinds))
-	var at pageToken
-	if req.PageToken != "" {
-		var err error
-		if at, err = parsePageToken(req.PageToken, list); err != nil {
-			return nil, invalidField("page_token", "is malformed or belongs to a different list")
-		}
-	}
-	var page *fsm.Occurrences
-	shard := s.shards.ShardOf(ref.tenant, ref.id)
-	err := s.shards.View(ctx, shard, req.Stale, func(r fsm.Reader) error {
-		page, _ = fsm.ReadOccurrences(r, query, at.cursor, limit)
-		return nil
-	})
-	switch {
-	case err != nil:
+	page, next, err := query.ListOccurrences(ctx, s.shards, q, query.Paging{Token: req.PageToken, Limit: limit, Stale: req.Stale})
+	if err != nil {
 		return nil, err
-	case page == nil:
-		return nil, notFound("no job %q in tenant %q", ref.id, ref.tenant)
 	}
 	for i := range page.List {
 		if e := page.List[i].Execution; e != nil {
 			callOf(ctx).noteQueue(fsm.ExecutionID(e), page.List[i].Queue)
 		}
 	}
-	return occurrencesOf(s.eval.calendar, &query, page, pageToken{list: list, shard: shard, cursor: page.Next}), nil
+	return occurrencesOf(s.eval.calendar, &q, page, next), nil
 }
 
-func occurrencesOf(cal *schedule.Calendar, query *fsm.OccurrenceQuery, page *fsm.Occurrences, next pageToken) *carillonv1.ListOccurrencesResponse {
-	out := &carillonv1.ListOccurrencesResponse{}
+func occurrencesOf(cal *schedule.Calendar, q *fsm.OccurrenceQuery, page *fsm.Occurrences, next string) *carillonv1.ListOccurrencesResponse {
+	out := &carillonv1.ListOccurrencesResponse{NextPageToken: next}
 	zone := zoneOf(cal, page.Job.Schedule)
 	for i := range page.List {
 		o := occurrenceOf(&page.List[i])
@@ -74,14 +57,11 @@ func occurrencesOf(cal *schedule.Calendar, query *fsm.OccurrenceQuery, page *fsm
 		}
 		out.Occurrences = append(out.Occurrences, o)
 	}
-	if query.FromMS < page.KnownFromMS && (query.FromMS != 0 || page.KnownFromMS > page.Job.CreatedMs) {
+	if q.FromMS < page.KnownFromMS && (q.FromMS != 0 || page.KnownFromMS > page.Job.CreatedMs) {
 		out.KnownFrom = timeOf(page.KnownFromMS)
 	}
-	if page.KnownToMS != 0 && query.ToMS > page.KnownToMS {
+	if page.KnownToMS != 0 && q.ToMS > page.KnownToMS {
 		out.KnownTo = timeOf(page.KnownToMS)
-	}
-	if page.Next != nil {
-		out.NextPageToken = next.String()
 	}
 	return out
 }

@@ -193,6 +193,7 @@ func TestPreviewResume(t *testing.T) {
 	if p := preview(latest); p.Fired != 1 || len(p.Skipped) != 1 || p.Skipped[0].Why != "coalesced" || p.Skipped[0].Count != 499 {
 		t.Errorf("by another: %v", p)
 	}
+	const maxPreviewInstants = 100_000
 	s.b.now += 2 * maxPreviewInstants * 60_000
 	if p := preview(carillonv1.CatchUp_CATCH_UP_ALL); !p.IsMore || p.Fired < maxPreviewInstants {
 		t.Errorf("of more than are counted: %v", p)

@@ -16,6 +16,14 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
+// These limits are those of package query.
+const (
+	maxCounted       = 5_000
+	maxReadyCounted  = 1_000
+	maxUncachedCount = 500
+	countLifetime    = 3 * time.Second
+)
+
 // fillQueue creates n one-shot jobs named PREFIX-I that are due after delay.
 func (s *scene) fillQueue(queue, prefix string, n int, delay time.Duration) {
 	s.t.Helper()
@@ -106,7 +114,7 @@ func TestEveryQueueWithExecutionsIsListedWithItsCounts(t *testing.T) {
 
 func TestCappedCountsSaySoAndCountAllIsExact(t *testing.T) {
 	s := newScene(t, 1)
-	s.startInQueue("big", "a", cappedCount.Executions)
+	s.startInQueue("big", "a", maxCounted)
 	s.expectCounts("big", false, "0 5000 0 0")
 	s.startInQueue("small", "b", 1)
 	s.fillQueue("big", "c", maxReadyCounted+1, 0)

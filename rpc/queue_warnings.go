@@ -2,9 +2,11 @@ package rpc
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/query"
 )
 
 // unusedQueueTimeout is how long the search for a queue's work may delay pausing or draining it.
@@ -27,17 +29,17 @@ func (s *queueService) warnIfUnused(ctx context.Context, name string) {
 	if _, err := s.store.Queue(search, name); !refusedWith(err, fsm.NotFound) || s.claims.of(name) > 0 {
 		return
 	}
-	ready, counts, err := s.countQueue(search, name, countMode{})
-	if err != nil || ready != nil || counts.has(name) {
+	counts, err := s.counts.Queue(search, s.shards, name, query.CountMode{}, s.clock.NowMS())
+	if err != nil || slices.Contains(counts.InUse(true), name) {
 		return
 	}
-	all, err := s.countLeft(search, []string{name}, false, false, func(fsm.Reader) {})
+	all, err := query.CountLeft(search, s.shards, []string{name}, query.CountMode{})
 	left := all[name]
-	if err != nil || left.Waiting+left.Running+left.Recurring > 0 {
+	if err != nil || left.Waiting+left.Running+left.RecurringJobs > 0 {
 		return
 	}
 	found := "no pending jobs or executions"
-	if left.More || counts.isIncomplete() {
+	if left.More || counts.Incomplete() {
 		found = "a partial search found no jobs or executions in it"
 	}
 	warnOfState(ctx, "queue_unused", "queue %q had no settings and %s, so its name may be mistyped; "+

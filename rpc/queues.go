@@ -9,6 +9,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -58,9 +59,10 @@ func (s *queueService) getQueue(ctx context.Context, req *carillonv1.GetQueueReq
 	}
 	queue := s.queueOf(settings)
 	if settings.Draining {
-		if err := s.showBacklog(ctx, queue, req); err != nil {
+		if queue.Backlog, err = query.DrainingBacklog(ctx, s.shards, queue.Name, query.CountMode{Stale: req.Stale, Exact: req.CountAll}); err != nil {
 			return nil, err
 		}
+		queue.Backlog.WaitingClaims = s.claims.of(queue.Name)
 	}
 	return &carillonv1.GetQueueResponse{Queue: queue}, nil
 }
@@ -71,27 +73,28 @@ func (s *queueService) getQueueWithCounts(ctx context.Context, req *carillonv1.G
 	if settingsErr != nil && !refusedWith(settingsErr, fsm.NotFound) {
 		return nil, settingsErr
 	}
-	ready, states, err := s.countQueue(ctx, req.Name, countMode{stale: req.Stale, exact: req.CountAll})
+	mode := query.CountMode{Stale: req.Stale, Exact: req.CountAll}
+	counts, err := s.counts.Queue(ctx, s.shards, req.Name, mode, s.clock.NowMS())
 	queue := &carillonv1.Queue{Name: req.Name}
 	switch {
 	case err != nil:
 		return nil, err
 	case settingsErr == nil:
 		queue = s.queueOf(settings)
-	case ready != nil || states.has(req.Name):
-	case states.isIncomplete():
+	case slices.Contains(counts.InUse(true), req.Name):
+	case counts.Incomplete():
 		return nil, notFound("queue %q has no settings, and a partial count found no executions in it; count_all (--count-all) counts them all", req.Name)
 	default:
 		return nil, settingsErr
 	}
-	queue.Backlog = backlogOfQueue(ready, s.claims.of(req.Name))
-	states.addTo(queue.Backlog, req.Name)
+	queue.Backlog = counts.Backlog(req.Name)
+	queue.Backlog.WaitingClaims = s.claims.of(req.Name)
 	if queue.Draining {
-		left, err := s.countLeft(ctx, []string{req.Name}, req.Stale, req.CountAll, func(fsm.Reader) {})
+		left, err := query.CountLeft(ctx, s.shards, []string{req.Name}, mode)
 		if err != nil {
 			return nil, err
 		}
-		queue.Backlog.Left = leftOf(left[req.Name])
+		queue.Backlog.Left = left[req.Name]
 	}
 	return &carillonv1.GetQueueResponse{Queue: queue}, nil
 }
@@ -106,7 +109,8 @@ func (s *queueService) listQueues(ctx context.Context, req *carillonv1.ListQueue
 	if err != nil {
 		return nil, err
 	}
-	counts, err := s.countPage(ctx, page.after, page.limit+1, countMode{stale: req.Stale, exact: req.CountAll})
+	mode := query.CountMode{Stale: req.Stale, Exact: req.CountAll}
+	counts, err := s.counts.Page(ctx, s.shards, page.after, page.limit+1, mode, s.clock.NowMS())
 	if err != nil {
 		return nil, err
 	}
@@ -118,26 +122,22 @@ func (s *queueService) listQueues(ctx context.Context, req *carillonv1.ListQueue
 			draining = append(draining, settings.Name)
 		}
 	}
-	left, err := s.countLeft(ctx, draining, req.Stale, req.CountAll, func(fsm.Reader) {})
+	left, err := query.CountLeft(ctx, s.shards, draining, mode)
 	if err != nil {
 		return nil, err
 	}
-	inUse := slices.Collect(maps.Keys(counts.ready))
-	if req.AllStates {
-		inUse = slices.AppendSeq(inUse, maps.Keys(counts.states.byQueue))
-	}
-	for _, name := range inUse {
+	for _, name := range counts.InUse(req.AllStates) {
 		if queues[name] == nil {
 			queues[name] = &carillonv1.Queue{Name: name}
 		}
 	}
-	res := &carillonv1.ListQueuesResponse{Incomplete: req.AllStates && counts.states.isIncomplete()}
+	res := &carillonv1.ListQueuesResponse{Incomplete: req.AllStates && counts.Incomplete()}
 	last := ""
 	for _, name := range slices.Sorted(maps.Keys(queues)) {
 		switch {
 		case name <= page.after:
 			continue
-		case len(res.Queues) == page.limit, counts.until != "" && name > counts.until:
+		case len(res.Queues) == page.limit, counts.Until != "" && name > counts.Until:
 			res.NextPageToken = page.next(last)
 			return res, nil
 		case !callOf(ctx).mayRead(access.Any, name):
@@ -145,12 +145,11 @@ func (s *queueService) listQueues(ctx context.Context, req *carillonv1.ListQueue
 			continue
 		}
 		queue := queues[name]
-		queue.Backlog = backlogOfQueue(counts.ready[name], s.claims.of(name))
-		counts.states.addTo(queue.Backlog, name)
-		queue.Backlog.Left = leftOf(left[name])
+		queue.Backlog = counts.Backlog(name)
+		queue.Backlog.WaitingClaims, queue.Backlog.Left = s.claims.of(name), left[name]
 		res.Queues, last = append(res.Queues, queue), name
 	}
-	if counts.until != "" {
+	if counts.Until != "" {
 		res.NextPageToken = page.next(last)
 	}
 	return res, nil

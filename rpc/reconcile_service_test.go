@@ -16,6 +16,9 @@ import (
 	"github.com/carillon-scheduler/carillon/schedule"
 )
 
+// maxReconcileWork is the limit of package query.
+const maxReconcileWork = 50_000
+
 func (s *scene) reconcile(req *carillonv1.ReconcileRequest) (*carillonv1.ReconcileResponse, error) {
 	return (&reconcileService{shards: s.b, clock: s.b, calendar: schedule.Builtin()}).reconcile(s.t.Context(), req)
 }
@@ -139,7 +142,7 @@ func TestReconcileValidatesItsRequestAtTheEdges(t *testing.T) {
 			if err != nil || res.To.AsTime().UnixMilli() > now {
 				t.Errorf("%v: %v, %v", c.req, res, err)
 			}
-		} else if wantCode(t, err, connect.CodeInvalidArgument); !strings.Contains(fmt.Sprint(err), c.want) {
+		} else if wantCode(t, err, connect.CodeInvalidArgument); !strings.Contains(fmt.Sprint(answered(err)), c.want) {
 			t.Errorf("%v: got %v, want %q", c.req, err, c.want)
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/query"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -24,10 +25,6 @@ import (
 const (
 	// maxRestoreRequestBytes bounds the requests of RestoreService, which have only a few small fields.
 	maxRestoreRequestBytes = 4 << 10
-	// releasePreviewRows is how many rows of each kind GetQuarantine reads, divided among the shards. releasePreviewQueues is how
-	// many queues it reports.
-	releasePreviewRows   = 500_000
-	releasePreviewQueues = 1000
 	// releaseWait is how long ReleaseQuarantine waits for the release to finish, and releasePoll how often it checks.
 	releaseWait = 2 * time.Second
 	releasePoll = 50 * time.Millisecond
@@ -52,7 +49,7 @@ func (s *server) restoreMethods(b Backend) []*method {
 }
 
 func (s *restoreService) getQuarantine(ctx context.Context, req *carillonv1.GetQuarantineRequest) (*carillonv1.GetQuarantineResponse, error) {
-	q, err := s.readQuarantine(ctx)
+	q, err := query.Quarantine(ctx, s.shards)
 	if err != nil {
 		return nil, err
 	}
@@ -64,11 +61,9 @@ func (s *restoreService) getQuarantine(ctx context.Context, req *carillonv1.GetQ
 	if q.State != carillonv1.QuarantineState_QUARANTINE_STATE_QUARANTINED {
 		return res, nil
 	}
-	preview := fsm.ReleasePreview{UntilMS: untilMS, MaxRows: releasePreviewRows / int(q.Shards), MaxQueues: releasePreviewQueues}
-	for _, shard := range s.shards.Shards() {
-		if err := s.shards.View(ctx, shard, false, func(r fsm.Reader) error { preview.Add(r); return nil }); err != nil {
-			return nil, err
-		}
+	preview, err := query.PreviewRelease(ctx, s.shards, untilMS)
+	if err != nil {
+		return nil, err
 	}
 	q.Until, res.Total, res.UnfinishedTasks = timeOf(untilMS), dueWorkOf("", &preview.Total), preview.Tasks
 	res.QueuesIncomplete, res.JobsIncomplete = preview.QueuesIncomplete, preview.JobsIncomplete
@@ -83,53 +78,6 @@ func dueWorkOf(queue string, w *fsm.DueWork) *carillonv1.DueWork {
 		Queue: queue, Ready: w.Ready, Held: w.Held, Leased: w.Leased, Retrying: w.Retrying,
 		OneShotJobs: w.OneShotJobs, RecurringJobs: w.RecurringJobs,
 	}
-}
-
-// readQuarantine combines the states of all shards.
-func (s *restoreService) readQuarantine(ctx context.Context) (*carillonv1.Quarantine, error) {
-	q := &carillonv1.Quarantine{Shards: uint32(len(s.shards.Shards()))}
-	for _, shard := range s.shards.Shards() {
-		err := s.shards.View(ctx, shard, false, func(r fsm.Reader) error {
-			addShardQuarantine(q, fsm.ReadMeta(r))
-			return nil
-		})
-		if err != nil {
-			return nil, err
-		}
-	}
-	switch {
-	case q.RestoreTime == nil:
-		q.State = carillonv1.QuarantineState_QUARANTINE_STATE_NONE
-	case q.QuarantinedShards == 0:
-		q.State = carillonv1.QuarantineState_QUARANTINE_STATE_RELEASED
-	case q.Mode == carillonv1.ReleaseMode_RELEASE_MODE_UNSPECIFIED:
-		q.State = carillonv1.QuarantineState_QUARANTINE_STATE_QUARANTINED
-	default:
-		q.State = carillonv1.QuarantineState_QUARANTINE_STATE_RELEASING
-	}
-	return q, nil
-}
-
-func addShardQuarantine(sum *carillonv1.Quarantine, meta *storagev1.Meta) {
-	q := fsm.LatestQuarantine(meta)
-	if q == nil {
-		return
-	}
-	if sum.BackupTime == nil || q.BackupMs < sum.BackupTime.AsTime().UnixMilli() {
-		sum.BackupTime, sum.RestoreTime = timeOf(q.BackupMs), timeOf(q.RestoredMs)
-	}
-	if meta.Quarantine != nil {
-		sum.QuarantinedShards++
-	}
-	if q.Mode == storagev1.ReleaseMode_RELEASE_MODE_UNSPECIFIED {
-		sum.WaitingShards++
-		return
-	}
-	sum.Mode, sum.Until = carillonv1.ReleaseMode(q.Mode), timeOf(q.UntilMs)
-	sum.Executions += q.Executions
-	sum.RecurringJobs += q.RecurringJobs
-	sum.Occurrences += q.Occurrences
-	sum.StoppedTasks += q.StoppedTasks
 }
 
 // releaseTime validates the time of a request, or returns its default.
@@ -166,7 +114,7 @@ func (s *restoreService) releaseQuarantine(
 	if err := v.err(); err != nil {
 		return nil, err
 	}
-	q, err := s.readQuarantine(ctx)
+	q, err := query.Quarantine(ctx, s.shards)
 	if err != nil {
 		return nil, err
 	}
@@ -209,32 +157,29 @@ func checkRelease(q *carillonv1.Quarantine, mode carillonv1.ReleaseMode, untilMS
 // begin records the release in every shard, even if the caller disconnects. The first shard goes ahead of the others, so that it
 // decides between concurrent requests that differ.
 func (s *restoreService) begin(ctx context.Context, mode storagev1.ReleaseMode, untilMS int64) error {
-	var cmds []shard.Command
-	for _, shardID := range s.shards.Shards() {
+	release := func(ctx context.Context, id uint32) (fsm.Result, error) {
 		cmd := callOf(ctx).command()
 		cmd.ReleaseQuarantine = &storagev1.ReleaseQuarantine{Mode: mode, UntilMs: untilMS}
-		cmds = append(cmds, shard.Command{Shard: shardID, Command: cmd})
+		return s.shards.propose(ctx, id, cmd)
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseBeginTimeout)
 	defer cancel()
-	if _, err := s.shards.propose(ctx, cmds[0].Shard, cmds[0].Command); err != nil || len(cmds) == 1 {
+	ids := s.shards.Shards()
+	if _, err := release(ctx, ids[0]); err != nil {
 		return err
 	}
-	for _, o := range s.shards.DoAll(ctx, cmds[1:]) {
-		switch {
-		case o.Err != nil:
-			return shard.PartlyDone(o.Err)
-		case o.Result.Refusal != nil:
-			return &shard.Refused{Refusal: o.Result.Refusal}
-		}
+	_, errs := shard.GatherPartial(ctx, ids[1:], len(ids), release)
+	err := cmp.Or(errs...)
+	if errors.As(err, new(*shard.Refused)) {
+		return err
 	}
-	return nil
+	return shard.PartlyDone(err)
 }
 
 // awaitRelease returns the state when the release has finished, or after releaseWait.
 func (s *restoreService) awaitRelease(ctx context.Context) (*carillonv1.Quarantine, error) {
 	for began := time.Now(); ; {
-		q, err := s.readQuarantine(ctx)
+		q, err := query.Quarantine(ctx, s.shards)
 		if err != nil || q.QuarantinedShards == 0 || time.Since(began) >= releaseWait {
 			return q, err
 		}

@@ -16,10 +16,19 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/eventlog"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
+)
+
+// These times are those of package eventlog.
+const (
+	watchInterval       = 50 * time.Millisecond
+	quorumCheckInterval = 200 * time.Millisecond
+	rereadDelay         = 250 * time.Millisecond
+	maxWatchOutage      = 5 * time.Second
 )
 
 // watchedBackend counts the reads of a fakeBackend, and can lose its quorum.
@@ -44,16 +53,13 @@ type waitScene struct {
 	stopping chan struct{}
 }
 
-// inWaitScene runs test in a bubble, and then checks that nothing of its waits remains.
+// inWaitScene runs test in a bubble.
 func inWaitScene(t *testing.T, test func(*testing.T, *waitScene)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &waitScene{watched: &watchedBackend{fakeBackend: newFakeBackend(1)}, stopping: make(chan struct{})}
 		h := must(NewHandler(s.watched, Options{Logger: testLogger(t), Stopping: s.stopping}))
 		s.scene = &scene{testServer: withHandlers(h), t: t, b: s.watched.fakeBackend}
 		test(t, s)
-		if ws := s.services.results.waiters; ws.count != 0 || len(ws.watches) != 0 {
-			t.Errorf("%d waiters and %d watches remain", ws.count, len(ws.watches))
-		}
 	})
 }
 
@@ -83,7 +89,7 @@ func (s *waitScene) waitForExecution(id string) <-chan waited {
 	done := make(chan waited, 1)
 	go func() {
 		res, err := s.getExecution(s.t.Context(), &carillonv1.GetExecutionRequest{Id: id, Wait: durationpb.New(defaultResultWait)})
-		done <- waited{res.GetExecution(), hasEnded(res.GetExecution()), err}
+		done <- waited{res.GetExecution(), res.GetExecution().GetState() >= carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED, err}
 	}()
 	return done
 }
@@ -312,8 +318,9 @@ func TestAWaitEndsWhenTheNodeStops(t *testing.T) {
 func TestWaitersAreBounded(t *testing.T) {
 	inWaitScene(t, func(t *testing.T, s *waitScene) {
 		lease := s.claimOne(&carillonv1.JobSpec{Id: "a"})
-		for range maxResultWaiters - 1 {
-			defer s.services.results.waiters.remove(must(s.services.results.waiters.add(1, jobRef{}, nil)))
+		s.create(&carillonv1.JobSpec{Id: "later", Schedule: in(time.Hour)})
+		for range eventlog.MaxAwaiters - 1 {
+			s.startJobWait(t.Context(), "later")
 		}
 		last := s.waitForJob("a")
 		var overloaded *shard.Overloaded

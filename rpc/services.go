@@ -7,6 +7,8 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/eventlog"
+	"github.com/carillon-scheduler/carillon/internal/query"
 	"github.com/carillon-scheduler/carillon/internal/roster"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/schedule"
@@ -15,8 +17,9 @@ import (
 // services holds one implementation for each service of the API. Each has only the parts of the Backend that it calls. Their
 // fields do not change after newServices returns, so their handlers may run concurrently.
 type services struct {
-	// shards is also used by the services that are created with their methods.
+	// shards and events are also used by the services that are created with their methods.
 	shards shardClient
+	events *eventlog.Reader
 
 	jobs       *jobService
 	schedules  *scheduleService
@@ -44,10 +47,9 @@ func newServices(b Backend, opts Options, log *slog.Logger) (*services, error) {
 	if opts.HasKeyLimits == nil {
 		opts.HasKeyLimits = func(queue string) bool { return readKeyLimits(b, queue) }
 	}
-	b = ageLimitedBackend{b}
 	shards := shardClient{Sharding: b, Viewer: b, Proposer: b, level: &levelGate{shards: b, forming: opts.Forming}}
 	claims, contacts := &claimsWaiting{}, cmp.Or(opts.Workers, &roster.Table{})
-	results := newResultService(b, b, opts.Stopping)
+	events := eventlog.NewReader(b, opts.ClusterID)
 	eval := &evaluator{
 		calendar: cmp.Or(opts.Calendar, schedule.Builtin()),
 		slots:    newEvalSlots(),
@@ -55,17 +57,18 @@ func newServices(b Backend, opts Options, log *slog.Logger) (*services, error) {
 	}
 	return &services{
 		shards:     shards,
+		events:     events,
 		jobs:       &jobService{shards: shards, admitter: b, clock: b, eval: eval, maxPayload: maxPayload, hasKeyLimits: opts.HasKeyLimits},
 		schedules:  &scheduleService{shards: b, clock: b, eval: eval},
 		workers:    &workerService{shards: shards, poller: b, clock: b, claims: claims, roster: contacts, log: log},
-		executions: &executionService{shards: shards, tasks: b, clock: b, maxPayload: maxPayload, results: results, log: log},
+		executions: &executionService{shards: shards, tasks: b, clock: b, maxPayload: maxPayload, events: events, stopping: opts.Stopping, log: log},
 		queues:     &queueService{store: b, shards: b, clock: b, claims: claims, level: shards.level},
 		tenants:    &tenantService{store: b, usage: b, clock: b},
 		pauses:     &pauseService{store: b, clock: b},
 		backlog:    &backlogService{shards: shards, tasks: b, clock: b, log: log, countingAll: make(chan struct{}, 1)},
-		results:    results,
+		results:    &resultService{shards: b, clock: b, events: events, stopping: opts.Stopping},
 		activity:   &activityService{shards: b, clock: b, roster: contacts, peers: opts.ClusterWorkers},
-		load:       newLoadService(b, b, eval.calendar),
+		load:       &loadService{clock: b, busy: make(chan struct{}, 1), counter: query.NewLoadCounter(b, eval.calendar, query.DefaultLoadBudget)},
 		cluster:    &clusterService{status: b, operator: b, verifier: b, clock: b},
 	}, nil
 }
@@ -83,7 +86,7 @@ type jobService struct {
 
 // scheduleService implements ScheduleService: it previews schedules and lists the effects of time zone updates.
 type scheduleService struct {
-	shards shardReader
+	shards shard.Source
 	clock  timeSource
 	eval   *evaluator
 }
@@ -106,19 +109,20 @@ type executionService struct {
 	tasks      backend.TaskRunner
 	clock      timeSource
 	maxPayload int
-	// results serves GetExecution with a wait.
-	results *resultService
-	log     *slog.Logger
+	// events and stopping serve GetExecution with a wait.
+	events   *eventlog.Reader
+	stopping <-chan struct{}
+	log      *slog.Logger
 }
 
 // queueService implements QueueService: it manages the settings of queues and reports their backlog.
 type queueService struct {
 	store  backend.QueueStore
-	shards shardReader
+	shards shard.Source
 	clock  timeSource
 	claims *claimsWaiting
 	level  *levelGate
-	counts countCache
+	counts query.QueueCounter
 }
 
 // tenantService implements TenantService: it manages the settings of tenants and reports their quota usage.
@@ -150,12 +154,6 @@ type timeSource interface {
 // usageReader is the read-only part of Admitter.
 type usageReader interface {
 	TenantUsage(tenant string) (usage fsm.Usage, isCounting bool)
-}
-
-// shardReader finds and reads shards, but cannot change them.
-type shardReader interface {
-	shard.Sharding
-	shard.Viewer
 }
 
 // shardClient reads shards and proposes commands to them. Its methods in batch.go split batches into commands and turn the

@@ -84,7 +84,7 @@ func lagging(err error) (shards []uint32, other error) {
 
 // namedPage requests a page of a list that is sorted by name: at most limit names greater than after.
 type namedPage struct {
-	id    uint64
+	list  shard.List
 	limit int
 	// after is the last name on the previous page, or empty for the first page.
 	after string
@@ -92,20 +92,18 @@ type namedPage struct {
 
 func parseNamedPage(list string, size int32, token string) (namedPage, error) {
 	var v violations
-	page := namedPage{id: listID(list), limit: v.pageSize(size)}
-	if token != "" {
-		at, err := parsePageToken(token, page.id)
-		if err != nil {
-			v.add("page_token", "is malformed or belongs to a different list")
-		}
-		page.after = string(at.cursor)
+	page := namedPage{list: shard.ListOf(list), limit: v.pageSize(size)}
+	at, err := page.list.Parse(token)
+	if err != nil {
+		v.add("page_token", "is malformed or belongs to a different list")
 	}
+	page.after = string(at.Key)
 	return page, v.err()
 }
 
 // next returns the token of the page that follows the name last.
 func (p namedPage) next(last string) string {
-	return pageToken{list: p.id, cursor: []byte(last)}.String()
+	return p.list.Token(shard.Position{Key: []byte(last)})
 }
 
 // pageOfSettings cuts one page out of all settings, ordered by name.

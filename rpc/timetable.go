@@ -10,6 +10,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cron"
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/schedule"
@@ -248,13 +249,8 @@ func (s *jobService) checkFrequencyUnlessAccepted(ctx context.Context, c *storag
 	if tooFrequent == nil {
 		return nil
 	}
-	accepted := false
-	err := s.shards.View(ctx, s.shards.ShardOf(c.Tenant, c.JobId), false, func(r fsm.Reader) error {
-		view, ok := fsm.GetJob(r, c.Tenant, c.JobId)
-		accepted = ok && (bytes.Equal(view.Job.CreateHash, c.Hash) || bytes.Equal(view.Job.PutHash, c.Hash))
-		return nil
-	})
-	if err != nil || accepted {
+	view, err := query.FindJob(ctx, s.shards, fsm.JobRef{Tenant: c.Tenant, JobID: c.JobId}, false)
+	if err != nil || view.Job != nil && (bytes.Equal(view.Job.CreateHash, c.Hash) || bytes.Equal(view.Job.PutHash, c.Hash)) {
 		return err
 	}
 	return tooFrequent

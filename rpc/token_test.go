@@ -1,10 +1,10 @@
 package rpc
 
 import (
-	"bytes"
-	"encoding/base64"
 	"math"
 	"testing"
+
+	"github.com/carillon-scheduler/carillon/internal/shard"
 )
 
 // What a token says survives it, at the edges of its numbers, too.
@@ -27,7 +27,7 @@ func TestLeaseTokenIsPinned(t *testing.T) {
 }
 
 func TestDamagedTokensAreRefused(t *testing.T) {
-	lease, page := leaseToken{shard: 3, fencing: 12345}.String(), pageToken{list: 7, shard: 3, cursor: []byte("cursor")}.String()
+	lease, page := leaseToken{shard: 3, fencing: 12345}.String(), shard.List(7).Next(3, []byte("cursor"))
 	for i := range lease {
 		damaged := []byte(lease)
 		damaged[i] ^= 1
@@ -38,7 +38,7 @@ func TestDamagedTokensAreRefused(t *testing.T) {
 	for i := range page {
 		damaged := []byte(page)
 		damaged[i] ^= 1
-		if got, err := parsePageToken(string(damaged), 7); err == nil {
+		if got, err := shard.List(7).Parse(string(damaged)); err == nil {
 			t.Errorf("page token %s was read as %v", damaged, got)
 		}
 	}
@@ -47,7 +47,7 @@ func TestDamagedTokensAreRefused(t *testing.T) {
 			t.Errorf("%q was read as %v", token, got)
 		}
 	}
-	if _, err := parsePageToken(page, 8); err == nil {
+	if _, err := shard.List(8).Parse(page); err == nil {
 		t.Error("a page token of another list was accepted")
 	}
 }
@@ -59,23 +59,6 @@ func FuzzLeaseToken(f *testing.F) {
 	f.Fuzz(func(t *testing.T, s string) {
 		if token, err := parseLeaseToken(s); err == nil && token.String() != s {
 			t.Errorf("%q is a second spelling of %v", s, token)
-		}
-	})
-}
-
-func FuzzPageToken(f *testing.F) {
-	f.Add(pageToken{list: 7, shard: 1}.String(), uint64(7))
-	f.Add(pageToken{list: 7, shard: 9, cursor: []byte{0, 1}}.String(), uint64(7))
-	f.Fuzz(func(t *testing.T, s string, list uint64) {
-		token, err := parsePageToken(s, list)
-		if err == nil && token.String() != s {
-			t.Errorf("%q is a second spelling of %v", s, token)
-		}
-		// A body that is sealed like ours must not break the decoder either.
-		body, _ := base64.RawURLEncoding.DecodeString(s)
-		again, err := parsePageToken(seal(append([]byte{pageTokenVersion}, body...)), list)
-		if err == nil && !bytes.Equal(again.cursor, body[min(12, len(body)):]) {
-			t.Errorf("the cursor of %x came back as %x", body, again.cursor)
 		}
 	})
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -47,7 +48,7 @@ func (s *workerService) claim(ctx context.Context, req *carillonv1.ClaimRequest)
 		s.poller.Release(granted[fit:])
 		granted = granted[:fit]
 	}
-	payloads, err := s.payloads(ctx, granted)
+	payloads, err := query.Payloads(ctx, s.shards, granted)
 	if err == nil {
 		err = ctx.Err() // the caller may have left during the read
 	}
@@ -71,13 +72,8 @@ func (s *workerService) claim(ctx context.Context, req *carillonv1.ClaimRequest)
 // dropWithoutPayload disposes of a lease whose payload is gone. If its job has just been deleted, releasing it cancels it. Any
 // other execution would be claimed again at once, so its lease is left to expire, which counts as an attempt.
 func (s *workerService) dropWithoutPayload(ctx context.Context, e *storagev1.Execution) {
-	isDeleted := false
-	err := s.shards.View(ctx, s.shards.ShardOf(e.Tenant, e.JobId), false, func(r fsm.Reader) error {
-		j := fsm.ReadJob(r, e.Tenant, e.JobId)
-		isDeleted = j.GetIncarnation() > e.Incarnation || j.GetState() == storagev1.JobState_JOB_STATE_DELETED
-		return nil
-	})
-	if err == nil && isDeleted {
+	view, err := query.FindJob(ctx, s.shards, fsm.JobRef{Tenant: e.Tenant, JobID: e.JobId}, false)
+	if err == nil && (view.Job.GetIncarnation() > e.Incarnation || view.State == storagev1.JobState_JOB_STATE_DELETED) {
 		s.poller.Release([]*storagev1.Execution{e})
 		return
 	}
@@ -141,36 +137,6 @@ func (v *violations) weights(weights map[string]uint32, queues []string) {
 			v.add("weights", "has %d for queue %s; 1 to %d are allowed", weight, queue, maxShareWeight)
 		}
 	}
-}
-
-// payloads returns each execution's payload, those in blob rows included; nil for one that is gone.
-func (s *workerService) payloads(ctx context.Context, executions []*storagev1.Execution) ([]*[]byte, error) {
-	out := make([]*[]byte, len(executions))
-	for i, e := range executions {
-		if e.Template.GetBlobVersion() == 0 {
-			payload := e.Template.GetPayload()
-			out[i] = &payload
-		}
-	}
-	blobs := chunks(len(executions), func(i int) (chunkKey, int, bool) {
-		e := executions[i]
-		return chunkKey{shard: s.shards.ShardOf(e.Tenant, e.JobId)}, 0, out[i] == nil
-	})
-	for _, c := range blobs {
-		err := s.shards.View(ctx, c.shard, false, func(r fsm.Reader) error {
-			for _, i := range c.items {
-				e := executions[i]
-				if payload, ok := fsm.Payload(r, e.Tenant, e.JobId, e.Incarnation, e.Template); ok {
-					out[i] = &payload
-				}
-			}
-			return nil
-		})
-		if err != nil {
-			return nil, err
-		}
-	}
-	return out, nil
 }
 
 // leaseOf is a leased execution as its worker sees it.

@@ -2,9 +2,9 @@ package rpc
 
 import (
 	"context"
-	"strconv"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/query"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/schedule"
 )
@@ -25,24 +25,15 @@ func (s *scheduleService) listZoneChanges(
 	if tenant == "" && !req.AllTenants {
 		tenant = defaultName
 	}
-	now := s.clock.NowMS()
-	list := listing[*carillonv1.ZoneChange]{
-		id:     listID("zone changes", tenant, strconv.FormatBool(req.AllTenants)),
-		shards: s.shards.Shards(), stale: req.Stale, limit: limit,
-		read: func(r fsm.Reader, cursor []byte, limit int) shardPage[*carillonv1.ZoneChange] {
-			views, next := fsm.ZoneChanges(r, tenant, cursor, limit, maxRowsPerPage)
-			page := shardPage[*carillonv1.ZoneChange]{next: next}
-			for i := range views {
-				page.items = append(page.items, zoneChangeOf(s.eval.calendar, &views[i], now))
-			}
-			return page
-		},
-	}
-	changes, next, err := list.page(ctx, s.shards, req.PageToken)
+	jobs, next, err := query.ListZoneChanges(ctx, s.shards, tenant, query.Paging{Token: req.PageToken, Limit: limit, Stale: req.Stale})
 	if err != nil {
 		return nil, err
 	}
-	return &carillonv1.ListZoneChangesResponse{Changes: changes, NextPageToken: next}, nil
+	res, now := &carillonv1.ListZoneChangesResponse{NextPageToken: next}, s.clock.NowMS()
+	for i := range jobs {
+		res.Changes = append(res.Changes, zoneChangeOf(s.eval.calendar, &jobs[i], now))
+	}
+	return res, nil
 }
 
 func zoneChangeOf(cal *schedule.Calendar, view *fsm.JobView, nowMS int64) *carillonv1.ZoneChange {

@@ -1,22 +1,20 @@
-// Package eventlog reads the event logs of all shards as one stream. Package rpc serves it to callers, and the node measures the
-// lag of named consumers with it.
+// Package eventlog reads the event logs of all shards as one stream, and waits for new events. Package rpc serves the stream to
+// callers, package query waits for the results of jobs, and the node measures the lag of named consumers.
 //
 // It only reads snapshots, so a reader never delays the state machine or holds back retention. A Reader is safe for concurrent use
 // and starts no goroutine that outlives a call.
 package eventlog
 
 import (
-	"encoding/base64"
 	"encoding/binary"
 	"errors"
 	"hash/crc32"
 	"math"
+
+	"github.com/carillon-scheduler/carillon/internal/shard"
 )
 
-const (
-	cursorVersion = 1
-	checksumBytes = 4
-)
+var cursorEnvelope = shard.Envelope{Version: 1, Checksum: crc32.ChecksumIEEE}
 
 // ErrMalformedCursor is the error for a text that Cursor.String did not produce.
 var ErrMalformedCursor = errors.New("malformed event cursor")
@@ -44,7 +42,7 @@ type position struct {
 // String encodes the cursor as URL-safe text. A shard typically takes 8 characters, so that a cursor for 1,024 shards fits into a
 // request line. The format is stored in consumers' checkpoints.
 func (c Cursor) String() string {
-	b := append(make([]byte, 0, 32+8*len(c.positions)), cursorVersion)
+	b := make([]byte, 0, 32+8*len(c.positions))
 	for _, n := range []uint64{c.cluster, uint64(c.sinceMS), uint64(c.next)} {
 		b = binary.AppendUvarint(b, n)
 	}
@@ -54,17 +52,12 @@ func (c Cursor) String() string {
 		b = binary.AppendUvarint(binary.AppendUvarint(b, p.offset), uint64(p.index))
 		history = p.history
 	}
-	return base64.RawURLEncoding.EncodeToString(binary.BigEndian.AppendUint32(b, crc32.ChecksumIEEE(b)))
+	return cursorEnvelope.Seal(b)
 }
 
 // ParseCursor is the inverse of Cursor.String. Its only error is ErrMalformedCursor.
 func ParseCursor(text string) (Cursor, error) {
-	b, err := base64.RawURLEncoding.Strict().DecodeString(text)
-	end := len(b) - checksumBytes
-	if err != nil || end < 1 || b[0] != cursorVersion || binary.BigEndian.Uint32(b[end:]) != crc32.ChecksumIEEE(b[:end]) {
-		return Cursor{}, ErrMalformedCursor
-	}
-	b, ok := b[1:end], true
+	b, ok := cursorEnvelope.Open(text)
 	number := func(limit uint64) uint64 {
 		n, size := binary.Uvarint(b)
 		if ok = ok && size > 0 && n <= limit; ok {

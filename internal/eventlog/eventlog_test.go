@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 )
 
 // Package node tests reading through the API. These tests cover the edges that are expensive to reach there.
@@ -48,17 +49,18 @@ func TestAPositionExpiresByTrimmingOrByANewHistory(t *testing.T) {
 }
 
 // unreachableShards is a cluster of one shard that cannot be read.
-type unreachableShards struct{}
+type unreachableShards struct{ *shard.Map }
 
-func (unreachableShards) Shards() []uint32 { return []uint32{1} }
 func (unreachableShards) View(context.Context, uint32, bool, func(fsm.Reader) error) error {
 	return errors.New("no quorum")
 }
 
 func TestOnlyWaitingCallsCountTowardsMaxPollers(t *testing.T) {
-	r := NewReader(unreachableShards{}, "id")
+	r := NewReader(unreachableShards{shard.EvenMap(1, 1)}, "id")
+	var last *waiter
 	for range MaxPollers {
-		if _, err := r.watch.join(); err != nil {
+		var err error
+		if last, err = r.watcher.join(allShards, Subject{}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -67,11 +69,11 @@ func TestOnlyWaitingCallsCountTowardsMaxPollers(t *testing.T) {
 		t.Errorf("without a wait: %v", err)
 	}
 	q.Wait = time.Minute
-	if _, err := r.Read(t.Context(), q); !errors.Is(err, ErrTooManyPollers) {
+	if _, err := r.Read(t.Context(), q); !errors.As(err, new(*shard.Overloaded)) {
 		t.Errorf("with a wait: %v", err)
 	}
-	r.watch.leave()
-	if page, err := r.Read(t.Context(), q); err != nil || page.CaughtUp || !errors.As(page.Stalled, new(*ShardError)) {
+	r.watcher.leave(last)
+	if page, err := r.Read(t.Context(), q); err != nil || page.CaughtUp || !errors.As(page.Stalled, new(*shard.Unavailable)) {
 		t.Errorf("a node that is cut off gives %+v, %v", page, err)
 	}
 }

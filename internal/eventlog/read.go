@@ -3,12 +3,12 @@ package eventlog
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"strconv"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -19,9 +19,6 @@ const (
 	minShareEvents = 32
 	minShareBytes  = 256 << 10
 )
-
-// ErrStopped means that Query.Stop ended a wait.
-var ErrStopped = errors.New("the wait for events was stopped")
 
 // Query asks for the events after a cursor.
 type Query struct {
@@ -61,32 +58,31 @@ type Page struct {
 	// CaughtUp reports that the cursor is at the end of every shard's log. Without a wait, that includes every event that was
 	// committed before the call. A wait that ends early goes by this node's replicas.
 	CaughtUp bool
-	// Stalled is set if the cursor has not moved, and another node might do better. It is ErrStopped or a *ShardError.
+	// Stalled is set if the cursor has not moved, and another node might do better. It is ErrStopped or the error of a shard.
 	Stalled error
 }
 
 // Read returns the next page of events. A shard that cannot be read keeps its position and does not hold up the others.
 //
-// Errors: ErrOtherHistory, ErrTrimmed, ErrTooManyPollers, or that of ctx.
+// Errors: ErrOtherHistory, ErrTrimmed, *shard.Overloaded, or that of ctx.
 func (r *Reader) Read(ctx context.Context, q Query) (Page, error) {
-	if !r.owns(q.Cursor) {
-		return Page{}, ErrOtherHistory
-	}
 	b := &pageBuilder{shards: r.shards, query: q, cursor: q.Cursor, budget: maxScanBytes}
 	b.cursor.positions = slices.Clone(q.Cursor.positions)
-	var ticks <-chan time.Time
+	w := &waiter{} // a call without a wait ends after its first attempt
 	if q.Wait > 0 {
 		var err error
-		if ticks, err = r.watch.join(); err != nil {
+		if w, err = r.watcher.join(allShards, Subject{}); err != nil {
 			return Page{}, err
 		}
-		defer r.watch.leave()
+		defer r.watcher.leave(w)
 	}
 	waiting, cancel := context.WithTimeout(ctx, q.Wait)
 	defer cancel()
 	for {
-		heads, changed := r.watch.current(ctx)
-		done, err := r.attempt(ctx, b, heads, waiting.Err() != nil)
+		if b.ids = r.shards.Shards(); !r.owns(q.Cursor, b.ids) {
+			return Page{}, ErrOtherHistory
+		}
+		done, err := b.attempt(ctx, r.watcher.stream, waiting.Err() != nil)
 		if err = cmp.Or(ctx.Err(), err); err != nil {
 			return Page{}, err
 		}
@@ -94,8 +90,8 @@ func (r *Reader) Read(ctx context.Context, q Query) (Page, error) {
 			return b.page(), nil
 		}
 		select {
-		case <-ticks:
-		case <-changed:
+		case <-w.ticks:
+		case <-w.woken:
 		case <-waiting.Done():
 		case <-q.Stop:
 			b.caughtUp, b.failure = false, ErrStopped
@@ -106,14 +102,15 @@ func (r *Reader) Read(ctx context.Context, q Query) (Page, error) {
 
 // attempt reads up to the cached heads, and reports whether the call should return. The last attempt of a call also reads up to
 // confirmed heads, unless its page is full.
-func (r *Reader) attempt(ctx context.Context, b *pageBuilder, heads []head, isLast bool) (done bool, err error) {
-	if err := b.readUpTo(ctx, heads); err != nil {
+func (b *pageBuilder) attempt(ctx context.Context, stream *watch, isLast bool) (done bool, err error) {
+	if err := b.readUpTo(ctx, stream.pollHeads(ctx, b.ids)); err != nil {
 		return false, err
 	}
-	if b.isFull() && !b.caughtUp || !isLast && !r.watch.takeConfirmation() {
+	if b.isFull() && !b.caughtUp || !isLast && !stream.takeConfirmation() {
 		return b.isFull() || len(b.events) > 0, nil
 	}
-	heads, isCutOff := r.watch.confirm(ctx)
+	heads := stream.read(ctx, b.ids, false, readHead)
+	isCutOff := !slices.ContainsFunc(heads, head.isReadable)
 	for i, h := range heads {
 		if h.isReadable() && h.isBefore(b.cursor.positions[i]) {
 			return false, ErrOtherHistory
@@ -125,8 +122,10 @@ func (r *Reader) attempt(ctx context.Context, b *pageBuilder, heads []head, isLa
 
 // pageBuilder is the state of one call of Read.
 type pageBuilder struct {
-	shards Shards
+	shards shard.Viewer
 	query  Query
+	// ids are the shards of the cursor's positions.
+	ids []uint32
 
 	cursor Cursor
 	events []Event
@@ -165,11 +164,10 @@ func (b *pageBuilder) readUpTo(ctx context.Context, heads []head) error {
 
 // shardsBehind returns the indexes of the shards that have events to read, starting with the one whose turn it is.
 func (b *pageBuilder) shardsBehind(heads []head) (behind []int, err error) {
-	ids := b.shards.Shards()
 	for k := range heads {
 		i := (b.cursor.next + k) % len(heads)
 		h, p := heads[i], &b.cursor.positions[i]
-		if only := b.query.OnlyShard; only != 0 && only != ids[i] && h.isAfter(*p) {
+		if only := b.query.OnlyShard; only != 0 && only != b.ids[i] && h.isAfter(*p) {
 			p.offset, p.index = h.end, 0
 		}
 		if err := h.check(*p); err != nil {
@@ -184,16 +182,16 @@ func (b *pageBuilder) shardsBehind(heads []head) (behind []int, err error) {
 
 // readShard gives the shard with index i one of several equal shares of the rest of the page.
 func (b *pageBuilder) readShard(ctx context.Context, i, shares int) error {
-	shard, p, room := b.shards.Shards()[i], &b.cursor.positions[i], b.query.Limit-len(b.events)
-	var h head
+	id, p, room := b.ids[i], &b.cursor.positions[i], b.query.Limit-len(b.events)
 	scan := fsm.EventScan{Offset: p.offset, Index: p.index}
-	err := view(ctx, b.shards, shard, true, func(rows fsm.Reader) {
+	h, err := view(ctx, b.shards, id, true, func(rows fsm.Reader) (h head) {
 		if h = readHead(rows); h.check(*p) == nil && h.isAfter(*p) {
 			scan = fsm.ScanEvents(rows, fsm.EventQuery{
 				Offset: p.offset, Index: p.index, SinceMS: b.cursor.sinceMS, Types: b.query.Types, Match: b.query.Match,
 				MaxEvents: min(max(room/shares, minShareEvents), room), MaxBytes: max(b.budget/shares, minShareBytes),
 			})
 		}
+		return h
 	})
 	if err != nil {
 		b.failure = err
@@ -204,7 +202,7 @@ func (b *pageBuilder) readShard(ctx context.Context, i, shares int) error {
 	}
 	p.offset, p.index, b.budget = scan.Offset, scan.Index, b.budget-scan.Bytes
 	for _, ev := range scan.Events {
-		b.events = append(b.events, Event{ev, shard})
+		b.events = append(b.events, Event{ev, id})
 	}
 	return nil
 }

@@ -6,12 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 )
 
 const (
@@ -36,31 +37,16 @@ func (e *TooEarlyError) Error() string {
 	return "retention has removed events before " + time.UnixMilli(e.KnownFromMS).UTC().Format(time.RFC3339Nano)
 }
 
-// ShardError reports that a shard cannot be read at the moment.
-type ShardError struct {
-	Shard uint32
-	Err   error
-}
-
-func (e *ShardError) Error() string { return fmt.Sprintf("cannot read shard %d: %v", e.Shard, e.Err) }
-func (e *ShardError) Unwrap() error { return e.Err }
-
-// Shards gives access to a cluster's shards. Its methods are those of rpc.Backend.
-type Shards interface {
-	Shards() []uint32
-	View(ctx context.Context, shard uint32, stale bool, fn func(fsm.Reader) error) error
-}
-
-// Reader reads the events of a cluster.
+// Reader reads the events of a cluster. The error for a shard that it cannot read is a *shard.Unavailable or a *shard.CorruptError.
 type Reader struct {
-	shards  Shards
+	shards  shard.Source
 	cluster uint64
-	watch   *watch
+	watcher *watcher
 }
 
 // NewReader returns a Reader that accepts only the cursors of the cluster with this id.
-func NewReader(shards Shards, clusterID string) *Reader {
-	return &Reader{shards: shards, cluster: xxhash.Sum64String(clusterID), watch: &watch{shards: shards}}
+func NewReader(shards shard.Source, clusterID string) *Reader {
+	return &Reader{shards: shards, cluster: xxhash.Sum64String(clusterID), watcher: newWatcher(shards)}
 }
 
 // Start says where reading begins. The zero value is the end of the log.
@@ -70,20 +56,20 @@ type Start struct {
 	AtMS int64
 }
 
-// Seek returns the cursor for a start. It needs a quorum of every shard. Errors: *TooEarlyError, *ShardError.
+// Seek returns the cursor for a start. It needs a quorum of every shard. A time that retention has passed is a *TooEarlyError.
 func (r *Reader) Seek(ctx context.Context, start Start) (Cursor, error) {
-	count := len(r.shards.Shards())
-	c := Cursor{cluster: r.cluster, sinceMS: start.AtMS, positions: make([]position, count)}
-	knownFrom := make([]int64, count)
-	errs := viewAll(ctx, r.shards, false, func(i int, rows fsm.Reader) {
+	ids := r.shards.Shards()
+	c := Cursor{cluster: r.cluster, sinceMS: start.AtMS, positions: make([]position, len(ids))}
+	knownFrom, errs := viewAll(ctx, r.shards, ids, false, func(i int, rows fsm.Reader) (knownFromMS int64) {
 		h := readHead(rows)
 		c.positions[i] = position{history: h.history, offset: h.end}
 		switch {
 		case start.Oldest:
 			c.positions[i].offset = h.trimmed
 		case start.AtMS != 0:
-			c.positions[i].offset, knownFrom[i] = fsm.SeekEvents(rows, start.AtMS)
+			c.positions[i].offset, knownFromMS = fsm.SeekEvents(rows, start.AtMS)
 		}
+		return knownFromMS
 	})
 	if err := cmp.Or(errs...); err != nil {
 		return Cursor{}, err
@@ -95,7 +81,7 @@ func (r *Reader) Seek(ctx context.Context, start Start) (Cursor, error) {
 }
 
 // Resolve returns the cursors of stored checkpoints. An empty checkpoint stands for the oldest event, and a malformed one gives a
-// cursor that has expired. Errors: *ShardError.
+// cursor that has expired.
 func (r *Reader) Resolve(ctx context.Context, checkpoints []string) (cursors []Cursor, err error) {
 	var oldest Cursor
 	if slices.Contains(checkpoints, "") {
@@ -115,11 +101,11 @@ func (r *Reader) Resolve(ctx context.Context, checkpoints []string) (cursors []C
 
 // IsForeign reports whether this node knows that c is from another cluster or history.
 func (r *Reader) IsForeign(ctx context.Context, c Cursor) bool {
-	if !r.owns(c) {
+	ids := r.shards.Shards()
+	if !r.owns(c, ids) {
 		return true
 	}
-	heads, _ := r.watch.current(ctx)
-	for i, h := range heads {
+	for i, h := range r.watcher.stream.pollHeads(ctx, ids) {
 		if errors.Is(h.check(c.positions[i]), ErrOtherHistory) {
 			return true
 		}
@@ -127,8 +113,9 @@ func (r *Reader) IsForeign(ctx context.Context, c Cursor) bool {
 	return false
 }
 
-func (r *Reader) owns(c Cursor) bool {
-	return c.cluster == r.cluster && len(c.positions) == len(r.shards.Shards())
+// owns reports whether c is from this cluster and has a position for each of the shards ids.
+func (r *Reader) owns(c Cursor, ids []uint32) bool {
+	return c.cluster == r.cluster && len(c.positions) == len(ids)
 }
 
 // Backlog describes the events after a cursor.
@@ -147,25 +134,26 @@ func (b Backlog) LagMS(nowMS int64) int64 {
 	return max(nowMS-b.OldestMS, 0)
 }
 
-// Backlogs returns the backlog of each cursor. It reads every shard once, and needs no quorum. Errors: *ShardError.
+// Backlogs returns the backlog of each cursor. It reads every shard once, and needs no quorum.
 func (r *Reader) Backlogs(ctx context.Context, cursors []Cursor) ([]Backlog, error) {
 	if len(cursors) == 0 {
 		return nil, nil
 	}
-	byShard := make([][]Backlog, len(r.shards.Shards()))
-	errs := viewAll(ctx, r.shards, true, func(i int, rows fsm.Reader) {
+	ids := r.shards.Shards()
+	byShard, errs := viewAll(ctx, r.shards, ids, true, func(i int, rows fsm.Reader) []Backlog {
 		h, times := readHead(rows), map[uint64]int64{}
-		byShard[i] = make([]Backlog, len(cursors))
+		found := make([]Backlog, len(cursors))
 		for k, c := range cursors {
-			if !r.owns(c) || h.check(c.positions[i]) != nil {
-				byShard[i][k].Expired = true
+			if !r.owns(c, ids) || h.check(c.positions[i]) != nil {
+				found[k].Expired = true
 			} else if p := c.positions[i]; h.isAfter(p) {
 				if _, ok := times[p.offset]; !ok {
 					times[p.offset] = fsm.EventTime(rows, p.offset)
 				}
-				byShard[i][k].OldestMS = times[p.offset]
+				found[k].OldestMS = times[p.offset]
 			}
 		}
+		return found
 	})
 	if err := cmp.Or(errs...); err != nil {
 		return nil, err
@@ -182,37 +170,22 @@ func (r *Reader) Backlogs(ctx context.Context, cursors []Cursor) ([]Backlog, err
 	return all, nil
 }
 
-// view calls fn with a snapshot of a shard. If it fails, with a *ShardError, what fn has read must be discarded.
-func view(ctx context.Context, shards Shards, shard uint32, stale bool, fn func(fsm.Reader)) (err error) {
+// view returns what fn finds in a snapshot of a shard. Errors: *shard.Unavailable, *shard.CorruptError.
+func view[T any](ctx context.Context, v shard.Viewer, id uint32, stale bool, fn func(fsm.Reader) T) (T, error) {
 	ctx, cancel := context.WithTimeout(ctx, viewTimeout)
 	defer cancel()
-	defer func() {
-		switch p := recover().(type) {
-		case nil:
-		case fsm.CorruptRow:
-			err = &ShardError{shard, p}
-		default:
-			panic(p)
-		}
-	}()
-	if err := shards.View(ctx, shard, stale, func(rows fsm.Reader) error { fn(rows); return nil }); err != nil {
-		return &ShardError{shard, err}
+	found, err := shard.Read(ctx, v, id, stale, func(rows fsm.Reader) (T, error) { return fn(rows), nil })
+	if err != nil && !errors.As(err, new(*shard.CorruptError)) {
+		reason := fmt.Sprintf("cannot read shard %d: %s", id, strings.TrimPrefix(err.Error(), "unavailable: "))
+		err = &shard.Unavailable{Reason: reason, RetryAfter: time.Second}
 	}
-	return nil
+	return found, err
 }
 
-// viewAll is view for all shards concurrently. fn receives the shard's index, and the errors are in the same order.
-func viewAll(ctx context.Context, shards Shards, stale bool, fn func(i int, rows fsm.Reader)) []error {
-	ids := shards.Shards()
-	errs := make([]error, len(ids))
-	var group errgroup.Group
-	group.SetLimit(maxViews)
-	for i, shard := range ids {
-		group.Go(func() error {
-			errs[i] = view(ctx, shards, shard, stale, func(rows fsm.Reader) { fn(i, rows) })
-			return nil
-		})
-	}
-	_ = group.Wait() // the errors are in errs
-	return errs
+// viewAll is view for several shards at once. fn receives the shard's index in ids, which must be in ascending order.
+func viewAll[T any](ctx context.Context, v shard.Viewer, ids []uint32, stale bool, fn func(i int, rows fsm.Reader) T) ([]T, []error) {
+	return shard.GatherPartial(ctx, ids, maxViews, func(ctx context.Context, id uint32) (T, error) {
+		i, _ := slices.BinarySearch(ids, id)
+		return view(ctx, v, id, stale, func(rows fsm.Reader) T { return fn(i, rows) })
+	})
 }

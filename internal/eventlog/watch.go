@@ -1,169 +1,282 @@
 package eventlog
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/internal/staleness"
 )
 
 const (
-	// MaxPollers bounds the calls that wait for events on one node.
-	MaxPollers = 1_000
-	// The heads are refreshed every minRefreshInterval, or less often if there are so many shards that each would be read more
-	// often than every refreshPerShard on average. Both are real time, even on a virtual clock.
-	minRefreshInterval = 50 * time.Millisecond
-	refreshPerShard    = time.Millisecond
-	// confirmInterval is how often one poller reads the heads with a quorum, so that a node that is cut off is noticed.
-	confirmInterval = 10 * time.Second
+	// MaxPollers bounds the calls of Read that wait on one node, and MaxAwaiters those of Await.
+	MaxPollers  = 1_000
+	MaxAwaiters = 10_000
+
+	// A watch is polled every pollInterval, or less often if it has so many shards that each would be read more often than every
+	// pollPerShard on average. Both are real time, even on a virtual clock.
+	pollInterval = 50 * time.Millisecond
+	pollPerShard = time.Millisecond
+	// maxWatchBytes bounds the event records of one poll. If more have been written, every waiter reads its state again.
+	maxWatchBytes = 16 << 20
+
+	// allShards is the scope of the watch that calls of Read wait on.
+	allShards = 0
+	noOffset  = math.MaxUint64
 )
 
-// ErrTooManyPollers is the error for a call that would exceed MaxPollers.
-var ErrTooManyPollers = fmt.Errorf("%d calls are already waiting for events on this node", MaxPollers)
-
-// head is the extent of a shard's log on one replica: the records in [trimmed, end).
-type head struct {
-	history, trimmed, end uint64
-	// err is set, and the other fields are not, if the shard could not be read.
-	err error
+// waitPolicy holds what differs between waiting for the stream and waiting for a job.
+type waitPolicy struct {
+	// maxWaiters bounds the calls on one node. awaited says what they wait for.
+	maxWaiters int
+	awaited    string
+	// Most polls are stale reads, which need no other node. One in every confirmInterval needs a quorum, so that a replica that
+	// is cut off is noticed. A short interval also keeps the leader announcing commits to a follower at once.
+	confirmInterval time.Duration
+	// maxOutage is how long the shards may lack a quorum before the waiters fail and can try another node.
+	maxOutage time.Duration
 }
 
-func readHead(rows fsm.Reader) head {
-	meta := fsm.ReadMeta(rows)
-	return head{history: meta.History, trimmed: meta.EventTrimmed, end: meta.EventOffset}
-}
+var (
+	streamPolicy = waitPolicy{maxWaiters: MaxPollers, awaited: "events", confirmInterval: 10 * time.Second}
+	// A wait for a job outlasts an election.
+	jobPolicy = waitPolicy{maxWaiters: MaxAwaiters, awaited: "results", confirmInterval: 200 * time.Millisecond, maxOutage: 5 * time.Second}
+)
 
-func readHeads(ctx context.Context, shards Shards, stale bool) []head {
-	heads := make([]head, len(shards.Shards()))
-	for i, err := range viewAll(ctx, shards, stale, func(i int, rows fsm.Reader) { heads[i] = readHead(rows) }) {
-		if err != nil {
-			heads[i] = head{err: err}
-		}
-	}
-	return heads
-}
+// ErrStopped means that the node's shutdown ended a wait.
+var ErrStopped = &shard.Unavailable{Reason: "the node is shutting down", RetryAfter: 100 * time.Millisecond}
 
-// check returns an error if the head proves that p can never be read from. A position beyond the head proves nothing, because
-// the replica may lag behind the one that issued the cursor.
-func (h head) check(p position) error {
-	switch {
-	case h.history > p.history:
-		return ErrOtherHistory
-	case h.history == p.history && p.offset < h.trimmed:
-		return ErrTrimmed
-	}
-	return nil
-}
-
-// isAfter reports whether the log has events from p on.
-func (h head) isAfter(p position) bool { return h.history == p.history && h.end > p.offset }
-
-// isBefore reports whether p lies beyond the end of the log.
-func (h head) isBefore(p position) bool { return h.history < p.history || h.end < p.offset }
-
-func (h head) isReadable() bool { return h.err == nil }
-
-// watch caches the heads of all shards for the calls on one node, so that the cost of waiting does not grow with their number.
+// watcher wakes the calls that wait for events, at a cost that does not grow with their number.
 //
-// It starts no goroutine. All pollers receive from one ticker, and the one that gets a tick refreshes the heads with stale reads.
-// Because calls read only the shards whose cached head is after their cursor, a consumer that has caught up on a busy cluster gets
-// one batch per refresh instead of many small ones.
-type watch struct {
-	shards Shards
+// Calls that wait for the same shards share a watch: there is one for the whole stream, and one for each shard with awaited jobs,
+// so that a slow shard does not delay the results of another. No goroutine runs in the background. The waiters of a watch receive
+// from one ticker, and the one that gets a tick polls for all of them. A shard without waiters is not read.
+type watcher struct {
+	shards shard.Source
+	// stream is watches[allShards]. It outlives its waiters, because calls that do not wait use its heads too.
+	stream *watch
 
-	// refreshing is held during a refresh, and guards refreshedAt. It is taken before mu.
-	refreshing  sync.Mutex
-	refreshedAt time.Time
+	// mu is taken before that of a watch.
+	mu      sync.Mutex
+	waiting map[waitPolicy]int
+	watches map[uint32]*watch
+}
+
+func newWatcher(shards shard.Source) *watcher {
+	stream := &watch{shards: shards, scope: allShards, policy: streamPolicy, from: noOffset}
+	return &watcher{shards: shards, stream: stream, waiting: map[waitPolicy]int{}, watches: map[uint32]*watch{allShards: stream}}
+}
+
+// watch follows the event logs of its scope, which is one shard or allShards.
+type watch struct {
+	shards shard.Source
+	scope  uint32
+	policy waitPolicy
+
+	// polling is held during a poll, and is taken before mu. It guards the stream's cached heads, which are replaced but never
+	// modified, the shards that they belong to, and their time.
+	polling  sync.Mutex
+	heads    []head
+	ids      []uint32
+	polledAt time.Time
 
 	mu sync.Mutex
-	// heads is replaced, never modified. changed is closed when that happens.
-	heads   []head
-	changed chan struct{}
-	pollers int
+	// The waiters of the stream are under the zero JobRef.
+	waiters map[fsm.JobRef]map[*waiter]struct{}
 	ticker  *time.Ticker
-	// confirmedAt is when the last read with a quorum began. isCutOff is set if it failed for every shard.
-	confirmedAt time.Time
-	isCutOff    bool
+	// from is the offset of the first event that the waiters for jobs may not have seen, or noOffset.
+	from uint64
+	// confirmedAt is when the last read with a quorum began. cutOffSince is zero unless it failed for every shard.
+	confirmedAt, cutOffSince time.Time
+}
+
+// waiter is one waiting call.
+type waiter struct {
+	watch   *watch
+	subject Subject
+	// After a tick the waiter must poll its watch.
+	ticks <-chan time.Time
+	// woken receives nil when the call must read again, or the reason why its shards cannot be watched.
+	woken chan error
+}
+
+// join registers a waiter, which must leave at the end. Errors: *shard.Overloaded.
+func (ws *watcher) join(scope uint32, subject Subject) (*waiter, error) {
+	ws.mu.Lock()
+	defer ws.mu.Unlock()
+	w := ws.watches[scope]
+	if w == nil {
+		w = &watch{shards: ws.shards, scope: scope, policy: jobPolicy, from: noOffset, confirmedAt: time.Now()}
+	}
+	if p := w.policy; ws.waiting[p] >= p.maxWaiters {
+		reason := fmt.Sprintf("%d calls are already waiting for %s on this node", p.maxWaiters, p.awaited)
+		return nil, &shard.Overloaded{Reason: reason, RetryAfter: time.Second}
+	}
+	ws.waiting[w.policy]++
+	ws.watches[scope] = w
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if len(w.waiters) == 0 {
+		w.waiters, w.ticker = map[fsm.JobRef]map[*waiter]struct{}{}, time.NewTicker(w.interval())
+	}
+	if w.waiters[subject.Job] == nil {
+		w.waiters[subject.Job] = map[*waiter]struct{}{}
+	}
+	joined := &waiter{watch: w, subject: subject, ticks: w.ticker.C, woken: make(chan error, 1)}
+	w.waiters[subject.Job][joined] = struct{}{}
+	return joined, nil
+}
+
+func (ws *watcher) leave(left *waiter) {
+	w, job := left.watch, left.subject.Job
+	ws.mu.Lock()
+	defer ws.mu.Unlock()
+	ws.waiting[w.policy]--
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if delete(w.waiters[job], left); len(w.waiters[job]) == 0 {
+		delete(w.waiters, job)
+	}
+	if len(w.waiters) == 0 {
+		if w.ticker.Stop(); w != ws.stream {
+			delete(ws.watches, w.scope)
+		}
+	}
 }
 
 func (w *watch) interval() time.Duration {
-	return max(minRefreshInterval, time.Duration(len(w.shards.Shards()))*refreshPerShard)
+	if w.scope != allShards {
+		return pollInterval
+	}
+	return max(pollInterval, time.Duration(len(w.shards.Shards()))*pollPerShard)
 }
 
-// join registers a poller, which must call current whenever it receives a tick, and leave at the end.
-func (w *watch) join() (ticks <-chan time.Time, err error) {
+// pollHeads returns recent heads of the shards ids, and wakes the waiters if they have changed. Because calls read only the shards
+// whose cached head is after their cursor, a consumer that has caught up on a busy cluster gets one batch per poll instead of many
+// small ones.
+func (w *watch) pollHeads(ctx context.Context, ids []uint32) []head {
+	w.polling.Lock()
+	defer w.polling.Unlock()
+	if time.Since(w.polledAt) >= w.interval()/2 || !slices.Equal(ids, w.ids) { // half, so that a tick that comes slightly early counts
+		heads := w.read(context.WithoutCancel(ctx), ids, true, readHead) // other calls use the result
+		if !slices.Equal(heads, w.heads) {
+			w.wakeAll(nil)
+		}
+		w.heads, w.ids, w.polledAt = heads, ids, time.Now()
+	}
+	return w.heads
+}
+
+// pollJobs reads a shard's new events and wakes the waiters that they concern. It does nothing while another call is polling. If
+// it fails, the next call reads the same events.
+func (w *watch) pollJobs(ctx context.Context) {
+	if !w.polling.TryLock() {
+		return
+	}
+	defer w.polling.Unlock()
+	if _, exists := slices.BinarySearch(w.shards.Shards(), w.scope); !exists {
+		w.wakeAll(nil) // their jobs have moved
+		return
+	}
+	w.mu.Lock()
+	from := w.from
+	w.from = noOffset // so that a rewind during the read is not lost
+	w.mu.Unlock()
+	if from == noOffset {
+		return
+	}
+	defer func() { w.rewind(from) }()
+	var missed bool
+	reached := w.read(ctx, []uint32{w.scope}, !w.takeConfirmation(), func(rows fsm.Reader) (h head) {
+		h.end, missed = fsm.Changes(rows, from, maxWatchBytes, w.wakeJob)
+		return h
+	})[0]
+	if errors.As(reached.err, new(*shard.CorruptError)) {
+		w.wakeAll(reached.err)
+	} else if reached.isReadable() {
+		if from = reached.end; missed {
+			w.wakeAll(nil)
+		}
+	}
+}
+
+// rewind makes sure that the events from offset on are read, even if the watch has passed it. Waking a waiter twice is harmless.
+func (w *watch) rewind(offset uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.pollers >= MaxPollers {
-		return nil, ErrTooManyPollers
-	}
-	if w.pollers++; w.pollers == 1 {
-		w.ticker = time.NewTicker(w.interval())
-	}
-	return w.ticker.C, nil
+	w.from = min(w.from, offset)
 }
 
-func (w *watch) leave() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.pollers--; w.pollers == 0 {
-		w.ticker.Stop()
-	}
-}
-
-// current returns recent heads, and a channel that is closed when they change.
-func (w *watch) current(ctx context.Context) ([]head, <-chan struct{}) {
-	w.refreshing.Lock()
-	defer w.refreshing.Unlock()
-	var fresh []head
-	if time.Since(w.refreshedAt) >= w.interval()/2 { // half, so that a tick that comes slightly early counts
-		fresh = readHeads(context.WithoutCancel(ctx), w.shards, true) // other calls use the result
-		w.refreshedAt = time.Now()
-	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if fresh != nil && !slices.Equal(fresh, w.heads) {
-		w.heads = fresh
-		w.notify()
-	}
-	return w.heads, w.changed
-}
-
-// notify wakes the pollers. mu must be held.
-func (w *watch) notify() {
-	if w.changed != nil {
-		close(w.changed)
-	}
-	w.changed = make(chan struct{})
-}
-
-// takeConfirmation reports whether the calling poller should call confirm.
+// takeConfirmation reports whether it is the caller's turn to read with a quorum.
 func (w *watch) takeConfirmation() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if !w.isCutOff && time.Since(w.confirmedAt) < confirmInterval {
+	if w.cutOffSince.IsZero() && time.Since(w.confirmedAt) < w.policy.confirmInterval {
 		return false
 	}
 	w.confirmedAt = time.Now()
 	return true
 }
 
-// confirm returns heads that include every event that was committed before the call.
-func (w *watch) confirm(ctx context.Context) (heads []head, isCutOff bool) {
+// read returns the head that fn finds in each shard, and fails the waiters if the shards have lacked a quorum for too long.
+func (w *watch) read(ctx context.Context, ids []uint32, stale bool, fn func(fsm.Reader) head) []head {
 	began := time.Now()
-	heads = readHeads(ctx, w.shards, false)
-	isCutOff = !slices.ContainsFunc(heads, head.isReadable)
-	if ctx.Err() != nil {
-		return heads, isCutOff
+	// The read serves all waiters, so it is not subject to the max_staleness of this one.
+	heads, errs := viewAll(staleness.Untracked(ctx), w.shards, ids, stale, func(_ int, rows fsm.Reader) head { return fn(rows) })
+	for i, err := range errs {
+		heads[i].err = err
 	}
+	if !stale && ctx.Err() == nil && w.noteQuorum(began, slices.Contains(errs, nil)) {
+		w.wakeAll(errs[0])
+	}
+	return heads
+}
+
+// noteQuorum records the outcome of a read with a quorum, and reports whether an outage has reached its limit.
+func (w *watch) noteQuorum(began time.Time, ok bool) (expired bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if isCutOff && !w.isCutOff {
-		w.notify()
+	if w.confirmedAt = began; ok {
+		w.cutOffSince = time.Time{}
+		return false
 	}
-	w.confirmedAt, w.isCutOff = began, isCutOff
-	return heads, isCutOff
+	w.cutOffSince = cmp.Or(w.cutOffSince, began)
+	if expired = time.Since(w.cutOffSince) >= w.policy.maxOutage; expired {
+		w.cutOffSince = time.Now()
+	}
+	return expired
+}
+
+func (w *watch) wakeJob(id fsm.Identity, ended bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for waiter := range w.waiters[fsm.JobRef{Tenant: id.Tenant, JobID: id.JobID}] {
+		if !ended || cmp.Or(waiter.subject.Execution, id) == id {
+			waiter.wake(nil)
+		}
+	}
+}
+
+func (w *watch) wakeAll(err error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, ofJob := range w.waiters {
+		for waiter := range ofJob {
+			waiter.wake(err)
+		}
+	}
+}
+
+func (w *waiter) wake(err error) {
+	select {
+	case w.woken <- err:
+	default:
+	}
 }

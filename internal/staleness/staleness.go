@@ -1,5 +1,5 @@
 // Package staleness defines the age of a stale read, and how it travels from a replica to the caller: first with the reader of a
-// shard's rows, and then in a response header. The node, package rpc and the Go client use it. It has no state.
+// shard's rows, and then in a response header. The node, package rpc and the Go client use it. It has no global state.
 package staleness
 
 import (

@@ -3,11 +3,11 @@ package audit
 import (
 	"bytes"
 	"context"
-	"slices"
 	"strings"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -19,36 +19,28 @@ type Reader struct{ Shards Shards }
 
 // ListAudit implements backend.AuditReader. Any shard may hold any record, so it fails if one of them cannot be read.
 func (r Reader) ListAudit(ctx context.Context, q backend.AuditQuery) (records []*storagev1.AuditRecord, next []byte, err error) {
-	p := &page{query: q, start: fsm.AuditKeysBefore(q.UntilMS), end: fsm.AuditKeysBefore(q.SinceMS)}
-	if bytes.Compare(q.Cursor, p.start) > 0 {
-		p.start = q.Cursor
+	start, end := fsm.AuditKeysBefore(q.UntilMS), fsm.AuditKeysBefore(q.SinceMS)
+	if bytes.Compare(q.Cursor, start) > 0 {
+		start = q.Cursor
 	}
-	if bytes.Compare(p.start, p.end) >= 0 {
+	if bytes.Compare(start, end) >= 0 {
 		return nil, nil, nil
 	}
-	for _, shard := range r.Shards.Shards() {
-		if err := r.Shards.View(ctx, shard, false, p.scan); err != nil {
-			return nil, nil, err
-		}
+	read := shard.Reading(r.Shards, false, func(_ uint32, rows fsm.Reader) (shard.Page[row], error) { return scan(rows, &q, start, end) })
+	key := func(r row) []byte { return r.key }
+	var merged shard.Page[row]
+	err = shard.Fold(ctx, r.Shards.Shards(), shard.Concurrency, read, func(page shard.Page[row]) {
+		merged = shard.Merge(key, merged, page)
+		merged.Items = mergeVersions(merged.Items)
+		merged = merged.Cut(key, q.Limit)
+	})
+	if err != nil {
+		return nil, nil, err
 	}
-	for _, row := range p.rows {
+	for _, row := range merged.Items {
 		records = append(records, row.record)
 	}
-	if p.more {
-		next = p.end
-	}
-	return records, next, nil
-}
-
-// page collects one page from all shards in turn. It always holds every matching record in [start, end) of the shards scanned so
-// far. When the page overflows or a shard's scan reaches its limit, end moves towards start, and the next page begins there.
-type page struct {
-	query      backend.AuditQuery
-	start, end []byte
-	// more is set once end has moved.
-	more bool
-	// rows is sorted by key.
-	rows []row
+	return records, merged.Next, nil
 }
 
 type row struct {
@@ -56,42 +48,31 @@ type row struct {
 	record *storagev1.AuditRecord
 }
 
-func (p *page) scan(r fsm.Reader) error {
+// scan returns a page of one shard's matching records in [start, end).
+func scan(r fsm.Reader, q *backend.AuditQuery, start, end []byte) (page shard.Page[row], err error) {
 	scanned := 0
-	return fsm.ScanAudit(r, p.start, p.end, func(key []byte, rec *storagev1.AuditRecord) bool {
-		if bytes.Compare(key, p.end) >= 0 {
-			return false
+	err = fsm.ScanAudit(r, start, end, func(key []byte, rec *storagev1.AuditRecord) bool {
+		isMatch := matches(q, rec)
+		if scanned++; scanned > maxScannedRows || isMatch && len(page.Items) == q.Limit {
+			page.Next = bytes.Clone(key)
+		} else if isMatch {
+			page.Items = append(page.Items, row{bytes.Clone(key), rec})
 		}
-		if scanned++; scanned > maxScannedRows {
-			p.endAt(bytes.Clone(key))
-			return false
-		}
-		if matches(&p.query, rec) {
-			p.add(key, rec)
-		}
-		return true
+		return page.Next == nil
 	})
+	return page, err
 }
 
-func (p *page) add(key []byte, rec *storagev1.AuditRecord) {
-	i, found := p.search(key)
-	if found {
-		fsm.MergeAudit(p.rows[i].record, rec)
-		return
+// mergeVersions combines adjacent versions of a record that was written to several shards.
+func mergeVersions(rows []row) (distinct []row) {
+	for _, r := range rows {
+		if n := len(distinct); n > 0 && bytes.Equal(distinct[n-1].key, r.key) {
+			fsm.MergeAudit(distinct[n-1].record, r.record)
+		} else {
+			distinct = append(distinct, r)
+		}
 	}
-	if p.rows = slices.Insert(p.rows, i, row{bytes.Clone(key), rec}); len(p.rows) > p.query.Limit {
-		p.endAt(p.rows[p.query.Limit].key)
-	}
-}
-
-// endAt leaves key and all later keys to the next page.
-func (p *page) endAt(key []byte) {
-	i, _ := p.search(key)
-	p.rows, p.end, p.more = p.rows[:i], key, true
-}
-
-func (p *page) search(key []byte) (i int, found bool) {
-	return slices.BinarySearchFunc(p.rows, key, func(r row, key []byte) int { return bytes.Compare(r.key, key) })
+	return distinct
 }
 
 func matches(q *backend.AuditQuery, rec *storagev1.AuditRecord) bool {

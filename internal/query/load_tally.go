@@ -1,4 +1,4 @@
-package rpc
+package query
 
 import (
 	"math"
@@ -13,6 +13,7 @@ import (
 
 const (
 	minuteMS = 60_000
+	dayMS    = 24 * 60 * minuteMS
 	// additionsPerRow is the number of additions to a minute that cost as much as scanning one row.
 	additionsPerRow = 32
 	// A probe leaves a cron schedule with more than maxProbedOccurrences to the later steps, which accept any.
@@ -23,9 +24,9 @@ const (
 // loadWindow is the time that a count covers: [fromMS, endMS). startMS is the start of the bucket that holds fromMS.
 type loadWindow struct{ startMS, fromMS, endMS int64 }
 
-func loadWindowOf(q loadQuery, nowMS int64) loadWindow {
-	endMS := nowMS + q.horizonMS + q.widthMS - 1
-	return loadWindow{startMS: nowMS - nowMS%q.widthMS, fromMS: nowMS, endMS: endMS - endMS%q.widthMS}
+func loadWindowOf(q LoadQuery, nowMS int64) loadWindow {
+	endMS := nowMS + q.HorizonMS + q.WidthMS - 1
+	return loadWindow{startMS: nowMS - nowMS%q.WidthMS, fromMS: nowMS, endMS: endMS - endMS%q.WidthMS}
 }
 
 func (w loadWindow) newMinutes() loadMinutes { return make(loadMinutes, (w.endMS-w.startMS)/minuteMS) }

@@ -1,0 +1,113 @@
+package eventlog
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
+)
+
+// rereadDelay is the pause before a waiter reads its state again after finding the shard unavailable.
+const rereadDelay = 250 * time.Millisecond
+
+var errMoved = errors.New("the job has moved to another shard")
+
+// Subject selects the events that wake a call of Await: those that change a job or end one of its executions.
+type Subject struct {
+	Job fsm.JobRef
+	// Execution, unless it is zero, is the only execution whose end matters.
+	Execution fsm.Identity
+}
+
+// Wait limits a call of Await.
+type Wait struct {
+	Timeout time.Duration
+	// Closing Stop ends the wait with ErrStopped.
+	Stop <-chan struct{}
+	// Stale allows stale reads, so that the wait continues without a quorum.
+	Stale bool
+}
+
+// Await calls check with the rows of a job's shard until it is done or fails: at the start, after events of the subject, and a last
+// time at the timeout, which is not an error.
+func (r *Reader) Await(ctx context.Context, subject Subject, wait Wait, check func(fsm.Reader) (done bool, err error)) error {
+	locate := func() uint32 { return r.shards.ShardOf(subject.Job.Tenant, subject.Job.JobID) }
+	if wait.Timeout == 0 {
+		_, err := shard.Read(ctx, r.shards, locate(), wait.Stale, check)
+		return err
+	}
+	waiting, cancel := context.WithTimeout(ctx, wait.Timeout)
+	defer cancel()
+	for {
+		id := locate()
+		err := r.awaitIn(waiting, id, subject, wait, func() (done bool, offset uint64, err error) {
+			if ctx.Err() != nil || locate() != id {
+				return false, 0, cmp.Or(ctx.Err(), errMoved)
+			}
+			done, err = shard.Read(ctx, r.shards, id, wait.Stale, func(rows fsm.Reader) (bool, error) {
+				offset = readHead(rows).end
+				return check(rows)
+			})
+			return done, offset, err
+		})
+		if !errors.Is(err, errMoved) {
+			return err
+		}
+	}
+}
+
+// awaitIn is Await within one shard. read also returns the offset of the first event that the rows did not reflect.
+func (r *Reader) awaitIn(waiting context.Context, id uint32, subject Subject, wait Wait, read func() (done bool, offset uint64, err error)) error {
+	w, err := r.watcher.join(id, subject)
+	if err != nil {
+		return err
+	}
+	defer r.watcher.leave(w)
+	var failingSince time.Time
+	for {
+		done, offset, err := read()
+		if done || waiting.Err() != nil {
+			return err
+		}
+		var reread <-chan time.Time
+		if err == nil {
+			failingSince = time.Time{}
+			w.watch.rewind(offset)
+		} else {
+			failingSince = cmp.Or(failingSince, time.Now())
+			if !isUnavailable(err) || time.Since(failingSince) >= jobPolicy.maxOutage {
+				return err
+			}
+			reread = time.After(rereadDelay) // a leader may be elected soon
+		}
+		if err := w.sleep(waiting, wait, reread); err != nil {
+			return err
+		}
+	}
+}
+
+// sleep takes turns at polling until w is woken, reread fires or ctx ends. It returns an error if this node cannot continue the wait.
+func (w *waiter) sleep(ctx context.Context, wait Wait, reread <-chan time.Time) error {
+	for {
+		select {
+		case <-w.ticks:
+			w.watch.pollJobs(ctx)
+		case err := <-w.woken:
+			if wait.Stale && isUnavailable(err) {
+				return nil
+			}
+			return err
+		case <-reread:
+			return nil
+		case <-ctx.Done():
+			return nil
+		case <-wait.Stop:
+			return ErrStopped
+		}
+	}
+}
+
+func isUnavailable(err error) bool { return errors.As(err, new(*shard.Unavailable)) }

@@ -1,0 +1,184 @@
+package query
+
+import (
+	"context"
+	"strconv"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// minTimersPerShard is the least number of timers that a page of upcoming runs may read in each shard: twice the largest page.
+// With few shards, they divide maxRowsPerPage among them.
+const minTimersPerShard = 2_000
+
+// Paging selects a page of a list. A page may be short, or empty, although the token of a next page comes with it.
+type Paging struct {
+	// Token is empty for the first page.
+	Token string
+	// Limit is the maximum number of items, at least 1.
+	Limit int
+	Stale bool
+}
+
+// concat returns a page of a list that visits shards one after another. It doubles the number of shards that it reads
+// concurrently for as long as the page is not full.
+func concat[T any](
+	ctx context.Context, v shard.Viewer, list shard.List, ids []uint32, p Paging, read func(r fsm.Reader, from []byte, limit int) ([]T, []byte),
+) (items []T, next string, err error) {
+	rest, key, err := list.Resume(p.Token, ids)
+	if err != nil {
+		return nil, "", err
+	}
+	from := map[uint32][]byte{rest[0]: key}
+	readPage := shard.Reading(v, p.Stale, func(id uint32, r fsm.Reader) (page shard.Page[T], _ error) {
+		page.Items, page.Next = read(r, from[id], p.Limit-len(items))
+		return page, nil
+	})
+	for window := 1; len(rest) > 0; window = min(2*window, shard.Concurrency) {
+		pages, err := shard.Gather(ctx, rest[:min(window, len(rest))], window, readPage)
+		if err != nil {
+			return nil, "", err
+		}
+		for _, page := range pages {
+			// There is no key into the middle of a shard's page, so one that does not fit is left for the next call.
+			if len(items)+len(page.Items) > p.Limit {
+				return items, list.Token(shard.Position{Shard: rest[0]}), nil
+			}
+			if items = append(items, page.Items...); page.Next != nil {
+				return items, list.Next(rest[0], page.Next), nil
+			}
+			if rest = rest[1:]; len(items) == p.Limit && len(rest) > 0 {
+				return items, list.Token(shard.Position{Shard: rest[0]}), nil
+			}
+		}
+	}
+	return items, "", nil
+}
+
+func labelledList(labels []fsm.LabelFilter, parts ...string) shard.List {
+	for _, label := range labels {
+		if label.AnyValue {
+			parts = append(parts, label.Key)
+		} else {
+			parts = append(parts, label.Key+"="+label.Value)
+		}
+	}
+	return shard.ListOf(parts...)
+}
+
+func decimal[N ~int32 | ~int64](n N) string { return strconv.FormatInt(int64(n), 10) }
+
+// ListJobs lists what show makes of the matching jobs. A last run's strings share memory with its whole row, so show should copy
+// those that it keeps. If finding the last runs takes too many reads, the page ends early.
+func ListJobs[T any](
+	ctx context.Context, s shard.Source, f fsm.JobFilter, withLastRun bool, p Paging, show func(Job) T,
+) (jobs []T, next string, err error) {
+	list := labelledList(f.Labels, "jobs", f.Tenant, f.Queue, f.IDPrefix, decimal(f.State))
+	return concat(ctx, s, list, s.Shards(), p, func(r fsm.Reader, from []byte, limit int) (shown []T, next []byte) {
+		views, next := fsm.ListJobs(r, f, from, limit, maxRowsPerPage)
+		stops := fsm.NewStops(r, f.Tenant)
+		add := func(i int, last *storagev1.Execution, removed bool) {
+			shown = append(shown, show(Job{&views[i], stoppedBy(stops, &views[i]), last, removed}))
+		}
+		if !withLastRun {
+			for i := range views {
+				add(i, nil, false)
+			}
+		} else if n := fsm.LastRuns(r, views, maxRowsPerPage, add); n < len(views) {
+			next = fsm.JobKey(views[n].Tenant, views[n].JobID)
+		}
+		return shown, next
+	})
+}
+
+// ListExecutions lists what show makes of the matching executions and, if withPayloads is set, their payloads.
+func ListExecutions[T any](
+	ctx context.Context, s shard.Source, f fsm.ExecutionFilter, labels []fsm.LabelFilter, withPayloads bool, p Paging, show func(Execution) T,
+) (executions []T, next string, err error) {
+	// The group extends the list's name, so that page tokens of lists without one stay valid across releases.
+	list := labelledList(labels, "executions"+f.DeadGroup, f.Tenant, f.JobID, f.Queue, decimal(f.State), decimal(f.Kind), decimal(f.Reason),
+		decimal(f.DeadBeforeMS), f.ErrorContains)
+	return concat(ctx, s, list, shardsFor(s, f.Tenant, f.JobID), p, func(r fsm.Reader, from []byte, limit int) (shown []T, next []byte) {
+		rows, next := fsm.ListExecutionsByLabel(r, f, labels, from, limit, maxRowsPerPage)
+		for _, e := range rows {
+			shown = append(shown, show(executionOf(r, e, nil, withPayloads)))
+		}
+		return shown, next
+	})
+}
+
+// ListZoneChanges lists the jobs whose occurrences were moved by newer time zone data. An empty tenant means all tenants.
+func ListZoneChanges(ctx context.Context, s shard.Source, tenant string, p Paging) (jobs []fsm.JobView, next string, err error) {
+	list := shard.ListOf("zone changes", tenant, strconv.FormatBool(tenant == ""))
+	return concat(ctx, s, list, s.Shards(), p, func(r fsm.Reader, from []byte, limit int) ([]fsm.JobView, []byte) {
+		return fsm.ZoneChanges(r, tenant, from, limit, maxRowsPerPage)
+	})
+}
+
+// ListUpcoming lists the upcoming runs of all shards in time order.
+func ListUpcoming(ctx context.Context, s shard.Source, f fsm.UpcomingFilter, p Paging) (runs []fsm.UpcomingRun, next string, err error) {
+	list, ids := shard.ListOf("upcoming", f.Tenant, f.Queue, decimal(f.UntilMS)), s.Shards()
+	at, err := list.Parse(p.Token)
+	if err != nil {
+		return nil, "", err
+	}
+	read := shard.Reading(s, p.Stale, func(_ uint32, r fsm.Reader) (page shard.Page[fsm.UpcomingRun], _ error) {
+		page.Items, page.Next = fsm.ListUpcoming(r, f, at.Key, p.Limit, max(maxRowsPerPage/len(ids), minTimersPerShard))
+		return page, nil
+	})
+	key := func(run fsm.UpcomingRun) []byte { return run.Key }
+	var merged shard.Page[fsm.UpcomingRun]
+	err = shard.Fold(ctx, ids, shard.Concurrency, read, func(page shard.Page[fsm.UpcomingRun]) {
+		merged = shard.Merge(key, merged, page).Cut(key, p.Limit)
+	})
+	return merged.Items, list.Next(0, merged.Next), err
+}
+
+// History is a page of a job's history.
+type History struct {
+	*fsm.History
+	// Job is nil if the history has outlived the job.
+	Job *storagev1.Job
+}
+
+// ListHistory lists the outcomes of a job's occurrences.
+func ListHistory(ctx context.Context, s shard.Source, job fsm.JobRef, p Paging) (page History, next string, err error) {
+	return pageOfJob(ctx, s, job, shard.ListOf("history", job.Tenant, job.JobID), p, func(r fsm.Reader, from []byte) (History, []byte, error) {
+		view, exists := fsm.GetJob(r, job.Tenant, job.JobID)
+		h := fsm.ReadHistory(r, job.Tenant, job.JobID, from, p.Limit)
+		if !exists && p.Token == "" && h.Next == nil && len(h.Executions)+len(h.Verdicts)+len(h.Late) == 0 {
+			return History{}, nil, refuse(fsm.NotFound, "no job %q in tenant %q, and no history of it", job.JobID, job.Tenant)
+		}
+		return History{h, view.Job}, h.Next, nil
+	})
+}
+
+// ListOccurrences lists a job's past and future occurrences in time order.
+func ListOccurrences(ctx context.Context, s shard.Source, q fsm.OccurrenceQuery, p Paging) (page *fsm.Occurrences, next string, err error) {
+	job := fsm.JobRef{Tenant: q.Tenant, JobID: q.JobID}
+	list := shard.ListOf("occurrences", q.Tenant, q.JobID, decimal(q.FromMS), decimal(q.ToMS), strconv.FormatBool(q.AllKinds))
+	return pageOfJob(ctx, s, job, list, p, func(r fsm.Reader, from []byte) (*fsm.Occurrences, []byte, error) {
+		if found, _ := fsm.ReadOccurrences(r, q, from, p.Limit); found != nil {
+			return found, found.Next, nil
+		}
+		return nil, nil, noJob(job)
+	})
+}
+
+// pageOfJob returns a page of a list that belongs to one job. Its key stays valid if the job moves to another shard.
+func pageOfJob[T any](
+	ctx context.Context, s shard.Source, job fsm.JobRef, list shard.List, p Paging, read func(r fsm.Reader, from []byte) (T, []byte, error),
+) (page T, next string, err error) {
+	at, err := list.Parse(p.Token)
+	if err != nil {
+		return page, "", err
+	}
+	var key []byte
+	page, err = OfJob(ctx, s, job, p.Stale, func(r fsm.Reader) (found T, err error) {
+		found, key, err = read(r, at.Key)
+		return found, err
+	})
+	return page, list.Next(s.ShardOf(job.Tenant, job.JobID), key), err
+}

@@ -1,0 +1,100 @@
+// Package query answers the API's questions about the contents of shards: single jobs and executions, paginated lists, counts
+// and reports. The handlers of package rpc validate a request, call a query and translate its result.
+//
+// Package fsm reads one snapshot. This package chooses the shards, bounds the work and combines the results. Each shard is read
+// at a different moment, so a result is consistent within a shard but not across shards. A query fails if a shard that it needs
+// cannot be read, with one of the errors of package shard.
+//
+// Queries are safe for concurrent use unless they say otherwise, and no goroutine outlives one. A function that is passed to a
+// query may be called from several goroutines at once.
+package query
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
+)
+
+// maxRowsPerPage bounds the rows that one page of a list reads in a shard.
+const maxRowsPerPage = 20_000
+
+// OfJob returns what read finds in the shard of a job.
+func OfJob[T any](ctx context.Context, s shard.Source, job fsm.JobRef, stale bool, read func(fsm.Reader) (T, error)) (T, error) {
+	return shard.Read(ctx, s, s.ShardOf(job.Tenant, job.JobID), stale, read)
+}
+
+// ofJobs reads the shards of several jobs, each once, and passes read the keys of the jobs in that shard. It returns the error of
+// each job whose shard failed, and the first of them.
+func ofJobs(ctx context.Context, s shard.Source, jobs map[int]fsm.JobRef, read func(r fsm.Reader, keys []int)) (map[int]error, error) {
+	byShard := map[uint32][]int{}
+	for _, key := range slices.Sorted(maps.Keys(jobs)) {
+		id := s.ShardOf(jobs[key].Tenant, jobs[key].JobID)
+		byShard[id] = append(byShard[id], key)
+	}
+	ids := slices.Sorted(maps.Keys(byShard))
+	_, errs := shard.GatherPartial(ctx, ids, shard.Concurrency, shard.Reading(s, false, func(id uint32, r fsm.Reader) (struct{}, error) {
+		read(r, byShard[id])
+		return struct{}{}, nil
+	}))
+	failed := map[int]error{}
+	for i, err := range errs {
+		if err != nil {
+			for _, key := range byShard[ids[i]] {
+				failed[key] = err
+			}
+		}
+	}
+	return failed, cmp.Or(errs...)
+}
+
+// shardsFor returns the shards that can hold the jobs of a filter, whose fields may be empty.
+func shardsFor(s shard.Sharding, tenant, jobID string) []uint32 {
+	if tenant != "" && jobID != "" {
+		return []uint32{s.ShardOf(tenant, jobID)}
+	}
+	return s.Shards()
+}
+
+// CountMode says how a query counts executions.
+type CountMode struct {
+	Stale bool
+	// Exact bypasses caps and caches. That is slow, so it reads one shard at a time.
+	Exact bool
+}
+
+func (m CountMode) concurrency() int {
+	if m.Exact {
+		return 1
+	}
+	return shard.Concurrency
+}
+
+// interruptibleReader ends its scans early once err returns an error. Its user must then discard what it has read.
+type interruptibleReader struct {
+	fsm.Reader
+	err func() error
+}
+
+func (r interruptibleReader) Scan(start, end []byte, fn func(key, value []byte) bool) {
+	r.Reader.Scan(start, end, func(key, value []byte) bool { return r.err() == nil && fn(key, value) })
+}
+
+func refuse(code fsm.Code, format string, args ...any) error {
+	return &shard.Refused{Refusal: &fsm.Refusal{Code: code, Message: fmt.Sprintf(format, args...)}}
+}
+
+func noJob(job fsm.JobRef) error {
+	return refuse(fsm.NotFound, "no job %q in tenant %q", job.JobID, job.Tenant)
+}
+
+func jobOf(id fsm.Identity) fsm.JobRef { return fsm.JobRef{Tenant: id.Tenant, JobID: id.JobID} }
+
+func timeOf(ms int64) *timestamppb.Timestamp { return timestamppb.New(time.UnixMilli(ms)) }

@@ -1,0 +1,63 @@
+package query
+
+import (
+	"context"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// maxLeftCounted limits how many rows per shard are scanned to count the remaining work of draining queues.
+const maxLeftCounted = 10_000
+
+// CountLeft returns the remaining work of each of the draining queues.
+func CountLeft(ctx context.Context, s shard.Source, queues []string, mode CountMode) (map[string]*carillonv1.QueueLeft, error) {
+	if len(queues) == 0 {
+		return nil, nil
+	}
+	left, _, err := countLeft(ctx, s, queues, mode, func(fsm.Reader) []readyCount { return nil })
+	return left, err
+}
+
+// DrainingBacklog returns the ready executions and the remaining work of a draining queue, from the same snapshots.
+func DrainingBacklog(ctx context.Context, s shard.Source, queue string, mode CountMode) (*carillonv1.QueueBacklog, error) {
+	left, ready, err := countLeft(ctx, s, []string{queue}, mode, func(r fsm.Reader) []readyCount { return countReady(r, queue, false) })
+	backlog := ready.backlog(queue)
+	backlog.Left = left[queue]
+	return backlog, err
+}
+
+func countLeft(
+	ctx context.Context, s shard.Source, queues []string, mode CountMode, readReady func(fsm.Reader) []readyCount,
+) (map[string]*carillonv1.QueueLeft, readySums, error) {
+	type part struct {
+		left  map[string]*fsm.QueueLeft
+		ready []readyCount
+	}
+	read := shard.Reading(s, mode.Stale, func(_ uint32, r fsm.Reader) (part, error) {
+		left := newLeft(queues)
+		fsm.CountLeft(r, left, func(rows int) bool { return ctx.Err() != nil || !mode.Exact && rows >= maxLeftCounted })
+		return part{left, readReady(r)}, ctx.Err()
+	})
+	sums, ready := newLeft(queues), readySums{}
+	err := shard.Fold(ctx, s.Shards(), mode.concurrency(), read, func(p part) {
+		ready.add(p.ready)
+		for name, l := range p.left {
+			sums[name].Add(*l)
+		}
+	})
+	left := map[string]*carillonv1.QueueLeft{}
+	for name, l := range sums {
+		left[name] = &carillonv1.QueueLeft{Waiting: l.Waiting, Running: l.Running, RecurringJobs: l.Recurring, More: l.More}
+	}
+	return left, ready, err
+}
+
+func newLeft(queues []string) map[string]*fsm.QueueLeft {
+	all := make(map[string]*fsm.QueueLeft, len(queues))
+	for _, name := range queues {
+		all[name] = &fsm.QueueLeft{}
+	}
+	return all
+}

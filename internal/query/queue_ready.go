@@ -1,0 +1,95 @@
+package query
+
+import (
+	"github.com/carillon-scheduler/carillon/fsm"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// maxReadyCounted limits how many ready executions of a queue are counted per shard. Metrics have the exact number.
+const maxReadyCounted = 1_000
+
+// readyCount summarizes the ready executions of a queue.
+type readyCount struct {
+	name     string
+	ready    uint64
+	more     bool // ready is only a lower bound
+	oldestMS int64
+}
+
+func (w *readyCount) add(other *readyCount) {
+	if w.ready == 0 || other.oldestMS < w.oldestMS {
+		w.oldestMS = other.oldestMS
+	}
+	w.ready += other.ready
+	w.more = w.more || other.more
+}
+
+// countReadyByQueue counts a shard's ready executions per queue, in name order, starting with the first name greater than
+// after. It stops between two queues once it has limit queues or has read maxRowsPerPage rows, and then sets more. An
+// exact count has no limit on rows.
+func countReadyByQueue(r fsm.Reader, after string, limit int, exact bool) (queues []readyCount, more bool) {
+	var start []byte
+	if after != "" {
+		start = fsm.PrefixEnd(fsm.ReadyQueuePrefix(after))
+	}
+	rows := 0
+	for {
+		full := false
+		fsm.ScanReady(r, start, nil, func(ref fsm.ReadyRef) bool {
+			n := len(queues)
+			if n == 0 || queues[n-1].name != ref.Queue {
+				if more = n == limit || !exact && rows >= maxRowsPerPage; more {
+					return false
+				}
+				queues, n = append(queues, readyCount{name: ref.Queue}), n+1
+			}
+			queue := &queues[n-1]
+			if full = !exact && queue.ready == maxReadyCounted; full {
+				queue.more = true
+				return false
+			}
+			rows++
+			queue.add(&readyCount{ready: 1, oldestMS: ref.ReadyMS})
+			return true
+		})
+		if !full {
+			return queues, more
+		}
+		start = fsm.PrefixEnd(fsm.ReadyQueuePrefix(queues[len(queues)-1].name))
+	}
+}
+
+// countReady is countReadyByQueue for one queue.
+func countReady(r fsm.Reader, name string, exact bool) []readyCount {
+	prefix, found := fsm.ReadyQueuePrefix(name), readyCount{name: name}
+	fsm.ScanReady(r, prefix, fsm.PrefixEnd(prefix), func(ref fsm.ReadyRef) bool {
+		if found.more = !exact && found.ready == maxReadyCounted; !found.more {
+			found.add(&readyCount{ready: 1, oldestMS: ref.ReadyMS})
+		}
+		return !found.more
+	})
+	if found.ready == 0 {
+		return nil
+	}
+	return []readyCount{found}
+}
+
+// readySums holds the ready executions of several shards by queue.
+type readySums map[string]readyCount
+
+func (sums readySums) add(queues []readyCount) {
+	for _, queue := range queues {
+		sum := sums[queue.name]
+		sum.add(&queue)
+		sums[queue.name] = sum
+	}
+}
+
+func (sums readySums) backlog(queue string) *carillonv1.QueueBacklog {
+	sum := sums[queue]
+	b := &carillonv1.QueueBacklog{Ready: sum.ready, ReadyIsMore: sum.more}
+	if sum.oldestMS != 0 {
+		b.OldestReadyTime = timeOf(sum.oldestMS)
+	}
+	return b
+}

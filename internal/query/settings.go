@@ -1,0 +1,40 @@
+package query
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+var errBelowLevel = errors.New("a shard is below the level")
+
+func readMeta(_ uint32, r fsm.Reader) (*storagev1.Meta, error) { return fsm.ReadMeta(r), nil }
+
+// HasLevel reports whether every shard has reached a state machine level. A stale read is enough to prove that, and needs no quorum.
+func HasLevel(ctx context.Context, s shard.Source, level uint32) (bool, error) {
+	err := shard.Each(ctx, s.Shards(), 1, func(ctx context.Context, id uint32) (err error) {
+		for _, stale := range []bool{true, false} {
+			var meta *storagev1.Meta
+			if meta, err = shard.Reading(s, stale, readMeta)(ctx, id); err == nil && meta.GetLevel() >= level {
+				return nil
+			}
+		}
+		return cmp.Or(err, errBelowLevel)
+	})
+	if errors.Is(err, errBelowLevel) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// HasKeyLimits reports whether a queue limits each fairness key. Every shard has a copy of the settings, so it makes one stale read.
+func HasKeyLimits(ctx context.Context, s shard.Source, queue string) (bool, error) {
+	return shard.Read(ctx, s, s.Shards()[0], true, func(r fsm.Reader) (bool, error) {
+		limits := fsm.ReadQueue(r, queue).GetLimits()
+		return limits.GetKeyConcurrency() != 0 || limits.GetKeyRate().GetStarts() != 0, nil
+	})
+}

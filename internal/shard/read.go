@@ -1,0 +1,117 @@
+package shard
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/staleness"
+)
+
+// Source finds and reads shards, but cannot change them. The shards may differ from one call of Shards to the next.
+type Source interface {
+	Sharding
+	Viewer
+}
+
+// CorruptError is the error for a read that met a row that cannot be decoded. Its text omits the row's key, which may name
+// another tenant's job.
+type CorruptError struct {
+	Shard uint32
+	Row   fsm.CorruptRow
+}
+
+func (e *CorruptError) Error() string {
+	return fmt.Sprintf("a replica of shard %d has a row that cannot be decoded; "+
+		"run `carillon cluster verify` and see corrupt-row in the runbook", e.Shard)
+}
+
+func (e *CorruptError) Unwrap() error { return e.Row }
+
+// Decode calls fn with the rows of a shard, and turns an fsm.CorruptRow, whether panicked or returned, into a *CorruptError.
+//
+// Call it inside a view, not around one. A reader whose connection or disk has failed finds no rows, which can look like
+// corruption, and only a view that returns normally can report the real cause.
+func Decode(shard uint32, rows fsm.Reader, fn func(fsm.Reader) error) (err error) {
+	defer func() {
+		switch p := recover().(type) {
+		case nil:
+		case fsm.CorruptRow:
+			err = p
+		default:
+			panic(p)
+		}
+		if row, ok := errors.AsType[fsm.CorruptRow](err); ok {
+			err = &CorruptError{shard, row}
+		}
+	}()
+	return fn(rows)
+}
+
+// Read returns what fn finds in a snapshot of a shard, or the zero value and an error. A stale read is repeated as a
+// linearizable one if the replica is too old for the staleness.Tracker of ctx.
+func Read[T any](ctx context.Context, v Viewer, shard uint32, stale bool, fn func(fsm.Reader) (T, error)) (T, error) {
+	var found, none T
+	var fnErr error // kept apart, because "not found" means nothing if the view fails
+	read := func(r fsm.Reader) error {
+		fnErr = Decode(shard, r, func(r fsm.Reader) (err error) {
+			found, err = fn(r)
+			return err
+		})
+		if corrupt, ok := errors.AsType[*CorruptError](fnErr); ok {
+			return corrupt // for the viewer's alarm
+		}
+		return nil
+	}
+	var err error
+	if stale {
+		err = viewRecent(ctx, v, shard, read)
+	} else {
+		err = v.View(ctx, shard, false, read)
+	}
+	if err = cmp.Or(err, fnErr); err != nil {
+		return none, err
+	}
+	return found, nil
+}
+
+// Reading returns Read in the form that Gather and Fold take.
+func Reading[T any](v Viewer, stale bool, fn func(shard uint32, r fsm.Reader) (T, error)) func(context.Context, uint32) (T, error) {
+	return func(ctx context.Context, shard uint32) (T, error) {
+		return Read(ctx, v, shard, stale, func(r fsm.Reader) (T, error) { return fn(shard, r) })
+	}
+}
+
+func viewRecent(ctx context.Context, v Viewer, shard uint32, fn func(fsm.Reader) error) error {
+	var age staleness.Age
+	isTooOld := false
+	err := v.View(ctx, shard, true, func(r fsm.Reader) error {
+		age = staleness.Of(r)
+		if isTooOld = !staleness.Accept(ctx, age); isTooOld {
+			return nil
+		}
+		return fn(r)
+	})
+	if err != nil || !isTooOld {
+		return err
+	}
+	err = v.View(ctx, shard, false, func(r fsm.Reader) error {
+		staleness.Accept(ctx, staleness.Age{})
+		return fn(r)
+	})
+	var unavailable *Unavailable
+	if !errors.As(err, &unavailable) {
+		return err
+	}
+	problem := fmt.Sprintf("is %v old, which exceeds max_staleness", age.Duration.Round(time.Millisecond))
+	if age.IsUnknown {
+		problem = "is of unknown age, so it may exceed max_staleness"
+	}
+	return &Unavailable{
+		Reason:     fmt.Sprintf("the replica of shard %d %s, and an up-to-date read failed: %s", shard, problem, unavailable.Reason),
+		RetryAfter: unavailable.RetryAfter,
+	}
+}

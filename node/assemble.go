@@ -128,7 +128,7 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 	n.assembleAdmin(s)
 	s.clock.Expander, s.clock.Tasks, s.clock.Housekeeper = s.expander, s.tasks, s.housekeeper
 	n.publicAPI = &apiBackend{
-		Sharding: s.gateway, Proposer: s.gateway, Viewer: s.gateway, Poller: s.gateway, Admitter: s.admission,
+		Sharding: n.local.Map, Proposer: s.gateway, Viewer: s.gateway, Poller: s.gateway, Admitter: s.admission,
 		QueueStore: s.settings, PauseStore: s.settings, TenantStore: s.tenants, TaskRunner: s.tasks,
 		Operator: s.operator, Verifier: s.verifier, StatusReporter: s.status, Timekeeper: s.clock,
 	}
@@ -227,7 +227,7 @@ func (n *Node) assembleMaintenance(s *services) error {
 		Node: n.cfg.Name, Local: n.local, Leaders: s.leaders, Gossip: s.gossip, Proposer: s.gateway, Tenants: s.tenants.Tenants,
 		Clustered: n.cfg.clustered(), VirtualClock: s.clock.Virtual(), Logger: n.logger,
 	})
-	s.checker = admin.NewChecker(n.logger, n.zones.Evaluator(), n.local.Slots.ShardOf, n.cfg.verifyCPUPercent())
+	s.checker = admin.NewChecker(n.logger, n.zones.Evaluator(), n.local.Map, n.cfg.verifyCPUPercent())
 	return nil
 }
 
@@ -283,7 +283,7 @@ func (n *Node) assembleShards(s *services, replicas []replica.ReplicaState) (err
 // assembleAdmin creates the parts that serve operators.
 func (n *Node) assembleAdmin(s *services) {
 	s.readiness = &observe.Readiness{Local: n.local, Leaders: s.leaders, Admission: s.admission, Isolated: s.isolation.Active}
-	health := &observe.HealthCollector{Alarms: s.alarms, Shards: n.local.Slots.IDs, Leaders: s.leaders, Peers: n.peers, Clustered: n.cfg.clustered()}
+	health := &observe.HealthCollector{Alarms: s.alarms, Leaders: s.leaders, Peers: n.peers, Clustered: n.cfg.clustered()}
 	s.collectors = append(s.collectors, health)
 	s.status = &admin.Status{
 		ClusterID: n.dir.Ident().ClusterID, Self: n.describeSelf, Local: n.local, Peers: n.peers, Placement: s.placement,
@@ -306,9 +306,9 @@ func (n *Node) loadReplicas() (replicas []replica.ReplicaState, lastStampMS int6
 	if replicas, err = replica.LoadAll(n.local.Engine); err != nil {
 		return nil, 0, err
 	}
-	if !n.cfg.clustered() && len(replicas) < len(n.local.Slots.IDs) {
+	if shards := len(n.local.Map.Shards()); !n.cfg.clustered() && len(replicas) < shards {
 		return nil, 0, fmt.Errorf("open store: the slot map has %d shards, but there are only %d replicas in %s; "+
-			"restore the directory from a backup", len(n.local.Slots.IDs), len(replicas), n.dir.PebbleDir())
+			"restore the directory from a backup", shards, len(replicas), n.dir.PebbleDir())
 	}
 	for _, state := range replicas {
 		r := store.NewReader(n.local.Engine, state.Shard)

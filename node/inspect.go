@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/internal/lineage"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
@@ -22,8 +23,12 @@ func (n *Node) inspectDir() error {
 		if n.lineage, err = lineage.Load(engine); err != nil {
 			return err
 		}
-		if n.local.Slots, err = hosted.LoadSlotMap(engine); err != nil {
+		stored, err := hosted.LoadMap(engine)
+		if err != nil {
 			return err
+		}
+		if stored != nil {
+			n.local.Map = shard.NewLiveMap(stored)
 		}
 		if n.known, err = cluster.LoadStores(engine); err != nil || n.cfg.clustered() {
 			return err
@@ -36,7 +41,7 @@ func (n *Node) inspectDir() error {
 	}
 	ident := n.dir.Ident()
 	switch {
-	case n.local.Slots == nil && ident.Formed:
+	case n.local.Map == nil && ident.Formed:
 		return fmt.Errorf("open store %s: %w; %s", n.dir.PebbleDir(), ErrShardsLost, n.cfg.remedy())
 	case ident.Formed && !datadir.MatchesHistory(ident, n.lineage.History()):
 		return fmt.Errorf("data directory %s: the ident file and the pebble directory are from different backups or nodes; %s",

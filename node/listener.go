@@ -112,7 +112,7 @@ func (h dispatchHost) Rows(shard uint32) dispatch.Rows {
 }
 
 func (h dispatchHost) ShardOf(tenant, jobID string) uint32 {
-	return h.local.Slots.ShardOf(tenant, jobID)
+	return h.local.Map.ShardOf(tenant, jobID)
 }
 
 // expandHost implements expand.Host.

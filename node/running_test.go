@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/expand"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
@@ -33,7 +34,7 @@ func TestWorkIsNotSettledWhenAClaimComesMeanwhile(t *testing.T) {
 	}
 	key := append(fsm.ReadyStreamPrefix("q", 0, "default", ""), "an execution"...)
 	d.Applied(0, &fsm.Effects{Ready: []fsm.ReadyRef{{Key: key, Queue: "q", Tenant: "default"}}})
-	local := &hosted.Shards{Dispatcher: d, Slots: &hosted.SlotMap{}}
+	local := &hosted.Shards{Dispatcher: d, Map: shard.NewLiveMap(shard.EvenMap(1, 0))}
 	r := &Running{
 		dispatcher: d, clock: &timecontrol.Keeper{Local: local, Expander: &expand.Expander{}, Tasks: &maintenance.Tasks{}},
 		permits: onPermitRequest(func() {}),

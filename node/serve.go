@@ -62,7 +62,7 @@ func (n *Node) serve(serving context.Context, s *services) {
 	// Long polls end at once, so that the calls in progress can finish in time.
 	context.AfterFunc(serving, n.local.Dispatcher.Stop)
 	n.logger.Info("serving", "address", n.web.Listener().Addr().String(), "data", n.dir.String(),
-		"shards", len(n.local.Slots.IDs), "version", Version, "console", n.consoleURL())
+		"shards", len(n.local.Map.Shards()), "version", Version, "console", n.consoleURL())
 	note := ""
 	if s.clock.Virtual() {
 		note = "the clock is virtual: nothing falls due by itself"

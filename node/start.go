@@ -117,7 +117,7 @@ func (n *Node) open(ctx context.Context) (*services, error) {
 	if err := n.member.Enter(ctx); err != nil {
 		return nil, err
 	}
-	if have := len(n.local.Slots.IDs); have != n.cfg.Shards {
+	if have := len(n.local.Map.Shards()); have != n.cfg.Shards {
 		n.logger.Info("the number of shards was fixed at the first start; --shards is ignored", "shards", have, "asked", n.cfg.Shards)
 	}
 	if err := n.openIdentity(ctx, plane); err != nil {

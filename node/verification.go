@@ -15,7 +15,7 @@ func (n *Node) assembleVerification(s *services) {
 			return hosted, led
 		},
 	})
-	s.verifier.Cross = &admin.CrossChecker{Plane: s.plane, Viewer: s.gateway, Slots: n.local.Slots}
+	s.verifier.Cross = &admin.CrossChecker{Plane: s.plane, Viewer: s.gateway, Map: n.local.Map}
 	s.verifier.History, s.status.LastVerified = history, history.LastVerified
 	s.loops = append(s.loops, namedLoop{"verification history", history.Run})
 	s.collectors = append(s.collectors, history)

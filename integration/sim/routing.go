@@ -43,6 +43,12 @@ type announcedLeader struct {
 	term  uint64
 }
 
+// shardMap is the simulated cluster's shard map.
+type shardMap struct{ c *cluster }
+
+func (m shardMap) Shards() []uint32                    { return m.c.shardIDs() }
+func (m shardMap) ShardOf(tenant, jobID string) uint32 { return m.c.shardOf(tenant, jobID) }
+
 func newRouting(n *node) *routing {
 	c := n.c
 	r := &routing{n: n, announced: map[uint32]announcedLeader{}, idle: true}
@@ -51,7 +57,7 @@ func newRouting(n *node) *routing {
 		Dial: func(store string) (string, bool) { return store, true },
 	})
 	r.poller = route.NewPoller(r.router, route.PollerConfig{
-		Leaders: r.leaders, Stores: r.otherStores, Shards: int(c.shards), ShardOf: c.shardOf, Faults: c.cfg.Faults.Route,
+		Leaders: r.leaders, Stores: r.otherStores, Map: func() shard.Sharding { return shardMap{c} }, Faults: c.cfg.Faults.Route,
 		Interested: func() { n.when(always, r.broadcastInterest, nil) },
 	})
 	r.service = route.NewService(route.HandlerConfig{

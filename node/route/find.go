@@ -29,11 +29,12 @@ var errNoShardReports = errors.New("no shard has a leader")
 func FindLeases(
 	ctx context.Context, shards int, look func() (*clusterv1.HeldResponse, error),
 ) (leases []*storagev1.Execution, whole bool, err error) {
-	return findLeases(ctx, systemEnv{}, shards, look)
+	return findLeases(ctx, systemEnv{}, func(reported []uint32) bool { return len(reported) >= shards }, look)
 }
 
+// findLeases is FindLeases until isWhole accepts the shards that have reported, which are sorted and distinct.
 func findLeases(
-	ctx context.Context, env Env, shards int, look func() (*clusterv1.HeldResponse, error),
+	ctx context.Context, env Env, isWhole func(reported []uint32) bool, look func() (*clusterv1.HeldResponse, error),
 ) (leases []*storagev1.Execution, whole bool, err error) {
 	until, anyReported := env.Now().Add(findTimeout), false
 	for pause := findFirstPause; ; pause = min(2*pause, findMaxPause) {
@@ -42,14 +43,14 @@ func findLeases(
 			return nil, false, stillOpen(err)
 		}
 		slices.Sort(found.Shards)
-		reported, now := len(slices.Compact(found.Shards)), env.Now()
-		if reported >= shards {
+		reported, now := slices.Compact(found.Shards), env.Now()
+		if isWhole(reported) {
 			return distinct(found.Executions), true, nil
 		}
-		if reported > 0 && !anyReported {
+		if len(reported) > 0 && !anyReported {
 			until = now.Add(findTimeout)
 		}
-		anyReported, leases = reported > 0, distinct(append(found.Executions, leases...)) // A shard that reported before may miss this query.
+		anyReported, leases = len(reported) > 0, distinct(append(found.Executions, leases...)) // A shard that reported before may miss this query.
 		for _, e := range leases {
 			if third := now.Add(time.Duration(e.LeaseLengthMs) * time.Millisecond / 3); third.Before(until) {
 				until = third
@@ -114,11 +115,11 @@ func (f *pollCall) queryLeases() (*clusterv1.HeldResponse, error) {
 
 // recoverEarlier collects the leases that earlier calls of the claim were granted.
 func (f *pollCall) recoverEarlier() error {
-	shards := f.p.cfg.Shards
+	shards := f.p.cfg.Map().Shards()
 	if f.req.FirstTry {
 		// A proxy may have repeated the request unchanged. That is rare, so a first try queries the leaders at most once and
 		// never waits for a shard.
-		shards = 0
+		shards = nil
 		if f.p.alone() || !f.p.claims.maybeRetried(f.req.ClaimID, f.p.env.Now()) && !f.p.router.disturbedWithin(claimMemory) {
 			return nil
 		}
@@ -131,7 +132,7 @@ func (f *pollCall) recoverEarlier() error {
 // resolveAmbiguous collects the leases granted by a leader whose response was lost, or whose leadership ended before it knew
 // the outcome.
 func (f *pollCall) resolveAmbiguous() error {
-	leases, whole, err := f.find(f.p.cfg.Shards)
+	leases, whole, err := f.find(f.p.cfg.Map().Shards())
 	f.add(leases)
 	if err == nil && !whole && len(f.got) == 0 {
 		return f.ambiguous // An empty response might be wrong. A retry of the claim searches again.
@@ -139,12 +140,16 @@ func (f *pollCall) resolveAmbiguous() error {
 	return err
 }
 
-// find runs FindLeases for this claim until the given number of shards have reported.
-func (f *pollCall) find(shards int) (leases []*storagev1.Execution, whole bool, err error) {
+// find runs FindLeases for this claim until each of the shards has reported. Counting is not enough, because a leader may
+// report a shard from another version of the map.
+func (f *pollCall) find(shards []uint32) (leases []*storagev1.Execution, whole bool, err error) {
 	if f.p.cfg.Faults.ClaimsSkipShards {
-		shards = 0
+		shards = nil
 	}
-	return findLeases(f.ctx, f.p.env, shards, f.queryLeases)
+	isWhole := func(reported []uint32) bool {
+		return !slices.ContainsFunc(shards, func(id uint32) bool { return !slices.Contains(reported, id) })
+	}
+	return findLeases(f.ctx, f.p.env, isWhole, f.queryLeases)
 }
 
 // add adds leases that were found, without duplicates and up to the claim's maximum.

@@ -169,3 +169,26 @@ func TestAClaimThatIsInterruptedInDoubtStaysOpen(t *testing.T) {
 		}
 	})
 }
+
+func TestARetryWaitsForEveryShardOfTheCurrentMap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, a, b, _ := three(t)
+		live := shard.NewLiveMap(shard.EvenMap(1, 1, 2, 3))
+		a.poller = NewPoller(a.router, PollerConfig{Leaders: a.poller.cfg.Leaders, Map: func() shard.Sharding { return live.Current() }})
+		c.lead(4, b.store)
+		b.work.add(4, "q", 2)
+		first, err := a.poller.Poll(t.Context(), poll("c1", 5, time.Minute))
+		if err != nil || len(first) != 2 {
+			t.Fatalf("%v, %v", jobs(first), err)
+		}
+		// The shards 1 to 3 report at once. They are all of the old map, and as many as the new map has.
+		live.Publish(shard.EvenMap(2, 2, 3, 4))
+		b.electLate(4)
+		a.work.add(1, "q", 20)
+		retry := poll("c1", 5, time.Minute)
+		retry.FirstTry = false
+		if again, err := a.poller.Poll(t.Context(), retry); err != nil || !slices.Equal(jobs(again), jobs(first)) {
+			t.Errorf("the retry got %v, %v; want %v", jobs(again), err, jobs(first))
+		}
+	})
+}

@@ -25,14 +25,30 @@ type PollerConfig struct {
 	Leaders func() []string
 	// Stores returns the other stores of the cluster. It must be cheap.
 	Stores func() []string
-	// Shards is the number of shards.
-	Shards int
-	// ShardOf returns the shard of a job.
+	// Map returns the current version of the shard map, as an rpc.Sharding that never changes. It must be cheap.
+	Map func() shard.Sharding
+	// Shards and ShardOf may be given instead of Map if the shards are fixed: their number, with ids from 1, and a job's shard.
+	Shards  int
 	ShardOf func(tenant, jobID string) uint32
 	// Interested is called when Interest has gained a queue, so that the leaders can be notified at once. It must not block.
 	Interested func()
 	// Faults is set only by the simulation.
 	Faults Faults
+}
+
+// fixedMap is the map that PollerConfig.Shards and ShardOf describe.
+type fixedMap struct {
+	count   int
+	shardOf func(tenant, jobID string) uint32
+}
+
+func (m fixedMap) ShardOf(tenant, jobID string) uint32 { return m.shardOf(tenant, jobID) }
+
+func (m fixedMap) Shards() (ids []uint32) {
+	for i := range m.count {
+		ids = append(ids, uint32(i+1))
+	}
+	return ids
 }
 
 // Poller serves the claims that workers send to this node, with leases from all leaders. Its methods are safe for concurrent
@@ -60,6 +76,9 @@ type Poller struct {
 func NewPoller(router *Router, cfg PollerConfig) *Poller {
 	if cfg.Stores == nil {
 		cfg.Stores = func() []string { return nil }
+	}
+	if cfg.Map == nil {
+		cfg.Map = func() shard.Sharding { return fixedMap{cfg.Shards, cfg.ShardOf} }
 	}
 	return &Poller{
 		cfg: cfg, router: router, local: router.cfg.Local, self: router.cfg.Self, log: router.cfg.Logger,

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/expand"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	"github.com/carillon-scheduler/carillon/node/replica"
@@ -49,7 +50,7 @@ type Checker struct {
 	logger *slog.Logger
 	// schedules checks the horizons of cron jobs.
 	schedules expand.Evaluator
-	shardOf   func(tenant, jobID string) uint32
+	shards    *shard.LiveMap
 	// cpuPercent is the share of one core that checks may use, from 1 to 100.
 	cpuPercent int
 	wake       loop.Signal
@@ -87,10 +88,10 @@ type pendingCheck struct {
 	cancel context.CancelCauseFunc
 }
 
-// NewChecker returns an idle checker. shardOf returns the shard that a job belongs in.
-func NewChecker(logger *slog.Logger, schedules expand.Evaluator, shardOf func(tenant, jobID string) uint32, cpuPercent int) *Checker {
+// NewChecker returns an idle checker.
+func NewChecker(logger *slog.Logger, schedules expand.Evaluator, shards *shard.LiveMap, cpuPercent int) *Checker {
 	return &Checker{
-		logger: logger, schedules: schedules, shardOf: shardOf, cpuPercent: cpuPercent, wake: loop.NewSignal(),
+		logger: logger, schedules: schedules, shards: shards, cpuPercent: cpuPercent, wake: loop.NewSignal(),
 		pending: map[checkKey]*pendingCheck{}, findings: map[checkKey]*clusterv1.VerificationResponse{},
 	}
 }
@@ -257,7 +258,7 @@ func (v *Checker) check(ctx context.Context, job checkJob) (found *clusterv1.Ver
 	if found.ViolationCount == 0 { // otherwise the rows may not be decodable
 		v.schedules.Check(r, request.Index, note)
 	}
-	fsm.CheckSlots(r, request.Shard, v.shardOf, note)
+	fsm.CheckSlots(r, request.Shard, v.shards.Current().ShardOf, note)
 	if err := errors.Join(r.Err(), context.Cause(ctx)); err != nil {
 		return nil, err
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	"github.com/carillon-scheduler/carillon/store"
 )
@@ -108,7 +109,7 @@ func TestVerifierWaitsAsLongAsACheckProgresses(t *testing.T) {
 
 func TestCheckReportsAJobOfAnotherShard(t *testing.T) {
 	request, rows := snapshotOf(t, 0, fsm.JobKey("t", "j"))
-	v := NewChecker(nil, builtinSchedules(), func(_, _ string) uint32 { return 4 }, 100)
+	v := NewChecker(nil, builtinSchedules(), shard.NewLiveMap(shard.EvenMap(1, 4)), 100)
 	found, err := v.check(t.Context(), checkJob{request, rows})
 	if err != nil || !strings.Contains(found.String(), "belongs to shard 4") {
 		t.Errorf("%v, %v", found, err)

@@ -13,7 +13,6 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
-	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -38,7 +37,7 @@ type SettingsLister interface {
 type CrossChecker struct {
 	Plane  SettingsLister
 	Viewer shard.Viewer
-	Slots  *hosted.SlotMap
+	Map    *shard.LiveMap
 }
 
 // settings holds settings by the key of their row in a shard.
@@ -51,7 +50,8 @@ func (c *CrossChecker) Check(ctx context.Context, shard uint32) ([]fsm.Violation
 	if err != nil {
 		return nil, err
 	}
-	exceeded, err := c.checkPermits(ctx, c.limitsCoordinatedBy(shard, desired))
+	m := c.Map.Current()
+	exceeded, err := c.checkPermits(ctx, m.Shards(), limitsCoordinatedBy(m, shard, desired))
 	return append(violations, exceeded...), err
 }
 
@@ -157,14 +157,14 @@ type limitName struct {
 }
 
 // limitsCoordinatedBy returns the cluster-wide limits whose permits a shard distributes.
-func (c *CrossChecker) limitsCoordinatedBy(shard uint32, all settings) map[limitName]*storagev1.Limits {
+func limitsCoordinatedBy(m *shard.Map, id uint32, all settings) map[limitName]*storagev1.Limits {
 	limits := map[limitName]*storagev1.Limits{}
 	for _, one := range all {
 		n, l := limitName{storagev1.LimitOf_LIMIT_OF_QUEUE, one.Name()}, fsm.QueueLimits(one.Queue)
 		if one.Kind() == control.Tenant {
 			n.of, l = storagev1.LimitOf_LIMIT_OF_TENANT, fsm.TenantLimits(one.Tenant)
 		}
-		if (l.GetConcurrency() > 0 || l.GetRate() != nil) && c.Slots.ShardOf(n.of.String(), n.name) == shard {
+		if (l.GetConcurrency() > 0 || l.GetRate() != nil) && m.ShardOf(n.of.String(), n.name) == id {
 			limits[n] = l
 		}
 	}
@@ -177,15 +177,15 @@ type heldPermits map[limitName]map[uint32]*storagev1.Permits
 // checkPermits reports the limits whose permits sum to more than they allow. A permit that moves between two shards can be seen in
 // both. So an excess is confirmed by reading every shard again: the grants that are unchanged were all held at the same time, between
 // the two readings.
-func (c *CrossChecker) checkPermits(ctx context.Context, limits map[limitName]*storagev1.Limits) ([]fsm.Violation, error) {
+func (c *CrossChecker) checkPermits(ctx context.Context, ids []uint32, limits map[limitName]*storagev1.Limits) ([]fsm.Violation, error) {
 	if len(limits) == 0 {
 		return nil, nil
 	}
-	first, err := c.readPermits(ctx, limits)
+	first, err := c.readPermits(ctx, ids, limits)
 	if err != nil || len(first.excesses(limits)) == 0 {
 		return nil, err
 	}
-	second, err := c.readPermits(ctx, limits)
+	second, err := c.readPermits(ctx, ids, limits)
 	if err != nil {
 		return nil, err
 	}
@@ -195,25 +195,21 @@ func (c *CrossChecker) checkPermits(ctx context.Context, limits map[limitName]*s
 	return first.excesses(limits), nil
 }
 
-func (c *CrossChecker) readPermits(ctx context.Context, limits map[limitName]*storagev1.Limits) (heldPermits, error) {
+func (c *CrossChecker) readPermits(ctx context.Context, ids []uint32, limits map[limitName]*storagev1.Limits) (heldPermits, error) {
 	held := heldPermits{}
 	for n := range limits {
 		held[n] = map[uint32]*storagev1.Permits{}
 	}
-	for _, shard := range c.Slots.IDs {
-		err := c.view(ctx, shard, func(r fsm.Reader) {
+	return held, shard.Each(ctx, ids, 1, func(ctx context.Context, id uint32) error { // one at a time, because they share held
+		return c.view(ctx, id, func(r fsm.Reader) {
 			fsm.ScanPermits(r, func(p fsm.PermitRef) bool {
 				if n := (limitName{p.Of, p.Name}); limits[n] != nil && limits[n].Era == p.Permits.Era {
-					held[n][shard] = p.Permits
+					held[n][id] = p.Permits
 				}
 				return true
 			})
 		})
-		if err != nil {
-			return nil, err
-		}
-	}
-	return held, nil
+	})
 }
 
 // excesses returns a violation for each limit that the permits exceed, ordered by key.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
-	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/store"
 )
@@ -68,12 +68,12 @@ func (c *twoShards) permit(shard uint32, p *storagev1.Permits) {
 // want checks shard 1 and expects a result, and a problem that contains text.
 func (c *twoShards) want(result backend.VerifyResult, text string) {
 	c.t.Helper()
-	slots := &hosted.SlotMap{IDs: []uint32{1, 2}}
-	for slot := range slots.Slots {
-		slots.Slots[slot] = 1
+	m, err := shard.NewMap(1, []uint32{1, 2}, shard.EvenMap(1, 1).Slots())
+	if err != nil {
+		c.t.Fatal(err)
 	}
 	report := backend.ShardVerification{Shard: 1, Result: backend.VerifyOK}
-	vf := &Verifier{Cross: &CrossChecker{Plane: c.plane.Plane(), Viewer: c, Slots: slots}}
+	vf := &Verifier{Cross: &CrossChecker{Plane: c.plane.Plane(), Viewer: c, Map: shard.NewLiveMap(m)}}
 	vf.checkAcrossShards(c.t.Context(), &report)
 	if report.Result != result || !strings.Contains(fmt.Sprint(report.Problems), text) || (result == backend.VerifyWrong) != (len(report.ClusterViolations) == 1) {
 		c.t.Errorf("got %+v, want result %d and %q", report, result, text)

@@ -12,10 +12,9 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/backend"
@@ -238,18 +237,17 @@ func (o *operation) execute(ctx context.Context, moves []move) {
 			byLeader[m.from] = append(byLeader[m.from], i)
 		}
 	}
-	group := new(errgroup.Group)
-	for leader, at := range byLeader {
-		group.Go(func() error {
-			handovers := make([]*clusterv1.Handover, len(at))
-			for k, i := range at {
-				handovers[k] = &clusterv1.Handover{Shard: moves[i].shard, ToStore: moves[i].to}
-			}
-			for k, reason := range o.Transfers.Move(ctx, leader, handovers) {
-				moves[at[k]].reason = reason
-			}
-			return nil
-		})
+	leaders := slices.Collect(maps.Keys(byLeader))
+	reasons := shard.All(ctx, leaders, func(ctx context.Context, leader string) []string {
+		var handovers []*clusterv1.Handover
+		for _, i := range byLeader[leader] {
+			handovers = append(handovers, &clusterv1.Handover{Shard: moves[i].shard, ToStore: moves[i].to})
+		}
+		return o.Transfers.Move(ctx, leader, handovers)
+	})
+	for i, leader := range leaders {
+		for k, reason := range reasons[i] {
+			moves[byLeader[leader][k]].reason = reason
+		}
 	}
-	_ = group.Wait() // never fails: failures are recorded as reasons
 }

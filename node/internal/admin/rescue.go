@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/audit"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
@@ -33,7 +34,7 @@ type Rescue struct {
 	fatal  func(error)
 	dir    *datadir.Dir
 	engine *store.Pebble
-	slots  *hosted.SlotMap
+	slots  *shard.Map
 	// replicas are the local replicas that can be rescued, and remains is the cluster state in the local etcd member.
 	replicas []replica.ReplicaState
 	remains  control.Remains
@@ -119,7 +120,7 @@ func (r *Rescue) open(ctx context.Context, dataDir, keyFile string) error {
 	if err != nil {
 		return err
 	}
-	if r.slots, err = hosted.LoadSlotMap(r.engine); err != nil {
+	if r.slots, err = hosted.LoadMap(r.engine); err != nil {
 		return err
 	}
 	holds, err := control.HoldsMember(r.dir.EtcdDir())
@@ -181,7 +182,7 @@ func (r *Rescue) inspect() error {
 		})
 	}
 	alone := len(r.remains.Members) == 1
-	for _, id := range r.slots.IDs {
+	for _, id := range r.slots.Shards() {
 		found, err := r.inspectShard(id, names)
 		if err != nil {
 			return err
@@ -195,8 +196,8 @@ func (r *Rescue) inspect() error {
 	}
 	switch {
 	case r.Found.Refused != "":
-	case !slices.Equal(known, r.slots.IDs):
-		r.Found.Refused = fmt.Sprintf("its control plane has %d shards, not the %d of its slot map", len(known), len(r.slots.IDs))
+	case !slices.Equal(known, r.slots.Shards()):
+		r.Found.Refused = fmt.Sprintf("its control plane has %d shards, not the %d of its slot map", len(known), len(r.slots.Shards()))
 	case alone && !r.Found.Begun:
 		r.Found.Refused = "nothing needs rescuing: it is a cluster of its own; start it"
 	case r.issued >= uint64(time.Now().UnixMicro()):
@@ -318,7 +319,7 @@ func (r *Rescue) rescueShards(wanted []control.Shard) error {
 // may have issued higher numbers than this one knows of.
 func (r *Rescue) raiseFencing() error {
 	floor := uint64(time.Now().UnixMicro())
-	for _, shard := range r.slots.IDs {
+	for _, shard := range r.slots.Shards() {
 		if err := replica.ApplyAndAmend(r.engine, shard, func(rows fsm.State) { fsm.BeginHistory(rows, floor) }); err != nil {
 			return err
 		}

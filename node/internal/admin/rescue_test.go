@@ -186,9 +186,9 @@ func createReplicas(t *testing.T, engine store.Engine, m *control.Map, uuid stri
 		seeds = append(seeds, seed)
 	}
 	ok(t, replica.Bootstrap(engine, seeds))
-	slots, err := hosted.NewSlotMap(m)
+	slots, err := hosted.ConvertMap(m)
 	ok(t, err)
-	ok(t, hosted.SaveSlotMap(engine, slots))
+	ok(t, hosted.SaveMap(engine, slots))
 }
 
 // What cannot be rescued is refused for a reason, and nothing is changed.

@@ -6,11 +6,10 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/internal/roster"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/throughput"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
@@ -87,14 +86,15 @@ func (st *Status) Cluster(ctx context.Context, topTenants, topHot int) (backend.
 			}
 		}
 	}
-	addUnreportedShards(shards, st.Local.Slots.IDs, st.Placement.Stores)
+	all := st.Local.Map.Shards()
+	addUnreportedShards(shards, all, st.Placement.Stores)
 	verified := st.LastVerified()
 	for _, s := range shards {
 		s.LastVerifiedMS = verified[s.ID]
 		status.Shards = append(status.Shards, s)
 	}
 	if topTenants > 0 {
-		status.Tenants, status.UncountedShards = sumTenants(st.Local.Slots.IDs, counts, topTenants)
+		status.Tenants, status.UncountedShards = sumTenants(all, counts, topTenants)
 	}
 	if topHot > 0 {
 		addLoads(&status, responses, topHot)
@@ -122,27 +122,19 @@ func (st *Status) AskPeers(ctx context.Context, req *clusterv1.NodeStatusRequest
 // gatherStatus requests the status of all other nodes concurrently, and waits only briefly for the stores in silent, whose
 // heartbeats have stopped. The entry of a node that does not respond has its name and address, but no start time.
 func (st *Status) gatherStatus(ctx context.Context, req *clusterv1.NodeStatusRequest, silent []string) []*clusterv1.NodeStatusResponse {
-	stores := st.Peers.Others()
-	responses := make([]*clusterv1.NodeStatusResponse, len(stores))
-	group := new(errgroup.Group)
-	for i, store := range stores {
-		group.Go(func() error {
-			timeout := statusTimeout
-			if slices.Contains(silent, store) {
-				timeout = silentStatusTimeout
-			}
-			ctx, cancel := context.WithTimeout(ctx, timeout)
-			defer cancel()
-			res, err := st.Router.NodeStatus(ctx, store, req)
-			if err != nil {
-				res = &clusterv1.NodeStatusResponse{Node: st.Peers.Describe(store)}
-			}
-			responses[i] = res
-			return nil
-		})
-	}
-	_ = group.Wait() // never fails
-	return responses
+	return shard.All(ctx, st.Peers.Others(), func(ctx context.Context, store string) *clusterv1.NodeStatusResponse {
+		timeout := statusTimeout
+		if slices.Contains(silent, store) {
+			timeout = silentStatusTimeout
+		}
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		res, err := st.Router.NodeStatus(ctx, store, req)
+		if err != nil {
+			return &clusterv1.NodeStatusResponse{Node: st.Peers.Describe(store)}
+		}
+		return res
+	})
 }
 
 func nodeStatus(s *clusterv1.NodeStatus) backend.NodeStatus {

@@ -9,11 +9,8 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/backend"
@@ -68,7 +65,7 @@ const (
 
 // VerifyShards verifies shards, all if none is named, and returns a report for each in order. It implements backend.Verifier.
 func (vf *Verifier) VerifyShards(ctx context.Context, shards []uint32) ([]backend.ShardVerification, error) {
-	known := vf.Local.Slots.IDs
+	known := vf.Local.Map.Shards()
 	if len(shards) == 0 {
 		shards = known
 	}
@@ -77,19 +74,10 @@ func (vf *Verifier) VerifyShards(ctx context.Context, shards []uint32) ([]backen
 			return nil, gateway.Refuse(fsm.NotFound, "shards", "there is no shard %d", shard)
 		}
 	}
-	reports, voters := make([]backend.ShardVerification, len(shards)), &voterCache{describe: vf.Status.Cluster}
-	group, groupCtx := errgroup.WithContext(ctx)
-	group.SetLimit(verifyConcurrency)
-	for i, shard := range shards {
-		group.Go(func() (err error) {
-			reports[i], err = vf.verifyShard(groupCtx, voters, shard)
-			return err
-		})
-	}
-	if err := group.Wait(); err != nil {
-		return nil, err
-	}
-	return reports, nil
+	voters := &voterCache{describe: vf.Status.Cluster}
+	return shard.Gather(ctx, shards, verifyConcurrency, func(ctx context.Context, id uint32) (backend.ShardVerification, error) {
+		return vf.verifyShard(ctx, voters, id)
+	})
 }
 
 // verifyShard verifies one shard, and retries if that may complete an incomplete result. Problems of the shard go into the report;
@@ -121,8 +109,8 @@ func (vf *Verifier) verifyShard(ctx context.Context, cache *voterCache, shard ui
 
 // verifyOnce makes one attempt, without waiting for unreachable voters. retry is set if the result is incomplete for a reason
 // other than unreachable voters.
-func (vf *Verifier) verifyOnce(ctx context.Context, shard uint32, voters []voter) (report backend.ShardVerification, retry bool) {
-	report = backend.ShardVerification{Shard: shard, Replicas: unreachableReplicas(voters)}
+func (vf *Verifier) verifyOnce(ctx context.Context, shardID uint32, voters []voter) (report backend.ShardVerification, retry bool) {
+	report = backend.ShardVerification{Shard: shardID, Replicas: unreachableReplicas(voters)}
 	reachable := slices.DeleteFunc(slices.Clone(voters), func(v voter) bool { return v.unreachable })
 	giveUp := func(problem string) {
 		judge(&report)
@@ -137,7 +125,7 @@ func (vf *Verifier) verifyOnce(ctx context.Context, shard uint32, voters []voter
 		return report, false
 	}
 	id := rand.Text()
-	res, err := vf.Proposer.Do(ctx, shard, &storagev1.Command{RequestId: id, Verify: &storagev1.Verify{Id: id}})
+	res, err := vf.Proposer.Do(ctx, shardID, &storagev1.Command{RequestId: id, Verify: &storagev1.Verify{Id: id}})
 	if err == nil && res.Refusal != nil {
 		err = errors.New(res.Refusal.Message)
 	}
@@ -145,13 +133,9 @@ func (vf *Verifier) verifyOnce(ctx context.Context, shard uint32, voters []voter
 		giveUp("the verify command could not be committed: " + err.Error())
 		return report, true
 	}
-	found := make([]backend.ReplicaVerification, len(reachable))
-	var polls sync.WaitGroup
-	for i, voter := range reachable {
-		poll := func() (*clusterv1.VerificationResponse, error) { return vf.findings(ctx, voter.store, shard, id) }
-		polls.Go(func() { found[i] = awaitFindings(ctx, voter.node, poll) })
-	}
-	polls.Wait()
+	found := shard.All(ctx, reachable, func(ctx context.Context, v voter) backend.ReplicaVerification {
+		return awaitFindings(ctx, v.node, func() (*clusterv1.VerificationResponse, error) { return vf.findings(ctx, v.store, shardID, id) })
+	})
 	report.Replicas = append(report.Replicas, found...)
 	slices.SortFunc(report.Replicas, func(a, b backend.ReplicaVerification) int { return cmp.Compare(a.Node, b.Node) })
 	judge(&report)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/expand"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/schedule"
@@ -168,7 +169,7 @@ func TestCheckerIsBounded(t *testing.T) {
 	}
 }
 
-func inShard3(_, _ string) uint32 { return 3 }
+var inShard3 = shard.NewLiveMap(shard.EvenMap(1, 3))
 
 // builtinSchedules evaluates schedules with the built-in time zone data.
 func builtinSchedules() expand.Evaluator {

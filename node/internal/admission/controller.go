@@ -55,7 +55,7 @@ type Controller struct {
 // New returns a controller and registers its messages with cfg.Gossip. The caller must run CountUsage, and in a cluster AwaitPeerUsage.
 func New(cfg Config) *Controller {
 	c := &Controller{Config: cfg, pressure: newPressure(), quotas: newQuotas(cfg.Local, cfg.Clustered)}
-	c.disks = newDisks(cfg.Node, cfg.Local.Slots.IDs, func(shard uint32) bool {
+	c.disks = newDisks(cfg.Node, cfg.Local.Map, func(shard uint32) bool {
 		_, ok := cfg.Local.Host.StatusOf(shard)
 		return ok
 	})
@@ -85,7 +85,7 @@ func New(cfg Config) *Controller {
 
 func newQuotas(local *hosted.Shards, clustered bool) *quotas {
 	q := &quotas{
-		self: local.Store, uncounted: loop.NewSignal(), shards: len(local.Slots.IDs), began: time.Now(),
+		self: local.Store, uncounted: loop.NewSignal(), shards: local.Map, began: time.Now(),
 		read: func(shard uint32) (refs []fsm.UsageRef, err error) {
 			err = local.Snapshot(shard, func(r fsm.Reader) error {
 				fsm.ScanUsage(r, func(ref fsm.UsageRef) { refs = append(refs, ref) })

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 )
 
@@ -95,15 +96,15 @@ type disks struct {
 	// node is this node's name, and isLow is true while it is below its reserve.
 	node  string
 	isLow atomic.Bool
-	// shards lists all shards, and hosts reports whether one has a replica on this node.
-	shards []uint32
+	// hosts reports whether a shard has a replica on this node.
 	hosts  func(shard uint32) bool
+	shards *shard.LiveMap
 	peers  peerDisks
 	// refused counts the submissions for which rejection returned a reason.
 	refused atomic.Uint64
 }
 
-func newDisks(node string, shards []uint32, hosts func(shard uint32) bool) *disks {
+func newDisks(node string, shards *shard.LiveMap, hosts func(shard uint32) bool) *disks {
 	return &disks{node: node, shards: shards, hosts: hosts, peers: peerDisks{byStore: map[string]reportedDisk{}}}
 }
 
@@ -123,7 +124,7 @@ func (d *disks) rejection(shard uint32) string {
 // state returns this node's report for the gossip loop.
 func (d *disks) state() (messages [][]byte, empty bool, err error) {
 	isLow, report := d.isLow.Load(), lowDisk{node: d.node, shards: map[uint32]bool{}}
-	for _, shard := range d.shards {
+	for _, shard := range d.shards.Shards() {
 		if isLow && d.hosts(shard) {
 			report.shards[shard] = true
 		}

@@ -7,11 +7,12 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 )
 
 // disksOf returns the view of a node that has replicas of some of the shards 1, 2, 3 and 300.
 func disksOf(node string, hosted ...uint32) *disks {
-	return newDisks(node, []uint32{1, 2, 3, 300}, func(shard uint32) bool { return slices.Contains(hosted, shard) })
+	return newDisks(node, shard.NewLiveMap(shard.EvenMap(1, 1, 2, 3, 300)), func(shard uint32) bool { return slices.Contains(hosted, shard) })
 }
 
 // broadcast passes the report of one node to another.
@@ -29,7 +30,7 @@ func broadcast(t *testing.T, from, to *disks) {
 // expectRejected checks that exactly the given shards reject new work, and that they name node as the cause.
 func expectRejected(t *testing.T, d *disks, node string, shards ...uint32) {
 	t.Helper()
-	for _, shard := range d.shards {
+	for _, shard := range d.shards.Shards() {
 		want := ""
 		if slices.Contains(shards, shard) {
 			want = backend.DiskReserveReason(node)
@@ -78,4 +79,13 @@ func TestAMalformedDiskReportIsRejected(t *testing.T) {
 		}
 		expectRejected(t, d, "")
 	}
+}
+
+func TestALowDiskIsReportedForTheShardsOfANewMap(t *testing.T) {
+	n1, n2 := disksOf("n1"), disksOf("n2", 301)
+	n2.isLow.Store(true)
+	n1.shards.Publish(shard.EvenMap(2, 301, 302))
+	n2.shards.Publish(shard.EvenMap(2, 301, 302))
+	broadcast(t, n2, n1)
+	expectRejected(t, n1, "n2", 301)
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -33,15 +34,14 @@ const quotaLookupTimeout = time.Second
 // this node leads the sum is exact, and includes requests in flight. For other shards it is their leader's last report, plus the
 // work that this node has admitted for them since. It is safe for concurrent use.
 type quotas struct {
-	self string
-	read func(shard uint32) ([]fsm.UsageRef, error)
+	self   string
+	shards *shard.LiveMap
+	read   func(shard uint32) ([]fsm.UsageRef, error)
 	// uncounted wakes Controller.CountUsage.
 	uncounted loop.Signal
 
-	// partial is true on a single node until it has led all of its shards at once. shards is their number, and began is the time of
-	// the node's start.
+	// partial is true on a single node until it has led all of its shards at once. began is the time of the node's start.
 	partial atomic.Bool
-	shards  int
 	began   time.Time
 	// awaitingPeers is true on a node of a cluster until awaitPeers returns.
 	awaitingPeers atomic.Bool
@@ -121,7 +121,9 @@ func (q *quotas) starting() bool {
 // awaitPeers clears awaitingPeers. It does so at once if no tenant has a quota, and otherwise when every shard has a leader and
 // each leader has reported since. It waits at most usageTTL, counted from when the first leader is known, because no work could
 // be accepted before that anyway.
-func (q *quotas) awaitPeers(ctx context.Context, tenants func(context.Context) ([]*storagev1.TenantSettings, error), leaders func() []string) {
+func (q *quotas) awaitPeers(
+	ctx context.Context, tenants func(context.Context) ([]*storagev1.TenantSettings, error), leaders func(shards []uint32) []string,
+) {
 	defer q.awaitingPeers.Store(false)
 	lookup, cancel := context.WithTimeout(ctx, quotaLookupTimeout)
 	defer cancel()
@@ -129,16 +131,17 @@ func (q *quotas) awaitPeers(ctx context.Context, tenants func(context.Context) (
 	if err == nil && !slices.ContainsFunc(all, func(t *storagev1.TenantSettings) bool { return fsm.QuotaOf(t) != nil }) {
 		return
 	}
-	if loop.Until(ctx, func() bool { return len(leaders()) > 0 }) != nil {
+	if loop.Until(ctx, func() bool { return len(leaders(q.shards.Shards())) > 0 }) != nil {
 		return
 	}
 	ctx, cancel = context.WithTimeout(ctx, usageTTL)
 	defer cancel()
-	if loop.Until(ctx, func() bool { return len(leaders()) == q.shards }) != nil {
+	shards := q.shards.Shards()
+	if loop.Until(ctx, func() bool { return len(leaders(shards)) == len(shards) }) != nil {
 		return
 	}
 	led := time.Now()
-	_ = loop.Until(ctx, func() bool { return q.reportedSince(led, leaders()) }) // on a timeout, continue without the missing reports
+	_ = loop.Until(ctx, func() bool { return q.reportedSince(led, leaders(shards)) }) // on a timeout, continue without the missing reports
 }
 
 // reportedSince reports whether each of the stores, except this one, has sent a report after at.
@@ -163,7 +166,7 @@ func (q *quotas) established(shard uint32, epoch uint64) {
 	defer q.mu.Unlock()
 	q.unread[shard], q.led[shard] = epoch, map[string]fsm.UsageRef{}
 	q.busy.Store(true)
-	if len(q.led) == q.shards {
+	if q.partial.Load() && !slices.ContainsFunc(q.shards.Shards(), func(id uint32) bool { return q.led[id] == nil }) {
 		q.partial.Store(false)
 	}
 }

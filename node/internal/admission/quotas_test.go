@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	"github.com/carillon-scheduler/carillon/store"
@@ -248,7 +249,7 @@ func TestRemovedUsageIsReportedAsZero(t *testing.T) {
 func TestASingleNodeRejectsWorkUntilItLeadsAllShards(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := func(clustered bool) *Controller {
-			local := &hosted.Shards{Store: "here", Slots: &hosted.SlotMap{IDs: []uint32{1, 2}}}
+			local := &hosted.Shards{Store: "here", Map: shard.NewLiveMap(shard.EvenMap(1, 1, 2))}
 			n := &Controller{pressure: newPressure(), disks: &disks{}, quotas: newQuotas(local, clustered)}
 			n.quotas.established(1, 1)
 			return n
@@ -294,7 +295,7 @@ func TestQuotaOfANodeThatStartsAmongOthers(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := newQuotaScene()
-				s.shards = 2
+				s.shards = shard.NewLiveMap(shard.EvenMap(1, 1, 2))
 				s.awaitingPeers.Store(true)
 				defer time.AfterFunc(c.told, func() {
 					s.learn("there", &clusterv1.MeteredTenants{Tenants: []*clusterv1.MeteredTenant{{Tenant: "acme"}}}, time.Now())
@@ -304,7 +305,7 @@ func TestQuotaOfANodeThatStartsAmongOthers(t *testing.T) {
 						<-ctx.Done()
 					}
 					return []*storagev1.TenantSettings{c.tenant}, ctx.Err()
-				}, func() (stores []string) {
+				}, func([]uint32) (stores []string) {
 					if time.Since(s.now) >= c.firstLed {
 						stores = append(stores, "here")
 					}
@@ -330,4 +331,17 @@ func TestQuotaCountsWorkForALeaderThatHasNotReportedYet(t *testing.T) {
 		done(made)
 	}
 	s.wantRoom(t, 4, "with 4 here and 2 made there")
+}
+
+func TestAStartingNodeWaitsForTheShardsOfANewMap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		live := shard.NewLiveMap(shard.EvenMap(1, 1))
+		q := newQuotas(&hosted.Shards{Map: live}, false)
+		live.Publish(shard.EvenMap(2, 2, 3))
+		for _, id := range []uint32{1, 2, 3} {
+			if q.established(id, 1); q.starting() != (id < 3) {
+				t.Errorf("after shard %d is led, starting is %v", id, q.starting())
+			}
+		}
+	})
 }

@@ -57,8 +57,8 @@ func (c *Controller) TenantUsage(tenant string) (usage fsm.Usage, isCounting boo
 // it returns. It asks the control plane whether any tenant has a quota, because the local replicas lack the settings that
 // changed while the node was down.
 func (c *Controller) AwaitPeerUsage(ctx context.Context) error {
-	c.quotas.awaitPeers(ctx, c.Tenants, func() (stores []string) {
-		for _, shard := range c.Local.Slots.IDs {
+	c.quotas.awaitPeers(ctx, c.Tenants, func(shards []uint32) (stores []string) {
+		for _, shard := range shards {
 			if c.Leaders.Known(shard) {
 				stores = append(stores, c.Leaders.Of(shard))
 			}

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
@@ -57,14 +58,14 @@ func (c *CatchUp) Pending() (reasons []string, serving bool) {
 
 // Run returns when the node has caught up or ctx ends.
 func (c *CatchUp) Run(ctx context.Context) error {
-	shards := c.local.Slots.IDs
-	current := make([]bool, len(shards))
+	current := map[uint32]bool{}
 	for leaderless := time.Now(); ; {
+		shards := c.local.Map.Shards()
 		if !slices.ContainsFunc(shards, c.hasLeader) {
 			leaderless = time.Now()
 		}
 		self := newcomer{store: c.local.Store, startedEmpty: c.startedEmpty, stores: c.peers.Records()}
-		behind := c.shardsBehind(ctx, self, current)
+		behind := c.shardsBehind(ctx, self, shards, current)
 		var reasons []string
 		if len(behind) > 0 {
 			reasons = append(reasons, fmt.Sprintf("replicas of %d of %d shards are still catching up or do not vote yet", len(behind), len(shards)))
@@ -82,26 +83,29 @@ func (c *CatchUp) Run(ctx context.Context) error {
 	}
 }
 
-// shardsBehind returns the shards that the node must still wait for. current records, by the shard's index, the replicas that have
+// shardsBehind returns the shards that the node must still wait for. current records the replicas that have
 // served a linearizable read, which proves that they have applied everything that was committed before the start.
-func (c *CatchUp) shardsBehind(ctx context.Context, self newcomer, current []bool) (behind []uint32) {
+func (c *CatchUp) shardsBehind(ctx context.Context, self newcomer, shards []uint32, current map[uint32]bool) (behind []uint32) {
 	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
-	var reads sync.WaitGroup
-	defer reads.Wait()
-	for i, shard := range c.local.Slots.IDs {
-		desired, voters := c.placement.replicasOf(shard)
-		status, hasReplica := c.local.Host.StatusOf(shard)
+	var unread []uint32
+	for _, id := range shards {
+		desired, voters := c.placement.replicasOf(id)
+		status, hasReplica := c.local.Host.StatusOf(id)
 		votes := slices.Contains(status.Conf.Voters, status.ReplicaID)
 		switch {
 		case self.awaitsShardVote(desired, voters, hasReplica, votes):
-			behind = append(behind, shard)
-		case votes && !current[i]:
-			behind = append(behind, shard)
-			if c.hasLeader(shard) {
-				reads.Go(func() { current[i] = c.local.Host.Read(ctx, shard, false) == nil })
+			behind = append(behind, id)
+		case votes && !current[id]:
+			behind = append(behind, id)
+			if c.hasLeader(id) {
+				unread = append(unread, id)
 			}
 		}
+	}
+	served := shard.All(ctx, unread, func(ctx context.Context, id uint32) bool { return c.local.Host.Read(ctx, id, false) == nil })
+	for i, id := range unread {
+		current[id] = served[i]
 	}
 	return behind
 }

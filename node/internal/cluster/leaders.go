@@ -134,6 +134,17 @@ func (l *Leaders) Known(shard uint32) bool {
 	return s.Established
 }
 
+// Missing returns for how many of all shards no leader is Known.
+func (l *Leaders) Missing() (missing, all int) {
+	shards := l.local.Map.Shards()
+	for _, shard := range shards {
+		if !l.Known(shard) {
+			missing++
+		}
+	}
+	return missing, len(shards)
+}
+
 // Stores returns the store of each known leader, in shard order. A store appears once for each shard that it leads. The caller
 // must not modify the slice.
 func (l *Leaders) Stores() []string {
@@ -148,7 +159,7 @@ func (l *Leaders) Stores() []string {
 
 // current is Stores without the cache.
 func (l *Leaders) current() (stores []string) {
-	for _, shard := range l.local.Slots.IDs {
+	for _, shard := range l.local.Map.Shards() {
 		if store := l.Of(shard); store != "" {
 			stores = append(stores, store)
 		}

@@ -30,8 +30,10 @@ type Source struct {
 // Layout describes the cluster's shards.
 func (s *Source) Layout(ctx context.Context) (*carillonv1.GetBackupLayoutResponse, error) {
 	local := s.Snapshots.Local
+	m := local.Map.Current()
+	slots := m.Slots()
 	res := &carillonv1.GetBackupLayoutResponse{
-		ClusterId: s.ClusterID, MapVersion: local.Slots.Version, Shards: local.Slots.IDs, Slots: local.Slots.Slots[:],
+		ClusterId: s.ClusterID, MapVersion: m.Version(), Shards: m.Shards(), Slots: slots[:],
 		ServerVersion: s.Version, Time: timestamppb.New(time.UnixMilli(local.Clock.Now())),
 	}
 	last, _, err := s.read(ctx)

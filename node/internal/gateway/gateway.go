@@ -58,7 +58,7 @@ func New(cfg Config) *Gateway {
 		Self: local.Store, Local: local, Dial: cfg.Peers.Addr, HTTP: cfg.Client, Leader: cfg.Leaders.Of, Logger: cfg.Logger,
 	})
 	gw.Poller = route.NewPoller(gw.Router, route.PollerConfig{
-		Leaders: cfg.Leaders.Stores, Stores: cfg.Peers.Others, Shards: len(local.Slots.IDs), ShardOf: local.Slots.ShardOf,
+		Leaders: cfg.Leaders.Stores, Stores: cfg.Peers.Others, Map: func() shard.Sharding { return local.Map.Current() },
 		Interested: func() { cfg.Gossip.Changed(cluster.KindInterest) },
 	})
 	cfg.Gossip.Publish(cluster.Topic{
@@ -118,10 +118,10 @@ func (gw *Gateway) view(ctx context.Context, shard uint32, stale bool, fn func(f
 }
 
 // Shards returns the shards of the cluster, in order.
-func (gw *Gateway) Shards() []uint32 { return gw.Local.Slots.IDs }
+func (gw *Gateway) Shards() []uint32 { return gw.Local.Map.Shards() }
 
 // ShardOf returns the shard of a job and of its executions.
-func (gw *Gateway) ShardOf(tenant, jobID string) uint32 { return gw.Local.Slots.ShardOf(tenant, jobID) }
+func (gw *Gateway) ShardOf(tenant, jobID string) uint32 { return gw.Local.Map.ShardOf(tenant, jobID) }
 
 // ReadersOf returns the other stores that can serve a read of a shard, starting with its leader.
 func (gw *Gateway) ReadersOf(shard uint32) (stores []string) {

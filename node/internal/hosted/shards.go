@@ -30,8 +30,9 @@ type Clock interface {
 // goroutine uses them.
 type Shards struct {
 	// Store is the UUID of this node's store.
-	Store      string
-	Slots      *SlotMap
+	Store string
+	// Map is set once the store has a slot map, which a new store gets when it enters its cluster.
+	Map        *shard.LiveMap
 	Engine     *store.Pebble
 	Host       *replica.Host
 	Dispatcher *dispatch.Dispatcher

@@ -22,7 +22,7 @@ func TestFailuresToCopySettingsAreLoggedAndCounted(t *testing.T) {
 		var log strings.Builder
 		logger, engine := slog.New(slog.NewTextHandler(&log, nil)), store.OpenMemory()
 		s := &Settings{
-			plane: control.NewMemory().Plane(), shards: []uint32{1}, logger: logger, now: func() int64 { return 1 },
+			plane: control.NewMemory().Plane(), shards: shard.NewLiveMap(shard.EvenMap(1, 1)), logger: logger, now: func() int64 { return 1 },
 			wake: loop.NewSignal(), led: map[uint32]bool{1: true}, behind: map[uint32]bool{}, failures: NewFailures(logger),
 			view: func(shard uint32, fn func(fsm.Reader) error) error { return fn(store.NewReader(engine, shard)) },
 			doAll: func(context.Context, []shard.Command) []shard.Outcome {

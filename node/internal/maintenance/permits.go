@@ -22,8 +22,7 @@ const permitsTimeout = time.Second
 // pass between those shards and each limit's coordinator, and Permits proposes them.
 type Permits struct {
 	wants    func() []dispatch.Want
-	shards   []uint32
-	shardOf  func(tenant, jobID string) uint32
+	shards   *shard.LiveMap
 	doAll    func(ctx context.Context, cmds []shard.Command) []shard.Outcome
 	failures *Failures
 	wake     loop.Signal
@@ -34,7 +33,7 @@ type Permits struct {
 // NewPermits returns a Permits for the shards in local.
 func NewPermits(local *hosted.Shards, proposer shard.Proposer, failures *Failures) *Permits {
 	return &Permits{
-		wants: func() []dispatch.Want { return local.Dispatcher.Wants() }, shards: local.Slots.IDs, shardOf: local.Slots.ShardOf,
+		wants: func() []dispatch.Want { return local.Dispatcher.Wants() }, shards: local.Map,
 		doAll: proposer.DoAll, failures: failures, wake: loop.NewSignal(),
 	}
 }
@@ -78,7 +77,8 @@ func (p *Permits) Ask(ctx context.Context) *dispatch.Asking {
 	if len(wants) == 0 {
 		return nil
 	}
-	exchange := dispatch.NewAsking(wants, p.shards, p.shardOf)
+	m := p.shards.Current()
+	exchange := dispatch.NewAsking(wants, m.Shards(), m.ShardOf)
 	if err := p.runExchange(ctx, exchange); err != nil {
 		p.failures.report(ctx, workPermits, "could not obtain permits for limited queues; will retry", "error", err)
 	}

@@ -24,7 +24,7 @@ func TestManyLimitsAreStarvedAtOnce(t *testing.T) {
 	}
 	taken := map[string]bool{}
 	p := &Permits{
-		wants: func() []dispatch.Want { return wants }, shards: []uint32{1}, shardOf: func(string, string) uint32 { return 1 },
+		wants: func() []dispatch.Want { return wants }, shards: shard.NewLiveMap(shard.EvenMap(1, 1)),
 		doAll: func(_ context.Context, cmds []shard.Command) (outcomes []shard.Outcome) {
 			for _, c := range cmds {
 				outcomes = append(outcomes, shard.Outcome{Result: permit(c.Command, taken)})
@@ -32,7 +32,7 @@ func TestManyLimitsAreStarvedAtOnce(t *testing.T) {
 			return outcomes
 		},
 	}
-	if err := p.runExchange(t.Context(), dispatch.NewAsking(wants, p.shards, p.shardOf)); err != nil {
+	if err := p.runExchange(t.Context(), dispatch.NewAsking(wants, p.shards.Shards(), p.shards.ShardOf)); err != nil {
 		t.Fatal(err)
 	}
 	if len(taken) != limits {

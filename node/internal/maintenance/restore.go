@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/replica"
@@ -33,7 +34,8 @@ func RestoreControlPlane(ctx context.Context, controlPlane control.Plane, local 
 	if !ok {
 		return nil
 	}
-	m, err := mapOfSingleNode(local, clusterID)
+	current := local.Map.Current()
+	m, err := mapOfSingleNode(local, current, clusterID)
 	if err != nil {
 		return err
 	}
@@ -45,16 +47,16 @@ func RestoreControlPlane(ctx context.Context, controlPlane control.Plane, local 
 		logger.Warn("the control plane's data was missing and is rebuilt from the shards",
 			"not_recovered", "changes to settings that had reached no shard, and the records of nodes that were removed")
 	}
-	return restoreSettings(ctx, controlPlane, local.Snapshot, local.Slots.IDs, logger)
+	return restoreSettings(ctx, controlPlane, local.Snapshot, current.Shards(), logger)
 }
 
 // mapOfSingleNode describes the shards of a store that holds the only voter of each.
-func mapOfSingleNode(local *hosted.Shards, clusterID string) (*control.Map, error) {
+func mapOfSingleNode(local *hosted.Shards, current *shard.Map, clusterID string) (*control.Map, error) {
 	replicas, err := replica.LoadAll(local.Engine)
 	if err != nil {
 		return nil, err
 	}
-	m := &control.Map{ClusterID: clusterID, Version: local.Slots.Version, Slots: local.Slots.Slots}
+	m := &control.Map{ClusterID: clusterID, Version: current.Version(), Slots: current.Slots()}
 	for _, state := range replicas {
 		gen := max(1, state.Gen())
 		// Replica ids are never reused. Those of dropped replicas are not known here, but each generation adds at most MaxReplicas.

@@ -40,7 +40,7 @@ type Settings struct {
 	KeyLimits KeyLimits
 
 	plane    control.Plane
-	shards   []uint32
+	shards   *shard.LiveMap
 	doAll    func(ctx context.Context, cmds []shard.Command) []shard.Outcome
 	view     shardViewer
 	now      func() int64
@@ -59,7 +59,7 @@ type Settings struct {
 // NewSettings returns the settings of the cluster whose control plane is plane.
 func NewSettings(plane control.Plane, local *hosted.Shards, proposer shard.Proposer, failures *Failures, logger *slog.Logger) *Settings {
 	return &Settings{
-		plane: plane, shards: local.Slots.IDs, doAll: proposer.DoAll, view: local.Snapshot, now: local.Clock.Now, logger: logger,
+		plane: plane, shards: local.Map, doAll: proposer.DoAll, view: local.Snapshot, now: local.Clock.Now, logger: logger,
 		wake: loop.NewSignal(), led: map[uint32]bool{}, behind: map[uint32]bool{}, failures: failures,
 	}
 }
@@ -101,7 +101,7 @@ func (s *Settings) Run(ctx context.Context) error {
 	group.Go(func() error {
 		return s.plane.WatchSettings(ctx, func(one control.Setting) {
 			s.KeyLimits.update(one.Queue)
-			s.markStale(s.shards)
+			s.markStale(s.shards.Shards())
 		})
 	})
 	group.Go(func() error {
@@ -232,16 +232,17 @@ func (s *Settings) put(ctx context.Context, one control.Setting, expected uint64
 		return control.Setting{}, settingsError(err)
 	}
 	s.KeyLimits.update(stored.Queue)
-	cmds := make([]shard.Command, len(s.shards))
-	for i, shardID := range s.shards {
+	shards := s.shards.Shards()
+	cmds := make([]shard.Command, len(shards))
+	for i, shardID := range shards {
 		cmds[i] = shard.Command{Shard: shardID, Command: putCommand(stored)}
 	}
 	var pending []uint32
 	for i, o := range s.doAll(ctx, cmds) {
 		if err := errorOf(o); err != nil {
 			s.failures.report(ctx, workSettings, "could not copy a setting to a shard; its leader will retry",
-				"name", stored.Name(), "shard", s.shards[i], "error", err)
-			pending = append(pending, s.shards[i])
+				"name", stored.Name(), "shard", shards[i], "error", err)
+			pending = append(pending, shards[i])
 		}
 	}
 	if len(pending) > 0 {

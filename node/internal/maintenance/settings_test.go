@@ -8,12 +8,13 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	"github.com/carillon-scheduler/carillon/store"
-	"golang.org/x/sync/errgroup"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -25,7 +26,7 @@ func TestOnlyTheLeaderCopiesSettingsToAShard(t *testing.T) {
 		var mu sync.Mutex
 		var brought []uint32
 		s := &Settings{
-			plane: plane, shards: []uint32{1, 2, 3}, logger: slog.New(slog.DiscardHandler), now: func() int64 { return 1 },
+			plane: plane, shards: shard.NewLiveMap(shard.EvenMap(1, 1, 2, 3)), logger: slog.New(slog.DiscardHandler), now: func() int64 { return 1 },
 			wake: loop.NewSignal(), led: map[uint32]bool{}, behind: map[uint32]bool{},
 			view: func(shard uint32, fn func(fsm.Reader) error) error { return fn(store.NewReader(engine, shard)) },
 			doAll: func(_ context.Context, cmds []shard.Command) []shard.Outcome {

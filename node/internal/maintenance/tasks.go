@@ -45,7 +45,7 @@ type taskRef struct {
 type Tasks struct {
 	// ended is called whenever the runner may have become idle.
 	ended    func()
-	shards   []uint32
+	shards   *shard.LiveMap
 	do       func(ctx context.Context, shard uint32, cmd *storagev1.Command) (fsm.Result, error)
 	open     func(shard uint32) ([]*storagev1.Task, error)
 	leads    func(shard uint32) bool
@@ -84,7 +84,7 @@ func NewTasks(local *hosted.Shards, proposer shard.Proposer, calendar *schedule.
 		return list, err
 	}
 	return &Tasks{
-		ended: ended, shards: local.Slots.IDs, do: proposer.Do, open: unfinished, leads: local.Serves, calendar: calendar, failures: failures,
+		ended: ended, shards: local.Map, do: proposer.Do, open: unfinished, leads: local.Serves, calendar: calendar, failures: failures,
 		wake: loop.NewSignal(), queued: map[taskRef]*taskRun{},
 	}
 }
@@ -228,7 +228,7 @@ func addInstants(cal *schedule.Calendar, step *storagev1.StepTask, b *storagev1.
 // no other is changed.
 func (t *Tasks) RunTask(ctx context.Context, task *storagev1.StartTask) (backend.TaskProgress, error) {
 	var parts shardTasks
-	for i, shardID := range t.shards {
+	for i, shardID := range t.shards.Shards() {
 		started, err := t.start(ctx, shardID, task)
 		switch {
 		case err != nil && i == 0:

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -17,7 +18,7 @@ func TestProgressIncludesUnfinishedShards(t *testing.T) {
 		// Shard 1 has finished. Shard 2 takes one step and then stalls, and shard 3 stalls at once.
 		stepped := false
 		tasks := &Tasks{
-			shards: []uint32{1, 2, 3}, ended: func() {}, wake: loop.NewSignal(), queued: map[taskRef]*taskRun{},
+			shards: shard.NewLiveMap(shard.EvenMap(1, 1, 2, 3)), ended: func() {}, wake: loop.NewSignal(), queued: map[taskRef]*taskRun{},
 			do: func(ctx context.Context, shard uint32, cmd *storagev1.Command) (fsm.Result, error) {
 				switch {
 				case cmd.StartTask != nil:

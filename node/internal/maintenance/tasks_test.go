@@ -19,7 +19,7 @@ func purgeTask() *storagev1.StartTask {
 // instantTasks has three shards, whose tasks are finished as they start, with 10 done, unless fail says otherwise.
 func instantTasks(fail func(shard uint32) error) *Tasks {
 	return &Tasks{
-		shards: []uint32{1, 2, 3},
+		shards: shard.NewLiveMap(shard.EvenMap(1, 1, 2, 3)),
 		do: func(ctx context.Context, shard uint32, _ *storagev1.Command) (fsm.Result, error) {
 			if err := cmp.Or(ctx.Err(), fail(shard)); err != nil {
 				return fsm.Result{}, err

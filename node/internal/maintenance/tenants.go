@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -82,34 +83,28 @@ func (ts *Tenants) DeleteTenant(ctx context.Context, name string, expected uint6
 }
 
 // tenantHasJobs reports whether any shard has a job of the tenant.
-func (ts *Tenants) tenantHasJobs(ctx context.Context, name string) (has bool, err error) {
-	for _, shard := range ts.Settings.shards {
-		err := ts.Viewer.View(ctx, shard, false, func(r fsm.Reader) error {
+func (ts *Tenants) tenantHasJobs(ctx context.Context, name string) (bool, error) {
+	found, err := shard.Gather(ctx, ts.Settings.shards.Shards(), shard.Concurrency, func(ctx context.Context, id uint32) (has bool, err error) {
+		err = ts.Viewer.View(ctx, id, false, func(r fsm.Reader) error {
 			jobs, _ := fsm.ListJobs(r, fsm.JobFilter{Tenant: name}, nil, 1, tenantScanRows)
-			has = has || len(jobs) > 0
+			has = len(jobs) > 0
 			return nil
 		})
-		if has || err != nil {
-			return has, err
-		}
-	}
-	return false, nil
+		return has, err
+	})
+	return slices.Contains(found, true), err
 }
 
 // checkDeletable returns an error if a shard is in quarantine at a level where it would refuse the task that deletes a tenant.
 func (ts *Tenants) checkDeletable(ctx context.Context) error {
-	for _, shardID := range ts.Settings.shards {
-		err := ts.Viewer.View(ctx, shardID, false, func(r fsm.Reader) error {
+	return shard.Each(ctx, ts.Settings.shards.Shards(), shard.Concurrency, func(ctx context.Context, id uint32) error {
+		return ts.Viewer.View(ctx, id, false, func(r fsm.Reader) error {
 			if !fsm.MayRunTask(fsm.ReadMeta(r), storagev1.TaskKind_TASK_KIND_DELETE_TENANT) {
 				return &shard.Refused{Refusal: fsm.QuarantineRefusal()}
 			}
 			return nil
 		})
-		if err != nil {
-			return err
-		}
-	}
-	return nil
+	})
 }
 
 // finishDeletion removes a tenant's jobs and then its settings. version is that of the settings that began the deletion.

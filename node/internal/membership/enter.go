@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
@@ -28,7 +29,7 @@ func (m *Member) Enter(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, controlTimeout)
 	defer cancel()
-	if m.deps.Local.Slots == nil {
+	if m.deps.Local.Map == nil {
 		ident := m.dir.Ident()
 		if err := m.plane.Bootstrap(ctx, control.Seed{ClusterID: ident.ClusterID, Shards: m.cfg.Shards, Stores: []string{ident.StoreUUID}}); err != nil {
 			return fmt.Errorf("form cluster: %w", err)
@@ -86,7 +87,7 @@ func (m *Member) enterCluster(ctx context.Context) error {
 	}
 	m.registered.Store(true)
 	m.startSession()
-	if m.deps.Local.Slots != nil {
+	if m.deps.Local.Map != nil {
 		return nil
 	}
 	placed, err := m.awaitMap(ctx)
@@ -162,7 +163,7 @@ func (m *Member) awaitMap(ctx context.Context) (*control.Map, error) {
 // slot map. It skips replicas that an interrupted attempt has already created. Replicas that are assigned later are created by
 // placement.
 func (m *Member) makeReplicas(placed *control.Map) error {
-	slots, err := hosted.NewSlotMap(placed)
+	slots, err := hosted.ConvertMap(placed)
 	if err != nil {
 		return fmt.Errorf("form cluster: %w", err)
 	}
@@ -188,10 +189,10 @@ func (m *Member) makeReplicas(placed *control.Map) error {
 	if err := replica.Bootstrap(m.deps.Local.Engine, seeds); err != nil {
 		return err
 	}
-	if err := hosted.SaveSlotMap(m.deps.Local.Engine, slots); err != nil {
+	if err := hosted.SaveMap(m.deps.Local.Engine, slots); err != nil {
 		return err
 	}
-	m.deps.Local.Slots = slots
+	m.deps.Local.Map = shard.NewLiveMap(slots)
 	return nil
 }
 

@@ -8,8 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 )
 
@@ -79,15 +78,7 @@ func (m *Member) probePeers(ctx context.Context) decision {
 	if len(m.cfg.Join) > 0 {
 		peers = m.joinCandidates()
 	}
-	responses := make([]response, len(peers))
-	group := new(errgroup.Group)
-	for i, p := range peers {
-		group.Go(func() error {
-			responses[i] = m.probePeer(ctx, p)
-			return nil
-		})
-	}
-	_ = group.Wait() // errors are recorded in the responses
+	responses := shard.All(ctx, peers, m.probePeer)
 	if len(m.cfg.Join) > 0 {
 		return decideJoin(responses)
 	}

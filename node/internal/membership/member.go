@@ -45,7 +45,7 @@ func (c *Config) Clustered() bool { return len(c.Peers) > 0 || len(c.Join) > 0 }
 
 // Deps is what a Member needs from the rest of the node.
 type Deps struct {
-	// Local must have its Engine before Enter, which sets its Slots if they are nil.
+	// Local must have its Engine before Enter, which sets its Map if the store has none yet.
 	Local *hosted.Shards
 	// Work runs the member's goroutines.
 	Work *loop.Group

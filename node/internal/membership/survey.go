@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/lineage"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
@@ -168,17 +168,12 @@ func (dg *DiskGuard) surveyPeers(ctx context.Context, addrs []string) survey {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	ident, configured := dg.dir.Ident(), dg.cfg.configuredAddrs()
-	reports := make([]peerReport, len(addrs))
-	var probes sync.WaitGroup
-	for i, addr := range addrs {
-		probes.Go(func() {
-			res, err := dg.peers.Ask.Probe(ctx, addr, &clusterv1.ProbeRequest{
-				Name: dg.cfg.Name, StoreUuid: ident.StoreUUID, PeersHash: peersHash(dg.cfg.Peers), Address: dg.cfg.Address,
-			})
-			reports[i] = peerReport{addr: addr, configured: slices.Contains(configured, addr), res: res, err: err}
+	reports := shard.All(ctx, addrs, func(ctx context.Context, addr string) peerReport {
+		res, err := dg.peers.Ask.Probe(ctx, addr, &clusterv1.ProbeRequest{
+			Name: dg.cfg.Name, StoreUuid: ident.StoreUUID, PeersHash: peersHash(dg.cfg.Peers), Address: dg.cfg.Address,
 		})
-	}
-	probes.Wait()
+		return peerReport{addr: addr, configured: slices.Contains(configured, addr), res: res, err: err}
+	})
 	return newSurvey(ident, dg.cfg.Address, reports)
 }
 

@@ -93,7 +93,7 @@ func (c *Collector) collectMeta(out chan<- prometheus.Metric) {
 	sums := make([]uint64, len(metaGauges))
 	var stored fsm.Totals
 	level := uint32(fsm.MaxLevel)
-	for _, shard := range c.Local.Slots.IDs {
+	for _, shard := range c.Local.Map.Shards() {
 		r := store.NewReader(c.Local.Engine, shard)
 		meta := fsm.ReadMeta(r)
 		if r.Err() != nil {

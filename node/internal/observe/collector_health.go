@@ -21,7 +21,6 @@ var descAlarm = prometheus.NewDesc("carillon_alarm_raised", "1 while the named a
 // HealthCollector reads the metrics about alarms, quorum and clocks. It is safe for concurrent use.
 type HealthCollector struct {
 	Alarms  *alarm.Board
-	Shards  []uint32
 	Leaders *cluster.Leaders
 	Peers   *cluster.Peers
 	// Clustered is false for a single node.
@@ -34,12 +33,7 @@ func (*HealthCollector) Describe(chan<- *prometheus.Desc) {}
 // Collect sends the current values.
 func (c *HealthCollector) Collect(out chan<- prometheus.Metric) {
 	c.collectAlarms(out)
-	leaderless := 0
-	for _, shard := range c.Shards {
-		if !c.Leaders.Known(shard) {
-			leaderless++
-		}
-	}
+	leaderless, _ := c.Leaders.Missing()
 	gauge(out, "carillon_shards_without_leader", "Shards for which this node knows of no leader.", float64(leaderless))
 	if c.Clustered {
 		var offset time.Duration

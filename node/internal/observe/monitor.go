@@ -207,8 +207,8 @@ func (mo *Monitor) checkControlPlane(ctx context.Context) {
 	case lost:
 		mo.Alarms.Set("slot-map", true, "the control plane has lost the slot map; the node continues with its own copy")
 	case err == nil:
-		now, err := hosted.NewSlotMap(m)
-		differs := err != nil || !now.Equal(mo.Local.Slots)
+		now, err := hosted.ConvertMap(m)
+		differs := err != nil || !now.Equal(mo.Local.Map.Current())
 		mo.Alarms.Set("slot-map", differs, "the control plane's slot map differs from the one this node uses")
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/expand"
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
@@ -88,13 +89,14 @@ func TestControlPlaneFaultsRaiseAlarms(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	slots, err := hosted.NewSlotMap(m)
+	slots, err := hosted.ConvertMap(m)
 	if err != nil {
 		t.Fatal(err)
 	}
 	plane := &faultyPlane{Plane: memory}
 	mo := &Monitor{
-		Plane: plane, Local: &hosted.Shards{Slots: slots}, Alarms: alarm.NewBoard(slog.New(slog.DiscardHandler), func() int64 { return 1 }),
+		Plane: plane, Local: &hosted.Shards{Map: shard.NewLiveMap(slots)},
+		Alarms: alarm.NewBoard(slog.New(slog.DiscardHandler), func() int64 { return 1 }),
 	}
 	for _, c := range []struct {
 		alarms []string
@@ -118,7 +120,7 @@ func TestControlPlaneFaultsRaiseAlarms(t *testing.T) {
 			t.Errorf("alarms are %q, want %q", got, c.want)
 		}
 	}
-	slots.Version++ // the node's map now differs from the control plane's
+	mo.Local.Map.Publish(shard.EvenMap(slots.Version()+1, slots.Shards()...)) // the node's map now differs from the control plane's
 	mo.checkControlPlane(t.Context())
 	if all := mo.Alarms.List(); len(all) != 1 || all[0].Name != "slot-map" {
 		t.Errorf("alarms are %v", all)

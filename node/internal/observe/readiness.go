@@ -29,14 +29,8 @@ type Readiness struct {
 // Reasons returns the reasons why this node is not ready, or nil if it is.
 func (r *Readiness) Reasons() []string {
 	var reasons []string
-	missing := 0
-	for _, shard := range r.Local.Slots.IDs {
-		if !r.Leaders.Known(shard) {
-			missing++
-		}
-	}
-	if missing > 0 {
-		reasons = append(reasons, fmt.Sprintf("%d of %d shards have no established leader", missing, len(r.Local.Slots.IDs)))
+	if missing, all := r.Leaders.Missing(); missing > 0 {
+		reasons = append(reasons, fmt.Sprintf("%d of %d shards have no established leader", missing, all))
 	} else if r.Isolated() { // It remembers the leaders of other nodes for some seconds.
 		reasons = append(reasons, "this node cannot reach a majority of the cluster")
 	} else {
@@ -52,7 +46,7 @@ func (r *Readiness) Reasons() []string {
 // AnyShardReasons returns the reasons why this node can serve no shard at all. It ignores the trouble of single shards, which is the
 // same on every node and would make a load balancer drop them all.
 func (r *Readiness) AnyShardReasons() []string {
-	if !slices.ContainsFunc(r.Local.Slots.IDs, r.ReachesLeader) {
+	if !slices.ContainsFunc(r.Local.Map.Shards(), r.ReachesLeader) {
 		return []string{"this node reaches no shard's leader"}
 	}
 	if pending, serving := r.CatchingUp(); !serving {

@@ -43,7 +43,7 @@ func (r *restorer) restoreConsumers(ctx context.Context, values map[string][]byt
 		oldMetas = append(oldMetas, r.source.metas[shard])
 	}
 	rows := newRowWriter(ctx, r.engine)
-	for _, shard := range r.slots.IDs {
+	for _, shard := range r.slots.Shards() {
 		newMetas = append(newMetas, fsm.ReadMeta(rows.shard(shard)))
 	}
 	if rows.err != nil {

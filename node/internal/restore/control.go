@@ -8,6 +8,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/internal/backup"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/consumers"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
@@ -72,14 +73,14 @@ func (r *restorer) createControlPlane(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	r.slots, err = hosted.NewSlotMap(placed)
+	r.slots, err = hosted.ConvertMap(placed)
 	return err
 }
 
 // restoreControlRecords fills the control plane. It takes the settings from the restored shards, which have the newest version of each.
 func (r *restorer) restoreControlRecords(ctx context.Context, records *controlRecords) error {
 	ident := r.dir.Ident()
-	local := &hosted.Shards{Store: ident.StoreUUID, Engine: r.engine, Slots: r.slots}
+	local := &hosted.Shards{Store: ident.StoreUUID, Engine: r.engine, Map: shard.NewLiveMap(r.slots)}
 	// It would warn that the control plane has lost its settings.
 	if err := maintenance.RestoreControlPlane(ctx, r.plane, local, ident.ClusterID, slog.New(slog.DiscardHandler)); err != nil {
 		return err

@@ -16,10 +16,10 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/internal/backup"
 	"github.com/carillon-scheduler/carillon/internal/lineage"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/audit"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
-	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -97,7 +97,7 @@ type restorer struct {
 	engine *store.Pebble
 	etcd   *control.Server
 	plane  *control.Etcd
-	slots  *hosted.SlotMap
+	slots  *shard.Map
 	result Result
 }
 

@@ -31,7 +31,7 @@ func (r *restorer) restoreShards(ctx context.Context, settings map[string][]byte
 		return err
 	}
 	var seeds []replica.Seed
-	for i, shard := range r.slots.IDs {
+	for i, shard := range r.slots.Shards() {
 		if err := r.checkShard(ctx, shard); err != nil {
 			return err
 		}
@@ -41,7 +41,7 @@ func (r *restorer) restoreShards(ctx context.Context, settings map[string][]byte
 	if err := replica.Bootstrap(r.engine, seeds); err != nil { // it syncs the rows too
 		return err
 	}
-	return hosted.SaveSlotMap(r.engine, r.slots)
+	return hosted.SaveMap(r.engine, r.slots)
 }
 
 // copyRows distributes the backup's rows over the new shards.
@@ -60,8 +60,9 @@ func (r *restorer) copyRows(ctx context.Context, settings map[string][]byte, pro
 	for _, shard := range r.backup.Shards {
 		backupMS[shard.ID] = shard.Time.UnixMilli()
 	}
+	slots := r.slots.Slots()
 	partition, err := fsm.NewPartition(fsm.PartitionConfig{
-		From: r.backup.Slots, To: r.slots.Slots[:], BackupMS: backupMS, NowMicros: uint64(time.Now().UnixMicro()), Open: w.shard,
+		From: r.backup.Slots, To: slots[:], BackupMS: backupMS, NowMicros: uint64(time.Now().UnixMicro()), Open: w.shard,
 	})
 	if err != nil {
 		return err

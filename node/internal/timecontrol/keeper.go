@@ -103,7 +103,7 @@ func (k *Keeper) Tune(d *dispatch.Config, e *expand.Config, h *replica.HostConfi
 // Idle reports whether everything due has fired and the dispatcher, the cron expander and the tasks have no work left. If so, nextMS
 // is a lower bound on the next due time, or math.MaxInt64 if nothing is scheduled.
 func (k *Keeper) Idle() (nextMS int64, idle bool, err error) {
-	nextMS, unknown, idle := k.Local.Dispatcher.Quiet(k.Local.Slots.IDs)
+	nextMS, unknown, idle := k.Local.Dispatcher.Quiet(k.Local.Map.Shards())
 	if !idle || !k.Expander.Idle() || !k.Tasks.Idle() {
 		return 0, false, nil
 	}
@@ -128,7 +128,7 @@ func (k *Keeper) Clock(ctx context.Context) (backend.ClockStatus, error) {
 	if at := k.Local.Dispatcher.NextByRate(); at != math.MaxInt64 {
 		status.NextDueMS = at
 	}
-	for _, shard := range k.Local.Slots.IDs {
+	for _, shard := range k.Local.Map.Shards() {
 		at, ok, err := k.Local.FirstTimer(shard)
 		if err != nil {
 			return backend.ClockStatus{}, err
@@ -221,7 +221,7 @@ func (k *Keeper) advanceToGoal(ctx context.Context) error {
 // persistTime writes the current time to the log and waits until it is durable. That also makes all earlier relaxed commands
 // durable, because the shards share the store's write-ahead log and a sync covers everything written before it.
 func (k *Keeper) persistTime(ctx context.Context) error {
-	_, err := k.Local.Host.Do(ctx, k.Local.Slots.IDs[0], &storagev1.Command{Advance: &storagev1.Advance{Limit: 1}})
+	_, err := k.Local.Host.Do(ctx, k.Local.Map.Shards()[0], &storagev1.Command{Advance: &storagev1.Advance{Limit: 1}})
 	return route.APIError(err)
 }
 
@@ -236,7 +236,7 @@ func (k *Keeper) firedTotal() (total uint64, err error) {
 
 // metas reads the metadata row of each shard.
 func (k *Keeper) metas() (list []*storagev1.Meta, err error) {
-	for _, shard := range k.Local.Slots.IDs {
+	for _, shard := range k.Local.Map.Shards() {
 		r := store.NewReader(k.Local.Engine, shard)
 		list = append(list, fsm.ReadMeta(r))
 		if err := r.Err(); err != nil {

@@ -1,0 +1,72 @@
+package node
+
+import (
+	"errors"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+
+	"connectrpc.com/connect"
+
+	"github.com/carillon-scheduler/carillon/internal/shard"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
+)
+
+func TestARunningNodeUsesANewlyPublishedMap(t *testing.T) {
+	ready, stopped := make(chan *Running, 1), make(chan error, 1)
+	cfg := DefaultConfig()
+	cfg.DataDir, cfg.Listen, cfg.Shards, cfg.Logger = t.TempDir(), "127.0.0.1:0", 2, slog.New(slog.DiscardHandler)
+	cfg.Ready = func(r *Running) { ready <- r }
+	n, err := newNode(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := n.bind(); err != nil {
+		t.Fatal(err)
+	}
+	go func() { stopped <- errors.Join(n.run(t.Context()), n.close()) }()
+	var running *Running
+	select {
+	case running = <-ready:
+	case err := <-stopped:
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := <-stopped; err != nil {
+			t.Error(err)
+		}
+	})
+
+	next := shard.EvenMap(n.local.Map.Current().Version()+1, 1, 2, 9) // shard 9 has no replica
+	n.local.Map.Publish(next)
+
+	s := n.live.Load()
+	for name, got := range map[string][]uint32{"the API": n.Shards(), "the gateway": s.gateway.Shards()} {
+		if !slices.Equal(got, next.Shards()) {
+			t.Errorf("%s has the shards %v", name, got)
+		}
+	}
+	if reasons := s.readiness.Reasons(); !slices.Contains(reasons, "1 of 3 shards have no established leader") {
+		t.Errorf("readiness reports %q", reasons)
+	}
+	if status, err := n.Cluster(t.Context(), 0, 0); err != nil || len(status.Shards) != 3 {
+		t.Errorf("the status has %d shards; error: %v", len(status.Shards), err)
+	}
+	metrics := httptest.NewRecorder()
+	s.metricsPage.ServeHTTP(metrics, httptest.NewRequest("GET", "/metrics", nil))
+	if !strings.Contains(metrics.Body.String(), "\ncarillon_shards_without_leader 1\n") {
+		t.Error("the metrics do not count the new shard")
+	}
+	backups := carillonv1connect.NewBackupServiceClient(&http.Client{Transport: &http.Transport{DisableKeepAlives: true}}, "http://"+running.Address)
+	layout, err := backups.GetBackupLayout(t.Context(), connect.NewRequest(&carillonv1.GetBackupLayoutRequest{}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if slots := next.Slots(); layout.Msg.MapVersion != next.Version() || !slices.Equal(layout.Msg.Slots, slots[:]) {
+		t.Errorf("a backup would use version %d, with the shards %v", layout.Msg.MapVersion, layout.Msg.Shards)
+	}
+}

@@ -22,7 +22,7 @@ func TestEverydayJobsGuideExamples(t *testing.T) {
 	w.ctrlC()
 
 	r.outputs(fences(t, views, "Queues", 1)[0].text, "mail")
-	for _, section := range []string{"Workers", "Upcoming runs", "Recent failures"} {
+	for _, section := range []string{"Workers", "Upcoming runs", "Upcoming load", "Recent failures", "Throughput"} {
 		r.types(fences(t, views, section, 1)[0].text)
 	}
 	r.types("carillon jobs create --id import-1 --in 1h")
@@ -31,6 +31,8 @@ func TestEverydayJobsGuideExamples(t *testing.T) {
 		t.Errorf("the job was not deleted:\n%s", out)
 	}
 
+	r.outputs(fences(t, page, "Retention", 1)[0].text, "receipts", "ping")
+	r.outputs(fences(t, "../docs/guides/workers.md", "Retries", 1)[0].text, "charge-7")
 	for _, block := range fences(t, "../docs/guides/workers.md", "Attempt timeout", 2) {
 		r.types(block.text)
 	}

@@ -199,26 +199,28 @@ func TestReadmeQuickStart(t *testing.T) {
 func TestGettingStartedOnOneNode(t *testing.T) {
 	parallel(t)
 	r := newReader(t, &server{t: t, addr: freeAddr(t), http: newHTTPClient()})
-	create := fences(t, gettingStarted, "Create jobs", 1)[0].text
+	first := fences(t, gettingStarted, "Run your first job", 2)
+	create := fences(t, gettingStarted, "Create more jobs", 1)[0].text
 	goWorker := fences(t, gettingStarted, "Run a Go worker", 3)
 	module, program, run := goWorker[0].text, goWorker[1].text, goWorker[2].text
-	work := fences(t, gettingStarted, "Run any program as a worker", 1)[0].text
-	results := fences(t, gettingStarted, "See what happened", 3)
-	history, printed, look := results[0].text, results[1].text, results[2].text
+	results := fences(t, gettingStarted, "See what happened", 4) // The third block is a diagram.
+	history, printed, look := results[0].text, results[1].text, results[3].text
 
-	node := r.serves(fences(t, gettingStarted, "Start a server", 1)[0].text)
+	node := r.serves(first[0].text)
+	worker := r.leaves(r.dir, first[1].text)
+	worker.prints("received: hello Bob")
+	r.ends("welcome-bob", succeededState)
+	r.outputs("curl -sf localhost:7070/console/jobs", "welcome-bob")
+	worker.ctrlC()
+
 	r.types(create)
 	r.types(create) // The guide says that repeating these commands is harmless.
 	mail := r.module(module)
 	r.writes(filepath.Join(mail, "main.go"), program)
 	r.compile(mail)
-	worker := r.leaves(mail, run)
-	worker.prints("welcome-ada attempt 1: hello Ada\n", "welcome-bob attempt 1: hello Bob\n", "welcome-eve attempt 1: hello Eve\n")
-	worker.ctrlC()
-
-	worker = r.leaves(r.dir, work)
 	r.types("./carillon jobs trigger heartbeat")
-	worker.prints("attempt 1 of heartbeat: tick")
+	worker = r.leaves(mail, run)
+	worker.prints("welcome-ada attempt 1: hello Ada\n", "heartbeat attempt 1: tick\n", "welcome-eve attempt 1: hello Eve\n")
 	worker.ctrlC()
 
 	if got, want := alike(r.types(history)), alike(printed); !strings.HasPrefix(got, want+"\n") {
@@ -347,7 +349,7 @@ func TestCurlAndWorkerGuideExamples(t *testing.T) {
 	}
 	w.ctrlC()
 
-	dead := fences(t, "../docs/guides/workers.md", "Dead letters", 2)
+	dead := fences(t, "../docs/guides/workers.md", "Dead-letter queue", 2)
 	r.types(dead[0].text)
 	r.outputs("cat dead.jsonl", `"bad"`)
 	group := strings.TrimSpace(r.types("carillon dead-letters groups --queue mail -o json | jq -r '.groups[0].id'"))
@@ -370,6 +372,7 @@ func TestFairnessGuideExamples(t *testing.T) {
 	})
 	w.ctrlC()
 	r.types(fences(t, page, "Concurrency and rate limits", 1)[0].text)
+	r.outputs(fences(t, page, "Backpressure", 1)[0].text, "10m")
 	r.outputs(fences(t, page, "Quotas", 1)[0].text, "100000")
 }
 
@@ -378,6 +381,10 @@ func TestScheduleGuideExamples(t *testing.T) {
 	const page = "../docs/guides/schedules.md"
 	r := newReader(t, startServer(t, "", "--shards", "4"))
 	r.outputs(fences(t, page, "Previewing a schedule", 1)[0].text, "2026-03-11T02:30:00-04:00")
+	for _, section := range []string{"Creating a schedule", "Alerts on missed runs", "Why did a job not run?", "Backfill", "Pausing"} {
+		r.types(fences(t, page, section, 1)[0].text)
+	}
+	r.outputs("carillon jobs get billing", "carillon/expect-success")
 	files := fences(t, page, "Schedules as files", 2)
 	r.writes(filepath.Join(r.dir, "schedules.yaml"), files[0].text)
 	r.types(files[1].text)

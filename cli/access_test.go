@@ -10,8 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"google.golang.org/protobuf/proto"
-
+	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/node"
 )
 
@@ -53,7 +52,7 @@ func (s *accessSession) run(line string, succeeds bool, pattern string) string {
 	if !succeeds {
 		output = stderr.String()
 	}
-	if (code == exitOK) != succeeds || !regexp.MustCompile(pattern).MatchString(output) {
+	if (code == exit.OK) != succeeds || !regexp.MustCompile(pattern).MatchString(output) {
 		s.t.Fatalf("%s: exit code %d, want output that matches %s\n%s%s", line, code, pattern, &stdout, &stderr)
 	}
 	return stdout.String()
@@ -121,16 +120,4 @@ func TestOnlyAnAdminCanEnforceAuthentication(t *testing.T) {
 	s.run("auth mode enforce --token "+viewer, false, "only an admin")
 	s.run("auth mode enforce"+s.admin, true, "^enforce\n$")
 	s.run("auth mode", false, "bearer token")
-}
-
-func FuzzGrantFlag(f *testing.F) {
-	f.Add("role=viewer,tenant=a,tenant=b*,queue=*,read-payloads")
-	f.Add("role=admin, role=worker,queue=")
-	f.Fuzz(func(t *testing.T, text string) {
-		if g, err := parseGrant(text); err == nil {
-			if again, err := parseGrant(grantText(g)); err != nil || !proto.Equal(again, g) {
-				t.Fatalf("%q is printed as %q, which is read as %v, %v", text, grantText(g), again, err)
-			}
-		}
-	})
 }

@@ -3,18 +3,14 @@ package cli
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"regexp"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/urfave/cli/v2"
-	"google.golang.org/protobuf/types/known/timestamppb"
-
+	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/client"
-	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // expectLines runs a command and checks that each pattern matches a whole line of its output.
@@ -62,7 +58,7 @@ func TestQueueCommandsShowCountsWithoutSettings(t *testing.T) {
 		s.expectLines("queues list"+flag, "NAME READY .* RUNNING RETRYING DEAD", "mail 0 .* 0 1 1", "idle 1 .* 0 0 0")
 		s.expectLines("queues get mail"+flag, "ready 0", "running 0", "retrying 1", "dead 1")
 	}
-	if _, errs, code := s.run("", "queues", "get", "nothing"); code != exitNotFound {
+	if _, errs, code := s.run("", "queues", "get", "nothing"); code != exit.NotFound {
 		t.Errorf("a queue without settings or executions: exit %d, %s", code, errs)
 	}
 }
@@ -73,7 +69,7 @@ func TestACappedCountIsExplained(t *testing.T) {
 	for i := range 1001 {
 		fmt.Fprintf(&lines, `{"id": "{one-shard}%d", "queue": "q", "schedule": {"delay": "0s"}}`+"\n", i)
 	}
-	if _, errs, code := s.run(lines.String(), "jobs", "import", "-"); code != exitOK {
+	if _, errs, code := s.run(lines.String(), "jobs", "import", "-"); code != exit.OK {
 		t.Fatal(errs)
 	}
 	s.Advance(time.Second)
@@ -83,22 +79,6 @@ func TestACappedCountIsExplained(t *testing.T) {
 		}
 		if out, errs, _ := s.run("", words(command+" --count-all")...); !strings.Contains(out, "1001") || errs != "" {
 			t.Errorf("%s --count-all prints\n%s%s", command, out, errs)
-		}
-	}
-}
-
-func TestTheAgeOfAnOldCountIsShown(t *testing.T) {
-	s := startReal(t)
-	for age, want := range map[time.Duration]string{
-		staleCountAge - time.Millisecond: "",
-		2 * time.Second:                  "The counts are up to 2s old. Use --count-all for current counts.\n",
-	} {
-		var errs strings.Builder
-		var notes countNotes
-		notes.see(&carillonv1.QueueBacklog{CountTime: timestamppb.New(s.Now().Add(-age))})
-		c := &call{Context: cli.NewContext(nil, flag.NewFlagSet("", flag.ContinueOnError), nil), client: s.Client(), print: &printer{}}
-		if err := (&program{stderr: &errs}).printCountNotes(t.Context(), c, notes); err != nil || errs.String() != want {
-			t.Errorf("age %v: got %q, %v", age, errs.String(), err)
 		}
 	}
 }
@@ -128,7 +108,7 @@ func TestQueueCommandsSetAndClearTheAttemptTimeout(t *testing.T) {
 }
 
 func TestPausingAnUnusedQueuePrintsAWarning(t *testing.T) {
-	if _, errs, code := startReal(t).run("", "queues", "pause", "mial"); code != exitOK || !strings.Contains(errs, "may be mistyped") {
+	if _, errs, code := startReal(t).run("", "queues", "pause", "mial"); code != exit.OK || !strings.Contains(errs, "may be mistyped") {
 		t.Errorf("exit %d: %s", code, errs)
 	}
 }

@@ -60,7 +60,7 @@ func TestPruneAsksAtATerminal(t *testing.T) {
 			t.Fatal(err)
 		}
 		var out, errs bytes.Buffer
-		p := &program{stdin: stdin, stdout: &out, stderr: &errs, transport: server}
+		p := &invocation{stdin: stdin, stdout: &out, stderr: &errs, transport: server}
 		code := p.run(t.Context(), []string{"carillon", "apply", "-f", file, "--prune", "-l", "team=data", c.flag})
 		if code != c.code || out.String() != c.want {
 			t.Errorf("typed %q with %s: exit %d\n%s%s", c.typed, c.flag, code, out.String(), errs.String())
@@ -82,7 +82,7 @@ func TestApplyShowsHowFarItIs(t *testing.T) {
 	for _, args := range [][]string{{"--dry-run"}, {}} {
 		stderr, person := terminal(t)
 		var out bytes.Buffer
-		p := &program{stdin: strings.NewReader(""), stdout: &out, stderr: stderr, transport: server}
+		p := &invocation{stdin: strings.NewReader(""), stdout: &out, stderr: stderr, transport: server}
 		if code := p.run(t.Context(), append([]string{"carillon", "apply", "-f", file}, args...)); code != 0 {
 			t.Fatalf("%q: exit %d\n%s", args, code, out.String())
 		}
@@ -93,7 +93,7 @@ func TestApplyShowsHowFarItIs(t *testing.T) {
 		}
 	}
 	var out, errs bytes.Buffer
-	p := &program{stdin: strings.NewReader(""), stdout: &out, stderr: &errs, transport: server}
+	p := &invocation{stdin: strings.NewReader(""), stdout: &out, stderr: &errs, transport: server}
 	if code := p.run(t.Context(), []string{"carillon", "apply", "-f", file}); code != 0 || errs.Len() != 0 {
 		t.Errorf("without a terminal: exit %d\n%s", code, errs.String())
 	}

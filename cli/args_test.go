@@ -5,6 +5,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
+	"github.com/carillon-scheduler/carillon/client"
 )
 
 func TestFlagsAreAcceptedAnywhere(t *testing.T) {
@@ -34,7 +37,7 @@ func TestFlagsAreAcceptedAnywhere(t *testing.T) {
 	for _, test := range tests {
 		args := append([]string{"carillon"}, strings.Fields(test.typed)...)
 		want := append([]string{"carillon"}, strings.Fields(test.parsed)...)
-		if got := arrange((&program{}).app(), args); !slices.Equal(got, want) {
+		if got := cmd.Arrange(newApp("carillon", client.New), args); !slices.Equal(got, want) {
 			t.Errorf("%q is parsed as %q, want %q", test.typed, got[1:], want[1:])
 		}
 	}

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 )
 
 func TestAuditListFilters(t *testing.T) {
@@ -45,7 +47,7 @@ func TestAuditListFilters(t *testing.T) {
 		t.Errorf("the table is %q", table)
 	}
 	for flag, says := range map[string]string{"--since": "a duration ago such as 24h", "--category": "payload-read"} {
-		if _, errs, code := s.run("", "audit", "list", flag, "yesterday"); code != exitUsage || !strings.Contains(errs, says) {
+		if _, errs, code := s.run("", "audit", "list", flag, "yesterday"); code != exit.Usage || !strings.Contains(errs, says) {
 			t.Errorf("%s yesterday: exit %d\n%s", flag, code, errs)
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
+	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/internal/freeport"
 )
 
@@ -84,7 +85,7 @@ func TestS3(t *testing.T) {
 
 	run("an encrypted backup with a multipart file is verified and restored", func(t *testing.T, s realServer) {
 		const location = "'s3://backups/nightly/a b+é' --encryption-key-file backup.key"
-		s.wantLine("backup create --rate 0 --to "+location, exitOK, `jobs +56\n`)
+		s.wantLine("backup create --rate 0 --to "+location, exit.OK, `jobs +56\n`)
 		multipart := 0
 		for _, object := range s3Objects(t, s3, "nightly/a b+é/") {
 			if strings.HasSuffix(object.ETag, "-2") {
@@ -94,12 +95,12 @@ func TestS3(t *testing.T) {
 		if multipart != 1 {
 			t.Errorf("%d files have two parts, want 1", multipart)
 		}
-		s.wantLine("backup create --to "+location, exitFailed, "already holds a backup")
-		wantVerify(t, "--from "+location, exitOK, `result +ok`)
-		wantVerify(t, "--checksums-only --from "+location, exitOK, `result +ok`)
-		wantVerify(t, "--from s3://backups/nightly", exitFailed, "there is no backup")
+		s.wantLine("backup create --to "+location, exit.Failed, "already holds a backup")
+		wantVerify(t, "--from "+location, exit.OK, `result +ok`)
+		wantVerify(t, "--checksums-only --from "+location, exit.OK, `result +ok`)
+		wantVerify(t, "--from s3://backups/nightly", exit.Failed, "there is no backup")
 		code, out := runWords(t.Context(), words("backup restore --data restored -o json --from "+location)...)
-		if code != exitOK || !strings.Contains(out, `"jobs": 56`) {
+		if code != exit.OK || !strings.Contains(out, `"jobs": 56`) {
 			t.Errorf("restore: exit %d\n%s", code, out)
 		}
 	})
@@ -109,12 +110,12 @@ func TestS3(t *testing.T) {
 		defer cancel()
 		s.createHooked(ctx, "--rate 0 --to s3://backups/cut", func(string) *http.Response {
 			if ctx.Err() == nil && openUploads(t, s3, "cut/") > 0 {
-				wantVerify(t, "--from s3://backups/cut", exitFailed, "the backup is incomplete")
-				s.wantLine("backup create --to s3://backups/cut", exitFailed, "still running or was interrupted")
+				wantVerify(t, "--from s3://backups/cut", exit.Failed, "the backup is incomplete")
+				s.wantLine("backup create --to s3://backups/cut", exit.Failed, "still running or was interrupted")
 				cancel()
 			}
 			return nil
-		}, exitInterrupted, "interrupted")
+		}, exit.Interrupted, "interrupted")
 		if objects, uploads := s3Objects(t, s3, "cut/"), openUploads(t, s3, "cut/"); len(objects) > 0 || uploads > 0 {
 			t.Errorf("%d objects and %d uploads remain", len(objects), uploads)
 		}
@@ -125,14 +126,14 @@ func TestS3(t *testing.T) {
 		backupMust(t, s3.RemoveObject(t.Context(), "backups", "damaged/shard-00001.zst", minio.RemoveObjectOptions{}))
 		_, err := s3.Client.PutObject(t.Context(), "backups", "damaged/shard-00002.zst", strings.NewReader("other"), 5, minio.PutObjectOptions{})
 		backupMust(t, err)
-		wantVerify(t, "--from s3://backups/damaged", exitFailed, `(?s)00001.zst is missing.*00002.zst has 5 bytes`)
+		wantVerify(t, "--from s3://backups/damaged", exit.Failed, `(?s)00001.zst is missing.*00002.zst has 5 bytes`)
 	})
 
 	run("a missing bucket and a wrong secret are explained", func(t *testing.T, s realServer) {
-		s.wantLine("backup create --to s3://absent/b", exitFailed, `has no bucket "absent"`)
-		wantVerify(t, "--from s3://absent/b", exitFailed, `has no bucket "absent"`)
+		s.wantLine("backup create --to s3://absent/b", exit.Failed, `has no bucket "absent"`)
+		wantVerify(t, "--from s3://absent/b", exit.Failed, `has no bucket "absent"`)
 		t.Setenv("AWS_SECRET_ACCESS_KEY", "wrong")
-		s.wantLine("backup create --to s3://backups/denied", exitFailed, "denied access")
-		wantVerify(t, "--from s3://backups/denied", exitFailed, "denied access")
+		s.wantLine("backup create --to s3://backups/denied", exit.Failed, "denied access")
+		wantVerify(t, "--from s3://backups/denied", exit.Failed, "denied access")
 	})
 }

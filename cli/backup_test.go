@@ -20,6 +20,8 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/archive"
+	"github.com/carillon-scheduler/carillon/cli/internal/backups"
+	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/internal/backup"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
@@ -84,7 +86,7 @@ func (h backupHook) Do(req *http.Request) (*http.Response, error) {
 func (s realServer) createHooked(ctx context.Context, flags string, hook backupHook, wantCode int, pattern string) {
 	s.t.Helper()
 	out := &syncedLog{}
-	p := &program{stdout: out, stderr: out, transport: hook}
+	p := &invocation{stdout: out, stderr: out, transport: hook}
 	code := p.run(ctx, words("carillon --addr "+s.Addr+" backup create "+flags))
 	if code != wantCode || !regexp.MustCompile(pattern).MatchString(out.String()) {
 		s.t.Errorf("%s: exit %d, want %d and %q:\n%s", flags, code, wantCode, pattern, out)
@@ -116,37 +118,37 @@ func filesContain(t *testing.T, dir string, text []byte) (found bool) {
 
 func TestABackupVerifiesAndIsNeverOverwritten(t *testing.T) {
 	s := startForBackup(t)
-	var created createdBackup
+	var created backups.CreateReport
 	backupMust(t, json.Unmarshal([]byte(s.must(words("backup create --to b -o json")...)), &created))
 	if created.Jobs != 8 || created.Shards != 4 || created.ControlRecords == 0 || !created.RecoveryPoint.Equal(s.Now()) {
 		t.Errorf("created %+v", created)
 	}
-	s.wantLine("backup create --to b", exitFailed, "already holds a backup")
+	s.wantLine("backup create --to b", exit.Failed, "already holds a backup")
 	backupMust(t, os.Mkdir("scratch", 0o700))
-	var verified verifiedBackup
-	backupMust(t, json.Unmarshal([]byte(wantVerify(t, "--from b --temp-dir scratch -o json", exitOK, `"problems": \[\]`)), &verified))
-	if verified.backupSummary != created.backupSummary || verified.Result != "ok" {
+	var verified backups.VerifyReport
+	backupMust(t, json.Unmarshal([]byte(wantVerify(t, "--from b --temp-dir scratch -o json", exit.OK, `"problems": \[\]`)), &verified))
+	if verified.Summary != created.Summary || verified.Result != "ok" {
 		t.Errorf("verified %+v, created %+v", verified, created)
 	}
 	backupMust(t, os.Remove("scratch")) // it must be empty
-	wantVerify(t, "--from b --temp-dir scratch", exitFailed, "create a temporary store")
-	wantVerify(t, "--from b", exitOK, `(?s)jobs +8\n.*result +ok\n$`)
-	wantVerify(t, "--from nowhere", exitFailed, "there is no backup")
+	wantVerify(t, "--from b --temp-dir scratch", exit.Failed, "create a temporary store")
+	wantVerify(t, "--from b", exit.OK, `(?s)jobs +8\n.*result +ok\n$`)
+	wantVerify(t, "--from nowhere", exit.Failed, "there is no backup")
 }
 
 func TestAnEncryptedBackupNeedsItsKeyExceptForChecksums(t *testing.T) {
 	s := startForBackup(t)
 	marker := s.fillOneShard(1)[1000:1032]
-	s.wantLine("backup create --to plain", exitOK, `encryption +none`)
-	s.wantLine("backup create --to b --encryption-key-file backup.key", exitOK, `encryption +key`)
+	s.wantLine("backup create --to plain", exit.OK, `encryption +none`)
+	s.wantLine("backup create --to b --encryption-key-file backup.key", exit.OK, `encryption +key`)
 	if plain, encrypted := filesContain(t, "plain", marker), filesContain(t, "b", marker); !plain || encrypted {
 		t.Errorf("the payload is visible without encryption: %t, and with it: %t", plain, encrypted)
 	}
 	saveText(t, "wrong.key", strings.Repeat("cd", 32))
-	wantVerify(t, "--from b --encryption-key-file backup.key", exitOK, `result +ok`)
-	wantVerify(t, "--from b --encryption-key-file wrong.key", exitFailed, "the key does not match")
-	wantVerify(t, "--from b", exitUsage, "is encrypted.*--encryption-key-file.*--checksums-only")
-	wantVerify(t, "--from b --checksums-only", exitOK, `checked +checksums only`)
+	wantVerify(t, "--from b --encryption-key-file backup.key", exit.OK, `result +ok`)
+	wantVerify(t, "--from b --encryption-key-file wrong.key", exit.Failed, "the key does not match")
+	wantVerify(t, "--from b", exit.Usage, "is encrypted.*--encryption-key-file.*--checksums-only")
+	wantVerify(t, "--from b --checksums-only", exit.OK, `checked +checksums only`)
 }
 
 func TestVerifyListsEveryDamagedFile(t *testing.T) {
@@ -159,8 +161,8 @@ func TestVerifyListsEveryDamagedFile(t *testing.T) {
 	backupMust(t, os.Truncate("b/shard-00001.zst", 10))
 	backupMust(t, os.Remove("b/shard-00002.zst"))
 	for _, flags := range []string{"", " --checksums-only"} {
-		wantVerify(t, "--from b"+flags, exitFailed, `(?s)result +damaged.*00001.zst has 10 bytes.*00002.zst is missing.*00003.zst does not match`)
-		wantVerify(t, "--from b -o json"+flags, exitFailed, `"problemCount": 3`)
+		wantVerify(t, "--from b"+flags, exit.Failed, `(?s)result +damaged.*00001.zst has 10 bytes.*00002.zst is missing.*00003.zst does not match`)
+		wantVerify(t, "--from b -o json"+flags, exit.Failed, `"problemCount": 3`)
 	}
 }
 
@@ -206,22 +208,22 @@ func TestVerifyFindsInconsistentDataInIntactFiles(t *testing.T) {
 	s.must(words("backup create --to b")...)
 
 	rewriteBackup(t, "timers", 't', func(*backup.Description) {})
-	wantVerify(t, "--from timers", exitFailed, `(?s)result +inconsistent.*\.zst +timer .*cluster repair`)
-	wantVerify(t, "--from timers --checksums-only", exitOK, `result +ok`)
+	wantVerify(t, "--from timers", exit.Failed, `(?s)result +inconsistent.*\.zst +timer .*cluster repair`)
+	wantVerify(t, "--from timers --checksums-only", exit.OK, `result +ok`)
 
 	rewriteBackup(t, "slots", 0, func(d *backup.Description) {
 		for slot, shard := range d.Slots {
 			d.Slots[slot] = shard%4 + 1
 		}
 	})
-	wantVerify(t, "--from slots", exitFailed, `(?s)\.zst +slot +job "cron.*\nand \d+ more\n`)
-	wantVerify(t, "--from slots -o json", exitFailed, `"problemCount": 258,`)
+	wantVerify(t, "--from slots", exit.Failed, `(?s)\.zst +slot +job "cron.*\nand \d+ more\n`)
+	wantVerify(t, "--from slots -o json", exit.Failed, `"problemCount": 258,`)
 
 	rewriteBackup(t, "count", 0, func(d *backup.Description) { d.Shards[0].Jobs++ })
-	wantVerify(t, "--from count", exitFailed, `but the manifest says`)
+	wantVerify(t, "--from count", exit.Failed, `but the manifest says`)
 
 	rewriteBackup(t, "level", 0, func(d *backup.Description) { d.Shards[0].Level = 1000 })
-	wantVerify(t, "--from level", exitFailed, `level 1000.*use a newer carillon`)
+	wantVerify(t, "--from level", exit.Failed, `level 1000.*use a newer carillon`)
 }
 
 func TestAnInterruptedBackupIsNotTakenForAWholeOne(t *testing.T) {
@@ -234,12 +236,12 @@ func TestAnInterruptedBackupIsNotTakenForAWholeOne(t *testing.T) {
 			cancel()
 		}
 		return nil
-	}, exitInterrupted, "interrupted")
-	wantVerify(t, "--from killed", exitFailed, "the backup is incomplete")
-	s.wantLine("backup create --to killed", exitFailed, "still running or was interrupted")
+	}, exit.Interrupted, "interrupted")
+	wantVerify(t, "--from killed", exit.Failed, "the backup is incomplete")
+	s.wantLine("backup create --to killed", exit.Failed, "still running or was interrupted")
 	backupMust(t, os.Remove("killed/started")) // as in a partial copy
-	wantVerify(t, "--from killed", exitFailed, "the backup is incomplete")
-	wantVerify(t, "--from b", exitFailed, "there is no backup")
+	wantVerify(t, "--from killed", exit.Failed, "the backup is incomplete")
+	wantVerify(t, "--from b", exit.Failed, "there is no backup")
 	if last := s.lastBackupMetric(); last != 0 {
 		t.Errorf("the metric is %f without a complete backup", last)
 	}
@@ -277,10 +279,10 @@ func TestAShardWhoseSnapshotIsLostIsReadAgain(t *testing.T) {
 			return w.Result()
 		}
 	}
-	s.createHooked(t.Context(), "--to b -o json", losing(maxBackupAttempts-1), exitOK, `(?s)reading shard \d again.*"restarts": 4`)
-	wantVerify(t, "--from b", exitOK, `jobs +16\n`)
-	s.createHooked(t.Context(), "--to c", losing(maxBackupAttempts), exitFailed, "gave up after 5 attempts")
-	wantVerify(t, "--from c", exitFailed, "there is no backup")
+	s.createHooked(t.Context(), "--to b -o json", losing(backups.MaxBackupAttempts-1), exit.OK, `(?s)reading shard \d again.*"restarts": 4`)
+	wantVerify(t, "--from b", exit.OK, `jobs +16\n`)
+	s.createHooked(t.Context(), "--to c", losing(backups.MaxBackupAttempts), exit.Failed, "gave up after 5 attempts")
+	wantVerify(t, "--from c", exit.Failed, "there is no backup")
 }
 
 func TestRateLimitsABackup(t *testing.T) {
@@ -292,9 +294,9 @@ func TestRateLimitsABackup(t *testing.T) {
 	if took := time.Since(began); took < time.Second { // the first second's worth is not delayed
 		t.Errorf("more than 1 MiB was read in %s", took)
 	}
-	s.wantLine("backup create --to unlimited --rate 0", exitOK, `jobs +12\n`)
-	s.wantLine("backup create --to slow --rate 131071B", exitUsage, "--rate must be at least 128")
-	startReal(t).wantLine("backup create --to slow --rate 128KiB", exitOK, `jobs +0\n`)
+	s.wantLine("backup create --to unlimited --rate 0", exit.OK, `jobs +12\n`)
+	s.wantLine("backup create --to slow --rate 131071B", exit.Usage, "--rate must be at least 128")
+	startReal(t).wantLine("backup create --to slow --rate 128KiB", exit.OK, `jobs +0\n`)
 }
 
 func TestAKeyGivenForAPlainBackupCausesAWarning(t *testing.T) {
@@ -309,7 +311,7 @@ func TestAKeyGivenForAPlainBackupCausesAWarning(t *testing.T) {
 		"verify --from plain --checksums-only":                                      0,
 		"verify --from encrypted --encryption-key-file backup.key --checksums-only": 0,
 	} {
-		if code, out := runWords(t.Context(), words("backup "+line)...); code != exitOK || strings.Count(out, warning) != want {
+		if code, out := runWords(t.Context(), words("backup "+line)...); code != exit.OK || strings.Count(out, warning) != want {
 			t.Errorf("%s: exit %d, want %d warnings:\n%s", line, code, want, out)
 		}
 	}

@@ -5,19 +5,21 @@ package cli
 import (
 	"syscall"
 	"testing"
+
+	"github.com/carillon-scheduler/carillon/cli/internal/child"
 )
 
 // A Ctrl-C at the demo's terminal must not end its server while the worker still gives back what it holds.
 func TestTheTerminalsSignalsDoNotReachAChild(t *testing.T) {
-	server, err := startChild(t.Context(), t.TempDir(), anyLoopbackPort)
+	server, err := child.Start(t.Context(), t.TempDir(), child.AnyLoopbackPort)
 	if err != nil {
 		t.Fatal(err)
 	}
-	group, err := syscall.Getpgid(server.cmd.Process.Pid)
+	group, err := syscall.Getpgid(server.Cmd.Process.Pid)
 	if err != nil || group == syscall.Getpgrp() {
 		t.Errorf("the server is in group %d, the program in %d (%v)", group, syscall.Getpgrp(), err)
 	}
-	if err := server.stop(); err != nil {
+	if err := server.Stop(); err != nil {
 		t.Error(err)
 	}
 }

@@ -10,6 +10,9 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
+
+	"github.com/carillon-scheduler/carillon/cli/internal/connection"
+	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 )
 
 // lastRequest is a transport that notes where a request would go, and responds with an empty message.
@@ -25,7 +28,7 @@ func (l *lastRequest) Do(req *http.Request) (*http.Response, error) {
 func runOffline(t *testing.T, want int, line string) (output string, sent lastRequest) {
 	t.Helper()
 	var out strings.Builder
-	p := &program{stdout: &out, stderr: &out, transport: &sent}
+	p := &invocation{stdout: &out, stderr: &out, transport: &sent}
 	if code := p.run(t.Context(), words("carillon "+line)); code != want {
 		t.Errorf("%s: exit %d, want %d\n%s", line, code, want, &out)
 	}
@@ -35,7 +38,7 @@ func runOffline(t *testing.T, want int, line string) (output string, sent lastRe
 // emptyContexts gives the test its own contexts file and working directory, and returns the file's path.
 func emptyContexts(t *testing.T) string {
 	path := filepath.Join(t.TempDir(), "carillon", "contexts.json")
-	t.Setenv(configVariable, path)
+	t.Setenv(connection.ConfigVariable, path)
 	unsetenv(t, "CARILLON_TENANT")
 	t.Chdir(t.TempDir())
 	return path
@@ -52,9 +55,9 @@ func TestFlagsOverrideTheEnvironmentAndContextsKeepTheirCredentials(t *testing.T
 	emptyContexts(t)
 	saveText(t, "prod.token", "prod-secret\n")
 	const other = "other.token"
-	runOffline(t, exitOK, "contexts set prod --addr https://a.test:1,https://b.test:1 --tenant acme --token-file prod.token")
-	runOffline(t, exitOK, "contexts set dev --addr localhost:2 --token dev-secret")
-	runOffline(t, exitOK, "contexts use prod")
+	runOffline(t, exit.OK, "contexts set prod --addr https://a.test:1,https://b.test:1 --tenant acme --token-file prod.token")
+	runOffline(t, exit.OK, "contexts set dev --addr localhost:2 --token dev-secret")
+	runOffline(t, exit.OK, "contexts use prod")
 	t.Chdir(t.TempDir())
 	saveText(t, other, "file-secret")
 	for _, c := range []struct{ variable, flags, server, token, tenant string }{
@@ -76,7 +79,7 @@ func TestFlagsOverrideTheEnvironmentAndContextsKeepTheirCredentials(t *testing.T
 			if name, value, ok := strings.Cut(c.variable, "="); ok {
 				t.Setenv(name, value)
 			}
-			_, sent := runOffline(t, exitOK, c.flags+" jobs list")
+			_, sent := runOffline(t, exit.OK, c.flags+" jobs list")
 			if sent.server != c.server || strings.TrimPrefix(sent.authorization, "Bearer ") != c.token || !strings.Contains(sent.body, c.tenant) {
 				t.Errorf("%+v: sent %q", c, sent)
 			}
@@ -90,19 +93,19 @@ func TestContextsAreStoredPrivatelyAndListedWithoutTokens(t *testing.T) {
 	for _, line := range []string{
 		"contexts set a --addr localhost:1 --token MARKER", "contexts use a", "contexts list", "contexts list -o json", "jobs list --help", "work --help",
 	} {
-		if out, _ := runOffline(t, exitOK, line); strings.Contains(out, "MARKER") || out == "" {
+		if out, _ := runOffline(t, exit.OK, line); strings.Contains(out, "MARKER") || out == "" {
 			t.Errorf("%s:\n%s", line, out)
 		}
 	}
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("the file is %v, %v", info, err)
 	}
-	runOffline(t, exitOK, "contexts set a --clear token")
+	runOffline(t, exit.OK, "contexts set a --clear token")
 	if text, err := os.ReadFile(path); err != nil || strings.Contains(string(text), "MARKER") {
 		t.Errorf("the file has %s, %v", text, err)
 	}
-	runOffline(t, exitOK, "contexts delete a")
-	if _, sent := runOffline(t, exitOK, "jobs list"); sent.server != "http://127.0.0.1:7070" {
+	runOffline(t, exit.OK, "contexts delete a")
+	if _, sent := runOffline(t, exit.OK, "jobs list"); sent.server != "http://127.0.0.1:7070" {
 		t.Errorf("after the deletion, the call went to %s", sent.server)
 	}
 }
@@ -110,11 +113,11 @@ func TestContextsAreStoredPrivatelyAndListedWithoutTokens(t *testing.T) {
 func TestConnectionMistakesNameTheirCause(t *testing.T) {
 	emptyContexts(t)
 	saveText(t, "text", "not PEM")
-	saveText(t, "full", strings.Repeat(" ", maxPEMFileBytes))
-	saveText(t, "over", strings.Repeat(" ", maxPEMFileBytes+1))
-	runOffline(t, exitOK, "contexts set --addr localhost:1 "+strings.Repeat("n", 128))
-	runOffline(t, exitNotFound, "contexts use missing")
-	runOffline(t, exitNotFound, "contexts delete missing")
+	saveText(t, "full", strings.Repeat(" ", connection.MaxPEMFileBytes))
+	saveText(t, "over", strings.Repeat(" ", connection.MaxPEMFileBytes+1))
+	runOffline(t, exit.OK, "contexts set --addr localhost:1 "+strings.Repeat("n", 128))
+	runOffline(t, exit.NotFound, "contexts use missing")
+	runOffline(t, exit.NotFound, "contexts delete missing")
 	for line, want := range map[string]string{
 		"contexts set a": "--addr is missing",
 		"contexts set --addr localhost:1 " + strings.Repeat("n", 129): "1 to 128 characters",
@@ -134,14 +137,14 @@ func TestConnectionMistakesNameTheirCause(t *testing.T) {
 
 func TestAnEditedContextsFileIsReadOrExplained(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "contexts.json")
-	t.Setenv(configVariable, path)
+	t.Setenv(connection.ConfigVariable, path)
 	const valid = "\uFEFF{\r\n\"contexts\": {\"a\": {\"addr\": \"localhost:1\"}}}\r\n"
-	full := valid + strings.Repeat(" ", maxContextsBytes-len(valid))
+	full := valid + strings.Repeat(" ", connection.MaxContextsBytes-len(valid))
 	saveText(t, path, full)
-	runOffline(t, exitOK, "jobs list --context a")
+	runOffline(t, exit.OK, "jobs list --context a")
 	for text, want := range map[string]string{full + " ": "larger than", "{\n,": "line 2", `{"contexts": {"a": {"adr": ""}}}`: `"adr"`} {
 		saveText(t, path, text)
-		if out, _ := runOffline(t, exitFailed, "contexts set b --addr localhost:1"); !strings.Contains(out, want) {
+		if out, _ := runOffline(t, exit.Failed, "contexts set b --addr localhost:1"); !strings.Contains(out, want) {
 			t.Errorf("want %s in %s", want, out)
 		}
 	}
@@ -152,14 +155,14 @@ func TestConcurrentChangesToContextsAreAllKept(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var commands sync.WaitGroup
 		for i := range 8 {
-			commands.Go(func() { runOffline(t, exitOK, fmt.Sprint("contexts set --addr localhost:1 c", i)) })
+			commands.Go(func() { runOffline(t, exit.OK, fmt.Sprint("contexts set --addr localhost:1 c", i)) })
 		}
 		commands.Wait()
-		if saved, err := loadContexts(); err != nil || len(saved.Contexts) != 8 {
+		if saved, err := connection.LoadContexts(); err != nil || len(saved.Contexts) != 8 {
 			t.Errorf("saved %v, %v", saved, err)
 		}
 		saveText(t, path+".lock", "")
-		if out, _ := runOffline(t, exitFailed, "contexts use c0"); !strings.Contains(out, ".lock exists") {
+		if out, _ := runOffline(t, exit.Failed, "contexts use c0"); !strings.Contains(out, ".lock exists") {
 			t.Errorf("with a leftover lock: %s", out)
 		}
 	})

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/convert"
+	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 )
 
 // requireParts fails the test unless text has all the parts.
@@ -37,7 +38,7 @@ func TestConvertedFilesApplyToAServer(t *testing.T) {
 			s := startReal(t)
 			for _, format := range []string{"yaml", "json"} {
 				file, notes, code := runConvert(t, "", "-o", format, "internal/convert/testdata/"+name)
-				if code != exitOK {
+				if code != exit.OK {
 					t.Fatalf("convert: exit %d\n%s", code, notes)
 				}
 				requireParts(t, notes, want.notes...)
@@ -45,7 +46,7 @@ func TestConvertedFilesApplyToAServer(t *testing.T) {
 				if format == "json" { // the YAML has created the same jobs
 					args = append(args, "--dry-run", "--exit-code")
 				}
-				if out, errs, code := s.run(file, args...); code != exitOK || strings.Contains(errs, "Warning") {
+				if out, errs, code := s.run(file, args...); code != exit.OK || strings.Contains(errs, "Warning") {
 					t.Fatalf("%q: exit %d\n%s%s%s", args, code, out, errs, file)
 				}
 			}
@@ -56,7 +57,7 @@ func TestConvertedFilesApplyToAServer(t *testing.T) {
 
 func TestConvertFailsButWritesTheOtherJobsIfAnEntryIsLeftOut(t *testing.T) {
 	out, errs, code := runConvert(t, "id,cron,\"x\x1b[31m\"\na,@reboot\nb,@daily\n", "--zone", "UTC", "-")
-	if code != exitFailed || strings.Contains(out, "id: a") {
+	if code != exit.Failed || strings.Contains(out, "id: a") {
 		t.Errorf("exit %d\n%s", code, out)
 	}
 	requireParts(t, out, "id: b")
@@ -67,12 +68,12 @@ func TestConvertFailsButWritesTheOtherJobsIfAnEntryIsLeftOut(t *testing.T) {
 func TestConvertRejectsBadOptionsAndLargeFiles(t *testing.T) {
 	const entry = "@daily /bin/x\n"
 	for flag, value := range map[string]string{"--format": "xml", "--dialect": "jenkins", "--zone": "Berlin", "--queue": "a b", "--output": "table"} {
-		if out, errs, code := runConvert(t, entry, flag, value, "-"); code != exitUsage || out != "" || !strings.Contains(errs, flag) {
+		if out, errs, code := runConvert(t, entry, flag, value, "-"); code != exit.Usage || out != "" || !strings.Contains(errs, flag) {
 			t.Errorf("%s %s: exit %d\n%s%s", flag, value, code, out, errs)
 		}
 	}
 	largest := entry + "#" + strings.Repeat(" ", convert.MaxFileBytes-len(entry)-1)
-	for text, want := range map[string]int{largest: exitOK, largest + " ": exitUsage} {
+	for text, want := range map[string]int{largest: exit.OK, largest + " ": exit.Usage} {
 		if _, errs, code := runConvert(t, text, "--format", "crontab", "-"); code != want {
 			t.Errorf("%d bytes: exit %d\n%s", len(text), code, errs)
 		}
@@ -86,7 +87,7 @@ func TestEveryCallWithAScheduleWarnsOfAnAmbiguousExpression(t *testing.T) {
 		{"schedule", "preview", "--cron", line}, {"jobs", "create", "--id", "a", "--cron", line}, {"jobs", "update", "a", "--cron", line}, {"apply", "-f", "-"},
 	} {
 		_, errs, code := s.run(`{"id": "b", "schedule": {"cron": {"lines": ["`+line+`"]}}}`, args...)
-		if code != exitOK || !strings.Contains(errs, "TUE-SAT") || !strings.Contains(errs, "MON-FRI") {
+		if code != exit.OK || !strings.Contains(errs, "TUE-SAT") || !strings.Contains(errs, "MON-FRI") {
 			t.Errorf("%q: exit %d\n%s", args, code, errs)
 		}
 	}
@@ -99,7 +100,7 @@ func TestWeekendsAreShownAndExportedByName(t *testing.T) {
 	for _, out := range []string{s.must("jobs", "get", "a"), s.must("jobs", "list"), exported} {
 		requireParts(t, out, "0 9 * JAN,JUL SAT,SUN")
 	}
-	if out, errs, code := s.run(exported, "apply", "-f", "-", "--dry-run", "--exit-code"); code != exitOK {
+	if out, errs, code := s.run(exported, "apply", "-f", "-", "--dry-run", "--exit-code"); code != exit.OK {
 		t.Errorf("applying the export would change the job: exit %d\n%s%s", code, out, errs)
 	}
 }

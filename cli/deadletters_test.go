@@ -12,6 +12,8 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/carillon-scheduler/carillon/cli/internal/connection"
+	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
@@ -20,7 +22,7 @@ import (
 // A purge whose answer is lost is tried again and gets that answer. A new purge of the same id is a failure.
 func TestPurgeByIDFailsOnlyIfThereWasNoDeadLetter(t *testing.T) {
 	unsetenv(t, "CARILLON_ADDR")
-	t.Setenv("CARILLON_TENANT", defaultTenant)
+	t.Setenv("CARILLON_TENANT", connection.DefaultTenant)
 	synctest.Test(t, func(t *testing.T) {
 		server := fake.NewServer()
 		run := func(line string) string { return session(t.Context(), server, words(line), nil) }
@@ -56,7 +58,7 @@ func TestAnEmptyTenantPurgesNothing(t *testing.T) {
 
 func TestARequeueWithoutAnAnswerSaysHowToAskAgain(t *testing.T) {
 	unsetenv(t, "CARILLON_ADDR")
-	t.Setenv("CARILLON_TENANT", defaultTenant)
+	t.Setenv("CARILLON_TENANT", connection.DefaultTenant)
 	synctest.Test(t, func(t *testing.T) {
 		server := fake.NewServer()
 		server.After(func(_ context.Context, call fake.Call) error {
@@ -92,12 +94,12 @@ func (s endlessPurge) Do(req *http.Request) (*http.Response, error) {
 
 func TestAPurgeThatOutlastsTheWaitSaysOnceThatItGoesOn(t *testing.T) {
 	unsetenv(t, "CARILLON_ADDR")
-	t.Setenv("CARILLON_TENANT", defaultTenant)
+	t.Setenv("CARILLON_TENANT", connection.DefaultTenant)
 	synctest.Test(t, func(t *testing.T) {
 		var out, said strings.Builder
-		p := &program{stdout: &out, stderr: &said, transport: endlessPurge{}}
+		p := &invocation{stdout: &out, stderr: &said, transport: endlessPurge{}}
 		code := p.run(t.Context(), words("carillon dead-letters purge --all --request-id r --timeout 3s"))
-		if code != exitUnavailable || !strings.Contains(out.String(), "purged     7") {
+		if code != exit.Unavailable || !strings.Contains(out.String(), "purged     7") {
 			t.Errorf("exit %d after:\n%s", code, &out)
 		}
 		if n := len(regexp.MustCompile(`still (be )?running`).FindAllString(said.String(), -1)); n != 1 ||
@@ -109,7 +111,7 @@ func TestAPurgeThatOutlastsTheWaitSaysOnceThatItGoesOn(t *testing.T) {
 
 func TestAnExportTakesAsLongAsItTakes(t *testing.T) {
 	unsetenv(t, "CARILLON_ADDR")
-	t.Setenv("CARILLON_TENANT", defaultTenant)
+	t.Setenv("CARILLON_TENANT", connection.DefaultTenant)
 	synctest.Test(t, func(t *testing.T) {
 		server := fake.NewServer()
 		run := func(line string) string { return session(t.Context(), server, words(line), nil) }

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
 )
 
@@ -18,7 +19,7 @@ func TestDemoKeepStaysUpWithActivityUntilInterrupted(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("TMPDIR", dir)
 	ctx, interrupt := context.WithCancel(t.Context())
-	var out, errs tail
+	var out, errs syncedLog
 	exit := make(chan int, 1)
 	go func() { exit <- Run(ctx, []string{"carillon", "demo", "--keep"}, nil, &out, &errs) }()
 	defer func() {
@@ -68,7 +69,7 @@ func TestDemoListensOnlyOnLoopback(t *testing.T) {
 	for _, address := range []string{"7070", ":7070", "0.0.0.0:7070"} {
 		var errs bytes.Buffer
 		code := Run(t.Context(), []string{"carillon", "demo", "--listen", address}, nil, io.Discard, &errs)
-		if code != exitUsage || !strings.Contains(errs.String(), "--listen must be a loopback address") {
+		if code != exit.Usage || !strings.Contains(errs.String(), "--listen must be a loopback address") {
 			t.Errorf("%s: exit %d: %s", address, code, errs.String())
 		}
 	}

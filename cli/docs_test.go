@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/urfave/cli/v2"
+
+	"github.com/carillon-scheduler/carillon/client"
 )
 
 func TestEveryCommandIsInTheDocs(t *testing.T) {
@@ -26,5 +28,5 @@ func TestEveryCommandIsInTheDocs(t *testing.T) {
 			}
 		}
 	}
-	walk("carillon", (&program{}).app().Commands)
+	walk("carillon", newApp("carillon", client.New).Commands)
 }

@@ -12,6 +12,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/carillon-scheduler/carillon/cli/internal/exit"
+	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
 )
 
@@ -28,7 +30,7 @@ var leafCommands = sync.OnceValue(func() map[string]*cli.Command {
 			walk(name, c.Subcommands)
 		}
 	}
-	walk("", (&program{}).app().Commands)
+	walk("", newApp("carillon", client.New).Commands)
 	return leaves
 })
 
@@ -59,9 +61,9 @@ func wantRefused(t *testing.T, line, want string) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	var out strings.Builder
-	p := &program{stdin: strings.NewReader(""), stdout: &out, stderr: &out, transport: noRequests{t, cancel}}
-	if code := p.run(ctx, words("carillon "+line)); code != exitUsage || !strings.Contains(out.String(), want) {
-		t.Errorf("%s: exit %d, want %d and %q in:\n%s", line, code, exitUsage, want, &out)
+	p := &invocation{stdin: strings.NewReader(""), stdout: &out, stderr: &out, transport: noRequests{t, cancel}}
+	if code := p.run(ctx, words("carillon "+line)); code != exit.Usage || !strings.Contains(out.String(), want) {
+		t.Errorf("%s: exit %d, want %d and %q in:\n%s", line, code, exit.Usage, want, &out)
 	}
 }
 

@@ -20,6 +20,8 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/carillon-scheduler/carillon/cli/internal/cell"
+	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -33,7 +35,7 @@ func (s realServer) listEvents(flags string) (page *carillonv1.ReadEventsRespons
 		s.t.Fatalf("%v\n%s", err, out)
 	}
 	for _, e := range page.GetEvents() {
-		names = append(names, e.GetJobId()+":"+enum(e.GetType(), eventTypePrefix))
+		names = append(names, e.GetJobId()+":"+cell.Enum(e.GetType()))
 	}
 	slices.Sort(names)
 	return page, names
@@ -46,7 +48,7 @@ func (s realServer) follow(line string) (stdout *syncedLog, stop func()) {
 	go func() { code <- Run(ctx, words("carillon --addr "+s.Addr+" "+line), nil, stdout, stderr) }()
 	stop = sync.OnceFunc(func() {
 		cancel()
-		if got := <-code; got != exitOK {
+		if got := <-code; got != exit.OK {
 			s.t.Errorf("%s: exit %d\n%s", line, got, stderr)
 		}
 	})
@@ -92,7 +94,7 @@ func TestEventsListContinuesFromItsCursor(t *testing.T) {
 	if got := slices.Sorted(slices.Values(append(first, rest...))); len(first) != 2 || len(all) != 5 || !slices.Equal(got, all) {
 		t.Errorf("%q and then %q, want %q", first, rest, all)
 	}
-	s.wantExit("events list --limit 2", exitOK, "job-created", "continue with --cursor ")
+	s.wantExit("events list --limit 2", exit.OK, "job-created", "continue with --cursor ")
 }
 
 func TestEventsCommandsRefuseBadFlags(t *testing.T) {
@@ -126,14 +128,14 @@ func TestEventsCommandsRefuseBadFlags(t *testing.T) {
 func TestEventsConsumersLifeCycle(t *testing.T) {
 	s := startReal(t)
 	const filter = "--tenant default --queue mail --type dead,poisoned"
-	s.wantExit("events consumers create alerts --queue mail --type dead", exitOK, filter, "")
-	s.wantExit("events consumers create alerts "+filter, exitOK, filter, "")
-	s.wantExit("events consumers create alerts --queue other", exitConflict, "", "filter")
-	s.wantExit("events consumers list", exitOK, filter, "")
-	s.wantExit("events consumers list -o json", exitOK, `"name": "alerts"`, "")
-	s.wantExit("events consumers get alerts -o json", exitOK, `"cursor"`, "")
-	s.wantExit("events consumers delete alerts", exitOK, "deleted consumer alerts", "")
-	s.wantExit("events consumers get alerts", exitNotFound, "", "alerts")
+	s.wantExit("events consumers create alerts --queue mail --type dead", exit.OK, filter, "")
+	s.wantExit("events consumers create alerts "+filter, exit.OK, filter, "")
+	s.wantExit("events consumers create alerts --queue other", exit.Conflict, "", "filter")
+	s.wantExit("events consumers list", exit.OK, filter, "")
+	s.wantExit("events consumers list -o json", exit.OK, `"name": "alerts"`, "")
+	s.wantExit("events consumers get alerts -o json", exit.OK, `"cursor"`, "")
+	s.wantExit("events consumers delete alerts", exit.OK, "deleted consumer alerts", "")
+	s.wantExit("events consumers get alerts", exit.NotFound, "", "alerts")
 }
 
 func TestEventsTailPrintsEventsAsTheyHappen(t *testing.T) {
@@ -177,14 +179,14 @@ func TestEventsTailWithAConsumerResumesAndReplaysFromATime(t *testing.T) {
 	if got := tailUntil("b"); !slices.Equal(got, []string{"b"}) {
 		t.Errorf("the replay printed %q", got)
 	}
-	s.wantExit("events tail --consumer archive --queue mail", exitConflict, "", "filter")
+	s.wantExit("events tail --consumer archive --queue mail", exit.Conflict, "", "filter")
 
 	s.must(words("jobs create --id missed --in 10000h")...)
 	awaitText(t, "expired", func() string {
 		s.Advance(30 * 24 * time.Hour)
 		return s.must("events", "consumers", "list")
 	})
-	s.wantExit("events tail --consumer archive", exitFailed, "", "carillon events consumers reset --oldest archive")
+	s.wantExit("events tail --consumer archive", exit.Failed, "", "carillon events consumers reset --oldest archive")
 }
 
 type closedOutput struct{}
@@ -196,7 +198,7 @@ func TestEventsTailDoesNotCommitWhatItCouldNotPrint(t *testing.T) {
 	s.must(words("jobs create --id a --in 1h")...)
 	var errs strings.Builder
 	code := Run(t.Context(), words("carillon events tail --consumer c --oldest --addr "+s.Addr), nil, closedOutput{}, &errs)
-	if code != exitFailed || !strings.Contains(errs.String(), "disk is full") {
+	if code != exit.Failed || !strings.Contains(errs.String(), "disk is full") {
 		t.Errorf("exit %d\n%s", code, &errs)
 	}
 	out, _ := s.follow("events tail --consumer c")

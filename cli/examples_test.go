@@ -7,6 +7,9 @@ import (
 	"testing"
 
 	"github.com/urfave/cli/v2"
+
+	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
+	"github.com/carillon-scheduler/carillon/client"
 )
 
 // exampleCommand matches an invocation in an example, up to a redirection, a pipe or the end of a process substitution.
@@ -23,23 +26,24 @@ func walkCommands(parent string, commands []*cli.Command, visit func(name string
 // parseExample parses a command line without running it, and returns the full name of the command that it selects.
 func parseExample(t *testing.T, line string) (selected string) {
 	t.Helper()
-	app := (&program{stdout: io.Discard, stderr: io.Discard}).app()
+	app := newApp("carillon", client.New)
+	app.Writer, app.ErrWriter = io.Discard, io.Discard
 	walkCommands(app.Name, app.Commands, func(name string, c *cli.Command) {
 		if len(c.Subcommands) == 0 {
 			c.Action = func(ctx *cli.Context) error {
 				selected = name
-				return checkArguments(ctx, strings.TrimPrefix(c.ArgsUsage, "-- "))
+				return cmd.CheckArguments(ctx, strings.TrimPrefix(c.ArgsUsage, "-- "))
 			}
 		}
 	})
-	if err := app.RunContext(t.Context(), arrange(app, words(line))); err != nil || selected == "" {
+	if err := app.RunContext(t.Context(), cmd.Arrange(app, words(line))); err != nil || selected == "" {
 		t.Errorf("%q is not a valid command line: %v", line, err)
 	}
 	return selected
 }
 
 func TestEveryCommandHasAValidExample(t *testing.T) {
-	app := (&program{}).app()
+	app := newApp("carillon", client.New)
 	descriptions := map[string]string{app.Name: app.Description}
 	walkCommands(app.Name, app.Commands, func(name string, c *cli.Command) { descriptions[name] = c.Description })
 	for name, description := range descriptions {
@@ -50,11 +54,6 @@ func TestEveryCommandHasAValidExample(t *testing.T) {
 		}
 		if !found {
 			t.Errorf("the help of %q has no example of that command", name)
-		}
-	}
-	for name := range examples {
-		if _, ok := descriptions[name]; !ok {
-			t.Errorf("there are examples for %q, which is not a command", name)
 		}
 	}
 }

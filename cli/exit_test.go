@@ -7,6 +7,11 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/carillon-scheduler/carillon/cli/internal/child"
+	"github.com/carillon-scheduler/carillon/cli/internal/exit"
+	"github.com/carillon-scheduler/carillon/cli/internal/flags"
+	"github.com/carillon-scheduler/carillon/cli/internal/spelling"
+	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/internal/freeport"
 )
 
@@ -16,12 +21,12 @@ func TestAnErrorSaysWhatToDoNext(t *testing.T) {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	server, err := startChild(t.Context(), dir, anyLoopbackPort)
+	server, err := child.Start(t.Context(), dir, child.AnyLoopbackPort)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() {
-		if err := server.stop(); err != nil {
+		if err := server.Stop(); err != nil {
 			t.Error(err)
 		}
 	}()
@@ -30,27 +35,15 @@ func TestAnErrorSaysWhatToDoNext(t *testing.T) {
 		code int
 		want string
 	}{
-		{[]string{"jobs", "list", "--addr", address, "--timeout", "100ms"}, exitUnavailable, "Start one with 'carillon serve'"},
-		{[]string{"bench", "accept", "--n", "10", "--target", address}, exitUnavailable, "Start one with 'carillon serve'"},
-		{[]string{"serve", "--data", dir, "--listen", "127.0.0.1:0"}, exitFailed, "choose another directory with --data"},
-		{[]string{"serve", "--data", t.TempDir(), "--listen", server.address}, exitFailed, "choose another port with --listen"},
+		{[]string{"jobs", "list", "--addr", address, "--timeout", "100ms"}, exit.Unavailable, "Start one with 'carillon serve'"},
+		{[]string{"bench", "accept", "--n", "10", "--target", address}, exit.Unavailable, "Start one with 'carillon serve'"},
+		{[]string{"serve", "--data", dir, "--listen", "127.0.0.1:0"}, exit.Failed, "choose another directory with --data"},
+		{[]string{"serve", "--data", t.TempDir(), "--listen", server.Address}, exit.Failed, "choose another port with --listen"},
 	} {
 		var out, errs bytes.Buffer
 		code := Run(t.Context(), append([]string{"carillon"}, test.args...), nil, &out, &errs)
 		if code != test.code || !strings.Contains(errs.String(), test.want) {
 			t.Errorf("%q exits with %d and says %q", test.args, code, errs.String())
-		}
-	}
-}
-
-func TestNearWordsAreAskedFor(t *testing.T) {
-	known := []string{"--queue", "--every", "--at", "list", "jobs"}
-	for typed, want := range map[string]string{
-		"--qeue": "--queue", "--queues": "--queue", "job": "jobs", "lst": "list", "ls": "list", "xy": "", "--zz": "", "--at2": "--at",
-		"anything": "",
-	} {
-		if got := didYouMean(typed, known); got != "" && want == "" || !strings.Contains(got, want) {
-			t.Errorf("%q is answered %q, want %q", typed, got, want)
 		}
 	}
 }
@@ -62,13 +55,13 @@ func TestSynonymsAreOfWordsThatExist(t *testing.T) {
 		for _, c := range commands {
 			known[c.Name] = true
 			for _, flag := range c.Flags {
-				known[dashed(flag.Names()[0])] = true
+				known[flags.Dashed(flag.Names()[0])] = true
 			}
 			walk(c.Subcommands)
 		}
 	}
-	walk((&program{}).app().Commands)
-	for word, meanings := range synonyms {
+	walk(newApp("carillon", client.New).Commands)
+	for word, meanings := range spelling.Synonyms {
 		for _, meaning := range meanings {
 			if !known[meaning] {
 				t.Errorf("%q stands for %q, which is no command or flag", word, meaning)

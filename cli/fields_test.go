@@ -2,16 +2,23 @@ package cli
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
 	"connectrpc.com/connect"
 	"github.com/urfave/cli/v2"
 
+	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
+	"github.com/carillon-scheduler/carillon/cli/internal/exit"
+	"github.com/carillon-scheduler/carillon/cli/internal/flags"
+	"github.com/carillon-scheduler/carillon/cli/internal/jobs"
+	"github.com/carillon-scheduler/carillon/cli/internal/pauses"
+	"github.com/carillon-scheduler/carillon/cli/internal/worker"
 	"github.com/carillon-scheduler/carillon/client"
 )
 
-// Every flag that stands for a field, and every one that holds an instant, is one of some command.
+// Every flag that stands for a field is one of some command.
 func TestFlagsOfFieldsExist(t *testing.T) {
 	known := map[string]bool{}
 	var walk func(commands []*cli.Command)
@@ -25,27 +32,20 @@ func TestFlagsOfFieldsExist(t *testing.T) {
 			walk(c.Subcommands)
 		}
 	}
-	walk((&program{}).app().Commands)
-	for _, flag := range whenFlags {
+	walk(newApp("carillon", client.New).Commands)
+	for field, flag := range flags.CommonFields {
 		if !known[flag] {
-			t.Errorf("no command has --%s", flag)
-		}
-	}
-	for field, flags := range fieldFlags {
-		for _, flag := range strings.Fields(flags) {
-			if !known[flag] {
-				t.Errorf("%s is said to be --%s, which no command has", field, flag)
-			}
+			t.Errorf("%s is said to be --%s, which no command has", field, flag)
 		}
 	}
 }
 
 func TestErrorsNameFlags(t *testing.T) {
-	create := &cli.Command{Flags: specFlags()}
-	resume := &cli.Command{Flags: []cli.Flag{ruleFlag()}, ArgsUsage: "ID"}
-	requeue, work := &cli.Command{ArgsUsage: "[ID...]"}, &cli.Command{Flags: workerFlags(1)}
+	create := jobs.Command().Subcommands[0]
+	resume := &cmd.Command{Flags: []flags.Flag{pauses.RuleFlag}, ArgsUsage: "ID"}
+	requeue, work := &cmd.Command{ArgsUsage: "[ID...]"}, worker.WorkCommand(client.New)
 	for _, c := range []struct {
-		command *cli.Command
+		command *cmd.Command
 		message string
 		fields  []string
 		want    string
@@ -66,12 +66,16 @@ func TestErrorsNameFlags(t *testing.T) {
 			failed.Violations = append(failed.Violations, client.Violation{Field: field, Description: "is wrong"})
 		}
 		failed.Violations[0].Description, _ = strings.CutPrefix(strings.TrimSuffix(c.message, " (and 1 more)"), c.fields[0]+" ")
-		got := withFlagNames(c.command, fmt.Errorf("put job: %w", failed))
+		got := flags.InError(fmt.Errorf("put job: %w", failed), c.command.Flags, c.command.ArgsUsage)
 		if got.Error() != "put job: invalid_argument: "+c.want {
 			t.Errorf("%s: %s", c.message, got)
 		}
-		if exitCode(t.Context(), got) != exitUsage {
-			t.Errorf("%s ends with %d", c.message, exitCode(t.Context(), got))
+		if exit.Code(t.Context(), got) != exit.Usage {
+			t.Errorf("%s ends with %d", c.message, exit.Code(t.Context(), got))
 		}
 	}
+}
+
+func hasFlag(c *cli.Command, name string) bool {
+	return slices.ContainsFunc(c.Flags, func(f cli.Flag) bool { return slices.Contains(f.Names(), name) })
 }

@@ -12,6 +12,9 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/carillon-scheduler/carillon/cli/internal/exit"
+	"github.com/carillon-scheduler/carillon/cli/internal/flags"
+	"github.com/carillon-scheduler/carillon/cli/internal/jobfiles"
 	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
 )
 
@@ -45,7 +48,7 @@ func TestPruneKeepsTheJobsOfALinkedDirectory(t *testing.T) {
 func TestPruneRefusesWhatAFailedExportLeaves(t *testing.T) {
 	dir := t.TempDir()
 	writeFile(t, filepath.Join(dir, "other.yaml"), otherJob)
-	const n = 2 * exportBlock
+	const n = 2 * jobfiles.ExportBlock
 	server := fake.NewServer()
 	applied(t, server, manyJobs(n, "a"))
 	for _, format := range []string{"table", "json"} {
@@ -63,8 +66,8 @@ func TestPruneRefusesWhatAFailedExportLeaves(t *testing.T) {
 				return nil
 			})
 			var out strings.Builder
-			p := &program{stdout: &out, stderr: io.Discard, transport: server}
-			if code := p.run(t.Context(), words("carillon jobs export -o "+format)); code != exitDenied {
+			p := &invocation{stdout: &out, stderr: io.Discard, transport: server}
+			if code := p.run(t.Context(), words("carillon jobs export -o "+format)); code != exit.Denied {
 				t.Fatalf("%s, %s: the export exits with %d", format, name, code)
 			}
 			server.Before(nil)
@@ -144,8 +147,7 @@ func TestImportGivesUpOnALineWithoutEnd(t *testing.T) {
 }
 
 func TestAnEndlessAnswerConfirmsNothing(t *testing.T) {
-	p := &program{stdin: letters{}, stderr: io.Discard}
-	if err := p.confirm(t.Context(), "type yes: ", "yes"); err == nil {
+	if err := flags.Confirm(t.Context(), letters{}, io.Discard, "type yes: ", "yes"); err == nil {
 		t.Error("it is confirmed")
 	}
 }

@@ -15,6 +15,8 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/carillon-scheduler/carillon/cli/internal/exit"
+	"github.com/carillon-scheduler/carillon/cli/internal/jobfiles"
 	"github.com/carillon-scheduler/carillon/client"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -47,7 +49,7 @@ func (s realServer) storedSpec(id string) *carillonv1.JobSpec {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	spec := specIn(job)
+	spec := jobfiles.SpecIn(job)
 	spec.Id = ""
 	return spec
 }
@@ -128,7 +130,7 @@ func TestAFormMeansTheSameInFlagsFilesImportsAndREST(t *testing.T) {
 	s := startReal(t)
 	command := func(stdin, line string) (string, bool) {
 		out, errs, code := s.run(stdin, words(line)...)
-		return out + errs, code == exitOK
+		return out + errs, code == exit.OK
 	}
 	for i, form := range inputForms() {
 		object := func(id string) string { return fmt.Sprintf(`{"id":%q,%s}`, id, form.members) }
@@ -187,26 +189,26 @@ func TestFiltersAcceptEverydayNamesAndTimes(t *testing.T) {
 
 func TestFlagsAreReadAsPeopleMeanThem(t *testing.T) {
 	s := startReal(t)
-	s.expect("", "jobs create --id a --every 1w --max-runs=010 --priority 08 --timeout PT1M --header 'Name: value=' --header k=v:w --header Plain:text", exitOK)
+	s.expect("", "jobs create --id a --every 1w --max-runs=010 --priority 08 --timeout PT1M --header 'Name: value=' --header k=v:w --header Plain:text", exit.OK)
 	spec := s.storedSpec("a")
 	if spec.GetSchedule().GetEvery().GetMaxRuns() != 10 || spec.GetPriority() != 8 || fmt.Sprint(spec.GetHeaders()) != "map[Name:value= Plain:text k:v:w]" {
 		t.Errorf("the job is %v", spec)
 	}
-	s.expect("", "jobs create --header ns:key=value", exitOK, "put a space after it")
-	s.expect("", "jobs create --payload-json {a}", exitUsage, "--payload-json is not valid JSON")
-	s.expect("", "jobs create --payload-json 1 --payload 2", exitUsage, "cannot be used together")
-	s.expect("", "jobs create --at +1M", exitUsage, "minutes or months")
-	s.expect("", "jobs update a --cron-dialect quartz", exitUsage, "requires --cron")
+	s.expect("", "jobs create --header ns:key=value", exit.OK, "put a space after it")
+	s.expect("", "jobs create --payload-json {a}", exit.Usage, "--payload-json is not valid JSON")
+	s.expect("", "jobs create --payload-json 1 --payload 2", exit.Usage, "cannot be used together")
+	s.expect("", "jobs create --at +1M", exit.Usage, "minutes or months")
+	s.expect("", "jobs update a --cron-dialect quartz", exit.Usage, "requires --cron")
 }
 
 func TestALabelThatLooksLikeAListWarns(t *testing.T) {
 	s := startReal(t)
-	s.expect("", "jobs create --id a --label a=b,c=d", exitOK, "Warning: --label is read as one label")
-	s.expect("", "jobs list --label a=b,c=d", exitOK, "repeat --label")
+	s.expect("", "jobs create --id a --label a=b,c=d", exit.OK, "Warning: --label is read as one label")
+	s.expect("", "jobs list --label a=b,c=d", exit.OK, "repeat --label")
 	if got := s.storedSpec("a").GetLabels()["a"]; got != "b,c=d" {
 		t.Errorf("the label is %q", got)
 	}
-	if got := s.expect("", "jobs create --label a=b,c", exitOK); strings.Contains(got, "Warning") {
+	if got := s.expect("", "jobs create --label a=b,c", exit.OK); strings.Contains(got, "Warning") {
 		t.Errorf("a value with a comma warns: %s", got)
 	}
 }
@@ -238,7 +240,7 @@ func TestFilesAreReadInEveryLayoutAndEncoding(t *testing.T) {
 			for _, command := range []string{"apply -f -", "jobs import -"} {
 				count++
 				id := fmt.Sprint("job-", count)
-				s.expect(encode(strings.Replace(layout, "ID", id, 1)), command, exitOK)
+				s.expect(encode(strings.Replace(layout, "ID", id, 1)), command, exit.OK)
 				if got := s.storedSpec(id).GetPayload(); string(got) != "é" {
 					t.Errorf("%s of %q stores %q", command, layout, got)
 				}
@@ -260,17 +262,17 @@ func TestUnreadableFilesNameTheCause(t *testing.T) {
 		"id,queue,cron,zone\nnightly,mail,30 2 * * *,Europe/Berlin\n":                     "a CSV file" + convert,
 		"id: a\npayloadText: |\n  apiVersion: v1\n  kind: CronJob\nlease: soon\n":         "is not a duration",
 	} {
-		s.expect(file, "apply -f -", exitUsage, cause)
-		s.expect(file, "jobs import -", exitFailed, cause)
+		s.expect(file, "apply -f -", exit.Usage, cause)
+		s.expect(file, "jobs import -", exit.Failed, cause)
 	}
 }
 
 func TestApplyRunsAJobWithoutAScheduleOnce(t *testing.T) {
 	s := startReal(t)
-	s.expect("id: once\n", "apply -f - --dry-run", exitOK, "Warning: once: a job without a schedule")
-	s.expect("id: once\n", "apply -f -", exitOK, "1 created", "Warning: once: a job without a schedule")
+	s.expect("id: once\n", "apply -f - --dry-run", exit.OK, "Warning: once: a job without a schedule")
+	s.expect("id: once\n", "apply -f -", exit.OK, "1 created", "Warning: once: a job without a schedule")
 	s.Advance(time.Minute)
-	s.expect("id: once\n", "apply -f -", exitOK, "1 unchanged")
+	s.expect("id: once\n", "apply -f -", exit.OK, "1 unchanged")
 	s.must("jobs", "create", "--id", "hourly", "--every", "1h")
-	s.expect("id: hourly\n", "apply -f -", exitUsage, "is a recurring job")
+	s.expect("id: hourly\n", "apply -f -", exit.Usage, "is a recurring job")
 }

@@ -18,6 +18,7 @@ import (
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/carillon-scheduler/carillon/cli/internal/jobfiles"
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -141,7 +142,7 @@ func (s *slowIntake) Do(req *http.Request) (*http.Response, error) {
 func TestImportGoesOnAfterABatchThatGotPartThrough(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out, err bytes.Buffer
-		p := &program{stdin: strings.NewReader(lines(10)), stdout: &out, stderr: &err, transport: new(slowIntake)}
+		p := &invocation{stdin: strings.NewReader(lines(10)), stdout: &out, stderr: &err, transport: new(slowIntake)}
 		code := p.run(t.Context(), []string{"carillon", "jobs", "import", "-", "--timeout", "10s"})
 		if want := "accepted  10\nbad       0\ncreated   10\nexisting  0\n"; code != 0 || out.String() != want {
 			t.Errorf("exit %d, the import says %s%s", code, out.String(), err.String())
@@ -185,7 +186,7 @@ func TestImportReadsNoFurtherThanTheServerTakes(t *testing.T) {
 func TestImportRefusesLinesThatAreTooLong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := fake.NewServer()
-		long := `{"id":"long","schedule":{"delay":"1s"},"payload":"` + strings.Repeat("A", importLineBytes) + "\"}\n"
+		long := `{"id":"long","schedule":{"delay":"1s"},"payload":"` + strings.Repeat("A", jobfiles.ImportLineBytes) + "\"}\n"
 		in := io.MultiReader(strings.NewReader(lines(1)), strings.NewReader(long), strings.NewReader(lines(2)))
 		got := session(t.Context(), server, []string{"jobs", "import", "-"}, in)
 		want := "accepted  3\nbad       1\ncreated   3\nexisting  0\n! line 2: line is longer than 2097152 bytes\n! carillon: 1 bad lines\nexit 1\n"

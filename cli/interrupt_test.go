@@ -6,6 +6,9 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+
+	"github.com/carillon-scheduler/carillon/cli/internal/exit"
+	"github.com/carillon-scheduler/carillon/cli/internal/jobfiles"
 )
 
 // interruptingLog interrupts a command when it first writes, which is between two of its requests.
@@ -21,10 +24,10 @@ func (l *interruptingLog) Write(p []byte) (int, error) {
 
 func TestAnInterruptedCommandFailsAndSaysHowFarItGot(t *testing.T) {
 	s := startForBackup(t)
-	saveText(t, "jobs.yaml", manyJobs(applyBlock+1, "a"))
+	saveText(t, "jobs.yaml", manyJobs(jobfiles.ApplyBlock+1, "a"))
 	saveText(t, "crontab", "CRON_TZ=UTC\n@daily /bin/a\n@daily /bin/b\n")
 	for _, c := range []struct{ line, want string }{
-		{"apply -f jobs.yaml --addr " + s.Addr, fmt.Sprintf(": %d of %d changes are confirmed; run apply again to continue", applyBlock, applyBlock+1)},
+		{"apply -f jobs.yaml --addr " + s.Addr, fmt.Sprintf(": %d of %d changes are confirmed; run apply again to continue", jobfiles.ApplyBlock, jobfiles.ApplyBlock+1)},
 		{"jobs export --addr " + s.Addr, ": the export is incomplete after 0 jobs"},
 		{"convert crontab", ": the output is incomplete after 1 of 2 jobs"},
 		{"version", ""}, // it never checks its context
@@ -32,7 +35,7 @@ func TestAnInterruptedCommandFailsAndSaysHowFarItGot(t *testing.T) {
 		ctx, interrupt := context.WithCancel(t.Context())
 		errs := &syncedLog{}
 		code := Run(ctx, words("carillon "+c.line), nil, &interruptingLog{interrupt: interrupt}, errs)
-		if code != exitInterrupted || !strings.HasSuffix(errs.String(), "carillon: interrupted"+c.want+"\n") {
+		if code != exit.Interrupted || !strings.HasSuffix(errs.String(), "carillon: interrupted"+c.want+"\n") {
 			t.Errorf("%s: exit %d:\n%s", c.line, code, errs)
 		}
 	}
@@ -50,14 +53,14 @@ func TestACommandThatIsInterruptedDuringARequestSaysHowFarItGot(t *testing.T) {
 	} {
 		ctx, interrupt := context.WithCancel(t.Context())
 		out := &syncedLog{}
-		p := &program{stdout: out, stderr: out, transport: backupHook(func(call string) *http.Response {
+		p := &invocation{stdout: out, stderr: out, transport: backupHook(func(call string) *http.Response {
 			if call == c.call {
 				interrupt()
 			}
 			return nil
 		})}
 		code := p.run(ctx, words("carillon --addr "+s.Addr+" "+c.line))
-		if code != exitInterrupted || !strings.HasSuffix(out.String(), "carillon: interrupted: "+c.want+"\n") {
+		if code != exit.Interrupted || !strings.HasSuffix(out.String(), "carillon: interrupted: "+c.want+"\n") {
 			t.Errorf("%s: exit %d:\n%s", c.line, code, out)
 		}
 		interrupt()

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/client"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -45,7 +46,7 @@ func TestCreateSaysWhatAKeyDid(t *testing.T) {
 		t.Errorf("ran %q", ran)
 	}
 	create("outcome created", "--unique-key", "sync-42")
-	if _, errs, code := s.run("", "jobs", "create", "--unique-key", ""); code != exitUsage {
+	if _, errs, code := s.run("", "jobs", "create", "--unique-key", ""); code != exit.Usage {
 		t.Errorf("an empty key: exit %d: %s", code, errs)
 	}
 }
@@ -57,7 +58,7 @@ func TestCreateWarnsThatAJobHasFinished(t *testing.T) {
 		t.Fatalf("a job without a schedule ran %d times", len(ran))
 	}
 	out, errs, code := s.run("", "jobs", "create", "--id", "report")
-	if code != exitOK || out != first || !strings.Contains(errs, `Warning: job "report" already exists and has finished`) {
+	if code != exit.OK || out != first || !strings.Contains(errs, `Warning: job "report" already exists and has finished`) {
 		t.Errorf("exit %d\n%s%s", code, out, errs)
 	}
 
@@ -75,7 +76,7 @@ func TestCreateWarnsThatAJobHasFinished(t *testing.T) {
 func TestCreateWarnsOfAnUntaggedJobAndCanTagIt(t *testing.T) {
 	s := startReal(t)
 	s.must("queues", "create", "default", "--key-concurrency", "1")
-	if _, errs, code := s.run("", "jobs", "create", "--fairness-key", "c1"); code != exitOK || !strings.Contains(errs, "--tag-id") {
+	if _, errs, code := s.run("", "jobs", "create", "--fairness-key", "c1"); code != exit.OK || !strings.Contains(errs, "--tag-id") {
 		t.Errorf("without a tag: exit %d: %s", code, errs)
 	}
 	out, errs, _ := s.run("", "jobs", "create", "--fairness-key", "c1", "--tag-id", "--id", "step-01")

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/client"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -42,7 +43,7 @@ func TestUpdateChangesOnlyWhatItsFlagsName(t *testing.T) {
 		{"--payload-json [1]", func() { want.Payload = []byte("[1]") }},
 		{"--clear labels.a-b", func() { delete(want.Labels, "a-b") }},
 	} {
-		if _, errs, code := s.run("", strings.Fields("jobs update j "+step.flags)...); code != exitOK || errs != "" {
+		if _, errs, code := s.run("", strings.Fields("jobs update j "+step.flags)...); code != exit.OK || errs != "" {
 			t.Fatalf("%s: exit %d\n%s", step.flags, code, errs)
 		}
 		if step.change(); !proto.Equal(get(), want) {

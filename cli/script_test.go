@@ -21,6 +21,9 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
+	"github.com/carillon-scheduler/carillon/cli/internal/connection"
+	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -35,10 +38,10 @@ func TestMain(m *testing.M) {
 		os.Exit(code)
 	}
 	// The tests must not use the contexts or the credentials of whoever runs them.
-	for _, f := range serverFlags("") {
-		os.Unsetenv(variableOf(f.Names()[0]))
+	for _, f := range connection.Flags("") {
+		os.Unsetenv(flags.Variable(f.Name))
 	}
-	os.Setenv(configVariable, os.DevNull)
+	os.Setenv(connection.ConfigVariable, os.DevNull)
 	goleak.VerifyTestMain(m)
 }
 
@@ -53,7 +56,7 @@ func TestMain(m *testing.M) {
 // Run "go test ./cli -rewrite" to write the answers anew, and read the difference.
 func TestScripts(t *testing.T) {
 	unsetenv(t, "CARILLON_ADDR")
-	t.Setenv("CARILLON_TENANT", defaultTenant)
+	t.Setenv("CARILLON_TENANT", connection.DefaultTenant)
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) < 5 {
 		t.Fatal(files, err)
@@ -127,10 +130,24 @@ func hint(d time.Duration) *carillonv1.RetryHint {
 	return &carillonv1.RetryHint{RetryAfter: durationpb.New(d)}
 }
 
+// invocation is like Run, but with transport in place of the network.
+type invocation struct {
+	stdin          io.Reader
+	stdout, stderr io.Writer
+	transport      connect.HTTPClient
+}
+
+func (i *invocation) run(ctx context.Context, args []string) int {
+	app := newApp(args[0], func(address string, opts ...client.Option) (*client.Client, error) {
+		return client.New(address, append(opts, client.WithTransport(i.transport))...)
+	})
+	return cmd.Run(ctx, app, args, i.stdin, i.stdout, i.stderr)
+}
+
 // session is what a command prints, and its exit code if that is not 0. Standard error is marked.
 func session(ctx context.Context, server *fake.Server, args []string, stdin io.Reader) string {
 	var out, err bytes.Buffer
-	p := &program{stdin: stdin, stdout: &out, stderr: &err, transport: server}
+	p := &invocation{stdin: stdin, stdout: &out, stderr: &err, transport: server}
 	code := p.run(ctx, append([]string{"carillon"}, args...))
 	text := out.String()
 	for line := range strings.Lines(err.String()) {
@@ -196,7 +213,7 @@ func runWorker(t *testing.T, server *fake.Server, fail bool) string {
 // TestHelp keeps the help of every command.
 func TestHelp(t *testing.T) {
 	unsetenv(t, "CARILLON_ADDR")
-	t.Setenv("CARILLON_TENANT", defaultTenant)
+	t.Setenv("CARILLON_TENANT", connection.DefaultTenant)
 	datadriven.RunTest(t, "testdata/help", func(t *testing.T, _ *datadriven.TestData) string {
 		var all strings.Builder
 		var walk func(path []string, commands []*cli.Command)
@@ -210,7 +227,7 @@ func TestHelp(t *testing.T) {
 				}
 			}
 		}
-		walk(nil, (&program{}).app().Commands)
+		walk(nil, newApp("carillon", client.New).Commands)
 		// Lines that say nothing would end the expected text.
 		lines := strings.Split(strings.ReplaceAll(all.String(), "\n\n\n", "\n\n"), "\n")
 		kept := lines[:0]

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/cli/internal/cell"
+	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/internal/certs"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/node"
@@ -55,8 +57,8 @@ func startTLSNode(t *testing.T, security node.Security) tlsNode {
 	case <-ended:
 		t.FailNow()
 	}
-	s.expect(exitOK, "contexts set admin --tls-ca ca.pem --token-file admin.token --tenant acme --addr "+s.address)
-	s.expect(exitOK, "contexts use admin")
+	s.expect(exit.OK, "contexts set admin --tls-ca ca.pem --token-file admin.token --tenant acme --addr "+s.address)
+	s.expect(exit.OK, "contexts use admin")
 	return s
 }
 
@@ -105,10 +107,10 @@ func awaitText(t *testing.T, want string, read func() string) {
 
 func TestCommandsExplainWhyASecuredNodeRefusesThem(t *testing.T) {
 	s := startTLSNode(t, node.Security{})
-	s.expect(exitDenied, "jobs list --token wrong", "unauthenticated", "--token-file")
-	s.expect(exitUnavailable, "jobs list --addr http://"+s.address, "the server uses TLS")
-	s.expect(exitOK, "contexts set admin --addr https://"+s.address+" --clear tls-ca --clear token-file")
-	s.expect(exitUnavailable, "jobs list", "cannot verify", "--tls-ca")
+	s.expect(exit.Denied, "jobs list --token wrong", "unauthenticated", "--token-file")
+	s.expect(exit.Unavailable, "jobs list --addr http://"+s.address, "the server uses TLS")
+	s.expect(exit.OK, "contexts set admin --addr https://"+s.address+" --clear tls-ca --clear token-file")
+	s.expect(exit.Unavailable, "jobs list", "cannot verify", "--tls-ca")
 
 	pair, err := s.authority.Client(time.Hour, "ci.test")
 	if err != nil {
@@ -116,51 +118,51 @@ func TestCommandsExplainWhyASecuredNodeRefusesThem(t *testing.T) {
 	}
 	saveText(t, "ci.pem", "\uFEFF"+strings.ReplaceAll(string(pair.Cert), "\n", "\r\n"))
 	saveText(t, "ci.key", string(pair.Key))
-	s.expect(exitOK, "--tls-ca ca.pem --token-file admin.token bindings put ci --certificate ci.test --role viewer --tenant acme --queue *")
+	s.expect(exit.OK, "--tls-ca ca.pem --token-file admin.token bindings put ci --certificate ci.test --role viewer --tenant acme --queue *")
 	const asViewer = "--tls-ca ca.pem --tls-client-cert ci.pem --tls-client-key ci.key "
-	s.expect(exitOK, asViewer+"jobs list")
-	s.expect(exitDenied, asViewer+"jobs create --in 1h", "permission_denied", "auth whoami")
+	s.expect(exit.OK, asViewer+"jobs list")
+	s.expect(exit.Denied, asViewer+"jobs create --in 1h", "permission_denied", "auth whoami")
 }
 
 func TestAProducerThatMayNotReadPayloadsNeitherLosesNorMisreportsThem(t *testing.T) {
 	s := startTLSNode(t, node.Security{})
-	saveText(t, "ci.token", s.expect(exitOK, "tokens create ci --role producer --tenant acme --queue acme.*"))
+	saveText(t, "ci.token", s.expect(exit.OK, "tokens create ci --role producer --tenant acme --queue acme.*"))
 	const ci = "--token-file ci.token "
 	apply := func(priority int, payload string, want ...string) string {
 		t.Helper()
 		saveText(t, "job.yaml", fmt.Sprintf("id: a\nqueue: acme.mail\nschedule: {every: {interval: 1h}}\npriority: %d\npayload: %s\nheaders: {k: v}\n",
 			priority, payload))
-		return s.expect(exitOK, ci+"apply -f job.yaml", want...)
+		return s.expect(exit.OK, ci+"apply -f job.yaml", want...)
 	}
 	apply(1, "b25l", "1 created")
 	apply(1, "b25l", "1 unchanged")
 	apply(1, "dHdv", "updated a: payload, payloadRef or headers\n")
 	apply(2, "dHdv", "updated a: priority\n")
 	apply(3, "/w==", "updated a: priority, payload, payloadRef or headers\n")
-	s.expect(exitOK, ci+"jobs update a --every 2h --start +1h")
-	s.expect(exitOK, "jobs export", "/w==", "k: v")
+	s.expect(exit.OK, ci+"jobs update a --every 2h --start +1h")
+	s.expect(exit.OK, "jobs export", "/w==", "k: v")
 
-	s.expect(exitOK, ci+"jobs trigger a")
+	s.expect(exit.OK, ci+"jobs trigger a")
 	for line, want := range map[string]string{
 		"jobs get a": "needs permission to read payloads", "jobs get a -o json": `"redacted": true`,
-		"jobs history a": hidden, "executions list": hidden, "queues list": hidden, "jobs list": "acme.mail", "jobs occurrences a": "VERDICT",
+		"jobs history a": cell.Hidden, "executions list": cell.Hidden, "queues list": cell.Hidden, "jobs list": "acme.mail", "jobs occurrences a": "VERDICT",
 	} {
-		s.expect(exitOK, ci+line, want)
+		s.expect(exit.OK, ci+line, want)
 	}
 	for _, line := range []string{"jobs export", "jobs export a", "dead-letters export"} {
-		if out := s.expect(exitDenied, ci+line, "payloads"); strings.Contains(out, "acme.mail") {
+		if out := s.expect(exit.Denied, ci+line, "payloads"); strings.Contains(out, "acme.mail") {
 			t.Errorf("%s wrote a redacted job:\n%s", line, out)
 		}
 	}
 	const line = `{"queue": %q, "schedule": {"every": {"interval": "60s"}}}` + "\n"
 	saveText(t, "jobs.jsonl", fmt.Sprintf(line+line, "acme.mail", "other"))
-	s.expect(exitFailed, ci+"jobs import jobs.jsonl", "accepted  1", "line 2: permission_denied")
+	s.expect(exit.Failed, ci+"jobs import jobs.jsonl", "accepted  1", "line 2: permission_denied")
 }
 
 func TestWorkRecoversWhenItsTokenIsReplacedAndNeverPassesItOn(t *testing.T) {
 	s := startTLSNode(t, node.Security{})
-	secret := strings.TrimSpace(s.expect(exitOK, "tokens create w --role worker --queue mail"))
-	s.expect(exitOK, "jobs create --id a --queue mail --in 0s")
+	secret := strings.TrimSpace(s.expect(exit.OK, "tokens create w --role worker --queue mail"))
+	s.expect(exit.OK, "jobs create --id a --queue mail --in 0s")
 	saveText(t, "w.token", "stale-MARKER")
 	t.Setenv("CARILLON_TOKEN", "inherited-MARKER")
 	ctx, stop := context.WithCancel(t.Context())
@@ -173,7 +175,7 @@ func TestWorkRecoversWhenItsTokenIsReplacedAndNeverPassesItOn(t *testing.T) {
 	})
 	awaitText(t, "claim denied", logged.String)
 	saveText(t, "w.token", secret)
-	awaitText(t, "succeeded", func() string { return s.expect(exitOK, "executions list --token-file admin.token") })
+	awaitText(t, "succeeded", func() string { return s.expect(exit.OK, "executions list --token-file admin.token") })
 	seen, err := os.ReadFile("seen")
 	if text := string(seen) + logged.String(); err != nil || strings.Contains(text, "MARKER") || strings.Contains(text, secret) {
 		t.Errorf("a token is in the log or the program's environment, or %v", err)
@@ -191,5 +193,5 @@ func TestRateLimitedCallsAreRetried(t *testing.T) {
 		fmt.Fprintf(&jobs, "---\nid: j%d\nschedule: {every: {interval: 1h}}\n", i)
 	}
 	saveText(t, "jobs.yaml", jobs.String())
-	s.expect(exitOK, "apply -f jobs.yaml --timeout 1m", "4 created", "rate limited")
+	s.expect(exit.OK, "apply -f jobs.yaml --timeout 1m", "4 created", "rate limited")
 }

@@ -13,6 +13,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/client"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
@@ -32,17 +33,17 @@ func TestCancelAndDeleteByFilter(t *testing.T) {
 	for _, id := range []string{"import-1", "import-2", "import-3", "keep"} {
 		s.must("jobs", "create", "--id", id, "--in", "1h", "--queue", "mail", "--label", "campaign="+id)
 	}
-	s.wantLine("executions cancel --queue mail --dry-run", exitOK, `would be cancelled +4\n`)
-	s.wantLine("executions cancel --queue mail --label campaign=import-1 --reason withdrawn", exitOK, `^cancelled +1\n`)
-	s.wantLine("executions list --state cancelled", exitOK, `^.*\n.*import-1.*\n$`)
-	s.wantLine("jobs delete --prefix import- --dry-run -o json", exitOK, `"doneCount": +"3"`)
+	s.wantLine("executions cancel --queue mail --dry-run", exit.OK, `would be cancelled +4\n`)
+	s.wantLine("executions cancel --queue mail --label campaign=import-1 --reason withdrawn", exit.OK, `^cancelled +1\n`)
+	s.wantLine("executions list --state cancelled", exit.OK, `^.*\n.*import-1.*\n$`)
+	s.wantLine("jobs delete --prefix import- --dry-run -o json", exit.OK, `"doneCount": +"3"`)
 	for range 2 {
-		s.wantLine("jobs delete --prefix import- --request-id r", exitOK, `(?s)^deleted +3\n.*finished +true\ntask +r\n`)
+		s.wantLine("jobs delete --prefix import- --request-id r", exit.OK, `(?s)^deleted +3\n.*finished +true\ntask +r\n`)
 	}
-	s.wantLine("jobs delete --all --request-id r", exitConflict, `id_prefix`)
-	s.wantLine("jobs list", exitOK, `^.*\nkeep .*\n$`)
-	s.wantLine("jobs delete keep", exitOK, `state +deleted`)
-	s.wantLine("executions cancel --all", exitOK, `^cancelled +0\n`)
+	s.wantLine("jobs delete --all --request-id r", exit.Conflict, `id_prefix`)
+	s.wantLine("jobs list", exit.OK, `^.*\nkeep .*\n$`)
+	s.wantLine("jobs delete keep", exit.OK, `state +deleted`)
+	s.wantLine("executions cancel --all", exit.OK, `^cancelled +0\n`)
 }
 
 func TestAnUnclearSelectionChangesNothing(t *testing.T) {
@@ -55,11 +56,11 @@ func TestAnUnclearSelectionChangesNothing(t *testing.T) {
 			"--all --queue=": "--queue is empty", "--all --prefix=": "--prefix is empty", "--all --label=": "--label is empty",
 			"--all --tenant=": "is empty", "--label =x": "--label has key", "a!": "ID ",
 		} {
-			s.wantLine(command+" "+args, exitUsage, message)
+			s.wantLine(command+" "+args, exit.Usage, message)
 		}
 	}
-	s.wantLine("jobs delete --all --expected-version 1", exitUsage, "applies to one job")
-	s.wantLine("executions list --state waiting", exitOK, `default~a~`)
+	s.wantLine("jobs delete --all --expected-version 1", exit.Usage, "applies to one job")
+	s.wantLine("executions list --state waiting", exit.OK, `default~a~`)
 }
 
 func TestExecutionsRetryEndsTheBackoffAndWarnsOfAPause(t *testing.T) {
@@ -71,17 +72,17 @@ func TestExecutionsRetryEndsTheBackoffAndWarnsOfAPause(t *testing.T) {
 	defer stop()
 	s.Advance(time.Second)
 	id := strings.Fields(strings.Split(s.must("executions", "list", "--state", "retrying"), "\n")[1])[0]
-	s.wantLine("executions retry "+id, exitOK, `state +ready`)
+	s.wantLine("executions retry "+id, exit.OK, `state +ready`)
 	s.Advance(time.Second)
-	s.wantLine("executions get -o json "+id, exitOK, `"attempt": +2`)
+	s.wantLine("executions get -o json "+id, exit.OK, `"attempt": +2`)
 
 	s.must("queues", "pause", "default")
-	s.wantLine("executions retry "+id, exitOK, `Warning: the execution is ready, but will not start`)
+	s.wantLine("executions retry "+id, exit.OK, `Warning: the execution is ready, but will not start`)
 	s.Advance(time.Second)
-	s.wantLine("executions get -o json "+id, exitOK, `"attempt": +2`)
+	s.wantLine("executions get -o json "+id, exit.OK, `"attempt": +2`)
 	s.must("queues", "resume", "default")
 	s.Advance(time.Second)
-	s.wantLine("executions retry "+id, exitPrecondition, `dead-letters requeue`)
+	s.wantLine("executions retry "+id, exit.Precondition, `dead-letters requeue`)
 }
 
 // stalledDelete reports progress once, and interrupts the command when it polls again. A real task ends too soon for that.
@@ -120,7 +121,7 @@ func TestAnInterruptedFilterTaskShowsProgressAndHowToResume(t *testing.T) {
 		t.Fatalf("exit %d after %d calls:\n%s", code, len(service.polls), errs.String())
 	}
 	id := <-service.polls
-	if code != exitInterrupted || id != <-service.polls || !strings.Contains(errs.String(), "Task "+id+": 5 deleted so far, 7 looked at.") ||
+	if code != exit.Interrupted || id != <-service.polls || !strings.Contains(errs.String(), "Task "+id+": 5 deleted so far, 7 looked at.") ||
 		!strings.Contains(errs.String(), "--request-id "+id) {
 		t.Errorf("exit %d:\n%s%s", code, out.String(), errs.String())
 	}

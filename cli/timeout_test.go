@@ -10,6 +10,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
@@ -29,7 +30,7 @@ func TestCommandTimeoutOnAJobDefinitionGetsAWarning(t *testing.T) {
 		{"jobs get a --timeout 30s", false},
 	} {
 		_, errs, code := s.run("", strings.Fields(c.line)...)
-		if code != exitOK || strings.Contains(errs, "use --attempt-timeout 30s") != c.warns {
+		if code != exit.OK || strings.Contains(errs, "use --attempt-timeout 30s") != c.warns {
 			t.Errorf("%s: exit %d, %q", c.line, code, errs)
 		}
 	}
@@ -100,7 +101,7 @@ func TestMaxDelayBelowTheFirstDelayGetsAWarningAndCanBeRemoved(t *testing.T) {
 		{"update j --retry-max-delay 2h", "at most 2h", true},
 	} {
 		_, errs, code := s.run("", strings.Fields("jobs "+c.line)...)
-		if code != exitOK || strings.Contains(errs, "limits every delay") != c.warns {
+		if code != exit.OK || strings.Contains(errs, "limits every delay") != c.warns {
 			t.Errorf("%s: exit %d, %q", c.line, code, errs)
 		}
 		if out := s.must("jobs", "get", "j"); !strings.Contains(out, c.policy) {

@@ -17,6 +17,8 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/carillon-scheduler/carillon/cli/internal/exit"
+	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest"
 	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
@@ -66,7 +68,7 @@ func (s realServer) run(stdin string, args ...string) (stdout, stderr string, co
 func (s realServer) must(args ...string) string {
 	s.t.Helper()
 	out, errs, code := s.run("", args...)
-	if code != exitOK {
+	if code != exit.OK {
 		s.t.Fatalf("%q: exit %d\n%s%s", args, code, out, errs)
 	}
 	return out
@@ -171,7 +173,7 @@ func TestEveryCommandEscapesWhatItWasGiven(t *testing.T) {
 		lines := [][]string{minimalArgs(name, unruly+"\xff")}
 		for _, f := range leafCommands()[name].Flags {
 			if flag := f.Names()[0]; flag != "addr" {
-				lines = append(lines, append(minimalArgs(name, "x"), dashed(flag)+"="+unruly))
+				lines = append(lines, append(minimalArgs(name, "x"), flags.Dashed(flag)+"="+unruly))
 			}
 		}
 		for _, args := range lines {

@@ -14,6 +14,7 @@ import (
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
@@ -45,21 +46,21 @@ func TestWaitingPrintsTheResultAndExitsByTheOutcome(t *testing.T) {
 	unsetenv(t, "CARILLON_TENANT")
 	s := realServer{clienttest.Start(t, clienttest.RealClock()), t}
 	defer s.echoOrFail()()
-	s.wantExit("jobs create --id good --payload hello --wait", exitOK, "hello", "")
-	if out := s.wantExit("jobs wait good --raw", exitOK, "", ""); out != "hello" {
+	s.wantExit("jobs create --id good --payload hello --wait", exit.OK, "hello", "")
+	if out := s.wantExit("jobs wait good --raw", exit.OK, "", ""); out != "hello" {
 		t.Errorf("--raw printed %q", out)
 	}
 	var e struct{ ID, State string }
 	if err := json.Unmarshal([]byte(s.must("jobs", "wait", "good", "-o", "json")), &e); err != nil || e.State != "EXECUTION_STATE_SUCCEEDED" {
 		t.Errorf("the JSON is %+v, %v", e, err)
 	}
-	s.wantExit("executions wait "+e.ID, exitOK, "hello", "")
+	s.wantExit("executions wait "+e.ID, exit.OK, "hello", "")
 
-	s.wantExit("jobs create --id bad --max-attempts 1 --wait", exitUnsuccessful, "dead", "job bad ended without success: dead: no such user")
-	if out := s.wantExit("jobs wait bad --raw", exitUnsuccessful, "", "no such user"); out != "" {
+	s.wantExit("jobs create --id bad --max-attempts 1 --wait", exit.Unsuccessful, "dead", "job bad ended without success: dead: no such user")
+	if out := s.wantExit("jobs wait bad --raw", exit.Unsuccessful, "", "no such user"); out != "" {
 		t.Errorf("--raw printed %q", out)
 	}
-	s.wantExit("jobs wait missing", exitNotFound, "", "no job")
+	s.wantExit("jobs wait missing", exit.NotFound, "", "no job")
 }
 
 func TestWaitingEndsWhenAVirtualClockIsAdvanced(t *testing.T) {
@@ -67,20 +68,20 @@ func TestWaitingEndsWhenAVirtualClockIsAdvanced(t *testing.T) {
 	defer s.echoOrFail()()
 	s.must(words("jobs create --id later --in 1h --payload hello")...)
 	var waiting sync.WaitGroup
-	waiting.Go(func() { s.wantExit("jobs wait later", exitOK, "hello", "") })
-	s.wantExit("jobs wait later --wait-timeout 200ms", exitNotFinished, "", "")
+	waiting.Go(func() { s.wantExit("jobs wait later", exit.OK, "hello", "") })
+	s.wantExit("jobs wait later --wait-timeout 200ms", exit.NotFinished, "", "")
 	s.Advance(time.Hour)
 	waiting.Wait()
 }
 
 func TestWaitingStopsAtItsLimit(t *testing.T) {
 	s := startReal(t)
-	s.wantExit("jobs create --id later --in 1h --wait --wait-timeout 100ms", exitNotFinished, "waiting", "run: carillon jobs wait later")
-	s.wantExit("jobs wait later --timeout 1s", exitNotFinished, "waiting", "job later has not finished: it is waiting")
+	s.wantExit("jobs create --id later --in 1h --wait --wait-timeout 100ms", exit.NotFinished, "waiting", "run: carillon jobs wait later")
+	s.wantExit("jobs wait later --timeout 1s", exit.NotFinished, "waiting", "job later has not finished: it is waiting")
 	s.must("jobs", "pause", "later")
-	s.wantExit("jobs wait later --wait-timeout 0s", exitNotFinished, "", "it is paused")
+	s.wantExit("jobs wait later --wait-timeout 0s", exit.NotFinished, "", "it is paused")
 	s.must("jobs", "delete", "later")
-	s.wantExit("jobs wait later", exitUnsuccessful, "cancelled", "")
+	s.wantExit("jobs wait later", exit.Unsuccessful, "cancelled", "")
 }
 
 func TestTheCommonTimeoutDoesNotLimitAWaitWithItsOwnLimit(t *testing.T) {
@@ -88,7 +89,7 @@ func TestTheCommonTimeoutDoesNotLimitAWaitWithItsOwnLimit(t *testing.T) {
 	s := startReal(t)
 	s.must("jobs", "create", "--id", "later", "--in", "1h")
 	began := time.Now()
-	s.wantExit("jobs wait later --timeout 1s --wait-timeout 1500ms", exitNotFinished, "", "")
+	s.wantExit("jobs wait later --timeout 1s --wait-timeout 1500ms", exit.NotFinished, "", "")
 	if took := time.Since(began); took < 1500*time.Millisecond {
 		t.Errorf("the wait ended after %s", took)
 	}
@@ -100,11 +101,11 @@ func TestUnusableWaitFlagsAreRefusedBeforeAJobIsCreated(t *testing.T) {
 		"--wait --every 1h": "needs a one-shot job", "--raw": "--raw needs --wait", "--wait-timeout 1s": "--wait-timeout needs --wait",
 		"--wait --raw -o json": "cannot be combined", "--wait --wait-timeout=-1s": "--wait-timeout", "--wait --wait-timeout soon": "--wait-timeout",
 	} {
-		s.wantExit("jobs create --id a "+flags, exitUsage, "", want)
+		s.wantExit("jobs create --id a "+flags, exit.Usage, "", want)
 	}
-	s.wantExit("jobs get a", exitNotFound, "", "")
+	s.wantExit("jobs get a", exit.NotFound, "", "")
 	s.must("jobs", "create", "--id", "hourly", "--every", "1h")
-	s.wantExit("jobs wait hourly", exitPrecondition, "", "wait for one of its executions")
+	s.wantExit("jobs wait hourly", exit.Precondition, "", "wait for one of its executions")
 }
 
 func TestFailuresAreListedNewestFirstSinceATime(t *testing.T) {
@@ -131,8 +132,8 @@ func TestFailuresAreListedNewestFirstSinceATime(t *testing.T) {
 			t.Errorf("%q lists %q, want %q", flags, got, want)
 		}
 	}
-	s.wantExit("executions failures --limit 1", exitOK, "no such user", "raise --limit")
-	s.wantExit("executions failures --since lately", exitUsage, "", "--since")
+	s.wantExit("executions failures --limit 1", exit.OK, "no such user", "raise --limit")
+	s.wantExit("executions failures --since lately", exit.Usage, "", "--since")
 
 	n := 0
 	for _, err := range s.Client().ListFailures(t.Context(), &carillonv1.ListFailuresRequest{PageSize: 1}) {
@@ -161,7 +162,7 @@ func TestFailuresWarnThatOlderEventsWereTrimmed(t *testing.T) {
 	for limit, warns := range map[string]bool{"1": false, "2": true} {
 		var out, errs strings.Builder
 		code := Run(t.Context(), words("carillon executions failures --addr "+server.URL+" --limit "+limit), nil, &out, &errs)
-		if code != exitOK || strings.Contains(errs.String(), "before 2026-01-01T00:00:00Z may be missing") != warns {
+		if code != exit.OK || strings.Contains(errs.String(), "before 2026-01-01T00:00:00Z may be missing") != warns {
 			t.Errorf("--limit %s: exit %d\n%s%s", limit, code, &out, &errs)
 		}
 	}

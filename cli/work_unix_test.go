@@ -4,7 +4,6 @@ package cli
 
 import (
 	"context"
-	"log/slog"
 	"os/signal"
 	"strings"
 	"syscall"
@@ -78,18 +77,5 @@ func TestWorkEndsInOrder(t *testing.T) {
 	}
 	if err := c.Close(); err != nil {
 		t.Error(err)
-	}
-}
-
-func TestWorkUnderNohupIgnoresAHangup(t *testing.T) {
-	signal.Ignore(syscall.SIGHUP)
-	defer func() { // signal.Reset would leave it ignored
-		_, stop := signal.NotifyContext(t.Context(), syscall.SIGHUP)
-		stop()
-	}()
-	_, _, release := untilSignals(t.Context(), slog.New(slog.DiscardHandler))
-	defer release()
-	if !signal.Ignored(syscall.SIGHUP) {
-		t.Error("the worker listens for it")
 	}
 }

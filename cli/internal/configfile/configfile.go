@@ -1,4 +1,4 @@
-// Package configfile reads the YAML configuration file of `carillon serve`. It checks only the file's shape; package cli decides
+// Package configfile reads the YAML configuration file of `carillon serve`. It checks only the file's shape; package serve decides
 // which keys exist and what their values mean. Read is safe for concurrent use.
 package configfile
 

@@ -1,0 +1,96 @@
+package backups
+
+import (
+	"cmp"
+	"os"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/carillon-scheduler/carillon/cli/internal/archive"
+	"github.com/carillon-scheduler/carillon/cli/internal/exit"
+	"github.com/carillon-scheduler/carillon/cli/internal/flags"
+	"github.com/carillon-scheduler/carillon/cli/internal/output"
+	"github.com/carillon-scheduler/carillon/internal/backup"
+)
+
+// s3Flags returns the flags that say how to reach a backup at s3://.
+func s3Flags() []flags.Flag {
+	const category = "S3:"
+	return []flags.Flag{
+		flags.String("s3-endpoint", "`URL` of an S3-compatible server (default: $AWS_ENDPOINT_URL_S3, $AWS_ENDPOINT_URL or Amazon S3)").In(category),
+		flags.String("s3-region", "`REGION` of the bucket (default: $AWS_REGION, $AWS_DEFAULT_REGION or what the server reports)").In(category),
+		flags.String("s3-profile", "`PROFILE` in the AWS credentials file (default: $AWS_ACCESS_KEY_ID if set, otherwise $AWS_PROFILE or default)").
+			In(category),
+		flags.Bool("s3-use-role", "Get credentials from the IAM role of this instance, container or pod, which contacts its metadata service").
+			In(category),
+	}
+}
+
+var backupKeyFlag = flags.String("encryption-key-file", "`FILE` with the encryption key: 64 hexadecimal digits, as from 'openssl rand -hex 32', or an age identity").
+	FromEnv()
+
+// backupSourceFlags returns the flags that openBackup reads.
+func backupSourceFlags() []flags.Flag {
+	return append([]flags.Flag{
+		flags.String("from", "`LOCATION` of the backup: a directory or s3://BUCKET/PREFIX").Required(),
+		backupKeyFlag,
+	}, s3Flags()...)
+}
+
+// backupLocation reads a flag that names a backup, together with s3Flags.
+func backupLocation(c *cli.Context, flag string) (archive.Location, error) {
+	if c.IsSet("s3-profile") && c.Bool("s3-use-role") {
+		return nil, exit.Usagef(c, "give either --s3-profile or --s3-use-role, not both")
+	}
+	location, err := archive.ParseLocation(c.String(flag), archive.S3Options{
+		Endpoint: c.String("s3-endpoint"),
+		Region:   cmp.Or(c.String("s3-region"), os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION")),
+		Profile:  c.String("s3-profile"),
+		UseRole:  c.Bool("s3-use-role"),
+		Warn:     output.NoticesOf(c).Warnf,
+	})
+	if err != nil {
+		return nil, exit.Usagef(c, "--%s: %s", flag, err)
+	}
+	return location, nil
+}
+
+// backupKeys loads the key file of a backup, if there is one.
+func backupKeys(c *cli.Context) (keys archive.Keys, err error) {
+	if path := c.String("encryption-key-file"); path != "" {
+		if keys, err = archive.LoadKeyFile(path); err != nil {
+			return archive.Keys{}, exit.Usagef(c, "--encryption-key-file: %s", err)
+		}
+	}
+	return keys, nil
+}
+
+// openArchive reads the manifest of the backup that backupSourceFlags name.
+func openArchive(c *cli.Context, keys archive.Keys) (*archive.Reader, error) {
+	from, err := backupLocation(c, "from")
+	if err != nil {
+		return nil, err
+	}
+	reader, err := archive.Open(c.Context, from, keys)
+	if err == nil && reader.IgnoresKeys() {
+		output.NoticesOf(c).Warnf("a key was given, but the backup at %s is neither encrypted nor authenticated; "+
+			"if you created it with a key, it has been replaced", from)
+	}
+	return reader, err
+}
+
+// openBackup opens the backup that backupSourceFlags name, and checks that it is complete and that the key decrypts it.
+func openBackup(c *cli.Context) (backup.Source, error) {
+	keys, err := backupKeys(c)
+	if err != nil {
+		return nil, err
+	}
+	reader, err := openArchive(c, keys)
+	if err != nil {
+		return nil, err
+	}
+	if err := reader.CheckKey(c.Context); err != nil {
+		return nil, err
+	}
+	return reader, nil
+}

@@ -1,0 +1,285 @@
+// Package deadletters implements the dead-letters commands. Package cli mounts it. It starts no goroutines.
+package deadletters
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/carillon-scheduler/carillon/cli/internal/cell"
+	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
+	"github.com/carillon-scheduler/carillon/cli/internal/executions"
+	"github.com/carillon-scheduler/carillon/cli/internal/exit"
+	"github.com/carillon-scheduler/carillon/cli/internal/flags"
+	"github.com/carillon-scheduler/carillon/cli/internal/output"
+	"github.com/carillon-scheduler/carillon/cli/internal/tasks"
+	"github.com/carillon-scheduler/carillon/client"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// Command declares the dead-letters command.
+func Command() *cmd.Command {
+	selection := slices.Clip(append(deadFilterFlags,
+		flags.Bool("all", "Select all dead letters of the tenant"),
+		tasks.RequestIDFlag,
+		flags.String("by", "`NAME` of the requester, for the record").DefaultText("user@host").AllowEmpty().Sets("requested_by"),
+	))
+	return &cmd.Command{
+		Name: "dead-letters", Usage: "Manage executions that failed permanently",
+		Description: "An execution becomes a dead letter when it fails permanently or runs out of attempts. Use 'carillon executions\n" +
+			"get ID' to see its attempts, and 'carillon dead-letters export' to see its payload.",
+		Examples: `# Review the mail queue's dead letters, then retry them.
+			carillon dead-letters list --queue mail
+			carillon dead-letters requeue --queue mail`,
+		Subcommands: []*cmd.Command{
+			{
+				Name: "list", Usage: "List dead letters",
+				Examples: `# List the dead letters whose error mentions a timeout.
+					carillon dead-letters list --error-contains timeout`,
+				Flags:  append(deadFilterFlags, flags.Limit),
+				Action: cmd.Remote(listDeadLetters),
+			},
+			{
+				Name: "groups", Usage: "Count dead letters by error",
+				Description: "Errors that differ only in numbers, IDs and email addresses are one group. Pass a group's ID to the other\n" +
+					"dead-letters commands with --group.",
+				Examples: `# See which errors caused the mail queue's dead letters.
+					carillon dead-letters groups --queue mail`,
+				Flags: append(deadFilterFlags,
+					flags.Bool("count-all", "Examine all dead letters instead of at most 20,000"), flags.Limit),
+				Action: cmd.Remote(groupDeadLetters),
+			},
+			{
+				Name: "export", Usage: "Export dead letters with their payloads as JSON lines",
+				Examples: `# Save the mail queue's dead letters to a file.
+			carillon dead-letters export --queue mail > dead.jsonl`,
+				Flags:  deadFilterFlags,
+				Action: cmd.Remote(exportDeadLetters), TimeoutPerRequest: true,
+			},
+			{
+				Name: "requeue", Usage: "Retry dead letters with a fresh set of attempts", ArgsUsage: "[ID...]",
+				Description: "Select the dead letters by ID, with filter flags, or with --all.",
+				Examples: `# Retry a job's dead letters in another queue.
+					carillon dead-letters requeue --job report --to-queue slow`,
+				Flags: append(selection,
+					flags.String("to-queue", "Move the executions to this `QUEUE`").DefaultText("their original queue").Sets("to_queue"),
+					flags.String("payload", "Replace the payload with this `TEXT`").AllowEmpty().Sets("payload"),
+					flags.String("payload-file", "Replace the payload with the contents of `FILE`, or - for standard input"),
+					flags.String("content-type", "Replace the payload's media `TYPE`").AllowEmpty().Sets("content_type"),
+				),
+				Action: cmd.Remote(requeueDeadLetters),
+			},
+			{
+				Name: "purge", Usage: "Delete dead letters permanently", ArgsUsage: "[ID...]",
+				Description: "Select the dead letters by ID, with filter flags, or with --all.",
+				Examples: `# Delete the dead letters that are more than seven days old.
+					carillon dead-letters purge --before -7d`,
+				Flags:  selection,
+				Action: cmd.Remote(purgeDeadLetters),
+			},
+		},
+	}
+}
+
+// deadFilterFlags are the filters that all dead-letters commands share, so that list shows what purge would delete.
+var deadFilterFlags = []flags.Flag{
+	flags.String("queue", "Select dead letters in this `QUEUE`"),
+	flags.String("job", "Select dead letters of the job with this `ID`"),
+	flags.Time("before", "Select executions that became dead letters before this `TIME` (RFC 3339, or an offset such as -7d)").
+		Sets("filter.dead_before", "dead_before"),
+	flags.String("error-contains", "Select dead letters whose error contains `TEXT` (case-sensitive)").
+		Sets("filter.error_contains", "error_contains"),
+	flags.String("reason", "Select by `REASON`: failed, poisoned (too many consecutive lost leases), or restored (from a backup)"),
+	flags.String("group", "Select the group with this `ID`, as shown by 'carillon dead-letters groups'"),
+}
+
+func readDeadFilter(c *cmd.Call) (*carillonv1.DeadLetterFilter, error) {
+	before, err := flags.ReadTime(c.Context, "before")
+	if err != nil {
+		return nil, err
+	}
+	reason, err := flags.ReadEnum[carillonv1.DeadReason](c.Context, "reason")
+	if err != nil {
+		return nil, err
+	}
+	return &carillonv1.DeadLetterFilter{
+		Tenant: c.Tenant, Queue: c.String("queue"), JobId: c.String("job"), DeadBefore: before,
+		ErrorContains: c.String("error-contains"), Reason: reason,
+	}, nil
+}
+
+// deadListing returns a request that lists the dead letters matching f, in one group unless that is empty.
+func deadListing(f *carillonv1.DeadLetterFilter, group string) *carillonv1.ListExecutionsRequest {
+	return &carillonv1.ListExecutionsRequest{
+		State: carillonv1.ExecutionState_EXECUTION_STATE_DEAD, Tenant: f.GetTenant(), Queue: f.GetQueue(), JobId: f.GetJobId(),
+		DeadBefore: f.GetDeadBefore(), ErrorContains: f.GetErrorContains(), DeadReason: f.GetReason(), DeadGroup: group,
+	}
+}
+
+func listDeadLetters(ctx context.Context, c *cmd.Call) error {
+	filter, err := readDeadFilter(c)
+	if err != nil {
+		return err
+	}
+	return executions.List(ctx, c, "deadLetters", deadListing(filter, c.String("group")))
+}
+
+// exportDeadLetters writes every matching dead letter, without a limit, so that it can serve as a backup before a purge. The
+// timeout applies to each request.
+func exportDeadLetters(ctx context.Context, c *cmd.Call) error {
+	filter, err := readDeadFilter(c)
+	if err != nil {
+		return err
+	}
+	req := deadListing(filter, c.String("group"))
+	req.Payloads = true
+	out := bufio.NewWriter(c.App.Writer)
+	for e, err := range c.Client.ListExecutions(ctx, req) {
+		if err != nil {
+			return errors.Join(err, out.Flush())
+		}
+		if e.GetRedacted() {
+			return errors.Join(exit.Redacted("dead letter", e.GetId()), out.Flush())
+		}
+		line, err := output.JSONLine(e)
+		if err != nil {
+			return fmt.Errorf("encode dead letter %s: %w", e.GetId(), err)
+		}
+		if _, err := (output.JSONWriter{W: out}).Write(line); err != nil {
+			return fmt.Errorf("write dead letters: %w", err)
+		}
+	}
+	return out.Flush()
+}
+
+func requeueDeadLetters(ctx context.Context, c *cmd.Call) error {
+	ids, filter, err := deadLetters(c)
+	if err != nil {
+		return err
+	}
+	req := &carillonv1.RequeueDeadLettersRequest{
+		ExecutionIds: ids, RequestId: c.String("request-id"), RequestedBy: flags.ReadBy(c.Context), ToQueue: c.String("to-queue"),
+	}
+	req.Filter, req.Group = filterOrGroup(c, filter)
+	if c.IsSet("payload") || c.IsSet("payload-file") {
+		if req.Payload, err = flags.ReadPayload(c.Context); err != nil {
+			return err
+		}
+		if req.Payload == nil {
+			req.Payload = []byte{} // an empty file is a payload, too
+		}
+	}
+	if c.IsSet("content-type") {
+		req.ContentType = proto.String(c.String("content-type"))
+	}
+	task, err := c.Client.RequeueDeadLetters(ctx, req)
+	if err := showDeadLetterTask(c, "requeued", req.RequestId, task, err); err != nil {
+		return err
+	}
+	if task.GetDoneCount() == 0 && task.GetSeenCount() > 0 {
+		// The task does not distinguish between no matches and matches that were all rejected.
+		err = c.Print.Notef("No dead letter of tenant %s was requeued. If 'carillon dead-letters list' shows some with this filter, "+
+			"their queue is draining (undrain it, or give --to-queue), their job was deleted, or another job has their unique key.", c.Tenant)
+	}
+	return err
+}
+
+func purgeDeadLetters(ctx context.Context, c *cmd.Call) error {
+	ids, filter, err := deadLetters(c)
+	if err != nil {
+		return err
+	}
+	req := &carillonv1.PurgeDeadLettersRequest{
+		ExecutionIds: ids, RequestId: c.String("request-id"), RequestedBy: flags.ReadBy(c.Context),
+	}
+	req.Filter, req.Group = filterOrGroup(c, filter)
+	task, err := c.Client.PurgeDeadLetters(ctx, req)
+	return showDeadLetterTask(c, "purged", req.RequestId, task, err)
+}
+
+// deadLetters returns either the IDs given as arguments or the filter built from the flags. Exactly one of them is required, so
+// that selecting everything takes an explicit --all.
+func deadLetters(c *cmd.Call) ([]string, *carillonv1.DeadLetterFilter, error) {
+	filters := []string{"queue", "job", "before", "error-contains", "reason", "group"}
+	filtered := c.Bool("all") || slices.ContainsFunc(filters, c.IsSet)
+	switch ids := c.Args().Slice(); {
+	case len(ids) > 0 && filtered:
+		return nil, nil, c.Usagef("ids and filters cannot be used together")
+	case len(ids) > 0:
+		return ids, nil, nil
+	case !filtered:
+		return nil, nil, c.Usagef("specify execution ids, a filter or --all")
+	}
+	filter, err := readDeadFilter(c)
+	return nil, filter, err
+}
+
+// showDeadLetterTask prints a task and warns about IDs that the server skipped. It returns an error if all were skipped.
+func showDeadLetterTask(c *cmd.Call, done, requestID string, task *carillonv1.Task, err error) error {
+	if err := tasks.ShowResumable(c, done, requestID, task, err); err != nil {
+		return err
+	}
+	ids := slices.Sorted(slices.Values(c.Args().Slice()))
+	named := uint64(len(slices.Compact(ids))) // the server counts each once
+	switch {
+	case task.GetDoneCount() >= named:
+		return nil
+	case task.GetDoneCount() == 0:
+		return fmt.Errorf("dead letter %w; 'carillon executions get ID' shows what state an execution is in", client.ErrNotFound)
+	}
+	return c.Print.Notef("Not %s: %d of %d. Use 'carillon executions get ID' to check an execution's state and queue.",
+		done, named-task.GetDoneCount(), named)
+}
+
+func groupDeadLetters(ctx context.Context, c *cmd.Call) error {
+	f, err := readDeadFilter(c)
+	if err != nil {
+		return err
+	}
+	res, err := c.Client.GroupDeadLetters(ctx, &carillonv1.GroupDeadLettersRequest{
+		Tenant: f.Tenant, Queue: f.Queue, JobId: f.JobId, DeadBefore: f.DeadBefore, ErrorContains: f.ErrorContains, Reason: f.Reason,
+		Group: c.String("group"), CountAll: c.Bool("count-all"),
+	})
+	if err != nil {
+		return err
+	}
+	groups := output.Items(res.GetGroups())
+	header := []string{"GROUP", "COUNT", "REASON", "LAST", "QUEUES", "ERROR"}
+	more, err := output.List(c.Print, "groups", groups, c.Int("limit"), header, func(g *carillonv1.DeadLetterGroup) []string {
+		pattern := cell.OrDash(g.GetPattern())
+		if g.GetRedacted() {
+			pattern = "(redacted)"
+		}
+		return []string{
+			cell.OrDash(g.GetId()), fmt.Sprint(g.GetCount()), cell.Enum(g.GetReason()),
+			cell.Time(g.GetLastTime()), strings.Join(g.GetQueues(), ","), pattern,
+		}
+	})
+	if err != nil {
+		return err
+	}
+	unlisted := res.GetCount()
+	for _, g := range res.GetGroups() {
+		unlisted -= g.GetCount()
+	}
+	if unlisted > 0 {
+		c.Print.Warnf("%d more dead letters are in groups that are not listed; narrow the filter to see them", unlisted)
+	}
+	if res.GetIncomplete() {
+		c.Print.Warnf("only some of the dead letters were examined, so the counts are lower bounds; use --count-all to examine all of them")
+	}
+	return c.PrintTruncated(more)
+}
+
+// filterOrGroup returns the filter of a requeue or purge, or, with --group, the group narrowed by that filter.
+func filterOrGroup(c *cmd.Call, f *carillonv1.DeadLetterFilter) (*carillonv1.DeadLetterFilter, *carillonv1.DeadLetterGroupFilter) {
+	if !c.IsSet("group") {
+		return f, nil
+	}
+	return nil, &carillonv1.DeadLetterGroupFilter{Id: c.String("group"), Filter: f}
+}

@@ -1,0 +1,76 @@
+package executions
+
+import (
+	"context"
+
+	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
+	"github.com/carillon-scheduler/carillon/cli/internal/flags"
+	"github.com/carillon-scheduler/carillon/cli/internal/tasks"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+func cancelCommand() *cmd.Command {
+	return &cmd.Command{
+		Name: "cancel", Usage: "Cancel an execution, or ask its worker to stop if it is running", ArgsUsage: "[ID]",
+		Description: "Select one execution by ID, or many with filter flags or --all. A filter starts a task on the server, which\n" +
+			"continues if the command is interrupted and leaves executions that are created later alone. Recurring jobs\n" +
+			"keep firing; pause or delete them to stop that.",
+		Examples: `# Cancel an execution; 'executions list' prints the IDs.
+			carillon executions cancel "$EXECUTION_ID" --reason 'order withdrawn'
+			# Count a campaign's unfinished executions in the mail queue, then cancel them.
+			carillon executions cancel --queue mail --label campaign=spring --dry-run
+			carillon executions cancel --queue mail --label campaign=spring`,
+		Flags: append([]flags.Flag{
+			flags.String("reason", "`TEXT` that records why the execution was cancelled").AllowEmpty(),
+		}, tasks.JobFilterFlags("unfinished executions")...),
+		Action: cmd.Remote(cancelExecution),
+	}
+}
+
+func cancelExecution(ctx context.Context, c *cmd.Call) error {
+	filter, err := tasks.ReadJobFilter(c)
+	if err != nil {
+		return err
+	}
+	if filter != nil {
+		return cancelExecutions(ctx, c, filter)
+	}
+	e, err := c.Client.CancelExecution(ctx, &carillonv1.CancelExecutionRequest{
+		Id: c.Args().First(), Reason: c.String("reason"),
+	})
+	if err != nil {
+		return err
+	}
+	return Show(c, e)
+}
+
+func cancelExecutions(ctx context.Context, c *cmd.Call, filter *carillonv1.JobFilter) error {
+	req := &carillonv1.CancelExecutionsRequest{
+		Filter: filter, RequestId: c.String("request-id"), DryRun: c.Bool("dry-run"), Reason: c.String("reason"),
+	}
+	done := tasks.DoneLabel(c, "cancelled")
+	task, err := c.Client.CancelExecutions(ctx, req, tasks.PrintingProgress(c, done))
+	return tasks.ShowResumable(c, done, req.RequestId, task, err)
+}
+
+func retryCommand() *cmd.Command {
+	return &cmd.Command{
+		Name: "retry", Usage: "Retry an execution now instead of after its backoff or snooze", ArgsUsage: "ID",
+		Description: "The execution keeps its count of attempts, and pauses still apply. One that is already ready or running\n" +
+			"is not changed. To retry a dead letter, use 'carillon dead-letters requeue'.",
+		Examples: `# Retry an execution now; 'executions list --state retrying' prints the IDs.
+			carillon executions retry "$EXECUTION_ID"`,
+		Flags:  []flags.Flag{flags.IdempotencyKey},
+		Action: cmd.Remote(retryExecution),
+	}
+}
+
+func retryExecution(ctx context.Context, c *cmd.Call) error {
+	e, err := c.Client.RetryExecution(ctx, &carillonv1.RetryExecutionRequest{
+		Id: c.Args().First(), IdempotencyKey: c.String("idempotency-key"),
+	})
+	if err != nil {
+		return err
+	}
+	return Show(c, e)
+}

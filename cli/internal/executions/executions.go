@@ -1,0 +1,103 @@
+// Package executions implements the executions commands. Package cli mounts it, and other groups use it to list, show and wait for
+// executions. It starts no goroutines.
+package executions
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/carillon-scheduler/carillon/cli/internal/cell"
+	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
+	"github.com/carillon-scheduler/carillon/cli/internal/flags"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// Command declares the executions command.
+func Command() *cmd.Command {
+	return &cmd.Command{
+		Name: "executions", Usage: "Inspect, retry and cancel executions",
+		Description: "An execution is one run of a job, including its retries.",
+		Examples: `# List the executions that are running now.
+			carillon executions list --state leased`,
+		Subcommands: []*cmd.Command{
+			{
+				Name: "get", Usage: "Show an execution and its attempts", ArgsUsage: "ID",
+				Examples: `# Show the attempts and result of an execution; 'executions list' prints the IDs.
+					carillon executions get "$EXECUTION_ID"`,
+				Action: cmd.Read(getExecution),
+			},
+			{
+				Name: "list", Usage: "List executions",
+				Examples: `# List the executions in the mail queue that are waiting for a retry.
+					carillon executions list --queue mail --state retrying`,
+				Flags: []flags.Flag{
+					flags.String("job", "List only executions of the job with this `ID`"),
+					flags.String("queue", "List only executions in this `QUEUE`"),
+					flags.String("state", "List only executions in this `STATE`: waiting, ready, leased, retrying, succeeded, "+
+						"dead, cancelled, expired or skipped"),
+					flags.String("kind", "List only executions of this `KIND`: schedule, trigger or backfill").Sets("kind"),
+					flags.Labels("List only executions whose job has this label: `KEY=VALUE`, or KEY for any value; repeatable"),
+					flags.Limit,
+				},
+				Action: cmd.Read(listExecutions),
+			},
+			cancelCommand(),
+			retryCommand(),
+			waitExecutionCommand(),
+			failuresCommand(),
+		},
+	}
+}
+
+func getExecution(ctx context.Context, c *cmd.Call) error {
+	e, err := c.Client.GetExecution(ctx, &carillonv1.GetExecutionRequest{Id: c.Args().First(), Stale: c.Stale, MaxStaleness: c.MaxStaleness})
+	if err != nil {
+		return err
+	}
+	return Show(c, e)
+}
+
+func listExecutions(ctx context.Context, c *cmd.Call) error {
+	state, err := flags.ReadEnum[carillonv1.ExecutionState](c.Context, "state")
+	if err != nil {
+		return err
+	}
+	kind, err := flags.ReadEnum[carillonv1.ExecutionKind](c.Context, "kind")
+	if err != nil {
+		return err
+	}
+	return List(ctx, c, "executions", &carillonv1.ListExecutionsRequest{
+		State: state, Kind: kind, Label: c.StringSlice("label"),
+		Stale: c.Stale, MaxStaleness: c.MaxStaleness,
+	})
+}
+
+// lastWorker returns the worker that is running e, or else the one that ran its last attempt.
+func lastWorker(e *carillonv1.Execution) string {
+	if n := len(e.GetAttempts()); e.GetWorker() == "" && n > 0 {
+		return e.GetAttempts()[n-1].GetWorker()
+	}
+	return e.GetWorker()
+}
+
+// List lists the executions selected by req and by --job, --queue and --limit. For dead letters, the reason replaces
+// the state column.
+func List(
+	ctx context.Context, c *cmd.Call, name string, req *carillonv1.ListExecutionsRequest,
+) error {
+	req.Tenant, req.JobId, req.Queue = c.Tenant, c.String("job"), c.String("queue")
+	req.PageSize = c.PageSize()
+	stateName, stateOf := "STATE", func(e *carillonv1.Execution) string { return cell.Enum(e.GetState()) }
+	if req.GetState() == carillonv1.ExecutionState_EXECUTION_STATE_DEAD {
+		stateName, stateOf = "WHY", deadReason
+	}
+	header := []string{"ID", "QUEUE", stateName, "NOMINAL", "ATTEMPT", "LATE", "WORKER", "ERROR"}
+	return cmd.List(c, name, c.Client.ListExecutions(ctx, req), header,
+		func(e *carillonv1.Execution) []string {
+			return []string{
+				e.GetId(), e.GetQueue(), stateOf(e), cell.Time(e.GetNominalTime()),
+				fmt.Sprintf("%d/%d", e.GetAttempt(), e.GetMaxAttempts()), cell.Duration(e.GetLateness()), cell.OrDash(lastWorker(e)),
+				cell.Error(e.GetError(), e.GetRedacted()),
+			}
+		})
+}

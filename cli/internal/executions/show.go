@@ -1,0 +1,180 @@
+package executions
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/carillon-scheduler/carillon/cli/internal/cell"
+	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
+	"github.com/carillon-scheduler/carillon/cli/internal/output"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// Show prints an execution and, in a table of their own, its attempts.
+func Show(c *cmd.Call, e *carillonv1.Execution) error {
+	if err := c.Print.Message(e, executionRows(e)); err != nil || c.Print.JSON {
+		return err
+	}
+	if len(e.GetAttempts()) == 0 {
+		return nil
+	}
+	rows := append([][]string{nil, {"ATTEMPT", "STARTED", "LATE", "ENDED", "OUTCOME", "WORKER", "ERROR"}}, attemptRows(e)...)
+	if err := c.Print.Table(rows); err != nil {
+		return err
+	}
+	if err := showErrors(c.Print.Out, e); err != nil {
+		return err
+	}
+	return showResult(c.Print.Out, e.GetResult())
+}
+
+// showResult prints a text result in full if it did not fit in its table cell.
+func showResult(w io.Writer, result []byte) error {
+	text := strings.TrimRight(string(result), "\n")
+	if text == "" || !cell.IsText(result) || cell.FirstLine(text) == text {
+		return nil
+	}
+	return output.Block(w, "Result:", text)
+}
+
+// attemptRows returns the rows for an execution's attempts and requeues, in chronological order.
+func attemptRows(e *carillonv1.Execution) (rows [][]string) {
+	requeues := e.GetRequeues()
+	for _, a := range e.GetAttempts() {
+		for ; len(requeues) > 0 && requeues[0].GetAfterAttempt() < a.GetNumber(); requeues = requeues[1:] {
+			rows = append(rows, requeueCells(requeues[0], e.GetNominalTime()))
+		}
+		rows = append(rows, attemptCells(a, e))
+	}
+	for _, r := range requeues {
+		rows = append(rows, requeueCells(r, e.GetNominalTime()))
+	}
+	return rows
+}
+
+// requeueCells formats a requeue as a row in the table of attempts.
+func requeueCells(r *carillonv1.Requeue, nominal *timestamppb.Timestamp) []string {
+	var notes []string
+	if r.GetBy() != "" {
+		notes = append(notes, "by "+cell.FirstLine(r.GetBy()))
+	}
+	if r.GetToQueue() != "" {
+		notes = append(notes, "queue "+r.GetFromQueue()+" → "+r.GetToQueue())
+	}
+	if r.GetPayloadChanged() {
+		notes = append(notes, "payload changed")
+	}
+	if r.GetContentTypeChanged() {
+		notes = append(notes, "content type changed")
+	}
+	return []string{"-", cell.TimeOnDay(nominal, r.GetTime()), "-", "-", "requeued", "-", cell.OrDash(strings.Join(notes, ", "))}
+}
+
+// showErrors prints in full the errors that did not fit in the table. Consecutive identical errors are printed once.
+func showErrors(w io.Writer, e *carillonv1.Execution) error {
+	attempts := e.GetAttempts()
+	for i := 0; i < len(attempts); {
+		text, first := attempts[i].GetError(), attempts[i].GetNumber()
+		last := first
+		for ; i < len(attempts) && attempts[i].GetError() == text; i++ {
+			last = attempts[i].GetNumber()
+		}
+		if cell.FirstLine(text) == text || text == "" {
+			continue
+		}
+		head := fmt.Sprintf("Error of attempt %d:", first)
+		if last != first {
+			head = fmt.Sprintf("Error of attempts %d to %d:", first, last)
+		}
+		if err := output.Block(w, head, text); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func executionRows(e *carillonv1.Execution) [][]string {
+	rows := [][]string{
+		{"id", e.GetId()}, {"job", e.GetJobId()}, {"tenant", e.GetTenant()}, {"queue", e.GetQueue()},
+		{"kind", cell.Enum(e.GetKind())}, {"state", cell.Enum(e.GetState())},
+		{"nominal", cell.Time(e.GetNominalTime())},
+		{"attempt", fmt.Sprintf("%d of %d", e.GetAttempt(), e.GetMaxAttempts())},
+	}
+	rows = append(rows, cell.PresentRows([][]string{
+		{"why", deadReason(e)}, {"next", cell.Time(e.GetNextTime())}, {"started", cell.Time(e.GetStartTime())}, {"late", cell.Duration(e.GetLateness())},
+		{"finished", cell.Time(e.GetFinishTime())}, {"worker", e.GetWorker()}, {"lease ends", cell.Time(e.GetDeadline())},
+		{"times out", cell.Time(e.GetAttemptDeadline())},
+		{"result", cell.Data(e.GetResult())}, {"error", cell.FirstLine(e.GetError())}, {"progress", cell.Data(e.GetProgress())},
+	})...)
+	if e.GetRedacted() {
+		rows = append(rows, cell.HiddenRow("payload, progress, result and error text"))
+	}
+	if e.GetCancelRequested() {
+		rows = append(rows, []string{"cancel", "requested"})
+	}
+	return rows
+}
+
+// deadReason returns the reason why e is a dead letter, or "" if it is not one.
+func deadReason(e *carillonv1.Execution) string {
+	if e.GetDeadReason() == carillonv1.DeadReason_DEAD_REASON_UNSPECIFIED {
+		return ""
+	}
+	return cell.Enum(e.GetDeadReason())
+}
+
+// HistoryRows returns a job's history as a table with a row for each attempt.
+func HistoryRows(h *carillonv1.GetJobHistoryResponse) [][]string {
+	sorted := slices.SortedStableFunc(slices.Values(h.GetExecutions()), func(a, b *carillonv1.Execution) int {
+		return cmp.Compare(a.GetNominalTime().AsTime().UnixNano(), b.GetNominalTime().AsTime().UnixNano())
+	})
+	clock := cell.LocalColumn{}
+	for _, e := range sorted {
+		clock.See(e.GetNominalTime(), e.GetNominalLocal())
+	}
+	for _, v := range h.GetVerdicts() {
+		clock.See(v.GetFrom(), v.GetFromLocal())
+	}
+	rows := [][]string{append(clock.Header("NOMINAL"), "KIND", "STATE", "ATTEMPT", "STARTED", "LATE", "ENDED", "OUTCOME", "WORKER", "ERROR")}
+	for _, e := range sorted {
+		head := append(clock.Cells(e.GetNominalTime(), e.GetNominalLocal()), cell.Enum(e.GetKind()),
+			cell.Enum(e.GetState()))
+		if len(e.GetAttempts()) == 0 {
+			rows = append(rows, append(head, "-", "-", "-", "-", "-", "-", cell.Error(e.GetError(), e.GetRedacted())))
+		}
+		for _, life := range attemptRows(e) {
+			rows = append(rows, append(head, life...))
+			// Later attempts leave the execution's columns blank.
+			head = make([]string, len(head))
+		}
+	}
+	for _, v := range h.GetVerdicts() {
+		rows = append(rows, append(clock.Cells(v.GetFrom(), v.GetFromLocal()), "range", cell.SkipReason(v.GetWhy()),
+			fmt.Sprintf("%d until", v.GetCount()), cell.Time(v.GetTo())))
+	}
+	// A late attempt does not say whether it was redacted, but the executions of the same job do.
+	redacted := slices.ContainsFunc(h.GetExecutions(), (*carillonv1.Execution).GetRedacted)
+	for _, l := range h.GetLateAttempts() {
+		rows = append(rows, append(clock.Cells(l.GetRecordTime(), "-"), "late", "refused", "-", "-", "-", "-",
+			cell.Enum(l.GetOutcome()), cell.OrDash(l.GetWorker()), cell.Error(l.GetError(), redacted && l.GetError() == "")))
+	}
+	return rows
+}
+
+// attemptCells formats an attempt as a table row. Times on the same day as the nominal time omit the date.
+func attemptCells(a *carillonv1.Attempt, e *carillonv1.Execution) []string {
+	nominal, outcome := e.GetNominalTime(), "running"
+	if a.GetOutcome() != carillonv1.Outcome_OUTCOME_UNSPECIFIED {
+		outcome = cell.Enum(a.GetOutcome())
+	}
+	return []string{
+		fmt.Sprint(a.GetNumber()), cell.TimeOnDay(nominal, a.GetStartTime()), cell.Duration(a.GetLateness()), cell.TimeOnDay(nominal, a.GetEndTime()),
+		outcome,
+		cell.OrDash(a.GetWorker()), cell.Error(a.GetError(), e.GetRedacted()),
+	}
+}

@@ -1,0 +1,116 @@
+package jobs
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/carillon-scheduler/carillon/cli/internal/cell"
+	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
+	"github.com/carillon-scheduler/carillon/cli/internal/flags"
+	"github.com/carillon-scheduler/carillon/cli/internal/schedules"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+func listJobsCommand() *cmd.Command {
+	return &cmd.Command{
+		Name: "list", Usage: "List jobs",
+		Examples: `# List the billing team's paused jobs.
+			carillon jobs list --state paused --label team=billing`,
+		Flags: []flags.Flag{
+			flags.String("queue", "List only jobs in this `QUEUE`"),
+			flags.String("state", "List only jobs in this `STATE`: active, paused, exhausted (no occurrences left) or deleted"),
+			flags.String("prefix", "List only jobs whose ID starts with `PREFIX`"),
+			flags.Labels("List only jobs with this label: `KEY=VALUE`, or KEY for any value; repeatable"),
+			flags.Limit,
+		},
+		Action: cmd.Read(listJobs),
+	}
+}
+
+func listJobs(ctx context.Context, c *cmd.Call) error {
+	state, err := flags.ReadEnum[carillonv1.JobState](c.Context, "state")
+	if err != nil {
+		return err
+	}
+	jobs := c.Client.ListJobs(ctx, &carillonv1.ListJobsRequest{
+		Tenant: c.Tenant, Queue: c.String("queue"), State: state, IdPrefix: c.String("prefix"),
+		Label: c.StringSlice("label"), PageSize: c.PageSize(), WithLastRun: true, Stale: c.Stale, MaxStaleness: c.MaxStaleness,
+	})
+	header := []string{"ID", "QUEUE", "STATE", "SCHEDULE", "NEXT", "RUNS", "LAST RUN"}
+	return cmd.List(c, "jobs", jobs, header, func(j *carillonv1.Job) []string {
+		return []string{
+			j.GetId(), cell.OrDash(j.GetQueue()), jobStateText(j), schedules.Text(j.GetSchedule()),
+			cell.Time(j.GetNextTime()), runsText(j), lastRunCell(j.GetLastRun()),
+		}
+	})
+}
+
+// lastRunCell formats the state of a job's last run.
+func lastRunCell(r *carillonv1.LastRun) string {
+	switch {
+	case r == nil:
+		return "-"
+	case r.GetRemoved():
+		return "unknown"
+	case r.GetStartTime() == nil:
+		return cell.Enum(r.GetState()) + " (never started)"
+	}
+	return cell.Enum(r.GetState())
+}
+
+// showJob prints the job that a call returned, or returns the call's error.
+func showJob(c *cmd.Call, job *carillonv1.Job, err error) error {
+	if err != nil {
+		return err
+	}
+	return c.Print.Message(job, jobRows(job))
+}
+
+// runsText formats a recurring job's run count. It returns "-" for a one-shot job.
+func runsText(j *carillonv1.Job) string {
+	if j.GetSchedule().GetEvery() == nil && j.GetSchedule().GetCron() == nil {
+		return "-"
+	}
+	return fmt.Sprint(j.GetRuns())
+}
+
+// jobStateText formats a job's state, followed by any queue, tenant or rule pauses that apply to it.
+func jobStateText(j *carillonv1.Job) string {
+	var stops []string
+	for _, stop := range j.GetStoppedBy() {
+		kind, name, _ := strings.Cut(stop, ":")
+		if kind == "rule" {
+			stops = append(stops, "pause "+name)
+		} else {
+			stops = append(stops, kind+" paused")
+		}
+	}
+	text := cell.Enum(j.GetState())
+	if len(stops) > 0 {
+		text += " (" + strings.Join(stops, ", ") + ")"
+	}
+	return text
+}
+
+// lastRunText formats a job's last run: its time, its verdict, the execution's state if that differs, and its error.
+func lastRunText(r *carillonv1.LastRun) string {
+	switch {
+	case r == nil:
+		return ""
+	case r.GetRemoved():
+		return "unknown: its history has passed the retention period"
+	}
+	text := cell.Time(r.GetTime())
+	if r.GetLocal() != text {
+		text += "  " + r.GetLocal()
+	}
+	verdict, state := cell.Enum(r.GetVerdict()), cell.Enum(r.GetState())
+	if text += "  " + verdict; state != verdict {
+		text += ", " + state
+	}
+	if r.GetError() != "" {
+		text += ": " + cell.FirstLine(r.GetError())
+	}
+	return text
+}

@@ -1,0 +1,118 @@
+package queues
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/carillon-scheduler/carillon/cli/internal/cell"
+	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
+	"github.com/carillon-scheduler/carillon/cli/internal/exit"
+	"github.com/carillon-scheduler/carillon/cli/internal/flags"
+	"github.com/carillon-scheduler/carillon/cli/internal/pauses"
+	"github.com/carillon-scheduler/carillon/cli/internal/settings"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// keyScope says in the help where the limit of a fairness key applies.
+const keyScope = " and shard; exact if the key's job IDs share a {tag}"
+
+// queueFields are the flags for the fields that Queue and QueuePatch share.
+var queueFields = []flags.Flag{
+	flags.String("dead-retention", "Keep dead letters for this `DURATION`").Sets("dead_retention"),
+	flags.String("shed-after", "Load shedding: reject new work once a ready execution has waited for this `DURATION`"),
+	flags.String("attempt-timeout", "End an attempt after this `DURATION`, unless its job has an attempt timeout of its own").
+		Sets("attempt_timeout"),
+	settings.RetentionFlag,
+	settings.LabelsFlag,
+	flags.String("weights", "Ten comma-separated `WEIGHTS` that divide the workers among priorities 0 to 9").
+		Sets("priority_shares.weights").ReadWith(readWeights),
+	flags.Bool("strict", "Use strict priority instead of weights: the highest priority runs first").Sets("priority_shares.strict"),
+	flags.Int64("floor", "With --strict, the `PERCENT` of starts guaranteed to each lower priority, from 1 to 10").
+		DefaultText("1").Sets("priority_shares.floor_percent"),
+	flags.Int64("concurrency", "Concurrency limit: run at most `N` executions at once across the cluster; 0 means no limit").Sets("concurrency"),
+	settings.RateFlag,
+	flags.Int64("key-concurrency", "Run at most `N` executions at once per fairness key"+keyScope+"; 0 means no limit").Sets("key_concurrency"),
+	flags.String("key-rate", "Limit execution starts to this `RATE` per fairness key"+keyScope).Sets("key_start_rate").ReadWith(settings.ReadRate),
+}
+
+func showQueue(c *cmd.Call, q *carillonv1.Queue, pending []uint32) error {
+	rows := [][]string{{"name", q.GetName()}, {"paused", settings.PausedText(q.GetPaused(), q.GetPauseReason())}}
+	if q.GetPaused() {
+		rows = append(rows, pauses.Rows(q.GetPausedBy(), q.GetPauseUntil(), q.GetResumeRule())...)
+	}
+	if q.GetDraining() {
+		rows = append(rows, []string{"draining", "yes"})
+		if q.GetBacklog() != nil {
+			rows = append(rows, []string{"left", leftText(q.GetBacklog())})
+		}
+	}
+	return c.Print.Change(q, slices.Concat(rows, countRows(q.GetBacklog()), [][]string{
+		{"retention", cell.Duration(q.GetRetention())}, {"dead retention", cell.Duration(q.GetDeadRetention())},
+		{"priority shares", sharesText(q.GetPriorityShares())},
+		{"concurrency", concurrencyText(q.GetConcurrency())}, {"start rate", settings.RateText(q.GetStartRate())},
+		{"concurrency of a key", perShard(concurrencyText(q.GetKeyConcurrency()), q.GetKeyConcurrency() > 0)},
+		{"start rate of a key", perShard(settings.RateText(q.GetKeyStartRate()), q.GetKeyStartRate() != nil)},
+		{"shed after", cell.Duration(q.GetShedAfter())}, {"attempt timeout", cell.Duration(q.GetAttemptTimeout())},
+		{"labels", cell.OrDash(cell.Pairs(q.GetLabels()))}, {"version", fmt.Sprint(q.GetVersion())},
+		{"created", cell.Time(q.GetCreateTime())}, {"updated", cell.Time(q.GetUpdateTime())},
+	}), pending)
+}
+
+func readWeights(c *cli.Context, name string) (any, error) {
+	var weights []uint32
+	for text := range strings.SplitSeq(c.String(name), ",") {
+		w, err := strconv.ParseUint(strings.TrimSpace(text), 10, 32)
+		if err != nil {
+			return nil, exit.Usagef(c, "--%s: %q is not a number; give ten comma-separated weights, for priorities 0 to 9", name, text)
+		}
+		weights = append(weights, uint32(w))
+	}
+	return weights, nil
+}
+
+func sharesText(s *carillonv1.PriorityShares) string {
+	switch {
+	case s == nil:
+		return "default weights"
+	case s.GetStrict():
+		return fmt.Sprintf("strict, %d%% for each lower priority", s.GetFloorPercent())
+	}
+	return "weights " + strings.Trim(strings.Join(strings.Fields(fmt.Sprint(s.GetWeights())), ","), "[]")
+}
+
+func concurrencyText(n uint32) string {
+	if n == 0 {
+		return "any"
+	}
+	return fmt.Sprint(n)
+}
+
+// perShard appends the scope of a fairness key's limit to text if the limit is set.
+func perShard(text string, set bool) string {
+	if !set {
+		return text
+	}
+	return text + " per shard; cluster-wide if the key's job ids share a {tag}"
+}
+
+// queueLimitsText lists a queue's limits under the names of their flags.
+func queueLimitsText(q *carillonv1.Queue) string {
+	var set []string
+	if n := q.GetConcurrency(); n > 0 {
+		set = append(set, fmt.Sprint("concurrency=", n))
+	}
+	if r := q.GetStartRate(); r != nil {
+		set = append(set, "rate="+settings.RateText(r))
+	}
+	if n := q.GetKeyConcurrency(); n > 0 {
+		set = append(set, fmt.Sprint("key-concurrency=", n))
+	}
+	if r := q.GetKeyStartRate(); r != nil {
+		set = append(set, "key-rate="+settings.RateText(r))
+	}
+	return cell.OrDash(strings.Join(set, ","))
+}

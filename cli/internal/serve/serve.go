@@ -1,0 +1,177 @@
+// Package serve implements the serve command, which builds a node's configuration from flags, the environment and a file. Package cli
+// mounts it. The command returns when the node has stopped.
+package serve
+
+import (
+	"os"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
+	"github.com/carillon-scheduler/carillon/cli/internal/exit"
+	"github.com/carillon-scheduler/carillon/cli/internal/flags"
+	"github.com/carillon-scheduler/carillon/cli/internal/memory"
+	"github.com/carillon-scheduler/carillon/cli/internal/otlp"
+	"github.com/carillon-scheduler/carillon/node"
+)
+
+// Command declares the serve command.
+func Command() *cmd.Command {
+	d := node.DefaultConfig()
+	sizes, clock, cluster := "memory:", "clock:", "cluster:"
+	return &cmd.Command{
+		Name: "serve", Usage: "Run a server node",
+		Description: "Serves Connect, gRPC, gRPC-Web and REST on one port. All state is stored in the data directory, where the file\n" +
+			"\"address\" contains the listening address. SIGINT and SIGTERM shut the node down gracefully.\n\n" +
+			"A flag overrides its environment variable, which overrides the file given with --config. BYTES may have a unit, as in 2GiB.",
+		Examples: `# Run a single node on 127.0.0.1:7070.
+			carillon serve --data ./carillon-data
+			# Take the settings from a file, except for the log level.
+			carillon serve --config /etc/carillon/carillon.yaml --log-level debug
+			# Run the first node of a three-node cluster.
+			carillon serve --name n1 --listen 10.0.0.1:7070 --insecure --cluster-secret-file secret \
+			--peers n1=10.0.0.1:7070,n2=10.0.0.2:7070,n3=10.0.0.3:7070`,
+		Flags: allowingEmpty(append([]flags.Flag{
+			flags.String(configFlag, "Read settings from this YAML `FILE`, whose keys are the names of these flags"),
+			flags.String("data", "Data `DIRECTORY`").Default(d.DataDir),
+			flags.String("listen", "`ADDRESS` to listen on, as host:port; port 0 picks a free port").Default(d.Listen),
+			flags.String("advertise", "`ADDRESS` at which nodes and clients reach this node, as host or host:port (default: its --peers entry, or --listen)"),
+			flags.String("name", "`NAME` of the node").Default(d.Name),
+			flags.String("peers", "Initial `NODES` of the cluster, identical on each node: n1=host:port,n2=host:port,n3=host:port").In(cluster),
+			flags.Strings("join", "Join an existing cluster through the node at this `ADDRESS`; repeatable").In(cluster),
+			flags.String("locality", "`LOCATION` of the node, as region=NAME,zone=NAME; replicas are spread over availability zones").In(cluster),
+			flags.String("cluster-secret-file", "`FILE` with the shared secret that authenticates nodes to each other").In(cluster),
+			flags.String("additional-cluster-secret-file", "`FILE` with a second secret to accept from other nodes while the secret is rotated").
+				In(cluster),
+			flags.Int64("snapshot-rate-bytes", "Send snapshots to new or lagging replicas at up to this many `BYTES` per second").
+				Default(d.SnapshotRateBytes).In(cluster),
+			flags.Int64("catch-up-log-bytes", "Keep up to this many `BYTES` of log on disk for replicas that are catching up from a snapshot").
+				Default(d.CatchUpLogBytes).In(cluster),
+			flags.Bool("insecure", "Allow a non-loopback address without TLS or enforced authentication, and any host name or origin"),
+			flags.Strings("cors-origin", "Allow browser requests from this `ORIGIN` (CORS); repeatable"),
+			flags.Strings("allowed-host", "Accept requests for this host `NAME` in addition to localhost, such as a reverse proxy's name; repeatable"),
+			flags.Int("shards", "`NUMBER` of shards; used only on the first start").Default(d.Shards),
+			flags.Int("max-payload-bytes", "Maximum payload size in `BYTES`").Default(d.MaxPayloadBytes),
+			flags.Int("max-fires-per-day", "Reject schedules that fire more than `N` times on their busiest day; 0 means no limit"),
+			flags.String("tzdata", "`PATH` of a zoneinfo directory or zip file with newer time zone data (default: the built-in data)"),
+			flags.Duration("verify-every", "`INTERVAL` between consistency checks of each shard that this node leads; 0 disables them").
+				Default(d.VerifyEvery),
+			flags.Int("verify-cpu-percent", "`PERCENT` of one core that consistency checks may use on this node, from 1 to 100").
+				Default(d.VerifyCPUPercent),
+			flags.Duration("event-retention", "`DURATION` for which events are kept").Default(d.EventRetention),
+			flags.Int64("event-retention-bytes", "Remove the oldest events early when those of the shards that this node leads exceed this many `BYTES` on disk").
+				Default(d.EventRetentionBytes),
+			flags.Int64("disk-reserve-bytes", "Reject new work while fewer `BYTES` are free on the data directory's disk; 0 reserves nothing, and -1 chooses by the disk's size").
+				Default(d.DiskReserveBytes),
+			flags.Duration("raise-level-after", "After an upgrade, enable new features once all nodes have supported them for this `DURATION`").
+				Default(d.RaiseLevelAfter),
+			flags.Duration("shutdown-timeout", "Maximum `DURATION` of a graceful shutdown").Default(d.ShutdownTimeout),
+			flags.String("etcd-socket", "Expose the embedded etcd on a Unix socket at this `PATH`, for operators (default: disabled)"),
+			flags.String("pprof-listen", "Serve Go profiles under /debug/pprof/ at this loopback `ADDRESS`, such as 127.0.0.1:6060 (default: disabled)"),
+			flags.LogLevel,
+			flags.LogFormat,
+			flags.Int64("memory-bytes", "Fit the caches that have no explicit size, and Go's memory limit, to this many `BYTES`").
+				DefaultText("the container's limit").In(sizes),
+			flags.Int64("cache-bytes", "Size of the block cache in `BYTES`").Default(d.CacheBytes).In(sizes),
+			flags.Int64("memtable-bytes", "Size of each memtable in `BYTES`").Default(d.MemTableBytes).In(sizes),
+			flags.Int64("row-cache-bytes", "Size of the cache of ready and leased executions in `BYTES`").Default(d.RowCacheBytes).In(sizes),
+			flags.Duration("clock-step-limit", "Suspend firing when the system clock jumps by more than this `DURATION`").
+				Default(d.ClockStepLimit).In(clock),
+			flags.Duration("clock-hold", "`DURATION` that a single node waits after a clock jump before it trusts the new time").
+				Default(d.ClockHold).In(clock),
+			flags.String("virtual-clock", "For development: use a virtual clock that starts at this `TIME` and moves only with 'carillon clock advance' or 'set'").
+				In(clock),
+		}, securityFlags()...)),
+		Customize:    withSettings,
+		UntilStopped: true, Action: cmd.Plain(func(c *cli.Context) error {
+			config, err := nodeConfig(c)
+			if err != nil {
+				return err
+			}
+			restore, err := sizeMemory(c, &config, memory.ContainerLimit)
+			if err != nil {
+				return err
+			}
+			defer restore()
+			defer node.PaceCollector(c.Context)()
+			return runWithTraces(c, config)
+		}),
+	}
+}
+
+// allowingEmpty lets every flag be empty, which is how a deployment template turns an option off. node.Config validates them.
+func allowingEmpty(list []flags.Flag) []flags.Flag {
+	for i, f := range list {
+		list[i] = f.AllowEmpty()
+	}
+	return list
+}
+
+func nodeConfig(c *cli.Context) (node.Config, error) {
+	config := node.DefaultConfig()
+	config.DataDir, config.Listen, config.Name = c.String("data"), c.String("listen"), c.String("name")
+	config.Advertise = c.String("advertise")
+	if text := c.String("peers"); text != "" {
+		peers, err := node.ParsePeers(text)
+		if err != nil {
+			return config, exit.Usagef(c, "--peers: %s", err)
+		}
+		config.Peers = peers
+	}
+	config.Join, config.ClusterSecretFile = c.StringSlice("join"), c.String("cluster-secret-file")
+	config.Insecure, config.CORSOrigins = c.Bool("insecure"), c.StringSlice("cors-origin")
+	security, err := securityConfig(c)
+	if err != nil {
+		return config, err
+	}
+	config.AdditionalSecretFile, config.Security = c.String("additional-cluster-secret-file"), security
+	config.AllowedHosts, config.Locality = c.StringSlice("allowed-host"), c.String("locality")
+	config.Shards, config.MaxPayloadBytes = c.Int("shards"), c.Int("max-payload-bytes")
+	config.MaxFiresPerDay, config.TZData = c.Int("max-fires-per-day"), c.String("tzdata")
+	config.CacheBytes, config.MemTableBytes = c.Int64("cache-bytes"), c.Int64("memtable-bytes")
+	config.RowCacheBytes = c.Int64("row-cache-bytes")
+	config.ClockStepLimit, config.ClockHold = c.Duration("clock-step-limit"), c.Duration("clock-hold")
+	if c.IsSet("virtual-clock") {
+		begin, err := flags.ParseTime(c.String("virtual-clock"))
+		if err != nil {
+			return config, exit.Usagef(c, "--virtual-clock: %s", err)
+		}
+		config.VirtualClock = begin.AsTime()
+	}
+	config.VerifyEvery, config.VerifyCPUPercent = c.Duration("verify-every"), c.Int("verify-cpu-percent")
+	if config.VerifyCPUPercent == 0 { // a Config would take 0 for the default
+		return config, exit.Usagef(c, "--verify-cpu-percent must be between 1 and 100; to turn background checks off, use --verify-every 0")
+	}
+	config.DiskReserveBytes = c.Int64("disk-reserve-bytes")
+	config.EventRetention, config.EventRetentionBytes = c.Duration("event-retention"), c.Int64("event-retention-bytes")
+	if config.EventRetention == 0 || config.EventRetentionBytes == 0 { // a Config would take 0 for the default
+		return config, exit.Usagef(c, "--event-retention and --event-retention-bytes cannot be 0: events are always kept, and always limited")
+	}
+	config.SnapshotRateBytes, config.CatchUpLogBytes = c.Int64("snapshot-rate-bytes"), c.Int64("catch-up-log-bytes")
+	if config.SnapshotRateBytes == 0 || config.CatchUpLogBytes == 0 { // a Config would take 0 for the default
+		return config, exit.Usagef(c, "--snapshot-rate-bytes and --catch-up-log-bytes cannot be 0: both are always limited")
+	}
+	config.RaiseLevelAfter = c.Duration("raise-level-after")
+	config.ShutdownTimeout, config.EtcdSocket = c.Duration("shutdown-timeout"), c.String("etcd-socket")
+	config.PprofListen = c.String("pprof-listen")
+	logger, err := flags.NewLogger(c)
+	if err != nil {
+		return config, err
+	}
+	config.Logger, config.Exit = logger, os.Exit
+	if err := config.Validate(); err != nil {
+		return config, exit.Usagef(c, "--%s", err)
+	}
+	return config, nil
+}
+
+// runWithTraces runs a node, and exports its traces if the environment asks for that. The last spans are sent after the node has stopped.
+func runWithTraces(c *cli.Context, config node.Config) error {
+	provider, stop, err := otlp.Start(c.Context, otlp.Server{Node: config.Name, Version: node.Version}, config.Logger)
+	if err != nil {
+		return exit.Usagef(c, "%s", err)
+	}
+	defer stop()
+	config.TracerProvider = provider
+	return node.Run(c.Context, config)
+}

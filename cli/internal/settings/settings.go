@@ -1,0 +1,130 @@
+// Package settings has the flags, update masks and hints that packages queues and tenants share. It keeps no state.
+package settings
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/fieldmaskpb"
+
+	"github.com/carillon-scheduler/carillon/cli/internal/cell"
+	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
+	"github.com/carillon-scheduler/carillon/cli/internal/exit"
+	"github.com/carillon-scheduler/carillon/cli/internal/flags"
+	"github.com/carillon-scheduler/carillon/cli/internal/output"
+	"github.com/carillon-scheduler/carillon/cli/internal/pauses"
+	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/userinput"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// Flags that queues and tenants share.
+var (
+	RetentionFlag = flags.String("retention", "Keep finished executions for this `DURATION`").Sets("retention")
+	LabelsFlag    = flags.Labels("Informational label, as `KEY=VALUE`; repeatable").Sets("labels")
+	RateFlag      = flags.String("rate", "Rate limit: start executions at no more than this `RATE` across the cluster, such as 100/s or 500/1h; 0 means no limit").
+			Sets("start_rate").ReadWith(ReadRate)
+	ClearFlag   = flags.Strings("clear", "Reset `FIELD` to its default; repeatable")
+	PausedFlags = append([]flags.Flag{flags.Bool("paused", "Create it in the paused state")}, pauses.Flags...)
+)
+
+// ReadRate is a flags.Reader for a rate such as 100/s or 5/10m. 0 means no limit.
+func ReadRate(c *cli.Context, name string) (any, error) {
+	if c.String(name) == "0" {
+		return nil, nil
+	}
+	rate, err := userinput.ParseRate(c.String(name))
+	if err != nil {
+		return nil, exit.Usagef(c, "--%s: %v", name, err)
+	}
+	return rate, nil
+}
+
+// ReadPatch fills patch from the flags in list, and returns the mask of those of fields that are set or cleared. --clear accepts the
+// name of a field or of its flag. A field with several flags can be cleared only as a whole.
+func ReadPatch(c *cli.Context, patch proto.Message, list []flags.Flag, fields ...string) (*fieldmaskpb.FieldMask, error) {
+	if err := flags.Fill(c, patch, list); err != nil {
+		return nil, err
+	}
+	flagsOf := map[string][]string{}
+	for _, f := range list {
+		flagsOf[f.Field()] = append(flagsOf[f.Field()], f.Name)
+	}
+	mask, known := &fieldmaskpb.FieldMask{}, make([]string, len(fields))
+	for i, field := range fields {
+		if known[i] = flagsOf[field][0]; len(flagsOf[field]) > 1 {
+			known[i] = strings.ReplaceAll(field, "_", "-")
+		}
+		if slices.ContainsFunc(flagsOf[field], c.IsSet) {
+			mask.Paths = append(mask.Paths, field)
+		}
+	}
+	for _, name := range c.StringSlice("clear") {
+		i := max(slices.Index(known, name), slices.Index(fields, strings.ReplaceAll(name, "-", "_")))
+		if i < 0 {
+			return nil, exit.Usagef(c, "--clear is %q; it must be one of %s", name, strings.Join(known, ", "))
+		}
+		mask.Paths = append(mask.Paths, fields[i])
+	}
+	if len(mask.GetPaths()) == 0 {
+		return nil, exit.Usagef(c, "nothing to change")
+	}
+	return mask, nil
+}
+
+// WithCreateHint suggests the create command when a queue or tenant has no settings.
+func WithCreateHint(c *cmd.Call, group string, err error) error {
+	if !errors.Is(err, client.ErrNotFound) {
+		return err
+	}
+	return fmt.Errorf("%w; store settings with: %s", err, output.Suggest(group+" create", c.Args().First()))
+}
+
+// WithStateHint explains that a queue or tenant without settings is not in the state that a command was meant to end.
+func WithStateHint(state string, err error) error {
+	if !errors.Is(err, client.ErrNotFound) {
+		return err
+	}
+	return fmt.Errorf("%w, so it is not %s", err, state)
+}
+
+// WithUpdateHint suggests the update command when a create fails because the settings already exist.
+func WithUpdateHint(c *cmd.Call, group string, err error) error {
+	if !errors.Is(err, client.ErrAlreadyExists) {
+		return err
+	}
+	return fmt.Errorf("%w; change it with: %s", err, output.Suggest(group+" update", c.Args().First()))
+}
+
+// PauseMask lists all fields of a pause, so that pausing again replaces every one of them.
+func PauseMask() *fieldmaskpb.FieldMask {
+	return &fieldmaskpb.FieldMask{Paths: []string{"paused", "pause_reason", "paused_by", "pause_until", "resume_rule"}}
+}
+
+// PausedText says whether a queue or tenant is paused, and why.
+func PausedText(paused bool, reason string) string {
+	switch {
+	case !paused:
+		return "no"
+	case reason == "":
+		return "yes"
+	default:
+		return "yes: " + cell.FirstLine(reason)
+	}
+}
+
+// RateText formats a rate limit as its flag takes it, or returns "any" for nil.
+func RateText(r *carillonv1.Rate) string {
+	if r == nil {
+		return "any"
+	}
+	per := cell.Duration(r.GetPer())
+	if rest, one := strings.CutPrefix(per, "1"); one && strings.Trim(rest, "0123456789.") == rest {
+		per = rest
+	}
+	return fmt.Sprintf("%d/%s", r.GetStarts(), per)
+}

@@ -1,0 +1,68 @@
+// Package spelling suggests what a mistyped command, flag or name was meant to be, for usage errors. It keeps no state.
+package spelling
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// maxEditDistance is the largest edit distance at which a known word is suggested for a typo.
+const maxEditDistance = 2
+
+// Synonyms maps words that other programs use to this program's commands and flags. The first candidate that is valid in the
+// current command is suggested.
+var Synonyms = map[string][]string{
+	"add": {"create"}, "new": {"create"}, "submit": {"create"}, "schedule": {"create"}, "put": {"create"},
+	"show": {"get"}, "describe": {"get"}, "inspect": {"get"}, "view": {"get"},
+	"ls": {"list"}, "rm": {"delete"}, "remove": {"delete"}, "drop": {"delete"},
+	"edit": {"update"}, "set": {"update"}, "change": {"update"},
+	"run": {"trigger"}, "fire": {"trigger"}, "log": {"history"}, "logs": {"history"}, "load": {"import"},
+	"start": {"resume", "serve"}, "unpause": {"resume"}, "stop": {"pause", "cancel"}, "suspend": {"pause"},
+	"retry": {"requeue"}, "redrive": {"requeue"}, "status": {"cluster"}, "daemon": {"serve"},
+
+	"server": {"--addr", "serve"}, "host": {"--addr"}, "url": {"--addr"}, "address": {"--addr"}, "endpoint": {"--addr"},
+	"after": {"--in"}, "when": {"--at"}, "time": {"--at"}, "interval": {"--every"},
+	"data": {"--payload"}, "body": {"--payload"}, "file": {"--payload-file"}, "name": {"--id"}, "job-id": {"--id"},
+	"key": {"--idempotency-key"}, "format": {"--output"}, "dir": {"--data"}, "port": {"--listen"}, "bind": {"--listen"},
+}
+
+// DidYouMean returns a suggestion to append to an "unknown command" or "unknown flag" error, or "" if there is none.
+func DidYouMean(typed string, known []string) string {
+	for _, meant := range Synonyms[strings.TrimLeft(typed, "-")] {
+		if slices.Contains(known, meant) {
+			return fmt.Sprintf("; did you mean %s?", meant)
+		}
+	}
+	best, least := "", maxEditDistance+1
+	for _, word := range known {
+		if n := distance(typed, word); n < least && n < len(word)/2 {
+			best, least = word, n
+		}
+	}
+	if best == "" {
+		return ""
+	}
+	return fmt.Sprintf("; did you mean %s?", best)
+}
+
+// distance returns the Levenshtein distance between a and b, in bytes.
+func distance(a, b string) int {
+	row := make([]int, len(b)+1)
+	for j := range row {
+		row[j] = j
+	}
+	for i := range len(a) {
+		diagonal := row[0]
+		row[0] = i + 1
+		for j := range len(b) {
+			replaced := diagonal
+			if a[i] != b[j] {
+				replaced++
+			}
+			diagonal = row[j+1]
+			row[j+1] = min(replaced, diagonal+1, row[j]+1)
+		}
+	}
+	return row[len(b)]
+}

@@ -20,8 +20,8 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
+	"github.com/carillon-scheduler/carillon/internal/statename"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -35,7 +35,7 @@ func (s realServer) listEvents(flags string) (page *carillonv1.ReadEventsRespons
 		s.t.Fatalf("%v\n%s", err, out)
 	}
 	for _, e := range page.GetEvents() {
-		names = append(names, e.GetJobId()+":"+cell.Enum(e.GetType()))
+		names = append(names, e.GetJobId()+":"+statename.Of(e.GetType()))
 	}
 	slices.Sort(names)
 	return page, names

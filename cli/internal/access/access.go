@@ -5,8 +5,8 @@ import (
 	"context"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
+	"github.com/carillon-scheduler/carillon/internal/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -43,7 +43,7 @@ func showIdentity(ctx context.Context, c *cmd.Call) error {
 	if err != nil {
 		return err
 	}
-	return c.Print.Message(res, append([][]string{{"identity", res.GetIdentity()}, {"mode", cell.Enum(res.GetMode())}}, grantRows(res.GetGrants())...))
+	return c.Print.Message(res, append([][]string{{"identity", res.GetIdentity()}, {"mode", statename.Of(res.GetMode())}}, grantRows(res.GetGrants())...))
 }
 
 func authMode(ctx context.Context, c *cmd.Call) error {
@@ -65,5 +65,5 @@ func authMode(ctx context.Context, c *cmd.Call) error {
 			return err
 		}
 	}
-	return c.Print.Message(res, [][]string{{cell.Enum(res.GetMode())}})
+	return c.Print.Message(res, [][]string{{statename.Of(res.GetMode())}})
 }

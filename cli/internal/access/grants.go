@@ -7,9 +7,9 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
+	"github.com/carillon-scheduler/carillon/internal/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -91,7 +91,7 @@ func parseGrant(text string) (*carillonv1.Grant, error) {
 
 // grantText formats a grant as a value of --grant.
 func grantText(g *carillonv1.Grant) string {
-	parts := []string{"role=" + cell.Enum(g.GetRole())}
+	parts := []string{"role=" + statename.Of(g.GetRole())}
 	for _, tenant := range g.GetTenants() {
 		parts = append(parts, "tenant="+tenant)
 	}

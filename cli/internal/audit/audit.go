@@ -8,6 +8,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
+	"github.com/carillon-scheduler/carillon/internal/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -56,7 +57,7 @@ func listAuditRecords(ctx context.Context, c *cmd.Call) (err error) {
 	header := []string{"TIME", "ACTOR", "ADDRESS", "CATEGORY", "ACTION", "TARGET", "OUTCOME", "COUNT", "DETAIL"}
 	return cmd.List(c, "records", c.Client.ListAuditRecords(ctx, req), header, func(r *carillonv1.AuditRecord) []string {
 		return []string{
-			cell.Time(r.GetTime()), cell.OrDash(r.GetActor()), cell.OrDash(r.GetAddress()), cell.Enum(r.GetCategory()), r.GetAction(),
+			cell.Time(r.GetTime()), cell.OrDash(r.GetActor()), cell.OrDash(r.GetAddress()), statename.Of(r.GetCategory()), r.GetAction(),
 			cell.OrDash(r.GetTarget()), r.GetOutcome(), fmt.Sprint(r.GetCount()), cell.FirstLine(r.GetDetail()),
 		}
 	})

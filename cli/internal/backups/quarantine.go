@@ -10,6 +10,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/poll"
+	"github.com/carillon-scheduler/carillon/internal/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -146,7 +147,7 @@ func showQuarantine(c *cmd.Call, status *carillonv1.GetQuarantineResponse) error
 		return c.Print.Notef("Counting stopped early. Numbers with a + are lower bounds, and queues may be missing.")
 	case q.GetState() == carillonv1.QuarantineState_QUARANTINE_STATE_RELEASING && q.GetWaitingShards() > 0:
 		return c.Print.Notef("The release has not begun in %d shards. Run 'carillon backup release --as %s --yes' again.",
-			q.GetWaitingShards(), cell.Enum(q.GetMode()))
+			q.GetWaitingShards(), statename.Of(q.GetMode()))
 	case q.GetMode() == carillonv1.ReleaseMode_RELEASE_MODE_DEAD_LETTERS && q.GetExecutions() > 0:
 		return c.Print.Notef("Use 'carillon dead-letters list --reason restored' in each tenant to review the dead letters, " +
 			"then requeue or purge them.")
@@ -160,7 +161,7 @@ func quarantineRows(status *carillonv1.GetQuarantineResponse) [][]string {
 		return [][]string{{"state", "not restored from a backup"}}
 	}
 	rows := [][]string{
-		{"state", cell.Enum(q.GetState())},
+		{"state", statename.Of(q.GetState())},
 		{"backup taken", cell.Time(q.GetBackupTime())},
 		{"restored", cell.Time(q.GetRestoreTime())},
 		{"shards in quarantine", fmt.Sprintf("%d of %d", q.GetQuarantinedShards(), q.GetShards())},
@@ -169,7 +170,7 @@ func quarantineRows(status *carillonv1.GetQuarantineResponse) [][]string {
 	if q.GetMode() == carillonv1.ReleaseMode_RELEASE_MODE_UNSPECIFIED {
 		return append(rows, []string{"backfills and requeues", fmt.Sprint(status.GetUnfinishedTasks())})
 	}
-	rows = append(rows, []string{"released as", cell.Enum(q.GetMode())})
+	rows = append(rows, []string{"released as", statename.Of(q.GetMode())})
 	executions := "dead letters"
 	switch q.GetMode() {
 	case carillonv1.ReleaseMode_RELEASE_MODE_RUN:
@@ -192,7 +193,7 @@ func dueWorkRows(status *carillonv1.GetQuarantineResponse) [][]string {
 			cell.Count(w.GetRetrying(), moreExecutions), cell.Count(w.GetOneShotJobs(), moreJobs), cell.Count(w.GetRecurringJobs(), moreJobs),
 		}
 	}
-	rows := [][]string{nil, {"QUEUE", "READY", "HELD", "LEASED", "RETRYING", "ONE-SHOT JOBS", "RECURRING JOBS"}}
+	rows := [][]string{nil, {"QUEUE", "READY", "HELD", "RUNNING", "RETRYING", "ONE-SHOT JOBS", "RECURRING JOBS"}}
 	for _, w := range status.GetQueues() {
 		rows = append(rows, row(w.GetQueue(), w, status.GetQueuesIncomplete(), status.GetQueuesIncomplete()))
 	}

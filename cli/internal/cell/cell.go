@@ -18,7 +18,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/cli/manifest"
-	"github.com/carillon-scheduler/carillon/internal/userinput"
+	"github.com/carillon-scheduler/carillon/internal/statename"
 )
 
 // Time formats a timestamp for a table cell, or returns "-" for nil.
@@ -111,14 +111,6 @@ func IsText(b []byte) bool {
 	return utf8.Valid(b) && !bytes.ContainsFunc(b, func(r rune) bool { return !unicode.IsPrint(r) && !unicode.IsSpace(r) })
 }
 
-// Enum returns the short name of an enum value, such as "dead" for EXECUTION_STATE_DEAD.
-func Enum(e protoreflect.Enum) string {
-	if value := e.Descriptor().Values().ByNumber(e.Number()); value != nil {
-		return userinput.ShortName(value)
-	}
-	return fmt.Sprint(e.Number())
-}
-
 // PresentRows removes the rows of a name and a value whose value is absent.
 func PresentRows(rows [][]string) [][]string {
 	return slices.DeleteFunc(rows, func(row []string) bool { return row[1] == "" || row[1] == "-" })
@@ -166,7 +158,7 @@ func EnumOrDash(e protoreflect.Enum) string {
 	if e.Number() == 0 {
 		return "-"
 	}
-	return Enum(e)
+	return statename.Of(e)
 }
 
 // Pairs formats labels or headers as sorted key=value pairs.

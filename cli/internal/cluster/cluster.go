@@ -13,6 +13,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
+	"github.com/carillon-scheduler/carillon/internal/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -89,7 +90,7 @@ func clusterRows(res *carillonv1.GetClusterResponse) [][]string {
 		{"control plane", controlText(res)}, {"replicas", replicasText(res)}, {"skew", skewText(res)},
 		{"alarms", fmt.Sprint(len(res.GetAlarms()))},
 		{"jobs", fmt.Sprint(b.GetJobs())}, {"waiting", fmt.Sprint(b.GetWaiting())}, {"ready", fmt.Sprint(b.GetReady())},
-		{"leased", fmt.Sprint(b.GetLeased())}, {"retrying", fmt.Sprint(b.GetRetrying())},
+		{"running", fmt.Sprint(b.GetLeased())}, {"retrying", fmt.Sprint(b.GetRetrying())},
 		{"held", fmt.Sprint(b.GetHeld())}, {"dead", fmt.Sprint(b.GetDead())},
 		{"oldest ready", cell.Time(b.GetOldestWaitingTime())},
 	}
@@ -185,7 +186,7 @@ func tenantRows(res *carillonv1.GetClusterResponse) [][]string {
 
 func nodeRows(res *carillonv1.GetClusterResponse) [][]string {
 	rows := [][]string{{
-		"NODE", "STATE", "ADDRESS", "VERSION", "READY", "CLOCK", "OFFSET", "CONTROL", "LEADS", "REPLICAS", "STARTED", "SILENT SINCE",
+		"NODE", "STATE", "ADDRESS", "VERSION", "READY", "CLOCK", "OFFSET", "CONTROL", "LEADS", "REPLICAS", "STARTED", "LAST SEEN",
 	}}
 	for _, n := range res.GetNodes() {
 		clock, offset := "ok", "-"
@@ -202,7 +203,7 @@ func nodeRows(res *carillonv1.GetClusterResponse) [][]string {
 		}
 		role := cell.EnumOrDash(n.GetControlRole())
 		rows = append(rows, []string{
-			n.GetName(), nodeStateText(n), cell.OrDash(n.GetAddress()), cell.OrDash(n.GetVersion()), fmt.Sprint(n.GetReady()), clock, offset,
+			n.GetName(), cell.OrDash(statename.Node(n)), cell.OrDash(n.GetAddress()), cell.OrDash(n.GetVersion()), fmt.Sprint(n.GetReady()), clock, offset,
 			role, fmt.Sprint(n.GetShardsLed()), fmt.Sprint(n.GetReplicas()), cell.Time(n.GetStartTime()), cell.Time(n.GetSilentSince()),
 		})
 	}
@@ -215,28 +216,10 @@ func nodeRows(res *carillonv1.GetClusterResponse) [][]string {
 	return rows
 }
 
-// nodeStateText is the STATE column. A node without a start time did not respond to the status request; that test also works with
-// servers of earlier versions.
-func nodeStateText(n *carillonv1.Node) string {
-	switch state := n.GetState(); {
-	case n.GetStartTime() != nil, state == carillonv1.StoreState_STORE_STATE_GONE:
-		return cell.EnumOrDash(state)
-	case state == carillonv1.StoreState_STORE_STATE_DRAINING:
-		return "draining,unreachable"
-	}
-	return "unreachable"
-}
-
 func shardRows(res *carillonv1.GetClusterResponse) [][]string {
-	rows := [][]string{{"SHARD", "LEADER", "EPOCH", "STATE", "REPLICAS", "LAG", "APPLIED", "JOBS", "WAITING", "READY", "LEASED", "DEAD"}}
+	rows := [][]string{{"SHARD", "LEADER", "EPOCH", "STATE", "REPLICAS", "LAG", "APPLIED", "JOBS", "WAITING", "READY", "RUNNING", "DEAD"}}
 	for _, s := range res.GetShards() {
-		state := "established"
-		switch {
-		case !s.GetEstablished():
-			state = "electing"
-		case s.GetDegraded():
-			state = "degraded"
-		}
+		state := statename.Shard(s, res.GetAlarms())
 		b := s.GetBacklog()
 		names, lag := memberText(s)
 		rows = append(rows, []string{
@@ -260,13 +243,8 @@ func memberText(s *carillonv1.Shard) (names, lag string) {
 	worst := uint64(0)
 	for _, r := range s.GetMembers() {
 		name := r.GetNode()
-		switch {
-		case r.GetSnapshot():
-			name += "(snapshot)"
-		case r.GetLearner():
-			name += "(learner)"
-		case !r.GetActive():
-			name += "(silent)"
+		if state := statename.Replica(r); state != "" {
+			name += "(" + state + ")"
 		}
 		list = append(list, name)
 		worst = max(worst, r.GetLag())

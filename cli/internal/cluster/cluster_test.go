@@ -41,7 +41,7 @@ func TestStatusOfAClusterThatIsNotWell(t *testing.T) {
 		},
 		Shards: []*carillonv1.Shard{
 			{Id: 1, Leader: "n1", Epoch: 4, Established: true, Backlog: &carillonv1.Backlog{Jobs: 7}, Members: []*carillonv1.Replica{
-				{Node: "n1", Active: true}, {Node: "n2", Learner: true, Snapshot: true, Lag: 90}, {Node: "n3", Lag: 12},
+				{Node: "n1", Active: true}, {Node: "n2", Active: true, Learner: true, Snapshot: true, Lag: 90}, {Node: "n3", Lag: 12},
 			}},
 			{Id: 2, Replicas: []string{"n1", "n3"}, Backlog: &carillonv1.Backlog{Jobs: 2}},
 		},
@@ -68,13 +68,13 @@ shards         1 of 2 have an established leader
 control plane  1 voters, 1 learners; controller n1
 replicas       unknown for 1 shards without a leader; the others have 3, of which 1 are learners; at most 90 entries behind
 skew           7 jobs in shard 1, 2 in shard 2; tenant large has 6+ of 9 jobs (66 %); not all jobs of 1 shards were counted by tenant; tenant large had 75 % of the last minute's starts; fairness key cust-42 of large had 50 %
-NODE  STATE     ADDRESS  VERSION  READY  CLOCK  OFFSET  CONTROL  LEADS  REPLICAS  STARTED               SILENT SINCE
+NODE  STATE     ADDRESS  VERSION  READY  CLOCK  OFFSET  CONTROL  LEADS  REPLICAS  STARTED               LAST SEEN
 n1    draining  -        -        true   ok     0s      voter    2      2         2026-01-01T00:00:00Z  -
 n2    up        -        -        false  held   -310ms  learner  0      0         2026-01-01T00:00:00Z  -
 n3    gone      -        -        false  -      -       -        0      0         -                     2026-01-01T00:00:00Z
-SHARD  LEADER  EPOCH  STATE        REPLICAS                    LAG  APPLIED  JOBS  WAITING  READY  LEASED  DEAD
-1      n1      4      established  n1,n2(snapshot),n3(silent)  90   0        7     0        0      0       0
-2      -       0      electing     n1,n3                       -    0        2     0        0      0       0
+SHARD  LEADER  EPOCH  STATE                REPLICAS                         LAG  APPLIED  JOBS  WAITING  READY  RUNNING  DEAD
+1      n1      4      replica-unreachable  n1,n2(snapshot),n3(unreachable)  90   0        7     0        0      0        0
+2      -       0      no-leader            n1,n3                            -    0        2     0        0      0        0
 TENANT  JOBS
 large   6+
 small   1

@@ -12,6 +12,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
+	"github.com/carillon-scheduler/carillon/internal/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -115,7 +116,7 @@ func verifyRows(report *carillonv1.VerifyClusterResponse) [][]string {
 				count = max(count, r.GetRows())
 			}
 		}
-		result := cell.Enum(s.GetResult())
+		result := statename.Of(s.GetResult())
 		first := "-"
 		if len(s.GetProblems()) > 0 {
 			first = s.GetProblems()[0]

@@ -19,6 +19,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/cli/internal/tasks"
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -256,7 +257,7 @@ func groupDeadLetters(ctx context.Context, c *cmd.Call) error {
 			pattern = "(redacted)"
 		}
 		return []string{
-			cell.OrDash(g.GetId()), fmt.Sprint(g.GetCount()), cell.Enum(g.GetReason()),
+			cell.OrDash(g.GetId()), fmt.Sprint(g.GetCount()), statename.Of(g.GetReason()),
 			cell.Time(g.GetLastTime()), strings.Join(g.GetQueues(), ","), pattern,
 		}
 	})

@@ -9,6 +9,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
+	"github.com/carillon-scheduler/carillon/internal/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -154,7 +155,7 @@ func eventFilterText(f *carillonv1.EventFilter) string {
 	}
 	var types []string
 	for _, t := range f.GetTypes() {
-		types = append(types, cell.Enum(t))
+		types = append(types, statename.Of(t))
 	}
 	if len(types) > 0 {
 		flags = append(flags, "--type", strings.Join(types, ","))

@@ -11,6 +11,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -112,7 +113,7 @@ func eventRow(e *client.Event) []string {
 	add("subject", e.GetSubject(), e.GetSubject() != "")
 	add("actor", e.GetActor(), e.GetActor() != "")
 	return []string{
-		cell.Time(e.GetTime()), cell.Enum(e.GetType()), cell.OrDash(e.GetTenant()), cell.OrDash(e.GetJobId()), cell.OrDash(e.GetQueue()),
+		cell.Time(e.GetTime()), statename.Of(e.GetType()), cell.OrDash(e.GetTenant()), cell.OrDash(e.GetJobId()), cell.OrDash(e.GetQueue()),
 		cell.Time(e.GetScheduledTime()), cell.OrDash(strings.Join(details, " ")),
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
+	"github.com/carillon-scheduler/carillon/internal/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -18,7 +19,7 @@ func Command() *cmd.Command {
 		Name: "executions", Usage: "Inspect, retry and cancel executions",
 		Description: "An execution is one run of a job, including its retries.",
 		Examples: `# List the executions that are running now.
-			carillon executions list --state leased`,
+			carillon executions list --state running`,
 		Subcommands: []*cmd.Command{
 			{
 				Name: "get", Usage: "Show an execution and its attempts", ArgsUsage: "ID",
@@ -33,7 +34,7 @@ func Command() *cmd.Command {
 				Flags: []flags.Flag{
 					flags.String("job", "List only executions of the job with this `ID`"),
 					flags.String("queue", "List only executions in this `QUEUE`"),
-					flags.String("state", "List only executions in this `STATE`: waiting, ready, leased, retrying, succeeded, "+
+					flags.String("state", "List only executions in this `STATE`: waiting, ready, running, retrying, succeeded, "+
 						"dead, cancelled, expired or skipped"),
 					flags.String("kind", "List only executions of this `KIND`: schedule, trigger or backfill").Sets("kind"),
 					flags.Labels("List only executions whose job has this label: `KEY=VALUE`, or KEY for any value; repeatable"),
@@ -87,7 +88,7 @@ func List(
 ) error {
 	req.Tenant, req.JobId, req.Queue = c.Tenant, c.String("job"), c.String("queue")
 	req.PageSize = c.PageSize()
-	stateName, stateOf := "STATE", func(e *carillonv1.Execution) string { return cell.Enum(e.GetState()) }
+	stateName, stateOf := "STATE", func(e *carillonv1.Execution) string { return statename.Of(e.GetState()) }
 	if req.GetState() == carillonv1.ExecutionState_EXECUTION_STATE_DEAD {
 		stateName, stateOf = "WHY", deadReason
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
+	"github.com/carillon-scheduler/carillon/internal/statename"
 	"github.com/carillon-scheduler/carillon/internal/userinput"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -92,6 +93,6 @@ func failureCells(f *carillonv1.Failure) []string {
 	state := cell.EnumOrDash(f.GetState())
 	return []string{
 		cell.Time(f.GetTime()), f.GetExecutionId(), cell.OrDash(f.GetQueue()), strconv.FormatUint(uint64(f.GetAttempt()), 10),
-		cell.Enum(f.GetOutcome()), state, cell.OrDash(f.GetWorker()), cell.Error(f.GetError(), f.GetRedacted()),
+		statename.Of(f.GetOutcome()), state, cell.OrDash(f.GetWorker()), cell.Error(f.GetError(), f.GetRedacted()),
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
+	"github.com/carillon-scheduler/carillon/internal/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -101,7 +102,7 @@ func showErrors(w io.Writer, e *carillonv1.Execution) error {
 func executionRows(e *carillonv1.Execution) [][]string {
 	rows := [][]string{
 		{"id", e.GetId()}, {"job", e.GetJobId()}, {"tenant", e.GetTenant()}, {"queue", e.GetQueue()},
-		{"kind", cell.Enum(e.GetKind())}, {"state", cell.Enum(e.GetState())},
+		{"kind", statename.Of(e.GetKind())}, {"state", statename.Of(e.GetState())},
 		{"nominal", cell.Time(e.GetNominalTime())},
 		{"attempt", fmt.Sprintf("%d of %d", e.GetAttempt(), e.GetMaxAttempts())},
 	}
@@ -125,7 +126,7 @@ func deadReason(e *carillonv1.Execution) string {
 	if e.GetDeadReason() == carillonv1.DeadReason_DEAD_REASON_UNSPECIFIED {
 		return ""
 	}
-	return cell.Enum(e.GetDeadReason())
+	return statename.Of(e.GetDeadReason())
 }
 
 // HistoryRows returns a job's history as a table with a row for each attempt.
@@ -142,8 +143,8 @@ func HistoryRows(h *carillonv1.GetJobHistoryResponse) [][]string {
 	}
 	rows := [][]string{append(clock.Header("NOMINAL"), "KIND", "STATE", "ATTEMPT", "STARTED", "LATE", "ENDED", "OUTCOME", "WORKER", "ERROR")}
 	for _, e := range sorted {
-		head := append(clock.Cells(e.GetNominalTime(), e.GetNominalLocal()), cell.Enum(e.GetKind()),
-			cell.Enum(e.GetState()))
+		head := append(clock.Cells(e.GetNominalTime(), e.GetNominalLocal()), statename.Of(e.GetKind()),
+			statename.Of(e.GetState()))
 		if len(e.GetAttempts()) == 0 {
 			rows = append(rows, append(head, "-", "-", "-", "-", "-", "-", cell.Error(e.GetError(), e.GetRedacted())))
 		}
@@ -161,20 +162,16 @@ func HistoryRows(h *carillonv1.GetJobHistoryResponse) [][]string {
 	redacted := slices.ContainsFunc(h.GetExecutions(), (*carillonv1.Execution).GetRedacted)
 	for _, l := range h.GetLateAttempts() {
 		rows = append(rows, append(clock.Cells(l.GetRecordTime(), "-"), "late", "refused", "-", "-", "-", "-",
-			cell.Enum(l.GetOutcome()), cell.OrDash(l.GetWorker()), cell.Error(l.GetError(), redacted && l.GetError() == "")))
+			statename.Of(l.GetOutcome()), cell.OrDash(l.GetWorker()), cell.Error(l.GetError(), redacted && l.GetError() == "")))
 	}
 	return rows
 }
 
 // attemptCells formats an attempt as a table row. Times on the same day as the nominal time omit the date.
 func attemptCells(a *carillonv1.Attempt, e *carillonv1.Execution) []string {
-	nominal, outcome := e.GetNominalTime(), "running"
-	if a.GetOutcome() != carillonv1.Outcome_OUTCOME_UNSPECIFIED {
-		outcome = cell.Enum(a.GetOutcome())
-	}
+	nominal := e.GetNominalTime()
 	return []string{
 		fmt.Sprint(a.GetNumber()), cell.TimeOnDay(nominal, a.GetStartTime()), cell.Duration(a.GetLateness()), cell.TimeOnDay(nominal, a.GetEndTime()),
-		outcome,
-		cell.OrDash(a.GetWorker()), cell.Error(a.GetError(), e.GetRedacted()),
+		statename.Of(a.GetOutcome()), cell.OrDash(a.GetWorker()), cell.Error(a.GetError(), e.GetRedacted()),
 	}
 }

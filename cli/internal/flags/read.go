@@ -12,10 +12,12 @@ import (
 
 	"github.com/urfave/cli/v2"
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
+	"github.com/carillon-scheduler/carillon/internal/statename"
 	"github.com/carillon-scheduler/carillon/internal/userinput"
 )
 
@@ -148,7 +150,15 @@ func readEnumNumber(c *cli.Context, name string, of protoreflect.EnumDescriptor)
 	if text == "" {
 		return 0, nil
 	}
-	return 0, exit.Usagef(c, "--%s: unknown value %q; valid values are %s", name, text, userinput.ShortNames(of))
+	enum, err := protoregistry.GlobalTypes.FindEnumByName(of.FullName())
+	if err != nil {
+		return 0, err
+	}
+	var known []string
+	for i := 1; i < of.Values().Len(); i++ {
+		known = append(known, statename.Of(enum.New(of.Values().Get(i).Number())))
+	}
+	return 0, exit.Usagef(c, "--%s: unknown value %q; valid values are %s", name, text, strings.Join(known, ", "))
 }
 
 // ReadUint32s reads a repeated number flag. The parser has already rejected values that are too large.

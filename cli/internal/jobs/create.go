@@ -9,6 +9,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/schedules"
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -108,5 +109,5 @@ func putJob(ctx context.Context, c *cmd.Call) error {
 	if err != nil {
 		return err
 	}
-	return c.Print.Message(res, append(jobRows(res.GetJob()), []string{"outcome", cell.Enum(res.GetOutcome())}))
+	return c.Print.Message(res, append(jobRows(res.GetJob()), []string{"outcome", statename.Of(res.GetOutcome())}))
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/cli/internal/pauses"
 	"github.com/carillon-scheduler/carillon/cli/internal/schedules"
+	"github.com/carillon-scheduler/carillon/internal/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -89,7 +90,7 @@ func jobRows(j *carillonv1.Job) [][]string {
 		{"catch-up", cell.EnumOrDash(j.GetCatchUp())},
 		{"catch-up window", cell.Duration(j.GetCatchUpWindow())},
 		{"catch-up per minute", shownIf(j.GetCatchUpPerMinute() > 0, j.GetCatchUpPerMinute())},
-		{"overlap", shownIf(j.GetOverlap() > carillonv1.Overlap_OVERLAP_ALLOW, cell.Enum(j.GetOverlap()))},
+		{"overlap", shownIf(j.GetOverlap() > carillonv1.Overlap_OVERLAP_ALLOW, statename.Of(j.GetOverlap()))},
 		{"strict overlap", shownIf(j.GetStrictOverlap(), "yes")},
 		{"pause after failures", shownIf(j.GetPauseAfterFailures() > 0, j.GetPauseAfterFailures())},
 		{"priority", shownIf(j.Priority != nil, j.GetPriority())},

@@ -8,6 +8,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
+	"github.com/carillon-scheduler/carillon/internal/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -90,7 +91,7 @@ func occurrenceRows(all *carillonv1.ListOccurrencesResponse) [][]string {
 	}
 	rows := [][]string{append(clock.Header("TIME"), "VERDICT", "WHY", "STATE", "STARTED", "LATE", "ENDED", "EXECUTION")}
 	for _, o := range all.GetOccurrences() {
-		row := append(clock.Cells(o.GetTime(), o.GetLocal()), cell.Enum(o.GetVerdict()), cell.OrDash(o.GetWhy()))
+		row := append(clock.Cells(o.GetTime(), o.GetLocal()), statename.Of(o.GetVerdict()), cell.OrDash(o.GetWhy()))
 		if o.GetUntil() != nil {
 			rows = append(rows, append(row, fmt.Sprintf("%d until", o.GetCount()), cell.TimeOnDay(o.GetTime(), o.GetUntil())))
 			continue

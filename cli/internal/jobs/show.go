@@ -9,6 +9,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/schedules"
+	"github.com/carillon-scheduler/carillon/internal/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -54,9 +55,9 @@ func lastRunCell(r *carillonv1.LastRun) string {
 	case r.GetRemoved():
 		return "unknown"
 	case r.GetStartTime() == nil:
-		return cell.Enum(r.GetState()) + " (never started)"
+		return statename.Of(r.GetState()) + " (never started)"
 	}
-	return cell.Enum(r.GetState())
+	return statename.Of(r.GetState())
 }
 
 // showJob prints the job that a call returned, or returns the call's error.
@@ -86,7 +87,7 @@ func jobStateText(j *carillonv1.Job) string {
 			stops = append(stops, kind+" paused")
 		}
 	}
-	text := cell.Enum(j.GetState())
+	text := statename.Of(j.GetState())
 	if len(stops) > 0 {
 		text += " (" + strings.Join(stops, ", ") + ")"
 	}
@@ -105,7 +106,7 @@ func lastRunText(r *carillonv1.LastRun) string {
 	if r.GetLocal() != text {
 		text += "  " + r.GetLocal()
 	}
-	verdict, state := cell.Enum(r.GetVerdict()), cell.Enum(r.GetState())
+	verdict, state := statename.Of(r.GetVerdict()), statename.Of(r.GetState())
 	if text += "  " + verdict; state != verdict {
 		text += ", " + state
 	}

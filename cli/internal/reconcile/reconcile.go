@@ -13,6 +13,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/cli/internal/poll"
+	"github.com/carillon-scheduler/carillon/internal/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -140,7 +141,7 @@ func printReconciliation(p *output.Printer, r *carillonv1.ReconcileResponse) err
 		rows := [][]string{{"GAP", "TENANT", "JOB", "QUEUE", "TIME", "UNTIL", "COUNT", "DETAIL"}}
 		for _, g := range r.Gaps {
 			rows = append(rows, []string{
-				cell.Enum(g.Kind), g.Tenant, g.JobId, cell.OrDash(g.Queue), cell.Time(g.Time), cell.TimeOnDay(g.Time, g.Until),
+				statename.Of(g.Kind), g.Tenant, g.JobId, cell.OrDash(g.Queue), cell.Time(g.Time), cell.TimeOnDay(g.Time, g.Until),
 				fmt.Sprint(g.Count), g.Detail,
 			})
 		}

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
+	"github.com/carillon-scheduler/carillon/internal/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -48,7 +49,7 @@ func Rows(s *carillonv1.Schedule) (rows [][]string) {
 			rows = append(rows, []string{"gap", "skip"})
 		}
 		if c.GetRepeat() > carillonv1.Repeat_REPEAT_FIRST {
-			rows = append(rows, []string{"repeat", cell.Enum(c.GetRepeat())})
+			rows = append(rows, []string{"repeat", statename.Of(c.GetRepeat())})
 		}
 		var excluded []string
 		if weekdays := c.GetExclude().GetWeekdays(); weekdays != "" {

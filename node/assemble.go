@@ -118,6 +118,7 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 		return nil, err
 	}
 	s.alarms = alarm.NewBoard(n.logger, n.local.Clock.Now)
+	n.local.CorruptRows = alarm.NewCorruptRows(s.alarms)
 	n.assembleRouting(s)
 	if err := n.assembleMaintenance(s); err != nil {
 		return nil, err
@@ -246,7 +247,7 @@ func (n *Node) assembleShards(s *services, replicas []replica.ReplicaState) (err
 		IsAmbiguous: func(err error) bool { return errors.Is(err, replica.ErrAmbiguous) },
 		NewHeads:    func(shard uint32, runs []fsm.KeyRun) { local.Host.KeepRows(shard, runs) },
 	}
-	expanding := expand.Config{Evaluator: n.zones.Evaluator(), Pace: tuning.ExpandPace, Logger: n.logger}
+	expanding := expand.Config{Evaluator: n.zones.Evaluator(), Pace: tuning.ExpandPace, Failed: n.local.CorruptRows.Observe, Logger: n.logger}
 	hosting := replica.HostConfig{
 		Config: replica.Config{
 			Store:          local.Store,

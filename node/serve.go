@@ -44,6 +44,7 @@ func (n *Node) serve(serving context.Context, s *services) {
 		{"verification", s.verifier.Run},
 		{"control plane monitor", monitor.WatchControlPlane},
 		{"alarms", monitor.Run},
+		{"corrupt rows", n.local.CorruptRows.Run},
 		{"time zone data", func(ctx context.Context) error { return n.zones.Watch(ctx, n.local.Clock.Now, s.status.AskPeers) }},
 	}, s.loops...) {
 		n.work.Start(part.name, part.run)

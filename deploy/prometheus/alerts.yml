@@ -195,6 +195,12 @@ groups:
         annotations:
           summary: "Verification found replicas that differ or rows that are inconsistent."
           runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#verify"
+      - alert: CarillonCorruptRow
+        expr: max by (job) (carillon_alarm_raised{alarm="corrupt-row"}) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "Reads are failing on a row that cannot be decoded."
+          runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#corrupt-row"
       - alert: CarillonBackupOld
         expr: time() - (max by (job) (carillon_backup_last_success_timestamp_seconds) > 0) > 26 * 3600
         for: 15m
@@ -231,7 +237,7 @@ groups:
           runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#a-node-is-overloaded"
       # Every alarm that has no alert of its own.
       - alert: CarillonAlarm
-        expr: max by (job, alarm) (carillon_alarm_raised{alarm!~"clock|clock-offset|disk|disk-forecast|disk-reserve|store-lag|verify"}) == 1
+        expr: max by (job, alarm) (carillon_alarm_raised{alarm!~"clock|clock-offset|corrupt-row|disk|disk-forecast|disk-reserve|store-lag|verify"}) == 1
         for: 5m
         labels: {severity: warning}
         annotations:

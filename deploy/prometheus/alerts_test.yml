@@ -343,6 +343,21 @@ tests:
       - {eval_time: 10m, alertname: CarillonAlarm, exp_alerts: []}
       - {eval_time: 13m, alertname: CarillonVerificationFailed, exp_alerts: []}
 
+  - name: a read meets a row that cannot be decoded
+    interval: 1m
+    input_series:
+      - {series: 'carillon_alarm_raised{job="carillon", instance="n1", alarm="corrupt-row"}', values: 0 1x10 0x5}
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: CarillonCorruptRow
+        exp_alerts:
+          - exp_labels: {severity: critical, job: carillon}
+            exp_annotations:
+              summary: Reads are failing on a row that cannot be decoded.
+              runbook_url: https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#corrupt-row
+      - {eval_time: 10m, alertname: CarillonAlarm, exp_alerts: []}
+      - {eval_time: 13m, alertname: CarillonCorruptRow, exp_alerts: []}
+
   - name: server errors count, and callers' mistakes do not
     interval: 1m
     input_series:

@@ -52,6 +52,8 @@ var alarmGuides = map[string]alarmGuide{
 		"Jobs sent to it are not part of this cluster. Start it with an empty data directory, or correct `--peers`."},
 	"expander": {"The next runs of cron jobs are not being computed",
 		"Search the node's log for errors about expanding cron jobs, and check its disk for slow writes."},
+	"corrupt-row": {"A stored row cannot be decoded",
+		"Calls that read it fail. Find it with `carillon cluster verify`, then see the plan of `carillon cluster repair`."},
 	"verify": {"Verification found a problem",
 		"Save the findings with `carillon cluster verify -o json`. Then see the plan of `carillon cluster repair`, and run it with `--apply`."},
 	"verify-incomplete": {"A verification could not check everything",

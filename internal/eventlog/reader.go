@@ -175,7 +175,7 @@ func view[T any](ctx context.Context, v shard.Viewer, id uint32, stale bool, fn 
 	ctx, cancel := context.WithTimeout(ctx, viewTimeout)
 	defer cancel()
 	found, err := shard.Read(ctx, v, id, stale, func(rows fsm.Reader) (T, error) { return fn(rows), nil })
-	if err != nil && !errors.As(err, new(*shard.CorruptError)) {
+	if err != nil && !shard.IsCorrupt(err) {
 		reason := fmt.Sprintf("cannot read shard %d: %s", id, strings.TrimPrefix(err.Error(), "unavailable: "))
 		err = &shard.Unavailable{Reason: reason, RetryAfter: time.Second}
 	}

@@ -3,7 +3,6 @@ package eventlog
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -198,7 +197,7 @@ func (w *watch) pollJobs(ctx context.Context) {
 		h.end, missed = fsm.Changes(rows, from, maxWatchBytes, w.wakeJob)
 		return h
 	})[0]
-	if errors.As(reached.err, new(*shard.CorruptError)) {
+	if shard.IsCorrupt(reached.err) {
 		w.wakeAll(reached.err)
 	} else if reached.isReadable() {
 		if from = reached.end; missed {

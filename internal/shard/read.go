@@ -36,6 +36,17 @@ func (e *CorruptError) Unwrap() error { return e.Row }
 // Call it inside a view, not around one. A reader whose connection or disk has failed finds no rows, which can look like
 // corruption, and only a view that returns normally can report the real cause.
 func Decode(shard uint32, rows fsm.Reader, fn func(fsm.Reader) error) (err error) {
+	if caught := CatchCorrupt(func() { err = fn(rows) }); caught != nil {
+		err = caught
+	}
+	if row, ok := errors.AsType[fsm.CorruptRow](err); ok {
+		return &CorruptError{shard, row}
+	}
+	return err
+}
+
+// CatchCorrupt returns the fsm.CorruptRow that fn panics with, if any. Other panics continue.
+func CatchCorrupt(fn func()) (err error) {
 	defer func() {
 		switch p := recover().(type) {
 		case nil:
@@ -44,11 +55,15 @@ func Decode(shard uint32, rows fsm.Reader, fn func(fsm.Reader) error) (err error
 		default:
 			panic(p)
 		}
-		if row, ok := errors.AsType[fsm.CorruptRow](err); ok {
-			err = &CorruptError{shard, row}
-		}
 	}()
-	return fn(rows)
+	fn()
+	return nil
+}
+
+// IsCorrupt reports whether err is caused by a row that cannot be decoded.
+func IsCorrupt(err error) bool {
+	_, ok := errors.AsType[fsm.CorruptRow](err)
+	return ok
 }
 
 // Read returns what fn finds in a snapshot of a shard, or the zero value and an error. A stale read is repeated as a
@@ -61,8 +76,8 @@ func Read[T any](ctx context.Context, v Viewer, shard uint32, stale bool, fn fun
 			found, err = fn(r)
 			return err
 		})
-		if corrupt, ok := errors.AsType[*CorruptError](fnErr); ok {
-			return corrupt // for the viewer's alarm
+		if IsCorrupt(fnErr) {
+			return fnErr // for the viewer's alarm
 		}
 		return nil
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -74,9 +75,13 @@ func (e *Evaluator) Evaluate(rows fsm.Reader, jobs []job, nowMS int64, outOfTime
 			b.deferred = jobs[i:]
 			break
 		}
-		row := fsm.ReadJob(rows, j.ref.Tenant, j.ref.JobID)
+		var row *storagev1.Job
+		var item *storagev1.ExpandJob
+		err := shard.CatchCorrupt(func() { row = fsm.ReadJob(rows, j.ref.Tenant, j.ref.JobID) })
 		x := expansion{Evaluator: e, job: row, nowMS: nowMS, outOfTime: outOfTime}
-		item, err := x.run()
+		if err == nil {
+			item, err = x.run()
+		}
 		switch {
 		case err != nil:
 			b.failed = append(b.failed, j)

@@ -38,7 +38,9 @@ type Config struct {
 	Pace time.Duration
 	// Settled, if set, is called when Idle may have become true. It runs on Run's goroutine with no lock held.
 	Settled func()
-	Logger  *slog.Logger
+	// Failed, if set, receives the errors of jobs that cannot be read or evaluated. They are tried again later.
+	Failed func(shard uint32, err error)
+	Logger *slog.Logger
 }
 
 // Expander expands the cron jobs of the shards that one node leads. Its methods are safe for concurrent use.
@@ -57,13 +59,13 @@ type Expander struct {
 	mu sync.Mutex
 	// These are guarded by mu. shards holds the shards that this node leads, and stats is what Stats returns. working is
 	// set while a round has emptied the inboxes and has not yet updated stats.
-	shards  map[uint32]*shard
+	shards  map[uint32]*ledShard
 	stats   Stats
 	working bool
 }
 
-// shard is the state for one term of leadership of a shard. Only Run uses queue and zones.
-type shard struct {
+// ledShard is the state for one term of leadership of a shard. Only Run uses queue and zones.
+type ledShard struct {
 	id    uint32
 	queue *Queue
 	zones *Zones
@@ -95,8 +97,11 @@ func New(cfg Config, host Host) *Expander {
 	if cfg.Settled == nil {
 		cfg.Settled = func() {}
 	}
+	if cfg.Failed == nil {
+		cfg.Failed = func(uint32, error) {}
+	}
 	return &Expander{
-		cfg: cfg, host: host, log: cfg.Logger, began: time.Now(), wake: make(chan struct{}, 1), shards: map[uint32]*shard{},
+		cfg: cfg, host: host, log: cfg.Logger, began: time.Now(), wake: make(chan struct{}, 1), shards: map[uint32]*ledShard{},
 	}
 }
 
@@ -105,7 +110,7 @@ func New(cfg Config, host Host) *Expander {
 func (x *Expander) Takeover(id uint32) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.shards[id] = &shard{
+	x.shards[id] = &ledShard{
 		id: id, queue: NewQueue(x.cfg.Pace.Milliseconds(), &x.counts), zones: NewZones(&x.cfg.Evaluator),
 	}
 	x.signal()

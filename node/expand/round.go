@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 const (
@@ -43,7 +45,7 @@ func (x *Expander) round() (sleep time.Duration, err error) {
 		if !mayFire {
 			continue
 		}
-		for _, step := range []func(*shard) (int64, error){x.proposeBatch, x.stepZones} {
+		for _, step := range []func(*ledShard) (int64, error){x.proposeBatch, x.stepZones} {
 			again, err := step(sh)
 			if err != nil {
 				return 0, err
@@ -59,13 +61,13 @@ func (x *Expander) round() (sleep time.Duration, err error) {
 
 // collect returns the shards that this node leads and takes the contents of their inboxes. The order rotates with each
 // round.
-func (x *Expander) collect() (led []*shard, inboxes []inbox) {
+func (x *Expander) collect() (led []*ledShard, inboxes []inbox) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	for _, sh := range x.shards {
 		led = append(led, sh)
 	}
-	slices.SortFunc(led, func(a, b *shard) int { return cmp.Compare(a.id, b.id) })
+	slices.SortFunc(led, func(a, b *ledShard) int { return cmp.Compare(a.id, b.id) })
 	if n := len(led); n > 0 {
 		first := int(x.rounds % uint64(n))
 		led = append(led[first:], led[:first]...)
@@ -80,7 +82,7 @@ func (x *Expander) collect() (led []*shard, inboxes []inbox) {
 
 // proposeBatch evaluates and proposes a shard's next batch, if there is one. It returns when to call it again, or 0 to
 // wait for a notification.
-func (x *Expander) proposeBatch(sh *shard) (again int64, err error) {
+func (x *Expander) proposeBatch(sh *ledShard) (again int64, err error) {
 	jobs, again := sh.queue.Take(x.at())
 	if len(jobs) == 0 {
 		return again, nil
@@ -94,6 +96,7 @@ func (x *Expander) proposeBatch(sh *shard) (again int64, err error) {
 	if err := b.Err(); err != nil && x.at() >= sh.warnAt {
 		sh.warnAt = x.at() + warnEvery.Milliseconds()
 		x.log.Warn("cron jobs cannot be expanded", "shard", sh.id, "error", err)
+		x.cfg.Failed(sh.id, err)
 	}
 	sh.queue.Evaluated(b)
 	cmd := b.Command()
@@ -108,7 +111,7 @@ func (x *Expander) proposeBatch(sh *shard) (again int64, err error) {
 
 // queueCompletion passes the handling of a proposal's result to Run. It is called on the replica loop's goroutine or on
 // Run's.
-func (x *Expander) queueCompletion(sh *shard, complete func(at int64)) {
+func (x *Expander) queueCompletion(sh *ledShard, complete func(at int64)) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	sh.inbox.completions = append(sh.inbox.completions, complete)
@@ -116,7 +119,7 @@ func (x *Expander) queueCompletion(sh *shard, complete func(at int64)) {
 }
 
 // applied records the result of a batch's proposal.
-func (x *Expander) applied(sh *shard, b *Batch, result *fsm.Result, err error, at int64) {
+func (x *Expander) applied(sh *ledShard, b *Batch, result *fsm.Result, err error, at int64) {
 	if err != nil || result.Refusal != nil {
 		sh.queue.Lost(at, b)
 		return
@@ -127,11 +130,16 @@ func (x *Expander) applied(sh *shard, b *Batch, result *fsm.Result, err error, a
 }
 
 // stepZones advances a shard's time zone data upgrade if a step is due, and returns the time of the next step.
-func (x *Expander) stepZones(sh *shard) (again int64, err error) {
+func (x *Expander) stepZones(sh *ledShard) (again int64, err error) {
 	rows := x.host.Rows(sh.id)
-	cmd, again := sh.zones.Step(rows, sh.queue, x.at())
+	var cmd *storagev1.Command
+	corrupt := shard.CatchCorrupt(func() { cmd, again = sh.zones.Step(rows, sh.queue, x.at()) })
 	if err := rows.Err(); err != nil {
 		return 0, fmt.Errorf("read jobs of shard %d: %w", sh.id, err)
+	}
+	if corrupt != nil {
+		x.cfg.Failed(sh.id, corrupt)
+		return sh.zones.checkAt(x.at() + zonesRetry), nil
 	}
 	if cmd == nil {
 		return again, nil
@@ -148,7 +156,7 @@ func (x *Expander) stepZones(sh *shard) (again int64, err error) {
 }
 
 // publish updates the statistics at the end of a round.
-func (x *Expander) publish(led []*shard, took time.Duration) {
+func (x *Expander) publish(led []*ledShard, took time.Duration) {
 	x.busy += took
 	s := Stats{Counters: x.counts, Busy: x.busy}
 	at := x.at()

@@ -238,24 +238,12 @@ func (h heldPermits) excesses(limits map[limitName]*storagev1.Limits) (violation
 }
 
 // view calls read, possibly several times, with the current rows of a shard.
-func (c *CrossChecker) view(ctx context.Context, shard uint32, read func(fsm.Reader)) error {
+func (c *CrossChecker) view(ctx context.Context, id uint32, read func(fsm.Reader)) error {
 	err := retryRead(ctx, func(ctx context.Context) error {
-		return c.Viewer.View(ctx, shard, false, func(r fsm.Reader) (err error) {
-			defer func() {
-				switch p := recover().(type) {
-				case nil:
-				case fsm.CorruptRow:
-					err = p
-				default:
-					panic(p)
-				}
-			}()
-			read(r)
-			return nil
-		})
+		return c.Viewer.View(ctx, id, false, func(r fsm.Reader) error { return shard.CatchCorrupt(func() { read(r) }) })
 	})
 	if err != nil {
-		return fmt.Errorf("read shard %d: %w", shard, err)
+		return fmt.Errorf("read shard %d: %w", id, err)
 	}
 	return nil
 }

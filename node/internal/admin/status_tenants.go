@@ -9,6 +9,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	"github.com/carillon-scheduler/carillon/store"
 )
@@ -37,6 +38,8 @@ func (st *Status) countTenants(ctx context.Context, led []*clusterv1.ShardStatus
 		switch {
 		case errors.Is(err, store.ErrReplaced):
 			s.Tenants = nil // this node no longer leads the shard
+		case shard.IsCorrupt(err):
+			s.Tenants = nil // the status must still show the alarm
 		case err != nil:
 			return err
 		}

@@ -2,6 +2,7 @@ package admission
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"sync"
@@ -157,8 +158,9 @@ func (p *pressure) readBounds(r dispatch.Rows) error {
 	if !p.settingsChanged.Swap(false) {
 		return nil
 	}
-	bounds := shedBounds(r)
-	if err := r.Err(); err != nil {
+	var bounds map[string]int64
+	corrupt := shard.CatchCorrupt(func() { bounds = shedBounds(r) })
+	if err := cmp.Or(r.Err(), corrupt); err != nil {
 		p.settingsChanged.Store(true)
 		return err
 	}
@@ -216,11 +218,15 @@ func (c *Controller) agedQueues() (map[string]int, error) {
 			continue
 		}
 		r := store.NewReader(c.Local.Engine, s.Shard)
-		if err := p.readBounds(r); err != nil || len(p.bounds) == 0 {
+		if err := p.readBounds(r); shard.IsCorrupt(err) {
+			c.Local.CorruptRows.Observe(s.Shard, err)
+			continue
+		} else if err != nil || len(p.bounds) == 0 {
 			return nil, err
 		}
 		for queue, bound := range p.bounds {
-			since, ok := fsm.OldestReady(r, queue, agedFlows)
+			since, ok := int64(0), false
+			c.Local.CorruptRows.Observe(s.Shard, shard.CatchCorrupt(func() { since, ok = fsm.OldestReady(r, queue, agedFlows) }))
 			if !ok {
 				continue
 			}

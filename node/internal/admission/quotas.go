@@ -209,20 +209,23 @@ func (q *quotas) readNew() error {
 	q.mu.Lock()
 	unread := maps.Clone(q.unread)
 	q.mu.Unlock()
-	for shard, epoch := range unread {
-		refs, err := q.read(shard)
+	for id, epoch := range unread {
+		refs, err := q.read(id)
 		if errors.Is(err, store.ErrReplaced) {
 			continue // the shard has moved away, and steppedDown will follow
 		}
+		if shard.IsCorrupt(err) {
+			continue // it has raised an alarm, and is read again until it is repaired
+		}
 		if err != nil {
-			return fmt.Errorf("read usage in shard %d: %w", shard, err)
+			return fmt.Errorf("read usage in shard %d: %w", id, err)
 		}
 		q.mu.Lock()
-		if q.unread[shard] == epoch {
-			delete(q.unread, shard)
+		if q.unread[id] == epoch {
+			delete(q.unread, id)
 			for _, ref := range refs {
-				if _, has := q.led[shard][ref.Tenant]; !has {
-					q.learnLed(shard, ref)
+				if _, has := q.led[id][ref.Tenant]; !has {
+					q.learnLed(id, ref)
 				}
 			}
 		}

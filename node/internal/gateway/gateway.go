@@ -110,11 +110,13 @@ func (gw *Gateway) View(ctx context.Context, shard uint32, stale bool, fn func(f
 	})
 }
 
-func (gw *Gateway) view(ctx context.Context, shard uint32, stale bool, fn func(fsm.Reader) error) error {
-	if s, _ := gw.Local.Host.StatusOf(shard); !slices.Contains(s.Conf.Voters, s.ReplicaID) {
-		return gw.Router.View(ctx, shard, stale, gw.ReadersOf(shard), fn)
+func (gw *Gateway) view(ctx context.Context, id uint32, stale bool, fn func(fsm.Reader) error) error {
+	if s, _ := gw.Local.Host.StatusOf(id); !slices.Contains(s.Conf.Voters, s.ReplicaID) {
+		err := gw.Router.View(ctx, id, stale, gw.ReadersOf(id), func(r fsm.Reader) error { return shard.Decode(id, r, fn) })
+		gw.Local.CorruptRows.Observe(id, err)
+		return err
 	}
-	return route.APIError(gw.Local.View(ctx, shard, stale, fn))
+	return route.APIError(gw.Local.View(ctx, id, stale, fn))
 }
 
 // Shards returns the shards of the cluster, in order.

@@ -3,6 +3,7 @@
 package hosted
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/staleness"
 	"github.com/carillon-scheduler/carillon/node/clock"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
+	"github.com/carillon-scheduler/carillon/node/internal/alarm"
 	"github.com/carillon-scheduler/carillon/node/internal/quarantine"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -39,6 +41,8 @@ type Shards struct {
 	Clock      Clock
 	// Quarantine has the restored shards that this node leads, until they are released.
 	Quarantine *quarantine.Gate
+	// CorruptRows observes the outcome of reads.
+	CorruptRows *alarm.CorruptRows
 }
 
 // Propose appends commands to the logs of their shards and returns their outcomes in the same order. If ctx ends first, the
@@ -128,17 +132,20 @@ type agedReader struct {
 
 func (r agedReader) Staleness() staleness.Age { return r.age }
 
-// Snapshot calls fn with a snapshot of the shard's rows on this node, without checking that they are up to date.
-func (h *Shards) Snapshot(shard uint32, fn func(fsm.Reader) error) (err error) {
+// Snapshot calls fn with a snapshot of the shard's rows on this node, without checking that they are up to date. A row that
+// cannot be decoded raises an alarm, and is a *shard.CorruptError.
+func (h *Shards) Snapshot(id uint32, fn func(fsm.Reader) error) (err error) {
 	snap, err := h.Engine.NewSnapshot()
 	if err != nil {
 		return err
 	}
-	// Close the snapshot even if an unreadable row causes a panic, because an open snapshot holds back compactions.
+	// Close the snapshot even after a panic, because an open snapshot holds back compactions.
 	defer func() { err = errors.Join(err, snap.Close()) }()
-	r := store.NewReader(snap, shard)
-	r.Together(func() { err = fn(r) })
-	return errors.Join(err, r.Err())
+	r := store.NewReader(snap, id)
+	r.Together(func() { err = shard.Decode(id, r, fn) })
+	err = cmp.Or(r.Err(), err) // nothing that fn concludes from a failed read is meaningful
+	h.CorruptRows.Observe(id, err)
+	return err
 }
 
 // Serves reports whether this node is the established leader of the shard.

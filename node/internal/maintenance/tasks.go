@@ -134,13 +134,13 @@ func (t *Tasks) Run(ctx context.Context) error {
 		scan, waiting := t.scan, t.waiting
 		t.scan, t.waiting, t.scanning = nil, nil, len(scan) > 0
 		t.mu.Unlock()
-		for _, shard := range scan {
-			open, err := t.open(shard)
-			if err != nil {
-				return fmt.Errorf("look for tasks of shard %d: %w", shard, err)
+		for _, id := range scan {
+			open, err := t.open(id)
+			if err != nil && !shard.IsCorrupt(err) { // that has raised an alarm
+				return fmt.Errorf("look for tasks of shard %d: %w", id, err)
 			}
 			for _, task := range open {
-				t.enqueue(taskRef{shard, task.GetId()})
+				t.enqueue(taskRef{id, task.GetId()})
 			}
 		}
 		t.mu.Lock()

@@ -59,10 +59,13 @@ func (r *Releaser) Run(ctx context.Context) error {
 // round proposes one step to each shard that is being released, and reports whether there was any.
 func (r *Releaser) round(ctx context.Context) (more bool, err error) {
 	var steps []shard.Command
+	failed := false
 	for _, shardID := range r.Gate.Shards() {
 		step, err := r.nextStep(shardID)
 		switch {
 		case errors.Is(err, store.ErrReplaced): // the shard has moved away
+		case shard.IsCorrupt(err):
+			failed = true // it has raised an alarm, and the release continues after a repair
 		case err != nil:
 			return false, fmt.Errorf("read shard %d: %w", shardID, err)
 		case step != nil:
@@ -70,9 +73,8 @@ func (r *Releaser) round(ctx context.Context) (more bool, err error) {
 		}
 	}
 	if len(steps) == 0 {
-		return false, nil
+		return failed && loop.Sleep(ctx, retryDelay) == nil, nil
 	}
-	failed := false
 	for i, o := range r.Local.Propose(ctx, steps) {
 		switch {
 		case o.Err != nil:

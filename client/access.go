@@ -14,7 +14,7 @@ import (
 // WhoAmI returns the identity and grants that the server derives from the client's
 // credentials, and the server's authentication mode.
 func (c *Client) WhoAmI(ctx context.Context) (*carillonv1.WhoAmIResponse, error) {
-	return unary(ctx, c, idempotent, c.access.WhoAmI, &carillonv1.WhoAmIRequest{})
+	return unary(ctx, c, standard, c.access.WhoAmI, &carillonv1.WhoAmIRequest{})
 }
 
 // SetAuthMode changes the cluster's authentication mode. Selecting enforce needs an
@@ -22,7 +22,7 @@ func (c *Client) WhoAmI(ctx context.Context) (*carillonv1.WhoAmIResponse, error)
 func (c *Client) SetAuthMode(
 	ctx context.Context, req *carillonv1.SetAuthModeRequest,
 ) (*carillonv1.SetAuthModeResponse, error) {
-	return unary(ctx, c, idempotent, c.access.SetAuthMode, req)
+	return unary(ctx, c, standard, c.access.SetAuthMode, req)
 }
 
 // CreateToken creates an API token. The response has its secret, which cannot be read
@@ -37,7 +37,7 @@ func (c *Client) CreateToken(
 		req = proto.CloneOf(req)
 		req.Secret = "crl_" + base64.RawURLEncoding.EncodeToString(random[:])
 	}
-	return unary(ctx, c, idempotent, c.access.CreateToken, req)
+	return unary(ctx, c, standard, c.access.CreateToken, req)
 }
 
 // ListTokens iterates over the API tokens, including expired ones, paging like
@@ -48,7 +48,7 @@ func (c *Client) ListTokens(
 	next := &carillonv1.ListTokensRequest{PageSize: req.GetPageSize()}
 	return pages(req.GetPageToken(), func(token string) ([]*carillonv1.Token, string, error) {
 		next.PageToken = token
-		res, err := unary(ctx, c, idempotent, c.access.ListTokens, next)
+		res, err := unary(ctx, c, standard, c.access.ListTokens, next)
 		return res.GetTokens(), res.GetNextPageToken(), err
 	})
 }
@@ -57,14 +57,14 @@ func (c *Client) ListTokens(
 // reject the token within 5 seconds. The call is retried only if the failed try is
 // known to have had no effect.
 func (c *Client) RevokeToken(ctx context.Context, req *carillonv1.RevokeTokenRequest) error {
-	_, err := unary(ctx, c, nonIdempotent, c.access.RevokeToken, req)
+	_, err := unary(ctx, c, standard, c.access.RevokeToken, req)
 	return err
 }
 
 // PutBinding creates or replaces a binding, which gives grants to the callers with a
 // certain client certificate or JWT claim.
 func (c *Client) PutBinding(ctx context.Context, req *carillonv1.PutBindingRequest) (*carillonv1.Binding, error) {
-	res, err := unary(ctx, c, idempotent, c.access.PutBinding, req)
+	res, err := unary(ctx, c, standard, c.access.PutBinding, req)
 	return res.GetBinding(), err
 }
 
@@ -75,7 +75,7 @@ func (c *Client) ListBindings(
 	next := &carillonv1.ListBindingsRequest{PageSize: req.GetPageSize()}
 	return pages(req.GetPageToken(), func(token string) ([]*carillonv1.Binding, string, error) {
 		next.PageToken = token
-		res, err := unary(ctx, c, idempotent, c.access.ListBindings, next)
+		res, err := unary(ctx, c, standard, c.access.ListBindings, next)
 		return res.GetBindings(), res.GetNextPageToken(), err
 	})
 }
@@ -83,6 +83,19 @@ func (c *Client) ListBindings(
 // DeleteBinding deletes a binding, or returns [ErrNotFound]. It is retried like
 // [Client.RevokeToken].
 func (c *Client) DeleteBinding(ctx context.Context, req *carillonv1.DeleteBindingRequest) error {
-	_, err := unary(ctx, c, nonIdempotent, c.access.DeleteBinding, req)
+	_, err := unary(ctx, c, standard, c.access.DeleteBinding, req)
 	return err
+}
+
+// ListAuditRecords iterates over the audit records that match the request's filters,
+// newest first, paging like [Client.ListJobs]. It needs the admin role.
+func (c *Client) ListAuditRecords(
+	ctx context.Context, req *carillonv1.ListAuditRecordsRequest,
+) iter.Seq2[*carillonv1.AuditRecord, error] {
+	req = proto.CloneOf(req)
+	return pages(req.GetPageToken(), func(token string) ([]*carillonv1.AuditRecord, string, error) {
+		req.PageToken = token
+		res, err := unary(ctx, c, standard, c.audit.ListAuditRecords, req)
+		return res.GetRecords(), res.GetNextPageToken(), err
+	})
 }

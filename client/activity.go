@@ -25,7 +25,23 @@ func (c *Client) ListUpcomingRuns(
 	req = proto.CloneOf(req)
 	return pages(req.GetPageToken(), func(token string) ([]*carillonv1.UpcomingRun, string, error) {
 		req.PageToken = token
-		res, err := unary(ctx, c, idempotent, c.activity.ListUpcomingRuns, req)
+		res, err := unary(ctx, c, standard, c.activity.ListUpcomingRuns, req)
 		return res.GetRuns(), res.GetNextPageToken(), err
 	})
+}
+
+// GetUpcomingLoad counts the runs of a tenant that will fall due, per interval. For a large tenant the response is an
+// estimate, as its Accuracy says, and repeating the call continues the count.
+func (c *Client) GetUpcomingLoad(
+	ctx context.Context, req *carillonv1.GetUpcomingLoadRequest,
+) (*carillonv1.GetUpcomingLoadResponse, error) {
+	return unary(ctx, c, standard, c.activity.GetUpcomingLoad, req)
+}
+
+// GetThroughput returns a time series of the cluster's recent throughput, failures,
+// lateness and backlog, limited to the tenants and queues that the caller may read.
+func (c *Client) GetThroughput(
+	ctx context.Context, req *carillonv1.GetThroughputRequest,
+) (*carillonv1.GetThroughputResponse, error) {
+	return unary(ctx, c, standard, c.activity.GetThroughput, req)
 }

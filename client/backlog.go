@@ -17,7 +17,7 @@ func (c *Client) RetryExecution(
 	ctx context.Context, req *carillonv1.RetryExecutionRequest,
 ) (*carillonv1.Execution, error) {
 	req.IdempotencyKey = keyOr(req.GetIdempotencyKey())
-	res, err := unary(ctx, c, idempotent, c.backlog.RetryExecution, req)
+	res, err := unary(ctx, c, standard, c.backlog.RetryExecution, req)
 	return res.GetExecution(), err
 }
 
@@ -65,7 +65,7 @@ func (c *Client) DeleteJobs(
 func (c *Client) GroupDeadLetters(
 	ctx context.Context, req *carillonv1.GroupDeadLettersRequest,
 ) (*carillonv1.GroupDeadLettersResponse, error) {
-	kind := idempotent
+	kind := standard
 	if req.GetCountAll() {
 		kind = task
 	}

@@ -8,6 +8,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/carillon-scheduler/carillon/client/internal/transport"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -44,7 +45,7 @@ func (s splitter[Result]) results(from, to int) ([]Result, error) {
 	switch {
 	case err == nil && len(results) != to-from:
 		return nil, fmt.Errorf("the server sent %d results for %d items", len(results), to-from)
-	case !errors.Is(err, errTooLarge) || from == to:
+	case !errors.Is(err, transport.ErrTooLarge) || from == to:
 		return results, err
 	case to-from == 1:
 		return []Result{s.rejected(&carillonv1.ItemError{Code: connect.CodeInvalidArgument.String(), Message: newError(err).Message})}, nil
@@ -89,7 +90,7 @@ func createItems(
 func heartbeatItems(ctx context.Context, c *Client, worker string, items []*carillonv1.HeartbeatItem) ([]*carillonv1.HeartbeatResult, error) {
 	return splitter[*carillonv1.HeartbeatResult]{
 		send: func(from, to int) ([]*carillonv1.HeartbeatResult, error) {
-			res, err := unary(ctx, c, idempotent, c.workers.Heartbeat, &carillonv1.HeartbeatRequest{Worker: worker, Items: items[from:to]})
+			res, err := unary(ctx, c, standard, c.workers.Heartbeat, &carillonv1.HeartbeatRequest{Worker: worker, Items: items[from:to]})
 			return res.GetResults(), err
 		},
 		rejected: func(failed *carillonv1.ItemError) *carillonv1.HeartbeatResult {
@@ -101,7 +102,7 @@ func heartbeatItems(ctx context.Context, c *Client, worker string, items []*cari
 func completeItems(ctx context.Context, c *Client, worker string, items []*carillonv1.CompleteItem) ([]*carillonv1.CompleteResult, error) {
 	return splitter[*carillonv1.CompleteResult]{
 		send: func(from, to int) ([]*carillonv1.CompleteResult, error) {
-			res, err := unary(ctx, c, idempotent, c.workers.Complete, &carillonv1.CompleteRequest{Worker: worker, Items: items[from:to]})
+			res, err := unary(ctx, c, standard, c.workers.Complete, &carillonv1.CompleteRequest{Worker: worker, Items: items[from:to]})
 			return res.GetResults(), err
 		},
 		rejected: func(failed *carillonv1.ItemError) *carillonv1.CompleteResult {

@@ -10,16 +10,18 @@ import (
 	"time"
 
 	"connectrpc.com/connect"
+	"google.golang.org/protobuf/proto"
 
+	"github.com/carillon-scheduler/carillon/client/internal/failover"
+	"github.com/carillon-scheduler/carillon/client/internal/transport"
+	"github.com/carillon-scheduler/carillon/internal/callspec"
 	"github.com/carillon-scheduler/carillon/internal/warning"
 )
 
-// policy describes how a call is retried.
+// policy holds the timing of a call's tries. Whether a retry is safe is declared in the
+// proto files. If it is not, the call is retried only if the server's response, or a
+// refused connection, proves that nothing was applied.
 type policy struct {
-	// idempotent means that sending the call twice has the same effect as sending it
-	// once. Other calls are retried only if the server's response, or a refused
-	// connection, proves that nothing was applied.
-	idempotent bool
 	// try is the timeout of a single try.
 	try time.Duration
 	// counted means that the call has already been credited to the retry budget.
@@ -35,21 +37,20 @@ type policy struct {
 func (p policy) isLengthy() bool { return p.try > taskTimeout }
 
 var (
-	idempotent    = policy{idempotent: true, try: tryTimeout}
-	nonIdempotent = policy{try: tryTimeout}
+	standard = policy{try: tryTimeout}
 	// overview is for reads that describe the cluster as the responding node sees it.
-	overview = policy{idempotent: true, try: tryTimeout, prefersMajority: true}
+	overview = policy{try: tryTimeout, prefersMajority: true}
 	// merged is for batched creates, which are credited to the budget one by one.
-	merged = policy{idempotent: true, try: tryTimeout, counted: true}
+	merged = policy{try: tryTimeout, counted: true}
 	// task is for bulk operations, whose responses wait for the work.
-	task = policy{idempotent: true, try: taskTimeout}
+	task = policy{try: taskTimeout}
 	// advance is for AdvanceClock, which moves the clock in steps and waits for each.
 	advance = policy{try: advanceTimeout}
 	// verification is for calls that read every row of a shard.
-	verification = policy{idempotent: true, try: verificationTimeout}
+	verification = policy{try: verificationTimeout}
 	// untimed is for VerifyCluster, which a retry would start from the beginning. Only
 	// the caller's deadline or a broken connection ends a try.
-	untimed = policy{idempotent: true, try: math.MaxInt64}
+	untimed = policy{try: math.MaxInt64}
 )
 
 type method[Req, Res any] = func(context.Context, *connect.Request[Req]) (*connect.Response[Res], error)
@@ -61,63 +62,67 @@ func unary[Req, Res any](ctx context.Context, c *Client, p policy, call method[R
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()
 	if !p.counted {
-		if err := c.checkSupport(ctx, req); err != nil {
-			return nil, err
-		}
 		c.budget.called()
 	}
+	message := any(req).(proto.Message)
+	facts := callspec.ForRequest(message)
+	idempotent := facts.IsSafeToRetry(message)
 	var earlier ambiguity
 	tlsFailures := 0 // consecutive
 	// On a slow link the call itself can make each node in turn fail its health check, so
 	// it is interrupted only a limited number of times.
-	interruptions := len(c.endpoints.urls) - 1
+	interruptions := len(c.endpoints.URLs) - 1
 	for tries := 1; ; tries++ {
-		if c.endpoints.probeIsDue(time.Now()) {
-			c.spawn(c.prober.returnToPrimary)
+		if c.endpoints.ProbeIsDue(time.Now()) {
+			c.spawn(c.prober.ReturnToPrimary)
 		}
-		at, send := c.endpoints.current(), call
-		if interruptions > 0 && p.idempotent && !p.isLengthy() {
-			send = monitored(c.monitors[at], call)
-		}
-		res, err := try(withEndpoint(ctx, c.endpoints.urls[at]), p.try, send, req)
-		if err == nil {
-			if isIsolated(res.Header()) || hasUnavailableItem(res.Msg) {
-				c.monitors[at].suspect()
+		at, failed := c.route(ctx, facts, message, tries)
+		if failed == nil {
+			send := call
+			if interruptions > 0 && idempotent && !p.isLengthy() {
+				send = monitored(c.monitors[at], call)
 			}
-			if p.prefersMajority && isIsolated(res.Header()) {
-				res = cmp.Or(askMajority(ctx, c, at, call, req), res)
+			res, err := try(transport.WithEndpoint(ctx, c.endpoints.URLs[at]), p.try, send, req)
+			if err == nil {
+				if isIsolated(res.Header()) || hasUnavailableItem(res.Msg) {
+					c.monitors[at].Suspect()
+				}
+				if p.prefersMajority && isIsolated(res.Header()) {
+					res = cmp.Or(askMajority(ctx, c, at, call, req), res)
+				}
+				c.report(warning.Read(res.Header()))
+				noteStaleness(ctx, req, res.Header())
+				return res.Msg, nil
 			}
-			c.report(warning.Read(res.Header()))
-			noteStaleness(ctx, req, res.Header())
-			return res.Msg, nil
+			noteStalenessOfError(ctx, req, err)
+			failed = newError(err)
 		}
-		noteStalenessOfError(ctx, req, err)
-		failed := earlier.correct(newError(err))
+		failed = earlier.correct(failed)
 		earlier.record(failed)
 		if !errors.Is(ctx.Err(), context.Canceled) {
 			c.reroute(at, failed)
 		}
-		if errors.Is(err, errAbandoned) {
+		if errors.Is(failed, failover.ErrAbandoned) {
 			interruptions--
 		}
-		if p.isLengthy() && errors.Is(err, errProxyTimeout) && tries >= len(c.endpoints.urls) {
+		if p.isLengthy() && errors.Is(failed, transport.ErrProxyTimeout) && tries >= len(c.endpoints.URLs) {
 			return nil, failed
 		}
 		if tlsFailures++; !errors.Is(failed, ErrTLS) {
 			tlsFailures = 0
 		}
-		if !failed.retryable(p.idempotent) || tlsFailures >= len(c.endpoints.urls) || ctx.Err() != nil {
+		if !failed.retryable(idempotent) || tlsFailures >= len(c.endpoints.URLs) || ctx.Err() != nil {
 			return nil, failed
 		}
 		delay := backoff(tries, failed.RetryAfter)
-		failover := failed.shouldFailOver() && tries < len(c.endpoints.urls)
-		if failover || errors.Is(err, errAbandoned) {
+		movesOn := failed.shouldFailOver() && tries < len(c.endpoints.URLs)
+		if movesOn || errors.Is(failed, failover.ErrAbandoned) {
 			delay = 0
 		}
 		if p.retrying != nil {
-			p.retrying(failed, c.endpoints.urls[c.endpoints.current()].String(), delay)
+			p.retrying(failed, c.endpoints.URLs[c.endpoints.Current()].String(), delay)
 		}
-		if err := c.beforeRetry(ctx, delay, failed, failed.overload() && !failover); err != nil {
+		if err := c.beforeRetry(ctx, delay, failed, failed.overload() && !movesOn); err != nil {
 			return nil, err
 		}
 	}
@@ -126,11 +131,12 @@ func unary[Req, Res any](ctx context.Context, c *Client, p policy, call method[R
 // askMajority tries a read once at each of the other endpoints, and returns the first
 // response from a node that is not isolated, or nil.
 func askMajority[Req, Res any](ctx context.Context, c *Client, except uint32, call method[Req, Res], req *Req) *connect.Response[Res] {
-	for at, url := range c.endpoints.urls {
-		if uint32(at) == except {
+	message := any(req).(proto.Message)
+	for at, url := range c.endpoints.URLs {
+		if uint32(at) == except || callspec.ForRequest(message).Needs(message, c.revisions[at].Known()).Revision > 0 {
 			continue
 		}
-		if res, err := try(withEndpoint(ctx, url), majorityTimeout, call, req); err == nil && !isIsolated(res.Header()) {
+		if res, err := try(transport.WithEndpoint(ctx, url), majorityTimeout, call, req); err == nil && !isIsolated(res.Header()) {
 			return res
 		}
 	}
@@ -140,16 +146,23 @@ func askMajority[Req, Res any](ctx context.Context, c *Client, except uint32, ca
 // reroute changes the endpoint or the connection after a failed try, if that may help.
 func (c *Client) reroute(at uint32, failed *Error) {
 	if failed.shouldFailOver() {
+		c.revisions[at].Forget()
 		if !failed.fromServer || failed.isolated {
-			c.endpoints.avoid(at, time.Now())
+			c.endpoints.Avoid(at, time.Now())
 		}
-		c.endpoints.leave(at, time.Now())
+		c.endpoints.Leave(at, time.Now())
 	}
 	// Only a new connection can present a renewed certificate, or reach another node
 	// through a load balancer.
 	mayRenew := failed.Code == connect.CodeUnauthenticated && c.options.tls != nil && c.options.tls.GetClientCertificate != nil
-	if c.own != nil && (mayRenew || failed.isolated && len(c.endpoints.urls) == 1) {
+	if c.own != nil && (mayRenew || failed.isolated && len(c.endpoints.URLs) == 1) {
 		c.own.CloseIdleConnections()
+	}
+}
+
+func monitored[Req, Res any](m *failover.Monitor, call method[Req, Res]) method[Req, Res] {
+	return func(ctx context.Context, req *connect.Request[Req]) (*connect.Response[Res], error) {
+		return failover.Watch(ctx, m, func(ctx context.Context) (*connect.Response[Res], error) { return call(ctx, req) })
 	}
 }
 

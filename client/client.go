@@ -12,13 +12,15 @@ import (
 	"net/http"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/types/known/emptypb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/carillon-scheduler/carillon/client/internal/failover"
+	"github.com/carillon-scheduler/carillon/client/internal/merge"
+	"github.com/carillon-scheduler/carillon/client/internal/transport"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 	"github.com/carillon-scheduler/carillon/proto/codec"
 )
@@ -34,15 +36,14 @@ const DefaultAddress = "http://127.0.0.1:7070"
 // transient failures, as the package documentation describes.
 type Client struct {
 	options   options
-	endpoints *endpoints
-	prober    prober
-	// monitors has one element per endpoint.
-	monitors []*monitor
-	budget   *budget
-	creates  *merger[*pendingCreate]
-	warnings *warningLog
-	// serverIsNewer is set once a server has shown that it is not of the first release.
-	serverIsNewer atomic.Bool
+	endpoints *failover.Endpoints
+	prober    failover.Prober
+	// monitors and revisions have one element per endpoint.
+	monitors  []*failover.Monitor
+	revisions []*failover.Revision
+	budget    *budget
+	creates   *merge.Merger[*pendingCreate]
+	warnings  *warningLog
 
 	jobs       carillonv1connect.JobServiceClient
 	workers    carillonv1connect.WorkerServiceClient
@@ -62,6 +63,8 @@ type Client struct {
 	reconciler carillonv1connect.ReconcileServiceClient
 	repairs    carillonv1connect.RepairServiceClient
 
+	checkHealth method[emptypb.Empty, wrapperspb.Int32Value]
+
 	// closed is cancelled by Close, which aborts batched creates and probes.
 	closed context.Context
 	close  context.CancelFunc
@@ -69,7 +72,7 @@ type Client struct {
 	closing sync.Mutex
 	probes  sync.WaitGroup
 	// own is the transport that New created, or nil if the caller supplied one.
-	own *negotiator
+	own *transport.Negotiator
 }
 
 type options struct {
@@ -97,6 +100,18 @@ type Option func(*options)
 // The default transport uses HTTP/2, or HTTP/1.1 where a reverse proxy requires it, and
 // follows HTTPS_PROXY, HTTP_PROXY and NO_PROXY.
 func WithTransport(t connect.HTTPClient) Option { return func(o *options) { o.transport = t } }
+
+// WithTLS sets the TLS configuration for https addresses, such as the authorities to
+// trust and a client certificate, and makes https the default for addresses without a
+// scheme. A nil config trusts the system's authorities. WithTLS cannot be combined with
+// [WithTransport], whose transport has its own configuration.
+func WithTLS(config *tls.Config) Option {
+	return func(o *options) {
+		if o.tls = config; config == nil {
+			o.tls = new(tls.Config)
+		}
+	}
+}
 
 // WithTimeout sets the timeout, including retries, of calls whose context has no
 // deadline. The default is [DefaultTimeout].
@@ -134,27 +149,27 @@ func New(address string, opts ...Option) (*Client, error) {
 			return nil, errors.New("make client: WithTLS cannot be combined with WithTransport; configure TLS in the transport and use https addresses")
 		}
 	}
-	eps, err := parseEndpoints(address, scheme)
+	eps, err := failover.ParseEndpoints(cmp.Or(strings.TrimSpace(address), strings.TrimPrefix(DefaultAddress, "http://")), scheme)
 	if err != nil {
 		return nil, fmt.Errorf("make client: %w", err)
 	}
 	c := &Client{options: o, endpoints: eps, budget: newBudget(), warnings: &warningLog{logger: o.workerLogger}}
-	transport := o.transport
-	if transport == nil {
-		c.own = newNegotiator(len(eps.urls), cmp.Or(o.tls, new(tls.Config)))
-		transport = &http.Client{Transport: c.own}
+	doer := o.transport
+	if doer == nil {
+		c.own = transport.NewNegotiator(len(eps.URLs), cmp.Or(o.tls, new(tls.Config)))
+		doer = &http.Client{Transport: c.own}
 	}
-	if transport, err = authenticating(transport, o, eps.urls); err != nil {
+	if doer, err = authenticating(doer, o, eps.URLs); err != nil {
 		return nil, fmt.Errorf("make client: %w", err)
 	}
-	c.connect(&endpointDoer{next: transport})
+	c.connect(&transport.EndpointDoer{Next: doer})
 	c.closed, c.close = context.WithCancel(context.Background())
-	c.creates = newMerger(c.sendCreates, createLimits)
+	c.creates = merge.New(c.sendCreates, createLimits)
 	return c, nil
 }
 
 func (c *Client) connect(doer connect.HTTPClient) {
-	// endpointDoer replaces this placeholder host on each try.
+	// transport.EndpointDoer replaces this placeholder host on each try.
 	const base = "http://carillon"
 	opts := connect.WithClientOptions(
 		connect.WithCodec(codec.Proto{}),
@@ -181,10 +196,11 @@ func (c *Client) connect(doer connect.HTTPClient) {
 	c.reconciler = carillonv1connect.NewReconcileServiceClient(doer, base, opts)
 	c.repairs = carillonv1connect.NewRepairServiceClient(doer, base, opts)
 
-	checker := connect.NewClient[emptypb.Empty, wrapperspb.Int32Value](doer, base+healthProcedure, opts)
-	c.prober = prober{endpoints: c.endpoints, getClock: c.cluster.GetClock, checkHealth: checker.CallUnary}
-	for i := range c.endpoints.urls {
-		c.monitors = append(c.monitors, newMonitor(uint32(i), c.prober, c.spawn))
+	c.checkHealth = connect.NewClient[emptypb.Empty, wrapperspb.Int32Value](doer, base+healthProcedure, opts).CallUnary
+	c.prober = failover.Prober{Endpoints: c.endpoints, Check: c.check, Probe: c.probe}
+	for i := range uint32(len(c.endpoints.URLs)) {
+		c.monitors = append(c.monitors, failover.NewMonitor(i, c.prober, c.spawn))
+		c.revisions = append(c.revisions, failover.NewRevision(func(ctx context.Context) (uint32, error) { return c.fetchRevision(ctx, i) }))
 	}
 }
 
@@ -204,7 +220,7 @@ func (c *Client) Close() error {
 	c.closing.Lock()
 	c.close()
 	c.closing.Unlock()
-	c.creates.close()
+	c.creates.Close()
 	c.probes.Wait()
 	if c.own != nil {
 		c.own.CloseIdleConnections()
@@ -215,7 +231,7 @@ func (c *Client) Close() error {
 var _ io.Closer = (*Client)(nil)
 
 // ErrClosed is returned by a batched create on a client that has been closed.
-var ErrClosed = errors.New("client is closed")
+var ErrClosed = merge.ErrClosed
 
 // newKey returns a random idempotency key: 130 bits, as 26 lower-case letters and
 // digits.

@@ -3,12 +3,14 @@ package client
 import (
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"connectrpc.com/connect"
 	"go.opentelemetry.io/otel/trace"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/carillon-scheduler/carillon/internal/callspec"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -54,13 +56,10 @@ func (c *Client) CreateJob(
 	}
 	req.IdempotencyKey = keyOr(req.GetIdempotencyKey())
 	if !c.options.merge {
-		return c.createOne(ctx, idempotent, req)
+		return c.createOne(ctx, standard, req)
 	}
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()
-	if err := c.checkSupport(ctx, req); err != nil { // before merging, so that it fails no other caller
-		return nil, err
-	}
 	c.budget.called()
 	var earlier ambiguity
 	for tries := 1; ; tries++ {
@@ -111,12 +110,12 @@ type created struct {
 	err     error
 }
 
-func (p *pendingCreate) bytes() int { return p.size }
+func (p *pendingCreate) Bytes() int { return p.size }
 
 // createMerged sends req as part of a batch and waits for its result.
 func (c *Client) createMerged(ctx context.Context, req *carillonv1.CreateJobRequest) created {
 	p := &pendingCreate{ctx: ctx, request: req, size: req.SizeVT() + 8, settled: make(chan created, 1)}
-	if err := c.creates.add(p); err != nil {
+	if err := c.creates.Add(p); err != nil {
 		return created{err: err}
 	}
 	select {
@@ -155,12 +154,12 @@ func (c *Client) sendCreates(batch []*pendingCreate) {
 // createBatch sends a batch and delivers the results. If the server rejects the whole
 // request as invalid, createBatch retries each half, so that one caller's bad job does
 // not fail the others. (Invalid UTF-8, for example, keeps the server from decoding the
-// request at all.)
+// request at all.) Likewise, only the jobs that are too new for the server are refused.
 func (c *Client) createBatch(ctx context.Context, batch []*pendingCreate, earlier ambiguity) {
 	ctx = trace.ContextWithSpanContext(ctx, batchSpan(batch))
 	if len(batch) == 1 {
 		receipt, err := c.createOne(ctx, merged, batch[0].request)
-		c.creates.expect(1)
+		c.creates.Expect(1)
 		batch[0].settled <- created{receipt: receipt, err: earlier.correctCall(err)}
 		return
 	}
@@ -170,13 +169,27 @@ func (c *Client) createBatch(ctx context.Context, batch []*pendingCreate, earlie
 	}
 	results, err := createItems(ctx, c, earlier.watch(merged), "", items)
 	var failed *Error
+	var old tooOldError
 	switch {
 	case err == nil:
-		c.creates.expect(len(batch)) // callers that create in a loop
+		c.creates.Expect(len(batch)) // callers that create in a loop
 		for i, result := range results {
 			c.report(result.GetWarnings())
 			receipt, refused := createResult(result)
 			batch[i].settled <- created{receipt: receipt, refused: earlier.correct(refused)}
+		}
+	case errors.As(err, &old) && strings.HasPrefix(old.need.Field, "items["):
+		earlier.seen = earlier.seen || errors.As(err, &failed) && !failed.NotApplied // part of a split batch was sent
+		var understood []*pendingCreate
+		for _, p := range batch {
+			if need := callspec.ForRequest(p.request).Needs(p.request, old.have); need.Revision > 0 {
+				p.settled <- created{err: earlier.correct(tooOld(need, old.have))}
+			} else {
+				understood = append(understood, p)
+			}
+		}
+		if len(understood) > 0 {
+			c.createBatch(ctx, understood, earlier)
 		}
 	case errors.As(err, &failed) && failed.fromServer && failed.Code == connect.CodeInvalidArgument:
 		half := len(batch) / 2
@@ -249,7 +262,7 @@ func (c *Client) BatchCreateJobs(ctx context.Context, req *carillonv1.BatchCreat
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()
 	var earlier ambiguity
-	received, err := createItems(ctx, c, earlier.watch(policy{idempotent: true, try: 4 * tryTimeout}), req.GetRequestId(), items)
+	received, err := createItems(ctx, c, earlier.watch(policy{try: 4 * tryTimeout}), req.GetRequestId(), items)
 	if err != nil {
 		return nil, earlier.correctCall(err)
 	}

@@ -53,6 +53,12 @@
 // once. The key is random by default. Set [Job.IdempotencyKey] if your own program may
 // repeat the call, for example after a crash.
 //
+// # Older servers
+//
+// A request that uses a field which its node would ignore is sent to another address
+// instead. If every node that responds is too old, the call fails with
+// [ErrFailedPrecondition] and names the field.
+//
 // # TLS and credentials
 //
 // For a secured server, use an https address and pass a token:

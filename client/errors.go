@@ -9,6 +9,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/carillon-scheduler/carillon/client/internal/transport"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -47,6 +48,12 @@ var (
 	// ErrPermissionDenied means that the credentials do not allow the operation.
 	ErrPermissionDenied = errors.New("permission denied")
 )
+
+// ErrTLS means that the server's certificate could not be verified, that the server
+// refused the client's, or that only one side uses TLS. A call fails with it as soon as
+// every address has had such a failure, because waiting would not help. It also matches
+// [ErrUnavailable].
+var ErrTLS = fmt.Errorf("TLS failure: %w", ErrUnavailable)
 
 // kinds maps API codes to sentinel errors; it is the inverse of the server's table.
 // The deadline is sent to the server, which may notice its expiry first, so that code
@@ -141,8 +148,8 @@ func (e *Error) Unwrap() error { return e.cause }
 // newError converts the error of a Connect call to an *Error.
 func newError(err error) *Error {
 	e := &Error{Code: connect.CodeOf(err), Message: err.Error(), cause: err, fromServer: connect.IsWireError(err)}
-	e.NotApplied = isDialError(err) || errors.Is(err, errTooLarge)
-	if why := explainTLS(err); why != "" {
+	e.NotApplied = transport.IsDialError(err) || errors.Is(err, transport.ErrTooLarge)
+	if why := transport.ExplainTLS(err); why != "" {
 		e.Code, e.Message, e.NotApplied, e.kind = connect.CodeUnavailable, why, true, ErrTLS
 		return e
 	}

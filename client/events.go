@@ -24,7 +24,7 @@ type Event = carillonv1.Event
 func (c *Client) ReadEvents(
 	ctx context.Context, req *carillonv1.ReadEventsRequest,
 ) (*carillonv1.ReadEventsResponse, error) {
-	p := idempotent
+	p := standard
 	if wait := req.GetWait().AsDuration(); wait > 0 {
 		p = longPoll(wait)
 		if _, ok := ctx.Deadline(); !ok {
@@ -42,7 +42,7 @@ func (c *Client) ReadEvents(
 func (c *Client) CreateEventConsumer(
 	ctx context.Context, req *carillonv1.CreateEventConsumerRequest,
 ) (*carillonv1.EventConsumer, error) {
-	res, err := unary(ctx, c, idempotent, c.events.CreateEventConsumer, req)
+	res, err := unary(ctx, c, standard, c.events.CreateEventConsumer, req)
 	return res.GetConsumer(), ofCursor(err)
 }
 
@@ -50,7 +50,7 @@ func (c *Client) CreateEventConsumer(
 func (c *Client) GetEventConsumer(
 	ctx context.Context, req *carillonv1.GetEventConsumerRequest,
 ) (*carillonv1.EventConsumer, error) {
-	res, err := unary(ctx, c, idempotent, c.events.GetEventConsumer, req)
+	res, err := unary(ctx, c, standard, c.events.GetEventConsumer, req)
 	return res.GetConsumer(), err
 }
 
@@ -58,7 +58,7 @@ func (c *Client) GetEventConsumer(
 func (c *Client) ListEventConsumers(
 	ctx context.Context, req *carillonv1.ListEventConsumersRequest,
 ) (*carillonv1.ListEventConsumersResponse, error) {
-	return unary(ctx, c, idempotent, c.events.ListEventConsumers, req)
+	return unary(ctx, c, standard, c.events.ListEventConsumers, req)
 }
 
 // CommitEventConsumer stores a consumer's checkpoint. It returns [ErrVersionConflict]
@@ -66,7 +66,7 @@ func (c *Client) ListEventConsumers(
 func (c *Client) CommitEventConsumer(
 	ctx context.Context, req *carillonv1.CommitEventConsumerRequest,
 ) (*carillonv1.EventConsumer, error) {
-	res, err := unary(ctx, c, idempotent, c.events.CommitEventConsumer, req)
+	res, err := unary(ctx, c, standard, c.events.CommitEventConsumer, req)
 	return res.GetConsumer(), ofCursor(err)
 }
 
@@ -75,14 +75,14 @@ func (c *Client) CommitEventConsumer(
 func (c *Client) ResetEventConsumer(
 	ctx context.Context, req *carillonv1.ResetEventConsumerRequest,
 ) (*carillonv1.EventConsumer, error) {
-	res, err := unary(ctx, c, idempotent, c.events.ResetEventConsumer, req)
+	res, err := unary(ctx, c, standard, c.events.ResetEventConsumer, req)
 	return res.GetConsumer(), ofCursor(err)
 }
 
 // DeleteEventConsumer deletes a consumer and its checkpoint. It is retried only if the
 // failed try is known to have had no effect.
 func (c *Client) DeleteEventConsumer(ctx context.Context, req *carillonv1.DeleteEventConsumerRequest) error {
-	_, err := unary(ctx, c, nonIdempotent, c.events.DeleteEventConsumer, req)
+	_, err := unary(ctx, c, standard, c.events.DeleteEventConsumer, req)
 	return err
 }
 

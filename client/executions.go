@@ -15,7 +15,7 @@ import (
 func (c *Client) GetExecution(
 	ctx context.Context, req *carillonv1.GetExecutionRequest,
 ) (*carillonv1.Execution, error) {
-	p := idempotent
+	p := standard
 	if wait := req.GetWait().AsDuration(); wait > 0 {
 		p = longPoll(wait)
 		if _, ok := ctx.Deadline(); !ok {
@@ -36,7 +36,7 @@ func (c *Client) ListExecutions(
 	req = proto.CloneOf(req)
 	return pages(req.GetPageToken(), func(token string) ([]*carillonv1.Execution, string, error) {
 		req.PageToken = token
-		res, err := unary(ctx, c, idempotent, c.executions.ListExecutions, req)
+		res, err := unary(ctx, c, standard, c.executions.ListExecutions, req)
 		return res.GetExecutions(), res.GetNextPageToken(), err
 	})
 }
@@ -46,7 +46,7 @@ func (c *Client) ListExecutions(
 func (c *Client) CancelExecution(
 	ctx context.Context, req *carillonv1.CancelExecutionRequest,
 ) (*carillonv1.Execution, error) {
-	res, err := unary(ctx, c, idempotent, c.executions.CancelExecution, req)
+	res, err := unary(ctx, c, standard, c.executions.CancelExecution, req)
 	return res.GetExecution(), err
 }
 

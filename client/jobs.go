@@ -12,7 +12,7 @@ import (
 // GetJob returns a job, including its payload unless Redacted is set. It returns
 // [ErrNotFound] if the job does not exist or was deleted.
 func (c *Client) GetJob(ctx context.Context, req *carillonv1.GetJobRequest) (*carillonv1.Job, error) {
-	res, err := unary(ctx, c, idempotent, c.jobs.GetJob, req)
+	res, err := unary(ctx, c, standard, c.jobs.GetJob, req)
 	return res.GetJob(), err
 }
 
@@ -23,7 +23,7 @@ func (c *Client) ListJobs(ctx context.Context, req *carillonv1.ListJobsRequest) 
 	req = proto.CloneOf(req)
 	return pages(req.GetPageToken(), func(token string) ([]*carillonv1.Job, string, error) {
 		req.PageToken = token
-		res, err := unary(ctx, c, idempotent, c.jobs.ListJobs, req)
+		res, err := unary(ctx, c, standard, c.jobs.ListJobs, req)
 		return res.GetJobs(), res.GetNextPageToken(), err
 	})
 }
@@ -33,7 +33,7 @@ func (c *Client) ListJobs(ctx context.Context, req *carillonv1.ListJobsRequest) 
 // version. If req has no idempotency key, a random one is stored in it.
 func (c *Client) UpdateJob(ctx context.Context, req *carillonv1.UpdateJobRequest) (*carillonv1.Job, error) {
 	req.IdempotencyKey = keyOr(req.GetIdempotencyKey())
-	res, err := unary(ctx, c, idempotent, c.jobs.UpdateJob, req)
+	res, err := unary(ctx, c, standard, c.jobs.UpdateJob, req)
 	return res.GetJob(), err
 }
 
@@ -43,14 +43,14 @@ func (c *Client) UpdateJob(ctx context.Context, req *carillonv1.UpdateJobRequest
 // set and the job exists. If req has no idempotency key, a random one is stored in it.
 func (c *Client) PutJob(ctx context.Context, req *carillonv1.PutJobRequest) (*carillonv1.PutJobResponse, error) {
 	req.IdempotencyKey = keyOr(req.GetIdempotencyKey())
-	return unary(ctx, c, idempotent, c.jobs.PutJob, req)
+	return unary(ctx, c, standard, c.jobs.PutJob, req)
 }
 
 // PauseJob stops a job from firing and keeps its ready executions from being claimed.
 // If req has no idempotency key, a random one is stored in it.
 func (c *Client) PauseJob(ctx context.Context, req *carillonv1.PauseJobRequest) (*carillonv1.Job, error) {
 	req.IdempotencyKey = keyOr(req.GetIdempotencyKey())
-	res, err := unary(ctx, c, idempotent, c.jobs.PauseJob, req)
+	res, err := unary(ctx, c, standard, c.jobs.PauseJob, req)
 	return res.GetJob(), err
 }
 
@@ -58,7 +58,7 @@ func (c *Client) PauseJob(ctx context.Context, req *carillonv1.PauseJobRequest) 
 // stored in it.
 func (c *Client) ResumeJob(ctx context.Context, req *carillonv1.ResumeJobRequest) (*carillonv1.Job, error) {
 	req.IdempotencyKey = keyOr(req.GetIdempotencyKey())
-	res, err := unary(ctx, c, idempotent, c.jobs.ResumeJob, req)
+	res, err := unary(ctx, c, standard, c.jobs.ResumeJob, req)
 	return res.GetJob(), err
 }
 
@@ -66,7 +66,7 @@ func (c *Client) ResumeJob(ctx context.Context, req *carillonv1.ResumeJobRequest
 func (c *Client) PreviewResume(
 	ctx context.Context, req *carillonv1.PreviewResumeRequest,
 ) (*carillonv1.PreviewResumeResponse, error) {
-	return unary(ctx, c, idempotent, c.jobs.PreviewResume, req)
+	return unary(ctx, c, standard, c.jobs.PreviewResume, req)
 }
 
 // DeleteJob deletes a job, cancels its pending executions and asks workers to stop its
@@ -74,7 +74,7 @@ func (c *Client) PreviewResume(
 // random one is stored in it.
 func (c *Client) DeleteJob(ctx context.Context, req *carillonv1.DeleteJobRequest) (*carillonv1.Job, error) {
 	req.IdempotencyKey = keyOr(req.GetIdempotencyKey())
-	res, err := unary(ctx, c, idempotent, c.jobs.DeleteJob, req)
+	res, err := unary(ctx, c, standard, c.jobs.DeleteJob, req)
 	return res.GetJob(), err
 }
 
@@ -82,7 +82,7 @@ func (c *Client) DeleteJob(ctx context.Context, req *carillonv1.DeleteJobRequest
 // execution. If req has no idempotency key, a random one is stored in it.
 func (c *Client) TriggerJob(ctx context.Context, req *carillonv1.TriggerJobRequest) (string, error) {
 	req.IdempotencyKey = keyOr(req.GetIdempotencyKey())
-	res, err := unary(ctx, c, idempotent, c.jobs.TriggerJob, req)
+	res, err := unary(ctx, c, standard, c.jobs.TriggerJob, req)
 	return res.GetExecutionId(), err
 }
 
@@ -94,7 +94,7 @@ func (c *Client) GetJobHistory(
 	req = proto.CloneOf(req)
 	return pages(req.GetPageToken(), func(token string) ([]*carillonv1.GetJobHistoryResponse, string, error) {
 		req.PageToken = token
-		res, err := unary(ctx, c, idempotent, c.jobs.GetJobHistory, req)
+		res, err := unary(ctx, c, standard, c.jobs.GetJobHistory, req)
 		return []*carillonv1.GetJobHistoryResponse{res}, res.GetNextPageToken(), err
 	})
 }
@@ -107,7 +107,7 @@ func (c *Client) ListOccurrences(
 	req = proto.CloneOf(req)
 	return pages(req.GetPageToken(), func(token string) ([]*carillonv1.ListOccurrencesResponse, string, error) {
 		req.PageToken = token
-		res, err := unary(ctx, c, idempotent, c.jobs.ListOccurrences, req)
+		res, err := unary(ctx, c, standard, c.jobs.ListOccurrences, req)
 		return []*carillonv1.ListOccurrencesResponse{res}, res.GetNextPageToken(), err
 	})
 }
@@ -124,7 +124,7 @@ func (c *Client) BackfillJob(ctx context.Context, req *carillonv1.BackfillJobReq
 
 // CancelBackfill stops a backfill from creating further executions. It is idempotent.
 func (c *Client) CancelBackfill(ctx context.Context, req *carillonv1.CancelBackfillRequest) (*carillonv1.Task, error) {
-	res, err := unary(ctx, c, idempotent, c.jobs.CancelBackfill, req)
+	res, err := unary(ctx, c, standard, c.jobs.CancelBackfill, req)
 	return res.GetTask(), err
 }
 

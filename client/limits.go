@@ -1,6 +1,10 @@
 package client
 
-import "time"
+import (
+	"time"
+
+	"github.com/carillon-scheduler/carillon/client/internal/merge"
+)
 
 // DefaultTimeout is the timeout, including retries, of calls whose context has no
 // deadline.
@@ -23,26 +27,11 @@ const (
 	taskTimeout         = 2 * time.Minute
 	verificationTimeout = 15 * time.Minute
 
-	// With several addresses, a connection that has been idle for pingAfter is pinged.
-	// If there is no reply within pingTimeout, it is closed and its calls fail over.
-	// Every idle worker pings this often.
-	pingAfter   = 3 * time.Second
-	pingTimeout = 2 * time.Second
 	// probeTimeout is how long a node has to respond to a probe. It matches how long
 	// its peers wait before they suspect it.
 	probeTimeout = time.Second
-	// With several addresses, a node with tries in flight has its health checked after
-	// firstCheckDelay and then every checkInterval. See monitor.
-	firstCheckDelay = 250 * time.Millisecond
-	checkInterval   = 1500 * time.Millisecond
 	// majorityTimeout limits each try of askMajority. A node waits two seconds for a peer.
 	majorityTimeout = 3 * time.Second
-	// avoidFor is how long failovers skip a node that was unreachable or isolated.
-	avoidFor    = 5 * time.Second
-	dialTimeout = 3 * time.Second
-	// proxySafeWait is below the 60 seconds after which common proxies close a quiet
-	// connection.
-	proxySafeWait = 55 * time.Second
 
 	// The delay between tries doubles from firstDelay to lastDelay, plus up to 50%
 	// jitter.
@@ -88,7 +77,7 @@ const (
 // Batching limits for creates, completions and last checkpoints. A batch costs a log entry in every shard
 // that it touches, so a few large ones are much cheaper for the server than many small ones.
 var (
-	createLimits     = mergeLimits{items: 1000, bytes: 8 << 20, linger: 20 * time.Millisecond, gap: time.Millisecond, inFlight: 8}
-	completionLimits = mergeLimits{items: 1000, bytes: 8 << 20, linger: 10 * time.Millisecond, gap: time.Millisecond, inFlight: 4}
-	flushLimits      = mergeLimits{items: maxBeats, bytes: maxBeatProgress, linger: 10 * time.Millisecond, inFlight: 4}
+	createLimits     = merge.Limits{Items: 1000, Bytes: 8 << 20, Linger: 20 * time.Millisecond, Gap: time.Millisecond, InFlight: 8}
+	completionLimits = merge.Limits{Items: 1000, Bytes: 8 << 20, Linger: 10 * time.Millisecond, Gap: time.Millisecond, InFlight: 4}
+	flushLimits      = merge.Limits{Items: maxBeats, Bytes: maxBeatProgress, Linger: 10 * time.Millisecond, InFlight: 4}
 )

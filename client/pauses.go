@@ -19,12 +19,12 @@ func (c *Client) CreatePauseRule(
 		req = proto.CloneOf(req)
 		req.Rule.Id = newKey()
 	}
-	return unary(ctx, c, idempotent, c.pauses.CreatePauseRule, req)
+	return unary(ctx, c, standard, c.pauses.CreatePauseRule, req)
 }
 
 // GetPauseRule returns a pause rule, or [ErrNotFound] if there is none with that id.
 func (c *Client) GetPauseRule(ctx context.Context, req *carillonv1.GetPauseRuleRequest) (*carillonv1.PauseRule, error) {
-	res, err := unary(ctx, c, idempotent, c.pauses.GetPauseRule, req)
+	res, err := unary(ctx, c, standard, c.pauses.GetPauseRule, req)
 	return res.GetRule(), err
 }
 
@@ -35,7 +35,7 @@ func (c *Client) ListPauseRules(
 	req = proto.CloneOf(req)
 	return pages(req.GetPageToken(), func(token string) ([]*carillonv1.PauseRule, string, error) {
 		req.PageToken = token
-		res, err := unary(ctx, c, idempotent, c.pauses.ListPauseRules, req)
+		res, err := unary(ctx, c, standard, c.pauses.ListPauseRules, req)
 		return res.GetRules(), res.GetNextPageToken(), err
 	})
 }
@@ -45,5 +45,5 @@ func (c *Client) ListPauseRules(
 func (c *Client) DeletePauseRule(
 	ctx context.Context, req *carillonv1.DeletePauseRuleRequest,
 ) (*carillonv1.DeletePauseRuleResponse, error) {
-	return unary(ctx, c, nonIdempotent, c.pauses.DeletePauseRule, req)
+	return unary(ctx, c, standard, c.pauses.DeletePauseRule, req)
 }

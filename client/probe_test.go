@@ -16,6 +16,7 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/client/internal/failover"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -104,7 +105,7 @@ func withPings(t *testing.T, address string) (*pair, *Client) {
 		serving.Wait()
 	})
 	c := clientOf(t, address)
-	c.own.direct.DialContext = func(_ context.Context, _, address string) (net.Conn, error) {
+	c.own.Direct.DialContext = func(_ context.Context, _, address string) (net.Conn, error) {
 		near, far := net.Pipe()
 		listener <- far
 		if address == "a:80" {
@@ -283,13 +284,13 @@ func TestCallsReturnToTheFirstNodeWhenItHasAnswered(t *testing.T) {
 			}
 		}
 		p.frozen.Store(true)
-		callFor(tryTimeout + 3*minProbeDelay + minProbeDelay/2)
+		callFor(tryTimeout + 3*failover.MinProbeDelay + failover.MinProbeDelay/2)
 		if calls, probes := p.count("a GetCluster"), p.count("a GetClock"); calls != 1 || probes != 3 {
 			t.Errorf("the frozen node had %d calls and %d looks, want 1 and 3", calls, probes)
 		}
 		p.frozen.Store(false)
-		callFor(minProbeDelay)
-		if c.endpoints.current() != 0 {
+		callFor(failover.MinProbeDelay)
+		if c.endpoints.Current() != 0 {
 			t.Error("calls have not returned")
 		}
 	})
@@ -299,7 +300,7 @@ func TestCloseEndsALook(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, c := withoutPings(t, "a,b")
 		p.frozen.Store(true)
-		c.endpoints.leave(0, time.Now().Add(-minProbeDelay))
+		c.endpoints.Leave(0, time.Now().Add(-failover.MinProbeDelay))
 		began := time.Now()
 		if _, err := c.GetCluster(t.Context(), &carillonv1.GetClusterRequest{}); err != nil {
 			t.Fatal(err)

@@ -28,7 +28,7 @@ func (c *Client) Reconcile(
 	req = proto.CloneOf(req)
 	return pages(req.GetPageToken(), func(token string) ([]*carillonv1.ReconcileResponse, string, error) {
 		req.PageToken = token
-		res, err := unary(ctx, c, idempotent, c.reconciler.Reconcile, req)
+		res, err := unary(ctx, c, standard, c.reconciler.Reconcile, req)
 		return []*carillonv1.ReconcileResponse{res}, res.GetNextPageToken(), err
 	})
 }

@@ -9,7 +9,7 @@ import (
 
 // repairing is for calls that read every row of a shard several times, and may wait for
 // a replica to be copied.
-var repairing = policy{idempotent: true, try: 6 * time.Hour}
+var repairing = policy{try: 6 * time.Hour}
 
 // PlanRepair verifies the given shards, or all shards if none is given, and returns the
 // steps that would repair them. It changes nothing. It reads every row, so pass a few

@@ -98,7 +98,7 @@ func (c *Client) awaitResult(ctx context.Context, limit *durationpb.Duration, po
 		}
 		return max(limit.AsDuration(), 0) - time.Since(began)
 	}
-	last, err := poll(ctx, idempotent, durationpb.New(0))
+	last, err := poll(ctx, standard, durationpb.New(0))
 	for failures := 0; err == nil && !hasEnded(last); {
 		wait := min(left(), resultPollWait)
 		if wait <= 0 {
@@ -122,7 +122,7 @@ func (c *Client) awaitResult(ctx context.Context, limit *durationpb.Duration, po
 		if failures++; !sleep(ctx, min(left(), backoff(failures, hint))) {
 			return last, newError(ctx.Err())
 		}
-		if e, err = poll(ctx, idempotent, durationpb.New(0)); err == nil {
+		if e, err = poll(ctx, standard, durationpb.New(0)); err == nil {
 			last = e
 		}
 	}
@@ -141,7 +141,7 @@ func pollOnce(ctx context.Context, wait time.Duration, poll resultPoll) (*carill
 
 // longPoll is the policy of a read that waits at the server.
 func longPoll(wait time.Duration) policy {
-	return policy{idempotent: true, try: min(wait, maxPollWait) + tryTimeout}
+	return policy{try: min(wait, maxPollWait) + tryTimeout}
 }
 
 // hasEnded reports whether e is in a final state. e may be nil.
@@ -165,5 +165,5 @@ func (c *Client) ListFailures(ctx context.Context, req *carillonv1.ListFailuresR
 // ListFailuresPage returns one page of [Client.ListFailures]. A page can be empty
 // without being the last.
 func (c *Client) ListFailuresPage(ctx context.Context, req *carillonv1.ListFailuresRequest) (*carillonv1.ListFailuresResponse, error) {
-	return unary(ctx, c, idempotent, c.activity.ListFailures, req)
+	return unary(ctx, c, standard, c.activity.ListFailures, req)
 }

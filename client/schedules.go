@@ -15,7 +15,7 @@ import (
 func (c *Client) PreviewSchedule(
 	ctx context.Context, req *carillonv1.PreviewScheduleRequest,
 ) (*carillonv1.PreviewScheduleResponse, error) {
-	return unary(ctx, c, idempotent, c.schedules.PreviewSchedule, req)
+	return unary(ctx, c, standard, c.schedules.PreviewSchedule, req)
 }
 
 // ListZoneChanges iterates over the cron jobs whose upcoming times were changed by an
@@ -26,7 +26,7 @@ func (c *Client) ListZoneChanges(
 	req = proto.CloneOf(req)
 	return pages(req.GetPageToken(), func(token string) ([]*carillonv1.ZoneChange, string, error) {
 		req.PageToken = token
-		res, err := unary(ctx, c, idempotent, c.schedules.ListZoneChanges, req)
+		res, err := unary(ctx, c, standard, c.schedules.ListZoneChanges, req)
 		return res.GetChanges(), res.GetNextPageToken(), err
 	})
 }

@@ -16,7 +16,7 @@ import (
 func (c *Client) CreateQueue(
 	ctx context.Context, req *carillonv1.CreateQueueRequest,
 ) (*carillonv1.CreateQueueResponse, error) {
-	return unary(ctx, c, idempotent, c.queues.CreateQueue, req)
+	return unary(ctx, c, standard, c.queues.CreateQueue, req)
 }
 
 // GetQueue returns a queue's settings, or [ErrNotFound] if it has none. With
@@ -32,7 +32,7 @@ func counting(all bool) policy {
 	if all {
 		return verification
 	}
-	return idempotent
+	return standard
 }
 
 // ListQueues iterates over the queues that have settings, or ready, running, retrying
@@ -55,7 +55,7 @@ func (c *Client) ListQueues(
 func (c *Client) UpdateQueue(
 	ctx context.Context, req *carillonv1.UpdateQueueRequest,
 ) (*carillonv1.UpdateQueueResponse, error) {
-	return unary(ctx, c, policy{idempotent: req.GetExpectedVersion() == 0, try: tryTimeout}, c.queues.UpdateQueue, req)
+	return unary(ctx, c, standard, c.queues.UpdateQueue, req)
 }
 
 // DeleteQueue removes a queue's settings and keeps its jobs and executions. It is
@@ -63,19 +63,19 @@ func (c *Client) UpdateQueue(
 func (c *Client) DeleteQueue(
 	ctx context.Context, req *carillonv1.DeleteQueueRequest,
 ) (*carillonv1.DeleteQueueResponse, error) {
-	return unary(ctx, c, nonIdempotent, c.queues.DeleteQueue, req)
+	return unary(ctx, c, standard, c.queues.DeleteQueue, req)
 }
 
 // CreateTenant stores settings for a tenant that has none.
 func (c *Client) CreateTenant(
 	ctx context.Context, req *carillonv1.CreateTenantRequest,
 ) (*carillonv1.CreateTenantResponse, error) {
-	return unary(ctx, c, idempotent, c.tenants.CreateTenant, req)
+	return unary(ctx, c, standard, c.tenants.CreateTenant, req)
 }
 
 // GetTenant returns a tenant's settings, or [ErrNotFound] if it has none.
 func (c *Client) GetTenant(ctx context.Context, req *carillonv1.GetTenantRequest) (*carillonv1.Tenant, error) {
-	res, err := unary(ctx, c, idempotent, c.tenants.GetTenant, req)
+	res, err := unary(ctx, c, standard, c.tenants.GetTenant, req)
 	return res.GetTenant(), err
 }
 
@@ -87,7 +87,7 @@ func (c *Client) ListTenants(
 	req = proto.CloneOf(req)
 	return pages(req.GetPageToken(), func(token string) ([]*carillonv1.Tenant, string, error) {
 		req.PageToken = token
-		res, err := unary(ctx, c, idempotent, c.tenants.ListTenants, req)
+		res, err := unary(ctx, c, standard, c.tenants.ListTenants, req)
 		return res.GetTenants(), res.GetNextPageToken(), err
 	})
 }
@@ -97,7 +97,7 @@ func (c *Client) ListTenants(
 func (c *Client) UpdateTenant(
 	ctx context.Context, req *carillonv1.UpdateTenantRequest,
 ) (*carillonv1.UpdateTenantResponse, error) {
-	return unary(ctx, c, policy{idempotent: req.GetExpectedVersion() == 0, try: tryTimeout}, c.tenants.UpdateTenant, req)
+	return unary(ctx, c, standard, c.tenants.UpdateTenant, req)
 }
 
 // DeleteTenant deletes all of a tenant's jobs, executions and history, and then its

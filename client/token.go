@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"net/http"
-	"net/netip"
 	"net/url"
 	"os"
 	"strings"
@@ -15,6 +14,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/carillon-scheduler/carillon/client/internal/transport"
 	"github.com/carillon-scheduler/carillon/internal/usertext"
 )
 
@@ -155,7 +155,7 @@ func authenticating(next connect.HTTPClient, o options, urls []*url.URL) (connec
 		return next, nil
 	}
 	for _, u := range urls {
-		if u.Scheme == "http" && !isLoopback(u.Hostname()) && !o.plaintextToken {
+		if u.Scheme == "http" && !transport.IsLoopback(u.Hostname()) && !o.plaintextToken {
 			return nil, fmt.Errorf("%w to %s; use https://%[2]s", ErrPlaintextToken, u.Host)
 		}
 	}
@@ -173,11 +173,6 @@ func authenticating(next connect.HTTPClient, o options, urls []*url.URL) (connec
 		next = &direct
 	}
 	return &tokenDoer{next: next, source: source}, nil
-}
-
-func isLoopback(host string) bool {
-	ip, err := netip.ParseAddr(host)
-	return err == nil && ip.IsLoopback() || strings.EqualFold(host, "localhost")
 }
 
 // tokenDoer adds the Authorization header to each request.

@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"maps"
-	"net/http"
 
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
@@ -38,12 +37,6 @@ func traced(ctx context.Context, job *JobSpec) *JobSpec {
 	with := proto.CloneOf(job)
 	with.Headers = headers
 	return with
-}
-
-// propagate adds the trace context of a request's context to its headers, so that the
-// server's span becomes a child of the caller's.
-func propagate(req *http.Request) {
-	traceContext.Inject(req.Context(), propagation.HeaderCarrier(req.Header))
 }
 
 // traceOf returns ctx with the trace context from the job's headers as the remote

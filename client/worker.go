@@ -15,6 +15,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/carillon-scheduler/carillon/client/internal/transport"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -244,7 +245,7 @@ func (r *run) claims(ctx context.Context) error {
 			}
 			n = min(free, r.worker.config.ClaimBatch)
 		}
-		res, repeated, err := r.claim(ctx, id, failures == 0, n, min(r.worker.config.Wait, proxySafeWait))
+		res, repeated, err := r.claim(ctx, id, failures == 0, n, min(r.worker.config.Wait, transport.ProxySafeWait))
 		switch {
 		case err == nil:
 			r.logClaimRecovery()
@@ -301,7 +302,7 @@ func (r *run) claim(
 	ctx, cancel := context.WithTimeout(ctx, wait+3*tryTimeout)
 	defer cancel()
 	c := r.worker.client
-	p := policy{idempotent: true, try: wait + tryTimeout, retrying: func(failed *Error, address string, delay time.Duration) {
+	p := policy{try: wait + tryTimeout, retrying: func(failed *Error, address string, delay time.Duration) {
 		req.FirstTry = false
 		r.logClaimFailure(failed, address, delay)
 	}}

@@ -19,7 +19,7 @@ type completion struct {
 	settled chan error
 }
 
-func (c *completion) bytes() int { return c.size }
+func (c *completion) Bytes() int { return c.size }
 
 // settle reports an attempt's outcome, retrying until the server responds or r.work is
 // cancelled. If the server rejects the outcome as invalid, such as a snooze that is
@@ -69,7 +69,7 @@ func (r *run) settle(item *carillonv1.CompleteItem) {
 
 func (r *run) completeMerged(item *carillonv1.CompleteItem) error {
 	c := &completion{item: item, size: item.SizeVT() + 8, settled: make(chan error, 1)}
-	if err := r.completions.add(c); err != nil {
+	if err := r.completions.Add(c); err != nil {
 		return err
 	}
 	return <-c.settled

@@ -13,7 +13,7 @@ type flush struct {
 	settled chan error
 }
 
-func (f *flush) bytes() int { return len(f.beat.item.GetProgress()) }
+func (f *flush) Bytes() int { return len(f.beat.item.GetProgress()) }
 
 // flushProgress sends e's unsent progress before the attempt's outcome is reported, so
 // that the stored checkpoint is the last one that was set. A success has no next attempt
@@ -43,7 +43,7 @@ func (r *run) flushOnce(ctx context.Context, e *Execution) error {
 	if f.beat.changes == 0 {
 		return nil
 	}
-	if err := r.flushes.add(f); err != nil {
+	if err := r.flushes.Add(f); err != nil {
 		return err
 	}
 	select {

@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/carillon-scheduler/carillon/client/internal/merge"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -39,8 +40,8 @@ type run struct {
 	handling    context.Context
 	endHandling context.CancelCauseFunc
 
-	completions *merger[*completion]
-	flushes     *merger[*flush]
+	completions *merge.Merger[*completion]
+	flushes     *merge.Merger[*flush]
 	// handlers counts executions until their handler returns, and executions until
 	// their completion is done. background counts all other goroutines.
 	handlers, executions, background sync.WaitGroup
@@ -53,8 +54,8 @@ func newRun(ctx context.Context, w *Worker) *run {
 	r.handler = wrapped(w.handler, w.config.Middleware)
 	r.work, r.endWork = context.WithCancel(context.WithoutCancel(ctx))
 	r.handling, r.endHandling = context.WithCancelCause(r.work)
-	r.completions = newMerger(r.sendCompletions, completionLimits)
-	r.flushes = newMerger(r.sendFlushes, flushLimits)
+	r.completions = merge.New(r.sendCompletions, completionLimits)
+	r.flushes = merge.New(r.sendFlushes, flushLimits)
 	return r
 }
 
@@ -67,7 +68,7 @@ func (r *run) start(ctx context.Context, leases []*carillonv1.Lease, repeated bo
 	}
 	now := time.Now()
 	r.slots.take(len(leases))
-	r.completions.expect(len(leases)) // short handlers finish together
+	r.completions.Expect(len(leases)) // short handlers finish together
 	executions := make([]*Execution, len(leases))
 	for i, lease := range leases {
 		executions[i] = newExecution(lease, now)
@@ -288,8 +289,8 @@ func (r *run) stop() {
 	r.executions.Wait()
 	grace.Stop()
 	r.endWork()
-	r.flushes.close()
-	r.completions.close()
+	r.flushes.Close()
+	r.completions.Close()
 	r.background.Wait()
 }
 

@@ -1,9 +1,8 @@
-package client
+package transport
 
 import (
 	"crypto/tls"
 	"errors"
-	"fmt"
 	"net"
 	"net/http"
 	"strings"
@@ -11,29 +10,11 @@ import (
 	"connectrpc.com/connect"
 )
 
-// ErrTLS means that the server's certificate could not be verified, that the server
-// refused the client's, or that only one side uses TLS. A call fails with it as soon as
-// every address has had such a failure, because waiting would not help. It also matches
-// [ErrUnavailable].
-var ErrTLS = fmt.Errorf("TLS failure: %w", ErrUnavailable)
-
-// WithTLS sets the TLS configuration for https addresses, such as the authorities to
-// trust and a client certificate, and makes https the default for addresses without a
-// scheme. A nil config trusts the system's authorities. WithTLS cannot be combined with
-// [WithTransport], whose transport has its own configuration.
-func WithTLS(config *tls.Config) Option {
-	return func(o *options) {
-		if o.tls = config; config == nil {
-			o.tls = new(tls.Config)
-		}
-	}
-}
-
 var errServerUsesTLS = errors.New("the server uses TLS; use an https:// address, also in any proxy in front of it")
 
-// explainTLS describes err if it is a failure that ErrTLS stands for, and returns ""
+// ExplainTLS describes err if it is a failure that client.ErrTLS stands for, and returns ""
 // otherwise.
-func explainTLS(err error) string {
+func ExplainTLS(err error) string {
 	var (
 		unverified *tls.CertificateVerificationError
 		notTLS     tls.RecordHeaderError
@@ -64,7 +45,8 @@ var refusals = func() map[string]bool {
 	return texts
 }()
 
-func isDialError(err error) bool {
+// IsDialError reports whether no connection was made, so that nothing was sent.
+func IsDialError(err error) bool {
 	var failed *net.OpError
 	return errors.As(err, &failed) && (failed.Op == "dial" || failed.Op == "proxyconnect")
 }

@@ -1,18 +1,21 @@
-package client
+package transport
 
 import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/netip"
 	"net/url"
+	"strings"
 
 	"connectrpc.com/connect"
 	"golang.org/x/net/http/httpproxy"
 )
 
+// The errors that a reverse proxy reports with a page of its own.
 var (
-	errTooLarge     = errors.New("a proxy refused the request as too large (HTTP 413); raise its limit, such as nginx's client_max_body_size")
-	errProxyTimeout = errors.New("a proxy stopped waiting for the server (HTTP 504); " +
+	ErrTooLarge     = errors.New("a proxy refused the request as too large (HTTP 413); raise its limit, such as nginx's client_max_body_size")
+	ErrProxyTimeout = errors.New("a proxy stopped waiting for the server (HTTP 504); " +
 		"if the call needs longer, raise the proxy's timeout, such as nginx's proxy_read_timeout")
 )
 
@@ -21,9 +24,9 @@ var (
 func proxyError(req *http.Request, res *http.Response) error {
 	switch {
 	case res.StatusCode == http.StatusRequestEntityTooLarge:
-		return connect.NewError(connect.CodeInvalidArgument, fmt.Errorf("%w, to at least %d bytes", errTooLarge, req.ContentLength))
+		return connect.NewError(connect.CodeInvalidArgument, fmt.Errorf("%w, to at least %d bytes", ErrTooLarge, req.ContentLength))
 	case res.StatusCode == http.StatusGatewayTimeout && res.Header.Get("Content-Type") != "application/json":
-		return connect.NewError(connect.CodeUnavailable, errProxyTimeout)
+		return connect.NewError(connect.CodeUnavailable, ErrProxyTimeout)
 	}
 	return nil
 }
@@ -33,9 +36,15 @@ func proxyError(req *http.Request, res *http.Response) error {
 func environmentProxy() func(*http.Request) (*url.URL, error) {
 	proxyFor := httpproxy.FromEnvironment().ProxyFunc()
 	return func(req *http.Request) (*url.URL, error) {
-		if isLoopback(req.URL.Hostname()) { // where a token may go without TLS
+		if IsLoopback(req.URL.Hostname()) { // where a token may go without TLS
 			return nil, nil
 		}
 		return proxyFor(req.URL)
 	}
+}
+
+// IsLoopback reports whether host names this machine.
+func IsLoopback(host string) bool {
+	ip, err := netip.ParseAddr(host)
+	return err == nil && ip.IsLoopback() || strings.EqualFold(host, "localhost")
 }

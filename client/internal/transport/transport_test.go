@@ -1,4 +1,4 @@
-package client
+package transport
 
 import (
 	"context"
@@ -69,59 +69,13 @@ func get(ctx context.Context, transport *http.Transport, address string) (*http.
 	if err != nil {
 		return nil, err
 	}
-	req, err := http.NewRequestWithContext(withEndpoint(ctx, u), http.MethodGet, "http://carillon/", nil)
+	req, err := http.NewRequestWithContext(WithEndpoint(ctx, u), http.MethodGet, "http://carillon/", nil)
 	if err != nil {
 		return nil, err
 	}
-	res, err := (&endpointDoer{next: &http.Client{Transport: transport}}).Do(req)
+	res, err := (&EndpointDoer{Next: &http.Client{Transport: transport}}).Do(req)
 	if err != nil {
 		return nil, err
 	}
 	return res, res.Body.Close()
-}
-
-// A client goes back to its first endpoint after a while, and stays away for longer each time that this was in vain.
-func TestEndpointsReturnToTheFirst(t *testing.T) {
-	e, err := parseEndpoints("a:1,b:1,c:1", "http")
-	if err != nil {
-		t.Fatal(err)
-	}
-	// The first one answers every look.
-	usedAt := func(now time.Time) uint32 {
-		if e.probeIsDue(now) {
-			e.goBack(now)
-		}
-		return e.current()
-	}
-	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
-	for n, away := range []time.Duration{minProbeDelay, 2 * minProbeDelay, 4 * minProbeDelay, 8 * minProbeDelay, maxProbeDelay, maxProbeDelay} {
-		e.leave(0, now)
-		e.leave(0, now) // another call that had used it
-		if at := usedAt(now.Add(away - 1)); at != 1 {
-			t.Errorf("%d: just before the return it uses %d", n, at)
-		}
-		e.leave(1, now.Add(away-1))
-		if at := usedAt(now.Add(away - 1)); at != 2 {
-			t.Errorf("%d: after the second one it uses %d", n, at)
-		}
-		if now = now.Add(away); usedAt(now) != 0 {
-			t.Errorf("%d: it does not return after %s", n, away)
-		}
-	}
-	now = now.Add(maxProbeDelay + 1)
-	e.leave(0, now)
-	if usedAt(now.Add(minProbeDelay)) != 0 {
-		t.Error("a long stay does not count as a return that worked")
-	}
-}
-
-func TestOneEndpointStays(t *testing.T) {
-	e, err := parseEndpoints("a:1", "http")
-	if err != nil {
-		t.Fatal(err)
-	}
-	e.leave(0, time.Now())
-	if e.current() != 0 || e.probeIsDue(time.Now().Add(maxProbeDelay)) {
-		t.Error("there is no other")
-	}
 }

@@ -1,34 +1,39 @@
-package client
+// Package merge batches the creates, completions and checkpoints of package client. A Merger is safe for concurrent use.
+package merge
 
 import (
+	"errors"
 	"runtime"
 	"sync"
 	"time"
 )
 
-// mergeLimits configures a merger.
-type mergeLimits struct {
-	// items and bytes limit the size of a batch. An item larger than bytes is sent
+// ErrClosed is returned for an item that is added after Close.
+var ErrClosed = errors.New("client is closed")
+
+// Limits configures a Merger.
+type Limits struct {
+	// Items and Bytes limit the size of a batch. An item larger than Bytes is sent
 	// alone.
-	items, bytes int
-	// linger is the longest that an item waits for others while a batch is in flight.
-	linger time.Duration
-	// gap is how long to wait for each next item that was announced with expect.
-	gap time.Duration
-	// inFlight is the maximum number of concurrent batches.
-	inFlight int
+	Items, Bytes int
+	// Linger is the longest that an item waits for others while a batch is in flight.
+	Linger time.Duration
+	// Gap is how long to wait for each next item that was announced with Expect.
+	Gap time.Duration
+	// InFlight is the maximum number of concurrent batches.
+	InFlight int
 }
 
-// merger collects items from concurrent callers into batches. If no batch is in
+// Merger collects items from concurrent callers into batches. If no batch is in
 // flight, an item is sent immediately. Otherwise it waits until that batch returns, a
 // full batch has accumulated or the linger time passes. A single caller therefore sees
 // no added latency, and many callers share requests. Items that are expected to arrive
-// together are sent together; see expect. Callers block until their items
+// together are sent together; see Expect. Callers block until their items
 // are done, which bounds the number of pending items.
-type merger[T interface{ bytes() int }] struct {
+type Merger[T interface{ Bytes() int }] struct {
 	// send must deliver a result for every item it is given, even on failure.
 	send   func([]T)
-	limits mergeLimits
+	limits Limits
 
 	mu      sync.Mutex
 	pending []T
@@ -46,12 +51,13 @@ type merger[T interface{ bytes() int }] struct {
 	sending sync.WaitGroup
 }
 
-func newMerger[T interface{ bytes() int }](send func([]T), limits mergeLimits) *merger[T] {
-	return &merger[T]{send: send, limits: limits}
+// New returns a Merger that passes its batches to send.
+func New[T interface{ Bytes() int }](send func([]T), limits Limits) *Merger[T] {
+	return &Merger[T]{send: send, limits: limits}
 }
 
-// add queues an item for sending. It returns ErrClosed after close.
-func (m *merger[T]) add(item T) error {
+// Add queues an item for sending. It returns ErrClosed after Close.
+func (m *Merger[T]) Add(item T) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.closed {
@@ -62,31 +68,31 @@ func (m *merger[T]) add(item T) error {
 		m.oldest = now
 	}
 	if m.expects(now) {
-		m.expected, m.expectedBy = m.expected-1, now.Add(m.limits.gap)
+		m.expected, m.expectedBy = m.expected-1, now.Add(m.limits.Gap)
 	}
 	m.pending = append(m.pending, item)
-	m.size += item.bytes()
+	m.size += item.Bytes()
 	m.launch()
 	return nil
 }
 
-// expect announces that n items are about to be added by goroutines that are being woken. Pending items wait for them, as long
+// Expect announces that n items are about to be added by goroutines that are being woken. Pending items wait for them, as long
 // as they keep arriving. Without this, the first would be sent alone and the group would split into ever smaller batches.
-func (m *merger[T]) expect(n int) {
+func (m *Merger[T]) Expect(n int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	now := time.Now()
 	if !m.expects(now) {
 		m.expected = 0
 	}
-	m.expected, m.expectedBy = m.expected+n, now.Add(m.limits.gap)
+	m.expected, m.expectedBy = m.expected+n, now.Add(m.limits.Gap)
 }
 
 // expects reports whether announced items may still arrive. The caller must hold m.mu.
-func (m *merger[T]) expects(now time.Time) bool { return m.expected > 0 && now.Before(m.expectedBy) }
+func (m *Merger[T]) expects(now time.Time) bool { return m.expected > 0 && now.Before(m.expectedBy) }
 
-// close rejects further items and waits until the queued ones have their results.
-func (m *merger[T]) close() {
+// Close rejects further items and waits until the queued ones have their results.
+func (m *Merger[T]) Close() {
 	m.mu.Lock()
 	m.closed = true
 	m.stopTimer()
@@ -97,13 +103,13 @@ func (m *merger[T]) close() {
 
 // launch starts a batch if one is due, or sets a timer for when it will be.
 // The caller must hold m.mu.
-func (m *merger[T]) launch() {
-	if len(m.pending) == 0 || m.inFlight >= m.limits.inFlight {
+func (m *Merger[T]) launch() {
+	if len(m.pending) == 0 || m.inFlight >= m.limits.InFlight {
 		return
 	}
-	now, due := time.Now(), m.oldest.Add(m.limits.linger)
+	now, due := time.Now(), m.oldest.Add(m.limits.Linger)
 	switch {
-	case m.closed, len(m.pending) >= m.limits.items, m.size >= m.limits.bytes:
+	case m.closed, len(m.pending) >= m.limits.Items, m.size >= m.limits.Bytes:
 		due = now
 	case m.inFlight > 0:
 	case !m.expects(now):
@@ -115,7 +121,7 @@ func (m *merger[T]) launch() {
 		m.launchAt(due)
 		return
 	}
-	if now.Sub(m.oldest) >= m.limits.linger {
+	if now.Sub(m.oldest) >= m.limits.Linger {
 		m.expected = 0 // these are independent arrivals, which would otherwise keep the expectation alive
 	}
 	m.stopTimer()
@@ -124,7 +130,7 @@ func (m *merger[T]) launch() {
 }
 
 // launchAt makes sure that launch is called again no later than at. The caller must hold m.mu.
-func (m *merger[T]) launchAt(at time.Time) {
+func (m *Merger[T]) launchAt(at time.Time) {
 	if !m.timerAt.IsZero() && !m.timerAt.After(at) {
 		return
 	}
@@ -139,7 +145,7 @@ func (m *merger[T]) launchAt(at time.Time) {
 }
 
 // stopTimer cancels the call that launchAt scheduled, if any. The caller must hold m.mu.
-func (m *merger[T]) stopTimer() {
+func (m *Merger[T]) stopTimer() {
 	if !m.timerAt.IsZero() {
 		m.timer.Stop()
 		m.timerAt = time.Time{}
@@ -147,7 +153,7 @@ func (m *merger[T]) stopTimer() {
 }
 
 // run sends one batch.
-func (m *merger[T]) run() {
+func (m *Merger[T]) run() {
 	// Yield, so that callers just woken by a response can add their next items.
 	runtime.Gosched()
 	m.mu.Lock()
@@ -167,11 +173,11 @@ func (m *merger[T]) run() {
 }
 
 // take removes the next batch from pending. The caller must hold m.mu.
-func (m *merger[T]) take() []T {
+func (m *Merger[T]) take() []T {
 	n, size := 0, 0
-	for n < len(m.pending) && n < m.limits.items {
-		next := m.pending[n].bytes()
-		if n > 0 && size+next > m.limits.bytes {
+	for n < len(m.pending) && n < m.limits.Items {
+		next := m.pending[n].Bytes()
+		if n > 0 && size+next > m.limits.Bytes {
 			break
 		}
 		n, size = n+1, size+next

@@ -1,4 +1,4 @@
-package client
+package merge
 
 import (
 	"slices"
@@ -10,7 +10,7 @@ import (
 
 type mergeItem struct{}
 
-func (mergeItem) bytes() int { return 1 }
+func (mergeItem) Bytes() int { return 1 }
 
 func TestExpectedItemsAreSentTogether(t *testing.T) {
 	const gap, linger = time.Millisecond, 9800 * time.Microsecond // no item is added at the instant when it ends
@@ -30,23 +30,23 @@ func TestExpectedItemsAreSentTogether(t *testing.T) {
 				var sizes []int
 				var firstAfter time.Duration
 				began := time.Now()
-				m := newMerger(func(batch []mergeItem) {
+				m := New(func(batch []mergeItem) {
 					mu.Lock()
 					defer mu.Unlock()
 					if sizes = append(sizes, len(batch)); len(sizes) == 1 {
 						firstAfter = time.Since(began)
 					}
-				}, mergeLimits{items: 100, bytes: 100, linger: linger, gap: gap, inFlight: 2})
-				m.expect(test.expect)
+				}, Limits{Items: 100, Bytes: 100, Linger: linger, Gap: gap, InFlight: 2})
+				m.Expect(test.expect)
 				for range test.add {
-					if err := m.add(mergeItem{}); err != nil {
+					if err := m.Add(mergeItem{}); err != nil {
 						t.Fatal(err)
 					}
 					time.Sleep(gap / 2)
 					synctest.Wait()
 				}
 				time.Sleep(linger)
-				m.close()
+				m.Close()
 				if !slices.Equal(sizes, test.want) || firstAfter != test.firstAfter {
 					t.Errorf("batches of %v, the first after %v; want %v after %v", sizes, firstAfter, test.want, test.firstAfter)
 				}

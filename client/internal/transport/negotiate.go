@@ -1,4 +1,4 @@
-package client
+package transport
 
 import (
 	"cmp"
@@ -15,32 +15,45 @@ import (
 	"time"
 )
 
+const (
+	// With several addresses, a connection that has been idle for pingAfter is pinged.
+	// If there is no reply within pingTimeout, it is closed and its calls fail over.
+	// Every idle worker pings this often.
+	pingAfter   = 3 * time.Second
+	pingTimeout = 2 * time.Second
+	dialTimeout = 3 * time.Second
+	// ProxySafeWait is below the 60 seconds after which common proxies close a quiet
+	// connection.
+	ProxySafeWait = 55 * time.Second
+)
+
 // errNoHTTP2 means that the server at an address speaks only HTTP/1.
 var errNoHTTP2 = errors.New("the server does not support HTTP/2")
 
-// negotiator is the default transport. It assumes that an address speaks HTTP/2, as a
+// Negotiator is the default transport. It assumes that an address speaks HTTP/2, as a
 // node does, and falls back to HTTP/1.1 for one that turns out not to, such as a reverse
 // proxy. It is safe for concurrent use.
-type negotiator struct {
-	// direct speaks only HTTP/2, and shares one connection between calls.
-	direct *http.Transport
+type Negotiator struct {
+	// Direct speaks only HTTP/2, and shares one connection between calls.
+	Direct *http.Transport
 	// fallback opens as many connections as HTTP/1.1 needs, and uses forward proxies.
 	fallback *http.Transport
 	// origins maps a scheme and host to its *origin.
 	origins sync.Map
 }
 
-func newNegotiator(addresses int, config *tls.Config) *negotiator {
+// NewNegotiator returns the transport of a client with the given number of addresses.
+func NewNegotiator(addresses int, config *tls.Config) *Negotiator {
 	dialer := &net.Dialer{Timeout: dialTimeout, KeepAlive: 15 * time.Second}
 	direct := newTransportOver(dialer.DialContext, secureDial(dialer, config))
 	if addresses > 1 {
 		direct.HTTP2.SendPingTimeout, direct.HTTP2.PingTimeout = pingAfter, pingTimeout
 	}
-	return &negotiator{direct: direct, fallback: &http.Transport{
+	return &Negotiator{Direct: direct, fallback: &http.Transport{
 		Proxy: environmentProxy(), OnProxyConnectResponse: checkTunnel,
-		DialContext: dialer.DialContext, TLSClientConfig: config.Clone(), TLSHandshakeTimeout: tryTimeout,
+		DialContext: dialer.DialContext, TLSClientConfig: config.Clone(), TLSHandshakeTimeout: 10 * time.Second,
 		ForceAttemptHTTP2: true, HTTP2: direct.HTTP2, DisableCompression: true,
-		MaxIdleConnsPerHost: 64, IdleConnTimeout: proxySafeWait,
+		MaxIdleConnsPerHost: 64, IdleConnTimeout: ProxySafeWait,
 	}}
 }
 
@@ -52,21 +65,22 @@ func checkTunnel(_ context.Context, proxy *url.URL, req *http.Request, res *http
 		"the proxy %s responded to a request for %s with %s; check HTTPS_PROXY and NO_PROXY", proxy.Host, req.Host, res.Status)}
 }
 
-func (n *negotiator) RoundTrip(req *http.Request) (*http.Response, error) {
+// RoundTrip implements [http.RoundTripper].
+func (n *Negotiator) RoundTrip(req *http.Request) (*http.Response, error) {
 	stored, _ := n.origins.LoadOrStore([2]string{req.URL.Scheme, req.URL.Host}, new(origin))
 	o := stored.(*origin)
 	if proxy, err := n.fallback.Proxy(req); proxy != nil || err != nil || o.needsHTTP1.Load() {
 		return n.fallback.RoundTrip(req)
 	}
-	res, err := n.direct.RoundTrip(req)
+	res, err := n.Direct.RoundTrip(req)
 	if err == nil {
 		o.spokeHTTP2.Store(true)
 		return res, nil
 	}
 	// A broken connection to a known node is an ordinary failure. Only the next one is
 	// diagnosed, in case a proxy has taken the node's place.
-	if req.URL.Scheme == "http" && req.Context().Err() == nil && !isDialError(err) && o.isUnproven(req) {
-		err = cmp.Or(o.diagnose(req.Context(), n.direct.DialContext, req.URL), err)
+	if req.URL.Scheme == "http" && req.Context().Err() == nil && !IsDialError(err) && o.isUnproven(req) {
+		err = cmp.Or(o.diagnose(req.Context(), n.Direct.DialContext, req.URL), err)
 	}
 	if !errors.Is(err, errNoHTTP2) {
 		return nil, err
@@ -82,8 +96,9 @@ func (n *negotiator) RoundTrip(req *http.Request) (*http.Response, error) {
 	return n.fallback.RoundTrip(again)
 }
 
-func (n *negotiator) CloseIdleConnections() {
-	n.direct.CloseIdleConnections()
+// CloseIdleConnections makes later requests connect again.
+func (n *Negotiator) CloseIdleConnections() {
+	n.Direct.CloseIdleConnections()
 	n.fallback.CloseIdleConnections()
 }
 

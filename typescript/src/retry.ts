@@ -19,8 +19,10 @@ import {
 import { newTokenSecret } from "./auth.js";
 import { hasUnavailableItem, itemErrors, sendSplitting, withItemKeys } from "./batch.js";
 import { ambiguousItems, CarillonError, elsewhere, isIsolated, mayRepeat, proxyStatus } from "./errors.js";
+import { isSafeToRetry, needOf, withRetryKey } from "./facts.js";
 import { Abandoned, Monitor } from "./monitor.js";
 import { Nodes } from "./nodes.js";
+import { Revisions } from "./revision.js";
 import { backoff, firstDelayMs, sleep } from "./time.js";
 import { readWarnings, type WarningHandler } from "./warnings.js";
 
@@ -53,21 +55,11 @@ export const retryingKey = createContextKey<(failed: CarillonError) => void>(() 
 /** A retry of a call whose tries may be longer than this could discard many minutes of the server's work. */
 const lengthyMs = 120_000;
 
-/** Fields that are a call's identity, by their local names; an empty one gets a random value. */
-const identities = ["idempotencyKey", "claimId", "requestId", "backfillId"];
-/** Calls that can be sent twice without such a field. Reading calls are known by their names. */
-const repeatable = new Set([
-  "CancelBackfill", "CancelExecution", "Complete", "CompleteExecution", "CreateQueue", "CreateTenant", "DeleteTenant",
-  "DrainNode", "Heartbeat", "HeartbeatExecution", "RemoveNode", "ReplaceStore", "TransferLeader", "UndrainNode",
-  "VerifyCluster", "PutBinding", "SetAuthMode", "WhoAmI", "WaitJob",
-  "ReadEvents", "CreateEventConsumer", "CommitEventConsumer", "ResetEventConsumer",
-  "ExportShard", "ExportControlRecords", "RecordBackup", "ReleaseQuarantine", "Reconcile", "PlanRepair",
-]);
-
 /** A transport over those of several nodes: it gives calls an identity, repeats them and throws {@link CarillonError}. */
 export class RetryingTransport implements Transport {
   readonly #nodes: Nodes;
   readonly #monitors: Monitor[];
+  readonly #revisions: Revisions;
   readonly #onWarning: WarningHandler;
   readonly #budget = new Budget();
   /** Calls that are under way. */
@@ -79,6 +71,7 @@ export class RetryingTransport implements Transport {
     }
     this.#nodes = new Nodes(nodes);
     this.#monitors = nodes.map((_, index) => new Monitor(this.#nodes, index));
+    this.#revisions = new Revisions(nodes);
     this.#onWarning = onWarning;
   }
 
@@ -144,13 +137,21 @@ export class RetryingTransport implements Transport {
     const lengthy = call.tryMs > lengthyMs;
     // On a slow link the call itself can make each node in turn fail its health check, so interruptions are limited.
     let interruptions = call.identified && !lengthy ? transports.length - 1 : 0;
+    const need = needOf(method, call.message);
     this.#budget.called();
     for (let tries = 1; ; tries++) {
-      const node = this.#nodes.current();
-      const monitor = this.#monitors[node]!;
-      const limit = Math.max(1, Math.min(call.tryMs, deadline - performance.now()));
-      const sent = call.message as MessageInitShape<I>;
+      let node = this.#nodes.current();
+      let isSent = false;
       try {
+        if (!this.#revisions.meets(node, need)) {
+          const by = { deadline: Math.min(deadline, performance.now() + tryMs), header, contextValues };
+          const route = (signal: AbortSignal) => this.#revisions.route(node, need, tries, { ...by, signal });
+          node = await (interruptions > 0 ? this.#monitors[node]!.watch(signal, route) : route(signal));
+        }
+        isSent = true;
+        const monitor = this.#monitors[node]!;
+        const limit = Math.max(1, Math.min(call.tryMs, deadline - performance.now()));
+        const sent = call.message as MessageInitShape<I>;
         const send = (signal: AbortSignal) => transports[node]!.unary(method, signal, Math.ceil(limit), header, sent, contextValues);
         const response = await (interruptions > 0 ? monitor.watch(signal, send) : send(signal));
         if (isIsolated(response.header) || hasUnavailableItem(response.message)) {
@@ -160,11 +161,13 @@ export class RetryingTransport implements Transport {
       } catch (thrown) {
         signal.throwIfAborted();
         const failed = CarillonError.from(thrown);
+        Object.assign(failed, { notApplied: failed.notApplied || !isSent });
         if (failed.code === Code.Internal && !failed.answered) {
           checkEncoding(method.input, call.message);
         }
         const other = elsewhere(failed);
         if (other) {
+          this.#revisions.forget(node);
           this.#nodes.leave(node, failed);
         }
         if (failed instanceof Abandoned) {
@@ -219,7 +222,7 @@ interface Call<I extends DescMessage> {
 
 /** Says how a call may be repeated, and gives it an identity if it can have one. The caller's message stays as it is. */
 function identify<I extends DescMessage>(method: DescMethodUnary<I>, input: MessageInitShape<I>): Call<I> {
-  const message = create(method.input, input);
+  const message = withRetryKey(method, create(method.input, input), newKey);
   const fields = message as unknown as { [name: string]: unknown };
   if (method.name === "CreateToken" && !fields.secret) {
     return identify(method, { ...message, secret: newTokenSecret() } as MessageInitShape<I>);
@@ -227,12 +230,7 @@ function identify<I extends DescMessage>(method: DescMethodUnary<I>, input: Mess
   const longest = longTriesMs[method.name] ?? tryMs;
   // A long poll waits at the server.
   const limit = fields.wait ? durationMs(fields.wait as Duration) + tryMs : longest;
-  const identity = method.input.fields.find((f) => f.fieldKind === "scalar" && identities.includes(f.localName));
-  if (identity === undefined) {
-    return { message, identified: isRepeatable(method.name, fields), tryMs: limit };
-  }
-  const identified = fields[identity.localName] ? message : { ...message, [identity.localName]: newKey() };
-  return { message: identified, identified: true, tryMs: limit };
+  return { message, identified: isSafeToRetry(method, message), tryMs: limit };
 }
 
 /** Throws if a message cannot be sent because of what is in it: no try would change that. */
@@ -241,23 +239,6 @@ function checkEncoding<I extends DescMessage>(schema: I, message: MessageShape<I
     toBinary(schema, message);
   } catch (cause) {
     throw new CarillonError((cause as Error).message, Code.InvalidArgument, { notApplied: true, cause });
-  }
-}
-
-function isRepeatable(name: string, fields: { [name: string]: unknown }): boolean {
-  switch (name) {
-    case "UpdateQueue":
-    case "UpdateTenant":
-      // Its own repetition would find another version.
-      return fields.expectedVersion === 0n;
-    case "CreatePauseRule":
-      return Boolean((fields.rule as { id?: string } | undefined)?.id);
-    case "CreateToken":
-      return Boolean(fields.secret);
-    case "AdvanceClock":
-      return (fields.goal as { case?: string } | undefined)?.case === "to";
-    default:
-      return /^(Get|List|Preview)/.test(name) || repeatable.has(name);
   }
 }
 

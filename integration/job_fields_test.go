@@ -59,7 +59,7 @@ func checkCarried(t *testing.T, server *clienttest.Server, field protoreflect.Fi
 	expect := func(step string, want protoreflect.Value) {
 		t.Helper()
 		if got := stored(); !got.Equal(want) {
-			t.Fatalf("after %s, the value is %v, want %v", step, got, want)
+			t.Fatalf("after %s, the value is %v, want %v", step, printable(got), printable(want))
 		}
 	}
 	without := fromJSON(t, &v1.JobSpec{}, `{"id": %q, "catchUp": "CATCH_UP_ALL", "schedule": {"cron": {"lines": ["0 0 1 1 *"]}}}`, name)
@@ -96,6 +96,13 @@ func checkCarried(t *testing.T, server *clienttest.Server, field protoreflect.Fi
 	if _, err := c.CreateJob(ctx, with); err == nil || !strings.Contains(err.Error(), name) {
 		t.Errorf("the conflict of two creates does not name the field: %v", err)
 	}
+}
+
+func printable(v protoreflect.Value) any {
+	if m, ok := v.Interface().(protoreflect.Message); ok {
+		return m.Interface()
+	}
+	return v
 }
 
 // withSample sets the field of the same name in an empty message.

@@ -18,10 +18,7 @@ func (a *apply) advance(c *storagev1.Advance) Result {
 	if r := validDemand(c.Demand); r != nil {
 		return Result{Refusal: r}
 	}
-	limit := int(c.Limit)
-	if limit <= 0 || limit > MaxBatch {
-		limit = MaxBatch
-	}
+	limit := stepLimit(c.Limit)
 	end := timerStart(a.stamp + 1)
 	due := a.dueTimers(end, limit+1)
 	a.advancing = true
@@ -115,7 +112,7 @@ func (a *apply) fireOneShot(t *dueTimer, d *matcher) {
 // reports whether it did.
 func (a *apply) skipMissed(e *storagev1.Execution) bool {
 	key := JobKey(e.Tenant, e.JobId)
-	j := a.job(key)
+	j := getJob(a.s, key)
 	if j == nil || j.Incarnation != e.Incarnation {
 		panic(corrupt(key))
 	}
@@ -133,11 +130,6 @@ func (a *apply) skipMissed(e *storagev1.Execution) bool {
 // at nowMS.
 func skipsMissed(j *storagev1.Job, nominalMS, nowMS int64) bool {
 	return catchUpOf(j) == storagev1.CatchUp_CATCH_UP_NONE || nominalMS < windowStart(j, nowMS)
-}
-
-// job reads a job's row; nil when there is none.
-func (a *apply) job(key []byte) *storagev1.Job {
-	return getJob(a.s, key)
 }
 
 func getJob(r Reader, key []byte) *storagev1.Job {

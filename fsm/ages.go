@@ -36,11 +36,5 @@ func OldestReady(r Reader, queue string, streams int) (sinceMS int64, ok bool) {
 // ScanQueues calls fn for the settings of every queue, including deleted ones, in
 // order of their names.
 func ScanQueues(r Reader, fn func(*storagev1.QueueSettings)) {
-	prefix := []byte{KindSettings, ofQueue}
-	r.Scan(prefix, PrefixEnd(prefix), func(key, value []byte) bool {
-		q := &storagev1.QueueSettings{}
-		mustDecode(key, value, q.UnmarshalVT)
-		fn(q)
-		return true
-	})
+	eachRow(r, []byte{KindSettings, ofQueue}, fn)
 }

@@ -24,14 +24,7 @@ func BackfillTaskID(tenant, jobID string, incarnation uint64, id string) string 
 
 // ReadTask returns the task with the given id, or nil.
 func ReadTask(r Reader, id string) *storagev1.Task {
-	key := TaskKey(id)
-	value, ok := r.Get(key)
-	if !ok {
-		return nil
-	}
-	t := &storagev1.Task{}
-	mustDecode(key, value, t.UnmarshalVT)
-	return t
+	return getRow[storagev1.Task](r, TaskKey(id))
 }
 
 // startBackfill starts a backfill of a recurring job's occurrences in a time range. It
@@ -41,20 +34,18 @@ func (a *apply) startBackfill(c *storagev1.StartBackfill) Result {
 	if r := a.validBackfill(c); r != nil {
 		return Result{Refusal: r}
 	}
-	j := a.job(JobKey(c.Tenant, c.JobId))
+	j := ReadJob(a.s, c.Tenant, c.JobId)
 	if j == nil || j.State == storagev1.JobState_JOB_STATE_DELETED || a.m.tenantGone(c.Tenant) {
 		return Result{Refusal: refuse(NotFound, "no job %q", c.JobId)}
 	}
 	id := BackfillTaskID(c.Tenant, c.JobId, j.Incarnation, c.Id)
-	if old := a.task(id); old != nil {
+	if old := ReadTask(a.s, id); old != nil {
 		if bytes.Equal(old.Backfill.GetHash(), c.Hash) {
 			a.meta.DuplicatesTotal++
 			return Result{Task: old}
 		}
 		a.meta.ConflictsTotal++
-		r := refuse(AlreadyExists, "backfill %q already exists with different parameters", c.Id)
-		r.Fields = backfillDifference(c, old.Backfill)
-		return Result{Refusal: r}
+		return Result{Refusal: refuseConflict(backfillDifference(c, old.Backfill), "backfill %q already exists with different parameters", c.Id)}
 	}
 	switch {
 	case isOneShot(j):
@@ -66,9 +57,7 @@ func (a *apply) startBackfill(c *storagev1.StartBackfill) Result {
 		return Result{Refusal: r}
 	}
 	if e := j.Schedule.Every; e != nil {
-		first, ok := gridFrom(e, c.FromMs)
-		last, okLast := gridUpTo(e, c.ToMs)
-		if n := gridCount(e, first, last); ok && okLast && n > uint64(c.Max) {
+		if n := CountEvery(e, c.FromMs-1, c.ToMs); n > uint64(c.Max) {
 			return Result{Refusal: refuseField("max_occurrences", "is %d, and the range has %d", c.Max, n)}
 		}
 	}
@@ -81,9 +70,7 @@ func (a *apply) startBackfill(c *storagev1.StartBackfill) Result {
 			InTurn: c.InTurn, HasPriority: c.HasPriority, Priority: c.Priority, HandedMs: c.FromMs - 1,
 		},
 	}
-	a.putTask(t)
-	a.effects.TasksStarted = true
-	return Result{Task: t}
+	return Result{Task: a.beginTask(t)}
 }
 
 func (a *apply) validBackfill(c *storagev1.StartBackfill) *Refusal {
@@ -131,8 +118,8 @@ func (a *apply) cancelBackfill(c *storagev1.CancelBackfill) Result {
 	if r := validJobName(c.Tenant, c.JobId); r != nil {
 		return Result{Refusal: r}
 	}
-	j := a.job(JobKey(c.Tenant, c.JobId))
-	t := a.task(BackfillTaskID(c.Tenant, c.JobId, j.GetIncarnation(), c.Id))
+	j := ReadJob(a.s, c.Tenant, c.JobId)
+	t := ReadTask(a.s, BackfillTaskID(c.Tenant, c.JobId, j.GetIncarnation(), c.Id))
 	if j == nil || t == nil {
 		return Result{Refusal: refuse(NotFound, "no backfill %q of job %q", c.Id, c.JobId)}
 	}
@@ -217,7 +204,7 @@ func (a *apply) backfillJob(t *storagev1.Task) *storagev1.Job {
 	if a.m.tenantGone(f.GetTenant()) {
 		return nil
 	}
-	j := a.job(JobKey(f.GetTenant(), f.GetJobId()))
+	j := ReadJob(a.s, f.GetTenant(), f.GetJobId())
 	if a.hasJobFeatures() {
 		// A task can cancel a backfill's execution in the middle of resuming the job,
 		// whose stored row still says that it is paused.
@@ -266,7 +253,7 @@ func (a *apply) makeBackfill(t *storagev1.Task, j *storagev1.Job, nominal int64)
 
 // backfilled continues a sequential backfill after e has ended.
 func (a *apply) backfilled(e *storagev1.Execution) {
-	t := a.task(BackfillTaskID(e.Tenant, e.JobId, e.Incarnation, e.Discriminator))
+	t := ReadTask(a.s, BackfillTaskID(e.Tenant, e.JobId, e.Incarnation, e.Discriminator))
 	if t == nil || t.Finished || t.Backfill.GetLiveMs() != e.NominalMs {
 		return
 	}

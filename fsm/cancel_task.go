@@ -94,11 +94,11 @@ func (c canceller) unfinished(key []byte) (e *storagev1.Execution, at []byte) {
 		return readLive(c.s, key)
 	}
 	tenant, jobID, _ := parseJobKey(key, KindJob)
-	j := c.job(key)
+	j := getJob(c.s, key)
 	if e = pausedOneShot(jobName{tenant, jobID}, j); e != nil {
 		return e, key
 	}
-	at, e = c.waiting(tenant, jobID, j)
+	at, e = findWaiting(c.s, tenant, jobID, j)
 	return e, at
 }
 
@@ -120,7 +120,7 @@ func (a *apply) cancelUnfinished(key []byte, e *storagev1.Execution, reason stri
 		a.cancel(key, e, reason)
 		return
 	}
-	j := a.job(key)
+	j := getJob(a.s, key)
 	j.Template = nil
 	a.s.Set(key, mustEncode(j.MarshalVT()))
 	e.Error = reason
@@ -142,7 +142,7 @@ func (a *apply) matchesTask(t *storagev1.Task, e *storagev1.Execution) bool {
 	if len(f.Labels) == 0 {
 		return true
 	}
-	j := a.job(JobKey(e.Tenant, e.JobId))
+	j := ReadJob(a.s, e.Tenant, e.JobId)
 	return j.GetIncarnation() == e.Incarnation && matchesAll(f.Labels, j.Labels)
 }
 

@@ -132,8 +132,6 @@ type checker struct {
 	meta    *storagev1.Meta
 	counted storagev1.Meta
 
-	// gone are deleted tenants, or those that are being deleted.
-	gone  map[string]bool
 	stops map[jobName]stop
 	// settings holds the queues, tenants and rules, for checking which jobs they
 	// pause.
@@ -172,7 +170,7 @@ type leaseRange struct {
 
 func newChecker(r Reader, report func(Violation)) *checker {
 	return &checker{
-		r: r, sink: report, meta: &storagev1.Meta{Level: 1}, gone: map[string]bool{}, stops: map[jobName]stop{},
+		r: r, sink: report, meta: &storagev1.Meta{Level: 1}, stops: map[jobName]stop{},
 		settings: &Machine{
 			queues: map[string]*storagev1.QueueSettings{}, tenants: map[string]*storagev1.TenantSettings{},
 			rules: map[string]*storagev1.PauseRule{},
@@ -214,7 +212,7 @@ func (c *checker) run(maxHashes int) {
 
 // each calls fn for all rows of a kind.
 func (c *checker) each(kind byte, fn func(key, value []byte)) {
-	c.r.Scan([]byte{kind}, []byte{kind + 1}, func(key, value []byte) bool {
+	scanKind(c.r, kind, func(key, value []byte) bool {
 		fn(key, value)
 		return true
 	})
@@ -246,7 +244,7 @@ func (c *checker) job(tenant, jobID string) *storagev1.Job {
 
 // stopped reports whether the live executions of an incarnation are to be cancelled.
 func (c *checker) stopped(tenant, jobID string, incarnation uint64) bool {
-	return c.gone[tenant] || incarnation <= c.stops[jobName{tenant, jobID}].deletedTo
+	return c.settings.tenantGone(tenant) || incarnation <= c.stops[jobName{tenant, jobID}].deletedTo
 }
 
 // unknownKinds reports rows of unknown kinds.
@@ -264,32 +262,17 @@ func (c *checker) unknownKinds() {
 
 // counters compares meta's to the recount.
 func (c *checker) counters() {
-	for _, n := range [...]struct {
-		name          string
-		have, counted uint64
-	}{
-		{"jobs", c.meta.Jobs, c.counted.Jobs}, {"waiting", c.meta.Waiting, c.counted.Waiting},
-		{"ready", c.meta.Ready, c.counted.Ready}, {"leased", c.meta.Leased, c.counted.Leased},
-		{"retrying", c.meta.Retrying, c.counted.Retrying}, {"held", c.meta.Held, c.counted.Held},
-		{"dead", c.meta.Dead, c.counted.Dead}, {"parked", c.meta.Parked, c.counted.Parked},
-	} {
-		if n.have != n.counted {
-			c.fail(RuleCounter, MetaKey(), "the %s counter is %d, but a recount finds %d", n.name, n.have, n.counted)
+	counted := gaugesOf(&c.counted)
+	for i, g := range gaugesOf(c.meta) {
+		if *g.value != *counted[i].value {
+			c.fail(RuleCounter, MetaKey(), "the %s counter is %d, but a recount finds %d", g.name, *g.value, *counted[i].value)
 		}
 	}
 }
 
 // checkUsage compares the stored usage with the rows.
 func (c *checker) checkUsage() {
-	counted := map[string]*storagev1.Usage{}
-	c.r.Scan([]byte{KindPermit, permitUsage}, []byte{KindPermit, permitUsage + 1}, func(key, value []byte) bool {
-		k := readKey(key, KindPermit)
-		k.byte()
-		if u := (&storagev1.Usage{}); u.UnmarshalVT(value) == nil && u.Counted {
-			counted[k.name()] = u
-		}
-		return true
-	})
+	counted := countedUsage(c.r)
 	for tenant, t := range c.settings.tenants {
 		if QuotaOf(t) != nil && !c.has(UsageKey(tenant)) {
 			c.fail(RuleRow, TenantKey(tenant), "the tenant has a quota but no usage row")

@@ -286,25 +286,14 @@ func (c *checker) reportOneShots(selected func(hash uint64) bool) {
 func (c *checker) executions(fn func(key, value []byte, id *Identity)) {
 	for _, kind := range [...]byte{KindTimer, KindReady, KindLeased, KindHeld, KindDead, KindEnded} {
 		c.each(kind, func(key, value []byte) {
-			var id Identity
-			isExecution := false
-			switch kind {
-			case KindReady:
-				id, _, _, _, isExecution = parseReadyKey(key)
-			case KindHeld, KindDead:
-				id, isExecution = parseIdentKey(key, kind)
-			case KindEnded:
-				ref, ok := parseEndedKey(key)
-				_, known := charKind(ref.char)
-				id, isExecution = ref.id, ok && known
-			case KindTimer:
-				t, ok := parseTimerKey(key)
-				id, isExecution = t.id, ok && t.kind == TimerRetry
-				if ok && t.kind == TimerOneShot {
-					id, isExecution = identityIn(value, &t.id)
-				}
-			case KindLeased:
+			id, isExecution := identityInKey(key)
+			switch {
+			case kind == KindLeased:
 				id, isExecution = identityIn(value, nil)
+			case kind == KindTimer && timerKindOf(key) == TimerStartDeadline:
+				isExecution = false
+			case kind == KindTimer && timerKindOf(key) == TimerOneShot && isExecution:
+				id, isExecution = identityIn(value, &id)
 			}
 			if isExecution {
 				fn(key, value, &id)

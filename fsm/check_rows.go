@@ -11,21 +11,14 @@ import (
 )
 
 func (c *checker) settingsRow(key, value []byte) {
+	s, ok := decodeSetting(key, value)
+	p := s.pause()
 	k := readKey(key, KindSettings)
-	what, name := k.byte(), k.name()
-	q, t, r := &storagev1.QueueSettings{}, &storagev1.TenantSettings{}, &storagev1.PauseRule{}
-	var p pause
-	switch {
-	case k.end() && what == ofQueue && q.UnmarshalVT(value) == nil && q.Name == name:
-		c.settings.queues[name], p = q, pauseOfQueue(q)
-	case k.end() && what == ofTenant && t.UnmarshalVT(value) == nil && t.Name == name:
-		c.settings.tenants[name], p = t, pauseOfTenant(t)
-		c.gone[name] = t.Deleting || t.Deleted
-	case k.end() && what == ofRule && r.UnmarshalVT(value) == nil && r.Id == name:
-		c.settings.rules[name], p = r, pauseOfRule(r)
-	default:
+	if k.byte(); !ok || k.name() != p.name || !k.end() {
 		c.fail(RuleRow, key, "the row cannot be decoded")
+		return
 	}
+	c.settings.cacheSetting(p.name, s)
 	if timer := p.timerKey(); timer != nil && !c.has(timer) {
 		c.fail(RuleTimer, key, "there is no timer at %d for the end of the pause", p.untilMS)
 	}
@@ -59,16 +52,7 @@ func (c *checker) permitRow(key, value []byte) {
 
 // pauseEndRow checks that a pause ends at its timer.
 func (c *checker) pauseEndRow(key []byte, t *timerKey) {
-	var p pause
-	switch t.of {
-	case ofQueue:
-		p = pauseOfQueue(c.settings.queues[t.name])
-	case ofTenant:
-		p = pauseOfTenant(c.settings.tenants[t.name])
-	default:
-		p = pauseOfRule(c.settings.rules[t.name])
-	}
-	if !bytes.Equal(p.timerKey(), key) {
+	if p := c.settings.setting(t.of, t.name).pause(); !bytes.Equal(p.timerKey(), key) {
 		c.fail(RuleTimer, key, "no pause of a queue, tenant or rule ends at this timer")
 	}
 }
@@ -292,7 +276,7 @@ func (c *checker) retryRow(key, value []byte, t *timerKey) {
 
 func (c *checker) retryingRow(key, value []byte) {
 	id, ok := parseIdentKey(key, KindRetrying)
-	k := keyReader{s: string(value)}
+	k := readPart(value)
 	at := k.time()
 	if !ok || !k.end() {
 		c.fail(RuleRow, key, "the row cannot be decoded")

@@ -5,7 +5,7 @@ import "fmt"
 // CheckSlots reports the jobs in a shard that shardOf assigns to another shard. Requests
 // cannot reach such a job, although it still fires. Like [Check], it ignores I/O errors.
 func CheckSlots(r Reader, shard uint32, shardOf func(tenant, jobID string) uint32, report func(Violation)) {
-	r.Scan([]byte{KindJob}, []byte{KindJob + 1}, func(key, _ []byte) bool {
+	scanKind(r, KindJob, func(key, _ []byte) bool {
 		tenant, jobID, ok := parseJobKey(key, KindJob)
 		if !ok {
 			return true // Check reports it

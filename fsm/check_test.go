@@ -97,7 +97,7 @@ func timerMoved(kind TimerKind) func(*memState) bool {
 func again(kind byte) func(*memState) bool {
 	return func(s *memState) bool {
 		return firstRow(s, kind, func(key, _ []byte) bool {
-			_, e := readHint(s, key)
+			e := readHint(s, key)
 			if e == nil || e.State == storagev1.ExecutionState_EXECUTION_STATE_WAITING {
 				return false
 			}
@@ -214,7 +214,7 @@ var plantings = []planting{
 	{"a pause without a paused job", RuleMarker, added(StopKey("t", "nobody"), stop{paused: true}.encode())},
 	{"ready, of a paused job without its marker", RuleMarker, func(s *memState) bool {
 		return firstRow(s, KindReady, func(key, _ []byte) bool {
-			_, e := readHint(s, key)
+			e := readHint(s, key)
 			j := getJob(s, JobKey(e.Tenant, e.JobId))
 			if j == nil || j.State != storagev1.JobState_JOB_STATE_PAUSED || j.Incarnation != e.Incarnation {
 				return false
@@ -234,7 +234,7 @@ var plantings = []planting{
 	})},
 	{"held without a pause", RuleMarker, func(s *memState) bool {
 		return firstRow(s, KindHeld, func(key, _ []byte) bool {
-			_, e := readHint(s, key)
+			e := readHint(s, key)
 			j := getJob(s, JobKey(e.Tenant, e.JobId))
 			if j == nil || j.State != storagev1.JobState_JOB_STATE_PAUSED || j.Incarnation != e.Incarnation {
 				return false
@@ -252,7 +252,7 @@ var plantings = []planting{
 	})},
 	{"a job that is gone", RuleJob, func(s *memState) bool {
 		return firstRow(s, KindReady, func(key, _ []byte) bool {
-			_, e := readHint(s, key)
+			e := readHint(s, key)
 			j := getJob(s, JobKey(e.Tenant, e.JobId))
 			if j == nil || j.Incarnation != e.Incarnation || j.State != storagev1.JobState_JOB_STATE_ACTIVE {
 				return false
@@ -275,7 +275,7 @@ var plantings = []planting{
 	}},
 	{"a deleted job's dead letter without its payload", RulePayload, func(s *memState) bool {
 		return firstRow(s, KindDead, func(key, _ []byte) bool {
-			_, e := readHint(s, key)
+			e := readHint(s, key)
 			j := getJob(s, JobKey(e.Tenant, e.JobId))
 			if e.Template.GetBlobVersion() == 0 || j.GetIncarnation() != e.Incarnation || j.State != storagev1.JobState_JOB_STATE_DELETED {
 				return false
@@ -404,7 +404,7 @@ func TestCheckBearsADeadLetterThatCameAfterItsPayloadWent(t *testing.T) {
 	do("housekeep now=2d")
 	do("complete lease=%d outcome=failed", leases)
 	lost := firstRow(sc.s, KindDead, func(key, _ []byte) bool {
-		_, e := readHint(sc.s, key)
+		e := readHint(sc.s, key)
 		_, there := Payload(sc.s, e.Tenant, e.JobId, e.Incarnation, e.Template)
 		return !there
 	})

@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"cmp"
 	"slices"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -13,7 +12,6 @@ import (
 func CommandRows(c *storagev1.Command) int { return min(max(requestedRows(c), 1), MaxBatch) }
 
 func requestedRows(c *storagev1.Command) int {
-	limit := func(n uint32) int { return int(min(cmp.Or(n, MaxBatch), MaxBatch)) }
 	switch {
 	case c.CreateJobs != nil:
 		return len(c.CreateJobs.Items) + countKeyed(c.CreateJobs.Items)*(MaxBatch/MaxKeyedBatch-1)
@@ -24,11 +22,11 @@ func requestedRows(c *storagev1.Command) int {
 	case c.Heartbeats != nil:
 		return len(c.Heartbeats.Items)
 	case c.Advance != nil:
-		return limit(c.Advance.Limit)
+		return stepLimit(c.Advance.Limit)
 	case c.StepTask != nil:
-		return limit(c.StepTask.Limit)
+		return stepLimit(c.StepTask.Limit)
 	case c.Housekeep != nil:
-		return limit(c.Housekeep.Limit)
+		return stepLimit(c.Housekeep.Limit)
 	case c.ReleaseQuarantine != nil:
 		return MaxBatch
 	case c.DeleteJob != nil:

@@ -6,17 +6,6 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-func (a *apply) completions(c *storagev1.Completions) Result {
-	if len(c.Items) > MaxBatch {
-		return Result{Refusal: refuseField("items", "more than %d", MaxBatch)}
-	}
-	items := make([]Item, len(c.Items))
-	for i, item := range c.Items {
-		items[i] = a.complete(item)
-	}
-	return Result{Items: items}
-}
-
 // complete applies a worker's report of an attempt's outcome, at most once per lease
 // token. Repeating the same report gives the same result. A report with an invalid
 // token is recorded but not applied.
@@ -172,7 +161,7 @@ func (a *apply) completeStale(c *storagev1.Completion, id *Identity) Item {
 	if c.Fencing > a.meta.Fencing || c.Fencing == 0 {
 		return Item{Refusal: refuse(FailedPrecondition, "lease token %d was never granted", c.Fencing)}
 	}
-	_, e := readHint(a.s, c.Hint)
+	e := readHint(a.s, c.Hint)
 	if e == nil || IdentityOf(e) != *id {
 		return Item{Refusal: refuse(Moved, "the lease was not found; the execution must be looked up")}
 	}
@@ -194,9 +183,7 @@ func (a *apply) completeStale(c *storagev1.Completion, id *Identity) Item {
 		}
 		a.meta.ConflictsTotal++
 		a.putLate(e, c, digest)
-		conflict := refuse(AlreadyExists, "this lease was already completed with a different outcome")
-		conflict.Fields = []string{"outcome"}
-		return Item{State: e.State, Refusal: conflict}
+		return Item{State: e.State, Refusal: refuseConflict([]string{"outcome"}, "this lease was already completed with a different outcome")}
 	}
 	a.meta.StaleTotal++
 	a.putLate(e, c, digest)
@@ -221,43 +208,23 @@ func (a *apply) putLate(e *storagev1.Execution, c *storagev1.Completion, digest 
 }
 
 // readHint returns the execution stored at key, or nil.
-func readHint(r Reader, key []byte) (kind byte, e *storagev1.Execution) {
-	var id Identity
-	var ok bool
-	if len(key) == 0 {
-		return 0, nil
+func readHint(r Reader, key []byte) *storagev1.Execution {
+	if len(key) == 0 || key[0] == KindRetrying || key[0] == KindTimer && timerKindOf(key) == TimerStartDeadline {
+		return nil
 	}
-	switch key[0] {
-	case KindTimer:
-		var t timerKey
-		t, ok = parseTimerKey(key)
-		ok = ok && (t.kind == TimerOneShot || t.kind == TimerRetry)
-		id = t.id
-	case KindReady:
-		id, _, _, _, ok = parseReadyKey(key)
-	case KindLeased:
-		ok = len(key) == 9
-	case KindHeld, KindDead:
-		id, ok = parseIdentKey(key, key[0])
-	case KindEnded:
-		var ref endedRef
-		ref, ok = parseEndedKey(key)
-		_, isExecution := charKind(ref.char)
-		ok = ok && isExecution
-		id = ref.id
-	}
-	if !ok {
-		return 0, nil
+	id, ok := identityInKey(key)
+	if !ok && (key[0] != KindLeased || len(key) != 9) {
+		return nil
 	}
 	value, ok := r.Get(key)
 	if !ok {
-		return 0, nil
+		return nil
 	}
-	e = decodeExecution(key, value)
+	e := decodeExecution(key, value)
 	if key[0] != KindLeased && key[0] != KindReady {
 		name(e, &id)
 	}
-	return key[0], e
+	return e
 }
 
 // clip bounds an error message.

@@ -43,14 +43,11 @@ func CountByQueue(r Reader, meta *storagev1.Meta, state CountedState, limits Cou
 	byQueue := map[string]uint64{}
 	counted, size := 0, 0
 	kind := [CountedStates]byte{KindLeased, KindRetrying, KindDead}[state]
-	r.Scan([]byte{kind}, []byte{kind + 1}, func(key, value []byte) bool {
+	scanKind(r, kind, func(key, value []byte) bool {
 		if kind == KindRetrying {
 			value = retryingRow(r, key, value)
 		}
-		queue, ok := fieldBytes(value, executionTemplate, templateQueue)
-		if !ok {
-			panic(corrupt(key))
-		}
+		queue := queueInRow(key, value)
 		if len(byQueue) >= limits.Queues && byQueue[string(queue)] == 0 {
 			return false
 		}
@@ -65,10 +62,7 @@ func CountByQueue(r Reader, meta *storagev1.Meta, state CountedState, limits Cou
 // retryingRow returns the encoded execution that a row of the retrying index refers
 // to. It is nil only after an I/O error.
 func retryingRow(r Reader, key, value []byte) []byte {
-	id, ok := parseIdentKey(key, KindRetrying)
-	if !ok {
-		panic(corrupt(key))
-	}
+	id := mustIdent(key)
 	row, _ := r.Get(timerIdentKey(retryTime(key, value), TimerRetry, &id))
 	return row
 }

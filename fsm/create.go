@@ -34,9 +34,7 @@ func (a *apply) createJob(c *storagev1.CreateJob) Item {
 		return Item{Refusal: r}
 	}
 	key := JobKey(c.Tenant, c.JobId)
-	if value, ok := a.s.Get(key); ok {
-		old := &storagev1.Job{}
-		mustDecode(key, value, old.UnmarshalVT)
+	if old := getRow[storagev1.Job](a.s, key); old != nil {
 		exists := old.State != storagev1.JobState_JOB_STATE_DELETED
 		sameKey := c.KeyHash != 0 && c.KeyHash == old.CreateKey
 		switch {
@@ -66,7 +64,7 @@ func (a *apply) createJob(c *storagev1.CreateJob) Item {
 	j.Reset()
 	j.Version, j.Incarnation, j.State = 1, a.meta.Incarnation, storagev1.JobState_JOB_STATE_ACTIVE
 	j.CreateHash, j.CreateKey, j.CreatedMs = c.Hash, c.KeyHash, a.meta.ClockMs
-	j.Schedule, j.CatchUp, j.CatchUpWindowMs, j.Labels = schedule, c.CatchUp, c.CatchUpWindowMs, c.Labels
+	defineJob(j, c, schedule)
 	if a.hasJobFeatures() {
 		j.UniqueKey, j.DebounceKey = c.UniqueKey, c.DebounceKey
 	}
@@ -117,8 +115,7 @@ func (a *apply) placeNewJob(j *storagev1.Job, c *storagev1.CreateJob) *Refusal {
 		a.putWaiting(e)
 		return nil
 	}
-	j.Overlap, j.CatchUpPerMinute, j.PauseAfterFailures = c.Overlap, c.CatchUpPerMinute, c.PauseAfterFailures
-	j.StrictOverlap = c.StrictOverlap
+	defineRecurring(j, c)
 	if j.Schedule.Cron != nil {
 		j.Horizon = usableHorizon(c.Horizon, c.HorizonFromMs, a.stamp)
 		a.noteZone(j.Horizon)
@@ -163,15 +160,13 @@ func (a *apply) storeTemplate(t *storagev1.Template, tenant, jobID string, j *st
 // createConflict refuses to create a job that a different request already created, and
 // lists the fields that differ from its current definition.
 func (a *apply) createConflict(c *storagev1.CreateJob, j *storagev1.Job) *Refusal {
-	fields := a.definitionDifference(c, j, a.templateOf(c.Tenant, c.JobId, j), sameSchedule(c.Schedule, j))
+	fields := a.definitionDifference(c, j, templateOf(a.s, c.Tenant, c.JobId, j), sameSchedule(c.Schedule, j))
 	if len(fields) == 0 {
 		// Every field that can still be compared is equal, but the request is a
 		// different one.
 		fields = []string{"idempotency_key"}
 	}
-	r := refuse(AlreadyExists, "job %q was already created by a different request", c.JobId)
-	r.Fields = fields
-	return r
+	return refuseConflict(fields, "job %q was already created by a different request", c.JobId)
 }
 
 // definitionDifference names the fields in which a request differs from a job, and from its template if that is known.
@@ -185,28 +180,6 @@ func (a *apply) definitionDifference(c *storagev1.CreateJob, j *storagev1.Job, t
 		payload, _ = a.s.Get(BlobKey(c.Tenant, c.JobId, j.Incarnation, t.BlobVersion))
 	}
 	return append(fields, templateDifference(c.Template, t, payload)...)
-}
-
-// jobDifference names the fields, save those of the template, in which a request differs from a job.
-func jobDifference(c *storagev1.CreateJob, j *storagev1.Job, isScheduled bool) (fields []string) {
-	for _, f := range [...]struct {
-		name string
-		same bool
-	}{
-		{"schedule", isScheduled},
-		{"catch_up", c.CatchUp == j.CatchUp},
-		{"catch_up_window", c.CatchUpWindowMs == j.CatchUpWindowMs},
-		{"overlap", c.Overlap == j.Overlap},
-		{"strict_overlap", c.StrictOverlap == j.StrictOverlap},
-		{"catch_up_per_minute", c.CatchUpPerMinute == j.CatchUpPerMinute},
-		{"pause_after_failures", c.PauseAfterFailures == j.PauseAfterFailures},
-		{"labels", sameKeyValues(c.Labels, j.Labels)},
-	} {
-		if !f.same {
-			fields = append(fields, f.name)
-		}
-	}
-	return fields
 }
 
 func sameSchedule(s *storagev1.Schedule, j *storagev1.Job) bool {
@@ -229,53 +202,8 @@ func sameKeyValues(a, b []*storagev1.KeyValue) bool {
 	return slices.EqualFunc(a, b, func(x, y *storagev1.KeyValue) bool { return x.Key == y.Key && x.Value == y.Value })
 }
 
-// templateDifference lists the fields in which a request's template differs from a
-// stored one. payload is the stored payload, which may come from a blob row.
-func templateDifference(want, have *storagev1.Template, payload []byte) (fields []string) {
-	for _, f := range [...]struct {
-		name string
-		same bool
-	}{
-		{"queue", want.GetQueue() == have.GetQueue()},
-		{"priority", want.GetPriority() == have.GetPriority()},
-		{"fairness_key", want.GetFairnessKey() == have.GetFairnessKey()},
-		{"payload", bytes.Equal(want.GetPayload(), payload)},
-		{"content_type", want.GetContentType() == have.GetContentType()},
-		{"payload_ref", want.GetPayloadRef() == have.GetPayloadRef()},
-		{"headers", sameKeyValues(want.GetHeaders(), have.GetHeaders())},
-		{"retry", sameRetry(want.GetRetry(), have.GetRetry())},
-		{"lease", want.GetLeaseMs() == have.GetLeaseMs()},
-		{"start_deadline", want.GetStartDeadlineMs() == have.GetStartDeadlineMs()},
-		{"attempt_timeout", want.GetAttemptTimeoutMs() == have.GetAttemptTimeoutMs()},
-		{"retention", want.GetRetentionMs() == have.GetRetentionMs()},
-	} {
-		if !f.same {
-			fields = append(fields, f.name)
-		}
-	}
-	return fields
-}
-
-func sameRetry(a, b *storagev1.RetryPolicy) bool {
-	return a.GetMaxAttempts() == b.GetMaxAttempts() && a.GetFirstDelayMs() == b.GetFirstDelayMs() &&
-		a.GetFactorThousandths() == b.GetFactorThousandths() && a.GetMaxDelayMs() == b.GetMaxDelayMs() &&
-		a.GetJitterThousandths() == b.GetJitterThousandths() && a.GetMaxLost() == b.GetMaxLost() &&
-		a.GetMaxElapsedMs() == b.GetMaxElapsedMs()
-}
-
-// oneShotTemplate is the template of a one-shot that waits for its time; nil when it has fired.
-func (a *apply) oneShotTemplate(tenant, jobID string, j *storagev1.Job) *storagev1.Template {
-	if _, e := a.waiting(tenant, jobID, j); e != nil {
-		return e.Template
-	}
-	return nil
-}
-
-// waiting returns the row of a one-shot that waits for its time; nil when it has fired, is paused, or recurs.
-func (a *apply) waiting(tenant, jobID string, j *storagev1.Job) (key []byte, e *storagev1.Execution) {
-	return findWaiting(a.s, tenant, jobID, j)
-}
-
+// findWaiting returns the row of a one-shot job that waits for its time, or nil if the job has
+// fired, is paused, or recurs.
 func findWaiting(r Reader, tenant, jobID string, j *storagev1.Job) (key []byte, e *storagev1.Execution) {
 	if !isOneShot(j) {
 		return nil, nil

@@ -190,9 +190,7 @@ func changeDifference(a, b *storagev1.DeadLetterOrder) (fields []string) {
 }
 
 func otherOrder(fields []string) *Refusal {
-	r := refuse(AlreadyExists, "the request id was already used by a requeue with different changes")
-	r.Fields = fields
-	return r
+	return refuseConflict(fields, "the request id was already used by a requeue with different changes")
 }
 
 // requeuer applies one requeue order to dead letters.
@@ -216,7 +214,7 @@ type jobIncarnation struct {
 // continue from the last one.
 func (q *requeuer) requeue(key []byte, e *storagev1.Execution) Item {
 	jobKey := JobKey(e.Tenant, e.JobId)
-	j := q.job(jobKey)
+	j := getJob(q.s, jobKey)
 	gone := j == nil || j.Incarnation != e.Incarnation || j.State == storagev1.JobState_JOB_STATE_DELETED
 	if gone || q.m.stopOf(e) == storagev1.JobState_JOB_STATE_DELETED {
 		return Item{State: e.State, Refusal: refuse(FailedPrecondition, "its job was deleted")}

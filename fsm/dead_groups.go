@@ -99,16 +99,12 @@ func isASCIILetter(c byte) bool { return 'a' <= c|0x20 && c|0x20 <= 'z' }
 // maxRows rows or maxBytes bytes, and reports whether rows were left. The execution shares
 // memory with the reader, so fn must copy what it keeps.
 func ScanDead(r Reader, filter ExecutionFilter, maxRows, maxBytes int, fn func(*storagev1.Execution)) (more bool) {
-	rows := (&walk{filter: filter}).identSpan(KindDead)
-	r.Scan(rows.start, rows.end, func(key, value []byte) bool {
+	scanUnder(r, scopePrefix(KindDead, filter.Tenant, filter.JobID), func(key, value []byte) bool {
 		if more = maxRows <= 0 || maxBytes <= 0; more {
 			return false
 		}
 		maxRows, maxBytes = maxRows-1, maxBytes-len(value)
-		id, ok := parseIdentKey(key, KindDead)
-		if !ok {
-			panic(corrupt(key))
-		}
+		id := mustIdent(key)
 		if e := decodeNamed(key, value, &id); filter.matches(e) {
 			fn(e)
 		}
@@ -124,10 +120,7 @@ func TenantsWithDead(r Reader, limit int) (tenants []string) {
 		from := start
 		start = nil
 		r.Scan(from, []byte{KindDead + 1}, func(key, _ []byte) bool {
-			id, ok := parseIdentKey(key, KindDead)
-			if !ok {
-				panic(corrupt(key))
-			}
+			id := mustIdent(key)
 			tenants, start = append(tenants, strings.Clone(id.Tenant)), PrefixEnd(tenantPrefix(KindDead, id.Tenant))
 			return false
 		})

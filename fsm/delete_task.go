@@ -40,12 +40,9 @@ func (d jobDeleter) visit(key []byte) {
 		}
 		return
 	}
-	t, j := d.task, d.job(key)
+	t, j := d.task, getJob(d.s, key)
 	t.SeenCount++
-	queue := j.Queue
-	if j.Template != nil {
-		queue = j.Template.Queue
-	}
+	queue := eventQueue(j)
 	if t.Filter.Queue != "" && t.Filter.Queue != queue || !matchesAll(t.Filter.Labels, j.Labels) {
 		return
 	}

@@ -86,20 +86,14 @@ type lateLeaseTimer struct {
 // recount counts the rows behind each gauge.
 func (d *diagnosis) recount() {
 	each := func(kind byte, fn func(key, value []byte)) {
-		d.r.Scan([]byte{kind}, []byte{kind + 1}, func(key, value []byte) bool {
+		scanKind(d.r, kind, func(key, value []byte) bool {
 			fn(key, value)
 			return true
 		})
 	}
 	c := &d.counted
-	for _, g := range [...]struct {
-		kind  byte
-		count *uint64
-	}{
-		{KindReady, &c.Ready}, {KindLeased, &c.Leased}, {KindRetrying, &c.Retrying}, {KindHeld, &c.Held}, {KindDead, &c.Dead},
-		{KindParked, &c.Parked},
-	} {
-		each(g.kind, func(_, _ []byte) { *g.count++ })
+	for _, kind := range [...]byte{KindReady, KindLeased, KindRetrying, KindHeld, KindDead, KindParked} {
+		each(kind, func(key, value []byte) { *gaugeOfRow(c, key, value)++ })
 	}
 	each(KindJob, func(_, value []byte) {
 		if state, ok := stateOfRow(value); ok && state != storagev1.JobState_JOB_STATE_DELETED {
@@ -232,15 +226,7 @@ func (d *diagnosis) listCounters() {
 }
 
 func (d *diagnosis) usageCorrections() (corrections []*storagev1.UsageCorrection) {
-	stored := map[string]*storagev1.Usage{}
-	prefix := []byte{KindPermit, permitUsage}
-	d.r.Scan(prefix, PrefixEnd(prefix), func(key, value []byte) bool {
-		k := keyReader{s: string(key[len(prefix):])}
-		if u := (&storagev1.Usage{}); u.UnmarshalVT(value) == nil && u.Counted {
-			stored[k.name()] = u
-		}
-		return true
-	})
+	stored := countedUsage(d.r)
 	counted := measure(d.r, stored, func() bool { return true })
 	for _, tenant := range slices.Sorted(maps.Keys(stored)) {
 		by := counted[tenant]

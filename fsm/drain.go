@@ -62,14 +62,11 @@ func CountLeft(r Reader, left map[string]*QueueLeft, enough func(rows int) bool)
 		return !more
 	}
 	countExecutions := func(kind byte, count func(*QueueLeft)) {
-		r.Scan([]byte{kind}, []byte{kind + 1}, func(key, value []byte) bool {
+		scanKind(r, kind, func(key, value []byte) bool {
 			if !spend() {
 				return false
 			}
-			queue, ok := fieldBytes(value, executionTemplate, templateQueue)
-			if !ok {
-				panic(corrupt(key))
-			}
+			queue := queueInRow(key, value)
 			if l := left[string(queue)]; l != nil {
 				count(l)
 			}
@@ -82,10 +79,7 @@ func CountLeft(r Reader, left map[string]*QueueLeft, enough func(rows int) bool)
 		if !spend() {
 			return false
 		}
-		t, err := DecodeTimer(key, value)
-		if err != nil {
-			panic(corrupt(key))
-		}
+		t := mustTimerRef(key, value)
 		l := left[t.Queue]
 		switch {
 		case l == nil:

@@ -41,11 +41,11 @@ func HasExecutionElsewhere(r Reader, filter *storagev1.Filter, isElsewhere func(
 func anyMayHaveMoved(r Reader, filter *storagev1.Filter) (moved bool) {
 	meta := ReadMeta(r)
 	if filter.JobId != "" {
-		j := getJob(r, JobKey(filter.Tenant, filter.JobId))
+		j := ReadJob(r, filter.Tenant, filter.JobId)
 		return j != nil && mayHaveMoved(meta, j)
 	}
 	f, prefix := newFinder(r, maxHintRows/10), append(tenantPrefix(KindJob, filter.Tenant), filter.IdPrefix...)
-	r.Scan(prefix, PrefixEnd(prefix), func(key, value []byte) bool {
+	scanUnder(r, prefix, func(key, value []byte) bool {
 		_, j := decodeJobRow(key, value)
 		moved = !f.spend() || hasQueueAndLabels(j, filter) && mayHaveMoved(meta, j)
 		return !moved
@@ -80,7 +80,7 @@ type elsewhereSearch struct {
 // scan searches the leased, retrying, held or ready rows that have a prefix.
 func (s *elsewhereSearch) scan(prefix []byte) {
 	var candidates [][]byte
-	s.r.Scan(prefix, PrefixEnd(prefix), func(key, value []byte) bool {
+	scanUnder(s.r, prefix, func(key, value []byte) bool {
 		if s.mayMatch(peekLive(key, value)) {
 			candidates = append(candidates, bytes.Clone(key))
 		}
@@ -104,6 +104,6 @@ func (s *elsewhereSearch) matches(key []byte) bool {
 	if e == nil || !s.mayMatch(e) {
 		return false
 	}
-	j := getJob(s.r, JobKey(e.Tenant, e.JobId))
+	j := ReadJob(s.r, e.Tenant, e.JobId)
 	return j.GetIncarnation() == e.Incarnation && hasQueueAndLabels(j, s.filter)
 }

@@ -46,7 +46,7 @@ func TestADeadLetterThatWasRequeuedToAnotherQueueIsFoundThere(t *testing.T) {
 				Tenant: "t", JobId: "a", Id: "b", Hash: []byte{1}, FromMs: r.now - hourMS, ToMs: r.now - 1, Max: 1,
 			}}).Task
 			r.must(&storagev1.Command{StepTask: &storagev1.StepTask{Id: task.Id}})
-			key, _ := newFinder(r.s, 0).first([]byte{KindReady}, []byte{KindReady + 1})
+			key, _ := firstIn(r.s, []byte{KindReady}, []byte{KindReady + 1})
 			e = r.must(&storagev1.Command{Claim: &storagev1.Claim{ClaimId: "d", Picks: [][]byte{key}}}).Leases[0].CloneVT()
 		}
 		r.report(e, "final", 0)

@@ -105,6 +105,3 @@ func SeekEvents(r Reader, atMS int64) (offset uint64, knownFromMS int64) {
 	meta := ReadMeta(r)
 	return eventsEnd(r, meta, EventPosition{AtMS: atMS}), eventsKnownFrom(r, meta)
 }
-
-// EventTime returns the time of the record at offset, or 0 if there is none.
-func EventTime(r Reader, offset uint64) int64 { return recordTime(r, offset) }

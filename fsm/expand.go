@@ -91,10 +91,7 @@ func decodeJob(key, value []byte) (JobRef, *storagev1.Job) {
 // reads at most budget rows, so a page may be short or empty and still have a next
 // cursor.
 func ZoneChanges(r Reader, tenant string, cursor []byte, limit, budget int) (jobs []JobView, next []byte) {
-	prefix := FirstJob()
-	if tenant != "" {
-		prefix = tenantPrefix(KindJob, tenant)
-	}
+	prefix := scopePrefix(KindJob, tenant, "")
 	start := prefix
 	if bytes.HasPrefix(cursor, prefix) {
 		start = cursor

@@ -116,7 +116,7 @@ func eventsKnownFrom(r Reader, meta *storagev1.Meta) int64 {
 	case meta.EventTrimmedMs != 0:
 		return meta.EventTrimmedMs + 1
 	case meta.EventTrimmed < meta.EventOffset: // level 1 does not record the time
-		return recordTime(r, meta.EventTrimmed) + 1
+		return EventTime(r, meta.EventTrimmed) + 1
 	default:
 		return meta.ClockMs + 1
 	}
@@ -129,12 +129,12 @@ func eventsEnd(r Reader, meta *storagev1.Meta, before EventPosition) uint64 {
 	}
 	return meta.EventTrimmed + uint64(sort.Search(int(meta.EventOffset-meta.EventTrimmed), func(i int) bool {
 		offset := meta.EventTrimmed + uint64(i)
-		return EventPosition{AtMS: recordTime(r, offset), Offset: offset}.Compare(before) >= 0
+		return EventPosition{AtMS: EventTime(r, offset), Offset: offset}.Compare(before) >= 0
 	}))
 }
 
-// recordTime returns the time of a record, or 0 if an I/O error has hidden it.
-func recordTime(r Reader, offset uint64) int64 {
+// EventTime returns the time of the record at offset, or 0 if there is none.
+func EventTime(r Reader, offset uint64) int64 {
 	key := EventKey(offset)
 	record, _ := r.Get(key)
 	return timeOfRecord(key, record)

@@ -25,12 +25,10 @@ func (a *apply) startFilterTask(c *storagev1.StartTask) Result {
 	if r := validFilterTask(c); r != nil {
 		return Result{Refusal: r}
 	}
-	if old := a.task(c.Id); old != nil {
+	if old := ReadTask(a.s, c.Id); old != nil {
 		if fields := filterTaskDifference(c, old); len(fields) > 0 {
 			a.meta.ConflictsTotal++
-			r := refuse(AlreadyExists, "the request id was already used by a different request")
-			r.Fields = fields
-			return Result{Refusal: r}
+			return Result{Refusal: refuseConflict(fields, "the request id was already used by a different request")}
 		}
 		return Result{Task: old}
 	}
@@ -46,9 +44,7 @@ func (a *apply) startFilterTask(c *storagev1.StartTask) Result {
 	}
 	t.Cursor = scanPrefix(t, scanOrder(t)[0])
 	a.m.cacheFilterTask(t.CloneVT())
-	a.putTask(t)
-	a.effects.TasksStarted = true
-	return Result{Task: t}
+	return Result{Task: a.beginTask(t)}
 }
 
 func (m *Machine) loadFilterTasks(r Reader) {
@@ -214,15 +210,11 @@ func peekLive(key, value []byte) *storagev1.Execution {
 	if key[0] == KindLeased || key[0] == KindReady {
 		return decodeExecution(key, value)
 	}
-	id, ok := parseIdentKey(key, key[0])
-	switch {
-	case !ok:
-		panic(corrupt(key))
-	case key[0] == KindRetrying:
+	id := mustIdent(key)
+	if key[0] == KindRetrying {
 		return &storagev1.Execution{Tenant: id.Tenant, JobId: id.JobID, Incarnation: id.Incarnation}
-	default:
-		return decodeNamed(key, value, &id)
 	}
+	return decodeNamed(key, value, &id)
 }
 
 // readLive returns the execution of a leased, retrying, held or ready row, and the key
@@ -232,8 +224,7 @@ func readLive(r Reader, key []byte) (e *storagev1.Execution, at []byte) {
 		id, _ := parseIdentKey(key, KindRetrying)
 		return newFinder(r, 0).retrying(&id)
 	}
-	_, e = readHint(r, key)
-	return e, key
+	return readHint(r, key), key
 }
 
 // decodeJobRow decodes a job's row. The job shares memory with value.

@@ -55,7 +55,7 @@ type OneShot struct {
 // FindOneShot returns the scheduled execution of a job, even a deleted one. ok is false
 // if there is neither a job nor a tombstone.
 func FindOneShot(r Reader, tenant, jobID string) (found OneShot, ok bool) {
-	j := getJob(r, JobKey(tenant, jobID))
+	j := ReadJob(r, tenant, jobID)
 	if j == nil {
 		return OneShot{}, false
 	}
@@ -172,7 +172,7 @@ func (f *finder) retrying(id *Identity) (*storagev1.Execution, []byte) {
 
 // retryTime returns the time of a retrying execution's timer.
 func retryTime(key, value []byte) int64 {
-	k := keyReader{s: string(value)}
+	k := readPart(value)
 	at := k.time()
 	if !k.end() {
 		panic(corrupt(key))
@@ -196,7 +196,7 @@ func (f *finder) liveBuckets() []uint32 {
 	}
 	f.loaded = true
 	for start := []byte{KindEnded}; start != nil && f.spend(); {
-		key, _ := f.first(start, []byte{KindEnded + 1})
+		key, _ := firstIn(f.r, start, []byte{KindEnded + 1})
 		if key == nil {
 			break
 		}
@@ -211,20 +211,11 @@ func (f *finder) liveBuckets() []uint32 {
 	return f.buckets
 }
 
-// first returns a copy of the first row in [start, end).
-func (f *finder) first(start, end []byte) (key, value []byte) {
-	f.r.Scan(start, end, func(k, v []byte) bool {
-		key, value = bytes.Clone(k), bytes.Clone(v)
-		return false
-	})
-	return key, value
-}
-
 // ownStream searches the job's current stream. only means that id cannot be ready in
 // any other, since a one-shot job's stream is fixed once it has fired.
 func (f *finder) ownStream(id *Identity) (e *storagev1.Execution, key []byte, only bool) {
 	f.spend()
-	j := getJob(f.r, JobKey(id.Tenant, id.JobID))
+	j := ReadJob(f.r, id.Tenant, id.JobID)
 	if j == nil || j.Incarnation != id.Incarnation {
 		return nil, nil, false
 	}
@@ -272,7 +263,7 @@ func (f *finder) ready(id *Identity) (e *storagev1.Execution, key []byte) {
 func (f *finder) streams(tenant string, fn func(queue, fairness string, priority uint32, prefix []byte) bool) {
 	start := []byte{KindReady}
 	for start != nil && f.spend() {
-		key, _ := f.first(start, []byte{KindReady + 1})
+		key, _ := firstIn(f.r, start, []byte{KindReady + 1})
 		if key == nil {
 			return
 		}
@@ -318,7 +309,7 @@ func (f *finder) leased(id *Identity) (found *storagev1.Execution, at []byte) {
 }
 
 func (f *finder) leases(fn func(key []byte, e *storagev1.Execution) bool) {
-	f.r.Scan([]byte{KindLeased}, []byte{KindLeased + 1}, func(key, value []byte) bool {
+	scanKind(f.r, KindLeased, func(key, value []byte) bool {
 		return f.spend() && fn(bytes.Clone(key), decodeExecution(key, bytes.Clone(value)))
 	})
 }
@@ -336,14 +327,9 @@ func (f *finder) live(tenant, jobID string, limit int) (keys [][]byte, complete 
 		return true
 	}
 	complete = true
-	prefix := namedKey(KindHeld, tenant, jobID)
-	f.r.Scan(prefix, PrefixEnd(prefix), func(key, _ []byte) bool { f.spend(); return add(bytes.Clone(key)) })
-	prefix = namedKey(KindRetrying, tenant, jobID)
-	f.r.Scan(prefix, PrefixEnd(prefix), func(key, value []byte) bool {
-		id, ok := parseIdentKey(key, KindRetrying)
-		if !ok {
-			panic(corrupt(key))
-		}
+	scanUnder(f.r, namedKey(KindHeld, tenant, jobID), func(key, _ []byte) bool { f.spend(); return add(bytes.Clone(key)) })
+	scanUnder(f.r, namedKey(KindRetrying, tenant, jobID), func(key, value []byte) bool {
+		id := mustIdent(key)
 		f.spend()
 		return add(timerIdentKey(retryTime(key, value), TimerRetry, &id))
 	})
@@ -354,7 +340,7 @@ func (f *finder) live(tenant, jobID string, limit int) (keys [][]byte, complete 
 	}
 	if complete {
 		f.streams(tenant, func(_, _ string, _ uint32, prefix []byte) bool {
-			f.r.Scan(prefix, PrefixEnd(prefix), func(key, _ []byte) bool {
+			scanUnder(f.r, prefix, func(key, _ []byte) bool {
 				id, _, _, _, ok := parseReadyKey(key)
 				return f.spend() && (!ok || id.JobID != jobID || add(bytes.Clone(key)))
 			})

@@ -1,8 +1,6 @@
 package fsm
 
-import (
-	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
-)
+import storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 
 // oneShotRun says how far a one-shot job's scheduled execution has come.
 type oneShotRun struct {
@@ -59,7 +57,7 @@ type FinishedJob struct {
 // one-shot job whose execution has ended or is a dead letter. It does not scan the
 // backlog.
 func ReadFinished(r Reader, tenant, jobID string) (FinishedJob, bool) {
-	j := getJob(r, JobKey(tenant, jobID))
+	j := ReadJob(r, tenant, jobID)
 	switch {
 	case j == nil:
 		return FinishedJob{}, false

@@ -39,9 +39,7 @@
 //   - A task is a bulk operation that advances in steps of bounded size.
 package fsm
 
-import (
-	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
-)
+import storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 
 // Reader reads a shard's rows. Keys are relative to the shard, and their first byte is
 // the row's kind (see keys.go). Returned slices must not be modified. A value from Get
@@ -255,4 +253,16 @@ type UsageRef struct {
 type KeyBucketRef struct {
 	Queue, Tenant, Key string
 	Bucket             *storagev1.Bucket
+}
+
+// eachItem applies the items of a batch in order.
+func eachItem[T any](batch []T, apply func(T) Item) Result {
+	if len(batch) > MaxBatch {
+		return Result{Refusal: refuseField("items", "more than %d", MaxBatch)}
+	}
+	items := make([]Item, len(batch))
+	for i, item := range batch {
+		items[i] = apply(item)
+	}
+	return Result{Items: items}
 }

@@ -27,17 +27,6 @@ const (
 	maxLimitShards = 4096
 )
 
-func (a *apply) askPermits(c *storagev1.AskPermits) Result {
-	if len(c.Items) > MaxBatch {
-		return Result{Refusal: refuseField("items", "more than %d", MaxBatch)}
-	}
-	items := make([]Item, len(c.Items))
-	for i, item := range c.Items {
-		items[i] = a.ask(item)
-	}
-	return Result{Items: items}
-}
-
 func (a *apply) ask(c *storagev1.AskItem) Item {
 	n := limitName{c.Of, c.Name}
 	l := a.m.limitsOf(n)
@@ -69,12 +58,7 @@ func (a *apply) ask(c *storagev1.AskItem) Item {
 // ReadGrants returns the grants of a queue's or tenant's limits from the shard that
 // coordinates them. The result is empty if nothing has been granted.
 func ReadGrants(r Reader, of storagev1.LimitOf, name string) *storagev1.Grants {
-	g := &storagev1.Grants{}
-	key := GrantsKey(of, name)
-	if value, ok := r.Get(key); ok {
-		mustDecode(key, value, g.UnmarshalVT)
-	}
-	return g
+	return cmp.Or(getRow[storagev1.Grants](r, GrantsKey(of, name)), &storagev1.Grants{})
 }
 
 // grants is a grants row while a command updates it.

@@ -35,7 +35,7 @@ func (a *apply) fireExpand(t *dueTimer) {
 	a.work++
 	a.s.Delete(t.key)
 	key := JobKey(t.id.Tenant, t.id.JobID)
-	j := a.job(key)
+	j := getJob(a.s, key)
 	if j == nil || j.NextMs != 0 || j.TimerMs != t.atMS || j.State != storagev1.JobState_JOB_STATE_ACTIVE {
 		panic(corrupt(t.key))
 	}
@@ -67,20 +67,12 @@ func (a *apply) passSkipped(tenant, jobID string, j *storagev1.Job, toMS int64) 
 	}
 }
 
-// expand stores the horizons that the leader's expander computed.
-func (a *apply) expand(c *storagev1.Expand) Result {
-	if len(c.Items) > MaxBatch {
-		return Result{Refusal: refuseField("items", "more than %d", MaxBatch)}
+// expand stores a horizon that the leader's expander computed.
+func (a *apply) expand(c *storagev1.ExpandJob) Item {
+	if a.work >= MaxBatch {
+		return Item{Refusal: refuse(Aborted, "the log entry has reached its limit of %d rows", MaxBatch)}
 	}
-	items := make([]Item, len(c.Items))
-	for i, item := range c.Items {
-		if a.work >= MaxBatch {
-			items[i].Refusal = refuse(Aborted, "the log entry has reached its limit of %d rows", MaxBatch)
-			continue
-		}
-		items[i].Refusal = a.expandJob(item)
-	}
-	return Result{Items: items}
+	return Item{Refusal: a.expandJob(c)}
 }
 
 func (a *apply) expandJob(c *storagev1.ExpandJob) *Refusal {
@@ -91,7 +83,7 @@ func (a *apply) expandJob(c *storagev1.ExpandJob) *Refusal {
 		return r
 	}
 	key := JobKey(c.Tenant, c.JobId)
-	j := a.job(key)
+	j := getJob(a.s, key)
 	if j == nil || j.State == storagev1.JobState_JOB_STATE_DELETED || j.Incarnation != c.Incarnation || j.Schedule.GetCron() == nil {
 		return refuse(NotFound, "no cron job %q of incarnation %d", c.JobId, c.Incarnation)
 	}

@@ -11,10 +11,7 @@ import (
 
 // housekeep removes up to limit rows whose retention has ended at the entry's stamp.
 func (a *apply) housekeep(c *storagev1.Housekeep) Result {
-	limit := int(c.Limit)
-	if limit <= 0 || limit > MaxBatch {
-		limit = MaxBatch
-	}
+	limit := stepLimit(c.Limit)
 	removed, more := a.expireRows(limit)
 	if removed < limit {
 		n, moreHistory := a.expireHistory(limit - removed)
@@ -72,13 +69,9 @@ func (a *apply) expire(key []byte) {
 		a.removeOneShot(&id)
 	case expireRecord:
 		row := append([]byte{KindIdempotency}, ref...)
-		rec := &storagev1.IdempotencyRecord{}
-		if value, ok := a.s.Get(row); ok {
-			mustDecode(row, value, rec.UnmarshalVT)
-			if rec.RecordedMs+recordKeptMS <= at {
-				a.s.Delete(row)
-				uniqueKeys{a}.renew(row, rec)
-			}
+		if rec := getRow[storagev1.IdempotencyRecord](a.s, row); rec != nil && rec.RecordedMs+recordKeptMS <= at {
+			a.s.Delete(row)
+			uniqueKeys{a}.renew(row, rec)
 		}
 	case expireTask:
 		a.s.Delete(append([]byte{KindTask}, ref...))
@@ -108,7 +101,7 @@ func (a *apply) expire(key []byte) {
 // the deletion missed. The stop marker stays as long as any of them may be live.
 func (a *apply) sweepTombstone(atMS int64, tenant, jobID string) {
 	key := JobKey(tenant, jobID)
-	j := a.job(key)
+	j := getJob(a.s, key)
 	if j != nil && j.State == storagev1.JobState_JOB_STATE_DELETED && j.DeletedMs+recordKeptMS <= atMS {
 		a.sweepJob(tenant, jobID, j, false)
 		j = nil
@@ -123,7 +116,7 @@ func (a *apply) sweepTombstone(atMS int64, tenant, jobID string) {
 	keys, complete := f.live(tenant, jobID, inlineResume)
 	a.searched += f.spent
 	for _, key := range keys {
-		_, e := readHint(a.s, key)
+		e := readHint(a.s, key)
 		if e == nil || e.Incarnation > s.deletedTo {
 			continue
 		}
@@ -160,12 +153,11 @@ func (a *apply) sweepPayloads(tenant, jobID string, j *storagev1.Job) {
 	if j != nil {
 		below = j.Incarnation
 	}
-	f := newFinder(a.s, 0)
 	payloads, dead := namedKey(KindBlob, tenant, jobID), namedKey(KindDead, tenant, jobID)
-	if payload, _ := f.first(payloads, blobPrefix(tenant, jobID, below)); payload == nil {
+	if payload, _ := firstIn(a.s, payloads, blobPrefix(tenant, jobID, below)); payload == nil {
 		return
 	}
-	if letter, _ := f.first(dead, binary.BigEndian.AppendUint64(bytes.Clone(dead), below)); letter != nil {
+	if letter, _ := firstIn(a.s, dead, binary.BigEndian.AppendUint64(bytes.Clone(dead), below)); letter != nil {
 		below = binary.BigEndian.Uint64(letter[len(dead):])
 		// Round to the start of a day, so that the checks for several incarnations
 		// coincide.
@@ -177,7 +169,7 @@ func (a *apply) sweepPayloads(tenant, jobID string, j *storagev1.Job) {
 // sweepBlobs removes the blob rows in a range. It checks first, because few jobs have
 // any and a range delete costs more than a read.
 func (a *apply) sweepBlobs(start, end []byte) {
-	if key, _ := newFinder(a.s, 0).first(start, end); key != nil {
+	if key, _ := firstIn(a.s, start, end); key != nil {
 		a.s.DeleteRange(start, end)
 	}
 }
@@ -214,7 +206,7 @@ func (a *apply) blobInUse(tenant, jobID string, incarnation, version uint64) boo
 	dead, next := rowsFrom(a.s, prefix, PrefixEnd(prefix), MaxBatch)
 	a.searched += f.spent + len(keys) + len(dead)
 	for _, key := range keys {
-		if _, e := readHint(a.s, key); has(e) {
+		if e := readHint(a.s, key); has(e) {
 			return true
 		}
 	}
@@ -231,7 +223,7 @@ func (a *apply) blobInUse(tenant, jobID string, incarnation, version uint64) boo
 // recordKeptMS. While a triggered execution may be live, the job and its history stay,
 // because retention must not cancel accepted work.
 func (a *apply) sweepOneShot(e *storagev1.Execution) {
-	j := a.job(JobKey(e.Tenant, e.JobId))
+	j := ReadJob(a.s, e.Tenant, e.JobId)
 	if j == nil || j.Incarnation != e.Incarnation || j.State == storagev1.JobState_JOB_STATE_DELETED {
 		return
 	}
@@ -255,7 +247,7 @@ func (a *apply) sweepOneShot(e *storagev1.Execution) {
 // since its create may still be retried. While a triggered execution may be live, the
 // job stays and is checked again later.
 func (a *apply) removeOneShot(id *Identity) {
-	j := a.job(JobKey(id.Tenant, id.JobID))
+	j := ReadJob(a.s, id.Tenant, id.JobID)
 	if j == nil || j.Incarnation != id.Incarnation || j.State == storagev1.JobState_JOB_STATE_DELETED {
 		return
 	}
@@ -270,7 +262,7 @@ func (a *apply) removeOneShot(id *Identity) {
 // requeued. It returns true if the entry's search budget is used up.
 func (a *apply) mayLive(tenant, jobID string, incarnation uint64) bool {
 	dead := binary.BigEndian.AppendUint64(namedKey(KindDead, tenant, jobID), incarnation)
-	if key, _ := newFinder(a.s, 0).first(dead, PrefixEnd(dead)); key != nil {
+	if key, _ := firstIn(a.s, dead, PrefixEnd(dead)); key != nil {
 		return true
 	}
 	if a.searched >= maxFindRows {
@@ -316,19 +308,18 @@ func (a *apply) eventTime(offset uint64) int64 {
 // HousekeepDue reports whether a Housekeep command at nowMS would remove anything, so
 // that idle shards need no log entries.
 func HousekeepDue(r Reader, nowMS, eventsMaxAgeMS int64) bool {
-	f := newFinder(r, 0)
-	if key, _ := f.first([]byte{KindExpiry}, appendTime([]byte{KindExpiry}, nowMS+1)); key != nil {
+	if key, _ := firstIn(r, []byte{KindExpiry}, appendTime([]byte{KindExpiry}, nowMS+1)); key != nil {
 		return true
 	}
 	for _, expired := range expiredHistory(nowMS) {
-		if key, _ := f.first(expired.start, expired.end); key != nil {
+		if key, _ := firstIn(r, expired.start, expired.end); key != nil {
 			return true
 		}
 	}
 	if eventsMaxAgeMS <= 0 {
 		return false
 	}
-	_, value := f.first([]byte{KindEvent}, []byte{KindEvent + 1})
+	_, value := firstIn(r, []byte{KindEvent}, []byte{KindEvent + 1})
 	at, ok := fieldVarint(value, eventRecordAtMS)
 	return value != nil && ok && int64(at) < nowMS-eventsMaxAgeMS
 }

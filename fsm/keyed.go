@@ -27,13 +27,6 @@ const (
 	maxKeyedSuffixBytes = 1 + 16
 )
 
-// replacedFields are the fields that a debounce replaces: the whole definition of a
-// one-shot job, except for the queue, which is part of the key.
-var replacedFields = []string{
-	"schedule", "catch_up", "catch_up_window", "labels", "priority", "fairness_key", "payload", "headers", "retry", "lease",
-	"start_deadline", "attempt_timeout", "retention",
-}
-
 // IsKeyed reports whether a create has a unique or debounce key.
 func IsKeyed(c *storagev1.CreateJob) bool { return c.UniqueKey != "" || c.DebounceKey != "" }
 
@@ -108,10 +101,8 @@ func (a *apply) createKeyed(c *storagev1.CreateJob) Item {
 		return item
 	}
 	// The request is recorded only so that a conflict can name the difference.
-	request := jobForResponse(&storagev1.Job{
-		Schedule: schedule, CreatedMs: a.stamp, CatchUp: c.CatchUp, CatchUpWindowMs: c.CatchUpWindowMs, Labels: c.Labels,
-		UniqueKey: c.UniqueKey, DebounceKey: c.DebounceKey,
-	}, c.Template)
+	request := jobForResponse(&storagev1.Job{CreatedMs: a.stamp, UniqueKey: c.UniqueKey, DebounceKey: c.DebounceKey}, c.Template)
+	defineJob(request, c, schedule)
 	a.putRecord(methodKeyedCreate, c.Tenant, tag, c.IdempotencyKey, &storagev1.IdempotencyRecord{
 		Hash: c.Hash, Job: request, JobId: item.JobID, Create: item.Create, Incarnation: item.Incarnation, Version: item.Version,
 		CreatedMs: item.CreatedMS, FirstMs: item.FirstMS,
@@ -160,7 +151,7 @@ func (a *apply) applyKey(c *storagev1.CreateJob) Item {
 		if !a.m.isTargeted(c.Tenant, jobID, replaced) {
 			return a.replaceWaiting(c, jobID)
 		}
-		if run.key, run.execution = a.waiting(c.Tenant, jobID, j); run.execution == nil {
+		if run.key, run.execution = findWaiting(a.s, c.Tenant, jobID, j); run.execution == nil {
 			run.key, run.execution = JobKey(c.Tenant, jobID), pausedOneShot(jobName{c.Tenant, jobID}, j)
 		}
 		return a.replaceByNewJob(c, j, &run)
@@ -175,15 +166,10 @@ func (a *apply) applyKey(c *storagev1.CreateJob) Item {
 func (a *apply) keyHolder(c *storagev1.CreateJob) (jobID string, j *storagev1.Job, r *Refusal) {
 	prefix := append(tenantPrefix(KindJob, c.Tenant), c.JobId...)
 	skipped := 0
-	a.s.Scan(prefix, PrefixEnd(prefix), func(key, value []byte) bool {
-		_, id, ok := parseJobKey(key, KindJob)
-		if !ok {
-			panic(corrupt(key))
-		}
-		row := &storagev1.Job{}
-		mustDecode(key, value, row.UnmarshalVT)
+	scanUnder(a.s, prefix, func(key, value []byte) bool {
+		job, row := decodeJob(key, value)
 		if row.UniqueKey == c.UniqueKey && row.DebounceKey == c.DebounceKey {
-			jobID, j = strings.Clone(id), row
+			jobID, j = strings.Clone(job.JobID), row
 			return false
 		}
 		skipped++
@@ -210,14 +196,11 @@ func (a *apply) createNextOfKey(c *storagev1.CreateJob) Item {
 	// Skip the incarnations whose ids a caller has taken. They sort before every job of
 	// the key, so keyHolder has seen that there are at most maxKeyLookalikes.
 	jobID := keyedJobID(c.JobId, a.meta.Incarnation+1)
-	for a.job(JobKey(c.Tenant, jobID)) != nil {
+	for ReadJob(a.s, c.Tenant, jobID) != nil {
 		a.meta.Incarnation++
 		jobID = keyedJobID(c.JobId, a.meta.Incarnation+1)
 	}
-	item := a.createJob(&storagev1.CreateJob{
-		Tenant: c.Tenant, JobId: jobID, Hash: c.Hash, Schedule: c.Schedule, CatchUp: c.CatchUp, CatchUpWindowMs: c.CatchUpWindowMs,
-		Labels: c.Labels, Template: c.Template, OverQuota: c.OverQuota, UniqueKey: c.UniqueKey, DebounceKey: c.DebounceKey,
-	})
+	item := a.createJob(keyedCreate(c, jobID))
 	if item.Refusal == nil {
 		item.JobID, item.Version, item.Create = jobID, 1, storagev1.CreateOutcome_CREATE_OUTCOME_CREATED
 	}
@@ -231,10 +214,7 @@ func (a *apply) replaceWaiting(c *storagev1.CreateJob, jobID string) Item {
 	if r := a.m.drainRefusal(c.Template.Queue); r != nil {
 		return Item{Refusal: r}
 	}
-	res := a.updateJob(&storagev1.UpdateJob{
-		Tenant: c.Tenant, JobId: jobID, Fields: replacedFields, Schedule: c.Schedule, CatchUp: c.CatchUp,
-		CatchUpWindowMs: c.CatchUpWindowMs, Labels: c.Labels, Template: c.Template,
-	})
+	res := a.updateJob(updateFrom(c, jobID, replacedFields(a.meta.Level)))
 	if res.Refusal != nil {
 		return Item{Refusal: res.Refusal}
 	}

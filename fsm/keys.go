@@ -330,3 +330,21 @@ func isName(s string) bool { return len(s) <= maxNameBytes && strings.IndexByte(
 // isID reports whether s is a valid tenant name or job id. These appear in execution
 // ids, separated by tildes.
 func isID(s string) bool { return s != "" && isName(s) && strings.IndexByte(s, '~') < 0 }
+
+// scopePrefix starts the keys of a job's rows of a kind. An empty jobID selects all jobs of the
+// tenant, and an empty tenant all rows of the kind.
+func scopePrefix(kind byte, tenant, jobID string) []byte {
+	switch {
+	case tenant == "":
+		return []byte{kind}
+	case jobID == "":
+		return tenantPrefix(kind, tenant)
+	default:
+		return namedKey(kind, tenant, jobID)
+	}
+}
+
+// scheduledIdentity returns the identity of the execution of a job's occurrence.
+func scheduledIdentity(tenant, jobID string, j *storagev1.Job, nominalMS int64) Identity {
+	return Identity{tenant, jobID, j.Incarnation, storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, nominalMS, ""}
+}

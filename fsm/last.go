@@ -27,10 +27,7 @@ func LastRun(r Reader, view *JobView) (e *storagev1.Execution, removed bool) {
 		return nil, false
 	}
 	f := newFinder(r, 0)
-	id := Identity{
-		Tenant: view.Tenant, JobID: view.JobID, Incarnation: j.Incarnation, Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE,
-		NominalMS: j.WatermarkMs,
-	}
+	id := scheduledIdentity(view.Tenant, view.JobID, j, j.WatermarkMs)
 	if e, _ = f.find(&id); e == nil {
 		e = f.newest(&id, j)
 	}
@@ -52,7 +49,7 @@ func (f *finder) newest(id *Identity, j *storagev1.Job) *storagev1.Execution {
 		}
 		if key, value := f.newestOf(g.prefix, c.fromMS, id.NominalMS); key != nil {
 			at := *id
-			k := keyReader{s: string(key[len(g.prefix):])}
+			k := readPart(key[len(g.prefix):])
 			at.NominalMS, at.Discriminator = k.time(), k.name()
 			c.row(key, value, &at)
 		}
@@ -77,7 +74,7 @@ func (f *finder) newestOf(prefix []byte, fromMS, toMS int64) (key, value []byte)
 		if key != nil {
 			at += (toMS - fromMS) / 2
 		}
-		k, v := f.first(appendTime(bytes.Clone(prefix), at), end)
+		k, v := firstIn(f.r, appendTime(bytes.Clone(prefix), at), end)
 		if k == nil {
 			if toMS = at - 1; key == nil {
 				break
@@ -85,7 +82,7 @@ func (f *finder) newestOf(prefix []byte, fromMS, toMS int64) (key, value []byte)
 			continue
 		}
 		key, value = k, v
-		order := keyReader{s: string(k[len(prefix):])}
+		order := readPart(k[len(prefix):])
 		fromMS = order.time() + 1
 	}
 	return key, value

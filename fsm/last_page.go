@@ -69,12 +69,8 @@ func (r *lastRunReader) Scan(start, end []byte, fn func(key, value []byte) bool)
 
 func (r *lastRunReader) indexLeases() {
 	r.leases = map[string][][]byte{}
-	r.shard.Scan([]byte{KindLeased}, []byte{KindLeased + 1}, func(key, value []byte) bool {
-		tenant, okTenant := fieldBytes(value, executionTenant)
-		jobID, okJob := fieldBytes(value, executionJobID)
-		if !okTenant || !okJob {
-			panic(corrupt(key))
-		}
+	scanKind(r.shard, KindLeased, func(key, value []byte) bool {
+		tenant, jobID := jobOfLease(key, value)
 		if string(tenant) == r.job.Tenant {
 			r.leases[string(jobID)] = append(r.leases[string(jobID)], bytes.Clone(key))
 		}

@@ -90,17 +90,6 @@ func (a *apply) leased(fencing uint64, id *Identity) *storagev1.Execution {
 	return nil
 }
 
-func (a *apply) heartbeats(c *storagev1.Heartbeats) Result {
-	if len(c.Items) > MaxBatch {
-		return Result{Refusal: refuseField("items", "more than %d", MaxBatch)}
-	}
-	items := make([]Item, len(c.Items))
-	for i, item := range c.Items {
-		items[i] = a.heartbeat(item)
-	}
-	return Result{Items: items}
-}
-
 // heartbeat renews a lease. It changes only the row's deadline; the lease-end timer
 // reschedules itself when it fires.
 func (a *apply) heartbeat(h *storagev1.Heartbeat) Item {

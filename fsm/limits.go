@@ -1,5 +1,7 @@
 package fsm
 
+import "cmp"
+
 // The state machine's own limits. Package rpc first checks stricter ones, with
 // friendlier messages. These hold for any log entry, so that no input can break a key,
 // overflow a time or make an entry unbounded.
@@ -74,3 +76,6 @@ const (
 	maxRetentionMS = 400 * dayMS
 	maxRetryMS     = 366 * dayMS
 )
+
+// stepLimit returns how many rows a command with this limit may work on. Zero means MaxBatch.
+func stepLimit(limit uint32) int { return int(min(cmp.Or(limit, MaxBatch), MaxBatch)) }

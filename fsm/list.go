@@ -38,15 +38,11 @@ func ListJobs(r Reader, filter JobFilter, cursor []byte, limit, budget int) (job
 			next = bytes.Clone(key)
 			return false
 		}
-		tenant, jobID, ok := parseJobKey(key, KindJob)
-		j := &storagev1.Job{}
-		if !ok || j.UnmarshalVT(value) != nil {
-			panic(corrupt(key))
-		}
+		job, j := decodeJob(key, value)
 		if !filter.mayMatch(j) {
 			return true
 		}
-		if v := viewOf(f, tenant, jobID, j, filter.Queue != ""); filter.matches(&v) {
+		if v := viewOf(f, job.Tenant, job.JobID, j, filter.Queue != ""); filter.matches(&v) {
 			jobs = append(jobs, v)
 		}
 		return true
@@ -133,7 +129,7 @@ func ListExecutionsByLabel(
 		}
 		if len(labels) > 0 {
 			w.spent += jobLookupCost
-			if j := getJob(r, JobKey(e.Tenant, e.JobId)); j == nil || j.Incarnation != e.Incarnation || !hasLabels(j, labels) {
+			if j := ReadJob(r, e.Tenant, e.JobId); j == nil || j.Incarnation != e.Incarnation || !hasLabels(j, labels) {
 				return false
 			}
 		}
@@ -232,13 +228,13 @@ func (w *walk) spans() []span {
 		return f.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED || slices.Contains(states, f.State)
 	}
 	if wants(storagev1.ExecutionState_EXECUTION_STATE_RETRYING) {
-		spans = append(spans, w.identSpan(KindRetrying))
+		spans = append(spans, prefixSpan(scopePrefix(KindRetrying, f.Tenant, f.JobID)))
 	}
 	if wants(storagev1.ExecutionState_EXECUTION_STATE_DEAD) {
-		spans = append(spans, w.identSpan(KindDead))
+		spans = append(spans, prefixSpan(scopePrefix(KindDead, f.Tenant, f.JobID)))
 	}
 	if wants(storagev1.ExecutionState_EXECUTION_STATE_READY) {
-		spans = append(spans, w.identSpan(KindHeld))
+		spans = append(spans, prefixSpan(scopePrefix(KindHeld, f.Tenant, f.JobID)))
 	}
 	if wants(storagev1.ExecutionState_EXECUTION_STATE_LEASED) {
 		spans = append(spans, prefixSpan([]byte{KindLeased}))
@@ -254,18 +250,6 @@ func (w *walk) spans() []span {
 		spans = append(spans, w.endedSpans()...)
 	}
 	return spans
-}
-
-// identSpan is the rows of a kind whose keys start with tenant and job.
-func (w *walk) identSpan(kind byte) span {
-	switch f := w.filter; {
-	case f.Tenant == "":
-		return prefixSpan([]byte{kind})
-	case f.JobID == "":
-		return prefixSpan(tenantPrefix(kind, f.Tenant))
-	default:
-		return prefixSpan(namedKey(kind, f.Tenant, f.JobID))
-	}
 }
 
 func (w *walk) readySpans() []span {
@@ -294,7 +278,7 @@ func (w *walk) waitingSpans() []span {
 	if f.Tenant == "" || f.JobID == "" {
 		return []span{prefixSpan([]byte{KindTimer})}
 	}
-	j := getJob(w.r, JobKey(f.Tenant, f.JobID))
+	j := ReadJob(w.r, f.Tenant, f.JobID)
 	if j == nil || !isOneShot(j) {
 		return nil
 	}
@@ -321,26 +305,17 @@ func (w *walk) endedSpans() []span {
 func (w *walk) decode(key, value []byte) (e *storagev1.Execution, v *storagev1.RangeVerdict, late bool) {
 	switch key[0] {
 	case KindRetrying:
-		id, ok := parseIdentKey(key, KindRetrying)
-		if !ok {
-			panic(corrupt(key))
-		}
+		id := mustIdent(key)
 		e, _ = w.at(timerIdentKey(retryTime(key, value), TimerRetry, &id), &id)
 		return e, nil, false
 	case KindTimer:
-		t, ok := parseTimerKey(key)
-		if !ok {
-			panic(corrupt(key))
-		}
+		t := mustTimer(key)
 		if t.kind != TimerOneShot {
 			return nil, nil, false
 		}
 		return decodeNamed(key, value, &t.id), nil, false
 	case KindEnded:
-		ref, ok := parseEndedKey(key)
-		if !ok {
-			panic(corrupt(key))
-		}
+		ref := mustEnded(key)
 		if ref.char == charRange {
 			v = &storagev1.RangeVerdict{}
 			mustDecode(key, value, v.UnmarshalVT)
@@ -348,10 +323,7 @@ func (w *walk) decode(key, value []byte) (e *storagev1.Execution, v *storagev1.R
 		}
 		return decodeNamed(key, value, &ref.id), nil, ref.char == charLate
 	case KindHeld, KindDead:
-		id, ok := parseIdentKey(key, key[0])
-		if !ok {
-			panic(corrupt(key))
-		}
+		id := mustIdent(key)
 		return decodeNamed(key, value, &id), nil, false
 	default:
 		return decodeExecution(key, value), nil, false

@@ -153,10 +153,7 @@ func (s *loadStep) readRetries() bool {
 	prefix := tenantPrefix(KindRetrying, s.Tenant)
 	return s.scan(prefix, PrefixEnd(prefix), func(key, value []byte) {
 		if at := retryTime(key, value); s.covers(at) && !s.scansTimers() {
-			id, ok := parseIdentKey(key, KindRetrying)
-			if !ok {
-				panic(corrupt(key))
-			}
+			id := mustIdent(key)
 			s.timers = append(s.timers, timerIdentKey(at, TimerRetry, &id))
 		}
 	})
@@ -176,21 +173,15 @@ func (s *loadStep) readTimers() bool {
 }
 
 func (s *loadStep) addTimer(key, value []byte) {
-	t, ok := parseTimerKey(key)
-	if !ok {
-		panic(corrupt(key))
-	}
+	t := mustTimer(key)
 	if t.id.Tenant != s.Tenant || t.kind != TimerOneShot && t.kind != TimerRetry {
 		return
 	}
-	queue, ok := fieldBytes(value, executionTemplate, templateQueue)
-	if !ok {
-		panic(corrupt(key))
-	}
+	queue := queueInRow(key, value)
 	var labels []*storagev1.KeyValue
 	if s.needsLabels {
 		s.left -= loadGetCost
-		labels = getJob(s.r, JobKey(s.Tenant, t.id.JobID)).GetLabels()
+		labels = ReadJob(s.r, s.Tenant, t.id.JobID).GetLabels()
 	}
 	if t.atMS >= s.countsFrom(string(queue), labels) {
 		s.sink.AddRun(t.atMS)

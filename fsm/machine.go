@@ -62,7 +62,7 @@ func Open(shard uint32, r Reader) *Machine {
 		panic(UnsupportedLevel{shard, m.meta.Level})
 	}
 	m.timersFrom = timerStart(m.meta.LowWaterMs)
-	r.Scan([]byte{KindStop}, []byte{KindStop + 1}, func(key, value []byte) bool {
+	scanKind(r, KindStop, func(key, value []byte) bool {
 		tenant, jobID, ok := parseJobKey(key, KindStop)
 		s, okValue := decodeStop(value)
 		if !ok || !okValue {
@@ -191,9 +191,9 @@ func (a *apply) run(c *storagev1.Command) Result {
 	case c.Claim != nil:
 		return a.claim(c.Claim)
 	case c.Completions != nil:
-		return a.completions(c.Completions)
+		return eachItem(c.Completions.Items, a.complete)
 	case c.Heartbeats != nil:
-		return a.heartbeats(c.Heartbeats)
+		return eachItem(c.Heartbeats.Items, a.heartbeat)
 	case c.UpdateJob != nil:
 		return a.updateJob(c.UpdateJob)
 	case c.PutJob != nil:
@@ -231,15 +231,15 @@ func (a *apply) run(c *storagev1.Command) Result {
 	case c.Verify != nil:
 		return a.verify(c.Verify)
 	case c.Expand != nil:
-		return a.expand(c.Expand)
+		return eachItem(c.Expand.Items, a.expand)
 	case c.SetZoneVersion != nil:
 		return a.setZoneVersion(c.SetZoneVersion)
 	case c.SetPermits != nil:
-		return a.setPermits(c.SetPermits)
+		return eachItem(c.SetPermits.Items, a.takePermits)
 	case c.AskPermits != nil:
-		return a.askPermits(c.AskPermits)
+		return eachItem(c.AskPermits.Items, a.ask)
 	case c.CountUsage != nil:
-		return a.countUsage(c.CountUsage)
+		return eachItem(c.CountUsage.Items, a.countUsage)
 	case c.PutAudit != nil:
 		return a.putAudit(c.PutAudit)
 	case c.ReleaseQuarantine != nil && a.hasJobFeatures():
@@ -325,4 +325,9 @@ func mustDecode(key, value []byte, unmarshal func([]byte) error) {
 	if unmarshal(value) != nil {
 		panic(corrupt(key))
 	}
+}
+
+// refuseConflict refuses a request that differs in fields from an earlier one with the same identity.
+func refuseConflict(fields []string, format string, args ...any) *Refusal {
+	return &Refusal{Code: AlreadyExists, Fields: fields, Message: fmt.Sprintf(format, args...)}
 }

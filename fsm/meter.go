@@ -20,8 +20,7 @@ func (m *Machine) loadUsage(r Reader) {
 }
 
 func scanUsage(r Reader, fn func(tenant string, u *storagev1.Usage)) {
-	prefix := []byte{KindPermit, permitUsage}
-	r.Scan(prefix, PrefixEnd(prefix), func(key, value []byte) bool {
+	scanUnder(r, []byte{KindPermit, permitUsage}, func(key, value []byte) bool {
 		k := readKey(key, KindPermit)
 		k.byte()
 		tenant, u := k.name(), &storagev1.Usage{}
@@ -127,24 +126,17 @@ func (a *apply) meterTenant(t *storagev1.TenantSettings) {
 	m.changed[t.Name] = true
 }
 
-// countUsage adds the usage that tenants had before metering started.
-func (a *apply) countUsage(c *storagev1.CountUsage) Result {
-	if len(c.Items) > MaxBatch {
-		return Result{Refusal: refuseField("items", "more than %d", MaxBatch)}
+// countUsage adds the usage that a tenant had before metering started.
+func (a *apply) countUsage(c *storagev1.UsageBefore) Item {
+	switch u := a.m.metering.tenants[c.Tenant]; {
+	case u == nil || u.Era != c.Era:
+		return Item{Refusal: refuse(Moved, "the usage of tenant %q on this shard is not of generation %d", c.Tenant, c.Era)}
+	case !u.Counted:
+		u = a.m.metering.of([]byte(c.Tenant))
+		addUsage(u, Usage{c.PendingJobs, c.ReadyExecutions, c.StoredBytes}, 1)
+		u.Counted = true
 	}
-	items := make([]Item, len(c.Items))
-	for i, item := range c.Items {
-		u := a.m.metering.tenants[item.Tenant]
-		switch {
-		case u == nil || u.Era != item.Era:
-			items[i].Refusal = refuse(Moved, "the usage of tenant %q on this shard is not of generation %d", item.Tenant, item.Era)
-		case !u.Counted:
-			u = a.m.metering.of([]byte(item.Tenant))
-			addUsage(u, Usage{item.PendingJobs, item.ReadyExecutions, item.StoredBytes}, 1)
-			u.Counted = true
-		}
-	}
-	return Result{Items: items}
+	return Item{}
 }
 
 // saveUsage writes the usages that the entry has changed, each once.

@@ -49,7 +49,7 @@ func MonitorValue(labels []*storagev1.KeyValue) (value string, ok bool) {
 
 func (m *Machine) loadMonitors(r Reader) {
 	m.monitors = map[jobName]bool{}
-	r.Scan([]byte{KindMonitor}, []byte{KindMonitor + 1}, func(key, _ []byte) bool {
+	scanKind(r, KindMonitor, func(key, _ []byte) bool {
 		if tenant, jobID, ok := parseJobKey(key, KindMonitor); ok {
 			m.monitors[jobName{tenant, jobID}] = true
 		}
@@ -107,7 +107,7 @@ type MonitoredJob struct {
 // jobs whose schedule has ended.
 func MonitoredJobs(r Reader, limit int) []MonitoredJob {
 	var jobs []MonitoredJob
-	r.Scan([]byte{KindMonitor}, []byte{KindMonitor + 1}, func(key, value []byte) bool {
+	scanKind(r, KindMonitor, func(key, value []byte) bool {
 		if limit--; limit < 0 {
 			return false
 		}

@@ -65,7 +65,7 @@ type Occurrences struct {
 // nor a tombstone. It reads about maxHistoryRows rows and the leases, so a page may be
 // short or empty and still have a next cursor.
 func ReadOccurrences(r Reader, q OccurrenceQuery, cursor []byte, limit int) (page *Occurrences, ok bool) {
-	j := getJob(r, JobKey(q.Tenant, q.JobID))
+	j := ReadJob(r, q.Tenant, q.JobID)
 	if j == nil {
 		return nil, false
 	}
@@ -106,7 +106,7 @@ func occurrenceOrder(nominalMS int64, char byte, discriminator string) []byte {
 func (c *occurrenceLister) page() *Occurrences {
 	out := &Occurrences{Job: c.j}
 	c.fromMS = max(c.q.FromMS, 0)
-	if at := (keyReader{s: string(c.cursor)}); len(c.cursor) > 0 {
+	if at := readPart(c.cursor); len(c.cursor) > 0 {
 		c.fromMS = max(c.fromMS, at.time())
 	}
 	if groups := c.groups(); len(groups) > 0 {
@@ -211,7 +211,7 @@ func (c *occurrenceLister) group(g rowGroup, most int) {
 	fromMS := c.fromMS
 	if g.char == charRange {
 		fromMS = 0
-		if at := (keyReader{s: string(c.cursor)}); len(c.cursor) > 0 {
+		if at := readPart(c.cursor); len(c.cursor) > 0 {
 			fromMS = at.time()
 		}
 	}
@@ -221,7 +221,7 @@ func (c *occurrenceLister) group(g rowGroup, most int) {
 	}
 	read, had := 0, len(c.items)
 	c.r.Scan(appendTime(bytes.Clone(g.prefix), fromMS), end, func(key, value []byte) bool {
-		k := keyReader{s: string(key[len(g.prefix):])}
+		k := readPart(key[len(g.prefix):])
 		id := Identity{Tenant: c.q.Tenant, JobID: c.q.JobID, Incarnation: c.j.Incarnation}
 		id.NominalMS, id.Discriminator = k.time(), k.name()
 		id.Kind, _ = charKind(g.char)
@@ -259,12 +259,8 @@ func (c *occurrenceLister) row(key, value []byte, id *Identity) {
 
 // leased walks the leases: see finder.leased. Only the job's are decoded.
 func (c *occurrenceLister) leased() {
-	c.r.Scan([]byte{KindLeased}, []byte{KindLeased + 1}, func(key, value []byte) bool {
-		tenant, okTenant := fieldBytes(value, executionTenant)
-		jobID, okJob := fieldBytes(value, executionJobID)
-		if !okTenant || !okJob {
-			panic(corrupt(key))
-		}
+	scanKind(c.r, KindLeased, func(key, value []byte) bool {
+		tenant, jobID := jobOfLease(key, value)
 		if string(tenant) == c.q.Tenant && string(jobID) == c.q.JobID {
 			c.addExecution(decodeExecution(key, bytes.Clone(value)))
 		}
@@ -306,10 +302,7 @@ func (c *occurrenceLister) stream(prefix []byte, most int) {
 		}
 		next := int64(-1)
 		c.r.Scan(appendName(appendTime(bytes.Clone(prefix), atMS), c.q.JobID), end, func(key, value []byte) bool {
-			id, _, _, _, ok := parseReadyKey(key)
-			if !ok {
-				panic(corrupt(key))
-			}
+			id := mustIdent(key)
 			if id.JobID == c.q.JobID && id.NominalMS == atMS {
 				c.addExecution(decodeExecution(key, bytes.Clone(value)))
 				return true
@@ -352,7 +345,7 @@ func (c *occurrenceLister) ofJob(out *Occurrences) {
 	if t != nil {
 		queue = t.Queue
 	}
-	kept := retentionOf(t, ReadQueue(c.r, queue), ReadTenant(c.r, c.q.Tenant))
+	kept := RetentionMS(t, ReadQueue(c.r, queue), ReadTenant(c.r, c.q.Tenant))
 	out.KnownFromMS = max(j.CreatedMs, c.q.NowMS-kept)
 }
 

@@ -130,7 +130,7 @@ func (r *recorder) decidedOf(j *storagev1.Job, q *OccurrenceQuery) []string {
 			mustDecode([]byte(k), value, v.UnmarshalVT)
 			list = append(list, Occurrence{FromMS: v.FromMs, ToMS: v.ToMs, Count: v.Count, Why: v.Why, RecordedMS: v.RecordedMs})
 		}
-		_, e := readHint(r.s, []byte(k))
+		e := readHint(r.s, []byte(k))
 		if e == nil || e.Tenant != q.Tenant || e.JobId != q.JobID || e.Incarnation != j.Incarnation ||
 			!q.AllKinds && e.Kind != storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE {
 			continue

@@ -43,19 +43,11 @@ type JobRow struct {
 
 // Execution returns the identity of the job's scheduled execution for a time.
 func (j JobRow) Execution(nominalMS int64) Identity {
-	return Identity{
-		Tenant: j.Tenant, JobID: j.JobID, Incarnation: j.Job.Incarnation,
-		Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, NominalMS: nominalMS,
-	}
+	return scheduledIdentity(j.Tenant, j.JobID, j.Job, nominalMS)
 }
 
 // Queue returns the job's queue, or "" for a deleted recurring job.
-func (j JobRow) Queue() string {
-	if t := j.Job.Template; t != nil {
-		return t.Queue
-	}
-	return j.Job.Queue
-}
+func (j JobRow) Queue() string { return eventQueue(j.Job) }
 
 // JobRowsFrom returns up to limit job rows and tombstones in order of tenant and id,
 // starting at from. The zero JobRef precedes all jobs.
@@ -82,37 +74,24 @@ func ReplacesDeletedJob(r Reader, j JobRow) bool {
 // PauseRulesChangedMS returns the last time up to nowMS at which a pause rule for a tenant
 // was changed, deleted or expired.
 func PauseRulesChangedMS(r Reader, tenant string, nowMS int64) (atMS int64) {
-	prefix := bytes.TrimSuffix(PauseRuleKey(""), []byte{0})
-	r.Scan(prefix, PrefixEnd(prefix), func(key, value []byte) bool {
-		rule := &storagev1.PauseRule{}
-		mustDecode(key, value, rule.UnmarshalVT)
+	ScanPauseRules(r, func(rule *storagev1.PauseRule) {
 		if rule.Tenant == "" || rule.Tenant == tenant {
 			atMS = max(atMS, rule.UpdatedMs)
 			if until := rule.Pause.GetUntilMs(); until <= nowMS {
 				atMS = max(atMS, until)
 			}
 		}
-		return true
 	})
 	return atMS
 }
 
 // ScanDeletedTenants calls fn with the settings of each deleted tenant.
 func ScanDeletedTenants(r Reader, fn func(*storagev1.TenantSettings)) {
-	prefix := bytes.TrimSuffix(TenantKey(""), []byte{0})
-	r.Scan(prefix, PrefixEnd(prefix), func(key, value []byte) bool {
-		t := &storagev1.TenantSettings{}
-		if mustDecode(key, value, t.UnmarshalVT); t.Deleted || t.Deleting {
+	ScanTenants(r, func(t *storagev1.TenantSettings) {
+		if t.Deleted || t.Deleting {
 			fn(t)
 		}
-		return true
 	})
-}
-
-// RetentionMS returns how long history is kept under the given settings, any of which may
-// be nil.
-func RetentionMS(t *storagev1.Template, q *storagev1.QueueSettings, tenant *storagev1.TenantSettings) int64 {
-	return retentionOf(t, q, tenant)
 }
 
 // RetainedFromMS returns the earliest scheduled time whose history cannot have expired in
@@ -218,9 +197,9 @@ func (o *OutcomeReader) load() {
 		}
 		return true
 	}
-	o.f.r.Scan([]byte{KindLeased}, []byte{KindLeased + 1}, add)
+	scanKind(o.f.r, KindLeased, add)
 	ready := 0
-	o.f.r.Scan([]byte{KindReady}, []byte{KindReady + 1}, func(key, value []byte) bool {
+	scanKind(o.f.r, KindReady, func(key, value []byte) bool {
 		if ready++; ready > maxIndexedReady {
 			o.unloadedReady = bytes.Clone(key)
 			return false
@@ -306,7 +285,7 @@ func (s *outcomeSearch) scan(space []byte, char byte, fromMS int64) {
 	n := 0
 	s.f.spend()
 	s.f.r.Scan(appendTime(prefix, fromMS), appendTime(prefix, s.q.ToMS+1), func(key, value []byte) bool {
-		k := keyReader{s: string(key[len(prefix):])}
+		k := readPart(key[len(prefix):])
 		id := s.j.Execution(k.time())
 		if id.Discriminator = k.name(); !k.end() {
 			panic(corrupt(key))
@@ -351,17 +330,14 @@ func (s *outcomeSearch) seekReady(fromMS int64) {
 			NominalMs: atMS, Template: t,
 		})
 		s.f.spend()
-		key, value := s.f.first(want, end)
+		key, value := firstIn(s.f.r, want, end)
 		if key == nil {
 			return
 		}
 		if bytes.Equal(key, want) && bytes.Compare(key, s.unloadedReady) >= 0 {
 			s.add(decodeExecution(key, value), key)
 		}
-		id, _, _, _, ok := parseReadyKey(key)
-		if !ok {
-			panic(corrupt(key))
-		}
+		id := mustIdent(key)
 		fromMS = max(atMS+1, id.NominalMS)
 	}
 }

@@ -100,10 +100,7 @@ func isStopped(j *storagev1.Job) bool {
 func (a *apply) cancelLive(tenant, jobID string, j *storagev1.Job) {
 	f := newFinder(a.s, 0)
 	for _, nominal := range slices.Clone(j.LiveMs) {
-		id := Identity{
-			Tenant: tenant, JobID: jobID, Incarnation: j.Incarnation,
-			Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, NominalMS: nominal,
-		}
+		id := scheduledIdentity(tenant, jobID, j, nominal)
 		e, key := f.retrying(&id)
 		if e == nil {
 			e, key = f.held(&id)
@@ -133,7 +130,7 @@ func (a *apply) currentJob(tenant, jobID string) *storagev1.Job {
 	if a.open.j != nil && a.open.jobID == jobID && a.open.tenant == tenant {
 		return a.open.j
 	}
-	return a.job(JobKey(tenant, jobID))
+	return ReadJob(a.s, tenant, jobID)
 }
 
 // jobOf returns e's job, or nil if that incarnation was deleted.
@@ -238,7 +235,7 @@ func (a *apply) markPaused(tenant, jobID string, j *storagev1.Job) {
 // job was given an overlap policy or strict overlap.
 func (a *apply) trackLive(j *storagev1.Job, keys [][]byte) {
 	for _, key := range keys {
-		_, e := readHint(a.s, key)
+		e := readHint(a.s, key)
 		if e != nil && key[0] == KindLeased && isStrict(j) && a.m.stopOf(e) == storagev1.JobState_JOB_STATE_DELETED {
 			a.trackPredecessor(j, e)
 		}

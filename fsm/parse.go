@@ -209,3 +209,33 @@ func DecodeReady(key []byte) (ReadyRef, error) {
 		Key: key, Queue: queue, Priority: priority, Tenant: id.Tenant, FairnessKey: fairness, NominalMS: id.NominalMS,
 	}, nil
 }
+
+// mustIdent is identityInKey for a stored key. It panics if the key is corrupt.
+func mustIdent(key []byte) Identity {
+	parsed, ok := identityInKey(key)
+	if !ok {
+		panic(corrupt(key))
+	}
+	return parsed
+}
+
+// mustTimer is parseTimerKey for a stored key. It panics if the key is corrupt.
+func mustTimer(key []byte) timerKey {
+	parsed, ok := parseTimerKey(key)
+	if !ok {
+		panic(corrupt(key))
+	}
+	return parsed
+}
+
+// mustEnded is parseEndedKey for a stored key. It panics if the key is corrupt.
+func mustEnded(key []byte) endedRef {
+	parsed, ok := parseEndedKey(key)
+	if !ok {
+		panic(corrupt(key))
+	}
+	return parsed
+}
+
+// readPart returns a reader of a part of a key.
+func readPart(b []byte) keyReader { return keyReader{s: string(b)} }

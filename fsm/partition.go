@@ -218,29 +218,12 @@ func (p *Partition) targetOf(s *partitionSource, job jobName) (*partitionTarget,
 // set writes a new row and accounts for it in the meta row.
 func (t *partitionTarget) set(key, value []byte) {
 	t.rows.Set(key, value)
-	switch m := t.meta; key[0] {
-	case KindJob:
-		if state, _ := stateOfRow(value); state != storagev1.JobState_JOB_STATE_DELETED {
-			m.Jobs++
-		}
-	case KindTimer:
-		k := keyReader{s: string(key[1 : 1+8])}
-		m.LowWaterMs = min(m.LowWaterMs, k.time())
-		if timerKindOf(key) == TimerOneShot {
-			m.Waiting++
-		}
-	case KindReady:
-		m.Ready++
-	case KindLeased:
-		m.Leased++
-	case KindRetrying:
-		m.Retrying++
-	case KindHeld:
-		m.Held++
-	case KindDead:
-		m.Dead++
-	case KindParked:
-		m.Parked++
+	if n := gaugeOfRow(t.meta, key, value); n != nil {
+		*n++
+	}
+	if key[0] == KindTimer {
+		k := readPart(key[1 : 1+8])
+		t.meta.LowWaterMs = min(t.meta.LowWaterMs, k.time())
 	}
 }
 

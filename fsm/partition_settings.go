@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"bytes"
-	"fmt"
 	"maps"
 	"math"
 	"slices"
@@ -27,18 +26,9 @@ type settingRow struct {
 }
 
 func decodeSettingRow(key, value []byte) (*settingRow, error) {
-	row := &settingRow{key: bytes.Clone(key), value: bytes.Clone(value)}
-	q, t, r := &storagev1.QueueSettings{}, &storagev1.TenantSettings{}, &storagev1.PauseRule{}
-	k := readKey(key, KindSettings)
-	switch what := k.byte(); {
-	case what == ofQueue && q.UnmarshalVT(value) == nil:
-		row.pause, row.over = pauseOfQueue(q), q.Pause.GetOver()
-	case what == ofTenant && t.UnmarshalVT(value) == nil:
-		row.pause, row.over, row.tenant = pauseOfTenant(t), t.Pause.GetOver(), t
-	case what == ofRule && r.UnmarshalVT(value) == nil:
-		row.pause, row.over = pauseOfRule(r), r.Pause.GetOver()
-	}
-	if !bytes.Equal(key, settingsKey(row.pause.of, row.pause.name)) {
+	s, ok := decodeSetting(key, value)
+	row := &settingRow{key: bytes.Clone(key), value: bytes.Clone(value), pause: s.pause(), over: s.storedPause().GetOver(), tenant: s.tenant}
+	if !ok || !bytes.Equal(key, settingsKey(row.pause.of, row.pause.name)) {
 		return nil, corrupt(key)
 	}
 	return row, nil
@@ -124,11 +114,9 @@ func (p *Partition) missedTasks(s *partitionSource, settings []*settingRow, cloc
 		if resume == storagev1.CatchUp_CATCH_UP_UNSPECIFIED || newest.pause.holds {
 			resume = before.resume
 		}
-		tasks = append(tasks, &storagev1.Task{
-			Id: fmt.Sprintf("%s%s~%d", releasePrefixOfID, before, before.version), Kind: storagev1.TaskKind_TASK_KIND_RELEASE,
-			Filter: &storagev1.Filter{Tenant: before.tenant, Queue: before.queue, Labels: before.labels}, Resume: resume,
-			CreatedMs: clockMS, UpdatedMs: clockMS, EndedOrder: math.MaxUint64, // it ended last
-		})
+		task := before.releaseTask(resume, clockMS)
+		task.EndedOrder = math.MaxUint64 // it ended last
+		tasks = append(tasks, task)
 	}
 	for _, row := range settings {
 		if row.tenant.GetDeleting() || row.tenant.GetDeleted() && row.copies < len(p.sources) {

@@ -44,7 +44,7 @@ func (a *apply) fireResume(t *dueTimer) {
 	a.work++
 	tenant, jobID := t.id.Tenant, t.id.JobID
 	key := JobKey(tenant, jobID)
-	j := a.job(key)
+	j := getJob(a.s, key)
 	if j == nil || j.State != storagev1.JobState_JOB_STATE_PAUSED || j.Pause.GetUntilMs() != t.atMS {
 		panic(corrupt(t.key))
 	}
@@ -76,10 +76,7 @@ func (u *update) resume() {
 	case !isOneShot(j):
 		u.continueJob(tenant, jobID, j, rule)
 	case j.Template != nil:
-		e := &storagev1.Execution{
-			Tenant: tenant, JobId: jobID, Incarnation: j.Incarnation, JobVersion: j.Version, OneShot: true,
-			Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, NominalMs: j.Schedule.AtMs, Template: j.Template,
-		}
+		e := pausedOneShot(jobName{tenant, jobID}, j)
 		j.Template = nil
 		u.putWaiting(e)
 		u.waiting = e
@@ -104,7 +101,5 @@ func (a *apply) releaseHeld(tenant, jobID string, j *storagev1.Job, limit int) *
 	if t.Finished {
 		return nil
 	}
-	a.putTask(t)
-	a.effects.TasksStarted = true
-	return t
+	return a.beginTask(t)
 }

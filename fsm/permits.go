@@ -54,8 +54,7 @@ func (m *Machine) loadPermits(r Reader) {
 
 // ScanPermits calls fn for the shard's parts of limits until it returns false.
 func ScanPermits(r Reader, fn func(PermitRef) bool) {
-	prefix := []byte{KindPermit, permitOwn}
-	r.Scan(prefix, PrefixEnd(prefix), func(key, value []byte) bool {
+	scanUnder(r, []byte{KindPermit, permitOwn}, func(key, value []byte) bool {
 		of, name, ok := parsePermitKey(key)
 		if !ok {
 			panic(corrupt(key))
@@ -69,8 +68,7 @@ func ScanPermits(r Reader, fn func(PermitRef) bool) {
 // ScanKeyBuckets calls fn for the token bucket of each fairness key until it returns
 // false.
 func ScanKeyBuckets(r Reader, fn func(KeyBucketRef) bool) {
-	prefix := []byte{KindPermit, permitKey}
-	r.Scan(prefix, PrefixEnd(prefix), func(key, value []byte) bool {
+	scanUnder(r, []byte{KindPermit, permitKey}, func(key, value []byte) bool {
 		k := readKey(key, KindPermit)
 		k.byte()
 		ref := KeyBucketRef{Queue: k.name(), Tenant: k.name(), Key: k.name(), Bucket: &storagev1.Bucket{}}
@@ -273,13 +271,7 @@ func (a *apply) keyBucket(e *storagev1.Execution) *storagev1.Bucket {
 
 // readBucket returns a fairness key's bucket, or nil, which means a full one.
 func readBucket(r Reader, key []byte) *storagev1.Bucket {
-	value, ok := r.Get(key)
-	if !ok {
-		return nil
-	}
-	b := &storagev1.Bucket{}
-	mustDecode(key, value, b.UnmarshalVT)
-	return b
+	return getRow[storagev1.Bucket](r, key)
 }
 
 // chargeKey takes one start from a fairness key's bucket. The row is removed once the
@@ -321,19 +313,8 @@ func (a *apply) sweepBucket(atMS int64, key []byte) {
 	}
 }
 
-// setPermits applies new grants. Leases in excess of a grant continue, and are
-// reported in the result.
-func (a *apply) setPermits(c *storagev1.SetPermits) Result {
-	if len(c.Items) > MaxBatch {
-		return Result{Refusal: refuseField("items", "more than %d", MaxBatch)}
-	}
-	items := make([]Item, len(c.Items))
-	for i, item := range c.Items {
-		items[i] = a.takePermits(item)
-	}
-	return Result{Items: items}
-}
-
+// takePermits applies a new grant. Leases in excess of it continue, and are reported in
+// the result.
 func (a *apply) takePermits(c *storagev1.PermitItem) Item {
 	n := limitName{c.Of, c.Name}
 	l := a.m.limitsOf(n)

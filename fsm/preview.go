@@ -1,8 +1,6 @@
 package fsm
 
-import (
-	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
-)
+import storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 
 // maxPreviewHeld is how many held executions a preview counts.
 const maxPreviewHeld = 1000
@@ -43,7 +41,7 @@ func CountEvery(e *storagev1.Every, fromMS, toMS int64) uint64 {
 func PreviewResume(
 	r Reader, tenant, jobID string, rule storagev1.CatchUp, nowMS int64, count CountInstants,
 ) (p ResumePreview, ok bool, err error) {
-	j := getJob(r, JobKey(tenant, jobID))
+	j := ReadJob(r, tenant, jobID)
 	if j == nil || j.State == storagev1.JobState_JOB_STATE_DELETED {
 		return p, false, nil
 	}
@@ -65,8 +63,7 @@ func PreviewResume(
 }
 
 func (p *ResumePreview) held(r Reader, tenant, jobID string) {
-	prefix := namedKey(KindHeld, tenant, jobID)
-	r.Scan(prefix, PrefixEnd(prefix), func(_, _ []byte) bool {
+	scanUnder(r, namedKey(KindHeld, tenant, jobID), func(_, _ []byte) bool {
 		p.More = p.Held == maxPreviewHeld
 		if !p.More {
 			p.Held++

@@ -25,7 +25,7 @@ func (a *apply) putJob(c *storagev1.PutJob) Result {
 		return first
 	}
 	key := JobKey(want.Tenant, want.JobId)
-	j := a.job(key)
+	j := getJob(a.s, key)
 	if j != nil && j.State == storagev1.JobState_JOB_STATE_DELETED {
 		j = nil
 	}
@@ -42,7 +42,7 @@ func (a *apply) putJob(c *storagev1.PutJob) Result {
 		return res
 	}
 	if res.Put != storagev1.PutOutcome_PUT_OUTCOME_UNCHANGED {
-		j = a.job(key)
+		j = getJob(a.s, key)
 		j.PutHash = want.Hash
 		a.s.Set(key, mustEncode(j.MarshalVT()))
 	}
@@ -56,15 +56,15 @@ func (a *apply) putNew(want *storagev1.CreateJob) Result {
 	if item := a.createJob(want); item.Refusal != nil {
 		return Result{Refusal: item.Refusal}
 	}
-	j := a.job(JobKey(want.Tenant, want.JobId))
-	return Result{Job: jobForResponse(j, a.templateOf(want.Tenant, want.JobId, j)), Put: storagev1.PutOutcome_PUT_OUTCOME_CREATED}
+	j := ReadJob(a.s, want.Tenant, want.JobId)
+	return Result{Job: jobForResponse(j, templateOf(a.s, want.Tenant, want.JobId, j)), Put: storagev1.PutOutcome_PUT_OUTCOME_CREATED}
 }
 
 // putOver updates an existing job to match want. A one-shot job that can no longer
 // be changed has no template left to compare, so it counts as unchanged only if an
 // identical request last defined it.
 func (a *apply) putOver(want *storagev1.CreateJob, j *storagev1.Job) Result {
-	t := a.templateOf(want.Tenant, want.JobId, j)
+	t := templateOf(a.s, want.Tenant, want.JobId, j)
 	unchanged := Result{Job: jobForResponse(j, t), Put: storagev1.PutOutcome_PUT_OUTCOME_UNCHANGED}
 	if _, due := a.unstarted(want.Tenant, want.JobId, j); due != nil {
 		t, unchanged.Job = due.Template, dueJobForResponse(j, due.Template)
@@ -80,22 +80,14 @@ func (a *apply) putOver(want *storagev1.CreateJob, j *storagev1.Job) Result {
 	}
 	var fields []string
 	for _, field := range a.definitionDifference(want, j, t, stillScheduled(want.Schedule, j)) {
-		if field == "content_type" || field == "payload_ref" {
-			field = "payload"
-		}
-		if !slices.Contains(fields, field) {
+		if field = updatedAs(field); !slices.Contains(fields, field) {
 			fields = append(fields, field)
 		}
 	}
 	if len(fields) == 0 {
 		return unchanged
 	}
-	res := a.updateJob(&storagev1.UpdateJob{
-		Tenant: want.Tenant, JobId: want.JobId, Fields: fields, Schedule: want.Schedule, CatchUp: want.CatchUp,
-		CatchUpWindowMs: want.CatchUpWindowMs, CatchUpPerMinute: want.CatchUpPerMinute, Overlap: want.Overlap,
-		PauseAfterFailures: want.PauseAfterFailures, Labels: want.Labels, Template: want.Template,
-		Horizon: want.Horizon, HorizonFromMs: want.HorizonFromMs, StrictOverlap: want.StrictOverlap,
-	})
+	res := a.updateJob(updateFrom(want, want.JobId, fields))
 	if res.Refusal == nil {
 		res.Put = storagev1.PutOutcome_PUT_OUTCOME_CHANGED
 	}
@@ -104,11 +96,12 @@ func (a *apply) putOver(want *storagev1.CreateJob, j *storagev1.Job) Result {
 
 // templateOf returns the job's template from its own row or its timer, or nil for a
 // one-shot job that has fired.
-func (a *apply) templateOf(tenant, jobID string, j *storagev1.Job) *storagev1.Template {
+func templateOf(r Reader, tenant, jobID string, j *storagev1.Job) *storagev1.Template {
 	if j.Template != nil {
 		return j.Template
 	}
-	return a.oneShotTemplate(tenant, jobID, j)
+	_, e := findWaiting(r, tenant, jobID, j)
+	return e.GetTemplate()
 }
 
 // stillScheduled reports whether s is the job's current schedule. A delay is counted

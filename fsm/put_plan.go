@@ -46,9 +46,9 @@ func PlanPut(r Reader, c *storagev1.PutJob, nowMS int64) Result {
 	if refusal != nil {
 		return Result{Refusal: refusal}
 	}
-	planned.Schedule, planned.CatchUp, planned.CatchUpWindowMs, planned.Labels = schedule, want.CatchUp, want.CatchUpWindowMs, want.Labels
-	planned.Overlap, planned.CatchUpPerMinute, planned.PauseAfterFailures = want.Overlap, want.CatchUpPerMinute, want.PauseAfterFailures
-	planned.Template, planned.StrictOverlap = want.Template.CloneVT(), want.StrictOverlap
+	defineJob(planned, want, schedule)
+	defineRecurring(planned, want)
+	planned.Template = want.Template.CloneVT()
 	if planned.Overlap == storagev1.Overlap_OVERLAP_SKIP {
 		planned.QueuedMs = nil
 	}

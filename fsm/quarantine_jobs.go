@@ -64,7 +64,7 @@ func NextCronRanges(r Reader, q *storagev1.Quarantine) (ranges []CronRange) {
 // if it needs a count that the command does not have.
 func (r *releaser) releaseJob(key []byte) bool {
 	tenant, jobID, _ := parseJobKey(key, KindJob)
-	j := r.job(key)
+	j := getJob(r.s, key)
 	if e := pausedOneShot(jobName{tenant, jobID}, j); e != nil {
 		j.Template = nil
 		r.s.Set(key, mustEncode(j.MarshalVT()))

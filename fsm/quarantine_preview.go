@@ -121,10 +121,7 @@ func (p *ReleasePreview) scan(r Reader, start, end []byte, fn func(key, value []
 
 // queueOf returns the counts of the queue of the execution in a row.
 func (p *ReleasePreview) queueOf(key, value []byte) *DueWork {
-	name, ok := fieldBytes(value, executionTemplate, templateQueue)
-	if !ok {
-		panic(corrupt(key))
-	}
+	name := queueInRow(key, value)
 	return p.queue(string(name))
 }
 

@@ -188,7 +188,7 @@ func (r *releaser) visit(key []byte) bool {
 
 // stopTask stops a backfill or a requeue, whose remaining executions may already have run.
 func (r *releaser) stopTask(key []byte) {
-	t := r.task(string(key[1 : len(key)-1]))
+	t := ReadTask(r.s, string(key[1:len(key)-1]))
 	t.Finished, t.Cursor, t.UpdatedMs = true, nil, r.meta.ClockMs
 	if t.Backfill != nil {
 		t.Backfill.Cancelled = true

@@ -37,7 +37,7 @@ type JobView struct {
 
 // GetJob returns a job or its tombstone. ok is false if there is neither.
 func GetJob(r Reader, tenant, jobID string) (view JobView, ok bool) {
-	j := getJob(r, JobKey(tenant, jobID))
+	j := ReadJob(r, tenant, jobID)
 	if j == nil {
 		return JobView{}, false
 	}
@@ -100,10 +100,7 @@ func Payload(r Reader, tenant, jobID string, incarnation uint64, t *storagev1.Te
 // ScanTimers calls fn for the timers in [fromMS, toMS) in their order, until it returns false.
 func ScanTimers(r Reader, fromMS, toMS int64, fn func(TimerRef) bool) {
 	r.Scan(timerStart(fromMS), timerStart(toMS), func(key, value []byte) bool {
-		ref, err := DecodeTimer(key, value)
-		if err != nil {
-			panic(corrupt(key))
-		}
+		ref := mustTimerRef(key, value)
 		return fn(ref)
 	})
 }
@@ -158,36 +155,15 @@ func Events(r Reader, fromOffset uint64, fn func(offset uint64, record *storagev
 
 // ReadQueue returns a queue's settings as the shard has them; nil when none were put.
 func ReadQueue(r Reader, name string) *storagev1.QueueSettings {
-	key := QueueKey(name)
-	value, ok := r.Get(key)
-	if !ok {
-		return nil
-	}
-	q := &storagev1.QueueSettings{}
-	mustDecode(key, value, q.UnmarshalVT)
-	return q
+	return getRow[storagev1.QueueSettings](r, QueueKey(name))
 }
 
 // ReadTenant returns a tenant's settings as the shard has them; nil when none were put.
 func ReadTenant(r Reader, name string) *storagev1.TenantSettings {
-	key := TenantKey(name)
-	value, ok := r.Get(key)
-	if !ok {
-		return nil
-	}
-	t := &storagev1.TenantSettings{}
-	mustDecode(key, value, t.UnmarshalVT)
-	return t
+	return getRow[storagev1.TenantSettings](r, TenantKey(name))
 }
 
 // ReadPauseRule returns a pause rule as the shard has it; nil when none was put.
 func ReadPauseRule(r Reader, id string) *storagev1.PauseRule {
-	key := PauseRuleKey(id)
-	value, ok := r.Get(key)
-	if !ok {
-		return nil
-	}
-	rule := &storagev1.PauseRule{}
-	mustDecode(key, value, rule.UnmarshalVT)
-	return rule
+	return getRow[storagev1.PauseRule](r, PauseRuleKey(id))
 }

@@ -68,7 +68,7 @@ func TestPages(t *testing.T) {
 func (r *recorder) matching(f ExecutionFilter) []string {
 	var ids []string
 	for _, k := range r.s.keys {
-		if _, e := readHint(r.s, []byte(k)); e != nil && f.matches(e) {
+		if e := readHint(r.s, []byte(k)); e != nil && f.matches(e) {
 			ids = append(ids, ExecutionID(e))
 		}
 	}

@@ -46,7 +46,7 @@ func (a *apply) fireRecurring(t *dueTimer, d *matcher) {
 	a.work++
 	a.s.Delete(t.key)
 	key := JobKey(t.id.Tenant, t.id.JobID)
-	j := a.job(key)
+	j := getJob(a.s, key)
 	if j == nil || j.NextMs == 0 || timerAt(j) != t.atMS || j.State != storagev1.JobState_JOB_STATE_ACTIVE {
 		panic(corrupt(t.key))
 	}

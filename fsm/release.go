@@ -1,8 +1,6 @@
 package fsm
 
-import (
-	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
-)
+import storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 
 // A pause leaves two kinds of rows. An execution that could start is held. A recurring
 // job is parked if it falls due, or is resumed, during a pause of its queue, its
@@ -42,7 +40,7 @@ func (a *apply) stepRelease(t *storagev1.Task, limit int) {
 	}
 	for left := limit; left > 0 && !t.Finished; {
 		kind := t.Cursor[0]
-		prefix := releasePrefix(kind, t.Filter)
+		prefix := scopePrefix(kind, t.Filter.GetTenant(), t.Filter.GetJobId())
 		start := prefix
 		if len(t.Cursor) > 1 {
 			start = t.Cursor
@@ -66,24 +64,9 @@ func (a *apply) stepRelease(t *storagev1.Task, limit int) {
 	}
 }
 
-// releasePrefix returns the key prefix of the rows of a kind that a task examines.
-func releasePrefix(kind byte, f *storagev1.Filter) []byte {
-	switch {
-	case f.GetJobId() != "":
-		return namedKey(kind, f.Tenant, f.JobId)
-	case f.GetTenant() != "":
-		return tenantPrefix(kind, f.Tenant)
-	default:
-		return []byte{kind}
-	}
-}
-
 // releaseHeldRow releases a held execution unless it must still be held.
 func (a *apply) releaseHeldRow(row row) bool {
-	id, ok := parseIdentKey(row.key, KindHeld)
-	if !ok {
-		panic(corrupt(row.key))
-	}
+	id := mustIdent(row.key)
 	e := decodeNamed(row.key, row.value, &id)
 	if a.mustHold(e) {
 		return false
@@ -112,7 +95,7 @@ func (a *apply) releaseParkedRow(row row) bool {
 		panic(corrupt(row.key))
 	}
 	key := JobKey(tenant, jobID)
-	j := a.job(key)
+	j := getJob(a.s, key)
 	if j == nil || !j.Parked {
 		panic(corrupt(row.key))
 	}

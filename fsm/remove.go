@@ -25,7 +25,7 @@ func (a *apply) deleteJob(c *storagev1.DeleteJob) Result {
 		return first
 	}
 	key := JobKey(c.Tenant, c.JobId)
-	j := a.job(key)
+	j := getJob(a.s, key)
 	if j == nil {
 		return Result{Refusal: refuse(NotFound, "no job %q", c.JobId)}
 	}
@@ -45,7 +45,7 @@ func (a *apply) deleteJob(c *storagev1.DeleteJob) Result {
 	// again, and the leader's hints may miss the newest.
 	task := a.releaseHeld(c.Tenant, c.JobId, j, MaxBatch)
 	for _, hint := range c.Hints {
-		if _, e := readHint(a.s, hint); e != nil && e.Tenant == c.Tenant && e.JobId == c.JobId && e.Incarnation <= j.Incarnation {
+		if e := readHint(a.s, hint); e != nil && e.Tenant == c.Tenant && e.JobId == c.JobId && e.Incarnation <= j.Incarnation {
 			a.cancel(hint, e, "")
 		}
 	}
@@ -65,21 +65,14 @@ func (a *apply) recordDelete(c *storagev1.DeleteJob, j *storagev1.Job) *storagev
 // because its only execution is cancelled here. Queued occurrences are dropped before
 // earlier executions end, so that none of them starts.
 func (a *apply) removeJob(tenant, jobID string, j *storagev1.Job, mark bool) {
-	waitingKey, waiting := a.waiting(tenant, jobID, j)
+	waitingKey, waiting := findWaiting(a.s, tenant, jobID, j)
 	untouched := isOneShot(j) && (waiting != nil || j.Template != nil) && !j.Triggered
-	if waiting == nil && j.Template != nil && isOneShot(j) {
-		// The job was paused before it fired and its execution has no row, so create
-		// one to record the cancellation.
-		waiting = &storagev1.Execution{
-			Tenant: tenant, JobId: jobID, Incarnation: j.Incarnation, JobVersion: j.Version, OneShot: true,
-			Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, NominalMs: j.Schedule.AtMs, Template: j.Template,
-		}
-		waitingKey = nil
+	if waiting != nil {
+		a.dropWaiting(waitingKey)
+	} else {
+		waiting = pausedOneShot(jobName{tenant, jobID}, j) // it has no row, but its cancellation is recorded
 	}
 	if waiting != nil {
-		if waitingKey != nil {
-			a.dropWaiting(waitingKey)
-		}
 		a.putEnded(waiting, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
 	}
 	a.closeDeleted(tenant, jobID, j)
@@ -110,16 +103,16 @@ func (a *apply) freePayloads(job jobIncarnation, purged []byte) {
 	if a.meta.Level < recoveryLevel || a.m.tenantGone(job.tenant) {
 		return
 	}
-	f, dead := newFinder(a.s, 0), binary.BigEndian.AppendUint64(namedKey(KindDead, job.tenant, job.jobID), job.incarnation)
+	dead := binary.BigEndian.AppendUint64(namedKey(KindDead, job.tenant, job.jobID), job.incarnation)
 	hasDeadFrom := func(start []byte) bool {
-		key, _ := f.first(start, PrefixEnd(dead))
+		key, _ := firstIn(a.s, start, PrefixEnd(dead))
 		return key != nil
 	}
 	if purged != nil && hasDeadFrom(purged) {
 		return
 	}
 	blobs := blobPrefix(job.tenant, job.jobID, job.incarnation)
-	key, payload := f.first(blobs, PrefixEnd(blobs))
+	key, payload := firstIn(a.s, blobs, PrefixEnd(blobs))
 	if a.work += len(payload) / blobBytesPerRow; key != nil && !hasDeadFrom(dead) {
 		a.s.DeleteRange(blobs, PrefixEnd(blobs))
 	}
@@ -181,7 +174,7 @@ func (a *apply) cancelExecution(c *storagev1.CancelExecution) Result {
 	if err != nil {
 		return Result{Refusal: refuseField("execution_id", "malformed")}
 	}
-	_, e := readHint(a.s, c.Hint)
+	e := readHint(a.s, c.Hint)
 	if e == nil || IdentityOf(e) != id {
 		return Result{Refusal: refuse(Moved, "the execution changed state after it was looked up")}
 	}
@@ -212,7 +205,7 @@ func (a *apply) triggerJob(c *storagev1.TriggerJob) Result {
 		return first
 	}
 	key := JobKey(c.Tenant, c.JobId)
-	j := a.job(key)
+	j := getJob(a.s, key)
 	if j == nil || j.State == storagev1.JobState_JOB_STATE_DELETED {
 		return Result{Refusal: refuse(NotFound, "no job %q", c.JobId)}
 	}
@@ -253,10 +246,7 @@ func (a *apply) triggerJob(c *storagev1.TriggerJob) Result {
 // triggerTemplate returns the template for a triggered execution, or nil while a
 // one-shot job's execution is ready, running or waiting for a retry.
 func (a *apply) triggerTemplate(c *storagev1.TriggerJob, j *storagev1.Job) *storagev1.Template {
-	if j.Template != nil {
-		return j.Template
-	}
-	if t := a.oneShotTemplate(c.Tenant, c.JobId, j); t != nil {
+	if t := templateOf(a.s, c.Tenant, c.JobId, j); t != nil {
 		return t
 	}
 	f := newFinder(a.s, maxFindRows)
@@ -271,8 +261,5 @@ func (a *apply) triggerTemplate(c *storagev1.TriggerJob, j *storagev1.Job) *stor
 }
 
 func oneShotIdentity(tenant, jobID string, j *storagev1.Job) Identity {
-	return Identity{
-		Tenant: tenant, JobID: jobID, Incarnation: j.Incarnation,
-		Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, NominalMS: j.Schedule.GetAtMs(),
-	}
+	return scheduledIdentity(tenant, jobID, j, j.Schedule.GetAtMs())
 }

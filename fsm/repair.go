@@ -147,3 +147,30 @@ func (a *apply) correctCounters(c *storagev1.Recount) bool {
 	}
 	return len(c.GetCounters())+len(c.GetUsage()) > 0
 }
+
+// gaugeOfRow returns the gauge of m that counts a row, or nil.
+func gaugeOfRow(m *storagev1.Meta, key, value []byte) *uint64 {
+	switch key[0] {
+	case KindJob:
+		if state, _ := stateOfRow(value); state != storagev1.JobState_JOB_STATE_DELETED {
+			return &m.Jobs
+		}
+	case KindTimer:
+		if timerKindOf(key) == TimerOneShot {
+			return &m.Waiting
+		}
+	case KindReady:
+		return &m.Ready
+	case KindLeased:
+		return &m.Leased
+	case KindRetrying:
+		return &m.Retrying
+	case KindHeld:
+		return &m.Held
+	case KindDead:
+		return &m.Dead
+	case KindParked:
+		return &m.Parked
+	}
+	return nil
+}

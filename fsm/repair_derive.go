@@ -283,16 +283,10 @@ func (d deriver) releaseFix(key, value []byte) fix {
 	}
 	return fix{storagev1.RowAction_ROW_ACTION_RELEASE, func(a *apply) {
 		// startRelease cannot be used, because it trusts the counters.
-		t := &storagev1.Task{
+		a.beginRelease(&storagev1.Task{
 			Id: fmt.Sprintf("%srepair:%s~%d", releasePrefixOfID, id.Tenant, a.meta.Repairs), Kind: storagev1.TaskKind_TASK_KIND_RELEASE,
-			Filter: &storagev1.Filter{Tenant: id.Tenant}, EndedOrder: 1, CreatedMs: a.meta.ClockMs, UpdatedMs: a.meta.ClockMs,
-		}
-		if len(a.m.releases) > 0 {
-			t.EndedOrder = a.m.releases[0].EndedOrder + 1
-		}
-		a.m.releases = slices.Insert(a.m.releases, 0, t.CloneVT())
-		a.putTask(t)
-		a.effects.TasksStarted = true
+			Filter: &storagev1.Filter{Tenant: id.Tenant}, CreatedMs: a.meta.ClockMs, UpdatedMs: a.meta.ClockMs,
+		})
 	}}
 }
 
@@ -366,9 +360,8 @@ func (d deriver) duplicateFix(key, value []byte) fix {
 // historyBuckets is finder.liveBuckets, except that it stops at a malformed key.
 func (d deriver) historyBuckets() (buckets []uint32) {
 	const maxBuckets = 256
-	f := newFinder(d.r, 0)
 	for start := []byte{KindEnded}; len(buckets) < maxBuckets; {
-		key, _ := f.first(start, []byte{KindEnded + 1})
+		key, _ := firstIn(d.r, start, []byte{KindEnded + 1})
 		k := readKey(key, KindEnded)
 		bucket := k.u32()
 		if k.bad {

@@ -98,21 +98,9 @@ func (d deriver) jobTimerFix(tenant, jobID string) fix {
 
 // pauseIn returns the pause in a settings row. ok is false if it cannot be decoded.
 func pauseIn(key, value []byte) (p pause, ok bool) {
-	k := readKey(key, KindSettings)
-	switch k.byte() {
-	case ofQueue:
-		q := &storagev1.QueueSettings{}
-		ok = q.UnmarshalVT(value) == nil
-		p = pauseOfQueue(q)
-	case ofTenant:
-		t := &storagev1.TenantSettings{}
-		ok = t.UnmarshalVT(value) == nil
-		p = pauseOfTenant(t)
-	case ofRule:
-		r := &storagev1.PauseRule{}
-		ok = r.UnmarshalVT(value) == nil
-		p = pauseOfRule(r)
-	}
+	s, ok := decodeSetting(key, value)
+	p, k := s.pause(), readKey(key, KindSettings)
+	k.byte()
 	return p, ok && p.name == k.name()
 }
 
@@ -158,7 +146,7 @@ func (d deriver) timerRowFix(key, value []byte) fix {
 // to, or nil if either is missing.
 func (d deriver) indexedRetry(id *Identity) []byte {
 	value, _ := d.r.Get(identKey(KindRetrying, id))
-	k := keyReader{s: string(value)}
+	k := readPart(value)
 	if key := timerIdentKey(k.time(), TimerRetry, id); k.end() && d.has(key) {
 		return key
 	}

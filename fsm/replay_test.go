@@ -124,7 +124,7 @@ func (r *replay) compare(t failer, s *memState) {
 				t.Fatalf("job %s is %v, but its events say %+v", jobID, want, reported)
 			}
 		case KindReady, KindLeased, KindHeld, KindDead, KindTimer:
-			if _, e := readHint(s, []byte(k)); e != nil && e.State != storagev1.ExecutionState_EXECUTION_STATE_WAITING {
+			if e := readHint(s, []byte(k)); e != nil && e.State != storagev1.ExecutionState_EXECUTION_STATE_WAITING {
 				executions[IdentityOf(e)] = state(e.State)
 			}
 		}

@@ -88,10 +88,7 @@ func (a *apply) expireHistoryIn(expired span, limit int) (removed int, more bool
 		return 0, more
 	}
 	for _, row := range rows {
-		ref, ok := parseEndedKey(row.key)
-		if !ok {
-			panic(corrupt(row.key))
-		}
+		ref := mustEnded(row.key)
 		if ref.char == charSchedule {
 			if e := decodeNamed(row.key, row.value, &ref.id); e.OneShot {
 				a.sweepOneShot(e)

@@ -1,8 +1,6 @@
 package fsm
 
-import (
-	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
-)
+import storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 
 // retryExecution ends an execution's backoff or snooze. One that is ready or running is
 // unchanged, but its idempotency key is still recorded, because the execution may be
@@ -19,7 +17,7 @@ func (a *apply) retryExecution(c *storagev1.RetryExecution) Result {
 		func(*storagev1.IdempotencyRecord) []string { return []string{"id"} }); ok {
 		return first
 	}
-	_, e := readHint(a.s, c.Hint)
+	e := readHint(a.s, c.Hint)
 	if e == nil || IdentityOf(e) != id {
 		return Result{Refusal: refuse(Moved, "the execution changed state after it was looked up")}
 	}
@@ -59,23 +57,17 @@ func retryRefusal(e *storagev1.Execution) *Refusal {
 // RetryResult returns the execution as the RetryExecution with this idempotency key
 // left it, or nil if the key has not been used for that execution.
 func RetryResult(r Reader, id Identity, idempotencyKey string) *storagev1.Execution {
-	key := recordKey(methodRetryNow, id.Tenant, id.JobID, idempotencyKey)
-	value, ok := r.Get(key)
-	if !ok {
+	e := getRow[storagev1.IdempotencyRecord](r, recordKey(methodRetryNow, id.Tenant, id.JobID, idempotencyKey)).GetExecution()
+	if e == nil || IdentityOf(e) != id {
 		return nil
 	}
-	rec := &storagev1.IdempotencyRecord{}
-	mustDecode(key, value, rec.UnmarshalVT)
-	if rec.Execution == nil || IdentityOf(rec.Execution) != id {
-		return nil
-	}
-	return rec.Execution
+	return e
 }
 
 // PausedExecution reports whether a pause of its job, its queue or its tenant, or a
 // pause rule, keeps an execution from starting.
 func PausedExecution(r Reader, e *storagev1.Execution) bool {
-	j := getJob(r, JobKey(e.Tenant, e.JobId))
+	j := ReadJob(r, e.Tenant, e.JobId)
 	return j.GetState() == storagev1.JobState_JOB_STATE_PAUSED ||
 		len(NewStops(r, e.Tenant).Of(&storagev1.Job{Template: e.Template, Labels: j.GetLabels()})) > 0
 }

@@ -1,7 +1,7 @@
 package fsm
 
 import (
-	"bytes"
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -156,24 +156,17 @@ func NewStops(r Reader, tenant string) *Stops {
 		stop := pauseOfTenant(t)
 		s.ofAll = append(s.ofAll, stop.String())
 	}
-	prefix := bytes.TrimSuffix(PauseRuleKey(""), []byte{0})
-	r.Scan(prefix, PrefixEnd(prefix), func(key, value []byte) bool {
-		rule := &storagev1.PauseRule{}
-		mustDecode(key, value, rule.UnmarshalVT)
+	ScanPauseRules(r, func(rule *storagev1.PauseRule) {
 		if rulePauses(rule) {
 			s.rules = append(s.rules, rule)
 		}
-		return true
 	})
 	return s
 }
 
 // Of lists the pauses that stop a job, in the order queue:NAME, tenant:NAME, rule:ID.
 func (s *Stops) Of(j *storagev1.Job) (by []string) {
-	queue := j.Queue
-	if j.Template != nil {
-		queue = j.Template.Queue
-	}
+	queue := eventQueue(j)
 	paused, known := s.paused[queue]
 	if !known {
 		paused = QueuePaused(ReadQueue(s.r, queue))
@@ -247,14 +240,9 @@ func (a *apply) putPauseRule(r *storagev1.PauseRule) Result {
 	if old.GetVersion() >= r.Version {
 		return Result{}
 	}
-	value := mustEncode(r.MarshalVT())
-	kept := &storagev1.PauseRule{}
-	key := PauseRuleKey(r.Id)
-	mustDecode(key, value, kept.UnmarshalVT)
-	a.m.rules[kept.Id] = kept
+	a.s.Set(a.m.keepSetting(setting{rule: r}))
 	a.m.findHolding()
-	a.s.Set(key, value)
-	before, after := pauseOfRule(old), pauseOfRule(kept)
+	before, after := pauseOfRule(old), pauseOfRule(a.m.rules[r.Id])
 	if before.holds && after.holds {
 		// The rule was deleted and recreated, and the shard sees both changes at once.
 		// Release what only the old rule stopped.
@@ -320,37 +308,17 @@ func (a *apply) emitPause(t storagev1.EventType, p *pause) {
 func (a *apply) firePauseEnd(t *dueTimer) {
 	a.work++
 	a.s.Delete(t.key)
-	var before, after pause
-	switch t.of {
-	case ofQueue:
-		q := a.m.queues[t.name]
-		before = pauseOfQueue(q)
-		endPause(t, &before, q.GetPause())
-		after = pauseOfQueue(q)
-		a.s.Set(QueueKey(t.name), mustEncode(q.MarshalVT()))
-	case ofTenant:
-		s := a.m.tenants[t.name]
-		before = pauseOfTenant(s)
-		endPause(t, &before, s.GetPause())
-		after = pauseOfTenant(s)
-		a.s.Set(TenantKey(t.name), mustEncode(s.MarshalVT()))
-	default:
-		r := a.m.rules[t.name]
-		before = pauseOfRule(r)
-		endPause(t, &before, r.GetPause())
-		after = pauseOfRule(r)
-		a.s.Set(PauseRuleKey(t.name), mustEncode(r.MarshalVT()))
-		a.m.findHolding()
-	}
-	a.pauseChanged(before, after)
-}
-
-// endPause marks in the shard's own row that the pause is over.
-func endPause(t *dueTimer, before *pause, p *storagev1.Pause) {
+	s := a.m.setting(t.of, t.name)
+	before := s.pause()
 	if !before.holds || before.untilMS != t.atMS {
 		panic(corrupt(t.key))
 	}
-	p.Over = true
+	s.storedPause().Over = true
+	a.s.Set(settingsKey(t.of, t.name), s.encode())
+	if t.of == ofRule {
+		a.m.findHolding()
+	}
+	a.pauseChanged(before, s.pause())
 }
 
 // startRelease starts a task that releases what a pause stopped. It returns nil if
@@ -359,19 +327,23 @@ func (a *apply) startRelease(p *pause, rule storagev1.CatchUp) *storagev1.Task {
 	if a.meta.Parked == 0 && a.meta.Held == 0 {
 		return nil
 	}
-	if rule == storagev1.CatchUp_CATCH_UP_UNSPECIFIED {
-		rule = p.resume
-	}
-	t := &storagev1.Task{
+	return a.beginRelease(p.releaseTask(cmp.Or(rule, p.resume), a.meta.ClockMs))
+}
+
+// releaseTask returns a new task that releases what p stopped.
+func (p *pause) releaseTask(resume storagev1.CatchUp, nowMS int64) *storagev1.Task {
+	return &storagev1.Task{
 		Id: fmt.Sprintf("%s%s~%d", releasePrefixOfID, p, p.version), Kind: storagev1.TaskKind_TASK_KIND_RELEASE,
-		Filter: &storagev1.Filter{Tenant: p.tenant, Queue: p.queue, Labels: p.labels}, Resume: rule, EndedOrder: 1,
-		CreatedMs: a.meta.ClockMs, UpdatedMs: a.meta.ClockMs,
+		Filter: &storagev1.Filter{Tenant: p.tenant, Queue: p.queue, Labels: p.labels}, Resume: resume, CreatedMs: nowMS, UpdatedMs: nowMS,
 	}
+}
+
+// beginRelease starts t as the release task of the pause that ended last, and returns it.
+func (a *apply) beginRelease(t *storagev1.Task) *storagev1.Task {
+	t.EndedOrder = 1
 	if len(a.m.releases) > 0 {
-		t.EndedOrder = a.m.releases[0].EndedOrder + 1
+		t.EndedOrder += a.m.releases[0].EndedOrder
 	}
 	a.m.releases = slices.Insert(a.m.releases, 0, t.CloneVT())
-	a.putTask(t)
-	a.effects.TasksStarted = true
-	return t
+	return a.beginTask(t)
 }

@@ -147,19 +147,6 @@ func resolve(s *storagev1.Schedule, previous *storagev1.Schedule, nowMS int64) (
 
 func isInstant(ms int64) bool { return ms > 0 && ms <= maxInstantMS }
 
-// validRecurring refuses settings of recurring jobs that are out of range.
-func validRecurring(overlap storagev1.Overlap, perMinute, afterFailures uint32) *Refusal {
-	switch {
-	case overlap < storagev1.Overlap_OVERLAP_UNSPECIFIED || overlap > storagev1.Overlap_OVERLAP_CANCEL_RUNNING:
-		return refuseField("overlap", "no such rule")
-	case perMinute > maxCatchUpPerMinute:
-		return refuseField("catch_up_per_minute", "more than %d", maxCatchUpPerMinute)
-	case afterFailures > maxFailures:
-		return refuseField("pause_after_failures", "more than %d", maxFailures)
-	}
-	return nil
-}
-
 func isDuration(ms int64) bool { return ms >= 0 && ms <= maxDurationMS }
 
 func validEvery(e *storagev1.Every) *Refusal {

@@ -8,35 +8,21 @@ import (
 )
 
 func (m *Machine) loadSettings(r Reader) {
-	r.Scan([]byte{KindSettings}, []byte{KindSettings + 1}, func(key, value []byte) bool {
+	scanKind(r, KindSettings, func(key, value []byte) bool {
 		k := readKey(key, KindSettings)
-		switch what, name := k.byte(), k.name(); {
-		case what == ofQueue && k.end():
-			q := &storagev1.QueueSettings{}
-			mustDecode(key, value, q.UnmarshalVT)
-			m.queues[name] = q
-		case what == ofTenant && k.end():
-			t := &storagev1.TenantSettings{}
-			mustDecode(key, value, t.UnmarshalVT)
-			m.tenants[name] = t
-		case what == ofRule && k.end():
-			r := &storagev1.PauseRule{}
-			mustDecode(key, value, r.UnmarshalVT)
-			m.rules[name] = r
-		default:
+		_, name := k.byte(), k.name()
+		s, ok := decodeSetting(key, value)
+		if !ok || !k.end() {
 			panic(corrupt(key))
 		}
+		m.cacheSetting(name, s)
 		return true
 	})
 	m.findHolding()
-	prefix := append([]byte{KindTask}, releasePrefixOfID...)
-	r.Scan(prefix, PrefixEnd(prefix), func(key, value []byte) bool {
-		t := &storagev1.Task{}
-		mustDecode(key, value, t.UnmarshalVT)
+	eachRow(r, append([]byte{KindTask}, releasePrefixOfID...), func(t *storagev1.Task) {
 		if isRelease(t) {
 			m.releases = append(m.releases, t)
 		}
-		return true
 	})
 	slices.SortFunc(m.releases, func(x, y *storagev1.Task) int { return cmp.Compare(y.EndedOrder, x.EndedOrder) })
 }
@@ -59,19 +45,14 @@ func (a *apply) putQueue(q *storagev1.QueueSettings) Result {
 	if old != nil && old.Version >= q.Version {
 		return Result{}
 	}
-	value := mustEncode(q.MarshalVT())
-	kept := &storagev1.QueueSettings{}
-	key := QueueKey(q.Name)
-	mustDecode(key, value, kept.UnmarshalVT)
-	a.m.queues[kept.Name] = kept
+	a.s.Set(a.m.keepSetting(setting{queue: q}))
 	a.m.countLimits()
-	a.s.Set(key, value)
-	return a.pauseChanged(pauseOfQueue(old), pauseOfQueue(kept))
+	return a.pauseChanged(pauseOfQueue(old), pauseOfQueue(a.m.queues[q.Name]))
 }
 
 // putTenant stores a tenant's settings unless a newer version is stored.
 func (a *apply) putTenant(t *storagev1.TenantSettings) Result {
-	if !isID(t.Name) || !isName(t.Name) {
+	if !isID(t.Name) {
 		return Result{Refusal: refuseField("name", "malformed tenant name")}
 	}
 	if r := validPause(t.Pause); r != nil {
@@ -81,11 +62,8 @@ func (a *apply) putTenant(t *storagev1.TenantSettings) Result {
 	if old != nil && old.Version >= t.Version {
 		return Result{}
 	}
-	value := mustEncode(t.MarshalVT())
-	kept := &storagev1.TenantSettings{}
-	key := TenantKey(t.Name)
-	mustDecode(key, value, kept.UnmarshalVT)
-	a.m.tenants[kept.Name] = kept
+	key, value := a.m.keepSetting(setting{tenant: t})
+	kept := a.m.tenants[t.Name]
 	a.m.countLimits()
 	a.meterTenant(kept)
 	a.s.Set(key, value)
@@ -100,12 +78,12 @@ func (m *Machine) tenantGone(tenant string) bool {
 
 // retention is how long an ended execution with a template is kept.
 func (m *Machine) retention(tenant string, t *storagev1.Template) int64 {
-	return retentionOf(t, m.queues[t.GetQueue()], m.tenants[tenant])
+	return RetentionMS(t, m.queues[t.GetQueue()], m.tenants[tenant])
 }
 
-// retentionOf returns the job's retention, else its queue's, else its tenant's, else
-// the default.
-func retentionOf(t *storagev1.Template, q *storagev1.QueueSettings, tenant *storagev1.TenantSettings) int64 {
+// RetentionMS returns how long history is kept: the job's retention, else its queue's, else
+// its tenant's, else the default. Any argument may be nil.
+func RetentionMS(t *storagev1.Template, q *storagev1.QueueSettings, tenant *storagev1.TenantSettings) int64 {
 	for _, ms := range [...]int64{t.GetRetentionMs(), q.GetRetentionMs(), tenant.GetRetentionMs()} {
 		if ms > 0 {
 			return min(ms, maxRetentionMS)
@@ -178,4 +156,93 @@ func (m *Machine) stopOf(e *storagev1.Execution) storagev1.JobState {
 	default:
 		return storagev1.JobState_JOB_STATE_UNSPECIFIED
 	}
+}
+
+// setting is a decoded settings row. At most one field is set.
+type setting struct {
+	queue  *storagev1.QueueSettings
+	tenant *storagev1.TenantSettings
+	rule   *storagev1.PauseRule
+}
+
+// decodeSetting decodes a settings row. It does not compare the names in the key and the value.
+func decodeSetting(key, value []byte) (s setting, ok bool) {
+	switch k := readKey(key, KindSettings); k.byte() {
+	case ofQueue:
+		s.queue = &storagev1.QueueSettings{}
+		ok = s.queue.UnmarshalVT(value) == nil
+	case ofTenant:
+		s.tenant = &storagev1.TenantSettings{}
+		ok = s.tenant.UnmarshalVT(value) == nil
+	case ofRule:
+		s.rule = &storagev1.PauseRule{}
+		ok = s.rule.UnmarshalVT(value) == nil
+	}
+	return s, ok
+}
+
+// encode returns the row's value.
+func (s setting) encode() []byte {
+	switch {
+	case s.queue != nil:
+		return mustEncode(s.queue.MarshalVT())
+	case s.tenant != nil:
+		return mustEncode(s.tenant.MarshalVT())
+	default:
+		return mustEncode(s.rule.MarshalVT())
+	}
+}
+
+// pause returns the row's pause, which need not be in effect.
+func (s setting) pause() pause {
+	switch {
+	case s.queue != nil:
+		return pauseOfQueue(s.queue)
+	case s.tenant != nil:
+		return pauseOfTenant(s.tenant)
+	default:
+		return pauseOfRule(s.rule)
+	}
+}
+
+// storedPause returns the details of the row's pause, or nil.
+func (s setting) storedPause() *storagev1.Pause {
+	return cmp.Or(s.queue.GetPause(), s.tenant.GetPause(), s.rule.GetPause())
+}
+
+// setting returns the cached row of a queue, tenant or rule. It is empty if there is none.
+func (m *Machine) setting(of byte, name string) setting {
+	switch of {
+	case ofQueue:
+		return setting{queue: m.queues[name]}
+	case ofTenant:
+		return setting{tenant: m.tenants[name]}
+	default:
+		return setting{rule: m.rules[name]}
+	}
+}
+
+// cacheSetting caches a row. A rule takes effect with the next call of findHolding.
+func (m *Machine) cacheSetting(name string, s setting) {
+	switch {
+	case s.queue != nil:
+		m.queues[name] = s.queue
+	case s.tenant != nil:
+		m.tenants[name] = s.tenant
+	default:
+		m.rules[name] = s.rule
+	}
+}
+
+// keepSetting caches a copy of a row that shares no memory with the log entry, and returns
+// the row's key and value.
+func (m *Machine) keepSetting(s setting) (key, value []byte) {
+	p := s.pause()
+	key, value = settingsKey(p.of, p.name), s.encode()
+	kept, ok := decodeSetting(key, value)
+	if !ok {
+		panic(corrupt(key))
+	}
+	m.cacheSetting(kept.pause().name, kept)
+	return key, value
 }

@@ -51,7 +51,7 @@ func (a *apply) adoptPredecessors(tenant, jobID string, j *storagev1.Job) *Refus
 
 // predecessors returns the keys of the leases of a job's earlier incarnations.
 func (f *finder) predecessors(tenant, jobID string, incarnation uint64) (keys [][]byte) {
-	f.r.Scan([]byte{KindLeased}, []byte{KindLeased + 1}, func(key, value []byte) bool {
+	scanKind(f.r, KindLeased, func(key, value []byte) bool {
 		// Decoding every lease of a busy shard would stall it.
 		if id, _ := fieldBytes(value, executionJobID); string(id) == jobID {
 			if e := decodeExecution(key, value); e.Tenant == tenant && e.Incarnation < incarnation {
@@ -89,7 +89,7 @@ func HasRunningPredecessor(r Reader, tenant, jobID string) bool {
 	if _, marked := r.Get(StopKey(tenant, jobID)); !marked {
 		return false
 	}
-	j := getJob(r, JobKey(tenant, jobID))
+	j := ReadJob(r, tenant, jobID)
 	return len(newFinder(r, maxHintRows).predecessors(tenant, jobID, j.GetIncarnation())) > 0
 }
 
@@ -98,7 +98,7 @@ func HasRunningPredecessor(r Reader, tenant, jobID string) bool {
 func HasOtherLiveExecution(r Reader, tenant, jobID, executionID string) bool {
 	keys, _ := newFinder(r, maxFindRows).live(tenant, jobID, 2)
 	return slices.ContainsFunc(keys, func(key []byte) bool {
-		_, e := readHint(r, key)
+		e := readHint(r, key)
 		return e != nil && ExecutionID(e) != executionID
 	})
 }

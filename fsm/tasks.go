@@ -12,21 +12,14 @@ import (
 // Tasks returns the shard's tasks, including finished ones that have not been swept
 // yet.
 func Tasks(r Reader) []*storagev1.Task {
-	var tasks []*storagev1.Task
-	r.Scan([]byte{KindTask}, []byte{KindTask + 1}, func(key, value []byte) bool {
-		t := &storagev1.Task{}
-		mustDecode(key, value, t.UnmarshalVT)
-		tasks = append(tasks, t)
-		return true
-	})
-	return tasks
+	var all []*storagev1.Task
+	eachRow(r, []byte{KindTask}, func(t *storagev1.Task) { all = append(all, t) })
+	return all
 }
 
 func resumeTaskID(tenant, jobID string, j *storagev1.Job) string {
 	return fmt.Sprintf("resume~%s~%s~%d~%d", tenant, jobID, j.Incarnation, j.Version)
 }
-
-func (a *apply) task(id string) *storagev1.Task { return ReadTask(a.s, id) }
 
 // putTask writes a task's row; an ended one is swept later.
 func (a *apply) putTask(t *storagev1.Task) {
@@ -50,7 +43,7 @@ func (a *apply) startTask(c *storagev1.StartTask) Result {
 	if filter == nil {
 		filter = &storagev1.Filter{}
 	}
-	if old := a.task(c.Id); old != nil {
+	if old := ReadTask(a.s, c.Id); old != nil {
 		if old.Kind != c.Kind || !sameFilter(old.Filter, filter) || a.deadGroupOf(old.Filter) != a.deadGroupOf(filter) {
 			return Result{Refusal: refuse(AlreadyExists, "task %q already exists with different parameters", c.Id)}
 		}
@@ -76,9 +69,7 @@ func (a *apply) startTask(c *storagev1.StartTask) Result {
 	}
 	t := &storagev1.Task{Id: c.Id, Kind: c.Kind, Filter: filter, CreatedMs: a.meta.ClockMs, UpdatedMs: a.meta.ClockMs, Order: c.Order}
 	t.Origin = a.storedOrigin(c.Origin)
-	a.putTask(t)
-	a.effects.TasksStarted = true
-	return Result{Task: t}
+	return Result{Task: a.beginTask(t)}
 }
 
 func sameFilter(a, b *storagev1.Filter) bool {
@@ -88,17 +79,14 @@ func sameFilter(a, b *storagev1.Filter) bool {
 
 // stepTask advances a task by at most limit rows.
 func (a *apply) stepTask(c *storagev1.StepTask) Result {
-	t := a.task(c.Id)
+	t := ReadTask(a.s, c.Id)
 	if t == nil {
 		return Result{Refusal: refuse(NotFound, "no task %q", clip(c.Id))}
 	}
 	if t.Finished {
 		return Result{Task: t}
 	}
-	limit := int(c.Limit)
-	if limit <= 0 || limit > MaxBatch {
-		limit = MaxBatch
-	}
+	limit := stepLimit(c.Limit)
 	t.UpdatedMs, a.taskOrigin = a.meta.ClockMs, t.Origin
 	more := true
 	switch t.Kind {
@@ -148,23 +136,14 @@ func rowsFrom(r Reader, start, end []byte, limit int) (rows []row, next []byte) 
 // reports whether the step may continue.
 func (a *apply) stepDead(t *storagev1.Task, limit int, do func([]byte, *storagev1.Execution) (item Item, more bool)) {
 	f := t.Filter
-	prefix := []byte{KindDead}
-	if f.GetTenant() != "" {
-		prefix = tenantPrefix(KindDead, f.Tenant)
-		if f.JobId != "" {
-			prefix = namedKey(KindDead, f.Tenant, f.JobId)
-		}
-	}
+	prefix := scopePrefix(KindDead, f.GetTenant(), f.GetJobId())
 	start := prefix
 	if len(t.Cursor) > 0 {
 		start = t.Cursor
 	}
 	rows, next := rowsFrom(a.s, start, PrefixEnd(prefix), limit)
 	for i, row := range rows {
-		id, ok := parseIdentKey(row.key, KindDead)
-		if !ok {
-			panic(corrupt(row.key))
-		}
+		id := mustIdent(row.key)
 		t.SeenCount++
 		e := decodeNamed(row.key, row.value, &id)
 		if e.FinishedMs > t.CreatedMs || !matchesDead(f, e) || !inDeadGroup(e, a.deadGroupOf(f)) {
@@ -267,13 +246,10 @@ func (a *apply) removeOfTenant(tenant string, row row) bool {
 		a.removeJob(tenant, jobID, j, false)
 		return true
 	case KindRetrying:
-		id, ok := parseIdentKey(row.key, KindRetrying)
-		if !ok {
-			panic(corrupt(row.key))
-		}
+		id := mustIdent(row.key)
 		row.key = timerIdentKey(retryTime(row.key, row.value), TimerRetry, &id)
 	}
-	_, e := readHint(a.s, row.key)
+	e := readHint(a.s, row.key)
 	if e == nil {
 		panic(corrupt(row.key))
 	}
@@ -286,4 +262,11 @@ func (a *apply) removeOfTenant(tenant string, row row) bool {
 	}
 	a.cancel(row.key, e, "")
 	return true
+}
+
+// beginTask stores a new task, asks the leader to step it, and returns it.
+func (a *apply) beginTask(t *storagev1.Task) *storagev1.Task {
+	a.putTask(t)
+	a.effects.TasksStarted = true
+	return t
 }

@@ -163,3 +163,31 @@ func decodeU64(b []byte) (uint64, bool) {
 	}
 	return binary.BigEndian.Uint64(b), true
 }
+
+// mustTimerRef is DecodeTimer for a stored row. It panics if the row is corrupt.
+func mustTimerRef(key, value []byte) TimerRef {
+	ref, err := DecodeTimer(key, value)
+	if err != nil {
+		panic(corrupt(key))
+	}
+	return ref
+}
+
+// queueInRow returns the queue of the execution in a row, without decoding the rest.
+func queueInRow(key, value []byte) []byte {
+	queue, ok := fieldBytes(value, executionTemplate, templateQueue)
+	if !ok {
+		panic(corrupt(key))
+	}
+	return queue
+}
+
+// jobOfLease returns the job of a leased row, without decoding the rest.
+func jobOfLease(key, value []byte) (tenant, jobID []byte) {
+	tenant, okTenant := fieldBytes(value, executionTenant)
+	jobID, okJob := fieldBytes(value, executionJobID)
+	if !okTenant || !okJob {
+		panic(corrupt(key))
+	}
+	return tenant, jobID
+}

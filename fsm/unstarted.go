@@ -82,7 +82,7 @@ func (u *update) moveOldExecutions(oldQueue string) {
 	}
 	moved := 0
 	for _, key := range u.keysInQueue(oldQueue) {
-		_, e := readHint(u.s, key)
+		e := readHint(u.s, key)
 		if !isUnstarted(e) || e.Incarnation != u.j.Incarnation || e.Template.GetQueue() != oldQueue {
 			continue
 		}
@@ -109,7 +109,7 @@ func (u *update) keysInQueue(queue string) (keys [][]byte) {
 	}
 	f := newFinder(u.s, maxFindRows)
 	scan := func(prefix []byte, matches func(key []byte) bool) {
-		u.s.Scan(prefix, PrefixEnd(prefix), func(key, _ []byte) bool {
+		scanUnder(u.s, prefix, func(key, _ []byte) bool {
 			if len(keys) >= MaxBatch || !f.spend() {
 				return false
 			}
@@ -133,7 +133,7 @@ func (u *update) keysInQueue(queue string) (keys [][]byte) {
 // queue. If any blocks the next occurrence, the first does. The search is bounded, so there
 // may be more.
 func LeftBehind(r Reader, tenant, jobID string) (left []*storagev1.Execution) {
-	j := getJob(r, JobKey(tenant, jobID))
+	j := ReadJob(r, tenant, jobID)
 	if j == nil || isOneShot(j) || j.Template == nil {
 		return nil
 	}
@@ -146,14 +146,12 @@ func LeftBehind(r Reader, tenant, jobID string) (left []*storagev1.Execution) {
 	}
 	keys, complete := LiveExecutionKeys(r, tenant, jobID, MaxBatch)
 	for _, key := range keys {
-		_, e := readHint(r, key)
+		e := readHint(r, key)
 		add(e)
 	}
 	if i := slices.IndexFunc(j.LiveMs, func(ms int64) bool { return ms > 0 }); !complete && i >= 0 {
-		e, _ := newFinder(r, 0).find(&Identity{
-			Tenant: tenant, JobID: jobID, Incarnation: j.Incarnation, Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE,
-			NominalMS: j.LiveMs[i],
-		})
+		id := scheduledIdentity(tenant, jobID, j, j.LiveMs[i])
+		e, _ := newFinder(r, 0).find(&id)
 		add(e)
 	}
 	if i := slices.IndexFunc(left, (*storagev1.Execution).GetBlocks); i > 0 {

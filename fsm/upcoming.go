@@ -55,8 +55,7 @@ func ListUpcoming(r Reader, filter UpcomingFilter, cursor []byte, limit, budget 
 // mayHaveTimers reports whether a tenant has a job or a retrying execution in a shard.
 func mayHaveTimers(r Reader, tenant string) (found bool) {
 	for _, kind := range [...]byte{KindJob, KindRetrying} {
-		prefix := tenantPrefix(kind, tenant)
-		r.Scan(prefix, PrefixEnd(prefix), func(_, _ []byte) bool {
+		scanUnder(r, tenantPrefix(kind, tenant), func(_, _ []byte) bool {
 			found = true
 			return false
 		})
@@ -69,17 +68,11 @@ func mayHaveTimers(r Reader, tenant string) (found bool) {
 
 // runOf decodes a timer. ok is false unless the timer starts a run that matches f.
 func (f *UpcomingFilter) runOf(key, value []byte) (run UpcomingRun, ok bool) {
-	t, ok := parseTimerKey(key)
-	if !ok {
-		panic(corrupt(key))
-	}
+	t := mustTimer(key)
 	if t.id.Tenant != f.Tenant || t.kind != TimerOneShot && t.kind != TimerRecurring && t.kind != TimerRetry {
 		return UpcomingRun{}, false
 	}
-	ref, err := DecodeTimer(key, value)
-	if err != nil {
-		panic(corrupt(key))
-	}
+	ref := mustTimerRef(key, value)
 	if f.Queue != "" && ref.Queue != f.Queue {
 		return UpcomingRun{}, false
 	}

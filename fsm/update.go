@@ -13,10 +13,8 @@ func (a *apply) updateJob(c *storagev1.UpdateJob) Result {
 	if r := validUpdate(c); r != nil {
 		return Result{Refusal: r}
 	}
-	for _, field := range [...]string{"attempt_timeout", "strict_overlap"} {
-		if !a.hasJobFeatures() && slices.Contains(c.Fields, field) {
-			return Result{Refusal: refuseField("fields", "unknown field %q", field)}
-		}
+	if r := validAtLevel(c.Fields, a.meta.Level); r != nil {
+		return Result{Refusal: r}
 	}
 	if first, ok := a.recordedResult(methodUpdate, c.Tenant, c.JobId, c.IdempotencyKey, c.Hash, func(rec *storagev1.IdempotencyRecord) []string {
 		return updateDifference(c, rec)
@@ -24,7 +22,7 @@ func (a *apply) updateJob(c *storagev1.UpdateJob) Result {
 		return first
 	}
 	key := JobKey(c.Tenant, c.JobId)
-	j := a.job(key)
+	j := getJob(a.s, key)
 	if j == nil || j.State == storagev1.JobState_JOB_STATE_DELETED {
 		return Result{Refusal: refuse(NotFound, "no job %q", c.JobId)}
 	}
@@ -32,7 +30,7 @@ func (a *apply) updateJob(c *storagev1.UpdateJob) Result {
 		return Result{Refusal: versionRefusal(j)}
 	}
 	u := &update{apply: a, c: c, j: j}
-	u.waitingKey, u.waiting = a.waiting(c.Tenant, c.JobId, j)
+	u.waitingKey, u.waiting = findWaiting(a.s, c.Tenant, c.JobId, j)
 	if u.waiting == nil && (u.hasTemplate() || u.has("schedule")) {
 		u.dueKey, u.due = a.unstarted(c.Tenant, c.JobId, j)
 	}
@@ -63,13 +61,8 @@ func (a *apply) updateJob(c *storagev1.UpdateJob) Result {
 // RecordedUpdate returns the result of the update with an idempotency key and hash, or nil
 // if there was none.
 func RecordedUpdate(r Reader, tenant, jobID, key string, hash []byte) *storagev1.Job {
-	row := recordKey(methodUpdate, tenant, jobID, key)
-	value, ok := r.Get(row)
-	if !ok {
-		return nil
-	}
-	rec := &storagev1.IdempotencyRecord{}
-	if mustDecode(row, value, rec.UnmarshalVT); !bytes.Equal(rec.Hash, hash) {
+	rec := getRow[storagev1.IdempotencyRecord](r, recordKey(methodUpdate, tenant, jobID, key))
+	if rec == nil || !bytes.Equal(rec.Hash, hash) {
 		return nil
 	}
 	return rec.Job
@@ -141,30 +134,6 @@ func (u *update) response() *storagev1.Job {
 func (u *update) has(field string) bool { return slices.Contains(u.c.Fields, field) }
 
 func (u *update) hasTemplate() bool { return slices.ContainsFunc(u.c.Fields, isTemplateField) }
-
-func isTemplateField(field string) bool {
-	switch field {
-	case "queue", "priority", "fairness_key", "payload", "headers", "retry", "lease", "start_deadline", "retention", "attempt_timeout":
-		return true
-	default:
-		return false
-	}
-}
-
-func isJobField(field string) bool {
-	switch field {
-	case "schedule", "catch_up", "catch_up_window", "catch_up_per_minute", "overlap", "pause_after_failures", "labels", "state",
-		"pause_reason", "pause", "strict_overlap":
-		return true
-	default:
-		return false
-	}
-}
-
-// isDefinition reports whether a field is part of the definition that a put replaces.
-func isDefinition(field string) bool {
-	return field != "state" && field != "pause_reason" && field != "pause"
-}
 
 func validUpdate(c *storagev1.UpdateJob) *Refusal {
 	if r := validJobName(c.Tenant, c.JobId); r != nil {
@@ -256,10 +225,8 @@ func (u *update) check() *Refusal {
 			return r
 		}
 	}
-	for _, field := range [...]string{"overlap", "strict_overlap", "catch_up_per_minute", "pause_after_failures"} {
-		if isOneShot(j) && u.has(field) {
-			return refuseField(field, "is for recurring jobs only")
-		}
+	if r := validForJob(c.Fields, j); r != nil {
+		return r
 	}
 	if r := u.checkOverlap(); r != nil || !u.has("schedule") {
 		return r
@@ -297,19 +264,7 @@ func (u *update) run() {
 	c, j := u.c, u.j
 	oldQueue := u.template().GetQueue()
 	wasPaused := j.State == storagev1.JobState_JOB_STATE_PAUSED
-	if u.has("catch_up") {
-		j.CatchUp = c.CatchUp
-	}
-	if u.has("catch_up_window") {
-		j.WindowFromMs = 0
-		j.CatchUpWindowMs = c.CatchUpWindowMs
-	}
-	if u.has("catch_up_per_minute") {
-		j.CatchUpPerMinute = c.CatchUpPerMinute
-	}
-	if u.has("pause_after_failures") {
-		j.PauseAfterFailures, j.Failures = c.PauseAfterFailures, 0
-	}
+	updateSettings(j, c)
 	if u.has("overlap") || u.has("strict_overlap") {
 		u.setOverlap()
 	}
@@ -351,31 +306,12 @@ func (u *update) run() {
 
 // changedTemplate is the job's template with the named fields replaced.
 func (u *update) changedTemplate() *storagev1.Template {
-	t, c := u.template().CloneVT(), u.c.Template
+	t := u.template().CloneVT()
+	updateTemplate(t, u.c)
 	for _, field := range u.c.Fields {
-		switch field {
-		case "queue":
-			t.Queue = c.Queue
-		case "priority":
-			t.Priority = c.Priority
-		case "fairness_key":
-			t.FairnessKey = c.FairnessKey
-		case "payload":
-			slim := u.storeTemplate(&storagev1.Template{Payload: c.Payload}, u.c.Tenant, u.c.JobId, u.j)
+		if field == "payload" { // once for each mention, because the writes are part of the hash chain
+			slim := u.storeTemplate(&storagev1.Template{Payload: u.c.Template.Payload}, u.c.Tenant, u.c.JobId, u.j)
 			t.Payload, t.BlobVersion, t.BlobSize = slim.Payload, slim.BlobVersion, slim.BlobSize
-			t.ContentType, t.PayloadRef = c.ContentType, c.PayloadRef
-		case "headers":
-			t.Headers = c.Headers
-		case "retry":
-			t.Retry = c.Retry
-		case "lease":
-			t.LeaseMs = c.LeaseMs
-		case "start_deadline":
-			t.StartDeadlineMs = c.StartDeadlineMs
-		case "attempt_timeout":
-			t.AttemptTimeoutMs = c.AttemptTimeoutMs
-		case "retention":
-			t.RetentionMs = c.RetentionMs
 		}
 	}
 	return t

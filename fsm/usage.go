@@ -146,7 +146,7 @@ func measure(r Reader, tenants map[string]*storagev1.Usage, keepGoing func() boo
 	for _, kind := range [...]byte{
 		KindJob, KindBlob, KindTimer, KindReady, KindLeased, KindHeld, KindRetrying, KindDead, KindEnded, KindStop, KindIdempotency, KindParked,
 	} {
-		r.Scan([]byte{kind}, []byte{kind + 1}, func(key, value []byte) bool {
+		scanKind(r, kind, func(key, value []byte) bool {
 			if owner := ownerOf(key, value); tenants[string(owner)] != nil {
 				sum := sums[string(owner)]
 				sum.Add(usageOf(key, value), 1)
@@ -161,4 +161,17 @@ func measure(r Reader, tenants map[string]*storagev1.Usage, keepGoing func() boo
 		}
 	}
 	return sums
+}
+
+// countedUsage returns the readable usage rows that include what their tenant had before metering.
+func countedUsage(r Reader) map[string]*storagev1.Usage {
+	counted := map[string]*storagev1.Usage{}
+	scanUnder(r, []byte{KindPermit, permitUsage}, func(key, value []byte) bool {
+		k := readPart(key[2:])
+		if u := (&storagev1.Usage{}); u.UnmarshalVT(value) == nil && u.Counted {
+			counted[k.name()] = u
+		}
+		return true
+	})
+	return counted
 }

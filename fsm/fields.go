@@ -1,0 +1,307 @@
+package fsm
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// This file declares the fields of a job's definition. Creating, updating, putting, planning a
+// put, debouncing and reporting conflicts all work from it.
+//
+//   - A new field of the template, which executions inherit, needs a line in templateFields and,
+//     if some values are invalid, a case in validTemplate.
+//   - A new field of the job itself needs an entry in jobFields and jobSettings, and must be
+//     copied by the functions that follow jobFields.
+
+// templateField is a field of storagev1.Template.
+type templateField struct {
+	name string
+	// level is the first at which an update may name the field.
+	level uint32
+	same  func(a, b *storagev1.Template) bool
+	// update is nil for the payload, which may be in a blob row; same is nil too.
+	update func(t, from *storagev1.Template)
+}
+
+func scalarField[T comparable](name string, level uint32, at func(*storagev1.Template) *T) templateField {
+	return fieldOf(name, level, func(a, b T) bool { return a == b }, at)
+}
+
+func fieldOf[T any](name string, level uint32, equal func(a, b T) bool, at func(*storagev1.Template) *T) templateField {
+	missing := &storagev1.Template{}
+	return templateField{
+		name: name, level: level,
+		same:   func(a, b *storagev1.Template) bool { return equal(*at(cmp.Or(a, missing)), *at(cmp.Or(b, missing))) },
+		update: func(t, from *storagev1.Template) { *at(t) = *at(from) },
+	}
+}
+
+// templateFields and jobFields are in the order in which conflicts list them.
+var templateFields = []templateField{
+	scalarField("queue", 1, func(t *storagev1.Template) *string { return &t.Queue }),
+	scalarField("priority", 1, func(t *storagev1.Template) *uint32 { return &t.Priority }),
+	scalarField("fairness_key", 1, func(t *storagev1.Template) *string { return &t.FairnessKey }),
+	{name: "payload"},
+	scalarField("content_type", 1, func(t *storagev1.Template) *string { return &t.ContentType }),
+	scalarField("payload_ref", 1, func(t *storagev1.Template) *string { return &t.PayloadRef }),
+	fieldOf("headers", 1, sameKeyValues, func(t *storagev1.Template) *[]*storagev1.KeyValue { return &t.Headers }),
+	fieldOf("retry", 1, sameRetry, func(t *storagev1.Template) **storagev1.RetryPolicy { return &t.Retry }),
+	scalarField("lease", 1, func(t *storagev1.Template) *int64 { return &t.LeaseMs }),
+	scalarField("start_deadline", 1, func(t *storagev1.Template) *int64 { return &t.StartDeadlineMs }),
+	scalarField("attempt_timeout", JobFeaturesLevel, func(t *storagev1.Template) *int64 { return &t.AttemptTimeoutMs }),
+	scalarField("retention", 1, func(t *storagev1.Template) *int64 { return &t.RetentionMs }),
+}
+
+func validTemplate(t *storagev1.Template) *Refusal {
+	switch {
+	case t.Queue == "" || !isName(t.Queue):
+		return refuseField("queue", "malformed")
+	case t.Priority > maxPriority:
+		return refuseField("priority", "more than %d", maxPriority)
+	case !isName(t.FairnessKey):
+		return refuseField("fairness_key", "malformed")
+	case len(t.Payload) > maxPayloadBytes:
+		return refuseField("payload", "more than %d bytes", maxPayloadBytes)
+	case t.BlobVersion != 0 || t.BlobSize != 0:
+		return refuseField("payload", "a request must not set the blob version or size")
+	case t.LeaseMs < 0 || t.LeaseMs > maxLeaseMS:
+		return refuseField("lease", "out of range")
+	case !isDuration(t.StartDeadlineMs):
+		return refuseField("start_deadline", "out of range")
+	case !isDuration(t.AttemptTimeoutMs):
+		return refuseField("attempt_timeout", "out of range")
+	case !isDuration(t.RetentionMs):
+		return refuseField("retention", "out of range")
+	}
+	p := t.Retry
+	if p.GetFirstDelayMs() < 0 || p.GetFirstDelayMs() > maxRetryMS || p.GetMaxDelayMs() < 0 || p.GetMaxDelayMs() > maxRetryMS ||
+		p.GetFactorThousandths() > 100_000 || p.GetJitterThousandths() > 1000 || p.GetMaxLost() > MaxLostInARow ||
+		!isDuration(p.GetMaxElapsedMs()) {
+		return refuseField("retry", "out of range")
+	}
+	return nil
+}
+
+func sameRetry(a, b *storagev1.RetryPolicy) bool {
+	return a.GetMaxAttempts() == b.GetMaxAttempts() && a.GetFirstDelayMs() == b.GetFirstDelayMs() &&
+		a.GetFactorThousandths() == b.GetFactorThousandths() && a.GetMaxDelayMs() == b.GetMaxDelayMs() &&
+		a.GetJitterThousandths() == b.GetJitterThousandths() && a.GetMaxLost() == b.GetMaxLost() &&
+		a.GetMaxElapsedMs() == b.GetMaxElapsedMs()
+}
+
+// jobSettings is the part of a definition that Job, CreateJob and UpdateJob each have a copy of.
+type jobSettings interface {
+	GetCatchUp() storagev1.CatchUp
+	GetCatchUpWindowMs() int64
+	GetOverlap() storagev1.Overlap
+	GetStrictOverlap() bool
+	GetCatchUpPerMinute() uint32
+	GetPauseAfterFailures() uint32
+	GetLabels() []*storagev1.KeyValue
+}
+
+// jobField is a field of jobSettings.
+type jobField struct {
+	name          string
+	level         uint32
+	recurringOnly bool
+	same          func(a, b jobSettings) bool
+	// update is nil if a change affects executions, so that the update has to order it itself.
+	update func(*storagev1.Job, *storagev1.UpdateJob)
+}
+
+func sameBy[T comparable](get func(jobSettings) T) func(a, b jobSettings) bool {
+	return func(a, b jobSettings) bool { return get(a) == get(b) }
+}
+
+var jobFields = []jobField{
+	{
+		name: "catch_up", same: sameBy(jobSettings.GetCatchUp),
+		update: func(j *storagev1.Job, c *storagev1.UpdateJob) { j.CatchUp = c.CatchUp },
+	},
+	{
+		name: "catch_up_window", same: sameBy(jobSettings.GetCatchUpWindowMs),
+		update: func(j *storagev1.Job, c *storagev1.UpdateJob) {
+			j.CatchUpWindowMs, j.WindowFromMs = c.CatchUpWindowMs, 0
+		},
+	},
+	{name: "overlap", recurringOnly: true, same: sameBy(jobSettings.GetOverlap)},
+	{name: "strict_overlap", level: JobFeaturesLevel, recurringOnly: true, same: sameBy(jobSettings.GetStrictOverlap)},
+	{
+		name: "catch_up_per_minute", recurringOnly: true, same: sameBy(jobSettings.GetCatchUpPerMinute),
+		update: func(j *storagev1.Job, c *storagev1.UpdateJob) { j.CatchUpPerMinute = c.CatchUpPerMinute },
+	},
+	{
+		name: "pause_after_failures", recurringOnly: true, same: sameBy(jobSettings.GetPauseAfterFailures),
+		update: func(j *storagev1.Job, c *storagev1.UpdateJob) {
+			j.PauseAfterFailures, j.Failures = c.PauseAfterFailures, 0
+		},
+	},
+	{name: "labels", same: func(a, b jobSettings) bool { return sameKeyValues(a.GetLabels(), b.GetLabels()) }},
+}
+
+// defineJob gives j a resolved schedule, and the settings of c that every job has.
+func defineJob(j *storagev1.Job, c *storagev1.CreateJob, schedule *storagev1.Schedule) {
+	j.Schedule, j.CatchUp, j.CatchUpWindowMs, j.Labels = schedule, c.CatchUp, c.CatchUpWindowMs, c.Labels
+}
+
+// defineRecurring gives j the settings of c that only recurring jobs have.
+func defineRecurring(j *storagev1.Job, c *storagev1.CreateJob) {
+	j.Overlap, j.StrictOverlap, j.CatchUpPerMinute, j.PauseAfterFailures = c.Overlap, c.StrictOverlap, c.CatchUpPerMinute, c.PauseAfterFailures
+}
+
+// updateFrom returns an update that copies the named fields of c to a job.
+func updateFrom(c *storagev1.CreateJob, jobID string, fields []string) *storagev1.UpdateJob {
+	return &storagev1.UpdateJob{
+		Tenant: c.Tenant, JobId: jobID, Fields: fields, Schedule: c.Schedule, Horizon: c.Horizon, HorizonFromMs: c.HorizonFromMs,
+		Template: c.Template, CatchUp: c.CatchUp, CatchUpWindowMs: c.CatchUpWindowMs, Labels: c.Labels, Overlap: c.Overlap,
+		StrictOverlap: c.StrictOverlap, CatchUpPerMinute: c.CatchUpPerMinute, PauseAfterFailures: c.PauseAfterFailures,
+	}
+}
+
+// keyedCreate returns the create of the one-shot job that a request with a unique or debounce key defines.
+func keyedCreate(c *storagev1.CreateJob, jobID string) *storagev1.CreateJob {
+	return &storagev1.CreateJob{
+		Tenant: c.Tenant, JobId: jobID, Hash: c.Hash, Schedule: c.Schedule, CatchUp: c.CatchUp, CatchUpWindowMs: c.CatchUpWindowMs,
+		Labels: c.Labels, Template: c.Template, OverQuota: c.OverQuota, UniqueKey: c.UniqueKey, DebounceKey: c.DebounceKey,
+	}
+}
+
+// validRecurring refuses settings of recurring jobs that are out of range.
+func validRecurring(overlap storagev1.Overlap, perMinute, afterFailures uint32) *Refusal {
+	switch {
+	case overlap < storagev1.Overlap_OVERLAP_UNSPECIFIED || overlap > storagev1.Overlap_OVERLAP_CANCEL_RUNNING:
+		return refuseField("overlap", "no such rule")
+	case perMinute > maxCatchUpPerMinute:
+		return refuseField("catch_up_per_minute", "more than %d", maxCatchUpPerMinute)
+	case afterFailures > maxFailures:
+		return refuseField("pause_after_failures", "more than %d", maxFailures)
+	}
+	return nil
+}
+
+// updatedAs returns the name under which an update changes a field.
+func updatedAs(field string) string {
+	if field == "content_type" || field == "payload_ref" {
+		return "payload"
+	}
+	return field
+}
+
+// isTemplateField reports whether a name in an update stands for a part of the template.
+func isTemplateField(field string) bool {
+	return slices.ContainsFunc(templateFields, func(f templateField) bool { return updatedAs(f.name) == field })
+}
+
+func isJobField(field string) bool {
+	return field == "schedule" || !isDefinition(field) || slices.ContainsFunc(jobFields, func(f jobField) bool { return f.name == field })
+}
+
+// isDefinition reports whether a field is part of the definition that a put replaces.
+func isDefinition(field string) bool {
+	return field != "state" && field != "pause_reason" && field != "pause"
+}
+
+// replacedFields returns the fields that a debounce replaces at a level: the whole definition of
+// a one-shot job, except for the queue, which is part of the key.
+func replacedFields(level uint32) []string {
+	fields := append(make([]string, 0, len(jobFields)+len(templateFields)), "schedule")
+	for _, f := range jobFields {
+		if f.level <= level && !f.recurringOnly {
+			fields = append(fields, f.name)
+		}
+	}
+	for _, f := range templateFields {
+		if f.level <= level && f.name != "queue" && f.name == updatedAs(f.name) {
+			fields = append(fields, f.name)
+		}
+	}
+	return fields
+}
+
+// validAtLevel refuses an update that names a field of a later level.
+func validAtLevel(fields []string, level uint32) *Refusal {
+	for _, f := range templateFields {
+		if f.level > level && slices.Contains(fields, f.name) {
+			return refuseField("fields", "unknown field %q", f.name)
+		}
+	}
+	for _, f := range jobFields {
+		if f.level > level && slices.Contains(fields, f.name) {
+			return refuseField("fields", "unknown field %q", f.name)
+		}
+	}
+	return nil
+}
+
+// validForJob refuses an update of a one-shot job that names a field of recurring jobs.
+func validForJob(fields []string, j *storagev1.Job) *Refusal {
+	for _, f := range jobFields {
+		if f.recurringOnly && isOneShot(j) && slices.Contains(fields, f.name) {
+			return refuseField(f.name, "is for recurring jobs only")
+		}
+	}
+	return nil
+}
+
+// updateSettings sets the fields of j that c names, except for those that affect executions.
+func updateSettings(j *storagev1.Job, c *storagev1.UpdateJob) {
+	for _, f := range jobFields {
+		if f.update != nil && slices.Contains(c.Fields, f.name) {
+			f.update(j, c)
+		}
+	}
+}
+
+// updateTemplate sets the fields of t that c names, except for the payload's bytes.
+func updateTemplate(t *storagev1.Template, c *storagev1.UpdateJob) {
+	for _, f := range templateFields {
+		if f.update != nil && slices.Contains(c.Fields, updatedAs(f.name)) {
+			f.update(t, c.Template)
+		}
+	}
+}
+
+// jobDifference lists the fields outside the template in which a request differs from a job.
+func jobDifference(c jobSettings, j *storagev1.Job, isScheduled bool) (fields []string) {
+	if !isScheduled {
+		fields = append(fields, "schedule")
+	}
+	for _, f := range jobFields {
+		if !f.same(c, j) {
+			fields = append(fields, f.name)
+		}
+	}
+	return fields
+}
+
+// templateDifference lists the fields in which a request's template differs from a
+// stored one. payload is the stored payload, which may come from a blob row.
+func templateDifference(want, have *storagev1.Template, payload []byte) (fields []string) {
+	for _, f := range templateFields {
+		if f.same == nil && !bytes.Equal(want.GetPayload(), payload) || f.same != nil && !f.same(want, have) {
+			fields = append(fields, f.name)
+		}
+	}
+	return fields
+}
+
+// sameField reports whether a field of an update has its value in j. It ignores the payload.
+func sameField(field string, c *storagev1.UpdateJob, j *storagev1.Job) bool {
+	switch field {
+	case "schedule":
+		return sameSchedule(c.Schedule, j)
+	case "state":
+		return c.State == j.State
+	case "pause_reason":
+		return c.PauseReason == j.PauseReason
+	case "pause":
+		p, have := c.Pause, j.GetPause()
+		return p.GetBy() == have.GetBy() && p.GetUntilMs() == have.GetUntilMs() && p.GetResume() == have.GetResume()
+	}
+	return !slices.Contains(jobDifference(c, j, true), field) &&
+		!slices.Contains(templateDifference(c.Template, j.GetTemplate(), c.Template.GetPayload()), field)
+}

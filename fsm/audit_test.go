@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -93,9 +94,9 @@ func TestAnAuditRecordOnlyGainsAnOutcomeAndAHigherCount(t *testing.T) {
 
 func TestAuditRecordsExpireAfter400Days(t *testing.T) {
 	s := newAuditShard(t, MaxLevel)
-	s.put(s.record(1, 0), s.record(2, -500*dayMS)) // the second comes from a clock that is behind
+	s.put(s.record(1, 0), s.record(2, -500*bound.DayMS)) // the second comes from a clock that is behind
 	housekeep := &storagev1.Command{Housekeep: &storagev1.Housekeep{}}
-	s.nowMS += 400*dayMS - 1
+	s.nowMS += 400*bound.DayMS - 1
 	s.do(housekeep)
 	s.expect(`1 ann "" 1`, `2 ann "" 1`)
 	if s.nowMS++; !HousekeepDue(s.rows, s.nowMS, 0) {
@@ -108,10 +109,12 @@ func TestAuditRecordsExpireAfter400Days(t *testing.T) {
 func TestAuditCommandsAreBounded(t *testing.T) {
 	s := newAuditShard(t, MaxLevel)
 	for name, spoil := range map[string]func(*storagev1.AuditRecord){
-		"short id":     func(r *storagev1.AuditRecord) { r.Id = r.Id[1:] },
-		"late time":    func(r *storagev1.AuditRecord) { r.AtMs = maxInstantMS + 1 },
-		"long text":    func(r *storagev1.AuditRecord) { r.Detail = strings.Repeat("x", MaxAuditRecordBytes-len(r.Actor)+1) },
-		"long outcome": func(r *storagev1.AuditRecord) { r.Outcome = strings.Repeat("x", maxNameBytes+1) },
+		"short id":  func(r *storagev1.AuditRecord) { r.Id = r.Id[1:] },
+		"late time": func(r *storagev1.AuditRecord) { r.AtMs = bound.MaxInstantMS + 1 },
+		"long text": func(r *storagev1.AuditRecord) {
+			r.Detail = strings.Repeat("x", MaxAuditRecordBytes-len(r.Actor)+1)
+		},
+		"long outcome": func(r *storagev1.AuditRecord) { r.Outcome = strings.Repeat("x", bound.MaxNameBytes+1) },
 	} {
 		bad := s.record(2, 0)
 		if spoil(bad); s.put(s.record(1, 0), bad) == nil {

@@ -2,10 +2,16 @@ package fsm
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/search"
+	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -15,20 +21,20 @@ func leaseRow(job string, fencing uint64) (key, value []byte) {
 		Tenant: "t", JobId: job, Incarnation: 1, Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, NominalMs: epochMS,
 		State: storagev1.ExecutionState_EXECUTION_STATE_LEASED, Fencing: fencing, Template: &storagev1.Template{Queue: "q"},
 	}
-	return LeasedKey(fencing), mustEncode(e.MarshalVT())
+	return LeasedKey(fencing), rows.MustEncode(e.MarshalVT())
 }
 
 // TestPagesOfLargeExecutions: a page ends when it is large, and the pages add up.
 func TestPagesOfLargeExecutions(t *testing.T) {
 	s := newMemState()
-	const n = 3 * maxPageBytes / MaxResultBytes
+	const n = 3 * bound.MaxPageBytes / MaxResultBytes
 	for i := range n {
 		e := &storagev1.Execution{
 			Tenant: "t", JobId: fmt.Sprintf("job-%03d", i), Incarnation: 1, Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE,
 			State: storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED, Result: make([]byte, MaxResultBytes),
 		}
 		id := IdentityOf(e)
-		s.Set(endedKey(1, &id, charSchedule), encodeNamed(e))
+		s.Set(keys.Ended(1, &id, keys.CharSchedule), rows.EncodeNamed(e))
 	}
 	largest := 0
 	all := pages(t, func(c []byte) ([]*storagev1.Execution, []byte) {
@@ -40,7 +46,7 @@ func TestPagesOfLargeExecutions(t *testing.T) {
 		largest = max(largest, size)
 		return page, next
 	})
-	if len(all) != n || largest > maxPageBytes+MaxResultBytes {
+	if len(all) != n || largest > bound.MaxPageBytes+MaxResultBytes {
 		t.Fatalf("%d of %d executions, %d bytes in one page", len(all), n, largest)
 	}
 }
@@ -48,7 +54,7 @@ func TestPagesOfLargeExecutions(t *testing.T) {
 // TestListsReadNoPayloads: payloads that stand apart are read by GetJob only.
 func TestListsReadNoPayloads(t *testing.T) {
 	b := newBudget(t)
-	payload := make([]byte, inlinePayloadBytes+1)
+	payload := make([]byte, bound.InlinePayloadBytes+1)
 	b.apply(&storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{{
 		Tenant: "t", JobId: "a", Hash: []byte("h"), Schedule: &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: 1000}},
 		Template: &storagev1.Template{Queue: "q", Payload: payload},
@@ -69,12 +75,12 @@ func TestSearchFindsWhatRunsFirst(t *testing.T) {
 		e := &storagev1.Execution{
 			Tenant: "t", JobId: "other", Incarnation: 1, NominalMs: int64(i), Template: &storagev1.Template{Queue: "q"},
 		}
-		s.Set(ReadyKey(e), mustEncode(e.MarshalVT()))
+		s.Set(ReadyKey(e), rows.MustEncode(e.MarshalVT()))
 	}
 	s.Set(leaseRow("a", 7))
-	keys, complete := newFinder(s, 10).live("t", "a", 100)
-	if len(keys) != 1 || string(keys[0]) != string(LeasedKey(7)) || complete {
-		t.Fatalf("found %q, complete %v", keys, complete)
+	rowKeys, complete := search.NewFinder(s, 10).Live("t", "a", 100)
+	if len(rowKeys) != 1 || string(rowKeys[0]) != string(LeasedKey(7)) || complete {
+		t.Fatalf("found %q, complete %v", rowKeys, complete)
 	}
 }
 
@@ -88,16 +94,16 @@ func TestSweepsAreBounded(t *testing.T) {
 		}}}})
 		b.apply(&storagev1.Command{DeleteJob: &storagev1.DeleteJob{Tenant: "t", JobId: id}})
 	}
-	for fencing := range uint64(maxFindRows * 6 / 10) {
+	for fencing := range uint64(bound.MaxFindRows * 6 / 10) {
 		b.s.Set(leaseRow("other", fencing+1))
 	}
-	b.now += recordKeptMS
+	b.now += bound.RecordKeptMS
 	housekeep := &storagev1.Command{Housekeep: &storagev1.Housekeep{}}
-	if res := b.apply(housekeep); !res.More || len(b.m.stops) != 1 {
-		t.Fatalf("after one entry: more %v, %d markers", res.More, len(b.m.stops))
+	if res := b.apply(housekeep); !res.More || len(markers(b.s)) != 1 {
+		t.Fatalf("after one entry: more %v, %d markers", res.More, len(markers(b.s)))
 	}
-	if res := b.apply(housekeep); res.More || len(b.m.stops) != 0 || ReadMeta(b.s).Jobs != 0 {
-		t.Fatalf("after two entries: more %v, %d markers", res.More, len(b.m.stops))
+	if res := b.apply(housekeep); res.More || len(markers(b.s)) != 0 || ReadMeta(b.s).Jobs != 0 {
+		t.Fatalf("after two entries: more %v, %d markers", res.More, len(markers(b.s)))
 	}
 }
 
@@ -114,12 +120,12 @@ func TestDeleteCancelsAllThatIsHeld(t *testing.T) {
 	}
 	sc.apply(triggers...)
 	r := sc.apply(&storagev1.Command{DeleteJob: &storagev1.DeleteJob{Tenant: "t", JobId: "a"}})[0]
-	if r.Task == nil || sc.m.meta.Held != 50 || !sc.fx.TasksStarted {
-		t.Fatalf("task %v, %d held", r.Task, sc.m.meta.Held)
+	if r.Task == nil || sc.m.Meta().Held != 50 || !sc.fx.TasksStarted {
+		t.Fatalf("task %v, %d held", r.Task, sc.m.Meta().Held)
 	}
 	sc.line(&out, "step-task id="+r.Task.Id)
-	if sc.m.meta.Held != 0 {
-		t.Errorf("%d are held of a deleted job", sc.m.meta.Held)
+	if sc.m.Meta().Held != 0 {
+		t.Errorf("%d are held of a deleted job", sc.m.Meta().Held)
 	}
 }
 
@@ -130,7 +136,7 @@ func streamsOf(s *memState, n int) {
 			Tenant: "t", JobId: "other", Incarnation: 1, NominalMs: 1,
 			Template: &storagev1.Template{Queue: "a", FairnessKey: fmt.Sprintf("f%05d", i)},
 		}
-		s.Set(ReadyKey(e), mustEncode(e.MarshalVT()))
+		s.Set(ReadyKey(e), rows.MustEncode(e.MarshalVT()))
 	}
 }
 
@@ -138,7 +144,7 @@ func streamsOf(s *memState, n int) {
 // an update moved the stream. What an update left behind is searched for, up to a bound.
 func TestReadyIsFoundInItsJobsStream(t *testing.T) {
 	b := newBudget(t)
-	const streams = maxStreamReads / 2
+	const streams = bound.MaxStreamReads / 2
 	template := &storagev1.Template{Queue: "q", Priority: 3, FairnessKey: "mine"}
 	create := func(id string, s *storagev1.Schedule) {
 		b.apply(&storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{{
@@ -158,9 +164,9 @@ func TestReadyIsFoundInItsJobsStream(t *testing.T) {
 	b.now += 1000
 	b.apply(&storagev1.Command{Advance: &storagev1.Advance{}})
 	look := func(job string, incarnation uint64) (found bool, spent int) {
-		f := newFinder(b.s, 0)
-		e, _ := f.find(&Identity{"t", job, incarnation, storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, epochMS + 1000, ""})
-		return e != nil, f.spent
+		f := search.NewFinder(b.s, 0)
+		e, _ := f.Find(&Identity{Tenant: "t", JobID: job, Incarnation: incarnation, Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, NominalMS: epochMS + 1000, Discriminator: ""})
+		return e != nil, f.Spent
 	}
 	streamsOf(b.s, streams)
 	for i, job := range []string{"one", "moved", "every"} {
@@ -172,7 +178,7 @@ func TestReadyIsFoundInItsJobsStream(t *testing.T) {
 		t.Errorf("listed %v", jobIDs(jobs))
 	}
 	move("every")
-	if found, spent := look("every", 3); found || spent > maxStreamReads+10 {
+	if found, spent := look("every", 3); found || spent > bound.MaxStreamReads+10 {
 		t.Errorf("behind %d streams: found %v by %d reads", streams, found, spent)
 	}
 	prefix := ReadyQueuePrefix("a")
@@ -186,12 +192,11 @@ func TestReadyIsFoundInItsJobsStream(t *testing.T) {
 // TestPagesOfManyStreams: of a tenant with more streams than a page seeks to, the pages add up all the same.
 func TestPagesOfManyStreams(t *testing.T) {
 	s := newMemState()
-	const n = maxListSeeks + 100
+	const n = bound.MaxListSeeks + 100
 	streamsOf(s, n)
 	other := &storagev1.Execution{Tenant: "s", JobId: "other", Incarnation: 1, Template: &storagev1.Template{Queue: "a"}}
-	s.Set(ReadyKey(other), mustEncode(other.MarshalVT()))
-	w := walk{finder: newFinder(s, 1), filter: ExecutionFilter{Tenant: "t"}}
-	if spans := w.readySpans(); len(spans) != 1 {
+	s.Set(ReadyKey(other), rows.MustEncode(other.MarshalVT()))
+	if spans := search.ReadySpans(s, "t", ""); len(spans) != 1 {
 		t.Errorf("%d spans", len(spans))
 	}
 	all := pages(t, func(c []byte) ([]*storagev1.Execution, []byte) {
@@ -233,12 +238,12 @@ func TestOverlapsAreOneRow(t *testing.T) {
 	createScripted(sc, n, "every=1s anchor=1s overlap=skip lease=10h")
 	sc.now = epochMS + 1000
 	sc.apply(&storagev1.Command{Advance: &storagev1.Advance{}})
-	rows := len(sc.s.keys)
+	page := len(sc.s.keys)
 	sc.now = epochMS + 56_000
 	r := sc.apply(&storagev1.Command{Advance: &storagev1.Advance{}})
 	// One more is the record of the entry's events.
-	if skipped := ReadMeta(sc.s).SkippedTotal; r[0].MoreDue || skipped != 55*n || len(sc.s.keys)-rows != n+1 {
-		t.Fatalf("more due %v, %d instants skipped, %d rows more", r[0].MoreDue, skipped, len(sc.s.keys)-rows)
+	if skipped := ReadMeta(sc.s).SkippedTotal; r[0].MoreDue || skipped != 55*n || len(sc.s.keys)-page != n+1 {
+		t.Fatalf("more due %v, %d instants skipped, %d rows more", r[0].MoreDue, skipped, len(sc.s.keys)-page)
 	}
 }
 
@@ -258,7 +263,7 @@ func TestPassedRangesAreWork(t *testing.T) {
 		}
 		rows := len(sc.s.keys)
 		r := sc.apply(&storagev1.Command{Expand: &storagev1.Expand{Items: items}})
-		if more := len(sc.s.keys) - rows; more > MaxBatch+maxHorizon {
+		if more := len(sc.s.keys) - rows; more > MaxBatch+series.MaxHorizon {
 			t.Fatalf("%d rows more in one entry", more)
 		}
 		for _, item := range r[0].Items {
@@ -281,4 +286,10 @@ func createScripted(sc *script, n int, words string) {
 		items = append(items, buildCreate(sc, parseArgs(sc.t, fmt.Sprintf("create id=job-%d %s", i, words))))
 	}
 	sc.apply(&storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: items}})
+}
+
+// markers returns the stop marker rows of a shard.
+func markers(r Reader) []rows.Row {
+	all, _ := rows.Page(r, []byte{KindStop}, []byte{KindStop + 1}, math.MaxInt)
+	return all
 }

@@ -1,101 +1,65 @@
 package fsm
 
 import (
-	"encoding/binary"
-	"fmt"
-	"strings"
-
-	"github.com/cespare/xxhash/v2"
-
+	"github.com/carillon-scheduler/carillon/fsm/internal/check"
+	"github.com/carillon-scheduler/carillon/fsm/internal/diagnose"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
-)
-
-// Replicated rows have a lower-case letter as their kind. Upper-case kinds are local
-// to each replica.
-var (
-	stateStart = []byte{'a'}
-	stateEnd   = []byte{'z' + 1}
 )
 
 // Digest returns a hash of a shard's replicated rows, in key order, and their number.
 // Both must be the same on every replica.
-func Digest(r Reader) (sum, rows uint64) {
-	d := xxhash.New()
-	var size [8]byte
-	write := func(b []byte) {
-		binary.BigEndian.PutUint64(size[:], uint64(len(b)))
-		_, _ = d.Write(size[:]) // never fails
-		_, _ = d.Write(b)       // never fails
-	}
-	r.Scan(stateStart, stateEnd, func(key, value []byte) bool {
-		rows++
-		write(key)
-		write(value)
-		return true
-	})
-	return d.Sum64(), rows
-}
+func Digest(r Reader) (sum, rows uint64) { return check.Digest(r) }
 
 // The invariants that Check verifies. Their names appear in API responses and must not
 // change.
 const (
 	// RuleRow requires that every row can be decoded and has the key that its content
 	// implies.
-	RuleRow = "row"
+	RuleRow = check.RuleRow
 	// RuleCounter requires that the meta row's counters match a recount, and that its
 	// highest numbers are at least those in use.
-	RuleCounter = "counter"
+	RuleCounter = check.RuleCounter
 	// RuleTimer requires a timer for everything that waits for a time, and something
 	// waiting for every timer.
-	RuleTimer = "timer"
+	RuleTimer = check.RuleTimer
 	// RuleLease requires that every lease is covered by a lease-end timer.
-	RuleLease = "lease"
+	RuleLease = check.RuleLease
 	// RuleOccurrence requires at most one execution per occurrence, and one for every
 	// one-shot job.
-	RuleOccurrence = "occurrence"
+	RuleOccurrence = check.RuleOccurrence
 	// RuleSchedule requires that a cron job's horizon matches its schedule. Only
 	// package expand can check this.
-	RuleSchedule = "schedule"
+	RuleSchedule = check.RuleSchedule
 	// RuleMarker requires that a stop marker has a job or an expiry row, and that
 	// everything held or parked has a cause.
-	RuleMarker = "marker"
+	RuleMarker = check.RuleMarker
 	// RulePayload requires that every referenced blob exists, and that every blob has
 	// a job or an expiry row.
-	RulePayload = "payload"
+	RulePayload = check.RulePayload
 	// RuleHousekeeping requires an expiry row for every row with limited retention,
 	// and vice versa.
-	RuleHousekeeping = "housekeeping"
+	RuleHousekeeping = check.RuleHousekeeping
 	// RuleEvents requires that the event log has every offset from the trim point on,
 	// in order.
-	RuleEvents = "events"
+	RuleEvents = check.RuleEvents
 	// RuleJob requires that every live execution has a job, or a stop marker that
 	// cancels it.
-	RuleJob = "job"
+	RuleJob = check.RuleJob
 	// RulePoisoned requires that an execution that reached its limit of consecutive
 	// lost leases is a dead letter.
-	RulePoisoned = "poisoned"
+	RulePoisoned = check.RulePoisoned
 	// RuleSlot requires that every job is in the shard that owns its slot. [CheckSlots]
 	// checks this.
-	RuleSlot = "slot"
+	RuleSlot = check.RuleSlot
 	// RuleSettings requires that a shard's settings match the control plane's, and
 	// RulePermits that the shards' permits sum to no more than their limit. They span
 	// shards, so the node checks them.
-	RuleSettings = "settings"
-	RulePermits  = "permits"
+	RuleSettings = check.RuleSettings
+	RulePermits  = check.RulePermits
 )
 
 // Violation is an inconsistency that Check found.
-type Violation struct {
-	// Rule is the violated invariant, one of the Rule constants.
-	Rule string
-	// Key is the key of the affected row, relative to the shard. The caller may keep
-	// it.
-	Key []byte
-	// Detail is a human-readable description.
-	Detail string
-}
-
-func (v Violation) String() string { return fmt.Sprintf("%s: %s (row %q)", v.Rule, v.Detail, v.Key) }
+type Violation = check.Violation
 
 // Check verifies a shard's invariants and reports each violation as it finds it. r can
 // be any consistent Reader that allows reads during a scan; the caller checks it for I/O
@@ -112,213 +76,21 @@ func (v Violation) String() string { return fmt.Sprintf("%s: %s (row %q)", v.Rul
 //     a task is releasing, of jobs with an overlap policy and live executions, and of
 //     removed jobs that left a payload;
 //   - at most 32 MiB of identity hashes, and a page of keys for each hour of history.
-func Check(r Reader, report func(Violation)) {
-	defer func() {
-		switch p := recover().(type) {
-		case nil:
-		case CorruptRow:
-			report(Violation{Rule: RuleRow, Key: p.Key, Detail: "the row cannot be decoded, which ends the check"})
-		default:
-			panic(p)
-		}
-	}()
-	newChecker(r, report).run(maxCheckIdentities)
+func Check(r Reader, report func(Violation)) { check.Shard(r, report) }
+
+// CheckSlots reports the jobs in a shard that shardOf assigns to another shard. Requests
+// cannot reach such a job, although it still fires. Like [Check], it ignores I/O errors.
+func CheckSlots(r Reader, shard uint32, shardOf func(tenant, jobID string) uint32, report func(Violation)) {
+	check.Slots(r, shard, shardOf, report)
 }
 
-// checker is one Check.
-type checker struct {
-	r       Reader
-	sink    func(Violation)
-	meta    *storagev1.Meta
-	counted storagev1.Meta
+// MaxLosses limits the losses that one diagnosis lists.
+const MaxLosses = diagnose.MaxLosses
 
-	stops map[jobName]stop
-	// settings holds the queues, tenants and rules, for checking which jobs they
-	// pause.
-	settings *Machine
-	// swept are the marked jobs that have an expiry row. resuming are the jobs whose
-	// held executions a task is releasing. releasing are the release tasks of queue,
-	// tenant and rule pauses.
-	swept     map[jobName]bool
-	resuming  map[jobName]bool
-	releasing []*storagev1.Task
-	leases    []leaseRange
-	// replaced holds hashes of blobs that have an expiry row, and purged the same for
-	// one-shot jobs without an execution.
-	replaced map[uint64]struct{}
-	purged   map[uint64]struct{}
-	// buckets are the keys of the fairness key buckets that have an expiry row.
-	buckets map[string]bool
-	// blocking counts, by job, the executions found that block its next occurrence.
-	blocking map[jobName]int
-	// orphanBlobs are payloads whose job is not there, one for each.
-	orphanBlobs map[jobName][]byte
+// Diagnose checks a snapshot of a shard, as [Check] does, and sorts the violations into
+// those that a Repair command can fix and those that need a person. The caller checks r
+// for I/O errors afterwards. Beyond the memory of Check, it keeps only its result.
+func Diagnose(r Reader) *storagev1.Diagnosis { return diagnose.Shard(r) }
 
-	screen screen
-	// endedBuckets are the key prefixes of the buckets of ended executions.
-	endedBuckets [][]byte
-
-	lastKey []byte
-	lastJob *storagev1.Job
-}
-
-// leaseRange is a lease-end timer.
-type leaseRange struct {
-	first, last uint64
-	atMS        int64
-}
-
-func newChecker(r Reader, report func(Violation)) *checker {
-	return &checker{
-		r: r, sink: report, meta: &storagev1.Meta{Level: 1}, stops: map[jobName]stop{},
-		settings: &Machine{
-			queues: map[string]*storagev1.QueueSettings{}, tenants: map[string]*storagev1.TenantSettings{},
-			rules: map[string]*storagev1.PauseRule{},
-		},
-		swept: map[jobName]bool{}, resuming: map[jobName]bool{}, replaced: map[uint64]struct{}{},
-		purged: map[uint64]struct{}{}, buckets: map[string]bool{}, orphanBlobs: map[jobName][]byte{}, blocking: map[jobName]int{},
-	}
-}
-
-// run checks each kind of row in turn, starting with those that other checks depend
-// on. It keeps at most maxHashes identity hashes.
-func (c *checker) run(maxHashes int) {
-	if value, ok := c.r.Get(MetaKey()); ok && c.meta.UnmarshalVT(value) != nil {
-		c.fail(RuleRow, MetaKey(), "the row cannot be decoded")
-		return
-	}
-	c.screen = newScreen(c.meta.Jobs, maxHashes)
-	for _, kind := range []struct {
-		kind  byte
-		check func(key, value []byte)
-	}{
-		{KindSettings, c.settingsRow}, {KindStop, c.stopRow}, {KindTask, c.taskRow}, {KindExpiry, c.expiryRow}, {KindStop, c.markerRow},
-		{KindPermit, c.permitRow}, {KindTimer, c.timerRow}, {KindParked, c.parkedRow}, {KindReady, c.readyRow}, {KindLeased, c.leasedRow()}, {KindHeld, c.heldRow},
-		{KindRetrying, c.retryingRow}, {KindDead, c.deadRow}, {KindEnded, c.endedRow}, {KindBlob, c.blobRow},
-		{KindIdempotency, c.recordRow}, {KindAudit, c.auditRow}, {KindMonitor, c.monitorRow},
-	} {
-		c.each(kind.kind, kind.check)
-		if kind.kind == KindSettings {
-			c.settings.findHolding()
-		}
-	}
-	c.checkOrphanBlobs()
-	c.events()
-	c.jobsAndIdentities()
-	c.unknownKinds()
-	c.checkUsage()
-	c.counters()
-}
-
-// each calls fn for all rows of a kind.
-func (c *checker) each(kind byte, fn func(key, value []byte)) {
-	scanKind(c.r, kind, func(key, value []byte) bool {
-		fn(key, value)
-		return true
-	})
-}
-
-func (c *checker) fail(rule string, key []byte, format string, args ...any) {
-	c.sink(Violation{Rule: rule, Key: append([]byte(nil), key...), Detail: fmt.Sprintf(format, args...)})
-}
-
-func (c *checker) has(key []byte) bool {
-	_, ok := c.r.Get(key)
-	return ok
-}
-
-// job returns a job's row, or nil if it is missing or corrupt. It caches the last one,
-// because a job's rows are adjacent.
-func (c *checker) job(tenant, jobID string) *storagev1.Job {
-	key := JobKey(tenant, jobID)
-	if string(key) == string(c.lastKey) {
-		return c.lastJob
-	}
-	c.lastKey, c.lastJob = key, nil
-	value, ok := c.r.Get(key)
-	if j := (&storagev1.Job{}); ok && j.UnmarshalVT(value) == nil {
-		c.lastJob = j
-	}
-	return c.lastJob
-}
-
-// stopped reports whether the live executions of an incarnation are to be cancelled.
-func (c *checker) stopped(tenant, jobID string, incarnation uint64) bool {
-	return c.settings.tenantGone(tenant) || incarnation <= c.stops[jobName{tenant, jobID}].deletedTo
-}
-
-// unknownKinds reports rows of unknown kinds.
-func (c *checker) unknownKinds() {
-	const known = "" + string(KindMeta) + string(KindJob) + string(KindBlob) + string(KindTimer) + string(KindReady) +
-		string(KindLeased) + string(KindHeld) + string(KindRetrying) + string(KindDead) + string(KindEnded) + string(KindStop) +
-		string(KindIdempotency) + string(KindEvent) + string(KindExpiry) + string(KindSettings) + string(KindTask) +
-		string(KindParked) + string(KindPermit) + string(KindAudit) + string(KindMonitor)
-	for kind := stateStart[0]; kind < stateEnd[0]; kind++ {
-		if strings.IndexByte(known, kind) < 0 {
-			c.each(kind, func(key, _ []byte) { c.fail(RuleRow, key, "the row is of an unknown kind") })
-		}
-	}
-}
-
-// counters compares meta's to the recount.
-func (c *checker) counters() {
-	counted := gaugesOf(&c.counted)
-	for i, g := range gaugesOf(c.meta) {
-		if *g.value != *counted[i].value {
-			c.fail(RuleCounter, MetaKey(), "the %s counter is %d, but a recount finds %d", g.name, *g.value, *counted[i].value)
-		}
-	}
-}
-
-// checkUsage compares the stored usage with the rows.
-func (c *checker) checkUsage() {
-	counted := countedUsage(c.r)
-	for tenant, t := range c.settings.tenants {
-		if QuotaOf(t) != nil && !c.has(UsageKey(tenant)) {
-			c.fail(RuleRow, TenantKey(tenant), "the tenant has a quota but no usage row")
-		}
-	}
-	sums := measure(c.r, counted, func() bool { return true })
-	for tenant, u := range counted {
-		if have := UsageOf(u); have != sums[tenant] {
-			c.fail(RuleCounter, UsageKey(tenant), "the stored usage is %+v, but a recount finds %+v", have, sums[tenant])
-		}
-	}
-}
-
-// numbers checks an incarnation and a fencing number against the highest issued.
-func (c *checker) numbers(key []byte, incarnation, fencing uint64) {
-	if incarnation > c.meta.Incarnation {
-		c.fail(RuleCounter, key, "incarnation %d exceeds %d, the highest that the shard has issued", incarnation, c.meta.Incarnation)
-	}
-	if fencing > c.meta.Fencing {
-		c.fail(RuleCounter, key, "fencing number %d exceeds %d, the highest that the shard has issued", fencing, c.meta.Fencing)
-	}
-}
-
-// events checks the event log.
-func (c *checker) events() {
-	want, index, atMS := c.meta.EventTrimmed, uint64(0), int64(0)
-	if want > c.meta.EventOffset {
-		c.fail(RuleEvents, MetaKey(), "the event log is trimmed up to offset %d, past its next offset %d", want, c.meta.EventOffset)
-	}
-	c.each(KindEvent, func(key, value []byte) {
-		k := readKey(key, KindEvent)
-		offset := k.u64()
-		rec := &storagev1.EventRecord{}
-		if !k.end() || rec.UnmarshalVT(value) != nil {
-			c.fail(RuleRow, key, "the row cannot be decoded")
-			return
-		}
-		if offset != want {
-			c.fail(RuleEvents, key, "the event record has offset %d, expected %d", offset, want)
-		}
-		if rec.Index <= index || rec.AtMs < atMS || rec.AtMs > c.meta.ClockMs {
-			c.fail(RuleEvents, key, "the event record of log entry %d at time %d is out of order", rec.Index, rec.AtMs)
-		}
-		want, index, atMS = offset+1, rec.Index, rec.AtMs
-	})
-	if want != c.meta.EventOffset {
-		c.fail(RuleEvents, MetaKey(), "the stored events imply a next offset of %d, but the shard's next offset is %d", want, c.meta.EventOffset)
-	}
-}
+// ScheduleLoss describes a violation of [RuleSchedule], which Diagnose cannot find.
+func ScheduleLoss(v Violation) *storagev1.Loss { return diagnose.ScheduleLoss(v) }

@@ -2,10 +2,12 @@ package fsm
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/check"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -27,7 +29,7 @@ func (r *countingReader) Scan(start, end []byte, fn func(key, value []byte) bool
 // largeShard has n waiting, n ready and n ended one-shot jobs, and the history of n recurring jobs spread over five buckets.
 func largeShard(n int) *memState {
 	s := newMemState()
-	s.Set(MetaKey(), mustEncode((&storagev1.Meta{Level: 1, Jobs: uint64(3 * n), Waiting: uint64(n), Ready: uint64(n), Incarnation: 1}).MarshalVT()))
+	s.Set(MetaKey(), rows.MustEncode((&storagev1.Meta{Level: 1, Jobs: uint64(3 * n), Waiting: uint64(n), Ready: uint64(n), Incarnation: 1}).MarshalVT()))
 	job := &storagev1.Job{Version: 1, Incarnation: 1, State: storagev1.JobState_JOB_STATE_ACTIVE, Schedule: &storagev1.Schedule{AtMs: epochMS}}
 	for i := range 4 * n {
 		e := &storagev1.Execution{
@@ -35,17 +37,17 @@ func largeShard(n int) *memState {
 			OneShot: i%4 != 3, Template: &storagev1.Template{Queue: "q"}, State: storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED,
 		}
 		if e.OneShot {
-			s.Set(JobKey("t", e.JobId), mustEncode(job.MarshalVT()))
+			s.Set(JobKey("t", e.JobId), rows.MustEncode(job.MarshalVT()))
 		}
 		id := IdentityOf(e)
-		key := endedKey(uint32(i%5), &id, charSchedule)
+		key := keys.Ended(uint32(i%5), &id, keys.CharSchedule)
 		switch i % 4 {
 		case 0:
-			key, e.State = timerJobKey(epochMS, TimerOneShot, "t", e.JobId), storagev1.ExecutionState_EXECUTION_STATE_WAITING
+			key, e.State = keys.JobTimer(epochMS, TimerOneShot, "t", e.JobId), storagev1.ExecutionState_EXECUTION_STATE_WAITING
 		case 1:
 			key, e.State = ReadyKey(e), storagev1.ExecutionState_EXECUTION_STATE_READY
 		}
-		s.Set(key, mustEncode(e.MarshalVT()))
+		s.Set(key, rows.MustEncode(e.MarshalVT()))
 	}
 	return s
 }
@@ -68,7 +70,7 @@ func TestCheckReadsEachRowAFewTimes(t *testing.T) {
 			}
 			var found []Violation
 			r := &countingReader{Reader: uncounted{s}}
-			newChecker(r, func(v Violation) { found = append(found, v) }).run(50)
+			check.Within(r, 50, func(v Violation) { found = append(found, v) })
 			if len(found) != c.found || r.rows > c.maxReads*len(s.keys) || r.lookups > 20 {
 				t.Errorf("%s: %d reads and %d lookups for %d rows found %v", c.name, r.rows, r.lookups, len(s.keys), found)
 			}
@@ -76,40 +78,20 @@ func TestCheckReadsEachRowAFewTimes(t *testing.T) {
 	}
 }
 
-func TestIdentityMergeSortsAcrossPages(t *testing.T) {
-	s := largeShard(100)
-	var want, got []string
-	var buckets [][]byte
-	for bucket := range uint32(6) { // the last is empty
-		buckets = append(buckets, endedBucket(bucket))
-	}
-	s.Scan([]byte{KindEnded}, []byte{KindEnded + 1}, func(key, _ []byte) bool { want = append(want, string(key[5:])); return true })
-	for len(buckets) < mergeRows/minMergePage { // many ranges make the pages small
-		buckets = append(buckets, endedBucket(uint32(len(buckets))))
-	}
-	m := newIdentityMerge(s, buckets)
-	for id := m.next(nil); id != nil; id = m.next(nil) {
-		got = append(got, string(id))
-	}
-	if slices.Sort(want); !slices.Equal(got, want) || m.page != minMergePage {
-		t.Errorf("pages of %d gave %d identities, want %d in order", m.page, len(got), len(want))
-	}
-}
-
 // Every execution that is stored a second time is found, whichever way it is screened and however small the memory limit.
 func TestCheckFindsEveryDuplicate(t *testing.T) {
 	for _, seed := range seeds(t, 4) {
 		s := recordLog(seed, 150).s
-		newChecker(s, nil).executions(func(key, value []byte, id *Identity) {
+		check.EachExecution(s, func(key, value []byte, id *Identity) {
 			e := &storagev1.Execution{}
-			mustDecode(key, value, e.UnmarshalVT)
-			name(e, id)
+			rows.MustDecode(key, value, e.UnmarshalVT)
+			rows.SetNames(e, id)
 			e.State, e.AttemptDeadlineMs = storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED, 0
 			damaged := s.clone()
-			damaged.Set(endedKey(1<<30, id, kindChar(id.Kind)), encodeNamed(e))
-			for _, limit := range []int{2, maxCheckIdentities} {
+			damaged.Set(keys.Ended(1<<30, id, keys.KindChar(id.Kind)), rows.EncodeNamed(e))
+			for _, limit := range []int{2, check.MaxHashes} {
 				found := false
-				newChecker(damaged, func(v Violation) { found = found || strings.Contains(v.Detail, "stored twice") }).run(limit)
+				check.Within(damaged, limit, func(v Violation) { found = found || strings.Contains(v.Detail, "stored twice") })
 				if !found {
 					t.Errorf("seed %d, limit %d: the copy of %q was not found", seed, limit, key)
 				}
@@ -120,9 +102,9 @@ func TestCheckFindsEveryDuplicate(t *testing.T) {
 
 func TestCheckFindsPendingOneShotsWhoseJobChanged(t *testing.T) {
 	pause := func(s *memState, key []byte) {
-		j := getJob(s, key)
+		j := rows.JobAt(s, key)
 		j.State = storagev1.JobState_JOB_STATE_PAUSED
-		s.Set(key, mustEncode(j.MarshalVT()))
+		s.Set(key, rows.MustEncode(j.MarshalVT()))
 	}
 	for _, c := range []struct {
 		jobID, rule string
@@ -154,7 +136,7 @@ func TestCheckAcceptsALeaseOfARecreatedTenant(t *testing.T) {
 	}
 	sc.apply(&storagev1.Command{PutTenant: &storagev1.TenantSettings{Name: "t", Version: 2}})
 	sc.line(&out, "create id=d at=200d")
-	if j := getJob(sc.s, JobKey("t", "d")); !firstRow(sc.s, KindLeased, anyRow) || j.GetIncarnation() != 2 {
+	if j := rows.JobAt(sc.s, JobKey("t", "d")); !firstRow(sc.s, KindLeased, anyRow) || j.GetIncarnation() != 2 {
 		t.Fatalf("want a lease and a new job, got %v after\n%s", j, &out)
 	}
 	checkInvariants(t, sc.s)

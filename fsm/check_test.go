@@ -7,6 +7,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/check"
+	"github.com/carillon-scheduler/carillon/fsm/internal/filters"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -43,8 +48,8 @@ func anyRow(_, _ []byte) bool { return true }
 
 func timerOf(kind TimerKind) func(key, _ []byte) bool {
 	return func(key, _ []byte) bool {
-		t, _ := parseTimerKey(key)
-		return t.kind == kind
+		t, _ := keys.ParseTimer(key)
+		return t.Kind == kind
 	}
 }
 
@@ -64,7 +69,7 @@ func changed[T any, M interface {
 			if m.UnmarshalVT(value) != nil || !change(m) {
 				return false
 			}
-			s.Set(key, mustEncode(m.MarshalVT()))
+			s.Set(key, rows.MustEncode(m.MarshalVT()))
 			return true
 		})
 	}
@@ -82,12 +87,12 @@ func added(key, value []byte) func(*memState) bool {
 func timerMoved(kind TimerKind) func(*memState) bool {
 	return func(s *memState) bool {
 		return firstRow(s, KindTimer, func(key, value []byte) bool {
-			t, _ := parseTimerKey(key)
-			if t.kind != kind {
+			t, _ := keys.ParseTimer(key)
+			if t.Kind != kind {
 				return false
 			}
 			s.Delete(key)
-			s.Set(append(timerStart(t.atMS+minuteMS), key[9:]...), value)
+			s.Set(append(keys.TimerStart(t.AtMS+bound.MinuteMS), key[9:]...), value)
 			return true
 		})
 	}
@@ -97,13 +102,13 @@ func timerMoved(kind TimerKind) func(*memState) bool {
 func again(kind byte) func(*memState) bool {
 	return func(s *memState) bool {
 		return firstRow(s, kind, func(key, _ []byte) bool {
-			e := readHint(s, key)
+			e := rows.ExecutionAt(s, key)
 			if e == nil || e.State == storagev1.ExecutionState_EXECUTION_STATE_WAITING {
 				return false
 			}
 			e.State = storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED
 			id := IdentityOf(e)
-			s.Set(endedKey(1<<30, &id, kindChar(e.Kind)), encodeNamed(e))
+			s.Set(keys.Ended(1<<30, &id, keys.KindChar(e.Kind)), rows.EncodeNamed(e))
 			return true
 		})
 	}
@@ -119,7 +124,7 @@ var plantings = []planting{
 	{"one dead more", RuleCounter, metaChanged(func(m *storagev1.Meta) { m.Dead++ })},
 	{"fencing numbers given twice", RuleCounter, metaChanged(func(m *storagev1.Meta) { m.Fencing = 1 })},
 	{"incarnations given twice", RuleCounter, metaChanged(func(m *storagev1.Meta) { m.Incarnation = 0 })},
-	{"a timer is passed over", RuleTimer, metaChanged(func(m *storagev1.Meta) { m.LowWaterMs = maxInstantMS })},
+	{"a timer is passed over", RuleTimer, metaChanged(func(m *storagev1.Meta) { m.LowWaterMs = bound.MaxInstantMS })},
 	{"an event too few", RuleEvents, metaChanged(func(m *storagev1.Meta) { m.EventOffset++ })},
 	{"an event that was trimmed", RuleEvents, metaChanged(func(m *storagev1.Meta) { m.EventTrimmed++ })},
 	{"an event is gone", RuleEvents, without(KindEvent, func(key, _ []byte) bool { return key[8]%2 == 1 })},
@@ -154,7 +159,7 @@ var plantings = []planting{
 	{"a retry that is not indexed", RuleTimer, without(KindRetrying, anyRow)},
 	{"a start deadline without its timer", RuleTimer, func(s *memState) bool {
 		return firstRow(s, KindTimer, func(key, value []byte) bool {
-			if t, _ := parseTimerKey(key); t.kind != TimerStartDeadline {
+			if t, _ := keys.ParseTimer(key); t.Kind != TimerStartDeadline {
 				return false
 			}
 			if _, stands := s.Get(value); !stands {
@@ -166,32 +171,32 @@ var plantings = []planting{
 	}},
 	{"a pause without the timer of its end", RuleTimer, without(KindTimer, timerOf(TimerPauseEnd))},
 	{"a pause that ends at another time", RuleTimer, timerMoved(TimerPauseEnd)},
-	{"the end of a pause that is not there", RuleTimer, added(timerPauseKey(maxInstantMS, ofRule, "nobody"), nil)},
+	{"the end of a pause that is not there", RuleTimer, added(keys.PauseTimer(bound.MaxInstantMS, keys.ScopeRule, "nobody"), nil)},
 	{"a paused job without the timer of its end", RuleTimer, without(KindTimer, timerOf(TimerResume))},
 	{"a paused job that is resumed at another time", RuleTimer, timerMoved(TimerResume)},
 	{"a parked job without its row", RuleTimer, without(KindParked, anyRow)},
 	{"a parked job that has a timer as well", RuleTimer, func(s *memState) bool {
 		return firstRow(s, KindParked, func(key, _ []byte) bool {
-			tenant, jobID, _ := parseJobKey(key, KindParked)
-			j := getJob(s, JobKey(tenant, jobID))
-			j.NextMs = maxInstantMS
-			s.Set(JobKey(tenant, jobID), mustEncode(j.MarshalVT()))
+			tenant, jobID, _ := keys.ParseJob(key, KindParked)
+			j := rows.JobAt(s, JobKey(tenant, jobID))
+			j.NextMs = bound.MaxInstantMS
+			s.Set(JobKey(tenant, jobID), rows.MustEncode(j.MarshalVT()))
 			return true
 		})
 	}},
 	{"a job is parked that is not there", RuleTimer, added(ParkedKey("t", "nobody"), nil)},
 	{"more jobs parked than there are", RuleCounter, metaChanged(func(m *storagev1.Meta) { m.Parked++ })},
 	{"jobs parked by nothing", RuleMarker, func(s *memState) bool {
-		if slices.ContainsFunc(Tasks(s), isRelease) || !firstRow(s, KindParked, anyRow) {
+		if slices.ContainsFunc(Tasks(s), filters.IsRelease) || !firstRow(s, KindParked, anyRow) {
 			return false
 		}
 		s.DeleteRange([]byte{KindSettings}, []byte{KindSettings + 1})
 		return true
 	}},
-	{"a lease without its timer", RuleLease, leaseTimer(func(*memState, timerKey, []byte) {})},
-	{"a timer of a job that is not there", RuleTimer, added(timerJobKey(maxInstantMS, TimerRecurring, "t", "nobody"), nil)},
-	{"a lease that ends in years", RuleLease, leaseTimer(func(s *memState, t timerKey, value []byte) {
-		s.Set(timerLeaseKey(maxInstantMS, t.first), value)
+	{"a lease without its timer", RuleLease, leaseTimer(func(*memState, keys.Timer, []byte) {})},
+	{"a timer of a job that is not there", RuleTimer, added(keys.JobTimer(bound.MaxInstantMS, TimerRecurring, "t", "nobody"), nil)},
+	{"a lease that ends in years", RuleLease, leaseTimer(func(s *memState, t keys.Timer, value []byte) {
+		s.Set(keys.LeaseTimer(bound.MaxInstantMS, t.First), value)
 	})},
 
 	{"twice: ready", RuleOccurrence, again(KindReady)},
@@ -202,20 +207,20 @@ var plantings = []planting{
 	{"twice: ended", RuleOccurrence, again(KindEnded)},
 	{"a one-shot whose history is gone", RuleOccurrence, without(KindEnded, func(key, value []byte) bool {
 		e := &storagev1.Execution{}
-		ref, ok := parseEndedKey(key)
-		return ok && ref.char == charSchedule && e.UnmarshalVT(value) == nil && e.OneShot
+		ref, ok := keys.ParseEnded(key)
+		return ok && ref.Char == keys.CharSchedule && e.UnmarshalVT(value) == nil && e.OneShot
 	})},
 	{"an occurrence that was decided", RuleOccurrence, changed(KindJob, func(j *storagev1.Job) bool {
 		j.WatermarkMs = j.NextMs
 		return j.NextMs != 0
 	})},
 
-	{"a marker that nothing removes", RuleMarker, added(StopKey("t", "nobody"), stop{deletedTo: 1}.encode())},
-	{"a pause without a paused job", RuleMarker, added(StopKey("t", "nobody"), stop{paused: true}.encode())},
+	{"a marker that nothing removes", RuleMarker, added(StopKey("t", "nobody"), rows.Stop{DeletedTo: 1}.Encode())},
+	{"a pause without a paused job", RuleMarker, added(StopKey("t", "nobody"), rows.Stop{Paused: true}.Encode())},
 	{"ready, of a paused job without its marker", RuleMarker, func(s *memState) bool {
 		return firstRow(s, KindReady, func(key, _ []byte) bool {
-			e := readHint(s, key)
-			j := getJob(s, JobKey(e.Tenant, e.JobId))
+			e := rows.ExecutionAt(s, key)
+			j := rows.JobAt(s, JobKey(e.Tenant, e.JobId))
 			if j == nil || j.State != storagev1.JobState_JOB_STATE_PAUSED || j.Incarnation != e.Incarnation {
 				return false
 			}
@@ -234,13 +239,13 @@ var plantings = []planting{
 	})},
 	{"held without a pause", RuleMarker, func(s *memState) bool {
 		return firstRow(s, KindHeld, func(key, _ []byte) bool {
-			e := readHint(s, key)
-			j := getJob(s, JobKey(e.Tenant, e.JobId))
+			e := rows.ExecutionAt(s, key)
+			j := rows.JobAt(s, JobKey(e.Tenant, e.JobId))
 			if j == nil || j.State != storagev1.JobState_JOB_STATE_PAUSED || j.Incarnation != e.Incarnation {
 				return false
 			}
 			j.State = storagev1.JobState_JOB_STATE_EXHAUSTED
-			s.Set(JobKey(e.Tenant, e.JobId), mustEncode(j.MarshalVT()))
+			s.Set(JobKey(e.Tenant, e.JobId), rows.MustEncode(j.MarshalVT()))
 			return true
 		})
 	}},
@@ -252,8 +257,8 @@ var plantings = []planting{
 	})},
 	{"a job that is gone", RuleJob, func(s *memState) bool {
 		return firstRow(s, KindReady, func(key, _ []byte) bool {
-			e := readHint(s, key)
-			j := getJob(s, JobKey(e.Tenant, e.JobId))
+			e := rows.ExecutionAt(s, key)
+			j := rows.JobAt(s, JobKey(e.Tenant, e.JobId))
 			if j == nil || j.Incarnation != e.Incarnation || j.State != storagev1.JobState_JOB_STATE_ACTIVE {
 				return false
 			}
@@ -264,8 +269,8 @@ var plantings = []planting{
 
 	{"a payload that is gone", RulePayload, func(s *memState) bool {
 		return firstRow(s, KindJob, func(key, _ []byte) bool {
-			tenant, jobID, _ := parseJobKey(key, KindJob)
-			j := getJob(s, key)
+			tenant, jobID, _ := keys.ParseJob(key, KindJob)
+			j := rows.JobAt(s, key)
 			if j.Template.GetBlobVersion() == 0 {
 				return false
 			}
@@ -275,8 +280,8 @@ var plantings = []planting{
 	}},
 	{"a deleted job's dead letter without its payload", RulePayload, func(s *memState) bool {
 		return firstRow(s, KindDead, func(key, _ []byte) bool {
-			e := readHint(s, key)
-			j := getJob(s, JobKey(e.Tenant, e.JobId))
+			e := rows.ExecutionAt(s, key)
+			j := rows.JobAt(s, JobKey(e.Tenant, e.JobId))
 			if e.Template.GetBlobVersion() == 0 || j.GetIncarnation() != e.Incarnation || j.State != storagev1.JobState_JOB_STATE_DELETED {
 				return false
 			}
@@ -287,8 +292,8 @@ var plantings = []planting{
 	{"a payload of nobody", RulePayload, added(BlobKey("t", "nobody", 1, 1), []byte("x"))},
 	{"a payload that was replaced", RulePayload, func(s *memState) bool {
 		return firstRow(s, KindJob, func(key, _ []byte) bool {
-			tenant, jobID, _ := parseJobKey(key, KindJob)
-			j := getJob(s, key)
+			tenant, jobID, _ := keys.ParseJob(key, KindJob)
+			j := rows.JobAt(s, key)
 			if j.Template == nil {
 				return false
 			}
@@ -297,21 +302,21 @@ var plantings = []planting{
 		})
 	}},
 
-	{"a record that stays", RuleHousekeeping, without(KindExpiry, expiryOf(expireRecord))},
-	{"a dead letter that stays", RuleHousekeeping, without(KindExpiry, expiryOf(expireDead))},
+	{"a record that stays", RuleHousekeeping, without(KindExpiry, expiryOf(keys.ExpireRecord))},
+	{"a dead letter that stays", RuleHousekeeping, without(KindExpiry, expiryOf(keys.ExpireDead))},
 	{"a record that is gone", RuleHousekeeping, without(KindIdempotency, anyRow)},
 	{"a dead letter that is gone", RuleHousekeeping, without(KindDead, anyRow)},
 	{"a tombstone that stays", RuleHousekeeping, func(s *memState) bool {
 		return firstRow(s, KindJob, func(key, _ []byte) bool {
-			j := getJob(s, key)
+			j := rows.JobAt(s, key)
 			if j.State != storagev1.JobState_JOB_STATE_DELETED {
 				return false
 			}
-			s.Delete(expiryKey(j.DeletedMs+recordKeptMS, expireJob, key[1:]))
+			s.Delete(keys.Expiry(j.DeletedMs+bound.RecordKeptMS, keys.ExpireJob, key[1:]))
 			return true
 		})
 	}},
-	{"a task that stays", RuleHousekeeping, added(TaskKey("done"), mustEncode((&storagev1.Task{Id: "done", Finished: true}).MarshalVT()))},
+	{"a task that stays", RuleHousekeeping, added(TaskKey("done"), rows.MustEncode((&storagev1.Task{Id: "done", Finished: true}).MarshalVT()))},
 
 	{"a row of no kind", RuleRow, added([]byte("yes"), nil)},
 	{"a job that cannot be read", RuleRow, added(JobKey("t", "nobody"), []byte{0xFF})},
@@ -322,21 +327,21 @@ var plantings = []planting{
 		e.State = storagev1.ExecutionState_EXECUTION_STATE_READY
 		return e.Attempt > 0
 	})},
-	{"a rule under another name", RuleRow, added(PauseRuleKey("nobody"), mustEncode((&storagev1.PauseRule{Id: "r"}).MarshalVT()))},
-	{"settings under another name", RuleRow, added(QueueKey("nobody"), mustEncode((&storagev1.QueueSettings{Name: "q"}).MarshalVT()))},
+	{"a rule under another name", RuleRow, added(PauseRuleKey("nobody"), rows.MustEncode((&storagev1.PauseRule{Id: "r"}).MarshalVT()))},
+	{"settings under another name", RuleRow, added(QueueKey("nobody"), rows.MustEncode((&storagev1.QueueSettings{Name: "q"}).MarshalVT()))},
 }
 
 // leaseTimer removes a lease-end timer that has a lease to look at, and puts something in its place.
-func leaseTimer(put func(s *memState, t timerKey, value []byte)) func(*memState) bool {
+func leaseTimer(put func(s *memState, t keys.Timer, value []byte)) func(*memState) bool {
 	return func(s *memState) bool {
 		return firstRow(s, KindTimer, func(key, value []byte) bool {
-			t, _ := parseTimerKey(key)
-			if t.kind != TimerLeaseEnd {
+			t, _ := keys.ParseTimer(key)
+			if t.Kind != TimerLeaseEnd {
 				return false
 			}
-			last, _ := decodeU64(value)
+			last, _ := rows.DecodeU64(value)
 			has := false
-			s.Scan(LeasedKey(t.first), LeasedKey(last+1), func(_, _ []byte) bool { has = true; return false })
+			s.Scan(LeasedKey(t.First), LeasedKey(last+1), func(_, _ []byte) bool { has = true; return false })
 			if !has {
 				return false
 			}
@@ -378,11 +383,13 @@ func TestCheckFindsWhatIsPlanted(t *testing.T) {
 func TestCheckEndsAtACorruptRow(t *testing.T) {
 	s := newMemState()
 	j := &storagev1.Job{Version: 1, Incarnation: 1, State: storagev1.JobState_JOB_STATE_ACTIVE, Schedule: &storagev1.Schedule{AtMs: epochMS}}
-	s.Set(JobKey("t", "j"), mustEncode(j.MarshalVT()))
-	s.Set(timerJobKey(epochMS, TimerOneShot, "t", "j"), []byte{0xFF})
+	s.Set(JobKey("t", "j"), rows.MustEncode(j.MarshalVT()))
+	s.Set(keys.JobTimer(epochMS, TimerOneShot, "t", "j"), []byte{0xFF})
 	s.Set(BlobKey("t", "j", 1, 1), []byte("x"))
 	ended := false
-	Check(s, func(v Violation) { ended = ended || v.Rule == RuleRow && strings.Contains(v.Detail, "ends the check") })
+	Check(s, func(v Violation) {
+		ended = ended || v.Rule == RuleRow && strings.Contains(v.Detail, "ends the check")
+	})
 	if !ended {
 		t.Error("it goes on")
 	}
@@ -391,7 +398,7 @@ func TestCheckEndsAtACorruptRow(t *testing.T) {
 // TestCheckBearsADeadLetterThatCameAfterItsPayloadWent: a deleted job has more leases than housekeeping cancels at once, and the last
 // one fails. Every entry of a script is checked.
 func TestCheckBearsADeadLetterThatCameAfterItsPayloadWent(t *testing.T) {
-	const leases = inlineResume + 1
+	const leases = bound.InlineResume + 1
 	sc := newScriptAt(t, JobFeaturesLevel)
 	var out strings.Builder
 	do := func(format string, args ...any) { sc.line(&out, fmt.Sprintf(format, args...)) }
@@ -404,7 +411,7 @@ func TestCheckBearsADeadLetterThatCameAfterItsPayloadWent(t *testing.T) {
 	do("housekeep now=2d")
 	do("complete lease=%d outcome=failed", leases)
 	lost := firstRow(sc.s, KindDead, func(key, _ []byte) bool {
-		e := readHint(sc.s, key)
+		e := rows.ExecutionAt(sc.s, key)
 		_, there := Payload(sc.s, e.Tenant, e.JobId, e.Incarnation, e.Template)
 		return !there
 	})
@@ -416,7 +423,7 @@ func TestCheckBearsADeadLetterThatCameAfterItsPayloadWent(t *testing.T) {
 // withoutJob removes the job of something that is ready.
 func withoutJob(s *memState) bool {
 	return firstRow(s, KindReady, func(key, _ []byte) bool {
-		id, _, _, _, _ := parseReadyKey(key)
+		id, _, _, _, _ := keys.ParseReady(key)
 		s.Delete(JobKey(id.Tenant, id.JobID))
 		return true
 	})
@@ -433,10 +440,11 @@ func TestCheckInParts(t *testing.T) {
 			}
 			whole, parts := map[string]int{}, map[string]int{}
 			Check(s, func(v Violation) { whole[v.String()]++ })
-			c := newChecker(s, func(v Violation) { parts[v.String()]++ })
-			c.run(2)
-			if c.screen.seen <= c.screen.limit {
-				t.Fatalf("seed %d: %d executions are one part", seed+1, c.screen.seen)
+			check.Within(s, 2, func(v Violation) { parts[v.String()]++ })
+			seen := 0
+			check.EachExecution(s, func(_, _ []byte, _ *Identity) { seen++ })
+			if seen <= 2 {
+				t.Fatalf("seed %d: %d executions are one part", seed+1, seen)
 			}
 			if got, want := fmt.Sprint(parts), fmt.Sprint(whole); got != want {
 				t.Errorf("seed %d: in parts\n%s\nat once\n%s", seed+1, got, want)

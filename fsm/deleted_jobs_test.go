@@ -3,6 +3,8 @@ package fsm
 import (
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -12,12 +14,12 @@ func deleteWithoutHints(id string) *storagev1.Command {
 }
 
 func withLargePayload(c *storagev1.CreateJob) {
-	c.Template.Payload = make([]byte, inlinePayloadBytes+1)
+	c.Template.Payload = make([]byte, bound.InlinePayloadBytes+1)
 }
 
 func (r restoredShard) expectRows(kind byte, want int) {
 	r.t.Helper()
-	if rows, _ := rowsFrom(r.s, []byte{kind}, []byte{kind + 1}, MaxBatch); len(rows) != want {
+	if rows, _ := rows.Page(r.s, []byte{kind}, []byte{kind + 1}, MaxBatch); len(rows) != want {
 		r.t.Errorf("there are %d rows of kind %c, want %d", len(rows), kind, want)
 	}
 }
@@ -28,7 +30,7 @@ func TestHeartbeatStopsALeaseThatADeleteMissed(t *testing.T) {
 	} {
 		r := newRestorable(t, 1, 0)
 		r.createJob("a", everyMinute(), nil)
-		e := r.fireAfter(minuteMS, 1)[0]
+		e := r.fireAfter(bound.MinuteMS, 1)[0]
 		r.must(remove)
 		beat := &storagev1.Heartbeats{Items: []*storagev1.Heartbeat{{ExecutionId: ExecutionID(e), Fencing: e.Fencing}}}
 		if !r.must(&storagev1.Command{Heartbeats: beat}).Items[0].CancelRequested {
@@ -41,11 +43,11 @@ func TestLeaseThatADeleteMissedLeavesNoDeadLetter(t *testing.T) {
 	r := newRestorable(t, 1, 0)
 	r.createJob("failed", everyMinute(), withLargePayload)
 	r.createJob("lost", everyMinute(), withLargePayload)
-	leases := r.fireAfter(minuteMS, 2)
+	leases := r.fireAfter(bound.MinuteMS, 2)
 	r.must(deleteWithoutHints("failed"))
 	r.must(deleteWithoutHints("lost"))
 	r.report(leases[0], "final", 0)
-	r.fireAfter(hourMS, 0)
+	r.fireAfter(bound.HourMS, 0)
 	r.expectRows(KindLeased, 0)
 	r.expectRows(KindDead, 0)
 }
@@ -56,9 +58,9 @@ func TestDeleteRemovesPayloadsAtOnce(t *testing.T) {
 		r.createJob("finished", &storagev1.Schedule{DelayMs: 1}, withLargePayload)
 		r.report(r.fireAfter(1, 1)[0], "succeeded", 0)
 		r.createJob("ready", &storagev1.Schedule{DelayMs: 1}, withLargePayload)
-		r.createJob("waiting", &storagev1.Schedule{DelayMs: hourMS}, withLargePayload)
+		r.createJob("waiting", &storagev1.Schedule{DelayMs: bound.HourMS}, withLargePayload)
 		r.createJob("recurring", everyMinute(), withLargePayload)
-		r.fireAfter(minuteMS, 0)
+		r.fireAfter(bound.MinuteMS, 0)
 		r.expectRows(KindBlob, 4)
 		if byFilter {
 			r.runTask(deleteKind, &storagev1.Filter{Tenant: "t"})
@@ -76,7 +78,7 @@ func TestPayloadOfADeletedJobGoesWithItsLastDeadLetter(t *testing.T) {
 	r.createJob("a", everyMinute(), withLargePayload)
 	var ids []string
 	for range 3 {
-		e := r.fireAfter(minuteMS, 1)[0]
+		e := r.fireAfter(bound.MinuteMS, 1)[0]
 		ids = append(ids, ExecutionID(e))
 		r.report(e, "final", 0)
 	}

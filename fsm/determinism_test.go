@@ -3,6 +3,7 @@ package fsm
 import (
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -11,7 +12,7 @@ func TestStaleTerm(t *testing.T) {
 	r := recordLog(3, 100)
 	before := r.s.hash()
 	for _, term := range []uint64{0, r.term - 1, r.term + 1} {
-		e := &storagev1.Entry{Term: term, StampMs: r.now + dayMS, Commands: []*storagev1.Command{r.command(), r.command()}}
+		e := &storagev1.Entry{Term: term, StampMs: r.now + bound.DayMS, Commands: []*storagev1.Command{r.command(), r.command()}}
 		results, effects := r.m.Apply(r.s, 1000, e)
 		for _, res := range results {
 			if res.Refusal == nil || res.Refusal.Code != StaleTerm {

@@ -8,6 +8,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/diagnose"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -27,7 +30,7 @@ func TestAHealthyShardHasAnEmptyDiagnosis(t *testing.T) {
 func TestLostDataIsReportedJobByJobAndLeftUnchanged(t *testing.T) {
 	sh := recurringShard(5)
 	for _, id := range []string{"once-00001", "once-00003"} {
-		sh.s.Delete(timerJobKey(sh.now+hourMS, TimerOneShot, "t", id))
+		sh.s.Delete(keys.JobTimer(sh.now+bound.HourMS, TimerOneShot, "t", id))
 	}
 	before := sh.s.hash()
 	d, commands := sh.repair(t)
@@ -50,7 +53,7 @@ func TestTheTimerOfALostJobIsSuspendedAndStillNamesTheJob(t *testing.T) {
 	sh := recurringShard(3)
 	sh.s.Delete(JobKey("t", "every-00001"))
 	sh.repair(t)
-	sh.now += 2 * hourMS
+	sh.now += 2 * bound.HourMS
 	sh.do(&storagev1.Command{Advance: &storagev1.Advance{}}) // would panic at the timer of the lost job
 	d, _ := sh.repair(t)
 	if len(d.Losses) != 1 || d.Losses[0].JobId != "every-00001" || d.Losses[0].Remedy != storagev1.Remedy_REMEDY_CREATE_JOB {
@@ -70,7 +73,7 @@ func (sh repairShard) followAdvice(loss *storagev1.Loss) bool {
 	case storagev1.Remedy_REMEDY_CREATE_JOB:
 		sh.do(&storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{{
 			Tenant: loss.Tenant, JobId: loss.JobId, Hash: []byte{1}, Template: &storagev1.Template{Queue: "q"},
-			Schedule: &storagev1.Schedule{DelayMs: hourMS},
+			Schedule: &storagev1.Schedule{DelayMs: bound.HourMS},
 		}}}})
 	case storagev1.Remedy_REMEDY_PAUSE_AND_RESUME_JOB:
 		setState(storagev1.JobState_JOB_STATE_PAUSED)
@@ -250,14 +253,14 @@ func TestDiagnosisNamesALimitedNumberOfRowsAndRemovesStrayTimersFirst(t *testing
 	sh := recurringShard(jobs)
 	everywhere(without(KindTimer, timerOf(TimerRecurring)))(sh.s)
 	for i := range strays {
-		sh.s.Set(timerJobKey(maxInstantMS, TimerRecurring, "t", fmt.Sprint("nobody-", i)), nil)
+		sh.s.Set(keys.JobTimer(bound.MaxInstantMS, TimerRecurring, "t", fmt.Sprint("nobody-", i)), nil)
 	}
-	d := diagnose(sh.s, limit)
-	if len(d.Rows) != limit || !isTimerRemoval(d.Rows[strays-1].Action) || d.Actions[0].Count != strays || d.Actions[1].Count != jobs {
+	d := diagnose.Within(sh.s, limit)
+	if len(d.Rows) != limit || d.Rows[strays-1].Action != storagev1.RowAction_ROW_ACTION_REMOVE_TIMER || d.Actions[0].Count != strays || d.Actions[1].Count != jobs {
 		t.Fatalf("diagnosis: %v", d)
 	}
 	for range (jobs + strays + limit - 1) / limit {
-		sh.do(commandsFor(diagnose(sh.s, limit))[0])
+		sh.do(commandsFor(diagnose.Within(sh.s, limit))[0])
 	}
 	checkInvariants(t, sh.s)
 }

@@ -3,6 +3,8 @@ package fsm
 import (
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -13,7 +15,7 @@ type manyLeases struct {
 }
 
 func (m manyLeases) Scan(start, end []byte, fn func(key, value []byte) bool) {
-	value := mustEncode((&storagev1.Execution{Tenant: "other", Template: &storagev1.Template{Queue: "q"}}).MarshalVT())
+	value := rows.MustEncode((&storagev1.Execution{Tenant: "other", Template: &storagev1.Template{Queue: "q"}}).MarshalVT())
 	for i := 0; i < m.n && start[0] == KindLeased; i++ {
 		if !fn(start, value) {
 			return
@@ -24,12 +26,12 @@ func (m manyLeases) Scan(start, end []byte, fn func(key, value []byte) bool) {
 
 func TestTheSearchForExecutionsInOtherQueuesIsBounded(t *testing.T) {
 	r := newRestorable(t, 1, 0)
-	r.createJob("a", &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: hourMS}}, nil)
-	r.fireAfter(hourMS, 2)
+	r.createJob("a", &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: bound.HourMS}}, nil)
+	r.fireAfter(bound.HourMS, 2)
 	r.must(&storagev1.Command{UpdateJob: &storagev1.UpdateJob{
 		Tenant: "t", JobId: "a", Fields: []string{"queue"}, Template: &storagev1.Template{Queue: "b"},
 	}})
-	for n, want := range map[int]bool{maxHintRows: true, maxHintRows + 1: false} {
+	for n, want := range map[int]bool{bound.MaxHintRows: true, bound.MaxHintRows + 1: false} {
 		if HasExecutionElsewhere(manyLeases{r.s, n}, &storagev1.Filter{Tenant: "t", Queue: "b"}, func(q string) bool { return q != "b" }) != want {
 			t.Errorf("behind %d leases: want %t", n, want)
 		}
@@ -39,14 +41,14 @@ func TestTheSearchForExecutionsInOtherQueuesIsBounded(t *testing.T) {
 func TestADeadLetterThatWasRequeuedToAnotherQueueIsFoundThere(t *testing.T) {
 	for _, kind := range []storagev1.ExecutionKind{storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL} {
 		r := newRestorable(t, 1, 0)
-		r.createJob("a", &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: hourMS}}, nil)
-		e := r.fireAfter(hourMS, 1)[0].CloneVT()
+		r.createJob("a", &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: bound.HourMS}}, nil)
+		e := r.fireAfter(bound.HourMS, 1)[0].CloneVT()
 		if kind == storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL {
 			task := r.must(&storagev1.Command{StartBackfill: &storagev1.StartBackfill{
-				Tenant: "t", JobId: "a", Id: "b", Hash: []byte{1}, FromMs: r.now - hourMS, ToMs: r.now - 1, Max: 1,
+				Tenant: "t", JobId: "a", Id: "b", Hash: []byte{1}, FromMs: r.now - bound.HourMS, ToMs: r.now - 1, Max: 1,
 			}}).Task
 			r.must(&storagev1.Command{StepTask: &storagev1.StepTask{Id: task.Id}})
-			key, _ := firstIn(r.s, []byte{KindReady}, []byte{KindReady + 1})
+			key, _ := rows.First(r.s, []byte{KindReady}, []byte{KindReady + 1})
 			e = r.must(&storagev1.Command{Claim: &storagev1.Claim{ClaimId: "d", Picks: [][]byte{key}}}).Leases[0].CloneVT()
 		}
 		r.report(e, "final", 0)

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -15,7 +16,7 @@ func applyRandomLog(seed uint64, level uint32, check func(*memState, *storagev1.
 	r.play(400)
 	s := newMemState()
 	meta := &storagev1.Meta{Level: 1, History: 7}
-	s.Set(MetaKey(), mustEncode(meta.MarshalVT()))
+	s.Set(MetaKey(), rows.MustEncode(meta.MarshalVT()))
 	m := Open(1, s)
 	for i, e := range r.log {
 		for _, c := range e.Commands {

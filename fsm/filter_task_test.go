@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -296,7 +298,7 @@ func TestDeleteLeavesAJobThatWasCreatedAgain(t *testing.T) {
 func TestDeleteCancelsMoreHeldExecutionsThanFitInAStep(t *testing.T) {
 	b := newBacklogShard(t)
 	b.do("create every=1h paused")
-	for i := range inlineResume + 5 {
+	for i := range bound.InlineResume + 5 {
 		b.do("trigger key=k%d", i)
 	}
 	b.run(&storagev1.StartTask{Kind: deleteKind})
@@ -308,8 +310,8 @@ func TestDeletingOneShotJobsKeepsMarkersOnlyForRunningOnes(t *testing.T) {
 	b.fillEveryState()
 	b.do("claim\ncomplete lease=3\ncreate id=ready2 at=1s\nadvance")
 	b.run(&storagev1.StartTask{Kind: deleteKind})
-	if _, ok := b.m.stops[jobName{"t", "leased"}]; !ok || len(b.m.stops) != 1 || b.m.meta.Jobs != 0 {
-		t.Errorf("%d jobs are left, and the markers %v", b.m.meta.Jobs, b.m.stops)
+	if b.m.status.Marker("t", "leased") == (rows.Stop{}) || len(markers(b.s)) != 1 || b.m.Meta().Jobs != 0 {
+		t.Errorf("%d jobs are left, and the markers %v", b.m.Meta().Jobs, markers(b.s))
 	}
 }
 
@@ -376,7 +378,7 @@ func TestAnEarlyRetryIsReadyUnlessItsJobIsPaused(t *testing.T) {
 		id := ExecutionID(b.leases[1])
 		_, hint, _ := Find(b.s, id)
 		retry := &storagev1.Command{RetryExecution: &storagev1.RetryExecution{ExecutionId: id, IdempotencyKey: "k", Hint: hint}}
-		if r := b.apply(retry)[0]; r.Refusal != nil || (len(b.fx.Ready) == 0) != paused || b.m.meta.Retrying != 0 {
+		if r := b.apply(retry)[0]; r.Refusal != nil || (len(b.fx.Ready) == 0) != paused || b.m.Meta().Retrying != 0 {
 			t.Errorf("paused %v: %v, with the effects %+v", paused, r.Refusal, b.fx)
 		}
 		if paused {
@@ -384,8 +386,8 @@ func TestAnEarlyRetryIsReadyUnlessItsJobIsPaused(t *testing.T) {
 		}
 		// A second copy of the command does not skip the next backoff.
 		b.do("claim\ncomplete lease=2 outcome=failed")
-		if r := b.apply(retry)[0]; r.Refusal != nil || b.m.meta.Retrying != 1 {
-			t.Errorf("repeated: %v, with %d retrying", r.Refusal, b.m.meta.Retrying)
+		if r := b.apply(retry)[0]; r.Refusal != nil || b.m.Meta().Retrying != 1 {
+			t.Errorf("repeated: %v, with %d retrying", r.Refusal, b.m.Meta().Retrying)
 		}
 		b.do("housekeep now=25h")
 		if RetryResult(b.s, IdentityOf(b.leases[1]), "k") != nil {
@@ -398,11 +400,11 @@ func TestAnEarlyRetryIsReadyUnlessItsJobIsPaused(t *testing.T) {
 func TestASequentialBackfillContinuesIfATaskCancelsItsExecutionDuringAResume(t *testing.T) {
 	b := newBacklogShard(t)
 	b.do("create every=1h catch-up=none\npause")
-	b.now += 3 * hourMS
+	b.now += 3 * bound.HourMS
 	b.do("backfill from=1h to=2h in-turn\nstep-task id=%s", BackfillTaskID("t", "job", 1, "b"))
 	b.start(&storagev1.StartTask{Kind: cancelKind})
 	b.do("resume\nclaim")
-	if e := b.leases[1]; e.GetNominalMs() != epochMS+2*hourMS {
+	if e := b.leases[1]; e.GetNominalMs() != epochMS+2*bound.HourMS {
 		t.Errorf("leased %v, want the backfill's second execution", e)
 	}
 }

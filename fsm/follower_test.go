@@ -3,6 +3,7 @@ package fsm
 import (
 	"github.com/cespare/xxhash/v2"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -16,7 +17,7 @@ type logStep struct {
 func (r *recorder) steps() []logStep {
 	steps := make([]logStep, len(r.log))
 	for i, e := range r.log {
-		steps[i] = logStep{r.edits[i], mustEncode(e.MarshalVT())}
+		steps[i] = logStep{r.edits[i], rows.MustEncode(e.MarshalVT())}
 	}
 	return steps
 }
@@ -51,7 +52,7 @@ func (f *follower) prepare(step logStep) *storagev1.Entry {
 		f.restart()
 	}
 	e := &storagev1.Entry{}
-	mustDecode(nil, step.Entry, e.UnmarshalVTUnsafe)
+	rows.MustDecode(nil, step.Entry, e.UnmarshalVTUnsafe)
 	return e
 }
 
@@ -76,7 +77,7 @@ func codeOf(r *Refusal) Code {
 }
 
 func (f *follower) note(operation byte, a, b []byte) {
-	for _, part := range [...][]byte{{operation}, encodeU64(uint64(len(a))), a, encodeU64(uint64(len(b))), b} {
+	for _, part := range [...][]byte{{operation}, rows.EncodeU64(uint64(len(a))), a, rows.EncodeU64(uint64(len(b))), b} {
 		_, _ = f.chain.Write(part) // never fails
 	}
 }

@@ -5,17 +5,22 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // permits requests or delivers permits for a queue or tenant that has limits.
 func (r *recorder) permits() *storagev1.Command {
+	type limitName struct {
+		of   storagev1.LimitOf
+		name string
+	}
 	names := []limitName{{ofQueueLimit, "q0"}, {ofQueueLimit, "q1"}, {ofQueueLimit, "q2"}, {storagev1.LimitOf_LIMIT_OF_TENANT, r.tenant()}}
-	if names = slices.DeleteFunc(names, func(n limitName) bool { return r.m.limitsOf(n) == nil }); len(names) == 0 {
+	if names = slices.DeleteFunc(names, func(n limitName) bool { return r.m.settings.Limits(n.of, n.name) == nil }); len(names) == 0 {
 		return r.settings()
 	}
 	n := pick(r, names...)
-	limits := r.m.limitsOf(n)
+	limits := r.m.settings.Limits(n.of, n.name)
 	if r.oneIn(2) {
 		return &storagev1.Command{SetPermits: &storagev1.SetPermits{Items: []*storagev1.PermitItem{{
 			Of: n.of, Name: n.name, Era: limits.Era, Version: uint64(r.n), Concurrency: limits.Concurrency,
@@ -55,7 +60,7 @@ func (r *recorder) maintenance() *storagev1.Command {
 // audit stores a record, or another version of a recent one.
 func (r *recorder) audit() *storagev1.Command {
 	return &storagev1.Command{PutAudit: &storagev1.PutAudit{Records: []*storagev1.AuditRecord{{
-		Id: bytes.Repeat([]byte{pick[byte](r, 1, 2)}, AuditIDBytes), AtMs: r.now / dayMS * dayMS, Actor: "ann", Address: "192.0.2.1",
+		Id: bytes.Repeat([]byte{pick[byte](r, 1, 2)}, AuditIDBytes), AtMs: r.now / bound.DayMS * bound.DayMS, Actor: "ann", Address: "192.0.2.1",
 		Category: 1, Action: "DeleteJob", Target: r.job(), Detail: "detail", Outcome: pick(r, "", "ok", "not_found"), RequestId: "r",
 		Node: "n1", Count: r.rng.Uint64N(5),
 	}}}}
@@ -66,8 +71,8 @@ func (r *recorder) releaseStep(mode storagev1.ReleaseMode, untilMS int64, limit 
 	cmd := releaseCommand(mode, untilMS, limit)
 	for _, span := range NextCronRanges(r.s, r.m.Meta().Quarantine) {
 		n := &storagev1.CronCount{Tenant: span.Tenant, JobId: span.JobID}
-		if first, last := (span.FromMS/minuteMS+1)*minuteMS, span.ToMS/minuteMS*minuteMS; first <= last {
-			n.FirstMs, n.LastMs, n.Count = first, last, uint64((last-first)/minuteMS+1)
+		if first, last := (span.FromMS/bound.MinuteMS+1)*bound.MinuteMS, span.ToMS/bound.MinuteMS*bound.MinuteMS; first <= last {
+			n.FirstMs, n.LastMs, n.Count = first, last, uint64((last-first)/bound.MinuteMS+1)
 		}
 		cmd.ReleaseQuarantine.CronCounts = append(cmd.ReleaseQuarantine.CronCounts, n)
 	}
@@ -92,14 +97,14 @@ func (r *recorder) settings() *storagev1.Command {
 		}}
 	default:
 		return &storagev1.Command{PutQueue: &storagev1.QueueSettings{
-			Name: fmt.Sprint("q", r.rng.IntN(3)), Version: uint64(r.n), Paused: isPaused, DeadRetentionMs: hourMS, Pause: pause,
+			Name: fmt.Sprint("q", r.rng.IntN(3)), Version: uint64(r.n), Paused: isPaused, DeadRetentionMs: bound.HourMS, Pause: pause,
 		}}
 	}
 }
 
 func (r *recorder) housekeep() *storagev1.Command {
 	if r.rng.IntN(10) == 0 {
-		r.now += r.rng.Int64N(2 * dayMS)
+		r.now += r.rng.Int64N(2 * bound.DayMS)
 	}
-	return &storagev1.Command{Housekeep: &storagev1.Housekeep{Limit: 50, EventsMaxAgeMs: dayMS}}
+	return &storagev1.Command{Housekeep: &storagev1.Housekeep{Limit: 50, EventsMaxAgeMs: bound.DayMS}}
 }

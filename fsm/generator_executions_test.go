@@ -4,6 +4,10 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/attempts"
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -57,7 +61,7 @@ func (r *recorder) lateReport() *storagev1.Command {
 	}
 	_, hint, _ := Find(r.s, id)
 	return &storagev1.Command{Completions: &storagev1.Completions{Items: []*storagev1.Completion{{
-		ExecutionId: id, Fencing: fencing, Outcome: storagev1.Outcome_OUTCOME_FAILED, Error: pick(r, "error", errorTimedOut), Hint: hint,
+		ExecutionId: id, Fencing: fencing, Outcome: storagev1.Outcome_OUTCOME_FAILED, Error: pick(r, "error", attempts.ErrorTimedOut), Hint: hint,
 	}}}}
 }
 
@@ -124,7 +128,7 @@ func (r *recorder) order() *storagev1.DeadLetterOrder {
 func (r *recorder) backfill() *storagev1.Command {
 	tenant, jobID, id := r.tenant(), r.job(), fmt.Sprint("b", r.rng.IntN(4))
 	for range 20 {
-		if j := getJob(r.s, JobKey(tenant, jobID)); j != nil && !isOneShot(j) {
+		if j := rows.JobAt(r.s, JobKey(tenant, jobID)); j != nil && !series.IsOneShot(j) {
 			break
 		}
 		jobID = r.job()
@@ -133,9 +137,9 @@ func (r *recorder) backfill() *storagev1.Command {
 		return &storagev1.Command{CancelBackfill: &storagev1.CancelBackfill{Tenant: tenant, JobId: jobID, Id: id}}
 	}
 	return &storagev1.Command{StartBackfill: &storagev1.StartBackfill{
-		Tenant: tenant, JobId: jobID, Id: id, Hash: []byte{1}, FromMs: r.now - 2*minuteMS - r.rng.Int64N(5*minuteMS), ToMs: r.now - r.rng.Int64N(2*minuteMS),
+		Tenant: tenant, JobId: jobID, Id: id, Hash: []byte{1}, FromMs: r.now - 2*bound.MinuteMS - r.rng.Int64N(5*bound.MinuteMS), ToMs: r.now - r.rng.Int64N(2*bound.MinuteMS),
 		Max: 1000, InTurn: r.rng.IntN(2) == 0, HasPriority: r.rng.IntN(2) == 0, Priority: 3,
-		ExpectedVersion: getJob(r.s, JobKey(tenant, jobID)).GetVersion(),
+		ExpectedVersion: rows.JobAt(r.s, JobKey(tenant, jobID)).GetVersion(),
 	}}
 }
 

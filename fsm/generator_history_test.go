@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -60,7 +61,7 @@ func restoredRows(t failer, s *memState, nowMS int64) *memState {
 // restoreAndRelease restores the shard from a backup of its rows, and releases it while other commands arrive.
 func (r *recorder) restoreAndRelease(t *testing.T, mode storagev1.ReleaseMode) {
 	r.entry(r.advance(), r.claim()) // so that the backup has leases
-	r.now += pick[int64](r, 1000, 20_000, hourMS)
+	r.now += pick[int64](r, 1000, 20_000, bound.HourMS)
 	r.replaceRows(restoredRows(t, r.s, r.now))
 	r.entry(r.leader())
 	untilMS := r.now

@@ -5,6 +5,10 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -28,11 +32,11 @@ func (r *recorder) keyedCreate() *storagev1.Command {
 
 func (r *recorder) create() *storagev1.CreateJob {
 	c := &storagev1.CreateJob{
-		Tenant: r.tenant(), JobId: r.job(), Hash: encodeU64(uint64(r.n)), CatchUp: storagev1.CatchUp(r.rng.IntN(4)),
+		Tenant: r.tenant(), JobId: r.job(), Hash: rows.EncodeU64(uint64(r.n)), CatchUp: storagev1.CatchUp(r.rng.IntN(4)),
 		Labels: []*storagev1.KeyValue{{Key: "k", Value: fmt.Sprint("v", r.rng.IntN(2))}}, Paused: r.rng.IntN(9) == 0,
 		Template: &storagev1.Template{
 			Queue: fmt.Sprint("q", r.rng.IntN(3)), Priority: uint32(r.rng.IntN(10)), FairnessKey: []string{"", "f"}[r.rng.IntN(2)],
-			Payload: make([]byte, []int{10, 100, 2000}[r.rng.IntN(3)]), RetentionMs: []int64{0, hourMS, 40 * dayMS}[r.rng.IntN(3)],
+			Payload: make([]byte, []int{10, 100, 2000}[r.rng.IntN(3)]), RetentionMs: []int64{0, bound.HourMS, 40 * bound.DayMS}[r.rng.IntN(3)],
 			StartDeadlineMs: []int64{0, 30_000}[r.rng.IntN(2)],
 			Retry:           &storagev1.RetryPolicy{MaxAttempts: uint32(r.rng.IntN(4)), MaxLost: uint32(r.rng.IntN(3)), FirstDelayMs: 2000, FactorThousandths: 1500, JitterThousandths: 300},
 		},
@@ -44,7 +48,7 @@ func (r *recorder) create() *storagev1.CreateJob {
 	case 1:
 		c.Schedule = r.cron()
 		if r.rng.IntN(4) > 0 {
-			c.HorizonFromMs = r.now - minuteMS
+			c.HorizonFromMs = r.now - bound.MinuteMS
 			c.Horizon = r.horizon(c.Schedule.Cron, c.HorizonFromMs)
 		}
 		r.recurring(c)
@@ -59,7 +63,7 @@ func (r *recorder) recurring(c *storagev1.CreateJob) {
 	c.Overlap = storagev1.Overlap(r.rng.IntN(6))
 	c.CatchUpPerMinute = []uint32{0, 1, 60, 600}[r.rng.IntN(4)]
 	c.PauseAfterFailures = uint32(r.rng.IntN(3))
-	c.CatchUpWindowMs = []int64{0, 5 * minuteMS}[r.rng.IntN(2)]
+	c.CatchUpWindowMs = []int64{0, 5 * bound.MinuteMS}[r.rng.IntN(2)]
 	if c.Schedule.SpreadMs = []int64{0, 0, 30_000}[r.rng.IntN(3)]; c.Schedule.SpreadMs > 0 {
 		c.Schedule.OffsetMs = r.rng.Int64N(c.Schedule.SpreadMs)
 	}
@@ -79,9 +83,9 @@ func (r *recorder) horizon(c *storagev1.Cron, fromMS int64) *storagev1.Horizon {
 	}
 	h := &storagev1.Horizon{ToMs: fromMS, ZoneVersion: []string{"2025c", "2026a"}[r.rng.IntN(2)]}
 	for n := 1 + r.rng.IntN(12); len(h.NextMs) < n; {
-		h.ToMs += step - floorMod(h.ToMs-epochMS, step)
+		h.ToMs += step - series.FloorMod(h.ToMs-epochMS, step)
 		if (h.ToMs-epochMS)/step%7 == 0 {
-			h.Skipped = append(h.Skipped, &storagev1.RangeVerdict{FromMs: h.ToMs, ToMs: h.ToMs, Count: 1, Why: whySkippedExcluded})
+			h.Skipped = append(h.Skipped, &storagev1.RangeVerdict{FromMs: h.ToMs, ToMs: h.ToMs, Count: 1, Why: series.WhySkippedExcluded})
 			continue
 		}
 		h.NextMs = append(h.NextMs, h.ToMs)
@@ -93,9 +97,9 @@ func (r *recorder) horizon(c *storagev1.Cron, fromMS int64) *storagev1.Horizon {
 func (r *recorder) expand() *storagev1.Command {
 	x := &storagev1.Expand{}
 	r.s.Scan([]byte{KindJob}, []byte{KindJob + 1}, func(key, value []byte) bool {
-		tenant, jobID, _ := parseJobKey(key, KindJob)
+		tenant, jobID, _ := keys.ParseJob(key, KindJob)
 		j := &storagev1.Job{}
-		mustDecode(key, value, j.UnmarshalVT)
+		rows.MustDecode(key, value, j.UnmarshalVT)
 		if j.Schedule.GetCron() == nil || r.rng.IntN(2) == 0 && j.NextMs != 0 {
 			return true
 		}
@@ -131,17 +135,17 @@ func (r *recorder) update() *storagev1.Command {
 		u.Pause = &storagev1.Pause{Resume: storagev1.CatchUp(r.rng.IntN(4))}
 	case 10:
 		u.Fields, u.PauseReason = []string{"pause", "pause_reason"}, "longer"
-		u.Pause = &storagev1.Pause{UntilMs: r.now + r.rng.Int64N(hourMS), Resume: storagev1.CatchUp(r.rng.IntN(4))}
+		u.Pause = &storagev1.Pause{UntilMs: r.now + r.rng.Int64N(bound.HourMS), Resume: storagev1.CatchUp(r.rng.IntN(4))}
 	case 4:
 		u.Fields, u.Overlap = []string{"overlap"}, storagev1.Overlap(r.rng.IntN(6))
 	case 5:
 		u.Fields, u.Schedule = []string{"schedule"}, r.cron()
-		u.HorizonFromMs = r.now - minuteMS
+		u.HorizonFromMs = r.now - bound.MinuteMS
 		u.Horizon = r.horizon(u.Schedule.Cron, u.HorizonFromMs)
 	case 0:
 		u.Fields, u.State = []string{"state", "pause"}, storagev1.JobState_JOB_STATE_PAUSED
 		if r.rng.IntN(2) == 0 {
-			u.Pause = &storagev1.Pause{UntilMs: r.now + r.rng.Int64N(hourMS), Resume: storagev1.CatchUp(r.rng.IntN(4))}
+			u.Pause = &storagev1.Pause{UntilMs: r.now + r.rng.Int64N(bound.HourMS), Resume: storagev1.CatchUp(r.rng.IntN(4))}
 		}
 	case 6:
 		u.Fields, u.Labels = []string{"labels"}, []*storagev1.KeyValue{{Key: "k", Value: "v0"}}
@@ -197,7 +201,7 @@ func (r *recorder) put() *storagev1.Command {
 		}
 	}
 	if cron := c.Schedule.GetCron(); cron != nil {
-		c.HorizonFromMs = r.now - minuteMS
+		c.HorizonFromMs = r.now - bound.MinuteMS
 		c.Horizon = r.horizon(cron, c.HorizonFromMs)
 	}
 	return &storagev1.Command{PutJob: &storagev1.PutJob{

@@ -3,6 +3,10 @@ package fsm
 import (
 	"fmt"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/attempts"
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/filters"
+	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -23,14 +27,14 @@ func (r *recorder) addOptions(cmd *storagev1.Command) {
 	}
 	for _, c := range cmd.GetCompletions().GetItems() {
 		if c.Outcome == storagev1.Outcome_OUTCOME_FAILED || c.Outcome == storagev1.Outcome_OUTCOME_SNOOZED {
-			c.UntilMs, c.RetryAfterMs, c.HasRetryAfter = 0, r.rng.Int64N(3)*minuteMS, true
+			c.UntilMs, c.RetryAfterMs, c.HasRetryAfter = 0, r.rng.Int64N(3)*bound.MinuteMS, true
 		}
 	}
 	for _, h := range cmd.GetHeartbeats().GetItems() {
-		h.ExtendMs = minuteMS
+		h.ExtendMs = bound.MinuteMS
 	}
 	for _, d := range cmd.GetAdvance().GetDemand() {
-		d.LeaseMs = 2 * minuteMS
+		d.LeaseMs = 2 * bound.MinuteMS
 	}
 	switch {
 	case cmd.CreateJobs != nil:
@@ -51,16 +55,16 @@ func (r *recorder) addOptions(cmd *storagev1.Command) {
 		cmd.PurgeDead.Order = &storagev1.DeadLetterOrder{By: "somebody"}
 	case cmd.Housekeep != nil:
 		cmd.Housekeep.TrimEventsBelow = r.m.Meta().EventOffset / 2
-	case cmd.StartTask != nil && !isFilterTask(cmd.StartTask.Kind):
+	case cmd.StartTask != nil && !filters.IsFilterTask(cmd.StartTask.Kind):
 		f := cmd.StartTask.Filter
 		f.JobId, f.BeforeMs, f.ErrorContains, f.Reason = pick(r, "", r.job()), r.now-10_000, "e", storagev1.DeadReason(r.rng.IntN(3))
 	case cmd.PutQueue != nil:
 		q := cmd.PutQueue
-		q.RetentionMs, q.Draining, q.Deleted = 2*hourMS, r.oneIn(6), r.oneIn(10)
+		q.RetentionMs, q.Draining, q.Deleted = 2*bound.HourMS, r.oneIn(6), r.oneIn(10)
 		q.Limits = &storagev1.Limits{Era: q.Version, Concurrency: r.rng.Uint32N(6), Rate: r.rate(), KeyConcurrency: r.rng.Uint32N(3), KeyRate: r.rate()}
 	case cmd.PutTenant != nil:
 		t := cmd.PutTenant
-		t.RetentionMs, t.Limits = 3*hourMS, &storagev1.Limits{Era: t.Version, Rate: r.rate()}
+		t.RetentionMs, t.Limits = 3*bound.HourMS, &storagev1.Limits{Era: t.Version, Rate: r.rate()}
 	}
 }
 
@@ -76,9 +80,9 @@ func (r *recorder) addJobOptions(c *storagev1.CreateJob) {
 	}
 	switch s := c.Schedule; {
 	case s.Every != nil:
-		s.Every.AnchorMs, s.Every.StartMs, s.Every.EndMs = epochMS, r.now+r.rng.Int64N(minuteMS), r.now+10*minuteMS
+		s.Every.AnchorMs, s.Every.StartMs, s.Every.EndMs = epochMS, r.now+r.rng.Int64N(bound.MinuteMS), r.now+10*bound.MinuteMS
 	case s.Cron == nil:
-		s.DelayMs, s.AtMs = 0, r.now+r.rng.Int64N(5*minuteMS)
+		s.DelayMs, s.AtMs = 0, r.now+r.rng.Int64N(5*bound.MinuteMS)
 	case c.Horizon != nil && r.oneIn(3):
 		s.Cron.EndMs, c.Horizon.Ended = c.Horizon.ToMs, true
 	}
@@ -92,13 +96,13 @@ func (r *recorder) addJobFeatures(cmd *storagev1.Command) {
 			continue
 		}
 		r.addTimeLimits(c.Template)
-		c.StrictOverlap = recurs(c.Schedule) && r.oneIn(2)
+		c.StrictOverlap = series.Recurs(c.Schedule) && r.oneIn(2)
 		if len(c.Labels) == 1 && r.oneIn(3) {
 			c.Labels = []*storagev1.KeyValue{{Key: MonitorLabel, Value: "1h"}, c.Labels[0]}
 		}
 	}
 	for _, c := range cmd.GetCompletions().GetItems() {
-		c.Error = pick(r, c.Error, errorTimedOut+": killed", fmt.Sprint("status 503 for order ", r.n))
+		c.Error = pick(r, c.Error, attempts.ErrorTimedOut+": killed", fmt.Sprint("status 503 for order ", r.n))
 	}
 	switch {
 	case cmd.GetUpdateJob().GetTemplate() != nil:
@@ -108,7 +112,7 @@ func (r *recorder) addJobFeatures(cmd *storagev1.Command) {
 	case cmd.StartTask != nil:
 		c := cmd.StartTask
 		c.Origin = &storagev1.Origin{RequestId: "start", TraceId: "trace", Actor: "ann"}
-		if isFilterTask(c.Kind) {
+		if filters.IsFilterTask(c.Kind) {
 			c.Reason = pick(r, "", "bad release")
 		} else if dead, _ := ListDead(r.s, ExecutionFilter{Tenant: c.Filter.Tenant}, nil, 1, 1000); len(dead) > 0 && r.oneIn(2) {
 			c.Filter.DeadGroup = DeadGroupID(DeadReason(dead[0]), ErrorPattern(dead[0].Error))
@@ -119,9 +123,9 @@ func (r *recorder) addJobFeatures(cmd *storagev1.Command) {
 func (r *recorder) addTimeLimits(t *storagev1.Template) {
 	t.AttemptTimeoutMs = pick[int64](r, 0, 5000, 15_000, 40_000)
 	if t.Retry != nil {
-		t.Retry.MaxElapsedMs = pick[int64](r, 0, 20_000, 2*minuteMS)
+		t.Retry.MaxElapsedMs = pick[int64](r, 0, 20_000, 2*bound.MinuteMS)
 	}
 	if r.oneIn(5) {
-		t.RetentionMs = 2 * minuteMS
+		t.RetentionMs = 2 * bound.MinuteMS
 	}
 }

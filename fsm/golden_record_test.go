@@ -11,6 +11,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -49,9 +52,9 @@ func recordGoldenLogs(t *testing.T) {
 
 // expireEverything runs housekeeping after the longest retention, which is that of audit records.
 func (r *recorder) expireEverything() {
-	r.now += AuditKeptMS + dayMS
+	r.now += AuditKeptMS + bound.DayMS
 	for range 20 {
-		r.entry(&storagev1.Command{Housekeep: &storagev1.Housekeep{EventsMaxAgeMs: dayMS}})
+		r.entry(&storagev1.Command{Housekeep: &storagev1.Housekeep{EventsMaxAgeMs: bound.DayMS}})
 	}
 }
 
@@ -60,8 +63,8 @@ func (r *recorder) expireEverything() {
 func recordRepairs(t *testing.T) *recorder {
 	sh := newRepairShard(2, 0)
 	left := []func(*memState) bool{without(KindJob, func(key, value []byte) bool {
-		_, j := decodeJobRow(key, value)
-		return !isOneShot(j) && j.NextMs != 0
+		_, j := rows.PeekJob(key, value)
+		return !series.IsOneShot(j) && j.NextMs != 0
 	})}
 	for _, d := range derivedDamages {
 		left = append(left, d.plant)

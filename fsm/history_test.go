@@ -3,6 +3,7 @@ package fsm
 import (
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -39,7 +40,7 @@ func TestLimitedQueueRunsAfterARescue(t *testing.T) {
 }
 
 func TestRescueDoesNotRefillARateLimit(t *testing.T) {
-	c := newCrowd(t, 1, 1, &storagev1.Limits{Era: 1, Rate: &storagev1.Rate{Starts: 1, PerMs: hourMS}})
+	c := newCrowd(t, 1, 1, &storagev1.Limits{Era: 1, Rate: &storagev1.Rate{Starts: 1, PerMs: bound.HourMS}})
 	sh := c.shards[0]
 	sh.fill(3)
 	for i, want := range []int{1, 0, 1} {
@@ -47,6 +48,6 @@ func TestRescueDoesNotRefillARateLimit(t *testing.T) {
 			t.Errorf("round %d did not start %d executions", i, want)
 		}
 		c.rescue()
-		c.nowMS += 40 * minuteMS
+		c.nowMS += 40 * bound.MinuteMS
 	}
 }

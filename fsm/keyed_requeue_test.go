@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -28,7 +29,7 @@ func requeueCommand(e *storagev1.Execution) *storagev1.Command {
 func TestRequeueIsRefusedWhileAnotherJobHasTheUniqueKey(t *testing.T) {
 	r := newRestorable(t, 1, 0)
 	r.createUnique()
-	r.restore(hourMS)
+	r.restore(bound.HourMS)
 	r.release(asDeadLetters, r.now, 10)
 	requeue, holder := requeueCommand(r.restoredDeadLetters()[0]), r.createUnique()
 	if got := r.do(requeue).Items[0].Refusal; codeOf(got) != FailedPrecondition || !strings.Contains(got.Message, holder.JobID) {
@@ -53,7 +54,7 @@ func TestRequeuedJobHoldsItsUniqueKeyUntilItFinishes(t *testing.T) {
 	older, newer := r.runUnique("final"), r.runUnique("final")
 	r.must(requeueCommand(older))
 	nextDay := func() {
-		r.now += recordKeptMS
+		r.now += bound.RecordKeptMS
 		r.must(&storagev1.Command{Housekeep: &storagev1.Housekeep{}})
 	}
 	for day := range 3 {

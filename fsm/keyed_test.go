@@ -2,9 +2,12 @@ package fsm
 
 import (
 	"fmt"
-	"math"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/jobs"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/search"
 	"github.com/carillon-scheduler/carillon/internal/idhash"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -27,17 +30,6 @@ func createWithID(id string) *storagev1.Command {
 	item := c.CreateJobs.Items[0]
 	item.JobId, item.UniqueKey, item.IdempotencyKey = id, "", ""
 	return c
-}
-
-func TestNewerJobsOfAKeySortFirst(t *testing.T) {
-	previous := keyedJobID("", 1)
-	for _, n := range []uint64{2, 9, 10, 15, 16, 17, 255, 256, 1 << 32, 1<<60 - 1, 1 << 60, math.MaxUint64} {
-		id := keyedJobID("", n)
-		if id >= previous || len(id) > maxKeyedSuffixBytes {
-			t.Errorf("incarnation %d has the suffix %q, and an earlier one has %q", n, id, previous)
-		}
-		previous = id
-	}
 }
 
 // A released replica does not see the keys, and must end with the same rows.
@@ -63,17 +55,17 @@ func TestKeyedCreatesPerCommandAreBounded(t *testing.T) {
 func TestJobsWithSimilarIDsDoNotHoldAKey(t *testing.T) {
 	s := newAuditShard(t, MaxLevel)
 	// These take the very ids that the key's next jobs would get.
-	for i := range uint64(maxKeyLookalikes) {
-		s.do(createWithID(keyedJobID(testKeyPrefix, maxKeyLookalikes+1+i)))
+	for i := range uint64(jobs.MaxKeyLookalikes) {
+		s.do(createWithID(jobs.KeyedJobID(testKeyPrefix, jobs.MaxKeyLookalikes+1+i)))
 	}
 	items := s.do(uniqueCreates(2)).Items
-	if items[0].Create != storagev1.CreateOutcome_CREATE_OUTCOME_CREATED || s.m.Meta().Jobs != maxKeyLookalikes+1 {
+	if items[0].Create != storagev1.CreateOutcome_CREATE_OUTCOME_CREATED || s.m.Meta().Jobs != jobs.MaxKeyLookalikes+1 {
 		t.Fatalf("the first create got %+v, and there are %d jobs", items[0], s.m.Meta().Jobs)
 	}
 	if items[1].Create != storagev1.CreateOutcome_CREATE_OUTCOME_EXISTS || items[1].JobID != items[0].JobID {
 		t.Errorf("the second create got %+v", items[1])
 	}
-	for i := range maxKeyLookalikes {
+	for i := range jobs.MaxKeyLookalikes {
 		s.do(createWithID(fmt.Sprint(testKeyPrefix, i)))
 	}
 	if item := s.do(uniqueCreates(3)).Items[2]; item.JobID != items[0].JobID {
@@ -99,8 +91,8 @@ func TestADebounceOutlivesATaskThatBeganBeforeIt(t *testing.T) {
 		after := debounce("after")
 		for !s.do(&storagev1.Command{StepTask: &storagev1.StepTask{Id: "task", Limit: 100}}).Task.Finished {
 		}
-		if _, e := findWaiting(s.rows, "t", after.JobID, getJob(s.rows, JobKey("t", after.JobID))); e == nil || s.m.meta.Waiting != 1 {
-			t.Errorf("%s: the new job's execution is %v, and %d are waiting", kind, e, s.m.meta.Waiting)
+		if _, e := search.Waiting(s.rows, "t", after.JobID, rows.JobAt(s.rows, JobKey("t", after.JobID))); e == nil || s.m.Meta().Waiting != 1 {
+			t.Errorf("%s: the new job's execution is %v, and %d are waiting", kind, e, s.m.Meta().Waiting)
 		}
 	}
 }
@@ -119,13 +111,13 @@ func TestStrictOverlapIgnoresALeaseFromADeletedTenant(t *testing.T) {
 	for !s.do(&storagev1.Command{StepTask: &storagev1.StepTask{Id: "task", Limit: 100}}).Task.Finished {
 	}
 	create = createWithID("j")
-	create.CreateJobs.Items[0].Schedule = &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: hourMS}}
+	create.CreateJobs.Items[0].Schedule = &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: bound.HourMS}}
 	results, _ := s.m.Apply(s.rows, s.index+1, &storagev1.Entry{Term: 1, StampMs: s.nowMS, Commands: []*storagev1.Command{
 		{PutTenant: &storagev1.TenantSettings{Name: "t", Version: 2}}, create, {UpdateJob: &storagev1.UpdateJob{
 			Tenant: "t", JobId: "j", Fields: []string{"overlap", "strict_overlap"}, Overlap: storagev1.Overlap_OVERLAP_SKIP, StrictOverlap: true,
 		}},
 	}})
-	if res := results[2]; res.Refusal != nil || s.m.meta.Leased != 1 || len(res.Job.LiveMs) > 0 {
-		t.Errorf("refusal %v, %d leases, job %v", res.Refusal, s.m.meta.Leased, res.Job)
+	if res := results[2]; res.Refusal != nil || s.m.Meta().Leased != 1 || len(res.Job.LiveMs) > 0 {
+		t.Errorf("refusal %v, %d leases, job %v", res.Refusal, s.m.Meta().Leased, res.Job)
 	}
 }

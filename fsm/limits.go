@@ -1,81 +1,130 @@
 package fsm
 
-import "cmp"
+import (
+	"slices"
+
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/jobs"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// CommandRows returns how many jobs, executions or other rows a command asks to work on, from
+// 1 to [MaxBatch]. Items that have a lower limit of their own count in proportion. Apply
+// bounds each command, and the leader bounds an entry by keeping this sum within MaxBatch.
+func CommandRows(c *storagev1.Command) int { return min(max(requestedRows(c), 1), MaxBatch) }
+
+func requestedRows(c *storagev1.Command) int {
+	switch {
+	case c.CreateJobs != nil:
+		return len(c.CreateJobs.Items) + jobs.CountKeyed(c.CreateJobs.Items)*(MaxBatch/MaxKeyedBatch-1)
+	case c.Claim != nil:
+		return len(c.Claim.Picks)
+	case c.Completions != nil:
+		return len(c.Completions.Items)
+	case c.Heartbeats != nil:
+		return len(c.Heartbeats.Items)
+	case c.Advance != nil:
+		return bound.StepLimit(c.Advance.Limit)
+	case c.StepTask != nil:
+		return bound.StepLimit(c.StepTask.Limit)
+	case c.Housekeep != nil:
+		return bound.StepLimit(c.Housekeep.Limit)
+	case c.ReleaseQuarantine != nil:
+		return MaxBatch
+	case c.DeleteJob != nil:
+		return 1 + len(c.DeleteJob.Hints)
+	case c.UpdateJob != nil && slices.Contains(c.UpdateJob.Fields, "queue"):
+		return MaxMovedExecutions
+	case c.UpdateJob.GetState() == storagev1.JobState_JOB_STATE_ACTIVE:
+		return bound.InlineResume
+	case c.PutAudit != nil:
+		return len(c.PutAudit.Records) * (MaxBatch / MaxAuditBatch)
+	case c.Repair != nil:
+		return len(c.Repair.Rows) * (MaxBatch / MaxRepairRows)
+	default:
+		return len(c.RequeueDead.GetExecutionIds()) + len(c.PurgeDead.GetExecutionIds()) + len(c.Expand.GetItems()) +
+			len(c.SetPermits.GetItems()) + len(c.AskPermits.GetItems()) + len(c.CountUsage.GetItems())
+	}
+}
+
+// LeaseBytes is an upper bound on the size of an execution's lease in the API's binary encoding.
+func LeaseBytes(e *storagev1.Execution) int {
+	// Tenant and job id are sent twice: on their own and in the execution id.
+	return rows.LeaseOverheadBytes + 2*(len(e.Tenant)+len(e.JobId)) + len(e.Discriminator) + len(e.Progress) +
+		e.Template.SizeVT() + int(e.Template.GetBlobSize())
+}
+
+// LeasesWithin returns how many of the first leases fit into maxBytes. The first one always counts, however large it is.
+func LeasesWithin(leases []*storagev1.Execution, maxBytes int) int {
+	for i, e := range leases {
+		if maxBytes -= LeaseBytes(e); maxBytes < 0 && i > 0 {
+			return i
+		}
+	}
+	return len(leases)
+}
+
+// JobFeaturesLevel is the level from which a shard supports attempt timeouts, unique and
+// debounce keys, strict overlap, changes to executions that have not started, early
+// retries and tasks that cancel or delete by filter. Commands that use them must not be
+// proposed to a shard at a lower level, because its replicas may not know their fields.
+const JobFeaturesLevel = bound.JobFeaturesLevel
+
+// MaxLevel is the highest state machine level that this binary supports. A level is a
+// version of Apply's behaviour, starting at 1. A shard's level is raised only when all
+// its replicas support the new one.
+//
+// Level 2 adds the audit log and the features listed at [JobFeaturesLevel]. Levels 1 and
+// 2 are released and never change. Level 3 is open: it takes every change of behaviour
+// until the next release.
+const MaxLevel = bound.MaxLevel
+
+// AuditLevel is the level from which a shard accepts PutAudit. The command must not
+// be proposed to a shard below it, whose replicas may not know it.
+const AuditLevel = bound.AuditLevel
+
+// ShortRetentionLevel is the first level at which a retention below an hour is not
+// rounded up to the hour.
+const ShortRetentionLevel = bound.ShortRetentionLevel
+
+const (
+	// AuditIDBytes is the length of an audit record's id.
+	AuditIDBytes = bound.AuditIDBytes
+	// MaxAuditBatch is the most records in one PutAudit. Each writes up to two rows.
+	MaxAuditBatch = bound.MaxAuditBatch
+	// MaxAuditRecordBytes limits the text of one audit record, over all its fields.
+	MaxAuditRecordBytes = bound.MaxAuditRecordBytes
+	// AuditKeptMS is how long an audit record is kept.
+	AuditKeptMS = bound.AuditKeptMS
+)
 
 // The state machine's own limits. Package rpc first checks stricter ones, with
 // friendlier messages. These hold for any log entry, so that no input can break a key,
 // overflow a time or make an entry unbounded.
 const (
-	maxNameBytes    = 256
-	maxPayloadBytes = 4 << 20
 	// MaxRequeuedBytes bounds the payloads that one requeue by ids writes: each execution gets its own copy.
-	MaxRequeuedBytes = maxPayloadBytes
+	MaxRequeuedBytes = bound.MaxRequeuedBytes
 	// MaxResultBytes bounds a completion's result; a larger one fails its attempt.
-	MaxResultBytes   = 256 << 10
-	maxErrorBytes    = 4 << 10
-	maxProgressBytes = 64 << 10
-	maxPriority      = 9
-
+	MaxResultBytes = bound.MaxResultBytes
 	// MaxBatch is the most items of one command, and the most rows that a bulk step or an advance works on.
-	MaxBatch = 1000
+	MaxBatch = bound.MaxBatch
 	// LeastJobBytes is the minimum size charged for a create where new work is
 	// measured in bytes, since small jobs all cost about the same.
-	LeastJobBytes = 200
-	// maxOccurrences is the most occurrences of one recurring job that one timer makes.
-	maxOccurrences = 100
-	// maxKeptAttempts is how many attempts a row keeps: the first half and the last half.
-	maxKeptAttempts = 40
-	// maxKeptRequeues is how many of the latest requeues a row records.
-	maxKeptRequeues = 10
-	// inlineResume is how many held executions a resume moves itself; a task moves the others.
-	inlineResume = 100
-	// maxFindRows limits the search for a job's live executions before its stop marker
-	// is removed. An entry that has read this many rows leaves further sweeping to the
-	// next one.
-	maxFindRows = 10_000
-	// maxHintRows bounds the leader's search for them when a job is deleted.
-	maxHintRows = 100_000
-	// maxStreamReads limits the search for ready executions outside their job's own
-	// stream, over all lookups of one read. It covers 10,000 streams of a tenant. See
-	// finder.ready for the consequences.
-	maxStreamReads = 20_000
-	// maxListSeeks limits the seeks that a page of a tenant's executions spends on
-	// finding its streams. If there are more, it scans the whole backlog.
-	maxListSeeks = 1000
-	// maxSelectors is how many labels a pause rule names at most.
-	maxSelectors = 16
-	// maxPageBytes ends a page of executions, whose results and progress may be large.
-	maxPageBytes = 8 << 20
-
-	// inlinePayloadBytes is the largest payload that is stored inline. A larger one
-	// gets a blob row.
-	inlinePayloadBytes = 1 << 10
-
-	minuteMS = 60_000
-	hourMS   = 60 * minuteMS
-	dayMS    = 24 * hourMS
-
-	// maxInstantMS is the last instant of the year 9999.
-	maxInstantMS  = 253_402_300_799_999
-	maxDurationMS = 200 * 366 * dayMS
-
-	// missedAfterMS is how late an occurrence must be to count as missed and follow
-	// its job's catch-up policy.
-	missedAfterMS = minuteMS
-	// recordKeptMS is how long idempotency records, tombstones and ended tasks are kept.
-	recordKeptMS = dayMS
-	// leaseEndGrainMS is the minimum delay of a lease-end timer that is rescheduled
-	// for leases that are still valid.
-	leaseEndGrainMS = 50
-
-	defaultLeaseMS         = 30_000
-	maxLeaseMS             = dayMS
-	defaultRetentionMS     = 3 * dayMS
-	defaultDeadRetentionMS = 30 * dayMS
-	// maxRetentionMS keeps the live hour buckets of history at 64 or fewer.
-	maxRetentionMS = 400 * dayMS
-	maxRetryMS     = 366 * dayMS
+	LeastJobBytes = bound.LeastJobBytes
 )
 
-// stepLimit returns how many rows a command with this limit may work on. Zero means MaxBatch.
-func stepLimit(limit uint32) int { return int(min(cmp.Or(limit, MaxBatch), MaxBatch)) }
+// MaxKeyedBatch is the most items with a unique or debounce key in one command. Each
+// can write about 15 rows.
+const MaxKeyedBatch = bound.MaxKeyedBatch
+
+// MaxLostInARow is the largest valid max_lost. That many of the latest attempts are
+// always kept.
+const MaxLostInARow = bound.MaxLostInARow
+
+// MaxRepairRows limits the rows, and the usage corrections, of one Repair command. A fix
+// touches several rows.
+const MaxRepairRows = bound.MaxRepairRows
+
+// MaxMovedExecutions is how many executions follow a recurring job to its new queue.
+const MaxMovedExecutions = bound.MaxMovedExecutions

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -71,7 +72,7 @@ func (m *modelTest) add(j *modelJob, id Identity) *modelExecution {
 }
 
 func (m *modelTest) start(j *modelJob, kind storagev1.ExecutionKind, nominal int64, discriminator string) {
-	m.add(j, Identity{"t", j.id, j.inc, kind, nominal, discriminator})
+	m.add(j, Identity{Tenant: "t", JobID: j.id, Incarnation: j.inc, Kind: kind, NominalMS: nominal, Discriminator: discriminator})
 }
 
 // hint looks up an execution's row, as a leader does before it proposes a command.
@@ -113,7 +114,7 @@ func (m *modelTest) requeued(e *modelExecution) bool {
 	if e.job.state == "deleted" {
 		return false
 	}
-	if key := e.job.uniqueKey; key != "" && e.id == e.job.ownExecution() && m.level >= recoveryLevel {
+	if key := e.job.uniqueKey; key != "" && e.id == e.job.ownExecution() && m.level >= bound.RecoveryLevel {
 		if m.holderOf(key) != nil {
 			return false
 		}

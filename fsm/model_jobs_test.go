@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/internal/idhash"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -66,7 +67,7 @@ func (m *modelTest) existingJobs() []*modelJob { return m.jobsIn("active", "paus
 
 // ownExecution identifies the scheduled execution of a one-shot job.
 func (j *modelJob) ownExecution() Identity {
-	return Identity{"t", j.id, j.inc, storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, j.at, ""}
+	return Identity{Tenant: "t", JobID: j.id, Incarnation: j.inc, Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, NominalMS: j.at, Discriminator: ""}
 }
 
 func (m *modelTest) drawTime() int64 { return m.now + choose[int64](m, -100, 0, 5, 20, 60, 600)*1000 }
@@ -232,7 +233,7 @@ func (m *modelTest) resume(j *modelJob) {
 // delete deletes a job. Sometimes its leases are newer than the hints, and only their next heartbeats stop them.
 func (m *modelTest) delete(j *modelJob) {
 	hints, _ := LiveExecutionKeys(m.s, "t", j.id, MaxBatch)
-	missesLeases := m.level >= recoveryLevel && !InQuarantine(m.s) && m.oneIn(2)
+	missesLeases := m.level >= bound.RecoveryLevel && !InQuarantine(m.s) && m.oneIn(2)
 	hints = slices.DeleteFunc(hints, func(key []byte) bool { return missesLeases && key[0] == KindLeased })
 	m.must(&storagev1.Command{DeleteJob: &storagev1.DeleteJob{Tenant: "t", JobId: j.id, Hints: hints}})
 	m.deleted(j)

@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/attempts"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -138,7 +139,7 @@ func (m *modelTest) drawReport(l *modelLease) *storagev1.Completion {
 	case storagev1.Outcome_OUTCOME_SNOOZED:
 		c.RetryAfterMs, c.HasRetryAfter = 20_000, true
 	case storagev1.Outcome_OUTCOME_FAILED:
-		c.Error = choose(m, "error", errorTimedOut)
+		c.Error = choose(m, "error", attempts.ErrorTimedOut)
 	}
 	return c
 }
@@ -164,7 +165,7 @@ func (m *modelTest) complete(e *modelExecution) {
 	case c.Outcome == storagev1.Outcome_OUTCOME_SNOOZED:
 		e.state, e.readyAt, e.base = "retrying", m.now+c.RetryAfterMs, e.base+1
 	default:
-		if l.limit != 0 && (c.Error == errorTimedOut || m.now >= m.timeoutOf(l)) {
+		if l.limit != 0 && (c.Error == attempts.ErrorTimedOut || m.now >= m.timeoutOf(l)) {
 			m.timeouts++
 		}
 		m.retry(e, e.backoff())
@@ -189,7 +190,7 @@ func (m *modelTest) lateReport() {
 		want = l.code
 	case l.report != nil:
 		want = AlreadyExists
-	case l.timedOut && c.Error == errorTimedOut:
+	case l.timedOut && c.Error == attempts.ErrorTimedOut:
 		want = OK
 	}
 	c.Hint = m.hint(e)

@@ -1,8 +1,6 @@
 package fsm
 
-import (
-	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
-)
+import storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 
 // repair damages derived rows and repairs them. The model does not change, except that lost counters restart from the time.
 func (m *modelTest) repair() {

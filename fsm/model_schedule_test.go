@@ -3,16 +3,18 @@ package fsm
 import (
 	"slices"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // modelCronMS is the time between a cron job's occurrences. One horizon of them lasts longer than a run.
-const modelCronMS = 5 * minuteMS
+const modelCronMS = 5 * bound.MinuteMS
 
 // expand supplies the horizon of a new cron job, as the leader does.
 func (m *modelTest) expand(j *modelJob) {
 	h := &storagev1.Horizon{ToMs: j.anchor, ZoneVersion: "2026a"}
-	for range maxHorizon {
+	for range series.MaxHorizon {
 		h.ToMs += j.every
 		h.NextMs = append(h.NextMs, h.ToMs)
 	}
@@ -24,7 +26,7 @@ func (m *modelTest) expand(j *modelJob) {
 // wait moves the clock without firing timers. Time slows down in a long run, so that no job falls behind by more occurrences than
 // one command decides.
 func (m *modelTest) wait() {
-	if m.now > epochMS+30*minuteMS {
+	if m.now > epochMS+30*bound.MinuteMS {
 		m.now += 1000
 		return
 	}
@@ -67,7 +69,7 @@ func (m *modelTest) fire(j *modelJob) {
 			return
 		}
 		j.waiting = false
-		if m.now-j.at > missedAfterMS && j.catchUp == storagev1.CatchUp_CATCH_UP_NONE {
+		if m.now-j.at > bound.MissedAfterMS && j.catchUp == storagev1.CatchUp_CATCH_UP_NONE {
 			j.state = "exhausted"
 			m.add(j, j.ownExecution()).state = "skipped"
 			return
@@ -75,7 +77,7 @@ func (m *modelTest) fire(j *modelJob) {
 		m.start(j, storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, j.at, "")
 		return
 	}
-	m.decide(j, func(n int64) bool { return m.now-n > missedAfterMS })
+	m.decide(j, func(n int64) bool { return m.now-n > bound.MissedAfterMS })
 }
 
 // decide goes through the nominal instants above the watermark, of which some were missed.

@@ -5,6 +5,9 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -28,29 +31,29 @@ func monitoredLog(seed uint64, level uint32) []*storagev1.Entry {
 }
 
 // storedMonitors returns the monitor rows, and the jobs that should have one.
-func storedMonitors(s *memState) (rows map[jobName]monitor, labelled map[jobName]uint64) {
-	rows, labelled = map[jobName]monitor{}, map[jobName]uint64{}
+func storedMonitors(s *memState) (page map[JobRef]rows.Monitor, labelled map[JobRef]uint64) {
+	page, labelled = map[JobRef]rows.Monitor{}, map[JobRef]uint64{}
 	s.Scan([]byte{KindMonitor}, []byte{KindMonitor + 1}, func(key, value []byte) bool {
-		tenant, jobID, _ := parseJobKey(key, KindMonitor)
-		rows[jobName{tenant, jobID}], _ = decodeMonitor(value)
+		tenant, jobID, _ := keys.ParseJob(key, KindMonitor)
+		page[JobRef{Tenant: tenant, JobID: jobID}], _ = rows.DecodeMonitor(value)
 		return true
 	})
 	s.Scan([]byte{KindJob}, []byte{KindJob + 1}, func(key, value []byte) bool {
-		tenant, jobID, _ := parseJobKey(key, KindJob)
+		tenant, jobID, _ := keys.ParseJob(key, KindJob)
 		j := &storagev1.Job{}
-		mustDecode(key, value, j.UnmarshalVT)
-		if _, ok := MonitorValue(j.Labels); ok && j.State != storagev1.JobState_JOB_STATE_DELETED && !isOneShot(j) {
-			labelled[jobName{tenant, jobID}] = j.Incarnation
+		rows.MustDecode(key, value, j.UnmarshalVT)
+		if _, ok := MonitorValue(j.Labels); ok && j.State != storagev1.JobState_JOB_STATE_DELETED && !series.IsOneShot(j) {
+			labelled[JobRef{Tenant: tenant, JobID: jobID}] = j.Incarnation
 		}
 		return true
 	})
-	return rows, labelled
+	return page, labelled
 }
 
 func TestExactlyTheLabelledRecurringJobsHaveTheirLastSuccessRecorded(t *testing.T) {
 	successes := 0
 	for seed := range uint64(8) {
-		s, want := newMemState(), map[jobName]monitor{}
+		s, want := newMemState(), map[JobRef]rows.Monitor{}
 		m := Open(1, s)
 		for i, e := range monitoredLog(seed, MaxLevel) {
 			if i%7 == 0 {
@@ -58,27 +61,27 @@ func TestExactlyTheLabelledRecurringJobsHaveTheirLastSuccessRecorded(t *testing.
 			}
 			offset := m.Meta().EventOffset
 			m.Apply(s, uint64(i+1), e)
-			rows, labelled := storedMonitors(s)
-			maps.DeleteFunc(want, func(name jobName, m monitor) bool { return labelled[name] != m.incarnation })
+			page, labelled := storedMonitors(s)
+			maps.DeleteFunc(want, func(name JobRef, m rows.Monitor) bool { return labelled[name] != m.Incarnation })
 			for name, incarnation := range labelled {
 				// One entry can remove the label and add it again.
-				if _, ok := want[name]; !ok || rows[name].sinceMS == m.Meta().ClockMs && want[name].sinceMS != m.Meta().ClockMs {
-					want[name] = monitor{incarnation: incarnation, sinceMS: m.Meta().ClockMs}
+				if _, ok := want[name]; !ok || page[name].SinceMS == m.Meta().ClockMs && want[name].SinceMS != m.Meta().ClockMs {
+					want[name] = rows.Monitor{Incarnation: incarnation, SinceMS: m.Meta().ClockMs}
 				}
 			}
 			Events(s, offset, func(_ uint64, r *storagev1.EventRecord) bool {
 				for _, ev := range r.Events {
-					name := jobName{ev.Tenant, ev.JobId}
-					if w := want[name]; ev.Type == storagev1.EventType_EVENT_TYPE_SUCCEEDED && ev.Incarnation == w.incarnation &&
+					name := JobRef{Tenant: ev.Tenant, JobID: ev.JobId}
+					if w := want[name]; ev.Type == storagev1.EventType_EVENT_TYPE_SUCCEEDED && ev.Incarnation == w.Incarnation &&
 						ev.Kind != storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL {
-						w.lastSuccessMS, successes = r.AtMs, successes+1
+						w.LastSuccessMS, successes = r.AtMs, successes+1
 						want[name] = w
 					}
 				}
 				return true
 			})
-			if !maps.Equal(rows, want) {
-				t.Fatalf("seed %d, entry %d: the rows are %v, want %v", seed, i, rows, want)
+			if !maps.Equal(page, want) {
+				t.Fatalf("seed %d, entry %d: the rows are %v, want %v", seed, i, page, want)
 			}
 		}
 		checkInvariants(t, s)
@@ -110,7 +113,7 @@ func TestMonitorRowsMoveWithTheirJobsWhenShardsAreSplit(t *testing.T) {
 	if err != nil || len(want) == 0 {
 		t.Fatalf("%d rows to move: %v", len(want), err)
 	}
-	got := map[jobName]monitor{}
+	got := map[JobRef]rows.Monitor{}
 	for _, s := range targets {
 		rows, labelled := storedMonitors(s)
 		if len(rows) != len(labelled) {

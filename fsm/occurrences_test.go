@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -123,14 +125,14 @@ func (r *recorder) wantOccurrences(t *testing.T, seed uint64, q OccurrenceQuery)
 func (r *recorder) decidedOf(j *storagev1.Job, q *OccurrenceQuery) []string {
 	var list []Occurrence
 	for _, k := range r.s.keys {
-		if ref, ok := parseEndedKey([]byte(k)); ok && ref.char == charRange && ref.id.Tenant == q.Tenant && ref.id.JobID == q.JobID &&
-			ref.id.Incarnation == j.Incarnation {
+		if ref, ok := keys.ParseEnded([]byte(k)); ok && ref.Char == keys.CharRange && ref.ID.Tenant == q.Tenant && ref.ID.JobID == q.JobID &&
+			ref.ID.Incarnation == j.Incarnation {
 			v := &storagev1.RangeVerdict{}
 			value, _ := r.s.Get([]byte(k))
-			mustDecode([]byte(k), value, v.UnmarshalVT)
+			rows.MustDecode([]byte(k), value, v.UnmarshalVT)
 			list = append(list, Occurrence{FromMS: v.FromMs, ToMS: v.ToMs, Count: v.Count, Why: v.Why, RecordedMS: v.RecordedMs})
 		}
-		e := readHint(r.s, []byte(k))
+		e := rows.ExecutionAt(r.s, []byte(k))
 		if e == nil || e.Tenant != q.Tenant || e.JobId != q.JobID || e.Incarnation != j.Incarnation ||
 			!q.AllKinds && e.Kind != storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE {
 			continue
@@ -176,14 +178,14 @@ func TestOccurrencesInABacklog(t *testing.T) {
 			Tenant: "t", JobId: jobID, Incarnation: 1, Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, NominalMs: nominal,
 			State: storagev1.ExecutionState_EXECUTION_STATE_READY, Template: &storagev1.Template{Queue: "q", FairnessKey: spread},
 		}
-		s.Set(ReadyKey(e), mustEncode(e.MarshalVT()))
+		s.Set(ReadyKey(e), rows.MustEncode(e.MarshalVT()))
 	}
 	j := &storagev1.Job{
 		Version: 1, Incarnation: 1, State: storagev1.JobState_JOB_STATE_PAUSED, CreatedMs: epochMS,
 		Schedule: &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: 1000, AnchorMs: epochMS, EndMs: epochMS}},
 		Template: &storagev1.Template{Queue: "q"}, WatermarkMs: epochMS + 1e9,
 	}
-	s.Set(JobKey("t", "mine"), mustEncode(j.MarshalVT()))
+	s.Set(JobKey("t", "mine"), rows.MustEncode(j.MarshalVT()))
 	var want []string
 	for i := range int64(60_000) {
 		put("another", epochMS+i, "")

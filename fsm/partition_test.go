@@ -12,6 +12,9 @@ import (
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -75,48 +78,48 @@ func (c *testCluster) run(t *testing.T, entries int) {
 
 // partition returns the rows of the targets. Shard n was read n milliseconds after the epoch.
 func (c *testCluster) partition(targets int, nowMicros uint64, control ...*storagev1.TenantSettings) ([]*memState, error) {
-	rows := make([]*memState, targets)
+	page := make([]*memState, targets)
 	cfg := PartitionConfig{From: c.slots, To: evenSlots(targets), BackupMS: map[uint32]int64{}, NowMicros: nowMicros}
 	cfg.Open = func(shard uint32) PartitionRows {
-		rows[shard-1] = newMemState()
-		return rows[shard-1]
+		page[shard-1] = newMemState()
+		return page[shard-1]
 	}
 	for i := range c.shards {
 		cfg.BackupMS[uint32(i+1)] = epochMS + int64(i+1)
 	}
 	p, err := NewPartition(cfg)
 	for i := 0; err == nil && i < len(c.shards); i++ {
-		c.shards[i].s.Scan(stateStart, stateEnd, func(key, value []byte) bool {
+		c.shards[i].s.Scan(keys.StateStart, keys.StateEnd, func(key, value []byte) bool {
 			err = p.Add(uint32(i+1), key, value)
 			return err == nil
 		})
 	}
 	for i := 0; err == nil && i < len(control); i++ {
-		err = p.AddSetting(TenantKey(control[i].Name), mustEncode(control[i].MarshalVT()))
+		err = p.AddSetting(TenantKey(control[i].Name), rows.MustEncode(control[i].MarshalVT()))
 	}
 	if err == nil {
 		_, err = p.Finish()
 	}
-	return rows, err
+	return page, err
 }
 
 // restore partitions the cluster, checks the result, and starts it without its quarantine.
 func (c *testCluster) restore(t *testing.T, targets int, control ...*storagev1.TenantSettings) *testCluster {
 	t.Helper()
 	now := c.nowMS()
-	rows, err := c.partition(targets, uint64(now)*1000, control...)
+	page, err := c.partition(targets, uint64(now)*1000, control...)
 	if err != nil {
 		t.Fatal(err)
 	}
 	restored := &testCluster{slots: evenSlots(targets)}
-	for i, s := range rows {
+	for i, s := range page {
 		checkInvariants(t, s)
 		meta := ReadMeta(s)
 		if n := uint64(now) * 1000; meta.Fencing != n || meta.Incarnation != n || meta.History != n || meta.Quarantine.GetRestoredMs() != now {
 			t.Fatalf("restored at %d with %v", now, meta)
 		}
 		meta.Quarantine = nil
-		s.Set(MetaKey(), mustEncode(meta.MarshalVT()))
+		s.Set(MetaKey(), rows.MustEncode(meta.MarshalVT()))
 		r := &recorder{
 			rng: rand.New(rand.NewPCG(c.shards[0].rng.Uint64(), 1)), s: s, m: Open(uint32(i+1), s), now: now, n: c.shards[0].n, lease: map[uint64]string{},
 		}
@@ -140,21 +143,21 @@ func (c *testCluster) contents(t *testing.T) map[string]string {
 				t.Fatalf("%s is in the wrong shard", ExecutionID(e))
 			}
 		}
-		r.s.Scan(stateStart, stateEnd, func(key, value []byte) bool {
-			switch kind := timerKindOf(key); {
+		r.s.Scan(keys.StateStart, keys.StateEnd, func(key, value []byte) bool {
+			switch kind := keys.TimerKindOf(key); {
 			case key[0] == KindLeased:
-				e := decodeExecution(key, value)
+				e := rows.DecodeExecution(key, value)
 				e.Fencing = 0
-				all[ExecutionID(e)] += string(mustEncode(e.MarshalVT()))
+				all[ExecutionID(e)] += string(rows.MustEncode(e.MarshalVT()))
 			case key[0] == KindJob:
-				name, j := decodeJobRow(key, value)
-				if c.shardOf(name.tenant, name.jobID) != r {
+				name, j := rows.PeekJob(key, value)
+				if c.shardOf(name.Tenant, name.JobID) != r {
 					t.Fatalf("%v is in the wrong shard", name)
 				}
 				for i := range j.LiveMs {
 					j.LiveMs[i] = max(j.LiveMs[i], -1)
 				}
-				all[string(key)] += string(mustEncode(j.MarshalVT()))
+				all[string(key)] += string(rows.MustEncode(j.MarshalVT()))
 			case strings.IndexByte("brhdxapkq", key[0]) >= 0, bytes.HasPrefix(key, []byte("wbackfill~")), bytes.HasPrefix(key, []byte("wresume~")),
 				key[0] == KindTimer && kind != TimerLeaseEnd && kind != TimerPauseEnd:
 				all[string(key)] += "=" + string(value)
@@ -205,19 +208,6 @@ func TestPartitionKeepsEveryJobAndTheMachineContinues(t *testing.T) {
 	}
 }
 
-func TestPartitionSumsEveryLifetimeCounter(t *testing.T) {
-	one, sum := &storagev1.Meta{}, &storagev1.Meta{}
-	fields := one.ProtoReflect().Descriptor().Fields()
-	for i := range fields.Len() {
-		if f := fields.Get(i); strings.HasSuffix(string(f.Name()), "_total") {
-			one.ProtoReflect().Set(f, protoreflect.ValueOfUint64(uint64(i)))
-		}
-	}
-	if addLifetimeCounters(sum, one); !bytes.Equal(mustEncode(sum.MarshalVT()), mustEncode(one.MarshalVT())) {
-		t.Errorf("the sum is %v, want %v", sum, one)
-	}
-}
-
 // jobIn returns an id of a job of tenant t that belongs to the shard at an index.
 func (c *testCluster) jobIn(index int, prefix string) string {
 	for i := 0; ; i++ {
@@ -232,15 +222,15 @@ func (c *testCluster) create(id string, strict bool) {
 	r := c.shardOf("t", id)
 	r.n++
 	r.entry(&storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{{
-		Tenant: "t", JobId: id, Hash: encodeU64(uint64(r.n)), Template: &storagev1.Template{Queue: "q", LeaseMs: hourMS},
-		Schedule: &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: minuteMS}}, Overlap: storagev1.Overlap_OVERLAP_SKIP, StrictOverlap: strict,
+		Tenant: "t", JobId: id, Hash: rows.EncodeU64(uint64(r.n)), Template: &storagev1.Template{Queue: "q", LeaseMs: bound.HourMS},
+		Schedule: &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: bound.MinuteMS}}, Overlap: storagev1.Overlap_OVERLAP_SKIP, StrictOverlap: strict,
 	}}}})
 }
 
 // fireAll lets a minute pass, and leases what is due.
 func (c *testCluster) fireAll() {
 	for _, r := range c.shards {
-		r.now += minuteMS
+		r.now += bound.MinuteMS
 		demand := []*storagev1.Demand{{ClaimId: fmt.Sprint("c", r.now), Worker: "w", Queues: []string{"q"}, Max: 10}}
 		r.entry(&storagev1.Command{Advance: &storagev1.Advance{Limit: 100, Demand: demand}})
 	}
@@ -259,7 +249,7 @@ func (c *testCluster) finishTasks(t *testing.T) {
 }
 
 func (c *testCluster) job(id string) *storagev1.Job {
-	return getJob(c.shardOf("t", id).s, JobKey("t", id))
+	return rows.JobAt(c.shardOf("t", id).s, JobKey("t", id))
 }
 
 func TestPartitionRenumbersALeaseThatAStrictJobWaitsFor(t *testing.T) {
@@ -372,11 +362,11 @@ func TestPartitionMergesCopiesOfAnAuditRecordAndNeverAddsAny(t *testing.T) {
 
 func TestPartitionQuarantinesFromTheEarliestSourceAndRaisesTheLevel(t *testing.T) {
 	c := &testCluster{slots: evenSlots(3), shards: []*recorder{newRecorder(1, 1), newRecorder(2, 2), newRecorder(3, MaxLevel)}}
-	rows, err := c.partition(2, uint64(c.nowMS())*1000)
+	page, err := c.partition(2, uint64(c.nowMS())*1000)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for i, s := range rows {
+	for i, s := range page {
 		if m := ReadMeta(s); m.Quarantine.BackupMs != epochMS+int64(i+1) || m.Level != MaxLevel {
 			t.Errorf("shard %d has %v", i+1, m)
 		}
@@ -405,7 +395,7 @@ func TestPartitionRefusesRowsThatItCannotPlace(t *testing.T) {
 		{[]byte("yunknown\x00kind\x00"), nil, "corrupt row"},
 		{LeasedKey(1), []byte{0xff}, "corrupt row"},
 		{QueueKey("q"), nil, "corrupt row"},
-		{MetaKey(), mustEncode((&storagev1.Meta{Level: MaxLevel + 1}).MarshalVT()), "needs level"},
+		{MetaKey(), rows.MustEncode((&storagev1.Meta{Level: MaxLevel + 1}).MarshalVT()), "needs level"},
 	} {
 		c := newTestCluster(1, 2)
 		c.shards[0].s.Set(bad.key, bad.value)

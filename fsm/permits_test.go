@@ -6,6 +6,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/permits"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -107,7 +109,7 @@ func (sh *crowdShard) finish() {
 // askItem is what sh would use.
 func (c *crowd) askItem(sh *crowdShard, taken []*storagev1.PermitsTaken) *storagev1.AskItem {
 	item := &storagev1.AskItem{Of: ofQueueLimit, Name: "q", Era: c.limits.Era, Taken: taken, Wants: []*storagev1.Want{
-		{Shard: sh.id, Concurrency: uint32(len(sh.leases)) + uint32(sh.m.meta.Ready), Parts: sh.m.meta.Ready > 0, OldestMs: int64(sh.id)},
+		{Shard: sh.id, Concurrency: uint32(len(sh.leases)) + uint32(sh.m.Meta().Ready), Parts: sh.m.Meta().Ready > 0, OldestMs: int64(sh.id)},
 	}}
 	for _, other := range c.shards {
 		item.Shards = append(item.Shards, other.id)
@@ -245,8 +247,8 @@ func TestLimitsHold(t *testing.T) {
 			c.settle(busy)
 			for _, sh := range c.shards {
 				Check(sh.s, func(v Violation) { t.Errorf("shard %d: %+v", sh.id, v) })
-				again := Open(sh.id, sh.s)
-				if again.limited.any != sh.m.limited.any || len(again.limited.permits) != len(sh.m.limited.permits) {
+				isLimited, shares := Open(sh.id, sh.s).permits.Cached()
+				if wasLimited, had := sh.m.permits.Cached(); isLimited != wasLimited || shares != had {
 					t.Errorf("shard %d reads other permits than it has", sh.id)
 				}
 			}
@@ -260,7 +262,7 @@ func (c *crowd) settle(busy []*crowdShard) {
 	before, began := len(c.starts), c.nowMS
 	for range 200 {
 		for _, sh := range busy {
-			if sh.m.meta.Ready < 100 {
+			if sh.m.Meta().Ready < 100 {
 				sh.fill(100)
 			}
 			c.agree(sh)
@@ -349,19 +351,6 @@ func TestAMovedPartWaits(t *testing.T) {
 	}
 }
 
-// TestALateWordRaisesNothing: what a shard said of a grant before it said less does not bring back what others have by now.
-func TestALateWordRaisesNothing(t *testing.T) {
-	g := &grants{Grants: &storagev1.Grants{Version: 9, Shards: []*storagev1.Grant{
-		{Shard: 1, Version: 9, Taken: 8, HeldConcurrency: 5},
-	}}}
-	for _, held := range []uint32{3, 1, 3} {
-		g.took(&storagev1.PermitsTaken{Shard: 1, Version: 9, Concurrency: held})
-	}
-	if got := g.Shards[0].HeldConcurrency; got != 1 {
-		t.Errorf("the shard may have %d, it said 1 since it said 3", got)
-	}
-}
-
 // TestLoweredLimit: nothing starts in any shard until less runs in all of them than a lowered limit says.
 func TestLoweredLimit(t *testing.T) {
 	c := newCrowd(t, 1, 2, &storagev1.Limits{Era: 1, Concurrency: 16})
@@ -404,7 +393,7 @@ func TestAReturnedPartWaits(t *testing.T) {
 	sh.fill(10)
 	c.agree(sh)
 	sh.claim(10)
-	version := sh.m.limited.permits[limitName{ofQueueLimit, "q"}].Version
+	version := rows.Get[storagev1.Permits](sh.s, PermitKey(ofQueueLimit, "q")).Version
 	for _, parts := range []uint32{0, 1} {
 		c.nowMS += 100
 		version++
@@ -489,7 +478,7 @@ func TestWhoIsOwedHasItsLeadersPart(t *testing.T) {
 
 // The rate follows who is owed the rate, not who is owed concurrency.
 func TestTheRateIsOwedByItself(t *testing.T) {
-	c := newCrowd(t, 1, 2, &storagev1.Limits{Era: 7, Concurrency: 4, Rate: &storagev1.Rate{Starts: 4 * startsPerPart, PerMs: 1000}})
+	c := newCrowd(t, 1, 2, &storagev1.Limits{Era: 7, Concurrency: 4, Rate: &storagev1.Rate{Starts: 4 * permits.StartsPerPart, PerMs: 1000}})
 	wants := wantsOf(4, 1, 2)
 	wants[0].Parts, wants[1].Parts, wants[1].OwedConcurrency = true, true, true
 	for _, parts := range []uint32{2, 4} {

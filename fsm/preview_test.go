@@ -5,6 +5,8 @@ import (
 	"maps"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -20,7 +22,7 @@ func TestPreviewIsWhatResumes(t *testing.T) {
 	for _, parked := range []bool{false, true} {
 		for rule := storagev1.CatchUp_CATCH_UP_UNSPECIFIED; rule <= storagev1.CatchUp_CATCH_UP_ALL; rule++ {
 			for own := rule; own <= storagev1.CatchUp_CATCH_UP_ALL; own++ {
-				for _, window := range []int64{0, 30 * minuteMS, 1000} {
+				for _, window := range []int64{0, 30 * bound.MinuteMS, 1000} {
 					for _, runs := range []uint64{0, 1, 12} {
 						name := fmt.Sprintf("parked=%v/rule=%d/own=%d/window=%d/runs=%d", parked, rule, own, window, runs)
 						t.Run(name, func(t *testing.T) { previewed(t, parked, rule, own, window, runs) })
@@ -36,7 +38,7 @@ func previewed(t *testing.T, parked bool, rule, own storagev1.CatchUp, windowMS 
 	sc.apply(&storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{{
 		Tenant: "t", JobId: "j", Hash: []byte{1}, CatchUp: own, CatchUpWindowMs: windowMS,
 		Schedule: &storagev1.Schedule{
-			Every: &storagev1.Every{IntervalMs: minuteMS, AnchorMs: epochMS, MaxRuns: runs}, SpreadMs: 9000, OffsetMs: 7000,
+			Every: &storagev1.Every{IntervalMs: bound.MinuteMS, AnchorMs: epochMS, MaxRuns: runs}, SpreadMs: 9000, OffsetMs: 7000,
 		},
 		Template: &storagev1.Template{Queue: "q"},
 	}}}})
@@ -53,9 +55,9 @@ func previewed(t *testing.T, parked bool, rule, own storagev1.CatchUp, windowMS 
 		return sc.apply(&storagev1.Command{UpdateJob: u})[0]
 	}
 	pause(true, 1)
-	sc.now += 2 * minuteMS
+	sc.now += 2 * bound.MinuteMS
 	sc.apply(&storagev1.Command{Advance: &storagev1.Advance{}})
-	sc.now += 100*minuteMS + 3000
+	sc.now += 100*bound.MinuteMS + 3000
 	resumed := sc.now
 
 	asked := storagev1.CatchUp_CATCH_UP_UNSPECIFIED
@@ -97,7 +99,7 @@ func TestPreviewOfOneShots(t *testing.T) {
 	sc := newScript(t)
 	create := func(id string, own storagev1.CatchUp) {
 		sc.apply(&storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{{
-			Tenant: "t", JobId: id, Hash: []byte{1}, CatchUp: own, Schedule: &storagev1.Schedule{AtMs: epochMS + minuteMS},
+			Tenant: "t", JobId: id, Hash: []byte{1}, CatchUp: own, Schedule: &storagev1.Schedule{AtMs: epochMS + bound.MinuteMS},
 			Template: &storagev1.Template{Queue: "q"},
 		}}}})
 		sc.apply(&storagev1.Command{UpdateJob: &storagev1.UpdateJob{
@@ -113,11 +115,11 @@ func TestPreviewOfOneShots(t *testing.T) {
 		after                int64
 		fired, skipped, held uint64
 	}{
-		{"all", 0, 0, 0, 1}, {"none", 0, 0, 0, 0}, {"all", minuteMS, 1, 0, 1}, {"none", minuteMS, 1, 0, 0},
-		{"all", 3 * minuteMS, 1, 0, 1}, {"none", 3 * minuteMS, 0, 1, 0},
+		{"all", 0, 0, 0, 1}, {"none", 0, 0, 0, 0}, {"all", bound.MinuteMS, 1, 0, 1}, {"none", bound.MinuteMS, 1, 0, 0},
+		{"all", 3 * bound.MinuteMS, 1, 0, 1}, {"none", 3 * bound.MinuteMS, 0, 1, 0},
 	} {
 		p, ok, err := PreviewResume(sc.s, "t", c.id, storagev1.CatchUp_CATCH_UP_NONE, epochMS+c.after, nil)
-		if !ok || err != nil || p.Fired != c.fired || p.Skipped[whySkippedMissed] != c.skipped || p.Held != c.held ||
+		if !ok || err != nil || p.Fired != c.fired || p.Skipped[series.WhySkippedMissed] != c.skipped || p.Held != c.held ||
 			len(p.StoppedBy) != 1 || p.StoppedBy[0] != "rule:r" {
 			t.Errorf("%s after %d ms: %+v, want %+v", c.id, c.after, p, c)
 		}
@@ -133,11 +135,11 @@ func TestPreviewCountsWhatIsReady(t *testing.T) {
 	sc := newScript(t)
 	sc.apply(&storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{{
 		Tenant: "t", JobId: "j", Hash: []byte{1}, CatchUp: storagev1.CatchUp_CATCH_UP_ALL,
-		Schedule: &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: minuteMS, AnchorMs: epochMS}},
+		Schedule: &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: bound.MinuteMS, AnchorMs: epochMS}},
 		Template: &storagev1.Template{Queue: "q"},
 	}}}})
 	for range 3 {
-		sc.now += minuteMS
+		sc.now += bound.MinuteMS
 		sc.apply(&storagev1.Command{Advance: &storagev1.Advance{Limit: 1000}})
 	}
 	sc.apply(&storagev1.Command{UpdateJob: &storagev1.UpdateJob{

@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -54,7 +55,7 @@ func plannedPart(j *storagev1.Job) *storagev1.Job {
 		Schedule: j.Schedule, CatchUp: j.CatchUp, CatchUpWindowMs: j.CatchUpWindowMs, Labels: j.Labels, CatchUpPerMinute: j.CatchUpPerMinute,
 		PauseAfterFailures: j.PauseAfterFailures, Template: j.Template.CloneVT(),
 	}
-	if !isOneShot(j) {
+	if !series.IsOneShot(j) {
 		part.Overlap, part.State = j.Overlap, j.State
 		if j.State == storagev1.JobState_JOB_STATE_ACTIVE {
 			part.NextMs = j.NextMs

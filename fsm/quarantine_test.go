@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -29,7 +31,7 @@ func newRestorable(t *testing.T, seed uint64, entries int) restoredShard {
 func (r restoredShard) restore(downMS int64) {
 	meta := ReadMeta(r.s)
 	meta.Quarantine = &storagev1.Quarantine{BackupMs: r.now, RestoredMs: r.now + downMS}
-	r.s.Set(MetaKey(), mustEncode(meta.MarshalVT()))
+	r.s.Set(MetaKey(), rows.MustEncode(meta.MarshalVT()))
 	r.now += downMS
 	r.m = Open(1, r.s)
 }
@@ -77,7 +79,7 @@ func (r restoredShard) release(mode storagev1.ReleaseMode, untilMS int64, limit 
 func (r restoredShard) createJob(id string, s *storagev1.Schedule, change func(*storagev1.CreateJob)) {
 	r.t.Helper()
 	c := &storagev1.CreateJob{
-		Tenant: "t", JobId: id, Hash: encodeU64(1), Schedule: s,
+		Tenant: "t", JobId: id, Hash: rows.EncodeU64(1), Schedule: s,
 		Template: &storagev1.Template{Queue: "q", Retry: &storagev1.RetryPolicy{MaxAttempts: 1, MaxLost: 1}},
 	}
 	if change != nil {
@@ -91,7 +93,7 @@ func (r restoredShard) fireAfter(ms int64, demand uint32) []*storagev1.Execution
 	r.t.Helper()
 	r.now += ms
 	return r.must(&storagev1.Command{Advance: &storagev1.Advance{
-		Demand: []*storagev1.Demand{{ClaimId: "c", Worker: "w", Queues: []string{"q"}, Max: demand, LeaseMs: hourMS}},
+		Demand: []*storagev1.Demand{{ClaimId: "c", Worker: "w", Queues: []string{"q"}, Max: demand, LeaseMs: bound.HourMS}},
 	}}).Leases
 }
 
@@ -141,13 +143,13 @@ func (r restoredShard) expectOutcomes(jobID, want string) {
 }
 
 func everyMinute() *storagev1.Schedule {
-	return &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: minuteMS}}
+	return &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: bound.MinuteMS}}
 }
 
 func TestNothingStartsInQuarantine(t *testing.T) {
 	for _, seed := range seeds(t, 5) {
 		r := newRestorable(t, seed, 200)
-		r.restore(hourMS)
+		r.restore(bound.HourMS)
 		before, refused := r.m.Meta().CloneVT(), 0
 		for range 200 {
 			cmd := r.command()
@@ -169,7 +171,7 @@ func TestReleasedRandomShardsNeverRunThePast(t *testing.T) {
 		mode := []storagev1.ReleaseMode{asDeadLetters, asSkip}[seed%2]
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			r := newRestorable(t, seed, 250)
-			r.restore([]int64{1000, 20_000, hourMS}[seed%3])
+			r.restore([]int64{1000, 20_000, bound.HourMS}[seed%3])
 			for range 10 {
 				r.do(r.command())
 			}
@@ -221,7 +223,7 @@ func (r restoredShard) expectNothingStartsUpTo(untilMS int64) {
 func TestReleaseAsRunOnlyEndsLeases(t *testing.T) {
 	for _, seed := range seeds(t, 5) {
 		r := newRestorable(t, seed, 250)
-		r.restore(hourMS)
+		r.restore(bound.HourMS)
 		before := r.m.Meta().CloneVT()
 		r.release(asRun, r.now, 2)
 		if m := r.m.Meta(); m.Leased != 0 || m.Dead != before.Dead || m.Waiting != before.Waiting || m.Retrying != before.Retrying ||
@@ -235,7 +237,7 @@ func TestRestoredLeaseRunsAgainWithoutUsingAnAttempt(t *testing.T) {
 	r := newRestorable(t, 1, 0)
 	r.createJob("a", &storagev1.Schedule{DelayMs: 1000}, nil)
 	old := r.fireAfter(1000, 1)[0].CloneVT()
-	r.restore(hourMS)
+	r.restore(bound.HourMS)
 	done := &storagev1.Command{Completions: &storagev1.Completions{Items: []*storagev1.Completion{
 		{ExecutionId: ExecutionID(old), Fencing: old.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED},
 	}}}
@@ -256,18 +258,18 @@ func TestReleaseRecordsAnOutcomeForEachOccurrence(t *testing.T) {
 			c.Overlap, c.PauseAfterFailures = storagev1.Overlap_OVERLAP_QUEUE_ALL, 1
 		})
 		r.createJob("paused", everyMinute(), func(c *storagev1.CreateJob) { c.Paused = true })
-		r.createJob("jitter", &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: 5 * minuteMS}, SpreadMs: 5000, OffsetMs: 1}, nil)
+		r.createJob("jitter", &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: 5 * bound.MinuteMS}, SpreadMs: 5000, OffsetMs: 1}, nil)
 		r.createJob("cron", &storagev1.Schedule{Cron: &storagev1.Cron{Lines: []string{"* * * * *"}}}, func(c *storagev1.CreateJob) {
 			c.HorizonFromMs = epochMS
-			c.Horizon = &storagev1.Horizon{NextMs: []int64{epochMS + 3*minuteMS}, ToMs: epochMS + 3*minuteMS}
+			c.Horizon = &storagev1.Horizon{NextMs: []int64{epochMS + 3*bound.MinuteMS}, ToMs: epochMS + 3*bound.MinuteMS}
 		})
-		r.createJob("due", &storagev1.Schedule{DelayMs: 10 * minuteMS}, nil)
-		r.createJob("due-paused", &storagev1.Schedule{DelayMs: 10 * minuteMS}, func(c *storagev1.CreateJob) { c.Paused = true })
-		r.createJob("later", &storagev1.Schedule{DelayMs: 10*minuteMS + 1}, nil)
-		r.fireAfter(minuteMS, 1)
-		r.fireAfter(minuteMS, 0)
-		r.restore(hourMS)
-		r.release(mode, epochMS+10*minuteMS, 10)
+		r.createJob("due", &storagev1.Schedule{DelayMs: 10 * bound.MinuteMS}, nil)
+		r.createJob("due-paused", &storagev1.Schedule{DelayMs: 10 * bound.MinuteMS}, func(c *storagev1.CreateJob) { c.Paused = true })
+		r.createJob("later", &storagev1.Schedule{DelayMs: 10*bound.MinuteMS + 1}, nil)
+		r.fireAfter(bound.MinuteMS, 1)
+		r.fireAfter(bound.MinuteMS, 0)
+		r.restore(bound.HourMS)
+		r.release(mode, epochMS+10*bound.MinuteMS, 10)
 
 		r.expectOutcomes("queued", "60 "+ended+", 120-120 skipped_restored x1, 180-600 skipped_restored x8, 660-660 waiting x1")
 		r.expectOutcomes("paused", "60-600 skipped_restored x10, 660-660 paused x1")
@@ -288,13 +290,13 @@ func TestReleaseRecordsAnOutcomeForEachOccurrence(t *testing.T) {
 
 func TestRestoredDeadLetterCanBeRequeuedWithoutHavingStarted(t *testing.T) {
 	r := newRestorable(t, 1, 0)
-	r.createJob("a", &storagev1.Schedule{DelayMs: 1000}, func(c *storagev1.CreateJob) { c.Template.StartDeadlineMs = minuteMS })
+	r.createJob("a", &storagev1.Schedule{DelayMs: 1000}, func(c *storagev1.CreateJob) { c.Template.StartDeadlineMs = bound.MinuteMS })
 	r.fireAfter(1000, 0)
-	r.restore(hourMS)
+	r.restore(bound.HourMS)
 	r.release(asDeadLetters, r.now, 10)
 	r.must(&storagev1.Command{RequeueDead: &storagev1.RequeueDead{
 		ExecutionIds: []string{ExecutionID(r.restoredDeadLetters()[0])},
-		Order:        &storagev1.DeadLetterOrder{HasPayload: true, Payload: make([]byte, 2*inlinePayloadBytes)},
+		Order:        &storagev1.DeadLetterOrder{HasPayload: true, Payload: make([]byte, 2*bound.InlinePayloadBytes)},
 	}})
 	r.fireAfter(1000, 0)
 	ready, _ := ListExecutions(r.s, ExecutionFilter{State: storagev1.ExecutionState_EXECUTION_STATE_READY}, nil, 10, 100)
@@ -307,7 +309,7 @@ func TestReleaseStopsBackfillsAndRequeues(t *testing.T) {
 	r := newRestorable(t, 1, 0)
 	r.createJob("a", everyMinute(), nil)
 	backfill := r.must(&storagev1.Command{StartBackfill: &storagev1.StartBackfill{
-		Tenant: "t", JobId: "a", Id: "b", Hash: []byte{1}, FromMs: r.now - 5*minuteMS, ToMs: r.now - 1, Max: 10, InTurn: true,
+		Tenant: "t", JobId: "a", Id: "b", Hash: []byte{1}, FromMs: r.now - 5*bound.MinuteMS, ToMs: r.now - 1, Max: 10, InTurn: true,
 	}}).Task.Id
 	r.must(&storagev1.Command{StepTask: &storagev1.StepTask{Id: backfill}})
 	r.must(&storagev1.Command{StartTask: &storagev1.StartTask{Id: "requeue", Kind: storagev1.TaskKind_TASK_KIND_REQUEUE_DEAD}})
@@ -328,7 +330,7 @@ func TestReleaseKeepsItsModeAndTime(t *testing.T) {
 	}
 	r.createJob("a", everyMinute(), nil)
 	expectRefusal(releaseCommand(asSkip, r.now, 0), "not restored")
-	r.restore(hourMS)
+	r.restore(bound.HourMS)
 	expectRefusal(releaseCommand(0, r.now, 0), "mode: unknown")
 	expectRefusal(releaseCommand(asSkip, 0, 0), "until: out of range")
 	r.must(releaseCommand(asSkip, r.now, 0))
@@ -348,7 +350,7 @@ func TestReleaseStepsAndPreviewsAreBounded(t *testing.T) {
 	create := &storagev1.CreateJobs{}
 	for i := range MaxReleaseStep + 1 {
 		create.Items = append(create.Items, &storagev1.CreateJob{
-			Tenant: "t", JobId: fmt.Sprint(i), Hash: encodeU64(1), Schedule: &storagev1.Schedule{DelayMs: 1},
+			Tenant: "t", JobId: fmt.Sprint(i), Hash: rows.EncodeU64(1), Schedule: &storagev1.Schedule{DelayMs: 1},
 			Template: &storagev1.Template{Queue: fmt.Sprint("q", i%3)},
 		})
 	}
@@ -377,11 +379,11 @@ func TestReleaseLeavesLaterAttemptsPending(t *testing.T) {
 	for mode, ended := range map[storagev1.ReleaseMode]string{asDeadLetters: "dead", asSkip: "skipped"} {
 		for _, outcome := range []string{"snoozed", "failed"} {
 			r := newRestorable(t, 1, 0)
-			for id, delayMS := range map[string]int64{"due": hourMS, "later": hourMS + 1} {
+			for id, delayMS := range map[string]int64{"due": bound.HourMS, "later": bound.HourMS + 1} {
 				r.createJob(id, &storagev1.Schedule{AtMs: r.now}, func(c *storagev1.CreateJob) { c.Template.Retry.MaxAttempts = 2 })
 				r.report(r.fireAfter(0, 1)[0], outcome, delayMS)
 			}
-			r.restore(hourMS)
+			r.restore(bound.HourMS)
 			p := ReleasePreview{UntilMS: r.now, MaxRows: 10, MaxQueues: 10}
 			if p.Add(r.s); p.Total.Retrying != 1 || p.Queues["q"].Retrying != 1 || p.QueuesIncomplete {
 				t.Errorf("the preview is %+v", p)
@@ -424,18 +426,6 @@ func TestTasksRemoveWorkInQuarantine(t *testing.T) {
 		r.release(asRun, r.now, 10)
 		if leases := r.fireAfter(1, 10); len(leases) != 1 || leases[0].JobId != "keep" {
 			t.Errorf("after the release, %v ran", leases)
-		}
-	}
-}
-
-func TestAPreviewSaysWhenItsCountOfRetriesIsAnUpperBound(t *testing.T) {
-	r := newRestorable(t, 1, 0)
-	r.createJob("a", &storagev1.Schedule{AtMs: r.now}, func(c *storagev1.CreateJob) { c.Template.Retry.MaxAttempts = 2 })
-	r.report(r.fireAfter(0, 1)[0], "failed", hourMS)
-	for rows, want := range map[int]bool{0: true, 10: false} {
-		p := ReleasePreview{UntilMS: r.now + hourMS, MaxRows: rows, MaxQueues: 1}
-		if p.addRetrying(r.s, r.m.Meta()); p.JobsIncomplete != want {
-			t.Errorf("the preview is %+v", p)
 		}
 	}
 }

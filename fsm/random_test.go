@@ -5,6 +5,9 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -88,7 +91,7 @@ func checkLog(t *testing.T, r *recorder, used coverage) {
 
 // stoppedJobs are the recurring jobs that are stopped before an entry in which nobody touches pauses or jobs, by what they have
 // decided so far.
-type stoppedJobs map[jobName]*storagev1.Job
+type stoppedJobs map[JobRef]*storagev1.Job
 
 func watch(m *Machine, s *memState, e *storagev1.Entry) stoppedJobs {
 	jobs := stoppedJobs{}
@@ -99,9 +102,9 @@ func watch(m *Machine, s *memState, e *storagev1.Entry) stoppedJobs {
 		}
 	}
 	s.Scan([]byte{KindJob}, []byte{KindJob + 1}, func(key, _ []byte) bool {
-		tenant, jobID, _ := parseJobKey(key, KindJob)
-		if j := getJob(s, key); !isOneShot(j) && m.stopped(tenant, j) {
-			jobs[jobName{tenant, jobID}] = j.CloneVT()
+		tenant, jobID, _ := keys.ParseJob(key, KindJob)
+		if j := rows.JobAt(s, key); !series.IsOneShot(j) && m.settings.Stopped(tenant, j) {
+			jobs[JobRef{Tenant: tenant, JobID: jobID}] = j.CloneVT()
 		}
 		return true
 	})
@@ -112,16 +115,16 @@ func watch(m *Machine, s *memState, e *storagev1.Entry) stoppedJobs {
 func (jobs stoppedJobs) check(t *testing.T, m *Machine, s *memState, results []Result) {
 	t.Helper()
 	for name, was := range jobs {
-		j := getJob(s, JobKey(name.tenant, name.jobID))
+		j := rows.JobAt(s, JobKey(name.Tenant, name.JobID))
 		if j.GetState() == storagev1.JobState_JOB_STATE_PAUSED && j.Version != was.Version {
 			continue // its pause may have reached its end time, before failures in the same entry paused it again
 		}
-		if j != nil && j.Incarnation == was.Incarnation && j.DeletedMs == 0 && m.stopped(name.tenant, j) && j.WatermarkMs != was.WatermarkMs {
+		if j != nil && j.Incarnation == was.Incarnation && j.DeletedMs == 0 && m.settings.Stopped(name.Tenant, j) && j.WatermarkMs != was.WatermarkMs {
 			t.Errorf("%v is stopped, and went on from %d to %d", name, was.WatermarkMs, j.WatermarkMs)
 		}
 		for _, r := range results {
 			for _, e := range r.Leases {
-				if e.JobId == name.jobID && e.Tenant == name.tenant && j != nil && m.stopped(name.tenant, j) && !m.stoppedElsewhere(e, j) {
+				if e.JobId == name.JobID && e.Tenant == name.Tenant && j != nil && m.settings.Stopped(name.Tenant, j) && !m.stoppedElsewhere(e, j) {
 					t.Errorf("%s has started, and its job is stopped", ExecutionID(e))
 				}
 			}
@@ -131,21 +134,21 @@ func (jobs stoppedJobs) check(t *testing.T, m *Machine, s *memState, results []R
 
 // stoppedElsewhere says whether what stops a job does not stop e: the queue that the job has moved to.
 func (m *Machine) stoppedElsewhere(e *storagev1.Execution, j *storagev1.Job) bool {
-	return j.State != storagev1.JobState_JOB_STATE_PAUSED && !m.paused(e) && !m.pausedByRule(e.Tenant, j.Labels)
+	return j.State != storagev1.JobState_JOB_STATE_PAUSED && !m.settings.Paused(e) && !m.settings.PausedByRule(e.Tenant, j.Labels)
 }
 
 // oneRuns checks that of the executions that block each other at most one is leased, but for those that a new rule took in.
 func oneRuns(t *testing.T, s *memState) {
 	t.Helper()
-	leased := map[jobName]int{}
+	leased := map[JobRef]int{}
 	ScanLeases(s, func(e *storagev1.Execution) bool {
 		if e.Blocks {
-			leased[jobName{e.Tenant, e.JobId}]++
+			leased[JobRef{Tenant: e.Tenant, JobID: e.JobId}]++
 		}
 		return true
 	})
 	for name, n := range leased {
-		j := getJob(s, JobKey(name.tenant, name.jobID))
+		j := rows.JobAt(s, JobKey(name.Tenant, name.JobID))
 		if n > 1 && j != nil && len(j.LiveMs) < n {
 			t.Errorf("%d executions of %v run, it knows of %d", n, name, len(j.LiveMs))
 		}
@@ -172,10 +175,10 @@ func verdicts(t *testing.T, s *memState) int {
 	}
 	s.Scan([]byte{KindEnded}, []byte{KindEnded + 1}, func(key, value []byte) bool {
 		// What is excluded lies between the instants that fire, and so within ranges of them.
-		if ref, _ := parseEndedKey(key); ref.char == charRange && ref.id.Discriminator == "" {
+		if ref, _ := keys.ParseEnded(key); ref.Char == keys.CharRange && ref.ID.Discriminator == "" {
 			v := &storagev1.RangeVerdict{}
-			mustDecode(key, value, v.UnmarshalVT)
-			add(ref.id, v.ToMs, v.Why)
+			rows.MustDecode(key, value, v.UnmarshalVT)
+			add(ref.ID, v.ToMs, v.Why)
 		}
 		return true
 	})

@@ -5,6 +5,9 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/query"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -68,7 +71,7 @@ func TestPages(t *testing.T) {
 func (r *recorder) matching(f ExecutionFilter) []string {
 	var ids []string
 	for _, k := range r.s.keys {
-		if e := readHint(r.s, []byte(k)); e != nil && f.matches(e) {
+		if e := rows.ExecutionAt(r.s, []byte(k)); e != nil && query.MatchesExecution(&f, e) {
 			ids = append(ids, ExecutionID(e))
 		}
 	}
@@ -124,7 +127,7 @@ func TestScans(t *testing.T) {
 	meta := ReadMeta(r.s)
 	var timers, oneShots uint64
 	first, last := int64(0), int64(0)
-	ScanTimers(r.s, 0, maxInstantMS, func(ref TimerRef) bool {
+	ScanTimers(r.s, 0, bound.MaxInstantMS, func(ref TimerRef) bool {
 		if timers == 0 {
 			first = ref.AtMS
 		}
@@ -155,8 +158,8 @@ func TestScans(t *testing.T) {
 		if !ok {
 			t.Fatalf("no row at %q", ref.Key)
 		}
-		e := decodeExecution(ref.Key, value)
-		want := ReadyRef{ref.Key, e.Template.Queue, e.Template.Priority, e.Tenant, e.Template.FairnessKey, e.NominalMs, e.ReadyMs, ref.LeaseBytes}
+		e := rows.DecodeExecution(ref.Key, value)
+		want := ReadyRef{Key: ref.Key, Queue: e.Template.Queue, Priority: e.Template.Priority, Tenant: e.Tenant, FairnessKey: e.Template.FairnessKey, NominalMS: e.NominalMs, ReadyMS: e.ReadyMs, LeaseBytes: ref.LeaseBytes}
 		if ref.LeaseBytes < LeaseBytes(e) {
 			t.Fatalf("the row's bound is %d bytes, the execution's %d", ref.LeaseBytes, LeaseBytes(e))
 		}
@@ -191,7 +194,7 @@ func TestEffects(t *testing.T) {
 		return sc.fx
 	}
 	if fx := do("create id=a at=10s"); len(fx.Timers) != 1 || fx.Timers[0].LeaseBytes == 0 ||
-		fx.Timers[0] != (TimerRef{epochMS + 10_000, TimerOneShot, "q", fx.Timers[0].LeaseBytes}) {
+		fx.Timers[0] != (TimerRef{AtMS: epochMS + 10_000, Kind: TimerOneShot, Queue: "q", LeaseBytes: fx.Timers[0].LeaseBytes}) {
 		t.Errorf("create: %+v", fx)
 	}
 	if fx := do("advance now=12s"); len(fx.Ready) != 1 || fx.Ready[0].ReadyMS != epochMS+12_000 || fx.Ready[0].Queue != "q" || len(fx.LatenessMS) != 0 {
@@ -202,10 +205,10 @@ func TestEffects(t *testing.T) {
 		t.Errorf("claim: %+v", fx)
 	}
 	id := ExecutionID(sc.leases[1])
-	if fx := do("cancel lease=1"); len(fx.Cancels) != 1 || fx.Cancels[0] != (LeaseRef{1, id, "c-w", "q", "t", "", "w"}) {
+	if fx := do("cancel lease=1"); len(fx.Cancels) != 1 || fx.Cancels[0] != (LeaseRef{Fencing: 1, ExecutionID: id, ClaimID: "c-w", Queue: "q", Tenant: "t", FairnessKey: "", Worker: "w"}) {
 		t.Errorf("cancel: %+v", fx)
 	}
-	if fx := do("complete lease=1 outcome=released"); len(fx.Ended) != 1 || fx.Ended[0] != (LeaseRef{1, id, "c-w", "q", "t", "", "w"}) {
+	if fx := do("complete lease=1 outcome=released"); len(fx.Ended) != 1 || fx.Ended[0] != (LeaseRef{Fencing: 1, ExecutionID: id, ClaimID: "c-w", Queue: "q", Tenant: "t", FairnessKey: "", Worker: "w"}) {
 		t.Errorf("complete: %+v", fx)
 	}
 	do("create id=b at=13s")

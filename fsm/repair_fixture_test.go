@@ -5,6 +5,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -138,7 +139,7 @@ func isAuthoritative(key, _ []byte) bool {
 	case KindJob, KindBlob, KindReady, KindLeased, KindHeld, KindDead, KindEnded, KindIdempotency, KindSettings, KindAudit:
 		return true
 	default:
-		return key[0] == KindTimer && timerKindOf(key) == TimerOneShot
+		return key[0] == KindTimer && keys.TimerKindOf(key) == TimerOneShot
 	}
 }
 

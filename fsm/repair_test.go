@@ -7,6 +7,9 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -22,11 +25,11 @@ func usageChanged(change func(*storagev1.Usage)) func(*memState) bool {
 	return func(s *memState) bool {
 		return firstRow(s, KindPermit, func(key, value []byte) bool {
 			u := &storagev1.Usage{}
-			if key[1] != permitUsage || u.UnmarshalVT(value) != nil {
+			if key[1] != keys.PermitUsage || u.UnmarshalVT(value) != nil {
 				return false
 			}
 			change(u)
-			s.Set(key, mustEncode(u.MarshalVT()))
+			s.Set(key, rows.MustEncode(u.MarshalVT()))
 			return true
 		})
 	}
@@ -36,8 +39,8 @@ func usageChanged(change func(*storagev1.Usage)) func(*memState) bool {
 func timerCopied(kind TimerKind) func(*memState) bool {
 	return func(s *memState) bool {
 		return firstRow(s, KindTimer, func(key, value []byte) bool {
-			t, _ := parseTimerKey(key)
-			return t.kind == kind && added(append(timerStart(t.atMS+minuteMS), key[9:]...), value)(s)
+			t, _ := keys.ParseTimer(key)
+			return t.Kind == kind && added(append(keys.TimerStart(t.AtMS+bound.MinuteMS), key[9:]...), value)(s)
 		})
 	}
 }
@@ -49,15 +52,15 @@ func expiryMoved(what byte) func(*memState) bool {
 				return false
 			}
 			s.Delete(key)
-			return added(expiryKey(maxInstantMS, what, key[10:]), nil)(s)
+			return added(keys.Expiry(bound.MaxInstantMS, what, key[10:]), nil)(s)
 		})
 	}
 }
 
 var derivedDamages = []derivedDamage{
 	{name: "every counter too high", plant: metaChanged(func(m *storagev1.Meta) {
-		for i, g := range gaugesOf(m) {
-			*g.value += uint64(i) + 1
+		for i, g := range rows.GaugesOf(m) {
+			*g.Value += uint64(i) + 1
 		}
 	})},
 	{name: "counters too low", plant: metaChanged(func(m *storagev1.Meta) { m.Jobs, m.Ready, m.Leased = 0, 0, 0 })},
@@ -71,9 +74,11 @@ var derivedDamages = []derivedDamage{
 	{name: "recurring timers missing", plant: everywhere(without(KindTimer, timerOf(TimerRecurring)))},
 	{name: "recurring timer at the wrong time", plant: timerMoved(TimerRecurring), stopsWhenDue: true},
 	{name: "recurring timer stored twice", plant: timerCopied(TimerRecurring), stopsWhenDue: true},
-	{name: "recurring timer of no job", plant: added(timerJobKey(maxInstantMS, TimerRecurring, "t", "nobody"), []byte("q0"))},
+	{name: "recurring timer of no job", plant: added(keys.JobTimer(bound.MaxInstantMS, TimerRecurring, "t", "nobody"), []byte("q0"))},
 	{name: "recurring timer of the wrong queue", plant: func(s *memState) bool {
-		return firstRow(s, KindTimer, func(key, _ []byte) bool { return timerKindOf(key) == TimerRecurring && added(key, []byte("other"))(s) })
+		return firstRow(s, KindTimer, func(key, _ []byte) bool {
+			return keys.TimerKindOf(key) == TimerRecurring && added(key, []byte("other"))(s)
+		})
 	}},
 	{name: "expansion timers missing", plant: everywhere(without(KindTimer, timerOf(TimerExpand)))},
 	{name: "expansion timer at the wrong time", plant: timerMoved(TimerExpand), stopsWhenDue: true},
@@ -81,30 +86,30 @@ var derivedDamages = []derivedDamage{
 	{name: "resume timer at the wrong time", plant: timerMoved(TimerResume), stopsWhenDue: true},
 	{name: "pause timers missing", plant: everywhere(without(KindTimer, timerOf(TimerPauseEnd)))},
 	{name: "pause timer at the wrong time", plant: timerMoved(TimerPauseEnd), stopsWhenDue: true},
-	{name: "pause timer of no pause", plant: added(timerPauseKey(maxInstantMS, ofRule, "nobody"), nil)},
+	{name: "pause timer of no pause", plant: added(keys.PauseTimer(bound.MaxInstantMS, keys.ScopeRule, "nobody"), nil)},
 	{name: "start deadline timers missing", plant: everywhere(without(KindTimer, timerOf(TimerStartDeadline)))},
 	{name: "retry at the wrong time", plant: timerMoved(TimerRetry), stopsWhenDue: true},
 	{name: "retry index missing", plant: everywhere(without(KindRetrying, anyRow))},
 	{name: "parked rows missing", plant: everywhere(without(KindParked, anyRow))},
 	{name: "parked row of no job", plant: added(ParkedKey("t", "nobody"), nil), stopsWhenDue: true},
-	{name: "low-water mark above the timers", plant: metaChanged(func(m *storagev1.Meta) { m.LowWaterMs = maxInstantMS })},
+	{name: "low-water mark above the timers", plant: metaChanged(func(m *storagev1.Meta) { m.LowWaterMs = bound.MaxInstantMS })},
 
 	{name: "lease timers missing", plant: everywhere(without(KindTimer, timerOf(TimerLeaseEnd)))},
-	{name: "lease timer years late", plant: leaseTimer(func(s *memState, t timerKey, value []byte) {
-		s.Set(timerLeaseKey(maxInstantMS, t.first), value)
+	{name: "lease timer years late", plant: leaseTimer(func(s *memState, t keys.Timer, value []byte) {
+		s.Set(keys.LeaseTimer(bound.MaxInstantMS, t.First), value)
 	})},
 	{name: "extra lease timer years late", plant: func(s *memState) bool {
-		return added(timerLeaseKey(maxInstantMS, 0), encodeU64(ReadMeta(s).Fencing))(s)
+		return added(keys.LeaseTimer(bound.MaxInstantMS, 0), rows.EncodeU64(ReadMeta(s).Fencing))(s)
 	}},
 
-	{name: "expiry of idempotency records missing", plant: everywhere(without(KindExpiry, expiryOf(expireRecord)))},
-	{name: "expiry of dead letters missing", plant: everywhere(without(KindExpiry, expiryOf(expireDead)))},
-	{name: "expiry of deleted jobs missing", plant: everywhere(without(KindExpiry, expiryOf(expireJob)))},
-	{name: "expiry of tasks missing", plant: everywhere(without(KindExpiry, expiryOf(expireTask)))},
-	{name: "expiry of payloads missing", plant: everywhere(without(KindExpiry, expiryOf(expireBlob)))},
-	{name: "expiry of a dead letter at the wrong time", plant: expiryMoved(expireDead)},
-	{name: "expiry of no row", plant: added(expiryKey(maxInstantMS, expireTask, TaskKey("none")[1:]), nil)},
-	{name: "pause marker of no job", plant: added(StopKey("t", "nobody"), stop{paused: true}.encode())},
+	{name: "expiry of idempotency records missing", plant: everywhere(without(KindExpiry, expiryOf(keys.ExpireRecord)))},
+	{name: "expiry of dead letters missing", plant: everywhere(without(KindExpiry, expiryOf(keys.ExpireDead)))},
+	{name: "expiry of deleted jobs missing", plant: everywhere(without(KindExpiry, expiryOf(keys.ExpireJob)))},
+	{name: "expiry of tasks missing", plant: everywhere(without(KindExpiry, expiryOf(keys.ExpireTask)))},
+	{name: "expiry of payloads missing", plant: everywhere(without(KindExpiry, expiryOf(keys.ExpireBlob)))},
+	{name: "expiry of a dead letter at the wrong time", plant: expiryMoved(keys.ExpireDead)},
+	{name: "expiry of no row", plant: added(keys.Expiry(bound.MaxInstantMS, keys.ExpireTask, TaskKey("none")[1:]), nil)},
+	{name: "pause marker of no job", plant: added(StopKey("t", "nobody"), rows.Stop{Paused: true}.Encode())},
 }
 
 func forEachDerivedDamage(t *testing.T, test func(t *testing.T, damage derivedDamage, sh repairShard)) {
@@ -227,7 +232,7 @@ func TestRepairRechecksEveryRowThatItIsGiven(t *testing.T) {
 func TestRepairedTimersAreAnnouncedToTheLeader(t *testing.T) {
 	for name, plant := range map[string]func(*memState) bool{
 		"missing": everywhere(without(KindTimer, timerOf(TimerRecurring))),
-		"hidden":  metaChanged(func(m *storagev1.Meta) { m.LowWaterMs = maxInstantMS }),
+		"hidden":  metaChanged(func(m *storagev1.Meta) { m.LowWaterMs = bound.MaxInstantMS }),
 	} {
 		sh := damagedShards(t, 1, plant)[0]
 		for _, c := range commandsFor(Diagnose(sh.s)) {
@@ -242,7 +247,7 @@ func TestRepairedTimersAreAnnouncedToTheLeader(t *testing.T) {
 func TestRepairReleasesJobsThatAWrongCounterHasStranded(t *testing.T) {
 	sh := recurringShard(3)
 	sh.do(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, Paused: true}})
-	sh.now += 2 * hourMS
+	sh.now += 2 * bound.HourMS
 	sh.do(&storagev1.Command{Advance: &storagev1.Advance{}})
 	metaChanged(func(m *storagev1.Meta) { m.Parked = 0 })(sh.s)
 	sh = sh.reopened(1, sh.s)
@@ -314,7 +319,7 @@ func recurringShard(n int) repairShard {
 			}
 		}
 		sh.do(&storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{
-			item("every", &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: hourMS}}), item("once", &storagev1.Schedule{DelayMs: hourMS}),
+			item("every", &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: bound.HourMS}}), item("once", &storagev1.Schedule{DelayMs: bound.HourMS}),
 		}}})
 	}
 	return sh

@@ -3,16 +3,21 @@ package fsm
 import (
 	"maps"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/query"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/search"
+	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // replay is a reader of the event log: from transitions alone it keeps the states of jobs and executions. That they are
 // those of the rows is what makes the log an outbox.
 type replay struct {
-	jobs       map[jobIncarnation]string
+	jobs       map[keys.JobIncarnation]string
 	executions map[Identity]string
 	// views are the states and queues that events of level 2 have reported for jobs.
-	views map[jobIncarnation]reportedJob
+	views map[keys.JobIncarnation]reportedJob
 	// last is the last offset's clock.
 	lastMS int64
 	// next is the offset of the next record. A restore starts a new history, whose offsets begin at 0.
@@ -25,7 +30,7 @@ type reportedJob struct {
 }
 
 func newReplay() *replay {
-	return &replay{jobs: map[jobIncarnation]string{}, executions: map[Identity]string{}, views: map[jobIncarnation]reportedJob{}}
+	return &replay{jobs: map[keys.JobIncarnation]string{}, executions: map[Identity]string{}, views: map[keys.JobIncarnation]reportedJob{}}
 }
 
 // follow applies the records that were added since the last call.
@@ -54,8 +59,8 @@ func (r *replay) apply(t failer, s *memState, rec *storagev1.EventRecord) {
 
 func (r *replay) event(t failer, s *memState, e *storagev1.Event) {
 	t.Helper()
-	job := jobIncarnation{jobName{e.Tenant, e.JobId}, e.Incarnation}
-	id := Identity{e.Tenant, e.JobId, e.Incarnation, e.Kind, e.NominalMs, e.Discriminator}
+	job := keys.JobIncarnation{Tenant: e.Tenant, JobID: e.JobId, Incarnation: e.Incarnation}
+	id := Identity{Tenant: e.Tenant, JobID: e.JobId, Incarnation: e.Incarnation, Kind: e.Kind, NominalMS: e.NominalMs, Discriminator: e.Discriminator}
 	if e.JobState != storagev1.JobState_JOB_STATE_UNSPECIFIED {
 		r.views[job] = reportedJob{e.JobState, e.Queue}
 	}
@@ -92,8 +97,8 @@ func (r *replay) event(t failer, s *memState, e *storagev1.Event) {
 		}
 		delete(r.executions, id)
 		// An event does not say whether its job is a one-shot job.
-		j := getJob(uncounted{s}, JobKey(e.Tenant, e.JobId))
-		if r.jobs[job] == "active" && e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE && j != nil && isOneShot(j) {
+		j := rows.JobAt(uncounted{s}, JobKey(e.Tenant, e.JobId))
+		if r.jobs[job] == "active" && e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE && j != nil && series.IsOneShot(j) {
 			r.jobs[job] = "exhausted"
 		}
 	case storagev1.EventType_EVENT_TYPE_JOB_PARKED, storagev1.EventType_EVENT_TYPE_JOB_RELEASED,
@@ -110,21 +115,21 @@ func (r *replay) event(t failer, s *memState, e *storagev1.Event) {
 // compare holds the replayed states against the rows. Executions that have ended are left out: they go with retention.
 func (r *replay) compare(t failer, s *memState) {
 	t.Helper()
-	jobs, executions := map[jobIncarnation]string{}, map[Identity]string{}
+	jobs, executions := map[keys.JobIncarnation]string{}, map[Identity]string{}
 	for _, k := range s.keys {
 		switch k[0] {
 		case KindJob:
 			key := []byte(k)
-			tenant, jobID, _ := parseJobKey(key, KindJob)
-			j := getJob(s, key)
-			job := jobIncarnation{jobName{tenant, jobID}, j.Incarnation}
+			tenant, jobID, _ := keys.ParseJob(key, KindJob)
+			j := rows.JobAt(s, key)
+			job := keys.JobIncarnation{Tenant: tenant, JobID: jobID, Incarnation: j.Incarnation}
 			jobs[job] = jobState(j.State)
 			reported, ok := r.views[job]
-			if want := viewOf(newFinder(s, 0), tenant, jobID, j, false).State; ok && (reported.state != want || reported.queue == "") {
+			if want := query.ViewOf(search.NewFinder(s, 0), tenant, jobID, j, false).State; ok && (reported.state != want || reported.queue == "") {
 				t.Fatalf("job %s is %v, but its events say %+v", jobID, want, reported)
 			}
 		case KindReady, KindLeased, KindHeld, KindDead, KindTimer:
-			if e := readHint(s, []byte(k)); e != nil && e.State != storagev1.ExecutionState_EXECUTION_STATE_WAITING {
+			if e := rows.ExecutionAt(s, []byte(k)); e != nil && e.State != storagev1.ExecutionState_EXECUTION_STATE_WAITING {
 				executions[IdentityOf(e)] = state(e.State)
 			}
 		}

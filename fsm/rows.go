@@ -1,49 +1,80 @@
 package fsm
 
-import "bytes"
+import (
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
 
-// storedMessage is a pointer to a message that is stored in rows.
-type storedMessage[T any] interface {
-	*T
-	UnmarshalVT([]byte) error
+// CachedKinds are the kinds of rows worth caching after a write. Ready and leased rows
+// are read again soon.
+var CachedKinds = []byte{KindReady, KindLeased}
+
+// KeyRun is an ascending list of keys with few other rows between them, so that one
+// scan can read them all.
+type KeyRun [][]byte
+
+// Usage is the amount of a tenant's quota that a set of rows uses.
+type Usage = rows.Usage
+
+// UsageOf is the usage in a shard's row.
+func UsageOf(row *storagev1.Usage) Usage { return rows.UsageOf(row) }
+
+// ReadJob returns a job's row, nil when there is none. It must not be changed.
+func ReadJob(r Reader, tenant, jobID string) *storagev1.Job { return rows.ReadJob(r, tenant, jobID) }
+
+// MonitorLabel is the label with which a recurring job asks for the time of its last success to be recorded. Its value is the
+// longest acceptable time between successes, which the state machine does not interpret.
+//
+// From level 2, each such job has a monitor row, so that a leader finds them without reading other jobs.
+const MonitorLabel = rows.MonitorLabel
+
+// MonitorValue returns the value of MonitorLabel among a job's labels, if it is there.
+func MonitorValue(labels []*storagev1.KeyValue) (value string, ok bool) {
+	return rows.MonitorValue(labels)
 }
 
-// getRow returns a decoded copy of the row at key, or nil if there is none.
-func getRow[T any, P storedMessage[T]](r Reader, key []byte) P {
-	value, ok := r.Get(key)
-	if !ok {
-		return nil
-	}
-	m := P(new(T))
-	mustDecode(key, value, m.UnmarshalVT)
-	return m
+// Payload returns a template's payload, reading its blob row if it has one. ok is
+// false if the blob is gone.
+func Payload(r Reader, tenant, jobID string, incarnation uint64, t *storagev1.Template) (payload []byte, ok bool) {
+	return rows.Payload(r, tenant, jobID, incarnation, t)
 }
 
-// eachRow calls fn with a decoded copy of each row whose key starts with prefix.
-func eachRow[T any, P storedMessage[T]](r Reader, prefix []byte, fn func(P)) {
-	scanUnder(r, prefix, func(key, value []byte) bool {
-		m := P(new(T))
-		mustDecode(key, value, m.UnmarshalVT)
-		fn(m)
-		return true
-	})
-}
+// TimerRef is a timer of the index, as the wheel needs it.
+type TimerRef = rows.TimerRef
 
-// scanUnder calls fn for the rows whose keys start with prefix until it returns false.
-func scanUnder(r Reader, prefix []byte, fn func(key, value []byte) bool) {
-	r.Scan(prefix, PrefixEnd(prefix), fn)
-}
+// RowLeaseBytes is an upper bound on LeaseBytes for the execution in a ready or timer row. It decodes only the blob's size.
+func RowLeaseBytes(key, value []byte) int { return rows.LeaseBytes(key, value) }
 
-// scanKind calls fn for the rows of a kind until it returns false.
-func scanKind(r Reader, kind byte, fn func(key, value []byte) bool) {
-	r.Scan([]byte{kind}, []byte{kind + 1}, fn)
-}
+// DecodeTimer reads a timer row. It reads no more of the value than the queue needs.
+func DecodeTimer(key, value []byte) (TimerRef, error) { return rows.DecodeTimer(key, value) }
 
-// firstIn returns a copy of the first row in [start, end).
-func firstIn(r Reader, start, end []byte) (key, value []byte) {
-	r.Scan(start, end, func(k, v []byte) bool {
-		key, value = bytes.Clone(k), bytes.Clone(v)
-		return false
-	})
-	return key, value
-}
+// MergeAudit adds to rec what another version of the same record knows. The first outcome
+// is final, and the count only grows.
+func MergeAudit(rec, other *storagev1.AuditRecord) { rows.MergeAudit(rec, other) }
+
+// ReadTask returns the task with the given id, or nil.
+func ReadTask(r Reader, id string) *storagev1.Task { return rows.ReadTask(r, id) }
+
+// Reader reads a shard's rows. Keys are relative to the shard, and their first byte is
+// the row's kind (see [KindMeta]). Returned slices must not be modified. A value from Get
+// stays valid; those passed by Scan are valid only until fn returns.
+//
+// The methods return no errors. After an I/O error, the implementation finds no rows
+// and reports the error on commit or from its Err method, and the caller discards what
+// it computed.
+type Reader = rows.Reader
+
+// State is the writable view of a shard's rows that Apply uses. Reads see earlier
+// writes. Set takes ownership of key and value.
+type State = rows.State
+
+// UnsupportedLevel is the panic value of Apply and Open when the shard needs a newer
+// binary.
+type UnsupportedLevel = rows.UnsupportedLevel
+
+// ReadMeta returns the shard's own row; that of a fresh shard when there is none.
+func ReadMeta(r Reader) *storagev1.Meta { return rows.ReadMeta(r) }
+
+// Tasks returns the shard's tasks, including finished ones that have not been swept
+// yet.
+func Tasks(r Reader) []*storagev1.Task { return rows.Tasks(r) }

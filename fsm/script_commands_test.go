@@ -8,6 +8,11 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/series"
+	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -81,10 +86,10 @@ var commands = map[string]func(*script, args) *storagev1.Command{
 			r.Labels = append(r.Labels, &storagev1.LabelSelector{Key: l.Key, Value: l.Value, AnyValue: l.Value == "*"})
 		}
 		if a.has("big-reason") {
-			r.Reason = strings.Repeat("x", maxErrorBytes+1)
+			r.Reason = strings.Repeat("x", bound.MaxErrorBytes+1)
 		}
 		if a.has("big-label") {
-			r.Labels = append(r.Labels, &storagev1.LabelSelector{Key: "k", Value: strings.Repeat("x", maxNameBytes+1)})
+			r.Labels = append(r.Labels, &storagev1.LabelSelector{Key: "k", Value: strings.Repeat("x", bound.MaxNameBytes+1)})
 		}
 		return &storagev1.Command{PutPauseRule: r}
 	},
@@ -121,7 +126,7 @@ func hashArgs(a args, leave ...string) []byte {
 		}
 	}
 	slices.Sort(words)
-	return encodeU64(xxhash.Sum64String(strings.Join(words, " ")))
+	return rows.EncodeU64(xxhash.Sum64String(strings.Join(words, " ")))
 }
 
 func buildSchedule(a args) *storagev1.Schedule {
@@ -174,7 +179,7 @@ func buildCreate(sc *script, a args) *storagev1.CreateJob {
 		CatchUpPerMinute: uint32(a.num("per-minute", 0)), PauseAfterFailures: uint32(a.num("pause-after", 0)),
 	}
 	if cron := c.Schedule.GetCron(); cron != nil && !a.has("no-horizon") {
-		c.HorizonFromMs = sc.now - minuteMS
+		c.HorizonFromMs = sc.now - bound.MinuteMS
 		c.Horizon = horizonOf(sc.t, cron, c.HorizonFromMs, a)
 	}
 	return c
@@ -191,13 +196,13 @@ func horizonOf(t *testing.T, c *storagev1.Cron, fromMS int64, a args) *storagev1
 	step := parseDuration(t, c.Lines[0])
 	h := &storagev1.Horizon{ToMs: fromMS, ZoneVersion: a.str("zone", "2025c")}
 	skip := a.dur("skip", 0)
-	for at := fromMS + floorMod(epochMS-fromMS-1, step) + 1; len(h.NextMs) < int(a.num("n", 4)); at += step {
+	for at := fromMS + series.FloorMod(epochMS-fromMS-1, step) + 1; len(h.NextMs) < int(a.num("n", 4)); at += step {
 		switch {
 		case c.EndMs != 0 && at > c.EndMs:
 			h.Ended = true
 			return h
 		case skip != 0 && (at-epochMS)%skip == 0:
-			h.Skipped = append(h.Skipped, &storagev1.RangeVerdict{FromMs: at, ToMs: at, Count: 1, Why: whySkippedExcluded})
+			h.Skipped = append(h.Skipped, &storagev1.RangeVerdict{FromMs: at, ToMs: at, Count: 1, Why: series.WhySkippedExcluded})
 		default:
 			h.NextMs = append(h.NextMs, at)
 		}
@@ -211,7 +216,7 @@ func horizonOf(t *testing.T, c *storagev1.Cron, fromMS int64, a args) *storagev1
 // of the schedule.
 func buildExpand(sc *script, a args) *storagev1.Command {
 	tenant, jobID := a.str("tenant", "t"), a.str("id", "job")
-	j := getJob(sc.s, JobKey(tenant, jobID))
+	j := rows.JobAt(sc.s, JobKey(tenant, jobID))
 	c := &storagev1.ExpandJob{
 		Tenant: tenant, JobId: jobID, Incarnation: j.GetIncarnation(), Version: uint64(a.num("version", int64(j.GetVersion()))),
 		FromMs: j.GetHorizon().GetToMs(),
@@ -232,7 +237,7 @@ func buildExpand(sc *script, a args) *storagev1.Command {
 	from := c.FromMs
 	if a.has("pass") {
 		step := parseDuration(sc.t, schedule.Lines[0])
-		c.PassedFromMs, c.PassedToMs = from-floorMod(from-epochMS, step)+step, a.instant("pass")
+		c.PassedFromMs, c.PassedToMs = from-series.FloorMod(from-epochMS, step)+step, a.instant("pass")
 		c.PassedCount = uint64((c.PassedToMs-c.PassedFromMs)/step) + 1
 		from = c.PassedToMs
 	}
@@ -249,7 +254,7 @@ func buildUpdate(sc *script, a args) *storagev1.Command {
 		CatchUpPerMinute: uint32(a.num("per-minute", 0)), PauseAfterFailures: uint32(a.num("pause-after", 0)),
 	}
 	if cron := u.Schedule.GetCron(); cron != nil && !a.has("no-horizon") {
-		u.HorizonFromMs = sc.now - minuteMS
+		u.HorizonFromMs = sc.now - bound.MinuteMS
 		u.Horizon = horizonOf(sc.t, cron, u.HorizonFromMs, a)
 	}
 	fields := map[string]string{
@@ -274,7 +279,7 @@ func buildUpdate(sc *script, a args) *storagev1.Command {
 		u.Fields, u.State = append(u.Fields, "state"), storagev1.JobState_JOB_STATE_ACTIVE
 	}
 	slices.Sort(u.Fields)
-	if slices.ContainsFunc(u.Fields, isTemplateField) {
+	if slices.ContainsFunc(u.Fields, spec.IsTemplateField) {
 		u.Template = buildTemplate(a)
 	}
 	return &storagev1.Command{UpdateJob: u}
@@ -390,7 +395,7 @@ func (sc *script) executionID(a args) string {
 	if !ok || len(part) != 3 {
 		sc.t.Fatalf("malformed execution %q", s)
 	}
-	kind, _ := charKind(part[2][0])
+	kind, _ := keys.CharKind(part[2][0])
 	id := Identity{Tenant: a.str("tenant", "t"), JobID: part[0], Kind: kind, NominalMS: epochMS + parseDuration(sc.t, at), Discriminator: discriminator}
 	_, _ = fmt.Sscan(part[1], &id.Incarnation)
 	return id.String()

@@ -10,6 +10,8 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -151,14 +153,14 @@ func parseDuration(t *testing.T, v string) int64 {
 		}
 		days, v = n, rest
 		if v == "" {
-			return days * dayMS
+			return days * bound.DayMS
 		}
 	}
 	d, err := time.ParseDuration(v)
 	if err != nil {
 		t.Fatalf("duration %q: %v", v, err)
 	}
-	return days*dayMS + d.Milliseconds()
+	return days*bound.DayMS + d.Milliseconds()
 }
 
 func (a args) instant(k string) int64 {
@@ -173,11 +175,11 @@ func show(ms int64) string {
 		return "-"
 	}
 	ms -= epochMS
-	if d := ms / dayMS; d != 0 && ms > 0 {
-		if ms%dayMS == 0 {
+	if d := ms / bound.DayMS; d != 0 && ms > 0 {
+		if ms%bound.DayMS == 0 {
 			return fmt.Sprintf("%dd", d)
 		}
-		return fmt.Sprintf("%dd%v", d, time.Duration(ms%dayMS)*time.Millisecond)
+		return fmt.Sprintf("%dd%v", d, time.Duration(ms%bound.DayMS)*time.Millisecond)
 	}
 	return (time.Duration(ms) * time.Millisecond).String()
 }
@@ -191,7 +193,7 @@ func showID(s string) string {
 }
 
 func showIdent(id Identity) string {
-	out := fmt.Sprintf("%s/%d/%c@%s", id.JobID, id.Incarnation, kindChar(id.Kind), show(id.NominalMS))
+	out := fmt.Sprintf("%s/%d/%c@%s", id.JobID, id.Incarnation, keys.KindChar(id.Kind), show(id.NominalMS))
 	if id.Tenant != "t" {
 		out = id.Tenant + ":" + out
 	}

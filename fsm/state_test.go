@@ -6,6 +6,8 @@ import (
 	"encoding/hex"
 	"maps"
 	"slices"
+
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 )
 
 // failer is a test: *testing.T or *rapid.T.
@@ -104,9 +106,9 @@ func (s *memState) DeleteRange(start, end []byte) {
 func (s *memState) hash() string {
 	h := sha256.New()
 	for _, k := range s.keys {
-		h.Write(encodeU64(uint64(len(k))))
+		h.Write(rows.EncodeU64(uint64(len(k))))
 		h.Write([]byte(k))
-		h.Write(encodeU64(uint64(len(s.values[k]))))
+		h.Write(rows.EncodeU64(uint64(len(s.values[k]))))
 		h.Write(s.values[k])
 	}
 	return hex.EncodeToString(h.Sum(nil)[:16])

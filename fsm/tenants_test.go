@@ -3,6 +3,8 @@ package fsm
 import (
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -11,7 +13,7 @@ func TestTenantsAreCounted(t *testing.T) {
 	r := recordLog(5, 300)
 	want, all, deleted := map[string]uint64{}, uint64(0), 0
 	r.s.Scan([]byte{KindJob}, PrefixEnd([]byte{KindJob}), func(key, value []byte) bool {
-		tenant, _, ok := parseJobKey(key, KindJob)
+		tenant, _, ok := keys.ParseJob(key, KindJob)
 		j := &storagev1.Job{}
 		if err := j.UnmarshalVT(value); err != nil || !ok {
 			t.Fatal(err)
@@ -46,7 +48,7 @@ func TestTenantsAreCounted(t *testing.T) {
 // What cannot be read is no state.
 func TestStateOfABrokenRow(t *testing.T) {
 	for _, row := range [][]byte{{0x80}, {0x08}, {0x0a, 1, 1}} {
-		if _, ok := stateOfRow(row); ok {
+		if _, ok := rows.JobStateIn(row); ok {
 			t.Errorf("%x has a state", row)
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/attempts"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -174,11 +175,11 @@ func TestAWorkersOwnReportOfARecordedTimeoutIsNotLate(t *testing.T) {
 	for _, c := range []struct {
 		message string
 		stale   uint64
-	}{{errorTimedOut + ": killed", 0}, {"another failure", 1}} {
+	}{{attempts.ErrorTimedOut + ": killed", 0}, {"another failure", 1}} {
 		s.apply(&storagev1.Command{Completions: &storagev1.Completions{Items: []*storagev1.Completion{
 			{ExecutionId: id, Fencing: 1, Outcome: storagev1.Outcome_OUTCOME_FAILED, Error: c.message, Hint: hint},
 		}}})
-		if got := s.m.meta.StaleTotal; got != c.stale {
+		if got := s.m.Meta().StaleTotal; got != c.stale {
 			t.Errorf("after %q, %d reports were stale", c.message, got)
 		}
 	}

@@ -39,7 +39,7 @@ func TotalsOf(m *storagev1.Meta) Totals {
 }
 
 // Totals returns the shard's totals after the last applied entry.
-func (m *Machine) Totals() Totals { return TotalsOf(m.meta) }
+func (m *Machine) Totals() Totals { return TotalsOf(m.tx.Meta) }
 
 // AddGrowth adds to t the events that happened between two readings of one shard's totals.
 func (t *Totals) AddGrowth(before, after Totals) {

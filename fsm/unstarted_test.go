@@ -5,6 +5,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -19,11 +21,11 @@ func shardWithDueJob(t *testing.T, level uint32) *auditShard {
 	s.do(&storagev1.Command{CountUsage: &storagev1.CountUsage{Items: []*storagev1.UsageBefore{{Tenant: "t", Era: 1}}}})
 	s.do(&storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{{
 		Tenant: "t", JobId: "j", Hash: []byte("h"), Schedule: &storagev1.Schedule{AtMs: s.nowMS},
-		Template: &storagev1.Template{Queue: "a", Payload: make([]byte, 2000), StartDeadlineMs: hourMS},
+		Template: &storagev1.Template{Queue: "a", Payload: make([]byte, 2000), StartDeadlineMs: bound.HourMS},
 	}}}})
 	s.do(&storagev1.Command{Advance: &storagev1.Advance{}})
-	if s.m.meta.Ready != 1 {
-		t.Fatalf("%d executions are ready", s.m.meta.Ready)
+	if s.m.Meta().Ready != 1 {
+		t.Fatalf("%d executions are ready", s.m.Meta().Ready)
 	}
 	return s
 }
@@ -69,18 +71,18 @@ func TestEffectsFollowAChangedReadyExecution(t *testing.T) {
 
 func TestTheStartDeadlineFollowsAChangedExecution(t *testing.T) {
 	s := shardWithDueJob(t, MaxLevel)
-	s.do(updateOfTemplate(&storagev1.Template{Queue: "b", StartDeadlineMs: 2 * hourMS}, "queue", "start_deadline"))
+	s.do(updateOfTemplate(&storagev1.Template{Queue: "b", StartDeadlineMs: 2 * bound.HourMS}, "queue", "start_deadline"))
 	for _, want := range []uint64{1, 0} {
-		s.nowMS += hourMS
-		if s.do(&storagev1.Command{Advance: &storagev1.Advance{}}); s.m.meta.Ready != want {
-			t.Errorf("%d executions are ready, want %d", s.m.meta.Ready, want)
+		s.nowMS += bound.HourMS
+		if s.do(&storagev1.Command{Advance: &storagev1.Advance{}}); s.m.Meta().Ready != want {
+			t.Errorf("%d executions are ready, want %d", s.m.Meta().Ready, want)
 		}
 	}
 }
 
 func TestLevel1DoesNotChangeADueExecution(t *testing.T) {
 	s := shardWithDueJob(t, 1)
-	if r := s.do(updateOfTemplate(&storagev1.Template{Queue: "b"}, "queue")).Refusal; r == nil || r.Message != firedRefusal(1).Message {
+	if r := s.do(updateOfTemplate(&storagev1.Template{Queue: "b"}, "queue")).Refusal; r == nil || r.Message != spec.FiredRefusal(1).Message {
 		t.Errorf("got %v", r)
 	}
 	if r := s.do(updateOfTemplate(nil, "strict_overlap")).Refusal; r == nil || r.Message != `unknown field "strict_overlap"` {

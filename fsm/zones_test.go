@@ -3,6 +3,7 @@ package fsm
 import (
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -27,7 +28,7 @@ func TestFirstDifference(t *testing.T) {
 		{"one ended and says more", horizon(20, false, 10, 20), horizon(99, true, 10, 20, 30), 0, 30, false},
 		{"none for long", horizon(99, true), horizon(40, false, 40), 0, 40, true},
 	} {
-		inA, inB, differ := firstDifference(c.a, c.b, 5)
+		inA, inB, differ := series.FirstDifference(c.a, c.b, 5)
 		if differ != c.differ || differ && (inA != c.inA || inB != c.inB) {
 			t.Errorf("%s: %d, %d, %v", c.name, inA, inB, differ)
 		}
@@ -43,14 +44,14 @@ func TestZonePromise(t *testing.T) {
 		}})
 		return results[0].Refusal
 	}
-	comesIn := func(h *storagev1.Horizon) { (&apply{m: r.m, meta: r.m.meta}).noteZone(h) }
+	comesIn := func(h *storagev1.Horizon) { series.NoteZone(r.m.Meta(), h) }
 	is := func(version, target string) {
 		t.Helper()
 		if m := r.m.Meta(); m.ZoneVersion != version || m.ZoneTarget != target {
 			t.Fatalf("promised is %q, on the way to %q; want %q and %q", m.ZoneVersion, m.ZoneTarget, version, target)
 		}
 	}
-	r.m.meta.ZoneVersion, r.m.meta.ZoneTarget = "", ""
+	r.m.Meta().ZoneVersion, r.m.Meta().ZoneTarget = "", ""
 	if set("", false).Code != InvalidArgument || set("a\x00", false).Code != InvalidArgument || set("2026b", true).Code != Aborted {
 		t.Fatal("accepted what cannot be")
 	}
@@ -85,10 +86,10 @@ func TestCutHorizon(t *testing.T) {
 	}
 	old := &storagev1.Horizon{NextMs: list(64, 10), ToMs: 640}
 	h := &storagev1.Horizon{NextMs: list(64, 15), ToMs: 2000, Ended: true, Skipped: []*storagev1.RangeVerdict{
-		{FromMs: 11, ToMs: 12, Count: 1, Why: whySkippedGap}, {FromMs: 470, ToMs: 500}, {FromMs: 490, ToMs: 490}, {FromMs: 700, ToMs: 700},
+		{FromMs: 11, ToMs: 12, Count: 1, Why: series.WhySkippedGap}, {FromMs: 470, ToMs: 500}, {FromMs: 490, ToMs: 490}, {FromMs: 700, ToMs: 700},
 	}}
-	keepDue(old, h, 640)
-	if validHorizon(h, 0) != nil || len(h.Skipped) != 1 || h.ToMs != 469 || h.Ended || h.NextMs[len(h.NextMs)-1] != 465 {
+	series.KeepDue(old, h, 640)
+	if series.ValidHorizon(h, 0) != nil || len(h.Skipped) != 1 || h.ToMs != 469 || h.Ended || h.NextMs[len(h.NextMs)-1] != 465 {
 		t.Fatalf("it ends at %d (%v) with %v and %v", h.ToMs, h.Ended, h.NextMs, h.Skipped)
 	}
 }

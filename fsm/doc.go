@@ -1,0 +1,75 @@
+// Package fsm is the replicated state machine of one shard. It holds all rules about
+// jobs, executions and leases: [Machine.Apply] takes the shard's rows and the next
+// committed log entry and decides what changes. The timing wheel, the dispatcher and
+// the caches only propose commands, and can be rebuilt from the rows.
+//
+// # The life of a job
+//
+// A one-shot job has one execution, and that has one row, which moves to another key at each
+// step. The packages in parentheses are under fsm/internal.
+//
+//  1. CreateJobs writes the job's row, and the execution as a timer at its due time (jobs).
+//     [Effects] reports the timer to the leader's timing wheel.
+//  2. At that time the leader proposes Advance, which pops the due timers (timers). The execution
+//     is held if its job is paused, and otherwise becomes ready in its queue (executions).
+//  3. Claim checks the limits (permits) and leases the execution under the next fencing number.
+//     If a worker is already waiting and no limits apply, Advance leases it directly.
+//  4. Heartbeats extend the lease, and Completions ends it (attempts). A success moves the
+//     execution to the history. A failure makes it a timer again, for a retry from step 2, or a
+//     dead letter after the last attempt. If the worker disappears, the lease's timer ends it.
+//  5. Housekeep removes the history and the job when their retention ends (housekeeping).
+//
+// A recurring job has a timer of its own instead. Each time it fires, the job gets a new execution,
+// which continues at step 2, or a verdict, and its timer moves to the next occurrence (recurring).
+// The transitions of one entry are appended to the event log as one record (events).
+//
+// # Parts
+//
+// This package connects the parts (open.go) and passes commands to them (machine.go). Most other
+// names are aliases and wrappers. To see the fields and methods of an alias, follow it, as in
+// "go doc ./fsm/internal/result Effects". Imports run down this list:
+//
+//	commands    admin quarantine housekeeping bulk deadletters jobs recurring attempts executions
+//	state       tasks events jobstore permits usage timers txn
+//	readers     query diagnose check partition
+//	rules       settings search spec series filters retry result
+//	format      rows keys bound
+//
+// Only the first two layers change a running shard. The fields of a job are declared in
+// internal/spec/fields.go.
+//
+// # Determinism
+//
+// Every replica must compute the same rows from the same log. The package therefore
+// reads no clock (time is the entry's stamp), uses no randomness, starts no
+// goroutines, logs nothing and knows nothing of Pebble, raft or Connect. A rejected
+// command is a [Refusal] value, identical on every replica. A panic means a corrupt
+// row, an unsupported level or a bug. Any change to what Apply accepts or writes,
+// including stored text, needs a new level; see [MaxLevel].
+//
+// # Callers
+//
+// Package node/replica calls Apply, one entry at a time per shard. Packages rpc and
+// node use the read functions, such as [GetJob] and [Find], which work on any
+// consistent [Reader] from any goroutine.
+//
+// # Terms
+//
+//   - An occurrence is one scheduled (nominal) time of a job. It gets either one
+//     execution or a verdict that records why it was skipped.
+//   - A job's watermark is the time up to which all its occurrences are decided.
+//   - A horizon lists a cron job's next occurrences. The leader's expander computes
+//     it, because this package never evaluates cron patterns.
+//   - A template is the part of a job that is copied to its executions: queue,
+//     payload, retry policy and so on. A large payload is stored in a separate blob
+//     row.
+//   - An incarnation distinguishes jobs that had the same id at different times.
+//   - An execution is live from when it fires until it ends. A held execution is
+//     ready but set aside by a pause. A parked job is a recurring job stopped by the
+//     pause of its queue, its tenant or a rule.
+//   - A stream is the ready executions with the same queue, priority, tenant and
+//     fairness key, in order of scheduled time.
+//   - A hint is the key of an execution's row, looked up by the leader and checked by
+//     Apply.
+//   - A task is a bulk operation that advances in steps of bounded size.
+package fsm

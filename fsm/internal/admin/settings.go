@@ -1,0 +1,163 @@
+// Package admin applies the commands that store settings, store audit records and repair rows. Its
+// parts belong to one fsm.Machine and are not safe for concurrent use.
+package admin
+
+import (
+	"cmp"
+
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/events"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/permits"
+	"github.com/carillon-scheduler/carillon/fsm/internal/result"
+	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
+	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
+	"github.com/carillon-scheduler/carillon/fsm/internal/tasks"
+	"github.com/carillon-scheduler/carillon/fsm/internal/timers"
+	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
+	"github.com/carillon-scheduler/carillon/fsm/internal/usage"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// SettingsWriter stores settings, and begins and ends the pauses that they describe.
+type SettingsWriter struct {
+	tx       *txn.Tx
+	timers   *timers.Index
+	settings *settings.Cache
+	meter    *usage.Meter
+	permits  *permits.Limiter
+	events   *events.Log
+	tasks    *tasks.Registry
+}
+
+func NewSettingsWriter(
+	tx *txn.Tx, timers *timers.Index, settings *settings.Cache, meter *usage.Meter, permits *permits.Limiter, events *events.Log,
+	tasks *tasks.Registry,
+) *SettingsWriter {
+	return &SettingsWriter{tx, timers, settings, meter, permits, events, tasks}
+}
+
+// PutQueue stores a queue's settings unless a newer version is stored.
+func (w *SettingsWriter) PutQueue(q *storagev1.QueueSettings) result.Result {
+	if q.Name == "" || !bound.IsName(q.Name) {
+		return result.Result{Refusal: result.Invalid("name", "malformed queue name")}
+	}
+	if r := spec.ValidPause(q.Pause); r != nil {
+		return result.Result{Refusal: r}
+	}
+	old := w.settings.Queues[q.Name]
+	if old != nil && old.Version >= q.Version {
+		return result.Result{}
+	}
+	w.tx.Set(w.settings.PutCopy(settings.Row{Queue: q}))
+	w.permits.SettingsChanged()
+	return w.pauseChanged(settings.PauseOfQueue(old), settings.PauseOfQueue(w.settings.Queues[q.Name]))
+}
+
+// PutTenant stores a tenant's settings unless a newer version is stored.
+func (w *SettingsWriter) PutTenant(t *storagev1.TenantSettings) result.Result {
+	if !bound.IsID(t.Name) {
+		return result.Result{Refusal: result.Invalid("name", "malformed tenant name")}
+	}
+	if r := spec.ValidPause(t.Pause); r != nil {
+		return result.Result{Refusal: r}
+	}
+	old := w.settings.Tenants[t.Name]
+	if old != nil && old.Version >= t.Version {
+		return result.Result{}
+	}
+	key, value := w.settings.PutCopy(settings.Row{Tenant: t})
+	kept := w.settings.Tenants[t.Name]
+	w.permits.SettingsChanged()
+	w.meter.TenantChanged(kept)
+	w.tx.Set(key, value)
+	return w.pauseChanged(settings.PauseOfTenant(old), settings.PauseOfTenant(kept))
+}
+
+// PutPauseRule stores a rule unless a newer version is stored. A deleted rule stays as
+// a tombstone, so that an older version cannot bring it back.
+func (w *SettingsWriter) PutPauseRule(r *storagev1.PauseRule) result.Result {
+	switch {
+	case r.Id == "" || !bound.IsName(r.Id):
+		return result.Result{Refusal: result.Invalid("id", "malformed")}
+	case r.Tenant != "" && !bound.IsID(r.Tenant):
+		return result.Result{Refusal: result.Invalid("tenant", "malformed")}
+	case len(r.Labels) > bound.MaxSelectors:
+		return result.Result{Refusal: result.Invalid("labels", "more than %d", bound.MaxSelectors)}
+	case len(r.Reason) > bound.MaxErrorBytes:
+		return result.Result{Refusal: result.Invalid("reason", "more than %d bytes", bound.MaxErrorBytes)}
+	}
+	for _, l := range r.Labels {
+		if len(l.Key) > bound.MaxNameBytes || len(l.Value) > bound.MaxNameBytes {
+			return result.Result{Refusal: result.Invalid("labels", "a key or value of more than %d bytes", bound.MaxNameBytes)}
+		}
+	}
+	if refusal := spec.ValidPause(r.Pause); refusal != nil {
+		return result.Result{Refusal: refusal}
+	}
+	old := w.settings.Rules[r.Id]
+	if old.GetVersion() >= r.Version {
+		return result.Result{}
+	}
+	w.tx.Set(w.settings.PutCopy(settings.Row{Rule: r}))
+	w.settings.IndexRules()
+	before, after := settings.PauseOfRule(old), settings.PauseOfRule(w.settings.Rules[r.Id])
+	if before.Holds && after.Holds {
+		// The rule was deleted and recreated, and the shard sees both changes at once.
+		// Release what only the old rule stopped.
+		w.pauseChanged(before, settings.Pause{Resume: before.Resume})
+		before.Holds = false
+	}
+	return w.pauseChanged(before, after)
+}
+
+// pauseChanged applies the consequences of a changed settings row. It updates the
+// pause's end timer and, if the pause has ended, starts a release task.
+func (w *SettingsWriter) pauseChanged(before, after settings.Pause) result.Result {
+	w.tx.Effects.SettingsChanged = true
+	if key := before.TimerKey(); key != nil {
+		w.timers.Drop(key)
+	}
+	if key := after.TimerKey(); key != nil {
+		w.timers.Put(after.UntilMS, key, []byte{}, keys.TimerPauseEnd, "")
+	}
+	switch {
+	case after.Holds && !before.Holds:
+		w.emitPause(storagev1.EventType_EVENT_TYPE_PAUSE_BEGAN, &after)
+	case before.Holds && !after.Holds:
+		w.emitPause(storagev1.EventType_EVENT_TYPE_PAUSE_ENDED, &before)
+		return result.Result{Task: w.startRelease(&before, after.Resume)}
+	}
+	return result.Result{}
+}
+
+func (w *SettingsWriter) emitPause(t storagev1.EventType, p *settings.Pause) {
+	ev := w.events.Add(t, p.Tenant, "", 0, p.Version)
+	ev.Subject, ev.Queue = p.String(), p.Queue
+}
+
+// FirePauseEnd ends a pause whose time has come.
+func (w *SettingsWriter) FirePauseEnd(t *timers.Due) {
+	w.tx.Work++
+	w.tx.Delete(t.Key)
+	s := w.settings.Get(t.Scope, t.Name)
+	before := s.Pause()
+	if !before.Holds || before.UntilMS != t.AtMS {
+		panic(keys.Corrupt(t.Key))
+	}
+	s.StoredPause().Over = true
+	w.tx.Set(keys.Settings(t.Scope, t.Name), s.Encode())
+	if t.Scope == keys.ScopeRule {
+		w.settings.IndexRules()
+	}
+	w.pauseChanged(before, s.Pause())
+}
+
+// startRelease starts a task that releases what a pause stopped. It returns nil if
+// nothing in the shard is held or parked.
+func (w *SettingsWriter) startRelease(p *settings.Pause, rule storagev1.CatchUp) *storagev1.Task {
+	if w.tx.Meta.Parked == 0 && w.tx.Meta.Held == 0 {
+		return nil
+	}
+	return w.tasks.StartRelease(p.ReleaseTask(cmp.Or(rule, p.Resume), w.tx.Meta.ClockMs))
+}

@@ -1,0 +1,257 @@
+package attempts
+
+import (
+	"encoding/binary"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/executions"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/result"
+	"github.com/carillon-scheduler/carillon/fsm/internal/retry"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// errorResultSize is the error of an attempt whose result was too large. Like
+// errorLeaseLost it is stored in rows, so it must not change even if the refusal's
+// wording or MaxResultBytes does.
+const errorResultSize = "result is more than 262144 bytes: the attempt has failed"
+
+// Complete applies a worker's report of an attempt's outcome, at most once per lease
+// token. Repeating the same report gives the same result. A report with an invalid
+// token is recorded but not applied.
+func (tr *Tracker) Complete(c *storagev1.Completion) result.Item {
+	id, err := keys.ParseExecutionID(c.ExecutionId)
+	if err != nil {
+		return result.Item{Refusal: result.Invalid("execution_id", "malformed")}
+	}
+	switch c.Outcome {
+	case storagev1.Outcome_OUTCOME_SUCCEEDED, storagev1.Outcome_OUTCOME_FAILED, storagev1.Outcome_OUTCOME_FAILED_FINAL,
+		storagev1.Outcome_OUTCOME_SNOOZED, storagev1.Outcome_OUTCOME_RELEASED:
+	default:
+		return result.Item{Refusal: result.Invalid("outcome", "is not an outcome that a worker can report")}
+	}
+	if c.UntilMs != 0 && !bound.IsInstant(c.UntilMs) {
+		return result.Item{Refusal: result.Invalid("until", "out of range")}
+	}
+	if !bound.IsDuration(c.RetryAfterMs) {
+		return result.Item{Refusal: result.Invalid("retry_after", "out of range")}
+	}
+	e := tr.leased(c.Fencing, &id)
+	if e == nil {
+		return tr.completeStale(c, &id)
+	}
+	digest := completionDigest(c)
+	if e.CancelRequested {
+		return tr.completeCancelled(e, c, digest)
+	}
+	item := result.Item{State: tr.settle(e, c, digest)}
+	item.Refusal = refuseResult(c)
+	return item
+}
+
+// settle applies a valid completion and returns the execution's new state.
+func (tr *Tracker) settle(e *storagev1.Execution, c *storagev1.Completion, digest uint64) storagev1.ExecutionState {
+	outcome, message := c.Outcome, bound.Clip(c.Error)
+	switch {
+	case refuseResult(c) != nil:
+		outcome, message = storagev1.Outcome_OUTCOME_FAILED, errorResultSize
+	case tr.reportsTimeout(e, c):
+		outcome, message = storagev1.Outcome_OUTCOME_TIMED_OUT, timeoutError(e, message)
+		tr.countTimeout(e)
+	}
+	at := tr.Record(e, outcome, message, digest)
+	if outcome == storagev1.Outcome_OUTCOME_RELEASED {
+		tr.events.Emit(storagev1.EventType_EVENT_TYPE_RELEASED, e)
+	}
+	tr.executions.DropLease(e)
+	switch outcome {
+	case storagev1.Outcome_OUTCOME_SUCCEEDED:
+		at.State = storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED
+		e.Result, e.Error = c.Result, ""
+		tr.tx.Meta.SucceededTotal++
+		tr.monitors.RecordSuccess(e)
+		tr.executions.PutEnded(e, at.State)
+	case storagev1.Outcome_OUTCOME_RELEASED:
+		// Not counted: the next delivery has the same number.
+		e.Attempt--
+		if e.Attempt == e.BudgetBase && e.BudgetStartedMs == at.StartedMs {
+			e.BudgetStartedMs = 0
+		}
+		tr.Readmit(e, at, nil)
+	case storagev1.Outcome_OUTCOME_SNOOZED:
+		// A snooze uses an attempt number but does not count towards max_attempts, and
+		// max_elapsed does not limit it.
+		e.BudgetBase++
+		until := c.UntilMs
+		if c.HasRetryAfter {
+			until = tr.tx.Stamp + c.RetryAfterMs
+		}
+		tr.waitUntil(e, at, max(until, tr.tx.Stamp), storagev1.EventType_EVENT_TYPE_SNOOZED)
+	default:
+		if outcome != storagev1.Outcome_OUTCOME_TIMED_OUT {
+			tr.tx.Meta.FailedTotal++
+		}
+		delay := c.RetryAfterMs
+		if !c.HasRetryAfter {
+			delay = retry.BackoffMS(e)
+		}
+		tr.retryAfter(e, at, delay)
+	}
+	return at.State
+}
+
+// completeCancelled ends an execution whose worker was asked to stop. It is cancelled
+// whatever the worker reports. A success is recorded as late and not applied.
+func (tr *Tracker) completeCancelled(e *storagev1.Execution, c *storagev1.Completion, digest uint64) result.Item {
+	outcome := storagev1.Outcome_OUTCOME_CANCELLED
+	if c.Outcome == storagev1.Outcome_OUTCOME_SUCCEEDED {
+		outcome = storagev1.Outcome_OUTCOME_LATE
+	}
+	tr.Record(e, outcome, bound.Clip(c.Error), digest).State = storagev1.ExecutionState_EXECUTION_STATE_CANCELLED
+	tr.executions.DropLease(e)
+	tr.executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
+	if outcome == storagev1.Outcome_OUTCOME_LATE {
+		tr.tx.Meta.StaleTotal++
+	}
+	return cancelledItem(outcome)
+}
+
+// completeStale handles a report whose token is no longer valid. It is a retry of an
+// accepted report, a different report after an accepted one (a conflict), or a report
+// that came too late. The hint locates the execution.
+func (tr *Tracker) completeStale(c *storagev1.Completion, id *keys.Identity) result.Item {
+	if c.Fencing > tr.tx.Meta.Fencing || c.Fencing == 0 {
+		return result.Item{Refusal: result.Refuse(result.FailedPrecondition, "lease token %d was never granted", c.Fencing)}
+	}
+	e := rows.ExecutionAt(tr.tx, c.Hint)
+	if e == nil || keys.IdentityOf(e) != *id {
+		return result.Item{Refusal: result.Refuse(result.Moved, "the lease was not found; the execution must be looked up")}
+	}
+	digest := completionDigest(c)
+	for _, at := range e.Attempts {
+		if at.Fencing == c.Fencing && confirmsTimeout(at, c) {
+			return result.Item{State: at.State}
+		}
+		if at.Fencing != c.Fencing || at.Digest == 0 {
+			continue
+		}
+		if at.Digest == digest {
+			tr.tx.Meta.DuplicatesTotal++
+			item := result.Item{State: at.State, Refusal: refuseResult(c)}
+			if at.Outcome == storagev1.Outcome_OUTCOME_LATE {
+				item = cancelledItem(at.Outcome)
+			}
+			return item
+		}
+		tr.tx.Meta.ConflictsTotal++
+		tr.putLate(e, c, digest)
+		return result.Item{State: e.State, Refusal: result.Conflict([]string{"outcome"}, "this lease was already completed with a different outcome")}
+	}
+	tr.tx.Meta.StaleTotal++
+	tr.putLate(e, c, digest)
+	return result.Item{State: e.State, Refusal: result.Refuse(result.FailedPrecondition, "lease token %d is no longer valid", c.Fencing)}
+}
+
+// putLate records a rejected report and its outcome in a separate row, without
+// changing the execution.
+func (tr *Tracker) putLate(e *storagev1.Execution, c *storagev1.Completion, digest uint64) {
+	id := keys.IdentityOf(e)
+	late := &storagev1.Execution{
+		Incarnation: e.Incarnation, Kind: e.Kind, NominalMs: e.NominalMs, Discriminator: e.Discriminator,
+		JobVersion: e.JobVersion, State: e.State,
+		Attempts: []*storagev1.Attempt{{
+			Fencing: c.Fencing, Worker: c.Worker, EndedMs: tr.tx.Meta.ClockMs, Outcome: c.Outcome, Error: bound.Clip(c.Error),
+			Digest: digest,
+		}},
+	}
+	tr.tx.Put(keys.Late(tr.executions.HistoryBucket(e), &id, c.Fencing), late)
+	ev := tr.events.Emit(storagev1.EventType_EVENT_TYPE_LATE_ATTEMPT, e)
+	ev.Fencing, ev.Worker = c.Fencing, c.Worker
+}
+
+// retryAfter schedules the attempt that follows the failed attempt at, or makes e a dead
+// letter if its retry policy allows no more. The caller has dropped the lease.
+func (tr *Tracker) retryAfter(e *storagev1.Execution, at *storagev1.Attempt, delayMS int64) {
+	until := tr.tx.Stamp + max(delayMS, 0)
+	switch {
+	case at.Outcome == storagev1.Outcome_OUTCOME_FAILED_FINAL || retry.BudgetSpent(e):
+		tr.giveUp(e, at, at.Error)
+	case retry.TooLate(e, until):
+		tr.giveUp(e, at, retry.TooLateError(e, at.Error))
+	default:
+		e.Error = at.Error
+		tr.tx.Meta.RetriedTotal++
+		tr.waitUntil(e, at, until, storagev1.EventType_EVENT_TYPE_RETRYING)
+	}
+}
+
+// giveUp makes e a dead letter after the attempt at. If it is requeued, the time limit of
+// its retry policy starts again.
+func (tr *Tracker) giveUp(e *storagev1.Execution, at *storagev1.Attempt, message string) {
+	e.Error, e.BudgetStartedMs = message, 0
+	if tr.status.OutlivedJob(e) { // it could never be requeued, and its payload is gone
+		at.State = storagev1.ExecutionState_EXECUTION_STATE_CANCELLED
+		tr.executions.PutEnded(e, at.State)
+		return
+	}
+	at.State = storagev1.ExecutionState_EXECUTION_STATE_DEAD
+	tr.executions.PutDead(e)
+}
+
+// waitUntil schedules e's next attempt for UntilMS, or makes it ready now if that has
+// passed.
+func (tr *Tracker) waitUntil(e *storagev1.Execution, at *storagev1.Attempt, untilMS int64, event storagev1.EventType) {
+	if untilMS <= tr.tx.Stamp || tr.status.MustEnd(e) {
+		tr.Readmit(e, at, nil)
+		return
+	}
+	at.State = storagev1.ExecutionState_EXECUTION_STATE_RETRYING
+	tr.executions.PutRetrying(e, untilMS, event)
+}
+
+// Readmit makes e ready for another attempt now, unless it must be cancelled.
+func (tr *Tracker) Readmit(e *storagev1.Execution, at *storagev1.Attempt, d *executions.Matcher) {
+	at.State = storagev1.ExecutionState_EXECUTION_STATE_READY
+	if tr.status.MustEnd(e) {
+		at.State = storagev1.ExecutionState_EXECUTION_STATE_CANCELLED
+	}
+	tr.starter.Admit(e, d)
+}
+
+// refuseResult returns a refusal if the result is too large. The attempt has then
+// failed, and repeating the report gives the same refusal.
+func refuseResult(c *storagev1.Completion) *result.Refusal {
+	if len(c.Result) > bound.MaxResultBytes {
+		return result.Invalid("result", "more than %d bytes: the attempt has failed", bound.MaxResultBytes)
+	}
+	return nil
+}
+
+func cancelledItem(outcome storagev1.Outcome) result.Item {
+	item := result.Item{State: storagev1.ExecutionState_EXECUTION_STATE_CANCELLED}
+	if outcome == storagev1.Outcome_OUTCOME_LATE {
+		item.Refusal = result.Refuse(result.FailedPrecondition, "the execution was cancelled: the success is recorded, not applied")
+	}
+	return item
+}
+
+// completionDigest distinguishes a retried completion from a different one with the
+// same token.
+func completionDigest(c *storagev1.Completion) uint64 {
+	var buf [256]byte
+	b := append(append(buf[:0], "complete\x00"...), byte(c.Outcome))
+	b = binary.BigEndian.AppendUint64(b, uint64(c.UntilMs))
+	if c.HasRetryAfter {
+		b = append(binary.BigEndian.AppendUint64(b, uint64(c.RetryAfterMs)), 1)
+	}
+	b = binary.BigEndian.AppendUint64(b, uint64(len(c.Error)))
+	b = append(b, c.Error...)
+	d := xxhash.New()
+	// A digest's Write never fails.
+	_, _ = d.Write(b)
+	_, _ = d.Write(c.Result)
+	return d.Sum64()
+}

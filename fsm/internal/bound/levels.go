@@ -1,0 +1,32 @@
+package bound
+
+// JobFeaturesLevel is the level from which a shard supports attempt timeouts, unique and
+// debounce keys, strict overlap, changes to executions that have not started, early
+// retries and tasks that cancel or delete by filter. Commands that use them must not be
+// proposed to a shard at a lower level, because its replicas may not know their fields.
+const JobFeaturesLevel = 2
+
+// MaxLevel is the highest state machine level that this binary supports. A level is a
+// version of Apply's behaviour, starting at 1. A shard's level is raised only when all
+// its replicas support the new one.
+//
+// Level 2 adds the audit log and the features listed at [JobFeaturesLevel]. Levels 1 and
+// 2 are released and never change. Level 3 is open: it takes every change of behaviour
+// until the next release.
+const MaxLevel = 3
+
+// RecoveryLevel is the level from which:
+//
+//   - a release from quarantine leaves retries that are not due yet pending;
+//   - tasks that remove work run in quarantine;
+//   - a requeue respects and takes its job's unique key;
+//   - a deleted job's payloads are removed at once, and all its leases are stopped.
+const RecoveryLevel = 3
+
+// AuditLevel is the level from which a shard accepts PutAudit. The command must not
+// be proposed to a shard below it, whose replicas may not know it.
+const AuditLevel = 2
+
+// ShortRetentionLevel is the first level at which a retention below an hour is not
+// rounded up to the hour.
+const ShortRetentionLevel = 2

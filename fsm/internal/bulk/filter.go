@@ -1,0 +1,268 @@
+package bulk
+
+import (
+	"bytes"
+	"slices"
+
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/filters"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/result"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/search"
+	"github.com/carillon-scheduler/carillon/fsm/internal/series"
+	"github.com/carillon-scheduler/carillon/fsm/internal/tasks"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// startFilterTask starts a filter task. Repeating the request returns the existing task.
+func (rn *Runner) startFilterTask(c *storagev1.StartTask) result.Result {
+	if r := validFilterTask(c); r != nil {
+		return result.Result{Refusal: r}
+	}
+	if old := rows.ReadTask(rn.tx, c.Id); old != nil {
+		if fields := filterTaskDifference(c, old); len(fields) > 0 {
+			rn.tx.Meta.ConflictsTotal++
+			return result.Result{Refusal: result.Conflict(fields, "the request id was already used by a different request")}
+		}
+		return result.Result{Task: old}
+	}
+	cancels := c.Kind == storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS
+	if cancels && rn.tasks.CountCancellations(c.Filter.Tenant) >= tasks.MaxCancelTasks {
+		return result.Result{Refusal: result.Refuse(result.ResourceExhausted,
+			"the tenant already has %d unfinished tasks that cancel executions; try again when one has finished", tasks.MaxCancelTasks)}
+	}
+	rn.tx.Meta.Incarnation++
+	t := &storagev1.Task{
+		Id: c.Id, Kind: c.Kind, Filter: c.Filter, DryRun: c.DryRun, Reason: c.Reason, Origin: c.Origin,
+		LastIncarnation: rn.tx.Meta.Incarnation, CreatedMs: rn.tx.Meta.ClockMs, UpdatedMs: rn.tx.Meta.ClockMs,
+	}
+	t.Cursor = filters.ScanPrefix(t, filters.ScanOrder(t)[0])
+	rn.tasks.Track(t.CloneVT())
+	return result.Result{Task: rn.tasks.Start(t)}
+}
+
+// scanRows advances t by up to limit visits. It passes over up to bound.MaxFindRows unwanted
+// rows as well, so that it overtakes the new rows that traffic adds ahead of its cursor.
+func (rn *Runner) scanRows(t *storagev1.Task, limit int, v rowVisitor) {
+	hasBudget := func() bool { return rn.tx.Work < bound.MaxBatch && rn.tx.Searched < bound.MaxFindRows }
+	for skips := bound.MaxFindRows; !t.Finished && limit > 0 && skips > 0 && hasBudget(); {
+		kind := t.Cursor[0]
+		var wanted [][]byte
+		var next []byte
+		rn.tx.Scan(t.Cursor, keys.PrefixEnd(filters.ScanPrefix(t, kind)), func(key, value []byte) bool {
+			switch {
+			case len(wanted) == limit || skips == 0:
+				next = bytes.Clone(key)
+			case v.wants(key, value):
+				wanted = append(wanted, bytes.Clone(key))
+			default:
+				skips--
+			}
+			return next == nil
+		})
+		limit -= len(wanted)
+		for _, key := range wanted {
+			if !hasBudget() {
+				next = key
+				break
+			}
+			rn.tx.Work++
+			v.visit(key)
+		}
+		order := filters.ScanOrder(t)
+		if rest := order[bytes.IndexByte(order, kind)+1:]; next == nil && len(rest) > 0 {
+			next = filters.ScanPrefix(t, rest[0])
+		}
+		t.Cursor, t.Finished = next, next == nil
+	}
+}
+
+// stepCancel advances the task with this id, and returns a copy of it.
+func (rn *Runner) stepCancel(id string, limit int) *storagev1.Task {
+	t := rn.tasks.Cancellation(id)
+	t.UpdatedMs = rn.tx.Meta.ClockMs
+	rn.scanRows(t, limit, canceller{rn, t})
+	if t.Finished {
+		rn.tasks.Untrack(id)
+	}
+	return t.CloneVT()
+}
+
+func (rn *Runner) stepDeleteJobs(t *storagev1.Task, limit int) {
+	if rn.scanRows(t, limit, jobDeleter{rn, t, search.NewFinder(rn.tx, 0)}); t.Finished {
+		rn.tasks.Untrack(t.Id)
+	}
+}
+
+func validFilterTask(c *storagev1.StartTask) *result.Refusal {
+	f := c.Filter
+	tooLong := func(l *storagev1.LabelSelector) bool {
+		return len(l.Key) > bound.MaxNameBytes || len(l.Value) > bound.MaxErrorBytes
+	}
+	switch {
+	case !bound.IsID(f.GetTenant()):
+		return result.Invalid("filter.tenant", "missing or malformed")
+	case !bound.IsName(f.Queue):
+		return result.Invalid("filter.queue", "malformed")
+	case !bound.IsName(f.IdPrefix):
+		return result.Invalid("filter.id_prefix", "malformed")
+	case len(f.Labels) > bound.MaxSelectors || slices.ContainsFunc(f.Labels, tooLong):
+		return result.Invalid("filter.label", "has too many labels, or one that is too long")
+	case !filters.SameFilter(f, &storagev1.Filter{Tenant: f.Tenant, Queue: f.Queue}):
+		return result.Invalid("filter", "has a field that applies only to dead letters")
+	case len(c.Reason) > bound.MaxErrorBytes:
+		return result.Invalid("reason", "more than %d bytes", bound.MaxErrorBytes)
+	}
+	return nil
+}
+
+// filterTaskDifference lists the fields in which a request differs from a task.
+func filterTaskDifference(c *storagev1.StartTask, t *storagev1.Task) (fields []string) {
+	sameLabel := func(x, y *storagev1.LabelSelector) bool {
+		return x.Key == y.Key && x.Value == y.Value && x.AnyValue == y.AnyValue
+	}
+	for _, f := range [...]struct {
+		name string
+		same bool
+	}{
+		{"kind", c.Kind == t.Kind},
+		{"filter.tenant", c.Filter.Tenant == t.Filter.GetTenant()},
+		{"filter.queue", c.Filter.Queue == t.Filter.GetQueue()},
+		{"filter.label", slices.EqualFunc(c.Filter.Labels, t.Filter.GetLabels(), sameLabel)},
+		{"filter.id_prefix", c.Filter.IdPrefix == t.Filter.GetIdPrefix()},
+		{"dry_run", c.DryRun == t.DryRun},
+		{"reason", c.Reason == t.Reason},
+	} {
+		if !f.same {
+			fields = append(fields, f.name)
+		}
+	}
+	return fields
+}
+
+// rowVisitor is the part of a filter task that depends on its kind.
+type rowVisitor interface {
+	// wants reports whether a row is worth a visit. It reads no other row, and does not
+	// keep its arguments.
+	wants(key, value []byte) bool
+	// visit handles a wanted row, which an earlier visit may have changed.
+	visit(key []byte)
+}
+
+// jobDeleter is one step of a task that deletes jobs by filter.
+//
+// A job whose executions cannot be looked up directly gets a stop marker, which cancels
+// any of them that changes state. The scans after the jobs cancel those that stay where
+// they are, so when the task has finished, the only ones left are running executions
+// whose workers have been asked to stop.
+type jobDeleter struct {
+	*Runner
+	task   *storagev1.Task
+	finder *search.Finder
+}
+
+func (d jobDeleter) wants(key, value []byte) bool {
+	if key[0] == keys.KindJob {
+		name, j := rows.PeekJob(key, value)
+		return j.State != storagev1.JobState_JOB_STATE_DELETED && filters.CoversJob(d.task, name.Tenant, name.JobID, j.Incarnation)
+	}
+	e := rows.PeekLive(key, value)
+	return filters.CoversJob(d.task, e.Tenant, e.JobId, e.Incarnation) && d.status.StopOf(e) == storagev1.JobState_JOB_STATE_DELETED
+}
+
+func (d jobDeleter) visit(key []byte) {
+	if key[0] != keys.KindJob {
+		if e, at := search.ReadLive(d.tx, key); e != nil {
+			d.executions.Cancel(at, e, "")
+		}
+		return
+	}
+	t, j := d.task, rows.JobAt(d.tx, key)
+	t.SeenCount++
+	queue := rows.JobQueue(j)
+	if t.Filter.Queue != "" && t.Filter.Queue != queue || !filters.MatchesAll(t.Filter.Labels, j.Labels) {
+		return
+	}
+	t.DoneCount++
+	if !t.DryRun {
+		tenant, jobID, _ := keys.ParseJob(key, keys.KindJob)
+		d.remove(tenant, jobID, j)
+	}
+}
+
+// remove deletes a job. It avoids a stop marker where it can, because markers are kept
+// in memory for a day and a task may delete millions of one-shot jobs.
+func (d jobDeleter) remove(tenant, jobID string, j *storagev1.Job) {
+	e, key := d.onlyExecution(tenant, jobID, j)
+	d.remover.Remove(tenant, jobID, j, e == nil)
+	switch {
+	case e == nil:
+		d.releaser.ReleaseHeld(tenant, jobID, j, max(1, min(bound.InlineResume, bound.MaxBatch-d.tx.Work)))
+	case e.State != storagev1.ExecutionState_EXECUTION_STATE_WAITING: // Remove has cancelled a waiting one
+		d.executions.Cancel(key, e, "")
+	}
+}
+
+// onlyExecution returns the execution of a one-shot job that was never triggered. It
+// returns nil for other jobs, and if the execution is running.
+func (d jobDeleter) onlyExecution(tenant, jobID string, j *storagev1.Job) (*storagev1.Execution, []byte) {
+	if !series.IsOneShot(j) || j.Triggered {
+		return nil, nil
+	}
+	f, id := d.finder, keys.OneShotIdentity(tenant, jobID, j)
+	defer func(before int) { d.tx.Searched += f.Spent - before }(f.Spent)
+	ready := func(id *keys.Identity) (*storagev1.Execution, []byte) {
+		return f.InStream(id, j.Queue, j.Priority, j.FairnessKey)
+	}
+	for _, lookup := range [...]func(*keys.Identity) (*storagev1.Execution, []byte){f.Waiting, ready, f.Retrying, f.Held, f.Dead, f.Ended} {
+		if e, key := lookup(&id); e != nil {
+			return e, key
+		}
+	}
+	return nil, nil
+}
+
+// canceller is one step of a task that cancels executions.
+type canceller struct {
+	*Runner
+	task *storagev1.Task
+}
+
+func (c canceller) wants(key, value []byte) bool {
+	if key[0] != keys.KindJob {
+		return filters.CoversExecution(c.task, rows.PeekLive(key, value))
+	}
+	name, j := rows.PeekJob(key, value)
+	return series.IsOneShot(j) && j.State != storagev1.JobState_JOB_STATE_DELETED && filters.CoversJob(c.task, name.Tenant, name.JobID, j.Incarnation)
+}
+
+func (c canceller) visit(key []byte) {
+	e, at := c.unfinished(key)
+	if e == nil {
+		return
+	}
+	c.task.SeenCount++
+	if !c.tasks.Matches(c.task, e) {
+		return
+	}
+	c.task.DoneCount++
+	if !c.task.DryRun {
+		c.executions.CancelUnfinished(at, e, c.task.Reason)
+	}
+}
+
+// unfinished returns the execution that a scanned row stands for, or nil, and the key
+// that it is stored at.
+func (c canceller) unfinished(key []byte) (e *storagev1.Execution, at []byte) {
+	if key[0] != keys.KindJob {
+		return search.ReadLive(c.tx, key)
+	}
+	tenant, jobID, _ := keys.ParseJob(key, keys.KindJob)
+	j := rows.JobAt(c.tx, key)
+	if e = search.PausedOneShot(keys.JobRef{Tenant: tenant, JobID: jobID}, j); e != nil {
+		return e, key
+	}
+	at, e = search.Waiting(c.tx, tenant, jobID, j)
+	return e, at
+}

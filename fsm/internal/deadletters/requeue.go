@@ -1,0 +1,146 @@
+package deadletters
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/result"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// requeuer applies one requeue order to dead letters.
+type requeuer struct {
+	*Queue
+	order *storagev1.DeadLetterOrder
+	// payloadOf and blobVersion identify the blob row last written for the order's
+	// payload, which executions of the same job share.
+	payloadOf   keys.JobIncarnation
+	blobVersion uint64
+	// writtenBytes counts the payload bytes written.
+	writtenBytes int
+}
+
+// requeue makes a dead letter ready, with a full budget of attempts. Attempt numbers
+// continue from the last one.
+func (q *requeuer) requeue(key []byte, e *storagev1.Execution) result.Item {
+	jobKey := keys.Job(e.Tenant, e.JobId)
+	j := rows.JobAt(q.tx, jobKey)
+	gone := j == nil || j.Incarnation != e.Incarnation || j.State == storagev1.JobState_JOB_STATE_DELETED
+	if gone || q.status.StopOf(e) == storagev1.JobState_JOB_STATE_DELETED {
+		return result.Item{State: e.State, Refusal: result.Refuse(result.FailedPrecondition, "its job was deleted")}
+	}
+	queue := cmp.Or(q.order.GetQueue(), e.Template.GetQueue())
+	if r := q.settings.DrainRefusal(queue); r != nil {
+		return result.Item{State: e.State, Refusal: r}
+	}
+	if r := q.uniqueKeys.Retake(e, j, queue); r != nil {
+		return result.Item{State: e.State, Refusal: r}
+	}
+	q.executions.DropDead(key, e)
+	e.BudgetBase = e.Attempt
+	e.FinishedMs, e.Error = 0, ""
+	// A requeued execution neither blocks the schedule nor counts towards
+	// pause_after_failures.
+	e.Blocks, e.Tracked = false, false
+	changed := q.change(e, j)
+	e.Restored = false
+	if !e.OneShot && slices.Contains(changed, "queue") {
+		q.notePurge(e) // the other queue may keep its history for a shorter time
+		if e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL && q.tx.Meta.Level >= bound.RecoveryLevel {
+			j.Triggered = true // for mayHaveMoved, since notePurge covers only scheduled executions
+			q.tx.Put(jobKey, j)
+		}
+	}
+	if e.OneShot && j.Queue != e.Template.GetQueue() {
+		// The job's row must point to the execution's new stream.
+		rows.SetStream(j, e.Template)
+		q.tx.Put(jobKey, j)
+	}
+	q.emitOrder(storagev1.EventType_EVENT_TYPE_REQUEUED, e, q.order).Changed = changed
+	q.starter.Admit(e, nil)
+	return result.Item{State: e.State}
+}
+
+// change applies the order's changes to e and records them in its requeue history.
+func (q *requeuer) change(e *storagev1.Execution, j *storagev1.Job) (changed []string) {
+	o := q.order
+	if o == nil {
+		return nil
+	}
+	r := &storagev1.Requeue{AtMs: q.tx.Meta.ClockMs, Attempt: e.Attempt, By: o.By, RequestId: o.RequestId}
+	if o.Queue != "" && o.Queue != e.Template.Queue {
+		r.FromQueue, r.ToQueue = e.Template.Queue, o.Queue
+		e.Template.Queue = o.Queue
+		changed = append(changed, "queue")
+	}
+	if o.HasPayload {
+		r.NewPayload = true
+		q.setPayload(e, j)
+		changed = append(changed, "payload")
+	}
+	if o.HasContentType && o.ContentType != e.Template.ContentType {
+		r.NewContentType = true
+		e.Template.ContentType = o.ContentType
+		changed = append(changed, "content_type")
+	}
+	if len(e.Requeues) >= bound.MaxKeptRequeues {
+		e.Requeues = e.Requeues[len(e.Requeues)-bound.MaxKeptRequeues+1:]
+	}
+	e.Requeues = append(e.Requeues, r)
+	e.RequeuesTotal++
+	return changed
+}
+
+// setPayload gives e the order's payload. The old blob row is kept, because the job or
+// other executions may use it, unless e is a one-shot job's own execution.
+func (q *requeuer) setPayload(e *storagev1.Execution, j *storagev1.Job) {
+	t := e.Template
+	if e.OneShot && t.BlobVersion != 0 {
+		q.payloads.Drop(e.Tenant, e.JobId, j, t)
+	}
+	e.Progress = nil // the progress refers to the old payload
+	t.Payload, t.PayloadRef, t.BlobVersion, t.BlobSize = q.order.Payload, "", 0, 0
+	if len(q.order.Payload) > bound.InlinePayloadBytes {
+		t.Payload, t.BlobVersion, t.BlobSize = nil, q.putPayload(e), uint64(len(q.order.Payload))
+	}
+	q.writtenBytes += len(t.Payload)
+}
+
+// putPayload writes the order's payload to a blob row and returns its version. The
+// order's recurring or triggered executions of one job share a blob, which is removed
+// when none can need it. A one-shot job's own blob is removed with the job.
+func (q *requeuer) putPayload(e *storagev1.Execution) uint64 {
+	of := keys.JobIncarnation{Tenant: e.Tenant, JobID: e.JobId, Incarnation: e.Incarnation}
+	if !e.OneShot && q.payloadOf == of {
+		return q.blobVersion
+	}
+	version := requeuedBlob | q.unusedFencing(e)
+	key := keys.Blob(e.Tenant, e.JobId, e.Incarnation, version)
+	q.tx.Set(key, bytes.Clone(q.order.Payload))
+	q.writtenBytes += len(q.order.Payload)
+	if !e.OneShot {
+		q.payloads.Expire(e.Tenant, key, e.Template)
+		q.payloadOf, q.blobVersion = of, version
+	}
+	return version
+}
+
+// unusedFencing returns a fencing number that no other requeue uses as a blob's version. A
+// restored dead letter may not have been leased since its last requeue, or ever, so it takes
+// a new one.
+func (q *requeuer) unusedFencing(e *storagev1.Execution) uint64 {
+	if !e.Restored {
+		return e.Attempts[len(e.Attempts)-1].Fencing
+	}
+	q.tx.Meta.Fencing++
+	return q.tx.Meta.Fencing
+}
+
+// requeuedBlob marks the version of a blob written by a requeue. The remaining bits
+// are the fencing number of an ended lease, so the version cannot collide with a job
+// version or another requeue.
+const requeuedBlob = 1 << 63

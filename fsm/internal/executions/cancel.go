@@ -1,0 +1,131 @@
+package executions
+
+import (
+	"bytes"
+
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/result"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/tasks"
+	"github.com/carillon-scheduler/carillon/fsm/internal/timers"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// Cancel cancels e, whose row is at key, or asks its worker to stop. A non-empty
+// reason becomes its error. It returns the new state; an execution that has ended is
+// unchanged.
+func (s *Store) Cancel(key []byte, e *storagev1.Execution, reason string) storagev1.ExecutionState {
+	id := keys.IdentityOf(e)
+	switch key[0] {
+	case keys.KindLeased:
+		if !e.CancelRequested {
+			e.CancelRequested = true
+			e.Error = reason
+			s.PutLease(e)
+			s.events.Emit(storagev1.EventType_EVENT_TYPE_CANCEL_REQUESTED, e)
+			s.tx.Effects.Cancels = append(s.tx.Effects.Cancels, leaseRef(e))
+		}
+		return storagev1.ExecutionState_EXECUTION_STATE_LEASED
+	case keys.KindReady:
+		s.DropReady(bytes.Clone(key), false)
+	case keys.KindHeld:
+		s.DropHeld(key)
+	case keys.KindTimer:
+		if t, _ := keys.ParseTimer(key); t.Kind == keys.TimerOneShot {
+			s.DropWaiting(key)
+		} else {
+			s.DropRetrying(key, &id)
+			s.timers.Drop(key)
+		}
+	default:
+		return e.State
+	}
+	if reason != "" {
+		e.Error = reason
+	}
+	s.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
+	return storagev1.ExecutionState_EXECUTION_STATE_CANCELLED
+}
+
+// CancelExecution cancels the execution at the command's hint.
+func (s *Store) CancelExecution(c *storagev1.CancelExecution) result.Result {
+	id, err := keys.ParseExecutionID(c.ExecutionId)
+	if err != nil {
+		return result.Result{Refusal: result.Invalid("execution_id", "malformed")}
+	}
+	e := rows.ExecutionAt(s.tx, c.Hint)
+	if e == nil || keys.IdentityOf(e) != id {
+		return result.Result{Refusal: result.Refuse(result.Moved, "the execution changed state after it was looked up")}
+	}
+	state := s.Cancel(c.Hint, e, bound.Clip(c.Reason))
+	item := result.Item{State: state, CancelRequested: state == storagev1.ExecutionState_EXECUTION_STATE_LEASED}
+	switch state {
+	case storagev1.ExecutionState_EXECUTION_STATE_CANCELLED, storagev1.ExecutionState_EXECUTION_STATE_LEASED:
+	default:
+		item.Refusal = result.Refuse(result.FailedPrecondition, "the execution has ended")
+	}
+	return result.Result{Items: []result.Item{item}}
+}
+
+// CancelUnfinished is like cancel, but key may also be the row of a paused one-shot job.
+func (s *Store) CancelUnfinished(key []byte, e *storagev1.Execution, reason string) {
+	if key[0] != keys.KindJob {
+		s.Cancel(key, e, reason)
+		return
+	}
+	j := rows.JobAt(s.tx, key)
+	j.Template = nil
+	s.tx.Put(key, j)
+	e.Error = reason
+	s.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
+}
+
+// CancelByTask stores e as cancelled if a task matches it, and reports whether it did.
+// The caller has dropped e's old row.
+func (s *Store) CancelByTask(e *storagev1.Execution) bool {
+	t := s.tasks.CountCancelled(e)
+	if t == nil {
+		return false
+	}
+	if t.Reason != "" {
+		e.Error = t.Reason
+	}
+	s.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
+	return true
+}
+
+// CancelIfMatched cancels the execution that is now stored at key, if a task matches it.
+func (s *Store) CancelIfMatched(key []byte) {
+	value, ok := s.tx.Get(key)
+	if !ok {
+		return
+	}
+	if e, _ := tasks.UnfinishedIn(rows.Row{Key: key, Value: value}); e != nil {
+		if t := s.tasks.CountCancelled(e); t != nil {
+			s.CancelUnfinished(key, e, t.Reason)
+		}
+	}
+}
+
+// FireStartDeadline expires an execution that is ready or held and has never started.
+// The timers of executions that did start stay in the index until they fire, because
+// removing them would cost every execution an extra write.
+func (s *Store) FireStartDeadline(t *timers.Due) {
+	s.tx.Work++
+	s.tx.Delete(t.Key)
+	if value, ok := s.tx.Get(t.Value); ok {
+		if e := rows.DecodeExecution(t.Value, value); e.FirstStartedMs == 0 {
+			s.DropReady(t.Value, false)
+			s.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_EXPIRED)
+		}
+		return
+	}
+	held := keys.OfExecution(keys.KindHeld, &t.ID)
+	if value, ok := s.tx.Get(held); ok {
+		if e := rows.DecodeNamed(held, value, &t.ID); e.FirstStartedMs == 0 {
+			s.DropHeld(held)
+			s.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_EXPIRED)
+		}
+	}
+}

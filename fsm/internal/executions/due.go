@@ -1,0 +1,105 @@
+package executions
+
+import (
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/result"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/series"
+	"github.com/carillon-scheduler/carillon/fsm/internal/timers"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// FireOneShot admits a one-shot job's execution, unless its catch-up policy skips it.
+func (s *Starter) FireOneShot(t *timers.Due, d *Matcher) {
+	s.tx.Work++
+	s.executions.DropWaiting(t.Key)
+	e := t.Execution()
+	if late := s.tx.Stamp - e.NominalMs; late > bound.MissedAfterMS && s.skipMissed(e) {
+		return
+	}
+	s.tx.Meta.FiredTotal++
+	if e.Late = s.tx.Stamp-e.NominalMs > bound.MissedAfterMS; e.Late {
+		s.tx.Meta.LateTotal++
+	}
+	s.Admit(e, d)
+}
+
+// skipMissed skips a missed one-shot job if its catch-up policy requires that, and
+// reports whether it did.
+func (s *Starter) skipMissed(e *storagev1.Execution) bool {
+	key := keys.Job(e.Tenant, e.JobId)
+	j := rows.JobAt(s.tx, key)
+	if j == nil || j.Incarnation != e.Incarnation {
+		panic(keys.Corrupt(key))
+	}
+	if !series.SkipsMissed(j, e.NominalMs, s.tx.Stamp) {
+		return false
+	}
+	j.State = storagev1.JobState_JOB_STATE_EXHAUSTED
+	s.tx.Put(key, j)
+	series.CountSkipped(s.tx.Meta, series.WhySkippedMissed, 1)
+	s.executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_SKIPPED)
+	return true
+}
+
+// FireRetry admits an execution whose backoff or snooze has ended.
+func (s *Starter) FireRetry(t *timers.Due, d *Matcher) {
+	s.tx.Work++
+	s.executions.DropRetrying(t.Key, &t.ID)
+	s.Admit(t.Execution(), d)
+}
+
+// RetryNow ends an execution's backoff or snooze. One that is ready or running is
+// unchanged, but its idempotency key is still recorded, because the execution may be
+// backing off again by the time the request is repeated.
+func (s *Starter) RetryNow(c *storagev1.RetryExecution) result.Result {
+	id, err := keys.ParseExecutionID(c.ExecutionId)
+	switch {
+	case err != nil:
+		return result.Result{Refusal: result.Invalid("execution_id", "malformed")}
+	case !bound.IsName(c.IdempotencyKey):
+		return result.Result{Refusal: result.Invalid("idempotency_key", "malformed")}
+	}
+	if first, ok := s.records.Replay(keys.MethodRetryNow, id.Tenant, id.JobID, c.IdempotencyKey, retryHash(&id),
+		func(*storagev1.IdempotencyRecord) []string { return []string{"id"} }); ok {
+		return first
+	}
+	e := rows.ExecutionAt(s.tx, c.Hint)
+	if e == nil || keys.IdentityOf(e) != id {
+		return result.Result{Refusal: result.Refuse(result.Moved, "the execution changed state after it was looked up")}
+	}
+	if r := retryRefusal(e); r != nil {
+		return result.Result{Refusal: r}
+	}
+	if e.State == storagev1.ExecutionState_EXECUTION_STATE_RETRYING {
+		s.executions.DropRetrying(c.Hint, &id)
+		s.Admit(e, nil)
+	}
+	if !s.settings.TenantGone(id.Tenant) {
+		result := e.CloneVT()
+		result.Template.Payload, result.Template.Headers = nil, nil
+		s.records.Put(keys.MethodRetryNow, id.Tenant, id.JobID, c.IdempotencyKey,
+			&storagev1.IdempotencyRecord{Hash: retryHash(&id), Execution: result})
+	}
+	return result.Result{}
+}
+
+// retryHash identifies a RetryExecution among those that share an idempotency key.
+func retryHash(id *keys.Identity) []byte { return rows.EncodeU64(keys.IdentityHash(id)) }
+
+// retryRefusal refuses an execution that has no next attempt to bring forward.
+func retryRefusal(e *storagev1.Execution) *result.Refusal {
+	switch e.State {
+	case storagev1.ExecutionState_EXECUTION_STATE_RETRYING, storagev1.ExecutionState_EXECUTION_STATE_READY,
+		storagev1.ExecutionState_EXECUTION_STATE_LEASED:
+		return nil
+	case storagev1.ExecutionState_EXECUTION_STATE_WAITING:
+		return result.Refuse(result.FailedPrecondition,
+			"the execution has not run yet; to run it now, reschedule its job with 'carillon jobs update --in 0s'")
+	case storagev1.ExecutionState_EXECUTION_STATE_DEAD:
+		return result.Refuse(result.FailedPrecondition, "the execution is a dead letter; run it again with 'carillon dead-letters requeue'")
+	default:
+		return result.Refuse(result.FailedPrecondition, "the execution has ended; run its job again with 'carillon jobs trigger'")
+	}
+}

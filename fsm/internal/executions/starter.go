@@ -1,0 +1,252 @@
+package executions
+
+import (
+	"cmp"
+
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/events"
+	"github.com/carillon-scheduler/carillon/fsm/internal/jobstore"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/permits"
+	"github.com/carillon-scheduler/carillon/fsm/internal/result"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
+	"github.com/carillon-scheduler/carillon/fsm/internal/tasks"
+	"github.com/carillon-scheduler/carillon/fsm/internal/timers"
+	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// Starter decides what happens to an execution that could run now, and grants leases.
+type Starter struct {
+	tx         *txn.Tx
+	timers     *timers.Index
+	settings   *settings.Cache
+	permits    *permits.Limiter
+	records    *jobstore.Records
+	status     *jobstore.Status
+	events     *events.Log
+	tasks      *tasks.Registry
+	executions *Store
+
+	// leases are those granted by the current command.
+	leases []*storagev1.Execution
+	// The leases of the whole entry, which share one timer row.
+	firstFencing, lastFencing uint64
+	leaseEndMS                int64
+}
+
+func NewStarter(
+	tx *txn.Tx, timers *timers.Index, settings *settings.Cache, permits *permits.Limiter, records *jobstore.Records, status *jobstore.Status,
+	events *events.Log, tasks *tasks.Registry, executions *Store,
+) *Starter {
+	return &Starter{
+		tx: tx, timers: timers, settings: settings, permits: permits, records: records, status: status, events: events, tasks: tasks,
+		executions: executions,
+	}
+}
+
+// Admit handles an execution that could run now. Unless mayStart cancels, holds or
+// expires it, it is leased to a waiting claim or becomes ready.
+func (s *Starter) Admit(e *storagev1.Execution, d *Matcher) {
+	s.tasks.MarkIfNew(e)
+	if !s.mayStart(e) {
+		return
+	}
+	if w := s.match(d, e); w != nil {
+		s.lease(e, w.ClaimId, w.Worker, w.LeaseMs)
+		return
+	}
+	s.executions.armStartDeadline(e)
+	s.executions.putReady(e)
+}
+
+// mayStart reports whether e may be leased. If not, it has stored e as cancelled (a
+// task matches it, its job is deleted or a later occurrence replaces it), held (paused)
+// or expired (past its start deadline). The caller has dropped e's old row.
+func (s *Starter) mayStart(e *storagev1.Execution) bool {
+	switch stop := s.status.StopOf(e); {
+	case s.executions.CancelByTask(e):
+		return false
+	case stop == storagev1.JobState_JOB_STATE_DELETED:
+		s.executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
+		return false
+	case stop == storagev1.JobState_JOB_STATE_PAUSED || s.status.PausedByRule(e):
+		s.executions.armStartDeadline(e)
+		s.executions.putHeld(e)
+		return false
+	}
+	if s.status.Superseded(e) {
+		s.executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
+		return false
+	}
+	if deadline, ok := rows.StartDeadline(e); ok && s.tx.Stamp >= deadline {
+		s.executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_EXPIRED)
+		return false
+	}
+	return true
+}
+
+// Claim leases the ready executions that the dispatcher picked. It skips picks that
+// are gone, paused or over a limit.
+func (s *Starter) Claim(c *storagev1.Claim) result.Result {
+	if r := validLease(c.ClaimId, c.LeaseMs); r != nil {
+		return result.Result{Refusal: r}
+	}
+	if len(c.Picks) > bound.MaxBatch {
+		return result.Result{Refusal: result.Invalid("picks", "more than %d", bound.MaxBatch)}
+	}
+	for _, key := range c.Picks {
+		if len(key) == 0 || key[0] != keys.KindReady {
+			continue
+		}
+		value, ok := s.tx.Get(key)
+		if !ok {
+			continue
+		}
+		e := rows.DecodeExecution(key, value)
+		if s.settings.Paused(e) || !s.permits.Admits(e) {
+			continue
+		}
+		s.executions.DropReady(key, true)
+		if s.mayStart(e) {
+			s.permits.Charge(e)
+			s.lease(e, c.ClaimId, c.Worker, c.LeaseMs)
+		}
+	}
+	return result.Result{}
+}
+
+// lease grants e to a worker under the next fencing number. The caller has dropped e's old row.
+func (s *Starter) lease(e *storagev1.Execution, claimID, worker string, leaseMS int64) {
+	if leaseMS == 0 {
+		leaseMS = e.Template.GetLeaseMs()
+	}
+	if leaseMS == 0 {
+		leaseMS = bound.DefaultLeaseMS
+	}
+	s.tx.Meta.Fencing++
+	e.State = storagev1.ExecutionState_EXECUTION_STATE_LEASED
+	e.Attempt++
+	e.Fencing, e.ClaimId, e.Worker = s.tx.Meta.Fencing, claimID, worker
+	e.LeasedMs = s.tx.Meta.ClockMs
+	e.LeaseLengthMs, e.DeadlineMs = leaseMS, s.tx.Stamp+leaseMS
+	e.CancelRequested = false
+	s.startTimeLimits(e)
+	start := result.Activity{Kind: result.OtherAttemptStarted}
+	if e.FirstStartedMs == 0 {
+		e.FirstStartedMs = e.LeasedMs
+		if e.Kind != storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL { // backfills are late by design
+			start = result.Activity{Kind: result.FirstAttemptStarted, MS: e.LeasedMs - e.NominalMs - e.OffsetMs}
+			s.tx.Effects.LatenessMS = append(s.tx.Effects.LatenessMS, start.MS)
+		}
+	}
+	s.executions.Report(e, start)
+	s.executions.PutLease(e)
+	s.tx.Meta.Leased++
+	s.permits.CountLease(e, 1)
+	s.events.Emit(storagev1.EventType_EVENT_TYPE_LEASED, e)
+	s.leases = append(s.leases, e)
+	if s.firstFencing == 0 {
+		s.firstFencing, s.leaseEndMS = e.Fencing, e.DeadlineMs
+	}
+	s.lastFencing = e.Fencing
+	s.leaseEndMS = min(s.leaseEndMS, e.DeadlineMs)
+}
+
+// startTimeLimits starts the attempt timeout of a new lease and, for a first attempt,
+// the time limit of the retry policy.
+func (s *Starter) startTimeLimits(e *storagev1.Execution) {
+	if !s.tx.HasJobFeatures() {
+		return
+	}
+	t := e.Template
+	if ms := cmp.Or(t.GetAttemptTimeoutMs(), s.settings.Queues[t.GetQueue()].GetAttemptTimeoutMs()); ms > 0 {
+		e.AttemptDeadlineMs = s.tx.Stamp + min(ms, bound.MaxDurationMS)
+		e.DeadlineMs = min(e.DeadlineMs, e.AttemptDeadlineMs)
+	}
+	if t.GetRetry().GetMaxElapsedMs() > 0 && e.BudgetStartedMs == 0 {
+		e.BudgetStartedMs = e.LeasedMs
+	}
+}
+
+// TakeLeases returns the leases granted since the previous call.
+func (s *Starter) TakeLeases() (leases []*storagev1.Execution) {
+	leases, s.leases = s.leases, nil
+	return leases
+}
+
+// SaveLeaseTimer writes the one timer for all leases of the entry.
+func (s *Starter) SaveLeaseTimer() {
+	if s.firstFencing != 0 {
+		s.timers.Put(s.leaseEndMS, keys.LeaseTimer(s.leaseEndMS, s.firstFencing), rows.EncodeU64(s.lastFencing), keys.TimerLeaseEnd, "")
+		s.firstFencing = 0
+	}
+}
+
+// match returns the first waiting claim that can take e and reduces its demand by one.
+// It returns nil if there is none, if e's queue or tenant is paused, or if limits
+// apply, which only a Claim command checks.
+func (s *Starter) match(d *Matcher, e *storagev1.Execution) *pollDemand {
+	if d == nil {
+		return nil
+	}
+	queue := e.Template.GetQueue()
+	demands := d.byQueue[queue]
+	for len(demands) > 0 && demands[0].left == 0 {
+		demands = demands[1:]
+		d.byQueue[queue] = demands
+	}
+	if len(demands) == 0 || s.settings.Paused(e) || s.permits.Applies(e) {
+		return nil
+	}
+	demands[0].left--
+	return demands[0]
+}
+
+// Matcher assigns executions that become ready to waiting claims, in order.
+type Matcher struct {
+	byQueue map[string][]*pollDemand
+}
+
+type pollDemand struct {
+	*storagev1.Demand
+	left uint32
+}
+
+func ValidDemand(demand []*storagev1.Demand) *result.Refusal {
+	if len(demand) > bound.MaxBatch {
+		return result.Invalid("demand", "more than %d", bound.MaxBatch)
+	}
+	for _, d := range demand {
+		if r := validLease(d.ClaimId, d.LeaseMs); r != nil {
+			return r
+		}
+	}
+	return nil
+}
+
+func validLease(claimID string, leaseMS int64) *result.Refusal {
+	if claimID == "" || len(claimID) > bound.MaxNameBytes {
+		return result.Invalid("claim_id", "malformed")
+	}
+	if leaseMS < 0 || leaseMS > bound.MaxLeaseMS {
+		return result.Invalid("lease", "out of range")
+	}
+	return nil
+}
+
+// NewMatcher returns nil, which matches nothing, if no claim is waiting.
+func NewMatcher(demand []*storagev1.Demand) *Matcher {
+	if len(demand) == 0 {
+		return nil
+	}
+	m := &Matcher{byQueue: make(map[string][]*pollDemand, len(demand))}
+	for _, d := range demand {
+		w := &pollDemand{Demand: d, left: d.Max}
+		for _, queue := range d.Queues {
+			m.byQueue[queue] = append(m.byQueue[queue], w)
+		}
+	}
+	return m
+}

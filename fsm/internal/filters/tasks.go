@@ -1,0 +1,124 @@
+// Package filters decides which jobs, executions and dead letters a filter or a task selects. Lists
+// and bulk tasks share it, so that they agree. It has no state.
+package filters
+
+import (
+	"bytes"
+	"slices"
+	"sort"
+	"strings"
+
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// A filter task cancels the executions, or deletes the jobs, of one tenant that match a
+// filter. It scans one kind of row after another. Its cursor is the key at which the
+// scan continues, so the cursor's first byte is the current kind.
+//
+// When it starts, the task takes an incarnation number of its own. Everything created
+// later has a higher one, in Job.incarnation or Execution.created_after. Unlike a time,
+// that also orders what happens within one millisecond.
+
+func MatchesAll(selectors []*storagev1.LabelSelector, labels []*storagev1.KeyValue) bool {
+	for _, want := range selectors {
+		if !HasLabel(labels, want.Key, want.Value, want.AnyValue) {
+			return false
+		}
+	}
+	return true
+}
+
+// HasLabel reports whether one of the labels has the key and, unless any will do, the value.
+func HasLabel(labels []*storagev1.KeyValue, key, value string, anyValue bool) bool {
+	return slices.ContainsFunc(labels, func(l *storagev1.KeyValue) bool {
+		return l.Key == key && (anyValue || l.Value == value)
+	})
+}
+
+func IsFilterTask(kind storagev1.TaskKind) bool {
+	return kind == storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS || kind == storagev1.TaskKind_TASK_KIND_DELETE_JOBS
+}
+
+var (
+	// cancelOrder starts with running executions, so that their workers stop soonest.
+	// Waiting executions are found through their jobs, because the timer index is not
+	// ordered by tenant.
+	cancelOrder = []byte{keys.KindLeased, keys.KindRetrying, keys.KindHeld, keys.KindReady, keys.KindJob}
+	// deleteOrder deletes the jobs and then cancels the executions that they left.
+	deleteOrder = []byte{keys.KindJob, keys.KindLeased, keys.KindRetrying, keys.KindHeld, keys.KindReady}
+)
+
+// ScanOrder returns the kinds of rows that t scans.
+func ScanOrder(t *storagev1.Task) []byte {
+	switch {
+	case t.Kind == storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS:
+		return cancelOrder
+	case t.DryRun || t.DoneCount == 0:
+		return deleteOrder[:1]
+	default:
+		return deleteOrder
+	}
+}
+
+// ScanPrefix returns the key prefix of the rows of a kind that t scans.
+func ScanPrefix(t *storagev1.Task, kind byte) []byte {
+	switch f := t.Filter; {
+	case kind == keys.KindReady && f.Queue != "" && t.Kind == storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS:
+		return keys.ReadyQueuePrefix(f.Queue)
+	case kind == keys.KindReady || kind == keys.KindLeased:
+		return []byte{kind}
+	default:
+		return append(keys.TenantPrefix(kind, f.Tenant), f.IdPrefix...)
+	}
+}
+
+// CoversJob reports whether an incarnation of a job is older than t, and has the tenant
+// and the id prefix of its filter.
+func CoversJob(t *storagev1.Task, tenant, jobID string, incarnation uint64) bool {
+	return tenant == t.Filter.Tenant && strings.HasPrefix(jobID, t.Filter.IdPrefix) && incarnation <= lastIncarnation(t, tenant, jobID)
+}
+
+// CoversExecution is CoversJob for an execution, which must be older than t itself.
+func CoversExecution(t *storagev1.Task, e *storagev1.Execution) bool {
+	return CoversJob(t, e.Tenant, e.JobId, e.Incarnation) && e.CreatedAfter < lastIncarnation(t, e.Tenant, e.JobId)
+}
+
+// HasScanned reports whether a key is behind the cursor of a task that cancels
+// executions.
+func HasScanned(t *storagev1.Task, key []byte) bool {
+	if key[0] == t.Cursor[0] {
+		return bytes.Compare(key, t.Cursor) < 0
+	}
+	return bytes.IndexByte(cancelOrder, key[0]) < bytes.IndexByte(cancelOrder, t.Cursor[0])
+}
+
+// lastIncarnation returns the number that separates a job's incarnations and executions that
+// are older than a filter task from newer ones.
+func lastIncarnation(t *storagev1.Task, tenant, jobID string) uint64 {
+	if len(t.SlotIncarnations) == 0 {
+		return t.LastIncarnation
+	}
+	return LastIncarnationAt(t, keys.Slot(tenant, jobID))
+}
+
+func LastIncarnationAt(t *storagev1.Task, slot uint16) uint64 {
+	after := sort.Search(len(t.SlotIncarnations), func(i int) bool { return t.SlotIncarnations[i].FirstSlot > uint32(slot) })
+	if after == 0 {
+		return t.LastIncarnation
+	}
+	return t.SlotIncarnations[after-1].LastIncarnation
+}
+
+// ReleaseCovers reports whether a release task covers a job.
+func ReleaseCovers(t *storagev1.Task, tenant string, j *storagev1.Job) bool {
+	f := t.Filter
+	return (f.GetTenant() == "" || f.GetTenant() == tenant) && (f.GetQueue() == "" || f.GetQueue() == j.Template.GetQueue()) &&
+		MatchesAll(f.GetLabels(), j.Labels)
+}
+
+// IsRelease reports whether t is an unfinished release task of a queue, tenant or rule
+// pause.
+func IsRelease(t *storagev1.Task) bool {
+	return t.Kind == storagev1.TaskKind_TASK_KIND_RELEASE && t.Filter.GetJobId() == "" && !t.Finished
+}

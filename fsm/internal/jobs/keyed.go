@@ -1,0 +1,222 @@
+package jobs
+
+import (
+	"bytes"
+	"strconv"
+	"strings"
+
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/result"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/search"
+	"github.com/carillon-scheduler/carillon/fsm/internal/series"
+	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// This file creates one-shot jobs that have a unique or debounce key.
+//
+// Keys need no index. The request's job id is a prefix that package rpc derives from
+// the key and the queue. It starts with a {tag}, so all jobs of a key are in one shard.
+// The state machine appends the incarnation, encoded so that the newest job sorts
+// first, and one short scan finds it. Only the newest job can hold the key, unless an
+// older one was requeued; see jobs.UniqueKeys.
+
+const (
+	// MaxKeyLookalikes limits the search for a key's newest job. It has to skip jobs
+	// whose callers chose an id with the key's prefix.
+	MaxKeyLookalikes = 16
+	// maxKeyedSuffixBytes is the most that KeyedJobID appends.
+	maxKeyedSuffixBytes = 1 + 16
+)
+
+// createKeyed creates a job with a unique or debounce key. The result depends on when
+// the request is applied, so an idempotency record keeps it for retries. The record
+// belongs to the tag, which makes a retry that names another queue a conflict.
+func (cr *Creator) createKeyed(c *storagev1.CreateJob) result.Item {
+	if r := validKeyed(c); r != nil {
+		return result.Item{Refusal: r}
+	}
+	tag := tagOfPrefix(c.JobId)
+	if rec := cr.records.Get(keys.MethodKeyedCreate, c.Tenant, tag, c.IdempotencyKey); rec != nil {
+		return cr.repeatKeyed(c, rec)
+	}
+	if cr.settings.TenantGone(c.Tenant) {
+		return result.Item{Refusal: result.Refuse(result.FailedPrecondition, "tenant %q is deleted", c.Tenant)}
+	}
+	schedule, r := spec.ResolveSchedule(c.Schedule, nil, cr.tx.Stamp)
+	if r != nil {
+		return result.Item{Refusal: r}
+	}
+	item := cr.applyKey(c)
+	if item.Refusal != nil {
+		return item
+	}
+	// The request is recorded only so that a conflict can name the difference.
+	request := jobForResponse(&storagev1.Job{CreatedMs: cr.tx.Stamp, UniqueKey: c.UniqueKey, DebounceKey: c.DebounceKey}, c.Template)
+	spec.DefineJob(request, c, schedule)
+	cr.records.Put(keys.MethodKeyedCreate, c.Tenant, tag, c.IdempotencyKey, &storagev1.IdempotencyRecord{
+		Hash: c.Hash, Job: request, JobId: item.JobID, Create: item.Create, Incarnation: item.Incarnation, Version: item.Version,
+		CreatedMs: item.CreatedMS, FirstMs: item.FirstMS,
+	})
+	return item
+}
+
+// repeatKeyed returns the recorded receipt, or a conflict if the request differs.
+func (cr *Creator) repeatKeyed(c *storagev1.CreateJob, rec *storagev1.IdempotencyRecord) result.Item {
+	if bytes.Equal(rec.Hash, c.Hash) {
+		cr.tx.Meta.DuplicatesTotal++
+		return result.Item{
+			JobID: rec.JobId, Create: rec.Create, Incarnation: rec.Incarnation, Version: rec.Version, CreatedMS: rec.CreatedMs,
+			FirstMS: rec.FirstMs, Duplicate: true,
+		}
+	}
+	cr.tx.Meta.ConflictsTotal++
+	r := result.Refuse(result.AlreadyExists, "the idempotency key was already used by a different request")
+	if r.Fields = spec.PutDifference(c, rec); c.UniqueKey != rec.Job.GetUniqueKey() || c.DebounceKey != rec.Job.GetDebounceKey() {
+		r.Fields = []string{"unique_key", "debounce_key"}
+	}
+	return result.Item{Refusal: r}
+}
+
+// applyKey returns, replaces or succeeds the job that holds c's key.
+func (cr *Creator) applyKey(c *storagev1.CreateJob) result.Item {
+	find := cr.uniqueKeys.newest
+	if c.UniqueKey != "" {
+		find = cr.uniqueKeys.holder
+	}
+	jobID, j, r := find(c)
+	switch {
+	case r != nil:
+		return result.Item{Refusal: r}
+	case j == nil:
+		return cr.createNextOfKey(c)
+	case c.UniqueKey != "":
+		return keyedReceipt(jobID, j, storagev1.CreateOutcome_CREATE_OUTCOME_EXISTS)
+	}
+	run := search.LocateOneShot(cr.tx, c.Tenant, jobID, j)
+	switch {
+	case run.Waiting:
+		// A replaced job keeps its incarnation, so a task that began earlier would remove
+		// the new definition if that matches its filter.
+		replaced := &storagev1.Job{Incarnation: j.Incarnation, Queue: j.Queue, Labels: c.Labels}
+		if !cr.tasks.IsTargeted(c.Tenant, jobID, replaced) {
+			return cr.replaceWaiting(c, jobID)
+		}
+		if run.Key, run.Execution = search.Waiting(cr.tx, c.Tenant, jobID, j); run.Execution == nil {
+			run.Key, run.Execution = keys.Job(c.Tenant, jobID), search.PausedOneShot(keys.JobRef{Tenant: c.Tenant, JobID: jobID}, j)
+		}
+		return cr.replaceByNewJob(c, j, &run)
+	case run.IsDueUnstarted():
+		return cr.replaceByNewJob(c, j, &run)
+	}
+	return cr.createNextOfKey(c)
+}
+
+// createNextOfKey creates a job that becomes the newest of its key.
+func (cr *Creator) createNextOfKey(c *storagev1.CreateJob) result.Item {
+	// Skip the incarnations whose ids a caller has taken. They sort before every job of
+	// the key, so newest has seen that there are at most MaxKeyLookalikes.
+	jobID := KeyedJobID(c.JobId, cr.tx.Meta.Incarnation+1)
+	for rows.ReadJob(cr.tx, c.Tenant, jobID) != nil {
+		cr.tx.Meta.Incarnation++
+		jobID = KeyedJobID(c.JobId, cr.tx.Meta.Incarnation+1)
+	}
+	item := cr.createJob(spec.KeyedCreate(c, jobID))
+	if item.Refusal == nil {
+		item.JobID, item.Version, item.Create = jobID, 1, storagev1.CreateOutcome_CREATE_OUTCOME_CREATED
+	}
+	return item
+}
+
+// replaceWaiting updates a job that has not fired. Like any update, that needs no
+// quota and leaves a paused job paused. A draining queue refuses it, because a job that
+// keeps being postponed would never leave the queue.
+func (cr *Creator) replaceWaiting(c *storagev1.CreateJob, jobID string) result.Item {
+	if r := cr.settings.DrainRefusal(c.Template.Queue); r != nil {
+		return result.Item{Refusal: r}
+	}
+	res := cr.updater.Update(spec.UpdateFrom(c, jobID, spec.ReplacedFields(cr.tx.Meta.Level)))
+	if res.Refusal != nil {
+		return result.Item{Refusal: res.Refusal}
+	}
+	return keyedReceipt(jobID, res.Job, storagev1.CreateOutcome_CREATE_OUTCOME_REPLACED)
+}
+
+// replaceByNewJob replaces a job that has not started but cannot be updated. Usually it
+// has fired, and the scheduled time is part of its execution's identity. The execution is
+// cancelled and a new job takes over, together with the old one's pause.
+func (cr *Creator) replaceByNewJob(c *storagev1.CreateJob, old *storagev1.Job, run *search.OneShotRun) result.Item {
+	item := cr.createNextOfKey(c)
+	if item.Refusal != nil {
+		return item
+	}
+	cr.executions.CancelUnfinished(run.Key, run.Execution, "replaced by job "+item.JobID+", which has the same debounce key")
+	if old.State == storagev1.JobState_JOB_STATE_PAUSED {
+		// This is refused only if the pause has just reached its end time.
+		cr.updater.Update(&storagev1.UpdateJob{
+			Tenant: c.Tenant, JobId: item.JobID, Fields: []string{"state", "pause_reason", "pause"},
+			State: old.State, PauseReason: old.PauseReason, Pause: old.Pause,
+		})
+	}
+	item.Create = storagev1.CreateOutcome_CREATE_OUTCOME_REPLACED
+	return item
+}
+
+// IsKeyed reports whether a create has a unique or debounce key.
+func IsKeyed(c *storagev1.CreateJob) bool { return c.UniqueKey != "" || c.DebounceKey != "" }
+
+func CountKeyed(items []*storagev1.CreateJob) (n int) {
+	for _, c := range items {
+		if IsKeyed(c) {
+			n++
+		}
+	}
+	return n
+}
+
+// KeyedJobID completes a key's prefix with an incarnation, so that higher incarnations
+// sort first: a letter that decreases with the number of digits, and then the
+// complement of each hexadecimal digit.
+func KeyedJobID(prefix string, incarnation uint64) string {
+	const digits = "0123456789abcdef"
+	hex := strconv.FormatUint(incarnation, 16)
+	id := append([]byte(prefix), 'z'-byte(len(hex)))
+	for i := range len(hex) {
+		id = append(id, digits[15-strings.IndexByte(digits, hex[i])])
+	}
+	return string(id)
+}
+
+func validKeyed(c *storagev1.CreateJob) *result.Refusal {
+	switch {
+	case c.UniqueKey != "" && c.DebounceKey != "":
+		return result.Invalid("debounce_key", "cannot be combined with unique_key")
+	case !bound.IsName(c.UniqueKey):
+		return result.Invalid("unique_key", "malformed")
+	case !bound.IsName(c.DebounceKey):
+		return result.Invalid("debounce_key", "malformed")
+	case !bound.IsName(c.IdempotencyKey):
+		return result.Invalid("idempotency_key", "malformed")
+	case len(c.JobId) > bound.MaxNameBytes-maxKeyedSuffixBytes || tagOfPrefix(c.JobId) == "":
+		return result.Invalid("job_id", "malformed")
+	case c.Schedule != nil && series.Recurs(c.Schedule), c.Paused:
+		return result.Invalid("schedule", "a job with a unique or debounce key must be an active one-shot job")
+	}
+	return spec.ValidCreate(c)
+}
+
+// tagOfPrefix returns the {tag} that a key's prefix starts with, or "" if it has none.
+func tagOfPrefix(prefix string) string {
+	if end := strings.IndexByte(prefix, '}'); end > 1 && prefix[0] == '{' {
+		return prefix[:end+1]
+	}
+	return ""
+}
+
+func keyedReceipt(jobID string, j *storagev1.Job, outcome storagev1.CreateOutcome) result.Item {
+	return result.Item{
+		JobID: jobID, Create: outcome, Incarnation: j.Incarnation, Version: j.Version, CreatedMS: j.CreatedMs, FirstMS: j.Schedule.GetAtMs(),
+	}
+}

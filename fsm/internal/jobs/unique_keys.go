@@ -1,0 +1,110 @@
+package jobs
+
+import (
+	"strings"
+
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/jobstore"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/result"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/search"
+	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
+	"github.com/carillon-scheduler/carillon/internal/idhash"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// UniqueKeys keeps a unique key to one unfinished job. That is the key's newest job, or one
+// whose dead letter was requeued. Any number of finished jobs can lie between the two, so a
+// requeue writes a record that names its job. It is stored as an idempotency record of the
+// key's prefix and queue, and renewed for as long as the job is unfinished.
+type UniqueKeys struct {
+	tx      *txn.Tx
+	records *jobstore.Records
+	status  *jobstore.Status
+}
+
+func NewUniqueKeys(tx *txn.Tx, records *jobstore.Records, status *jobstore.Status) *UniqueKeys {
+	return &UniqueKeys{tx, records, status}
+}
+
+// newest returns the newest job of c's key. It returns nil if there is none, or if
+// that job has been deleted or moved to a queue that the caller may have no access to.
+func (u *UniqueKeys) newest(c *storagev1.CreateJob) (jobID string, j *storagev1.Job, r *result.Refusal) {
+	prefix := append(keys.TenantPrefix(keys.KindJob, c.Tenant), c.JobId...)
+	skipped := 0
+	rows.ScanPrefix(u.tx, prefix, func(key, value []byte) bool {
+		job, row := rows.DecodeJob(key, value)
+		if row.UniqueKey == c.UniqueKey && row.DebounceKey == c.DebounceKey {
+			jobID, j = strings.Clone(job.JobID), row
+			return false
+		}
+		skipped++
+		return skipped <= MaxKeyLookalikes
+	})
+	if skipped > MaxKeyLookalikes {
+		return "", nil, result.Refuse(result.FailedPrecondition,
+			"more than %d jobs without this key have ids that start with %q, which the key needs; use another key", MaxKeyLookalikes, c.JobId)
+	}
+	if j == nil || j.State == storagev1.JobState_JOB_STATE_DELETED || j.Queue != c.Template.Queue {
+		return "", nil, nil
+	}
+	return jobID, j, nil
+}
+
+// holder returns the unfinished job that has c's unique key, or nil.
+func (u *UniqueKeys) holder(c *storagev1.CreateJob) (jobID string, j *storagev1.Job, r *result.Refusal) {
+	if jobID, j, r = u.newest(c); r != nil || j != nil && !search.LocateOneShot(u.tx, c.Tenant, jobID, j).Finished {
+		return jobID, j, r
+	}
+	rec := u.records.Get(keys.MethodKeyHolder, c.Tenant, c.JobId, c.Template.Queue)
+	if j = u.requeued(c.Tenant, c.Template.Queue, rec); j.GetUniqueKey() != c.UniqueKey {
+		return "", nil, nil
+	}
+	return rec.JobId, j, nil
+}
+
+// requeued returns the job that rec names, if it is still unfinished and in the queue.
+func (u *UniqueKeys) requeued(tenant, queue string, rec *storagev1.IdempotencyRecord) *storagev1.Job {
+	if rec == nil {
+		return nil
+	}
+	j := u.status.JobOf(&storagev1.Execution{Tenant: tenant, JobId: rec.JobId, Incarnation: rec.Incarnation})
+	if j == nil || j.Queue != queue || search.LocateOneShot(u.tx, tenant, rec.JobId, j).Finished {
+		return nil
+	}
+	return j
+}
+
+// Retake gives j its unique key back before its dead letter e is requeued to a queue. It
+// refuses if another job has the key there.
+func (u *UniqueKeys) Retake(e *storagev1.Execution, j *storagev1.Job, queue string) *result.Refusal {
+	if j.UniqueKey == "" || !e.OneShot || u.tx.Meta.Level < bound.RecoveryLevel {
+		return nil
+	}
+	prefix := idhash.KeyPrefix(tagOfPrefix(e.JobId), queue, j.UniqueKey, "")
+	key := &storagev1.CreateJob{Tenant: e.Tenant, JobId: prefix, UniqueKey: j.UniqueKey, Template: &storagev1.Template{Queue: queue}}
+	switch otherID, other, r := u.holder(key); {
+	case r != nil:
+		return r
+	case other != nil:
+		return result.Refuse(result.FailedPrecondition,
+			"the dead letter conflicts with the unfinished job %q, which has the same unique key", otherID)
+	}
+	if old := u.records.Get(keys.MethodKeyHolder, e.Tenant, prefix, queue); old != nil {
+		u.tx.Delete(keys.Expiry(old.RecordedMs+bound.RecordKeptMS, keys.ExpireRecord, keys.Record(keys.MethodKeyHolder, e.Tenant, prefix, queue)[1:]))
+	}
+	u.records.Put(keys.MethodKeyHolder, e.Tenant, prefix, queue, &storagev1.IdempotencyRecord{JobId: e.JobId, Incarnation: j.Incarnation})
+	return nil
+}
+
+// Renew stores an expired record again if it names a job that still has its key.
+func (u *UniqueKeys) Renew(key []byte, rec *storagev1.IdempotencyRecord) {
+	k := keys.Read(key, keys.KindIdempotency)
+	if k.Byte() != keys.MethodKeyHolder {
+		return
+	}
+	if tenant, prefix, queue := k.Name(), k.Name(), k.Name(); u.requeued(tenant, queue, rec) != nil {
+		u.records.Put(keys.MethodKeyHolder, tenant, prefix, queue, rec)
+	}
+}

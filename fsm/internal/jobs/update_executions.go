@@ -1,0 +1,139 @@
+package jobs
+
+import (
+	"bytes"
+	"fmt"
+
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/result"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/search"
+	"github.com/carillon-scheduler/carillon/fsm/internal/series"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// From JobFeaturesLevel on, an update also changes executions that are due but have
+// never started. A one-shot job's execution takes every changed setting. The executions
+// of a recurring job follow it to a new queue and keep their other settings.
+
+// moveOldExecutions moves a recurring job's unstarted executions from its old queue to
+// its current one. Executions in other queues stay, because the caller may have no
+// access to those.
+func (u *update) moveOldExecutions(oldQueue string) {
+	if !u.tx.HasJobFeatures() || series.IsOneShot(u.j) || u.j.Template.GetQueue() == oldQueue {
+		return
+	}
+	moved := 0
+	for _, key := range u.keysInQueue(oldQueue) {
+		e := rows.ExecutionAt(u.tx, key)
+		if !rows.IsUnstarted(e) || e.Incarnation != u.j.Incarnation || e.Template.GetQueue() != oldQueue {
+			continue
+		}
+		t := e.Template.CloneVT()
+		t.Queue = u.j.Template.Queue
+		u.executions.ReplaceTemplate(key, e, t)
+		if moved++; moved == bound.MaxMovedExecutions {
+			return
+		}
+	}
+}
+
+// keysInQueue returns up to MaxBatch keys at which the job may have a ready or held
+// execution of a queue. Keys may repeat. Those of executions that block the next
+// occurrence come first, and are found however large the queue's backlog is.
+func (u *update) keysInQueue(queue string) (rowKeys [][]byte) {
+	tenant, jobID, old := u.c.Tenant, u.c.JobId, u.oldTemplate
+	for _, nominal := range u.j.LiveMs {
+		e := &storagev1.Execution{
+			Tenant: tenant, JobId: jobID, Incarnation: u.j.Incarnation, Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE,
+			NominalMs: nominal, Template: old,
+		}
+		rowKeys = append(rowKeys, keys.Ready(e))
+	}
+	f := search.NewFinder(u.tx, bound.MaxFindRows)
+	scan := func(prefix []byte, matches func(key []byte) bool) {
+		rows.ScanPrefix(u.tx, prefix, func(key, _ []byte) bool {
+			if len(rowKeys) >= bound.MaxBatch || !f.Spend() {
+				return false
+			}
+			if matches(key) {
+				rowKeys = append(rowKeys, bytes.Clone(key))
+			}
+			return true
+		})
+	}
+	scan(keys.OfJob(keys.KindHeld, tenant, jobID), func([]byte) bool { return true })
+	for priority := range uint32(bound.MaxPriority + 1) {
+		scan(keys.AppendName(keys.ReadyPriorityPrefix(queue, priority), tenant), func(key []byte) bool {
+			id, _, _, _, _ := keys.ParseReady(key)
+			return id.JobID == jobID
+		})
+	}
+	return rowKeys
+}
+
+// overlapAfter returns the overlap settings that the job has after the update.
+func (u *update) overlapAfter() (policy storagev1.Overlap, strict bool) {
+	policy, strict = u.j.Overlap, u.j.StrictOverlap
+	if u.has("overlap") {
+		policy = u.c.Overlap
+	}
+	if u.has("strict_overlap") {
+		strict = u.c.StrictOverlap
+	}
+	return policy, strict
+}
+
+// checkOverlap refuses a new overlap policy if the job has too many live executions to
+// track.
+func (u *update) checkOverlap() *result.Refusal {
+	j := u.j
+	policy, strict := u.overlapAfter()
+	mayHaveUnscheduled := j.Triggered || u.status.Marker(u.c.Tenant, u.c.JobId).DeletedTo != 0
+	u.adopts = policy > storagev1.Overlap_OVERLAP_ALLOW && !series.IsOneShot(j) &&
+		(!series.Blocks(j) || strict && !j.StrictOverlap && mayHaveUnscheduled)
+	if !u.adopts {
+		return nil
+	}
+	_, complete := search.NewFinder(u.tx, bound.MaxFindRows).Live(u.c.Tenant, u.c.JobId, bound.MaxAdoptedExecutions)
+	if !complete {
+		return &result.Refusal{
+			Code: result.FailedPrecondition, Field: "overlap",
+			Message: fmt.Sprintf("the job has more than %d unfinished executions; pause it until they have ended, or cancel them",
+				bound.MaxAdoptedExecutions),
+		}
+	}
+	return nil
+}
+
+// setOverlap changes the overlap policy. Live executions begin to block, and queued
+// occurrences that no longer need to wait are started.
+func (u *update) setOverlap() {
+	j := u.j
+	j.Overlap, j.StrictOverlap = u.overlapAfter()
+	if u.adopts {
+		// This includes executions that the old schedule has just created.
+		live, _ := search.NewFinder(u.tx, bound.MaxFindRows).Live(u.c.Tenant, u.c.JobId, bound.MaxAdoptedExecutions+3*bound.MaxOccurrences)
+		u.scheduler.TrackLive(j, live)
+	}
+	if j.Overlap == storagev1.Overlap_OVERLAP_SKIP {
+		u.verdicts.DropQueued(u.c.Tenant, u.c.JobId, j, series.WhySkippedOverlap)
+	}
+	u.scheduler.StartQueued(u.c.Tenant, u.c.JobId, j)
+}
+
+// revive reactivates an exhausted job that regained a run because a queued occurrence
+// was dropped. Occurrences that fell due while that one was queued are skipped as
+// overlapping.
+func (u *update) revive() {
+	j, to := u.j, u.tx.Stamp-series.Offset(u.j)
+	u.verdicts.CloseUpTo(u.c.Tenant, u.c.JobId, j, to, series.WhySkippedOverlap)
+	if series.ExceedsHorizon(j) && j.Horizon.ToMs < to {
+		u.verdicts.CloseUnknown(u.c.Tenant, u.c.JobId, j, to, series.WhySkippedOverlap)
+		j.WatermarkMs, j.Horizon.ToMs = to, to
+	}
+	series.NoteZone(u.tx.Meta, j.Horizon) // the scan for outdated horizons skipped this job
+	j.State = storagev1.JobState_JOB_STATE_ACTIVE
+	u.scheduler.Rearm(u.c.Tenant, u.c.JobId, j, 0)
+}

@@ -1,0 +1,181 @@
+// Package jobstore keeps the rows that accompany a job: its stop marker, payloads, idempotency
+// records and monitor row. Its parts belong to one fsm.Machine and are not safe for concurrent use.
+package jobstore
+
+import (
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
+	"github.com/carillon-scheduler/carillon/fsm/internal/timers"
+	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// Status reports what the state of a job means for its executions: whether they may start, or
+// must be held or cancelled. It caches the stop markers, so the usual answer needs no read.
+type Status struct {
+	tx       *txn.Tx
+	timers   *timers.Index
+	settings *settings.Cache
+
+	stops map[keys.JobRef]rows.Stop
+	// current is the open job, if any.
+	current openJob
+}
+
+func NewStatus(tx *txn.Tx, timers *timers.Index, settings *settings.Cache) *Status {
+	return &Status{tx: tx, timers: timers, settings: settings, stops: map[keys.JobRef]rows.Stop{}}
+}
+
+// Load caches the stop markers.
+func (st *Status) Load(r rows.Reader) {
+	rows.ScanKind(r, keys.KindStop, func(key, value []byte) bool {
+		tenant, jobID, ok := keys.ParseJob(key, keys.KindStop)
+		s, okValue := rows.DecodeStop(value)
+		if !ok || !okValue {
+			panic(keys.Corrupt(key))
+		}
+		st.stops[keys.JobRef{Tenant: tenant, JobID: jobID}] = s
+		return true
+	})
+}
+
+// Marker returns a job's stop marker, which is zero if it has none.
+func (st *Status) Marker(tenant, jobID string) rows.Stop {
+	return st.stops[keys.JobRef{Tenant: tenant, JobID: jobID}]
+}
+
+// SetMarker writes or removes a job's marker.
+func (st *Status) SetMarker(tenant, jobID string, s rows.Stop) {
+	if name := (keys.JobRef{Tenant: tenant, JobID: jobID}); s == (rows.Stop{}) {
+		if _, ok := st.stops[name]; ok {
+			st.tx.Delete(keys.Stop(tenant, jobID))
+			delete(st.stops, name)
+		}
+		return
+	}
+	key := keys.Stop(tenant, jobID)
+	k := keys.Read(key, keys.KindStop)
+	st.stops[keys.JobRef{Tenant: k.Name(), JobID: k.Name()}] = s
+	st.tx.Set(key, s.Encode())
+}
+
+// StopOf returns JOB_STATE_DELETED if e must be cancelled, JOB_STATE_PAUSED if it must
+// be held, and otherwise unspecified.
+func (st *Status) StopOf(e *storagev1.Execution) storagev1.JobState {
+	if st.settings.TenantGone(e.Tenant) {
+		return storagev1.JobState_JOB_STATE_DELETED
+	}
+	if len(st.stops) == 0 {
+		return storagev1.JobState_JOB_STATE_UNSPECIFIED
+	}
+	s := st.stops[keys.JobRef{Tenant: e.Tenant, JobID: e.JobId}]
+	switch {
+	case e.Incarnation <= s.DeletedTo:
+		return storagev1.JobState_JOB_STATE_DELETED
+	case s.Paused:
+		return storagev1.JobState_JOB_STATE_PAUSED
+	default:
+		return storagev1.JobState_JOB_STATE_UNSPECIFIED
+	}
+}
+
+// MarkPaused writes a stop marker for a paused job, so that its current and future
+// executions are held. A job with no live executions at the start of its pause has no
+// marker yet.
+func (st *Status) MarkPaused(tenant, jobID string, j *storagev1.Job) {
+	s := st.Marker(tenant, jobID)
+	if j.State == storagev1.JobState_JOB_STATE_PAUSED && !s.Paused {
+		s.Paused = true
+		st.SetMarker(tenant, jobID, s)
+	}
+}
+
+// DropPause removes a job's pause details and the timer for its end.
+func (st *Status) DropPause(tenant, jobID string, j *storagev1.Job) {
+	if until := j.Pause.GetUntilMs(); until != 0 {
+		st.timers.Drop(keys.JobTimer(until, keys.TimerResume, tenant, jobID))
+	}
+	j.Pause = nil
+}
+
+// OutlivedJob reports whether the job or tenant of a leased execution has been deleted. A
+// delete finds leases through its hints, which lack those that were granted in the meantime.
+func (st *Status) OutlivedJob(e *storagev1.Execution) bool {
+	return st.tx.Meta.Level >= bound.RecoveryLevel && st.StopOf(e) == storagev1.JobState_JOB_STATE_DELETED
+}
+
+// Open makes j the open job until Close. If one of its executions ends meanwhile, the
+// change goes to j rather than to the stored row, which the caller writes afterwards.
+func (st *Status) Open(tenant, jobID string, j *storagev1.Job) {
+	st.current = openJob{tenant, jobID, j}
+}
+
+// Close forgets the open job.
+func (st *Status) Close() { st.current = openJob{} }
+
+// IsOpen reports whether j is the open job.
+func (st *Status) IsOpen(j *storagev1.Job) bool { return j == st.current.j }
+
+// Job returns the job or tombstone with an id, using the open job if it is the
+// same, or nil if there is none.
+func (st *Status) Job(tenant, jobID string) *storagev1.Job {
+	if st.current.j != nil && st.current.jobID == jobID && st.current.tenant == tenant {
+		return st.current.j
+	}
+	return rows.ReadJob(st.tx, tenant, jobID)
+}
+
+// JobOf returns e's job, or nil if that incarnation was deleted.
+func (st *Status) JobOf(e *storagev1.Execution) *storagev1.Job {
+	j := st.Job(e.Tenant, e.JobId)
+	if j == nil || j.Incarnation != e.Incarnation || j.State == storagev1.JobState_JOB_STATE_DELETED {
+		return nil
+	}
+	return j
+}
+
+// PausedByRule reports whether a pause rule matches the current labels of e's job.
+// It reads the job's row only if a rule applies to the tenant.
+func (st *Status) PausedByRule(e *storagev1.Execution) bool {
+	if !st.settings.HasRules(e.Tenant) {
+		return false
+	}
+	j := st.JobOf(e)
+	return j != nil && st.settings.PausedByRule(e.Tenant, j.Labels)
+}
+
+// MustHold reports whether an execution that could start has to wait for its job to be resumed, or for a rule to end.
+func (st *Status) MustHold(e *storagev1.Execution) bool {
+	switch st.StopOf(e) {
+	case storagev1.JobState_JOB_STATE_DELETED:
+		return false
+	case storagev1.JobState_JOB_STATE_PAUSED:
+		return true
+	default:
+		return st.PausedByRule(e)
+	}
+}
+
+// Superseded reports whether a later occurrence of e's job replaces e.
+func (st *Status) Superseded(e *storagev1.Execution) bool {
+	if !e.Blocks {
+		return false
+	}
+	j := st.JobOf(e)
+	return j != nil && j.Overlap == storagev1.Overlap_OVERLAP_CANCEL_RUNNING && len(j.QueuedMs) > 0
+}
+
+// MustEnd reports whether e must end instead of being retried, because its job was
+// deleted or a later occurrence replaces it.
+func (st *Status) MustEnd(e *storagev1.Execution) bool {
+	return st.StopOf(e) == storagev1.JobState_JOB_STATE_DELETED || st.Superseded(e)
+}
+
+// openJob is the job that the current command is modifying. Changes caused by its
+// executions go to this copy, and the command writes the row.
+type openJob struct {
+	tenant, jobID string
+	j             *storagev1.Job
+}

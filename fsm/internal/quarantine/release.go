@@ -1,0 +1,332 @@
+package quarantine
+
+import (
+	"bytes"
+	"slices"
+
+	"github.com/carillon-scheduler/carillon/fsm/internal/attempts"
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/events"
+	"github.com/carillon-scheduler/carillon/fsm/internal/executions"
+	"github.com/carillon-scheduler/carillon/fsm/internal/filters"
+	"github.com/carillon-scheduler/carillon/fsm/internal/jobstore"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/recurring"
+	"github.com/carillon-scheduler/carillon/fsm/internal/result"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/search"
+	"github.com/carillon-scheduler/carillon/fsm/internal/series"
+	"github.com/carillon-scheduler/carillon/fsm/internal/tasks"
+	"github.com/carillon-scheduler/carillon/fsm/internal/timers"
+	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// A release scans one kind of row after another, in steps. Its cursor is in the meta row,
+// so any leader can continue it. The shard leaves quarantine in the step that ends the scan.
+
+// MaxReleaseStep is the largest limit of a step of a release. The last job of a step can
+// add a verdict for each queued occurrence and skipped range, which still fits in MaxBatch.
+const MaxReleaseStep = bound.MaxBatch / 2
+
+// errorRestored is the error of an execution that a release has ended. It is stored in rows.
+const errorRestored = "restored from a backup; it may already have run"
+
+var (
+	// endOrder is the order in which a release ends work. Backfills and queued occurrences
+	// go first, so that the end of an execution never creates another one.
+	endOrder = []byte{keys.KindTask, keys.KindJob, keys.KindTimer, keys.KindLeased, keys.KindRetrying, keys.KindHeld, keys.KindReady}
+	// runOrder is enough for a release that runs the work.
+	runOrder = []byte{keys.KindLeased}
+)
+
+// Releaser ends a shard's quarantine.
+type Releaser struct {
+	tx         *txn.Tx
+	timers     *timers.Index
+	status     *jobstore.Status
+	events     *events.Log
+	tasks      *tasks.Registry
+	executions *executions.Store
+	attempts   *attempts.Tracker
+	verdicts   *recurring.Verdicts
+	scheduler  *recurring.Scheduler
+}
+
+func NewReleaser(
+	tx *txn.Tx, timers *timers.Index, status *jobstore.Status, events *events.Log, tasks *tasks.Registry, executions *executions.Store,
+	attempts *attempts.Tracker, verdicts *recurring.Verdicts, scheduler *recurring.Scheduler,
+) *Releaser {
+	return &Releaser{tx, timers, status, events, tasks, executions, attempts, verdicts, scheduler}
+}
+
+// Release begins a release or advances it. Result.More says that it is unfinished.
+func (rl *Releaser) Release(c *storagev1.ReleaseQuarantine) result.Result {
+	if r := releaseRefusal(rl.tx.Meta, c); r != nil {
+		return result.Result{Refusal: r}
+	}
+	q := rl.tx.Meta.Quarantine
+	if q == nil {
+		return result.Result{}
+	}
+	r := releaseStep{Releaser: rl, q: q, counts: c.CronCounts}
+	if q.Mode == storagev1.ReleaseMode_RELEASE_MODE_UNSPECIFIED {
+		q.Mode, q.UntilMs = c.Mode, c.UntilMs
+		q.Cursor = r.order()[:1:1]
+		rl.tx.Effects.ReleaseBegan = true
+	}
+	r.step(min(int(c.Limit), MaxReleaseStep))
+	if len(q.Cursor) > 0 {
+		return result.Result{More: true}
+	}
+	rl.tx.Meta.Quarantine, rl.tx.Meta.Released = nil, q
+	rl.tx.Effects.QuarantineEnded = true
+	return result.Result{}
+}
+
+// Latest returns a shard's quarantine if it is in one, else the one that it left
+// last, or nil if it was never restored.
+func Latest(meta *storagev1.Meta) *storagev1.Quarantine {
+	if q := meta.GetQuarantine(); q != nil {
+		return q
+	}
+	return meta.GetReleased()
+}
+
+func releaseRefusal(meta *storagev1.Meta, c *storagev1.ReleaseQuarantine) *result.Refusal {
+	isMalformed := func(n *storagev1.CronCount) bool {
+		return n.FirstMs > n.LastMs || n.LastMs > c.UntilMs || n.Count == 0 && n.FirstMs == n.LastMs && n.FirstMs != 0
+	}
+	switch q := Latest(meta); {
+	case c.Mode < storagev1.ReleaseMode_RELEASE_MODE_DEAD_LETTERS || c.Mode > storagev1.ReleaseMode_RELEASE_MODE_RUN:
+		return result.Invalid("mode", "unknown")
+	case !bound.IsInstant(c.UntilMs):
+		return result.Invalid("until", "out of range")
+	case slices.ContainsFunc(c.CronCounts, isMalformed):
+		return result.Invalid("cron_counts", "out of order or range")
+	case q == nil:
+		return result.Refuse(result.FailedPrecondition, "the cluster was not restored from a backup, so it is not in quarantine")
+	case q.Mode != storagev1.ReleaseMode_RELEASE_MODE_UNSPECIFIED && (q.Mode != c.Mode || q.UntilMs != c.UntilMs):
+		return result.Refuse(result.FailedPrecondition, "a release with another mode or time has already begun")
+	}
+	return nil
+}
+
+// releaseStep is one step of a release.
+type releaseStep struct {
+	*Releaser
+	q *storagev1.Quarantine
+	// counts are those of the command that have not been used yet.
+	counts []*storagev1.CronCount
+}
+
+func (r *releaseStep) runsWork() bool { return r.q.Mode == storagev1.ReleaseMode_RELEASE_MODE_RUN }
+
+func (r *releaseStep) order() []byte {
+	if r.runsWork() {
+		return runOrder
+	}
+	return endOrder
+}
+
+// step changes up to limit rows, and passes over up to bound.MaxFindRows others.
+func (r *releaseStep) step(limit int) {
+	for skips := bound.MaxFindRows; len(r.q.Cursor) > 0 && r.tx.Work < limit && skips > 0; {
+		kind := r.q.Cursor[0]
+		keys, next := nextToRelease(r.tx, r.q, r.tx.Meta.Level, limit-r.tx.Work, &skips)
+		for _, key := range keys {
+			if r.tx.Work >= limit || !r.visit(key) {
+				r.q.Cursor = key
+				return
+			}
+			r.tx.Work++
+		}
+		if r.q.Cursor = next; next == nil {
+			r.q.Cursor = r.kindAfter(kind)
+		}
+	}
+}
+
+// kindAfter returns the first key of the kind that is scanned after kind, or nil.
+func (r *releaseStep) kindAfter(kind byte) []byte {
+	order := r.order()
+	switch rest := order[bytes.IndexByte(order, kind)+1:]; {
+	case len(rest) == 0:
+		return nil
+	case rest[0] == keys.KindTimer:
+		return keys.TimerStart(r.tx.Meta.LowWaterMs)
+	default:
+		return []byte{rest[0]}
+	}
+}
+
+// nextToRelease returns the keys of up to limit rows from q's cursor on that the release has
+// to change, and the key to continue at, which is nil at the end of the cursor's kind. Each
+// other row that it reads uses up one of skips.
+func nextToRelease(r rows.Reader, q *storagev1.Quarantine, level uint32, limit int, skips *int) (rowKeys [][]byte, next []byte) {
+	end := []byte{q.Cursor[0] + 1}
+	if q.Cursor[0] == keys.KindTimer {
+		end = keys.TimerStart(q.UntilMs + 1)
+	}
+	if bytes.Compare(q.Cursor, end) >= 0 {
+		return nil, nil
+	}
+	r.Scan(q.Cursor, end, func(key, value []byte) bool {
+		switch {
+		case len(rowKeys) == limit || *skips == 0:
+			next = bytes.Clone(key)
+		case mayHaveRun(key, value, q.UntilMs, level):
+			rowKeys = append(rowKeys, bytes.Clone(key))
+		default:
+			*skips--
+		}
+		return next == nil
+	})
+	return rowKeys, next
+}
+
+// mayHaveRun reports whether a row holds work that the old cluster may have done by UntilMS.
+// A timer must be due by then.
+func mayHaveRun(key, value []byte, untilMS int64, level uint32) bool {
+	switch key[0] {
+	case keys.KindTask:
+		t := &storagev1.Task{}
+		rows.MustDecode(key, value, t.UnmarshalVT)
+		return !t.Finished && (t.Kind == storagev1.TaskKind_TASK_KIND_BACKFILL || t.Kind == storagev1.TaskKind_TASK_KIND_REQUEUE_DEAD)
+	case keys.KindJob:
+		_, j := rows.PeekJob(key, value)
+		return isDueBy(j, untilMS)
+	case keys.KindTimer:
+		t, _ := keys.ParseTimer(key)
+		return t.Kind == keys.TimerOneShot
+	case keys.KindRetrying:
+		return level < bound.RecoveryLevel || rows.RetryTime(key, value) <= untilMS
+	default:
+		return true
+	}
+}
+
+// visit releases the work in a row. It returns false if that has to wait for the next step.
+func (r *releaseStep) visit(key []byte) bool {
+	switch key[0] {
+	case keys.KindTask:
+		r.stopTask(key)
+	case keys.KindJob:
+		return r.releaseJob(key)
+	default:
+		if e, at := search.ReadLive(r.tx, key); e != nil {
+			r.releaseExecution(at, e)
+		}
+	}
+	return true
+}
+
+// stopTask stops a backfill or a requeue, whose remaining executions may already have run.
+func (r *releaseStep) stopTask(key []byte) {
+	t := rows.ReadTask(r.tx, string(key[1:len(key)-1]))
+	t.Finished, t.Cursor, t.UpdatedMs = true, nil, r.tx.Meta.ClockMs
+	if t.Backfill != nil {
+		t.Backfill.Cancelled = true
+		recurring.EndBackfill(t)
+	}
+	filters.DropOrderPayload(t.Order)
+	r.tasks.Put(t)
+	r.q.StoppedTasks++
+}
+
+// releaseExecution releases the unfinished execution e, whose row is at key.
+func (r *releaseStep) releaseExecution(key []byte, e *storagev1.Execution) {
+	id := keys.IdentityOf(e)
+	switch {
+	case key[0] == keys.KindLeased:
+		r.releaseLease(e)
+		return
+	case key[0] == keys.KindReady:
+		r.executions.DropReady(key, false)
+	case key[0] == keys.KindHeld:
+		r.executions.DropHeld(key)
+	case e.State == storagev1.ExecutionState_EXECUTION_STATE_WAITING:
+		r.executions.DropWaiting(key)
+		r.tx.Meta.FiredTotal++
+	default:
+		r.executions.DropRetrying(key, &id)
+	}
+	r.end(e)
+}
+
+// releaseLease ends a lease of the old cluster, whose worker cannot report here.
+func (r *releaseStep) releaseLease(e *storagev1.Execution) {
+	outcome, event := storagev1.Outcome_OUTCOME_LOST, storagev1.EventType_EVENT_TYPE_LOST
+	if r.runsWork() {
+		outcome, event = storagev1.Outcome_OUTCOME_RELEASED, storagev1.EventType_EVENT_TYPE_RELEASED
+	}
+	r.events.Emit(event, e)
+	at, cancelled := r.attempts.Record(e, outcome, errorRestored, 0), e.CancelRequested
+	r.executions.DropLease(e)
+	switch {
+	case cancelled:
+		at.State = storagev1.ExecutionState_EXECUTION_STATE_CANCELLED
+		r.executions.PutEnded(e, at.State)
+	case r.runsWork():
+		r.q.Executions++
+		e.Attempt--
+		if e.Attempt == e.BudgetBase {
+			e.BudgetStartedMs = 0
+		}
+		r.attempts.Readmit(e, at, nil)
+	default:
+		at.State = r.endState(e)
+		r.end(e)
+	}
+}
+
+// endState returns the state in which e ends, unless a task cancels it.
+func (r *releaseStep) endState(e *storagev1.Execution) storagev1.ExecutionState {
+	switch {
+	case r.status.StopOf(e) == storagev1.JobState_JOB_STATE_DELETED:
+		return storagev1.ExecutionState_EXECUTION_STATE_CANCELLED
+	case r.q.Mode == storagev1.ReleaseMode_RELEASE_MODE_SKIP:
+		return storagev1.ExecutionState_EXECUTION_STATE_SKIPPED
+	default:
+		return storagev1.ExecutionState_EXECUTION_STATE_DEAD
+	}
+}
+
+// end makes e a dead letter or skips it. One that was going to be cancelled is cancelled. The
+// caller has dropped e's old row.
+func (r *releaseStep) end(e *storagev1.Execution) {
+	if r.executions.CancelByTask(e) {
+		return
+	}
+	state := r.endState(e)
+	if state == storagev1.ExecutionState_EXECUTION_STATE_CANCELLED {
+		r.executions.PutEnded(e, state)
+		return
+	}
+	r.q.Executions++
+	e.Restored, e.Error, e.BudgetStartedMs = true, errorRestored, 0
+	if state == storagev1.ExecutionState_EXECUTION_STATE_SKIPPED {
+		r.skip(e)
+		return
+	}
+	// Other dead letters have started, so a start deadline never stops their requeue.
+	if at, ok := rows.StartDeadline(e); ok {
+		id := keys.IdentityOf(e)
+		r.timers.Drop(keys.ExecutionTimer(at, keys.TimerStartDeadline, &id))
+		e.Template.StartDeadlineMs = 0
+	}
+	r.tx.Meta.RestoredDeadTotal++
+	r.executions.PutDead(e)
+}
+
+// skip records e as skipped. As in skipMissed, that exhausts an active one-shot job.
+func (r *releaseStep) skip(e *storagev1.Execution) {
+	if e.OneShot {
+		if j := r.status.JobOf(e); j.GetState() == storagev1.JobState_JOB_STATE_ACTIVE {
+			j.State = storagev1.JobState_JOB_STATE_EXHAUSTED
+			r.tx.Put(keys.Job(e.Tenant, e.JobId), j)
+		}
+	}
+	series.CountSkipped(r.tx.Meta, series.WhySkippedRestored, 1)
+	r.executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_SKIPPED)
+}

@@ -1,0 +1,172 @@
+package query
+
+import (
+	"bytes"
+
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// CountedState is a state whose executions are not indexed by queue, so that counting
+// them per queue takes a scan.
+type CountedState int
+
+// The states that CountByQueue counts.
+const (
+	CountedRunning CountedState = iota
+	CountedRetrying
+	CountedDead
+	// CountedStates is the number of states.
+	CountedStates
+)
+
+// Total returns the exact number of a shard's executions in the state.
+func (s CountedState) Total(meta *storagev1.Meta) uint64 {
+	return [CountedStates]uint64{meta.GetLeased(), meta.GetRetrying(), meta.GetDead()}[s]
+}
+
+// CountLimits bounds a count by the executions and bytes that it reads, and by the
+// queues that it returns.
+type CountLimits struct{ Executions, Bytes, Queues int }
+
+// QueueCounts is the number of executions in one state, per queue.
+type QueueCounts struct {
+	ByQueue map[string]uint64
+	// More means that counting stopped early. Every count is then a lower bound, and
+	// queues may be missing.
+	More bool
+}
+
+// CountByQueue counts a shard's executions in one state.
+func CountByQueue(r rows.Reader, meta *storagev1.Meta, state CountedState, limits CountLimits) QueueCounts {
+	total := state.Total(meta)
+	if total == 0 {
+		return QueueCounts{}
+	}
+	byQueue := map[string]uint64{}
+	counted, size := 0, 0
+	kind := [CountedStates]byte{keys.KindLeased, keys.KindRetrying, keys.KindDead}[state]
+	rows.ScanKind(r, kind, func(key, value []byte) bool {
+		if kind == keys.KindRetrying {
+			value = retryingRow(r, key, value)
+		}
+		queue := rows.QueueIn(key, value)
+		if len(byQueue) >= limits.Queues && byQueue[string(queue)] == 0 {
+			return false
+		}
+		byQueue[string(queue)]++
+		counted++
+		size += len(value)
+		return uint64(counted) < total && counted < limits.Executions && size < limits.Bytes
+	})
+	return QueueCounts{ByQueue: byQueue, More: uint64(counted) < total}
+}
+
+// retryingRow returns the encoded execution that a row of the retrying index refers
+// to. It is nil only after an I/O error.
+func retryingRow(r rows.Reader, key, value []byte) []byte {
+	id := keys.MustIdentity(key)
+	row, _ := r.Get(keys.ExecutionTimer(rows.RetryTime(key, value), keys.TimerRetry, &id))
+	return row
+}
+
+// QueueLeft counts a queue's remaining work other than ready executions.
+type QueueLeft struct {
+	// Waiting counts one-shot jobs and retries that are not yet due, and executions
+	// held by a pause.
+	Waiting uint64
+	Running uint64
+	// Recurring are the recurring jobs that will fire.
+	Recurring uint64
+	// More means that counting stopped early.
+	More bool
+}
+
+// Add adds the counts of another shard.
+func (l *QueueLeft) Add(other QueueLeft) {
+	l.Waiting += other.Waiting
+	l.Running += other.Running
+	l.Recurring += other.Recurring
+	l.More = l.More || other.More
+}
+
+// CountLeft adds a shard's remaining work to the counts of the queues in left.
+func CountLeft(r rows.Reader, left map[string]*QueueLeft, enough func(rows int) bool) {
+	read, more := 0, false
+	spend := func() bool {
+		more = enough(read)
+		read++
+		return !more
+	}
+	countExecutions := func(kind byte, count func(*QueueLeft)) {
+		rows.ScanKind(r, kind, func(key, value []byte) bool {
+			if !spend() {
+				return false
+			}
+			queue := rows.QueueIn(key, value)
+			if l := left[string(queue)]; l != nil {
+				count(l)
+			}
+			return true
+		})
+	}
+	countExecutions(keys.KindLeased, func(l *QueueLeft) { l.Running++ })
+	countExecutions(keys.KindHeld, func(l *QueueLeft) { l.Waiting++ })
+	r.Scan(keys.TimerStart(rows.ReadMeta(r).GetLowWaterMs()), []byte{keys.KindTimer + 1}, func(key, value []byte) bool {
+		if !spend() {
+			return false
+		}
+		t := rows.MustTimerRef(key, value)
+		l := left[t.Queue]
+		switch {
+		case l == nil:
+		case t.Kind == keys.TimerRecurring:
+			l.Recurring++
+		default:
+			l.Waiting++
+		}
+		return true
+	})
+	if more {
+		for _, l := range left {
+			l.More = true
+		}
+	}
+}
+
+// TenantJobs is how many jobs a tenant has that are not deleted.
+type TenantJobs struct {
+	Tenant string
+	Jobs   uint64
+}
+
+// CountTenants counts jobs by tenant, in name order from cursor.
+func CountTenants(r rows.Reader, cursor []byte, budget int) (counts []TenantJobs, next []byte) {
+	span := keys.PrefixSpan([]byte{keys.KindJob})
+	if bytes.HasPrefix(cursor, span.Start) {
+		span.Start = cursor
+	}
+	read := 0
+	r.Scan(span.Start, span.End, func(key, value []byte) bool {
+		if read == max(budget, 1) {
+			next = bytes.Clone(key)
+			return false
+		}
+		read++
+		tenant, _, ok := bytes.Cut(key[1:], []byte{0})
+		state, known := rows.JobStateIn(value)
+		if !ok || !known {
+			panic(keys.Corrupt(key))
+		}
+		if state == storagev1.JobState_JOB_STATE_DELETED {
+			return true
+		}
+		if n := len(counts); n == 0 || counts[n-1].Tenant != string(tenant) {
+			counts = append(counts, TenantJobs{Tenant: string(tenant)})
+		}
+		counts[len(counts)-1].Jobs++
+		return true
+	})
+	return counts, next
+}

@@ -1,0 +1,341 @@
+package query
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/filters"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/search"
+	"github.com/carillon-scheduler/carillon/fsm/internal/series"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// JobFilter selects jobs. Empty fields match all; deleted jobs only when their state is asked for.
+type JobFilter struct {
+	Tenant   string
+	Queue    string
+	State    storagev1.JobState
+	IDPrefix string
+	Labels   []LabelFilter
+}
+
+// LabelFilter asks for a label, of any value or of one.
+type LabelFilter struct {
+	Key, Value string
+	AnyValue   bool
+}
+
+// ListJobs returns up to limit of a tenant's jobs by id, from cursor on.
+func ListJobs(r rows.Reader, filter JobFilter, cursor []byte, limit, budget int) (jobs []JobView, next []byte) {
+	prefix := append(keys.TenantPrefix(keys.KindJob, filter.Tenant), filter.IDPrefix...)
+	start := prefix
+	if bytes.HasPrefix(cursor, prefix) {
+		start = cursor
+	}
+	// The finder has no budget, so that each job is looked up completely or not at
+	// all.
+	f := search.NewFinder(r, 0)
+	r.Scan(start, keys.PrefixEnd(prefix), func(key, value []byte) bool {
+		if f.Spend(); len(jobs) == limit || f.Spent > max(budget, 1) {
+			next = bytes.Clone(key)
+			return false
+		}
+		job, j := rows.DecodeJob(key, value)
+		if !filter.mayMatch(j) {
+			return true
+		}
+		if v := ViewOf(f, job.Tenant, job.JobID, j, filter.Queue != ""); filter.matches(&v) {
+			jobs = append(jobs, v)
+		}
+		return true
+	})
+	return jobs, next
+}
+
+// mayMatch applies the filters that need only the job's row.
+func (f *JobFilter) mayMatch(j *storagev1.Job) bool {
+	if (j.State == storagev1.JobState_JOB_STATE_DELETED) != (f.State == storagev1.JobState_JOB_STATE_DELETED) {
+		return false
+	}
+	if f.Queue != "" && series.IsOneShot(j) && j.Queue != f.Queue {
+		return false
+	}
+	return hasLabels(j, f.Labels)
+}
+
+func hasLabels(j *storagev1.Job, labels []LabelFilter) bool {
+	for _, want := range labels {
+		if !filters.HasLabel(j.Labels, want.Key, want.Value, want.AnyValue) {
+			return false
+		}
+	}
+	return true
+}
+
+func (f *JobFilter) matches(v *JobView) bool {
+	return (f.State == storagev1.JobState_JOB_STATE_UNSPECIFIED || f.State == v.State) &&
+		(f.Queue == "" || f.Queue == v.Job.Template.GetQueue())
+}
+
+// ExecutionFilter selects executions. Empty fields match all; a job needs its tenant.
+type ExecutionFilter struct {
+	Tenant string
+	JobID  string
+	Queue  string
+	State  storagev1.ExecutionState
+	Kind   storagev1.ExecutionKind
+	// With any of these only dead letters match.
+	Reason        storagev1.DeadReason
+	DeadBeforeMS  int64
+	ErrorContains string
+	DeadGroup     string
+}
+
+func (f *ExecutionFilter) onlyDead() bool {
+	return f.Reason != storagev1.DeadReason_DEAD_REASON_UNSPECIFIED || f.DeadBeforeMS != 0 || f.ErrorContains != "" || f.DeadGroup != ""
+}
+
+// MatchesExecution uses the same test as requeue and purge, so that a list shows what they
+// would affect.
+func MatchesExecution(f *ExecutionFilter, e *storagev1.Execution) bool {
+	return (f.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED || f.State == e.State) &&
+		(f.Kind == storagev1.ExecutionKind_EXECUTION_KIND_UNSPECIFIED || f.Kind == e.Kind) &&
+		(!f.onlyDead() || e.State == storagev1.ExecutionState_EXECUTION_STATE_DEAD) &&
+		filters.MatchesDead(&storagev1.Filter{
+			Tenant: f.Tenant, JobId: f.JobID, Queue: f.Queue, Reason: f.Reason, BeforeMs: f.DeadBeforeMS, ErrorContains: f.ErrorContains,
+		}, e) && filters.InDeadGroup(e, f.DeadGroup)
+}
+
+// ListExecutions returns up to limit executions from cursor on, in an arbitrary but
+// stable order.
+func ListExecutions(r rows.Reader, filter ExecutionFilter, cursor []byte, limit, budget int) (found []*storagev1.Execution, next []byte) {
+	return ListExecutionsByLabel(r, filter, nil, cursor, limit, budget)
+}
+
+// jobLookupCost is how many scanned rows the lookup of an execution's job counts as.
+const jobLookupCost = 8
+
+// ListExecutionsByLabel is ListExecutions for the executions whose job has all the labels.
+func ListExecutionsByLabel(
+	r rows.Reader, filter ExecutionFilter, labels []LabelFilter, cursor []byte, limit, budget int,
+) (found []*storagev1.Execution, next []byte) {
+	if filter.onlyDead() && filter.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED {
+		filter.State = storagev1.ExecutionState_EXECUTION_STATE_DEAD // no other rows need be read
+	}
+	w := walk{Finder: search.NewFinder(r, max(budget, 1)), filter: filter, limit: limit}
+	next = w.run(cursor, func(e *storagev1.Execution, _ *storagev1.RangeVerdict, late bool) bool {
+		if e == nil || late || !MatchesExecution(&filter, e) {
+			return false
+		}
+		if len(labels) > 0 {
+			w.Spent += jobLookupCost
+			if j := rows.ReadJob(r, e.Tenant, e.JobId); j == nil || j.Incarnation != e.Incarnation || !hasLabels(j, labels) {
+				return false
+			}
+		}
+		found = append(found, e)
+		return true
+	})
+	return found, next
+}
+
+// ListDead returns up to limit dead letters from cursor on; it is ListExecutions for one state.
+func ListDead(r rows.Reader, filter ExecutionFilter, cursor []byte, limit, budget int) (found []*storagev1.Execution, next []byte) {
+	filter.State = storagev1.ExecutionState_EXECUTION_STATE_DEAD
+	return ListExecutions(r, filter, cursor, limit, budget)
+}
+
+// History is a page of the outcomes of a job's occurrences.
+type History struct {
+	// Executions includes those that have not ended.
+	Executions []*storagev1.Execution
+	Verdicts   []*storagev1.RangeVerdict
+	// Late are attempts that were refused: an execution's identity with the one attempt.
+	Late []*storagev1.Execution
+	// Next is the cursor of the next page; nil: this is the last.
+	Next []byte
+}
+
+// maxHistoryRows bounds the rows that one page of history reads.
+const maxHistoryRows = 20_000
+
+// ReadHistory returns a page of up to limit items of a job's history, of all its incarnations that are still kept.
+func ReadHistory(r rows.Reader, tenant, jobID string, cursor []byte, limit int) *History {
+	h := &History{}
+	w := walk{Finder: search.NewFinder(r, maxHistoryRows), filter: ExecutionFilter{Tenant: tenant, JobID: jobID}, limit: limit}
+	h.Next = w.run(cursor, func(e *storagev1.Execution, v *storagev1.RangeVerdict, late bool) bool {
+		switch {
+		case v != nil:
+			h.Verdicts = append(h.Verdicts, v)
+		case !MatchesExecution(&w.filter, e):
+			return false
+		case late:
+			h.Late = append(h.Late, e)
+		default:
+			h.Executions = append(h.Executions, e)
+		}
+		return true
+	})
+	return h
+}
+
+// walk iterates in key order over the rows that can hold executions, so that a key can
+// serve as a cursor.
+type walk struct {
+	*search.Finder
+	filter ExecutionFilter
+	limit  int
+}
+
+// run calls fn for each row from cursor on; fn reports whether it took it. It returns the next page's cursor.
+func (w *walk) run(cursor []byte, fn func(e *storagev1.Execution, v *storagev1.RangeVerdict, late bool) bool) (next []byte) {
+	taken, size := 0, 0
+	for _, s := range w.spans() {
+		if s.End != nil && bytes.Compare(cursor, s.End) >= 0 {
+			continue
+		}
+		start := s.Start
+		if bytes.Compare(cursor, start) > 0 {
+			start = cursor
+		}
+		w.Rows.Scan(start, s.End, func(key, value []byte) bool {
+			if taken >= w.limit || size >= bound.MaxPageBytes || !w.Spend() {
+				next = bytes.Clone(key)
+				return false
+			}
+			if e, v, late := w.decode(key, bytes.Clone(value)); (e != nil || v != nil) && fn(e, v, late) {
+				taken++
+				size += e.SizeVT()
+			}
+			return true
+		})
+		if next != nil {
+			break
+		}
+	}
+	return next
+}
+
+// spans returns the key ranges to read for the filter, in order.
+func (w *walk) spans() []keys.Span {
+	f := w.filter
+	var spans []keys.Span
+	wants := func(states ...storagev1.ExecutionState) bool {
+		return f.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED || slices.Contains(states, f.State)
+	}
+	if wants(storagev1.ExecutionState_EXECUTION_STATE_RETRYING) {
+		spans = append(spans, keys.PrefixSpan(keys.RowsPrefix(keys.KindRetrying, f.Tenant, f.JobID)))
+	}
+	if wants(storagev1.ExecutionState_EXECUTION_STATE_DEAD) {
+		spans = append(spans, keys.PrefixSpan(keys.RowsPrefix(keys.KindDead, f.Tenant, f.JobID)))
+	}
+	if wants(storagev1.ExecutionState_EXECUTION_STATE_READY) {
+		spans = append(spans, keys.PrefixSpan(keys.RowsPrefix(keys.KindHeld, f.Tenant, f.JobID)))
+	}
+	if wants(storagev1.ExecutionState_EXECUTION_STATE_LEASED) {
+		spans = append(spans, keys.PrefixSpan([]byte{keys.KindLeased}))
+	}
+	if wants(storagev1.ExecutionState_EXECUTION_STATE_READY) {
+		spans = append(spans, search.ReadySpans(w.Rows, f.Tenant, f.Queue)...)
+	}
+	if wants(storagev1.ExecutionState_EXECUTION_STATE_WAITING) {
+		spans = append(spans, w.waitingSpans()...)
+	}
+	if wants(storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED,
+		storagev1.ExecutionState_EXECUTION_STATE_EXPIRED, storagev1.ExecutionState_EXECUTION_STATE_SKIPPED) {
+		spans = append(spans, w.endedSpans()...)
+	}
+	return spans
+}
+
+// waitingSpans is the timer index, or the one timer that a job can have there.
+func (w *walk) waitingSpans() []keys.Span {
+	f := w.filter
+	if f.Tenant == "" || f.JobID == "" {
+		return []keys.Span{keys.PrefixSpan([]byte{keys.KindTimer})}
+	}
+	j := rows.ReadJob(w.Rows, f.Tenant, f.JobID)
+	if j == nil || !series.IsOneShot(j) {
+		return nil
+	}
+	return []keys.Span{keys.PrefixSpan(keys.JobTimer(j.Schedule.GetAtMs(), keys.TimerOneShot, f.Tenant, f.JobID))}
+}
+
+func (w *walk) endedSpans() []keys.Span {
+	var spans []keys.Span
+	for _, bucket := range search.NewFinder(w.Rows, 0).LiveBuckets() {
+		prefix := keys.EndedBucket(bucket)
+		if w.filter.Tenant != "" {
+			prefix = keys.AppendName(prefix, w.filter.Tenant)
+			if w.filter.JobID != "" {
+				prefix = keys.AppendName(prefix, w.filter.JobID)
+			}
+		}
+		spans = append(spans, keys.PrefixSpan(prefix))
+	}
+	return spans
+}
+
+// decode decodes a row as an execution, a range verdict or a late attempt, sharing
+// memory with value. It returns zero values for a timer that holds no execution.
+func (w *walk) decode(key, value []byte) (e *storagev1.Execution, v *storagev1.RangeVerdict, late bool) {
+	switch key[0] {
+	case keys.KindRetrying:
+		id := keys.MustIdentity(key)
+		e, _ = w.At(keys.ExecutionTimer(rows.RetryTime(key, value), keys.TimerRetry, &id), &id)
+		return e, nil, false
+	case keys.KindTimer:
+		t := keys.MustTimer(key)
+		if t.Kind != keys.TimerOneShot {
+			return nil, nil, false
+		}
+		return rows.DecodeNamed(key, value, &t.ID), nil, false
+	case keys.KindEnded:
+		ref := keys.MustEnded(key)
+		if ref.Char == keys.CharRange {
+			v = &storagev1.RangeVerdict{}
+			rows.MustDecode(key, value, v.UnmarshalVT)
+			return nil, v, false
+		}
+		return rows.DecodeNamed(key, value, &ref.ID), nil, ref.Char == keys.CharLate
+	case keys.KindHeld, keys.KindDead:
+		id := keys.MustIdentity(key)
+		return rows.DecodeNamed(key, value, &id), nil, false
+	default:
+		return rows.DecodeExecution(key, value), nil, false
+	}
+}
+
+// ScanDead calls fn for each dead letter that matches the filter.
+func ScanDead(r rows.Reader, filter ExecutionFilter, maxRows, maxBytes int, fn func(*storagev1.Execution)) (more bool) {
+	rows.ScanPrefix(r, keys.RowsPrefix(keys.KindDead, filter.Tenant, filter.JobID), func(key, value []byte) bool {
+		if more = maxRows <= 0 || maxBytes <= 0; more {
+			return false
+		}
+		maxRows, maxBytes = maxRows-1, maxBytes-len(value)
+		id := keys.MustIdentity(key)
+		if e := rows.DecodeNamed(key, value, &id); MatchesExecution(&filter, e) {
+			fn(e)
+		}
+		return true
+	})
+	return more
+}
+
+// TenantsWithDead returns up to limit of the tenants that have dead letters, in order.
+func TenantsWithDead(r rows.Reader, limit int) (tenants []string) {
+	for start := []byte{keys.KindDead}; start != nil && len(tenants) < limit; {
+		from := start
+		start = nil
+		r.Scan(from, []byte{keys.KindDead + 1}, func(key, _ []byte) bool {
+			id := keys.MustIdentity(key)
+			tenants, start = append(tenants, strings.Clone(id.Tenant)), keys.PrefixEnd(keys.TenantPrefix(keys.KindDead, id.Tenant))
+			return false
+		})
+	}
+	return tenants
+}

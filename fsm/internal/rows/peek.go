@@ -1,0 +1,174 @@
+package rows
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// DecodeTimer reads a timer row. It reads no more of the value than the queue needs.
+func DecodeTimer(key, value []byte) (TimerRef, error) {
+	t, ok := keys.ParseTimer(key)
+	if !ok {
+		return TimerRef{}, fmt.Errorf("decode timer %q: %w", key, keys.ErrKey)
+	}
+	ref := TimerRef{AtMS: t.AtMS, Kind: t.Kind}
+	switch t.Kind {
+	case keys.TimerRetry, keys.TimerOneShot:
+		queue, ok := FieldBytes(value, executionTemplate, templateQueue)
+		if !ok {
+			return TimerRef{}, fmt.Errorf("decode timer %q: %w", key, errValue)
+		}
+		ref.Queue, ref.LeaseBytes = string(queue), LeaseBytes(key, value)
+	case keys.TimerRecurring:
+		ref.Queue = string(value)
+	case keys.TimerLeaseEnd, keys.TimerStartDeadline, keys.TimerExpand, keys.TimerPauseEnd, keys.TimerResume:
+	}
+	return ref, nil
+}
+
+// Field numbers of records.proto that are read without decoding the whole message.
+const (
+	executionTenant   protowire.Number = 1
+	ExecutionJobID    protowire.Number = 2
+	executionTemplate protowire.Number = 8
+	ExecutionReadyMS  protowire.Number = 12
+	templateQueue     protowire.Number = 1
+	templateBlobSize  protowire.Number = 13
+	JobSchedule       protowire.Number = 7
+	jobTemplate       protowire.Number = 11
+	JobZoneChange     protowire.Number = 32
+	ScheduleCron      protowire.Number = 3
+	EventRecordAtMS   protowire.Number = 3
+)
+
+var errValue = errors.New("malformed value")
+
+// FieldBytes follows a path of length-delimited fields into a message. An absent field
+// is empty; ok is false only if the message is malformed.
+func FieldBytes(message []byte, path ...protowire.Number) (found []byte, ok bool) {
+	for _, want := range path {
+		found = nil
+		for len(message) > 0 {
+			number, wireType, n := protowire.ConsumeTag(message)
+			if n < 0 {
+				return nil, false
+			}
+			message = message[n:]
+			if number == want && wireType == protowire.BytesType {
+				v, n := protowire.ConsumeBytes(message)
+				if n < 0 {
+					return nil, false
+				}
+				found = v
+				break
+			}
+			if n = protowire.ConsumeFieldValue(number, wireType, message); n < 0 {
+				return nil, false
+			}
+			message = message[n:]
+		}
+		message = found
+	}
+	return found, true
+}
+
+// FieldVarint reads a top-level number; 0 when it is absent.
+func FieldVarint(message []byte, want protowire.Number) (value uint64, ok bool) {
+	for len(message) > 0 {
+		number, wireType, n := protowire.ConsumeTag(message)
+		if n < 0 {
+			return 0, false
+		}
+		message = message[n:]
+		if number == want && wireType == protowire.VarintType {
+			v, n := protowire.ConsumeVarint(message)
+			return v, n >= 0
+		}
+		if n = protowire.ConsumeFieldValue(number, wireType, message); n < 0 {
+			return 0, false
+		}
+		message = message[n:]
+	}
+	return 0, true
+}
+
+// MustTimerRef is DecodeTimer for a stored row. It panics if the row is corrupt.
+func MustTimerRef(key, value []byte) TimerRef {
+	ref, err := DecodeTimer(key, value)
+	if err != nil {
+		panic(keys.Corrupt(key))
+	}
+	return ref
+}
+
+// QueueIn returns the queue of the execution in a row, without decoding the rest.
+func QueueIn(key, value []byte) []byte {
+	queue, ok := FieldBytes(value, executionTemplate, templateQueue)
+	if !ok {
+		panic(keys.Corrupt(key))
+	}
+	return queue
+}
+
+// JobOfLease returns the job of a leased row, without decoding the rest.
+func JobOfLease(key, value []byte) (tenant, jobID []byte) {
+	tenant, okTenant := FieldBytes(value, executionTenant)
+	jobID, okJob := FieldBytes(value, ExecutionJobID)
+	if !okTenant || !okJob {
+		panic(keys.Corrupt(key))
+	}
+	return tenant, jobID
+}
+
+// JobStateIn reads the state out of a job's row and nothing else: to decode the whole row would double the time that
+// counting takes. Rows have their fields in order of the numbers, and those up to the state are varints.
+func JobStateIn(row []byte) (storagev1.JobState, bool) {
+	const varint, stateField = 0, 3
+	for len(row) > 0 {
+		tag, n := binary.Uvarint(row)
+		if n <= 0 {
+			return 0, false
+		}
+		if tag>>3 > stateField {
+			break
+		}
+		value, m := binary.Uvarint(row[n:])
+		if tag&7 != varint || m <= 0 {
+			return 0, false
+		}
+		if tag>>3 == stateField {
+			return storagev1.JobState(value), true
+		}
+		row = row[n+m:]
+	}
+	return storagev1.JobState_JOB_STATE_UNSPECIFIED, true
+}
+
+// LeaseOverheadBytes covers the parts of a lease that have a fixed maximum size: token, numbers, times and field tags.
+const LeaseOverheadBytes = 256
+
+// LeaseBytes is an upper bound on fsm.LeaseBytes for the execution in a ready or timer row. It decodes only the blob's size.
+//
+// The dispatcher uses it to limit the response to a claim. It is never stored and decides nothing.
+func LeaseBytes(key, value []byte) int {
+	// A malformed value is reported by whoever decodes the row.
+	template, _ := FieldBytes(value, executionTemplate)
+	blobSize, _ := FieldVarint(template, templateBlobSize)
+	return LeaseOverheadBytes + 2*len(key) + len(value) + int(blobSize)
+}
+
+// TimerRef is a timer of the index, as the wheel needs it.
+type TimerRef struct {
+	AtMS int64
+	Kind keys.TimerKind
+	// Queue is set for timers that make an execution ready.
+	Queue string
+	// LeaseBytes is LeaseBytes of a row that holds its execution, that of a one-shot job or a retry; otherwise 0.
+	LeaseBytes int
+}

@@ -1,0 +1,174 @@
+// Package series computes a recurring job's occurrences, and which of them its catch-up policy
+// runs. Commands, queries and the checker share it. It has no state.
+//
+// A recurring job's occurrences are computed from its interval, or read from its
+// horizon, which lists all of them from the watermark to the horizon's end.
+package series
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+const (
+	// MaxHorizon limits the occurrences, and the skipped ranges, in a horizon.
+	MaxHorizon = 64
+	// LowHorizon is the number of remaining occurrences at which more are requested
+	// from the expander.
+	LowHorizon = 4
+	// MaxCronBytes bounds a calendar schedule as it is stored.
+	MaxCronBytes = 32 << 10
+	MaxSpreadMS  = bound.DayMS
+)
+
+// Next is a recurring job's first nominal instant after after. ok is false when there is none, when its runs are used up,
+// or when it is not known yet: see ExceedsHorizon.
+func Next(j *storagev1.Job, after int64) (at int64, ok bool) {
+	if RunsLeft(j) == 0 {
+		return 0, false
+	}
+	if e := j.Schedule.Every; e != nil {
+		return gridFrom(e, after+1)
+	}
+	next := j.Horizon.GetNextMs()
+	if i, _ := slices.BinarySearch(next, after+1); i < len(next) {
+		return next[i], true
+	}
+	return 0, false
+}
+
+// Ended reports whether a recurring job has nothing left to decide.
+func Ended(j *storagev1.Job) bool {
+	_, ok := Next(j, j.WatermarkMs)
+	return !ok && !ExceedsHorizon(j)
+}
+
+// RunsLeft returns how many more occurrences max_runs allows. Queued occurrences count
+// as used.
+func RunsLeft(j *storagev1.Job) uint64 {
+	limit := j.Schedule.GetEvery().GetMaxRuns() + j.Schedule.GetCron().GetMaxRuns()
+	if limit == 0 {
+		return ^uint64(0)
+	}
+	return limit - min(limit, j.Runs+uint64(len(j.QueuedMs)))
+}
+
+// ExceedsHorizon reports whether the job may have occurrences beyond its horizon.
+func ExceedsHorizon(j *storagev1.Job) bool {
+	return j.Schedule.GetCron() != nil && !j.Horizon.GetEnded() && RunsLeft(j) > 0
+}
+
+// LastUpTo is the last nominal instant at or before to that is known and, of a cron job, not decided yet.
+func LastUpTo(j *storagev1.Job, to int64) (at int64, ok bool) {
+	if e := j.Schedule.Every; e != nil {
+		return gridUpTo(e, to)
+	}
+	next := j.Horizon.GetNextMs()
+	if i, _ := slices.BinarySearch(next, to+1); i > 0 {
+		return next[i-1], true
+	}
+	return 0, false
+}
+
+// Count returns the number of occurrences in [from, to]. Both bounds must be
+// occurrences.
+func Count(j *storagev1.Job, from, to int64) uint64 {
+	if e := j.Schedule.Every; e != nil {
+		return gridCount(e, from, to)
+	}
+	next := j.Horizon.GetNextMs()
+	first, _ := slices.BinarySearch(next, from)
+	last, _ := slices.BinarySearch(next, to+1)
+	return uint64(max(0, last-first))
+}
+
+// First is the first nominal instant of a new or changed schedule: after now, or at an interval's start if that is not
+// past, and always above the watermark.
+func First(j *storagev1.Job, nowMS int64) (at int64, ok bool) {
+	from := nowMS + 1
+	if start := j.Schedule.GetEvery().GetStartMs(); start >= nowMS {
+		from = start
+	}
+	return Next(j, max(from-1, j.WatermarkMs))
+}
+
+// Offset returns the job's jitter: how long after their scheduled times its
+// occurrences are due.
+func Offset(j *storagev1.Job) int64 { return j.Schedule.GetOffsetMs() }
+
+func IsOneShot(j *storagev1.Job) bool { return !Recurs(j.Schedule) }
+
+func Recurs(s *storagev1.Schedule) bool { return s.GetEvery() != nil || s.GetCron() != nil }
+
+func IsExhausted(j *storagev1.Job) bool { return j.State == storagev1.JobState_JOB_STATE_EXHAUSTED }
+
+// BoundsOf returns a recurring schedule's start and end, or 0 where it has none.
+func BoundsOf(s *storagev1.Schedule) (startMS, endMS int64) {
+	if s.Every != nil {
+		return s.Every.StartMs, s.Every.EndMs
+	}
+	return s.Cron.StartMs, s.Cron.EndMs
+}
+
+// TimerAt returns the time of a recurring job's timer, or 0 if it has none.
+func TimerAt(j *storagev1.Job) int64 { return cmp.Or(j.TimerMs, j.NextMs) }
+
+// PacedTo returns the time of the timer of a job whose catch-up is being paced, or
+// else 0.
+func PacedTo(j *storagev1.Job) int64 {
+	if j.NextMs == 0 || j.TimerMs <= j.NextMs+Offset(j) {
+		return 0
+	}
+	return j.TimerMs
+}
+
+// FirstNominal returns the first scheduled time, as given in the receipt. A one-shot
+// job stores it separately only after being rescheduled.
+func FirstNominal(j *storagev1.Job) int64 {
+	if j.FirstMs == 0 {
+		return j.Schedule.GetAtMs()
+	}
+	return j.FirstMs
+}
+
+// RedefinedMS returns a time after which a recurring job has had its current occurrences,
+// queue and retention. It is the time of creation if they never changed.
+//
+// An occurrence without an outcome is a fault only if the job's current schedule applied
+// at the time and nothing has removed the outcome since. This and PurgedToMS give the two things
+// that the rows would otherwise not show: when a job was last redefined, and which of its
+// dead letters are gone.
+func RedefinedMS(j *storagev1.Job) int64 {
+	switch {
+	case j.RedefinedMs != 0:
+		return j.RedefinedMs
+	case j.State == storagev1.JobState_JOB_STATE_DELETED && j.Version == 2:
+		return j.CreatedMs // the deletion was its only change
+	}
+	return max(j.CreatedMs, j.UpdatedMs)
+}
+
+// PurgedToMS returns the latest scheduled time of a job whose dead letter may have been
+// purged, or 0. If j is nil, the result covers only the purges that jobs do not record.
+func PurgedToMS(meta *storagev1.Meta, j *storagev1.Job) int64 {
+	if meta.Level < bound.JobFeaturesLevel && meta.DeadTotal > meta.Dead {
+		return meta.ClockMs
+	}
+	return max(meta.PurgedToMs, j.GetPurgedToMs())
+}
+
+func IsPausedOrDeleted(j *storagev1.Job) bool {
+	return j.State == storagev1.JobState_JOB_STATE_PAUSED || j.State == storagev1.JobState_JOB_STATE_DELETED
+}
+
+// Blocks reports whether j's overlap policy makes a live execution block the next
+// occurrence.
+func Blocks(j *storagev1.Job) bool {
+	return j.Overlap > storagev1.Overlap_OVERLAP_ALLOW && !IsOneShot(j)
+}
+
+// IsStrict reports whether j's overlap policy also covers triggers and predecessors.
+func IsStrict(j *storagev1.Job) bool { return j.StrictOverlap && Blocks(j) }

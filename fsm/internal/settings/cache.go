@@ -1,0 +1,169 @@
+// Package settings decodes and caches the settings of queues and tenants, and the pause rules.
+// Package admin writes them. Each machine and each check has its own Cache, which is not safe for
+// concurrent use.
+//
+// A pause of a queue, of a tenant or by a label rule is one settings row, which is
+// consulted when a job fires and when an execution is claimed. It is in effect from
+// the entry that stores it until the entry that replaces it or fires its end timer.
+// Whether it is in effect is thus replicated state, not a comparison with a clock that
+// another leader might read differently.
+package settings
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/result"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// Cache holds a shard's decoded settings of queues and tenants, and its pause rules.
+type Cache struct {
+
+	// The maps are by name. Only the methods of Cache change them.
+	Queues  map[string]*storagev1.QueueSettings
+	Tenants map[string]*storagev1.TenantSettings
+	Rules   map[string]*storagev1.PauseRule
+	// holding are the pause rules that are in effect.
+	holding []*storagev1.PauseRule
+}
+
+// Limits returns the limits in effect for a queue or tenant, or nil.
+func (c *Cache) Limits(of storagev1.LimitOf, name string) *storagev1.Limits {
+	switch of {
+	case storagev1.LimitOf_LIMIT_OF_QUEUE:
+		return QueueLimits(c.Queues[name])
+	case storagev1.LimitOf_LIMIT_OF_TENANT:
+		return TenantLimits(c.Tenants[name])
+	default:
+		return nil
+	}
+}
+
+func NewCache() *Cache {
+	return &Cache{
+		Queues: map[string]*storagev1.QueueSettings{}, Tenants: map[string]*storagev1.TenantSettings{}, Rules: map[string]*storagev1.PauseRule{},
+	}
+}
+
+func (c *Cache) Load(r rows.Reader) {
+	rows.ScanKind(r, keys.KindSettings, func(key, value []byte) bool {
+		k := keys.Read(key, keys.KindSettings)
+		_, name := k.Byte(), k.Name()
+		s, ok := Decode(key, value)
+		if !ok || !k.End() {
+			panic(keys.Corrupt(key))
+		}
+		c.Put(name, s)
+		return true
+	})
+	c.IndexRules()
+}
+
+// Get returns the cached row of a queue, tenant or rule. It is empty if there is none.
+func (c *Cache) Get(of byte, name string) Row {
+	switch of {
+	case keys.ScopeQueue:
+		return Row{Queue: c.Queues[name]}
+	case keys.ScopeTenant:
+		return Row{Tenant: c.Tenants[name]}
+	default:
+		return Row{Rule: c.Rules[name]}
+	}
+}
+
+// Put caches a row. A rule takes effect with the next call of IndexRules.
+func (c *Cache) Put(name string, s Row) {
+	switch {
+	case s.Queue != nil:
+		c.Queues[name] = s.Queue
+	case s.Tenant != nil:
+		c.Tenants[name] = s.Tenant
+	default:
+		c.Rules[name] = s.Rule
+	}
+}
+
+// PutCopy caches a copy of a row that shares no memory with the log entry, and returns
+// the row's key and value.
+func (c *Cache) PutCopy(s Row) (key, value []byte) {
+	p := s.Pause()
+	key, value = keys.Settings(p.Scope, p.Name), s.Encode()
+	kept, ok := Decode(key, value)
+	if !ok {
+		panic(keys.Corrupt(key))
+	}
+	c.Put(kept.Pause().Name, kept)
+	return key, value
+}
+
+// IndexRules recomputes the rules that are in effect, in id order.
+func (c *Cache) IndexRules() {
+	c.holding = c.holding[:0]
+	for _, id := range slices.Sorted(maps.Keys(c.Rules)) {
+		if r := c.Rules[id]; RulePauses(r) {
+			c.holding = append(c.holding, r)
+		}
+	}
+}
+
+// Paused reports whether e's queue or tenant is paused.
+func (c *Cache) Paused(e *storagev1.Execution) bool {
+	return QueuePaused(c.Queues[e.Template.GetQueue()]) || TenantPaused(c.Tenants[e.Tenant])
+}
+
+// Stopped reports whether any pause, its own or an indirect one, stops a recurring
+// job. None of its occurrences are decided meanwhile.
+func (c *Cache) Stopped(tenant string, j *storagev1.Job) bool {
+	return j.State == storagev1.JobState_JOB_STATE_PAUSED || c.PausedIndirectly(tenant, j)
+}
+
+// PausedIndirectly reports whether the pause of its queue, its tenant or a rule stops
+// a recurring job.
+func (c *Cache) PausedIndirectly(tenant string, j *storagev1.Job) bool {
+	return QueuePaused(c.Queues[j.Template.GetQueue()]) || TenantPaused(c.Tenants[tenant]) || c.PausedByRule(tenant, j.Labels)
+}
+
+// PausedByRule reports whether a rule stops the jobs of a tenant that have these labels.
+func (c *Cache) PausedByRule(tenant string, labels []*storagev1.KeyValue) bool {
+	return slices.ContainsFunc(c.holding, func(r *storagev1.PauseRule) bool { return RuleMatches(r, tenant, labels) })
+}
+
+// HasRules reports whether any pause rule is in effect for a tenant.
+func (c *Cache) HasRules(tenant string) bool {
+	return slices.ContainsFunc(c.holding, func(r *storagev1.PauseRule) bool { return r.Tenant == "" || r.Tenant == tenant })
+}
+
+// TenantGone reports whether a tenant was deleted, or is being deleted.
+func (c *Cache) TenantGone(tenant string) bool {
+	t := c.Tenants[tenant]
+	return t.GetDeleting() || t.GetDeleted()
+}
+
+// Retention is how long an ended execution with a template is kept.
+func (c *Cache) Retention(tenant string, t *storagev1.Template) int64 {
+	return RetentionMS(t, c.Queues[t.GetQueue()], c.Tenants[tenant])
+}
+
+func (c *Cache) DeadRetention(e *storagev1.Execution) int64 {
+	if ms := c.Queues[e.Template.GetQueue()].GetDeadRetentionMs(); ms > 0 {
+		return min(ms, bound.MaxDurationMS)
+	}
+	return bound.DefaultDeadRetentionMS
+}
+
+// DrainRefusal returns a refusal if the queue is draining, or nil. Callers handle
+// retries of accepted requests first, because those are not new work.
+func (c *Cache) DrainRefusal(queue string) *result.Refusal { return DrainRefusal(c.Queues[queue]) }
+
+// NewWorkRefusal returns a refusal if the tenant is over its quota or the queue is draining,
+// or nil if new work is accepted.
+func (c *Cache) NewWorkRefusal(overQuota, queue string) *result.Refusal {
+	if overQuota != "" {
+		return QuotaRefusal(overQuota)
+	}
+	return c.DrainRefusal(queue)
+}

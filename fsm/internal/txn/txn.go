@@ -1,0 +1,52 @@
+// Package txn holds what all parts of one fsm.Machine share while it applies a log entry. Every
+// write goes through Tx.State, so a wrapper of that State sees all of them in order, as those of
+// packages usage and tasks do. A Tx is not safe for concurrent use.
+package txn
+
+import (
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/result"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// Tx is the log entry that is being applied. A machine has one, which it reuses for every entry.
+type Tx struct {
+	// State receives every write. It is nil between entries.
+	rows.State
+	Shard uint32
+	// Meta is the meta row. It is changed in place and written at the end of the entry.
+	Meta *storagev1.Meta
+
+	// Stamp is the entry's time, which decides what is due and is the base for new
+	// deadlines. Recorded times use meta.clock_ms, which never goes back.
+	Stamp int64
+	// ResumedMS is when the leader last resumed after a stall.
+	ResumedMS int64
+	Effects   result.Effects
+
+	// Work counts the executions that the current command has dealt with.
+	Work int
+	// Searched counts the rows that the whole entry has read to find live executions.
+	Searched int
+}
+
+// Begin starts to apply e to s.
+func (tx *Tx) Begin(s rows.State, e *storagev1.Entry) {
+	tx.State, tx.Stamp, tx.ResumedMS = s, e.StampMs, e.ResumedMs
+}
+
+// End returns the entry's effects and forgets the entry.
+func (tx *Tx) End() result.Effects {
+	effects := tx.Effects
+	*tx = Tx{Shard: tx.Shard, Meta: tx.Meta}
+	return effects
+}
+
+// HasJobFeatures reports whether the shard has reached JobFeaturesLevel.
+func (tx *Tx) HasJobFeatures() bool { return tx.Meta.Level >= bound.JobFeaturesLevel }
+
+// Put encodes a message and stores it at key.
+func (tx *Tx) Put(key []byte, m interface{ MarshalVT() ([]byte, error) }) {
+	tx.Set(key, rows.MustEncode(m.MarshalVT()))
+}

@@ -1,0 +1,87 @@
+package fsm
+
+import (
+	"github.com/carillon-scheduler/carillon/fsm/internal/filters"
+	"github.com/carillon-scheduler/carillon/fsm/internal/housekeeping"
+	"github.com/carillon-scheduler/carillon/fsm/internal/jobs"
+	"github.com/carillon-scheduler/carillon/fsm/internal/recurring"
+	"github.com/carillon-scheduler/carillon/fsm/internal/retry"
+	"github.com/carillon-scheduler/carillon/fsm/internal/series"
+	"github.com/carillon-scheduler/carillon/fsm/internal/tasks"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// DeadGroupID identifies the dead letters that have the same reason and error pattern.
+func DeadGroupID(reason storagev1.DeadReason, pattern string) string {
+	return filters.DeadGroupID(reason, pattern)
+}
+
+// ErrorPattern replaces the words of an error that usually differ between occurrences of one
+// problem with "*": those that contain a digit or an "@". Status codes and names such as
+// "sha256" are kept. Requeue and purge tasks depend on the result, so changing it takes a new
+// level. It looks only at ASCII, because Unicode tables change between Go releases.
+func ErrorPattern(text string) string { return filters.ErrorPattern(text) }
+
+// HousekeepDue reports whether a Housekeep command at nowMS would remove anything, so
+// that idle shards need no log entries.
+func HousekeepDue(r Reader, nowMS, eventsMaxAgeMS int64) bool {
+	return housekeeping.Due(r, nowMS, eventsMaxAgeMS)
+}
+
+// IsKeyed reports whether a create has a unique or debounce key.
+func IsKeyed(c *storagev1.CreateJob) bool { return jobs.IsKeyed(c) }
+
+const (
+	// MaxBackfill limits the occurrences of one backfill. MaxBackfillInTurn is the
+	// limit for a sequential backfill, whose row lists all that are pending.
+	MaxBackfill       = recurring.MaxBackfill
+	MaxBackfillInTurn = recurring.MaxBackfillInTurn
+)
+
+// BackfillTaskID returns the task id of a backfill of one incarnation of a job.
+func BackfillTaskID(tenant, jobID string, incarnation uint64, id string) string {
+	return recurring.BackfillTaskID(tenant, jobID, incarnation, id)
+}
+
+// BackoffMS is the delay, jitter included, that a leased execution's retry policy applies if its current attempt fails.
+func BackoffMS(e *storagev1.Execution) int64 { return retry.BackoffMS(e) }
+
+// DeadReason says why e is a dead letter; unspecified when it is none.
+func DeadReason(e *storagev1.Execution) storagev1.DeadReason { return retry.DeadReason(e) }
+
+// PassOver returns which of a recurring job's occurrences its catch-up policy skips at
+// nowMS: all up to untilMS, except the last of them if it is at or after keepFromMS.
+func PassOver(j *storagev1.Job, nowMS int64) (untilMS, keepFromMS int64) {
+	return series.PassOver(j, nowMS)
+}
+
+// Whys are the reasons in the order in which Meta.skipped_by counts them. Level 1 stores
+// one count for each, so a later reason needs a field of its own.
+var Whys = series.Whys
+
+// IsOlder reports whether a job can still fire and has a horizon computed with time
+// zone data older than version.
+func IsOlder(j *storagev1.Job, version string) bool { return series.IsOlder(j, version) }
+
+// CountEvery counts the instants of an interval schedule.
+func CountEvery(e *storagev1.Every, fromMS, toMS int64) uint64 {
+	return series.CountEvery(e, fromMS, toMS)
+}
+
+// EveryAfter returns the first occurrence after afterMS of an interval schedule, which
+// must have an anchor. ok is false if there is none. It ignores max_runs.
+func EveryAfter(e *storagev1.Every, afterMS int64) (atMS int64, ok bool) {
+	return series.EveryAfter(e, afterMS)
+}
+
+// RedefinedMS returns a time after which a recurring job has had its current occurrences,
+// queue and retention. It is the time of creation if they never changed.
+func RedefinedMS(j *storagev1.Job) int64 { return series.RedefinedMS(j) }
+
+// PurgedToMS returns the latest scheduled time of a job whose dead letter may have been
+// purged, or 0. If j is nil, the result covers only the purges that jobs do not record.
+func PurgedToMS(meta *storagev1.Meta, j *storagev1.Job) int64 { return series.PurgedToMS(meta, j) }
+
+// MaxCancelTasks is how many unfinished tasks that cancel executions, dry runs included,
+// a tenant can have. Each adds work to every change of an execution.
+const MaxCancelTasks = tasks.MaxCancelTasks

@@ -1,0 +1,404 @@
+package fsm
+
+import (
+	"github.com/carillon-scheduler/carillon/fsm/internal/query"
+	"github.com/carillon-scheduler/carillon/fsm/internal/search"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// CountedState is a state whose executions are not indexed by queue, so that counting
+// them per queue takes a scan.
+type CountedState = query.CountedState
+
+// The states that CountByQueue counts.
+const (
+	CountedRunning  = query.CountedRunning
+	CountedRetrying = query.CountedRetrying
+	CountedDead     = query.CountedDead
+	// CountedStates is the number of states.
+	CountedStates = query.CountedStates
+)
+
+// CountLimits bounds a count by the executions and bytes that it reads, and by the
+// queues that it returns.
+type CountLimits = query.CountLimits
+
+// QueueCounts is the number of executions in one state, per queue.
+type QueueCounts = query.QueueCounts
+
+// CountByQueue counts a shard's executions in one state. meta must come from the same
+// snapshot. Its total ends the scan at the last row, and avoids it if there is none.
+// Retrying executions are found through their own index, not among the other timers.
+func CountByQueue(r Reader, meta *storagev1.Meta, state CountedState, limits CountLimits) QueueCounts {
+	return query.CountByQueue(r, meta, state, limits)
+}
+
+// QueueLeft counts a queue's remaining work other than ready executions.
+type QueueLeft = query.QueueLeft
+
+// CountLeft adds a shard's remaining work to the counts of the queues in left. Timers,
+// leases and held executions are not indexed by queue, so it scans them, leases first,
+// until enough returns true for the number of rows seen.
+func CountLeft(r Reader, left map[string]*QueueLeft, enough func(rows int) bool) {
+	query.CountLeft(r, left, enough)
+}
+
+// TenantJobs is how many jobs a tenant has that are not deleted.
+type TenantJobs = query.TenantJobs
+
+// CountTenants counts jobs by tenant, in name order from cursor. It reads at most
+// budget rows and returns the next cursor, which is nil at the end. A tenant that
+// spans two calls appears in both results.
+func CountTenants(r Reader, cursor []byte, budget int) (counts []TenantJobs, next []byte) {
+	return query.CountTenants(r, cursor, budget)
+}
+
+// OlderHorizons returns up to limit jobs for which IsOlder is true, starting at
+// cursor, and the next cursor, which is nil at the end. It reads at most budget rows.
+func OlderHorizons(r Reader, version string, cursor []byte, limit, budget int) (older []JobRef, next []byte) {
+	return query.OlderHorizons(r, version, cursor, limit, budget)
+}
+
+// ScanCron calls fn for the cron jobs with their rows' keys, until it returns false.
+func ScanCron(r Reader, fn func(key []byte, ref JobRef, j *storagev1.Job) bool) {
+	query.ScanCron(r, fn)
+}
+
+// ZoneChanges returns up to limit of a tenant's jobs whose occurrences were moved by
+// newer time zone data, in id order from cursor. An empty tenant means all tenants. It
+// reads at most budget rows, so a page may be short or empty and still have a next
+// cursor.
+func ZoneChanges(r Reader, tenant string, cursor []byte, limit, budget int) (jobs []JobView, next []byte) {
+	return query.ZoneChanges(r, tenant, cursor, limit, budget)
+}
+
+// OldestReady returns the earliest time at which a queue's ready executions in this
+// shard became ready; ok is false if there are none. It samples the first execution of
+// up to streams streams, lowest priority first, since those wait longest. Tenants that
+// are paused or rate limited are skipped, at the cost of one stream each, because
+// their executions are not waiting for workers.
+func OldestReady(r Reader, queue string, streams int) (sinceMS int64, ok bool) {
+	return query.OldestReady(r, queue, streams)
+}
+
+// DecodeReady reads a ready row's key. ReadyMS and LeaseBytes come from the value and are left 0.
+func DecodeReady(key []byte) (ReadyRef, error) { return query.DecodeReady(key) }
+
+// ScanTimers calls fn for the timers in [fromMS, toMS) in their order, until it returns false.
+func ScanTimers(r Reader, fromMS, toMS int64, fn func(TimerRef) bool) {
+	query.ScanTimers(r, fromMS, toMS, fn)
+}
+
+// FirstTimer is the instant of the earliest timer; ok is false if there is none.
+func FirstTimer(r Reader) (atMS int64, ok bool) { return query.FirstTimer(r) }
+
+// ScanReady calls fn for the ready rows with keys in [start, end) until it returns
+// false. A nil start or end means no bound. fn may keep its argument.
+func ScanReady(r Reader, start, end []byte, fn func(ReadyRef) bool) {
+	query.ScanReady(r, start, end, fn)
+}
+
+// HasExecutionElsewhere reports whether a job that matches filter has a live execution in a
+// queue that isElsewhere selects. That happens when a job is moved after an execution has
+// started, or a dead letter is requeued to another queue. isElsewhere must be false for
+// filter.Queue, the queue of the jobs.
+//
+// If one of the jobs may have moved, the search reads the leases and then the tenant's
+// backlog in the selected queues. It gives up, and returns false, after 100,000 rows.
+func HasExecutionElsewhere(r Reader, filter *storagev1.Filter, isElsewhere func(queue string) bool) bool {
+	return query.HasExecutionElsewhere(r, filter, isElsewhere)
+}
+
+// Find returns the execution with the given id, in any state, and its row's key. It
+// serves reads and lets the leader make hints. It scans all leases but only a bounded
+// part of the backlog.
+func Find(r Reader, executionID string) (e *storagev1.Execution, key []byte, ok bool) {
+	return query.Find(r, executionID)
+}
+
+// FindAll is like Find for several executions, but scans the leases at most once. It
+// calls fn with the index of each id; e is nil if it was not found.
+func FindAll(r Reader, executionIDs []string, fn func(i int, e *storagev1.Execution, key []byte)) {
+	query.FindAll(r, executionIDs, fn)
+}
+
+// OneShot is what a job's rows say about its only scheduled execution.
+type OneShot = query.OneShot
+
+// FindOneShot returns the scheduled execution of a job, even a deleted one. ok is false
+// if there is neither a job nor a tombstone.
+func FindOneShot(r Reader, tenant, jobID string) (found OneShot, ok bool) {
+	return query.FindOneShot(r, tenant, jobID)
+}
+
+// LiveExecutionKeys returns the row keys of up to limit held, retrying, ready or
+// leased executions of a job, of any incarnation. A one-shot job that has not fired is
+// not included. complete reports that there are no more. It can be false even with few
+// keys, because the search of the tenant's backlog is bounded.
+func LiveExecutionKeys(r Reader, tenant, jobID string, limit int) (keys [][]byte, complete bool) {
+	return query.LiveExecutionKeys(r, tenant, jobID, limit)
+}
+
+// RetryResult returns the execution as the RetryExecution with this idempotency key
+// left it, or nil if the key has not been used for that execution.
+func RetryResult(r Reader, id Identity, idempotencyKey string) *storagev1.Execution {
+	return query.RetryResult(r, id, idempotencyKey)
+}
+
+// HasRunningPredecessor reports whether an execution of a deleted job with the same id as
+// the current one is still leased.
+func HasRunningPredecessor(r Reader, tenant, jobID string) bool {
+	return query.HasRunningPredecessor(r, tenant, jobID)
+}
+
+// HasOtherLiveExecution reports whether a bounded search finds a live execution of a job
+// other than the one with the given id.
+func HasOtherLiveExecution(r Reader, tenant, jobID, executionID string) bool {
+	return query.HasOtherLiveExecution(r, tenant, jobID, executionID)
+}
+
+// LeftBehind returns pending executions of a recurring job that are not in the job's
+// queue. If any blocks the next occurrence, the first does. The search is bounded, so there
+// may be more.
+func LeftBehind(r Reader, tenant, jobID string) (left []*storagev1.Execution) {
+	return query.LeftBehind(r, tenant, jobID)
+}
+
+// FinishedJob describes a job that will not fire again.
+type FinishedJob = query.FinishedJob
+
+// ReadFinished reports whether a job is deleted, is recurring and exhausted, or is a
+// one-shot job whose execution has ended or is a dead letter. It does not scan the
+// backlog.
+func ReadFinished(r Reader, tenant, jobID string) (FinishedJob, bool) {
+	return query.ReadFinished(r, tenant, jobID)
+}
+
+// MonitoredJob is a recurring job that has MonitorLabel.
+type MonitoredJob = query.MonitoredJob
+
+// MonitoredJobs returns the monitored jobs among a shard's first limit monitor rows, ordered by tenant and id. It leaves out
+// jobs whose schedule has ended.
+func MonitoredJobs(r Reader, limit int) []MonitoredJob { return query.MonitoredJobs(r, limit) }
+
+// JobView is a job's current state, assembled from its rows.
+type JobView = query.JobView
+
+// GetJob returns a job or its tombstone. ok is false if there is neither.
+func GetJob(r Reader, tenant, jobID string) (view JobView, ok bool) {
+	return query.GetJob(r, tenant, jobID)
+}
+
+// RecordedUpdate returns the result of the update with an idempotency key and hash, or nil
+// if there was none.
+func RecordedUpdate(r Reader, tenant, jobID, key string, hash []byte) *storagev1.Job {
+	return query.RecordedUpdate(r, tenant, jobID, key, hash)
+}
+
+// LastRun returns the most recent scheduled execution of a job, in any state. view
+// must come from GetJob. It returns nil if the job has never run, or if the execution
+// is no longer retained, in which case removed is true. It costs one execution lookup,
+// plus a few hundred seeks if the job's latest occurrences were skipped.
+func LastRun(r Reader, view *JobView) (e *storagev1.Execution, removed bool) {
+	return query.LastRun(r, view)
+}
+
+// LastRuns calls fn with the result of LastRun for each job of a page from ListJobs.
+// It stops between two jobs once it has made budget reads, and returns the number of
+// jobs that it has covered, which is at least one. In addition, it scans the leases at
+// most once.
+func LastRuns(r Reader, views []JobView, budget int, fn func(i int, last *storagev1.Execution, removed bool)) int {
+	return query.LastRuns(r, views, budget, fn)
+}
+
+// ScanDead calls fn for each dead letter that matches the filter. It stops after reading about
+// maxRows rows or maxBytes bytes, and reports whether rows were left. The execution shares
+// memory with the reader, so fn must copy what it keeps.
+func ScanDead(r Reader, filter ExecutionFilter, maxRows, maxBytes int, fn func(*storagev1.Execution)) (more bool) {
+	return query.ScanDead(r, filter, maxRows, maxBytes, fn)
+}
+
+// TenantsWithDead returns up to limit of the tenants that have dead letters, in order. It
+// reads one row for each.
+func TenantsWithDead(r Reader, limit int) (tenants []string) { return query.TenantsWithDead(r, limit) }
+
+// JobFilter selects jobs. Empty fields match all; deleted jobs only when their state is asked for.
+type JobFilter = query.JobFilter
+
+// LabelFilter asks for a label, of any value or of one.
+type LabelFilter = query.LabelFilter
+
+// ListJobs returns up to limit of a tenant's jobs by id, from cursor on. It reads about budget rows at most: a page may
+// be short, or empty, and still carry the cursor of the next.
+func ListJobs(r Reader, filter JobFilter, cursor []byte, limit, budget int) (jobs []JobView, next []byte) {
+	return query.ListJobs(r, filter, cursor, limit, budget)
+}
+
+// ExecutionFilter selects executions. Empty fields match all; a job needs its tenant.
+type ExecutionFilter = query.ExecutionFilter
+
+// ListExecutions returns up to limit executions from cursor on, in an arbitrary but
+// stable order. It reads at most about budget rows and returns little more than
+// 8 MiB, so a page may be short or empty and still have a next cursor.
+func ListExecutions(r Reader, filter ExecutionFilter, cursor []byte, limit, budget int) (found []*storagev1.Execution, next []byte) {
+	return query.ListExecutions(r, filter, cursor, limit, budget)
+}
+
+// ListExecutionsByLabel is ListExecutions for the executions whose job has all the labels. An execution does not match the labels
+// of a later job with the same id.
+func ListExecutionsByLabel(
+	r Reader, filter ExecutionFilter, labels []LabelFilter, cursor []byte, limit, budget int,
+) (found []*storagev1.Execution, next []byte) {
+	return query.ListExecutionsByLabel(r, filter, labels, cursor, limit, budget)
+}
+
+// ListDead returns up to limit dead letters from cursor on; it is ListExecutions for one state.
+func ListDead(r Reader, filter ExecutionFilter, cursor []byte, limit, budget int) (found []*storagev1.Execution, next []byte) {
+	return query.ListDead(r, filter, cursor, limit, budget)
+}
+
+// History is a page of the outcomes of a job's occurrences.
+type History = query.History
+
+// ReadHistory returns a page of up to limit items of a job's history, of all its incarnations that are still kept.
+func ReadHistory(r Reader, tenant, jobID string, cursor []byte, limit int) *History {
+	return query.ReadHistory(r, tenant, jobID, cursor, limit)
+}
+
+// LoadSeries is the remaining occurrences of a recurring job.
+type LoadSeries = query.LoadSeries
+
+// LoadSink receives what a LoadScan finds.
+type LoadSink = query.LoadSink
+
+// LoadScan finds the runs of one tenant that fall due in [FromMS, ToMS) in one shard, except those that fall due during a pause.
+// It works in bounded steps, each of which may read a newer snapshot.
+//
+// It reads the tenant's job rows, then its index of retries, then timers. A one-shot job counts only if it has its timer, because
+// cancelling its execution does not change its job row.
+type LoadScan = query.LoadScan
+
+// Reasons why an occurrence has no execution yet. The reasons for never getting one
+// are in RangeVerdict.
+const (
+	// WhyWaiting means that the occurrence is not due or has not been processed yet.
+	WhyWaiting = query.WhyWaiting
+	// WhyPaused is like WhyWaiting, but a pause is stopping the job.
+	WhyPaused = query.WhyPaused
+	// WhyQueued means that the occurrence is due and waits for an earlier one to end.
+	WhyQueued = query.WhyQueued
+)
+
+// OccurrenceQuery selects the occurrences of a job.
+type OccurrenceQuery = query.OccurrenceQuery
+
+// Occurrence is one scheduled time of a job with its execution, or a range of times
+// and the reason why they have none.
+type Occurrence = query.Occurrence
+
+// Occurrences is a page of occurrences in time order.
+type Occurrences = query.Occurrences
+
+// ReadOccurrences returns a page of up to limit occurrences of a job's current
+// incarnation; use ReadHistory for earlier ones. ok is false if there is neither a job
+// nor a tombstone. It reads about 20,000 rows and the leases, so a page may be
+// short or empty and still have a next cursor.
+func ReadOccurrences(r Reader, q OccurrenceQuery, cursor []byte, limit int) (page *Occurrences, ok bool) {
+	return query.ReadOccurrences(r, q, cursor, limit)
+}
+
+// DeletedJobKeptMS is how long the row of a deleted job is kept.
+const DeletedJobKeptMS = query.DeletedJobKeptMS
+
+// StoredOutcome summarizes a row that accounts for scheduled times of a job: a scheduled
+// execution in any state, or a range verdict.
+type StoredOutcome = query.StoredOutcome
+
+// JobRow is a job's row or tombstone, with its name.
+type JobRow = query.JobRow
+
+// JobRowsFrom returns up to limit job rows and tombstones in order of tenant and id,
+// starting at from. The zero JobRef precedes all jobs.
+func JobRowsFrom(r Reader, from JobRef, limit int) (rows []JobRow) {
+	return query.JobRowsFrom(r, from, limit)
+}
+
+// ReplacesDeletedJob reports whether a job's id belonged to another job that was deleted
+// within about the last DeletedJobKeptMS.
+func ReplacesDeletedJob(r Reader, j JobRow) bool { return query.ReplacesDeletedJob(r, j) }
+
+// RetainedFromMS returns the earliest scheduled time whose history cannot have expired in
+// a shard under a retention.
+func RetainedFromMS(meta *storagev1.Meta, retentionMS int64) int64 {
+	return query.RetainedFromMS(meta, retentionMS)
+}
+
+// OutcomeReader reads the outcomes of many jobs from one snapshot. Unlike ReadOccurrences,
+// it reports only what rows record, infers nothing from a job's watermark or horizon, and
+// returns every row if a time has several.
+//
+// Leased and ready rows are not ordered by job, so it loads all leases and up to
+// maxIndexedReady ready rows once. It searches the rest of a larger backlog by seeking.
+type OutcomeReader = query.OutcomeReader
+
+// NewOutcomeReader returns a reader that is valid as long as r is. meta is r's meta row.
+func NewOutcomeReader(r Reader, meta *storagev1.Meta) *OutcomeReader {
+	return query.NewOutcomeReader(r, meta)
+}
+
+// OutcomeQuery selects the outcomes of a job's current incarnation that begin in a range.
+type OutcomeQuery = query.OutcomeQuery
+
+// PauseRulesChangedMS returns the last time up to nowMS at which a pause rule for a tenant
+// was changed, deleted or expired.
+func PauseRulesChangedMS(r Reader, tenant string, nowMS int64) (atMS int64) {
+	return query.PauseRulesChangedMS(r, tenant, nowMS)
+}
+
+// ResumePreview describes the effect of resuming a job.
+type ResumePreview = query.ResumePreview
+
+// CountInstants counts a schedule's occurrences in (fromMS, toMS]. more means that it
+// stopped early.
+type CountInstants = query.CountInstants
+
+// PreviewResume reports what resuming a job at nowMS with the given catch-up policy
+// would do. If rule is unspecified, the pause's policy or else the job's applies. ok
+// is false if the job does not exist.
+func PreviewResume(
+	r Reader, tenant, jobID string, rule storagev1.CatchUp, nowMS int64, count CountInstants,
+) (p ResumePreview, ok bool, err error) {
+	return query.PreviewResume(r, tenant, jobID, rule, nowMS, count)
+}
+
+// PausedExecution reports whether a pause of its job, its queue or its tenant, or a
+// pause rule, keeps an execution from starting.
+func PausedExecution(r Reader, e *storagev1.Execution) bool { return query.PausedExecution(r, e) }
+
+// Stops determines which queue, tenant and rule pauses stop a tenant's jobs. It reads
+// each settings row once, and is valid as long as its Reader is.
+type Stops = query.Stops
+
+// NewStops reads the tenant's settings and the rules.
+func NewStops(r Reader, tenant string) *Stops { return query.NewStops(r, tenant) }
+
+// PlanPut returns the result that a put would have at nowMS, as a dry run. It changes
+// nothing, guarantees nothing about a later put, and ignores idempotency keys.
+func PlanPut(r Reader, c *storagev1.PutJob, nowMS int64) Result { return query.PlanPut(r, c, nowMS) }
+
+// UpcomingFilter selects the upcoming runs of one tenant.
+type UpcomingFilter = query.UpcomingFilter
+
+// UpcomingRun is a one-shot job that has not fired, the next occurrence of a recurring
+// job, or a pending retry.
+type UpcomingRun = query.UpcomingRun
+
+// ListUpcoming returns up to limit of a shard's upcoming runs in time order, from
+// cursor on. It reads at most budget timers. next is the key of the first timer that
+// it has not read, or nil if there is none.
+func ListUpcoming(r Reader, filter UpcomingFilter, cursor []byte, limit, budget int) (runs []UpcomingRun, next []byte) {
+	return query.ListUpcoming(r, filter, cursor, limit, budget)
+}
+
+// ScanLeases calls fn for the live leases by fencing number, until it returns false.
+func ScanLeases(r Reader, fn func(*storagev1.Execution) bool) { search.ScanLeases(r, fn) }

@@ -41,9 +41,8 @@ type services struct {
 	records control.RecordPlane
 	alarms  *alarm.Board
 	metrics *observe.Metrics
-	clock   *timecontrol.Keeper
-	// watchClock runs the guard of a real clock.
-	watchClock func(context.Context) error
+	clock   timecontrol.Keeper
+	work    *timecontrol.Work
 
 	gossip     *cluster.Gossip
 	leaders    *cluster.Leaders
@@ -109,7 +108,7 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 	if err != nil {
 		return nil, err
 	}
-	s := &services{local: n.local, plane: plane, metrics: observe.NewMetrics(), clock: &timecontrol.Keeper{Local: n.local}}
+	s := &services{local: n.local, plane: plane, metrics: observe.NewMetrics(), work: &timecontrol.Work{Local: n.local}}
 	var ok bool
 	if s.records, ok = plane.(control.RecordPlane); !ok {
 		return nil, fmt.Errorf("control plane %T cannot store records", plane)
@@ -127,7 +126,7 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 		return nil, err
 	}
 	n.assembleAdmin(s)
-	s.clock.Expander, s.clock.Tasks, s.clock.Housekeeper = s.expander, s.tasks, s.housekeeper
+	s.work.Expander, s.work.Tasks, s.work.Housekeeper = s.expander, s.tasks, s.housekeeper
 	n.publicAPI = &apiBackend{
 		Sharding: n.local.Map, Proposer: s.gateway, Viewer: s.gateway, Poller: s.gateway, Admitter: s.admission,
 		QueueStore: s.settings, PauseStore: s.settings, TenantStore: s.tenants, TaskRunner: s.tasks,
@@ -140,7 +139,9 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 		TracerProvider: n.cfg.TracerProvider,
 		MetricsPage:    http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.metricsPage.ServeHTTP(w, r) }),
 	}
-	if err := errors.Join(n.assembleIdentity(s, &options), n.assembleAudit(s, &options), n.assembleRateLimits(s, &options)); err != nil {
+	n.assembleIdentity(s, &options)
+	n.assembleAudit(s, &options)
+	if err := n.assembleRateLimits(s, &options); err != nil {
 		return nil, err
 	}
 	n.assembleThroughput(s, &options)
@@ -160,13 +161,12 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 
 // assembleClock gives the node its machine's clock with a guard, or a virtual clock.
 func (n *Node) assembleClock(s *services, lastStampMS int64, stopping <-chan struct{}) error {
-	if !n.cfg.VirtualClock.IsZero() {
+	if n.cfg.virtual() {
 		level := slog.LevelWarn
 		if n.cfg.InMemory {
 			level = slog.LevelInfo // nobody mistakes it for a production server
 		}
-		s.clock.UseVirtualClock(n.cfg.VirtualClock, lastStampMS, stopping, n.logger, level)
-		s.watchClock = func(context.Context) error { return nil }
+		s.clock = timecontrol.NewVirtual(s.work, n.cfg.VirtualClock, lastStampMS, stopping, n.logger, level)
 		return nil
 	}
 	cfg := clock.Config{StepLimit: n.cfg.ClockStepLimit, Hold: n.cfg.ClockHold, Logger: n.logger, Changed: s.clockChanged}
@@ -177,7 +177,8 @@ func (n *Node) assembleClock(s *services, lastStampMS int64, stopping <-chan str
 	if err != nil {
 		return err
 	}
-	n.local.Clock, s.watchClock = guard, guard.Run
+	n.local.Clock, s.clock = guard, timecontrol.System{Guard: guard}
+	s.loops = append(s.loops, namedLoop{"clock guard", guard.Run})
 	return nil
 }
 
@@ -189,9 +190,7 @@ func (s *services) clockChanged() {
 
 // assembleRouting creates the parts that know where shards are, and take requests there.
 func (n *Node) assembleRouting(s *services) {
-	var client *http.Client
-	if n.network != nil {
-		client = n.network.Client
+	if n.cfg.clustered() {
 		n.peers.Set(n.known)
 	}
 	s.gossip = cluster.NewGossip(n.peers, n.logger)
@@ -199,7 +198,7 @@ func (n *Node) assembleRouting(s *services) {
 	s.isolation = cluster.NewIsolation(n.peers, s.leaders, n.member.LocalMembers, n.logger)
 	s.placement = cluster.NewPlacement(n.local, n.peers, s.plane, n.logger, n.terminator.StorageFailed)
 	s.gateway = gateway.New(gateway.Config{
-		Local: n.local, Peers: n.peers, Leaders: s.leaders, Placement: s.placement, Gossip: s.gossip, Client: client, Logger: n.logger,
+		Local: n.local, Peers: n.peers, Leaders: s.leaders, Placement: s.placement, Gossip: s.gossip, Logger: n.logger,
 	})
 	s.transfers = &cluster.Transfers{Local: n.local, Peers: n.peers, Placement: s.placement, Router: s.gateway.Router, Logger: n.logger}
 	s.controller = control.NewController(control.ControllerConfig{
@@ -226,7 +225,7 @@ func (n *Node) assembleMaintenance(s *services) error {
 	}
 	s.admission = admission.New(admission.Config{
 		Node: n.cfg.Name, Local: n.local, Leaders: s.leaders, Gossip: s.gossip, Proposer: s.gateway, Tenants: s.tenants.Tenants,
-		Clustered: n.cfg.clustered(), VirtualClock: s.clock.Virtual(), Logger: n.logger,
+		Clustered: n.cfg.clustered(), VirtualClock: n.cfg.virtual(), Logger: n.logger,
 	})
 	s.checker = admin.NewChecker(n.logger, n.zones.Evaluator(), n.local.Map, n.cfg.verifyCPUPercent())
 	return nil
@@ -264,7 +263,7 @@ func (n *Node) assembleShards(s *services, replicas []replica.ReplicaState) (err
 		StopTimeout: n.cfg.ShutdownTimeout / 3, Standstills: true,
 	}
 	var engine store.Engine = local.Engine
-	if n.network != nil {
+	if n.cfg.clustered() {
 		engine, dispatching.Hint = n.lineage.Count(engine), s.gateway.Hint
 		hosting.LogBytes, hosting.LogTailBytes = tuning.LaggingLogBytes, tuning.LogTailBytes
 		hosting.CatchUpLogBytes = uint64(n.cfg.catchUpLogBytes())
@@ -283,13 +282,13 @@ func (n *Node) assembleShards(s *services, replicas []replica.ReplicaState) (err
 
 // assembleAdmin creates the parts that serve operators.
 func (n *Node) assembleAdmin(s *services) {
-	s.readiness = &observe.Readiness{Local: n.local, Leaders: s.leaders, Admission: s.admission, Isolated: s.isolation.Active}
+	n.assembleReadiness(s)
 	health := &observe.HealthCollector{Alarms: s.alarms, Leaders: s.leaders, Peers: n.peers, Clustered: n.cfg.clustered()}
 	s.collectors = append(s.collectors, health)
 	s.status = &admin.Status{
 		ClusterID: n.dir.Ident().ClusterID, Self: n.describeSelf, Local: n.local, Peers: n.peers, Placement: s.placement,
 		Router: s.gateway.Router, Alarms: s.alarms, NotReady: s.readiness.Reasons, Role: n.member.Role, IsController: s.controller.Active,
-		ZoneDataStale: n.zones.IsStale, Clustered: n.cfg.clustered(), VirtualClock: s.clock.Virtual(), Workers: &roster.Table{},
+		ZoneDataStale: n.zones.IsStale, Clustered: n.cfg.clustered(), VirtualClock: n.cfg.virtual(), Workers: &roster.Table{},
 		Locality: n.cfg.locality(),
 	}
 	s.verifier = &admin.Verifier{

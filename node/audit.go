@@ -8,7 +8,7 @@ import (
 )
 
 // assembleAudit connects the API to the audit log.
-func (n *Node) assembleAudit(s *services, options *rpc.Options) error {
+func (n *Node) assembleAudit(s *services, options *rpc.Options) {
 	cfg := audit.Config{
 		Shards: s.gateway, HasLeader: s.leaders.Known, Forming: s.levels.Forming, Now: n.local.Clock.Now, Node: n.cfg.Name, Logger: n.logger,
 	}
@@ -19,7 +19,6 @@ func (n *Node) assembleAudit(s *services, options *rpc.Options) error {
 	options.Audit, options.AuditReader = log, audit.Reader{Shards: s.gateway}
 	s.loops = append(s.loops, namedLoop{"audit log", log.Run})
 	s.collectors = append(s.collectors, auditCollectors(log)...)
-	return nil
 }
 
 func auditCollectors(log *audit.Log) []prometheus.Collector {

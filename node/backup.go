@@ -12,10 +12,9 @@ func (n *Node) assembleBackup(s *services, options *rpc.Options) {
 	source := &export.Source{
 		ClusterID: n.dir.Ident().ClusterID, Version: Version, Snapshots: &export.Snapshots{Local: n.local},
 		Control: &export.Control{Plane: s.plane.(export.Plane)}, History: &export.History{Records: s.records, Now: n.local.Clock.Now},
-		Peers: export.Peers{Addr: func(string) (string, bool) { return "", false }}, Readers: s.gateway.ReadersOf,
+		Peers: export.Peers{Addr: n.peers.Addr, HTTP: n.peers.Client}, Readers: s.gateway.ReadersOf,
 	}
-	if n.network != nil {
-		source.Peers = export.Peers{Addr: n.peers.Addr, HTTP: n.network.Client}
+	if n.cfg.clustered() {
 		n.network.Mount(source.Snapshots.Handler())
 	}
 	options.Backups = source

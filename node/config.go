@@ -366,6 +366,9 @@ func (c *Config) remedy() string {
 	return "restore the whole data directory from a backup"
 }
 
+// virtual reports whether the clock is virtual.
+func (c *Config) virtual() bool { return !c.VirtualClock.IsZero() }
+
 // exit returns the function that ends the process after a storage failure, or nil to panic. Programs written before Exit existed
 // rely on the default's exit code.
 func (c *Config) exit() func(code int) {

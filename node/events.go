@@ -12,11 +12,9 @@ import (
 func (n *Node) assembleEvents(s *services, options *rpc.Options) {
 	s.housekeeper.EventsMaxAge = cmp.Or(n.cfg.EventRetention, defaultEventRetention)
 	s.housekeeper.EventsMaxBytes = uint64(cmp.Or(n.cfg.EventRetentionBytes, defaultEventRetentionBytes))
-	// Otherwise the first events of a new cluster would be written at level 1, without their queue and actor.
-	s.readiness.Forming = s.levels.Forming
 
 	store := consumers.Store{Records: s.records}
-	options.Consumers, options.ClusterID = store, n.dir.Ident().ClusterID
+	options.Consumers = store
 	monitor := &consumers.Monitor{
 		Store: store, Log: eventlog.NewReader(s.gateway, options.ClusterID), NowMS: n.local.Clock.Now, Alarms: s.alarms, Logger: n.logger,
 	}

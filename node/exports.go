@@ -11,14 +11,13 @@ import (
 	"github.com/carillon-scheduler/carillon/node/internal/membership"
 )
 
-// This file has the released API whose implementation is in internal packages. The types are not aliases, because the compatibility
-// check takes an alias of another package's type for a different type.
+// This file has the released API whose implementation is in internal packages.
 
 // DataDir is a node's data directory, locked against other processes.
 type DataDir struct{ dir *datadir.Dir }
 
 // Ident is the identity of a store. It exists only on the store's disk, so a wiped disk is a new store.
-type Ident datadir.Ident
+type Ident = datadir.Ident
 
 // OpenDataDir locks the directory at path, creates it if necessary, and durably counts one more start of its store. It refuses a
 // directory that is in use, was written by a newer version, or has lost its identity.
@@ -31,7 +30,7 @@ func OpenDataDir(path, name string) (*DataDir, error) {
 }
 
 // Ident returns the identity of the directory's store.
-func (d *DataDir) Ident() Ident { return Ident(d.dir.Ident()) }
+func (d *DataDir) Ident() Ident { return d.dir.Ident() }
 
 // Adopt makes the store a member of a cluster. It fails if the store already has shards of another cluster.
 func (d *DataDir) Adopt(clusterID string) error { return d.dir.Adopt(clusterID) }
@@ -75,16 +74,10 @@ var (
 )
 
 // Peer is a node as --peers names it.
-type Peer membership.Peer
+type Peer = membership.Peer
 
 // ParsePeers parses "n1=host:port,n2=host:port,...". Names and addresses must be unique.
-func ParsePeers(text string) ([]Peer, error) {
-	peers, err := membership.ParsePeers(text)
-	if err != nil {
-		return nil, err
-	}
-	return convert(peers, func(p membership.Peer) Peer { return Peer(p) }), nil
-}
+func ParsePeers(text string) ([]Peer, error) { return membership.ParsePeers(text) }
 
 // Rescue turns one surviving disk into a cluster of one node, after the disks of a majority are permanently lost. It holds the data
 // directory from OpenRescue until Close.
@@ -94,24 +87,13 @@ type Rescue struct {
 }
 
 // RescueFindings describes what a rescue found in the data directory.
-type RescueFindings struct {
-	Cluster string `json:"clusterId"`
-	Node    string `json:"node"`
-	Store   string `json:"storeId"`
-	// Begun is set if an earlier rescue was interrupted.
-	Begun bool `json:"begun"`
-	// Others are the stores that the rescue gives up.
-	Others []RescueStore `json:"others"`
-	Shards []RescueShard `json:"shards"`
-	// Refused says why no rescue is possible, even with lost shards. It is empty if one is.
-	Refused string `json:"refused,omitempty"`
-}
+type RescueFindings = admin.RescueFindings
 
 // RescueShard describes one shard on the surviving disk.
-type RescueShard admin.RescueShard
+type RescueShard = admin.RescueShard
 
 // RescueStore describes a store that the rescue gives up.
-type RescueStore admin.RescueStore
+type RescueStore = admin.RescueStore
 
 // Possible returns an error that wraps ErrNoRescue if Run would refuse.
 func (r *Rescue) Possible(acceptLost bool) error { return r.rescue.Possible(acceptLost) }
@@ -152,19 +134,5 @@ func OpenRescueWithOptions(ctx context.Context, dataDir string, options RescueOp
 	if err != nil {
 		return nil, err
 	}
-	f := rescue.Found
-	return &Rescue{rescue: rescue, Found: RescueFindings{
-		Cluster: f.Cluster, Node: f.Node, Store: f.Store, Begun: f.Begun, Refused: f.Refused,
-		Others: convert(f.Others, func(s admin.RescueStore) RescueStore { return RescueStore(s) }),
-		Shards: convert(f.Shards, func(s admin.RescueShard) RescueShard { return RescueShard(s) }),
-	}}, nil
-}
-
-// convert maps a slice. The result is never nil, so that it is encoded as a JSON array.
-func convert[From, To any](list []From, f func(From) To) []To {
-	result := make([]To, len(list))
-	for i, element := range list {
-		result[i] = f(element)
-	}
-	return result
+	return &Rescue{Found: rescue.Found, rescue: rescue}, nil
 }

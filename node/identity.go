@@ -77,22 +77,19 @@ func (n *Node) openIdentity(ctx context.Context, plane control.Plane) (err error
 // wrappingKeys returns the keys that protect the stored signing key. A cluster needs keys that all its nodes share, but it may have
 // grown from a single node that used its store's key.
 func (n *Node) wrappingKeys() (current, former [][]byte, err error) {
-	own, err := n.storeKey(signingKeyPurpose)
-	if err != nil {
-		return nil, nil, err
-	}
-	if own != nil {
+	// The store's key is derived from its data key, so it survives a rotation of the key file.
+	if own := n.keys.Key(signingKeyPurpose); own != nil {
 		former = [][]byte{own}
 	}
 	if !n.cfg.clustered() {
 		return former, nil, nil
 	}
-	current, err = n.clusterKeys(signingKeyPurpose)
+	current, err = n.network.DeriveKeys(signingKeyPurpose)
 	return current, former, err
 }
 
 // assembleIdentity connects the API to the access records.
-func (n *Node) assembleIdentity(s *services, options *rpc.Options) error {
+func (n *Node) assembleIdentity(s *services, options *rpc.Options) {
 	parts := &n.identity
 	authenticator := &identity.Authenticator{Store: parts.store, Admin: &parts.admin, Providers: parts.providers}
 	options.Access = authenticator // unlike the store alone, it knows the issuers
@@ -107,7 +104,6 @@ func (n *Node) assembleIdentity(s *services, options *rpc.Options) error {
 	for _, provider := range parts.providers {
 		s.loops = append(s.loops, namedLoop{"OIDC keys", provider.Run})
 	}
-	return nil
 }
 
 // rollbackSafe keeps lease tokens unsigned while the node can still be rolled back to the first release, which rejects signed ones.

@@ -81,7 +81,7 @@ func (l shardListener) OnStepDown(shard uint32) {
 // shardHost is what dispatch.Host and expand.Host have in common.
 type shardHost struct {
 	local *hosted.Shards
-	clock *timecontrol.Keeper
+	clock timecontrol.Keeper
 }
 
 func (h shardHost) Now() int64 { return h.local.Clock.Now() }

@@ -65,11 +65,11 @@ type Node struct {
 	member   *membership.Member
 	identity identityParts
 	// keys is the encryption of the store, and tls that of the API.
-	keys storageKeys
+	keys datadir.Encryption
 	tls  apiTLS
 	// profiles is nil without Config.PprofListen.
 	profiles *web.Profiles
-	// network is nil for a single node.
+	// network is opened only if the node is clustered.
 	network *cluster.Network
 	// live holds the services from the moment they run.
 	live *atomic.Pointer[services]
@@ -122,7 +122,7 @@ func (n *Node) run(ctx context.Context) error {
 	if n.profiles != nil {
 		n.links.Start("profiles", n.profiles.Serve)
 	}
-	if n.network != nil {
+	if n.cfg.clustered() {
 		n.network.Start(n.work, n.links)
 	}
 	s, err := n.open(serving)
@@ -151,7 +151,7 @@ func (n *Node) run(ctx context.Context) error {
 
 // handOver transfers the leaderships to other nodes before this one stops. It gives up when none is left, as when all stop together.
 func (n *Node) handOver() {
-	if n.network == nil || n.live.Load() == nil {
+	if !n.cfg.clustered() || n.live.Load() == nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), min(handOverTimeout, n.cfg.ShutdownTimeout/3))

@@ -29,7 +29,7 @@ type RestoreOptions struct {
 }
 
 // RestoreResult describes a restored data directory.
-type RestoreResult restore.Result
+type RestoreResult = restore.Result
 
 // Restore turns a backup into the data directory of a new cluster with one node, which other nodes can join. That cluster is in
 // quarantine: it serves reads, but fires nothing until it is released.
@@ -42,6 +42,5 @@ func Restore(ctx context.Context, source backup.Source, options RestoreOptions) 
 	if options.Progress == nil {
 		options.Progress = func(_, _ uint64) {}
 	}
-	result, err := restore.Run(ctx, source, restore.Options(options))
-	return RestoreResult(result), err
+	return restore.Run(ctx, source, restore.Options(options))
 }

@@ -13,7 +13,7 @@ type Running struct {
 	Address string
 
 	dispatcher *dispatch.Dispatcher
-	clock      *timecontrol.Keeper
+	work       *timecontrol.Work
 	permits    permitRequester
 }
 
@@ -44,7 +44,7 @@ type QueueWork struct {
 func (r *Running) Work(ctx context.Context) (Work, error) {
 	dispatcher := r.dispatcher
 	rounds := dispatcher.Stats().Rounds
-	_, idle, err := r.clock.Idle()
+	_, idle, err := r.work.Idle()
 	if err != nil {
 		return Work{}, err
 	}
@@ -55,7 +55,7 @@ func (r *Running) Work(ctx context.Context) (Work, error) {
 	}
 	// A claim that arrived after the first check is counted next to the executions that it is about to get, which would make them
 	// appear throttled. The second check detects such a claim.
-	_, stillIdle, err := r.clock.Idle()
+	_, stillIdle, err := r.work.Idle()
 	if err != nil {
 		return Work{}, err
 	}

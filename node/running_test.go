@@ -36,7 +36,7 @@ func TestWorkIsNotSettledWhenAClaimComesMeanwhile(t *testing.T) {
 	d.Applied(0, &fsm.Effects{Ready: []fsm.ReadyRef{{Key: key, Queue: "q", Tenant: "default"}}})
 	local := &hosted.Shards{Dispatcher: d, Map: shard.NewLiveMap(shard.EvenMap(1, 0))}
 	r := &Running{
-		dispatcher: d, clock: &timecontrol.Keeper{Local: local, Expander: &expand.Expander{}, Tasks: &maintenance.Tasks{}},
+		dispatcher: d, work: &timecontrol.Work{Local: local, Expander: &expand.Expander{}, Tasks: &maintenance.Tasks{}},
 		permits: onPermitRequest(func() {}),
 	}
 	if work, err := r.Work(t.Context()); err != nil || !work.Settled || work.Queues["q"].Ready != 1 {

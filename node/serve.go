@@ -18,7 +18,6 @@ import (
 
 // serve starts the services and opens the API to callers.
 func (n *Node) serve(serving context.Context, s *services) {
-	n.completeReadiness(s)
 	monitor := &observe.Monitor{
 		Local: n.local, Plane: s.plane, Peers: n.peers, Placement: s.placement, Expander: s.expander, Alarms: s.alarms,
 		ClockStepLimit: n.cfg.ClockStepLimit, Clustered: n.cfg.clustered(), ConfiguredPeers: len(n.cfg.Peers),
@@ -28,7 +27,6 @@ func (n *Node) serve(serving context.Context, s *services) {
 		{"replicas", n.runReplicas},
 		{"read-ahead", s.ahead.Run},
 		{"leader leases", s.leases.Run},
-		{"clock guard", s.watchClock},
 		{"dispatcher", n.local.Dispatcher.Run},
 		{"expander", s.expander.Run},
 		{"poller", s.gateway.Poller.Run},
@@ -54,7 +52,7 @@ func (n *Node) serve(serving context.Context, s *services) {
 		Local: n.local, Plane: s.plane, Expander: s.expander, Admission: s.admission, Status: s.status, Verifier: s.verifier,
 		Zones: n.zones, Alarms: s.alarms,
 	})
-	if n.network != nil {
+	if n.cfg.clustered() {
 		n.servePeers(s)
 		collectors = append(collectors, &observe.ClusterCollector{
 			Local: n.local, Peers: n.peers, Network: n.network, Gateway: s.gateway, Status: s.status,
@@ -65,7 +63,7 @@ func (n *Node) serve(serving context.Context, s *services) {
 	n.logger.Info("serving", "address", n.web.Listener().Addr().String(), "data", n.dir.String(),
 		"shards", len(n.local.Map.Shards()), "version", Version, "console", n.consoleURL())
 	note := ""
-	if s.clock.Virtual() {
+	if n.cfg.virtual() {
 		note = "the clock is virtual: nothing falls due by itself"
 	}
 	s.metricsPage = web.Metrics(s.metrics.Registry(collectors...))
@@ -124,7 +122,7 @@ func (n *Node) announce(ctx context.Context, s *services) error {
 	n.logger.Info("ready", "after", time.Since(n.started).Round(time.Millisecond).String())
 	address := n.web.Listener().Addr().String()
 	if n.cfg.Ready != nil {
-		n.cfg.Ready(&Running{Address: address, dispatcher: n.local.Dispatcher, clock: s.clock, permits: s.permits})
+		n.cfg.Ready(&Running{Address: address, dispatcher: n.local.Dispatcher, work: s.work, permits: s.permits})
 	}
 	return n.dir.WriteAddress(address)
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"slices"
 
 	"golang.org/x/sync/errgroup"
 
@@ -72,8 +73,7 @@ func (n *Node) prepareMembership() (err error) {
 	n.local.Store = n.dir.Ident().StoreUUID
 	n.peers = cluster.NewPeers(n.local.Store, n.lineage)
 	n.disk, err = membership.NewDiskGuard(membership.Config{
-		Peers: convert(n.cfg.Peers, func(p Peer) membership.Peer { return membership.Peer(p) }),
-		Name:  n.cfg.Name, Address: n.address(), Join: n.cfg.Join, Shards: n.cfg.Shards, EtcdSocket: n.cfg.EtcdSocket,
+		Peers: slices.Clone(n.cfg.Peers), Name: n.cfg.Name, Address: n.address(), Join: n.cfg.Join, Shards: n.cfg.Shards, EtcdSocket: n.cfg.EtcdSocket,
 		InMemory: n.cfg.InMemory, Version: Version, Remedy: n.cfg.remedy(), Locality: n.cfg.locality(),
 	}, n.dir, n.lineage, n.known, n.peers, n.logger)
 	if err != nil {

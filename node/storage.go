@@ -48,10 +48,3 @@ func (n *Node) storeOptions() store.Options {
 	}
 	return options
 }
-
-// storageKeys holds the keys of an encrypted store.
-type storageKeys = datadir.Encryption
-
-// storeKey derives a 32-byte key for purpose from the store's data key, so it survives a rotation of the key file. It returns nil if
-// the store is not encrypted.
-func (n *Node) storeKey(purpose string) ([]byte, error) { return n.keys.Key(purpose), nil }

@@ -16,7 +16,7 @@ func TestTheLeaderFinishesAStartedTask(t *testing.T) {
 	ready := make(chan *Running, 1)
 	runNode(t, t.TempDir(), func(c *Config) { c.Ready = func(r *Running) { ready <- r } })
 	r := <-ready
-	local, tasks := r.clock.Local, r.clock.Tasks
+	local, tasks := r.work.Local, r.work.Tasks
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	if err := loop.Until(ctx, tasks.Idle); err != nil { // otherwise the scan after the takeover would find the task

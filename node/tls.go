@@ -45,11 +45,3 @@ func (t apiTLS) observe(s *services) {
 		return nil
 	}})
 }
-
-// clusterKeys derives a 32-byte key for purpose from each cluster secret that the node accepts, its own first. A single node has none.
-func (n *Node) clusterKeys(purpose string) ([][]byte, error) {
-	if n.network == nil {
-		return nil, nil
-	}
-	return n.network.DeriveKeys(purpose)
-}

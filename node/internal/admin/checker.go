@@ -133,10 +133,7 @@ func (v *Checker) Run(ctx context.Context) error {
 	defer v.drop()
 	for ctx.Err() == nil {
 		if !v.runNext(ctx) {
-			select {
-			case <-ctx.Done():
-			case <-v.wake:
-			}
+			v.wake.Wait(ctx)
 		}
 	}
 	return nil

@@ -86,12 +86,7 @@ func goneSince(last, now []*clusterv1.MeteredTenant) (gone []*clusterv1.MeteredT
 // CountUsage runs until ctx ends. When a tenant gets a quota, it counts what the tenant already has in the shards that this node
 // leads, and proposes the result.
 func (c *Controller) CountUsage(ctx context.Context) error {
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-c.quotas.uncounted:
-		}
+	for c.quotas.uncounted.Wait(ctx) {
 		for shards := c.quotas.toCount(); len(shards) > 0; shards = c.quotas.toCount() {
 			for _, shard := range shards {
 				if err := c.countShardUsage(ctx, shard); err != nil {
@@ -103,6 +98,7 @@ func (c *Controller) CountUsage(ctx context.Context) error {
 			}
 		}
 	}
+	return nil
 }
 
 func (c *Controller) countShardUsage(ctx context.Context, shard uint32) error {

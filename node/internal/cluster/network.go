@@ -80,8 +80,6 @@ type Network struct {
 	Mesh      *peer.Mesh
 	Transport *peer.Transport
 	Snapshots *Snapshots
-	// Client makes calls to other nodes.
-	Client *http.Client
 
 	cfg       NetworkConfig
 	secrets   []peer.Secret
@@ -125,9 +123,8 @@ func OpenNetwork(cfg NetworkConfig) (_ *Network, err error) {
 	if err != nil {
 		return nil, err
 	}
-	nw.Client, nw.Snapshots = nw.creds.HTTPClient(), newSnapshots(cfg, nw.creds)
-	cfg.Peers.transport, cfg.Peers.Ask = nw.Transport, route.Asker{HTTP: nw.Client}
-	cfg.Peers.relays = nw.Mesh.Relays
+	nw.Snapshots = newSnapshots(cfg, nw.creds)
+	cfg.Peers.Client, cfg.Peers.transport, cfg.Peers.relays = nw.creds.HTTPClient(), nw.Transport, nw.Mesh.Relays
 	nw.mux.Handle(peer.ProtoRelay, nw.Mesh.Relay)
 	nw.mux.Handle(peer.ProtoFrames, nw.Transport.Serve)
 	nw.mux.Handle(peer.ProtoBulk, func(conn net.Conn) {
@@ -194,7 +191,7 @@ func (nw *Network) Start(work, links *loop.Group) {
 	links.Start("port", nw.mux.Run)
 	links.Start("paths to other nodes", nw.Mesh.Run)
 	links.Start("calls from other nodes", func(ctx context.Context) error {
-		defer nw.Client.CloseIdleConnections()
+		defer nw.cfg.Peers.Client.CloseIdleConnections()
 		return httpserver.Serve(ctx, httpserver.New(nw, nw.cfg.Logger), nw.mux.Cluster(), callGrace)
 	})
 	work.Start("connections to other nodes", nw.Transport.Run)

@@ -3,6 +3,8 @@ package cluster
 import (
 	"cmp"
 	"context"
+	"errors"
+	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -41,11 +43,15 @@ func (noTransport) SetPeers(map[string]string)       {}
 func (noTransport) SendMessage(string, byte, []byte) {}
 func (noTransport) Peers() []peer.PeerStatus         { return nil }
 
+func (noTransport) RoundTrip(*http.Request) (*http.Response, error) {
+	return nil, errors.New("a single node has no connections to other nodes")
+}
+
 // Peers is the directory of the other nodes in the cluster: their stores, names and addresses, and whether they are reachable.
 // Placement keeps it up to date. For a single node it is empty. It is safe for concurrent use once OpenNetwork has returned.
 type Peers struct {
-	// Ask makes the calls that are addressed by host and port instead of by store. OpenNetwork sets it, transport and relays.
-	Ask       route.Asker
+	// Client makes calls to other nodes. OpenNetwork replaces it, transport and relays.
+	Client    *http.Client
 	transport transport
 	relays    func(addr string) []string
 	self      string
@@ -59,8 +65,14 @@ type Peers struct {
 
 // NewPeers returns an empty directory for the node of the store self. It retires stores that are gone from tracker.
 func NewPeers(self string, tracker *lineage.Tracker) *Peers {
-	return &Peers{self: self, lineage: tracker, transport: noTransport{}}
+	return &Peers{
+		self: self, lineage: tracker,
+		Client: &http.Client{Transport: noTransport{}}, transport: noTransport{}, relays: func(string) []string { return nil },
+	}
 }
+
+// Ask makes the calls that are addressed by host and port instead of by store.
+func (ps *Peers) Ask() route.Asker { return route.Asker{HTTP: ps.Client} }
 
 // Status returns the state of the connection to each peer.
 func (ps *Peers) Status() []peer.PeerStatus { return ps.transport.Peers() }

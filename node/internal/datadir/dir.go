@@ -162,7 +162,8 @@ func (d *Dir) openExisting() (err error) {
 	return d.WritePID()
 }
 
-func (d *Dir) open(name string) error {
+// createAndLock creates the directory if it is missing, and locks it.
+func (d *Dir) createAndLock() error {
 	if err := os.MkdirAll(d.path, 0o700); err != nil {
 		return err
 	}
@@ -170,7 +171,11 @@ func (d *Dir) open(name string) error {
 	if err := syncDir(filepath.Dir(filepath.Clean(d.path))); err != nil {
 		return err
 	}
-	if err := d.takeLock(); err != nil {
+	return d.takeLock()
+}
+
+func (d *Dir) open(name string) error {
+	if err := d.createAndLock(); err != nil {
 		return err
 	}
 	if err := d.refuseUnfinishedRestore(); err != nil {

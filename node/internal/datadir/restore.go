@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 )
@@ -35,13 +34,7 @@ func (d *Dir) beginRestore() error {
 	if _, err := d.restoredFiles(); err != nil {
 		return err
 	}
-	if err := os.MkdirAll(d.path, 0o700); err != nil {
-		return err
-	}
-	if err := syncDir(filepath.Dir(filepath.Clean(d.path))); err != nil {
-		return err
-	}
-	if err := d.takeLock(); err != nil {
+	if err := d.createAndLock(); err != nil {
 		return err
 	}
 	if err := d.DiscardRestore(); err != nil {

@@ -47,7 +47,7 @@ func (p peerService) ExportRows(
 
 // Peers reads the snapshots of other nodes.
 type Peers struct {
-	// Addr returns the address of a store. On a single node it knows none, and HTTP is not used.
+	// Addr returns the address of a store.
 	Addr func(store string) (string, bool)
 	HTTP *http.Client
 }

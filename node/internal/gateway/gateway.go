@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"net/http"
 	"slices"
 	"sync/atomic"
 
@@ -26,16 +25,14 @@ import (
 // their next heartbeat.
 const maxCancelled = 100
 
-// Config is what New needs. All fields are required, except that a single node has no Client.
+// Config is what New needs. All fields are required.
 type Config struct {
 	Local     *hosted.Shards
 	Peers     *cluster.Peers
 	Leaders   *cluster.Leaders
 	Placement *cluster.Placement
 	Gossip    *cluster.Gossip
-	// Client makes calls to other nodes.
-	Client *http.Client
-	Logger *slog.Logger
+	Logger    *slog.Logger
 }
 
 // Gateway sends commands, reads and polls to the shards that they concern, on this node or on another. It also exchanges the
@@ -55,7 +52,7 @@ type Gateway struct {
 func New(cfg Config) *Gateway {
 	gw, local := &Gateway{Config: cfg}, cfg.Local
 	gw.Router = route.New(route.Config{
-		Self: local.Store, Local: local, Dial: cfg.Peers.Addr, HTTP: cfg.Client, Leader: cfg.Leaders.Of, Logger: cfg.Logger,
+		Self: local.Store, Local: local, Dial: cfg.Peers.Addr, HTTP: cfg.Peers.Client, Leader: cfg.Leaders.Of, Logger: cfg.Logger,
 	})
 	gw.Poller = route.NewPoller(gw.Router, route.PollerConfig{
 		Leaders: cfg.Leaders.Stores, Stores: cfg.Peers.Others, Map: func() shard.Sharding { return local.Map.Current() },

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/node/internal/loop"
 )
 
 const (
@@ -86,9 +87,5 @@ func (h *handovers) call(ctx context.Context, shard uint32, request func() (fina
 
 // pause waits before the next attempt. It returns false if the caller has no time for one.
 func pause(ctx context.Context) bool {
-	select {
-	case <-ctx.Done():
-	case <-time.After(handoverRetry):
-	}
-	return ctx.Err() == nil
+	return loop.Sleep(ctx, handoverRetry) == nil && ctx.Err() == nil
 }

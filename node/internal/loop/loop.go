@@ -32,6 +32,16 @@ func (s Signal) Notify() {
 	}
 }
 
+// Wait waits for a notification. It returns false if ctx ends first.
+func (s Signal) Wait(ctx context.Context) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-s:
+		return true
+	}
+}
+
 // Sleep returns nil after d, or ctx's error if ctx ends first.
 func Sleep(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d)

@@ -43,12 +43,7 @@ func (p *Permits) Starved() { p.wake.Notify() }
 
 // Run repeats the permit exchange whenever the dispatcher has demand for permits, until ctx ends.
 func (p *Permits) Run(ctx context.Context) error {
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-p.wake:
-		}
+	for p.wake.Wait(ctx) {
 		rest := time.Duration(0)
 		for exchange := p.Ask(ctx); exchange != nil; exchange = p.Ask(ctx) {
 			rest = exchange.Rest(rest)
@@ -57,6 +52,7 @@ func (p *Permits) Run(ctx context.Context) error {
 			}
 		}
 	}
+	return nil
 }
 
 // backOff waits between two exchanges. It returns after left, or earlier if a shard has permits to spare.

@@ -105,22 +105,15 @@ func (s *Settings) Run(ctx context.Context) error {
 		})
 	})
 	group.Go(func() error {
-		for {
-			select {
-			case <-ctx.Done():
-				return nil
-			case <-s.wake:
-			}
+		for s.wake.Wait(ctx) {
 			if err := s.catchUp(ctx); err != nil {
 				s.failures.report(ctx, workSettings, "could not copy the settings to every shard; will retry", "error", err)
-				select {
-				case <-ctx.Done():
-					return nil
-				case <-time.After(settingsRetry):
+				if loop.Sleep(ctx, settingsRetry) == nil {
 					s.wake.Notify()
 				}
 			}
 		}
+		return nil
 	})
 	if err := group.Wait(); ctx.Err() == nil {
 		return fmt.Errorf("watch settings: %w", err)

@@ -124,12 +124,7 @@ func (t *Tasks) enqueue(ref taskRef) *taskRun {
 func (t *Tasks) Run(ctx context.Context) error {
 	group := new(errgroup.Group)
 	group.SetLimit(taskParallel)
-	for {
-		select {
-		case <-ctx.Done():
-			return group.Wait()
-		case <-t.wake:
-		}
+	for t.wake.Wait(ctx) {
 		t.mu.Lock()
 		scan, waiting := t.scan, t.waiting
 		t.scan, t.waiting, t.scanning = nil, nil, len(scan) > 0
@@ -154,6 +149,7 @@ func (t *Tasks) Run(ctx context.Context) error {
 			})
 		}
 	}
+	return group.Wait()
 }
 
 // advance proposes steps until a task ends. It gives up if a step fails and this node does not lead the shard, because the
@@ -180,10 +176,7 @@ func (t *Tasks) advance(ctx context.Context, run *taskRun) {
 		case err != nil:
 			failures++
 			t.failures.report(ctx, workTasks, "could not advance a bulk operation; will retry", "task", run.ref.id, "shard", run.ref.shard, "error", err)
-			select {
-			case <-ctx.Done():
-			case <-time.After(min(taskRetry<<min(failures, 10), taskRetryMax)):
-			}
+			_ = loop.Sleep(ctx, min(taskRetry<<min(failures, 10), taskRetryMax)) // if ctx has ended, the next step fails
 		case res.Refusal != nil:
 			run.err = &shard.Refused{Refusal: res.Refusal}
 			return

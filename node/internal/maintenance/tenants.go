@@ -11,6 +11,7 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -84,14 +85,11 @@ func (ts *Tenants) DeleteTenant(ctx context.Context, name string, expected uint6
 
 // tenantHasJobs reports whether any shard has a job of the tenant.
 func (ts *Tenants) tenantHasJobs(ctx context.Context, name string) (bool, error) {
-	found, err := shard.Gather(ctx, ts.Settings.shards.Shards(), shard.Concurrency, func(ctx context.Context, id uint32) (has bool, err error) {
-		err = ts.Viewer.View(ctx, id, false, func(r fsm.Reader) error {
-			jobs, _ := fsm.ListJobs(r, fsm.JobFilter{Tenant: name}, nil, 1, tenantScanRows)
-			has = len(jobs) > 0
-			return nil
-		})
-		return has, err
+	hasJobs := shard.Reading(ts.Viewer, false, func(_ uint32, r fsm.Reader) (bool, error) {
+		jobs, _ := fsm.ListJobs(r, fsm.JobFilter{Tenant: name}, nil, 1, tenantScanRows)
+		return len(jobs) > 0, nil
 	})
+	found, err := shard.Gather(ctx, ts.Settings.shards.Shards(), shard.Concurrency, hasJobs)
 	return slices.Contains(found, true), err
 }
 
@@ -148,10 +146,8 @@ func (ts *Tenants) Run(ctx context.Context) error {
 			ts.Settings.failures.report(ctx, workTenants, "could not finish deleting tenants; will retry", "error", err)
 			wait = settingsRetry
 		}
-		select {
-		case <-ctx.Done():
+		if loop.Sleep(ctx, wait) != nil {
 			return nil
-		case <-time.After(wait):
 		}
 	}
 }

@@ -82,7 +82,7 @@ func (m *Member) forwardJoin(ctx context.Context, req *clusterv1.JoinRequest) (*
 	}
 	req.PassedOn = true
 	for _, p := range peersOf(members) {
-		res, askErr := m.peers.Ask.Join(ctx, p.Addr, req)
+		res, askErr := m.peers.Ask().Join(ctx, p.Addr, req)
 		if askErr == nil {
 			return res, nil
 		}

@@ -119,7 +119,7 @@ func (m *Member) joinCandidates() (peers []Peer) {
 func (m *Member) probePeer(ctx context.Context, p Peer) response {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	res, err := m.peers.Ask.Probe(ctx, p.Addr, &clusterv1.ProbeRequest{
+	res, err := m.peers.Ask().Probe(ctx, p.Addr, &clusterv1.ProbeRequest{
 		Name: m.cfg.Name, StoreUuid: m.dir.Ident().StoreUUID, PeersHash: peersHash(m.cfg.Peers),
 	})
 	if err != nil {
@@ -170,7 +170,7 @@ func (m *Member) requestJoin(ctx context.Context, members []Peer) (admitted, err
 func (m *Member) requestJoinFrom(ctx context.Context, p Peer) (admitted, error) {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
-	res, err := m.peers.Ask.Join(ctx, p.Addr, &clusterv1.JoinRequest{
+	res, err := m.peers.Ask().Join(ctx, p.Addr, &clusterv1.JoinRequest{
 		Name: m.cfg.Name, StoreUuid: m.dir.Ident().StoreUUID, Address: m.cfg.Address,
 	})
 	switch {

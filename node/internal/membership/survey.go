@@ -169,7 +169,7 @@ func (dg *DiskGuard) surveyPeers(ctx context.Context, addrs []string) survey {
 	defer cancel()
 	ident, configured := dg.dir.Ident(), dg.cfg.configuredAddrs()
 	reports := shard.All(ctx, addrs, func(ctx context.Context, addr string) peerReport {
-		res, err := dg.peers.Ask.Probe(ctx, addr, &clusterv1.ProbeRequest{
+		res, err := dg.peers.Ask().Probe(ctx, addr, &clusterv1.ProbeRequest{
 			Name: dg.cfg.Name, StoreUuid: ident.StoreUUID, PeersHash: peersHash(dg.cfg.Peers), Address: dg.cfg.Address,
 		})
 		return peerReport{addr: addr, configured: slices.Contains(configured, addr), res: res, err: err}

@@ -16,7 +16,7 @@ type Readiness struct {
 	Local     *hosted.Shards
 	Leaders   *cluster.Leaders
 	Admission *admission.Controller
-	// Forming reports whether the shards of a new cluster are still being raised to their first level. It may be nil.
+	// Forming reports whether the shards of a new cluster are still being raised to their first level.
 	Forming func() bool
 	// ReachesLeader reports whether this node can pass calls to a shard's leader.
 	ReachesLeader func(shard uint32) bool
@@ -59,7 +59,7 @@ func (r *Readiness) startReasons() []string {
 	switch {
 	case r.Admission.Starting():
 		return []string{"the tenants' quota usage is not known yet"}
-	case r.Forming != nil && r.Forming() && len(r.Local.Host.Status()) > 0:
+	case r.Forming() && len(r.Local.Host.Status()) > 0:
 		return []string{"the shards of the new cluster are still being initialized"}
 	}
 	return nil

@@ -41,12 +41,7 @@ type Releaser struct {
 
 // Run advances releases until ctx ends or a shard's rows cannot be read.
 func (r *Releaser) Run(ctx context.Context) error {
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-r.Gate.releasable:
-		}
+	for r.Gate.releasable.Wait(ctx) {
 		for more := true; more && ctx.Err() == nil; {
 			var err error
 			if more, err = r.round(ctx); err != nil {
@@ -54,6 +49,7 @@ func (r *Releaser) Run(ctx context.Context) error {
 			}
 		}
 	}
+	return nil
 }
 
 // round proposes one step to each shard that is being released, and reports whether there was any.

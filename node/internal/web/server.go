@@ -25,9 +25,8 @@ const maxProbeBytes = 64 << 10
 type Server struct {
 	listener net.Listener
 	logger   *slog.Logger
-	// certificates is nil without TLS. With it, allowPlain says whether plain HTTP is served too.
-	certificates *Certificates
-	allowPlain   bool
+	// secure wraps the listener and the handler as UseTLS has configured. By default it changes neither.
+	secure func(net.Listener, http.Handler) (net.Listener, http.Handler)
 	// handler is nil until the node can serve, and waiting holds the reason until then.
 	handler atomic.Pointer[http.Handler]
 	waiting atomic.Pointer[string]
@@ -39,7 +38,8 @@ func Listen(addr string, logger *slog.Logger) (*Server, error) {
 	if err != nil {
 		return nil, fmt.Errorf("listen on %s: %w (is another server running? choose another port with --listen)", addr, err)
 	}
-	return &Server{listener: l, logger: logger}, nil
+	plain := func(l net.Listener, h http.Handler) (net.Listener, http.Handler) { return l, h }
+	return &Server{listener: l, logger: logger, secure: plain}, nil
 }
 
 // Limit makes the server accept its connections from l, and keep at most limit of them open at once.
@@ -47,7 +47,12 @@ func (w *Server) Limit(l net.Listener, limit int) { w.listener = newLimitListene
 
 // UseTLS makes the server accept TLS. Unless allowPlain is set, plain HTTP then gets only the health checks.
 func (w *Server) UseTLS(certificates *Certificates, allowPlain bool) {
-	w.certificates, w.allowPlain = certificates, allowPlain
+	w.secure = func(l net.Listener, h http.Handler) (net.Listener, http.Handler) {
+		if !allowPlain {
+			h = requireTLS(h)
+		}
+		return newTLSListener(l, certificates), h // the HTTP server closes the listener
+	}
 }
 
 // Open passes all later requests to handler.
@@ -89,13 +94,7 @@ func (w *Server) serveStarting(rw http.ResponseWriter, r *http.Request) {
 // Serve serves requests with handler, which must be w or wrap it, until ctx ends. It then gives the requests in progress up to
 // grace to finish.
 func (w *Server) Serve(ctx context.Context, handler http.Handler, grace time.Duration) error {
-	listener := w.listener
-	if w.certificates != nil {
-		listener = newTLSListener(listener, w.certificates) // the HTTP server closes it
-		if !w.allowPlain {
-			handler = requireTLS(handler)
-		}
-	}
+	listener, handler := w.secure(w.listener, handler)
 	server := httpserver.New(handler, w.logger)
 	server.ConnState = trackIdle
 	server.Protocols = new(http.Protocols)

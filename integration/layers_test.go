@@ -1,0 +1,243 @@
+package integration
+
+import (
+	"fmt"
+	"maps"
+	"os"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// The order of the layers is the table in docs/internals/architecture.md. The rules here hold whatever that order is. They use the
+// table's patterns, separated by spaces.
+
+const serverPackages = "{node,rpc,fsm,store}/... proto/carillon/{storage,cluster}/..."
+
+// importBans name packages that must not depend on others, even indirectly. Each ban may exempt one importer.
+var importBans = []struct{ from, to, except string }{
+	{"node/...", "rpc/... internal/console/...", "node"},
+	{"rpc/...", "node/... store internal/console/...", ""},
+	{"{client,command,relay,bench}/... internal/console/...", serverPackages, "client/clienttest"},
+	{"{client,command,relay}/...", "internal/{console,access,httpserver}/...", "client/clienttest"},
+	{serverPackages + " internal/...", "{cli,client,command,relay,bench}/...", ""},
+	{"node/{dispatch,expand,control}", "store", ""},
+	{"node/{route,peer,replica,dispatch,expand}", "node/control", ""},
+}
+
+// importLimits name all that some packages may import directly from a part of the module.
+var importLimits = []struct{ from, within, only string }{
+	{"fsm/...", "...", "fsm/... internal/idhash proto/carillon/storage/v1"},
+	{"wheel cron internal/idhash node/clock", "...", ""},
+	{"store", "...", "fsm"},
+	{"cli/... client/clienttest", serverPackages + " internal/{backend,shard,query,eventlog}", "node"},
+}
+
+// dependencyOwners name the packages that may import a third party.
+var dependencyOwners = map[string]string{
+	"go.etcd.io/etcd/client/pkg/...":          "node/control node/internal/datadir",
+	"go.etcd.io/etcd/{client/v3,server}/...":  "node/control",
+	"go.etcd.io/raft/...":                     "node/{replica,control}",
+	"github.com/cockroachdb/pebble/...":       "store",
+	"connectrpc.com/...":                      "{rpc,client,cli,proto}/... bench internal/console node/route node/internal/{export,repair} integration/sim",
+	"github.com/urfave/cli/...":               "cli cli/internal/...",
+	"go.yaml.in/yaml/...":                     "cli/manifest cli/internal/{convert,configfile}",
+	"github.com/prometheus/...":               "node node/internal/... relay cli/internal/worker client",
+	"go.opentelemetry.io/...":                 "{client,rpc}/... cli/internal/otlp internal/spans node node/internal/cluster node/route",
+	"github.com/{coreos/go-oidc,go-jose}/...": "node/internal/identity",
+	"github.com/{minio/minio-go,aws}/...":     "cli/internal/archive",
+	"filippo.io/age/...":                      "cli/internal/archive",
+	"github.com/sony/gobreaker/...":           "relay",
+}
+
+// groupExceptions are the only imports of a command group from within cli/internal.
+var groupExceptions = map[string][]string{
+	"child": {"serve"}, "cluster": {"encryption"}, "deadletters": {"executions"}, "demo": {"executions"}, "events": {"access", "worker"},
+	"jobs": {"executions", "jobfiles", "pauses", "schedules"}, "queues": {"pauses"}, "settings": {"pauses"}, "tenants": {"pauses"},
+}
+
+// expandBraces turns a/{b,c} into a/b and a/c.
+func expandBraces(pattern string) (patterns []string) {
+	before, rest, _ := strings.Cut(pattern, "{")
+	choices, after, _ := strings.Cut(rest, "}")
+	for choice := range strings.SplitSeq(choices, ",") {
+		patterns = append(patterns, before+choice+after)
+	}
+	return patterns
+}
+
+func matchesPackage(patterns, pkg string) bool {
+	for pattern := range strings.FieldsSeq(patterns) {
+		for _, one := range expandBraces(pattern) {
+			if root, isTree := strings.CutSuffix(one, "..."); one == pkg || isTree && strings.HasPrefix(pkg+"/", root) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// layerTable maps each pattern on the architecture page to its row, counted from the top.
+type layerTable map[string]int
+
+func readLayers(t *testing.T) layerTable {
+	page, err := os.ReadFile("../docs/internals/architecture.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, section, _ := strings.Cut(string(page), "\n## Packages\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	table := layerTable{}
+	for row, cell := range regexp.MustCompile("(?m)^\\| `(.*?)` \\|").FindAllStringSubmatch(section, -1) {
+		for pattern := range strings.SplitSeq(cell[1], "`, `") {
+			for _, one := range expandBraces(pattern) {
+				if _, ok := table[one]; ok {
+					t.Errorf("architecture.md names %s twice", one)
+				}
+				table[one] = row
+			}
+		}
+	}
+	return table
+}
+
+// pattern returns the most specific pattern that matches pkg, or "".
+func (l layerTable) pattern(pkg string) string {
+	if _, ok := l[pkg]; ok {
+		return pkg
+	}
+	for ; pkg != "."; pkg = path.Dir(pkg) {
+		if _, ok := l[pkg+"/..."]; ok {
+			return pkg + "/..."
+		}
+	}
+	return ""
+}
+
+// importGraph maps the module's packages to their imports. Its own packages are named relative to its root.
+type importGraph map[string][]string
+
+func readImports(t *testing.T) importGraph {
+	g := importGraph{}
+	for _, f := range sources(t) {
+		imports := g[f.pkg]
+		for _, imp := range f.imports {
+			imports = append(imports, strings.TrimPrefix(imp, module+"/"))
+		}
+		g[f.pkg] = slices.Compact(slices.Sorted(slices.Values(imports)))
+	}
+	return g
+}
+
+// chainTo returns a chain of imports from pkg to a package that matches patterns, or nil.
+func (g importGraph) chainTo(pkg, patterns string, seen map[string]bool) []string {
+	if matchesPackage(patterns, pkg) {
+		return []string{pkg}
+	}
+	seen[pkg] = true
+	for _, imp := range g[pkg] {
+		if !seen[imp] {
+			if chain := g.chainTo(imp, patterns, seen); chain != nil {
+				return append([]string{pkg}, chain...)
+			}
+		}
+	}
+	return nil
+}
+
+var servicePackage = regexp.MustCompile(`^rpc/internal/service/[^/]+`)
+
+// objection returns why pkg must not import imp directly, or "".
+func (l layerTable) objection(pkg, imp string) string {
+	for dependency, owners := range dependencyOwners {
+		if matchesPackage(dependency, imp) && !matchesPackage(owners, pkg) {
+			return "it belongs to " + owners
+		}
+	}
+	switch target := l.pattern(imp); {
+	case target == "":
+		return ""
+	case target == "cli/internal/..." && pkg != "cli":
+		if slices.Contains(groupExceptions[path.Base(pkg)], path.Base(imp)) {
+			return ""
+		}
+		return "only cli may import a command group"
+	case servicePackage.MatchString(imp) && pkg != "rpc" && servicePackage.FindString(pkg) != servicePackage.FindString(imp):
+		return "only rpc may import a service"
+	case l[target] < l[l.pattern(pkg)]:
+		return "it is in a higher row of architecture.md"
+	}
+	for _, limit := range importLimits {
+		if matchesPackage(limit.from, pkg) && matchesPackage(limit.within, imp) && !matchesPackage(limit.only, imp) {
+			return "importLimits does not allow it"
+		}
+	}
+	return ""
+}
+
+func (l layerTable) violations(g importGraph) (found []string) {
+	unused := maps.Clone(l)
+	for pkg, imports := range g {
+		if delete(unused, l.pattern(pkg)); l.pattern(pkg) == "" {
+			found = append(found, pkg+" has no row in architecture.md")
+		}
+		for _, imp := range imports {
+			if why := l.objection(pkg, imp); why != "" {
+				found = append(found, fmt.Sprintf("%s imports %s, but %s", pkg, imp, why))
+			}
+		}
+		for _, ban := range importBans {
+			if matchesPackage(ban.from, pkg) && pkg != ban.except {
+				if chain := g.chainTo(pkg, ban.to, map[string]bool{}); chain != nil {
+					found = append(found, "banned dependency: "+strings.Join(chain, " -> "))
+				}
+			}
+		}
+	}
+	for pattern := range unused {
+		found = append(found, "architecture.md names "+pattern+", which matches no package")
+	}
+	for pkg, groups := range groupExceptions {
+		for _, group := range groups {
+			if !slices.Contains(g["cli/internal/"+pkg], "cli/internal/"+group) {
+				found = append(found, fmt.Sprintf("%s no longer imports %s: remove it from groupExceptions", pkg, group))
+			}
+		}
+	}
+	slices.Sort(found)
+	return found
+}
+
+func TestLayers(t *testing.T) {
+	for _, violation := range readLayers(t).violations(readImports(t)) {
+		t.Error(violation)
+	}
+}
+
+func TestLayerViolationsAreReported(t *testing.T) {
+	table, actual := readLayers(t), readImports(t)
+	table["internal/removed"] = 0
+	for _, c := range []struct{ pkg, imp, want string }{
+		{"internal/shard", "internal/query", "internal/shard imports internal/query, but it is in a higher row"},
+		{"internal/mesh", "rpc", "banned dependency: node/peer -> internal/mesh -> rpc"},
+		{"rpc", "node/clock", "banned dependency: rpc -> node/clock"},
+		{"client", "fsm", "banned dependency: relay -> client -> fsm"},
+		{"internal/console", "internal/shard", "banned dependency: internal/console -> internal/shard -> fsm"},
+		{"node", "client", "banned dependency: node -> client"},
+		{"rpc/internal/service/a", "rpc/internal/service/b", "only rpc may import a service"},
+		{"cli/internal/queues", "cli/internal/tenants", "only cli may import a command group"},
+		{"cli/internal/jobs", "store", "importLimits does not allow it"},
+		{"fsm/internal/keys", "cron", "importLimits does not allow it"},
+		{"node/replica", "github.com/cockroachdb/pebble/v2", "it belongs to store"},
+		{"internal/added", "fmt", "internal/added has no row"},
+		{"node", "fmt", "internal/removed, which matches no package"},
+	} {
+		g := maps.Clone(actual)
+		g[c.pkg] = append([]string{c.imp}, g[c.pkg]...)
+		if got := strings.Join(table.violations(g), "\n"); !strings.Contains(got, c.want) {
+			t.Errorf("when %s imports %s, want %q among:\n%s", c.pkg, c.imp, c.want, got)
+		}
+	}
+}

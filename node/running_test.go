@@ -34,7 +34,7 @@ func TestWorkIsNotSettledWhenAClaimComesMeanwhile(t *testing.T) {
 	}
 	key := append(fsm.ReadyStreamPrefix("q", 0, "default", ""), "an execution"...)
 	d.Applied(0, &fsm.Effects{Ready: []fsm.ReadyRef{{Key: key, Queue: "q", Tenant: "default"}}})
-	local := &hosted.Shards{Dispatcher: d, Map: shard.NewLiveMap(shard.EvenMap(1, 0))}
+	local := &hosted.Shards{Dispatcher: d, Map: shard.NewLiveMap(&shard.Map{})}
 	r := &Running{
 		dispatcher: d, work: &timecontrol.Work{Local: local, Expander: &expand.Expander{}, Tasks: &maintenance.Tasks{}},
 		permits: onPermitRequest(func() {}),

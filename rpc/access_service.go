@@ -16,57 +16,27 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/internal/backend"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
 const (
 	defaultTokenTTL = 90 * 24 * time.Hour
 	minTokenTTL     = time.Second
 	maxTokenTTL     = 3650 * 24 * time.Hour
-	// maxAccessRequestBytes limits the requests of AccessService.
-	maxAccessRequestBytes = 1 << 20
 )
 
 // accessService implements AccessService. It uses the real clock, because a virtual one must not extend or end a credential.
 type accessService struct{ store backend.AccessStore }
 
-// accessMethods lists the methods of AccessService.
-func (s *server) accessMethods(store backend.AccessStore) []*method {
-	api := &accessService{store: store}
-	const most = maxAccessRequestBytes
-	return []*method{
-		unary(s, carillonv1connect.AccessServiceWhoAmIProcedure, most, whoAmI),
-		unary(s, carillonv1connect.AccessServiceSetAuthModeProcedure, most, needingStore(store, api.setAuthMode)),
-		unary(s, carillonv1connect.AccessServiceCreateTokenProcedure, most, needingStore(store, api.createToken)),
-		unary(s, carillonv1connect.AccessServiceListTokensProcedure, most, needingStore(store, api.listTokens)),
-		unary(s, carillonv1connect.AccessServiceRevokeTokenProcedure, most, needingStore(store, api.revokeToken)),
-		unary(s, carillonv1connect.AccessServicePutBindingProcedure, most, needingStore(store, api.putBinding)),
-		unary(s, carillonv1connect.AccessServiceListBindingsProcedure, most, needingStore(store, api.listBindings)),
-		unary(s, carillonv1connect.AccessServiceDeleteBindingProcedure, most, needingStore(store, api.deleteBinding)),
-	}
-}
-
-// needingStore returns handle, or a handler that always fails if there is no store.
-func needingStore[Req, Res any](store backend.AccessStore, handle func(context.Context, *Req) (*Res, error)) func(context.Context, *Req) (*Res, error) {
-	if store != nil {
-		return handle
-	}
-	return func(context.Context, *Req) (*Res, error) {
-		return nil, connect.NewError(connect.CodeFailedPrecondition,
-			errors.New("this server was set up without a store for tokens and bindings; use a node that runs `carillon serve`"))
-	}
-}
-
 // identityOfCaller returns the name of the call's principal, or access.Anonymous.
 func identityOfCaller(ctx context.Context) string {
-	if principal := callOf(ctx).principal; principal != nil {
+	if principal := callerOf(ctx).principal; principal != nil {
 		return principal.Name
 	}
 	return access.Anonymous
 }
 
 func whoAmI(ctx context.Context, _ *carillonv1.WhoAmIRequest) (*carillonv1.WhoAmIResponse, error) {
-	c := callOf(ctx)
+	c := callerOf(ctx)
 	res := &carillonv1.WhoAmIResponse{Identity: identityOfCaller(ctx), Mode: carillonv1.AuthMode(max(c.mode, access.Off))}
 	if c.principal != nil {
 		res.Grants = grantMessages(c.principal.Grants)
@@ -79,7 +49,7 @@ func whoAmI(ctx context.Context, _ *carillonv1.WhoAmIRequest) (*carillonv1.WhoAm
 
 func (s *accessService) setAuthMode(ctx context.Context, req *carillonv1.SetAuthModeRequest) (*carillonv1.SetAuthModeResponse, error) {
 	const lockout = "only an admin can enforce authentication, so that it cannot lock everyone out; call with the admin token or an admin's credentials"
-	mode, principal := access.Mode(req.Mode), callOf(ctx).principal
+	mode, principal := access.Mode(req.Mode), callerOf(ctx).principal
 	switch {
 	case mode < access.Off || mode > access.Enforce:
 		return nil, invalidField("mode", "must be off, report or enforce")

@@ -3,26 +3,27 @@ package rpc
 import (
 	"context"
 
+	"github.com/carillon-scheduler/carillon/internal/eventlog"
+	"github.com/carillon-scheduler/carillon/internal/query"
+	"github.com/carillon-scheduler/carillon/internal/throughput"
+
 	"github.com/carillon-scheduler/carillon/internal/roster"
 	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
-// activityService implements ListWorkers and ListUpcomingRuns of ActivityService.
+// activityService implements ActivityService: connected workers, upcoming runs and load, throughput, failures, and waiting for a job.
 type activityService struct {
 	shards shard.Source
 	clock  timeSource
-	roster *roster.Table
-	// peers returns the workers of all nodes. It is nil if the handler does not belong to a node.
-	peers func(context.Context) []roster.Report
-}
+	events *eventlog.Reader
+	// stopping is closed when the node begins to shut down.
+	stopping <-chan struct{}
+	// workers returns the workers of every node.
+	workers func(context.Context) []roster.Report
+	// throughput returns the recent activity of every node.
+	throughput func(context.Context, *throughput.Query) []throughput.Report
+	counter    *query.LoadCounter
 
-// activityMethods lists ListWorkers and ListUpcomingRuns.
-func (s *server) activityMethods() []*method {
-	api := s.services.activity
-	return []*method{
-		unary(s, carillonv1connect.ActivityServiceListWorkersProcedure, maxOtherBytes, api.listWorkers),
-		unary(s, carillonv1connect.ActivityServiceListUpcomingRunsProcedure, maxOtherBytes, api.listUpcomingRuns),
-		unary(s, carillonv1connect.ActivityServiceGetUpcomingLoadProcedure, maxOtherBytes, s.services.load.getUpcomingLoad),
-	}
+	// counting lets one call use the counter at a time, which leaves the other CPUs to scheduling.
+	counting oneAtATime
 }

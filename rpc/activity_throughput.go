@@ -2,17 +2,14 @@ package rpc
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"time"
 
-	"connectrpc.com/connect"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/internal/throughput"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
 const (
@@ -20,20 +17,7 @@ const (
 	minThroughputWindow     = time.Minute
 )
 
-// throughputService implements GetThroughput of ActivityService.
-type throughputService struct {
-	clock timeSource
-	// reports is Options.Throughput.
-	reports func(context.Context, *throughput.Query) []throughput.Report
-}
-
-// throughputMethods lists GetThroughput.
-func (s *server) throughputMethods(clock timeSource, opts Options) []*method {
-	api := &throughputService{clock: clock, reports: opts.Throughput}
-	return []*method{unary(s, carillonv1connect.ActivityServiceGetThroughputProcedure, maxOtherBytes, api.getThroughput)}
-}
-
-func (s *throughputService) getThroughput(
+func (s *activityService) getThroughput(
 	ctx context.Context, req *carillonv1.GetThroughputRequest,
 ) (*carillonv1.GetThroughputResponse, error) {
 	var v violations
@@ -48,13 +32,10 @@ func (s *throughputService) getThroughput(
 	if err := v.err(); err != nil {
 		return nil, err
 	}
-	if s.reports == nil {
-		return nil, connect.NewError(connect.CodeFailedPrecondition, errors.New("this server does not record throughput"))
-	}
-	c := callOf(ctx)
+	c := callerOf(ctx)
 	query := &throughput.Query{Tenant: req.Tenant, Queue: req.Queue, Reader: c.effective}
 	query.Cover(window, s.clock.NowMS())
-	res := mergeThroughput(query, s.reports(ctx, query))
+	res := mergeThroughput(query, s.throughput(ctx, query))
 	if !c.mayRead(access.All, access.All) {
 		res.UnreachableNodes = nil
 	}

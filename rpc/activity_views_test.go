@@ -174,7 +174,7 @@ func TestClaimsAndHeartbeatsKeepAWorkerListed(t *testing.T) {
 }
 
 func TestWorkersAreMergedAcrossNodes(t *testing.T) {
-	s := &activityService{peers: func(context.Context) []roster.Report {
+	s := &activityService{workers: func(context.Context) []roster.Report {
 		return []roster.Report{
 			{Node: "n1", Contacts: []roster.Contact{{Name: "w", Queues: []string{"b", "c"}, LastMS: 1, WaitingClaims: 1}, {Name: "x", LastMS: 1}}},
 			{Node: "n2", Contacts: []roster.Contact{{Name: "w", Queues: []string{"a", "b"}, LastMS: 2, WaitingClaims: 2}}, Incomplete: true},

@@ -17,7 +17,7 @@ func (s *activityService) listWorkers(ctx context.Context, req *carillonv1.ListW
 	}
 	res := &carillonv1.ListWorkersResponse{}
 	workers := map[string]*carillonv1.ConnectedWorker{}
-	for _, report := range s.workerReports(ctx) {
+	for _, report := range s.workers(ctx) {
 		if report.Missing {
 			res.UnreachableNodes = append(res.UnreachableNodes, report.Node)
 		}
@@ -36,13 +36,6 @@ func (s *activityService) listWorkers(ctx context.Context, req *carillonv1.ListW
 	}
 	slices.Sort(res.UnreachableNodes)
 	return res, nil
-}
-
-func (s *activityService) workerReports(ctx context.Context) []roster.Report {
-	if s.peers == nil {
-		return []roster.Report{s.roster.Report(s.clock.NowMS())}
-	}
-	return s.peers(ctx)
 }
 
 // addContact merges one node's knowledge of a worker into w.

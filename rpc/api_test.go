@@ -6,48 +6,38 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/internal/callspec"
+
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// Every call of the proto is served, has a REST route, and is listed with that route in docs/reference/api.md.
-func TestEveryCallIsServedAndDocumented(t *testing.T) {
-	s := newTestServer(t, newFakeBackend(1))
-	docs, err := os.ReadFile("../docs/reference/api.md")
-	if err != nil {
-		t.Fatal(err)
+// apiRoutes returns the REST route of every call.
+func apiRoutes() (routes []*route) {
+	for _, schema := range callspec.Methods() {
+		routes = append(routes, must(newRoute(&method{schema: schema, procedure: "/" + string(schema.Name())})))
 	}
-	routes := map[string]*route{}
-	for _, rt := range s.rest.routes {
-		routes[rt.method.procedure] = rt
-	}
-	calls := 0
-	for _, file := range apiFiles() {
-		for i := range file.Services().Len() {
-			service := file.Services().Get(i)
-			for k := range service.Methods().Len() {
-				calls++
-				name := service.Methods().Get(k).Name()
-				procedure := fmt.Sprintf("/%s/%s", service.FullName(), name)
-				if s.procedures[procedure] == nil || routes[procedure] == nil {
-					t.Errorf("%s is not served", procedure)
-					continue
-				}
-				line := fmt.Sprintf("| %s | `%s %s` |", name, routes[procedure].verb, routes[procedure].pattern)
-				if !strings.Contains(string(docs), line) {
-					t.Errorf("docs/reference/api.md has no line %q", line)
-				}
-			}
+	sortRoutes(routes)
+	return routes
+}
+
+func TestEveryCallIsDocumentedWithItsRoute(t *testing.T) {
+	docs := string(must(os.ReadFile("../docs/reference/api.md")))
+	for _, rt := range apiRoutes() {
+		if line := fmt.Sprintf("| %s | `%s %s` |", rt.method.schema.Name(), rt.verb, rt.pattern); !strings.Contains(docs, line) {
+			t.Errorf("docs/reference/api.md has no line %q", line)
 		}
 	}
-	if calls != len(s.procedures) {
-		t.Errorf("%d calls in the proto, %d served", calls, len(s.procedures))
+}
+
+func TestAServerNeedsAHandlerForEveryCall(t *testing.T) {
+	if _, err := newServer(serverConfig{}, nil); err == nil || !strings.Contains(err.Error(), "it has no handler") {
+		t.Errorf("got %v", err)
 	}
 }
 
 // The routes that the product promises, word for word.
 func TestPromisedRoutes(t *testing.T) {
-	s := newTestServer(t, newFakeBackend(1))
 	for want, procedure := range map[string]string{
 		"POST /v1/jobs":                      "CreateJob",
 		"GET /v1/jobs/{id}":                  "GetJob",
@@ -63,7 +53,7 @@ func TestPromisedRoutes(t *testing.T) {
 		"POST /v1/executions/{id}/complete":  "CompleteExecution",
 	} {
 		verb, path, _ := strings.Cut(want, " ")
-		rt, _, _ := matchRoute(s.rest.routes, verb, strings.ReplaceAll(path, "{id}", "x"))
+		rt, _, _ := matchRoute(apiRoutes(), verb, strings.ReplaceAll(path, "{id}", "x"))
 		if rt == nil || rt.pattern != path || !strings.HasSuffix(rt.method.procedure, "/"+procedure) {
 			t.Errorf("%s is %v", want, rt)
 		}

@@ -5,22 +5,18 @@ import (
 	"context"
 	"encoding/base64"
 	"encoding/hex"
-	"errors"
 
-	"connectrpc.com/connect"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
 const (
 	// maxAuditFilterBytes is the length of the longest stored target, plus a final "*".
-	maxAuditFilterBytes  = 1024 + 1
-	maxAuditRequestBytes = 64 << 10
+	maxAuditFilterBytes = 1024 + 1
 	// unboundedMS is beyond every valid timestamp.
 	unboundedMS = 1 << 60
 )
@@ -31,21 +27,12 @@ var auditList = shard.ListOf("audit")
 // auditService implements AuditService.
 type auditService struct{ reader backend.AuditReader }
 
-// auditMethods lists the methods of AuditService.
-func (s *server) auditMethods(reader backend.AuditReader) []*method {
-	api := &auditService{reader}
-	return []*method{unary(s, carillonv1connect.AuditServiceListAuditRecordsProcedure, maxAuditRequestBytes, api.listAuditRecords)}
-}
-
 func (s *auditService) listAuditRecords(
 	ctx context.Context, req *carillonv1.ListAuditRecordsRequest,
 ) (*carillonv1.ListAuditRecordsResponse, error) {
 	query, err := auditQuery(req)
 	if err != nil {
 		return nil, err
-	}
-	if s.reader == nil {
-		return nil, connect.NewError(connect.CodeFailedPrecondition, errors.New("this server was built without an audit log"))
 	}
 	records, next, err := s.reader.ListAudit(ctx, query)
 	if err != nil {

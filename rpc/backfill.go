@@ -37,7 +37,7 @@ func (s *jobService) backfillJob(
 	start.OverQuota, done = s.admitter.TakeQuota(ctx, quotaTimeout, shard, ref.tenant, fsm.Usage{ReadyExecutions: 1})
 	var task *storagev1.Task
 	err := retryIfMoved(func() (err error) {
-		cmd := callOf(ctx).command()
+		cmd := newCommand(ctx)
 		if cmd.StartBackfill, err = s.checkBackfillSize(ctx, ref, start); err != nil {
 			return err
 		}
@@ -150,7 +150,7 @@ func (s *jobService) cancelBackfill(
 	if err := v.err(); err != nil {
 		return nil, err
 	}
-	cmd := callOf(ctx).command()
+	cmd := newCommand(ctx)
 	cmd.CancelBackfill = &storagev1.CancelBackfill{Tenant: ref.tenant, JobId: ref.id, Id: req.BackfillId}
 	result, err := s.shards.propose(ctx, s.shards.ShardOf(ref.tenant, ref.id), cmd)
 	if err != nil {

@@ -13,15 +13,10 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
-const (
-	// filterTaskWait is how long a call waits for a task by filter. It is short so that callers can show progress.
-	filterTaskWait = 2 * time.Second
-	// maxBacklogRequestBytes bounds the requests of BacklogService, which carry no payload.
-	maxBacklogRequestBytes = 1 << 20
-)
+// filterTaskWait is how long a call waits for a task by filter. It is short so that callers can show progress.
+const filterTaskWait = 2 * time.Second
 
 // backlogService implements BacklogService: it retries an execution early, cancels executions or deletes jobs by filter, and
 // groups dead letters.
@@ -31,18 +26,7 @@ type backlogService struct {
 	clock  timeSource
 	log    *slog.Logger
 	// countingAll is a semaphore that lets one call at a time examine all of a tenant's dead letters.
-	countingAll chan struct{}
-}
-
-// backlogMethods lists the methods of BacklogService.
-func (s *server) backlogMethods() []*method {
-	api := s.services.backlog
-	return []*method{
-		unary(s, carillonv1connect.BacklogServiceRetryExecutionProcedure, maxBacklogRequestBytes, api.retryExecution),
-		unary(s, carillonv1connect.BacklogServiceCancelExecutionsProcedure, maxBacklogRequestBytes, api.cancelExecutions),
-		unary(s, carillonv1connect.BacklogServiceDeleteJobsProcedure, maxBacklogRequestBytes, api.deleteJobs),
-		unary(s, carillonv1connect.BacklogServiceGroupDeadLettersProcedure, maxBacklogRequestBytes, api.groupDeadLetters),
-	}
+	countingAll oneAtATime
 }
 
 func (s *backlogService) retryExecution(ctx context.Context, req *carillonv1.RetryExecutionRequest) (*carillonv1.RetryExecutionResponse, error) {
@@ -57,7 +41,7 @@ func (s *backlogService) retryExecution(ctx context.Context, req *carillonv1.Ret
 		if found, err = query.GetRetry(ctx, s.shards, id, req.IdempotencyKey); err != nil || found.Key == nil {
 			return err
 		}
-		cmd := callOf(ctx).command()
+		cmd := newCommand(ctx)
 		cmd.RetryExecution = &storagev1.RetryExecution{ExecutionId: req.Id, IdempotencyKey: req.IdempotencyKey, Hint: found.Key}
 		if _, err = s.shards.propose(ctx, s.shards.shardOfExecution(id), cmd); err != nil {
 			return err
@@ -120,10 +104,10 @@ func (s *backlogService) runFilterTask(
 	id := cmp.Or(req.GetRequestId(), newID())
 	start := &storagev1.StartTask{
 		// A tenant's name has no tilde, so two tenants never share a task.
-		Id:   taskPrefix[kind] + filter.Tenant + "~" + callOf(ctx).owned(id),
+		Id:   taskPrefix[kind] + filter.Tenant + "~" + callerOf(ctx).owned(id),
 		Kind: kind, Filter: filter, DryRun: req.GetDryRun(), Reason: reason,
 	}
-	start.Origin = callOf(ctx).origin()
+	start.Origin = originOf(ctx)
 	progress, err := awaitTaskFor(ctx, filterTaskWait, func(ctx context.Context) (backend.TaskProgress, error) { return s.tasks.RunTask(ctx, start) })
 	if !start.DryRun && !shard.NothingDone(err) {
 		// The audit record does not say how many were affected.
@@ -136,7 +120,7 @@ func (s *backlogService) runFilterTask(
 	}
 	task := taskOf(progress)
 	task.Id = id
-	if !callOf(ctx).mayRead(filter.Tenant, access.All) {
+	if !callerOf(ctx).mayRead(filter.Tenant, access.All) {
 		task.SeenCount = task.DoneCount // it also counts the matching ids in other queues
 	}
 	return task, nil

@@ -123,3 +123,10 @@ func (b *budget) set(c *charge, size int64) {
 		c.element = nil
 	}
 }
+
+// usage returns the bytes in use, and the numbers of requests and identities that use them.
+func (b *budget) usage() (bytes int64, requests, identities int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.used, b.charges.Len(), len(b.byIdentity)
+}

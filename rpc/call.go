@@ -26,9 +26,9 @@ type Metrics interface {
 	Called(procedure, code string, took time.Duration)
 }
 
-// call holds the state of one HTTP request. It also wraps the response writer, to detect a response that could not be
-// delivered. It is not safe for concurrent use; handlers run on the request's goroutine.
-type call struct {
+// exchange is one HTTP request and its response. It wraps the response writer to detect a response that could not be delivered.
+// It is not safe for concurrent use; handlers run on the request's goroutine.
+type exchange struct {
 	*httpserver.Transfer
 	writeErr error
 	written  int
@@ -37,30 +37,61 @@ type call struct {
 	// procedure is empty if the path is not that of an API call. counted is set once the call has been reported to Metrics.
 	procedure string
 	counted   bool
-	// body is the request's body.
-	body intake
+	body      intake
+	call      call
+	caller    *callerState
+}
 
+type exchangeKey struct{}
+
+// call is what a handler knows about its request apart from the message, and what it adds to the response.
+type call struct {
+	// name is the name of the API call, or empty if the path is not that of one.
+	name string
 	// requestID is the caller's X-Request-Id or a generated one. It appears in the log, the response and the call's events.
 	requestID string
 	traceID   string
-	callAccess
+	// actor is the caller's identity.
+	actor string
+	// header is that of the response.
+	header http.Header
 	// warnings are sent with a successful response.
 	warnings []callWarning
+	// releaseBody returns the request's share of the node's memory budget.
+	releaseBody func()
 	// undelivered, if set, releases what the handler granted when the response cannot be delivered.
 	undelivered func()
 }
 
-// callAccess is the part of a call's state that belongs to the guard.
-type callAccess struct {
+// handler serves one procedure. The response is nil if the error is not.
+type handler func(ctx context.Context, req proto.Message) (proto.Message, error)
+
+type callKey struct{}
+
+// withCall returns a context that belongs to c.
+func withCall(ctx context.Context, c *call) context.Context {
+	return context.WithValue(ctx, callKey{}, c)
+}
+
+// callOf returns the call that ctx belongs to. A handler that is called directly gets an empty one.
+func callOf(ctx context.Context) *call {
+	if c, ok := ctx.Value(callKey{}).(*call); ok {
+		return c
+	}
+	return &call{header: http.Header{}, releaseBody: func() {}}
+}
+
+// callerState is the maker of one call, and what has been decided about its access. It is not safe for concurrent use.
+type callerState struct {
+	call    *call
 	guard   *guard
 	request *http.Request
-	// name is the name of the API call, or empty if the path is not that of one.
-	name string
-	mode access.Mode
-	// caller is the origin of the call. principal is nil if the caller is anonymous.
-	caller    access.Caller
+	// mode is the authentication mode that applies to the call.
+	mode   access.Mode
+	source access.Caller
+	// principal is nil if the caller is anonymous.
 	principal *access.Principal
-	// effective has the permissions that apply: those of principal under enforce, and otherwise all.
+	// effective has the permissions that apply: those of the principal under enforce, and otherwise all.
 	effective *access.Principal
 	// scope describes what the latest check was about.
 	scope scope
@@ -73,30 +104,44 @@ type callAccess struct {
 	macInput []byte
 }
 
-type callKey struct{}
+type callerKey struct{}
 
-// callOf returns the call that ctx belongs to. A handler that is called directly gets one without restrictions.
-func callOf(ctx context.Context) *call {
-	if c, ok := ctx.Value(callKey{}).(*call); ok {
-		return c
-	}
-	return &call{callAccess: callAccess{guard: newGuard(nil, Options{}, nil), mode: access.Off, effective: unrestricted}}
+// begin returns the caller of c, who has yet to be authenticated, and a context that holds both.
+func (g *guard) begin(r *http.Request, c *call) (context.Context, *callerState) {
+	caller := &callerState{call: c, guard: g, request: r}
+	return context.WithValue(withCall(r.Context(), c), callerKey{}, caller), caller
 }
 
-// newCall reads the request id and trace id from the headers. Malformed values are ignored, since they are only diagnostic.
-func newCall(w http.ResponseWriter, r *http.Request) *call {
-	c := &call{Transfer: httpserver.NewTransfer(w, r)}
+// callerOf returns the caller that ctx belongs to. A handler that is called directly gets one without restrictions.
+func callerOf(ctx context.Context) *callerState {
+	if c, ok := ctx.Value(callerKey{}).(*callerState); ok {
+		return c
+	}
+	g := newGuard(unguarded{}, unguarded{}, unguarded{}, nil, slog.Default())
+	return &callerState{call: callOf(ctx), guard: g, mode: access.Off, effective: unrestricted}
+}
+
+// subject returns what the call was last checked for: the kind and name of an object, and its tenant and queue.
+func (c *callerState) subject() (kind, name, tenant, queue string) {
+	return c.scope.kind, c.scope.name, c.scope.tenant, c.scope.queue
+}
+
+// authorizeMetrics checks a request for the metrics, whose labels name the queues and tenants of the whole cluster.
+func (c *callerState) authorizeMetrics(ctx context.Context) error {
+	c.call.name = "Metrics"
+	return c.authorize(ctx, func(s *scope) error { return s.object(access.Read, "metrics", "", allNames, allNames) })
+}
+
+// newExchange reads the request id and trace id from the headers. Malformed values are ignored, since they are only diagnostic.
+func newExchange(w http.ResponseWriter, r *http.Request) *exchange {
 	var v violations
-	if id := r.Header.Get("X-Request-Id"); id != "" {
-		if v.key("X-Request-Id", id); len(v.list) == 0 {
-			c.requestID = id
-		}
+	id := r.Header.Get("X-Request-Id")
+	if v.key("X-Request-Id", id); id == "" || len(v.list) > 0 {
+		id = newID()
 	}
-	if c.requestID == "" {
-		c.requestID = newID()
-	}
-	c.traceID = traceID(r.Header.Get("Traceparent"))
-	w.Header().Set("X-Request-Id", c.requestID)
+	w.Header().Set("X-Request-Id", id)
+	c := &exchange{Transfer: httpserver.NewTransfer(w, r)}
+	c.call = call{requestID: id, traceID: traceID(r.Header.Get("Traceparent")), header: w.Header(), releaseBody: c.body.release}
 	return c
 }
 
@@ -116,7 +161,7 @@ func traceID(traceparent string) string {
 }
 
 // Write notes whether the response could be written.
-func (c *call) Write(b []byte) (int, error) {
+func (c *exchange) Write(b []byte) (int, error) {
 	n, err := c.Transfer.Write(b)
 	c.written += n
 	if err != nil {
@@ -126,41 +171,41 @@ func (c *call) Write(b []byte) (int, error) {
 }
 
 // Flush is needed by the gRPC protocols.
-func (c *call) Flush() {
+func (c *exchange) Flush() {
 	if err := c.FlushError(); err != nil && !errors.Is(err, http.ErrNotSupported) {
 		c.writeErr = err
 	}
 }
 
-// command returns an empty command that carries the call's request id, trace id and caller into the event log.
-func (c *call) command() *storagev1.Command {
-	return &storagev1.Command{RequestId: c.requestID, TraceId: c.traceID, Actor: c.caller.Identity}
+// newCommand returns an empty command that carries the call's request id, trace id and caller into the event log.
+func newCommand(ctx context.Context) *storagev1.Command {
+	c := callOf(ctx)
+	return &storagev1.Command{RequestId: c.requestID, TraceId: c.traceID, Actor: c.actor}
 }
 
-// origin returns the same for a task, whose events are written after the call has returned.
-func (c *call) origin() *storagev1.Origin {
-	return &storagev1.Origin{RequestId: c.requestID, TraceId: c.traceID, Actor: c.caller.Identity}
+// originOf returns the same as newCommand for a task, whose events are written after the call has returned.
+func originOf(ctx context.Context) *storagev1.Origin {
+	c := callOf(ctx)
+	return &storagev1.Origin{RequestId: c.requestID, TraceId: c.traceID, Actor: c.actor}
 }
 
 // observed wraps a handler: a panic becomes an internal error, errors become Connect's, and the call is counted.
-func observed[Req, Res any](
-	s *server, procedure string, handle func(context.Context, *Req) (*Res, error),
-) func(context.Context, *Req) (*Res, error) {
-	return func(ctx context.Context, req *Req) (res *Res, err error) {
+func observed(s *server, procedure string, handle handler) handler {
+	return func(ctx context.Context, req proto.Message) (res proto.Message, err error) {
 		start := time.Now()
 		defer func() {
 			if p := recover(); p != nil {
-				s.log.Error("handler panicked", slog.String("procedure", procedure), slog.Any("panic", p),
+				s.cfg.Logger.Error("handler panicked", slog.String("procedure", procedure), slog.Any("panic", p),
 					slog.String("request_id", callOf(ctx).requestID), slog.String("stack", string(debug.Stack())))
 				res, err = nil, connect.NewError(connect.CodeInternal, errors.New("internal error"))
 			}
 			err = s.finish(ctx, procedure, start, err)
 		}()
-		c := callOf(ctx)
+		c := ctx.Value(exchangeKey{}).(*exchange)
 		c.counted = true
 		c.body.decoded(req)
-		if res, err = handle(ctx, req); err == nil && len(c.warnings) > 0 {
-			c.sendWarnings(any(req).(proto.Message), any(res).(proto.Message))
+		if res, err = handle(ctx, req); err == nil && len(c.call.warnings) > 0 {
+			c.call.sendWarnings(req, res)
 		}
 		return res, err
 	}
@@ -173,16 +218,14 @@ func (s *server) finish(ctx context.Context, procedure string, start time.Time, 
 	if err != nil {
 		connectErr, known := callError(err)
 		if !known {
-			s.log.Error("request failed with an internal error", slog.String("procedure", procedure),
+			s.cfg.Logger.Error("request failed with an internal error", slog.String("procedure", procedure),
 				slog.String("request_id", callOf(ctx).requestID), slog.Any("error", err))
 		}
 		apiErr, code = connectErr, connectErr.Code().String()
 	}
-	if s.metrics != nil {
-		s.metrics.Called(procedure, code, took)
-	}
-	if s.log.Enabled(ctx, slog.LevelDebug) {
-		s.log.LogAttrs(ctx, slog.LevelDebug, "call", slog.String("procedure", procedure), slog.String("code", code),
+	s.cfg.Metrics.Called(procedure, code, took)
+	if s.cfg.Logger.Enabled(ctx, slog.LevelDebug) {
+		s.cfg.Logger.LogAttrs(ctx, slog.LevelDebug, "call", slog.String("procedure", procedure), slog.String("code", code),
 			slog.Duration("took", took), slog.String("request_id", callOf(ctx).requestID))
 	}
 	return apiErr

@@ -11,14 +11,14 @@ import (
 
 // countRefusal counts a call that ended before it reached its handler, because it was unauthenticated, malformed, too large or
 // shed. Requests for unknown paths are not calls, and are not counted, so that callers cannot create series.
-func (s *server) countRefusal(c *call, start time.Time) {
-	if s.metrics != nil && c.procedure != "" && !c.counted {
-		s.metrics.Called(c.procedure, c.refusalCode().String(), time.Since(start))
+func (s *server) countRefusal(c *exchange, start time.Time) {
+	if c.procedure != "" && !c.counted {
+		s.cfg.Metrics.Called(c.procedure, c.refusalCode().String(), time.Since(start))
 	}
 }
 
 // refusalCode reads the error code from the response, because Connect reports nothing else about a request that it rejects.
-func (c *call) refusalCode() connect.Code {
+func (c *exchange) refusalCode() connect.Code {
 	const grpcStatus = "Grpc-Status"
 	if code, err := strconv.ParseUint(cmp.Or(c.Header().Get(grpcStatus), c.Header().Get(http.TrailerPrefix+grpcStatus)), 10, 32); err == nil {
 		return connect.Code(code)
@@ -43,7 +43,7 @@ func (c *call) refusalCode() connect.Code {
 }
 
 // WriteHeader notes the response's status.
-func (c *call) WriteHeader(status int) {
+func (c *exchange) WriteHeader(status int) {
 	c.status = status
 	c.Transfer.WriteHeader(status)
 }

@@ -31,11 +31,11 @@ func (s *workerService) complete(ctx context.Context, req *carillonv1.CompleteRe
 	if err := v.err(); err != nil {
 		return nil, err
 	}
-	call, now := callOf(ctx), s.clock.NowMS()
+	caller, now := callerOf(ctx), s.clock.NowMS()
 	s.roster.Seen(req.Worker, now)
 	all := make([]completion, len(req.Items))
 	for i, item := range req.Items {
-		all[i].read(s, call, "execution_id", item.GetExecutionId(), item, req.Worker, now)
+		all[i].read(s, caller, "execution_id", item.GetExecutionId(), item, req.Worker, now)
 	}
 	s.proposeCompletions(ctx, all)
 	res := &carillonv1.CompleteResponse{Results: make([]*carillonv1.CompleteResult, len(all))}
@@ -60,7 +60,7 @@ func (s *workerService) completeExecution(
 	}
 	s.roster.Seen(req.Worker, s.clock.NowMS())
 	all := make([]completion, 1)
-	all[0].read(s, callOf(ctx), "id", req.Id, req, req.Worker, s.clock.NowMS())
+	all[0].read(s, callerOf(ctx), "id", req.Id, req, req.Worker, s.clock.NowMS())
 	s.proposeCompletions(ctx, all)
 	if err := all[0].err; err != nil {
 		return nil, err
@@ -78,9 +78,9 @@ type report interface {
 }
 
 // read validates and translates a report.
-func (c *completion) read(s *workerService, call *call, idField, executionID string, r report, worker string, nowMS int64) {
+func (c *completion) read(s *workerService, caller *callerState, idField, executionID string, r report, worker string, nowMS int64) {
 	var v violations
-	h := s.holder(call, &v, idField, executionID, r.GetLeaseToken())
+	h := s.holder(caller, &v, idField, executionID, r.GetLeaseToken())
 	c.id, c.shard = h.id, h.shard
 	c.cmd = &storagev1.Completion{ExecutionId: executionID, Fencing: h.fencing, Worker: worker}
 	switch {
@@ -161,9 +161,8 @@ func (s *workerService) proposeOnce(ctx context.Context, pending []*completion) 
 	parts := chunks(len(pending), func(i int) (chunkKey, int, bool) {
 		return chunkKey{shard: pending[i].shard}, pending[i].cmd.SizeVT(), true
 	})
-	call := callOf(ctx)
 	s.shards.proposeChunks(ctx, parts, func(c *chunk) *storagev1.Command {
-		cmd := call.command()
+		cmd := newCommand(ctx)
 		items := make([]*storagev1.Completion, len(c.items))
 		for k, i := range c.items {
 			items[k] = pending[i].cmd

@@ -22,7 +22,7 @@ func onlyIdentityDiffers(r *fsm.Refusal) bool {
 // createConflict returns the API error for a rejected create. If the job was created by another request, the error names the
 // differing fields where possible. It never names the idempotency key, which is not part of the body.
 func (s *jobService) createConflict(ctx context.Context, create *storagev1.CreateJob, refusal *fsm.Refusal) error {
-	if callOf(ctx).hidesConflict(create, refusal) {
+	if callerOf(ctx).hidesConflict(create, refusal) {
 		return refusalError(existsFromAnother(create))
 	}
 	if !onlyIdentityDiffers(refusal) {
@@ -54,7 +54,7 @@ func (s *jobService) createConflict(ctx context.Context, create *storagev1.Creat
 
 // hidesConflict reports whether the differing fields must be left out because the existing job may be in a queue that the caller
 // cannot read. They would confirm guesses about it.
-func (c *call) hidesConflict(create *storagev1.CreateJob, refusal *fsm.Refusal) bool {
+func (c *callerState) hidesConflict(create *storagev1.CreateJob, refusal *fsm.Refusal) bool {
 	return refusal.Code == fsm.AlreadyExists && !c.mayRead(create.Tenant, access.All)
 }
 

@@ -23,7 +23,7 @@ func (s *jobService) createJob(ctx context.Context, req *carillonv1.CreateJobReq
 		return nil, err
 	}
 	done := s.takeQuota(ctx, create, quotaTimeout)
-	cmd := callOf(ctx).command()
+	cmd := newCommand(ctx)
 	cmd.CreateJobs = &storagev1.CreateJobs{Items: []*storagev1.CreateJob{create}}
 	items, err := s.shards.proposeItems(ctx, s.shards.ShardOf(create.Tenant, create.JobId), cmd, 1)
 	if err != nil {
@@ -73,7 +73,7 @@ func (s *jobService) batchCreateJobs(ctx context.Context, req *carillonv1.BatchC
 	if err := v.err(); err != nil {
 		return nil, err
 	}
-	call, now := callOf(ctx), s.clock.NowMS()
+	caller, now := callerOf(ctx), s.clock.NowMS()
 	creates := make([]*storagev1.CreateJob, len(req.Items))
 	// firsts holds the next occurrence of each job whose horizon is left for the shard's leader to compute.
 	firsts := make([]int64, len(req.Items))
@@ -86,9 +86,9 @@ func (s *jobService) batchCreateJobs(ctx context.Context, req *carillonv1.BatchC
 		if err = ctx.Err(); err != nil {
 			return nil, err
 		}
-		if err = call.admitItem(ctx, item.GetJob()); err == nil {
+		if err = caller.admitItem(ctx, item.GetJob()); err == nil {
 			creates[i], firsts[i], err = s.batchItem(ctx, item, now, req.RequestId, i)
-			warnings.take(i, call)
+			warnings.take(i, callOf(ctx))
 		}
 		if err == nil {
 			err = s.admitJob(creates[i])
@@ -103,7 +103,7 @@ func (s *jobService) batchCreateJobs(ctx context.Context, req *carillonv1.BatchC
 	}
 	duplicates := s.finishBatch(ctx, req, creates, firsts, now, res.Results)
 	s.eachFinished(ctx, duplicates, warnings.add)
-	warnings.deliver(call, res.Results, req.WithDetails)
+	warnings.deliver(callOf(ctx), res.Results, req.WithDetails)
 	return res, nil
 }
 
@@ -113,13 +113,13 @@ func (s *jobService) finishBatch(
 	ctx context.Context, req *carillonv1.BatchCreateJobsRequest, creates []*storagev1.CreateJob, firsts []int64, nowMS int64,
 	results []*carillonv1.BatchCreateJobsResult,
 ) map[int]jobRef {
-	call, duplicates := callOf(ctx), map[int]jobRef{}
+	caller, duplicates := callerOf(ctx), map[int]jobRef{}
 	var lastErr error
 	var lastItem *carillonv1.ItemError
 	s.proposeCreates(ctx, creates, func(i int, item fsm.Item, err error) {
 		if err == nil && item.Refusal != nil {
 			refusal := item.Refusal
-			if onlyIdentityDiffers(refusal) || call.hidesConflict(creates[i], refusal) {
+			if onlyIdentityDiffers(refusal) || caller.hidesConflict(creates[i], refusal) {
 				refusal = existsFromAnother(creates[i])
 			}
 			err = refusalError(withJobPrefix(refusal))
@@ -149,7 +149,6 @@ func (s *jobService) finishBatch(
 // Items that were rejected for quota are therefore proposed again, and done is called for them again, as long as each round
 // creates a job.
 func (s *jobService) proposeCreates(ctx context.Context, creates []*storagev1.CreateJob, done func(i int, item fsm.Item, err error)) {
-	call := callOf(ctx)
 	// left holds the creates still to propose. refused marks those that were rejected for quota.
 	left, refused := slices.Clone(creates), make([]bool, len(creates))
 	release := make([]func(made bool), len(left))
@@ -164,7 +163,7 @@ func (s *jobService) proposeCreates(ctx context.Context, creates []*storagev1.Cr
 	for round, isOpen := 0, true; isOpen; round++ {
 		made := false
 		s.shards.proposeChunks(ctx, s.shards.createChunks(left), func(c *chunk) *storagev1.Command {
-			cmd := call.command()
+			cmd := newCommand(ctx)
 			items := make([]*storagev1.CreateJob, len(c.items))
 			for k, i := range c.items {
 				items[k] = left[i]
@@ -235,7 +234,7 @@ func (s *jobService) createOf(
 	if err := v.finish(ctx); err != nil {
 		return nil, err
 	}
-	if err := s.shards.level.requireForJob(ctx, create); err != nil {
+	if err := s.level.requireForJob(ctx, create); err != nil {
 		return nil, err
 	}
 	if fsm.IsKeyed(create) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
@@ -20,8 +21,12 @@ import (
 
 // warningsDuring runs a handler within a call, and returns the call's warnings as "code: message" lines.
 func (s *scene) warningsDuring(handle func(ctx context.Context)) string {
-	c := callOf(s.t.Context())
-	handle(context.WithValue(s.t.Context(), callKey{}, c))
+	c := &call{}
+	ctx, caller := s.guard.begin(httptest.NewRequestWithContext(s.t.Context(), "POST", "/", nil), c)
+	if err := s.guard.authenticate(caller); err != nil {
+		s.t.Fatal(err)
+	}
+	handle(ctx)
 	var text strings.Builder
 	for _, w := range c.warnings {
 		fmt.Fprintf(&text, "%s: %s\n", w.Code, w.Message)
@@ -48,7 +53,7 @@ func (v *viewCounter) View(ctx context.Context, shard uint32, stale bool, fn fun
 
 func (s *scene) countJobViews() *viewCounter {
 	v := &viewCounter{Viewer: s.b}
-	s.jobService.shards.Viewer = v
+	s.jobHandlers.shards.Viewer = v
 	return v
 }
 
@@ -114,7 +119,7 @@ func TestTheWarningOfAFinishedJobRespectsGrants(t *testing.T) {
 	must(s.finish(s.startDueKeyed(), &carillonv1.Succeeded{}))
 	for queue, isVisible := range map[string]bool{"mail": false, "*": true} {
 		got := s.warningsDuring(func(ctx context.Context) {
-			callOf(ctx).effective = &access.Principal{Grants: []access.Grant{grant(access.Producer, "*", queue)}}
+			callerOf(ctx).effective = &access.Principal{Grants: []access.Grant{grant(access.Producer, "*", queue)}}
 			must(s.createJob(ctx, &carillonv1.CreateJobRequest{Job: job}))
 		})
 		if (got != "") != isVisible {

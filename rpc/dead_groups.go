@@ -42,13 +42,13 @@ func (s *backlogService) groupDeadLetters(
 		return nil, err
 	}
 	if req.CountAll {
-		release, err := acquireScan(ctx, s.countingAll, "too many calls are counting all dead letters at once")
+		release, err := s.countingAll.acquireForScan(ctx, "too many calls are counting all dead letters at once")
 		if err != nil {
 			return nil, err
 		}
 		defer release()
 	}
-	c := callOf(ctx)
+	c := callerOf(ctx)
 	visible := func(e *storagev1.Execution) (counted, shown bool) {
 		queue := cmp.Or(e.Template.GetQueue(), access.All)
 		return c.mayRead(e.Tenant, queue), c.effective.Allows(access.ReadPayloads, e.Tenant, queue)

@@ -100,7 +100,6 @@ func TestANodeCountsAllDeadLettersForOneCallAtATime(t *testing.T) {
 	s := newScene(t, 2)
 	synctest.Test(t, func(t *testing.T) {
 		service := s.services.backlog
-		service.countingAll = make(chan struct{}, cap(service.countingAll)) // only a channel of the bubble lets its time pass
 		count := func(all bool) error {
 			_, err := service.groupDeadLetters(t.Context(), &carillonv1.GroupDeadLettersRequest{CountAll: all})
 			return err

@@ -76,8 +76,8 @@ func TestExpensiveSchedulesWaitForASlot(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := newScene(t, 2)
 				s.create(&carillonv1.JobSpec{Id: "there", Schedule: cronJob(&carillonv1.Cron{Lines: []string{"0 1 * * *"}})})
-				s.jobService.eval.slots = make(evalSlots, 1)
-				done, err := s.jobService.eval.slots.take(t.Context(), time.Second)
+				s.jobHandlers.eval.slots = make(evalSlots, 1)
+				done, err := s.jobHandlers.eval.slots.take(t.Context(), time.Second)
 				if err != nil {
 					t.Fatal(err)
 				}

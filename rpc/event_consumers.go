@@ -31,19 +31,7 @@ type consumerService struct {
 	log   *eventlog.Reader
 	clock timeSource
 	// creating is a semaphore with one slot, so that concurrent creates on this node cannot exceed the limits.
-	creating chan struct{}
-}
-
-// withConsumerStore makes a handler fail if the server has no store.
-func withConsumerStore[Req, Res any](
-	store backend.ConsumerStore, handle func(context.Context, *Req) (*Res, error),
-) func(context.Context, *Req) (*Res, error) {
-	if store != nil {
-		return handle
-	}
-	return func(context.Context, *Req) (*Res, error) {
-		return nil, connect.NewError(connect.CodeFailedPrecondition, errors.New("this server was built without a store for event consumers"))
-	}
+	creating oneAtATime
 }
 
 func (s *consumerService) create(
@@ -64,7 +52,7 @@ func (s *consumerService) create(
 	switch {
 	case err != nil:
 		return nil, err
-	case !mayChangeConsumer(callOf(ctx).effective, stored):
+	case !mayChangeConsumer(callerOf(ctx).effective, stored):
 		err = fmt.Errorf("event consumer %q belongs to another identity with other grants; choose another name", req.Name)
 	case !proto.Equal(stored.Filter, filter):
 		err = fmt.Errorf("event consumer %q exists with a different filter; delete it, or choose another name", req.Name)
@@ -78,18 +66,17 @@ func (s *consumerService) create(
 func (s *consumerService) add(
 	ctx context.Context, name string, filter *carillonv1.EventFilter, start eventlog.Start,
 ) (*carillonv1.EventConsumer, error) {
-	added := &carillonv1.EventConsumer{Name: name, Filter: filter, Owner: callOf(ctx).caller.Identity, CreateTime: timeOf(s.clock.NowMS())}
-	added.RequiredGrants = grantsFor(callOf(ctx).principal, filter)
+	added := &carillonv1.EventConsumer{Name: name, Filter: filter, Owner: callOf(ctx).actor, CreateTime: timeOf(s.clock.NowMS())}
+	added.RequiredGrants = grantsFor(callerOf(ctx).principal, filter)
 	cursor, err := s.log.Seek(ctx, start)
 	if err != nil {
 		return nil, eventLogError(err)
 	}
-	select {
-	case s.creating <- struct{}{}:
-		defer func() { <-s.creating }()
-	case <-ctx.Done():
-		return nil, ctx.Err()
+	release, err := s.creating.acquire(ctx, nil, nil)
+	if err != nil {
+		return nil, err
 	}
+	defer release()
 	if err := s.checkLimits(ctx, added); err != nil {
 		return nil, err
 	}
@@ -106,14 +93,14 @@ func (s *consumerService) checkLimits(ctx context.Context, added *carillonv1.Eve
 		if other.Name == added.Name {
 			return backend.ErrConsumerChanged
 		}
-		if other.Owner == added.Owner && mayChangeConsumer(callOf(ctx).effective, other) {
+		if other.Owner == added.Owner && mayChangeConsumer(callerOf(ctx).effective, other) {
 			owned++
 		}
 	}
 	switch {
 	case len(all) >= maxEventConsumers:
 		err = fmt.Errorf("the cluster has %d event consumers, which is the limit; delete one first", maxEventConsumers)
-	case owned >= maxOwnedEventConsumers && !isClusterOperator(callOf(ctx).effective):
+	case owned >= maxOwnedEventConsumers && !isClusterOperator(callerOf(ctx).effective):
 		err = fmt.Errorf("%s has %d event consumers, which is the limit; delete one first", added.Owner, maxOwnedEventConsumers)
 	default:
 		return nil
@@ -134,7 +121,7 @@ func (s *consumerService) list(ctx context.Context, _ *carillonv1.ListEventConsu
 	if err != nil {
 		return nil, err
 	}
-	principal := callOf(ctx).effective
+	principal := callerOf(ctx).effective
 	all = slices.DeleteFunc(all, func(c *carillonv1.EventConsumer) bool { return !maySeeConsumer(principal, c) })
 	return &carillonv1.ListEventConsumersResponse{Consumers: all}, s.describe(ctx, all...)
 }
@@ -163,7 +150,7 @@ func (s *consumerService) commit(
 		case s.log.IsForeign(ctx, cursor):
 			return eventLogError(eventlog.ErrOtherHistory)
 		}
-		adoptConsumer(callOf(ctx).principal, stored)
+		adoptConsumer(callerOf(ctx).principal, stored)
 		return s.move(ctx, stored, cursor)
 	})
 	if err != nil {
@@ -220,13 +207,7 @@ func (s *consumerService) find(
 	if stored == nil {
 		return nil, notFound("no event consumer %q", name)
 	}
-	return stored, callOf(ctx).authorize(ctx, func(s *scope) error {
-		if s.kind, s.name = consumerKind, name; isAllowed(s.principal, stored) {
-			return nil
-		}
-		return connect.NewError(connect.CodePermissionDenied,
-			fmt.Errorf("%s may not use event consumer %q: that needs %s", s.principal.Name, name, requirement))
-	})
+	return stored, callerOf(ctx).authorizeConsumer(ctx, name, requirement, func(p *access.Principal) bool { return isAllowed(p, stored) })
 }
 
 // change reads a consumer that the caller may change, and calls write. It starts again if write fails with ErrConsumerChanged.

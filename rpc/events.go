@@ -22,12 +22,12 @@ type eventService struct {
 	log    *eventlog.Reader
 	shards shard.Sharding
 	clock  timeSource
-	// stopping is closed when the node begins to shut down. It may be nil.
+	// stopping is closed when the node begins to shut down.
 	stopping <-chan struct{}
 }
 
 func (s *eventService) readEvents(ctx context.Context, req *carillonv1.ReadEventsRequest) (*carillonv1.ReadEventsResponse, error) {
-	c := callOf(ctx)
+	c := callerOf(ctx)
 	var v violations
 	filter := v.eventFilter(req.Filter)
 	query := s.queryOf(c, filter)
@@ -56,7 +56,7 @@ func (s *eventService) readEvents(ctx context.Context, req *carillonv1.ReadEvent
 		return nil, eventLogError(err)
 	}
 	if query.Wait > 0 {
-		if err := c.reauthorize(ctx, func(s *scope) error { return s.events(filter) }); err != nil {
+		if err := c.mayDeliverEvents(ctx, filter); err != nil {
 			return nil, err
 		}
 	}
@@ -71,7 +71,7 @@ func (s *eventService) readEvents(ctx context.Context, req *carillonv1.ReadEvent
 }
 
 // queryOf returns a query for the events that match f and that the caller may read.
-func (s *eventService) queryOf(c *call, f *carillonv1.EventFilter) eventlog.Query {
+func (s *eventService) queryOf(c *callerState, f *carillonv1.EventFilter) eventlog.Query {
 	q := eventlog.Query{Stop: s.stopping, Match: func(ev *storagev1.Event) bool {
 		return (f.Tenant == "" || f.Tenant == ev.Tenant) && (f.Queue == "" || f.Queue == ev.Queue) &&
 			(f.JobId == "" || f.JobId == ev.JobId) && c.mayReadEvent(ev)
@@ -86,7 +86,7 @@ func (s *eventService) queryOf(c *call, f *carillonv1.EventFilter) eventlog.Quer
 }
 
 // mayReadEvent reports whether the caller may see ev. An event without a tenant or queue needs a grant for all of them.
-func (c *call) mayReadEvent(ev *storagev1.Event) bool {
+func (c *callerState) mayReadEvent(ev *storagev1.Event) bool {
 	return c.mayRead(cmp.Or(ev.Tenant, access.All), cmp.Or(ev.Queue, access.All))
 }
 

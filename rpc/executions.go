@@ -55,7 +55,7 @@ func (s *executionService) cancelExecution(
 		if err != nil {
 			return err
 		}
-		cmd := callOf(ctx).command()
+		cmd := newCommand(ctx)
 		cmd.CancelExecution = &storagev1.CancelExecution{ExecutionId: req.Id, Hint: found.Key, Reason: req.Reason}
 		items, err := s.shards.proposeItems(ctx, s.shards.shardOfExecution(id), cmd, 1)
 		if err == nil && items[0].Refusal != nil {

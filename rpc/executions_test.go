@@ -266,7 +266,7 @@ func TestRequeueByIDsWithALargePayload(t *testing.T) {
 func TestPurgeIsLoggedIfAPartFails(t *testing.T) {
 	s := newScene(t, 2)
 	var log bytes.Buffer
-	s.executionService.log = slog.New(slog.NewTextHandler(&log, nil))
+	s.executionHandlers.log = slog.New(slog.NewTextHandler(&log, nil))
 	req := &carillonv1.PurgeDeadLettersRequest{RequestedBy: "ann"}
 	at := map[uint32]bool{}
 	for i := 0; len(at) < 2; i++ {

@@ -9,7 +9,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-func (s *resultService) listFailures(ctx context.Context, req *carillonv1.ListFailuresRequest) (*carillonv1.ListFailuresResponse, error) {
+func (s *activityService) listFailures(ctx context.Context, req *carillonv1.ListFailuresRequest) (*carillonv1.ListFailuresResponse, error) {
 	var v violations
 	limit := v.pageSize(req.PageSize)
 	v.optionalName("tenant", req.Tenant)

@@ -22,7 +22,7 @@ const maxFailureLookups = 2_000
 func (s *scene) allFailures(req *carillonv1.ListFailuresRequest) (all []*carillonv1.Failure, pages int) {
 	s.t.Helper()
 	for pages = 1; pages < 1000; pages++ {
-		res := must(s.services.results.listFailures(s.t.Context(), req))
+		res := must(s.services.activity.listFailures(s.t.Context(), req))
 		if req.PageSize != 0 && len(res.Failures) > int(req.PageSize) {
 			s.t.Fatalf("a page has %d failures", len(res.Failures))
 		}
@@ -153,11 +153,11 @@ func TestFailuresAreFiltered(t *testing.T) {
 	s.wantFailures(&carillonv1.ListFailuresRequest{Queue: "mail"}, "mail 1 FAILED")
 	s.wantFailures(&carillonv1.ListFailuresRequest{Tenant: "acme"}, "foreign 1 FAILED")
 
-	token := must(s.services.results.listFailures(t.Context(), &carillonv1.ListFailuresRequest{PageSize: 1})).NextPageToken
+	token := must(s.services.activity.listFailures(t.Context(), &carillonv1.ListFailuresRequest{PageSize: 1})).NextPageToken
 	for _, req := range []*carillonv1.ListFailuresRequest{
 		{PageToken: token, Queue: "mail"}, {PageToken: "x"}, {PageSize: maxPageSize + 1}, {Queue: "a b"}, {Since: timeOf(-1)},
 	} {
-		_, err := s.services.results.listFailures(t.Context(), req)
+		_, err := s.services.activity.listFailures(t.Context(), req)
 		wantCode(t, err, connect.CodeInvalidArgument)
 	}
 }
@@ -193,7 +193,7 @@ func TestAFailureIsFoundBehindManySuccesses(t *testing.T) {
 		Type: storagev1.EventType_EVENT_TYPE_SUCCEEDED, Tenant: defaultName, JobId: strings.Repeat("x", 26), NominalMs: startMS, Fencing: 1 << 20,
 	}
 	s.appendEvents(1, 1000, slices.Repeat([]*storagev1.Event{success}, 1000))
-	first := must(s.services.results.listFailures(t.Context(), &carillonv1.ListFailuresRequest{}))
+	first := must(s.services.activity.listFailures(t.Context(), &carillonv1.ListFailuresRequest{}))
 	if len(first.Failures) != 0 || first.NextPageToken == "" {
 		t.Errorf("the first page is %v; it must stop within the successes, before the other shard's older failures", first)
 	}
@@ -218,7 +218,7 @@ func TestFailureLookupsAreBounded(t *testing.T) {
 func TestFailuresSayWhenEventsWereTrimmed(t *testing.T) {
 	for _, s := range []*scene{newScene(t, 1), newLevelOneScene(t)} {
 		knownFrom := func(sinceMS int64) int64 {
-			res := must(s.services.results.listFailures(t.Context(), &carillonv1.ListFailuresRequest{Since: optionalTime(sinceMS)}))
+			res := must(s.services.activity.listFailures(t.Context(), &carillonv1.ListFailuresRequest{Since: optionalTime(sinceMS)}))
 			return res.KnownFrom.AsTime().UnixMilli()
 		}
 		s.failForGood("old")

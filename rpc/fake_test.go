@@ -452,7 +452,7 @@ func (m memoryState) rows(kind byte) (values [][]byte) {
 // newTestServer is the handlers without a transport.
 func newTestServer(t *testing.T, b *fakeBackend) *testServer {
 	t.Helper()
-	h, err := NewHandler(b, Options{Logger: testLogger(t)})
+	h, err := assemble(b, Options{Logger: testLogger(t)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -461,19 +461,36 @@ func newTestServer(t *testing.T, b *fakeBackend) *testServer {
 
 // testServer is a server on which tests can call the handlers of all services directly.
 type testServer struct {
-	*server
-	*jobService
-	*scheduleService
-	*workerService
-	*executionService
-	*queueService
-	*tenantService
-	*pauseService
-	*clusterService
+	http.Handler
+	*assembly
+	*jobHandlers
+	*scheduleHandlers
+	*workerHandlers
+	*executionHandlers
+	*queueHandlers
+	*tenantHandlers
+	*pauseHandlers
+	*clusterHandlers
 }
 
-func withHandlers(h http.Handler) *testServer {
-	s := h.(*server)
-	api := s.services
-	return &testServer{s, api.jobs, api.schedules, api.workers, api.executions, api.queues, api.tenants, api.pauses, api.cluster}
+type (
+	jobHandlers       = jobService
+	scheduleHandlers  = scheduleService
+	workerHandlers    = workerService
+	executionHandlers = executionService
+	queueHandlers     = queueService
+	tenantHandlers    = tenantService
+	pauseHandlers     = pauseService
+	clusterHandlers   = clusterService
+)
+
+func withHandlers(a *assembly) *testServer {
+	api := a.services
+	return &testServer{a.server, a, api.jobs, api.schedules, api.workers, api.executions, api.queues, api.tenants, api.pauses, api.cluster}
+}
+
+// memoryInUse returns the bytes that requests hold.
+func (s *testServer) memoryInUse() int64 {
+	used, _, _ := s.inflight.usage()
+	return used
 }

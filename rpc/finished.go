@@ -42,7 +42,7 @@ func (s *jobService) eachFinished(ctx context.Context, jobs map[int]jobRef, fn f
 	ctx, cancel := context.WithTimeout(ctx, warningReadTimeout)
 	defer cancel()
 	for i, f := range query.FinishedJobs(ctx, s.shards, keys) {
-		if callOf(ctx).mayRead(jobs[i].tenant, cmp.Or(f.Job.GetTemplate().GetQueue(), f.Job.Queue, access.All)) {
+		if callerOf(ctx).mayRead(jobs[i].tenant, cmp.Or(f.Job.GetTemplate().GetQueue(), f.Job.Queue, access.All)) {
 			fn(i, finishedWarning(jobs[i].id, f))
 		}
 	}

@@ -8,11 +8,12 @@ import (
 	"log/slog"
 	"net/http"
 
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
-	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/internal/idhash"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -27,31 +28,32 @@ type guard struct {
 	authenticator access.Authenticator
 	limiter       access.Limiter
 	audit         access.AuditLog
-	// shards and pauses are read to find the queue or tenant of something that a request names only by id.
-	shards shard.Source
-	pauses backend.PauseStore
-	log    *slog.Logger
-	pools  *pools
+	state         guardState
+	log           *slog.Logger
+	pools         *pools
 }
 
-func newGuard(b Backend, opts Options, log *slog.Logger) *guard {
-	return &guard{
-		authenticator: cmp.Or[access.Authenticator](opts.Authenticator, unguarded{}),
-		limiter:       cmp.Or[access.Limiter](opts.Limiter, unguarded{}),
-		audit:         cmp.Or[access.AuditLog](opts.Audit, unguarded{}),
-		shards:        b, pauses: b, log: log, pools: newPools(),
-	}
+// guardState is what the guard reads to find the queue or tenant of something that a request names only by id.
+type guardState interface {
+	shard.Source
+	PauseRule(ctx context.Context, id string) (*storagev1.PauseRule, error)
 }
 
-// authenticate identifies the caller of c. It runs before the request's body is read, so that a caller without credentials cannot
+// newGuard returns a guard. Each of the first three arguments may be Unguarded.
+func newGuard(authenticator access.Authenticator, limiter access.Limiter, audit access.AuditLog, state guardState, log *slog.Logger) *guard {
+	return &guard{authenticator: authenticator, limiter: limiter, audit: audit, state: state, log: log, pools: newPools()}
+}
+
+// authenticate identifies the caller. It runs before the request's body is read, so that a caller without credentials cannot
 // make the node allocate memory.
-func (g *guard) authenticate(c *call) error {
+func (g *guard) authenticate(c *callerState) error {
 	c.mode, c.effective = g.authenticator.Mode(), unrestricted
-	c.caller = access.Caller{Identity: access.Anonymous, Address: g.limiter.Address(c.request)}
+	c.source = access.Caller{Identity: access.Anonymous, Address: g.limiter.Address(c.request)}
+	c.call.actor = access.Anonymous
 	principal, err := g.authenticator.Authenticate(c.request)
 	switch {
 	case err == nil:
-		c.principal, c.caller.Identity = principal, principal.Name
+		c.principal, c.source.Identity, c.call.actor = principal, principal.Name, principal.Name
 		if c.mode == access.Enforce {
 			c.effective = principal
 		}
@@ -67,11 +69,11 @@ func (g *guard) authenticate(c *call) error {
 	if c.deny(denial) == nil {
 		return nil
 	}
-	return cmp.Or[error](g.limiter.TakeFailure(c.caller.Address), denial)
+	return cmp.Or[error](g.limiter.TakeFailure(c.source.Address), denial)
 }
 
 // deny reports that the call, or one of its items, is not allowed. It returns denial if the mode is enforce, and otherwise nil.
-func (c *call) deny(denial error) error {
+func (c *callerState) deny(denial error) error {
 	if c.mode == access.Off {
 		return nil
 	}
@@ -84,7 +86,7 @@ func (c *call) deny(denial error) error {
 		case c.principal == nil:
 			incident = access.Unauthenticated
 		}
-		c.guard.limiter.Observe(c.caller, incident)
+		c.guard.limiter.Observe(c.source, incident)
 		c.guard.audit.Count(c.action(access.CategoryDenial), outcome)
 	}
 	if c.mode == access.Report {
@@ -95,7 +97,7 @@ func (c *call) deny(denial error) error {
 
 // authorize runs check with the caller's permissions. Unless the mode is enforce, a denial is at most reported, and check runs
 // again with all permissions so that it describes the whole call.
-func (c *call) authorize(ctx context.Context, check func(*scope) error) error {
+func (c *callerState) authorize(ctx context.Context, check func(*scope) error) error {
 	s := &c.scope
 	if c.mode != access.Off && c.principal != nil {
 		*s = scope{ctx: ctx, guard: c.guard, principal: c.principal}
@@ -112,13 +114,13 @@ func (c *call) authorize(ctx context.Context, check func(*scope) error) error {
 }
 
 // admit authorizes a decoded request and charges it to the rate limits.
-func (c *call) admit(ctx context.Context, r rule, req proto.Message) error {
+func (c *callerState) admit(ctx context.Context, r rule, req proto.Message) error {
 	if !r.isReport {
 		calls := 1
 		if batch, ok := req.(*carillonv1.BatchCreateJobsRequest); ok {
 			calls = min(max(countJobs(batch), 1), maxBatchItems)
 		}
-		if err := c.guard.limiter.TakeCaller(c.caller, calls); err != nil {
+		if err := c.guard.limiter.TakeCaller(c.source, calls); err != nil {
 			return err
 		}
 	}
@@ -139,7 +141,7 @@ func countJobs(batch *carillonv1.BatchCreateJobsRequest) (n int) {
 }
 
 // admitItem authorizes one job of a batch and charges it to its tenant.
-func (c *call) admitItem(ctx context.Context, job *carillonv1.JobSpec) error {
+func (c *callerState) admitItem(ctx context.Context, job *carillonv1.JobSpec) error {
 	if job == nil {
 		return invalidField("job", "is required")
 	}
@@ -147,7 +149,7 @@ func (c *call) admitItem(ctx context.Context, job *carillonv1.JobSpec) error {
 }
 
 // authorizeAndCharge charges the tenant only after the check, so that nobody can use up another tenant's rate.
-func (c *call) authorizeAndCharge(ctx context.Context, check func(*scope) error) error {
+func (c *callerState) authorizeAndCharge(ctx context.Context, check func(*scope) error) error {
 	if err := c.authorize(ctx, check); err != nil {
 		return err
 	}
@@ -158,10 +160,10 @@ func (c *call) authorizeAndCharge(ctx context.Context, check func(*scope) error)
 }
 
 // guarded wraps a handler with the rule of its procedure.
-func guarded[Req, Res any](r rule, handle func(context.Context, *Req) (*Res, error)) func(context.Context, *Req) (*Res, error) {
-	return func(ctx context.Context, req *Req) (res *Res, err error) {
-		c := callOf(ctx)
-		if err := c.admit(ctx, r, any(req).(proto.Message)); err != nil {
+func guarded(r rule, handle handler) handler {
+	return func(ctx context.Context, req proto.Message) (res proto.Message, err error) {
+		c := callerOf(ctx)
+		if err := c.admit(ctx, r, req); err != nil {
 			return nil, c.observe(err)
 		}
 		if pool := c.guard.pools.forWait(req); pool != nil {
@@ -180,13 +182,13 @@ func guarded[Req, Res any](r rule, handle func(context.Context, *Req) (*Res, err
 		}
 		res, err = handle(ctx, req)
 		if r.isReport && !c.hasValidLease { // so nothing was done
-			err = cmp.Or(c.guard.limiter.TakeCaller(c.caller, 1), err)
+			err = cmp.Or(c.guard.limiter.TakeCaller(c.source, 1), err)
 		}
 		if err == nil && waitsForResult(req) {
 			err = c.reauthorize(ctx, func(s *scope) error { return s.need(access.Read, anyName, anyName) })
 		}
 		if err == nil {
-			err = c.release(ctx, r, any(res).(proto.Message), finish != nil)
+			err = c.release(ctx, r, res, finish != nil)
 		}
 		if err != nil {
 			return nil, c.observe(err)
@@ -196,19 +198,19 @@ func guarded[Req, Res any](r rule, handle func(context.Context, *Req) (*Res, err
 }
 
 // observe counts a not-found response toward the caller's alarm. It returns err.
-func (c *call) observe(err error) error {
+func (c *callerState) observe(err error) error {
 	if apiErr, _ := callError(err); apiErr.Code() == connect.CodeNotFound {
-		c.guard.limiter.Observe(c.caller, access.NotFound)
+		c.guard.limiter.Observe(c.source, access.NotFound)
 	}
 	return err
 }
 
 // release removes from a response what the caller may not see, and records a privileged read of payloads before they leave.
-func (c *call) release(ctx context.Context, r rule, res proto.Message, isAudited bool) error {
+func (c *callerState) release(ctx context.Context, r rule, res proto.Message, isAudited bool) error {
 	if isAudited {
 		recordReplacements(ctx, c, res)
 	}
-	f := filter{call: c}
+	f := filter{caller: c}
 	if err := f.response(res); err != nil {
 		return err
 	}
@@ -235,12 +237,12 @@ func waitsForResult(req any) bool {
 }
 
 // mayDeliver checks a claim's permissions again after its wait.
-func (c *call) mayDeliver(ctx context.Context, queues []string) error {
+func (c *callerState) mayDeliver(ctx context.Context, queues []string) error {
 	return c.reauthorize(ctx, func(s *scope) error { return s.claim(queues) })
 }
 
 // reauthorize identifies the caller again and runs check, because its token may have been revoked during a long poll.
-func (c *call) reauthorize(ctx context.Context, check func(*scope) error) error {
+func (c *callerState) reauthorize(ctx context.Context, check func(*scope) error) error {
 	if c.guard.authenticator.Mode() != access.Enforce {
 		return nil
 	}
@@ -253,7 +255,7 @@ func (c *call) reauthorize(ctx context.Context, check func(*scope) error) error 
 }
 
 // owned returns an id that only this caller can produce, so that it cannot repeat another caller's claim or task.
-func (c *call) owned(id string) string {
+func (c *callerState) owned(id string) string {
 	if c.principal == nil {
 		return id
 	}
@@ -280,4 +282,20 @@ func (unguarded) Count(access.Action, string)                         {}
 
 func (unguarded) Begin(context.Context, access.Action) (func(string), error) {
 	return func(string) {}, nil
+}
+
+// mayDeliverEvents checks the permissions for a read of events again after its wait.
+func (c *callerState) mayDeliverEvents(ctx context.Context, f *carillonv1.EventFilter) error {
+	return c.reauthorize(ctx, func(s *scope) error { return s.events(f) })
+}
+
+// authorizeConsumer checks the use of a stored event consumer. requirement describes isAllowed in a denial.
+func (c *callerState) authorizeConsumer(ctx context.Context, name, requirement string, isAllowed func(*access.Principal) bool) error {
+	return c.authorize(ctx, func(s *scope) error {
+		if s.kind, s.name = "event-consumer", name; isAllowed(s.principal) {
+			return nil
+		}
+		return connect.NewError(connect.CodePermissionDenied,
+			fmt.Errorf("%s may not use event consumer %q: that needs %s", s.principal.Name, name, requirement))
+	})
 }

@@ -26,15 +26,15 @@ const securityRetryAfter = time.Second
 const outcomeUnknown = "unknown"
 
 // action describes the call for the audit log.
-func (c *call) action(category access.Category) access.Action {
+func (c *callerState) action(category access.Category) access.Action {
 	return access.Action{
-		Caller: c.caller, Category: category, Name: c.name, Target: c.scope.target(), Detail: c.scope.detail,
-		RequestID: c.requestID,
+		Caller: c.source, Category: category, Name: c.call.name, Target: c.scope.target(), Detail: c.scope.detail,
+		RequestID: c.call.requestID,
 	}
 }
 
 // beginAudit records the intent of a privileged call. finish is nil if the call is not recorded.
-func (c *call) beginAudit(ctx context.Context, r rule) (finish func(outcome string), err error) {
+func (c *callerState) beginAudit(ctx context.Context, r rule) (finish func(outcome string), err error) {
 	if r.category == 0 || c.scope.skipAudit || r.permission == access.Write && isRoutine(c.principal, &c.scope) {
 		return nil, nil
 	}
@@ -59,7 +59,7 @@ func isRoutine(p *access.Principal, s *scope) bool {
 }
 
 // recordEffect records something that the call has done, and that its request did not show.
-func (c *call) recordEffect(ctx context.Context, effect access.Action) error {
+func (c *callerState) recordEffect(ctx context.Context, effect access.Action) error {
 	leave, err := c.guard.pools.audit.enter(c.poolIdentity())
 	if err == nil {
 		defer leave()
@@ -70,14 +70,14 @@ func (c *call) recordEffect(ctx context.Context, effect access.Action) error {
 
 // auditFailure decides what an error of the audit log means for the call. Under enforce, and for changes of access, a call that
 // cannot be recorded is refused. Other calls proceed, as they did before there was an audit log.
-func (c *call) auditFailure(category access.Category, err error) error {
+func (c *callerState) auditFailure(category access.Category, err error) error {
 	notReady := errors.Is(err, access.ErrAuditNotReady)
 	switch {
 	case err == nil:
 		return nil
 	case c.mode != access.Enforce && category != access.CategoryAccess:
 		if !notReady {
-			c.guard.log.Warn("a call is missing from the audit log", slog.String("call", c.name), slog.String("request_id", c.requestID),
+			c.guard.log.Warn("a call is missing from the audit log", slog.String("call", c.call.name), slog.String("request_id", c.call.requestID),
 				slog.Any("error", err))
 		}
 		return nil

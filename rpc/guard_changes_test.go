@@ -123,7 +123,7 @@ func TestALargeBacklogDoesNotPreventChangesToJobs(t *testing.T) {
 					g := newGuardedScene(t)
 					g.b = newJobScene(t, fsm.MaxLevel).b
 					b := &crowdedBackend{fakeBackend: g.b}
-					g.handler = must(NewHandler(b, Options{Logger: testLogger(t), Authenticator: g}))
+					g.handler = withHandlers(must(assemble(b, Options{Logger: testLogger(t), Authenticator: g})))
 					g.b.pass(1000)
 					g.as("admin", "PUT /v1/jobs/a", `{`+hourlyInMail+`}`, 200)
 					g.b.pass(1000)

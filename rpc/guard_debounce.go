@@ -42,7 +42,7 @@ func noteDebounces(s *scope, creates ...*v1.CreateJobRequest) {
 
 // recordReplacements records the jobs that an audited call has replaced. The call does not fail if that is impossible, because it has
 // taken effect and its intent is stored.
-func recordReplacements(ctx context.Context, c *call, res proto.Message) {
+func recordReplacements(ctx context.Context, c *callerState, res proto.Message) {
 	jobs := replacedJobs(res)
 	if len(jobs) == 0 {
 		return
@@ -54,7 +54,7 @@ func recordReplacements(ctx context.Context, c *call, res proto.Message) {
 	}
 	if err := c.recordEffect(context.WithoutCancel(ctx), effect); err != nil {
 		c.guard.log.Warn("the jobs that a call replaced are missing from the audit log", slog.String("detail", effect.Detail),
-			slog.String("request_id", c.requestID), slog.Any("error", err))
+			slog.String("request_id", c.call.requestID), slog.Any("error", err))
 	}
 }
 

@@ -18,7 +18,7 @@ import (
 // guardedScene is a handler whose authenticator, limiter and audit log the test controls. A caller's token is its name.
 type guardedScene struct {
 	*scene
-	handler http.Handler
+	handler *testServer
 	unguarded
 
 	mode    access.Mode
@@ -58,7 +58,7 @@ func newGuardedScene(t *testing.T) *guardedScene {
 		"worker":   {grant(access.Worker, "*", "mail")},
 		"worker2":  {grant(access.Worker, "*", "billing")},
 	}
-	g.handler = must(NewHandler(g.b, Options{Logger: testLogger(t), Authenticator: g, Limiter: g, Audit: g, MetricsPage: http.NotFoundHandler()}))
+	g.handler = withHandlers(must(assemble(g.b, Options{Logger: testLogger(t), Authenticator: g, Limiter: g, Audit: g, MetricsPage: http.NotFoundHandler()})))
 	return g
 }
 

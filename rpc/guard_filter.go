@@ -17,7 +17,7 @@ const redactHeader = "Carillon-Redact"
 
 // filter removes from one response what its caller may not see. Only in enforce mode is there any such thing.
 type filter struct {
-	call *call
+	caller *callerState
 	// privileged counts the items whose protected fields go to an authenticated caller other than their producer.
 	privileged int
 	// redactPrivileged removes those fields instead, as redactHeader does.
@@ -25,14 +25,14 @@ type filter struct {
 }
 
 // mayRead reports whether the caller may see something of a tenant and queue.
-func (c *call) mayRead(tenant, queue string) bool {
+func (c *callerState) mayRead(tenant, queue string) bool {
 	return c.effective.Allows(access.Read, tenant, queue)
 }
 
 // response filters res in place. It returns an error if the caller may not see the response's one object, or if
 // nobody has decided what a caller may see of this type of response.
 func (f *filter) response(res proto.Message) error {
-	c := f.call
+	c := f.caller
 	switch res := res.(type) {
 	case *carillonv1.GetJobResponse:
 		f.job(res.Job)
@@ -112,7 +112,7 @@ func (f *filter) response(res proto.Message) error {
 }
 
 // requireRead denies a call for one object that lies outside the caller's grants. An empty tenant or queue stands for all.
-func (c *call) requireRead(tenant, queue string) error {
+func (c *callerState) requireRead(tenant, queue string) error {
 	if c.mode == access.Off || c.principal == nil || c.principal.Allows(access.Read, cmp.Or(tenant, access.All), cmp.Or(queue, access.All)) {
 		return nil
 	}
@@ -120,7 +120,7 @@ func (c *call) requireRead(tenant, queue string) error {
 }
 
 // noteQueue records the queue of an execution that the response mentions without its queue. It can differ from the job's queue.
-func (c *call) noteQueue(executionID, queue string) {
+func (c *callerState) noteQueue(executionID, queue string) {
 	if c.queues == nil {
 		c.queues = map[string]string{}
 	}
@@ -129,8 +129,8 @@ func (c *call) noteQueue(executionID, queue string) {
 
 // run redacts the error text in a summary of one of the job's executions. An unknown queue needs a grant for all queues.
 func (f *filter) run(executionID string, errorText *string) (isVisible, isRedacted bool) {
-	tenant, queue := f.call.scope.tenant, cmp.Or(f.call.queues[executionID], access.All)
-	if !f.call.mayRead(tenant, queue) {
+	tenant, queue := f.caller.scope.tenant, cmp.Or(f.caller.queues[executionID], access.All)
+	if !f.caller.mayRead(tenant, queue) {
 		return false, false
 	}
 	if isRedacted = f.hides(tenant, queue, *errorText != ""); isRedacted {
@@ -146,7 +146,7 @@ func keep[T any](items []T, isVisible func(T) bool) []T {
 
 // hides reports whether an item's protected fields must be removed. hasContent says whether it has any.
 func (f *filter) hides(tenant, queue string, hasContent bool) bool {
-	c := f.call
+	c := f.caller
 	if !c.effective.Allows(access.ReadPayloads, tenant, queue) {
 		return true
 	}
@@ -169,7 +169,7 @@ func (f *filter) hides(tenant, queue string, hasContent bool) bool {
 // job redacts a job, and reports whether the caller may see it at all.
 func (f *filter) job(j *carillonv1.Job) bool {
 	queue := cmp.Or(j.Queue, access.All)
-	if !f.call.mayRead(j.Tenant, queue) {
+	if !f.caller.mayRead(j.Tenant, queue) {
 		return false
 	}
 	if f.hides(j.Tenant, queue, len(j.Payload)+len(j.PayloadRef)+len(j.Headers) > 0) {
@@ -186,7 +186,7 @@ func (f *filter) job(j *carillonv1.Job) bool {
 // execution redacts an execution, and reports whether the caller may see it at all.
 func (f *filter) execution(e *carillonv1.Execution) bool {
 	queue := cmp.Or(e.Queue, access.All)
-	if !f.call.mayRead(e.Tenant, queue) {
+	if !f.caller.mayRead(e.Tenant, queue) {
 		return false
 	}
 	hasError := e.Error != "" || slices.ContainsFunc(e.Attempts, func(a *carillonv1.Attempt) bool { return a.Error != "" })
@@ -202,7 +202,7 @@ func (f *filter) execution(e *carillonv1.Execution) bool {
 // failure redacts a failure, and reports whether the caller may see it at all.
 func (f *filter) failure(failure *carillonv1.Failure) bool {
 	queue := cmp.Or(failure.Queue, access.All)
-	if !f.call.mayRead(failure.Tenant, queue) {
+	if !f.caller.mayRead(failure.Tenant, queue) {
 		return false
 	}
 	if f.hides(failure.Tenant, queue, failure.Error != "") {
@@ -213,11 +213,11 @@ func (f *filter) failure(failure *carillonv1.Failure) bool {
 
 // workers leaves a caller with limited grants only the workers of its queues, without their other queues or the names of nodes.
 func (f *filter) workers(res *carillonv1.ListWorkersResponse) {
-	if f.call.mayRead(access.All, access.All) {
+	if f.caller.mayRead(access.All, access.All) {
 		return
 	}
 	res.Workers = keep(res.Workers, func(w *carillonv1.ConnectedWorker) bool {
-		w.Node, w.Queues = "", keep(w.Queues, func(queue string) bool { return f.call.mayRead(access.Any, queue) })
+		w.Node, w.Queues = "", keep(w.Queues, func(queue string) bool { return f.caller.mayRead(access.Any, queue) })
 		return len(w.Queues) > 0
 	})
 	res.Incomplete, res.UnreachableNodes = res.Incomplete || len(res.UnreachableNodes) > 0, nil
@@ -225,14 +225,14 @@ func (f *filter) workers(res *carillonv1.ListWorkersResponse) {
 
 // queue removes the backlog, which counts the jobs of every tenant.
 func (f *filter) queue(q *carillonv1.Queue) {
-	if !f.call.mayRead(access.All, q.Name) {
+	if !f.caller.mayRead(access.All, q.Name) {
 		q.Backlog = nil
 	}
 }
 
 // tenant removes the usage, which counts the jobs in every queue.
 func (f *filter) tenant(t *carillonv1.Tenant) {
-	if !f.call.mayRead(t.Name, access.All) {
+	if !f.caller.mayRead(t.Name, access.All) {
 		t.Usage = nil
 	}
 }

@@ -52,7 +52,7 @@ func (p *pools) forWait(req any) *pool {
 
 // poolIdentity returns the identity whose share the call uses. It is empty, for no limit, unless the mode is enforce: otherwise a
 // caller could omit its credentials, and all anonymous callers would count as one.
-func (c *call) poolIdentity() string {
+func (c *callerState) poolIdentity() string {
 	if c.mode != access.Enforce || c.principal == nil {
 		return ""
 	}

@@ -62,17 +62,20 @@ func TestOneIdentityCannotTakeEveryEventPoll(t *testing.T) {
 
 // contextOf returns the context of a call by an identity under enforce.
 func (g *guardedScene) contextOf(name string) context.Context {
-	p := &access.Principal{Name: name, Grants: g.callers[name]}
-	return context.WithValue(g.t.Context(), callKey{}, &call{callAccess: callAccess{
-		guard: g.handler.(*server).guard, mode: access.Enforce, principal: p, effective: p,
-	}})
+	r := httptest.NewRequestWithContext(g.t.Context(), "GET", "/", nil)
+	r.Header.Set("Authorization", name)
+	ctx, caller := g.handler.guard.begin(r, &call{})
+	if err := g.handler.guard.authenticate(caller); err != nil {
+		g.t.Error(err)
+	}
+	return ctx
 }
 
 func TestIdentitiesTakeTurnsAtExpensiveWork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g, slots := newGuardedScene(t), make(chan struct{}, 1)
+		g, scans, slots := newGuardedScene(t), &oneAtATime{}, make(chan struct{}, 1)
 		for _, acquire := range []func(context.Context) (func(), error){
-			func(ctx context.Context) (func(), error) { return acquireScan(ctx, slots, "busy") },
+			func(ctx context.Context) (func(), error) { return scans.acquireForScan(ctx, "busy") },
 			func(ctx context.Context) (func(), error) { return evalSlots(slots).take(ctx, evalSlotTimeout) },
 		} {
 			for range 50 {
@@ -110,7 +113,8 @@ func TestOneTenantCannotTakeEveryPauseRule(t *testing.T) {
 
 func TestOneIdentityGetsHalfOfTheOtherWaitingCalls(t *testing.T) {
 	g := newGuardedScene(t)
-	dead, pools := g.plantDead("acme", "mail", "a"), g.handler.(*server).guard.pools
+	dead, pools := g.plantDead("acme", "mail", "a"), g.handler.guard.pools
+	held := map[*pool]int{}
 	g.callers["second"] = g.callers["admin"]
 	for _, c := range []struct {
 		pool       *pool
@@ -124,7 +128,7 @@ func TestOneIdentityGetsHalfOfTheOtherWaitingCalls(t *testing.T) {
 		{&pools.audit, 2_048, "GET /v1/jobs/a?tenant=acme", "", 503},
 		{&pools.audit, 2_048, "PATCH /v1/queues/q", `{"paused":true}`, 503},
 	} {
-		for c.pool.used < c.share-1 {
+		for ; held[c.pool] < c.share-1; held[c.pool]++ {
 			must(c.pool.enter("admin"))
 		}
 		g.as("admin", c.call, c.body, 200)
@@ -138,7 +142,7 @@ func TestOneIdentityGetsHalfOfTheOtherWaitingCalls(t *testing.T) {
 func TestOneIdentityCannotTakeAllRequestMemory(t *testing.T) {
 	g := newGuardedScene(t)
 	g.plant("acme", "mail", "a")
-	lease, memory := g.claimAs("admin", "mail", "")[0], &g.handler.(*server).inflight
+	lease, memory := g.claimAs("admin", "mail", "")[0], g.handler.inflight
 	const job = `{"tenant":"acme","queue":"mail"}`
 	uploads := &charge{identity: "admin"}
 	memory.resize(uploads, 192<<20-int64(len(job)), ordinary)
@@ -146,7 +150,8 @@ func TestOneIdentityCannotTakeAllRequestMemory(t *testing.T) {
 	g.as("admin", "POST /v1/jobs", job+" ", 429)
 	g.as("producer", "POST /v1/jobs", job+" ", 200)
 	g.as("admin", "POST /v1/executions/"+lease.ExecutionID+"/heartbeat", fmt.Sprintf(`{"leaseToken":%q}`, lease.LeaseToken), 200)
-	if memory.resize(uploads, 0, ordinary); len(memory.byIdentity) > 0 {
-		t.Errorf("still charged: %v", memory.byIdentity)
+	memory.resize(uploads, 0, ordinary)
+	if _, _, identities := memory.usage(); identities > 0 {
+		t.Errorf("%d identities are still charged", identities)
 	}
 }

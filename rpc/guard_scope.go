@@ -167,7 +167,7 @@ func (s *scope) findJob(p access.Permission, tenant, id string) (found *fsm.JobV
 	if v.job(id, tenant); len(v.list) > 0 {
 		return nil, v.err()
 	}
-	err = s.guard.shards.View(s.ctx, s.guard.shards.ShardOf(s.tenant, id), false, func(r fsm.Reader) error {
+	err = s.guard.state.View(s.ctx, s.guard.state.ShardOf(s.tenant, id), false, func(r fsm.Reader) error {
 		found, s.stored, s.queue = nil, nil, access.All
 		if view, ok := fsm.GetJob(r, s.tenant, id); ok {
 			found, s.stored, s.queue = &view, view.Job, cmp.Or(jobOf(&view).Queue, access.All)
@@ -208,13 +208,13 @@ func (s *scope) executions(p access.Permission, field string, ids []string) (ten
 		}
 		seen[identity.Tenant] = true
 		if !s.principal.Allows(p, identity.Tenant, access.All) {
-			shard := s.guard.shards.ShardOf(identity.Tenant, identity.JobID)
+			shard := s.guard.state.ShardOf(identity.Tenant, identity.JobID)
 			toRead[shard] = append(toRead[shard], id)
 		}
 	}
 	for shard, ids := range toRead {
 		var denial error
-		err := s.guard.shards.View(s.ctx, shard, false, func(r fsm.Reader) error {
+		err := s.guard.state.View(s.ctx, shard, false, func(r fsm.Reader) error {
 			fsm.FindAll(r, ids, func(_ int, e *storagev1.Execution, _ []byte) {
 				if e != nil {
 					s.queue = cmp.Or(e.Template.GetQueue(), access.All)
@@ -283,7 +283,7 @@ func (s *scope) deletePauseRule(id string) error {
 	if v.name("id", id); len(v.list) > 0 {
 		return v.err()
 	}
-	rule, err := s.guard.pauses.PauseRule(s.ctx, id)
+	rule, err := s.guard.state.PauseRule(s.ctx, id)
 	if err != nil || s.principal.Allows(access.Operate, cmp.Or(rule.Tenant, access.All), access.All) {
 		return err
 	}

@@ -21,7 +21,7 @@ func acquireSlot(ctx context.Context, slots chan struct{}, timeout <-chan time.T
 			return ctx.Err()
 		}
 	}
-	c := callOf(ctx)
+	c := callerOf(ctx)
 	own, leave := c.guard.pools.slots.join(slotQueueKey{slots, c.poolIdentity()})
 	if err = take(own); err == nil {
 		if err = take(slots); err == nil {

@@ -377,11 +377,11 @@ func TestACallerCanChooseRedactionInsteadOfAnAuditRecord(t *testing.T) {
 
 func TestRedactionOnRequestAlsoHidesThePatternsOfDeadLetters(t *testing.T) {
 	reader := &access.Principal{Name: "reader", Grants: []access.Grant{withPayloads(grant(access.Viewer, "*", "*"))}}
-	c := &call{callAccess: callAccess{
+	c := &callerState{
 		mode: access.Enforce, principal: reader, effective: reader, request: &http.Request{Header: http.Header{redactHeader: {"audited"}}},
-	}}
+	}
 	group := &carillonv1.DeadLetterGroup{Id: "0123456789abcdef", Pattern: "card declined", LastError: "card declined", LastExecutionId: "default~a~1~s~1~"}
-	f := filter{call: c}
+	f := filter{caller: c}
 	if err := f.response(&carillonv1.GroupDeadLettersResponse{Groups: []*carillonv1.DeadLetterGroup{group}}); err != nil {
 		t.Fatal(err)
 	}
@@ -422,10 +422,10 @@ func TestReportModeServesWhatEnforceWouldDeny(t *testing.T) {
 }
 
 func FuzzSealedPageToken(f *testing.F) {
-	c := &call{callAccess: callAccess{
-		guard:     &guard{authenticator: &guardedScene{}},
+	c := &callerState{
+		guard:     &guard{authenticator: fixedKey{}},
 		effective: &access.Principal{Grants: []access.Grant{grant(access.Viewer, "acme", "*")}},
-	}}
+	}
 	f.Add("abc")
 	f.Add("~AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA")
 	f.Fuzz(func(t *testing.T, text string) {
@@ -442,3 +442,8 @@ func FuzzSealedPageToken(f *testing.F) {
 		}
 	})
 }
+
+// fixedKey is an authenticator with a signing key.
+type fixedKey struct{ unguarded }
+
+func (fixedKey) SigningKey() []byte { return []byte("the signing key of this test") }

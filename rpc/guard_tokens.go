@@ -20,7 +20,7 @@ import (
 )
 
 // signLease signs a token for an execution, once the cluster has a key.
-func (c *call) signLease(t leaseToken, executionID string) leaseToken {
+func (c *callerState) signLease(t leaseToken, executionID string) leaseToken {
 	if c.leaseMAC == nil {
 		key := c.guard.authenticator.SigningKey()
 		if key == nil {
@@ -39,7 +39,7 @@ func (c *call) signLease(t leaseToken, executionID string) leaseToken {
 
 // acceptsLease reports whether a well-formed token may be used for an execution. Only enforce requires the signature, so that
 // leases from before an upgrade stay valid.
-func (c *call) acceptsLease(t leaseToken, executionID string) bool {
+func (c *callerState) acceptsLease(t leaseToken, executionID string) bool {
 	if c.mode != access.Off {
 		want := c.signLease(t, executionID)
 		isGenuine := t.isSigned && want.isSigned && hmac.Equal(t.signature[:], want.signature[:])
@@ -55,9 +55,9 @@ func (c *call) acceptsLease(t leaseToken, executionID string) bool {
 // everything therefore get their page tokens encrypted, and marked with sealedPrefix.
 const sealedPrefix = "~"
 
-func (c *call) needsSealedPages() bool { return !c.mayRead(access.All, access.All) }
+func (c *callerState) needsSealedPages() bool { return !c.mayRead(access.All, access.All) }
 
-func (c *call) pageCipher() (cipher.AEAD, error) {
+func (c *callerState) pageCipher() (cipher.AEAD, error) {
 	key := c.guard.authenticator.SigningKey()
 	if key == nil {
 		return nil, &shard.Unavailable{Reason: "the cluster's signing key has not been loaded yet", RetryAfter: securityRetryAfter}
@@ -73,7 +73,7 @@ func (c *call) pageCipher() (cipher.AEAD, error) {
 	return cipher.NewGCMWithRandomNonce(block)
 }
 
-func (c *call) sealPageToken(res proto.Message) error {
+func (c *callerState) sealPageToken(res proto.Message) error {
 	paged, ok := res.(interface{ GetNextPageToken() string })
 	if !ok || paged.GetNextPageToken() == "" || !c.needsSealedPages() {
 		return nil
@@ -87,7 +87,7 @@ func (c *call) sealPageToken(res proto.Message) error {
 	return nil
 }
 
-func (c *call) openPageToken(req proto.Message) error {
+func (c *callerState) openPageToken(req proto.Message) error {
 	paged, ok := req.(interface{ GetPageToken() string })
 	if !ok || paged.GetPageToken() == "" {
 		return nil

@@ -97,8 +97,8 @@ func TestStalledCallersKeepNoMemory(t *testing.T) {
 					t.Errorf("%s: %d %s", path, w.Code, w.Body)
 				}
 			}
-			if s.inflight.used != 0 || s.inflight.charges.Len() != 0 {
-				t.Errorf("%d bytes left behind", s.inflight.used)
+			if used, requests, _ := s.inflight.usage(); used != 0 || requests != 0 {
+				t.Errorf("%d bytes left behind", s.memoryInUse())
 			}
 		})
 	}
@@ -129,7 +129,7 @@ func (busy) Interrupt(time.Duration) bool { return false }
 // occupy fills the budget up to total bytes, and returns the function that undoes it.
 func occupy(s *testServer, total int64) (free func()) {
 	c := &charge{caller: busy{}}
-	s.inflight.resize(c, total-s.inflight.used, smallReport)
+	s.inflight.resize(c, total-s.memoryInUse(), smallReport)
 	return func() { s.inflight.resize(c, 0, ordinary) }
 }
 
@@ -254,7 +254,7 @@ func TestBodiesWithoutALengthAreCharged(t *testing.T) {
 	}
 	free()
 	var waiting int64
-	b.onPoll = func(backend.PollRequest) { waiting = s.inflight.used }
+	b.onPoll = func(backend.PollRequest) { waiting = s.memoryInUse() }
 	body := zip(t, []byte(`{"worker":"w","queues":["q"]}`))
 	for _, w := range []*httptest.ResponseRecorder{
 		post("/v1/jobs", unannounced(oneJob), ""), post(create, unannounced(job), ""),
@@ -264,8 +264,8 @@ func TestBodiesWithoutALengthAreCharged(t *testing.T) {
 			t.Errorf("with room: %d %s", w.Code, w.Body)
 		}
 	}
-	if waiting != int64(len(body)+(&carillonv1.ClaimRequest{Worker: "w", Queues: []string{"q"}}).SizeVT()) || s.inflight.used != 0 {
-		t.Errorf("a claim of %d bytes takes room for %d while it waits; %d left behind", len(body), waiting, s.inflight.used)
+	if waiting != int64(len(body)+(&carillonv1.ClaimRequest{Worker: "w", Queues: []string{"q"}}).SizeVT()) || s.memoryInUse() != 0 {
+		t.Errorf("a claim of %d bytes takes room for %d while it waits; %d left behind", len(body), waiting, s.memoryInUse())
 	}
 }
 
@@ -316,7 +316,7 @@ func TestProposalsStopWhenTheCallerLeaves(t *testing.T) {
 	}
 	proposed := 0
 	failed := map[int]error{}
-	s.jobService.shards.proposeChunks(ctx, all, func(*chunk) *storagev1.Command {
+	s.jobHandlers.shards.proposeChunks(ctx, all, func(*chunk) *storagev1.Command {
 		if proposed++; proposed == maxProposalsPerShard {
 			cancel()
 		}

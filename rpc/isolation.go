@@ -3,7 +3,10 @@ package rpc
 import (
 	"context"
 	"errors"
+	"net/http"
 	"time"
+
+	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/internal/callspec"
 	"github.com/carillon-scheduler/carillon/internal/shard"
@@ -18,16 +21,14 @@ const (
 )
 
 // whileConnected wraps a handler so that an isolated node rejects the call at once, and ends it if it is in flight.
-func whileConnected[Req, Res any](
-	connected func() context.Context, facts *callspec.Call, handle func(context.Context, *Req) (*Res, error),
-) func(context.Context, *Req) (*Res, error) {
-	if connected == nil {
-		return handle
-	}
-	return func(ctx context.Context, req *Req) (*Res, error) {
+func whileConnected(connected func() context.Context, facts *callspec.Call, handle handler) handler {
+	return func(ctx context.Context, req proto.Message) (proto.Message, error) {
 		period := connected()
-		defer callOf(ctx).markIfIsolated(period)
-		read, isRead := any(req).(staleRequest)
+		if period.Done() == nil { // it never ends
+			return handle(ctx, req)
+		}
+		defer markIfIsolated(period, callOf(ctx).header)
+		read, isRead := req.(staleRequest)
 		if facts.ServedInIsolation || isRead && (read.GetStale() || read.GetMaxStaleness() != nil) {
 			return handle(ctx, req)
 		}
@@ -45,8 +46,8 @@ func whileConnected[Req, Res any](
 	}
 }
 
-func (c *call) markIfIsolated(connected context.Context) {
+func markIfIsolated(connected context.Context, header http.Header) {
 	if connected.Err() != nil {
-		c.Header().Set(isolatedHeader, "true")
+		header.Set(isolatedHeader, "true")
 	}
 }

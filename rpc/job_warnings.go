@@ -29,7 +29,7 @@ func (s *jobService) warnOfOverlap(ctx context.Context, c *storagev1.CreateJob) 
 	case c.StrictOverlap && !blocks:
 		warn(ctx, "strict_overlap_unused",
 			"strict_overlap has no effect while the overlap policy allows concurrent runs; set overlap, for example to skip (--overlap skip)")
-	case blocks && !c.StrictOverlap && callOf(ctx).mayRead(c.Tenant, access.All): // the deleted job may have had any queue
+	case blocks && !c.StrictOverlap && callerOf(ctx).mayRead(c.Tenant, access.All): // the deleted job may have had any queue
 		if inspect(ctx, s.shards, jobRef{c.Tenant, c.JobId}, false, func(r fsm.Reader) bool { return fsm.HasRunningPredecessor(r, c.Tenant, c.JobId) }) {
 			warnOfState(ctx, "overlap_not_covered", "an execution of the deleted job %q is still running, and the new job may run at the same time; "+
 				"set strict_overlap (--strict-overlap) to apply the overlap policy to it", c.JobId)
@@ -61,7 +61,7 @@ func (s *jobService) warnOfTrigger(ctx context.Context, ref jobRef, executionID 
 			fsm.HasOtherLiveExecution(r, ref.tenant, ref.id, executionID)
 		return t
 	})
-	if t.job == nil || !callOf(ctx).mayRead(ref.tenant, cmp.Or(t.job.Queue, access.All)) {
+	if t.job == nil || !callerOf(ctx).mayRead(ref.tenant, cmp.Or(t.job.Queue, access.All)) {
 		return
 	}
 	var until []string
@@ -88,7 +88,7 @@ func (s *jobService) warnOfTrigger(ctx context.Context, ref jobRef, executionID 
 // warnOfLeftBehind warns of the executions that did not follow a recurring job to its new queue.
 func (s *jobService) warnOfLeftBehind(ctx context.Context, ref jobRef) {
 	left := inspect(ctx, s.shards, ref, false, func(r fsm.Reader) []*storagev1.Execution { return fsm.LeftBehind(r, ref.tenant, ref.id) })
-	left = slices.DeleteFunc(left, func(e *storagev1.Execution) bool { return !callOf(ctx).mayRead(ref.tenant, e.Template.GetQueue()) })
+	left = slices.DeleteFunc(left, func(e *storagev1.Execution) bool { return !callerOf(ctx).mayRead(ref.tenant, e.Template.GetQueue()) })
 	if len(left) == 0 {
 		return
 	}

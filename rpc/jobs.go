@@ -37,7 +37,7 @@ func (s *jobService) getJob(ctx context.Context, req *carillonv1.GetJobRequest) 
 	if err != nil {
 		return nil, err
 	}
-	job := s.showJob(found).sendTo(callOf(ctx))
+	job := s.showJob(found).sendTo(callerOf(ctx))
 	job.Payload = found.View.Payload
 	showTimes(s.eval.calendar, job, found.View.Job)
 	return &carillonv1.GetJobResponse{Job: job}, nil
@@ -99,7 +99,7 @@ func (s *jobService) applyUpdate(ctx context.Context, u *jobUpdate) (job *carill
 	if err != nil {
 		return nil, err
 	}
-	if err := s.shards.level.requireForUpdate(ctx, update); err != nil {
+	if err := s.level.requireForUpdate(ctx, update); err != nil {
 		return nil, err
 	}
 	err = s.withPayload(ctx, update, func(update *storagev1.UpdateJob) (err error) {
@@ -211,7 +211,7 @@ func (s *jobService) proposeUpdate(
 		update.Hash = hashUpdate(update)
 	}
 	update.IdempotencyKey = recordKeyOf(method, key)
-	cmd := callOf(ctx).command()
+	cmd := newCommand(ctx)
 	cmd.UpdateJob = update
 	result, err := s.shards.propose(ctx, s.shards.ShardOf(ref.tenant, ref.id), cmd)
 	if err != nil {
@@ -239,7 +239,7 @@ func (s *jobService) deleteJob(ctx context.Context, req *carillonv1.DeleteJobReq
 		if err != nil {
 			return err
 		}
-		cmd := callOf(ctx).command()
+		cmd := newCommand(ctx)
 		cmd.DeleteJob = remove.CloneVT()
 		cmd.DeleteJob.Hints = hints
 		result, err = s.shards.propose(ctx, shard, cmd)
@@ -280,7 +280,7 @@ func (s *jobService) triggerJob(ctx context.Context, req *carillonv1.TriggerJobR
 	}
 	var done func(made bool)
 	trigger.OverQuota, done = s.admitter.TakeQuota(ctx, quotaTimeout, shard, ref.tenant, fsm.Usage{ReadyExecutions: 1})
-	cmd := callOf(ctx).command()
+	cmd := newCommand(ctx)
 	cmd.TriggerJob = trigger
 	result, err := s.shards.propose(ctx, shard, cmd)
 	isRetry := len(result.Items) > 0 && result.Items[0].Duplicate

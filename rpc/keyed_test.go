@@ -272,7 +272,7 @@ func (p reversingProposer) DoAll(ctx context.Context, cmds []shard.Command) []sh
 
 func TestTheLastDebounceOfABatchWinsWhenCommandsAreReordered(t *testing.T) {
 	s := newKeyScene(t, 1)
-	s.jobService.shards.Proposer = reversingProposer{s.b}
+	s.jobHandlers.shards.Proposer = reversingProposer{s.b}
 	req := &carillonv1.BatchCreateJobsRequest{}
 	for i := range fsm.MaxKeyedBatch + 1 {
 		req.Items = append(req.Items, &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{DebounceKey: "d", Payload: fmt.Append(nil, i)}})

@@ -21,7 +21,7 @@ func (s *jobService) warnIfKeyLimitInexact(ctx context.Context, c *storagev1.Cre
 	if fsm.IsKeyed(c) {
 		isTagged, remedy = cmp.Or(c.UniqueKey, c.DebounceKey) == fairnessKey, "use the fairness key as the unique or debounce key"
 	}
-	if !isTagged && s.hasKeyLimits(queue) && callOf(ctx).mayRead(c.Tenant, queue) {
+	if !isTagged && s.hasKeyLimits(queue) && callerOf(ctx).mayRead(c.Tenant, queue) {
 		warnOfState(ctx, "untagged_job", "queue %q limits each fairness key, but the limit applies per shard and this job's id has no "+
 			"{tag} for its fairness key, so the key can exceed the limit; %s", queue, remedy)
 	}

@@ -40,7 +40,7 @@ func (s *jobService) showJob(found query.Job) shownJob {
 }
 
 // sendTo returns the job for the response of c, whose filter needs the queue of the last run.
-func (j shownJob) sendTo(c *call) *carillonv1.Job {
+func (j shownJob) sendTo(c *callerState) *carillonv1.Job {
 	if id := j.job.LastRun.GetExecutionId(); id != "" {
 		c.noteQueue(id, j.lastRunQueue)
 	}

@@ -17,7 +17,7 @@ import (
 // levelGate refuses calls and features until every shard has reached the level that they need. It is safe for concurrent use.
 type levelGate struct {
 	shards shard.Source
-	// forming is Options.Forming.
+	// forming reports whether the shards of a new cluster are still being raised to their first level.
 	forming func() bool
 	// reached is a level that every shard is known to have. A level is never lowered.
 	reached atomic.Uint32
@@ -32,7 +32,7 @@ const (
 // isOpen reports whether every shard has reached the level. A new cluster serves calls shortly before that, so it is waited for.
 func (g *levelGate) isOpen(ctx context.Context, level uint32) (bool, error) {
 	for waited := time.Duration(0); g.reached.Load() < level; waited += formingPoll {
-		isForming := g.forming != nil && g.forming() // before the read, because the level may be reached during it
+		isForming := g.forming() // before the read, because the level may be reached during it
 		if ok, err := g.check(ctx, level); ok || err != nil || !isForming {
 			return ok, err
 		}
@@ -69,18 +69,6 @@ func (g *levelGate) hasLevel(ctx context.Context, level, shard uint32, stale boo
 		return nil
 	})
 	return ok && err == nil, err
-}
-
-// atLevel wraps the handler of a call so that it is refused below the level that the call declares, which may be 0.
-func atLevel[Req, Res any](
-	g *levelGate, level uint32, name string, handle func(context.Context, *Req) (*Res, error),
-) func(context.Context, *Req) (*Res, error) {
-	return func(ctx context.Context, req *Req) (*Res, error) {
-		if err := g.requireLevel(ctx, level, name); err != nil {
-			return nil, err
-		}
-		return handle(ctx, req)
-	}
 }
 
 // require is requireLevel for fsm.JobFeaturesLevel.

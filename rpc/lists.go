@@ -25,7 +25,7 @@ func (s *jobService) listJobs(ctx context.Context, req *carillonv1.ListJobsReque
 	}
 	res := &carillonv1.ListJobsResponse{NextPageToken: next}
 	for _, listed := range jobs {
-		res.Jobs = append(res.Jobs, listed.sendTo(callOf(ctx)))
+		res.Jobs = append(res.Jobs, listed.sendTo(callerOf(ctx)))
 	}
 	return res, nil
 }

@@ -18,22 +18,14 @@ const (
 	defaultLoadBuckets = 48
 )
 
-// loadService implements GetUpcomingLoad.
-type loadService struct {
-	clock timeSource
-	// busy is a semaphore that lets one call count at a time, which leaves the other CPUs to scheduling. It guards counter.
-	busy    chan struct{}
-	counter *query.LoadCounter
-}
-
-func (s *loadService) getUpcomingLoad(
+func (s *activityService) getUpcomingLoad(
 	ctx context.Context, req *carillonv1.GetUpcomingLoadRequest,
 ) (*carillonv1.GetUpcomingLoadResponse, error) {
 	q, err := loadQueryOf(req)
 	if err != nil {
 		return nil, err
 	}
-	release, err := acquireScan(ctx, s.busy, "too many calls are counting upcoming load at once")
+	release, err := s.counting.acquireForScan(ctx, "too many calls are counting upcoming load at once")
 	if err != nil {
 		return nil, err
 	}

@@ -35,8 +35,8 @@ func loadRequest(horizon, width time.Duration) *carillonv1.GetUpcomingLoadReques
 func (s *scene) exactLoad(req *carillonv1.GetUpcomingLoadRequest) *carillonv1.GetUpcomingLoadResponse {
 	s.t.Helper()
 	for range 1000 {
-		if res := must(s.services.load.getUpcomingLoad(s.t.Context(), req)); res.Accuracy == loadExact {
-			s.services.load.counter = query.NewLoadCounter(s.b, schedule.Builtin(), query.DefaultLoadBudget)
+		if res := must(s.services.activity.getUpcomingLoad(s.t.Context(), req)); res.Accuracy == loadExact {
+			s.services.activity.counter = query.NewLoadCounter(s.b, schedule.Builtin(), query.DefaultLoadBudget)
 			return res
 		}
 	}
@@ -213,7 +213,7 @@ func TestALargeLoadIsCountedOverSeveralBoundedCalls(t *testing.T) {
 	const shards, jobs = 4, 2000
 	s := newScene(t, shards)
 	s.fillQueue("q", "job", jobs, time.Hour)
-	load, reads := s.services.load, &rowCounter{Source: s.b}
+	load, reads := s.services.activity, &rowCounter{Source: s.b}
 	load.counter = slowLoadCounter(reads, 400)
 	var accuracies []carillonv1.LoadAccuracy
 	for req := loadRequest(2*time.Hour, time.Hour); len(accuracies) == 0 || accuracies[len(accuracies)-1] != loadExact; {
@@ -245,7 +245,7 @@ func TestALargeLoadIsCountedOverSeveralBoundedCalls(t *testing.T) {
 func TestASmallLoadIsCountedAgainOnEveryCall(t *testing.T) {
 	s := newScene(t, 2)
 	for n := range uint64(3) {
-		res := must(s.services.load.getUpcomingLoad(t.Context(), &carillonv1.GetUpcomingLoadRequest{}))
+		res := must(s.services.activity.getUpcomingLoad(t.Context(), &carillonv1.GetUpcomingLoadRequest{}))
 		if total, _ := loadTotals(res); total != n || res.Accuracy != loadExact || res.BucketWidth.AsDuration() != 30*time.Minute {
 			t.Errorf("with %d jobs: %v", n, res)
 		}
@@ -256,9 +256,9 @@ func TestASmallLoadIsCountedAgainOnEveryCall(t *testing.T) {
 func TestJobsUnderOneTagAreNotMultipliedByTheShards(t *testing.T) {
 	s := newScene(t, 4)
 	s.fillQueue("q", "{a}job", 500, time.Hour)
-	s.services.load.counter = slowLoadCounter(s.b, 100)
+	s.services.activity.counter = slowLoadCounter(s.b, 100)
 	for res := (&carillonv1.GetUpcomingLoadResponse{}); res.Accuracy != loadExact; {
-		res = must(s.services.load.getUpcomingLoad(t.Context(), &carillonv1.GetUpcomingLoadRequest{}))
+		res = must(s.services.activity.getUpcomingLoad(t.Context(), &carillonv1.GetUpcomingLoadRequest{}))
 		if total, _ := loadTotals(res); total > 500 || res.Accuracy == loadExact && total != 500 {
 			t.Fatalf("%d runs with accuracy %v", total, res.Accuracy)
 		}
@@ -294,7 +294,7 @@ func TestUpcomingLoadChecksItsLimits(t *testing.T) {
 		"more than 1440 buckets":  loadRequest(24*time.Hour+time.Second, time.Minute),
 		"queue":                   {Queue: "no spaces"},
 	} {
-		_, err := s.services.load.getUpcomingLoad(t.Context(), req)
+		_, err := s.services.activity.getUpcomingLoad(t.Context(), req)
 		if wantCode(t, err, connect.CodeInvalidArgument); err != nil && !strings.Contains(err.Error(), text) {
 			t.Errorf("%q is missing in %v", text, err)
 		}

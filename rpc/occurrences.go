@@ -40,7 +40,7 @@ func (s *jobService) listOccurrences(
 	}
 	for i := range page.List {
 		if e := page.List[i].Execution; e != nil {
-			callOf(ctx).noteQueue(fsm.ExecutionID(e), page.List[i].Queue)
+			callerOf(ctx).noteQueue(fsm.ExecutionID(e), page.List[i].Queue)
 		}
 	}
 	return occurrencesOf(s.eval.calendar, &q, page, next), nil

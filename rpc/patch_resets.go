@@ -41,7 +41,7 @@ func (u *nestedUpdate) wholeValues() *carillonv1.JobPatch {
 // warnOfResets warns of the settings that an update changed by omitting them. before is nil if it could not be read.
 func warnOfResets(ctx context.Context, sent *carillonv1.JobPatch, before, after *carillonv1.Job) {
 	if before == nil || before.Incarnation != after.Incarnation || before.Version+1 != after.Version ||
-		!callOf(ctx).mayRead(before.Tenant, before.Queue) {
+		!callerOf(ctx).mayRead(before.Tenant, before.Queue) {
 		return
 	}
 	var d resets

@@ -57,7 +57,7 @@ func (s *pauseService) checkRuleLimit(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
-	caller := callOf(ctx).effective
+	caller := callerOf(ctx).effective
 	held := len(keep(all, func(r *storagev1.PauseRule) bool {
 		return caller.Allows(access.Operate, cmp.Or(r.Tenant, access.All), access.All)
 	}))
@@ -97,7 +97,7 @@ func (s *pauseService) listPauseRules(
 		return nil, err
 	}
 	all = keep(all, func(r *storagev1.PauseRule) bool {
-		return callOf(ctx).mayRead(cmp.Or(r.Tenant, access.All), access.Any)
+		return callerOf(ctx).mayRead(cmp.Or(r.Tenant, access.All), access.Any)
 	})
 	id := func(r *storagev1.PauseRule) string { return r.Id }
 	page, next, err := pageOfSettings("pauses", all, id, req.PageSize, req.PageToken)

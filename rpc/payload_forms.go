@@ -7,6 +7,8 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"google.golang.org/protobuf/proto"
+
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -43,10 +45,10 @@ func (v *violations) data(field string, raw []byte, text, jsonText *string) []by
 
 // withPayloadForms wraps a handler so that it sees only the bytes form of a replacement payload, and returns only bytes. Forms
 // inside the items of a batch are read by the handlers, because each item fails on its own.
-func withPayloadForms[Req, Res any](handle func(context.Context, *Req) (*Res, error)) func(context.Context, *Req) (*Res, error) {
-	return func(ctx context.Context, req *Req) (*Res, error) {
+func withPayloadForms(handle handler) handler {
+	return func(ctx context.Context, req proto.Message) (proto.Message, error) {
 		var v violations
-		switch req := any(req).(type) {
+		switch req := req.(type) {
 		case *carillonv1.UpdateJobRequest:
 			if p := req.Job; p != nil {
 				p.Payload, p.PayloadText, p.PayloadJson = v.data(pathPayload, p.Payload, p.PayloadText, p.PayloadJson), nil, nil
@@ -56,7 +58,7 @@ func withPayloadForms[Req, Res any](handle func(context.Context, *Req) (*Res, er
 			req.Payload, req.PayloadText, req.PayloadJson = v.data("payload", req.Payload, req.PayloadText, req.PayloadJson), nil, nil
 		}
 		var format carillonv1.PayloadFormat
-		if req, ok := any(req).(interface {
+		if req, ok := req.(interface {
 			GetPayloadFormat() carillonv1.PayloadFormat
 		}); ok {
 			if format = req.GetPayloadFormat(); format < 0 || format > carillonv1.PayloadFormat_PAYLOAD_FORMAT_JSON {

@@ -122,7 +122,7 @@ func TestT5T8T9InThePreview(t *testing.T) {
 	wantViolation(t, err, "schedule")
 	sched := cronJob(&carillonv1.Cron{Lines: []string{"0-59 0 * * *"}})
 	sched.Spread = durationpb.New(time.Hour)
-	s.jobService.eval.maxFires = 1 // what would be refused can be looked at
+	s.jobHandlers.eval.maxFires = 1 // what would be refused can be looked at
 	res := must(s.previewSchedule(t.Context(), &carillonv1.PreviewScheduleRequest{Schedule: sched, JobId: "j"}))
 	if res.FiresPerDay != 60 || res.FiresPerYear != 60*365 || len(res.Times) != 10 || res.ZoneVersion != cron.ZoneVersion() ||
 		res.Schedule.GetCron().Lines[0] != "* 0 * * *" || res.Offset.AsDuration() != cron.Spread("j", time.Hour) {

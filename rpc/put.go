@@ -34,7 +34,7 @@ func (s *jobService) putJob(ctx context.Context, req *carillonv1.PutJobRequest) 
 	}
 	oldQueue := s.queueBeforePut(ctx, ref, put.Job)
 	done := s.takeQuota(ctx, put.Job, quotaTimeout)
-	cmd := callOf(ctx).command()
+	cmd := newCommand(ctx)
 	cmd.PutJob = put
 	result, err := s.shards.propose(ctx, s.shards.ShardOf(ref.tenant, ref.id), cmd)
 	done(mayHaveCreated(fsm.Item{Duplicate: result.Put != storagev1.PutOutcome_PUT_OUTCOME_CREATED}, err))
@@ -116,7 +116,7 @@ func (s *jobService) putOf(ctx context.Context, req *carillonv1.PutJobRequest, n
 	if err := v.finish(ctx); err != nil {
 		return nil, err
 	}
-	if err := s.shards.level.requireForJob(ctx, create); err != nil {
+	if err := s.level.requireForJob(ctx, create); err != nil {
 		return nil, err
 	}
 	setOffset(create.Schedule, create.JobId)

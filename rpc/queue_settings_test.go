@@ -62,7 +62,7 @@ func TestAQueueAttemptTimeoutWaitsForTheUpgrade(t *testing.T) {
 func TestALeaseCarriesTheTimeLeftInItsAttempt(t *testing.T) {
 	s := newScene(t, 1)
 	for deadlineMS, want := range map[int64]time.Duration{0: 0, startMS + 1500: 1500 * time.Millisecond, startMS - 5: time.Millisecond} {
-		got := s.leaseOf(callOf(t.Context()), &storagev1.Execution{AttemptDeadlineMs: deadlineMS}, nil).AttemptTimeout
+		got := s.leaseOf(callerOf(t.Context()), &storagev1.Execution{AttemptDeadlineMs: deadlineMS}, nil).AttemptTimeout
 		if got.AsDuration() != want || (got == nil) != (want == 0) {
 			t.Errorf("deadline %d: got %v, want %v", deadlineMS, got, want)
 		}
@@ -72,7 +72,7 @@ func TestALeaseCarriesTheTimeLeftInItsAttempt(t *testing.T) {
 func TestSettingALimitPerKeyWarnsOnlyWithSeveralShards(t *testing.T) {
 	for shards := 1; shards <= 2; shards++ {
 		g := newGuardedScene(t)
-		g.handler = must(NewHandler(newFakeBackend(shards), Options{}))
+		g.handler = withHandlers(must(assemble(newFakeBackend(shards), Options{})))
 		for _, c := range []struct {
 			call, body string
 			setsLimit  bool

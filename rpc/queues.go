@@ -140,7 +140,7 @@ func (s *queueService) listQueues(ctx context.Context, req *carillonv1.ListQueue
 		case len(res.Queues) == page.limit, counts.Until != "" && name > counts.Until:
 			res.NextPageToken = page.next(last)
 			return res, nil
-		case !callOf(ctx).mayRead(access.Any, name):
+		case !callerOf(ctx).mayRead(access.Any, name):
 			last = name
 			continue
 		}

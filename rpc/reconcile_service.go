@@ -10,7 +10,6 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/reconcile"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 	"github.com/carillon-scheduler/carillon/schedule"
 )
 
@@ -27,11 +26,6 @@ type reconcileService struct {
 	calendar *schedule.Calendar
 }
 
-func (s *server) reconcileMethods(b Backend) []*method {
-	api := &reconcileService{shards: b, clock: b, calendar: s.services.schedules.eval.calendar}
-	return []*method{unary(s, carillonv1connect.ReconcileServiceReconcileProcedure, maxOtherBytes, api.reconcile)}
-}
-
 func (s *reconcileService) reconcile(ctx context.Context, req *carillonv1.ReconcileRequest) (*carillonv1.ReconcileResponse, error) {
 	var v violations
 	limit := v.pageSize(req.PageSize)
@@ -39,7 +33,7 @@ func (s *reconcileService) reconcile(ctx context.Context, req *carillonv1.Reconc
 	if err := v.err(); err != nil {
 		return nil, err
 	}
-	q.Calendar, q.Access = s.calendar, readAccess{callOf(ctx)}
+	q.Calendar, q.Access = s.calendar, readAccess{callerOf(ctx)}
 	return query.Reconcile(ctx, s.shards, q, query.Paging{Token: req.PageToken, Limit: limit})
 }
 
@@ -65,10 +59,10 @@ func (v *violations) reconcileQuery(req *carillonv1.ReconcileRequest, nowMS int6
 }
 
 // readAccess implements reconcile.Access with the grants of a call.
-type readAccess struct{ call *call }
+type readAccess struct{ caller *callerState }
 
-func (a readAccess) MayReadTenant(tenant string) bool { return a.call.mayRead(tenant, access.Any) }
+func (a readAccess) MayReadTenant(tenant string) bool { return a.caller.mayRead(tenant, access.Any) }
 
 func (a readAccess) MayRead(tenant, queue string) bool {
-	return a.call.mayRead(tenant, cmp.Or(queue, access.All))
+	return a.caller.mayRead(tenant, cmp.Or(queue, access.All))
 }

@@ -9,34 +9,17 @@ import (
 	"slices"
 	"time"
 
-	"connectrpc.com/connect"
-
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/internal/backend"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
-const (
-	maxRepairRequestBytes = 256 << 10
-	// repairAuditTimeout limits the wait for the audit record of one step.
-	repairAuditTimeout = 10 * time.Second
-)
+// repairAuditTimeout limits the wait for the audit record of one step.
+const repairAuditTimeout = 10 * time.Second
 
 // repairService implements RepairService.
 type repairService struct{ repairer backend.Repairer }
-
-var errNoRepairer = errors.New("this server was built without repair")
-
-// repairMethods lists the methods of RepairService.
-func (s *server) repairMethods(repairer backend.Repairer) []*method {
-	api := &repairService{repairer}
-	return []*method{
-		unary(s, carillonv1connect.RepairServicePlanRepairProcedure, maxRepairRequestBytes, api.planRepair),
-		unary(s, carillonv1connect.RepairServiceApplyRepairProcedure, maxRepairRequestBytes, api.applyRepair),
-	}
-}
 
 func (s *repairService) planRepair(ctx context.Context, req *carillonv1.PlanRepairRequest) (*carillonv1.PlanRepairResponse, error) {
 	var v violations
@@ -45,9 +28,6 @@ func (s *repairService) planRepair(ctx context.Context, req *carillonv1.PlanRepa
 	}
 	if err := v.err(); err != nil {
 		return nil, err
-	}
-	if s.repairer == nil {
-		return nil, connect.NewError(connect.CodeFailedPrecondition, errNoRepairer)
 	}
 	plans, err := s.repairer.PlanRepair(ctx, slices.Compact(slices.Sorted(slices.Values(req.Shards))))
 	if err != nil {
@@ -64,9 +44,6 @@ func (s *repairService) applyRepair(ctx context.Context, req *carillonv1.ApplyRe
 	discard := v.rowKeys("discard_rows", req.DiscardRows)
 	if err := v.err(); err != nil {
 		return nil, err
-	}
-	if s.repairer == nil {
-		return nil, connect.NewError(connect.CodeFailedPrecondition, errNoRepairer)
 	}
 	result, err := s.repairer.ApplyRepair(ctx, req.Shard, discard, func(step *carillonv1.RepairStep) { auditRepairStep(ctx, step) })
 	if err != nil {
@@ -95,7 +72,7 @@ func (v *violations) rowKeys(field string, rows []string) (keys [][]byte) {
 // auditRepairStep adds a record of one step to that of the call, which was written before anything was known. The step has taken
 // effect, so it is recorded even if the caller has gone, and a failure to record it does not stop the repair.
 func auditRepairStep(ctx context.Context, step *carillonv1.RepairStep) {
-	c := callOf(ctx)
+	c := callerOf(ctx)
 	action := c.action(access.CategoryRecovery)
 	action.Detail = step.Description
 	if step.Rows > 0 {
@@ -104,6 +81,6 @@ func auditRepairStep(ctx context.Context, step *carillonv1.RepairStep) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), repairAuditTimeout)
 	defer cancel()
 	if err := c.guard.audit.Record(ctx, action, access.OutcomeOK); err != nil && !errors.Is(err, access.ErrAuditNotReady) {
-		c.guard.log.Warn("a step of a repair is missing from the audit log", "step", action.Detail, "request_id", c.requestID, "error", err)
+		c.guard.log.Warn("a step of a repair is missing from the audit log", "step", action.Detail, "request_id", c.call.requestID, "error", err)
 	}
 }

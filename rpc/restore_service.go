@@ -19,12 +19,9 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
 const (
-	// maxRestoreRequestBytes bounds the requests of RestoreService, which have only a few small fields.
-	maxRestoreRequestBytes = 4 << 10
 	// releaseWait is how long ReleaseQuarantine waits for the release to finish, and releasePoll how often it checks.
 	releaseWait = 2 * time.Second
 	releasePoll = 50 * time.Millisecond
@@ -37,15 +34,6 @@ type restoreService struct {
 	shards shardClient
 	clock  timeSource
 	log    *slog.Logger
-}
-
-// restoreMethods lists the methods of RestoreService.
-func (s *server) restoreMethods(b Backend) []*method {
-	api := &restoreService{shards: s.services.shards, clock: b, log: s.log}
-	return []*method{
-		unary(s, carillonv1connect.RestoreServiceGetQuarantineProcedure, maxRestoreRequestBytes, api.getQuarantine),
-		unary(s, carillonv1connect.RestoreServiceReleaseQuarantineProcedure, maxRestoreRequestBytes, api.releaseQuarantine),
-	}
 }
 
 func (s *restoreService) getQuarantine(ctx context.Context, req *carillonv1.GetQuarantineRequest) (*carillonv1.GetQuarantineResponse, error) {
@@ -158,7 +146,7 @@ func checkRelease(q *carillonv1.Quarantine, mode carillonv1.ReleaseMode, untilMS
 // decides between concurrent requests that differ.
 func (s *restoreService) begin(ctx context.Context, mode storagev1.ReleaseMode, untilMS int64) error {
 	release := func(ctx context.Context, id uint32) (fsm.Result, error) {
-		cmd := callOf(ctx).command()
+		cmd := newCommand(ctx)
 		cmd.ReleaseQuarantine = &storagev1.ReleaseQuarantine{Mode: mode, UntilMs: untilMS}
 		return s.shards.propose(ctx, id, cmd)
 	}

@@ -10,29 +10,10 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/eventlog"
 	"github.com/carillon-scheduler/carillon/internal/query"
-	"github.com/carillon-scheduler/carillon/internal/shard"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
 const defaultResultWait = 30 * time.Second
-
-// resultService implements the calls that read the shards' event logs: WaitJob and ListFailures.
-type resultService struct {
-	shards shard.Source
-	clock  timeSource
-	events *eventlog.Reader
-	// stopping is closed when the node begins to shut down. It may be nil.
-	stopping <-chan struct{}
-}
-
-// resultMethods lists the methods of resultService.
-func (s *server) resultMethods() []*method {
-	return []*method{
-		unary(s, carillonv1connect.ActivityServiceWaitJobProcedure, maxOtherBytes, s.services.results.waitJob),
-		unary(s, carillonv1connect.ActivityServiceListFailuresProcedure, maxOtherBytes, s.services.results.listFailures),
-	}
-}
 
 // resultWait checks how long a call may wait for a result.
 func (v *violations) resultWait(wait *durationpb.Duration, def time.Duration) time.Duration {
@@ -43,10 +24,10 @@ func (v *violations) resultWait(wait *durationpb.Duration, def time.Duration) ti
 // others are dropped.
 func releaseMemory(ctx context.Context, req proto.Message) {
 	req.ProtoReflect().SetUnknown(nil)
-	callOf(ctx).body.release()
+	callOf(ctx).releaseBody()
 }
 
-func (s *resultService) waitJob(ctx context.Context, req *carillonv1.WaitJobRequest) (*carillonv1.WaitJobResponse, error) {
+func (s *activityService) waitJob(ctx context.Context, req *carillonv1.WaitJobRequest) (*carillonv1.WaitJobResponse, error) {
 	var v violations
 	ref := v.job(req.Id, req.Tenant)
 	wait := v.resultWait(req.Wait, defaultResultWait)

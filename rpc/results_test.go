@@ -57,7 +57,7 @@ type waitScene struct {
 func inWaitScene(t *testing.T, test func(*testing.T, *waitScene)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &waitScene{watched: &watchedBackend{fakeBackend: newFakeBackend(1)}, stopping: make(chan struct{})}
-		h := must(NewHandler(s.watched, Options{Logger: testLogger(t), Stopping: s.stopping}))
+		h := must(assemble(s.watched, Options{Logger: testLogger(t), Stopping: s.stopping}))
 		s.scene = &scene{testServer: withHandlers(h), t: t, b: s.watched.fakeBackend}
 		test(t, s)
 	})
@@ -73,7 +73,7 @@ type waited struct {
 func (s *waitScene) startJobWait(ctx context.Context, id string) <-chan waited {
 	done := make(chan waited, 1)
 	go func() {
-		res, err := s.services.results.waitJob(ctx, &carillonv1.WaitJobRequest{Id: id})
+		res, err := s.services.activity.waitJob(ctx, &carillonv1.WaitJobRequest{Id: id})
 		done <- waited{res.GetExecution(), res.GetFinished(), err}
 	}()
 	return done
@@ -194,7 +194,7 @@ func TestAWaitContinuesWhileTheJobIsPausedOrRescheduled(t *testing.T) {
 		job, execution := s.waitForJob("a"), s.waitForExecution(s.onlyExecutionID("a"))
 		must(s.pauseJob(t.Context(), &carillonv1.PauseJobRequest{Id: "a"}))
 		s.wantWaiting(job, execution)
-		if res := must(s.services.results.waitJob(t.Context(), &carillonv1.WaitJobRequest{Id: "a", Wait: durationpb.New(0)})); res.Execution != nil {
+		if res := must(s.services.activity.waitJob(t.Context(), &carillonv1.WaitJobRequest{Id: "a", Wait: durationpb.New(0)})); res.Execution != nil {
 			t.Errorf("a paused job has %v", res)
 		}
 		must(s.resumeJob(t.Context(), &carillonv1.ResumeJobRequest{Id: "a"}))
@@ -231,7 +231,7 @@ func TestResultWaitIsAtMostAMinute(t *testing.T) {
 	inWaitScene(t, func(t *testing.T, s *waitScene) {
 		id := s.claimOne(&carillonv1.JobSpec{Id: "a"}).ExecutionId
 		for wait, isValid := range map[time.Duration]bool{-time.Millisecond: false, 0: true, maxWait: true, maxWait + time.Millisecond: false} {
-			_, jobErr := s.services.results.waitJob(t.Context(), &carillonv1.WaitJobRequest{Id: "a", Wait: durationpb.New(wait)})
+			_, jobErr := s.services.activity.waitJob(t.Context(), &carillonv1.WaitJobRequest{Id: "a", Wait: durationpb.New(wait)})
 			_, executionErr := s.getExecution(t.Context(), &carillonv1.GetExecutionRequest{Id: id, Wait: durationpb.New(wait)})
 			if (jobErr == nil) != isValid || (executionErr == nil) != isValid {
 				t.Errorf("a wait of %s: %v, %v", wait, jobErr, executionErr)
@@ -354,8 +354,8 @@ func TestAWaitOverHTTPHoldsNoRequestMemory(t *testing.T) {
 		}
 		time.Sleep(59 * time.Second)
 		synctest.Wait()
-		if s.inflight.used != 0 {
-			t.Errorf("the waiting calls hold %d bytes", s.inflight.used)
+		if s.memoryInUse() != 0 {
+			t.Errorf("the waiting calls hold %d bytes", s.memoryInUse())
 		}
 		must(s.finish(lease, &carillonv1.Succeeded{}))
 		for range requests {

@@ -166,8 +166,13 @@ func isQueryKind(field protoreflect.FieldDescriptor) bool {
 // set is Timestamp.
 var fieldMaskName = (&fieldmaskpb.FieldMask{}).ProtoReflect().Descriptor().FullName()
 
+// sortRoutes puts routes with fewer parameters first, so that the more specific of two matches wins.
+func sortRoutes(routes []*route) {
+	slices.SortStableFunc(routes, func(a, b *route) int { return len(a.params) - len(b.params) })
+}
+
 // matchRoute finds a request's route and path parameters. If the path matches but the verb does not, allowed lists the verbs
-// that would. The first match wins, so routes must be sorted with the fewest parameters first.
+// that would. The first match wins, so routes must be sorted.
 func matchRoute(routes []*route, verb, escapedPath string) (found *route, values, allowed []string) {
 	segments := strings.Split(strings.TrimPrefix(escapedPath, "/"), "/")
 	for _, rt := range routes {

@@ -204,7 +204,7 @@ func TestT8FiresPerDay(t *testing.T) {
 	// The server's own bound; what was accepted before keeps its answer.
 	req := &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Id: "j", Schedule: cronJob(&carillonv1.Cron{Lines: []string{"*/30 * * * *"}})}}
 	first := must(s.createJob(t.Context(), req))
-	s.jobService.eval.maxFires = 24
+	s.jobHandlers.eval.maxFires = 24
 	if again := must(s.createJob(t.Context(), req)); !proto.Equal(again, first) {
 		t.Errorf("the retry answers %v", again)
 	}

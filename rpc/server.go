@@ -3,6 +3,7 @@ package rpc
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -10,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/callspec"
 
 	"connectrpc.com/connect"
 	connectcors "connectrpc.com/cors"
@@ -29,8 +32,6 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/staleness"
 	"github.com/carillon-scheduler/carillon/internal/throughput"
 	"github.com/carillon-scheduler/carillon/internal/warning"
-	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 	"github.com/carillon-scheduler/carillon/schedule"
 )
 
@@ -92,96 +93,153 @@ type Options struct {
 	MetricsPage http.Handler
 }
 
-// server is the API's transport layer. It routes each HTTP request to a method of one of the services, and applies size
-// limits, the memory budget, logging and metrics. It is safe for concurrent use.
-type server struct {
-	services *services
-	guard    *guard
-	log      *slog.Logger
-	metrics  Metrics
-	// tracer is nil unless tracing is on.
-	tracer trace.Tracer
-	// procedures maps Connect and gRPC paths to methods.
-	procedures map[string]*method
-	rest       rest
-	// others serves gRPC health and reflection.
-	others      *http.ServeMux
-	metricsPage http.Handler
-	connected   func() context.Context
-
-	// inflight bounds the memory of the requests being served.
-	inflight budget
+// withDefaults validates opts and fills in its defaults, so that the parts of the handler need not check for nil.
+func (opts Options) withDefaults(b Backend) (Options, error) {
+	if opts.MaxFiresPerDay < 0 {
+		return opts, fmt.Errorf("check MaxFiresPerDay: %d is negative", opts.MaxFiresPerDay)
+	}
+	if opts.MaxPayloadBytes < 0 || opts.MaxPayloadBytes > LargestMaxPayloadBytes {
+		return opts, fmt.Errorf("check MaxPayloadBytes: %d is not 0 to %d", opts.MaxPayloadBytes, LargestMaxPayloadBytes)
+	}
+	opts.MaxPayloadBytes = cmp.Or(opts.MaxPayloadBytes, DefaultMaxPayloadBytes)
+	opts.Logger = cmp.Or(opts.Logger, slog.Default())
+	opts.Metrics = cmp.Or[Metrics](opts.Metrics, noMetrics{})
+	opts.Calendar = cmp.Or(opts.Calendar, schedule.Builtin())
+	opts.Workers = cmp.Or(opts.Workers, &roster.Table{})
+	opts.Authenticator = cmp.Or[access.Authenticator](opts.Authenticator, unguarded{})
+	opts.Limiter = cmp.Or[access.Limiter](opts.Limiter, unguarded{})
+	opts.Audit = cmp.Or[access.AuditLog](opts.Audit, unguarded{})
+	if opts.Ready == nil {
+		opts.Ready = func() error { return nil }
+	}
+	if opts.Forming == nil {
+		opts.Forming = func() bool { return false }
+	}
+	if opts.Connected == nil {
+		opts.Connected = context.Background
+	}
+	if opts.HasKeyLimits == nil {
+		opts.HasKeyLimits = func(queue string) bool { return readKeyLimits(b, queue) }
+	}
+	if opts.ClusterWorkers == nil {
+		opts.ClusterWorkers = func(context.Context) []roster.Report { return []roster.Report{opts.Workers.Report(b.NowMS())} }
+	}
+	return opts, nil
 }
 
-// method is one procedure of the API, as each transport needs it.
-type method struct {
-	procedure string
-	schema    protoreflect.MethodDescriptor
-	// connect serves Connect, gRPC and gRPC-web.
-	connect http.Handler
-	// newRequest and call serve REST, using the same handler, logging and metrics.
-	newRequest func() proto.Message
-	call       func(context.Context, proto.Message) (proto.Message, error)
-	// maxBytes bounds the request's message.
-	maxBytes int
-	// report marks heartbeats and completions, for which memory is reserved; see budget.
-	report bool
-	// err says why the method cannot be served.
-	err error
-}
+type noMetrics struct{}
+
+func (noMetrics) Called(string, string, time.Duration) {}
 
 // NewHandler returns a handler for the whole public API: Connect, gRPC and gRPC-Web at their procedure paths, REST under
 // /v1/ with its OpenAPI document, and gRPC health and reflection. Any other path gets a 404 with a REST error body, so the caller
 // must route its own endpoints first. gRPC requires that the HTTP server accept HTTP/2 without TLS (h2c).
 func NewHandler(backend Backend, opts Options) (http.Handler, error) {
-	log := cmp.Or(opts.Logger, slog.Default())
-	api, err := newServices(backend, opts, log)
+	parts, err := assemble(backend, opts)
 	if err != nil {
 		return nil, err
 	}
-	s := &server{
-		services: api, guard: newGuard(backend, opts, log), log: log, metrics: opts.Metrics, procedures: map[string]*method{},
-		others: http.NewServeMux(), metricsPage: opts.MetricsPage, tracer: spans.Tracer(opts.TracerProvider), connected: opts.Connected,
+	return allowOrigins(opts.CORSOrigins, parts.server), nil
+}
+
+// assembly holds the parts of a handler.
+type assembly struct {
+	services *services
+	guard    *guard
+	inflight *budget
+	server   *server
+}
+
+func assemble(b Backend, opts Options) (*assembly, error) {
+	opts, err := opts.withDefaults(b)
+	if err != nil {
+		return nil, err
 	}
-	s.rest.log = s.log
-	for _, m := range slices.Concat(
-		s.methods(), s.backlogMethods(), s.resultMethods(), s.activityMethods(), s.accessMethods(opts.Access), s.auditMethods(opts.AuditReader),
-		s.eventMethods(backend, opts), s.backupMethods(opts.Backups), s.restoreMethods(backend), s.reconcileMethods(backend), s.repairMethods(opts.Repairer),
-		s.throughputMethods(backend, opts),
-	) {
-		if m.err != nil {
-			return nil, fmt.Errorf("serve %s: %w", m.procedure, m.err)
-		}
-		s.procedures[m.procedure] = m
-		rt, err := newRoute(m)
-		if err != nil {
-			return nil, err
-		}
-		s.rest.routes = append(s.rest.routes, rt)
+	a := &assembly{services: newServices(b, opts), guard: newGuard(opts.Authenticator, opts.Limiter, opts.Audit, b, opts.Logger), inflight: &budget{}}
+	a.server, err = newServer(serverConfig{
+		Guard: a.guard, Memory: a.inflight, Logger: opts.Logger, Metrics: opts.Metrics, Tracer: spans.Tracer(opts.TracerProvider),
+		Ready: opts.Ready, Connected: opts.Connected, RequireLevel: a.services.level.requireLevel, MaxPayloadBytes: opts.MaxPayloadBytes,
+	}, a.services.methods(opts))
+	if err == nil && opts.MetricsPage != nil {
+		a.server.mountMetrics(opts.MetricsPage)
 	}
-	// Try routes with fewer parameters first, so that the more specific of two matches wins.
-	slices.SortStableFunc(s.rest.routes, func(a, b *route) int { return len(a.params) - len(b.params) })
-	s.mountOthers(opts.Ready)
-	if len(opts.CORSOrigins) == 0 {
-		return s, nil
+	return a, err
+}
+
+// serverConfig is what a server needs.
+type serverConfig struct {
+	Guard *guard
+	// Memory bounds the memory of the requests being served.
+	Memory  *budget
+	Logger  *slog.Logger
+	Metrics interface {
+		Called(procedure, code string, took time.Duration)
+	}
+	Tracer trace.Tracer
+	// Ready returns why the node cannot serve, or nil if it can.
+	Ready func() error
+	// Connected returns a context that ends when the node is cut off from its cluster.
+	Connected func() context.Context
+	// RequireLevel fails, naming the call, unless every shard has reached the level.
+	RequireLevel    func(ctx context.Context, level uint32, name string) error
+	MaxPayloadBytes int
+}
+
+// server routes each HTTP request to a method, and applies size limits, the memory budget, logging and metrics.
+type server struct {
+	cfg serverConfig
+	// procedures maps Connect and gRPC paths to methods.
+	procedures map[string]*method
+	rest       rest
+	// others serves gRPC health and reflection, and the metrics.
+	others *http.ServeMux
+}
+
+// newServer returns a server for the API. It fails unless methods has a handler for every call in the proto files.
+func newServer(cfg serverConfig, methods []*method) (*server, error) {
+	s := &server{cfg: cfg, procedures: map[string]*method{}, rest: rest{log: cfg.Logger}, others: http.NewServeMux()}
+	byRequest := map[protoreflect.FullName]*method{}
+	for _, m := range methods {
+		byRequest[proto.MessageName(m.newRequest())] = m
+	}
+	var services []string
+	for _, schema := range callspec.Methods() {
+		m := byRequest[schema.Input().FullName()]
+		if m == nil {
+			return nil, fmt.Errorf("serve %s: it has no handler", schema.FullName())
+		}
+		if err := s.mount(m, schema); err != nil {
+			return nil, fmt.Errorf("serve %s: %w", schema.FullName(), err)
+		}
+		services = append(services, string(schema.Parent().FullName()))
+	}
+	sortRoutes(s.rest.routes)
+	s.mountOthers(slices.Compact(services))
+	return s, nil
+}
+
+// allowOrigins lets browsers call h from the given origins.
+func allowOrigins(origins []string, h http.Handler) http.Handler {
+	if len(origins) == 0 {
+		return h
 	}
 	return cors.New(cors.Options{
-		AllowedOrigins: opts.CORSOrigins,
+		AllowedOrigins: origins,
 		AllowedMethods: append(connectcors.AllowedMethods(), http.MethodPut, http.MethodPatch, http.MethodDelete),
 		AllowedHeaders: append(connectcors.AllowedHeaders(), "Authorization", "X-Request-Id", "Traceparent", "Tracestate", "Idempotency-Key", redactHeader),
 		ExposedHeaders: append(connectcors.ExposedHeaders(), "X-Request-Id", "Retry-After", warning.Header, staleness.Header, isolatedHeader),
 		MaxAge:         7200,
-	}).Handler(s), nil
+	}).Handler(h)
 }
 
 // ServeHTTP serves one request within the limits on time and memory.
 func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	c := newCall(w, r)
-	r = r.WithContext(context.WithValue(r.Context(), callKey{}, c))
-	c.body.open(&s.inflight, c.Transfer, r)
+	c := newExchange(w, r)
+	ctx, caller := s.cfg.Guard.begin(r, &c.call)
+	r, c.caller = r.WithContext(context.WithValue(ctx, exchangeKey{}, c)), caller
+	c.body.open(s.cfg.Memory, c.Transfer, r)
 	defer c.Finish()
 	defer c.body.release()
-	c.guard, c.request = s.guard, r
 	start := time.Now()
 	s.route(c, r)
 	s.countRefusal(c, start)
@@ -189,17 +247,15 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	// disconnected. For a large response the context proves nothing: the caller may have read all of it and then closed the
 	// connection.
 	isGone := c.writeErr != nil || c.written <= bufferedBytes && r.Context().Err() != nil
-	if c.undelivered != nil && isGone {
-		c.undelivered()
+	if c.call.undelivered != nil && isGone {
+		c.call.undelivered()
 	}
 }
 
 // route authenticates a request and sends it to its transport. Only health checks need no credentials.
-func (s *server) route(c *call, r *http.Request) {
+func (s *server) route(c *exchange, r *http.Request) {
 	if strings.HasPrefix(r.URL.Path, "/"+grpchealth.HealthV1ServiceName+"/") {
-		if s.connected != nil {
-			c.markIfIsolated(s.connected())
-		}
+		markIfIsolated(s.cfg.Connected(), c.Header())
 		s.serveOther(c, r)
 		return
 	}
@@ -211,19 +267,19 @@ func (s *server) route(c *call, r *http.Request) {
 		}
 	}
 	if m != nil {
-		c.name, c.procedure = string(m.schema.Name()), m.procedure
+		c.call.name, c.procedure = string(m.schema.Name()), m.procedure
 		c.body.expect(m)
 	}
-	if m != nil && s.tracer != nil {
+	if m != nil && s.cfg.Tracer != nil {
 		var end func()
 		r, end = s.startSpan(c, r, m, match.route)
 		defer end()
 	}
-	if c.name == "GetClock" {
+	if c.call.name == "GetClock" {
 		c.Header().Set(warning.FeaturesHeader, strconv.Itoa(fsm.MaxLevel))
 	}
-	err := s.guard.authenticate(c)
-	c.body.charge.identity = c.poolIdentity()
+	err := s.cfg.Guard.authenticate(c.caller)
+	c.body.charge.identity = c.caller.poolIdentity()
 	switch {
 	case err != nil:
 		s.refuse(c, r, err)
@@ -231,8 +287,6 @@ func (s *server) route(c *call, r *http.Request) {
 		s.rest.serve(c, r, match)
 	case m != nil:
 		s.serveProcedure(m, c, r)
-	case r.URL.Path == "/metrics" && s.metricsPage != nil && (r.Method == http.MethodGet || r.Method == http.MethodHead):
-		s.serveMetrics(c, r)
 	case r.URL.Path == openapi.Path && (r.Method == http.MethodGet || r.Method == http.MethodHead):
 		openapi.Serve(c, r)
 	default:
@@ -240,19 +294,19 @@ func (s *server) route(c *call, r *http.Request) {
 	}
 }
 
-// serveMetrics serves the metrics, whose labels name the queues and tenants of the whole cluster.
-func (s *server) serveMetrics(c *call, r *http.Request) {
-	c.name = "Metrics"
-	err := c.authorize(r.Context(), func(s *scope) error { return s.object(access.Read, "metrics", "", allNames, allNames) })
-	if err != nil {
-		s.refuse(c, r, err)
-		return
-	}
-	s.metricsPage.ServeHTTP(c, r)
+// mountMetrics serves page at /metrics to callers that may read all tenants and queues. It must be called before the first request.
+func (s *server) mountMetrics(page http.Handler) {
+	s.others.HandleFunc("GET /metrics", func(w http.ResponseWriter, r *http.Request) {
+		if err := callerOf(r.Context()).authorizeMetrics(r.Context()); err != nil {
+			s.refuse(w, r, err)
+			return
+		}
+		page.ServeHTTP(w, r)
+	})
 }
 
 // serveOther serves gRPC health and reflection, and the error for an unknown path.
-func (s *server) serveOther(c *call, r *http.Request) {
+func (s *server) serveOther(c *exchange, r *http.Request) {
 	if _, pattern := s.others.Handler(r); pattern == "" {
 		s.rest.notFound(c, r)
 		return
@@ -278,28 +332,17 @@ func (s *server) refuse(w http.ResponseWriter, r *http.Request, err error) {
 		return
 	}
 	if writeErr := writer.Write(w, r, apiErr); writeErr != nil {
-		s.log.Debug("failed to write the error response", slog.String("path", r.URL.Path), slog.Any("error", writeErr))
+		s.cfg.Logger.Debug("failed to write the error response", slog.String("path", r.URL.Path), slog.Any("error", writeErr))
 	}
 }
 
 // mountOthers mounts health and reflection.
-func (s *server) mountOthers(ready func() error) {
-	services, limit := serviceNames(), withMaxBytes(maxOtherBytes)
-	s.others.Handle(grpchealth.NewHandler(healthChecker{ready: ready, services: services}, limit))
+func (s *server) mountOthers(services []string) {
+	limit := withMaxBytes(maxOtherBytes)
+	s.others.Handle(grpchealth.NewHandler(healthChecker{ready: s.cfg.Ready, services: services}, limit))
 	reflector := grpcreflect.NewStaticReflector(append(services, grpchealth.HealthV1ServiceName)...)
 	s.others.Handle(grpcreflect.NewHandlerV1(reflector, limit))
 	s.others.Handle(grpcreflect.NewHandlerV1Alpha(reflector, limit))
-}
-
-func serviceNames() []string {
-	return []string{
-		carillonv1connect.JobServiceName, carillonv1connect.WorkerServiceName, carillonv1connect.ExecutionServiceName,
-		carillonv1connect.QueueServiceName, carillonv1connect.TenantServiceName, carillonv1connect.ClusterServiceName,
-		carillonv1connect.ScheduleServiceName, carillonv1connect.PauseServiceName, carillonv1connect.AccessServiceName,
-		carillonv1connect.AuditServiceName, carillonv1connect.BacklogServiceName, carillonv1connect.ActivityServiceName,
-		carillonv1connect.EventServiceName, carillonv1connect.BackupServiceName, carillonv1connect.RestoreServiceName,
-		carillonv1connect.ReconcileServiceName, carillonv1connect.RepairServiceName,
-	}
 }
 
 // healthChecker reports the health of the node as a whole: either all services are ready or none is.
@@ -312,140 +355,97 @@ func (h healthChecker) Check(_ context.Context, req *grpchealth.CheckRequest) (*
 	if req.Service != "" && !slices.Contains(h.services, req.Service) {
 		return nil, connect.NewError(connect.CodeNotFound, fmt.Errorf("unknown service %q", req.Service))
 	}
-	if h.ready != nil && h.ready() != nil {
+	if h.ready() != nil {
 		return &grpchealth.CheckResponse{Status: grpchealth.StatusNotServing}, nil
 	}
 	return &grpchealth.CheckResponse{Status: grpchealth.StatusServing}, nil
 }
 
-// methods lists every method of the API. A test compares the list with the proto files.
-func (s *server) methods() []*method {
-	api := s.services
-	single := api.jobs.maxPayload*3/2 + 1<<20
-	return []*method{
-		unary(s, carillonv1connect.JobServiceCreateJobProcedure, single, api.jobs.createJob),
-		unary(s, carillonv1connect.JobServiceBatchCreateJobsProcedure, maxBatchBytes, api.jobs.batchCreateJobs),
-		unary(s, carillonv1connect.JobServiceGetJobProcedure, single, api.jobs.getJob),
-		unary(s, carillonv1connect.JobServiceListJobsProcedure, single, api.jobs.listJobs),
-		unary(s, carillonv1connect.JobServiceUpdateJobProcedure, single, api.jobs.updateJob),
-		unary(s, carillonv1connect.JobServicePutJobProcedure, single, api.jobs.putJob),
-		unary(s, carillonv1connect.JobServicePauseJobProcedure, single, api.jobs.pauseJob),
-		unary(s, carillonv1connect.JobServiceResumeJobProcedure, single, api.jobs.resumeJob),
-		unary(s, carillonv1connect.JobServiceDeleteJobProcedure, single, api.jobs.deleteJob),
-		unary(s, carillonv1connect.JobServiceTriggerJobProcedure, single, api.jobs.triggerJob),
-		unary(s, carillonv1connect.JobServiceGetJobHistoryProcedure, single, api.jobs.getJobHistory),
-		unary(s, carillonv1connect.JobServiceListOccurrencesProcedure, single, api.jobs.listOccurrences),
-		unary(s, carillonv1connect.JobServiceBackfillJobProcedure, single, api.jobs.backfillJob),
-		unary(s, carillonv1connect.JobServiceCancelBackfillProcedure, single, api.jobs.cancelBackfill),
-		unary(s, carillonv1connect.JobServicePreviewResumeProcedure, single, api.jobs.previewResume),
+// method is one call of the API, as each protocol needs it.
+type method struct {
+	newRequest func() proto.Message
+	newConnect func(...connect.HandlerOption) http.Handler
+	// call is the service's handler, which mount wraps. REST calls it directly.
+	call handler
 
-		unary(s, carillonv1connect.ScheduleServicePreviewScheduleProcedure, single, api.schedules.previewSchedule),
-		unary(s, carillonv1connect.ScheduleServiceListZoneChangesProcedure, single, api.schedules.listZoneChanges),
+	// The remaining fields are set by mount.
 
-		unary(s, carillonv1connect.WorkerServiceClaimProcedure, single, api.workers.claim),
-		unary(s, carillonv1connect.WorkerServiceHeartbeatProcedure, maxBatchBytes, api.workers.heartbeat),
-		unary(s, carillonv1connect.WorkerServiceCompleteProcedure, maxBatchBytes, api.workers.complete),
-		unary(s, carillonv1connect.WorkerServiceHeartbeatExecutionProcedure, single, api.workers.heartbeatExecution),
-		unary(s, carillonv1connect.WorkerServiceCompleteExecutionProcedure, single, api.workers.completeExecution),
-
-		unary(s, carillonv1connect.ExecutionServiceGetExecutionProcedure, single, api.executions.getExecution),
-		unary(s, carillonv1connect.ExecutionServiceListExecutionsProcedure, single, api.executions.listExecutions),
-		unary(s, carillonv1connect.ExecutionServiceCancelExecutionProcedure, single, api.executions.cancelExecution),
-		unary(s, carillonv1connect.ExecutionServiceRequeueDeadLettersProcedure, single, api.executions.requeueDeadLetters),
-		unary(s, carillonv1connect.ExecutionServicePurgeDeadLettersProcedure, single, api.executions.purgeDeadLetters),
-
-		unary(s, carillonv1connect.QueueServiceCreateQueueProcedure, single, api.queues.createQueue),
-		unary(s, carillonv1connect.QueueServiceGetQueueProcedure, single, api.queues.getQueue),
-		unary(s, carillonv1connect.QueueServiceListQueuesProcedure, single, api.queues.listQueues),
-		unary(s, carillonv1connect.QueueServiceUpdateQueueProcedure, single, api.queues.updateQueue),
-		unary(s, carillonv1connect.QueueServiceDeleteQueueProcedure, single, api.queues.deleteQueue),
-
-		unary(s, carillonv1connect.TenantServiceCreateTenantProcedure, single, api.tenants.createTenant),
-		unary(s, carillonv1connect.TenantServiceGetTenantProcedure, single, api.tenants.getTenant),
-		unary(s, carillonv1connect.TenantServiceListTenantsProcedure, single, api.tenants.listTenants),
-		unary(s, carillonv1connect.TenantServiceUpdateTenantProcedure, single, api.tenants.updateTenant),
-		unary(s, carillonv1connect.TenantServiceDeleteTenantProcedure, single, api.tenants.deleteTenant),
-
-		unary(s, carillonv1connect.PauseServiceCreatePauseRuleProcedure, single, api.pauses.createPauseRule),
-		unary(s, carillonv1connect.PauseServiceGetPauseRuleProcedure, single, api.pauses.getPauseRule),
-		unary(s, carillonv1connect.PauseServiceListPauseRulesProcedure, single, api.pauses.listPauseRules),
-		unary(s, carillonv1connect.PauseServiceDeletePauseRuleProcedure, single, api.pauses.deletePauseRule),
-
-		unary(s, carillonv1connect.ClusterServiceGetClusterProcedure, single, api.cluster.getCluster),
-		unary(s, carillonv1connect.ClusterServiceTransferLeaderProcedure, single, api.cluster.transferLeader),
-		unary(s, carillonv1connect.ClusterServiceDrainNodeProcedure, single, api.cluster.drainNode),
-		unary(s, carillonv1connect.ClusterServiceUndrainNodeProcedure, single, api.cluster.undrainNode),
-		unary(s, carillonv1connect.ClusterServiceRemoveNodeProcedure, single, api.cluster.removeNode),
-		unary(s, carillonv1connect.ClusterServiceReplaceStoreProcedure, single, api.cluster.replaceStore),
-		unary(s, carillonv1connect.ClusterServiceVerifyClusterProcedure, single, api.cluster.verifyCluster),
-		unary(s, carillonv1connect.ClusterServiceGetClockProcedure, single, api.cluster.getClock),
-		unary(s, carillonv1connect.ClusterServiceAdvanceClockProcedure, single, api.cluster.advanceClock),
-	}
+	procedure string
+	schema    protoreflect.MethodDescriptor
+	// connect serves Connect, gRPC and gRPC-web.
+	connect http.Handler
+	// maxBytes bounds the request's message.
+	maxBytes int
+	// report marks heartbeats and completions, for which memory is reserved.
+	report bool
 }
 
-// unary makes a method of a handler. maxBytes bounds the request's message.
-func unary[Req, Res any, ReqMsg interface {
-	*Req
+// message is a pointer to a generated message.
+type message[T any] interface {
+	*T
 	proto.Message
-}, ResMsg interface {
-	*Res
-	proto.Message
-}](s *server, procedure string, maxBytes int, handle func(context.Context, *Req) (*Res, error)) *method {
-	schema := methodSchema(procedure)
-	rule, err := newRule(schema)
-	if err != nil {
-		return &method{procedure: procedure, err: err}
-	}
-	handle = atLevel(s.services.shards.level, rule.facts.Level, string(schema.Name()), handle)
-	run := traced(s, observed(s, procedure, whileConnected(s.connected, rule.facts, withPayloadForms(guarded(rule, withStaleness(handle))))))
-	m := &method{
-		procedure:  procedure,
-		schema:     schema,
-		maxBytes:   maxBytes,
-		report:     rule.isReport,
-		newRequest: func() proto.Message { return ReqMsg(new(Req)) },
-	}
+}
+
+// unary makes a method of a service's handler.
+func unary[Req, Res any, ReqMsg message[Req], ResMsg message[Res]](handle func(context.Context, *Req) (*Res, error)) *method {
+	m := &method{newRequest: func() proto.Message { return ReqMsg(new(Req)) }}
 	m.call = func(ctx context.Context, req proto.Message) (proto.Message, error) {
-		res, err := run(ctx, (*Req)(req.(ReqMsg)))
+		res, err := handle(ctx, req.(ReqMsg))
 		if err != nil {
 			return nil, err
 		}
 		return ResMsg(res), nil
 	}
-	m.connect = connect.NewUnaryHandlerSimple(procedure, run,
-		connect.WithSchema(m.schema),
-		withMaxBytes(maxBytes),
+	m.newConnect = func(opts ...connect.HandlerOption) http.Handler {
+		return connect.NewUnaryHandlerSimple(m.procedure, func(ctx context.Context, req *Req) (*Res, error) {
+			res, err := m.call(ctx, ReqMsg(req))
+			typed, _ := res.(ResMsg)
+			return typed, err
+		}, opts...)
+	}
+	return m
+}
+
+// onlyIf returns methods. Unless they are available, they fail with failed_precondition and the given reason.
+func onlyIf(available bool, reason string, methods ...*method) []*method {
+	if available {
+		return methods
+	}
+	for _, m := range methods {
+		m.call = func(context.Context, proto.Message) (proto.Message, error) {
+			return nil, connect.NewError(connect.CodeFailedPrecondition, errors.New(reason))
+		}
+	}
+	return methods
+}
+
+// mount applies to m the facts that its call declares in the proto files, and serves it over every protocol.
+func (s *server) mount(m *method, schema protoreflect.MethodDescriptor) error {
+	rule, err := newRule(schema)
+	if err != nil {
+		return err
+	}
+	facts, name, handle := rule.facts, string(schema.Name()), m.call
+	m.schema, m.procedure, m.report = schema, fmt.Sprintf("/%s/%s", schema.Parent().FullName(), name), rule.isReport
+	m.maxBytes = cmp.Or(facts.MaxRequestBytes, s.cfg.MaxPayloadBytes*3/2+1<<20)
+	if facts.Batch {
+		m.maxBytes = maxBatchBytes
+	}
+	atLevel := func(ctx context.Context, req proto.Message) (proto.Message, error) {
+		if err := s.cfg.RequireLevel(ctx, facts.Level, name); err != nil {
+			return nil, err
+		}
+		return handle(ctx, req)
+	}
+	m.call = traced(s, observed(s, m.procedure, whileConnected(s.cfg.Connected, facts, withPayloadForms(guarded(rule, withStaleness(atLevel))))))
+	m.connect = m.newConnect(
+		connect.WithSchema(schema),
+		withMaxBytes(m.maxBytes),
 		connect.WithCodec(binaryCodec{}),
 		connect.WithCodec(jsonCodec{name: "json"}),
 		connect.WithCodec(jsonCodec{name: "json; charset=utf-8"}),
 	)
-	return m
-}
-
-// methodSchema finds the descriptor of "/package.Service/Method". The procedures are generated from the same files.
-func methodSchema(procedure string) protoreflect.MethodDescriptor {
-	service, name, _ := strings.Cut(strings.TrimPrefix(procedure, "/"), "/")
-	for _, file := range apiFiles() {
-		if sd := file.Services().ByName(protoreflect.FullName(service).Name()); sd != nil && string(sd.FullName()) == service {
-			if md := sd.Methods().ByName(protoreflect.Name(name)); md != nil {
-				return md
-			}
-		}
-	}
-	panic("no descriptor of " + procedure)
-}
-
-// apiFiles are the proto files that declare services.
-func apiFiles() []protoreflect.FileDescriptor {
-	return []protoreflect.FileDescriptor{
-		carillonv1.File_carillon_v1_job_service_proto, carillonv1.File_carillon_v1_worker_service_proto,
-		carillonv1.File_carillon_v1_execution_service_proto, carillonv1.File_carillon_v1_queue_service_proto,
-		carillonv1.File_carillon_v1_tenant_service_proto, carillonv1.File_carillon_v1_cluster_service_proto,
-		carillonv1.File_carillon_v1_pause_service_proto, carillonv1.File_carillon_v1_schedule_service_proto,
-		carillonv1.File_carillon_v1_access_service_proto, carillonv1.File_carillon_v1_audit_service_proto,
-		carillonv1.File_carillon_v1_backlog_service_proto, carillonv1.File_carillon_v1_activity_service_proto,
-		carillonv1.File_carillon_v1_event_service_proto, carillonv1.File_carillon_v1_backup_service_proto,
-		carillonv1.File_carillon_v1_restore_service_proto, carillonv1.File_carillon_v1_reconcile_service_proto,
-		carillonv1.File_carillon_v1_repair_service_proto,
-	}
+	rt, err := newRoute(m)
+	s.procedures[m.procedure], s.rest.routes = m, append(s.rest.routes, rt)
+	return err
 }

@@ -20,13 +20,10 @@ type staleRequest interface {
 
 // withStaleness wraps a handler so that its stale reads respect the request's max_staleness, and the response reports their age.
 // The handler only needs to pass the request's stale field to its query.
-func withStaleness[Req, Res any](handle func(context.Context, *Req) (*Res, error)) func(context.Context, *Req) (*Res, error) {
-	if _, ok := any(new(Req)).(staleRequest); !ok {
-		return handle
-	}
-	return func(ctx context.Context, req *Req) (*Res, error) {
-		r := any(req).(staleRequest)
-		if !r.GetStale() && r.GetMaxStaleness() == nil {
+func withStaleness(handle handler) handler {
+	return func(ctx context.Context, req proto.Message) (proto.Message, error) {
+		r, ok := req.(staleRequest)
+		if !ok || !r.GetStale() && r.GetMaxStaleness() == nil {
 			return handle(ctx, req)
 		}
 		var v violations
@@ -39,8 +36,8 @@ func withStaleness[Req, Res any](handle func(context.Context, *Req) (*Res, error
 		ctx, reads := staleness.Track(ctx, time.Duration(limitMS)*time.Millisecond)
 		res, err := handle(ctx, req)
 		// A failure such as not_found can be the result of a stale read too.
-		if worst, hasRead := reads.Worst(); (err == nil || hasRead) && callOf(ctx).Transfer != nil {
-			staleness.Write(callOf(ctx).Header(), worst)
+		if worst, hasRead := reads.Worst(); err == nil || hasRead {
+			staleness.Write(callOf(ctx).header, worst)
 		}
 		return res, err
 	}

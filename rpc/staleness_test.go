@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -17,7 +19,9 @@ import (
 
 func stalenessEdge(good, bad time.Duration) edge {
 	getJob := func(s *testServer, ctx context.Context, req *carillonv1.GetJobRequest) (*carillonv1.GetJobResponse, error) {
-		return withStaleness(s.getJob)(ctx, req)
+		res, err := withStaleness(func(ctx context.Context, _ proto.Message) (proto.Message, error) { return s.getJob(ctx, req) })(ctx, req)
+		typed, _ := res.(*carillonv1.GetJobResponse)
+		return typed, err
 	}
 	return callEdge("max_staleness", getJob,
 		&carillonv1.GetJobRequest{Id: "j", MaxStaleness: durationpb.New(good)}, &carillonv1.GetJobRequest{Id: "j", MaxStaleness: durationpb.New(bad)})

@@ -91,7 +91,7 @@ func (s *executionService) deadLetters(
 		return nil, err
 	}
 	if group != nil {
-		if err := s.shards.level.require(ctx, "selecting dead letters by group"); err != nil {
+		if err := s.level.require(ctx, "selecting dead letters by group"); err != nil {
 			return nil, err
 		}
 		selected.DeadGroup = group.Id
@@ -112,9 +112,9 @@ func (s *executionService) deadLetters(
 		return task, nil
 	}
 	// The task id has a prefix because the same request id may be used for a requeue and for a purge.
-	taskID := taskPrefix[kind] + callOf(ctx).owned(id)
+	taskID := taskPrefix[kind] + callerOf(ctx).owned(id)
 	progress, err := awaitTask(ctx, func(ctx context.Context) (backend.TaskProgress, error) {
-		return s.tasks.RunTask(ctx, &storagev1.StartTask{Id: taskID, Kind: kind, Filter: selected, Order: order, Origin: callOf(ctx).origin()})
+		return s.tasks.RunTask(ctx, &storagev1.StartTask{Id: taskID, Kind: kind, Filter: selected, Order: order, Origin: originOf(ctx)})
 	})
 	task := taskOf(progress)
 	task.Id = id
@@ -202,13 +202,12 @@ func (s *executionService) deadLettersByID(
 	parts := chunks(len(ids), func(i int) (chunkKey, int, bool) {
 		return chunkKey{shard: shards[ids[i]]}, len(ids[i]) + written, true
 	})
-	call := callOf(ctx)
 	task := &carillonv1.Task{Id: order.RequestId, SeenCount: uint64(len(ids)), Finished: true}
 	var failed error
 	var refusals []*fsm.Refusal
 	open := false // set if an error leaves the outcome unknown
 	s.shards.proposeChunks(ctx, parts, func(c *chunk) *storagev1.Command {
-		cmd := call.command()
+		cmd := newCommand(ctx)
 		part := make([]string, len(c.items))
 		for k, i := range c.items {
 			part[k] = ids[i]

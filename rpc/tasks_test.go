@@ -38,7 +38,7 @@ func TestAPurgeThatFailsTellsWhetherItBegan(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := newScene(t, 2)
 			var log bytes.Buffer
-			s.executionService.log = slog.New(slog.NewTextHandler(&log, nil))
+			s.executionHandlers.log = slog.New(slog.NewTextHandler(&log, nil))
 			req := &carillonv1.PurgeDeadLettersRequest{RequestedBy: "ann"}
 			for i, at := 0, map[uint32]bool{}; len(at) < 2; i++ {
 				job := fmt.Sprint("job-", i)

@@ -55,7 +55,7 @@ func (s *tenantService) listTenants(ctx context.Context, req *carillonv1.ListTen
 	if err != nil {
 		return nil, err
 	}
-	all = keep(all, func(t *storagev1.TenantSettings) bool { return callOf(ctx).mayRead(t.Name, access.Any) })
+	all = keep(all, func(t *storagev1.TenantSettings) bool { return callerOf(ctx).mayRead(t.Name, access.Any) })
 	name := func(t *storagev1.TenantSettings) string { return t.Name }
 	page, next, err := pageOfSettings("tenants", all, name, req.PageSize, req.PageToken)
 	if err != nil {

@@ -39,7 +39,7 @@ func TestARetryOverALoweredLimitIsUnavailableWithoutAQuorum(t *testing.T) {
 		}
 	}
 	expect("within the limit", "")
-	s.jobService.eval.maxFires = 1
+	s.jobHandlers.eval.maxFires = 1
 	s.b.failView = &shard.Unavailable{Reason: "no quorum", RetryAfter: time.Second}
 	expect("without a quorum", connect.CodeUnavailable.String())
 	s.b.failView = nil

@@ -7,6 +7,9 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/carillon-scheduler/carillon/internal/access"
+	"google.golang.org/protobuf/proto"
+
 	"connectrpc.com/connect"
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
@@ -40,26 +43,26 @@ type spanKey struct{}
 
 // startSpan starts the span of an API call, and returns the request with the span in its context. rt is nil unless the call uses REST.
 // The caller must call end.
-func (s *server) startSpan(c *call, r *http.Request, m *method, rt *route) (_ *http.Request, end func()) {
-	ctx, started := s.tracer.Start(spans.Extract(r.Context(), r.Header), m.procedure[1:], trace.WithSpanKind(trace.SpanKindServer))
+func (s *server) startSpan(c *exchange, r *http.Request, m *method, rt *route) (_ *http.Request, end func()) {
+	ctx, started := s.cfg.Tracer.Start(spans.Extract(r.Context(), r.Header), m.procedure[1:], trace.WithSpanKind(trace.SpanKindServer))
 	if !started.IsRecording() {
 		return r, func() {}
 	}
-	c.traceID = started.SpanContext().TraceID().String() // so that events name the trace even if it starts here
+	c.call.traceID = started.SpanContext().TraceID().String() // so that events name the trace even if it starts here
 	span := &callSpan{Span: started}
 	span.SetAttributes(
 		attribute.String("rpc.system", "connect_rpc"),
 		attribute.String("rpc.service", string(m.schema.Parent().FullName())),
-		attribute.String("rpc.method", c.name),
+		attribute.String("rpc.method", c.call.name),
 	)
 	if rt != nil {
 		span.SetAttributes(attribute.String("http.request.method", rt.verb), attribute.String("http.route", rt.pattern))
 	}
-	span.set("carillon.request_id", c.requestID)
+	span.set("carillon.request_id", c.call.requestID)
 	return r.WithContext(context.WithValue(ctx, spanKey{}, span)), func() { span.end(c) }
 }
 
-func (s *callSpan) end(c *call) {
+func (s *callSpan) end(c *exchange) {
 	if s.code == "" {
 		s.code = c.refusalCode().String()
 	}
@@ -72,27 +75,28 @@ func (s *callSpan) end(c *call) {
 
 // traced wraps a handler that returns Connect errors, to describe the call in its span. Only the code of an error is recorded, because
 // its message may quote the request.
-func traced[Req, Res any](s *server, handle func(context.Context, *Req) (*Res, error)) func(context.Context, *Req) (*Res, error) {
-	if s.tracer == nil {
+func traced(s *server, handle handler) handler {
+	if s.cfg.Tracer == nil {
 		return handle
 	}
-	return func(ctx context.Context, req *Req) (*Res, error) {
+	return func(ctx context.Context, req proto.Message) (proto.Message, error) {
 		res, err := handle(ctx, req)
 		if span, ok := ctx.Value(spanKey{}).(*callSpan); ok {
 			if span.code = "ok"; err != nil {
 				span.code = connect.CodeOf(err).String()
 			}
-			span.annotate(&callOf(ctx).scope, req, res)
+			span.annotate(callerOf(ctx), req, res)
 		}
 		return res, err
 	}
 }
 
 // annotate records what a call was about. It picks names and ids one by one, so that a payload, result, header or token cannot reach
-// a trace. res is a nil pointer if the call failed.
-func (s *callSpan) annotate(checked *scope, req, res any) {
-	tenant, job, queue := checked.tenant, "", checked.queue
-	switch name := checked.name; checked.kind {
+// a trace. res is nil if the call failed.
+func (s *callSpan) annotate(caller *callerState, req, res any) {
+	kind, name, tenant, queue := caller.subject()
+	var job string
+	switch kind {
 	case "job":
 		job = name
 	case "queue":
@@ -110,7 +114,8 @@ func (s *callSpan) annotate(checked *scope, req, res any) {
 	}
 	switch r := req.(type) {
 	case *carillonv1.CreateJobRequest:
-		job = cmp.Or(res.(*carillonv1.CreateJobResponse).GetId(), r.Job.GetId())
+		created, _ := res.(*carillonv1.CreateJobResponse)
+		job = cmp.Or(created.GetId(), r.Job.GetId())
 		queue = cmp.Or(r.Job.GetQueue(), defaultName)
 	case *carillonv1.BatchCreateJobsRequest:
 		tenant = "" // the scope has that of the last item
@@ -119,7 +124,8 @@ func (s *callSpan) annotate(checked *scope, req, res any) {
 		if len(r.Queues) > 1 {
 			queue = strings.Join(r.Queues[:min(len(r.Queues), maxClaimQueues)], ",")
 		}
-		annotateJobs(s, res.(*carillonv1.ClaimResponse).GetLeases(), (*carillonv1.Lease).GetHeaders)
+		claimed, _ := res.(*carillonv1.ClaimResponse)
+		annotateJobs(s, claimed.GetLeases(), (*carillonv1.Lease).GetHeaders)
 	case *carillonv1.HeartbeatExecutionRequest:
 		tenant, job = s.annotateExecution(r.Id)
 	case *carillonv1.CompleteExecutionRequest:
@@ -137,7 +143,7 @@ func (s *callSpan) annotate(checked *scope, req, res any) {
 	}
 	s.set("carillon.tenant", tenant)
 	s.set("carillon.job.id", job)
-	if queue != allNames.name {
+	if queue != access.All {
 		s.set("carillon.queue", queue)
 	}
 }

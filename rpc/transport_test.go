@@ -16,6 +16,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/callspec"
+
 	"connectrpc.com/connect"
 	"connectrpc.com/grpchealth"
 	"connectrpc.com/grpcreflect"
@@ -184,7 +186,7 @@ func TestMessagesAreBounded(t *testing.T) {
 // What a node works on at once is bounded; beyond it calls are shed with a hint, in their protocol's form.
 func TestInflightBytesAreBounded(t *testing.T) {
 	b := newFakeBackend(1)
-	h, err := NewHandler(b, Options{Logger: testLogger(t)})
+	h, err := assemble(b, Options{Logger: testLogger(t)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -202,8 +204,8 @@ func TestInflightBytesAreBounded(t *testing.T) {
 		}
 	}
 	free()
-	if w := post("/v1/jobs"); w.Code != 200 || s.inflight.used != 0 {
-		t.Errorf("with room again: %d, %d bytes left behind", w.Code, s.inflight.used)
+	if w := post("/v1/jobs"); w.Code != 200 || s.memoryInUse() != 0 {
+		t.Errorf("with room again: %d, %d bytes left behind", w.Code, s.memoryInUse())
 	}
 }
 
@@ -382,4 +384,11 @@ func TestOptionsAreChecked(t *testing.T) {
 	a := newAPI(t, newFakeBackend(1), Options{MaxPayloadBytes: 2})
 	a.json(a.do("POST", "/v1/jobs", `{"schedule":{"delay":"1s"},"payload":"`+base64.StdEncoding.EncodeToString([]byte("ab"))+`"}`))
 	a.want(a.do("POST", "/v1/jobs", `{"schedule":{"delay":"1s"},"payload":"`+base64.StdEncoding.EncodeToString([]byte("abc"))+`"}`), 400, "job.payload")
+}
+
+func serviceNames() (names []string) {
+	for _, m := range callspec.Methods() {
+		names = append(names, string(m.Parent().FullName()))
+	}
+	return slices.Compact(names)
 }

@@ -79,7 +79,7 @@ func (c *call) sendWarnings(req, res proto.Message) {
 			continue
 		}
 		codes = append(codes, w.Code)
-		warning.Add(c.Header(), w.Warning)
+		warning.Add(c.header, w.Warning)
 		if field := warningsField(body); field != nil && (!w.ofState || !mustRepeat) {
 			body.Mutable(field).List().Append(protoreflect.ValueOfMessage(w.ProtoReflect()))
 		}

@@ -3,7 +3,7 @@ package rpc
 import (
 	"context"
 	"fmt"
-	"net/http/httptest"
+	"net/http"
 	"strings"
 	"testing"
 
@@ -15,12 +15,10 @@ import (
 
 // headerWarnings runs add as the handler of a call, and returns the warnings in the response's headers.
 func headerWarnings(t *testing.T, req, res proto.Message, add func(context.Context)) []*carillonv1.Warning {
-	w := httptest.NewRecorder()
-	c := newCall(w, httptest.NewRequest("POST", "/", nil))
-	defer c.Finish()
-	add(context.WithValue(t.Context(), callKey{}, c))
+	c := &call{header: http.Header{}}
+	add(withCall(t.Context(), c))
 	c.sendWarnings(req, res)
-	return warning.Read(w.Header())
+	return warning.Read(c.header)
 }
 
 func TestAWarningAboutStateStaysOutOfABodyThatRetriesMustRepeat(t *testing.T) {

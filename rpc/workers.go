@@ -25,15 +25,15 @@ func (s *workerService) claim(ctx context.Context, req *carillonv1.ClaimRequest)
 	if err != nil {
 		return nil, err
 	}
-	call, res := callOf(ctx), &carillonv1.ClaimResponse{ClaimId: poll.ClaimID}
-	poll.ClaimID = call.owned(poll.ClaimID)
+	caller, res := callerOf(ctx), &carillonv1.ClaimResponse{ClaimId: poll.ClaimID}
+	poll.ClaimID = caller.owned(poll.ClaimID)
 	granted, err := s.poll(ctx, poll)
 	if errors.Is(err, backend.ErrHeartbeatNow) {
 		res.HeartbeatNow = true
 		return res, nil
 	}
 	if err == nil && len(granted) > 0 {
-		err = call.mayDeliver(ctx, poll.Queues)
+		err = caller.mayDeliver(ctx, poll.Queues)
 	}
 	if err != nil {
 		s.poller.Release(granted)
@@ -63,9 +63,9 @@ func (s *workerService) claim(ctx context.Context, req *carillonv1.ClaimRequest)
 			continue
 		}
 		delivered = i + 1
-		res.Leases = append(res.Leases, s.leaseOf(call, e, *payloads[i]))
+		res.Leases = append(res.Leases, s.leaseOf(caller, e, *payloads[i]))
 	}
-	call.undelivered = func() { s.poller.Release(granted[:delivered]) }
+	callOf(ctx).undelivered = func() { s.poller.Release(granted[:delivered]) }
 	return res, nil
 }
 
@@ -140,9 +140,9 @@ func (v *violations) weights(weights map[string]uint32, queues []string) {
 }
 
 // leaseOf is a leased execution as its worker sees it.
-func (s *workerService) leaseOf(call *call, e *storagev1.Execution, payload []byte) *carillonv1.Lease {
+func (s *workerService) leaseOf(caller *callerState, e *storagev1.Execution, payload []byte) *carillonv1.Lease {
 	t, id := e.Template, fsm.ExecutionID(e)
-	token := call.signLease(leaseToken{shard: s.shards.ShardOf(e.Tenant, e.JobId), fencing: e.Fencing}, id)
+	token := caller.signLease(leaseToken{shard: s.shards.ShardOf(e.Tenant, e.JobId), fencing: e.Fencing}, id)
 	return &carillonv1.Lease{
 		ExecutionId: id, LeaseToken: token.String(), FencingNumber: e.Fencing, JobId: e.JobId, Tenant: e.Tenant,
 		Queue: t.GetQueue(), Attempt: e.Attempt, MaxAttempts: t.GetRetry().GetMaxAttempts(), NominalTime: timeOf(e.NominalMs),
@@ -170,7 +170,7 @@ type holder struct {
 }
 
 // holder checks an execution id and a lease token.
-func (s *workerService) holder(call *call, v *violations, idField, id, token string) holder {
+func (s *workerService) holder(caller *callerState, v *violations, idField, id, token string) holder {
 	h := holder{id: v.execution(idField, id)}
 	h.shard = s.shards.shardOfExecution(h.id)
 	t, err := parseLeaseToken(token)
@@ -182,7 +182,7 @@ func (s *workerService) holder(call *call, v *violations, idField, id, token str
 	case len(v.list) == 0 && t.shard != h.shard:
 		// Fencing numbers are per shard, so a token from another shard could match this execution's lease by accident.
 		v.add("lease_token", "belongs to a different execution")
-	case len(v.list) == 0 && !call.acceptsLease(t, id):
+	case len(v.list) == 0 && !caller.acceptsLease(t, id):
 		v.add("lease_token", "was not issued by this cluster for this execution")
 	}
 	h.fencing = t.fencing
@@ -217,14 +217,14 @@ func (s *workerService) heartbeat(ctx context.Context, req *carillonv1.Heartbeat
 		return nil, err
 	}
 	s.roster.Seen(req.Worker, s.clock.NowMS())
-	call := callOf(ctx)
+	caller := callerOf(ctx)
 	beats := make([]*storagev1.Heartbeat, len(req.Items))
 	shards := make([]uint32, len(req.Items))
 	res := &carillonv1.HeartbeatResponse{Results: make([]*carillonv1.HeartbeatResult, len(req.Items))}
 	for i, item := range req.Items {
 		res.Results[i] = &carillonv1.HeartbeatResult{ExecutionId: item.GetExecutionId()}
 		var v violations
-		h := s.holder(call, &v, "execution_id", item.GetExecutionId(), item.GetLeaseToken())
+		h := s.holder(caller, &v, "execution_id", item.GetExecutionId(), item.GetLeaseToken())
 		beat := v.beat(h, item.GetExecutionId(), item)
 		if err := v.err(); err != nil {
 			res.Results[i].Error = itemError(err)
@@ -239,7 +239,7 @@ func (s *workerService) heartbeat(ctx context.Context, req *carillonv1.Heartbeat
 		return chunkKey{shard: shards[i]}, beats[i].SizeVT(), true
 	})
 	s.shards.proposeChunks(ctx, all, func(c *chunk) *storagev1.Command {
-		cmd := call.command()
+		cmd := newCommand(ctx)
 		items := make([]*storagev1.Heartbeat, len(c.items))
 		for k, i := range c.items {
 			items[k] = beats[i]
@@ -289,13 +289,13 @@ func (s *workerService) heartbeatExecution(
 ) (*carillonv1.HeartbeatExecutionResponse, error) {
 	var v violations
 	v.optionalName("worker", req.Worker)
-	h := s.holder(callOf(ctx), &v, "id", req.Id, req.LeaseToken)
+	h := s.holder(callerOf(ctx), &v, "id", req.Id, req.LeaseToken)
 	beat := v.beat(h, req.Id, req)
 	if err := v.err(); err != nil {
 		return nil, err
 	}
 	s.roster.Seen(req.Worker, s.clock.NowMS())
-	cmd := callOf(ctx).command()
+	cmd := newCommand(ctx)
 	cmd.Heartbeats = &storagev1.Heartbeats{Items: []*storagev1.Heartbeat{beat}}
 	items, err := s.shards.proposeItems(ctx, h.shard, cmd, 1)
 	if err != nil {

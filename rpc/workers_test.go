@@ -124,8 +124,8 @@ func TestW2I4Completions(t *testing.T) {
 		t.Errorf("late attempt: %v", late)
 	}
 	absent := fsm.Identity{Tenant: defaultName, JobID: "absent"}
-	token := leaseToken{shard: s.jobService.shards.shardOfExecution(absent), fencing: stale.FencingNumber}
-	if s.jobService.shards.shardOfExecution(absent) != s.b.ShardOf(defaultName, "j") {
+	token := leaseToken{shard: s.jobHandlers.shards.shardOfExecution(absent), fencing: stale.FencingNumber}
+	if s.jobHandlers.shards.shardOfExecution(absent) != s.b.ShardOf(defaultName, "j") {
 		t.Fatal("choose an id of the shard that granted the token")
 	}
 	_, err = s.finish(&carillonv1.Lease{ExecutionId: "default~absent~1~s~1", LeaseToken: token.String()}, &carillonv1.Released{})
@@ -339,7 +339,7 @@ func TestLeaseBytesIsAnUpperBound(t *testing.T) {
 				Queue: name, ContentType: name, PayloadRef: name, Headers: []*storagev1.KeyValue{{Key: "k"}}, BlobVersion: 1, BlobSize: 1 << 20,
 			},
 		}
-		res := &carillonv1.ClaimResponse{Leases: []*carillonv1.Lease{s.leaseOf(callOf(t.Context()), e, make([]byte, 1<<20))}}
+		res := &carillonv1.ClaimResponse{Leases: []*carillonv1.Lease{s.leaseOf(callerOf(t.Context()), e, make([]byte, 1<<20))}}
 		if size, bound := proto.Size(res), fsm.LeaseBytes(e); size > bound {
 			t.Errorf("a lease of %d bytes is counted as %d", size, bound)
 		}

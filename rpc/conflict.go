@@ -10,6 +10,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -28,23 +29,18 @@ func (s *jobService) createConflict(ctx context.Context, create *storagev1.Creat
 	if !onlyIdentityDiffers(refusal) {
 		return refusalError(withJobPrefix(refusal))
 	}
-	var fields []string
-	changed := false
-	err := s.shards.View(ctx, s.shards.ShardOf(create.Tenant, create.JobId), false, func(r fsm.Reader) error {
-		view, ok := fsm.GetJob(r, create.Tenant, create.JobId)
-		changed = ok && view.Job.Version > 1
-		if ok && view.Execution != nil {
-			fields = templateDifference(create.Template, view.Execution.Template, view.Payload)
-		}
-		return nil
-	})
+	view, err := query.FindJob(ctx, s.shards, fsm.JobRef{Tenant: create.Tenant, JobID: create.JobId}, false)
 	if err != nil {
 		return err
 	}
 	conflict := existsFromAnother(create)
+	var fields []string
+	if view.Execution != nil {
+		fields = templateDifference(create.Template, view.Execution.Template, view.Payload)
+	}
 	switch conflict.Fields = fields; {
 	case len(fields) > 0:
-	case changed:
+	case view.Job.GetVersion() > 1:
 		conflict.Message += ", and has been updated since"
 	default:
 		conflict.Message += "; the original request is no longer stored, so the difference cannot be shown"

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -49,12 +49,7 @@ func inspectDeleteJobs(s *scope, r *v1.DeleteJobsRequest) error {
 	if err := v.err(); err != nil {
 		return err
 	}
-	for _, shard := range s.guard.state.Shards() {
-		if err := searchExecutionQueues(s, shard, filter); err != nil {
-			return err
-		}
-	}
-	return nil
+	return searchExecutionQueues(s, filter)
 }
 
 // needExecutionQueues checks the queues of the unfinished executions of the job that s has read.
@@ -67,17 +62,14 @@ func needExecutionQueues(s *scope) error {
 		return nil
 	}
 	filter := &storagev1.Filter{Tenant: s.tenant, JobId: s.name, Queue: s.queue}
-	return searchExecutionQueues(s, s.guard.state.ShardOf(s.tenant, s.name), filter)
+	return searchExecutionQueues(s, filter)
 }
 
 // searchExecutionQueues denies a call if a job that matches filter has an unfinished execution in a queue that the caller may not
 // change. A search that reaches its limit allows the call: a backlog in other queues must not take away access to one's own jobs.
-func searchExecutionQueues(s *scope, shard uint32, filter *storagev1.Filter) error {
-	var found bool
-	err := s.guard.state.View(s.ctx, shard, false, func(r fsm.Reader) error {
-		found = fsm.HasExecutionElsewhere(r, filter, func(queue string) bool { return !s.principal.Allows(access.Write, s.tenant, queue) })
-		return nil
-	})
+func searchExecutionQueues(s *scope, filter *storagev1.Filter) error {
+	isElsewhere := func(queue string) bool { return !s.principal.Allows(access.Write, s.tenant, queue) }
+	found, err := query.HasExecutionElsewhere(s.ctx, s.guard.state, filter, isElsewhere)
 	switch {
 	case err != nil:
 		return err

@@ -12,6 +12,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -167,14 +168,12 @@ func (s *scope) findJob(p access.Permission, tenant, id string) (found *fsm.JobV
 	if v.job(id, tenant); len(v.list) > 0 {
 		return nil, v.err()
 	}
-	err = s.guard.state.View(s.ctx, s.guard.state.ShardOf(s.tenant, id), false, func(r fsm.Reader) error {
-		found, s.stored, s.queue = nil, nil, access.All
-		if view, ok := fsm.GetJob(r, s.tenant, id); ok {
-			found, s.stored, s.queue = &view, view.Job, cmp.Or(jobOf(&view).Queue, access.All)
-		}
-		return nil
-	})
-	return found, err
+	view, err := query.FindJob(s.ctx, s.guard.state, fsm.JobRef{Tenant: s.tenant, JobID: id}, false)
+	if s.stored, s.queue = view.Job, access.All; view.Job == nil {
+		return nil, err
+	}
+	s.queue = cmp.Or(jobOf(&view).Queue, access.All)
+	return &view, nil
 }
 
 // dependsOnQueue reports whether the principal has p, or may read payloads, for only some queues of the tenant.
@@ -200,7 +199,7 @@ func (s *scope) execution(p access.Permission, field, id string) (fsm.Identity, 
 
 // executions checks a change to executions, and returns their tenants. Executions that do not exist pass.
 func (s *scope) executions(p access.Permission, field string, ids []string) (tenants []string, err error) {
-	seen, toRead := map[string]bool{}, map[uint32][]string{}
+	seen, toRead := map[string]bool{}, []fsm.Identity{}
 	for _, id := range ids[:min(len(ids), maxDeadLetterIDs)] { // the handler rejects a longer list
 		identity, err := s.execution(p, field, id)
 		if err != nil {
@@ -208,24 +207,23 @@ func (s *scope) executions(p access.Permission, field string, ids []string) (ten
 		}
 		seen[identity.Tenant] = true
 		if !s.principal.Allows(p, identity.Tenant, access.All) {
-			shard := s.guard.state.ShardOf(identity.Tenant, identity.JobID)
-			toRead[shard] = append(toRead[shard], id)
+			toRead = append(toRead, identity)
 		}
 	}
-	for shard, ids := range toRead {
-		var denial error
-		err := s.guard.state.View(s.ctx, shard, false, func(r fsm.Reader) error {
-			fsm.FindAll(r, ids, func(_ int, e *storagev1.Execution, _ []byte) {
-				if e != nil {
-					s.queue = cmp.Or(e.Template.GetQueue(), access.All)
-					denial = cmp.Or(denial, s.needStored(p, e.Tenant, s.queue))
-				}
-			})
-			return nil
-		})
-		if err = cmp.Or(err, denial); err != nil {
-			return nil, err
+	queues := make([]string, len(toRead))
+	_, err = query.FindExecutions(s.ctx, s.guard.state, toRead, func(i int, e *storagev1.Execution, _ []byte) {
+		if e != nil {
+			queues[i] = cmp.Or(strings.Clone(e.Template.GetQueue()), access.All)
 		}
+	})
+	for i, queue := range queues {
+		if err == nil && queue != "" {
+			s.queue = queue
+			err = s.needStored(p, toRead[i].Tenant, queue)
+		}
+	}
+	if err != nil {
+		return nil, err
 	}
 	return slices.Sorted(maps.Keys(seen)), nil
 }

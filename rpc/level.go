@@ -10,6 +10,7 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/query"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -33,7 +34,11 @@ const (
 func (g *levelGate) isOpen(ctx context.Context, level uint32) (bool, error) {
 	for waited := time.Duration(0); g.reached.Load() < level; waited += formingPoll {
 		isForming := g.forming() // before the read, because the level may be reached during it
-		if ok, err := g.check(ctx, level); ok || err != nil || !isForming {
+		ok, err := query.HasLevel(ctx, g.shards, level)
+		if ok {
+			g.reached.Store(level)
+		}
+		if ok || err != nil || !isForming {
 			return ok, err
 		}
 		if waited >= formingWait {
@@ -46,29 +51,6 @@ func (g *levelGate) isOpen(ctx context.Context, level uint32) (bool, error) {
 		}
 	}
 	return true, nil
-}
-
-// check reads the level of every shard. A stale read is enough to prove that it is reached, and needs no quorum.
-func (g *levelGate) check(ctx context.Context, level uint32) (bool, error) {
-	for _, shard := range g.shards.Shards() {
-		ok, err := g.hasLevel(ctx, level, shard, true)
-		if !ok {
-			ok, err = g.hasLevel(ctx, level, shard, false)
-		}
-		if !ok {
-			return false, err
-		}
-	}
-	g.reached.Store(level)
-	return true, nil
-}
-
-func (g *levelGate) hasLevel(ctx context.Context, level, shard uint32, stale bool) (ok bool, err error) {
-	err = g.shards.View(ctx, shard, stale, func(r fsm.Reader) error {
-		ok = fsm.ReadMeta(r).GetLevel() >= level
-		return nil
-	})
-	return ok && err == nil, err
 }
 
 // require is requireLevel for fsm.JobFeaturesLevel.

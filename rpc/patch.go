@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -110,12 +111,11 @@ func (s *jobService) withPayload(ctx context.Context, update *storagev1.UpdateJo
 	var err error
 	for range maxTries {
 		try := whole.CloneVT()
-		viewErr := s.shards.View(ctx, s.shards.ShardOf(update.Tenant, update.JobId), false, func(r fsm.Reader) error {
-			view, ok := fsm.GetJob(r, update.Tenant, update.JobId)
-			if !ok {
-				// The state machine reports the missing job, or returns the result of an earlier try.
-				return nil
-			}
+		view, viewErr := query.FindJob(ctx, s.shards, fsm.JobRef{Tenant: update.Tenant, JobID: update.JobId}, false)
+		if viewErr != nil {
+			return viewErr
+		}
+		if view.Job != nil { // otherwise the state machine reports the missing job, or returns the result of an earlier try
 			if !hasType {
 				try.Template.ContentType = view.Job.GetTemplate().GetContentType()
 			}
@@ -125,10 +125,6 @@ func (s *jobService) withPayload(ctx context.Context, update *storagev1.UpdateJo
 			if try.ExpectedVersion == 0 {
 				try.ExpectedVersion = view.Job.Version
 			}
-			return nil
-		})
-		if viewErr != nil {
-			return viewErr
 		}
 		if err = propose(try); update.ExpectedVersion != 0 || !refusedWith(err, fsm.Aborted) {
 			return err

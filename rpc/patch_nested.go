@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/query"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -47,12 +48,10 @@ func (s *jobService) updateNested(ctx context.Context, u *nestedUpdate) (job *ca
 }
 
 func (s *jobService) tryNested(ctx context.Context, u *nestedUpdate) (*carillonv1.Job, error) {
-	var stored *carillonv1.Job
 	var recorded *storagev1.Job
-	err := s.shards.View(ctx, s.shards.ShardOf(u.ref.tenant, u.ref.id), false, func(r fsm.Reader) error {
-		stored = readLiveJob(r, u.ref)
+	stored, err := query.OfJob(ctx, s.shards, u.ref.key(), false, func(r fsm.Reader) (*carillonv1.Job, error) {
 		recorded = fsm.RecordedUpdate(r, u.ref.tenant, u.ref.id, recordKeyOf("update", u.key), u.hash)
-		return nil
+		return readLiveJob(r, u.ref), nil
 	})
 	switch {
 	case err != nil:

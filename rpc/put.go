@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/query"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -64,12 +65,8 @@ func (s *jobService) putJob(ctx context.Context, req *carillonv1.PutJobRequest) 
 // checkMayRunNow refuses a put without a schedule if the job is scheduled for later. The schedule was then probably forgotten,
 // and running the job early cannot be undone.
 func (s *jobService) checkMayRunNow(ctx context.Context, ref jobRef) error {
-	var j *storagev1.Job
-	err := s.shards.View(ctx, s.shards.ShardOf(ref.tenant, ref.id), false, func(r fsm.Reader) error {
-		j = fsm.ReadJob(r, ref.tenant, ref.id)
-		return nil
-	})
-	if err != nil || j == nil || j.State == storagev1.JobState_JOB_STATE_DELETED {
+	j, err := query.LiveJobRow(ctx, s.shards, ref.key())
+	if err != nil || j == nil {
 		return err
 	}
 	// The margin lets a put be repeated at a node whose clock is slightly behind.
@@ -90,13 +87,9 @@ func (s *jobService) queueBeforePut(ctx context.Context, ref jobRef, c *storagev
 }
 
 // jobExists reports whether the job exists and is not deleted. It returns false if the read fails.
-func (s *jobService) jobExists(ctx context.Context, ref jobRef) (exists bool) {
-	err := s.shards.View(ctx, s.shards.ShardOf(ref.tenant, ref.id), false, func(r fsm.Reader) error {
-		j := fsm.ReadJob(r, ref.tenant, ref.id)
-		exists = j != nil && j.State != storagev1.JobState_JOB_STATE_DELETED
-		return nil
-	})
-	return err == nil && exists
+func (s *jobService) jobExists(ctx context.Context, ref jobRef) bool {
+	j, err := query.LiveJobRow(ctx, s.shards, ref.key())
+	return err == nil && j != nil
 }
 
 // putOf validates and translates a put, with the horizon of its schedule.
@@ -134,11 +127,7 @@ func (s *jobService) putOf(ctx context.Context, req *carillonv1.PutJobRequest, n
 
 // planPut returns what a put would do, without changing anything.
 func (s *jobService) planPut(ctx context.Context, ref jobRef, put *storagev1.PutJob, nowMS int64) (*carillonv1.PutJobResponse, error) {
-	var result fsm.Result
-	err := s.shards.View(ctx, s.shards.ShardOf(ref.tenant, ref.id), false, func(r fsm.Reader) error {
-		result = fsm.PlanPut(r, put, nowMS)
-		return nil
-	})
+	result, err := query.OfJob(ctx, s.shards, ref.key(), false, func(r fsm.Reader) (fsm.Result, error) { return fsm.PlanPut(r, put, nowMS), nil })
 	switch {
 	case err != nil:
 		return nil, err

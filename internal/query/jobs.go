@@ -41,6 +41,16 @@ func FindJob(ctx context.Context, s shard.Source, job fsm.JobRef, stale bool) (f
 	})
 }
 
+// LiveJobRow returns only the row of a job, or nil if it is missing or deleted.
+func LiveJobRow(ctx context.Context, s shard.Source, job fsm.JobRef) (*storagev1.Job, error) {
+	return OfJob(ctx, s, job, false, func(r fsm.Reader) (*storagev1.Job, error) {
+		if j := fsm.ReadJob(r, job.Tenant, job.JobID); j.GetState() != storagev1.JobState_JOB_STATE_DELETED {
+			return j, nil
+		}
+		return nil, nil
+	})
+}
+
 // StoppedBy returns Job.StoppedBy, or nil if there is no such job.
 func StoppedBy(ctx context.Context, s shard.Source, job fsm.JobRef) ([]string, error) {
 	return OfJob(ctx, s, job, false, func(r fsm.Reader) ([]string, error) {

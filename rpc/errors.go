@@ -76,11 +76,16 @@ func invalidArgument(list []*carillonv1.FieldViolation) error {
 
 // invalidField is invalidArgument for one field.
 func invalidField(field, format string, args ...any) error {
-	var v violations
-	v.add(field, format, args...)
-	return v.err()
+	return invalidArgument([]*carillonv1.FieldViolation{newViolation(field, format, args...)})
 }
 
+// newViolation describes a problem with a field. field is a path of proto names, and is sanitized because a name from a query may
+// hold any bytes.
+func newViolation(field, format string, args ...any) *carillonv1.FieldViolation {
+	return &carillonv1.FieldViolation{Field: cutText(field, maxViolationBytes), Description: cutText(fmt.Sprintf(format, args...), maxViolationBytes)}
+}
+
+// notFound returns a not_found error.
 func notFound(format string, args ...any) error {
 	return connect.NewError(connect.CodeNotFound, fmt.Errorf(format, args...))
 }

@@ -19,12 +19,10 @@ type violations struct {
 	warnings []callWarning
 }
 
-// add records a violation. field is a path of proto names, and is sanitized because a name from a query may hold any bytes.
+// add records a violation.
 func (v *violations) add(field, format string, args ...any) {
 	if len(v.list) < maxViolations {
-		v.list = append(v.list, &carillonv1.FieldViolation{
-			Field: cutText(field, maxViolationBytes), Description: cutText(fmt.Sprintf(format, args...), maxViolationBytes),
-		})
+		v.list = append(v.list, newViolation(field, format, args...))
 	}
 }
 

@@ -118,7 +118,16 @@ func TestClaimsThatWaitAreCounted(t *testing.T) {
 	for _, wait := range []time.Duration{0, time.Second} {
 		must(s.claim(t.Context(), &carillonv1.ClaimRequest{Worker: "w", Queues: []string{"p", "q"}, Wait: durationpb.New(wait)}))
 	}
-	if got := count(); got != 0 || polls != 2 || len(s.workerHandlers.claims.byQueue) != 0 {
-		t.Errorf("after %d polls %d wait: %v", polls, got, s.workerHandlers.claims.byQueue)
+	if got := count(); got != 0 || polls != 2 {
+		t.Errorf("after %d polls %d wait", polls, got)
+	}
+}
+
+func TestAQueueIsForgottenWhenItsLastClaimEnds(t *testing.T) {
+	var claims claimsWaiting
+	claims.add([]string{"p", "q"}, 1)
+	claims.add([]string{"p", "q"}, -1)
+	if len(claims.byQueue) != 0 {
+		t.Errorf("still counted: %v", claims.byQueue)
 	}
 }

@@ -69,7 +69,7 @@ func TestAJobWithoutAScheduleIsDueAtOnce(t *testing.T) {
 	if again := s.create(&carillonv1.JobSpec{Id: "created", Schedule: in(0)}); !proto.Equal(first, again) {
 		t.Errorf("a delay of 0 is another request: %v", again)
 	}
-	s.refusedAt(pathSchedule, &carillonv1.JobSpec{Schedule: &carillonv1.Schedule{}})
+	s.refusedAt("job.schedule", &carillonv1.JobSpec{Schedule: &carillonv1.Schedule{}})
 }
 
 func TestCreatingAFinishedJobAgainWarns(t *testing.T) {

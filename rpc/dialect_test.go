@@ -73,7 +73,7 @@ func TestCronThatCannotBeTranslatedIsRefusedWithTheRemedy(t *testing.T) {
 		{cronIn(0, "@every 999ms"), "lines[0]", "it must be"},
 		{&carillonv1.Cron{Lines: []string{"@every 1h"}, Exclude: &carillonv1.Exclusions{Weekdays: "SUN"}}, "exclude", "cannot be combined"},
 	} {
-		if text := s.refusedAt(pathCron+c.field, &carillonv1.JobSpec{Schedule: cronJob(c.cron)}); !strings.Contains(text, c.says) {
+		if text := s.refusedAt("job.schedule.cron"+c.field, &carillonv1.JobSpec{Schedule: cronJob(c.cron)}); !strings.Contains(text, c.says) {
 			t.Errorf("%v: %s; want …%s…", c.cron, text, c.says)
 		}
 	}

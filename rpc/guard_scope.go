@@ -172,7 +172,7 @@ func (s *scope) findJob(p access.Permission, tenant, id string) (found *fsm.JobV
 	if s.stored, s.queue = view.Job, access.All; view.Job == nil {
 		return nil, err
 	}
-	s.queue = cmp.Or(jobOf(&view).Queue, access.All)
+	s.queue = cmp.Or(view.Job.GetTemplate().GetQueue(), view.Job.Queue, access.All)
 	return &view, nil
 }
 

@@ -376,7 +376,7 @@ func TestACallerCanChooseRedactionInsteadOfAnAuditRecord(t *testing.T) {
 }
 
 func TestRedactionOnRequestAlsoHidesThePatternsOfDeadLetters(t *testing.T) {
-	reader := &access.Principal{Name: "reader", Grants: []access.Grant{withPayloads(grant(access.Viewer, "*", "*"))}}
+	reader := &access.Principal{Name: "reader", Grants: []access.Grant{{Role: access.Viewer, Tenants: []string{"*"}, Queues: []string{"*"}, ReadPayloads: true}}}
 	c := &callerState{
 		mode: access.Enforce, principal: reader, effective: reader, request: &http.Request{Header: http.Header{redactHeader: {"audited"}}},
 	}
@@ -424,7 +424,7 @@ func TestReportModeServesWhatEnforceWouldDeny(t *testing.T) {
 func FuzzSealedPageToken(f *testing.F) {
 	c := &callerState{
 		guard:     &guard{authenticator: fixedKey{}},
-		effective: &access.Principal{Grants: []access.Grant{grant(access.Viewer, "acme", "*")}},
+		effective: &access.Principal{Grants: []access.Grant{{Role: access.Viewer, Tenants: []string{"acme"}, Queues: []string{"*"}}}},
 	}
 	f.Add("abc")
 	f.Add("~AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA")

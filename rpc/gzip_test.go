@@ -56,7 +56,7 @@ func TestDecompressionStopsAtTheLimit(t *testing.T) {
 		if strings.Contains(kind, "grpc") {
 			body = envelope(1, large)
 		}
-		if got := callRaw(s, path, kind, "gzip", bytes.NewReader(body)); !strings.Contains(got, errInflateStopped.Error()) {
+		if got := callRaw(s, path, kind, "gzip", bytes.NewReader(body)); !strings.Contains(got, "decompression stopped at the limit") {
 			t.Errorf("%s as %s: %.200q", path, kind, got)
 		}
 	}

@@ -34,13 +34,13 @@ func TestAnIsolatedNodeServesOnlyCallsThatNeedNoQuorum(t *testing.T) {
 	a := newAPI(t, isolatingBackend{newFakeBackend(4), isolate}, Options{Connected: func() context.Context { return connected }})
 	jobs, workers := carillonv1connect.NewJobServiceClient(a.client, a.url), carillonv1connect.NewWorkerServiceClient(a.client, a.url)
 	created := must(jobs.CreateJob(t.Context(), connect.NewRequest(&carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Id: "j", Schedule: in(time.Hour)}})))
-	if created.Header().Get(isolatedHeader) != "" {
+	if created.Header().Get("Carillon-Isolated") != "" {
 		t.Error("a connected node says that it is isolated")
 	}
 	rejected := func(err error, ambiguous bool) {
 		t.Helper()
 		failed, ok := errors.AsType[*connect.Error](err)
-		if !ok || failed.Code() != connect.CodeUnavailable || failed.Meta().Get(isolatedHeader) != "true" ||
+		if !ok || failed.Code() != connect.CodeUnavailable || failed.Meta().Get("Carillon-Isolated") != "true" ||
 			strings.Contains(failed.Message(), "may have been applied") != ambiguous {
 			t.Errorf("got %v, want unavailable with the header (ambiguous: %t)", err, ambiguous)
 		}
@@ -57,7 +57,7 @@ func TestAnIsolatedNodeServesOnlyCallsThatNeedNoQuorum(t *testing.T) {
 	health := must(a.client.Post(a.url+"/grpc.health.v1.Health/Check", "application/json", strings.NewReader("{}")))
 	defer health.Body.Close()
 	for name, header := range map[string]http.Header{"stale read": stale.Header(), "clock": clock.Header(), "health check": health.Header} {
-		if header.Get(isolatedHeader) != "true" {
+		if header.Get("Carillon-Isolated") != "true" {
 			t.Errorf("the %s has the headers %v", name, header)
 		}
 	}

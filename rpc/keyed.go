@@ -12,15 +12,8 @@ import (
 
 // This file handles the fields from which a create derives its job's id: unique_key, debounce_key and tag_id.
 
-const (
-	pathID          = "job.id"
-	pathUniqueKey   = "job.unique_key"
-	pathDebounceKey = "job.debounce_key"
-	pathTagID       = "job.tag_id"
-
-	// maxPlainTagBytes is the longest key that a {tag} shows as it is.
-	maxPlainTagBytes = 32
-)
+// maxPlainTagBytes is the longest key that a {tag} shows as it is.
+const maxPlainTagBytes = 32
 
 // tagOf returns the {tag} for a fairness, unique or debounce key. A short key that can be part of an id is its own tag, so that
 // it matches ids that were tagged by hand. The result must never change between versions.
@@ -54,16 +47,16 @@ func (v *violations) createOptions(c *storagev1.CreateJob, spec *carillonv1.JobS
 	c.UniqueKey, c.DebounceKey = spec.UniqueKey, spec.DebounceKey
 	switch {
 	case c.UniqueKey != "" && c.DebounceKey != "":
-		v.add(pathDebounceKey, "cannot be combined with unique_key; set only one of them")
+		v.add("job.debounce_key", "cannot be combined with unique_key; set only one of them")
 	case c.UniqueKey != "":
-		v.jobKey(pathUniqueKey, c.UniqueKey, spec)
+		v.jobKey("job.unique_key", c.UniqueKey, spec)
 	case c.DebounceKey != "":
-		v.jobKey(pathDebounceKey, c.DebounceKey, spec)
+		v.jobKey("job.debounce_key", c.DebounceKey, spec)
 	case !spec.TagId:
 	case spec.FairnessKey == "":
-		v.add(pathTagID, "needs a fairness_key from which to derive the tag")
+		v.add("job.tag_id", "needs a fairness_key from which to derive the tag")
 	case len(spec.Id) <= maxIDBytes && len(withTag(spec.Id, spec.FairnessKey)) > maxIDBytes:
-		v.add(pathID, "has %d characters with its tag; at most %d are allowed", len(withTag(spec.Id, spec.FairnessKey)), maxIDBytes)
+		v.add("job.id", "has %d characters with its tag; at most %d are allowed", len(withTag(spec.Id, spec.FairnessKey)), maxIDBytes)
 	}
 }
 
@@ -86,13 +79,13 @@ func (v *violations) jobKey(field, key string, spec *carillonv1.JobSpec) {
 func (v *violations) refuseCreateOptions(spec *carillonv1.JobSpec) {
 	const onlyCreate = "is only for creating a job, not for a put, which names the job by its id; "
 	if spec.GetUniqueKey() != "" {
-		v.add(pathUniqueKey, onlyCreate+"remove it, or create the job without an id")
+		v.add("job.unique_key", onlyCreate+"remove it, or create the job without an id")
 	}
 	if spec.GetDebounceKey() != "" {
-		v.add(pathDebounceKey, onlyCreate+"remove it, or create the job without an id")
+		v.add("job.debounce_key", onlyCreate+"remove it, or create the job without an id")
 	}
 	if spec.GetTagId() {
-		v.add(pathTagID, onlyCreate+"begin the id with a {tag} instead")
+		v.add("job.tag_id", onlyCreate+"begin the id with a {tag} instead")
 	}
 }
 

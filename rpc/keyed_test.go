@@ -318,17 +318,17 @@ func TestKeysAndTagIDAreRefusedWhereTheyCannotWork(t *testing.T) {
 	s.create(&carillonv1.JobSpec{UniqueKey: chars(128)})
 	s.create(&carillonv1.JobSpec{DebounceKey: chars(128)})
 	s.create(&carillonv1.JobSpec{Id: chars(125), FairnessKey: "f", TagId: true})
-	s.refusedAt(pathUniqueKey, &carillonv1.JobSpec{UniqueKey: chars(129)})
-	s.refusedAt(pathDebounceKey, &carillonv1.JobSpec{DebounceKey: chars(129)})
-	s.refusedAt(pathID, &carillonv1.JobSpec{Id: chars(126), FairnessKey: "f", TagId: true})
-	s.refusedAt(pathUniqueKey, &carillonv1.JobSpec{UniqueKey: "a\x00"})
-	s.refusedAt(pathDebounceKey, &carillonv1.JobSpec{UniqueKey: "k", DebounceKey: "k"})
-	s.refusedAt(pathUniqueKey, &carillonv1.JobSpec{UniqueKey: "k", Id: "a"})
-	s.refusedAt(pathUniqueKey, &carillonv1.JobSpec{UniqueKey: "k", FairnessKey: "f", TagId: true})
-	s.refusedAt(pathDebounceKey, &carillonv1.JobSpec{DebounceKey: "k", Schedule: every(&carillonv1.Every{Interval: durationOf(60_000)})})
-	s.refusedAt(pathTagID, &carillonv1.JobSpec{TagId: true})
+	s.refusedAt("job.unique_key", &carillonv1.JobSpec{UniqueKey: chars(129)})
+	s.refusedAt("job.debounce_key", &carillonv1.JobSpec{DebounceKey: chars(129)})
+	s.refusedAt("job.id", &carillonv1.JobSpec{Id: chars(126), FairnessKey: "f", TagId: true})
+	s.refusedAt("job.unique_key", &carillonv1.JobSpec{UniqueKey: "a\x00"})
+	s.refusedAt("job.debounce_key", &carillonv1.JobSpec{UniqueKey: "k", DebounceKey: "k"})
+	s.refusedAt("job.unique_key", &carillonv1.JobSpec{UniqueKey: "k", Id: "a"})
+	s.refusedAt("job.unique_key", &carillonv1.JobSpec{UniqueKey: "k", FairnessKey: "f", TagId: true})
+	s.refusedAt("job.debounce_key", &carillonv1.JobSpec{DebounceKey: "k", Schedule: every(&carillonv1.Every{Interval: durationOf(60_000)})})
+	s.refusedAt("job.tag_id", &carillonv1.JobSpec{TagId: true})
 	for field, job := range map[string]*carillonv1.JobSpec{
-		pathUniqueKey: {UniqueKey: "k"}, pathDebounceKey: {DebounceKey: "k"}, pathTagID: {FairnessKey: "f", TagId: true},
+		"job.unique_key": {UniqueKey: "k"}, "job.debounce_key": {DebounceKey: "k"}, "job.tag_id": {FairnessKey: "f", TagId: true},
 	} {
 		_, err := s.putJob(t.Context(), &carillonv1.PutJobRequest{Id: "a", Job: job})
 		wantViolation(t, err, field)

@@ -81,7 +81,7 @@ func TestUpcomingLoadHasEveryOccurrenceInItsMinute(t *testing.T) {
 		every(&carillonv1.Every{Interval: durationpb.New(time.Minute), Start: timeOf(nowMS + 600_000), End: timeOf(nowMS + 1_800_000)}),
 	}
 	const horizon = 26 * time.Hour
-	endMS := (nowMS + horizon.Milliseconds() + 2*minuteMS - 1) / (2 * minuteMS) * (2 * minuteMS)
+	endMS := (nowMS + horizon.Milliseconds() + 2*60_000 - 1) / (2 * 60_000) * (2 * 60_000)
 	perMinute := map[int64]uint64{}
 	for i, when := range schedules {
 		for k, spread := range []time.Duration{0, 0, 45 * time.Second, 45 * time.Second, 3 * time.Hour, 3 * time.Hour} {
@@ -94,7 +94,7 @@ func TestUpcomingLoadHasEveryOccurrenceInItsMinute(t *testing.T) {
 					if runs++; nominal+stored.OffsetMs >= endMS || runs == maxRuns(stored)+1 && runs > 1 {
 						break
 					}
-					perMinute[(nominal+stored.OffsetMs)/minuteMS]++
+					perMinute[(nominal+stored.OffsetMs)/60_000]++
 				}
 				return nil
 			}); err != nil {
@@ -165,7 +165,7 @@ func TestUpcomingLoadLeavesOutRunsDuringAPause(t *testing.T) {
 			for _, c := range []struct {
 				until              *timestamppb.Timestamp
 				oneShot, recurring uint64
-			}{{nil, 0, 0}, {timeOf(startMS + 150*minuteMS), 1, 3}} {
+			}{{nil, 0, 0}, {timeOf(startMS + 150*60_000), 1, 3}} {
 				s := newScene(t, 2)
 				hourly := every(&carillonv1.Every{Interval: durationpb.New(time.Hour)})
 				for id, schedule := range map[string]*carillonv1.Schedule{"early": in(time.Hour), "late": in(4 * time.Hour), "hourly": hourly} {
@@ -236,7 +236,7 @@ func TestALargeLoadIsCountedOverSeveralBoundedCalls(t *testing.T) {
 	if res := must(load.getUpcomingLoad(t.Context(), req)); res.Accuracy != loadExact || reads.rows.Load() > 0 {
 		t.Errorf("the finished count was not reused: %v", res)
 	}
-	s.b.pass(15 * minuteMS)
+	s.b.pass(15 * 60_000)
 	if res := must(load.getUpcomingLoad(t.Context(), req)); res.Accuracy != loadPartial || res.CountTime.AsTime().UnixMilli() != s.b.NowMS() {
 		t.Errorf("an old count was reused: %v", res)
 	}

@@ -16,7 +16,7 @@ func (v *violations) jobLabels(labels map[string]string) []*storagev1.KeyValue {
 				fsm.MonitorLabel, value)
 		}
 	}
-	return v.labels(pathLabels, labels)
+	return v.labels("job.labels", labels)
 }
 
 // warnOfMonitoredOneShot warns that the label has no effect on a job that runs once.

@@ -20,10 +20,10 @@ func (s *jobService) patch(v *violations, p *carillonv1.JobPatch, fields []strin
 	}
 	s.payload(v, u.Template.Payload, u.Template.ContentType, u.Template.PayloadRef)
 	if u.CatchUp != 0 && u.CatchUp != storagev1.CatchUp_CATCH_UP_ALL && p.GetCatchUpPerMinute() != 0 {
-		v.add(pathPerMinute, "can only be used with CATCH_UP_ALL")
+		v.add("job.catch_up_per_minute", "can only be used with CATCH_UP_ALL")
 	}
 	if u.State == storagev1.JobState_JOB_STATE_ACTIVE && p.GetPauseReason() != "" {
-		v.add(pathPauseReason, "can only be set when pausing, not when resuming")
+		v.add("job.pause_reason", "can only be set when pausing, not when resuming")
 	}
 	return u
 }
@@ -32,7 +32,7 @@ func (s *jobService) patch(v *violations, p *carillonv1.JobPatch, fields []strin
 func (s *jobService) patchField(v *violations, u *storagev1.UpdateJob, p *carillonv1.JobPatch, field string) {
 	switch field {
 	case "queue":
-		v.name(pathQueue, p.GetQueue())
+		v.name("job.queue", p.GetQueue())
 		u.Template.Queue = p.GetQueue()
 	case "schedule":
 		u.Schedule = v.schedule(s.eval.calendar, p.Schedule, s.clock.NowMS())
@@ -43,7 +43,7 @@ func (s *jobService) patchField(v *violations, u *storagev1.UpdateJob, p *carill
 	case "state":
 		u.State = v.pauseState(p.GetState())
 	case "pause_reason":
-		v.text(pathPauseReason, p.GetPauseReason(), maxReasonBytes)
+		v.text("job.pause_reason", p.GetPauseReason(), maxReasonBytes)
 		u.PauseReason = p.GetPauseReason()
 	default:
 		// Translate a job that has only this setting, and is of the kind that allows them all. An absent value becomes the default.
@@ -71,7 +71,7 @@ func (v *violations) catchUpPatch(p *carillonv1.JobPatch) storagev1.CatchUp {
 	rule := p.GetCatchUp()
 	if rule == carillonv1.CatchUp_CATCH_UP_UNSPECIFIED {
 		if p.Schedule == nil {
-			v.add(pathCatchUp, "cannot be reset without a schedule; specify a catch-up policy")
+			v.add("job.catch_up", "cannot be reset without a schedule; specify a catch-up policy")
 			return storagev1.CatchUp_CATCH_UP_UNSPECIFIED
 		}
 		return v.catchUp(rule, p.Schedule)
@@ -87,7 +87,7 @@ func (v *violations) pauseState(state carillonv1.JobState) storagev1.JobState {
 	case carillonv1.JobState_JOB_STATE_PAUSED:
 		return storagev1.JobState_JOB_STATE_PAUSED
 	}
-	v.add(pathState, "is %s; an update can only set JOB_STATE_ACTIVE or JOB_STATE_PAUSED", state)
+	v.add("job.state", "is %s; an update can only set JOB_STATE_ACTIVE or JOB_STATE_PAUSED", state)
 	return storagev1.JobState_JOB_STATE_UNSPECIFIED
 }
 

@@ -51,7 +51,7 @@ func withPayloadForms(handle handler) handler {
 		switch req := req.(type) {
 		case *carillonv1.UpdateJobRequest:
 			if p := req.Job; p != nil {
-				p.Payload, p.PayloadText, p.PayloadJson = v.data(pathPayload, p.Payload, p.PayloadText, p.PayloadJson), nil, nil
+				p.Payload, p.PayloadText, p.PayloadJson = v.data("job.payload", p.Payload, p.PayloadText, p.PayloadJson), nil, nil
 			}
 			maskPayloadForms(req.UpdateMask)
 		case *carillonv1.RequeueDeadLettersRequest:

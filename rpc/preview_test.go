@@ -184,7 +184,7 @@ func TestPreviewEqualsFiring(t *testing.T) {
 			Zone:  pick(zones...), Gap: carillonv1.Gap(rnd.IntN(3)), Repeat: carillonv1.Repeat(rnd.IntN(4)),
 		}
 		s := newScene(t, 1)
-		s.b.now += rnd.Int64N(365 * dayMS)
+		s.b.now += rnd.Int64N(365 * 86_400_000)
 		preview := must(s.previewSchedule(t.Context(), &carillonv1.PreviewScheduleRequest{Schedule: cronJob(c), Count: 12}))
 		var want []*carillonv1.FireTime
 		for _, e := range preview.Times {

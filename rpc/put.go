@@ -72,7 +72,7 @@ func (s *jobService) checkMayRunNow(ctx context.Context, ref jobRef) error {
 	// The margin lets a put be repeated at a node whose clock is slightly behind.
 	const marginMS = 1000
 	if at := j.Schedule.GetAtMs(); at == 0 || at > s.clock.NowMS()+marginMS {
-		return invalidField(pathSchedule, "is required, because the job is recurring or scheduled for later; give a delay of 0s to run a one-shot job now")
+		return invalidField("job.schedule", "is required, because the job is recurring or scheduled for later; give a delay of 0s to run a one-shot job now")
 	}
 	return nil
 }

@@ -43,15 +43,15 @@ func (v *violations) schedule(cal *schedule.Calendar, s *carillonv1.Schedule, no
 	case *carillonv1.Schedule_Cron:
 		out = v.cronSchedule(cal, when.Cron, nowMS)
 	default:
-		v.add(pathSchedule, "is required: one of at, delay, every, cron")
+		v.add("job.schedule", "is required: one of at, delay, every, cron")
 		return nil
 	}
 	if !isRecurring(s) {
-		v.onlyRecurring(pathSpread, s.Spread != nil)
-		v.onlyRecurring(pathMaxFires, s.MaxFiresPerDay != 0)
+		v.onlyRecurring("job.schedule.spread", s.Spread != nil)
+		v.onlyRecurring("job.schedule.max_fires_per_day", s.MaxFiresPerDay != 0)
 		return out
 	}
-	out.SpreadMs = v.duration(pathSpread, s.Spread, 0, 0, maxSpread)
+	out.SpreadMs = v.duration("job.schedule.spread", s.Spread, 0, 0, maxSpread)
 	out.MaxFiresPerDay = s.MaxFiresPerDay
 	return out
 }
@@ -174,7 +174,7 @@ func (v *violations) catchUp(c carillonv1.CatchUp, s *carillonv1.Schedule) stora
 	case carillonv1.CatchUp_CATCH_UP_NONE, carillonv1.CatchUp_CATCH_UP_LATEST, carillonv1.CatchUp_CATCH_UP_ALL:
 		return storagev1.CatchUp(c)
 	}
-	v.add(pathCatchUp, "is %d, which is not a valid policy", c)
+	v.add("job.catch_up", "is %d, which is not a valid policy", c)
 	return storagev1.CatchUp_CATCH_UP_UNSPECIFIED
 }
 
@@ -182,14 +182,14 @@ func (v *violations) catchUp(c carillonv1.CatchUp, s *carillonv1.Schedule) stora
 // the catch-up policy changes later.
 func (v *violations) recurring(c *storagev1.CreateJob, spec *carillonv1.JobSpec) {
 	if !isRecurring(spec.Schedule) {
-		v.onlyRecurring(pathOverlap, spec.Overlap != 0)
-		v.onlyRecurring(pathStrictOverlap, spec.StrictOverlap)
-		v.onlyRecurring(pathPerMinute, spec.CatchUpPerMinute != 0)
-		v.onlyRecurring(pathFailures, spec.PauseAfterFailures != 0)
+		v.onlyRecurring("job.overlap", spec.Overlap != 0)
+		v.onlyRecurring("job.strict_overlap", spec.StrictOverlap)
+		v.onlyRecurring("job.catch_up_per_minute", spec.CatchUpPerMinute != 0)
+		v.onlyRecurring("job.pause_after_failures", spec.PauseAfterFailures != 0)
 		return
 	}
 	if spec.CatchUpPerMinute != 0 && c.CatchUp != storagev1.CatchUp_CATCH_UP_ALL {
-		v.add(pathPerMinute, "can only be used with CATCH_UP_ALL")
+		v.add("job.catch_up_per_minute", "can only be used with CATCH_UP_ALL")
 	}
 	c.Overlap, c.StrictOverlap = v.overlap(spec.Overlap), spec.StrictOverlap
 	c.CatchUpPerMinute = v.perMinute(spec.CatchUpPerMinute)
@@ -199,7 +199,7 @@ func (v *violations) recurring(c *storagev1.CreateJob, spec *carillonv1.JobSpec)
 // overlap translates the rule for occurrences that overlap.
 func (v *violations) overlap(o carillonv1.Overlap) storagev1.Overlap {
 	if o < carillonv1.Overlap_OVERLAP_UNSPECIFIED || o > carillonv1.Overlap_OVERLAP_CANCEL_RUNNING {
-		v.add(pathOverlap, "is %d, which is not a valid policy", o)
+		v.add("job.overlap", "is %d, which is not a valid policy", o)
 	}
 	return storagev1.Overlap(cmp.Or(o, carillonv1.Overlap_OVERLAP_ALLOW))
 }
@@ -207,7 +207,7 @@ func (v *violations) overlap(o carillonv1.Overlap) storagev1.Overlap {
 // perMinute validates the catch-up rate and applies its default.
 func (v *violations) perMinute(n uint32) uint32 {
 	if n > maxCatchUpPerMinute {
-		v.add(pathPerMinute, "is %d; it must be 1 to %d, or 0 for the default of %d", n, maxCatchUpPerMinute, defaultCatchUpPerMinute)
+		v.add("job.catch_up_per_minute", "is %d; it must be 1 to %d, or 0 for the default of %d", n, maxCatchUpPerMinute, defaultCatchUpPerMinute)
 	}
 	return cmp.Or(n, defaultCatchUpPerMinute)
 }
@@ -215,7 +215,7 @@ func (v *violations) perMinute(n uint32) uint32 {
 // failures validates the number of consecutive failures that pauses a job.
 func (v *violations) failures(n uint32) uint32 {
 	if n > maxFailuresInARow {
-		v.add(pathFailures, "is %d; it must be 0 to %d", n, maxFailuresInARow)
+		v.add("job.pause_after_failures", "is %d; it must be 0 to %d", n, maxFailuresInARow)
 	}
 	return n
 }

@@ -37,6 +37,9 @@ func TestSharesAreBounded(t *testing.T) {
 			t.Errorf("the floor of strict is %d", got.FloorPercent)
 		}
 	}
+}
+
+func TestATenantsWeightIsBounded(t *testing.T) {
 	var v violations
 	v.tenantWeight("w", 1000)
 	if len(v.list) > 0 {

@@ -15,29 +15,6 @@ import (
 // defaultName is the tenant and the queue of a job that names none.
 const defaultName = "default"
 
-// These are the field paths used in error details. They are constants so that validating a correct request builds no
-// strings.
-const (
-	pathTenant        = "job.tenant"
-	pathQueue         = "job.queue"
-	pathPayload       = "job.payload"
-	pathContentType   = "job.content_type"
-	pathPayloadRef    = "job.payload_ref"
-	pathLabels        = "job.labels"
-	pathHeaders       = "job.headers"
-	pathPriority      = "job.priority"
-	pathStrictOverlap = "job.strict_overlap"
-	pathCatchUp       = "job.catch_up"
-	pathState         = "job.state"
-	pathPauseReason   = "job.pause_reason"
-	pathSchedule      = "job.schedule"
-	pathSpread        = "job.schedule.spread"
-	pathMaxFires      = "job.schedule.max_fires_per_day"
-	pathOverlap       = "job.overlap"
-	pathPerMinute     = "job.catch_up_per_minute"
-	pathFailures      = "job.pause_after_failures"
-)
-
 // immediately is the schedule of a job that has none. It must not be modified.
 var immediately = &carillonv1.Schedule{When: &carillonv1.Schedule_Delay{Delay: &durationpb.Duration{}}}
 
@@ -53,14 +30,14 @@ func (s *jobService) jobDefinition(v *violations, spec *carillonv1.JobSpec, nowM
 		v.add("job", "is required")
 		return nil
 	}
-	v.optionalName(pathID, spec.Id)
+	v.optionalName("job.id", spec.Id)
 	if (spec.Id == "." || spec.Id == "..") && !spec.TagId {
 		v.warn("dot_id", "the id %q is a special path segment in URLs, so browsers and most HTTP clients cannot address the job over "+
 			"REST; use another id, or manage the job with the CLI or a client library", spec.Id)
 	}
-	v.optionalName(pathTenant, spec.Tenant)
-	v.optionalName(pathQueue, spec.Queue)
-	payload := v.data(pathPayload, spec.Payload, spec.PayloadText, spec.PayloadJson)
+	v.optionalName("job.tenant", spec.Tenant)
+	v.optionalName("job.queue", spec.Queue)
+	payload := v.data("job.payload", spec.Payload, spec.PayloadText, spec.PayloadJson)
 	when := v.schedule(s.eval.calendar, cmp.Or(spec.Schedule, immediately), nowMS)
 	c := storeJobFields(v, spec)
 	c.Tenant, c.JobId, c.Schedule = cmp.Or(spec.Tenant, defaultName), spec.Id, when
@@ -72,11 +49,11 @@ func (s *jobService) jobDefinition(v *violations, spec *carillonv1.JobSpec, nowM
 
 // payload checks a payload and what describes it.
 func (s *jobService) payload(v *violations, payload []byte, contentType, ref string) {
-	v.size(pathPayload, len(payload), s.maxPayload)
-	v.printable(pathContentType, contentType, maxContentTypeBytes)
-	v.text(pathPayloadRef, ref, maxPayloadRefBytes)
+	v.size("job.payload", len(payload), s.maxPayload)
+	v.printable("job.content_type", contentType, maxContentTypeBytes)
+	v.text("job.payload_ref", ref, maxPayloadRefBytes)
 	if len(payload) > 0 && ref != "" {
-		v.add(pathPayloadRef, "cannot be combined with payload; set only one of them")
+		v.add("job.payload_ref", "cannot be combined with payload; set only one of them")
 	}
 }
 
@@ -86,7 +63,7 @@ func (v *violations) priority(p *uint32) uint32 {
 		return defaultPriority
 	}
 	if *p > maxPriority {
-		v.add(pathPriority, "is %d; it must be 0 to %d", *p, maxPriority)
+		v.add("job.priority", "is %d; it must be 0 to %d", *p, maxPriority)
 	}
 	return *p
 }
@@ -118,16 +95,16 @@ func (v *violations) labels(field string, labels map[string]string) []*storagev1
 // headers checks and sorts headers.
 func (v *violations) headers(headers map[string]string) []*storagev1.KeyValue {
 	if len(headers) > maxHeaders {
-		v.add(pathHeaders, "has %d entries; at most %d are allowed", len(headers), maxHeaders)
+		v.add("job.headers", "has %d entries; at most %d are allowed", len(headers), maxHeaders)
 		return nil
 	}
 	out, total := sortedPairs(headers), 0
 	for _, kv := range out {
-		v.pair(pathHeaders, kv, maxHeaderKeyBytes, maxHeaderValueBytes)
+		v.pair("job.headers", kv, maxHeaderKeyBytes, maxHeaderValueBytes)
 		total += len(kv.Key) + len(kv.Value)
 	}
 	if total > maxHeadersBytes {
-		v.add(pathHeaders, "total %d bytes; at most %d are allowed", total, maxHeadersBytes)
+		v.add("job.headers", "total %d bytes; at most %d are allowed", total, maxHeadersBytes)
 	}
 	return out
 }

@@ -228,9 +228,9 @@ func (e *evaluator) frequencyViolation(sched *storagev1.Schedule, nowMS int64) *
 	const format = "it fires %d times on its busiest day, next at %s"
 	var v violations
 	if own := uint64(sched.MaxFiresPerDay); own > 0 && fires > own {
-		v.add(pathMaxFires, "is %d, but "+format, own, fires, strings.Join(next, ", "))
+		v.add("job.schedule.max_fires_per_day", "is %d, but "+format, own, fires, strings.Join(next, ", "))
 	} else {
-		v.add(pathSchedule, format+"; this server allows %d a day", fires, strings.Join(next, ", "), e.maxFires)
+		v.add("job.schedule", format+"; this server allows %d a day", fires, strings.Join(next, ", "), e.maxFires)
 	}
 	return v.list[0]
 }

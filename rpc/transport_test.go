@@ -16,6 +16,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/proto/codec"
+
 	"github.com/carillon-scheduler/carillon/internal/callspec"
 
 	"connectrpc.com/connect"
@@ -124,7 +126,7 @@ func TestBinaryRefusals(t *testing.T) {
 	a := newAPI(t, newFakeBackend(2), Options{})
 	for _, option := range []connect.ClientOption{connect.WithClientOptions(), connect.WithGRPC()} {
 		// The codec of the handlers does not check UTF-8 either, so that it can send what a broken client might.
-		jobs := carillonv1connect.NewJobServiceClient(a.client, a.url, option, connect.WithCodec(binaryCodec{}))
+		jobs := carillonv1connect.NewJobServiceClient(a.client, a.url, option, connect.WithCodec(codec.Proto{}))
 		for field, change := range map[string]func(*carillonv1.JobSpec){
 			"job.id":             func(j *carillonv1.JobSpec) { j.Id = "\xff" },
 			"job.tenant":         func(j *carillonv1.JobSpec) { j.Tenant = "a\x00" },
@@ -257,7 +259,7 @@ func TestErrorsAreMapped(t *testing.T) {
 		})
 	}
 	for code := fsm.InvalidArgument; code <= fsm.Moved; code++ {
-		if httpStatus[connectCodes[code]] == 0 {
+		if httpStatus[connect.CodeOf(refusalError(&fsm.Refusal{Code: code}))] == 0 {
 			t.Errorf("refusal %d has no code or no HTTP status", code)
 		}
 	}

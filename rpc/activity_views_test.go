@@ -21,6 +21,10 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
+	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/activity"
 )
 
 // These limits are those of package query.
@@ -30,7 +34,7 @@ const maxRowsPerPage, minTimersPerShard = 20_000, 2_000
 func (s *scene) upcomingRuns(req *carillonv1.ListUpcomingRunsRequest) (runs []*carillonv1.UpcomingRun, pages int) {
 	s.t.Helper()
 	for {
-		res := must(s.services.activity.listUpcomingRuns(s.t.Context(), req))
+		res := must(s.services.activity.ListUpcomingRuns(s.t.Context(), req))
 		if req.PageSize > 0 && len(res.Runs) > int(req.PageSize) {
 			s.t.Fatalf("a page of %d has %d runs", req.PageSize, len(res.Runs))
 		}
@@ -66,8 +70,8 @@ func TestUpcomingRunsAreInTimeOrderAcrossShardsAndPages(t *testing.T) {
 		}{
 			{&carillonv1.ListUpcomingRunsRequest{}, all},
 			{&carillonv1.ListUpcomingRunsRequest{Queue: "mail"}, inMail},
-			{&carillonv1.ListUpcomingRunsRequest{Until: timeOf(startMS + 120_000)}, all[:6]},
-			{&carillonv1.ListUpcomingRunsRequest{Until: timeOf(startMS + 119_999)}, all[:3]},
+			{&carillonv1.ListUpcomingRunsRequest{Until: convert.Time(startMS + 120_000)}, all[:6]},
+			{&carillonv1.ListUpcomingRunsRequest{Until: convert.Time(startMS + 119_999)}, all[:3]},
 			{&carillonv1.ListUpcomingRunsRequest{Tenant: "nobody"}, nil},
 		} {
 			c.req.PageSize = size
@@ -76,11 +80,11 @@ func TestUpcomingRunsAreInTimeOrderAcrossShardsAndPages(t *testing.T) {
 			}
 		}
 	}
-	token := must(s.services.activity.listUpcomingRuns(t.Context(), &carillonv1.ListUpcomingRunsRequest{PageSize: 1})).NextPageToken
+	token := must(s.services.activity.ListUpcomingRuns(t.Context(), &carillonv1.ListUpcomingRunsRequest{PageSize: 1})).NextPageToken
 	for _, bad := range []*carillonv1.ListUpcomingRunsRequest{
-		{Queue: "mail", PageToken: token}, {PageToken: "junk"}, {Queue: "no spaces"}, {PageSize: maxPageSize + 1},
+		{Queue: "mail", PageToken: token}, {PageToken: "junk"}, {Queue: "no spaces"}, {PageSize: limits.MaxPageSize + 1},
 	} {
-		_, err := s.services.activity.listUpcomingRuns(t.Context(), bad)
+		_, err := s.services.activity.ListUpcomingRuns(t.Context(), bad)
 		wantCode(t, err, connect.CodeInvalidArgument)
 	}
 }
@@ -117,7 +121,7 @@ func TestUpcomingRunsKeepTheirOrderWhenAShardStopsEarly(t *testing.T) {
 		t.Errorf("got %v", jobsOfRuns(runs))
 	}
 	s.fillQueue("other", "{a}more", 1, time.Minute)
-	if res := must(s.services.activity.listUpcomingRuns(t.Context(), &carillonv1.ListUpcomingRunsRequest{Queue: "mail"})); len(res.Runs) != 0 {
+	if res := must(s.services.activity.ListUpcomingRuns(t.Context(), &carillonv1.ListUpcomingRunsRequest{Queue: "mail"})); len(res.Runs) != 0 {
 		t.Errorf("the first page has %v", jobsOfRuns(res.Runs))
 	}
 	runs, pages := s.upcomingRuns(&carillonv1.ListUpcomingRunsRequest{Queue: "mail"})
@@ -138,7 +142,7 @@ func TestUpcomingRunsStayWithinTheCallersQueues(t *testing.T) {
 	if err := json.Unmarshal([]byte(g.as("producer", call, "", http.StatusOK)), &first); err != nil {
 		t.Fatal(err)
 	}
-	if len(first.Runs) != 0 || !strings.HasPrefix(first.NextPageToken, sealedPrefix) {
+	if len(first.Runs) != 0 || !strings.HasPrefix(first.NextPageToken, guard.SealedPrefix) {
 		t.Errorf("the first page is %+v", first)
 	}
 	if body := g.as("producer", call+"&pageToken="+first.NextPageToken, "", http.StatusOK); !strings.Contains(body, "letter") {
@@ -149,16 +153,16 @@ func TestUpcomingRunsStayWithinTheCallersQueues(t *testing.T) {
 func TestClaimsAndHeartbeatsKeepAWorkerListed(t *testing.T) {
 	s := newScene(t, 1)
 	list := func() []*carillonv1.ConnectedWorker {
-		return must(s.services.activity.listWorkers(t.Context(), &carillonv1.ListWorkersRequest{})).Workers
+		return must(s.services.activity.ListWorkers(t.Context(), &carillonv1.ListWorkersRequest{})).Workers
 	}
 	lease := s.startInQueue("q", "a", 1)[0]
 	s.b.pass(roster.ExpiryMS - 1)
-	must(s.heartbeatExecution(t.Context(), &carillonv1.HeartbeatExecutionRequest{Id: lease.ExecutionId, LeaseToken: lease.LeaseToken, Worker: "w"}))
+	must(s.HeartbeatExecution(t.Context(), &carillonv1.HeartbeatExecutionRequest{Id: lease.ExecutionId, LeaseToken: lease.LeaseToken, Worker: "w"}))
 	s.b.pass(roster.ExpiryMS - 1)
-	must(s.heartbeat(t.Context(), &carillonv1.HeartbeatRequest{
+	must(s.Heartbeat(t.Context(), &carillonv1.HeartbeatRequest{
 		Worker: "w", Items: []*carillonv1.HeartbeatItem{{ExecutionId: lease.ExecutionId, LeaseToken: lease.LeaseToken}},
 	}))
-	want := &carillonv1.ConnectedWorker{Name: "w", Queues: []string{"q"}, LastContactTime: timeOf(s.b.NowMS())}
+	want := &carillonv1.ConnectedWorker{Name: "w", Queues: []string{"q"}, LastContactTime: convert.Time(s.b.NowMS())}
 	if got := list(); len(got) != 1 || !proto.Equal(got[0], want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
@@ -167,14 +171,14 @@ func TestClaimsAndHeartbeatsKeepAWorkerListed(t *testing.T) {
 	}
 	var waiting uint32
 	s.b.onPoll = func(backend.PollRequest) { waiting = list()[0].WaitingClaims }
-	must(s.claim(t.Context(), &carillonv1.ClaimRequest{Worker: "w", Queues: []string{"q"}, Wait: durationpb.New(time.Second)}))
+	must(s.Claim(t.Context(), &carillonv1.ClaimRequest{Worker: "w", Queues: []string{"q"}, Wait: durationpb.New(time.Second)}))
 	if after := list()[0].WaitingClaims; waiting != 1 || after != 0 {
 		t.Errorf("%d claims were waiting during the poll and %d after it", waiting, after)
 	}
 }
 
 func TestWorkersAreMergedAcrossNodes(t *testing.T) {
-	s := &activityService{workers: func(context.Context) []roster.Report {
+	s := &activity.Service{Workers: func(context.Context) []roster.Report {
 		return []roster.Report{
 			{Node: "n1", Contacts: []roster.Contact{{Name: "w", Queues: []string{"b", "c"}, LastMS: 1, WaitingClaims: 1}, {Name: "x", LastMS: 1}}},
 			{Node: "n2", Contacts: []roster.Contact{{Name: "w", Queues: []string{"a", "b"}, LastMS: 2, WaitingClaims: 2}}, Incomplete: true},
@@ -183,11 +187,11 @@ func TestWorkersAreMergedAcrossNodes(t *testing.T) {
 	}}
 	want := &carillonv1.ListWorkersResponse{
 		Workers: []*carillonv1.ConnectedWorker{
-			{Name: "w", Queues: []string{"a", "b", "c"}, LastContactTime: timeOf(2), Node: "n2", WaitingClaims: 3},
+			{Name: "w", Queues: []string{"a", "b", "c"}, LastContactTime: convert.Time(2), Node: "n2", WaitingClaims: 3},
 		},
 		UnreachableNodes: []string{"n3"}, Incomplete: true,
 	}
-	if got := must(s.listWorkers(t.Context(), &carillonv1.ListWorkersRequest{Queue: "c"})); !proto.Equal(got, want) {
+	if got := must(s.ListWorkers(t.Context(), &carillonv1.ListWorkersRequest{Queue: "c"})); !proto.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }
@@ -205,7 +209,7 @@ func TestListedJobsHaveTheSameLastRunAsGetJob(t *testing.T) {
 	s.claimAll()
 	for queue, want := range map[string]int{"": 16, "q": 15} {
 		withRun := 0
-		for _, job := range must(s.listJobs(t.Context(), &carillonv1.ListJobsRequest{Queue: queue, WithLastRun: true})).Jobs {
+		for _, job := range must(s.ListJobs(t.Context(), &carillonv1.ListJobsRequest{Queue: queue, WithLastRun: true})).Jobs {
 			if want := s.job(job.Id).LastRun; !proto.Equal(job.LastRun, want) {
 				t.Errorf("%s: got %v, want %v", job.Id, job.LastRun, want)
 			}
@@ -217,7 +221,7 @@ func TestListedJobsHaveTheSameLastRunAsGetJob(t *testing.T) {
 			t.Errorf("queue %q: %d jobs have a last run, want %d", queue, withRun, want)
 		}
 	}
-	for _, job := range must(s.listJobs(t.Context(), &carillonv1.ListJobsRequest{})).Jobs {
+	for _, job := range must(s.ListJobs(t.Context(), &carillonv1.ListJobsRequest{})).Jobs {
 		if job.LastRun != nil {
 			t.Errorf("%s has a last run that was not requested", job.Id)
 		}
@@ -228,7 +232,7 @@ func TestLastRunsScanTheLeasesOnceAndStopAtTheirBudget(t *testing.T) {
 	s := newScene(t, 1)
 	s.startInQueue("q", "a", 50)
 	r := scanCounter{s.b.shard(1).state, map[byte]int{}}
-	views, _ := fsm.ListJobs(r, fsm.JobFilter{Tenant: defaultName}, nil, 100, 1000)
+	views, _ := fsm.ListJobs(r, fsm.JobFilter{Tenant: limits.DefaultName}, nil, 100, 1000)
 	check := func(i int, last *storagev1.Execution, _ bool) {
 		if last.GetJobId() != views[i].JobID {
 			t.Errorf("the last run of %s is %v", views[i].JobID, last)
@@ -245,8 +249,8 @@ func TestLastRunsScanTheLeasesOnceAndStopAtTheirBudget(t *testing.T) {
 func TestListedLastRunsAreRedactedByTheirQueue(t *testing.T) {
 	g := newGuardedScene(t)
 	g.finishAll(g.startInQueue("mail", "a", 1), failPermanently)
-	g.callers["plain"] = []access.Grant{grant(access.Viewer, defaultName, "mail")}
-	g.callers["trusted"] = []access.Grant{withPayloads(grant(access.Viewer, defaultName, "mail"))}
+	g.callers["plain"] = []access.Grant{grant(access.Viewer, limits.DefaultName, "mail")}
+	g.callers["trusted"] = []access.Grant{withPayloads(grant(access.Viewer, limits.DefaultName, "mail"))}
 	for caller, seesError := range map[string]bool{"plain": false, "trusted": true} {
 		body := g.as(caller, "GET /v1/jobs?withLastRun=true&queue=mail", "", http.StatusOK)
 		if !strings.Contains(body, "EXECUTION_STATE_DEAD") || strings.Contains(body, failPermanently.Error) != seesError {

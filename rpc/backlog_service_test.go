@@ -12,10 +12,11 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
 
 func (s *scene) retryNow(id, key string) (*carillonv1.Execution, error) {
-	res, err := s.services.backlog.retryExecution(s.t.Context(), &carillonv1.RetryExecutionRequest{Id: id, IdempotencyKey: key})
+	res, err := s.services.backlog.RetryExecution(s.t.Context(), &carillonv1.RetryExecutionRequest{Id: id, IdempotencyKey: key})
 	return res.GetExecution(), err
 }
 
@@ -42,7 +43,7 @@ func TestRetryExecutionSkipsOneBackoffPerKey(t *testing.T) {
 	if again := must(s.retryNow(id, "k")); !proto.Equal(again, first) {
 		t.Errorf("repeated after the end: %v", again)
 	}
-	other := must(s.triggerJob(t.Context(), &carillonv1.TriggerJobRequest{Id: "a", IdempotencyKey: "t"})).ExecutionId
+	other := must(s.TriggerJob(t.Context(), &carillonv1.TriggerJobRequest{Id: "a", IdempotencyKey: "t"})).ExecutionId
 	if _, err := s.retryNow(other, "k"); !slices.Equal(conflictFields(t, err), []string{"id"}) {
 		t.Errorf("the key with another execution: %v", err)
 	}
@@ -54,7 +55,7 @@ func TestRetryExecutionNamesTheRemedyWhenThereIsNoBackoff(t *testing.T) {
 	must(s.finish(dead, &carillonv1.Failed{NonRetryable: true}))
 	must(s.finish(succeeded, &carillonv1.Succeeded{}))
 	s.create(&carillonv1.JobSpec{Id: "waiting", Schedule: in(0)})
-	waiting := must(s.listExecutions(t.Context(), &carillonv1.ListExecutionsRequest{JobId: "waiting"})).Executions[0]
+	waiting := must(s.ListExecutions(t.Context(), &carillonv1.ListExecutionsRequest{JobId: "waiting"})).Executions[0]
 	for id, remedy := range map[string]string{
 		dead.ExecutionId: "dead-letters requeue", succeeded.ExecutionId: "jobs trigger", waiting.Id: "jobs update",
 	} {
@@ -74,7 +75,7 @@ func TestARequestIDNamesOneFilterTaskPerTenant(t *testing.T) {
 	}
 	s.create(&carillonv1.JobSpec{Id: "j", Tenant: "other", Schedule: in(0)})
 	cancel := func(f *carillonv1.JobFilter, dryRun bool) (*carillonv1.Task, error) {
-		res, err := s.services.backlog.cancelExecutions(t.Context(), &carillonv1.CancelExecutionsRequest{Filter: f, RequestId: "r", DryRun: dryRun})
+		res, err := s.services.backlog.CancelExecutions(t.Context(), &carillonv1.CancelExecutionsRequest{Filter: f, RequestId: "r", DryRun: dryRun})
 		return res.GetTask(), err
 	}
 	for _, labels := range [][]string{{"a=1", "b"}, {"b", "a=1"}} {
@@ -89,7 +90,7 @@ func TestARequestIDNamesOneFilterTaskPerTenant(t *testing.T) {
 	if got := must(cancel(&carillonv1.JobFilter{Tenant: "other", All: true}, false)); got.DoneCount != 1 {
 		t.Errorf("in another tenant: %v", got)
 	}
-	deleted := must(s.services.backlog.deleteJobs(t.Context(), &carillonv1.DeleteJobsRequest{Filter: &carillonv1.JobFilter{All: true}, RequestId: "r"}))
+	deleted := must(s.services.backlog.DeleteJobs(t.Context(), &carillonv1.DeleteJobsRequest{Filter: &carillonv1.JobFilter{All: true}, RequestId: "r"}))
 	if deleted.Task.DoneCount != 9 {
 		t.Errorf("a delete with the same request id: %v", deleted)
 	}
@@ -104,17 +105,17 @@ func TestATasksFilterIsValidated(t *testing.T) {
 		return all
 	}
 	remove := func(f *carillonv1.JobFilter) error {
-		_, err := s.services.backlog.deleteJobs(t.Context(), &carillonv1.DeleteJobsRequest{Filter: f})
+		_, err := s.services.backlog.DeleteJobs(t.Context(), &carillonv1.DeleteJobsRequest{Filter: f})
 		return err
 	}
 	for _, f := range []*carillonv1.JobFilter{
 		nil, {}, {Tenant: "default"}, {Label: []string{""}}, {Label: []string{"=x"}}, {Queue: " "},
-		{Label: labels(maxLabelFilters + 1)}, {IdPrefix: strings.Repeat("x", 129)},
+		{Label: labels(limits.MaxLabelFilters + 1)}, {IdPrefix: strings.Repeat("x", 129)},
 	} {
 		wantCode(t, remove(f), connect.CodeInvalidArgument)
 	}
-	longest := strings.Repeat("k", maxLabelKeyBytes) + "=" + strings.Repeat("v", maxLabelValueBytes)
-	if err := remove(&carillonv1.JobFilter{Label: append(labels(maxLabelFilters-1), longest), IdPrefix: strings.Repeat("x", 128)}); err != nil {
+	longest := strings.Repeat("k", limits.MaxLabelKeyBytes) + "=" + strings.Repeat("v", limits.MaxLabelValueBytes)
+	if err := remove(&carillonv1.JobFilter{Label: append(labels(limits.MaxLabelFilters-1), longest), IdPrefix: strings.Repeat("x", 128)}); err != nil {
 		t.Errorf("at the limits: %v", err)
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
 
 // queues lists all queues in pages of at most size, and how many there were.
@@ -22,7 +23,7 @@ func (s *scene) queues(size int32) (all []*carillonv1.Queue, pages int) {
 	s.t.Helper()
 	req := &carillonv1.ListQueuesRequest{PageSize: size, AllStates: true}
 	for {
-		res := must(s.listQueues(s.t.Context(), req))
+		res := must(s.ListQueues(s.t.Context(), req))
 		if len(res.Queues) > int(size) {
 			s.t.Fatalf("a page of %d has %d queues", size, len(res.Queues))
 		}
@@ -41,7 +42,7 @@ func TestQueuesWithWaitingWorkAreListed(t *testing.T) {
 	s := newScene(t, 1+rnd.IntN(20))
 	want := map[string]uint64{"aaa-settings": 0, "zzz-settings": 0, "queue-5": 0}
 	for name := range want {
-		must(s.createQueue(t.Context(), &carillonv1.CreateQueueRequest{Queue: &carillonv1.Queue{Name: name}}))
+		must(s.CreateQueue(t.Context(), &carillonv1.CreateQueueRequest{Queue: &carillonv1.Queue{Name: name}}))
 	}
 	for i := range 300 {
 		queue := fmt.Sprint("queue-", rnd.IntN(40))
@@ -81,7 +82,7 @@ func TestCountingOfQueuesIsBounded(t *testing.T) {
 	put := func(queue string, n int) {
 		for i := range n {
 			e := &storagev1.Execution{
-				Tenant: defaultName, JobId: fmt.Sprint(i), NominalMs: startMS, ReadyMs: startMS + int64(i%7) + 1,
+				Tenant: limits.DefaultName, JobId: fmt.Sprint(i), NominalMs: startMS, ReadyMs: startMS + int64(i%7) + 1,
 				Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, State: storagev1.ExecutionState_EXECUTION_STATE_READY,
 				Template: &storagev1.Template{Queue: queue},
 			}
@@ -104,9 +105,9 @@ func TestCountingOfQueuesIsBounded(t *testing.T) {
 // Claims are counted for their queues as long as they wait.
 func TestClaimsThatWaitAreCounted(t *testing.T) {
 	s := newScene(t, 1)
-	must(s.createQueue(t.Context(), &carillonv1.CreateQueueRequest{Queue: &carillonv1.Queue{Name: "q"}}))
+	must(s.CreateQueue(t.Context(), &carillonv1.CreateQueueRequest{Queue: &carillonv1.Queue{Name: "q"}}))
 	count := func() uint32 {
-		return must(s.listQueues(t.Context(), &carillonv1.ListQueuesRequest{})).Queues[0].Backlog.WaitingClaims
+		return must(s.ListQueues(t.Context(), &carillonv1.ListQueuesRequest{})).Queues[0].Backlog.WaitingClaims
 	}
 	polls := 0
 	s.b.onPoll = func(req backend.PollRequest) {
@@ -116,18 +117,9 @@ func TestClaimsThatWaitAreCounted(t *testing.T) {
 		}
 	}
 	for _, wait := range []time.Duration{0, time.Second} {
-		must(s.claim(t.Context(), &carillonv1.ClaimRequest{Worker: "w", Queues: []string{"p", "q"}, Wait: durationpb.New(wait)}))
+		must(s.Claim(t.Context(), &carillonv1.ClaimRequest{Worker: "w", Queues: []string{"p", "q"}, Wait: durationpb.New(wait)}))
 	}
 	if got := count(); got != 0 || polls != 2 {
 		t.Errorf("after %d polls %d wait", polls, got)
-	}
-}
-
-func TestAQueueIsForgottenWhenItsLastClaimEnds(t *testing.T) {
-	var claims claimsWaiting
-	claims.add([]string{"p", "q"}, 1)
-	claims.add([]string{"p", "q"}, -1)
-	if len(claims.byQueue) != 0 {
-		t.Errorf("still counted: %v", claims.byQueue)
 	}
 }

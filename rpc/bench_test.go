@@ -11,6 +11,8 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
+	"github.com/carillon-scheduler/carillon/rpc/internal/transport"
 	"github.com/carillon-scheduler/carillon/schedule"
 )
 
@@ -40,7 +42,7 @@ func BenchmarkBatchCreate(b *testing.B) {
 	s, req := withHandlers(h), benchBatch(1000)
 	b.ReportAllocs()
 	for b.Loop() {
-		if _, err := s.batchCreateJobs(b.Context(), req); err != nil {
+		if _, err := s.BatchCreateJobs(b.Context(), req); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -63,7 +65,7 @@ func BenchmarkBatchCreateCron(b *testing.B) {
 			}
 			b.ReportAllocs()
 			for b.Loop() {
-				if _, err := withHandlers(h).batchCreateJobs(b.Context(), req); err != nil {
+				if _, err := withHandlers(h).BatchCreateJobs(b.Context(), req); err != nil {
 					b.Fatal(err)
 				}
 			}
@@ -80,7 +82,7 @@ func BenchmarkDecodeBatch(b *testing.B) {
 	b.Run("generated", func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
-			if err := (binaryCodec{}).Unmarshal(data, &carillonv1.BatchCreateJobsRequest{}); err != nil {
+			if err := (transport.BinaryCodec{}).Unmarshal(data, &carillonv1.BatchCreateJobsRequest{}); err != nil {
 				b.Fatal(err)
 			}
 		}
@@ -115,7 +117,7 @@ func BenchmarkPreview(b *testing.B) {
 			req := &carillonv1.PreviewScheduleRequest{Schedule: cronJob(c), Count: 1000}
 			b.ReportAllocs()
 			for b.Loop() {
-				if _, err := withHandlers(h).previewSchedule(b.Context(), req); err != nil {
+				if _, err := withHandlers(h).PreviewSchedule(b.Context(), req); err != nil {
 					b.Fatal(err)
 				}
 			}
@@ -128,6 +130,6 @@ func BenchmarkShowTimes(b *testing.B) {
 	row := &storagev1.Job{NextMs: startMS, Schedule: &storagev1.Schedule{Cron: &storagev1.Cron{Lines: []string{"*/5 9-17 * * MON-FRI"}, Zone: "America/New_York"}}}
 	b.ReportAllocs()
 	for b.Loop() {
-		showTimes(schedule.Builtin(), &carillonv1.Job{State: carillonv1.JobState_JOB_STATE_ACTIVE}, row)
+		timetable.ShowTimes(schedule.Builtin(), &carillonv1.Job{State: carillonv1.JobState_JOB_STATE_ACTIVE}, row)
 	}
 }

@@ -9,17 +9,18 @@ import (
 
 	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
+	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
 )
 
 // enforcing accepts the token "admin" as an administrator and "nobody" without grants.
-type enforcing struct{ unguarded }
+type enforcing struct{ guard.Unguarded }
 
 func (enforcing) Mode() access.Mode { return access.Enforce }
 
 func (enforcing) Authenticate(r *http.Request) (*access.Principal, error) {
 	switch r.Header.Get("Authorization") {
 	case "admin":
-		return unrestricted, nil
+		return guard.Unrestricted, nil
 	case "nobody":
 		return &access.Principal{Name: "nobody"}, nil
 	}

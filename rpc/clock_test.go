@@ -14,6 +14,7 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
 
 // fakeClock says where it was to go, and gets half way.
@@ -36,7 +37,7 @@ func (c *fakeClock) AdvanceClock(_ context.Context, goal backend.ClockGoal) (bac
 
 func TestGetClock(t *testing.T) {
 	s := newScene(t, 1)
-	clock := must(s.getClock(t.Context(), &carillonv1.GetClockRequest{})).GetClock()
+	clock := must(s.GetClock(t.Context(), &carillonv1.GetClockRequest{})).GetClock()
 	if clock.GetTime().AsTime().UnixMilli() != startMS || !clock.GetVirtual() || clock.GetNextDueTime().AsTime().UnixMilli() != startMS+1 {
 		t.Errorf("answered %v", clock)
 	}
@@ -50,32 +51,32 @@ func TestAdvanceClock(t *testing.T) {
 	to := func(at *timestamppb.Timestamp) *carillonv1.AdvanceClockRequest {
 		return &carillonv1.AdvanceClockRequest{Goal: &carillonv1.AdvanceClockRequest_To{To: at}}
 	}
-	res := must(s.advanceClock(t.Context(), by(durationpb.New(36*time.Hour))))
+	res := must(s.AdvanceClock(t.Context(), by(durationpb.New(36*time.Hour))))
 	if c := res.GetClock(); res.GetDone() || res.GetFired() != 3 || res.GetGoal().AsTime().UnixMilli() != startMS+10 ||
 		c.GetTime().AsTime().UnixMilli() != startMS+5 || c.GetNextDueTime() != nil {
 		t.Errorf("answered %v", res)
 	}
-	must(s.advanceClock(t.Context(), to(timestamppb.New(time.UnixMilli(startMS+10)))))
-	must(s.advanceClock(t.Context(), by(durationpb.New(0))))
+	must(s.AdvanceClock(t.Context(), to(timestamppb.New(time.UnixMilli(startMS+10)))))
+	must(s.AdvanceClock(t.Context(), by(durationpb.New(0))))
 	if want := fmt.Sprint([]backend.ClockGoal{{ByMS: 129_600_000}, {ToMS: startMS + 10}, {}}); fmt.Sprint(s.b.goals) != want {
 		t.Errorf("asked for %v; want %v", s.b.goals, want)
 	}
 	for what, req := range map[string]*carillonv1.AdvanceClockRequest{
 		"nowhere":         {},
 		"back":            by(durationpb.New(-time.Second)),
-		"too far":         by(durationpb.New(101 * year)),
+		"too far":         by(durationpb.New(101 * limits.Year)),
 		"malformed":       by(&durationpb.Duration{Seconds: 1, Nanos: -1}),
 		"before 1970":     to(timestamppb.New(time.Unix(-1, 0))),
-		"to too far":      to(timestamppb.New(time.UnixMilli(startMS).Add(101 * year))),
+		"to too far":      to(timestamppb.New(time.UnixMilli(startMS).Add(101 * limits.Year))),
 		"to no timestamp": to(&timestamppb.Timestamp{Nanos: -1}),
 	} {
-		_, err := s.advanceClock(t.Context(), req)
+		_, err := s.AdvanceClock(t.Context(), req)
 		t.Run(what, func(t *testing.T) { wantCode(t, err, connect.CodeInvalidArgument) })
 	}
 	if len(s.b.goals) != 3 {
 		t.Errorf("asked for %v", s.b.goals)
 	}
 	s.b.refusal = &fsm.Refusal{Code: fsm.FailedPrecondition, Message: "this server keeps its machine's time"}
-	_, err := s.advanceClock(t.Context(), by(durationpb.New(time.Second)))
+	_, err := s.AdvanceClock(t.Context(), by(durationpb.New(time.Second)))
 	wantCode(t, err, connect.CodeFailedPrecondition)
 }

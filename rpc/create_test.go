@@ -18,6 +18,10 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
+	"github.com/carillon-scheduler/carillon/rpc/internal/ident"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 )
 
 // W5: the answer is lost, the caller retries: same key and body, same id and answer. Same key, other body: conflict.
@@ -27,17 +31,17 @@ func TestW5RetriedCreate(t *testing.T) {
 		return &carillonv1.CreateJobRequest{IdempotencyKey: "k", Job: &carillonv1.JobSpec{Queue: queue, Schedule: in(time.Hour)}}
 	}
 	s.b.fail, s.b.applied = func(uint32, *storagev1.Command) error { return &shard.Unavailable{Reason: "lost", Ambiguous: true} }, true
-	_, err := s.createJob(t.Context(), req("q"))
+	_, err := s.CreateJob(t.Context(), req("q"))
 	wantCode(t, err, connect.CodeUnavailable)
 	s.b.fail = nil
-	first := must(s.createJob(t.Context(), req("q")))
+	first := must(s.CreateJob(t.Context(), req("q")))
 	s.b.pass(5000)
 	// Another node is another server over the same state.
 	other := newTestServer(t, s.b)
-	if again := must(other.createJob(t.Context(), req("q"))); !proto.Equal(first, again) {
+	if again := must(other.CreateJob(t.Context(), req("q"))); !proto.Equal(first, again) {
 		t.Errorf("the retry got %v, not %v", again, first)
 	}
-	_, err = s.createJob(t.Context(), req("other"))
+	_, err = s.CreateJob(t.Context(), req("other"))
 	if got := conflictFields(t, err); !slices.Equal(got, []string{"queue"}) {
 		t.Errorf("the conflict names %v", got)
 	}
@@ -49,16 +53,16 @@ func TestTraceHeadersDoNotAffectIdempotency(t *testing.T) {
 	req := func(headers map[string]string) *carillonv1.CreateJobRequest {
 		return &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Id: "a", Schedule: in(time.Hour), Headers: headers}, IdempotencyKey: "k"}
 	}
-	first := must(s.createJob(t.Context(), req(map[string]string{"x": "y", "traceparent": "00-1", "tracestate": "a=b"})))
+	first := must(s.CreateJob(t.Context(), req(map[string]string{"x": "y", "traceparent": "00-1", "tracestate": "a=b"})))
 	for _, headers := range []map[string]string{{"x": "y", "traceparent": "00-2"}, {"x": "y"}} {
-		if again := must(s.createJob(t.Context(), req(headers))); !proto.Equal(first, again) {
+		if again := must(s.CreateJob(t.Context(), req(headers))); !proto.Equal(first, again) {
 			t.Errorf("with headers %v it got %v, not %v", headers, again, first)
 		}
 	}
 	if got := s.job("a").Headers; got["traceparent"] != "00-1" || got["tracestate"] != "a=b" {
 		t.Errorf("the job's headers are %v", got)
 	}
-	_, err := s.createJob(t.Context(), req(map[string]string{"x": "z", "traceparent": "00-1"}))
+	_, err := s.CreateJob(t.Context(), req(map[string]string{"x": "z", "traceparent": "00-1"}))
 	if got := conflictFields(t, err); !slices.Equal(got, []string{"headers"}) {
 		t.Errorf("another header: the conflict names %v", got)
 	}
@@ -68,7 +72,7 @@ func TestTraceHeadersDoNotAffectIdempotency(t *testing.T) {
 func TestConflictWithAFiredJobNamesWhatDiffers(t *testing.T) {
 	s := newScene(t, 4)
 	create := func(spec *carillonv1.JobSpec) error {
-		_, err := s.createJob(t.Context(), &carillonv1.CreateJobRequest{Job: spec, IdempotencyKey: "another"})
+		_, err := s.CreateJob(t.Context(), &carillonv1.CreateJobRequest{Job: spec, IdempotencyKey: "another"})
 		return err
 	}
 	large := bytes.Repeat([]byte("x"), 8<<10) // stands in a row of its own
@@ -89,13 +93,13 @@ func TestConflictWithAFiredJobNamesWhatDiffers(t *testing.T) {
 				t.Errorf("state %d, %v: the conflict names %v, want %v", state, c.spec, got, c.want)
 			}
 		}
-		for _, lease := range must(s.claim(t.Context(), &carillonv1.ClaimRequest{
-			Worker: "w", Queues: []string{"q", defaultName}, MaxExecutions: 10,
+		for _, lease := range must(s.Claim(t.Context(), &carillonv1.ClaimRequest{
+			Worker: "w", Queues: []string{"q", limits.DefaultName}, MaxExecutions: 10,
 		})).Leases {
 			must(s.finish(lease, &carillonv1.Succeeded{}))
 		}
 	}
-	batch := must(s.batchCreateJobs(t.Context(), &carillonv1.BatchCreateJobsRequest{Items: []*carillonv1.CreateJobRequest{
+	batch := must(s.BatchCreateJobs(t.Context(), &carillonv1.BatchCreateJobsRequest{Items: []*carillonv1.CreateJobRequest{
 		{Job: &carillonv1.JobSpec{Id: "a", Queue: "other", Schedule: in(0), Payload: large}},
 	}}))
 	if e := batch.Results[0].GetError(); e.GetCode() != "already_exists" || e.GetField() != "" {
@@ -106,13 +110,13 @@ func TestConflictWithAFiredJobNamesWhatDiffers(t *testing.T) {
 // Where nothing is left to compare, the conflict names no field and says why.
 func TestConflictWithAChangedJobSaysSo(t *testing.T) {
 	s := newScene(t, 1)
-	first := &carillonv1.JobSpec{Id: "a", Schedule: &carillonv1.Schedule{When: &carillonv1.Schedule_At{At: timeOf(startMS + 60_000)}}}
+	first := &carillonv1.JobSpec{Id: "a", Schedule: &carillonv1.Schedule{When: &carillonv1.Schedule_At{At: convert.Time(startMS + 60_000)}}}
 	s.create(first)
 	queue := "new"
-	must(s.updateJob(t.Context(), &carillonv1.UpdateJobRequest{Id: "a", Job: &carillonv1.JobPatch{Queue: &queue}}))
+	must(s.UpdateJob(t.Context(), &carillonv1.UpdateJobRequest{Id: "a", Job: &carillonv1.JobPatch{Queue: &queue}}))
 	second := proto.CloneOf(first)
 	second.Queue = queue
-	_, err := s.createJob(t.Context(), &carillonv1.CreateJobRequest{Job: second})
+	_, err := s.CreateJob(t.Context(), &carillonv1.CreateJobRequest{Job: second})
 	if got := conflictFields(t, err); got != nil || !strings.Contains(answered(err).Error(), "has been updated since") {
 		t.Errorf("%v, naming %v", err, got)
 	}
@@ -138,17 +142,17 @@ func TestExplicitDefaultsAreNoDifference(t *testing.T) {
 // The derivations of ids are promises: a retry after an upgrade must meet the same job.
 func TestDerivedIdentitiesArePinned(t *testing.T) {
 	for got, want := range map[string]string{
-		jobIDFromKey("default", "k"):           "TR01wmXkQ4TTnvvS",
-		jobIDFromBatch("default", "r", 0):      "GwmCYiegnzvJz4BT",
-		jobIDFromBatch("default", "r", 1):      "W6es4jX7mLBFlrrZ",
-		discriminatorFromKey("plain-key:1"):    "plain-key:1",
-		discriminatorFromKey("with a space ~"): "W6lATb6lGOAYdba5",
+		ident.JobIDFromKey("default", "k"):           "TR01wmXkQ4TTnvvS",
+		ident.JobIDFromBatch("default", "r", 0):      "GwmCYiegnzvJz4BT",
+		ident.JobIDFromBatch("default", "r", 1):      "W6es4jX7mLBFlrrZ",
+		ident.DiscriminatorFromKey("plain-key:1"):    "plain-key:1",
+		ident.DiscriminatorFromKey("with a space ~"): "W6lATb6lGOAYdba5",
 	} {
 		if got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
-	if jobIDFromKey("a", "bc") == jobIDFromKey("ab", "c") {
+	if ident.JobIDFromKey("a", "bc") == ident.JobIDFromKey("ab", "c") {
 		t.Error("two identities run together")
 	}
 }
@@ -166,14 +170,14 @@ func TestBatchItemsFailAlone(t *testing.T) {
 	req.Items[7].Job.Queue = "no such name"
 	req.Items[8] = nil
 	req.Items[9].Job = nil
-	down := s.b.ShardOf(defaultName, "job-100")
+	down := s.b.ShardOf(limits.DefaultName, "job-100")
 	s.b.fail = func(shardID uint32, _ *storagev1.Command) error {
 		if shardID == down {
 			return &shard.Unavailable{Reason: "no leader", RetryAfter: time.Second}
 		}
 		return nil
 	}
-	res := must(s.batchCreateJobs(t.Context(), req))
+	res := must(s.BatchCreateJobs(t.Context(), req))
 	failed := 0
 	for i, result := range res.Results {
 		id := fmt.Sprint("job-", i)
@@ -187,7 +191,7 @@ func TestBatchItemsFailAlone(t *testing.T) {
 			if itemErr.GetField() != "job" {
 				t.Errorf("empty item: %v", result)
 			}
-		case s.b.ShardOf(defaultName, id) == down:
+		case s.b.ShardOf(limits.DefaultName, id) == down:
 			failed++
 			if itemErr.GetCode() != "unavailable" || itemErr.GetRetryAfter().AsDuration() != time.Second {
 				t.Errorf("item of the shard without leader: %v", result)
@@ -200,7 +204,7 @@ func TestBatchItemsFailAlone(t *testing.T) {
 		t.Error("no item was on the shard without leader")
 	}
 	s.b.fail = nil
-	again := must(s.batchCreateJobs(t.Context(), req))
+	again := must(s.BatchCreateJobs(t.Context(), req))
 	for i, result := range res.Results {
 		if result.GetReceipt() != nil && !proto.Equal(result, again.Results[i]) {
 			t.Errorf("item %d: first %v, then %v", i, result, again.Results[i])
@@ -220,11 +224,11 @@ func TestBatchRequestIDIsAKey(t *testing.T) {
 		batch.Items[4].IdempotencyKey = "own"
 		return batch
 	}
-	a, b := must(s.batchCreateJobs(t.Context(), req("r"))), must(s.batchCreateJobs(t.Context(), req("r")))
+	a, b := must(s.BatchCreateJobs(t.Context(), req("r"))), must(s.BatchCreateJobs(t.Context(), req("r")))
 	if !proto.Equal(a, b) {
 		t.Errorf("first %v, then %v", a, b)
 	}
-	c, d := must(s.batchCreateJobs(t.Context(), req(""))), must(s.batchCreateJobs(t.Context(), req("")))
+	c, d := must(s.BatchCreateJobs(t.Context(), req(""))), must(s.BatchCreateJobs(t.Context(), req("")))
 	for i := range c.Results {
 		if same := c.Results[i].GetReceipt().Id == d.Results[i].GetReceipt().Id; same != (i == 4) {
 			t.Errorf("item %d without request id: %v, then %v", i, c.Results[i], d.Results[i])
@@ -242,18 +246,20 @@ func TestChunksAreBounded(t *testing.T) {
 		shards[i] = uint32(rnd.IntN(5))
 		sizes[i] = rnd.IntN(512 << (shards[i] / 4 * 6))
 	}
-	sizes[500] = maxChunkBytes + 1
+	sizes[500] = propose.MaxChunkBytes + 1
 	seen, last := map[int]bool{}, map[uint32]int{}
-	for _, c := range chunks(len(sizes), func(i int) (chunkKey, int, bool) { return chunkKey{shard: shards[i]}, sizes[i], i%10 != 0 }) {
+	for _, c := range propose.Chunks(len(sizes), func(i int) (propose.ChunkKey, int, bool) {
+		return propose.ChunkKey{Shard: shards[i]}, sizes[i], i%10 != 0
+	}) {
 		total := 0
-		for _, i := range c.items {
-			if i%10 == 0 || shards[i] != c.shard || seen[i] || i < last[c.shard] {
-				t.Fatalf("item %d of shard %d is in a chunk of shard %d", i, shards[i], c.shard)
+		for _, i := range c.Items {
+			if i%10 == 0 || shards[i] != c.Shard || seen[i] || i < last[c.Shard] {
+				t.Fatalf("item %d of shard %d is in a chunk of shard %d", i, shards[i], c.Shard)
 			}
-			seen[i], last[c.shard], total = true, i, total+sizes[i]
+			seen[i], last[c.Shard], total = true, i, total+sizes[i]
 		}
-		if len(c.items) == 0 || len(c.items) > fsm.MaxBatch || total > maxChunkBytes && len(c.items) > 1 {
-			t.Errorf("a chunk of %d items, %d bytes", len(c.items), total)
+		if len(c.Items) == 0 || len(c.Items) > fsm.MaxBatch || total > propose.MaxChunkBytes && len(c.Items) > 1 {
+			t.Errorf("a chunk of %d items, %d bytes", len(c.Items), total)
 		}
 	}
 	if len(seen) != 9000 {

@@ -17,18 +17,23 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/call"
+	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
+	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/jobs"
 )
 
 // warningsDuring runs a handler within a call, and returns the call's warnings as "code: message" lines.
 func (s *scene) warningsDuring(handle func(ctx context.Context)) string {
-	c := &call{}
-	ctx, caller := s.guard.begin(httptest.NewRequestWithContext(s.t.Context(), "POST", "/", nil), c)
-	if err := s.guard.authenticate(caller); err != nil {
+	c := &call.Call{}
+	ctx, caller := s.guard.Begin(httptest.NewRequestWithContext(s.t.Context(), "POST", "/", nil), c)
+	if err := s.guard.Authenticate(caller); err != nil {
 		s.t.Fatal(err)
 	}
 	handle(ctx)
 	var text strings.Builder
-	for _, w := range c.warnings {
+	for _, w := range c.Warnings {
 		fmt.Fprintf(&text, "%s: %s\n", w.Code, w.Message)
 	}
 	return text.String()
@@ -36,7 +41,7 @@ func (s *scene) warningsDuring(handle func(ctx context.Context)) string {
 
 func (s *scene) warningsOfCreate(job *carillonv1.JobSpec, idempotencyKey string) string {
 	return s.warningsDuring(func(ctx context.Context) {
-		must(s.createJob(ctx, &carillonv1.CreateJobRequest{Job: job, IdempotencyKey: idempotencyKey}))
+		must(s.CreateJob(ctx, &carillonv1.CreateJobRequest{Job: job, IdempotencyKey: idempotencyKey}))
 	})
 }
 
@@ -53,15 +58,15 @@ func (v *viewCounter) View(ctx context.Context, shard uint32, stale bool, fn fun
 
 func (s *scene) countJobViews() *viewCounter {
 	v := &viewCounter{Viewer: s.b}
-	s.jobHandlers.shards.Viewer = v
+	s.jobHandlers.Shards.Viewer = v
 	return v
 }
 
 func TestAJobWithoutAScheduleIsDueAtOnce(t *testing.T) {
 	s := newKeyScene(t, 2)
 	first := s.create(&carillonv1.JobSpec{Id: "created"})
-	must(s.putJob(t.Context(), &carillonv1.PutJobRequest{Id: "put", Job: &carillonv1.JobSpec{}}))
-	must(s.batchCreateJobs(t.Context(), &carillonv1.BatchCreateJobsRequest{Items: []*carillonv1.CreateJobRequest{{Job: &carillonv1.JobSpec{}}}}))
+	must(s.PutJob(t.Context(), &carillonv1.PutJobRequest{Id: "put", Job: &carillonv1.JobSpec{}}))
+	must(s.BatchCreateJobs(t.Context(), &carillonv1.BatchCreateJobsRequest{Items: []*carillonv1.CreateJobRequest{{Job: &carillonv1.JobSpec{}}}}))
 	s.b.pass(1) // the shortest delay
 	if leases := s.claimAll(); len(leases) != 3 || first.NextTime.AsTime().UnixMilli() != s.b.now {
 		t.Errorf("claimed %d of 3 executions; the receipt is %v", len(leases), first)
@@ -98,12 +103,12 @@ func TestCreatingAFinishedJobAgainWarns(t *testing.T) {
 		t.Errorf("after a failed read: %s", got)
 	}
 	s.b.failView = nil
-	must(s.deleteJob(t.Context(), &carillonv1.DeleteJobRequest{Id: "a"}))
+	must(s.DeleteJob(t.Context(), &carillonv1.DeleteJobRequest{Id: "a"}))
 	if got := s.warningsOfCreate(job, "k"); !strings.Contains(got, "no longer exists") {
 		t.Errorf("a repeated create of a deleted job: %q", got)
 	}
 
-	recurring := &carillonv1.JobSpec{Id: "b", Schedule: every(&carillonv1.Every{Interval: durationOf(60_000), MaxRuns: 1})}
+	recurring := &carillonv1.JobSpec{Id: "b", Schedule: every(&carillonv1.Every{Interval: convert.Duration(60_000), MaxRuns: 1})}
 	s.create(recurring)
 	s.b.pass(60_000)
 	if got := s.warningsOfCreate(recurring, ""); !strings.Contains(got, "has finished") || strings.Contains(got, "unique_key") {
@@ -115,12 +120,12 @@ func TestTheWarningOfAFinishedJobRespectsGrants(t *testing.T) {
 	s := newKeyScene(t, 1)
 	job := &carillonv1.JobSpec{Id: "a", Queue: "mail", Schedule: in(time.Minute)}
 	s.create(job)
-	must(s.updateJob(t.Context(), &carillonv1.UpdateJobRequest{Id: "a", Job: &carillonv1.JobPatch{Queue: new(defaultName)}}))
+	must(s.UpdateJob(t.Context(), &carillonv1.UpdateJobRequest{Id: "a", Job: &carillonv1.JobPatch{Queue: new(limits.DefaultName)}}))
 	must(s.finish(s.startDueKeyed(), &carillonv1.Succeeded{}))
 	for queue, isVisible := range map[string]bool{"mail": false, "*": true} {
 		got := s.warningsDuring(func(ctx context.Context) {
-			callerOf(ctx).effective = &access.Principal{Grants: []access.Grant{grant(access.Producer, "*", queue)}}
-			must(s.createJob(ctx, &carillonv1.CreateJobRequest{Job: job}))
+			guard.CallerOf(ctx).Effective = &access.Principal{Grants: []access.Grant{grant(access.Producer, "*", queue)}}
+			must(s.CreateJob(ctx, &carillonv1.CreateJobRequest{Job: job}))
 		})
 		if (got != "") != isVisible {
 			t.Errorf("with a grant for queue %q the warnings are %q", queue, got)
@@ -140,7 +145,7 @@ func TestBatchDetailsSayWhichJobsExistedAndHaveFinished(t *testing.T) {
 	s.create(req.Items[1].Job)
 	var got []string
 	headers := s.warningsDuring(func(ctx context.Context) {
-		for _, r := range must(s.batchCreateJobs(ctx, req)).Results {
+		for _, r := range must(s.BatchCreateJobs(ctx, req)).Results {
 			text := fmt.Sprint(r.Existed)
 			for _, w := range r.Warnings {
 				text += " " + w.Code
@@ -153,7 +158,7 @@ func TestBatchDetailsSayWhichJobsExistedAndHaveFinished(t *testing.T) {
 	}
 	req.WithDetails = false
 	headers = s.warningsDuring(func(ctx context.Context) {
-		for _, r := range must(s.batchCreateJobs(ctx, req)).Results {
+		for _, r := range must(s.BatchCreateJobs(ctx, req)).Results {
 			if r.Existed || len(r.Warnings) > 0 {
 				t.Errorf("without with_details a result is %v", r)
 			}
@@ -167,21 +172,21 @@ func TestBatchDetailsSayWhichJobsExistedAndHaveFinished(t *testing.T) {
 func TestABatchOfDuplicatesReadsEachShardOnce(t *testing.T) {
 	s := newKeyScene(t, 2)
 	req := &carillonv1.BatchCreateJobsRequest{RequestId: "r", WithDetails: true}
-	for range maxFinishedChecks + 1 {
+	for range jobs.MaxFinishedChecks + 1 {
 		req.Items = append(req.Items, &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{}})
 	}
-	must(s.batchCreateJobs(t.Context(), req))
+	must(s.BatchCreateJobs(t.Context(), req))
 	s.b.pass(1)
 	for _, lease := range s.claimAll() {
 		must(s.finish(lease, &carillonv1.Succeeded{}))
 	}
 	views, existed, warned := s.countJobViews(), 0, 0
-	for _, r := range must(s.batchCreateJobs(t.Context(), req)).Results {
+	for _, r := range must(s.BatchCreateJobs(t.Context(), req)).Results {
 		if warned += len(r.Warnings); r.Existed {
 			existed++
 		}
 	}
-	if views.n != 2 || existed != len(req.Items) || warned != maxFinishedChecks {
+	if views.n != 2 || existed != len(req.Items) || warned != jobs.MaxFinishedChecks {
 		t.Errorf("%d reads; %d items existed and %d have a warning", views.n, existed, warned)
 	}
 }
@@ -217,7 +222,7 @@ func TestIDsThatAreDotSegmentsWarn(t *testing.T) {
 	for id, warns := range map[string]bool{".": true, "..": true, "...": false, "a.b": false} {
 		s := newKeyScene(t, 1)
 		job := &carillonv1.JobSpec{Id: id, Schedule: in(time.Hour)}
-		put := s.warningsDuring(func(ctx context.Context) { must(s.putJob(ctx, &carillonv1.PutJobRequest{Id: id, Job: job})) })
+		put := s.warningsDuring(func(ctx context.Context) { must(s.PutJob(ctx, &carillonv1.PutJobRequest{Id: id, Job: job})) })
 		for _, got := range []string{put, s.warningsOfCreate(job, "")} {
 			if strings.HasPrefix(got, "dot_id: ") != warns {
 				t.Errorf("id %q: the warnings are %q", id, got)

@@ -16,6 +16,7 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
 
 // failPermanently makes a dead letter with each error.
@@ -27,7 +28,7 @@ func (s *scene) failPermanently(texts ...string) {
 
 // deadGroups returns the response, and the count and pattern of each group.
 func (s *scene) deadGroups(req *carillonv1.GroupDeadLettersRequest) (res *carillonv1.GroupDeadLettersResponse, groups []string) {
-	res = must(s.services.backlog.groupDeadLetters(s.t.Context(), req))
+	res = must(s.services.backlog.GroupDeadLetters(s.t.Context(), req))
 	for _, g := range res.Groups {
 		groups = append(groups, fmt.Sprint(g.Count, " ", g.Pattern))
 	}
@@ -41,14 +42,14 @@ func TestAPurgeOfAGroupTouchesOnlyWhatWasCounted(t *testing.T) {
 	if want := []string{"3 order * not found", "2 ", "1 order * not found in the archive"}; !slices.Equal(groups, want) || before.Count != 6 {
 		t.Fatalf("the groups of %d are %q, want %q", before.Count, groups, want)
 	}
-	listed := must(s.listExecutions(t.Context(), &carillonv1.ListExecutionsRequest{DeadGroup: before.Groups[1].Id})).Executions
+	listed := must(s.ListExecutions(t.Context(), &carillonv1.ListExecutionsRequest{DeadGroup: before.Groups[1].Id})).Executions
 	if len(listed) != 2 || listed[0].Error != "" {
 		t.Errorf("the group without an error lists %v", listed)
 	}
 	s.b.now++
 	s.failPermanently("order 5 not found")
 	purge := func(id string) (*carillonv1.PurgeDeadLettersResponse, error) {
-		return s.purgeDeadLetters(t.Context(), &carillonv1.PurgeDeadLettersRequest{RequestId: "r", Group: &carillonv1.DeadLetterGroupFilter{
+		return s.PurgeDeadLetters(t.Context(), &carillonv1.PurgeDeadLettersRequest{RequestId: "r", Group: &carillonv1.DeadLetterGroupFilter{
 			Id: id, Filter: &carillonv1.DeadLetterFilter{DeadBefore: before.DeadBefore},
 		}})
 	}
@@ -83,7 +84,7 @@ func (v *interruptedViewer) View(ctx context.Context, shard uint32, stale bool, 
 func TestAPurgeLeavesTheExecutionsThatDiedDuringTheCount(t *testing.T) {
 	s := newScene(t, 3)
 	s.failPermanently("early", "early")
-	s.services.backlog.shards.Viewer = &interruptedViewer{Viewer: s.b, interrupt: func() {
+	s.services.backlog.Shards.Viewer = &interruptedViewer{Viewer: s.b, interrupt: func() {
 		for range 40 { // enough to reach every shard
 			s.b.now++
 			s.failPermanently("late")
@@ -91,7 +92,7 @@ func TestAPurgeLeavesTheExecutionsThatDiedDuringTheCount(t *testing.T) {
 	}}
 	counted, _ := s.deadGroups(&carillonv1.GroupDeadLettersRequest{CountAll: true})
 	purge := &carillonv1.PurgeDeadLettersRequest{Filter: &carillonv1.DeadLetterFilter{DeadBefore: counted.DeadBefore}}
-	if purged := must(s.purgeDeadLetters(t.Context(), purge)).Task.DoneCount; counted.Count != 2 || purged != 2 {
+	if purged := must(s.PurgeDeadLetters(t.Context(), purge)).Task.DoneCount; counted.Count != 2 || purged != 2 {
 		t.Errorf("%d dead letters were counted and %d purged, want 2", counted.Count, purged)
 	}
 }
@@ -101,11 +102,11 @@ func TestANodeCountsAllDeadLettersForOneCallAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		service := s.services.backlog
 		count := func(all bool) error {
-			_, err := service.groupDeadLetters(t.Context(), &carillonv1.GroupDeadLettersRequest{CountAll: all})
+			_, err := service.GroupDeadLetters(t.Context(), &carillonv1.GroupDeadLettersRequest{CountAll: all})
 			return err
 		}
 		var second, bounded error
-		service.shards.Viewer = &interruptedViewer{Viewer: s.b, interrupt: func() { second, bounded = count(true), count(false) }}
+		service.Shards.Viewer = &interruptedViewer{Viewer: s.b, interrupt: func() { second, bounded = count(true), count(false) }}
 		first, later := count(true), count(true)
 		if _, isRefused := errors.AsType[*shard.Overloaded](second); !isRefused || first != nil || bounded != nil || later != nil {
 			t.Errorf("first: %v; meanwhile a second: %v, and a bounded one: %v; afterwards: %v", first, second, bounded, later)
@@ -121,7 +122,7 @@ func TestAGroupWithoutAValidIDSelectsNothing(t *testing.T) {
 		{Group: &carillonv1.DeadLetterGroupFilter{Id: "0123456789abcdeX"}},
 		{Group: &carillonv1.DeadLetterGroupFilter{Id: "0123456789abcdef"}, Filter: &carillonv1.DeadLetterFilter{}},
 	} {
-		_, err := s.purgeDeadLetters(t.Context(), req)
+		_, err := s.PurgeDeadLetters(t.Context(), req)
 		wantCode(t, err, connect.CodeInvalidArgument)
 	}
 }
@@ -130,9 +131,9 @@ func TestAScanOfDeadLettersStopsAtItsLimits(t *testing.T) {
 	s := newScene(t, 1)
 	s.failPermanently("a", "b", "c")
 	for _, c := range []struct{ rows, bytes, want int }{{3, 1 << 20, 3}, {2, 1 << 20, 2}, {3, 1, 1}} {
-		err := s.services.backlog.shards.View(t.Context(), 1, false, func(r fsm.Reader) error {
+		err := s.services.backlog.Shards.View(t.Context(), 1, false, func(r fsm.Reader) error {
 			found := 0
-			more := fsm.ScanDead(r, fsm.ExecutionFilter{Tenant: defaultName}, c.rows, c.bytes, func(*storagev1.Execution) { found++ })
+			more := fsm.ScanDead(r, fsm.ExecutionFilter{Tenant: limits.DefaultName}, c.rows, c.bytes, func(*storagev1.Execution) { found++ })
 			if found != c.want || more != (c.want < 3) {
 				t.Errorf("%+v: found %d, more: %t", c, found, more)
 			}

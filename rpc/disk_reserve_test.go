@@ -8,6 +8,8 @@ import (
 
 	"github.com/carillon-scheduler/carillon/internal/backend"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
 
 func TestALackOfDiskSpaceIsRejectedWithARetryHint(t *testing.T) {
@@ -15,15 +17,15 @@ func TestALackOfDiskSpaceIsRejectedWithARetryHint(t *testing.T) {
 	job := func(id string) *carillonv1.CreateJobRequest {
 		return &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Id: id, Schedule: in(time.Hour)}}
 	}
-	must(s.createJob(t.Context(), job("old")))
+	must(s.CreateJob(t.Context(), job("old")))
 	reason := backend.DiskReserveReason("n2")
-	s.b.full = map[string]string{defaultName: reason}
+	s.b.full = map[string]string{limits.DefaultName: reason}
 
-	apiErr, _ := callError(errorAlone(s.createJob(t.Context(), job("new"))))
+	apiErr, _ := apierror.From(errorAlone(s.CreateJob(t.Context(), job("new"))))
 	if apiErr.Code() != connect.CodeResourceExhausted || apiErr.Message() != reason || apiErr.Meta().Get("Retry-After") != "10" {
 		t.Errorf("a new job: %v, with headers %v", apiErr, apiErr.Meta())
 	}
-	results := must(s.batchCreateJobs(t.Context(), &carillonv1.BatchCreateJobsRequest{
+	results := must(s.BatchCreateJobs(t.Context(), &carillonv1.BatchCreateJobsRequest{
 		Items: []*carillonv1.CreateJobRequest{job("old"), job("new")},
 	})).Results
 	if results[0].GetReceipt() == nil || results[1].GetError().GetRetryAfter().AsDuration() != 10*time.Second {

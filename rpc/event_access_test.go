@@ -2,7 +2,6 @@ package rpc
 
 import (
 	"context"
-	"slices"
 	"testing"
 	"time"
 
@@ -11,39 +10,8 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/internal/backend"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
 )
-
-func TestOnlyTheOwnerAdoptsAConsumerWithoutStoredGrants(t *testing.T) {
-	caller := func(name string, role access.Role, tenant string) *access.Principal {
-		return &access.Principal{Name: name, Grants: []access.Grant{grant(role, tenant, "*")}}
-	}
-	owner, rotated := caller("cert:etl", access.Viewer, "acme"), caller("cert:etl-2", access.Viewer, "acme")
-	operator := caller("token:ops", access.Operator, "acme")
-	others := []*access.Principal{
-		unrestricted, rotated, operator, caller("oidc:intern", access.Viewer, "*"), caller("token:app", access.Producer, "acme"),
-	}
-	for tenant, allowed := range map[string][]*access.Principal{"": {owner, unrestricted}, "acme": {owner, unrestricted, operator}} {
-		c := &carillonv1.EventConsumer{Owner: owner.Name, Filter: &carillonv1.EventFilter{Tenant: tenant}}
-		expect := func(want ...*access.Principal) {
-			t.Helper()
-			for _, p := range append(others, owner) {
-				if got := mayChangeConsumer(p, c); got != slices.Contains(want, p) {
-					t.Errorf("%s may change %v: %t", p.Name, c, got)
-				}
-			}
-		}
-		expect(allowed...)
-		for _, p := range append(others, nil) {
-			adoptConsumer(p, c)
-		}
-		expect(allowed...)
-		adoptConsumer(owner, c)
-		expect(owner, unrestricted, operator, rotated)
-		if maySeeConsumer(caller(owner.Name, access.Operator, "other"), c) || !mayChangeConsumer(caller(owner.Name, access.Viewer, "*"), c) {
-			t.Errorf("the owner must keep %v with more grants, and lose it with unrelated ones", c)
-		}
-	}
-}
 
 // fixedRecords has one consumer and one token, and ignores deletions.
 type fixedRecords struct {
@@ -80,7 +48,7 @@ func TestAConsumerWithoutStoredGrantsTakesThoseOfItsOwnersToken(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			g, records := newGuardedScene(t), fixedRecords{
 				consumer: &carillonv1.EventConsumer{
-					Name: "c", Owner: "token:etl", Filter: &carillonv1.EventFilter{Tenant: c.filter}, CreateTime: timeOf(2000), CommitTime: timeOf(4000),
+					Name: "c", Owner: "token:etl", Filter: &carillonv1.EventFilter{Tenant: c.filter}, CreateTime: convert.Time(2000), CommitTime: convert.Time(4000),
 				},
 				token: access.Token{Name: "etl", Grants: []access.Grant{c.grant}, Created: time.UnixMilli(c.issuedMS)},
 			}
@@ -90,12 +58,5 @@ func TestAConsumerWithoutStoredGrantsTakesThoseOfItsOwnersToken(t *testing.T) {
 				g.as(caller, "DELETE /v1/event-consumers/c", "", status)
 			}
 		})
-	}
-}
-
-func TestATokenNameReusedWithWiderGrantsCannotChangeAConsumer(t *testing.T) {
-	c := &carillonv1.EventConsumer{Owner: "token:etl", RequiredGrants: grantMessages([]access.Grant{grant(access.Viewer, "acme", "*")})}
-	if mayChangeConsumer(&access.Principal{Name: c.Owner, Grants: []access.Grant{grant(access.Viewer, "*", "*")}}, c) {
-		t.Error("the name gives access")
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"connectrpc.com/connect"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
 
 func TestExecutionsAreListedByTheLabelsOfTheirJobs(t *testing.T) {
@@ -14,13 +15,13 @@ func TestExecutionsAreListedByTheLabelsOfTheirJobs(t *testing.T) {
 	for id, labels := range map[string]map[string]string{"a": {"team": "x", "env": "prod"}, "b": {"team": "y"}, "c": nil, "reused": nil} {
 		must(s.finish(s.claimOne(&carillonv1.JobSpec{Id: id, Labels: labels}), &carillonv1.Succeeded{}))
 	}
-	must(s.deleteJob(t.Context(), &carillonv1.DeleteJobRequest{Id: "reused"}))
-	must(s.putJob(t.Context(), &carillonv1.PutJobRequest{Id: "reused", Job: &carillonv1.JobSpec{Labels: map[string]string{"team": "x"}}}))
+	must(s.DeleteJob(t.Context(), &carillonv1.DeleteJobRequest{Id: "reused"}))
+	must(s.PutJob(t.Context(), &carillonv1.PutJobRequest{Id: "reused", Job: &carillonv1.JobSpec{Labels: map[string]string{"team": "x"}}}))
 
 	list := func(labels ...string) (jobs []string) {
 		req := &carillonv1.ListExecutionsRequest{Label: labels, State: carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED, PageSize: 1}
 		for {
-			res := must(s.listExecutions(t.Context(), req))
+			res := must(s.ListExecutions(t.Context(), req))
 			for _, e := range res.Executions {
 				jobs = append(jobs, e.JobId)
 			}
@@ -35,13 +36,13 @@ func TestExecutionsAreListedByTheLabelsOfTheirJobs(t *testing.T) {
 		{[]string{"team"}, []string{"a", "b"}},
 		{[]string{"team=x"}, []string{"a"}},
 		{[]string{"team=y", "env"}, nil},
-		{slices.Repeat([]string{"env"}, maxLabelFilters), []string{"a"}},
+		{slices.Repeat([]string{"env"}, limits.MaxLabelFilters), []string{"a"}},
 	} {
 		if got := list(test.labels...); !slices.Equal(got, test.want) {
 			t.Errorf("the labels %q select executions of %q, want %q", test.labels, got, test.want)
 		}
 	}
-	_, err := s.listExecutions(t.Context(), &carillonv1.ListExecutionsRequest{Label: slices.Repeat([]string{"env"}, maxLabelFilters+1)})
+	_, err := s.ListExecutions(t.Context(), &carillonv1.ListExecutionsRequest{Label: slices.Repeat([]string{"env"}, limits.MaxLabelFilters+1)})
 	if connect.CodeOf(err) != connect.CodeInvalidArgument {
 		t.Errorf("too many labels: %v", err)
 	}

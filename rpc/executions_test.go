@@ -17,25 +17,27 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 )
 
 // W4: cancelling is terminal; a holder is told by its next heartbeat.
 func TestW4Cancel(t *testing.T) {
 	s := newScene(t, 2)
 	s.create(&carillonv1.JobSpec{Id: "later", Schedule: in(time.Hour)})
-	waiting := must(s.listExecutions(t.Context(), &carillonv1.ListExecutionsRequest{JobId: "later"})).Executions[0]
+	waiting := must(s.ListExecutions(t.Context(), &carillonv1.ListExecutionsRequest{JobId: "later"})).Executions[0]
 	for range 2 {
-		res, err := s.cancelExecution(t.Context(), &carillonv1.CancelExecutionRequest{Id: waiting.Id, Reason: "not needed"})
+		res, err := s.CancelExecution(t.Context(), &carillonv1.CancelExecutionRequest{Id: waiting.Id, Reason: "not needed"})
 		if err != nil || res.Execution.State != carillonv1.ExecutionState_EXECUTION_STATE_CANCELLED {
 			t.Errorf("cancelled: %v, %v", res, err)
 		}
 	}
 	lease := s.claimOne(&carillonv1.JobSpec{Id: "now"})
-	res := must(s.cancelExecution(t.Context(), &carillonv1.CancelExecutionRequest{Id: lease.ExecutionId}))
+	res := must(s.CancelExecution(t.Context(), &carillonv1.CancelExecutionRequest{Id: lease.ExecutionId}))
 	if !res.Execution.CancelRequested || res.Execution.State != carillonv1.ExecutionState_EXECUTION_STATE_LEASED {
 		t.Errorf("asked to stop: %v", res.Execution)
 	}
-	beat := must(s.heartbeatExecution(t.Context(), &carillonv1.HeartbeatExecutionRequest{Id: lease.ExecutionId, LeaseToken: lease.LeaseToken}))
+	beat := must(s.HeartbeatExecution(t.Context(), &carillonv1.HeartbeatExecutionRequest{Id: lease.ExecutionId, LeaseToken: lease.LeaseToken}))
 	if beat.Status != carillonv1.HeartbeatStatus_HEARTBEAT_STATUS_CANCEL_REQUESTED {
 		t.Errorf("told %v", beat.Status)
 	}
@@ -44,11 +46,11 @@ func TestW4Cancel(t *testing.T) {
 	if e := s.execution(lease.ExecutionId); e.State != carillonv1.ExecutionState_EXECUTION_STATE_CANCELLED {
 		t.Errorf("ended as %v", e.State)
 	}
-	_, err = s.cancelExecution(t.Context(), &carillonv1.CancelExecutionRequest{Id: someExecution})
+	_, err = s.CancelExecution(t.Context(), &carillonv1.CancelExecutionRequest{Id: someExecution})
 	wantCode(t, err, connect.CodeNotFound)
 	done := s.claimOne(&carillonv1.JobSpec{Id: "done"})
 	must(s.finish(done, &carillonv1.Succeeded{}))
-	_, err = s.cancelExecution(t.Context(), &carillonv1.CancelExecutionRequest{Id: done.ExecutionId})
+	_, err = s.CancelExecution(t.Context(), &carillonv1.CancelExecutionRequest{Id: done.ExecutionId})
 	wantCode(t, err, connect.CodeFailedPrecondition)
 }
 
@@ -56,21 +58,21 @@ func TestW4Cancel(t *testing.T) {
 func TestMovedIsTriedAgain(t *testing.T) {
 	s := newScene(t, 1)
 	s.create(&carillonv1.JobSpec{Id: "j", Schedule: in(time.Hour)})
-	id := must(s.listExecutions(t.Context(), &carillonv1.ListExecutionsRequest{JobId: "j"})).Executions[0].Id
+	id := must(s.ListExecutions(t.Context(), &carillonv1.ListExecutionsRequest{JobId: "j"})).Executions[0].Id
 	tries := 0
 	s.b.fail = func(_ uint32, cmd *storagev1.Command) error {
-		if tries++; tries < maxTries {
+		if tries++; tries < propose.MaxTries {
 			cmd.CancelExecution.Hint = nil
 		}
 		return nil
 	}
-	if _, err := s.cancelExecution(t.Context(), &carillonv1.CancelExecutionRequest{Id: id}); err != nil || tries != maxTries {
+	if _, err := s.CancelExecution(t.Context(), &carillonv1.CancelExecutionRequest{Id: id}); err != nil || tries != propose.MaxTries {
 		t.Errorf("after %d tries: %v", tries, err)
 	}
 	s.b.fail = func(uint32, *storagev1.Command) error {
 		return &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.Moved, Message: "moved"}}
 	}
-	_, err := s.cancelExecution(t.Context(), &carillonv1.CancelExecutionRequest{Id: id})
+	_, err := s.CancelExecution(t.Context(), &carillonv1.CancelExecutionRequest{Id: id})
 	wantCode(t, err, connect.CodeUnavailable)
 }
 
@@ -83,7 +85,7 @@ func TestDeadLetters(t *testing.T) {
 		return lease.ExecutionId
 	}
 	a, b, c := kill("a", "disk full"), kill("b", "disk full"), kill("c", "other")
-	byID := must(s.requeueDeadLetters(t.Context(), &carillonv1.RequeueDeadLettersRequest{ExecutionIds: []string{a, someExecution}}))
+	byID := must(s.RequeueDeadLetters(t.Context(), &carillonv1.RequeueDeadLettersRequest{ExecutionIds: []string{a, someExecution}}))
 	if byID.Task.DoneCount != 1 || byID.Task.SeenCount != 2 || !byID.Task.Finished {
 		t.Errorf("by id: %v", byID)
 	}
@@ -91,18 +93,18 @@ func TestDeadLetters(t *testing.T) {
 		t.Errorf("requeued into %v", e.State)
 	}
 	req := &carillonv1.PurgeDeadLettersRequest{RequestId: "p", Filter: &carillonv1.DeadLetterFilter{ErrorContains: "full"}}
-	first := must(s.purgeDeadLetters(t.Context(), req))
+	first := must(s.PurgeDeadLetters(t.Context(), req))
 	s.b.pass(1000)
-	if again := must(s.purgeDeadLetters(t.Context(), req)); !proto.Equal(first, again) || first.Task.DoneCount != 1 || first.Task.Id != "p" {
+	if again := must(s.PurgeDeadLetters(t.Context(), req)); !proto.Equal(first, again) || first.Task.DoneCount != 1 || first.Task.Id != "p" {
 		t.Errorf("first %v, then %v", first, again)
 	}
-	_, err := s.getExecution(t.Context(), &carillonv1.GetExecutionRequest{Id: b})
+	_, err := s.GetExecution(t.Context(), &carillonv1.GetExecutionRequest{Id: b})
 	wantCode(t, err, connect.CodeNotFound)
 	if e := s.execution(c); e.State != carillonv1.ExecutionState_EXECUTION_STATE_DEAD {
 		t.Errorf("another dead letter is %v", e.State)
 	}
 	// The same request id for another operation is another task.
-	if res := must(s.requeueDeadLetters(t.Context(), &carillonv1.RequeueDeadLettersRequest{RequestId: "p", Filter: &carillonv1.DeadLetterFilter{}})); res.Task.DoneCount != 1 {
+	if res := must(s.RequeueDeadLetters(t.Context(), &carillonv1.RequeueDeadLettersRequest{RequestId: "p", Filter: &carillonv1.DeadLetterFilter{}})); res.Task.DoneCount != 1 {
 		t.Errorf("requeued by filter: %v", res)
 	}
 }
@@ -126,7 +128,7 @@ func TestListShowsWhatAPurgeTakes(t *testing.T) {
 			return lease.ExecutionId
 		}
 		list := func(req *carillonv1.ListExecutionsRequest) (ids []string) {
-			for _, e := range must(s.listExecutions(t.Context(), req)).Executions {
+			for _, e := range must(s.ListExecutions(t.Context(), req)).Executions {
 				ids = append(ids, e.JobId)
 			}
 			slices.Sort(ids)
@@ -145,7 +147,7 @@ func TestListShowsWhatAPurgeTakes(t *testing.T) {
 		if got := list(req); !slices.Equal(got, test.want) {
 			t.Errorf("%v lists %v; want %v", filter, got, test.want)
 		}
-		purged := must(s.purgeDeadLetters(t.Context(), &carillonv1.PurgeDeadLettersRequest{Filter: filter})).Task.DoneCount
+		purged := must(s.PurgeDeadLetters(t.Context(), &carillonv1.PurgeDeadLettersRequest{Filter: filter})).Task.DoneCount
 		if left := list(req); int(purged) != len(test.want) || left != nil {
 			t.Errorf("%v purges %d and leaves %v; want %v purged", filter, purged, left, test.want)
 		}
@@ -162,16 +164,16 @@ func TestRequeueByIDIsRepeated(t *testing.T) {
 	lease := s.claimOne(&carillonv1.JobSpec{Id: "a"})
 	must(s.finish(lease, &carillonv1.Failed{NonRetryable: true}))
 	req := &carillonv1.RequeueDeadLettersRequest{RequestId: "r", ExecutionIds: []string{lease.ExecutionId}}
-	first := must(s.requeueDeadLetters(t.Context(), req))
+	first := must(s.RequeueDeadLetters(t.Context(), req))
 	must(s.finish(s.claimAll()[0], &carillonv1.Failed{NonRetryable: true}))
-	if second := must(s.requeueDeadLetters(t.Context(), req)); !proto.Equal(first, second) || first.Task.DoneCount != 1 {
+	if second := must(s.RequeueDeadLetters(t.Context(), req)); !proto.Equal(first, second) || first.Task.DoneCount != 1 {
 		t.Errorf("first %v, then %v", first, second)
 	}
 	if e := s.execution(lease.ExecutionId); e.State != carillonv1.ExecutionState_EXECUTION_STATE_DEAD || e.Attempt != 2 {
 		t.Errorf("repeated, it is %v, attempt %d", e.State, e.Attempt)
 	}
 	req.RequestId = "another"
-	must(s.requeueDeadLetters(t.Context(), req))
+	must(s.RequeueDeadLetters(t.Context(), req))
 	if e := s.execution(lease.ExecutionId); e.State != carillonv1.ExecutionState_EXECUTION_STATE_READY {
 		t.Errorf("by another request it is %v", e.State)
 	}
@@ -184,16 +186,16 @@ func TestPurgeByIDIsRepeated(t *testing.T) {
 	must(s.finish(dead, &carillonv1.Failed{NonRetryable: true}))
 	running := s.claimOne(&carillonv1.JobSpec{Id: "running"})
 	req := &carillonv1.PurgeDeadLettersRequest{RequestId: "r", ExecutionIds: []string{dead.ExecutionId, running.ExecutionId, dead.ExecutionId}}
-	first := must(s.purgeDeadLetters(t.Context(), req))
+	first := must(s.PurgeDeadLetters(t.Context(), req))
 	must(s.finish(running, &carillonv1.Failed{NonRetryable: true}))
-	if second := must(s.purgeDeadLetters(t.Context(), req)); !proto.Equal(first, second) || first.Task.DoneCount != 1 || first.Task.SeenCount != 2 {
+	if second := must(s.PurgeDeadLetters(t.Context(), req)); !proto.Equal(first, second) || first.Task.DoneCount != 1 || first.Task.SeenCount != 2 {
 		t.Errorf("first %v, then %v", first, second)
 	}
 	if e := s.execution(running.ExecutionId); e.State != carillonv1.ExecutionState_EXECUTION_STATE_DEAD {
 		t.Errorf("what has died since is %v", e.State)
 	}
 	req.RequestId = "another"
-	if res := must(s.purgeDeadLetters(t.Context(), req)); res.Task.DoneCount != 1 {
+	if res := must(s.PurgeDeadLetters(t.Context(), req)); res.Task.DoneCount != 1 {
 		t.Errorf("by another request: %v", res)
 	}
 }
@@ -211,32 +213,32 @@ func TestRequeueWithChanges(t *testing.T) {
 			RequestId: job, RequestedBy: "ops@host", ToQueue: "retry", Payload: payload, ContentType: proto.String("text/html"),
 		}
 		if byFilter {
-			req.Filter = &carillonv1.DeadLetterFilter{Queue: defaultName}
+			req.Filter = &carillonv1.DeadLetterFilter{Queue: limits.DefaultName}
 		} else {
 			req.ExecutionIds = []string{lease.ExecutionId}
 		}
-		first := must(s.requeueDeadLetters(t.Context(), req))
+		first := must(s.RequeueDeadLetters(t.Context(), req))
 		if first.Task.DoneCount != 1 {
 			t.Fatalf("requeued: %v", first)
 		}
 		req.RequestedBy = "colleague"
-		if again := must(s.requeueDeadLetters(t.Context(), req)); !proto.Equal(first, again) {
+		if again := must(s.RequeueDeadLetters(t.Context(), req)); !proto.Equal(first, again) {
 			t.Errorf("first %v, then %v", first, again)
 		}
 		req.Payload, req.ContentType = []byte("another"), nil
-		_, err := s.requeueDeadLetters(t.Context(), req)
+		_, err := s.RequeueDeadLetters(t.Context(), req)
 		if got := conflictFields(t, err); !slices.Equal(got, []string{"payload", "content_type"}) {
 			t.Errorf("the conflict names %v", got)
 		}
 		e := s.execution(lease.ExecutionId)
 		want := &carillonv1.Requeue{
-			Time: e.Requeues[0].Time, AfterAttempt: 1, By: "ops@host", RequestId: job, FromQueue: defaultName, ToQueue: "retry",
+			Time: e.Requeues[0].Time, AfterAttempt: 1, By: "ops@host", RequestId: job, FromQueue: limits.DefaultName, ToQueue: "retry",
 			PayloadChanged: true, ContentTypeChanged: true,
 		}
 		if e.RequeuesTotal != 1 || !proto.Equal(e.Requeues[0], want) || e.Attempts[0].Error != "malformed" {
 			t.Errorf("it tells %v", e)
 		}
-		leases := must(s.claim(t.Context(), &carillonv1.ClaimRequest{Worker: "w", Queues: []string{"retry"}, MaxExecutions: 9})).Leases
+		leases := must(s.Claim(t.Context(), &carillonv1.ClaimRequest{Worker: "w", Queues: []string{"retry"}, MaxExecutions: 9})).Leases
 		if len(leases) != 1 || !slices.Equal(leases[0].Payload, payload) || leases[0].ContentType != "text/html" {
 			t.Errorf("it runs with %v", leases)
 		}
@@ -246,14 +248,14 @@ func TestRequeueWithChanges(t *testing.T) {
 // A new payload goes through the log once for as many dead letters as one command may change, not once for each.
 func TestRequeueByIDsWithALargePayload(t *testing.T) {
 	s := newScene(t, 1)
-	req := &carillonv1.RequeueDeadLettersRequest{Payload: make([]byte, DefaultMaxPayloadBytes)}
+	req := &carillonv1.RequeueDeadLettersRequest{Payload: make([]byte, limits.DefaultMaxPayloadBytes)}
 	for i := range 40 {
 		lease := s.claimOne(&carillonv1.JobSpec{Id: fmt.Sprint("job-", i)})
 		must(s.finish(lease, &carillonv1.Failed{NonRetryable: true}))
 		req.ExecutionIds = append(req.ExecutionIds, lease.ExecutionId)
 	}
 	before := s.b.commands
-	if res := must(s.requeueDeadLetters(t.Context(), req)); res.Task.DoneCount != 40 {
+	if res := must(s.RequeueDeadLetters(t.Context(), req)); res.Task.DoneCount != 40 {
 		t.Errorf("requeued: %v", res)
 	}
 	most := 1 + len(req.ExecutionIds)*len(req.Payload)/(fsm.MaxRequeuedBytes*9/10)
@@ -266,7 +268,7 @@ func TestRequeueByIDsWithALargePayload(t *testing.T) {
 func TestPurgeIsLoggedIfAPartFails(t *testing.T) {
 	s := newScene(t, 2)
 	var log bytes.Buffer
-	s.executionHandlers.log = slog.New(slog.NewTextHandler(&log, nil))
+	s.executionHandlers.Log = slog.New(slog.NewTextHandler(&log, nil))
 	req := &carillonv1.PurgeDeadLettersRequest{RequestedBy: "ann"}
 	at := map[uint32]bool{}
 	for i := 0; len(at) < 2; i++ {
@@ -274,7 +276,7 @@ func TestPurgeIsLoggedIfAPartFails(t *testing.T) {
 		lease := s.claimOne(&carillonv1.JobSpec{Id: job})
 		must(s.finish(lease, &carillonv1.Failed{NonRetryable: true}))
 		req.ExecutionIds = append(req.ExecutionIds, lease.ExecutionId)
-		at[s.b.ShardOf(defaultName, job)] = true
+		at[s.b.ShardOf(limits.DefaultName, job)] = true
 	}
 	down := map[uint32]bool{1: true, 2: true}
 	s.b.fail = func(shardID uint32, _ *storagev1.Command) error {
@@ -283,17 +285,17 @@ func TestPurgeIsLoggedIfAPartFails(t *testing.T) {
 		}
 		return nil
 	}
-	_, err := s.purgeDeadLetters(t.Context(), req)
+	_, err := s.PurgeDeadLetters(t.Context(), req)
 	if wantCode(t, err, connect.CodeUnavailable); log.Len() > 0 {
 		t.Errorf("nothing was purged, and the log says %s", log.String())
 	}
 	down[1] = false
-	_, err = s.purgeDeadLetters(t.Context(), req)
+	_, err = s.PurgeDeadLetters(t.Context(), req)
 	if wantCode(t, err, connect.CodeUnavailable); !strings.Contains(log.String(), `msg="dead letters purged" by=ann`) {
 		t.Errorf("a part was purged, and the log says %q", log.String())
 	}
 	clear(down)
-	must(s.purgeDeadLetters(t.Context(), &carillonv1.PurgeDeadLettersRequest{Filter: &carillonv1.DeadLetterFilter{Queue: "mail"}}))
+	must(s.PurgeDeadLetters(t.Context(), &carillonv1.PurgeDeadLettersRequest{Filter: &carillonv1.DeadLetterFilter{Queue: "mail"}}))
 	if !strings.Contains(log.String(), "filter.tenant=default filter.queue=mail") {
 		t.Errorf("a filter was purged, and the log says %q", log.String())
 	}
@@ -304,11 +306,11 @@ func TestRequeueRefused(t *testing.T) {
 	s := newScene(t, 1)
 	lease := s.claimOne(&carillonv1.JobSpec{Id: "a"})
 	must(s.finish(lease, &carillonv1.Failed{NonRetryable: true}))
-	must(s.updateQueue(t.Context(), &carillonv1.UpdateQueueRequest{Name: defaultName, Queue: &carillonv1.QueuePatch{Draining: new(true)}}))
+	must(s.UpdateQueue(t.Context(), &carillonv1.UpdateQueueRequest{Name: limits.DefaultName, Queue: &carillonv1.QueuePatch{Draining: new(true)}}))
 	req := &carillonv1.RequeueDeadLettersRequest{ExecutionIds: []string{lease.ExecutionId}}
-	for field, to := range map[string]string{"queue": "", "to_queue": defaultName} {
+	for field, to := range map[string]string{"queue": "", "to_queue": limits.DefaultName} {
 		req.ToQueue = to
-		_, err := s.requeueDeadLetters(t.Context(), req)
+		_, err := s.RequeueDeadLetters(t.Context(), req)
 		wantCode(t, err, connect.CodeFailedPrecondition)
 		if v := violationsOf(t, answered(err)); len(v) != 1 || v[0].Field != field {
 			t.Errorf("to %q: it names %v; want %s", to, v, field)
@@ -316,34 +318,34 @@ func TestRequeueRefused(t *testing.T) {
 	}
 	for field, req := range map[string]*carillonv1.RequeueDeadLettersRequest{
 		"to_queue":     {ToQueue: "a b"},
-		"payload":      {Payload: make([]byte, DefaultMaxPayloadBytes+1)},
-		"content_type": {ContentType: proto.String(strings.Repeat("x", maxContentTypeBytes+1))},
-		"requested_by": {RequestedBy: strings.Repeat("x", maxByBytes+1)},
+		"payload":      {Payload: make([]byte, limits.DefaultMaxPayloadBytes+1)},
+		"content_type": {ContentType: proto.String(strings.Repeat("x", limits.MaxContentTypeBytes+1))},
+		"requested_by": {RequestedBy: strings.Repeat("x", limits.MaxByBytes+1)},
 	} {
 		req.Filter = &carillonv1.DeadLetterFilter{}
-		_, err := s.requeueDeadLetters(t.Context(), req)
+		_, err := s.RequeueDeadLetters(t.Context(), req)
 		wantViolation(t, err, field)
 	}
 	req.ToQueue = "other"
-	must(s.requeueDeadLetters(t.Context(), req))
+	must(s.RequeueDeadLetters(t.Context(), req))
 }
 
 // Dead letters are listed with the payloads they ran with, small ones and those that stand in a row of their own, sixteen a page.
 func TestDeadLettersWithPayloads(t *testing.T) {
 	s := newScene(t, 1)
 	want := map[string]string{}
-	for i := range maxPayloadPage + 1 {
+	for i := range limits.MaxPayloadPage + 1 {
 		id := fmt.Sprint("j", i)
 		want[id] = strings.Repeat(id, 1+i%2*2000)
 		lease := s.claimOne(&carillonv1.JobSpec{Id: id, Payload: []byte(want[id])})
 		must(s.finish(lease, &carillonv1.Failed{NonRetryable: true}))
 	}
 	req := &carillonv1.ListExecutionsRequest{
-		State: carillonv1.ExecutionState_EXECUTION_STATE_DEAD, Payloads: true, PageSize: maxPageSize,
+		State: carillonv1.ExecutionState_EXECUTION_STATE_DEAD, Payloads: true, PageSize: limits.MaxPageSize,
 	}
 	for {
-		page := must(s.listExecutions(t.Context(), req))
-		if len(page.Executions) > maxPayloadPage {
+		page := must(s.ListExecutions(t.Context(), req))
+		if len(page.Executions) > limits.MaxPayloadPage {
 			t.Errorf("a page has %d", len(page.Executions))
 		}
 		for _, e := range page.Executions {
@@ -359,7 +361,7 @@ func TestDeadLettersWithPayloads(t *testing.T) {
 	if len(want) != 0 {
 		t.Errorf("%d were not listed", len(want))
 	}
-	if e := must(s.listExecutions(t.Context(), &carillonv1.ListExecutionsRequest{})).Executions[0]; e.Payload != nil {
+	if e := must(s.ListExecutions(t.Context(), &carillonv1.ListExecutionsRequest{})).Executions[0]; e.Payload != nil {
 		t.Errorf("not asked for, its payload is %q", e.Payload)
 	}
 }
@@ -370,15 +372,15 @@ func TestGetExecutionReturnsThePayloadOnlyOnRequest(t *testing.T) {
 		payload := bytes.Repeat([]byte("p"), size)
 		lease := s.claimOne(&carillonv1.JobSpec{Id: fmt.Sprint("job-", size), Payload: payload})
 		req := &carillonv1.GetExecutionRequest{Id: lease.ExecutionId}
-		if got := must(s.getExecution(t.Context(), req)).Execution.Payload; got != nil {
+		if got := must(s.GetExecution(t.Context(), req)).Execution.Payload; got != nil {
 			t.Errorf("without with_payload, the payload has %d bytes", len(got))
 		}
 		req.WithPayload = true
-		if got := must(s.getExecution(t.Context(), req)).Execution.Payload; !bytes.Equal(got, payload) {
+		if got := must(s.GetExecution(t.Context(), req)).Execution.Payload; !bytes.Equal(got, payload) {
 			t.Errorf("the payload has %d bytes; want %d", len(got), size)
 		}
 		req.Wait = durationpb.New(time.Second)
-		_, err := s.getExecution(t.Context(), req)
+		_, err := s.GetExecution(t.Context(), req)
 		wantCode(t, err, connect.CodeInvalidArgument)
 	}
 }
@@ -398,7 +400,7 @@ func TestPoisoned(t *testing.T) {
 	}
 	s.b.pass(2000)
 	list := func(reason carillonv1.DeadReason) (ids []string) {
-		for _, e := range must(s.listExecutions(t.Context(), &carillonv1.ListExecutionsRequest{DeadReason: reason})).Executions {
+		for _, e := range must(s.ListExecutions(t.Context(), &carillonv1.ListExecutionsRequest{DeadReason: reason})).Executions {
 			if e.DeadReason != reason {
 				t.Errorf("%s is %v; asked for %v", e.JobId, e.DeadReason, reason)
 			}
@@ -412,14 +414,14 @@ func TestPoisoned(t *testing.T) {
 	if got := list(carillonv1.DeadReason_DEAD_REASON_FAILED); !slices.Equal(got, []string{"failed"}) {
 		t.Errorf("failed are %v", got)
 	}
-	res := must(s.requeueDeadLetters(t.Context(), &carillonv1.RequeueDeadLettersRequest{
+	res := must(s.RequeueDeadLetters(t.Context(), &carillonv1.RequeueDeadLettersRequest{
 		Filter: &carillonv1.DeadLetterFilter{Reason: carillonv1.DeadReason_DEAD_REASON_POISONED},
 	}))
 	if res.Task.DoneCount != 1 {
 		t.Errorf("requeued: %v", res)
 	}
-	_, err := s.purgeDeadLetters(t.Context(), &carillonv1.PurgeDeadLettersRequest{Filter: &carillonv1.DeadLetterFilter{Reason: 9}})
+	_, err := s.PurgeDeadLetters(t.Context(), &carillonv1.PurgeDeadLettersRequest{Filter: &carillonv1.DeadLetterFilter{Reason: 9}})
 	wantViolation(t, err, "filter.reason")
-	_, err = s.listExecutions(t.Context(), &carillonv1.ListExecutionsRequest{DeadReason: 9})
+	_, err = s.ListExecutions(t.Context(), &carillonv1.ListExecutionsRequest{DeadReason: 9})
 	wantViolation(t, err, "dead_reason")
 }

@@ -13,6 +13,8 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
 
 // maxFailureLookups is the limit of package query.
@@ -22,7 +24,7 @@ const maxFailureLookups = 2_000
 func (s *scene) allFailures(req *carillonv1.ListFailuresRequest) (all []*carillonv1.Failure, pages int) {
 	s.t.Helper()
 	for pages = 1; pages < 1000; pages++ {
-		res := must(s.services.activity.listFailures(s.t.Context(), req))
+		res := must(s.services.activity.ListFailures(s.t.Context(), req))
 		if req.PageSize != 0 && len(res.Failures) > int(req.PageSize) {
 			s.t.Fatalf("a page has %d failures", len(res.Failures))
 		}
@@ -82,13 +84,13 @@ func TestEachUnsuccessfulAttemptIsListedOnce(t *testing.T) {
 				lease = leases[0]
 			}
 		}
-		must(s.requeueDeadLetters(t.Context(), &carillonv1.RequeueDeadLettersRequest{ExecutionIds: []string{lease.ExecutionId}}))
+		must(s.RequeueDeadLetters(t.Context(), &carillonv1.RequeueDeadLettersRequest{ExecutionIds: []string{lease.ExecutionId}}))
 		must(s.finish(s.claimAll()[0], &carillonv1.Succeeded{}))
 		for _, size := range []int32{0, 1} {
 			s.wantFailures(&carillonv1.ListFailuresRequest{PageSize: size}, "a 6 LOST", "a 5 LOST", "a 3 FAILED without delay", "a 1 FAILED with backoff")
 		}
 		all, _ := s.allFailures(&carillonv1.ListFailuresRequest{})
-		if f := all[3]; f.ExecutionId != lease.ExecutionId || f.Queue != defaultName || f.Worker != "w" || f.Tenant != defaultName ||
+		if f := all[3]; f.ExecutionId != lease.ExecutionId || f.Queue != limits.DefaultName || f.Worker != "w" || f.Tenant != limits.DefaultName ||
 			f.State != carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED || f.Time.AsTime().UnixMilli() != startMS+1 {
 			t.Errorf("the first failure is %v", f)
 		}
@@ -141,11 +143,11 @@ func TestFailuresAreFiltered(t *testing.T) {
 	s := newScene(t, 4)
 	s.failForGood("a")
 	s.failForGood("b")
-	since := timeOf(s.b.now)
+	since := convert.Time(s.b.now)
 	s.create(&carillonv1.JobSpec{Id: "mail", Queue: "mail", Schedule: in(0)})
 	s.create(&carillonv1.JobSpec{Id: "foreign", Tenant: "acme", Queue: "mail", Schedule: in(0)})
 	s.b.pass(1)
-	for _, lease := range must(s.claim(t.Context(), &carillonv1.ClaimRequest{Worker: "w", Queues: []string{"mail"}, MaxExecutions: 2})).Leases {
+	for _, lease := range must(s.Claim(t.Context(), &carillonv1.ClaimRequest{Worker: "w", Queues: []string{"mail"}, MaxExecutions: 2})).Leases {
 		must(s.finish(lease, &carillonv1.Failed{}))
 	}
 	s.wantFailures(&carillonv1.ListFailuresRequest{Since: since}, "mail 1 FAILED", "b 1 FAILED_FINAL no")
@@ -153,11 +155,11 @@ func TestFailuresAreFiltered(t *testing.T) {
 	s.wantFailures(&carillonv1.ListFailuresRequest{Queue: "mail"}, "mail 1 FAILED")
 	s.wantFailures(&carillonv1.ListFailuresRequest{Tenant: "acme"}, "foreign 1 FAILED")
 
-	token := must(s.services.activity.listFailures(t.Context(), &carillonv1.ListFailuresRequest{PageSize: 1})).NextPageToken
+	token := must(s.services.activity.ListFailures(t.Context(), &carillonv1.ListFailuresRequest{PageSize: 1})).NextPageToken
 	for _, req := range []*carillonv1.ListFailuresRequest{
-		{PageToken: token, Queue: "mail"}, {PageToken: "x"}, {PageSize: maxPageSize + 1}, {Queue: "a b"}, {Since: timeOf(-1)},
+		{PageToken: token, Queue: "mail"}, {PageToken: "x"}, {PageSize: limits.MaxPageSize + 1}, {Queue: "a b"}, {Since: convert.Time(-1)},
 	} {
-		_, err := s.services.activity.listFailures(t.Context(), req)
+		_, err := s.services.activity.ListFailures(t.Context(), req)
 		wantCode(t, err, connect.CodeInvalidArgument)
 	}
 }
@@ -165,7 +167,7 @@ func TestFailuresAreFiltered(t *testing.T) {
 func TestAFailureOutlivesItsExecution(t *testing.T) {
 	s := newScene(t, 1)
 	s.failForGood("a")
-	must(s.purgeDeadLetters(t.Context(), &carillonv1.PurgeDeadLettersRequest{ExecutionIds: []string{s.onlyExecutionID("a")}}))
+	must(s.PurgeDeadLetters(t.Context(), &carillonv1.PurgeDeadLettersRequest{ExecutionIds: []string{s.onlyExecutionID("a")}}))
 	s.wantFailures(&carillonv1.ListFailuresRequest{}, "a 1 FAILED")
 }
 
@@ -190,10 +192,10 @@ func TestAFailureIsFoundBehindManySuccesses(t *testing.T) {
 	}
 	s.b.pass(1)
 	success := &storagev1.Event{
-		Type: storagev1.EventType_EVENT_TYPE_SUCCEEDED, Tenant: defaultName, JobId: strings.Repeat("x", 26), NominalMs: startMS, Fencing: 1 << 20,
+		Type: storagev1.EventType_EVENT_TYPE_SUCCEEDED, Tenant: limits.DefaultName, JobId: strings.Repeat("x", 26), NominalMs: startMS, Fencing: 1 << 20,
 	}
 	s.appendEvents(1, 1000, slices.Repeat([]*storagev1.Event{success}, 1000))
-	first := must(s.services.activity.listFailures(t.Context(), &carillonv1.ListFailuresRequest{}))
+	first := must(s.services.activity.ListFailures(t.Context(), &carillonv1.ListFailuresRequest{}))
 	if len(first.Failures) != 0 || first.NextPageToken == "" {
 		t.Errorf("the first page is %v; it must stop within the successes, before the other shard's older failures", first)
 	}
@@ -206,7 +208,7 @@ func TestFailureLookupsAreBounded(t *testing.T) {
 	var retries []*storagev1.Event
 	for i := range maxFailureLookups + 1 {
 		retries = append(retries, &storagev1.Event{
-			Type: storagev1.EventType_EVENT_TYPE_READY, Tenant: defaultName, JobId: "gone", Fencing: uint64(100 + i),
+			Type: storagev1.EventType_EVENT_TYPE_READY, Tenant: limits.DefaultName, JobId: "gone", Fencing: uint64(100 + i),
 		})
 	}
 	s.appendEvents(1, 1, retries)
@@ -218,7 +220,7 @@ func TestFailureLookupsAreBounded(t *testing.T) {
 func TestFailuresSayWhenEventsWereTrimmed(t *testing.T) {
 	for _, s := range []*scene{newScene(t, 1), newLevelOneScene(t)} {
 		knownFrom := func(sinceMS int64) int64 {
-			res := must(s.services.activity.listFailures(t.Context(), &carillonv1.ListFailuresRequest{Since: optionalTime(sinceMS)}))
+			res := must(s.services.activity.ListFailures(t.Context(), &carillonv1.ListFailuresRequest{Since: convert.OptionalTime(sinceMS)}))
 			return res.KnownFrom.AsTime().UnixMilli()
 		}
 		s.failForGood("old")

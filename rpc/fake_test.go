@@ -15,6 +15,14 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/cluster"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/executions"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/jobs"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/pauses"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/queues"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/schedules"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/tenants"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/workers"
 )
 
 // startMS is where the fake clock starts: 2026-01-01T00:00:00Z.
@@ -474,14 +482,14 @@ type testServer struct {
 }
 
 type (
-	jobHandlers       = jobService
-	scheduleHandlers  = scheduleService
-	workerHandlers    = workerService
-	executionHandlers = executionService
-	queueHandlers     = queueService
-	tenantHandlers    = tenantService
-	pauseHandlers     = pauseService
-	clusterHandlers   = clusterService
+	jobHandlers       = jobs.Service
+	scheduleHandlers  = schedules.Service
+	workerHandlers    = workers.Service
+	executionHandlers = executions.Service
+	queueHandlers     = queues.Service
+	tenantHandlers    = tenants.Service
+	pauseHandlers     = pauses.Service
+	clusterHandlers   = cluster.Service
 )
 
 func withHandlers(a *assembly) *testServer {
@@ -491,6 +499,6 @@ func withHandlers(a *assembly) *testServer {
 
 // memoryInUse returns the bytes that requests hold.
 func (s *testServer) memoryInUse() int64 {
-	used, _, _ := s.inflight.usage()
+	used, _, _ := s.inflight.Usage()
 	return used
 }

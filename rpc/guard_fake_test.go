@@ -13,13 +13,14 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
 )
 
 // guardedScene is a handler whose authenticator, limiter and audit log the test controls. A caller's token is its name.
 type guardedScene struct {
 	*scene
 	handler *testServer
-	unguarded
+	guard.Unguarded
 
 	mode    access.Mode
 	callers map[string][]access.Grant

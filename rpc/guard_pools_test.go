@@ -11,6 +11,10 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/rpc/internal/call"
+	"github.com/carillon-scheduler/carillon/rpc/internal/capacity"
+	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
+	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
 )
 
 // staysOpen starts a call in a synctest bubble, and reports whether it is waiting. Otherwise it must have been refused as overloaded.
@@ -64,8 +68,8 @@ func TestOneIdentityCannotTakeEveryEventPoll(t *testing.T) {
 func (g *guardedScene) contextOf(name string) context.Context {
 	r := httptest.NewRequestWithContext(g.t.Context(), "GET", "/", nil)
 	r.Header.Set("Authorization", name)
-	ctx, caller := g.handler.guard.begin(r, &call{})
-	if err := g.handler.guard.authenticate(caller); err != nil {
+	ctx, caller := g.handler.guard.Begin(r, &call.Call{})
+	if err := g.handler.guard.Authenticate(caller); err != nil {
 		g.t.Error(err)
 	}
 	return ctx
@@ -73,10 +77,12 @@ func (g *guardedScene) contextOf(name string) context.Context {
 
 func TestIdentitiesTakeTurnsAtExpensiveWork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g, scans, slots := newGuardedScene(t), &oneAtATime{}, make(chan struct{}, 1)
+		g, scans, slots := newGuardedScene(t), &guard.OneAtATime{}, make(chan struct{}, 1)
 		for _, acquire := range []func(context.Context) (func(), error){
-			func(ctx context.Context) (func(), error) { return scans.acquireForScan(ctx, "busy") },
-			func(ctx context.Context) (func(), error) { return evalSlots(slots).take(ctx, evalSlotTimeout) },
+			func(ctx context.Context) (func(), error) { return scans.AcquireForScan(ctx, "busy") },
+			func(ctx context.Context) (func(), error) {
+				return timetable.EvalSlots(slots).Take(ctx, timetable.EvalSlotTimeout)
+			},
 		} {
 			for range 50 {
 				go func() {
@@ -113,26 +119,26 @@ func TestOneTenantCannotTakeEveryPauseRule(t *testing.T) {
 
 func TestOneIdentityGetsHalfOfTheOtherWaitingCalls(t *testing.T) {
 	g := newGuardedScene(t)
-	dead, pools := g.plantDead("acme", "mail", "a"), g.handler.guard.pools
-	held := map[*pool]int{}
+	dead, pools := g.plantDead("acme", "mail", "a"), g.handler.guard.Pools
+	held := map[*capacity.Pool]int{}
 	g.callers["second"] = g.callers["admin"]
 	for _, c := range []struct {
-		pool       *pool
+		pool       *capacity.Pool
 		share      int
 		call, body string
 		refusal    int
 	}{
-		{&pools.results, 5_000, "GET /v1/jobs/a/wait?tenant=acme", "", 429},
-		{&pools.results, 5_000, "GET /v1/executions/" + dead + "?wait=1s", "", 429},
-		{&pools.claims, 10_000, "POST /v1/workers/claim", `{"worker":"w","queues":["q"],"wait":"1s"}`, 429},
-		{&pools.audit, 2_048, "GET /v1/jobs/a?tenant=acme", "", 503},
-		{&pools.audit, 2_048, "PATCH /v1/queues/q", `{"paused":true}`, 503},
+		{&pools.Results, 5_000, "GET /v1/jobs/a/wait?tenant=acme", "", 429},
+		{&pools.Results, 5_000, "GET /v1/executions/" + dead + "?wait=1s", "", 429},
+		{&pools.Claims, 10_000, "POST /v1/workers/claim", `{"worker":"w","queues":["q"],"wait":"1s"}`, 429},
+		{&pools.Audit, 2_048, "GET /v1/jobs/a?tenant=acme", "", 503},
+		{&pools.Audit, 2_048, "PATCH /v1/queues/q", `{"paused":true}`, 503},
 	} {
 		for ; held[c.pool] < c.share-1; held[c.pool]++ {
-			must(c.pool.enter("admin"))
+			must(c.pool.Enter("admin"))
 		}
 		g.as("admin", c.call, c.body, 200)
-		leave := must(c.pool.enter("admin"))
+		leave := must(c.pool.Enter("admin"))
 		g.as("admin", c.call, c.body, c.refusal)
 		g.as("second", c.call, c.body, 200)
 		leave()
@@ -144,14 +150,14 @@ func TestOneIdentityCannotTakeAllRequestMemory(t *testing.T) {
 	g.plant("acme", "mail", "a")
 	lease, memory := g.claimAs("admin", "mail", "")[0], g.handler.inflight
 	const job = `{"tenant":"acme","queue":"mail"}`
-	uploads := &charge{identity: "admin"}
-	memory.resize(uploads, 192<<20-int64(len(job)), ordinary)
+	uploads := &capacity.Charge{Identity: "admin"}
+	memory.Resize(uploads, 192<<20-int64(len(job)), capacity.Ordinary)
 	g.as("admin", "POST /v1/jobs", job, 200)
 	g.as("admin", "POST /v1/jobs", job+" ", 429)
 	g.as("producer", "POST /v1/jobs", job+" ", 200)
 	g.as("admin", "POST /v1/executions/"+lease.ExecutionID+"/heartbeat", fmt.Sprintf(`{"leaseToken":%q}`, lease.LeaseToken), 200)
-	memory.resize(uploads, 0, ordinary)
-	if _, _, identities := memory.usage(); identities > 0 {
+	memory.Resize(uploads, 0, capacity.Ordinary)
+	if _, _, identities := memory.Usage(); identities > 0 {
 		t.Errorf("%d identities are still charged", identities)
 	}
 }

@@ -4,51 +4,19 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
 	"net/http/httptest"
 	"net/url"
 	"slices"
 	"strings"
 	"testing"
 
-	"google.golang.org/protobuf/reflect/protoreflect"
-
 	"github.com/carillon-scheduler/carillon/internal/access"
-	"github.com/carillon-scheduler/carillon/internal/callspec"
 	"github.com/carillon-scheduler/carillon/internal/shard"
-	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
 )
 
 // marker is planted in protected fields. It is valid base64, so it looks the same in bytes and in text.
 const marker = "MARKER00"
-
-func TestEveryCallHasAnAuthorizationRule(t *testing.T) {
-	for _, method := range callspec.Methods() {
-		name := method.Name()
-		r, err := newRule(method)
-		if err != nil || r.permission == 0 && name != "WhoAmI" && name != "GetClock" {
-			t.Fatalf("%s has no authorization rule: %v", name, err)
-		}
-		if got := carillonv1.AuditCategory(r.category).String(); strings.Replace(got, "_CATEGORY", "", 1) != r.facts.Audit.String() {
-			t.Errorf("%s declares %s, but is recorded as %s", name, r.facts.Audit, got)
-		}
-	}
-}
-
-// withInput is a method with the request of another.
-type withInput struct {
-	protoreflect.MethodDescriptor
-	input protoreflect.MessageDescriptor
-}
-
-func (m withInput) Input() protoreflect.MessageDescriptor { return m.input }
-
-func TestAScopeMustFitItsRequest(t *testing.T) {
-	methods := carillonv1.File_carillon_v1_job_service_proto.Services().Get(0).Methods()
-	if _, err := newRule(withInput{methods.ByName("GetJobHistory"), methods.ByName("ListJobs").Input()}); err == nil {
-		t.Error("SCOPE_JOB was accepted for a request without an id")
-	}
-}
 
 // plant creates a job with markers that is due at once and has one attempt.
 func (g *guardedScene) plant(tenant, queue, id string) {
@@ -221,7 +189,7 @@ func TestListsRevealNothingOutsideTheGrants(t *testing.T) {
 			if err := json.Unmarshal([]byte(body), &page); err != nil {
 				t.Fatal(err)
 			}
-			if token = page.NextPageToken; token != "" && !strings.HasPrefix(token, sealedPrefix) {
+			if token = page.NextPageToken; token != "" && !strings.HasPrefix(token, guard.SealedPrefix) {
 				t.Errorf("%s: the page token %q is readable", path, token)
 			}
 			all.WriteString(body)
@@ -264,9 +232,9 @@ func TestLeaseTokensCannotBeForged(t *testing.T) {
 	g.plant("acme", "mail", "a")
 	g.plant("acme", "billing", "b")
 	victim, own := g.claimAs("worker", "mail", "")[0], g.claimAs("worker2", "billing", "")[0]
-	real, stolen := must(parseLeaseToken(victim.LeaseToken)), must(parseLeaseToken(own.LeaseToken))
-	stolen.fencing = real.fencing
-	unsigned := leaseToken{shard: real.shard, fencing: real.fencing}.String()
+	real, stolen := must(guard.ParseLeaseToken(victim.LeaseToken)), must(guard.ParseLeaseToken(own.LeaseToken))
+	stolen.Fencing = real.Fencing
+	unsigned := guard.LeaseToken{Shard: real.Shard, Fencing: real.Fencing}.String()
 	beat := func(caller, token string, status int) {
 		t.Helper()
 		g.as(caller, "POST /v1/executions/"+victim.ExecutionID+"/heartbeat", fmt.Sprintf(`{"leaseToken":%q}`, token), status)
@@ -363,7 +331,7 @@ func TestACallerCanChooseRedactionInsteadOfAnAuditRecord(t *testing.T) {
 		for caller, shown := range map[string]bool{"reader": false, "producer": true} {
 			r, w := httptest.NewRequest("GET", path, nil), httptest.NewRecorder()
 			r.Header.Set("Authorization", caller)
-			r.Header.Set(redactHeader, "audited")
+			r.Header.Set(guard.RedactHeader, "audited")
 			g.handler.ServeHTTP(w, r)
 			if body := w.Body.String(); strings.Contains(body, marker) != shown || strings.Contains(body, `"redacted":true`) == shown {
 				t.Errorf("%s as %s: %s", path, caller, body)
@@ -372,21 +340,6 @@ func TestACallerCanChooseRedactionInsteadOfAnAuditRecord(t *testing.T) {
 	}
 	if len(g.records) > 0 {
 		t.Errorf("audit records: %q", g.records)
-	}
-}
-
-func TestRedactionOnRequestAlsoHidesThePatternsOfDeadLetters(t *testing.T) {
-	reader := &access.Principal{Name: "reader", Grants: []access.Grant{{Role: access.Viewer, Tenants: []string{"*"}, Queues: []string{"*"}, ReadPayloads: true}}}
-	c := &callerState{
-		mode: access.Enforce, principal: reader, effective: reader, request: &http.Request{Header: http.Header{redactHeader: {"audited"}}},
-	}
-	group := &carillonv1.DeadLetterGroup{Id: "0123456789abcdef", Pattern: "card declined", LastError: "card declined", LastExecutionId: "default~a~1~s~1~"}
-	f := filter{caller: c}
-	if err := f.response(&carillonv1.GroupDeadLettersResponse{Groups: []*carillonv1.DeadLetterGroup{group}}); err != nil {
-		t.Fatal(err)
-	}
-	if group.Id+group.Pattern+group.LastError != "" || !group.Redacted {
-		t.Errorf("the group is %v", group)
 	}
 }
 
@@ -420,30 +373,3 @@ func TestReportModeServesWhatEnforceWouldDeny(t *testing.T) {
 		}
 	}
 }
-
-func FuzzSealedPageToken(f *testing.F) {
-	c := &callerState{
-		guard:     &guard{authenticator: fixedKey{}},
-		effective: &access.Principal{Grants: []access.Grant{{Role: access.Viewer, Tenants: []string{"acme"}, Queues: []string{"*"}}}},
-	}
-	f.Add("abc")
-	f.Add("~AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA")
-	f.Fuzz(func(t *testing.T, text string) {
-		if err := c.openPageToken(&carillonv1.ListJobsRequest{PageToken: text}); err == nil && text != "" {
-			t.Errorf("%q was accepted", text)
-		}
-		res := &carillonv1.ListJobsResponse{NextPageToken: text}
-		if err := c.sealPageToken(res); err != nil {
-			t.Fatal(err)
-		}
-		req := &carillonv1.ListJobsRequest{PageToken: res.NextPageToken}
-		if err := c.openPageToken(req); err != nil || req.PageToken != text {
-			t.Errorf("%q came back as %q: %v", text, req.PageToken, err)
-		}
-	})
-}
-
-// fixedKey is an authenticator with a signing key.
-type fixedKey struct{ unguarded }
-
-func (fixedKey) SigningKey() []byte { return []byte("the signing key of this test") }

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
 
 const healthCheck = "/grpc.health.v1.Health/Check"
@@ -64,7 +65,7 @@ func TestDecompressionStopsAtTheLimit(t *testing.T) {
 
 func TestHealthChecksAreLimitedInSize(t *testing.T) {
 	s := newTestServer(t, newFakeBackend(1))
-	for size, tooLarge := range map[int]bool{maxOtherBytes: false, maxOtherBytes + 1: true} {
+	for size, tooLarge := range map[int]bool{limits.MaxOtherBytes: false, limits.MaxOtherBytes + 1: true} {
 		body := []byte("{}" + strings.Repeat(" ", size-2))
 		for encoding, body := range map[string][]byte{"identity": body, "gzip": zip(t, body)} {
 			got := callRaw(s, healthCheck, "application/json", encoding, bytes.NewReader(body))

@@ -21,6 +21,9 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
+	"github.com/carillon-scheduler/carillon/rpc/internal/capacity"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 )
 
 const oneJob = `{"schedule":{"delay":"1s"}}`
@@ -62,7 +65,7 @@ func (w pipeWriter) Write(p []byte) (int, error) {
 func stall(s *testServer, calls *sync.WaitGroup, path, encoding string, part []byte) *httptest.ResponseRecorder {
 	conn, _ := net.Pipe()
 	r := httptest.NewRequest("POST", path, io.MultiReader(bytes.NewReader(part), conn))
-	r.ContentLength = maxBatchBytes
+	r.ContentLength = limits.MaxBatchBytes
 	r.Header.Set("Content-Type", "application/json")
 	r.Header.Set("Content-Encoding", encoding)
 	w := pipeWriter{ResponseRecorder: httptest.NewRecorder(), conn: conn}
@@ -85,7 +88,7 @@ func TestStalledCallersKeepNoMemory(t *testing.T) {
 			s := newTestServer(t, newFakeBackend(1))
 			var calls sync.WaitGroup
 			var stalled []*httptest.ResponseRecorder
-			for range 2 * maxInflightBytes / maxBatchBytes {
+			for range 2 * limits.MaxInflightBytes / limits.MaxBatchBytes {
 				stalled = append(stalled, stall(s, &calls, path, "", []byte("{")))
 			}
 			if w := postJSON(s, "/v1/jobs", oneJob); w.Code != 200 {
@@ -97,7 +100,7 @@ func TestStalledCallersKeepNoMemory(t *testing.T) {
 					t.Errorf("%s: %d %s", path, w.Code, w.Body)
 				}
 			}
-			if used, requests, _ := s.inflight.usage(); used != 0 || requests != 0 {
+			if used, requests, _ := s.inflight.Usage(); used != 0 || requests != 0 {
 				t.Errorf("%d bytes left behind", s.memoryInUse())
 			}
 		})
@@ -128,21 +131,21 @@ func (busy) Interrupt(time.Duration) bool { return false }
 
 // occupy fills the budget up to total bytes, and returns the function that undoes it.
 func occupy(s *testServer, total int64) (free func()) {
-	c := &charge{caller: busy{}}
-	s.inflight.resize(c, total-s.memoryInUse(), smallReport)
-	return func() { s.inflight.resize(c, 0, ordinary) }
+	c := &capacity.Charge{Caller: busy{}}
+	s.inflight.Resize(c, total-s.memoryInUse(), capacity.SmallReport)
+	return func() { s.inflight.Resize(c, 0, capacity.Ordinary) }
 }
 
 func TestHeartbeatsAndCompletionsHaveAReserve(t *testing.T) {
 	s := newTestServer(t, newFakeBackend(1))
-	occupy(s, maxInflightBytes)
+	occupy(s, limits.MaxInflightBytes)
 	if w := postJSON(s, "/v1/jobs", oneJob); w.Code != 429 {
 		t.Errorf("an ordinary call: %d %s", w.Code, w.Body)
 	}
 	wantReportsAdmitted(t, s)
 
-	occupy(s, maxInflightBytes+reportReserveBytes/2)
-	for size, want := range map[int]int{smallReportBytes: 400, smallReportBytes + 1: 429} {
+	occupy(s, limits.MaxInflightBytes+limits.ReportReserveBytes/2)
+	for size, want := range map[int]int{limits.SmallReportBytes: 400, limits.SmallReportBytes + 1: 429} {
 		if w := postJSON(s, "/v1/workers/complete", "x"+strings.Repeat(" ", size-1)); w.Code != want {
 			t.Errorf("a completion of %d bytes: %d %s", size, w.Code, w.Body)
 		}
@@ -170,7 +173,7 @@ func TestHeartbeatsDisplaceStalledCallers(t *testing.T) {
 				s, began := newTestServer(t, newFakeBackend(1)), time.Now()
 				var calls sync.WaitGroup
 				hold(s, &calls)
-				occupy(s, maxInflightBytes+reportReserveBytes)
+				occupy(s, limits.MaxInflightBytes+limits.ReportReserveBytes)
 				wantReportsAdmitted(t, s)
 				calls.Wait()
 				if waited := time.Since(began); waited != 0 {
@@ -186,13 +189,13 @@ func TestOrdinaryCallsDisplaceOnlyCallersThatLag(t *testing.T) {
 		s := newTestServer(t, newFakeBackend(1))
 		var calls sync.WaitGroup
 		stalled := stall(s, &calls, "/v1/jobs:batchCreate", "", make([]byte, 1000))
-		occupy(s, maxInflightBytes)
+		occupy(s, limits.MaxInflightBytes)
 		if w := postJSON(s, "/v1/jobs", oneJob); w.Code != 429 {
 			t.Errorf("at first: %d %s", w.Code, w.Body)
 		}
-		time.Sleep(shedLag)
+		time.Sleep(capacity.ShedLag)
 		if w := postJSON(s, "/v1/jobs", oneJob); w.Code != 200 {
-			t.Errorf("after %v: %d %s", shedLag, w.Code, w.Body)
+			t.Errorf("after %v: %d %s", capacity.ShedLag, w.Code, w.Body)
 		}
 		if calls.Wait(); stalled.Code != 429 {
 			t.Errorf("the displaced caller: %d %s", stalled.Code, stalled.Body)
@@ -210,8 +213,8 @@ func testAnswersThatAreNotTaken(t *testing.T) {
 	s := newTestServer(t, b)
 	const jobs = 3
 	for i := range jobs {
-		_, err := s.createJob(t.Context(), &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{
-			Id: fmt.Sprint(i), Schedule: in(0), Payload: make([]byte, DefaultMaxPayloadBytes),
+		_, err := s.CreateJob(t.Context(), &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{
+			Id: fmt.Sprint(i), Schedule: in(0), Payload: make([]byte, limits.DefaultMaxPayloadBytes),
 		}})
 		if err != nil {
 			t.Fatal(err)
@@ -243,7 +246,7 @@ func TestBodiesWithoutALengthAreCharged(t *testing.T) {
 	unannounced := func(text string) io.Reader { return io.MultiReader(strings.NewReader(text)) }
 	const create = carillonv1connect.JobServiceCreateJobProcedure
 	job := `{"job":` + oneJob + `}`
-	free := occupy(s, maxInflightBytes-5)
+	free := occupy(s, limits.MaxInflightBytes-5)
 	for _, w := range []*httptest.ResponseRecorder{
 		post("/v1/jobs", unannounced(oneJob), ""), post(create, unannounced(job), ""),
 		post(create, bytes.NewReader(zip(t, []byte(job))[:4]), "gzip"),
@@ -282,8 +285,8 @@ func TestPartsAreBounded(t *testing.T) {
 		return w
 	}
 	const procedure = carillonv1connect.JobServiceBatchCreateJobsProcedure
-	items := bytes.Repeat([]byte{1<<3 | 2, 0}, maxParts+1)
-	objects := []byte(`{"items":[` + strings.Repeat("{},", maxParts) + "{}]}")
+	items := bytes.Repeat([]byte{1<<3 | 2, 0}, limits.MaxParts+1)
+	objects := []byte(`{"items":[` + strings.Repeat("{},", limits.MaxParts) + "{}]}")
 	for name, w := range map[string]*httptest.ResponseRecorder{
 		"binary":  post(procedure, "application/proto", "", items),
 		"gzip":    post(procedure, "application/proto", "gzip", zip(t, items)),
@@ -297,8 +300,8 @@ func TestPartsAreBounded(t *testing.T) {
 	}
 	// Braces in strings are no messages, and below the bound it is the field's own limit that is named.
 	for name, body := range map[string]string{
-		"in a string": `{"items":[{"job":{"schedule":{"delay":"1s"},"payload_ref":"` + strings.Repeat("{", maxParts+1) + `"}}]}`,
-		"few":         `{"items":[` + strings.Repeat("{},", maxBatchItems) + "{}]}",
+		"in a string": `{"items":[{"job":{"schedule":{"delay":"1s"},"payload_ref":"` + strings.Repeat("{", limits.MaxParts+1) + `"}}]}`,
+		"few":         `{"items":[` + strings.Repeat("{},", limits.MaxBatchItems) + "{}]}",
 	} {
 		if w := post("/v1/jobs:batchCreate", "application/json", "", []byte(body)); strings.Contains(w.Body.String(), "messages") {
 			t.Errorf("%s: %d %.200s", name, w.Code, w.Body)
@@ -310,19 +313,19 @@ func TestPartsAreBounded(t *testing.T) {
 func TestProposalsStopWhenTheCallerLeaves(t *testing.T) {
 	s := newTestServer(t, newFakeBackend(1))
 	ctx, cancel := context.WithCancel(t.Context())
-	all := make([]*chunk, 3*maxProposalsPerShard)
+	all := make([]*propose.Chunk, 3*propose.MaxProposalsPerShard)
 	for i := range all {
-		all[i] = &chunk{shard: 1, items: []int{i}}
+		all[i] = &propose.Chunk{Shard: 1, Items: []int{i}}
 	}
 	proposed := 0
 	failed := map[int]error{}
-	s.jobHandlers.shards.proposeChunks(ctx, all, func(*chunk) *storagev1.Command {
-		if proposed++; proposed == maxProposalsPerShard {
+	s.jobHandlers.Shards.ProposeChunks(ctx, all, func(*propose.Chunk) *storagev1.Command {
+		if proposed++; proposed == propose.MaxProposalsPerShard {
 			cancel()
 		}
 		return &storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{{}}}}
 	}, func(i int, _ fsm.Item, err error) { failed[i] = err })
-	if proposed != maxProposalsPerShard || len(failed) != len(all) || failed[len(all)-1] != context.Canceled {
+	if proposed != propose.MaxProposalsPerShard || len(failed) != len(all) || failed[len(all)-1] != context.Canceled {
 		t.Errorf("%d chunks proposed, %d answered, the last with %v", proposed, len(failed), failed[len(all)-1])
 	}
 }

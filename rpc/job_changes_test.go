@@ -17,6 +17,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
 
 // jobScene is a scene about the job "j". It checks the state machine's invariants after every step.
@@ -60,7 +61,7 @@ func (s jobScene) add(spec string) string {
 	job := messageOf(&carillonv1.JobSpec{}, spec)
 	job.Id = "j"
 	return s.step(func(ctx context.Context) error {
-		_, err := s.createJob(ctx, &carillonv1.CreateJobRequest{Job: job})
+		_, err := s.CreateJob(ctx, &carillonv1.CreateJobRequest{Job: job})
 		return err
 	})
 }
@@ -70,14 +71,14 @@ func updateOfJ(patch string, mask ...string) *carillonv1.UpdateJobRequest {
 }
 
 func (s jobScene) tryChange(patch string, mask ...string) error {
-	_, err := s.updateJob(s.t.Context(), updateOfJ(patch, mask...))
+	_, err := s.UpdateJob(s.t.Context(), updateOfJ(patch, mask...))
 	return err
 }
 
 func (s jobScene) change(patch string, mask ...string) string {
 	s.t.Helper()
 	return s.step(func(ctx context.Context) error {
-		_, err := s.updateJob(ctx, updateOfJ(patch, mask...))
+		_, err := s.UpdateJob(ctx, updateOfJ(patch, mask...))
 		return err
 	})
 }
@@ -85,18 +86,18 @@ func (s jobScene) change(patch string, mask ...string) string {
 func (s jobScene) define(spec string) (res *carillonv1.PutJobResponse, warnings string) {
 	s.t.Helper()
 	warnings = s.step(func(ctx context.Context) (err error) {
-		res, err = s.putJob(ctx, &carillonv1.PutJobRequest{Id: "j", Job: messageOf(&carillonv1.JobSpec{}, spec)})
+		res, err = s.PutJob(ctx, &carillonv1.PutJobRequest{Id: "j", Job: messageOf(&carillonv1.JobSpec{}, spec)})
 		return err
 	})
 	return res, warnings
 }
 
 func (s jobScene) tryTrigger(ctx context.Context) error {
-	_, err := s.triggerJob(ctx, &carillonv1.TriggerJobRequest{Id: "j"})
+	_, err := s.TriggerJob(ctx, &carillonv1.TriggerJobRequest{Id: "j"})
 	return err
 }
 
-func (s jobScene) remove() { must(s.deleteJob(s.t.Context(), &carillonv1.DeleteJobRequest{Id: "j"})) }
+func (s jobScene) remove() { must(s.DeleteJob(s.t.Context(), &carillonv1.DeleteJobRequest{Id: "j"})) }
 
 // minutes lets n minutes pass, one at a time.
 func (s jobScene) minutes(n int) {
@@ -135,7 +136,7 @@ func TestADueOneShotCanBeChangedUntilItStarts(t *testing.T) {
 	payload := bytes.Repeat([]byte("x"), 3000)
 	req := updateOfJ(`{"queue": "default", "priority": 9}`)
 	req.Job.Payload = payload
-	if job := must(s.updateJob(t.Context(), req)).Job; job.Queue != defaultName || job.State != carillonv1.JobState_JOB_STATE_EXHAUSTED {
+	if job := must(s.UpdateJob(t.Context(), req)).Job; job.Queue != limits.DefaultName || job.State != carillonv1.JobState_JOB_STATE_EXHAUSTED {
 		t.Errorf("got %v", job)
 	}
 	s.change(`{"contentType": "text/plain"}`)
@@ -170,7 +171,7 @@ func TestPutChangesADueOneShotAndReportsAFinishedOne(t *testing.T) {
 	s := newJobScene(t, fsm.MaxLevel)
 	s.define(`{"queue": "typo"}`)
 	s.minutes(1)
-	plan := must(s.putJob(t.Context(), &carillonv1.PutJobRequest{Id: "j", Job: &carillonv1.JobSpec{}, ValidateOnly: true}))
+	plan := must(s.PutJob(t.Context(), &carillonv1.PutJobRequest{Id: "j", Job: &carillonv1.JobSpec{}, ValidateOnly: true}))
 	if res, _ := s.define(`{}`); res.Outcome != changed || plan.Outcome != changed {
 		t.Errorf("the put is %v, planned %v", res.Outcome, plan.Outcome)
 	}
@@ -218,7 +219,7 @@ func TestANestedUpdateKeepsAConcurrentChange(t *testing.T) {
 	s.add(nightlyInBerlin)
 	s.b.fail = func(_ uint32, cmd *storagev1.Command) error {
 		s.b.fail = nil
-		other := &storagev1.UpdateJob{Tenant: defaultName, JobId: "j", Fields: []string{"retry"}, Template: cmd.UpdateJob.Template.CloneVT()}
+		other := &storagev1.UpdateJob{Tenant: limits.DefaultName, JobId: "j", Fields: []string{"retry"}, Template: cmd.UpdateJob.Template.CloneVT()}
 		other.Template.Retry.MaxAttempts, other.Template.Retry.MaxLost = 3, 7
 		s.b.shard(1).apply(s.b.now, &storagev1.Command{UpdateJob: other})
 		return nil
@@ -229,7 +230,7 @@ func TestANestedUpdateKeepsAConcurrentChange(t *testing.T) {
 	}
 	stale := updateOfJ(`{}`, "retry.max_lost")
 	stale.ExpectedVersion = 1
-	_, err := s.updateJob(t.Context(), stale)
+	_, err := s.UpdateJob(t.Context(), stale)
 	wantCode(t, err, connect.CodeAborted)
 }
 
@@ -239,7 +240,7 @@ func TestARetryOfANestedUpdateGetsItsFirstResult(t *testing.T) {
 	try := func(zone string) (*carillonv1.UpdateJobResponse, error) {
 		req := updateOfJ(`{"schedule": {"cron": {"zone": "`+zone+`"}}}`, "schedule.cron.zone")
 		req.IdempotencyKey = "k"
-		return s.updateJob(t.Context(), req)
+		return s.UpdateJob(t.Context(), req)
 	}
 	first := must(try("Asia/Tokyo"))
 	_, err := try("Asia/Seoul")
@@ -285,10 +286,10 @@ func TestBadMasksAreExplained(t *testing.T) {
 	}
 	wantViolation(t, s.tryChange(`{}`, "schedule.cron.lines"), "job.schedule.cron.lines")
 	var paths []string
-	for i := range maxMaskPaths + 1 {
+	for i := range limits.MaxMaskPaths + 1 {
 		paths = append(paths, fmt.Sprint("labels.", i))
 	}
-	s.change(`{}`, paths[:maxMaskPaths]...)
+	s.change(`{}`, paths[:limits.MaxMaskPaths]...)
 	wantViolation(t, s.tryChange(`{}`, paths...), "update_mask")
 }
 
@@ -344,8 +345,8 @@ func TestTriggeringAPausedJobWarns(t *testing.T) {
 	s.wantWarning(s.step(s.tryTrigger), "job_paused", "resumed")
 	s.change(`{"state": "JOB_STATE_ACTIVE"}`)
 	for name, cmd := range map[string]*storagev1.Command{
-		"queue:default":  {PutQueue: &storagev1.QueueSettings{Name: defaultName, Version: 1, Paused: true}},
-		"tenant:default": {PutTenant: &storagev1.TenantSettings{Name: defaultName, Version: 1, Paused: true}},
+		"queue:default":  {PutQueue: &storagev1.QueueSettings{Name: limits.DefaultName, Version: 1, Paused: true}},
+		"tenant:default": {PutTenant: &storagev1.TenantSettings{Name: limits.DefaultName, Version: 1, Paused: true}},
 		"rule:all":       {PutPauseRule: &storagev1.PauseRule{Id: "all", Version: 1}},
 	} {
 		s.b.shard(1).apply(s.b.now, cmd)

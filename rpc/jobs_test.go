@@ -18,6 +18,8 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 )
 
 // I3: the same key with another id is another operation; with another body a conflict; a retried update whose version
@@ -25,12 +27,12 @@ import (
 func TestI3Keys(t *testing.T) {
 	s := newScene(t, 4)
 	for _, id := range []string{"a", "b"} {
-		must(s.createJob(t.Context(), &carillonv1.CreateJobRequest{
+		must(s.CreateJob(t.Context(), &carillonv1.CreateJobRequest{
 			IdempotencyKey: "k", Job: &carillonv1.JobSpec{Id: id, Schedule: in(time.Hour)},
 		}))
 	}
 	update := func(key string, version uint64, priority uint32) (*carillonv1.UpdateJobResponse, error) {
-		return s.updateJob(t.Context(), &carillonv1.UpdateJobRequest{
+		return s.UpdateJob(t.Context(), &carillonv1.UpdateJobRequest{
 			Id: "a", Job: &carillonv1.JobPatch{Priority: &priority}, ExpectedVersion: version, IdempotencyKey: key,
 		})
 	}
@@ -50,10 +52,10 @@ func TestI3Keys(t *testing.T) {
 	_, err = update("v", 1, 7)
 	wantCode(t, err, connect.CodeAborted)
 	// A key counts for its method.
-	must(s.pauseJob(t.Context(), &carillonv1.PauseJobRequest{Id: "a", IdempotencyKey: "u"}))
-	must(s.resumeJob(t.Context(), &carillonv1.ResumeJobRequest{Id: "a", IdempotencyKey: "u"}))
+	must(s.PauseJob(t.Context(), &carillonv1.PauseJobRequest{Id: "a", IdempotencyKey: "u"}))
+	must(s.ResumeJob(t.Context(), &carillonv1.ResumeJobRequest{Id: "a", IdempotencyKey: "u"}))
 	trigger := &carillonv1.TriggerJobRequest{Id: "a", IdempotencyKey: "any text ~ at all"}
-	one, two := must(s.triggerJob(t.Context(), trigger)), must(s.triggerJob(t.Context(), trigger))
+	one, two := must(s.TriggerJob(t.Context(), trigger)), must(s.TriggerJob(t.Context(), trigger))
 	if one.ExecutionId != two.ExecutionId {
 		t.Errorf("one trigger made %s and %s", one.ExecutionId, two.ExecutionId)
 	}
@@ -61,7 +63,7 @@ func TestI3Keys(t *testing.T) {
 		t.Errorf("triggered %v", e)
 	}
 	remove := &carillonv1.DeleteJobRequest{Id: "a", IdempotencyKey: "u"}
-	if a, b := must(s.deleteJob(t.Context(), remove)), must(s.deleteJob(t.Context(), remove)); !proto.Equal(a, b) {
+	if a, b := must(s.DeleteJob(t.Context(), remove)), must(s.DeleteJob(t.Context(), remove)); !proto.Equal(a, b) {
 		t.Errorf("one delete answered %v and %v", a, b)
 	}
 	if e := s.execution(one.ExecutionId); e.State != carillonv1.ExecutionState_EXECUTION_STATE_CANCELLED {
@@ -74,14 +76,14 @@ func TestExhaustedJobsAreListedWithTheirQueue(t *testing.T) {
 	s := newScene(t, 2)
 	s.create(&carillonv1.JobSpec{Id: "a", Queue: "mail", FairnessKey: "f", Priority: new(uint32(9)), Schedule: in(0)})
 	s.b.pass(1)
-	res := must(s.listJobs(t.Context(), &carillonv1.ListJobsRequest{State: carillonv1.JobState_JOB_STATE_EXHAUSTED}))
+	res := must(s.ListJobs(t.Context(), &carillonv1.ListJobsRequest{State: carillonv1.JobState_JOB_STATE_EXHAUSTED}))
 	if len(res.Jobs) != 1 {
 		t.Fatalf("listed: %v", res.Jobs)
 	}
 	if j := res.Jobs[0]; j.Queue != "mail" || j.FairnessKey != "f" || j.GetPriority() != 9 {
 		t.Errorf("listed: %v", j)
 	}
-	if e := must(s.listExecutions(t.Context(), &carillonv1.ListExecutionsRequest{JobId: "a"})).Executions; len(e) != 1 ||
+	if e := must(s.ListExecutions(t.Context(), &carillonv1.ListExecutionsRequest{JobId: "a"})).Executions; len(e) != 1 ||
 		e[0].State != carillonv1.ExecutionState_EXECUTION_STATE_READY {
 		t.Errorf("its executions: %v", e)
 	}
@@ -106,7 +108,7 @@ func TestListsPageOverShards(t *testing.T) {
 		got := map[string]int{}
 		for {
 			req.PageSize = int32(1 + rnd.IntN(20))
-			res := must(s.listJobs(t.Context(), req))
+			res := must(s.ListJobs(t.Context(), req))
 			if len(res.Jobs) > int(req.PageSize) {
 				t.Fatalf("a page of %d has %d jobs", req.PageSize, len(res.Jobs))
 			}
@@ -127,12 +129,12 @@ func TestListsPageOverShards(t *testing.T) {
 	if got := walk(&carillonv1.ListJobsRequest{Tenant: "test", State: carillonv1.JobState_JOB_STATE_PAUSED}); len(got) != 0 {
 		t.Errorf("paused: %v", got)
 	}
-	page := must(s.listJobs(t.Context(), &carillonv1.ListJobsRequest{Tenant: "test", PageSize: 1}))
-	_, err := s.listJobs(t.Context(), &carillonv1.ListJobsRequest{Tenant: "test-1", PageSize: 1, PageToken: page.NextPageToken})
+	page := must(s.ListJobs(t.Context(), &carillonv1.ListJobsRequest{Tenant: "test", PageSize: 1}))
+	_, err := s.ListJobs(t.Context(), &carillonv1.ListJobsRequest{Tenant: "test-1", PageSize: 1, PageToken: page.NextPageToken})
 	wantViolation(t, answered(err), "page_token")
 	seen := map[string]int{}
 	for token := ""; ; {
-		res := must(s.listExecutions(t.Context(), &carillonv1.ListExecutionsRequest{
+		res := must(s.ListExecutions(t.Context(), &carillonv1.ListExecutionsRequest{
 			Tenant: "test", State: carillonv1.ExecutionState_EXECUTION_STATE_WAITING, PageSize: 7, PageToken: token,
 		}))
 		for _, e := range res.Executions {
@@ -164,15 +166,15 @@ func TestCallersWithoutAVersionHaveNoConflict(t *testing.T) {
 		return &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.Aborted, Message: "the job is at version 7", Version: 7}}
 	}
 	req := &carillonv1.UpdateJobRequest{Id: "j", Job: &carillonv1.JobPatch{Payload: []byte("x")}}
-	_, err := s.updateJob(t.Context(), req)
+	_, err := s.UpdateJob(t.Context(), req)
 	wantCode(t, answered(err), connect.CodeUnavailable)
-	if tries != maxTries {
+	if tries != propose.MaxTries {
 		t.Errorf("%d tries", tries)
 	}
 	req.ExpectedVersion = 3
-	_, err = s.updateJob(t.Context(), req)
+	_, err = s.UpdateJob(t.Context(), req)
 	wantCode(t, answered(err), connect.CodeAborted)
-	if tries != maxTries+1 {
+	if tries != propose.MaxTries+1 {
 		t.Errorf("%d tries", tries)
 	}
 }
@@ -190,7 +192,7 @@ func TestUpdatesNameTheirFields(t *testing.T) {
 		if mask != nil {
 			req.UpdateMask = &fieldmaskpb.FieldMask{Paths: mask}
 		}
-		if _, err := s.updateJob(t.Context(), req); err != nil {
+		if _, err := s.UpdateJob(t.Context(), req); err != nil {
 			t.Fatal(err)
 		}
 		return s.job("j")
@@ -220,15 +222,15 @@ func TestUpdatesNameTheirFields(t *testing.T) {
 	if j = update(&carillonv1.JobPatch{Priority: &priority, FairnessKey: text("ignored")}, "priority"); j.GetPriority() != 0 || j.FairnessKey != "" {
 		t.Errorf("masked: %v", j)
 	}
-	if j = update(&carillonv1.JobPatch{}, "priority"); j.GetPriority() != defaultPriority {
+	if j = update(&carillonv1.JobPatch{}, "priority"); j.GetPriority() != limits.DefaultPriority {
 		t.Errorf("reset priority: %v", j)
 	}
 	paused := carillonv1.JobState_JOB_STATE_PAUSED
 	if j = update(&carillonv1.JobPatch{State: &paused, PauseReason: text("why")}); j.State != paused || j.PauseReason != "why" {
 		t.Errorf("paused: %v", j)
 	}
-	_, err := s.updateJob(t.Context(), &carillonv1.UpdateJobRequest{Id: "j", Job: &carillonv1.JobPatch{Payload: []byte("p"), PayloadRef: text("r")}})
+	_, err := s.UpdateJob(t.Context(), &carillonv1.UpdateJobRequest{Id: "j", Job: &carillonv1.JobPatch{Payload: []byte("p"), PayloadRef: text("r")}})
 	wantViolation(t, err, "job.payload_ref")
-	_, err = s.updateJob(t.Context(), &carillonv1.UpdateJobRequest{Id: "nobody", Job: &carillonv1.JobPatch{ContentType: text("c/d")}})
+	_, err = s.UpdateJob(t.Context(), &carillonv1.UpdateJobRequest{Id: "nobody", Job: &carillonv1.JobPatch{ContentType: text("c/d")}})
 	wantCode(t, err, connect.CodeNotFound)
 }

@@ -17,6 +17,9 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
 )
 
 const (
@@ -52,17 +55,17 @@ var keyStages = []struct {
 }{
 	{"waiting", func(*scene, context.Context, string) {}, outcomeExists, outcomeReplaced, true},
 	{"paused", func(s *scene, ctx context.Context, id string) {
-		must(s.pauseJob(ctx, &carillonv1.PauseJobRequest{Id: id}))
+		must(s.PauseJob(ctx, &carillonv1.PauseJobRequest{Id: id}))
 	}, outcomeExists, outcomeReplaced, true},
 	{"ready", func(s *scene, _ context.Context, _ string) { s.b.pass(60_000) }, outcomeExists, outcomeReplaced, false},
 	{"held", func(s *scene, ctx context.Context, id string) {
 		s.b.pass(60_000)
-		must(s.pauseJob(ctx, &carillonv1.PauseJobRequest{Id: id}))
+		must(s.PauseJob(ctx, &carillonv1.PauseJobRequest{Id: id}))
 		s.claimAll()
 	}, outcomeExists, outcomeReplaced, false},
 	{"running", func(s *scene, _ context.Context, _ string) { s.startDueKeyed() }, outcomeExists, outcomeCreated, false},
 	{"running after a trigger", func(s *scene, ctx context.Context, id string) {
-		must(s.triggerJob(ctx, &carillonv1.TriggerJobRequest{Id: id}))
+		must(s.TriggerJob(ctx, &carillonv1.TriggerJobRequest{Id: id}))
 		must(s.finish(s.claimAll()[0], &carillonv1.Succeeded{}))
 		s.startDueKeyed()
 	}, outcomeExists, outcomeCreated, false},
@@ -82,14 +85,14 @@ var keyStages = []struct {
 	{"purged while a trigger is pending", func(s *scene, ctx context.Context, id string) {
 		lease := s.startDueKeyed()
 		must(s.finish(lease, &carillonv1.Failed{NonRetryable: true}))
-		must(s.triggerJob(ctx, &carillonv1.TriggerJobRequest{Id: id}))
-		must(s.purgeDeadLetters(ctx, &carillonv1.PurgeDeadLettersRequest{ExecutionIds: []string{lease.ExecutionId}}))
+		must(s.TriggerJob(ctx, &carillonv1.TriggerJobRequest{Id: id}))
+		must(s.PurgeDeadLetters(ctx, &carillonv1.PurgeDeadLettersRequest{ExecutionIds: []string{lease.ExecutionId}}))
 	}, outcomeCreated, outcomeCreated, false},
 	{"deleted", func(s *scene, ctx context.Context, id string) {
-		must(s.deleteJob(ctx, &carillonv1.DeleteJobRequest{Id: id}))
+		must(s.DeleteJob(ctx, &carillonv1.DeleteJobRequest{Id: id}))
 	}, outcomeCreated, outcomeCreated, false},
 	{"moved to another queue", func(s *scene, ctx context.Context, id string) {
-		must(s.updateJob(ctx, &carillonv1.UpdateJobRequest{Id: id, Job: &carillonv1.JobPatch{Queue: new("other")}}))
+		must(s.UpdateJob(ctx, &carillonv1.UpdateJobRequest{Id: id, Job: &carillonv1.JobPatch{Queue: new("other")}}))
 	}, outcomeCreated, outcomeCreated, false},
 }
 
@@ -177,10 +180,10 @@ func TestARetriedKeyedCreateKeepsItsResult(t *testing.T) {
 	for i, job := range []*carillonv1.JobSpec{{UniqueKey: "u"}, {UniqueKey: "u"}, {DebounceKey: "d"}, {DebounceKey: "d"}} {
 		req := &carillonv1.CreateJobRequest{Job: job, IdempotencyKey: fmt.Sprint(i)}
 		s.b.fail, s.b.applied = func(uint32, *storagev1.Command) error { return &shard.Unavailable{Reason: "lost", Ambiguous: true} }, true
-		_, err := s.createJob(t.Context(), req)
+		_, err := s.CreateJob(t.Context(), req)
 		wantCode(t, err, connect.CodeUnavailable)
 		s.b.fail = nil
-		requests, results = append(requests, req), append(results, must(s.createJob(t.Context(), req)))
+		requests, results = append(requests, req), append(results, must(s.CreateJob(t.Context(), req)))
 		if want := []carillonv1.CreateOutcome{outcomeCreated, outcomeExists, outcomeCreated, outcomeReplaced}[i]; results[i].Outcome != want {
 			t.Errorf("request %d got %v, want %v", i, results[i].Outcome, want)
 		}
@@ -192,7 +195,7 @@ func TestARetriedKeyedCreateKeepsItsResult(t *testing.T) {
 	s.b.pass(3_600_000)
 	other := newTestServer(t, s.b)
 	for i, req := range requests {
-		if again := must(other.createJob(t.Context(), req)); !proto.Equal(again, results[i]) {
+		if again := must(other.CreateJob(t.Context(), req)); !proto.Equal(again, results[i]) {
 			t.Errorf("the retry of request %d got %v, not %v", i, again, results[i])
 		}
 	}
@@ -203,7 +206,7 @@ func TestARetriedKeyedCreateKeepsItsResult(t *testing.T) {
 		"payload": {UniqueKey: "u", Payload: []byte("x")}, "queue": {UniqueKey: "u", Queue: "q"},
 		"schedule": {UniqueKey: "u", Schedule: in(time.Hour)}, "unique_key,debounce_key": {DebounceKey: "u"},
 	} {
-		_, err := s.createJob(t.Context(), &carillonv1.CreateJobRequest{Job: job, IdempotencyKey: "0"})
+		_, err := s.CreateJob(t.Context(), &carillonv1.CreateJobRequest{Job: job, IdempotencyKey: "0"})
 		if got := strings.Join(conflictFields(t, err), ","); got != field {
 			t.Errorf("the conflict names %q, want %q", got, field)
 		}
@@ -216,19 +219,9 @@ func TestKeysAreScopedByTenantQueueAndKind(t *testing.T) {
 		{UniqueKey: "k"}, {UniqueKey: "k", Tenant: "other"}, {UniqueKey: "k", Queue: "other"}, {UniqueKey: "k2"}, {UniqueKey: "{k} ü/~"},
 		{DebounceKey: "k"}, {DebounceKey: "k", Tenant: "other"}, {DebounceKey: "k", Queue: "other"},
 	} {
-		if res := s.create(job); res.Outcome != outcomeCreated || !isValidName(res.Id) {
+		if res := s.create(job); res.Outcome != outcomeCreated || !validate.IsName(res.Id) {
 			t.Errorf("%v got %v", job, res)
 		}
-	}
-}
-
-// A pending job is found by its id, so a later version must derive the same one.
-func TestKeyPrefixesNeverChange(t *testing.T) {
-	template := &storagev1.Template{Queue: "q"}
-	got := keyPrefix(&storagev1.CreateJob{UniqueKey: "k", Template: template}) + " " +
-		keyPrefix(&storagev1.CreateJob{DebounceKey: "a b", Template: template})
-	if want := "{k}4B0oNDgRNRuF- {cKEyFTiiwRcYalcS}rq940zrnOmV7-"; got != want {
-		t.Errorf("got %q, want %q", got, want)
 	}
 }
 
@@ -242,7 +235,7 @@ func TestItemsOfABatchWithOneKeyAreAppliedInOrder(t *testing.T) {
 			&carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{UniqueKey: "u", Queue: "q"}},
 			&carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{UniqueKey: fmt.Sprint(i), Queue: "q"}})
 	}
-	first := must(s.batchCreateJobs(t.Context(), req))
+	first := must(s.BatchCreateJobs(t.Context(), req))
 	for i := range n {
 		if r := first.Results[3*i].GetReceipt(); r.GetVersion() != uint64(i+1) {
 			t.Fatalf("debounce %d got %v", i, first.Results[3*i])
@@ -251,7 +244,7 @@ func TestItemsOfABatchWithOneKeyAreAppliedInOrder(t *testing.T) {
 			t.Fatalf("unique create %d got %v", i, first.Results[3*i+1])
 		}
 	}
-	if again := must(s.batchCreateJobs(t.Context(), req)); !proto.Equal(first, again) {
+	if again := must(s.BatchCreateJobs(t.Context(), req)); !proto.Equal(first, again) {
 		t.Error("the retry of the batch got another response")
 	}
 	s.b.pass(1)
@@ -272,12 +265,12 @@ func (p reversingProposer) DoAll(ctx context.Context, cmds []shard.Command) []sh
 
 func TestTheLastDebounceOfABatchWinsWhenCommandsAreReordered(t *testing.T) {
 	s := newKeyScene(t, 1)
-	s.jobHandlers.shards.Proposer = reversingProposer{s.b}
+	s.jobHandlers.Shards.Proposer = reversingProposer{s.b}
 	req := &carillonv1.BatchCreateJobsRequest{}
 	for i := range fsm.MaxKeyedBatch + 1 {
 		req.Items = append(req.Items, &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{DebounceKey: "d", Payload: fmt.Append(nil, i)}})
 	}
-	must(s.batchCreateJobs(t.Context(), req))
+	must(s.BatchCreateJobs(t.Context(), req))
 	if got := s.startDueKeyed().Payload; string(got) != fmt.Sprint(fsm.MaxKeyedBatch) {
 		t.Errorf("item %s won", got)
 	}
@@ -286,7 +279,7 @@ func TestTheLastDebounceOfABatchWinsWhenCommandsAreReordered(t *testing.T) {
 func TestKeysUnderAQuotaAndInADrainingQueue(t *testing.T) {
 	s := newKeyScene(t, 2)
 	try := func(job *carillonv1.JobSpec) error {
-		_, err := s.createJob(t.Context(), &carillonv1.CreateJobRequest{Job: job})
+		_, err := s.CreateJob(t.Context(), &carillonv1.CreateJobRequest{Job: job})
 		return err
 	}
 	unique, waiting := &carillonv1.JobSpec{UniqueKey: "u", Schedule: in(time.Hour)}, &carillonv1.JobSpec{DebounceKey: "w", Schedule: in(time.Hour)}
@@ -296,14 +289,14 @@ func TestKeysUnderAQuotaAndInADrainingQueue(t *testing.T) {
 	s.create(due)
 	s.b.pass(1)
 
-	s.b.full = map[string]string{defaultName: "too many jobs"}
+	s.b.full = map[string]string{limits.DefaultName: "too many jobs"}
 	s.create(unique)
 	s.create(waiting)
 	wantCode(t, try(due), connect.CodeResourceExhausted)
 	wantCode(t, try(&carillonv1.JobSpec{UniqueKey: "new"}), connect.CodeResourceExhausted)
 
 	s.b.full = nil
-	must(s.b.PutQueue(t.Context(), &storagev1.QueueSettings{Name: defaultName, Draining: true}, 0))
+	must(s.b.PutQueue(t.Context(), &storagev1.QueueSettings{Name: limits.DefaultName, Draining: true}, 0))
 	s.create(unique)
 	for _, job := range []*carillonv1.JobSpec{waiting, due, {UniqueKey: "new"}} {
 		wantCode(t, try(job), connect.CodeFailedPrecondition)
@@ -325,12 +318,12 @@ func TestKeysAndTagIDAreRefusedWhereTheyCannotWork(t *testing.T) {
 	s.refusedAt("job.debounce_key", &carillonv1.JobSpec{UniqueKey: "k", DebounceKey: "k"})
 	s.refusedAt("job.unique_key", &carillonv1.JobSpec{UniqueKey: "k", Id: "a"})
 	s.refusedAt("job.unique_key", &carillonv1.JobSpec{UniqueKey: "k", FairnessKey: "f", TagId: true})
-	s.refusedAt("job.debounce_key", &carillonv1.JobSpec{DebounceKey: "k", Schedule: every(&carillonv1.Every{Interval: durationOf(60_000)})})
+	s.refusedAt("job.debounce_key", &carillonv1.JobSpec{DebounceKey: "k", Schedule: every(&carillonv1.Every{Interval: convert.Duration(60_000)})})
 	s.refusedAt("job.tag_id", &carillonv1.JobSpec{TagId: true})
 	for field, job := range map[string]*carillonv1.JobSpec{
 		"job.unique_key": {UniqueKey: "k"}, "job.debounce_key": {DebounceKey: "k"}, "job.tag_id": {FairnessKey: "f", TagId: true},
 	} {
-		_, err := s.putJob(t.Context(), &carillonv1.PutJobRequest{Id: "a", Job: job})
+		_, err := s.PutJob(t.Context(), &carillonv1.PutJobRequest{Id: "a", Job: job})
 		wantViolation(t, err, field)
 	}
 }
@@ -341,7 +334,7 @@ func TestKeysNeedLevel2(t *testing.T) {
 	sh.machine, s.b.shards[0] = fsm.Open(1, sh.state), sh
 	sh.apply(s.b.now, &storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: 1, Store: "store"}})
 	for _, job := range []*carillonv1.JobSpec{{UniqueKey: "k"}, {DebounceKey: "k"}} {
-		_, err := s.createJob(t.Context(), &carillonv1.CreateJobRequest{Job: job})
+		_, err := s.CreateJob(t.Context(), &carillonv1.CreateJobRequest{Job: job})
 		wantCode(t, err, connect.CodeFailedPrecondition)
 	}
 	s.create(&carillonv1.JobSpec{FairnessKey: "f", TagId: true})
@@ -355,12 +348,12 @@ func TestTagIDPutsAFairnessKeysJobsInOneShard(t *testing.T) {
 		}
 	}
 	for _, key := range []string{"c1", "Müller & Söhne", "a}b", chars(128)} {
-		slots := map[uint16]bool{fsm.Slot(defaultName, s.create(&carillonv1.JobSpec{UniqueKey: key}).Id): true}
+		slots := map[uint16]bool{fsm.Slot(limits.DefaultName, s.create(&carillonv1.JobSpec{UniqueKey: key}).Id): true}
 		for _, req := range []*carillonv1.CreateJobRequest{
 			{Job: &carillonv1.JobSpec{}}, {Job: &carillonv1.JobSpec{}, IdempotencyKey: "k"}, {Job: &carillonv1.JobSpec{Id: "{other}a"}},
 		} {
 			req.Job.FairnessKey, req.Job.TagId = key, true
-			slots[fsm.Slot(defaultName, s.job(must(s.createJob(t.Context(), req)).Id).Id)] = true
+			slots[fsm.Slot(limits.DefaultName, s.job(must(s.CreateJob(t.Context(), req)).Id).Id)] = true
 		}
 		if len(slots) != 1 {
 			t.Errorf("the jobs of key %q are in %d slots", key, len(slots))

@@ -13,7 +13,7 @@ func TestTheWarningOfPerKeyLimitsReadsNoShard(t *testing.T) {
 		req.Items = append(req.Items, &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Queue: fmt.Sprint("q", i), FairnessKey: "k"}})
 	}
 	views := s.countJobViews()
-	if must(s.batchCreateJobs(t.Context(), req)); views.n > 0 {
+	if must(s.BatchCreateJobs(t.Context(), req)); views.n > 0 {
 		t.Errorf("a batch for 20 queues made %d reads", views.n)
 	}
 }

@@ -10,11 +10,12 @@ import (
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
 )
 
 // newest is the last execution of a job's schedule that history has; nil if it has none.
 func (s *scene) newest(id string) (last *carillonv1.Execution) {
-	for _, e := range must(s.getJobHistory(s.t.Context(), &carillonv1.GetJobHistoryRequest{Id: id, PageSize: 1000})).Executions {
+	for _, e := range must(s.GetJobHistory(s.t.Context(), &carillonv1.GetJobHistoryRequest{Id: id, PageSize: 1000})).Executions {
 		isLater := last == nil || e.NominalTime.AsTime().After(last.NominalTime.AsTime())
 		if e.Kind == carillonv1.ExecutionKind_EXECUTION_KIND_SCHEDULE && isLater {
 			last = e
@@ -49,10 +50,10 @@ func TestLastRunIsTheNewestOfHistory(t *testing.T) {
 					leases = slices.Delete(leases, i, i+1)
 				}
 			case 6:
-				_, err := s.pauseJob(t.Context(), &carillonv1.PauseJobRequest{Id: "j", ResumeRule: none})
+				_, err := s.PauseJob(t.Context(), &carillonv1.PauseJobRequest{Id: "j", ResumeRule: none})
 				t.Logf("step %d: pause: %v", step, err)
 			case 7:
-				_, err := s.resumeJob(t.Context(), &carillonv1.ResumeJobRequest{Id: "j"})
+				_, err := s.ResumeJob(t.Context(), &carillonv1.ResumeJobRequest{Id: "j"})
 				t.Logf("step %d: resume: %v", step, err)
 			}
 			want, got := s.newest("j"), s.job("j").LastRun
@@ -97,29 +98,29 @@ func TestJobsListThePausesThatApply(t *testing.T) {
 	s := newScene(t, 4)
 	for _, id := range []string{"a", "b"} {
 		s.create(&carillonv1.JobSpec{
-			Id: id, Queue: "q-" + id, Labels: map[string]string{"team": id}, Schedule: every(&carillonv1.Every{Interval: durationOf(60_000)}),
+			Id: id, Queue: "q-" + id, Labels: map[string]string{"team": id}, Schedule: every(&carillonv1.Every{Interval: convert.Duration(60_000)}),
 		})
 	}
 	yes := true
-	must(s.updateQueue(t.Context(), &carillonv1.UpdateQueueRequest{Name: "q-a", Queue: &carillonv1.QueuePatch{Paused: &yes}}))
-	must(s.createPauseRule(t.Context(), &carillonv1.CreatePauseRuleRequest{Rule: &carillonv1.PauseRule{Id: "r", Label: []string{"team=a"}}}))
+	must(s.UpdateQueue(t.Context(), &carillonv1.UpdateQueueRequest{Name: "q-a", Queue: &carillonv1.QueuePatch{Paused: &yes}}))
+	must(s.CreatePauseRule(t.Context(), &carillonv1.CreatePauseRuleRequest{Rule: &carillonv1.PauseRule{Id: "r", Label: []string{"team=a"}}}))
 	for _, sh := range s.b.shards {
 		sh.apply(s.b.now, &storagev1.Command{PutQueue: s.b.queues["q-a"]})
 		sh.apply(s.b.now, &storagev1.Command{PutPauseRule: s.b.rules["r"]})
 	}
 	want := []string{"queue:q-a", "rule:r"}
-	must(s.pauseJob(t.Context(), &carillonv1.PauseJobRequest{Id: "a"}))
-	if got := must(s.resumeJob(t.Context(), &carillonv1.ResumeJobRequest{Id: "a"})).Job; !slices.Equal(got.StoppedBy, want) {
+	must(s.PauseJob(t.Context(), &carillonv1.PauseJobRequest{Id: "a"}))
+	if got := must(s.ResumeJob(t.Context(), &carillonv1.ResumeJobRequest{Id: "a"})).Job; !slices.Equal(got.StoppedBy, want) {
 		t.Errorf("resumed: %v", got.StoppedBy)
 	}
 	if a, b := s.job("a"), s.job("b"); !slices.Equal(a.StoppedBy, want) || b.StoppedBy != nil {
 		t.Errorf("a is stopped by %v, b by %v", a.StoppedBy, b.StoppedBy)
 	}
-	for _, job := range must(s.listJobs(t.Context(), &carillonv1.ListJobsRequest{})).Jobs {
+	for _, job := range must(s.ListJobs(t.Context(), &carillonv1.ListJobsRequest{})).Jobs {
 		if job.Id == "a" && !slices.Equal(job.StoppedBy, want) || job.Id == "b" && job.StoppedBy != nil {
 			t.Errorf("in a list %s is stopped by %v", job.Id, job.StoppedBy)
 		}
 	}
-	must(s.deleteJob(t.Context(), &carillonv1.DeleteJobRequest{Id: "a"}))
-	wantCode(t, second(s.resumeJob(t.Context(), &carillonv1.ResumeJobRequest{Id: "a"})), 5)
+	must(s.DeleteJob(t.Context(), &carillonv1.DeleteJobRequest{Id: "a"}))
+	wantCode(t, second(s.ResumeJob(t.Context(), &carillonv1.ResumeJobRequest{Id: "a"})), 5)
 }

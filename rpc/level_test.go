@@ -8,6 +8,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 )
 
 // restartAtLevel1 replaces the first shard with an empty one whose level has not been raised.
@@ -23,18 +24,18 @@ func TestANewClustersFirstCallsWaitForItsLevel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newFakeBackend(1)
 		sh := b.restartAtLevel1()
-		gate := &levelGate{shards: b, forming: func() bool { return true }}
-		if err := gate.require(t.Context(), "feature"); !errors.As(err, new(*shard.Unavailable)) {
+		gate := &propose.LevelGate{Shards: b, Forming: func() bool { return true }}
+		if err := gate.Require(t.Context(), "feature"); !errors.As(err, new(*shard.Unavailable)) {
 			t.Errorf("a cluster that keeps forming: %v", err)
 		}
 		checks := 0
-		gate.forming = func() bool {
+		gate.Forming = func() bool {
 			if checks++; checks == 3 {
 				sh.apply(b.now, &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.JobFeaturesLevel}})
 			}
 			return true
 		}
-		if err := gate.require(t.Context(), "feature"); err != nil {
+		if err := gate.Require(t.Context(), "feature"); err != nil {
 			t.Errorf("a cluster that reaches the level during the call: %v", err)
 		}
 	})

@@ -18,6 +18,8 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
 
 var update = flag.Bool("update", false, "rewrite the generated docs")
@@ -36,7 +38,7 @@ func TestLimitsAreDocumented(t *testing.T) {
 		"The web console has [further limits](../guides/console.md#limits).\n\n" +
 		"The table is generated from `rpc/limits.go`. To update it, run `go test ./rpc -run Limits -update`.\n\n" +
 		"| Limit | Applies to | Accepted | Default | When exceeded |\n| --- | --- | --- | --- | --- |\n")
-	for _, l := range limitTable {
+	for _, l := range limits.Table {
 		unset := l.Default
 		if unset == "" {
 			unset = "–"
@@ -65,7 +67,7 @@ func job(fn func(*carillonv1.JobSpec)) func(*testServer) error {
 	return func(s *testServer) error {
 		spec := &carillonv1.JobSpec{Schedule: in(time.Hour)}
 		fn(spec)
-		_, err := s.createJob(context.Background(), &carillonv1.CreateJobRequest{Job: spec})
+		_, err := s.CreateJob(context.Background(), &carillonv1.CreateJobRequest{Job: spec})
 		return err
 	}
 }
@@ -162,7 +164,7 @@ func spanEdges(field string, low, high time.Duration, set func(*carillonv1.JobSp
 func backfillEdge(most uint32, overlap carillonv1.Overlap) edge {
 	call := func(n uint32) func(*testServer) error {
 		return func(s *testServer) error {
-			_, err := s.backfillJob(context.Background(), &carillonv1.BackfillJobRequest{
+			_, err := s.BackfillJob(context.Background(), &carillonv1.BackfillJobRequest{
 				Id: "nobody", From: timestamppb.New(time.UnixMilli(startMS)), To: timestamppb.New(time.UnixMilli(startMS)),
 				MaxOccurrences: n, Overlap: overlap,
 			})
@@ -185,7 +187,7 @@ func entries(n int) map[string]string {
 const someExecution = "default~j~1~s~1"
 
 // someToken is one of someExecution's shard, of four.
-var someToken = leaseToken{shard: newFakeBackend(4).ShardOf(defaultName, "j"), fencing: 1}.String()
+var someToken = guard.LeaseToken{Shard: newFakeBackend(4).ShardOf(limits.DefaultName, "j"), Fencing: 1}.String()
 
 // callEdge makes an edge of one request message.
 func callEdge[Req, Res any](field string, handle func(*testServer, context.Context, *Req) (*Res, error), good, bad *Req) edge {
@@ -253,25 +255,25 @@ func limitEdges() map[string][]edge {
 			jobEdge("job.id", "aZ0._:@+{}-", "a~b", func(j spec, s string) { j.Id = s }),
 			jobEdge("job.tenant", chars(128), chars(129), func(j spec, s string) { j.Tenant = s }),
 			jobEdge("job.queue", chars(128), "a b", func(j spec, s string) { j.Queue = s }),
-			callEdge("worker", (*testServer).claim, claimOf(func(*carillonv1.ClaimRequest) {}),
+			callEdge("worker", (*testServer).Claim, claimOf(func(*carillonv1.ClaimRequest) {}),
 				claimOf(func(r *carillonv1.ClaimRequest) { r.Worker = "" })),
-			callEdge("name", (*testServer).getQueue, &carillonv1.GetQueueRequest{Name: chars(128)}, &carillonv1.GetQueueRequest{Name: chars(129)}),
+			callEdge("name", (*testServer).GetQueue, &carillonv1.GetQueueRequest{Name: chars(128)}, &carillonv1.GetQueueRequest{Name: chars(129)}),
 		},
 		"idempotency_key": {
-			callEdge("idempotency_key", (*testServer).createJob,
+			callEdge("idempotency_key", (*testServer).CreateJob,
 				&carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Schedule: in(1)}, IdempotencyKey: strings.Repeat("~", 128)},
 				&carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Schedule: in(1)}, IdempotencyKey: chars(129)}),
-			callEdge("claim_id", (*testServer).claim, claimOf(func(r *carillonv1.ClaimRequest) { r.ClaimId = "a b" }),
+			callEdge("claim_id", (*testServer).Claim, claimOf(func(r *carillonv1.ClaimRequest) { r.ClaimId = "a b" }),
 				claimOf(func(r *carillonv1.ClaimRequest) { r.ClaimId = "a\tb" })),
 		},
 		"execution_id": {
-			callEdge("id", (*testServer).getExecution, &carillonv1.GetExecutionRequest{Id: someExecution},
+			callEdge("id", (*testServer).GetExecution, &carillonv1.GetExecutionRequest{Id: someExecution},
 				&carillonv1.GetExecutionRequest{Id: someExecution + "~" + chars(513)}),
-			callEdge("id", (*testServer).getExecution, &carillonv1.GetExecutionRequest{Id: someExecution + "~x"},
+			callEdge("id", (*testServer).GetExecution, &carillonv1.GetExecutionRequest{Id: someExecution + "~x"},
 				&carillonv1.GetExecutionRequest{Id: "nonsense"}),
 		},
 		"fairness_key": {jobEdge("job.fairness_key", chars(128), chars(129), func(j spec, s string) { j.FairnessKey = s })},
-		"payload": {jobEdge("job.payload", make([]byte, DefaultMaxPayloadBytes), make([]byte, DefaultMaxPayloadBytes+1),
+		"payload": {jobEdge("job.payload", make([]byte, limits.DefaultMaxPayloadBytes), make([]byte, limits.DefaultMaxPayloadBytes+1),
 			func(j spec, b []byte) { j.Payload = b })},
 		"content_type": {jobEdge("job.content_type", chars(256), chars(257), func(j spec, s string) { j.ContentType = s })},
 		"payload_ref": {
@@ -280,24 +282,24 @@ func limitEdges() map[string][]edge {
 		},
 		// What lies beyond these two is accepted, and has tests of its own.
 		"result": nil, "error": nil,
-		"progress": {callEdge("progress", (*testServer).heartbeatExecution, heartbeatOf(16<<10, time.Second), heartbeatOf(16<<10+1, time.Second))},
-		"reason": {callEdge("reason", (*testServer).pauseJob, &carillonv1.PauseJobRequest{Id: "j", Reason: chars(1024)},
+		"progress": {callEdge("progress", (*testServer).HeartbeatExecution, heartbeatOf(16<<10, time.Second), heartbeatOf(16<<10+1, time.Second))},
+		"reason": {callEdge("reason", (*testServer).PauseJob, &carillonv1.PauseJobRequest{Id: "j", Reason: chars(1024)},
 			&carillonv1.PauseJobRequest{Id: "j", Reason: chars(1025)})},
-		"paused_by": {callEdge("paused_by", (*testServer).pauseJob, &carillonv1.PauseJobRequest{Id: "j", PausedBy: chars(256)},
+		"paused_by": {callEdge("paused_by", (*testServer).PauseJob, &carillonv1.PauseJobRequest{Id: "j", PausedBy: chars(256)},
 			&carillonv1.PauseJobRequest{Id: "j", PausedBy: chars(257)}),
-			callEdge("requested_by", (*testServer).purgeDeadLetters,
+			callEdge("requested_by", (*testServer).PurgeDeadLetters,
 				&carillonv1.PurgeDeadLettersRequest{Filter: &carillonv1.DeadLetterFilter{}, RequestedBy: chars(256)},
 				&carillonv1.PurgeDeadLettersRequest{Filter: &carillonv1.DeadLetterFilter{}, RequestedBy: chars(257)})},
 		"pause_until": {
-			callEdge("until", (*testServer).pauseJob, &carillonv1.PauseJobRequest{Id: "j", Until: timestamppb.New(now.Add(horizon))},
-				&carillonv1.PauseJobRequest{Id: "j", Until: timestamppb.New(now.Add(horizon + 1))}),
-			callEdge("rule.until", (*testServer).createPauseRule, ruleUntil(now.Add(time.Millisecond)), ruleUntil(now)),
+			callEdge("until", (*testServer).PauseJob, &carillonv1.PauseJobRequest{Id: "j", Until: timestamppb.New(now.Add(limits.Horizon))},
+				&carillonv1.PauseJobRequest{Id: "j", Until: timestamppb.New(now.Add(limits.Horizon + 1))}),
+			callEdge("rule.until", (*testServer).CreatePauseRule, ruleUntil(now.Add(time.Millisecond)), ruleUntil(now)),
 		},
 		"labels":    {jobEdge("job.labels", 64, 65, func(j spec, n int) { j.Labels = entries(n) })},
 		"label_key": {jobEdge("job.labels", chars(63), chars(64), func(j spec, s string) { j.Labels = map[string]string{s: ""} })},
 		"label_value": {jobEdge("job.labels[k]", chars(256), chars(257),
 			func(j spec, s string) { j.Labels = map[string]string{"k": s} })},
-		"label_filters": {callEdge("label", (*testServer).listJobs, &carillonv1.ListJobsRequest{Label: ids(16)},
+		"label_filters": {callEdge("label", (*testServer).ListJobs, &carillonv1.ListJobsRequest{Label: ids(16)},
 			&carillonv1.ListJobsRequest{Label: ids(17)})},
 		"pause_rules": nil, // see TestPauseRulesAreBounded
 		"headers":     {jobEdge("job.headers", 64, 65, func(j spec, n int) { j.Headers = entries(n) })},
@@ -310,17 +312,17 @@ func limitEdges() map[string][]edge {
 		"priority": {jobEdge("job.priority", 9, 10, func(j spec, n uint32) { j.Priority = &n })},
 		"instant": {
 			jobEdge("job.schedule.at", time.UnixMilli(1), time.UnixMilli(0), func(j spec, t time.Time) { j.Schedule = at(t) }),
-			jobEdge("job.schedule.at", now.Add(horizon), now.Add(horizon+time.Millisecond),
+			jobEdge("job.schedule.at", now.Add(limits.Horizon), now.Add(limits.Horizon+time.Millisecond),
 				func(j spec, t time.Time) { j.Schedule = at(t) }),
-			jobEdge("job.schedule.every.end", now.Add(horizon), now.Add(horizon+1), func(j spec, t time.Time) {
+			jobEdge("job.schedule.every.end", now.Add(limits.Horizon), now.Add(limits.Horizon+1), func(j spec, t time.Time) {
 				j.Schedule = every(&carillonv1.Every{Interval: durationpb.New(time.Hour), End: timestamppb.New(t)})
 			}),
 		},
-		"delay": append(spanEdges("job.schedule.delay", 0, horizon,
+		"delay": append(spanEdges("job.schedule.delay", 0, limits.Horizon,
 			func(j spec, d *durationpb.Duration) { j.Schedule.When = &carillonv1.Schedule_Delay{Delay: d} }),
-			callEdge("snoozed.delay", (*testServer).completeExecution, snoozedOf(horizon), snoozedOf(horizon+time.Millisecond)),
-			callEdge("snoozed.delay", (*testServer).completeExecution, snoozedOf(0), snoozedOf(-time.Second))),
-		"interval": append(spanEdges("job.schedule.every.interval", time.Second, horizon,
+			callEdge("snoozed.delay", (*testServer).CompleteExecution, snoozedOf(limits.Horizon), snoozedOf(limits.Horizon+time.Millisecond)),
+			callEdge("snoozed.delay", (*testServer).CompleteExecution, snoozedOf(0), snoozedOf(-time.Second))),
+		"interval": append(spanEdges("job.schedule.every.interval", time.Second, limits.Horizon,
 			func(j spec, d *durationpb.Duration) { j.Schedule = every(&carillonv1.Every{Interval: d}) }),
 			jobEdge("job.schedule.every.interval", time.Second+time.Millisecond, time.Second+time.Microsecond,
 				func(j spec, d time.Duration) { j.Schedule = every(&carillonv1.Every{Interval: durationpb.New(d)}) })),
@@ -378,9 +380,9 @@ func limitEdges() map[string][]edge {
 		"pause_after_failures": {jobEdge("job.pause_after_failures", 1000, 1001, func(j spec, n uint32) {
 			j.Schedule, j.PauseAfterFailures = hourly(), n
 		})},
-		"preview": {callEdge("count", (*testServer).previewSchedule, &carillonv1.PreviewScheduleRequest{Schedule: hourly(), Count: 1000},
+		"preview": {callEdge("count", (*testServer).PreviewSchedule, &carillonv1.PreviewScheduleRequest{Schedule: hourly(), Count: 1000},
 			&carillonv1.PreviewScheduleRequest{Schedule: hourly(), Count: 1001})},
-		"catch_up_window": spanEdges("job.catch_up_window", time.Millisecond, year,
+		"catch_up_window": spanEdges("job.catch_up_window", time.Millisecond, limits.Year,
 			func(j spec, d *durationpb.Duration) { j.CatchUpWindow = d }),
 		"max_attempts": {jobEdge("job.retry.max_attempts", 1000, 1001,
 			func(j spec, n uint32) { j.Retry = &carillonv1.RetryPolicy{MaxAttempts: n} })},
@@ -399,57 +401,57 @@ func limitEdges() map[string][]edge {
 		"jitter": {jobEdge("job.retry.jitter_thousandths", 1000, 1001,
 			func(j spec, n uint32) { j.Retry = &carillonv1.RetryPolicy{JitterThousandths: ptr(n)} })},
 		"retry_after": {
-			callEdge("failed.retry_after", (*testServer).completeExecution, failedOf(7*24*time.Hour), failedOf(7*24*time.Hour+time.Millisecond)),
-			callEdge("failed.retry_after", (*testServer).completeExecution, failedOf(0), failedOf(-time.Second)),
+			callEdge("failed.retry_after", (*testServer).CompleteExecution, failedOf(7*24*time.Hour), failedOf(7*24*time.Hour+time.Millisecond)),
+			callEdge("failed.retry_after", (*testServer).CompleteExecution, failedOf(0), failedOf(-time.Second)),
 		},
 		"lease": append(spanEdges("job.lease", time.Second, 24*time.Hour, func(j spec, d *durationpb.Duration) { j.Lease = d }),
-			callEdge("extend", (*testServer).heartbeatExecution, heartbeatOf(0, time.Second), heartbeatOf(0, time.Second-time.Millisecond)),
-			callEdge("lease", (*testServer).claim,
+			callEdge("extend", (*testServer).HeartbeatExecution, heartbeatOf(0, time.Second), heartbeatOf(0, time.Second-time.Millisecond)),
+			callEdge("lease", (*testServer).Claim,
 				claimOf(func(r *carillonv1.ClaimRequest) { r.Lease = durationpb.New(24 * time.Hour) }),
 				claimOf(func(r *carillonv1.ClaimRequest) { r.Lease = durationpb.New(25 * time.Hour) }))),
-		"start_deadline": spanEdges("job.start_deadline", time.Millisecond, year,
+		"start_deadline": spanEdges("job.start_deadline", time.Millisecond, limits.Year,
 			func(j spec, d *durationpb.Duration) { j.StartDeadline = d }),
 		"attempt_timeout": spanEdges("job.attempt_timeout", time.Second, 30*24*time.Hour,
 			func(j spec, d *durationpb.Duration) { j.AttemptTimeout = d }),
-		"max_elapsed": spanEdges("job.retry.max_elapsed", time.Second, year,
+		"max_elapsed": spanEdges("job.retry.max_elapsed", time.Second, limits.Year,
 			func(j spec, d *durationpb.Duration) { j.Retry = &carillonv1.RetryPolicy{MaxElapsed: d} }),
 		"job_key":   {jobEdge("job.unique_key", chars(128), chars(129), func(j spec, s string) { j.UniqueKey = s })},
-		"retention": spanEdges("job.retention", time.Minute, year, func(j spec, d *durationpb.Duration) { j.Retention = d }),
+		"retention": spanEdges("job.retention", time.Minute, limits.Year, func(j spec, d *durationpb.Duration) { j.Retention = d }),
 		"shares": {
-			callEdge("queue.priority_shares.weights", (*testServer).createQueue, sharing(&carillonv1.PriorityShares{Weights: weights(1000)}),
+			callEdge("queue.priority_shares.weights", (*testServer).CreateQueue, sharing(&carillonv1.PriorityShares{Weights: weights(1000)}),
 				sharing(&carillonv1.PriorityShares{Weights: weights(1001)})),
-			callEdge("tenant.weight", (*testServer).createTenant,
+			callEdge("tenant.weight", (*testServer).CreateTenant,
 				&carillonv1.CreateTenantRequest{Tenant: &carillonv1.Tenant{Name: "t", Weight: 1000}},
 				&carillonv1.CreateTenantRequest{Tenant: &carillonv1.Tenant{Name: "t", Weight: 1001}}),
 		},
-		"floor": {callEdge("queue.priority_shares.floor_percent", (*testServer).createQueue,
+		"floor": {callEdge("queue.priority_shares.floor_percent", (*testServer).CreateQueue,
 			sharing(&carillonv1.PriorityShares{Strict: true, FloorPercent: 10}),
 			sharing(&carillonv1.PriorityShares{Strict: true, FloorPercent: 11}))},
 		"concurrency": {
-			callEdge("queue.concurrency", (*testServer).createQueue, limited(&carillonv1.Queue{Concurrency: 1_000_000}),
+			callEdge("queue.concurrency", (*testServer).CreateQueue, limited(&carillonv1.Queue{Concurrency: 1_000_000}),
 				limited(&carillonv1.Queue{Concurrency: 1_000_001})),
-			callEdge("queue.key_concurrency", (*testServer).createQueue, limited(&carillonv1.Queue{KeyConcurrency: 1_000_000}),
+			callEdge("queue.key_concurrency", (*testServer).CreateQueue, limited(&carillonv1.Queue{KeyConcurrency: 1_000_000}),
 				limited(&carillonv1.Queue{KeyConcurrency: 1_000_001})),
 		},
 		"start_rate": {
-			callEdge("queue.start_rate.starts", (*testServer).createQueue, limited(&carillonv1.Queue{StartRate: starts(1_000_000, time.Second)}),
+			callEdge("queue.start_rate.starts", (*testServer).CreateQueue, limited(&carillonv1.Queue{StartRate: starts(1_000_000, time.Second)}),
 				limited(&carillonv1.Queue{StartRate: starts(1_000_001, time.Second)})),
-			callEdge("queue.start_rate.starts", (*testServer).createQueue, limited(&carillonv1.Queue{StartRate: starts(1, time.Second)}),
+			callEdge("queue.start_rate.starts", (*testServer).CreateQueue, limited(&carillonv1.Queue{StartRate: starts(1, time.Second)}),
 				limited(&carillonv1.Queue{StartRate: starts(0, time.Second)})),
-			callEdge("queue.key_start_rate.per", (*testServer).createQueue, limited(&carillonv1.Queue{KeyStartRate: starts(1, 24*time.Hour)}),
+			callEdge("queue.key_start_rate.per", (*testServer).CreateQueue, limited(&carillonv1.Queue{KeyStartRate: starts(1, 24*time.Hour)}),
 				limited(&carillonv1.Queue{KeyStartRate: starts(1, 24*time.Hour+time.Millisecond)})),
-			callEdge("tenant.start_rate.per", (*testServer).createTenant,
+			callEdge("tenant.start_rate.per", (*testServer).CreateTenant,
 				&carillonv1.CreateTenantRequest{Tenant: &carillonv1.Tenant{Name: "t", StartRate: starts(1, time.Millisecond)}},
 				&carillonv1.CreateTenantRequest{Tenant: &carillonv1.Tenant{Name: "t", StartRate: starts(1, 0)}}),
 		},
 		"quota": {
-			callEdge("tenant.max_pending_jobs", (*testServer).createTenant, withQuota(1<<50, 0, 0), withQuota(1<<50+1, 0, 0)),
-			callEdge("tenant.max_ready_executions", (*testServer).createTenant, withQuota(0, 1<<50, 0), withQuota(0, 1<<50+1, 0)),
-			callEdge("tenant.max_stored_bytes", (*testServer).createTenant, withQuota(0, 0, 1<<50), withQuota(0, 0, 1<<50+1)),
+			callEdge("tenant.max_pending_jobs", (*testServer).CreateTenant, withQuota(1<<50, 0, 0), withQuota(1<<50+1, 0, 0)),
+			callEdge("tenant.max_ready_executions", (*testServer).CreateTenant, withQuota(0, 1<<50, 0), withQuota(0, 1<<50+1, 0)),
+			callEdge("tenant.max_stored_bytes", (*testServer).CreateTenant, withQuota(0, 0, 1<<50), withQuota(0, 0, 1<<50+1)),
 		},
 		"batch_items": {
-			callEdge("items", (*testServer).batchCreateJobs, batchOf(1), batchOf(0)),
-			callEdge("items", (*testServer).batchCreateJobs, batchOf(10_000), batchOf(10_001)),
+			callEdge("items", (*testServer).BatchCreateJobs, batchOf(1), batchOf(0)),
+			callEdge("items", (*testServer).BatchCreateJobs, batchOf(10_000), batchOf(10_001)),
 		},
 		// The transport's, tested in transport_test.go, intake_test.go and turns_test.go, and package manifest's.
 		"batch_bytes": nil, "inflight_bytes": nil, "refused_bytes": nil, "turns": nil, "parts": nil, "apply_file": nil,
@@ -463,28 +465,28 @@ func limitEdges() map[string][]edge {
 		"disk_reserve": nil,
 		// Tested in gzip_test.go and package httpserver.
 		"other_bytes": nil, "request_headers": nil, "slow_body": nil, "unread_answer": nil,
-		"claim_bytes": {callEdge("max_bytes", (*testServer).claim, claimOf(func(r *carillonv1.ClaimRequest) { r.MaxBytes = 32 << 20 }),
+		"claim_bytes": {callEdge("max_bytes", (*testServer).Claim, claimOf(func(r *carillonv1.ClaimRequest) { r.MaxBytes = 32 << 20 }),
 			claimOf(func(r *carillonv1.ClaimRequest) { r.MaxBytes = 32<<20 + 1 }))},
-		"dead_letter_ids": {callEdge("execution_ids", (*testServer).purgeDeadLetters, &carillonv1.PurgeDeadLettersRequest{ExecutionIds: ids(1000)},
+		"dead_letter_ids": {callEdge("execution_ids", (*testServer).PurgeDeadLetters, &carillonv1.PurgeDeadLettersRequest{ExecutionIds: ids(1000)},
 			&carillonv1.PurgeDeadLettersRequest{ExecutionIds: ids(1001)})},
-		"claim": {callEdge("max_executions", (*testServer).claim, claimOf(func(r *carillonv1.ClaimRequest) { r.MaxExecutions = 1000 }),
+		"claim": {callEdge("max_executions", (*testServer).Claim, claimOf(func(r *carillonv1.ClaimRequest) { r.MaxExecutions = 1000 }),
 			claimOf(func(r *carillonv1.ClaimRequest) { r.MaxExecutions = 1001 }))},
 		"claim_queues": {
-			callEdge("queues", (*testServer).claim, claimOf(func(r *carillonv1.ClaimRequest) { r.Queues = strings.Split(chars(64), "") }),
+			callEdge("queues", (*testServer).Claim, claimOf(func(r *carillonv1.ClaimRequest) { r.Queues = strings.Split(chars(64), "") }),
 				claimOf(func(r *carillonv1.ClaimRequest) { r.Queues = strings.Split(chars(65), "") })),
-			callEdge("queues[1]", (*testServer).claim, claimOf(func(r *carillonv1.ClaimRequest) { r.Queues = []string{"a", "b"} }),
+			callEdge("queues[1]", (*testServer).Claim, claimOf(func(r *carillonv1.ClaimRequest) { r.Queues = []string{"a", "b"} }),
 				claimOf(func(r *carillonv1.ClaimRequest) { r.Queues = []string{"a", "\xff"} })),
 		},
 		"claim_weights": {
-			callEdge("weights", (*testServer).claim, weighing(map[string]uint32{"a": 1000, "b": 1}), weighing(map[string]uint32{"a": 1001})),
-			callEdge("weights", (*testServer).claim, weighing(nil), weighing(map[string]uint32{"a": 0})),
-			callEdge("weights", (*testServer).claim, weighing(map[string]uint32{"b": 2}), weighing(map[string]uint32{"c": 2})),
-			callEdge("weights", (*testServer).claim, weighing(map[string]uint32{"a": 2, "b": 2}), weighing(map[string]uint32{"a": 2, "b": 2, "c": 2})),
+			callEdge("weights", (*testServer).Claim, weighing(map[string]uint32{"a": 1000, "b": 1}), weighing(map[string]uint32{"a": 1001})),
+			callEdge("weights", (*testServer).Claim, weighing(nil), weighing(map[string]uint32{"a": 0})),
+			callEdge("weights", (*testServer).Claim, weighing(map[string]uint32{"b": 2}), weighing(map[string]uint32{"c": 2})),
+			callEdge("weights", (*testServer).Claim, weighing(map[string]uint32{"a": 2, "b": 2}), weighing(map[string]uint32{"a": 2, "b": 2, "c": 2})),
 		},
 		"wait": {
-			callEdge("wait", (*testServer).claim, claimOf(func(r *carillonv1.ClaimRequest) { r.Wait = durationpb.New(time.Minute) }),
+			callEdge("wait", (*testServer).Claim, claimOf(func(r *carillonv1.ClaimRequest) { r.Wait = durationpb.New(time.Minute) }),
 				claimOf(func(r *carillonv1.ClaimRequest) { r.Wait = durationpb.New(time.Minute + time.Millisecond) })),
-			callEdge("wait", (*testServer).claim, claimOf(func(r *carillonv1.ClaimRequest) { r.Wait = durationpb.New(0) }),
+			callEdge("wait", (*testServer).Claim, claimOf(func(r *carillonv1.ClaimRequest) { r.Wait = durationpb.New(0) }),
 				claimOf(func(r *carillonv1.ClaimRequest) { r.Wait = durationpb.New(-1) })),
 		},
 		"staleness": {stalenessEdge(time.Millisecond, 0), stalenessEdge(24*time.Hour, 24*time.Hour+time.Millisecond)},
@@ -492,15 +494,15 @@ func limitEdges() map[string][]edge {
 			backfillEdge(fsm.MaxBackfill, carillonv1.Overlap_OVERLAP_ALLOW), backfillEdge(fsm.MaxBackfillInTurn, carillonv1.Overlap_OVERLAP_QUEUE_ALL),
 		},
 		"page_size": {
-			callEdge("page_size", (*testServer).listJobs, &carillonv1.ListJobsRequest{PageSize: 1000}, &carillonv1.ListJobsRequest{PageSize: 1001}),
-			callEdge("page_size", (*testServer).listZoneChanges, &carillonv1.ListZoneChangesRequest{PageSize: 1000}, &carillonv1.ListZoneChangesRequest{PageSize: 1001}),
-			callEdge("page_size", (*testServer).listJobs, &carillonv1.ListJobsRequest{PageSize: 0}, &carillonv1.ListJobsRequest{PageSize: -1}),
+			callEdge("page_size", (*testServer).ListJobs, &carillonv1.ListJobsRequest{PageSize: 1000}, &carillonv1.ListJobsRequest{PageSize: 1001}),
+			callEdge("page_size", (*testServer).ListZoneChanges, &carillonv1.ListZoneChangesRequest{PageSize: 1000}, &carillonv1.ListZoneChangesRequest{PageSize: 1001}),
+			callEdge("page_size", (*testServer).ListJobs, &carillonv1.ListJobsRequest{PageSize: 0}, &carillonv1.ListJobsRequest{PageSize: -1}),
 		},
 		"top_tenants": {
-			callEdge("top_tenants", (*testServer).getCluster, &carillonv1.GetClusterRequest{TopTenants: 100}, &carillonv1.GetClusterRequest{TopTenants: 101}),
+			callEdge("top_tenants", (*testServer).GetCluster, &carillonv1.GetClusterRequest{TopTenants: 100}, &carillonv1.GetClusterRequest{TopTenants: 101}),
 		},
 		"top_hot": {
-			callEdge("top_hot", (*testServer).getCluster, &carillonv1.GetClusterRequest{TopHot: 100}, &carillonv1.GetClusterRequest{TopHot: 101}),
+			callEdge("top_hot", (*testServer).GetCluster, &carillonv1.GetClusterRequest{TopHot: 100}, &carillonv1.GetClusterRequest{TopHot: 101}),
 		},
 	}
 }
@@ -508,7 +510,7 @@ func limitEdges() map[string][]edge {
 // Each limit holds at its edge: accepted up to it, refused beyond it with the field named.
 func TestLimitsHoldAtTheirEdges(t *testing.T) {
 	edges := limitEdges()
-	for _, l := range limitTable {
+	for _, l := range limits.Table {
 		list, ok := edges[l.Name]
 		if !ok {
 			t.Errorf("limit %s has no test", l.Name)
@@ -566,7 +568,7 @@ func ruleUntil(t time.Time) *carillonv1.CreatePauseRuleRequest {
 	return &carillonv1.CreatePauseRuleRequest{Rule: &carillonv1.PauseRule{Label: []string{"k"}, Until: timestamppb.New(t)}}
 }
 
-func weights(w uint32) []uint32 { return slices.Repeat([]uint32{w}, maxPriority+1) }
+func weights(w uint32) []uint32 { return slices.Repeat([]uint32{w}, limits.MaxPriority+1) }
 
 func sharing(s *carillonv1.PriorityShares) *carillonv1.CreateQueueRequest {
 	return &carillonv1.CreateQueueRequest{Queue: &carillonv1.Queue{Name: "q", PriorityShares: s}}

@@ -18,6 +18,10 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/query"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/activity"
+	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
 	"github.com/carillon-scheduler/carillon/schedule"
 )
 
@@ -35,8 +39,8 @@ func loadRequest(horizon, width time.Duration) *carillonv1.GetUpcomingLoadReques
 func (s *scene) exactLoad(req *carillonv1.GetUpcomingLoadRequest) *carillonv1.GetUpcomingLoadResponse {
 	s.t.Helper()
 	for range 1000 {
-		if res := must(s.services.activity.getUpcomingLoad(s.t.Context(), req)); res.Accuracy == loadExact {
-			s.services.activity.counter = query.NewLoadCounter(s.b, schedule.Builtin(), query.DefaultLoadBudget)
+		if res := must(s.services.activity.GetUpcomingLoad(s.t.Context(), req)); res.Accuracy == loadExact {
+			s.services.activity.Counter = query.NewLoadCounter(s.b, schedule.Builtin(), query.DefaultLoadBudget)
 			return res
 		}
 	}
@@ -72,13 +76,13 @@ func TestUpcomingLoadHasEveryOccurrenceInItsMinute(t *testing.T) {
 	}
 	limited, bounded := cronInZone("UTC", "*/10 * * * *"), cronInZone("UTC", "*/10 * * * *")
 	limited.GetCron().MaxRuns = 4
-	bounded.GetCron().Start, bounded.GetCron().End = timeOf(nowMS+3_600_000), timeOf(nowMS+7_200_000)
+	bounded.GetCron().Start, bounded.GetCron().End = convert.Time(nowMS+3_600_000), convert.Time(nowMS+7_200_000)
 	schedules := []*carillonv1.Schedule{
 		cronInZone("UTC", "0 * * * *"), cronInZone("Asia/Kolkata", "0 * * * *"), cronInZone("America/New_York", "30 2 * * *"),
 		cronInZone("UTC", "*/20 5 * * * *"), cronInZone("UTC", "0 0 29 2 *"), limited, bounded,
 		interval(7 * time.Second), interval(20 * time.Second), interval(90 * time.Second), interval(61_001 * time.Millisecond), interval(5 * time.Hour),
 		every(&carillonv1.Every{Interval: durationpb.New(time.Second), MaxRuns: 150}),
-		every(&carillonv1.Every{Interval: durationpb.New(time.Minute), Start: timeOf(nowMS + 600_000), End: timeOf(nowMS + 1_800_000)}),
+		every(&carillonv1.Every{Interval: durationpb.New(time.Minute), Start: convert.Time(nowMS + 600_000), End: convert.Time(nowMS + 1_800_000)}),
 	}
 	const horizon = 26 * time.Hour
 	endMS := (nowMS + horizon.Milliseconds() + 2*60_000 - 1) / (2 * 60_000) * (2 * 60_000)
@@ -88,10 +92,10 @@ func TestUpcomingLoadHasEveryOccurrenceInItsMinute(t *testing.T) {
 			id := fmt.Sprintf("job-%d-%d", i, k)
 			when.Spread = durationpb.New(spread)
 			s.create(&carillonv1.JobSpec{Id: id, Schedule: when})
-			if err := s.b.View(t.Context(), s.b.ShardOf(defaultName, id), false, func(r fsm.Reader) error {
-				stored, runs := fsm.ReadJob(r, defaultName, id).Schedule, uint64(0)
-				for nominal := range timetableOf(schedule.Builtin(), stored, nowMS).all(nowMS) {
-					if runs++; nominal+stored.OffsetMs >= endMS || runs == maxRuns(stored)+1 && runs > 1 {
+			if err := s.b.View(t.Context(), s.b.ShardOf(limits.DefaultName, id), false, func(r fsm.Reader) error {
+				stored, runs := fsm.ReadJob(r, limits.DefaultName, id).Schedule, uint64(0)
+				for nominal := range timetable.Of(schedule.Builtin(), stored, nowMS).All(nowMS) {
+					if runs++; nominal+stored.OffsetMs >= endMS || runs == timetable.MaxRuns(stored)+1 && runs > 1 {
 						break
 					}
 					perMinute[(nominal+stored.OffsetMs)/60_000]++
@@ -130,8 +134,8 @@ func TestUpcomingLoadCountsPendingOneShotJobsAndRetries(t *testing.T) {
 		s.fillQueue("mail", "late", 1, 48*time.Hour)
 		s.create(&carillonv1.JobSpec{Id: "foreign", Tenant: "acme", Queue: "mail", Schedule: in(2 * time.Hour)})
 		runs, _ := s.upcomingRuns(&carillonv1.ListUpcomingRunsRequest{Queue: "mail"})
-		must(s.cancelExecution(t.Context(), &carillonv1.CancelExecutionRequest{Id: runs[2].ExecutionId}))
-		must(s.deleteJob(t.Context(), &carillonv1.DeleteJobRequest{Id: runs[3].JobId}))
+		must(s.CancelExecution(t.Context(), &carillonv1.CancelExecutionRequest{Id: runs[2].ExecutionId}))
+		must(s.DeleteJob(t.Context(), &carillonv1.DeleteJobRequest{Id: runs[3].JobId}))
 
 		s.wantLoad(&carillonv1.GetUpcomingLoadRequest{}, uint64(n+1), 0)
 		s.wantLoad(&carillonv1.GetUpcomingLoadRequest{Queue: "mail"}, uint64(n), 0)
@@ -146,26 +150,26 @@ func TestUpcomingLoadLeavesOutRunsDuringAPause(t *testing.T) {
 	for name, pause := range map[string]func(s *scene, until *timestamppb.Timestamp){
 		"job": func(s *scene, until *timestamppb.Timestamp) {
 			for _, id := range []string{"early", "late", "hourly"} {
-				must(s.pauseJob(t.Context(), &carillonv1.PauseJobRequest{Id: id, Until: until}))
+				must(s.PauseJob(t.Context(), &carillonv1.PauseJobRequest{Id: id, Until: until}))
 			}
 		},
 		"queue": func(s *scene, until *timestamppb.Timestamp) {
-			must(s.createQueue(t.Context(), &carillonv1.CreateQueueRequest{Queue: &carillonv1.Queue{Name: "q", Paused: true, PauseUntil: until}}))
+			must(s.CreateQueue(t.Context(), &carillonv1.CreateQueueRequest{Queue: &carillonv1.Queue{Name: "q", Paused: true, PauseUntil: until}}))
 		},
 		"rule": func(s *scene, until *timestamppb.Timestamp) {
 			rule := &carillonv1.PauseRule{Id: "r", Label: []string{"team=a"}, Until: until}
-			must(s.services.pauses.createPauseRule(t.Context(), &carillonv1.CreatePauseRuleRequest{Rule: rule}))
+			must(s.services.pauses.CreatePauseRule(t.Context(), &carillonv1.CreatePauseRuleRequest{Rule: rule}))
 		},
 		"tenant": func(s *scene, until *timestamppb.Timestamp) {
-			tenant := &carillonv1.Tenant{Name: defaultName, Paused: true, PauseUntil: until}
-			must(s.services.tenants.createTenant(t.Context(), &carillonv1.CreateTenantRequest{Tenant: tenant}))
+			tenant := &carillonv1.Tenant{Name: limits.DefaultName, Paused: true, PauseUntil: until}
+			must(s.services.tenants.CreateTenant(t.Context(), &carillonv1.CreateTenantRequest{Tenant: tenant}))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for _, c := range []struct {
 				until              *timestamppb.Timestamp
 				oneShot, recurring uint64
-			}{{nil, 0, 0}, {timeOf(startMS + 150*60_000), 1, 3}} {
+			}{{nil, 0, 0}, {convert.Time(startMS + 150*60_000), 1, 3}} {
 				s := newScene(t, 2)
 				hourly := every(&carillonv1.Every{Interval: durationpb.New(time.Hour)})
 				for id, schedule := range map[string]*carillonv1.Schedule{"early": in(time.Hour), "late": in(4 * time.Hour), "hourly": hourly} {
@@ -214,10 +218,10 @@ func TestALargeLoadIsCountedOverSeveralBoundedCalls(t *testing.T) {
 	s := newScene(t, shards)
 	s.fillQueue("q", "job", jobs, time.Hour)
 	load, reads := s.services.activity, &rowCounter{Source: s.b}
-	load.counter = slowLoadCounter(reads, 400)
+	load.Counter = slowLoadCounter(reads, 400)
 	var accuracies []carillonv1.LoadAccuracy
 	for req := loadRequest(2*time.Hour, time.Hour); len(accuracies) == 0 || accuracies[len(accuracies)-1] != loadExact; {
-		res := must(load.getUpcomingLoad(t.Context(), req))
+		res := must(load.GetUpcomingLoad(t.Context(), req))
 		if rows := reads.rows.Swap(0); rows > 720 || len(accuracies) > 100 {
 			t.Fatalf("call %d read %d rows", len(accuracies), rows)
 		}
@@ -233,11 +237,11 @@ func TestALargeLoadIsCountedOverSeveralBoundedCalls(t *testing.T) {
 	}
 
 	req := loadRequest(2*time.Hour, time.Hour)
-	if res := must(load.getUpcomingLoad(t.Context(), req)); res.Accuracy != loadExact || reads.rows.Load() > 0 {
+	if res := must(load.GetUpcomingLoad(t.Context(), req)); res.Accuracy != loadExact || reads.rows.Load() > 0 {
 		t.Errorf("the finished count was not reused: %v", res)
 	}
 	s.b.pass(15 * 60_000)
-	if res := must(load.getUpcomingLoad(t.Context(), req)); res.Accuracy != loadPartial || res.CountTime.AsTime().UnixMilli() != s.b.NowMS() {
+	if res := must(load.GetUpcomingLoad(t.Context(), req)); res.Accuracy != loadPartial || res.CountTime.AsTime().UnixMilli() != s.b.NowMS() {
 		t.Errorf("an old count was reused: %v", res)
 	}
 }
@@ -245,7 +249,7 @@ func TestALargeLoadIsCountedOverSeveralBoundedCalls(t *testing.T) {
 func TestASmallLoadIsCountedAgainOnEveryCall(t *testing.T) {
 	s := newScene(t, 2)
 	for n := range uint64(3) {
-		res := must(s.services.activity.getUpcomingLoad(t.Context(), &carillonv1.GetUpcomingLoadRequest{}))
+		res := must(s.services.activity.GetUpcomingLoad(t.Context(), &carillonv1.GetUpcomingLoadRequest{}))
 		if total, _ := loadTotals(res); total != n || res.Accuracy != loadExact || res.BucketWidth.AsDuration() != 30*time.Minute {
 			t.Errorf("with %d jobs: %v", n, res)
 		}
@@ -256,9 +260,9 @@ func TestASmallLoadIsCountedAgainOnEveryCall(t *testing.T) {
 func TestJobsUnderOneTagAreNotMultipliedByTheShards(t *testing.T) {
 	s := newScene(t, 4)
 	s.fillQueue("q", "{a}job", 500, time.Hour)
-	s.services.activity.counter = slowLoadCounter(s.b, 100)
+	s.services.activity.Counter = slowLoadCounter(s.b, 100)
 	for res := (&carillonv1.GetUpcomingLoadResponse{}); res.Accuracy != loadExact; {
-		res = must(s.services.activity.getUpcomingLoad(t.Context(), &carillonv1.GetUpcomingLoadRequest{}))
+		res = must(s.services.activity.GetUpcomingLoad(t.Context(), &carillonv1.GetUpcomingLoadRequest{}))
 		if total, _ := loadTotals(res); total > 500 || res.Accuracy == loadExact && total != 500 {
 			t.Fatalf("%d runs with accuracy %v", total, res.Accuracy)
 		}
@@ -276,8 +280,8 @@ func TestACronJobThatRunsEverySecondIsCounted(t *testing.T) {
 func TestUpcomingLoadChecksItsLimits(t *testing.T) {
 	s := newScene(t, 1)
 	for _, req := range []*carillonv1.GetUpcomingLoadRequest{
-		loadRequest(time.Minute, time.Minute), loadRequest(maxLoadHorizon, 24*time.Hour), loadRequest(24*time.Hour, time.Minute),
-		{Horizon: durationpb.New(maxLoadHorizon)},
+		loadRequest(time.Minute, time.Minute), loadRequest(activity.MaxLoadHorizon, 24*time.Hour), loadRequest(24*time.Hour, time.Minute),
+		{Horizon: durationpb.New(activity.MaxLoadHorizon)},
 	} {
 		res := s.exactLoad(req)
 		if end := res.Buckets[len(res.Buckets)-1].StartTime.AsTime().Add(res.BucketWidth.AsDuration()); end.Sub(res.CountTime.AsTime()) <
@@ -287,14 +291,14 @@ func TestUpcomingLoadChecksItsLimits(t *testing.T) {
 	}
 	for text, req := range map[string]*carillonv1.GetUpcomingLoadRequest{
 		"horizon is 59s":          {Horizon: durationpb.New(59 * time.Second)},
-		"horizon":                 loadRequest(maxLoadHorizon+time.Second, time.Hour),
+		"horizon":                 loadRequest(activity.MaxLoadHorizon+time.Second, time.Hour),
 		"bucket_width is 0s":      loadRequest(time.Hour, 0),
 		"bucket_width":            loadRequest(time.Hour, 24*time.Hour+time.Minute),
 		"whole number of minutes": loadRequest(time.Hour, 90*time.Second),
 		"more than 1440 buckets":  loadRequest(24*time.Hour+time.Second, time.Minute),
 		"queue":                   {Queue: "no spaces"},
 	} {
-		_, err := s.services.activity.getUpcomingLoad(t.Context(), req)
+		_, err := s.services.activity.GetUpcomingLoad(t.Context(), req)
 		if wantCode(t, err, connect.CodeInvalidArgument); err != nil && !strings.Contains(err.Error(), text) {
 			t.Errorf("%q is missing in %v", text, err)
 		}

@@ -10,6 +10,8 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
 )
 
 // Ranges by the clock of the job's zone: whole days of 23 and 25 hours, times that the clock leaves out or shows twice.
@@ -26,7 +28,7 @@ func TestRangesInLocalTime(t *testing.T) {
 		{"nobody", "2026-03-08T02:30", "", "2026-03-08T02:30:00Z", ""},
 	} {
 		var from, to *timestamppb.Timestamp
-		if err := s.resolveLocalRange(t.Context(), jobRef{defaultName, c.id}, false, c.from, c.to, &from, &to); err != nil {
+		if err := s.ResolveLocalRange(t.Context(), validate.JobRef{Tenant: limits.DefaultName, ID: c.id}, false, c.from, c.to, &from, &to); err != nil {
 			t.Fatal(err)
 		}
 		text := func(at *timestamppb.Timestamp) string {
@@ -48,7 +50,7 @@ func TestRangesInLocalTime(t *testing.T) {
 		{&carillonv1.ListOccurrencesRequest{Id: "j", From: instantAfter(0), FromLocal: "2026-01-01"}, "from_local cannot be combined"},
 		{&carillonv1.ListOccurrencesRequest{Id: "j", FromLocal: "2026-01-02", ToLocal: "2026-01-01"}, "to is before from"},
 	} {
-		err := second(s.listOccurrences(t.Context(), c.req))
+		err := second(s.ListOccurrences(t.Context(), c.req))
 		wantCode(t, err, connect.CodeInvalidArgument)
 		if !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%v: %v", c.req, err)
@@ -63,15 +65,15 @@ func TestResponsesShowLocalTime(t *testing.T) {
 		s.create(&carillonv1.JobSpec{Id: "j", Schedule: cronJob(&carillonv1.Cron{Lines: []string{"0 7 * * *"}, Zone: newYork})})
 		s.b.pass(13 * time.Hour.Milliseconds())
 		const want = "2026-01-01T07:00:00-05:00"
-		list := must(s.listOccurrences(t.Context(), &carillonv1.ListOccurrencesRequest{Id: "j", FromLocal: "2026-01-01", ToLocal: "2026-01-01"}))
+		list := must(s.ListOccurrences(t.Context(), &carillonv1.ListOccurrencesRequest{Id: "j", FromLocal: "2026-01-01", ToLocal: "2026-01-01"}))
 		if len(list.Occurrences) != 1 || list.Occurrences[0].Local != want {
 			t.Errorf("occurrences %v", list)
 		}
-		history := must(s.getJobHistory(t.Context(), &carillonv1.GetJobHistoryRequest{Id: "j"}))
+		history := must(s.GetJobHistory(t.Context(), &carillonv1.GetJobHistoryRequest{Id: "j"}))
 		if len(history.Executions) != 1 || history.Executions[0].NominalLocal != want {
 			t.Errorf("history %v", history)
 		}
-		task := must(s.backfillJob(t.Context(), &carillonv1.BackfillJobRequest{Id: "j", FromLocal: "2025-12-30", ToLocal: "2025-12-31", BackfillId: "b"})).Task
+		task := must(s.BackfillJob(t.Context(), &carillonv1.BackfillJobRequest{Id: "j", FromLocal: "2025-12-30", ToLocal: "2025-12-31", BackfillId: "b"})).Task
 		if task.Id != "b" {
 			t.Errorf("backfill %v", task)
 		}
@@ -84,7 +86,7 @@ func TestPreviewOfAJobThatRan(t *testing.T) {
 	preview := func(runs uint64, most uint32) *carillonv1.PreviewScheduleResponse {
 		sched := cronJob(&carillonv1.Cron{Lines: []string{"0 * * * *"}, MaxRuns: 10})
 		sched.MaxFiresPerDay = most
-		return must(s.previewSchedule(t.Context(), &carillonv1.PreviewScheduleRequest{Schedule: sched, Runs: runs, Count: 5}))
+		return must(s.PreviewSchedule(t.Context(), &carillonv1.PreviewScheduleRequest{Schedule: sched, Runs: runs, Count: 5}))
 	}
 	for runs, want := range map[uint64]int{0: 5, 5: 5, 8: 2, 10: 0, 11: 0} {
 		if got := preview(runs, 0); len(got.Times) != want || got.Ended != (runs >= 5) || got.TooOften != nil {

@@ -18,7 +18,7 @@ func (s *scene) verdicts(req *carillonv1.ListOccurrencesRequest) (list []string,
 	s.t.Helper()
 	req.PageSize = 2
 	for {
-		last = must(s.listOccurrences(s.t.Context(), req))
+		last = must(s.ListOccurrences(s.t.Context(), req))
 		for _, o := range last.Occurrences {
 			text := o.Time.AsTime().Format("15:04")
 			if o.Until != nil {
@@ -49,14 +49,14 @@ func TestOccurrencesGiveTheSkipReason(t *testing.T) {
 	s.b.pass(10 * minute)
 	s.b.pass(9 * minute) // the one of 0:20 was never claimed
 	s.b.pass(minute)
-	executions := must(s.listExecutions(t.Context(), &carillonv1.ListExecutionsRequest{
+	executions := must(s.ListExecutions(t.Context(), &carillonv1.ListExecutionsRequest{
 		JobId: "j", State: carillonv1.ExecutionState_EXECUTION_STATE_READY,
 	})).Executions
-	must(s.cancelExecution(t.Context(), &carillonv1.CancelExecutionRequest{Id: executions[0].Id}))
+	must(s.CancelExecution(t.Context(), &carillonv1.CancelExecutionRequest{Id: executions[0].Id}))
 	s.b.pass(33 * minute) // an outage: 0:40, 0:50 and 1:00 were missed
-	must(s.triggerJob(t.Context(), &carillonv1.TriggerJobRequest{Id: "j"}))
+	must(s.TriggerJob(t.Context(), &carillonv1.TriggerJobRequest{Id: "j"}))
 	s.claimAll()
-	must(s.pauseJob(t.Context(), &carillonv1.PauseJobRequest{Id: "j"}))
+	must(s.PauseJob(t.Context(), &carillonv1.PauseJobRequest{Id: "j"}))
 	s.b.pass(10 * minute)
 
 	got, last := s.verdicts(&carillonv1.ListOccurrencesRequest{Id: "j"})
@@ -77,7 +77,7 @@ func TestOccurrencesGiveTheSkipReason(t *testing.T) {
 	if last.KnownFrom != nil {
 		t.Errorf("known from %v", last.KnownFrom)
 	}
-	one := must(s.listOccurrences(t.Context(), &carillonv1.ListOccurrencesRequest{Id: "j", To: instantAfter(10 * time.Minute)})).Occurrences[0]
+	one := must(s.ListOccurrences(t.Context(), &carillonv1.ListOccurrencesRequest{Id: "j", To: instantAfter(10 * time.Minute)})).Occurrences[0]
 	if e := s.execution(one.ExecutionId); one.State != e.State || one.StartTime.AsTime() != e.StartTime.AsTime() || one.Lateness.AsDuration() != 0 {
 		t.Errorf("its occurrence %v is not what %v says", one, e)
 	}
@@ -90,9 +90,9 @@ func instantAfter(d time.Duration) *timestamppb.Timestamp {
 // What cannot be asked is refused by name, and instants in a query are RFC 3339.
 func TestOccurrencesOverREST(t *testing.T) {
 	s := newScene(t, 2)
-	_, err := s.listOccurrences(t.Context(), &carillonv1.ListOccurrencesRequest{Id: "nobody"})
+	_, err := s.ListOccurrences(t.Context(), &carillonv1.ListOccurrencesRequest{Id: "nobody"})
 	wantCode(t, err, connect.CodeNotFound)
-	_, err = s.listOccurrences(t.Context(), &carillonv1.ListOccurrencesRequest{Id: "j", From: instantAfter(time.Second), To: instantAfter(0)})
+	_, err = s.ListOccurrences(t.Context(), &carillonv1.ListOccurrencesRequest{Id: "j", From: instantAfter(time.Second), To: instantAfter(0)})
 	wantViolation(t, err, "to")
 
 	a := newAPI(t, s.b, Options{})

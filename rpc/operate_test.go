@@ -10,12 +10,13 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
 
 // Leaderships are named once each; what cannot be meant is refused before the node is asked.
 func TestTransferLeader(t *testing.T) {
 	s := newScene(t, 3)
-	res := must(s.transferLeader(t.Context(), &carillonv1.TransferLeaderRequest{Shards: []uint32{3, 2, 3}, From: "n1", To: "n2"}))
+	res := must(s.TransferLeader(t.Context(), &carillonv1.TransferLeaderRequest{Shards: []uint32{3, 2, 3}, From: "n1", To: "n2"}))
 	if fmt.Sprint(s.b.asked) != "[transfer [2 3] n1 n2]" {
 		t.Errorf("asked %v", s.b.asked)
 	}
@@ -28,9 +29,9 @@ func TestTransferLeader(t *testing.T) {
 		"itself":     {From: "n1", To: "n1"},
 		"no name":    {From: "n 1"},
 		"to no name": {Shards: []uint32{1}, To: "n/2"},
-		"too many":   {Shards: make([]uint32, maxTransfers+1)},
+		"too many":   {Shards: make([]uint32, limits.MaxTransfers+1)},
 	} {
-		_, err := s.transferLeader(t.Context(), req)
+		_, err := s.TransferLeader(t.Context(), req)
 		t.Run(what, func(t *testing.T) { wantCode(t, err, connect.CodeInvalidArgument) })
 	}
 	if len(s.b.asked) != 1 {
@@ -42,10 +43,10 @@ func TestTransferLeader(t *testing.T) {
 func TestChangesOfNodes(t *testing.T) {
 	s := newScene(t, 1)
 	changes := []*carillonv1.NodeChange{
-		must(s.drainNode(t.Context(), &carillonv1.DrainNodeRequest{Node: "n2"})).GetChange(),
-		must(s.undrainNode(t.Context(), &carillonv1.UndrainNodeRequest{Node: "n2"})).GetChange(),
-		must(s.removeNode(t.Context(), &carillonv1.RemoveNodeRequest{Node: "n2"})).GetChange(),
-		must(s.replaceStore(t.Context(), &carillonv1.ReplaceStoreRequest{Node: "n2"})).GetChange(),
+		must(s.DrainNode(t.Context(), &carillonv1.DrainNodeRequest{Node: "n2"})).GetChange(),
+		must(s.UndrainNode(t.Context(), &carillonv1.UndrainNodeRequest{Node: "n2"})).GetChange(),
+		must(s.RemoveNode(t.Context(), &carillonv1.RemoveNodeRequest{Node: "n2"})).GetChange(),
+		must(s.ReplaceStore(t.Context(), &carillonv1.ReplaceStoreRequest{Node: "n2"})).GetChange(),
 	}
 	if fmt.Sprint(s.b.asked) != "[drain n2 undrain n2 remove n2 replace n2]" {
 		t.Errorf("asked %v", s.b.asked)
@@ -54,10 +55,10 @@ func TestChangesOfNodes(t *testing.T) {
 		c.ShardsLed != 1 || c.Replicas != 2 || c.Staying != 1 || c.Message != "remove" {
 		t.Errorf("answered %v", c)
 	}
-	_, err := s.drainNode(t.Context(), &carillonv1.DrainNodeRequest{})
+	_, err := s.DrainNode(t.Context(), &carillonv1.DrainNodeRequest{})
 	wantCode(t, err, connect.CodeInvalidArgument)
 	s.b.fakeOperator.fail = &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.FailedPrecondition, Message: "it lives"}}
-	_, err = s.removeNode(t.Context(), &carillonv1.RemoveNodeRequest{Node: "n2"})
+	_, err = s.RemoveNode(t.Context(), &carillonv1.RemoveNodeRequest{Node: "n2"})
 	wantCode(t, err, connect.CodeFailedPrecondition)
 }
 
@@ -74,7 +75,7 @@ func TestTheStatusShowsNodesAndReplicas(t *testing.T) {
 		}}},
 		Alarms: []backend.Alarm{{Name: "node-silent", Node: "a"}, {Name: "node-silent", Node: "c"}},
 	}
-	res := must(s.getCluster(t.Context(), &carillonv1.GetClusterRequest{}))
+	res := must(s.GetCluster(t.Context(), &carillonv1.GetClusterRequest{}))
 	a, b := res.Nodes[0], res.Nodes[1]
 	if a.State != carillonv1.StoreState_STORE_STATE_UP || a.ControlRole != carillonv1.ControlRole_CONTROL_ROLE_VOTER || !a.Controller ||
 		a.ClockOffset.AsDuration().Milliseconds() != -120 || a.Replicas != 1 || a.SilentSince != nil {

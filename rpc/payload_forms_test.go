@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
 
 // shows fails the test unless body contains every part.
@@ -28,8 +30,8 @@ func TestPayloadsAreReturnedInTheRequestedFormOrTheNextThatFits(t *testing.T) {
 		{`"payloadText": "héllo"`, `"payload":"aMOpbGxv"`, `"payloadText":"héllo"`, `"payloadText":"héllo"`},
 		{`"payload": "/w=="`, `"payload":"/w=="`, `"payload":"/w=="`, `"payload":"/w=="`},
 		{`"payloadText": "\"\\ud800\""`, `"payload":`, `"payloadText":`, `"payloadText":`},
-		{`"payloadText": "` + nested(maxInlineDepth) + `"`, `"payload":`, `"payloadText":`, `"payloadJson":[[`},
-		{`"payloadText": "` + nested(maxInlineDepth+1) + `"`, `"payload":`, `"payloadText":`, `"payloadText":`},
+		{`"payloadText": "` + nested(limits.MaxInlineDepth) + `"`, `"payload":`, `"payloadText":`, `"payloadJson":[[`},
+		{`"payloadText": "` + nested(limits.MaxInlineDepth+1) + `"`, `"payload":`, `"payloadText":`, `"payloadText":`},
 	} {
 		g.as("admin", "POST /v1/jobs", fmt.Sprintf(`{"id":"j%d",%s}`, i, c.given), 200)
 		for query, want := range map[string]string{"": c.asBytes, "?payloadFormat=text": c.asText, "?payloadFormat=json": c.asJSON} {

@@ -17,13 +17,16 @@ import (
 	"github.com/carillon-scheduler/carillon/cron"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
+	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
+	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
 	"github.com/carillon-scheduler/carillon/schedule"
 )
 
 // preview is a preview as lines: what happens, when, on which clock.
 func (s *scene) preview(req *carillonv1.PreviewScheduleRequest) []string {
 	s.t.Helper()
-	res, err := s.previewSchedule(s.t.Context(), req)
+	res, err := s.PreviewSchedule(s.t.Context(), req)
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -115,15 +118,15 @@ func TestT5T8T9InThePreview(t *testing.T) {
 		"schedule.cron.lines[1]": {Lines: []string{"@daily", "TZ=UTC"}},
 		"schedule.cron.zone":     {Lines: []string{"@daily"}, Zone: "Mars/Olympus"},
 	} {
-		_, err := s.previewSchedule(t.Context(), &carillonv1.PreviewScheduleRequest{Schedule: cronJob(c)})
+		_, err := s.PreviewSchedule(t.Context(), &carillonv1.PreviewScheduleRequest{Schedule: cronJob(c)})
 		wantViolation(t, err, field)
 	}
-	_, err := s.previewSchedule(t.Context(), &carillonv1.PreviewScheduleRequest{})
+	_, err := s.PreviewSchedule(t.Context(), &carillonv1.PreviewScheduleRequest{})
 	wantViolation(t, err, "schedule")
 	sched := cronJob(&carillonv1.Cron{Lines: []string{"0-59 0 * * *"}})
 	sched.Spread = durationpb.New(time.Hour)
-	s.jobHandlers.eval.maxFires = 1 // what would be refused can be looked at
-	res := must(s.previewSchedule(t.Context(), &carillonv1.PreviewScheduleRequest{Schedule: sched, JobId: "j"}))
+	s.jobHandlers.Eval.MaxFires = 1 // what would be refused can be looked at
+	res := must(s.PreviewSchedule(t.Context(), &carillonv1.PreviewScheduleRequest{Schedule: sched, JobId: "j"}))
 	if res.FiresPerDay != 60 || res.FiresPerYear != 60*365 || len(res.Times) != 10 || res.ZoneVersion != cron.ZoneVersion() ||
 		res.Schedule.GetCron().Lines[0] != "* 0 * * *" || res.Offset.AsDuration() != cron.Spread("j", time.Hour) {
 		t.Errorf("answered: %v", res)
@@ -154,19 +157,19 @@ func TestPreviewIsBounded(t *testing.T) {
 	s := newScene(t, 1)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := s.previewSchedule(ctx, &carillonv1.PreviewScheduleRequest{Schedule: hourly()}); !errors.Is(err, context.Canceled) {
+	if _, err := s.PreviewSchedule(ctx, &carillonv1.PreviewScheduleRequest{Schedule: hourly()}); !errors.Is(err, context.Canceled) {
 		t.Errorf("after the caller left: %v", err)
 	}
 	// One second of each day is left.
 	sched := cronJob(&carillonv1.Cron{Lines: []string{"* * * * * *"}, Exclude: &carillonv1.Exclusions{
 		Lines: []string{"0-58 * * * * *", "59 1-59 * * * *", "59 0 1-23 * * *"},
 	}})
-	res := must(s.previewSchedule(t.Context(), &carillonv1.PreviewScheduleRequest{Schedule: sched, Count: 1000}))
+	res := must(s.PreviewSchedule(t.Context(), &carillonv1.PreviewScheduleRequest{Schedule: sched, Count: 1000}))
 	if n := len(res.Times); n < 10 || n > 30 || res.Ended {
 		t.Errorf("%d times, ended %v", n, res.Ended)
 	}
 	last := res.Times[len(res.Times)-1]
-	next := must(s.previewSchedule(t.Context(), &carillonv1.PreviewScheduleRequest{Schedule: sched, Count: 1, After: last.Time}))
+	next := must(s.PreviewSchedule(t.Context(), &carillonv1.PreviewScheduleRequest{Schedule: sched, Count: 1, After: last.Time}))
 	if last.Verdict != carillonv1.PreviewVerdict_PREVIEW_VERDICT_FIRES || next.Times[1].Time.AsTime().Sub(last.Time.AsTime()) != 24*time.Hour {
 		t.Errorf("after %v comes %v", last, next.Times)
 	}
@@ -185,7 +188,7 @@ func TestPreviewEqualsFiring(t *testing.T) {
 		}
 		s := newScene(t, 1)
 		s.b.now += rnd.Int64N(365 * 86_400_000)
-		preview := must(s.previewSchedule(t.Context(), &carillonv1.PreviewScheduleRequest{Schedule: cronJob(c), Count: 12}))
+		preview := must(s.PreviewSchedule(t.Context(), &carillonv1.PreviewScheduleRequest{Schedule: cronJob(c), Count: 12}))
 		var want []*carillonv1.FireTime
 		for _, e := range preview.Times {
 			if e.Verdict == carillonv1.PreviewVerdict_PREVIEW_VERDICT_FIRES {
@@ -225,12 +228,12 @@ func FuzzCron(f *testing.F) {
 		if excluded != "" {
 			c.Exclude.Lines = []string{excluded}
 		}
-		var v violations
-		sched := v.schedule(schedule.Builtin(), cronJob(c), startMS)
-		if len(v.list) > 0 {
+		var v validate.Violations
+		sched := timetable.Parse(&v, schedule.Builtin(), cronJob(c), startMS)
+		if len(v.List) > 0 {
 			return
 		}
-		h, from := horizonOf(schedule.Builtin(), sched, startMS)
+		h, from := timetable.HorizonOf(schedule.Builtin(), sched, startMS)
 		last := from
 		for _, at := range h.NextMs {
 			if at <= last || at > h.ToMs {
@@ -238,11 +241,11 @@ func FuzzCron(f *testing.F) {
 			}
 			last = at
 		}
-		again := v.schedule(schedule.Builtin(), scheduleOf(sched), startMS)
-		if len(v.list) > 0 || !proto.Equal(again, sched) {
-			t.Fatalf("%v is read as %v: %v", sched, again, v.list)
+		again := timetable.Parse(&v, schedule.Builtin(), convert.Schedule(sched), startMS)
+		if len(v.List) > 0 || !proto.Equal(again, sched) {
+			t.Fatalf("%v is read as %v: %v", sched, again, v.List)
 		}
-		if other, _ := horizonOf(schedule.Builtin(), again, startMS); !proto.Equal(other, h) {
+		if other, _ := timetable.HorizonOf(schedule.Builtin(), again, startMS); !proto.Equal(other, h) {
 			t.Fatalf("%v: %v, and in its canonical form %v", sched, h, other)
 		}
 	})

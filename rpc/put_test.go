@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
 )
 
 const (
@@ -20,7 +21,7 @@ const (
 
 func (s *scene) put(id string, job *carillonv1.JobSpec) *carillonv1.PutJobResponse {
 	s.t.Helper()
-	return must(s.putJob(s.t.Context(), &carillonv1.PutJobRequest{Id: id, Job: job}))
+	return must(s.PutJob(s.t.Context(), &carillonv1.PutJobRequest{Id: id, Job: job}))
 }
 
 // A put that says the same in other words, or that leaves out what is the default, changes nothing; each field changes the job,
@@ -48,16 +49,16 @@ func TestPutIsTheWholeDefinition(t *testing.T) {
 		"labels":       func(j *carillonv1.JobSpec) { j.Labels = map[string]string{"a": "b"} },
 		"headers":      func(j *carillonv1.JobSpec) { j.Headers = map[string]string{"a": "b"} },
 		"retry":        func(j *carillonv1.JobSpec) { j.Retry = &carillonv1.RetryPolicy{MaxAttempts: 2} },
-		"lease":        func(j *carillonv1.JobSpec) { j.Lease = durationOf(60_000) },
-		"deadline":     func(j *carillonv1.JobSpec) { j.StartDeadline = durationOf(60_000) },
-		"retention":    func(j *carillonv1.JobSpec) { j.Retention = durationOf(7_200_000) },
+		"lease":        func(j *carillonv1.JobSpec) { j.Lease = convert.Duration(60_000) },
+		"deadline":     func(j *carillonv1.JobSpec) { j.StartDeadline = convert.Duration(60_000) },
+		"retention":    func(j *carillonv1.JobSpec) { j.Retention = convert.Duration(7_200_000) },
 		"fairness":     func(j *carillonv1.JobSpec) { j.FairnessKey = "f" },
 		"catch-up":     func(j *carillonv1.JobSpec) { j.CatchUp = carillonv1.CatchUp_CATCH_UP_NONE },
-		"window":       func(j *carillonv1.JobSpec) { j.CatchUpWindow = durationOf(60_000) },
+		"window":       func(j *carillonv1.JobSpec) { j.CatchUpWindow = convert.Duration(60_000) },
 		"overlap":      func(j *carillonv1.JobSpec) { j.Overlap = carillonv1.Overlap_OVERLAP_SKIP },
 		"failures":     func(j *carillonv1.JobSpec) { j.PauseAfterFailures = 3 },
 		"zone":         func(j *carillonv1.JobSpec) { j.Schedule.GetCron().Zone = "Asia/Tokyo" },
-		"spread":       func(j *carillonv1.JobSpec) { j.Schedule.Spread = durationOf(60_000) },
+		"spread":       func(j *carillonv1.JobSpec) { j.Schedule.Spread = convert.Duration(60_000) },
 	} {
 		for _, step := range []struct {
 			change func(*carillonv1.JobSpec)
@@ -89,7 +90,7 @@ func TestPutConditions(t *testing.T) {
 		if req.Job == nil {
 			req.Job = &carillonv1.JobSpec{Schedule: in(time.Hour)}
 		}
-		_, err := s.putJob(t.Context(), req)
+		_, err := s.PutJob(t.Context(), req)
 		return err
 	}
 	wantCode(t, put(&carillonv1.PutJobRequest{Id: "j", ExpectedVersion: 1}), connect.CodeNotFound)
@@ -103,14 +104,14 @@ func TestPutConditions(t *testing.T) {
 		t.Errorf("the conflict names %v", got)
 	}
 	wantCode(t, put(&carillonv1.PutJobRequest{Id: "j", Job: &carillonv1.JobSpec{
-		Schedule: every(&carillonv1.Every{Interval: durationOf(60_000)}),
+		Schedule: every(&carillonv1.Every{Interval: convert.Duration(60_000)}),
 	}}), connect.CodeFailedPrecondition)
 	wantViolation(t, put(&carillonv1.PutJobRequest{Job: &carillonv1.JobSpec{Schedule: in(0)}}), "id")
 	wantViolation(t, put(&carillonv1.PutJobRequest{Id: "j", Job: &carillonv1.JobSpec{Id: "k", Schedule: in(0)}}), "job.id")
 	wantViolation(t, put(&carillonv1.PutJobRequest{Id: "j", Tenant: "a", Job: &carillonv1.JobSpec{Tenant: "b", Schedule: in(0)}}), "job.tenant")
 	wantViolation(t, put(&carillonv1.PutJobRequest{Id: "j", Job: &carillonv1.JobSpec{Schedule: &carillonv1.Schedule{}}}), "job.schedule")
 	wantViolation(t, put(&carillonv1.PutJobRequest{Id: "j", ExpectedVersion: 1, MustNotExist: true}), "must_not_exist")
-	_, err = s.putJob(t.Context(), &carillonv1.PutJobRequest{Id: "j"})
+	_, err = s.PutJob(t.Context(), &carillonv1.PutJobRequest{Id: "j"})
 	wantViolation(t, err, "job")
 }
 
@@ -123,9 +124,9 @@ func TestR2ConcurrentPuts(t *testing.T) {
 	next := map[uint64]time.Time{}
 	for i := range 100 {
 		callers.Go(func() {
-			res, err := s.putJob(t.Context(), &carillonv1.PutJobRequest{Id: "j", Job: &carillonv1.JobSpec{
+			res, err := s.PutJob(t.Context(), &carillonv1.PutJobRequest{Id: "j", Job: &carillonv1.JobSpec{
 				Schedule: every(&carillonv1.Every{
-					Interval: durationOf(3_600_000), Anchor: timestamppb.New(start.Add(time.Duration(i+1) * time.Minute / 2)),
+					Interval: convert.Duration(3_600_000), Anchor: timestamppb.New(start.Add(time.Duration(i+1) * time.Minute / 2)),
 				}),
 			}})
 			if err != nil {
@@ -142,7 +143,7 @@ func TestR2ConcurrentPuts(t *testing.T) {
 		t.Fatalf("%d versions, the last is due at %v; pending is %v", len(next), next[100], s.job("j").NextTime.AsTime())
 	}
 	s.b.pass(next[100].Sub(start).Milliseconds())
-	list := must(s.listOccurrences(t.Context(), &carillonv1.ListOccurrencesRequest{Id: "j"})).Occurrences
+	list := must(s.ListOccurrences(t.Context(), &carillonv1.ListOccurrencesRequest{Id: "j"})).Occurrences
 	if len(list) != 2 || !list[0].Time.AsTime().Equal(next[100]) || !list[1].Time.AsTime().Equal(next[100].Add(time.Hour)) {
 		t.Errorf("it fired for %v; want %v once", list, next[100])
 	}
@@ -169,10 +170,10 @@ func TestPutThatOnlyValidates(t *testing.T) {
 	}
 	ask := func(req *carillonv1.PutJobRequest) (*carillonv1.PutJobResponse, error) {
 		req.Id, req.Job, req.ValidateOnly = "j", spec, true
-		return s.putJob(t.Context(), req)
+		return s.PutJob(t.Context(), req)
 	}
 	plan := must(ask(&carillonv1.PutJobRequest{MustNotExist: true}))
-	_, err := s.getJob(t.Context(), &carillonv1.GetJobRequest{Id: "j"})
+	_, err := s.GetJob(t.Context(), &carillonv1.GetJobRequest{Id: "j"})
 	wantCode(t, err, connect.CodeNotFound)
 	put := s.put("j", spec)
 	if plan.Outcome != created || len(plan.Job.Payload) != 2000 || plan.Job.Schedule.GetCron().Lines[0] != "*/30 9 * * *" {

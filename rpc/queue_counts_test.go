@@ -33,7 +33,7 @@ func (s *scene) fillQueue(queue, prefix string, n int, delay time.Duration) {
 			Id: fmt.Sprintf("%s-%05d", prefix, i), Queue: queue, Schedule: in(delay), Lease: durationpb.New(time.Hour),
 		}})
 	}
-	for _, result := range must(s.batchCreateJobs(s.t.Context(), batch)).Results {
+	for _, result := range must(s.BatchCreateJobs(s.t.Context(), batch)).Results {
 		if result.GetError() != nil {
 			s.t.Fatal(result)
 		}
@@ -46,7 +46,7 @@ func (s *scene) startInQueue(queue, prefix string, n int) (leases []*carillonv1.
 	s.fillQueue(queue, prefix, n, 0)
 	for len(leases) < n {
 		s.b.pass(1)
-		got := must(s.claim(s.t.Context(), &carillonv1.ClaimRequest{Worker: "w", Queues: []string{queue}, MaxExecutions: 200})).Leases
+		got := must(s.Claim(s.t.Context(), &carillonv1.ClaimRequest{Worker: "w", Queues: []string{queue}, MaxExecutions: 200})).Leases
 		if leases = append(leases, got...); len(got) == 0 {
 			s.t.Fatalf("only %d of %d executions could be claimed", len(leases), n)
 		}
@@ -74,7 +74,7 @@ func countsText(b *carillonv1.QueueBacklog) string {
 
 func (s *scene) expectCounts(queue string, countAll bool, want string) *carillonv1.QueueBacklog {
 	s.t.Helper()
-	b := must(s.getQueue(s.t.Context(), &carillonv1.GetQueueRequest{Name: queue, WithCounts: true, CountAll: countAll})).Queue.Backlog
+	b := must(s.GetQueue(s.t.Context(), &carillonv1.GetQueueRequest{Name: queue, WithCounts: true, CountAll: countAll})).Queue.Backlog
 	if got := countsText(b); got != want {
 		s.t.Errorf("queue %s, count_all %v: got %s, want %s", queue, countAll, got, want)
 	}
@@ -106,9 +106,9 @@ func TestEveryQueueWithExecutionsIsListedWithItsCounts(t *testing.T) {
 	for queue, counts := range want {
 		s.expectCounts(queue, false, counts)
 	}
-	_, err := s.getQueue(t.Context(), &carillonv1.GetQueueRequest{Name: "done", WithCounts: true})
+	_, err := s.GetQueue(t.Context(), &carillonv1.GetQueueRequest{Name: "done", WithCounts: true})
 	wantCode(t, err, connect.CodeNotFound)
-	_, err = s.getQueue(t.Context(), &carillonv1.GetQueueRequest{Name: "mixed"})
+	_, err = s.GetQueue(t.Context(), &carillonv1.GetQueueRequest{Name: "mixed"})
 	wantCode(t, err, connect.CodeNotFound)
 }
 
@@ -124,10 +124,10 @@ func TestCappedCountsSaySoAndCountAllIsExact(t *testing.T) {
 	s.expectCounts("big", false, "1000+ 5000+ 0 0")
 	s.expectCounts("big", true, "1001 5000 0 0")
 	s.expectCounts("small", true, "0 1 0 0")
-	if res := must(s.listQueues(t.Context(), &carillonv1.ListQueuesRequest{AllStates: true})); !res.Incomplete || len(res.Queues) != 1 {
+	if res := must(s.ListQueues(t.Context(), &carillonv1.ListQueuesRequest{AllStates: true})); !res.Incomplete || len(res.Queues) != 1 {
 		t.Errorf("the capped list is %v", res)
 	}
-	res := must(s.listQueues(t.Context(), &carillonv1.ListQueuesRequest{CountAll: true, AllStates: true}))
+	res := must(s.ListQueues(t.Context(), &carillonv1.ListQueuesRequest{CountAll: true, AllStates: true}))
 	if res.Incomplete || len(res.Queues) != 2 || countsText(res.Queues[0].Backlog) != "1001 5000 0 0" {
 		t.Errorf("the exact list is %v", res)
 	}
@@ -163,7 +163,7 @@ func TestAnInterruptedCountFails(t *testing.T) {
 	s.startInQueue("q", "a", maxUncachedCount+1)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	_, err := s.listQueues(ctx, &carillonv1.ListQueuesRequest{})
+	_, err := s.ListQueues(ctx, &carillonv1.ListQueuesRequest{})
 	wantCode(t, err, connect.CodeCanceled)
 	s.expectCounts("q", false, "0 501 0 0")
 }

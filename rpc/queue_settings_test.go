@@ -13,29 +13,31 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
 
 func (s *scene) createQueueWithTimeout(name string, timeout time.Duration) (*carillonv1.CreateQueueResponse, error) {
-	return s.createQueue(s.t.Context(), &carillonv1.CreateQueueRequest{Queue: &carillonv1.Queue{Name: name, AttemptTimeout: durationpb.New(timeout)}})
+	return s.CreateQueue(s.t.Context(), &carillonv1.CreateQueueRequest{Queue: &carillonv1.Queue{Name: name, AttemptTimeout: durationpb.New(timeout)}})
 }
 
 func TestAQueueStoresItsAttemptTimeout(t *testing.T) {
 	s := newScene(t, 1)
-	for name, timeout := range map[string]time.Duration{"min": minAttemptTimeout, "max": maxAttemptTimeout} {
+	for name, timeout := range map[string]time.Duration{"min": limits.MinAttemptTimeout, "max": limits.MaxAttemptTimeout} {
 		for range 2 { // a retry gets the same response
 			if got := must(s.createQueueWithTimeout(name, timeout)).Queue.AttemptTimeout.AsDuration(); got != timeout {
 				t.Errorf("%v became %v", timeout, got)
 			}
 		}
 	}
-	for _, timeout := range []time.Duration{minAttemptTimeout - time.Millisecond, maxAttemptTimeout + time.Millisecond} {
+	for _, timeout := range []time.Duration{limits.MinAttemptTimeout - time.Millisecond, limits.MaxAttemptTimeout + time.Millisecond} {
 		_, err := s.createQueueWithTimeout("bad", timeout)
 		wantCode(t, err, connect.CodeInvalidArgument)
 	}
 	_, err := s.createQueueWithTimeout("min", time.Minute)
 	wantCode(t, err, connect.CodeAlreadyExists)
 	for _, timeout := range []*durationpb.Duration{durationpb.New(time.Minute), nil} {
-		q := must(s.updateQueue(t.Context(), &carillonv1.UpdateQueueRequest{
+		q := must(s.UpdateQueue(t.Context(), &carillonv1.UpdateQueueRequest{
 			Name: "min", Queue: &carillonv1.QueuePatch{AttemptTimeout: timeout}, UpdateMask: &fieldmaskpb.FieldMask{Paths: []string{"attempt_timeout"}},
 		})).Queue
 		if q.AttemptTimeout.AsDuration() != timeout.AsDuration() {
@@ -52,8 +54,8 @@ func TestAQueueAttemptTimeoutWaitsForTheUpgrade(t *testing.T) {
 	old.apply(startMS, &storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: 1, Store: "store"}})
 	_, err := s.createQueueWithTimeout("q", time.Minute)
 	wantCode(t, err, connect.CodeFailedPrecondition)
-	must(s.createQueue(t.Context(), &carillonv1.CreateQueueRequest{Queue: &carillonv1.Queue{Name: "q"}}))
-	_, err = s.updateQueue(t.Context(), &carillonv1.UpdateQueueRequest{
+	must(s.CreateQueue(t.Context(), &carillonv1.CreateQueueRequest{Queue: &carillonv1.Queue{Name: "q"}}))
+	_, err = s.UpdateQueue(t.Context(), &carillonv1.UpdateQueueRequest{
 		Name: "q", Queue: &carillonv1.QueuePatch{AttemptTimeout: durationpb.New(time.Minute)},
 	})
 	wantCode(t, err, connect.CodeFailedPrecondition)
@@ -62,7 +64,7 @@ func TestAQueueAttemptTimeoutWaitsForTheUpgrade(t *testing.T) {
 func TestALeaseCarriesTheTimeLeftInItsAttempt(t *testing.T) {
 	s := newScene(t, 1)
 	for deadlineMS, want := range map[int64]time.Duration{0: 0, startMS + 1500: 1500 * time.Millisecond, startMS - 5: time.Millisecond} {
-		got := s.leaseOf(callerOf(t.Context()), &storagev1.Execution{AttemptDeadlineMs: deadlineMS}, nil).AttemptTimeout
+		got := s.LeaseOf(guard.CallerOf(t.Context()), &storagev1.Execution{AttemptDeadlineMs: deadlineMS}, nil).AttemptTimeout
 		if got.AsDuration() != want || (got == nil) != (want == 0) {
 			t.Errorf("deadline %d: got %v, want %v", deadlineMS, got, want)
 		}

@@ -8,6 +8,8 @@ import (
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
+	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
 )
 
 // Whatever makes new work of a tenant over its quota is refused, without the hint that would make clients try again. Retries of what was accepted get
@@ -15,41 +17,41 @@ import (
 func TestTenantOverItsQuota(t *testing.T) {
 	s := newScene(t, 2)
 	job := func(id string) *carillonv1.CreateJobRequest {
-		return &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Id: id, Tenant: "acme", Schedule: every(&carillonv1.Every{Interval: durationOf(3_600_000)})}}
+		return &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Id: id, Tenant: "acme", Schedule: every(&carillonv1.Every{Interval: convert.Duration(3_600_000)})}}
 	}
 	put := func(id string, queue string) *carillonv1.PutJobRequest {
-		return &carillonv1.PutJobRequest{Id: id, Tenant: "acme", Job: &carillonv1.JobSpec{Queue: queue, Schedule: every(&carillonv1.Every{Interval: durationOf(3_600_000)})}}
+		return &carillonv1.PutJobRequest{Id: id, Tenant: "acme", Job: &carillonv1.JobSpec{Queue: queue, Schedule: every(&carillonv1.Every{Interval: convert.Duration(3_600_000)})}}
 	}
 	trigger := func(key string) *carillonv1.TriggerJobRequest {
 		return &carillonv1.TriggerJobRequest{Id: "there", Tenant: "acme", IdempotencyKey: key}
 	}
-	must(s.createJob(t.Context(), job("there")))
-	first := must(s.triggerJob(t.Context(), trigger("k"))).ExecutionId
+	must(s.CreateJob(t.Context(), job("there")))
+	first := must(s.TriggerJob(t.Context(), trigger("k"))).ExecutionId
 	s.b.full = map[string]string{"acme": "tenant acme is full"}
 
-	now := timeOf(s.b.NowMS())
+	now := convert.Time(s.b.NowMS())
 	plan := put("new", "q")
 	plan.ValidateOnly = true
 	for what, err := range map[string]error{
-		"create":   errorAlone(s.createJob(t.Context(), job("new"))),
-		"put":      errorAlone(s.putJob(t.Context(), put("new", "q"))),
-		"plan":     errorAlone(s.putJob(t.Context(), plan)),
-		"trigger":  errorAlone(s.triggerJob(t.Context(), trigger("other"))),
-		"backfill": errorAlone(s.backfillJob(t.Context(), &carillonv1.BackfillJobRequest{Id: "there", Tenant: "acme", From: now, To: now})),
+		"create":   errorAlone(s.CreateJob(t.Context(), job("new"))),
+		"put":      errorAlone(s.PutJob(t.Context(), put("new", "q"))),
+		"plan":     errorAlone(s.PutJob(t.Context(), plan)),
+		"trigger":  errorAlone(s.TriggerJob(t.Context(), trigger("other"))),
+		"backfill": errorAlone(s.BackfillJob(t.Context(), &carillonv1.BackfillJobRequest{Id: "there", Tenant: "acme", From: now, To: now})),
 	} {
-		answer, _ := callError(err)
-		if answer.Code() != connect.CodeResourceExhausted || !strings.Contains(answer.Message(), "acme is full") || answer.Meta().Get("Retry-After") != "" || itemError(err).RetryAfter != nil {
+		answer, _ := apierror.From(err)
+		if answer.Code() != connect.CodeResourceExhausted || !strings.Contains(answer.Message(), "acme is full") || answer.Meta().Get("Retry-After") != "" || apierror.Item(err).RetryAfter != nil {
 			t.Errorf("%s: got %v", what, answer)
 		}
 	}
-	must(s.createJob(t.Context(), job("there")))
-	must(s.putJob(t.Context(), put("there", "other")))
-	if again := must(s.triggerJob(t.Context(), trigger("k"))).ExecutionId; again != first {
+	must(s.CreateJob(t.Context(), job("there")))
+	must(s.PutJob(t.Context(), put("there", "other")))
+	if again := must(s.TriggerJob(t.Context(), trigger("k"))).ExecutionId; again != first {
 		t.Errorf("a retried trigger answers %s, the first was %s", again, first)
 	}
 	other := job("new")
 	other.Job.Tenant = "other"
-	must(s.createJob(t.Context(), other))
+	must(s.CreateJob(t.Context(), other))
 }
 
 func errorAlone[T any](_ T, err error) error { return err }
@@ -57,15 +59,15 @@ func errorAlone[T any](_ T, err error) error { return err }
 // An update changes the figures that it names; a tenant without a quota has no usage to show.
 func TestQuotaSettings(t *testing.T) {
 	s := newScene(t, 1)
-	created := must(s.createTenant(t.Context(), withQuota(5, 0, 1<<30))).Tenant
+	created := must(s.CreateTenant(t.Context(), withQuota(5, 0, 1<<30))).Tenant
 	if created.MaxPendingJobs != 5 || created.MaxReadyExecutions != 0 || created.MaxStoredBytes != 1<<30 || created.Usage.GetPendingJobs() != 7 {
 		t.Errorf("created %v", created)
 	}
-	must(s.createTenant(t.Context(), withQuota(5, 0, 1<<30)))
-	_, err := s.createTenant(t.Context(), withQuota(6, 0, 1<<30))
+	must(s.CreateTenant(t.Context(), withQuota(5, 0, 1<<30)))
+	_, err := s.CreateTenant(t.Context(), withQuota(6, 0, 1<<30))
 	wantCode(t, err, connect.CodeAlreadyExists)
 	update := func(patch *carillonv1.TenantPatch, fields ...string) *carillonv1.Tenant {
-		return must(s.updateTenant(t.Context(), &carillonv1.UpdateTenantRequest{
+		return must(s.UpdateTenant(t.Context(), &carillonv1.UpdateTenantRequest{
 			Name: "t", Tenant: patch, UpdateMask: &fieldmaskpb.FieldMask{Paths: fields},
 		})).Tenant
 	}

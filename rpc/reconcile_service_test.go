@@ -13,6 +13,9 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/reconciliation"
 	"github.com/carillon-scheduler/carillon/schedule"
 )
 
@@ -20,7 +23,7 @@ import (
 const maxReconcileWork = 50_000
 
 func (s *scene) reconcile(req *carillonv1.ReconcileRequest) (*carillonv1.ReconcileResponse, error) {
-	return (&reconcileService{shards: s.b, clock: s.b, calendar: schedule.Builtin()}).reconcile(s.t.Context(), req)
+	return (&reconciliation.Service{Shards: s.b, Clock: s.b, Calendar: schedule.Builtin()}).Reconcile(s.t.Context(), req)
 }
 
 // reconcileAll follows the page tokens to the end, and calls between before each further page.
@@ -49,13 +52,13 @@ func newStuckScene(t *testing.T, shards, n int) *scene {
 }
 
 func TestReconcilePagesThroughAllShardsWithAFixedEnd(t *testing.T) {
-	const jobs = maxPageSize + 1
+	const jobs = limits.MaxPageSize + 1
 	s := newStuckScene(t, 16, jobs)
-	for size, wantPages := range map[int32]int{0: 11, maxPageSize: 2} {
+	for size, wantPages := range map[int32]int{0: 11, limits.MaxPageSize: 2} {
 		end, seen := s.b.now, map[string]bool{}
-		pages := s.reconcileAll(&carillonv1.ReconcileRequest{From: timeOf(startMS), PageSize: size}, func() { s.b.now++ })
+		pages := s.reconcileAll(&carillonv1.ReconcileRequest{From: convert.Time(startMS), PageSize: size}, func() { s.b.now++ })
 		for _, page := range pages {
-			if page.To.AsTime().UnixMilli() != end || len(page.Gaps) > max(int(size), defaultPageSize) {
+			if page.To.AsTime().UnixMilli() != end || len(page.Gaps) > max(int(size), limits.DefaultPageSize) {
 				t.Errorf("a page of size %d ends at %v and has %d gaps", size, page.To.AsTime(), len(page.Gaps))
 			}
 			for _, gap := range page.Gaps {
@@ -74,9 +77,9 @@ func TestReconcilePagesThroughAllShardsWithAFixedEnd(t *testing.T) {
 func TestReconcileOfOneJobFindsItInAnyShard(t *testing.T) {
 	s := newStuckScene(t, 4, 8)
 	for i := range 8 {
-		for _, tenant := range []string{"", defaultName} {
+		for _, tenant := range []string{"", limits.DefaultName} {
 			id, found := fmt.Sprint("job-", i), ""
-			for _, page := range s.reconcileAll(&carillonv1.ReconcileRequest{From: timeOf(startMS), Tenant: tenant, JobId: id}, func() {}) {
+			for _, page := range s.reconcileAll(&carillonv1.ReconcileRequest{From: convert.Time(startMS), Tenant: tenant, JobId: id}, func() {}) {
 				for _, gap := range page.Gaps {
 					found += gap.JobId
 				}
@@ -95,7 +98,7 @@ func TestAReconcilePageEndsAtItsLimitOfWork(t *testing.T) {
 	}}})
 	s.b.now += (24 * time.Hour).Milliseconds()
 	var checked uint64
-	for _, page := range s.reconcileAll(&carillonv1.ReconcileRequest{From: timeOf(startMS)}, func() {}) {
+	for _, page := range s.reconcileAll(&carillonv1.ReconcileRequest{From: convert.Time(startMS)}, func() {}) {
 		if checked += page.CheckedCount; page.CheckedCount > maxReconcileWork+1000 {
 			t.Errorf("a page evaluated %d occurrences", page.CheckedCount)
 		}
@@ -108,26 +111,26 @@ func TestAReconcilePageEndsAtItsLimitOfWork(t *testing.T) {
 func TestReconcileValidatesItsRequestAtTheEdges(t *testing.T) {
 	type request = carillonv1.ReconcileRequest
 	s := newStuckScene(t, 1, 2)
-	from, now := timeOf(startMS), s.b.now
+	from, now := convert.Time(startMS), s.b.now
 	token := must(s.reconcile(&request{From: from, PageSize: 1})).NextPageToken
 	for _, c := range []struct {
 		req  *request
 		want string
 	}{
 		{&request{}, "from is required"},
-		{&request{From: timeOf(0)}, "from is 1970"},
-		{&request{From: timeOf(1)}, ""},
+		{&request{From: convert.Time(0)}, "from is 1970"},
+		{&request{From: convert.Time(1)}, ""},
 		{&request{From: &timestamppb.Timestamp{Nanos: -1}}, "from is not a valid"},
-		{&request{From: timeOf(now)}, ""},
-		{&request{From: timeOf(now + 1)}, "from is in the future"},
+		{&request{From: convert.Time(now)}, ""},
+		{&request{From: convert.Time(now + 1)}, "from is in the future"},
 		{&request{From: from, To: from}, ""},
-		{&request{From: from, To: timeOf(startMS - 1)}, "to is before from"},
-		{&request{From: from, To: timeOf(now + 1)}, ""},
-		{&request{From: from, StuckAfter: durationpb.New(minStuckAfter)}, ""},
-		{&request{From: from, StuckAfter: durationpb.New(minStuckAfter - time.Millisecond)}, "stuck_after is"},
-		{&request{From: from, StuckAfter: durationpb.New(maxStuckAfter)}, ""},
-		{&request{From: from, StuckAfter: durationpb.New(maxStuckAfter + time.Millisecond)}, "stuck_after is"},
-		{&request{From: from, PageSize: maxPageSize + 1}, "page_size is"},
+		{&request{From: from, To: convert.Time(startMS - 1)}, "to is before from"},
+		{&request{From: from, To: convert.Time(now + 1)}, ""},
+		{&request{From: from, StuckAfter: durationpb.New(reconciliation.MinStuckAfter)}, ""},
+		{&request{From: from, StuckAfter: durationpb.New(reconciliation.MinStuckAfter - time.Millisecond)}, "stuck_after is"},
+		{&request{From: from, StuckAfter: durationpb.New(reconciliation.MaxStuckAfter)}, ""},
+		{&request{From: from, StuckAfter: durationpb.New(reconciliation.MaxStuckAfter + time.Millisecond)}, "stuck_after is"},
+		{&request{From: from, PageSize: limits.MaxPageSize + 1}, "page_size is"},
 		{&request{From: from, PageSize: -1}, "page_size is"},
 		{&request{From: from, Tenant: "a\x00"}, "tenant has"},
 		{&request{From: from, Queue: "a\x00"}, "queue has"},
@@ -135,7 +138,7 @@ func TestReconcileValidatesItsRequestAtTheEdges(t *testing.T) {
 		{&request{From: from, PageToken: token}, ""},
 		{&request{From: from, PageToken: token[:len(token)/2]}, "page_token is"},
 		{&request{From: from, PageToken: token, Queue: "other"}, "page_token is"},
-		{&request{From: timeOf(1), PageToken: token}, "page_token is"},
+		{&request{From: convert.Time(1), PageToken: token}, "page_token is"},
 	} {
 		res, err := s.reconcile(c.req)
 		if c.want == "" {
@@ -151,7 +154,7 @@ func TestReconcileValidatesItsRequestAtTheEdges(t *testing.T) {
 func TestReconcileFailsIfAShardCannotBeRead(t *testing.T) {
 	s := newScene(t, 2)
 	s.b.failView = errors.New("no leader")
-	if res, err := s.reconcile(&carillonv1.ReconcileRequest{From: timeOf(startMS)}); !errors.Is(err, s.b.failView) {
+	if res, err := s.reconcile(&carillonv1.ReconcileRequest{From: convert.Time(startMS)}); !errors.Is(err, s.b.failView) {
 		t.Errorf("got %v, %v", res, err)
 	}
 }
@@ -163,7 +166,7 @@ func TestReconcileShowsNothingOutsideTheGrants(t *testing.T) {
 	}
 	g.b.pass(time.Hour.Milliseconds())
 	g.b.now += time.Hour.Milliseconds()
-	path := "GET /v1/reconciliation?from=" + timeOf(startMS).AsTime().Format(time.RFC3339)
+	path := "GET /v1/reconciliation?from=" + convert.Time(startMS).AsTime().Format(time.RFC3339)
 	shows(t, g.as("admin", path, "", 200), `"stuckCount":"3"`, "rival", "billing")
 	shows(t, g.as("viewer", path, "", 200), `"checkedCount":"2"`, "billing")
 	body := g.as("operator", path, "", 200)

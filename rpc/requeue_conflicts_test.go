@@ -20,7 +20,7 @@ func TestRequeueWarnsOfTheDeadLettersThatItLeft(t *testing.T) {
 			req.ExecutionIds, req.Filter = nil, &carillonv1.DeadLetterFilter{}
 		}
 		s.wantWarning(s.step(func(ctx context.Context) error {
-			_, err := s.requeueDeadLetters(ctx, req)
+			_, err := s.RequeueDeadLetters(ctx, req)
 			return err
 		}), "not_requeued", "2 of the dead letters", "unique key")
 		s.wantLeases(1)
@@ -36,7 +36,7 @@ func TestRequeueToAnotherQueueTakesTheUniqueKeyThere(t *testing.T) {
 		if isTaken {
 			holder = s.create(inB).Id
 		}
-		_, err := s.requeueDeadLetters(t.Context(), &carillonv1.RequeueDeadLettersRequest{ExecutionIds: []string{lease.ExecutionId}, ToQueue: "b"})
+		_, err := s.RequeueDeadLetters(t.Context(), &carillonv1.RequeueDeadLettersRequest{ExecutionIds: []string{lease.ExecutionId}, ToQueue: "b"})
 		if moved := s.job(lease.JobId).Queue == "b"; moved == isTaken {
 			t.Errorf("the key is taken: %t; the job moved: %t, with the error %v", isTaken, moved, err)
 		}

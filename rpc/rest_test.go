@@ -9,6 +9,9 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+
+	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
 
 // answer is a REST answer.
@@ -188,7 +191,7 @@ func TestRESTRefusals(t *testing.T) {
 		{"query no state", "GET", "/v1/jobs?state=BUSY", "", "", 400, []string{`"field":"state"`, "JOB_STATE_ACTIVE"}},
 		{"dead before all time", "GET", "/v1/executions?error_contains=full&dead_before=1960-01-01T00:00:00Z", "", "", 400,
 			[]string{`"field":"dead_before"`, "after 1970"}},
-		{"error too long", "GET", "/v1/executions?error_contains=" + strings.Repeat("x", maxReasonBytes+1), "", "", 400,
+		{"error too long", "GET", "/v1/executions?error_contains=" + strings.Repeat("x", limits.MaxReasonBytes+1), "", "", 400,
 			[]string{`"field":"error_contains"`, "1024"}},
 		{"malformed query", "GET", "/v1/jobs?a=%zz", "", "", 400, []string{"query"}},
 		{"malformed page token", "GET", "/v1/jobs?page_token=x", "", "", 400, []string{`"field":"page_token"`}},
@@ -197,7 +200,7 @@ func TestRESTRefusals(t *testing.T) {
 		{"other id in the body", "POST", "/v1/jobs/a/pause", `{"id":"b"}`, "", 400, []string{`"field":"id"`}},
 		{"bad id in the path", "GET", "/v1/jobs/a%00b", "", "", 400, []string{`"field":"id"`}},
 		{"bad token", "POST", "/v1/executions/" + someExecution + "/complete", `{"leaseToken":"x","released":{}}`, "", 400, []string{`"field":"lease_token"`}},
-		{"no outcome", "POST", "/v1/executions/" + someExecution + "/complete", `{"leaseToken":"` + leaseToken{shard: 1, fencing: 1}.String() + `"}`, "", 400,
+		{"no outcome", "POST", "/v1/executions/" + someExecution + "/complete", `{"leaseToken":"` + guard.LeaseToken{Shard: 1, Fencing: 1}.String() + `"}`, "", 400,
 			[]string{`"field":"outcome"`}},
 		{"nothing to change", "PATCH", "/v1/jobs/j", `{}`, "", 400, []string{`"field":"job"`}},
 		{"unknown field to change", "PATCH", "/v1/jobs/j?update_mask=colour", `{}`, "", 400, []string{`"field":"update_mask"`}},

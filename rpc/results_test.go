@@ -21,6 +21,8 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
 )
 
 // These times are those of package eventlog.
@@ -73,7 +75,7 @@ type waited struct {
 func (s *waitScene) startJobWait(ctx context.Context, id string) <-chan waited {
 	done := make(chan waited, 1)
 	go func() {
-		res, err := s.services.activity.waitJob(ctx, &carillonv1.WaitJobRequest{Id: id})
+		res, err := s.services.activity.WaitJob(ctx, &carillonv1.WaitJobRequest{Id: id})
 		done <- waited{res.GetExecution(), res.GetFinished(), err}
 	}()
 	return done
@@ -88,7 +90,7 @@ func (s *waitScene) waitForExecution(id string) <-chan waited {
 	defer synctest.Wait()
 	done := make(chan waited, 1)
 	go func() {
-		res, err := s.getExecution(s.t.Context(), &carillonv1.GetExecutionRequest{Id: id, Wait: durationpb.New(defaultResultWait)})
+		res, err := s.GetExecution(s.t.Context(), &carillonv1.GetExecutionRequest{Id: id, Wait: durationpb.New(validate.DefaultResultWait)})
 		done <- waited{res.GetExecution(), res.GetExecution().GetState() >= carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED, err}
 	}()
 	return done
@@ -126,7 +128,7 @@ func (s *waitScene) wantWaiting(waits ...<-chan waited) {
 }
 
 func (s *scene) onlyExecutionID(job string) string {
-	return must(s.listExecutions(s.t.Context(), &carillonv1.ListExecutionsRequest{JobId: job})).Executions[0].Id
+	return must(s.ListExecutions(s.t.Context(), &carillonv1.ListExecutionsRequest{JobId: job})).Executions[0].Id
 }
 
 func TestAWaitEndsWithTheResultAfterRetries(t *testing.T) {
@@ -155,7 +157,7 @@ func TestAWaitEndsInEveryFinalState(t *testing.T) {
 			must(s.finish(s.claimAll()[0], &carillonv1.Failed{NonRetryable: true}))
 		}},
 		carillonv1.ExecutionState_EXECUTION_STATE_CANCELLED: {&carillonv1.JobSpec{}, func(s *waitScene) {
-			must(s.deleteJob(s.t.Context(), &carillonv1.DeleteJobRequest{Id: "a"}))
+			must(s.DeleteJob(s.t.Context(), &carillonv1.DeleteJobRequest{Id: "a"}))
 		}},
 		carillonv1.ExecutionState_EXECUTION_STATE_EXPIRED: {
 			&carillonv1.JobSpec{StartDeadline: durationpb.New(time.Second)}, func(s *waitScene) { s.b.pass(5000) },
@@ -182,7 +184,7 @@ func TestAWaitThatRunsOutReturnsTheCurrentState(t *testing.T) {
 		began, done := time.Now(), s.waitForJob("a")
 		s.b.pass(1000)
 		w := <-done
-		if w.err != nil || w.finished || w.execution.State != carillonv1.ExecutionState_EXECUTION_STATE_READY || time.Since(began) != defaultResultWait {
+		if w.err != nil || w.finished || w.execution.State != carillonv1.ExecutionState_EXECUTION_STATE_READY || time.Since(began) != validate.DefaultResultWait {
 			t.Errorf("after %s the wait ended with %+v", time.Since(began), w)
 		}
 	})
@@ -192,14 +194,14 @@ func TestAWaitContinuesWhileTheJobIsPausedOrRescheduled(t *testing.T) {
 	inWaitScene(t, func(t *testing.T, s *waitScene) {
 		s.create(&carillonv1.JobSpec{Id: "a", Schedule: in(time.Hour)})
 		job, execution := s.waitForJob("a"), s.waitForExecution(s.onlyExecutionID("a"))
-		must(s.pauseJob(t.Context(), &carillonv1.PauseJobRequest{Id: "a"}))
+		must(s.PauseJob(t.Context(), &carillonv1.PauseJobRequest{Id: "a"}))
 		s.wantWaiting(job, execution)
-		if res := must(s.services.activity.waitJob(t.Context(), &carillonv1.WaitJobRequest{Id: "a", Wait: durationpb.New(0)})); res.Execution != nil {
+		if res := must(s.services.activity.WaitJob(t.Context(), &carillonv1.WaitJobRequest{Id: "a", Wait: durationpb.New(0)})); res.Execution != nil {
 			t.Errorf("a paused job has %v", res)
 		}
-		must(s.resumeJob(t.Context(), &carillonv1.ResumeJobRequest{Id: "a"}))
+		must(s.ResumeJob(t.Context(), &carillonv1.ResumeJobRequest{Id: "a"}))
 		s.wantWaiting(job, execution)
-		must(s.updateJob(t.Context(), &carillonv1.UpdateJobRequest{Id: "a", Job: &carillonv1.JobPatch{Schedule: in(time.Second)}}))
+		must(s.UpdateJob(t.Context(), &carillonv1.UpdateJobRequest{Id: "a", Job: &carillonv1.JobPatch{Schedule: in(time.Second)}}))
 		wantCode(t, s.outcome(execution).err, connect.CodeNotFound)
 		s.wantWaiting(job)
 		s.b.pass(1000)
@@ -212,7 +214,7 @@ func TestAWaitDoesNotFollowANewJobWithTheSameID(t *testing.T) {
 	inWaitScene(t, func(t *testing.T, s *waitScene) {
 		s.create(&carillonv1.JobSpec{Id: "a", Schedule: in(time.Hour)})
 		done := s.waitForJob("a")
-		must(s.deleteJob(t.Context(), &carillonv1.DeleteJobRequest{Id: "a"}))
+		must(s.DeleteJob(t.Context(), &carillonv1.DeleteJobRequest{Id: "a"}))
 		must(s.finish(s.claimOne(&carillonv1.JobSpec{Id: "a"}), &carillonv1.Succeeded{}))
 		s.wantEnd(done, carillonv1.ExecutionState_EXECUTION_STATE_CANCELLED)
 	})
@@ -230,9 +232,9 @@ func TestWaitJobRefusesMissingAndRecurringJobs(t *testing.T) {
 func TestResultWaitIsAtMostAMinute(t *testing.T) {
 	inWaitScene(t, func(t *testing.T, s *waitScene) {
 		id := s.claimOne(&carillonv1.JobSpec{Id: "a"}).ExecutionId
-		for wait, isValid := range map[time.Duration]bool{-time.Millisecond: false, 0: true, maxWait: true, maxWait + time.Millisecond: false} {
-			_, jobErr := s.services.activity.waitJob(t.Context(), &carillonv1.WaitJobRequest{Id: "a", Wait: durationpb.New(wait)})
-			_, executionErr := s.getExecution(t.Context(), &carillonv1.GetExecutionRequest{Id: id, Wait: durationpb.New(wait)})
+		for wait, isValid := range map[time.Duration]bool{-time.Millisecond: false, 0: true, limits.MaxWait: true, limits.MaxWait + time.Millisecond: false} {
+			_, jobErr := s.services.activity.WaitJob(t.Context(), &carillonv1.WaitJobRequest{Id: "a", Wait: durationpb.New(wait)})
+			_, executionErr := s.GetExecution(t.Context(), &carillonv1.GetExecutionRequest{Id: id, Wait: durationpb.New(wait)})
 			if (jobErr == nil) != isValid || (executionErr == nil) != isValid {
 				t.Errorf("a wait of %s: %v, %v", wait, jobErr, executionErr)
 			}

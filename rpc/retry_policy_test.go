@@ -8,13 +8,14 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
 
 // The first release stored and hashed an omitted max_delay as if it were one hour.
 func TestRetryOfACreateStoredWithTheOldMaxDelayGetsItsReceipt(t *testing.T) {
 	s := newScene(t, 1)
 	create := func(maxDelay *durationpb.Duration) *carillonv1.CreateJobResponse {
-		res := must(s.createJob(t.Context(), &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{
+		res := must(s.CreateJob(t.Context(), &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{
 			Id: "j", Retry: &carillonv1.RetryPolicy{FirstDelay: durationpb.New(6 * time.Hour), MaxDelay: maxDelay},
 		}}))
 		res.Warnings = nil
@@ -31,14 +32,14 @@ func TestTimeLimitsAreCheckedAtTheirEdges(t *testing.T) {
 		timeout, elapsed time.Duration
 		valid            bool
 	}{
-		{minAttemptTimeout, minRetryElapsed, true},
-		{maxAttemptTimeout, maxRetryElapsed, true},
-		{minAttemptTimeout - time.Millisecond, minRetryElapsed, false},
-		{maxAttemptTimeout + time.Millisecond, minRetryElapsed, false},
-		{minAttemptTimeout, minRetryElapsed - time.Millisecond, false},
-		{minAttemptTimeout, maxRetryElapsed + time.Millisecond, false},
+		{limits.MinAttemptTimeout, limits.MinRetryElapsed, true},
+		{limits.MaxAttemptTimeout, limits.MaxRetryElapsed, true},
+		{limits.MinAttemptTimeout - time.Millisecond, limits.MinRetryElapsed, false},
+		{limits.MaxAttemptTimeout + time.Millisecond, limits.MinRetryElapsed, false},
+		{limits.MinAttemptTimeout, limits.MinRetryElapsed - time.Millisecond, false},
+		{limits.MinAttemptTimeout, limits.MaxRetryElapsed + time.Millisecond, false},
 	} {
-		_, err := s.createJob(t.Context(), &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{
+		_, err := s.CreateJob(t.Context(), &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{
 			AttemptTimeout: durationpb.New(c.timeout), Retry: &carillonv1.RetryPolicy{MaxElapsed: durationpb.New(c.elapsed)},
 		}})
 		if (err == nil) != c.valid {

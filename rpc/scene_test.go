@@ -7,6 +7,8 @@ import (
 	"connectrpc.com/connect"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
 
 // scene is a server with its backend, and shorthands for what tests do most.
@@ -24,7 +26,7 @@ func newScene(t *testing.T, shards int) *scene {
 // create creates a job that must be accepted.
 func (s *scene) create(spec *carillonv1.JobSpec) *carillonv1.CreateJobResponse {
 	s.t.Helper()
-	res, err := s.createJob(s.t.Context(), &carillonv1.CreateJobRequest{Job: spec})
+	res, err := s.CreateJob(s.t.Context(), &carillonv1.CreateJobRequest{Job: spec})
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -34,7 +36,7 @@ func (s *scene) create(spec *carillonv1.JobSpec) *carillonv1.CreateJobResponse {
 // claimAll claims what is ready in queue default.
 func (s *scene) claimAll() []*carillonv1.Lease {
 	s.t.Helper()
-	res, err := s.claim(s.t.Context(), &carillonv1.ClaimRequest{Worker: "w", Queues: []string{defaultName}, MaxExecutions: 1000})
+	res, err := s.Claim(s.t.Context(), &carillonv1.ClaimRequest{Worker: "w", Queues: []string{limits.DefaultName}, MaxExecutions: 1000})
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -66,12 +68,12 @@ func (s *scene) finish(lease *carillonv1.Lease, outcome any) (*carillonv1.Comple
 	case *carillonv1.Released:
 		req.Outcome = &carillonv1.CompleteExecutionRequest_Released{Released: o}
 	}
-	return s.completeExecution(s.t.Context(), req)
+	return s.CompleteExecution(s.t.Context(), req)
 }
 
 func (s *scene) execution(id string) *carillonv1.Execution {
 	s.t.Helper()
-	res, err := s.getExecution(s.t.Context(), &carillonv1.GetExecutionRequest{Id: id})
+	res, err := s.GetExecution(s.t.Context(), &carillonv1.GetExecutionRequest{Id: id})
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -80,7 +82,7 @@ func (s *scene) execution(id string) *carillonv1.Execution {
 
 func (s *scene) job(id string) *carillonv1.Job {
 	s.t.Helper()
-	res, err := s.getJob(s.t.Context(), &carillonv1.GetJobRequest{Id: id})
+	res, err := s.GetJob(s.t.Context(), &carillonv1.GetJobRequest{Id: id})
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -92,7 +94,7 @@ func answered(err error) error {
 	if err == nil {
 		return nil
 	}
-	answer, _ := callError(err)
+	answer, _ := apierror.From(err)
 	return answer
 }
 

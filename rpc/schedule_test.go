@@ -14,6 +14,9 @@ import (
 	"github.com/carillon-scheduler/carillon/cron"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/jobs"
+	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
 	"github.com/carillon-scheduler/carillon/schedule"
 )
 
@@ -44,7 +47,7 @@ func locals(times []*carillonv1.FireTime) (out []string) {
 // refusedAt creates a job that must be refused for a field, and returns the reason.
 func (s *scene) refusedAt(field string, spec *carillonv1.JobSpec) string {
 	s.t.Helper()
-	_, err := s.createJob(s.t.Context(), &carillonv1.CreateJobRequest{Job: spec})
+	_, err := s.CreateJob(s.t.Context(), &carillonv1.CreateJobRequest{Job: spec})
 	wantViolation(s.t, err, field)
 	return fmt.Sprint(err)
 }
@@ -81,7 +84,7 @@ func TestTCasesInAnswers(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			s := sceneAt(t, c.now)
 			req := &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Id: "j", Schedule: cronJob(c.cron)}}
-			res := must(s.createJob(t.Context(), req))
+			res := must(s.CreateJob(t.Context(), req))
 			got := instants(res.NextTimes)
 			if len(got) < len(c.want) || !slices.Equal(got[:len(c.want)], c.want) {
 				t.Errorf("the create answers %v, want %v", got, c.want)
@@ -93,7 +96,7 @@ func TestTCasesInAnswers(t *testing.T) {
 				t.Errorf("the job shows %v", j)
 			}
 			s.b.pass(1000)
-			if again := must(s.createJob(t.Context(), req)); !proto.Equal(again, res) {
+			if again := must(s.CreateJob(t.Context(), req)); !proto.Equal(again, res) {
 				t.Errorf("the retry answers %v, not %v", again, res)
 			}
 		})
@@ -167,7 +170,7 @@ func TestT5T9Refused(t *testing.T) {
 	if j := s.job("kiev"); j.Schedule.GetCron().Zone != "Europe/Kiev" || j.NextTimes[0].Local != "2026-01-02T00:00:00+02:00" {
 		t.Errorf("an alias: %v", j)
 	}
-	if jobs := must(s.listJobs(t.Context(), &carillonv1.ListJobsRequest{})).Jobs; len(jobs) != 1 {
+	if jobs := must(s.ListJobs(t.Context(), &carillonv1.ListJobsRequest{})).Jobs; len(jobs) != 1 {
 		t.Errorf("%d jobs", len(jobs))
 	}
 }
@@ -191,7 +194,7 @@ func TestT8FiresPerDay(t *testing.T) {
 	if text := s.refusedAt("job.schedule.max_fires_per_day", &carillonv1.JobSpec{Schedule: bounded()}); !strings.HasSuffix(text, want) {
 		t.Errorf("refused: %s", text)
 	}
-	batch := must(s.batchCreateJobs(t.Context(), &carillonv1.BatchCreateJobsRequest{Items: []*carillonv1.CreateJobRequest{
+	batch := must(s.BatchCreateJobs(t.Context(), &carillonv1.BatchCreateJobsRequest{Items: []*carillonv1.CreateJobRequest{
 		{Job: &carillonv1.JobSpec{Schedule: bounded()}}, {Job: &carillonv1.JobSpec{Schedule: hourly()}},
 	}}))
 	if e := batch.Results[0].GetError(); e.GetField() != "job.schedule.max_fires_per_day" || batch.Results[1].GetReceipt() == nil {
@@ -203,9 +206,9 @@ func TestT8FiresPerDay(t *testing.T) {
 
 	// The server's own bound; what was accepted before keeps its answer.
 	req := &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Id: "j", Schedule: cronJob(&carillonv1.Cron{Lines: []string{"*/30 * * * *"}})}}
-	first := must(s.createJob(t.Context(), req))
-	s.jobHandlers.eval.maxFires = 24
-	if again := must(s.createJob(t.Context(), req)); !proto.Equal(again, first) {
+	first := must(s.CreateJob(t.Context(), req))
+	s.jobHandlers.Eval.MaxFires = 24
+	if again := must(s.CreateJob(t.Context(), req)); !proto.Equal(again, first) {
 		t.Errorf("the retry answers %v", again)
 	}
 	for _, sched := range []*carillonv1.Schedule{
@@ -215,7 +218,7 @@ func TestT8FiresPerDay(t *testing.T) {
 			t.Errorf("refused: %s", text)
 		}
 	}
-	_, err := s.updateJob(t.Context(), &carillonv1.UpdateJobRequest{Id: "j", Job: &carillonv1.JobPatch{
+	_, err := s.UpdateJob(t.Context(), &carillonv1.UpdateJobRequest{Id: "j", Job: &carillonv1.JobPatch{
 		Schedule: cronJob(&carillonv1.Cron{Lines: []string{"*/20 * * * *"}}),
 	}})
 	wantViolation(t, err, "job.schedule")
@@ -252,7 +255,7 @@ func TestCronIsReadBack(t *testing.T) {
 	}
 	// Half of what differs is named; the key is not in the body.
 	want.Overlap, want.Schedule.Spread = carillonv1.Overlap_OVERLAP_SKIP, nil
-	_, err := s.createJob(t.Context(), &carillonv1.CreateJobRequest{Job: want})
+	_, err := s.CreateJob(t.Context(), &carillonv1.CreateJobRequest{Job: want})
 	if got := conflictFields(t, err); !slices.Equal(got, []string{"schedule", "overlap"}) {
 		t.Errorf("the conflict names %v", got)
 	}
@@ -264,7 +267,7 @@ func TestCronIsReadBack(t *testing.T) {
 		plain.Overlap != carillonv1.Overlap_OVERLAP_ALLOW || plain.CatchUpPerMinute != 0 {
 		t.Errorf("defaults: %v", plain)
 	}
-	listed := must(s.listJobs(t.Context(), &carillonv1.ListJobsRequest{IdPrefix: "plain"})).Jobs[0]
+	listed := must(s.ListJobs(t.Context(), &carillonv1.ListJobsRequest{IdPrefix: "plain"})).Jobs[0]
 	if listed.NextTime == nil || listed.NextTimes != nil || listed.FiresPerDay != 0 {
 		t.Errorf("listed: %v", listed)
 	}
@@ -296,10 +299,10 @@ func TestOnlyRecurringJobsRecur(t *testing.T) {
 		"catch_up_per_minute":  {CatchUpPerMinute: new(uint32(5))},
 		"pause_after_failures": {PauseAfterFailures: new(uint32(5))},
 	} {
-		_, err := s.updateJob(t.Context(), &carillonv1.UpdateJobRequest{Id: "once", Job: patch})
+		_, err := s.UpdateJob(t.Context(), &carillonv1.UpdateJobRequest{Id: "once", Job: patch})
 		wantViolation(t, answered(err), "job."+field)
 	}
-	_, err := s.updateJob(t.Context(), &carillonv1.UpdateJobRequest{Id: "once", Job: &carillonv1.JobPatch{
+	_, err := s.UpdateJob(t.Context(), &carillonv1.UpdateJobRequest{Id: "once", Job: &carillonv1.JobPatch{
 		CatchUp: new(carillonv1.CatchUp_CATCH_UP_NONE), CatchUpPerMinute: new(uint32(5)),
 	}})
 	wantViolation(t, err, "job.catch_up_per_minute")
@@ -311,11 +314,11 @@ func TestUpdatesOfRecurringJobs(t *testing.T) {
 	s.create(&carillonv1.JobSpec{Id: "j", Schedule: hourly()})
 	update := func(patch *carillonv1.JobPatch) *carillonv1.Job {
 		t.Helper()
-		res, err := s.updateJob(t.Context(), &carillonv1.UpdateJobRequest{Id: "j", Job: patch, IdempotencyKey: fmt.Sprint(patch)})
+		res, err := s.UpdateJob(t.Context(), &carillonv1.UpdateJobRequest{Id: "j", Job: patch, IdempotencyKey: fmt.Sprint(patch)})
 		if err != nil {
 			t.Fatal(err)
 		}
-		again := must(s.updateJob(t.Context(), &carillonv1.UpdateJobRequest{Id: "j", Job: patch, IdempotencyKey: fmt.Sprint(patch)}))
+		again := must(s.UpdateJob(t.Context(), &carillonv1.UpdateJobRequest{Id: "j", Job: patch, IdempotencyKey: fmt.Sprint(patch)}))
 		if again.Job.Version != res.Job.Version {
 			t.Errorf("the retry changed the job again: %v", again.Job)
 		}
@@ -338,11 +341,11 @@ func TestUpdatesOfRecurringJobs(t *testing.T) {
 	if !slices.Equal(locals(j.NextTimes), want) || j.FiresPerDay != 1 || !slices.Equal(locals(s.job("j").NextTimes), want) {
 		t.Errorf("after the update: %v", j)
 	}
-	paused := must(s.pauseJob(t.Context(), &carillonv1.PauseJobRequest{Id: "j"})).Job
+	paused := must(s.PauseJob(t.Context(), &carillonv1.PauseJobRequest{Id: "j"})).Job
 	if paused.NextTime != nil || paused.NextTimes != nil || paused.FiresPerDay != 0 {
 		t.Errorf("paused: %v", paused)
 	}
-	if j := must(s.resumeJob(t.Context(), &carillonv1.ResumeJobRequest{Id: "j"})).Job; !slices.Equal(locals(j.NextTimes), want) {
+	if j := must(s.ResumeJob(t.Context(), &carillonv1.ResumeJobRequest{Id: "j"})).Job; !slices.Equal(locals(j.NextTimes), want) {
 		t.Errorf("resumed: %v", j)
 	}
 }
@@ -375,7 +378,7 @@ func TestSpread(t *testing.T) {
 	sched := hourly()
 	sched.Spread = durationpb.New(30 * time.Minute)
 	req := &carillonv1.CreateJobRequest{IdempotencyKey: "k", Job: &carillonv1.JobSpec{Schedule: sched}}
-	res := must(s.createJob(t.Context(), req))
+	res := must(s.CreateJob(t.Context(), req))
 	offset := cron.Spread(res.Id, 30*time.Minute).Milliseconds()
 	if res.NextTime.AsTime().UnixMilli() != startMS+3_600_000 {
 		t.Errorf("its nominal time is %v", res.NextTime.AsTime())
@@ -413,8 +416,8 @@ func TestCommandsCarryTheHorizon(t *testing.T) {
 	}
 	s.create(&carillonv1.JobSpec{Id: "j", Schedule: hourly()})
 	s.create(&carillonv1.JobSpec{Schedule: cronJob(&carillonv1.Cron{Lines: []string{"* * * * * *"}})})
-	must(s.batchCreateJobs(t.Context(), &carillonv1.BatchCreateJobsRequest{Items: []*carillonv1.CreateJobRequest{{Job: &carillonv1.JobSpec{Schedule: hourly()}}}}))
-	must(s.updateJob(t.Context(), &carillonv1.UpdateJobRequest{Id: "j", Job: &carillonv1.JobPatch{Schedule: cronJob(&carillonv1.Cron{Lines: []string{"@daily"}})}}))
+	must(s.BatchCreateJobs(t.Context(), &carillonv1.BatchCreateJobsRequest{Items: []*carillonv1.CreateJobRequest{{Job: &carillonv1.JobSpec{Schedule: hourly()}}}}))
+	must(s.UpdateJob(t.Context(), &carillonv1.UpdateJobRequest{Id: "j", Job: &carillonv1.JobPatch{Schedule: cronJob(&carillonv1.Cron{Lines: []string{"@daily"}})}}))
 	if len(got) != 4 {
 		t.Fatalf("%d commands", len(got))
 	}
@@ -425,12 +428,12 @@ func TestCommandsCarryTheHorizon(t *testing.T) {
 				after++
 			}
 		}
-		if after != horizonInstants || h.ZoneVersion != cron.ZoneVersion() {
+		if after != timetable.HorizonInstants || h.ZoneVersion != cron.ZoneVersion() {
 			t.Errorf("command %d: %d instants after now, zone data %q", i, after, h.GetZoneVersion())
 		}
 	}
 	s.create(&carillonv1.JobSpec{Schedule: in(time.Hour)})
-	must(s.updateJob(t.Context(), &carillonv1.UpdateJobRequest{Id: "j", Job: &carillonv1.JobPatch{Priority: new(uint32(1))}}))
+	must(s.UpdateJob(t.Context(), &carillonv1.UpdateJobRequest{Id: "j", Job: &carillonv1.JobPatch{Priority: new(uint32(1))}}))
 	if got[4] != nil || got[5] != nil {
 		t.Errorf("horizons of what has no new cron schedule: %v", got[4:])
 	}
@@ -439,7 +442,7 @@ func TestCommandsCarryTheHorizon(t *testing.T) {
 // A batch evaluates schedules for a bounded time; what is left begins without a horizon, with the same answer.
 func TestABatchLeavesHorizonsToTheLeader(t *testing.T) {
 	s := newScene(t, 1)
-	s.b.tick = batchHorizonMS
+	s.b.tick = timetable.BatchHorizonMS
 	var with []bool
 	s.b.fail = func(_ uint32, cmd *storagev1.Command) error {
 		for _, c := range cmd.CreateJobs.Items {
@@ -450,7 +453,7 @@ func TestABatchLeavesHorizonsToTheLeader(t *testing.T) {
 	req := &carillonv1.BatchCreateJobsRequest{Items: []*carillonv1.CreateJobRequest{
 		{Job: &carillonv1.JobSpec{Id: "a", Schedule: hourly()}}, {Job: &carillonv1.JobSpec{Id: "b", Schedule: hourly()}},
 	}}
-	results := must(s.batchCreateJobs(t.Context(), req)).Results
+	results := must(s.BatchCreateJobs(t.Context(), req)).Results
 	if !slices.Equal(with, []bool{true, false}) {
 		t.Errorf("horizons: %v", with)
 	}
@@ -465,8 +468,8 @@ func TestABatchLeavesHorizonsToTheLeader(t *testing.T) {
 func TestTimesWithoutAHorizon(t *testing.T) {
 	s := newScene(t, 1)
 	sched := &storagev1.Schedule{Cron: &storagev1.Cron{Lines: []string{"0 0 * * *"}, Zone: "UTC"}}
-	create := &storagev1.CreateJob{Tenant: defaultName, JobId: "j", Schedule: sched, Hash: []byte("h"), Template: &storagev1.Template{Queue: "q"}}
-	result := must(s.b.Do(t.Context(), s.b.ShardOf(defaultName, "j"), &storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{create}}}))
+	create := &storagev1.CreateJob{Tenant: limits.DefaultName, JobId: "j", Schedule: sched, Hash: []byte("h"), Template: &storagev1.Template{Queue: "q"}}
+	result := must(s.b.Do(t.Context(), s.b.ShardOf(limits.DefaultName, "j"), &storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{create}}}))
 	if r := result.Items[0].Refusal; r != nil {
 		t.Fatal(r)
 	}
@@ -476,12 +479,12 @@ func TestTimesWithoutAHorizon(t *testing.T) {
 	}
 	item := &result.Items[0]
 	var err error
-	if item.FirstMS, err = s.firstOf(t.Context(), create, &carillonv1.CreateJobRequest{}, item.CreatedMS, 0, 0); err != nil {
+	if item.FirstMS, err = s.FirstOf(t.Context(), create, &carillonv1.CreateJobRequest{}, item.CreatedMS, 0, 0); err != nil {
 		t.Fatal(err)
 	}
-	r := receiptOf(create, item)
-	if times := firstTimes(schedule.Builtin(), sched, r.CreateTime.AsTime().UnixMilli(), result.Items[0].FirstMS); r.NextTime.AsTime().Format(time.RFC3339) != first ||
-		times.next[0].Local != first {
+	r := jobs.ReceiptOf(create, item)
+	if times := timetable.FirstTimes(schedule.Builtin(), sched, r.CreateTime.AsTime().UnixMilli(), result.Items[0].FirstMS); r.NextTime.AsTime().Format(time.RFC3339) != first ||
+		times.Next[0].Local != first {
 		t.Errorf("the receipt: %v, %v", r, times)
 	}
 }

@@ -1,246 +1,157 @@
 package rpc
 
 import (
-	"log/slog"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/internal/eventlog"
 	"github.com/carillon-scheduler/carillon/internal/query"
 	"github.com/carillon-scheduler/carillon/internal/roster"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/schedule"
+	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/activity"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/audit"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/backlog"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/backups"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/cluster"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/credentials"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/events"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/executions"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/jobs"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/pauses"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/queues"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/reconciliation"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/repairs"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/restores"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/schedules"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/tenants"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/workers"
+	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
+	"github.com/carillon-scheduler/carillon/rpc/internal/transport"
 )
 
 // services holds the implementation of each service of the API.
 type services struct {
-	level *levelGate
+	level *propose.LevelGate
 
-	jobs        *jobService
-	schedules   *scheduleService
-	workers     *workerService
-	executions  *executionService
-	queues      *queueService
-	tenants     *tenantService
-	pauses      *pauseService
-	cluster     *clusterService
-	backlog     *backlogService
-	activity    *activityService
-	events      *eventService
-	consumers   *consumerService
-	credentials *accessService
-	audit       *auditService
-	backups     *backupService
-	restores    *restoreService
-	reconciler  *reconcileService
-	repairs     *repairService
+	jobs        *jobs.Service
+	schedules   *schedules.Service
+	workers     *workers.Service
+	executions  *executions.Service
+	queues      *queues.Service
+	tenants     *tenants.Service
+	pauses      *pauses.Service
+	cluster     *cluster.Service
+	backlog     *backlog.Service
+	activity    *activity.Service
+	events      *events.Service
+	consumers   *events.Consumers
+	credentials *credentials.Service
+	audit       *audit.Service
+	backups     *backups.Service
+	restores    *restores.Service
+	reconciler  *reconciliation.Service
+	repairs     *repairs.Service
 }
 
 // newServices gives each service the parts of b and opts that it uses. The defaults of opts have been filled in.
 func newServices(b Backend, opts Options) *services {
-	level := &levelGate{shards: b, forming: opts.Forming}
-	shards := shardClient{Sharding: b, Viewer: b, Proposer: b}
-	eval := &evaluator{calendar: opts.Calendar, slots: newEvalSlots(), maxFires: uint64(opts.MaxFiresPerDay)}
-	claims, eventLog, log := &claimsWaiting{}, eventlog.NewReader(b, opts.ClusterID), opts.Logger
+	level := &propose.LevelGate{Shards: b, Forming: opts.Forming}
+	shards := propose.Client{Sharding: b, Viewer: b, Proposer: b}
+	eval := &timetable.Evaluator{Calendar: opts.Calendar, Slots: timetable.NewEvalSlots(), MaxFires: uint64(opts.MaxFiresPerDay)}
+	claims, eventLog, log := &roster.ClaimsWaiting{}, eventlog.NewReader(b, opts.ClusterID), opts.Logger
 	consumers := opts.Consumers
 	if opts.Access != nil {
-		consumers = tokenGrantStore{consumers, opts.Access}
+		consumers = events.TokenGrantStore{ConsumerStore: consumers, Records: opts.Access}
 	}
 	return &services{
 		level: level,
-		jobs: &jobService{
-			shards: shards, level: level, admitter: b, clock: b, eval: eval, maxPayload: opts.MaxPayloadBytes, hasKeyLimits: opts.HasKeyLimits,
+		jobs: &jobs.Service{
+			Shards: shards, Level: level, Admitter: b, Clock: b, Eval: eval, MaxPayload: opts.MaxPayloadBytes, HasKeyLimits: opts.HasKeyLimits,
 		},
-		executions: &executionService{
-			shards: shards, level: level, tasks: b, clock: b, maxPayload: opts.MaxPayloadBytes, events: eventLog, stopping: opts.Stopping, log: log,
+		executions: &executions.Service{
+			Shards: shards, Level: level, Tasks: b, Clock: b, MaxPayload: opts.MaxPayloadBytes, Events: eventLog, Stopping: opts.Stopping, Log: log,
 		},
-		activity: &activityService{
-			shards: b, clock: b, events: eventLog, stopping: opts.Stopping, workers: opts.ClusterWorkers, throughput: opts.Throughput,
-			counter: query.NewLoadCounter(b, opts.Calendar, query.DefaultLoadBudget),
+		activity: &activity.Service{
+			Shards: b, Clock: b, Events: eventLog, Stopping: opts.Stopping, Workers: opts.ClusterWorkers, Throughput: opts.Throughput,
+			Counter: query.NewLoadCounter(b, opts.Calendar, query.DefaultLoadBudget),
 		},
-		schedules:   &scheduleService{shards: b, clock: b, eval: eval},
-		workers:     &workerService{shards: shards, poller: b, clock: b, claims: claims, roster: opts.Workers, log: log},
-		queues:      &queueService{store: b, shards: b, clock: b, claims: claims, level: level},
-		tenants:     &tenantService{store: b, usage: b, clock: b},
-		pauses:      &pauseService{store: b, clock: b},
-		backlog:     &backlogService{shards: shards, tasks: b, clock: b, log: log},
-		cluster:     &clusterService{status: b, operator: b, verifier: b, clock: b},
-		events:      &eventService{log: eventLog, shards: b, clock: b, stopping: opts.Stopping},
-		consumers:   &consumerService{store: consumers, log: eventLog, clock: b},
-		credentials: &accessService{store: opts.Access},
-		audit:       &auditService{reader: opts.AuditReader},
-		backups:     &backupService{source: opts.Backups, shards: b},
-		restores:    &restoreService{shards: shards, clock: b, log: log},
-		reconciler:  &reconcileService{shards: b, clock: b, calendar: opts.Calendar},
-		repairs:     &repairService{repairer: opts.Repairer},
+		schedules:   &schedules.Service{Shards: b, Clock: b, Eval: eval},
+		workers:     &workers.Service{Shards: shards, Poller: b, Clock: b, Claims: claims, Roster: opts.Workers, Log: log},
+		queues:      &queues.Service{Store: b, Shards: b, Clock: b, Claims: claims, Level: level},
+		tenants:     &tenants.Service{Store: b, Usage: b, Clock: b},
+		pauses:      &pauses.Service{Store: b, Clock: b},
+		backlog:     &backlog.Service{Shards: shards, Tasks: b, Clock: b, Log: log},
+		cluster:     &cluster.Service{Status: b, Operator: b, Verifier: b, Clock: b},
+		events:      &events.Service{Log: eventLog, Shards: b, Clock: b, Stopping: opts.Stopping},
+		consumers:   &events.Consumers{Store: consumers, Log: eventLog, Clock: b},
+		credentials: &credentials.Service{Store: opts.Access},
+		audit:       &audit.Service{Reader: opts.AuditReader},
+		backups:     &backups.Service{Source: opts.Backups, Shards: b},
+		restores:    &restores.Service{Shards: shards, Clock: b, Log: log},
+		reconciler:  &reconciliation.Service{Shards: b, Clock: b, Calendar: opts.Calendar},
+		repairs:     &repairs.Service{Repairer: opts.Repairer},
 	}
 }
 
 // methods lists the handler of every call. A handler's request type says which call it serves.
-func (s *services) methods(opts Options) []*method {
-	always := []*method{
-		unary(s.jobs.createJob), unary(s.jobs.batchCreateJobs), unary(s.jobs.getJob),
-		unary(s.jobs.listJobs), unary(s.jobs.updateJob), unary(s.jobs.putJob),
-		unary(s.jobs.pauseJob), unary(s.jobs.resumeJob), unary(s.jobs.deleteJob),
-		unary(s.jobs.triggerJob), unary(s.jobs.getJobHistory), unary(s.jobs.listOccurrences),
-		unary(s.jobs.backfillJob), unary(s.jobs.cancelBackfill), unary(s.jobs.previewResume),
+func (s *services) methods(opts Options) []*transport.Method {
+	always := []*transport.Method{
+		transport.Unary(s.jobs.CreateJob), transport.Unary(s.jobs.BatchCreateJobs), transport.Unary(s.jobs.GetJob),
+		transport.Unary(s.jobs.ListJobs), transport.Unary(s.jobs.UpdateJob), transport.Unary(s.jobs.PutJob),
+		transport.Unary(s.jobs.PauseJob), transport.Unary(s.jobs.ResumeJob), transport.Unary(s.jobs.DeleteJob),
+		transport.Unary(s.jobs.TriggerJob), transport.Unary(s.jobs.GetJobHistory), transport.Unary(s.jobs.ListOccurrences),
+		transport.Unary(s.jobs.BackfillJob), transport.Unary(s.jobs.CancelBackfill), transport.Unary(s.jobs.PreviewResume),
 
-		unary(s.schedules.previewSchedule), unary(s.schedules.listZoneChanges),
+		transport.Unary(s.schedules.PreviewSchedule), transport.Unary(s.schedules.ListZoneChanges),
 
-		unary(s.workers.claim), unary(s.workers.heartbeat), unary(s.workers.complete),
-		unary(s.workers.heartbeatExecution), unary(s.workers.completeExecution),
+		transport.Unary(s.workers.Claim), transport.Unary(s.workers.Heartbeat), transport.Unary(s.workers.Complete),
+		transport.Unary(s.workers.HeartbeatExecution), transport.Unary(s.workers.CompleteExecution),
 
-		unary(s.executions.getExecution), unary(s.executions.listExecutions), unary(s.executions.cancelExecution),
-		unary(s.executions.requeueDeadLetters), unary(s.executions.purgeDeadLetters),
+		transport.Unary(s.executions.GetExecution), transport.Unary(s.executions.ListExecutions), transport.Unary(s.executions.CancelExecution),
+		transport.Unary(s.executions.RequeueDeadLetters), transport.Unary(s.executions.PurgeDeadLetters),
 
-		unary(s.backlog.retryExecution), unary(s.backlog.cancelExecutions), unary(s.backlog.deleteJobs),
-		unary(s.backlog.groupDeadLetters),
+		transport.Unary(s.backlog.RetryExecution), transport.Unary(s.backlog.CancelExecutions), transport.Unary(s.backlog.DeleteJobs),
+		transport.Unary(s.backlog.GroupDeadLetters),
 
-		unary(s.queues.createQueue), unary(s.queues.getQueue), unary(s.queues.listQueues),
-		unary(s.queues.updateQueue), unary(s.queues.deleteQueue),
+		transport.Unary(s.queues.CreateQueue), transport.Unary(s.queues.GetQueue), transport.Unary(s.queues.ListQueues),
+		transport.Unary(s.queues.UpdateQueue), transport.Unary(s.queues.DeleteQueue),
 
-		unary(s.tenants.createTenant), unary(s.tenants.getTenant), unary(s.tenants.listTenants),
-		unary(s.tenants.updateTenant), unary(s.tenants.deleteTenant),
+		transport.Unary(s.tenants.CreateTenant), transport.Unary(s.tenants.GetTenant), transport.Unary(s.tenants.ListTenants),
+		transport.Unary(s.tenants.UpdateTenant), transport.Unary(s.tenants.DeleteTenant),
 
-		unary(s.pauses.createPauseRule), unary(s.pauses.getPauseRule), unary(s.pauses.listPauseRules),
-		unary(s.pauses.deletePauseRule),
+		transport.Unary(s.pauses.CreatePauseRule), transport.Unary(s.pauses.GetPauseRule), transport.Unary(s.pauses.ListPauseRules),
+		transport.Unary(s.pauses.DeletePauseRule),
 
-		unary(s.cluster.getCluster), unary(s.cluster.transferLeader), unary(s.cluster.drainNode),
-		unary(s.cluster.undrainNode), unary(s.cluster.removeNode), unary(s.cluster.replaceStore),
-		unary(s.cluster.verifyCluster), unary(s.cluster.getClock), unary(s.cluster.advanceClock),
+		transport.Unary(s.cluster.GetCluster), transport.Unary(s.cluster.TransferLeader), transport.Unary(s.cluster.DrainNode),
+		transport.Unary(s.cluster.UndrainNode), transport.Unary(s.cluster.RemoveNode), transport.Unary(s.cluster.ReplaceStore),
+		transport.Unary(s.cluster.VerifyCluster), transport.Unary(s.cluster.GetClock), transport.Unary(s.cluster.AdvanceClock),
 
-		unary(s.activity.listWorkers), unary(s.activity.listUpcomingRuns), unary(s.activity.getUpcomingLoad),
-		unary(s.activity.waitJob), unary(s.activity.listFailures),
+		transport.Unary(s.activity.ListWorkers), transport.Unary(s.activity.ListUpcomingRuns), transport.Unary(s.activity.GetUpcomingLoad),
+		transport.Unary(s.activity.WaitJob), transport.Unary(s.activity.ListFailures),
 
-		unary(s.restores.getQuarantine), unary(s.restores.releaseQuarantine),
+		transport.Unary(s.restores.GetQuarantine), transport.Unary(s.restores.ReleaseQuarantine),
 
-		unary(s.reconciler.reconcile),
+		transport.Unary(s.reconciler.Reconcile),
 
-		unary(s.events.readEvents),
+		transport.Unary(s.events.ReadEvents),
 
-		unary(whoAmI),
+		transport.Unary(credentials.WhoAmI),
 	}
 	return slices.Concat(always,
-		onlyIf(opts.Throughput != nil, "this server does not record throughput",
-			unary(s.activity.getThroughput)),
-		onlyIf(opts.Consumers != nil, "this server was built without a store for event consumers",
-			unary(s.consumers.create), unary(s.consumers.get), unary(s.consumers.list),
-			unary(s.consumers.commit), unary(s.consumers.reset), unary(s.consumers.delete)),
-		onlyIf(opts.Access != nil, "this server was set up without a store for tokens and bindings; use a node that runs `carillon serve`",
-			unary(s.credentials.setAuthMode), unary(s.credentials.createToken), unary(s.credentials.listTokens),
-			unary(s.credentials.revokeToken), unary(s.credentials.putBinding), unary(s.credentials.listBindings),
-			unary(s.credentials.deleteBinding)),
-		onlyIf(opts.AuditReader != nil, "this server was built without an audit log",
-			unary(s.audit.listAuditRecords)),
-		onlyIf(opts.Backups != nil, "this server was built without backups",
-			unary(s.backups.getBackupLayout), unary(s.backups.exportShard), unary(s.backups.exportControlRecords),
-			unary(s.backups.recordBackup)),
-		onlyIf(opts.Repairer != nil, "this server was built without repair",
-			unary(s.repairs.planRepair), unary(s.repairs.applyRepair)),
+		transport.OnlyIf(opts.Throughput != nil, "this server does not record throughput",
+			transport.Unary(s.activity.GetThroughput)),
+		transport.OnlyIf(opts.Consumers != nil, "this server was built without a store for event consumers",
+			transport.Unary(s.consumers.Create), transport.Unary(s.consumers.Get), transport.Unary(s.consumers.List),
+			transport.Unary(s.consumers.Commit), transport.Unary(s.consumers.Reset), transport.Unary(s.consumers.Delete)),
+		transport.OnlyIf(opts.Access != nil, "this server was set up without a store for tokens and bindings; use a node that runs `carillon serve`",
+			transport.Unary(s.credentials.SetAuthMode), transport.Unary(s.credentials.CreateToken), transport.Unary(s.credentials.ListTokens),
+			transport.Unary(s.credentials.RevokeToken), transport.Unary(s.credentials.PutBinding), transport.Unary(s.credentials.ListBindings),
+			transport.Unary(s.credentials.DeleteBinding)),
+		transport.OnlyIf(opts.AuditReader != nil, "this server was built without an audit log",
+			transport.Unary(s.audit.ListAuditRecords)),
+		transport.OnlyIf(opts.Backups != nil, "this server was built without backups",
+			transport.Unary(s.backups.GetBackupLayout), transport.Unary(s.backups.ExportShard), transport.Unary(s.backups.ExportControlRecords),
+			transport.Unary(s.backups.RecordBackup)),
+		transport.OnlyIf(opts.Repairer != nil, "this server was built without repair",
+			transport.Unary(s.repairs.PlanRepair), transport.Unary(s.repairs.ApplyRepair)),
 	)
-}
-
-// jobService implements JobService: it creates, changes, triggers and backfills jobs, and reads them and their history.
-type jobService struct {
-	level      *levelGate
-	shards     shardClient
-	admitter   backend.Admitter
-	clock      timeSource
-	eval       *evaluator
-	maxPayload int
-	// hasKeyLimits reports, without blocking, whether a queue limits each fairness key.
-	hasKeyLimits func(queue string) bool
-}
-
-// scheduleService implements ScheduleService: it previews schedules and lists the effects of time zone updates.
-type scheduleService struct {
-	shards shard.Source
-	clock  timeSource
-	eval   *evaluator
-}
-
-// workerService implements WorkerService: claims, heartbeats and completions.
-type workerService struct {
-	shards shardClient
-	poller backend.Poller
-	clock  timeSource
-	// claims is updated here and read by queueService.
-	claims *claimsWaiting
-	// roster is updated here and read by activityService.
-	roster *roster.Table
-	log    *slog.Logger
-}
-
-// executionService implements ExecutionService: it reads and cancels executions, and requeues or purges dead letters.
-type executionService struct {
-	level      *levelGate
-	shards     shardClient
-	tasks      backend.TaskRunner
-	clock      timeSource
-	maxPayload int
-	// events and stopping serve GetExecution with a wait.
-	events   *eventlog.Reader
-	stopping <-chan struct{}
-	log      *slog.Logger
-}
-
-// queueService implements QueueService: it manages the settings of queues and reports their backlog.
-type queueService struct {
-	store  backend.QueueStore
-	shards shard.Source
-	clock  timeSource
-	claims *claimsWaiting
-	level  *levelGate
-	counts query.QueueCounter
-}
-
-// tenantService implements TenantService: it manages the settings of tenants and reports their quota usage.
-type tenantService struct {
-	store backend.TenantStore
-	usage usageReader
-	clock timeSource
-}
-
-// pauseService implements PauseService: it manages the rules that pause jobs by label.
-type pauseService struct {
-	store backend.PauseStore
-	clock timeSource
-}
-
-// clusterService implements ClusterService: status, operator commands, verification and the virtual clock.
-type clusterService struct {
-	status   backend.StatusReporter
-	operator backend.Operator
-	verifier backend.Verifier
-	clock    backend.Timekeeper
-}
-
-// timeSource is the read-only part of Timekeeper.
-type timeSource interface {
-	NowMS() int64
-}
-
-// usageReader is the read-only part of Admitter.
-type usageReader interface {
-	TenantUsage(tenant string) (usage fsm.Usage, isCounting bool)
-}
-
-// shardClient reads shards and proposes commands to them. Its methods split batches into commands and turn the
-// state machine's rejections into errors.
-type shardClient struct {
-	shard.Sharding
-	shard.Viewer
-	shard.Proposer
-}
-
-// shardOfExecution returns the shard that holds an execution.
-func (s shardClient) shardOfExecution(id fsm.Identity) uint32 { return s.ShardOf(id.Tenant, id.JobID) }
-
-// evaluator holds what the job and schedule services need to evaluate schedules, and the limits on doing so.
-type evaluator struct {
-	calendar *schedule.Calendar
-	slots    evalSlots
-	// maxFires is the server's limit on a recurring job's occurrences per day, or 0 for no limit.
-	maxFires uint64
 }

@@ -8,18 +8,18 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/proto"
-
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/staleness"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/transport"
 )
 
 func stalenessEdge(good, bad time.Duration) edge {
 	getJob := func(s *testServer, ctx context.Context, req *carillonv1.GetJobRequest) (*carillonv1.GetJobResponse, error) {
-		res, err := withStaleness(func(ctx context.Context, _ proto.Message) (proto.Message, error) { return s.getJob(ctx, req) })(ctx, req)
+		res, err := transport.WithStaleness(func(ctx context.Context, _ proto.Message) (proto.Message, error) { return s.GetJob(ctx, req) })(ctx, req)
 		typed, _ := res.(*carillonv1.GetJobResponse)
 		return typed, err
 	}

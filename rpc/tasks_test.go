@@ -15,6 +15,9 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 )
 
 // A purge that may have done something is logged, and its error has no hint, which would say that nothing was done.
@@ -38,22 +41,22 @@ func TestAPurgeThatFailsTellsWhetherItBegan(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := newScene(t, 2)
 			var log bytes.Buffer
-			s.executionHandlers.log = slog.New(slog.NewTextHandler(&log, nil))
+			s.executionHandlers.Log = slog.New(slog.NewTextHandler(&log, nil))
 			req := &carillonv1.PurgeDeadLettersRequest{RequestedBy: "ann"}
 			for i, at := 0, map[uint32]bool{}; len(at) < 2; i++ {
 				job := fmt.Sprint("job-", i)
 				lease := s.claimOne(&carillonv1.JobSpec{Id: job})
 				must(s.finish(lease, &carillonv1.Failed{NonRetryable: true}))
 				req.ExecutionIds = append(req.ExecutionIds, lease.ExecutionId)
-				at[s.b.ShardOf(defaultName, job)] = true
+				at[s.b.ShardOf(limits.DefaultName, job)] = true
 			}
 			if c.byFilter {
 				req.ExecutionIds, req.Filter = nil, &carillonv1.DeadLetterFilter{}
 			}
 			s.b.fail = func(shard uint32, _ *storagev1.Command) error { return c.fail[shard-1] }
-			_, err := s.purgeDeadLetters(t.Context(), req)
+			_, err := s.PurgeDeadLetters(t.Context(), req)
 			wantCode(t, err, c.code)
-			if hint := itemError(err).RetryAfter; (hint == nil) != c.began {
+			if hint := apierror.Item(err).RetryAfter; (hint == nil) != c.began {
 				t.Errorf("%v has the hint %v", err, hint)
 			}
 			if strings.Contains(log.String(), `msg="dead letters purged" by=ann`) != c.began {
@@ -66,11 +69,11 @@ func TestAPurgeThatFailsTellsWhetherItBegan(t *testing.T) {
 // An answer says that the task goes on, which is not known of one that had not begun everywhere.
 func TestAWaitThatEndsBeforeTheStartIsNoProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, err := awaitTask(t.Context(), func(ctx context.Context) (backend.TaskProgress, error) {
+		_, err := propose.AwaitTask(t.Context(), func(ctx context.Context) (backend.TaskProgress, error) {
 			<-ctx.Done()
 			return backend.TaskProgress{}, ctx.Err()
 		})
-		if wantCode(t, err, connect.CodeUnavailable); itemError(err).RetryAfter != nil {
+		if wantCode(t, err, connect.CodeUnavailable); apierror.Item(err).RetryAfter != nil {
 			t.Errorf("%v has a hint", err)
 		}
 	})

@@ -8,6 +8,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
 )
 
 // Only the shard knows whether a job that exceeds a lowered limit was accepted before. While it cannot be read, a retry must not be
@@ -22,12 +23,12 @@ func TestARetryOverALoweredLimitIsUnavailableWithoutAQuorum(t *testing.T) {
 			if err == nil {
 				return ""
 			}
-			return itemError(err).Code
+			return apierror.Item(err).Code
 		}
 		return map[string]string{
-			"create": code(errorAlone(s.createJob(t.Context(), create))),
-			"put":    code(errorAlone(s.putJob(t.Context(), put))),
-			"batch":  must(s.batchCreateJobs(t.Context(), batch)).Results[0].GetError().GetCode(),
+			"create": code(errorAlone(s.CreateJob(t.Context(), create))),
+			"put":    code(errorAlone(s.PutJob(t.Context(), put))),
+			"batch":  must(s.BatchCreateJobs(t.Context(), batch)).Results[0].GetError().GetCode(),
 		}
 	}
 	expect := func(when, want string) {
@@ -39,7 +40,7 @@ func TestARetryOverALoweredLimitIsUnavailableWithoutAQuorum(t *testing.T) {
 		}
 	}
 	expect("within the limit", "")
-	s.jobHandlers.eval.maxFires = 1
+	s.jobHandlers.Eval.MaxFires = 1
 	s.b.failView = &shard.Unavailable{Reason: "no quorum", RetryAfter: time.Second}
 	expect("without a quorum", connect.CodeUnavailable.String())
 	s.b.failView = nil

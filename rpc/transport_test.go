@@ -16,10 +16,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/proto/codec"
-
-	"github.com/carillon-scheduler/carillon/internal/callspec"
-
 	"connectrpc.com/connect"
 	"connectrpc.com/grpchealth"
 	"connectrpc.com/grpcreflect"
@@ -27,10 +23,14 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/callspec"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
+	"github.com/carillon-scheduler/carillon/proto/codec"
+	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
 
 // api is the handler behind a real HTTP server, which speaks HTTP/1.1 and HTTP/2 without TLS, as the node's does.
@@ -199,7 +199,7 @@ func TestInflightBytesAreBounded(t *testing.T) {
 		s.ServeHTTP(w, r)
 		return w
 	}
-	free := occupy(s, maxInflightBytes)
+	free := occupy(s, limits.MaxInflightBytes)
 	for _, path := range []string{"/v1/jobs", carillonv1connect.JobServiceCreateJobProcedure} {
 		if w := post(path); w.Code != 429 || w.Header().Get("Retry-After") != "1" || !strings.Contains(w.Body.String(), "resource_exhausted") {
 			t.Errorf("%s: %d %s", path, w.Code, w.Body)
@@ -259,7 +259,7 @@ func TestErrorsAreMapped(t *testing.T) {
 		})
 	}
 	for code := fsm.InvalidArgument; code <= fsm.Moved; code++ {
-		if httpStatus[connect.CodeOf(refusalError(&fsm.Refusal{Code: code}))] == 0 {
+		if apierror.HTTPStatus[connect.CodeOf(apierror.FromRefusal(&fsm.Refusal{Code: code}))] == 0 {
 			t.Errorf("refusal %d has no code or no HTTP status", code)
 		}
 	}
@@ -378,7 +378,7 @@ func TestCORSIsOffByDefault(t *testing.T) {
 }
 
 func TestOptionsAreChecked(t *testing.T) {
-	for _, n := range []int{-1, LargestMaxPayloadBytes + 1} {
+	for _, n := range []int{-1, limits.LargestMaxPayloadBytes + 1} {
 		if _, err := NewHandler(newFakeBackend(1), Options{MaxPayloadBytes: n}); err == nil {
 			t.Errorf("MaxPayloadBytes %d was accepted", n)
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/backend"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
 
 // fakeVerifier finds shard 2 wrong and says what it was asked for.
@@ -37,7 +38,7 @@ func (v *fakeVerifier) VerifyShards(_ context.Context, shards []uint32) (reports
 // Shards are asked for once each, in order; what was found reaches the caller whole, and as text.
 func TestVerifyCluster(t *testing.T) {
 	s := newScene(t, 3)
-	res := must(s.verifyCluster(t.Context(), &carillonv1.VerifyClusterRequest{Shards: []uint32{2, 0, 2}}))
+	res := must(s.VerifyCluster(t.Context(), &carillonv1.VerifyClusterRequest{Shards: []uint32{2, 0, 2}}))
 	if asked := strings.Join(s.b.verified, ""); asked != "[0 2]" {
 		t.Errorf("asked for %s", asked)
 	}
@@ -53,6 +54,6 @@ func TestVerifyCluster(t *testing.T) {
 	if _, err := proto.Marshal(res); err != nil {
 		t.Error(err)
 	}
-	_, err := s.verifyCluster(t.Context(), &carillonv1.VerifyClusterRequest{Shards: make([]uint32, maxVerified+1)})
+	_, err := s.VerifyCluster(t.Context(), &carillonv1.VerifyClusterRequest{Shards: make([]uint32, limits.MaxVerified+1)})
 	wantCode(t, err, connect.CodeInvalidArgument)
 }

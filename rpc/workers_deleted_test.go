@@ -12,9 +12,9 @@ func TestClaimReleasesALeaseWhosePayloadWentWithItsJob(t *testing.T) {
 	s.create(&carillonv1.JobSpec{Id: "j", Schedule: in(0), Payload: make([]byte, 2000)})
 	s.b.pass(1)
 	req := &carillonv1.ClaimRequest{Worker: "w", ClaimId: "c", Queues: []string{"default"}}
-	must(s.claim(t.Context(), req))
+	must(s.Claim(t.Context(), req))
 	s.remove()
-	if res := must(s.claim(t.Context(), req)); len(res.Leases) != 0 || len(s.b.released) != 1 {
+	if res := must(s.Claim(t.Context(), req)); len(res.Leases) != 0 || len(s.b.released) != 1 {
 		t.Errorf("the repeated claim returned %d leases and released %d", len(res.Leases), len(s.b.released))
 	}
 }

@@ -22,12 +22,16 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/backend"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
+	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/rpc/internal/transport"
 )
 
 // W7: payloads and results come back unchanged, and an oversized result fails its attempt instead of leaving it stuck.
 func TestW7PayloadsAndResults(t *testing.T) {
 	s := newScene(t, 4)
-	for _, size := range []int{0, 1, 1 << 10, 1<<10 + 1, DefaultMaxPayloadBytes} {
+	for _, size := range []int{0, 1, 1 << 10, 1<<10 + 1, limits.DefaultMaxPayloadBytes} {
 		payload := bytes.Repeat([]byte{0, 0xff, 'a'}, size/3+1)[:size]
 		lease := s.claimOne(&carillonv1.JobSpec{Id: fmt.Sprint("j", size), Payload: payload, ContentType: "x/y"})
 		if !bytes.Equal(lease.Payload, payload) || lease.ContentType != "x/y" {
@@ -42,7 +46,7 @@ func TestW7PayloadsAndResults(t *testing.T) {
 		}
 	}
 	lease := s.claimOne(&carillonv1.JobSpec{Id: "large"})
-	large := &carillonv1.Succeeded{Result: make([]byte, maxResultBytes+1)}
+	large := &carillonv1.Succeeded{Result: make([]byte, limits.MaxResultBytes+1)}
 	for range 2 {
 		// The retry of the report hears the same.
 		_, err := s.finish(lease, large)
@@ -61,7 +65,7 @@ func TestW7PayloadsAndResults(t *testing.T) {
 func TestCancellationEndsAClaimWithHeartbeatNow(t *testing.T) {
 	s := newScene(t, 1)
 	s.b.failPoll = backend.ErrHeartbeatNow
-	res := must(s.claim(t.Context(), &carillonv1.ClaimRequest{Worker: "w", Queues: []string{"q"}, ClaimId: "c", Wait: durationpb.New(time.Second)}))
+	res := must(s.Claim(t.Context(), &carillonv1.ClaimRequest{Worker: "w", Queues: []string{"q"}, ClaimId: "c", Wait: durationpb.New(time.Second)}))
 	if !res.HeartbeatNow || res.ClaimId != "c" || len(res.Leases) > 0 {
 		t.Errorf("the answer is %v", res)
 	}
@@ -76,7 +80,7 @@ func TestErrorTextsAreCut(t *testing.T) {
 	if e.State != carillonv1.ExecutionState_EXECUTION_STATE_DEAD || e.Error != strings.Repeat("é", 2048) {
 		t.Errorf("%v, %d bytes of error", e.State, len(e.Error))
 	}
-	if got := cutText("a\x00\xffb", 100); got != "a��b" {
+	if got := apierror.CutText("a\x00\xffb", 100); got != "a��b" {
 		t.Errorf("cleaned to %q", got)
 	}
 }
@@ -93,7 +97,7 @@ func TestW2I4Completions(t *testing.T) {
 	}
 	_, err := s.finish(stale, &carillonv1.Succeeded{})
 	wantCode(t, err, connect.CodeFailedPrecondition)
-	beat := must(s.heartbeat(t.Context(), &carillonv1.HeartbeatRequest{Items: []*carillonv1.HeartbeatItem{
+	beat := must(s.Heartbeat(t.Context(), &carillonv1.HeartbeatRequest{Items: []*carillonv1.HeartbeatItem{
 		{ExecutionId: stale.ExecutionId, LeaseToken: stale.LeaseToken}, {ExecutionId: lease.ExecutionId, LeaseToken: lease.LeaseToken},
 		{ExecutionId: lease.ExecutionId, LeaseToken: "nonsense"},
 	}})).Results
@@ -103,7 +107,7 @@ func TestW2I4Completions(t *testing.T) {
 	if beat[2].Error.GetField() != "lease_token" {
 		t.Errorf("a bad token: %v", beat[2])
 	}
-	_, err = s.heartbeatExecution(t.Context(), &carillonv1.HeartbeatExecutionRequest{Id: stale.ExecutionId, LeaseToken: stale.LeaseToken})
+	_, err = s.HeartbeatExecution(t.Context(), &carillonv1.HeartbeatExecutionRequest{Id: stale.ExecutionId, LeaseToken: stale.LeaseToken})
 	wantCode(t, err, connect.CodeFailedPrecondition)
 	for range 2 {
 		if res := must(s.finish(lease, &carillonv1.Failed{Error: "boom"})); res.State != carillonv1.ExecutionState_EXECUTION_STATE_RETRYING {
@@ -116,16 +120,16 @@ func TestW2I4Completions(t *testing.T) {
 		t.Errorf("the retry of the second attempt's report while the third runs: %v", res.State)
 	}
 	must(s.finish(third, &carillonv1.Succeeded{}))
-	history := must(s.getJobHistory(t.Context(), &carillonv1.GetJobHistoryRequest{Id: "j"}))
+	history := must(s.GetJobHistory(t.Context(), &carillonv1.GetJobHistoryRequest{Id: "j"}))
 	if len(history.Executions) != 1 || len(history.Executions[0].Attempts) != 3 || len(history.LateAttempts) != 1 {
 		t.Fatalf("history: %v", history)
 	}
 	if late := history.LateAttempts[0]; late.ExecutionId != stale.ExecutionId || late.FencingNumber != stale.FencingNumber || late.Worker != "w" {
 		t.Errorf("late attempt: %v", late)
 	}
-	absent := fsm.Identity{Tenant: defaultName, JobID: "absent"}
-	token := leaseToken{shard: s.jobHandlers.shards.shardOfExecution(absent), fencing: stale.FencingNumber}
-	if s.jobHandlers.shards.shardOfExecution(absent) != s.b.ShardOf(defaultName, "j") {
+	absent := fsm.Identity{Tenant: limits.DefaultName, JobID: "absent"}
+	token := guard.LeaseToken{Shard: s.jobHandlers.Shards.ShardOfExecution(absent), Fencing: stale.FencingNumber}
+	if s.jobHandlers.Shards.ShardOfExecution(absent) != s.b.ShardOf(limits.DefaultName, "j") {
 		t.Fatal("choose an id of the shard that granted the token")
 	}
 	_, err = s.finish(&carillonv1.Lease{ExecutionId: "default~absent~1~s~1", LeaseToken: token.String()}, &carillonv1.Released{})
@@ -136,21 +140,21 @@ func TestW2I4Completions(t *testing.T) {
 func TestTokensOfAnotherShardAreRefused(t *testing.T) {
 	s := newScene(t, 2)
 	lease := s.claimOne(&carillonv1.JobSpec{Id: "j"})
-	own := must(parseLeaseToken(lease.LeaseToken))
-	foreign := leaseToken{shard: 3 - own.shard, fencing: own.fencing}.String()
+	own := must(guard.ParseLeaseToken(lease.LeaseToken))
+	foreign := guard.LeaseToken{Shard: 3 - own.Shard, Fencing: own.Fencing}.String()
 	released := &carillonv1.Released{}
 
 	_, err := s.finish(&carillonv1.Lease{ExecutionId: lease.ExecutionId, LeaseToken: foreign}, released)
 	wantViolation(t, err, "lease_token")
-	_, err = s.heartbeatExecution(t.Context(), &carillonv1.HeartbeatExecutionRequest{Id: lease.ExecutionId, LeaseToken: foreign})
+	_, err = s.HeartbeatExecution(t.Context(), &carillonv1.HeartbeatExecutionRequest{Id: lease.ExecutionId, LeaseToken: foreign})
 	wantViolation(t, err, "lease_token")
-	beats := must(s.heartbeat(t.Context(), &carillonv1.HeartbeatRequest{Items: []*carillonv1.HeartbeatItem{
+	beats := must(s.Heartbeat(t.Context(), &carillonv1.HeartbeatRequest{Items: []*carillonv1.HeartbeatItem{
 		{ExecutionId: lease.ExecutionId, LeaseToken: foreign}, {ExecutionId: lease.ExecutionId, LeaseToken: lease.LeaseToken},
 	}})).Results
 	if beats[0].Error.GetField() != "lease_token" || beats[1].Status != carillonv1.HeartbeatStatus_HEARTBEAT_STATUS_OK {
 		t.Errorf("heartbeats: %v", beats)
 	}
-	reports := must(s.complete(t.Context(), &carillonv1.CompleteRequest{Items: []*carillonv1.CompleteItem{
+	reports := must(s.Complete(t.Context(), &carillonv1.CompleteRequest{Items: []*carillonv1.CompleteItem{
 		{ExecutionId: lease.ExecutionId, LeaseToken: foreign, Outcome: &carillonv1.CompleteItem_Released{Released: released}},
 	}})).Results
 	if reports[0].GetError().GetField() != "lease_token" {
@@ -223,7 +227,7 @@ func TestW11RetriedClaim(t *testing.T) {
 		s.create(&carillonv1.JobSpec{Id: fmt.Sprint(i), Schedule: in(0)})
 	}
 	s.b.pass(1)
-	req := &carillonv1.ClaimRequest{Worker: "w", ClaimId: "c", Queues: []string{defaultName}, MaxExecutions: 3}
+	req := &carillonv1.ClaimRequest{Worker: "w", ClaimId: "c", Queues: []string{limits.DefaultName}, MaxExecutions: 3}
 	tokens := func(res *carillonv1.ClaimResponse) (list []string) {
 		for _, lease := range res.Leases {
 			list = append(list, lease.LeaseToken)
@@ -231,7 +235,7 @@ func TestW11RetriedClaim(t *testing.T) {
 		slices.Sort(list)
 		return list
 	}
-	first, second := tokens(must(s.claim(t.Context(), req))), tokens(must(newTestServer(t, s.b).claim(t.Context(), req)))
+	first, second := tokens(must(s.Claim(t.Context(), req))), tokens(must(newTestServer(t, s.b).Claim(t.Context(), req)))
 	if len(first) != 3 || !slices.Equal(first, second) {
 		t.Errorf("first %v, then %v", first, second)
 	}
@@ -244,8 +248,8 @@ func TestLeasesOfVanishedCallersAreReleased(t *testing.T) {
 	s.b.pass(1)
 	ctx, cancel := context.WithCancel(t.Context())
 	s.b.onPoll = func(backend.PollRequest) { cancel() }
-	req := &carillonv1.ClaimRequest{Worker: "w", Queues: []string{defaultName}}
-	_, err := s.claim(ctx, req)
+	req := &carillonv1.ClaimRequest{Worker: "w", Queues: []string{limits.DefaultName}}
+	_, err := s.Claim(ctx, req)
 	if !errors.Is(err, context.Canceled) || len(s.b.released) != 1 {
 		t.Errorf("gone while waiting: %v, %d released", err, len(s.b.released))
 	}
@@ -288,7 +292,7 @@ func TestLeasesSurviveADisconnectAfterDelivery(t *testing.T) {
 	r.Header.Set("Content-Type", "application/json")
 	w := httptest.NewRecorder()
 	s.ServeHTTP(vanishingReader{w, cancel}, r)
-	if w.Code != 200 || w.Body.Len() <= bufferedBytes || len(s.b.released) != 0 {
+	if w.Code != 200 || w.Body.Len() <= transport.BufferedBytes || len(s.b.released) != 0 {
 		t.Errorf("%d, %d bytes, %d released", w.Code, w.Body.Len(), len(s.b.released))
 	}
 }
@@ -312,14 +316,14 @@ func (brokenWriter) Write([]byte) (int, error) { return 0, errors.New("connectio
 // The fake backend ignores the byte limit, as a leader of the previous version does. The excess is released.
 func TestClaimsAreBoundedInBytes(t *testing.T) {
 	const jobs = 20
-	for maxBytes, want := range map[uint32]int{0: 11, 1: 1, 1 << 20: 3, maxClaimBytes: jobs} {
+	for maxBytes, want := range map[uint32]int{0: 11, 1: 1, 1 << 20: 3, limits.MaxClaimBytes: jobs} {
 		s := newScene(t, 4)
 		for i := range jobs {
-			s.create(&carillonv1.JobSpec{Id: fmt.Sprint(i), Schedule: in(0), Payload: make([]byte, DefaultMaxPayloadBytes)})
+			s.create(&carillonv1.JobSpec{Id: fmt.Sprint(i), Schedule: in(0), Payload: make([]byte, limits.DefaultMaxPayloadBytes)})
 		}
 		s.b.pass(1)
-		res := must(s.claim(t.Context(), &carillonv1.ClaimRequest{
-			Worker: "w", Queues: []string{defaultName}, MaxExecutions: 1000, MaxBytes: maxBytes,
+		res := must(s.Claim(t.Context(), &carillonv1.ClaimRequest{
+			Worker: "w", Queues: []string{limits.DefaultName}, MaxExecutions: 1000, MaxBytes: maxBytes,
 		}))
 		if len(res.Leases) != want || len(s.b.released) != jobs-want {
 			t.Errorf("max_bytes %d: %d leases of %d bytes, %d released", maxBytes, len(res.Leases), proto.Size(res), len(s.b.released))
@@ -330,7 +334,7 @@ func TestClaimsAreBoundedInBytes(t *testing.T) {
 // The size by which leases are counted is never below their real size, even with every field at its longest.
 func TestLeaseBytesIsAnUpperBound(t *testing.T) {
 	s := newTestServer(t, newFakeBackend(1))
-	for _, name := range []string{"", strings.Repeat("x", maxIDBytes)} {
+	for _, name := range []string{"", strings.Repeat("x", limits.MaxIDBytes)} {
 		e := &storagev1.Execution{
 			Tenant: name, JobId: name, Discriminator: name, Kind: storagev1.ExecutionKind_EXECUTION_KIND_TRIGGER, Progress: []byte(name),
 			Incarnation: math.MaxUint64, JobVersion: math.MaxUint64, Fencing: math.MaxUint64, Attempt: math.MaxUint32,
@@ -339,7 +343,7 @@ func TestLeaseBytesIsAnUpperBound(t *testing.T) {
 				Queue: name, ContentType: name, PayloadRef: name, Headers: []*storagev1.KeyValue{{Key: "k"}}, BlobVersion: 1, BlobSize: 1 << 20,
 			},
 		}
-		res := &carillonv1.ClaimResponse{Leases: []*carillonv1.Lease{s.leaseOf(callerOf(t.Context()), e, make([]byte, 1<<20))}}
+		res := &carillonv1.ClaimResponse{Leases: []*carillonv1.Lease{s.LeaseOf(guard.CallerOf(t.Context()), e, make([]byte, 1<<20))}}
 		if size, bound := proto.Size(res), fsm.LeaseBytes(e); size > bound {
 			t.Errorf("a lease of %d bytes is counted as %d", size, bound)
 		}

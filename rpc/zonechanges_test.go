@@ -55,7 +55,7 @@ func TestZoneChanges(t *testing.T) {
 	all := func(req *carillonv1.ListZoneChangesRequest) (found []*carillonv1.ZoneChange) {
 		t.Helper()
 		for {
-			res, err := s.listZoneChanges(t.Context(), req)
+			res, err := s.ListZoneChanges(t.Context(), req)
 			if err != nil || len(res.Changes) > int(req.PageSize) {
 				t.Fatal(res, err)
 			}
@@ -83,11 +83,11 @@ func TestZoneChanges(t *testing.T) {
 	if got := all(&carillonv1.ListZoneChangesRequest{PageSize: 100, Tenant: "other"}); len(got) != 1 || got[0].JobId != "theirs" {
 		t.Errorf("of the other tenant: %v", got)
 	}
-	_, err := s.listZoneChanges(t.Context(), &carillonv1.ListZoneChangesRequest{Tenant: "a", AllTenants: true})
+	_, err := s.ListZoneChanges(t.Context(), &carillonv1.ListZoneChangesRequest{Tenant: "a", AllTenants: true})
 	wantViolation(t, err, "all_tenants")
 
 	// Another schedule has nothing of it.
-	if _, err := s.updateJob(t.Context(), &carillonv1.UpdateJobRequest{Id: "job-3", Job: &carillonv1.JobPatch{Schedule: hourly()}}); err != nil {
+	if _, err := s.UpdateJob(t.Context(), &carillonv1.UpdateJobRequest{Id: "job-3", Job: &carillonv1.JobPatch{Schedule: hourly()}}); err != nil {
 		t.Fatal(err)
 	}
 	if got := all(&carillonv1.ListZoneChangesRequest{PageSize: 100}); len(got) != 6 {

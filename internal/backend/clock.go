@@ -35,3 +35,8 @@ type ClockAdvance struct {
 	// Fired counts the occurrences that became executions during the call.
 	Fired uint64
 }
+
+// Clock is the read-only part of Timekeeper.
+type Clock interface {
+	NowMS() int64
+}

@@ -2,8 +2,7 @@ package backend
 
 import "context"
 
-// Operator carries out administrative changes to the cluster. A node is identified by its name or its store id. The methods
-// return the errors described for Backend.
+// Operator carries out administrative changes to the cluster. A node is identified by its name or its store id.
 type Operator interface {
 	// TransferLeaders moves the leadership of shards and waits briefly for the transfers. The results, ordered by shard,
 	// report which succeeded and why the others did not. It is safe to repeat.

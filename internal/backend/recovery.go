@@ -7,7 +7,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// BackupSource exports a cluster's data, as carillon.v1.BackupService describes. Its methods return the errors of Backend.
+// BackupSource exports a cluster's data, as carillon.v1.BackupService describes.
 type BackupSource interface {
 	Layout(ctx context.Context) (*carillonv1.GetBackupLayoutResponse, error)
 	// ShardPage and ControlPage return the first page if token is empty.

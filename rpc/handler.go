@@ -1,0 +1,45 @@
+package rpc
+
+import (
+	"net/http"
+
+	"github.com/carillon-scheduler/carillon/internal/spans"
+	"github.com/carillon-scheduler/carillon/rpc/internal/capacity"
+	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
+	"github.com/carillon-scheduler/carillon/rpc/internal/transport"
+)
+
+// NewHandler returns a handler for the whole public API: Connect, gRPC and gRPC-Web at their procedure paths, REST under
+// /v1/ with its OpenAPI document, and gRPC health and reflection. Any other path gets a 404 with a REST error body, so the caller
+// must route its own endpoints first. gRPC requires that the HTTP server accept HTTP/2 without TLS (h2c).
+func NewHandler(backend Backend, opts Options) (http.Handler, error) {
+	parts, err := assemble(backend, opts)
+	if err != nil {
+		return nil, err
+	}
+	return transport.AllowOrigins(opts.CORSOrigins, parts.server), nil
+}
+
+// assembly holds the parts of a handler.
+type assembly struct {
+	services *services
+	guard    *guard.Guard
+	inflight *capacity.Budget
+	server   *transport.Server
+}
+
+func assemble(b Backend, opts Options) (*assembly, error) {
+	opts, err := opts.withDefaults(b)
+	if err != nil {
+		return nil, err
+	}
+	a := &assembly{services: newServices(b, opts), guard: guard.New(opts.Authenticator, opts.Limiter, opts.Audit, b, opts.Logger), inflight: &capacity.Budget{}}
+	a.server, err = transport.NewServer(transport.Config{
+		Guard: a.guard, Memory: a.inflight, Logger: opts.Logger, Metrics: opts.Metrics, Tracer: spans.Tracer(opts.TracerProvider),
+		Ready: opts.Ready, Connected: opts.Connected, RequireLevel: a.services.level.RequireLevel, MaxPayloadBytes: opts.MaxPayloadBytes,
+	}, a.services.methods(opts))
+	if err == nil && opts.MetricsPage != nil {
+		a.server.MountMetrics(opts.MetricsPage)
+	}
+	return a, err
+}

@@ -1,0 +1,229 @@
+// Package convert translates the stored records that several services return into messages of the API.
+package convert
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/carillon-scheduler/carillon/cron"
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/access"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// Time converts Unix milliseconds to a Timestamp.
+func Time(ms int64) *timestamppb.Timestamp {
+	seconds := ms / 1000
+	rest := ms % 1000
+	if rest < 0 {
+		seconds, rest = seconds-1, rest+1000
+	}
+	return &timestamppb.Timestamp{Seconds: seconds, Nanos: int32(rest) * int32(time.Millisecond)}
+}
+
+// OptionalTime is Time for fields where 0 means unset.
+func OptionalTime(ms int64) *timestamppb.Timestamp {
+	if ms == 0 {
+		return nil
+	}
+	return Time(ms)
+}
+
+// Duration converts milliseconds to a Duration.
+func Duration(ms int64) *durationpb.Duration {
+	return &durationpb.Duration{Seconds: ms / 1000, Nanos: int32(ms%1000) * int32(time.Millisecond)}
+}
+
+// OptionalDuration is Duration for fields where 0 means unset.
+func OptionalDuration(ms int64) *durationpb.Duration {
+	if ms == 0 {
+		return nil
+	}
+	return Duration(ms)
+}
+
+func Map(pairs []*storagev1.KeyValue) map[string]string {
+	if len(pairs) == 0 {
+		return nil
+	}
+	m := make(map[string]string, len(pairs))
+	for _, kv := range pairs {
+		m[kv.Key] = kv.Value
+	}
+	return m
+}
+
+func Schedule(s *storagev1.Schedule) *carillonv1.Schedule {
+	if s == nil {
+		return nil
+	}
+	out := &carillonv1.Schedule{Spread: OptionalDuration(s.SpreadMs), MaxFiresPerDay: s.MaxFiresPerDay}
+	switch {
+	case s.Every != nil:
+		e := s.Every
+		out.When = &carillonv1.Schedule_Every{Every: &carillonv1.Every{
+			Interval: Duration(e.IntervalMs), Anchor: OptionalTime(e.AnchorMs), Start: OptionalTime(e.StartMs),
+			End: OptionalTime(e.EndMs), MaxRuns: e.MaxRuns,
+		}}
+	case s.Cron != nil:
+		out.When = &carillonv1.Schedule_Cron{Cron: Cron(s.Cron)}
+	default:
+		out.When = &carillonv1.Schedule_At{At: Time(s.AtMs)}
+	}
+	return out
+}
+
+func Cron(c *storagev1.Cron) *carillonv1.Cron {
+	out := &carillonv1.Cron{
+		Lines: readableLines(c.Lines), Zone: c.Zone, Gap: carillonv1.Gap(c.Gap) + carillonv1.Gap_GAP_SHIFT,
+		Repeat: carillonv1.Repeat(c.Repeat) + carillonv1.Repeat_REPEAT_FIRST, Start: OptionalTime(c.StartMs), End: OptionalTime(c.EndMs),
+		MaxRuns: c.MaxRuns,
+	}
+	if len(c.ExcludeDates) > 0 || c.ExcludeWeekdays != "" || len(c.ExcludeLines) > 0 {
+		out.Exclude = &carillonv1.Exclusions{Dates: c.ExcludeDates, Weekdays: c.ExcludeWeekdays, Lines: readableLines(c.ExcludeLines)}
+	}
+	return out
+}
+
+func Retry(r *storagev1.RetryPolicy) *carillonv1.RetryPolicy {
+	if r == nil {
+		return nil
+	}
+	jitter := r.JitterThousandths
+	return &carillonv1.RetryPolicy{
+		MaxAttempts: r.MaxAttempts, FirstDelay: Duration(r.FirstDelayMs), FactorThousandths: r.FactorThousandths,
+		MaxDelay: Duration(r.MaxDelayMs), JitterThousandths: &jitter, MaxLost: r.MaxLost,
+		MaxElapsed: OptionalDuration(r.MaxElapsedMs),
+	}
+}
+
+// Execution converts an execution to its API form. The storage and API enums for states, kinds, outcomes and reasons use
+// the same numbers, which a test verifies.
+func Execution(e *storagev1.Execution, id string, withResult bool) *carillonv1.Execution {
+	out := &carillonv1.Execution{
+		Id: id, JobId: e.JobId, Tenant: e.Tenant, Queue: e.Template.GetQueue(), Kind: carillonv1.ExecutionKind(e.Kind),
+		NominalTime: Time(e.NominalMs), State: carillonv1.ExecutionState(e.State), Attempt: e.Attempt,
+		AttemptsTotal: e.AttemptsTotal, StartTime: OptionalTime(e.FirstStartedMs), FinishTime: OptionalTime(e.FinishedMs),
+		Error: e.Error, Priority: e.Template.GetPriority(), CancelRequested: e.CancelRequested, JobVersion: e.JobVersion,
+		Incarnation: e.Incarnation, MaxAttempts: e.Template.GetRetry().GetMaxAttempts(), Progress: e.Progress,
+		Discriminator: e.Discriminator, DeadReason: carillonv1.DeadReason(fsm.DeadReason(e)),
+	}
+	due := e.NominalMs + e.OffsetMs
+	for _, a := range e.Attempts {
+		out.Attempts = append(out.Attempts, attemptOf(a, due))
+	}
+	if e.FirstStartedMs != 0 {
+		out.Lateness = Duration(max(0, e.FirstStartedMs-due))
+	}
+	for _, r := range e.Requeues {
+		out.Requeues = append(out.Requeues, requeueOf(r))
+	}
+	out.RequeuesTotal = e.RequeuesTotal
+	if withResult {
+		out.Result = e.Result
+	}
+	switch e.State {
+	case storagev1.ExecutionState_EXECUTION_STATE_WAITING:
+		out.NextTime = Time(due)
+	case storagev1.ExecutionState_EXECUTION_STATE_RETRYING:
+		out.NextTime = OptionalTime(e.ReadyMs)
+	case storagev1.ExecutionState_EXECUTION_STATE_LEASED:
+		out.Worker, out.Deadline = e.Worker, OptionalTime(e.DeadlineMs)
+		out.AttemptDeadline = OptionalTime(e.AttemptDeadlineMs)
+		// The running attempt has no record yet: it is written when it ends.
+		out.Attempts = append(out.Attempts, &carillonv1.Attempt{
+			Number: e.Attempt, FencingNumber: e.Fencing, Worker: e.Worker, StartTime: OptionalTime(e.LeasedMs),
+			Lateness: Duration(max(0, e.LeasedMs-due)),
+		})
+		out.AttemptsTotal++
+	}
+	return out
+}
+
+func attemptOf(a *storagev1.Attempt, dueMS int64) *carillonv1.Attempt {
+	return &carillonv1.Attempt{
+		Number: a.Number, FencingNumber: a.Fencing, Worker: a.Worker, StartTime: OptionalTime(a.StartedMs),
+		EndTime: OptionalTime(a.EndedMs), Outcome: carillonv1.Outcome(a.Outcome), Error: a.Error,
+		Lateness: Duration(max(0, a.StartedMs-dueMS)),
+	}
+}
+
+func requeueOf(r *storagev1.Requeue) *carillonv1.Requeue {
+	return &carillonv1.Requeue{
+		Time: Time(r.AtMs), AfterAttempt: r.Attempt, By: r.By, RequestId: r.RequestId, FromQueue: r.FromQueue, ToQueue: r.ToQueue,
+		PayloadChanged: r.NewPayload, ContentTypeChanged: r.NewContentType,
+	}
+}
+
+func verdictOf(r *storagev1.RangeVerdict) *carillonv1.RangeVerdict {
+	return &carillonv1.RangeVerdict{
+		From: Time(r.FromMs), To: Time(r.ToMs), Count: r.Count, Why: r.Why, RecordTime: OptionalTime(r.RecordedMs),
+	}
+}
+
+// History converts a page of a job's history to its API form.
+func History(h *fsm.History, next string) *carillonv1.GetJobHistoryResponse {
+	out := &carillonv1.GetJobHistoryResponse{NextPageToken: next}
+	for _, e := range h.Executions {
+		out.Executions = append(out.Executions, Execution(e, fsm.ExecutionID(e), false))
+	}
+	for _, r := range h.Verdicts {
+		out.Verdicts = append(out.Verdicts, verdictOf(r))
+	}
+	for _, late := range h.Late {
+		out.LateAttempts = append(out.LateAttempts, lateOf(late))
+	}
+	return out
+}
+
+// lateOf converts the row of a late attempt, which holds an execution's identity and the one rejected attempt.
+func lateOf(e *storagev1.Execution) *carillonv1.LateAttempt {
+	out := &carillonv1.LateAttempt{ExecutionId: fsm.ExecutionID(e)}
+	for _, a := range e.Attempts {
+		out.FencingNumber, out.Worker, out.Outcome, out.Error = a.Fencing, a.Worker, carillonv1.Outcome(a.Outcome), a.Error
+		out.RecordTime = OptionalTime(a.EndedMs)
+	}
+	return out
+}
+
+func GrantMessages(grants []access.Grant) (messages []*carillonv1.Grant) {
+	for _, g := range grants {
+		messages = append(messages, &carillonv1.Grant{Role: carillonv1.Role(g.Role), Tenants: g.Tenants, Queues: g.Queues, ReadPayloads: g.ReadPayloads})
+	}
+	return messages
+}
+
+// JobStates maps stored job states to API states.
+var JobStates = map[storagev1.JobState]carillonv1.JobState{
+	storagev1.JobState_JOB_STATE_ACTIVE:    carillonv1.JobState_JOB_STATE_ACTIVE,
+	storagev1.JobState_JOB_STATE_PAUSED:    carillonv1.JobState_JOB_STATE_PAUSED,
+	storagev1.JobState_JOB_STATE_DELETED:   carillonv1.JobState_JOB_STATE_DELETED,
+	storagev1.JobState_JOB_STATE_EXHAUSTED: carillonv1.JobState_JOB_STATE_EXHAUSTED,
+}
+
+// WithElement returns list with element i set to text. It copies the list if that is a change.
+func WithElement(list []string, i int, text string) []string {
+	if list[i] != text {
+		list = slices.Clone(list)
+		list[i] = text
+	}
+	return list
+}
+
+// readableLines returns stored cron expressions in the form in which responses show them. Only those with a step in the days of
+// the week are rewritten, because nobody recognizes */6 as SAT,SUN. Programs may compare the others with what they sent.
+func readableLines(stored []string) []string {
+	lines := stored
+	for i, line := range stored {
+		fields := strings.Fields(line)
+		if weekdays := min(len(fields), 6) - 1; weekdays > 0 && strings.Contains(fields[weekdays], "/") {
+			lines = WithElement(lines, i, cron.Readable(line))
+		}
+	}
+	return lines
+}

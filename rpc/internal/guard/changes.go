@@ -1,0 +1,83 @@
+package guard
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/query"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+)
+
+// This file checks the changes to jobs that reach beyond a job's own queue: into the queue that it moves to, or into those in which it
+// still has executions. Cancelling, holding or releasing an execution through its job needs the same grant as cancelling it directly.
+
+func inspectUpdateJob(s *scope, r *v1.UpdateJobRequest) error {
+	fields := updatedFields(r.UpdateMask, r.Job)
+	if queue := named(r.Job.GetQueue(), anyName); queue != anyName {
+		if err := s.need(access.Write, namedOrDefault(r.Tenant), queue); err != nil {
+			return err
+		}
+		s.changed = []tenantQueue{{s.tenant, s.queue}, {s.tenant, queue.name}}
+	}
+	if slices.Contains(fields, "state") || r.Job.GetOverlap() == v1.Overlap_OVERLAP_CANCEL_RUNNING ||
+		slices.Contains(fields, "schedule") && s.stored.GetOverlap() == storagev1.Overlap_OVERLAP_CANCEL_RUNNING {
+		return needExecutionQueues(s)
+	}
+	return nil
+}
+
+func inspectPutJob(s *scope, r *v1.PutJobRequest) error {
+	if err := s.putJob(cmp.Or(r.Tenant, r.Job.GetTenant()), r.Id, r.Job.GetQueue()); err != nil {
+		return err
+	}
+	s.changed = []tenantQueue{{s.tenant, s.queue}, {s.tenant, cmp.Or(r.Job.GetQueue(), limits.DefaultName)}}
+	if r.Job.GetOverlap() == v1.Overlap_OVERLAP_CANCEL_RUNNING {
+		return needExecutionQueues(s)
+	}
+	return nil
+}
+
+func inspectDeleteJobs(s *scope, r *v1.DeleteJobsRequest) error {
+	if s.principal.Allows(access.Write, s.tenant, access.All) {
+		return nil
+	}
+	var v validate.Violations
+	filter := v.TaskFilter(r.Filter)
+	if err := v.Err(); err != nil {
+		return err
+	}
+	return searchExecutionQueues(s, filter)
+}
+
+// needExecutionQueues checks the queues of the unfinished executions of the job that s has read.
+func needExecutionQueues(s *scope) error {
+	j := s.stored
+	if j == nil || j.State == storagev1.JobState_JOB_STATE_DELETED || s.principal.Allows(access.Write, s.tenant, access.All) {
+		return nil
+	}
+	if j.Schedule.GetAtMs() != 0 && !j.Triggered { // its only execution is in its own queue
+		return nil
+	}
+	filter := &storagev1.Filter{Tenant: s.tenant, JobId: s.name, Queue: s.queue}
+	return searchExecutionQueues(s, filter)
+}
+
+// searchExecutionQueues denies a call if a job that matches filter has an unfinished execution in a queue that the caller may not
+// change. A search that reaches its limit allows the call: a backlog in other queues must not take away access to one's own jobs.
+func searchExecutionQueues(s *scope, filter *storagev1.Filter) error {
+	isElsewhere := func(queue string) bool { return !s.principal.Allows(access.Write, s.tenant, queue) }
+	found, err := query.HasExecutionElsewhere(s.ctx, s.guard.state, filter, isElsewhere)
+	switch {
+	case err != nil:
+		return err
+	case found:
+		return denied(s.principal, access.Write, fmt.Sprintf(
+			" for another queue of tenant %q, in which this call would affect an unfinished execution; try again when that has ended", s.tenant))
+	}
+	return nil
+}

@@ -1,0 +1,89 @@
+package guard
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/carillon-scheduler/carillon/internal/access"
+	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// filterRequest starts a task that changes all jobs or executions that match a filter.
+type filterRequest interface {
+	GetFilter() *v1.JobFilter
+	GetDryRun() bool
+}
+
+// describeRequest summarizes a request for its audit record, or marks a use of an audited call that is not privileged. A request
+// without a case is recorded with its target alone.
+func describeRequest(s *scope, req proto.Message) {
+	switch r := req.(type) {
+	case *v1.CreateJobRequest:
+		noteDebounces(s, r)
+	case *v1.BatchCreateJobsRequest:
+		noteDebounces(s, r.Items...)
+	case *v1.PutJobRequest:
+		s.skipAudit = r.ValidateOnly
+	case *v1.ListJobsRequest:
+		s.skipAudit = !r.ForExport
+	case *v1.ListExecutionsRequest:
+		s.skipAudit = !r.Payloads
+	case *v1.ExportShardRequest:
+		s.skipAudit = r.PageToken != "" // it names a snapshot whose first page was audited
+	case filterRequest:
+		f := r.GetFilter()
+		s.detail, s.skipAudit = fmt.Sprintf("queue=%s id_prefix=%s labels=%s", f.GetQueue(), f.GetIdPrefix(), f.GetLabel()), r.GetDryRun()
+	case *v1.UpdateJobRequest:
+		s.detail = describeUpdate(r.UpdateMask, r.Job)
+	case *v1.CreateQueueRequest:
+		s.detail = describeUpdate(nil, r.Queue)
+	case *v1.UpdateQueueRequest:
+		s.detail = describeUpdate(r.UpdateMask, r.Queue)
+	case *v1.CreateTenantRequest:
+		s.detail = describeUpdate(nil, r.Tenant)
+	case *v1.UpdateTenantRequest:
+		s.detail = describeUpdate(r.UpdateMask, r.Tenant)
+	case *v1.CreatePauseRuleRequest:
+		s.detail = fmt.Sprintf("tenant=%s labels=%s", cmp.Or(r.Rule.GetTenant(), access.All), r.Rule.GetLabel())
+	case *v1.TransferLeaderRequest:
+		s.detail = r.String()
+	case *v1.SetAuthModeRequest:
+		s.detail = r.Mode.String()
+	case *v1.CreateTokenRequest:
+		s.detail = describeGrants(r.Grants)
+	case *v1.PutBindingRequest:
+		s.detail = describeCondition(r.Binding) + " " + describeGrants(r.Binding.GetGrants())
+	case *v1.CreateEventConsumerRequest:
+		f := r.Filter
+		s.detail = fmt.Sprintf("tenant=%s queue=%s job=%s %s", f.GetTenant(), f.GetQueue(), f.GetJobId(), describeStart(r.Start))
+	case *v1.ResetEventConsumerRequest:
+		s.detail = describeStart(r.Start)
+	case *v1.ApplyRepairRequest:
+		s.detail = fmt.Sprintf("discard_rows=%d", len(r.DiscardRows))
+	case *v1.ReleaseQuarantineRequest:
+		s.detail = "mode=" + cmp.Or(r.Mode, v1.ReleaseMode_RELEASE_MODE_DEAD_LETTERS).String()
+		if r.Until != nil {
+			s.detail += " until=" + r.Until.AsTime().Format(time.RFC3339Nano)
+		}
+	}
+}
+
+func describeCondition(b *v1.Binding) string {
+	if j := b.GetJwt(); j != nil {
+		return fmt.Sprintf("issuer=%q claim=%q match=%s value=%q", j.Issuer, j.Claim, j.Match, j.Value)
+	}
+	return fmt.Sprintf("certificate=%q claim=%q value=%q", b.GetCertificate(), b.GetClaim(), b.GetValue())
+}
+
+func describeStart(start *v1.EventStart) string {
+	switch {
+	case start.GetOldest():
+		return "start=oldest"
+	case start.GetTime() != nil:
+		return "start=" + start.Time.AsTime().Format(time.RFC3339Nano)
+	}
+	return "start=now"
+}

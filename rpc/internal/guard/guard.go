@@ -1,0 +1,237 @@
+// Package guard authenticates callers, checks their grants against the facts that each call declares in the proto files, applies
+// rate limits, records privileged calls in the audit log, and redacts responses.
+//
+// The transport passes every handler through Wrap. A handler uses CallerOf for decisions about single items. A Guard is safe for
+// concurrent use, whereas a Caller belongs to its request's goroutine.
+package guard
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+
+	"connectrpc.com/connect"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/shard"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
+	"github.com/carillon-scheduler/carillon/rpc/internal/call"
+	"github.com/carillon-scheduler/carillon/rpc/internal/capacity"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+)
+
+// Unrestricted has the permissions of every caller unless the mode is enforce.
+var Unrestricted = &access.Principal{Name: access.Anonymous, Grants: []access.Grant{access.Unrestricted()}}
+
+// Guard applies authentication, authorization, rate limits and auditing to calls. It runs on the node that receives a call; what
+// that node forwards to others is trusted. It is safe for concurrent use.
+type Guard struct {
+	authenticator access.Authenticator
+	limiter       access.Limiter
+	audit         access.AuditLog
+	state         State
+	log           *slog.Logger
+	Pools         *capacity.Pools
+}
+
+// State is what the guard reads to find the queue or tenant of something that a request names only by id.
+type State interface {
+	shard.Source
+	PauseRule(ctx context.Context, id string) (*storagev1.PauseRule, error)
+}
+
+// New returns a guard. Each of the first three arguments may be Unguarded.
+func New(authenticator access.Authenticator, limiter access.Limiter, audit access.AuditLog, state State, log *slog.Logger) *Guard {
+	return &Guard{authenticator: authenticator, limiter: limiter, audit: audit, state: state, log: log, Pools: capacity.NewPools()}
+}
+
+// Authenticate identifies the caller. It runs before the request's body is read, so that a caller without credentials cannot
+// make the node allocate memory.
+func (g *Guard) Authenticate(c *Caller) error {
+	c.Mode, c.Effective = g.authenticator.Mode(), Unrestricted
+	c.source = access.Caller{Identity: access.Anonymous, Address: g.limiter.Address(c.request)}
+	c.call.Actor = access.Anonymous
+	principal, err := g.authenticator.Authenticate(c.request)
+	switch {
+	case err == nil:
+		c.Principal, c.source.Identity, c.call.Actor = principal, principal.Name, principal.Name
+		if c.Mode == access.Enforce {
+			c.Effective = principal
+		}
+		return nil
+	case c.Mode == access.Off:
+		return nil
+	case c.Mode == access.Enforce && errors.Is(err, access.ErrUnverifiable):
+		return &shard.Unavailable{Reason: err.Error(), RetryAfter: securityRetryAfter}
+	}
+	c.Principal = nil
+	denial := connect.NewError(connect.CodeUnauthenticated, err)
+	denial.Meta().Set("WWW-Authenticate", `Bearer realm="carillon"`)
+	if c.deny(denial) == nil {
+		return nil
+	}
+	return cmp.Or[error](g.limiter.TakeFailure(c.source.Address), denial)
+}
+
+// deny reports that the call, or one of its items, is not allowed. It returns denial if the mode is enforce, and otherwise nil.
+func (c *Caller) deny(denial error) error {
+	if c.Mode == access.Off {
+		return nil
+	}
+	if !c.denied { // a batch counts once
+		c.denied = true
+		incident, outcome := access.Denied, connect.CodeOf(denial).String()
+		switch {
+		case c.Mode == access.Report:
+			incident, outcome = access.WouldDeny, "would_deny"
+		case c.Principal == nil:
+			incident = access.Unauthenticated
+		}
+		c.guard.limiter.Observe(c.source, incident)
+		c.guard.audit.Count(c.action(access.CategoryDenial), outcome)
+	}
+	if c.Mode == access.Report {
+		return nil
+	}
+	return denial
+}
+
+// authorize runs check with the caller's permissions. Unless the mode is enforce, a denial is at most reported, and check runs
+// again with all permissions so that it describes the whole call.
+func (c *Caller) authorize(ctx context.Context, check func(*scope) error) error {
+	s := &c.scope
+	if c.Mode != access.Off && c.Principal != nil {
+		*s = scope{ctx: ctx, guard: c.guard, principal: c.Principal}
+		err := check(s)
+		if connect.CodeOf(err) == connect.CodePermissionDenied {
+			_ = c.deny(err) // the result is err or nil, as below
+		}
+		if err == nil || c.Mode == access.Enforce {
+			return err
+		}
+	}
+	*s = scope{ctx: ctx, guard: c.guard, principal: Unrestricted}
+	return check(s)
+}
+
+// admit authorizes a decoded request and charges it to the rate limits.
+func (c *Caller) admit(ctx context.Context, r Rule, req proto.Message) error {
+	if !r.IsReport {
+		calls := 1
+		if batch, ok := req.(*carillonv1.BatchCreateJobsRequest); ok {
+			calls = min(max(countJobs(batch), 1), limits.MaxBatchItems)
+		}
+		if err := c.guard.limiter.TakeCaller(c.source, calls); err != nil {
+			return err
+		}
+	}
+	if err := c.authorizeAndCharge(ctx, func(s *scope) error { return r.check(s, req) }); err != nil {
+		return err
+	}
+	return c.openPageToken(req)
+}
+
+// countJobs ignores empty items, with which clients keep the positions in a batch that they had to split.
+func countJobs(batch *carillonv1.BatchCreateJobsRequest) (n int) {
+	for _, item := range batch.Items {
+		if item.GetJob() != nil {
+			n++
+		}
+	}
+	return n
+}
+
+// AdmitItem authorizes one job of a batch and charges it to its tenant.
+func (c *Caller) AdmitItem(ctx context.Context, job *carillonv1.JobSpec) error {
+	if job == nil {
+		return apierror.InvalidField("job", "is required")
+	}
+	return c.authorizeAndCharge(ctx, func(s *scope) error { return s.newJob(job.GetTenant(), job.GetQueue()) })
+}
+
+// authorizeAndCharge charges the tenant only after the check, so that nobody can use up another tenant's rate.
+func (c *Caller) authorizeAndCharge(ctx context.Context, check func(*scope) error) error {
+	if err := c.authorize(ctx, check); err != nil {
+		return err
+	}
+	if tenant := c.scope.tenant; validate.IsName(tenant) {
+		return c.guard.limiter.TakeTenant(tenant, 1)
+	}
+	return nil
+}
+
+// Wrap wraps a handler with the rule of its procedure.
+func Wrap(r Rule, handle call.Handler) call.Handler {
+	return func(ctx context.Context, req proto.Message) (res proto.Message, err error) {
+		c := CallerOf(ctx)
+		if err := c.admit(ctx, r, req); err != nil {
+			return nil, c.observe(err)
+		}
+		if pool := c.guard.Pools.ForWait(req); pool != nil {
+			leave, err := pool.Enter(c.PoolIdentity())
+			if err != nil {
+				return nil, err
+			}
+			defer leave()
+		}
+		finish, err := c.beginAudit(ctx, r)
+		if err != nil {
+			return nil, err
+		}
+		if finish != nil {
+			defer func() { finish(outcomeOf(res != nil, err)) }()
+		}
+		res, err = handle(ctx, req)
+		if r.IsReport && !c.hasValidLease { // so nothing was done
+			err = cmp.Or(c.guard.limiter.TakeCaller(c.source, 1), err)
+		}
+		if err == nil && capacity.WaitsForResult(req) {
+			err = c.reauthorize(ctx, func(s *scope) error { return s.need(access.Read, anyName, anyName) })
+		}
+		if err == nil {
+			err = c.release(ctx, r, res, finish != nil)
+		}
+		if err != nil {
+			return nil, c.observe(err)
+		}
+		return res, nil
+	}
+}
+
+// observe counts a not-found response toward the caller's alarm. It returns err.
+func (c *Caller) observe(err error) error {
+	if apiErr, _ := apierror.From(err); apiErr.Code() == connect.CodeNotFound {
+		c.guard.limiter.Observe(c.source, access.NotFound)
+	}
+	return err
+}
+
+// release removes from a response what the caller may not see, and records a privileged read of payloads before they leave.
+func (c *Caller) release(ctx context.Context, r Rule, res proto.Message, isAudited bool) error {
+	if isAudited {
+		recordReplacements(ctx, c, res)
+	}
+	f := filter{caller: c}
+	if err := f.response(res); err != nil {
+		return err
+	}
+	if isExport := isAudited && r.category == access.CategoryExport; f.privileged > 0 && !isExport {
+		read := c.action(access.CategoryPayloadRead)
+		read.Detail = fmt.Sprintf("items=%d", f.privileged)
+		err := c.recordEffect(ctx, read)
+		if err != nil && r.category == access.CategoryChange { // the change has been made, so the call must not fail
+			f.redactPrivileged = true
+			err = f.response(res)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return c.sealPageToken(res)
+}

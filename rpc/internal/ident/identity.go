@@ -1,0 +1,127 @@
+// Package ident derives the ids and request hashes that make retries idempotent. They are stored, so their derivation must never
+// change.
+package ident
+
+import (
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/binary"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/carillon-scheduler/carillon/internal/idhash"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+)
+
+// New returns a random id.
+func New() string {
+	var b [16]byte
+	// Read never fails: it crashes the process if the system has no randomness.
+	_, _ = rand.Read(b[:])
+	return idhash.Encode(b)
+}
+
+// JobIDFromKey is the id of a job that was created with a key and without an id.
+func JobIDFromKey(tenant, key string) string { return idhash.Derive("job-key", tenant, key) }
+
+// JobIDFromBatch is the id of a job that was created in a batch with a request id, without an id and a key of its own.
+func JobIDFromBatch(tenant, requestID string, index int) string {
+	return idhash.Derive("job-batch", tenant, requestID, strconv.Itoa(index))
+}
+
+// DiscriminatorFromKey returns the value that distinguishes one trigger of a job from the others. It becomes part of the
+// execution id, so a key with characters that ids do not allow is replaced by its hash.
+func DiscriminatorFromKey(key string) string {
+	for i := range len(key) {
+		if !validate.IsNameByte(key[i]) {
+			return idhash.Derive("trigger-key", key)
+		}
+	}
+	return key
+}
+
+// marshaler is a storage message: its encoding has sorted lists in place of maps and a stable field order.
+type marshaler interface {
+	SizeVT() int
+	MarshalToSizedBufferVT([]byte) (int, error)
+}
+
+// HashOf returns the 16-byte hash that distinguishes a retry from a different request with the same identity. It covers the
+// validated request with defaults filled in, so an explicit default equals an omitted one.
+func HashOf(domain string, m marshaler) []byte {
+	prefix, size := "carillon/"+domain+"/1\x00", m.SizeVT()
+	b := append(make([]byte, 0, len(prefix)+size), prefix...)[:len(prefix)+size]
+	if _, err := m.MarshalToSizedBufferVT(b[len(prefix):]); err != nil {
+		panic("marshal own message: " + err.Error())
+	}
+	sum := sha256.Sum256(b)
+	return sum[:16]
+}
+
+// createHashBytes is short because every job's row carries it, and enough because it is only compared with that of a
+// request under the same id.
+const createHashBytes = 8
+
+// HashCreate hashes a create whose Hash is not set yet. Trace headers are excluded, because a retry may belong to another
+// trace.
+func HashCreate(c *storagev1.CreateJob) []byte {
+	if headers := c.Template.GetHeaders(); slices.ContainsFunc(headers, isTraceHeader) {
+		c.Template.Headers = withoutTrace(headers)
+		defer func() { c.Template.Headers = headers }()
+	}
+	return HashOf("create", c)[:createHashBytes]
+}
+
+// isTraceHeader reports whether a header is one of the W3C's trace context.
+func isTraceHeader(kv *storagev1.KeyValue) bool {
+	return kv.Key == "traceparent" || kv.Key == "tracestate"
+}
+
+func withoutTrace(headers []*storagev1.KeyValue) []*storagev1.KeyValue {
+	return slices.DeleteFunc(slices.Clone(headers), isTraceHeader)
+}
+
+// KeyInID is the key hash of a job whose id was derived from its idempotency key.
+const KeyInID = 1
+
+// HashKey is the hash of an idempotency key that came with an id: never 0, never KeyInID.
+func HashKey(key string) uint64 {
+	sum := sha256.Sum256(idhash.AppendPart([]byte("carillon/create-key/1"), key))
+	return binary.BigEndian.Uint64(sum[:8]) | 2
+}
+
+// HashUpdate hashes the changes in an update. It excludes the idempotency key and the expected version, which are the
+// request's identity and precondition.
+func HashUpdate(u *storagev1.UpdateJob) []byte {
+	body := u.CloneVT()
+	body.IdempotencyKey, body.ExpectedVersion, body.Hash = "", 0, nil
+	return HashOf("update", body)
+}
+
+// This file handles the fields from which a create derives its job's id: unique_key, debounce_key and tag_id.
+
+// maxPlainTagBytes is the longest key that a {tag} shows as it is.
+const maxPlainTagBytes = 32
+
+// TagOf returns the {tag} for a fairness, unique or debounce key. A short key that can be part of an id is its own tag, so that
+// it matches ids that were tagged by hand. The result must never change between versions.
+func TagOf(key string) string {
+	if len(key) > maxPlainTagBytes || !validate.IsName(key) || strings.ContainsAny(key, "{}") {
+		key = idhash.Derive("job-tag", key)
+	}
+	return "{" + key + "}"
+}
+
+// HasTag reports whether a {tag} selects the id's shard, by the rule of fsm.Slot.
+func HasTag(id string) bool {
+	_, rest, _ := strings.Cut(id, "{")
+	return strings.IndexByte(rest, '}') > 0
+}
+
+// WithTag begins id with the tag of a fairness key, unless it already begins with it.
+func WithTag(id, fairnessKey string) string {
+	tag := TagOf(fairnessKey)
+	return tag + strings.TrimPrefix(id, tag)
+}

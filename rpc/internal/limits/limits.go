@@ -1,0 +1,148 @@
+// Package limits holds the limits and defaults of the public API, and the table from which their reference page is generated.
+package limits
+
+import "time"
+
+// These are the limits of the public API. The handlers enforce them, Table describes them, docs/reference/limits.md is
+// generated from that table, and a test checks each limit from both sides.
+const (
+	MaxIDBytes          = 128
+	MaxKeyBytes         = 128
+	MaxFairnessBytes    = 128
+	MaxExecutionIDBytes = 512
+
+	// DefaultMaxPayloadBytes bounds a job's payload unless Options say otherwise.
+	DefaultMaxPayloadBytes = 256 << 10
+	// LargestMaxPayloadBytes is the most that Options may allow: a job with all that goes with its payload must fit into one
+	// command of the log.
+	LargestMaxPayloadBytes = 1 << 20
+	MaxResultBytes         = 256 << 10
+	MaxProgressBytes       = 16 << 10
+	MaxErrorBytes          = 4 << 10
+	MaxReasonBytes         = 1 << 10
+	MaxByBytes             = 256 // paused_by, requested_by
+	MaxContentTypeBytes    = 256
+	MaxPayloadRefBytes     = 2 << 10
+
+	MaxLabels          = 64
+	MaxLabelKeyBytes   = 63
+	MaxLabelValueBytes = 256
+	MaxLabelFilters    = 16
+
+	MaxHeaders          = 64
+	MaxHeaderKeyBytes   = 128
+	MaxHeaderValueBytes = 4 << 10
+	MaxHeadersBytes     = 16 << 10
+
+	// MaxOtherBytes bounds the body of a health check or of a reflection stream.
+	MaxOtherBytes = 64 << 10
+	// ReportReserveBytes is what heartbeats and completions may use beyond MaxInflightBytes. Half of it is kept for those of
+	// up to SmallReportBytes, which is more than the SDKs send in one call.
+	ReportReserveBytes = 64 << 20
+	SmallReportBytes   = 10 << 20
+
+	MaxBatchItems    = 10_000
+	MaxBatchBytes    = 32 << 20
+	MaxInflightBytes = 256 << 20
+	MaxDeadLetterIDs = 1_000
+	MaxClaim         = 1_000
+	MaxClaimQueues   = 64
+	MaxClaimBytes    = 32 << 20
+	// DefaultClaimBytes is safely below the 4 MiB that gRPC clients accept by default.
+	DefaultClaimBytes = 3 << 20
+	MaxPageSize       = 1_000
+	DefaultPageSize   = 100
+	// MaxPayloadPage executions with the largest payloads that a server may accept fit into a message.
+	MaxPayloadPage    = 16
+	MaxTopTenants     = 100
+	MaxTopHot         = 100
+	MaxViolations     = 32
+	MaxViolationBytes = 1 << 10
+	// MaxParts limits the nested messages in a request, and is checked before decoding: an empty item takes two bytes on the
+	// wire but a hundred in memory. A batch of 10,000 fully populated items stays below it.
+	MaxParts = 200_000
+
+	// MaxCronBytes bounds a calendar schedule as it is stored.
+	MaxCronBytes            = 32 << 10
+	MaxCatchUpPerMinute     = 60_000
+	DefaultCatchUpPerMinute = 60
+	MaxFailuresInARow       = 1_000
+	MaxPreviewed            = 1_000
+	DefaultPreviewed        = 10
+
+	// MaxPauseRules is limited because every shard keeps all rules in memory and checks them before an execution starts.
+	MaxPauseRules = 1_000
+
+	// DefaultBackfill is the default for a backfill's max_occurrences. The maximum is fsm.MaxBackfill.
+	DefaultBackfill = 1_000
+
+	MaxPriority     = 9
+	DefaultPriority = 5
+	// TriggerPriority is the priority that admission control assumes for a trigger, because the job has not been read yet.
+	TriggerPriority = DefaultPriority
+	// MaxShareWeight must match the limit in package dispatch.
+	MaxShareWeight      = 1_000
+	MaxFloorPercent     = 10
+	DefaultFloorPercent = 1
+	// MaxConcurrency bounds how many executions of a queue are to run at once.
+	MaxConcurrency = 1_000_000
+	// MaxQuota is the largest value of a tenant's quota, 1 Pi.
+	MaxQuota = 1 << 50
+
+	MinAttempts     = 1
+	MaxAttempts     = 1_000
+	DefaultAttempts = 5
+	// DefaultMaxLost allows for one lease lost to a crashed machine and a second to a restart. A third consecutive loss is
+	// blamed on the execution. It is less than DefaultAttempts, so that such an execution ends as poisoned rather than as
+	// failed.
+	DefaultMaxLost = 3
+	MinFactor      = 1_000
+	MaxFactor      = 10_000
+	DefaultFactor  = 2_000
+	MaxJitter      = 1_000
+	DefaultJitter  = 100
+
+	DefaultFirstDelay = time.Second
+	MaxFirstDelay     = 24 * time.Hour
+	DefaultMaxDelay   = time.Hour
+	MaxRetryDelay     = 7 * 24 * time.Hour
+
+	MinLease            = time.Second
+	MaxLease            = 24 * time.Hour
+	DefaultLease        = 30 * time.Second
+	MaxWait             = 60 * time.Second
+	LargestMaxStaleness = 24 * time.Hour
+
+	Year    = 365*24*time.Hour + 6*time.Hour
+	Horizon = 100 * Year
+
+	MinInterval       = time.Second
+	MaxInterval       = Horizon
+	MaxSpread         = 24 * time.Hour
+	MaxStartDeadline  = Year
+	MinAttemptTimeout = time.Second
+	MaxAttemptTimeout = 30 * 24 * time.Hour
+	MinRetryElapsed   = time.Second
+	MaxRetryElapsed   = Year
+	MinRetention      = time.Hour
+	MinJobRetention   = time.Minute
+	MinShedAfter      = time.Second
+	MaxShedAfter      = 30 * 24 * time.Hour
+	MaxRetention      = Year
+	MaxWindow         = Year
+)
+
+// MaxMaskPaths is the most nested paths in an update mask. It is enough to remove and add every label and header.
+const MaxMaskPaths = 300
+
+// MaxTransfers limits the shards in one TransferLeader request. No cluster has more.
+const MaxTransfers = 4096
+
+// MaxInlineDepth limits the nesting of JSON that is returned as a value.
+const MaxInlineDepth = 64
+
+// DefaultName is the tenant and the queue of a job that names none.
+const DefaultName = "default"
+
+// MaxVerified limits the shards in one VerifyCluster request. No cluster has more.
+const MaxVerified = 4096

@@ -1,0 +1,106 @@
+// Package activity implements ActivityService: connected workers, upcoming runs and load, throughput, failures, and waiting for a
+// job.
+package activity
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/eventlog"
+	"github.com/carillon-scheduler/carillon/internal/query"
+	"github.com/carillon-scheduler/carillon/internal/roster"
+	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/internal/throughput"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/call"
+	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
+	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+)
+
+// Service has a method for each call. It is safe for concurrent use.
+type Service struct {
+	Shards shard.Source
+	Clock  backend.Clock
+	Events *eventlog.Reader
+	// Stopping is closed when the node begins to shut down.
+	Stopping <-chan struct{}
+	// Workers returns the workers of every node.
+	Workers func(context.Context) []roster.Report
+	// Throughput returns the recent activity of every node.
+	Throughput func(context.Context, *throughput.Query) []throughput.Report
+	Counter    *query.LoadCounter
+
+	// counting lets one call use the counter at a time, which leaves the other CPUs to scheduling.
+	counting guard.OneAtATime
+}
+
+func (s *Service) ListUpcomingRuns(
+	ctx context.Context, req *carillonv1.ListUpcomingRunsRequest,
+) (*carillonv1.ListUpcomingRunsResponse, error) {
+	var v validate.Violations
+	v.OptionalName("tenant", req.Tenant)
+	v.OptionalName("queue", req.Queue)
+	limit := v.PageSize(req.PageSize)
+	filter := fsm.UpcomingFilter{
+		Tenant: cmp.Or(req.Tenant, limits.DefaultName), Queue: req.Queue, UntilMS: v.Instant("until", req.Until, s.Clock.NowMS()),
+	}
+	if err := v.Err(); err != nil {
+		return nil, err
+	}
+	runs, next, err := query.ListUpcoming(ctx, s.Shards, filter, query.Paging{Token: req.PageToken, Limit: limit})
+	if err != nil {
+		return nil, err
+	}
+	res := &carillonv1.ListUpcomingRunsResponse{NextPageToken: next}
+	for _, run := range runs {
+		res.Runs = append(res.Runs, &carillonv1.UpcomingRun{
+			Time: convert.Time(run.AtMS), Tenant: filter.Tenant, JobId: run.JobID, Queue: run.Queue, ExecutionId: run.ExecutionID,
+			Attempt: run.Attempt, Recurring: run.ExecutionID == "",
+		})
+	}
+	return res, nil
+}
+
+func (s *Service) ListFailures(ctx context.Context, req *carillonv1.ListFailuresRequest) (*carillonv1.ListFailuresResponse, error) {
+	var v validate.Violations
+	limit := v.PageSize(req.PageSize)
+	v.OptionalName("tenant", req.Tenant)
+	v.OptionalName("queue", req.Queue)
+	v.OptionalName("job_id", req.JobId)
+	q := fsm.FailureQuery{Tenant: cmp.Or(req.Tenant, limits.DefaultName), JobID: req.JobId, SinceMS: v.Instant("since", req.Since, s.Clock.NowMS())}
+	if err := v.Err(); err != nil {
+		return nil, err
+	}
+	page, next, err := query.ListFailures(ctx, s.Shards, q, req.Queue, query.Paging{Token: req.PageToken, Limit: limit})
+	if err != nil {
+		return nil, err
+	}
+	res := &carillonv1.ListFailuresResponse{Failures: page.List, NextPageToken: next}
+	if page.KnownFromMS > q.SinceMS {
+		res.KnownFrom = convert.Time(page.KnownFromMS)
+	}
+	return res, nil
+}
+
+func (s *Service) WaitJob(ctx context.Context, req *carillonv1.WaitJobRequest) (*carillonv1.WaitJobResponse, error) {
+	var v validate.Violations
+	ref := v.Job(req.Id, req.Tenant)
+	wait := v.ResultWait(req.Wait, validate.DefaultResultWait)
+	if err := v.Err(); err != nil {
+		return nil, err
+	}
+	call.ReleaseMemory(ctx, req)
+	found, err := query.WaitJob(ctx, s.Events, ref.Key(), eventlog.Wait{Timeout: wait, Stop: s.Stopping})
+	if err != nil {
+		return nil, err
+	}
+	res := &carillonv1.WaitJobResponse{Finished: query.HasEnded(found)}
+	if found != nil {
+		res.Execution = convert.Execution(found, fsm.ExecutionID(found), true)
+	}
+	return res, nil
+}

@@ -1,0 +1,59 @@
+package backlog
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/query"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
+	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+)
+
+func (s *Service) GroupDeadLetters(
+	ctx context.Context, req *carillonv1.GroupDeadLettersRequest,
+) (*carillonv1.GroupDeadLettersResponse, error) {
+	var v validate.Violations
+	v.OptionalName("tenant", req.Tenant)
+	v.OptionalName("queue", req.Queue)
+	v.OptionalName("job_id", req.JobId)
+	v.Text("error_contains", req.ErrorContains, limits.MaxReasonBytes)
+	v.DeadReason("reason", req.Reason)
+	v.DeadGroup("group", req.Group)
+	nowMS := s.Clock.NowMS()
+	filter := fsm.ExecutionFilter{
+		Tenant: cmp.Or(req.Tenant, limits.DefaultName), Queue: req.Queue, JobID: req.JobId, Reason: storagev1.DeadReason(req.Reason),
+		DeadBeforeMS: v.Instant("dead_before", req.DeadBefore, nowMS), ErrorContains: req.ErrorContains, DeadGroup: req.Group,
+	}
+	if err := v.Err(); err != nil {
+		return nil, err
+	}
+	if req.CountAll {
+		release, err := s.countingAll.AcquireForScan(ctx, "too many calls are counting all dead letters at once")
+		if err != nil {
+			return nil, err
+		}
+		defer release()
+	}
+	c := guard.CallerOf(ctx)
+	visible := func(e *storagev1.Execution) (counted, shown bool) {
+		queue := cmp.Or(e.Template.GetQueue(), access.All)
+		return c.MayRead(e.Tenant, queue), c.Effective.Allows(access.ReadPayloads, e.Tenant, queue)
+	}
+	dead, err := query.GroupDeadLetters(ctx, s.Shards, filter, query.CountMode{Exact: req.CountAll}, nowMS, visible)
+	if err != nil {
+		return nil, err
+	}
+	for id, queue := range dead.LastQueues {
+		c.NoteQueue(id, queue)
+	}
+	return &carillonv1.GroupDeadLettersResponse{
+		Groups: dead.Groups, Count: dead.Count, Incomplete: dead.Incomplete, DeadBefore: convert.Time(dead.BeforeMS),
+		OtherTenants: guard.Keep(dead.Tenants, func(t string) bool { return t != filter.Tenant && c.MayRead(t, access.All) }),
+	}, nil
+}

@@ -1,0 +1,134 @@
+// Package backlog implements BacklogService: it retries an execution early, cancels executions or deletes jobs by filter, and
+// groups dead letters.
+package backlog
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/query"
+	"github.com/carillon-scheduler/carillon/internal/shard"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/call"
+	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
+	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
+	"github.com/carillon-scheduler/carillon/rpc/internal/ident"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
+	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+)
+
+// filterTaskWait is how long a call waits for a task by filter. It is short so that callers can show progress.
+const filterTaskWait = 2 * time.Second
+
+// Service has a method for each call. It is safe for concurrent use.
+type Service struct {
+	Shards propose.Client
+	Tasks  backend.TaskRunner
+	Clock  backend.Clock
+	Log    *slog.Logger
+	// countingAll is a semaphore that lets one call at a time examine all of a tenant's dead letters.
+	countingAll guard.OneAtATime
+}
+
+func (s *Service) RetryExecution(ctx context.Context, req *carillonv1.RetryExecutionRequest) (*carillonv1.RetryExecutionResponse, error) {
+	var v validate.Violations
+	id := v.Execution("id", req.Id)
+	v.Key("idempotency_key", req.IdempotencyKey)
+	if err := v.Err(); err != nil {
+		return nil, err
+	}
+	var found query.Retry
+	err := propose.RetryIfMoved(func() (err error) {
+		if found, err = query.GetRetry(ctx, s.Shards, id, req.IdempotencyKey); err != nil || found.Key == nil {
+			return err
+		}
+		cmd := call.NewCommand(ctx)
+		cmd.RetryExecution = &storagev1.RetryExecution{ExecutionId: req.Id, IdempotencyKey: req.IdempotencyKey, Hint: found.Key}
+		if _, err = s.Shards.Propose(ctx, s.Shards.ShardOfExecution(id), cmd); err != nil {
+			return err
+		}
+		found, err = query.GetRetry(ctx, s.Shards, id, req.IdempotencyKey)
+		return shard.PartlyDone(err)
+	})
+	if err != nil {
+		return nil, err
+	}
+	if found.Paused {
+		call.WarnOfState(ctx, "execution_paused", "the execution is ready, but will not start while its job, queue or tenant is paused or a "+
+			"pause rule matches it; 'carillon jobs get' shows the pause to end")
+	}
+	return &carillonv1.RetryExecutionResponse{Execution: convert.Execution(found.Row, req.Id, true)}, nil
+}
+
+func (s *Service) CancelExecutions(
+	ctx context.Context, req *carillonv1.CancelExecutionsRequest,
+) (*carillonv1.CancelExecutionsResponse, error) {
+	task, err := s.runFilterTask(ctx, storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS, req, req.Reason)
+	if err != nil {
+		return nil, err
+	}
+	return &carillonv1.CancelExecutionsResponse{Task: task}, nil
+}
+
+func (s *Service) DeleteJobs(ctx context.Context, req *carillonv1.DeleteJobsRequest) (*carillonv1.DeleteJobsResponse, error) {
+	task, err := s.runFilterTask(ctx, storagev1.TaskKind_TASK_KIND_DELETE_JOBS, req, "")
+	if err != nil {
+		return nil, err
+	}
+	return &carillonv1.DeleteJobsResponse{Task: task}, nil
+}
+
+// filterTaskRequest is what CancelExecutions and DeleteJobs have in common.
+type filterTaskRequest interface {
+	GetFilter() *carillonv1.JobFilter
+	GetRequestId() string
+	GetDryRun() bool
+}
+
+// filterTaskTexts has the log message for each kind of task.
+var filterTaskTexts = map[storagev1.TaskKind]string{
+	storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS: "executions cancelled",
+	storagev1.TaskKind_TASK_KIND_DELETE_JOBS:       "jobs deleted",
+}
+
+// runFilterTask starts a task, or joins the one with the same request id, and returns its progress.
+func (s *Service) runFilterTask(
+	ctx context.Context, kind storagev1.TaskKind, req filterTaskRequest, reason string,
+) (*carillonv1.Task, error) {
+	var v validate.Violations
+	v.Key("request_id", req.GetRequestId())
+	v.Text("reason", reason, limits.MaxReasonBytes)
+	filter := v.TaskFilter(req.GetFilter())
+	if err := v.Err(); err != nil {
+		return nil, err
+	}
+	id := cmp.Or(req.GetRequestId(), ident.New())
+	start := &storagev1.StartTask{
+		// A tenant's name has no tilde, so two tenants never share a task.
+		Id:   propose.TaskPrefix[kind] + filter.Tenant + "~" + guard.CallerOf(ctx).Owned(id),
+		Kind: kind, Filter: filter, DryRun: req.GetDryRun(), Reason: reason,
+	}
+	start.Origin = call.Origin(ctx)
+	progress, err := propose.AwaitTaskFor(ctx, filterTaskWait, func(ctx context.Context) (backend.TaskProgress, error) { return s.Tasks.RunTask(ctx, start) })
+	if !start.DryRun && !shard.NothingDone(err) {
+		// The audit record does not say how many were affected.
+		s.Log.Info(filterTaskTexts[kind], slog.String("request", id), slog.Uint64("done", progress.Done),
+			slog.Bool("finished", progress.Finished),
+			slog.Group("filter", "tenant", filter.Tenant, "queue", filter.Queue, "id_prefix", filter.IdPrefix, "labels", len(filter.Labels)))
+	}
+	if err != nil {
+		return nil, err
+	}
+	task := propose.TaskOf(progress)
+	task.Id = id
+	if !guard.CallerOf(ctx).MayRead(filter.Tenant, access.All) {
+		task.SeenCount = task.DoneCount // it also counts the matching ids in other queues
+	}
+	return task, nil
+}

@@ -1,0 +1,192 @@
+package executions
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/call"
+	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
+	"github.com/carillon-scheduler/carillon/rpc/internal/ident"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
+	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+)
+
+func (s *Service) RequeueDeadLetters(
+	ctx context.Context, req *carillonv1.RequeueDeadLettersRequest,
+) (*carillonv1.RequeueDeadLettersResponse, error) {
+	var v validate.Violations
+	v.OptionalName("to_queue", req.ToQueue)
+	v.Size("payload", len(req.Payload), s.MaxPayload)
+	v.Printable("content_type", req.GetContentType(), limits.MaxContentTypeBytes)
+	task, err := s.deadLetters(ctx, v, storagev1.TaskKind_TASK_KIND_REQUEUE_DEAD, req, &storagev1.DeadLetterOrder{
+		Queue: req.ToQueue, HasPayload: req.Payload != nil, Payload: req.Payload,
+		HasContentType: req.ContentType != nil, ContentType: req.GetContentType(),
+	})
+	if err != nil {
+		return nil, err
+	}
+	return &carillonv1.RequeueDeadLettersResponse{Task: task}, nil
+}
+
+func (s *Service) PurgeDeadLetters(
+	ctx context.Context, req *carillonv1.PurgeDeadLettersRequest,
+) (*carillonv1.PurgeDeadLettersResponse, error) {
+	task, err := s.deadLetters(ctx, validate.Violations{}, storagev1.TaskKind_TASK_KIND_PURGE_DEAD, req, &storagev1.DeadLetterOrder{})
+	if err != nil {
+		return nil, err
+	}
+	return &carillonv1.PurgeDeadLettersResponse{Task: task}, nil
+}
+
+// deadLetters requeues or purges dead letters, immediately if they are given by id and as a durable task if by filter. order
+// holds the changes for requeued executions, and v the violations already found in it. The requester and request id are
+// added to order here.
+func (s *Service) deadLetters(
+	ctx context.Context, v validate.Violations, kind storagev1.TaskKind, req validate.DeadLetterSelection, order *storagev1.DeadLetterOrder,
+) (*carillonv1.Task, error) {
+	v.Key("request_id", req.GetRequestId())
+	v.Text("requested_by", req.GetRequestedBy(), limits.MaxByBytes)
+	ids, filter, group := req.GetExecutionIds(), validate.DeadLetterFilter(req), req.GetGroup()
+	v.DeadGroup("group.id", group.GetId())
+	switch {
+	case group != nil && (len(ids) > 0 || req.GetFilter() != nil):
+		v.Add("group", "cannot be combined with execution_ids or filter; use group.filter to narrow it")
+	case group != nil && group.Id == "":
+		v.Add("group.id", "is required")
+	case len(ids) > 0 && filter != nil:
+		v.Add("filter", "cannot be combined with execution_ids; set only one of them")
+	case len(ids) == 0 && filter == nil:
+		v.Add("filter", "is required unless execution_ids are given")
+	case len(ids) > limits.MaxDeadLetterIDs:
+		v.Add("execution_ids", "has %d ids; at most %d are allowed", len(ids), limits.MaxDeadLetterIDs)
+	}
+	selected := v.DeadLetterFilter(filter, s.Clock.NowMS())
+	if err := v.Err(); err != nil {
+		return nil, err
+	}
+	if group != nil {
+		if err := s.Level.Require(ctx, "selecting dead letters by group"); err != nil {
+			return nil, err
+		}
+		selected.DeadGroup = group.Id
+	}
+	id := req.GetRequestId()
+	if id == "" {
+		id = ident.New()
+	}
+	order.By, order.RequestId = req.GetRequestedBy(), id
+	if filter == nil {
+		task, err := s.deadLettersByID(ctx, kind, order, ids)
+		if task != nil && !shard.NothingDone(err) {
+			s.logDeadLetterRequest(kind, order, task, slog.Int("ids", len(ids)))
+		}
+		if err != nil {
+			return nil, err
+		}
+		return task, nil
+	}
+	// The task id has a prefix because the same request id may be used for a requeue and for a purge.
+	taskID := propose.TaskPrefix[kind] + guard.CallerOf(ctx).Owned(id)
+	progress, err := propose.AwaitTask(ctx, func(ctx context.Context) (backend.TaskProgress, error) {
+		return s.Tasks.RunTask(ctx, &storagev1.StartTask{Id: taskID, Kind: kind, Filter: selected, Order: order, Origin: call.Origin(ctx)})
+	})
+	task := propose.TaskOf(progress)
+	task.Id = id
+	warnNotRequeued(ctx, progress.Refused, "each conflicts with an unfinished job that has its unique key, belongs to a deleted job "+
+		"or is in a draining queue; requeue one by its id to see which")
+	if !shard.NothingDone(err) {
+		s.logDeadLetterRequest(kind, order, task, slog.Group("filter", "tenant", selected.Tenant, "queue", selected.Queue, "job", selected.JobId,
+			"before_ms", selected.BeforeMs, "by_error_text", selected.ErrorContains != "" || group != nil, "reason", selected.Reason.String()))
+	}
+	if err != nil {
+		return nil, err
+	}
+	return task, nil
+}
+
+func warnNotRequeued(ctx context.Context, count uint64, why string) {
+	if count > 0 {
+		call.WarnOfState(ctx, "not_requeued", "%d of the dead letters could not be requeued: %s", count, why)
+	}
+}
+
+// logDeadLetterRequest logs how many dead letters a request handled, which its audit record does not say.
+func (s *Service) logDeadLetterRequest(kind storagev1.TaskKind, order *storagev1.DeadLetterOrder, task *carillonv1.Task, which slog.Attr) {
+	message := "dead letters requeued"
+	if kind == storagev1.TaskKind_TASK_KIND_PURGE_DEAD {
+		message = "dead letters purged"
+	}
+	s.Log.Info(message, slog.String("by", order.By), slog.String("request", order.RequestId), slog.Uint64("done", task.DoneCount),
+		slog.Bool("finished", task.Finished), which)
+}
+
+// deadLettersByID requeues or purges the given dead letters. Ids that are not dead letters are ignored, and those already
+// handled under this request id count as done. If nothing could be done, the error says why. A task may be returned together
+// with an error, and then reports the work that was done anyway.
+func (s *Service) deadLettersByID(
+	ctx context.Context, kind storagev1.TaskKind, order *storagev1.DeadLetterOrder, ids []string,
+) (*carillonv1.Task, error) {
+	var v validate.Violations
+	shards := make(map[string]uint32, len(ids))
+	for i, executionID := range ids {
+		shards[executionID] = s.Shards.ShardOfExecution(v.Execution(fmt.Sprintf("execution_ids[%d]", i), executionID))
+	}
+	if err := v.Err(); err != nil {
+		return nil, err
+	}
+	ids = slices.Sorted(maps.Keys(shards)) // each once
+	// The command carries the payload once, but the state machine writes it for every id. Scale the item size so that a full
+	// chunk writes at most fsm.MaxRequeuedBytes.
+	written := len(order.Payload) / (fsm.MaxRequeuedBytes / propose.MaxChunkBytes)
+	parts := propose.Chunks(len(ids), func(i int) (propose.ChunkKey, int, bool) {
+		return propose.ChunkKey{Shard: shards[ids[i]]}, len(ids[i]) + written, true
+	})
+	task := &carillonv1.Task{Id: order.RequestId, SeenCount: uint64(len(ids)), Finished: true}
+	var failed error
+	var refusals []*fsm.Refusal
+	open := false // set if an error leaves the outcome unknown
+	s.Shards.ProposeChunks(ctx, parts, func(c *propose.Chunk) *storagev1.Command {
+		cmd := call.NewCommand(ctx)
+		part := make([]string, len(c.Items))
+		for k, i := range c.Items {
+			part[k] = ids[i]
+		}
+		if kind == storagev1.TaskKind_TASK_KIND_REQUEUE_DEAD {
+			cmd.RequeueDead = &storagev1.RequeueDead{ExecutionIds: part, RequestId: order.RequestId, Order: order}
+		} else {
+			cmd.PurgeDead = &storagev1.PurgeDead{ExecutionIds: part, RequestId: order.RequestId, Order: order}
+		}
+		return cmd
+	}, func(_ int, item fsm.Item, err error) {
+		switch {
+		case err != nil:
+			failed, open = cmp.Or(failed, err), open || !shard.NothingDone(err)
+		case item.Refusal == nil:
+			task.DoneCount++
+		case item.Refusal.Code != fsm.NotFound:
+			refusals = append(refusals, item.Refusal)
+		}
+	})
+	var refused error
+	if len(refusals) > 0 {
+		refused = &shard.Refused{Refusal: refusals[0]}
+		warnNotRequeued(ctx, uint64(len(refusals)), "for the first, "+refusals[0].Message)
+	}
+	if task.DoneCount > 0 || open {
+		failed = shard.PartlyDone(failed)
+	} else {
+		failed = cmp.Or(failed, refused)
+	}
+	task.Finished = failed == nil
+	return task, failed
+}

@@ -1,0 +1,81 @@
+package jobs
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/query"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
+	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
+)
+
+// onlyIdentityDiffers reports whether the state machine found no differing field other than the idempotency key. The jobs
+// may still differ: once a one-shot job has fired, its template is in the execution, which the state machine does not read.
+func onlyIdentityDiffers(r *fsm.Refusal) bool {
+	return slices.Equal(r.Fields, []string{"idempotency_key"})
+}
+
+// createConflict returns the API error for a rejected create. If the job was created by another request, the error names the
+// differing fields where possible. It never names the idempotency key, which is not part of the body.
+func (s *Service) createConflict(ctx context.Context, create *storagev1.CreateJob, refusal *fsm.Refusal) error {
+	if guard.CallerOf(ctx).HidesConflict(create, refusal) {
+		return apierror.FromRefusal(existsFromAnother(create))
+	}
+	if !onlyIdentityDiffers(refusal) {
+		return apierror.FromRefusal(apierror.WithJobPrefix(refusal))
+	}
+	view, err := query.FindJob(ctx, s.Shards, fsm.JobRef{Tenant: create.Tenant, JobID: create.JobId}, false)
+	if err != nil {
+		return err
+	}
+	conflict := existsFromAnother(create)
+	var fields []string
+	if view.Execution != nil {
+		fields = templateDifference(create.Template, view.Execution.Template, view.Payload)
+	}
+	switch conflict.Fields = fields; {
+	case len(fields) > 0:
+	case view.Job.GetVersion() > 1:
+		conflict.Message += ", and has been updated since"
+	default:
+		conflict.Message += "; the original request is no longer stored, so the difference cannot be shown"
+	}
+	return apierror.FromRefusal(conflict)
+}
+
+// existsFromAnother returns a conflict that names no fields. Batches use it because finding them costs one read per item.
+func existsFromAnother(c *storagev1.CreateJob) *fsm.Refusal {
+	if fsm.IsKeyed(c) {
+		return &fsm.Refusal{Code: fsm.AlreadyExists, Message: "the idempotency key was already used by a different request"}
+	}
+	return &fsm.Refusal{Code: fsm.AlreadyExists, Message: fmt.Sprintf("job %q was already created by a different request", c.JobId)}
+}
+
+// templateDifference returns the fields in which a requested template differs from a stored one. The stored payload is
+// passed separately because it may live in a row of its own.
+func templateDifference(want, have *storagev1.Template, payload []byte) (fields []string) {
+	have = have.CloneVT()
+	if have.BlobVersion != 0 && payload == nil {
+		payload = want.Payload // the stored payload is gone, so it cannot be compared
+	}
+	have.Payload, have.BlobVersion, have.BlobSize = payload, 0, 0
+	a, b := want.ProtoReflect(), have.ProtoReflect()
+	all := a.Descriptor().Fields()
+	for i := range all.Len() {
+		if field := all.Get(i); !a.Get(field).Equal(b.Get(field)) {
+			fields = append(fields, publicName(field))
+		}
+	}
+	return fields
+}
+
+// publicName returns the API name of a storage field, which lacks the unit suffix.
+func publicName(field protoreflect.FieldDescriptor) string {
+	return strings.TrimSuffix(string(field.Name()), "_ms")
+}

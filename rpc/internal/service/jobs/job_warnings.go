@@ -1,0 +1,123 @@
+package jobs
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/query"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/call"
+	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
+	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
+	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
+	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+)
+
+// inspect reads a job's shard for the sake of a warning, and returns the zero value if that fails.
+func inspect[T any](ctx context.Context, shards propose.Client, ref validate.JobRef, stale bool, read func(fsm.Reader) T) T {
+	ctx, cancel := context.WithTimeout(ctx, warningReadTimeout)
+	defer cancel()
+	found, _ := query.OfJob(ctx, shards, ref.Key(), stale, func(r fsm.Reader) (T, error) { return read(r), nil })
+	return found
+}
+
+// warnOfOverlap warns if the overlap policy of a job that was just created does less than its creator may expect.
+func (s *Service) warnOfOverlap(ctx context.Context, c *storagev1.CreateJob) {
+	switch blocks := c.Overlap > storagev1.Overlap_OVERLAP_ALLOW; {
+	case c.StrictOverlap && !blocks:
+		call.Warn(ctx, "strict_overlap_unused",
+			"strict_overlap has no effect while the overlap policy allows concurrent runs; set overlap, for example to skip (--overlap skip)")
+	case blocks && !c.StrictOverlap && guard.CallerOf(ctx).MayRead(c.Tenant, access.All): // the deleted job may have had any queue
+		if inspect(ctx, s.Shards, validate.JobRef{Tenant: c.Tenant, ID: c.JobId}, false, func(r fsm.Reader) bool { return fsm.HasRunningPredecessor(r, c.Tenant, c.JobId) }) {
+			call.WarnOfState(ctx, "overlap_not_covered", "an execution of the deleted job %q is still running, and the new job may run at the same time; "+
+				"set strict_overlap (--strict-overlap) to apply the overlap policy to it", c.JobId)
+		}
+	}
+}
+
+// triggered is what the warnings about a trigger need to know of its job.
+type triggered struct {
+	job       *carillonv1.Job
+	stoppedBy []string
+	// isPending means that the job is a one-shot job that has yet to fire.
+	isPending bool
+	// overlaps means that the job has a blocking overlap policy and another live execution.
+	overlaps bool
+}
+
+// warnOfTrigger warns if a triggered execution does not run yet, or runs in addition to another.
+func (s *Service) warnOfTrigger(ctx context.Context, ref validate.JobRef, executionID string) {
+	t := inspect(ctx, s.Shards, ref, false, func(r fsm.Reader) (t triggered) {
+		view, ok := fsm.GetJob(r, ref.Tenant, ref.ID)
+		if !ok || view.State == storagev1.JobState_JOB_STATE_DELETED {
+			return t
+		}
+		t.job, t.stoppedBy = jobOf(&view), fsm.NewStops(r, ref.Tenant).Of(view.Job)
+		// A one-shot job that was paused before it fired has no execution.
+		t.isPending = !timetable.IsRecurring(t.job.Schedule) && (view.NextMS != 0 || view.Execution == nil && view.Job.Template != nil)
+		t.overlaps = view.Job.Overlap > storagev1.Overlap_OVERLAP_ALLOW && !view.Job.StrictOverlap &&
+			fsm.HasOtherLiveExecution(r, ref.Tenant, ref.ID, executionID)
+		return t
+	})
+	if t.job == nil || !guard.CallerOf(ctx).MayRead(ref.Tenant, cmp.Or(t.job.Queue, access.All)) {
+		return
+	}
+	var until []string
+	if t.job.State == carillonv1.JobState_JOB_STATE_PAUSED {
+		until = append(until, "the job is resumed")
+	}
+	if len(t.stoppedBy) > 0 {
+		until = append(until, "the pause of "+strings.Join(t.stoppedBy, ", ")+" ends")
+	}
+	if len(until) > 0 {
+		call.WarnOfState(ctx, "job_paused", "job %q is paused, so the triggered execution does not run until %s", ref.ID, strings.Join(until, " and "))
+	}
+	if t.isPending {
+		call.WarnOfState(ctx, "job_pending", "one-shot job %q is still scheduled for %s, so it runs twice; "+
+			"to run it early instead, cancel execution %s and update the job's schedule (jobs update --in 0s)",
+			ref.ID, t.job.Schedule.GetAt().AsTime().Format(time.RFC3339), executionID)
+	}
+	if t.overlaps {
+		call.WarnOfState(ctx, "overlap_not_covered", "job %q has another unfinished execution, and the triggered one may run at the same time; "+
+			"set strict_overlap (--strict-overlap) to apply the overlap policy to triggers", ref.ID)
+	}
+}
+
+// warnOfLeftBehind warns of the executions that did not follow a recurring job to its new queue.
+func (s *Service) warnOfLeftBehind(ctx context.Context, ref validate.JobRef) {
+	left := inspect(ctx, s.Shards, ref, false, func(r fsm.Reader) []*storagev1.Execution { return fsm.LeftBehind(r, ref.Tenant, ref.ID) })
+	left = slices.DeleteFunc(left, func(e *storagev1.Execution) bool {
+		return !guard.CallerOf(ctx).MayRead(ref.Tenant, e.Template.GetQueue())
+	})
+	if len(left) == 0 {
+		return
+	}
+	first := left[0]
+	id, queue := fsm.ExecutionID(first), first.Template.GetQueue()
+	others := ""
+	if len(left) > 1 {
+		others = fmt.Sprintf(" (as are at least %d more of the job's executions, there or in other earlier queues)", len(left)-1)
+	}
+	if first.Blocks {
+		call.WarnOfState(ctx, "job_blocked", "the job does not run until execution %s has ended, which is still waiting in queue %q%s; "+
+			"cancel it (executions cancel) or run a worker on that queue", id, queue, others)
+		return
+	}
+	call.WarnOfState(ctx, "executions_not_moved", "execution %s is still waiting in queue %q%s; cancel it (executions cancel) or run a worker on that queue",
+		id, queue, others)
+}
+
+// hasEnded reports whether one of a job's executions is known to be over, so that warnings about it would be out of date.
+func (s *Service) hasEnded(ctx context.Context, ref validate.JobRef, executionID string) bool {
+	return inspect(ctx, s.Shards, ref, false, func(r fsm.Reader) bool {
+		e, _, ok := fsm.Find(r, executionID)
+		return !ok || e.FinishedMs != 0
+	})
+}

@@ -1,0 +1,120 @@
+package jobs
+
+import (
+	"cmp"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/idhash"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/ident"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
+	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
+	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+)
+
+// keyPrefix returns the start of the ids of all jobs with c's unique or debounce key in c's queue. The result must never change
+// between versions, or the key's pending job would not be found.
+func keyPrefix(c *storagev1.CreateJob) string {
+	return idhash.KeyPrefix(ident.TagOf(cmp.Or(c.UniqueKey, c.DebounceKey)), c.Template.Queue, c.UniqueKey, c.DebounceKey)
+}
+
+// parseCreateOptions checks the fields that only a create may have, and copies the keys to c.
+func parseCreateOptions(v *validate.Violations, c *storagev1.CreateJob, spec *carillonv1.JobSpec) {
+	c.UniqueKey, c.DebounceKey = spec.UniqueKey, spec.DebounceKey
+	switch {
+	case c.UniqueKey != "" && c.DebounceKey != "":
+		v.Add("job.debounce_key", "cannot be combined with unique_key; set only one of them")
+	case c.UniqueKey != "":
+		checkJobKey(v, "job.unique_key", c.UniqueKey, spec)
+	case c.DebounceKey != "":
+		checkJobKey(v, "job.debounce_key", c.DebounceKey, spec)
+	case !spec.TagId:
+	case spec.FairnessKey == "":
+		v.Add("job.tag_id", "needs a fairness_key from which to derive the tag")
+	case len(spec.Id) <= limits.MaxIDBytes && len(ident.WithTag(spec.Id, spec.FairnessKey)) > limits.MaxIDBytes:
+		v.Add("job.id", "has %d characters with its tag; at most %d are allowed", len(ident.WithTag(spec.Id, spec.FairnessKey)), limits.MaxIDBytes)
+	}
+}
+
+// checkJobKey checks a unique or debounce key, and what it is combined with.
+func checkJobKey(v *validate.Violations, field, key string, spec *carillonv1.JobSpec) {
+	v.Text(field, key, limits.MaxKeyBytes)
+	if spec.Id != "" {
+		v.Add(field, "cannot be combined with an id, because each job of the key gets an id of its own; remove the id")
+	}
+	if timetable.IsRecurring(spec.Schedule) {
+		v.Add(field, "is for one-shot jobs only; to have a recurring job only once, give it an id instead")
+	}
+	if spec.TagId {
+		v.Add(field, "cannot be combined with tag_id, because the key determines the tag; for exact per-key limits, "+
+			"use the same value for the key and for fairness_key")
+	}
+}
+
+// refuseCreateOptions rejects the fields that only a create may have.
+func refuseCreateOptions(v *validate.Violations, spec *carillonv1.JobSpec) {
+	const onlyCreate = "is only for creating a job, not for a put, which names the job by its id; "
+	if spec.GetUniqueKey() != "" {
+		v.Add("job.unique_key", onlyCreate+"remove it, or create the job without an id")
+	}
+	if spec.GetDebounceKey() != "" {
+		v.Add("job.debounce_key", onlyCreate+"remove it, or create the job without an id")
+	}
+	if spec.GetTagId() {
+		v.Add("job.tag_id", onlyCreate+"begin the id with a {tag} instead")
+	}
+}
+
+// identifyKeyed sets the id prefix, the hash and the identity of a create with a unique or debounce key.
+func identifyKeyed(c *storagev1.CreateJob, idempotencyKey, requestID string, index int) {
+	c.JobId = keyPrefix(c)
+	c.Hash = ident.HashCreate(c)
+	if c.IdempotencyKey = idempotencyKey; idempotencyKey == "" && requestID != "" {
+		c.IdempotencyKey = ident.JobIDFromBatch(c.Tenant, requestID, index)
+	}
+}
+
+// addedJob reports whether an accepted create added a job. A debounce that replaces a waiting job adds none. One that replaces a
+// due job does, and its receipt then has version 1.
+func addedJob(item *fsm.Item) bool {
+	switch {
+	case item.Duplicate, item.Create == storagev1.CreateOutcome_CREATE_OUTCOME_EXISTS:
+		return false
+	case item.Create == storagev1.CreateOutcome_CREATE_OUTCOME_REPLACED:
+		return item.Version == 1
+	}
+	return true
+}
+
+// createChunks groups the non-nil creates into chunks. Items that share a unique or debounce key are applied in the order of the
+// batch, so that the last debounce wins: they are kept together whatever their priorities, in chunks that are proposed one at a
+// time.
+func createChunks(s propose.Client, creates []*storagev1.CreateJob) []*propose.Chunk {
+	var ofKey map[validate.JobRef]propose.ChunkKey
+	for _, c := range creates {
+		if c == nil || !fsm.IsKeyed(c) {
+			continue
+		}
+		if ofKey == nil {
+			ofKey = map[validate.JobRef]propose.ChunkKey{}
+		}
+		ref := validate.JobRef{Tenant: c.Tenant, ID: c.JobId}
+		to, isRepeated := ofKey[ref]
+		if to.Ordered = isRepeated; !isRepeated {
+			to.Shard, to.Priority = s.ShardOf(c.Tenant, c.JobId), c.Template.GetPriority()
+		}
+		ofKey[ref] = to
+	}
+	return propose.Chunks(len(creates), func(i int) (propose.ChunkKey, int, bool) {
+		c := creates[i]
+		switch {
+		case c == nil:
+			return propose.ChunkKey{}, 0, false
+		case fsm.IsKeyed(c):
+			return ofKey[validate.JobRef{Tenant: c.Tenant, ID: c.JobId}], max(c.SizeVT(), propose.MaxChunkBytes/fsm.MaxKeyedBatch), true
+		}
+		return propose.ChunkKey{Shard: s.ShardOf(c.Tenant, c.JobId), Priority: c.Template.GetPriority()}, max(c.SizeVT(), fsm.LeastJobBytes), true
+	})
+}

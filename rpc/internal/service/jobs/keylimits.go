@@ -1,0 +1,39 @@
+package jobs
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/query"
+	"github.com/carillon-scheduler/carillon/internal/shard"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/call"
+	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
+	"github.com/carillon-scheduler/carillon/rpc/internal/ident"
+)
+
+// warnIfKeyLimitInexact warns if a new job is subject to a per-key limit, but its id does not put it in the same shard as the
+// other jobs of its fairness key.
+func (s *Service) warnIfKeyLimitInexact(ctx context.Context, c *storagev1.CreateJob) {
+	queue, fairnessKey := c.Template.GetQueue(), c.Template.GetFairnessKey()
+	if fairnessKey == "" {
+		return
+	}
+	isTagged, remedy := ident.HasTag(c.JobId), "create the jobs with tag_id (--tag-id), or begin their ids with the same {tag}"
+	if fsm.IsKeyed(c) {
+		isTagged, remedy = cmp.Or(c.UniqueKey, c.DebounceKey) == fairnessKey, "use the fairness key as the unique or debounce key"
+	}
+	if !isTagged && s.HasKeyLimits(queue) && guard.CallerOf(ctx).MayRead(c.Tenant, queue) {
+		call.WarnOfState(ctx, "untagged_job", "queue %q limits each fairness key, but the limit applies per shard and this job's id has no "+
+			"{tag} for its fairness key, so the key can exceed the limit; %s", queue, remedy)
+	}
+}
+
+// ReadKeyLimits is the default of Options.HasKeyLimits. Every shard has a copy of the settings, and a failed read only omits a warning.
+func ReadKeyLimits(shards shard.Source, queue string) (limited bool) {
+	ctx, cancel := context.WithTimeout(context.Background(), warningReadTimeout)
+	defer cancel()
+	limited, err := query.HasKeyLimits(ctx, shards, queue)
+	return limited && err == nil
+}

@@ -1,0 +1,51 @@
+package jobs
+
+import (
+	"strings"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/query"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
+	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
+	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
+	"github.com/carillon-scheduler/carillon/schedule"
+)
+
+// describeLastRun converts the result of fsm.LastRun to its API form. It returns nil if the job has never run.
+func describeLastRun(cal *schedule.Calendar, view *fsm.JobView, last *storagev1.Execution, removed bool) *carillonv1.LastRun {
+	switch {
+	case removed:
+		return &carillonv1.LastRun{Removed: true}
+	case last == nil:
+		return nil
+	}
+	e := convert.Execution(last, fsm.ExecutionID(last), false)
+	return &carillonv1.LastRun{
+		Time: e.NominalTime, Local: timetable.LocalOf(timetable.ZoneOf(cal, view.Job.Schedule), last.NominalMs), State: e.State, Verdict: verdictOfExecution(last),
+		ExecutionId: e.Id, StartTime: e.StartTime, FinishTime: e.FinishTime, Error: strings.Clone(e.Error),
+	}
+}
+
+// shownJob is a job in its API form.
+type shownJob struct {
+	job *carillonv1.Job
+	// lastRunQueue is the queue of the job's last run, which decides whether the caller may see that run.
+	lastRunQueue string
+}
+
+// showJob converts a job. It copies the strings of the last run, because they share memory with its whole row.
+func (s *Service) showJob(found query.Job) shownJob {
+	job := jobOf(found.View)
+	job.StoppedBy, job.LastRun = found.StoppedBy, describeLastRun(s.Eval.Calendar, found.View, found.LastRun, found.LastRunRemoved)
+	return shownJob{job, strings.Clone(found.LastRun.GetTemplate().GetQueue())}
+}
+
+// sendTo returns the job for the response of c, whose filter needs the queue of the last run.
+func (j shownJob) sendTo(c *guard.Caller) *carillonv1.Job {
+	if id := j.job.LastRun.GetExecutionId(); id != "" {
+		c.NoteQueue(id, j.lastRunQueue)
+	}
+	return j.job
+}

@@ -1,0 +1,93 @@
+package jobs
+
+import (
+	"context"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/carillon-scheduler/carillon/cron"
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/query"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
+	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
+	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+)
+
+func (s *Service) ListJobs(ctx context.Context, req *carillonv1.ListJobsRequest) (*carillonv1.ListJobsResponse, error) {
+	filter, limit, err := jobFilter(req)
+	if err != nil {
+		return nil, err
+	}
+	paging := query.Paging{Token: req.PageToken, Limit: limit, Stale: req.Stale}
+	jobs, next, err := query.ListJobs(ctx, s.Shards, filter, req.WithLastRun, paging, s.showJob)
+	if err != nil {
+		return nil, err
+	}
+	res := &carillonv1.ListJobsResponse{NextPageToken: next}
+	for _, listed := range jobs {
+		res.Jobs = append(res.Jobs, listed.sendTo(guard.CallerOf(ctx)))
+	}
+	return res, nil
+}
+
+// jobFilter validates and translates the filters of a list of jobs.
+func jobFilter(req *carillonv1.ListJobsRequest) (fsm.JobFilter, int, error) {
+	var v validate.Violations
+	limit := v.PageSize(req.PageSize)
+	v.OptionalName("tenant", req.Tenant)
+	v.OptionalName("queue", req.Queue)
+	v.OptionalName("id_prefix", req.IdPrefix)
+	filter := fsm.JobFilter{Tenant: req.Tenant, Queue: req.Queue, IDPrefix: req.IdPrefix}
+	if filter.Tenant == "" {
+		filter.Tenant = limits.DefaultName
+	}
+	switch req.State {
+	case carillonv1.JobState_JOB_STATE_UNSPECIFIED:
+	default:
+		for state, public := range convert.JobStates {
+			if public == req.State {
+				filter.State = state
+			}
+		}
+		if filter.State == storagev1.JobState_JOB_STATE_UNSPECIFIED {
+			v.Add("state", "is %d, which is not a valid state", req.State)
+		}
+	}
+	filter.Labels = v.LabelFilters("label", req.Label)
+	return filter, limit, v.Err()
+}
+
+func (s *Service) GetJobHistory(
+	ctx context.Context, req *carillonv1.GetJobHistoryRequest,
+) (*carillonv1.GetJobHistoryResponse, error) {
+	var v validate.Violations
+	ref := v.Job(req.Id, req.Tenant)
+	limit := v.PageSize(req.PageSize)
+	if err := v.Err(); err != nil {
+		return nil, err
+	}
+	page, next, err := query.ListHistory(ctx, s.Shards, ref.Key(), query.Paging{Token: req.PageToken, Limit: limit, Stale: req.Stale})
+	if err != nil {
+		return nil, err
+	}
+	res := convert.History(page.History, next)
+	if page.Job != nil {
+		addLocal(res, timetable.ZoneOf(s.Eval.Calendar, page.Job.Schedule))
+	}
+	return res, nil
+}
+
+// addLocal fills in the local times on a page of history.
+func addLocal(page *carillonv1.GetJobHistoryResponse, zone *cron.Zone) {
+	local := func(t *timestamppb.Timestamp) string { return timetable.LocalOf(zone, t.AsTime().UnixMilli()) }
+	for _, e := range page.Executions {
+		e.NominalLocal = local(e.NominalTime)
+	}
+	for _, v := range page.Verdicts {
+		v.FromLocal, v.ToLocal = local(v.From), local(v.To)
+	}
+}

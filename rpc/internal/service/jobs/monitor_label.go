@@ -1,0 +1,33 @@
+package jobs
+
+import (
+	"time"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/userinput"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+)
+
+// parseLabels is labels for a job. A bad value of fsm.MonitorLabel gets only a warning, because the first release accepts any value.
+func parseLabels(v *validate.Violations, labels map[string]string) []*storagev1.KeyValue {
+	if value, ok := labels[fsm.MonitorLabel]; ok {
+		if d, err := userinput.ParseDuration(value); err != nil || d < time.Second {
+			v.Warn("label_ignored", "the label %s=%.64q has no effect; give the longest acceptable time between successes, at least 1s, such as 26h",
+				fsm.MonitorLabel, value)
+		}
+	}
+	return v.Labels("job.labels", labels)
+}
+
+// warnOfMonitoredOneShot warns that the label has no effect on a job that runs once.
+func warnOfMonitoredOneShot(v *validate.Violations, c *storagev1.CreateJob) {
+	if isMonitored(c.Labels) && c.Schedule.GetEvery() == nil && c.Schedule.GetCron() == nil {
+		v.Warn("label_ignored", "the label %s has no effect on a one-shot job, because only recurring jobs are monitored", fsm.MonitorLabel)
+	}
+}
+
+func isMonitored(labels []*storagev1.KeyValue) bool {
+	_, ok := fsm.MonitorValue(labels)
+	return ok
+}

@@ -1,0 +1,20 @@
+// Package jobs implements JobService: it creates, changes, triggers and backfills jobs, and reads them and their history.
+package jobs
+
+import (
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
+	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
+)
+
+// Service has a method for each call. It is safe for concurrent use.
+type Service struct {
+	Level      *propose.LevelGate
+	Shards     propose.Client
+	Admitter   backend.Admitter
+	Clock      backend.Clock
+	Eval       *timetable.Evaluator
+	MaxPayload int
+	// HasKeyLimits reports, without blocking, whether a queue limits each fairness key.
+	HasKeyLimits func(queue string) bool
+}

@@ -1,0 +1,74 @@
+package jobs
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/query"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
+	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+)
+
+// immediately is the schedule of a job that has none. It must not be modified.
+var immediately = &carillonv1.Schedule{When: &carillonv1.Schedule_Delay{Delay: &durationpb.Duration{}}}
+
+// jobSpec is jobDefinition for a call other than a create, which must not have the fields that derive an id.
+func (s *Service) jobSpec(v *validate.Violations, spec *carillonv1.JobSpec, nowMS int64) *storagev1.CreateJob {
+	refuseCreateOptions(v, spec)
+	return s.jobDefinition(v, spec, nowMS)
+}
+
+// jobDefinition validates a job and translates it, with defaults filled in. The id is set as given; the hash is not set yet.
+func (s *Service) jobDefinition(v *validate.Violations, spec *carillonv1.JobSpec, nowMS int64) *storagev1.CreateJob {
+	if spec == nil {
+		v.Add("job", "is required")
+		return nil
+	}
+	v.OptionalName("job.id", spec.Id)
+	if (spec.Id == "." || spec.Id == "..") && !spec.TagId {
+		v.Warn("dot_id", "the id %q is a special path segment in URLs, so browsers and most HTTP clients cannot address the job over "+
+			"REST; use another id, or manage the job with the CLI or a client library", spec.Id)
+	}
+	v.OptionalName("job.tenant", spec.Tenant)
+	v.OptionalName("job.queue", spec.Queue)
+	payload := v.Data("job.payload", spec.Payload, spec.PayloadText, spec.PayloadJson)
+	when := timetable.Parse(v, s.Eval.Calendar, cmp.Or(spec.Schedule, immediately), nowMS)
+	c := storeJobFields(v, spec)
+	c.Tenant, c.JobId, c.Schedule = cmp.Or(spec.Tenant, limits.DefaultName), spec.Id, when
+	c.Template.Queue, c.Template.Payload = cmp.Or(spec.Queue, limits.DefaultName), payload
+	warnOfMonitoredOneShot(v, c)
+	s.payload(v, payload, spec.ContentType, spec.PayloadRef)
+	return c
+}
+
+// payload checks a payload and what describes it.
+func (s *Service) payload(v *validate.Violations, payload []byte, contentType, ref string) {
+	v.Size("job.payload", len(payload), s.MaxPayload)
+	v.Printable("job.content_type", contentType, limits.MaxContentTypeBytes)
+	v.Text("job.payload_ref", ref, limits.MaxPayloadRefBytes)
+	if len(payload) > 0 && ref != "" {
+		v.Add("job.payload_ref", "cannot be combined with payload; set only one of them")
+	}
+}
+
+// checkFrequencyUnlessAccepted is CheckFrequency for a create or put. If the same request was accepted before, a retry gets its
+// original result, even if the limits have been lowered since. If the shard cannot be read to find that out, the read's error is
+// returned, because a validation error would tell the caller that the job does not exist.
+func (s *Service) checkFrequencyUnlessAccepted(ctx context.Context, c *storagev1.CreateJob, nowMS int64) error {
+	tooFrequent := s.Eval.CheckFrequency(c.Schedule, nowMS)
+	if tooFrequent == nil {
+		return nil
+	}
+	view, err := query.FindJob(ctx, s.Shards, fsm.JobRef{Tenant: c.Tenant, JobID: c.JobId}, false)
+	if err != nil || view.Job != nil && (bytes.Equal(view.Job.CreateHash, c.Hash) || bytes.Equal(view.Job.PutHash, c.Hash)) {
+		return err
+	}
+	return tooFrequent
+}

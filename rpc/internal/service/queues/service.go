@@ -1,0 +1,335 @@
+// Package queues implements QueueService: it manages the settings of queues and reports their backlog.
+package queues
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/query"
+	"github.com/carillon-scheduler/carillon/internal/roster"
+	"github.com/carillon-scheduler/carillon/internal/shard"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
+	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
+	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
+	"github.com/carillon-scheduler/carillon/rpc/internal/settings"
+	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+)
+
+// Service has a method for each call. It is safe for concurrent use.
+type Service struct {
+	Store  backend.QueueStore
+	Shards shard.Source
+	Clock  backend.Clock
+	Claims *roster.ClaimsWaiting
+	Level  *propose.LevelGate
+	counts query.QueueCounter
+}
+
+func (s *Service) CreateQueue(ctx context.Context, req *carillonv1.CreateQueueRequest) (*carillonv1.CreateQueueResponse, error) {
+	var v validate.Violations
+	wanted := parseQueue(&v, req.Queue, s.Clock.NowMS())
+	if err := v.Err(); err != nil {
+		return nil, err
+	}
+	if err := s.requireLevel(ctx, wanted); err != nil {
+		return nil, err
+	}
+	if req.Queue.KeyConcurrency > 0 || wanted.Limits.GetKeyRate() != nil {
+		s.warnOfKeyLimit(ctx)
+	}
+	created, err := s.Store.PutQueue(ctx, wanted, 0)
+	pending, err := settings.Lagging(err)
+	if settings.Exists(err) {
+		// A retry of the same create gets the same response.
+		current, getErr := s.Store.Queue(ctx, wanted.Name)
+		if getErr != nil {
+			return nil, getErr
+		}
+		if !sameQueue(current, wanted) {
+			return nil, err
+		}
+		created, err = current, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &carillonv1.CreateQueueResponse{Queue: s.queueOf(created), PendingShards: pending}, nil
+}
+
+func (s *Service) GetQueue(ctx context.Context, req *carillonv1.GetQueueRequest) (*carillonv1.GetQueueResponse, error) {
+	var v validate.Violations
+	if v.Name("name", req.Name); len(v.List) > 0 {
+		return nil, v.Err()
+	}
+	if req.WithCounts {
+		return s.getQueueWithCounts(ctx, req)
+	}
+	settings, err := s.Store.Queue(ctx, req.Name)
+	if err != nil {
+		return nil, err
+	}
+	queue := s.queueOf(settings)
+	if settings.Draining {
+		if queue.Backlog, err = query.DrainingBacklog(ctx, s.Shards, queue.Name, query.CountMode{Stale: req.Stale, Exact: req.CountAll}); err != nil {
+			return nil, err
+		}
+		queue.Backlog.WaitingClaims = s.Claims.Of(queue.Name)
+	}
+	return &carillonv1.GetQueueResponse{Queue: queue}, nil
+}
+
+// getQueueWithCounts returns a queue that has settings or executions, with its backlog.
+func (s *Service) getQueueWithCounts(ctx context.Context, req *carillonv1.GetQueueRequest) (*carillonv1.GetQueueResponse, error) {
+	settings, settingsErr := s.Store.Queue(ctx, req.Name)
+	if settingsErr != nil && !propose.RefusedWith(settingsErr, fsm.NotFound) {
+		return nil, settingsErr
+	}
+	mode := query.CountMode{Stale: req.Stale, Exact: req.CountAll}
+	counts, err := s.counts.Queue(ctx, s.Shards, req.Name, mode, s.Clock.NowMS())
+	queue := &carillonv1.Queue{Name: req.Name}
+	switch {
+	case err != nil:
+		return nil, err
+	case settingsErr == nil:
+		queue = s.queueOf(settings)
+	case slices.Contains(counts.InUse(true), req.Name):
+	case counts.Incomplete():
+		return nil, apierror.NotFound("queue %q has no settings, and a partial count found no executions in it; count_all (--count-all) counts them all", req.Name)
+	default:
+		return nil, settingsErr
+	}
+	queue.Backlog = counts.Backlog(req.Name)
+	queue.Backlog.WaitingClaims = s.Claims.Of(req.Name)
+	if queue.Draining {
+		left, err := query.CountLeft(ctx, s.Shards, []string{req.Name}, mode)
+		if err != nil {
+			return nil, err
+		}
+		queue.Backlog.Left = left[req.Name]
+	}
+	return &carillonv1.GetQueueResponse{Queue: queue}, nil
+}
+
+// ListQueues lists the queues that have settings, and those with ready, running, retrying or dead executions.
+func (s *Service) ListQueues(ctx context.Context, req *carillonv1.ListQueuesRequest) (*carillonv1.ListQueuesResponse, error) {
+	page, err := settings.ParsePage("queues", req.PageSize, req.PageToken)
+	if err != nil {
+		return nil, err
+	}
+	stored, err := s.Store.Queues(ctx)
+	if err != nil {
+		return nil, err
+	}
+	mode := query.CountMode{Stale: req.Stale, Exact: req.CountAll}
+	counts, err := s.counts.Page(ctx, s.Shards, page.After, page.Limit+1, mode, s.Clock.NowMS())
+	if err != nil {
+		return nil, err
+	}
+	queues := map[string]*carillonv1.Queue{}
+	var draining []string
+	for _, settings := range stored {
+		queues[settings.Name] = s.queueOf(settings)
+		if settings.Draining {
+			draining = append(draining, settings.Name)
+		}
+	}
+	left, err := query.CountLeft(ctx, s.Shards, draining, mode)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range counts.InUse(req.AllStates) {
+		if queues[name] == nil {
+			queues[name] = &carillonv1.Queue{Name: name}
+		}
+	}
+	res := &carillonv1.ListQueuesResponse{Incomplete: req.AllStates && counts.Incomplete()}
+	last := ""
+	for _, name := range slices.Sorted(maps.Keys(queues)) {
+		switch {
+		case name <= page.After:
+			continue
+		case len(res.Queues) == page.Limit, counts.Until != "" && name > counts.Until:
+			res.NextPageToken = page.Next(last)
+			return res, nil
+		case !guard.CallerOf(ctx).MayRead(access.Any, name):
+			last = name
+			continue
+		}
+		queue := queues[name]
+		queue.Backlog = counts.Backlog(name)
+		queue.Backlog.WaitingClaims, queue.Backlog.Left = s.Claims.Of(name), left[name]
+		res.Queues, last = append(res.Queues, queue), name
+	}
+	if counts.Until != "" {
+		res.NextPageToken = page.Next(last)
+	}
+	return res, nil
+}
+
+func (s *Service) UpdateQueue(ctx context.Context, req *carillonv1.UpdateQueueRequest) (*carillonv1.UpdateQueueResponse, error) {
+	var v validate.Violations
+	v.Name("name", req.Name)
+	patch := req.Queue
+	if patch == nil {
+		v.Add("queue", "is required")
+		return nil, v.Err()
+	}
+	fields := v.Mask("queue", req.UpdateMask, patch.ProtoReflect())
+	values := parseQueue(&v, &carillonv1.Queue{
+		Name: limits.DefaultName, Paused: patch.GetPaused(), PauseReason: patch.GetPauseReason(), PausedBy: patch.GetPausedBy(),
+		PauseUntil: patch.PauseUntil, ResumeRule: patch.GetResumeRule(), Retention: patch.Retention,
+		DeadRetention: patch.DeadRetention, Labels: patch.Labels, PriorityShares: patch.PriorityShares,
+		Concurrency: patch.GetConcurrency(), StartRate: patch.StartRate, KeyConcurrency: patch.GetKeyConcurrency(), KeyStartRate: patch.KeyStartRate,
+		Draining: patch.GetDraining(), ShedAfter: patch.ShedAfter, AttemptTimeout: patch.AttemptTimeout,
+	}, s.Clock.NowMS())
+	if err := v.Err(); err != nil {
+		return nil, err
+	}
+	if slices.Contains(fields, "attempt_timeout") {
+		if err := s.requireLevel(ctx, values); err != nil {
+			return nil, err
+		}
+	}
+	nowMS := s.Clock.NowMS()
+	change := func(q *storagev1.QueueSettings) *storagev1.QueueSettings {
+		return patchedQueue(q, fields, values, nowMS)
+	}
+	stops := values.Paused && slices.Contains(fields, "paused") || values.Draining && slices.Contains(fields, "draining")
+	if stops && req.ExpectedVersion == 0 {
+		s.warnIfUnused(ctx, req.Name)
+	}
+	if slices.Contains(fields, "key_concurrency") && values.Limits.GetKeyConcurrency() > 0 ||
+		slices.Contains(fields, "key_start_rate") && values.Limits.GetKeyRate() != nil {
+		s.warnOfKeyLimit(ctx)
+	}
+	get := settings.GetForUpdate(s.Store.Queue, &storagev1.QueueSettings{Name: req.Name}, req.ExpectedVersion, stops)
+	wanted, err := settings.Replace(ctx, req.Name, req.ExpectedVersion, get, s.Store.PutQueue, change)
+	pending, err := settings.Lagging(err)
+	if err != nil {
+		return nil, err
+	}
+	return &carillonv1.UpdateQueueResponse{Queue: s.queueOf(wanted), PendingShards: pending}, nil
+}
+
+// patchedQueue returns a copy of q with the named fields taken from values.
+func patchedQueue(q *storagev1.QueueSettings, fields []string, values *storagev1.QueueSettings, nowMS int64) *storagev1.QueueSettings {
+	q = q.CloneVT()
+	limits := &storagev1.Limits{}
+	if q.Limits != nil {
+		limits = q.Limits.CloneVT()
+	}
+	for _, field := range fields {
+		switch field {
+		case "retention":
+			q.RetentionMs = values.RetentionMs
+		case "dead_retention":
+			q.DeadRetentionMs = values.DeadRetentionMs
+		case "labels":
+			q.Labels = values.Labels
+		case "priority_shares":
+			q.Shares = values.Shares
+		case "draining":
+			q.Draining = values.Draining
+		case "concurrency":
+			limits.Concurrency = values.Limits.GetConcurrency()
+		case "start_rate":
+			limits.Rate = values.Limits.GetRate()
+		case "key_concurrency":
+			limits.KeyConcurrency = values.Limits.GetKeyConcurrency()
+		case "key_start_rate":
+			limits.KeyRate = values.Limits.GetKeyRate()
+		case "shed_after":
+			q.ShedAfterMs = values.ShedAfterMs
+		case "attempt_timeout":
+			q.AttemptTimeoutMs = values.AttemptTimeoutMs
+		}
+	}
+	q.Limits = settings.WithGeneration(settings.LimitsOrNil(limits), q.Limits, nowMS)
+	p := pausedOfQueue(q).Patched(fields, pausedOfQueue(values), nowMS)
+	q.Paused, q.PauseReason, q.Pause = p.Paused, p.Reason, p.Pause
+	return q
+}
+
+func (s *Service) DeleteQueue(ctx context.Context, req *carillonv1.DeleteQueueRequest) (*carillonv1.DeleteQueueResponse, error) {
+	var v validate.Violations
+	if v.Name("name", req.Name); len(v.List) > 0 {
+		return nil, v.Err()
+	}
+	pending, err := settings.Lagging(s.Store.DeleteQueue(ctx, req.Name, settings.AnyIfZero(req.ExpectedVersion)))
+	if err != nil {
+		return nil, err
+	}
+	return &carillonv1.DeleteQueueResponse{PendingShards: pending}, nil
+}
+
+// requireLevel refuses settings that some shard cannot apply yet.
+func (s *Service) requireLevel(ctx context.Context, q *storagev1.QueueSettings) error {
+	if q.AttemptTimeoutMs == 0 {
+		return nil
+	}
+	return s.Level.Require(ctx, "attempt_timeout")
+}
+
+// parseQueue validates and translates the settings of a queue.
+func parseQueue(v *validate.Violations, q *carillonv1.Queue, nowMS int64) *storagev1.QueueSettings {
+	if q == nil {
+		v.Add("queue", "is required")
+		return nil
+	}
+	v.Name("queue.name", q.Name)
+	v.Text("queue.pause_reason", q.PauseReason, limits.MaxReasonBytes)
+	return &storagev1.QueueSettings{
+		Name: q.Name, Paused: q.Paused, PauseReason: q.PauseReason,
+		Pause:           v.Pause("queue.", q.PausedBy, "queue.pause_until", q.PauseUntil, q.ResumeRule, nowMS),
+		RetentionMs:     v.Duration("queue.retention", q.Retention, 0, limits.MinRetention, limits.MaxRetention),
+		DeadRetentionMs: v.Duration("queue.dead_retention", q.DeadRetention, 0, limits.MinRetention, limits.MaxRetention),
+		Labels:          v.Labels("queue.labels", q.Labels),
+		Shares:          parseShares(v, "queue.priority_shares", q.PriorityShares),
+		Draining:        q.Draining,
+		Limits: settings.WithGeneration(settings.LimitsOrNil(&storagev1.Limits{
+			Concurrency:    settings.ParseConcurrency(v, "queue.concurrency", q.Concurrency),
+			Rate:           settings.ParseRate(v, "queue.start_rate", q.StartRate),
+			KeyConcurrency: settings.ParseConcurrency(v, "queue.key_concurrency", q.KeyConcurrency),
+			KeyRate:        settings.ParseRate(v, "queue.key_start_rate", q.KeyStartRate),
+		}), nil, nowMS),
+		ShedAfterMs:      v.Duration("queue.shed_after", q.ShedAfter, 0, limits.MinShedAfter, limits.MaxShedAfter),
+		AttemptTimeoutMs: v.Duration("queue.attempt_timeout", q.AttemptTimeout, 0, limits.MinAttemptTimeout, limits.MaxAttemptTimeout),
+	}
+}
+
+func sameQueue(a, b *storagev1.QueueSettings) bool {
+	return a.Name == b.Name && a.Paused == b.Paused && a.PauseReason == b.PauseReason && settings.SamePause(a.Pause, b.Pause) && a.RetentionMs == b.RetentionMs &&
+		a.DeadRetentionMs == b.DeadRetentionMs && settings.SamePairs(a.Labels, b.Labels) && proto.Equal(a.Shares, b.Shares) &&
+		a.Draining == b.Draining && a.ShedAfterMs == b.ShedAfterMs && a.AttemptTimeoutMs == b.AttemptTimeoutMs && settings.SameLimits(a.Limits, b.Limits)
+}
+
+func (s *Service) queueOf(q *storagev1.QueueSettings) *carillonv1.Queue {
+	p := pausedOfQueue(q).At(s.Clock.NowMS())
+	out := &carillonv1.Queue{
+		Name: q.Name, Version: q.Version, Paused: p.Paused, PauseReason: p.Reason, Retention: convert.OptionalDuration(q.RetentionMs),
+		DeadRetention: convert.OptionalDuration(q.DeadRetentionMs), Labels: convert.Map(q.Labels), CreateTime: convert.OptionalTime(q.CreatedMs),
+		UpdateTime: convert.OptionalTime(q.UpdatedMs), PriorityShares: sharesOf(q.Shares),
+		Concurrency: q.Limits.GetConcurrency(), StartRate: settings.RateOf(q.Limits.GetRate()),
+		KeyConcurrency: q.Limits.GetKeyConcurrency(), KeyStartRate: settings.RateOf(q.Limits.GetKeyRate()),
+		Draining: q.Draining, ShedAfter: convert.OptionalDuration(q.ShedAfterMs), AttemptTimeout: convert.OptionalDuration(q.AttemptTimeoutMs),
+	}
+	if p.Paused {
+		out.PausedBy, out.PauseUntil = p.Pause.GetBy(), convert.OptionalTime(p.Pause.GetUntilMs())
+		out.ResumeRule = carillonv1.CatchUp(p.Pause.GetResume())
+	}
+	return out
+}
+
+func pausedOfQueue(q *storagev1.QueueSettings) settings.Paused {
+	return settings.Paused{Paused: q.Paused, Reason: q.PauseReason, Pause: q.Pause}
+}

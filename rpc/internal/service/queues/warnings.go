@@ -1,0 +1,49 @@
+package queues
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/query"
+	"github.com/carillon-scheduler/carillon/rpc/internal/call"
+	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
+)
+
+// unusedQueueTimeout is how long the search for a queue's work may delay pausing or draining it.
+const unusedQueueTimeout = time.Second
+
+// warnOfKeyLimit warns that each shard applies a limit per fairness key on its own.
+func (s *Service) warnOfKeyLimit(ctx context.Context) {
+	if shards := len(s.Shards.Shards()); shards > 1 {
+		call.Warn(ctx, "key_limit_per_shard", "limits per fairness key hold in each of the %d shards separately, so a key can get up to "+
+			"%d times its limit unless the ids of its jobs share a {tag}; create the jobs with tag_id (--tag-id) to make the limit exact",
+			shards, shards)
+	}
+}
+
+// warnIfUnused warns that the name of a queue that is about to be paused or drained may be mistyped. It must be called before
+// the change, which stores settings and parks recurring jobs.
+func (s *Service) warnIfUnused(ctx context.Context, name string) {
+	search, cancel := context.WithTimeout(ctx, unusedQueueTimeout)
+	defer cancel()
+	if _, err := s.Store.Queue(search, name); !propose.RefusedWith(err, fsm.NotFound) || s.Claims.Of(name) > 0 {
+		return
+	}
+	counts, err := s.counts.Queue(search, s.Shards, name, query.CountMode{}, s.Clock.NowMS())
+	if err != nil || slices.Contains(counts.InUse(true), name) {
+		return
+	}
+	all, err := query.CountLeft(search, s.Shards, []string{name}, query.CountMode{})
+	left := all[name]
+	if err != nil || left.Waiting+left.Running+left.RecurringJobs > 0 {
+		return
+	}
+	found := "no pending jobs or executions"
+	if left.More || counts.Incomplete() {
+		found = "a partial search found no jobs or executions in it"
+	}
+	call.WarnOfState(ctx, "queue_unused", "queue %q had no settings and %s, so its name may be mistyped; "+
+		"if it is, delete the settings that this call has created (carillon queues delete)", name, found)
+}

@@ -1,0 +1,15 @@
+// Package schedules implements ScheduleService: it previews schedules and lists the effects of time zone updates.
+package schedules
+
+import (
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
+)
+
+// Service has a method for each call. It is safe for concurrent use.
+type Service struct {
+	Shards shard.Source
+	Clock  backend.Clock
+	Eval   *timetable.Evaluator
+}

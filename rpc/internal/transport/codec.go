@@ -1,0 +1,214 @@
+package transport
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"strings"
+	"unicode/utf8"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/carillon-scheduler/carillon/internal/userinput"
+	"github.com/carillon-scheduler/carillon/proto/codec"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+)
+
+// BinaryCodec is Connect's "proto" codec. Strings are not checked for UTF-8 here: the handlers do, and name the field.
+type BinaryCodec struct{ codec.Proto }
+
+// Unmarshal copies what it keeps: data is one of Connect's pooled buffers.
+func (c BinaryCodec) Unmarshal(data []byte, message any) error {
+	if err := boundFields(data); err != nil {
+		return err
+	}
+	if m, ok := message.(proto.Message); ok {
+		if err := boundBinaryValues(data, m); err != nil {
+			return err
+		}
+	}
+	return c.Proto.Unmarshal(data, message)
+}
+
+// jsonCodec is Connect's "json" codec. It rejects unknown fields, so that a misspelled field is not mistaken for an unset
+// one.
+type jsonCodec struct{ name string }
+
+func (c jsonCodec) Name() string { return c.name }
+
+func (jsonCodec) Marshal(message any) ([]byte, error) {
+	m, ok := message.(proto.Message)
+	if !ok {
+		return nil, fmt.Errorf("marshal %T: not a message", message)
+	}
+	return protojson.Marshal(m)
+}
+
+func (jsonCodec) Unmarshal(data []byte, message any) error {
+	m, ok := message.(proto.Message)
+	if !ok {
+		return fmt.Errorf("unmarshal %T: not a message", message)
+	}
+	if len(data) == 0 {
+		return errors.New("an empty body is not a JSON object; send {}")
+	}
+	if field, text := decodeJSON(data, m); text != "" {
+		// Connect puts no details into this error: the text has to name the field.
+		return errors.New(strings.TrimSpace(field + " " + text))
+	}
+	if err := userinput.CheckBase64(data, m.ProtoReflect().Descriptor()); err != nil {
+		return err
+	}
+	return nil
+}
+
+// decodeREST is decodeJSON for a REST body, which may also use the forms of package userinput and begin with a byte order mark.
+func decodeREST(data []byte, m proto.Message) (field, text string) {
+	if err := boundObjects(data); err != nil {
+		return "", err.Error()
+	}
+	doc, err := userinput.Canonical(bytes.TrimPrefix(data, []byte("\uFEFF")), m.ProtoReflect().Descriptor())
+	if err != nil {
+		return err.Path, err.Err.Error()
+	}
+	field, text = decodeJSON(doc.JSON, m)
+	return field, doc.Relocate(text)
+}
+
+// decodeJSON decodes data strictly into m. On failure, text describes the problem and field is its path, if known.
+func decodeJSON(data []byte, m proto.Message) (field, text string) {
+	if err := cmp.Or(boundObjects(data), boundJSONValues(data)); err != nil {
+		return "", err.Error()
+	}
+	if !utf8.Valid(data) {
+		return invalidUTF8(data, m), "is not valid UTF-8"
+	}
+	err := protojson.Unmarshal(data, m)
+	if err == nil {
+		return "", ""
+	}
+	if at := codec.LoneSurrogate(data); at >= 0 {
+		pos := schemaPositionOf(m.ProtoReflect().Descriptor(), positionAt(data, at).open)
+		return pos.path, fmt.Sprintf("has %s, half of a surrogate pair without the other half", data[at:at+6])
+	}
+	// protojson randomizes the kind of space in its messages to discourage parsing them.
+	text = strings.ReplaceAll(err.Error(), "\u00a0", " ")
+	text = strings.TrimSpace(strings.TrimPrefix(text, "proto:"))
+	at := errorPosition(data, text)
+	pos := schemaPositionOf(m.ProtoReflect().Descriptor(), at.open)
+	if fault := describeJSONError(data, at, pos); fault != "" {
+		return pos.path, fault
+	}
+	return pos.path, "cannot be read: " + text
+}
+
+var errParts = fmt.Errorf("contains more than %d nested messages", limits.MaxParts)
+
+// boundFields rejects a binary message with more than limits.MaxParts top-level fields. Their contents are limited field by field
+// later. Malformed input is left for the decoder to report.
+func boundFields(data []byte) error {
+	if len(data) <= 2*limits.MaxParts { // a field takes at least two bytes
+		return nil
+	}
+	for n := 0; len(data) > 0; n++ {
+		_, _, size := protowire.ConsumeField(data)
+		if size < 0 {
+			return nil
+		}
+		if n == limits.MaxParts {
+			return errParts
+		}
+		data = data[size:]
+	}
+	return nil
+}
+
+// boundObjects refuses JSON of more than limits.MaxParts objects.
+func boundObjects(data []byte) error {
+	if hasMoreThan(data, '{', limits.MaxParts) {
+		return errParts
+	}
+	return nil
+}
+
+// hasMoreThan reports whether JSON has a delimiter more than limit times outside its strings.
+func hasMoreThan(data []byte, delimiter byte, limit int) bool {
+	if len(data) <= 2*limit {
+		return false
+	}
+	for n := 0; len(data) > 0; {
+		switch data[0] {
+		case delimiter:
+			if n++; n > limit {
+				return true
+			}
+		case '"':
+			data = skipString(data)
+			continue
+		}
+		data = data[1:]
+	}
+	return false
+}
+
+// skipString returns what comes after the JSON string at the start of data.
+func skipString(data []byte) []byte {
+	for data = data[1:]; ; {
+		end := bytes.IndexAny(data, `"\`)
+		switch {
+		case end < 0:
+			return nil
+		case data[end] == '"':
+			return data[end+1:]
+		}
+		data = data[min(end+2, len(data)):]
+	}
+}
+
+// invalidUTF8 returns the path of the string that is not valid UTF-8. It replaces the invalid bytes with a marker, decodes,
+// and searches for the marker. It returns "" if the JSON has other errors too.
+func invalidUTF8(data []byte, m proto.Message) string {
+	const mark = "\ufdd0\ufdd1" // two noncharacters, which mean nothing in any text
+	if protojson.Unmarshal(bytes.ToValidUTF8(data, []byte(mark)), m) != nil {
+		return ""
+	}
+	return pathOfText(m.ProtoReflect(), mark)
+}
+
+// pathOfText returns the path of the first string that contains text.
+func pathOfText(m protoreflect.Message, text string) (path string) {
+	m.Range(func(fd protoreflect.FieldDescriptor, value protoreflect.Value) bool {
+		name := string(fd.Name())
+		visit := func(name string, value protoreflect.Value) bool {
+			if fd.Kind() == protoreflect.StringKind && !fd.IsMap() && strings.Contains(value.String(), text) {
+				path = name
+			} else if fd.Message() != nil && !fd.IsMap() {
+				if inner := pathOfText(value.Message(), text); inner != "" {
+					path = name + "." + inner
+				}
+			}
+			return path == ""
+		}
+		switch {
+		case fd.IsMap():
+			value.Map().Range(func(key protoreflect.MapKey, value protoreflect.Value) bool {
+				if fd.MapValue().Kind() == protoreflect.StringKind && strings.Contains(key.String()+value.String(), text) {
+					path = name
+				}
+				return path == ""
+			})
+		case fd.IsList():
+			for i := 0; i < value.List().Len() && path == ""; i++ {
+				visit(fmt.Sprintf("%s[%d]", name, i), value.List().Get(i))
+			}
+		default:
+			visit(name, value)
+		}
+		return path == ""
+	})
+	return path
+}

@@ -1,0 +1,117 @@
+package transport
+
+import (
+	"context"
+	"encoding/json"
+	"unicode/utf8"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/fieldmaskpb"
+
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/proto/codec"
+	"github.com/carillon-scheduler/carillon/rpc/internal/call"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+)
+
+// withPayloadForms wraps a handler so that it sees only the bytes form of a replacement payload, and returns only bytes. Forms
+// inside the items of a batch are read by the handlers, because each item fails on its own.
+func withPayloadForms(handle call.Handler) call.Handler {
+	return func(ctx context.Context, req proto.Message) (proto.Message, error) {
+		var v validate.Violations
+		switch req := req.(type) {
+		case *carillonv1.UpdateJobRequest:
+			if p := req.Job; p != nil {
+				p.Payload, p.PayloadText, p.PayloadJson = v.Data("job.payload", p.Payload, p.PayloadText, p.PayloadJson), nil, nil
+			}
+			maskPayloadForms(req.UpdateMask)
+		case *carillonv1.RequeueDeadLettersRequest:
+			req.Payload, req.PayloadText, req.PayloadJson = v.Data("payload", req.Payload, req.PayloadText, req.PayloadJson), nil, nil
+		}
+		var format carillonv1.PayloadFormat
+		if req, ok := req.(interface {
+			GetPayloadFormat() carillonv1.PayloadFormat
+		}); ok {
+			if format = req.GetPayloadFormat(); format < 0 || format > carillonv1.PayloadFormat_PAYLOAD_FORMAT_JSON {
+				v.Add("payload_format", "is %d, which is not a valid format", format)
+			}
+		}
+		if err := v.Err(); err != nil {
+			return nil, err
+		}
+		res, err := handle(ctx, req)
+		if err == nil && format != carillonv1.PayloadFormat_PAYLOAD_FORMAT_UNSPECIFIED {
+			formatPayloads(res, format)
+		}
+		return res, err
+	}
+}
+
+// maskPayloadForms makes a mask that names any form of the payload name its bytes form.
+func maskPayloadForms(mask *fieldmaskpb.FieldMask) {
+	for i, path := range mask.GetPaths() {
+		switch path {
+		case "payload_text", "payloadText", "payload_json", "payloadJson":
+			mask.Paths[i] = "payload"
+		}
+	}
+}
+
+// formatPayloads converts the payloads and results of a response. It runs after redaction, which therefore deals only with bytes.
+func formatPayloads(res any, format carillonv1.PayloadFormat) {
+	execution := func(e *carillonv1.Execution) {
+		if e != nil {
+			e.Payload, e.PayloadText, e.PayloadJson = formsOf(e.Payload, format)
+			e.Result, e.ResultText, e.ResultJson = formsOf(e.Result, format)
+		}
+	}
+	switch res := res.(type) {
+	case *carillonv1.ClaimResponse:
+		for _, l := range res.Leases {
+			l.Payload, l.PayloadText, l.PayloadJson = formsOf(l.Payload, format)
+		}
+	case *carillonv1.GetJobResponse:
+		res.Job.Payload, res.Job.PayloadText, res.Job.PayloadJson = formsOf(res.Job.Payload, format)
+	case *carillonv1.ListExecutionsResponse:
+		for _, e := range res.Executions {
+			execution(e)
+		}
+	case interface{ GetExecution() *carillonv1.Execution }:
+		execution(res.GetExecution())
+	}
+}
+
+// formsOf returns data in the requested form, or in the next one that it fits. Empty data has no form.
+func formsOf(data []byte, format carillonv1.PayloadFormat) (raw []byte, text, jsonText *string) {
+	switch {
+	case len(data) == 0 || !utf8.Valid(data):
+		return data, nil, nil
+	case format == carillonv1.PayloadFormat_PAYLOAD_FORMAT_JSON && isPortableJSON(data):
+		return nil, nil, new(string(data))
+	}
+	return nil, new(string(data)), nil
+}
+
+// isPortableJSON reports whether data is JSON that common decoders accept. REST puts it into the response as it is, where a value
+// that the worker cannot decode would cost it every other lease of the claim too.
+func isPortableJSON(data []byte) bool {
+	if !json.Valid(data) || codec.LoneSurrogate(data) >= 0 {
+		return false
+	}
+	for depth := 0; len(data) > 0; {
+		switch data[0] {
+		case '"':
+			data = skipString(data)
+			continue
+		case '{', '[':
+			if depth++; depth > limits.MaxInlineDepth {
+				return false
+			}
+		case '}', ']':
+			depth--
+		}
+		data = data[1:]
+	}
+	return true
+}

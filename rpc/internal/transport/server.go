@@ -1,0 +1,202 @@
+// Package transport serves handlers over Connect, gRPC, gRPC-Web and REST. It finds a request's method, limits and decodes its
+// body, and passes it through the guard. REST routes come from the google.api.http options in the proto files. It knows none of
+// the services: package rpc gives their handlers to NewServer. A Server is safe for concurrent use.
+package transport
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"connectrpc.com/connect"
+	connectcors "connectrpc.com/cors"
+	"connectrpc.com/grpchealth"
+	"github.com/rs/cors"
+	"go.opentelemetry.io/otel/trace"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/callspec"
+	"github.com/carillon-scheduler/carillon/internal/openapi"
+	"github.com/carillon-scheduler/carillon/internal/staleness"
+	"github.com/carillon-scheduler/carillon/internal/warning"
+	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
+	"github.com/carillon-scheduler/carillon/rpc/internal/capacity"
+	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
+)
+
+// Config is what a server needs.
+type Config struct {
+	Guard *guard.Guard
+	// Memory bounds the memory of the requests being served.
+	Memory  *capacity.Budget
+	Logger  *slog.Logger
+	Metrics interface {
+		Called(procedure, code string, took time.Duration)
+	}
+	Tracer trace.Tracer
+	// Ready returns why the node cannot serve, or nil if it can.
+	Ready func() error
+	// Connected returns a context that ends when the node is cut off from its cluster.
+	Connected func() context.Context
+	// RequireLevel fails, naming the call, unless every shard has reached the level.
+	RequireLevel    func(ctx context.Context, level uint32, name string) error
+	MaxPayloadBytes int
+}
+
+// Server routes each HTTP request to a method, and applies size limits, the memory budget, logging and metrics.
+type Server struct {
+	cfg Config
+	// procedures maps Connect and gRPC paths to methods.
+	procedures map[string]*Method
+	rest       rest
+	// others serves gRPC health and reflection, and the metrics.
+	others *http.ServeMux
+}
+
+// NewServer returns a server for the API. It fails unless methods has a handler for every call in the proto files.
+func NewServer(cfg Config, methods []*Method) (*Server, error) {
+	s := &Server{cfg: cfg, procedures: map[string]*Method{}, rest: rest{log: cfg.Logger}, others: http.NewServeMux()}
+	byRequest := map[protoreflect.FullName]*Method{}
+	for _, m := range methods {
+		byRequest[proto.MessageName(m.newRequest())] = m
+	}
+	var services []string
+	for _, schema := range callspec.Methods() {
+		m := byRequest[schema.Input().FullName()]
+		if m == nil {
+			return nil, fmt.Errorf("serve %s: it has no handler", schema.FullName())
+		}
+		if err := s.mount(m, schema); err != nil {
+			return nil, fmt.Errorf("serve %s: %w", schema.FullName(), err)
+		}
+		services = append(services, string(schema.Parent().FullName()))
+	}
+	sortRoutes(s.rest.routes)
+	s.mountOthers(slices.Compact(services))
+	return s, nil
+}
+
+// AllowOrigins lets browsers call h from the given origins.
+func AllowOrigins(origins []string, h http.Handler) http.Handler {
+	if len(origins) == 0 {
+		return h
+	}
+	return cors.New(cors.Options{
+		AllowedOrigins: origins,
+		AllowedMethods: append(connectcors.AllowedMethods(), http.MethodPut, http.MethodPatch, http.MethodDelete),
+		AllowedHeaders: append(connectcors.AllowedHeaders(), "Authorization", "X-Request-Id", "Traceparent", "Tracestate", "Idempotency-Key", guard.RedactHeader),
+		ExposedHeaders: append(connectcors.ExposedHeaders(), "X-Request-Id", "Retry-After", warning.Header, staleness.Header, isolatedHeader),
+		MaxAge:         7200,
+	}).Handler(h)
+}
+
+// ServeHTTP serves one request within the limits on time and memory.
+func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	c := newExchange(w, r)
+	ctx, caller := s.cfg.Guard.Begin(r, &c.call)
+	r, c.caller = r.WithContext(context.WithValue(ctx, exchangeKey{}, c)), caller
+	c.body.open(s.cfg.Memory, c.Transfer, r)
+	defer c.Finish()
+	defer c.body.release()
+	start := time.Now()
+	s.route(c, r)
+	s.countRefusal(c, start)
+	// A small response stays buffered until this function returns, so only the context shows that the caller has
+	// disconnected. For a large response the context proves nothing: the caller may have read all of it and then closed the
+	// connection.
+	isGone := c.writeErr != nil || c.written <= BufferedBytes && r.Context().Err() != nil
+	if c.call.Undelivered != nil && isGone {
+		c.call.Undelivered()
+	}
+}
+
+// route authenticates a request and sends it to its transport. Only health checks need no credentials.
+func (s *Server) route(c *exchange, r *http.Request) {
+	if strings.HasPrefix(r.URL.Path, "/"+grpchealth.HealthV1ServiceName+"/") {
+		markIfIsolated(s.cfg.Connected(), c.Header())
+		s.serveOther(c, r)
+		return
+	}
+	m, isREST := s.procedures[r.URL.Path], strings.HasPrefix(r.URL.Path, "/v1/")
+	var match routeMatch
+	if isREST {
+		if match.route, match.values, match.allowed = matchRoute(s.rest.routes, r.Method, r.URL.EscapedPath()); match.route != nil {
+			m = match.route.method
+		}
+	}
+	if m != nil {
+		c.call.Name, c.procedure = string(m.schema.Name()), m.procedure
+		c.body.expect(m)
+	}
+	if m != nil && s.cfg.Tracer != nil {
+		var end func()
+		r, end = s.startSpan(c, r, m, match.route)
+		defer end()
+	}
+	if c.call.Name == "GetClock" {
+		c.Header().Set(warning.FeaturesHeader, strconv.Itoa(fsm.MaxLevel))
+	}
+	err := s.cfg.Guard.Authenticate(c.caller)
+	c.body.charge.Identity = c.caller.PoolIdentity()
+	switch {
+	case err != nil:
+		s.refuse(c, r, err)
+	case isREST:
+		s.rest.serve(c, r, match)
+	case m != nil:
+		s.serveProcedure(m, c, r)
+	case r.URL.Path == openapi.Path && (r.Method == http.MethodGet || r.Method == http.MethodHead):
+		openapi.Serve(c, r)
+	default:
+		s.serveOther(c, r)
+	}
+}
+
+// MountMetrics serves page at /metrics to callers that may read all tenants and queues. It must be called before the first request.
+func (s *Server) MountMetrics(page http.Handler) {
+	s.others.HandleFunc("GET /metrics", func(w http.ResponseWriter, r *http.Request) {
+		if err := guard.CallerOf(r.Context()).AuthorizeMetrics(r.Context()); err != nil {
+			s.refuse(w, r, err)
+			return
+		}
+		page.ServeHTTP(w, r)
+	})
+}
+
+// serveOther serves gRPC health and reflection, and the error for an unknown path.
+func (s *Server) serveOther(c *exchange, r *http.Request) {
+	if _, pattern := s.others.Handler(r); pattern == "" {
+		s.rest.notFound(c, r)
+		return
+	}
+	s.others.ServeHTTP(c, r)
+}
+
+// serveProcedure serves a Connect or gRPC call. A request whose Content-Length exceeds the limit is rejected unread.
+func (s *Server) serveProcedure(m *Method, w http.ResponseWriter, r *http.Request) {
+	if r.ContentLength <= int64(m.maxBytes) {
+		m.connect.ServeHTTP(w, r)
+		return
+	}
+	s.refuse(w, r, apierror.InvalidField("", "the message has %d bytes; at most %d are allowed", r.ContentLength, m.maxBytes))
+}
+
+// refuse writes an error in the request's protocol, without reading the request.
+func (s *Server) refuse(w http.ResponseWriter, r *http.Request, err error) {
+	apiErr, _ := apierror.From(err)
+	writer := connect.NewErrorWriter()
+	if !writer.IsSupported(r) || strings.HasPrefix(r.URL.Path, "/v1/") {
+		s.rest.fail(w, apierror.HTTPStatus[apiErr.Code()], apiErr)
+		return
+	}
+	if writeErr := writer.Write(w, r, apiErr); writeErr != nil {
+		s.cfg.Logger.Debug("failed to write the error response", slog.String("path", r.URL.Path), slog.Any("error", writeErr))
+	}
+}

@@ -1,0 +1,87 @@
+package validate
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+)
+
+// TaskFilter validates and translates the filter of a task. Labels are sorted, because the filter is part of the task's
+// identity and their order has no meaning.
+func (v *Violations) TaskFilter(f *carillonv1.JobFilter) *storagev1.Filter {
+	if f == nil {
+		v.Add("filter", "is required")
+		return nil
+	}
+	v.OptionalName("filter.tenant", f.Tenant)
+	v.OptionalName("filter.queue", f.Queue)
+	v.OptionalName("filter.id_prefix", f.IdPrefix)
+	if !f.All && f.Queue == "" && f.IdPrefix == "" && len(f.Label) == 0 {
+		v.Add("filter", "is empty; give a queue, a label or an id_prefix, or set all to select the whole tenant")
+	}
+	filter := &storagev1.Filter{Tenant: cmp.Or(f.Tenant, limits.DefaultName), Queue: f.Queue, IdPrefix: f.IdPrefix}
+	for _, l := range v.LabelFilters("filter.label", slices.Compact(slices.Sorted(slices.Values(f.Label)))) {
+		filter.Labels = append(filter.Labels, &storagev1.LabelSelector{Key: l.Key, Value: l.Value, AnyValue: l.AnyValue})
+	}
+	return filter
+}
+
+const (
+	deadGroupIDLength   = 16
+	deadGroupIDAlphabet = "0123456789abcdef"
+)
+
+func (v *Violations) DeadGroup(field, id string) {
+	if id != "" && (len(id) != deadGroupIDLength || strings.Trim(id, deadGroupIDAlphabet) != "") {
+		v.Add(field, "must be the id of a group of dead letters, which is %d lowercase hexadecimal digits", deadGroupIDLength)
+	}
+}
+
+// DeadLetterSelection is what requeue and purge have in common.
+type DeadLetterSelection interface {
+	GetExecutionIds() []string
+	GetFilter() *carillonv1.DeadLetterFilter
+	GetGroup() *carillonv1.DeadLetterGroupFilter
+	GetRequestId() string
+	GetRequestedBy() string
+}
+
+// DeadLetterFilter returns the filter of a selection by filter or by group, and nil for a selection by ids.
+func DeadLetterFilter(req DeadLetterSelection) *carillonv1.DeadLetterFilter {
+	if group := req.GetGroup(); group != nil {
+		return cmp.Or(group.Filter, &carillonv1.DeadLetterFilter{})
+	}
+	return req.GetFilter()
+}
+
+// DeadLetterFilter validates and translates a filter of dead letters.
+func (v *Violations) DeadLetterFilter(f *carillonv1.DeadLetterFilter, nowMS int64) *storagev1.Filter {
+	if f == nil {
+		return nil
+	}
+	v.OptionalName("filter.tenant", f.Tenant)
+	v.OptionalName("filter.queue", f.Queue)
+	v.OptionalName("filter.job_id", f.JobId)
+	v.Text("filter.error_contains", f.ErrorContains, limits.MaxReasonBytes)
+	v.DeadReason("filter.reason", f.Reason)
+	// Unset stays unset: the filter is part of the task's identity, and a repeated call must find its task.
+	before := v.Instant("filter.dead_before", f.DeadBefore, nowMS)
+	tenant := f.Tenant
+	if tenant == "" {
+		tenant = limits.DefaultName
+	}
+	return &storagev1.Filter{
+		Tenant: tenant, Queue: f.Queue, JobId: f.JobId, BeforeMs: before, ErrorContains: f.ErrorContains,
+		Reason: storagev1.DeadReason(f.Reason),
+	}
+}
+
+func (v *Violations) DeadReason(field string, reason carillonv1.DeadReason) {
+	if _, ok := carillonv1.DeadReason_name[int32(reason)]; !ok {
+		v.Add(field, "is %d, which is not a valid reason", reason)
+	}
+}

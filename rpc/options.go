@@ -1,0 +1,133 @@
+package rpc
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"time"
+
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/roster"
+	"github.com/carillon-scheduler/carillon/internal/throughput"
+	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/jobs"
+	"github.com/carillon-scheduler/carillon/schedule"
+)
+
+// Metrics records finished calls. Implementations must be safe for concurrent use and must not block.
+type Metrics interface {
+	// Called reports a finished call: code is "ok" or a Connect code in lower case.
+	Called(procedure, code string, took time.Duration)
+}
+
+// Options tune the handler. The zero value is usable.
+type Options struct {
+	// Logger receives the handler's log. The default is slog.Default().
+	Logger *slog.Logger
+	// Metrics, if not nil, is notified of each finished call.
+	Metrics Metrics
+	// TracerProvider, if not nil, records a span for each call.
+	TracerProvider trace.TracerProvider
+	// Ready returns why the node cannot serve, or nil if it can. It backs the gRPC health service. If Ready is nil, the node
+	// always reports that it is serving.
+	Ready func() error
+	// CORSOrigins lists the origins that may call from a browser, such as "https://console.example" or "*". The default is
+	// none.
+	CORSOrigins []string
+	// MaxPayloadBytes limits a job's payload, up to LargestMaxPayloadBytes. 0 selects DefaultMaxPayloadBytes.
+	MaxPayloadBytes int
+	// MaxFiresPerDay limits how often a recurring job may fire on its busiest day. 0 means no limit.
+	MaxFiresPerDay int
+	// Calendar evaluates cron schedules. The default uses the built-in time zone data.
+	Calendar *schedule.Calendar
+	// Workers records the workers that call this node. The default is a new table.
+	Workers *roster.Table
+	// ClusterWorkers returns the workers of every node. The default lists only those in Workers.
+	ClusterWorkers func(context.Context) []roster.Report
+	// Throughput returns every node's report of recent activity. GetThroughput fails with failed_precondition if it is nil.
+	Throughput func(context.Context, *throughput.Query) []throughput.Report
+	// Stopping is closed when the node begins to shut down, which ends the calls that wait for a result. It may be nil.
+	Stopping <-chan struct{}
+	// Forming reports whether the shards of a new cluster are still being raised to their first level. It may be nil.
+	Forming func() bool
+	// HasKeyLimits reports, without blocking, whether a queue limits each fairness key. The default is a stale read.
+	HasKeyLimits func(queue string) bool
+	// Connected returns a context that ends when the node is cut off from its cluster, and has ended for as long as that lasts.
+	// Calls that need a quorum then fail at once. It is nil for a single node.
+	Connected func() context.Context
+	// ClusterID identifies the cluster in event cursors, so that the cursor of another cluster is rejected.
+	ClusterID string
+	// Consumers stores event consumers, Backups exports the cluster's data, and Repairer repairs it. The calls that need one of them
+	// fail with failed_precondition if it is nil.
+	Consumers backend.ConsumerStore
+	Backups   backend.BackupSource
+	Repairer  backend.Repairer
+
+	// The remaining options connect the handler to a node's security. With their defaults every call is served, without rate
+	// limits and without an audit log.
+
+	// Authenticator identifies callers, and Access stores their tokens and bindings.
+	Authenticator access.Authenticator
+	Access        backend.AccessStore
+	// Limiter applies rate limits.
+	Limiter access.Limiter
+	// Audit records privileged calls, and AuditReader lists the records.
+	Audit       access.AuditLog
+	AuditReader backend.AuditReader
+	// MetricsPage, if not nil, serves GET /metrics to callers that may read all tenants and queues.
+	MetricsPage http.Handler
+}
+
+// withDefaults validates opts and fills in its defaults, so that the parts of the handler need not check for nil.
+func (opts Options) withDefaults(b Backend) (Options, error) {
+	if opts.MaxFiresPerDay < 0 {
+		return opts, fmt.Errorf("check MaxFiresPerDay: %d is negative", opts.MaxFiresPerDay)
+	}
+	if opts.MaxPayloadBytes < 0 || opts.MaxPayloadBytes > limits.LargestMaxPayloadBytes {
+		return opts, fmt.Errorf("check MaxPayloadBytes: %d is not 0 to %d", opts.MaxPayloadBytes, limits.LargestMaxPayloadBytes)
+	}
+	opts.MaxPayloadBytes = cmp.Or(opts.MaxPayloadBytes, limits.DefaultMaxPayloadBytes)
+	opts.Logger = cmp.Or(opts.Logger, slog.Default())
+	opts.Metrics = cmp.Or[Metrics](opts.Metrics, noMetrics{})
+	opts.Calendar = cmp.Or(opts.Calendar, schedule.Builtin())
+	opts.Workers = cmp.Or(opts.Workers, &roster.Table{})
+	opts.Authenticator = cmp.Or[access.Authenticator](opts.Authenticator, guard.Unguarded{})
+	opts.Limiter = cmp.Or[access.Limiter](opts.Limiter, guard.Unguarded{})
+	opts.Audit = cmp.Or[access.AuditLog](opts.Audit, guard.Unguarded{})
+	if opts.Ready == nil {
+		opts.Ready = func() error { return nil }
+	}
+	if opts.Forming == nil {
+		opts.Forming = func() bool { return false }
+	}
+	if opts.Connected == nil {
+		opts.Connected = context.Background
+	}
+	if opts.HasKeyLimits == nil {
+		opts.HasKeyLimits = func(queue string) bool { return jobs.ReadKeyLimits(b, queue) }
+	}
+	if opts.ClusterWorkers == nil {
+		opts.ClusterWorkers = func(context.Context) []roster.Report { return []roster.Report{opts.Workers.Report(b.NowMS())} }
+	}
+	return opts, nil
+}
+
+type noMetrics struct{}
+
+func (noMetrics) Called(string, string, time.Duration) {}
+
+const (
+	// DefaultMaxPayloadBytes bounds a job's payload unless Options say otherwise.
+	DefaultMaxPayloadBytes = limits.DefaultMaxPayloadBytes
+	// LargestMaxPayloadBytes is the most that Options may allow.
+	LargestMaxPayloadBytes = limits.LargestMaxPayloadBytes
+)
+
+// Limit is one row of the table of limits.
+type Limit = limits.Limit

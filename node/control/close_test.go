@@ -15,7 +15,7 @@ func TestAWatchThatArrivesDuringCloseEnds(t *testing.T) {
 	n := newNode(t, "n1", "store-1")
 	n.start("")
 	// This is the server as it is while Close waits for the open streams.
-	closing := &Server{etcd: n.server.etcd, api: n.server.api, closed: make(chan struct{})}
+	closing := &Server{etcd: n.server.etcd, gate: n.server.gate, api: n.server.api, closed: make(chan struct{})}
 	close(closing.closed)
 
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

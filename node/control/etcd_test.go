@@ -309,7 +309,7 @@ func TestAMemberElectsItselfWhateverItsLog(t *testing.T) {
 			default:
 			}
 		}
-		server := newServer(cfg, etcd)
+		server := newServer(cfg, etcd, newStopGate())
 		response, err := server.Client().Get(t.Context(), "/", clientv3.WithPrefix(), clientv3.WithCountOnly())
 		must(t, err)
 		equal(t, response.Count, int64(10*start))

@@ -336,7 +336,7 @@ func (s *Server) AwaitVote(ctx context.Context, isSuccessor func([]Member) bool)
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("become a voter: %w", ctx.Err())
-		case <-s.etcd.Server.StopNotify():
+		case <-s.etcd.Server.StoppingNotify():
 			return fmt.Errorf("become a voter: %w", s.whyStopped(ctx))
 		case <-retry.C:
 		}

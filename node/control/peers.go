@@ -13,12 +13,14 @@ import (
 	"sync"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/api/v3/version"
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/etcdhttp"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
+	"go.etcd.io/etcd/server/v3/lease/leasehttp"
 )
 
 const (
@@ -31,6 +33,8 @@ const (
 	// peerWriteTimeout is how long a write to a peer may block before the connection is closed. Without it, a stream
 	// to a frozen or partitioned peer would block the new stream that the peer opens when it returns.
 	peerWriteTimeout = 5 * time.Second
+	// stopGrace is how long a stop waits for a peer to finish sending a request or reading a response.
+	stopGrace = time.Second
 	// maxPeerResponse limits the size in bytes of a peer's member list.
 	maxPeerResponse = 1 << 20
 )
@@ -73,42 +77,74 @@ func checkPeerURL(text string) error {
 }
 
 // PeerHandler returns the handler for etcd's peer protocol, at /raft, /members, /leases, /version and /downgrade. Over
-// HTTP/2 it also serves etcd's client API, which a Remote uses.
+// HTTP/2 it also serves etcd's client API, which a Remote uses. Once etcd is stopping, it responds with status 503.
 //
 // The handler must be served only to other nodes, from before Ready until after Close. Its streams last as long as the
 // members run, so the HTTP server must set neither a ReadTimeout nor a WriteTimeout.
 func (s *Server) PeerHandler() http.Handler {
-	peers := etcdhttp.NewPeerHandler(s.etcd.GetLogger(), s.etcd.Server)
+	peers := withWriteTimeout(etcdhttp.NewPeerHandler(s.etcd.GetLogger(), s.etcd.Server))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.ProtoMajor == 2 && strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc") {
-			s.serveAPI(w, r)
-			return
+		var err error
+		switch {
+		case s.gate.closed():
+			err = rpctypes.ErrGRPCStopped
+		case r.ProtoMajor == 2 && strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc"):
+			// While gRPC's server stops, it still accepts calls through ServeHTTP and then waits for them, so a watch that
+			// arrived at that moment would block Close forever.
+			serveUntil(s.closed, w, r, s.api)
+		case endsWithEtcd(r.URL.Path):
+			s.moves.observe(r)
+			peers.ServeHTTP(w, r)
+		default:
+			err = s.gate.do(r.Context(), func(ctx context.Context) error {
+				serveUntil(s.gate.stopping.Done(), w, r.WithContext(ctx), peers)
+				return nil
+			})
 		}
-		s.moves.observe(r)
+		if err != nil {
+			http.Error(w, "the etcd member has stopped", http.StatusServiceUnavailable)
+		}
+	})
+}
+
+// endsWithEtcd reports whether a request may ignore its context and wait until raft or the leases have stopped, which would
+// deadlock inside the stopGate. Raft streams, proposals without a leader and renewals of expired leases do. They use no files.
+func endsWithEtcd(path string) bool {
+	return path == rafthttp.RaftPrefix || path == leasehttp.LeasePrefix || strings.HasPrefix(path, rafthttp.RaftStreamPrefix)
+}
+
+// serveUntil serves one request, and ends it when stop is closed, even if the peer has stalled.
+func serveUntil(stop <-chan struct{}, w http.ResponseWriter, r *http.Request, next http.Handler) {
+	ctx, cancel := context.WithCancel(r.Context())
+	defer cancel()
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	served := make(chan struct{})
+	defer close(served)
+	watcher.Go(func() {
+		select {
+		case <-stop:
+			cancel()
+			// An error means that the connection is closed or does not support deadlines, as in tests.
+			control, deadline := http.NewResponseController(w), time.Now().Add(stopGrace)
+			_ = control.SetReadDeadline(deadline)
+			_ = control.SetWriteDeadline(deadline)
+		case <-served:
+		}
+	})
+	next.ServeHTTP(w, r.WithContext(ctx))
+}
+
+// withWriteTimeout limits each write of a response to peerWriteTimeout.
+func withWriteTimeout(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		timed := &peerWriter{ResponseWriter: w, control: http.NewResponseController(w)}
 		timed.extend()
-		peers.ServeHTTP(timed, r)
+		next.ServeHTTP(timed, r)
 		// Clear the deadline, so that it does not apply to the server's remaining writes or to the next request on the
 		// connection. An error means that the connection does not support deadlines, as in tests.
 		_ = timed.control.SetWriteDeadline(time.Time{})
 	})
-}
-
-// serveAPI serves one call of etcd's client API, and ends it when Close begins. While gRPC's server stops, it still accepts calls
-// through ServeHTTP and then waits for them, so a watch that arrived at that moment would block Close forever.
-func (s *Server) serveAPI(w http.ResponseWriter, r *http.Request) {
-	var watcher sync.WaitGroup
-	defer watcher.Wait()
-	ctx, cancel := context.WithCancel(r.Context())
-	defer cancel()
-	watcher.Go(func() {
-		select {
-		case <-s.closed:
-			cancel()
-		case <-ctx.Done():
-		}
-	})
-	s.api.ServeHTTP(w, r.WithContext(ctx))
 }
 
 // peerWriter gives every write its own deadline.

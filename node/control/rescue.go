@@ -10,7 +10,6 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.etcd.io/etcd/server/v3/embed"
 	"go.etcd.io/etcd/server/v3/storage/wal"
 	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
 	"go.etcd.io/raft/v3/raftpb"
@@ -74,12 +73,7 @@ func openSurvivor(cfg ServerConfig, alone bool) (*Server, error) {
 		return nil, err
 	}
 	etcdConfig.ForceNewCluster = alone
-	shrinkSegments()
-	etcd, err := embed.StartEtcd(etcdConfig)
-	if err != nil {
-		return nil, err
-	}
-	return newServer(cfg, etcd), nil
+	return launch(cfg, etcdConfig)
 }
 
 // awaitReplay waits until the member has applied every entry that it knows to be committed.

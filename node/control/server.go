@@ -18,7 +18,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.etcd.io/etcd/server/v3/etcdserver"
-	"go.etcd.io/etcd/server/v3/etcdserver/api/v3client"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3rpc"
 	"go.etcd.io/etcd/server/v3/storage/wal"
 	"go.etcd.io/raft/v3"
@@ -130,6 +129,7 @@ func (c ServerConfig) validate() error {
 type Server struct {
 	cfg    ServerConfig
 	etcd   *embed.Etcd
+	gate   *stopGate
 	client *clientv3.Client
 	// api serves etcd's client API to nodes without a member.
 	api interface {
@@ -190,13 +190,11 @@ func OpenServer(ctx context.Context, cfg ServerConfig) (*Server, error) {
 	if err := discardUnformed(cfg.Dir, cfg.Logger); err != nil {
 		return nil, fmt.Errorf("start etcd in %s: %w", cfg.Dir, err)
 	}
-	shrinkSegments()
-	etcd, err := embed.StartEtcd(etcdConfig)
+	s, err := launch(cfg, etcdConfig)
 	if err != nil {
 		return nil, fmt.Errorf("start etcd in %s: %w", cfg.Dir, err)
 	}
-	s := newServer(cfg, etcd)
-	s.transports, err = redirectDials(etcd.Server, cfg.Dial)
+	s.transports, err = redirectDials(s.etcd.Server, cfg.Dial)
 	close(streamsMayDial)
 	if err != nil {
 		s.Close()
@@ -215,11 +213,24 @@ func OpenServer(ctx context.Context, cfg ServerConfig) (*Server, error) {
 	return s, nil
 }
 
-func newServer(cfg ServerConfig, etcd *embed.Etcd) *Server {
+func launch(cfg ServerConfig, etcdConfig *embed.Config) (*Server, error) {
+	shrinkSegments()
+	gate := newStopGate()
+	etcdConfig.GRPCAdditionalServerOptions = gate.interceptors() // for the client socket
+	etcd, err := embed.StartEtcd(etcdConfig)
+	if err != nil {
+		return nil, err
+	}
+	return newServer(cfg, etcd, gate), nil
+}
+
+func newServer(cfg ServerConfig, etcd *embed.Etcd, gate *stopGate) *Server {
+	gate.attach(etcd.Server)
 	return &Server{
-		cfg: cfg, etcd: etcd, client: v3client.New(etcd.Server), api: v3rpc.Server(etcd.Server, nil, nil), quota: cfg.QuotaBytes,
+		cfg: cfg, etcd: etcd, gate: gate, quota: cfg.QuotaBytes,
+		client: gatedClient(etcd.Server, gate), api: v3rpc.Server(etcd.Server, nil, nil, gate.interceptors()...),
 		closed: make(chan struct{}), admission: make(chan struct{}, 1),
-		space: &spaceReclaimer{server: etcd.Server, quota: cfg.QuotaBytes, logger: cfg.Logger},
+		space: &spaceReclaimer{server: etcd.Server, gate: gate, quota: cfg.QuotaBytes, logger: cfg.Logger},
 		moves: &moves{server: etcd.Server, logger: cfg.Logger, current: map[types.ID]string{}},
 	}
 }
@@ -251,7 +262,7 @@ func (s *Server) awaitReady(ctx context.Context) error {
 		select {
 		case <-s.etcd.Server.ReadyNotify():
 			return nil
-		case <-s.etcd.Server.StopNotify():
+		case <-s.etcd.Server.StoppingNotify():
 			return s.whyStopped(ctx)
 		case <-ctx.Done():
 			if s.cfg.PeerURL != "" {
@@ -358,7 +369,7 @@ func (s *Server) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-s.etcd.Server.StopNotify():
+		case <-s.etcd.Server.StoppingNotify(): // the stop may need Close to disconnect a stalled client
 			return fmt.Errorf("run etcd: %w", s.whyStopped(ctx))
 		case err := <-s.etcd.Err():
 			return fmt.Errorf("run etcd: %w", err)

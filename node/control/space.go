@@ -9,6 +9,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/server/v3/etcdserver"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 )
@@ -29,6 +30,7 @@ var errDatabaseFull = errors.New("the control plane's database is full")
 // and neither frees the space nor clears that alarm by itself. Only one goroutine may use a spaceReclaimer at a time.
 type spaceReclaimer struct {
 	server *etcdserver.EtcdServer
+	gate   *stopGate
 	quota  int64
 	logger *slog.Logger
 	// lastRevision and lastTime are those of the latest defragmentation.
@@ -39,6 +41,14 @@ type spaceReclaimer struct {
 // reclaim compacts and defragments the database if it is three quarters full or an alarm blocks writes, and then clears the
 // alarms. That takes a majority of the members. Errors: errDatabaseFull, ErrUnavailable.
 func (r *spaceReclaimer) reclaim(ctx context.Context) error {
+	err := r.gate.do(ctx, r.reclaimIfDue)
+	if errors.Is(err, rpctypes.ErrGRPCStopped) {
+		return unavailable(err)
+	}
+	return err
+}
+
+func (r *spaceReclaimer) reclaimIfDue(ctx context.Context) error {
 	if !r.due() {
 		return nil
 	}

@@ -19,7 +19,7 @@ import (
 )
 
 // releasedRowKinds are the kinds of rows that a single node stores, as rowKind names them, by the level that introduced
-// them. See fsm/keys.go.
+// them. See fsm/internal/keys.
 var releasedRowKinds = map[int][]string{1: {
 	"m", "j", "b", "r", "l", "h", "a", "d", "k", "e", "w", "p", // meta, job, payload, executions, stop marker, event, task, parked job
 	"t1", "t2", "t3", "t4", "t5", "t7", "t8", // timers; t6 exists only until the leader has computed a cron job's next times

@@ -12,7 +12,7 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// Cases from the field, each under several seeds. docs/internals/simulation.md lists them.
+// Cases from the field, each under several seeds.
 
 // W1: a worker dies between claim and completion.
 func TestCaseW1DeadWorker(t *testing.T) {

@@ -34,7 +34,7 @@ const proxyTimeout =
 /** The errors of batch items that an earlier try of the same call may have applied. */
 export const ambiguousItems = new WeakSet<ItemError>();
 
-/** How a call, or an item of a batch, failed. docs/api.md has the table of codes. */
+/** How a call, or an item of a batch, failed. docs/reference/api.md has the table of codes. */
 export class CarillonError extends Error {
   override readonly name = "CarillonError";
   /** Connect's code: `Code.NotFound` and the like. */

@@ -1,8 +1,8 @@
 // Gen is a protoc plugin that writes openapi.json, the OpenAPI 3.0 document of the REST API. `make gen` runs it through buf.
 //
 // General-purpose generators describe grpc-gateway's dialect of REST. Carillon's differs in its error body, its Idempotency-Key
-// header and its *_json fields, which hold JSON values instead of strings. This program follows the rules of rpc/route.go and
-// rpc/rest.go, and the tests of package openapi compare its output with a running node.
+// header and its *_json fields, which hold JSON values instead of strings. This program follows the rules of rpc/internal/transport/route.go and
+// rpc/internal/transport/rest.go, and the tests of package openapi compare its output with a running node.
 package main
 
 import (

@@ -3,7 +3,6 @@ package propose
 import (
 	"context"
 	"fmt"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -12,7 +11,6 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/query"
 	"github.com/carillon-scheduler/carillon/internal/shard"
-	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // LevelGate refuses calls and features until every shard has reached the level that they need. It is safe for concurrent use.
@@ -66,31 +64,4 @@ func (g *LevelGate) RequireLevel(ctx context.Context, level uint32, feature stri
 	return connect.NewError(connect.CodeFailedPrecondition, fmt.Errorf(
 		"%s needs state machine level %d, which the cluster reaches once every node is upgraded and --raise-level-after has passed",
 		feature, level))
-}
-
-// RequireForJob is require for the features that a job's definition uses, if any.
-func (g *LevelGate) RequireForJob(ctx context.Context, c *storagev1.CreateJob) error {
-	switch {
-	case c.Template.GetAttemptTimeoutMs() != 0:
-		return g.Require(ctx, "attempt_timeout")
-	case c.Template.GetRetry().GetMaxElapsedMs() != 0:
-		return g.Require(ctx, "retry.max_elapsed")
-	case c.UniqueKey != "":
-		return g.Require(ctx, "unique_key")
-	case c.DebounceKey != "":
-		return g.Require(ctx, "debounce_key")
-	case c.StrictOverlap:
-		return g.Require(ctx, "strict_overlap")
-	}
-	return nil
-}
-
-// RequireForUpdate is require for the features that an update uses, if any.
-func (g *LevelGate) RequireForUpdate(ctx context.Context, u *storagev1.UpdateJob) error {
-	for _, field := range [...]string{"attempt_timeout", "strict_overlap"} {
-		if slices.Contains(u.Fields, field) {
-			return g.Require(ctx, field)
-		}
-	}
-	return g.RequireForJob(ctx, &storagev1.CreateJob{Template: u.Template})
 }

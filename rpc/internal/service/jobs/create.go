@@ -242,7 +242,7 @@ func (s *Service) createOf(
 	if err := v.Finish(ctx); err != nil {
 		return nil, err
 	}
-	if err := s.Level.RequireForJob(ctx, create); err != nil {
+	if err := s.requireLevelForJob(ctx, create); err != nil {
 		return nil, err
 	}
 	if fsm.IsKeyed(create) {

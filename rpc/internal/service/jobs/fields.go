@@ -2,6 +2,8 @@ package jobs
 
 import (
 	"cmp"
+	"context"
+	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -173,4 +175,31 @@ func parseHeaders(v *validate.Violations, headers map[string]string) []*storagev
 		v.Add("job.headers", "total %d bytes; at most %d are allowed", total, limits.MaxHeadersBytes)
 	}
 	return out
+}
+
+// requireLevelForJob fails unless the cluster has the features that a job's definition uses, if any.
+func (s *Service) requireLevelForJob(ctx context.Context, c *storagev1.CreateJob) error {
+	switch {
+	case c.Template.GetAttemptTimeoutMs() != 0:
+		return s.Level.Require(ctx, "attempt_timeout")
+	case c.Template.GetRetry().GetMaxElapsedMs() != 0:
+		return s.Level.Require(ctx, "retry.max_elapsed")
+	case c.UniqueKey != "":
+		return s.Level.Require(ctx, "unique_key")
+	case c.DebounceKey != "":
+		return s.Level.Require(ctx, "debounce_key")
+	case c.StrictOverlap:
+		return s.Level.Require(ctx, "strict_overlap")
+	}
+	return nil
+}
+
+// requireLevelForUpdate fails unless the cluster has the features that an update uses, if any.
+func (s *Service) requireLevelForUpdate(ctx context.Context, u *storagev1.UpdateJob) error {
+	for _, field := range [...]string{"attempt_timeout", "strict_overlap"} {
+		if slices.Contains(u.Fields, field) {
+			return s.Level.Require(ctx, field)
+		}
+	}
+	return s.requireLevelForJob(ctx, &storagev1.CreateJob{Template: u.Template})
 }

@@ -92,7 +92,7 @@ func (s *Service) applyUpdate(ctx context.Context, u *jobUpdate) (job *carillonv
 	if err != nil {
 		return nil, err
 	}
-	if err := s.Level.RequireForUpdate(ctx, update); err != nil {
+	if err := s.requireLevelForUpdate(ctx, update); err != nil {
 		return nil, err
 	}
 	err = s.withPayload(ctx, update, func(update *storagev1.UpdateJob) (err error) {

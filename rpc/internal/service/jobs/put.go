@@ -114,7 +114,7 @@ func (s *Service) putOf(ctx context.Context, req *carillonv1.PutJobRequest, now 
 	if err := v.Finish(ctx); err != nil {
 		return nil, err
 	}
-	if err := s.Level.RequireForJob(ctx, create); err != nil {
+	if err := s.requireLevelForJob(ctx, create); err != nil {
 		return nil, err
 	}
 	timetable.SetOffset(create.Schedule, create.JobId)

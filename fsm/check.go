@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/check"
-	"github.com/carillon-scheduler/carillon/fsm/internal/diagnose"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -10,8 +9,7 @@ import (
 // Both must be the same on every replica.
 func Digest(r Reader) (sum, rows uint64) { return check.Digest(r) }
 
-// The invariants that Check verifies. Their names appear in API responses and must not
-// change.
+// The invariants that Check verifies, by the names that API responses use.
 const (
 	// RuleRow requires that every row can be decoded and has the key that its content
 	// implies.
@@ -58,9 +56,6 @@ const (
 	RulePermits  = check.RulePermits
 )
 
-// Violation is an inconsistency that Check found.
-type Violation = check.Violation
-
 // Check verifies a shard's invariants and reports each violation as it finds it. r can
 // be any consistent Reader that allows reads during a scan; the caller checks it for I/O
 // errors afterwards.
@@ -84,13 +79,10 @@ func CheckSlots(r Reader, shard uint32, shardOf func(tenant, jobID string) uint3
 	check.Slots(r, shard, shardOf, report)
 }
 
-// MaxLosses limits the losses that one diagnosis lists.
-const MaxLosses = diagnose.MaxLosses
-
 // Diagnose checks a snapshot of a shard, as [Check] does, and sorts the violations into
 // those that a Repair command can fix and those that need a person. The caller checks r
 // for I/O errors afterwards. Beyond the memory of Check, it keeps only its result.
-func Diagnose(r Reader) *storagev1.Diagnosis { return diagnose.Shard(r) }
+func Diagnose(r Reader) *storagev1.Diagnosis { return check.Diagnose(r) }
 
 // ScheduleLoss describes a violation of [RuleSchedule], which Diagnose cannot find.
-func ScheduleLoss(v Violation) *storagev1.Loss { return diagnose.ScheduleLoss(v) }
+func ScheduleLoss(v Violation) *storagev1.Loss { return check.ScheduleLoss(v) }

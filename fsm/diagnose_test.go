@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/diagnose"
+	"github.com/carillon-scheduler/carillon/fsm/internal/check"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -255,12 +255,12 @@ func TestDiagnosisNamesALimitedNumberOfRowsAndRemovesStrayTimersFirst(t *testing
 	for i := range strays {
 		sh.s.Set(keys.JobTimer(bound.MaxInstantMS, TimerRecurring, "t", fmt.Sprint("nobody-", i)), nil)
 	}
-	d := diagnose.Within(sh.s, limit)
+	d := check.DiagnoseWithin(sh.s, limit)
 	if len(d.Rows) != limit || d.Rows[strays-1].Action != storagev1.RowAction_ROW_ACTION_REMOVE_TIMER || d.Actions[0].Count != strays || d.Actions[1].Count != jobs {
 		t.Fatalf("diagnosis: %v", d)
 	}
 	for range (jobs + strays + limit - 1) / limit {
-		sh.do(commandsFor(diagnose.Within(sh.s, limit))[0])
+		sh.do(commandsFor(check.DiagnoseWithin(sh.s, limit))[0])
 	}
 	checkInvariants(t, sh.s)
 }

@@ -10,14 +10,14 @@
 //
 //  1. CreateJobs writes the job's row, and the execution as a timer at its due time (jobs).
 //     [Effects] reports the timer to the leader's timing wheel.
-//  2. At that time the leader proposes Advance, which pops the due timers (timers). The execution
+//  2. At that time the leader proposes Advance, which pops the due timers (txn). The execution
 //     is held if its job is paused, and otherwise becomes ready in its queue (executions).
 //  3. Claim checks the limits (permits) and leases the execution under the next fencing number.
 //     If a worker is already waiting and no limits apply, Advance leases it directly.
-//  4. Heartbeats extend the lease, and Completions ends it (attempts). A success moves the
+//  4. Heartbeats extend the lease, and Completions ends it (executions). A success moves the
 //     execution to the history. A failure makes it a timer again, for a retry from step 2, or a
 //     dead letter after the last attempt. If the worker disappears, the lease's timer ends it.
-//  5. Housekeep removes the history and the job when their retention ends (housekeeping).
+//  5. Housekeep removes the history and the job when their retention ends (admin).
 //
 // A recurring job has a timer of its own instead. Each time it fires, the job gets a new execution,
 // which continues at step 2, or a verdict, and its timer moves to the next occurrence (recurring).
@@ -26,13 +26,14 @@
 // # Parts
 //
 // This package connects the parts (open.go) and passes commands to them (machine.go). Most other
-// names are aliases and wrappers. To see the fields and methods of an alias, follow it, as in
+// names are aliases and wrappers. A wrapper's comment is also the contract of the function that it
+// calls. An alias is documented where it is defined, with its fields and methods, as in
 // "go doc ./fsm/internal/result Effects". Imports run down this list:
 //
-//	commands    admin quarantine housekeeping bulk deadletters jobs recurring attempts executions
-//	state       tasks events jobstore permits usage timers txn
-//	readers     query diagnose check partition
-//	rules       settings search spec series filters retry result
+//	commands    admin quarantine bulk deadletters jobs recurring executions
+//	state       tasks events jobstore permits usage txn
+//	readers     query check partition
+//	rules       settings search filters spec series result
 //	format      rows keys bound
 //
 // Only the first two layers change a running shard. The fields of a job are declared in

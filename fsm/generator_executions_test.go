@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/attempts"
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/executions"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -61,7 +61,7 @@ func (r *recorder) lateReport() *storagev1.Command {
 	}
 	_, hint, _ := Find(r.s, id)
 	return &storagev1.Command{Completions: &storagev1.Completions{Items: []*storagev1.Completion{{
-		ExecutionId: id, Fencing: fencing, Outcome: storagev1.Outcome_OUTCOME_FAILED, Error: pick(r, "error", attempts.ErrorTimedOut), Hint: hint,
+		ExecutionId: id, Fencing: fencing, Outcome: storagev1.Outcome_OUTCOME_FAILED, Error: pick(r, "error", executions.ErrorTimedOut), Hint: hint,
 	}}}}
 }
 

@@ -3,8 +3,8 @@ package fsm
 import (
 	"fmt"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/attempts"
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/executions"
 	"github.com/carillon-scheduler/carillon/fsm/internal/filters"
 	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -102,7 +102,7 @@ func (r *recorder) addJobFeatures(cmd *storagev1.Command) {
 		}
 	}
 	for _, c := range cmd.GetCompletions().GetItems() {
-		c.Error = pick(r, c.Error, attempts.ErrorTimedOut+": killed", fmt.Sprint("status 503 for order ", r.n))
+		c.Error = pick(r, c.Error, executions.ErrorTimedOut+": killed", fmt.Sprint("status 503 for order ", r.n))
 	}
 	switch {
 	case cmd.GetUpdateJob().GetTemplate() != nil:

@@ -1,13 +1,12 @@
 package fsm
 
 import (
+	"github.com/carillon-scheduler/carillon/fsm/internal/admin"
 	"github.com/carillon-scheduler/carillon/fsm/internal/filters"
-	"github.com/carillon-scheduler/carillon/fsm/internal/housekeeping"
 	"github.com/carillon-scheduler/carillon/fsm/internal/jobs"
 	"github.com/carillon-scheduler/carillon/fsm/internal/recurring"
-	"github.com/carillon-scheduler/carillon/fsm/internal/retry"
 	"github.com/carillon-scheduler/carillon/fsm/internal/series"
-	"github.com/carillon-scheduler/carillon/fsm/internal/tasks"
+	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -18,25 +17,17 @@ func DeadGroupID(reason storagev1.DeadReason, pattern string) string {
 
 // ErrorPattern replaces the words of an error that usually differ between occurrences of one
 // problem with "*": those that contain a digit or an "@". Status codes and names such as
-// "sha256" are kept. Requeue and purge tasks depend on the result, so changing it takes a new
-// level. It looks only at ASCII, because Unicode tables change between Go releases.
+// "sha256" are kept.
 func ErrorPattern(text string) string { return filters.ErrorPattern(text) }
 
 // HousekeepDue reports whether a Housekeep command at nowMS would remove anything, so
 // that idle shards need no log entries.
 func HousekeepDue(r Reader, nowMS, eventsMaxAgeMS int64) bool {
-	return housekeeping.Due(r, nowMS, eventsMaxAgeMS)
+	return admin.HousekeepDue(r, nowMS, eventsMaxAgeMS)
 }
 
 // IsKeyed reports whether a create has a unique or debounce key.
 func IsKeyed(c *storagev1.CreateJob) bool { return jobs.IsKeyed(c) }
-
-const (
-	// MaxBackfill limits the occurrences of one backfill. MaxBackfillInTurn is the
-	// limit for a sequential backfill, whose row lists all that are pending.
-	MaxBackfill       = recurring.MaxBackfill
-	MaxBackfillInTurn = recurring.MaxBackfillInTurn
-)
 
 // BackfillTaskID returns the task id of a backfill of one incarnation of a job.
 func BackfillTaskID(tenant, jobID string, incarnation uint64, id string) string {
@@ -44,10 +35,10 @@ func BackfillTaskID(tenant, jobID string, incarnation uint64, id string) string 
 }
 
 // BackoffMS is the delay, jitter included, that a leased execution's retry policy applies if its current attempt fails.
-func BackoffMS(e *storagev1.Execution) int64 { return retry.BackoffMS(e) }
+func BackoffMS(e *storagev1.Execution) int64 { return spec.BackoffMS(e) }
 
 // DeadReason says why e is a dead letter; unspecified when it is none.
-func DeadReason(e *storagev1.Execution) storagev1.DeadReason { return retry.DeadReason(e) }
+func DeadReason(e *storagev1.Execution) storagev1.DeadReason { return spec.DeadReason(e) }
 
 // PassOver returns which of a recurring job's occurrences its catch-up policy skips at
 // nowMS: all up to untilMS, except the last of them if it is at or after keepFromMS.
@@ -81,7 +72,3 @@ func RedefinedMS(j *storagev1.Job) int64 { return series.RedefinedMS(j) }
 // PurgedToMS returns the latest scheduled time of a job whose dead letter may have been
 // purged, or 0. If j is nil, the result covers only the purges that jobs do not record.
 func PurgedToMS(meta *storagev1.Meta, j *storagev1.Job) int64 { return series.PurgedToMS(meta, j) }
-
-// MaxCancelTasks is how many unfinished tasks that cancel executions, dry runs included,
-// a tenant can have. Each adds work to every change of an execution.
-const MaxCancelTasks = tasks.MaxCancelTasks

@@ -5,18 +5,9 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// JobRef names a job.
-type JobRef = keys.JobRef
-
-// Slots is the number of hash slots. It never changes; slots move between shards.
-const Slots = keys.Slots
-
 // Slot returns a job's hash slot. It hashes the tenant and the id's tag, which is the
 // text in the first {…} if that is not empty, and otherwise the whole id.
 func Slot(tenant, jobID string) uint16 { return keys.Slot(tenant, jobID) }
-
-// Identity uniquely identifies an execution. Its string form is the execution id.
-type Identity = keys.Identity
 
 // IdentityOf returns e's identity.
 func IdentityOf(e *storagev1.Execution) Identity { return keys.IdentityOf(e) }
@@ -30,8 +21,7 @@ func ExecutionID(e *storagev1.Execution) string { return keys.ExecutionID(e) }
 // ParseExecutionID is String's inverse: it accepts nothing that String does not make.
 func ParseExecutionID(s string) (Identity, error) { return keys.ParseExecutionID(s) }
 
-// AuditKey returns the key of an audit record. The time and the id are inverted, so that
-// a scan finds the newest record first.
+// AuditKey returns the key of an audit record. Newer records have lower keys.
 func AuditKey(rec *storagev1.AuditRecord) []byte { return keys.Audit(rec) }
 
 // AuditKeysBefore returns the key at which the audit records with a time before ms start.
@@ -43,38 +33,6 @@ func IsAuditKey(key []byte) bool { return keys.IsAudit(key) }
 
 // FirstJob is the cursor of the first job.
 func FirstJob() []byte { return keys.FirstJob() }
-
-// A row's first byte is its kind. docs/internals/architecture.md describes the key and
-// value of each kind.
-const (
-	KindMeta        = keys.KindMeta
-	KindJob         = keys.KindJob
-	KindBlob        = keys.KindBlob
-	KindTimer       = keys.KindTimer
-	KindReady       = keys.KindReady
-	KindLeased      = keys.KindLeased
-	KindHeld        = keys.KindHeld
-	KindRetrying    = keys.KindRetrying
-	KindDead        = keys.KindDead
-	KindEnded       = keys.KindEnded
-	KindStop        = keys.KindStop
-	KindIdempotency = keys.KindIdempotency
-	KindEvent       = keys.KindEvent
-	KindExpiry      = keys.KindExpiry
-	KindSettings    = keys.KindSettings
-	KindTask        = keys.KindTask
-	KindParked      = keys.KindParked
-	KindPermit      = keys.KindPermit
-	KindAudit       = keys.KindAudit
-	KindMonitor     = keys.KindMonitor
-	// These kinds belong to package node/replica, for its log, HardState, ConfState,
-	// applied index and truncated state.
-	KindLog       = keys.KindLog
-	KindHardState = keys.KindHardState
-	KindConfState = keys.KindConfState
-	KindApplied   = keys.KindApplied
-	KindTruncated = keys.KindTruncated
-)
 
 // MetaKey returns the key of the shard's meta row.
 func MetaKey() []byte { return keys.Meta() }
@@ -142,32 +100,5 @@ func UsageKey(tenant string) []byte { return keys.Usage(tenant) }
 // TaskKey is a bulk operation's row.
 func TaskKey(id string) []byte { return keys.Task(id) }
 
-// CorruptRow is the panic value for a row that cannot be decoded. The shard's data can
-// no longer be trusted.
-type CorruptRow = keys.CorruptRow
-
 // ErrKey is wrapped by errors for a malformed row key.
 var ErrKey = keys.ErrKey
-
-// TimerKind says what a timer does. At one instant lower kinds fire first.
-type TimerKind = keys.TimerKind
-
-const (
-	// TimerLeaseEnd checks the leases of one entry for expiry and attempt timeouts:
-	// ref = first fencing number, value = last.
-	TimerLeaseEnd = keys.TimerLeaseEnd
-	// TimerRetry makes a retrying execution ready: ref = identity, value = the execution.
-	TimerRetry = keys.TimerRetry
-	// TimerStartDeadline expires an execution that has not started: ref = identity, value = its ready key.
-	TimerStartDeadline = keys.TimerStartDeadline
-	// TimerOneShot fires a one-shot: ref = tenant and job, value = its execution.
-	TimerOneShot = keys.TimerOneShot
-	// TimerRecurring fires a recurring job: ref = tenant and job, value = its queue.
-	TimerRecurring = keys.TimerRecurring
-	// TimerExpand asks for a cron job's next instants: ref = tenant and job, no value.
-	TimerExpand = keys.TimerExpand
-	// TimerPauseEnd ends a pause of a queue, a tenant or a rule: ref = which of them, and its name; no value.
-	TimerPauseEnd = keys.TimerPauseEnd
-	// TimerResume resumes a paused job: ref = tenant and job, no value.
-	TimerResume = keys.TimerResume
-)

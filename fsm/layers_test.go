@@ -3,6 +3,7 @@ package fsm
 import (
 	"go/build"
 	"path"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -10,7 +11,7 @@ import (
 
 // Code that runs on snapshots, outside Apply, must not depend on the parts of a machine.
 func TestReadersDoNotImportThePartsThatApplyCommands(t *testing.T) {
-	readOnly := strings.Fields("query diagnose check partition settings search spec series filters retry result rows keys bound")
+	readOnly := strings.Fields("query check partition settings search filters spec series result rows keys bound")
 	for i, name := range readOnly {
 		pkg, err := build.ImportDir(path.Join("internal", name), 0)
 		if err != nil {
@@ -22,4 +23,22 @@ func TestReadersDoNotImportThePartsThatApplyCommands(t *testing.T) {
 			}
 		}
 	}
+}
+
+// The compiler does not notice a field that newMachine omits, or sets to a part that it creates later.
+func TestOpenConnectsEveryPart(t *testing.T) {
+	var visit func(part reflect.Value)
+	visit = func(part reflect.Value) {
+		for field, value := range part.Fields() {
+			isPart := value.Kind() == reflect.Pointer && strings.Contains(field.Type.Elem().PkgPath(), "/fsm/internal/")
+			if !isPart || !field.IsExported() && part.Type() != reflect.TypeFor[Machine]() {
+				continue
+			}
+			if value.IsNil() {
+				t.Fatalf("%s.%s is nil", part.Type(), field.Name)
+			}
+			visit(value.Elem())
+		}
+	}
+	visit(reflect.ValueOf(Open(1, newMemState())).Elem())
 }

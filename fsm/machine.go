@@ -1,11 +1,12 @@
 package fsm
 
 import (
+	"github.com/carillon-scheduler/carillon/fsm/internal/admin"
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/executions"
 	"github.com/carillon-scheduler/carillon/fsm/internal/quarantine"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
-	"github.com/carillon-scheduler/carillon/fsm/internal/timers"
+	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -130,7 +131,7 @@ func (m *Machine) run(c *storagev1.Command) Result {
 	case c.CountUsage != nil:
 		return result.EachItem(c.CountUsage.Items, m.meter.Count)
 	case c.PutAudit != nil:
-		return m.audit.Put(c.PutAudit)
+		return admin.PutAudit(m.tx, m.expiry, c.PutAudit)
 	case c.ReleaseQuarantine != nil && m.tx.HasJobFeatures():
 		return m.quarantine.Release(c.ReleaseQuarantine)
 	case c.Repair != nil && m.tx.HasJobFeatures():
@@ -148,11 +149,11 @@ func (m *Machine) advance(c *storagev1.Advance) Result {
 		return Result{Refusal: r}
 	}
 	d := executions.NewMatcher(c.Demand)
-	return m.timers.Advance(bound.StepLimit(c.Limit), func(t *timers.Due) { m.fire(t, d) })
+	return m.timers.Advance(bound.StepLimit(c.Limit), func(t *txn.DueTimer) { m.fire(t, d) })
 }
 
 // fire passes a due timer to the part that set it.
-func (m *Machine) fire(t *timers.Due, d *executions.Matcher) {
+func (m *Machine) fire(t *txn.DueTimer, d *executions.Matcher) {
 	switch t.Kind {
 	case TimerOneShot:
 		m.starter.FireOneShot(t, d)

@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/attempts"
+	"github.com/carillon-scheduler/carillon/fsm/internal/executions"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -139,7 +139,7 @@ func (m *modelTest) drawReport(l *modelLease) *storagev1.Completion {
 	case storagev1.Outcome_OUTCOME_SNOOZED:
 		c.RetryAfterMs, c.HasRetryAfter = 20_000, true
 	case storagev1.Outcome_OUTCOME_FAILED:
-		c.Error = choose(m, "error", attempts.ErrorTimedOut)
+		c.Error = choose(m, "error", executions.ErrorTimedOut)
 	}
 	return c
 }
@@ -165,7 +165,7 @@ func (m *modelTest) complete(e *modelExecution) {
 	case c.Outcome == storagev1.Outcome_OUTCOME_SNOOZED:
 		e.state, e.readyAt, e.base = "retrying", m.now+c.RetryAfterMs, e.base+1
 	default:
-		if l.limit != 0 && (c.Error == attempts.ErrorTimedOut || m.now >= m.timeoutOf(l)) {
+		if l.limit != 0 && (c.Error == executions.ErrorTimedOut || m.now >= m.timeoutOf(l)) {
 			m.timeouts++
 		}
 		m.retry(e, e.backoff())
@@ -190,7 +190,7 @@ func (m *modelTest) lateReport() {
 		want = l.code
 	case l.report != nil:
 		want = AlreadyExists
-	case l.timedOut && c.Error == attempts.ErrorTimedOut:
+	case l.timedOut && c.Error == executions.ErrorTimedOut:
 		want = OK
 	}
 	c.Hint = m.hint(e)

@@ -2,12 +2,10 @@ package fsm
 
 import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/admin"
-	"github.com/carillon-scheduler/carillon/fsm/internal/attempts"
 	"github.com/carillon-scheduler/carillon/fsm/internal/bulk"
 	"github.com/carillon-scheduler/carillon/fsm/internal/deadletters"
 	"github.com/carillon-scheduler/carillon/fsm/internal/events"
 	"github.com/carillon-scheduler/carillon/fsm/internal/executions"
-	"github.com/carillon-scheduler/carillon/fsm/internal/housekeeping"
 	"github.com/carillon-scheduler/carillon/fsm/internal/jobs"
 	"github.com/carillon-scheduler/carillon/fsm/internal/jobstore"
 	"github.com/carillon-scheduler/carillon/fsm/internal/permits"
@@ -15,7 +13,6 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/recurring"
 	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
 	"github.com/carillon-scheduler/carillon/fsm/internal/tasks"
-	"github.com/carillon-scheduler/carillon/fsm/internal/timers"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
 	"github.com/carillon-scheduler/carillon/fsm/internal/usage"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -27,36 +24,30 @@ import (
 // [Open] again.
 type Machine struct {
 	tx             *txn.Tx
-	timers         *timers.Index
-	expiry         *timers.Expiry
+	timers         *txn.Timers
+	expiry         *txn.Expiry
 	settings       *settings.Cache
 	meter          *usage.Meter
 	permits        *permits.Limiter
 	grants         *permits.Coordinator
 	monitors       *jobstore.Monitors
-	records        *jobstore.Records
-	payloads       *jobstore.Payloads
 	status         *jobstore.Status
 	events         *events.Log
 	tasks          *tasks.Registry
 	executions     *executions.Store
 	starter        *executions.Starter
-	attempts       *attempts.Tracker
+	attempts       *executions.Tracker
 	backfills      *recurring.Backfills
-	verdicts       *recurring.Verdicts
 	scheduler      *recurring.Scheduler
 	horizons       *recurring.Horizons
-	releaser       *jobs.Releaser
 	updater        *jobs.Updater
-	uniqueKeys     *jobs.UniqueKeys
 	creator        *jobs.Creator
 	triggers       *jobs.Triggers
 	remover        *jobs.Remover
 	deadLetters    *deadletters.Queue
 	bulk           *bulk.Runner
-	sweeper        *housekeeping.Sweeper
+	sweeper        *admin.Sweeper
 	settingsWriter *admin.SettingsWriter
-	audit          *admin.AuditLog
 	quarantine     *quarantine.Releaser
 	repairer       *admin.Repairer
 }
@@ -77,42 +68,82 @@ func Open(shard uint32, r Reader) *Machine {
 	return m
 }
 
-// newMachine connects the parts. Each uses only those before it.
+// newMachine connects the parts. Each uses only those before it, and the fields set here are for
+// that part's own use.
 func newMachine(tx *txn.Tx) *Machine {
 	m := &Machine{tx: tx}
-	m.timers = timers.NewIndex(tx)
-	m.expiry = timers.NewExpiry(tx)
+	m.timers = txn.NewTimers(tx)
+	m.expiry = txn.NewExpiry(tx)
 	m.settings = settings.NewCache()
-	m.meter = usage.NewMeter(tx, m.settings)
-	m.permits = permits.NewLimiter(tx, m.expiry, m.settings)
-	m.grants = permits.NewCoordinator(tx, m.settings)
-	m.monitors = jobstore.NewMonitors(tx)
-	m.records = jobstore.NewRecords(tx, m.expiry)
-	m.payloads = jobstore.NewPayloads(tx, m.expiry, m.settings)
-	m.status = jobstore.NewStatus(tx, m.timers, m.settings)
-	m.events = events.NewLog(tx, m.monitors)
-	m.tasks = tasks.NewRegistry(tx, m.expiry)
+	m.meter = &usage.Meter{Tx: tx, Settings: m.settings}
+	m.permits = &permits.Limiter{Tx: tx, Expiry: m.expiry, Settings: m.settings}
+	m.grants = &permits.Coordinator{Tx: tx, Settings: m.settings}
+	m.monitors = &jobstore.Monitors{Tx: tx}
+	records := &jobstore.Records{Tx: tx, Expiry: m.expiry}
+	payloads := &jobstore.Payloads{Tx: tx, Expiry: m.expiry, Settings: m.settings}
+	m.status = &jobstore.Status{Tx: tx, Timers: m.timers, Settings: m.settings}
+	m.events = &events.Log{Tx: tx, Monitors: m.monitors}
+	m.tasks = &tasks.Registry{Tx: tx, Expiry: m.expiry}
 	onEnded := func(e *storagev1.Execution) { m.scheduler.ExecutionEnded(e) } // the one call to a later part
-	m.executions = executions.NewStore(tx, m.timers, m.expiry, m.settings, m.permits, m.events, m.tasks, onEnded)
-	m.starter = executions.NewStarter(tx, m.timers, m.settings, m.permits, m.records, m.status, m.events, m.tasks, m.executions)
-	m.attempts = attempts.NewTracker(tx, m.timers, m.monitors, m.status, m.events, m.executions, m.starter)
-	m.backfills = recurring.NewBackfills(tx, m.settings, m.status, m.events, m.tasks, m.starter)
-	m.verdicts = recurring.NewVerdicts(tx, m.settings, m.events)
-	m.scheduler = recurring.NewScheduler(tx, m.timers, m.settings, m.status, m.events, m.executions, m.starter, m.backfills, m.verdicts)
-	m.horizons = recurring.NewHorizons(tx, m.settings, m.status, m.verdicts, m.scheduler)
-	m.releaser = jobs.NewReleaser(tx, m.status, m.tasks, m.executions, m.starter, m.scheduler)
-	m.updater = jobs.NewUpdater(tx, m.timers, m.settings, m.records, m.payloads, m.status, m.events, m.tasks, m.executions,
-		m.verdicts, m.scheduler, m.releaser)
-	m.uniqueKeys = jobs.NewUniqueKeys(tx, m.records, m.status)
-	m.creator = jobs.NewCreator(tx, m.settings, m.records, m.payloads, m.events, m.tasks, m.executions, m.scheduler, m.updater, m.uniqueKeys)
-	m.triggers = jobs.NewTriggers(tx, m.settings, m.records, m.status, m.starter)
-	m.remover = jobs.NewRemover(tx, m.expiry, m.records, m.payloads, m.status, m.events, m.executions, m.verdicts, m.scheduler, m.releaser)
-	m.deadLetters = deadletters.NewQueue(tx, m.settings, m.records, m.payloads, m.status, m.events, m.executions, m.starter, m.uniqueKeys, m.remover)
-	m.bulk = bulk.NewRunner(tx, m.settings, m.meter, m.status, m.events, m.tasks, m.executions, m.backfills, m.releaser, m.remover, m.deadLetters)
-	m.sweeper = housekeeping.NewSweeper(tx, m.expiry, m.permits, m.payloads, m.status, m.events, m.executions, m.uniqueKeys, m.remover, m.deadLetters)
-	m.settingsWriter = admin.NewSettingsWriter(tx, m.timers, m.settings, m.meter, m.permits, m.events, m.tasks)
-	m.audit = admin.NewAuditLog(tx, m.expiry)
-	m.quarantine = quarantine.NewReleaser(tx, m.timers, m.status, m.events, m.tasks, m.executions, m.attempts, m.verdicts, m.scheduler)
-	m.repairer = admin.NewRepairer(tx, m.timers, m.expiry, m.meter, m.status, m.tasks, m.scheduler)
+	m.executions = &executions.Store{
+		Tx: tx, Timers: m.timers, Expiry: m.expiry, Settings: m.settings, Permits: m.permits, Events: m.events, Tasks: m.tasks,
+		OnEnded: onEnded,
+	}
+	m.starter = &executions.Starter{
+		Tx: tx, Timers: m.timers, Settings: m.settings, Permits: m.permits, Records: records, Status: m.status, Events: m.events,
+		Tasks: m.tasks, Executions: m.executions,
+	}
+	m.attempts = &executions.Tracker{
+		Tx: tx, Timers: m.timers, Monitors: m.monitors, Status: m.status, Events: m.events, Executions: m.executions,
+		Starter: m.starter,
+	}
+	m.backfills = &recurring.Backfills{
+		Tx: tx, Settings: m.settings, Status: m.status, Events: m.events, Tasks: m.tasks, Starter: m.starter,
+	}
+	verdicts := &recurring.Verdicts{Tx: tx, Settings: m.settings, Events: m.events}
+	m.scheduler = &recurring.Scheduler{
+		Tx: tx, Timers: m.timers, Settings: m.settings, Status: m.status, Events: m.events, Executions: m.executions,
+		Starter: m.starter, Backfills: m.backfills, Verdicts: verdicts,
+	}
+	m.horizons = &recurring.Horizons{Tx: tx, Settings: m.settings, Status: m.status, Verdicts: verdicts, Scheduler: m.scheduler}
+	releaser := &jobs.Releaser{
+		Tx: tx, Status: m.status, Tasks: m.tasks, Executions: m.executions, Starter: m.starter, Scheduler: m.scheduler,
+	}
+	m.updater = &jobs.Updater{
+		Tx: tx, Timers: m.timers, Settings: m.settings, Records: records, Payloads: payloads, Status: m.status, Events: m.events,
+		Tasks: m.tasks, Executions: m.executions, Verdicts: verdicts, Scheduler: m.scheduler, Releaser: releaser,
+	}
+	uniqueKeys := &jobs.UniqueKeys{Tx: tx, Records: records, Status: m.status}
+	m.creator = &jobs.Creator{
+		Tx: tx, Settings: m.settings, Records: records, Payloads: payloads, Events: m.events, Tasks: m.tasks,
+		Executions: m.executions, Scheduler: m.scheduler, Updater: m.updater, UniqueKeys: uniqueKeys,
+	}
+	m.triggers = &jobs.Triggers{Tx: tx, Settings: m.settings, Records: records, Status: m.status, Starter: m.starter}
+	m.remover = &jobs.Remover{
+		Tx: tx, Expiry: m.expiry, Records: records, Payloads: payloads, Status: m.status, Events: m.events,
+		Executions: m.executions, Verdicts: verdicts, Scheduler: m.scheduler, Releaser: releaser,
+	}
+	m.deadLetters = &deadletters.Queue{
+		Tx: tx, Settings: m.settings, Records: records, Payloads: payloads, Status: m.status, Events: m.events,
+		Executions: m.executions, Starter: m.starter, UniqueKeys: uniqueKeys, Remover: m.remover,
+	}
+	m.bulk = &bulk.Runner{
+		Tx: tx, Settings: m.settings, Meter: m.meter, Status: m.status, Events: m.events, Tasks: m.tasks, Executions: m.executions,
+		Backfills: m.backfills, Releaser: releaser, Remover: m.remover, DeadLetters: m.deadLetters,
+	}
+	m.sweeper = &admin.Sweeper{
+		Tx: tx, Expiry: m.expiry, Permits: m.permits, Payloads: payloads, Status: m.status, Events: m.events,
+		Executions: m.executions, UniqueKeys: uniqueKeys, Remover: m.remover, DeadLetters: m.deadLetters,
+	}
+	m.settingsWriter = &admin.SettingsWriter{
+		Tx: tx, Timers: m.timers, Settings: m.settings, Meter: m.meter, Permits: m.permits, Events: m.events, Tasks: m.tasks,
+	}
+	m.quarantine = &quarantine.Releaser{
+		Tx: tx, Timers: m.timers, Status: m.status, Events: m.events, Tasks: m.tasks, Executions: m.executions, Attempts: m.attempts,
+		Verdicts: verdicts, Scheduler: m.scheduler,
+	}
+	m.repairer = &admin.Repairer{
+		Tx: tx, Timers: m.timers, Expiry: m.expiry, Meter: m.meter, Status: m.status, Tasks: m.tasks, Scheduler: m.scheduler,
+	}
 	return m
 }

@@ -6,26 +6,6 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// CountedState is a state whose executions are not indexed by queue, so that counting
-// them per queue takes a scan.
-type CountedState = query.CountedState
-
-// The states that CountByQueue counts.
-const (
-	CountedRunning  = query.CountedRunning
-	CountedRetrying = query.CountedRetrying
-	CountedDead     = query.CountedDead
-	// CountedStates is the number of states.
-	CountedStates = query.CountedStates
-)
-
-// CountLimits bounds a count by the executions and bytes that it reads, and by the
-// queues that it returns.
-type CountLimits = query.CountLimits
-
-// QueueCounts is the number of executions in one state, per queue.
-type QueueCounts = query.QueueCounts
-
 // CountByQueue counts a shard's executions in one state. meta must come from the same
 // snapshot. Its total ends the scan at the last row, and avoids it if there is none.
 // Retrying executions are found through their own index, not among the other timers.
@@ -33,18 +13,12 @@ func CountByQueue(r Reader, meta *storagev1.Meta, state CountedState, limits Cou
 	return query.CountByQueue(r, meta, state, limits)
 }
 
-// QueueLeft counts a queue's remaining work other than ready executions.
-type QueueLeft = query.QueueLeft
-
 // CountLeft adds a shard's remaining work to the counts of the queues in left. Timers,
 // leases and held executions are not indexed by queue, so it scans them, leases first,
 // until enough returns true for the number of rows seen.
 func CountLeft(r Reader, left map[string]*QueueLeft, enough func(rows int) bool) {
 	query.CountLeft(r, left, enough)
 }
-
-// TenantJobs is how many jobs a tenant has that are not deleted.
-type TenantJobs = query.TenantJobs
 
 // CountTenants counts jobs by tenant, in name order from cursor. It reads at most
 // budget rows and returns the next cursor, which is nil at the end. A tenant that
@@ -122,9 +96,6 @@ func FindAll(r Reader, executionIDs []string, fn func(i int, e *storagev1.Execut
 	query.FindAll(r, executionIDs, fn)
 }
 
-// OneShot is what a job's rows say about its only scheduled execution.
-type OneShot = query.OneShot
-
 // FindOneShot returns the scheduled execution of a job, even a deleted one. ok is false
 // if there is neither a job nor a tombstone.
 func FindOneShot(r Reader, tenant, jobID string) (found OneShot, ok bool) {
@@ -164,9 +135,6 @@ func LeftBehind(r Reader, tenant, jobID string) (left []*storagev1.Execution) {
 	return query.LeftBehind(r, tenant, jobID)
 }
 
-// FinishedJob describes a job that will not fire again.
-type FinishedJob = query.FinishedJob
-
 // ReadFinished reports whether a job is deleted, is recurring and exhausted, or is a
 // one-shot job whose execution has ended or is a dead letter. It does not scan the
 // backlog.
@@ -174,15 +142,9 @@ func ReadFinished(r Reader, tenant, jobID string) (FinishedJob, bool) {
 	return query.ReadFinished(r, tenant, jobID)
 }
 
-// MonitoredJob is a recurring job that has MonitorLabel.
-type MonitoredJob = query.MonitoredJob
-
 // MonitoredJobs returns the monitored jobs among a shard's first limit monitor rows, ordered by tenant and id. It leaves out
 // jobs whose schedule has ended.
 func MonitoredJobs(r Reader, limit int) []MonitoredJob { return query.MonitoredJobs(r, limit) }
-
-// JobView is a job's current state, assembled from its rows.
-type JobView = query.JobView
 
 // GetJob returns a job or its tombstone. ok is false if there is neither.
 func GetJob(r Reader, tenant, jobID string) (view JobView, ok bool) {
@@ -222,20 +184,11 @@ func ScanDead(r Reader, filter ExecutionFilter, maxRows, maxBytes int, fn func(*
 // reads one row for each.
 func TenantsWithDead(r Reader, limit int) (tenants []string) { return query.TenantsWithDead(r, limit) }
 
-// JobFilter selects jobs. Empty fields match all; deleted jobs only when their state is asked for.
-type JobFilter = query.JobFilter
-
-// LabelFilter asks for a label, of any value or of one.
-type LabelFilter = query.LabelFilter
-
 // ListJobs returns up to limit of a tenant's jobs by id, from cursor on. It reads about budget rows at most: a page may
 // be short, or empty, and still carry the cursor of the next.
 func ListJobs(r Reader, filter JobFilter, cursor []byte, limit, budget int) (jobs []JobView, next []byte) {
 	return query.ListJobs(r, filter, cursor, limit, budget)
 }
-
-// ExecutionFilter selects executions. Empty fields match all; a job needs its tenant.
-type ExecutionFilter = query.ExecutionFilter
 
 // ListExecutions returns up to limit executions from cursor on, in an arbitrary but
 // stable order. It reads at most about budget rows and returns little more than
@@ -257,47 +210,10 @@ func ListDead(r Reader, filter ExecutionFilter, cursor []byte, limit, budget int
 	return query.ListDead(r, filter, cursor, limit, budget)
 }
 
-// History is a page of the outcomes of a job's occurrences.
-type History = query.History
-
 // ReadHistory returns a page of up to limit items of a job's history, of all its incarnations that are still kept.
 func ReadHistory(r Reader, tenant, jobID string, cursor []byte, limit int) *History {
 	return query.ReadHistory(r, tenant, jobID, cursor, limit)
 }
-
-// LoadSeries is the remaining occurrences of a recurring job.
-type LoadSeries = query.LoadSeries
-
-// LoadSink receives what a LoadScan finds.
-type LoadSink = query.LoadSink
-
-// LoadScan finds the runs of one tenant that fall due in [FromMS, ToMS) in one shard, except those that fall due during a pause.
-// It works in bounded steps, each of which may read a newer snapshot.
-//
-// It reads the tenant's job rows, then its index of retries, then timers. A one-shot job counts only if it has its timer, because
-// cancelling its execution does not change its job row.
-type LoadScan = query.LoadScan
-
-// Reasons why an occurrence has no execution yet. The reasons for never getting one
-// are in RangeVerdict.
-const (
-	// WhyWaiting means that the occurrence is not due or has not been processed yet.
-	WhyWaiting = query.WhyWaiting
-	// WhyPaused is like WhyWaiting, but a pause is stopping the job.
-	WhyPaused = query.WhyPaused
-	// WhyQueued means that the occurrence is due and waits for an earlier one to end.
-	WhyQueued = query.WhyQueued
-)
-
-// OccurrenceQuery selects the occurrences of a job.
-type OccurrenceQuery = query.OccurrenceQuery
-
-// Occurrence is one scheduled time of a job with its execution, or a range of times
-// and the reason why they have none.
-type Occurrence = query.Occurrence
-
-// Occurrences is a page of occurrences in time order.
-type Occurrences = query.Occurrences
 
 // ReadOccurrences returns a page of up to limit occurrences of a job's current
 // incarnation; use ReadHistory for earlier ones. ok is false if there is neither a job
@@ -306,16 +222,6 @@ type Occurrences = query.Occurrences
 func ReadOccurrences(r Reader, q OccurrenceQuery, cursor []byte, limit int) (page *Occurrences, ok bool) {
 	return query.ReadOccurrences(r, q, cursor, limit)
 }
-
-// DeletedJobKeptMS is how long the row of a deleted job is kept.
-const DeletedJobKeptMS = query.DeletedJobKeptMS
-
-// StoredOutcome summarizes a row that accounts for scheduled times of a job: a scheduled
-// execution in any state, or a range verdict.
-type StoredOutcome = query.StoredOutcome
-
-// JobRow is a job's row or tombstone, with its name.
-type JobRow = query.JobRow
 
 // JobRowsFrom returns up to limit job rows and tombstones in order of tenant and id,
 // starting at from. The zero JobRef precedes all jobs.
@@ -333,34 +239,16 @@ func RetainedFromMS(meta *storagev1.Meta, retentionMS int64) int64 {
 	return query.RetainedFromMS(meta, retentionMS)
 }
 
-// OutcomeReader reads the outcomes of many jobs from one snapshot. Unlike ReadOccurrences,
-// it reports only what rows record, infers nothing from a job's watermark or horizon, and
-// returns every row if a time has several.
-//
-// Leased and ready rows are not ordered by job, so it loads all leases and up to
-// maxIndexedReady ready rows once. It searches the rest of a larger backlog by seeking.
-type OutcomeReader = query.OutcomeReader
-
 // NewOutcomeReader returns a reader that is valid as long as r is. meta is r's meta row.
 func NewOutcomeReader(r Reader, meta *storagev1.Meta) *OutcomeReader {
 	return query.NewOutcomeReader(r, meta)
 }
-
-// OutcomeQuery selects the outcomes of a job's current incarnation that begin in a range.
-type OutcomeQuery = query.OutcomeQuery
 
 // PauseRulesChangedMS returns the last time up to nowMS at which a pause rule for a tenant
 // was changed, deleted or expired.
 func PauseRulesChangedMS(r Reader, tenant string, nowMS int64) (atMS int64) {
 	return query.PauseRulesChangedMS(r, tenant, nowMS)
 }
-
-// ResumePreview describes the effect of resuming a job.
-type ResumePreview = query.ResumePreview
-
-// CountInstants counts a schedule's occurrences in (fromMS, toMS]. more means that it
-// stopped early.
-type CountInstants = query.CountInstants
 
 // PreviewResume reports what resuming a job at nowMS with the given catch-up policy
 // would do. If rule is unspecified, the pause's policy or else the job's applies. ok
@@ -375,23 +263,12 @@ func PreviewResume(
 // pause rule, keeps an execution from starting.
 func PausedExecution(r Reader, e *storagev1.Execution) bool { return query.PausedExecution(r, e) }
 
-// Stops determines which queue, tenant and rule pauses stop a tenant's jobs. It reads
-// each settings row once, and is valid as long as its Reader is.
-type Stops = query.Stops
-
 // NewStops reads the tenant's settings and the rules.
 func NewStops(r Reader, tenant string) *Stops { return query.NewStops(r, tenant) }
 
 // PlanPut returns the result that a put would have at nowMS, as a dry run. It changes
 // nothing, guarantees nothing about a later put, and ignores idempotency keys.
 func PlanPut(r Reader, c *storagev1.PutJob, nowMS int64) Result { return query.PlanPut(r, c, nowMS) }
-
-// UpcomingFilter selects the upcoming runs of one tenant.
-type UpcomingFilter = query.UpcomingFilter
-
-// UpcomingRun is a one-shot job that has not fired, the next occurrence of a recurring
-// job, or a pending retry.
-type UpcomingRun = query.UpcomingRun
 
 // ListUpcoming returns up to limit of a shard's upcoming runs in time order, from
 // cursor on. It reads at most budget timers. next is the key of the first timer that
@@ -402,3 +279,43 @@ func ListUpcoming(r Reader, filter UpcomingFilter, cursor []byte, limit, budget 
 
 // ScanLeases calls fn for the live leases by fencing number, until it returns false.
 func ScanLeases(r Reader, fn func(*storagev1.Execution) bool) { search.ScanLeases(r, fn) }
+
+// ScanAudit calls fn for the audit records with keys in [start, end), newest first, until
+// it returns false. fn may keep the record, but not the key.
+func ScanAudit(r Reader, start, end []byte, fn func(key []byte, rec *storagev1.AuditRecord) bool) (err error) {
+	return query.ScanAudit(r, start, end, fn)
+}
+
+// Changes calls fn for each event from fromOffset on that ends an execution, or that
+// creates, changes or removes a job. For an event of a job, only the tenant, job id and
+// incarnation of id are set, and ended is false.
+//
+// It returns the offset to continue from. missed means that fn has not seen every such
+// event before that offset, because the log was trimmed or had more than maxBytes of
+// new records.
+func Changes(r Reader, fromOffset uint64, maxBytes int, fn func(id Identity, ended bool)) (next uint64, missed bool) {
+	return query.Changes(r, fromOffset, maxBytes, fn)
+}
+
+// ScanEvents reads the event log forward. The caller must have checked that q.Offset has
+// not been trimmed.
+func ScanEvents(r Reader, q EventQuery) EventScan { return query.ScanEvents(r, q) }
+
+// SeekEvents returns the offset of the first record at or after atMS, or the end of the
+// log. Events before knownFromMS may have been trimmed; it is 0 if none has.
+func SeekEvents(r Reader, atMS int64) (offset uint64, knownFromMS int64) {
+	return query.SeekEvents(r, atMS)
+}
+
+// Events calls fn for the event records from offset on, until it returns false. Records below meta.event_trimmed are
+// gone.
+func Events(r Reader, fromOffset uint64, fn func(offset uint64, record *storagev1.EventRecord) bool) {
+	query.Events(r, fromOffset, fn)
+}
+
+// ScanFailures reads the event log backward and returns the events that may record
+// failures.
+func ScanFailures(r Reader, q FailureQuery) FailureScan { return query.ScanFailures(r, q) }
+
+// EventTime returns the time of the record at offset, or 0 if there is none.
+func EventTime(r Reader, offset uint64) int64 { return query.EventTime(r, offset) }

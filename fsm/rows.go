@@ -13,20 +13,11 @@ var CachedKinds = []byte{KindReady, KindLeased}
 // scan can read them all.
 type KeyRun [][]byte
 
-// Usage is the amount of a tenant's quota that a set of rows uses.
-type Usage = rows.Usage
-
 // UsageOf is the usage in a shard's row.
 func UsageOf(row *storagev1.Usage) Usage { return rows.UsageOf(row) }
 
 // ReadJob returns a job's row, nil when there is none. It must not be changed.
 func ReadJob(r Reader, tenant, jobID string) *storagev1.Job { return rows.ReadJob(r, tenant, jobID) }
-
-// MonitorLabel is the label with which a recurring job asks for the time of its last success to be recorded. Its value is the
-// longest acceptable time between successes, which the state machine does not interpret.
-//
-// From level 2, each such job has a monitor row, so that a leader finds them without reading other jobs.
-const MonitorLabel = rows.MonitorLabel
 
 // MonitorValue returns the value of MonitorLabel among a job's labels, if it is there.
 func MonitorValue(labels []*storagev1.KeyValue) (value string, ok bool) {
@@ -38,9 +29,6 @@ func MonitorValue(labels []*storagev1.KeyValue) (value string, ok bool) {
 func Payload(r Reader, tenant, jobID string, incarnation uint64, t *storagev1.Template) (payload []byte, ok bool) {
 	return rows.Payload(r, tenant, jobID, incarnation, t)
 }
-
-// TimerRef is a timer of the index, as the wheel needs it.
-type TimerRef = rows.TimerRef
 
 // RowLeaseBytes is an upper bound on LeaseBytes for the execution in a ready or timer row. It decodes only the blob's size.
 func RowLeaseBytes(key, value []byte) int { return rows.LeaseBytes(key, value) }
@@ -54,23 +42,6 @@ func MergeAudit(rec, other *storagev1.AuditRecord) { rows.MergeAudit(rec, other)
 
 // ReadTask returns the task with the given id, or nil.
 func ReadTask(r Reader, id string) *storagev1.Task { return rows.ReadTask(r, id) }
-
-// Reader reads a shard's rows. Keys are relative to the shard, and their first byte is
-// the row's kind (see [KindMeta]). Returned slices must not be modified. A value from Get
-// stays valid; those passed by Scan are valid only until fn returns.
-//
-// The methods return no errors. After an I/O error, the implementation finds no rows
-// and reports the error on commit or from its Err method, and the caller discards what
-// it computed.
-type Reader = rows.Reader
-
-// State is the writable view of a shard's rows that Apply uses. Reads see earlier
-// writes. Set takes ownership of key and value.
-type State = rows.State
-
-// UnsupportedLevel is the panic value of Apply and Open when the shard needs a newer
-// binary.
-type UnsupportedLevel = rows.UnsupportedLevel
 
 // ReadMeta returns the shard's own row; that of a fresh shard when there is none.
 func ReadMeta(r Reader) *storagev1.Meta { return rows.ReadMeta(r) }

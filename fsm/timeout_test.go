@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/attempts"
+	"github.com/carillon-scheduler/carillon/fsm/internal/executions"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -175,7 +175,7 @@ func TestAWorkersOwnReportOfARecordedTimeoutIsNotLate(t *testing.T) {
 	for _, c := range []struct {
 		message string
 		stale   uint64
-	}{{attempts.ErrorTimedOut + ": killed", 0}, {"another failure", 1}} {
+	}{{executions.ErrorTimedOut + ": killed", 0}, {"another failure", 1}} {
 		s.apply(&storagev1.Command{Completions: &storagev1.Completions{Items: []*storagev1.Completion{
 			{ExecutionId: id, Fencing: 1, Outcome: storagev1.Outcome_OUTCOME_FAILED, Error: c.message, Hint: hint},
 		}}})

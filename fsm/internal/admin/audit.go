@@ -5,26 +5,15 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
-	"github.com/carillon-scheduler/carillon/fsm/internal/timers"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// AuditLog stores audit records.
-type AuditLog struct {
-	tx     *txn.Tx
-	expiry *timers.Expiry
-}
-
-func NewAuditLog(tx *txn.Tx, expiry *timers.Expiry) *AuditLog {
-	return &AuditLog{tx, expiry}
-}
-
-// Put stores audit records. They belong to no tenant and cause no events.
-func (l *AuditLog) Put(c *storagev1.PutAudit) result.Result {
-	if l.tx.Meta.Level < bound.AuditLevel {
+// PutAudit stores audit records. They belong to no tenant and cause no events.
+func PutAudit(tx *txn.Tx, expiry *txn.Expiry, c *storagev1.PutAudit) result.Result {
+	if tx.Meta.Level < bound.AuditLevel {
 		return result.Result{Refusal: result.Refuse(result.FailedPrecondition, "the audit log needs level %d; the shard is at level %d",
-			bound.AuditLevel, l.tx.Meta.Level)}
+			bound.AuditLevel, tx.Meta.Level)}
 	}
 	if len(c.Records) > bound.MaxAuditBatch {
 		return result.Result{Refusal: result.Invalid("records", "%d records; at most %d are allowed", len(c.Records), bound.MaxAuditBatch)}
@@ -35,14 +24,14 @@ func (l *AuditLog) Put(c *storagev1.PutAudit) result.Result {
 		}
 	}
 	for _, rec := range c.Records {
-		l.putRecord(rec)
+		putAuditRecord(tx, expiry, rec)
 	}
 	return result.Result{}
 }
 
-func (l *AuditLog) putRecord(rec *storagev1.AuditRecord) {
+func putAuditRecord(tx *txn.Tx, expiry *txn.Expiry, rec *storagev1.AuditRecord) {
 	key, row := keys.Audit(rec), &storagev1.AuditRecord{}
-	if value, ok := l.tx.Get(key); ok {
+	if value, ok := tx.Get(key); ok {
 		rows.MustDecode(key, value, row.UnmarshalVT)
 		rows.MergeAudit(row, rec)
 	} else {
@@ -52,9 +41,9 @@ func (l *AuditLog) putRecord(rec *storagev1.AuditRecord) {
 			Id: rec.Id, AtMs: rec.AtMs, Actor: rec.Actor, Address: rec.Address, Category: rec.Category, Action: rec.Action,
 			Target: rec.Target, Detail: rec.Detail, Outcome: rec.Outcome, RequestId: rec.RequestId, Node: rec.Node, Count: rec.Count,
 			// A serving node whose clock is behind must not shorten the retention.
-			ExpiresMs: max(rec.AtMs, l.tx.Meta.ClockMs) + bound.AuditKeptMS,
+			ExpiresMs: max(rec.AtMs, tx.Meta.ClockMs) + bound.AuditKeptMS,
 		}
-		l.expiry.Put(row.ExpiresMs, keys.ExpireAudit, key[1:])
+		expiry.Put(row.ExpiresMs, keys.ExpireAudit, key[1:])
 	}
-	l.tx.Put(key, row)
+	tx.Put(key, row)
 }

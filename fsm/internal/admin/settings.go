@@ -1,5 +1,6 @@
-// Package admin applies the commands that store settings, store audit records and repair rows. Its
-// parts belong to one fsm.Machine and are not safe for concurrent use.
+// Package admin applies the commands that maintain a shard: they store settings and audit records,
+// repair rows, and remove expired rows in bounded steps. Its parts belong to one fsm.Machine and are
+// not safe for concurrent use.
 package admin
 
 import (
@@ -13,7 +14,6 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
 	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
 	"github.com/carillon-scheduler/carillon/fsm/internal/tasks"
-	"github.com/carillon-scheduler/carillon/fsm/internal/timers"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
 	"github.com/carillon-scheduler/carillon/fsm/internal/usage"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -21,20 +21,13 @@ import (
 
 // SettingsWriter stores settings, and begins and ends the pauses that they describe.
 type SettingsWriter struct {
-	tx       *txn.Tx
-	timers   *timers.Index
-	settings *settings.Cache
-	meter    *usage.Meter
-	permits  *permits.Limiter
-	events   *events.Log
-	tasks    *tasks.Registry
-}
-
-func NewSettingsWriter(
-	tx *txn.Tx, timers *timers.Index, settings *settings.Cache, meter *usage.Meter, permits *permits.Limiter, events *events.Log,
-	tasks *tasks.Registry,
-) *SettingsWriter {
-	return &SettingsWriter{tx, timers, settings, meter, permits, events, tasks}
+	Tx       *txn.Tx
+	Timers   *txn.Timers
+	Settings *settings.Cache
+	Meter    *usage.Meter
+	Permits  *permits.Limiter
+	Events   *events.Log
+	Tasks    *tasks.Registry
 }
 
 // PutQueue stores a queue's settings unless a newer version is stored.
@@ -45,13 +38,13 @@ func (w *SettingsWriter) PutQueue(q *storagev1.QueueSettings) result.Result {
 	if r := spec.ValidPause(q.Pause); r != nil {
 		return result.Result{Refusal: r}
 	}
-	old := w.settings.Queues[q.Name]
+	old := w.Settings.Queues[q.Name]
 	if old != nil && old.Version >= q.Version {
 		return result.Result{}
 	}
-	w.tx.Set(w.settings.PutCopy(settings.Row{Queue: q}))
-	w.permits.SettingsChanged()
-	return w.pauseChanged(settings.PauseOfQueue(old), settings.PauseOfQueue(w.settings.Queues[q.Name]))
+	w.Tx.Set(w.Settings.PutCopy(settings.Row{Queue: q}))
+	w.Permits.SettingsChanged()
+	return w.pauseChanged(settings.PauseOfQueue(old), settings.PauseOfQueue(w.Settings.Queues[q.Name]))
 }
 
 // PutTenant stores a tenant's settings unless a newer version is stored.
@@ -62,15 +55,15 @@ func (w *SettingsWriter) PutTenant(t *storagev1.TenantSettings) result.Result {
 	if r := spec.ValidPause(t.Pause); r != nil {
 		return result.Result{Refusal: r}
 	}
-	old := w.settings.Tenants[t.Name]
+	old := w.Settings.Tenants[t.Name]
 	if old != nil && old.Version >= t.Version {
 		return result.Result{}
 	}
-	key, value := w.settings.PutCopy(settings.Row{Tenant: t})
-	kept := w.settings.Tenants[t.Name]
-	w.permits.SettingsChanged()
-	w.meter.TenantChanged(kept)
-	w.tx.Set(key, value)
+	key, value := w.Settings.PutCopy(settings.Row{Tenant: t})
+	kept := w.Settings.Tenants[t.Name]
+	w.Permits.SettingsChanged()
+	w.Meter.TenantChanged(kept)
+	w.Tx.Set(key, value)
 	return w.pauseChanged(settings.PauseOfTenant(old), settings.PauseOfTenant(kept))
 }
 
@@ -95,13 +88,13 @@ func (w *SettingsWriter) PutPauseRule(r *storagev1.PauseRule) result.Result {
 	if refusal := spec.ValidPause(r.Pause); refusal != nil {
 		return result.Result{Refusal: refusal}
 	}
-	old := w.settings.Rules[r.Id]
+	old := w.Settings.Rules[r.Id]
 	if old.GetVersion() >= r.Version {
 		return result.Result{}
 	}
-	w.tx.Set(w.settings.PutCopy(settings.Row{Rule: r}))
-	w.settings.IndexRules()
-	before, after := settings.PauseOfRule(old), settings.PauseOfRule(w.settings.Rules[r.Id])
+	w.Tx.Set(w.Settings.PutCopy(settings.Row{Rule: r}))
+	w.Settings.IndexRules()
+	before, after := settings.PauseOfRule(old), settings.PauseOfRule(w.Settings.Rules[r.Id])
 	if before.Holds && after.Holds {
 		// The rule was deleted and recreated, and the shard sees both changes at once.
 		// Release what only the old rule stopped.
@@ -114,12 +107,12 @@ func (w *SettingsWriter) PutPauseRule(r *storagev1.PauseRule) result.Result {
 // pauseChanged applies the consequences of a changed settings row. It updates the
 // pause's end timer and, if the pause has ended, starts a release task.
 func (w *SettingsWriter) pauseChanged(before, after settings.Pause) result.Result {
-	w.tx.Effects.SettingsChanged = true
+	w.Tx.Effects.SettingsChanged = true
 	if key := before.TimerKey(); key != nil {
-		w.timers.Drop(key)
+		w.Timers.Drop(key)
 	}
 	if key := after.TimerKey(); key != nil {
-		w.timers.Put(after.UntilMS, key, []byte{}, keys.TimerPauseEnd, "")
+		w.Timers.Put(after.UntilMS, key, []byte{}, keys.TimerPauseEnd, "")
 	}
 	switch {
 	case after.Holds && !before.Holds:
@@ -132,23 +125,23 @@ func (w *SettingsWriter) pauseChanged(before, after settings.Pause) result.Resul
 }
 
 func (w *SettingsWriter) emitPause(t storagev1.EventType, p *settings.Pause) {
-	ev := w.events.Add(t, p.Tenant, "", 0, p.Version)
+	ev := w.Events.Add(t, p.Tenant, "", 0, p.Version)
 	ev.Subject, ev.Queue = p.String(), p.Queue
 }
 
 // FirePauseEnd ends a pause whose time has come.
-func (w *SettingsWriter) FirePauseEnd(t *timers.Due) {
-	w.tx.Work++
-	w.tx.Delete(t.Key)
-	s := w.settings.Get(t.Scope, t.Name)
+func (w *SettingsWriter) FirePauseEnd(t *txn.DueTimer) {
+	w.Tx.Work++
+	w.Tx.Delete(t.Key)
+	s := w.Settings.Get(t.Scope, t.Name)
 	before := s.Pause()
 	if !before.Holds || before.UntilMS != t.AtMS {
 		panic(keys.Corrupt(t.Key))
 	}
 	s.StoredPause().Over = true
-	w.tx.Set(keys.Settings(t.Scope, t.Name), s.Encode())
+	w.Tx.Set(keys.Settings(t.Scope, t.Name), s.Encode())
 	if t.Scope == keys.ScopeRule {
-		w.settings.IndexRules()
+		w.Settings.IndexRules()
 	}
 	w.pauseChanged(before, s.Pause())
 }
@@ -156,8 +149,8 @@ func (w *SettingsWriter) FirePauseEnd(t *timers.Due) {
 // startRelease starts a task that releases what a pause stopped. It returns nil if
 // nothing in the shard is held or parked.
 func (w *SettingsWriter) startRelease(p *settings.Pause, rule storagev1.CatchUp) *storagev1.Task {
-	if w.tx.Meta.Parked == 0 && w.tx.Meta.Held == 0 {
+	if w.Tx.Meta.Parked == 0 && w.Tx.Meta.Held == 0 {
 		return nil
 	}
-	return w.tasks.StartRelease(p.ReleaseTask(cmp.Or(rule, p.Resume), w.tx.Meta.ClockMs))
+	return w.Tasks.StartRelease(p.ReleaseTask(cmp.Or(rule, p.Resume), w.Tx.Meta.ClockMs))
 }

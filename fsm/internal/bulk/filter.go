@@ -20,37 +20,37 @@ func (rn *Runner) startFilterTask(c *storagev1.StartTask) result.Result {
 	if r := validFilterTask(c); r != nil {
 		return result.Result{Refusal: r}
 	}
-	if old := rows.ReadTask(rn.tx, c.Id); old != nil {
+	if old := rows.ReadTask(rn.Tx, c.Id); old != nil {
 		if fields := filterTaskDifference(c, old); len(fields) > 0 {
-			rn.tx.Meta.ConflictsTotal++
+			rn.Tx.Meta.ConflictsTotal++
 			return result.Result{Refusal: result.Conflict(fields, "the request id was already used by a different request")}
 		}
 		return result.Result{Task: old}
 	}
 	cancels := c.Kind == storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS
-	if cancels && rn.tasks.CountCancellations(c.Filter.Tenant) >= tasks.MaxCancelTasks {
+	if cancels && rn.Tasks.CountCancellations(c.Filter.Tenant) >= tasks.MaxCancelTasks {
 		return result.Result{Refusal: result.Refuse(result.ResourceExhausted,
 			"the tenant already has %d unfinished tasks that cancel executions; try again when one has finished", tasks.MaxCancelTasks)}
 	}
-	rn.tx.Meta.Incarnation++
+	rn.Tx.Meta.Incarnation++
 	t := &storagev1.Task{
 		Id: c.Id, Kind: c.Kind, Filter: c.Filter, DryRun: c.DryRun, Reason: c.Reason, Origin: c.Origin,
-		LastIncarnation: rn.tx.Meta.Incarnation, CreatedMs: rn.tx.Meta.ClockMs, UpdatedMs: rn.tx.Meta.ClockMs,
+		LastIncarnation: rn.Tx.Meta.Incarnation, CreatedMs: rn.Tx.Meta.ClockMs, UpdatedMs: rn.Tx.Meta.ClockMs,
 	}
 	t.Cursor = filters.ScanPrefix(t, filters.ScanOrder(t)[0])
-	rn.tasks.Track(t.CloneVT())
-	return result.Result{Task: rn.tasks.Start(t)}
+	rn.Tasks.Track(t.CloneVT())
+	return result.Result{Task: rn.Tasks.Start(t)}
 }
 
 // scanRows advances t by up to limit visits. It passes over up to bound.MaxFindRows unwanted
 // rows as well, so that it overtakes the new rows that traffic adds ahead of its cursor.
 func (rn *Runner) scanRows(t *storagev1.Task, limit int, v rowVisitor) {
-	hasBudget := func() bool { return rn.tx.Work < bound.MaxBatch && rn.tx.Searched < bound.MaxFindRows }
+	hasBudget := func() bool { return rn.Tx.Work < bound.MaxBatch && rn.Tx.Searched < bound.MaxFindRows }
 	for skips := bound.MaxFindRows; !t.Finished && limit > 0 && skips > 0 && hasBudget(); {
 		kind := t.Cursor[0]
 		var wanted [][]byte
 		var next []byte
-		rn.tx.Scan(t.Cursor, keys.PrefixEnd(filters.ScanPrefix(t, kind)), func(key, value []byte) bool {
+		rn.Tx.Scan(t.Cursor, keys.PrefixEnd(filters.ScanPrefix(t, kind)), func(key, value []byte) bool {
 			switch {
 			case len(wanted) == limit || skips == 0:
 				next = bytes.Clone(key)
@@ -67,7 +67,7 @@ func (rn *Runner) scanRows(t *storagev1.Task, limit int, v rowVisitor) {
 				next = key
 				break
 			}
-			rn.tx.Work++
+			rn.Tx.Work++
 			v.visit(key)
 		}
 		order := filters.ScanOrder(t)
@@ -80,18 +80,18 @@ func (rn *Runner) scanRows(t *storagev1.Task, limit int, v rowVisitor) {
 
 // stepCancel advances the task with this id, and returns a copy of it.
 func (rn *Runner) stepCancel(id string, limit int) *storagev1.Task {
-	t := rn.tasks.Cancellation(id)
-	t.UpdatedMs = rn.tx.Meta.ClockMs
+	t := rn.Tasks.Cancellation(id)
+	t.UpdatedMs = rn.Tx.Meta.ClockMs
 	rn.scanRows(t, limit, canceller{rn, t})
 	if t.Finished {
-		rn.tasks.Untrack(id)
+		rn.Tasks.Untrack(id)
 	}
 	return t.CloneVT()
 }
 
 func (rn *Runner) stepDeleteJobs(t *storagev1.Task, limit int) {
-	if rn.scanRows(t, limit, jobDeleter{rn, t, search.NewFinder(rn.tx, 0)}); t.Finished {
-		rn.tasks.Untrack(t.Id)
+	if rn.scanRows(t, limit, jobDeleter{rn, t, search.NewFinder(rn.Tx, 0)}); t.Finished {
+		rn.Tasks.Untrack(t.Id)
 	}
 }
 
@@ -168,17 +168,17 @@ func (d jobDeleter) wants(key, value []byte) bool {
 		return j.State != storagev1.JobState_JOB_STATE_DELETED && filters.CoversJob(d.task, name.Tenant, name.JobID, j.Incarnation)
 	}
 	e := rows.PeekLive(key, value)
-	return filters.CoversJob(d.task, e.Tenant, e.JobId, e.Incarnation) && d.status.StopOf(e) == storagev1.JobState_JOB_STATE_DELETED
+	return filters.CoversJob(d.task, e.Tenant, e.JobId, e.Incarnation) && d.Status.StopOf(e) == storagev1.JobState_JOB_STATE_DELETED
 }
 
 func (d jobDeleter) visit(key []byte) {
 	if key[0] != keys.KindJob {
-		if e, at := search.ReadLive(d.tx, key); e != nil {
-			d.executions.Cancel(at, e, "")
+		if e, at := search.ReadLive(d.Tx, key); e != nil {
+			d.Executions.Cancel(at, e, "")
 		}
 		return
 	}
-	t, j := d.task, rows.JobAt(d.tx, key)
+	t, j := d.task, rows.JobAt(d.Tx, key)
 	t.SeenCount++
 	queue := rows.JobQueue(j)
 	if t.Filter.Queue != "" && t.Filter.Queue != queue || !filters.MatchesAll(t.Filter.Labels, j.Labels) {
@@ -195,12 +195,12 @@ func (d jobDeleter) visit(key []byte) {
 // in memory for a day and a task may delete millions of one-shot jobs.
 func (d jobDeleter) remove(tenant, jobID string, j *storagev1.Job) {
 	e, key := d.onlyExecution(tenant, jobID, j)
-	d.remover.Remove(tenant, jobID, j, e == nil)
+	d.Remover.Remove(tenant, jobID, j, e == nil)
 	switch {
 	case e == nil:
-		d.releaser.ReleaseHeld(tenant, jobID, j, max(1, min(bound.InlineResume, bound.MaxBatch-d.tx.Work)))
+		d.Releaser.ReleaseHeld(tenant, jobID, j, max(1, min(bound.InlineResume, bound.MaxBatch-d.Tx.Work)))
 	case e.State != storagev1.ExecutionState_EXECUTION_STATE_WAITING: // Remove has cancelled a waiting one
-		d.executions.Cancel(key, e, "")
+		d.Executions.Cancel(key, e, "")
 	}
 }
 
@@ -211,7 +211,7 @@ func (d jobDeleter) onlyExecution(tenant, jobID string, j *storagev1.Job) (*stor
 		return nil, nil
 	}
 	f, id := d.finder, keys.OneShotIdentity(tenant, jobID, j)
-	defer func(before int) { d.tx.Searched += f.Spent - before }(f.Spent)
+	defer func(before int) { d.Tx.Searched += f.Spent - before }(f.Spent)
 	ready := func(id *keys.Identity) (*storagev1.Execution, []byte) {
 		return f.InStream(id, j.Queue, j.Priority, j.FairnessKey)
 	}
@@ -243,12 +243,12 @@ func (c canceller) visit(key []byte) {
 		return
 	}
 	c.task.SeenCount++
-	if !c.tasks.Matches(c.task, e) {
+	if !c.Tasks.Matches(c.task, e) {
 		return
 	}
 	c.task.DoneCount++
 	if !c.task.DryRun {
-		c.executions.CancelUnfinished(at, e, c.task.Reason)
+		c.Executions.CancelUnfinished(at, e, c.task.Reason)
 	}
 }
 
@@ -256,13 +256,13 @@ func (c canceller) visit(key []byte) {
 // that it is stored at.
 func (c canceller) unfinished(key []byte) (e *storagev1.Execution, at []byte) {
 	if key[0] != keys.KindJob {
-		return search.ReadLive(c.tx, key)
+		return search.ReadLive(c.Tx, key)
 	}
 	tenant, jobID, _ := keys.ParseJob(key, keys.KindJob)
-	j := rows.JobAt(c.tx, key)
+	j := rows.JobAt(c.Tx, key)
 	if e = search.PausedOneShot(keys.JobRef{Tenant: tenant, JobID: jobID}, j); e != nil {
 		return e, key
 	}
-	at, e = search.Waiting(c.tx, tenant, jobID, j)
+	at, e = search.Waiting(c.Tx, tenant, jobID, j)
 	return e, at
 }

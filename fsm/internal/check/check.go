@@ -1,5 +1,6 @@
-// Package check verifies the invariants of a shard's rows, for fsm.Check and package diagnose. It
-// only reads, and calls may run concurrently.
+// Package check verifies the invariants of a shard's rows, for fsm.Check, and sorts the violations
+// into fixes and losses, for fsm.Diagnose. It only reads, and calls may run concurrently. Package
+// admin applies a Fix by giving it a FixTarget.
 package check
 
 import (
@@ -15,8 +16,6 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// Digest returns a hash of a shard's replicated rows, in key order, and their number.
-// Both must be the same on every replica.
 func Digest(r rows.Reader) (sum, rows uint64) {
 	d := xxhash.New()
 	var size [8]byte
@@ -34,52 +33,24 @@ func Digest(r rows.Reader) (sum, rows uint64) {
 	return d.Sum64(), rows
 }
 
-// The invariants that Shard verifies. Their names appear in API responses and must not
-// change.
+// The invariants that Shard verifies, explained at fsm.RuleRow. Their names appear in API responses
+// and must not change.
 const (
-	// RuleRow requires that every row can be decoded and has the key that its content
-	// implies.
-	RuleRow = "row"
-	// RuleCounter requires that the meta row's counters match a recount, and that its
-	// highest numbers are at least those in use.
-	RuleCounter = "counter"
-	// RuleTimer requires a timer for everything that waits for a time, and something
-	// waiting for every timer.
-	RuleTimer = "timer"
-	// RuleLease requires that every lease is covered by a lease-end timer.
-	RuleLease = "lease"
-	// RuleOccurrence requires at most one execution per occurrence, and one for every
-	// one-shot job.
-	RuleOccurrence = "occurrence"
-	// RuleSchedule requires that a cron job's horizon matches its schedule. Only
-	// package expand can check this.
-	RuleSchedule = "schedule"
-	// RuleMarker requires that a stop marker has a job or an expiry row, and that
-	// everything held or parked has a cause.
-	RuleMarker = "marker"
-	// RulePayload requires that every referenced blob exists, and that every blob has
-	// a job or an expiry row.
-	RulePayload = "payload"
-	// RuleHousekeeping requires an expiry row for every row with limited retention,
-	// and vice versa.
+	RuleRow          = "row"
+	RuleCounter      = "counter"
+	RuleTimer        = "timer"
+	RuleLease        = "lease"
+	RuleOccurrence   = "occurrence"
+	RuleSchedule     = "schedule"
+	RuleMarker       = "marker"
+	RulePayload      = "payload"
 	RuleHousekeeping = "housekeeping"
-	// RuleEvents requires that the event log has every offset from the trim point on,
-	// in order.
-	RuleEvents = "events"
-	// RuleJob requires that every live execution has a job, or a stop marker that
-	// cancels it.
-	RuleJob = "job"
-	// RulePoisoned requires that an execution that reached its limit of consecutive
-	// lost leases is a dead letter.
-	RulePoisoned = "poisoned"
-	// RuleSlot requires that every job is in the shard that owns its slot. [Slots]
-	// checks this.
-	RuleSlot = "slot"
-	// RuleSettings requires that a shard's settings match the control plane's, and
-	// RulePermits that the shards' permits sum to no more than their limit. They span
-	// shards, so the node checks them.
-	RuleSettings = "settings"
-	RulePermits  = "permits"
+	RuleEvents       = "events"
+	RuleJob          = "job"
+	RulePoisoned     = "poisoned"
+	RuleSlot         = "slot"
+	RuleSettings     = "settings"
+	RulePermits      = "permits"
 )
 
 // Violation is an inconsistency that Shard found.
@@ -310,8 +281,6 @@ func (c *checker) events() {
 	}
 }
 
-// Slots reports the jobs in a shard that shardOf assigns to another shard. Requests
-// cannot reach such a job, although it still fires. Like [Shard], it ignores I/O errors.
 func Slots(r rows.Reader, shard uint32, shardOf func(tenant, jobID string) uint32, report func(Violation)) {
 	rows.ScanKind(r, keys.KindJob, func(key, _ []byte) bool {
 		tenant, jobID, ok := keys.ParseJob(key, keys.KindJob)

@@ -10,10 +10,10 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/filters"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
-	"github.com/carillon-scheduler/carillon/fsm/internal/retry"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
+	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -466,8 +466,8 @@ func (c *checker) live(key []byte, e *storagev1.Execution) {
 	if e.Blocks {
 		c.blocks(key, e)
 	}
-	if retry.IsPoisoned(e) {
-		c.fail(RulePoisoned, key, "the execution lost its last %d leases but is not a dead letter", retry.ConsecutiveLostLeases(e))
+	if spec.IsPoisoned(e) {
+		c.fail(RulePoisoned, key, "the execution lost its last %d leases but is not a dead letter", spec.ConsecutiveLostLeases(e))
 	}
 	c.payloadOf(key, e)
 }

@@ -21,25 +21,16 @@ import (
 
 // Queue requeues and purges dead letters.
 type Queue struct {
-	tx         *txn.Tx
-	settings   *settings.Cache
-	records    *jobstore.Records
-	payloads   *jobstore.Payloads
-	status     *jobstore.Status
-	events     *events.Log
-	executions *executions.Store
-	starter    *executions.Starter
-	uniqueKeys *jobs.UniqueKeys
-	remover    *jobs.Remover
-}
-
-func NewQueue(
-	tx *txn.Tx, settings *settings.Cache, records *jobstore.Records, payloads *jobstore.Payloads, status *jobstore.Status, events *events.Log,
-	executions *executions.Store, starter *executions.Starter, uniqueKeys *jobs.UniqueKeys, remover *jobs.Remover,
-) *Queue {
-	return &Queue{
-		tx, settings, records, payloads, status, events, executions, starter, uniqueKeys, remover,
-	}
+	Tx         *txn.Tx
+	Settings   *settings.Cache
+	Records    *jobstore.Records
+	Payloads   *jobstore.Payloads
+	Status     *jobstore.Status
+	Events     *events.Log
+	Executions *executions.Store
+	Starter    *executions.Starter
+	UniqueKeys *jobs.UniqueKeys
+	Remover    *jobs.Remover
 }
 
 // Requeue requeues dead letters by id. Each is requeued only once per request id,
@@ -59,9 +50,9 @@ func (dl *Queue) Requeue(c *storagev1.RequeueDead) result.Result {
 	// If the request conflicts for any of the ids, change none of them.
 	for _, s := range c.ExecutionIds {
 		if id, err := keys.ParseExecutionID(s); err == nil {
-			rec := dl.records.Get(keys.MethodRequeue, id.Tenant, id.JobID, recordName(c.RequestId, &id))
+			rec := dl.Records.Get(keys.MethodRequeue, id.Tenant, id.JobID, recordName(c.RequestId, &id))
 			if rec != nil && len(differ(rec)) > 0 {
-				dl.tx.Meta.ConflictsTotal++
+				dl.Tx.Meta.ConflictsTotal++
 				return result.Result{Refusal: filters.OrderConflict(differ(rec))}
 			}
 		}
@@ -90,8 +81,8 @@ func (dl *Queue) once(
 	method byte, requestID string, id *keys.Identity, change *storagev1.DeadLetterOrder, do func(key []byte, e *storagev1.Execution) result.Item,
 ) result.Item {
 	name := recordName(requestID, id)
-	if first := dl.records.Get(method, id.Tenant, id.JobID, name); first != nil {
-		dl.tx.Meta.DuplicatesTotal++
+	if first := dl.Records.Get(method, id.Tenant, id.JobID, name); first != nil {
+		dl.Tx.Meta.DuplicatesTotal++
 		switch {
 		case first.PassedOver:
 			return result.Item{Refusal: noDeadLetter(id), Duplicate: true}
@@ -103,16 +94,16 @@ func (dl *Queue) once(
 	}
 	item := dl.withDead(id, do)
 	// Do not write records for a deleted tenant.
-	passedOver := item.Refusal != nil && item.Refusal.Code == result.NotFound && !dl.settings.TenantGone(id.Tenant)
+	passedOver := item.Refusal != nil && item.Refusal.Code == result.NotFound && !dl.Settings.TenantGone(id.Tenant)
 	if item.Refusal == nil || passedOver {
-		dl.records.Put(method, id.Tenant, id.JobID, name, &storagev1.IdempotencyRecord{Order: change, PassedOver: passedOver})
+		dl.Records.Put(method, id.Tenant, id.JobID, name, &storagev1.IdempotencyRecord{Order: change, PassedOver: passedOver})
 	}
 	return item
 }
 
 func (dl *Queue) withDead(id *keys.Identity, do func(key []byte, e *storagev1.Execution) result.Item) result.Item {
 	key := keys.OfExecution(keys.KindDead, id)
-	value, ok := dl.tx.Get(key)
+	value, ok := dl.Tx.Get(key)
 	if !ok {
 		return result.Item{Refusal: noDeadLetter(id)}
 	}
@@ -123,20 +114,20 @@ func (dl *Queue) withDead(id *keys.Identity, do func(key []byte, e *storagev1.Ex
 // is being deleted. A one-shot job is removed with it, unless a triggered execution of
 // the job may be live or is a dead letter.
 func (dl *Queue) Remove(key []byte, e *storagev1.Execution, order *storagev1.DeadLetterOrder) result.Item {
-	dl.executions.DropDead(key, e)
+	dl.Executions.DropDead(key, e)
 	dl.notePurge(e)
 	dl.emitOrder(storagev1.EventType_EVENT_TYPE_PURGED, e, order)
-	if dl.status.JobOf(e) == nil {
-		dl.payloads.Free(e.Tenant, e.JobId, e.Incarnation, key)
+	if dl.Status.JobOf(e) == nil {
+		dl.Payloads.Free(e.Tenant, e.JobId, e.Incarnation, key)
 	} else if e.OneShot {
 		id := keys.IdentityOf(e)
-		dl.remover.RemoveOneShot(&id)
+		dl.Remover.RemoveOneShot(&id)
 	}
 	return result.Item{State: e.State}
 }
 
 func (dl *Queue) emitOrder(t storagev1.EventType, e *storagev1.Execution, order *storagev1.DeadLetterOrder) *storagev1.Event {
-	ev := dl.events.Emit(t, e)
+	ev := dl.Events.Emit(t, e)
 	ev.By, ev.RequestId = order.GetBy(), cmp.Or(order.GetRequestId(), ev.RequestId)
 	return ev
 }
@@ -158,7 +149,7 @@ func (dl *Queue) OrderRefusal(o *storagev1.DeadLetterOrder) *result.Refusal {
 	case o.GetPayloadDigest() != 0:
 		return result.Invalid("payload", "a request must not set the digest")
 	}
-	r := dl.settings.DrainRefusal(o.GetQueue())
+	r := dl.Settings.DrainRefusal(o.GetQueue())
 	if r != nil {
 		r.Field = "to_queue"
 	}
@@ -169,12 +160,12 @@ func (dl *Queue) OrderRefusal(o *storagev1.DeadLetterOrder) *result.Refusal {
 // one-shot job needs no record, because it is removed with its execution, unless it has
 // been triggered.
 func (dl *Queue) notePurge(e *storagev1.Execution) {
-	if !dl.tx.HasJobFeatures() || e.Kind != storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE {
+	if !dl.Tx.HasJobFeatures() || e.Kind != storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE {
 		return
 	}
-	if j := dl.status.JobOf(e); j != nil && (!e.OneShot || j.Triggered) && j.PurgedToMs < e.NominalMs {
+	if j := dl.Status.JobOf(e); j != nil && (!e.OneShot || j.Triggered) && j.PurgedToMs < e.NominalMs {
 		j.PurgedToMs = e.NominalMs
-		dl.tx.Put(keys.Job(e.Tenant, e.JobId), j)
+		dl.Tx.Put(keys.Job(e.Tenant, e.JobId), j)
 	}
 }
 
@@ -204,7 +195,7 @@ func (dl *Queue) step(t *storagev1.Task, limit int, do func([]byte, *storagev1.E
 	if len(t.Cursor) > 0 {
 		start = t.Cursor
 	}
-	page, next := rows.Page(dl.tx, start, keys.PrefixEnd(prefix), limit)
+	page, next := rows.Page(dl.Tx, start, keys.PrefixEnd(prefix), limit)
 	for i, row := range page {
 		id := keys.MustIdentity(row.Key)
 		t.SeenCount++
@@ -215,7 +206,7 @@ func (dl *Queue) step(t *storagev1.Task, limit int, do func([]byte, *storagev1.E
 		item, more := do(row.Key, e)
 		if item.Refusal == nil {
 			t.DoneCount++
-		} else if dl.tx.Meta.Level >= bound.RecoveryLevel {
+		} else if dl.Tx.Meta.Level >= bound.RecoveryLevel {
 			t.RefusedCount++
 		}
 		if !more && i+1 < len(page) {
@@ -229,7 +220,7 @@ func (dl *Queue) step(t *storagev1.Task, limit int, do func([]byte, *storagev1.E
 // GroupOf returns the group that a task's filter selects. Replicas below JobFeaturesLevel
 // may not know the field.
 func (dl *Queue) GroupOf(f *storagev1.Filter) string {
-	if !dl.tx.HasJobFeatures() {
+	if !dl.Tx.HasJobFeatures() {
 		return ""
 	}
 	return f.GetDeadGroup()

@@ -28,19 +28,19 @@ type requeuer struct {
 // continue from the last one.
 func (q *requeuer) requeue(key []byte, e *storagev1.Execution) result.Item {
 	jobKey := keys.Job(e.Tenant, e.JobId)
-	j := rows.JobAt(q.tx, jobKey)
+	j := rows.JobAt(q.Tx, jobKey)
 	gone := j == nil || j.Incarnation != e.Incarnation || j.State == storagev1.JobState_JOB_STATE_DELETED
-	if gone || q.status.StopOf(e) == storagev1.JobState_JOB_STATE_DELETED {
+	if gone || q.Status.StopOf(e) == storagev1.JobState_JOB_STATE_DELETED {
 		return result.Item{State: e.State, Refusal: result.Refuse(result.FailedPrecondition, "its job was deleted")}
 	}
 	queue := cmp.Or(q.order.GetQueue(), e.Template.GetQueue())
-	if r := q.settings.DrainRefusal(queue); r != nil {
+	if r := q.Settings.DrainRefusal(queue); r != nil {
 		return result.Item{State: e.State, Refusal: r}
 	}
-	if r := q.uniqueKeys.Retake(e, j, queue); r != nil {
+	if r := q.UniqueKeys.Retake(e, j, queue); r != nil {
 		return result.Item{State: e.State, Refusal: r}
 	}
-	q.executions.DropDead(key, e)
+	q.Executions.DropDead(key, e)
 	e.BudgetBase = e.Attempt
 	e.FinishedMs, e.Error = 0, ""
 	// A requeued execution neither blocks the schedule nor counts towards
@@ -50,18 +50,18 @@ func (q *requeuer) requeue(key []byte, e *storagev1.Execution) result.Item {
 	e.Restored = false
 	if !e.OneShot && slices.Contains(changed, "queue") {
 		q.notePurge(e) // the other queue may keep its history for a shorter time
-		if e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL && q.tx.Meta.Level >= bound.RecoveryLevel {
+		if e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL && q.Tx.Meta.Level >= bound.RecoveryLevel {
 			j.Triggered = true // for mayHaveMoved, since notePurge covers only scheduled executions
-			q.tx.Put(jobKey, j)
+			q.Tx.Put(jobKey, j)
 		}
 	}
 	if e.OneShot && j.Queue != e.Template.GetQueue() {
 		// The job's row must point to the execution's new stream.
 		rows.SetStream(j, e.Template)
-		q.tx.Put(jobKey, j)
+		q.Tx.Put(jobKey, j)
 	}
 	q.emitOrder(storagev1.EventType_EVENT_TYPE_REQUEUED, e, q.order).Changed = changed
-	q.starter.Admit(e, nil)
+	q.Starter.Admit(e, nil)
 	return result.Item{State: e.State}
 }
 
@@ -71,7 +71,7 @@ func (q *requeuer) change(e *storagev1.Execution, j *storagev1.Job) (changed []s
 	if o == nil {
 		return nil
 	}
-	r := &storagev1.Requeue{AtMs: q.tx.Meta.ClockMs, Attempt: e.Attempt, By: o.By, RequestId: o.RequestId}
+	r := &storagev1.Requeue{AtMs: q.Tx.Meta.ClockMs, Attempt: e.Attempt, By: o.By, RequestId: o.RequestId}
 	if o.Queue != "" && o.Queue != e.Template.Queue {
 		r.FromQueue, r.ToQueue = e.Template.Queue, o.Queue
 		e.Template.Queue = o.Queue
@@ -100,7 +100,7 @@ func (q *requeuer) change(e *storagev1.Execution, j *storagev1.Job) (changed []s
 func (q *requeuer) setPayload(e *storagev1.Execution, j *storagev1.Job) {
 	t := e.Template
 	if e.OneShot && t.BlobVersion != 0 {
-		q.payloads.Drop(e.Tenant, e.JobId, j, t)
+		q.Payloads.Drop(e.Tenant, e.JobId, j, t)
 	}
 	e.Progress = nil // the progress refers to the old payload
 	t.Payload, t.PayloadRef, t.BlobVersion, t.BlobSize = q.order.Payload, "", 0, 0
@@ -120,10 +120,10 @@ func (q *requeuer) putPayload(e *storagev1.Execution) uint64 {
 	}
 	version := requeuedBlob | q.unusedFencing(e)
 	key := keys.Blob(e.Tenant, e.JobId, e.Incarnation, version)
-	q.tx.Set(key, bytes.Clone(q.order.Payload))
+	q.Tx.Set(key, bytes.Clone(q.order.Payload))
 	q.writtenBytes += len(q.order.Payload)
 	if !e.OneShot {
-		q.payloads.Expire(e.Tenant, key, e.Template)
+		q.Payloads.Expire(e.Tenant, key, e.Template)
 		q.payloadOf, q.blobVersion = of, version
 	}
 	return version
@@ -136,8 +136,8 @@ func (q *requeuer) unusedFencing(e *storagev1.Execution) uint64 {
 	if !e.Restored {
 		return e.Attempts[len(e.Attempts)-1].Fencing
 	}
-	q.tx.Meta.Fencing++
-	return q.tx.Meta.Fencing
+	q.Tx.Meta.Fencing++
+	return q.Tx.Meta.Fencing
 }
 
 // requeuedBlob marks the version of a blob written by a requeue. The remaining bits

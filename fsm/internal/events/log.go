@@ -21,8 +21,8 @@ const (
 
 // Log collects the events of an entry and writes them as one record.
 type Log struct {
-	tx       *txn.Tx
-	monitors *jobstore.Monitors
+	Tx       *txn.Tx
+	Monitors *jobstore.Monitors
 
 	buffer eventBuffer
 	// origin is the request that events are attributed to.
@@ -30,10 +30,6 @@ type Log struct {
 	// leftWaiting is set from the removal of a one-shot job's waiting execution until it is
 	// written again or an event has reported the job's new state.
 	leftWaiting bool
-}
-
-func NewLog(tx *txn.Tx, monitors *jobstore.Monitors) *Log {
-	return &Log{tx: tx, monitors: monitors}
 }
 
 // BeginEntry forgets the previous entry.
@@ -55,9 +51,9 @@ func (l *Log) NoteLeftWaiting(left bool) { l.leftWaiting = left }
 
 // Save writes the record of the entry with this log index, if it has events.
 func (l *Log) Save(index uint64) {
-	if record := l.buffer.record(index, l.tx.Meta); record != nil {
-		l.tx.Put(keys.Event(l.tx.Meta.EventOffset), record)
-		l.tx.Meta.EventOffset++
+	if record := l.buffer.record(index, l.Tx.Meta); record != nil {
+		l.Tx.Put(keys.Event(l.Tx.Meta.EventOffset), record)
+		l.Tx.Meta.EventOffset++
 	}
 }
 
@@ -81,7 +77,7 @@ func (l *Log) Emit(t storagev1.EventType, e *storagev1.Execution) *storagev1.Eve
 // EmitJob records a transition of a job. Every change of a job's labels or state passes
 // through here, so it also keeps the job's monitor row up to date.
 func (l *Log) EmitJob(t storagev1.EventType, tenant, jobID string, j *storagev1.Job) *storagev1.Event {
-	l.monitors.JobChanged(tenant, jobID, j, t == storagev1.EventType_EVENT_TYPE_JOB_SWEPT)
+	l.Monitors.JobChanged(tenant, jobID, j, t == storagev1.EventType_EVENT_TYPE_JOB_SWEPT)
 	ev := l.Add(t, tenant, jobID, j.Incarnation, j.Version)
 	ev.Queue = rows.JobQueue(j)
 	switch t {
@@ -102,7 +98,7 @@ func (l *Log) Add(t storagev1.EventType, tenant, jobID string, incarnation, vers
 
 // StoredOrigin returns o for a new task's row, or nil if the shard's level has no such field.
 func (l *Log) StoredOrigin(o *storagev1.Origin) *storagev1.Origin {
-	if !l.tx.HasJobFeatures() {
+	if !l.Tx.HasJobFeatures() {
 		return nil
 	}
 	return o
@@ -110,10 +106,10 @@ func (l *Log) StoredOrigin(o *storagev1.Origin) *storagev1.Origin {
 
 // Trim forgets the event records below an offset and those that are older than an age.
 func (l *Log) Trim(c *storagev1.Housekeep) int {
-	from, to := l.tx.Meta.EventTrimmed, l.tx.Meta.EventOffset
+	from, to := l.Tx.Meta.EventTrimmed, l.Tx.Meta.EventOffset
 	trim := max(from, min(c.TrimEventsBelow, to))
 	if c.EventsMaxAgeMs > 0 {
-		oldest := l.tx.Stamp - c.EventsMaxAgeMs
+		oldest := l.Tx.Stamp - c.EventsMaxAgeMs
 		// Records are ordered by the shard's clock.
 		young := sort.Search(int(to-trim), func(i int) bool { return l.eventTime(trim+uint64(i)) >= oldest })
 		trim += uint64(young)
@@ -121,17 +117,17 @@ func (l *Log) Trim(c *storagev1.Housekeep) int {
 	if trim == from {
 		return 0
 	}
-	if l.tx.HasJobFeatures() {
-		l.tx.Meta.EventTrimmedMs = l.eventTime(trim - 1)
+	if l.Tx.HasJobFeatures() {
+		l.Tx.Meta.EventTrimmedMs = l.eventTime(trim - 1)
 	}
-	l.tx.DeleteRange(keys.Event(from), keys.Event(trim))
-	l.tx.Meta.EventTrimmed = trim
+	l.Tx.DeleteRange(keys.Event(from), keys.Event(trim))
+	l.Tx.Meta.EventTrimmed = trim
 	return int(trim - from)
 }
 
 func (l *Log) eventTime(offset uint64) int64 {
 	key := keys.Event(offset)
-	value, ok := l.tx.Get(key)
+	value, ok := l.Tx.Get(key)
 	at, okValue := rows.FieldVarint(value, rows.EventRecordAtMS)
 	if !ok || !okValue {
 		panic(keys.Corrupt(key))

@@ -8,7 +8,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/tasks"
-	"github.com/carillon-scheduler/carillon/fsm/internal/timers"
+	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -23,8 +23,8 @@ func (s *Store) Cancel(key []byte, e *storagev1.Execution, reason string) storag
 			e.CancelRequested = true
 			e.Error = reason
 			s.PutLease(e)
-			s.events.Emit(storagev1.EventType_EVENT_TYPE_CANCEL_REQUESTED, e)
-			s.tx.Effects.Cancels = append(s.tx.Effects.Cancels, leaseRef(e))
+			s.Events.Emit(storagev1.EventType_EVENT_TYPE_CANCEL_REQUESTED, e)
+			s.Tx.Effects.Cancels = append(s.Tx.Effects.Cancels, leaseRef(e))
 		}
 		return storagev1.ExecutionState_EXECUTION_STATE_LEASED
 	case keys.KindReady:
@@ -36,7 +36,7 @@ func (s *Store) Cancel(key []byte, e *storagev1.Execution, reason string) storag
 			s.DropWaiting(key)
 		} else {
 			s.DropRetrying(key, &id)
-			s.timers.Drop(key)
+			s.Timers.Drop(key)
 		}
 	default:
 		return e.State
@@ -54,7 +54,7 @@ func (s *Store) CancelExecution(c *storagev1.CancelExecution) result.Result {
 	if err != nil {
 		return result.Result{Refusal: result.Invalid("execution_id", "malformed")}
 	}
-	e := rows.ExecutionAt(s.tx, c.Hint)
+	e := rows.ExecutionAt(s.Tx, c.Hint)
 	if e == nil || keys.IdentityOf(e) != id {
 		return result.Result{Refusal: result.Refuse(result.Moved, "the execution changed state after it was looked up")}
 	}
@@ -74,9 +74,9 @@ func (s *Store) CancelUnfinished(key []byte, e *storagev1.Execution, reason stri
 		s.Cancel(key, e, reason)
 		return
 	}
-	j := rows.JobAt(s.tx, key)
+	j := rows.JobAt(s.Tx, key)
 	j.Template = nil
-	s.tx.Put(key, j)
+	s.Tx.Put(key, j)
 	e.Error = reason
 	s.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
 }
@@ -84,7 +84,7 @@ func (s *Store) CancelUnfinished(key []byte, e *storagev1.Execution, reason stri
 // CancelByTask stores e as cancelled if a task matches it, and reports whether it did.
 // The caller has dropped e's old row.
 func (s *Store) CancelByTask(e *storagev1.Execution) bool {
-	t := s.tasks.CountCancelled(e)
+	t := s.Tasks.CountCancelled(e)
 	if t == nil {
 		return false
 	}
@@ -97,12 +97,12 @@ func (s *Store) CancelByTask(e *storagev1.Execution) bool {
 
 // CancelIfMatched cancels the execution that is now stored at key, if a task matches it.
 func (s *Store) CancelIfMatched(key []byte) {
-	value, ok := s.tx.Get(key)
+	value, ok := s.Tx.Get(key)
 	if !ok {
 		return
 	}
 	if e, _ := tasks.UnfinishedIn(rows.Row{Key: key, Value: value}); e != nil {
-		if t := s.tasks.CountCancelled(e); t != nil {
+		if t := s.Tasks.CountCancelled(e); t != nil {
 			s.CancelUnfinished(key, e, t.Reason)
 		}
 	}
@@ -111,10 +111,10 @@ func (s *Store) CancelIfMatched(key []byte) {
 // FireStartDeadline expires an execution that is ready or held and has never started.
 // The timers of executions that did start stay in the index until they fire, because
 // removing them would cost every execution an extra write.
-func (s *Store) FireStartDeadline(t *timers.Due) {
-	s.tx.Work++
-	s.tx.Delete(t.Key)
-	if value, ok := s.tx.Get(t.Value); ok {
+func (s *Store) FireStartDeadline(t *txn.DueTimer) {
+	s.Tx.Work++
+	s.Tx.Delete(t.Key)
+	if value, ok := s.Tx.Get(t.Value); ok {
 		if e := rows.DecodeExecution(t.Value, value); e.FirstStartedMs == 0 {
 			s.DropReady(t.Value, false)
 			s.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_EXPIRED)
@@ -122,7 +122,7 @@ func (s *Store) FireStartDeadline(t *timers.Due) {
 		return
 	}
 	held := keys.OfExecution(keys.KindHeld, &t.ID)
-	if value, ok := s.tx.Get(held); ok {
+	if value, ok := s.Tx.Get(held); ok {
 		if e := rows.DecodeNamed(held, value, &t.ID); e.FirstStartedMs == 0 {
 			s.DropHeld(held)
 			s.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_EXPIRED)

@@ -6,21 +6,21 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/series"
-	"github.com/carillon-scheduler/carillon/fsm/internal/timers"
+	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // FireOneShot admits a one-shot job's execution, unless its catch-up policy skips it.
-func (s *Starter) FireOneShot(t *timers.Due, d *Matcher) {
-	s.tx.Work++
-	s.executions.DropWaiting(t.Key)
+func (s *Starter) FireOneShot(t *txn.DueTimer, d *Matcher) {
+	s.Tx.Work++
+	s.Executions.DropWaiting(t.Key)
 	e := t.Execution()
-	if late := s.tx.Stamp - e.NominalMs; late > bound.MissedAfterMS && s.skipMissed(e) {
+	if late := s.Tx.Stamp - e.NominalMs; late > bound.MissedAfterMS && s.skipMissed(e) {
 		return
 	}
-	s.tx.Meta.FiredTotal++
-	if e.Late = s.tx.Stamp-e.NominalMs > bound.MissedAfterMS; e.Late {
-		s.tx.Meta.LateTotal++
+	s.Tx.Meta.FiredTotal++
+	if e.Late = s.Tx.Stamp-e.NominalMs > bound.MissedAfterMS; e.Late {
+		s.Tx.Meta.LateTotal++
 	}
 	s.Admit(e, d)
 }
@@ -29,24 +29,24 @@ func (s *Starter) FireOneShot(t *timers.Due, d *Matcher) {
 // reports whether it did.
 func (s *Starter) skipMissed(e *storagev1.Execution) bool {
 	key := keys.Job(e.Tenant, e.JobId)
-	j := rows.JobAt(s.tx, key)
+	j := rows.JobAt(s.Tx, key)
 	if j == nil || j.Incarnation != e.Incarnation {
 		panic(keys.Corrupt(key))
 	}
-	if !series.SkipsMissed(j, e.NominalMs, s.tx.Stamp) {
+	if !series.SkipsMissed(j, e.NominalMs, s.Tx.Stamp) {
 		return false
 	}
 	j.State = storagev1.JobState_JOB_STATE_EXHAUSTED
-	s.tx.Put(key, j)
-	series.CountSkipped(s.tx.Meta, series.WhySkippedMissed, 1)
-	s.executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_SKIPPED)
+	s.Tx.Put(key, j)
+	series.CountSkipped(s.Tx.Meta, series.WhySkippedMissed, 1)
+	s.Executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_SKIPPED)
 	return true
 }
 
 // FireRetry admits an execution whose backoff or snooze has ended.
-func (s *Starter) FireRetry(t *timers.Due, d *Matcher) {
-	s.tx.Work++
-	s.executions.DropRetrying(t.Key, &t.ID)
+func (s *Starter) FireRetry(t *txn.DueTimer, d *Matcher) {
+	s.Tx.Work++
+	s.Executions.DropRetrying(t.Key, &t.ID)
 	s.Admit(t.Execution(), d)
 }
 
@@ -61,11 +61,11 @@ func (s *Starter) RetryNow(c *storagev1.RetryExecution) result.Result {
 	case !bound.IsName(c.IdempotencyKey):
 		return result.Result{Refusal: result.Invalid("idempotency_key", "malformed")}
 	}
-	if first, ok := s.records.Replay(keys.MethodRetryNow, id.Tenant, id.JobID, c.IdempotencyKey, retryHash(&id),
+	if first, ok := s.Records.Replay(keys.MethodRetryNow, id.Tenant, id.JobID, c.IdempotencyKey, retryHash(&id),
 		func(*storagev1.IdempotencyRecord) []string { return []string{"id"} }); ok {
 		return first
 	}
-	e := rows.ExecutionAt(s.tx, c.Hint)
+	e := rows.ExecutionAt(s.Tx, c.Hint)
 	if e == nil || keys.IdentityOf(e) != id {
 		return result.Result{Refusal: result.Refuse(result.Moved, "the execution changed state after it was looked up")}
 	}
@@ -73,13 +73,13 @@ func (s *Starter) RetryNow(c *storagev1.RetryExecution) result.Result {
 		return result.Result{Refusal: r}
 	}
 	if e.State == storagev1.ExecutionState_EXECUTION_STATE_RETRYING {
-		s.executions.DropRetrying(c.Hint, &id)
+		s.Executions.DropRetrying(c.Hint, &id)
 		s.Admit(e, nil)
 	}
-	if !s.settings.TenantGone(id.Tenant) {
+	if !s.Settings.TenantGone(id.Tenant) {
 		result := e.CloneVT()
 		result.Template.Payload, result.Template.Headers = nil, nil
-		s.records.Put(keys.MethodRetryNow, id.Tenant, id.JobID, c.IdempotencyKey,
+		s.Records.Put(keys.MethodRetryNow, id.Tenant, id.JobID, c.IdempotencyKey,
 			&storagev1.IdempotencyRecord{Hash: retryHash(&id), Execution: result})
 	}
 	return result.Result{}

@@ -12,22 +12,21 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
 	"github.com/carillon-scheduler/carillon/fsm/internal/tasks"
-	"github.com/carillon-scheduler/carillon/fsm/internal/timers"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // Starter decides what happens to an execution that could run now, and grants leases.
 type Starter struct {
-	tx         *txn.Tx
-	timers     *timers.Index
-	settings   *settings.Cache
-	permits    *permits.Limiter
-	records    *jobstore.Records
-	status     *jobstore.Status
-	events     *events.Log
-	tasks      *tasks.Registry
-	executions *Store
+	Tx         *txn.Tx
+	Timers     *txn.Timers
+	Settings   *settings.Cache
+	Permits    *permits.Limiter
+	Records    *jobstore.Records
+	Status     *jobstore.Status
+	Events     *events.Log
+	Tasks      *tasks.Registry
+	Executions *Store
 
 	// leases are those granted by the current command.
 	leases []*storagev1.Execution
@@ -36,20 +35,10 @@ type Starter struct {
 	leaseEndMS                int64
 }
 
-func NewStarter(
-	tx *txn.Tx, timers *timers.Index, settings *settings.Cache, permits *permits.Limiter, records *jobstore.Records, status *jobstore.Status,
-	events *events.Log, tasks *tasks.Registry, executions *Store,
-) *Starter {
-	return &Starter{
-		tx: tx, timers: timers, settings: settings, permits: permits, records: records, status: status, events: events, tasks: tasks,
-		executions: executions,
-	}
-}
-
 // Admit handles an execution that could run now. Unless mayStart cancels, holds or
 // expires it, it is leased to a waiting claim or becomes ready.
 func (s *Starter) Admit(e *storagev1.Execution, d *Matcher) {
-	s.tasks.MarkIfNew(e)
+	s.Tasks.MarkIfNew(e)
 	if !s.mayStart(e) {
 		return
 	}
@@ -57,31 +46,31 @@ func (s *Starter) Admit(e *storagev1.Execution, d *Matcher) {
 		s.lease(e, w.ClaimId, w.Worker, w.LeaseMs)
 		return
 	}
-	s.executions.armStartDeadline(e)
-	s.executions.putReady(e)
+	s.Executions.armStartDeadline(e)
+	s.Executions.putReady(e)
 }
 
 // mayStart reports whether e may be leased. If not, it has stored e as cancelled (a
 // task matches it, its job is deleted or a later occurrence replaces it), held (paused)
 // or expired (past its start deadline). The caller has dropped e's old row.
 func (s *Starter) mayStart(e *storagev1.Execution) bool {
-	switch stop := s.status.StopOf(e); {
-	case s.executions.CancelByTask(e):
+	switch stop := s.Status.StopOf(e); {
+	case s.Executions.CancelByTask(e):
 		return false
 	case stop == storagev1.JobState_JOB_STATE_DELETED:
-		s.executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
+		s.Executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
 		return false
-	case stop == storagev1.JobState_JOB_STATE_PAUSED || s.status.PausedByRule(e):
-		s.executions.armStartDeadline(e)
-		s.executions.putHeld(e)
-		return false
-	}
-	if s.status.Superseded(e) {
-		s.executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
+	case stop == storagev1.JobState_JOB_STATE_PAUSED || s.Status.PausedByRule(e):
+		s.Executions.armStartDeadline(e)
+		s.Executions.putHeld(e)
 		return false
 	}
-	if deadline, ok := rows.StartDeadline(e); ok && s.tx.Stamp >= deadline {
-		s.executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_EXPIRED)
+	if s.Status.Superseded(e) {
+		s.Executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
+		return false
+	}
+	if deadline, ok := rows.StartDeadline(e); ok && s.Tx.Stamp >= deadline {
+		s.Executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_EXPIRED)
 		return false
 	}
 	return true
@@ -100,17 +89,17 @@ func (s *Starter) Claim(c *storagev1.Claim) result.Result {
 		if len(key) == 0 || key[0] != keys.KindReady {
 			continue
 		}
-		value, ok := s.tx.Get(key)
+		value, ok := s.Tx.Get(key)
 		if !ok {
 			continue
 		}
 		e := rows.DecodeExecution(key, value)
-		if s.settings.Paused(e) || !s.permits.Admits(e) {
+		if s.Settings.Paused(e) || !s.Permits.Admits(e) {
 			continue
 		}
-		s.executions.DropReady(key, true)
+		s.Executions.DropReady(key, true)
 		if s.mayStart(e) {
-			s.permits.Charge(e)
+			s.Permits.Charge(e)
 			s.lease(e, c.ClaimId, c.Worker, c.LeaseMs)
 		}
 	}
@@ -125,12 +114,12 @@ func (s *Starter) lease(e *storagev1.Execution, claimID, worker string, leaseMS 
 	if leaseMS == 0 {
 		leaseMS = bound.DefaultLeaseMS
 	}
-	s.tx.Meta.Fencing++
+	s.Tx.Meta.Fencing++
 	e.State = storagev1.ExecutionState_EXECUTION_STATE_LEASED
 	e.Attempt++
-	e.Fencing, e.ClaimId, e.Worker = s.tx.Meta.Fencing, claimID, worker
-	e.LeasedMs = s.tx.Meta.ClockMs
-	e.LeaseLengthMs, e.DeadlineMs = leaseMS, s.tx.Stamp+leaseMS
+	e.Fencing, e.ClaimId, e.Worker = s.Tx.Meta.Fencing, claimID, worker
+	e.LeasedMs = s.Tx.Meta.ClockMs
+	e.LeaseLengthMs, e.DeadlineMs = leaseMS, s.Tx.Stamp+leaseMS
 	e.CancelRequested = false
 	s.startTimeLimits(e)
 	start := result.Activity{Kind: result.OtherAttemptStarted}
@@ -138,14 +127,14 @@ func (s *Starter) lease(e *storagev1.Execution, claimID, worker string, leaseMS 
 		e.FirstStartedMs = e.LeasedMs
 		if e.Kind != storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL { // backfills are late by design
 			start = result.Activity{Kind: result.FirstAttemptStarted, MS: e.LeasedMs - e.NominalMs - e.OffsetMs}
-			s.tx.Effects.LatenessMS = append(s.tx.Effects.LatenessMS, start.MS)
+			s.Tx.Effects.LatenessMS = append(s.Tx.Effects.LatenessMS, start.MS)
 		}
 	}
-	s.executions.Report(e, start)
-	s.executions.PutLease(e)
-	s.tx.Meta.Leased++
-	s.permits.CountLease(e, 1)
-	s.events.Emit(storagev1.EventType_EVENT_TYPE_LEASED, e)
+	s.Executions.Report(e, start)
+	s.Executions.PutLease(e)
+	s.Tx.Meta.Leased++
+	s.Permits.CountLease(e, 1)
+	s.Events.Emit(storagev1.EventType_EVENT_TYPE_LEASED, e)
 	s.leases = append(s.leases, e)
 	if s.firstFencing == 0 {
 		s.firstFencing, s.leaseEndMS = e.Fencing, e.DeadlineMs
@@ -157,12 +146,12 @@ func (s *Starter) lease(e *storagev1.Execution, claimID, worker string, leaseMS 
 // startTimeLimits starts the attempt timeout of a new lease and, for a first attempt,
 // the time limit of the retry policy.
 func (s *Starter) startTimeLimits(e *storagev1.Execution) {
-	if !s.tx.HasJobFeatures() {
+	if !s.Tx.HasJobFeatures() {
 		return
 	}
 	t := e.Template
-	if ms := cmp.Or(t.GetAttemptTimeoutMs(), s.settings.Queues[t.GetQueue()].GetAttemptTimeoutMs()); ms > 0 {
-		e.AttemptDeadlineMs = s.tx.Stamp + min(ms, bound.MaxDurationMS)
+	if ms := cmp.Or(t.GetAttemptTimeoutMs(), s.Settings.Queues[t.GetQueue()].GetAttemptTimeoutMs()); ms > 0 {
+		e.AttemptDeadlineMs = s.Tx.Stamp + min(ms, bound.MaxDurationMS)
 		e.DeadlineMs = min(e.DeadlineMs, e.AttemptDeadlineMs)
 	}
 	if t.GetRetry().GetMaxElapsedMs() > 0 && e.BudgetStartedMs == 0 {
@@ -179,7 +168,7 @@ func (s *Starter) TakeLeases() (leases []*storagev1.Execution) {
 // SaveLeaseTimer writes the one timer for all leases of the entry.
 func (s *Starter) SaveLeaseTimer() {
 	if s.firstFencing != 0 {
-		s.timers.Put(s.leaseEndMS, keys.LeaseTimer(s.leaseEndMS, s.firstFencing), rows.EncodeU64(s.lastFencing), keys.TimerLeaseEnd, "")
+		s.Timers.Put(s.leaseEndMS, keys.LeaseTimer(s.leaseEndMS, s.firstFencing), rows.EncodeU64(s.lastFencing), keys.TimerLeaseEnd, "")
 		s.firstFencing = 0
 	}
 }
@@ -197,7 +186,7 @@ func (s *Starter) match(d *Matcher, e *storagev1.Execution) *pollDemand {
 		demands = demands[1:]
 		d.byQueue[queue] = demands
 	}
-	if len(demands) == 0 || s.settings.Paused(e) || s.permits.Applies(e) {
+	if len(demands) == 0 || s.Settings.Paused(e) || s.Permits.Applies(e) {
 		return nil
 	}
 	demands[0].left--

@@ -1,4 +1,5 @@
-// Package executions stores executions, and takes them from due to leased. Its parts belong to one
+// Package executions stores executions (Store), takes them from due to leased (Starter), and handles
+// heartbeats, completions, timeouts, lost leases and retries (Tracker). Its parts belong to one
 // fsm.Machine and are not safe for concurrent use.
 //
 // An execution has one row, whose key depends on its state. The Put methods write
@@ -19,60 +20,50 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/permits"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
-	"github.com/carillon-scheduler/carillon/fsm/internal/retry"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
+	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
 	"github.com/carillon-scheduler/carillon/fsm/internal/tasks"
-	"github.com/carillon-scheduler/carillon/fsm/internal/timers"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // Store moves executions from one state to another.
 type Store struct {
-	tx       *txn.Tx
-	timers   *timers.Index
-	expiry   *timers.Expiry
-	settings *settings.Cache
-	permits  *permits.Limiter
-	events   *events.Log
-	tasks    *tasks.Registry
+	Tx       *txn.Tx
+	Timers   *txn.Timers
+	Expiry   *txn.Expiry
+	Settings *settings.Cache
+	Permits  *permits.Limiter
+	Events   *events.Log
+	Tasks    *tasks.Registry
 
-	// onEnded is called after a tracked execution has ended. See the package comment.
-	onEnded func(*storagev1.Execution)
-}
-
-func NewStore(
-	tx *txn.Tx, timers *timers.Index, expiry *timers.Expiry, settings *settings.Cache, permits *permits.Limiter, events *events.Log,
-	tasks *tasks.Registry, onEnded func(*storagev1.Execution),
-) *Store {
-	return &Store{
-		tx: tx, timers: timers, expiry: expiry, settings: settings, permits: permits, events: events, tasks: tasks, onEnded: onEnded,
-	}
+	// OnEnded is called after a tracked execution has ended. See the package comment.
+	OnEnded func(*storagev1.Execution)
 }
 
 // PutWaiting writes a one-shot's execution before its time.
 func (s *Store) PutWaiting(e *storagev1.Execution) {
 	e.State = storagev1.ExecutionState_EXECUTION_STATE_WAITING
 	key := keys.JobTimer(e.NominalMs, keys.TimerOneShot, e.Tenant, e.JobId)
-	s.timers.Put(e.NominalMs, key, rows.EncodeNamed(e), keys.TimerOneShot, e.Template.GetQueue())
-	s.tx.Meta.Waiting++
-	s.events.NoteLeftWaiting(false)
+	s.Timers.Put(e.NominalMs, key, rows.EncodeNamed(e), keys.TimerOneShot, e.Template.GetQueue())
+	s.Tx.Meta.Waiting++
+	s.Events.NoteLeftWaiting(false)
 }
 
 func (s *Store) DropWaiting(key []byte) {
-	s.tx.Delete(key)
-	s.tx.Meta.Waiting--
-	s.events.NoteLeftWaiting(true)
+	s.Tx.Delete(key)
+	s.Tx.Meta.Waiting--
+	s.Events.NoteLeftWaiting(true)
 }
 
 func (s *Store) putReady(e *storagev1.Execution) {
 	e.State = storagev1.ExecutionState_EXECUTION_STATE_READY
-	e.ReadyMs = s.tx.Meta.ClockMs
+	e.ReadyMs = s.Tx.Meta.ClockMs
 	key, value := keys.Ready(e), rows.MustEncode(e.MarshalVT())
-	s.tx.Set(key, value)
-	s.tx.Meta.Ready++
-	s.events.Emit(storagev1.EventType_EVENT_TYPE_READY, e)
+	s.Tx.Set(key, value)
+	s.Tx.Meta.Ready++
+	s.Events.Emit(storagev1.EventType_EVENT_TYPE_READY, e)
 	s.announceReady(e, key, value)
 }
 
@@ -83,14 +74,14 @@ func (s *Store) putReady(e *storagev1.Execution) {
 // out of date, which the dispatcher tolerates by releasing leases that do not fit.
 func (s *Store) moveReady(oldKey []byte, e *storagev1.Execution) {
 	key, value := keys.Ready(e), rows.MustEncode(e.MarshalVT())
-	s.tx.Set(key, value)
+	s.Tx.Set(key, value)
 	if bytes.Equal(key, oldKey) {
 		return
 	}
-	s.tx.Delete(oldKey)
-	s.tx.Effects.Unready = append(s.tx.Effects.Unready, oldKey)
-	if i := slices.IndexFunc(s.tx.Effects.Unready, func(k []byte) bool { return bytes.Equal(k, key) }); i >= 0 {
-		s.tx.Effects.Unready = slices.Delete(s.tx.Effects.Unready, i, i+1)
+	s.Tx.Delete(oldKey)
+	s.Tx.Effects.Unready = append(s.Tx.Effects.Unready, oldKey)
+	if i := slices.IndexFunc(s.Tx.Effects.Unready, func(k []byte) bool { return bytes.Equal(k, key) }); i >= 0 {
+		s.Tx.Effects.Unready = slices.Delete(s.Tx.Effects.Unready, i, i+1)
 		return
 	}
 	s.announceReady(e, key, value)
@@ -99,7 +90,7 @@ func (s *Store) moveReady(oldKey []byte, e *storagev1.Execution) {
 // announceReady notifies the dispatcher of a new ready row.
 func (s *Store) announceReady(e *storagev1.Execution, key, value []byte) {
 	t := e.Template
-	s.tx.Effects.Ready = append(s.tx.Effects.Ready, result.ReadyRef{
+	s.Tx.Effects.Ready = append(s.Tx.Effects.Ready, result.ReadyRef{
 		Key: key, Queue: t.GetQueue(), Priority: t.GetPriority(), Tenant: e.Tenant, FairnessKey: t.GetFairnessKey(),
 		NominalMS: e.NominalMs, ReadyMS: e.ReadyMs, LeaseBytes: rows.LeaseBytes(key, value),
 	})
@@ -107,55 +98,55 @@ func (s *Store) announceReady(e *storagev1.Execution, key, value []byte) {
 
 // DropReady removes a ready row; picked says that the dispatcher knows, because it chose it.
 func (s *Store) DropReady(key []byte, picked bool) {
-	s.tx.Delete(key)
-	s.tx.Meta.Ready--
+	s.Tx.Delete(key)
+	s.Tx.Meta.Ready--
 	if !picked {
-		s.tx.Effects.Unready = append(s.tx.Effects.Unready, key)
+		s.Tx.Effects.Unready = append(s.Tx.Effects.Unready, key)
 	}
 }
 
 // putHeld sets e aside until its job is resumed, and no rule pauses it any more.
 func (s *Store) putHeld(e *storagev1.Execution) {
 	e.State = storagev1.ExecutionState_EXECUTION_STATE_READY
-	e.ReadyMs = s.tx.Meta.ClockMs
+	e.ReadyMs = s.Tx.Meta.ClockMs
 	id := keys.IdentityOf(e)
-	s.tx.Set(keys.OfExecution(keys.KindHeld, &id), rows.EncodeNamed(e))
-	s.tx.Meta.Held++
-	s.events.Emit(storagev1.EventType_EVENT_TYPE_HELD, e)
+	s.Tx.Set(keys.OfExecution(keys.KindHeld, &id), rows.EncodeNamed(e))
+	s.Tx.Meta.Held++
+	s.Events.Emit(storagev1.EventType_EVENT_TYPE_HELD, e)
 }
 
 func (s *Store) DropHeld(key []byte) {
-	s.tx.Delete(key)
-	s.tx.Meta.Held--
+	s.Tx.Delete(key)
+	s.Tx.Meta.Held--
 }
 
-// PutRetrying lets e wait until an instant; event is RETRYING or SNOOZED.
-func (s *Store) PutRetrying(e *storagev1.Execution, atMS int64, event storagev1.EventType) {
+// putRetrying lets e wait until an instant; event is RETRYING or SNOOZED.
+func (s *Store) putRetrying(e *storagev1.Execution, atMS int64, event storagev1.EventType) {
 	e.State = storagev1.ExecutionState_EXECUTION_STATE_RETRYING
 	e.ReadyMs = atMS
 	id := keys.IdentityOf(e)
-	s.timers.Put(atMS, keys.ExecutionTimer(atMS, keys.TimerRetry, &id), rows.EncodeNamed(e), keys.TimerRetry, e.Template.GetQueue())
-	s.tx.Set(keys.OfExecution(keys.KindRetrying, &id), keys.AppendTime(make([]byte, 0, 8), atMS))
-	s.tx.Meta.Retrying++
-	s.events.Emit(event, e)
+	s.Timers.Put(atMS, keys.ExecutionTimer(atMS, keys.TimerRetry, &id), rows.EncodeNamed(e), keys.TimerRetry, e.Template.GetQueue())
+	s.Tx.Set(keys.OfExecution(keys.KindRetrying, &id), keys.AppendTime(make([]byte, 0, 8), atMS))
+	s.Tx.Meta.Retrying++
+	s.Events.Emit(event, e)
 }
 
 func (s *Store) DropRetrying(key []byte, id *keys.Identity) {
-	s.tx.Delete(key)
-	s.tx.Delete(keys.OfExecution(keys.KindRetrying, id))
-	s.tx.Meta.Retrying--
+	s.Tx.Delete(key)
+	s.Tx.Delete(keys.OfExecution(keys.KindRetrying, id))
+	s.Tx.Meta.Retrying--
 }
 
 func (s *Store) PutLease(e *storagev1.Execution) {
-	s.tx.Put(keys.Leased(e.Fencing), e)
+	s.Tx.Put(keys.Leased(e.Fencing), e)
 }
 
 // DropLease ends e's lease; the attempt was recorded before.
 func (s *Store) DropLease(e *storagev1.Execution) {
-	s.tx.Delete(keys.Leased(e.Fencing))
-	s.tx.Meta.Leased--
-	s.permits.CountLease(e, -1)
-	s.tx.Effects.Ended = append(s.tx.Effects.Ended, leaseRef(e))
+	s.Tx.Delete(keys.Leased(e.Fencing))
+	s.Tx.Meta.Leased--
+	s.Permits.CountLease(e, -1)
+	s.Tx.Effects.Ended = append(s.Tx.Effects.Ended, leaseRef(e))
 	e.Fencing, e.Worker, e.ClaimId = 0, "", ""
 	e.LeasedMs, e.LeaseLengthMs, e.DeadlineMs = 0, 0, 0
 	e.CancelRequested = false
@@ -164,30 +155,30 @@ func (s *Store) DropLease(e *storagev1.Execution) {
 // PutDead sets e aside as a dead letter.
 func (s *Store) PutDead(e *storagev1.Execution) {
 	e.State = storagev1.ExecutionState_EXECUTION_STATE_DEAD
-	e.FinishedMs = s.tx.Meta.ClockMs
-	e.ExpiresMs = e.FinishedMs + s.settings.DeadRetention(e)
+	e.FinishedMs = s.Tx.Meta.ClockMs
+	e.ExpiresMs = e.FinishedMs + s.Settings.DeadRetention(e)
 	id := keys.IdentityOf(e)
 	key := keys.OfExecution(keys.KindDead, &id)
-	s.tx.Set(key, rows.EncodeNamed(e))
-	s.expiry.Put(e.ExpiresMs, keys.ExpireDead, key[1:])
-	s.tx.Meta.Dead++
-	s.tx.Meta.DeadTotal++
+	s.Tx.Set(key, rows.EncodeNamed(e))
+	s.Expiry.Put(e.ExpiresMs, keys.ExpireDead, key[1:])
+	s.Tx.Meta.Dead++
+	s.Tx.Meta.DeadTotal++
 	s.Report(e, result.Activity{Kind: result.DeadLettered})
 	event := storagev1.EventType_EVENT_TYPE_DEAD
-	if retry.DeadReason(e) == storagev1.DeadReason_DEAD_REASON_POISONED {
-		s.tx.Meta.PoisonedTotal++
+	if spec.DeadReason(e) == storagev1.DeadReason_DEAD_REASON_POISONED {
+		s.Tx.Meta.PoisonedTotal++
 		event = storagev1.EventType_EVENT_TYPE_POISONED
 	}
-	s.events.Emit(event, e)
+	s.Events.Emit(event, e)
 	if e.Tracked {
-		s.onEnded(e)
+		s.OnEnded(e)
 	}
 }
 
 func (s *Store) DropDead(key []byte, e *storagev1.Execution) {
-	s.tx.Delete(key)
-	s.tx.Delete(keys.Expiry(e.ExpiresMs, keys.ExpireDead, key[1:]))
-	s.tx.Meta.Dead--
+	s.Tx.Delete(key)
+	s.Tx.Delete(keys.Expiry(e.ExpiresMs, keys.ExpireDead, key[1:]))
+	s.Tx.Meta.Dead--
 	e.ExpiresMs = 0
 }
 
@@ -195,29 +186,29 @@ func (s *Store) DropDead(key []byte, e *storagev1.Execution) {
 // skipped.
 func (s *Store) PutEnded(e *storagev1.Execution, state storagev1.ExecutionState) {
 	e.State = state
-	e.FinishedMs = s.tx.Meta.ClockMs
+	e.FinishedMs = s.Tx.Meta.ClockMs
 	id := keys.IdentityOf(e)
-	s.tx.Set(keys.Ended(s.HistoryBucket(e), &id, keys.KindChar(e.Kind)), rows.EncodeNamed(e))
-	s.events.Emit(endedEvent(state), e)
+	s.Tx.Set(keys.Ended(s.HistoryBucket(e), &id, keys.KindChar(e.Kind)), rows.EncodeNamed(e))
+	s.Events.Emit(endedEvent(state), e)
 	if e.Tracked {
-		s.onEnded(e)
+		s.OnEnded(e)
 	}
 }
 
 // HistoryBucket returns the history bucket for e if it ends now.
 func (s *Store) HistoryBucket(e *storagev1.Execution) uint32 {
-	retentionMS := s.settings.Retention(e.Tenant, e.Template)
-	if e.OneShot && s.tx.Meta.Level >= bound.ShortRetentionLevel {
+	retentionMS := s.Settings.Retention(e.Tenant, e.Template)
+	if e.OneShot && s.Tx.Meta.Level >= bound.ShortRetentionLevel {
 		// The job is removed with its history, after which a retried create that has only an id would run it again.
 		retentionMS = max(retentionMS, bound.HourMS)
 	}
-	return keys.HistoryBucket(s.tx.Meta, retentionMS)
+	return keys.HistoryBucket(s.Tx.Meta, retentionMS)
 }
 
 func (s *Store) armStartDeadline(e *storagev1.Execution) {
 	if at, ok := rows.StartDeadline(e); ok {
 		id := keys.IdentityOf(e)
-		s.timers.Put(at, keys.ExecutionTimer(at, keys.TimerStartDeadline, &id), keys.Ready(e), keys.TimerStartDeadline, "")
+		s.Timers.Put(at, keys.ExecutionTimer(at, keys.TimerStartDeadline, &id), keys.Ready(e), keys.TimerStartDeadline, "")
 	}
 }
 
@@ -227,16 +218,16 @@ func (s *Store) armStartDeadline(e *storagev1.Execution) {
 func (s *Store) ReplaceTemplate(key []byte, e *storagev1.Execution, t *storagev1.Template) {
 	if at, ok := rows.StartDeadline(e); ok {
 		id := keys.IdentityOf(e)
-		s.timers.Drop(keys.ExecutionTimer(at, keys.TimerStartDeadline, &id))
+		s.Timers.Drop(keys.ExecutionTimer(at, keys.TimerStartDeadline, &id))
 	}
 	if t.Queue != e.Template.GetQueue() {
 		// Time spent in another queue must not make this one shed load.
-		e.ReadyMs = s.tx.Meta.ClockMs
+		e.ReadyMs = s.Tx.Meta.ClockMs
 	}
 	e.Template = t
 	s.armStartDeadline(e)
 	if key[0] == keys.KindHeld {
-		s.tx.Set(key, rows.EncodeNamed(e))
+		s.Tx.Set(key, rows.EncodeNamed(e))
 		return
 	}
 	s.moveReady(key, e)
@@ -245,7 +236,7 @@ func (s *Store) ReplaceTemplate(key []byte, e *storagev1.Execution, t *storagev1
 // Report adds an activity of e to the entry's effects.
 func (s *Store) Report(e *storagev1.Execution, activity result.Activity) {
 	activity.Tenant, activity.Queue = e.Tenant, e.Template.GetQueue()
-	s.tx.Effects.Activities = append(s.tx.Effects.Activities, activity)
+	s.Tx.Effects.Activities = append(s.Tx.Effects.Activities, activity)
 }
 
 func leaseRef(e *storagev1.Execution) result.LeaseRef {

@@ -8,24 +8,21 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
-	"github.com/carillon-scheduler/carillon/fsm/internal/retry"
+	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// DeadGroupID identifies the dead letters that have the same reason and error pattern.
 func DeadGroupID(reason storagev1.DeadReason, pattern string) string {
 	return fmt.Sprintf("%016x", xxhash.Sum64String(string(rune('0'+reason))+pattern))
 }
 
 // InDeadGroup reports whether a dead letter belongs to a group. An empty id matches all.
 func InDeadGroup(e *storagev1.Execution, id string) bool {
-	return id == "" || id == DeadGroupID(retry.DeadReason(e), ErrorPattern(e.Error))
+	return id == "" || id == DeadGroupID(spec.DeadReason(e), ErrorPattern(e.Error))
 }
 
-// ErrorPattern replaces the words of an error that usually differ between occurrences of one
-// problem with "*": those that contain a digit or an "@". Status codes and names such as
-// "sha256" are kept. Requeue and purge tasks depend on the result, so changing it takes a new
-// level. It looks only at ASCII, because Unicode tables change between Go releases.
+// ErrorPattern implements fsm.ErrorPattern. Requeue and purge tasks depend on the result, so changing it takes a
+// new level. It looks only at ASCII, because Unicode tables change between Go releases.
 func ErrorPattern(text string) string {
 	var pattern strings.Builder
 	pattern.Grow(len(text))
@@ -93,7 +90,7 @@ func MatchesDead(f *storagev1.Filter, e *storagev1.Execution) bool {
 		(f.GetQueue() == "" || f.Queue == e.Template.GetQueue()) &&
 		(f.GetJobId() == "" || f.JobId == e.JobId) &&
 		(f.GetBeforeMs() == 0 || e.FinishedMs < f.BeforeMs) &&
-		(f.GetReason() == storagev1.DeadReason_DEAD_REASON_UNSPECIFIED || f.Reason == retry.DeadReason(e)) &&
+		(f.GetReason() == storagev1.DeadReason_DEAD_REASON_UNSPECIFIED || f.Reason == spec.DeadReason(e)) &&
 		strings.Contains(e.Error, f.GetErrorContains())
 }
 

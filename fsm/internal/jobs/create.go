@@ -25,30 +25,20 @@ import (
 
 // Creator stores the definition in a create or a put, as a new job or in place of an old one.
 type Creator struct {
-	tx         *txn.Tx
-	settings   *settings.Cache
-	records    *jobstore.Records
-	payloads   *jobstore.Payloads
-	events     *events.Log
-	tasks      *tasks.Registry
-	executions *executions.Store
-	scheduler  *recurring.Scheduler
-	updater    *Updater
-	uniqueKeys *UniqueKeys
+	Tx         *txn.Tx
+	Settings   *settings.Cache
+	Records    *jobstore.Records
+	Payloads   *jobstore.Payloads
+	Events     *events.Log
+	Tasks      *tasks.Registry
+	Executions *executions.Store
+	Scheduler  *recurring.Scheduler
+	Updater    *Updater
+	UniqueKeys *UniqueKeys
 
 	// Scratch space. Rows are encoded from these and never refer to them.
 	job       storagev1.Job
 	execution storagev1.Execution
-}
-
-func NewCreator(
-	tx *txn.Tx, settings *settings.Cache, records *jobstore.Records, payloads *jobstore.Payloads, events *events.Log, tasks *tasks.Registry,
-	executions *executions.Store, scheduler *recurring.Scheduler, updater *Updater, uniqueKeys *UniqueKeys,
-) *Creator {
-	return &Creator{
-		tx: tx, settings: settings, records: records, payloads: payloads, events: events, tasks: tasks, executions: executions,
-		scheduler: scheduler, updater: updater, uniqueKeys: uniqueKeys,
-	}
 }
 
 // Create creates a batch of jobs.
@@ -56,13 +46,13 @@ func (cr *Creator) Create(c *storagev1.CreateJobs) result.Result {
 	if len(c.Items) > bound.MaxBatch {
 		return result.Result{Refusal: result.Invalid("items", "more than %d", bound.MaxBatch)}
 	}
-	if cr.tx.HasJobFeatures() && CountKeyed(c.Items) > bound.MaxKeyedBatch {
+	if cr.Tx.HasJobFeatures() && CountKeyed(c.Items) > bound.MaxKeyedBatch {
 		return result.Result{Refusal: result.Invalid("items", "more than %d with a unique or debounce key", bound.MaxKeyedBatch)}
 	}
 	items := make([]result.Item, len(c.Items))
-	cr.tx.Effects.Timers = slices.Grow(cr.tx.Effects.Timers, len(items))
+	cr.Tx.Effects.Timers = slices.Grow(cr.Tx.Effects.Timers, len(items))
 	for i, item := range c.Items {
-		if IsKeyed(item) && cr.tx.HasJobFeatures() {
+		if IsKeyed(item) && cr.Tx.HasJobFeatures() {
 			items[i] = cr.createKeyed(item)
 		} else {
 			items[i] = cr.createJob(item)
@@ -79,53 +69,53 @@ func (cr *Creator) createJob(c *storagev1.CreateJob) result.Item {
 		return result.Item{Refusal: r}
 	}
 	key := keys.Job(c.Tenant, c.JobId)
-	if old := rows.Get[storagev1.Job](cr.tx, key); old != nil {
+	if old := rows.Get[storagev1.Job](cr.Tx, key); old != nil {
 		exists := old.State != storagev1.JobState_JOB_STATE_DELETED
 		sameKey := c.KeyHash != 0 && c.KeyHash == old.CreateKey
 		switch {
 		case (exists || sameKey) && bytes.Equal(old.CreateHash, c.Hash):
-			cr.tx.Meta.DuplicatesTotal++
+			cr.Tx.Meta.DuplicatesTotal++
 			item := receipt(old)
 			item.Duplicate = true
 			return item
 		case exists || sameKey:
-			cr.tx.Meta.ConflictsTotal++
+			cr.Tx.Meta.ConflictsTotal++
 			return result.Item{Refusal: cr.createConflict(c, old)}
 		}
 		// A different request with the id of a deleted job creates a new job.
 	}
-	if cr.settings.TenantGone(c.Tenant) {
+	if cr.Settings.TenantGone(c.Tenant) {
 		return result.Item{Refusal: result.Refuse(result.FailedPrecondition, "tenant %q is deleted", c.Tenant)}
 	}
-	if r := cr.settings.NewWorkRefusal(c.OverQuota, c.Template.GetQueue()); r != nil {
+	if r := cr.Settings.NewWorkRefusal(c.OverQuota, c.Template.GetQueue()); r != nil {
 		return result.Item{Refusal: r}
 	}
-	schedule, r := spec.ResolveSchedule(c.Schedule, nil, cr.tx.Stamp)
+	schedule, r := spec.ResolveSchedule(c.Schedule, nil, cr.Tx.Stamp)
 	if r != nil {
 		return result.Item{Refusal: r}
 	}
-	cr.tx.Meta.Incarnation++
+	cr.Tx.Meta.Incarnation++
 	j := &cr.job
 	j.Reset()
-	j.Version, j.Incarnation, j.State = 1, cr.tx.Meta.Incarnation, storagev1.JobState_JOB_STATE_ACTIVE
-	j.CreateHash, j.CreateKey, j.CreatedMs = c.Hash, c.KeyHash, cr.tx.Meta.ClockMs
+	j.Version, j.Incarnation, j.State = 1, cr.Tx.Meta.Incarnation, storagev1.JobState_JOB_STATE_ACTIVE
+	j.CreateHash, j.CreateKey, j.CreatedMs = c.Hash, c.KeyHash, cr.Tx.Meta.ClockMs
 	spec.DefineJob(j, c, schedule)
-	if cr.tx.HasJobFeatures() {
+	if cr.Tx.HasJobFeatures() {
 		j.UniqueKey, j.DebounceKey = c.UniqueKey, c.DebounceKey
 	}
 	if c.Paused {
 		j.State = storagev1.JobState_JOB_STATE_PAUSED
 	}
 	if r := cr.placeNewJob(j, c); r != nil {
-		cr.tx.Meta.Incarnation--
+		cr.Tx.Meta.Incarnation--
 		return result.Item{Refusal: r}
 	}
-	cr.tx.Put(key, j)
-	cr.tx.Meta.Jobs++
-	cr.tx.Meta.AcceptedTotal++
-	cr.events.EmitJob(storagev1.EventType_EVENT_TYPE_JOB_CREATED, c.Tenant, c.JobId, j).NominalMs = series.FirstNominal(j)
+	cr.Tx.Put(key, j)
+	cr.Tx.Meta.Jobs++
+	cr.Tx.Meta.AcceptedTotal++
+	cr.Events.EmitJob(storagev1.EventType_EVENT_TYPE_JOB_CREATED, c.Tenant, c.JobId, j).NominalMs = series.FirstNominal(j)
 	if c.Paused {
-		cr.events.EmitJob(storagev1.EventType_EVENT_TYPE_JOB_PAUSED, c.Tenant, c.JobId, j)
+		cr.Events.EmitJob(storagev1.EventType_EVENT_TYPE_JOB_PAUSED, c.Tenant, c.JobId, j)
 	}
 	return receipt(j)
 }
@@ -133,7 +123,7 @@ func (cr *Creator) createJob(c *storagev1.CreateJob) result.Item {
 // placeNewJob decides the first occurrence and puts its timer and the template where they belong.
 func (cr *Creator) placeNewJob(j *storagev1.Job, c *storagev1.CreateJob) *result.Refusal {
 	if series.IsOneShot(j) {
-		t := cr.payloads.Store(c.Template, c.Tenant, c.JobId, j)
+		t := cr.Payloads.Store(c.Template, c.Tenant, c.JobId, j)
 		rows.SetStream(j, t)
 		if c.Paused {
 			j.Template = t
@@ -144,29 +134,29 @@ func (cr *Creator) placeNewJob(j *storagev1.Job, c *storagev1.CreateJob) *result
 		e.Tenant, e.JobId, e.Incarnation, e.JobVersion = c.Tenant, c.JobId, j.Incarnation, j.Version
 		e.Kind, e.NominalMs, e.OneShot = storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, j.Schedule.AtMs, true
 		e.Template = t
-		cr.executions.PutWaiting(e)
+		cr.Executions.PutWaiting(e)
 		return nil
 	}
 	spec.DefineRecurring(j, c)
 	if j.Schedule.Cron != nil {
-		j.Horizon = series.UsableHorizon(c.Horizon, c.HorizonFromMs, cr.tx.Stamp)
-		series.NoteZone(cr.tx.Meta, j.Horizon)
+		j.Horizon = series.UsableHorizon(c.Horizon, c.HorizonFromMs, cr.Tx.Stamp)
+		series.NoteZone(cr.Tx.Meta, j.Horizon)
 	}
-	first, ok := series.First(j, cr.tx.Stamp)
+	first, ok := series.First(j, cr.Tx.Stamp)
 	switch {
 	case ok:
-		j.FirstMs, j.WatermarkMs = first, min(first-1, cr.tx.Stamp)
+		j.FirstMs, j.WatermarkMs = first, min(first-1, cr.Tx.Stamp)
 	case series.ExceedsHorizon(j):
-		j.WatermarkMs = cr.tx.Stamp
+		j.WatermarkMs = cr.Tx.Stamp
 	default:
 		return result.Invalid("schedule", "has no future occurrences")
 	}
-	if r := cr.scheduler.AdoptPredecessors(c.Tenant, c.JobId, j); r != nil {
+	if r := cr.Scheduler.AdoptPredecessors(c.Tenant, c.JobId, j); r != nil {
 		return r
 	}
-	j.Template = cr.payloads.Store(c.Template, c.Tenant, c.JobId, j)
+	j.Template = cr.Payloads.Store(c.Template, c.Tenant, c.JobId, j)
 	if !c.Paused {
-		cr.scheduler.Rearm(c.Tenant, c.JobId, j, 0)
+		cr.Scheduler.Rearm(c.Tenant, c.JobId, j, 0)
 	}
 	return nil
 }
@@ -174,7 +164,7 @@ func (cr *Creator) placeNewJob(j *storagev1.Job, c *storagev1.CreateJob) *result
 // createConflict refuses to create a job that a different request already created, and
 // lists the fields that differ from its current definition.
 func (cr *Creator) createConflict(c *storagev1.CreateJob, j *storagev1.Job) *result.Refusal {
-	fields := cr.definitionDifference(c, j, search.TemplateOf(cr.tx, c.Tenant, c.JobId, j), spec.SameSchedule(c.Schedule, j))
+	fields := cr.definitionDifference(c, j, search.TemplateOf(cr.Tx, c.Tenant, c.JobId, j), spec.SameSchedule(c.Schedule, j))
 	if len(fields) == 0 {
 		// Every field that can still be compared is equal, but the request is a
 		// different one.
@@ -191,11 +181,100 @@ func (cr *Creator) definitionDifference(c *storagev1.CreateJob, j *storagev1.Job
 	}
 	payload := t.Payload
 	if t.BlobVersion != 0 {
-		payload, _ = cr.tx.Get(keys.Blob(c.Tenant, c.JobId, j.Incarnation, t.BlobVersion))
+		payload, _ = cr.Tx.Get(keys.Blob(c.Tenant, c.JobId, j.Incarnation, t.BlobVersion))
 	}
 	return append(fields, spec.TemplateDifference(c.Template, t, payload)...)
 }
 
 func receipt(j *storagev1.Job) result.Item {
 	return result.Item{Incarnation: j.Incarnation, CreatedMS: j.CreatedMs, FirstMS: series.FirstNominal(j)}
+}
+
+// Put creates a job or updates the fields that differ from its definition, if any.
+// A paused job stays paused.
+func (cr *Creator) Put(c *storagev1.PutJob) result.Result {
+	want := c.Job
+	if want == nil {
+		return result.Result{Refusal: result.Invalid("job", "missing")}
+	}
+	if r := spec.ValidCreate(want); r != nil {
+		return result.Result{Refusal: r}
+	}
+	if !bound.IsName(c.IdempotencyKey) {
+		return result.Result{Refusal: result.Invalid("idempotency_key", "malformed")}
+	}
+	if first, ok := cr.Records.Replay(keys.MethodPut, want.Tenant, want.JobId, c.IdempotencyKey, c.Hash,
+		func(rec *storagev1.IdempotencyRecord) []string {
+			return spec.PutDifference(want, rec)
+		}); ok {
+		return first
+	}
+	key := keys.Job(want.Tenant, want.JobId)
+	j := rows.JobAt(cr.Tx, key)
+	if j != nil && j.State == storagev1.JobState_JOB_STATE_DELETED {
+		j = nil
+	}
+	if r := spec.PutRefusal(c, j); r != nil {
+		return result.Result{Refusal: r}
+	}
+	var res result.Result
+	if j == nil {
+		res = cr.putNew(want)
+	} else {
+		res = cr.putOver(want, j)
+	}
+	if res.Refusal != nil {
+		return res
+	}
+	if res.Put != storagev1.PutOutcome_PUT_OUTCOME_UNCHANGED {
+		j = rows.JobAt(cr.Tx, key)
+		j.PutHash = want.Hash
+		cr.Tx.Put(key, j)
+	}
+	cr.Records.Put(keys.MethodPut, want.Tenant, want.JobId, c.IdempotencyKey, &storagev1.IdempotencyRecord{
+		Hash: c.Hash, Job: res.Job, Put: res.Put,
+	})
+	return res
+}
+
+func (cr *Creator) putNew(want *storagev1.CreateJob) result.Result {
+	if item := cr.createJob(want); item.Refusal != nil {
+		return result.Result{Refusal: item.Refusal}
+	}
+	j := rows.ReadJob(cr.Tx, want.Tenant, want.JobId)
+	return result.Result{Job: jobForResponse(j, search.TemplateOf(cr.Tx, want.Tenant, want.JobId, j)), Put: storagev1.PutOutcome_PUT_OUTCOME_CREATED}
+}
+
+// putOver updates an existing job to match want. A one-shot job that can no longer
+// be changed has no template left to compare, so it counts as unchanged only if an
+// identical request last defined it.
+func (cr *Creator) putOver(want *storagev1.CreateJob, j *storagev1.Job) result.Result {
+	t := search.TemplateOf(cr.Tx, want.Tenant, want.JobId, j)
+	unchanged := result.Result{Job: jobForResponse(j, t), Put: storagev1.PutOutcome_PUT_OUTCOME_UNCHANGED}
+	if _, due := search.Unstarted(cr.Tx, cr.Tx.Meta.Level, want.Tenant, want.JobId, j); due != nil {
+		t, unchanged.Job = due.Template, dueJobForResponse(j, due.Template)
+	}
+	if spec.SameDefinition(want, j) && !(cr.Tx.HasJobFeatures() && spec.MaxDelayDiffers(want, t)) {
+		return unchanged
+	}
+	switch {
+	case series.IsOneShot(j) == series.Recurs(want.Schedule):
+		return result.Result{Refusal: spec.KindRefusal()}
+	case t == nil:
+		return result.Result{Refusal: spec.FiredRefusal(cr.Tx.Meta.Level)}
+	}
+	var fields []string
+	for _, field := range cr.definitionDifference(want, j, t, spec.StillScheduled(want.Schedule, j)) {
+		if field = spec.UpdatedAs(field); !slices.Contains(fields, field) {
+			fields = append(fields, field)
+		}
+	}
+	if len(fields) == 0 {
+		return unchanged
+	}
+	res := cr.Updater.Update(spec.UpdateFrom(want, want.JobId, fields))
+	if res.Refusal == nil {
+		res.Put = storagev1.PutOutcome_PUT_OUTCOME_CHANGED
+	}
+	return res
 }

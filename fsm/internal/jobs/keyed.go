@@ -39,13 +39,13 @@ func (cr *Creator) createKeyed(c *storagev1.CreateJob) result.Item {
 		return result.Item{Refusal: r}
 	}
 	tag := tagOfPrefix(c.JobId)
-	if rec := cr.records.Get(keys.MethodKeyedCreate, c.Tenant, tag, c.IdempotencyKey); rec != nil {
+	if rec := cr.Records.Get(keys.MethodKeyedCreate, c.Tenant, tag, c.IdempotencyKey); rec != nil {
 		return cr.repeatKeyed(c, rec)
 	}
-	if cr.settings.TenantGone(c.Tenant) {
+	if cr.Settings.TenantGone(c.Tenant) {
 		return result.Item{Refusal: result.Refuse(result.FailedPrecondition, "tenant %q is deleted", c.Tenant)}
 	}
-	schedule, r := spec.ResolveSchedule(c.Schedule, nil, cr.tx.Stamp)
+	schedule, r := spec.ResolveSchedule(c.Schedule, nil, cr.Tx.Stamp)
 	if r != nil {
 		return result.Item{Refusal: r}
 	}
@@ -54,9 +54,9 @@ func (cr *Creator) createKeyed(c *storagev1.CreateJob) result.Item {
 		return item
 	}
 	// The request is recorded only so that a conflict can name the difference.
-	request := jobForResponse(&storagev1.Job{CreatedMs: cr.tx.Stamp, UniqueKey: c.UniqueKey, DebounceKey: c.DebounceKey}, c.Template)
+	request := jobForResponse(&storagev1.Job{CreatedMs: cr.Tx.Stamp, UniqueKey: c.UniqueKey, DebounceKey: c.DebounceKey}, c.Template)
 	spec.DefineJob(request, c, schedule)
-	cr.records.Put(keys.MethodKeyedCreate, c.Tenant, tag, c.IdempotencyKey, &storagev1.IdempotencyRecord{
+	cr.Records.Put(keys.MethodKeyedCreate, c.Tenant, tag, c.IdempotencyKey, &storagev1.IdempotencyRecord{
 		Hash: c.Hash, Job: request, JobId: item.JobID, Create: item.Create, Incarnation: item.Incarnation, Version: item.Version,
 		CreatedMs: item.CreatedMS, FirstMs: item.FirstMS,
 	})
@@ -66,13 +66,13 @@ func (cr *Creator) createKeyed(c *storagev1.CreateJob) result.Item {
 // repeatKeyed returns the recorded receipt, or a conflict if the request differs.
 func (cr *Creator) repeatKeyed(c *storagev1.CreateJob, rec *storagev1.IdempotencyRecord) result.Item {
 	if bytes.Equal(rec.Hash, c.Hash) {
-		cr.tx.Meta.DuplicatesTotal++
+		cr.Tx.Meta.DuplicatesTotal++
 		return result.Item{
 			JobID: rec.JobId, Create: rec.Create, Incarnation: rec.Incarnation, Version: rec.Version, CreatedMS: rec.CreatedMs,
 			FirstMS: rec.FirstMs, Duplicate: true,
 		}
 	}
-	cr.tx.Meta.ConflictsTotal++
+	cr.Tx.Meta.ConflictsTotal++
 	r := result.Refuse(result.AlreadyExists, "the idempotency key was already used by a different request")
 	if r.Fields = spec.PutDifference(c, rec); c.UniqueKey != rec.Job.GetUniqueKey() || c.DebounceKey != rec.Job.GetDebounceKey() {
 		r.Fields = []string{"unique_key", "debounce_key"}
@@ -82,9 +82,9 @@ func (cr *Creator) repeatKeyed(c *storagev1.CreateJob, rec *storagev1.Idempotenc
 
 // applyKey returns, replaces or succeeds the job that holds c's key.
 func (cr *Creator) applyKey(c *storagev1.CreateJob) result.Item {
-	find := cr.uniqueKeys.newest
+	find := cr.UniqueKeys.newest
 	if c.UniqueKey != "" {
-		find = cr.uniqueKeys.holder
+		find = cr.UniqueKeys.holder
 	}
 	jobID, j, r := find(c)
 	switch {
@@ -95,16 +95,16 @@ func (cr *Creator) applyKey(c *storagev1.CreateJob) result.Item {
 	case c.UniqueKey != "":
 		return keyedReceipt(jobID, j, storagev1.CreateOutcome_CREATE_OUTCOME_EXISTS)
 	}
-	run := search.LocateOneShot(cr.tx, c.Tenant, jobID, j)
+	run := search.LocateOneShot(cr.Tx, c.Tenant, jobID, j)
 	switch {
 	case run.Waiting:
 		// A replaced job keeps its incarnation, so a task that began earlier would remove
 		// the new definition if that matches its filter.
 		replaced := &storagev1.Job{Incarnation: j.Incarnation, Queue: j.Queue, Labels: c.Labels}
-		if !cr.tasks.IsTargeted(c.Tenant, jobID, replaced) {
+		if !cr.Tasks.IsTargeted(c.Tenant, jobID, replaced) {
 			return cr.replaceWaiting(c, jobID)
 		}
-		if run.Key, run.Execution = search.Waiting(cr.tx, c.Tenant, jobID, j); run.Execution == nil {
+		if run.Key, run.Execution = search.Waiting(cr.Tx, c.Tenant, jobID, j); run.Execution == nil {
 			run.Key, run.Execution = keys.Job(c.Tenant, jobID), search.PausedOneShot(keys.JobRef{Tenant: c.Tenant, JobID: jobID}, j)
 		}
 		return cr.replaceByNewJob(c, j, &run)
@@ -118,10 +118,10 @@ func (cr *Creator) applyKey(c *storagev1.CreateJob) result.Item {
 func (cr *Creator) createNextOfKey(c *storagev1.CreateJob) result.Item {
 	// Skip the incarnations whose ids a caller has taken. They sort before every job of
 	// the key, so newest has seen that there are at most MaxKeyLookalikes.
-	jobID := KeyedJobID(c.JobId, cr.tx.Meta.Incarnation+1)
-	for rows.ReadJob(cr.tx, c.Tenant, jobID) != nil {
-		cr.tx.Meta.Incarnation++
-		jobID = KeyedJobID(c.JobId, cr.tx.Meta.Incarnation+1)
+	jobID := KeyedJobID(c.JobId, cr.Tx.Meta.Incarnation+1)
+	for rows.ReadJob(cr.Tx, c.Tenant, jobID) != nil {
+		cr.Tx.Meta.Incarnation++
+		jobID = KeyedJobID(c.JobId, cr.Tx.Meta.Incarnation+1)
 	}
 	item := cr.createJob(spec.KeyedCreate(c, jobID))
 	if item.Refusal == nil {
@@ -134,10 +134,10 @@ func (cr *Creator) createNextOfKey(c *storagev1.CreateJob) result.Item {
 // quota and leaves a paused job paused. A draining queue refuses it, because a job that
 // keeps being postponed would never leave the queue.
 func (cr *Creator) replaceWaiting(c *storagev1.CreateJob, jobID string) result.Item {
-	if r := cr.settings.DrainRefusal(c.Template.Queue); r != nil {
+	if r := cr.Settings.DrainRefusal(c.Template.Queue); r != nil {
 		return result.Item{Refusal: r}
 	}
-	res := cr.updater.Update(spec.UpdateFrom(c, jobID, spec.ReplacedFields(cr.tx.Meta.Level)))
+	res := cr.Updater.Update(spec.UpdateFrom(c, jobID, spec.ReplacedFields(cr.Tx.Meta.Level)))
 	if res.Refusal != nil {
 		return result.Item{Refusal: res.Refusal}
 	}
@@ -152,10 +152,10 @@ func (cr *Creator) replaceByNewJob(c *storagev1.CreateJob, old *storagev1.Job, r
 	if item.Refusal != nil {
 		return item
 	}
-	cr.executions.CancelUnfinished(run.Key, run.Execution, "replaced by job "+item.JobID+", which has the same debounce key")
+	cr.Executions.CancelUnfinished(run.Key, run.Execution, "replaced by job "+item.JobID+", which has the same debounce key")
 	if old.State == storagev1.JobState_JOB_STATE_PAUSED {
 		// This is refused only if the pause has just reached its end time.
-		cr.updater.Update(&storagev1.UpdateJob{
+		cr.Updater.Update(&storagev1.UpdateJob{
 			Tenant: c.Tenant, JobId: item.JobID, Fields: []string{"state", "pause_reason", "pause"},
 			State: old.State, PauseReason: old.PauseReason, Pause: old.Pause,
 		})
@@ -164,7 +164,6 @@ func (cr *Creator) replaceByNewJob(c *storagev1.CreateJob, old *storagev1.Job, r
 	return item
 }
 
-// IsKeyed reports whether a create has a unique or debounce key.
 func IsKeyed(c *storagev1.CreateJob) bool { return c.UniqueKey != "" || c.DebounceKey != "" }
 
 func CountKeyed(items []*storagev1.CreateJob) (n int) {

@@ -29,19 +29,12 @@ var releaseKinds = [...]byte{keys.KindHeld, keys.KindParked}
 
 // Releaser releases the held executions and parked jobs that no pause stops any more.
 type Releaser struct {
-	tx         *txn.Tx
-	status     *jobstore.Status
-	tasks      *tasks.Registry
-	executions *executions.Store
-	starter    *executions.Starter
-	scheduler  *recurring.Scheduler
-}
-
-func NewReleaser(
-	tx *txn.Tx, status *jobstore.Status, tasks *tasks.Registry, executions *executions.Store, starter *executions.Starter,
-	scheduler *recurring.Scheduler,
-) *Releaser {
-	return &Releaser{tx, status, tasks, executions, starter, scheduler}
+	Tx         *txn.Tx
+	Status     *jobstore.Status
+	Tasks      *tasks.Registry
+	Executions *executions.Store
+	Starter    *executions.Starter
+	Scheduler  *recurring.Scheduler
 }
 
 // Step examines up to limit rows and releases those that nothing stops any
@@ -58,7 +51,7 @@ func (rl *Releaser) Step(t *storagev1.Task, limit int) {
 		if len(t.Cursor) > 1 {
 			start = t.Cursor
 		}
-		rows, next := rows.Page(rl.tx, start, keys.PrefixEnd(prefix), left)
+		rows, next := rows.Page(rl.Tx, start, keys.PrefixEnd(prefix), left)
 		left -= len(rows)
 		for _, row := range rows {
 			t.SeenCount++
@@ -81,11 +74,11 @@ func (rl *Releaser) Step(t *storagev1.Task, limit int) {
 func (rl *Releaser) releaseHeldRow(row rows.Row) bool {
 	id := keys.MustIdentity(row.Key)
 	e := rows.DecodeNamed(row.Key, row.Value, &id)
-	if rl.status.MustHold(e) {
+	if rl.Status.MustHold(e) {
 		return false
 	}
-	rl.executions.DropHeld(row.Key)
-	rl.starter.Admit(e, nil)
+	rl.Executions.DropHeld(row.Key)
+	rl.Starter.Admit(e, nil)
 	return true
 }
 
@@ -96,15 +89,15 @@ func (rl *Releaser) releaseParkedRow(row rows.Row) bool {
 		panic(keys.Corrupt(row.Key))
 	}
 	key := keys.Job(tenant, jobID)
-	j := rows.JobAt(rl.tx, key)
+	j := rows.JobAt(rl.Tx, key)
 	if j == nil || !j.Parked {
 		panic(keys.Corrupt(row.Key))
 	}
-	rl.status.Open(tenant, jobID, j)
-	released := rl.scheduler.Unpark(tenant, jobID, j, rl.tasks.ResumePolicy(tenant, j))
-	rl.status.Close()
+	rl.Status.Open(tenant, jobID, j)
+	released := rl.Scheduler.Unpark(tenant, jobID, j, rl.Tasks.ResumePolicy(tenant, j))
+	rl.Status.Close()
 	if released {
-		rl.tx.Put(key, j)
+		rl.Tx.Put(key, j)
 	}
 	return released
 }
@@ -113,20 +106,20 @@ func (rl *Releaser) releaseParkedRow(row rows.Row) bool {
 // them if the job is deleted. It handles up to limit now and returns a task for the
 // rest, or nil.
 func (rl *Releaser) ReleaseHeld(tenant, jobID string, j *storagev1.Job, limit int) *storagev1.Task {
-	if rl.tx.Meta.Held == 0 {
+	if rl.Tx.Meta.Held == 0 {
 		return nil
 	}
 	t := &storagev1.Task{
 		Id:   resumeTaskID(tenant, jobID, j),
 		Kind: storagev1.TaskKind_TASK_KIND_RELEASE, Filter: &storagev1.Filter{Tenant: tenant, JobId: jobID},
-		CreatedMs: rl.tx.Meta.ClockMs, UpdatedMs: rl.tx.Meta.ClockMs,
+		CreatedMs: rl.Tx.Meta.ClockMs, UpdatedMs: rl.Tx.Meta.ClockMs,
 	}
 	rl.Step(t, limit)
-	rl.tx.Work += int(t.SeenCount)
+	rl.Tx.Work += int(t.SeenCount)
 	if t.Finished {
 		return nil
 	}
-	return rl.tasks.Start(t)
+	return rl.Tasks.Start(t)
 }
 
 func resumeTaskID(tenant, jobID string, j *storagev1.Job) string {

@@ -14,32 +14,22 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/search"
 	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
-	"github.com/carillon-scheduler/carillon/fsm/internal/timers"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // Remover replaces jobs with tombstones.
 type Remover struct {
-	tx         *txn.Tx
-	expiry     *timers.Expiry
-	records    *jobstore.Records
-	payloads   *jobstore.Payloads
-	status     *jobstore.Status
-	events     *events.Log
-	executions *executions.Store
-	verdicts   *recurring.Verdicts
-	scheduler  *recurring.Scheduler
-	releaser   *Releaser
-}
-
-func NewRemover(
-	tx *txn.Tx, expiry *timers.Expiry, records *jobstore.Records, payloads *jobstore.Payloads, status *jobstore.Status, events *events.Log,
-	executions *executions.Store, verdicts *recurring.Verdicts, scheduler *recurring.Scheduler, releaser *Releaser,
-) *Remover {
-	return &Remover{
-		tx, expiry, records, payloads, status, events, executions, verdicts, scheduler, releaser,
-	}
+	Tx         *txn.Tx
+	Expiry     *txn.Expiry
+	Records    *jobstore.Records
+	Payloads   *jobstore.Payloads
+	Status     *jobstore.Status
+	Events     *events.Log
+	Executions *executions.Store
+	Verdicts   *recurring.Verdicts
+	Scheduler  *recurring.Scheduler
+	Releaser   *Releaser
 }
 
 // Delete replaces a job with a tombstone, cancels its pending executions and asks
@@ -54,13 +44,13 @@ func (rm *Remover) Delete(c *storagev1.DeleteJob) result.Result {
 	if len(c.Hints) > bound.MaxBatch {
 		return result.Result{Refusal: result.Invalid("hints", "more than %d", bound.MaxBatch)}
 	}
-	if first, ok := rm.records.Replay(keys.MethodDelete, c.Tenant, c.JobId, c.IdempotencyKey, c.Hash, func(*storagev1.IdempotencyRecord) []string {
+	if first, ok := rm.Records.Replay(keys.MethodDelete, c.Tenant, c.JobId, c.IdempotencyKey, c.Hash, func(*storagev1.IdempotencyRecord) []string {
 		return []string{"expected_version"}
 	}); ok {
 		return first
 	}
 	key := keys.Job(c.Tenant, c.JobId)
-	j := rows.JobAt(rm.tx, key)
+	j := rows.JobAt(rm.Tx, key)
 	if j == nil {
 		return result.Result{Refusal: result.Refuse(result.NotFound, "no job %q", c.JobId)}
 	}
@@ -78,10 +68,10 @@ func (rm *Remover) Delete(c *storagev1.DeleteJob) result.Result {
 	rm.Remove(c.Tenant, c.JobId, j, true)
 	// Cancel held executions now. Unlike the others, they would never be touched
 	// again, and the leader's hints may miss the newest.
-	task := rm.releaser.ReleaseHeld(c.Tenant, c.JobId, j, bound.MaxBatch)
+	task := rm.Releaser.ReleaseHeld(c.Tenant, c.JobId, j, bound.MaxBatch)
 	for _, hint := range c.Hints {
-		if e := rows.ExecutionAt(rm.tx, hint); e != nil && e.Tenant == c.Tenant && e.JobId == c.JobId && e.Incarnation <= j.Incarnation {
-			rm.executions.Cancel(hint, e, "")
+		if e := rows.ExecutionAt(rm.Tx, hint); e != nil && e.Tenant == c.Tenant && e.JobId == c.JobId && e.Incarnation <= j.Incarnation {
+			rm.Executions.Cancel(hint, e, "")
 		}
 	}
 	return result.Result{Job: rm.recordDelete(c, j), Task: task}
@@ -91,7 +81,7 @@ func (rm *Remover) Delete(c *storagev1.DeleteJob) result.Result {
 // a retry cannot delete a new job with the same id.
 func (rm *Remover) recordDelete(c *storagev1.DeleteJob, j *storagev1.Job) *storagev1.Job {
 	response := jobForResponse(j, nil)
-	rm.records.Put(keys.MethodDelete, c.Tenant, c.JobId, c.IdempotencyKey, &storagev1.IdempotencyRecord{Hash: c.Hash, Job: response})
+	rm.Records.Put(keys.MethodDelete, c.Tenant, c.JobId, c.IdempotencyKey, &storagev1.IdempotencyRecord{Hash: c.Hash, Job: response})
 	return response
 }
 
@@ -100,28 +90,28 @@ func (rm *Remover) recordDelete(c *storagev1.DeleteJob, j *storagev1.Job) *stora
 // because its only execution is cancelled here. Queued occurrences are dropped before
 // earlier executions end, so that none of them starts.
 func (rm *Remover) Remove(tenant, jobID string, j *storagev1.Job, mark bool) {
-	waitingKey, waiting := search.Waiting(rm.tx, tenant, jobID, j)
+	waitingKey, waiting := search.Waiting(rm.Tx, tenant, jobID, j)
 	untouched := series.IsOneShot(j) && (waiting != nil || j.Template != nil) && !j.Triggered
 	if waiting != nil {
-		rm.executions.DropWaiting(waitingKey)
+		rm.Executions.DropWaiting(waitingKey)
 	} else {
 		waiting = search.PausedOneShot(keys.JobRef{Tenant: tenant, JobID: jobID}, j) // it has no row, but its cancellation is recorded
 	}
 	if waiting != nil {
-		rm.executions.PutEnded(waiting, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
+		rm.Executions.PutEnded(waiting, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
 	}
-	rm.verdicts.CloseDeleted(tenant, jobID, j)
-	rm.scheduler.Disarm(tenant, jobID, j)
-	rm.status.DropPause(tenant, jobID, j)
+	rm.Verdicts.CloseDeleted(tenant, jobID, j)
+	rm.Scheduler.Disarm(tenant, jobID, j)
+	rm.Status.DropPause(tenant, jobID, j)
 	switch {
 	case mark && !untouched:
-		rm.status.SetMarker(tenant, jobID, rows.Stop{DeletedTo: j.Incarnation})
+		rm.Status.SetMarker(tenant, jobID, rows.Stop{DeletedTo: j.Incarnation})
 	default:
 		// Keep an older incarnation's marker, but end the job's pause.
-		rm.status.SetMarker(tenant, jobID, rows.Stop{DeletedTo: rm.status.Marker(tenant, jobID).DeletedTo})
+		rm.Status.SetMarker(tenant, jobID, rows.Stop{DeletedTo: rm.Status.Marker(tenant, jobID).DeletedTo})
 	}
 	rm.putTombstone(tenant, jobID, j)
-	rm.payloads.Free(tenant, jobID, j.Incarnation, nil)
+	rm.Payloads.Free(tenant, jobID, j.Incarnation, nil)
 }
 
 // putTombstone turns j's row into a tombstone, which serves retries of create and
@@ -129,26 +119,26 @@ func (rm *Remover) Remove(tenant, jobID string, j *storagev1.Job, mark bool) {
 func (rm *Remover) putTombstone(tenant, jobID string, j *storagev1.Job) {
 	j.Version++
 	j.State = storagev1.JobState_JOB_STATE_DELETED
-	j.DeletedMs, j.UpdatedMs = rm.tx.Meta.ClockMs, rm.tx.Meta.ClockMs
+	j.DeletedMs, j.UpdatedMs = rm.Tx.Meta.ClockMs, rm.Tx.Meta.ClockMs
 	queue := rows.JobQueue(j)
 	j.Template, j.PauseReason, j.Horizon, j.LiveMs = nil, "", nil, nil
 	key := keys.Job(tenant, jobID)
-	rm.tx.Put(key, j)
-	rm.expiry.Put(j.DeletedMs+bound.RecordKeptMS, keys.ExpireJob, key[1:])
-	rm.tx.Meta.Jobs--
-	rm.events.EmitJob(storagev1.EventType_EVENT_TYPE_JOB_DELETED, tenant, jobID, j).Queue = queue
+	rm.Tx.Put(key, j)
+	rm.Expiry.Put(j.DeletedMs+bound.RecordKeptMS, keys.ExpireJob, key[1:])
+	rm.Tx.Meta.Jobs--
+	rm.Events.EmitJob(storagev1.EventType_EVENT_TYPE_JOB_DELETED, tenant, jobID, j).Queue = queue
 }
 
 // RemoveOneShot replaces a one-shot job whose dead letter is gone with a tombstone,
 // since its create may still be retried. While a triggered execution may be live, the
 // job stays and is checked again later.
 func (rm *Remover) RemoveOneShot(id *keys.Identity) {
-	j := rows.ReadJob(rm.tx, id.Tenant, id.JobID)
+	j := rows.ReadJob(rm.Tx, id.Tenant, id.JobID)
 	if j == nil || j.Incarnation != id.Incarnation || j.State == storagev1.JobState_JOB_STATE_DELETED {
 		return
 	}
 	if j.Triggered && rm.MayLive(id.Tenant, id.JobID, id.Incarnation) {
-		rm.expiry.Put(rm.tx.Stamp+bound.HourMS, keys.ExpireOneShot, keys.OfExecution(keys.KindDead, id)[1:])
+		rm.Expiry.Put(rm.Tx.Stamp+bound.HourMS, keys.ExpireOneShot, keys.OfExecution(keys.KindDead, id)[1:])
 		return
 	}
 	rm.Remove(id.Tenant, id.JobID, j, j.Triggered)
@@ -158,14 +148,14 @@ func (rm *Remover) RemoveOneShot(id *keys.Identity) {
 // requeued. It returns true if the entry's search budget is used up.
 func (rm *Remover) MayLive(tenant, jobID string, incarnation uint64) bool {
 	dead := binary.BigEndian.AppendUint64(keys.OfJob(keys.KindDead, tenant, jobID), incarnation)
-	if key, _ := rows.First(rm.tx, dead, keys.PrefixEnd(dead)); key != nil {
+	if key, _ := rows.First(rm.Tx, dead, keys.PrefixEnd(dead)); key != nil {
 		return true
 	}
-	if rm.tx.Searched >= bound.MaxFindRows {
+	if rm.Tx.Searched >= bound.MaxFindRows {
 		return true
 	}
-	f := search.NewFinder(rm.tx, bound.MaxFindRows)
+	f := search.NewFinder(rm.Tx, bound.MaxFindRows)
 	keys, complete := f.Live(tenant, jobID, 1)
-	rm.tx.Searched += f.Spent
+	rm.Tx.Searched += f.Spent
 	return len(keys) > 0 || !complete
 }

@@ -17,17 +17,11 @@ import (
 
 // Triggers runs jobs outside their schedules.
 type Triggers struct {
-	tx       *txn.Tx
-	settings *settings.Cache
-	records  *jobstore.Records
-	status   *jobstore.Status
-	starter  *executions.Starter
-}
-
-func NewTriggers(
-	tx *txn.Tx, settings *settings.Cache, records *jobstore.Records, status *jobstore.Status, starter *executions.Starter,
-) *Triggers {
-	return &Triggers{tx, settings, records, status, starter}
+	Tx       *txn.Tx
+	Settings *settings.Cache
+	Records  *jobstore.Records
+	Status   *jobstore.Status
+	Starter  *executions.Starter
 }
 
 // Trigger makes one execution of a job now, apart from its schedule. A trigger of a paused job is accepted and held.
@@ -38,7 +32,7 @@ func (tr *Triggers) Trigger(c *storagev1.TriggerJob) result.Result {
 	if c.Discriminator == "" || !bound.IsName(c.Discriminator) {
 		return result.Result{Refusal: result.Invalid("discriminator", "malformed")}
 	}
-	if first, ok := tr.records.Replay(keys.MethodTrigger, c.Tenant, c.JobId, c.Discriminator, c.Hash, func(*storagev1.IdempotencyRecord) []string {
+	if first, ok := tr.Records.Replay(keys.MethodTrigger, c.Tenant, c.JobId, c.Discriminator, c.Hash, func(*storagev1.IdempotencyRecord) []string {
 		return []string{"body"}
 	}); ok {
 		if first.Refusal == nil {
@@ -47,11 +41,11 @@ func (tr *Triggers) Trigger(c *storagev1.TriggerJob) result.Result {
 		return first
 	}
 	key := keys.Job(c.Tenant, c.JobId)
-	j := rows.JobAt(tr.tx, key)
+	j := rows.JobAt(tr.Tx, key)
 	if j == nil || j.State == storagev1.JobState_JOB_STATE_DELETED {
 		return result.Result{Refusal: result.Refuse(result.NotFound, "no job %q", c.JobId)}
 	}
-	if tr.settings.TenantGone(c.Tenant) {
+	if tr.Settings.TenantGone(c.Tenant) {
 		return result.Result{Refusal: result.Refuse(result.FailedPrecondition, "tenant %q is deleted", c.Tenant)}
 	}
 	t := tr.template(c, j)
@@ -59,7 +53,7 @@ func (tr *Triggers) Trigger(c *storagev1.TriggerJob) result.Result {
 		return result.Result{Refusal: result.Refuse(result.FailedPrecondition,
 			"the one-shot job is in progress; it can be triggered only before it fires or after it ends")}
 	}
-	if r := tr.settings.NewWorkRefusal(c.OverQuota, t.Queue); r != nil {
+	if r := tr.Settings.NewWorkRefusal(c.OverQuota, t.Queue); r != nil {
 		return result.Result{Refusal: r}
 	}
 	if r := strictTriggerRefusal(j); r != nil {
@@ -67,32 +61,32 @@ func (tr *Triggers) Trigger(c *storagev1.TriggerJob) result.Result {
 	}
 	strict := series.IsStrict(j)
 	if strict {
-		j.LiveMs = append(j.LiveMs, tr.tx.Meta.ClockMs)
+		j.LiveMs = append(j.LiveMs, tr.Tx.Meta.ClockMs)
 	}
 	if !j.Triggered || strict {
 		j.Triggered = true
-		tr.tx.Put(key, j)
+		tr.Tx.Put(key, j)
 	}
 	e := &storagev1.Execution{
 		Tenant: c.Tenant, JobId: c.JobId, Incarnation: j.Incarnation, JobVersion: j.Version,
-		Kind: storagev1.ExecutionKind_EXECUTION_KIND_TRIGGER, NominalMs: tr.tx.Meta.ClockMs, Discriminator: c.Discriminator,
+		Kind: storagev1.ExecutionKind_EXECUTION_KIND_TRIGGER, NominalMs: tr.Tx.Meta.ClockMs, Discriminator: c.Discriminator,
 		Template: t, Blocks: strict, Tracked: strict,
 	}
 	id := keys.ExecutionID(e)
-	tr.tx.Meta.FiredTotal++
-	tr.status.MarkPaused(c.Tenant, c.JobId, j)
-	tr.starter.Admit(e, nil)
-	tr.records.Put(keys.MethodTrigger, c.Tenant, c.JobId, c.Discriminator, &storagev1.IdempotencyRecord{Hash: c.Hash, ExecutionId: id})
+	tr.Tx.Meta.FiredTotal++
+	tr.Status.MarkPaused(c.Tenant, c.JobId, j)
+	tr.Starter.Admit(e, nil)
+	tr.Records.Put(keys.MethodTrigger, c.Tenant, c.JobId, c.Discriminator, &storagev1.IdempotencyRecord{Hash: c.Hash, ExecutionId: id})
 	return result.Result{ExecutionID: id, Items: []result.Item{{}}}
 }
 
 // template returns the template for a triggered execution, or nil while a
 // one-shot job's execution is ready, running or waiting for a retry.
 func (tr *Triggers) template(c *storagev1.TriggerJob, j *storagev1.Job) *storagev1.Template {
-	if t := search.TemplateOf(tr.tx, c.Tenant, c.JobId, j); t != nil {
+	if t := search.TemplateOf(tr.Tx, c.Tenant, c.JobId, j); t != nil {
 		return t
 	}
-	f := search.NewFinder(tr.tx, bound.MaxFindRows)
+	f := search.NewFinder(tr.Tx, bound.MaxFindRows)
 	id := keys.OneShotIdentity(c.Tenant, c.JobId, j)
 	if e, _ := f.Dead(&id); e != nil {
 		return e.Template

@@ -19,13 +19,9 @@ import (
 // requeue writes a record that names its job. It is stored as an idempotency record of the
 // key's prefix and queue, and renewed for as long as the job is unfinished.
 type UniqueKeys struct {
-	tx      *txn.Tx
-	records *jobstore.Records
-	status  *jobstore.Status
-}
-
-func NewUniqueKeys(tx *txn.Tx, records *jobstore.Records, status *jobstore.Status) *UniqueKeys {
-	return &UniqueKeys{tx, records, status}
+	Tx      *txn.Tx
+	Records *jobstore.Records
+	Status  *jobstore.Status
 }
 
 // newest returns the newest job of c's key. It returns nil if there is none, or if
@@ -33,7 +29,7 @@ func NewUniqueKeys(tx *txn.Tx, records *jobstore.Records, status *jobstore.Statu
 func (u *UniqueKeys) newest(c *storagev1.CreateJob) (jobID string, j *storagev1.Job, r *result.Refusal) {
 	prefix := append(keys.TenantPrefix(keys.KindJob, c.Tenant), c.JobId...)
 	skipped := 0
-	rows.ScanPrefix(u.tx, prefix, func(key, value []byte) bool {
+	rows.ScanPrefix(u.Tx, prefix, func(key, value []byte) bool {
 		job, row := rows.DecodeJob(key, value)
 		if row.UniqueKey == c.UniqueKey && row.DebounceKey == c.DebounceKey {
 			jobID, j = strings.Clone(job.JobID), row
@@ -54,10 +50,10 @@ func (u *UniqueKeys) newest(c *storagev1.CreateJob) (jobID string, j *storagev1.
 
 // holder returns the unfinished job that has c's unique key, or nil.
 func (u *UniqueKeys) holder(c *storagev1.CreateJob) (jobID string, j *storagev1.Job, r *result.Refusal) {
-	if jobID, j, r = u.newest(c); r != nil || j != nil && !search.LocateOneShot(u.tx, c.Tenant, jobID, j).Finished {
+	if jobID, j, r = u.newest(c); r != nil || j != nil && !search.LocateOneShot(u.Tx, c.Tenant, jobID, j).Finished {
 		return jobID, j, r
 	}
-	rec := u.records.Get(keys.MethodKeyHolder, c.Tenant, c.JobId, c.Template.Queue)
+	rec := u.Records.Get(keys.MethodKeyHolder, c.Tenant, c.JobId, c.Template.Queue)
 	if j = u.requeued(c.Tenant, c.Template.Queue, rec); j.GetUniqueKey() != c.UniqueKey {
 		return "", nil, nil
 	}
@@ -69,8 +65,8 @@ func (u *UniqueKeys) requeued(tenant, queue string, rec *storagev1.IdempotencyRe
 	if rec == nil {
 		return nil
 	}
-	j := u.status.JobOf(&storagev1.Execution{Tenant: tenant, JobId: rec.JobId, Incarnation: rec.Incarnation})
-	if j == nil || j.Queue != queue || search.LocateOneShot(u.tx, tenant, rec.JobId, j).Finished {
+	j := u.Status.JobOf(&storagev1.Execution{Tenant: tenant, JobId: rec.JobId, Incarnation: rec.Incarnation})
+	if j == nil || j.Queue != queue || search.LocateOneShot(u.Tx, tenant, rec.JobId, j).Finished {
 		return nil
 	}
 	return j
@@ -79,7 +75,7 @@ func (u *UniqueKeys) requeued(tenant, queue string, rec *storagev1.IdempotencyRe
 // Retake gives j its unique key back before its dead letter e is requeued to a queue. It
 // refuses if another job has the key there.
 func (u *UniqueKeys) Retake(e *storagev1.Execution, j *storagev1.Job, queue string) *result.Refusal {
-	if j.UniqueKey == "" || !e.OneShot || u.tx.Meta.Level < bound.RecoveryLevel {
+	if j.UniqueKey == "" || !e.OneShot || u.Tx.Meta.Level < bound.RecoveryLevel {
 		return nil
 	}
 	prefix := idhash.KeyPrefix(tagOfPrefix(e.JobId), queue, j.UniqueKey, "")
@@ -91,10 +87,10 @@ func (u *UniqueKeys) Retake(e *storagev1.Execution, j *storagev1.Job, queue stri
 		return result.Refuse(result.FailedPrecondition,
 			"the dead letter conflicts with the unfinished job %q, which has the same unique key", otherID)
 	}
-	if old := u.records.Get(keys.MethodKeyHolder, e.Tenant, prefix, queue); old != nil {
-		u.tx.Delete(keys.Expiry(old.RecordedMs+bound.RecordKeptMS, keys.ExpireRecord, keys.Record(keys.MethodKeyHolder, e.Tenant, prefix, queue)[1:]))
+	if old := u.Records.Get(keys.MethodKeyHolder, e.Tenant, prefix, queue); old != nil {
+		u.Tx.Delete(keys.Expiry(old.RecordedMs+bound.RecordKeptMS, keys.ExpireRecord, keys.Record(keys.MethodKeyHolder, e.Tenant, prefix, queue)[1:]))
 	}
-	u.records.Put(keys.MethodKeyHolder, e.Tenant, prefix, queue, &storagev1.IdempotencyRecord{JobId: e.JobId, Incarnation: j.Incarnation})
+	u.Records.Put(keys.MethodKeyHolder, e.Tenant, prefix, queue, &storagev1.IdempotencyRecord{JobId: e.JobId, Incarnation: j.Incarnation})
 	return nil
 }
 
@@ -105,6 +101,6 @@ func (u *UniqueKeys) Renew(key []byte, rec *storagev1.IdempotencyRecord) {
 		return
 	}
 	if tenant, prefix, queue := k.Name(), k.Name(), k.Name(); u.requeued(tenant, queue, rec) != nil {
-		u.records.Put(keys.MethodKeyHolder, tenant, prefix, queue, rec)
+		u.Records.Put(keys.MethodKeyHolder, tenant, prefix, queue, rec)
 	}
 }

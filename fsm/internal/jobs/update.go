@@ -16,35 +16,24 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
 	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
 	"github.com/carillon-scheduler/carillon/fsm/internal/tasks"
-	"github.com/carillon-scheduler/carillon/fsm/internal/timers"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // Updater changes, pauses and resumes jobs.
 type Updater struct {
-	tx         *txn.Tx
-	timers     *timers.Index
-	settings   *settings.Cache
-	records    *jobstore.Records
-	payloads   *jobstore.Payloads
-	status     *jobstore.Status
-	events     *events.Log
-	tasks      *tasks.Registry
-	executions *executions.Store
-	verdicts   *recurring.Verdicts
-	scheduler  *recurring.Scheduler
-	releaser   *Releaser
-}
-
-func NewUpdater(
-	tx *txn.Tx, timers *timers.Index, settings *settings.Cache, records *jobstore.Records, payloads *jobstore.Payloads, status *jobstore.Status,
-	events *events.Log, tasks *tasks.Registry, executions *executions.Store, verdicts *recurring.Verdicts, scheduler *recurring.Scheduler,
-	releaser *Releaser,
-) *Updater {
-	return &Updater{
-		tx, timers, settings, records, payloads, status, events, tasks, executions, verdicts, scheduler, releaser,
-	}
+	Tx         *txn.Tx
+	Timers     *txn.Timers
+	Settings   *settings.Cache
+	Records    *jobstore.Records
+	Payloads   *jobstore.Payloads
+	Status     *jobstore.Status
+	Events     *events.Log
+	Tasks      *tasks.Registry
+	Executions *executions.Store
+	Verdicts   *recurring.Verdicts
+	Scheduler  *recurring.Scheduler
+	Releaser   *Releaser
 }
 
 // Update changes the named fields of a job. Existing executions keep the settings
@@ -53,17 +42,17 @@ func (up *Updater) Update(c *storagev1.UpdateJob) result.Result {
 	if r := spec.ValidUpdate(c); r != nil {
 		return result.Result{Refusal: r}
 	}
-	if r := spec.ValidAtLevel(c.Fields, up.tx.Meta.Level); r != nil {
+	if r := spec.ValidAtLevel(c.Fields, up.Tx.Meta.Level); r != nil {
 		return result.Result{Refusal: r}
 	}
-	if first, ok := up.records.Replay(keys.MethodUpdate, c.Tenant, c.JobId, c.IdempotencyKey, c.Hash,
+	if first, ok := up.Records.Replay(keys.MethodUpdate, c.Tenant, c.JobId, c.IdempotencyKey, c.Hash,
 		func(rec *storagev1.IdempotencyRecord) []string {
 			return spec.UpdateDifference(c, rec)
 		}); ok {
 		return first
 	}
 	key := keys.Job(c.Tenant, c.JobId)
-	j := rows.JobAt(up.tx, key)
+	j := rows.JobAt(up.Tx, key)
 	if j == nil || j.State == storagev1.JobState_JOB_STATE_DELETED {
 		return result.Result{Refusal: result.Refuse(result.NotFound, "no job %q", c.JobId)}
 	}
@@ -71,29 +60,29 @@ func (up *Updater) Update(c *storagev1.UpdateJob) result.Result {
 		return result.Result{Refusal: spec.VersionRefusal(j)}
 	}
 	u := &update{Updater: up, c: c, j: j}
-	u.waitingKey, u.waiting = search.Waiting(up.tx, c.Tenant, c.JobId, j)
+	u.waitingKey, u.waiting = search.Waiting(up.Tx, c.Tenant, c.JobId, j)
 	if u.waiting == nil && (u.hasTemplate() || u.has("schedule")) {
-		u.dueKey, u.due = search.Unstarted(up.tx, up.tx.Meta.Level, c.Tenant, c.JobId, j)
+		u.dueKey, u.due = search.Unstarted(up.Tx, up.Tx.Meta.Level, c.Tenant, c.JobId, j)
 	}
 	u.oldTemplate = u.template()
 	if r := u.check(); r != nil {
 		return result.Result{Refusal: r}
 	}
-	up.status.Open(c.Tenant, c.JobId, j)
+	up.Status.Open(c.Tenant, c.JobId, j)
 	// If a pause has ended and its task has not reached this job yet, apply that
 	// pause's catch-up policy before the update changes the job.
-	up.scheduler.Unpark(c.Tenant, c.JobId, j, up.tasks.ResumePolicy(c.Tenant, j))
+	up.Scheduler.Unpark(c.Tenant, c.JobId, j, up.Tasks.ResumePolicy(c.Tenant, j))
 	u.closeOldSchedule()
 	j.Version++
-	j.UpdatedMs = up.tx.Meta.ClockMs
+	j.UpdatedMs = up.Tx.Meta.ClockMs
 	if slices.ContainsFunc(c.Fields, spec.IsDefinition) {
 		j.PutHash = nil
 	}
 	u.run()
-	up.status.Close()
-	up.tx.Put(key, j)
+	up.Status.Close()
+	up.Tx.Put(key, j)
 	response := u.response()
-	up.records.Put(keys.MethodUpdate, c.Tenant, c.JobId, c.IdempotencyKey, &storagev1.IdempotencyRecord{
+	up.Records.Put(keys.MethodUpdate, c.Tenant, c.JobId, c.IdempotencyKey, &storagev1.IdempotencyRecord{
 		Hash: c.Hash, Job: response, Fields: c.Fields,
 	})
 	return result.Result{Job: response, Task: u.task}
@@ -164,7 +153,7 @@ func (u *update) template() *storagev1.Template {
 // mayLive reports whether the job has a live execution. It returns true if the bounded
 // search cannot rule that out.
 func (u *update) mayLive() bool {
-	keys, complete := search.NewFinder(u.tx, bound.MaxFindRows).Live(u.c.Tenant, u.c.JobId, 1)
+	keys, complete := search.NewFinder(u.Tx, bound.MaxFindRows).Live(u.c.Tenant, u.c.JobId, 1)
 	return len(keys) > 0 || !complete
 }
 
@@ -174,7 +163,7 @@ func (u *update) check() *result.Refusal {
 	fired := series.IsOneShot(j) && u.template() == nil
 	if u.has("state") {
 		switch {
-		case c.Pause.GetUntilMs() != 0 && c.Pause.UntilMs <= u.tx.Stamp:
+		case c.Pause.GetUntilMs() != 0 && c.Pause.UntilMs <= u.Tx.Stamp:
 			return result.Invalid("until", "has passed")
 		case c.State != storagev1.JobState_JOB_STATE_ACTIVE && c.State != storagev1.JobState_JOB_STATE_PAUSED:
 			return result.Invalid("state", "must be active or paused")
@@ -187,13 +176,13 @@ func (u *update) check() *result.Refusal {
 		}
 	}
 	if fired && (u.has("schedule") || u.hasTemplate()) {
-		return spec.FiredRefusal(u.tx.Meta.Level)
+		return spec.FiredRefusal(u.Tx.Meta.Level)
 	}
 	if u.due != nil && u.has("schedule") {
 		return spec.DueRefusal()
 	}
 	if u.has("queue") && c.Template.GetQueue() != u.template().GetQueue() {
-		if r := u.settings.DrainRefusal(c.Template.GetQueue()); r != nil {
+		if r := u.Settings.DrainRefusal(c.Template.GetQueue()); r != nil {
 			return r
 		}
 	}
@@ -207,7 +196,7 @@ func (u *update) check() *result.Refusal {
 		return spec.KindRefusal()
 	}
 	var r *result.Refusal
-	if u.schedule, r = spec.ResolveSchedule(c.Schedule, j.Schedule, u.tx.Stamp); r != nil {
+	if u.schedule, r = spec.ResolveSchedule(c.Schedule, j.Schedule, u.Tx.Stamp); r != nil {
 		return r
 	}
 	if series.IsOneShot(j) {
@@ -223,10 +212,10 @@ func (u *update) check() *result.Refusal {
 				return r
 			}
 		}
-		u.horizon = series.UsableHorizon(c.Horizon, c.HorizonFromMs, max(u.tx.Stamp, j.WatermarkMs))
+		u.horizon = series.UsableHorizon(c.Horizon, c.HorizonFromMs, max(u.Tx.Stamp, j.WatermarkMs))
 		probe.Horizon = u.horizon
 	}
-	if _, ok := series.First(probe, u.tx.Stamp); !ok && !series.ExceedsHorizon(probe) {
+	if _, ok := series.First(probe, u.Tx.Stamp); !ok && !series.ExceedsHorizon(probe) {
 		return result.Invalid("schedule", "has no future occurrences")
 	}
 	return nil
@@ -254,12 +243,12 @@ func (u *update) run() {
 	resume := u.has("state") && c.State == storagev1.JobState_JOB_STATE_ACTIVE && wasPaused
 	if !pause && !resume {
 		// Emit this first, because the new schedule may exhaust the job.
-		updated := u.events.EmitJob(storagev1.EventType_EVENT_TYPE_JOB_UPDATED, c.Tenant, c.JobId, j)
+		updated := u.Events.EmitJob(storagev1.EventType_EVENT_TYPE_JOB_UPDATED, c.Tenant, c.JobId, j)
 		defer u.noteJobState(updated)
 		if j.State == storagev1.JobState_JOB_STATE_EXHAUSTED && u.schedule == nil && (series.IsOneShot(j) || series.Ended(j)) {
 			// An update can reactivate an exhausted job, so record that this one did
 			// not.
-			u.events.EmitJob(storagev1.EventType_EVENT_TYPE_JOB_EXHAUSTED, c.Tenant, c.JobId, j)
+			u.Events.EmitJob(storagev1.EventType_EVENT_TYPE_JOB_EXHAUSTED, c.Tenant, c.JobId, j)
 		}
 	}
 	u.reschedule(wasPaused, oldQueue)
@@ -282,7 +271,7 @@ func (u *update) changedTemplate() *storagev1.Template {
 	spec.UpdateTemplate(t, u.c)
 	for _, field := range u.c.Fields {
 		if field == "payload" { // once for each mention, because the writes are part of the hash chain
-			slim := u.payloads.Store(&storagev1.Template{Payload: u.c.Template.Payload}, u.c.Tenant, u.c.JobId, u.j)
+			slim := u.Payloads.Store(&storagev1.Template{Payload: u.c.Template.Payload}, u.c.Tenant, u.c.JobId, u.j)
 			t.Payload, t.BlobVersion, t.BlobSize = slim.Payload, slim.BlobVersion, slim.BlobSize
 		}
 	}
@@ -292,7 +281,7 @@ func (u *update) changedTemplate() *storagev1.Template {
 // setTemplate stores the new template and drops the old one's blob if it was replaced.
 func (u *update) setTemplate(t *storagev1.Template) {
 	if old := u.template(); old.BlobVersion != 0 && old.BlobVersion != t.BlobVersion {
-		u.payloads.Drop(u.c.Tenant, u.c.JobId, u.j, old)
+		u.Payloads.Drop(u.c.Tenant, u.c.JobId, u.j, old)
 	}
 	if series.IsOneShot(u.j) {
 		rows.SetStream(u.j, t)
@@ -302,7 +291,7 @@ func (u *update) setTemplate(t *storagev1.Template) {
 		u.waiting.Template = t
 	case u.due != nil:
 		u.due.JobVersion = u.j.Version
-		u.executions.ReplaceTemplate(u.dueKey, u.due, t)
+		u.Executions.ReplaceTemplate(u.dueKey, u.due, t)
 	default:
 		u.j.Template = t
 	}
@@ -323,14 +312,14 @@ func (u *update) reschedule(paused bool, oldQueue string) {
 	}
 	switch {
 	case u.waiting != nil:
-		u.executions.DropWaiting(u.waitingKey)
+		u.Executions.DropWaiting(u.waitingKey)
 		u.waiting.NominalMs, u.waiting.JobVersion = j.Schedule.AtMs, j.Version
-		u.executions.PutWaiting(u.waiting)
+		u.Executions.PutWaiting(u.waiting)
 		u.waitingKey = keys.JobTimer(j.Schedule.AtMs, keys.TimerOneShot, tenant, jobID)
 	case j.State == storagev1.JobState_JOB_STATE_EXHAUSTED && !series.IsOneShot(j) && !series.Ended(j):
 		u.revive()
 	case j.NextMs != 0 && u.template().GetQueue() != oldQueue:
-		u.scheduler.Arm(tenant, jobID, j, j.NextMs, j.TimerMs)
+		u.Scheduler.Arm(tenant, jobID, j, j.NextMs, j.TimerMs)
 	}
 }
 

@@ -21,18 +21,18 @@ import (
 // its current one. Executions in other queues stay, because the caller may have no
 // access to those.
 func (u *update) moveOldExecutions(oldQueue string) {
-	if !u.tx.HasJobFeatures() || series.IsOneShot(u.j) || u.j.Template.GetQueue() == oldQueue {
+	if !u.Tx.HasJobFeatures() || series.IsOneShot(u.j) || u.j.Template.GetQueue() == oldQueue {
 		return
 	}
 	moved := 0
 	for _, key := range u.keysInQueue(oldQueue) {
-		e := rows.ExecutionAt(u.tx, key)
+		e := rows.ExecutionAt(u.Tx, key)
 		if !rows.IsUnstarted(e) || e.Incarnation != u.j.Incarnation || e.Template.GetQueue() != oldQueue {
 			continue
 		}
 		t := e.Template.CloneVT()
 		t.Queue = u.j.Template.Queue
-		u.executions.ReplaceTemplate(key, e, t)
+		u.Executions.ReplaceTemplate(key, e, t)
 		if moved++; moved == bound.MaxMovedExecutions {
 			return
 		}
@@ -51,9 +51,9 @@ func (u *update) keysInQueue(queue string) (rowKeys [][]byte) {
 		}
 		rowKeys = append(rowKeys, keys.Ready(e))
 	}
-	f := search.NewFinder(u.tx, bound.MaxFindRows)
+	f := search.NewFinder(u.Tx, bound.MaxFindRows)
 	scan := func(prefix []byte, matches func(key []byte) bool) {
-		rows.ScanPrefix(u.tx, prefix, func(key, _ []byte) bool {
+		rows.ScanPrefix(u.Tx, prefix, func(key, _ []byte) bool {
 			if len(rowKeys) >= bound.MaxBatch || !f.Spend() {
 				return false
 			}
@@ -90,13 +90,13 @@ func (u *update) overlapAfter() (policy storagev1.Overlap, strict bool) {
 func (u *update) checkOverlap() *result.Refusal {
 	j := u.j
 	policy, strict := u.overlapAfter()
-	mayHaveUnscheduled := j.Triggered || u.status.Marker(u.c.Tenant, u.c.JobId).DeletedTo != 0
+	mayHaveUnscheduled := j.Triggered || u.Status.Marker(u.c.Tenant, u.c.JobId).DeletedTo != 0
 	u.adopts = policy > storagev1.Overlap_OVERLAP_ALLOW && !series.IsOneShot(j) &&
 		(!series.Blocks(j) || strict && !j.StrictOverlap && mayHaveUnscheduled)
 	if !u.adopts {
 		return nil
 	}
-	_, complete := search.NewFinder(u.tx, bound.MaxFindRows).Live(u.c.Tenant, u.c.JobId, bound.MaxAdoptedExecutions)
+	_, complete := search.NewFinder(u.Tx, bound.MaxFindRows).Live(u.c.Tenant, u.c.JobId, bound.MaxAdoptedExecutions)
 	if !complete {
 		return &result.Refusal{
 			Code: result.FailedPrecondition, Field: "overlap",
@@ -114,26 +114,26 @@ func (u *update) setOverlap() {
 	j.Overlap, j.StrictOverlap = u.overlapAfter()
 	if u.adopts {
 		// This includes executions that the old schedule has just created.
-		live, _ := search.NewFinder(u.tx, bound.MaxFindRows).Live(u.c.Tenant, u.c.JobId, bound.MaxAdoptedExecutions+3*bound.MaxOccurrences)
-		u.scheduler.TrackLive(j, live)
+		live, _ := search.NewFinder(u.Tx, bound.MaxFindRows).Live(u.c.Tenant, u.c.JobId, bound.MaxAdoptedExecutions+3*bound.MaxOccurrences)
+		u.Scheduler.TrackLive(j, live)
 	}
 	if j.Overlap == storagev1.Overlap_OVERLAP_SKIP {
-		u.verdicts.DropQueued(u.c.Tenant, u.c.JobId, j, series.WhySkippedOverlap)
+		u.Verdicts.DropQueued(u.c.Tenant, u.c.JobId, j, series.WhySkippedOverlap)
 	}
-	u.scheduler.StartQueued(u.c.Tenant, u.c.JobId, j)
+	u.Scheduler.StartQueued(u.c.Tenant, u.c.JobId, j)
 }
 
 // revive reactivates an exhausted job that regained a run because a queued occurrence
 // was dropped. Occurrences that fell due while that one was queued are skipped as
 // overlapping.
 func (u *update) revive() {
-	j, to := u.j, u.tx.Stamp-series.Offset(u.j)
-	u.verdicts.CloseUpTo(u.c.Tenant, u.c.JobId, j, to, series.WhySkippedOverlap)
+	j, to := u.j, u.Tx.Stamp-series.Offset(u.j)
+	u.Verdicts.CloseUpTo(u.c.Tenant, u.c.JobId, j, to, series.WhySkippedOverlap)
 	if series.ExceedsHorizon(j) && j.Horizon.ToMs < to {
-		u.verdicts.CloseUnknown(u.c.Tenant, u.c.JobId, j, to, series.WhySkippedOverlap)
+		u.Verdicts.CloseUnknown(u.c.Tenant, u.c.JobId, j, to, series.WhySkippedOverlap)
 		j.WatermarkMs, j.Horizon.ToMs = to, to
 	}
-	series.NoteZone(u.tx.Meta, j.Horizon) // the scan for outdated horizons skipped this job
+	series.NoteZone(u.Tx.Meta, j.Horizon) // the scan for outdated horizons skipped this job
 	j.State = storagev1.JobState_JOB_STATE_ACTIVE
-	u.scheduler.Rearm(u.c.Tenant, u.c.JobId, j, 0)
+	u.Scheduler.Rearm(u.c.Tenant, u.c.JobId, j, 0)
 }

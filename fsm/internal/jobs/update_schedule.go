@@ -14,13 +14,13 @@ import (
 // the job.
 func (u *update) noteRedefinition() {
 	j, t := u.j, u.c.Template
-	if !u.tx.HasJobFeatures() || series.IsOneShot(j) {
+	if !u.Tx.HasJobFeatures() || series.IsOneShot(j) {
 		return
 	}
-	u.scheduler.KeepRedefinedTime(j)
+	u.Scheduler.KeepRedefinedTime(j)
 	if u.schedule != nil && !u.keepsPast() ||
 		u.has("queue") && t.Queue != j.Template.Queue || u.has("retention") && t.RetentionMs != j.Template.RetentionMs {
-		j.RedefinedMs = u.tx.Meta.ClockMs
+		j.RedefinedMs = u.Tx.Meta.ClockMs
 	}
 }
 
@@ -30,7 +30,7 @@ func (u *update) keepsPast() bool {
 	j := u.j
 	oldStart, oldEnd := series.BoundsOf(j.Schedule)
 	start, end := series.BoundsOf(u.schedule)
-	now := u.tx.Meta.ClockMs
+	now := u.Tx.Meta.ClockMs
 	return series.SameInstants(j.Schedule, u.schedule) && start == oldStart && (oldEnd == 0 || oldEnd >= now) && (end == 0 || end >= now) &&
 		series.RunsLeft(j) > 0 && !series.IsExhausted(j) && j.ZoneChange == nil && j.Horizon.GetZoneVersion() == u.horizon.GetZoneVersion()
 }
@@ -45,35 +45,35 @@ func (u *update) closeOldSchedule() {
 	if u.schedule == nil || series.IsOneShot(j) {
 		return
 	}
-	if u.samePending = continues(j, u.schedule, u.tx.Stamp); u.samePending {
+	if u.samePending = continues(j, u.schedule, u.Tx.Stamp); u.samePending {
 		u.pacedMS = series.PacedTo(j)
 		u.keepHorizon()
 		return
 	}
-	paused := u.settings.Stopped(tenant, j)
-	if !paused && j.NextMs != 0 && j.NextMs <= u.tx.Stamp {
-		u.scheduler.DecideDue(tenant, jobID, j, nil, false)
+	paused := u.Settings.Stopped(tenant, j)
+	if !paused && j.NextMs != 0 && j.NextMs <= u.Tx.Stamp {
+		u.Scheduler.DecideDue(tenant, jobID, j, nil, false)
 	}
 	if !paused && j.HeldRule != storagev1.CatchUp_CATCH_UP_UNSPECIFIED {
 		// The pause's occurrences are decided. The rest follow the job's own policy.
 		j.HeldRule = storagev1.CatchUp_CATCH_UP_UNSPECIFIED
-		u.scheduler.DecideDue(tenant, jobID, j, nil, false)
+		u.Scheduler.DecideDue(tenant, jobID, j, nil, false)
 	}
-	if to := series.MissedTo(j, u.tx.Stamp); !paused && j.NextMs != 0 && j.WatermarkMs < to {
+	if to := series.MissedTo(j, u.Tx.Stamp); !paused && j.NextMs != 0 && j.WatermarkMs < to {
 		// More were missed than can start at once. Skip them, then start those that
 		// are due but not missed.
-		u.verdicts.CloseUpTo(tenant, jobID, j, to, series.WhySkippedReplaced)
-		u.scheduler.DecideDue(tenant, jobID, j, nil, false)
+		u.Verdicts.CloseUpTo(tenant, jobID, j, to, series.WhySkippedReplaced)
+		u.Scheduler.DecideDue(tenant, jobID, j, nil, false)
 	}
-	u.verdicts.PassHorizon(tenant, jobID, j)
+	u.Verdicts.PassHorizon(tenant, jobID, j)
 	why := series.WhySkippedReplaced
 	if paused {
 		why = series.WhySkippedPaused
 	}
-	u.verdicts.CloseUpTo(tenant, jobID, j, u.tx.Stamp-series.Offset(j), why)
-	u.verdicts.PassSkipped(tenant, jobID, j, u.tx.Stamp)
-	u.verdicts.CloseUpTo(tenant, jobID, j, u.tx.Stamp, series.WhySkippedReplaced)
-	u.verdicts.CloseUnknown(tenant, jobID, j, u.tx.Stamp, why)
+	u.Verdicts.CloseUpTo(tenant, jobID, j, u.Tx.Stamp-series.Offset(j), why)
+	u.Verdicts.PassSkipped(tenant, jobID, j, u.Tx.Stamp)
+	u.Verdicts.CloseUpTo(tenant, jobID, j, u.Tx.Stamp, series.WhySkippedReplaced)
+	u.Verdicts.CloseUnknown(tenant, jobID, j, u.Tx.Stamp, why)
 }
 
 // continues reports whether j has undecided past occurrences and s has the same ones.
@@ -93,11 +93,11 @@ func continues(j *storagev1.Job, s *storagev1.Schedule, nowMS int64) bool {
 func (u *update) keepHorizon() {
 	switch old := u.j.Horizon; {
 	case u.horizon == nil:
-	case old.ToMs < u.tx.Stamp:
+	case old.ToMs < u.Tx.Stamp:
 		u.horizon = old
 		u.horizon.Ended = false
 	default:
-		series.KeepDue(old, u.horizon, u.tx.Stamp)
+		series.KeepDue(old, u.horizon, u.Tx.Stamp)
 	}
 }
 
@@ -105,19 +105,19 @@ func (u *update) keepHorizon() {
 func (u *update) moveRecurring(paused bool) {
 	j, tenant, jobID := u.j, u.c.Tenant, u.c.JobId
 	j.Horizon, j.ZoneChange = u.horizon, nil
-	series.NoteZone(u.tx.Meta, j.Horizon)
+	series.NoteZone(u.Tx.Meta, j.Horizon)
 	if !u.samePending {
 		u.passToNow()
 	} else if paused || j.Parked {
 		return
 	}
-	u.scheduler.Disarm(tenant, jobID, j)
+	u.Scheduler.Disarm(tenant, jobID, j)
 	// There may be no next occurrence, if closeOldSchedule used up the runs. A paused
 	// job stays paused with its held executions, and becomes exhausted when it is
 	// resumed.
 	if !paused {
 		j.State = storagev1.JobState_JOB_STATE_ACTIVE
-		u.scheduler.Rearm(tenant, jobID, j, u.pacedMS)
+		u.Scheduler.Rearm(tenant, jobID, j, u.pacedMS)
 	}
 }
 
@@ -125,11 +125,11 @@ func (u *update) moveRecurring(paused bool) {
 func (u *update) passToNow() {
 	j := u.j
 	j.WindowFromMs = 0
-	if next, ok := series.First(j, u.tx.Stamp); ok {
+	if next, ok := series.First(j, u.Tx.Stamp); ok {
 		// Do not go beyond now, because a later update may have an earlier first
 		// occurrence.
-		j.WatermarkMs = max(j.WatermarkMs, min(next-1, u.tx.Stamp))
+		j.WatermarkMs = max(j.WatermarkMs, min(next-1, u.Tx.Stamp))
 	} else if series.ExceedsHorizon(j) {
-		j.WatermarkMs = max(j.WatermarkMs, u.tx.Stamp)
+		j.WatermarkMs = max(j.WatermarkMs, u.Tx.Stamp)
 	}
 }

@@ -12,15 +12,11 @@ import (
 
 // Monitors records the last success of the recurring jobs that have the monitor label.
 type Monitors struct {
-	tx *txn.Tx
+	Tx *txn.Tx
 
 	// names includes every job that has a monitor row, which spares other jobs a read. It may
 	// include more, so only the rows decide a result.
 	names map[keys.JobRef]bool
-}
-
-func NewMonitors(tx *txn.Tx) *Monitors {
-	return &Monitors{tx: tx}
 }
 
 func (ms *Monitors) Load(r rows.Reader) {
@@ -36,22 +32,22 @@ func (ms *Monitors) Load(r rows.Reader) {
 // JobChanged adds or removes the monitor row of a job that has changed or, if isSwept is set, whose row was removed.
 func (ms *Monitors) JobChanged(tenant, jobID string, j *storagev1.Job, isSwept bool) {
 	_, wanted := rows.MonitorValue(j.Labels)
-	wanted = wanted && ms.tx.HasJobFeatures() && !isSwept && j.State != storagev1.JobState_JOB_STATE_DELETED && !series.IsOneShot(j)
+	wanted = wanted && ms.Tx.HasJobFeatures() && !isSwept && j.State != storagev1.JobState_JOB_STATE_DELETED && !series.IsOneShot(j)
 	if !wanted && !ms.names[keys.JobRef{Tenant: tenant, JobID: jobID}] {
 		return
 	}
 	key := keys.Monitor(tenant, jobID)
-	value, exists := ms.tx.Get(key)
+	value, exists := ms.Tx.Get(key)
 	if !wanted {
 		delete(ms.names, keys.JobRef{Tenant: tenant, JobID: jobID})
 		if exists {
-			ms.tx.Delete(key)
+			ms.Tx.Delete(key)
 		}
 		return
 	}
 	if m, ok := rows.DecodeMonitor(value); !ok || m.Incarnation != j.Incarnation {
 		ms.names[keys.JobRef{Tenant: strings.Clone(tenant), JobID: strings.Clone(jobID)}] = true
-		ms.tx.Set(key, rows.Monitor{Incarnation: j.Incarnation, SinceMS: ms.tx.Meta.ClockMs}.Encode())
+		ms.Tx.Set(key, rows.Monitor{Incarnation: j.Incarnation, SinceMS: ms.Tx.Meta.ClockMs}.Encode())
 	}
 }
 
@@ -62,9 +58,9 @@ func (ms *Monitors) RecordSuccess(e *storagev1.Execution) {
 		return
 	}
 	key := keys.Monitor(e.Tenant, e.JobId)
-	value, _ := ms.tx.Get(key)
+	value, _ := ms.Tx.Get(key)
 	if m, ok := rows.DecodeMonitor(value); ok && m.Incarnation == e.Incarnation {
-		m.LastSuccessMS = ms.tx.Meta.ClockMs
-		ms.tx.Set(key, m.Encode())
+		m.LastSuccessMS = ms.Tx.Meta.ClockMs
+		ms.Tx.Set(key, m.Encode())
 	}
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/search"
 	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
-	"github.com/carillon-scheduler/carillon/fsm/internal/timers"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -21,13 +20,9 @@ const blobBytesPerRow = 32 << 10
 
 // Payloads stores large payloads in blob rows, and removes them when nothing needs them.
 type Payloads struct {
-	tx       *txn.Tx
-	expiry   *timers.Expiry
-	settings *settings.Cache
-}
-
-func NewPayloads(tx *txn.Tx, expiry *timers.Expiry, settings *settings.Cache) *Payloads {
-	return &Payloads{tx, expiry, settings}
+	Tx       *txn.Tx
+	Expiry   *txn.Expiry
+	Settings *settings.Cache
 }
 
 // Store returns the template in its stored form. A large payload is moved to a
@@ -36,7 +31,7 @@ func (p *Payloads) Store(t *storagev1.Template, tenant, jobID string, j *storage
 	if len(t.GetPayload()) <= bound.InlinePayloadBytes {
 		return t
 	}
-	p.tx.Set(keys.Blob(tenant, jobID, j.Incarnation, j.Version), bytes.Clone(t.Payload))
+	p.Tx.Set(keys.Blob(tenant, jobID, j.Incarnation, j.Version), bytes.Clone(t.Payload))
 	slim := t.CloneVT()
 	slim.Payload, slim.BlobVersion, slim.BlobSize = nil, j.Version, uint64(len(t.Payload))
 	return slim
@@ -48,7 +43,7 @@ func (p *Payloads) Store(t *storagev1.Template, tenant, jobID string, j *storage
 func (p *Payloads) Drop(tenant, jobID string, j *storagev1.Job, old *storagev1.Template) {
 	key := keys.Blob(tenant, jobID, j.Incarnation, old.BlobVersion)
 	if series.IsOneShot(j) && !j.Triggered {
-		p.tx.Delete(key)
+		p.Tx.Delete(key)
 		return
 	}
 	p.Expire(tenant, key, old)
@@ -57,8 +52,8 @@ func (p *Payloads) Drop(tenant, jobID string, j *storagev1.Job, old *storagev1.T
 // Expire schedules a check of a blob for when the executions that have ended by
 // now are no longer retained.
 func (p *Payloads) Expire(tenant string, key []byte, t *storagev1.Template) {
-	kept := max(p.settings.Retention(tenant, t)+bound.DayMS, p.settings.DeadRetention(&storagev1.Execution{Template: t}))
-	p.expiry.Put(p.tx.Meta.ClockMs+kept, keys.ExpireBlob, key[1:])
+	kept := max(p.Settings.Retention(tenant, t)+bound.DayMS, p.Settings.DeadRetention(&storagev1.Execution{Template: t}))
+	p.Expiry.Put(p.Tx.Meta.ClockMs+kept, keys.ExpireBlob, key[1:])
 }
 
 // Free removes the blob rows of a deleted job, unless it has a dead letter, which
@@ -68,21 +63,21 @@ func (p *Payloads) Expire(tenant string, key []byte, t *storagev1.Template) {
 // purged is the key of a dead letter that was just removed, or nil. The search starts there,
 // so that a long purge does not pass over the storage engine's tombstones again and again.
 func (p *Payloads) Free(tenant, jobID string, incarnation uint64, purged []byte) {
-	if p.tx.Meta.Level < bound.RecoveryLevel || p.settings.TenantGone(tenant) {
+	if p.Tx.Meta.Level < bound.RecoveryLevel || p.Settings.TenantGone(tenant) {
 		return
 	}
 	dead := binary.BigEndian.AppendUint64(keys.OfJob(keys.KindDead, tenant, jobID), incarnation)
 	hasDeadFrom := func(start []byte) bool {
-		key, _ := rows.First(p.tx, start, keys.PrefixEnd(dead))
+		key, _ := rows.First(p.Tx, start, keys.PrefixEnd(dead))
 		return key != nil
 	}
 	if purged != nil && hasDeadFrom(purged) {
 		return
 	}
 	blobs := keys.BlobPrefix(tenant, jobID, incarnation)
-	key, payload := rows.First(p.tx, blobs, keys.PrefixEnd(blobs))
-	if p.tx.Work += len(payload) / blobBytesPerRow; key != nil && !hasDeadFrom(dead) {
-		p.tx.DeleteRange(blobs, keys.PrefixEnd(blobs))
+	key, payload := rows.First(p.Tx, blobs, keys.PrefixEnd(blobs))
+	if p.Tx.Work += len(payload) / blobBytesPerRow; key != nil && !hasDeadFrom(dead) {
+		p.Tx.DeleteRange(blobs, keys.PrefixEnd(blobs))
 	}
 }
 
@@ -95,14 +90,14 @@ func (p *Payloads) SweepJob(tenant, jobID string, j *storagev1.Job) {
 		below = j.Incarnation
 	}
 	payloads, dead := keys.OfJob(keys.KindBlob, tenant, jobID), keys.OfJob(keys.KindDead, tenant, jobID)
-	if payload, _ := rows.First(p.tx, payloads, keys.BlobPrefix(tenant, jobID, below)); payload == nil {
+	if payload, _ := rows.First(p.Tx, payloads, keys.BlobPrefix(tenant, jobID, below)); payload == nil {
 		return
 	}
-	if letter, _ := rows.First(p.tx, dead, binary.BigEndian.AppendUint64(bytes.Clone(dead), below)); letter != nil {
+	if letter, _ := rows.First(p.Tx, dead, binary.BigEndian.AppendUint64(bytes.Clone(dead), below)); letter != nil {
 		below = binary.BigEndian.Uint64(letter[len(dead):])
 		// Round to the start of a day, so that the checks for several incarnations
 		// coincide.
-		p.expiry.Put((p.tx.Stamp/bound.DayMS+1)*bound.DayMS, keys.ExpireJob, keys.Job(tenant, jobID)[1:])
+		p.Expiry.Put((p.Tx.Stamp/bound.DayMS+1)*bound.DayMS, keys.ExpireJob, keys.Job(tenant, jobID)[1:])
 	}
 	p.SweepRange(payloads, keys.BlobPrefix(tenant, jobID, below))
 }
@@ -110,8 +105,8 @@ func (p *Payloads) SweepJob(tenant, jobID string, j *storagev1.Job) {
 // SweepRange removes the blob rows in a range. It checks first, because few jobs have
 // any and a range delete costs more than a read.
 func (p *Payloads) SweepRange(start, end []byte) {
-	if key, _ := rows.First(p.tx, start, end); key != nil {
-		p.tx.DeleteRange(start, end)
+	if key, _ := rows.First(p.Tx, start, end); key != nil {
+		p.Tx.DeleteRange(start, end)
 	}
 }
 
@@ -123,15 +118,15 @@ func (p *Payloads) SweepBlob(key []byte) {
 	if !ok {
 		panic(keys.Corrupt(key))
 	}
-	if _, ok := p.tx.Get(key); !ok {
+	if _, ok := p.Tx.Get(key); !ok {
 		// It went with its job.
 		return
 	}
 	if p.inUse(tenant, jobID, incarnation, version) {
-		p.expiry.Put(p.tx.Stamp+bound.DayMS, keys.ExpireBlob, key[1:])
+		p.Expiry.Put(p.Tx.Stamp+bound.DayMS, keys.ExpireBlob, key[1:])
 		return
 	}
-	p.tx.Delete(key)
+	p.Tx.Delete(key)
 }
 
 // inUse reports whether a live execution or a dead letter, which can be requeued,
@@ -140,13 +135,13 @@ func (p *Payloads) inUse(tenant, jobID string, incarnation, version uint64) bool
 	has := func(e *storagev1.Execution) bool {
 		return e != nil && e.Incarnation == incarnation && e.Template.GetBlobVersion() == version
 	}
-	f := search.NewFinder(p.tx, bound.MaxFindRows)
+	f := search.NewFinder(p.Tx, bound.MaxFindRows)
 	rowKeys, complete := f.Live(tenant, jobID, bound.MaxBatch)
 	prefix := keys.OfJob(keys.KindDead, tenant, jobID)
-	dead, next := rows.Page(p.tx, prefix, keys.PrefixEnd(prefix), bound.MaxBatch)
-	p.tx.Searched += f.Spent + len(rowKeys) + len(dead)
+	dead, next := rows.Page(p.Tx, prefix, keys.PrefixEnd(prefix), bound.MaxBatch)
+	p.Tx.Searched += f.Spent + len(rowKeys) + len(dead)
 	for _, key := range rowKeys {
-		if e := rows.ExecutionAt(p.tx, key); has(e) {
+		if e := rows.ExecutionAt(p.Tx, key); has(e) {
 			return true
 		}
 	}

@@ -7,19 +7,14 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
-	"github.com/carillon-scheduler/carillon/fsm/internal/timers"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // Records stores the results of requests by idempotency key.
 type Records struct {
-	tx     *txn.Tx
-	expiry *timers.Expiry
-}
-
-func NewRecords(tx *txn.Tx, expiry *timers.Expiry) *Records {
-	return &Records{tx, expiry}
+	Tx     *txn.Tx
+	Expiry *txn.Expiry
 }
 
 // Replay looks up an idempotency key. If it has been used, it returns true and
@@ -32,10 +27,10 @@ func (rs *Records) Replay(
 		return result.Result{}, false
 	}
 	if bytes.Equal(rec.Hash, hash) {
-		rs.tx.Meta.DuplicatesTotal++
+		rs.Tx.Meta.DuplicatesTotal++
 		return result.Result{Job: rec.Job, ExecutionID: rec.ExecutionId, Put: rec.Put}, true
 	}
-	rs.tx.Meta.ConflictsTotal++
+	rs.Tx.Meta.ConflictsTotal++
 	return result.Result{Refusal: result.Conflict(differ(rec), "the idempotency key was already used by a different request")}, true
 }
 
@@ -44,7 +39,7 @@ func (rs *Records) Get(method byte, tenant, jobID, key string) *storagev1.Idempo
 	if key == "" {
 		return nil
 	}
-	return rows.Get[storagev1.IdempotencyRecord](rs.tx, keys.Record(method, tenant, jobID, key))
+	return rows.Get[storagev1.IdempotencyRecord](rs.Tx, keys.Record(method, tenant, jobID, key))
 }
 
 // Put stores a result for at least bound.RecordKeptMS. It does nothing if key is
@@ -53,8 +48,8 @@ func (rs *Records) Put(method byte, tenant, jobID, key string, rec *storagev1.Id
 	if key == "" {
 		return
 	}
-	rec.RecordedMs = rs.tx.Meta.ClockMs
+	rec.RecordedMs = rs.Tx.Meta.ClockMs
 	row := keys.Record(method, tenant, jobID, key)
-	rs.tx.Put(row, rec)
-	rs.expiry.Put(rec.RecordedMs+bound.RecordKeptMS, keys.ExpireRecord, row[1:])
+	rs.Tx.Put(row, rec)
+	rs.Expiry.Put(rec.RecordedMs+bound.RecordKeptMS, keys.ExpireRecord, row[1:])
 }

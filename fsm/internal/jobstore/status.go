@@ -7,7 +7,6 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
-	"github.com/carillon-scheduler/carillon/fsm/internal/timers"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -15,21 +14,18 @@ import (
 // Status reports what the state of a job means for its executions: whether they may start, or
 // must be held or cancelled. It caches the stop markers, so the usual answer needs no read.
 type Status struct {
-	tx       *txn.Tx
-	timers   *timers.Index
-	settings *settings.Cache
+	Tx       *txn.Tx
+	Timers   *txn.Timers
+	Settings *settings.Cache
 
 	stops map[keys.JobRef]rows.Stop
 	// current is the open job, if any.
 	current openJob
 }
 
-func NewStatus(tx *txn.Tx, timers *timers.Index, settings *settings.Cache) *Status {
-	return &Status{tx: tx, timers: timers, settings: settings, stops: map[keys.JobRef]rows.Stop{}}
-}
-
 // Load caches the stop markers.
 func (st *Status) Load(r rows.Reader) {
+	st.stops = map[keys.JobRef]rows.Stop{}
 	rows.ScanKind(r, keys.KindStop, func(key, value []byte) bool {
 		tenant, jobID, ok := keys.ParseJob(key, keys.KindStop)
 		s, okValue := rows.DecodeStop(value)
@@ -50,7 +46,7 @@ func (st *Status) Marker(tenant, jobID string) rows.Stop {
 func (st *Status) SetMarker(tenant, jobID string, s rows.Stop) {
 	if name := (keys.JobRef{Tenant: tenant, JobID: jobID}); s == (rows.Stop{}) {
 		if _, ok := st.stops[name]; ok {
-			st.tx.Delete(keys.Stop(tenant, jobID))
+			st.Tx.Delete(keys.Stop(tenant, jobID))
 			delete(st.stops, name)
 		}
 		return
@@ -58,13 +54,13 @@ func (st *Status) SetMarker(tenant, jobID string, s rows.Stop) {
 	key := keys.Stop(tenant, jobID)
 	k := keys.Read(key, keys.KindStop)
 	st.stops[keys.JobRef{Tenant: k.Name(), JobID: k.Name()}] = s
-	st.tx.Set(key, s.Encode())
+	st.Tx.Set(key, s.Encode())
 }
 
 // StopOf returns JOB_STATE_DELETED if e must be cancelled, JOB_STATE_PAUSED if it must
 // be held, and otherwise unspecified.
 func (st *Status) StopOf(e *storagev1.Execution) storagev1.JobState {
-	if st.settings.TenantGone(e.Tenant) {
+	if st.Settings.TenantGone(e.Tenant) {
 		return storagev1.JobState_JOB_STATE_DELETED
 	}
 	if len(st.stops) == 0 {
@@ -95,7 +91,7 @@ func (st *Status) MarkPaused(tenant, jobID string, j *storagev1.Job) {
 // DropPause removes a job's pause details and the timer for its end.
 func (st *Status) DropPause(tenant, jobID string, j *storagev1.Job) {
 	if until := j.Pause.GetUntilMs(); until != 0 {
-		st.timers.Drop(keys.JobTimer(until, keys.TimerResume, tenant, jobID))
+		st.Timers.Drop(keys.JobTimer(until, keys.TimerResume, tenant, jobID))
 	}
 	j.Pause = nil
 }
@@ -103,7 +99,7 @@ func (st *Status) DropPause(tenant, jobID string, j *storagev1.Job) {
 // OutlivedJob reports whether the job or tenant of a leased execution has been deleted. A
 // delete finds leases through its hints, which lack those that were granted in the meantime.
 func (st *Status) OutlivedJob(e *storagev1.Execution) bool {
-	return st.tx.Meta.Level >= bound.RecoveryLevel && st.StopOf(e) == storagev1.JobState_JOB_STATE_DELETED
+	return st.Tx.Meta.Level >= bound.RecoveryLevel && st.StopOf(e) == storagev1.JobState_JOB_STATE_DELETED
 }
 
 // Open makes j the open job until Close. If one of its executions ends meanwhile, the
@@ -124,7 +120,7 @@ func (st *Status) Job(tenant, jobID string) *storagev1.Job {
 	if st.current.j != nil && st.current.jobID == jobID && st.current.tenant == tenant {
 		return st.current.j
 	}
-	return rows.ReadJob(st.tx, tenant, jobID)
+	return rows.ReadJob(st.Tx, tenant, jobID)
 }
 
 // JobOf returns e's job, or nil if that incarnation was deleted.
@@ -139,11 +135,11 @@ func (st *Status) JobOf(e *storagev1.Execution) *storagev1.Job {
 // PausedByRule reports whether a pause rule matches the current labels of e's job.
 // It reads the job's row only if a rule applies to the tenant.
 func (st *Status) PausedByRule(e *storagev1.Execution) bool {
-	if !st.settings.HasRules(e.Tenant) {
+	if !st.Settings.HasRules(e.Tenant) {
 		return false
 	}
 	j := st.JobOf(e)
-	return j != nil && st.settings.PausedByRule(e.Tenant, j.Labels)
+	return j != nil && st.Settings.PausedByRule(e.Tenant, j.Labels)
 }
 
 // MustHold reports whether an execution that could start has to wait for its job to be resumed, or for a rule to end.

@@ -22,7 +22,6 @@ type Identity struct {
 	Discriminator string
 }
 
-// IdentityOf returns e's identity.
 func IdentityOf(e *storagev1.Execution) Identity {
 	return Identity{e.Tenant, e.JobId, e.Incarnation, e.Kind, e.NominalMs, e.Discriminator}
 }
@@ -46,7 +45,6 @@ func (id Identity) String() string {
 // ErrExecutionID is wrapped by errors for a malformed execution id.
 var ErrExecutionID = errors.New("malformed execution id")
 
-// ExecutionID returns e's id.
 func ExecutionID(e *storagev1.Execution) string { return IdentityOf(e).String() }
 
 // ParseExecutionID is String's inverse: it accepts nothing that String does not make.
@@ -117,12 +115,8 @@ func IdentityHash(id *Identity) uint64 {
 // Slots is the number of hash slots. It never changes; slots move between shards.
 const Slots = 4096
 
-// Slot returns a job's hash slot. It hashes the tenant and the id's tag, which is the
-// text in the first {…} if that is not empty, and otherwise the whole id.
-//
-// All hashes are xxHash64 with seed 0, over bytes that start with their purpose.
-// Replicas of different versions must agree on them, so they must never change. Golden
-// tests check this.
+// Slot implements fsm.Slot. All hashes are xxHash64 with seed 0, over bytes that start with their purpose.
+// Replicas of different versions must agree on them, so they must never change. Golden tests check this.
 func Slot(tenant, jobID string) uint16 {
 	tag := jobID
 	if i := strings.IndexByte(jobID, '{'); i >= 0 {

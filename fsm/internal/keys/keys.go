@@ -99,13 +99,10 @@ func AppendIdentity(b []byte, id *Identity, char byte) []byte {
 	return AppendName(AppendTime(b, id.NominalMS), id.Discriminator)
 }
 
-// Meta returns the key of the shard's meta row.
 func Meta() []byte { return []byte{KindMeta} }
 
-// Job returns the key of a job's row.
 func Job(tenant, jobID string) []byte { return OfJob(KindJob, tenant, jobID) }
 
-// Stop returns the key of a job's stop marker.
 func Stop(tenant, jobID string) []byte { return OfJob(KindStop, tenant, jobID) }
 
 // OfJob returns the key, or the key prefix, of a job's rows of a kind.
@@ -119,7 +116,6 @@ func TenantPrefix(kind byte, tenant string) []byte {
 	return AppendName(append(make([]byte, 0, 2+len(tenant)), kind), tenant)
 }
 
-// Blob returns the key of the payload of a job's version.
 func Blob(tenant, jobID string, incarnation, version uint64) []byte {
 	return binary.BigEndian.AppendUint64(BlobPrefix(tenant, jobID, incarnation), version)
 }
@@ -130,7 +126,6 @@ func BlobPrefix(tenant, jobID string, incarnation uint64) []byte {
 	return binary.BigEndian.AppendUint64(b, incarnation)
 }
 
-// Ready returns the key of e's row while it is ready.
 func Ready(e *storagev1.Execution) []byte {
 	t := e.Template
 	n := 1 + len(t.GetQueue()) + 2 + len(e.Tenant) + 1 + len(t.GetFairnessKey()) + 1 + 8 + len(e.JobId) + 1 + 9 + len(e.Discriminator) + 1
@@ -155,15 +150,14 @@ func ReadyPriorityPrefix(queue string, priority uint32) []byte {
 	return append(ReadyQueuePrefix(queue), byte(bound.MaxPriority-min(priority, bound.MaxPriority)))
 }
 
-// ReadyStreamPrefix starts the keys of one stream: a queue's ready executions of one priority, tenant and fairness key,
-// which sort by nominal time.
+// ReadyStreamPrefix starts the keys of one stream: a queue's ready executions of one priority, tenant and
+// fairness key, which sort by nominal time.
 func ReadyStreamPrefix(queue string, priority uint32, tenant, fairness string) []byte {
 	b := make([]byte, 0, 1+len(queue)+2+len(tenant)+1+len(fairness)+1)
 	return appendReadyStream(b, queue, priority, tenant, fairness)
 }
 
-// PrefixEnd returns the first key after all keys that start with prefix, or nil if
-// there is none.
+// PrefixEnd returns the first key after all keys that start with prefix, or nil if there is none.
 func PrefixEnd(prefix []byte) []byte {
 	for i := len(prefix) - 1; i >= 0; i-- {
 		if prefix[i] != 0xff {
@@ -175,7 +169,6 @@ func PrefixEnd(prefix []byte) []byte {
 	return nil
 }
 
-// Leased returns the key of the execution leased with a fencing number.
 func Leased(fencing uint64) []byte {
 	return binary.BigEndian.AppendUint64(append(make([]byte, 0, 9), KindLeased), fencing)
 }
@@ -218,34 +211,26 @@ func Expiry(ms int64, what byte, ref []byte) []byte {
 	return append(append(AppendTime(append(b, KindExpiry), ms), what), ref...)
 }
 
-// Parked returns the key of the row that marks a recurring job as parked.
 func Parked(tenant, jobID string) []byte { return OfJob(KindParked, tenant, jobID) }
 
-// Queue returns the key of a queue's settings.
 func Queue(name string) []byte { return Settings(ScopeQueue, name) }
 
-// Tenant returns the key of a tenant's settings.
 func Tenant(name string) []byte { return Settings(ScopeTenant, name) }
 
-// PauseRule returns the key of a pause rule.
 func PauseRule(id string) []byte { return Settings(ScopeRule, id) }
 
 func Settings(what byte, name string) []byte {
 	return AppendName(append(make([]byte, 0, 3+len(name)), KindSettings, what), name)
 }
 
-// Permits returns the key of a shard's share of a queue's or tenant's limits.
 func Permits(of storagev1.LimitOf, name string) []byte { return permitKeyOf(PermitOwn, of, name) }
 
-// Grants returns the key of the grants of a queue's or tenant's limits, in the
-// shard that coordinates them.
 func Grants(of storagev1.LimitOf, name string) []byte { return permitKeyOf(PermitGrants, of, name) }
 
 func permitKeyOf(what byte, of storagev1.LimitOf, name string) []byte {
 	return AppendName(append(make([]byte, 0, 4+len(name)), KindPermit, what, byte(of)), name)
 }
 
-// Usage returns the key of a metered tenant's usage.
 func Usage(tenant string) []byte {
 	return AppendName(append(make([]byte, 0, 3+len(tenant)), KindPermit, PermitUsage), tenant)
 }
@@ -327,13 +312,10 @@ func Audit(rec *storagev1.AuditRecord) []byte {
 	return key
 }
 
-// AuditBefore returns the key at which the audit records with a time before ms start.
-// Records from ms onwards have lower keys.
 func AuditBefore(ms int64) []byte {
 	return AppendTime(append(make([]byte, 0, 1+8+bound.AuditIDBytes), KindAudit), -ms)
 }
 
-// IsAudit reports whether key has the form of an audit record's key.
 func IsAudit(key []byte) bool { return len(key) == 1+8+bound.AuditIDBytes && key[0] == KindAudit }
 
 func Monitor(tenant, jobID string) []byte { return OfJob(KindMonitor, tenant, jobID) }

@@ -89,8 +89,6 @@ type target struct {
 	renumbered uint64
 }
 
-// New begins a partition. The caller passes every row of every source to Add, and
-// then calls Finish.
 func New(cfg Config) (*Partition, error) {
 	if len(cfg.From) != keys.Slots || len(cfg.To) != keys.Slots {
 		return nil, fmt.Errorf("the slot maps have %d and %d slots, but must have %d", len(cfg.From), len(cfg.To), keys.Slots)

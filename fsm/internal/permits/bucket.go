@@ -26,14 +26,12 @@ const (
 // configured limit.
 type Pace struct{ inc, cost, most int64 }
 
-// PaceOf returns the pace for the fraction parts/of of a rate.
 func PaceOf(r *storagev1.Rate, parts, of uint32) Pace {
 	p := Pace{inc: int64(r.GetStarts()) * int64(parts), cost: r.GetPerMs() * int64(of)}
 	p.most = max(p.cost, p.inc*burstMS)
 	return p
 }
 
-// RateParts is how many equal parts a rate has.
 func RateParts(r *storagev1.Rate) uint32 {
 	if r == nil {
 		return 0

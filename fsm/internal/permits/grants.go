@@ -59,24 +59,20 @@ var (
 
 // Coordinator divides limits among the shards.
 type Coordinator struct {
-	tx       *txn.Tx
-	settings *settings.Cache
-}
-
-func NewCoordinator(tx *txn.Tx, settings *settings.Cache) *Coordinator {
-	return &Coordinator{tx, settings}
+	Tx       *txn.Tx
+	Settings *settings.Cache
 }
 
 // Ask records the demand and confirmations of one leader's shards, and divides the limit again.
 func (co *Coordinator) Ask(c *storagev1.AskItem) result.Item {
-	l := co.settings.Limits(c.Of, c.Name)
+	l := co.Settings.Limits(c.Of, c.Name)
 	switch {
 	case l == nil || l.Era != c.Era:
 		return result.Item{Refusal: result.Refuse(result.Moved, "the limits of %q on this shard are not of generation %d", c.Name, c.Era)}
 	case len(c.Shards) == 0 || len(c.Shards) > maxLimitShards || !slices.IsSorted(c.Shards):
 		return result.Item{Refusal: result.Invalid("shards", "out of range or order")}
 	}
-	g := &grants{Grants: ReadGrants(co.tx, c.Of, c.Name), nowMS: co.tx.Stamp}
+	g := &grants{Grants: ReadGrants(co.Tx, c.Of, c.Name), nowMS: co.Tx.Stamp}
 	if g.Era != c.Era {
 		g.Grants = &storagev1.Grants{Era: c.Era}
 	}
@@ -91,12 +87,10 @@ func (co *Coordinator) Ask(c *storagev1.AskItem) result.Item {
 	g.rated = l.Rate != nil
 	g.share(&parts, int64(RateParts(l.Rate)))
 	g.share(&concurrency, int64(l.Concurrency))
-	co.tx.Put(keys.Grants(c.Of, c.Name), g)
+	co.Tx.Put(keys.Grants(c.Of, c.Name), g)
 	return result.Item{Grants: g.Grants}
 }
 
-// ReadGrants returns the grants of a queue's or tenant's limits from the shard that
-// coordinates them. The result is empty if nothing has been granted.
 func ReadGrants(r rows.Reader, of storagev1.LimitOf, name string) *storagev1.Grants {
 	return cmp.Or(rows.Get[storagev1.Grants](r, keys.Grants(of, name)), &storagev1.Grants{})
 }
@@ -134,7 +128,6 @@ func (g *grants) join(shards []uint32) {
 	}
 }
 
-// GrantOf returns a shard's grant, or nil.
 func GrantOf(g *storagev1.Grants, shard uint32) *storagev1.Grant {
 	at, found := slices.BinarySearchFunc(g.GetShards(), shard, func(s *storagev1.Grant, id uint32) int { return cmp.Compare(s.Shard, id) })
 	if !found {

@@ -22,16 +22,15 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/search"
 	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
-	"github.com/carillon-scheduler/carillon/fsm/internal/timers"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // Limiter keeps a shard's leases within its share of the concurrency and rate limits.
 type Limiter struct {
-	tx       *txn.Tx
-	expiry   *timers.Expiry
-	settings *settings.Cache
+	Tx       *txn.Tx
+	Expiry   *txn.Expiry
+	Settings *settings.Cache
 
 	// any is true if any queue or tenant has limits.
 	any bool
@@ -43,15 +42,11 @@ type Limiter struct {
 }
 
 func (lim *Limiter) limitsOf(n limitName) *storagev1.Limits {
-	return lim.settings.Limits(n.of, n.name)
+	return lim.Settings.Limits(n.of, n.name)
 }
 
 // Cached summarizes the limiter's state, which must be the same after the shard is opened again.
 func (lim *Limiter) Cached() (isLimited bool, shares int) { return lim.any, len(lim.shares) }
-
-func NewLimiter(tx *txn.Tx, expiry *timers.Expiry, settings *settings.Cache) *Limiter {
-	return &Limiter{tx: tx, expiry: expiry, settings: settings}
-}
 
 func (lim *Limiter) Load(r rows.Reader) {
 	lim.shares, lim.used = map[limitName]*storagev1.Permits{}, map[limitName]bool{}
@@ -65,10 +60,10 @@ func (lim *Limiter) Load(r rows.Reader) {
 // SettingsChanged recomputes whether any limits exist, after a change of settings.
 func (lim *Limiter) SettingsChanged() {
 	lim.any = false
-	for _, q := range lim.settings.Queues {
+	for _, q := range lim.Settings.Queues {
 		lim.any = lim.any || settings.QueueLimits(q) != nil
 	}
-	for _, t := range lim.settings.Tenants {
+	for _, t := range lim.Settings.Tenants {
 		lim.any = lim.any || settings.TenantLimits(t) != nil
 	}
 	if !lim.any {
@@ -92,7 +87,7 @@ func (lim *Limiter) CountLease(e *storagev1.Execution, by int) {
 func (lim *Limiter) running() *running {
 	if lim.leaseCounts == nil {
 		r := &running{queues: map[string]int{}, keys: map[keys.Fairness]int{}}
-		search.ScanLeases(lim.tx, func(e *storagev1.Execution) bool {
+		search.ScanLeases(lim.Tx, func(e *storagev1.Execution) bool {
 			r.add(e, 1)
 			return true
 		})
@@ -121,19 +116,19 @@ func (lim *Limiter) Admits(e *storagev1.Execution) bool {
 		switch {
 		case l.Concurrency > 0 && lim.running().queues[queue.name] >= int(p.GetConcurrency()):
 			return false
-		case l.Rate != nil && paceOfPermits(l, p).Left(p.GetBucket(), lim.tx.Stamp) < 1:
+		case l.Rate != nil && paceOfPermits(l, p).Left(p.GetBucket(), lim.Tx.Stamp) < 1:
 			return false
 		case e.Template.GetFairnessKey() == "":
 		case l.KeyConcurrency > 0 && lim.running().keys[keyOf(e)] >= int(l.KeyConcurrency):
 			return false
-		case l.KeyRate != nil && PaceOf(l.KeyRate, 1, 1).Left(lim.keyBucket(e), lim.tx.Stamp) < 1:
+		case l.KeyRate != nil && PaceOf(l.KeyRate, 1, 1).Left(lim.keyBucket(e), lim.Tx.Stamp) < 1:
 			return false
 		}
 	}
 	tenant := tenantOf(e)
 	if l := lim.limitsOf(tenant); l != nil {
 		p := lim.permitsOf(tenant, l)
-		return paceOfPermits(l, p).Left(p.GetBucket(), lim.tx.Stamp) >= 1
+		return paceOfPermits(l, p).Left(p.GetBucket(), lim.Tx.Stamp) >= 1
 	}
 	return true
 }
@@ -149,7 +144,7 @@ func (lim *Limiter) Charge(e *storagev1.Execution) {
 			continue
 		}
 		p := lim.shares[n].CloneVT()
-		p.Bucket = paceOfPermits(l, p).after(p.Bucket, lim.tx.Stamp, 1)
+		p.Bucket = paceOfPermits(l, p).after(p.Bucket, lim.Tx.Stamp, 1)
 		lim.putPermits(n, p)
 	}
 	if l := lim.limitsOf(queueOf(e)); l.GetKeyRate() != nil && e.Template.GetFairnessKey() != "" {
@@ -170,15 +165,15 @@ func (lim *Limiter) Save() {
 	}
 	for _, n := range sortedNames(lim.used) {
 		p := lim.shares[n]
-		lim.tx.Put(keys.Permits(n.of, n.name), p)
-		lim.tx.Effects.Permits = append(lim.tx.Effects.Permits, result.PermitRef{Of: n.of, Name: n.name, Permits: p})
+		lim.Tx.Put(keys.Permits(n.of, n.name), p)
+		lim.Tx.Effects.Permits = append(lim.Tx.Effects.Permits, result.PermitRef{Of: n.of, Name: n.name, Permits: p})
 	}
 	clear(lim.used)
 }
 
 func (lim *Limiter) keyBucket(e *storagev1.Execution) *storagev1.Bucket {
 	name := keyOf(e)
-	return readBucket(lim.tx, keys.Bucket(&name))
+	return readBucket(lim.Tx, keys.Bucket(&name))
 }
 
 // chargeKey takes one start from a fairness key's bucket. The row is removed once the
@@ -186,31 +181,31 @@ func (lim *Limiter) keyBucket(e *storagev1.Execution) *storagev1.Bucket {
 func (lim *Limiter) chargeKey(e *storagev1.Execution, p Pace) {
 	name := keyOf(e)
 	key := keys.Bucket(&name)
-	b := p.after(readBucket(lim.tx, key), lim.tx.Stamp, 1)
-	lim.tx.Put(key, b)
-	lim.expiry.Put(bucketFullMS(p, b), keys.ExpireBucket, key[1:])
-	lim.tx.Effects.KeyBuckets = append(lim.tx.Effects.KeyBuckets,
+	b := p.after(readBucket(lim.Tx, key), lim.Tx.Stamp, 1)
+	lim.Tx.Put(key, b)
+	lim.Expiry.Put(bucketFullMS(p, b), keys.ExpireBucket, key[1:])
+	lim.Tx.Effects.KeyBuckets = append(lim.Tx.Effects.KeyBuckets,
 		result.KeyBucketRef{Queue: name.Queue, Tenant: name.Tenant, Key: name.Key, Bucket: b})
 }
 
 // SweepBucket removes a fairness key's bucket if it is full.
 func (lim *Limiter) SweepBucket(atMS int64, key []byte) {
-	b := readBucket(lim.tx, key)
+	b := readBucket(lim.Tx, key)
 	if b == nil {
 		return
 	}
 	k := keys.Read(key, keys.KindPermit)
 	k.Byte()
-	l := settings.QueueLimits(lim.settings.Queues[k.Name()])
+	l := settings.QueueLimits(lim.Settings.Queues[k.Name()])
 	if l.GetKeyRate() == nil {
-		lim.tx.Delete(key)
+		lim.Tx.Delete(key)
 		return
 	}
 	switch full := bucketFullMS(PaceOf(l.KeyRate, 1, 1), b); {
 	case full <= atMS:
-		lim.tx.Delete(key)
+		lim.Tx.Delete(key)
 	default:
-		lim.expiry.Put(full, keys.ExpireBucket, key[1:])
+		lim.Expiry.Put(full, keys.ExpireBucket, key[1:])
 	}
 }
 
@@ -231,7 +226,7 @@ func (lim *Limiter) Take(c *storagev1.PermitItem) result.Item {
 		p = next
 		lim.putPermits(n, p)
 	}
-	taken := &storagev1.PermitsTaken{Shard: lim.tx.Shard, Version: p.Version, Concurrency: p.Concurrency, Parts: p.Parts}
+	taken := &storagev1.PermitsTaken{Shard: lim.Tx.Shard, Version: p.Version, Concurrency: p.Concurrency, Parts: p.Parts}
 	if l.Concurrency > 0 {
 		taken.Concurrency = max(p.Concurrency, uint32(lim.running().queues[n.name]))
 	}
@@ -247,9 +242,9 @@ func (lim *Limiter) Take(c *storagev1.PermitItem) result.Item {
 func (lim *Limiter) carryBucket(l *storagev1.Limits, old, next *storagev1.Permits, firstMS int64) *storagev1.Bucket {
 	switch {
 	case old.GetParts() > 0:
-		return paceOfPermits(l, old).after(old.Bucket, lim.tx.Stamp, 0)
+		return paceOfPermits(l, old).after(old.Bucket, lim.Tx.Stamp, 0)
 	case next.Parts > 0:
-		return paceOfPermits(l, next).from(lim.tx.Stamp, max(firstMS, lim.nextStart(l, old)))
+		return paceOfPermits(l, next).from(lim.Tx.Stamp, max(firstMS, lim.nextStart(l, old)))
 	default:
 		return old.GetBucket()
 	}
@@ -261,7 +256,7 @@ func (lim *Limiter) nextStart(l *storagev1.Limits, p *storagev1.Permits) int64 {
 	if p.GetBucket() == nil {
 		return 0
 	}
-	at, _ := PaceOf(l.Rate, max(p.Parts, 1), RateParts(l.Rate)).NextMS(p.Bucket, lim.tx.Stamp, 1)
+	at, _ := PaceOf(l.Rate, max(p.Parts, 1), RateParts(l.Rate)).NextMS(p.Bucket, lim.Tx.Stamp, 1)
 	return at
 }
 
@@ -276,7 +271,6 @@ type running struct {
 	keys   map[keys.Fairness]int
 }
 
-// Scan calls fn for the shard's parts of limits until it returns false.
 func Scan(r rows.Reader, fn func(result.PermitRef) bool) {
 	rows.ScanPrefix(r, []byte{keys.KindPermit, keys.PermitOwn}, func(key, value []byte) bool {
 		of, name, ok := keys.ParsePermits(key)
@@ -289,8 +283,6 @@ func Scan(r rows.Reader, fn func(result.PermitRef) bool) {
 	})
 }
 
-// ScanKeyBuckets calls fn for the token bucket of each fairness key until it returns
-// false.
 func ScanKeyBuckets(r rows.Reader, fn func(result.KeyBucketRef) bool) {
 	rows.ScanPrefix(r, []byte{keys.KindPermit, keys.PermitBucket}, func(key, value []byte) bool {
 		k := keys.Read(key, keys.KindPermit)

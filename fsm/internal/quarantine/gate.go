@@ -18,14 +18,11 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// Refusal returns the refusal of a command that a shard in quarantine does not
-// accept.
 func Refusal() *result.Refusal {
 	return result.Refuse(result.FailedPrecondition,
 		"the cluster was restored from a backup and is in quarantine until 'carillon backup release' has finished")
 }
 
-// Active reports whether a shard was restored and its release has not finished.
 func Active(r rows.Reader) bool { return rows.ReadMeta(r).GetQuarantine() != nil }
 
 // MayRunTask reports whether a shard starts and advances tasks of a kind. In quarantine,

@@ -44,8 +44,6 @@ type CronRange struct {
 	FromMS, ToMS int64
 }
 
-// NextCronRanges returns, in order, the ranges whose counts the next step of a release can
-// use. q is the shard's quarantine.
 func NextCronRanges(r rows.Reader, q *storagev1.Quarantine) (ranges []CronRange) {
 	if len(q.GetCursor()) == 0 || q.Cursor[0] != keys.KindJob {
 		return nil
@@ -69,12 +67,12 @@ func NextCronRanges(r rows.Reader, q *storagev1.Quarantine) (ranges []CronRange)
 // if it needs a count that the command does not have.
 func (r *releaseStep) releaseJob(key []byte) bool {
 	tenant, jobID, _ := keys.ParseJob(key, keys.KindJob)
-	j := rows.JobAt(r.tx, key)
+	j := rows.JobAt(r.Tx, key)
 	if e := search.PausedOneShot(keys.JobRef{Tenant: tenant, JobID: jobID}, j); e != nil {
 		j.Template = nil
-		r.tx.Put(key, j)
-		r.status.MarkPaused(tenant, jobID, j) // so that a requeue holds the execution
-		r.tx.Meta.FiredTotal++
+		r.Tx.Put(key, j)
+		r.Status.MarkPaused(tenant, jobID, j) // so that a requeue holds the execution
+		r.Tx.Meta.FiredTotal++
 		r.end(e)
 		return true
 	}
@@ -85,7 +83,7 @@ func (r *releaseStep) releaseJob(key []byte) bool {
 		}
 	}
 	r.skipDue(tenant, jobID, j, beyond)
-	r.tx.Put(key, j)
+	r.Tx.Put(key, j)
 	return true
 }
 
@@ -107,9 +105,9 @@ func (r *releaseStep) skipDue(tenant, jobID string, j *storagev1.Job, beyond *st
 	verdict := dueRange(j, toMS, beyond)
 	// A queued occurrence has already used one of max_runs, and may have exhausted the job.
 	j.Runs += queued
-	r.verdicts.DropQueued(tenant, jobID, j, series.WhySkippedRestored)
+	r.Verdicts.DropQueued(tenant, jobID, j, series.WhySkippedRestored)
 	if verdict != nil {
-		r.verdicts.Put(tenant, jobID, j, verdict)
+		r.Verdicts.Put(tenant, jobID, j, verdict)
 		j.WatermarkMs = verdict.ToMs
 	}
 	if verdict != nil || queued > 0 {
@@ -117,16 +115,16 @@ func (r *releaseStep) skipDue(tenant, jobID string, j *storagev1.Job, beyond *st
 		r.q.Occurrences += queued + verdict.GetCount()
 	}
 	if beyond != nil {
-		r.verdicts.PassSkipped(tenant, jobID, j, toMS)
+		r.Verdicts.PassSkipped(tenant, jobID, j, toMS)
 		j.WatermarkMs, j.Horizon = toMS, &storagev1.Horizon{ToMs: toMS}
 	}
 	j.WindowFromMs = 0
 	if j.State != storagev1.JobState_JOB_STATE_ACTIVE || j.Parked {
-		r.verdicts.PassHorizon(tenant, jobID, j)
+		r.Verdicts.PassHorizon(tenant, jobID, j)
 		return
 	}
-	r.scheduler.Disarm(tenant, jobID, j)
-	r.scheduler.Rearm(tenant, jobID, j, 0)
+	r.Scheduler.Disarm(tenant, jobID, j)
+	r.Scheduler.Rearm(tenant, jobID, j, 0)
 }
 
 // dueRange returns one verdict for j's undecided occurrences up to toMS, or nil if there are

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/attempts"
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/events"
 	"github.com/carillon-scheduler/carillon/fsm/internal/executions"
@@ -17,7 +16,6 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/search"
 	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	"github.com/carillon-scheduler/carillon/fsm/internal/tasks"
-	"github.com/carillon-scheduler/carillon/fsm/internal/timers"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -42,30 +40,23 @@ var (
 
 // Releaser ends a shard's quarantine.
 type Releaser struct {
-	tx         *txn.Tx
-	timers     *timers.Index
-	status     *jobstore.Status
-	events     *events.Log
-	tasks      *tasks.Registry
-	executions *executions.Store
-	attempts   *attempts.Tracker
-	verdicts   *recurring.Verdicts
-	scheduler  *recurring.Scheduler
-}
-
-func NewReleaser(
-	tx *txn.Tx, timers *timers.Index, status *jobstore.Status, events *events.Log, tasks *tasks.Registry, executions *executions.Store,
-	attempts *attempts.Tracker, verdicts *recurring.Verdicts, scheduler *recurring.Scheduler,
-) *Releaser {
-	return &Releaser{tx, timers, status, events, tasks, executions, attempts, verdicts, scheduler}
+	Tx         *txn.Tx
+	Timers     *txn.Timers
+	Status     *jobstore.Status
+	Events     *events.Log
+	Tasks      *tasks.Registry
+	Executions *executions.Store
+	Attempts   *executions.Tracker
+	Verdicts   *recurring.Verdicts
+	Scheduler  *recurring.Scheduler
 }
 
 // Release begins a release or advances it. Result.More says that it is unfinished.
 func (rl *Releaser) Release(c *storagev1.ReleaseQuarantine) result.Result {
-	if r := releaseRefusal(rl.tx.Meta, c); r != nil {
+	if r := releaseRefusal(rl.Tx.Meta, c); r != nil {
 		return result.Result{Refusal: r}
 	}
-	q := rl.tx.Meta.Quarantine
+	q := rl.Tx.Meta.Quarantine
 	if q == nil {
 		return result.Result{}
 	}
@@ -73,19 +64,17 @@ func (rl *Releaser) Release(c *storagev1.ReleaseQuarantine) result.Result {
 	if q.Mode == storagev1.ReleaseMode_RELEASE_MODE_UNSPECIFIED {
 		q.Mode, q.UntilMs = c.Mode, c.UntilMs
 		q.Cursor = r.order()[:1:1]
-		rl.tx.Effects.ReleaseBegan = true
+		rl.Tx.Effects.ReleaseBegan = true
 	}
 	r.step(min(int(c.Limit), MaxReleaseStep))
 	if len(q.Cursor) > 0 {
 		return result.Result{More: true}
 	}
-	rl.tx.Meta.Quarantine, rl.tx.Meta.Released = nil, q
-	rl.tx.Effects.QuarantineEnded = true
+	rl.Tx.Meta.Quarantine, rl.Tx.Meta.Released = nil, q
+	rl.Tx.Effects.QuarantineEnded = true
 	return result.Result{}
 }
 
-// Latest returns a shard's quarantine if it is in one, else the one that it left
-// last, or nil if it was never restored.
 func Latest(meta *storagev1.Meta) *storagev1.Quarantine {
 	if q := meta.GetQuarantine(); q != nil {
 		return q
@@ -131,15 +120,15 @@ func (r *releaseStep) order() []byte {
 
 // step changes up to limit rows, and passes over up to bound.MaxFindRows others.
 func (r *releaseStep) step(limit int) {
-	for skips := bound.MaxFindRows; len(r.q.Cursor) > 0 && r.tx.Work < limit && skips > 0; {
+	for skips := bound.MaxFindRows; len(r.q.Cursor) > 0 && r.Tx.Work < limit && skips > 0; {
 		kind := r.q.Cursor[0]
-		keys, next := nextToRelease(r.tx, r.q, r.tx.Meta.Level, limit-r.tx.Work, &skips)
+		keys, next := nextToRelease(r.Tx, r.q, r.Tx.Meta.Level, limit-r.Tx.Work, &skips)
 		for _, key := range keys {
-			if r.tx.Work >= limit || !r.visit(key) {
+			if r.Tx.Work >= limit || !r.visit(key) {
 				r.q.Cursor = key
 				return
 			}
-			r.tx.Work++
+			r.Tx.Work++
 		}
 		if r.q.Cursor = next; next == nil {
 			r.q.Cursor = r.kindAfter(kind)
@@ -154,7 +143,7 @@ func (r *releaseStep) kindAfter(kind byte) []byte {
 	case len(rest) == 0:
 		return nil
 	case rest[0] == keys.KindTimer:
-		return keys.TimerStart(r.tx.Meta.LowWaterMs)
+		return keys.TimerStart(r.Tx.Meta.LowWaterMs)
 	default:
 		return []byte{rest[0]}
 	}
@@ -214,7 +203,7 @@ func (r *releaseStep) visit(key []byte) bool {
 	case keys.KindJob:
 		return r.releaseJob(key)
 	default:
-		if e, at := search.ReadLive(r.tx, key); e != nil {
+		if e, at := search.ReadLive(r.Tx, key); e != nil {
 			r.releaseExecution(at, e)
 		}
 	}
@@ -223,14 +212,14 @@ func (r *releaseStep) visit(key []byte) bool {
 
 // stopTask stops a backfill or a requeue, whose remaining executions may already have run.
 func (r *releaseStep) stopTask(key []byte) {
-	t := rows.ReadTask(r.tx, string(key[1:len(key)-1]))
-	t.Finished, t.Cursor, t.UpdatedMs = true, nil, r.tx.Meta.ClockMs
+	t := rows.ReadTask(r.Tx, string(key[1:len(key)-1]))
+	t.Finished, t.Cursor, t.UpdatedMs = true, nil, r.Tx.Meta.ClockMs
 	if t.Backfill != nil {
 		t.Backfill.Cancelled = true
 		recurring.EndBackfill(t)
 	}
 	filters.DropOrderPayload(t.Order)
-	r.tasks.Put(t)
+	r.Tasks.Put(t)
 	r.q.StoppedTasks++
 }
 
@@ -242,14 +231,14 @@ func (r *releaseStep) releaseExecution(key []byte, e *storagev1.Execution) {
 		r.releaseLease(e)
 		return
 	case key[0] == keys.KindReady:
-		r.executions.DropReady(key, false)
+		r.Executions.DropReady(key, false)
 	case key[0] == keys.KindHeld:
-		r.executions.DropHeld(key)
+		r.Executions.DropHeld(key)
 	case e.State == storagev1.ExecutionState_EXECUTION_STATE_WAITING:
-		r.executions.DropWaiting(key)
-		r.tx.Meta.FiredTotal++
+		r.Executions.DropWaiting(key)
+		r.Tx.Meta.FiredTotal++
 	default:
-		r.executions.DropRetrying(key, &id)
+		r.Executions.DropRetrying(key, &id)
 	}
 	r.end(e)
 }
@@ -260,20 +249,20 @@ func (r *releaseStep) releaseLease(e *storagev1.Execution) {
 	if r.runsWork() {
 		outcome, event = storagev1.Outcome_OUTCOME_RELEASED, storagev1.EventType_EVENT_TYPE_RELEASED
 	}
-	r.events.Emit(event, e)
-	at, cancelled := r.attempts.Record(e, outcome, errorRestored, 0), e.CancelRequested
-	r.executions.DropLease(e)
+	r.Events.Emit(event, e)
+	at, cancelled := r.Attempts.Record(e, outcome, errorRestored, 0), e.CancelRequested
+	r.Executions.DropLease(e)
 	switch {
 	case cancelled:
 		at.State = storagev1.ExecutionState_EXECUTION_STATE_CANCELLED
-		r.executions.PutEnded(e, at.State)
+		r.Executions.PutEnded(e, at.State)
 	case r.runsWork():
 		r.q.Executions++
 		e.Attempt--
 		if e.Attempt == e.BudgetBase {
 			e.BudgetStartedMs = 0
 		}
-		r.attempts.Readmit(e, at, nil)
+		r.Attempts.Readmit(e, at, nil)
 	default:
 		at.State = r.endState(e)
 		r.end(e)
@@ -283,7 +272,7 @@ func (r *releaseStep) releaseLease(e *storagev1.Execution) {
 // endState returns the state in which e ends, unless a task cancels it.
 func (r *releaseStep) endState(e *storagev1.Execution) storagev1.ExecutionState {
 	switch {
-	case r.status.StopOf(e) == storagev1.JobState_JOB_STATE_DELETED:
+	case r.Status.StopOf(e) == storagev1.JobState_JOB_STATE_DELETED:
 		return storagev1.ExecutionState_EXECUTION_STATE_CANCELLED
 	case r.q.Mode == storagev1.ReleaseMode_RELEASE_MODE_SKIP:
 		return storagev1.ExecutionState_EXECUTION_STATE_SKIPPED
@@ -295,12 +284,12 @@ func (r *releaseStep) endState(e *storagev1.Execution) storagev1.ExecutionState 
 // end makes e a dead letter or skips it. One that was going to be cancelled is cancelled. The
 // caller has dropped e's old row.
 func (r *releaseStep) end(e *storagev1.Execution) {
-	if r.executions.CancelByTask(e) {
+	if r.Executions.CancelByTask(e) {
 		return
 	}
 	state := r.endState(e)
 	if state == storagev1.ExecutionState_EXECUTION_STATE_CANCELLED {
-		r.executions.PutEnded(e, state)
+		r.Executions.PutEnded(e, state)
 		return
 	}
 	r.q.Executions++
@@ -312,21 +301,21 @@ func (r *releaseStep) end(e *storagev1.Execution) {
 	// Other dead letters have started, so a start deadline never stops their requeue.
 	if at, ok := rows.StartDeadline(e); ok {
 		id := keys.IdentityOf(e)
-		r.timers.Drop(keys.ExecutionTimer(at, keys.TimerStartDeadline, &id))
+		r.Timers.Drop(keys.ExecutionTimer(at, keys.TimerStartDeadline, &id))
 		e.Template.StartDeadlineMs = 0
 	}
-	r.tx.Meta.RestoredDeadTotal++
-	r.executions.PutDead(e)
+	r.Tx.Meta.RestoredDeadTotal++
+	r.Executions.PutDead(e)
 }
 
 // skip records e as skipped. As in skipMissed, that exhausts an active one-shot job.
 func (r *releaseStep) skip(e *storagev1.Execution) {
 	if e.OneShot {
-		if j := r.status.JobOf(e); j.GetState() == storagev1.JobState_JOB_STATE_ACTIVE {
+		if j := r.Status.JobOf(e); j.GetState() == storagev1.JobState_JOB_STATE_ACTIVE {
 			j.State = storagev1.JobState_JOB_STATE_EXHAUSTED
-			r.tx.Put(keys.Job(e.Tenant, e.JobId), j)
+			r.Tx.Put(keys.Job(e.Tenant, e.JobId), j)
 		}
 	}
-	series.CountSkipped(r.tx.Meta, series.WhySkippedRestored, 1)
-	r.executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_SKIPPED)
+	series.CountSkipped(r.Tx.Meta, series.WhySkippedRestored, 1)
+	r.Executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_SKIPPED)
 }

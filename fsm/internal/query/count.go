@@ -38,7 +38,6 @@ type QueueCounts struct {
 	More bool
 }
 
-// CountByQueue counts a shard's executions in one state.
 func CountByQueue(r rows.Reader, meta *storagev1.Meta, state CountedState, limits CountLimits) QueueCounts {
 	total := state.Total(meta)
 	if total == 0 {
@@ -91,7 +90,6 @@ func (l *QueueLeft) Add(other QueueLeft) {
 	l.More = l.More || other.More
 }
 
-// CountLeft adds a shard's remaining work to the counts of the queues in left.
 func CountLeft(r rows.Reader, left map[string]*QueueLeft, enough func(rows int) bool) {
 	read, more := 0, false
 	spend := func() bool {
@@ -141,7 +139,6 @@ type TenantJobs struct {
 	Jobs   uint64
 }
 
-// CountTenants counts jobs by tenant, in name order from cursor.
 func CountTenants(r rows.Reader, cursor []byte, budget int) (counts []TenantJobs, next []byte) {
 	span := keys.PrefixSpan([]byte{keys.KindJob})
 	if bytes.HasPrefix(cursor, span.Start) {

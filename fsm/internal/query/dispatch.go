@@ -12,8 +12,6 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
 )
 
-// OldestReady returns the earliest time at which a queue's ready executions in this
-// shard became ready; ok is false if there are none.
 func OldestReady(r rows.Reader, queue string, streams int) (sinceMS int64, ok bool) {
 	for priority := uint32(0); priority <= bound.MaxPriority && streams > 0; priority++ {
 		start := keys.ReadyPriorityPrefix(queue, priority)
@@ -36,7 +34,6 @@ func OldestReady(r rows.Reader, queue string, streams int) (sinceMS int64, ok bo
 	return sinceMS, ok
 }
 
-// ScanTimers calls fn for the timers in [fromMS, toMS) in their order, until it returns false.
 func ScanTimers(r rows.Reader, fromMS, toMS int64, fn func(rows.TimerRef) bool) {
 	r.Scan(keys.TimerStart(fromMS), keys.TimerStart(toMS), func(key, value []byte) bool {
 		ref := rows.MustTimerRef(key, value)
@@ -44,7 +41,6 @@ func ScanTimers(r rows.Reader, fromMS, toMS int64, fn func(rows.TimerRef) bool) 
 	})
 }
 
-// FirstTimer is the instant of the earliest timer; ok is false if there is none.
 func FirstTimer(r rows.Reader) (atMS int64, ok bool) {
 	ScanTimers(r, rows.ReadMeta(r).GetLowWaterMs(), math.MaxInt64, func(t rows.TimerRef) bool {
 		atMS, ok = t.AtMS, true
@@ -53,8 +49,6 @@ func FirstTimer(r rows.Reader) (atMS int64, ok bool) {
 	return atMS, ok
 }
 
-// ScanReady calls fn for the ready rows with keys in [start, end) until it returns
-// false.
 func ScanReady(r rows.Reader, start, end []byte, fn func(result.ReadyRef) bool) {
 	if start == nil {
 		start = []byte{keys.KindReady}
@@ -73,7 +67,6 @@ func ScanReady(r rows.Reader, start, end []byte, fn func(result.ReadyRef) bool) 
 	})
 }
 
-// DecodeReady reads a ready row's key.
 func DecodeReady(key []byte) (result.ReadyRef, error) {
 	id, queue, fairness, priority, ok := keys.ParseReady(key)
 	if !ok {

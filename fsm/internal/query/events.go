@@ -49,7 +49,6 @@ type EventScan struct {
 	Bytes int
 }
 
-// ScanEvents reads the event log forward.
 func ScanEvents(r rows.Reader, q EventQuery) EventScan {
 	scan := EventScan{Offset: q.Offset, Index: q.Index}
 	r.Scan(keys.Event(q.Offset), []byte{keys.KindEvent + 1}, func(key, record []byte) bool {
@@ -100,8 +99,6 @@ func (s *EventScan) readRecord(q *EventQuery, key, record []byte) (finished bool
 	return finished
 }
 
-// SeekEvents returns the offset of the first record at or after atMS, or the end of the
-// log.
 func SeekEvents(r rows.Reader, atMS int64) (offset uint64, knownFromMS int64) {
 	meta := rows.ReadMeta(r)
 	return eventsEnd(r, meta, EventPosition{AtMS: atMS}), eventsKnownFrom(r, meta)
@@ -114,8 +111,6 @@ const (
 	eventFencing      protowire.Number = 10
 )
 
-// Changes calls fn for each event from fromOffset on that ends an execution, or that
-// creates, changes or removes a job.
 func Changes(r rows.Reader, fromOffset uint64, maxBytes int, fn func(id keys.Identity, ended bool)) (next uint64, missed bool) {
 	meta := rows.ReadMeta(r)
 	switch {
@@ -196,7 +191,6 @@ func eventIdentity(ev *storagev1.Event) keys.Identity {
 		Discriminator: ev.Discriminator}
 }
 
-// Events calls fn for the event records from offset on, until it returns false.
 func Events(r rows.Reader, fromOffset uint64, fn func(offset uint64, record *storagev1.EventRecord) bool) {
 	r.Scan(keys.Event(fromOffset), []byte{keys.KindEvent + 1}, func(key, value []byte) bool {
 		k := keys.Read(key, keys.KindEvent)
@@ -209,8 +203,6 @@ func Events(r rows.Reader, fromOffset uint64, fn func(offset uint64, record *sto
 	})
 }
 
-// ScanAudit calls fn for the audit records with keys in [start, end), newest first, until
-// it returns false.
 func ScanAudit(r rows.Reader, start, end []byte, fn func(key []byte, rec *storagev1.AuditRecord) bool) (err error) {
 	r.Scan(start, end, func(key, value []byte) bool {
 		rec := &storagev1.AuditRecord{}

@@ -72,8 +72,6 @@ type FailureScan struct {
 	KnownFromMS int64
 }
 
-// ScanFailures reads the event log backward and returns the events that may record
-// failures.
 func ScanFailures(r rows.Reader, q FailureQuery) FailureScan {
 	meta := rows.ReadMeta(r)
 	scan := FailureScan{KnownFromMS: eventsKnownFrom(r, meta)}
@@ -135,7 +133,6 @@ func eventsEnd(r rows.Reader, meta *storagev1.Meta, before EventPosition) uint64
 	}))
 }
 
-// EventTime returns the time of the record at offset, or 0 if there is none.
 func EventTime(r rows.Reader, offset uint64) int64 {
 	key := keys.Event(offset)
 	record, _ := r.Get(key)

@@ -31,7 +31,6 @@ type JobView struct {
 	ExecutionKey []byte
 }
 
-// GetJob returns a job or its tombstone.
 func GetJob(r rows.Reader, tenant, jobID string) (view JobView, ok bool) {
 	j := rows.ReadJob(r, tenant, jobID)
 	if j == nil {
@@ -91,8 +90,6 @@ type FinishedJob struct {
 	Execution *storagev1.Execution
 }
 
-// ReadFinished reports whether a job is deleted, is recurring and exhausted, or is a
-// one-shot job whose execution has ended or is a dead letter.
 func ReadFinished(r rows.Reader, tenant, jobID string) (FinishedJob, bool) {
 	j := rows.ReadJob(r, tenant, jobID)
 	switch {
@@ -107,8 +104,6 @@ func ReadFinished(r rows.Reader, tenant, jobID string) (FinishedJob, bool) {
 	return FinishedJob{Job: j, Execution: run.Execution}, run.Finished
 }
 
-// RecordedUpdate returns the result of the update with an idempotency key and hash, or nil
-// if there was none.
 func RecordedUpdate(r rows.Reader, tenant, jobID, key string, hash []byte) *storagev1.Job {
 	rec := rows.Get[storagev1.IdempotencyRecord](r, keys.Record(keys.MethodUpdate, tenant, jobID, key))
 	if rec == nil || !bytes.Equal(rec.Hash, hash) {
@@ -127,7 +122,6 @@ type MonitoredJob struct {
 	Paused                 bool
 }
 
-// MonitoredJobs returns the monitored jobs among a shard's first limit monitor rows, ordered by tenant and id.
 func MonitoredJobs(r rows.Reader, limit int) []MonitoredJob {
 	var jobs []MonitoredJob
 	rows.ScanKind(r, keys.KindMonitor, func(key, value []byte) bool {
@@ -151,4 +145,62 @@ func MonitoredJobs(r rows.Reader, limit int) []MonitoredJob {
 		return true
 	})
 	return jobs
+}
+
+// This file has the read functions that the leader's expander uses. They share their
+// logic with Apply, so that its proposals are rarely refused.
+
+func OlderHorizons(r rows.Reader, version string, cursor []byte, limit, budget int) (older []keys.JobRef, next []byte) {
+	read := 0
+	r.Scan(cursor, keys.PrefixEnd(keys.FirstJob()), func(key, value []byte) bool {
+		if len(older) == limit || read == budget {
+			next = bytes.Clone(key)
+			return false
+		}
+		read++
+		if ref, j := cronJob(key, value); j != nil && series.IsOlder(j, version) {
+			older = append(older, ref)
+		}
+		return true
+	})
+	return older, next
+}
+
+func ScanCron(r rows.Reader, fn func(key []byte, ref keys.JobRef, j *storagev1.Job) bool) {
+	r.Scan(keys.FirstJob(), keys.PrefixEnd(keys.FirstJob()), func(key, value []byte) bool {
+		ref, j := cronJob(key, value)
+		return j == nil || fn(bytes.Clone(key), ref, j)
+	})
+}
+
+// cronJob decodes a job's row, or returns nil if it is not a cron job.
+func cronJob(key, value []byte) (keys.JobRef, *storagev1.Job) {
+	if c, ok := rows.FieldBytes(value, rows.JobSchedule, rows.ScheduleCron); ok && c == nil {
+		return keys.JobRef{}, nil
+	}
+	return rows.DecodeJob(key, value)
+}
+
+func ZoneChanges(r rows.Reader, tenant string, cursor []byte, limit, budget int) (jobs []JobView, next []byte) {
+	prefix := keys.RowsPrefix(keys.KindJob, tenant, "")
+	start := prefix
+	if bytes.HasPrefix(cursor, prefix) {
+		start = cursor
+	}
+	read := 0
+	r.Scan(start, keys.PrefixEnd(prefix), func(key, value []byte) bool {
+		if len(jobs) == limit || read == max(budget, 1) {
+			next = bytes.Clone(key)
+			return false
+		}
+		read++
+		if c, ok := rows.FieldBytes(value, rows.JobZoneChange); ok && c == nil {
+			return true
+		}
+		if ref, j := rows.DecodeJob(key, value); j.State != storagev1.JobState_JOB_STATE_DELETED {
+			jobs = append(jobs, JobView{Tenant: ref.Tenant, JobID: ref.JobID, Job: j, State: j.State, NextMS: j.NextMs})
+		}
+		return true
+	})
+	return jobs, next
 }

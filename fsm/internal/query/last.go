@@ -15,7 +15,6 @@ import (
 // run.
 const maxLastSeeks = 1000
 
-// LastRun returns the most recent scheduled execution of a job, in any state.
 func LastRun(r rows.Reader, view *JobView) (e *storagev1.Execution, removed bool) {
 	j := view.Job
 	if series.IsOneShot(j) {
@@ -89,7 +88,6 @@ func newestOf(f *search.Finder, prefix []byte, fromMS, toMS int64) (key, value [
 	return key, value
 }
 
-// LastRuns calls fn with the result of LastRun for each job of a page from ListJobs.
 func LastRuns(r rows.Reader, views []JobView, budget int, fn func(i int, last *storagev1.Execution, removed bool)) int {
 	page := &lastRunReader{shard: r}
 	for i, view := range views {

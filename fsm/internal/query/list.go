@@ -29,7 +29,6 @@ type LabelFilter struct {
 	AnyValue   bool
 }
 
-// ListJobs returns up to limit of a tenant's jobs by id, from cursor on.
 func ListJobs(r rows.Reader, filter JobFilter, cursor []byte, limit, budget int) (jobs []JobView, next []byte) {
 	prefix := append(keys.TenantPrefix(keys.KindJob, filter.Tenant), filter.IDPrefix...)
 	start := prefix
@@ -110,8 +109,6 @@ func MatchesExecution(f *ExecutionFilter, e *storagev1.Execution) bool {
 		}, e) && filters.InDeadGroup(e, f.DeadGroup)
 }
 
-// ListExecutions returns up to limit executions from cursor on, in an arbitrary but
-// stable order.
 func ListExecutions(r rows.Reader, filter ExecutionFilter, cursor []byte, limit, budget int) (found []*storagev1.Execution, next []byte) {
 	return ListExecutionsByLabel(r, filter, nil, cursor, limit, budget)
 }
@@ -119,7 +116,6 @@ func ListExecutions(r rows.Reader, filter ExecutionFilter, cursor []byte, limit,
 // jobLookupCost is how many scanned rows the lookup of an execution's job counts as.
 const jobLookupCost = 8
 
-// ListExecutionsByLabel is ListExecutions for the executions whose job has all the labels.
 func ListExecutionsByLabel(
 	r rows.Reader, filter ExecutionFilter, labels []LabelFilter, cursor []byte, limit, budget int,
 ) (found []*storagev1.Execution, next []byte) {
@@ -143,7 +139,6 @@ func ListExecutionsByLabel(
 	return found, next
 }
 
-// ListDead returns up to limit dead letters from cursor on; it is ListExecutions for one state.
 func ListDead(r rows.Reader, filter ExecutionFilter, cursor []byte, limit, budget int) (found []*storagev1.Execution, next []byte) {
 	filter.State = storagev1.ExecutionState_EXECUTION_STATE_DEAD
 	return ListExecutions(r, filter, cursor, limit, budget)
@@ -163,7 +158,6 @@ type History struct {
 // maxHistoryRows bounds the rows that one page of history reads.
 const maxHistoryRows = 20_000
 
-// ReadHistory returns a page of up to limit items of a job's history, of all its incarnations that are still kept.
 func ReadHistory(r rows.Reader, tenant, jobID string, cursor []byte, limit int) *History {
 	h := &History{}
 	w := walk{Finder: search.NewFinder(r, maxHistoryRows), filter: ExecutionFilter{Tenant: tenant, JobID: jobID}, limit: limit}
@@ -310,7 +304,6 @@ func (w *walk) decode(key, value []byte) (e *storagev1.Execution, v *storagev1.R
 	}
 }
 
-// ScanDead calls fn for each dead letter that matches the filter.
 func ScanDead(r rows.Reader, filter ExecutionFilter, maxRows, maxBytes int, fn func(*storagev1.Execution)) (more bool) {
 	rows.ScanPrefix(r, keys.RowsPrefix(keys.KindDead, filter.Tenant, filter.JobID), func(key, value []byte) bool {
 		if more = maxRows <= 0 || maxBytes <= 0; more {
@@ -326,7 +319,6 @@ func ScanDead(r rows.Reader, filter ExecutionFilter, maxRows, maxBytes int, fn f
 	return more
 }
 
-// TenantsWithDead returns up to limit of the tenants that have dead letters, in order.
 func TenantsWithDead(r rows.Reader, limit int) (tenants []string) {
 	for start := []byte{keys.KindDead}; start != nil && len(tenants) < limit; {
 		from := start

@@ -66,8 +66,6 @@ type Occurrences struct {
 	Next []byte
 }
 
-// ReadOccurrences returns a page of up to limit occurrences of a job's current
-// incarnation; use ReadHistory for earlier ones.
 func ReadOccurrences(r rows.Reader, q OccurrenceQuery, cursor []byte, limit int) (page *Occurrences, ok bool) {
 	j := rows.ReadJob(r, q.Tenant, q.JobID)
 	if j == nil {

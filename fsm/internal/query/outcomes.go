@@ -54,8 +54,6 @@ func (j JobRow) Execution(nominalMS int64) keys.Identity {
 // Queue returns the job's queue, or "" for a deleted recurring job.
 func (j JobRow) Queue() string { return rows.JobQueue(j.Job) }
 
-// JobRowsFrom returns up to limit job rows and tombstones in order of tenant and id,
-// starting at from.
 func JobRowsFrom(r rows.Reader, from keys.JobRef, limit int) (page []JobRow) {
 	r.Scan(keys.Job(from.Tenant, from.JobID), []byte{keys.KindJob + 1}, func(key, value []byte) bool {
 		ref, j := rows.DecodeJob(key, value)
@@ -65,8 +63,6 @@ func JobRowsFrom(r rows.Reader, from keys.JobRef, limit int) (page []JobRow) {
 	return page
 }
 
-// ReplacesDeletedJob reports whether a job's id belonged to another job that was deleted
-// within about the last DeletedJobKeptMS.
 func ReplacesDeletedJob(r rows.Reader, j JobRow) bool {
 	value, ok := r.Get(keys.Stop(j.Tenant, j.JobID))
 	if !ok || len(value) == 0 {
@@ -76,8 +72,6 @@ func ReplacesDeletedJob(r rows.Reader, j JobRow) bool {
 	return deletedTo != 0 && deletedTo < j.Job.Incarnation
 }
 
-// RetainedFromMS returns the earliest scheduled time whose history cannot have expired in
-// a shard under a retention.
 func RetainedFromMS(meta *storagev1.Meta, retentionMS int64) int64 {
 	unit := int64(bound.HourMS)
 	if retentionMS < bound.HourMS && meta.Level >= bound.ShortRetentionLevel {
@@ -101,7 +95,6 @@ type OutcomeReader struct {
 	unloadedReady []byte
 }
 
-// NewOutcomeReader returns a reader that is valid as long as r is.
 func NewOutcomeReader(r rows.Reader, meta *storagev1.Meta) *OutcomeReader {
 	return &OutcomeReader{f: search.NewFinder(r, 0), meta: meta}
 }

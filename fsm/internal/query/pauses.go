@@ -33,10 +33,8 @@ type ResumePreview struct {
 // stopped early.
 type CountInstants func(s *storagev1.Schedule, fromMS, toMS int64) (n uint64, more bool, err error)
 
-// PreviewResume reports what resuming a job at nowMS with the given catch-up policy
-// would do.
-//
-// It mirrors recurring.Scheduler.Continue and executions.Starter.FireOneShot.
+// PreviewResume implements fsm.PreviewResume. It mirrors recurring.Scheduler.Continue and
+// executions.Starter.FireOneShot.
 func PreviewResume(
 	r rows.Reader, tenant, jobID string, rule storagev1.CatchUp, nowMS int64, count CountInstants,
 ) (p ResumePreview, ok bool, err error) {
@@ -147,7 +145,6 @@ type Stops struct {
 	rules  []*storagev1.PauseRule
 }
 
-// NewStops reads the tenant's settings and the rules.
 func NewStops(r rows.Reader, tenant string) *Stops {
 	s := &Stops{r: r, tenant: tenant, paused: map[string]bool{}}
 	if t := settings.ReadTenant(r, tenant); settings.TenantPaused(t) {
@@ -183,16 +180,12 @@ func (s *Stops) Of(j *storagev1.Job) (by []string) {
 	return by
 }
 
-// PausedExecution reports whether a pause of its job, its queue or its tenant, or a
-// pause rule, keeps an execution from starting.
 func PausedExecution(r rows.Reader, e *storagev1.Execution) bool {
 	j := rows.ReadJob(r, e.Tenant, e.JobId)
 	return j.GetState() == storagev1.JobState_JOB_STATE_PAUSED ||
 		len(NewStops(r, e.Tenant).Of(&storagev1.Job{Template: e.Template, Labels: j.GetLabels()})) > 0
 }
 
-// PauseRulesChangedMS returns the last time up to nowMS at which a pause rule for a tenant
-// was changed, deleted or expired.
 func PauseRulesChangedMS(r rows.Reader, tenant string, nowMS int64) (atMS int64) {
 	settings.ScanPauseRules(r, func(rule *storagev1.PauseRule) {
 		if rule.Tenant == "" || rule.Tenant == tenant {

@@ -12,7 +12,6 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// PlanPut returns the result that a put would have at nowMS, as a dry run.
 func PlanPut(r rows.Reader, c *storagev1.PutJob, nowMS int64) result.Result {
 	want := c.Job
 	if r := spec.ValidCreate(want); r != nil {

@@ -27,18 +27,12 @@ const (
 
 // Backfills creates executions for past occurrences of a job, as a task.
 type Backfills struct {
-	tx       *txn.Tx
-	settings *settings.Cache
-	status   *jobstore.Status
-	events   *events.Log
-	tasks    *tasks.Registry
-	starter  *executions.Starter
-}
-
-func NewBackfills(
-	tx *txn.Tx, settings *settings.Cache, status *jobstore.Status, events *events.Log, tasks *tasks.Registry, starter *executions.Starter,
-) *Backfills {
-	return &Backfills{tx, settings, status, events, tasks, starter}
+	Tx       *txn.Tx
+	Settings *settings.Cache
+	Status   *jobstore.Status
+	Events   *events.Log
+	Tasks    *tasks.Registry
+	Starter  *executions.Starter
 }
 
 // Start starts a backfill of a recurring job's occurrences in a time range. It
@@ -48,17 +42,17 @@ func (bf *Backfills) Start(c *storagev1.StartBackfill) result.Result {
 	if r := bf.validate(c); r != nil {
 		return result.Result{Refusal: r}
 	}
-	j := rows.ReadJob(bf.tx, c.Tenant, c.JobId)
-	if j == nil || j.State == storagev1.JobState_JOB_STATE_DELETED || bf.settings.TenantGone(c.Tenant) {
+	j := rows.ReadJob(bf.Tx, c.Tenant, c.JobId)
+	if j == nil || j.State == storagev1.JobState_JOB_STATE_DELETED || bf.Settings.TenantGone(c.Tenant) {
 		return result.Result{Refusal: result.Refuse(result.NotFound, "no job %q", c.JobId)}
 	}
 	id := BackfillTaskID(c.Tenant, c.JobId, j.Incarnation, c.Id)
-	if old := rows.ReadTask(bf.tx, id); old != nil {
+	if old := rows.ReadTask(bf.Tx, id); old != nil {
 		if bytes.Equal(old.Backfill.GetHash(), c.Hash) {
-			bf.tx.Meta.DuplicatesTotal++
+			bf.Tx.Meta.DuplicatesTotal++
 			return result.Result{Task: old}
 		}
-		bf.tx.Meta.ConflictsTotal++
+		bf.Tx.Meta.ConflictsTotal++
 		return result.Result{Refusal: result.Conflict(backfillDifference(c, old.Backfill),
 			"backfill %q already exists with different parameters", c.Id)}
 	}
@@ -68,7 +62,7 @@ func (bf *Backfills) Start(c *storagev1.StartBackfill) result.Result {
 	case j.Schedule.Cron != nil && c.ExpectedVersion != j.Version:
 		return result.Result{Refusal: result.Refuse(result.Moved, "the job is at version %d", j.Version)}
 	}
-	if r := bf.settings.NewWorkRefusal(c.OverQuota, j.Template.GetQueue()); r != nil {
+	if r := bf.Settings.NewWorkRefusal(c.OverQuota, j.Template.GetQueue()); r != nil {
 		return result.Result{Refusal: r}
 	}
 	if e := j.Schedule.Every; e != nil {
@@ -78,14 +72,14 @@ func (bf *Backfills) Start(c *storagev1.StartBackfill) result.Result {
 	}
 	t := &storagev1.Task{
 		Id: id, Kind: storagev1.TaskKind_TASK_KIND_BACKFILL, Filter: &storagev1.Filter{Tenant: c.Tenant, JobId: c.JobId},
-		CreatedMs: bf.tx.Meta.ClockMs, UpdatedMs: bf.tx.Meta.ClockMs,
-		Origin: bf.events.StoredOrigin(bf.events.CurrentOrigin()),
+		CreatedMs: bf.Tx.Meta.ClockMs, UpdatedMs: bf.Tx.Meta.ClockMs,
+		Origin: bf.Events.StoredOrigin(bf.Events.CurrentOrigin()),
 		Backfill: &storagev1.Backfill{
 			Id: c.Id, Hash: c.Hash, Incarnation: j.Incarnation, Schedule: j.Schedule, FromMs: c.FromMs, ToMs: c.ToMs, Max: c.Max,
 			InTurn: c.InTurn, HasPriority: c.HasPriority, Priority: c.Priority, HandedMs: c.FromMs - 1,
 		},
 	}
-	return result.Result{Task: bf.tasks.Start(t)}
+	return result.Result{Task: bf.Tasks.Start(t)}
 }
 
 func (bf *Backfills) validate(c *storagev1.StartBackfill) *result.Refusal {
@@ -103,7 +97,7 @@ func (bf *Backfills) validate(c *storagev1.StartBackfill) *result.Refusal {
 		return result.Invalid("hash", "missing")
 	case !bound.IsInstant(c.FromMs) || c.FromMs > c.ToMs:
 		return result.Invalid("from", "out of range")
-	case c.ToMs > bf.tx.Stamp:
+	case c.ToMs > bf.Tx.Stamp:
 		return result.Invalid("to", "is in the future")
 	case c.Max == 0 || c.Max > most:
 		return result.Invalid("max_occurrences", "is %d; it must be 1 to %d", c.Max, most)
@@ -118,16 +112,16 @@ func (bf *Backfills) Cancel(c *storagev1.CancelBackfill) result.Result {
 	if r := spec.ValidJobName(c.Tenant, c.JobId); r != nil {
 		return result.Result{Refusal: r}
 	}
-	j := rows.ReadJob(bf.tx, c.Tenant, c.JobId)
-	t := rows.ReadTask(bf.tx, BackfillTaskID(c.Tenant, c.JobId, j.GetIncarnation(), c.Id))
+	j := rows.ReadJob(bf.Tx, c.Tenant, c.JobId)
+	t := rows.ReadTask(bf.Tx, BackfillTaskID(c.Tenant, c.JobId, j.GetIncarnation(), c.Id))
 	if j == nil || t == nil {
 		return result.Result{Refusal: result.Refuse(result.NotFound, "no backfill %q of job %q", c.Id, c.JobId)}
 	}
 	if !t.Finished {
-		t.UpdatedMs = bf.tx.Meta.ClockMs
+		t.UpdatedMs = bf.Tx.Meta.ClockMs
 		t.Backfill.Cancelled = true
 		EndBackfill(t)
-		bf.tasks.Put(t)
+		bf.Tasks.Put(t)
 	}
 	return result.Result{Task: t}
 }
@@ -170,14 +164,14 @@ func (bf *Backfills) Step(t *storagev1.Task, c *storagev1.StepTask, limit int) (
 // jobOf is the job of a backfill; nil when it is gone.
 func (bf *Backfills) jobOf(t *storagev1.Task) *storagev1.Job {
 	f := t.Filter
-	if bf.settings.TenantGone(f.GetTenant()) {
+	if bf.Settings.TenantGone(f.GetTenant()) {
 		return nil
 	}
-	j := rows.ReadJob(bf.tx, f.GetTenant(), f.GetJobId())
-	if bf.tx.HasJobFeatures() {
+	j := rows.ReadJob(bf.Tx, f.GetTenant(), f.GetJobId())
+	if bf.Tx.HasJobFeatures() {
 		// A task can cancel a backfill's execution in the middle of resuming the job,
 		// whose stored row still says that it is paused.
-		j = bf.status.Job(f.GetTenant(), f.GetJobId())
+		j = bf.Status.Job(f.GetTenant(), f.GetJobId())
 	}
 	if j == nil || j.State == storagev1.JobState_JOB_STATE_DELETED || j.Incarnation != t.Backfill.Incarnation {
 		return nil
@@ -210,10 +204,10 @@ func (bf *Backfills) createExecution(t *storagev1.Task, j *storagev1.Job, nomina
 		template.Priority = b.Priority
 	}
 	t.DoneCount++
-	bf.tx.Meta.FiredTotal++
-	bf.status.MarkPaused(t.Filter.GetTenant(), t.Filter.GetJobId(), j)
-	bf.tx.Work++
-	bf.starter.Admit(&storagev1.Execution{
+	bf.Tx.Meta.FiredTotal++
+	bf.Status.MarkPaused(t.Filter.GetTenant(), t.Filter.GetJobId(), j)
+	bf.Tx.Work++
+	bf.Starter.Admit(&storagev1.Execution{
 		Tenant: t.Filter.GetTenant(), JobId: t.Filter.GetJobId(), Incarnation: j.Incarnation, JobVersion: j.Version,
 		Kind: storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL, NominalMs: nominal, Discriminator: b.Id, Template: template,
 		Tracked: b.InTurn,
@@ -222,21 +216,20 @@ func (bf *Backfills) createExecution(t *storagev1.Task, j *storagev1.Job, nomina
 
 // executionEnded continues a sequential backfill after e has ended.
 func (bf *Backfills) executionEnded(e *storagev1.Execution) {
-	t := rows.ReadTask(bf.tx, BackfillTaskID(e.Tenant, e.JobId, e.Incarnation, e.Discriminator))
+	t := rows.ReadTask(bf.Tx, BackfillTaskID(e.Tenant, e.JobId, e.Incarnation, e.Discriminator))
 	if t == nil || t.Finished || t.Backfill.GetLiveMs() != e.NominalMs {
 		return
 	}
-	t.UpdatedMs = bf.tx.Meta.ClockMs
+	t.UpdatedMs = bf.Tx.Meta.ClockMs
 	t.Backfill.LiveMs = 0
 	if j := bf.jobOf(t); j != nil {
 		bf.advance(t, j)
 	} else {
 		EndBackfill(t)
 	}
-	bf.tasks.Put(t)
+	bf.Tasks.Put(t)
 }
 
-// BackfillTaskID returns the task id of a backfill of one incarnation of a job.
 func BackfillTaskID(tenant, jobID string, incarnation uint64, id string) string {
 	return fmt.Sprintf("backfill~%s~%s~%d~%s", tenant, jobID, incarnation, id)
 }

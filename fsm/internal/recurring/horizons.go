@@ -18,22 +18,16 @@ import (
 
 // Horizons stores the occurrences of cron jobs that the leader has computed.
 type Horizons struct {
-	tx        *txn.Tx
-	settings  *settings.Cache
-	status    *jobstore.Status
-	verdicts  *Verdicts
-	scheduler *Scheduler
-}
-
-func NewHorizons(
-	tx *txn.Tx, settings *settings.Cache, status *jobstore.Status, verdicts *Verdicts, scheduler *Scheduler,
-) *Horizons {
-	return &Horizons{tx, settings, status, verdicts, scheduler}
+	Tx        *txn.Tx
+	Settings  *settings.Cache
+	Status    *jobstore.Status
+	Verdicts  *Verdicts
+	Scheduler *Scheduler
 }
 
 // Expand stores a horizon that the leader's expander computed.
 func (hs *Horizons) Expand(c *storagev1.ExpandJob) result.Item {
-	if hs.tx.Work >= bound.MaxBatch {
+	if hs.Tx.Work >= bound.MaxBatch {
 		return result.Item{Refusal: result.Refuse(result.Aborted, "the log entry has reached its limit of %d rows", bound.MaxBatch)}
 	}
 	return result.Item{Refusal: hs.expandJob(c)}
@@ -47,7 +41,7 @@ func (hs *Horizons) expandJob(c *storagev1.ExpandJob) *result.Refusal {
 		return r
 	}
 	key := keys.Job(c.Tenant, c.JobId)
-	j := rows.JobAt(hs.tx, key)
+	j := rows.JobAt(hs.Tx, key)
 	if j == nil || j.State == storagev1.JobState_JOB_STATE_DELETED || j.Incarnation != c.Incarnation || j.Schedule.GetCron() == nil {
 		return result.Refuse(result.NotFound, "no cron job %q of incarnation %d", c.JobId, c.Incarnation)
 	}
@@ -68,20 +62,20 @@ func (hs *Horizons) expandJob(c *storagev1.ExpandJob) *result.Refusal {
 	if r := hs.mayPass(c, j, replaces); r != nil {
 		return r
 	}
-	hs.status.Open(c.Tenant, c.JobId, j)
+	hs.Status.Open(c.Tenant, c.JobId, j)
 	if replaces {
 		hs.replaceHorizon(c, j)
 	} else {
 		series.AppendHorizon(j.Horizon, c.Horizon.CloneVT())
 	}
-	series.NoteZone(hs.tx.Meta, j.Horizon)
+	series.NoteZone(hs.Tx.Meta, j.Horizon)
 	if awaits := j.NextMs == 0 && j.TimerMs != 0; awaits || replaces && j.NextMs != 0 {
 		notBefore := series.PacedTo(j)
-		hs.scheduler.Disarm(c.Tenant, c.JobId, j)
-		hs.scheduler.Rearm(c.Tenant, c.JobId, j, notBefore)
+		hs.Scheduler.Disarm(c.Tenant, c.JobId, j)
+		hs.Scheduler.Rearm(c.Tenant, c.JobId, j, notBefore)
 	}
-	hs.status.Close()
-	hs.tx.Put(key, j)
+	hs.Status.Close()
+	hs.Tx.Put(key, j)
 	return nil
 }
 
@@ -91,17 +85,17 @@ func (hs *Horizons) mayPass(c *storagev1.ExpandJob, j *storagev1.Job, replaces b
 	if c.PassedCount == 0 {
 		return nil
 	}
-	missedTo := series.MissedTo(j, hs.tx.Stamp)
+	missedTo := series.MissedTo(j, hs.Tx.Stamp)
 	rule := series.MissedRule(j)
 	next := c.Horizon.NextMs
 	switch {
-	case !replaces || j.State != storagev1.JobState_JOB_STATE_ACTIVE || j.Parked || hs.settings.PausedIndirectly(c.Tenant, j):
+	case !replaces || j.State != storagev1.JobState_JOB_STATE_ACTIVE || j.Parked || hs.Settings.PausedIndirectly(c.Tenant, j):
 		return result.Refuse(result.Aborted, "only instants right after the watermark of an active job can be passed over")
 	case c.PassedFromMs <= c.FromMs || c.PassedToMs < c.PassedFromMs:
 		return result.Invalid("passed", "out of order")
 	case c.PassedToMs > missedTo:
 		return result.Invalid("passed", "up to %d, which is after %d: not missed yet", c.PassedToMs, missedTo)
-	case rule == storagev1.CatchUp_CATCH_UP_NONE, c.PassedToMs < series.WindowStart(j, hs.tx.Stamp):
+	case rule == storagev1.CatchUp_CATCH_UP_NONE, c.PassedToMs < series.WindowStart(j, hs.Tx.Stamp):
 		return nil
 	case rule == storagev1.CatchUp_CATCH_UP_LATEST && len(next) > 0 && next[0] <= missedTo:
 		return nil
@@ -119,19 +113,19 @@ func (hs *Horizons) replaceHorizon(c *storagev1.ExpandJob, j *storagev1.Job) {
 		switch {
 		case series.MissedRule(j) == storagev1.CatchUp_CATCH_UP_NONE:
 			why = series.MissedWhy(j, c.PassedFromMs)
-		case c.PassedToMs < series.WindowStart(j, hs.tx.Stamp):
+		case c.PassedToMs < series.WindowStart(j, hs.Tx.Stamp):
 			why = series.WhySkippedWindow
 		}
-		hs.verdicts.Put(c.Tenant, c.JobId, j, &storagev1.RangeVerdict{
+		hs.Verdicts.Put(c.Tenant, c.JobId, j, &storagev1.RangeVerdict{
 			FromMs: c.PassedFromMs, ToMs: c.PassedToMs, Count: c.PassedCount, Why: why,
 		})
 		j.WatermarkMs = c.PassedToMs
-		hs.verdicts.PassHorizon(c.Tenant, c.JobId, j)
+		hs.Verdicts.PassHorizon(c.Tenant, c.JobId, j)
 	}
 	old := j.Horizon
 	j.Horizon = c.Horizon.CloneVT()
 	if j.TimerMs != 0 || j.NextMs != 0 { // A paused job simply follows the newer data.
-		series.KeepDue(old, j.Horizon, hs.tx.Stamp-series.Offset(j))
+		series.KeepDue(old, j.Horizon, hs.Tx.Stamp-series.Offset(j))
 	}
 	hs.passMoved(c.Tenant, c.JobId, j, old)
 	hs.noteZoneChange(j, old)
@@ -149,12 +143,12 @@ func (hs *Horizons) passMoved(tenant, jobID string, j *storagev1.Job, old *stora
 		return
 	}
 	next, n := j.Horizon.NextMs, 0
-	for n < len(next) && next[n] <= hs.tx.Stamp-series.Offset(j) && next[n]-j.WatermarkMs < nextOldMS-next[n] {
+	for n < len(next) && next[n] <= hs.Tx.Stamp-series.Offset(j) && next[n]-j.WatermarkMs < nextOldMS-next[n] {
 		n++
 	}
 	if n > 0 {
-		hs.verdicts.skipRange(tenant, jobID, j, next[0], next[n-1], series.WhySkippedReplaced)
-		hs.verdicts.PassHorizon(tenant, jobID, j)
+		hs.Verdicts.skipRange(tenant, jobID, j, next[0], next[n-1], series.WhySkippedReplaced)
+		hs.Verdicts.PassHorizon(tenant, jobID, j)
 	}
 }
 
@@ -162,7 +156,7 @@ func (hs *Horizons) passMoved(tenant, jobID string, j *storagev1.Job, old *stora
 // version of the time zone data. The shard's recorded version must never be newer than
 // any of its horizons; series.NoteZone lowers it again if an older one arrives.
 func (hs *Horizons) SetZoneVersion(c *storagev1.SetZoneVersion) result.Result {
-	m := hs.tx.Meta
+	m := hs.Tx.Meta
 	switch {
 	case c.Version == "" || !bound.IsName(c.Version):
 		return result.Result{Refusal: result.Invalid("version", "malformed")}
@@ -188,6 +182,6 @@ func (hs *Horizons) noteZoneChange(j *storagev1.Job, old *storagev1.Horizon) {
 		return
 	}
 	j.ZoneChange = &storagev1.ZoneChange{
-		FromVersion: old.ZoneVersion, ToVersion: h.ZoneVersion, ChangedMs: hs.tx.Meta.ClockMs, OldNextMs: was, NewNextMs: is,
+		FromVersion: old.ZoneVersion, ToVersion: h.ZoneVersion, ChangedMs: hs.Tx.Meta.ClockMs, OldNextMs: was, NewNextMs: is,
 	}
 }

@@ -27,7 +27,7 @@ import (
 func (s *Scheduler) wait(tenant, jobID string, j *storagev1.Job, nominal int64, late bool) {
 	cancels := j.Overlap == storagev1.Overlap_OVERLAP_CANCEL_RUNNING
 	if cancels {
-		s.verdicts.DropQueued(tenant, jobID, j, series.WhySkippedOverlap)
+		s.Verdicts.DropQueued(tenant, jobID, j, series.WhySkippedOverlap)
 	}
 	j.QueuedMs = append(j.QueuedMs, nominal)
 	if late {
@@ -55,7 +55,7 @@ func (s *Scheduler) StartQueued(tenant, jobID string, j *storagev1.Job) {
 // is ready in another stream is cancelled when it would start, and a leased one at its
 // worker's next report. See jobstore.Status.Superseded.
 func (s *Scheduler) cancelLive(tenant, jobID string, j *storagev1.Job) {
-	f := search.NewFinder(s.tx, 0)
+	f := search.NewFinder(s.Tx, 0)
 	for _, nominal := range slices.Clone(j.LiveMs) {
 		id := keys.ScheduledIdentity(tenant, jobID, j, nominal)
 		e, key := f.Retrying(&id)
@@ -67,21 +67,21 @@ func (s *Scheduler) cancelLive(tenant, jobID string, j *storagev1.Job) {
 			e, key = f.InStream(&id, t.GetQueue(), t.GetPriority(), t.GetFairnessKey())
 		}
 		if e != nil {
-			s.executions.Cancel(key, e, "")
+			s.Executions.Cancel(key, e, "")
 		}
 	}
 }
 
 // ExecutionEnded updates e's job after the tracked execution e has ended.
 func (s *Scheduler) ExecutionEnded(e *storagev1.Execution) {
-	if s.tx.HasJobFeatures() {
+	if s.Tx.HasJobFeatures() {
 		s.predecessorEnded(e)
 	}
 	if e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL {
-		s.backfills.executionEnded(e)
+		s.Backfills.executionEnded(e)
 		return
 	}
-	j := s.status.JobOf(e)
+	j := s.Status.JobOf(e)
 	if j == nil {
 		return
 	}
@@ -96,9 +96,9 @@ func (s *Scheduler) ExecutionEnded(e *storagev1.Execution) {
 // were queued behind it. outcome counts towards pause_after_failures unless it is
 // unspecified.
 func (s *Scheduler) unblock(tenant, jobID string, j *storagev1.Job, entry int64, outcome storagev1.ExecutionState) {
-	isOpen := s.status.IsOpen(j)
+	isOpen := s.Status.IsOpen(j)
 	if !isOpen {
-		s.status.Open(tenant, jobID, j)
+		s.Status.Open(tenant, jobID, j)
 	}
 	// Triggered executions can share a nominal time, so remove only one entry.
 	if i := slices.Index(j.LiveMs, entry); i >= 0 {
@@ -113,8 +113,8 @@ func (s *Scheduler) unblock(tenant, jobID string, j *storagev1.Job, entry int64,
 	}
 	s.StartQueued(tenant, jobID, j)
 	if !isOpen {
-		s.status.Close()
-		s.tx.Put(keys.Job(tenant, jobID), j)
+		s.Status.Close()
+		s.Tx.Put(keys.Job(tenant, jobID), j)
 	}
 }
 
@@ -122,8 +122,8 @@ func (s *Scheduler) unblock(tenant, jobID string, j *storagev1.Job, entry int64,
 // job was given an overlap policy or strict overlap.
 func (s *Scheduler) TrackLive(j *storagev1.Job, rowKeys [][]byte) {
 	for _, key := range rowKeys {
-		e := rows.ExecutionAt(s.tx, key)
-		if e != nil && key[0] == keys.KindLeased && series.IsStrict(j) && s.status.StopOf(e) == storagev1.JobState_JOB_STATE_DELETED {
+		e := rows.ExecutionAt(s.Tx, key)
+		if e != nil && key[0] == keys.KindLeased && series.IsStrict(j) && s.Status.StopOf(e) == storagev1.JobState_JOB_STATE_DELETED {
 			s.trackPredecessor(j, e)
 		}
 		if e == nil || e.Incarnation != j.Incarnation || !overlapCovers(j, e.Kind) || e.Blocks {
@@ -132,10 +132,10 @@ func (s *Scheduler) TrackLive(j *storagev1.Job, rowKeys [][]byte) {
 		e.Blocks, e.Tracked = true, true
 		j.LiveMs = append(j.LiveMs, e.NominalMs)
 		if key[0] == keys.KindReady || key[0] == keys.KindLeased {
-			s.tx.Put(key, e)
+			s.Tx.Put(key, e)
 			continue
 		}
-		s.tx.Set(key, rows.EncodeNamed(e))
+		s.Tx.Set(key, rows.EncodeNamed(e))
 	}
 	slices.Sort(j.LiveMs)
 }
@@ -144,12 +144,12 @@ func (s *Scheduler) TrackLive(j *storagev1.Job, rowKeys [][]byte) {
 // reads nothing unless a job with the same id was deleted recently. A refusal leaves
 // everything unchanged.
 func (s *Scheduler) AdoptPredecessors(tenant, jobID string, j *storagev1.Job) *result.Refusal {
-	if !series.IsStrict(j) || s.status.Marker(tenant, jobID).DeletedTo == 0 {
+	if !series.IsStrict(j) || s.Status.Marker(tenant, jobID).DeletedTo == 0 {
 		return nil
 	}
-	f := search.NewFinder(s.tx, max(1, bound.MaxHintRows-s.tx.Searched))
+	f := search.NewFinder(s.Tx, max(1, bound.MaxHintRows-s.Tx.Searched))
 	keys := f.Predecessors(tenant, jobID, j.Incarnation)
-	s.tx.Searched += f.Spent
+	s.Tx.Searched += f.Spent
 	if f.Exceeded() || len(keys) > bound.MaxAdoptedExecutions {
 		return result.Refuse(result.ResourceExhausted,
 			"too many executions are running to apply strict_overlap to those of the deleted job with this id; try again later")
@@ -163,17 +163,17 @@ func (s *Scheduler) trackPredecessor(j *storagev1.Job, e *storagev1.Execution) {
 	if entry := rows.PredecessorEntry(e.Fencing); !slices.Contains(j.LiveMs, entry) {
 		j.LiveMs = append(j.LiveMs, entry)
 		e.Tracked = true
-		s.executions.PutLease(e)
+		s.Executions.PutLease(e)
 	}
 }
 
 // predecessorEnded unblocks the job that replaced e's, if that job was waiting for e.
 func (s *Scheduler) predecessorEnded(e *storagev1.Execution) {
-	if len(e.Attempts) == 0 || e.Incarnation > s.status.Marker(e.Tenant, e.JobId).DeletedTo {
+	if len(e.Attempts) == 0 || e.Incarnation > s.Status.Marker(e.Tenant, e.JobId).DeletedTo {
 		return
 	}
 	entry := rows.PredecessorEntry(e.Attempts[len(e.Attempts)-1].Fencing)
-	if j := s.status.Job(e.Tenant, e.JobId); slices.Contains(j.GetLiveMs(), entry) {
+	if j := s.Status.Job(e.Tenant, e.JobId); slices.Contains(j.GetLiveMs(), entry) {
 		s.unblock(e.Tenant, e.JobId, j, entry, storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED)
 	}
 }

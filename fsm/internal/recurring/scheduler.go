@@ -12,7 +12,6 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
-	"github.com/carillon-scheduler/carillon/fsm/internal/timers"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -27,46 +26,39 @@ const expandAgainMS = 10_000
 
 // Scheduler turns the occurrences of recurring jobs into executions, and keeps each job's timer.
 type Scheduler struct {
-	tx         *txn.Tx
-	timers     *timers.Index
-	settings   *settings.Cache
-	status     *jobstore.Status
-	events     *events.Log
-	executions *executions.Store
-	starter    *executions.Starter
-	backfills  *Backfills
-	verdicts   *Verdicts
-}
-
-func NewScheduler(
-	tx *txn.Tx, timers *timers.Index, settings *settings.Cache, status *jobstore.Status, events *events.Log, executions *executions.Store,
-	starter *executions.Starter, backfills *Backfills, verdicts *Verdicts,
-) *Scheduler {
-	return &Scheduler{tx, timers, settings, status, events, executions, starter, backfills, verdicts}
+	Tx         *txn.Tx
+	Timers     *txn.Timers
+	Settings   *settings.Cache
+	Status     *jobstore.Status
+	Events     *events.Log
+	Executions *executions.Store
+	Starter    *executions.Starter
+	Backfills  *Backfills
+	Verdicts   *Verdicts
 }
 
 // Fire decides the due occurrences of a timer's job, and sets its next timer.
-func (s *Scheduler) Fire(t *timers.Due, d *executions.Matcher) {
-	s.tx.Work++
-	s.tx.Delete(t.Key)
+func (s *Scheduler) Fire(t *txn.DueTimer, d *executions.Matcher) {
+	s.Tx.Work++
+	s.Tx.Delete(t.Key)
 	key := keys.Job(t.ID.Tenant, t.ID.JobID)
-	j := rows.JobAt(s.tx, key)
+	j := rows.JobAt(s.Tx, key)
 	if j == nil || j.NextMs == 0 || series.TimerAt(j) != t.AtMS || j.State != storagev1.JobState_JOB_STATE_ACTIVE {
 		panic(keys.Corrupt(t.Key))
 	}
-	if s.settings.PausedIndirectly(t.ID.Tenant, j) {
+	if s.Settings.PausedIndirectly(t.ID.Tenant, j) {
 		s.park(t.ID.Tenant, t.ID.JobID, j)
-		s.tx.Put(key, j)
+		s.Tx.Put(key, j)
 		return
 	}
-	if s.tx.Stamp-t.AtMS > bound.MissedAfterMS {
+	if s.Tx.Stamp-t.AtMS > bound.MissedAfterMS {
 		j.WindowFromMs = 0 // Catching up was interrupted by another outage, so start a new window.
 	}
-	s.status.Open(t.ID.Tenant, t.ID.JobID, j)
+	s.Status.Open(t.ID.Tenant, t.ID.JobID, j)
 	notBefore := s.DecideDue(t.ID.Tenant, t.ID.JobID, j, d, true)
 	s.Rearm(t.ID.Tenant, t.ID.JobID, j, notBefore)
-	s.status.Close()
-	s.tx.Put(key, j)
+	s.Status.Close()
+	s.Tx.Put(key, j)
 }
 
 // DecideDue decides j's due occurrences. Missed ones follow the catch-up policy. The
@@ -75,13 +67,13 @@ func (s *Scheduler) Fire(t *timers.Due, d *executions.Matcher) {
 // watermark accordingly. If paced is true, it starts only one missed occurrence and
 // returns when the next may start.
 func (s *Scheduler) DecideDue(tenant, jobID string, j *storagev1.Job, d *executions.Matcher, paced bool) (notBefore int64) {
-	missedTo, dueTo := series.MissedTo(j, s.tx.Stamp), s.tx.Stamp-series.Offset(j)
+	missedTo, dueTo := series.MissedTo(j, s.Tx.Stamp), s.Tx.Stamp-series.Offset(j)
 	if j.HeldRule != storagev1.CatchUp_CATCH_UP_UNSPECIFIED {
 		dueTo = min(dueTo, missedTo) // The pause's policy ends there; the next firing uses the job's.
 	}
 	next, ok := series.Next(j, j.WatermarkMs)
 	if last, any := series.LastUpTo(j, missedTo); ok && any && next <= last {
-		s.verdicts.skipMissed(tenant, jobID, j, next, last)
+		s.Verdicts.skipMissed(tenant, jobID, j, next, last)
 	}
 	for made := 0; ; made++ {
 		next, ok = series.Next(j, j.WatermarkMs)
@@ -89,9 +81,9 @@ func (s *Scheduler) DecideDue(tenant, jobID string, j *storagev1.Job, d *executi
 			break
 		}
 		late, wait := next <= missedTo, int64(0)
-		if made == bound.MaxOccurrences || made > 0 && s.tx.Work >= bound.MaxBatch {
+		if made == bound.MaxOccurrences || made > 0 && s.Tx.Work >= bound.MaxBatch {
 			if late {
-				j.WindowFromMs = series.WindowFrom(j, s.tx.Stamp)
+				j.WindowFromMs = series.WindowFrom(j, s.Tx.Stamp)
 			}
 			return 0
 		}
@@ -103,13 +95,13 @@ func (s *Scheduler) DecideDue(tenant, jobID string, j *storagev1.Job, d *executi
 			last, _ = series.LastUpTo(j, dueTo)
 		}
 		if to := overlapsTo(j, next, last); to >= next {
-			s.verdicts.skipRange(tenant, jobID, j, next, to, series.WhySkippedOverlap)
+			s.Verdicts.skipRange(tenant, jobID, j, next, to, series.WhySkippedOverlap)
 		} else {
 			s.accept(tenant, jobID, j, next, late, d)
 		}
 		if wait > 0 {
-			j.WindowFromMs = series.WindowFrom(j, s.tx.Stamp)
-			return s.tx.Stamp + wait
+			j.WindowFromMs = series.WindowFrom(j, s.Tx.Stamp)
+			return s.Tx.Stamp + wait
 		}
 	}
 	j.WindowFromMs = 0
@@ -132,20 +124,20 @@ func (s *Scheduler) accept(tenant, jobID string, j *storagev1.Job, nominal int64
 // start creates the single execution of an occurrence.
 func (s *Scheduler) start(tenant, jobID string, j *storagev1.Job, nominal int64, late bool, d *executions.Matcher) {
 	j.Runs++
-	s.tx.Work++
-	s.tx.Meta.FiredTotal++
+	s.Tx.Work++
+	s.Tx.Meta.FiredTotal++
 	e := &storagev1.Execution{
 		Tenant: tenant, JobId: jobID, Incarnation: j.Incarnation, JobVersion: j.Version, OffsetMs: series.Offset(j), Late: late,
 		Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, NominalMs: nominal, Template: j.Template,
 		Blocks: series.Blocks(j), Tracked: series.Blocks(j) || j.PauseAfterFailures > 0,
 	}
 	if late {
-		s.tx.Meta.LateTotal++
+		s.Tx.Meta.LateTotal++
 	}
 	if e.Blocks {
 		j.LiveMs = append(j.LiveMs, nominal)
 	}
-	s.starter.Admit(e, d)
+	s.Starter.Admit(e, d)
 }
 
 // Arm sets the timer for j's next occurrence, at its scheduled time plus jitter but
@@ -157,7 +149,7 @@ func (s *Scheduler) Arm(tenant, jobID string, j *storagev1.Job, next, notBefore 
 		j.TimerMs = at
 	}
 	queue := j.Template.GetQueue()
-	s.timers.Put(at, keys.JobTimer(at, keys.TimerRecurring, tenant, jobID), []byte(queue), keys.TimerRecurring, queue)
+	s.Timers.Put(at, keys.JobTimer(at, keys.TimerRecurring, tenant, jobID), []byte(queue), keys.TimerRecurring, queue)
 }
 
 // Disarm removes j's timer, of either kind, or its parked row.
@@ -166,9 +158,9 @@ func (s *Scheduler) Disarm(tenant, jobID string, j *storagev1.Job) {
 	case j.Parked:
 		s.dropParked(tenant, jobID, j)
 	case j.NextMs != 0:
-		s.timers.Drop(keys.JobTimer(series.TimerAt(j), keys.TimerRecurring, tenant, jobID))
+		s.Timers.Drop(keys.JobTimer(series.TimerAt(j), keys.TimerRecurring, tenant, jobID))
 	case j.TimerMs != 0:
-		s.timers.Drop(keys.JobTimer(j.TimerMs, keys.TimerExpand, tenant, jobID))
+		s.Timers.Drop(keys.JobTimer(j.TimerMs, keys.TimerExpand, tenant, jobID))
 	}
 	j.NextMs, j.TimerMs = 0, 0
 }
@@ -178,7 +170,7 @@ func (s *Scheduler) Disarm(tenant, jobID string, j *storagev1.Job) {
 // exhausted. The old timer must already be gone.
 func (s *Scheduler) Rearm(tenant, jobID string, j *storagev1.Job, notBefore int64) {
 	j.NextMs, j.TimerMs = 0, 0
-	s.verdicts.PassHorizon(tenant, jobID, j)
+	s.Verdicts.PassHorizon(tenant, jobID, j)
 	if j.HeldRule != storagev1.CatchUp_CATCH_UP_UNSPECIFIED && series.HeldRuleEnds(j) {
 		j.HeldRule = storagev1.CatchUp_CATCH_UP_UNSPECIFIED
 	}
@@ -187,7 +179,7 @@ func (s *Scheduler) Rearm(tenant, jobID string, j *storagev1.Job, notBefore int6
 	}
 	next, ok := series.Next(j, j.WatermarkMs)
 	switch {
-	case ok && !series.Undecided(j, next, series.MissedTo(j, s.tx.Stamp)):
+	case ok && !series.Undecided(j, next, series.MissedTo(j, s.Tx.Stamp)):
 		s.Arm(tenant, jobID, j, next, notBefore)
 		if series.ExceedsHorizon(j) && len(j.Horizon.GetNextMs()) <= series.LowHorizon {
 			s.requestHorizon(tenant, jobID)
@@ -197,41 +189,41 @@ func (s *Scheduler) Rearm(tenant, jobID string, j *storagev1.Job, notBefore int6
 	default:
 		j.State = storagev1.JobState_JOB_STATE_EXHAUSTED
 		if series.RunsLeft(j) > 0 { // Skipped ranges in the future stay in the job's row.
-			s.verdicts.PassSkipped(tenant, jobID, j, s.tx.Stamp)
+			s.Verdicts.PassSkipped(tenant, jobID, j, s.Tx.Stamp)
 		}
-		s.events.EmitJob(storagev1.EventType_EVENT_TYPE_JOB_EXHAUSTED, tenant, jobID, j)
+		s.Events.EmitJob(storagev1.EventType_EVENT_TYPE_JOB_EXHAUSTED, tenant, jobID, j)
 	}
 }
 
 // requestHorizon asks the leader's expander to extend a job's horizon.
 func (s *Scheduler) requestHorizon(tenant, jobID string) {
-	s.tx.Effects.Expand = append(s.tx.Effects.Expand, keys.JobRef{Tenant: tenant, JobID: jobID})
+	s.Tx.Effects.Expand = append(s.Tx.Effects.Expand, keys.JobRef{Tenant: tenant, JobID: jobID})
 }
 
 // awaitHorizon makes j wait for the leader's expander. It does not fire until then.
 func (s *Scheduler) awaitHorizon(tenant, jobID string, j *storagev1.Job) {
-	s.setExpandTimer(tenant, jobID, j, s.tx.Stamp+expandRetryMS)
+	s.setExpandTimer(tenant, jobID, j, s.Tx.Stamp+expandRetryMS)
 }
 
 func (s *Scheduler) setExpandTimer(tenant, jobID string, j *storagev1.Job, at int64) {
 	j.NextMs, j.TimerMs = 0, at
-	s.timers.Put(at, keys.JobTimer(at, keys.TimerExpand, tenant, jobID), []byte{}, keys.TimerExpand, "")
+	s.Timers.Put(at, keys.JobTimer(at, keys.TimerExpand, tenant, jobID), []byte{}, keys.TimerExpand, "")
 	s.requestHorizon(tenant, jobID)
 }
 
 // FireExpand repeats the request for a job's horizon.
-func (s *Scheduler) FireExpand(t *timers.Due) {
-	s.tx.Work++
-	s.tx.Delete(t.Key)
+func (s *Scheduler) FireExpand(t *txn.DueTimer) {
+	s.Tx.Work++
+	s.Tx.Delete(t.Key)
 	key := keys.Job(t.ID.Tenant, t.ID.JobID)
-	j := rows.JobAt(s.tx, key)
+	j := rows.JobAt(s.Tx, key)
 	if j == nil || j.NextMs != 0 || j.TimerMs != t.AtMS || j.State != storagev1.JobState_JOB_STATE_ACTIVE {
 		panic(keys.Corrupt(t.Key))
 	}
-	if s.settings.PausedIndirectly(t.ID.Tenant, j) {
+	if s.Settings.PausedIndirectly(t.ID.Tenant, j) {
 		s.park(t.ID.Tenant, t.ID.JobID, j)
 	} else {
-		s.setExpandTimer(t.ID.Tenant, t.ID.JobID, j, s.tx.Stamp+expandAgainMS)
+		s.setExpandTimer(t.ID.Tenant, t.ID.JobID, j, s.Tx.Stamp+expandAgainMS)
 	}
-	s.tx.Put(key, j)
+	s.Tx.Put(key, j)
 }

@@ -13,36 +13,32 @@ import (
 
 // Verdicts records why occurrences get no execution.
 type Verdicts struct {
-	tx       *txn.Tx
-	settings *settings.Cache
-	events   *events.Log
-}
-
-func NewVerdicts(tx *txn.Tx, settings *settings.Cache, events *events.Log) *Verdicts {
-	return &Verdicts{tx, settings, events}
+	Tx       *txn.Tx
+	Settings *settings.Cache
+	Events   *events.Log
 }
 
 // Put records why instants of j got no execution.
 func (vs *Verdicts) Put(tenant, jobID string, j *storagev1.Job, v *storagev1.RangeVerdict) {
-	vs.tx.Work++
-	v.RecordedMs = vs.tx.Meta.ClockMs
+	vs.Tx.Work++
+	v.RecordedMs = vs.Tx.Meta.ClockMs
 	id := keys.Identity{Tenant: tenant, JobID: jobID, Incarnation: j.Incarnation, NominalMS: v.FromMs}
 	if v.Why == series.WhySkippedGap || v.Why == series.WhySkippedExcluded {
 		// Use a separate key, because another pattern may fire or be skipped at the
 		// same time.
 		id.Discriminator = v.Why
 	}
-	bucket := keys.HistoryBucket(vs.tx.Meta, vs.settings.Retention(tenant, j.Template))
-	vs.tx.Put(keys.Ended(bucket, &id, keys.CharRange), v)
-	ev := vs.events.EmitJob(storagev1.EventType_EVENT_TYPE_SKIPPED, tenant, jobID, j)
+	bucket := keys.HistoryBucket(vs.Tx.Meta, vs.Settings.Retention(tenant, j.Template))
+	vs.Tx.Put(keys.Ended(bucket, &id, keys.CharRange), v)
+	ev := vs.Events.EmitJob(storagev1.EventType_EVENT_TYPE_SKIPPED, tenant, jobID, j)
 	ev.NominalMs, ev.ToMs, ev.Count, ev.Reason = v.FromMs, v.ToMs, v.Count, v.Why
-	series.CountSkipped(vs.tx.Meta, v.Why, v.Count)
+	series.CountSkipped(vs.Tx.Meta, v.Why, v.Count)
 }
 
 // skipMissed skips those of the missed occurrences from..to that j's catch-up policy does
 // not run.
 func (vs *Verdicts) skipMissed(tenant, jobID string, j *storagev1.Job, from, to int64) {
-	if skipTo, why := series.Skipped(j, from, to, vs.tx.Stamp); skipTo >= from {
+	if skipTo, why := series.Skipped(j, from, to, vs.Tx.Stamp); skipTo >= from {
 		vs.skipRange(tenant, jobID, j, from, skipTo, why)
 	}
 }
@@ -78,10 +74,10 @@ func (vs *Verdicts) CloseDeleted(tenant, jobID string, j *storagev1.Job) {
 		return
 	}
 	if j.State != storagev1.JobState_JOB_STATE_EXHAUSTED {
-		vs.CloseUpTo(tenant, jobID, j, vs.tx.Stamp, series.WhySkippedDeleted)
-		vs.CloseUnknown(tenant, jobID, j, vs.tx.Stamp, series.WhySkippedDeleted)
+		vs.CloseUpTo(tenant, jobID, j, vs.Tx.Stamp, series.WhySkippedDeleted)
+		vs.CloseUnknown(tenant, jobID, j, vs.Tx.Stamp, series.WhySkippedDeleted)
 	}
-	vs.PassSkipped(tenant, jobID, j, vs.tx.Stamp)
+	vs.PassSkipped(tenant, jobID, j, vs.Tx.Stamp)
 }
 
 // DropQueued skips the occurrences that wait for an earlier one.

@@ -21,7 +21,7 @@ func JobAt(r Reader, key []byte) *storagev1.Job {
 	return j
 }
 
-// ReadJob returns a job's row, nil when there is none. It must not be changed.
+// ReadJob returns a job's row, nil when there is none.
 func ReadJob(r Reader, tenant, jobID string) *storagev1.Job { return JobAt(r, keys.Job(tenant, jobID)) }
 
 func DecodeJob(key, value []byte) (keys.JobRef, *storagev1.Job) {
@@ -116,8 +116,7 @@ func SetStream(j *storagev1.Job, t *storagev1.Template) {
 // PredecessorEntry returns the entry of Job.live_ms that stands for a lease of a deleted job.
 func PredecessorEntry(fencing uint64) int64 { return -int64(fencing) }
 
-// Payload returns a template's payload, reading its blob row if it has one. ok is
-// false if the blob is gone.
+// Payload returns a template's payload, reading its blob row if it has one.
 func Payload(r Reader, tenant, jobID string, incarnation uint64, t *storagev1.Template) (payload []byte, ok bool) {
 	if t.GetBlobVersion() == 0 {
 		return t.GetPayload(), true

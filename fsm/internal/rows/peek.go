@@ -11,7 +11,7 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// DecodeTimer reads a timer row. It reads no more of the value than the queue needs.
+// DecodeTimer reads a timer row.
 func DecodeTimer(key, value []byte) (TimerRef, error) {
 	t, ok := keys.ParseTimer(key)
 	if !ok {
@@ -153,9 +153,8 @@ func JobStateIn(row []byte) (storagev1.JobState, bool) {
 // LeaseOverheadBytes covers the parts of a lease that have a fixed maximum size: token, numbers, times and field tags.
 const LeaseOverheadBytes = 256
 
-// LeaseBytes is an upper bound on fsm.LeaseBytes for the execution in a ready or timer row. It decodes only the blob's size.
-//
-// The dispatcher uses it to limit the response to a claim. It is never stored and decides nothing.
+// LeaseBytes implements fsm.RowLeaseBytes. The dispatcher uses it to limit the response to a claim. It is never
+// stored and decides nothing.
 func LeaseBytes(key, value []byte) int {
 	// A malformed value is reported by whoever decodes the row.
 	template, _ := FieldBytes(value, executionTemplate)

@@ -133,8 +133,7 @@ func ReadTask(r Reader, id string) *storagev1.Task {
 	return Get[storagev1.Task](r, keys.Task(id))
 }
 
-// Tasks returns the shard's tasks, including finished ones that have not been swept
-// yet.
+// Tasks returns the shard's tasks, including finished ones that have not been swept yet.
 func Tasks(r Reader) []*storagev1.Task {
 	var all []*storagev1.Task
 	Each(r, []byte{keys.KindTask}, func(t *storagev1.Task) { all = append(all, t) })
@@ -149,8 +148,7 @@ func TaskKeptMS(t *storagev1.Task) int64 {
 	return bound.RecordKeptMS
 }
 
-// MergeAudit adds to rec what another version of the same record knows. The first outcome
-// is final, and the count only grows.
+// MergeAudit adds to rec what another version of the same record knows.
 func MergeAudit(rec, other *storagev1.AuditRecord) {
 	if rec.Outcome == "" {
 		rec.Outcome = other.Outcome

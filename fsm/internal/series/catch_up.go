@@ -156,8 +156,6 @@ func SkipsMissed(j *storagev1.Job, nominalMS, nowMS int64) bool {
 	return CatchUpOf(j) == storagev1.CatchUp_CATCH_UP_NONE || nominalMS < WindowStart(j, nowMS)
 }
 
-// PassOver returns which of a recurring job's occurrences its catch-up policy skips at
-// nowMS: all up to UntilMS, except the last of them if it is at or after keepFromMS.
 func PassOver(j *storagev1.Job, nowMS int64) (untilMS, keepFromMS int64) {
 	if j.Parked {
 		return -bound.MaxInstantMS, bound.MaxInstantMS + 1 // nothing is decided until the pause ends

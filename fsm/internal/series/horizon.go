@@ -129,8 +129,8 @@ func AppendHorizon(h, more *storagev1.Horizon) {
 	h.ZoneVersion = min(h.ZoneVersion, more.ZoneVersion)
 }
 
-// IsOlder reports whether a job can still fire and has a horizon computed with time
-// zone data older than version.
+// IsOlder reports whether a job can still fire and has a horizon computed with time zone data older than
+// version.
 func IsOlder(j *storagev1.Job, version string) bool {
 	alive := j.GetState() == storagev1.JobState_JOB_STATE_ACTIVE || j.GetState() == storagev1.JobState_JOB_STATE_PAUSED
 	return alive && HasContent(j.GetHorizon()) && j.Horizon.ZoneVersion < version

@@ -11,7 +11,6 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// ScanTenants calls fn for the settings of every tenant, including deleted ones, in order of their names.
 func ScanTenants(r rows.Reader, fn func(*storagev1.TenantSettings)) {
 	rows.Each(r, []byte{keys.KindSettings, keys.ScopeTenant}, fn)
 }
@@ -21,8 +20,8 @@ func ScanPauseRules(r rows.Reader, fn func(*storagev1.PauseRule)) {
 	rows.Each(r, []byte{keys.KindSettings, keys.ScopeRule}, fn)
 }
 
-// RetentionMS returns how long history is kept: the job's retention, else its queue's, else
-// its tenant's, else the default. Any argument may be nil.
+// RetentionMS returns how long history is kept: the job's retention, else its queue's, else its tenant's, else
+// the default.
 func RetentionMS(t *storagev1.Template, q *storagev1.QueueSettings, tenant *storagev1.TenantSettings) int64 {
 	for _, ms := range [...]int64{t.GetRetentionMs(), q.GetRetentionMs(), tenant.GetRetentionMs()} {
 		if ms > 0 {
@@ -94,18 +93,14 @@ func ReadTenant(r rows.Reader, name string) *storagev1.TenantSettings {
 	return rows.Get[storagev1.TenantSettings](r, keys.Tenant(name))
 }
 
-// ReadPauseRule returns a pause rule as the shard has it; nil when none was put.
 func ReadPauseRule(r rows.Reader, id string) *storagev1.PauseRule {
 	return rows.Get[storagev1.PauseRule](r, keys.PauseRule(id))
 }
 
-// ScanQueues calls fn for the settings of every queue, including deleted ones, in
-// order of their names.
 func ScanQueues(r rows.Reader, fn func(*storagev1.QueueSettings)) {
 	rows.Each(r, []byte{keys.KindSettings, keys.ScopeQueue}, fn)
 }
 
-// ScanDeletedTenants calls fn with the settings of each deleted tenant.
 func ScanDeletedTenants(r rows.Reader, fn func(*storagev1.TenantSettings)) {
 	ScanTenants(r, func(t *storagev1.TenantSettings) {
 		if t.Deleted || t.Deleting {

@@ -1,5 +1,6 @@
 // Package spec validates, compares and copies job definitions, for the commands that store them and
-// for the dry run of a put. It has no state.
+// for the dry run of a put, and evaluates their retry policies for package executions. It has no
+// state.
 package spec
 
 import (

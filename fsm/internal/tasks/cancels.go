@@ -49,7 +49,7 @@ func (reg *Registry) Matches(t *storagev1.Task, e *storagev1.Execution) bool {
 	if len(f.Labels) == 0 {
 		return true
 	}
-	j := rows.ReadJob(reg.tx, e.Tenant, e.JobId)
+	j := rows.ReadJob(reg.Tx, e.Tenant, e.JobId)
 	return j.GetIncarnation() == e.Incarnation && filters.MatchesAll(f.Labels, j.Labels)
 }
 
@@ -59,7 +59,7 @@ func (reg *Registry) Matches(t *storagev1.Task, e *storagev1.Execution) bool {
 func (reg *Registry) MarkIfNew(e *storagev1.Execution) {
 	if len(reg.cancels) > 0 &&
 		(e.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED || e.State == storagev1.ExecutionState_EXECUTION_STATE_DEAD) {
-		e.CreatedAfter = reg.tx.Meta.Incarnation
+		e.CreatedAfter = reg.Tx.Meta.Incarnation
 	}
 }
 

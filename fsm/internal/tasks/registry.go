@@ -10,15 +10,14 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
-	"github.com/carillon-scheduler/carillon/fsm/internal/timers"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // Registry writes task rows, and caches the unfinished tasks that other commands must respect.
 type Registry struct {
-	tx     *txn.Tx
-	expiry *timers.Expiry
+	Tx     *txn.Tx
+	Expiry *txn.Expiry
 
 	// releases are the unfinished release tasks of queue, tenant and rule pauses that
 	// have ended, most recently ended first.
@@ -29,10 +28,6 @@ type Registry struct {
 	deletes []*storagev1.Task
 }
 
-func NewRegistry(tx *txn.Tx, expiry *timers.Expiry) *Registry {
-	return &Registry{tx: tx, expiry: expiry}
-}
-
 // Load caches the unfinished tasks.
 func (reg *Registry) Load(r rows.Reader) {
 	rows.Each(r, append([]byte{keys.KindTask}, settings.ReleaseTaskPrefix...), func(t *storagev1.Task) {
@@ -41,7 +36,7 @@ func (reg *Registry) Load(r rows.Reader) {
 		}
 	})
 	slices.SortFunc(reg.releases, func(x, y *storagev1.Task) int { return cmp.Compare(y.EndedOrder, x.EndedOrder) })
-	if reg.tx.HasJobFeatures() {
+	if reg.Tx.HasJobFeatures() {
 		for _, t := range rows.Tasks(r) {
 			if !t.Finished {
 				reg.Track(t)
@@ -53,9 +48,9 @@ func (reg *Registry) Load(r rows.Reader) {
 // Put writes a task's row; an ended one is swept later.
 func (reg *Registry) Put(t *storagev1.Task) {
 	key := keys.Task(t.Id)
-	reg.tx.Put(key, t)
+	reg.Tx.Put(key, t)
 	if t.Finished {
-		reg.expiry.Put(t.UpdatedMs+rows.TaskKeptMS(t), keys.ExpireTask, key[1:])
+		reg.Expiry.Put(t.UpdatedMs+rows.TaskKeptMS(t), keys.ExpireTask, key[1:])
 		reg.releases = slices.DeleteFunc(reg.releases, func(r *storagev1.Task) bool { return r.Id == t.Id })
 	}
 }
@@ -63,7 +58,7 @@ func (reg *Registry) Put(t *storagev1.Task) {
 // Start stores a new task, asks the leader to step it, and returns it.
 func (reg *Registry) Start(t *storagev1.Task) *storagev1.Task {
 	reg.Put(t)
-	reg.tx.Effects.TasksStarted = true
+	reg.Tx.Effects.TasksStarted = true
 	return t
 }
 

@@ -23,14 +23,10 @@ import (
 
 // Meter keeps the usage rows of the tenants that have a quota up to date.
 type Meter struct {
-	tx       *txn.Tx
-	settings *settings.Cache
+	Tx       *txn.Tx
+	Settings *settings.Cache
 
 	metering metering
-}
-
-func NewMeter(tx *txn.Tx, settings *settings.Cache) *Meter {
-	return &Meter{tx: tx, settings: settings}
 }
 
 func (m *Meter) Load(r rows.Reader) {
@@ -40,17 +36,17 @@ func (m *Meter) Load(r rows.Reader) {
 
 // Watch makes the entry's remaining writes count, if any tenant is metered.
 func (m *Meter) Watch() {
-	if _, ok := m.tx.State.(meteredState); !ok && len(m.metering.tenants) > 0 {
-		m.tx.State = meteredState{m.tx.State, &m.metering}
+	if _, ok := m.Tx.State.(meteredState); !ok && len(m.metering.tenants) > 0 {
+		m.Tx.State = meteredState{m.Tx.State, &m.metering}
 	}
 }
 
 // Unmetered returns the entry's rows for writes that need not count.
 func (m *Meter) Unmetered() rows.State {
-	if counted, ok := m.tx.State.(meteredState); ok {
+	if counted, ok := m.Tx.State.(meteredState); ok {
 		return counted.State
 	}
-	return m.tx.State
+	return m.Tx.State
 }
 
 // TenantChanged starts or stops metering a tenant after its settings changed.
@@ -62,7 +58,7 @@ func (m *Meter) TenantChanged(t *storagev1.TenantSettings) {
 		m.Watch()
 	case !has && isMetered:
 		delete(m.metering.tenants, t.Name)
-		m.tx.Delete(keys.Usage(t.Name))
+		m.Tx.Delete(keys.Usage(t.Name))
 	case has:
 		m.metering.of([]byte(t.Name)) // the quota may have changed
 		return
@@ -101,9 +97,9 @@ func (m *Meter) Save() {
 	for _, tenant := range slices.Sorted(maps.Keys(m.metering.changed)) {
 		u := m.metering.tenants[tenant]
 		if u != nil {
-			m.tx.Put(keys.Usage(tenant), u)
+			m.Tx.Put(keys.Usage(tenant), u)
 		}
-		m.tx.Effects.Usage = append(m.tx.Effects.Usage, result.UsageRef{Tenant: tenant, Settings: m.settings.Tenants[tenant], Usage: u})
+		m.Tx.Effects.Usage = append(m.Tx.Effects.Usage, result.UsageRef{Tenant: tenant, Settings: m.Settings.Tenants[tenant], Usage: u})
 	}
 	clear(m.metering.changed)
 }
@@ -115,7 +111,6 @@ type metering struct {
 	changed map[string]bool
 }
 
-// Scan calls fn for the tenants that a shard meters.
 func Scan(r rows.Reader, fn func(result.UsageRef)) {
 	rows.ScanUsage(r, func(tenant string, u *storagev1.Usage) {
 		fn(result.UsageRef{Tenant: tenant, Settings: settings.ReadTenant(r, tenant), Usage: u})
@@ -182,10 +177,6 @@ func (m meteredState) DeleteRange(start, end []byte) {
 	m.State.DeleteRange(start, end)
 }
 
-// Before computes the usage that newly metered tenants had before metering
-// started: the usage of their current rows minus what has been metered since. r must
-// be a snapshot. keepGoing is called periodically and stops the scan by returning false.
-// The result is nil if there is nothing to count or the scan was stopped.
 func Before(r rows.Reader, keepGoing func() bool) *storagev1.CountUsage {
 	lack := map[string]*storagev1.Usage{}
 	rows.ScanUsage(r, func(tenant string, u *storagev1.Usage) {

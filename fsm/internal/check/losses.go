@@ -1,11 +1,10 @@
-package diagnose
+package check
 
 import (
 	"strings"
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/check"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -41,8 +40,8 @@ func (d *diagnosis) lose(loss *storagev1.Loss) {
 // tracedLoss returns a loss if a derived row is what remains of a lost job or execution,
 // and otherwise nil. Such a row looks like an orphan, but a gauge still counts what it
 // refers to. It is kept until the job has been created again or deleted.
-func (d *diagnosis) tracedLoss(v check.Violation, value []byte) *storagev1.Loss {
-	if v.Rule == check.RuleRow || v.Rule == check.RuleCounter {
+func (d *diagnosis) tracedLoss(v Violation, value []byte) *storagev1.Loss {
+	if v.Rule == RuleRow || v.Rule == RuleCounter {
 		return nil
 	}
 	traced := func(id *keys.Identity, remedy storagev1.Remedy, problem string) *storagev1.Loss {
@@ -118,7 +117,7 @@ func ownerOfRow(key, value []byte) keys.Identity {
 	return keys.Identity{}
 }
 
-func newLoss(v check.Violation, value []byte, id *keys.Identity) *storagev1.Loss {
+func newLoss(v Violation, value []byte, id *keys.Identity) *storagev1.Loss {
 	// Damaged keys can hold any bytes, which a protobuf string cannot.
 	valid := func(s string) string { return strings.ToValidUTF8(s, "\uFFFD") }
 	loss := &storagev1.Loss{
@@ -131,8 +130,7 @@ func newLoss(v check.Violation, value []byte, id *keys.Identity) *storagev1.Loss
 	return loss
 }
 
-// ScheduleLoss describes a violation of [check.RuleSchedule], which Shard cannot find.
-func ScheduleLoss(v check.Violation) *storagev1.Loss {
+func ScheduleLoss(v Violation) *storagev1.Loss {
 	id := ownerOfRow(v.Key, nil)
 	loss := newLoss(v, nil, &id)
 	loss.Remedy = storagev1.Remedy_REMEDY_DELETE_JOB
@@ -140,13 +138,13 @@ func ScheduleLoss(v check.Violation) *storagev1.Loss {
 }
 
 // lossOf describes a violation that no fix resolves.
-func (d deriver) lossOf(v check.Violation) *storagev1.Loss {
+func (d deriver) lossOf(v Violation) *storagev1.Loss {
 	value, _ := d.r.Get(v.Key)
 	id := ownerOfRow(v.Key, value)
 	j, readable := d.job(id.Tenant, id.JobID)
 	if !readable {
 		// Every other remedy would read the job's row, which stops the replicas.
-		v = check.Violation{Rule: check.RuleRow, Key: keys.Job(id.Tenant, id.JobID), Detail: "the job's row cannot be decoded"}
+		v = Violation{Rule: RuleRow, Key: keys.Job(id.Tenant, id.JobID), Detail: "the job's row cannot be decoded"}
 		value, _ = d.r.Get(v.Key)
 		id = keys.Identity{Tenant: id.Tenant, JobID: id.JobID}
 	}
@@ -157,7 +155,7 @@ func (d deriver) lossOf(v check.Violation) *storagev1.Loss {
 
 // remedyFor chooses the least destructive action after which a repair can finish the
 // rest. j is the job of id, or nil if it has no readable row.
-func remedyFor(v check.Violation, id *keys.Identity, j *storagev1.Job) storagev1.Remedy {
+func remedyFor(v Violation, id *keys.Identity, j *storagev1.Job) storagev1.Remedy {
 	if !isDiscardable(v.Key) {
 		return storagev1.Remedy_REMEDY_RESTORE_BACKUP
 	}
@@ -165,15 +163,15 @@ func remedyFor(v check.Violation, id *keys.Identity, j *storagev1.Job) storagev1
 	hasJob := j != nil && j.State != storagev1.JobState_JOB_STATE_DELETED && (id.Incarnation == 0 || id.Incarnation == j.Incarnation)
 	isUnfinished := id.Incarnation != 0 && (kind == keys.KindTimer || kind == keys.KindReady || kind == keys.KindHeld || kind == keys.KindLeased)
 	switch {
-	case v.Rule == check.RuleRow && !(kind == keys.KindJob && hasJob):
+	case v.Rule == RuleRow && !(kind == keys.KindJob && hasJob):
 		return storagev1.Remedy_REMEDY_DISCARD_ROW
-	case v.Rule == check.RuleMarker && hasJob:
+	case v.Rule == RuleMarker && hasJob:
 		return storagev1.Remedy_REMEDY_PAUSE_AND_RESUME_JOB
-	case v.Rule == check.RulePayload && kind == keys.KindDead:
+	case v.Rule == RulePayload && kind == keys.KindDead:
 		return storagev1.Remedy_REMEDY_PURGE_DEAD_LETTER
-	case kind == keys.KindTimer && keys.TimerKindOf(v.Key) == keys.TimerRetry && v.Rule == check.RuleTimer:
+	case kind == keys.KindTimer && keys.TimerKindOf(v.Key) == keys.TimerRetry && v.Rule == RuleTimer:
 		return storagev1.Remedy_REMEDY_DISCARD_ROW // a copy that is not indexed cannot be cancelled
-	case isUnfinished && (!hasJob || v.Rule == check.RulePoisoned || v.Rule == check.RuleTimer && keys.TimerKindOf(v.Key) == keys.TimerOneShot):
+	case isUnfinished && (!hasJob || v.Rule == RulePoisoned || v.Rule == RuleTimer && keys.TimerKindOf(v.Key) == keys.TimerOneShot):
 		return storagev1.Remedy_REMEDY_CANCEL_EXECUTION
 	case hasJob:
 		return storagev1.Remedy_REMEDY_DELETE_JOB

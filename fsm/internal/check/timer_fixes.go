@@ -1,4 +1,4 @@
-package diagnose
+package check
 
 import (
 	"bytes"
@@ -51,7 +51,7 @@ func (d deriver) ensureTimer(action storagev1.RowAction, key, value []byte) Fix 
 	if stored, ok := d.r.Get(key); ok && bytes.Equal(stored, value) {
 		return Fix{}
 	}
-	return Fix{action, func(w Target) { w.RestoreTimer(key, value) }}
+	return Fix{action, func(w FixTarget) { w.RestoreTimer(key, value) }}
 }
 
 // jobTimer returns the one timer that a job's row calls for, or a nil key. The timer of a
@@ -81,7 +81,7 @@ func (d deriver) jobTimerFix(tenant, jobID string) Fix {
 	case j.GetState() != storagev1.JobState_JOB_STATE_ACTIVE || series.IsOneShot(j) || j.Template == nil:
 		return Fix{}
 	case j.Parked && key == nil && !d.has(keys.Parked(tenant, jobID)):
-		return Fix{action, func(w Target) { w.Set(keys.Parked(tenant, jobID), []byte{}) }}
+		return Fix{action, func(w FixTarget) { w.Set(keys.Parked(tenant, jobID), []byte{}) }}
 	case j.Parked, j.NextMs != 0 && j.NextMs <= j.WatermarkMs:
 		return Fix{}
 	case key != nil:
@@ -89,7 +89,7 @@ func (d deriver) jobTimerFix(tenant, jobID string) Fix {
 	case j.Horizon != nil && series.ValidHorizon(j.Horizon, j.WatermarkMs) != nil:
 		return Fix{}
 	}
-	return Fix{action, func(w Target) {
+	return Fix{action, func(w FixTarget) {
 		w.Rearm(tenant, jobID, j)
 	}}
 }
@@ -134,7 +134,7 @@ func (d deriver) timerRowFix(key, value []byte) Fix {
 	if f.Needed() || t.AtMS >= d.meta.LowWaterMs {
 		return f
 	}
-	return Fix{storagev1.RowAction_ROW_ACTION_LOW_WATER, func(w Target) {
+	return Fix{storagev1.RowAction_ROW_ACTION_LOW_WATER, func(w FixTarget) {
 		w.RewindTimers(t.AtMS, key, value)
 	}}
 }
@@ -162,7 +162,7 @@ func (d deriver) retryFix(key, value []byte, t *keys.Timer) Fix {
 		return Fix{}
 	}
 	value = bytes.Clone(value)
-	return Fix{storagev1.RowAction_ROW_ACTION_RETRY_TIMER, func(w Target) {
+	return Fix{storagev1.RowAction_ROW_ACTION_RETRY_TIMER, func(w FixTarget) {
 		w.Delete(key)
 		w.RestoreTimer(want, value)
 		w.Set(keys.OfExecution(keys.KindRetrying, &t.ID), keys.AppendTime(nil, e.ReadyMs))
@@ -186,7 +186,7 @@ func (d deriver) leaseFix(key, value []byte) Fix {
 	if !ok || !decoded || t.Kind != keys.TimerLeaseEnd || t.AtMS <= d.meta.ClockMs+bound.MaxLeaseMS {
 		return Fix{}
 	}
-	return Fix{action, func(w Target) {
+	return Fix{action, func(w FixTarget) {
 		now := keys.LeaseTimer(w.StampMS(), t.First)
 		stored, _ := w.Get(now)
 		other, _ := rows.DecodeU64(stored)
@@ -207,7 +207,7 @@ func (d deriver) suspension(key []byte) Fix {
 	if j, _ := d.job(tenant, jobID); !ok || j != nil || bytes.Equal(key, suspended) {
 		return Fix{}
 	}
-	return Fix{storagev1.RowAction_ROW_ACTION_SUSPEND_TIMER, func(w Target) {
+	return Fix{storagev1.RowAction_ROW_ACTION_SUSPEND_TIMER, func(w FixTarget) {
 		w.Delete(key)
 		w.RestoreTimer(suspended, []byte{})
 	}}

@@ -1,6 +1,4 @@
-// Package housekeeping removes expired rows, history and events in bounded steps. Its parts belong
-// to one fsm.Machine and are not safe for concurrent use.
-package housekeeping
+package admin
 
 import (
 	"bytes"
@@ -16,44 +14,34 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/search"
-	"github.com/carillon-scheduler/carillon/fsm/internal/timers"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // Sweeper removes rows whose retention has ended.
 type Sweeper struct {
-	tx          *txn.Tx
-	expiry      *timers.Expiry
-	permits     *permits.Limiter
-	payloads    *jobstore.Payloads
-	status      *jobstore.Status
-	events      *events.Log
-	executions  *executions.Store
-	uniqueKeys  *jobs.UniqueKeys
-	remover     *jobs.Remover
-	deadLetters *deadletters.Queue
-}
-
-func NewSweeper(
-	tx *txn.Tx, expiry *timers.Expiry, permits *permits.Limiter, payloads *jobstore.Payloads, status *jobstore.Status, events *events.Log,
-	executions *executions.Store, uniqueKeys *jobs.UniqueKeys, remover *jobs.Remover, deadLetters *deadletters.Queue,
-) *Sweeper {
-	return &Sweeper{
-		tx, expiry, permits, payloads, status, events, executions, uniqueKeys, remover, deadLetters,
-	}
+	Tx          *txn.Tx
+	Expiry      *txn.Expiry
+	Permits     *permits.Limiter
+	Payloads    *jobstore.Payloads
+	Status      *jobstore.Status
+	Events      *events.Log
+	Executions  *executions.Store
+	UniqueKeys  *jobs.UniqueKeys
+	Remover     *jobs.Remover
+	DeadLetters *deadletters.Queue
 }
 
 // Sweep removes up to limit rows whose retention has ended at the entry's stamp.
 func (sw *Sweeper) Sweep(c *storagev1.Housekeep) result.Result {
 	limit := bound.StepLimit(c.Limit)
-	removed, more := sw.expiry.Sweep(limit, sw.expire)
+	removed, more := sw.Expiry.Sweep(limit, sw.expire)
 	if removed < limit {
 		n, moreHistory := sw.expireHistory(limit - removed)
 		removed += n
 		more = more || moreHistory
 	}
-	removed += sw.events.Trim(c)
+	removed += sw.Events.Trim(c)
 	return result.Result{Removed: removed, More: more}
 }
 
@@ -78,30 +66,30 @@ func (sw *Sweeper) expire(key []byte) {
 		if !ok {
 			panic(keys.Corrupt(key))
 		}
-		sw.remover.RemoveOneShot(&id)
+		sw.Remover.RemoveOneShot(&id)
 	case keys.ExpireRecord:
 		row := append([]byte{keys.KindIdempotency}, ref...)
-		if rec := rows.Get[storagev1.IdempotencyRecord](sw.tx, row); rec != nil && rec.RecordedMs+bound.RecordKeptMS <= at {
-			sw.tx.Delete(row)
-			sw.uniqueKeys.Renew(row, rec)
+		if rec := rows.Get[storagev1.IdempotencyRecord](sw.Tx, row); rec != nil && rec.RecordedMs+bound.RecordKeptMS <= at {
+			sw.Tx.Delete(row)
+			sw.UniqueKeys.Renew(row, rec)
 		}
 	case keys.ExpireTask:
-		sw.tx.Delete(append([]byte{keys.KindTask}, ref...))
+		sw.Tx.Delete(append([]byte{keys.KindTask}, ref...))
 	case keys.ExpireAudit:
-		sw.tx.Delete(append([]byte{keys.KindAudit}, ref...))
+		sw.Tx.Delete(append([]byte{keys.KindAudit}, ref...))
 	case keys.ExpireBucket:
-		sw.permits.SweepBucket(at, append([]byte{keys.KindPermit}, ref...))
+		sw.Permits.SweepBucket(at, append([]byte{keys.KindPermit}, ref...))
 	case keys.ExpireBlob:
-		sw.payloads.SweepBlob(append([]byte{keys.KindBlob}, ref...))
+		sw.Payloads.SweepBlob(append([]byte{keys.KindBlob}, ref...))
 	case keys.ExpireDead:
 		row := append([]byte{keys.KindDead}, ref...)
 		id, ok := keys.ParseExecution(row, keys.KindDead)
 		if !ok {
 			panic(keys.Corrupt(key))
 		}
-		if value, ok := sw.tx.Get(row); ok {
+		if value, ok := sw.Tx.Get(row); ok {
 			if e := rows.DecodeNamed(row, value, &id); e.ExpiresMs <= at {
-				sw.deadLetters.Remove(row, e, nil)
+				sw.DeadLetters.Remove(row, e, nil)
 			}
 		}
 	default:
@@ -113,47 +101,47 @@ func (sw *Sweeper) expire(key []byte) {
 // the deletion missed. The stop marker stays as long as any of them may be live.
 func (sw *Sweeper) sweepTombstone(atMS int64, tenant, jobID string) {
 	key := keys.Job(tenant, jobID)
-	j := rows.JobAt(sw.tx, key)
+	j := rows.JobAt(sw.Tx, key)
 	if j != nil && j.State == storagev1.JobState_JOB_STATE_DELETED && j.DeletedMs+bound.RecordKeptMS <= atMS {
 		sw.sweepJob(tenant, jobID, j, false)
 		j = nil
 	}
-	sw.payloads.SweepJob(tenant, jobID, j)
-	s := sw.status.Marker(tenant, jobID)
+	sw.Payloads.SweepJob(tenant, jobID, j)
+	s := sw.Status.Marker(tenant, jobID)
 	if s.DeletedTo == 0 {
 		return
 	}
-	f := search.NewFinder(sw.tx, bound.MaxFindRows)
+	f := search.NewFinder(sw.Tx, bound.MaxFindRows)
 	rowKeys, complete := f.Live(tenant, jobID, bound.InlineResume)
-	sw.tx.Searched += f.Spent
+	sw.Tx.Searched += f.Spent
 	for _, key := range rowKeys {
-		e := rows.ExecutionAt(sw.tx, key)
+		e := rows.ExecutionAt(sw.Tx, key)
 		if e == nil || e.Incarnation > s.DeletedTo {
 			continue
 		}
-		sw.executions.Cancel(key, e, "")
+		sw.Executions.Cancel(key, e, "")
 		complete = false
 	}
 	if !complete {
-		sw.expiry.Put(sw.tx.Stamp+bound.HourMS, keys.ExpireJob, key[1:])
+		sw.Expiry.Put(sw.Tx.Stamp+bound.HourMS, keys.ExpireJob, key[1:])
 		return
 	}
-	sw.status.SetMarker(tenant, jobID, rows.Stop{Paused: s.Paused})
+	sw.Status.SetMarker(tenant, jobID, rows.Stop{Paused: s.Paused})
 }
 
 // sweepJob removes a job's row and, if payloads is true, its blob rows.
 func (sw *Sweeper) sweepJob(tenant, jobID string, j *storagev1.Job, payloads bool) {
-	sw.tx.Delete(keys.Job(tenant, jobID))
-	sw.status.DropPause(tenant, jobID, j)
+	sw.Tx.Delete(keys.Job(tenant, jobID))
+	sw.Status.DropPause(tenant, jobID, j)
 	if j.State != storagev1.JobState_JOB_STATE_DELETED {
-		sw.tx.Meta.Jobs--
+		sw.Tx.Meta.Jobs--
 	}
-	sw.events.EmitJob(storagev1.EventType_EVENT_TYPE_JOB_SWEPT, tenant, jobID, j)
+	sw.Events.EmitJob(storagev1.EventType_EVENT_TYPE_JOB_SWEPT, tenant, jobID, j)
 	if !payloads {
 		return
 	}
 	prefix := keys.BlobPrefix(tenant, jobID, j.Incarnation)
-	sw.payloads.SweepRange(prefix, keys.PrefixEnd(prefix))
+	sw.Payloads.SweepRange(prefix, keys.PrefixEnd(prefix))
 }
 
 // sweepOneShot removes a one-shot job whose history has expired. The row is also the
@@ -161,22 +149,22 @@ func (sw *Sweeper) sweepJob(tenant, jobID string, j *storagev1.Job, payloads boo
 // bound.RecordKeptMS. While a triggered execution may be live, the job and its history stay,
 // because retention must not cancel accepted work.
 func (sw *Sweeper) sweepOneShot(e *storagev1.Execution) {
-	j := rows.ReadJob(sw.tx, e.Tenant, e.JobId)
+	j := rows.ReadJob(sw.Tx, e.Tenant, e.JobId)
 	if j == nil || j.Incarnation != e.Incarnation || j.State == storagev1.JobState_JOB_STATE_DELETED {
 		return
 	}
-	if j.Triggered && sw.remover.MayLive(e.Tenant, e.JobId, e.Incarnation) {
+	if j.Triggered && sw.Remover.MayLive(e.Tenant, e.JobId, e.Incarnation) {
 		id := keys.IdentityOf(e)
-		sw.tx.Set(keys.Ended(keys.ExpiryBucket(sw.tx.Stamp, bound.HourMS), &id, keys.CharSchedule), rows.EncodeNamed(e))
+		sw.Tx.Set(keys.Ended(keys.ExpiryBucket(sw.Tx.Stamp, bound.HourMS), &id, keys.CharSchedule), rows.EncodeNamed(e))
 		return
 	}
-	if j.Triggered || j.CreatedMs+bound.RecordKeptMS > sw.tx.Stamp {
-		sw.remover.Remove(e.Tenant, e.JobId, j, j.Triggered)
+	if j.Triggered || j.CreatedMs+bound.RecordKeptMS > sw.Tx.Stamp {
+		sw.Remover.Remove(e.Tenant, e.JobId, j, j.Triggered)
 		return
 	}
-	sw.status.SetMarker(e.Tenant, e.JobId, rows.Stop{DeletedTo: sw.status.Marker(e.Tenant, e.JobId).DeletedTo})
-	if sw.tx.HasJobFeatures() {
-		sw.tx.Meta.ExpiredToMs = max(sw.tx.Meta.ExpiredToMs, e.NominalMs) // no row is left to show that the job existed
+	sw.Status.SetMarker(e.Tenant, e.JobId, rows.Stop{DeletedTo: sw.Status.Marker(e.Tenant, e.JobId).DeletedTo})
+	if sw.Tx.HasJobFeatures() {
+		sw.Tx.Meta.ExpiredToMs = max(sw.Tx.Meta.ExpiredToMs, e.NominalMs) // no row is left to show that the job existed
 	}
 	sw.sweepJob(e.Tenant, e.JobId, j, j.Version > 1 || e.Template.GetBlobVersion() != 0)
 }
@@ -184,10 +172,10 @@ func (sw *Sweeper) sweepOneShot(e *storagev1.Execution) {
 // expireHistory removes up to limit rows of expired buckets, and the one-shot jobs that
 // they belong to.
 func (sw *Sweeper) expireHistory(limit int) (removed int, more bool) {
-	if limit <= 0 || sw.tx.Stamp < 0 {
+	if limit <= 0 || sw.Tx.Stamp < 0 {
 		return 0, limit <= 0
 	}
-	for _, expired := range keys.ExpiredHistory(sw.tx.Stamp) {
+	for _, expired := range keys.ExpiredHistory(sw.Tx.Stamp) {
 		n, more := sw.expireHistoryIn(expired, limit-removed)
 		if removed += n; more {
 			return removed, true
@@ -198,7 +186,7 @@ func (sw *Sweeper) expireHistory(limit int) (removed int, more bool) {
 
 // expireHistoryIn removes the first limit rows in a range, and reports whether more remain.
 func (sw *Sweeper) expireHistoryIn(expired keys.Span, limit int) (removed int, more bool) {
-	page, next := rows.Page(sw.tx, expired.Start, expired.End, limit)
+	page, next := rows.Page(sw.Tx, expired.Start, expired.End, limit)
 	more = next != nil
 	if len(page) == 0 {
 		return 0, more
@@ -217,16 +205,14 @@ func (sw *Sweeper) expireHistoryIn(expired keys.Span, limit int) (removed int, m
 	// Range deletions that overlap cost the storage engine the square of their number. The
 	// writes are part of the hash chain, so level 1 must keep them as they were released.
 	start := expired.Start
-	if sw.tx.Meta.Level >= bound.ShortRetentionLevel {
+	if sw.Tx.Meta.Level >= bound.ShortRetentionLevel {
 		start = page[0].Key
 	}
-	sw.tx.DeleteRange(start, next)
+	sw.Tx.DeleteRange(start, next)
 	return len(page), more
 }
 
-// Due reports whether a Housekeep command at nowMS would remove anything, so
-// that idle shards need no log entries.
-func Due(r rows.Reader, nowMS, eventsMaxAgeMS int64) bool {
+func HousekeepDue(r rows.Reader, nowMS, eventsMaxAgeMS int64) bool {
 	if key, _ := rows.First(r, []byte{keys.KindExpiry}, keys.AppendTime([]byte{keys.KindExpiry}, nowMS+1)); key != nil {
 		return true
 	}

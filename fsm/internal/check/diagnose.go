@@ -1,15 +1,4 @@
-// Package diagnose sorts the violations that package check finds into fixes and losses. It only
-// plans: package admin applies a Fix by giving it a Target. Calls share no state.
-//
-// A repair has two halves. [Shard] reads a snapshot, may take long, and names the
-// rows to repair. The Repair command examines each named row again and changes it only
-// if the same fix is still needed, so an outdated or repeated command is harmless.
-//
-// Counters cannot be rechecked in a bounded entry. They are corrected by the difference
-// that the snapshot showed, which other commands preserve because they change a counter
-// together with its rows. A repair does not preserve it, so Meta.repairs counts the
-// repairs, and a correction applies only at the count that its snapshot had.
-package diagnose
+package check
 
 import (
 	"bytes"
@@ -17,11 +6,19 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/check"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
+
+// A repair has two halves. [Diagnose] reads a snapshot, may take long, and names the
+// rows to repair. The Repair command examines each named row again and changes it only
+// if the same fix is still needed, so an outdated or repeated command is harmless.
+//
+// Counters cannot be rechecked in a bounded entry. They are corrected by the difference
+// that the snapshot showed, which other commands preserve because they change a counter
+// together with its rows. A repair does not preserve it, so Meta.repairs counts the
+// repairs, and a correction applies only at the count that its snapshot had.
 
 const (
 	// maxDiagnosedRows limits the rows that one diagnosis names. It is as many timers as a
@@ -32,27 +29,24 @@ const (
 	MaxLosses = 1000
 )
 
-// Shard checks a snapshot of a shard, as [check.Shard] does, and sorts the violations into
-// those that a Repair command can fix and those that need a person. The caller checks r
-// for I/O errors afterwards. Beyond the memory of Check, it keeps only its result.
-func Shard(r rows.Reader) *storagev1.Diagnosis { return Within(r, maxDiagnosedRows) }
+func Diagnose(r rows.Reader) *storagev1.Diagnosis { return DiagnoseWithin(r, maxDiagnosedRows) }
 
-// Within makes a diagnosis that names at most maxRows rows.
-func Within(r rows.Reader, maxRows int) *storagev1.Diagnosis {
+// DiagnoseWithin makes a diagnosis that names at most maxRows rows.
+func DiagnoseWithin(r rows.Reader, maxRows int) *storagev1.Diagnosis {
 	d := &diagnosis{
 		deriver: deriver{r: r, meta: &storagev1.Meta{Level: 1}}, maxRows: maxRows, result: &storagev1.Diagnosis{},
 		actions: map[storagev1.RowAction]uint64{}, listed: map[lossKey]bool{}, movedRetries: map[keys.Identity]bool{},
 	}
 	if value, ok := r.Get(keys.Meta()); ok && d.meta.UnmarshalVT(value) != nil {
-		d.lose(d.lossOf(check.Violation{Rule: check.RuleRow, Key: keys.Meta(), Detail: "the row cannot be decoded"}))
+		d.lose(d.lossOf(Violation{Rule: RuleRow, Key: keys.Meta(), Detail: "the row cannot be decoded"}))
 		return d.result
 	}
 	d.result.Level = d.meta.Level
 	d.recount()
-	var indexes []check.Violation
-	check.Shard(r, func(v check.Violation) {
+	var indexes []Violation
+	Shard(r, func(v Violation) {
 		// A retry's index row is judged last, when it is known whether its timer was found.
-		if v.Rule == check.RuleTimer && len(v.Key) > 0 && v.Key[0] == keys.KindRetrying && len(indexes) < maxRows {
+		if v.Rule == RuleTimer && len(v.Key) > 0 && v.Key[0] == keys.KindRetrying && len(indexes) < maxRows {
 			indexes = append(indexes, v)
 		} else {
 			d.classify(v)
@@ -68,7 +62,7 @@ func Within(r rows.Reader, maxRows int) *storagev1.Diagnosis {
 	return d.result
 }
 
-// diagnosis is the state of one call of Shard.
+// diagnosis is the state of one call of Diagnose.
 type diagnosis struct {
 	deriver
 	maxRows int
@@ -135,13 +129,13 @@ func (d *diagnosis) countTimer(key, value []byte) {
 }
 
 // classify turns a violation into a row to repair, a loss, or both.
-func (d *diagnosis) classify(v check.Violation) {
+func (d *diagnosis) classify(v Violation) {
 	value, ok := d.r.Get(v.Key)
 	if !ok {
 		d.lose(d.lossOf(v))
 		return
 	}
-	if v.Rule == check.RuleCounter && (v.Key[0] == keys.KindMeta || v.Key[0] == keys.KindPermit) {
+	if v.Rule == RuleCounter && (v.Key[0] == keys.KindMeta || v.Key[0] == keys.KindPermit) {
 		return // see listCounters
 	}
 	if loss := d.tracedLoss(v, value); loss != nil {
@@ -151,7 +145,7 @@ func (d *diagnosis) classify(v check.Violation) {
 		}
 		return
 	}
-	if v.Rule == check.RuleLease && v.Key[0] == keys.KindLeased && d.nameLateTimer(v.Key) {
+	if v.Rule == RuleLease && v.Key[0] == keys.KindLeased && d.nameLateTimer(v.Key) {
 		return
 	}
 	if f := d.fix(v.Rule, v.Key, value); f.Needed() {
@@ -168,7 +162,7 @@ func (d *diagnosis) nameLateTimer(leased []byte) bool {
 		if t := &d.lateLeases[i]; t.first <= fencing && fencing <= t.last {
 			if !t.named {
 				t.named = true
-				d.name(check.Violation{Rule: check.RuleLease, Key: t.key}, Fix{Action: storagev1.RowAction_ROW_ACTION_LEASE_TIMER})
+				d.name(Violation{Rule: RuleLease, Key: t.key}, Fix{Action: storagev1.RowAction_ROW_ACTION_LEASE_TIMER})
 			}
 			return true
 		}
@@ -177,7 +171,7 @@ func (d *diagnosis) nameLateTimer(leased []byte) bool {
 }
 
 // name adds a row to those to repair.
-func (d *diagnosis) name(v check.Violation, f Fix) {
+func (d *diagnosis) name(v Violation, f Fix) {
 	list := &d.second
 	if isTimerRemoval(f.Action) {
 		list = &d.first

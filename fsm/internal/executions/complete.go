@@ -1,4 +1,4 @@
-package attempts
+package executions
 
 import (
 	"encoding/binary"
@@ -6,11 +6,10 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/executions"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
-	"github.com/carillon-scheduler/carillon/fsm/internal/retry"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -64,16 +63,16 @@ func (tr *Tracker) settle(e *storagev1.Execution, c *storagev1.Completion, diges
 	}
 	at := tr.Record(e, outcome, message, digest)
 	if outcome == storagev1.Outcome_OUTCOME_RELEASED {
-		tr.events.Emit(storagev1.EventType_EVENT_TYPE_RELEASED, e)
+		tr.Events.Emit(storagev1.EventType_EVENT_TYPE_RELEASED, e)
 	}
-	tr.executions.DropLease(e)
+	tr.Executions.DropLease(e)
 	switch outcome {
 	case storagev1.Outcome_OUTCOME_SUCCEEDED:
 		at.State = storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED
 		e.Result, e.Error = c.Result, ""
-		tr.tx.Meta.SucceededTotal++
-		tr.monitors.RecordSuccess(e)
-		tr.executions.PutEnded(e, at.State)
+		tr.Tx.Meta.SucceededTotal++
+		tr.Monitors.RecordSuccess(e)
+		tr.Executions.PutEnded(e, at.State)
 	case storagev1.Outcome_OUTCOME_RELEASED:
 		// Not counted: the next delivery has the same number.
 		e.Attempt--
@@ -87,16 +86,16 @@ func (tr *Tracker) settle(e *storagev1.Execution, c *storagev1.Completion, diges
 		e.BudgetBase++
 		until := c.UntilMs
 		if c.HasRetryAfter {
-			until = tr.tx.Stamp + c.RetryAfterMs
+			until = tr.Tx.Stamp + c.RetryAfterMs
 		}
-		tr.waitUntil(e, at, max(until, tr.tx.Stamp), storagev1.EventType_EVENT_TYPE_SNOOZED)
+		tr.waitUntil(e, at, max(until, tr.Tx.Stamp), storagev1.EventType_EVENT_TYPE_SNOOZED)
 	default:
 		if outcome != storagev1.Outcome_OUTCOME_TIMED_OUT {
-			tr.tx.Meta.FailedTotal++
+			tr.Tx.Meta.FailedTotal++
 		}
 		delay := c.RetryAfterMs
 		if !c.HasRetryAfter {
-			delay = retry.BackoffMS(e)
+			delay = spec.BackoffMS(e)
 		}
 		tr.retryAfter(e, at, delay)
 	}
@@ -111,10 +110,10 @@ func (tr *Tracker) completeCancelled(e *storagev1.Execution, c *storagev1.Comple
 		outcome = storagev1.Outcome_OUTCOME_LATE
 	}
 	tr.Record(e, outcome, bound.Clip(c.Error), digest).State = storagev1.ExecutionState_EXECUTION_STATE_CANCELLED
-	tr.executions.DropLease(e)
-	tr.executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
+	tr.Executions.DropLease(e)
+	tr.Executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
 	if outcome == storagev1.Outcome_OUTCOME_LATE {
-		tr.tx.Meta.StaleTotal++
+		tr.Tx.Meta.StaleTotal++
 	}
 	return cancelledItem(outcome)
 }
@@ -123,10 +122,10 @@ func (tr *Tracker) completeCancelled(e *storagev1.Execution, c *storagev1.Comple
 // accepted report, a different report after an accepted one (a conflict), or a report
 // that came too late. The hint locates the execution.
 func (tr *Tracker) completeStale(c *storagev1.Completion, id *keys.Identity) result.Item {
-	if c.Fencing > tr.tx.Meta.Fencing || c.Fencing == 0 {
+	if c.Fencing > tr.Tx.Meta.Fencing || c.Fencing == 0 {
 		return result.Item{Refusal: result.Refuse(result.FailedPrecondition, "lease token %d was never granted", c.Fencing)}
 	}
-	e := rows.ExecutionAt(tr.tx, c.Hint)
+	e := rows.ExecutionAt(tr.Tx, c.Hint)
 	if e == nil || keys.IdentityOf(e) != *id {
 		return result.Item{Refusal: result.Refuse(result.Moved, "the lease was not found; the execution must be looked up")}
 	}
@@ -139,18 +138,18 @@ func (tr *Tracker) completeStale(c *storagev1.Completion, id *keys.Identity) res
 			continue
 		}
 		if at.Digest == digest {
-			tr.tx.Meta.DuplicatesTotal++
+			tr.Tx.Meta.DuplicatesTotal++
 			item := result.Item{State: at.State, Refusal: refuseResult(c)}
 			if at.Outcome == storagev1.Outcome_OUTCOME_LATE {
 				item = cancelledItem(at.Outcome)
 			}
 			return item
 		}
-		tr.tx.Meta.ConflictsTotal++
+		tr.Tx.Meta.ConflictsTotal++
 		tr.putLate(e, c, digest)
 		return result.Item{State: e.State, Refusal: result.Conflict([]string{"outcome"}, "this lease was already completed with a different outcome")}
 	}
-	tr.tx.Meta.StaleTotal++
+	tr.Tx.Meta.StaleTotal++
 	tr.putLate(e, c, digest)
 	return result.Item{State: e.State, Refusal: result.Refuse(result.FailedPrecondition, "lease token %d is no longer valid", c.Fencing)}
 }
@@ -163,27 +162,27 @@ func (tr *Tracker) putLate(e *storagev1.Execution, c *storagev1.Completion, dige
 		Incarnation: e.Incarnation, Kind: e.Kind, NominalMs: e.NominalMs, Discriminator: e.Discriminator,
 		JobVersion: e.JobVersion, State: e.State,
 		Attempts: []*storagev1.Attempt{{
-			Fencing: c.Fencing, Worker: c.Worker, EndedMs: tr.tx.Meta.ClockMs, Outcome: c.Outcome, Error: bound.Clip(c.Error),
+			Fencing: c.Fencing, Worker: c.Worker, EndedMs: tr.Tx.Meta.ClockMs, Outcome: c.Outcome, Error: bound.Clip(c.Error),
 			Digest: digest,
 		}},
 	}
-	tr.tx.Put(keys.Late(tr.executions.HistoryBucket(e), &id, c.Fencing), late)
-	ev := tr.events.Emit(storagev1.EventType_EVENT_TYPE_LATE_ATTEMPT, e)
+	tr.Tx.Put(keys.Late(tr.Executions.HistoryBucket(e), &id, c.Fencing), late)
+	ev := tr.Events.Emit(storagev1.EventType_EVENT_TYPE_LATE_ATTEMPT, e)
 	ev.Fencing, ev.Worker = c.Fencing, c.Worker
 }
 
 // retryAfter schedules the attempt that follows the failed attempt at, or makes e a dead
 // letter if its retry policy allows no more. The caller has dropped the lease.
 func (tr *Tracker) retryAfter(e *storagev1.Execution, at *storagev1.Attempt, delayMS int64) {
-	until := tr.tx.Stamp + max(delayMS, 0)
+	until := tr.Tx.Stamp + max(delayMS, 0)
 	switch {
-	case at.Outcome == storagev1.Outcome_OUTCOME_FAILED_FINAL || retry.BudgetSpent(e):
+	case at.Outcome == storagev1.Outcome_OUTCOME_FAILED_FINAL || spec.AttemptsSpent(e):
 		tr.giveUp(e, at, at.Error)
-	case retry.TooLate(e, until):
-		tr.giveUp(e, at, retry.TooLateError(e, at.Error))
+	case spec.TooLateToRetry(e, until):
+		tr.giveUp(e, at, spec.TooLateError(e, at.Error))
 	default:
 		e.Error = at.Error
-		tr.tx.Meta.RetriedTotal++
+		tr.Tx.Meta.RetriedTotal++
 		tr.waitUntil(e, at, until, storagev1.EventType_EVENT_TYPE_RETRYING)
 	}
 }
@@ -192,33 +191,33 @@ func (tr *Tracker) retryAfter(e *storagev1.Execution, at *storagev1.Attempt, del
 // its retry policy starts again.
 func (tr *Tracker) giveUp(e *storagev1.Execution, at *storagev1.Attempt, message string) {
 	e.Error, e.BudgetStartedMs = message, 0
-	if tr.status.OutlivedJob(e) { // it could never be requeued, and its payload is gone
+	if tr.Status.OutlivedJob(e) { // it could never be requeued, and its payload is gone
 		at.State = storagev1.ExecutionState_EXECUTION_STATE_CANCELLED
-		tr.executions.PutEnded(e, at.State)
+		tr.Executions.PutEnded(e, at.State)
 		return
 	}
 	at.State = storagev1.ExecutionState_EXECUTION_STATE_DEAD
-	tr.executions.PutDead(e)
+	tr.Executions.PutDead(e)
 }
 
 // waitUntil schedules e's next attempt for UntilMS, or makes it ready now if that has
 // passed.
 func (tr *Tracker) waitUntil(e *storagev1.Execution, at *storagev1.Attempt, untilMS int64, event storagev1.EventType) {
-	if untilMS <= tr.tx.Stamp || tr.status.MustEnd(e) {
+	if untilMS <= tr.Tx.Stamp || tr.Status.MustEnd(e) {
 		tr.Readmit(e, at, nil)
 		return
 	}
 	at.State = storagev1.ExecutionState_EXECUTION_STATE_RETRYING
-	tr.executions.PutRetrying(e, untilMS, event)
+	tr.Executions.putRetrying(e, untilMS, event)
 }
 
 // Readmit makes e ready for another attempt now, unless it must be cancelled.
-func (tr *Tracker) Readmit(e *storagev1.Execution, at *storagev1.Attempt, d *executions.Matcher) {
+func (tr *Tracker) Readmit(e *storagev1.Execution, at *storagev1.Attempt, d *Matcher) {
 	at.State = storagev1.ExecutionState_EXECUTION_STATE_READY
-	if tr.status.MustEnd(e) {
+	if tr.Status.MustEnd(e) {
 		at.State = storagev1.ExecutionState_EXECUTION_STATE_CANCELLED
 	}
-	tr.starter.Admit(e, d)
+	tr.Starter.Admit(e, d)
 }
 
 // refuseResult returns a refusal if the result is too large. The attempt has then

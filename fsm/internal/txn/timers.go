@@ -1,7 +1,4 @@
-// Package timers maintains the two indexes that are ordered by time: timers and expiry rows.
-// Callers decide what a due row means. Its parts belong to one fsm.Machine and are not safe for
-// concurrent use.
-package timers
+package txn
 
 import (
 	"bytes"
@@ -10,13 +7,12 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
-	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// Index writes timer rows, maintains their low-water mark and pops those that are due.
-type Index struct {
-	tx *txn.Tx
+// Timers writes timer rows, maintains their low-water mark and pops those that are due.
+type Timers struct {
+	tx *Tx
 
 	// from is a key below which there are no timers. Scans start there to avoid the storage
 	// engine's tombstones. It never affects a result; only meta.low_water_ms is replicated.
@@ -27,12 +23,12 @@ type Index struct {
 	dropped   map[string]bool
 }
 
-func NewIndex(tx *txn.Tx) *Index {
-	return &Index{tx: tx, from: keys.TimerStart(tx.Meta.LowWaterMs)}
+func NewTimers(tx *Tx) *Timers {
+	return &Timers{tx: tx, from: keys.TimerStart(tx.Meta.LowWaterMs)}
 }
 
 // Put writes a timer row and makes sure that scans start at or before it.
-func (x *Index) Put(atMS int64, key, value []byte, kind keys.TimerKind, queue string) {
+func (x *Timers) Put(atMS int64, key, value []byte, kind keys.TimerKind, queue string) {
 	x.tx.Set(key, value)
 	x.lower(atMS, key)
 	ref := rows.TimerRef{AtMS: atMS, Kind: kind, Queue: queue}
@@ -42,7 +38,7 @@ func (x *Index) Put(atMS int64, key, value []byte, kind keys.TimerKind, queue st
 	x.tx.Effects.Timers = append(x.tx.Effects.Timers, ref)
 }
 
-func (x *Index) lower(atMS int64, key []byte) {
+func (x *Timers) lower(atMS int64, key []byte) {
 	if bytes.Compare(key, x.from) < 0 {
 		x.from = key
 		x.tx.Meta.LowWaterMs = atMS
@@ -50,7 +46,7 @@ func (x *Index) lower(atMS int64, key []byte) {
 }
 
 // Drop removes a timer that has not fired.
-func (x *Index) Drop(key []byte) {
+func (x *Timers) Drop(key []byte) {
 	x.tx.Delete(key)
 	if !x.advancing {
 		return
@@ -61,18 +57,18 @@ func (x *Index) Drop(key []byte) {
 	x.dropped[string(key)] = true
 }
 
-func (x *Index) due(end []byte, limit int) []Due {
-	var due []Due
+func (x *Timers) due(end []byte, limit int) []DueTimer {
+	var due []DueTimer
 	if bytes.Compare(x.from, end) >= 0 {
 		return nil
 	}
 	x.tx.Scan(x.from, end, func(key, value []byte) bool {
 		if due == nil {
-			due = make([]Due, 0, 16)
+			due = make([]DueTimer, 0, 16)
 		}
 		n := len(key)
 		row := append(append(make([]byte, 0, n+len(value)), key...), value...)
-		t := Due{Key: row[:n:n], Value: row[n:]}
+		t := DueTimer{Key: row[:n:n], Value: row[n:]}
 		var ok bool
 		if t.Timer, ok = keys.ParseTimer(t.Key); !ok {
 			panic(keys.Corrupt(t.Key))
@@ -85,7 +81,7 @@ func (x *Index) due(end []byte, limit int) []Due {
 
 // Advance calls fire for the timers that are due at the entry's stamp, oldest first. It stops
 // after limit timers or MaxBatch executions. fire must remove the timer's row.
-func (x *Index) Advance(limit int, fire func(*Due)) result.Result {
+func (x *Timers) Advance(limit int, fire func(*DueTimer)) result.Result {
 	end := keys.TimerStart(x.tx.Stamp + 1)
 	due := x.due(end, limit+1)
 	x.advancing = true
@@ -112,30 +108,74 @@ func (x *Index) Advance(limit int, fire func(*Due)) result.Result {
 }
 
 // Restore is Put for a row whose key and value say everything about it.
-func (x *Index) Restore(key, value []byte) {
+func (x *Timers) Restore(key, value []byte) {
 	if ref, err := rows.DecodeTimer(key, value); err == nil {
 		x.Put(ref.AtMS, key, value, ref.Kind, ref.Queue)
 	}
 }
 
 // Announce reports a stored timer to the leader's wheel, which tolerates duplicates.
-func (x *Index) Announce(key, value []byte) {
+func (x *Timers) Announce(key, value []byte) {
 	if ref, err := rows.DecodeTimer(key, value); err == nil {
 		x.tx.Effects.Timers = append(x.tx.Effects.Timers, ref)
 	}
 }
 
 // Rewind sets the low-water mark to an earlier time.
-func (x *Index) Rewind(atMS int64) { x.from, x.tx.Meta.LowWaterMs = keys.TimerStart(atMS), atMS }
+func (x *Timers) Rewind(atMS int64) { x.from, x.tx.Meta.LowWaterMs = keys.TimerStart(atMS), atMS }
 
-// Due is a timer row that is due, copied out of the index.
-type Due struct {
+// DueTimer is a timer row that is due, copied out of the index.
+type DueTimer struct {
 	Key, Value []byte
 	keys.Timer
 }
 
 // Execution decodes the execution in the timer's row. The result shares memory with t's
 // copy of the row.
-func (t *Due) Execution() *storagev1.Execution {
+func (t *DueTimer) Execution() *storagev1.Execution {
 	return rows.DecodeNamed(t.Key, t.Value, &t.ID)
+}
+
+// Expiry is the index of rows that housekeeping has to examine at a later time.
+type Expiry struct {
+	tx *Tx
+
+	// from is a key below which the index has no rows, as in Timers.
+	from []byte
+}
+
+func NewExpiry(tx *Tx) *Expiry {
+	return &Expiry{tx: tx, from: []byte{keys.KindExpiry}}
+}
+
+// Put schedules the examination of ref, a key without its kind. what is a keys.Expire constant.
+func (x *Expiry) Put(atMS int64, what byte, ref []byte) {
+	key := keys.Expiry(atMS, what, ref)
+	x.tx.Set(key, []byte{})
+	if bytes.Compare(key, x.from) < 0 {
+		x.from = key
+	}
+}
+
+// Sweep removes the expiry rows up to the stamp and calls expire for each. It stops after
+// limit rows, or when the searches for live executions have used up the entry's budget.
+func (x *Expiry) Sweep(limit int, expire func(key []byte)) (removed int, more bool) {
+	end := keys.AppendTime([]byte{keys.KindExpiry}, x.tx.Stamp+1)
+	if bytes.Compare(x.from, end) >= 0 {
+		return 0, false
+	}
+	rows, next := rows.Page(x.tx, x.from, end, limit)
+	x.from = end
+	if next != nil {
+		x.from = next
+	}
+	for i, row := range rows {
+		if x.tx.Searched >= bound.MaxFindRows {
+			x.from = row.Key
+			return i, true
+		}
+		x.tx.Delete(row.Key)
+		expire(row.Key)
+	}
+	return len(rows), next != nil
 }

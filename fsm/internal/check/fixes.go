@@ -1,4 +1,4 @@
-package diagnose
+package check
 
 import (
 	"bytes"
@@ -9,7 +9,6 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/check"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/series"
@@ -30,12 +29,12 @@ func isDiscardable(key []byte) bool {
 // Fix is a change that restores an invariant. The zero value means that there is none.
 type Fix struct {
 	Action storagev1.RowAction
-	Apply  func(Target)
+	Apply  func(FixTarget)
 }
 
-// Target is the shard as a fix changes it. Unlike plain writes, its methods also update the
+// FixTarget is the shard as a fix changes it. Unlike plain writes, its methods also update the
 // caches of the state machine and of the leader.
-type Target interface {
+type FixTarget interface {
 	rows.State
 	StampMS() int64
 	// Remove deletes a row, and notifies the dispatcher if it was ready.
@@ -51,9 +50,9 @@ type Target interface {
 	MeterTenant(s *storagev1.TenantSettings)
 }
 
-// Plan returns the fix that a row named by a Repair command needs now. releases are the
+// PlanFix returns the fix that a row named by a Repair command needs now. releases are the
 // unfinished release tasks. Applying the fix may change meta.
-func Plan(r rows.Reader, meta *storagev1.Meta, releases []*storagev1.Task, named *storagev1.RepairRow, key, value []byte) Fix {
+func PlanFix(r rows.Reader, meta *storagev1.Meta, releases []*storagev1.Task, named *storagev1.RepairRow, key, value []byte) Fix {
 	switch d := (deriver{r, meta, releases}); {
 	case named.Action == storagev1.RowAction_ROW_ACTION_SUSPEND_TIMER:
 		return d.suspension(key)
@@ -69,10 +68,10 @@ func Plan(r rows.Reader, meta *storagev1.Meta, releases []*storagev1.Task, named
 func (f Fix) Needed() bool { return f.Apply != nil }
 
 func removal(action storagev1.RowAction, key []byte) Fix {
-	return Fix{action, func(w Target) { w.Remove(key) }}
+	return Fix{action, func(w FixTarget) { w.Remove(key) }}
 }
 
-// deriver finds the fix for one row with a bounded number of reads. Shard and the
+// deriver finds the fix for one row with a bounded number of reads. Diagnose and the
 // Repair command both use it. It never panics on a row that cannot be decoded, and no
 // fix removes the only copy of a job, an execution or a payload in use. Fixes leave the
 // counters alone.
@@ -87,24 +86,24 @@ type deriver struct {
 // fix returns the fix for a row that violates rule.
 func (d deriver) fix(rule string, key, value []byte) Fix {
 	switch rule {
-	case check.RuleTimer:
+	case RuleTimer:
 		return d.timerFix(key, value)
-	case check.RuleLease:
+	case RuleLease:
 		return d.leaseFix(key, value)
-	case check.RuleHousekeeping:
+	case RuleHousekeeping:
 		return d.expiryFix(key, value)
-	case check.RulePayload:
+	case RulePayload:
 		return d.blobFix(key)
-	case check.RuleMarker:
+	case RuleMarker:
 		if f := d.markerFix(key, value); f.Needed() {
 			return f
 		}
 		return d.releaseFix(key, value)
-	case check.RuleCounter:
+	case RuleCounter:
 		return d.numbersFix(key, value)
-	case check.RuleOccurrence:
+	case RuleOccurrence:
 		return d.duplicateFix(key, value)
-	case check.RuleRow:
+	case RuleRow:
 		return d.rowFix(key, value)
 	default:
 		return Fix{}
@@ -191,7 +190,7 @@ func (d deriver) ensureExpiry(atMS int64, what byte, ref []byte) Fix {
 	if d.has(keys.Expiry(atMS, what, ref)) {
 		return Fix{}
 	}
-	return Fix{storagev1.RowAction_ROW_ACTION_EXPIRY, func(w Target) { w.PutExpiry(atMS, what, ref) }}
+	return Fix{storagev1.RowAction_ROW_ACTION_EXPIRY, func(w FixTarget) { w.PutExpiry(atMS, what, ref) }}
 }
 
 // sweepTime is when to examine a row whose original expiry time is unknown. It is the
@@ -247,7 +246,7 @@ func (d deriver) markerFix(key, value []byte) Fix {
 	switch {
 	case isMarker && s.Paused && !isPaused, !isMarker && !s.Paused && isPaused:
 		s.Paused = isPaused
-		return Fix{storagev1.RowAction_ROW_ACTION_PAUSE_MARKER, func(w Target) { w.SetStop(name.Tenant, name.JobID, s) }}
+		return Fix{storagev1.RowAction_ROW_ACTION_PAUSE_MARKER, func(w FixTarget) { w.SetStop(name.Tenant, name.JobID, s) }}
 	case isMarker && s.DeletedTo > 0 && j.GetState() == storagev1.JobState_JOB_STATE_DELETED:
 		return d.ensureExpiry(j.DeletedMs+bound.RecordKeptMS, keys.ExpireJob, key[1:])
 	case isMarker && s.DeletedTo > 0:
@@ -271,7 +270,7 @@ func (d deriver) releaseFix(key, value []byte) Fix {
 	if j, _ := d.job(id.Tenant, id.JobID); j == nil || slices.ContainsFunc(d.releases, coversTenant) {
 		return Fix{}
 	}
-	return Fix{storagev1.RowAction_ROW_ACTION_RELEASE, func(w Target) {
+	return Fix{storagev1.RowAction_ROW_ACTION_RELEASE, func(w FixTarget) {
 		w.BeginRelease(&storagev1.Task{
 			Id: fmt.Sprintf("%srepair:%s~%d", settings.ReleaseTaskPrefix, id.Tenant, d.meta.Repairs), Kind: storagev1.TaskKind_TASK_KIND_RELEASE,
 			Filter: &storagev1.Filter{Tenant: id.Tenant}, CreatedMs: d.meta.ClockMs, UpdatedMs: d.meta.ClockMs,
@@ -287,7 +286,7 @@ func (d deriver) numbersFix(key, value []byte) Fix {
 	if incarnation <= d.meta.Incarnation && fencing <= d.meta.Fencing {
 		return Fix{}
 	}
-	return Fix{storagev1.RowAction_ROW_ACTION_RAISE_NUMBERS, func(w Target) {
+	return Fix{storagev1.RowAction_ROW_ACTION_RAISE_NUMBERS, func(w FixTarget) {
 		micros := uint64(max(d.meta.ClockMs, 0)) * 1000
 		if incarnation > d.meta.Incarnation {
 			d.meta.Incarnation = max(incarnation, micros)
@@ -382,5 +381,5 @@ func (d deriver) rowFix(key, value []byte) Fix {
 	if (settings.QuotaOf(t) != nil) == d.has(keys.Usage(tenant)) {
 		return Fix{}
 	}
-	return Fix{storagev1.RowAction_ROW_ACTION_METERING, func(w Target) { w.MeterTenant(t) }}
+	return Fix{storagev1.RowAction_ROW_ACTION_METERING, func(w FixTarget) { w.MeterTenant(t) }}
 }

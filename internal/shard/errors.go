@@ -27,6 +27,27 @@ type Overloaded struct {
 
 func (e *Overloaded) Error() string { return "overloaded: " + e.Reason }
 
+// Retired is the error for a request to a shard that has been split. The request had no effect. When the gateway returns it, the
+// node already has a map without the shard, and the caller repeats its operation with that map, usually through WithMap.
+type Retired struct {
+	Shard uint32
+	// Version is that of the first map without the shard.
+	Version uint64
+}
+
+func (e *Retired) Error() string {
+	return fmt.Sprintf("shard %d was split in map version %d", e.Shard, e.Version)
+}
+
+// Unwrap returns an *Unavailable, so that a client retries a call that did not handle the split itself.
+func (e *Retired) Unwrap() error { return &Unavailable{Reason: e.Error()} }
+
+// IsRetired reports whether err is caused by a split.
+func IsRetired(err error) bool {
+	_, ok := errors.AsType[*Retired](err)
+	return ok
+}
+
 // PartlyDone adapts err for a call that may have done part of its work. An error that promises that nothing was done becomes
 // an ambiguous *Unavailable. Any other error is returned unchanged.
 func PartlyDone(err error) error {

@@ -14,7 +14,12 @@ import (
 type Map struct {
 	version uint64
 	ids     []uint32
-	slots   [fsm.Slots]uint32
+	slots   *[fsm.Slots]uint32
+	// splits led from first to this map. Both are nil before the first split.
+	first  *Map
+	splits []Split
+	// external places the jobs of a map that MapOf has made for another implementation of Sharding.
+	external Sharding
 }
 
 // NewMap returns a map of the shards ids, which must be in ascending order. Every slot must belong to one of them.
@@ -22,7 +27,7 @@ func NewMap(version uint64, ids []uint32, slots [fsm.Slots]uint32) (*Map, error)
 	if len(ids) == 0 || !slices.IsSorted(ids) {
 		return nil, errors.New("slot map has no shards, or its shards are out of order")
 	}
-	m := &Map{version: version, ids: slices.Clip(slices.Clone(ids)), slots: slots}
+	m := &Map{version: version, ids: slices.Clip(slices.Clone(ids)), slots: &slots}
 	for slot, id := range slots {
 		if !m.Has(id) {
 			return nil, fmt.Errorf("slot map: slot %d belongs to shard %d, which does not exist", slot, id)
@@ -33,7 +38,7 @@ func NewMap(version uint64, ids []uint32, slots [fsm.Slots]uint32) (*Map, error)
 
 // EvenMap returns a map that gives the shards equal ranges of slots, in order of id. There must be at least one shard.
 func EvenMap(version uint64, ids ...uint32) *Map {
-	m := &Map{version: version, ids: slices.Clip(slices.Sorted(slices.Values(ids)))}
+	m := &Map{version: version, ids: slices.Clip(slices.Sorted(slices.Values(ids))), slots: new([fsm.Slots]uint32)}
 	for slot := range m.slots {
 		m.slots[slot] = m.ids[slot*len(ids)/fsm.Slots]
 	}
@@ -53,14 +58,51 @@ func (m *Map) Has(id uint32) bool {
 }
 
 // ShardOf returns the shard that holds a job and its executions.
-func (m *Map) ShardOf(tenant, jobID string) uint32 { return m.slots[fsm.Slot(tenant, jobID)] }
+func (m *Map) ShardOf(tenant, jobID string) uint32 {
+	if m.external != nil {
+		return m.external.ShardOf(tenant, jobID)
+	}
+	return m.slots[fsm.Slot(tenant, jobID)]
+}
+
+// ShardOfSlot returns the shard that holds a slot.
+func (m *Map) ShardOfSlot(slot uint16) uint32 { return m.slots[slot] }
 
 // Slots returns the shard of each slot.
-func (m *Map) Slots() [fsm.Slots]uint32 { return m.slots }
+func (m *Map) Slots() [fsm.Slots]uint32 { return *m.slots }
 
 // Equal reports whether both maps have the same version and contents.
 func (m *Map) Equal(o *Map) bool {
-	return m.version == o.version && m.slots == o.slots && slices.Equal(m.ids, o.ids)
+	return m.version == o.version && *m.slots == *o.slots && slices.Equal(m.ids, o.ids) && slices.Equal(m.splits, o.splits)
+}
+
+// unknownSlots are the slots of a map of an external Sharding.
+var unknownSlots [fsm.Slots]uint32
+
+// MapOf returns the current map of s. A Sharding that is neither a Mapper nor a Map, such as another program's rpc.Backend, cannot
+// split. Its map has version 0, asks it for the shard of each job, and assigns no slots.
+func MapOf(s Sharding) *Map {
+	switch s := s.(type) {
+	case Mapper:
+		return s.Current()
+	case *Map:
+		return s
+	}
+	return &Map{ids: s.Shards(), slots: &unknownSlots, external: s}
+}
+
+// WithMap calls op with the current map of s, and again with the newer map whenever it fails with *Retired.
+func WithMap[T any](s Sharding, op func(*Map) (T, error)) (T, error) {
+	for m := MapOf(s); ; {
+		result, err := op(m)
+		if !IsRetired(err) {
+			return result, err
+		}
+		used := m
+		if m = MapOf(s); m.version <= used.version {
+			return result, err
+		}
+	}
 }
 
 // LiveMap holds the newest Map that a node knows. A long-lived part keeps the LiveMap, never a Map or its list of shards. An

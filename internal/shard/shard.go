@@ -9,10 +9,17 @@ import (
 
 // Sharding maps jobs to shards.
 type Sharding interface {
-	// Shards returns the ids of the cluster's shards in ascending order, starting at 1. The caller must not change the slice.
+	// Shards returns the ids of the cluster's shards in ascending order. The caller must not change the slice.
 	Shards() []uint32
 	// ShardOf returns the shard that holds a job and its executions.
 	ShardOf(tenant, jobID string) uint32
+}
+
+// Mapper is a Sharding whose shards can split. A type that wraps a Sharding must implement it, or MapOf cannot see the splits.
+type Mapper interface {
+	Sharding
+	// Current returns the newest map.
+	Current() *Map
 }
 
 // Proposer applies commands to shards, on whichever node leads them.

@@ -36,7 +36,7 @@ type Config struct {
 }
 
 // Gateway sends commands, reads and polls to the shards that they concern, on this node or on another. It also exchanges the
-// queue interest, hints and cancellations that keep polls responsive across nodes. It implements shard.Sharding, shard.Proposer,
+// queue interest, hints and cancellations that keep polls responsive across nodes. It implements shard.Mapper, shard.Proposer,
 // shard.Viewer and backend.Poller, and is safe for concurrent use.
 type Gateway struct {
 	Config
@@ -121,6 +121,9 @@ func (gw *Gateway) Shards() []uint32 { return gw.Local.Map.Shards() }
 
 // ShardOf returns the shard of a job and of its executions.
 func (gw *Gateway) ShardOf(tenant, jobID string) uint32 { return gw.Local.Map.ShardOf(tenant, jobID) }
+
+// Current returns the newest map that this node knows.
+func (gw *Gateway) Current() *shard.Map { return gw.Local.Map.Current() }
 
 // ReadersOf returns the other stores that can serve a read of a shard, starting with its leader.
 func (gw *Gateway) ReadersOf(shard uint32) (stores []string) {

@@ -1,0 +1,66 @@
+package backend
+
+import "context"
+
+// Splitter splits shards online. A cluster runs one split at a time, which continues whatever happens to its caller.
+type Splitter interface {
+	// StartSplit checks that a shard can be split, records the plan and returns without waiting. A refusal changes nothing. It is
+	// safe to repeat: for a shard that is being split or has been split, it returns that split.
+	StartSplit(ctx context.Context, req SplitRequest) (Split, error)
+	// CancelSplit requests the end of a shard's split and returns without waiting. A seal that is already on its way may still win,
+	// which SplitStatus then shows. It is refused after the seal, and is safe to repeat.
+	CancelSplit(ctx context.Context, shard uint32) (Split, error)
+	// SplitStatus returns the running split, or else the last one. Its Phase is empty if there is none.
+	SplitStatus(ctx context.Context) (Split, error)
+}
+
+// SplitRequest selects the shard to split.
+type SplitRequest struct {
+	Shard uint32
+	// DryRun makes the checks and returns the plan, but changes nothing. It reports LoosenedQueues instead of refusing them.
+	DryRun bool
+	// LoosenKeyLimits is the operator's consent to Split.LoosenedQueues. Without it, the refusal has the field LoosenKeyLimitsField.
+	LoosenKeyLimits bool
+}
+
+// LoosenKeyLimitsField is the field of the refusal that SplitRequest.LoosenKeyLimits overrides.
+const LoosenKeyLimitsField = "loosen_key_limits"
+
+// SplitPhase is how far a split has come.
+type SplitPhase string
+
+const (
+	// SplitPlanned is the result of a dry run.
+	SplitPlanned   SplitPhase = "planned"
+	SplitCopying   SplitPhase = "copying"
+	SplitVerifying SplitPhase = "verifying"
+	SplitSealing   SplitPhase = "sealing"
+	// SplitRetiring means that the children serve, and the parent is kept for replicas that have not started them yet.
+	SplitRetiring   SplitPhase = "retiring"
+	SplitCancelling SplitPhase = "cancelling"
+	// The remaining phases are final. An operator ended a cancelled split, and the cluster a failed one. The parent serves after both.
+	SplitDone      SplitPhase = "done"
+	SplitCancelled SplitPhase = "cancelled"
+	SplitFailed    SplitPhase = "failed"
+)
+
+// Split describes one split. The heir gets the parent's slots from FirstSlot to Pivot-1, and the other child those from Pivot to LastSlot.
+type Split struct {
+	Parent, Heir, Other        uint32
+	FirstSlot, Pivot, LastSlot int
+	// MapVersion is the version of the map that has the children.
+	MapVersion uint64
+	Phase      SplitPhase
+	// Message says what the split is waiting for, or why it was cancelled or has failed.
+	Message string
+	// CopiedPercent estimates the progress of the slowest replica.
+	CopiedPercent int
+	// Replicas counts the parent's replicas, and Verified those whose copies have passed the verification.
+	Replicas, Verified int
+	// Bytes estimates the disk space that the copy takes on each replica.
+	Bytes uint64
+	// StartedMS and EndedMS are 0 if unknown or not reached.
+	StartedMS, EndedMS int64
+	// LoosenedQueues lists the queues with limits per fairness key, which each child will apply separately. Only StartSplit sets it.
+	LoosenedQueues []string
+}

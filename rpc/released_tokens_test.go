@@ -2,7 +2,6 @@ package rpc
 
 import (
 	"context"
-	"encoding/base64"
 	"encoding/json"
 	"net/http"
 	"net/http/httptest"
@@ -88,13 +87,13 @@ func (c *auditCursors) ListAudit(_ context.Context, q AuditQuery) ([]*storagev1.
 	return nil, secondAuditKey, nil
 }
 
-func TestTheAuditLogAcceptsItsReleasedAndItsCurrentToken(t *testing.T) {
+func TestTheAuditLogIssuesAndAcceptsItsReleasedToken(t *testing.T) {
 	const released = "dX___mSJJVgAaWlpaWlpaWlpaWlpaWlpaQ"
 	var cursors auditCursors
 	h := must(NewHandler(newFakeBackend(1), Options{Logger: testLogger(t), AuditReader: &cursors}))
 	current := nextToken(t, h, "audit?page_token="+released+"&")
-	if key, _ := base64.RawURLEncoding.DecodeString(current); fsm.IsAuditKey(key) {
-		t.Errorf("release b177a15 would misread %q as a key", current)
+	if current != released {
+		t.Errorf("the token is %q, which release b177a15 would reject", current)
 	}
 	nextToken(t, h, "audit?page_token="+current+"&")
 	if len(cursors) != 2 || cursors[0] != string(secondAuditKey) || cursors[1] != cursors[0] {

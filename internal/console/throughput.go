@@ -150,7 +150,7 @@ func chartsOf(r *request, res *v1.GetThroughputResponse) []chart {
 			line("99th percentile", "violet", func(p *v1.ThroughputPoint) float64 { return seconds(p.LatenessP99) }),
 			line("Median", "good", func(p *v1.ThroughputPoint) float64 { return seconds(p.LatenessP50) }),
 		}},
-		{Title: "Backlog", Summary: formatCount(latest.Backlog) + " waiting to start", Series: []series{
+		{Title: "Backlog", Summary: formatCount(latest.Backlog) + " ready to start", Series: []series{
 			line("Ready executions", "accent", func(p *v1.ThroughputPoint) float64 { return float64(p.Backlog) }),
 		}},
 	}

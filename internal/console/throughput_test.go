@@ -54,7 +54,7 @@ func TestTheUnfinishedIntervalShowsLatenessAndBacklogButNoRate(t *testing.T) {
 			t.Errorf("%s ends with %s, want %s", charts[i].Title, got, want)
 		}
 	}
-	if got := charts[3].Summary; got != "9 waiting to start" {
+	if got := charts[3].Summary; got != "9 ready to start" {
 		t.Errorf("the backlog's summary is %q", got)
 	}
 }

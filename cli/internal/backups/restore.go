@@ -106,6 +106,7 @@ Next steps:
   1. Stop every node of the old cluster.
   2. Start this node: %s
      For a cluster, add --peers and a new --cluster-secret-file, and start the other nodes with empty directories.
+     If the old cluster had security flags, such as --admin-token-file, add them too.
   3. See what fell due since the backup: carillon backup status
   4. End the quarantine, so that jobs fire again: carillon backup release
 `, start)

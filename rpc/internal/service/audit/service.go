@@ -9,7 +9,6 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
@@ -21,9 +20,6 @@ const (
 	// unboundedMS is beyond every valid timestamp.
 	unboundedMS = 1 << 60
 )
-
-// auditList has no filters, because a position in the log is valid with any.
-var auditList = shard.ListOf("audit")
 
 // Service has a method for each call. It is safe for concurrent use.
 type Service struct{ Reader backend.AuditReader }
@@ -39,7 +35,8 @@ func (s *Service) ListAuditRecords(
 	if err != nil {
 		return nil, err
 	}
-	res := &carillonv1.ListAuditRecordsResponse{NextPageToken: auditList.Next(0, next)}
+	// A position in the audit log belongs to no shard and no filter, so its token is the bare key, which every release accepts.
+	res := &carillonv1.ListAuditRecordsResponse{NextPageToken: base64.RawURLEncoding.EncodeToString(next)}
 	for _, rec := range records {
 		res.Records = append(res.Records, &carillonv1.AuditRecord{
 			Id: hex.EncodeToString(rec.Id), Time: convert.Time(rec.AtMs), Actor: rec.Actor, Address: rec.Address,
@@ -66,11 +63,8 @@ func auditQuery(req *carillonv1.ListAuditRecordsRequest) (backend.AuditQuery, er
 		v.Add("category", "is %d, which is not a category", q.Category)
 	}
 	if req.PageToken != "" {
-		at, err := auditList.Parse(req.PageToken)
-		if err != nil { // release b177a15 issues the bare key
-			at.Key, err = base64.RawURLEncoding.DecodeString(req.PageToken)
-		}
-		if q.Cursor = at.Key; err != nil || !fsm.IsAuditKey(q.Cursor) {
+		var err error
+		if q.Cursor, err = base64.RawURLEncoding.DecodeString(req.PageToken); err != nil || !fsm.IsAuditKey(q.Cursor) {
 			v.Add("page_token", "is not the next_page_token of a list of audit records")
 		}
 	}

@@ -95,9 +95,10 @@ func (s *Settings) SteppedDown(shard uint32) {
 	s.mu.Unlock()
 }
 
-// Run keeps the shards up to date until ctx ends.
-func (s *Settings) Run(ctx context.Context) error {
-	group, ctx := errgroup.WithContext(ctx)
+// Run keeps the shards up to date until parent ends. It fails only if the watch does, and a watch outlasts any outage of the
+// control plane.
+func (s *Settings) Run(parent context.Context) error {
+	group, ctx := errgroup.WithContext(parent)
 	group.Go(func() error {
 		return s.plane.WatchSettings(ctx, func(one control.Setting) {
 			s.KeyLimits.update(one.Queue)
@@ -115,7 +116,7 @@ func (s *Settings) Run(ctx context.Context) error {
 		}
 		return nil
 	})
-	if err := group.Wait(); ctx.Err() == nil {
+	if err := group.Wait(); parent.Err() == nil {
 		return fmt.Errorf("watch settings: %w", err)
 	}
 	return nil
@@ -217,7 +218,7 @@ func putCommand(one control.Setting) *storagev1.Command {
 }
 
 // put stores a setting and returns when every shard has applied it. If some have not, it returns the stored setting together
-// with an *backend.Lagging that lists them. Their leaders update them later.
+// with a *backend.Lagging that lists them. Their leaders update them later.
 func (s *Settings) put(ctx context.Context, one control.Setting, expected uint64) (control.Setting, error) {
 	one.Stamp(s.now())
 	stored, err := s.store(ctx, one, expected)
@@ -300,7 +301,7 @@ func (s *Settings) list(ctx context.Context, kind control.SettingKind) ([]contro
 	return slices.DeleteFunc(all, control.Setting.Deleted), nil
 }
 
-// settingsError translates an error of the control plane into one of package rpc.
+// settingsError translates an error of the control plane into one of package shard.
 func settingsError(err error) error {
 	var version *control.VersionError
 	switch {

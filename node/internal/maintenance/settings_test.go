@@ -2,11 +2,13 @@ package maintenance
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -71,6 +73,39 @@ func TestOnlyTheLeaderCopiesSettingsToAShard(t *testing.T) {
 		cancel()
 		if err := g.Wait(); err != nil {
 			t.Error(err)
+		}
+	})
+}
+
+// brokenWatch is a control plane whose watch of the settings ends with err.
+type brokenWatch struct {
+	control.Plane
+	err error
+}
+
+func (p brokenWatch) WatchSettings(context.Context, func(control.Setting)) error { return p.err }
+
+func TestSettingsReportAWatchThatHasEnded(t *testing.T) {
+	broken := errors.New("broken")
+	s := &Settings{plane: brokenWatch{err: broken}, wake: loop.NewSignal()}
+	if err := s.Run(t.Context()); !errors.Is(err, broken) {
+		t.Errorf("Run returned %v", err)
+	}
+}
+
+func TestSettingsOutlastAnUnavailableControlPlane(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		memory := control.NewMemory()
+		memory.SetUnavailable(true)
+		s := &Settings{
+			plane: memory.Plane(), wake: loop.NewSignal(), failures: NewFailures(slog.New(slog.DiscardHandler)),
+			led: map[uint32]bool{1: true}, behind: map[uint32]bool{},
+		}
+		s.markStale([]uint32{1})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if err := s.Run(ctx); err != nil || ctx.Err() == nil {
+			t.Errorf("Run returned %v; its context: %v", err, ctx.Err())
 		}
 	})
 }

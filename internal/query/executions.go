@@ -3,7 +3,7 @@ package query
 import (
 	"bytes"
 	"context"
-	"slices"
+	"errors"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/shard"
@@ -101,9 +101,20 @@ func Payloads(ctx context.Context, s shard.Source, executions []*storagev1.Execu
 	return payloads, err
 }
 
-// HasExecutionElsewhere is fsm.HasExecutionElsewhere for all shards that can hold the jobs of a filter.
+// errFound ends a search of the shards early.
+var errFound = errors.New("found")
+
+// HasExecutionElsewhere is fsm.HasExecutionElsewhere for all shards that can hold the jobs of a filter. It stops at the first match.
 func HasExecutionElsewhere(ctx context.Context, s shard.Source, f *storagev1.Filter, isElsewhere func(queue string) bool) (bool, error) {
-	read := shard.Reading(s, false, func(_ uint32, r fsm.Reader) (bool, error) { return fsm.HasExecutionElsewhere(r, f, isElsewhere), nil })
-	found, err := shard.Gather(ctx, shardsFor(s, f.Tenant, f.JobId), 1, read)
-	return slices.Contains(found, true), err
+	read := shard.Reading(s, false, func(_ uint32, r fsm.Reader) (_ struct{}, err error) {
+		if fsm.HasExecutionElsewhere(r, f, isElsewhere) {
+			err = errFound
+		}
+		return struct{}{}, err
+	})
+	_, err := shard.Gather(ctx, shardsFor(s, f.Tenant, f.JobId), 1, read)
+	if errors.Is(err, errFound) {
+		return true, nil
+	}
+	return false, err
 }

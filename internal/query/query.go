@@ -1,5 +1,5 @@
 // Package query answers the API's questions about the contents of shards: single jobs and executions, paginated lists, counts
-// and reports. The handlers of package rpc validate a request, call a query and translate its result.
+// and reports. The API's handlers validate a request, call a query and translate its result.
 //
 // Package fsm reads one snapshot. This package chooses the shards, bounds the work and combines the results. Each shard is read
 // at a different moment, so a result is consistent within a shard but not across shards. A query fails if a shard that it needs

@@ -110,3 +110,33 @@ func TestUnfinishedLoadCountsAreBoundedAndEndWithTheirShards(t *testing.T) {
 		}
 	})
 }
+
+// onlyFirstShard is a cluster in which only shard 1 can be read.
+type onlyFirstShard struct{ sameRows }
+
+func (s onlyFirstShard) View(ctx context.Context, id uint32, stale bool, fn func(fsm.Reader) error) error {
+	if id != 1 {
+		return &shard.Unavailable{Reason: "no leader"}
+	}
+	return s.sameRows.View(ctx, id, stale, fn)
+}
+
+func TestTheSearchForAnExecutionElsewhereEndsAtTheFirst(t *testing.T) {
+	job := &storagev1.Job{
+		Incarnation: 1, Version: 2, Triggered: true, State: storagev1.JobState_JOB_STATE_ACTIVE, Template: &storagev1.Template{Queue: "own"},
+	}
+	e := &storagev1.Execution{
+		Tenant: "a", JobId: "b", Incarnation: 1, NominalMs: 1, ReadyMs: 1, Template: &storagev1.Template{Queue: "other"},
+		Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, State: storagev1.ExecutionState_EXECUTION_STATE_READY,
+	}
+	rows := memoryState{}
+	rows[string(fsm.JobKey("a", "b"))], _ = job.MarshalVT()
+	rows[string(fsm.ReadyKey(e))], _ = e.MarshalVT()
+	s := onlyFirstShard{sameRows{shard.NewLiveMap(shard.EvenMap(1, 1, 2)), rows}}
+	for _, isElsewhere := range []bool{true, false} {
+		found, err := HasExecutionElsewhere(t.Context(), s, &storagev1.Filter{Tenant: "a", Queue: "own"}, func(string) bool { return isElsewhere })
+		if found != isElsewhere || (err == nil) != isElsewhere {
+			t.Errorf("with an execution elsewhere: %t; got %t, %v", isElsewhere, found, err)
+		}
+	}
+}

@@ -20,9 +20,8 @@ const signingKeyPurpose = "signing key wrapping"
 type identityParts struct {
 	admin     identity.AdminToken
 	providers identity.Providers
-	// signIn is nil without an OIDC client id.
-	signIn access.SignInProvider
-	store  *identity.Store
+	signIn    access.SignInProvider
+	store     *identity.Store
 }
 
 // loadIdentityFiles reads the credential files, before anything is opened.
@@ -35,6 +34,7 @@ func (n *Node) loadIdentityFiles() error {
 	} else if n.cfg.mustEnforce() && n.isNewSingleNode() {
 		return identity.ErrNeedsAdminToken
 	}
+	n.identity.signIn = access.NoSignIn{}
 	for _, issuer := range security.issuers() {
 		provider, err := identity.NewProvider(issuer, n.logger)
 		if err != nil {

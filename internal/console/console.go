@@ -44,7 +44,7 @@ type Config struct {
 		Mode() access.Mode
 		SigningKey() []byte
 	}
-	// URL is optional, except with SignIn, which is nil unless people can sign in through OpenID Connect.
+	// URL is optional unless SignIn is enabled.
 	URL    PublicURL
 	SignIn access.SignInProvider
 	// ClusterID keeps the cookies of clusters apart that share a host name.

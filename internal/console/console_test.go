@@ -20,10 +20,11 @@ func (openAccess) SigningKey() []byte { return nil }
 
 // emptyAPIConsole returns a console whose API responds to every call with an empty message, after passing its name to onCall.
 func emptyAPIConsole(onCall func(method string)) http.Handler {
-	return New(Config{Access: openAccess{}, Logger: slog.New(slog.DiscardHandler), API: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	api := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		onCall(path.Base(r.URL.Path))
 		w.Header().Set("Content-Type", "application/proto")
-	})})
+	})
+	return New(Config{Access: openAccess{}, SignIn: access.NoSignIn{}, Logger: slog.New(slog.DiscardHandler), API: api})
 }
 
 // previewRequest returns a request that submits a form of the given size, which is -1 if it is unknown.
@@ -91,4 +92,15 @@ func TestAPageWaitsWhileTooManyAreBeingBuilt(t *testing.T) {
 			t.Errorf("beside %d other pages, the status is %d", maxRequests, got)
 		}
 	})
+}
+
+func TestSingleSignOnIsNotOfferedWithoutAProvider(t *testing.T) {
+	h := emptyAPIConsole(func(string) {})
+	for page, want := range map[string]int{"sign-in": http.StatusOK, "oidc-start": http.StatusNotFound, "oidc-callback": http.StatusNotFound} {
+		w := httptest.NewRecorder()
+		h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, Path+page, nil))
+		if w.Code != want || page == "sign-in" && strings.Contains(w.Body.String(), "oidc-start") {
+			t.Errorf("%s: status %d, %s", page, w.Code, w.Body)
+		}
+	}
 }

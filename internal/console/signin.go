@@ -92,7 +92,7 @@ func signInPage(r *request) error {
 func (r *request) renderSignIn(status int, form signInForm) error {
 	cfg := &r.console.cfg
 	form.Next, form.IsOptional = r.value("next"), cfg.Access.Mode() != access.Enforce
-	if cfg.SignIn != nil {
+	if cfg.SignIn.Enabled() {
 		// The link is absolute because the attempt's cookie must be set on the host that the provider returns to.
 		form.ProviderLink = cfg.URL.page(link("oidc-start", pairs("next", form.Next)))
 	}

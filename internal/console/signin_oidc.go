@@ -33,7 +33,7 @@ var errNoOIDC = &problem{
 func oidcPage(step func(r *request, clusterKey []byte) error) func(*request) error {
 	return func(r *request) error {
 		cfg := &r.console.cfg
-		if cfg.SignIn == nil {
+		if !cfg.SignIn.Enabled() {
 			return errNoOIDC
 		}
 		key := cfg.Access.SigningKey()

@@ -24,6 +24,7 @@ type signInTest struct {
 	token, bearer string
 }
 
+func (*signInTest) Enabled() bool      { return true }
 func (*signInTest) Mode() access.Mode  { return access.Enforce }
 func (*signInTest) SigningKey() []byte { return make([]byte, 32) }
 

@@ -8,17 +8,24 @@ import (
 
 	"go.opentelemetry.io/otel/propagation"
 	"go.opentelemetry.io/otel/trace"
+	"go.opentelemetry.io/otel/trace/noop"
 )
 
 // scope is the instrumentation scope of all the server's spans.
 const scope = "github.com/carillon-scheduler/carillon"
 
-// Tracer returns the server's tracer, or nil if provider is nil.
+// Tracer returns the server's tracer. provider is a public option, so it may be nil, and the tracer then records nothing.
 func Tracer(provider trace.TracerProvider) trace.Tracer {
 	if provider == nil {
-		return nil
+		return noop.Tracer{}
 	}
 	return provider.Tracer(scope)
+}
+
+// IsNoop reports whether t never records. Starting a span allocates even then, so hot paths skip it.
+func IsNoop(t trace.Tracer) bool {
+	_, ok := t.(noop.Tracer)
+	return ok
 }
 
 // Recording reports whether ctx has a span that is being recorded.

@@ -11,6 +11,7 @@ import (
 
 	"connectrpc.com/connect"
 	"go.opentelemetry.io/otel/trace"
+	"go.opentelemetry.io/otel/trace/noop"
 
 	"github.com/carillon-scheduler/carillon/internal/httpserver"
 	"github.com/carillon-scheduler/carillon/internal/shard"
@@ -65,6 +66,9 @@ func newServer(cfg HandlerConfig) *server {
 	}
 	if cfg.Env == nil {
 		cfg.Env = systemEnv{}
+	}
+	if cfg.Tracer == nil {
+		cfg.Tracer = noop.Tracer{}
 	}
 	return &server{cfg: cfg}
 }

@@ -35,10 +35,9 @@ func traced(
 	return outcomes
 }
 
-// continueTrace starts the span of a call from another node, if that node is recording the trace and this one has a tracer. The
-// caller must call end.
+// continueTrace starts the span of a call from another node, if both nodes are recording the trace. The caller must call end.
 func (s *server) continueTrace(ctx context.Context, name string, call connect.AnyRequest) (_ context.Context, end func()) {
-	if s.cfg.Tracer == nil || call.Header().Get("Traceparent") == "" {
+	if spans.IsNoop(s.cfg.Tracer) || call.Header().Get("Traceparent") == "" {
 		return ctx, func() {}
 	}
 	ctx, span := s.cfg.Tracer.Start(spans.Extract(ctx, call.Header()), name, trace.WithSpanKind(trace.SpanKindServer))

@@ -53,7 +53,7 @@ type NetworkConfig struct {
 	// Disk exchanges the announcements by which nodes detect a restored disk.
 	Disk   DiskGuard
 	Logger *slog.Logger
-	// Tracer is nil unless tracing is on.
+	// Tracer continues the traces of forwarded commands.
 	Tracer trace.Tracer
 }
 

@@ -24,6 +24,9 @@ var (
 // SignIn implements access.SignInProvider for a provider with a client id.
 type SignIn struct{ Provider *Provider }
 
+// Enabled returns true.
+func (SignIn) Enabled() bool { return true }
+
 // oauthConfig returns the console's client, without its secret.
 func (s SignIn) oauthConfig(ctx context.Context, attempt access.SignInAttempt) (*oauth2.Config, error) {
 	keys := s.Provider.awaitKeys(ctx, func(k *keySet) bool { return k.discovered != nil })

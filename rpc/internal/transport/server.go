@@ -135,7 +135,7 @@ func (s *Server) route(c *exchange, r *http.Request) {
 		c.call.Name, c.procedure = string(m.schema.Name()), m.procedure
 		c.body.expect(m)
 	}
-	if m != nil && s.cfg.Tracer != nil {
+	if m != nil {
 		var end func()
 		r, end = s.startSpan(c, r, m, match.route)
 		defer end()

@@ -46,6 +46,9 @@ type spanKey struct{}
 // startSpan starts the span of an API call, and returns the request with the span in its context. rt is nil unless the call uses REST.
 // The caller must call end.
 func (s *Server) startSpan(c *exchange, r *http.Request, m *Method, rt *route) (_ *http.Request, end func()) {
+	if spans.IsNoop(s.cfg.Tracer) {
+		return r, func() {}
+	}
 	ctx, started := s.cfg.Tracer.Start(spans.Extract(r.Context(), r.Header), m.procedure[1:], trace.WithSpanKind(trace.SpanKindServer))
 	if !started.IsRecording() {
 		return r, func() {}
@@ -78,7 +81,7 @@ func (s *callSpan) end(c *exchange) {
 // traced wraps a handler that returns Connect errors, to describe the call in its span. Only the code of an error is recorded, because
 // its message may quote the request.
 func traced(s *Server, handle call.Handler) call.Handler {
-	if s.cfg.Tracer == nil {
+	if spans.IsNoop(s.cfg.Tracer) {
 		return handle
 	}
 	return func(ctx context.Context, req proto.Message) (proto.Message, error) {

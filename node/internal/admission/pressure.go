@@ -113,7 +113,7 @@ func (p *pressure) learn(store string, s shedLevels, now time.Time) {
 	p.any.Store(len(p.byStore) > 0)
 }
 
-// admit returns an *shard.Overloaded if new work of this queue and priority must be rejected. leader is the store that leads the
+// admit returns a *shard.Overloaded if new work of this queue and priority must be rejected. leader is the store that leads the
 // work's shard.
 func (p *pressure) admit(leader, queue string, priority int, now time.Time) error {
 	p.mu.Lock()

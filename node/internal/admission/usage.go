@@ -21,7 +21,7 @@ const (
 	maxTenantsPerMessage = 2000
 )
 
-// TakeQuota reserves part of a tenant's quota for new work, unless one of the shard's disks is below its reserve. See rpc.Admitter.
+// TakeQuota reserves part of a tenant's quota for new work, unless one of the shard's disks is below its reserve. See backend.Admitter.
 func (c *Controller) TakeQuota(
 	ctx context.Context, timeout time.Duration, shard uint32, tenant string, work fsm.Usage,
 ) (full string, done func(made bool)) {

@@ -66,7 +66,7 @@ type Config struct {
 	Logger  *slog.Logger
 }
 
-// Store holds this node's view of the access records. It implements rpc.AccessStore.
+// Store holds this node's view of the access records. It implements backend.AccessStore.
 type Store struct {
 	cfg     Config
 	current atomic.Pointer[view]

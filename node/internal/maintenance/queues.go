@@ -7,7 +7,7 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// PutQueue stores a queue's settings. See rpc.QueueStore.
+// PutQueue stores a queue's settings. See backend.QueueStore.
 func (s *Settings) PutQueue(ctx context.Context, q *storagev1.QueueSettings, expected uint64) (*storagev1.QueueSettings, error) {
 	stored, err := s.put(ctx, control.Setting{Queue: q}, expected)
 	return stored.Queue, err
@@ -35,7 +35,7 @@ func (s *Settings) DeleteQueue(ctx context.Context, name string, expected uint64
 	return err
 }
 
-// PutPauseRule stores a pause rule, which may be marked as deleted. See rpc.PauseStore.
+// PutPauseRule stores a pause rule, which may be marked as deleted. See backend.PauseStore.
 func (s *Settings) PutPauseRule(ctx context.Context, r *storagev1.PauseRule, expected uint64) (*storagev1.PauseRule, error) {
 	stored, err := s.put(ctx, control.Setting{Rule: r}, expected)
 	return stored.Rule, err

@@ -152,7 +152,7 @@ func (ts *Tenants) Run(ctx context.Context) error {
 	}
 }
 
-// lagIsUnavailable turns an *backend.Lagging into a retryable error, for operations that must not continue without every shard.
+// lagIsUnavailable turns a *backend.Lagging into a retryable error, for operations that must not continue without every shard.
 func lagIsUnavailable(err error) error {
 	var lag *backend.Lagging
 	if errors.As(err, &lag) {

@@ -100,8 +100,6 @@ func HashUpdate(u *storagev1.UpdateJob) []byte {
 	return HashOf("update", body)
 }
 
-// This file handles the fields from which a create derives its job's id: unique_key, debounce_key and tag_id.
-
 // maxPlainTagBytes is the longest key that a {tag} shows as it is.
 const maxPlainTagBytes = 32
 

@@ -51,7 +51,7 @@ func (g *LevelGate) isOpen(ctx context.Context, level uint32) (bool, error) {
 	return true, nil
 }
 
-// Require is requireLevel for fsm.JobFeaturesLevel.
+// Require is RequireLevel for fsm.JobFeaturesLevel.
 func (g *LevelGate) Require(ctx context.Context, feature string) error {
 	return g.RequireLevel(ctx, fsm.JobFeaturesLevel, feature)
 }

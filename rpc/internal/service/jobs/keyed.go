@@ -14,6 +14,8 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
 )
 
+// This file handles the fields from which a create derives its job's id: unique_key, debounce_key and tag_id.
+
 // keyPrefix returns the start of the ids of all jobs with c's unique or debounce key in c's queue. The result must never change
 // between versions, or the key's pending job would not be found.
 func keyPrefix(c *storagev1.CreateJob) string {

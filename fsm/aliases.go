@@ -11,6 +11,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/recurring"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/split"
 	"github.com/carillon-scheduler/carillon/fsm/internal/tasks"
 )
 
@@ -62,6 +63,7 @@ const (
 	ResourceExhausted  = result.ResourceExhausted
 	StaleTerm          = result.StaleTerm
 	Moved              = result.Moved
+	Sealed             = result.Sealed
 )
 
 // A level is a version of Apply's behaviour. MaxLevel is the highest that this binary supports, and the others
@@ -71,6 +73,7 @@ const (
 	MaxLevel            = bound.MaxLevel
 	AuditLevel          = bound.AuditLevel
 	ShortRetentionLevel = bound.ShortRetentionLevel
+	SplitLevel          = bound.SplitLevel
 )
 
 // Limits and durations that hold on every shard. Each is explained beside its value.
@@ -232,4 +235,10 @@ type (
 	CronRange      = quarantine.CronRange
 	DueWork        = quarantine.DueWork
 	ReleasePreview = quarantine.ReleasePreview
+)
+
+// A SplitCopy writes the rows of a split's children while their parent keeps running. See package [split].
+type (
+	SplitCopy     = split.Copy
+	SplitChildren = split.Children
 )

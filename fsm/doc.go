@@ -23,6 +23,12 @@
 // which continues at step 2, or a verdict, and its timer moves to the next occurrence (recurring).
 // The transitions of one entry are appended to the event log as one record (events).
 //
+// # Splits
+//
+// After BeginSplit, each replica divides the shard's rows between two new shards with a [SplitCopy]
+// (split), while the shard keeps running. SealSplit then freezes the rows, and later commands are
+// refused as [Sealed]. Until then, CancelSplit abandons the split (admin).
+//
 // # Parts
 //
 // This package connects the parts (open.go) and passes commands to them (machine.go). Most other
@@ -32,7 +38,7 @@
 //
 //	commands    admin quarantine bulk deadletters jobs recurring executions
 //	state       tasks events jobstore permits usage txn
-//	readers     query check partition
+//	readers     query split check partition
 //	rules       settings search filters spec series result
 //	format      rows keys bound
 //

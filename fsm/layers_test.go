@@ -11,7 +11,7 @@ import (
 
 // Code that runs on snapshots, outside Apply, must not depend on the parts of a machine.
 func TestReadersDoNotImportThePartsThatApplyCommands(t *testing.T) {
-	readOnly := strings.Fields("query check partition settings search filters spec series result rows keys bound")
+	readOnly := strings.Fields("query split check partition settings search filters spec series result rows keys bound")
 	for i, name := range readOnly {
 		pkg, err := build.ImportDir(path.Join("internal", name), 0)
 		if err != nil {

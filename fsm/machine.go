@@ -19,6 +19,9 @@ func (m *Machine) Meta() *storagev1.Meta { return m.tx.Meta }
 // row cannot be decoded and with [UnsupportedLevel] if the log needs a newer binary. e
 // must not be modified while the results are in use.
 func (m *Machine) Apply(s State, index uint64, e *storagev1.Entry) ([]Result, Effects) {
+	if m.tx.Meta.Seal != nil {
+		return m.applySealed(s, e)
+	}
 	moves := m.tasks.NewMoveLog(s, e)
 	if moves != nil {
 		s = moves
@@ -39,13 +42,28 @@ func (m *Machine) Apply(s State, index uint64, e *storagev1.Entry) ([]Result, Ef
 		c := e.Commands[i]
 		m.tx.Work = 0
 		m.events.Attribute(c.RequestId, c.TraceId, c.Actor)
-		results[i] = m.run(c)
+		results[i] = m.run(c, index, len(results) == 1)
 		if moves != nil {
 			m.tasks.FollowMoves(moves, m.executions.CancelIfMatched)
 		}
 		results[i].Leases = m.starter.TakeLeases()
 	}
 	m.finish(index)
+	return results, m.tx.End()
+}
+
+// applySealed refuses the commands of a shard that has been split. It accepts only a new leader,
+// which lagging replicas may need in order to reach the seal.
+func (m *Machine) applySealed(s State, e *storagev1.Entry) ([]Result, Effects) {
+	m.tx.Begin(s, e)
+	results := make([]Result, len(e.Commands))
+	first := m.leaderStart(e, results)
+	if first > 0 && results[0].Refusal == nil {
+		m.tx.Put(MetaKey(), m.tx.Meta)
+	}
+	for i := first; i < len(results); i++ {
+		results[i].Refusal = admin.RefuseSealed(m.tx.Meta.Split, e.Commands[i])
+	}
 	return results, m.tx.End()
 }
 
@@ -66,8 +84,8 @@ func (m *Machine) leaderStart(e *storagev1.Entry, results []Result) int {
 	return 1
 }
 
-// run passes a command to the part that applies it.
-func (m *Machine) run(c *storagev1.Command) Result {
+// run passes a command to the part that applies it. index is that of its entry.
+func (m *Machine) run(c *storagev1.Command, index uint64, isAlone bool) Result {
 	if m.tx.Meta.Quarantine != nil {
 		if res, refused := quarantine.Refuse(m.tx, m.tx.Meta, c); refused {
 			return res
@@ -136,6 +154,12 @@ func (m *Machine) run(c *storagev1.Command) Result {
 		return m.quarantine.Release(c.ReleaseQuarantine)
 	case c.Repair != nil && m.tx.HasJobFeatures():
 		return m.repairer.Repair(c.Repair)
+	case c.BeginSplit != nil && m.tx.HasSplits():
+		return Result{Refusal: admin.BeginSplit(m.tx, c.BeginSplit.Split)}
+	case c.CancelSplit != nil && m.tx.HasSplits():
+		return Result{Refusal: admin.CancelSplit(m.tx, c.CancelSplit.Split)}
+	case c.SealSplit != nil && m.tx.HasSplits():
+		return Result{Refusal: admin.SealSplit(m.tx, c.SealSplit.Split, index, isAlone)}
 	case c.LeaderStart != nil:
 		return Result{Refusal: result.Refuse(InvalidArgument, "the start of a leadership must be the first command of its log entry")}
 	default:

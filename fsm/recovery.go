@@ -9,8 +9,9 @@ import (
 )
 
 // BeginHistory makes a shard that may have lost part of its log continue its fencing and
-// incarnation numbers above floor, invalidates the cursors into its events, and revokes its
-// permits. It must be called for every shard of the cluster.
+// incarnation numbers above floor, invalidates the cursors into its events, revokes its
+// permits, and cancels its split unless that has sealed it. It must be called for every shard
+// of the cluster, and invalidates a [SplitCopy].
 //
 // The caller passes the time in microseconds, which exceeds every number issued before
 // because a shard issues fewer than a million a second. No Machine may be open on s.
@@ -18,6 +19,9 @@ func BeginHistory(s State, floor uint64) {
 	meta := ReadMeta(s)
 	floor = max(floor, meta.Fencing, meta.Incarnation)
 	meta.Fencing, meta.Incarnation, meta.History = floor, floor, floor
+	if meta.Split != nil && meta.Seal == nil {
+		meta.CancelledHeir, meta.Split = meta.Split.Heir, nil
+	}
 	s.Set(MetaKey(), rows.MustEncode(meta.MarshalVT()))
 	permits.Revoke(s)
 }

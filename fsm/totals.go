@@ -28,7 +28,7 @@ type Totals struct {
 func TotalsOf(m *storagev1.Meta) Totals {
 	t := Totals{
 		Accepted: m.GetAcceptedTotal(), AutoPaused: m.GetAutoPausedTotal(), Fired: m.GetFiredTotal(), Late: m.GetLateTotal(),
-		Claimed: m.GetFencing(), Lost: m.GetLostTotal(),
+		Claimed: m.GetFencing() - m.GetForkFencing(), Lost: m.GetLostTotal(),
 		Succeeded: m.GetSucceededTotal(), Failed: m.GetFailedTotal(), Retried: m.GetRetriedTotal(),
 		DeadFailed: m.GetDeadTotal() - m.GetPoisonedTotal() - m.GetRestoredDeadTotal(), DeadPoisoned: m.GetPoisonedTotal(),
 		Stale: m.GetStaleTotal(), Conflicts: m.GetConflictsTotal(), Duplicates: m.GetDuplicatesTotal(),

@@ -23,6 +23,10 @@ const MaxLevel = 3
 //   - a deleted job's payloads are removed at once, and all its leases are stopped.
 const RecoveryLevel = 3
 
+// SplitLevel is the level from which a shard can be split, and can coordinate the limits of a
+// cluster in which another shard has been.
+const SplitLevel = 3
+
 // AuditLevel is the level from which a shard accepts PutAudit. The command must not
 // be proposed to a shard below it, whose replicas may not know it.
 const AuditLevel = 2

@@ -54,11 +54,16 @@ func ScanOrder(t *storagev1.Task) []byte {
 	switch {
 	case t.Kind == storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS:
 		return cancelOrder
-	case t.DryRun || t.DoneCount == 0:
+	case !HasDeletedJobs(t):
 		return deleteOrder[:1]
 	default:
 		return deleteOrder
 	}
+}
+
+// HasDeletedJobs reports whether t has deleted jobs by filter, whose executions it must then cancel.
+func HasDeletedJobs(t *storagev1.Task) bool {
+	return t.Kind == storagev1.TaskKind_TASK_KIND_DELETE_JOBS && !t.DryRun && (t.DoneCount > 0 || t.DeletedEarlier)
 }
 
 // ScanPrefix returns the key prefix of the rows of a kind that t scans.

@@ -123,5 +123,5 @@ func (rl *Releaser) ReleaseHeld(tenant, jobID string, j *storagev1.Job, limit in
 }
 
 func resumeTaskID(tenant, jobID string, j *storagev1.Job) string {
-	return fmt.Sprintf("resume~%s~%s~%d~%d", tenant, jobID, j.Incarnation, j.Version)
+	return fmt.Sprintf("%s~%s~%s~%d~%d", keys.TaskResume, tenant, jobID, j.Incarnation, j.Version)
 }

@@ -224,6 +224,21 @@ func JobIn(key []byte) (job JobRef, ok bool) {
 	return job, !k.Bad
 }
 
+// The ids of the tasks that belong to one job begin with one of these, and continue with "~tenant~job~".
+const (
+	TaskBackfill = "backfill"
+	TaskResume   = "resume"
+)
+
+// JobOfTask returns the job that a task's id names. ok is false for a bulk task.
+func JobOfTask(id string) (job JobRef, ok bool) {
+	parts := strings.SplitN(id, "~", 4)
+	if len(parts) < 4 || parts[0] != TaskBackfill && parts[0] != TaskResume {
+		return JobRef{}, false
+	}
+	return JobRef{parts[1], parts[2]}, true
+}
+
 // CorruptRow is the panic value for a row that cannot be decoded. The shard's data can
 // no longer be trusted.
 type CorruptRow struct{ Key []byte }

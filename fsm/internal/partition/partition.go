@@ -32,7 +32,7 @@ var ErrCountersAhead = errors.New("the clock is behind the numbers that the clus
 //   - Audit records and lifetime counters go to one target, the source's heir, so that
 //     sums over the cluster do not change.
 //   - Gauges and usage are counted again, and every lease gets a timer of its own.
-//   - Events, permits, grants and token buckets are dropped.
+//   - Events, permits, grants and token buckets are dropped, and so is the state of splits.
 //
 // It keeps only settings and bulk tasks in memory, and is not safe for concurrent use.
 // After an error the targets must be discarded.

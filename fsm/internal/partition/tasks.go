@@ -106,6 +106,8 @@ func (p *Partition) combineTask(t *target, parts []taskPart) *storagev1.Task {
 			task.RefusedCount += part.RefusedCount
 		}
 	}
+	task.DeletedEarlier = !task.Finished && task.DoneCount == 0 &&
+		slices.ContainsFunc(parts, func(part taskPart) bool { return filters.HasDeletedJobs(part.Task) })
 	if task.Finished || len(t.sources) == 1 && len(parts) == 1 {
 		return task
 	}

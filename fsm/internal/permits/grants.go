@@ -73,8 +73,15 @@ func (co *Coordinator) Ask(c *storagev1.AskItem) result.Item {
 		return result.Item{Refusal: result.Invalid("shards", "out of range or order")}
 	}
 	g := &grants{Grants: ReadGrants(co.Tx, c.Of, c.Name), nowMS: co.Tx.Stamp}
+	if c.MapVersion < g.MapVersion {
+		return result.Item{Refusal: result.Refuse(result.Moved, "the limits of %q are divided by version %d of the shard map", c.Name, g.MapVersion)}
+	}
 	if g.Era != c.Era {
 		g.Grants = &storagev1.Grants{Era: c.Era}
+	}
+	if co.Tx.HasSplits() && c.MapVersion > max(g.MapVersion, 1) {
+		g.MapVersion = c.MapVersion
+		g.dropRetired(c.Shards)
 	}
 	g.join(c.Shards)
 	for _, taken := range c.Taken {
@@ -114,6 +121,16 @@ type resource struct {
 	want func(g *grants, s *storagev1.Grant, limit int64) int64
 	// deficitMS returns when the shard last reported a deficit of the resource.
 	deficitMS func(*storagev1.Grant) int64
+}
+
+// dropRetired removes the grants of the shards that a newer map no longer has. A node learns of a
+// split only after the seal, so such a shard starts nothing more. Its leases continue in its children,
+// which join unconfirmed, so its capacity is not granted again until they have reported them.
+func (g *grants) dropRetired(current []uint32) {
+	g.Shards = slices.DeleteFunc(g.Shards, func(s *storagev1.Grant) bool {
+		_, found := slices.BinarySearch(current, s.Shard)
+		return !found
+	})
 }
 
 // join adds shards that have no grant yet. Their usage is unknown until they confirm

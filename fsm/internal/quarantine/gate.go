@@ -72,7 +72,7 @@ func refuseReports(n int) result.Result {
 // or false if it accepts it.
 func Refuse(r rows.Reader, meta *storagev1.Meta, c *storagev1.Command) (result.Result, bool) {
 	switch {
-	case isAdministrative(c), MayRunTask(meta, taskKindOf(r, c)):
+	case isAdministrative(c), c.CancelSplit != nil && meta.Level >= bound.SplitLevel, MayRunTask(meta, taskKindOf(r, c)):
 		return result.Result{}, false
 	case stopsWork(c) && meta.Quarantine.Mode == storagev1.ReleaseMode_RELEASE_MODE_UNSPECIFIED:
 		// Once the release has begun, a pause could move a one-shot job behind its cursor.

@@ -8,6 +8,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/events"
 	"github.com/carillon-scheduler/carillon/fsm/internal/executions"
 	"github.com/carillon-scheduler/carillon/fsm/internal/jobstore"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/series"
@@ -231,7 +232,7 @@ func (bf *Backfills) executionEnded(e *storagev1.Execution) {
 }
 
 func BackfillTaskID(tenant, jobID string, incarnation uint64, id string) string {
-	return fmt.Sprintf("backfill~%s~%s~%d~%s", tenant, jobID, incarnation, id)
+	return fmt.Sprintf("%s~%s~%s~%d~%s", keys.TaskBackfill, tenant, jobID, incarnation, id)
 }
 
 func backfillDifference(c *storagev1.StartBackfill, b *storagev1.Backfill) (fields []string) {

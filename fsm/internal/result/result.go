@@ -29,6 +29,9 @@ const (
 	// Moved means that the leader's hint was out of date. The leader should look it up
 	// again and retry.
 	Moved
+	// Sealed means that the shard has been split. Nothing was applied, and the command belongs to
+	// its children.
+	Sealed
 )
 
 // Refusal says why a command, or one item of it, was not applied. It is part of the replicated result.
@@ -40,7 +43,8 @@ type Refusal struct {
 	// Fields lists the fields that differ from the first request with the same
 	// idempotency key or id.
 	Fields []string
-	// Version is the job's current version, with Aborted.
+	// Version is the job's current version, with Aborted. With Sealed, it is the first version of
+	// the shard map that has the children.
 	Version uint64
 }
 

@@ -45,6 +45,7 @@ const (
 	JobZoneChange     protowire.Number = 32
 	ScheduleCron      protowire.Number = 3
 	EventRecordAtMS   protowire.Number = 3
+	MetaSeal          protowire.Number = 81
 )
 
 var errValue = errors.New("malformed value")

@@ -47,6 +47,9 @@ func (tx *Tx) End() result.Effects {
 // HasJobFeatures reports whether the shard has reached JobFeaturesLevel.
 func (tx *Tx) HasJobFeatures() bool { return tx.Meta.Level >= bound.JobFeaturesLevel }
 
+// HasSplits reports whether the shard has reached SplitLevel.
+func (tx *Tx) HasSplits() bool { return tx.Meta.Level >= bound.SplitLevel }
+
 // Put encodes a message and stores it at key.
 func (tx *Tx) Put(key []byte, m interface{ MarshalVT() ([]byte, error) }) {
 	tx.Set(key, rows.MustEncode(m.MarshalVT()))

@@ -39,6 +39,7 @@ const (
 	RefusalCode_REFUSAL_CODE_RESOURCE_EXHAUSTED  RefusalCode = 6
 	RefusalCode_REFUSAL_CODE_STALE_TERM          RefusalCode = 7
 	RefusalCode_REFUSAL_CODE_MOVED               RefusalCode = 8
+	RefusalCode_REFUSAL_CODE_SEALED              RefusalCode = 9
 )
 
 // Enum value maps for RefusalCode.
@@ -53,6 +54,7 @@ var (
 		6: "REFUSAL_CODE_RESOURCE_EXHAUSTED",
 		7: "REFUSAL_CODE_STALE_TERM",
 		8: "REFUSAL_CODE_MOVED",
+		9: "REFUSAL_CODE_SEALED",
 	}
 	RefusalCode_value = map[string]int32{
 		"REFUSAL_CODE_UNSPECIFIED":         0,
@@ -64,6 +66,7 @@ var (
 		"REFUSAL_CODE_RESOURCE_EXHAUSTED":  6,
 		"REFUSAL_CODE_STALE_TERM":          7,
 		"REFUSAL_CODE_MOVED":               8,
+		"REFUSAL_CODE_SEALED":              9,
 	}
 )
 
@@ -4434,7 +4437,7 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\tViolation\x12\x12\n" +
 	"\x04rule\x18\x01 \x01(\tR\x04rule\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x16\n" +
-	"\x06detail\x18\x03 \x01(\tR\x06detail*\xa5\x02\n" +
+	"\x06detail\x18\x03 \x01(\tR\x06detail*\xbe\x02\n" +
 	"\vRefusalCode\x12\x1c\n" +
 	"\x18REFUSAL_CODE_UNSPECIFIED\x10\x00\x12!\n" +
 	"\x1dREFUSAL_CODE_INVALID_ARGUMENT\x10\x01\x12\x1a\n" +
@@ -4444,7 +4447,8 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	" REFUSAL_CODE_FAILED_PRECONDITION\x10\x05\x12#\n" +
 	"\x1fREFUSAL_CODE_RESOURCE_EXHAUSTED\x10\x06\x12\x1b\n" +
 	"\x17REFUSAL_CODE_STALE_TERM\x10\a\x12\x16\n" +
-	"\x12REFUSAL_CODE_MOVED\x10\b*\xef\x01\n" +
+	"\x12REFUSAL_CODE_MOVED\x10\b\x12\x17\n" +
+	"\x13REFUSAL_CODE_SEALED\x10\t*\xef\x01\n" +
 	"\vFailureKind\x12\x1c\n" +
 	"\x18FAILURE_KIND_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17FAILURE_KIND_NOT_LEADER\x10\x01\x12\x1a\n" +

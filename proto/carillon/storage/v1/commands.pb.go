@@ -197,7 +197,11 @@ type Command struct {
 	ReleaseQuarantine *ReleaseQuarantine `protobuf:"bytes,72,opt,name=release_quarantine,json=releaseQuarantine,proto3" json:"release_quarantine,omitempty"`
 	Repair            *Repair            `protobuf:"bytes,73,opt,name=repair,proto3" json:"repair,omitempty"`
 	// Level 2. The identity of the authenticated caller, which is copied into the command's events.
-	Actor         string `protobuf:"bytes,74,opt,name=actor,proto3" json:"actor,omitempty"`
+	Actor string `protobuf:"bytes,74,opt,name=actor,proto3" json:"actor,omitempty"`
+	// Level 3.
+	BeginSplit    *BeginSplit  `protobuf:"bytes,80,opt,name=begin_split,json=beginSplit,proto3" json:"begin_split,omitempty"`
+	CancelSplit   *CancelSplit `protobuf:"bytes,81,opt,name=cancel_split,json=cancelSplit,proto3" json:"cancel_split,omitempty"`
+	SealSplit     *SealSplit   `protobuf:"bytes,82,opt,name=seal_split,json=sealSplit,proto3" json:"seal_split,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -475,6 +479,27 @@ func (x *Command) GetActor() string {
 		return x.Actor
 	}
 	return ""
+}
+
+func (x *Command) GetBeginSplit() *BeginSplit {
+	if x != nil {
+		return x.BeginSplit
+	}
+	return nil
+}
+
+func (x *Command) GetCancelSplit() *CancelSplit {
+	if x != nil {
+		return x.CancelSplit
+	}
+	return nil
+}
+
+func (x *Command) GetSealSplit() *SealSplit {
+	if x != nil {
+		return x.SealSplit
+	}
+	return nil
 }
 
 // PutAudit stores at most 250 audit records, either all of them or none. For a record that already exists, it sets the
@@ -842,9 +867,12 @@ type AskItem struct {
 	Name  string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Era   uint64                 `protobuf:"varint,3,opt,name=era,proto3" json:"era,omitempty"`
 	// All shards of the cluster.
-	Shards        []uint32        `protobuf:"varint,4,rep,packed,name=shards,proto3" json:"shards,omitempty"`
-	Wants         []*Want         `protobuf:"bytes,5,rep,name=wants,proto3" json:"wants,omitempty"`
-	Taken         []*PermitsTaken `protobuf:"bytes,6,rep,name=taken,proto3" json:"taken,omitempty"`
+	Shards []uint32        `protobuf:"varint,4,rep,packed,name=shards,proto3" json:"shards,omitempty"`
+	Wants  []*Want         `protobuf:"bytes,5,rep,name=wants,proto3" json:"wants,omitempty"`
+	Taken  []*PermitsTaken `protobuf:"bytes,6,rep,name=taken,proto3" json:"taken,omitempty"`
+	// Level 3. The version of the shard map that shards comes from. A newer version than the coordinator has seen removes
+	// the grants of the shards that have been split, and an older one is rejected. 0 means 1.
+	MapVersion    uint64 `protobuf:"varint,7,opt,name=map_version,json=mapVersion,proto3" json:"map_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -919,6 +947,13 @@ func (x *AskItem) GetTaken() []*PermitsTaken {
 		return x.Taken
 	}
 	return nil
+}
+
+func (x *AskItem) GetMapVersion() uint64 {
+	if x != nil {
+		return x.MapVersion
+	}
+	return 0
 }
 
 // Want is a shard's demand for permits.
@@ -3332,7 +3367,7 @@ var File_carillon_storage_v1_commands_proto protoreflect.FileDescriptor
 
 const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\n" +
-	"\"carillon/storage/v1/commands.proto\x12\x13carillon.storage.v1\x1a$carillon/storage/v1/quarantine.proto\x1a!carillon/storage/v1/records.proto\x1a carillon/storage/v1/repair.proto\"\xaf\x01\n" +
+	"\"carillon/storage/v1/commands.proto\x12\x13carillon.storage.v1\x1a$carillon/storage/v1/quarantine.proto\x1a!carillon/storage/v1/records.proto\x1a carillon/storage/v1/repair.proto\x1a\x1fcarillon/storage/v1/split.proto\"\xaf\x01\n" +
 	"\x05Entry\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x19\n" +
 	"\bstamp_ms\x18\x02 \x01(\x03R\astampMs\x128\n" +
@@ -3341,7 +3376,7 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"everywhere\x18\x04 \x01(\x04R\n" +
 	"everywhere\x12\x1d\n" +
 	"\n" +
-	"resumed_ms\x18\x05 \x01(\x03R\tresumedMs\"\x8e\x11\n" +
+	"resumed_ms\x18\x05 \x01(\x03R\tresumedMs\"\xd4\x12\n" +
 	"\aCommand\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\tR\trequestId\x12\x19\n" +
@@ -3392,7 +3427,12 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\x0fretry_execution\x18G \x01(\v2#.carillon.storage.v1.RetryExecutionR\x0eretryExecution\x12U\n" +
 	"\x12release_quarantine\x18H \x01(\v2&.carillon.storage.v1.ReleaseQuarantineR\x11releaseQuarantine\x123\n" +
 	"\x06repair\x18I \x01(\v2\x1b.carillon.storage.v1.RepairR\x06repair\x12\x14\n" +
-	"\x05actor\x18J \x01(\tR\x05actor\"F\n" +
+	"\x05actor\x18J \x01(\tR\x05actor\x12@\n" +
+	"\vbegin_split\x18P \x01(\v2\x1f.carillon.storage.v1.BeginSplitR\n" +
+	"beginSplit\x12C\n" +
+	"\fcancel_split\x18Q \x01(\v2 .carillon.storage.v1.CancelSplitR\vcancelSplit\x12=\n" +
+	"\n" +
+	"seal_split\x18R \x01(\v2\x1e.carillon.storage.v1.SealSplitR\tsealSplit\"F\n" +
 	"\bPutAudit\x12:\n" +
 	"\arecords\x18\x01 \x03(\v2 .carillon.storage.v1.AuditRecordR\arecords\"D\n" +
 	"\n" +
@@ -3418,14 +3458,16 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\anext_ms\x18\a \x01(\x03R\x06nextMs\"@\n" +
 	"\n" +
 	"AskPermits\x122\n" +
-	"\x05items\x18\x01 \x03(\v2\x1c.carillon.storage.v1.AskItemR\x05items\"\xdf\x01\n" +
+	"\x05items\x18\x01 \x03(\v2\x1c.carillon.storage.v1.AskItemR\x05items\"\x80\x02\n" +
 	"\aAskItem\x12,\n" +
 	"\x02of\x18\x01 \x01(\x0e2\x1c.carillon.storage.v1.LimitOfR\x02of\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x10\n" +
 	"\x03era\x18\x03 \x01(\x04R\x03era\x12\x16\n" +
 	"\x06shards\x18\x04 \x03(\rR\x06shards\x12/\n" +
 	"\x05wants\x18\x05 \x03(\v2\x19.carillon.storage.v1.WantR\x05wants\x127\n" +
-	"\x05taken\x18\x06 \x03(\v2!.carillon.storage.v1.PermitsTakenR\x05taken\"\xdc\x01\n" +
+	"\x05taken\x18\x06 \x03(\v2!.carillon.storage.v1.PermitsTakenR\x05taken\x12\x1f\n" +
+	"\vmap_version\x18\a \x01(\x04R\n" +
+	"mapVersion\"\xdc\x01\n" +
 	"\x04Want\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12 \n" +
 	"\vconcurrency\x18\x02 \x01(\rR\vconcurrency\x12\x14\n" +
@@ -3695,20 +3737,23 @@ var file_carillon_storage_v1_commands_proto_goTypes = []any{
 	(*PauseRule)(nil),         // 42: carillon.storage.v1.PauseRule
 	(*ReleaseQuarantine)(nil), // 43: carillon.storage.v1.ReleaseQuarantine
 	(*Repair)(nil),            // 44: carillon.storage.v1.Repair
-	(*AuditRecord)(nil),       // 45: carillon.storage.v1.AuditRecord
-	(*Horizon)(nil),           // 46: carillon.storage.v1.Horizon
-	(*Schedule)(nil),          // 47: carillon.storage.v1.Schedule
-	(CatchUp)(0),              // 48: carillon.storage.v1.CatchUp
-	(*KeyValue)(nil),          // 49: carillon.storage.v1.KeyValue
-	(*Template)(nil),          // 50: carillon.storage.v1.Template
-	(Overlap)(0),              // 51: carillon.storage.v1.Overlap
-	(JobState)(0),             // 52: carillon.storage.v1.JobState
-	(*Pause)(nil),             // 53: carillon.storage.v1.Pause
-	(Outcome)(0),              // 54: carillon.storage.v1.Outcome
-	(*DeadLetterOrder)(nil),   // 55: carillon.storage.v1.DeadLetterOrder
-	(TaskKind)(0),             // 56: carillon.storage.v1.TaskKind
-	(*Filter)(nil),            // 57: carillon.storage.v1.Filter
-	(*Origin)(nil),            // 58: carillon.storage.v1.Origin
+	(*BeginSplit)(nil),        // 45: carillon.storage.v1.BeginSplit
+	(*CancelSplit)(nil),       // 46: carillon.storage.v1.CancelSplit
+	(*SealSplit)(nil),         // 47: carillon.storage.v1.SealSplit
+	(*AuditRecord)(nil),       // 48: carillon.storage.v1.AuditRecord
+	(*Horizon)(nil),           // 49: carillon.storage.v1.Horizon
+	(*Schedule)(nil),          // 50: carillon.storage.v1.Schedule
+	(CatchUp)(0),              // 51: carillon.storage.v1.CatchUp
+	(*KeyValue)(nil),          // 52: carillon.storage.v1.KeyValue
+	(*Template)(nil),          // 53: carillon.storage.v1.Template
+	(Overlap)(0),              // 54: carillon.storage.v1.Overlap
+	(JobState)(0),             // 55: carillon.storage.v1.JobState
+	(*Pause)(nil),             // 56: carillon.storage.v1.Pause
+	(Outcome)(0),              // 57: carillon.storage.v1.Outcome
+	(*DeadLetterOrder)(nil),   // 58: carillon.storage.v1.DeadLetterOrder
+	(TaskKind)(0),             // 59: carillon.storage.v1.TaskKind
+	(*Filter)(nil),            // 60: carillon.storage.v1.Filter
+	(*Origin)(nil),            // 61: carillon.storage.v1.Origin
 }
 var file_carillon_storage_v1_commands_proto_depIdxs = []int32{
 	2,  // 0: carillon.storage.v1.Entry.commands:type_name -> carillon.storage.v1.Command
@@ -3744,47 +3789,50 @@ var file_carillon_storage_v1_commands_proto_depIdxs = []int32{
 	31, // 30: carillon.storage.v1.Command.retry_execution:type_name -> carillon.storage.v1.RetryExecution
 	43, // 31: carillon.storage.v1.Command.release_quarantine:type_name -> carillon.storage.v1.ReleaseQuarantine
 	44, // 32: carillon.storage.v1.Command.repair:type_name -> carillon.storage.v1.Repair
-	45, // 33: carillon.storage.v1.PutAudit.records:type_name -> carillon.storage.v1.AuditRecord
-	5,  // 34: carillon.storage.v1.CountUsage.items:type_name -> carillon.storage.v1.UsageBefore
-	7,  // 35: carillon.storage.v1.SetPermits.items:type_name -> carillon.storage.v1.PermitItem
-	0,  // 36: carillon.storage.v1.PermitItem.of:type_name -> carillon.storage.v1.LimitOf
-	9,  // 37: carillon.storage.v1.AskPermits.items:type_name -> carillon.storage.v1.AskItem
-	0,  // 38: carillon.storage.v1.AskItem.of:type_name -> carillon.storage.v1.LimitOf
-	10, // 39: carillon.storage.v1.AskItem.wants:type_name -> carillon.storage.v1.Want
-	11, // 40: carillon.storage.v1.AskItem.taken:type_name -> carillon.storage.v1.PermitsTaken
-	13, // 41: carillon.storage.v1.Expand.items:type_name -> carillon.storage.v1.ExpandJob
-	46, // 42: carillon.storage.v1.ExpandJob.horizon:type_name -> carillon.storage.v1.Horizon
-	18, // 43: carillon.storage.v1.CreateJobs.items:type_name -> carillon.storage.v1.CreateJob
-	47, // 44: carillon.storage.v1.CreateJob.schedule:type_name -> carillon.storage.v1.Schedule
-	48, // 45: carillon.storage.v1.CreateJob.catch_up:type_name -> carillon.storage.v1.CatchUp
-	49, // 46: carillon.storage.v1.CreateJob.labels:type_name -> carillon.storage.v1.KeyValue
-	50, // 47: carillon.storage.v1.CreateJob.template:type_name -> carillon.storage.v1.Template
-	51, // 48: carillon.storage.v1.CreateJob.overlap:type_name -> carillon.storage.v1.Overlap
-	46, // 49: carillon.storage.v1.CreateJob.horizon:type_name -> carillon.storage.v1.Horizon
-	47, // 50: carillon.storage.v1.UpdateJob.schedule:type_name -> carillon.storage.v1.Schedule
-	48, // 51: carillon.storage.v1.UpdateJob.catch_up:type_name -> carillon.storage.v1.CatchUp
-	49, // 52: carillon.storage.v1.UpdateJob.labels:type_name -> carillon.storage.v1.KeyValue
-	50, // 53: carillon.storage.v1.UpdateJob.template:type_name -> carillon.storage.v1.Template
-	52, // 54: carillon.storage.v1.UpdateJob.state:type_name -> carillon.storage.v1.JobState
-	51, // 55: carillon.storage.v1.UpdateJob.overlap:type_name -> carillon.storage.v1.Overlap
-	46, // 56: carillon.storage.v1.UpdateJob.horizon:type_name -> carillon.storage.v1.Horizon
-	53, // 57: carillon.storage.v1.UpdateJob.pause:type_name -> carillon.storage.v1.Pause
-	18, // 58: carillon.storage.v1.PutJob.job:type_name -> carillon.storage.v1.CreateJob
-	24, // 59: carillon.storage.v1.Advance.demand:type_name -> carillon.storage.v1.Demand
-	27, // 60: carillon.storage.v1.Heartbeats.items:type_name -> carillon.storage.v1.Heartbeat
-	29, // 61: carillon.storage.v1.Completions.items:type_name -> carillon.storage.v1.Completion
-	54, // 62: carillon.storage.v1.Completion.outcome:type_name -> carillon.storage.v1.Outcome
-	55, // 63: carillon.storage.v1.RequeueDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	55, // 64: carillon.storage.v1.PurgeDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	56, // 65: carillon.storage.v1.StartTask.kind:type_name -> carillon.storage.v1.TaskKind
-	57, // 66: carillon.storage.v1.StartTask.filter:type_name -> carillon.storage.v1.Filter
-	55, // 67: carillon.storage.v1.StartTask.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	58, // 68: carillon.storage.v1.StartTask.origin:type_name -> carillon.storage.v1.Origin
-	69, // [69:69] is the sub-list for method output_type
-	69, // [69:69] is the sub-list for method input_type
-	69, // [69:69] is the sub-list for extension type_name
-	69, // [69:69] is the sub-list for extension extendee
-	0,  // [0:69] is the sub-list for field type_name
+	45, // 33: carillon.storage.v1.Command.begin_split:type_name -> carillon.storage.v1.BeginSplit
+	46, // 34: carillon.storage.v1.Command.cancel_split:type_name -> carillon.storage.v1.CancelSplit
+	47, // 35: carillon.storage.v1.Command.seal_split:type_name -> carillon.storage.v1.SealSplit
+	48, // 36: carillon.storage.v1.PutAudit.records:type_name -> carillon.storage.v1.AuditRecord
+	5,  // 37: carillon.storage.v1.CountUsage.items:type_name -> carillon.storage.v1.UsageBefore
+	7,  // 38: carillon.storage.v1.SetPermits.items:type_name -> carillon.storage.v1.PermitItem
+	0,  // 39: carillon.storage.v1.PermitItem.of:type_name -> carillon.storage.v1.LimitOf
+	9,  // 40: carillon.storage.v1.AskPermits.items:type_name -> carillon.storage.v1.AskItem
+	0,  // 41: carillon.storage.v1.AskItem.of:type_name -> carillon.storage.v1.LimitOf
+	10, // 42: carillon.storage.v1.AskItem.wants:type_name -> carillon.storage.v1.Want
+	11, // 43: carillon.storage.v1.AskItem.taken:type_name -> carillon.storage.v1.PermitsTaken
+	13, // 44: carillon.storage.v1.Expand.items:type_name -> carillon.storage.v1.ExpandJob
+	49, // 45: carillon.storage.v1.ExpandJob.horizon:type_name -> carillon.storage.v1.Horizon
+	18, // 46: carillon.storage.v1.CreateJobs.items:type_name -> carillon.storage.v1.CreateJob
+	50, // 47: carillon.storage.v1.CreateJob.schedule:type_name -> carillon.storage.v1.Schedule
+	51, // 48: carillon.storage.v1.CreateJob.catch_up:type_name -> carillon.storage.v1.CatchUp
+	52, // 49: carillon.storage.v1.CreateJob.labels:type_name -> carillon.storage.v1.KeyValue
+	53, // 50: carillon.storage.v1.CreateJob.template:type_name -> carillon.storage.v1.Template
+	54, // 51: carillon.storage.v1.CreateJob.overlap:type_name -> carillon.storage.v1.Overlap
+	49, // 52: carillon.storage.v1.CreateJob.horizon:type_name -> carillon.storage.v1.Horizon
+	50, // 53: carillon.storage.v1.UpdateJob.schedule:type_name -> carillon.storage.v1.Schedule
+	51, // 54: carillon.storage.v1.UpdateJob.catch_up:type_name -> carillon.storage.v1.CatchUp
+	52, // 55: carillon.storage.v1.UpdateJob.labels:type_name -> carillon.storage.v1.KeyValue
+	53, // 56: carillon.storage.v1.UpdateJob.template:type_name -> carillon.storage.v1.Template
+	55, // 57: carillon.storage.v1.UpdateJob.state:type_name -> carillon.storage.v1.JobState
+	54, // 58: carillon.storage.v1.UpdateJob.overlap:type_name -> carillon.storage.v1.Overlap
+	49, // 59: carillon.storage.v1.UpdateJob.horizon:type_name -> carillon.storage.v1.Horizon
+	56, // 60: carillon.storage.v1.UpdateJob.pause:type_name -> carillon.storage.v1.Pause
+	18, // 61: carillon.storage.v1.PutJob.job:type_name -> carillon.storage.v1.CreateJob
+	24, // 62: carillon.storage.v1.Advance.demand:type_name -> carillon.storage.v1.Demand
+	27, // 63: carillon.storage.v1.Heartbeats.items:type_name -> carillon.storage.v1.Heartbeat
+	29, // 64: carillon.storage.v1.Completions.items:type_name -> carillon.storage.v1.Completion
+	57, // 65: carillon.storage.v1.Completion.outcome:type_name -> carillon.storage.v1.Outcome
+	58, // 66: carillon.storage.v1.RequeueDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	58, // 67: carillon.storage.v1.PurgeDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	59, // 68: carillon.storage.v1.StartTask.kind:type_name -> carillon.storage.v1.TaskKind
+	60, // 69: carillon.storage.v1.StartTask.filter:type_name -> carillon.storage.v1.Filter
+	58, // 70: carillon.storage.v1.StartTask.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	61, // 71: carillon.storage.v1.StartTask.origin:type_name -> carillon.storage.v1.Origin
+	72, // [72:72] is the sub-list for method output_type
+	72, // [72:72] is the sub-list for method input_type
+	72, // [72:72] is the sub-list for extension type_name
+	72, // [72:72] is the sub-list for extension extendee
+	0,  // [0:72] is the sub-list for field type_name
 }
 
 func init() { file_carillon_storage_v1_commands_proto_init() }
@@ -3795,6 +3843,7 @@ func file_carillon_storage_v1_commands_proto_init() {
 	file_carillon_storage_v1_quarantine_proto_init()
 	file_carillon_storage_v1_records_proto_init()
 	file_carillon_storage_v1_repair_proto_init()
+	file_carillon_storage_v1_split_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

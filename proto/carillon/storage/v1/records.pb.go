@@ -3052,7 +3052,20 @@ type Meta struct {
 	// Level 2. Dead letters may have been purged up to this time without a record in their jobs, or 0.
 	PurgedToMs int64 `protobuf:"varint,70,opt,name=purged_to_ms,json=purgedToMs,proto3" json:"purged_to_ms,omitempty"`
 	// Level 2. The latest scheduled time of a one-shot job that was removed because its history expired, or 0.
-	ExpiredToMs   int64 `protobuf:"varint,71,opt,name=expired_to_ms,json=expiredToMs,proto3" json:"expired_to_ms,omitempty"`
+	ExpiredToMs int64 `protobuf:"varint,71,opt,name=expired_to_ms,json=expiredToMs,proto3" json:"expired_to_ms,omitempty"`
+	// Level 3. The split that is running or, if seal is set, that has ended the shard.
+	Split *Split `protobuf:"bytes,80,opt,name=split,proto3" json:"split,omitempty"`
+	Seal  *Seal  `protobuf:"bytes,81,opt,name=seal,proto3" json:"seal,omitempty"`
+	// Level 3. The highest heir of a cancelled split. A split can begin only with a higher one.
+	CancelledHeir uint32 `protobuf:"varint,82,opt,name=cancelled_heir,json=cancelledHeir,proto3" json:"cancelled_heir,omitempty"`
+	// Level 3. The split that created the shard, if any.
+	Birth *Split `protobuf:"bytes,83,opt,name=birth,proto3" json:"birth,omitempty"`
+	// Level 3. If the shard's event log and lifetime counters began at a split, the parent's event_offset and fencing at
+	// the seal. The parent's events below that offset precede all events of this log. An heir inherits both fields.
+	EventForkOffset uint64 `protobuf:"varint,84,opt,name=event_fork_offset,json=eventForkOffset,proto3" json:"event_fork_offset,omitempty"`
+	ForkFencing     uint64 `protobuf:"varint,85,opt,name=fork_fencing,json=forkFencing,proto3" json:"fork_fencing,omitempty"`
+	// Level 3. The shard that began this shard's event log. 0 in a shard that no split created.
+	EventLog      uint32 `protobuf:"varint,86,opt,name=event_log,json=eventLog,proto3" json:"event_log,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3398,6 +3411,55 @@ func (x *Meta) GetPurgedToMs() int64 {
 func (x *Meta) GetExpiredToMs() int64 {
 	if x != nil {
 		return x.ExpiredToMs
+	}
+	return 0
+}
+
+func (x *Meta) GetSplit() *Split {
+	if x != nil {
+		return x.Split
+	}
+	return nil
+}
+
+func (x *Meta) GetSeal() *Seal {
+	if x != nil {
+		return x.Seal
+	}
+	return nil
+}
+
+func (x *Meta) GetCancelledHeir() uint32 {
+	if x != nil {
+		return x.CancelledHeir
+	}
+	return 0
+}
+
+func (x *Meta) GetBirth() *Split {
+	if x != nil {
+		return x.Birth
+	}
+	return nil
+}
+
+func (x *Meta) GetEventForkOffset() uint64 {
+	if x != nil {
+		return x.EventForkOffset
+	}
+	return 0
+}
+
+func (x *Meta) GetForkFencing() uint64 {
+	if x != nil {
+		return x.ForkFencing
+	}
+	return 0
+}
+
+func (x *Meta) GetEventLog() uint32 {
+	if x != nil {
+		return x.EventLog
 	}
 	return 0
 }
@@ -3965,7 +4027,7 @@ func (x *Quota) GetMaxStoredBytes() uint64 {
 }
 
 // Usage is a tenant's quota usage in one shard. Until counted is set, it holds only the change since metering began,
-// which may be negative.
+// which may be negative, or the estimate that a split left.
 type Usage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The version of the tenant's settings in which metering began here.
@@ -4320,7 +4382,9 @@ type Grants struct {
 	Version uint64   `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	Shards  []*Grant `protobuf:"bytes,3,rep,name=shards,proto3" json:"shards,omitempty"`
 	// The earliest time at which a returned share of the rate may be used for the next start.
-	NextMs        int64 `protobuf:"varint,4,opt,name=next_ms,json=nextMs,proto3" json:"next_ms,omitempty"`
+	NextMs int64 `protobuf:"varint,4,opt,name=next_ms,json=nextMs,proto3" json:"next_ms,omitempty"`
+	// Level 3. The highest AskItem.map_version so far, or 0 while that is the first version.
+	MapVersion    uint64 `protobuf:"varint,5,opt,name=map_version,json=mapVersion,proto3" json:"map_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4379,6 +4443,13 @@ func (x *Grants) GetShards() []*Grant {
 func (x *Grants) GetNextMs() int64 {
 	if x != nil {
 		return x.NextMs
+	}
+	return 0
+}
+
+func (x *Grants) GetMapVersion() uint64 {
+	if x != nil {
+		return x.MapVersion
 	}
 	return 0
 }
@@ -4757,9 +4828,11 @@ type Task struct {
 	// Level 2. The call that started the task, which the events of its steps name.
 	Origin *Origin `protobuf:"bytes,35,opt,name=origin,proto3" json:"origin,omitempty"`
 	// Level 3. For REQUEUE_DEAD, the number of matching dead letters that could not be requeued.
-	RefusedCount  uint64 `protobuf:"varint,36,opt,name=refused_count,json=refusedCount,proto3" json:"refused_count,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	RefusedCount uint64 `protobuf:"varint,36,opt,name=refused_count,json=refusedCount,proto3" json:"refused_count,omitempty"`
+	// Level 3. For DELETE_JOBS, set if done_count omits jobs that the task deleted before a split or restore.
+	DeletedEarlier bool `protobuf:"varint,37,opt,name=deleted_earlier,json=deletedEarlier,proto3" json:"deleted_earlier,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Task) Reset() {
@@ -4923,6 +4996,13 @@ func (x *Task) GetRefusedCount() uint64 {
 		return x.RefusedCount
 	}
 	return 0
+}
+
+func (x *Task) GetDeletedEarlier() bool {
+	if x != nil {
+		return x.DeletedEarlier
+	}
+	return false
 }
 
 // Origin identifies an API call. The fields are those of Command.
@@ -5753,7 +5833,7 @@ var File_carillon_storage_v1_records_proto protoreflect.FileDescriptor
 
 const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\n" +
-	"!carillon/storage/v1/records.proto\x12\x13carillon.storage.v1\"2\n" +
+	"!carillon/storage/v1/records.proto\x12\x13carillon.storage.v1\x1a\x1fcarillon/storage/v1/split.proto\"2\n" +
 	"\bKeyValue\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value\"\x92\x01\n" +
@@ -5991,7 +6071,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\n" +
 	"created_ms\x18\x10 \x01(\x03R\tcreatedMs\x12\x19\n" +
 	"\bfirst_ms\x18\x11 \x01(\x03R\afirstMs\x12<\n" +
-	"\texecution\x18\x12 \x01(\v2\x1e.carillon.storage.v1.ExecutionR\texecution\"\x97\f\n" +
+	"\texecution\x18\x12 \x01(\v2\x1e.carillon.storage.v1.ExecutionR\texecution\"\xbd\x0e\n" +
 	"\x04Meta\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x1f\n" +
 	"\vleader_term\x18\x02 \x01(\x04R\n" +
@@ -6050,7 +6130,14 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\arepairs\x18< \x01(\x04R\arepairs\x12 \n" +
 	"\fpurged_to_ms\x18F \x01(\x03R\n" +
 	"purgedToMs\x12\"\n" +
-	"\rexpired_to_ms\x18G \x01(\x03R\vexpiredToMs\"\xc1\x02\n" +
+	"\rexpired_to_ms\x18G \x01(\x03R\vexpiredToMs\x120\n" +
+	"\x05split\x18P \x01(\v2\x1a.carillon.storage.v1.SplitR\x05split\x12-\n" +
+	"\x04seal\x18Q \x01(\v2\x19.carillon.storage.v1.SealR\x04seal\x12%\n" +
+	"\x0ecancelled_heir\x18R \x01(\rR\rcancelledHeir\x120\n" +
+	"\x05birth\x18S \x01(\v2\x1a.carillon.storage.v1.SplitR\x05birth\x12*\n" +
+	"\x11event_fork_offset\x18T \x01(\x04R\x0feventForkOffset\x12!\n" +
+	"\ffork_fencing\x18U \x01(\x04R\vforkFencing\x12\x1b\n" +
+	"\tevent_log\x18V \x01(\rR\beventLog\"\xc1\x02\n" +
 	"\n" +
 	"Quarantine\x12\x1b\n" +
 	"\tbackup_ms\x18\x01 \x01(\x03R\bbackupMs\x12\x1f\n" +
@@ -6134,12 +6221,14 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x06bucket\x18\x05 \x01(\v2\x1b.carillon.storage.v1.BucketR\x06bucket\"3\n" +
 	"\x06Bucket\x12\x13\n" +
 	"\x05at_ms\x18\x01 \x01(\x03R\x04atMs\x12\x14\n" +
-	"\x05level\x18\x02 \x01(\x03R\x05level\"\x81\x01\n" +
+	"\x05level\x18\x02 \x01(\x03R\x05level\"\xa2\x01\n" +
 	"\x06Grants\x12\x10\n" +
 	"\x03era\x18\x01 \x01(\x04R\x03era\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x122\n" +
 	"\x06shards\x18\x03 \x03(\v2\x1a.carillon.storage.v1.GrantR\x06shards\x12\x17\n" +
-	"\anext_ms\x18\x04 \x01(\x03R\x06nextMs\"\x80\x04\n" +
+	"\anext_ms\x18\x04 \x01(\x03R\x06nextMs\x12\x1f\n" +
+	"\vmap_version\x18\x05 \x01(\x04R\n" +
+	"mapVersion\"\x80\x04\n" +
 	"\x05Grant\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12 \n" +
@@ -6177,7 +6266,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\rLabelSelector\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value\x12\x1b\n" +
-	"\tany_value\x18\x03 \x01(\bR\banyValue\"\x85\x06\n" +
+	"\tany_value\x18\x03 \x01(\bR\banyValue\"\xae\x06\n" +
 	"\x04Task\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x121\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x1d.carillon.storage.v1.TaskKindR\x04kind\x123\n" +
@@ -6203,7 +6292,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x10last_incarnation\x18! \x01(\x04R\x0flastIncarnation\x12Q\n" +
 	"\x11slot_incarnations\x18\" \x03(\v2$.carillon.storage.v1.SlotIncarnationR\x10slotIncarnations\x123\n" +
 	"\x06origin\x18# \x01(\v2\x1b.carillon.storage.v1.OriginR\x06origin\x12#\n" +
-	"\rrefused_count\x18$ \x01(\x04R\frefusedCount\"X\n" +
+	"\rrefused_count\x18$ \x01(\x04R\frefusedCount\x12'\n" +
+	"\x0fdeleted_earlier\x18% \x01(\bR\x0edeletedEarlier\"X\n" +
 	"\x06Origin\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\tR\trequestId\x12\x19\n" +
@@ -6466,6 +6556,8 @@ var file_carillon_storage_v1_records_proto_goTypes = []any{
 	(*Event)(nil),             // 48: carillon.storage.v1.Event
 	(*EventRecord)(nil),       // 49: carillon.storage.v1.EventRecord
 	(*AuditRecord)(nil),       // 50: carillon.storage.v1.AuditRecord
+	(*Split)(nil),             // 51: carillon.storage.v1.Split
+	(*Seal)(nil),              // 52: carillon.storage.v1.Seal
 }
 var file_carillon_storage_v1_records_proto_depIdxs = []int32{
 	26, // 0: carillon.storage.v1.Horizon.skipped:type_name -> carillon.storage.v1.RangeVerdict
@@ -6498,40 +6590,43 @@ var file_carillon_storage_v1_records_proto_depIdxs = []int32{
 	23, // 27: carillon.storage.v1.IdempotencyRecord.execution:type_name -> carillon.storage.v1.Execution
 	29, // 28: carillon.storage.v1.Meta.quarantine:type_name -> carillon.storage.v1.Quarantine
 	29, // 29: carillon.storage.v1.Meta.released:type_name -> carillon.storage.v1.Quarantine
-	8,  // 30: carillon.storage.v1.Quarantine.mode:type_name -> carillon.storage.v1.ReleaseMode
-	12, // 31: carillon.storage.v1.QueueSettings.labels:type_name -> carillon.storage.v1.KeyValue
-	21, // 32: carillon.storage.v1.QueueSettings.pause:type_name -> carillon.storage.v1.Pause
-	31, // 33: carillon.storage.v1.QueueSettings.shares:type_name -> carillon.storage.v1.PriorityShares
-	35, // 34: carillon.storage.v1.QueueSettings.limits:type_name -> carillon.storage.v1.Limits
-	12, // 35: carillon.storage.v1.TenantSettings.labels:type_name -> carillon.storage.v1.KeyValue
-	21, // 36: carillon.storage.v1.TenantSettings.pause:type_name -> carillon.storage.v1.Pause
-	35, // 37: carillon.storage.v1.TenantSettings.limits:type_name -> carillon.storage.v1.Limits
-	33, // 38: carillon.storage.v1.TenantSettings.quota:type_name -> carillon.storage.v1.Quota
-	36, // 39: carillon.storage.v1.Limits.rate:type_name -> carillon.storage.v1.Rate
-	36, // 40: carillon.storage.v1.Limits.key_rate:type_name -> carillon.storage.v1.Rate
-	38, // 41: carillon.storage.v1.Permits.bucket:type_name -> carillon.storage.v1.Bucket
-	40, // 42: carillon.storage.v1.Grants.shards:type_name -> carillon.storage.v1.Grant
-	42, // 43: carillon.storage.v1.PauseRule.labels:type_name -> carillon.storage.v1.LabelSelector
-	21, // 44: carillon.storage.v1.PauseRule.pause:type_name -> carillon.storage.v1.Pause
-	9,  // 45: carillon.storage.v1.Task.kind:type_name -> carillon.storage.v1.TaskKind
-	47, // 46: carillon.storage.v1.Task.filter:type_name -> carillon.storage.v1.Filter
-	1,  // 47: carillon.storage.v1.Task.resume:type_name -> carillon.storage.v1.CatchUp
-	46, // 48: carillon.storage.v1.Task.backfill:type_name -> carillon.storage.v1.Backfill
-	25, // 49: carillon.storage.v1.Task.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	45, // 50: carillon.storage.v1.Task.slot_incarnations:type_name -> carillon.storage.v1.SlotIncarnation
-	44, // 51: carillon.storage.v1.Task.origin:type_name -> carillon.storage.v1.Origin
-	16, // 52: carillon.storage.v1.Backfill.schedule:type_name -> carillon.storage.v1.Schedule
-	42, // 53: carillon.storage.v1.Filter.labels:type_name -> carillon.storage.v1.LabelSelector
-	10, // 54: carillon.storage.v1.Filter.reason:type_name -> carillon.storage.v1.DeadReason
-	11, // 55: carillon.storage.v1.Event.type:type_name -> carillon.storage.v1.EventType
-	5,  // 56: carillon.storage.v1.Event.kind:type_name -> carillon.storage.v1.ExecutionKind
-	0,  // 57: carillon.storage.v1.Event.job_state:type_name -> carillon.storage.v1.JobState
-	48, // 58: carillon.storage.v1.EventRecord.events:type_name -> carillon.storage.v1.Event
-	59, // [59:59] is the sub-list for method output_type
-	59, // [59:59] is the sub-list for method input_type
-	59, // [59:59] is the sub-list for extension type_name
-	59, // [59:59] is the sub-list for extension extendee
-	0,  // [0:59] is the sub-list for field type_name
+	51, // 30: carillon.storage.v1.Meta.split:type_name -> carillon.storage.v1.Split
+	52, // 31: carillon.storage.v1.Meta.seal:type_name -> carillon.storage.v1.Seal
+	51, // 32: carillon.storage.v1.Meta.birth:type_name -> carillon.storage.v1.Split
+	8,  // 33: carillon.storage.v1.Quarantine.mode:type_name -> carillon.storage.v1.ReleaseMode
+	12, // 34: carillon.storage.v1.QueueSettings.labels:type_name -> carillon.storage.v1.KeyValue
+	21, // 35: carillon.storage.v1.QueueSettings.pause:type_name -> carillon.storage.v1.Pause
+	31, // 36: carillon.storage.v1.QueueSettings.shares:type_name -> carillon.storage.v1.PriorityShares
+	35, // 37: carillon.storage.v1.QueueSettings.limits:type_name -> carillon.storage.v1.Limits
+	12, // 38: carillon.storage.v1.TenantSettings.labels:type_name -> carillon.storage.v1.KeyValue
+	21, // 39: carillon.storage.v1.TenantSettings.pause:type_name -> carillon.storage.v1.Pause
+	35, // 40: carillon.storage.v1.TenantSettings.limits:type_name -> carillon.storage.v1.Limits
+	33, // 41: carillon.storage.v1.TenantSettings.quota:type_name -> carillon.storage.v1.Quota
+	36, // 42: carillon.storage.v1.Limits.rate:type_name -> carillon.storage.v1.Rate
+	36, // 43: carillon.storage.v1.Limits.key_rate:type_name -> carillon.storage.v1.Rate
+	38, // 44: carillon.storage.v1.Permits.bucket:type_name -> carillon.storage.v1.Bucket
+	40, // 45: carillon.storage.v1.Grants.shards:type_name -> carillon.storage.v1.Grant
+	42, // 46: carillon.storage.v1.PauseRule.labels:type_name -> carillon.storage.v1.LabelSelector
+	21, // 47: carillon.storage.v1.PauseRule.pause:type_name -> carillon.storage.v1.Pause
+	9,  // 48: carillon.storage.v1.Task.kind:type_name -> carillon.storage.v1.TaskKind
+	47, // 49: carillon.storage.v1.Task.filter:type_name -> carillon.storage.v1.Filter
+	1,  // 50: carillon.storage.v1.Task.resume:type_name -> carillon.storage.v1.CatchUp
+	46, // 51: carillon.storage.v1.Task.backfill:type_name -> carillon.storage.v1.Backfill
+	25, // 52: carillon.storage.v1.Task.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	45, // 53: carillon.storage.v1.Task.slot_incarnations:type_name -> carillon.storage.v1.SlotIncarnation
+	44, // 54: carillon.storage.v1.Task.origin:type_name -> carillon.storage.v1.Origin
+	16, // 55: carillon.storage.v1.Backfill.schedule:type_name -> carillon.storage.v1.Schedule
+	42, // 56: carillon.storage.v1.Filter.labels:type_name -> carillon.storage.v1.LabelSelector
+	10, // 57: carillon.storage.v1.Filter.reason:type_name -> carillon.storage.v1.DeadReason
+	11, // 58: carillon.storage.v1.Event.type:type_name -> carillon.storage.v1.EventType
+	5,  // 59: carillon.storage.v1.Event.kind:type_name -> carillon.storage.v1.ExecutionKind
+	0,  // 60: carillon.storage.v1.Event.job_state:type_name -> carillon.storage.v1.JobState
+	48, // 61: carillon.storage.v1.EventRecord.events:type_name -> carillon.storage.v1.Event
+	62, // [62:62] is the sub-list for method output_type
+	62, // [62:62] is the sub-list for method input_type
+	62, // [62:62] is the sub-list for extension type_name
+	62, // [62:62] is the sub-list for extension extendee
+	0,  // [0:62] is the sub-list for field type_name
 }
 
 func init() { file_carillon_storage_v1_records_proto_init() }
@@ -6539,6 +6634,7 @@ func file_carillon_storage_v1_records_proto_init() {
 	if File_carillon_storage_v1_records_proto != nil {
 		return
 	}
+	file_carillon_storage_v1_split_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

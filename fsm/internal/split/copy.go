@@ -1,0 +1,199 @@
+package split
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// Writer receives the rows of a child. Set takes ownership of key and value.
+type Writer interface {
+	Set(key, value []byte)
+	Delete(key []byte)
+	DeleteRange(start, end []byte)
+}
+
+// Children is where a [Copy] writes. It never reads them.
+type Children struct{ Heir, Other Writer }
+
+// Copy builds one replica's children while their parent keeps running.
+//
+// Its invariant is that the children hold exactly their parts of the parent's rows below a cursor.
+// Step moves the cursor, and Mirror repeats the parent's writes behind it. The caller must therefore
+// pass every write through Mirror, and commit the parent's rows, the children's rows and the result of
+// Encode together. If the parent changes in another way, as by a snapshot, it must empty the children
+// and start a new Copy.
+//
+// A Copy has a fixed size, and is not safe for concurrent use.
+type Copy struct {
+	split       *storagev1.Split
+	cursor      []byte
+	rows, bytes uint64
+	// counted holds the gauges of the other child's rows. The heir's are the rest of the parent's.
+	counted storagev1.Meta
+}
+
+func NewCopy(s *storagev1.Split) *Copy { return &Copy{split: s, cursor: keys.StateStart} }
+
+func DecodeCopy(encoded []byte) (*Copy, error) {
+	stored := &storagev1.SplitCopy{}
+	if err := stored.UnmarshalVT(encoded); err != nil {
+		return nil, fmt.Errorf("decode the progress of a split: %w", err)
+	}
+	c := &Copy{split: stored.Split, cursor: stored.Cursor, rows: stored.Rows, bytes: stored.Bytes}
+	gauges := rows.GaugesOf(&c.counted)
+	if c.split == nil || len(stored.Gauges) != len(gauges) {
+		return nil, errors.New("decode the progress of a split: the record is incomplete")
+	}
+	for i, g := range gauges {
+		*g.Value = stored.Gauges[i]
+	}
+	return c, nil
+}
+
+// Encode returns the state from which the copy resumes after a restart.
+func (c *Copy) Encode() []byte {
+	stored := &storagev1.SplitCopy{Split: c.split, Cursor: c.cursor, Rows: c.rows, Bytes: c.bytes}
+	for _, g := range rows.GaugesOf(&c.counted) {
+		stored.Gauges = append(stored.Gauges, *g.Value)
+	}
+	return rows.MustEncode(stored.MarshalVT())
+}
+
+// Split returns the split that is being copied. It must not be modified.
+func (c *Copy) Split() *storagev1.Split { return c.split }
+
+// Done reports whether the cursor has passed all rows.
+func (c *Copy) Done() bool { return bytes.Equal(c.cursor, keys.StateEnd) }
+
+// Copied returns the number and the size of the rows that the cursor has passed.
+func (c *Copy) Copied() (rows, bytes uint64) { return c.rows, c.bytes }
+
+// Step copies the next rows: at most maxRows and maxBytes, but at least one. It writes only after
+// its scan has ended, so parent and children may share a batch.
+func (c *Copy) Step(parent rows.Reader, to Children, maxRows, maxBytes int) {
+	if c.Done() {
+		return
+	}
+	var page []rows.Row
+	size, next := 0, keys.StateEnd
+	parent.Scan(c.cursor, keys.StateEnd, func(key, value []byte) bool {
+		if len(page) > 0 && (len(page) >= maxRows || size+len(key)+len(value) > maxBytes) {
+			next = bytes.Clone(key)
+			return false
+		}
+		page = append(page, rows.Row{Key: bytes.Clone(key), Value: bytes.Clone(value)})
+		size += len(key) + len(value)
+		return true
+	})
+	for _, row := range page {
+		c.put(to, sideOf(c.split, row.Key, row.Value), row.Key, row.Value)
+	}
+	c.cursor, c.rows, c.bytes = next, c.rows+uint64(len(page)), c.bytes+uint64(size)
+}
+
+// Finish writes the children's meta rows, which completes them. It panics unless the copy is done and
+// parent is the meta row of the shard that this split has sealed.
+func (c *Copy) Finish(parent *storagev1.Meta, to Children) {
+	if !c.Done() || parent.Seal == nil || !Same(parent.Split, c.split) {
+		panic(fmt.Errorf("the split of shard %d cannot finish before it is copied and sealed", c.split.Parent))
+	}
+	heirRow, otherRow := divideMeta(parent, &c.counted)
+	to.Heir.Set(keys.Meta(), heirRow)
+	to.Other.Set(keys.Meta(), otherRow)
+}
+
+// Mirror returns the State to which the parent's entries must be applied. The parent gets exactly
+// the writes that it would get without it.
+func (c *Copy) Mirror(parent rows.State, to Children) rows.State { return &mirror{parent, c, to} }
+
+// put writes and counts a row, and takes ownership of it.
+func (c *Copy) put(to Children, owners side, key, value []byte) {
+	switch owners {
+	case heir:
+		to.Heir.Set(key, value)
+	case other:
+		count(&c.counted, key, value, 1)
+		to.Other.Set(key, value)
+	case both:
+		to.Heir.Set(bytes.Clone(key), valueIn(heir, both, key, bytes.Clone(value)))
+		to.Other.Set(key, valueIn(other, both, key, value))
+	}
+}
+
+// count adjusts the gauge that counts a row, if there is one.
+func count(gauges *storagev1.Meta, key, value []byte, by int) {
+	if n := rows.GaugeOf(gauges, key, value); n != nil {
+		*n += uint64(by)
+	}
+}
+
+// Same reports whether two splits are equal. Either may be nil.
+func Same(x, y *storagev1.Split) bool {
+	return x.GetParent() == y.GetParent() && x.GetHeir() == y.GetHeir() && x.GetOther() == y.GetOther() &&
+		x.GetPivot() == y.GetPivot() && x.GetMapVersion() == y.GetMapVersion()
+}
+
+// mirror is a parent's State that repeats the writes behind a copy's cursor in the children.
+type mirror struct {
+	rows.State
+	copy *Copy
+	to   Children
+}
+
+func (m *mirror) isCopied(key []byte) bool { return bytes.Compare(key, m.copy.cursor) < 0 }
+
+// Set assumes that a row it replaces belongs to the same child, which holds because lease keys are
+// never reused.
+func (m *mirror) Set(key, value []byte) {
+	if m.isCopied(key) {
+		owners := sideOf(m.copy.split, key, value)
+		m.uncount(owners, key)
+		m.copy.put(m.to, owners, bytes.Clone(key), bytes.Clone(value))
+	}
+	m.State.Set(key, value)
+}
+
+func (m *mirror) Delete(key []byte) {
+	if m.isCopied(key) {
+		var value []byte
+		if key[0] == keys.KindLeased {
+			value, _ = m.Get(key)
+		}
+		owners := sideOf(m.copy.split, key, value)
+		m.uncount(owners, key)
+		if owners&heir != 0 {
+			m.to.Heir.Delete(key)
+		}
+		if owners&other != 0 {
+			m.to.Other.Delete(key)
+		}
+	}
+	m.State.Delete(key)
+}
+
+// DeleteRange leaves the gauges alone. Apply removes only events, history and payloads by range, and
+// no gauge counts those.
+func (m *mirror) DeleteRange(start, end []byte) {
+	if m.isCopied(start) {
+		m.to.Heir.DeleteRange(start, end)
+		if start[0] != keys.KindEvent {
+			m.to.Other.DeleteRange(start, end)
+		}
+	}
+	m.State.DeleteRange(start, end)
+}
+
+// uncount removes the row that is stored at key from the gauges. It reads only rows that may count.
+func (m *mirror) uncount(owners side, key []byte) {
+	if owners != other || rows.GaugeOf(&m.copy.counted, key, nil) == nil {
+		return
+	}
+	if value, ok := m.Get(key); ok {
+		count(&m.copy.counted, key, value, -1)
+	}
+}

@@ -7,8 +7,8 @@ type Splitter interface {
 	// StartSplit checks that a shard can be split, records the plan and returns without waiting. A refusal changes nothing. It is
 	// safe to repeat: for a shard that is being split or has been split, it returns that split.
 	StartSplit(ctx context.Context, req SplitRequest) (Split, error)
-	// CancelSplit requests the end of a shard's split and returns without waiting. A seal that is already on its way may still win,
-	// which SplitStatus then shows. It is refused after the seal, and is safe to repeat.
+	// CancelSplit requests the end of a shard's split and returns without waiting. It is refused from SplitSealing on, and is safe to
+	// repeat. Cancelling a failed split acknowledges it, which ends its alarm.
 	CancelSplit(ctx context.Context, shard uint32) (Split, error)
 	// SplitStatus returns the running split, or else the last one. Its Phase is empty if there is none.
 	SplitStatus(ctx context.Context) (Split, error)
@@ -26,7 +26,7 @@ type SplitRequest struct {
 // LoosenKeyLimitsField is the field of the refusal that SplitRequest.LoosenKeyLimits overrides.
 const LoosenKeyLimitsField = "loosen_key_limits"
 
-// SplitPhase is how far a split has come.
+// SplitPhase is how far a split has come. The control plane stores these values.
 type SplitPhase string
 
 const (

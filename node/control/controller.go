@@ -173,7 +173,7 @@ func (c *Controller) place(ctx context.Context, term *Term, v View) error {
 	}
 	for _, next := range plan.Changes {
 		err := c.cfg.Plane.ChangeShard(ctx, term, next, v.BasisOf(next))
-		if errors.Is(err, ErrMoved) {
+		if errors.Is(err, ErrMoved) || errors.Is(err, ErrNoShard) {
 			continue // the watch on that change triggers another round
 		}
 		if err != nil {

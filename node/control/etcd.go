@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
@@ -174,22 +175,33 @@ func createOp(key, value string) clientv3.Op {
 func (p *Etcd) Map(ctx context.Context) (*Map, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	m, err := p.readMap(ctx)
+	m, err := readMap(ctx, p.client())
 	if err != nil {
 		return nil, fmt.Errorf("read slot map: %w", err)
 	}
 	return m, nil
 }
 
-func (p *Etcd) readMap(ctx context.Context) (*Map, error) {
-	response, err := p.client().Txn(ctx).Then(
-		clientv3.OpGet(keyCluster), clientv3.OpGet(keyMap), clientv3.OpGet(keyShards, clientv3.WithPrefix())).Commit()
+func readMap(ctx context.Context, client *clientv3.Client, options ...clientv3.OpOption) (*Map, error) {
+	response, err := client.Txn(ctx).Then(readMapOps(options...)...).Commit()
 	if err != nil {
 		return nil, unavailable(err)
 	}
-	clusters := response.Responses[0].GetResponseRange().Kvs
-	maps := response.Responses[1].GetResponseRange().Kvs
-	shards := response.Responses[2].GetResponseRange().Kvs
+	return decodeMap(response.Responses)
+}
+
+func readMapOps(options ...clientv3.OpOption) []clientv3.Op {
+	return []clientv3.Op{
+		clientv3.OpGet(keyCluster, options...), clientv3.OpGet(keyMap, options...),
+		clientv3.OpGet(keyShards, append(options, clientv3.WithPrefix())...),
+	}
+}
+
+// decodeMap decodes the responses to readMapOps.
+func decodeMap(responses []*pb.ResponseOp) (*Map, error) {
+	clusters := responses[0].GetResponseRange().Kvs
+	maps := responses[1].GetResponseRange().Kvs
+	shards := responses[2].GetResponseRange().Kvs
 	if len(clusters) == 0 || len(maps) == 0 {
 		return nil, ErrNoMap
 	}

@@ -194,7 +194,7 @@ func (p *Etcd) WatchShards(ctx context.Context, fn func(Shard)) error {
 			fn(s)
 		}
 		return err
-	}, removedByHand)
+	}, p.removedUnlessSplit(ctx, keyShards))
 }
 
 // removedByHand reports the deletion of a key that Carillon never deletes. Watchers keep its last value.
@@ -297,5 +297,5 @@ func (p *Etcd) WatchActual(ctx context.Context, fn func(Actual)) error {
 			fn(a)
 		}
 		return err
-	}, removedByHand)
+	}, p.removedUnlessSplit(ctx, keyActual))
 }

@@ -7,18 +7,23 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/carillon-scheduler/carillon/internal/backend"
 )
 
 // settingsPerTxn keeps a transaction of large settings well below etcd's limit on the size of a request.
 const settingsPerTxn = 32
 
-// RestoreMap writes the cluster's identity, shards and slot map into a control plane that has lost its data. It does nothing
-// and returns false if the control plane has an identity. An interrupted call is completed by the next one. Errors:
-// ErrUnavailable.
+// RestoreMap writes the cluster's identity, shards and slot map into a control plane that has lost its data. If the control plane
+// has an identity, it only publishes the splits that are missing there, and returns false. An interrupted call is completed by the
+// next one. Errors: ErrUnavailable.
 func (p *Etcd) RestoreMap(ctx context.Context, m *Map, store string) (restored bool, err error) {
 	var ops []clientv3.Op
 	for _, s := range m.Shards {
 		ops = append(ops, clientv3.OpPut(shardKey(keyShards, s.ID), encodeJSON(s.record())))
+	}
+	if n := len(m.Splits); n > 0 { // the last parent must stay until its children are known to run
+		ops = append(ops, clientv3.OpPut(keySplit, SplitRecord{Split: m.Splits[n-1], Phase: backend.SplitRetiring}.encode()))
 	}
 	// The identity is written last, because it marks the restore as complete.
 	seed := Seed{ClusterID: m.ClusterID, Shards: len(m.Shards), Stores: []string{store}}
@@ -30,7 +35,7 @@ func (p *Etcd) RestoreMap(ctx context.Context, m *Map, store string) (restored b
 			return false, fmt.Errorf("restore slot map: %w", err)
 		}
 		if !ok {
-			return false, nil
+			return false, p.publishMissing(ctx, m.Splits)
 		}
 	}
 	return true, nil

@@ -19,6 +19,9 @@ type Memory struct {
 	actual  map[uint32]Actual
 	nodes   map[string]memoryNode
 	leaders map[uint32]memoryLeader
+	// slots is the map, except that the current placements are in shards.
+	slots *Map
+	split SplitRecord
 	// term is the controller's term, or nil, and controller is its holder. vacated is closed and replaced when a term
 	// ends.
 	term        *Term
@@ -59,6 +62,7 @@ type memoryWatcher struct {
 	actual  func(Actual)
 	stores  func()
 	access  func()
+	split   func()
 }
 
 // NewMemory returns an empty control plane: no cluster, no stores.
@@ -104,7 +108,7 @@ func (m *Memory) PlantLeader(r LeaderRecord) {
 func (m *Memory) DropMap() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.seed = nil
+	m.seed, m.split = nil, SplitRecord{}
 	clear(m.shards)
 }
 
@@ -119,8 +123,8 @@ type memoryEvent struct {
 	wanted uint32
 	actual uint32
 	stores bool
-	// access is true if the access records have changed.
-	access bool
+	// access is true if the access records have changed, and split if the split record has.
+	access, split bool
 }
 
 // everythingLocked returns events for all current records, in a fixed order. A new watcher starts with these.
@@ -144,6 +148,9 @@ func (m *Memory) everythingLocked() []memoryEvent {
 	}
 	if len(m.nodes) > 0 {
 		events = append(events, memoryEvent{stores: true})
+	}
+	if m.split.Revision > 0 {
+		events = append(events, memoryEvent{split: true})
 	}
 	if m.access.Revision > 0 {
 		events = append(events, memoryEvent{access: true})
@@ -192,6 +199,8 @@ func (m *Memory) notifyOne(w *memoryWatcher, events []memoryEvent) {
 			w.stores()
 		case e.access && w.access != nil:
 			w.access()
+		case e.split && w.split != nil:
+			w.split()
 		}
 	}
 }

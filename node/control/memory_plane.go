@@ -68,8 +68,8 @@ func (p *MemoryPlane) Bootstrap(ctx context.Context, seed Seed) error {
 		return fmt.Errorf("bootstrap cluster: %w", err)
 	}
 	if m.seed == nil {
-		m.seed = &seed
-		for _, s := range seed.firstMap().Shards {
+		m.seed, m.slots = &seed, seed.firstMap()
+		for _, s := range m.slots.Shards {
 			m.shards[s.ID] = s
 		}
 		return m.changedLocked()
@@ -160,20 +160,29 @@ func (p *MemoryPlane) leaseLocked() error {
 }
 
 func (p *MemoryPlane) Map(ctx context.Context) (*Map, error) {
-	m := p.m
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if err := p.enterLocked(ctx); err != nil {
+	p.m.mu.Lock()
+	defer p.m.mu.Unlock()
+	stored, err := p.mapLocked(ctx)
+	if err != nil {
 		return nil, fmt.Errorf("read slot map: %w", err)
 	}
-	if m.seed == nil {
-		return nil, fmt.Errorf("read slot map: %w", ErrNoMap)
-	}
-	stored := m.seed.firstMap()
-	for i, s := range stored.Shards {
-		stored.Shards[i] = m.shards[s.ID].clone()
-	}
 	return stored, nil
+}
+
+func (p *MemoryPlane) mapLocked(ctx context.Context) (*Map, error) {
+	m := p.m
+	if err := p.enterLocked(ctx); err != nil {
+		return nil, err
+	}
+	if m.seed == nil {
+		return nil, ErrNoMap
+	}
+	stored := *m.slots
+	stored.Shards, stored.Splits = nil, slices.Clone(stored.Splits)
+	for _, id := range slices.Sorted(maps.Keys(m.shards)) {
+		stored.Shards = append(stored.Shards, m.shards[id].clone())
+	}
+	return &stored, nil
 }
 
 // firstMap divides the slots among the shards in runs of equal length, and spreads the replicas over the stores. Each

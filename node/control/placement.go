@@ -18,8 +18,8 @@ var (
 	// ErrNoShard and ErrNoStore mean that the named shard or store does not exist.
 	ErrNoShard = errors.New("no such shard")
 	ErrNoStore = errors.New("no such store")
-	// ErrMoved means that a shard change was based on a published configuration that has since changed. Nothing was
-	// changed.
+	// ErrMoved means that a shard change was based on a published configuration that has since changed, or that a
+	// split has since frozen the placement. Nothing was changed.
 	ErrMoved = errors.New("shard's published configuration has changed")
 	// ErrStoreGone means that the store was declared lost and its replicas are being replaced. The store cannot
 	// return, but its node can, with an empty data directory.
@@ -162,7 +162,7 @@ func successorShard(stored Shard, actual Actual, next Shard, by Basis) (done boo
 		return false, &GenError{Shard: next.ID, Expected: by.Wanted, Current: stored.Gen}
 	}
 	switch {
-	case actual.Gen != by.Told:
+	case actual.Gen != by.Told, stored.Frozen:
 		return false, ErrMoved
 	case next.Gen != by.Wanted+1:
 		return false, fmt.Errorf("change shard %d: generation %d does not follow %d", next.ID, next.Gen, by.Wanted)

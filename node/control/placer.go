@@ -54,6 +54,8 @@ type Plan struct {
 // A shard that has not yet reached its desired placement is left alone, unless it is waiting for a replica on a lost
 // store and so never will. That replica is then assigned to another store. If no store is available, a replica that
 // the unfinished change had dropped is desired again.
+//
+// A frozen shard is left alone too. Its split is cancelled if one of its stores is lost or drained.
 func Place(v View) Plan {
 	p := newPlacer(v)
 	var plan Plan
@@ -65,7 +67,7 @@ func Place(v View) Plan {
 	// Repair the shards that have lost a replica before making any other change.
 	for _, lostFirst := range []bool{true, false} {
 		for _, s := range v.Wanted {
-			if p.hasLost(s) == lostFirst && (p.settled(s) && p.changing < MaxChanging || p.stuck(s)) {
+			if !s.Frozen && p.hasLost(s) == lostFirst && (p.settled(s) && p.changing < MaxChanging || p.stuck(s)) {
 				p.repair(s)
 			}
 		}
@@ -299,7 +301,7 @@ func (p *placer) moveOne(wanted []Shard, leads bool) bool {
 	slices.SortStableFunc(full, func(a, b string) int { return cmp.Compare(p.replicas[b], p.replicas[a]) })
 	for _, from := range full {
 		for _, s := range wanted {
-			if p.changed[s.ID] || !p.settled(s) || len(s.Replicas) < MaxReplicas || (p.v.Leaders[s.ID] == from) != leads {
+			if s.Frozen || p.changed[s.ID] || !p.settled(s) || len(s.Replicas) < MaxReplicas || (p.v.Leaders[s.ID] == from) != leads {
 				continue
 			}
 			i := slices.IndexFunc(s.Replicas, func(r Replica) bool { return r.Store == from })

@@ -30,6 +30,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -216,12 +217,14 @@ type Registration struct {
 // Map assigns each slot to a shard and lists the desired placement of the shards.
 type Map struct {
 	ClusterID string
-	// Version grows with every change.
+	// Version grows by one with every split.
 	Version uint64
 	// Slots[i] is the shard of slot i.
 	Slots [Slots]uint32
 	// Shards is sorted by id.
 	Shards []Shard
+	// Splits are the splits that have led to this version, oldest first.
+	Splits []shard.Split
 }
 
 // Shard is the desired placement of one raft group.
@@ -236,6 +239,8 @@ type Shard struct {
 	// longer are. Each may have been created and added to the group meanwhile, so its store cannot take another
 	// replica of the shard. Each may be desired again.
 	Dropped []Replica
+	// Frozen is set while the shard is being split. Its children inherit its replicas, so those cannot change.
+	Frozen bool
 }
 
 // Replica is one copy of a shard.

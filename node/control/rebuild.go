@@ -39,6 +39,8 @@ func WithoutReplica(v View, id uint32, store string) (Shard, error) {
 	switch {
 	case !ok:
 		return Shard{}, ErrNoShard
+	case s.Frozen:
+		return Shard{}, fmt.Errorf("the shard is being split; end that with 'carillon cluster split %d --cancel'", id)
 	case !v.IsComplete(id):
 		return Shard{}, fmt.Errorf("the shard does not have %d replicas, or its replicas are being moved", MaxReplicas)
 	case !s.on(store):

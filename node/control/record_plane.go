@@ -16,6 +16,8 @@ const (
 	VerificationRecords = "verifications/"
 	// BackupRecord describes the last backup.
 	BackupRecord = "backup"
+	// SealHoldRecord says until when a backup delays the seal of a split.
+	SealHoldRecord = "seal-hold"
 )
 
 // RecordPlane stores small records that are read on demand and changed one at a time. Their values are opaque to the control plane,

@@ -6,12 +6,15 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+
+	"github.com/carillon-scheduler/carillon/internal/shard"
 )
 
 // Keys in etcd.
 const (
 	keyCluster   = "/cluster"
 	keyMap       = "/map"
+	keySplit     = "/split"
 	keyShards    = "/s/"
 	keyActual    = "/a/"
 	keyLeaders   = "/l/"
@@ -54,8 +57,33 @@ func (r clusterRecord) seed() Seed {
 
 // mapRecord is the slot map: runs of slots in order, without gaps.
 type mapRecord struct {
-	Version uint64    `json:"version"`
-	Runs    []slotRun `json:"runs"`
+	Version uint64           `json:"version"`
+	Runs    []slotRun        `json:"runs"`
+	Splits  []ancestryRecord `json:"splits,omitempty"`
+}
+
+// ancestryRecord is a stored shard.Split.
+type ancestryRecord struct {
+	Parent  uint32 `json:"parent"`
+	Heir    uint32 `json:"heir"`
+	Other   uint32 `json:"other"`
+	Pivot   uint16 `json:"pivot"`
+	Version uint64 `json:"version"`
+}
+
+// storedSplit is a stored SplitRecord.
+type storedSplit struct {
+	Plan  ancestryRecord `json:"plan"`
+	State SplitRecord    `json:"state"`
+}
+
+func (r SplitRecord) encode() string { return encodeJSON(storedSplit{ancestryRecord(r.Split), r}) }
+
+func decodeSplit(value []byte) (SplitRecord, error) {
+	var stored storedSplit
+	err := decodeJSON(keySplit, value, &stored)
+	stored.State.Split = shard.Split(stored.Plan)
+	return stored.State, err
 }
 
 type slotRun struct {
@@ -70,6 +98,7 @@ type shardRecord struct {
 	Replicas []replicaRecord `json:"replicas"`
 	NextRID  uint64          `json:"next_rid"`
 	Dropped  []replicaRecord `json:"dropped,omitempty"`
+	Frozen   bool            `json:"frozen,omitempty"`
 }
 
 type replicaRecord struct {
@@ -129,6 +158,9 @@ func decodeJSON(key string, value []byte, into any) error {
 
 func (m *Map) record() mapRecord {
 	r := mapRecord{Version: m.Version}
+	for _, s := range m.Splits {
+		r.Splits = append(r.Splits, ancestryRecord(s))
+	}
 	for slot, shard := range m.Slots {
 		if n := len(r.Runs); n > 0 && r.Runs[n-1].Shard == shard {
 			r.Runs[n-1].Last = slot
@@ -162,15 +194,18 @@ func (m *Map) fill(r mapRecord) error {
 		return fmt.Errorf("slots from %d on belong to no shard", next)
 	}
 	m.Version = r.Version
+	for _, s := range r.Splits {
+		m.Splits = append(m.Splits, shard.Split(s))
+	}
 	return nil
 }
 
 func (s Shard) record() shardRecord {
-	return shardRecord{Gen: s.Gen, NextRID: s.NextRID, Replicas: replicaRecords(s.Replicas), Dropped: replicaRecords(s.Dropped)}
+	return shardRecord{Gen: s.Gen, NextRID: s.NextRID, Replicas: replicaRecords(s.Replicas), Dropped: replicaRecords(s.Dropped), Frozen: s.Frozen}
 }
 
 func (r shardRecord) shard(id uint32) Shard {
-	return Shard{ID: id, Gen: r.Gen, NextRID: r.NextRID, Replicas: replicas(r.Replicas), Dropped: replicas(r.Dropped)}
+	return Shard{ID: id, Gen: r.Gen, NextRID: r.NextRID, Replicas: replicas(r.Replicas), Dropped: replicas(r.Dropped), Frozen: r.Frozen}
 }
 
 // genBounds returns two strings between which exactly the encoded shard records of generation gen sort.

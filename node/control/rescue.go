@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"path/filepath"
 	"slices"
 	"time"
@@ -14,6 +15,9 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
 	"go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
+
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 )
 
 // This file recovers a control plane that has permanently lost its majority, by making the surviving member its only
@@ -28,6 +32,8 @@ type Remains struct {
 	Self    Member
 	Members []Member
 	View    View
+	// Splits are the splits that have been published.
+	Splits []shard.Split
 }
 
 // ReadRemains reads the state in a member's directory without contacting other members or changing that state.
@@ -56,6 +62,12 @@ func readRemains(ctx context.Context, cfg ServerConfig) (Remains, error) {
 		return Remains{}, ErrRemoved
 	}
 	r.Self = r.Members[i]
+	switch m, err := readMap(ctx, s.client, clientv3.WithSerializable()); {
+	case err == nil:
+		r.Splits = m.Splits
+	case !errors.Is(err, ErrNoMap):
+		return Remains{}, err
+	}
 	r.View, err = readPlacement(ctx, s.client, clientv3.WithSerializable())
 	return r, err
 }
@@ -102,6 +114,8 @@ type Rescue struct {
 	// Store is the surviving store, and Replicas holds its replicas by shard. Each becomes its shard's only replica.
 	Store    string
 	Replicas map[uint32]Survivor
+	// Splits are all splits that have led to those shards. The store has finished them, and gives up any other.
+	Splits []shard.Split
 }
 
 // Survivor is the surviving replica of a group.
@@ -153,6 +167,9 @@ func rescueMember(ctx context.Context, cfg ServerConfig, r Rescue) ([]Shard, err
 	if err := s.space.reclaim(ctx); err != nil {
 		return nil, err
 	}
+	if err := r.endSplits(ctx, s, cfg.Logger); err != nil {
+		return nil, err
+	}
 	view, err := readPlacement(ctx, s.client)
 	if err != nil {
 		return nil, err
@@ -167,6 +184,33 @@ func rescueMember(ctx context.Context, cfg ServerConfig, r Rescue) ([]Shard, err
 		}
 	}
 	return shards, nil
+}
+
+// endSplits brings the map up to date with the surviving store, and leaves no split running.
+func (r Rescue) endSplits(ctx context.Context, s *Server, logger *slog.Logger) error {
+	plane, err := NewEtcd(EtcdConfig{Server: s, Logger: logger})
+	if err != nil {
+		return err
+	}
+	if err := plane.publishMissing(ctx, r.Splits); err != nil {
+		return err
+	}
+	record, m, err := plane.GetSplit(ctx)
+	switch {
+	case errors.Is(err, ErrNoMap):
+		return nil // the store continues with its own copy
+	case err != nil:
+		return err
+	case len(m.Splits) > len(r.Splits):
+		return errors.New("the end of its log has published another split; run the rescue again to include it")
+	case record.IsOpen():
+		record.Phase, record.Message = backend.SplitCancelled, "the cluster was rescued"
+	case record.IsRunning():
+		record.Phase, record.Message = backend.SplitDone, ""
+	default:
+		return nil
+	}
+	return plane.PutSplit(ctx, record)
 }
 
 // plan returns the writes of a rescue and the resulting placements. The writes are safe to repeat.

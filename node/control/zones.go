@@ -53,7 +53,7 @@ func (p *placer) spread(wanted []Shard) {
 		if p.changing >= maxSpreading {
 			return
 		}
-		if p.changed[s.ID] || !p.settled(s) || slices.ContainsFunc(s.Replicas, unusable) {
+		if s.Frozen || p.changed[s.ID] || !p.settled(s) || slices.ContainsFunc(s.Replicas, unusable) {
 			continue
 		}
 		if i, to, ok := p.spreadingMove(s, stable); ok {

@@ -1,0 +1,122 @@
+package control
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
+)
+
+// SplitPlane stores the record of the cluster's running or last shard split. Etcd and MemoryPlane implement it, and it is safe for
+// concurrent use.
+//
+// Every write is conditional on the record's revision, so it needs no controller's term: whoever acts on an outdated record fails.
+type SplitPlane interface {
+	// GetSplit reads the record and the map at one instant. The record is zero before the first split. Errors: ErrNoMap,
+	// ErrUnavailable.
+	GetSplit(ctx context.Context) (SplitRecord, *Map, error)
+	// PutSplit stores r if r.Revision is still the record's revision. The same transaction carries out what r's phase implies.
+	// While r.IsOpen, the parent's placement is frozen at r.Gen. The phase "retiring" publishes the split, unless the map has it
+	// already: the children replace the parent and inherit its placement. Errors: ErrRecordChanged, *GenError, ErrNoShard,
+	// ErrNoMap, ErrUnavailable.
+	PutSplit(ctx context.Context, r SplitRecord) error
+	// WatchSplit calls fn if the record exists, and then whenever it may have changed. When ctx ends, it returns ctx's error. fn
+	// must neither block nor call the plane.
+	WatchSplit(ctx context.Context, fn func()) error
+}
+
+// SplitRecord is the plan and the progress of a split. It stays when the split has ended, which keeps its children's ids reserved.
+type SplitRecord struct {
+	shard.Split `json:"-"`
+	Phase       backend.SplitPhase `json:"phase"`
+	// Gen is the generation of the parent's placement.
+	Gen uint64 `json:"gen"`
+	// LoosenKeyLimits is the operator's consent that each child applies limits per fairness key separately.
+	LoosenKeyLimits bool `json:"loosen_key_limits,omitempty"`
+	// Failed says that a cancellation was not an operator's wish.
+	Failed bool `json:"failed,omitempty"`
+
+	// These fields only inform operators. Message says what the split waits for, or why it is cancelled.
+	Message       string `json:"message,omitempty"`
+	CopiedPercent int    `json:"copied_percent"`
+	Replicas      int    `json:"replicas"`
+	Verified      int    `json:"verified"`
+	Bytes         uint64 `json:"bytes"`
+	StartedMS     int64  `json:"started_ms"`
+	EndedMS       int64  `json:"ended_ms,omitempty"`
+
+	// Revision increases with every change.
+	Revision int64 `json:"-"`
+}
+
+// IsOpen reports whether the split has been planned, but neither published nor abandoned.
+func (r SplitRecord) IsOpen() bool {
+	return slices.Contains([]backend.SplitPhase{backend.SplitCopying, backend.SplitVerifying, backend.SplitSealing, backend.SplitCancelling}, r.Phase)
+}
+
+// IsRunning reports whether the split has work left, which excludes another split.
+func (r SplitRecord) IsRunning() bool { return r.IsOpen() || r.Phase == backend.SplitRetiring }
+
+// ShardMap returns the map without the placements, as nodes route by it. It returns an error unless every slot belongs to a shard
+// that exists, and the splits can have led to that.
+func (m *Map) ShardMap() (*shard.Map, error) {
+	var ids []uint32
+	for _, s := range m.Shards {
+		ids = append(ids, s.ID)
+	}
+	current, err := shard.NewMap(m.Version, ids, m.Slots)
+	if err != nil || len(m.Splits) == 0 {
+		return current, err
+	}
+	return current.WithSplits(m.Splits)
+}
+
+// splitEffects is what must be written together with a split record.
+type splitEffects struct {
+	// changed are the shards that become frozen or cease to be.
+	changed []Shard
+	// If the split is published, next is the new map without its placements, and the children replace the parent.
+	next     *Map
+	children []Shard
+}
+
+// effectsOf returns the effects of storing r while the map is m. Both planes call it, so the rules are defined only here.
+func effectsOf(r SplitRecord, m *Map) (e splitEffects, err error) {
+	parent, exists := View{Wanted: m.Shards}.Shard(r.Parent)
+	switch {
+	case r.IsOpen() && !exists:
+		return e, ErrNoShard
+	case r.IsOpen() && parent.Gen != r.Gen:
+		return e, &GenError{Shard: r.Parent, Expected: r.Gen, Current: parent.Gen}
+	case r.Phase == backend.SplitRetiring && !slices.Contains(m.Splits, r.Split):
+		if e.next, err = m.after(r.Split); err != nil {
+			return e, fmt.Errorf("publish: %w", err)
+		}
+		for _, id := range []uint32{r.Heir, r.Other} {
+			e.children = append(e.children, Shard{ID: id, Gen: parent.Gen, Replicas: slices.Clone(parent.Replicas), NextRID: parent.NextRID})
+		}
+	}
+	for _, s := range m.Shards {
+		isParent := s.ID == r.Parent
+		if frozen := isParent && r.IsOpen(); frozen != s.Frozen && (!isParent || e.next == nil) {
+			s.Frozen = frozen
+			e.changed = append(e.changed, s)
+		}
+	}
+	return e, nil
+}
+
+// after returns the map that a split leads to, without placements.
+func (m *Map) after(s shard.Split) (*Map, error) {
+	current, err := m.ShardMap()
+	if err != nil {
+		return nil, err
+	}
+	next, err := current.Apply(s)
+	if err != nil {
+		return nil, err
+	}
+	return &Map{ClusterID: m.ClusterID, Version: next.Version(), Slots: next.Slots(), Splits: next.Splits()}, nil
+}

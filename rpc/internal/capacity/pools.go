@@ -7,7 +7,6 @@ import (
 
 	"github.com/carillon-scheduler/carillon/internal/eventlog"
 	"github.com/carillon-scheduler/carillon/internal/shard"
-	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -92,7 +91,7 @@ func (p *Pool) Enter(identity string) (leave func(), err error) {
 
 // WaitsForResult reports whether req is a long poll for a result.
 func WaitsForResult(req any) bool {
-	get, _ := req.(*carillonv1.GetExecutionRequest)
-	_, isWaitJob := req.(*carillonv1.WaitJobRequest)
+	get, _ := req.(*v1.GetExecutionRequest)
+	_, isWaitJob := req.(*v1.WaitJobRequest)
 	return isWaitJob || get.GetWait() != nil
 }

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/carillon-scheduler/carillon/internal/paging"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -45,12 +46,7 @@ func (c *Client) CreateToken(
 func (c *Client) ListTokens(
 	ctx context.Context, req *carillonv1.ListTokensRequest,
 ) iter.Seq2[*carillonv1.Token, error] {
-	next := &carillonv1.ListTokensRequest{PageSize: req.GetPageSize()}
-	return pages(req.GetPageToken(), func(token string) ([]*carillonv1.Token, string, error) {
-		next.PageToken = token
-		res, err := unary(ctx, c, standard, c.access.ListTokens, next)
-		return res.GetTokens(), res.GetNextPageToken(), err
-	})
+	return paging.Items(pages(ctx, c, standard, c.access.ListTokens, req), (*carillonv1.ListTokensResponse).GetTokens)
 }
 
 // RevokeToken deletes an API token, or returns [ErrNotFound]. All reachable nodes
@@ -72,12 +68,7 @@ func (c *Client) PutBinding(ctx context.Context, req *carillonv1.PutBindingReque
 func (c *Client) ListBindings(
 	ctx context.Context, req *carillonv1.ListBindingsRequest,
 ) iter.Seq2[*carillonv1.Binding, error] {
-	next := &carillonv1.ListBindingsRequest{PageSize: req.GetPageSize()}
-	return pages(req.GetPageToken(), func(token string) ([]*carillonv1.Binding, string, error) {
-		next.PageToken = token
-		res, err := unary(ctx, c, standard, c.access.ListBindings, next)
-		return res.GetBindings(), res.GetNextPageToken(), err
-	})
+	return paging.Items(pages(ctx, c, standard, c.access.ListBindings, req), (*carillonv1.ListBindingsResponse).GetBindings)
 }
 
 // DeleteBinding deletes a binding, or returns [ErrNotFound]. It is retried like
@@ -92,10 +83,5 @@ func (c *Client) DeleteBinding(ctx context.Context, req *carillonv1.DeleteBindin
 func (c *Client) ListAuditRecords(
 	ctx context.Context, req *carillonv1.ListAuditRecordsRequest,
 ) iter.Seq2[*carillonv1.AuditRecord, error] {
-	req = proto.CloneOf(req)
-	return pages(req.GetPageToken(), func(token string) ([]*carillonv1.AuditRecord, string, error) {
-		req.PageToken = token
-		res, err := unary(ctx, c, standard, c.audit.ListAuditRecords, req)
-		return res.GetRecords(), res.GetNextPageToken(), err
-	})
+	return paging.Items(pages(ctx, c, standard, c.audit.ListAuditRecords, req), (*carillonv1.ListAuditRecordsResponse).GetRecords)
 }

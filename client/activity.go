@@ -4,8 +4,7 @@ import (
 	"context"
 	"iter"
 
-	"google.golang.org/protobuf/proto"
-
+	"github.com/carillon-scheduler/carillon/internal/paging"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -22,12 +21,7 @@ func (c *Client) ListWorkers(
 func (c *Client) ListUpcomingRuns(
 	ctx context.Context, req *carillonv1.ListUpcomingRunsRequest,
 ) iter.Seq2[*carillonv1.UpcomingRun, error] {
-	req = proto.CloneOf(req)
-	return pages(req.GetPageToken(), func(token string) ([]*carillonv1.UpcomingRun, string, error) {
-		req.PageToken = token
-		res, err := unary(ctx, c, standard, c.activity.ListUpcomingRuns, req)
-		return res.GetRuns(), res.GetNextPageToken(), err
-	})
+	return paging.Items(pages(ctx, c, standard, c.activity.ListUpcomingRuns, req), (*carillonv1.ListUpcomingRunsResponse).GetRuns)
 }
 
 // GetUpcomingLoad counts the runs of a tenant that will fall due, per interval. For a large tenant the response is an

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"math"
 	"math/rand/v2"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"github.com/carillon-scheduler/carillon/client/internal/failover"
 	"github.com/carillon-scheduler/carillon/client/internal/transport"
 	"github.com/carillon-scheduler/carillon/internal/callspec"
+	"github.com/carillon-scheduler/carillon/internal/paging"
 	"github.com/carillon-scheduler/carillon/internal/warning"
 )
 
@@ -126,6 +128,27 @@ func unary[Req, Res any](ctx context.Context, c *Client, p policy, call method[R
 			return nil, err
 		}
 	}
+}
+
+// pages iterates over the pages of a list, with one unary call for each.
+func pages[Req, Res any, R paging.Request[Req], P interface {
+	*Res
+	paging.Page
+}](ctx context.Context, c *Client, p policy, call method[Req, Res], req R) iter.Seq2[P, error] {
+	return paging.Pages(ctx, func(ctx context.Context, req R) (P, error) { return unary(ctx, c, p, call, req) }, req)
+}
+
+// unaryWaiting makes a call that may wait at the server. The wait does not count against the default timeout.
+func unaryWaiting[Req, Res any](ctx context.Context, c *Client, wait time.Duration, call method[Req, Res], req *Req) (*Res, error) {
+	if wait <= 0 {
+		return unary(ctx, c, standard, call, req)
+	}
+	if _, ok := ctx.Deadline(); !ok {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, min(wait, maxPollWait)+c.options.timeout)
+		defer cancel()
+	}
+	return unary(ctx, c, longPoll(wait), call, req)
 }
 
 // askMajority tries a read once at each of the other endpoints, and returns the first

@@ -24,16 +24,7 @@ type Event = carillonv1.Event
 func (c *Client) ReadEvents(
 	ctx context.Context, req *carillonv1.ReadEventsRequest,
 ) (*carillonv1.ReadEventsResponse, error) {
-	p := standard
-	if wait := req.GetWait().AsDuration(); wait > 0 {
-		p = longPoll(wait)
-		if _, ok := ctx.Deadline(); !ok {
-			var cancel context.CancelFunc
-			ctx, cancel = context.WithTimeout(ctx, min(wait, maxPollWait)+c.options.timeout)
-			defer cancel()
-		}
-	}
-	res, err := unary(ctx, c, p, c.events.ReadEvents, req)
+	res, err := unaryWaiting(ctx, c, req.GetWait().AsDuration(), c.events.ReadEvents, req)
 	return res, ofCursor(err)
 }
 

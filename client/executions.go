@@ -4,8 +4,7 @@ import (
 	"context"
 	"iter"
 
-	"google.golang.org/protobuf/proto"
-
+	"github.com/carillon-scheduler/carillon/internal/paging"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -15,16 +14,7 @@ import (
 func (c *Client) GetExecution(
 	ctx context.Context, req *carillonv1.GetExecutionRequest,
 ) (*carillonv1.Execution, error) {
-	p := standard
-	if wait := req.GetWait().AsDuration(); wait > 0 {
-		p = longPoll(wait)
-		if _, ok := ctx.Deadline(); !ok {
-			var cancel context.CancelFunc
-			ctx, cancel = context.WithTimeout(ctx, min(wait, maxPollWait)+c.options.timeout)
-			defer cancel()
-		}
-	}
-	res, err := unary(ctx, c, p, c.executions.GetExecution, req)
+	res, err := unaryWaiting(ctx, c, req.GetWait().AsDuration(), c.executions.GetExecution, req)
 	return res.GetExecution(), err
 }
 
@@ -33,12 +23,7 @@ func (c *Client) GetExecution(
 func (c *Client) ListExecutions(
 	ctx context.Context, req *carillonv1.ListExecutionsRequest,
 ) iter.Seq2[*carillonv1.Execution, error] {
-	req = proto.CloneOf(req)
-	return pages(req.GetPageToken(), func(token string) ([]*carillonv1.Execution, string, error) {
-		req.PageToken = token
-		res, err := unary(ctx, c, standard, c.executions.ListExecutions, req)
-		return res.GetExecutions(), res.GetNextPageToken(), err
-	})
+	return paging.Items(pages(ctx, c, standard, c.executions.ListExecutions, req), (*carillonv1.ListExecutionsResponse).GetExecutions)
 }
 
 // CancelExecution cancels a pending execution, or asks the worker that is running it

@@ -4,8 +4,7 @@ import (
 	"context"
 	"iter"
 
-	"google.golang.org/protobuf/proto"
-
+	"github.com/carillon-scheduler/carillon/internal/paging"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -20,12 +19,7 @@ func (c *Client) GetJob(ctx context.Context, req *carillonv1.GetJobRequest) (*ca
 // them. If a page fails, the iterator yields the error and stops. A deadline on ctx
 // covers the whole iteration; without one, the default timeout applies to each page.
 func (c *Client) ListJobs(ctx context.Context, req *carillonv1.ListJobsRequest) iter.Seq2[*carillonv1.Job, error] {
-	req = proto.CloneOf(req)
-	return pages(req.GetPageToken(), func(token string) ([]*carillonv1.Job, string, error) {
-		req.PageToken = token
-		res, err := unary(ctx, c, standard, c.jobs.ListJobs, req)
-		return res.GetJobs(), res.GetNextPageToken(), err
-	})
+	return paging.Items(pages(ctx, c, standard, c.jobs.ListJobs, req), (*carillonv1.ListJobsResponse).GetJobs)
 }
 
 // UpdateJob changes the fields named in req and returns the job without its payload.
@@ -91,12 +85,7 @@ func (c *Client) TriggerJob(ctx context.Context, req *carillonv1.TriggerJobReque
 func (c *Client) GetJobHistory(
 	ctx context.Context, req *carillonv1.GetJobHistoryRequest,
 ) iter.Seq2[*carillonv1.GetJobHistoryResponse, error] {
-	req = proto.CloneOf(req)
-	return pages(req.GetPageToken(), func(token string) ([]*carillonv1.GetJobHistoryResponse, string, error) {
-		req.PageToken = token
-		res, err := unary(ctx, c, standard, c.jobs.GetJobHistory, req)
-		return []*carillonv1.GetJobHistoryResponse{res}, res.GetNextPageToken(), err
-	})
+	return pages(ctx, c, standard, c.jobs.GetJobHistory, req)
 }
 
 // ListOccurrences iterates over pages of a job's scheduled times, each with its
@@ -104,12 +93,7 @@ func (c *Client) GetJobHistory(
 func (c *Client) ListOccurrences(
 	ctx context.Context, req *carillonv1.ListOccurrencesRequest,
 ) iter.Seq2[*carillonv1.ListOccurrencesResponse, error] {
-	req = proto.CloneOf(req)
-	return pages(req.GetPageToken(), func(token string) ([]*carillonv1.ListOccurrencesResponse, string, error) {
-		req.PageToken = token
-		res, err := unary(ctx, c, standard, c.jobs.ListOccurrences, req)
-		return []*carillonv1.ListOccurrencesResponse{res}, res.GetNextPageToken(), err
-	})
+	return pages(ctx, c, standard, c.jobs.ListOccurrences, req)
 }
 
 // BackfillJob runs past occurrences of a job and returns the progress of that task. It
@@ -126,28 +110,4 @@ func (c *Client) BackfillJob(ctx context.Context, req *carillonv1.BackfillJobReq
 func (c *Client) CancelBackfill(ctx context.Context, req *carillonv1.CancelBackfillRequest) (*carillonv1.Task, error) {
 	res, err := unary(ctx, c, standard, c.jobs.CancelBackfill, req)
 	return res.GetTask(), err
-}
-
-// pages returns an iterator over the items of successive pages, from the page of token
-// to the last. Each range over the iterator starts again at token.
-func pages[T any](token string, read func(token string) (items []T, next string, err error)) iter.Seq2[T, error] {
-	return func(yield func(T, error) bool) {
-		for at := token; ; {
-			items, next, err := read(at)
-			if err != nil {
-				var none T
-				yield(none, err)
-				return
-			}
-			for _, item := range items {
-				if !yield(item, nil) {
-					return
-				}
-			}
-			if next == "" {
-				return
-			}
-			at = next
-		}
-	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/carillon-scheduler/carillon/internal/paging"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -32,12 +33,7 @@ func (c *Client) GetPauseRule(ctx context.Context, req *carillonv1.GetPauseRuleR
 func (c *Client) ListPauseRules(
 	ctx context.Context, req *carillonv1.ListPauseRulesRequest,
 ) iter.Seq2[*carillonv1.PauseRule, error] {
-	req = proto.CloneOf(req)
-	return pages(req.GetPageToken(), func(token string) ([]*carillonv1.PauseRule, string, error) {
-		req.PageToken = token
-		res, err := unary(ctx, c, standard, c.pauses.ListPauseRules, req)
-		return res.GetRules(), res.GetNextPageToken(), err
-	})
+	return paging.Items(pages(ctx, c, standard, c.pauses.ListPauseRules, req), (*carillonv1.ListPauseRulesResponse).GetRules)
 }
 
 // DeletePauseRule deletes a pause rule, which lifts its pause. It is retried only if

@@ -4,8 +4,6 @@ import (
 	"context"
 	"iter"
 
-	"google.golang.org/protobuf/proto"
-
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -25,10 +23,5 @@ import (
 func (c *Client) Reconcile(
 	ctx context.Context, req *carillonv1.ReconcileRequest,
 ) iter.Seq2[*carillonv1.ReconcileResponse, error] {
-	req = proto.CloneOf(req)
-	return pages(req.GetPageToken(), func(token string) ([]*carillonv1.ReconcileResponse, string, error) {
-		req.PageToken = token
-		res, err := unary(ctx, c, standard, c.reconciler.Reconcile, req)
-		return []*carillonv1.ReconcileResponse{res}, res.GetNextPageToken(), err
-	})
+	return pages(ctx, c, standard, c.reconciler.Reconcile, req)
 }

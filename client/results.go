@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/carillon-scheduler/carillon/internal/paging"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -153,13 +154,7 @@ func hasEnded(e *carillonv1.Execution) bool {
 // newest first, paging like [Client.ListJobs]. Use [Client.ListFailuresPage] to learn
 // how far back the server's records reach.
 func (c *Client) ListFailures(ctx context.Context, req *carillonv1.ListFailuresRequest) iter.Seq2[*carillonv1.Failure, error] {
-	next := &carillonv1.ListFailuresRequest{}
-	proto.Merge(next, req)
-	return pages(req.GetPageToken(), func(token string) ([]*carillonv1.Failure, string, error) {
-		next.PageToken = token
-		res, err := c.ListFailuresPage(ctx, next)
-		return res.GetFailures(), res.GetNextPageToken(), err
-	})
+	return paging.Items(paging.Pages(ctx, c.ListFailuresPage, req), (*carillonv1.ListFailuresResponse).GetFailures)
 }
 
 // ListFailuresPage returns one page of [Client.ListFailures]. A page can be empty

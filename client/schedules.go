@@ -4,8 +4,7 @@ import (
 	"context"
 	"iter"
 
-	"google.golang.org/protobuf/proto"
-
+	"github.com/carillon-scheduler/carillon/internal/paging"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -23,10 +22,5 @@ func (c *Client) PreviewSchedule(
 func (c *Client) ListZoneChanges(
 	ctx context.Context, req *carillonv1.ListZoneChangesRequest,
 ) iter.Seq2[*carillonv1.ZoneChange, error] {
-	req = proto.CloneOf(req)
-	return pages(req.GetPageToken(), func(token string) ([]*carillonv1.ZoneChange, string, error) {
-		req.PageToken = token
-		res, err := unary(ctx, c, standard, c.schedules.ListZoneChanges, req)
-		return res.GetChanges(), res.GetNextPageToken(), err
-	})
+	return paging.Items(pages(ctx, c, standard, c.schedules.ListZoneChanges, req), (*carillonv1.ListZoneChangesResponse).GetChanges)
 }

@@ -5,8 +5,7 @@ import (
 	"errors"
 	"iter"
 
-	"google.golang.org/protobuf/proto"
-
+	"github.com/carillon-scheduler/carillon/internal/paging"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -41,12 +40,7 @@ func counting(all bool) policy {
 func (c *Client) ListQueues(
 	ctx context.Context, req *carillonv1.ListQueuesRequest,
 ) iter.Seq2[*carillonv1.Queue, error] {
-	req = proto.CloneOf(req)
-	return pages(req.GetPageToken(), func(token string) ([]*carillonv1.Queue, string, error) {
-		req.PageToken = token
-		res, err := unary(ctx, c, counting(req.GetCountAll()), c.queues.ListQueues, req)
-		return res.GetQueues(), res.GetNextPageToken(), err
-	})
+	return paging.Items(pages(ctx, c, counting(req.GetCountAll()), c.queues.ListQueues, req), (*carillonv1.ListQueuesResponse).GetQueues)
 }
 
 // UpdateQueue changes the settings named in req. If req has an expected version, the
@@ -84,12 +78,7 @@ func (c *Client) GetTenant(ctx context.Context, req *carillonv1.GetTenantRequest
 func (c *Client) ListTenants(
 	ctx context.Context, req *carillonv1.ListTenantsRequest,
 ) iter.Seq2[*carillonv1.Tenant, error] {
-	req = proto.CloneOf(req)
-	return pages(req.GetPageToken(), func(token string) ([]*carillonv1.Tenant, string, error) {
-		req.PageToken = token
-		res, err := unary(ctx, c, standard, c.tenants.ListTenants, req)
-		return res.GetTenants(), res.GetNextPageToken(), err
-	})
+	return paging.Items(pages(ctx, c, standard, c.tenants.ListTenants, req), (*carillonv1.ListTenantsResponse).GetTenants)
 }
 
 // UpdateTenant changes the settings named in req. It is retried like

@@ -16,6 +16,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/internal/backup"
+	"github.com/carillon-scheduler/carillon/internal/paging"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -107,16 +108,17 @@ func (r *backupRun) copyShard(ctx context.Context, w *archive.Writer, shard uint
 }
 
 func (r *backupRun) exportShard(ctx context.Context, id uint32, rows io.Writer) (shard backup.Shard, err error) {
-	for token := ""; ; {
-		page, err := r.client.ExportShard(ctx, &carillonv1.ExportShardRequest{Shard: id, PageToken: token})
+	started := false
+	for page, err := range paging.Pages(ctx, r.client.ExportShard, &carillonv1.ExportShardRequest{Shard: id}) {
 		if err != nil {
-			if token != "" && ctx.Err() == nil && isSnapshotFailure(err) {
+			if started && ctx.Err() == nil && isSnapshotFailure(err) {
 				// err is not wrapped, because aborted would give the exit code of a version conflict.
 				err = fmt.Errorf("%w (%v)", errSnapshotLost, err)
 			}
 			return shard, err
 		}
-		if token == "" {
+		if !started {
+			started = true
 			s := page.GetSnapshot()
 			shard = backup.Shard{Index: s.GetIndex(), Time: s.GetTime().AsTime(), Level: s.GetLevel(), Jobs: s.GetJobs()}
 		}
@@ -127,10 +129,8 @@ func (r *backupRun) exportShard(ctx context.Context, id uint32, rows io.Writer) 
 		if err := r.pace(ctx, len(page.Rows)); err != nil {
 			return shard, err
 		}
-		if token = page.NextPageToken; token == "" {
-			return shard, nil
-		}
 	}
+	return shard, nil
 }
 
 // isSnapshotFailure reports whether a new snapshot, perhaps on another node, could succeed where reading a page has failed. A node
@@ -152,8 +152,7 @@ func (r *backupRun) pace(ctx context.Context, bytes int) error {
 }
 
 func (r *backupRun) exportControl(ctx context.Context, add func(*carillonv1.ControlRecord) error) error {
-	for token := ""; ; {
-		page, err := r.client.ExportControlRecords(ctx, &carillonv1.ExportControlRecordsRequest{PageToken: token})
+	for page, err := range paging.Pages(ctx, r.client.ExportControlRecords, &carillonv1.ExportControlRecordsRequest{}) {
 		if err != nil {
 			return err
 		}
@@ -162,8 +161,6 @@ func (r *backupRun) exportControl(ctx context.Context, add func(*carillonv1.Cont
 				return err
 			}
 		}
-		if token = page.NextPageToken; token == "" {
-			return nil
-		}
 	}
+	return nil
 }

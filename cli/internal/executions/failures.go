@@ -11,6 +11,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
+	"github.com/carillon-scheduler/carillon/internal/paging"
 	"github.com/carillon-scheduler/carillon/internal/statename"
 	"github.com/carillon-scheduler/carillon/internal/userinput"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -45,8 +46,7 @@ func listFailures(ctx context.Context, c *cmd.Call) error {
 	}
 	var knownFrom, oldest *timestamppb.Timestamp
 	failures := func(yield func(*carillonv1.Failure, error) bool) {
-		for {
-			page, err := c.Client.ListFailuresPage(ctx, req)
+		for page, err := range paging.Pages(ctx, c.Client.ListFailuresPage, req) {
 			if err != nil {
 				yield(nil, err)
 				return
@@ -57,9 +57,6 @@ func listFailures(ctx context.Context, c *cmd.Call) error {
 					return
 				}
 				oldest = f.GetTime()
-			}
-			if req.PageToken = page.GetNextPageToken(); req.PageToken == "" {
-				return
 			}
 		}
 	}

@@ -71,6 +71,12 @@ func (f Flag) readFor(c *cli.Context, field protoreflect.FieldDescriptor) (any, 
 	return nil, fmt.Errorf("--%s must be declared with ReadWith, because of the type of %s", f.Name, field.FullName())
 }
 
+// SetField stores a value, of the kind that a Reader returns, in a field that m must have.
+func SetField(m proto.Message, name protoreflect.Name, value any) {
+	field := m.ProtoReflect().Descriptor().Fields().ByName(name)
+	store(m.ProtoReflect(), []protoreflect.FieldDescriptor{field}, value)
+}
+
 // store sets the field at the end of path, and creates the messages that lead to it.
 func store(m protoreflect.Message, path []protoreflect.FieldDescriptor, value any) {
 	for ; len(path) > 1; path = path[1:] {

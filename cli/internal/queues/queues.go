@@ -62,14 +62,14 @@ func Command() *cmd.Command {
 				Examples: `# Pause the mail queue for 30 minutes.
 					carillon queues pause mail --until 30m --reason 'provider outage'`,
 				Flags:  append(pauses.Flags, flags.ExpectedVersion),
-				Action: cmd.Remote(pauseQueue),
+				Action: cmd.Remote(settings.Pause("queues", changeQueue)),
 			},
 			{
 				Name: "resume", Usage: "Resume a paused queue", ArgsUsage: "NAME",
 				Examples: `# Resume and run every missed occurrence.
 					carillon queues resume mail --rule all`,
 				Flags:  []flags.Flag{pauses.RuleFlag, flags.ExpectedVersion},
-				Action: cmd.Remote(resumeQueue),
+				Action: cmd.Remote(settings.Resume(changeQueue)),
 			},
 			{
 				Name: "drain", Usage: "Reject new work for a queue while its existing work finishes", ArgsUsage: "NAME",
@@ -97,15 +97,8 @@ func Command() *cmd.Command {
 }
 
 func createQueue(ctx context.Context, c *cmd.Call) error {
-	q := &carillonv1.Queue{Name: c.Args().First(), Paused: c.Bool("paused")}
-	if q.Paused {
-		opts, err := pauses.Read(c.Context)
-		if err != nil {
-			return err
-		}
-		q.PauseReason, q.PausedBy, q.PauseUntil, q.ResumeRule = opts.Reason, opts.By, opts.Until, opts.Resume
-	}
-	if err := flags.Fill(c.Context, q, queueFields); err != nil {
+	q := &carillonv1.Queue{Name: c.Args().First()}
+	if err := settings.ReadNew(c.Context, q, queueFields); err != nil {
 		return err
 	}
 	res, err := c.Client.CreateQueue(ctx, &carillonv1.CreateQueueRequest{Queue: q})
@@ -172,29 +165,6 @@ func updateQueue(ctx context.Context, c *cmd.Call) error {
 		return err
 	}
 	return settings.WithCreateHint(c, "queues", changeQueue(ctx, c, patch, mask))
-}
-
-func pauseQueue(ctx context.Context, c *cmd.Call) error {
-	opts, err := pauses.Read(c.Context)
-	if err != nil {
-		return err
-	}
-	patch := &carillonv1.QueuePatch{
-		Paused: new(true), PauseReason: &opts.Reason, PausedBy: &opts.By, PauseUntil: opts.Until, ResumeRule: &opts.Resume,
-	}
-	return settings.WithCreateHint(c, "queues", changeQueue(ctx, c, patch, settings.PauseMask()))
-}
-
-func resumeQueue(ctx context.Context, c *cmd.Call) error {
-	patch := &carillonv1.QueuePatch{Paused: new(false)}
-	rule, err := flags.ReadEnum[carillonv1.CatchUp](c.Context, "rule")
-	if err != nil {
-		return err
-	}
-	if c.IsSet("rule") {
-		patch.ResumeRule = &rule
-	}
-	return settings.WithStateHint("paused", changeQueue(ctx, c, patch, nil))
 }
 
 func changeQueue(ctx context.Context, c *cmd.Call, patch *carillonv1.QueuePatch, mask *fieldmaskpb.FieldMask) error {

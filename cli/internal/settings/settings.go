@@ -1,7 +1,8 @@
-// Package settings has the flags, update masks and hints that packages queues and tenants share. It keeps no state.
+// Package settings has the flags, update masks, pause actions and hints that packages queues and tenants share. It keeps no state.
 package settings
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -100,10 +101,61 @@ func WithUpdateHint(c *cmd.Call, group string, err error) error {
 	return fmt.Errorf("%w; change it with: %s", err, output.Suggest(group+" update", c.Args().First()))
 }
 
-// PauseMask lists all fields of a pause, so that pausing again replaces every one of them.
-func PauseMask() *fieldmaskpb.FieldMask {
-	return &fieldmaskpb.FieldMask{Paths: []string{"paused", "pause_reason", "paused_by", "pause_until", "resume_rule"}}
+// ReadNew fills a new queue or tenant from PausedFlags and the flags in list.
+func ReadNew(c *cli.Context, m proto.Message, list []flags.Flag) error {
+	if c.Bool("paused") {
+		if err := readPause(c, m); err != nil {
+			return err
+		}
+	}
+	return flags.Fill(c, m, list)
 }
+
+// readPause sets the fields of a pause, which have the same names in queues, tenants and their patches.
+func readPause(c *cli.Context, m proto.Message) error {
+	opts, err := pauses.Read(c)
+	if err != nil {
+		return err
+	}
+	flags.SetField(m, "paused", true)
+	flags.SetField(m, "pause_reason", opts.Reason)
+	flags.SetField(m, "paused_by", opts.By)
+	flags.SetField(m, "resume_rule", opts.Resume.Number())
+	if opts.Until != nil {
+		flags.SetField(m, "pause_until", opts.Until)
+	}
+	return nil
+}
+
+// Change sends a patch to the queue or tenant that a command names, and prints the result.
+type Change[P proto.Message] func(ctx context.Context, c *cmd.Call, patch P, mask *fieldmaskpb.FieldMask) error
+
+// Pause returns the action of a group's pause command.
+func Pause[P proto.Message](group string, change Change[P]) func(context.Context, *cmd.Call) error {
+	return func(ctx context.Context, c *cmd.Call) error {
+		patch := newPatch[P]()
+		if err := readPause(c.Context, patch); err != nil {
+			return err
+		}
+		// The mask lists all fields of a pause, so that pausing again replaces every one of them.
+		mask := &fieldmaskpb.FieldMask{Paths: []string{"paused", "pause_reason", "paused_by", "pause_until", "resume_rule"}}
+		return WithCreateHint(c, group, change(ctx, c, patch, mask))
+	}
+}
+
+// Resume returns the action of a group's resume command.
+func Resume[P proto.Message](change Change[P]) func(context.Context, *cmd.Call) error {
+	return func(ctx context.Context, c *cmd.Call) error {
+		patch := newPatch[P]()
+		flags.SetField(patch, "paused", false)
+		if err := flags.Fill(c.Context, patch, []flags.Flag{pauses.RuleFlag}); err != nil {
+			return err
+		}
+		return WithStateHint("paused", change(ctx, c, patch, nil))
+	}
+}
+
+func newPatch[P proto.Message]() (patch P) { return patch.ProtoReflect().New().Interface().(P) }
 
 // PausedText says whether a queue or tenant is paused, and why.
 func PausedText(paused bool, reason string) string {

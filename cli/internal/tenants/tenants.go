@@ -58,14 +58,14 @@ func Command() *cmd.Command {
 				Examples: `# Pause all jobs of the tenant acme.
 					carillon tenants pause acme --reason 'account suspended'`,
 				Flags:  append(pauses.Flags, flags.ExpectedVersion),
-				Action: cmd.Remote(pauseTenant),
+				Action: cmd.Remote(settings.Pause("tenants", changeTenant)),
 			},
 			{
 				Name: "resume", Usage: "Resume a paused tenant", ArgsUsage: "NAME",
 				Examples: `# Resume and skip the missed occurrences.
 					carillon tenants resume acme --rule none`,
 				Flags:  []flags.Flag{pauses.RuleFlag, flags.ExpectedVersion},
-				Action: cmd.Remote(resumeTenant),
+				Action: cmd.Remote(settings.Resume(changeTenant)),
 			},
 			{
 				Name: "delete", Usage: "Delete a tenant and all of its jobs, executions and history", ArgsUsage: "NAME",
@@ -79,15 +79,8 @@ func Command() *cmd.Command {
 }
 
 func createTenant(ctx context.Context, c *cmd.Call) error {
-	t := &carillonv1.Tenant{Name: c.Args().First(), Paused: c.Bool("paused")}
-	if t.Paused {
-		opts, err := pauses.Read(c.Context)
-		if err != nil {
-			return err
-		}
-		t.PauseReason, t.PausedBy, t.PauseUntil, t.ResumeRule = opts.Reason, opts.By, opts.Until, opts.Resume
-	}
-	if err := flags.Fill(c.Context, t, tenantFields); err != nil {
+	t := &carillonv1.Tenant{Name: c.Args().First()}
+	if err := settings.ReadNew(c.Context, t, tenantFields); err != nil {
 		return err
 	}
 	res, err := c.Client.CreateTenant(ctx, &carillonv1.CreateTenantRequest{Tenant: t})
@@ -124,29 +117,6 @@ func updateTenant(ctx context.Context, c *cmd.Call) error {
 		return err
 	}
 	return settings.WithCreateHint(c, "tenants", changeTenant(ctx, c, patch, mask))
-}
-
-func pauseTenant(ctx context.Context, c *cmd.Call) error {
-	opts, err := pauses.Read(c.Context)
-	if err != nil {
-		return err
-	}
-	patch := &carillonv1.TenantPatch{
-		Paused: new(true), PauseReason: &opts.Reason, PausedBy: &opts.By, PauseUntil: opts.Until, ResumeRule: &opts.Resume,
-	}
-	return settings.WithCreateHint(c, "tenants", changeTenant(ctx, c, patch, settings.PauseMask()))
-}
-
-func resumeTenant(ctx context.Context, c *cmd.Call) error {
-	patch := &carillonv1.TenantPatch{Paused: new(false)}
-	rule, err := flags.ReadEnum[carillonv1.CatchUp](c.Context, "rule")
-	if err != nil {
-		return err
-	}
-	if c.IsSet("rule") {
-		patch.ResumeRule = &rule
-	}
-	return settings.WithStateHint("paused", changeTenant(ctx, c, patch, nil))
 }
 
 func changeTenant(ctx context.Context, c *cmd.Call, patch *carillonv1.TenantPatch, mask *fieldmaskpb.FieldMask) error {

@@ -16,7 +16,7 @@ import (
 // announcements decides which of a leader's announcements of the commit index are dropped.
 type announcements struct {
 	// commandIndex is the index of the latest entry with ordinary commands. Only its commit may go unannounced, so that a new
-	// leadership, a configuration change or a verification takes effect on followers at once.
+	// leadership, a configuration change, a verification or a split takes effect on followers at once.
 	commandIndex uint64
 	// commit holds, by replica id, the commit index of the latest append that raft produced for it.
 	commit map[uint64]uint64
@@ -30,9 +30,13 @@ func newAnnouncements() announcements {
 
 // noteProposed records that f has been placed in the log.
 func (l *leadership) noteProposed(f *inflightEntry) {
-	if !f.leaderStart && !slices.ContainsFunc(f.entry.Commands, func(cmd *storagev1.Command) bool { return cmd.Verify != nil }) {
+	if !f.leaderStart && !slices.ContainsFunc(f.entry.Commands, concernsFollowers) {
 		l.announcements.commandIndex = f.index
 	}
+}
+
+func concernsFollowers(cmd *storagev1.Command) bool {
+	return cmd.Verify != nil || cmd.BeginSplit != nil || cmd.CancelSplit != nil || cmd.SealSplit != nil
 }
 
 // noteRead records that a follower has requested a read index. It is sent every announcement until a heartbeat has gone out.

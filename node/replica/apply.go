@@ -16,12 +16,12 @@ import (
 // applyWaiting applies, in order, the committed entries that are already durable in the local log. It stops after an
 // entry that requests a verification, because the rows must be committed exactly as that entry left them. The next
 // turn continues from there.
-func (c *Core) applyWaiting(r *replica) error {
+func (c *Core) applyWaiting(r *replica, w *write) error {
 	if len(r.applies) == 0 {
 		return nil
 	}
 	for len(r.applies) > 0 && !r.verifying {
-		if err := c.applyEntries(r, r.applies[0]); err != nil {
+		if err := c.applyEntries(r, r.applies[0], w); err != nil {
 			return err
 		}
 		if len(r.applies[0].Entries) == 0 {
@@ -36,7 +36,7 @@ func (c *Core) applyWaiting(r *replica) error {
 }
 
 // applyEntries applies the remaining entries of m and removes them from m.
-func (c *Core) applyEntries(r *replica, m *raftpb.Message) error {
+func (c *Core) applyEntries(r *replica, m *raftpb.Message, w *write) error {
 	for len(m.Entries) > 0 && !r.verifying {
 		e := m.Entries[0]
 		m.Entries = m.Entries[1:]
@@ -44,13 +44,16 @@ func (c *Core) applyEntries(r *replica, m *raftpb.Message) error {
 			panic(fmt.Sprintf("replica: shard %d: entry %d was passed to apply after entry %d", r.shard, e.GetIndex(), r.applied.index))
 		}
 		r.state.begin(r.applied.chain, e)
-		verifies, err := c.applyEntry(r, e)
+		verifies, err := c.applyEntry(r, e, w.batch)
 		if err != nil {
 			return fmt.Errorf("apply entry %d: %w", e.GetIndex(), err)
 		}
 		r.applied = appliedState{position: position{index: e.GetIndex(), term: e.GetTerm()}, chain: r.state.sum()}
 		r.appliedDirty = true
 		c.requestVerifies(r, verifies)
+		if err := c.followSplit(r, w); err != nil {
+			return err
+		}
 	}
 	if len(m.Entries) > 0 {
 		return nil
@@ -62,7 +65,7 @@ func (c *Core) applyEntries(r *replica, m *raftpb.Message) error {
 }
 
 // applyEntry applies e and returns the ids of the verifications that it requests.
-func (c *Core) applyEntry(r *replica, e *raftpb.Entry) (verifies []string, err error) {
+func (c *Core) applyEntry(r *replica, e *raftpb.Entry, b store.Batch) (verifies []string, err error) {
 	switch e.GetType() {
 	case raftpb.EntryConfChange, raftpb.EntryConfChangeV2:
 		return nil, c.applyConfChange(r, e)
@@ -78,7 +81,7 @@ func (c *Core) applyEntry(r *replica, e *raftpb.Entry) (verifies []string, err e
 	r.everywhere = max(r.everywhere, entry.GetEverywhere())
 	var results []fsm.Result
 	var effects fsm.Effects
-	err = guard(r.rows, func() { results, effects = c.applyCounting(r, e.GetIndex(), e.GetTerm(), entry) })
+	err = guard(r.rows, func() { results, effects = c.applyCounting(r, c.stateFor(r, b), e.GetIndex(), e.GetTerm(), entry) })
 	if err != nil {
 		r.inflight = mine // its callers still need a response
 		return nil, err
@@ -89,7 +92,7 @@ func (c *Core) applyEntry(r *replica, e *raftpb.Entry) (verifies []string, err e
 	c.counters.EntriesApplied++
 	c.counters.CommandsApplied += uint64(len(results))
 	if r.lead != nil && r.lead.established {
-		c.emit(Event{Kind: Applied, Shard: r.shard, Term: r.lead.term, Effects: &effects})
+		c.emitLeadership(r, Event{Kind: Applied, Shard: r.shard, Term: r.lead.term, Effects: &effects})
 	}
 	if mine == nil {
 		return effects.Verifies, nil
@@ -154,6 +157,9 @@ func (c *Core) applyConfChange(r *replica, e *raftpb.Entry) error {
 	}
 	if err != nil {
 		return fmt.Errorf("decode configuration change: %w", err)
+	}
+	if r.isMembershipFrozen() && !change.AsV2().LeaveJoint() {
+		return nil // every replica skips it; see split_seal.go
 	}
 	r.noteConf(r.node.ApplyConfChange(change), change.AsV2().GetContext())
 	r.identityDirty = true

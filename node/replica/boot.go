@@ -34,6 +34,7 @@ type ReplicaState struct {
 	hard    hardState
 	applied appliedState
 	log     *raftLog
+	copy    *localCopy
 }
 
 // Applied returns the index of the last entry applied to the shard's rows.
@@ -71,10 +72,15 @@ func Bootstrap(engine store.Engine, seeds []Seed) error {
 
 func (s Seed) write(b store.Batch) {
 	conf := &raftpb.ConfState{Voters: slices.Clone(s.Voters)}
-	b.Set(rowKey(s.Shard, fsm.KindConfState), encodeIdentity(identity{id: s.ID, conf: conf, gen: 1}))
-	b.Set(rowKey(s.Shard, fsm.KindHardState), encodeHardState(hardState{term: groupStart.term}))
-	b.Set(rowKey(s.Shard, fsm.KindApplied), encodeApplied(appliedState{position: groupStart}))
-	b.Set(rowKey(s.Shard, fsm.KindTruncated), encodePosition(groupStart))
+	writeNewReplica(b, s.Shard, identity{id: s.ID, conf: conf, gen: 1}, groupStart, groupStart.term)
+}
+
+// writeNewReplica writes the raft state of a replica that has never voted, and whose empty log begins after start.
+func writeNewReplica(b store.Batch, shard uint32, self identity, start position, term uint64) {
+	b.Set(rowKey(shard, fsm.KindConfState), encodeIdentity(self))
+	b.Set(rowKey(shard, fsm.KindHardState), encodeHardState(hardState{term: term}))
+	b.Set(rowKey(shard, fsm.KindApplied), encodeApplied(appliedState{position: start}))
+	b.Set(rowKey(shard, fsm.KindTruncated), encodePosition(start))
 }
 
 // Load reads a shard's replica; ok is false if this store has none. If a crash interrupted the replica's removal, Load
@@ -112,6 +118,9 @@ func Load(engine store.Engine, shard uint32) (s ReplicaState, ok bool, err error
 		return ReplicaState{}, false, fmt.Errorf("truncated index: %w", err)
 	}
 	if s.log, err = loadLog(engine, shard, truncated); err != nil {
+		return ReplicaState{}, false, err
+	}
+	if s.copy, err = loadCopy(engine, shard); err != nil {
 		return ReplicaState{}, false, err
 	}
 	s.hard.commit = max(s.applied.index, s.hard.commit)

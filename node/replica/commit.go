@@ -18,6 +18,8 @@ type write struct {
 	// tombstones become durable with the sync, and installs may begin after it.
 	tombstones []*removal
 	installs   []*replica
+	// births are started after the commit.
+	births []birth
 	// apart collects the writes that an injected fault keeps out of batch. It is nil without faults.
 	apart store.Batch
 }
@@ -65,13 +67,13 @@ func (c *Core) commitApart(apart store.Batch) error {
 	return err
 }
 
-// splitBatch implements Faults.IdempotencyApart by diverting idempotency records to another batch.
-type splitBatch struct {
+// divertingBatch implements Faults.IdempotencyApart by diverting idempotency records to another batch.
+type divertingBatch struct {
 	store.Batch
 	apart store.Batch
 }
 
-func (b splitBatch) Set(key, value []byte) {
+func (b divertingBatch) Set(key, value []byte) {
 	if key[kindAt] == fsm.KindIdempotency {
 		b.apart.Set(key, value)
 		return

@@ -88,6 +88,8 @@ type Config struct {
 	CatchUpLogBytes uint64
 	// LogCacheBytes limits the entries that all shards together keep in memory for peers that are catching up.
 	LogCacheBytes uint64
+	// CopyRows limits the rows that one call of Core.CopyPiece copies. The default is 250.
+	CopyRows int
 
 	// ReadAhead is called with the keys that a newly proposed entry will read, so that they can be prefetched. All
 	// shards share the loop, which therefore must not wait for the disk. ReadAhead must not block, and may be nil.
@@ -96,7 +98,8 @@ type Config struct {
 	Faults    Faults
 }
 
-// Machine is a shard's state machine: fsm.Machine, or a small one in simulations.
+// Machine is a shard's state machine: fsm.Machine, or a small one in simulations. A shard can be split only if its Machine
+// also has the Meta method of fsm.Machine.
 type Machine interface {
 	// Apply applies the entry at index and returns one result per command. It must be a function of state and entry.
 	Apply(s fsm.State, index uint64, e *storagev1.Entry) ([]fsm.Result, fsm.Effects)
@@ -131,6 +134,12 @@ type Faults struct {
 	// NoFencing treats messages of past terms as current and hides higher terms from a leader, so that a deposed
 	// leader continues and is still obeyed.
 	NoFencing bool
+	// SplitSkipsDeletes stops mirroring deletions once a split's copy has been verified.
+	SplitSkipsDeletes bool
+	// SplitKeepsStaleCopy keeps a split's copy when a snapshot replaces the parent's rows.
+	SplitKeepsStaleCopy bool
+	// SealedParentReads lets Core.ReadIndex succeed on a sealed shard.
+	SealedParentReads bool
 }
 
 // withDefaults returns c with defaults in place of zero values.
@@ -142,6 +151,7 @@ func (c Config) withDefaults() Config {
 	setDefault(&c.LogTailBytes, c.LogBytes)
 	setDefault(&c.CatchUpLogBytes, 4<<30)
 	setDefault(&c.LogCacheBytes, 32<<20)
+	setDefault(&c.CopyRows, copyPieceRows)
 	if c.Cache == nil {
 		c.Cache = store.NewCache(0)
 	}
@@ -173,6 +183,8 @@ func (c Config) Validate() error {
 		return errors.New("config: Logger is nil")
 	case c.QueueCommands < 0:
 		return fmt.Errorf("config: QueueCommands is %d", c.QueueCommands)
+	case c.CopyRows < 0:
+		return fmt.Errorf("config: CopyRows is %d", c.CopyRows)
 	case c.QueueBytes != 0 && c.QueueBytes < MaxCommandBytes:
 		return fmt.Errorf("config: QueueBytes is %d, below one command's %d", c.QueueBytes, MaxCommandBytes)
 	case c.StoreQueueBytes != 0 && c.StoreQueueBytes < MaxCommandBytes:

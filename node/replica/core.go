@@ -137,8 +137,12 @@ func (c *Core) Propose(p Proposal) {
 		c.refuse(p, ErrStopped)
 	case len(p.Encoded) > MaxCommandBytes:
 		c.refuse(p, ErrTooLarge)
+	case r.refusesAsSealed(p):
+		c.refuseAsSealed(r, p)
 	case !r.leads():
 		c.refuse(p, r.notLeader())
+	case p.Command.GetSealSplit() != nil && !r.canProposeSeal(p.Command.SealSplit.Split):
+		c.refuse(p, ErrSealNotReady)
 	case !c.enqueue(r, p):
 		c.counters.Shed++
 		c.refuse(p, ErrOverloaded)
@@ -169,7 +173,7 @@ func (c *Core) enqueue(r *replica, p Proposal) bool {
 
 // ReadIndex starts a linearizable read. It calls done, through a later turn's Results, once the applied state includes
 // everything acknowledged before the call. A follower forwards the request to its leader, and fails with a
-// NotLeaderError if no response arrives in time.
+// NotLeaderError if no response arrives in time. A sealed shard fails with a SealedError.
 func (c *Core) ReadIndex(shard uint32, done func(error)) {
 	r := c.byID[shard]
 	switch {
@@ -177,6 +181,8 @@ func (c *Core) ReadIndex(shard uint32, done func(error)) {
 		c.deliverDone(done, ErrNoReplica)
 	case c.stopping:
 		c.deliverDone(done, ErrStopped)
+	case c.refusalOfReads(r) != nil:
+		c.deliverDone(done, c.refusalOfReads(r))
 	case !r.leads() && r.onlyVoter():
 		c.deliverDone(done, r.notLeader())
 	case r.reads.count() >= maxWaitingReads:
@@ -192,7 +198,11 @@ func (c *Core) ReadIndex(shard uint32, done func(error)) {
 func (c *Core) Step(from string, m PeerMessage) {
 	defer c.noteStorageError()
 	r := c.byID[m.Shard]
-	if r == nil || m.Message.GetTo() != r.id || m.Message.GetType() == raftpb.MsgSnap || !c.acceptsSender(r, from, m.Message) {
+	if r == nil {
+		c.keepForChild(from, m)
+		return
+	}
+	if m.Message.GetTo() != r.id || m.Message.GetType() == raftpb.MsgSnap || !c.acceptsSender(r, from, m.Message) {
 		return
 	}
 	if c.cfg.Faults.NoFencing && m.Message.GetTerm() != r.hard.term && m.Message.GetTerm() != 0 {
@@ -338,6 +348,11 @@ func (c *Core) Turn(stampMS int64) (turn Turn, err error) {
 	}
 	for _, r := range work {
 		r.committed()
+	}
+	for _, born := range w.births {
+		if err := c.startChildren(born); err != nil {
+			return Turn{}, err
+		}
 	}
 	c.finishDrain()
 	turn, c.out = c.out, Turn{}

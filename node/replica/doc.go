@@ -24,6 +24,12 @@
 // Package fsm defines what commands mean, and package store how rows are stored. Package node and the control plane
 // know the addresses of peers and record leaderships.
 //
+// # Splits
+//
+// While a shard is being split, each replica copies its rows into two children ([Core.CopyPiece]) and mirrors its writes to
+// them. [CheckCopy] verifies that copy. The batch that applies the seal also creates the children's raft groups, and the parent
+// stays, without serving, until [Core.Remove] retires it. split.go has the rules.
+//
 // # Invariants
 //
 // The following always hold:
@@ -35,7 +41,8 @@
 //   - A replica serves only while its leadership is established: raft has elected it, its first entry is applied, and
 //     the control plane has recorded its epoch (the raft term) or the wait for that has timed out.
 //   - A replica id belongs to one store permanently and is never reused. A replica is created only from the control
-//     plane's record, its tombstone outlives it, and messages that another store sends under its id are dropped.
+//     plane's record or by its sealed parent, its tombstone outlives it, and messages that another store sends under its
+//     id are dropped.
 //   - A snapshot is installed only after the accompanying hard state is durable. Until the installation ends, nothing
 //     is written to its key span and no message that depends on it is sent.
 package replica

@@ -19,6 +19,9 @@ var (
 	ErrNoReplica = errors.New("no replica of the shard on this store")
 	// ErrStopped means that the host is stopping or has stopped. The command had no effect.
 	ErrStopped = errors.New("replica host has stopped")
+	// ErrSealNotReady means that SealSplit was proposed before the leader had applied its BeginSplit, or during a joint
+	// configuration. The command had no effect.
+	ErrSealNotReady = errors.New("the shard cannot be sealed yet: its split has not begun, or its membership is changing")
 )
 
 // Errors that stop a Core because its log is inconsistent with the rest of its group.
@@ -28,6 +31,17 @@ var (
 	// ErrLogDiverged means that the leader's log lacks entries which this replica knows to be committed.
 	ErrLogDiverged = errors.New("a shard's leader lacks entries that are committed on this node")
 )
+
+// SealedError reports that a shard cannot be read because it has been split. Its children are in the map from Version on.
+type SealedError struct {
+	Shard   uint32
+	Version uint64
+}
+
+// Error names the map version that the caller needs.
+func (e *SealedError) Error() string {
+	return fmt.Sprintf("shard %d was split in map version %d", e.Shard, e.Version)
+}
 
 // NotLeaderError reports that this replica does not lead the shard. The request had no effect. Store is the leader's
 // store, or empty if the leader is unknown.

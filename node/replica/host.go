@@ -59,6 +59,8 @@ type HostConfig struct {
 	// OnVerify receives a snapshot of the rows to verify, and must close it. It is called on the loop goroutine and
 	// must not block. If nil, nothing is verified.
 	OnVerify func(v Verify, rows store.Snapshot)
+	// OnSealed is called for each Sealed event, on the loop goroutine, and must not block. It may be nil.
+	OnSealed func(parent uint32, s SplitStatus)
 	// Room returns the capacity for new work: how many bytes may be admitted until the next call, or math.MaxInt for
 	// no limit. busy is the fraction of the time since the previous call that the loop spent working. Room is called
 	// four times a second while there is work, on a goroutine of its own. If nil, only the engine's pressure limits
@@ -96,6 +98,10 @@ type Host struct {
 	awake <-chan time.Time
 	// stagger fires when the next staggered candidacy may start.
 	stagger *time.Timer
+	// copyPause fires when a split's copy may continue. It is nil unless the copy is paused.
+	copyPause <-chan time.Time
+	// pressed is true if the engine was under write pressure when it was last sampled.
+	pressed atomic.Bool
 
 	mu       sync.RWMutex
 	statuses map[uint32]Status
@@ -177,11 +183,14 @@ func (h *Host) Do(ctx context.Context, shard uint32, cmd *storagev1.Command) (fs
 
 // Read returns when the shard's committed rows on this store include everything that was acknowledged before the call.
 // The caller can then read them with store.Reader. If stale is true, Read only checks that the store has the shard.
+// Either kind of read fails with a SealedError once the replica is sealed.
 func (h *Host) Read(ctx context.Context, shard uint32, stale bool) error {
-	if _, ok := h.StatusOf(shard); !ok {
+	switch s, ok := h.StatusOf(shard); {
+	case !ok:
 		return ErrNoReplica
-	}
-	if stale {
+	case s.Split.Sealed:
+		return &SealedError{Shard: shard, Version: s.Split.Version}
+	case stale:
 		return nil
 	}
 	ch := make(chan error, 1)

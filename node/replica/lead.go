@@ -67,15 +67,18 @@ func (c *Core) takeLead(r *replica) {
 		term: r.hard.term, lastSeen: map[uint64]int{}, respondedAt: map[uint64]time.Time{}, announcements: newAnnouncements(),
 	}
 	r.tally.ledTerms = append(r.tally.ledTerms, r.lead.term)
-	r.members.reportedGen, r.members.changeIn, r.members.caughtUp, r.members.seals = 0, 0, nil, 0
+	r.members.reportedGen, r.members.changeIn, r.members.caughtUp, r.members.confirms = 0, 0, nil, 0
 	r.campaignIn = -1
 	r.skipTicks = (heartbeatTicks - c.ticks%heartbeatTicks) % heartbeatTicks
 	c.counters.LeadershipsGained++
+	if r.split.sealReported {
+		r.lead.lease = leaseHeld // a sealed shard needs none
+	}
 	if r.lead.term <= r.floor {
 		c.giveUp(r)
 		return
 	}
-	c.emit(Event{Kind: LeaseWanted, Shard: r.shard, Term: r.lead.term})
+	c.emitLeadership(r, Event{Kind: LeaseWanted, Shard: r.shard, Term: r.lead.term})
 }
 
 // stepDown ends this replica's leadership. Proposed commands fail as ambiguous, and queued commands are rejected.
@@ -86,7 +89,7 @@ func (c *Core) stepDown(r *replica) {
 	c.failInflight(r)
 	c.refuseQueue(r, r.notLeader())
 	c.failReads(r, r.notLeader())
-	c.emit(Event{Kind: SteppedDown, Shard: r.shard, Term: was.term, WasEstablished: was.established})
+	c.emitLeadership(r, Event{Kind: SteppedDown, Shard: r.shard, Term: was.term, WasEstablished: was.established})
 	if r.onlyVoter() && r.floor < maxFloor {
 		r.campaignIn = campaignTicks
 	}
@@ -136,7 +139,7 @@ func (c *Core) advanceLease(r *replica) {
 	}
 	if l.lease == leaseNone && l.ticks-l.requestedAt >= leaseRetryTicks {
 		l.requestedAt = l.ticks
-		c.emit(Event{Kind: LeaseWanted, Shard: r.shard, Term: l.term})
+		c.emitLeadership(r, Event{Kind: LeaseWanted, Shard: r.shard, Term: l.term})
 	}
 }
 
@@ -147,7 +150,14 @@ func (c *Core) establish(r *replica) {
 		return
 	}
 	l.established = true
-	c.emit(Event{Kind: Established, Shard: r.shard, Term: l.term})
+	c.emitLeadership(r, Event{Kind: Established, Shard: r.shard, Term: l.term})
+}
+
+// emitLeadership emits an event about r's leadership, unless the shard is sealed.
+func (c *Core) emitLeadership(r *replica, e Event) {
+	if !r.split.sealReported {
+		c.emit(e)
+	}
 }
 
 func (c *Core) emit(e Event) { c.out.Events = append(c.out.Events, e) }

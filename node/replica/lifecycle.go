@@ -21,6 +21,8 @@ var (
 	// ErrReplicaGone means that a replica with this id or a higher one has been removed from this store. Ids are not
 	// reused.
 	ErrReplicaGone = errors.New("the replica has been removed from this store")
+	// ErrSplitPending means that the shard's rows are being copied from its parent on this store.
+	ErrSplitPending = errors.New("the shard is being split from its parent on this store")
 )
 
 func tombstoneKey(shard uint32) []byte {
@@ -45,7 +47,10 @@ func loadTombstone(source store.Source, shard uint32) (next uint64, err error) {
 //
 // Call it only for a replica listed in a control plane record of generation gen, never in response to a message. The
 // replica may be removed once a configuration without it has been published at that generation (Status.Gen) or later.
-// CreateLearner returns ErrReplicaStands or ErrReplicaGone if the replica must not be created.
+// CreateLearner returns ErrReplicaStands, ErrReplicaGone or ErrSplitPending if the replica must not be created.
+//
+// Do not call it for the child of a split while a Host runs the parent on this store, because the parent may begin its copy at
+// the same moment. Once the parent is removed, a child that the store never started may be created under its inherited id.
 func CreateLearner(engine store.Engine, shard uint32, id, gen uint64) error {
 	if err := createLearner(engine, shard, id, gen, Faults{}); err != nil {
 		return fmt.Errorf("create replica %d of shard %d: %w", id, shard, err)
@@ -63,21 +68,25 @@ func createLearner(engine store.Engine, shard uint32, id, gen uint64, faults Fau
 	case id < next && !faults.ReusedReplicaID:
 		return ErrReplicaGone
 	}
+	// Look for a copy first, because a turn may replace it by a replica between the two reads.
+	lc, err := findCopy(engine, shard)
+	if err != nil {
+		return err
+	}
 	_, exists, err := engine.Get(rowKey(shard, fsm.KindConfState))
 	switch {
 	case err != nil:
 		return err
 	case exists:
 		return ErrReplicaStands
+	case lc != nil:
+		return ErrSplitPending
 	}
 	b := engine.NewBatch()
 	if faults.ReusedReplicaID {
 		b.Delete(tombstoneKey(shard))
 	}
-	b.Set(rowKey(shard, fsm.KindConfState), encodeIdentity(identity{id: id, conf: &raftpb.ConfState{}, gen: gen}))
-	b.Set(rowKey(shard, fsm.KindHardState), encodeHardState(hardState{}))
-	b.Set(rowKey(shard, fsm.KindApplied), encodeApplied(appliedState{}))
-	b.Set(rowKey(shard, fsm.KindTruncated), encodePosition(position{}))
+	writeNewReplica(b, shard, identity{id: id, conf: &raftpb.ConfState{}, gen: gen}, position{}, 0)
 	wait, err := engine.Commit(b, true)
 	if err != nil {
 		return err
@@ -180,7 +189,7 @@ func (c *Core) Add(s ReplicaState) error {
 }
 
 // Remove destroys the shard's replica: it syncs a tombstone and then deletes the rows. Pending commands and reads
-// fail. done is called when the rows are deleted.
+// fail. done is called when the rows are deleted. The copy for a split is deleted too, but children that have started remain.
 func (c *Core) Remove(shard uint32, done func(error)) {
 	if gone := c.removalOf(shard); gone != nil {
 		gone.done = append(gone.done, done)
@@ -204,7 +213,7 @@ func (c *Core) Remove(shard uint32, done func(error)) {
 	c.refuseQueue(r, ErrNoReplica)
 	c.failReads(r, ErrNoReplica)
 	if r.lead != nil {
-		c.emit(Event{Kind: SteppedDown, Shard: shard, Term: r.lead.term, WasEstablished: r.lead.established})
+		c.emitLeadership(r, Event{Kind: SteppedDown, Shard: shard, Term: r.lead.term, WasEstablished: r.lead.established})
 		r.lead = nil
 	}
 	c.dropTransfers(r)
@@ -242,6 +251,9 @@ func (c *Core) driveRemovals(w *write) error {
 			return fmt.Errorf("read tombstone of shard %d: %w", gone.shard, err)
 		}
 		w.batch.Set(tombstoneKey(gone.shard), encodeTombstone(max(next, gone.next)))
+		if err := discardStoredCopy(c.engine, w.batch, gone.shard); err != nil {
+			return fmt.Errorf("discard the copy of shard %d: %w", gone.shard, err)
+		}
 		w.tombstones = append(w.tombstones, gone)
 	}
 	return nil

@@ -26,6 +26,7 @@ func (h *Host) loop(ctx context.Context) error {
 			busy = h.checkNewIDs()
 		}
 		busy = h.keepPieces() || busy
+		busy = h.copyPieces() || busy
 		if stop == nil && h.core.Idle() && !h.core.HasWork() {
 			return nil
 		}
@@ -82,6 +83,8 @@ func (h *Host) next(stop <-chan struct{}, deadline <-chan time.Time, busy bool) 
 	case <-h.awake:
 		h.awake = nil
 		h.now()
+	case <-h.copyPause:
+		h.copyPause = nil
 	case <-stagger:
 		h.stagger = nil
 		h.core.Stagger()
@@ -156,13 +159,18 @@ func (h *Host) turn() error {
 		h.cfg.Hooks.Turn(took)
 	}
 	if turn.Wrote {
-		h.quiet = 0
-		select {
-		case h.turned <- struct{}{}:
-		default:
-		}
+		h.noteWrite()
 	}
 	return nil
+}
+
+// noteWrite records that the store is not idle, and has the engine's pressure sampled.
+func (h *Host) noteWrite() {
+	h.quiet = 0
+	select {
+	case h.turned <- struct{}{}:
+	default:
+	}
 }
 
 // checkNewIDs runs Core.CheckNewIDs and counts the time as work.
@@ -197,6 +205,10 @@ func (h *Host) dispatch(e Event) {
 	case Applied:
 		if listener != nil {
 			listener.OnApplied(e.Shard, e.Effects)
+		}
+	case Sealed:
+		if h.cfg.OnSealed != nil {
+			h.cfg.OnSealed(e.Shard, e.Split)
 		}
 	case Changed:
 		if h.cfg.OnChanged != nil {

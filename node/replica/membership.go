@@ -59,16 +59,16 @@ type membership struct {
 	changeIn int
 	// caughtUp counts, for each learner, the consecutive ticks for which it has been caught up.
 	caughtUp map[uint64]int
-	// seals is how many of the sealEntries have been proposed since the configuration was applied. sealedAt is the
+	// confirms is how many of the confirmEntries have been proposed since the configuration was applied. confirmedAt is the
 	// last index of the log just before the latest one was appended.
-	seals    int
-	sealedAt uint64
+	confirms    int
+	confirmedAt uint64
 }
 
-// sealEntries is how many empty entries must follow a configuration before every voter is known to have it durably. A
+// confirmEntries is how many empty entries must follow a configuration before every voter is known to have it durably. A
 // replica that has the first on disk has learned that the configuration is committed, and therefore applies it. The
 // second is sent only after that is known, so a replica that has it on disk has also synced the applied configuration.
-const sealEntries = 2
+const confirmEntries = 2
 
 func (m *membership) wants(id uint64) bool { return m.wanted != nil && m.wanted.has(id) }
 
@@ -144,30 +144,30 @@ func (c *Core) tickMembership(r *replica) {
 		}
 	}
 	m.caughtUp = keeping
-	r.seal()
+	r.confirm()
 }
 
-// seal proposes the next of the sealEntries once every voter has the previous one. It is called between turns, so any
+// confirm proposes the next of the confirmEntries once every voter has the previous one. It is called between turns, so any
 // entry after the current end of the log was proposed after the configuration was applied.
-func (r *replica) seal() {
+func (r *replica) confirm() {
 	m := &r.members
-	if !r.lead.established || r.transferTicks > 0 || m.seals == sealEntries || !r.arrived() {
+	if !r.lead.established || r.transferTicks > 0 || m.confirms == confirmEntries || !r.arrived() {
 		return
 	}
-	if m.seals > 0 && !r.allHave(m.sealedAt+1) {
+	if m.confirms > 0 && !r.allHave(m.confirmedAt+1) {
 		return
 	}
 	// An error means that raft cannot accept the proposal now. The next tick retries it.
 	if r.node.Propose(nil) == nil {
-		m.seals, m.sealedAt = m.seals+1, r.log.last
+		m.confirms, m.confirmedAt = m.confirms+1, r.log.last
 	}
 }
 
-// sealed reports whether every voter has the applied configuration on disk. Until then the removed replicas must not
+// confirmed reports whether every voter has the applied configuration on disk. Until then the removed replicas must not
 // be destroyed: a voter that has not applied the configuration still needs their votes, and would wait for them
 // forever.
-func (r *replica) sealed() bool {
-	return r.onlyVoter() || r.members.seals == sealEntries && r.allHave(r.members.sealedAt+1)
+func (r *replica) confirmed() bool {
+	return r.onlyVoter() || r.members.confirms == confirmEntries && r.allHave(r.members.confirmedAt+1)
 }
 
 // allHave reports whether every voter has the log up to index on disk.
@@ -197,14 +197,14 @@ func (c *Core) advanceMembership(r *replica) {
 		return
 	}
 	if r.arrived() {
-		if !r.sealed() {
+		if !r.confirmed() {
 			return
 		}
 		m.reportedGen = m.wanted.Gen
 		c.emit(Event{Kind: Changed, Shard: r.shard, Term: r.lead.term, Gen: m.reportedGen, Conf: confOf(r.conf)})
 		return
 	}
-	if m.changeIn > 0 || r.transferTicks > 0 || c.stopping || c.anySuspect(r) {
+	if m.changeIn > 0 || r.transferTicks > 0 || c.stopping || c.anySuspect(r) || r.isMembershipFrozen() {
 		return
 	}
 	missing, learners, surplus := r.compare()
@@ -312,7 +312,7 @@ func (r *replica) noteConf(conf *raftpb.ConfState, context []byte) {
 	if gen, n := binary.Uvarint(context); n > 0 {
 		r.gen = max(r.gen, gen)
 	}
-	r.members.changeIn, r.members.reportedGen, r.members.seals = 0, 0, 0
+	r.members.changeIn, r.members.reportedGen, r.members.confirms = 0, 0, 0
 }
 
 // progress returns the leader's replication progress for one replica.

@@ -103,6 +103,7 @@ func (h *Host) watchPressure(ctx context.Context, engine store.Engine) error {
 			}
 		}
 		bytes := capacityUnder(engine.Metrics().Pressure)
+		h.pressed.Store(bytes != math.MaxInt)
 		if h.cfg.Room != nil {
 			now, total := time.Now(), h.worked.Load()
 			bytes = min(bytes, h.cfg.Room(float64(total-worked)/float64(max(now.Sub(sampled), 1))))

@@ -189,13 +189,21 @@ func (c *Core) failInflight(r *replica) {
 
 // refuseQueue fails all queued commands, none of which has been proposed, with err.
 func (c *Core) refuseQueue(r *replica, err error) {
+	for _, p := range c.takeQueue(r) {
+		c.refuse(p, err)
+	}
+}
+
+// takeQueue empties the replica's queue and returns its proposals.
+func (c *Core) takeQueue(r *replica) (taken []Proposal) {
 	for _, l := range []lane{r.queue.accepted, r.queue.sheddable} {
 		for _, p := range l.waiting {
-			c.refuse(p.Proposal, err)
+			taken = append(taken, p.Proposal)
 		}
 		c.queuedBytes -= l.bytes
 	}
 	r.queue = queue{}
+	return taken
 }
 
 // appendEntryHead, appendEntryCommand and appendEntryTail encode a storagev1.Entry from commands that are already

@@ -88,6 +88,7 @@ type replica struct {
 	reads     reads
 	tally     tally
 	freshness freshness
+	split     splitState
 }
 
 func openReplica(c *Core, s ReplicaState) (*replica, error) {
@@ -102,6 +103,7 @@ func openReplica(c *Core, s ReplicaState) (*replica, error) {
 	r.log.state = func() (position, *raftpb.ConfState) { return r.applied.position, r.conf }
 	r.log.keepsTail = c.cfg.Faults.TruncateByIndexAlone
 	r.state.rows = r.rows
+	r.split.copy = s.copy
 	if err := r.openMachine(c); err != nil {
 		return nil, err
 	}
@@ -142,6 +144,10 @@ func (r *replica) openMachine(c *Core) error {
 // onlyVoter reports whether the group has no other voter. Such a replica elects itself and needs no heartbeats.
 func (r *replica) onlyVoter() bool {
 	return len(r.conf.Voters) == 1 && r.conf.Voters[0] == r.id && len(r.conf.VotersOutgoing) == 0
+}
+
+func (r *replica) identity() identity {
+	return identity{id: r.id, conf: r.conf, gen: r.gen, stores: r.stores}
 }
 
 func (r *replica) leads() bool { return r.lead != nil }
@@ -198,6 +204,9 @@ func (r *replica) campaign() {
 // drive runs one replica's part of a turn. It proposes and handles raft's output until there is none left or maxPasses
 // is reached.
 func (c *Core) drive(r *replica, w *write) error {
+	if err := c.followSplit(r, w); err != nil {
+		return err
+	}
 	if r.campaignIn == 0 {
 		r.campaign()
 	}
@@ -205,7 +214,7 @@ func (c *Core) drive(r *replica, w *write) error {
 		c.appendLog(r, r.deferredAppend, w)
 		r.deferredAppend = nil
 	}
-	if err := c.applyWaiting(r); err != nil {
+	if err := c.applyWaiting(r, w); err != nil {
 		return err
 	}
 	for range maxPasses {
@@ -234,15 +243,17 @@ func (c *Core) drive(r *replica, w *write) error {
 		r.identityDirty = false
 		// This bypasses the recorder: the row holds the replica's own id, and the hash chain must be equal on all
 		// replicas.
-		own := identity{id: r.id, conf: r.conf, gen: r.gen, stores: r.stores}
-		r.rows.Set([]byte{fsm.KindConfState}, encodeIdentity(own))
+		r.rows.Set([]byte{fsm.KindConfState}, encodeIdentity(r.identity()))
 	}
 	if r.appliedDirty {
 		r.appliedDirty = false
 		c.writeApplied(r, w)
 	}
+	if lc := r.split.copy; lc != nil && lc.unsaved {
+		lc.save(w.batch)
+	}
 	if c.cfg.Faults.IdempotencyApart {
-		return r.rows.Flush(splitBatch{w.batch, w.apart})
+		return r.rows.Flush(divertingBatch{w.batch, w.apart})
 	}
 	return r.rows.Flush(w.batch)
 }
@@ -284,7 +295,7 @@ func (c *Core) handle(r *replica, rd raft.Ready, w *write) error {
 			c.appendLog(r, m, w)
 		case raft.LocalApplyThread:
 			r.applies = append(r.applies, m)
-			if err := c.applyWaiting(r); err != nil {
+			if err := c.applyWaiting(r, w); err != nil {
 				return err
 			}
 		default:

@@ -87,6 +87,9 @@ func BeginAnew(engine store.Engine, shard uint32, id uint64, state func(store.Ba
 		return fmt.Errorf("recreate shard %d: %w", shard, err)
 	}
 	b := engine.NewBatch()
+	if err := discardStoredCopy(engine, b, shard); err != nil {
+		return fmt.Errorf("recreate shard %d: %w", shard, err)
+	}
 	b.DeleteRange(store.Span(shard))
 	b.Set(tombstoneKey(shard), encodeTombstone(id))
 	Seed{Shard: shard, ID: id, Voters: []uint64{id}}.write(b)

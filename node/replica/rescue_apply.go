@@ -12,7 +12,7 @@ import (
 // durable. The entries must be applied first, because they refer to each other's results, such as the fencing number of a lease.
 //
 // The store must not be running, and MakeSole must have made the replica the only member of its group. Every later member starts from
-// a snapshot, and so has the amended rows too.
+// a snapshot, and so has the amended rows too. So do the children of a split that have not started, because their copy is discarded.
 func ApplyAndAmend(engine store.Engine, shard uint32, amend func(fsm.State)) error {
 	state, exists, err := Load(engine, shard)
 	if err != nil {
@@ -20,6 +20,9 @@ func ApplyAndAmend(engine store.Engine, shard uint32, amend func(fsm.State)) err
 	}
 	if conf := state.Conf(); !exists || len(conf.Voters) != 1 || conf.Voters[0] != state.ID {
 		return fmt.Errorf("amend shard %d: its replica is not the only member of its group", shard)
+	}
+	if err := state.discardCopy(engine); err != nil {
+		return fmt.Errorf("amend shard %d: %w", shard, err)
 	}
 	rows := store.NewShard(engine, shard, store.NewCache(0))
 	var machine *fsm.Machine
@@ -39,6 +42,18 @@ func ApplyAndAmend(engine store.Engine, shard uint32, amend func(fsm.State)) err
 		return fmt.Errorf("apply the log of shard %d: %w", shard, err)
 	}
 	return nil
+}
+
+// discardCopy deletes the replica's copy for a split, if it has one.
+func (s *ReplicaState) discardCopy(engine store.Engine) error {
+	if s.copy == nil {
+		return nil
+	}
+	b := engine.NewBatch()
+	s.copy.discard(b)
+	s.copy = nil
+	_, err := engine.Commit(b, false)
+	return err
 }
 
 // applyNext applies as many of the next entries as fit in one message.

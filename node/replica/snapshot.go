@@ -121,12 +121,15 @@ func (c *Core) StepSnapshot(got Received) {
 // beginInstall is called when raft accepts a snapshot. The accompanying hard state must be durable before the snapshot
 // is installed. No Ready is taken from the replica until the installation is complete.
 func (c *Core) beginInstall(r *replica, m *raftpb.Message, w *write) error {
-	if err := c.applyAll(r); err != nil {
+	if err := c.applyAll(r, w); err != nil {
 		return err
 	}
 	at := m.GetSnapshot().GetMetadata()
 	if r.incoming == nil || r.incoming.applied.index != at.GetIndex() || r.incoming.applied.term != at.GetTerm() {
 		panic(fmt.Sprintf("replica: shard %d: raft accepted a snapshot at index %d that was never received", r.shard, at.GetIndex()))
+	}
+	if !c.cfg.Faults.SplitKeepsStaleCopy {
+		r.split.discard(w.batch) // the entries that the snapshot skips are never mirrored
 	}
 	r.installing = &installation{got: r.incoming, append: m}
 	r.incoming = nil

@@ -35,6 +35,8 @@ type Status struct {
 	Queued int
 	// Rows counts the state machine's reads and writes.
 	Rows store.Counters
+	// Split describes the shard's split. A sealed replica is never Established.
+	Split SplitStatus
 
 	// currentAt is when the rows were last known to be current; see Host.Staleness.
 	currentAt time.Time
@@ -46,13 +48,13 @@ func (c *Core) statusOf(r *replica) Status {
 		Applied: r.applied.index, Commit: max(r.hard.commit, r.applied.index),
 		LogFirst: r.log.truncated.index + 1, LogLast: r.log.last, LogBytes: r.log.bytes, CatchUpLogBytes: r.catchUpBytes(),
 		Conf: r.view, Gen: r.gen, Installing: r.installing != nil,
-		Queued: r.queue.len(), Rows: r.rows.Counters(), currentAt: r.freshness.currentAt,
+		Queued: r.queue.len(), Rows: r.rows.Counters(), Split: r.splitStatus(), currentAt: r.freshness.currentAt,
 	}
 	if r.soft.Lead == r.id && r.soft.RaftState == raft.StateLeader {
 		s.LeaderStore = c.cfg.Store
 	}
 	if l := r.lead; l != nil {
-		s.Leader, s.Established = true, l.established
+		s.Leader, s.Established = true, l.established && !s.Split.Sealed
 		s.Degraded = l.established && l.lease != leaseHeld
 	}
 	return s

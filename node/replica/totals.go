@@ -32,13 +32,13 @@ func (t *tally) led(term uint64) bool {
 }
 
 // applyCounting applies an entry of the given term, and counts its events if this process proposed it.
-func (c *Core) applyCounting(r *replica, index, term uint64, entry *storagev1.Entry) ([]fsm.Result, fsm.Effects) {
+func (c *Core) applyCounting(r *replica, state fsm.State, index, term uint64, entry *storagev1.Entry) ([]fsm.Result, fsm.Effects) {
 	machine, counts := r.machine.(totaler)
 	if !r.tally.led(term) || !counts {
-		return r.machine.Apply(&r.state, index, entry)
+		return r.machine.Apply(state, index, entry)
 	}
 	before := machine.Totals()
-	results, effects := r.machine.Apply(&r.state, index, entry)
+	results, effects := r.machine.Apply(state, index, entry)
 	c.counters.Events.AddGrowth(before, machine.Totals())
 	return results, effects
 }

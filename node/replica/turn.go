@@ -82,6 +82,9 @@ const (
 	// Changed means that the group has reached Conf, the desired configuration of generation Gen, and that every voter
 	// has it on disk. Replicas that are not in it may now be removed.
 	Changed
+	// Sealed means that the shard has been split and serves no more requests. Every replica emits it once after each start of the
+	// Core. A leader emits SteppedDown first, and no later leadership of the shard is reported.
+	Sealed
 )
 
 // Event describes something that happened to a shard.
@@ -95,6 +98,8 @@ type Event struct {
 
 	Gen  uint64
 	Conf Conf
+
+	Split SplitStatus
 }
 
 // Counters are a store's cumulative statistics. They never decrease.

@@ -33,10 +33,10 @@ func (c *Core) requestVerifies(r *replica, ids []string) {
 
 // applyAll applies all pending entries and drops the shard's verification requests, because a snapshot is about to
 // replace the rows.
-func (c *Core) applyAll(r *replica) error {
+func (c *Core) applyAll(r *replica, w *write) error {
 	for len(r.applies) > 0 {
 		r.verifying = false
-		if err := c.applyWaiting(r); err != nil {
+		if err := c.applyWaiting(r, w); err != nil {
 			return err
 		}
 	}

@@ -1,0 +1,194 @@
+package replica
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/store"
+	"go.etcd.io/raft/v3/raftpb"
+
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// Every replica must create the children with the same membership, whether it applies the seal or receives a later snapshot. The
+// parent's configuration is therefore frozen while its meta row has a split: the leader proposes no change, and one that is
+// already in the log is skipped. Only a joint configuration may still end, and the seal is not proposed until it has.
+
+// childCandidacyDelay is how many StaggerIntervals the other replicas leave the parent's leader to win a child's first election.
+const childCandidacyDelay = 8
+
+func (r *replica) isMembershipFrozen() bool { return r.meta().GetSplit() != nil }
+
+// canProposeSeal reports whether the configuration is final for split, or the state machine is certain to refuse the seal.
+func (r *replica) canProposeSeal(split *storagev1.Split) bool {
+	meta := r.meta()
+	if meta.GetSplit().GetHeir() == split.GetHeir() {
+		return len(r.conf.GetVotersOutgoing()) == 0
+	}
+	return split.GetHeir() <= meta.GetCancelledHeir()
+}
+
+// hasStarted reports whether this store has, or has removed, a replica of either child. Creating that replica again would erase its
+// log and its votes. If the other child is missing, it starts from a snapshot like any new replica.
+func hasStarted(source store.Source, split *storagev1.Split) (bool, error) {
+	for _, child := range childrenOf(split) {
+		for _, key := range [][]byte{rowKey(child, fsm.KindConfState), tombstoneKey(child)} {
+			if _, exists, err := source.Get(key); err != nil || exists {
+				return exists, err
+			}
+		}
+	}
+	return false, nil
+}
+
+// createChildren turns a complete copy of a sealed parent into two replicas, whose logs begin after the seal. Their hash chains
+// begin at 0, because a snapshot does not carry the parent's chain as of the seal.
+//
+// b needs no sync. A child makes no promise before a sync of its own, which covers b too.
+func (lc *localCopy) createChildren(b store.Batch, meta *storagev1.Meta, parent identity, parentTerm uint64) {
+	lc.rows.Finish(meta, lc.childrenIn(b))
+	start := position{index: meta.Seal.Index, term: meta.Seal.Term}
+	term := start.term
+	if len(parent.conf.GetVoters()) == 1 {
+		term = parentTerm // a rescue may have raised it
+	}
+	for _, child := range childrenOf(meta.Split) {
+		writeNewReplica(b, child, parent, start, term)
+	}
+	b.Delete(copyKey(meta.Split.Parent))
+}
+
+// birth stands for two children that a turn has created, and that start once its batch is committed.
+type birth struct {
+	parent *replica
+	copy   *localCopy
+}
+
+// startChildren opens new children. The parent's leader campaigns for both in the next turn.
+func (c *Core) startChildren(born birth) error {
+	if c.stopping {
+		return nil
+	}
+	for i, shard := range childrenOf(born.copy.rows.Split()) {
+		state, _, err := Load(c.engine, shard)
+		if err == nil {
+			err = c.Add(state)
+		}
+		if err != nil {
+			return fmt.Errorf("start a child of shard %d: %w", born.parent.shard, err)
+		}
+		child := c.byID[shard]
+		child.candidacyTries = candidacyTries
+		if born.parent.leads() {
+			c.startCandidacy(child)
+		} else if child.votes() {
+			c.scheduleCandidacy(child, childCandidacyDelay+2*c.candidacyOrder(child))
+		}
+		if early := born.copy.preVotes[i]; early.from != "" {
+			c.Step(early.from, early.message)
+		}
+	}
+	return nil
+}
+
+// earlyMessage is a message for a replica that does not exist yet, with its sender's store.
+type earlyMessage struct {
+	from    string
+	message PeerMessage
+}
+
+// keepForChild keeps a request for a pre-vote if it is for a future child. The request closely follows the seal's commit index, so
+// it often arrives before the turn that applies the seal. Dropping it would prolong the pause until the next candidacy.
+func (c *Core) keepForChild(from string, m PeerMessage) {
+	if m.Message.GetType() != raftpb.MsgPreVote {
+		return
+	}
+	for _, r := range c.all {
+		if lc := r.split.copy; lc != nil {
+			if i := slices.Index(childrenOf(lc.rows.Split()), m.Shard); i >= 0 {
+				lc.preVotes[i] = earlyMessage{from, m}
+			}
+		}
+	}
+}
+
+// reportSeal ends the parent's service, once. Its group still elects leaders so that lagging replicas learn of the seal, but those
+// leaderships are neither recorded nor reported.
+func (c *Core) reportSeal(r *replica) {
+	if r.split.sealReported {
+		return
+	}
+	if l := r.lead; l != nil {
+		c.emitLeadership(r, Event{Kind: SteppedDown, Shard: r.shard, Term: l.term, WasEstablished: l.established})
+		l.lease = leaseHeld
+	}
+	r.split.sealReported = true
+	r.rows.Release()
+	for _, p := range c.takeQueue(r) {
+		c.Propose(p) // refused at once, unless it repeats the split
+	}
+	if err := c.refusalOfReads(r); err != nil {
+		c.failReads(r, err)
+	}
+	c.emit(Event{Kind: Sealed, Shard: r.shard, Term: r.meta().Seal.Term, Split: r.splitStatus()})
+}
+
+// refusesAsSealed reports whether the state machine would refuse p because the shard is sealed. A seal is permanent, so any replica
+// can respond without a log entry, whose outcome would be ambiguous if the parent were retired meanwhile.
+func (r *replica) refusesAsSealed(p Proposal) bool {
+	return r.split.sealReported && p.Command.GetBeginSplit() == nil && p.Command.GetSealSplit() == nil
+}
+
+func (c *Core) refuseAsSealed(r *replica, p Proposal) {
+	c.out.Results = append(c.out.Results, Delivery{done: p.Done, result: fsm.Result{Refusal: fsm.SealedRefusal(r.meta().Split)}})
+}
+
+// refusalOfReads returns a SealedError if the replica is sealed, and nil otherwise.
+func (c *Core) refusalOfReads(r *replica) error {
+	meta := r.meta()
+	if meta.GetSeal() == nil || c.cfg.Faults.SealedParentReads {
+		return nil
+	}
+	return &SealedError{Shard: r.shard, Version: meta.Split.MapVersion}
+}
+
+// DeriveChildren creates the children of a sealed parent as a running store would, and returns when they are durable. It does
+// nothing if the store has no sealed replica of the parent, or has started the children. The store must not be running.
+func DeriveChildren(engine store.Engine, parent uint32) error {
+	if err := deriveChildren(engine, parent); err != nil {
+		return fmt.Errorf("derive the children of shard %d: %w", parent, err)
+	}
+	return nil
+}
+
+func deriveChildren(engine store.Engine, parent uint32) error {
+	state, exists, err := Load(engine, parent)
+	if err != nil || !exists {
+		return err
+	}
+	rows := store.NewShard(engine, parent, store.NewCache(0))
+	var meta *storagev1.Meta
+	if err := guard(rows, func() { meta = fsm.ReadMeta(rows) }); err != nil || meta.Seal == nil {
+		return err
+	}
+	if started, err := hasStarted(engine, meta.Split); err != nil || started {
+		return err
+	}
+	if err := state.discardCopy(engine); err != nil {
+		return err
+	}
+	lc := newLocalCopy(meta.Split, state.applied.index)
+	for lc.state == CopyRunning {
+		if err := lc.step(engine, rows, copyPieceRows); err != nil {
+			return err
+		}
+	}
+	b := engine.NewBatch()
+	lc.createChildren(b, meta, identity{id: state.ID, conf: state.conf, gen: state.gen, stores: state.Stores}, state.hard.term)
+	wait, err := engine.Commit(b, true)
+	if err != nil {
+		return err
+	}
+	return wait()
+}

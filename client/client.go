@@ -62,6 +62,7 @@ type Client struct {
 	restores   carillonv1connect.RestoreServiceClient
 	reconciler carillonv1connect.ReconcileServiceClient
 	repairs    carillonv1connect.RepairServiceClient
+	splits     carillonv1connect.SplitServiceClient
 
 	checkHealth method[emptypb.Empty, wrapperspb.Int32Value]
 
@@ -195,6 +196,7 @@ func (c *Client) connect(doer connect.HTTPClient) {
 	c.restores = carillonv1connect.NewRestoreServiceClient(doer, base, opts)
 	c.reconciler = carillonv1connect.NewReconcileServiceClient(doer, base, opts)
 	c.repairs = carillonv1connect.NewRepairServiceClient(doer, base, opts)
+	c.splits = carillonv1connect.NewSplitServiceClient(doer, base, opts)
 
 	c.checkHealth = connect.NewClient[emptypb.Empty, wrapperspb.Int32Value](doer, base+healthProcedure, opts).CallUnary
 	c.prober = failover.Prober{Endpoints: c.endpoints, Check: c.check, Probe: c.probe}

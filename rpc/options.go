@@ -63,11 +63,12 @@ type Options struct {
 	Connected func() context.Context
 	// ClusterID identifies the cluster in event cursors, so that the cursor of another cluster is rejected.
 	ClusterID string
-	// Consumers stores event consumers, Backups exports the cluster's data, and Repairer repairs it. The calls that need one of them
-	// fail with failed_precondition if it is nil.
+	// Consumers stores event consumers, Backups exports the cluster's data, Repairer repairs it, and Splitter splits shards. The calls
+	// that need one of them fail with failed_precondition if it is nil.
 	Consumers backend.ConsumerStore
 	Backups   backend.BackupSource
 	Repairer  backend.Repairer
+	Splitter  backend.Splitter
 
 	// The remaining options connect the handler to a node's security. With their defaults every call is served, without rate
 	// limits and without an audit log.

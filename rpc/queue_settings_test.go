@@ -71,7 +71,7 @@ func TestALeaseCarriesTheTimeLeftInItsAttempt(t *testing.T) {
 	}
 }
 
-func TestSettingALimitPerKeyWarnsOnlyWithSeveralShards(t *testing.T) {
+func TestSettingALimitPerKeyWarnsEvenWithOneShard(t *testing.T) {
 	for shards := 1; shards <= 2; shards++ {
 		g := newGuardedScene(t)
 		g.handler = withHandlers(must(assemble(newFakeBackend(shards), Options{})))
@@ -88,7 +88,7 @@ func TestSettingALimitPerKeyWarnsOnlyWithSeveralShards(t *testing.T) {
 			{"PATCH /v1/queues/c", `{"keyConcurrency": 0}`, false},
 		} {
 			body := g.as("", c.call, c.body, http.StatusOK)
-			if warns := strings.Contains(body, "key_limit_per_shard") && strings.Contains(body, "--tag-id"); warns != (c.setsLimit && shards > 1) {
+			if warns := strings.Contains(body, "key_limit_per_shard") && strings.Contains(body, "--tag-id"); warns != c.setsLimit {
 				t.Errorf("%d shards, %s %s: %s", shards, c.call, c.body, body)
 			}
 		}

@@ -3,6 +3,7 @@ package rpc
 import (
 	"slices"
 
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/internal/eventlog"
 	"github.com/carillon-scheduler/carillon/internal/query"
 	"github.com/carillon-scheduler/carillon/internal/roster"
@@ -22,6 +23,7 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/repairs"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/restores"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/schedules"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/splits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/tenants"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/workers"
 	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
@@ -50,6 +52,7 @@ type services struct {
 	restores    *restores.Service
 	reconciler  *reconciliation.Service
 	repairs     *repairs.Service
+	splits      *splits.Service
 }
 
 // newServices gives each service the parts of b and opts that it uses. The defaults of opts have been filled in.
@@ -61,6 +64,10 @@ func newServices(b Backend, opts Options) *services {
 	consumers := opts.Consumers
 	if opts.Access != nil {
 		consumers = events.TokenGrantStore{ConsumerStore: consumers, Records: opts.Access}
+	}
+	lastSplit := func() backend.Split { return backend.Split{} }
+	if opts.Splitter != nil {
+		lastSplit = opts.Splitter.Last
 	}
 	return &services{
 		level: level,
@@ -80,7 +87,7 @@ func newServices(b Backend, opts Options) *services {
 		tenants:     &tenants.Service{Store: b, Usage: b, Clock: b},
 		pauses:      &pauses.Service{Store: b, Clock: b},
 		backlog:     &backlog.Service{Shards: shards, Tasks: b, Clock: b, Log: log},
-		cluster:     &cluster.Service{Status: b, Operator: b, Verifier: b, Clock: b},
+		cluster:     &cluster.Service{Status: b, Operator: b, Verifier: b, Clock: b, Shards: b, LastSplit: lastSplit},
 		events:      &events.Service{Log: eventLog, Shards: b, Clock: b, Stopping: opts.Stopping},
 		consumers:   &events.Consumers{Store: consumers, Log: eventLog, Clock: b},
 		credentials: &credentials.Service{Store: opts.Access},
@@ -89,6 +96,7 @@ func newServices(b Backend, opts Options) *services {
 		restores:    &restores.Service{Shards: shards, Clock: b, Log: log},
 		reconciler:  &reconciliation.Service{Shards: b, Clock: b, Calendar: opts.Calendar},
 		repairs:     &repairs.Service{Repairer: opts.Repairer},
+		splits:      &splits.Service{Splitter: opts.Splitter},
 	}
 }
 
@@ -153,5 +161,7 @@ func (s *services) methods(opts Options) []*transport.Method {
 			transport.Unary(s.backups.RecordBackup)),
 		transport.OnlyIf(opts.Repairer != nil, "this server was built without repair",
 			transport.Unary(s.repairs.PlanRepair), transport.Unary(s.repairs.ApplyRepair)),
+		transport.OnlyIf(opts.Splitter != nil, "this server was built without shard splits",
+			transport.Unary(s.splits.SplitShard), transport.Unary(s.splits.CancelSplit), transport.Unary(s.splits.GetSplit)),
 	)
 }

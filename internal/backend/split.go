@@ -12,6 +12,8 @@ type Splitter interface {
 	CancelSplit(ctx context.Context, shard uint32) (Split, error)
 	// SplitStatus returns the running split, or else the last one. Its Phase is empty if there is none.
 	SplitStatus(ctx context.Context) (Split, error)
+	// Last is SplitStatus from this node's cache. It does not block, and may be out of date.
+	Last() Split
 }
 
 // SplitRequest selects the shard to split.
@@ -43,6 +45,11 @@ const (
 	SplitCancelled SplitPhase = "cancelled"
 	SplitFailed    SplitPhase = "failed"
 )
+
+// Running reports whether a split in this phase has started and not ended.
+func (p SplitPhase) Running() bool {
+	return p == SplitCopying || p == SplitVerifying || p == SplitSealing || p == SplitRetiring || p == SplitCancelling
+}
 
 // Split describes one split. The heir gets the parent's slots from FirstSlot to Pivot-1, and the other child those from Pivot to LastSlot.
 type Split struct {

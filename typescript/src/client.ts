@@ -16,6 +16,7 @@ import { ReconcileService } from "./gen/carillon/v1/reconcile_service_pb.js";
 import { RepairService } from "./gen/carillon/v1/repair_service_pb.js";
 import { RestoreService } from "./gen/carillon/v1/restore_service_pb.js";
 import { ScheduleService } from "./gen/carillon/v1/schedule_service_pb.js";
+import { SplitService } from "./gen/carillon/v1/split_service_pb.js";
 import { TenantService } from "./gen/carillon/v1/tenant_service_pb.js";
 import { WorkerService } from "./gen/carillon/v1/worker_service_pb.js";
 import { RetryingTransport } from "./retry.js";
@@ -55,6 +56,7 @@ export class Carillon {
   readonly restores: Client<typeof RestoreService>;
   readonly reconcile: Client<typeof ReconcileService>;
   readonly repairs: Client<typeof RepairService>;
+  readonly splits: Client<typeof SplitService>;
   readonly #close: () => void;
 
   /** Takes a transport per node, and what closes them. See `connect` of `/node` and `/web`. */
@@ -77,6 +79,7 @@ export class Carillon {
     this.restores = createClient(RestoreService, transport);
     this.reconcile = createClient(ReconcileService, transport);
     this.repairs = createClient(RepairService, transport);
+    this.splits = createClient(SplitService, transport);
     this.#close = () => {
       transport.drop();
       close();

@@ -268,7 +268,11 @@ type GetClusterResponse struct {
 	// its leader did not respond, or time ran out. If it is not 0, tenants may be missing a larger tenant.
 	UncountedShards uint32 `protobuf:"varint,8,opt,name=uncounted_shards,json=uncountedShards,proto3" json:"uncounted_shards,omitempty"`
 	// The tenants and fairness keys with the most ready and recently started work. Set only if top_hot was requested.
-	Hot           *HotSpots `protobuf:"bytes,9,opt,name=hot,proto3" json:"hot,omitempty"`
+	Hot *HotSpots `protobuf:"bytes,9,opt,name=hot,proto3" json:"hot,omitempty"`
+	// The version of the shard map, which assigns slots to shards. Each split raises it by one.
+	MapVersion uint64 `protobuf:"varint,10,opt,name=map_version,json=mapVersion,proto3" json:"map_version,omitempty"`
+	// The running split. Unset if there is none.
+	Split         *Split `protobuf:"bytes,11,opt,name=split,proto3" json:"split,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -362,6 +366,20 @@ func (x *GetClusterResponse) GetUncountedShards() uint32 {
 func (x *GetClusterResponse) GetHot() *HotSpots {
 	if x != nil {
 		return x.Hot
+	}
+	return nil
+}
+
+func (x *GetClusterResponse) GetMapVersion() uint64 {
+	if x != nil {
+		return x.MapVersion
+	}
+	return 0
+}
+
+func (x *GetClusterResponse) GetSplit() *Split {
+	if x != nil {
+		return x.Split
 	}
 	return nil
 }
@@ -845,7 +863,7 @@ func (x *Locality) GetZone() string {
 // Shard is one Raft group, which holds a subset of the jobs.
 type Shard struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The shard's id, starting at 1.
+	// The shard's id, at least 1. The ids have gaps once a shard has been split.
 	Id uint32 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	// The name of the leader's node. Empty if there is no leader.
 	Leader string `protobuf:"bytes,2,opt,name=leader,proto3" json:"leader,omitempty"`
@@ -865,7 +883,9 @@ type Shard struct {
 	Members []*Replica `protobuf:"bytes,9,rep,name=members,proto3" json:"members,omitempty"`
 	// When every replica of the shard was last verified, whatever the result. Unset if that has not happened yet. Other
 	// nodes than the one that verified it report it a few seconds later.
-	LastVerified  *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=last_verified,json=lastVerified,proto3" json:"last_verified,omitempty"`
+	LastVerified *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=last_verified,json=lastVerified,proto3" json:"last_verified,omitempty"`
+	// The slots whose jobs the shard holds.
+	Slots         *SlotRange `protobuf:"bytes,11,opt,name=slots,proto3" json:"slots,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -966,6 +986,13 @@ func (x *Shard) GetMembers() []*Replica {
 func (x *Shard) GetLastVerified() *timestamppb.Timestamp {
 	if x != nil {
 		return x.LastVerified
+	}
+	return nil
+}
+
+func (x *Shard) GetSlots() *SlotRange {
+	if x != nil {
+		return x.Slots
 	}
 	return nil
 }
@@ -2587,11 +2614,11 @@ var File_carillon_v1_cluster_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_cluster_service_proto_rawDesc = "" +
 	"\n" +
-	"!carillon/v1/cluster_service.proto\x12\vcarillon.v1\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"M\n" +
+	"!carillon/v1/cluster_service.proto\x12\vcarillon.v1\x1a\x19carillon/v1/options.proto\x1a\x1fcarillon/v1/split_service.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"M\n" +
 	"\x11GetClusterRequest\x12\x1f\n" +
 	"\vtop_tenants\x18\x01 \x01(\rR\n" +
 	"topTenants\x12\x17\n" +
-	"\atop_hot\x18\x02 \x01(\rR\x06topHot\"\x9b\x03\n" +
+	"\atop_hot\x18\x02 \x01(\rR\x06topHot\"\xe6\x03\n" +
 	"\x12GetClusterResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12'\n" +
@@ -2602,7 +2629,11 @@ const file_carillon_v1_cluster_service_proto_rawDesc = "" +
 	"\x04time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x121\n" +
 	"\atenants\x18\a \x03(\v2\x17.carillon.v1.TenantLoadR\atenants\x12)\n" +
 	"\x10uncounted_shards\x18\b \x01(\rR\x0funcountedShards\x12'\n" +
-	"\x03hot\x18\t \x01(\v2\x15.carillon.v1.HotSpotsR\x03hot\"\x8f\x01\n" +
+	"\x03hot\x18\t \x01(\v2\x15.carillon.v1.HotSpotsR\x03hot\x12\x1f\n" +
+	"\vmap_version\x18\n" +
+	" \x01(\x04R\n" +
+	"mapVersion\x12(\n" +
+	"\x05split\x18\v \x01(\v2\x12.carillon.v1.SplitR\x05split\"\x8f\x01\n" +
 	"\bHotSpots\x12.\n" +
 	"\atenants\x18\x01 \x03(\v2\x14.carillon.v1.HotSpotR\atenants\x129\n" +
 	"\rfairness_keys\x18\x02 \x03(\v2\x14.carillon.v1.HotSpotR\ffairnessKeys\x12\x18\n" +
@@ -2646,7 +2677,7 @@ const file_carillon_v1_cluster_service_proto_rawDesc = "" +
 	"\blocality\x18\x16 \x01(\v2\x15.carillon.v1.LocalityR\blocality\"6\n" +
 	"\bLocality\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x12\x12\n" +
-	"\x04zone\x18\x02 \x01(\tR\x04zone\"\xe5\x02\n" +
+	"\x04zone\x18\x02 \x01(\tR\x04zone\"\x93\x03\n" +
 	"\x05Shard\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x14\n" +
@@ -2658,7 +2689,8 @@ const file_carillon_v1_cluster_service_proto_rawDesc = "" +
 	"\abacklog\x18\b \x01(\v2\x14.carillon.v1.BacklogR\abacklog\x12.\n" +
 	"\amembers\x18\t \x03(\v2\x14.carillon.v1.ReplicaR\amembers\x12?\n" +
 	"\rlast_verified\x18\n" +
-	" \x01(\v2\x1a.google.protobuf.TimestampR\flastVerified\"}\n" +
+	" \x01(\v2\x1a.google.protobuf.TimestampR\flastVerified\x12,\n" +
+	"\x05slots\x18\v \x01(\v2\x16.carillon.v1.SlotRangeR\x05slots\"}\n" +
 	"\aReplica\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
 	"\alearner\x18\x02 \x01(\bR\alearner\x12\x10\n" +
@@ -2843,7 +2875,9 @@ var file_carillon_v1_cluster_service_proto_goTypes = []any{
 	(*AdvanceClockRequest)(nil),    // 34: carillon.v1.AdvanceClockRequest
 	(*AdvanceClockResponse)(nil),   // 35: carillon.v1.AdvanceClockResponse
 	(*timestamppb.Timestamp)(nil),  // 36: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),    // 37: google.protobuf.Duration
+	(*Split)(nil),                  // 37: carillon.v1.Split
+	(*durationpb.Duration)(nil),    // 38: google.protobuf.Duration
+	(*SlotRange)(nil),              // 39: carillon.v1.SlotRange
 }
 var file_carillon_v1_cluster_service_proto_depIdxs = []int32{
 	8,  // 0: carillon.v1.GetClusterResponse.nodes:type_name -> carillon.v1.Node
@@ -2853,61 +2887,63 @@ var file_carillon_v1_cluster_service_proto_depIdxs = []int32{
 	36, // 4: carillon.v1.GetClusterResponse.time:type_name -> google.protobuf.Timestamp
 	7,  // 5: carillon.v1.GetClusterResponse.tenants:type_name -> carillon.v1.TenantLoad
 	5,  // 6: carillon.v1.GetClusterResponse.hot:type_name -> carillon.v1.HotSpots
-	6,  // 7: carillon.v1.HotSpots.tenants:type_name -> carillon.v1.HotSpot
-	6,  // 8: carillon.v1.HotSpots.fairness_keys:type_name -> carillon.v1.HotSpot
-	36, // 9: carillon.v1.Node.start_time:type_name -> google.protobuf.Timestamp
-	0,  // 10: carillon.v1.Node.state:type_name -> carillon.v1.StoreState
-	36, // 11: carillon.v1.Node.silent_since:type_name -> google.protobuf.Timestamp
-	1,  // 12: carillon.v1.Node.control_role:type_name -> carillon.v1.ControlRole
-	37, // 13: carillon.v1.Node.clock_offset:type_name -> google.protobuf.Duration
-	9,  // 14: carillon.v1.Node.locality:type_name -> carillon.v1.Locality
-	12, // 15: carillon.v1.Shard.backlog:type_name -> carillon.v1.Backlog
-	11, // 16: carillon.v1.Shard.members:type_name -> carillon.v1.Replica
-	36, // 17: carillon.v1.Shard.last_verified:type_name -> google.protobuf.Timestamp
-	36, // 18: carillon.v1.Backlog.oldest_waiting_time:type_name -> google.protobuf.Timestamp
-	36, // 19: carillon.v1.Alarm.since:type_name -> google.protobuf.Timestamp
-	16, // 20: carillon.v1.TransferLeaderResponse.transfers:type_name -> carillon.v1.LeaderTransfer
-	25, // 21: carillon.v1.DrainNodeResponse.change:type_name -> carillon.v1.NodeChange
-	25, // 22: carillon.v1.UndrainNodeResponse.change:type_name -> carillon.v1.NodeChange
-	25, // 23: carillon.v1.RemoveNodeResponse.change:type_name -> carillon.v1.NodeChange
-	25, // 24: carillon.v1.ReplaceStoreResponse.change:type_name -> carillon.v1.NodeChange
-	0,  // 25: carillon.v1.NodeChange.state:type_name -> carillon.v1.StoreState
-	2,  // 26: carillon.v1.VerifyClusterResponse.result:type_name -> carillon.v1.VerifyResult
-	28, // 27: carillon.v1.VerifyClusterResponse.shards:type_name -> carillon.v1.ShardVerification
-	2,  // 28: carillon.v1.ShardVerification.result:type_name -> carillon.v1.VerifyResult
-	29, // 29: carillon.v1.ShardVerification.replicas:type_name -> carillon.v1.ReplicaVerification
-	30, // 30: carillon.v1.ShardVerification.cluster_violations:type_name -> carillon.v1.Violation
-	30, // 31: carillon.v1.ReplicaVerification.violations:type_name -> carillon.v1.Violation
-	33, // 32: carillon.v1.GetClockResponse.clock:type_name -> carillon.v1.Clock
-	36, // 33: carillon.v1.Clock.time:type_name -> google.protobuf.Timestamp
-	36, // 34: carillon.v1.Clock.next_due_time:type_name -> google.protobuf.Timestamp
-	37, // 35: carillon.v1.AdvanceClockRequest.by:type_name -> google.protobuf.Duration
-	36, // 36: carillon.v1.AdvanceClockRequest.to:type_name -> google.protobuf.Timestamp
-	33, // 37: carillon.v1.AdvanceClockResponse.clock:type_name -> carillon.v1.Clock
-	36, // 38: carillon.v1.AdvanceClockResponse.goal:type_name -> google.protobuf.Timestamp
-	3,  // 39: carillon.v1.ClusterService.GetCluster:input_type -> carillon.v1.GetClusterRequest
-	14, // 40: carillon.v1.ClusterService.TransferLeader:input_type -> carillon.v1.TransferLeaderRequest
-	17, // 41: carillon.v1.ClusterService.DrainNode:input_type -> carillon.v1.DrainNodeRequest
-	18, // 42: carillon.v1.ClusterService.UndrainNode:input_type -> carillon.v1.UndrainNodeRequest
-	19, // 43: carillon.v1.ClusterService.RemoveNode:input_type -> carillon.v1.RemoveNodeRequest
-	20, // 44: carillon.v1.ClusterService.ReplaceStore:input_type -> carillon.v1.ReplaceStoreRequest
-	26, // 45: carillon.v1.ClusterService.VerifyCluster:input_type -> carillon.v1.VerifyClusterRequest
-	31, // 46: carillon.v1.ClusterService.GetClock:input_type -> carillon.v1.GetClockRequest
-	34, // 47: carillon.v1.ClusterService.AdvanceClock:input_type -> carillon.v1.AdvanceClockRequest
-	4,  // 48: carillon.v1.ClusterService.GetCluster:output_type -> carillon.v1.GetClusterResponse
-	15, // 49: carillon.v1.ClusterService.TransferLeader:output_type -> carillon.v1.TransferLeaderResponse
-	21, // 50: carillon.v1.ClusterService.DrainNode:output_type -> carillon.v1.DrainNodeResponse
-	22, // 51: carillon.v1.ClusterService.UndrainNode:output_type -> carillon.v1.UndrainNodeResponse
-	23, // 52: carillon.v1.ClusterService.RemoveNode:output_type -> carillon.v1.RemoveNodeResponse
-	24, // 53: carillon.v1.ClusterService.ReplaceStore:output_type -> carillon.v1.ReplaceStoreResponse
-	27, // 54: carillon.v1.ClusterService.VerifyCluster:output_type -> carillon.v1.VerifyClusterResponse
-	32, // 55: carillon.v1.ClusterService.GetClock:output_type -> carillon.v1.GetClockResponse
-	35, // 56: carillon.v1.ClusterService.AdvanceClock:output_type -> carillon.v1.AdvanceClockResponse
-	48, // [48:57] is the sub-list for method output_type
-	39, // [39:48] is the sub-list for method input_type
-	39, // [39:39] is the sub-list for extension type_name
-	39, // [39:39] is the sub-list for extension extendee
-	0,  // [0:39] is the sub-list for field type_name
+	37, // 7: carillon.v1.GetClusterResponse.split:type_name -> carillon.v1.Split
+	6,  // 8: carillon.v1.HotSpots.tenants:type_name -> carillon.v1.HotSpot
+	6,  // 9: carillon.v1.HotSpots.fairness_keys:type_name -> carillon.v1.HotSpot
+	36, // 10: carillon.v1.Node.start_time:type_name -> google.protobuf.Timestamp
+	0,  // 11: carillon.v1.Node.state:type_name -> carillon.v1.StoreState
+	36, // 12: carillon.v1.Node.silent_since:type_name -> google.protobuf.Timestamp
+	1,  // 13: carillon.v1.Node.control_role:type_name -> carillon.v1.ControlRole
+	38, // 14: carillon.v1.Node.clock_offset:type_name -> google.protobuf.Duration
+	9,  // 15: carillon.v1.Node.locality:type_name -> carillon.v1.Locality
+	12, // 16: carillon.v1.Shard.backlog:type_name -> carillon.v1.Backlog
+	11, // 17: carillon.v1.Shard.members:type_name -> carillon.v1.Replica
+	36, // 18: carillon.v1.Shard.last_verified:type_name -> google.protobuf.Timestamp
+	39, // 19: carillon.v1.Shard.slots:type_name -> carillon.v1.SlotRange
+	36, // 20: carillon.v1.Backlog.oldest_waiting_time:type_name -> google.protobuf.Timestamp
+	36, // 21: carillon.v1.Alarm.since:type_name -> google.protobuf.Timestamp
+	16, // 22: carillon.v1.TransferLeaderResponse.transfers:type_name -> carillon.v1.LeaderTransfer
+	25, // 23: carillon.v1.DrainNodeResponse.change:type_name -> carillon.v1.NodeChange
+	25, // 24: carillon.v1.UndrainNodeResponse.change:type_name -> carillon.v1.NodeChange
+	25, // 25: carillon.v1.RemoveNodeResponse.change:type_name -> carillon.v1.NodeChange
+	25, // 26: carillon.v1.ReplaceStoreResponse.change:type_name -> carillon.v1.NodeChange
+	0,  // 27: carillon.v1.NodeChange.state:type_name -> carillon.v1.StoreState
+	2,  // 28: carillon.v1.VerifyClusterResponse.result:type_name -> carillon.v1.VerifyResult
+	28, // 29: carillon.v1.VerifyClusterResponse.shards:type_name -> carillon.v1.ShardVerification
+	2,  // 30: carillon.v1.ShardVerification.result:type_name -> carillon.v1.VerifyResult
+	29, // 31: carillon.v1.ShardVerification.replicas:type_name -> carillon.v1.ReplicaVerification
+	30, // 32: carillon.v1.ShardVerification.cluster_violations:type_name -> carillon.v1.Violation
+	30, // 33: carillon.v1.ReplicaVerification.violations:type_name -> carillon.v1.Violation
+	33, // 34: carillon.v1.GetClockResponse.clock:type_name -> carillon.v1.Clock
+	36, // 35: carillon.v1.Clock.time:type_name -> google.protobuf.Timestamp
+	36, // 36: carillon.v1.Clock.next_due_time:type_name -> google.protobuf.Timestamp
+	38, // 37: carillon.v1.AdvanceClockRequest.by:type_name -> google.protobuf.Duration
+	36, // 38: carillon.v1.AdvanceClockRequest.to:type_name -> google.protobuf.Timestamp
+	33, // 39: carillon.v1.AdvanceClockResponse.clock:type_name -> carillon.v1.Clock
+	36, // 40: carillon.v1.AdvanceClockResponse.goal:type_name -> google.protobuf.Timestamp
+	3,  // 41: carillon.v1.ClusterService.GetCluster:input_type -> carillon.v1.GetClusterRequest
+	14, // 42: carillon.v1.ClusterService.TransferLeader:input_type -> carillon.v1.TransferLeaderRequest
+	17, // 43: carillon.v1.ClusterService.DrainNode:input_type -> carillon.v1.DrainNodeRequest
+	18, // 44: carillon.v1.ClusterService.UndrainNode:input_type -> carillon.v1.UndrainNodeRequest
+	19, // 45: carillon.v1.ClusterService.RemoveNode:input_type -> carillon.v1.RemoveNodeRequest
+	20, // 46: carillon.v1.ClusterService.ReplaceStore:input_type -> carillon.v1.ReplaceStoreRequest
+	26, // 47: carillon.v1.ClusterService.VerifyCluster:input_type -> carillon.v1.VerifyClusterRequest
+	31, // 48: carillon.v1.ClusterService.GetClock:input_type -> carillon.v1.GetClockRequest
+	34, // 49: carillon.v1.ClusterService.AdvanceClock:input_type -> carillon.v1.AdvanceClockRequest
+	4,  // 50: carillon.v1.ClusterService.GetCluster:output_type -> carillon.v1.GetClusterResponse
+	15, // 51: carillon.v1.ClusterService.TransferLeader:output_type -> carillon.v1.TransferLeaderResponse
+	21, // 52: carillon.v1.ClusterService.DrainNode:output_type -> carillon.v1.DrainNodeResponse
+	22, // 53: carillon.v1.ClusterService.UndrainNode:output_type -> carillon.v1.UndrainNodeResponse
+	23, // 54: carillon.v1.ClusterService.RemoveNode:output_type -> carillon.v1.RemoveNodeResponse
+	24, // 55: carillon.v1.ClusterService.ReplaceStore:output_type -> carillon.v1.ReplaceStoreResponse
+	27, // 56: carillon.v1.ClusterService.VerifyCluster:output_type -> carillon.v1.VerifyClusterResponse
+	32, // 57: carillon.v1.ClusterService.GetClock:output_type -> carillon.v1.GetClockResponse
+	35, // 58: carillon.v1.ClusterService.AdvanceClock:output_type -> carillon.v1.AdvanceClockResponse
+	50, // [50:59] is the sub-list for method output_type
+	41, // [41:50] is the sub-list for method input_type
+	41, // [41:41] is the sub-list for extension type_name
+	41, // [41:41] is the sub-list for extension extendee
+	0,  // [0:41] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_cluster_service_proto_init() }
@@ -2916,6 +2952,7 @@ func file_carillon_v1_cluster_service_proto_init() {
 		return
 	}
 	file_carillon_v1_options_proto_init()
+	file_carillon_v1_split_service_proto_init()
 	file_carillon_v1_cluster_service_proto_msgTypes[10].OneofWrappers = []any{}
 	file_carillon_v1_cluster_service_proto_msgTypes[31].OneofWrappers = []any{
 		(*AdvanceClockRequest_By)(nil),

@@ -233,7 +233,7 @@ const (
 	Outcome_OUTCOME_FAILED Outcome = 2
 	// Failed with a non-retryable error.
 	Outcome_OUTCOME_FAILED_FINAL Outcome = 3
-	// Postponed by the worker. It counts as an attempt.
+	// Postponed by the worker. It takes an attempt number, but does not count towards max_attempts.
 	Outcome_OUTCOME_SNOOZED Outcome = 4
 	// Returned to the queue by the worker. It does not count as an attempt.
 	Outcome_OUTCOME_RELEASED Outcome = 5

@@ -63,6 +63,8 @@ func describeRequest(s *scope, req proto.Message) {
 		s.detail = describeStart(r.Start)
 	case *v1.ApplyRepairRequest:
 		s.detail = fmt.Sprintf("discard_rows=%d", len(r.DiscardRows))
+	case *v1.SplitShardRequest:
+		s.detail, s.skipAudit = fmt.Sprintf("loosen_key_limits=%t", r.LoosenKeyLimits), r.DryRun
 	case *v1.ReleaseQuarantineRequest:
 		s.detail = "mode=" + cmp.Or(r.Mode, v1.ReleaseMode_RELEASE_MODE_DEAD_LETTERS).String()
 		if r.Until != nil {

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
@@ -22,6 +23,9 @@ type Service struct {
 	Operator backend.Operator
 	Verifier backend.Verifier
 	Clock    backend.Timekeeper
+	Shards   shard.Sharding
+	// LastSplit must not block, because the status is needed most when the control plane is down.
+	LastSplit func() backend.Split
 }
 
 func (s *Service) GetCluster(ctx context.Context, req *carillonv1.GetClusterRequest) (*carillonv1.GetClusterResponse, error) {
@@ -86,12 +90,31 @@ func (s *Service) GetCluster(ctx context.Context, req *carillonv1.GetClusterRequ
 		res.Shards = append(res.Shards, shard)
 	}
 	slices.SortFunc(res.Shards, func(a, b *carillonv1.Shard) int { return cmp.Compare(a.Id, b.Id) })
+	addShardMap(res, shard.MapOf(s.Shards))
+	if split := s.LastSplit(); split.Phase.Running() {
+		res.Split = convert.Split(split)
+	}
 	for _, a := range status.Alarms {
 		res.Alarms = append(res.Alarms, &carillonv1.Alarm{
 			Name: a.Name, Message: a.Message, Since: convert.OptionalTime(a.SinceMS), Node: a.Node,
 		})
 	}
 	return res, nil
+}
+
+// addShardMap adds the map's version and each shard's slots, which are always consecutive.
+func addShardMap(res *carillonv1.GetClusterResponse, m *shard.Map) {
+	ranges := map[uint32]*carillonv1.SlotRange{}
+	for slot, id := range m.Slots() {
+		if ranges[id] == nil {
+			ranges[id] = &carillonv1.SlotRange{First: uint32(slot)}
+		}
+		ranges[id].Last = uint32(slot)
+	}
+	res.MapVersion = m.Version()
+	for _, s := range res.Shards {
+		s.Slots = ranges[s.Id]
+	}
 }
 
 func hotSpots(from []backend.HotSpot) (list []*carillonv1.HotSpot) {

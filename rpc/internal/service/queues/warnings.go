@@ -14,13 +14,17 @@ import (
 // unusedQueueTimeout is how long the search for a queue's work may delay pausing or draining it.
 const unusedQueueTimeout = time.Second
 
-// warnOfKeyLimit warns that each shard applies a limit per fairness key on its own.
+// warnOfKeyLimit warns that each shard applies a limit per fairness key on its own. A single shard applies it exactly, but
+// jobs keep their ids, so they need their tags before the first split.
 func (s *Service) warnOfKeyLimit(ctx context.Context) {
 	if shards := len(s.Shards.Shards()); shards > 1 {
 		call.Warn(ctx, "key_limit_per_shard", "limits per fairness key hold in each of the %d shards separately, so a key can get up to "+
 			"%d times its limit unless the ids of its jobs share a {tag}; create the jobs with tag_id (--tag-id) to make the limit exact",
 			shards, shards)
+		return
 	}
+	call.Warn(ctx, "key_limit_per_shard", "limits per fairness key hold in each shard separately, so splitting this cluster's one shard "+
+		"would loosen them unless the ids of a key's jobs share a {tag}; create the jobs with tag_id (--tag-id) to keep the limit exact")
 }
 
 // warnIfUnused warns that the name of a queue that is about to be paused or drained may be mistyped. It must be called before

@@ -1,0 +1,51 @@
+// Package splits implements SplitService: it starts, cancels and reports the division of a shard.
+package splits
+
+import (
+	"context"
+
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
+	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
+)
+
+// Service has a method for each call. It is safe for concurrent use.
+type Service struct{ Splitter backend.Splitter }
+
+func (s *Service) SplitShard(ctx context.Context, req *carillonv1.SplitShardRequest) (*carillonv1.SplitShardResponse, error) {
+	if err := requireShard(req.Shard); err != nil {
+		return nil, err
+	}
+	split, err := s.Splitter.StartSplit(ctx, backend.SplitRequest{Shard: req.Shard, DryRun: req.DryRun, LoosenKeyLimits: req.LoosenKeyLimits})
+	if err != nil {
+		return nil, err
+	}
+	return &carillonv1.SplitShardResponse{Split: convert.Split(split), LoosenedQueues: split.LoosenedQueues}, nil
+}
+
+func (s *Service) CancelSplit(ctx context.Context, req *carillonv1.CancelSplitRequest) (*carillonv1.CancelSplitResponse, error) {
+	if err := requireShard(req.Shard); err != nil {
+		return nil, err
+	}
+	split, err := s.Splitter.CancelSplit(ctx, req.Shard)
+	if err != nil {
+		return nil, err
+	}
+	return &carillonv1.CancelSplitResponse{Split: convert.Split(split)}, nil
+}
+
+func (s *Service) GetSplit(ctx context.Context, _ *carillonv1.GetSplitRequest) (*carillonv1.GetSplitResponse, error) {
+	split, err := s.Splitter.SplitStatus(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return &carillonv1.GetSplitResponse{Split: convert.Split(split)}, nil
+}
+
+func requireShard(id uint32) error {
+	if id == 0 {
+		return apierror.InvalidField("shard", "is required; carillon cluster status --shards lists the ids")
+	}
+	return nil
+}

@@ -50,6 +50,9 @@ type cluster struct {
 	rng     *rand.Rand
 	faults  Faults
 	members []*member
+	// configure, if set, adjusts a store's settings at each start. onTurn, if set, receives each turn.
+	configure func(*Config)
+	onTurn    func(*member, Turn)
 	// logTail is Config.LogTailBytes; 0: logBytes.
 	logTail uint64
 	// logBytes is what each store keeps of its logs; 0: the default, so that nothing is truncated.
@@ -167,6 +170,9 @@ func (c *cluster) start(m *member) error {
 	cfg.CatchUpLogBytes = c.logBytes // small enough for storms to reach
 	m.waits, m.installs, m.paused, m.told = nil, nil, 0, map[uint32]uint64{}
 	m.life++
+	if c.configure != nil {
+		c.configure(&cfg)
+	}
 	m.core, err = New(cfg, m.engine, states)
 	return err
 }
@@ -267,6 +273,9 @@ func (c *cluster) turn(m *member) {
 		if !r.gone {
 			c.checks.worked(c, m, r)
 		}
+	}
+	if c.onTurn != nil {
+		c.onTurn(m, turn)
 	}
 	for _, d := range turn.Results {
 		d.Deliver()

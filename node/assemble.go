@@ -126,7 +126,7 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 		return nil, err
 	}
 	n.assembleAdmin(s)
-	s.work.Expander, s.work.Tasks, s.work.Housekeeper = s.expander, s.tasks, s.housekeeper
+	s.work.Gateway, s.work.Expander, s.work.Tasks, s.work.Housekeeper = s.gateway, s.expander, s.tasks, s.housekeeper
 	n.publicAPI = &apiBackend{
 		Sharding: n.local.Map, Proposer: s.gateway, Viewer: s.gateway, Poller: s.gateway, Admitter: s.admission,
 		QueueStore: s.settings, PauseStore: s.settings, TenantStore: s.tenants, TaskRunner: s.tasks,

@@ -82,6 +82,16 @@ func (m *Map) First() *Map {
 	return m.first
 }
 
+// OriginalOf returns the shard of the first map from which a shard descends.
+func (m *Map) OriginalOf(id uint32) uint32 {
+	for _, s := range slices.Backward(m.splits) {
+		if s.Heir == id || s.Other == id {
+			id = s.Parent
+		}
+	}
+	return id
+}
+
 // SplitOf returns the split that retired a shard, if there is one.
 func (m *Map) SplitOf(parent uint32) (Split, bool) {
 	return m.findSplit(func(s Split) bool { return s.Parent == parent })

@@ -133,6 +133,7 @@ func (d *Dispatcher) Takeover(id uint32, term uint64) {
 	defer d.mu.Unlock()
 	d.drop(id)
 	sh := newShard(id, term, now, d.cfg.Horizon.Milliseconds())
+	d.leases.inherit(sh)
 	d.shards.byID[id] = sh
 	at, _ := slices.BinarySearchFunc(d.shards.led, id, compareShard)
 	d.shards.led = slices.Insert(d.shards.led, at, sh)
@@ -140,10 +141,15 @@ func (d *Dispatcher) Takeover(id uint32, term uint64) {
 	signal(d.wakeLoader)
 }
 
-// StepDown stops serving a shard and discards its state. Polls keep waiting for the other shards.
+// StepDown stops serving a shard and discards its state. Polls keep waiting for the other shards. If the shard
+// has been sealed by a split, they get its children's work once Takeover is called for those.
 func (d *Dispatcher) StepDown(id uint32) {
+	split := fsm.SealOf(d.host.Rows(id)) // after a read error, undelivered leases merely expire
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if sh := d.shards.byID[id]; sh != nil && split != nil {
+		d.leases.sealed(sh, split)
+	}
 	d.drop(id)
 	signal(d.wakePlanner)
 }

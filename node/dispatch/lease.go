@@ -19,6 +19,8 @@ type leaseIndex struct {
 	counts      *Counters
 	wakePlanner chan struct{}
 	shards      *shardSet
+
+	inheritance inheritance
 }
 
 // shardLeases identifies the active leases of one claim in one shard.
@@ -106,7 +108,7 @@ func (ld *loader) adopt(sh *shard) error {
 func (li *leaseIndex) withoutGranted(leases []*storagev1.Execution, sh *shard, p *poll) []*storagev1.Execution {
 	has := map[uint64]bool{}
 	for _, e := range p.got {
-		if li.host.ShardOf(e.Tenant, e.JobId) == sh.id {
+		if li.shardOf(e) == sh {
 			has[e.Fencing] = true
 		}
 	}
@@ -126,7 +128,7 @@ func (d *Dispatcher) Release(leases []*storagev1.Execution) {
 // claim no longer finds them. The caller must hold the lock.
 func (li *leaseIndex) release(leases []*storagev1.Execution) {
 	for _, e := range leases {
-		if sh := li.shards.byID[li.host.ShardOf(e.Tenant, e.JobId)]; sh != nil {
+		if sh := li.shardOf(e); sh != nil {
 			if _, shared := sh.shared[e.ClaimId]; shared {
 				continue
 			}
@@ -140,7 +142,7 @@ func (li *leaseIndex) release(leases []*storagev1.Execution) {
 
 // releaseLease queues a lease that no call of its claim has delivered. The caller wakes the planner. The caller must hold the lock.
 func (li *leaseIndex) releaseLease(e *storagev1.Execution) {
-	sh := li.shards.byID[li.host.ShardOf(e.Tenant, e.JobId)]
+	sh := li.shardOf(e)
 	if sh == nil || len(sh.releases) >= releaseLimit {
 		li.counts.ReleasesDropped++
 		return

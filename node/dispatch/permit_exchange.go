@@ -75,6 +75,17 @@ func NewAsking(wants []Want, shards []uint32, shardOf func(tenant, jobID string)
 	return a
 }
 
+// SetMapVersion names the version of the shard map from which the arguments of NewAsking came. It is needed once a shard has been
+// split: a coordinator then replaces the parent's grant, and refuses requests from older maps. Call it before Next.
+func (a *Asking) SetMapVersion(version uint64) {
+	if version <= 1 {
+		return // the first map is implied, as it is for nodes that cannot split
+	}
+	for _, item := range a.requests {
+		item.MapVersion = version
+	}
+}
+
 // Next returns the commands of the next step, which may be sent concurrently. It returns none when the exchange is
 // over.
 func (a *Asking) Next() []Word {

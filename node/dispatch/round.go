@@ -245,7 +245,7 @@ func (d *Dispatcher) releasesDone(r *round, result fsm.Result, err error) {
 	if d.refused(r, &result, err) {
 		if !sh.dropped && len(sh.releases)+len(r.releases) <= releaseLimit {
 			sh.releases = append(r.releases, sh.releases...)
-		} else {
+		} else if result.Refusal == nil || result.Refusal.Code != fsm.Sealed { // a sealed shard's children inherit them
 			d.counts.ReleasesDropped += uint64(len(r.releases))
 		}
 	} else {

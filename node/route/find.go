@@ -115,16 +115,14 @@ func (f *pollCall) queryLeases() (*clusterv1.HeldResponse, error) {
 
 // recoverEarlier collects the leases that earlier calls of the claim were granted.
 func (f *pollCall) recoverEarlier() error {
-	shards := f.p.cfg.Map().Shards()
 	if f.req.FirstTry {
 		// A proxy may have repeated the request unchanged. That is rare, so a first try queries the leaders at most once and
 		// never waits for a shard.
-		shards = nil
 		if f.p.alone() || !f.p.claims.maybeRetried(f.req.ClaimID, f.p.env.Now()) && !f.p.router.disturbedWithin(claimMemory) {
 			return nil
 		}
 	}
-	leases, _, err := f.find(shards)
+	leases, _, err := f.find(!f.req.FirstTry)
 	f.add(leases)
 	return err
 }
@@ -132,7 +130,7 @@ func (f *pollCall) recoverEarlier() error {
 // resolveAmbiguous collects the leases granted by a leader whose response was lost, or whose leadership ended before it knew
 // the outcome.
 func (f *pollCall) resolveAmbiguous() error {
-	leases, whole, err := f.find(f.p.cfg.Map().Shards())
+	leases, whole, err := f.find(true)
 	f.add(leases)
 	if err == nil && !whole && len(f.got) == 0 {
 		return f.ambiguous // An empty response might be wrong. A retry of the claim searches again.
@@ -140,14 +138,14 @@ func (f *pollCall) resolveAmbiguous() error {
 	return err
 }
 
-// find runs FindLeases for this claim until each of the shards has reported. Counting is not enough, because a leader may
-// report a shard from another version of the map.
-func (f *pollCall) find(shards []uint32) (leases []*storagev1.Execution, whole bool, err error) {
-	if f.p.cfg.Faults.ClaimsSkipShards {
-		shards = nil
-	}
+// find runs FindLeases for this claim, once or, with everySlot, until the shards that report cover all slots.
+//
+// Only the shards of the node's newest map count, which may change during the search: a sealed parent never reports, and a deposed
+// leader of it would not know of its children's leases.
+func (f *pollCall) find(everySlot bool) (leases []*storagev1.Execution, whole bool, err error) {
 	isWhole := func(reported []uint32) bool {
-		return !slices.ContainsFunc(shards, func(id uint32) bool { return !slices.Contains(reported, id) })
+		return !everySlot || f.p.cfg.Faults.ClaimsSkipShards ||
+			!slices.ContainsFunc(f.p.cfg.Map().Shards(), func(id uint32) bool { return !slices.Contains(reported, id) })
 	}
 	return findLeases(f.ctx, f.p.env, isWhole, f.queryLeases)
 }

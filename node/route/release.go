@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -27,10 +28,10 @@ type releases struct {
 // attempts. It does not block. A lease that cannot be released expires at its deadline.
 func (p *Poller) Release(leases []*storagev1.Execution) {
 	var here []*storagev1.Execution
-	m := p.cfg.Map()
+	m := shard.MapOf(p.cfg.Map())
 	p.releases.mu.Lock()
 	for _, e := range leases {
-		store := p.router.leader(m.ShardOf(e.Tenant, e.JobId))
+		store := p.releaseAt(m, m.ShardOf(e.Tenant, e.JobId))
 		switch {
 		case store == p.self:
 			here = append(here, e)
@@ -51,6 +52,14 @@ func (p *Poller) Release(leases []*storagev1.Execution) {
 		default:
 		}
 	}
+}
+
+// releaseAt returns the store that releases a shard's leases. Until a child has a leader, its parent's leader collects them.
+func (p *Poller) releaseAt(m *shard.Map, id uint32) string {
+	if birth, isChild := m.BirthOf(id); isChild && p.router.cfg.Leader(id) == "" {
+		id = birth.Parent
+	}
+	return p.router.leader(id)
 }
 
 // loadTemplates completes leases that another node has released with the templates from this node's rows. A Release call only

@@ -180,6 +180,7 @@ func TestRefusalCodesArePinned(t *testing.T) {
 		fsm.Aborted:            clusterv1.RefusalCode_REFUSAL_CODE_ABORTED,
 		fsm.FailedPrecondition: clusterv1.RefusalCode_REFUSAL_CODE_FAILED_PRECONDITION,
 		fsm.ResourceExhausted:  clusterv1.RefusalCode_REFUSAL_CODE_RESOURCE_EXHAUSTED,
+		fsm.Sealed:             clusterv1.RefusalCode_REFUSAL_CODE_SEALED,
 		fsm.StaleTerm:          clusterv1.RefusalCode_REFUSAL_CODE_STALE_TERM,
 		fsm.Moved:              clusterv1.RefusalCode_REFUSAL_CODE_MOVED,
 	} {

@@ -397,6 +397,8 @@ func apiError(err error, here bool) error {
 	var notLeader *replica.NotLeaderError
 	var unavailable *shard.Unavailable
 	switch {
+	case shard.IsRetired(err):
+		return err
 	case errors.As(err, &unavailable):
 		return unavailable // Drop the wrapped transport error.
 	case errors.As(err, &notLeader), errors.Is(err, replica.ErrNoReplica), errors.Is(err, store.ErrReplaced),

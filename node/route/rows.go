@@ -13,6 +13,7 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/regroup"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/staleness"
 	"github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1/clusterv1connect"
@@ -200,10 +201,10 @@ func (s *server) Rows(ctx context.Context, stream *connect.BidiStream[clusterv1.
 		return err
 	}
 	var callErr error
-	err = local.View(ctx, open.Shard, open.Stale, func(r fsm.Reader) error {
+	err = local.View(ctx, open.Shard, open.Stale, regroup.UnlessSealed(func(r fsm.Reader) error {
 		callErr = serveReads(r, stream)
 		return nil
-	})
+	}))
 	if err != nil {
 		return connect.NewError(rowsCode(err), err)
 	}

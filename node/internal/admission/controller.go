@@ -55,6 +55,7 @@ type Controller struct {
 // New returns a controller and registers its messages with cfg.Gossip. The caller must run CountUsage, and in a cluster AwaitPeerUsage.
 func New(cfg Config) *Controller {
 	c := &Controller{Config: cfg, pressure: newPressure(), quotas: newQuotas(cfg.Local, cfg.Clustered)}
+	c.quotas.leaderOf = cfg.Leaders.Of
 	c.disks = newDisks(cfg.Node, cfg.Local.Map, func(shard uint32) bool {
 		_, ok := cfg.Local.Host.StatusOf(shard)
 		return ok
@@ -143,7 +144,13 @@ func (c *Controller) Applied(shard uint32, effects *fsm.Effects) {
 }
 
 // SteppedDown is called on the replica loop when this node no longer leads a shard.
-func (c *Controller) SteppedDown(shard uint32) { c.quotas.steppedDown(shard) }
+func (c *Controller) SteppedDown(shard uint32) {
+	if split := fsm.SealOf(store.NewReader(c.Local.Engine, shard)); split != nil {
+		c.quotas.sealed(split)
+		return
+	}
+	c.quotas.steppedDown(shard)
+}
 
 // Stats is what the metrics report about admission.
 type Stats struct {

@@ -37,6 +37,8 @@ type quotas struct {
 	self   string
 	shards *shard.LiveMap
 	read   func(shard uint32) ([]fsm.UsageRef, error)
+	// leaderOf returns the store that leads a shard, or "".
+	leaderOf func(shard uint32) string
 	// uncounted wakes Controller.CountUsage.
 	uncounted loop.Signal
 
@@ -57,6 +59,7 @@ type quotas struct {
 	// reported has the usage on other nodes, by store and tenant.
 	led      map[uint32]map[string]fsm.UsageRef
 	reported map[string]map[string]*reportedUsage
+	split    splitUsage
 	// taken has the reservations by tenant.
 	taken map[string]*reservation
 }
@@ -115,6 +118,11 @@ func (s *balance) full(tenant string, work fsm.Usage) string {
 
 // starting reports whether shards are still missing from the sums, so that new work could exceed a quota unnoticed.
 func (q *quotas) starting() bool {
+	if q.partial.Load() { // a node that starts during a split may lead the children before its map has them
+		q.mu.Lock()
+		q.checkPartial()
+		q.mu.Unlock()
+	}
 	return q.awaitingPeers.Load() || q.partial.Load() && time.Since(q.began) < maxStartWait
 }
 
@@ -136,8 +144,11 @@ func (q *quotas) awaitPeers(
 	}
 	ctx, cancel = context.WithTimeout(ctx, usageTTL)
 	defer cancel()
-	shards := q.shards.Shards()
-	if loop.Until(ctx, func() bool { return len(leaders(shards)) == len(shards) }) != nil {
+	var shards []uint32
+	if loop.Until(ctx, func() bool {
+		shards = q.shards.Shards()
+		return len(leaders(shards)) == len(shards)
+	}) != nil {
 		return
 	}
 	led := time.Now()
@@ -166,6 +177,11 @@ func (q *quotas) established(shard uint32, epoch uint64) {
 	defer q.mu.Unlock()
 	q.unread[shard], q.led[shard] = epoch, map[string]fsm.UsageRef{}
 	q.busy.Store(true)
+	q.checkPartial()
+}
+
+// checkPartial clears partial if this node leads every shard. q.mu must be held.
+func (q *quotas) checkPartial() {
 	if q.partial.Load() && !slices.ContainsFunc(q.shards.Shards(), func(id uint32) bool { return q.led[id] == nil }) {
 		q.partial.Store(false)
 	}
@@ -177,6 +193,9 @@ func (q *quotas) steppedDown(shard uint32) {
 	defer q.mu.Unlock()
 	delete(q.unread, shard)
 	delete(q.led, shard)
+	if q.split.hasChild(shard) {
+		q.split = splitUsage{}
+	}
 }
 
 // applied records the usage that a log entry has changed.
@@ -198,6 +217,7 @@ func (q *quotas) learnLed(shard uint32, ref fsm.UsageRef) {
 		return
 	}
 	q.led[shard][ref.Tenant] = ref
+	q.split.learn(shard, ref)
 	if ref.Usage != nil && !ref.Usage.Counted {
 		q.uncounted.Notify()
 	}
@@ -207,8 +227,11 @@ func (q *quotas) learnLed(shard uint32, ref fsm.UsageRef) {
 // recent as the rows.
 func (q *quotas) readNew() error {
 	q.mu.Lock()
-	unread := maps.Clone(q.unread)
+	unread, children, isSplitting := maps.Clone(q.unread), q.split.children, len(q.split.tenants) > 0
 	q.mu.Unlock()
+	if isSplitting {
+		q.checkChildren(children)
+	}
 	for id, epoch := range unread {
 		refs, err := q.read(id)
 		if errors.Is(err, store.ErrReplaced) {
@@ -252,16 +275,21 @@ func (q *quotas) learn(store string, reported *clusterv1.MeteredTenants, now tim
 // ledOf sums a tenant's usage in the shards that this node leads. The result has no quota if none of them meters the tenant.
 // q.mu must be held.
 func (q *quotas) ledOf(tenant string) (s balance) {
-	for _, refs := range q.led {
-		ref, ok := refs[tenant]
-		if !ok || ref.Usage == nil {
-			continue
+	split := q.split.tenants[tenant]
+	if split != nil {
+		s = split.balance
+	}
+	for id, refs := range q.led {
+		if ref := refs[tenant]; ref.Usage != nil && (split == nil || !q.split.hasChild(id)) {
+			s.add(new(balanceOf(ref)))
 		}
-		s.add(&balance{
-			version: ref.Settings.GetVersion(), quota: ref.Settings.GetQuota(), usage: leastUsage(ref.Usage), counting: !ref.Usage.Counted,
-		})
 	}
 	return s
+}
+
+// balanceOf returns the balance of a tenant in a shard that meters it.
+func balanceOf(ref fsm.UsageRef) balance {
+	return balance{version: ref.Settings.GetVersion(), quota: ref.Settings.GetQuota(), usage: leastUsage(ref.Usage), counting: !ref.Usage.Counted}
 }
 
 // leastUsage returns a lower bound of the usage in a shard. Until the earlier usage has been counted, the row has only the
@@ -377,6 +405,9 @@ func (q *quotas) metered(now time.Time) *clusterv1.MeteredTenants {
 		}
 	}
 	names := map[string]bool{}
+	for tenant := range q.split.tenants {
+		names[tenant] = true
+	}
 	for _, refs := range q.led {
 		for tenant, ref := range refs {
 			if ref.Usage != nil {

@@ -10,13 +10,16 @@ import (
 	"maps"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/regroup"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/tuning"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
+	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	"github.com/carillon-scheduler/carillon/node/route"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -43,14 +46,21 @@ type Gateway struct {
 	Router *route.Router
 	Poller *route.Poller
 
+	splits    *regroup.Regrouper
 	waiting   waitingPolls
 	handovers handovers
 	hintsSent atomic.Uint64
 }
 
+// systemClock implements regroup.Clock.
+type systemClock struct{}
+
+func (systemClock) Now() time.Time                                   { return time.Now() }
+func (systemClock) Sleep(ctx context.Context, d time.Duration) error { return loop.Sleep(ctx, d) }
+
 // New returns a gateway and registers its messages with cfg.Gossip. The caller must run its Poller.
 func New(cfg Config) *Gateway {
-	gw, local := &Gateway{Config: cfg}, cfg.Local
+	gw, local := &Gateway{Config: cfg, splits: regroup.New(cfg.Local.Map, systemClock{})}, cfg.Local
 	gw.Router = route.New(route.Config{
 		Self: local.Store, Local: local, Dial: cfg.Peers.Addr, HTTP: cfg.Peers.Client, Leader: cfg.Leaders.Of, Logger: cfg.Logger,
 	})
@@ -78,10 +88,11 @@ func New(cfg Config) *Gateway {
 	return gw
 }
 
-// Do applies cmd to a shard, on whichever node leads it.
+// Do applies cmd to a shard, on whichever node leads it. If the shard has been split, a command about jobs or leases goes to its
+// descendants, and any other fails with *shard.Retired.
 func (gw *Gateway) Do(ctx context.Context, shard uint32, cmd *storagev1.Command) (res fsm.Result, err error) {
 	err = gw.handovers.call(ctx, shard, func() (final bool, err error) {
-		res, err = gw.Router.Do(ctx, shard, cmd)
+		res, err = gw.splits.Do(ctx, shard, cmd, gw.Router.DoAll)
 		return false, err
 	})
 	return res, err
@@ -89,17 +100,21 @@ func (gw *Gateway) Do(ctx context.Context, shard uint32, cmd *storagev1.Command)
 
 // DoAll is Do for several commands at once. The completions of a mostly idle worker may wait for the next tick.
 func (gw *Gateway) DoAll(ctx context.Context, cmds []shard.Command) []shard.Outcome {
+	send := gw.Router.DoAll
 	if gw.waiting.canDelay(cmds) {
-		return gw.handovers.propose(ctx, cmds, gw.Router.Piggyback)
+		send = gw.Router.Piggyback
 	}
-	return gw.handovers.propose(ctx, cmds, gw.Router.DoAll)
+	return gw.handovers.propose(ctx, cmds, func(ctx context.Context, cmds []shard.Command) []shard.Outcome {
+		return gw.splits.DoAll(ctx, cmds, send)
+	})
 }
 
 // View calls fn with a snapshot of the shard's committed rows. It reads this node's replica if that is a voter, and another node's
-// otherwise.
+// otherwise. If the shard has been split, it fails with *shard.Retired and does not call fn.
 func (gw *Gateway) View(ctx context.Context, shard uint32, stale bool, fn func(fsm.Reader) error) error {
+	open := func(fn func(fsm.Reader) error) error { return gw.view(ctx, shard, stale, fn) }
 	return gw.handovers.call(ctx, shard, func() (called bool, err error) {
-		err = gw.view(ctx, shard, stale, func(r fsm.Reader) error {
+		err = gw.splits.View(ctx, shard, open, func(r fsm.Reader) error {
 			called = true
 			return fn(r)
 		})
@@ -113,7 +128,7 @@ func (gw *Gateway) view(ctx context.Context, id uint32, stale bool, fn func(fsm.
 		gw.Local.CorruptRows.Observe(id, err)
 		return err
 	}
-	return route.APIError(gw.Local.View(ctx, id, stale, fn))
+	return route.APIError(gw.Local.View(ctx, id, stale, regroup.UnlessSealed(fn)))
 }
 
 // Shards returns the shards of the cluster, in order.

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/regroup"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 )
@@ -32,6 +33,7 @@ type outage struct{ first, last time.Time }
 // shouldRepeat records the result of an attempt, and reports whether to make another.
 func (h *handovers) shouldRepeat(shardID uint32, err error, repeated bool) bool {
 	unavailable, failed := errors.AsType[*shard.Unavailable](err)
+	failed = failed && !shard.IsRetired(err) // no leader will follow
 	if !failed && !repeated {
 		return false
 	}
@@ -53,13 +55,11 @@ func (h *handovers) shouldRepeat(shardID uint32, err error, repeated bool) bool 
 }
 
 // propose sends commands, and sends again those that a handover has rejected.
-func (h *handovers) propose(ctx context.Context, cmds []shard.Command, send sender) []shard.Outcome {
+func (h *handovers) propose(ctx context.Context, cmds []shard.Command, send regroup.Sender) []shard.Outcome {
 	return h.attempt(ctx, cmds, send, false)
 }
 
-type sender func(context.Context, []shard.Command) []shard.Outcome
-
-func (h *handovers) attempt(ctx context.Context, cmds []shard.Command, send sender, repeated bool) []shard.Outcome {
+func (h *handovers) attempt(ctx context.Context, cmds []shard.Command, send regroup.Sender, repeated bool) []shard.Outcome {
 	outcomes := send(ctx, cmds)
 	var again []shard.Command
 	var at []int

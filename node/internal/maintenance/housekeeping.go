@@ -2,6 +2,7 @@ package maintenance
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -119,6 +120,9 @@ func (hk *Housekeeper) housekeepShard(ctx context.Context, shard uint32, pause t
 		due = fsm.ReadMeta(r).Quarantine == nil && fsm.HousekeepDue(r, hk.Local.Clock.Now(), hk.EventsMaxAge.Milliseconds())
 		return nil
 	})
+	if errors.Is(err, store.ErrReplaced) {
+		return false, nil // the shard has moved away or been split
+	}
 	if err != nil {
 		return false, err
 	}

@@ -75,6 +75,7 @@ func (p *Permits) Ask(ctx context.Context) *dispatch.Asking {
 	}
 	m := p.shards.Current()
 	exchange := dispatch.NewAsking(wants, m.Shards(), m.ShardOf)
+	exchange.SetMapVersion(m.Version())
 	if err := p.runExchange(ctx, exchange); err != nil {
 		p.failures.report(ctx, workPermits, "could not obtain permits for limited queues; will retry", "error", err)
 	}
@@ -91,7 +92,9 @@ func (p *Permits) runExchange(ctx context.Context, exchange *dispatch.Asking) (e
 		}
 		within, cancel := context.WithTimeout(ctx, permitsTimeout)
 		for i, o := range p.doAll(within, cmds) {
-			results[i], err = o.Result, errors.Join(err, errorOf(o))
+			if !shard.IsRetired(o.Err) { // the next exchange uses the new map
+				results[i], err = o.Result, errors.Join(err, errorOf(o))
+			}
 		}
 		cancel()
 		exchange.Answered(results)

@@ -87,6 +87,14 @@ func (s *Settings) markStale(shards []uint32) {
 	s.wake.Notify()
 }
 
+// markAllStale schedules an update of every shard that this node leads, which may include children that its map lacks.
+func (s *Settings) markAllStale() {
+	s.mu.Lock()
+	maps.Copy(s.behind, s.led)
+	s.mu.Unlock()
+	s.wake.Notify()
+}
+
 // SteppedDown records that this node no longer leads shard.
 func (s *Settings) SteppedDown(shard uint32) {
 	s.mu.Lock()
@@ -102,7 +110,7 @@ func (s *Settings) Run(parent context.Context) error {
 	group.Go(func() error {
 		return s.plane.WatchSettings(ctx, func(one control.Setting) {
 			s.KeyLimits.update(one.Queue)
-			s.markStale(s.shards.Shards())
+			s.markAllStale()
 		})
 	})
 	group.Go(func() error {
@@ -145,9 +153,9 @@ func (s *Settings) catchUp(ctx context.Context) error {
 		all = append(all, list...)
 	}
 	var errs []error
-	for _, shard := range shards {
-		if err := s.update(ctx, shard, all); err != nil {
-			s.markStale([]uint32{shard})
+	for _, id := range shards {
+		if err := s.update(ctx, id, all); err != nil && !shard.IsRetired(err) { // children are updated when they are established
+			s.markStale([]uint32{id})
 			errs = append(errs, err)
 		}
 	}
@@ -226,24 +234,31 @@ func (s *Settings) put(ctx context.Context, one control.Setting, expected uint64
 		return control.Setting{}, settingsError(err)
 	}
 	s.KeyLimits.update(stored.Queue)
-	shards := s.shards.Shards()
-	cmds := make([]shard.Command, len(shards))
-	for i, shardID := range shards {
-		cmds[i] = shard.Command{Shard: shardID, Command: putCommand(stored)}
-	}
-	var pending []uint32
-	for i, o := range s.doAll(ctx, cmds) {
-		if err := errorOf(o); err != nil {
-			s.failures.report(ctx, workSettings, "could not copy a setting to a shard; its leader will retry",
-				"name", stored.Name(), "shard", shards[i], "error", err)
-			pending = append(pending, shards[i])
-		}
-	}
+	pending, _ := shard.WithMap(s.shards, func(m *shard.Map) ([]uint32, error) { return s.copyTo(ctx, m.Shards(), stored) })
 	if len(pending) > 0 {
 		s.markStale(pending)
 		return stored, &backend.Lagging{Shards: pending}
 	}
 	return stored, nil
+}
+
+// copyTo proposes a stored setting to the shards, and returns those that may lack it. retired is the error of one that has been split.
+func (s *Settings) copyTo(ctx context.Context, shards []uint32, stored control.Setting) (pending []uint32, retired error) {
+	cmds := make([]shard.Command, len(shards))
+	for i, shardID := range shards {
+		cmds[i] = shard.Command{Shard: shardID, Command: putCommand(stored)}
+	}
+	for i, o := range s.doAll(ctx, cmds) {
+		switch err := errorOf(o); {
+		case shard.IsRetired(err):
+			pending, retired = append(pending, shards[i]), err
+		case err != nil:
+			s.failures.report(ctx, workSettings, "could not copy a setting to a shard; its leader will retry",
+				"name", stored.Name(), "shard", shards[i], "error", err)
+			pending = append(pending, shards[i])
+		}
+	}
+	return pending, retired
 }
 
 // store writes a setting to the control plane if its version there is expected. backend.AnyVersion replaces any version.

@@ -3,6 +3,7 @@ package maintenance
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -18,6 +19,7 @@ import (
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/schedule"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 const (
@@ -131,7 +133,8 @@ func (t *Tasks) Run(ctx context.Context) error {
 		t.mu.Unlock()
 		for _, id := range scan {
 			open, err := t.open(id)
-			if err != nil && !shard.IsCorrupt(err) { // that has raised an alarm
+			// Corruption has raised an alarm, and a replaced shard has moved away or been split.
+			if err != nil && !shard.IsCorrupt(err) && !errors.Is(err, store.ErrReplaced) {
 				return fmt.Errorf("look for tasks of shard %d: %w", id, err)
 			}
 			for _, task := range open {
@@ -153,7 +156,7 @@ func (t *Tasks) Run(ctx context.Context) error {
 }
 
 // advance proposes steps until a task ends. It gives up if a step fails and this node does not lead the shard, because the
-// shard's leader continues the task.
+// shard's leader continues the task. After a split, the children's leaders do.
 func (t *Tasks) advance(ctx context.Context, run *taskRun) {
 	defer func() {
 		t.mu.Lock()
@@ -170,7 +173,7 @@ func (t *Tasks) advance(ctx context.Context, run *taskRun) {
 		}
 		res, err := t.do(ctx, run.ref.shard, &storagev1.Command{StepTask: step})
 		switch {
-		case err != nil && (ctx.Err() != nil || !t.leads(run.ref.shard)):
+		case err != nil && (ctx.Err() != nil || shard.IsRetired(err) || !t.leads(run.ref.shard)):
 			run.err = err
 			return
 		case err != nil:
@@ -219,25 +222,45 @@ func addInstants(cal *schedule.Calendar, step *storagev1.StepTask, b *storagev1.
 // RunTask starts a bulk operation in every shard, or joins it if it exists, and waits until it finishes or ctx ends. See
 // backend.TaskRunner. The shards are started in order, so if the id belongs to a different operation, the first shard rejects it and
 // no other is changed.
+//
+// After a split it joins the task again in the new shards. Both children inherit the task and only the heir its counts, so the sum
+// over the shards of one map is exact.
 func (t *Tasks) RunTask(ctx context.Context, task *storagev1.StartTask) (backend.TaskProgress, error) {
-	var parts shardTasks
-	for i, shardID := range t.shards.Shards() {
-		started, err := t.start(ctx, shardID, task)
-		switch {
-		case err != nil && i == 0:
-			return parts.progress(task.Id), err
-		case err != nil:
-			return parts.progress(task.Id), shard.PartlyDone(err)
-		case started.GetFinished():
-			parts = append(parts, shardTask{started: started})
-		default:
-			parts = append(parts, shardTask{started, t.enqueue(taskRef{shardID, task.Id})})
+	begun := false
+	progress, err := shard.WithMap(t.shards, func(m *shard.Map) (backend.TaskProgress, error) {
+		parts, err := t.startAll(ctx, m, task)
+		begun = begun || len(parts) > 0
+		finished := false
+		if err == nil {
+			finished, err = parts.wait(ctx)
+		}
+		progress := parts.progress(task.Id)
+		progress.Finished = finished
+		return progress, err
+	})
+	if begun {
+		err = shard.PartlyDone(err)
+	}
+	return progress, err
+}
+
+// startAll starts or joins a task in each shard until one fails. Children take their parent's place in the order, so that callers
+// with different maps agree on which shard is first.
+func (t *Tasks) startAll(ctx context.Context, m *shard.Map, task *storagev1.StartTask) (parts shardTasks, err error) {
+	for _, original := range m.First().Shards() {
+		for _, id := range m.Descendants(original) {
+			started, err := t.start(ctx, id, task)
+			switch {
+			case err != nil:
+				return parts, err
+			case started.GetFinished():
+				parts = append(parts, shardTask{started: started})
+			default:
+				parts = append(parts, shardTask{started, t.enqueue(taskRef{id, task.Id})})
+			}
 		}
 	}
-	finished, err := parts.wait(ctx)
-	progress := parts.progress(task.Id)
-	progress.Finished = finished
-	return progress, err
+	return parts, nil
 }
 
 // shardTask is one shard's part of a bulk operation, as a call of RunTask sees it.
@@ -258,7 +281,7 @@ func (parts shardTasks) wait(ctx context.Context) (finished bool, err error) {
 		select {
 		case <-part.run.done:
 			if part.run.err != nil {
-				return false, shard.PartlyDone(part.run.err)
+				return false, part.run.err
 			}
 		case <-ctx.Done():
 			return false, nil

@@ -85,24 +85,30 @@ func (ts *Tenants) DeleteTenant(ctx context.Context, name string, expected uint6
 
 // tenantHasJobs reports whether any shard has a job of the tenant.
 func (ts *Tenants) tenantHasJobs(ctx context.Context, name string) (bool, error) {
-	hasJobs := shard.Reading(ts.Viewer, false, func(_ uint32, r fsm.Reader) (bool, error) {
+	return ts.anyShard(ctx, func(r fsm.Reader) bool {
 		jobs, _ := fsm.ListJobs(r, fsm.JobFilter{Tenant: name}, nil, 1, tenantScanRows)
-		return len(jobs) > 0, nil
+		return len(jobs) > 0
 	})
-	found, err := shard.Gather(ctx, ts.Settings.shards.Shards(), shard.Concurrency, hasJobs)
-	return slices.Contains(found, true), err
 }
 
 // checkDeletable returns an error if a shard is in quarantine at a level where it would refuse the task that deletes a tenant.
 func (ts *Tenants) checkDeletable(ctx context.Context) error {
-	return shard.Each(ctx, ts.Settings.shards.Shards(), shard.Concurrency, func(ctx context.Context, id uint32) error {
-		return ts.Viewer.View(ctx, id, false, func(r fsm.Reader) error {
-			if !fsm.MayRunTask(fsm.ReadMeta(r), storagev1.TaskKind_TASK_KIND_DELETE_TENANT) {
-				return &shard.Refused{Refusal: fsm.QuarantineRefusal()}
-			}
-			return nil
-		})
+	refuses, err := ts.anyShard(ctx, func(r fsm.Reader) bool {
+		return !fsm.MayRunTask(fsm.ReadMeta(r), storagev1.TaskKind_TASK_KIND_DELETE_TENANT)
 	})
+	if refuses {
+		return &shard.Refused{Refusal: fsm.QuarantineRefusal()}
+	}
+	return err
+}
+
+// anyShard reports whether match is true of the rows of any shard.
+func (ts *Tenants) anyShard(ctx context.Context, match func(fsm.Reader) bool) (bool, error) {
+	read := shard.Reading(ts.Viewer, false, func(_ uint32, r fsm.Reader) (bool, error) { return match(r), nil })
+	found, err := shard.WithMap(ts.Settings.shards, func(m *shard.Map) ([]bool, error) {
+		return shard.Gather(ctx, m.Shards(), shard.Concurrency, read)
+	})
+	return slices.Contains(found, true), err
 }
 
 // finishDeletion removes a tenant's jobs and then its settings. version is that of the settings that began the deletion.

@@ -35,6 +35,8 @@ type advancer struct {
 	semaphore chan struct{}
 	// changed is notified when the node may have become idle.
 	changed loop.Signal
+	// mapReplaced returns a channel that is closed when the shard map changes. A node is not idle while its map has a sealed shard.
+	mapReplaced func() <-chan struct{}
 	// stopping is closed when the node stops.
 	stopping <-chan struct{}
 	// applied counts the log entries that all parts of the node have seen.
@@ -44,13 +46,15 @@ type advancer struct {
 }
 
 func newAdvancer(virtual *clock.Virtual) *advancer {
-	return &advancer{clock: virtual, semaphore: make(chan struct{}, 1), changed: loop.NewSignal()}
+	return &advancer{
+		clock: virtual, semaphore: make(chan struct{}, 1), changed: loop.NewSignal(), mapReplaced: func() <-chan struct{} { return nil },
+	}
 }
 
 // waitUntilIdle waits until everything due has fired and all resulting work has finished, and returns the next due time.
 func (a *advancer) waitUntilIdle(ctx context.Context) (nextMS int64, err error) {
 	for {
-		applied := a.applied.Load()
+		applied, mapReplaced := a.applied.Load(), a.mapReplaced()
 		next, idle, err := a.idle()
 		switch {
 		case err != nil:
@@ -66,6 +70,7 @@ func (a *advancer) waitUntilIdle(ctx context.Context) (nextMS int64, err error) 
 		case <-a.stopping:
 			return 0, &shard.Unavailable{Reason: "the node is stopping", RetryAfter: time.Second}
 		case <-a.changed:
+		case <-mapReplaced:
 		}
 	}
 }

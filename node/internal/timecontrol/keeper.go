@@ -52,6 +52,8 @@ func (System) AdvanceClock(context.Context, backend.ClockGoal) (backend.ClockAdv
 type Work struct {
 	// Local has the shards and the dispatcher.
 	Local *hosted.Shards
+	// Gateway reads and changes the shards, and waits for the children of a split.
+	Gateway *gateway.Gateway
 	// Expander and Tasks must be idle before a virtual clock takes its next step.
 	Expander, Tasks interface{ Idle() bool }
 	// Housekeeper applies retention at the end of an advance.

@@ -14,9 +14,7 @@ import (
 	"github.com/carillon-scheduler/carillon/node/expand"
 	"github.com/carillon-scheduler/carillon/node/internal/gateway"
 	"github.com/carillon-scheduler/carillon/node/replica"
-	"github.com/carillon-scheduler/carillon/node/route"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
-	"github.com/carillon-scheduler/carillon/store"
 )
 
 // LastInstant is the latest time that a virtual clock can show.
@@ -35,6 +33,10 @@ func NewVirtual(work *Work, begin time.Time, lastStampMS int64, stopping <-chan 
 	work.Local.Clock = virtual
 	a := newAdvancer(virtual)
 	a.clockMoved, a.idle, a.stopping = func() { work.Local.Dispatcher.ClockChanged() }, work.Idle, stopping
+	a.mapReplaced = func() <-chan struct{} {
+		_, replaced := work.Local.Map.Watch()
+		return replaced
+	}
 	logger.Log(context.Background(), level, "THE CLOCK IS VIRTUAL: time stands still until it is advanced, and nothing falls due by itself",
 		"clock", rfc3339(virtual.Now()), "advance", "carillon clock advance")
 	if virtual.Now() > begin.UnixMilli() {
@@ -81,12 +83,17 @@ func (v *Virtual) Clock(ctx context.Context) (backend.ClockStatus, error) {
 	if at := v.Local.Dispatcher.NextByRate(); at != math.MaxInt64 {
 		status.NextDueMS = at
 	}
-	for _, shard := range v.Local.Map.Shards() {
-		at, ok, err := v.Local.FirstTimer(shard)
-		if err != nil {
-			return backend.ClockStatus{}, err
+	timers, err := readShards(ctx, v.Gateway, func(r fsm.Reader) int64 {
+		if at, ok := fsm.FirstTimer(r); ok && !fsm.InQuarantine(r) {
+			return at
 		}
-		if ok && (status.NextDueMS == 0 || at < status.NextDueMS) {
+		return math.MaxInt64
+	})
+	if err != nil {
+		return backend.ClockStatus{}, err
+	}
+	for _, at := range timers {
+		if at != math.MaxInt64 && (status.NextDueMS == 0 || at < status.NextDueMS) {
 			status.NextDueMS = at
 		}
 	}
@@ -119,7 +126,7 @@ func (v *Virtual) AdvanceClock(ctx context.Context, goal backend.ClockGoal) (bac
 			"the clock is at %s and cannot go beyond the year 9999", rfc3339(now))
 	}
 	res := backend.ClockAdvance{ToMS: toMS}
-	fired, err := v.firedTotal()
+	fired, err := v.firedTotal(ctx)
 	if err != nil {
 		return backend.ClockAdvance{}, err
 	}
@@ -132,7 +139,7 @@ func (v *Virtual) AdvanceClock(ctx context.Context, goal backend.ClockGoal) (bac
 	if err := v.persistTime(ctx); err != nil {
 		return backend.ClockAdvance{}, err
 	}
-	if fired, err = v.firedTotal(); err != nil {
+	if fired, err = v.firedTotal(ctx); err != nil {
 		return backend.ClockAdvance{}, err
 	}
 	res.Fired, a.steps.reported = fired-a.steps.reported, fired
@@ -164,20 +171,26 @@ func (v *Virtual) advanceToGoal(ctx context.Context) error {
 // persistTime writes the current time to the log and waits until it is durable. That also makes all earlier relaxed commands
 // durable, because the shards share the store's write-ahead log and a sync covers everything written before it.
 func (v *Virtual) persistTime(ctx context.Context) error {
-	_, err := v.Local.Host.Do(ctx, v.Local.Map.Shards()[0], &storagev1.Command{Advance: &storagev1.Advance{Limit: 1}})
-	return route.APIError(err)
+	_, err := shard.WithMap(v.Gateway, func(m *shard.Map) (fsm.Result, error) {
+		return v.Gateway.Do(ctx, m.Shards()[0], &storagev1.Command{Advance: &storagev1.Advance{Limit: 1}})
+	})
+	return err
 }
 
 // firedTotal returns the number of occurrences that have become executions, over all shards.
-func (v *Virtual) firedTotal() (total uint64, err error) {
-	for _, shard := range v.Local.Map.Shards() {
-		r := store.NewReader(v.Local.Engine, shard)
-		total += fsm.ReadMeta(r).GetFiredTotal()
-		if err := r.Err(); err != nil {
-			return 0, err
-		}
+func (v *Virtual) firedTotal(ctx context.Context) (total uint64, err error) {
+	totals, err := readShards(ctx, v.Gateway, func(r fsm.Reader) uint64 { return fsm.ReadMeta(r).GetFiredTotal() })
+	for _, fired := range totals {
+		total += fired
 	}
-	return total, nil
+	return total, err
+}
+
+// readShards returns what read finds in each shard of one map. Stale reads are enough, because this node has the only replicas.
+func readShards[T any](ctx context.Context, shards shard.Source, read func(fsm.Reader) T) ([]T, error) {
+	return shard.WithMap(shards, func(m *shard.Map) ([]T, error) {
+		return shard.Gather(ctx, m.Shards(), 1, shard.Reading(shards, true, func(_ uint32, r fsm.Reader) (T, error) { return read(r), nil }))
+	})
 }
 
 func rfc3339(ms int64) string {

@@ -35,6 +35,7 @@ var connectCodes = map[fsm.Code]connect.Code{
 	fsm.ResourceExhausted:  connect.CodeResourceExhausted,
 	// The old leader applied nothing, so a retry reaches the new one safely.
 	fsm.StaleTerm: connect.CodeUnavailable,
+	fsm.Sealed:    connect.CodeUnavailable,
 	// The row changed between lookup and proposal. A retry looks it up again.
 	fsm.Moved: connect.CodeUnavailable,
 }

@@ -19,7 +19,8 @@ const (
 
 var errToken = errors.New("malformed token")
 
-// LeaseToken names a lease: the shard that granted it and its fencing number.
+// LeaseToken names a lease: the shard that its job's slot had before any split, and its fencing number. A split therefore changes
+// no token. Two children may use the same number, but the state machine also compares the execution's identity.
 type LeaseToken struct {
 	Shard   uint32
 	Fencing uint64

@@ -94,6 +94,7 @@ func addedJob(item *fsm.Item) bool {
 // batch, so that the last debounce wins: they are kept together whatever their priorities, in chunks that are proposed one at a
 // time.
 func createChunks(s propose.Client, creates []*storagev1.CreateJob) []*propose.Chunk {
+	m := s.Current()
 	var ofKey map[validate.JobRef]propose.ChunkKey
 	for _, c := range creates {
 		if c == nil || !fsm.IsKeyed(c) {
@@ -105,7 +106,7 @@ func createChunks(s propose.Client, creates []*storagev1.CreateJob) []*propose.C
 		ref := validate.JobRef{Tenant: c.Tenant, ID: c.JobId}
 		to, isRepeated := ofKey[ref]
 		if to.Ordered = isRepeated; !isRepeated {
-			to.Shard, to.Priority = s.ShardOf(c.Tenant, c.JobId), c.Template.GetPriority()
+			to.Shard, to.Priority = m.ShardOf(c.Tenant, c.JobId), c.Template.GetPriority()
 		}
 		ofKey[ref] = to
 	}
@@ -117,6 +118,6 @@ func createChunks(s propose.Client, creates []*storagev1.CreateJob) []*propose.C
 		case fsm.IsKeyed(c):
 			return ofKey[validate.JobRef{Tenant: c.Tenant, ID: c.JobId}], max(c.SizeVT(), propose.MaxChunkBytes/fsm.MaxKeyedBatch), true
 		}
-		return propose.ChunkKey{Shard: s.ShardOf(c.Tenant, c.JobId), Priority: c.Template.GetPriority()}, max(c.SizeVT(), fsm.LeastJobBytes), true
+		return propose.ChunkKey{Shard: m.ShardOf(c.Tenant, c.JobId), Priority: c.Template.GetPriority()}, max(c.SizeVT(), fsm.LeastJobBytes), true
 	})
 }

@@ -158,13 +158,18 @@ func (s *Service) begin(ctx context.Context, mode storagev1.ReleaseMode, untilMS
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseBeginTimeout)
 	defer cancel()
-	ids := s.Shards.Shards()
-	if _, err := release(ctx, ids[0]); err != nil {
-		return err
-	}
-	_, errs := shard.GatherPartial(ctx, ids[1:], len(ids), release)
-	err := cmp.Or(errs...)
-	if errors.As(err, new(*shard.Refused)) {
+	begun := false
+	_, err := shard.WithMap(s.Shards, func(m *shard.Map) (fsm.Result, error) { // a shard that is already released may split
+		ids := m.Shards()
+		res, err := release(ctx, ids[0])
+		if err != nil {
+			return res, err
+		}
+		begun = true
+		_, errs := shard.GatherPartial(ctx, ids[1:], len(ids), release)
+		return res, cmp.Or(errs...)
+	})
+	if !begun || errors.As(err, new(*shard.Refused)) {
 		return err
 	}
 	return shard.PartlyDone(err)

@@ -164,7 +164,7 @@ func parseWeights(v *validate.Violations, weights map[string]uint32, queues []st
 // LeaseOf is a leased execution as its worker sees it.
 func (s *Service) LeaseOf(caller *guard.Caller, e *storagev1.Execution, payload []byte) *carillonv1.Lease {
 	t, id := e.Template, fsm.ExecutionID(e)
-	token := caller.SignLease(guard.LeaseToken{Shard: s.Shards.ShardOf(e.Tenant, e.JobId), Fencing: e.Fencing}, id)
+	token := caller.SignLease(guard.LeaseToken{Shard: s.Shards.Current().First().ShardOf(e.Tenant, e.JobId), Fencing: e.Fencing}, id)
 	return &carillonv1.Lease{
 		ExecutionId: id, LeaseToken: token.String(), FencingNumber: e.Fencing, JobId: e.JobId, Tenant: e.Tenant,
 		Queue: t.GetQueue(), Attempt: e.Attempt, MaxAttempts: t.GetRetry().GetMaxAttempts(), NominalTime: convert.Time(e.NominalMs),
@@ -194,14 +194,15 @@ type holder struct {
 // holder checks an execution id and a lease token.
 func (s *Service) holder(caller *guard.Caller, v *validate.Violations, idField, id, token string) holder {
 	h := holder{id: v.Execution(idField, id)}
-	h.shard = s.Shards.ShardOfExecution(h.id)
+	m := s.Shards.Current()
+	h.shard = m.ShardOf(h.id.Tenant, h.id.JobID)
 	t, err := guard.ParseLeaseToken(token)
 	switch {
 	case token == "":
 		v.Add("lease_token", "is required")
 	case err != nil:
 		v.Add("lease_token", "is not a lease token")
-	case len(v.List) == 0 && t.Shard != h.shard:
+	case len(v.List) == 0 && t.Shard != m.OriginalOf(h.shard):
 		// Fencing numbers are per shard, so a token from another shard could match this execution's lease by accident.
 		v.Add("lease_token", "belongs to a different execution")
 	case len(v.List) == 0 && !caller.AcceptsLease(t, id):

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -23,10 +24,12 @@ import (
 	"github.com/carillon-scheduler/carillon/node/internal/admission"
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
+	"github.com/carillon-scheduler/carillon/node/internal/diskspace"
 	"github.com/carillon-scheduler/carillon/node/internal/gateway"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/maintenance"
 	"github.com/carillon-scheduler/carillon/node/internal/observe"
+	"github.com/carillon-scheduler/carillon/node/internal/splitter"
 	"github.com/carillon-scheduler/carillon/node/internal/timecontrol"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/rpc"
@@ -45,6 +48,7 @@ type services struct {
 	work    *timecontrol.Work
 
 	gossip     *cluster.Gossip
+	maps       *cluster.Maps
 	leaders    *cluster.Leaders
 	isolation  *cluster.Isolation
 	placement  *cluster.Placement
@@ -68,6 +72,8 @@ type services struct {
 	verifier      *admin.Verifier
 	status        *admin.Status
 	operator      *admin.Operator
+	splits        *splitter.Service
+	disk          func() diskspace.Status
 	readiness     *observe.Readiness
 	api           http.Handler
 	authenticator access.Authenticator
@@ -87,7 +93,7 @@ type namedLoop struct {
 
 // apiBackend combines the parts that implement rpc.Backend.
 type apiBackend struct {
-	shard.Sharding
+	shard.Mapper
 	shard.Proposer
 	shard.Viewer
 	backend.Poller
@@ -128,7 +134,7 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 	n.assembleAdmin(s)
 	s.work.Gateway, s.work.Expander, s.work.Tasks, s.work.Housekeeper = s.gateway, s.expander, s.tasks, s.housekeeper
 	n.publicAPI = &apiBackend{
-		Sharding: n.local.Map, Proposer: s.gateway, Viewer: s.gateway, Poller: s.gateway, Admitter: s.admission,
+		Mapper: n.local.Map, Proposer: s.gateway, Viewer: s.gateway, Poller: s.gateway, Admitter: s.admission,
 		QueueStore: s.settings, PauseStore: s.settings, TenantStore: s.tenants, TaskRunner: s.tasks,
 		Operator: s.operator, Verifier: s.verifier, StatusReporter: s.status, Timekeeper: s.clock,
 	}
@@ -151,6 +157,7 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 	n.assembleVerification(s)
 	n.assembleDiskWatcher(s)
 	n.assembleRepair(s, &options)
+	n.assembleSplits(s, &options)
 	if n.cfg.clustered() {
 		options.Connected, s.loops = s.isolation.Connected, append(s.loops, namedLoop{"isolation", s.isolation.Run})
 	}
@@ -194,6 +201,7 @@ func (n *Node) assembleRouting(s *services) {
 		n.peers.Set(n.known)
 	}
 	s.gossip = cluster.NewGossip(n.peers, n.logger)
+	s.maps = cluster.NewMaps(n.local, s.gossip, n.logger, n.terminator.StorageFailed)
 	s.leaders = cluster.NewLeaders(n.local, s.gossip)
 	s.isolation = cluster.NewIsolation(n.peers, s.leaders, n.member.LocalMembers, n.logger)
 	s.placement = cluster.NewPlacement(n.local, n.peers, s.plane, n.logger, n.terminator.StorageFailed)
@@ -259,7 +267,7 @@ func (n *Node) assembleShards(s *services, replicas []replica.ReplicaState) (err
 			UrgentPatience: tuning.UrgentQueueDelay,
 			ReadAhead:      s.ahead.Want,
 		},
-		Now: local.Clock.Now, Keeper: s.leases, Listener: shardListener{s, n.logger}, OnVerify: s.checker.Enqueue,
+		Now: local.Clock.Now, Keeper: s.leases, Listener: shardListener{s, n.logger}, OnVerify: s.checker.Enqueue, OnSealed: s.sealed,
 		StopTimeout: n.cfg.ShutdownTimeout / 3, Standstills: true,
 	}
 	var engine store.Engine = local.Engine
@@ -306,9 +314,14 @@ func (n *Node) loadReplicas() (replicas []replica.ReplicaState, lastStampMS int6
 	if replicas, err = replica.LoadAll(n.local.Engine); err != nil {
 		return nil, 0, err
 	}
-	if shards := len(n.local.Map.Shards()); !n.cfg.clustered() && len(replicas) < shards {
+	m := n.local.Map.Current()
+	isMissing := func(id uint32) bool {
+		_, ok := hosted.HolderOf(replicas, m, id)
+		return !ok
+	}
+	if !n.cfg.clustered() && slices.ContainsFunc(m.Shards(), isMissing) {
 		return nil, 0, fmt.Errorf("open store: the slot map has %d shards, but there are only %d replicas in %s; "+
-			"restore the directory from a backup", shards, len(replicas), n.dir.PebbleDir())
+			"restore the directory from a backup", len(m.Shards()), len(replicas), n.dir.PebbleDir())
 	}
 	for _, state := range replicas {
 		r := store.NewReader(n.local.Engine, state.Shard)

@@ -26,6 +26,7 @@ func (c *Config) validateDiskReserve() error {
 // assembleDiskWatcher connects the free space of the data directory to admission control, alarms and metrics.
 func (n *Node) assembleDiskWatcher(s *services) {
 	if n.cfg.InMemory {
+		s.disk = func() diskspace.Status { return diskspace.Status{} }
 		return
 	}
 	space := func() (free, total uint64, err error) { return store.DiskSpace(n.cfg.DataDir) }
@@ -33,6 +34,7 @@ func (n *Node) assembleDiskWatcher(s *services) {
 		Dir: n.cfg.DataDir, Space: space, ReserveBytes: n.cfg.DiskReserveBytes,
 		Changed: s.admission.SetBelowReserve, Alarms: s.alarms, Logger: n.logger,
 	}, time.Now())
+	s.disk = watcher.Status
 	reclaimer := &diskspace.Reclaimer{Status: watcher.Status, Reclaim: n.local.Engine.Reclaim, Logger: n.logger}
 	s.loops = append(s.loops, namedLoop{"disk space", watcher.Run}, namedLoop{"reclaim disk space", reclaimer.Run})
 	s.collectors = append(s.collectors, &observe.DiskCollector{Watcher: watcher})

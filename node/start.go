@@ -117,8 +117,9 @@ func (n *Node) open(ctx context.Context) (*services, error) {
 	if err := n.member.Enter(ctx); err != nil {
 		return nil, err
 	}
-	if have := len(n.local.Map.Shards()); have != n.cfg.Shards {
-		n.logger.Info("the number of shards was fixed at the first start; --shards is ignored", "shards", have, "asked", n.cfg.Shards)
+	if m := n.local.Map.Current(); len(m.First().Shards()) != n.cfg.Shards {
+		n.logger.Info("only a split changes the number of shards after the first start; --shards is ignored",
+			"shards", len(m.Shards()), "asked", n.cfg.Shards)
 	}
 	if err := n.openIdentity(ctx, plane); err != nil {
 		return nil, err

@@ -5,7 +5,7 @@ import "github.com/carillon-scheduler/carillon/node/internal/admin"
 // assembleVerification gives the verifier its checks across shards, and the history that schedules it and raises its alarms.
 func (n *Node) assembleVerification(s *services) {
 	history := admin.NewHistory(admin.HistoryConfig{
-		Records: s.records, Every: n.cfg.VerifyEvery, Alarms: s.alarms, Logger: n.logger,
+		Records: s.records, Map: n.local.Map, Every: n.cfg.VerifyEvery, Alarms: s.alarms, Logger: n.logger,
 		Replicas: func() (hosted, led []uint32) {
 			for _, replica := range n.local.Host.Status() {
 				if hosted = append(hosted, replica.Shard); replica.Established {

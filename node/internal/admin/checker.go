@@ -12,6 +12,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/internal/split"
 	"github.com/carillon-scheduler/carillon/node/expand"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	"github.com/carillon-scheduler/carillon/node/replica"
@@ -47,6 +48,9 @@ var (
 // The replica loop calls Enqueue. Run performs the checks one at a time, throttled to a share of one core. The methods are
 // safe for concurrent use.
 type Checker struct {
+	// CopyChecked receives the result of each check of a split's copy. It must be set before Run.
+	CopyChecked func(replica.CopyCheck)
+
 	logger *slog.Logger
 	// schedules checks the horizons of cron jobs.
 	schedules expand.Evaluator
@@ -244,6 +248,9 @@ func (v *Checker) check(ctx context.Context, job checkJob) (found *clusterv1.Ver
 	r := &slowReader{
 		Reader: store.NewReader(job.rows, request.Shard), ctx: ctx, cpuPercent: v.cpuPercent, progress: &v.progress, began: time.Now(),
 	}
+	if split.IsCopyVerification(request.ID) {
+		return v.checkCopy(ctx, request, slowSource{job.rows, r.step})
+	}
 	found.Digest, found.Rows = fsm.Digest(r)
 	note := func(v fsm.Violation) {
 		found.ViolationCount++
@@ -255,7 +262,9 @@ func (v *Checker) check(ctx context.Context, job checkJob) (found *clusterv1.Ver
 	if found.ViolationCount == 0 { // otherwise the rows may not be decodable
 		v.schedules.Check(r, request.Index, note)
 	}
-	fsm.CheckSlots(r, request.Shard, v.shards.Current().ShardOf, note)
+	if m := v.shards.Current(); !m.IsRetired(request.Shard) { // a parent's slots have passed to its children since the snapshot
+		fsm.CheckSlots(r, request.Shard, m.ShardOf, note)
+	}
 	if err := errors.Join(r.Err(), context.Cause(ctx)); err != nil {
 		return nil, err
 	}

@@ -45,13 +45,14 @@ type settings map[string]control.Setting
 
 // Check compares a shard's settings with the control plane's, and sums the permits of the limits that the shard coordinates. If it
 // returns an error, the violations are those that it has found so far.
-func (c *CrossChecker) Check(ctx context.Context, shard uint32) ([]fsm.Violation, error) {
-	desired, violations, err := c.checkSettings(ctx, shard)
+func (c *CrossChecker) Check(ctx context.Context, id uint32) ([]fsm.Violation, error) {
+	desired, violations, err := c.checkSettings(ctx, id)
 	if err != nil {
 		return nil, err
 	}
-	m := c.Map.Current()
-	exceeded, err := c.checkPermits(ctx, m.Shards(), limitsCoordinatedBy(m, shard, desired))
+	exceeded, err := shard.WithMap(c.Map, func(m *shard.Map) ([]fsm.Violation, error) {
+		return c.checkPermits(ctx, m.Shards(), limitsCoordinatedBy(m, id, desired))
+	})
 	return append(violations, exceeded...), err
 }
 
@@ -253,7 +254,7 @@ func retryRead(ctx context.Context, read func(context.Context) error) error {
 		within, cancel := context.WithTimeout(ctx, crossCheckTimeout)
 		err := read(within)
 		cancel()
-		if err == nil || attempt == crossCheckAttempts || loop.Sleep(ctx, crossCheckPause) != nil {
+		if err == nil || shard.IsRetired(err) || attempt == crossCheckAttempts || loop.Sleep(ctx, crossCheckPause) != nil {
 			return err
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
@@ -51,8 +52,10 @@ type HistoryConfig struct {
 	Every time.Duration
 	// Replicas returns the shards that have a replica on this node, and those of them that it leads.
 	Replicas func() (hosted, led []uint32)
-	Alarms   *alarm.Board
-	Logger   *slog.Logger
+	// Map tells which shards have been split. Their records no longer count.
+	Map    *shard.LiveMap
+	Alarms *alarm.Board
+	Logger *slog.Logger
 }
 
 // History keeps the last verifications of every shard in the control plane, so that they survive restarts and changes of leader. From
@@ -248,6 +251,8 @@ func (h *History) currentLocked() records {
 			all[shard] = r
 		}
 	}
+	m := h.cfg.Map.Current()
+	maps.DeleteFunc(all, func(id uint32, _ *clusterv1.VerificationRecord) bool { return m.IsRetired(id) })
 	return all
 }
 

@@ -18,6 +18,7 @@ import (
 func startHistory(t *testing.T, plane *control.Memory, led ...uint32) (h *History, stop func()) {
 	logger := slog.New(slog.DiscardHandler)
 	h = NewHistory(HistoryConfig{
+		Map:     inShard3,
 		Records: plane.Plane(), Every: time.Hour, Replicas: func() (_, _ []uint32) { return []uint32{1, 2}, led },
 		Alarms: alarm.NewBoard(logger, func() int64 { return 1 }), Logger: logger,
 	})

@@ -186,7 +186,7 @@ func createReplicas(t *testing.T, engine store.Engine, m *control.Map, uuid stri
 		seeds = append(seeds, seed)
 	}
 	ok(t, replica.Bootstrap(engine, seeds))
-	slots, err := hosted.ConvertMap(m)
+	slots, err := m.ShardMap()
 	ok(t, err)
 	ok(t, hosted.SaveMap(engine, slots))
 }

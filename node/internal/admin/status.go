@@ -86,7 +86,9 @@ func (st *Status) Cluster(ctx context.Context, topTenants, topHot int) (backend.
 			}
 		}
 	}
-	all := st.Local.Map.Shards()
+	current := st.Local.Map.Current()
+	all := current.Shards()
+	maps.DeleteFunc(shards, func(id uint32, _ backend.ShardStatus) bool { return !current.Has(id) }) // a parent and its children overlap
 	addUnreportedShards(shards, all, st.Placement.Stores)
 	verified := st.LastVerified()
 	for _, s := range shards {

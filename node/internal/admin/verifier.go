@@ -65,13 +65,20 @@ const (
 
 // VerifyShards verifies shards, all if none is named, and returns a report for each in order. It implements backend.Verifier.
 func (vf *Verifier) VerifyShards(ctx context.Context, shards []uint32) ([]backend.ShardVerification, error) {
-	known := vf.Local.Map.Shards()
+	return shard.WithMap(vf.Local.Map, func(m *shard.Map) ([]backend.ShardVerification, error) { return vf.verifyIn(ctx, m, shards) })
+}
+
+// verifyIn is VerifyShards for one version of the map.
+func (vf *Verifier) verifyIn(ctx context.Context, m *shard.Map, shards []uint32) ([]backend.ShardVerification, error) {
 	if len(shards) == 0 {
-		shards = known
+		shards = m.Shards()
 	}
-	for _, shard := range shards {
-		if !slices.Contains(known, shard) {
-			return nil, gateway.Refuse(fsm.NotFound, "shards", "there is no shard %d", shard)
+	for _, id := range shards {
+		if s, isRetired := m.SplitOf(id); isRetired {
+			return nil, gateway.Refuse(fsm.NotFound, "shards", "shard %d has been split into shards %d and %d", id, s.Heir, s.Other)
+		}
+		if !m.Has(id) {
+			return nil, gateway.Refuse(fsm.NotFound, "shards", "there is no shard %d", id)
 		}
 	}
 	voters := &voterCache{describe: vf.Status.Cluster}
@@ -81,19 +88,19 @@ func (vf *Verifier) VerifyShards(ctx context.Context, shards []uint32) ([]backen
 }
 
 // verifyShard verifies one shard, and retries if that may complete an incomplete result. Problems of the shard go into the report;
-// an error means that ctx ended or this node failed.
-func (vf *Verifier) verifyShard(ctx context.Context, cache *voterCache, shard uint32) (report backend.ShardVerification, err error) {
+// an error means that ctx ended, the shard has been split or this node failed.
+func (vf *Verifier) verifyShard(ctx context.Context, cache *voterCache, id uint32) (report backend.ShardVerification, err error) {
 	began := time.Now()
 	for attempt := range verifyAttempts {
 		if attempt > 0 && loop.Sleep(ctx, verifyRetryPause) != nil {
 			break
 		}
-		voters, err := cache.of(ctx, shard)
+		voters, err := cache.of(ctx, id)
 		if err != nil {
 			return report, err
 		}
 		var retry bool
-		if report, retry = vf.verifyOnce(ctx, shard, voters); !retry {
+		if report, retry = vf.verifyOnce(ctx, id, voters); !retry {
 			break
 		}
 	}
@@ -102,6 +109,9 @@ func (vf *Verifier) verifyShard(ctx context.Context, cache *voterCache, shard ui
 	}
 	if err := ctx.Err(); err != nil {
 		return report, err
+	}
+	if s, isRetired := vf.Local.Map.Current().SplitOf(id); isRetired {
+		return report, &shard.Retired{Shard: id, Version: s.Version}
 	}
 	vf.note(ctx, &report, time.Since(began))
 	return report, nil
@@ -284,9 +294,9 @@ func (vf *Verifier) note(ctx context.Context, report *backend.ShardVerification,
 
 // Run verifies the shards that this node leads, one at a time as they fall due, until ctx ends.
 func (vf *Verifier) Run(ctx context.Context) error {
-	vf.History.verifyPeriodically(ctx, func(shard uint32) {
-		if _, err := vf.verifyShard(ctx, &voterCache{describe: vf.Status.Cluster}, shard); err != nil && ctx.Err() == nil {
-			vf.note(ctx, &backend.ShardVerification{Shard: shard, Result: backend.VerifyIncomplete, Problems: []string{err.Error()}}, 0)
+	vf.History.verifyPeriodically(ctx, func(id uint32) {
+		if _, err := vf.verifyShard(ctx, &voterCache{describe: vf.Status.Cluster}, id); err != nil && !shard.IsRetired(err) && ctx.Err() == nil {
+			vf.note(ctx, &backend.ShardVerification{Shard: id, Result: backend.VerifyIncomplete, Problems: []string{err.Error()}}, 0)
 		}
 	})
 	return nil

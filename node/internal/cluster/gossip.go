@@ -36,6 +36,8 @@ const (
 	KindQuotas Kind = 6
 	// KindLowDisk lists all shards with a replica at the sender, while its free disk space is below its reserve.
 	KindLowDisk Kind = 7
+	// KindMap holds the sender's shard map, once a shard has been split.
+	KindMap Kind = 8
 )
 
 // Topic is a piece of this node's state that its peers need. Messages can be lost, so the whole state is sent again every Period.

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/carillon-scheduler/carillon/internal/split"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
@@ -35,9 +36,12 @@ type Placement struct {
 	logger *slog.Logger
 	fatal  func(error)
 	wake   loop.Signal
+	// changing is held while replicas are created or removed, so that no child is created while its parent is being removed.
+	changing sync.Mutex
 
 	mu sync.Mutex
-	// mu guards the next four fields. desired and actual mirror the control plane. unpublished holds the memberships that leaders
+	// mu guards the next four fields. desired and actual mirror the control plane, but keep the shards that have been split.
+	// unpublished holds the memberships that leaders
 	// on this node have reached but not yet published. storesDue means that the list of stores must be read again.
 	desired     map[uint32]control.Shard
 	actual      map[uint32]control.Actual
@@ -161,6 +165,8 @@ func (p *Placement) reconcile(ctx context.Context) error {
 	p.mu.Lock()
 	desired, actual := maps.Clone(p.desired), maps.Clone(p.actual)
 	p.mu.Unlock()
+	p.changing.Lock()
+	defer p.changing.Unlock()
 	var errs []error
 	for _, shard := range slices.Sorted(maps.Keys(desired)) {
 		if err := p.reconcileShard(ctx, desired[shard], actual[shard]); err != nil {
@@ -181,6 +187,9 @@ func (p *Placement) reconcileShard(ctx context.Context, want control.Shard, actu
 		}
 	}
 	if duty.Add != 0 {
+		if !split.MayCreate(p.local.Map.Current(), want.ID, p.hasReplica) {
+			return nil
+		}
 		if err := p.add(ctx, want.ID, duty.Add, want.Gen); err != nil {
 			return err
 		}
@@ -195,6 +204,36 @@ func (p *Placement) reconcileShard(ctx context.Context, want control.Shard, actu
 		p.applied[want.ID] = want.Gen
 	}
 	return nil
+}
+
+func (p *Placement) hasReplica(shard uint32) bool {
+	_, ok := p.local.Host.StatusOf(shard)
+	return ok
+}
+
+// Retire removes this store's replica, if it has one, of a parent that its children no longer need. It works without Run.
+func (p *Placement) Retire(ctx context.Context, parent uint32) error {
+	p.changing.Lock()
+	defer p.changing.Unlock()
+	defer p.wake.Notify()
+	// The loop is asked even if the status shows no replica, because the status may not show one that has just started.
+	switch err := p.local.Host.Remove(ctx, parent); {
+	case err == nil:
+		p.logger.Info("removed the replica of a shard that has been split", "shard", parent)
+	case !errors.Is(err, replica.ErrNoReplica):
+		return fmt.Errorf("remove replica of shard %d: %w", parent, err)
+	}
+	return nil
+}
+
+// recordedLocked returns the shard whose records describe a shard's placement. That is an ancestor until the split is published.
+func (p *Placement) recordedLocked(shard uint32) uint32 {
+	if _, ok := p.desired[shard]; !ok {
+		if s, isChild := p.local.Map.Current().BirthOf(shard); isChild {
+			return p.recordedLocked(s.Parent)
+		}
+	}
+	return shard
 }
 
 // add creates an empty replica, which the leader of its group then fills.
@@ -246,8 +285,8 @@ func (p *Placement) ReplicaCounts() map[string]int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	count := map[string]int{}
-	for _, s := range p.desired {
-		for _, r := range s.Replicas {
+	for _, shard := range p.local.Map.Shards() {
+		for _, r := range p.desired[p.recordedLocked(shard)].Replicas {
 			count[r.Store]++
 		}
 	}
@@ -258,7 +297,7 @@ func (p *Placement) ReplicaCounts() map[string]int {
 func (p *Placement) Stores(shard uint32) map[uint64]string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	at := map[uint64]string{}
+	at, shard := map[uint64]string{}, p.recordedLocked(shard)
 	for _, list := range [][]control.Replica{p.actual[shard].Voters, p.actual[shard].Learners, p.desired[shard].Replicas} {
 		for _, r := range list {
 			if r.Store != "" {
@@ -273,7 +312,8 @@ func (p *Placement) Stores(shard uint32) map[uint64]string {
 func (p *Placement) Voters(s replica.Status) (voters []control.Replica) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, list := range [][]control.Replica{p.actual[s.Shard].Voters, p.desired[s.Shard].Replicas} {
+	shard := p.recordedLocked(s.Shard)
+	for _, list := range [][]control.Replica{p.actual[shard].Voters, p.desired[shard].Replicas} {
 		for _, r := range list {
 			if r.Store != "" && slices.Contains(s.Conf.Voters, r.RID) {
 				voters = append(voters, r)

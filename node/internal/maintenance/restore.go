@@ -47,7 +47,11 @@ func RestoreControlPlane(ctx context.Context, controlPlane control.Plane, local 
 		logger.Warn("the control plane's data was missing and is rebuilt from the shards",
 			"not_recovered", "changes to settings that had reached no shard, and the records of nodes that were removed")
 	}
-	return restoreSettings(ctx, controlPlane, local.Snapshot, current.Shards(), logger)
+	shards := current.Shards()
+	if splits := current.Splits(); len(splits) > 0 { // the last children may not have all their rows yet
+		shards = append(slices.Clone(shards), splits[len(splits)-1].Parent)
+	}
+	return restoreSettings(ctx, controlPlane, local.Snapshot, shards, logger)
 }
 
 // mapOfSingleNode describes the shards of a store that holds the only voter of each.
@@ -56,13 +60,17 @@ func mapOfSingleNode(local *hosted.Shards, current *shard.Map, clusterID string)
 	if err != nil {
 		return nil, err
 	}
-	m := &control.Map{ClusterID: clusterID, Version: current.Version(), Slots: current.Slots()}
-	for _, state := range replicas {
+	m := &control.Map{ClusterID: clusterID, Version: current.Version(), Slots: current.Slots(), Splits: current.Splits()}
+	for _, id := range current.Shards() {
+		state, ok := hosted.HolderOf(replicas, current, id)
+		if !ok {
+			continue // the node then refuses to start
+		}
 		gen := max(1, state.Gen())
 		// Replica ids are never reused. Those of dropped replicas are not known here, but each generation adds at most MaxReplicas.
 		next := max(state.LastID(), gen*control.MaxReplicas) + 1
 		m.Shards = append(m.Shards, control.Shard{
-			ID: state.Shard, Gen: gen, NextRID: next, Replicas: []control.Replica{{RID: state.ID, Store: local.Store}},
+			ID: id, Gen: gen, NextRID: next, Replicas: []control.Replica{{RID: state.ID, Store: local.Store}},
 		})
 	}
 	return m, nil

@@ -163,14 +163,14 @@ func (m *Member) awaitMap(ctx context.Context) (*control.Map, error) {
 // slot map. It skips replicas that an interrupted attempt has already created. Replicas that are assigned later are created by
 // placement.
 func (m *Member) makeReplicas(placed *control.Map) error {
-	slots, err := hosted.ConvertMap(placed)
+	slots, err := placed.ShardMap()
 	if err != nil {
 		return fmt.Errorf("form cluster: %w", err)
 	}
 	var seeds []replica.Seed
 	for _, shard := range placed.Shards {
 		seed, ok := seedOf(shard, m.dir.Ident().StoreUUID)
-		if !ok {
+		if !ok || !slots.First().Has(shard.ID) { // a child of a split never starts empty
 			continue
 		}
 		_, exists, err := replica.Load(m.deps.Local.Engine, shard.ID)

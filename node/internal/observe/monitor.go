@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/expand"
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
@@ -207,8 +209,14 @@ func (mo *Monitor) checkControlPlane(ctx context.Context) {
 	case lost:
 		mo.Alarms.Set("slot-map", true, "the control plane has lost the slot map; the node continues with its own copy")
 	case err == nil:
-		now, err := hosted.ConvertMap(m)
-		differs := err != nil || !now.Equal(mo.Local.Map.Current())
+		now, err := m.ShardMap()
+		differs := err != nil || !sameAncestry(now, mo.Local.Map.Current())
 		mo.Alarms.Set("slot-map", differs, "the control plane's slot map differs from the one this node uses")
 	}
+}
+
+// sameAncestry reports whether one map equals the other or follows from it. Either may be ahead while a split is being published.
+func sameAncestry(a, b *shard.Map) bool {
+	common := min(len(a.Splits()), len(b.Splits()))
+	return a.First().Equal(b.First()) && slices.Equal(a.Splits()[:common], b.Splits()[:common])
 }

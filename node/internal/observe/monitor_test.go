@@ -89,7 +89,7 @@ func TestControlPlaneFaultsRaiseAlarms(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	slots, err := hosted.ConvertMap(m)
+	slots, err := m.ShardMap()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -154,7 +154,7 @@ func (r *run) act(ctx context.Context, e *examination) (again bool, err error) {
 // leadership to another one before the group removes it.
 func (r *run) rebuildReplica(ctx context.Context, b *rebuild) error {
 	err := r.Plane.DropReplica(ctx, b.next, b.basis)
-	if _, changed := errors.AsType[*control.GenError](err); changed || errors.Is(err, control.ErrMoved) {
+	if _, changed := errors.AsType[*control.GenError](err); changed || errors.Is(err, control.ErrMoved) || errors.Is(err, control.ErrNoShard) {
 		return nil // the verdict is about replicas that may no longer exist
 	}
 	if err != nil {
@@ -170,14 +170,14 @@ func (r *run) rebuildReplica(ctx context.Context, b *rebuild) error {
 func (r *run) awaitReplicas(ctx context.Context, gen uint64) (bool, error) {
 	for {
 		view, err := r.Plane.Placement(ctx)
-		switch s, _ := view.Shard(r.shard); {
+		switch s, exists := view.Shard(r.shard); {
 		case errors.Is(err, control.ErrUnavailable):
 		case err != nil:
 			return false, err
 		case s.Gen > gen && view.IsComplete(r.shard):
 			r.hasNewReplica = true
 			return true, nil
-		case !canComplete(view, s):
+		case !exists || !canComplete(view, s):
 			return false, nil
 		}
 		if err := loop.Sleep(ctx, placementPoll); err != nil {

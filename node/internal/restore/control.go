@@ -73,7 +73,7 @@ func (r *restorer) createControlPlane(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	r.slots, err = hosted.ConvertMap(placed)
+	r.slots, err = placed.ShardMap()
 	return err
 }
 

@@ -1,0 +1,88 @@
+package splitter
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/split"
+	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/node/internal/alarm"
+	"github.com/carillon-scheduler/carillon/node/internal/cluster"
+	"github.com/carillon-scheduler/carillon/node/internal/loop"
+)
+
+const (
+	failedAlarm = "split-failed"
+	// retryPause is the delay after a failure.
+	retryPause = time.Second
+)
+
+// Follower applies the control plane's split record to this node: it learns the published map, removes the replicas of retired
+// parents, and raises the alarm about a failed split.
+type Follower struct {
+	observer  *Observer
+	maps      *cluster.Maps
+	placement *cluster.Placement
+	alarms    *alarm.Board
+
+	// seen has the record and the map as last read. updated wakes the Driver after each read.
+	seen    atomic.Pointer[split.Cluster]
+	updated loop.Signal
+	// retired counts the splits whose parents have been removed. Only Run uses it.
+	retired int
+}
+
+// NewFollower returns a Follower that knows of no split until it runs.
+func NewFollower(observer *Observer, maps *cluster.Maps, placement *cluster.Placement, alarms *alarm.Board) *Follower {
+	f := &Follower{observer: observer, maps: maps, placement: placement, alarms: alarms, updated: loop.NewSignal()}
+	f.seen.Store(&split.Cluster{Map: maps.Current().First()})
+	return f
+}
+
+// Run follows the record until ctx ends.
+func (f *Follower) Run(ctx context.Context) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	var watch sync.WaitGroup
+	defer watch.Wait()
+	defer cancel(nil)
+	changed := loop.NewSignal()
+	watch.Go(func() { cancel(f.observer.Plane.WatchSplit(ctx, changed.Notify)) })
+	for changed.Wait(ctx) {
+		err := f.update(ctx)
+		if err == nil || loop.Sleep(ctx, retryPause) != nil {
+			continue
+		}
+		if !errors.Is(err, control.ErrUnavailable) && !errors.Is(err, control.ErrNoMap) { // these have their own alarms
+			f.observer.Logger.Warn("cannot apply the state of a split; retrying", "error", err)
+		}
+		changed.Notify()
+	}
+	return context.Cause(ctx)
+}
+
+func (f *Follower) update(ctx context.Context) error {
+	c, err := f.observer.read(ctx)
+	if err != nil {
+		return err
+	}
+	f.maps.Learn(c.Map)
+	f.alarms.Set(failedAlarm, c.Record.Phase == backend.SplitFailed, fmt.Sprintf(
+		"the split of shard %d failed, and the shard continues to serve: %s; split it again, or dismiss this with 'carillon cluster split %[1]d --cancel'",
+		c.Record.Parent, c.Record.Message))
+	f.seen.Store(c)
+	f.updated.Notify()
+	for _, s := range c.Map.Splits()[min(f.retired, len(c.Map.Splits())):] { // oldest first, because a parent may start its children until it is removed
+		if split.IsObsolete(c.Record, c.Map, s.Parent) {
+			if err := f.placement.Retire(ctx, s.Parent); err != nil {
+				return err
+			}
+			f.retired++
+		}
+	}
+	return nil
+}

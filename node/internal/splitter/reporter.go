@@ -1,0 +1,90 @@
+package splitter
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+
+	"connectrpc.com/connect"
+
+	"github.com/carillon-scheduler/carillon/internal/split"
+	"github.com/carillon-scheduler/carillon/node/internal/cluster"
+	"github.com/carillon-scheduler/carillon/node/internal/diskspace"
+	"github.com/carillon-scheduler/carillon/node/internal/hosted"
+	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
+	"github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1/clusterv1connect"
+)
+
+const maxMessageBytes = 1 << 20
+
+// Reporter describes this node's replica of a parent, and requests the same from other nodes. All fields are required.
+type Reporter struct {
+	Local *hosted.Shards
+	Peers *cluster.Peers
+	Disk  func() diskspace.Status
+	// Verification returns the result of a local check, and keeps a pending one running.
+	Verification func(context.Context, *clusterv1.VerificationRequest) (*clusterv1.VerificationResponse, error)
+}
+
+// Handler returns the path and handler of the service that other nodes call.
+func (r *Reporter) Handler() (string, http.Handler) {
+	return clusterv1connect.NewSplitServiceHandler(r, connect.WithReadMaxBytes(maxMessageBytes))
+}
+
+// request returns the report of a store, which may be this node's.
+func (r *Reporter) request(ctx context.Context, req *clusterv1.ReportSplitRequest) (*split.Report, error) {
+	var service clusterv1connect.SplitServiceClient = r
+	if req.Store != r.Local.Store {
+		addr, ok := r.Peers.Addr(req.Store)
+		if !ok {
+			return nil, fmt.Errorf("store %s has no address", req.Store)
+		}
+		service = clusterv1connect.NewSplitServiceClient(r.Peers.Client, "https://"+addr, connect.WithReadMaxBytes(maxMessageBytes))
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	res, err := service.ReportSplit(ctx, connect.NewRequest(req))
+	if err != nil {
+		return nil, err
+	}
+	return res.Msg, nil
+}
+
+// ReportSplit implements clusterv1connect.SplitServiceHandler.
+func (r *Reporter) ReportSplit(ctx context.Context, req *connect.Request[clusterv1.ReportSplitRequest]) (_ *connect.Response[split.Report], err error) {
+	if req.Msg.Store != r.Local.Store {
+		return nil, connect.NewError(connect.CodeFailedPrecondition, fmt.Errorf("this is store %s, not %s", r.Local.Store, req.Msg.Store))
+	}
+	status, _ := r.Local.Host.StatusOf(req.Msg.Shard)
+	report := split.ReportOf(status, r.Local.Map.Current())
+	if disk := r.Disk(); disk.Total > 0 {
+		report.SpareBytes = new(disk.Free - min(disk.Free, disk.Reserve))
+	}
+	if report.ShardBytes, err = r.sizeOf(status.Shard); err != nil {
+		return nil, err
+	}
+	if report.CopyBytes, err = r.sizeOf(status.Split.Heir, status.Split.Other); err != nil {
+		return nil, err
+	}
+	if id := req.Msg.VerificationId; id != "" {
+		if report.Verification, err = r.Verification(ctx, &clusterv1.VerificationRequest{Shard: req.Msg.Shard, Id: id}); err != nil {
+			return nil, err
+		}
+	}
+	return connect.NewResponse(report), nil
+}
+
+// sizeOf estimates the disk space of shards. The id 0 stands for none.
+func (r *Reporter) sizeOf(shards ...uint32) (total uint64, err error) {
+	for _, id := range shards {
+		if id == 0 {
+			continue
+		}
+		size, err := r.Local.Engine.ShardBytes(id)
+		if err != nil {
+			return 0, err
+		}
+		total += size
+	}
+	return total, nil
+}

@@ -90,7 +90,7 @@ type RescueShard struct {
 // the rescue panics instead.
 func OpenRescue(ctx context.Context, dataDir, keyFile string, logger *slog.Logger, exit func(code int)) (*Rescue, error) {
 	terminator := &datadir.Terminator{Logger: logger, Exit: exit, Remedy: "rescue another node, or restore the whole data directory from a backup"}
-	r := &Rescue{logger: logger, fatal: terminator.StorageFailed, lost: map[uint32]control.Survivor{}}
+	r := &Rescue{logger: logger, fatal: terminator.StorageFailed}
 	if err := r.open(ctx, dataDir, keyFile); err != nil {
 		return nil, errors.Join(err, r.Close())
 	}
@@ -140,6 +140,11 @@ func (r *Rescue) open(ctx context.Context, dataDir, keyFile string) error {
 		}
 		r.Found.Refused = r.refuseMember(err)
 	}
+	for _, s := range r.remains.Splits {
+		if err := r.addSplit(s); err != nil {
+			return err
+		}
+	}
 	return r.inspect()
 }
 
@@ -170,6 +175,7 @@ func (r *Rescue) refuseMember(err error) string {
 
 // inspect fills in r.Found by comparing the control plane's placement with the replicas on this disk.
 func (r *Rescue) inspect() error {
+	r.Found.Others, r.Found.Shards, r.replicas, r.lost = []RescueStore{}, []RescueShard{}, nil, map[uint32]control.Survivor{}
 	names := map[string]string{}
 	for _, s := range r.remains.View.Stores {
 		names[s.UUID] = s.Name
@@ -192,8 +198,13 @@ func (r *Rescue) inspect() error {
 	}
 	var known []uint32
 	for _, s := range r.remains.View.Wanted {
-		known = append(known, s.ID)
+		if r.slots.IsRetired(s.ID) { // its split has not been published
+			known = append(known, r.slots.Descendants(s.ID)...)
+		} else {
+			known = append(known, s.ID)
+		}
 	}
+	slices.Sort(known)
 	switch {
 	case r.Found.Refused != "":
 	case !slices.Equal(known, r.slots.Shards()):
@@ -210,7 +221,7 @@ func (r *Rescue) inspect() error {
 // inspectShard describes the local replica of a shard. A replica that cannot be rescued is recorded as lost, and is not an error.
 func (r *Rescue) inspectShard(shard uint32, names map[string]string) (RescueShard, error) {
 	found := RescueShard{Shard: shard, Voters: []string{}}
-	state, exists, err := replica.Load(r.engine, shard)
+	state, exists, err := r.loadHolder(shard)
 	if err == nil && !exists {
 		err = errors.New("it has no replica here")
 	}
@@ -229,7 +240,7 @@ func (r *Rescue) inspectShard(shard uint32, names map[string]string) (RescueShar
 		return found, nil
 	}
 	r.replicas = append(r.replicas, state)
-	rows := store.NewReader(r.engine, shard)
+	rows := store.NewReader(r.engine, state.Shard)
 	meta := fsm.ReadMeta(rows)
 	r.issued = max(r.issued, meta.GetFencing(), meta.GetIncarnation())
 	return found, rows.Err()
@@ -250,6 +261,9 @@ func (r *Rescue) Run(ctx context.Context, acceptLost bool) error {
 	}
 	if err := r.dir.BeginRescue(); err != nil {
 		return fmt.Errorf("begin rescue: %w", err)
+	}
+	if err := r.finishSplits(acceptLost); err != nil {
+		return err
 	}
 	wanted, err := r.rescueControl(ctx)
 	if err != nil {
@@ -289,7 +303,7 @@ func (r *Rescue) Possible(acceptLost bool) error {
 
 // rescueControl makes the local etcd member the whole control plane, and returns the new placement of the shards.
 func (r *Rescue) rescueControl(ctx context.Context) ([]control.Shard, error) {
-	left := control.Rescue{Store: r.Found.Store, Replicas: maps.Clone(r.lost)}
+	left := control.Rescue{Store: r.Found.Store, Replicas: maps.Clone(r.lost), Splits: r.slots.Splits()}
 	for _, state := range r.replicas {
 		left.Replicas[state.Shard] = control.Survivor{RID: state.ID, Gen: state.Gen(), LastRID: state.LastID()}
 	}

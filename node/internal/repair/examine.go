@@ -95,6 +95,10 @@ func judge(view control.View, report backend.ShardVerification) *examination {
 	if report.Result == backend.VerifyOK && len(report.Replicas) >= len(shard.Replicas) {
 		return e
 	}
+	if shard.Frozen {
+		e.obstruct("the shard is being split; end that with `carillon cluster split %d --cancel`", shard.ID)
+		return e
+	}
 	isMissing := func(r backend.ReplicaVerification) bool { return !r.Done }
 	if e.isUnsettled = len(report.Replicas) == 0 || slices.ContainsFunc(report.Replicas, isMissing); e.isUnsettled {
 		e.obstruct("every replica must be running and verified before the shard is repaired")

@@ -13,6 +13,7 @@ import (
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1/clusterv1connect"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 const maxMessageBytes = 1 << 20
@@ -80,7 +81,7 @@ func (r *Reporter) sizeOf(shards ...uint32) (total uint64, err error) {
 		if id == 0 {
 			continue
 		}
-		size, err := r.Local.Engine.ShardBytes(id)
+		size, err := r.Local.Engine.DiskBytes(store.Span(id))
 		if err != nil {
 			return 0, err
 		}

@@ -1,0 +1,111 @@
+package admin
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/internal/split"
+	"github.com/carillon-scheduler/carillon/node/internal/hosted"
+	"github.com/carillon-scheduler/carillon/node/replica"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/store"
+)
+
+// The surviving disk may learn of a seal from three places, which need not agree: the parent's log, the store's map and the control
+// plane. A rescue completes every split that any of them knows to be sealed, because clients and other shards may have seen its map.
+// Any other split is cancelled when the shard begins its new history.
+
+// addSplit adds a sealed split to the rescue's map, unless that has it already.
+func (r *Rescue) addSplit(s shard.Split) error {
+	if slices.Contains(r.slots.Splits(), s) {
+		return nil
+	}
+	next, err := r.slots.Apply(s)
+	if err == nil {
+		r.slots = next
+	}
+	return err
+}
+
+// loadHolder loads a shard's replica or, if the shard has not started on this disk, its nearest ancestor's.
+func (r *Rescue) loadHolder(id uint32) (state replica.ReplicaState, exists bool, err error) {
+	state, exists, err = replica.Load(r.engine, id)
+	if s, isChild := r.slots.BirthOf(id); err == nil && !exists && isChild {
+		return r.loadHolder(s.Parent)
+	}
+	return state, exists, err
+}
+
+// finishSplits replaces the parents on this disk by their children, and inspects the result. It is safe to repeat.
+func (r *Rescue) finishSplits(acceptLost bool) error {
+	var ids []uint32
+	for _, s := range r.slots.Splits() {
+		ids = append(ids, s.Parent)
+	}
+	for _, id := range append(ids, r.slots.Shards()...) {
+		if err := r.deriveChildren(id); err != nil {
+			return fmt.Errorf("finish the split of shard %d: %w", id, err)
+		}
+	}
+	if err := hosted.SaveMap(r.engine, r.slots); err != nil {
+		return err
+	}
+	b := r.engine.NewBatch()
+	for _, s := range r.slots.Splits() {
+		b.DeleteRange(store.Span(s.Parent))
+	}
+	if _, err := r.engine.Commit(b, false); err != nil { // the later steps sync it
+		return fmt.Errorf("delete the shards that have been split: %w", err)
+	}
+	r.Found.Begun = true
+	if err := r.inspect(); err != nil {
+		return err
+	}
+	return r.Possible(acceptLost)
+}
+
+// deriveChildren applies the whole log of a shard that has a split, and creates its children if that is sealed.
+func (r *Rescue) deriveChildren(id uint32) error {
+	state, exists, err := replica.Load(r.engine, id)
+	if err != nil || !exists || state.CanBeSole() != nil {
+		return nil // the inspection has reported what is lost with it
+	}
+	known, isRetired := r.slots.SplitOf(id)
+	if rows := store.NewReader(r.engine, id); !isRetired && fsm.ReadMeta(rows).GetSplit() == nil {
+		return rows.Err()
+	}
+	if err := replica.MakeSole(r.engine, []replica.Sole{{State: state, Store: r.Found.Store, Gen: state.Gen()}}); err != nil {
+		return err
+	}
+	var sealed *storagev1.Split
+	err = replica.ApplyAndAmend(r.engine, id, func(rows fsm.State) {
+		if isRetired && fsm.SealOf(rows) == nil {
+			sealAt(rows, known, state.LogEnd())
+		}
+		sealed = fsm.SealOf(rows)
+	})
+	switch {
+	case err != nil:
+		return err
+	case sealed == nil && isRetired:
+		return fmt.Errorf("%w: its replica on this disk is too old to be split", ErrNoRescue)
+	case sealed == nil:
+		return nil
+	}
+	if err := r.addSplit(split.FromMessage(sealed)); err != nil {
+		return err
+	}
+	return replica.DeriveChildren(r.engine, id)
+}
+
+// sealAt seals a parent whose log ends at index, before the seal that only the lost disks had.
+func sealAt(rows fsm.State, s shard.Split, index uint64) {
+	machine := fsm.Open(s.Parent, rows)
+	for _, cmd := range []*storagev1.Command{
+		{BeginSplit: &storagev1.BeginSplit{Split: split.Message(s)}}, {SealSplit: &storagev1.SealSplit{Split: split.Message(s)}},
+	} {
+		machine.Apply(rows, index, &storagev1.Entry{Term: machine.Meta().LeaderTerm, Commands: []*storagev1.Command{cmd}})
+	}
+}

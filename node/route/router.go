@@ -396,7 +396,10 @@ func APIError(err error) error { return apiError(err, true) }
 func apiError(err error, here bool) error {
 	var notLeader *replica.NotLeaderError
 	var unavailable *shard.Unavailable
+	var sealed *replica.SealedError
 	switch {
+	case errors.As(err, &sealed):
+		return &shard.Retired{Shard: sealed.Shard, Version: sealed.Version}
 	case shard.IsRetired(err):
 		return err
 	case errors.As(err, &unavailable):

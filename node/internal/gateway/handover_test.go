@@ -45,3 +45,9 @@ func TestRequestsWaitOnlyAtTheBeginningOfAnOutage(t *testing.T) {
 		}
 	})
 }
+
+func TestARetiredShardIsNotWaitedFor(t *testing.T) {
+	if new(handovers).shouldRepeat(1, &shard.Retired{Shard: 1, Version: 2}, false) {
+		t.Error("the request would be repeated")
+	}
+}

@@ -29,6 +29,8 @@ type follower struct {
 	m     *Machine
 	index uint64
 	chain *xxhash.Digest
+	// copier copies only if the test steps it.
+	copier copier
 }
 
 func newFollower() *follower {
@@ -49,6 +51,7 @@ func (f *follower) prepare(step logStep) *storagev1.Entry {
 		}
 	}
 	if len(step.Edits) > 0 {
+		f.copier = copier{}
 		f.restart()
 	}
 	e := &storagev1.Entry{}
@@ -58,7 +61,7 @@ func (f *follower) prepare(step logStep) *storagev1.Entry {
 
 func (f *follower) apply(e *storagev1.Entry) []Result {
 	f.index++
-	results, _ := f.m.Apply(f, f.index, e)
+	results, _ := f.m.Apply(f.copier.mirror(f), f.index, e)
 	for _, r := range results {
 		var items []byte
 		for _, item := range r.Items {

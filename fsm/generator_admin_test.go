@@ -28,6 +28,9 @@ func (r *recorder) permits() *storagev1.Command {
 		}}}}
 	}
 	ask := &storagev1.AskItem{Of: n.of, Name: n.name, Era: limits.Era, Shards: []uint32{1, 2, 3}}
+	if r.m.Meta().Level >= SplitLevel && r.n%4 == 0 {
+		ask.Shards, ask.MapVersion = []uint32{1, 2, 4, 5}, 2 // shard 3 has been split
+	}
 	for _, shard := range ask.Shards[r.rng.IntN(3):] {
 		ask.Wants = append(ask.Wants, &storagev1.Want{
 			Shard: shard, Concurrency: r.rng.Uint32N(6), Parts: !r.oneIn(4), OldestMs: r.now - r.rng.Int64N(5000),
@@ -64,6 +67,18 @@ func (r *recorder) audit() *storagev1.Command {
 		Category: 1, Action: "DeleteJob", Target: r.job(), Detail: "detail", Outcome: pick(r, "", "ok", "not_found"), RequestId: "r",
 		Node: "n1", Count: r.rng.Uint64N(5),
 	}}}}
+}
+
+// split begins a split, or sometimes cancels the one that is running.
+func (r *recorder) split() *storagev1.Command {
+	if running := r.m.Meta().Split; running != nil && r.oneIn(3) {
+		return cancelSplit(running)
+	}
+	return beginSplit(r.nextSplit())
+}
+
+func (r *recorder) nextSplit() *storagev1.Split {
+	return splitInto(r.m.tx.Shard, max(r.m.tx.Shard, r.m.Meta().CancelledHeir)+2, 1+r.rng.Uint32N(Slots-1))
 }
 
 // releaseStep returns the next step of a release from quarantine. Cron schedules fire every minute beyond their horizons.

@@ -23,6 +23,13 @@ func (r *recorder) history(t *testing.T, mode storagev1.ReleaseMode, n int) {
 	}
 }
 
+// seal ends the shard's life with a split, after which a few more commands arrive.
+func (r *recorder) seal() {
+	r.entry(beginSplit(r.nextSplit())) // refused if one is running
+	r.entry(sealSplit(r.m.Meta().Split))
+	r.play(3)
+}
+
 // rowEdit is a change to a row that no log entry made.
 type rowEdit struct {
 	Key, Value []byte

@@ -97,6 +97,7 @@ var commandDraws = []struct {
 	{1, JobFeaturesLevel, (*recorder).filterTask},
 	{5, JobFeaturesLevel, (*recorder).updateFeatures},
 	{1, AuditLevel, (*recorder).audit},
+	{2, SplitLevel, (*recorder).split},
 }
 
 // command draws a command that a node could propose at the shard's level.

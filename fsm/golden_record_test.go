@@ -25,6 +25,7 @@ func recordGoldenLogs(t *testing.T) {
 	logs := map[string]*recorder{"upgrade": newRecorder(1, 1), "repair": recordRepairs(t)}
 	logs["upgrade"].history(t, asDeadLetters, 300)
 	logs["upgrade"].expireEverything()
+	logs["upgrade"].seal()
 	for name, mode := range map[string]storagev1.ReleaseMode{"dead-letters": asDeadLetters, "skip": asSkip, "run": asRun} {
 		r := newRecorder(10+uint64(mode), MaxLevel)
 		r.history(t, mode, 200)

@@ -14,7 +14,7 @@ func (m *modelTest) leader() {
 	m.must(&storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: m.term}})
 }
 
-func (m *modelTest) restart() { m.m = Open(1, m.s) }
+func (m *modelTest) restart() { m.m = Open(m.shard, m.s) }
 
 func (m *modelTest) raiseLevel() {
 	m.level += 1 + uint32(m.intN(MaxLevel-int(m.level)))
@@ -83,7 +83,8 @@ func (m *modelTest) limit() {
 	var taken []*storagev1.PermitsTaken
 	for range 2 { // the first grant is zero, until the shard has reported what it uses
 		grant := m.must(&storagev1.Command{AskPermits: &storagev1.AskPermits{Items: []*storagev1.AskItem{{
-			Of: ofQueueLimit, Name: "q", Era: era, Shards: []uint32{1}, Wants: []*storagev1.Want{{Shard: 1, Concurrency: 1000}}, Taken: taken,
+			Of: ofQueueLimit, Name: "q", Era: era, Shards: []uint32{m.shard}, Taken: taken,
+			Wants: []*storagev1.Want{{Shard: m.shard, Concurrency: 1000}},
 		}}}}).Items[0].Grants.Shards[0]
 		taken = append(taken, m.must(&storagev1.Command{SetPermits: &storagev1.SetPermits{Items: []*storagev1.PermitItem{{
 			Of: ofQueueLimit, Name: "q", Era: era, Version: grant.Version, Concurrency: grant.Concurrency,
@@ -91,6 +92,28 @@ func (m *modelTest) limit() {
 	}
 	m.claimAtMost(spare, m.executionsIn("ready"))
 	m.putQueue(&storagev1.QueueSettings{})
+}
+
+// split begins, cancels or seals a split. No job of the model has the last slot, so the run continues in the heir.
+func (m *modelTest) split() {
+	s := m.splitting
+	m.splitting = nil
+	switch {
+	case s == nil:
+		m.splitting = splitInto(m.shard, 2*uint32(m.next()), Slots-1)
+		m.must(beginSplit(m.splitting))
+	case m.oneIn(3):
+		m.must(cancelSplit(s))
+		m.expect(FailedPrecondition, choose(m, beginSplit(s), sealSplit(s)))
+	default:
+		m.must(sealSplit(s))
+		m.expect(Sealed, choose(m, cancelSplit(s), &storagev1.Command{Advance: &storagev1.Advance{}}))
+		heir, _ := m.copier.finish(m.t, m.s)
+		m.shard, m.s, m.copier = s.Heir, heir, copier{}
+		m.restart()
+		m.leader()
+		m.countUsage()
+	}
 }
 
 // maintain issues the commands that must leave jobs and executions alone. A run is shorter than every retention.

@@ -9,7 +9,7 @@ func (m *modelTest) repair() {
 		return
 	}
 	m.t.Logf("damage: %s", damage.name)
-	m.s = s
+	m.s, m.copier = s, copier{}
 	m.restart()
 	m.now += 1000
 	if m.m.Meta().Fencing < m.fencing {
@@ -29,7 +29,7 @@ func (m *modelTest) repair() {
 func (m *modelTest) restore() {
 	backupMS := m.now
 	m.wait()
-	m.s = restoredRows(m.t, m.s, m.now)
+	m.s, m.copier, m.splitting = restoredRows(m.t, m.s, m.now), copier{}, nil
 	m.level, m.fencing, m.incarnation = MaxLevel, uint64(m.now)*1000, uint64(m.now)*1000
 	m.restart()
 	m.leader()

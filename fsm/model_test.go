@@ -57,10 +57,12 @@ type modelTest struct {
 	effects        Effects
 	events         *replay
 	used           coverage
+	copier         copier
 	// n makes requests, payloads and versions of settings unique.
 	n uint64
 
-	level                uint32
+	shard, level         uint32
+	splitting            *storagev1.Split
 	now, leaderSince     int64
 	incarnation, fencing uint64
 	jobs                 map[string]*modelJob
@@ -80,7 +82,7 @@ type modelTest struct {
 func newModelTest(t *rapid.T, used coverage) *modelTest {
 	s := newMemState()
 	m := &modelTest{
-		t: t, s: s, m: Open(1, s), events: newReplay(), used: used, level: MaxLevel, now: epochMS,
+		t: t, s: s, m: Open(1, s), events: newReplay(), used: used, shard: 1, level: MaxLevel, now: epochMS,
 		jobs: map[string]*modelJob{}, keys: map[string]*modelJob{}, revived: map[string]*modelJob{}, audit: map[byte]modelAudit{},
 	}
 	if m.oneIn(4) {
@@ -111,6 +113,9 @@ func (m *modelTest) step(*rapid.T) {
 		add(8, m.createKeyed)
 		add(2, m.onExecution(m.retryNow, "retrying"), m.filterTask, m.putAudit, m.repair)
 		add(1, m.onExecution(m.retryNow, storedStates...), m.setQueueTimeout)
+	}
+	if m.level >= SplitLevel {
+		add(2, m.split)
 	}
 	add(1, m.restore)
 	choose(m, choices...)()
@@ -159,7 +164,8 @@ func (m *modelTest) apply(c *storagev1.Command) Result {
 	m.t.Logf("at %s: %v", show(m.now), c)
 	m.index++
 	var results []Result
-	results, m.effects = m.m.Apply(m.s, m.index, &storagev1.Entry{Term: m.term, StampMs: m.now, Commands: []*storagev1.Command{c}})
+	results, m.effects = m.m.Apply(m.copier.mirror(m.s), m.index, &storagev1.Entry{Term: m.term, StampMs: m.now, Commands: []*storagev1.Command{c}})
+	m.copier.step(m.t, m.s, 5)
 	m.events.follow(m.t, m.s)
 	if m.level == MaxLevel {
 		m.used.add(c, &results[0])

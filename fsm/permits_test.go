@@ -23,6 +23,9 @@ type crowd struct {
 	shards []*crowdShard
 	mail   []func()
 	starts []int64
+	// coordinator is the first shard or, after a split, its child.
+	coordinator *crowdShard
+	mapVersion  uint64
 }
 
 type crowdShard struct {
@@ -44,6 +47,7 @@ func newCrowd(t *testing.T, seed uint64, shards int, l *storagev1.Limits) *crowd
 		sh.apply(raiseTo(MaxLevel))
 		sh.apply(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, Limits: l}})
 	}
+	c.coordinator = c.shards[0]
 	return c
 }
 
@@ -108,7 +112,7 @@ func (sh *crowdShard) finish() {
 
 // askItem is what sh would use.
 func (c *crowd) askItem(sh *crowdShard, taken []*storagev1.PermitsTaken) *storagev1.AskItem {
-	item := &storagev1.AskItem{Of: ofQueueLimit, Name: "q", Era: c.limits.Era, Taken: taken, Wants: []*storagev1.Want{
+	item := &storagev1.AskItem{Of: ofQueueLimit, Name: "q", Era: c.limits.Era, MapVersion: c.mapVersion, Taken: taken, Wants: []*storagev1.Want{
 		{Shard: sh.id, Concurrency: uint32(len(sh.leases)) + uint32(sh.m.Meta().Ready), Parts: sh.m.Meta().Ready > 0, OldestMs: int64(sh.id)},
 	}}
 	for _, other := range c.shards {
@@ -118,7 +122,7 @@ func (c *crowd) askItem(sh *crowdShard, taken []*storagev1.PermitsTaken) *storag
 }
 
 func (c *crowd) keep(item *storagev1.AskItem) *storagev1.Grants {
-	return c.shards[0].apply(&storagev1.Command{AskPermits: &storagev1.AskPermits{Items: []*storagev1.AskItem{item}}}).Items[0].Grants
+	return c.coordinator.apply(&storagev1.Command{AskPermits: &storagev1.AskPermits{Items: []*storagev1.AskItem{item}}}).Items[0].Grants
 }
 
 // ask asks the first shard for what sh would use, and for another one of the same leader, either of which may be owed turns. It brings what
@@ -156,11 +160,15 @@ func (sh *crowdShard) take(g *storagev1.Grants, grant *storagev1.Grant) *storage
 }
 
 func (c *crowd) bring(asker *crowdShard, g *storagev1.Grants) {
-	for i, grant := range g.Shards {
+	for _, grant := range g.GetShards() {
 		if grant.Taken == grant.Version && grant.HeldConcurrency <= grant.Concurrency {
 			continue
 		}
 		c.send(func() {
+			i := slices.IndexFunc(c.shards, func(sh *crowdShard) bool { return sh.id == grant.Shard })
+			if i < 0 {
+				return // the shard has been split
+			}
 			taken := c.shards[i].take(g, grant)
 			c.send(func() { c.ask(asker, []*storagev1.PermitsTaken{taken}) })
 		})

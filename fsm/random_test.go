@@ -37,6 +37,7 @@ func TestRandomLogs(t *testing.T) {
 			}
 			r := newRecorder(seed, level)
 			r.history(t, storagev1.ReleaseMode(1+(seed+seed/3)%3), 100)
+			r.seal()
 			checkLog(t, r, used)
 			played, occurrences, timeouts = played+1, occurrences+verdicts(t, r.s), timeouts+r.m.Totals().TimedOut
 		})
@@ -52,7 +53,8 @@ func TestRandomLogs(t *testing.T) {
 }
 
 // checkLog replays a log from its bytes. After each entry the rows must be consistent and agree with the events, paused jobs must
-// not have moved, and a replica that restarts before every entry must have made the same writes.
+// not have moved, and a replica that restarts before every entry must have made the same writes. The first replica also copies
+// the rows for each split, which must give the same children as deriving them at once.
 func checkLog(t *testing.T, r *recorder, used coverage) {
 	f, restarted, events := newFollower(), newFollower(), newReplay()
 	defer func() {
@@ -64,6 +66,7 @@ func checkLog(t *testing.T, r *recorder, used coverage) {
 		e := f.prepare(step)
 		stopped := watch(f.m, f.memState, e)
 		results := f.apply(e)
+		f.copier.step(t, f.memState, 40)
 		restarted.restart()
 		if restarted.apply(restarted.prepare(step)); restarted.chain.Sum64() != f.chain.Sum64() {
 			t.Fatal("the restarted replica made other writes")
@@ -78,6 +81,9 @@ func checkLog(t *testing.T, r *recorder, used coverage) {
 			continue // in the middle of a repair
 		}
 		checkInvariants(t, f.memState)
+		if f.copier.isDone() && i%8 == 0 {
+			f.copier.verify(t, f.memState)
+		}
 		oneRuns(t, f.memState)
 		stopped.check(t, f.m, f.memState, results)
 		if events.compare(t, f.memState); t.Failed() {

@@ -217,7 +217,7 @@ func jobState(s storagev1.JobState) string {
 
 var codes = map[Code]string{
 	InvalidArgument: "invalid_argument", NotFound: "not_found", AlreadyExists: "already_exists", Aborted: "aborted",
-	FailedPrecondition: "failed_precondition", ResourceExhausted: "resource_exhausted", StaleTerm: "stale_term", Moved: "moved",
+	FailedPrecondition: "failed_precondition", ResourceExhausted: "resource_exhausted", StaleTerm: "stale_term", Moved: "moved", Sealed: "sealed",
 }
 
 func showRefusal(r *Refusal) string {

@@ -88,7 +88,7 @@ func newServices(b Backend, opts Options) *services {
 		pauses:      &pauses.Service{Store: b, Clock: b},
 		backlog:     &backlog.Service{Shards: shards, Tasks: b, Clock: b, Log: log},
 		cluster:     &cluster.Service{Status: b, Operator: b, Verifier: b, Clock: b, Shards: b, LastSplit: lastSplit},
-		events:      &events.Service{Log: eventLog, Shards: b, Clock: b, Stopping: opts.Stopping},
+		events:      &events.Service{Log: eventLog, Clock: b, Stopping: opts.Stopping},
 		consumers:   &events.Consumers{Store: consumers, Log: eventLog, Clock: b},
 		credentials: &credentials.Service{Store: opts.Access},
 		audit:       &audit.Service{Reader: opts.AuditReader},

@@ -13,8 +13,6 @@ import (
 // rereadDelay is the pause before a waiter reads its state again after finding the shard unavailable.
 const rereadDelay = 250 * time.Millisecond
 
-var errMoved = errors.New("the job has moved to another shard")
-
 // Subject selects the events that wake a call of Await: those that change a job or end one of its executions.
 type Subject struct {
 	Job fsm.JobRef
@@ -32,20 +30,18 @@ type Wait struct {
 }
 
 // Await calls check with the rows of a job's shard until it is done or fails: at the start, after events of the subject, and a last
-// time at the timeout, which is not an error.
+// time at the timeout, which is not an error. It follows the job through splits.
 func (r *Reader) Await(ctx context.Context, subject Subject, wait Wait, check func(fsm.Reader) (done bool, err error)) error {
-	locate := func() uint32 { return r.shards.ShardOf(subject.Job.Tenant, subject.Job.JobID) }
-	if wait.Timeout == 0 {
-		_, err := shard.Read(ctx, r.shards, locate(), wait.Stale, check)
-		return err
-	}
 	waiting, cancel := context.WithTimeout(ctx, wait.Timeout)
 	defer cancel()
-	for {
-		id := locate()
-		err := r.awaitIn(waiting, id, subject, wait, func() (done bool, offset uint64, err error) {
-			if ctx.Err() != nil || locate() != id {
-				return false, 0, cmp.Or(ctx.Err(), errMoved)
+	_, err := shard.WithMap(r.shards, func(m *shard.Map) (bool, error) {
+		id := m.ShardOf(subject.Job.Tenant, subject.Job.JobID)
+		if wait.Timeout == 0 {
+			return shard.Read(ctx, r.shards, id, wait.Stale, check)
+		}
+		return false, r.awaitIn(waiting, id, subject, wait, func() (done bool, offset uint64, err error) {
+			if ctx.Err() != nil {
+				return false, 0, ctx.Err()
 			}
 			done, err = shard.Read(ctx, r.shards, id, wait.Stale, func(rows fsm.Reader) (bool, error) {
 				offset = readHead(rows).end
@@ -53,10 +49,8 @@ func (r *Reader) Await(ctx context.Context, subject Subject, wait Wait, check fu
 			})
 			return done, offset, err
 		})
-		if !errors.Is(err, errMoved) {
-			return err
-		}
-	}
+	})
+	return err
 }
 
 // awaitIn is Await within one shard. read also returns the offset of the first event that the rows did not reflect.
@@ -69,7 +63,7 @@ func (r *Reader) awaitIn(waiting context.Context, id uint32, subject Subject, wa
 	var failingSince time.Time
 	for {
 		done, offset, err := read()
-		if done || waiting.Err() != nil {
+		if done || waiting.Err() != nil || shard.IsRetired(err) {
 			return err
 		}
 		var reread <-chan time.Time

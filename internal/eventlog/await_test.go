@@ -20,6 +20,9 @@ type quietShards struct {
 }
 
 func (s *quietShards) View(_ context.Context, id uint32, stale bool, fn func(fsm.Reader) error) error {
+	if !s.Current().Has(id) {
+		return &shard.Retired{Shard: id}
+	}
 	if !stale && s.cutOff.Load() {
 		return errors.New("no quorum")
 	}
@@ -82,25 +85,4 @@ func TestAWaitLeavesNothingBehindHoweverItEnds(t *testing.T) {
 			}
 		})
 	}
-}
-
-func TestTheStreamFollowsTheShardMap(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := &quietShards{LiveMap: shard.NewLiveMap(shard.EvenMap(1, 1))}
-		r := NewReader(s, "id")
-		readFromEnd := func() (Page, error) {
-			cursor, err := r.Seek(t.Context(), Start{})
-			if err != nil {
-				t.Fatal(err)
-			}
-			return r.Read(t.Context(), Query{Cursor: cursor, Limit: 1, Wait: time.Minute})
-		}
-		time.AfterFunc(time.Second, func() { s.Publish(shard.EvenMap(2, 2, 3)) })
-		if _, err := readFromEnd(); !errors.Is(err, ErrOtherHistory) {
-			t.Errorf("a cursor for the earlier shards gives %v", err)
-		}
-		if page, err := readFromEnd(); err != nil || !page.CaughtUp || len(page.Cursor.positions) != 2 {
-			t.Errorf("a new cursor gives %+v, %v", page, err)
-		}
-	})
 }

@@ -19,18 +19,18 @@ var cursorEnvelope = shard.Envelope{Version: 1, Checksum: crc32.ChecksumIEEE}
 // ErrMalformedCursor is the error for a text that Cursor.String did not produce.
 var ErrMalformedCursor = errors.New("malformed event cursor")
 
-// Cursor is a position in the event log of every shard.
+// Cursor is a position in the event log of every shard. A split appends a position and changes no other; see logSet.
 type Cursor struct {
 	// cluster is a hash of the cluster's id.
 	cluster uint64
 	// sinceMS excludes earlier events. It matters if reading began at a time that a shard's clock had not reached yet.
 	sinceMS int64
-	// next is the index of the shard that is read first, so that successive pages take turns among the shards.
+	// next is the index of the log that is read first, so that successive pages take turns among the logs.
 	next      int
 	positions []position
 }
 
-// position locates the next event of one shard.
+// position locates the next event of one log.
 type position struct {
 	// history is the shard's Meta.history. A restore or rescue changes it, because offsets may then be used a second time.
 	history uint64

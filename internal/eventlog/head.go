@@ -7,13 +7,15 @@ import (
 // head is the extent of a shard's log on one replica: the records in [trimmed, end).
 type head struct {
 	history, trimmed, end uint64
-	// err is set, and the other fields are not, if the shard could not be read.
+	// fork is the offset in the trunk at which this log branched off; see logSet.
+	fork uint64
+	// err is set, and the extent is not, if the shard could not be read.
 	err error
 }
 
 func readHead(rows fsm.Reader) head {
 	meta := fsm.ReadMeta(rows)
-	return head{history: meta.History, trimmed: meta.EventTrimmed, end: meta.EventOffset}
+	return head{history: meta.History, trimmed: meta.EventTrimmed, end: meta.EventOffset, fork: meta.EventForkOffset}
 }
 
 // check returns an error if the head proves that p can never be read from. A position beyond the head proves nothing, because

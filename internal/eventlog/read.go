@@ -26,8 +26,8 @@ type Query struct {
 	// Types and Match select events as in fsm.EventQuery.
 	Types []storagev1.EventType
 	Match func(*storagev1.Event) bool
-	// OnlyShard, unless it is 0, is the only shard whose events can match. The others are skipped without being read.
-	OnlyShard uint32
+	// OnlyJob, unless it is zero, is the only job whose events can match. Logs without them are skipped without being read.
+	OnlyJob fsm.JobRef
 	// Limit is the maximum number of events, at least 1.
 	Limit int
 	// Wait is how long to wait for a matching event. Closing Stop, which may be nil, ends the wait.
@@ -38,21 +38,22 @@ type Query struct {
 // Event is an event and its place in the log.
 type Event struct {
 	fsm.LoggedEvent
-	Shard uint32
+	// Log is the id of the shard that began the log.
+	Log uint32
 }
 
 // ID returns the event's immutable id.
 func (e *Event) ID() string {
 	b := make([]byte, 0, 64)
 	b = append(strconv.AppendUint(b, e.History, 10), '-')
-	b = append(strconv.AppendUint(b, uint64(e.Shard), 10), '-')
+	b = append(strconv.AppendUint(b, uint64(e.Log), 10), '-')
 	b = append(strconv.AppendUint(b, e.Position.Offset, 10), '-')
 	return string(strconv.AppendUint(b, uint64(e.Position.Index), 10))
 }
 
 // Page is the result of a Query.
 type Page struct {
-	// Events are ordered by time, and those of one shard are in the order of its log.
+	// Events are ordered by time, and those of one log or one job are in the order in which they happened.
 	Events []Event
 	Cursor Cursor
 	// CaughtUp reports that the cursor is at the end of every shard's log. Without a wait, that includes every event that was
@@ -62,7 +63,8 @@ type Page struct {
 	Stalled error
 }
 
-// Read returns the next page of events. A shard that cannot be read keeps its position and does not hold up the others.
+// Read returns the next page of events. A shard that cannot be read keeps its position and does not hold up the others,
+// except those that split from it after that position.
 //
 // Errors: ErrOtherHistory, ErrTrimmed, *shard.Overloaded, or that of ctx.
 func (r *Reader) Read(ctx context.Context, q Query) (Page, error) {
@@ -79,10 +81,13 @@ func (r *Reader) Read(ctx context.Context, q Query) (Page, error) {
 	waiting, cancel := context.WithTimeout(ctx, q.Wait)
 	defer cancel()
 	for {
-		if b.ids = r.shards.Shards(); !r.owns(q.Cursor, b.ids) {
-			return Page{}, ErrOtherHistory
-		}
-		done, err := b.attempt(ctx, r.watcher.stream, waiting.Err() != nil)
+		done, err := shard.WithMap(r.shards, func(m *shard.Map) (bool, error) {
+			if b.logs = logsOf(m); !r.owns(q.Cursor, b.logs) {
+				return false, ErrOtherHistory
+			}
+			b.cursor = b.logs.extend(b.cursor) // what an earlier attempt has read stays valid
+			return b.attempt(ctx, r.watcher.stream, waiting.Err() != nil)
+		})
 		if err = cmp.Or(ctx.Err(), err); err != nil {
 			return Page{}, err
 		}
@@ -103,20 +108,22 @@ func (r *Reader) Read(ctx context.Context, q Query) (Page, error) {
 // attempt reads up to the cached heads, and reports whether the call should return. The last attempt of a call also reads up to
 // confirmed heads, unless its page is full.
 func (b *pageBuilder) attempt(ctx context.Context, stream *watch, isLast bool) (done bool, err error) {
-	if err := b.readUpTo(ctx, stream.pollHeads(ctx, b.ids)); err != nil {
+	if err := b.readUpTo(ctx, stream.pollHeads(ctx, b.logs)); err != nil {
 		return false, err
 	}
 	if b.isFull() && !b.caughtUp || !isLast && !stream.takeConfirmation() {
 		return b.isFull() || len(b.events) > 0, nil
 	}
-	heads := stream.read(ctx, b.ids, false, readHead)
+	heads := stream.readHeads(ctx, b.logs, false)
 	isCutOff := !slices.ContainsFunc(heads, head.isReadable)
 	for i, h := range heads {
 		if h.isReadable() && h.isBefore(b.cursor.positions[i]) {
 			return false, ErrOtherHistory
 		}
 	}
-	err = b.readUpTo(ctx, heads)
+	if err = b.readUpTo(ctx, heads); err == nil && b.failure == nil && len(b.cursor.positions) > len(heads) {
+		return false, ErrOtherHistory // every shard has confirmed that there was no further split
+	}
 	return isLast || isCutOff || b.isFull() || len(b.events) > 0, err
 }
 
@@ -124,8 +131,8 @@ func (b *pageBuilder) attempt(ctx context.Context, stream *watch, isLast bool) (
 type pageBuilder struct {
 	shards shard.Viewer
 	query  Query
-	// ids are the shards of the cursor's positions.
-	ids []uint32
+	// logs are those of the cursor's positions. Any further positions are kept until this node hears of their splits.
+	logs logSet
 
 	cursor Cursor
 	events []Event
@@ -138,16 +145,33 @@ type pageBuilder struct {
 
 func (b *pageBuilder) isFull() bool { return len(b.events) >= b.query.Limit || b.budget <= 0 }
 
-// readUpTo reads the shards in turns, until the page is full or the cursor has reached the heads.
+// readUpTo reads the logs until the page is full or the cursor has reached the heads.
 func (b *pageBuilder) readUpTo(ctx context.Context, heads []head) error {
 	b.failure = nil
-	queue, err := b.shardsBehind(heads)
-	if err != nil {
-		return err
+	for { // reading a trunk can open its branches
+		queue, blocked, err := b.logsBehind(heads)
+		if err == nil {
+			err = b.readInTurns(ctx, queue, heads)
+		}
+		if err != nil {
+			return err
+		}
+		if !slices.ContainsFunc(blocked, func(i int) bool { return b.logs.isOpen(i, b.cursor, heads) }) {
+			break
+		}
 	}
+	b.caughtUp = b.failure == nil && len(b.cursor.positions) == len(heads)
+	for i, h := range heads {
+		b.caughtUp = b.caughtUp && !h.isAfter(b.cursor.positions[i])
+	}
+	return nil
+}
+
+// readInTurns is readUpTo for the logs with the indexes in queue.
+func (b *pageBuilder) readInTurns(ctx context.Context, queue []int, heads []head) error {
 	for len(queue) > 0 && !b.isFull() && ctx.Err() == nil {
 		i, before := queue[0], b.cursor.positions[queue[0]]
-		if err := b.readShard(ctx, i, len(queue)); err != nil {
+		if err := b.readLog(ctx, i, len(queue)); err != nil {
 			return err
 		}
 		b.cursor.next, queue = (i+1)%len(heads), queue[1:]
@@ -155,34 +179,53 @@ func (b *pageBuilder) readUpTo(ctx context.Context, heads []head) error {
 			queue = append(queue, i)
 		}
 	}
-	b.caughtUp = b.failure == nil
-	for i, h := range heads {
-		b.caughtUp = b.caughtUp && !h.isAfter(b.cursor.positions[i])
-	}
 	return nil
 }
 
-// shardsBehind returns the indexes of the shards that have events to read, starting with the one whose turn it is.
-func (b *pageBuilder) shardsBehind(heads []head) (behind []int, err error) {
+// logsBehind returns the indexes of the logs that have events to read, starting with the one whose turn it is. The blocked ones are
+// branches whose fork the cursor has not reached.
+func (b *pageBuilder) logsBehind(heads []head) (open, blocked []int, err error) {
+	if b.query.OnlyJob != (fsm.JobRef{}) {
+		b.skipOtherJobs(heads)
+	}
 	for k := range heads {
 		i := (b.cursor.next + k) % len(heads)
-		h, p := heads[i], &b.cursor.positions[i]
-		if only := b.query.OnlyShard; only != 0 && only != b.ids[i] && h.isAfter(*p) {
-			p.offset, p.index = h.end, 0
+		h, p := heads[i], b.cursor.positions[i]
+		if shard.IsRetired(h.err) {
+			return nil, nil, h.err
 		}
-		if err := h.check(*p); err != nil {
-			return nil, err
+		if err := h.check(p); err != nil {
+			return nil, nil, err
 		}
-		if b.failure = cmp.Or(b.failure, h.err); h.isAfter(*p) {
-			behind = append(behind, i)
+		switch b.failure = cmp.Or(b.failure, h.err); {
+		case !h.isAfter(p):
+		case b.logs.isOpen(i, b.cursor, heads):
+			open = append(open, i)
+		default:
+			blocked = append(blocked, i)
 		}
 	}
-	return behind, nil
+	return open, blocked, nil
 }
 
-// readShard gives the shard with index i one of several equal shares of the rest of the page.
-func (b *pageBuilder) readShard(ctx context.Context, i, shares int) error {
-	id, p, room := b.ids[i], &b.cursor.positions[i], b.query.Limit-len(b.events)
+// skipOtherJobs moves to the head of each log that can have no unread events of OnlyJob: those that never had the job, and those
+// in which the cursor has passed the fork at which the job left.
+func (b *pageBuilder) skipOtherJobs(heads []head) {
+	i := slices.Index(b.logs.shards, b.logs.m.ShardOf(b.query.OnlyJob.Tenant, b.query.OnlyJob.JobID))
+	needed := []int{i}
+	for ; !b.logs.isOpen(i, b.cursor, heads); i = b.logs.trunks[i] {
+		needed = append(needed, b.logs.trunks[i])
+	}
+	for i, h := range heads {
+		if p := &b.cursor.positions[i]; h.isAfter(*p) && !slices.Contains(needed, i) {
+			p.offset, p.index = h.end, 0
+		}
+	}
+}
+
+// readLog gives the log with index i one of several equal shares of the rest of the page.
+func (b *pageBuilder) readLog(ctx context.Context, i, shares int) error {
+	id, p, room := b.logs.shards[i], &b.cursor.positions[i], b.query.Limit-len(b.events)
 	scan := fsm.EventScan{Offset: p.offset, Index: p.index}
 	h, err := view(ctx, b.shards, id, true, func(rows fsm.Reader) (h head) {
 		if h = readHead(rows); h.check(*p) == nil && h.isAfter(*p) {
@@ -193,6 +236,9 @@ func (b *pageBuilder) readShard(ctx context.Context, i, shares int) error {
 		}
 		return h
 	})
+	if shard.IsRetired(err) {
+		return err
+	}
 	if err != nil {
 		b.failure = err
 		return nil
@@ -202,18 +248,18 @@ func (b *pageBuilder) readShard(ctx context.Context, i, shares int) error {
 	}
 	p.offset, p.index, b.budget = scan.Offset, scan.Index, b.budget-scan.Bytes
 	for _, ev := range scan.Events {
-		b.events = append(b.events, Event{ev, id})
+		b.events = append(b.events, Event{ev, b.logs.ids[i]})
 	}
 	return nil
 }
 
 func (b *pageBuilder) page() Page {
-	// A shard's clock never goes back, so this keeps the order of its log.
+	// A shard's clock never goes back, so this keeps the order of its log. A branch continues its trunk's clock and has a higher id.
 	slices.SortFunc(b.events, func(x, y Event) int {
-		return cmp.Or(cmp.Compare(x.Position.AtMS, y.Position.AtMS), cmp.Compare(x.Shard, y.Shard), x.Position.Compare(y.Position))
+		return cmp.Or(cmp.Compare(x.Position.AtMS, y.Position.AtMS), cmp.Compare(x.Log, y.Log), x.Position.Compare(y.Position))
 	})
 	page := Page{Events: b.events, Cursor: b.cursor, CaughtUp: b.caughtUp}
-	if slices.Equal(b.cursor.positions, b.query.Cursor.positions) {
+	if slices.Equal(b.cursor.positions, b.logs.extend(b.query.Cursor).positions) {
 		page.Stalled = b.failure
 	}
 	return page

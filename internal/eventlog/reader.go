@@ -58,7 +58,10 @@ type Start struct {
 
 // Seek returns the cursor for a start. It needs a quorum of every shard. A time that retention has passed is a *TooEarlyError.
 func (r *Reader) Seek(ctx context.Context, start Start) (Cursor, error) {
-	ids := r.shards.Shards()
+	return shard.WithMap(r.shards, func(m *shard.Map) (Cursor, error) { return r.seek(ctx, logsOf(m).shards, start) })
+}
+
+func (r *Reader) seek(ctx context.Context, ids []uint32, start Start) (Cursor, error) {
 	c := Cursor{cluster: r.cluster, sinceMS: start.AtMS, positions: make([]position, len(ids))}
 	knownFrom, errs := viewAll(ctx, r.shards, ids, false, func(i int, rows fsm.Reader) (knownFromMS int64) {
 		h := readHead(rows)
@@ -101,11 +104,12 @@ func (r *Reader) Resolve(ctx context.Context, checkpoints []string) (cursors []C
 
 // IsForeign reports whether this node knows that c is from another cluster or history.
 func (r *Reader) IsForeign(ctx context.Context, c Cursor) bool {
-	ids := r.shards.Shards()
-	if !r.owns(c, ids) {
+	logs := logsOf(shard.MapOf(r.shards))
+	if !r.owns(c, logs) {
 		return true
 	}
-	for i, h := range r.watcher.stream.pollHeads(ctx, ids) {
+	c = logs.extend(c)
+	for i, h := range r.watcher.stream.pollHeads(ctx, logs) {
 		if errors.Is(h.check(c.positions[i]), ErrOtherHistory) {
 			return true
 		}
@@ -113,9 +117,10 @@ func (r *Reader) IsForeign(ctx context.Context, c Cursor) bool {
 	return false
 }
 
-// owns reports whether c is from this cluster and has a position for each of the shards ids.
-func (r *Reader) owns(c Cursor, ids []uint32) bool {
-	return c.cluster == r.cluster && len(c.positions) == len(ids)
+// owns reports whether c is from this cluster and has a position for each original log. It may have more positions than there are
+// logs, if it comes from a node that knows of a later split.
+func (r *Reader) owns(c Cursor, logs logSet) bool {
+	return c.cluster == r.cluster && len(c.positions) >= len(logs.m.First().Shards())
 }
 
 // Backlog describes the events after a cursor.
@@ -139,12 +144,21 @@ func (r *Reader) Backlogs(ctx context.Context, cursors []Cursor) ([]Backlog, err
 	if len(cursors) == 0 {
 		return nil, nil
 	}
-	ids := r.shards.Shards()
-	byShard, errs := viewAll(ctx, r.shards, ids, true, func(i int, rows fsm.Reader) []Backlog {
+	return shard.WithMap(r.shards, func(m *shard.Map) ([]Backlog, error) { return r.backlogs(ctx, logsOf(m), cursors) })
+}
+
+func (r *Reader) backlogs(ctx context.Context, logs logSet, cursors []Cursor) ([]Backlog, error) {
+	cursors = slices.Clone(cursors)
+	for k, c := range cursors {
+		if r.owns(c, logs) {
+			cursors[k] = logs.extend(c)
+		}
+	}
+	byShard, errs := viewAll(ctx, r.shards, logs.shards, true, func(i int, rows fsm.Reader) []Backlog {
 		h, times := readHead(rows), map[uint64]int64{}
 		found := make([]Backlog, len(cursors))
 		for k, c := range cursors {
-			if !r.owns(c, ids) || h.check(c.positions[i]) != nil {
+			if !r.owns(c, logs) || h.check(c.positions[i]) != nil {
 				found[k].Expired = true
 			} else if p := c.positions[i]; h.isAfter(p) {
 				if _, ok := times[p.offset]; !ok {
@@ -170,22 +184,25 @@ func (r *Reader) Backlogs(ctx context.Context, cursors []Cursor) ([]Backlog, err
 	return all, nil
 }
 
-// view returns what fn finds in a snapshot of a shard. Errors: *shard.Unavailable, *shard.CorruptError.
+// view returns what fn finds in a snapshot of a shard. Errors: *shard.Unavailable, *shard.CorruptError, *shard.Retired.
 func view[T any](ctx context.Context, v shard.Viewer, id uint32, stale bool, fn func(fsm.Reader) T) (T, error) {
 	ctx, cancel := context.WithTimeout(ctx, viewTimeout)
 	defer cancel()
 	found, err := shard.Read(ctx, v, id, stale, func(rows fsm.Reader) (T, error) { return fn(rows), nil })
-	if err != nil && !shard.IsCorrupt(err) {
+	if err != nil && !shard.IsCorrupt(err) && !shard.IsRetired(err) {
 		reason := fmt.Sprintf("cannot read shard %d: %s", id, strings.TrimPrefix(err.Error(), "unavailable: "))
 		err = &shard.Unavailable{Reason: reason, RetryAfter: time.Second}
 	}
 	return found, err
 }
 
-// viewAll is view for several shards at once. fn receives the shard's index in ids, which must be in ascending order.
+// viewAll is view for several shards at once. fn receives the shard's index in ids.
 func viewAll[T any](ctx context.Context, v shard.Viewer, ids []uint32, stale bool, fn func(i int, rows fsm.Reader) T) ([]T, []error) {
-	return shard.GatherPartial(ctx, ids, maxViews, func(ctx context.Context, id uint32) (T, error) {
-		i, _ := slices.BinarySearch(ids, id)
-		return view(ctx, v, id, stale, func(rows fsm.Reader) T { return fn(i, rows) })
+	indexes := make([]int, len(ids))
+	for i := range indexes {
+		indexes[i] = i
+	}
+	return shard.GatherPartial(ctx, indexes, maxViews, func(ctx context.Context, i int) (T, error) {
+		return view(ctx, v, ids[i], stale, func(rows fsm.Reader) T { return fn(i, rows) })
 	})
 }

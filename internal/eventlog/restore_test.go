@@ -31,3 +31,13 @@ func TestOnlyACheckpointWithoutUnreadEventsIsCarriedToANewLog(t *testing.T) {
 		}
 	}
 }
+
+func TestACheckpointFromBeforeASplitHasAGapIfTheNewLogHasEvents(t *testing.T) {
+	trunk := &storagev1.Meta{History: 1, EventOffset: 5}
+	for events := range uint64(2) {
+		end := End("old", []*storagev1.Meta{trunk, {History: 1, EventOffset: events}})
+		if _, hasGap := Carry(End("old", []*storagev1.Meta{trunk}).String(), end, Cursor{}); hasGap != (events > 0) {
+			t.Errorf("with %d events, the gap is %t", events, hasGap)
+		}
+	}
+}

@@ -92,6 +92,8 @@ type watch struct {
 	ticker  *time.Ticker
 	// from is the offset of the first event that the waiters for jobs may not have seen, or noOffset.
 	from uint64
+	// forks has the fork of each of the stream's logs, or noOffset if the log has never been read.
+	forks []uint64
 	// confirmedAt is when the last read with a quorum began. cutOffSince is zero unless it failed for every shard.
 	confirmedAt, cutOffSince time.Time
 }
@@ -157,20 +159,38 @@ func (w *watch) interval() time.Duration {
 	return max(pollInterval, time.Duration(len(w.shards.Shards()))*pollPerShard)
 }
 
-// pollHeads returns recent heads of the shards ids, and wakes the waiters if they have changed. Because calls read only the shards
+// pollHeads returns recent heads of the logs, and wakes the waiters if they have changed. Because calls read only the shards
 // whose cached head is after their cursor, a consumer that has caught up on a busy cluster gets one batch per poll instead of many
 // small ones.
-func (w *watch) pollHeads(ctx context.Context, ids []uint32) []head {
+func (w *watch) pollHeads(ctx context.Context, logs logSet) []head {
 	w.polling.Lock()
 	defer w.polling.Unlock()
-	if time.Since(w.polledAt) >= w.interval()/2 || !slices.Equal(ids, w.ids) { // half, so that a tick that comes slightly early counts
-		heads := w.read(context.WithoutCancel(ctx), ids, true, readHead) // other calls use the result
+	if time.Since(w.polledAt) >= w.interval()/2 || !slices.Equal(logs.shards, w.ids) { // half, so that a tick that comes slightly early counts
+		heads := w.readHeads(context.WithoutCancel(ctx), logs, true) // other calls use the result
 		if !slices.Equal(heads, w.heads) {
 			w.wakeAll(nil)
 		}
-		w.heads, w.ids, w.polledAt = heads, ids, time.Now()
+		w.heads, w.ids, w.polledAt = heads, logs.shards, time.Now()
 	}
 	return w.heads
+}
+
+// readHeads returns the heads of the logs. A fork never changes, so that of an unreadable log is taken from an earlier read, and
+// its branches can still be read.
+func (w *watch) readHeads(ctx context.Context, logs logSet, stale bool) []head {
+	heads := w.read(ctx, logs.shards, stale, readHead)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for i, h := range heads {
+		if i == len(w.forks) {
+			w.forks = append(w.forks, noOffset)
+		}
+		if h.isReadable() {
+			w.forks[i] = h.fork
+		}
+		heads[i].fork = w.forks[i]
+	}
+	return heads
 }
 
 // pollJobs reads a shard's new events and wakes the waiters that they concern. It does nothing while another call is polling. If
@@ -232,7 +252,7 @@ func (w *watch) read(ctx context.Context, ids []uint32, stale bool, fn func(fsm.
 	for i, err := range errs {
 		heads[i].err = err
 	}
-	if !stale && ctx.Err() == nil && w.noteQuorum(began, slices.Contains(errs, nil)) {
+	if !stale && ctx.Err() == nil && w.noteQuorum(began, slices.Contains(errs, nil) || slices.ContainsFunc(errs, shard.IsRetired)) {
 		w.wakeAll(errs[0])
 	}
 	return heads

@@ -46,21 +46,23 @@ func GroupDeadLetters(
 	// The shards are read at different times. With a cutoff chosen afterwards, a purge would also delete the executions that died
 	// in a shard that had already been read.
 	f.DeadBeforeMS = min(nowMS+1, cmp.Or(f.DeadBeforeMS, math.MaxInt64))
-	ids, total := shardsFor(s, f.Tenant, f.JobID), newDeadTally()
-	maxRows, maxBytes := maxDeadScanRows/len(ids), maxDeadScanBytes/len(ids)
-	if mode.Exact {
-		maxRows, maxBytes = math.MaxInt, math.MaxInt
-	}
-	err := shard.Fold(ctx, ids, mode.concurrency(), shard.Reading(s, mode.Stale, func(_ uint32, r fsm.Reader) (*deadTally, error) {
-		tally := newDeadTally()
-		tally.tenants = fsm.TenantsWithDead(r, maxDeadTenants)
-		tally.incomplete = fsm.ScanDead(interruptibleReader{r, ctx.Err}, f, maxRows, maxBytes, func(e *storagev1.Execution) {
-			if counted, shown := visible(e); counted {
-				tally.add(e, !shown)
-			}
-		})
-		return tally, ctx.Err()
-	}), total.merge)
+	total, err := shard.WithMap(s, func(m *shard.Map) (*deadTally, error) {
+		ids, total := shardsFor(m, f.Tenant, f.JobID), newDeadTally()
+		maxRows, maxBytes := maxDeadScanRows/len(ids), maxDeadScanBytes/len(ids)
+		if mode.Exact {
+			maxRows, maxBytes = math.MaxInt, math.MaxInt
+		}
+		return total, shard.Fold(ctx, ids, mode.concurrency(), shard.Reading(s, mode.Stale, func(_ uint32, r fsm.Reader) (*deadTally, error) {
+			tally := newDeadTally()
+			tally.tenants = fsm.TenantsWithDead(r, maxDeadTenants)
+			tally.incomplete = fsm.ScanDead(interruptibleReader{r, ctx.Err}, f, maxRows, maxBytes, func(e *storagev1.Execution) {
+				if counted, shown := visible(e); counted {
+					tally.add(e, !shown)
+				}
+			})
+			return tally, ctx.Err()
+		}), total.merge)
+	})
 	dead := DeadLetters{
 		Count: total.count, Incomplete: total.incomplete, LastQueues: map[string]string{}, BeforeMS: f.DeadBeforeMS, Tenants: total.tenants,
 	}

@@ -112,7 +112,9 @@ func HasExecutionElsewhere(ctx context.Context, s shard.Source, f *storagev1.Fil
 		}
 		return struct{}{}, err
 	})
-	_, err := shard.Gather(ctx, shardsFor(s, f.Tenant, f.JobId), 1, read)
+	_, err := shard.WithMap(s, func(m *shard.Map) ([]struct{}, error) {
+		return shard.Gather(ctx, shardsFor(m, f.Tenant, f.JobId), 1, read)
+	})
 	if errors.Is(err, errFound) {
 		return true, nil
 	}

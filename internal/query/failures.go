@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/eventlog"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -19,26 +20,26 @@ const (
 	maxFailureLookups    = 2_000
 )
 
-// failurePosition orders the events of all shards: by time, then by shard, then by their order in the shard. One position is
-// therefore enough to continue a list in every shard.
+// failurePosition orders the events of all logs: by time, then by log, then by their order in the log. One position is therefore
+// enough to continue a list in every log. A split changes no position, because a log keeps its id.
 type failurePosition struct {
-	shard uint32
+	log   uint32
 	event fsm.EventPosition
 }
 
 // key encodes p so that newer positions sort first.
 func (p failurePosition) key() []byte {
 	b := binary.BigEndian.AppendUint64(make([]byte, 0, 25), ^uint64(p.event.AtMS))
-	b = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(b, ^p.shard), ^p.event.Offset)
+	b = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(b, ^p.log), ^p.event.Offset)
 	return binary.BigEndian.AppendUint32(b, ^p.event.Index)
 }
 
-// in returns the position in a shard's own log that has the same events before it as p.
+// in returns the position in a log that has the same events before it as p.
 func (p failurePosition) in(id uint32) fsm.EventPosition {
 	switch {
-	case id < p.shard:
+	case id < p.log:
 		return fsm.EventPosition{AtMS: p.event.AtMS, Offset: math.MaxUint64}
-	case id > p.shard:
+	case id > p.log:
 		return fsm.EventPosition{AtMS: p.event.AtMS}
 	}
 	return p.event
@@ -46,7 +47,7 @@ func (p failurePosition) in(id uint32) fsm.EventPosition {
 
 func (p failurePosition) token(list shard.List) string {
 	key, _ := binary.Append(nil, binary.BigEndian, p.event) // fails only for types without a fixed size
-	return list.Next(p.shard, key)
+	return list.Next(p.log, key)
 }
 
 func parseFailurePosition(token string, list shard.List) (failurePosition, error) {
@@ -78,24 +79,33 @@ type Failures struct {
 // ListFailures lists the failed attempts that the tenant, job and start time of q select. An empty queue matches all. It reads the
 // event logs backward for candidates, and confirms those in the rows of their executions.
 func ListFailures(ctx context.Context, s shard.Source, q fsm.FailureQuery, queue string, p Paging) (page Failures, next string, err error) {
-	list, ids := shard.ListOf("failures", q.Tenant, queue, q.JobID, decimal(q.SinceMS)), shardsFor(s, q.Tenant, q.JobID)
+	list := shard.ListOf("failures", q.Tenant, queue, q.JobID, decimal(q.SinceMS))
 	before, err := parseFailurePosition(p.Token, list)
 	if err != nil {
 		return page, "", err
 	}
-	q.MaxBytes, q.MaxEvents = maxFailureScanBytes/len(ids), min(maxFailureScanEvents/len(ids)+1, maxFailureLookups)
-	scans, err := shard.Gather(ctx, ids, shard.Concurrency, shard.Reading(s, p.Stale, func(id uint32, r fsm.Reader) (fsm.FailureScan, error) {
-		q := q
-		q.Before = before.in(id)
-		return fsm.ScanFailures(r, q), nil
-	}))
+	var logs []uint32
+	scans, err := shard.WithMap(s, func(m *shard.Map) ([]fsm.FailureScan, error) {
+		if logs = m.Logs(); q.Tenant != "" && q.JobID != "" {
+			logs = eventlog.LogsOfJob(m, fsm.JobRef{Tenant: q.Tenant, JobID: q.JobID})
+		}
+		if err := shard.CatchUp(ctx, s, m, before.log); err != nil {
+			return nil, err
+		}
+		q.MaxBytes, q.MaxEvents = maxFailureScanBytes/len(logs), min(maxFailureScanEvents/len(logs)+1, maxFailureLookups)
+		return shard.Gather(ctx, logs, shard.Concurrency, func(ctx context.Context, log uint32) (fsm.FailureScan, error) {
+			q := q
+			q.Before = before.in(log)
+			return shard.Read(ctx, s, m.HeirOf(log), p.Stale, func(r fsm.Reader) (fsm.FailureScan, error) { return fsm.ScanFailures(r, q), nil })
+		})
+	})
 	if err != nil {
 		return page, "", err
 	}
 	for _, scan := range scans {
 		page.KnownFromMS = max(page.KnownFromMS, scan.KnownFromMS)
 	}
-	candidates, rest := mergeFailureScans(ids, scans)
+	candidates, rest := mergeFailureScans(logs, scans)
 	var used int
 	switch page.List, used, err = confirmFailures(ctx, s, candidates, queue, p.Limit); {
 	case err != nil:
@@ -107,15 +117,15 @@ func ListFailures(ctx context.Context, s shard.Source, q fsm.FailureQuery, queue
 	return page, next, err
 }
 
-// mergeFailureScans returns the candidates of all shards, newest first, and the position before which the list continues, or nil.
-func mergeFailureScans(ids []uint32, scans []fsm.FailureScan) (candidates []failureCandidate, rest *failurePosition) {
+// mergeFailureScans returns the candidates of all logs, newest first, and the position before which the list continues, or nil.
+func mergeFailureScans(logs []uint32, scans []fsm.FailureScan) (candidates []failureCandidate, rest *failurePosition) {
 	pages, ends := make([]shard.Page[failureCandidate], len(scans)), map[string]*failurePosition{}
 	for i, scan := range scans {
 		for k := range scan.Events {
-			at := failurePosition{ids[i], scan.Events[k].Position}
+			at := failurePosition{logs[i], scan.Events[k].Position}
 			pages[i].Items = append(pages[i].Items, failureCandidate{at, at.key(), &scan.Events[k]})
 		}
-		if reached := (failurePosition{ids[i], scan.Reached}); scan.More {
+		if reached := (failurePosition{logs[i], scan.Reached}); scan.More {
 			pages[i].Next = append(reached.key(), 0) // the scan includes the position that it reached
 			ends[string(pages[i].Next)] = &reached
 		}
@@ -130,8 +140,8 @@ func confirmFailures(
 	ctx context.Context, s shard.Source, candidates []failureCandidate, queue string, limit int,
 ) (failures []*carillonv1.Failure, used int, err error) {
 	type attempt struct {
-		shard   uint32
-		fencing uint64
+		execution fsm.Identity
+		fencing   uint64
 	}
 	// An attempt has several events that pass for its failure if its execution changed again in the same millisecond.
 	listed := map[attempt]bool{}
@@ -147,7 +157,7 @@ func confirmFailures(
 			return nil, 0, err
 		}
 		for i, f := range found {
-			if id := (attempt{batch[i].at.shard, batch[i].event.Fencing}); f != nil && (queue == "" || f.Queue == queue) && !listed[id] {
+			if id := (attempt{ids[i], batch[i].event.Fencing}); f != nil && (queue == "" || f.Queue == queue) && !listed[id] {
 				if len(failures) == limit {
 					return failures, used, nil
 				}

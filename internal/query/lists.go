@@ -22,35 +22,45 @@ type Paging struct {
 	Stale bool
 }
 
-// concat returns a page of a list that visits shards one after another. It doubles the number of shards that it reads
-// concurrently for as long as the page is not full.
+// pageReader returns up to limit items of one shard, and the key at which they continue.
+type pageReader[T any] func(r fsm.Reader, from []byte, limit int) (items []T, next []byte)
+
+// concat returns a page of a list that visits shards one after another: that of one job, or all if a field of only is empty.
 func concat[T any](
-	ctx context.Context, v shard.Viewer, list shard.List, ids []uint32, p Paging, read func(r fsm.Reader, from []byte, limit int) ([]T, []byte),
+	ctx context.Context, s shard.Source, list shard.List, only fsm.JobRef, p Paging, read pageReader[T],
 ) (items []T, next string, err error) {
-	rest, key, err := list.Resume(p.Token, ids)
-	if err != nil {
-		return nil, "", err
-	}
-	from := map[uint32][]byte{rest[0]: key}
+	items, err = shard.WithMap(s, func(m *shard.Map) (items []T, err error) {
+		walk, err := list.Resume(ctx, s, m, shardsFor(m, only.Tenant, only.JobID), p.Token)
+		if err == nil {
+			items, next, err = fillPage(ctx, s, walk, p, read)
+		}
+		return items, err
+	})
+	return items, next, err
+}
+
+// fillPage doubles the number of shards that it reads concurrently for as long as the page is not full.
+func fillPage[T any](ctx context.Context, v shard.Viewer, walk *shard.Walk, p Paging, read pageReader[T]) (items []T, next string, err error) {
 	readPage := shard.Reading(v, p.Stale, func(id uint32, r fsm.Reader) (page shard.Page[T], _ error) {
-		page.Items, page.Next = read(r, from[id], p.Limit-len(items))
+		page.Items, page.Next = read(r, walk.Key(id), p.Limit-len(items))
 		return page, nil
 	})
-	for window := 1; len(rest) > 0; window = min(2*window, shard.Concurrency) {
-		pages, err := shard.Gather(ctx, rest[:min(window, len(rest))], window, readPage)
+	unread := func() string { return walk.Token(walk.Key(walk.Rest()[0])) }
+	for window := 1; len(walk.Rest()) > 0; window = min(2*window, shard.Concurrency) {
+		pages, err := shard.Gather(ctx, walk.Rest()[:min(window, len(walk.Rest()))], window, readPage)
 		if err != nil {
 			return nil, "", err
 		}
 		for _, page := range pages {
 			// There is no key into the middle of a shard's page, so one that does not fit is left for the next call.
 			if len(items)+len(page.Items) > p.Limit {
-				return items, list.Token(shard.Position{Shard: rest[0]}), nil
+				return items, unread(), nil
 			}
 			if items = append(items, page.Items...); page.Next != nil {
-				return items, list.Next(rest[0], page.Next), nil
+				return items, walk.Token(page.Next), nil
 			}
-			if rest = rest[1:]; len(items) == p.Limit && len(rest) > 0 {
-				return items, list.Token(shard.Position{Shard: rest[0]}), nil
+			if walk.Advance(); len(items) == p.Limit && len(walk.Rest()) > 0 {
+				return items, unread(), nil
 			}
 		}
 	}
@@ -76,7 +86,7 @@ func ListJobs[T any](
 	ctx context.Context, s shard.Source, f fsm.JobFilter, withLastRun bool, p Paging, show func(Job) T,
 ) (jobs []T, next string, err error) {
 	list := labelledList(f.Labels, "jobs", f.Tenant, f.Queue, f.IDPrefix, decimal(f.State))
-	return concat(ctx, s, list, s.Shards(), p, func(r fsm.Reader, from []byte, limit int) (shown []T, next []byte) {
+	return concat(ctx, s, list, fsm.JobRef{}, p, func(r fsm.Reader, from []byte, limit int) (shown []T, next []byte) {
 		views, next := fsm.ListJobs(r, f, from, limit, maxRowsPerPage)
 		stops := fsm.NewStops(r, f.Tenant)
 		add := func(i int, last *storagev1.Execution, removed bool) {
@@ -100,7 +110,8 @@ func ListExecutions[T any](
 	// The group extends the list's name, so that page tokens of lists without one stay valid across releases.
 	list := labelledList(labels, "executions"+f.DeadGroup, f.Tenant, f.JobID, f.Queue, decimal(f.State), decimal(f.Kind), decimal(f.Reason),
 		decimal(f.DeadBeforeMS), f.ErrorContains)
-	return concat(ctx, s, list, shardsFor(s, f.Tenant, f.JobID), p, func(r fsm.Reader, from []byte, limit int) (shown []T, next []byte) {
+	only := fsm.JobRef{Tenant: f.Tenant, JobID: f.JobID}
+	return concat(ctx, s, list, only, p, func(r fsm.Reader, from []byte, limit int) (shown []T, next []byte) {
 		rows, next := fsm.ListExecutionsByLabel(r, f, labels, from, limit, maxRowsPerPage)
 		for _, e := range rows {
 			shown = append(shown, show(executionOf(r, e, nil, withPayloads)))
@@ -112,26 +123,28 @@ func ListExecutions[T any](
 // ListZoneChanges lists the jobs whose occurrences were moved by newer time zone data. An empty tenant means all tenants.
 func ListZoneChanges(ctx context.Context, s shard.Source, tenant string, p Paging) (jobs []fsm.JobView, next string, err error) {
 	list := shard.ListOf("zone changes", tenant, strconv.FormatBool(tenant == ""))
-	return concat(ctx, s, list, s.Shards(), p, func(r fsm.Reader, from []byte, limit int) ([]fsm.JobView, []byte) {
+	return concat(ctx, s, list, fsm.JobRef{}, p, func(r fsm.Reader, from []byte, limit int) ([]fsm.JobView, []byte) {
 		return fsm.ZoneChanges(r, tenant, from, limit, maxRowsPerPage)
 	})
 }
 
 // ListUpcoming lists the upcoming runs of all shards in time order.
 func ListUpcoming(ctx context.Context, s shard.Source, f fsm.UpcomingFilter, p Paging) (runs []fsm.UpcomingRun, next string, err error) {
-	list, ids := shard.ListOf("upcoming", f.Tenant, f.Queue, decimal(f.UntilMS)), s.Shards()
+	list := shard.ListOf("upcoming", f.Tenant, f.Queue, decimal(f.UntilMS))
 	at, err := list.Parse(p.Token)
 	if err != nil {
 		return nil, "", err
 	}
-	read := shard.Reading(s, p.Stale, func(_ uint32, r fsm.Reader) (page shard.Page[fsm.UpcomingRun], _ error) {
-		page.Items, page.Next = fsm.ListUpcoming(r, f, at.Key, p.Limit, max(maxRowsPerPage/len(ids), minTimersPerShard))
-		return page, nil
-	})
 	key := func(run fsm.UpcomingRun) []byte { return run.Key }
-	var merged shard.Page[fsm.UpcomingRun]
-	err = shard.Fold(ctx, ids, shard.Concurrency, read, func(page shard.Page[fsm.UpcomingRun]) {
-		merged = shard.Merge(key, merged, page).Cut(key, p.Limit)
+	merged, err := shard.WithMap(s, func(m *shard.Map) (merged shard.Page[fsm.UpcomingRun], err error) {
+		read := shard.Reading(s, p.Stale, func(_ uint32, r fsm.Reader) (page shard.Page[fsm.UpcomingRun], _ error) {
+			page.Items, page.Next = fsm.ListUpcoming(r, f, at.Key, p.Limit, max(maxRowsPerPage/len(m.Shards()), minTimersPerShard))
+			return page, nil
+		})
+		err = shard.Fold(ctx, m.Shards(), shard.Concurrency, read, func(page shard.Page[fsm.UpcomingRun]) {
+			merged = shard.Merge(key, merged, page).Cut(key, p.Limit)
+		})
+		return merged, err
 	})
 	return merged.Items, list.Next(0, merged.Next), err
 }

@@ -78,7 +78,7 @@ type loadCount struct {
 
 // Count returns the load as far as it is known after one call's work.
 func (s *LoadCounter) Count(ctx context.Context, query LoadQuery, nowMS int64) (*carillonv1.GetUpcomingLoadResponse, error) {
-	count, err := s.advance(ctx, s.shards.Shards(), query, nowMS)
+	count, err := shard.WithMap(s.shards, func(m *shard.Map) (*loadCount, error) { return s.advance(ctx, m.Shards(), query, nowMS) })
 	if err != nil {
 		return nil, err
 	}

@@ -18,18 +18,22 @@ const (
 
 // PreviewRelease sums the work that a release from quarantine at untilMS would affect.
 func PreviewRelease(ctx context.Context, s shard.Source, untilMS int64) (*fsm.ReleasePreview, error) {
-	ids := s.Shards()
-	preview := &fsm.ReleasePreview{UntilMS: untilMS, MaxRows: releasePreviewRows / len(ids), MaxQueues: releasePreviewQueues}
-	_, err := shard.Gather(ctx, ids, 1, shard.Reading(s, false, func(_ uint32, r fsm.Reader) (struct{}, error) {
-		preview.Add(r)
-		return struct{}{}, nil
-	}))
-	return preview, err
+	return shard.WithMap(s, func(m *shard.Map) (*fsm.ReleasePreview, error) {
+		ids := m.Shards()
+		preview := &fsm.ReleasePreview{UntilMS: untilMS, MaxRows: releasePreviewRows / len(ids), MaxQueues: releasePreviewQueues}
+		_, err := shard.Gather(ctx, ids, 1, shard.Reading(s, false, func(_ uint32, r fsm.Reader) (struct{}, error) {
+			preview.Add(r)
+			return struct{}{}, nil
+		}))
+		return preview, err
+	})
 }
 
 // Quarantine combines the quarantine states of all shards.
 func Quarantine(ctx context.Context, s shard.Source) (*carillonv1.Quarantine, error) {
-	metas, err := shard.Gather(ctx, s.Shards(), shard.Concurrency, shard.Reading(s, false, readMeta))
+	metas, err := shard.WithMap(s, func(m *shard.Map) ([]*storagev1.Meta, error) {
+		return shard.Gather(ctx, m.Shards(), shard.Concurrency, shard.Reading(s, false, readMeta))
+	})
 	if err != nil {
 		return nil, err
 	}

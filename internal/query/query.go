@@ -5,12 +5,13 @@
 // at a different moment, so a result is consistent within a shard but not across shards. A query fails if a shard that it needs
 // cannot be read, with one of the errors of package shard.
 //
+// A query uses one version of the shard map. If a shard splits meanwhile, shard.WithMap repeats it from the start.
+//
 // Queries are safe for concurrent use unless they say otherwise, and no goroutine outlives one. A function that is passed to a
-// query may be called from several goroutines at once.
+// query may be called from several goroutines at once, and more than once for the same row.
 package query
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -28,39 +29,51 @@ const maxRowsPerPage = 20_000
 
 // OfJob returns what read finds in the shard of a job.
 func OfJob[T any](ctx context.Context, s shard.Source, job fsm.JobRef, stale bool, read func(fsm.Reader) (T, error)) (T, error) {
-	return shard.Read(ctx, s, s.ShardOf(job.Tenant, job.JobID), stale, read)
+	return shard.WithMap(s, func(m *shard.Map) (T, error) {
+		return shard.Read(ctx, s, m.ShardOf(job.Tenant, job.JobID), stale, read)
+	})
 }
 
 // ofJobs reads the shards of several jobs, each once, and passes read the keys of the jobs in that shard. It returns the error of
 // each job whose shard failed, and the first of them.
 func ofJobs(ctx context.Context, s shard.Source, jobs map[int]fsm.JobRef, read func(r fsm.Reader, keys []int)) (map[int]error, error) {
-	byShard := map[uint32][]int{}
-	for _, key := range slices.Sorted(maps.Keys(jobs)) {
-		id := s.ShardOf(jobs[key].Tenant, jobs[key].JobID)
-		byShard[id] = append(byShard[id], key)
-	}
-	ids := slices.Sorted(maps.Keys(byShard))
-	_, errs := shard.GatherPartial(ctx, ids, shard.Concurrency, shard.Reading(s, false, func(id uint32, r fsm.Reader) (struct{}, error) {
-		read(r, byShard[id])
-		return struct{}{}, nil
-	}))
-	failed := map[int]error{}
-	for i, err := range errs {
-		if err != nil {
-			for _, key := range byShard[ids[i]] {
-				failed[key] = err
+	unread, failed := slices.Sorted(maps.Keys(jobs)), map[int]error{}
+	return shard.WithMap(s, func(m *shard.Map) (map[int]error, error) {
+		byShard := map[uint32][]int{}
+		for _, key := range unread {
+			id := m.ShardOf(jobs[key].Tenant, jobs[key].JobID)
+			byShard[id] = append(byShard[id], key)
+			delete(failed, key)
+		}
+		ids := slices.Sorted(maps.Keys(byShard))
+		_, errs := shard.GatherPartial(ctx, ids, shard.Concurrency, shard.Reading(s, false, func(id uint32, r fsm.Reader) (struct{}, error) {
+			read(r, byShard[id])
+			return struct{}{}, nil
+		}))
+		for i, err := range errs {
+			if err != nil {
+				for _, key := range byShard[ids[i]] {
+					failed[key] = err
+				}
 			}
 		}
-	}
-	return failed, cmp.Or(errs...)
+		if len(failed) == 0 {
+			return nil, nil
+		}
+		// Only the jobs of a retired shard are read again.
+		if unread = slices.DeleteFunc(unread, func(key int) bool { return !shard.IsRetired(failed[key]) }); len(unread) > 0 {
+			return failed, failed[unread[0]]
+		}
+		return failed, failed[slices.Min(slices.Collect(maps.Keys(failed)))]
+	})
 }
 
-// shardsFor returns the shards that can hold the jobs of a filter, whose fields may be empty.
-func shardsFor(s shard.Sharding, tenant, jobID string) []uint32 {
+// shardsFor returns, in slot order, the shards that can hold the jobs of a filter, whose fields may be empty.
+func shardsFor(m *shard.Map, tenant, jobID string) []uint32 {
 	if tenant != "" && jobID != "" {
-		return []uint32{s.ShardOf(tenant, jobID)}
+		return []uint32{m.ShardOf(tenant, jobID)}
 	}
-	return s.Shards()
+	return shard.InSlotOrder(m)
 }
 
 // CountMode says how a query counts executions.

@@ -128,11 +128,21 @@ func (c *QueueCounter) count(
 		p.ready, p.moreReady = readReady(r)
 		return p, ctx.Err()
 	})
-	sums := &QueueCounts{ready: readySums{}, byQueue: map[string][fsm.CountedStates]uint64{}, oldestMS: nowMS}
-	return sums, shard.Fold(ctx, s.Shards(), mode.concurrency(), read, func(p queuePart) {
-		sums.add(p)
-		c.put(p.toCache) // only now, because a failed read finds no rows
+	return shard.WithMap(s, func(m *shard.Map) (*QueueCounts, error) {
+		c.forgetRetired(m)
+		sums := &QueueCounts{ready: readySums{}, byQueue: map[string][fsm.CountedStates]uint64{}, oldestMS: nowMS}
+		return sums, shard.Fold(ctx, m.Shards(), mode.concurrency(), read, func(p queuePart) {
+			sums.add(p)
+			c.put(p.toCache) // only now, because a failed read finds no rows
+		})
 	})
+}
+
+// forgetRetired drops the counts that no call would ask for again.
+func (c *QueueCounter) forgetRetired(m *shard.Map) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	maps.DeleteFunc(c.latest, func(key countKey, _ *shardCount) bool { return m.IsRetired(key.shard) })
 }
 
 // get returns a count that has not expired, or nil.

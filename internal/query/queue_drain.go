@@ -35,23 +35,29 @@ func countLeft(
 		left  map[string]*fsm.QueueLeft
 		ready []readyCount
 	}
+	type total struct {
+		left  map[string]*fsm.QueueLeft
+		ready readySums
+	}
 	read := shard.Reading(s, mode.Stale, func(_ uint32, r fsm.Reader) (part, error) {
 		left := newLeft(queues)
 		fsm.CountLeft(r, left, func(rows int) bool { return ctx.Err() != nil || !mode.Exact && rows >= maxLeftCounted })
 		return part{left, readReady(r)}, ctx.Err()
 	})
-	sums, ready := newLeft(queues), readySums{}
-	err := shard.Fold(ctx, s.Shards(), mode.concurrency(), read, func(p part) {
-		ready.add(p.ready)
-		for name, l := range p.left {
-			sums[name].Add(*l)
-		}
+	sum, err := shard.WithMap(s, func(m *shard.Map) (total, error) {
+		sum := total{newLeft(queues), readySums{}}
+		return sum, shard.Fold(ctx, m.Shards(), mode.concurrency(), read, func(p part) {
+			sum.ready.add(p.ready)
+			for name, l := range p.left {
+				sum.left[name].Add(*l)
+			}
+		})
 	})
 	left := map[string]*carillonv1.QueueLeft{}
-	for name, l := range sums {
+	for name, l := range sum.left {
 		left[name] = &carillonv1.QueueLeft{Waiting: l.Waiting, Running: l.Running, RecurringJobs: l.Recurring, More: l.More}
 	}
-	return left, ready, err
+	return left, sum.ready, err
 }
 
 func newLeft(queues []string) map[string]*fsm.QueueLeft {

@@ -24,10 +24,19 @@ const (
 // range at q.NowMS, and the tokens carry that end.
 func Reconcile(ctx context.Context, s shard.Source, q reconcile.Query, p Paging) (*carillonv1.ReconcileResponse, error) {
 	list := shard.ListOf("reconcile", q.Tenant, q.Queue, q.JobID, decimal(q.FromMS), decimal(q.ToMS), decimal(q.StuckAfterMS))
-	rest, key, err := list.Resume(p.Token, shardsFor(s, q.Tenant, q.JobID))
+	return shard.WithMap(s, func(m *shard.Map) (*carillonv1.ReconcileResponse, error) {
+		walk, err := list.Resume(ctx, s, m, shardsFor(m, q.Tenant, q.JobID), p.Token)
+		if err != nil {
+			return nil, err
+		}
+		return reconcilePage(ctx, s, walk, q, p)
+	})
+}
+
+func reconcilePage(ctx context.Context, v shard.Viewer, walk *shard.Walk, q reconcile.Query, p Paging) (_ *carillonv1.ReconcileResponse, err error) {
 	var at reconcile.Cursor
-	if q.ToMS = min(cmp.Or(q.ToMS, q.NowMS), q.NowMS); err == nil && p.Token != "" {
-		q.ToMS, at, err = parseReconcileKey(key)
+	if q.ToMS = min(cmp.Or(q.ToMS, q.NowMS), q.NowMS); p.Token != "" {
+		q.ToMS, at, err = parseReconcileKey(walk.Key(walk.Rest()[0]))
 	}
 	if err != nil {
 		return nil, err
@@ -37,8 +46,8 @@ func Reconcile(ctx context.Context, s shard.Source, q reconcile.Query, p Paging)
 	page := reconcile.NewPage(q, reconcile.Limits{
 		Work: maxReconcileWork, Gaps: p.Limit, OutOfTime: func() bool { return ctx.Err() != nil || time.Now().After(deadline) },
 	})
-	for isFirst := true; len(rest) > 0 && (isFirst || !page.Full()); isFirst = false {
-		next, err := shard.Read(ctx, s, rest[0], p.Stale, func(r fsm.Reader) (*reconcile.Cursor, error) {
+	for isFirst := true; len(walk.Rest()) > 0 && (isFirst || !page.Full()); isFirst = false {
+		next, err := shard.Read(ctx, v, walk.Rest()[0], p.Stale, func(r fsm.Reader) (*reconcile.Cursor, error) {
 			if isFirst && p.Token == "" {
 				page.CheckDeletedTenants(r)
 			}
@@ -51,14 +60,26 @@ func Reconcile(ctx context.Context, s shard.Source, q reconcile.Query, p Paging)
 			at = *next
 			break
 		}
-		rest, at = rest[1:], reconcile.Cursor{}
+		if at, err = advanceReconcile(walk); err != nil {
+			return nil, err
+		}
 	}
 	res := page.Report()
 	res.From, res.To = timeOf(q.FromMS), timeOf(q.ToMS)
-	if len(rest) > 0 {
-		res.NextPageToken = list.Next(rest[0], at.Append(binary.BigEndian.AppendUint64(nil, uint64(q.ToMS))))
+	if len(walk.Rest()) > 0 {
+		res.NextPageToken = walk.Token(at.Append(binary.BigEndian.AppendUint64(nil, uint64(q.ToMS))))
 	}
 	return res, nil
+}
+
+// advanceReconcile finishes a shard and returns the cursor in the next, which is not its start if part of its parent was checked.
+func advanceReconcile(walk *shard.Walk) (at reconcile.Cursor, err error) {
+	if walk.Advance(); len(walk.Rest()) > 0 {
+		if key := walk.Key(walk.Rest()[0]); key != nil {
+			_, at, err = parseReconcileKey(key)
+		}
+	}
+	return at, err
 }
 
 func parseReconcileKey(key []byte) (toMS int64, at reconcile.Cursor, err error) {

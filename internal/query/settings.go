@@ -16,7 +16,7 @@ func readMeta(_ uint32, r fsm.Reader) (*storagev1.Meta, error) { return fsm.Read
 
 // HasLevel reports whether every shard has reached a state machine level. A stale read is enough to prove that, and needs no quorum.
 func HasLevel(ctx context.Context, s shard.Source, level uint32) (bool, error) {
-	err := shard.Each(ctx, s.Shards(), 1, func(ctx context.Context, id uint32) (err error) {
+	check := func(ctx context.Context, id uint32) (err error) {
 		for _, stale := range []bool{true, false} {
 			var meta *storagev1.Meta
 			if meta, err = shard.Reading(s, stale, readMeta)(ctx, id); err == nil && meta.GetLevel() >= level {
@@ -24,17 +24,22 @@ func HasLevel(ctx context.Context, s shard.Source, level uint32) (bool, error) {
 			}
 		}
 		return cmp.Or(err, errBelowLevel)
-	})
-	if errors.Is(err, errBelowLevel) {
-		return false, nil
 	}
-	return err == nil, err
+	return shard.WithMap(s, func(m *shard.Map) (bool, error) {
+		err := shard.Each(ctx, m.Shards(), 1, check)
+		if errors.Is(err, errBelowLevel) {
+			return false, nil
+		}
+		return err == nil, err
+	})
 }
 
 // HasKeyLimits reports whether a queue limits each fairness key. Every shard has a copy of the settings, so it makes one stale read.
 func HasKeyLimits(ctx context.Context, s shard.Source, queue string) (bool, error) {
-	return shard.Read(ctx, s, s.Shards()[0], true, func(r fsm.Reader) (bool, error) {
-		limits := fsm.ReadQueue(r, queue).GetLimits()
-		return limits.GetKeyConcurrency() != 0 || limits.GetKeyRate().GetStarts() != 0, nil
+	return shard.WithMap(s, func(m *shard.Map) (bool, error) {
+		return shard.Read(ctx, s, m.Shards()[0], true, func(r fsm.Reader) (bool, error) {
+			limits := fsm.ReadQueue(r, queue).GetLimits()
+			return limits.GetKeyConcurrency() != 0 || limits.GetKeyRate().GetStarts() != 0, nil
+		})
 	})
 }

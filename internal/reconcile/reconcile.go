@@ -129,8 +129,8 @@ func (s *shardCheck) noteRemovedJobs() {
 	if expiredToMS := s.meta.ExpiredToMs; q.FromMS <= expiredToMS {
 		s.report.unknown(unknownRetention, fsm.JobRef{}, 0, min(expiredToMS, q.ToMS))
 	}
-	// A restore moves jobs between shards without their share of the counter.
-	hasAllJobs := s.meta.AcceptedTotal == s.meta.Jobs && fsm.LatestQuarantine(s.meta) == nil
+	// A restore or split moves jobs between shards without their share of the counter.
+	hasAllJobs := s.meta.AcceptedTotal == s.meta.Jobs && fsm.LatestQuarantine(s.meta) == nil && s.meta.Birth == nil
 	if deletedToMS := s.meta.ClockMs - fsm.DeletedJobKeptMS; q.FromMS <= deletedToMS && !hasAllJobs {
 		s.report.unknown(unknownDeleted, fsm.JobRef{}, 0, min(deletedToMS, q.ToMS))
 	}

@@ -4,7 +4,8 @@
 //   - [Map] assigns jobs to shards, and [LiveMap] holds its newest version.
 //   - [Proposer] applies commands. [Read] reads a snapshot through a [Viewer], and turns an undecodable row into an error.
 //   - [Gather] and its variants call several shards at once, and [Merge] combines their ordered pages.
-//   - [List] issues and parses page tokens.
+//   - [List] issues and parses page tokens, and [Walk] continues a list across shards and their splits.
+//   - [WithMap] gives an operation one version of the map, and repeats it if a shard splits meanwhile.
 //
-// Everything in it is safe for concurrent use, and no goroutine outlives a call.
+// Everything but a Walk is safe for concurrent use, and no goroutine outlives a call.
 package shard

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -100,6 +101,20 @@ func Reading[T any](v Viewer, stale bool, fn func(shard uint32, r fsm.Reader) (T
 	}
 }
 
+// CatchUp is for a caller of WithMap whose request names a shard, possibly from a split that this node has not heard of. If the id
+// is above all those of m, it makes a linearizable read of every shard, which fails with *Retired if m is out of date. After a nil
+// error, a shard that m does not know has never existed.
+func CatchUp(ctx context.Context, v Viewer, m *Map, id uint32) error {
+	if id <= slices.Max(m.Shards()) {
+		return nil
+	}
+	_, errs := GatherPartial(ctx, m.Shards(), Concurrency, Reading(v, false, func(uint32, fsm.Reader) (struct{}, error) { return struct{}{}, nil }))
+	if i := slices.IndexFunc(errs, IsRetired); i >= 0 {
+		return errs[i]
+	}
+	return cmp.Or(errs...)
+}
+
 func viewRecent(ctx context.Context, v Viewer, shard uint32, fn func(fsm.Reader) error) error {
 	var age staleness.Age
 	isTooOld := false
@@ -118,7 +133,7 @@ func viewRecent(ctx context.Context, v Viewer, shard uint32, fn func(fsm.Reader)
 		return fn(r)
 	})
 	var unavailable *Unavailable
-	if !errors.As(err, &unavailable) {
+	if IsRetired(err) || !errors.As(err, &unavailable) {
 		return err
 	}
 	problem := fmt.Sprintf("is %v old, which exceeds max_staleness", age.Duration.Round(time.Millisecond))

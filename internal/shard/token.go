@@ -3,7 +3,6 @@ package shard
 import (
 	"encoding/base64"
 	"encoding/binary"
-	"slices"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -94,18 +93,4 @@ func (l List) Parse(token string) (Position, error) {
 		}
 	}
 	return Position{}, ErrPageToken
-}
-
-// Resume is Parse for a list that visits shards one after another. It returns those that remain, and the key within the first.
-// It rejects a token for any other shard, because continuing elsewhere would skip or repeat items.
-func (l List) Resume(token string, shards []uint32) (rest []uint32, key []byte, err error) {
-	if token == "" {
-		return shards, nil, nil
-	}
-	at, err := l.Parse(token)
-	i := slices.Index(shards, at.Shard)
-	if err != nil || i < 0 {
-		return nil, nil, ErrPageToken
-	}
-	return shards[i:], at.Key, nil
 }

@@ -4,20 +4,8 @@ import (
 	"bytes"
 	"encoding/base64"
 	"errors"
-	"slices"
 	"testing"
 )
-
-func TestAListResumesOnlyInAShardThatItHas(t *testing.T) {
-	list := ListOf("jobs", "acme")
-	token := list.Next(3, []byte("key"))
-	if rest, key, err := list.Resume(token, []uint32{1, 3, 4}); err != nil || !slices.Equal(rest, []uint32{3, 4}) || string(key) != "key" {
-		t.Errorf("got %v, %q, %v", rest, key, err)
-	}
-	if _, _, err := list.Resume(token, []uint32{1, 4, 5, 6}); !errors.Is(err, ErrPageToken) {
-		t.Errorf("a token for a retired shard gives %v", err)
-	}
-}
 
 func TestATokenOfALaterVersionIsRejected(t *testing.T) {
 	body, _ := pageEnvelope.Open(List(7).Next(1, []byte("key")))

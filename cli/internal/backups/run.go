@@ -110,6 +110,9 @@ func (r *backupRun) copyShard(ctx context.Context, w *archive.Writer, shard uint
 func (r *backupRun) exportShard(ctx context.Context, id uint32, rows io.Writer) (shard backup.Shard, err error) {
 	started := false
 	for page, err := range paging.Pages(ctx, r.client.ExportShard, &carillonv1.ExportShardRequest{Shard: id}) {
+		if errors.Is(err, client.ErrFailedPrecondition) { // the shard has been split
+			return shard, fmt.Errorf("%w (%v)", errLayoutChanged, err)
+		}
 		if err != nil {
 			if started && ctx.Err() == nil && isSnapshotFailure(err) {
 				// err is not wrapped, because aborted would give the exit code of a version conflict.

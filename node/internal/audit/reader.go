@@ -15,7 +15,7 @@ import (
 const maxScannedRows = 2000
 
 // Reader implements backend.AuditReader.
-type Reader struct{ Shards Shards }
+type Reader struct{ Shards shard.Source }
 
 // ListAudit implements backend.AuditReader. Any shard may hold any record, so it fails if one of them cannot be read.
 func (r Reader) ListAudit(ctx context.Context, q backend.AuditQuery) (records []*storagev1.AuditRecord, next []byte, err error) {
@@ -28,11 +28,13 @@ func (r Reader) ListAudit(ctx context.Context, q backend.AuditQuery) (records []
 	}
 	read := shard.Reading(r.Shards, false, func(_ uint32, rows fsm.Reader) (shard.Page[row], error) { return scan(rows, &q, start, end) })
 	key := func(r row) []byte { return r.key }
-	var merged shard.Page[row]
-	err = shard.Fold(ctx, r.Shards.Shards(), shard.Concurrency, read, func(page shard.Page[row]) {
-		merged = shard.Merge(key, merged, page)
-		merged.Items = mergeVersions(merged.Items)
-		merged = merged.Cut(key, q.Limit)
+	merged, err := shard.WithMap(r.Shards, func(m *shard.Map) (merged shard.Page[row], err error) {
+		err = shard.Fold(ctx, m.Shards(), shard.Concurrency, read, func(page shard.Page[row]) {
+			merged = shard.Merge(key, merged, page)
+			merged.Items = mergeVersions(merged.Items)
+			merged = merged.Cut(key, q.Limit)
+		})
+		return merged, err
 	})
 	if err != nil {
 		return nil, nil, err

@@ -92,6 +92,8 @@ func (c *cluster) setDown(down bool, ids ...uint32) {
 
 func (c *cluster) Shards() []uint32 { return []uint32{1, 2, 3, 4} }
 
+func (c *cluster) ShardOf(string, string) uint32 { return 1 }
+
 func (c *cluster) hasLeader(id uint32) (has bool) {
 	c.change(func(s *testShard) { has = !s.down }, id)
 	return has

@@ -129,6 +129,8 @@ func (ss *Snapshots) take(ctx context.Context, shardID uint32) (*snapshot, error
 	s.index, err = replica.AppliedIndex(s.rows, shardID)
 	if err = errors.Join(err, rows.Err()); ss.voter(shardID) != replicaID {
 		err = moved // its rows may have been deleted before the snapshot
+	} else if split := fsm.SealOf(rows); split != nil { // its children may have acknowledged more
+		err = &shard.Retired{Shard: shardID, Version: split.MapVersion}
 	}
 	if err != nil {
 		return nil, errors.Join(err, s.close())

@@ -2,6 +2,7 @@ package restore
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -39,8 +40,12 @@ func (m metaRecorder) ReadShard(ctx context.Context, shard uint32, fn func(key, 
 // restoreConsumers stores the backup's consumers, after the shards have been restored. Those that had unread events have expired.
 func (r *restorer) restoreConsumers(ctx context.Context, values map[string][]byte) error {
 	var oldMetas, newMetas []*storagev1.Meta
-	for _, shard := range slices.Sorted(maps.Keys(r.source.metas)) {
-		oldMetas = append(oldMetas, r.source.metas[shard])
+	byLog := map[uint32]*storagev1.Meta{}
+	for shard, meta := range r.source.metas {
+		byLog[cmp.Or(meta.EventLog, shard)] = meta
+	}
+	for _, log := range slices.Sorted(maps.Keys(byLog)) {
+		oldMetas = append(oldMetas, byLog[log])
 	}
 	rows := newRowWriter(ctx, r.engine)
 	for _, shard := range r.slots.Shards() {

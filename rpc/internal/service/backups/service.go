@@ -2,8 +2,11 @@
 package backups
 
 import (
+	"cmp"
 	"context"
-	"slices"
+	"fmt"
+
+	"connectrpc.com/connect"
 
 	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/internal/shard"
@@ -14,7 +17,7 @@ import (
 // Service has a method for each call. It is safe for concurrent use.
 type Service struct {
 	Source backend.BackupSource
-	Shards shard.Sharding
+	Shards shard.Source
 }
 
 func (s *Service) GetBackupLayout(ctx context.Context, _ *carillonv1.GetBackupLayoutRequest) (*carillonv1.GetBackupLayoutResponse, error) {
@@ -22,10 +25,15 @@ func (s *Service) GetBackupLayout(ctx context.Context, _ *carillonv1.GetBackupLa
 }
 
 func (s *Service) ExportShard(ctx context.Context, req *carillonv1.ExportShardRequest) (*carillonv1.ExportShardResponse, error) {
-	if !slices.Contains(s.Shards.Shards(), req.Shard) {
-		return nil, apierror.NotFound("there is no shard %d", req.Shard)
-	}
-	return s.Source.ShardPage(ctx, req.Shard, req.PageToken)
+	return shard.WithMap(s.Shards, func(m *shard.Map) (*carillonv1.ExportShardResponse, error) {
+		switch {
+		case m.IsRetired(req.Shard):
+			return nil, connect.NewError(connect.CodeFailedPrecondition, fmt.Errorf("shard %d has been split; start the backup again", req.Shard))
+		case !m.Has(req.Shard): // the layout may be from a node with a newer map
+			return nil, cmp.Or[error](shard.CatchUp(ctx, s.Shards, m, req.Shard), apierror.NotFound("there is no shard %d", req.Shard))
+		}
+		return s.Source.ShardPage(ctx, req.Shard, req.PageToken)
+	})
 }
 
 func (s *Service) ExportControlRecords(

@@ -13,7 +13,6 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/internal/eventlog"
-	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
@@ -24,9 +23,8 @@ import (
 
 // Service implements ReadEvents.
 type Service struct {
-	Log    *eventlog.Reader
-	Shards shard.Sharding
-	Clock  backend.Clock
+	Log   *eventlog.Reader
+	Clock backend.Clock
 	// Stopping is closed when the node begins to shut down.
 	Stopping <-chan struct{}
 }
@@ -85,7 +83,7 @@ func (s *Service) queryOf(c *guard.Caller, f *carillonv1.EventFilter) eventlog.Q
 		q.Types = append(q.Types, storagev1.EventType(t))
 	}
 	if f.Tenant != "" && f.JobId != "" {
-		q.OnlyShard = s.Shards.ShardOf(f.Tenant, f.JobId)
+		q.OnlyJob = fsm.JobRef{Tenant: f.Tenant, JobID: f.JobId}
 	}
 	return q
 }

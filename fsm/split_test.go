@@ -91,8 +91,10 @@ func TestLateSplitCommandsChangeNothing(t *testing.T) {
 		{cancelSplit(third), Sealed, false},
 		{sealSplit(second), Sealed, false},
 	} {
-		if sc.expectCode(step.want, step.cmd); sc.fx.SplitChanged != step.changes {
-			t.Fatalf("step %d: SplitChanged is %t", i, sc.fx.SplitChanged)
+		before := fmt.Sprint(sc.m.Meta().Split, sc.m.Meta().Seal)
+		sc.expectCode(step.want, step.cmd)
+		if after := fmt.Sprint(sc.m.Meta().Split, sc.m.Meta().Seal); (after != before) != step.changes {
+			t.Fatalf("step %d: the split went from %s to %s", i, before, after)
 		}
 	}
 }
@@ -207,7 +209,7 @@ func finishTaskIn(t *testing.T, shards []*recorder) (done, ready uint64) {
 
 func TestFilterTasksFinishExactlyWhereverTheirShardIsDivided(t *testing.T) {
 	for _, kind := range []storagev1.TaskKind{cancelKind, deleteKind} {
-		for visited := uint32(1); visited <= 21; visited += 2 {
+		for visited := uint32(1); visited <= 21; visited++ {
 			b := newReadyShard(t, "every=1m")
 			b.start(&storagev1.StartTask{Kind: kind})
 			b.apply(&storagev1.Command{StepTask: &storagev1.StepTask{Id: "task", Limit: visited}})

@@ -27,7 +27,7 @@ func BeginSplit(tx *txn.Tx, s *storagev1.Split) *result.Refusal {
 		return result.Refuse(result.FailedPrecondition, "shard %d is already being split into shards %d and %d",
 			tx.Shard, tx.Meta.Split.Heir, tx.Meta.Split.Other)
 	}
-	tx.Meta.Split, tx.Effects.SplitChanged = s.CloneVT(), true
+	tx.Meta.Split = s.CloneVT()
 	return nil
 }
 
@@ -38,7 +38,7 @@ func CancelSplit(tx *txn.Tx, s *storagev1.Split) *result.Refusal {
 	}
 	tx.Meta.CancelledHeir = max(tx.Meta.CancelledHeir, s.Heir)
 	if running := tx.Meta.Split; running != nil && running.Heir <= s.Heir {
-		tx.Meta.Split, tx.Effects.SplitChanged = nil, true
+		tx.Meta.Split = nil
 	}
 	return nil
 }
@@ -55,7 +55,6 @@ func SealSplit(tx *txn.Tx, s *storagev1.Split, index uint64, isAlone bool) *resu
 		return result.Refuse(result.FailedPrecondition, "the split into shards %d and %d is not running", s.Heir, s.Other)
 	}
 	tx.Meta.Seal = &storagev1.Seal{Index: index, Term: tx.Meta.LeaderTerm, AtMs: tx.Meta.ClockMs}
-	tx.Effects.SplitChanged = true
 	return nil
 }
 

@@ -30,7 +30,7 @@ type Activity struct {
 }
 
 // Effects describes what an entry changed, so that the leader can update its in-memory
-// structures. Followers ignore all fields except Verifies and SplitChanged.
+// structures. Followers ignore all fields except Verifies.
 type Effects struct {
 	// Timers that were added to the index.
 	Timers []rows.TimerRef
@@ -67,8 +67,6 @@ type Effects struct {
 	// Verifies are the ids of verification requests. Every replica, followers
 	// included, checks its rows as of this entry.
 	Verifies []string
-	// SplitChanged means that a split began, was cancelled or sealed the shard, as the meta row shows.
-	SplitChanged bool
 }
 
 // ReadyRef is a ready execution, as the dispatcher needs it.

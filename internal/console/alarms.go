@@ -60,6 +60,8 @@ var alarmGuides = map[string]alarmGuide{
 		"Fix the cause that the message names, then run `carillon cluster verify`."},
 	"verify-overdue": {"Some shards are overdue for verification",
 		"Run `carillon cluster verify`. If it passes, raise `--verify-every` or add nodes."},
+	"split-failed": {"The split of a shard failed",
+		"The shard serves as before. Fix the cause and run `carillon cluster split SHARD` again, or add `--cancel` to dismiss the alarm."},
 	"quarantine": {"The restored cluster is in quarantine",
 		"Nothing fires until it is released. Stop the old cluster, review `carillon backup status`, then run `carillon backup release`."},
 	"event-consumer": {"An event consumer has missed events",

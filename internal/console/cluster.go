@@ -30,6 +30,9 @@ type clusterView struct {
 	VerificationTone, LagTone  string
 }
 
+// SplitState describes the running split.
+func (c *clusterView) SplitState() string { return statename.Split(c.Split) }
+
 type nodeRow struct {
 	*v1.Node
 	Badge        badge

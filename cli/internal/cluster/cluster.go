@@ -40,6 +40,7 @@ func Command() *cmd.Command {
 			rescueCommand(),
 			clusterLocalCommand(),
 			repairCommand(),
+			splitCommand(),
 		}, operateCommands()...),
 	}
 }
@@ -60,7 +61,7 @@ func clusterStatus(ctx context.Context, c *cmd.Call) error {
 	if err != nil {
 		return err
 	}
-	blocks := [][][]string{append(clusterRows(res), zoneDataRows(res.GetNodes())...), nodeRows(res)}
+	blocks := [][][]string{slices.Concat(clusterRows(res), shardMapRows(res), zoneDataRows(res.GetNodes())), nodeRows(res)}
 	if c.Bool("shards") {
 		blocks = append(blocks, shardRows(res))
 	}
@@ -232,6 +233,12 @@ func shardRows(res *carillonv1.GetClusterResponse) [][]string {
 		rows[0] = append(rows[0], "VERIFIED")
 		for i, s := range res.GetShards() {
 			rows[i+1] = append(rows[i+1], cell.Time(s.GetLastVerified()))
+		}
+	}
+	if res.GetMapVersion() > 0 {
+		rows[0] = append(rows[0], "SLOTS")
+		for i, s := range res.GetShards() {
+			rows[i+1] = append(rows[i+1], slotsText(s.GetSlots()))
 		}
 	}
 	return rows

@@ -50,7 +50,7 @@ func Command() *cmd.Command {
 			flags.Bool("insecure", "Allow a non-loopback address without TLS or enforced authentication, and any host name or origin"),
 			flags.Strings("cors-origin", "Allow browser requests from this `ORIGIN` (CORS); repeatable"),
 			flags.Strings("allowed-host", "Accept requests for this host `NAME` in addition to localhost, such as a reverse proxy's name; repeatable"),
-			flags.Int("shards", "`NUMBER` of shards; used only on the first start").Default(d.Shards),
+			flags.Int("shards", "`NUMBER` of shards; used only on the first start, and raised by 'cluster split'").Default(d.Shards),
 			flags.Int("max-payload-bytes", "Maximum payload size in `BYTES`").Default(d.MaxPayloadBytes),
 			flags.Int("max-fires-per-day", "Reject schedules that fire more than `N` times on their busiest day; 0 means no limit"),
 			flags.String("tzdata", "`PATH` of a zoneinfo directory or zip file with newer time zone data (default: the built-in data)"),

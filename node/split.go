@@ -2,6 +2,7 @@ package node
 
 import (
 	"github.com/carillon-scheduler/carillon/internal/split"
+	"github.com/carillon-scheduler/carillon/node/internal/observe"
 	"github.com/carillon-scheduler/carillon/node/internal/splitter"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/rpc"
@@ -22,6 +23,7 @@ func (n *Node) assembleSplits(s *services, options *rpc.Options) {
 	s.checker.CopyChecked = n.local.Host.CopyChecked
 	s.splits = &splitter.Service{Observer: observer, Viewer: s.gateway, Follower: follower}
 	options.Splitter = s.splits
+	s.collectors = append(s.collectors, &observe.SplitCollector{Map: n.local.Map, Last: s.splits.Last})
 	s.loops = append(s.loops, namedLoop{"split record", follower.Run}, namedLoop{"split coordinator", driver.Run})
 }
 

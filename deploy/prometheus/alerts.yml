@@ -201,6 +201,12 @@ groups:
         annotations:
           summary: "Reads are failing on a row that cannot be decoded."
           runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#corrupt-row"
+      - alert: CarillonSplitFailed
+        expr: max by (job) (carillon_alarm_raised{alarm="split-failed"}) == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "The split of a shard failed. The shard serves as before."
+          runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#split-failed"
       - alert: CarillonBackupOld
         expr: time() - (max by (job) (carillon_backup_last_success_timestamp_seconds) > 0) > 26 * 3600
         for: 15m
@@ -237,7 +243,7 @@ groups:
           runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#a-node-is-overloaded"
       # Every alarm that has no alert of its own.
       - alert: CarillonAlarm
-        expr: max by (job, alarm) (carillon_alarm_raised{alarm!~"clock|clock-offset|corrupt-row|disk|disk-forecast|disk-reserve|store-lag|verify"}) == 1
+        expr: max by (job, alarm) (carillon_alarm_raised{alarm!~"clock|clock-offset|corrupt-row|disk|disk-forecast|disk-reserve|split-failed|store-lag|verify"}) == 1
         for: 5m
         labels: {severity: warning}
         annotations:

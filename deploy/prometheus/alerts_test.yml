@@ -358,6 +358,22 @@ tests:
       - {eval_time: 10m, alertname: CarillonAlarm, exp_alerts: []}
       - {eval_time: 13m, alertname: CarillonCorruptRow, exp_alerts: []}
 
+  - name: a failed split alerts once, although every node reports it
+    interval: 1m
+    input_series:
+      - {series: 'carillon_alarm_raised{job="carillon", instance="n1", alarm="split-failed"}', values: 0 1x10 0x5}
+      - {series: 'carillon_alarm_raised{job="carillon", instance="n2", alarm="split-failed"}', values: 0 1x10 0x5}
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: CarillonSplitFailed
+        exp_alerts:
+          - exp_labels: {severity: warning, job: carillon}
+            exp_annotations:
+              summary: The split of a shard failed. The shard serves as before.
+              runbook_url: https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#split-failed
+      - {eval_time: 10m, alertname: CarillonAlarm, exp_alerts: []}
+      - {eval_time: 13m, alertname: CarillonSplitFailed, exp_alerts: []}
+
   - name: server errors count, and callers' mistakes do not
     interval: 1m
     input_series:

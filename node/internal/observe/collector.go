@@ -1,11 +1,13 @@
 package observe
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/expand"
 	"github.com/carillon-scheduler/carillon/node/internal/admin"
@@ -90,20 +92,33 @@ func (c *Collector) Collect(out chan<- prometheus.Metric) {
 // only replica of every shard, so the stored totals are exact and survive a restart. In a cluster they would count each event
 // once per replica, and decrease when a replica moves away.
 func (c *Collector) collectMeta(out chan<- prometheus.Metric) {
+	// In this order, the snapshot has the rows of every replica, and the map knows of every parent that has been deleted.
+	replicas := c.Local.Host.Status()
+	snapshot, err := c.Local.Engine.NewSnapshot()
+	if err != nil {
+		return
+	}
+	defer snapshot.Close()
+	metas := countedMetas(c.Local.Map.Current(), func(id uint32) *storagev1.Meta {
+		r := store.NewReader(snapshot, id)
+		meta := fsm.ReadMeta(r)
+		err = cmp.Or(err, r.Err())
+		return meta
+	})
+	if err != nil {
+		return // omit the values rather than report partial sums: counters must not decrease
+	}
 	sums := make([]uint64, len(metaGauges))
 	var stored fsm.Totals
-	level := uint32(fsm.MaxLevel)
-	for _, shard := range c.Local.Map.Shards() {
-		r := store.NewReader(c.Local.Engine, shard)
-		meta := fsm.ReadMeta(r)
-		if r.Err() != nil {
-			return // omit the values rather than report partial sums: counters must not decrease
-		}
+	for _, meta := range metas {
 		for i, g := range metaGauges {
 			sums[i] += g.value(meta)
 		}
 		stored.AddGrowth(fsm.Totals{}, fsm.TotalsOf(meta))
-		if _, here := c.Local.Host.StatusOf(shard); here {
+	}
+	level := uint32(fsm.MaxLevel)
+	for _, s := range replicas {
+		if meta, ok := metas[s.Shard]; ok {
 			level = min(level, meta.GetLevel())
 		}
 	}
@@ -114,6 +129,26 @@ func (c *Collector) collectMeta(out chan<- prometheus.Metric) {
 	if !c.Status.Clustered {
 		collectEvents(out, stored)
 	}
+}
+
+// countedMetas returns the meta rows that count each local job once. A node may learn of a split before its replica has made the
+// children, and keeps the parent for a while afterwards. So a child replaces its ancestors as soon as it has a meta row.
+func countedMetas(m *shard.Map, read func(id uint32) *storagev1.Meta) map[uint32]*storagev1.Meta {
+	metas := map[uint32]*storagev1.Meta{}
+	for _, id := range m.First().Shards() {
+		metas[id] = read(id)
+	}
+	for _, split := range m.Splits() {
+		for _, child := range []uint32{split.Heir, split.Other} {
+			if meta := read(child); meta.GetBirth() != nil {
+				metas[child] = meta
+				for s, ok := split, true; ok; s, ok = m.BirthOf(s.Parent) {
+					delete(metas, s.Parent)
+				}
+			}
+		}
+	}
+	return metas
 }
 
 func (c *Collector) collectReplicas(out chan<- prometheus.Metric) {

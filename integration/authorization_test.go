@@ -149,6 +149,9 @@ var allowedCallers = map[protoreflect.Name][2]string{
 	"Reconcile":            {`{"tenant":"acme","from":"2026-01-01T00:00:00Z"}`, asViewer},
 	"PlanRepair":           {`{}`, asOperator},
 	"ApplyRepair":          {`{"shard":1}`, asAdmin},
+	"SplitShard":           {`{"shard":1,"dryRun":true}`, asAdmin},
+	"CancelSplit":          {`{"shard":1}`, asOperator},
+	"GetSplit":             {`{}`, asOperator},
 }
 
 // restRequest translates a request message in JSON into a REST request and its body.

@@ -2,6 +2,7 @@ package integration
 
 import (
 	"fmt"
+	"log/slog"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -10,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/client"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -80,6 +82,21 @@ func (f *fleet) awaitReady() {
 			f.t.Fatalf("n%d is not ready: %v", i+1, err)
 		}
 	}
+}
+
+// failoverClient returns a client that knows all nodes and fails over between them, as an application's would.
+func (f *fleet) failoverClient() *client.Client {
+	f.t.Helper()
+	var addrs []string
+	for _, s := range f.nodes {
+		addrs = append(addrs, s.addr)
+	}
+	c, err := client.New(strings.Join(addrs, ","), client.WithTimeout(time.Minute), client.WithLogger(slog.New(slog.DiscardHandler)))
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	f.t.Cleanup(func() { _ = c.Close() })
+	return c
 }
 
 // status is the cluster as a node sees it.

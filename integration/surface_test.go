@@ -48,6 +48,7 @@ var commands = map[protoreflect.Name]string{
 	"GetBackupLayout":     "backup create", "ExportShard": "backup create", "ExportControlRecords": "backup create", "RecordBackup": "backup create",
 	"GetQuarantine": "backup status", "ReleaseQuarantine": "backup release",
 	"Reconcile": "reconcile", "PlanRepair": "cluster repair", "ApplyRepair": "cluster repair",
+	"SplitShard": "cluster split", "CancelSplit": "cluster split", "GetSplit": "cluster split",
 }
 
 // workerCalls are the calls that client.Worker makes. They have no command and no client method of their own.

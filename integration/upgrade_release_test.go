@@ -5,9 +5,7 @@ package integration
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"os"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -24,7 +22,7 @@ const releasedBinaryEnv = "CARILLON_RELEASED_BINARY"
 
 // Three nodes of the last release are upgraded one at a time while recurring jobs fire and a client submits one-shot jobs.
 // Every acknowledged job and every occurrence must complete exactly once, and the replicas must agree at every stage. The
-// features of level 2 are in use throughout.
+// features of level 2 are in use throughout. Two splits follow, with the released binary as a client.
 func TestRollingUpgradeFromTheReleaseLosesNothing(t *testing.T) {
 	released := os.Getenv(releasedBinaryEnv)
 	if released == "" {
@@ -53,6 +51,9 @@ func TestRollingUpgradeFromTheReleaseLosesNothing(t *testing.T) {
 		s.binary = ""
 		s.start()
 		d.awaitWhole(s)
+		if i < len(f.nodes)-1 {
+			s.requireSplitRefused()
+		}
 		// An upgraded node must also lead replicas of the release, not only follow them.
 		await(t, f.name(s)+" leads a shard", func() bool {
 			shard := s.status().GetShards()[i]
@@ -67,6 +68,7 @@ func TestRollingUpgradeFromTheReleaseLosesNothing(t *testing.T) {
 		t.Logf("%s is upgraded; %d jobs acknowledged so far", f.name(s), load.acknowledged.Load())
 	}
 	await(t, "every shard is at the newest level", func() bool { return f.levels() == fmt.Sprint(fsm.MaxLevel) })
+	f.splitUnderReleasedClients(released)
 	features.endRound()
 	load.awaitMore()
 
@@ -92,21 +94,6 @@ type submitter struct {
 }
 
 func submittedID(i int64) string { return fmt.Sprint("submitted-", i) }
-
-// failoverClient returns a client that knows all nodes and fails over between them, as an application's would.
-func (f *fleet) failoverClient() *client.Client {
-	f.t.Helper()
-	var addrs []string
-	for _, s := range f.nodes {
-		addrs = append(addrs, s.addr)
-	}
-	c, err := client.New(strings.Join(addrs, ","), client.WithTimeout(time.Minute), client.WithLogger(slog.New(slog.DiscardHandler)))
-	if err != nil {
-		f.t.Fatal(err)
-	}
-	f.t.Cleanup(func() { _ = c.Close() })
-	return c
-}
 
 // submit starts a submitter.
 func (f *fleet) submit() *submitter {

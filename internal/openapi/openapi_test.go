@@ -284,6 +284,10 @@ func callOperations(c *checker) {
 	c.ok("POST /v1/backup/control/export", "")
 	c.ok("POST /v1/backup/record", `{"time": "2026-01-01T01:00:00Z"}`)
 	c.ok("GET /v1/quarantine", "")
+	c.ok("POST /v1/backup/shard/export", `{"shard": 1}`) // begins a backup, so that the split is not sealed before its cancellation
+	c.ok("POST /v1/cluster/split", `{"shard": 1}`)
+	c.ok("GET /v1/cluster/split", "")
+	c.ok("POST /v1/cluster/split/cancel", `{"shard": 1}`)
 	// These succeed only in a restored cluster, or in one with more nodes.
 	c.call(http.StatusPreconditionFailed, "POST /v1/quarantine/release", `{"mode": "RELEASE_MODE_RUN", "oldClusterStopped": true}`)
 	c.call(http.StatusPreconditionFailed, "POST /v1/cluster/transfer", `{"shards": [1], "to": "n9"}`)

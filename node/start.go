@@ -84,10 +84,19 @@ func (n *Node) prepareMembership() (err error) {
 		Local: n.local, Work: n.work, WaitFor: n.web.WaitFor, EtcdFailed: n.etcdFailed, Alive: api.alive, HeardByOthers: api.heardByOthers,
 		ServeEtcd: func(h http.Handler) { n.network.ServeEtcd(h) },
 		TLSFiles:  func() control.TLSFiles { return n.network.TLSFiles() },
-		Dial:      func(ctx context.Context, addr string) (net.Conn, error) { return n.network.Mesh.Dial(ctx, addr) },
+		Dial:      n.dialMember,
 	})
 	api.member, n.peerCalls = n.member, api
 	return nil
+}
+
+// dialMember connects etcd to another member. Even a node without peers may be asked to: after a rescue, etcd dials its former members
+// until it has replayed their removal.
+func (n *Node) dialMember(ctx context.Context, addr string) (net.Conn, error) {
+	if !n.cfg.clustered() {
+		return nil, fmt.Errorf("dial %s: this node has no peers", addr)
+	}
+	return n.network.Mesh.Dial(ctx, addr)
 }
 
 // open brings up the control plane and the store, and assembles the services. Until it returns, callers are told to wait.

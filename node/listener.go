@@ -69,7 +69,9 @@ func (l shardListener) OnApplied(shard uint32, effects *fsm.Effects) {
 }
 
 func (l shardListener) OnStepDown(shard uint32) {
-	l.logger.Warn("shard no longer led here", "shard", shard)
+	if fsm.SealOf(store.NewReader(l.local.Engine, shard)) == nil {
+		l.logger.Warn("shard no longer led here", "shard", shard)
+	}
 	l.local.Quarantine.Remove(shard)
 	l.local.Dispatcher.StepDown(shard)
 	l.expander.StepDown(shard)

@@ -294,7 +294,7 @@ func (c *Coordinator) cancel(o *Observation, r *control.SplitRecord) *storagev1.
 // the remaining replicas only spares them two snapshots.
 func (c *Coordinator) retire(o *Observation, r *control.SplitRecord) {
 	for _, child := range []uint32{r.Heir, r.Other} {
-		if o.Placement.Leaders[child] == "" {
+		if _, published := o.Placement.Actual[child]; !published && o.Placement.Leaders[child] == "" {
 			r.Message = fmt.Sprintf("waiting for shard %d to elect a leader", child)
 			return
 		}

@@ -63,7 +63,7 @@ func Plan(c *Cluster, metas map[uint32]*storagev1.Meta, req backend.SplitRequest
 	}
 	for _, obstacle := range []string{c.mapObstacle(req.Shard), c.oldBinary(), c.shardObstacle(metas), c.replicaObstacle(req.Shard)} {
 		if obstacle != "" {
-			return control.SplitRecord{}, refuse(fsm.FailedPrecondition, "shard", "shard %d cannot be split: %s", req.Shard, obstacle)
+			return control.SplitRecord{}, refuse(fsm.FailedPrecondition, "", "shard %d cannot be split: %s", req.Shard, obstacle)
 		}
 	}
 	if loosened := c.loosenedLimits(); loosened != "" && !req.LoosenKeyLimits && !req.DryRun {
@@ -91,11 +91,11 @@ func Plan(c *Cluster, metas map[uint32]*storagev1.Meta, req backend.SplitRequest
 func Cancel(r control.SplitRecord, m *shard.Map, id uint32) (control.SplitRecord, error) {
 	switch {
 	case m.IsRetired(id), r.Parent == id && r.Phase == backend.SplitSealing:
-		return r, refuse(fsm.FailedPrecondition, "shard", "the split of shard %d has reached its seal and can no longer be cancelled", id)
+		return r, refuse(fsm.FailedPrecondition, "", "the split of shard %d has reached its seal and can no longer be cancelled", id)
 	case !m.Has(id):
 		return r, refuse(fsm.NotFound, "shard", "there is no shard %d", id)
 	case r.Parent != id:
-		return r, refuse(fsm.FailedPrecondition, "shard", "shard %d is not being split", id)
+		return r, refuse(fsm.FailedPrecondition, "", "shard %d is not being split", id)
 	case r.Phase == backend.SplitCopying, r.Phase == backend.SplitVerifying:
 		r.Phase, r.Message = backend.SplitCancelling, "an operator cancelled it"
 	case r.Phase == backend.SplitFailed:

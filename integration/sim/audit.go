@@ -13,7 +13,7 @@ import (
 func (w *crew) audit() {
 	c := w.c
 	_, hash := w.key()
-	shard := oneOf(c, c.shardIDs()...)
+	shard := c.randomShard()
 	for _, outcome := range []string{"", "ok", "unavailable"} {
 		record := &storagev1.AuditRecord{Id: slices.Concat(hash, hash), AtMs: c.trueMS(), Outcome: outcome, Count: c.rng.Uint64N(5)}
 		w.send(shard, &storagev1.Command{PutAudit: &storagev1.PutAudit{Records: []*storagev1.AuditRecord{record}}}, ignore)

@@ -391,7 +391,7 @@ func TestCaseRateIsKeptAndUsed(t *testing.T) {
 		for _, shard := range s.shardIDs() {
 			s.crew.createMany("j", shard, each, []string{""}, func(fsm.Result) { made += each })
 		}
-		all := each * int(s.shards)
+		all := each * len(s.shardIDs())
 		s.until("all are made", func() bool { return made == all })
 		for i := range 100 { // so many that some wait at each leader at any time
 			s.crew.poll(fmt.Sprintf("w%d", i))

@@ -42,7 +42,7 @@ func (w *crew) backfill(j job) func(*node) *storagev1.Command {
 	w.lastBackfill = b
 	return func(n *node) *storagev1.Command {
 		b := b.CloneVT()
-		if v, ok := fsm.GetJob(n.rows(j.shard), j.tenant, j.id); ok {
+		if v, ok := fsm.GetJob(n.rows(c.home(j)), j.tenant, j.id); ok {
 			b.ExpectedVersion = v.Job.Version
 		}
 		return &storagev1.Command{StartBackfill: b}

@@ -41,6 +41,10 @@ type checks struct {
 	// lost keeps the contents of lost disks, by store. They still count towards the majority of entries that they helped
 	// commit.
 	lost map[string]*store.Memory
+	// births holds the first state of each child of a split. corrupted marks the copies that the simulation has corrupted, keyed by
+	// seatOf their heir (M2).
+	births    map[uint32]birth
+	corrupted map[string]bool
 }
 
 func newChecks() checks {
@@ -49,7 +53,7 @@ func newChecks() checks {
 		chains: map[[2]uint64]uint64{}, rows: map[[2]uint64]func() (uint64, error){}, sights: map[[2]uint64]sight{},
 		promised: map[[2]uint64]uint64{},
 		votes:    map[[3]uint64]uint64{}, owners: map[[2]uint64]string{}, removed: map[string]uint64{},
-		confs: map[[2]uint64]replica.Conf{}, lost: map[string]*store.Memory{},
+		confs: map[[2]uint64]replica.Conf{}, lost: map[string]*store.Memory{}, births: map[uint32]birth{}, corrupted: map[string]bool{},
 	}
 }
 
@@ -71,6 +75,9 @@ func (k *checks) gone(c *cluster, shard uint32, id uint64, from string) {
 
 // countsOnNobody checks R7: no removed replica is in its group's latest configuration.
 func (k *checks) countsOnNobody(c *cluster, shard uint32, conf replica.Conf) {
+	if c.layout.IsRetired(shard) {
+		return // the whole group is being removed
+	}
 	for _, id := range slices.Concat(conf.Voters, conf.Outgoing, conf.Learners) {
 		if owner := k.owners[[2]uint64{uint64(shard), id}]; id <= k.removed[seatOf(shard, owner)] {
 			c.fail("R7: replica %d of shard %d is gone from %s and in its group: %+v", id, shard, owner, conf)
@@ -157,7 +164,7 @@ func (k *checks) promise(n *node, shard uint32, p replica.Promise, image *store.
 
 // worked checks R2, R4, R7, R8 and R9 after each loop iteration.
 func (k *checks) worked(n *node) {
-	for _, shard := range n.c.shardIDs() {
+	for _, shard := range n.c.everyShard {
 		if r, ok := n.core.Inspect(shard); ok {
 			k.workedShard(n, r)
 		}
@@ -176,6 +183,7 @@ func (k *checks) workedShard(n *node, r replica.Inspection) {
 	if r.Installing || r.Applied == 0 {
 		return
 	}
+	k.compareWithBirth(n, r.Shard, r.Applied)
 	at := [2]uint64{uint64(r.Shard), r.Applied}
 	chain, known := k.chains[at]
 	if known && chain != r.Chain {
@@ -275,8 +283,8 @@ func (k *checks) loaded(n *node, s *replica.ReplicaState) {
 
 // acknowledged checks R5: when a command is acknowledged, its entry is synced on a majority of the configuration in force,
 // which is the one from before or after the current loop iteration.
-func (k *checks) acknowledged(n *node, shard uint32, cmd *storagev1.Command, err error) {
-	if err != nil {
+func (k *checks) acknowledged(n *node, shard uint32, cmd *storagev1.Command, result fsm.Result, err error) {
+	if err != nil || isSealed(result) { // a sealed shard refuses commands without an entry
 		return
 	}
 	n.c.count(Acknowledged)
@@ -295,6 +303,9 @@ func (k *checks) acknowledged(n *node, shard uint32, cmd *storagev1.Command, err
 	}
 	durable := func(id uint64) bool {
 		owner := k.owners[[2]uint64{uint64(shard), id}]
+		if n.c.layout.IsRetired(shard) && id <= k.removed[seatOf(shard, owner)] {
+			return true // it may have had the entry until the split ended
+		}
 		engine := k.lost[owner]
 		if other := n.c.byStore(owner); other != nil {
 			engine = other.engine
@@ -312,15 +323,19 @@ func (k *checks) acknowledged(n *node, shard uint32, cmd *storagev1.Command, err
 }
 
 func sumRows(engine *store.Memory, shard uint32) (uint64, error) {
+	rows := store.NewReader(engine, shard)
+	return hashRows(rows), rows.Err()
+}
+
+func hashRows(rows fsm.Reader) uint64 {
 	var h xxhash.Digest
 	h.Reset()
-	rows := store.NewReader(engine, shard)
 	rows.Scan([]byte{fsm.KindTruncated + 1}, nil, func(key, value []byte) bool {
 		_, _ = h.Write(key)   // never fails
 		_, _ = h.Write(value) // never fails
 		return true
 	})
-	return h.Sum64(), rows.Err()
+	return h.Sum64()
 }
 
 func sameConf(a, b replica.Conf) bool {

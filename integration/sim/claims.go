@@ -3,6 +3,8 @@ package sim
 import (
 	"slices"
 
+	"github.com/carillon-scheduler/carillon/fsm"
+
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -24,11 +26,13 @@ type claimRecord struct {
 	answered, excused  bool
 }
 
-// leaseID identifies a lease: fencing tokens are unique within a shard.
+// leaseID identifies a lease: fencing tokens are unique within a slot, whichever shard has it.
 type leaseID struct {
-	shard uint32
+	slot  uint16
 	token uint64
 }
+
+func leaseOf(e *storagev1.Execution) leaseID { return leaseID{fsm.Slot(e.Tenant, e.JobId), e.Fencing} }
 
 func (l claimLedger) of(claimID string) *claimRecord {
 	if l[claimID] == nil {
@@ -60,9 +64,9 @@ func (c *cluster) deliver(k claim, leases []*storagev1.Execution) {
 		c.fail("C2: %s asked for %d leases and received %d", k.id, k.max, len(leases))
 	}
 	for _, e := range leases {
-		id := leaseID{c.shardOf(e.Tenant, e.JobId), e.Fencing}
+		id := leaseOf(e)
 		if !slices.Contains(record.granted, id) || slices.Contains(record.delivered, id) {
-			c.fail("C2: shard %d: %s received lease %d twice, or without a committed grant", id.shard, k.id, id.token)
+			c.fail("C2: slot %d: %s received lease %d twice, or without a committed grant", id.slot, k.id, id.token)
 		}
 		record.delivered = append(record.delivered, id)
 	}

@@ -1,10 +1,8 @@
 package sim
 
 import (
-	"context"
 	"encoding/binary"
 	"fmt"
-	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 
@@ -43,6 +41,7 @@ type crew struct {
 }
 
 type job struct {
+	// shard had the job when the client learned of it, and may have been split since; see cluster.home.
 	shard      uint32
 	tenant, id string
 }
@@ -62,84 +61,6 @@ func (w *crew) start() {
 			w.repairShard(shard)
 		}
 	}
-}
-
-// ask sends a command through the router of a random node, and retries until there is a result. The command is rebuilt for
-// each attempt, from the rows of the presumed leader. If that gives nil, the request ends with an empty result.
-func (w *crew) ask(shard uint32, make func(*node) *storagev1.Command, answer func(fsm.Result)) {
-	w.waiting++
-	w.try(shard, make, func(r fsm.Result) {
-		w.waiting--
-		answer(r)
-	})
-}
-
-func (w *crew) try(shard uint32, make func(*node) *storagev1.Command, answer func(fsm.Result)) {
-	c, open := w.c, true
-	again := func() {
-		if open {
-			open = false
-			c.count(Retried)
-			w.try(shard, make, answer)
-		}
-	}
-	timeout := c.between(second, 2*second)
-	c.after(timeout, again)
-	n := c.nodes[c.rng.IntN(len(c.nodes))]
-	if !n.live() {
-		return
-	}
-	cmd := make(w.leaderKnownTo(n, shard))
-	if cmd == nil {
-		open = false
-		answer(fsm.Result{})
-		return
-	}
-	n.spawn(func() {
-		ctx, cancel := env{n}.WithTimeout(context.Background(), time.Duration(timeout)*time.Microsecond)
-		defer cancel()
-		r, err := n.routing.do(ctx, shard, cmd)
-		if c.chance(20) {
-			c.count(AnswerLost)
-			return
-		}
-		c.after(c.between(100, 2*millisecond), func() {
-			switch {
-			case !open:
-			case r.Refusal != nil && r.Refusal.Message == fsm.QuarantineRefusal().Message: // retried after the timeout
-			case err != nil, isMoved(r) && cmd.Repair == nil: // an outdated repair needs a new diagnosis
-				c.after(c.between(10*millisecond, 100*millisecond), again)
-			default:
-				open = false
-				answer(r)
-			}
-		})
-	})
-}
-
-// isMoved reports whether the leader's hint was out of date.
-func isMoved(r fsm.Result) bool {
-	if r.Refusal != nil {
-		return r.Refusal.Code == fsm.Moved || r.Refusal.Code == fsm.StaleTerm
-	}
-	return len(r.Items) == 1 && r.Items[0].Refusal != nil && r.Items[0].Refusal.Code == fsm.Moved
-}
-
-// leader returns the shard's leader according to a random node, or nil if that node is down or stalled.
-func (w *crew) leader(shard uint32) *node {
-	n := w.c.nodes[w.c.rng.IntN(len(w.c.nodes))]
-	if !n.live() {
-		return nil
-	}
-	return w.leaderKnownTo(n, shard)
-}
-
-// leaderKnownTo returns the shard's leader according to n if n can reach it, and otherwise n.
-func (w *crew) leaderKnownTo(n *node, shard uint32) *node {
-	if to := w.c.byStore(n.routing.leader(shard)); to != nil && to.live() && w.c.net.open(n, to) {
-		return to
-	}
-	return n
 }
 
 // produce runs producer i: it creates a job or performs a random operation, and then schedules itself again.
@@ -162,19 +83,19 @@ func (w *crew) produce(i int) {
 	case 13, 14:
 		w.burst(next)
 	case 6, 7, 8:
-		w.freeze(1+uint32(c.rng.IntN(int(c.shards))), c.rng.IntN(len(frozen)), c.rng.IntN(2) == 0, next)
+		w.freeze(c.randomShard(), c.rng.IntN(len(frozen)), c.rng.IntN(2) == 0, next)
 	case 9:
-		w.ask(j.shard, w.put(j), counted(c, Put, next))
+		w.askAbout(j, w.put(j), counted(c, Put, next))
 	case 10:
-		w.ask(j.shard, w.backfill(j), counted(c, Backfilled, next))
+		w.askAbout(j, w.backfill(j), counted(c, Backfilled, next))
 	case 11:
-		w.ask(j.shard, w.updateOthers(j), next)
+		w.askAbout(j, w.updateOthers(j), next)
 	case 0:
 		c.count(Updated)
-		w.ask(j.shard, w.update(j), next)
+		w.askAbout(j, w.update(j), next)
 	case 1:
 		c.count(Deleted)
-		w.ask(j.shard, w.remove(j), next)
+		w.askAbout(j, w.remove(j), next)
 	case 2:
 		c.count(Cancelled)
 		w.cancel(j, next)
@@ -184,7 +105,7 @@ func (w *crew) produce(i int) {
 		w.pause(j, storagev1.JobState_JOB_STATE_ACTIVE, next)
 	default:
 		c.count(Triggered)
-		w.ask(j.shard, w.trigger(j), next)
+		w.askAbout(j, w.trigger(j), next)
 	}
 }
 
@@ -202,7 +123,7 @@ func (w *crew) create(next func(fsm.Result)) {
 	item := w.definition(j)
 	item.Hash, item.KeyHash = hash, uint64(w.asked)
 	knows := c.rng.IntN(2) == 0
-	w.ask(j.shard, func(n *node) *storagev1.Command {
+	w.askAbout(j, func(n *node) *storagev1.Command {
 		item := item.CloneVT()
 		if knows {
 			item.Horizon, item.HorizonFromMs = w.horizon(n, item.Schedule)
@@ -231,7 +152,7 @@ func (w *crew) acknowledge(j acceptedJob) {
 // tooLate reports whether a create was correctly rejected because the schedule's last occurrence had passed before any leader
 // accepted it.
 func (w *crew) tooLate(j job, schedule *storagev1.Schedule, refusal *fsm.Refusal) bool {
-	if _, made := w.c.model.shards[j.shard].jobs[j.id]; made || refusal.Field != "schedule" || schedule.GetCron().GetEndMs() == 0 {
+	if _, made := w.c.model.shards[w.c.home(j)].jobs[j.id]; made || refusal.Field != "schedule" || schedule.GetCron().GetEndMs() == 0 {
 		return false
 	}
 	s := series{schedule: schedule}
@@ -272,7 +193,7 @@ func (w *crew) pause(j job, state storagev1.JobState, next func(fsm.Result)) {
 	}
 	w.paused[j.id] = true
 	w.pausing++
-	w.ask(j.shard, func(*node) *storagev1.Command { return &storagev1.Command{UpdateJob: u.CloneVT()} }, func(r fsm.Result) {
+	w.askAbout(j, func(*node) *storagev1.Command { return &storagev1.Command{UpdateJob: u.CloneVT()} }, func(r fsm.Result) {
 		w.pausing--
 		next(r)
 	})
@@ -339,7 +260,7 @@ func (w *crew) remove(j job) func(*node) *storagev1.Command {
 	key, hash := w.key()
 	return func(n *node) *storagev1.Command {
 		d := &storagev1.DeleteJob{Tenant: j.tenant, JobId: j.id, IdempotencyKey: key, Hash: hash}
-		d.Hints, _ = fsm.LiveExecutionKeys(n.rows(j.shard), j.tenant, j.id, fsm.MaxBatch)
+		d.Hints, _ = fsm.LiveExecutionKeys(n.rows(w.c.home(j)), j.tenant, j.id, fsm.MaxBatch)
 		return &storagev1.Command{DeleteJob: d}
 	}
 }
@@ -353,10 +274,10 @@ func (w *crew) trigger(j job) func(*node) *storagev1.Command {
 
 // cancel cancels a job's first live execution, if the presumed leader has one and it is leased.
 func (w *crew) cancel(j job, next func(fsm.Result)) {
-	id := ""
-	if n := w.leader(j.shard); n != nil {
-		if keys, _ := fsm.LiveExecutionKeys(n.rows(j.shard), j.tenant, j.id, 1); len(keys) > 0 {
-			if e := executionAt(n, j.shard, keys[0]); e != "" {
+	id, shard := "", w.c.home(j)
+	if n := w.leader(shard); n != nil {
+		if keys, _ := fsm.LiveExecutionKeys(n.rows(shard), j.tenant, j.id, 1); len(keys) > 0 {
+			if e := executionAt(n, shard, keys[0]); e != "" {
 				id = e
 			}
 		}
@@ -365,8 +286,8 @@ func (w *crew) cancel(j job, next func(fsm.Result)) {
 		next(fsm.Result{})
 		return
 	}
-	w.ask(j.shard, func(n *node) *storagev1.Command {
-		return withHint(n, j.shard, id, func(hint []byte) *storagev1.Command {
+	w.askAbout(j, func(n *node) *storagev1.Command {
+		return withHint(n, w.c.home(j), id, func(hint []byte) *storagev1.Command {
 			return &storagev1.Command{CancelExecution: &storagev1.CancelExecution{ExecutionId: id, Hint: hint}}
 		})
 	}, next)

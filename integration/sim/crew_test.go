@@ -14,7 +14,7 @@ func TestCreatesAreRefusedOnlyTooLate(t *testing.T) {
 	ends := func(ms int64) *storagev1.Schedule {
 		return &storagev1.Schedule{Cron: &storagev1.Cron{Lines: []string{"*/10 * * * * *"}, EndMs: ms}}
 	}
-	c.model.shards[1].jobs["made"] = &jobModel{incarnation: 1}
+	c.model.shards[c.shardOf("t", "made")].jobs["made"] = &jobModel{incarnation: 1}
 	for name, test := range map[string]struct {
 		id, field string
 		schedule  *storagev1.Schedule

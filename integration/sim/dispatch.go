@@ -255,9 +255,6 @@ func (h host) Rows(shard uint32) dispatch.Rows {
 	return h.d.n.rows(shard)
 }
 
-func (h host) ShardOf(tenant, jobID string) uint32 { return h.d.n.c.shardOf(tenant, jobID) }
+func (h host) ShardOf(tenant, jobID string) uint32 { return h.d.n.shards.ShardOf(tenant, jobID) }
 func (h host) Now() int64                          { return h.d.n.clockMS() }
 func (h host) MayFire() bool                       { return true }
-func (c *cluster) shardOf(tenant, jobID string) (id uint32) {
-	return 1 + uint32(fsm.Slot(tenant, jobID))%c.shards
-}

@@ -17,6 +17,13 @@
 //   - The control plane is unavailable, expires leases early or late, and responds late or not at all.
 //   - Rows are damaged and repaired (repair.go), and the whole cluster is destroyed and restored (restore.go, quarantine.go).
 //
+// # Splits
+//
+// With Config.Splits, an operator splits shards and cancels some of the splits. The controller runs the production coordinator
+// (split_control.go), each store copies, verifies and retires (split_store.go), and each node learns the map on its own
+// (shard_map.go). The faults come in bursts that are aimed at the phases of a split (split_faults.go). At the seal, the model is
+// divided between the children (split_model.go), so every check continues there; split_checks.go adds those of the split itself.
+//
 // # Checks
 //
 // Throughout the run it checks the replication invariants (checks.go), follower reads and replica verification (reads.go), the
@@ -29,7 +36,7 @@
 // The simulation does not run packages rpc and node, HTTP, or reads through route.Router.View. It imitates the node's failure
 // detection, leader announcements and interest broadcast (routing.go) and its maintenance loops (maintenance.go). It also
 // leaves out replica.Host, the limit on an overloaded node's intake, and the drain of a stopping store. A dispatcher's load of
-// rows is a single event.
+// rows is a single event. A cluster is restored only before its first seal.
 //
 // Run replaces crypto/rand.Reader while it runs, so a process may have only one run at a time.
 package sim

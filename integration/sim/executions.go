@@ -15,7 +15,7 @@ func (in *entry) granted(leases []*storagev1.Execution) {
 			deadline: e.DeadlineMs, length: e.LeaseLengthMs, claimID: e.ClaimId, limited: in.limited(e),
 			leasedMS: e.LeasedMs, timeoutAt: in.attemptDeadline(e),
 		}
-		in.c.claims.grant(e.ClaimId, leaseID{in.shard, e.Fencing})
+		in.c.claims.grant(e.ClaimId, leaseOf(e))
 	}
 }
 
@@ -63,6 +63,7 @@ func identityOf(ev *storagev1.Event) fsm.Identity {
 // event updates the model with one event.
 func (in *entry) event(ev *storagev1.Event) {
 	in.c.logf("shard %d, entry %d: %v", in.shard, in.number, ev)
+	in.requireOwner(ev)
 	in.changed(ev)
 	in.taskEvent(ev)
 	in.trackJob(ev)
@@ -189,7 +190,7 @@ func (in *entry) lost(id fsm.Identity, x *execution) {
 			in.c.fail("shard %d: the lease of %s was lost %d ms after a standstill", in.shard, id, in.stampMS-still.resumedMS)
 		}
 	}
-	if in.c.claims.stranded(l.claimID, leaseID{in.shard, x.token}) {
+	if in.c.claims.stranded(l.claimID, leaseID{fsm.Slot(id.Tenant, id.JobID), x.token}) {
 		in.c.fail("C1: shard %d: lease %d of %s reached no worker: %s was answered without it", in.shard, x.token, id, l.claimID)
 	}
 	in.c.count(LeaseLost)

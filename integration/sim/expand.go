@@ -47,7 +47,7 @@ func (l *leadership) expand() {
 		l.queue.Evaluated(b)
 		if cmd := b.Command(); cmd != nil {
 			l.propose(cmd, func(r fsm.Result, err error) {
-				if err != nil {
+				if err != nil || isSealed(r) {
 					l.queue.Lost(l.at(), b)
 				} else if err := l.queue.Applied(l.at(), b, r.Items); err != nil {
 					c.fail("shard %d: %w", l.shard, err)

@@ -8,6 +8,7 @@ import (
 
 // jobModel is the model's record of the latest incarnation of a job.
 type jobModel struct {
+	slot        uint16
 	incarnation uint64
 	deleted     bool
 	// queue is the queue of a one-shot job. It is known only from level 2 on.
@@ -24,7 +25,7 @@ type jobModel struct {
 func (in *entry) trackJob(ev *storagev1.Event) {
 	switch j := in.s.jobs[ev.JobId]; ev.Type {
 	case storagev1.EventType_EVENT_TYPE_JOB_CREATED:
-		j = &jobModel{incarnation: ev.Incarnation, queue: ev.Queue, created: in.number, changed: in.number}
+		j = &jobModel{slot: fsm.Slot(ev.Tenant, ev.JobId), incarnation: ev.Incarnation, queue: ev.Queue, created: in.number, changed: in.number}
 		in.s.jobs[ev.JobId] = j
 		in.takeKey(j)
 	case storagev1.EventType_EVENT_TYPE_JOB_UPDATED:

@@ -93,6 +93,12 @@ const (
 	RowsRepaired
 	CountersRepaired
 	PathChanged
+	SplitFinished
+	SplitCancelled
+	ChildSplit
+	CopyRejected
+	ChildrenDerived
+	SealMissed
 	allKinds
 )
 
@@ -124,5 +130,7 @@ func (k Kind) String() string {
 		"levels raised in shards with jobs", "completions delayed", "creates that found their unique key held", "jobs debounced",
 		"attempts timed out", "executions cancelled in bulk", "jobs deleted in bulk", "dead letters requeued", "clusters restored",
 		"repairs of rows", "repairs of counters", "paths changed",
+		"splits finished", "splits cancelled", "children split again", "copies that failed verification", "seals without a verified copy",
+		"parents removed before their children started",
 	}[k]
 }

@@ -128,8 +128,8 @@ func (l *leadership) propose(cmd *storagev1.Command, done func(fsm.Result, error
 	l.n.poke()
 }
 
-// propose proposes one of the leader's own commands. Only commands about time zone data may be rejected. If the node restarts
-// in the meantime, the outcome is unknown.
+// propose proposes one of the leader's own commands. Only commands about time zone data may be rejected, unless the shard is
+// sealed. If the node restarts in the meantime, the outcome is unknown.
 func (n *node) propose(shard uint32, cmd *storagev1.Command, done func(fsm.Result, error)) {
 	life := n.life
 	n.core.Propose(replica.Proposal{Shard: shard, Command: cmd, Done: func(r fsm.Result, err error) {
@@ -137,8 +137,8 @@ func (n *node) propose(shard uint32, cmd *storagev1.Command, done func(fsm.Resul
 			done(fsm.Result{}, replica.ErrAmbiguous)
 			return
 		}
-		n.c.checks.acknowledged(n, shard, cmd, err)
-		if err == nil && r.Refusal != nil && cmd.SetZoneVersion == nil {
+		n.c.checks.acknowledged(n, shard, cmd, r, err)
+		if err == nil && r.Refusal != nil && !isSealed(r) && cmd.SetZoneVersion == nil {
 			n.c.fail("shard %d: %s of its leader refused: %s", shard, n.name, r.Refusal.Message)
 		}
 		done(r, err)

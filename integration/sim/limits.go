@@ -110,7 +110,7 @@ func (w *crew) limitForGood() {
 
 // burst creates many jobs in limitedQueue, all in one shard and due immediately.
 func (w *crew) burst(next func(fsm.Result)) {
-	w.createMany("burst", 1+uint32(w.c.rng.IntN(int(w.c.shards))), 5+w.c.rng.IntN(30), []string{"", "a", "b"}, next)
+	w.createMany("burst", w.c.randomShard(), 5+w.c.rng.IntN(30), []string{"", "a", "b"}, next)
 }
 
 // createMany creates n jobs in limitedQueue that are due immediately.

@@ -17,6 +17,9 @@ type machine struct {
 	inner *fsm.Machine
 }
 
+// Meta lets the replica follow a split.
+func (m *machine) Meta() *storagev1.Meta { return m.inner.Meta() }
+
 func (m *machine) Apply(s fsm.State, index uint64, e *storagev1.Entry) ([]fsm.Result, fsm.Effects) {
 	faults := &m.n.c.cfg.Faults
 	results, effects := m.inner.Apply(faults.hideRows(s, e), index, faults.alter(s, e))

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/split"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -48,6 +49,8 @@ type shardModel struct {
 	level       uint32
 	quarantined bool
 	damage      damagedRanges
+	// cancelledHeirs identifies the splits whose cancellation the shard has accepted.
+	cancelledHeirs []uint32
 	// receipts holds the result of each create by its request hash, and keyHolders the newest job of each unique or debounce key.
 	receipts   map[string]fsm.Item
 	keyHolders map[string]*jobModel
@@ -138,6 +141,10 @@ type entry struct {
 // applied updates the model with an applied entry, unless another replica has already reported it.
 func (m *model) applied(by *machine, rows fsm.Reader, index uint64, e *storagev1.Entry, results []fsm.Result) {
 	s := m.shards[by.shard]
+	if s == nil {
+		m.c.fail("M1: shard %d applies entry %d, but its parent is not sealed", by.shard, index)
+		return
+	}
 	if index <= s.index {
 		return
 	}
@@ -171,6 +178,9 @@ func (m *model) applied(by *machine, rows fsm.Reader, index uint64, e *storagev1
 	if in.release != nil {
 		in.released(rows)
 	}
+	if seal := fsm.SealOf(rows); seal != nil && m.c.layout.Has(by.shard) {
+		m.c.sealed(by.n, split.FromMessage(seal), index, rows)
+	}
 }
 
 // beforeEvents records what an accepted command asked for and received, against which the entry's events are checked.
@@ -178,6 +188,10 @@ func (in *entry) beforeEvents(cmd *storagev1.Command, r fsm.Result) {
 	if cmd.LeaderStart != nil {
 		in.s.since = in.stampMS
 	}
+	if cancel := cmd.CancelSplit; cancel != nil {
+		in.s.cancelledHeirs = append(in.s.cancelledHeirs, cancel.Split.Heir)
+	}
+	in.requireWritable(cmd)
 	in.raised(cmd.RaiseLevel)
 	in.quarantine(cmd, r)
 	in.limit(cmd)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/mesh"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/expand"
 	"github.com/carillon-scheduler/carillon/node/replica"
@@ -54,6 +55,12 @@ type node struct {
 	before map[uint32]replica.Conf
 	placed map[*storagev1.Command]uint64
 
+	// shards is the newest map that the node knows, and joinedWith the one that was published when it got its disk.
+	shards     *shard.LiveMap
+	joinedWith *shard.Map
+	// splits is nil without Config.Splits.
+	splits *splitStore
+
 	placement placement
 	// heard is when each other store's last heartbeat arrived.
 	heard map[string]int64
@@ -77,6 +84,7 @@ func newNode(c *cluster, name string) *node {
 // newDisk gives the node an empty disk.
 func (n *node) newDisk(uuid string) {
 	n.store, n.engine, n.boots, n.history = uuid, store.OpenMemory(), 0, diskHistory{}
+	n.joinedWith = n.c.plane.published
 }
 
 func (n *node) up() bool { return n.core != nil }
@@ -150,10 +158,12 @@ func (n *node) start() {
 	}
 	n.failed, n.full = false, false
 	states, err := replica.LoadAll(n.engine)
-	if err != nil {
+	m, mapErr := n.loadMap()
+	if err := errors.Join(err, mapErr); err != nil {
 		n.c.fail("%s: start: %w", n.name, err)
 		return
 	}
+	n.shards = shard.NewLiveMap(m)
 	n.boots++
 	n.life++
 	for i := range states {
@@ -180,6 +190,9 @@ func (n *node) start() {
 	n.c.plane.joined(n)
 	n.every(50*millisecond, n.core.Stagger)
 	n.after(n.c.between(1, 100*millisecond), func() { n.every(100*millisecond, n.tick) })
+	if n.c.cfg.Splits {
+		n.startSplits()
+	}
 	n.poke()
 }
 
@@ -221,7 +234,7 @@ func (n *node) tick() {
 	if !n.c.cfg.NoRelays {
 		n.searchPaths()
 	}
-	for _, shard := range n.c.shardIDs() {
+	for _, shard := range n.c.everyShard {
 		if l := n.leaderships[shard]; l != nil {
 			l.decide()
 		}
@@ -250,7 +263,7 @@ func (n *node) turn() {
 		return
 	}
 	truncated := n.core.Counters().TruncatedBytes
-	for _, shard := range n.c.shardIDs() {
+	for _, shard := range n.c.everyShard {
 		if at, ok := n.core.Inspect(shard); ok {
 			n.before[shard] = at.Conf
 		}
@@ -362,6 +375,8 @@ func (n *node) observe(e replica.Event) {
 		if l := n.leaderships[e.Shard]; l != nil {
 			l.applied(e.Effects)
 		}
+	case replica.Sealed:
+		n.splits.sealed(e)
 	case replica.Changed:
 		n.c.count(ConfChanged)
 		n.changed(e)
@@ -395,14 +410,6 @@ func (n *node) leads(shard uint32) bool {
 	}
 	at, ok := n.core.Inspect(shard)
 	return ok && at.Established
-}
-
-func (c *cluster) shardIDs() []uint32 {
-	ids := make([]uint32, c.shards)
-	for i := range ids {
-		ids[i] = uint32(i) + 1
-	}
-	return ids
 }
 
 // byStore returns the node that has a store, or nil if the store is lost.

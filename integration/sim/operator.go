@@ -42,7 +42,7 @@ func oneOf[T any](c *cluster, choices ...T) T { return choices[c.rng.IntN(len(ch
 
 // findExecutions returns the ids of a few executions in a state, from the presumed leader of a random shard.
 func (w *crew) findExecutions(state storagev1.ExecutionState) (shard uint32, ids []string) {
-	shard = oneOf(w.c, w.c.shardIDs()...)
+	shard = w.c.randomShard()
 	if n := w.leader(shard); n != nil {
 		found, _ := fsm.ListExecutions(n.rows(shard), fsm.ExecutionFilter{State: state}, nil, 3, fsm.MaxBatch)
 		for _, e := range found {

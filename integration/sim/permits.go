@@ -33,7 +33,10 @@ func (a *asker) ask() {
 		return
 	}
 	a.n.c.count(PermitsAsked)
-	a.carry(dispatch.NewAsking(wants, a.n.c.shardIDs(), a.n.c.shardOf))
+	m := a.n.shards.Current()
+	asking := dispatch.NewAsking(wants, m.Shards(), m.ShardOf)
+	asking.SetMapVersion(m.Version())
+	a.carry(asking)
 }
 
 // carry sends the next batch of messages in a round of permit requests. It gives up on responses after one second.
@@ -95,7 +98,7 @@ func (a *asker) say(w dispatch.Word, answer func(fsm.Result)) {
 		cmd := w.Command.CloneVT()
 		to.core.Propose(replica.Proposal{Shard: w.Shard, Command: cmd, Done: func(r fsm.Result, err error) {
 			if to.up() {
-				to.c.checks.acknowledged(to, w.Shard, cmd, err)
+				to.c.checks.acknowledged(to, w.Shard, cmd, r, err)
 			}
 			if err != nil {
 				r = fsm.Result{}

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"reflect"
 
+	"github.com/carillon-scheduler/carillon/internal/split"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/replica"
 )
@@ -62,7 +63,7 @@ func (n *node) learn(version uint64, view control.View) {
 
 // reconcile adds and removes local replicas to match the desired placement, as a real node does.
 func (n *node) reconcile() {
-	for _, shard := range n.c.shardIDs() {
+	for _, shard := range n.c.everyShard {
 		if want, ok := n.placement.wanted[shard]; ok && !n.placement.going[shard] && n.up() {
 			n.reconcileShard(want)
 		}
@@ -77,7 +78,7 @@ func (n *node) reconcileShard(want control.Shard) {
 		n.remove(want.ID, at.ReplicaID)
 		return
 	}
-	if duty.Add != 0 && !n.add(want, duty.Add) {
+	if duty.Add != 0 && (!split.MayCreate(n.shards.Current(), want.ID, n.has) || !n.add(want, duty.Add)) {
 		return
 	}
 	if duty.Stands && n.placement.told[want.ID] < want.Gen {
@@ -88,6 +89,12 @@ func (n *node) reconcileShard(want control.Shard) {
 		n.core.Want(want.ID, w)
 		n.placement.told[want.ID] = want.Gen
 	}
+}
+
+// has reports whether the node has a replica of a shard, or is still removing one.
+func (n *node) has(shard uint32) bool {
+	_, ok := n.core.Inspect(shard)
+	return ok || n.placement.going[shard]
 }
 
 func (n *node) remove(shard uint32, id uint64) {
@@ -159,7 +166,7 @@ func (n *node) changed(e replica.Event) {
 // publish reports the membership of the groups that this node leads to the control plane, and retries on failure.
 func (n *node) publish() {
 	var actuals []control.Actual
-	for _, shard := range n.c.shardIDs() {
+	for _, shard := range n.c.everyShard {
 		if a, ok := n.placement.untold[shard]; ok {
 			actuals = append(actuals, a)
 		}

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
 )
 
@@ -33,6 +35,9 @@ type plane struct {
 	// view is the current state, and version counts its changes.
 	view    control.View
 	version uint64
+	// split and published are the stored split record and shard map.
+	split     control.SplitRecord
+	published *shard.Map
 	// since records when each store last became live or stopped being live.
 	since map[string]standing
 	// officer is the store that is currently elected controller.
@@ -55,11 +60,11 @@ type standing struct {
 	at   int64
 }
 
-func newPlane() plane {
+func newPlane(first *shard.Map) plane {
 	mem := control.NewMemory()
 	return plane{
 		mem: mem, audit: mem.Plane(), cut: map[string]bool{}, seats: map[string]*seat{}, since: map[string]standing{},
-		ids: map[string]uint64{},
+		ids: map[string]uint64{}, published: first,
 	}
 }
 
@@ -125,7 +130,7 @@ func (p *plane) register(n *node) {
 		return
 	}
 	_, err := s.plane.Register(context.Background(), control.Store{
-		ClusterID: clusterID, UUID: n.store, Name: n.name, Addr: n.name, Boots: n.boots, BootID: fmt.Sprint(n.boots),
+		ClusterID: clusterID, UUID: n.store, Name: n.name, Addr: n.name, Boots: n.boots, BootID: fmt.Sprint(n.boots), Level: fsm.MaxLevel,
 	})
 	p.done(n.c)
 	switch {
@@ -299,12 +304,14 @@ func (p *plane) carryOut(n *node, term *control.Term, view control.View, plan co
 	for _, next := range plan.Changes {
 		err := s.plane.ChangeShard(context.Background(), term, next, view.BasisOf(next))
 		var gen *control.GenError
-		if p.odd(err) && !errors.As(err, &gen) && !errors.Is(err, control.ErrMoved) {
+		wasSplit := errors.Is(err, control.ErrNoShard) && p.published.IsRetired(next.ID)
+		if p.odd(err) && !errors.As(err, &gen) && !errors.Is(err, control.ErrMoved) && !wasSplit {
 			n.c.fail("controller %s: %w", n.name, err)
 		}
 		if err == nil {
 			n.c.count(ShardMoved)
-			n.c.countAgain(view.Wanted[next.ID-1], next)
+			previous, _ := view.Shard(next.ID)
+			n.c.countAgain(previous, next)
 			n.c.logf("controller %s wants shard %d: %+v", n.name, next.ID, next)
 		}
 	}

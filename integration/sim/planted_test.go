@@ -2,6 +2,7 @@ package sim
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 
@@ -47,9 +48,16 @@ var plantedFaults = []plantedFault{
 	{"ReleaseSkipsReady", Faults{ReleaseSkipsReady: true}, "Q2: ", 2},
 }
 
+// plantedSplitFaults need runs with splits.
+var plantedSplitFaults = []plantedFault{
+	{"SplitSkipsDeletes", Faults{Replica: replica.Faults{SplitSkipsDeletes: true}}, "M2: ", 1},
+	{"SplitKeepsStaleCopy", Faults{Replica: replica.Faults{SplitKeepsStaleCopy: true}}, "M2: ", 3},
+	{"SealedParentReads", Faults{Replica: replica.Faults{SealedParentReads: true}}, "read of shard", 15},
+}
+
 func TestPlantedFaultsAreCaught(t *testing.T) {
 	testtier.Slow(t)
-	for _, fault := range plantedFaults {
+	for _, fault := range slices.Concat(plantedFaults, plantedSplitFaults) {
 		t.Run(fault.name, fault.requireCaught)
 	}
 }
@@ -60,7 +68,7 @@ func (p plantedFault) requireCaught(t *testing.T) {
 	for seed := p.firstSeed; seed < p.firstSeed+seeds; seed++ {
 		cfg := Config{
 			Seed: seed, Steps: 10_000, Faults: p.faults, SmallLimits: true, Rollbacks: p.faults.RollbackUnchecked, Restore: p.faults.ReleaseSkipsReady,
-			NoRelays: true,
+			NoRelays: true, Splits: slices.Contains(plantedSplitFaults, p),
 		}
 		first, err := Run(cfg)
 		if err == nil {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/split"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/store"
 
@@ -18,6 +19,7 @@ func (w *crew) read(j acceptedJob) {
 	if !n.live() {
 		return
 	}
+	j.shard = n.shardToRead(j.job)
 	if at, ok := n.core.Inspect(j.shard); !ok || at.Leader {
 		return
 	}
@@ -44,6 +46,16 @@ func (w *crew) read(j acceptedJob) {
 	n.poke()
 }
 
+// shardToRead returns a job's shard in the node's map or, as for a request that began before the last split, that shard's parent.
+func (n *node) shardToRead(j job) uint32 {
+	m := n.shards.Current()
+	id := m.ShardOf(j.tenant, j.id)
+	if birth, isChild := m.BirthOf(id); isChild && n.has(birth.Parent) && n.c.rng.IntN(2) == 0 {
+		return birth.Parent
+	}
+	return id
+}
+
 // verify simulates an operator who periodically verifies a shard's replicas.
 func (w *crew) verify() {
 	c := w.c
@@ -52,7 +64,7 @@ func (w *crew) verify() {
 	}
 	w.verifies++
 	v := &storagev1.Verify{Id: fmt.Sprintf("verify-%d", w.verifies)}
-	w.ask(1+uint32(c.rng.IntN(int(c.shards))), func(*node) *storagev1.Command {
+	w.ask(c.randomShard(), func(*node) *storagev1.Command {
 		return &storagev1.Command{Verify: v}
 	}, func(fsm.Result) { c.after(c.between(second, 5*second), w.verify) })
 }
@@ -62,6 +74,10 @@ type sight struct{ chain, sum, rows uint64 }
 
 // look handles a request that one of the replicas on this node verify its rows.
 func (n *node) look(v replica.Verify) {
+	if split.IsCopyVerification(v.ID) {
+		n.splits.verify(v)
+		return
+	}
 	if n.c.cfg.Faults.RowLost && n == n.c.nodes[1] {
 		n.loseRow(v.Shard)
 	}
@@ -107,7 +123,7 @@ func (c *cluster) recount(n *node, shard uint32, rows fsm.Reader) {
 	fsm.Check(rows, func(v fsm.Violation) { c.fail("verify: shard %d on %s: %s", shard, n, v) })
 }
 
-// loseRow plants the fault RowLost by deleting one job's row.
+// loseRow deletes one job's row from the node's disk.
 func (n *node) loseRow(shard uint32) {
 	b := n.engine.NewBatch()
 	n.rows(shard).Scan([]byte{fsm.KindJob}, []byte{fsm.KindJob + 1}, func(key, _ []byte) bool {

@@ -22,7 +22,7 @@ func (w *crew) damageShard() {
 	}
 	c.after(c.between(500*millisecond, 3*second), w.damageShard)
 	if w.hasJobFeatures() {
-		w.send(oneOf(c, c.shardIDs()...), &storagev1.Command{RequestId: damageRequest, Verify: &storagev1.Verify{Id: damageRequest}}, ignore)
+		w.send(c.randomShard(), &storagev1.Command{RequestId: damageRequest, Verify: &storagev1.Verify{Id: damageRequest}}, ignore)
 	}
 }
 
@@ -58,9 +58,14 @@ func isDerived(key, value []byte) bool {
 // and is always out of date when its command is applied. It checks D1: no such damage is a loss.
 func (w *crew) repairShard(shard uint32) {
 	c := w.c
+	if s, isRetired := c.layout.SplitOf(shard); isRetired {
+		w.repairShard(s.Heir)
+		w.repairShard(s.Other)
+		return
+	}
 	again := func(fsm.Result) { c.after(c.between(100*millisecond, second), func() { w.repairShard(shard) }) }
 	n := w.leader(shard)
-	if s := c.model.shards[shard]; !s.damage.covers(s.index) || n == nil || n.failed {
+	if s := c.model.shards[shard]; !s.damage.covers(s.index) || n == nil || n.failed || n.lacksChild(shard) {
 		again(fsm.Result{})
 		return
 	}
@@ -105,8 +110,13 @@ func (in *entry) repaired(cmd *storagev1.Command, r fsm.Result, rows fsm.Reader)
 	if slices.ContainsFunc(r.Items, func(item fsm.Item) bool { return !item.Duplicate }) {
 		in.c.count(RowsRepaired)
 	}
-	consistent := true
-	if fsm.Check(rows, func(fsm.Violation) { consistent = false }); consistent {
+	if isConsistent(rows) {
 		s.damage[len(s.damage)-1].to = s.index
 	}
+}
+
+func isConsistent(rows fsm.Reader) bool {
+	consistent := true
+	fsm.Check(rows, func(fsm.Violation) { consistent = false })
+	return consistent
 }

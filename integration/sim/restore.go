@@ -22,7 +22,7 @@ func (c *cluster) disaster() bool {
 			}
 		}
 	}
-	if len(sources) < int(c.shards) {
+	if len(sources) < len(c.shardIDs()) {
 		return false
 	}
 	restored, err := c.partition(sources)
@@ -41,7 +41,7 @@ func (c *cluster) disaster() bool {
 	for id := range c.claims {
 		c.claims.excuse(id)
 	}
-	c.plane, c.checks = newPlane(), newChecks()
+	c.plane, c.checks = newPlane(c.layout), newChecks()
 	if err := c.formWith(len(c.nodes), "r", restored); err != nil {
 		c.fail("restore: %w", err)
 	}
@@ -59,8 +59,7 @@ func (c *cluster) partition(sources map[uint32]fsm.Reader) (*store.Memory, error
 			return restoredRows{store.NewReader(engine, shard), c, engine, shard}
 		},
 	}
-	for slot := range uint32(fsm.Slots) {
-		shard := 1 + slot%c.shards
+	for _, shard := range c.layout.Slots() {
 		cfg.From, cfg.To, cfg.BackupMS[shard] = append(cfg.From, shard), append(cfg.To, shard), c.trueMS()
 	}
 	p, err := fsm.NewPartition(cfg)
@@ -102,7 +101,7 @@ func (m *model) restored(backup map[uint32]fsm.Reader) {
 	for shard, s := range m.shards {
 		s.noteRetries(backup[shard])
 		wasDamaged := s.damage.covers(s.index)
-		s.index, s.term, s.offset, s.standstills, s.damage = 0, 0, 0, nil, nil
+		s.index, s.term, s.offset, s.standstills, s.damage, s.cancelledHeirs = 0, 0, 0, nil, nil, nil
 		s.quarantined, s.level = true, fsm.MaxLevel
 		if wasDamaged {
 			s.damage.begin(0)

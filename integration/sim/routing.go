@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/regroup"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/tuning"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
@@ -14,11 +15,12 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// routing holds a node's real router, poller and route service. It does for them what package node does in production: it
+// routing holds a node's real router, regrouper, poller and route service. It does for them what package node does in production: it
 // tracks leaders and unreachable stores, and broadcasts the poller's interest. Every start of the node makes a new one.
 type routing struct {
 	n       *node
 	router  *route.Router
+	splits  *regroup.Regrouper
 	poller  *route.Poller
 	service nodeService
 
@@ -43,21 +45,15 @@ type announcedLeader struct {
 	term  uint64
 }
 
-// shardMap is the simulated cluster's shard map.
-type shardMap struct{ c *cluster }
-
-func (m shardMap) Shards() []uint32                    { return m.c.shardIDs() }
-func (m shardMap) ShardOf(tenant, jobID string) uint32 { return m.c.shardOf(tenant, jobID) }
-
 func newRouting(n *node) *routing {
 	c := n.c
-	r := &routing{n: n, announced: map[uint32]announcedLeader{}, idle: true}
+	r := &routing{n: n, splits: regroup.New(n.shards, env{n}), announced: map[uint32]announcedLeader{}, idle: true}
 	r.router = route.New(route.Config{
 		Self: n.store, Local: local{n}, Leader: r.leader, Env: env{n}, Logger: c.logger,
 		Dial: func(store string) (string, bool) { return store, true },
 	})
 	r.poller = route.NewPoller(r.router, route.PollerConfig{
-		Leaders: r.leaders, Stores: r.otherStores, Map: func() shard.Sharding { return shardMap{c} }, Faults: c.cfg.Faults.Route,
+		Leaders: r.leaders, Stores: r.otherStores, Map: func() shard.Sharding { return n.shards.Current() }, Faults: c.cfg.Faults.Route,
 		Interested: func() { n.when(always, r.broadcastInterest, nil) },
 	})
 	r.service = route.NewService(route.HandlerConfig{
@@ -73,9 +69,9 @@ func newRouting(n *node) *routing {
 // half of all completions may.
 func (r *routing) do(ctx context.Context, shardID uint32, cmd *storagev1.Command) (fsm.Result, error) {
 	if cmd.Completions == nil || r.n.c.rng.IntN(2) == 0 {
-		return r.router.Do(ctx, shardID, cmd)
+		return r.splits.Do(ctx, shardID, cmd, r.router.DoAll)
 	}
-	out := r.router.Piggyback(ctx, []shard.Command{{Shard: shardID, Command: cmd}})[0]
+	out := r.splits.DoAll(ctx, []shard.Command{{Shard: shardID, Command: cmd}}, r.router.Piggyback)[0]
 	return out.Result, out.Err
 }
 
@@ -99,7 +95,7 @@ func (r *routing) leader(shard uint32) string {
 }
 
 func (r *routing) leaders() (stores []string) {
-	for _, shard := range r.n.c.shardIDs() {
+	for _, shard := range r.n.shards.Shards() {
 		if store := r.leader(shard); store != "" {
 			stores = append(stores, store)
 		}
@@ -131,7 +127,7 @@ func (r *routing) heartbeat(from *node) {
 	if c.net.open(r.n, from) {
 		r.peer(from.store).lastSeen = c.now
 	}
-	for _, shard := range c.shardIDs() {
+	for _, shard := range c.everyShard {
 		switch l, known := from.leaderships[shard], r.announced[shard]; {
 		case l != nil && l.term >= known.term:
 			r.announced[shard] = announcedLeader{from.store, l.term}
@@ -204,7 +200,7 @@ func (l local) Propose(ctx context.Context, cmds []shard.Command) []shard.Outcom
 		for _, p := range proposals {
 			n.core.Propose(replica.Proposal{Shard: p.Shard, Command: p.Command, Done: func(r fsm.Result, err error) {
 				if n.up() {
-					n.c.checks.acknowledged(n, p.Shard, p.Command, err)
+					n.c.checks.acknowledged(n, p.Shard, p.Command, r, err)
 				}
 				p.Done(r, err)
 			}})

@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"encoding/binary"
 	"fmt"
 	"testing"
 
@@ -99,9 +98,10 @@ func (s *script) made(item *storagev1.CreateJob) fsm.Item {
 
 func (s *script) definition(id string, schedule *storagev1.Schedule) *storagev1.CreateJob {
 	s.asks++
+	_, hash := s.crew.key()
 	return &storagev1.CreateJob{
 		Tenant: tenants[0], JobId: id, Schedule: schedule, CatchUp: storagev1.CatchUp_CATCH_UP_ALL,
-		Hash: binary.BigEndian.AppendUint64(nil, uint64(s.asks)),
+		Hash: hash,
 		Template: &storagev1.Template{Queue: "q0", LeaseMs: leaseMS, Retry: &storagev1.RetryPolicy{
 			MaxAttempts: 10, FirstDelayMs: 100, FactorThousandths: 1000, MaxDelayMs: 100,
 		}},
@@ -156,8 +156,8 @@ func (s *script) end(e *storagev1.Execution, outcome storagev1.Outcome) fsm.Item
 	s.t.Helper()
 	done := &storagev1.Completion{ExecutionId: fsm.ExecutionID(e), Fencing: e.Fencing, Worker: e.Worker, Outcome: outcome}
 	answered, item := false, fsm.Item{}
-	shard := s.shardOf(e.Tenant, e.JobId)
-	s.crew.ask(shard, s.crew.completion(shard, done), func(r fsm.Result) { answered, item = true, r.Items[0] })
+	j := job{s.shardOf(e.Tenant, e.JobId), e.Tenant, e.JobId}
+	s.crew.askAbout(j, s.crew.completion(j, done), func(r fsm.Result) { answered, item = true, r.Items[0] })
 	s.until("a completion is answered", func() bool { return answered })
 	return item
 }

@@ -22,6 +22,10 @@ func (c *cluster) replicaSettings() replica.Config {
 		cfg.LogBytes, cacheBytes = 16<<10<<c.rng.IntN(3), 4<<10<<c.rng.IntN(7)
 		cfg.LogTailBytes = cfg.LogBytes >> c.rng.IntN(3)
 	}
+	if c.cfg.Splits {
+		cfg.CopyRows = 4 << c.rng.IntN(5)                                   // so that even a small shard changes while it is copied
+		cfg.LogBytes, cfg.LogTailBytes = cfg.LogBytes/8, cfg.LogTailBytes/8 // so that a small log is truncated within one phase
+	}
 	cfg.Cache = store.NewCache(cacheBytes, fsm.KindReady, fsm.KindLeased)
 	return cfg
 }

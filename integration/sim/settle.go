@@ -24,17 +24,8 @@ const (
 // desired place and identical.
 func (c *cluster) settle() {
 	c.logf("the trouble ends")
-	c.trouble, c.busy = false, false
-	clear(c.net.cut)
-	clear(c.plane.cut)
-	for _, n := range c.nodes {
-		n.pausedUntil, n.syncDelay, n.full = 0, 2*millisecond, false
-		if n.failed && n.core != nil {
-			n.stopped(errDisk) // otherwise it would notice later and go down after faults have stopped
-		}
-		n.start()
-		n.thaw()
-	}
+	c.trouble, c.busy, c.backingUp = false, false, false
+	c.heal()
 	// L2: shards keep working without the control plane, so some runs leave it unavailable for now. Work that needs it is
 	// timed from its return.
 	if c.cfg.Seed%4 != 0 || c.cfg.Quiet {
@@ -77,6 +68,20 @@ func (c *cluster) settle() {
 	}
 	if c.err == nil {
 		c.final()
+	}
+}
+
+// heal ends all partitions and stalls, and starts the nodes that are down.
+func (c *cluster) heal() {
+	clear(c.net.cut)
+	clear(c.plane.cut)
+	for _, n := range c.nodes {
+		n.pausedUntil, n.syncDelay, n.full = 0, 2*millisecond, false
+		if n.failed && n.core != nil {
+			n.stopped(errDisk) // otherwise it would notice later and go down after faults have stopped
+		}
+		n.start()
+		n.thaw()
 	}
 }
 
@@ -149,6 +154,9 @@ func (c *cluster) left() string {
 	if c.crew.waiting > 0 {
 		return fmt.Sprintf("%d requests have no answer", c.crew.waiting)
 	}
+	if left := c.unfinishedSplit(); left != "" {
+		return left
+	}
 	if left := c.crew.unused(); left != "" {
 		return left
 	}
@@ -181,7 +189,7 @@ func (c *cluster) ended() bool { return c.left() == "" }
 // misplaced describes how a shard with the given leader differs from its desired placement.
 func (c *cluster) misplaced(leader *node, shard uint32) string {
 	lead, _ := leader.core.Inspect(shard)
-	want := c.plane.view.Wanted[shard-1]
+	want, _ := c.plane.view.Shard(shard)
 	actual, ok := c.plane.view.Actual[shard]
 	if !ok || actual.Gen != want.Gen || len(lead.Conf.Learners)+len(lead.Conf.Outgoing) > 0 {
 		return fmt.Sprintf("shard %d is wanted as %+v and is %+v", shard, want, actual)
@@ -209,9 +217,11 @@ func (c *cluster) misplaced(leader *node, shard uint32) string {
 // final checks that every acknowledged job exists with the acknowledged incarnation or a later one, that all replicas are
 // identical, and that their rows break no consistency rule.
 func (c *cluster) final() {
+	c.requireNoLeftovers()
 	for _, shard := range c.shardIDs() {
 		first := uint64(0)
-		for _, r := range c.plane.view.Wanted[shard-1].Replicas {
+		want, _ := c.plane.view.Shard(shard)
+		for _, r := range want.Replicas {
 			n := c.byStore(r.Store)
 			c.accepted(n.rows(shard), n, shard)
 			sum, err := sumRows(n.engine, shard)
@@ -232,7 +242,7 @@ func (c *cluster) final() {
 
 func (c *cluster) accepted(rows *store.Reader, n *node, shard uint32) {
 	for _, a := range c.model.accepted {
-		if a.shard != shard {
+		if c.home(a.job) != shard {
 			continue
 		}
 		if j, ok := fsm.GetJob(rows, a.tenant, a.id); !ok || j.Job.Incarnation < a.incarnation {
@@ -249,11 +259,11 @@ func (c *cluster) describe() string {
 			text += fmt.Sprintf("\n%s is down", n)
 			continue
 		}
-		for _, shard := range c.shardIDs() {
+		for _, shard := range c.everyShard {
 			if at, ok := n.core.Inspect(shard); ok {
 				text += fmt.Sprintf("\n%s: shard %d, replica %d, leader %v of %d (known: %s), established %v, applied %d of (%d, %d], %+v, generation %d, "+
-					"told %d, installing %v", n, shard, at.ReplicaID, at.Leader, at.Term, at.LeaderStore, at.Established, at.Applied, at.LogFirst,
-					at.LogLast, at.Conf, at.Gen, n.placement.told[shard], at.Installing)
+					"told %d, installing %v, split %+v", n, shard, at.ReplicaID, at.Leader, at.Term, at.LeaderStore, at.Established, at.Applied, at.LogFirst,
+					at.LogLast, at.Conf, at.Gen, n.placement.told[shard], at.Installing, at.Split)
 			}
 		}
 	}

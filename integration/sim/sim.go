@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/replica"
@@ -55,7 +56,9 @@ type Config struct {
 	Damage bool
 	// NoRelays leaves a cut link cut, as nodes of earlier releases do.
 	NoRelays bool
-	Faults   Faults
+	// Splits starts with one or two shards, which an operator splits repeatedly. Some of the splits are cancelled.
+	Splits bool
+	Faults Faults
 	// Log receives a line for each notable event. It may be nil.
 	Log io.Writer
 }
@@ -148,11 +151,21 @@ type cluster struct {
 	err    error
 	// trouble is set while faults are injected, and busy while producers create jobs.
 	trouble, busy bool
+	// lull is set while the faults pause for a split.
+	lull *lull
+	// troubleUntil is the time of the latest event during which trouble was set.
+	troubleUntil int64
+	// backingUp is set until the cluster is restored. Like a real backup, it lets a split run up to its seal.
+	backingUp bool
 	// level is the highest state machine level that every node supports.
 	level uint32
 
-	shards uint32
-	nodes  []*node
+	// layout is the true shard map, which changes when the first replica applies a seal. Each node routes by a map of its own.
+	layout *shard.Map
+	// everyShard lists the current and the retired shards in ascending order.
+	everyShard []uint32
+
+	nodes []*node
 	// peers are the nodes, including those that were lost permanently.
 	peers  []*node
 	net    network
@@ -199,10 +212,11 @@ func (p *panicked) ours() bool { return strings.Contains(p.value, "runtime error
 
 func newCluster(cfg Config) *cluster {
 	c := &cluster{
-		cfg: cfg, rng: rand.New(rand.NewPCG(cfg.Seed, 2)), logger: slog.New(slog.DiscardHandler), shards: 2, busy: true,
-		net: network{cut: map[[2]string]bool{}}, plane: newPlane(), checks: newChecks(), claims: claimLedger{}, report: Report{Seed: cfg.Seed},
+		cfg: cfg, rng: rand.New(rand.NewPCG(cfg.Seed, 2)), logger: slog.New(slog.DiscardHandler), layout: firstMap(cfg), busy: true,
+		net: network{cut: map[[2]string]bool{}}, checks: newChecks(), claims: claimLedger{}, report: Report{Seed: cfg.Seed},
 	}
 	c.level = cmp.Or(cfg.StartLevel, fsm.MaxLevel)
+	c.plane, c.everyShard = newPlane(c.layout), c.shardIDs()
 	c.trace.Reset()
 	c.model = newModel(c)
 	c.crew = crew{c: c, paused: map[string]bool{}}
@@ -217,6 +231,10 @@ func (c *cluster) play() error {
 	c.upgrade()
 	c.crew.start()
 	c.plane.start(c)
+	if c.cfg.Splits {
+		c.beginLull()
+		c.after(c.between(2*second, 3*second), c.crew.operateSplits)
+	}
 	if c.trouble {
 		c.after(second, c.upset)
 	}
@@ -226,9 +244,9 @@ func (c *cluster) play() error {
 	if c.trouble && c.cfg.Rollbacks {
 		c.after(second/2, c.backUp)
 	}
-	for restore := c.cfg.Restore; c.report.Steps < c.cfg.Steps && c.err == nil; c.step() {
-		if restore && c.report.Steps >= c.cfg.Steps/2 {
-			restore = !c.disaster()
+	for c.backingUp = c.cfg.Restore; c.report.Steps < c.cfg.Steps && c.err == nil; c.step() {
+		if c.backingUp && c.report.Steps >= c.cfg.Steps/2 {
+			c.backingUp = !c.disaster()
 		}
 	}
 	if c.err == nil {
@@ -240,7 +258,9 @@ func (c *cluster) play() error {
 // step runs the next event, and then the tasks that it has unblocked.
 func (c *cluster) step() {
 	e := heap.Pop(&c.agenda).(event)
-	c.now = e.at
+	if c.now = e.at; c.trouble {
+		c.troubleUntil = c.now
+	}
 	c.report.Steps++
 	c.note(uint64(e.at), e.seq)
 	e.do()
@@ -257,7 +277,7 @@ func (c *cluster) after(d int64, do func()) {
 func (c *cluster) between(low, high int64) int64 { return low + c.rng.Int64N(high-low+1) }
 
 // chance returns true once in n times while faults are injected, and otherwise false.
-func (c *cluster) chance(n int) bool { return c.trouble && c.rng.IntN(n) == 0 }
+func (c *cluster) chance(n int) bool { return c.trouble && c.lull == nil && c.rng.IntN(n) == 0 }
 
 // note adds numbers to the trace.
 func (c *cluster) note(numbers ...uint64) {
@@ -296,7 +316,7 @@ func (c *cluster) formWith(count int, prefix string, disk *store.Memory) error {
 	}
 	c.peers = slices.Clone(c.nodes)
 	first := c.nodes[:min(count, 3)]
-	seed := control.Seed{ClusterID: clusterID, Shards: int(c.shards)}
+	seed := control.Seed{ClusterID: clusterID, Shards: len(c.shardIDs())}
 	for _, n := range first {
 		seed.Stores = append(seed.Stores, n.store)
 	}

@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"runtime/debug"
+	"slices"
 	"testing"
 	"time"
 
@@ -16,12 +17,12 @@ import (
 var (
 	oneSeed = flag.Uint64("seed", 0, "run only this seed")
 	from    = flag.Uint64("from", 0, "the first seed to explore with SIM_FOR; 0 picks one at random")
-	steps   = flag.Int("steps", 10_000, "the number of steps with faults")
+	steps   = flag.Int("steps", 10_000, "the number of steps with faults, which is doubled for a seed with splits")
 	verbose = flag.Bool("log", false, "print what happens")
 )
 
-// The fixed list is the seeds from 1 to fixedSeeds.
-const fixedSeeds = 100
+// The fixed list is the seeds from 1 to fixedSeeds. Those up to seedsWithoutSplits never split a shard, and most later ones do.
+const fixedSeeds, seedsWithoutSplits = 112, 100
 
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(400) // A run allocates much and keeps little.
@@ -39,6 +40,9 @@ func configOf(seed uint64) Config {
 		cfg.StartLevel = 1 + rng.Uint32N(fsm.MaxLevel-1)
 	}
 	cfg.NoRelays = oneIn(3)
+	if cfg.Splits = seed > seedsWithoutSplits && !oneIn(3); cfg.Splits {
+		cfg.Steps *= 2 // time for several splits
+	}
 	if *verbose {
 		cfg.Log = os.Stdout
 	}
@@ -101,8 +105,9 @@ func requireCoverage(t *testing.T, total *Report) {
 			t.Errorf("no shard accepted the command %s: make a simulated client or leader issue it", field.Name())
 		}
 	}
+	scripted := []Kind{CopyRejected, ChildrenDerived, SealMissed} // too rare for a few seeds; see split_test.go
 	for k := range allKinds {
-		if total.Count(k) == 0 {
+		if total.Count(k) == 0 && !slices.Contains(scripted, k) {
 			t.Errorf("no seed had any %s", k)
 		}
 	}
@@ -134,8 +139,11 @@ func TestQuiet(t *testing.T) {
 
 // The same seed plays the same run.
 func TestRepeatable(t *testing.T) {
-	for seed := range uint64(4) {
+	for seed := range uint64(6) {
 		cfg := Config{Seed: 100 + seed, Steps: 4000, SmallLimits: true, Damage: true, Restore: seed%2 == 0, StartLevel: uint32(seed / 2)}
+		if seed >= 4 {
+			cfg.Splits, cfg.StartLevel, cfg.Steps = true, 0, 8000
+		}
 		a, errA := Run(cfg)
 		b, errB := Run(cfg)
 		if a != b || (errA == nil) != (errB == nil) {

@@ -114,6 +114,13 @@ func (n *node) await(ready func() bool) {
 	}
 }
 
+// sleep suspends the running task for d microseconds.
+func (n *node) sleep(d int64) {
+	woken := false
+	n.after(d, func() { woken = true })
+	n.await(func() bool { return woken })
+}
+
 // env gives package route the virtual clock, tasks and the simulated network of one node.
 type env struct{ n *node }
 
@@ -121,7 +128,7 @@ var _ route.Env = env{}
 
 func (e env) Now() time.Time { return time.UnixMicro(e.n.c.now) }
 
-// Sleep is called only by route.FindLeases, while it waits for a shard.
+// Sleep is called for a claim only by route.FindLeases, while it waits for a shard.
 func (e env) Sleep(ctx context.Context, d time.Duration) error {
 	c := e.n.c
 	if call := exchangeOf(ctx); call != nil && call.waitingSince == 0 {

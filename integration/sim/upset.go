@@ -16,6 +16,12 @@ func (c *cluster) upset() {
 		return
 	}
 	c.after(c.between(20*millisecond, 800*millisecond), c.upset)
+	if c.lull == nil {
+		c.injectFault()
+	}
+}
+
+func (c *cluster) injectFault() {
 	n := c.nodes[c.rng.IntN(len(c.nodes))]
 	other := c.nodes[c.rng.IntN(len(c.nodes))]
 	switch c.rng.IntN(18) {
@@ -59,7 +65,7 @@ func (c *cluster) upset() {
 	case 12:
 		c.drain(n)
 	case 13, 14:
-		c.transfer(1+uint32(c.rng.IntN(int(c.shards))), other.store)
+		c.transfer(c.randomShard(), other.store)
 	case 16, 17:
 		if n.live() {
 			n.rebuild()
@@ -303,5 +309,5 @@ func (c *cluster) whole() bool {
 			}
 		}
 	}
-	return len(c.plane.view.Actual) == int(c.shards)
+	return len(c.plane.view.Actual) == len(c.plane.view.Wanted)
 }

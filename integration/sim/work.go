@@ -95,7 +95,7 @@ func (w *crew) claim(k claim, firstTry bool, got func([]*storagev1.Execution)) {
 // work simulates a worker running an execution: it takes a random time, sends heartbeats and reports an outcome. While faults
 // are injected, it may omit the heartbeats or the report.
 func (w *crew) work(shard uint32, e *storagev1.Execution) {
-	c := w.c
+	c, j := w.c, job{shard, e.Tenant, e.JobId}
 	if c.chance(15) {
 		return // the worker dies
 	}
@@ -133,15 +133,15 @@ func (w *crew) work(shard uint32, e *storagev1.Execution) {
 			return
 		}
 		running = false
-		w.ask(shard, w.completion(shard, done), func(fsm.Result) {})
+		w.askAbout(j, w.completion(j, done), func(fsm.Result) {})
 	}
 	c.after(takes, end)
 }
 
 // completion builds a completion command. It includes the execution's current location, because the report may be a retry.
-func (w *crew) completion(shard uint32, done *storagev1.Completion) func(*node) *storagev1.Command {
+func (w *crew) completion(j job, done *storagev1.Completion) func(*node) *storagev1.Command {
 	return func(n *node) *storagev1.Command {
-		item := done.CloneVT()
+		item, shard := done.CloneVT(), w.c.home(j)
 		switch live, key, ok := fsm.Find(n.rows(shard), done.ExecutionId); {
 		case ok && live.Fencing != done.Fencing:
 			item.Hint = key

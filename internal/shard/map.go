@@ -65,9 +65,6 @@ func (m *Map) ShardOf(tenant, jobID string) uint32 {
 	return m.slots[fsm.Slot(tenant, jobID)]
 }
 
-// ShardOfSlot returns the shard that holds a slot.
-func (m *Map) ShardOfSlot(slot uint16) uint32 { return m.slots[slot] }
-
 // Slots returns the shard of each slot.
 func (m *Map) Slots() [fsm.Slots]uint32 { return *m.slots }
 

@@ -65,7 +65,7 @@ func (r *round) claim(p *poll) *claim {
 	return c
 }
 
-// each calls fn for every key that the round has picked from lvl. The round may be nil. The caller must hold the lock.
+// each calls fn for every key of lvl in a claim that has no result yet. The round may be nil. The caller must hold the lock.
 func (r *round) each(lvl *priorityLevel, fn func(*taken)) {
 	if r == nil {
 		return
@@ -158,6 +158,7 @@ func (d *Dispatcher) claimDone(r *round, c *claim, result fsm.Result, err error)
 	leases := d.releaseExcess(c.poll, result.Leases)
 	d.noteDelay(r, leases)
 	d.polls.credit(c.poll, len(c.taken), c.bytes, leases)
+	c.taken = nil // The rest of the round may be in a later entry, and a load until then must find the keys that are still ready.
 }
 
 // closeIfMalformed closes a poll whose request the state machine rejected as invalid. Otherwise every plan would retry

@@ -91,7 +91,7 @@ func (c *Coordinator) Step(o *Observation) Action {
 		cmd = c.cancel(o, &next)
 	case c.refusal != "":
 		fail(&next, "the shard refused: "+c.refusal)
-	case next.Phase == backend.SplitSealing:
+	case next.Phase == backend.SplitSealing && !c.isStalled(o):
 		// A majority can seal, and the children are then repaired. Without one, a cancellation could not commit either.
 		cmd = &storagev1.Command{SealSplit: &storagev1.SealSplit{Split: Message(next.Split)}}
 	case c.givesUp(o, &next):

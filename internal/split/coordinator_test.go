@@ -90,6 +90,10 @@ func TestASplitGivesUpBeforeTheSeal(t *testing.T) {
 			f.step(backend.SplitCopying)
 			f.wantTimeout(stallTimeout, backend.SplitCancelling)
 		},
+		"no progress in sealing": func(f *fixture) {
+			f.step(backend.SplitSealing)
+			f.wantTimeout(stallTimeout, backend.SplitCancelling)
+		},
 		"did not verify": func(f *fixture) {
 			f.Reports["b"].Verification = nil
 			for range maxVerifications - 1 {

@@ -16,6 +16,15 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
+// holdTimeout limits how long a call waits for the SealHold.
+const holdTimeout = time.Second
+
+// SealHold delays the seal of a split, so that a backup finds every shard of its layout. It expires unless it is renewed.
+type SealHold interface {
+	Renew(ctx context.Context) error
+	Release(ctx context.Context) error
+}
+
 // Source implements backend.BackupSource.
 type Source struct {
 	*Control
@@ -23,6 +32,7 @@ type Source struct {
 	ClusterID, Version string
 	Snapshots          *Snapshots
 	Peers              Peers
+	Hold               SealHold
 	// Readers returns the other stores with a replica of a shard, starting with its leader.
 	Readers func(shard uint32) []string
 }
@@ -45,6 +55,7 @@ func (s *Source) Layout(ctx context.Context) (*carillonv1.GetBackupLayoutRespons
 
 // ShardPage returns one page of a shard. An empty token asks for the first page of a new snapshot.
 func (s *Source) ShardPage(ctx context.Context, shard uint32, token string) (*carillonv1.ExportShardResponse, error) {
+	changeHold(ctx, s.Hold.Renew)
 	var page *clusterv1.ExportRowsResponse
 	var err error
 	if token == "" {
@@ -60,6 +71,23 @@ func (s *Source) ShardPage(ctx context.Context, shard uint32, token string) (*ca
 		Rows: page.Rows, RowCount: page.RowCount, NextPageToken: base64.RawURLEncoding.EncodeToString(next),
 		Snapshot: &carillonv1.ShardSnapshot{Index: page.Index, Time: timestamppb.New(time.UnixMilli(page.TimeMs)), Level: page.Level, Jobs: page.Jobs},
 	}, err
+}
+
+// Record notes a finished backup, and lets a split that was waiting for it continue.
+func (s *Source) Record(ctx context.Context, timeMS int64) error {
+	err := s.History.Record(ctx, timeMS)
+	if err == nil {
+		changeHold(ctx, s.Hold.Release)
+	}
+	return err
+}
+
+// changeHold ignores a failure, so that an export outlasts an outage of the control plane. A sealed shard is never exported, so at
+// worst the backup has to start again.
+func changeHold(ctx context.Context, change func(context.Context) error) {
+	ctx, cancel := context.WithTimeout(ctx, holdTimeout)
+	defer cancel()
+	_ = change(ctx)
 }
 
 // firstPage takes a snapshot of this node's replica if it has a voter, and otherwise of the first replica that responds.

@@ -52,7 +52,9 @@ func (r *Reporter) request(ctx context.Context, req *clusterv1.ReportSplitReques
 }
 
 // ReportSplit implements clusterv1connect.SplitServiceHandler.
-func (r *Reporter) ReportSplit(ctx context.Context, req *connect.Request[clusterv1.ReportSplitRequest]) (_ *connect.Response[split.Report], err error) {
+func (r *Reporter) ReportSplit(
+	ctx context.Context, req *connect.Request[clusterv1.ReportSplitRequest],
+) (_ *connect.Response[split.Report], err error) {
 	if req.Msg.Store != r.Local.Store {
 		return nil, connect.NewError(connect.CodeFailedPrecondition, fmt.Errorf("this is store %s, not %s", r.Local.Store, req.Msg.Store))
 	}

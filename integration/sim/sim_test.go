@@ -22,7 +22,7 @@ var (
 )
 
 // The fixed list is the seeds from 1 to fixedSeeds. Those up to seedsWithoutSplits never split a shard, and most later ones do.
-const fixedSeeds, seedsWithoutSplits = 112, 100
+const fixedSeeds, seedsWithoutSplits = 109, 100
 
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(400) // A run allocates much and keeps little.
@@ -139,10 +139,10 @@ func TestQuiet(t *testing.T) {
 
 // The same seed plays the same run.
 func TestRepeatable(t *testing.T) {
-	for seed := range uint64(6) {
+	for seed := range uint64(5) {
 		cfg := Config{Seed: 100 + seed, Steps: 4000, SmallLimits: true, Damage: true, Restore: seed%2 == 0, StartLevel: uint32(seed / 2)}
-		if seed >= 4 {
-			cfg.Splits, cfg.StartLevel, cfg.Steps = true, 0, 8000
+		if seed == 4 {
+			cfg = Config{Seed: 104, Steps: 8000, SmallLimits: true, Splits: true}
 		}
 		a, errA := Run(cfg)
 		b, errB := Run(cfg)

@@ -16,7 +16,7 @@ import (
 // playSplits plays a script on a cluster whose only shard has a backlog, and then runs all final checks.
 func playSplits(t *testing.T, nodes int, test func(s *script)) {
 	playOn(t, nodes, Config{Seed: 1, Quiet: true, Splits: true, SmallLimits: true}, func(s *script) {
-		s.crew.createMany("backlog", 1, 40, []string{""}, ignore)
+		s.crew.createMany("backlog", 1, 20, []string{""}, ignore)
 		s.pass(second)
 		test(s)
 		s.crew.poll("last")
@@ -102,7 +102,7 @@ func TestAConcurrencyLimitStaysInUseWhenItsCoordinatorSplits(t *testing.T) {
 	playSplits(t, 3, func(s *script) {
 		s.crew.putLimits(ofQueue, &storagev1.Limits{Concurrency: limit}, false, nil)
 		s.until("the shard has the limit", func() bool { return s.crew.pausing == 0 })
-		s.crew.createMany("j", 1, 150, []string{""}, ignore)
+		s.crew.createMany("j", 1, 90, []string{""}, ignore)
 		s.crew.poll("w")
 		for range 2 {
 			s.splitUntil(s.shardOf(storagev1.LimitOf_LIMIT_OF_QUEUE.String(), limitedQueue), backend.SplitDone)

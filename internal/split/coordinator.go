@@ -301,7 +301,8 @@ func (c *Coordinator) retire(o *Observation, r *control.SplitRecord) {
 	}
 	for _, uuid := range o.Stores(r.Parent) {
 		store, report := o.store(uuid), o.Reports[uuid]
-		isBehind := report.GetHasReplica() && copyOf(report, r) != clusterv1.CopyState_COPY_STATE_CHILDREN_STARTED
+		// Every member began the split before the seal. Any other replica of the parent was dropped earlier, and will never seal.
+		isBehind := report.GetHasReplica() && report.Heir == r.Heir && report.Copy != clusterv1.CopyState_COPY_STATE_CHILDREN_STARTED
 		if (isBehind || report == nil && store.Live) && !c.isStalled(o) {
 			r.Message = fmt.Sprintf("waiting for node %s to start the new shards", store.Name)
 			return

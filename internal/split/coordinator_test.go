@@ -147,6 +147,14 @@ func TestTheNextCoordinatorPublishesASealWhateverTheRecordSays(t *testing.T) {
 	}
 }
 
+func TestRetiringDoesNotWaitForADroppedReplica(t *testing.T) {
+	f := verified(t)
+	f.commit(backend.SplitSealing)
+	f.setCopies(clusterv1.CopyState_COPY_STATE_CHILDREN_STARTED)
+	f.Placement.Leaders, f.Reports["c"] = map[uint32]string{f.Record.Heir: "a", f.Record.Other: "a"}, &Report{HasReplica: true}
+	f.step(backend.SplitDone)
+}
+
 func TestAParentStaysUntilItsChildrenNoLongerNeedIt(t *testing.T) {
 	f := verified(t)
 	f.commit(backend.SplitSealing)

@@ -13,7 +13,8 @@ func (n *Node) assembleBackup(s *services, options *rpc.Options) {
 	source := &export.Source{
 		ClusterID: n.dir.Ident().ClusterID, Version: Version, Snapshots: &export.Snapshots{Local: n.local},
 		Control: &export.Control{Plane: s.plane.(export.Plane)}, History: &export.History{Records: s.records, Now: n.local.Clock.Now},
-		Peers: export.Peers{Addr: n.peers.Addr, HTTP: n.peers.Client}, Readers: s.gateway.ReadersOf, Hold: split.NewHold(s.records),
+		Peers: export.Peers{Addr: n.peers.Addr, HTTP: n.peers.Client}, Readers: s.gateway.ReadersOf,
+		Hold: export.NewHolder(split.NewHold(s.records)),
 	}
 	if n.cfg.clustered() {
 		n.network.Mount(source.Snapshots.Handler())

@@ -16,15 +16,6 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// holdTimeout limits how long a call waits for the SealHold.
-const holdTimeout = time.Second
-
-// SealHold delays the seal of a split, so that a backup finds every shard of its layout. It expires unless it is renewed.
-type SealHold interface {
-	Renew(ctx context.Context) error
-	Release(ctx context.Context) error
-}
-
 // Source implements backend.BackupSource.
 type Source struct {
 	*Control
@@ -32,7 +23,7 @@ type Source struct {
 	ClusterID, Version string
 	Snapshots          *Snapshots
 	Peers              Peers
-	Hold               SealHold
+	Hold               *Holder
 	// Readers returns the other stores with a replica of a shard, starting with its leader.
 	Readers func(shard uint32) []string
 }
@@ -55,7 +46,7 @@ func (s *Source) Layout(ctx context.Context) (*carillonv1.GetBackupLayoutRespons
 
 // ShardPage returns one page of a shard. An empty token asks for the first page of a new snapshot.
 func (s *Source) ShardPage(ctx context.Context, shard uint32, token string) (*carillonv1.ExportShardResponse, error) {
-	changeHold(ctx, s.Hold.Renew)
+	s.Hold.renew(ctx)
 	var page *clusterv1.ExportRowsResponse
 	var err error
 	if token == "" {
@@ -77,17 +68,9 @@ func (s *Source) ShardPage(ctx context.Context, shard uint32, token string) (*ca
 func (s *Source) Record(ctx context.Context, timeMS int64) error {
 	err := s.History.Record(ctx, timeMS)
 	if err == nil {
-		changeHold(ctx, s.Hold.Release)
+		s.Hold.release(ctx)
 	}
 	return err
-}
-
-// changeHold ignores a failure, so that an export outlasts an outage of the control plane. A sealed shard is never exported, so at
-// worst the backup has to start again.
-func changeHold(ctx context.Context, change func(context.Context) error) {
-	ctx, cancel := context.WithTimeout(ctx, holdTimeout)
-	defer cancel()
-	_ = change(ctx)
 }
 
 // firstPage takes a snapshot of this node's replica if it has a voter, and otherwise of the first replica that responds.

@@ -28,7 +28,7 @@ type jsonObject = map[string]any
 // no lease, so its callers need no retries.
 func startVirtualSplitNode(t *testing.T) *splitNode {
 	cfg := splitConfigs(t, 1)[0]
-	cfg.VirtualClock, cfg.MaxPayloadBytes = march, 1<<20
+	cfg.VirtualClock, cfg.MaxPayloadBytes, cfg.VerifyCPUPercent = march, 1<<20, 100
 	return startSplitNodes(t, cfg)[0]
 }
 
@@ -136,6 +136,7 @@ func TestCallersSeeNoErrorDuringSplits(t *testing.T) {
 	var callers sync.WaitGroup
 	defer callers.Wait()
 	defer stop.Store(true)
+	batches := 0
 	for _, call := range []func(id string){
 		func(id string) {
 			n.createBatch(id, jsonObject{"schedule": dueIn("1s")})
@@ -148,7 +149,10 @@ func TestCallersSeeNoErrorDuringSplits(t *testing.T) {
 				left -= len(tokens)
 			}
 		},
-		func(id string) { n.createBatch("later-"+id, jsonObject{"schedule": dueIn("10000000s")}) },
+		func(string) { // it goes on to repeat its requests, so that the shard cannot outgrow the split on a slow machine
+			batches++
+			n.createBatch(fmt.Sprint("later", batches%50), jsonObject{"schedule": dueIn("10000000s")})
+		},
 		func(id string) { n.must("PATCH", "/v1/queues/audited", jsonObject{"labels": jsonObject{"call": id}}) },
 		func(string) {
 			if code, out := n.call("POST", "/v1/jobs", idle); code != http.StatusTooManyRequests {

@@ -56,6 +56,9 @@ type BackupServiceClient interface {
 	//
 	// It fails with aborted if the snapshot is gone because its node has stopped, or because no page was read for a
 	// minute. Export the shard again from its first page.
+	//
+	// It delays the seal of a running split for a minute, or until RecordBackup. It fails with failed_precondition if the
+	// shard has been split; start the backup again.
 	ExportShard(context.Context, *connect.Request[v1.ExportShardRequest]) (*connect.Response[v1.ExportShardResponse], error)
 	// ExportControlRecords returns one page of the settings, access records and event consumers.
 	ExportControlRecords(context.Context, *connect.Request[v1.ExportControlRecordsRequest]) (*connect.Response[v1.ExportControlRecordsResponse], error)
@@ -138,6 +141,9 @@ type BackupServiceHandler interface {
 	//
 	// It fails with aborted if the snapshot is gone because its node has stopped, or because no page was read for a
 	// minute. Export the shard again from its first page.
+	//
+	// It delays the seal of a running split for a minute, or until RecordBackup. It fails with failed_precondition if the
+	// shard has been split; start the backup again.
 	ExportShard(context.Context, *connect.Request[v1.ExportShardRequest]) (*connect.Response[v1.ExportShardResponse], error)
 	// ExportControlRecords returns one page of the settings, access records and event consumers.
 	ExportControlRecords(context.Context, *connect.Request[v1.ExportControlRecordsRequest]) (*connect.Response[v1.ExportControlRecordsResponse], error)

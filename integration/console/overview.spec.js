@@ -17,7 +17,7 @@ test("the overview follows activity as it happens", async ({ page, open, createJ
   await expect(page.getByRole("img", { name: "Throughput: 1 succeeded" })).toBeVisible();
   await expect(page.getByRole("img", { name: "Failures: 1 failed attempt, 1 dead letter" })).toBeVisible();
   await expect(page.getByRole("img", { name: /^Lateness: Latest 99th percentile/ })).toBeVisible();
-  await expect(page.getByRole("img", { name: /^Backlog: 0 waiting/ })).toBeVisible();
+  await expect(page.getByRole("img", { name: /^Backlog: 0 ready/ })).toBeVisible();
   await expect(page.locator("#failures")).toContainText("invoice");
   await expect(page.locator("#next-runs")).toContainText("yearly");
   // Reading error text is audited, so live refresh leaves it out.

@@ -243,7 +243,8 @@ func (c *cluster) withPollers(stores ...string) {
 		n.router.disturbed.Store(0)
 		ctx, cancel := context.WithCancel(context.Background())
 		stopped := make(chan error, 1)
-		go func() { stopped <- n.poller.Run(ctx) }()
+		poller := n.poller // a test may replace it
+		go func() { stopped <- poller.Run(ctx) }()
 		c.t.Cleanup(func() {
 			cancel()
 			<-stopped

@@ -186,7 +186,8 @@ func (c *Coordinator) givesUp(o *Observation, r *control.SplitRecord) bool {
 			fail(r, fmt.Sprintf("node %s has been unreachable for %v", store.Name, unreachableTimeout))
 		case report != nil && report.SpareBytes != nil && *report.SpareBytes == 0:
 			fail(r, fmt.Sprintf("node %s has reached its disk reserve", store.Name))
-		case copyOf(report, r) == clusterv1.CopyState_COPY_STATE_MISMATCH:
+		case copyOf(report, r) == clusterv1.CopyState_COPY_STATE_MISMATCH, c.verification != "" && len(report.GetVerification().GetViolations()) > 0:
+			// A check's result can arrive while the replica's status still shows an earlier check that passed.
 			fail(r, fmt.Sprintf("the copy on node %s failed verification", store.Name))
 			if violations := report.Verification.GetViolations(); len(violations) > 0 {
 				r.Message += ": " + violations[0].Detail

@@ -8,6 +8,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/node/replica"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -78,6 +79,9 @@ func TestASplitGivesUpBeforeTheSeal(t *testing.T) {
 		"copies differ":       func(f *fixture) { f.Reports["b"].Verification.Digest++ },
 		"without splits":      func(f *fixture) { f.Placement.Stores[3].Level-- },
 		"fairness key":        func(f *fixture) { f.KeyLimited = []string{"mail"} },
+		"a row is missing": func(f *fixture) { // the replica's status still has the result of an earlier check
+			f.Reports["b"].Verification.Violations = VerificationOf(replica.CopyCheck{Complete: true, Problem: "a row is missing"}, 20).Violations
+		},
 		"unreachable": func(f *fixture) {
 			f.Reports["b"] = nil
 			f.wantTimeout(unreachableTimeout, backend.SplitCancelling)
@@ -174,4 +178,10 @@ func TestAParentStaysUntilItsChildrenNoLongerNeedIt(t *testing.T) {
 	if !IsObsolete(f.Record, f.Map, 1) || IsObsolete(f.Record, f.Map, 2) {
 		t.Error("only the parent should be obsolete")
 	}
+}
+
+func TestTheFailedCheckOfAnEarlierSplitDoesNotFailTheNext(t *testing.T) {
+	f := begun(t)
+	f.Reports["b"].Verification = VerificationOf(replica.CopyCheck{Complete: true, Problem: "a row is missing"}, 20)
+	f.step(backend.SplitCopying)
 }

@@ -130,7 +130,6 @@ func TestANewReachableNodeWithoutAnAdminTokenIsRefusedBeforeItIsFormed(t *testin
 
 func TestThreeNewNodesEnforceFromTheFirstRequestAndShareRevocations(t *testing.T) {
 	testtier.Slow(t)
-	t.Parallel()
 	var peers []Peer
 	for i := range 3 {
 		addr, err := freeport.Addr()

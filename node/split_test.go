@@ -320,7 +320,6 @@ func TestARebuiltControlPlaneKeepsPastSplitsAndCancelsARunningOne(t *testing.T) 
 
 func TestThreeNodesSplitWhileOneIsDownOrHasLostItsDisk(t *testing.T) {
 	testtier.Slow(t)
-	t.Parallel()
 	configs := splitConfigs(t, 3)
 	nodes := startSplitNodes(t, configs...)
 	nodes[0].createJobs("a")
@@ -407,7 +406,6 @@ func (n *splitNode) cutOffEtcd() {
 // One of the four nodes has no replica, and so depends on gossip for the map.
 func TestBothChildrenServeWhileEtcdIsUnavailableAtTheSeal(t *testing.T) {
 	testtier.Slow(t)
-	t.Parallel()
 	configs := splitConfigs(t, 4)
 	nodes := startSplitNodes(t, configs...)
 	nodes[0].createJobs("before")

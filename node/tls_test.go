@@ -225,7 +225,6 @@ func (n *tlsNode) acceptsSecret(t *testing.T, secretFile string) bool {
 
 func TestClusterWithTLSRotatesItsSecretWithoutDowntime(t *testing.T) {
 	testtier.Slow(t)
-	t.Parallel()
 	oldSecret, newSecret := filepath.Join(t.TempDir(), "old"), filepath.Join(t.TempDir(), "new")
 	nodes := newTLSCluster(t, oldSecret)
 	leftover := filepath.Join(nodes[0].cfg.DataDir, "tls")

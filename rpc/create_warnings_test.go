@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -48,11 +49,14 @@ func (s *scene) warningsOfCreate(job *carillonv1.JobSpec, idempotencyKey string)
 // viewCounter counts the reads of shards.
 type viewCounter struct {
 	shard.Viewer
-	n int
+	mu sync.Mutex // shards are read concurrently
+	n  int
 }
 
 func (v *viewCounter) View(ctx context.Context, shard uint32, stale bool, fn func(fsm.Reader) error) error {
+	v.mu.Lock()
 	v.n++
+	v.mu.Unlock()
 	return v.Viewer.View(ctx, shard, stale, fn)
 }
 

@@ -102,7 +102,7 @@ func pauseIn(key, value []byte) (p settings.Pause, ok bool) {
 	return p, ok && p.Name == k.Name()
 }
 
-// timerRowFix removes or corrects a timer that does not match what waits for it. If the
+// timerRowFix removes or corrects a timer that does not match its job or execution. If the
 // timer is right, it lowers the low-water mark to it.
 func (d deriver) timerRowFix(key, value []byte) Fix {
 	t, ok := keys.ParseTimer(key)

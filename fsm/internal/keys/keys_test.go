@@ -36,7 +36,7 @@ func TestSlot(t *testing.T) {
 	}
 }
 
-// TestExpiryBuckets: history stands in few buckets, and none of them ends before the retention does.
+// TestExpiryBuckets: history is stored in few buckets, and none of them ends before the retention does.
 func TestExpiryBuckets(t *testing.T) {
 	live := map[uint32]bool{}
 	for r := int64(bound.HourMS); r <= bound.MaxRetentionMS; r += bound.HourMS {

@@ -7,7 +7,7 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// splitUsage stands in for the usage in the two children of a shard that was sealed on this node, until both have been counted.
+// splitUsage supplies the usage of the two children of a shard that was sealed on this node, until both have been counted.
 //
 // Their own rows would not do. At first neither child is led. Then the heir has the parent's figures and the other child has zero,
 // and as each is counted, the sum is too low or too high until the second follows. splitUsage therefore starts from the parent's

@@ -63,6 +63,9 @@ type Config struct {
 	AllowedHosts []string
 	// Shards is the number of shards to create at the first start, from 1 to 1,024. Later starts ignore it.
 	Shards int
+	// AutoSplit turns on automatic shard splits in a cluster that this start creates. Later starts ignore it; use
+	// `carillon cluster auto-split` to change the setting of an existing cluster.
+	AutoSplit bool
 	// CacheBytes and MemTableBytes limit Pebble's block cache and memtables. RowCacheBytes limits the cache of ready and leased rows.
 	CacheBytes    int64
 	MemTableBytes int64
@@ -116,7 +119,8 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// DefaultConfig returns the configuration of a single node, with the same defaults as the flags of `carillon serve`.
+// DefaultConfig returns the configuration of a single node. It has the defaults of `carillon serve --shards 16`, so the number of
+// shards is fixed. To start small and grow, as `serve` does without that flag, set Shards to 1 and AutoSplit to true.
 func DefaultConfig() Config {
 	return Config{
 		DataDir:          "carillon-data",

@@ -11,8 +11,8 @@ const (
 	copyPieceRows  = 250
 	copyPieceBytes = 1 << 20
 	// The loop copies for copyBetweenTurns, and then pauses the copy for copyPauseFactor times as long as that took. A split
-	// therefore takes at most a fifth of the loop's time.
-	copyBetweenTurns = 5 * time.Millisecond
+	// therefore takes at most a fifth of the loop's time. The slice is short because every commit may wait for one on each replica.
+	copyBetweenTurns = time.Millisecond
 	copyPauseFactor  = 4
 )
 

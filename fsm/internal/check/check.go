@@ -4,34 +4,14 @@
 package check
 
 import (
-	"encoding/binary"
 	"fmt"
 	"strings"
-
-	"github.com/cespare/xxhash/v2"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
-
-func Digest(r rows.Reader) (sum, rows uint64) {
-	d := xxhash.New()
-	var size [8]byte
-	write := func(b []byte) {
-		binary.BigEndian.PutUint64(size[:], uint64(len(b)))
-		_, _ = d.Write(size[:]) // never fails
-		_, _ = d.Write(b)       // never fails
-	}
-	r.Scan(keys.StateStart, keys.StateEnd, func(key, value []byte) bool {
-		rows++
-		write(key)
-		write(value)
-		return true
-	})
-	return d.Sum64(), rows
-}
 
 // The invariants that Shard verifies, explained at fsm.RuleRow. Their names appear in API responses
 // and must not change.

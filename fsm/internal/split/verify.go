@@ -35,8 +35,8 @@ func (c *Copy) Verify(parent, heirRows, otherRows rows.Reader) (sums [2]uint64, 
 	case !c.Done():
 		return sums, errors.New("the copy is not complete")
 	}
-	wantHeir, wantOther := Views(parent)
-	heirMeta, otherMeta := divideMeta(meta, &c.counted)
+	heirMeta, otherMeta := divideMeta(meta, &c.counted) // check.Shard compares these gauges with the rows
+	wantHeir, wantOther := digestChildren(parent, c.split, heirMeta, otherMeta)
 	if sums[0], err = verifyChild(c.split.Heir, withMeta{heirRows, heirMeta}, wantHeir); err != nil {
 		return sums, err
 	}
@@ -44,9 +44,30 @@ func (c *Copy) Verify(parent, heirRows, otherRows rows.Reader) (sums [2]uint64, 
 	return sums, err
 }
 
-func verifyChild(shard uint32, copied, want rows.Reader) (sum uint64, err error) {
+// digestChildren digests the rows that each child should have, in one scan of the parent.
+func digestChildren(parent rows.Reader, s *storagev1.Split, heirMeta, otherMeta []byte) (ofHeir, ofOther *check.Digester) {
+	ofHeir, ofOther = check.NewDigester(), check.NewDigester()
+	metaKey := keys.Meta()
+	parent.Scan(keys.StateStart, keys.StateEnd, func(key, value []byte) bool {
+		if bytes.Equal(key, metaKey) {
+			ofHeir.Add(key, heirMeta)
+			ofOther.Add(key, otherMeta)
+		}
+		owners := sideOf(s, key, value)
+		if owners&heir != 0 {
+			ofHeir.Add(key, valueIn(heir, owners, key, value))
+		}
+		if owners&other != 0 {
+			ofOther.Add(key, valueIn(other, owners, key, value))
+		}
+		return true
+	})
+	return ofHeir, ofOther
+}
+
+func verifyChild(shard uint32, copied rows.Reader, want *check.Digester) (sum uint64, err error) {
 	sum, n := check.Digest(copied)
-	if wantSum, wantN := check.Digest(want); sum != wantSum || n != wantN {
+	if wantSum, wantN := want.Sum(); sum != wantSum || n != wantN {
 		return 0, fmt.Errorf("the copy for shard %d has %d rows with digest %016x, but should have %d with digest %016x",
 			shard, n, sum, wantN, wantSum)
 	}

@@ -54,6 +54,18 @@ func startFleet(t *testing.T, n int, args ...string) *fleet {
 	return f
 }
 
+// startDefaultFleet is startFleet with the default of serve: one shard and automatic splits.
+func startDefaultFleet(t *testing.T, n int, args ...string) *fleet {
+	t.Helper()
+	f := newFleet(t, n, args...)
+	for _, s := range f.nodes {
+		s.defaultShards = true
+	}
+	f.start()
+	f.awaitControlVoters()
+	return f
+}
+
 // start launches every node and waits until all are ready.
 func (f *fleet) start() {
 	f.t.Helper()

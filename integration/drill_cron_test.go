@@ -17,7 +17,7 @@ import (
 func TestDrillCronIsExpandedByTwoLeaders(t *testing.T) {
 	parallel(t)
 	const jobs, expansions = 4, "carillon_expansions_total"
-	d := &drill{fleet: startFleet(t, 3, "--shards", "1"), began: time.Now()}
+	d := &drill{fleet: startDefaultFleet(t, 3), began: time.Now()}
 	d.awaitWhole(d.nodes[0])
 	first := map[string]time.Time{}
 	for i := range jobs {

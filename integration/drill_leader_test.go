@@ -48,7 +48,7 @@ func TestDrillRollingRestart(t *testing.T) {
 func TestDrillLeaderKilledAfterItCommitted(t *testing.T) {
 	parallel(t)
 	rng := rand.New(rand.NewPCG(drillSeed(t), 0))
-	d := startDrill(t, 1, 2)
+	d := startDefaultFleet(t, 3).drill(2)
 	for i := range drillRounds(t, 2) {
 		leader := d.leader(0)
 		at := d.others(leader)[rng.IntN(2)]
@@ -84,7 +84,7 @@ func (f *fleet) insistOn(s *server, req *carillonv1.CompleteExecutionRequest) (c
 // tokens of workers whose leases have ended meanwhile.
 func TestDrillLeaderIsFrozen(t *testing.T) {
 	parallel(t)
-	d := startDrill(t, 1, 2)
+	d := startDefaultFleet(t, 3).drill(2)
 	for i := range drillRounds(t, 1) {
 		d.freeze(i)
 	}

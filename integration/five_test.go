@@ -21,6 +21,7 @@ func (f *fleet) join(by *server) *server {
 	name := fmt.Sprintf("n%d", len(f.nodes)+1)
 	s := &server{t: f.t, dir: filepath.Join(filepath.Dir(f.nodes[0].dir), name), addr: freeAddr(f.t), http: newHTTPClient()}
 	s.args = []string{"--name", name, "--join", by.addr, "--cluster-secret-file", f.secret}
+	s.defaultShards = by.defaultShards
 	f.t.Cleanup(s.kill)
 	f.nodes = append(f.nodes, s)
 	s.start()

@@ -35,6 +35,9 @@ type server struct {
 	addr string
 	// env has additional environment variables.
 	env []string
+	// defaultShards leaves the number of shards to serve, which starts with one and splits automatically. Otherwise a new cluster
+	// has 16 unless args has --shards, so that tests cover the work across shards.
+	defaultShards bool
 	// binary is another build to run, if it is set.
 	binary string
 	// prelude, if set, is a shell command that prepares the process.
@@ -94,6 +97,9 @@ func (s *server) launch() {
 		s.cmd.Path, s.cmd.Dir = steppedBinary(s.t), s.clockDir
 	}
 	s.cmd.Stdout, s.cmd.Stderr = s.log, s.log
+	if !s.defaultShards {
+		s.cmd.Env = append(s.cmd.Environ(), "CARILLON_SHARDS=16")
+	}
 	s.cmd.Env = append(s.cmd.Environ(), s.env...)
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if s.prelude != "" {

@@ -45,7 +45,7 @@ func wantShare(t *testing.T, what string, got, want int) {
 // benchmark only has to report every figure; TestDrillATenantFloodsTheWorkers and TestW6SharesThroughTheBinary check the shares.
 func TestTheFairnessBenchmarkReportsItsShares(t *testing.T) {
 	parallel(t)
-	bench, log := exec.Command(binary(t), "bench", "fair", "--n", testtier.Size("2000", "60000"), "-o", "json"), &logTail{}
+	bench, log := exec.Command(binary(t), "bench", "fair", "--shards", "16", "--n", testtier.Size("2000", "60000"), "-o", "json"), &logTail{}
 	bench.Stderr = log
 	out, err := bench.Output()
 	if err != nil {

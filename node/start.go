@@ -126,10 +126,7 @@ func (n *Node) open(ctx context.Context) (*services, error) {
 	if err := n.member.Enter(ctx); err != nil {
 		return nil, err
 	}
-	if m := n.local.Map.Current(); len(m.First().Shards()) != n.cfg.Shards {
-		n.logger.Info("only a split changes the number of shards after the first start; --shards is ignored",
-			"shards", len(m.Shards()), "asked", n.cfg.Shards)
-	}
+	n.logIgnoredShardCount()
 	if err := n.openIdentity(ctx, plane); err != nil {
 		return nil, err
 	}
@@ -142,6 +139,17 @@ func (n *Node) open(ctx context.Context) (*services, error) {
 	}
 	n.tls.observe(s)
 	return s, nil
+}
+
+// logIgnoredShardCount reports a configured number of shards that is neither the cluster's first nor its current one. A node that
+// is configured for automatic splits expects no particular number.
+func (n *Node) logIgnoredShardCount() {
+	m := n.local.Map.Current()
+	if n.cfg.AutoSplit || n.cfg.Shards == len(m.First().Shards()) || n.cfg.Shards == len(m.Shards()) {
+		return
+	}
+	n.logger.Info("only a split changes the number of shards after the first start; --shards is ignored",
+		"shards", len(m.Shards()), "asked", n.cfg.Shards)
 }
 
 // commitStart makes the first changes of a start to the data directory.

@@ -50,7 +50,8 @@ func Command() *cmd.Command {
 			flags.Bool("insecure", "Allow a non-loopback address without TLS or enforced authentication, and any host name or origin"),
 			flags.Strings("cors-origin", "Allow browser requests from this `ORIGIN` (CORS); repeatable"),
 			flags.Strings("allowed-host", "Accept requests for this host `NAME` in addition to localhost, such as a reverse proxy's name; repeatable"),
-			flags.Int("shards", "`NUMBER` of shards; used only on the first start, and raised by 'cluster split'").Default(d.Shards),
+			flags.Int("shards", "Create a new cluster with this `NUMBER` of shards and automatic splits off; an existing cluster is not changed").
+				Default(1).DefaultText("1, with automatic splits"),
 			flags.Int("max-payload-bytes", "Maximum payload size in `BYTES`").Default(d.MaxPayloadBytes),
 			flags.Int("max-fires-per-day", "Reject schedules that fire more than `N` times on their busiest day; 0 means no limit"),
 			flags.String("tzdata", "`PATH` of a zoneinfo directory or zip file with newer time zone data (default: the built-in data)"),
@@ -126,7 +127,8 @@ func nodeConfig(c *cli.Context) (node.Config, error) {
 	}
 	config.AdditionalSecretFile, config.Security = c.String("additional-cluster-secret-file"), security
 	config.AllowedHosts, config.Locality = c.StringSlice("allowed-host"), c.String("locality")
-	config.Shards, config.MaxPayloadBytes = c.Int("shards"), c.Int("max-payload-bytes")
+	config.Shards, config.AutoSplit = c.Int("shards"), !c.IsSet("shards")
+	config.MaxPayloadBytes = c.Int("max-payload-bytes")
 	config.MaxFiresPerDay, config.TZData = c.Int("max-fires-per-day"), c.String("tzdata")
 	config.CacheBytes, config.MemTableBytes = c.Int64("cache-bytes"), c.Int64("memtable-bytes")
 	config.RowCacheBytes = c.Int64("row-cache-bytes")

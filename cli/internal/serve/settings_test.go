@@ -99,10 +99,36 @@ func TestServeHasItsOwnVariableForItsFile(t *testing.T) {
 	}
 }
 
+func TestAShardCountFromAnySourceTurnsAutomaticSplitsOff(t *testing.T) {
+	for _, tc := range []struct {
+		flag, variable, file string
+		shards               int
+		autoSplit            bool
+	}{
+		{shards: 1, autoSplit: true},
+		{flag: "--shards 1", shards: 1},
+		{flag: "--shards 16", shards: 16},
+		{variable: "1", shards: 1},
+		{file: "shards: 1", shards: 1},
+	} {
+		t.Setenv("CARILLON_SHARDS", tc.variable)
+		err := parseServe(t, configFile(t, tc.file)+" "+tc.flag, func(c *cli.Context) error {
+			config, err := nodeConfig(c)
+			if config.Shards != tc.shards || config.AutoSplit != tc.autoSplit {
+				t.Errorf("%+v: Shards is %d and AutoSplit is %t", tc, config.Shards, config.AutoSplit)
+			}
+			return err
+		})
+		if err != nil {
+			t.Errorf("%+v: %v", tc, err)
+		}
+	}
+}
+
 func TestServeFileForms(t *testing.T) {
 	for _, tc := range []struct{ content, name, want string }{
-		{"", "shards", "16"},
-		{"# only a comment\n---\n", "shards", "16"},
+		{"", "shards", "1"},
+		{"# only a comment\n---\n", "shards", "1"},
 		{"\uFEFF---\r\nshards: 010\r\n", "shards", "10"},
 		{`{"shards": "4"}`, "shards", "4"},
 		{"name: 007", "name", "007"},

@@ -18,7 +18,8 @@ replicas: 3
 # Default: helm, unless the release already has the policy. Prefer policy.
 safeguards: ""
 
-# Settings of `carillon serve`, by flag name, such as `shards: 64` or `oidc-issuer: https://login.example.com`.
+# Settings of `carillon serve`, by flag name, such as `log-level: debug` or `oidc-issuer: https://login.example.com`.
+# A new cluster starts with one shard and splits automatically, unless `shards` is set.
 config:
   log-format: json
 

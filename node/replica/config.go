@@ -26,6 +26,8 @@ const (
 	// MaxCommandBytes is the maximum size of one command: a payload of 1 MiB plus its metadata. A command larger than
 	// maxEntryBytes gets an entry to itself.
 	MaxCommandBytes = 1<<20 + 64<<10
+	// minLaneBytes is the smallest default of Config.QueueBytes.
+	minLaneBytes = 8 << 20
 	// maxTurnsInFlight is how many turns may wait for their syncs at once.
 	maxTurnsInFlight = 4
 	// maxWaitingReads bounds the reads that wait for a shard's read index.
@@ -73,7 +75,8 @@ type Config struct {
 	// capacity is limited; see Core.SetRoom. If 0, no work is urgent.
 	UrgentPatience time.Duration
 	// QueueCommands and QueueBytes limit one shard's queued commands, separately for new and for accepted work.
-	// StoreQueueBytes limits the queued commands of all shards together.
+	// StoreQueueBytes limits the queued commands of all shards together. If QueueBytes is 0, a shard gets an equal
+	// share of that, but at least 8 MiB.
 	QueueCommands   int
 	QueueBytes      int
 	StoreQueueBytes int
@@ -145,7 +148,6 @@ type Faults struct {
 // withDefaults returns c with defaults in place of zero values.
 func (c Config) withDefaults() Config {
 	setDefault(&c.QueueCommands, 8192)
-	setDefault(&c.QueueBytes, 8<<20)
 	setDefault(&c.StoreQueueBytes, 64<<20)
 	setDefault(&c.LogBytes, 64<<20)
 	setDefault(&c.LogTailBytes, c.LogBytes)
@@ -163,6 +165,14 @@ func setDefault[T comparable](field *T, value T) {
 	if *field == zero {
 		*field = value
 	}
+}
+
+// laneBytes returns the capacity of each lane of a shard's queue, on a store with the given number of replicas.
+func (c *Config) laneBytes(replicas int) int {
+	if c.QueueBytes != 0 {
+		return c.QueueBytes
+	}
+	return max(minLaneBytes, c.StoreQueueBytes/replicas)
 }
 
 func (c *Config) maxDelay(cmd *storagev1.Command) time.Duration {

@@ -162,7 +162,7 @@ func (c *Core) enqueue(r *replica, p Proposal) bool {
 	if isReserved {
 		maxDelay = 0
 	}
-	if len(p.Encoded) > capacity || !r.queue.push(p, maxDelay, &c.cfg, c.nowMS) {
+	if len(p.Encoded) > capacity || !r.queue.push(p, maxDelay, c.cfg.QueueCommands, c.cfg.laneBytes(len(c.all)), c.nowMS) {
 		return false
 	}
 	if isReserved {

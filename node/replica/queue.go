@@ -35,7 +35,7 @@ const reservedDivisor = 4
 func (q *queue) len() int { return len(q.accepted.waiting) + len(q.sheddable.waiting) }
 
 // push adds a proposal to its lane, and reports whether it was admitted. See Config.Patience.
-func (q *queue) push(p Proposal, maxDelay time.Duration, cfg *Config, nowMS int64) bool {
+func (q *queue) push(p Proposal, maxDelay time.Duration, maxCommands, maxBytes int, nowMS int64) bool {
 	l := &q.accepted
 	if maxDelay > 0 {
 		l = &q.sheddable
@@ -43,7 +43,7 @@ func (q *queue) push(p Proposal, maxDelay time.Duration, cfg *Config, nowMS int6
 			return false
 		}
 	}
-	if len(l.waiting) >= cfg.QueueCommands || l.bytes+len(p.Encoded) > cfg.QueueBytes {
+	if len(l.waiting) >= maxCommands || l.bytes+len(p.Encoded) > maxBytes {
 		return false
 	}
 	l.add(queued{Proposal: p, maxDelay: maxDelay, rows: fsm.CommandRows(p.Command)})

@@ -31,10 +31,10 @@ func TestCommandsOfAnEntryShareTheRowLimit(t *testing.T) {
 		"no lane starves":  {commands{sweep, sweep, sweep}, commands{create(1000), create(1000)}, "[1+0 0+1 1+0 0+1 1+0]"},
 		"entries are full": {commands{step, step, step, step}, commands{create(250), create(250)}, "[2+0 1+2 1+0]"},
 	} {
-		q, cfg := queue{}, Config{}.withDefaults()
+		var q queue
 		for maxDelay, cmds := range map[time.Duration]commands{0: c.accepted, time.Second: c.sheddable} {
 			for _, cmd := range cmds {
-				q.push(Proposal{Command: cmd}, maxDelay, &cfg, 1)
+				q.push(Proposal{Command: cmd}, maxDelay, len(cmds), minLaneBytes, 1)
 			}
 		}
 		var entries []string

@@ -133,6 +133,28 @@ func TestNewWorkLeavesCapacityForAcceptedWork(t *testing.T) {
 	}
 }
 
+func TestASingleShardQueuesABurstOfLargeCommands(t *testing.T) {
+	s := newSolo(t, newWork).established()
+	for range minLaneBytes>>20 + 1 {
+		s.propose("new" + strings.Repeat(" ", 1<<20))
+	}
+	s.settle()
+	for i, got := range s.got {
+		if strings.HasSuffix(got, ErrOverloaded.Error()) {
+			t.Errorf("result %d is a refusal, although the store's queue had capacity", i)
+		}
+	}
+}
+
+func TestShardsDivideTheStoresQueue(t *testing.T) {
+	cfg := Config{}.withDefaults()
+	for replicas, want := range map[int]int{1: 64 << 20, 2: 32 << 20, 8: 8 << 20, 9: 8 << 20} {
+		if got := cfg.laneBytes(replicas); got != want {
+			t.Errorf("each of %d replicas may queue %d bytes, want %d", replicas, got, want)
+		}
+	}
+}
+
 // Engine pressure throttles or stops new work until it subsides. Accepted work continues.
 func TestPressureHoldsNewWorkBack(t *testing.T) {
 	var entries []int

@@ -112,7 +112,7 @@ func (d *Dispatcher) connect(host Host) {
 	}
 	d.loader = loader{
 		cfg: &d.cfg, host: host, log: d.log, mu: &d.mu, counts: &d.counts, wakePlanner: d.wakePlanner,
-		budget: &d.budget, ready: &d.ready, timers: &d.timers, interest: &d.interest, leases: &d.leases, polls: &d.polls,
+		shards: &d.shards, budget: &d.budget, ready: &d.ready, timers: &d.timers, interest: &d.interest, leases: &d.leases, polls: &d.polls,
 	}
 }
 

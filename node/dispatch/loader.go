@@ -16,8 +16,10 @@ import (
 const (
 	// loadChunk is the most rows that the loader stores in one critical section.
 	loadChunk = 1024
-	// depthLimit bounds the ready rows that a takeover counts in one shard.
-	depthLimit = 65_536
+	// depthLimit bounds the ready rows that takeovers count. It is divided among the shards led here, but each gets at least
+	// minShardDepth.
+	depthLimit    = 1 << 20
+	minShardDepth = 65_536
 	// longRun is the number of consecutive level loads after which a waiting timer load goes first.
 	longRun = 8
 )
@@ -32,6 +34,7 @@ type loader struct {
 	mu          *sync.Mutex
 	counts      *Counters
 	wakePlanner chan struct{}
+	shards      *shardSet
 	budget      *memoryBudget
 	ready       *readyIndex
 	timers      *timerIndex
@@ -410,8 +413,8 @@ func (ld *loader) loadLevels(ctx context.Context, sh *shard) error {
 			}
 		}
 	}
+	budget := max(minShardDepth, depthLimit/max(1, len(ld.shards.led)))
 	ld.mu.Unlock()
-	budget := depthLimit
 	for _, lvl := range levels {
 		n, err := ld.countLevel(lvl, budget)
 		if err != nil {

@@ -48,7 +48,7 @@ type shard struct {
 	loadingLeases map[uint64]struct{}
 
 	limits limits
-	// waiting counts the ready executions. undercounted means that the takeover stopped counting at depthLimit.
+	// waiting counts the ready executions. undercounted means that the takeover stopped counting early; see depthLimit.
 	waiting      readyTally
 	undercounted bool
 

@@ -96,7 +96,15 @@ func (u *update) checkOverlap() *result.Refusal {
 	if !u.adopts {
 		return nil
 	}
-	_, complete := search.NewFinder(u.Tx, bound.MaxFindRows).Live(u.c.Tenant, u.c.JobId, bound.MaxAdoptedExecutions)
+	f := search.NewFinder(u.Tx, bound.MaxFindRows)
+	_, complete := f.Live(u.c.Tenant, u.c.JobId, bound.MaxAdoptedExecutions)
+	if f.Exceeded() {
+		return &result.Refusal{
+			Code: result.FailedPrecondition, Field: "overlap",
+			Message: fmt.Sprintf("the job's shard has too many ready and running executions to find the job's own; "+
+				"try again when the backlog is below %d", bound.MaxFindRows),
+		}
+	}
 	if !complete {
 		return &result.Refusal{
 			Code: result.FailedPrecondition, Field: "overlap",

@@ -165,7 +165,7 @@ func TestOperatorsReplaceAndRemove(t *testing.T) {
 	lost := f.nodes[2]
 	lost.kill()
 	began := time.Now()
-	first.mustOperate("4 shards are missing a voter", "replace-store", "n3")
+	first.mustOperate("a voter is missing in 4 of the shards", "replace-store", "n3")
 	t.Logf("declared gone %v after the kill", time.Since(began).Round(time.Millisecond))
 	first.awaitStatus("an alarm of each node that leads", func(c *carillonv1.GetClusterResponse) bool {
 		raised := map[string]bool{}
@@ -179,7 +179,7 @@ func TestOperatorsReplaceAndRemove(t *testing.T) {
 	removed := f.nodes[1]
 	removed.kill()
 	began = time.Now()
-	first.mustOperate("4 shards are missing a voter", "remove-node", "n2")
+	first.mustOperate("a voter is missing in 4 of the shards", "remove-node", "n2")
 	t.Logf("removed %v after the kill", time.Since(began).Round(time.Millisecond))
 	first.awaitStatus("two voters in the control plane", func(c *carillonv1.GetClusterResponse) bool {
 		voters := 0

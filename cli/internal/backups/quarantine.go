@@ -146,7 +146,7 @@ func showQuarantine(c *cmd.Call, status *carillonv1.GetQuarantineResponse) error
 	case status.GetQueuesIncomplete():
 		return c.Print.Notef("Counting stopped early. Numbers with a + are lower bounds, and queues may be missing.")
 	case q.GetState() == carillonv1.QuarantineState_QUARANTINE_STATE_RELEASING && q.GetWaitingShards() > 0:
-		return c.Print.Notef("The release has not begun in %d shards. Run 'carillon backup release --as %s --yes' again.",
+		return c.Print.Notef("The release has not begun in %d of the shards. Run 'carillon backup release --as %s --yes' again.",
 			q.GetWaitingShards(), statename.Of(q.GetMode()))
 	case q.GetMode() == carillonv1.ReleaseMode_RELEASE_MODE_DEAD_LETTERS && q.GetExecutions() > 0:
 		return c.Print.Notef("Use 'carillon dead-letters list --reason restored' in each tenant to review the dead letters, " +

@@ -262,8 +262,8 @@ func (h *History) updateAlarms() {
 	h.mu.Lock() // held throughout, so that an older state cannot be published after a newer one
 	defer h.mu.Unlock()
 	all := h.currentLocked()
-	all.setAlarm(h.cfg.Alarms, wrongAlarm, "%d shards failed verification; shard %d: %s", (*clusterv1.VerificationRecord).GetProblem)
-	all.setAlarm(h.cfg.Alarms, incompleteAlarm, "the last verification of %d shards was incomplete; shard %d: %s",
+	all.setAlarm(h.cfg.Alarms, wrongAlarm, "verification failed in %d of the shards; shard %d: %s", (*clusterv1.VerificationRecord).GetProblem)
+	all.setAlarm(h.cfg.Alarms, incompleteAlarm, "the last verification was incomplete in %d of the shards; shard %d: %s",
 		(*clusterv1.VerificationRecord).GetIncompleteReason)
 	s := h.scheduleOf(all, hosted, led)
 	var overdue []string

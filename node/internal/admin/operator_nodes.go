@@ -202,7 +202,7 @@ func (o *operation) replacementProgress(s control.StoreRecord) backend.NodeChang
 	case !c.Done:
 		c.Message = fmt.Sprintf("%d replicas remain to be recreated on other nodes", c.Replicas-c.Staying)
 	case c.Staying > 0:
-		c.Message = fmt.Sprintf("its store is gone; %d shards are missing a voter until another node joins: "+
+		c.Message = fmt.Sprintf("its store is gone; a voter is missing in %d of the shards until another node joins: "+
 			"start one with an empty data directory", c.Staying)
 	default:
 		c.Message = "its store is gone and no shard has a replica on it"

@@ -66,7 +66,7 @@ func TestQueueCommandsShowCountsWithoutSettings(t *testing.T) {
 func TestACappedCountIsExplained(t *testing.T) {
 	s := startReal(t)
 	var lines strings.Builder
-	for i := range 1001 {
+	for i := range 4001 { // each of the server's four shards counts 4,000
 		fmt.Fprintf(&lines, `{"id": "{one-shard}%d", "queue": "q", "schedule": {"delay": "0s"}}`+"\n", i)
 	}
 	if _, errs, code := s.run(lines.String(), "jobs", "import", "-"); code != exit.OK {
@@ -74,10 +74,10 @@ func TestACappedCountIsExplained(t *testing.T) {
 	}
 	s.Advance(time.Second)
 	for _, command := range []string{"queues list", "queues get q"} {
-		if out, errs, _ := s.run("", words(command)...); !strings.Contains(out, "1000+") || !strings.Contains(errs, "lower bound") {
+		if out, errs, _ := s.run("", words(command)...); !strings.Contains(out, "4000+") || !strings.Contains(errs, "lower bound") {
 			t.Errorf("%s prints\n%s%s", command, out, errs)
 		}
-		if out, errs, _ := s.run("", words(command+" --count-all")...); !strings.Contains(out, "1001") || errs != "" {
+		if out, errs, _ := s.run("", words(command+" --count-all")...); !strings.Contains(out, "4001") || errs != "" {
 			t.Errorf("%s --count-all prints\n%s%s", command, out, errs)
 		}
 	}

@@ -66,15 +66,16 @@ func TestDrainThroughTheBinary(t *testing.T) {
 // Other queues have more timers than a look at a queue reads: what stands behind them is found, and --wait returns when that has gone.
 func TestDrainBesideManyJobs(t *testing.T) {
 	parallel(t)
-	s := startServer(t, "", "--shards", "1")
+	s := startServer(t, "", "--shards", "16")
 	for batch := range 11 {
 		req := &carillonv1.BatchCreateJobsRequest{RequestId: fmt.Sprint(batch)}
-		for range 1000 {
-			req.Items = append(req.Items, &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Schedule: in(time.Hour)}})
+		for i := range 1000 {
+			id := fmt.Sprintf("{one-shard}%d-%d", batch, i)
+			req.Items = append(req.Items, &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Id: id, Schedule: in(time.Hour)}})
 		}
 		call(t, s.jobs().BatchCreateJobs, req)
 	}
-	s.create(&carillonv1.JobSpec{Id: "last", Queue: "old", Schedule: in(2 * time.Hour)})
+	s.create(&carillonv1.JobSpec{Id: "{one-shard}last", Queue: "old", Schedule: in(2 * time.Hour)})
 	s.cli("queues", "drain", "old")
 	for all, waiting := range map[bool]uint64{false: 0, true: 1} {
 		left := call(t, s.queues().GetQueue, &carillonv1.GetQueueRequest{Name: "old", CountAll: all}).GetQueue().GetBacklog().GetLeft()
@@ -82,6 +83,6 @@ func TestDrainBesideManyJobs(t *testing.T) {
 			t.Errorf("count_all %v: %v", all, left)
 		}
 	}
-	call(t, s.jobs().DeleteJob, &carillonv1.DeleteJobRequest{Id: "last"})
+	call(t, s.jobs().DeleteJob, &carillonv1.DeleteJobRequest{Id: "{one-shard}last"})
 	s.cli("queues", "drain", "old", "--wait", "--timeout", "30s")
 }

@@ -95,7 +95,7 @@ func TestCountingOfQueuesIsBounded(t *testing.T) {
 	for i := range full + 5 {
 		put(fmt.Sprintf("q%02d", i), maxReadyCounted)
 	}
-	s := newScene(t, 1)
+	s := newScene(t, 16)
 	maps.Copy(s.b.shards[0].state, rows)
 	if all, pages := s.queues(1000); len(all) != full+7 || pages != 2 {
 		t.Errorf("%d queues on %d pages", len(all), pages)

@@ -113,11 +113,11 @@ func TestEveryQueueWithExecutionsIsListedWithItsCounts(t *testing.T) {
 }
 
 func TestCappedCountsSaySoAndCountAllIsExact(t *testing.T) {
-	s := newScene(t, 1)
-	s.startInQueue("big", "a", maxCounted)
+	s := newScene(t, 16)
+	s.startInQueue("big", "{one-shard}a", maxCounted)
 	s.expectCounts("big", false, "0 5000 0 0")
-	s.startInQueue("small", "b", 1)
-	s.fillQueue("big", "c", maxReadyCounted+1, 0)
+	s.startInQueue("small", "{one-shard}b", 1)
+	s.fillQueue("big", "{one-shard}c", maxReadyCounted+1, 0)
 	for range 10 {
 		s.b.pass(countLifetime.Milliseconds())
 	}
@@ -130,6 +130,23 @@ func TestCappedCountsSaySoAndCountAllIsExact(t *testing.T) {
 	res := must(s.ListQueues(t.Context(), &carillonv1.ListQueuesRequest{CountAll: true, AllStates: true}))
 	if res.Incomplete || len(res.Queues) != 2 || countsText(res.Queues[0].Backlog) != "1001 5000 0 0" {
 		t.Errorf("the exact list is %v", res)
+	}
+}
+
+func TestASingleShardCountsBeyondTheLimitsOfOneAmongSixteen(t *testing.T) {
+	s := newScene(t, 1)
+	s.startInQueue("q", "a", maxCounted+1)
+	s.fillQueue("q", "b", maxReadyCounted+1, 0)
+	s.fillQueue("q", "c", maxCounted, time.Hour)
+	for range 10 {
+		s.b.pass(1)
+	}
+	s.expectCounts("q", false, "1001 5001 0 0")
+	must(s.CreateQueue(t.Context(), &carillonv1.CreateQueueRequest{Queue: &carillonv1.Queue{Name: "q"}}))
+	must(s.UpdateQueue(t.Context(), &carillonv1.UpdateQueueRequest{Name: "q", Queue: &carillonv1.QueuePatch{Draining: new(true)}}))
+	b := must(s.GetQueue(t.Context(), &carillonv1.GetQueueRequest{Name: "q"})).Queue.Backlog
+	if b.ReadyIsMore || b.Left.More || b.Left.Waiting != maxCounted {
+		t.Errorf("the draining queue has %v", b)
 	}
 }
 

@@ -53,26 +53,27 @@ func TestCountingOfQueuesIsBounded(t *testing.T) {
 			rows[string(fsm.ReadyKey(e))], _ = e.MarshalVT()
 		}
 	}
+	most := readyLimitsFor(16, false)
 	put("exact", maxReadyCounted)
 	put("long", maxReadyCounted+1)
-	queues, more := countReadyByQueue(rows, "", 10, false)
+	queues, more := countReadyByQueue(rows, "", 10, most)
 	if want := []readyCount{
 		{name: "exact", ready: maxReadyCounted, oldestMS: startMS + 1},
 		{name: "long", ready: maxReadyCounted, more: true, oldestMS: startMS + 1},
 	}; more || !slices.Equal(queues, want) {
 		t.Errorf("counted %+v, %v", queues, more)
 	}
-	if queues, more := countReadyByQueue(rows, "exact", 10, false); more || len(queues) != 1 || queues[0].name != "long" {
+	if queues, more := countReadyByQueue(rows, "exact", 10, most); more || len(queues) != 1 || queues[0].name != "long" {
 		t.Errorf("behind the first: %+v, %v", queues, more)
 	}
-	if queues, more := countReadyByQueue(rows, "", 1, false); !more || len(queues) != 1 || queues[0].name != "exact" {
+	if queues, more := countReadyByQueue(rows, "", 1, most); !more || len(queues) != 1 || queues[0].name != "exact" {
 		t.Errorf("the first: %+v, %v", queues, more)
 	}
 	full := maxRowsPerPage / maxReadyCounted
 	for i := range full + 5 {
 		put(fmt.Sprintf("q%02d", i), maxReadyCounted)
 	}
-	if queues, more := countReadyByQueue(rows, "long", 1000, false); !more || len(queues) != full {
+	if queues, more := countReadyByQueue(rows, "long", 1000, most); !more || len(queues) != full {
 		t.Errorf("of %d long queues %d were counted, %v", full+5, len(queues), more)
 	}
 }

@@ -21,7 +21,7 @@ const (
 	countLifetime = 3 * time.Second
 )
 
-// These limits apply to each state in each shard.
+// These limits apply to each state in each shard. shard.Budget raises the capped number of executions.
 var (
 	cappedCount = fsm.CountLimits{Executions: 5_000, Bytes: 16 << 20, Queues: 1_000}
 	exactCount  = fsm.CountLimits{Executions: math.MaxInt, Bytes: math.MaxInt, Queues: 100_000}
@@ -96,18 +96,21 @@ type QueueCounter struct {
 
 // Page counts all queues, but ready executions only for names greater than after, and for at most limit queues in each shard.
 func (c *QueueCounter) Page(ctx context.Context, s shard.Source, after string, limit int, mode CountMode, nowMS int64) (*QueueCounts, error) {
-	return c.count(ctx, s, mode, nowMS, func(r fsm.Reader) ([]readyCount, bool) { return countReadyByQueue(r, after, limit, mode.Exact) })
+	most := readyLimitsFor(len(s.Shards()), mode.Exact)
+	return c.count(ctx, s, mode, nowMS, func(r fsm.Reader) ([]readyCount, bool) { return countReadyByQueue(r, after, limit, most) })
 }
 
 // Queue is Page for one queue.
 func (c *QueueCounter) Queue(ctx context.Context, s shard.Source, name string, mode CountMode, nowMS int64) (*QueueCounts, error) {
-	return c.count(ctx, s, mode, nowMS, func(r fsm.Reader) ([]readyCount, bool) { return countReady(r, name, mode.Exact), false })
+	most := readyLimitsFor(len(s.Shards()), mode.Exact)
+	return c.count(ctx, s, mode, nowMS, func(r fsm.Reader) ([]readyCount, bool) { return countReady(r, name, most), false })
 }
 
 func (c *QueueCounter) count(
 	ctx context.Context, s shard.Source, mode CountMode, nowMS int64, readReady func(fsm.Reader) ([]readyCount, bool),
 ) (*QueueCounts, error) {
 	limits := cappedCount
+	limits.Executions = shard.Budget(limits.Executions, len(s.Shards()))
 	if mode.Exact {
 		limits = exactCount
 	}

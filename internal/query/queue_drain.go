@@ -8,7 +8,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// maxLeftCounted limits how many rows per shard are scanned to count the remaining work of draining queues.
+// maxLeftCounted limits how many rows per shard are scanned to count the remaining work of draining queues; see shard.Budget.
 const maxLeftCounted = 10_000
 
 // CountLeft returns the remaining work of each of the draining queues.
@@ -22,7 +22,8 @@ func CountLeft(ctx context.Context, s shard.Source, queues []string, mode CountM
 
 // DrainingBacklog returns the ready executions and the remaining work of a draining queue, from the same snapshots.
 func DrainingBacklog(ctx context.Context, s shard.Source, queue string, mode CountMode) (*carillonv1.QueueBacklog, error) {
-	left, ready, err := countLeft(ctx, s, []string{queue}, mode, func(r fsm.Reader) []readyCount { return countReady(r, queue, false) })
+	most := readyLimitsFor(len(s.Shards()), false)
+	left, ready, err := countLeft(ctx, s, []string{queue}, mode, func(r fsm.Reader) []readyCount { return countReady(r, queue, most) })
 	backlog := ready.backlog(queue)
 	backlog.Left = left[queue]
 	return backlog, err
@@ -39,9 +40,10 @@ func countLeft(
 		left  map[string]*fsm.QueueLeft
 		ready readySums
 	}
+	maxRows := shard.Budget(maxLeftCounted, len(s.Shards()))
 	read := shard.Reading(s, mode.Stale, func(_ uint32, r fsm.Reader) (part, error) {
 		left := newLeft(queues)
-		fsm.CountLeft(r, left, func(rows int) bool { return ctx.Err() != nil || !mode.Exact && rows >= maxLeftCounted })
+		fsm.CountLeft(r, left, func(rows int) bool { return ctx.Err() != nil || !mode.Exact && rows >= maxRows })
 		return part{left, readReady(r)}, ctx.Err()
 	})
 	sum, err := shard.WithMap(s, func(m *shard.Map) (total, error) {

@@ -1,12 +1,25 @@
 package query
 
 import (
+	"math"
+
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// maxReadyCounted limits how many ready executions of a queue are counted per shard. Metrics have the exact number.
+// maxReadyCounted limits how many ready executions of a queue are counted per shard; see shard.Budget.
 const maxReadyCounted = 1_000
+
+// readyLimits bounds the ready executions that one shard counts in each queue, and in all queues of a page.
+type readyLimits struct{ queue, page int }
+
+func readyLimitsFor(shards int, exact bool) readyLimits {
+	if exact {
+		return readyLimits{queue: math.MaxInt, page: math.MaxInt}
+	}
+	return readyLimits{queue: shard.Budget(maxReadyCounted, shards), page: shard.Budget(maxRowsPerPage, shards)}
+}
 
 // readyCount summarizes the ready executions of a queue.
 type readyCount struct {
@@ -25,9 +38,8 @@ func (w *readyCount) add(other *readyCount) {
 }
 
 // countReadyByQueue counts a shard's ready executions per queue, in name order, starting with the first name greater than
-// after. It stops between two queues once it has limit queues or has read maxRowsPerPage rows, and then sets more. An
-// exact count has no limit on rows.
-func countReadyByQueue(r fsm.Reader, after string, limit int, exact bool) (queues []readyCount, more bool) {
+// after. It stops between two queues once it has limit queues or has read most.page rows, and then sets more.
+func countReadyByQueue(r fsm.Reader, after string, limit int, most readyLimits) (queues []readyCount, more bool) {
 	var start []byte
 	if after != "" {
 		start = fsm.PrefixEnd(fsm.ReadyQueuePrefix(after))
@@ -38,13 +50,13 @@ func countReadyByQueue(r fsm.Reader, after string, limit int, exact bool) (queue
 		fsm.ScanReady(r, start, nil, func(ref fsm.ReadyRef) bool {
 			n := len(queues)
 			if n == 0 || queues[n-1].name != ref.Queue {
-				if more = n == limit || !exact && rows >= maxRowsPerPage; more {
+				if more = n == limit || rows >= most.page; more {
 					return false
 				}
 				queues, n = append(queues, readyCount{name: ref.Queue}), n+1
 			}
 			queue := &queues[n-1]
-			if full = !exact && queue.ready == maxReadyCounted; full {
+			if full = queue.ready == uint64(most.queue); full {
 				queue.more = true
 				return false
 			}
@@ -60,10 +72,10 @@ func countReadyByQueue(r fsm.Reader, after string, limit int, exact bool) (queue
 }
 
 // countReady is countReadyByQueue for one queue.
-func countReady(r fsm.Reader, name string, exact bool) []readyCount {
+func countReady(r fsm.Reader, name string, most readyLimits) []readyCount {
 	prefix, found := fsm.ReadyQueuePrefix(name), readyCount{name: name}
 	fsm.ScanReady(r, prefix, fsm.PrefixEnd(prefix), func(ref fsm.ReadyRef) bool {
-		if found.more = !exact && found.ready == maxReadyCounted; !found.more {
+		if found.more = found.ready == uint64(most.queue); !found.more {
 			found.add(&readyCount{ready: 1, oldestMS: ref.ReadyMS})
 		}
 		return !found.more

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// maxCountedJobs limits the jobs per shard that are counted by tenant. The deadline is checked every countStep jobs.
+	// maxCountedJobs limits the jobs per shard that are counted by tenant; see shard.Budget. The deadline is checked every countStep jobs.
 	maxCountedJobs = 200_000
 	countStep      = 10_000
 	// countTime limits the counting for one response, so that it arrives within the caller's statusTimeout.
@@ -26,13 +26,13 @@ const (
 
 // countTenants adds the number of jobs per tenant to each shard in led. The shards share countTime equally.
 func (st *Status) countTenants(ctx context.Context, led []*clusterv1.ShardStatus) error {
-	until := time.Now().Add(countTime)
+	until, limit := time.Now().Add(countTime), shard.Budget(maxCountedJobs, len(st.Local.Map.Shards()))
 	for i, s := range led {
 		now := time.Now()
 		end := now.Add(until.Sub(now) / time.Duration(len(led)-i))
 		proceed := func() bool { return ctx.Err() == nil && time.Now().Before(end) }
 		err := st.Local.Snapshot(s.GetId(), func(r fsm.Reader) error {
-			s.Tenants = countShard(r, maxCountedJobs, countStep, proceed)
+			s.Tenants = countShard(r, limit, countStep, proceed)
 			return nil
 		})
 		switch {

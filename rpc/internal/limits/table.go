@@ -107,6 +107,6 @@ var Table = []Limit{
 	{"backfill", "`max_occurrences`", "1 to 100,000; 1 to 1,000 with `OVERLAP_QUEUE_ALL`", "1,000", refused + "; a range with more occurrences is also rejected, with their count"},
 	{"apply_file", "the files of `carillon apply`", "1 GiB and 1,000,000 jobs in total, 32 MiB per document; see [input limits](cli.md#input-limits)", "", "rejected by the command"},
 	{"page_size", "`page_size`", "1 to 1,000", "100", refused},
-	{"top_tenants", "`top_tenants`", "0 to 100; at most 200,000 jobs are counted per shard", "0: none are counted", refused},
+	{"top_tenants", "`top_tenants`", "0 to 100; counting stops after a second, or at 3,200,000 jobs divided among the shards, at least 200,000 each", "0: none are counted", refused},
 	{"top_hot", "`top_hot`", "0 to 100; a leader tracks about 1,000 tenants and fairness keys per shard and per ten-second window", "0: none are returned", refused},
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/store"
 	"go.etcd.io/raft/v3/raftpb"
 )
@@ -51,6 +52,15 @@ func (s *ReplicaState) CanBeSole() error {
 		return errors.New("the local replica is not a member of the group")
 	}
 	return nil
+}
+
+// CanDerive returns an error if a replica of the parent on this store cannot supply a missing child of a split.
+func CanDerive(source store.Source, split *storagev1.Split) error {
+	started, err := hasStarted(source, split)
+	if err == nil && started {
+		err = errors.New("it has no replica here, and this store has already finished the split that created it")
+	}
+	return err
 }
 
 // MakeSole atomically makes each replica the only voter of its group, and returns when that is durable. Every entry in

@@ -343,7 +343,11 @@ func (r *Rescue) raiseFencing() error {
 
 // recreate creates an empty shard.
 func (r *Rescue) recreate(want control.Shard) (replica.ReplicaState, error) {
-	if err := replica.BeginAnew(r.engine, want.ID, want.Replicas[0].RID, func(store.Batch) {}); err != nil {
+	rows, err := r.emptyRows(want.ID)
+	if err == nil {
+		err = replica.BeginAnew(r.engine, want.ID, want.Replicas[0].RID, rows)
+	}
+	if err != nil {
 		return replica.ReplicaState{}, err
 	}
 	state, exists, err := replica.Load(r.engine, want.ID)

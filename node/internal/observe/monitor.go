@@ -17,8 +17,12 @@ import (
 	"github.com/carillon-scheduler/carillon/node/replica"
 )
 
-// controlEvery is how often the control plane is checked.
-const controlEvery = 10 * time.Second
+const (
+	// controlEvery is how often the control plane is checked.
+	controlEvery = 10 * time.Second
+	// mapLagChecks is how many checks may find a split unpublished without an alarm. It allows for a change of the controller.
+	mapLagChecks = 6
+)
 
 // Monitor periodically checks the conditions that no other part reports, and raises or clears their alarms. Package node runs
 // Run and WatchControlPlane, each on its own goroutine.
@@ -37,6 +41,9 @@ type Monitor struct {
 	Isolated func() bool
 	// ControlMembers returns the control plane's members, or nil if this node is not one of them.
 	ControlMembers func() []control.Member
+
+	// maps is used only by WatchControlPlane.
+	maps mapWatch
 }
 
 const (
@@ -209,10 +216,32 @@ func (mo *Monitor) checkControlPlane(ctx context.Context) {
 	case lost:
 		mo.Alarms.Set("slot-map", true, "the control plane has lost the slot map; the node continues with its own copy")
 	case err == nil:
-		now, err := m.ShardMap()
-		differs := err != nil || !sameAncestry(now, mo.Local.Map.Current())
-		mo.Alarms.Set("slot-map", differs, "the control plane's slot map differs from the one this node uses")
+		problem := mo.maps.check(m, mo.Local.Map.Current())
+		mo.Alarms.Set("slot-map", problem != "", problem)
 	}
+}
+
+// mapWatch counts the checks that have found one version of the control plane's map behind this node's.
+type mapWatch struct {
+	version uint64
+	checks  int
+}
+
+// check returns what is wrong with the control plane's map, or "".
+func (w *mapWatch) check(stored *control.Map, local *shard.Map) string {
+	if m, err := stored.ShardMap(); err != nil || !sameAncestry(m, local) {
+		return "the control plane's slot map differs from the one this node uses"
+	}
+	if stored.Version != w.version {
+		*w = mapWatch{version: stored.Version}
+	}
+	if stored.Version < local.Version() {
+		w.checks++
+	}
+	if w.checks <= mapLagChecks {
+		return ""
+	}
+	return fmt.Sprintf("the control plane's slot map lacks a split: it has version %d, and this node uses version %d", stored.Version, local.Version())
 }
 
 // sameAncestry reports whether one map equals the other or follows from it. Either may be ahead while a split is being published.

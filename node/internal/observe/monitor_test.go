@@ -2,11 +2,13 @@ package observe
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"testing"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/expand"
@@ -79,8 +81,8 @@ func (p *faultyPlane) Map(ctx context.Context) (*control.Map, error) {
 	return p.Plane.Map(ctx)
 }
 
-// A fault of the control plane raises an alarm for as long as it lasts, whether it shows in Health or as an error.
-func TestControlPlaneFaultsRaiseAlarms(t *testing.T) {
+// newControlMonitor returns a monitor whose node and control plane have the same map of two shards.
+func newControlMonitor(t *testing.T) (*Monitor, *faultyPlane) {
 	memory := control.NewMemory().Plane()
 	if err := memory.Bootstrap(t.Context(), control.Seed{ClusterID: "c", Shards: 2, Stores: []string{"s"}}); err != nil {
 		t.Fatal(err)
@@ -94,10 +96,45 @@ func TestControlPlaneFaultsRaiseAlarms(t *testing.T) {
 		t.Fatal(err)
 	}
 	plane := &faultyPlane{Plane: memory}
-	mo := &Monitor{
+	return &Monitor{
 		Plane: plane, Local: &hosted.Shards{Map: shard.NewLiveMap(slots)},
 		Alarms: alarm.NewBoard(slog.New(slog.DiscardHandler), func() int64 { return 1 }),
+	}, plane
+}
+
+func TestASplitThatStaysUnpublishedRaisesAnAlarm(t *testing.T) {
+	mo, plane := newControlMonitor(t)
+	wantAlarms := func(checks, want int) {
+		t.Helper()
+		for range checks {
+			if mo.checkControlPlane(t.Context()); len(mo.Alarms.List()) != want {
+				t.Fatalf("the alarms are %v, want %d", mo.Alarms.List(), want)
+			}
+		}
 	}
+	splits := []shard.Split{{Parent: 1, Heir: 3, Other: 4, Pivot: 8, Version: 2}, {Parent: 3, Heir: 5, Other: 6, Pivot: 4, Version: 3}}
+	for _, s := range splits { // each split gets the whole grace period
+		next, err := mo.Local.Map.Current().Apply(s)
+		if err != nil {
+			t.Fatal(err)
+		}
+		mo.Local.Map.Publish(next)
+		wantAlarms(mapLagChecks, 0)
+		wantAlarms(2, 1)
+		records := plane.Plane.(control.SplitPlane)
+		r, _, err := records.GetSplit(t.Context())
+		r.Split, r.Phase = s, backend.SplitRetiring
+		if err := errors.Join(err, records.PutSplit(t.Context(), r)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	wantAlarms(mapLagChecks+1, 0)
+}
+
+// A fault of the control plane raises an alarm for as long as it lasts, whether it shows in Health or as an error.
+func TestControlPlaneFaultsRaiseAlarms(t *testing.T) {
+	mo, plane := newControlMonitor(t)
+	slots := mo.Local.Map.Current()
 	for _, c := range []struct {
 		alarms []string
 		mapErr error

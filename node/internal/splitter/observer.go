@@ -48,6 +48,8 @@ func (o *Observer) complete(ctx context.Context, c *split.Cluster, parent uint32
 	}
 	stores := c.Stores(parent)
 	reports := shard.All(ctx, stores, func(ctx context.Context, store string) *split.Report {
+		ctx, stop := whileReachable(ctx, o.Reporter.Peers.Status, store)
+		defer stop()
 		report, err := o.Reporter.request(ctx, &clusterv1.ReportSplitRequest{Store: store, Shard: parent, VerificationId: verification})
 		if err != nil {
 			o.Logger.Debug("no report about a split", "store", store, "error", err)

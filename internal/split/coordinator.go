@@ -24,6 +24,9 @@ const (
 	// verifyTimeout is how long a replica may lack a running or finished check before the Verify command is
 	// repeated. A check is lost in a restart, and skipped by a snapshot.
 	verifyTimeout = 10 * time.Second
+	// maxBackupDelay is how long after a split's start backups can delay its seal. Overlapping backups would otherwise keep the
+	// copy on disk and the placement frozen indefinitely. It is long because the seal makes a running backup start again.
+	maxBackupDelay = 6 * time.Hour
 	// maxVerifications limits the Verify commands that one coordinator commits for a split.
 	maxVerifications = 20
 )
@@ -263,6 +266,7 @@ func (c *Coordinator) verify(o *Observation, r *control.SplitRecord) *storagev1.
 		c.verifyMS = o.NowMS
 	}
 	r.Verified, r.Message = len(digests), ""
+	holdEnd := time.UnixMilli(r.StartedMS).UTC().Add(maxBackupDelay)
 	switch repeat := c.verification == "" || o.NowMS-c.verifyMS >= verifyTimeout.Milliseconds(); {
 	case repeat && c.verifications == maxVerifications:
 		fail(r, cmp.Or(missing, "the copies could not be verified"))
@@ -272,8 +276,8 @@ func (c *Coordinator) verify(o *Observation, r *control.SplitRecord) *storagev1.
 	case len(slices.Compact(digests)) > 1:
 		fail(r, "the replicas' copies differ; run 'carillon cluster verify'")
 	case r.Verified < len(stores):
-	case o.Held:
-		r.Message, c.progressMS = "waiting for a backup to finish", o.NowMS
+	case o.Held && o.NowMS < holdEnd.UnixMilli():
+		r.Message, c.progressMS = fmt.Sprintf("waiting for a backup to finish, until %s at the latest", holdEnd.Format(time.RFC3339)), o.NowMS
 	default:
 		r.Phase = backend.SplitSealing
 	}

@@ -129,7 +129,7 @@ func TestADrainCancelsASplitWithoutFailingIt(t *testing.T) {
 	f.step(backend.SplitCancelled)
 }
 
-func TestABackupDelaysTheSealForAsLongAsItRuns(t *testing.T) {
+func TestABackupDelaysTheSealWhileItRuns(t *testing.T) {
 	f := verified(t)
 	f.Held = true
 	for range 3 {
@@ -141,6 +141,18 @@ func TestABackupDelaysTheSealForAsLongAsItRuns(t *testing.T) {
 	f.Held = false
 	f.commit(backend.SplitSealing)
 	f.step(backend.SplitRetiring)
+}
+
+func TestBackupsCannotDelayTheSealIndefinitely(t *testing.T) {
+	f := verified(t)
+	f.Held = true
+	for range maxBackupDelay/time.Minute - 1 {
+		f.wantTimeout(time.Minute, backend.SplitVerifying)
+	}
+	if want := "waiting for a backup to finish, until 2001-09-09T07:46:40Z at the latest"; f.Record.Message != want {
+		t.Errorf("the message is %q, want %q", f.Record.Message, want)
+	}
+	f.wantTimeout(time.Minute, backend.SplitSealing)
 }
 
 func TestTheNextCoordinatorPublishesASealWhateverTheRecordSays(t *testing.T) {

@@ -30,7 +30,7 @@ var errBelowLevel = errors.New("the shard's level has no audit log")
 type writer struct {
 	shards    Shards
 	hasLeader func(shard uint32) bool
-	// preferred is the index of the shard to try first.
+	// preferred is the index of the shard to try first, modulo the number of shards, which splits raise.
 	preferred atomic.Int64
 	// atLevel has the shards that are known to be at fsm.AuditLevel or higher, which is permanent. anyAtLevel is set with the first.
 	atLevel    sync.Map
@@ -39,7 +39,7 @@ type writer struct {
 
 func newWriter(shards Shards, hasLeader func(shard uint32) bool) *writer {
 	w := &writer{shards: shards, hasLeader: hasLeader}
-	w.preferred.Store(rand.Int64N(int64(len(shards.Shards())))) // spreads the nodes over the shards
+	w.preferred.Store(rand.Int64N(fsm.Slots)) // spreads the nodes over the shards
 	return w
 }
 
@@ -61,8 +61,8 @@ func (w *writer) write(ctx context.Context, records []*storagev1.AuditRecord) er
 	for started := 0; len(failures) < len(ids) && ctx.Err() == nil; {
 		var hedge <-chan time.Time
 		if started < len(ids) {
-			index := (first + started) % len(ids)
-			running.Go(func() { results <- attempt{index, w.writeTo(ctx, ids[index], records)} })
+			index := first + started
+			running.Go(func() { results <- attempt{index, w.writeTo(ctx, ids[index%len(ids)], records)} })
 			started, hedge = started+1, time.After(hedgeAfter)
 		}
 		select {

@@ -81,4 +81,9 @@ func (f *fleet) splitUnderReleasedClients(released string) {
 	}
 	run("cluster", "status", "--shards")
 	run("cluster", "verify")
+	run("cluster", "verify", "--shard", "1") // as when a shard splits after the command has listed it
+	// The release can copy shards of a higher level, but not check them.
+	backup := filepath.Join(f.t.TempDir(), "backup")
+	run("backup", "create", "--to", backup)
+	recoveryCLI{server: s}.must("backup", "verify", "--from", backup)
 }

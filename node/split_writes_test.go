@@ -9,6 +9,7 @@ import (
 	"maps"
 	"net/http"
 	"reflect"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -124,6 +125,47 @@ func TestRetriedCreatesAndClaimsGetTheSameResultsAcrossTwoSplits(t *testing.T) {
 		n.heartbeatAndComplete(tokens)
 	}
 	n.awaitShards(2, 4, 5)
+}
+
+func TestUniqueKeysStayTakenAfterASplit(t *testing.T) {
+	n := startVirtualSplitNode(t)
+	create := func(want string) {
+		for i := range splitJobs {
+			if got := n.must("POST", "/v1/jobs", jsonObject{"uniqueKey": fmt.Sprint("key", i), "schedule": dueIn("60s")}); got["outcome"] != want {
+				t.Fatalf("got %v, want %s", got, want)
+			}
+		}
+	}
+	create("CREATE_OUTCOME_CREATED")
+	n.splitCompletely(1)
+	create("CREATE_OUTCOME_EXISTS")
+}
+
+func TestRecurringJobsRunEachOccurrenceOnceWithRisingFencingAcrossSplits(t *testing.T) {
+	n := startVirtualSplitNode(t)
+	n.createBatch("hourly", jsonObject{"schedule": jsonObject{"cron": jsonObject{"lines": []string{"0 * * * *"}}}})
+	fencing, ran := map[any]uint64{}, map[[2]any]bool{}
+	runHour := func() {
+		if fired := fmt.Sprint(n.advance(time.Hour)["fired"]); fired != fmt.Sprint(splitJobs) {
+			t.Fatalf("%s of %d jobs fired", fired, splitJobs)
+		}
+		for range splitJobs {
+			claimed := n.must("POST", "/v1/workers/claim", jsonObject{"worker": "w", "queues": []string{"default"}, "wait": "20s"})
+			lease := claimed["leases"].([]any)[0].(jsonObject)
+			job, occurrence := lease["jobId"], [2]any{lease["jobId"], lease["nominalTime"]}
+			number, err := strconv.ParseUint(lease["fencingNumber"].(string), 10, 64)
+			if err != nil || number <= fencing[job] || ran[occurrence] {
+				t.Fatalf("the lease %v repeats an occurrence, or is not above the fencing number %d", lease, fencing[job])
+			}
+			fencing[job], ran[occurrence] = number, true
+			n.heartbeatAndComplete(map[string]any{lease["executionId"].(string): lease["leaseToken"]})
+		}
+	}
+	runHour()
+	for _, parent := range []uint32{1, 3} {
+		n.splitCompletely(parent)
+		runHour()
+	}
 }
 
 func TestCallersSeeNoErrorDuringSplits(t *testing.T) {
@@ -257,6 +299,7 @@ func (n *splitNode) interruptedTasks(t *testing.T) *maintenance.Tasks {
 	return tasks
 }
 
+// The payloads are the largest that a node accepts. Package fsm has the same test with 4 MiB.
 func TestASplitDuringABulkCancellationKeepsCountsAndPayloads(t *testing.T) {
 	const large = 4
 	n := startVirtualSplitNode(t)

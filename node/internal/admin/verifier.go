@@ -63,7 +63,8 @@ const (
 	stallTimeout   = 10 * time.Minute
 )
 
-// VerifyShards verifies shards, all if none is named, and returns a report for each in order. It implements backend.Verifier.
+// VerifyShards verifies shards, all if none is named, and returns a report for each in order of id. It implements backend.Verifier.
+// A shard that has been split is replaced by its descendants, because a caller cannot know that one is about to split.
 func (vf *Verifier) VerifyShards(ctx context.Context, shards []uint32) ([]backend.ShardVerification, error) {
 	return shard.WithMap(vf.Local.Map, func(m *shard.Map) ([]backend.ShardVerification, error) { return vf.verifyIn(ctx, m, shards) })
 }
@@ -73,16 +74,17 @@ func (vf *Verifier) verifyIn(ctx context.Context, m *shard.Map, shards []uint32)
 	if len(shards) == 0 {
 		shards = m.Shards()
 	}
+	var current []uint32
 	for _, id := range shards {
-		if s, isRetired := m.SplitOf(id); isRetired {
-			return nil, gateway.Refuse(fsm.NotFound, "shards", "shard %d has been split into shards %d and %d", id, s.Heir, s.Other)
-		}
-		if !m.Has(id) {
+		holders := m.Descendants(id)
+		if len(holders) == 0 {
 			return nil, gateway.Refuse(fsm.NotFound, "shards", "there is no shard %d", id)
 		}
+		current = append(current, holders...)
 	}
+	current = slices.Compact(slices.Sorted(slices.Values(current)))
 	voters := &voterCache{describe: vf.Status.Cluster}
-	return shard.Gather(ctx, shards, verifyConcurrency, func(ctx context.Context, id uint32) (backend.ShardVerification, error) {
+	return shard.Gather(ctx, current, verifyConcurrency, func(ctx context.Context, id uint32) (backend.ShardVerification, error) {
 		return vf.verifyShard(ctx, voters, id)
 	})
 }

@@ -109,6 +109,11 @@ func (r *run) examineSettled(ctx context.Context) (*examination, error) {
 		if err != nil {
 			return nil, err
 		}
+		if len(found) > 1 {
+			return nil, &shard.Refused{Refusal: &fsm.Refusal{
+				Code: fsm.NotFound, Field: "shard", Message: fmt.Sprintf("shard %d has been split; plan the repair again", r.shard),
+			}}
+		}
 		if !found[0].isUnsettled || !r.hasNewReplica || attempt == maxSettleAttempts {
 			return found[0], nil
 		}

@@ -29,3 +29,18 @@ func (c *Client) GetSplit(
 ) (*carillonv1.GetSplitResponse, error) {
 	return unary(ctx, c, standard, c.splits.GetSplit, req)
 }
+
+// GetAutoSplit returns the settings of automatic splits, and what a due split is waiting for.
+func (c *Client) GetAutoSplit(
+	ctx context.Context, req *carillonv1.GetAutoSplitRequest,
+) (*carillonv1.GetAutoSplitResponse, error) {
+	return unary(ctx, c, standard, c.splits.GetAutoSplit, req)
+}
+
+// UpdateAutoSplit changes the settings of automatic splits that are set in req. It needs
+// the admin role.
+func (c *Client) UpdateAutoSplit(
+	ctx context.Context, req *carillonv1.UpdateAutoSplitRequest,
+) (*carillonv1.UpdateAutoSplitResponse, error) {
+	return unary(ctx, c, standard, c.splits.UpdateAutoSplit, req)
+}

@@ -152,6 +152,8 @@ var allowedCallers = map[protoreflect.Name][2]string{
 	"SplitShard":           {`{"shard":1,"dryRun":true}`, asAdmin},
 	"CancelSplit":          {`{"shard":1}`, asOperator},
 	"GetSplit":             {`{}`, asOperator},
+	"GetAutoSplit":         {`{}`, asOperator},
+	"UpdateAutoSplit":      {`{}`, asAdmin},
 }
 
 // restRequest translates a request message in JSON into a REST request and its body.

@@ -49,6 +49,7 @@ var commands = map[protoreflect.Name]string{
 	"GetQuarantine": "backup status", "ReleaseQuarantine": "backup release",
 	"Reconcile": "reconcile", "PlanRepair": "cluster repair", "ApplyRepair": "cluster repair",
 	"SplitShard": "cluster split", "CancelSplit": "cluster split", "GetSplit": "cluster split",
+	"GetAutoSplit": "cluster auto-split", "UpdateAutoSplit": "cluster auto-split",
 }
 
 // workerCalls are the calls that client.Worker makes. They have no command and no client method of their own.

@@ -16,7 +16,7 @@ const MaxRestoredShards = 1024
 type RestoreOptions struct {
 	// DataDir must be missing, be empty, or hold an unfinished restore.
 	DataDir string
-	// Shards is the number of shards of the new cluster. The default is that of the backup.
+	// Shards is the number of shards of the new cluster. The default is that of the backup. Setting it turns automatic splits off.
 	Shards int
 	// EncryptionKeyFile, if set, encrypts the new data directory; see Security.EncryptionKeyFile. It is not the backup's key.
 	EncryptionKeyFile string

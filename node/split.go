@@ -15,16 +15,21 @@ func (n *Node) assembleSplits(s *services, options *rpc.Options) {
 		n.network.Mount(reporter.Handler())
 	}
 	observer := &splitter.Observer{Plane: s.plane.(splitter.Plane), Reporter: reporter, Logger: n.logger}
-	follower := splitter.NewFollower(observer, s.maps, s.placement, s.alarms)
+	auto := &splitter.AutoStore{Plane: observer.Plane, Engine: n.local.Engine}
+	follower := splitter.NewFollower(observer, auto, s.maps, s.placement, s.alarms)
 	driver := &splitter.Driver{
 		Observer: observer, Follower: follower, Local: n.local, Proposer: s.gateway, Hold: split.NewHold(s.records), Logger: n.logger,
 		IsController: func() bool { return !n.cfg.clustered() || s.controller.Active() },
 	}
+	starter := &splitter.Starter{
+		Observer: observer, Follower: follower, Auto: auto, Viewer: s.gateway, IsController: driver.IsController, Logger: n.logger,
+	}
 	s.checker.CopyChecked = n.local.Host.CopyChecked
-	s.splits = &splitter.Service{Observer: observer, Viewer: s.gateway, Follower: follower}
+	s.splits = &splitter.Service{Observer: observer, Viewer: s.gateway, Follower: follower, Auto: auto}
 	options.Splitter = s.splits
-	s.collectors = append(s.collectors, &observe.SplitCollector{Map: n.local.Map, Last: s.splits.Last})
-	s.loops = append(s.loops, namedLoop{"split record", follower.Run}, namedLoop{"split coordinator", driver.Run})
+	s.collectors = append(s.collectors, &observe.SplitCollector{Map: n.local.Map, Last: s.splits.Last, LastAuto: s.splits.LastAutoSplit})
+	s.loops = append(s.loops, namedLoop{"split record", follower.Run}, namedLoop{"split coordinator", driver.Run},
+		namedLoop{"automatic splits", starter.Run})
 }
 
 // sealed runs on the replica loop before the first event of the children, so that no part meets a shard that its map lacks.

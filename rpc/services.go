@@ -65,9 +65,9 @@ func newServices(b Backend, opts Options) *services {
 	if opts.Access != nil {
 		consumers = events.TokenGrantStore{ConsumerStore: consumers, Records: opts.Access}
 	}
-	lastSplit := func() backend.Split { return backend.Split{} }
+	lastSplit, lastAuto := func() backend.Split { return backend.Split{} }, func() *backend.AutoSplit { return nil }
 	if opts.Splitter != nil {
-		lastSplit = opts.Splitter.Last
+		lastSplit, lastAuto = opts.Splitter.Last, opts.Splitter.LastAutoSplit
 	}
 	return &services{
 		level: level,
@@ -87,7 +87,7 @@ func newServices(b Backend, opts Options) *services {
 		tenants:     &tenants.Service{Store: b, Usage: b, Clock: b},
 		pauses:      &pauses.Service{Store: b, Clock: b},
 		backlog:     &backlog.Service{Shards: shards, Tasks: b, Clock: b, Log: log},
-		cluster:     &cluster.Service{Status: b, Operator: b, Verifier: b, Clock: b, Shards: b, LastSplit: lastSplit},
+		cluster:     &cluster.Service{Status: b, Operator: b, Verifier: b, Clock: b, Shards: b, LastSplit: lastSplit, LastAutoSplit: lastAuto},
 		events:      &events.Service{Log: eventLog, Clock: b, Stopping: opts.Stopping},
 		consumers:   &events.Consumers{Store: consumers, Log: eventLog, Clock: b},
 		credentials: &credentials.Service{Store: opts.Access},
@@ -162,6 +162,7 @@ func (s *services) methods(opts Options) []*transport.Method {
 		transport.OnlyIf(opts.Repairer != nil, "this server was built without repair",
 			transport.Unary(s.repairs.PlanRepair), transport.Unary(s.repairs.ApplyRepair)),
 		transport.OnlyIf(opts.Splitter != nil, "this server was built without shard splits",
-			transport.Unary(s.splits.SplitShard), transport.Unary(s.splits.CancelSplit), transport.Unary(s.splits.GetSplit)),
+			transport.Unary(s.splits.SplitShard), transport.Unary(s.splits.CancelSplit), transport.Unary(s.splits.GetSplit),
+			transport.Unary(s.splits.GetAutoSplit), transport.Unary(s.splits.UpdateAutoSplit)),
 	)
 }

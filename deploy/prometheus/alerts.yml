@@ -207,6 +207,12 @@ groups:
         annotations:
           summary: "The split of a shard failed. The shard serves as before."
           runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#split-failed"
+      - alert: CarillonSplitBlocked
+        expr: max by (job) (carillon_alarm_raised{alarm="split-blocked"}) == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "An automatic split is due but cannot start. Run carillon cluster auto-split for the reason."
+          runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#split-blocked"
       - alert: CarillonBackupOld
         expr: time() - (max by (job) (carillon_backup_last_success_timestamp_seconds) > 0) > 26 * 3600
         for: 15m
@@ -243,7 +249,7 @@ groups:
           runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#a-node-is-overloaded"
       # Every alarm that has no alert of its own.
       - alert: CarillonAlarm
-        expr: max by (job, alarm) (carillon_alarm_raised{alarm!~"clock|clock-offset|corrupt-row|disk|disk-forecast|disk-reserve|split-failed|store-lag|verify"}) == 1
+        expr: max by (job, alarm) (carillon_alarm_raised{alarm!~"clock|clock-offset|corrupt-row|disk|disk-forecast|disk-reserve|split-blocked|split-failed|store-lag|verify"}) == 1
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -374,6 +374,21 @@ tests:
       - {eval_time: 10m, alertname: CarillonAlarm, exp_alerts: []}
       - {eval_time: 13m, alertname: CarillonSplitFailed, exp_alerts: []}
 
+  - name: a blocked split has its own alert
+    interval: 1m
+    input_series:
+      - {series: 'carillon_alarm_raised{job="carillon", instance="n1", alarm="split-blocked"}', values: 0 1x10 0x5}
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: CarillonSplitBlocked
+        exp_alerts:
+          - exp_labels: {severity: warning, job: carillon}
+            exp_annotations:
+              summary: An automatic split is due but cannot start. Run carillon cluster auto-split for the reason.
+              runbook_url: https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#split-blocked
+      - {eval_time: 10m, alertname: CarillonAlarm, exp_alerts: []}
+      - {eval_time: 13m, alertname: CarillonSplitBlocked, exp_alerts: []}
+
   - name: server errors count, and callers' mistakes do not
     interval: 1m
     input_series:

@@ -14,6 +14,13 @@ type Splitter interface {
 	SplitStatus(ctx context.Context) (Split, error)
 	// Last is SplitStatus from this node's cache. It does not block, and may be out of date.
 	Last() Split
+
+	// AutoSplit returns the state of automatic splits.
+	AutoSplit(ctx context.Context) (AutoSplit, error)
+	// UpdateAutoSplit changes their settings. It does not affect a running split.
+	UpdateAutoSplit(ctx context.Context, patch AutoSplitPatch) (AutoSplit, error)
+	// LastAutoSplit is AutoSplit from this node's cache. It does not block, and returns nil before the first read.
+	LastAutoSplit() *AutoSplit
 }
 
 // SplitRequest selects the shard to split.
@@ -70,4 +77,28 @@ type Split struct {
 	StartedMS, EndedMS int64
 	// LoosenedQueues lists the queues with limits per fairness key, which each child will apply separately. Only StartSplit sets it.
 	LoosenedQueues []string
+}
+
+// AutoSplit is the state of automatic splits.
+type AutoSplit struct {
+	AutoSplitSettings
+	// Waiting says why a due split has not started, if there is one. Blocked is true if it needs an operator.
+	Waiting string `json:"waiting,omitempty"`
+	Blocked bool   `json:"blocked,omitempty"`
+}
+
+// AutoSplitSettings are an operator's choices about automatic splits. The control plane and backups store them as JSON.
+type AutoSplitSettings struct {
+	Enabled bool `json:"enabled"`
+	// A shard is split if it has more than MaxJobs pending jobs, or its jobs take more than MaxBytes on disk.
+	MaxJobs  uint64 `json:"max_jobs"`
+	MaxBytes uint64 `json:"max_bytes"`
+	// LoosenKeyLimits is SplitRequest.LoosenKeyLimits for every automatic split.
+	LoosenKeyLimits bool `json:"loosen_key_limits,omitempty"`
+}
+
+// AutoSplitPatch changes the AutoSplitSettings whose fields are not nil.
+type AutoSplitPatch struct {
+	Enabled, LoosenKeyLimits *bool
+	MaxJobs, MaxBytes        *uint64
 }

@@ -62,6 +62,8 @@ var alarmGuides = map[string]alarmGuide{
 		"Run `carillon cluster verify`. If it passes, raise `--verify-every` or add nodes."},
 	"split-failed": {"The split of a shard failed",
 		"The shard serves as before. Fix the cause and run `carillon cluster split SHARD` again, or add `--cancel` to dismiss the alarm."},
+	"split-blocked": {"An automatic split cannot start",
+		"The shard keeps serving. Remove the obstacle that the message names, or keep the shards as they are with `carillon cluster auto-split off`."},
 	"quarantine": {"The restored cluster is in quarantine",
 		"Nothing fires until it is released. Stop the old cluster, review `carillon backup status`, then run `carillon backup release`."},
 	"event-consumer": {"An event consumer has missed events",

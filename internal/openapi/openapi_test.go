@@ -288,6 +288,8 @@ func callOperations(c *checker) {
 	c.ok("POST /v1/cluster/split", `{"shard": 1}`)
 	c.ok("GET /v1/cluster/split", "")
 	c.ok("POST /v1/cluster/split/cancel", `{"shard": 1}`)
+	c.ok("PATCH /v1/cluster/auto-split", `{"maxJobs": "2000000"}`)
+	c.ok("GET /v1/cluster/auto-split", "")
 	// These succeed only in a restored cluster, or in one with more nodes.
 	c.call(http.StatusPreconditionFailed, "POST /v1/quarantine/release", `{"mode": "RELEASE_MODE_RUN", "oldClusterStopped": true}`)
 	c.call(http.StatusPreconditionFailed, "POST /v1/cluster/transfer", `{"shards": [1], "to": "n9"}`)

@@ -15,4 +15,6 @@
 // The parent's log decides between seal and cancellation, and the record only follows it. Every command can be repeated, a
 // cancellation bars its split permanently, and every write of the record is conditional. A coordinator may therefore stop at any
 // point, and two may run at once.
+//
+// A [Policy] chooses the shards to split automatically. Its splits go through Plan like an operator's.
 package split

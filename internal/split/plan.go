@@ -1,6 +1,7 @@
 package split
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -13,6 +14,8 @@ import (
 )
 
 const (
+	// maxShards is the most shards that event cursors and restores are sized for.
+	maxShards = 1024
 	// maxLag is how many applied entries a healthy replica may be behind another. Reports are not taken at one instant.
 	maxLag = 10_000
 	// maxListedQueues limits the names in a message.
@@ -61,10 +64,8 @@ func Plan(c *Cluster, metas map[uint32]*storagev1.Meta, req backend.SplitRequest
 	if !c.Map.Has(req.Shard) {
 		return control.SplitRecord{}, refuse(fsm.NotFound, "shard", "there is no shard %d", req.Shard)
 	}
-	for _, obstacle := range []string{c.mapObstacle(req.Shard), c.oldBinary(), c.shardObstacle(metas), c.replicaObstacle(req.Shard)} {
-		if obstacle != "" {
-			return control.SplitRecord{}, refuse(fsm.FailedPrecondition, "", "shard %d cannot be split: %s", req.Shard, obstacle)
-		}
+	if obstacle := c.Obstacle(req.Shard, metas); obstacle != "" {
+		return control.SplitRecord{}, refuse(fsm.FailedPrecondition, "", "shard %d cannot be split: %s", req.Shard, obstacle)
 	}
 	if loosened := c.loosenedLimits(); loosened != "" && !req.LoosenKeyLimits && !req.DryRun {
 		return control.SplitRecord{}, refuse(fsm.FailedPrecondition, backend.LoosenKeyLimitsField, "%s", loosened)
@@ -108,14 +109,17 @@ func refuse(code fsm.Code, field, format string, args ...any) error {
 	return &shard.Refused{Refusal: &fsm.Refusal{Code: code, Field: field, Message: fmt.Sprintf(format, args...)}}
 }
 
-// Each of the following methods returns what prevents a split, or "".
+// Obstacle returns what prevents the split of a shard, or "". So does each of the methods that it calls.
+func (c *Cluster) Obstacle(id uint32, metas map[uint32]*storagev1.Meta) string {
+	return cmp.Or(c.mapObstacle(id), c.oldBinary(), c.shardObstacle(metas), c.replicaObstacle(id))
+}
 
 func (c *Cluster) mapObstacle(id uint32) string {
 	switch {
 	case c.Record.IsRunning():
 		return fmt.Sprintf("the split of shard %d is still %s, and only one runs at a time", c.Record.Parent, c.Record.Phase)
-	case len(c.Map.Shards()) >= control.MaxShards:
-		return fmt.Sprintf("the cluster has the maximum of %d shards", control.MaxShards)
+	case len(c.Map.Shards()) >= maxShards:
+		return fmt.Sprintf("the cluster has the maximum of %d shards", maxShards)
 	case len(c.Map.SlotsOf(id)) < 2:
 		return "it has a single slot"
 	}
@@ -142,7 +146,7 @@ func (c *Cluster) shardObstacle(metas map[uint32]*storagev1.Meta) string {
 			return fmt.Sprintf("shard %d has not reached state machine level %d, which happens --raise-level-after the last node's upgrade",
 				id, fsm.SplitLevel)
 		case meta.Quarantine != nil:
-			return fmt.Sprintf("shard %d is in quarantine after a restore; release it first", id)
+			return fmt.Sprintf("shard %d is in quarantine after a restore; release it first with 'carillon backup release'", id)
 		case meta.Split != nil:
 			return fmt.Sprintf("shard %d has not ended an earlier split yet", id)
 		}
@@ -171,7 +175,7 @@ func (c *Cluster) replicaObstacle(id uint32) string {
 		case !report.Healthy || applied-report.Applied > maxLag:
 			return fmt.Sprintf("its replica on node %s is catching up or has no leader", store.Name)
 		case report.SpareBytes != nil && *report.SpareBytes <= needed:
-			return fmt.Sprintf("node %s has %d MiB of disk space above its reserve, and the copy needs %d MiB",
+			return fmt.Sprintf("node %s has %d MiB of disk space above its reserve, and the copy needs %d MiB; free some space or enlarge the disk",
 				store.Name, *report.SpareBytes>>20, needed>>20+1)
 		}
 	}
@@ -183,11 +187,15 @@ func (c *Cluster) loosenedLimits() string {
 	if len(c.KeyLimited) == 0 {
 		return ""
 	}
+	return fmt.Sprintf("limits per fairness key hold in each shard separately, so after the split a key can get up to %d times its limit "+
+		"unless the ids of its jobs share a {tag} (queues: %s); split with loosen_key_limits (--loosen-key-limits) to accept that",
+		len(c.Map.Shards())+1, c.keyLimitedNames())
+}
+
+func (c *Cluster) keyLimitedNames() string {
 	names := strings.Join(c.KeyLimited[:min(len(c.KeyLimited), maxListedQueues)], ", ")
 	if more := len(c.KeyLimited) - maxListedQueues; more > 0 {
 		names += fmt.Sprintf(" and %d more", more)
 	}
-	return fmt.Sprintf("limits per fairness key hold in each shard separately, so after the split a key can get up to %d times its limit "+
-		"unless the ids of its jobs share a {tag} (queues: %s); split with loosen_key_limits (--loosen-key-limits) to accept that",
-		len(c.Map.Shards())+1, names)
+	return names
 }

@@ -2,6 +2,7 @@ package split
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 
@@ -48,6 +49,15 @@ func (f *fixture) setShards(n uint32) {
 	f.LocalMap = f.Map
 }
 
+// setSlots gives shard 1 only n slots.
+func (f *fixture) setSlots(n int) {
+	var err error
+	slots := append(slices.Repeat([]uint32{1}, n), slices.Repeat([]uint32{2}, fsm.Slots-n)...)
+	if f.Map, err = shard.NewMap(1, []uint32{1, 2}, [fsm.Slots]uint32(slots)); err != nil {
+		f.t.Fatal(err)
+	}
+}
+
 func (f *fixture) plan() (control.SplitRecord, error) { return Plan(&f.Cluster, f.metas, f.request) }
 
 func TestPlanRefusesAnUnsafeSplit(t *testing.T) {
@@ -58,9 +68,10 @@ func TestPlanRefusesAnUnsafeSplit(t *testing.T) {
 		"unknown shard":         {func(f *fixture) { f.request.Shard = 3 }, "no shard 3"},
 		"another split":         {func(f *fixture) { f.Record.Phase = backend.SplitRetiring }, "one runs at a time"},
 		"failed split":          {func(f *fixture) { f.Record.Phase = backend.SplitFailed }, ""},
-		"maximum of shards":     {func(f *fixture) { f.setShards(control.MaxShards) }, "maximum of 4096"},
-		"last two slots":        {func(f *fixture) { f.setShards(control.MaxShards - 1) }, ""},
-		"single slot":           {func(f *fixture) { f.setShards(control.MaxShards - 1); f.request.Shard = 2 }, "single slot"},
+		"maximum of shards":     {func(f *fixture) { f.setShards(maxShards) }, "maximum of 1024"},
+		"last two slots":        {func(f *fixture) { f.setSlots(2) }, ""},
+		"one below the maximum": {func(f *fixture) { f.setShards(maxShards - 1) }, ""},
+		"single slot":           {func(f *fixture) { f.setSlots(1) }, "single slot"},
 		"old binary":            {func(f *fixture) { f.Placement.Stores[3].Level-- }, "node d runs a release without splits"},
 		"removed old binary":    {func(f *fixture) { f.Placement.Stores[3].Level, f.Placement.Stores[3].State = 1, control.StoreGone }, ""},
 		"low level":             {func(f *fixture) { f.metas[2].Level-- }, "shard 2 has not reached"},

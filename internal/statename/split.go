@@ -21,3 +21,11 @@ func Split(s *v1.Split) string {
 	}
 	return text
 }
+
+// OnOff names the state of a switch, such as that of automatic splits.
+func OnOff(enabled bool) string {
+	if enabled {
+		return "on"
+	}
+	return "off"
+}

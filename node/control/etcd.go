@@ -145,9 +145,13 @@ func (p *Etcd) claimCluster(ctx context.Context, seed Seed) (clusterRecord, erro
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	own := seed.record()
+	ops := append(foundersOps(seed), clientv3.OpPut(keyCluster, encodeJSON(own)))
+	if seed.AutoSplit {
+		ops = append(ops, clientv3.OpPut(keyAutoSplit, encodeJSON(defaultAutoSplit(true))))
+	}
 	response, err := p.client().Txn(ctx).
 		If(clientv3.Compare(clientv3.CreateRevision(keyCluster), "=", 0)).
-		Then(append(foundersOps(seed), clientv3.OpPut(keyCluster, encodeJSON(own)))...).
+		Then(ops...).
 		Else(clientv3.OpGet(keyCluster)).Commit()
 	if err != nil {
 		return clusterRecord{}, unavailable(err)

@@ -81,6 +81,31 @@ func (e splitEffects) ops(r SplitRecord) []clientv3.Op {
 	return ops
 }
 
+func (p *Etcd) GetAutoSplit(ctx context.Context) (AutoSplitRecord, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	r := defaultAutoSplit(false)
+	response, err := p.client().Get(ctx, keyAutoSplit)
+	if err != nil {
+		return r, fmt.Errorf("read automatic splits: %w", unavailable(err))
+	}
+	if len(response.Kvs) > 0 {
+		r.Revision = response.Kvs[0].ModRevision
+		err = decodeJSON(keyAutoSplit, response.Kvs[0].Value, &r)
+	}
+	return r, err
+}
+
+func (p *Etcd) PutAutoSplit(ctx context.Context, r AutoSplitRecord) error {
+	switch ok, err := p.writeIf(ctx, unchangedSince(keyAutoSplit, r.Revision), clientv3.OpPut(keyAutoSplit, encodeJSON(r))); {
+	case err != nil:
+		return fmt.Errorf("record automatic splits: %w", err)
+	case !ok:
+		return ErrRecordChanged
+	}
+	return nil
+}
+
 func (p *Etcd) WatchSplit(ctx context.Context, fn func()) error {
 	return p.follow(ctx, keySplit, func(*mvccpb.KeyValue) error { fn(); return nil }, removedByHand)
 }

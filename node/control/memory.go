@@ -20,8 +20,9 @@ type Memory struct {
 	nodes   map[string]memoryNode
 	leaders map[uint32]memoryLeader
 	// slots is the map, except that the current placements are in shards.
-	slots *Map
-	split SplitRecord
+	slots     *Map
+	split     SplitRecord
+	autoSplit AutoSplitRecord
 	// term is the controller's term, or nil, and controller is its holder. vacated is closed and replaced when a term
 	// ends.
 	term        *Term
@@ -108,7 +109,7 @@ func (m *Memory) PlantLeader(r LeaderRecord) {
 func (m *Memory) DropMap() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.seed, m.split = nil, SplitRecord{}
+	m.seed, m.split, m.autoSplit = nil, SplitRecord{}, AutoSplitRecord{}
 	clear(m.shards)
 }
 
@@ -123,7 +124,7 @@ type memoryEvent struct {
 	wanted uint32
 	actual uint32
 	stores bool
-	// access is true if the access records have changed, and split if the split record has.
+	// access is true if the access records have changed, and split if a record of the SplitPlane has.
 	access, split bool
 }
 
@@ -149,7 +150,7 @@ func (m *Memory) everythingLocked() []memoryEvent {
 	if len(m.nodes) > 0 {
 		events = append(events, memoryEvent{stores: true})
 	}
-	if m.split.Revision > 0 {
+	if m.split.Revision > 0 || m.autoSplit.Revision > 0 {
 		events = append(events, memoryEvent{split: true})
 	}
 	if m.access.Revision > 0 {

@@ -69,6 +69,10 @@ func (p *MemoryPlane) Bootstrap(ctx context.Context, seed Seed) error {
 	}
 	if m.seed == nil {
 		m.seed, m.slots = &seed, seed.firstMap()
+		if seed.AutoSplit {
+			m.autoSplit = defaultAutoSplit(true)
+			m.autoSplit.Revision++
+		}
 		for _, s := range m.slots.Shards {
 			m.shards[s.ID] = s
 		}

@@ -58,6 +58,30 @@ func (p *MemoryPlane) putSplitLocked(ctx context.Context, r SplitRecord) (events
 	return append(events, memoryEvent{split: true}), m.changedLocked()
 }
 
+func (p *MemoryPlane) GetAutoSplit(ctx context.Context) (AutoSplitRecord, error) {
+	p.m.mu.Lock()
+	defer p.m.mu.Unlock()
+	if err := p.enterLocked(ctx); err != nil || p.m.autoSplit.Revision == 0 {
+		return defaultAutoSplit(false), err
+	}
+	return p.m.autoSplit, nil
+}
+
+func (p *MemoryPlane) PutAutoSplit(ctx context.Context, r AutoSplitRecord) error {
+	defer p.m.notify([]memoryEvent{{split: true}}) // after the unlock
+	p.m.mu.Lock()
+	defer p.m.mu.Unlock()
+	if err := p.enterLocked(ctx); err != nil {
+		return err
+	}
+	if p.m.autoSplit.Revision != r.Revision {
+		return ErrRecordChanged
+	}
+	r.Revision++
+	p.m.autoSplit = r
+	return p.m.changedLocked()
+}
+
 func (p *MemoryPlane) WatchSplit(ctx context.Context, fn func()) error {
 	return p.m.watch(ctx, &memoryWatcher{split: fn})
 }

@@ -160,6 +160,8 @@ type Seed struct {
 	// Stores are the UUIDs of the stores that hold the initial replicas. Each shard is placed on up to MaxReplicas of
 	// them. The first replica, which is the preferred leader, rotates among the stores.
 	Stores []string
+	// AutoSplit turns on automatic splits.
+	AutoSplit bool
 }
 
 func (s Seed) validate() error {

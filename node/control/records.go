@@ -15,6 +15,7 @@ const (
 	keyCluster   = "/cluster"
 	keyMap       = "/map"
 	keySplit     = "/split"
+	keyAutoSplit = keySplit + "/auto" // one watch covers both
 	keyShards    = "/s/"
 	keyActual    = "/a/"
 	keyLeaders   = "/l/"

@@ -9,8 +9,8 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/shard"
 )
 
-// SplitPlane stores the record of the cluster's running or last shard split. Etcd and MemoryPlane implement it, and it is safe for
-// concurrent use.
+// SplitPlane stores the record of the cluster's running or last shard split, and that of automatic splits. Etcd and MemoryPlane
+// implement it, and it is safe for concurrent use.
 //
 // Every write is conditional on the record's revision, so it needs no controller's term: whoever acts on an outdated record fails.
 type SplitPlane interface {
@@ -22,7 +22,11 @@ type SplitPlane interface {
 	// already: the children replace the parent and inherit its placement. Errors: ErrRecordChanged, *GenError, ErrNoShard,
 	// ErrNoMap, ErrUnavailable.
 	PutSplit(ctx context.Context, r SplitRecord) error
-	// WatchSplit calls fn if the record exists, and then whenever it may have changed. When ctx ends, it returns ctx's error. fn
+	// GetAutoSplit reads the state of automatic splits. If none is stored, they are off and the revision is 0. Errors: ErrUnavailable.
+	GetAutoSplit(ctx context.Context) (AutoSplitRecord, error)
+	// PutAutoSplit stores r if r.Revision is still that record's revision. Errors: ErrRecordChanged, ErrUnavailable.
+	PutAutoSplit(ctx context.Context, r AutoSplitRecord) error
+	// WatchSplit calls fn if either record exists, and then whenever one may have changed. When ctx ends, it returns ctx's error. fn
 	// must neither block nor call the plane.
 	WatchSplit(ctx context.Context, fn func()) error
 }
@@ -58,6 +62,24 @@ func (r SplitRecord) IsOpen() bool {
 
 // IsRunning reports whether the split has work left, which excludes another split.
 func (r SplitRecord) IsRunning() bool { return r.IsOpen() || r.Phase == backend.SplitRetiring }
+
+// AutoSplitRecord holds the settings of automatic splits, and the controller's report about them.
+type AutoSplitRecord struct {
+	backend.AutoSplit
+	// WaitingSinceMS is when a due split began to wait, and ReportedMS is when Waiting was last written.
+	WaitingSinceMS int64 `json:"waiting_since_ms,omitempty"`
+	ReportedMS     int64 `json:"reported_ms,omitempty"`
+	// ResumedAfter is the heir of the last split after whose end an operator turned automatic splits on.
+	ResumedAfter uint32 `json:"resumed_after,omitempty"`
+
+	// Revision increases with every change.
+	Revision int64 `json:"-"`
+}
+
+func defaultAutoSplit(enabled bool) (r AutoSplitRecord) {
+	r.Enabled, r.MaxJobs, r.MaxBytes = enabled, 5_000_000, 8<<30
+	return r
+}
 
 // ShardMap returns the map without the placements, as nodes route by it. It returns an error unless every slot belongs to a shard
 // that exists, and the splits can have led to that.

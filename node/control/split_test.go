@@ -102,3 +102,18 @@ func TestRecordsKeepTheirBytesWithoutASplit(t *testing.T) {
 	equal(t, encodeJSON(m.record()), `{"version":1,"runs":[{"first":0,"last":4095,"shard":1}]}`)
 	equal(t, encodeJSON(m.Shards[0].record()), `{"gen":1,"replicas":[{"rid":1,"store":"a"}],"next_rid":2}`)
 }
+
+func TestOnlyTheFirstBootstrapDecidesOnAutomaticSplits(t *testing.T) {
+	both(t, func(t *testing.T, c cluster) {
+		p := bootstrapped(t, c, "a")
+		m, err := p.Map(t.Context())
+		must(t, err)
+		must(t, p.Bootstrap(t.Context(), Seed{ClusterID: m.ClusterID, Shards: 1, Stores: []string{"b"}, AutoSplit: true}))
+		splits := p.(SplitPlane)
+		r, err := splits.GetAutoSplit(t.Context())
+		must(t, err)
+		equal(t, r, defaultAutoSplit(false))
+		must(t, splits.PutAutoSplit(t.Context(), r))
+		wantError(t, splits.PutAutoSplit(t.Context(), r), ErrRecordChanged)
+	})
+}

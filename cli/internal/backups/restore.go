@@ -14,6 +14,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
+	"github.com/carillon-scheduler/carillon/internal/statename"
 	"github.com/carillon-scheduler/carillon/node"
 )
 
@@ -32,7 +33,7 @@ func restoreCommand() *cmd.Command {
 			carillon backup restore --from s3://backups/carillon/2026-01-31 --encryption-key-file backup.key --data /var/lib/carillon --shards 64`,
 		Flags: append(backupSourceFlags(),
 			flags.String("data", "New or empty data `DIRECTORY`").Required(),
-			flags.Int("shards", "`NUMBER` of shards of the new cluster, from 1 to 1024").DefaultText("as in the backup"),
+			flags.Int("shards", "`NUMBER` of shards of the new cluster, from 1 to 1024; turns automatic splits off").DefaultText("as in the backup"),
 			flags.String("data-encryption-key-file", "Encrypt the data directory with the key in `FILE`, for 'serve --encryption-key-file'"),
 		),
 		Action: cmd.Offline(restoreBackup),
@@ -87,7 +88,7 @@ func (r restoredBackup) table() [][]string {
 	return [][]string{
 		{"data directory", r.Data}, {"backup", r.BackupID}, {"recovery point", cell.Time(timestamppb.New(r.RecoveryPoint))},
 		{"new cluster", r.ClusterID}, {"shards", fmt.Sprint(r.Shards)}, {"jobs", fmt.Sprint(r.Jobs)}, {"authentication", r.AuthMode},
-		{"event consumers", fmt.Sprint(r.EventConsumers)}, {"encryption at rest", encryption},
+		{"event consumers", fmt.Sprint(r.EventConsumers)}, {"encryption at rest", encryption}, {"auto-split", statename.OnOff(r.AutoSplit)},
 	}
 }
 

@@ -41,6 +41,7 @@ func Command() *cmd.Command {
 			clusterLocalCommand(),
 			repairCommand(),
 			splitCommand(),
+			autoSplitCommand(),
 		}, operateCommands()...),
 	}
 }
@@ -138,9 +139,16 @@ func replicasText(res *carillonv1.GetClusterResponse) string {
 	}
 	text := fmt.Sprintf("%d, of which %d are learners; at most %d entries behind", all, learners, lag)
 	if unknown > 0 { // only a leader reports a shard's replicas
-		return fmt.Sprintf("unknown for %d shards without a leader; the others have %s", unknown, text)
+		return fmt.Sprintf("unknown for %s without a leader; the others have %s", shardCount(unknown), text)
 	}
 	return text
+}
+
+func shardCount(n int) string {
+	if n == 1 {
+		return "1 shard"
+	}
+	return fmt.Sprintf("%d shards", n)
 }
 
 // skewText describes how unevenly jobs are distributed over shards and, if those were requested, over tenants.
@@ -153,8 +161,10 @@ func skewText(res *carillonv1.GetClusterResponse) string {
 		return cmp.Compare(a.GetBacklog().GetJobs(), b.GetBacklog().GetJobs())
 	}
 	most, fewest := slices.MaxFunc(shards, jobs), slices.MinFunc(shards, jobs)
-	text := fmt.Sprintf("%d jobs in shard %d, %d in shard %d", most.GetBacklog().GetJobs(), most.GetId(),
-		fewest.GetBacklog().GetJobs(), fewest.GetId())
+	text := fmt.Sprintf("%d jobs in shard %d", most.GetBacklog().GetJobs(), most.GetId())
+	if len(shards) > 1 {
+		text += fmt.Sprintf(", %d in shard %d", fewest.GetBacklog().GetJobs(), fewest.GetId())
+	}
 	if len(res.GetTenants()) > 0 {
 		largest, all := res.GetTenants()[0], res.GetBacklog().GetJobs()
 		all = max(all, largest.GetJobs(), 1) // jobs come and go between the counts
@@ -162,7 +172,7 @@ func skewText(res *carillonv1.GetClusterResponse) string {
 			largest.GetJobs()*100/all)
 	}
 	if n := res.GetUncountedShards(); n > 0 {
-		text += fmt.Sprintf("; not all jobs of %d shards were counted by tenant", n)
+		text += fmt.Sprintf("; not all jobs of %s were counted by tenant", shardCount(int(n)))
 	}
 	hot := res.GetHot()
 	if list := hot.GetTenants(); len(list) > 0 && list[0].GetStarted() > 0 {

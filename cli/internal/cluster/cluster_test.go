@@ -66,8 +66,8 @@ func TestStatusOfAClusterThatIsNotWell(t *testing.T) {
 time           2026-01-01T00:00:00Z
 shards         1 of 2 have an established leader
 control plane  1 voters, 1 learners; controller n1
-replicas       unknown for 1 shards without a leader; the others have 3, of which 1 are learners; at most 90 entries behind
-skew           7 jobs in shard 1, 2 in shard 2; tenant large has 6+ of 9 jobs (66 %); not all jobs of 1 shards were counted by tenant; tenant large had 75 % of the last minute's starts; fairness key cust-42 of large had 50 %
+replicas       unknown for 1 shard without a leader; the others have 3, of which 1 are learners; at most 90 entries behind
+skew           7 jobs in shard 1, 2 in shard 2; tenant large has 6+ of 9 jobs (66 %); not all jobs of 1 shard were counted by tenant; tenant large had 75 % of the last minute's starts; fairness key cust-42 of large had 50 %
 NODE  STATE     ADDRESS  VERSION  READY  CLOCK  OFFSET  CONTROL  LEADS  REPLICAS  STARTED               LAST SEEN
 n1    draining  -        -        true   ok     0s      voter    2      2         2026-01-01T00:00:00Z  -
 n2    up        -        -        false  held   -310ms  learner  0      0         2026-01-01T00:00:00Z  -

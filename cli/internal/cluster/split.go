@@ -113,7 +113,7 @@ func followSplit(ctx context.Context, c *cmd.Call, split *carillonv1.Split) (*ca
 	return split, nil
 }
 
-// pollSplit returns the state of a split after one interval. It never calls SplitShard, which would restart a cancelled split.
+// pollSplit returns the state of a split after one interval. It calls SplitShard only as a dry run, which restarts no cancelled split.
 func pollSplit(ctx context.Context, api *client.Client, split *carillonv1.Split) (*carillonv1.Split, error) {
 	if err := poll.Sleep(ctx, poll.Interval); err != nil {
 		return nil, err
@@ -121,6 +121,12 @@ func pollSplit(ctx context.Context, api *client.Client, split *carillonv1.Split)
 	res, err := api.GetSplit(ctx, &carillonv1.GetSplitRequest{})
 	if err != nil {
 		return nil, err
+	}
+	if res.Split.GetMapVersion() > split.GetMapVersion() { // an automatic split can follow within one interval
+		past, err := api.SplitShard(ctx, &carillonv1.SplitShardRequest{Shard: split.GetShard(), DryRun: true})
+		if err == nil && past.Split.GetPhase() == splitDone {
+			return past.Split, nil
+		}
 	}
 	// The children's ids identify an attempt.
 	if !slices.EqualFunc(res.Split.GetChildren(), split.GetChildren(), func(a, b *carillonv1.SplitChild) bool { return a.Shard == b.Shard }) {
@@ -164,6 +170,9 @@ func slotsText(r *carillonv1.SlotRange) string {
 func shardMapRows(res *carillonv1.GetClusterResponse) (rows [][]string) {
 	if res.MapVersion > 0 {
 		rows = append(rows, []string{"map version", fmt.Sprint(res.MapVersion)})
+	}
+	if res.AutoSplit != nil {
+		rows = append(rows, autoSplitRows(res.AutoSplit)...)
 	}
 	if res.Split != nil {
 		rows = append(rows, []string{"split", splitText(res.Split)})

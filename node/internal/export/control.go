@@ -2,6 +2,7 @@ package export
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -20,7 +21,7 @@ import (
 
 const (
 	firstKind = carillonv1.ControlRecordKind_CONTROL_RECORD_KIND_QUEUE
-	lastKind  = carillonv1.ControlRecordKind_CONTROL_RECORD_KIND_EVENT_CONSUMER
+	lastKind  = carillonv1.ControlRecordKind_CONTROL_RECORD_KIND_AUTO_SPLIT
 )
 
 // Plane is the part of the control plane that a backup reads.
@@ -28,6 +29,7 @@ type Plane interface {
 	ListSettings(ctx context.Context, kind control.SettingKind) ([]control.Setting, error)
 	ReadAccess(ctx context.Context) (control.AccessRecords, error)
 	ListRecords(ctx context.Context, prefix string) ([]control.Record, error)
+	GetAutoSplit(ctx context.Context) (control.AutoSplitRecord, error)
 }
 
 // Control exports the records of the control plane.
@@ -77,6 +79,13 @@ func (c *Control) values(ctx context.Context, kind carillonv1.ControlRecordKind)
 		records, err := c.Plane.ReadAccess(ctx)
 		maps.DeleteFunc(records.Values, func(key string, _ []byte) bool { return !identity.IsBackedUp(key) })
 		return records.Values, err
+	case carillonv1.ControlRecordKind_CONTROL_RECORD_KIND_AUTO_SPLIT:
+		r, err := c.Plane.GetAutoSplit(ctx)
+		if err != nil || r.Revision == 0 { // an older release can restore a backup without this kind
+			return nil, err
+		}
+		value, err := json.Marshal(r.AutoSplitSettings)
+		return map[string][]byte{"auto-split": value}, err
 	default:
 		records, err := c.Plane.ListRecords(ctx, control.ConsumerRecords)
 		values := map[string][]byte{}

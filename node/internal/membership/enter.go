@@ -30,8 +30,7 @@ func (m *Member) Enter(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, controlTimeout)
 	defer cancel()
 	if m.deps.Local.Map == nil {
-		ident := m.dir.Ident()
-		if err := m.plane.Bootstrap(ctx, control.Seed{ClusterID: ident.ClusterID, Shards: m.cfg.Shards, Stores: []string{ident.StoreUUID}}); err != nil {
+		if err := m.bootstrap(ctx, []string{m.dir.Ident().StoreUUID}); err != nil {
 			return fmt.Errorf("form cluster: %w", err)
 		}
 		placed, err := m.plane.Map(ctx)
@@ -49,6 +48,11 @@ func (m *Member) Enter(ctx context.Context) error {
 	}
 	m.startSession()
 	return nil
+}
+
+// bootstrap creates the cluster on stores, unless it exists.
+func (m *Member) bootstrap(ctx context.Context, stores []string) error {
+	return m.plane.Bootstrap(ctx, control.Seed{ClusterID: m.dir.Ident().ClusterID, Shards: m.cfg.Shards, AutoSplit: m.cfg.AutoSplit, Stores: stores})
 }
 
 // beat renews the store's lease for as long as the replica loop makes progress.
@@ -123,7 +127,6 @@ func (m *Member) register(ctx context.Context) error {
 // many live stores as a shard has replicas. If several nodes try, the first one wins. The first nodes to register may share a zone,
 // so a node with a locality gives the others zonesWait to follow.
 func (m *Member) awaitMap(ctx context.Context) (*control.Map, error) {
-	ident := m.dir.Ident()
 	for began := time.Now(); ; {
 		need := min(control.MaxReplicas, len(m.cfg.Peers))
 		if m.cfg.Locality != (control.Locality{}) && time.Since(began) < zonesWait {
@@ -145,7 +148,7 @@ func (m *Member) awaitMap(ctx context.Context) (*control.Map, error) {
 		}
 		m.deps.WaitFor(fmt.Sprintf("the cluster's shards, which are created when %d nodes are running (now %d)", need, len(live)))
 		if err == nil && need > 0 && len(live) >= need {
-			err = m.plane.Bootstrap(ctx, control.Seed{ClusterID: ident.ClusterID, Shards: m.cfg.Shards, Stores: control.SeedStores(live)})
+			err = m.bootstrap(ctx, control.SeedStores(live))
 			if err == nil {
 				continue
 			}

@@ -32,8 +32,9 @@ type Config struct {
 	Join    []string
 	// Locality is recorded in the control plane at every start.
 	Locality control.Locality
-	// Shards is the number of shards of a new cluster.
+	// Shards is the number of shards of a new cluster, and AutoSplit is whether they split automatically.
 	Shards     int
+	AutoSplit  bool
 	EtcdSocket string
 	InMemory   bool
 	// Version is the version of the binary. Remedy tells the operator how to replace an unusable data directory.

@@ -10,8 +10,9 @@ import (
 // SplitCollector reads the metrics about the shard map and the running split. It is safe for concurrent use.
 type SplitCollector struct {
 	Map *shard.LiveMap
-	// Last is backend.Splitter.Last.
-	Last func() backend.Split
+	// Last and LastAuto are Last and LastAutoSplit of a backend.Splitter.
+	Last     func() backend.Split
+	LastAuto func() *backend.AutoSplit
 }
 
 // Describe sends nothing, which makes this an unchecked collector.
@@ -23,8 +24,10 @@ func (c *SplitCollector) Collect(out chan<- prometheus.Metric) {
 	gauge(out, "carillon_shards", "Shards in this node's shard map.", float64(len(m.Shards())))
 	gauge(out, "carillon_shard_map_version", "Version of this node's shard map. Each split raises it by one.", float64(m.Version()))
 	gauge(out, "carillon_split_running", "1 while a shard of the cluster is being split.", boolean(split.Phase.Running()))
-	if split.Phase.Running() {
-		gauge(out, "carillon_split_copied_ratio", "Estimated share of the shard that its slowest replica has copied. Absent unless a split is running.",
-			float64(split.CopiedPercent)/100)
+	if auto := c.LastAuto(); auto != nil {
+		gauge(out, "carillon_auto_split_enabled", "1 if shards split automatically.", boolean(auto.Enabled))
+		gauge(out, "carillon_auto_split_waiting", "1 while an automatic split is due but cannot start.", boolean(auto.Waiting != ""))
 	}
+	gauge(out, "carillon_split_copied_ratio", "Estimated share of the shard that its slowest replica has copied. 0 unless a split is running.",
+		boolean(split.Phase.Running())*float64(split.CopiedPercent)/100)
 }

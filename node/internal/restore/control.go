@@ -9,6 +9,7 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/internal/backup"
 	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/internal/split"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/consumers"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
@@ -22,6 +23,8 @@ type controlRecords struct {
 	// settings are by the key of their row in a shard. The others are by name.
 	settings, access, consumers map[string][]byte
 	mode                        access.Mode
+	// autoSplit is zero if the backup has no such record.
+	autoSplit control.AutoSplitRecord
 }
 
 func readControlRecords(ctx context.Context, source backup.Source) (_ *controlRecords, err error) {
@@ -45,6 +48,8 @@ func (c *controlRecords) add(r *carillonv1.ControlRecord) (err error) {
 		c.access[r.Name] = r.Value
 	case carillonv1.ControlRecordKind_CONTROL_RECORD_KIND_EVENT_CONSUMER:
 		c.consumers[r.Name], err = r.Value, consumers.Check(r.Value)
+	case carillonv1.ControlRecordKind_CONTROL_RECORD_KIND_AUTO_SPLIT:
+		c.autoSplit, err = split.DecodeSettings(r.Value)
 	default:
 		err = fmt.Errorf("its kind %d is unknown; use the release that made the backup, or a newer one", r.Kind)
 	}
@@ -87,6 +92,13 @@ func (r *restorer) restoreControlRecords(ctx context.Context, records *controlRe
 	}
 	if err := r.restoreConsumers(ctx, records.consumers); err != nil {
 		return err
+	}
+	if auto := records.autoSplit; auto != (control.AutoSplitRecord{}) {
+		auto.Enabled = auto.Enabled && !r.hasFixedShards
+		if err := r.plane.PutAutoSplit(ctx, auto); err != nil {
+			return err
+		}
+		r.result.AutoSplit = auto.Enabled
 	}
 	return identity.Restore(ctx, r.plane, r.dir, records.access)
 }

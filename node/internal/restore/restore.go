@@ -29,7 +29,7 @@ const maxClockLag = time.Minute
 // Options configure a restore.
 type Options struct {
 	DataDir string
-	// Shards is the number of shards of the new cluster. The default is that of the backup.
+	// Shards is the number of shards of the new cluster. The default is that of the backup. Setting it turns automatic splits off.
 	Shards int
 	// EncryptionKeyFile, if set, encrypts the new data directory. It is not the backup's key.
 	EncryptionKeyFile string
@@ -55,11 +55,13 @@ type Result struct {
 	Violations uint64 `json:"violations"`
 	// ExpiredConsumers counts the event consumers that had unread events, and must be reset.
 	ExpiredConsumers int `json:"expiredConsumers"`
+	// AutoSplit is whether the new cluster splits its shards automatically.
+	AutoSplit bool `json:"autoSplit"`
 }
 
 // Run restores source into options.DataDir. If it fails, no node starts on the directory, and Run may be called for it again.
 func Run(ctx context.Context, source backup.Source, options Options) (_ Result, err error) {
-	r := &restorer{Options: options, source: recordMetas(source), backup: source.Description()}
+	r := &restorer{Options: options, source: recordMetas(source), backup: source.Description(), hasFixedShards: options.Shards != 0}
 	r.Shards = cmp.Or(r.Shards, len(r.backup.Shards))
 	r.fatal = (&datadir.Terminator{Logger: r.Logger, Exit: r.Exit, Remedy: "restore to another disk"}).StorageFailed
 	if now := time.Now(); r.backup.Time.Sub(now) > maxClockLag {
@@ -92,6 +94,8 @@ type restorer struct {
 	source metaRecorder
 	backup backup.Description
 	fatal  func(error)
+	// hasFixedShards is true if the operator chose the number of shards.
+	hasFixedShards bool
 
 	dir    *datadir.Dir
 	engine *store.Pebble

@@ -50,14 +50,14 @@ func (d *Driver) Run(ctx context.Context) error {
 		case !d.IsController():
 			next = time.After(maxPause)
 		default:
-			d.log(ctx, d.step(ctx))
+			logRetry(ctx, d.Logger, d.step(ctx))
 			d.pause = min(max(2*d.pause, minPause), maxPause)
 			next = time.After(d.pause)
 		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-d.Follower.updated:
+		case <-d.Follower.wakeDriver:
 		case <-next:
 		}
 	}
@@ -109,13 +109,14 @@ func (d *Driver) observe(ctx context.Context) (*split.Observation, error) {
 	return o, err
 }
 
-// log reports the failure of a step, which the next step repeats.
-func (d *Driver) log(ctx context.Context, err error) {
+// logRetry reports the failure of a step, which the next step repeats.
+func logRetry(ctx context.Context, logger *slog.Logger, err error) {
 	switch {
 	case err == nil || ctx.Err() != nil:
-	case errors.Is(err, control.ErrUnavailable), errors.Is(err, control.ErrRecordChanged), errors.As(err, new(*shard.Unavailable)):
-		d.Logger.Debug("a split is waiting", "error", err)
+	case errors.Is(err, control.ErrUnavailable), errors.Is(err, control.ErrRecordChanged), errors.As(err, new(*shard.Unavailable)),
+		errors.As(err, new(*control.GenError)):
+		logger.Debug("a split is waiting", "error", err)
 	default:
-		d.Logger.Warn("a step of a split failed and will be retried", "error", err)
+		logger.Warn("a step of a split failed and will be retried", "error", err)
 	}
 }

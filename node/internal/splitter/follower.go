@@ -17,29 +17,34 @@ import (
 )
 
 const (
-	failedAlarm = "split-failed"
+	failedAlarm  = "split-failed"
+	blockedAlarm = "split-blocked"
 	// retryPause is the delay after a failure.
 	retryPause = time.Second
 )
 
 // Follower applies the control plane's split record to this node: it learns the published map, removes the replicas of retired
-// parents, and raises the alarm about a failed split.
+// parents, and raises the alarms about failed and blocked splits.
 type Follower struct {
 	observer  *Observer
+	auto      *AutoStore
 	maps      *cluster.Maps
 	placement *cluster.Placement
 	alarms    *alarm.Board
 
-	// seen has the record and the map as last read. updated wakes the Driver after each read.
-	seen    atomic.Pointer[split.Cluster]
-	updated loop.Signal
+	// seen has the record and the map as last read. Both signals follow each read.
+	seen                    atomic.Pointer[split.Cluster]
+	wakeDriver, wakeStarter loop.Signal
 	// retired counts the splits whose parents have been removed. Only Run uses it.
 	retired int
 }
 
 // NewFollower returns a Follower that knows of no split until it runs.
-func NewFollower(observer *Observer, maps *cluster.Maps, placement *cluster.Placement, alarms *alarm.Board) *Follower {
-	f := &Follower{observer: observer, maps: maps, placement: placement, alarms: alarms, updated: loop.NewSignal()}
+func NewFollower(observer *Observer, auto *AutoStore, maps *cluster.Maps, placement *cluster.Placement, alarms *alarm.Board) *Follower {
+	f := &Follower{
+		observer: observer, auto: auto, maps: maps, placement: placement, alarms: alarms,
+		wakeDriver: loop.NewSignal(), wakeStarter: loop.NewSignal(),
+	}
 	f.seen.Store(&split.Cluster{Map: maps.Current().First()})
 	return f
 }
@@ -51,6 +56,7 @@ func (f *Follower) Run(ctx context.Context) error {
 	defer watch.Wait()
 	defer cancel(nil)
 	changed := loop.NewSignal()
+	changed.Notify() // the watch does not report that the records are absent
 	watch.Go(func() { cancel(f.observer.Plane.WatchSplit(ctx, changed.Notify)) })
 	for changed.Wait(ctx) {
 		err := f.update(ctx)
@@ -75,7 +81,7 @@ func (f *Follower) update(ctx context.Context) error {
 		"the split of shard %d failed, and the shard continues to serve: %s; split it again, or dismiss this with 'carillon cluster split %[1]d --cancel'",
 		c.Record.Parent, c.Record.Message))
 	f.seen.Store(c)
-	f.updated.Notify()
+	f.wakeDriver.Notify()
 	for _, s := range c.Map.Splits()[min(f.retired, len(c.Map.Splits())):] { // oldest first, because a parent may start its children until it is removed
 		if split.IsObsolete(c.Record, c.Map, s.Parent) {
 			if err := f.placement.Retire(ctx, s.Parent); err != nil {
@@ -84,5 +90,11 @@ func (f *Follower) update(ctx context.Context) error {
 			f.retired++
 		}
 	}
+	auto, err := f.auto.read(ctx)
+	if err != nil {
+		return err
+	}
+	f.alarms.Set(blockedAlarm, auto.Blocked, auto.Waiting)
+	f.wakeStarter.Notify()
 	return nil
 }

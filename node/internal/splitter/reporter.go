@@ -7,6 +7,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/split"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/diskspace"
@@ -69,12 +70,38 @@ func (r *Reporter) ReportSplit(
 	if report.CopyBytes, err = r.sizeOf(status.Split.Heir, status.Split.Other); err != nil {
 		return nil, err
 	}
+	if report.Healthy && report.Heir == 0 { // only the policy needs it, between splits
+		if err := r.measureJobs(status.Shard, report); err != nil {
+			return nil, err
+		}
+	}
 	if id := req.Msg.VerificationId; id != "" {
 		if report.Verification, err = r.Verification(ctx, &clusterv1.VerificationRequest{Shard: req.Msg.Shard, Id: id}); err != nil {
 			return nil, err
 		}
 	}
 	return connect.NewResponse(report), nil
+}
+
+// jobKinds are the kinds of rows that a split divides. The raft log, events, audit records and settings would be as large in a child.
+var jobKinds = []byte{
+	fsm.KindJob, fsm.KindBlob, fsm.KindTimer, fsm.KindReady, fsm.KindLeased, fsm.KindHeld, fsm.KindRetrying, fsm.KindDead, fsm.KindEnded,
+	fsm.KindIdempotency,
+}
+
+// measureJobs adds a shard's split.Size to its report.
+func (r *Reporter) measureJobs(id uint32, report *split.Report) error {
+	for _, kind := range jobKinds {
+		size, err := r.Local.Engine.DiskBytes(store.AppendKey(nil, id, []byte{kind}), store.AppendKey(nil, id, []byte{kind + 1}))
+		if err != nil {
+			return err
+		}
+		report.JobBytes += size
+	}
+	return r.Local.Snapshot(id, func(rows fsm.Reader) error {
+		report.PendingJobs = split.PendingJobs(fsm.ReadMeta(rows))
+		return nil
+	})
 }
 
 // sizeOf estimates the disk space of shards. The id 0 stands for none.

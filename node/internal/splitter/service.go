@@ -2,8 +2,8 @@
 // connects it to the control plane, the shards and the other nodes.
 //
 // Every node has a [Service] for operators, a [Reporter] that describes its replicas, and a [Follower] that applies the outcome of
-// splits. A [Driver] is active only on the controller. Package node runs each Run method on one goroutine, and the other methods are
-// safe for concurrent use.
+// splits. A [Driver] and a [Starter] of automatic splits are active only on the controller. Package node runs each Run method on one
+// goroutine, and the other methods are safe for concurrent use.
 package splitter
 
 import (
@@ -19,16 +19,17 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// Service implements backend.Splitter. It only writes the record, so any node can serve it. All fields are required.
+// Service implements backend.Splitter. It only writes records, so any node can serve it. All fields are required.
 type Service struct {
 	Observer *Observer
 	Viewer   shard.Viewer
 	Follower *Follower
+	Auto     *AutoStore
 }
 
 // StartSplit plans a split, or returns the one that the shard already has.
 func (s *Service) StartSplit(ctx context.Context, req backend.SplitRequest) (backend.Split, error) {
-	return s.withRecord(ctx, func(c *split.Cluster) (backend.Split, error) {
+	return withRecord(ctx, s.Observer, func(c *split.Cluster) (backend.Split, error) {
 		past, isRetired := c.Map.SplitOf(req.Shard)
 		switch r := c.Record; {
 		case r.Parent == req.Shard && (isRetired || r.IsOpen() && r.Phase != backend.SplitCancelling):
@@ -41,7 +42,7 @@ func (s *Service) StartSplit(ctx context.Context, req backend.SplitRequest) (bac
 }
 
 func (s *Service) plan(ctx context.Context, c *split.Cluster, req backend.SplitRequest) (backend.Split, error) {
-	metas := s.readMetas(ctx, c.Map.Shards())
+	metas := readMetas(ctx, s.Viewer, c.Map.Shards())
 	if err := s.Observer.complete(ctx, c, req.Shard, ""); err != nil {
 		return backend.Split{}, err
 	}
@@ -64,11 +65,11 @@ func (s *Service) plan(ctx context.Context, c *split.Cluster, req backend.SplitR
 }
 
 // readMetas returns the current metadata of the shards. That of an unavailable shard is nil.
-func (s *Service) readMetas(ctx context.Context, ids []uint32) map[uint32]*storagev1.Meta {
+func readMetas(ctx context.Context, viewer shard.Viewer, ids []uint32) map[uint32]*storagev1.Meta {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	all := shard.All(ctx, ids, func(ctx context.Context, id uint32) (meta *storagev1.Meta) {
-		if s.Viewer.View(ctx, id, false, func(r fsm.Reader) error { meta = fsm.ReadMeta(r); return nil }) != nil {
+		if viewer.View(ctx, id, false, func(r fsm.Reader) error { meta = fsm.ReadMeta(r); return nil }) != nil {
 			return nil
 		}
 		return meta
@@ -82,7 +83,7 @@ func (s *Service) readMetas(ctx context.Context, ids []uint32) map[uint32]*stora
 
 // CancelSplit requests the end of a shard's split.
 func (s *Service) CancelSplit(ctx context.Context, id uint32) (backend.Split, error) {
-	return s.withRecord(ctx, func(c *split.Cluster) (backend.Split, error) {
+	return withRecord(ctx, s.Observer, func(c *split.Cluster) (backend.Split, error) {
 		r, err := split.Cancel(c.Record, c.Map, id)
 		if err == nil && r != c.Record {
 			err = s.Observer.Plane.PutSplit(ctx, r)
@@ -93,7 +94,7 @@ func (s *Service) CancelSplit(ctx context.Context, id uint32) (backend.Split, er
 
 // SplitStatus reads the running or last split from the control plane.
 func (s *Service) SplitStatus(ctx context.Context) (backend.Split, error) {
-	return s.withRecord(ctx, func(c *split.Cluster) (backend.Split, error) { return describe(c.Record, c.Map), nil })
+	return withRecord(ctx, s.Observer, func(c *split.Cluster) (backend.Split, error) { return describe(c.Record, c.Map), nil })
 }
 
 // Last returns the running or last split as this node last saw it.
@@ -102,11 +103,45 @@ func (s *Service) Last() backend.Split {
 	return describe(c.Record, c.Map)
 }
 
+// AutoSplit reads the state of automatic splits from the control plane.
+func (s *Service) AutoSplit(ctx context.Context) (backend.AutoSplit, error) {
+	return withRecord(ctx, s.Observer, func(*split.Cluster) (backend.AutoSplit, error) {
+		r, err := s.Auto.read(ctx)
+		return r.AutoSplit, err
+	})
+}
+
+// UpdateAutoSplit changes the settings of automatic splits.
+func (s *Service) UpdateAutoSplit(ctx context.Context, patch backend.AutoSplitPatch) (backend.AutoSplit, error) {
+	return withRecord(ctx, s.Observer, func(c *split.Cluster) (backend.AutoSplit, error) {
+		r, err := s.Auto.read(ctx)
+		if err != nil {
+			return backend.AutoSplit{}, err
+		}
+		next, err := split.Configure(r, patch, c.Record)
+		if err != nil || next == r {
+			return r.AutoSplit, err
+		}
+		if err = s.Observer.Plane.PutAutoSplit(ctx, next); err == nil {
+			_, err = s.Auto.read(ctx) // so that this node's status shows the change at once
+		}
+		return next.AutoSplit, err
+	})
+}
+
+// LastAutoSplit returns the state of automatic splits as this node last saw it, or nil.
+func (s *Service) LastAutoSplit() *backend.AutoSplit {
+	if r := s.Auto.last.Load(); r != nil {
+		return new(r.AutoSplit)
+	}
+	return nil
+}
+
 // withRecord calls do with the current record and map, and again for as long as its write meets a concurrent one.
-func (s *Service) withRecord(ctx context.Context, do func(*split.Cluster) (backend.Split, error)) (backend.Split, error) {
+func withRecord[T any](ctx context.Context, o *Observer, do func(*split.Cluster) (T, error)) (T, error) {
 	for {
-		var result backend.Split
-		c, err := s.Observer.read(ctx)
+		var result, none T
+		c, err := o.read(ctx)
 		if err == nil {
 			result, err = do(c)
 		}
@@ -115,9 +150,9 @@ func (s *Service) withRecord(ctx context.Context, do func(*split.Cluster) (backe
 			return result, nil
 		case errors.Is(err, control.ErrRecordChanged), errors.As(err, new(*control.GenError)):
 		case errors.Is(err, control.ErrUnavailable), errors.Is(err, control.ErrNoMap):
-			return backend.Split{}, &shard.Unavailable{Reason: err.Error(), RetryAfter: time.Second, Ambiguous: c != nil}
+			return none, &shard.Unavailable{Reason: err.Error(), RetryAfter: time.Second, Ambiguous: c != nil}
 		default:
-			return backend.Split{}, err
+			return none, err
 		}
 	}
 }

@@ -264,7 +264,7 @@ type GetClusterResponse struct {
 	Time *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=time,proto3" json:"time,omitempty"`
 	// The tenants with the most jobs, largest first. Set only if top_tenants was requested.
 	Tenants []*TenantLoad `protobuf:"bytes,7,rep,name=tenants,proto3" json:"tenants,omitempty"`
-	// The number of shards whose jobs were not all counted for top_tenants, because the shard has more than 200,000 jobs,
+	// The number of shards whose jobs were not all counted for top_tenants, because the shard has too many jobs,
 	// its leader did not respond, or time ran out. If it is not 0, tenants may be missing a larger tenant.
 	UncountedShards uint32 `protobuf:"varint,8,opt,name=uncounted_shards,json=uncountedShards,proto3" json:"uncounted_shards,omitempty"`
 	// The tenants and fairness keys with the most ready and recently started work. Set only if top_hot was requested.
@@ -272,7 +272,9 @@ type GetClusterResponse struct {
 	// The version of the shard map, which assigns slots to shards. Each split raises it by one.
 	MapVersion uint64 `protobuf:"varint,10,opt,name=map_version,json=mapVersion,proto3" json:"map_version,omitempty"`
 	// The running split. Unset if there is none.
-	Split         *Split `protobuf:"bytes,11,opt,name=split,proto3" json:"split,omitempty"`
+	Split *Split `protobuf:"bytes,11,opt,name=split,proto3" json:"split,omitempty"`
+	// Automatic splits, as the responding node last saw them. Unset if it has not reached the control plane yet.
+	AutoSplit     *AutoSplit `protobuf:"bytes,12,opt,name=auto_split,json=autoSplit,proto3" json:"auto_split,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -380,6 +382,13 @@ func (x *GetClusterResponse) GetMapVersion() uint64 {
 func (x *GetClusterResponse) GetSplit() *Split {
 	if x != nil {
 		return x.Split
+	}
+	return nil
+}
+
+func (x *GetClusterResponse) GetAutoSplit() *AutoSplit {
+	if x != nil {
+		return x.AutoSplit
 	}
 	return nil
 }
@@ -2618,7 +2627,7 @@ const file_carillon_v1_cluster_service_proto_rawDesc = "" +
 	"\x11GetClusterRequest\x12\x1f\n" +
 	"\vtop_tenants\x18\x01 \x01(\rR\n" +
 	"topTenants\x12\x17\n" +
-	"\atop_hot\x18\x02 \x01(\rR\x06topHot\"\xe6\x03\n" +
+	"\atop_hot\x18\x02 \x01(\rR\x06topHot\"\x9d\x04\n" +
 	"\x12GetClusterResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12'\n" +
@@ -2633,7 +2642,9 @@ const file_carillon_v1_cluster_service_proto_rawDesc = "" +
 	"\vmap_version\x18\n" +
 	" \x01(\x04R\n" +
 	"mapVersion\x12(\n" +
-	"\x05split\x18\v \x01(\v2\x12.carillon.v1.SplitR\x05split\"\x8f\x01\n" +
+	"\x05split\x18\v \x01(\v2\x12.carillon.v1.SplitR\x05split\x125\n" +
+	"\n" +
+	"auto_split\x18\f \x01(\v2\x16.carillon.v1.AutoSplitR\tautoSplit\"\x8f\x01\n" +
 	"\bHotSpots\x12.\n" +
 	"\atenants\x18\x01 \x03(\v2\x14.carillon.v1.HotSpotR\atenants\x129\n" +
 	"\rfairness_keys\x18\x02 \x03(\v2\x14.carillon.v1.HotSpotR\ffairnessKeys\x12\x18\n" +
@@ -2876,8 +2887,9 @@ var file_carillon_v1_cluster_service_proto_goTypes = []any{
 	(*AdvanceClockResponse)(nil),   // 35: carillon.v1.AdvanceClockResponse
 	(*timestamppb.Timestamp)(nil),  // 36: google.protobuf.Timestamp
 	(*Split)(nil),                  // 37: carillon.v1.Split
-	(*durationpb.Duration)(nil),    // 38: google.protobuf.Duration
-	(*SlotRange)(nil),              // 39: carillon.v1.SlotRange
+	(*AutoSplit)(nil),              // 38: carillon.v1.AutoSplit
+	(*durationpb.Duration)(nil),    // 39: google.protobuf.Duration
+	(*SlotRange)(nil),              // 40: carillon.v1.SlotRange
 }
 var file_carillon_v1_cluster_service_proto_depIdxs = []int32{
 	8,  // 0: carillon.v1.GetClusterResponse.nodes:type_name -> carillon.v1.Node
@@ -2888,62 +2900,63 @@ var file_carillon_v1_cluster_service_proto_depIdxs = []int32{
 	7,  // 5: carillon.v1.GetClusterResponse.tenants:type_name -> carillon.v1.TenantLoad
 	5,  // 6: carillon.v1.GetClusterResponse.hot:type_name -> carillon.v1.HotSpots
 	37, // 7: carillon.v1.GetClusterResponse.split:type_name -> carillon.v1.Split
-	6,  // 8: carillon.v1.HotSpots.tenants:type_name -> carillon.v1.HotSpot
-	6,  // 9: carillon.v1.HotSpots.fairness_keys:type_name -> carillon.v1.HotSpot
-	36, // 10: carillon.v1.Node.start_time:type_name -> google.protobuf.Timestamp
-	0,  // 11: carillon.v1.Node.state:type_name -> carillon.v1.StoreState
-	36, // 12: carillon.v1.Node.silent_since:type_name -> google.protobuf.Timestamp
-	1,  // 13: carillon.v1.Node.control_role:type_name -> carillon.v1.ControlRole
-	38, // 14: carillon.v1.Node.clock_offset:type_name -> google.protobuf.Duration
-	9,  // 15: carillon.v1.Node.locality:type_name -> carillon.v1.Locality
-	12, // 16: carillon.v1.Shard.backlog:type_name -> carillon.v1.Backlog
-	11, // 17: carillon.v1.Shard.members:type_name -> carillon.v1.Replica
-	36, // 18: carillon.v1.Shard.last_verified:type_name -> google.protobuf.Timestamp
-	39, // 19: carillon.v1.Shard.slots:type_name -> carillon.v1.SlotRange
-	36, // 20: carillon.v1.Backlog.oldest_waiting_time:type_name -> google.protobuf.Timestamp
-	36, // 21: carillon.v1.Alarm.since:type_name -> google.protobuf.Timestamp
-	16, // 22: carillon.v1.TransferLeaderResponse.transfers:type_name -> carillon.v1.LeaderTransfer
-	25, // 23: carillon.v1.DrainNodeResponse.change:type_name -> carillon.v1.NodeChange
-	25, // 24: carillon.v1.UndrainNodeResponse.change:type_name -> carillon.v1.NodeChange
-	25, // 25: carillon.v1.RemoveNodeResponse.change:type_name -> carillon.v1.NodeChange
-	25, // 26: carillon.v1.ReplaceStoreResponse.change:type_name -> carillon.v1.NodeChange
-	0,  // 27: carillon.v1.NodeChange.state:type_name -> carillon.v1.StoreState
-	2,  // 28: carillon.v1.VerifyClusterResponse.result:type_name -> carillon.v1.VerifyResult
-	28, // 29: carillon.v1.VerifyClusterResponse.shards:type_name -> carillon.v1.ShardVerification
-	2,  // 30: carillon.v1.ShardVerification.result:type_name -> carillon.v1.VerifyResult
-	29, // 31: carillon.v1.ShardVerification.replicas:type_name -> carillon.v1.ReplicaVerification
-	30, // 32: carillon.v1.ShardVerification.cluster_violations:type_name -> carillon.v1.Violation
-	30, // 33: carillon.v1.ReplicaVerification.violations:type_name -> carillon.v1.Violation
-	33, // 34: carillon.v1.GetClockResponse.clock:type_name -> carillon.v1.Clock
-	36, // 35: carillon.v1.Clock.time:type_name -> google.protobuf.Timestamp
-	36, // 36: carillon.v1.Clock.next_due_time:type_name -> google.protobuf.Timestamp
-	38, // 37: carillon.v1.AdvanceClockRequest.by:type_name -> google.protobuf.Duration
-	36, // 38: carillon.v1.AdvanceClockRequest.to:type_name -> google.protobuf.Timestamp
-	33, // 39: carillon.v1.AdvanceClockResponse.clock:type_name -> carillon.v1.Clock
-	36, // 40: carillon.v1.AdvanceClockResponse.goal:type_name -> google.protobuf.Timestamp
-	3,  // 41: carillon.v1.ClusterService.GetCluster:input_type -> carillon.v1.GetClusterRequest
-	14, // 42: carillon.v1.ClusterService.TransferLeader:input_type -> carillon.v1.TransferLeaderRequest
-	17, // 43: carillon.v1.ClusterService.DrainNode:input_type -> carillon.v1.DrainNodeRequest
-	18, // 44: carillon.v1.ClusterService.UndrainNode:input_type -> carillon.v1.UndrainNodeRequest
-	19, // 45: carillon.v1.ClusterService.RemoveNode:input_type -> carillon.v1.RemoveNodeRequest
-	20, // 46: carillon.v1.ClusterService.ReplaceStore:input_type -> carillon.v1.ReplaceStoreRequest
-	26, // 47: carillon.v1.ClusterService.VerifyCluster:input_type -> carillon.v1.VerifyClusterRequest
-	31, // 48: carillon.v1.ClusterService.GetClock:input_type -> carillon.v1.GetClockRequest
-	34, // 49: carillon.v1.ClusterService.AdvanceClock:input_type -> carillon.v1.AdvanceClockRequest
-	4,  // 50: carillon.v1.ClusterService.GetCluster:output_type -> carillon.v1.GetClusterResponse
-	15, // 51: carillon.v1.ClusterService.TransferLeader:output_type -> carillon.v1.TransferLeaderResponse
-	21, // 52: carillon.v1.ClusterService.DrainNode:output_type -> carillon.v1.DrainNodeResponse
-	22, // 53: carillon.v1.ClusterService.UndrainNode:output_type -> carillon.v1.UndrainNodeResponse
-	23, // 54: carillon.v1.ClusterService.RemoveNode:output_type -> carillon.v1.RemoveNodeResponse
-	24, // 55: carillon.v1.ClusterService.ReplaceStore:output_type -> carillon.v1.ReplaceStoreResponse
-	27, // 56: carillon.v1.ClusterService.VerifyCluster:output_type -> carillon.v1.VerifyClusterResponse
-	32, // 57: carillon.v1.ClusterService.GetClock:output_type -> carillon.v1.GetClockResponse
-	35, // 58: carillon.v1.ClusterService.AdvanceClock:output_type -> carillon.v1.AdvanceClockResponse
-	50, // [50:59] is the sub-list for method output_type
-	41, // [41:50] is the sub-list for method input_type
-	41, // [41:41] is the sub-list for extension type_name
-	41, // [41:41] is the sub-list for extension extendee
-	0,  // [0:41] is the sub-list for field type_name
+	38, // 8: carillon.v1.GetClusterResponse.auto_split:type_name -> carillon.v1.AutoSplit
+	6,  // 9: carillon.v1.HotSpots.tenants:type_name -> carillon.v1.HotSpot
+	6,  // 10: carillon.v1.HotSpots.fairness_keys:type_name -> carillon.v1.HotSpot
+	36, // 11: carillon.v1.Node.start_time:type_name -> google.protobuf.Timestamp
+	0,  // 12: carillon.v1.Node.state:type_name -> carillon.v1.StoreState
+	36, // 13: carillon.v1.Node.silent_since:type_name -> google.protobuf.Timestamp
+	1,  // 14: carillon.v1.Node.control_role:type_name -> carillon.v1.ControlRole
+	39, // 15: carillon.v1.Node.clock_offset:type_name -> google.protobuf.Duration
+	9,  // 16: carillon.v1.Node.locality:type_name -> carillon.v1.Locality
+	12, // 17: carillon.v1.Shard.backlog:type_name -> carillon.v1.Backlog
+	11, // 18: carillon.v1.Shard.members:type_name -> carillon.v1.Replica
+	36, // 19: carillon.v1.Shard.last_verified:type_name -> google.protobuf.Timestamp
+	40, // 20: carillon.v1.Shard.slots:type_name -> carillon.v1.SlotRange
+	36, // 21: carillon.v1.Backlog.oldest_waiting_time:type_name -> google.protobuf.Timestamp
+	36, // 22: carillon.v1.Alarm.since:type_name -> google.protobuf.Timestamp
+	16, // 23: carillon.v1.TransferLeaderResponse.transfers:type_name -> carillon.v1.LeaderTransfer
+	25, // 24: carillon.v1.DrainNodeResponse.change:type_name -> carillon.v1.NodeChange
+	25, // 25: carillon.v1.UndrainNodeResponse.change:type_name -> carillon.v1.NodeChange
+	25, // 26: carillon.v1.RemoveNodeResponse.change:type_name -> carillon.v1.NodeChange
+	25, // 27: carillon.v1.ReplaceStoreResponse.change:type_name -> carillon.v1.NodeChange
+	0,  // 28: carillon.v1.NodeChange.state:type_name -> carillon.v1.StoreState
+	2,  // 29: carillon.v1.VerifyClusterResponse.result:type_name -> carillon.v1.VerifyResult
+	28, // 30: carillon.v1.VerifyClusterResponse.shards:type_name -> carillon.v1.ShardVerification
+	2,  // 31: carillon.v1.ShardVerification.result:type_name -> carillon.v1.VerifyResult
+	29, // 32: carillon.v1.ShardVerification.replicas:type_name -> carillon.v1.ReplicaVerification
+	30, // 33: carillon.v1.ShardVerification.cluster_violations:type_name -> carillon.v1.Violation
+	30, // 34: carillon.v1.ReplicaVerification.violations:type_name -> carillon.v1.Violation
+	33, // 35: carillon.v1.GetClockResponse.clock:type_name -> carillon.v1.Clock
+	36, // 36: carillon.v1.Clock.time:type_name -> google.protobuf.Timestamp
+	36, // 37: carillon.v1.Clock.next_due_time:type_name -> google.protobuf.Timestamp
+	39, // 38: carillon.v1.AdvanceClockRequest.by:type_name -> google.protobuf.Duration
+	36, // 39: carillon.v1.AdvanceClockRequest.to:type_name -> google.protobuf.Timestamp
+	33, // 40: carillon.v1.AdvanceClockResponse.clock:type_name -> carillon.v1.Clock
+	36, // 41: carillon.v1.AdvanceClockResponse.goal:type_name -> google.protobuf.Timestamp
+	3,  // 42: carillon.v1.ClusterService.GetCluster:input_type -> carillon.v1.GetClusterRequest
+	14, // 43: carillon.v1.ClusterService.TransferLeader:input_type -> carillon.v1.TransferLeaderRequest
+	17, // 44: carillon.v1.ClusterService.DrainNode:input_type -> carillon.v1.DrainNodeRequest
+	18, // 45: carillon.v1.ClusterService.UndrainNode:input_type -> carillon.v1.UndrainNodeRequest
+	19, // 46: carillon.v1.ClusterService.RemoveNode:input_type -> carillon.v1.RemoveNodeRequest
+	20, // 47: carillon.v1.ClusterService.ReplaceStore:input_type -> carillon.v1.ReplaceStoreRequest
+	26, // 48: carillon.v1.ClusterService.VerifyCluster:input_type -> carillon.v1.VerifyClusterRequest
+	31, // 49: carillon.v1.ClusterService.GetClock:input_type -> carillon.v1.GetClockRequest
+	34, // 50: carillon.v1.ClusterService.AdvanceClock:input_type -> carillon.v1.AdvanceClockRequest
+	4,  // 51: carillon.v1.ClusterService.GetCluster:output_type -> carillon.v1.GetClusterResponse
+	15, // 52: carillon.v1.ClusterService.TransferLeader:output_type -> carillon.v1.TransferLeaderResponse
+	21, // 53: carillon.v1.ClusterService.DrainNode:output_type -> carillon.v1.DrainNodeResponse
+	22, // 54: carillon.v1.ClusterService.UndrainNode:output_type -> carillon.v1.UndrainNodeResponse
+	23, // 55: carillon.v1.ClusterService.RemoveNode:output_type -> carillon.v1.RemoveNodeResponse
+	24, // 56: carillon.v1.ClusterService.ReplaceStore:output_type -> carillon.v1.ReplaceStoreResponse
+	27, // 57: carillon.v1.ClusterService.VerifyCluster:output_type -> carillon.v1.VerifyClusterResponse
+	32, // 58: carillon.v1.ClusterService.GetClock:output_type -> carillon.v1.GetClockResponse
+	35, // 59: carillon.v1.ClusterService.AdvanceClock:output_type -> carillon.v1.AdvanceClockResponse
+	51, // [51:60] is the sub-list for method output_type
+	42, // [42:51] is the sub-list for method input_type
+	42, // [42:42] is the sub-list for extension type_name
+	42, // [42:42] is the sub-list for extension extendee
+	0,  // [0:42] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_cluster_service_proto_init() }

@@ -332,7 +332,7 @@ func (x *PriorityShares) GetFloorPercent() uint32 {
 // QueueBacklog describes a queue's pending work.
 type QueueBacklog struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Executions that are due and waiting for a worker. At most 1,000 are counted per shard.
+	// Executions that are due and waiting for a worker. About 16,000 are counted, and at least 1,000 per shard.
 	Ready uint64 `protobuf:"varint,1,opt,name=ready,proto3" json:"ready,omitempty"`
 	// Whether counting stopped early, so that ready is only a lower bound.
 	ReadyIsMore bool `protobuf:"varint,2,opt,name=ready_is_more,json=readyIsMore,proto3" json:"ready_is_more,omitempty"`
@@ -471,8 +471,8 @@ func (x *QueueBacklog) GetCountTime() *timestamppb.Timestamp {
 	return nil
 }
 
-// QueueLeft is the work that a draining queue has left, in addition to its ready executions. At most 10,000 timers,
-// leases and paused executions are examined per shard.
+// QueueLeft is the work that a draining queue has left, in addition to its ready executions. About 160,000 timers,
+// leases and paused executions are examined, and at least 10,000 per shard.
 type QueueLeft struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One-shot jobs and retries that are not due yet, and paused executions. It excludes one-shot jobs that are
@@ -848,7 +848,7 @@ type GetQueueRequest struct {
 	// Allow a stale read only from a replica that is at most this old, from 1 ms to 24 hours. An older replica does an
 	// up-to-date read instead. It implies stale. The response header Carillon-Staleness-Ms has the age of a stale read.
 	MaxStaleness *durationpb.Duration `protobuf:"bytes,5,opt,name=max_staleness,json=maxStaleness,proto3" json:"max_staleness,omitempty"`
-	// For a draining queue, count all remaining work instead of stopping after 10,000 timers and leases per shard. This
+	// For a draining queue, count all remaining work instead of stopping at the limit that QueueLeft describes. This
 	// scans the timers and leases of all queues, which takes seconds for millions of jobs.
 	CountAll bool `protobuf:"varint,3,opt,name=count_all,json=countAll,proto3" json:"count_all,omitempty"`
 	// Include the backlog of any queue, and return a queue that has executions but no settings, with version 0.

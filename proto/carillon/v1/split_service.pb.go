@@ -399,6 +399,300 @@ func (x *GetSplitResponse) GetSplit() *Split {
 	return nil
 }
 
+// GetAutoSplitRequest has no fields.
+type GetAutoSplitRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetAutoSplitRequest) Reset() {
+	*x = GetAutoSplitRequest{}
+	mi := &file_carillon_v1_split_service_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetAutoSplitRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetAutoSplitRequest) ProtoMessage() {}
+
+func (x *GetAutoSplitRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_split_service_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetAutoSplitRequest.ProtoReflect.Descriptor instead.
+func (*GetAutoSplitRequest) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_split_service_proto_rawDescGZIP(), []int{6}
+}
+
+// GetAutoSplitResponse is the result of GetAutoSplit.
+type GetAutoSplitResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The current state.
+	AutoSplit     *AutoSplit `protobuf:"bytes,1,opt,name=auto_split,json=autoSplit,proto3" json:"auto_split,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetAutoSplitResponse) Reset() {
+	*x = GetAutoSplitResponse{}
+	mi := &file_carillon_v1_split_service_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetAutoSplitResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetAutoSplitResponse) ProtoMessage() {}
+
+func (x *GetAutoSplitResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_split_service_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetAutoSplitResponse.ProtoReflect.Descriptor instead.
+func (*GetAutoSplitResponse) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_split_service_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *GetAutoSplitResponse) GetAutoSplit() *AutoSplit {
+	if x != nil {
+		return x.AutoSplit
+	}
+	return nil
+}
+
+// UpdateAutoSplitRequest is the request of UpdateAutoSplit. An unset field keeps its value.
+type UpdateAutoSplitRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Whether shards split automatically. True also ends the pause that follows a cancelled or failed split.
+	Enabled *bool `protobuf:"varint,1,opt,name=enabled,proto3,oneof" json:"enabled,omitempty"`
+	// The number of pending jobs above which a shard is split. At least 1,000.
+	MaxJobs *uint64 `protobuf:"varint,2,opt,name=max_jobs,json=maxJobs,proto3,oneof" json:"max_jobs,omitempty"`
+	// The disk space of a shard's jobs above which it is split. At least 1 MiB.
+	MaxBytes *uint64 `protobuf:"varint,3,opt,name=max_bytes,json=maxBytes,proto3,oneof" json:"max_bytes,omitempty"`
+	// Accept that automatic splits loosen the limits per fairness key of all queues, including limits that are set later.
+	LoosenKeyLimits *bool `protobuf:"varint,4,opt,name=loosen_key_limits,json=loosenKeyLimits,proto3,oneof" json:"loosen_key_limits,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *UpdateAutoSplitRequest) Reset() {
+	*x = UpdateAutoSplitRequest{}
+	mi := &file_carillon_v1_split_service_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateAutoSplitRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateAutoSplitRequest) ProtoMessage() {}
+
+func (x *UpdateAutoSplitRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_split_service_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateAutoSplitRequest.ProtoReflect.Descriptor instead.
+func (*UpdateAutoSplitRequest) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_split_service_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *UpdateAutoSplitRequest) GetEnabled() bool {
+	if x != nil && x.Enabled != nil {
+		return *x.Enabled
+	}
+	return false
+}
+
+func (x *UpdateAutoSplitRequest) GetMaxJobs() uint64 {
+	if x != nil && x.MaxJobs != nil {
+		return *x.MaxJobs
+	}
+	return 0
+}
+
+func (x *UpdateAutoSplitRequest) GetMaxBytes() uint64 {
+	if x != nil && x.MaxBytes != nil {
+		return *x.MaxBytes
+	}
+	return 0
+}
+
+func (x *UpdateAutoSplitRequest) GetLoosenKeyLimits() bool {
+	if x != nil && x.LoosenKeyLimits != nil {
+		return *x.LoosenKeyLimits
+	}
+	return false
+}
+
+// UpdateAutoSplitResponse is the result of UpdateAutoSplit.
+type UpdateAutoSplitResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The state after the change.
+	AutoSplit     *AutoSplit `protobuf:"bytes,1,opt,name=auto_split,json=autoSplit,proto3" json:"auto_split,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateAutoSplitResponse) Reset() {
+	*x = UpdateAutoSplitResponse{}
+	mi := &file_carillon_v1_split_service_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateAutoSplitResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateAutoSplitResponse) ProtoMessage() {}
+
+func (x *UpdateAutoSplitResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_split_service_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateAutoSplitResponse.ProtoReflect.Descriptor instead.
+func (*UpdateAutoSplitResponse) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_split_service_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *UpdateAutoSplitResponse) GetAutoSplit() *AutoSplit {
+	if x != nil {
+		return x.AutoSplit
+	}
+	return nil
+}
+
+// AutoSplit describes automatic splits. They divide shards that exceed a threshold, and give a cluster of more than three
+// nodes two shards per node.
+type AutoSplit struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Whether shards split automatically.
+	Enabled bool `protobuf:"varint,1,opt,name=enabled,proto3" json:"enabled,omitempty"`
+	// The number of pending jobs above which a shard is split. Default: 5,000,000.
+	MaxJobs uint64 `protobuf:"varint,2,opt,name=max_jobs,json=maxJobs,proto3" json:"max_jobs,omitempty"`
+	// The disk space of a shard's jobs above which it is split. Events and audit records do not count. Default: 8 GiB.
+	MaxBytes uint64 `protobuf:"varint,3,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
+	// Whether automatic splits may loosen limits per fairness key. Otherwise they wait while any queue has one.
+	LoosenKeyLimits bool `protobuf:"varint,4,opt,name=loosen_key_limits,json=loosenKeyLimits,proto3" json:"loosen_key_limits,omitempty"`
+	// Why a due split has not started and what to do about it, for people. Empty if no split is waiting.
+	Waiting string `protobuf:"bytes,5,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	// Whether that split needs an operator. The alarm split-blocked is then raised.
+	Blocked       bool `protobuf:"varint,6,opt,name=blocked,proto3" json:"blocked,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AutoSplit) Reset() {
+	*x = AutoSplit{}
+	mi := &file_carillon_v1_split_service_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AutoSplit) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AutoSplit) ProtoMessage() {}
+
+func (x *AutoSplit) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_split_service_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AutoSplit.ProtoReflect.Descriptor instead.
+func (*AutoSplit) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_split_service_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *AutoSplit) GetEnabled() bool {
+	if x != nil {
+		return x.Enabled
+	}
+	return false
+}
+
+func (x *AutoSplit) GetMaxJobs() uint64 {
+	if x != nil {
+		return x.MaxJobs
+	}
+	return 0
+}
+
+func (x *AutoSplit) GetMaxBytes() uint64 {
+	if x != nil {
+		return x.MaxBytes
+	}
+	return 0
+}
+
+func (x *AutoSplit) GetLoosenKeyLimits() bool {
+	if x != nil {
+		return x.LoosenKeyLimits
+	}
+	return false
+}
+
+func (x *AutoSplit) GetWaiting() string {
+	if x != nil {
+		return x.Waiting
+	}
+	return ""
+}
+
+func (x *AutoSplit) GetBlocked() bool {
+	if x != nil {
+		return x.Blocked
+	}
+	return false
+}
+
 // Split is the division of one shard into two children.
 type Split struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -430,7 +724,7 @@ type Split struct {
 
 func (x *Split) Reset() {
 	*x = Split{}
-	mi := &file_carillon_v1_split_service_proto_msgTypes[6]
+	mi := &file_carillon_v1_split_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -442,7 +736,7 @@ func (x *Split) String() string {
 func (*Split) ProtoMessage() {}
 
 func (x *Split) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_split_service_proto_msgTypes[6]
+	mi := &file_carillon_v1_split_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -455,7 +749,7 @@ func (x *Split) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Split.ProtoReflect.Descriptor instead.
 func (*Split) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_split_service_proto_rawDescGZIP(), []int{6}
+	return file_carillon_v1_split_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Split) GetShard() uint32 {
@@ -548,7 +842,7 @@ type SplitChild struct {
 
 func (x *SplitChild) Reset() {
 	*x = SplitChild{}
-	mi := &file_carillon_v1_split_service_proto_msgTypes[7]
+	mi := &file_carillon_v1_split_service_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -560,7 +854,7 @@ func (x *SplitChild) String() string {
 func (*SplitChild) ProtoMessage() {}
 
 func (x *SplitChild) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_split_service_proto_msgTypes[7]
+	mi := &file_carillon_v1_split_service_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -573,7 +867,7 @@ func (x *SplitChild) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitChild.ProtoReflect.Descriptor instead.
 func (*SplitChild) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_split_service_proto_rawDescGZIP(), []int{7}
+	return file_carillon_v1_split_service_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SplitChild) GetShard() uint32 {
@@ -603,7 +897,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_carillon_v1_split_service_proto_msgTypes[8]
+	mi := &file_carillon_v1_split_service_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -615,7 +909,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_split_service_proto_msgTypes[8]
+	mi := &file_carillon_v1_split_service_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -628,7 +922,7 @@ func (x *SlotRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotRange.ProtoReflect.Descriptor instead.
 func (*SlotRange) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_split_service_proto_rawDescGZIP(), []int{8}
+	return file_carillon_v1_split_service_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *SlotRange) GetFirst() uint32 {
@@ -663,7 +957,32 @@ const file_carillon_v1_split_service_proto_rawDesc = "" +
 	"\x05split\x18\x01 \x01(\v2\x12.carillon.v1.SplitR\x05split\"\x11\n" +
 	"\x0fGetSplitRequest\"<\n" +
 	"\x10GetSplitResponse\x12(\n" +
-	"\x05split\x18\x01 \x01(\v2\x12.carillon.v1.SplitR\x05split\"\xbd\x03\n" +
+	"\x05split\x18\x01 \x01(\v2\x12.carillon.v1.SplitR\x05split\"\x15\n" +
+	"\x13GetAutoSplitRequest\"M\n" +
+	"\x14GetAutoSplitResponse\x125\n" +
+	"\n" +
+	"auto_split\x18\x01 \x01(\v2\x16.carillon.v1.AutoSplitR\tautoSplit\"\xe7\x01\n" +
+	"\x16UpdateAutoSplitRequest\x12\x1d\n" +
+	"\aenabled\x18\x01 \x01(\bH\x00R\aenabled\x88\x01\x01\x12\x1e\n" +
+	"\bmax_jobs\x18\x02 \x01(\x04H\x01R\amaxJobs\x88\x01\x01\x12 \n" +
+	"\tmax_bytes\x18\x03 \x01(\x04H\x02R\bmaxBytes\x88\x01\x01\x12/\n" +
+	"\x11loosen_key_limits\x18\x04 \x01(\bH\x03R\x0floosenKeyLimits\x88\x01\x01B\n" +
+	"\n" +
+	"\b_enabledB\v\n" +
+	"\t_max_jobsB\f\n" +
+	"\n" +
+	"_max_bytesB\x14\n" +
+	"\x12_loosen_key_limits\"P\n" +
+	"\x17UpdateAutoSplitResponse\x125\n" +
+	"\n" +
+	"auto_split\x18\x01 \x01(\v2\x16.carillon.v1.AutoSplitR\tautoSplit\"\xbd\x01\n" +
+	"\tAutoSplit\x12\x18\n" +
+	"\aenabled\x18\x01 \x01(\bR\aenabled\x12\x19\n" +
+	"\bmax_jobs\x18\x02 \x01(\x04R\amaxJobs\x12\x1b\n" +
+	"\tmax_bytes\x18\x03 \x01(\x04R\bmaxBytes\x12*\n" +
+	"\x11loosen_key_limits\x18\x04 \x01(\bR\x0floosenKeyLimits\x12\x18\n" +
+	"\awaiting\x18\x05 \x01(\tR\awaiting\x12\x18\n" +
+	"\ablocked\x18\x06 \x01(\bR\ablocked\"\xbd\x03\n" +
 	"\x05Split\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x123\n" +
 	"\bchildren\x18\x02 \x03(\v2\x17.carillon.v1.SplitChildR\bchildren\x12\x1f\n" +
@@ -698,12 +1017,14 @@ const file_carillon_v1_split_service_proto_rawDesc = "" +
 	"\x10SPLIT_PHASE_DONE\x10\x06\x12\x1a\n" +
 	"\x16SPLIT_PHASE_CANCELLING\x10\a\x12\x19\n" +
 	"\x15SPLIT_PHASE_CANCELLED\x10\b\x12\x16\n" +
-	"\x12SPLIT_PHASE_FAILED\x10\t2\xaa\x03\n" +
+	"\x12SPLIT_PHASE_FAILED\x10\t2\xcc\x05\n" +
 	"\fSplitService\x12\x88\x01\n" +
 	"\n" +
 	"SplitShard\x12\x1e.carillon.v1.SplitShardRequest\x1a\x1f.carillon.v1.SplitShardResponse\"9ڙ*\x19\b\x06\x10\x06*\rshard/{shard}0\x018\x03P\x01\x82\xd3\xe4\x93\x02\x16:\x01*\"\x11/v1/cluster/split\x12\x90\x01\n" +
 	"\vCancelSplit\x12\x1f.carillon.v1.CancelSplitRequest\x1a .carillon.v1.CancelSplitResponse\">ڙ*\x17\b\x05\x10\x06*\rshard/{shard}0\x01P\x01\x82\xd3\xe4\x93\x02\x1d:\x01*\"\x18/v1/cluster/split/cancel\x12u\n" +
-	"\bGetSplit\x12\x1c.carillon.v1.GetSplitRequest\x1a\x1d.carillon.v1.GetSplitResponse\",ڙ*\x0f\b\x02\x10\x06*\aclusterP\x01\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/cluster/split\x1a\x05ؙ*\x80\x02BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"\bGetSplit\x12\x1c.carillon.v1.GetSplitRequest\x1a\x1d.carillon.v1.GetSplitResponse\",ڙ*\x0f\b\x02\x10\x06*\aclusterP\x01\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/cluster/split\x12\x86\x01\n" +
+	"\fGetAutoSplit\x12 .carillon.v1.GetAutoSplitRequest\x1a!.carillon.v1.GetAutoSplitResponse\"1ڙ*\x0f\b\x02\x10\x06*\aclusterP\x01\x82\xd3\xe4\x93\x02\x18\x12\x16/v1/cluster/auto-split\x12\x96\x01\n" +
+	"\x0fUpdateAutoSplit\x12#.carillon.v1.UpdateAutoSplitRequest\x1a$.carillon.v1.UpdateAutoSplitResponse\"8ڙ*\x13\b\x06\x10\x06*\acluster0\x018\x03P\x01\x82\xd3\xe4\x93\x02\x1b:\x01*2\x16/v1/cluster/auto-split\x1a\x05ؙ*\x80\x02BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_split_service_proto_rawDescOnce sync.Once
@@ -718,40 +1039,51 @@ func file_carillon_v1_split_service_proto_rawDescGZIP() []byte {
 }
 
 var file_carillon_v1_split_service_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_carillon_v1_split_service_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_carillon_v1_split_service_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_carillon_v1_split_service_proto_goTypes = []any{
-	(SplitPhase)(0),               // 0: carillon.v1.SplitPhase
-	(*SplitShardRequest)(nil),     // 1: carillon.v1.SplitShardRequest
-	(*SplitShardResponse)(nil),    // 2: carillon.v1.SplitShardResponse
-	(*CancelSplitRequest)(nil),    // 3: carillon.v1.CancelSplitRequest
-	(*CancelSplitResponse)(nil),   // 4: carillon.v1.CancelSplitResponse
-	(*GetSplitRequest)(nil),       // 5: carillon.v1.GetSplitRequest
-	(*GetSplitResponse)(nil),      // 6: carillon.v1.GetSplitResponse
-	(*Split)(nil),                 // 7: carillon.v1.Split
-	(*SplitChild)(nil),            // 8: carillon.v1.SplitChild
-	(*SlotRange)(nil),             // 9: carillon.v1.SlotRange
-	(*timestamppb.Timestamp)(nil), // 10: google.protobuf.Timestamp
+	(SplitPhase)(0),                 // 0: carillon.v1.SplitPhase
+	(*SplitShardRequest)(nil),       // 1: carillon.v1.SplitShardRequest
+	(*SplitShardResponse)(nil),      // 2: carillon.v1.SplitShardResponse
+	(*CancelSplitRequest)(nil),      // 3: carillon.v1.CancelSplitRequest
+	(*CancelSplitResponse)(nil),     // 4: carillon.v1.CancelSplitResponse
+	(*GetSplitRequest)(nil),         // 5: carillon.v1.GetSplitRequest
+	(*GetSplitResponse)(nil),        // 6: carillon.v1.GetSplitResponse
+	(*GetAutoSplitRequest)(nil),     // 7: carillon.v1.GetAutoSplitRequest
+	(*GetAutoSplitResponse)(nil),    // 8: carillon.v1.GetAutoSplitResponse
+	(*UpdateAutoSplitRequest)(nil),  // 9: carillon.v1.UpdateAutoSplitRequest
+	(*UpdateAutoSplitResponse)(nil), // 10: carillon.v1.UpdateAutoSplitResponse
+	(*AutoSplit)(nil),               // 11: carillon.v1.AutoSplit
+	(*Split)(nil),                   // 12: carillon.v1.Split
+	(*SplitChild)(nil),              // 13: carillon.v1.SplitChild
+	(*SlotRange)(nil),               // 14: carillon.v1.SlotRange
+	(*timestamppb.Timestamp)(nil),   // 15: google.protobuf.Timestamp
 }
 var file_carillon_v1_split_service_proto_depIdxs = []int32{
-	7,  // 0: carillon.v1.SplitShardResponse.split:type_name -> carillon.v1.Split
-	7,  // 1: carillon.v1.CancelSplitResponse.split:type_name -> carillon.v1.Split
-	7,  // 2: carillon.v1.GetSplitResponse.split:type_name -> carillon.v1.Split
-	8,  // 3: carillon.v1.Split.children:type_name -> carillon.v1.SplitChild
-	0,  // 4: carillon.v1.Split.phase:type_name -> carillon.v1.SplitPhase
-	10, // 5: carillon.v1.Split.start_time:type_name -> google.protobuf.Timestamp
-	10, // 6: carillon.v1.Split.end_time:type_name -> google.protobuf.Timestamp
-	9,  // 7: carillon.v1.SplitChild.slots:type_name -> carillon.v1.SlotRange
-	1,  // 8: carillon.v1.SplitService.SplitShard:input_type -> carillon.v1.SplitShardRequest
-	3,  // 9: carillon.v1.SplitService.CancelSplit:input_type -> carillon.v1.CancelSplitRequest
-	5,  // 10: carillon.v1.SplitService.GetSplit:input_type -> carillon.v1.GetSplitRequest
-	2,  // 11: carillon.v1.SplitService.SplitShard:output_type -> carillon.v1.SplitShardResponse
-	4,  // 12: carillon.v1.SplitService.CancelSplit:output_type -> carillon.v1.CancelSplitResponse
-	6,  // 13: carillon.v1.SplitService.GetSplit:output_type -> carillon.v1.GetSplitResponse
-	11, // [11:14] is the sub-list for method output_type
-	8,  // [8:11] is the sub-list for method input_type
-	8,  // [8:8] is the sub-list for extension type_name
-	8,  // [8:8] is the sub-list for extension extendee
-	0,  // [0:8] is the sub-list for field type_name
+	12, // 0: carillon.v1.SplitShardResponse.split:type_name -> carillon.v1.Split
+	12, // 1: carillon.v1.CancelSplitResponse.split:type_name -> carillon.v1.Split
+	12, // 2: carillon.v1.GetSplitResponse.split:type_name -> carillon.v1.Split
+	11, // 3: carillon.v1.GetAutoSplitResponse.auto_split:type_name -> carillon.v1.AutoSplit
+	11, // 4: carillon.v1.UpdateAutoSplitResponse.auto_split:type_name -> carillon.v1.AutoSplit
+	13, // 5: carillon.v1.Split.children:type_name -> carillon.v1.SplitChild
+	0,  // 6: carillon.v1.Split.phase:type_name -> carillon.v1.SplitPhase
+	15, // 7: carillon.v1.Split.start_time:type_name -> google.protobuf.Timestamp
+	15, // 8: carillon.v1.Split.end_time:type_name -> google.protobuf.Timestamp
+	14, // 9: carillon.v1.SplitChild.slots:type_name -> carillon.v1.SlotRange
+	1,  // 10: carillon.v1.SplitService.SplitShard:input_type -> carillon.v1.SplitShardRequest
+	3,  // 11: carillon.v1.SplitService.CancelSplit:input_type -> carillon.v1.CancelSplitRequest
+	5,  // 12: carillon.v1.SplitService.GetSplit:input_type -> carillon.v1.GetSplitRequest
+	7,  // 13: carillon.v1.SplitService.GetAutoSplit:input_type -> carillon.v1.GetAutoSplitRequest
+	9,  // 14: carillon.v1.SplitService.UpdateAutoSplit:input_type -> carillon.v1.UpdateAutoSplitRequest
+	2,  // 15: carillon.v1.SplitService.SplitShard:output_type -> carillon.v1.SplitShardResponse
+	4,  // 16: carillon.v1.SplitService.CancelSplit:output_type -> carillon.v1.CancelSplitResponse
+	6,  // 17: carillon.v1.SplitService.GetSplit:output_type -> carillon.v1.GetSplitResponse
+	8,  // 18: carillon.v1.SplitService.GetAutoSplit:output_type -> carillon.v1.GetAutoSplitResponse
+	10, // 19: carillon.v1.SplitService.UpdateAutoSplit:output_type -> carillon.v1.UpdateAutoSplitResponse
+	15, // [15:20] is the sub-list for method output_type
+	10, // [10:15] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_split_service_proto_init() }
@@ -760,13 +1092,14 @@ func file_carillon_v1_split_service_proto_init() {
 		return
 	}
 	file_carillon_v1_options_proto_init()
+	file_carillon_v1_split_service_proto_msgTypes[8].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_v1_split_service_proto_rawDesc), len(file_carillon_v1_split_service_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   9,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

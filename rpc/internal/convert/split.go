@@ -32,3 +32,13 @@ func Split(s backend.Split) *carillonv1.Split {
 		StartTime: OptionalTime(s.StartedMS), EndTime: OptionalTime(s.EndedMS),
 	}
 }
+
+// AutoSplit converts the state of automatic splits, which may be nil.
+func AutoSplit(a *backend.AutoSplit) *carillonv1.AutoSplit {
+	if a == nil {
+		return nil
+	}
+	return &carillonv1.AutoSplit{
+		Enabled: a.Enabled, MaxJobs: a.MaxJobs, MaxBytes: a.MaxBytes, LoosenKeyLimits: a.LoosenKeyLimits, Waiting: a.Waiting, Blocked: a.Blocked,
+	}
+}

@@ -65,6 +65,8 @@ func describeRequest(s *scope, req proto.Message) {
 		s.detail = fmt.Sprintf("discard_rows=%d", len(r.DiscardRows))
 	case *v1.SplitShardRequest:
 		s.detail, s.skipAudit = fmt.Sprintf("loosen_key_limits=%t", r.LoosenKeyLimits), r.DryRun
+	case *v1.UpdateAutoSplitRequest:
+		s.detail = r.String()
 	case *v1.ReleaseQuarantineRequest:
 		s.detail = "mode=" + cmp.Or(r.Mode, v1.ReleaseMode_RELEASE_MODE_DEAD_LETTERS).String()
 		if r.Until != nil {

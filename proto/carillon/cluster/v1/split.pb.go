@@ -166,7 +166,10 @@ type ReportSplitResponse struct {
 	// The free disk space above the reserve. Unset if it is unknown.
 	SpareBytes *uint64 `protobuf:"varint,11,opt,name=spare_bytes,json=spareBytes,proto3,oneof" json:"spare_bytes,omitempty"`
 	// Set if verification_id was. The digest covers both children, and a mismatch is a violation.
-	Verification  *VerificationResponse `protobuf:"bytes,12,opt,name=verification,proto3" json:"verification,omitempty"`
+	Verification *VerificationResponse `protobuf:"bytes,12,opt,name=verification,proto3" json:"verification,omitempty"`
+	// The unfinished jobs, and the part of shard_bytes that a split divides.
+	PendingJobs   uint64 `protobuf:"varint,13,opt,name=pending_jobs,json=pendingJobs,proto3" json:"pending_jobs,omitempty"`
+	JobBytes      uint64 `protobuf:"varint,14,opt,name=job_bytes,json=jobBytes,proto3" json:"job_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -285,6 +288,20 @@ func (x *ReportSplitResponse) GetVerification() *VerificationResponse {
 	return nil
 }
 
+func (x *ReportSplitResponse) GetPendingJobs() uint64 {
+	if x != nil {
+		return x.PendingJobs
+	}
+	return 0
+}
+
+func (x *ReportSplitResponse) GetJobBytes() uint64 {
+	if x != nil {
+		return x.JobBytes
+	}
+	return 0
+}
+
 var File_carillon_cluster_v1_split_proto protoreflect.FileDescriptor
 
 const file_carillon_cluster_v1_split_proto_rawDesc = "" +
@@ -293,7 +310,7 @@ const file_carillon_cluster_v1_split_proto_rawDesc = "" +
 	"\x12ReportSplitRequest\x12\x14\n" +
 	"\x05store\x18\x01 \x01(\tR\x05store\x12\x14\n" +
 	"\x05shard\x18\x02 \x01(\rR\x05shard\x12'\n" +
-	"\x0fverification_id\x18\x03 \x01(\tR\x0everificationId\"\xd1\x03\n" +
+	"\x0fverification_id\x18\x03 \x01(\tR\x0everificationId\"\x91\x04\n" +
 	"\x13ReportSplitResponse\x12\x1f\n" +
 	"\vhas_replica\x18\x01 \x01(\bR\n" +
 	"hasReplica\x12\x18\n" +
@@ -313,7 +330,9 @@ const file_carillon_cluster_v1_split_proto_rawDesc = "" +
 	" \x01(\x04R\tcopyBytes\x12$\n" +
 	"\vspare_bytes\x18\v \x01(\x04H\x00R\n" +
 	"spareBytes\x88\x01\x01\x12M\n" +
-	"\fverification\x18\f \x01(\v2).carillon.cluster.v1.VerificationResponseR\fverificationB\x0e\n" +
+	"\fverification\x18\f \x01(\v2).carillon.cluster.v1.VerificationResponseR\fverification\x12!\n" +
+	"\fpending_jobs\x18\r \x01(\x04R\vpendingJobs\x12\x1b\n" +
+	"\tjob_bytes\x18\x0e \x01(\x04R\bjobBytesB\x0e\n" +
 	"\f_spare_bytes*\xab\x01\n" +
 	"\tCopyState\x12\x1a\n" +
 	"\x16COPY_STATE_UNSPECIFIED\x10\x00\x12\x16\n" +

@@ -101,6 +101,16 @@ func (m *ReportSplitResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.JobBytes != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.JobBytes))
+		i--
+		dAtA[i] = 0x70
+	}
+	if m.PendingJobs != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.PendingJobs))
+		i--
+		dAtA[i] = 0x68
+	}
 	if m.Verification != nil {
 		size, err := m.Verification.MarshalToSizedBufferVT(dAtA[:i])
 		if err != nil {
@@ -247,6 +257,12 @@ func (m *ReportSplitResponse) SizeVT() (n int) {
 	if m.Verification != nil {
 		l = m.Verification.SizeVT()
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
+	}
+	if m.PendingJobs != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.PendingJobs))
+	}
+	if m.JobBytes != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.JobBytes))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -664,6 +680,44 @@ func (m *ReportSplitResponse) UnmarshalVT(dAtA []byte) error {
 				return err
 			}
 			iNdEx = postIndex
+		case 13:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field PendingJobs", wireType)
+			}
+			m.PendingJobs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.PendingJobs |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 14:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field JobBytes", wireType)
+			}
+			m.JobBytes = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.JobBytes |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -1106,6 +1160,44 @@ func (m *ReportSplitResponse) UnmarshalVTUnsafe(dAtA []byte) error {
 				return err
 			}
 			iNdEx = postIndex
+		case 13:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field PendingJobs", wireType)
+			}
+			m.PendingJobs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.PendingJobs |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 14:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field JobBytes", wireType)
+			}
+			m.JobBytes = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.JobBytes |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

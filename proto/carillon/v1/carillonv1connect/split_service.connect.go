@@ -40,6 +40,12 @@ const (
 	SplitServiceCancelSplitProcedure = "/carillon.v1.SplitService/CancelSplit"
 	// SplitServiceGetSplitProcedure is the fully-qualified name of the SplitService's GetSplit RPC.
 	SplitServiceGetSplitProcedure = "/carillon.v1.SplitService/GetSplit"
+	// SplitServiceGetAutoSplitProcedure is the fully-qualified name of the SplitService's GetAutoSplit
+	// RPC.
+	SplitServiceGetAutoSplitProcedure = "/carillon.v1.SplitService/GetAutoSplit"
+	// SplitServiceUpdateAutoSplitProcedure is the fully-qualified name of the SplitService's
+	// UpdateAutoSplit RPC.
+	SplitServiceUpdateAutoSplitProcedure = "/carillon.v1.SplitService/UpdateAutoSplit"
 )
 
 // SplitServiceClient is a client for the carillon.v1.SplitService service.
@@ -55,6 +61,10 @@ type SplitServiceClient interface {
 	CancelSplit(context.Context, *connect.Request[v1.CancelSplitRequest]) (*connect.Response[v1.CancelSplitResponse], error)
 	// GetSplit returns the running split, or else the most recent one.
 	GetSplit(context.Context, *connect.Request[v1.GetSplitRequest]) (*connect.Response[v1.GetSplitResponse], error)
+	// GetAutoSplit returns the settings of automatic splits, and what a due split is waiting for.
+	GetAutoSplit(context.Context, *connect.Request[v1.GetAutoSplitRequest]) (*connect.Response[v1.GetAutoSplitResponse], error)
+	// UpdateAutoSplit changes the settings of automatic splits. It does not affect a running split.
+	UpdateAutoSplit(context.Context, *connect.Request[v1.UpdateAutoSplitRequest]) (*connect.Response[v1.UpdateAutoSplitResponse], error)
 }
 
 // NewSplitServiceClient constructs a client for the carillon.v1.SplitService service. By default,
@@ -86,14 +96,28 @@ func NewSplitServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 			connect.WithSchema(splitServiceMethods.ByName("GetSplit")),
 			connect.WithClientOptions(opts...),
 		),
+		getAutoSplit: connect.NewClient[v1.GetAutoSplitRequest, v1.GetAutoSplitResponse](
+			httpClient,
+			baseURL+SplitServiceGetAutoSplitProcedure,
+			connect.WithSchema(splitServiceMethods.ByName("GetAutoSplit")),
+			connect.WithClientOptions(opts...),
+		),
+		updateAutoSplit: connect.NewClient[v1.UpdateAutoSplitRequest, v1.UpdateAutoSplitResponse](
+			httpClient,
+			baseURL+SplitServiceUpdateAutoSplitProcedure,
+			connect.WithSchema(splitServiceMethods.ByName("UpdateAutoSplit")),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
 // splitServiceClient implements SplitServiceClient.
 type splitServiceClient struct {
-	splitShard  *connect.Client[v1.SplitShardRequest, v1.SplitShardResponse]
-	cancelSplit *connect.Client[v1.CancelSplitRequest, v1.CancelSplitResponse]
-	getSplit    *connect.Client[v1.GetSplitRequest, v1.GetSplitResponse]
+	splitShard      *connect.Client[v1.SplitShardRequest, v1.SplitShardResponse]
+	cancelSplit     *connect.Client[v1.CancelSplitRequest, v1.CancelSplitResponse]
+	getSplit        *connect.Client[v1.GetSplitRequest, v1.GetSplitResponse]
+	getAutoSplit    *connect.Client[v1.GetAutoSplitRequest, v1.GetAutoSplitResponse]
+	updateAutoSplit *connect.Client[v1.UpdateAutoSplitRequest, v1.UpdateAutoSplitResponse]
 }
 
 // SplitShard calls carillon.v1.SplitService.SplitShard.
@@ -111,6 +135,16 @@ func (c *splitServiceClient) GetSplit(ctx context.Context, req *connect.Request[
 	return c.getSplit.CallUnary(ctx, req)
 }
 
+// GetAutoSplit calls carillon.v1.SplitService.GetAutoSplit.
+func (c *splitServiceClient) GetAutoSplit(ctx context.Context, req *connect.Request[v1.GetAutoSplitRequest]) (*connect.Response[v1.GetAutoSplitResponse], error) {
+	return c.getAutoSplit.CallUnary(ctx, req)
+}
+
+// UpdateAutoSplit calls carillon.v1.SplitService.UpdateAutoSplit.
+func (c *splitServiceClient) UpdateAutoSplit(ctx context.Context, req *connect.Request[v1.UpdateAutoSplitRequest]) (*connect.Response[v1.UpdateAutoSplitResponse], error) {
+	return c.updateAutoSplit.CallUnary(ctx, req)
+}
+
 // SplitServiceHandler is an implementation of the carillon.v1.SplitService service.
 type SplitServiceHandler interface {
 	// SplitShard starts a split and returns without waiting; follow it with GetSplit. For a shard that is being split or has
@@ -124,6 +158,10 @@ type SplitServiceHandler interface {
 	CancelSplit(context.Context, *connect.Request[v1.CancelSplitRequest]) (*connect.Response[v1.CancelSplitResponse], error)
 	// GetSplit returns the running split, or else the most recent one.
 	GetSplit(context.Context, *connect.Request[v1.GetSplitRequest]) (*connect.Response[v1.GetSplitResponse], error)
+	// GetAutoSplit returns the settings of automatic splits, and what a due split is waiting for.
+	GetAutoSplit(context.Context, *connect.Request[v1.GetAutoSplitRequest]) (*connect.Response[v1.GetAutoSplitResponse], error)
+	// UpdateAutoSplit changes the settings of automatic splits. It does not affect a running split.
+	UpdateAutoSplit(context.Context, *connect.Request[v1.UpdateAutoSplitRequest]) (*connect.Response[v1.UpdateAutoSplitResponse], error)
 }
 
 // NewSplitServiceHandler builds an HTTP handler from the service implementation. It returns the
@@ -151,6 +189,18 @@ func NewSplitServiceHandler(svc SplitServiceHandler, opts ...connect.HandlerOpti
 		connect.WithSchema(splitServiceMethods.ByName("GetSplit")),
 		connect.WithHandlerOptions(opts...),
 	)
+	splitServiceGetAutoSplitHandler := connect.NewUnaryHandler(
+		SplitServiceGetAutoSplitProcedure,
+		svc.GetAutoSplit,
+		connect.WithSchema(splitServiceMethods.ByName("GetAutoSplit")),
+		connect.WithHandlerOptions(opts...),
+	)
+	splitServiceUpdateAutoSplitHandler := connect.NewUnaryHandler(
+		SplitServiceUpdateAutoSplitProcedure,
+		svc.UpdateAutoSplit,
+		connect.WithSchema(splitServiceMethods.ByName("UpdateAutoSplit")),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/carillon.v1.SplitService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case SplitServiceSplitShardProcedure:
@@ -159,6 +209,10 @@ func NewSplitServiceHandler(svc SplitServiceHandler, opts ...connect.HandlerOpti
 			splitServiceCancelSplitHandler.ServeHTTP(w, r)
 		case SplitServiceGetSplitProcedure:
 			splitServiceGetSplitHandler.ServeHTTP(w, r)
+		case SplitServiceGetAutoSplitProcedure:
+			splitServiceGetAutoSplitHandler.ServeHTTP(w, r)
+		case SplitServiceUpdateAutoSplitProcedure:
+			splitServiceUpdateAutoSplitHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -178,4 +232,12 @@ func (UnimplementedSplitServiceHandler) CancelSplit(context.Context, *connect.Re
 
 func (UnimplementedSplitServiceHandler) GetSplit(context.Context, *connect.Request[v1.GetSplitRequest]) (*connect.Response[v1.GetSplitResponse], error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.SplitService.GetSplit is not implemented"))
+}
+
+func (UnimplementedSplitServiceHandler) GetAutoSplit(context.Context, *connect.Request[v1.GetAutoSplitRequest]) (*connect.Response[v1.GetAutoSplitResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.SplitService.GetAutoSplit is not implemented"))
+}
+
+func (UnimplementedSplitServiceHandler) UpdateAutoSplit(context.Context, *connect.Request[v1.UpdateAutoSplitRequest]) (*connect.Response[v1.UpdateAutoSplitResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.SplitService.UpdateAutoSplit is not implemented"))
 }

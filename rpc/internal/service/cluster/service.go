@@ -24,8 +24,9 @@ type Service struct {
 	Verifier backend.Verifier
 	Clock    backend.Timekeeper
 	Shards   shard.Sharding
-	// LastSplit must not block, because the status is needed most when the control plane is down.
-	LastSplit func() backend.Split
+	// LastSplit and LastAutoSplit must not block, because the status is needed most when the control plane is down.
+	LastSplit     func() backend.Split
+	LastAutoSplit func() *backend.AutoSplit
 }
 
 func (s *Service) GetCluster(ctx context.Context, req *carillonv1.GetClusterRequest) (*carillonv1.GetClusterResponse, error) {
@@ -91,6 +92,7 @@ func (s *Service) GetCluster(ctx context.Context, req *carillonv1.GetClusterRequ
 	}
 	slices.SortFunc(res.Shards, func(a, b *carillonv1.Shard) int { return cmp.Compare(a.Id, b.Id) })
 	addShardMap(res, shard.MapOf(s.Shards))
+	res.AutoSplit = convert.AutoSplit(s.LastAutoSplit())
 	if split := s.LastSplit(); split.Phase.Running() {
 		res.Split = convert.Split(split)
 	}

@@ -1,4 +1,4 @@
-// Package splits implements SplitService: it starts, cancels and reports the division of a shard.
+// Package splits implements SplitService: it starts, cancels and reports the division of a shard, and configures automatic splits.
 package splits
 
 import (
@@ -41,6 +41,24 @@ func (s *Service) GetSplit(ctx context.Context, _ *carillonv1.GetSplitRequest) (
 		return nil, err
 	}
 	return &carillonv1.GetSplitResponse{Split: convert.Split(split)}, nil
+}
+
+func (s *Service) GetAutoSplit(ctx context.Context, _ *carillonv1.GetAutoSplitRequest) (*carillonv1.GetAutoSplitResponse, error) {
+	auto, err := s.Splitter.AutoSplit(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return &carillonv1.GetAutoSplitResponse{AutoSplit: convert.AutoSplit(&auto)}, nil
+}
+
+func (s *Service) UpdateAutoSplit(ctx context.Context, req *carillonv1.UpdateAutoSplitRequest) (*carillonv1.UpdateAutoSplitResponse, error) {
+	auto, err := s.Splitter.UpdateAutoSplit(ctx, backend.AutoSplitPatch{
+		Enabled: req.Enabled, LoosenKeyLimits: req.LoosenKeyLimits, MaxJobs: req.MaxJobs, MaxBytes: req.MaxBytes,
+	})
+	if err != nil {
+		return nil, err
+	}
+	return &carillonv1.UpdateAutoSplitResponse{AutoSplit: convert.AutoSplit(&auto)}, nil
 }
 
 func requireShard(id uint32) error {

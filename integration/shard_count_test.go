@@ -13,11 +13,21 @@ import (
 
 const ignoredShardCount = "--shards is ignored"
 
+func TestANewNodeHasOneShardAndAutomaticSplits(t *testing.T) {
+	parallel(t)
+	s := &server{t: t, dir: t.TempDir(), addr: freeAddr(t), http: newHTTPClient(), defaultShards: true}
+	t.Cleanup(s.kill)
+	s.start()
+	s.awaitStatus("one shard and automatic splits", func(c *carillonv1.GetClusterResponse) bool {
+		return len(c.GetShards()) == 1 && c.GetAutoSplit().GetEnabled()
+	})
+}
+
 func TestANodeWithoutTheShardsFlagReturnsToSixteenShards(t *testing.T) {
 	parallel(t)
 	f := startFleet(t, 3)
 	f.nodes[0].defaultShards = true // as after an upgrade from a release whose default was 16
-	f.restartAndWipe(f.nodes[0], 16)
+	f.restartAndWipe(f.nodes[0], 16, false)
 }
 
 func TestANodeWithoutTheShardsFlagReturnsAfterSplits(t *testing.T) {
@@ -25,7 +35,7 @@ func TestANodeWithoutTheShardsFlagReturnsAfterSplits(t *testing.T) {
 	f := startDefaultFleet(t, 3)
 	f.splitWhenHealthy(1)
 	f.splitWhenHealthy(2)
-	f.restartAndWipe(f.nodes[0], 3)
+	f.restartAndWipe(f.nodes[0], 3, true)
 }
 
 func TestANodeWithTheShardsFlagReturnsAfterSplits(t *testing.T) {
@@ -33,7 +43,7 @@ func TestANodeWithTheShardsFlagReturnsAfterSplits(t *testing.T) {
 	f := startFleet(t, 3, "--shards", "2")
 	f.splitWhenHealthy(1)
 	f.splitWhenHealthy(2)
-	f.restartAndWipe(f.nodes[0], 4)
+	f.restartAndWipe(f.nodes[0], 4, false)
 }
 
 func TestOnlyAShardCountThatDoesNotMatchIsLoggedAsIgnored(t *testing.T) {
@@ -67,11 +77,12 @@ func (f *fleet) splitWhenHealthy(shard uint32) {
 
 // restartAndWipe starts a node again with the same flags, first with its data and then without. Both times it must find the cluster
 // unchanged, and log nothing about its flags.
-func (f *fleet) restartAndWipe(s *server, shards int) {
+func (f *fleet) restartAndWipe(s *server, shards int, autoSplit bool) {
 	f.t.Helper()
 	const jobs = 20
 	isComplete := func(c *carillonv1.GetClusterResponse) bool {
-		return len(c.GetNodes()) == 3 && len(c.GetShards()) == shards && whole(c) && c.GetBacklog().GetJobs() == jobs
+		return len(c.GetNodes()) == 3 && len(c.GetShards()) == shards && whole(c) && c.GetBacklog().GetJobs() == jobs &&
+			c.GetAutoSplit().GetEnabled() == autoSplit
 	}
 	s.createMany(jobs, func(i int) *carillonv1.JobSpec {
 		return &carillonv1.JobSpec{Id: fmt.Sprint("job-", i), Schedule: in(time.Hour)}

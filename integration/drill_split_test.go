@@ -13,7 +13,7 @@ import (
 )
 
 // Three nodes with one shard split to four shards under load, and no call fails. Under make drills, the cluster holds a million pending
-// jobs, and goes on to five nodes and eight shards while a node is killed during each further split.
+// jobs, and goes on to five nodes and eight shards while a node is killed during each further split. Automatic splits then take it to ten.
 func TestDrillOneShardSplitsUnderLoad(t *testing.T) {
 	parallel(t)
 	isFull, pending := drillLength(t) > 0, 2000
@@ -33,6 +33,7 @@ func TestDrillOneShardSplitsUnderLoad(t *testing.T) {
 	d.requireNoFailedCalls()
 	if isFull {
 		d.growWithKills()
+		d.growAutomatically()
 	}
 	d.load.finish()
 	d.requirePending(pending)
@@ -123,6 +124,16 @@ func (d *splitDrill) growWithKills() {
 			d.load.awaitMore()
 			victim.start()
 		})
+	}
+	d.awaitBalance()
+}
+
+// growAutomatically turns automatic splits on, and waits for two shards per node.
+func (d *splitDrill) growAutomatically() {
+	d.t.Log(d.nodes[0].cli("cluster", "auto-split", "on"))
+	var c *carillonv1.GetClusterResponse
+	if !pollLong(d.t, func() bool { c = d.nodes[0].status(); return len(c.Shards) == 2*len(d.nodes) && c.Split == nil }) {
+		d.t.Fatalf("the cluster has not reached two shards per node: %v", c)
 	}
 	d.awaitBalance()
 }

@@ -12,10 +12,12 @@ import (
 
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/client/internal/failover"
 	"github.com/carillon-scheduler/carillon/client/internal/transport"
 	"github.com/carillon-scheduler/carillon/internal/callspec"
+	"github.com/carillon-scheduler/carillon/internal/leaderhint"
 	"github.com/carillon-scheduler/carillon/internal/paging"
 	"github.com/carillon-scheduler/carillon/internal/warning"
 )
@@ -75,8 +77,11 @@ func unary[Req, Res any](ctx context.Context, c *Client, p policy, call method[R
 	// it is interrupted only a limited number of times.
 	interruptions := len(c.endpoints.URLs) - 1
 	for tries := 1; ; tries++ {
-		if c.endpoints.ProbeIsDue(time.Now()) {
+		if c.endpoints.ProbeIsDue(time.Now()) && !c.leader.AtLeader() {
 			c.spawn(c.prober.ReturnToPrimary)
+		}
+		if poll, ok := message.(interface{ GetWait() *durationpb.Duration }); ok && poll.GetWait().AsDuration() > 0 {
+			c.leader.Await(ctx)
 		}
 		at, failed := c.route(ctx, facts, message, tries)
 		if failed == nil {
@@ -86,6 +91,7 @@ func unary[Req, Res any](ctx context.Context, c *Client, p policy, call method[R
 			}
 			res, err := try(transport.WithEndpoint(ctx, c.endpoints.URLs[at]), p.try, send, req)
 			if err == nil {
+				c.leader.Observe(at, leaderhint.Read(res.Header()))
 				if isIsolated(res.Header()) || hasUnavailableItem(res.Msg) {
 					c.monitors[at].Suspect()
 				}

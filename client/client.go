@@ -38,6 +38,7 @@ type Client struct {
 	options   options
 	endpoints *failover.Endpoints
 	prober    failover.Prober
+	leader    *failover.LeaderFinder
 	// monitors and revisions have one element per endpoint.
 	monitors  []*failover.Monitor
 	revisions []*failover.Revision
@@ -128,9 +129,10 @@ func WithLogger(l *slog.Logger) Option { return func(o *options) { o.logger = l 
 func WithoutMerging() Option { return func(o *options) { o.merge = false } }
 
 // New returns a client for the nodes at address, a comma-separated list of "host:port"
-// pairs or URLs. An empty address means [DefaultAddress]. The client uses the first
-// address and fails over to the next one when a node is unavailable or stops
-// responding. An address without a scheme uses http, or https with [WithTLS].
+// pairs or URLs. An empty address means [DefaultAddress]. The client starts with the first
+// address, moves to that of the node that leads most shards, and fails over to the next
+// one when a node is unavailable or stops responding.
+// An address without a scheme uses http, or https with [WithTLS].
 //
 // New does not connect. It returns an error if an address or option is invalid.
 func New(address string, opts ...Option) (*Client, error) {
@@ -199,7 +201,8 @@ func (c *Client) connect(doer connect.HTTPClient) {
 	c.splits = carillonv1connect.NewSplitServiceClient(doer, base, opts)
 
 	c.checkHealth = connect.NewClient[emptypb.Empty, wrapperspb.Int32Value](doer, base+healthProcedure, opts).CallUnary
-	c.prober = failover.Prober{Endpoints: c.endpoints, Check: c.check, Probe: c.probe}
+	c.prober = failover.Prober{Endpoints: c.endpoints, Check: c.check, Probe: c.probe, Hint: c.fetchHint}
+	c.leader = failover.NewLeaderFinder(c.prober, c.spawn)
 	for i := range uint32(len(c.endpoints.URLs)) {
 		c.monitors = append(c.monitors, failover.NewMonitor(i, c.prober, c.spawn))
 		c.revisions = append(c.revisions, failover.NewRevision(func(ctx context.Context) (uint32, error) { return c.fetchRevision(ctx, i) }))

@@ -9,6 +9,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client/internal/failover"
 	"github.com/carillon-scheduler/carillon/client/internal/transport"
+	"github.com/carillon-scheduler/carillon/internal/leaderhint"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -30,6 +31,15 @@ func (c *Client) check(ctx context.Context, index uint32) failover.Health {
 		return min(failover.Degraded, healthOf(res, nil))
 	}
 	return healthOf(res, err)
+}
+
+// fetchHint asks a node's health service who leads.
+func (c *Client) fetchHint(ctx context.Context, index uint32) leaderhint.Hint {
+	res, err := try(transport.WithEndpoint(ctx, c.endpoints.URLs[index]), probeTimeout, c.checkHealth, &emptypb.Empty{})
+	if err != nil {
+		return ""
+	}
+	return leaderhint.Read(res.Header())
 }
 
 // probe examines a node before the client moves to it. It also calls the API, because a

@@ -199,7 +199,7 @@ func TestFullWorkerHearsOfACancelThoughItsNodeIsFrozen(t *testing.T) {
 
 // Calls of the API would count against the worker's rate limit.
 func TestAnIdleWorkerMakesOnlyHealthChecks(t *testing.T) {
-	for address, want := range map[string]int{"a,b": 20, "a": 0} {
+	for address, want := range map[string]int{"a,b": 21, "a": 0} {
 		synctest.Test(t, func(t *testing.T) {
 			p, c := withoutPings(t, address)
 			handlers(t, c, WorkerConfig{})

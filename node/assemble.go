@@ -159,6 +159,7 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 	n.assembleRepair(s, &options)
 	n.assembleSplits(s, &options)
 	if n.cfg.clustered() {
+		options.Leader = s.leaders.Hint
 		options.Connected, s.loops = s.isolation.Connected, append(s.loops, namedLoop{"isolation", s.isolation.Run})
 	}
 	options.Forming, options.HasKeyLimits = s.levels.Forming, s.settings.KeyLimits.Has

@@ -36,7 +36,8 @@ func assemble(b Backend, opts Options) (*assembly, error) {
 	a := &assembly{services: newServices(b, opts), guard: guard.New(opts.Authenticator, opts.Limiter, opts.Audit, b, opts.Logger), inflight: &capacity.Budget{}}
 	a.server, err = transport.NewServer(transport.Config{
 		Guard: a.guard, Memory: a.inflight, Logger: opts.Logger, Metrics: opts.Metrics, Tracer: spans.Tracer(opts.TracerProvider),
-		Ready: opts.Ready, Connected: opts.Connected, RequireLevel: a.services.level.RequireLevel, MaxPayloadBytes: opts.MaxPayloadBytes,
+		Ready: opts.Ready, Connected: opts.Connected, Leader: opts.Leader,
+		RequireLevel: a.services.level.RequireLevel, MaxPayloadBytes: opts.MaxPayloadBytes,
 	}, a.services.methods(opts))
 	if err == nil && opts.MetricsPage != nil {
 		a.server.MountMetrics(opts.MetricsPage)

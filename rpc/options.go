@@ -12,6 +12,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/leaderhint"
 	"github.com/carillon-scheduler/carillon/internal/roster"
 	"github.com/carillon-scheduler/carillon/internal/throughput"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
@@ -61,6 +62,8 @@ type Options struct {
 	// Connected returns a context that ends when the node is cut off from its cluster, and has ended for as long as that lasts.
 	// Calls that need a quorum then fail at once. It is nil for a single node.
 	Connected func() context.Context
+	// Leader says which node leads most shards, so that clients can move there. It must be cheap, and is nil for a single node.
+	Leader func() leaderhint.Hint
 	// ClusterID identifies the cluster in event cursors, so that the cursor of another cluster is rejected.
 	ClusterID string
 	// Consumers stores event consumers, Backups exports the cluster's data, Repairer repairs it, and Splitter splits shards. The calls
@@ -109,6 +112,9 @@ func (opts Options) withDefaults(b Backend) (Options, error) {
 	}
 	if opts.Connected == nil {
 		opts.Connected = context.Background
+	}
+	if opts.Leader == nil {
+		opts.Leader = func() leaderhint.Hint { return "" }
 	}
 	if opts.HasKeyLimits == nil {
 		opts.HasKeyLimits = func(queue string) bool { return jobs.ReadKeyLimits(b, queue) }

@@ -13,7 +13,7 @@ import (
 )
 
 // Endpoints tracks which of a cluster's addresses is in use. The client uses one until
-// it is unavailable and then moves to the next. After a failover it periodically
+// it is unavailable and then moves to the next. Unless it is at the leader, it periodically
 // probes the first address and switches back if it is healthy; otherwise a rolling
 // restart would leave all clients on the same node. It is safe for concurrent use.
 type Endpoints struct {
@@ -104,6 +104,12 @@ func (e *Endpoints) Avoid(index uint32, now time.Time) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.avoidUntil[index] = now.Add(avoidFor)
+}
+
+func (e *Endpoints) avoids(index uint32, now time.Time) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return now.Before(e.avoidUntil[index])
 }
 
 // successor returns the next endpoint that is not avoided, which may be index itself. If

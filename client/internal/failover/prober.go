@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/leaderhint"
 )
 
 // Health is the result of probing a node. Greater is better.
@@ -26,6 +28,8 @@ type Prober struct {
 	Endpoints *Endpoints
 	// Check is cheap enough to be repeated. Probe examines a node before the client moves to it.
 	Check, Probe func(ctx context.Context, index uint32) Health
+	// Hint asks a node who leads, at the cost of a Check.
+	Hint func(ctx context.Context, index uint32) leaderhint.Hint
 }
 
 // best probes the nodes other than from, and returns the healthiest. Among equals it

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/leaderhint"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 )
 
@@ -148,13 +149,39 @@ func (l *Leaders) Missing() (missing, all int) {
 // Stores returns the store of each known leader, in shard order. A store appears once for each shard that it leads. The caller
 // must not modify the slice.
 func (l *Leaders) Stores() []string {
+	stores, _ := l.cached()
+	return stores
+}
+
+// Hint says which node leads more than half of the shards.
+func (l *Leaders) Hint() leaderhint.Hint {
+	_, hint := l.cached()
+	return hint
+}
+
+func hintFor(self string, leaders []string, shards int) leaderhint.Hint {
+	led := map[string]int{}
+	for _, store := range leaders {
+		if led[store]++; 2*led[store] <= shards {
+			continue
+		}
+		if store == self {
+			return leaderhint.Self
+		}
+		return leaderhint.Other
+	}
+	return leaderhint.None
+}
+
+func (l *Leaders) cached() ([]string, leaderhint.Hint) {
 	c := &l.cache
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if now := time.Now(); now.Sub(c.at) > leaderCacheTTL {
 		c.at, c.stores = now, l.current()
+		c.hint = hintFor(l.local.Store, c.stores, len(l.local.Map.Shards()))
 	}
-	return c.stores
+	return c.stores, c.hint
 }
 
 // current is Stores without the cache.
@@ -167,11 +194,12 @@ func (l *Leaders) current() (stores []string) {
 	return stores
 }
 
-// leaderCache holds the last result of Stores.
+// leaderCache holds the last results of Stores and Hint.
 type leaderCache struct {
 	mu     sync.Mutex
 	at     time.Time
 	stores []string
+	hint   leaderhint.Hint
 }
 
 // leaderCacheTTL is how long a result of Stores is reused.

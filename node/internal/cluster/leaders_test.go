@@ -1,8 +1,11 @@
 package cluster
 
 import (
+	"strings"
 	"testing"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/leaderhint"
 )
 
 func TestAnAnnouncedLeaderExpiresUnlessItIsRepeated(t *testing.T) {
@@ -17,5 +20,15 @@ func TestAnAnnouncedLeaderExpiresUnlessItIsRepeated(t *testing.T) {
 	}
 	if l.announced(7).overrides("b", 3) || !l.announced(7).overrides("b", 2) {
 		t.Error("an announcement must override the local replica's leader only with a higher term")
+	}
+}
+
+func TestTheHintNeedsMoreThanHalfOfAllShards(t *testing.T) {
+	for leaders, want := range map[string]leaderhint.Hint{
+		"a b a a": leaderhint.Self, "b b b": leaderhint.Other, "a a b b": leaderhint.None, "a a": leaderhint.None, "": leaderhint.None,
+	} {
+		if got := hintFor("a", strings.Fields(leaders), 4); got != want {
+			t.Errorf("leaders %q: got %q, want %q", leaders, got, want)
+		}
 	}
 }

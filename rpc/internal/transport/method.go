@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/proto"
@@ -33,6 +34,8 @@ type Method struct {
 	maxBytes int
 	// report marks heartbeats and completions, for which memory is reserved.
 	report bool
+	// hintsLeader marks the calls of producers and workers. Other callers, such as a backup, gain nothing from moving to the leader.
+	hintsLeader bool
 }
 
 // message is a pointer to a generated message.
@@ -82,6 +85,7 @@ func (s *Server) mount(m *Method, schema protoreflect.MethodDescriptor) error {
 	}
 	facts, name, handle := rule.Facts, string(schema.Name()), m.call
 	m.schema, m.procedure, m.report = schema, fmt.Sprintf("/%s/%s", schema.Parent().FullName(), name), rule.IsReport
+	m.hintsLeader = slices.Contains([]protoreflect.Name{"JobService", "WorkerService", "ExchangeService"}, schema.Parent().Name())
 	m.maxBytes = cmp.Or(facts.MaxRequestBytes, s.cfg.MaxPayloadBytes*3/2+1<<20)
 	if facts.Batch {
 		m.maxBytes = limits.MaxBatchBytes

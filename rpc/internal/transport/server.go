@@ -23,6 +23,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/callspec"
+	"github.com/carillon-scheduler/carillon/internal/leaderhint"
 	"github.com/carillon-scheduler/carillon/internal/openapi"
 	"github.com/carillon-scheduler/carillon/internal/staleness"
 	"github.com/carillon-scheduler/carillon/internal/warning"
@@ -45,6 +46,8 @@ type Config struct {
 	Ready func() error
 	// Connected returns a context that ends when the node is cut off from its cluster.
 	Connected func() context.Context
+	// Leader says which node leads most shards.
+	Leader func() leaderhint.Hint
 	// RequireLevel fails, naming the call, unless every shard has reached the level.
 	RequireLevel    func(ctx context.Context, level uint32, name string) error
 	MaxPayloadBytes int
@@ -92,7 +95,7 @@ func AllowOrigins(origins []string, h http.Handler) http.Handler {
 		AllowedOrigins: origins,
 		AllowedMethods: append(connectcors.AllowedMethods(), http.MethodPut, http.MethodPatch, http.MethodDelete),
 		AllowedHeaders: append(connectcors.AllowedHeaders(), "Authorization", "X-Request-Id", "Traceparent", "Tracestate", "Idempotency-Key", guard.RedactHeader),
-		ExposedHeaders: append(connectcors.ExposedHeaders(), "X-Request-Id", "Retry-After", warning.Header, staleness.Header, isolatedHeader),
+		ExposedHeaders: append(connectcors.ExposedHeaders(), "X-Request-Id", "Retry-After", warning.Header, staleness.Header, isolatedHeader, leaderhint.Header),
 		MaxAge:         7200,
 	}).Handler(h)
 }
@@ -121,6 +124,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (s *Server) route(c *exchange, r *http.Request) {
 	if strings.HasPrefix(r.URL.Path, "/"+grpchealth.HealthV1ServiceName+"/") {
 		markIfIsolated(s.cfg.Connected(), c.Header())
+		leaderhint.Write(c.Header(), s.cfg.Leader())
 		s.serveOther(c, r)
 		return
 	}
@@ -134,8 +138,9 @@ func (s *Server) route(c *exchange, r *http.Request) {
 	if m != nil {
 		c.call.Name, c.procedure = string(m.schema.Name()), m.procedure
 		c.body.expect(m)
-	}
-	if m != nil {
+		if m.hintsLeader {
+			leaderhint.Write(c.Header(), s.cfg.Leader())
+		}
 		var end func()
 		r, end = s.startSpan(c, r, m, match.route)
 		defer end()

@@ -1,16 +1,22 @@
 package store
 
-import "unsafe"
+import (
+	"sync"
+	"unsafe"
+)
 
 // Cache holds recently written rows of all shards of one replication loop, up to a
 // size in bytes, because those are the rows read next. The shards' writes keep it
 // consistent with the engine. When it is full, it evicts the oldest row that has not
 // been used since it was last considered (second chance). Rows pinned by [Shard.Keep]
-// are stored separately and may take up to half of the budget. Only the loop's
-// goroutine may use it.
+// are stored separately and may take up to half of the budget. It is safe for
+// concurrent use.
 type Cache struct {
-	budget       int64
-	kinds        [256]bool
+	budget int64
+	kinds  [256]bool
+
+	// mu guards the rings and the shards' maps, because one shard's write can evict another's row.
+	mu           sync.Mutex
 	recent, kept ring
 }
 
@@ -49,12 +55,37 @@ func NewCache(budget int64, kinds ...byte) *Cache {
 	return c
 }
 
-// Len and Bytes say how much the cache holds.
-func (c *Cache) Len() int     { return c.recent.len + c.kept.len }
-func (c *Cache) Bytes() int64 { return c.recent.bytes + c.kept.bytes }
+// Len returns the number of cached rows.
+func (c *Cache) Len() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.recent.len + c.kept.len
+}
+
+// Bytes returns the size of the cached rows.
+func (c *Cache) Bytes() int64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.recent.bytes + c.kept.bytes
+}
+
+// admits reports whether rows of key's kind are cached. It needs no lock.
+func (c *Cache) admits(key []byte) bool { return len(key) > 0 && c.kinds[key[0]] }
+
+// has reports whether a shard's row is cached, without marking it as used.
+func (c *Cache) has(owner map[string]*cached, key []byte) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return owner[string(key)] != nil
+}
 
 // get returns a shard's cached row.
 func (c *Cache) get(owner map[string]*cached, key []byte) (value []byte, ok bool) {
+	if !c.admits(key) {
+		return nil, false
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	e, ok := owner[string(key)]
 	if !ok {
 		return nil, false
@@ -65,9 +96,11 @@ func (c *Cache) get(owner map[string]*cached, key []byte) (value []byte, ok bool
 
 // put takes ownership of key and value.
 func (c *Cache) put(owner map[string]*cached, key, value []byte) {
-	if len(key) == 0 || !c.kinds[key[0]] {
+	if !c.admits(key) {
 		return
 	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	if e, ok := owner[string(key)]; ok {
 		c.ringOf(e).bytes += int64(len(value) - len(e.value))
 		e.value, e.used = value, true
@@ -81,6 +114,8 @@ func (c *Cache) put(owner map[string]*cached, key, value []byte) {
 
 // keep pins a row as the newest kept one, and reports whether it was cached.
 func (c *Cache) keep(owner map[string]*cached, key []byte) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	e, ok := owner[string(key)]
 	if !ok {
 		return false
@@ -98,6 +133,11 @@ func (c *Cache) move(e *cached, kept bool) {
 }
 
 func (c *Cache) drop(owner map[string]*cached, key []byte) {
+	if !c.admits(key) {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	if e, ok := owner[string(key)]; ok {
 		c.remove(e)
 	}
@@ -105,9 +145,11 @@ func (c *Cache) drop(owner map[string]*cached, key []byte) {
 
 // dropRange removes a shard's rows in [start, end); nil is the end of the shard.
 func (c *Cache) dropRange(owner map[string]*cached, s span) {
-	if len(owner) == 0 || !c.holdsAny(s) {
+	if !c.holdsAny(s) {
 		return
 	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	for key, e := range owner {
 		if s.contains(unsafe.Slice(unsafe.StringData(key), len(key))) {
 			c.remove(e)
@@ -117,6 +159,8 @@ func (c *Cache) dropRange(owner map[string]*cached, s span) {
 
 // forget removes all of a shard's rows.
 func (c *Cache) forget(owner map[string]*cached) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	for _, e := range owner {
 		c.remove(e)
 	}
@@ -145,7 +189,7 @@ func (c *Cache) shrink() {
 	for c.kept.bytes > c.budget/2 {
 		c.move(c.kept.oldest, false)
 	}
-	for c.Bytes() > c.budget {
+	for c.recent.bytes+c.kept.bytes > c.budget {
 		c.remove(c.recent.unused())
 	}
 }

@@ -20,10 +20,13 @@ type overlay struct {
 	spans []span
 }
 
-// pending is a written row. A state of absent is as if the row had not been written: a later range delete covers it.
+// pending is a written row. A state of absent is as if the row had not been written: a later range delete covers it, or it
+// was created and deleted again.
 type pending struct {
 	key, value []byte
 	state      rowState
+	// mayBeNew is true if the first write set the row.
+	mayBeNew bool
 }
 
 type rowState uint8
@@ -43,7 +46,7 @@ func (s span) contains(key []byte) bool {
 
 // overlayKept is the capacity, in rows, that an overlay retains between loop
 // iterations.
-const overlayKept = 4096
+const overlayKept = 8192
 
 // overlayFewRows is the number of rows up to which reset deletes them from the index one by one. Clearing a map takes time in
 // proportion to the largest size that it ever had.
@@ -61,7 +64,7 @@ func (o *overlay) write(key, value []byte, state rowState) {
 		o.index = make(map[string]int32)
 	}
 	i := int32(len(o.rows))
-	o.rows = append(o.rows, pending{key, value, state})
+	o.rows = append(o.rows, pending{key, value, state, state == present})
 	o.order = append(o.order, i)
 	o.index[unsafe.String(unsafe.SliceData(key), len(key))] = i
 }
@@ -120,16 +123,16 @@ func (o *overlay) reset() {
 
 // bounds returns the part of order that lies in the span. Order must be sorted.
 func (o *overlay) bounds(s span) (first, last int) {
-	first = o.search(s.start)
+	first = o.search(o.order, s.start)
 	if s.end == nil {
 		return first, len(o.order)
 	}
-	return first, max(first, o.search(s.end))
+	return first, max(first, o.search(o.order, s.end))
 }
 
-// search returns the place of the first row at or after key.
-func (o *overlay) search(key []byte) int {
-	i, _ := slices.BinarySearchFunc(o.order, key, func(i int32, key []byte) int { return bytes.Compare(o.rows[i].key, key) })
+// search returns the index in order of the first row at or after key.
+func (o *overlay) search(order []int32, key []byte) int {
+	i, _ := slices.BinarySearchFunc(order, key, func(i int32, key []byte) int { return bytes.Compare(o.rows[i].key, key) })
 	return i
 }
 
@@ -146,18 +149,18 @@ func (o *overlay) sort() {
 	o.sorted = len(o.order)
 }
 
-// merge merges the arrived tail of order into its sorted head, from the back.
+// merge merges the arrived tail of order into its sorted head, from the back. It searches instead of comparing every row, because
+// the head may hold the writes of hundreds of entries, and each entry that scans merges its own.
 func (o *overlay) merge(arrived []int32) {
 	o.spare = append(o.spare[:0], arrived...)
-	head, tail := o.sorted-1, len(o.spare)-1
-	for to := len(o.order) - 1; tail >= 0; to-- {
-		if head >= 0 && o.less(o.spare[tail], o.order[head]) {
-			o.order[to] = o.order[head]
-			head--
-			continue
+	head := o.sorted
+	for tail, row := range slices.Backward(o.spare) {
+		if head > 0 && o.less(row, o.order[head-1]) {
+			at := o.search(o.order[:head], o.rows[row].key)
+			copy(o.order[at+tail+1:], o.order[at:head])
+			head = at
 		}
-		o.order[to] = o.spare[tail]
-		tail--
+		o.order[head+tail] = row
 	}
 }
 

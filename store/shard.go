@@ -14,8 +14,8 @@ var _ fsm.State = (*Shard)(nil)
 // Shard implements fsm.State for one shard. It layers the current loop iteration's
 // writes (the overlay) over the cache and the engine. In each iteration, entries are
 // applied, Flush copies the writes to the batch, the engine commits it, and Committed
-// is called. Returned keys and values stay valid and must not be modified. Only the
-// loop's goroutine may use it.
+// is called. Returned keys and values stay valid and must not be modified. One goroutine
+// at a time may use it, except for Release.
 type Shard struct {
 	committed *Reader
 	cache     *Cache
@@ -109,7 +109,7 @@ func (s *Shard) Keep(run fsm.KeyRun) {
 func (s *Shard) Holds(key []byte) bool {
 	_, state := s.overlay.get(key)
 	_, missing := s.missing[string(key)]
-	return state != absent || s.cached[string(key)] != nil || missing
+	return state != absent || s.cache.has(s.cached, key) || missing
 }
 
 // Scan calls fn for the rows in [start, end) in key order until it returns false. A
@@ -193,6 +193,8 @@ func (s *Shard) DeleteRange(start, end []byte) {
 // read has failed, Flush returns that error and the writes must be discarded.
 func (s *Shard) Flush(b Batch) error {
 	s.mustNotBeFlushed()
+	s.overlay.sort()
+	s.Together(s.dropShortLived)
 	if err := s.Err(); err != nil {
 		return err
 	}
@@ -202,7 +204,6 @@ func (s *Shard) Flush(b Batch) error {
 		b.DeleteRange(r.bounds(removed.start, removed.end))
 		s.counters.RangeDeletes++
 	}
-	s.overlay.sort()
 	for _, i := range s.overlay.order {
 		row := &s.overlay.rows[i]
 		key := r.fullKey(row.key)
@@ -217,6 +218,18 @@ func (s *Shard) Flush(b Batch) error {
 		s.counters.KeyWrites++
 	}
 	return nil
+}
+
+// dropShortLived forgets the rows that were both created and deleted since the last commit. Checking that the engine lacks a row is
+// cheaper than a tombstone, which is logged, inserted, flushed and compacted, and slows scans until then.
+func (s *Shard) dropShortLived() {
+	for _, i := range s.overlay.order {
+		if row := &s.overlay.rows[i]; row.state == deleted && row.mayBeNew && !s.cache.has(s.cached, row.key) {
+			if _, exists := s.committed.Get(row.key); !exists {
+				row.state = absent
+			}
+		}
+	}
 }
 
 // Committed tells the shard that the batch of the last Flush has been committed.

@@ -10,11 +10,11 @@
 //
 // # Concurrency
 //
-// Writes come from the replication loop. Each iteration commits one [Batch], which
-// holds raft log entries and the writes of each [Shard], the implementation of
-// fsm.State. Other goroutines read through a [Reader] on a [Snapshot].
+// Writes come from package node/replica, which commits raft log entries and the writes
+// of each [Shard], the implementation of fsm.State. Different shards may be written
+// concurrently. Other goroutines read through a [Reader] on a [Snapshot].
 //
-// Engines are safe for concurrent use. A Shard, its [Cache], a Reader, a Batch and an
+// Engines and a [Cache] are safe for concurrent use. A Shard, a Reader, a [Batch] and an
 // [Iterator] must be used by one goroutine at a time. The package's only goroutines
 // are Pebble's own, one per open database that updates its ledger, and those of
 // [Ahead.Run] until it returns.

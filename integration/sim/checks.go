@@ -180,7 +180,7 @@ func (k *checks) workedShard(n *node, r replica.Inspection) {
 		c.fail("R9: shard %d on %s: log from %d to %d, applied %d", r.Shard, n, r.LogFirst, r.LogLast, r.Applied)
 		return
 	}
-	if r.Installing || r.Applied == 0 {
+	if r.Installing || r.Applying || r.Applied == 0 {
 		return
 	}
 	k.compareWithBirth(n, r.Shard, r.Applied)

@@ -99,6 +99,7 @@ const (
 	CopyRejected
 	ChildrenDerived
 	SealMissed
+	AppliedOutsideLoop
 	allKinds
 )
 
@@ -131,6 +132,6 @@ func (k Kind) String() string {
 		"attempts timed out", "executions cancelled in bulk", "jobs deleted in bulk", "dead letters requeued", "clusters restored",
 		"repairs of rows", "repairs of counters", "paths changed",
 		"splits finished", "splits cancelled", "children split again", "copies that failed verification", "seals without a verified copy",
-		"parents removed before their children started",
+		"parents removed before their children started", "batches applied outside the loop",
 	}[k]
 }

@@ -3,6 +3,7 @@ package sim
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/mesh"
@@ -315,6 +316,9 @@ func (n *node) carryOut(turn replica.Turn) {
 	for _, in := range turn.Installs {
 		n.after(n.c.between(millisecond, 50*millisecond), func() { n.install(in) })
 	}
+	for _, a := range turn.Applies {
+		n.apply(a)
+	}
 	for _, rows := range turn.Aborts {
 		if err := rows.Abort(); err != nil {
 			n.c.fail("%s: abort import: %w", n.name, err)
@@ -332,10 +336,36 @@ func (n *node) carryOut(turn replica.Turn) {
 	for _, d := range turn.Results {
 		d.Deliver()
 	}
-	clear(n.placed)
+	if !n.isApplying() {
+		clear(n.placed)
+	}
 	if n.core == core {
 		n.poke()
 	}
+}
+
+// apply runs an Apply and reports it after separate delays, so that any other event can precede its commit or follow it.
+func (n *node) apply(a *replica.Apply) {
+	longest := int64(300)
+	if n.c.chance(20) {
+		longest = 50 * millisecond
+	}
+	n.after(n.c.between(10, longest), func() {
+		n.c.count(AppliedOutsideLoop)
+		a.Run()
+		n.after(n.c.between(10, longest), func() {
+			n.core.ApplyDone(a)
+			n.poke()
+		})
+	})
+}
+
+// isApplying reports whether the results of an Apply are outstanding.
+func (n *node) isApplying() bool {
+	return n.up() && slices.ContainsFunc(n.c.everyShard, func(shard uint32) bool {
+		at, _ := n.core.Inspect(shard)
+		return at.Applying
+	})
 }
 
 // sync completes the disk sync of the oldest waiting loop iteration.

@@ -16,6 +16,8 @@ func (c *cluster) replicaSettings() replica.Config {
 		LogBytes: tuning.LaggingLogBytes, LogTailBytes: tuning.LogTailBytes,
 		Patience: tuning.MaxQueueDelay, UrgentPatience: tuning.UrgentQueueDelay,
 		Logger: c.logger, Faults: c.cfg.Faults.Replica,
+		// The entries here are small, so lower thresholds are needed to mix all the ways of applying them.
+		DeferWrites: 32 << c.rng.IntN(9), HandOffWrites: 1 << c.rng.IntN(8),
 	}
 	cacheBytes := int64(tuning.RowCacheBytes)
 	if c.cfg.SmallLimits {

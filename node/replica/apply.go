@@ -1,104 +1,105 @@
 package replica
 
 import (
-	"encoding/binary"
 	"fmt"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/store"
-	"github.com/cespare/xxhash/v2"
+	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// applyWaiting applies, in order, the committed entries that are already durable in the local log. It stops after an
-// entry that requests a verification, because the rows must be committed exactly as that entry left them. The next
-// turn continues from there.
+// applyWaiting takes the results of an Apply that has run outside the loop, and applies the entries that belong in this turn. It
+// stops after an entry that requests a verification, because the rows must be committed exactly as that entry left them.
 func (c *Core) applyWaiting(r *replica, w *write) error {
-	if len(r.applies) == 0 {
-		return nil
-	}
-	for len(r.applies) > 0 && !r.verifying {
-		if err := c.applyEntries(r, r.applies[0], w); err != nil {
+	if a := r.applying; a != nil && a.isDone {
+		r.applying = nil
+		if err := c.finishApply(a, w); err != nil {
 			return err
 		}
-		if len(r.applies[0].Entries) == 0 {
-			r.applies = r.applies[1:]
-		}
 	}
-	if len(r.applies) == 0 {
-		r.applies = nil
-		r.log.evict(r.applied.index, c.keepInMemory(r))
-	}
-	return nil
-}
-
-// applyEntries applies the remaining entries of m and removes them from m.
-func (c *Core) applyEntries(r *replica, m *raftpb.Message, w *write) error {
-	for len(m.Entries) > 0 && !r.verifying {
-		e := m.Entries[0]
-		m.Entries = m.Entries[1:]
-		if e.GetIndex() != r.applied.index+1 {
-			panic(fmt.Sprintf("replica: shard %d: entry %d was passed to apply after entry %d", r.shard, e.GetIndex(), r.applied.index))
-		}
-		r.state.begin(r.applied.chain, e)
-		verifies, err := c.applyEntry(r, e, w.batch)
-		if err != nil {
-			return fmt.Errorf("apply entry %d: %w", e.GetIndex(), err)
-		}
-		r.applied = appliedState{position: position{index: e.GetIndex(), term: e.GetTerm()}, chain: r.state.sum()}
+	for c.applyModeOf(r) == applyInTurn {
+		a := c.newApply(r, c.stateFor(r, w.batch))
+		a.applyEntries()
 		r.appliedDirty = true
-		c.requestVerifies(r, verifies)
-		if err := c.followSplit(r, w); err != nil {
+		if err := c.finishApply(&a, w); err != nil {
 			return err
 		}
-	}
-	if len(m.Entries) > 0 {
-		return nil
-	}
-	for _, resp := range m.GetResponses() {
-		r.stepLocal(resp)
 	}
 	return nil
 }
 
-// applyEntry applies e and returns the ids of the verifications that it requests.
-func (c *Core) applyEntry(r *replica, e *raftpb.Entry, b store.Batch) (verifies []string, err error) {
-	switch e.GetType() {
-	case raftpb.EntryConfChange, raftpb.EntryConfChangeV2:
-		return nil, c.applyConfChange(r, e)
+func (c *Core) newApply(r *replica, state fsm.State) Apply {
+	return Apply{
+		replica: r, engine: c.engine, faults: &c.cfg.Faults, state: state, entries: r.backlog.entries,
+		mine: r.inflight, isLeader: r.leads(), tally: r.tally, applied: r.applied,
 	}
-	if len(e.Data) == 0 {
-		return nil, nil
+}
+
+// scheduleBacklog arranges for what a turn has left of the backlog. The turn's batch must be committed, so that it precedes that
+// of an Apply.
+func (c *Core) scheduleBacklog(r *replica) {
+	switch c.applyModeOf(r) {
+	case applyInTurn:
+		c.markDirty(r)
+	case applyOutside:
+		a := c.newApply(r, &r.state)
+		a.meta, a.rows = &storagev1.Meta{CancelledHeir: r.meta().GetCancelledHeir()}, r.rows.Counters()
+		r.applying = &a
+		c.out.Applies = append(c.out.Applies, &a)
 	}
-	mine := r.takeInflight(e)
-	entry, err := decodeEntry(mine, e)
-	if err != nil {
-		return nil, err
+}
+
+// ApplyDone reports that a.Run has returned. Applies may be reported in any order.
+func (c *Core) ApplyDone(a *Apply) {
+	a.isDone = true
+	if r := a.replica; r.gone {
+		r.rows.Release()
+	} else {
+		c.markDirty(r)
 	}
-	r.everywhere = max(r.everywhere, entry.GetEverywhere())
-	var results []fsm.Result
-	var effects fsm.Effects
-	err = guard(r.rows, func() { results, effects = c.applyCounting(r, c.stateFor(r, b), e.GetIndex(), e.GetTerm(), entry) })
-	if err != nil {
-		r.inflight = mine // its callers still need a response
-		return nil, err
+}
+
+// finishApply brings the replica and raft up to date with the entries that a has applied.
+func (c *Core) finishApply(a *Apply, w *write) error {
+	if a.err != nil {
+		return a.err
 	}
-	if len(results) != len(entry.Commands) {
-		panic(fmt.Sprintf("replica: shard %d: %d results for %d commands", r.shard, len(results), len(entry.Commands)))
+	r, entries := a.replica, a.entries[:a.count]
+	if last := entries[a.count-1]; isConfChange(last) {
+		if err := c.applyConfChange(r, last); err != nil {
+			return fmt.Errorf("apply entry %d: %w", last.GetIndex(), err)
+		}
 	}
-	c.counters.EntriesApplied++
-	c.counters.CommandsApplied += uint64(len(results))
-	if r.lead != nil && r.lead.established {
-		c.emitLeadership(r, Event{Kind: Applied, Shard: r.shard, Term: r.lead.term, Effects: &effects})
+	r.applied, r.everywhere = a.applied, max(r.everywhere, a.everywhere)
+	c.countApply(a)
+	for _, o := range a.outcomes {
+		c.reportApplied(r, o)
 	}
+	c.requestVerifies(r, a.verifies)
+	// This replaces the responses in raft's own messages, which divide the entries differently. Raft must know the exact applied
+	// index, because it reads all later entries when it campaigns, and the log may be truncated up to there.
+	r.stepLocal(&raftpb.Message{Type: raftpb.MsgStorageApplyResp.Enum(), From: new(raft.LocalApplyThread), To: &r.id, Entries: entries})
+	r.backlog.drop(a.count)
+	r.backlog.writesPerEntry = a.writes / a.count
+	r.log.evict(r.applied.index, c.keepInMemory(r))
+	return c.followSplit(r, w)
+}
+
+// reportApplied emits the effects of an entry that a leader has applied, and the results if it proposed the entry.
+func (c *Core) reportApplied(r *replica, o entryOutcome) {
+	if r.lead.established {
+		c.emitLeadership(r, Event{Kind: Applied, Shard: r.shard, Term: r.lead.term, Effects: o.effects})
+	}
+	mine := r.takeInflight(o.entry)
 	if mine == nil {
-		return effects.Verifies, nil
+		return
 	}
+	r.hasResults = true
 	for i, p := range mine.proposals {
-		c.out.Results = append(c.out.Results, Delivery{done: p.Done, result: results[i]})
+		c.out.Results = append(c.out.Results, Delivery{done: p.Done, result: o.results[i]})
 	}
 	// The proposals share the queue's backing array, which may outlive them.
 	clear(mine.proposals)
@@ -106,43 +107,6 @@ func (c *Core) applyEntry(r *replica, e *raftpb.Entry, b store.Batch) (verifies 
 		r.lead.started = true
 		c.establish(r)
 	}
-	return effects.Verifies, nil
-}
-
-// guard runs state machine code and converts to an error the failures that are not programming errors: rows that
-// cannot be read, are corrupt, or were written by a newer binary. A read error takes precedence over a panic, because
-// nothing that a machine computes after a failed read is meaningful.
-func guard(rows *store.Shard, fn func()) (err error) {
-	defer func() {
-		p := recover()
-		if ioErr := rows.Err(); ioErr != nil {
-			err = ioErr
-			return
-		}
-		switch p := p.(type) {
-		case nil:
-		case fsm.CorruptRow:
-			err = p
-		case fsm.UnsupportedLevel:
-			err = p
-		default:
-			panic(p)
-		}
-	}()
-	rows.Together(fn)
-	return nil
-}
-
-// decodeEntry decodes e. If this leader proposed it (mine is not nil), the decoded form that it kept is reused.
-func decodeEntry(mine *inflightEntry, e *raftpb.Entry) (*storagev1.Entry, error) {
-	if mine != nil {
-		return mine.entry, nil
-	}
-	entry := &storagev1.Entry{}
-	if err := entry.UnmarshalVTUnsafe(e.Data); err != nil {
-		return nil, fmt.Errorf("decode commands: %w", err)
-	}
-	return entry, nil
 }
 
 func (c *Core) applyConfChange(r *replica, e *raftpb.Entry) error {
@@ -172,59 +136,4 @@ func (c *Core) keepInMemory(r *replica) uint64 {
 		return 0
 	}
 	return c.cfg.LogCacheBytes / uint64(len(c.all))
-}
-
-// recorder is the fsm.State that a machine uses while an entry is applied. It adds every write to the hash chain.
-type recorder struct {
-	rows *store.Shard
-	hash xxhash.Digest
-}
-
-var _ fsm.State = (*recorder)(nil)
-
-// begin starts the hash of entry e, continuing from the previous value of the chain.
-func (s *recorder) begin(chain uint64, e *raftpb.Entry) {
-	s.hash.Reset()
-	s.number(chain)
-	s.number(e.GetIndex())
-	s.number(e.GetTerm())
-	s.bytes(e.Data)
-}
-
-func (s *recorder) sum() uint64 { return s.hash.Sum64() }
-
-func (s *recorder) Get(key []byte) ([]byte, bool) { return s.rows.Get(key) }
-
-func (s *recorder) Scan(start, end []byte, fn func(key, value []byte) bool) {
-	s.rows.Scan(start, end, fn)
-}
-
-func (s *recorder) Set(key, value []byte) {
-	s.bytes(key)
-	s.bytes(value)
-	s.rows.Set(key, value)
-}
-
-func (s *recorder) Delete(key []byte) {
-	s.bytes(key)
-	s.number(1)
-	s.rows.Delete(key)
-}
-
-func (s *recorder) DeleteRange(start, end []byte) {
-	s.bytes(start)
-	s.bytes(end)
-	s.number(2)
-	s.rows.DeleteRange(start, end)
-}
-
-func (s *recorder) number(v uint64) {
-	var b [8]byte
-	binary.BigEndian.PutUint64(b[:], v)
-	_, _ = s.hash.Write(b[:]) // never fails
-}
-
-func (s *recorder) bytes(v []byte) {
-	s.number(uint64(len(v)))
-	_, _ = s.hash.Write(v) // never fails
 }

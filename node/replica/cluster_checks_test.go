@@ -158,7 +158,7 @@ func (k *checks) worked(c *cluster, m *member, r *replica) {
 		c.fail("R9: shard %d on %s: truncated %d, applied %d, last %d", r.shard, m.name, l.truncated.index, r.applied.index, l.last)
 		return
 	}
-	if r.installing != nil || r.applied.index == 0 {
+	if r.installing != nil || r.applying != nil || r.applied.index == 0 {
 		return
 	}
 	at := [2]uint64{uint64(r.shard), r.applied.index}

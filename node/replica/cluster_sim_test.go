@@ -33,6 +33,7 @@ func storm(seed uint64, faults Faults) (c *cluster, err error) {
 		return nil, err
 	}
 	c.logBytes = 512 << (seed % 4)
+	c.configure = func(cfg *Config) { cfg.DeferWrites, cfg.HandOffWrites = 8*c.rng.IntN(4), c.rng.IntN(5) }
 	for range 2 {
 		if err := c.start(c.addStore()); err != nil {
 			return c, err
@@ -80,6 +81,8 @@ func (c *cluster) step() error {
 		c.read(m, shard)
 	case n < 430:
 		c.turn(m)
+	case n < 480:
+		c.apply(m)
 	case n < 620:
 		c.sync(m)
 	case n < 840:

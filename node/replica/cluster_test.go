@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -18,6 +19,8 @@ type member struct {
 	engine *store.Memory
 	core   *Core
 	waits  []Turn
+	// toRun are the Applies that have not run, and toReport those that have.
+	toRun, toReport []*Apply
 	// installs are the snapshot installations in progress. paused counts the steps for which the member is still
 	// stalled.
 	installs []Install
@@ -103,6 +106,7 @@ const (
 	leaderTransferred
 	verified
 	applyHeldBack
+	appliedOutside
 	events
 )
 
@@ -111,6 +115,7 @@ func (e event) String() string {
 		"read", "read at a follower", "frame dropped", "frame duplicated", "cut", "crash", "failed disk", "commit lost", "disk wiped",
 		"pause", "suspicion", "move", "change of a configuration", "snapshot sent", "snapshot spoiled", "snapshot installed",
 		"replica removed", "log truncated", "transfer of leadership", "look at rows", "entries held back for a look",
+		"entries applied outside a turn",
 	}[e]
 }
 
@@ -169,6 +174,7 @@ func (c *cluster) start(m *member) error {
 	cfg.Faults, cfg.LogBytes, cfg.LogTailBytes = c.faults, c.logBytes, c.logTail
 	cfg.CatchUpLogBytes = c.logBytes // small enough for storms to reach
 	m.waits, m.installs, m.paused, m.told = nil, nil, 0, map[uint32]uint64{}
+	m.toRun, m.toReport = nil, nil
 	m.life++
 	if c.configure != nil {
 		c.configure(&cfg)
@@ -254,6 +260,7 @@ func (c *cluster) turn(m *member) {
 	for _, req := range turn.Snapshots {
 		c.sendSnapshot(m, req)
 	}
+	m.toRun = append(m.toRun, turn.Applies...)
 	m.installs = append(m.installs, turn.Installs...)
 	for _, rows := range turn.Aborts {
 		if err := rows.Abort(); err != nil {
@@ -289,7 +296,7 @@ func (c *cluster) look(m *member, v Verify) {
 	if err != nil || index != v.Index || chain != v.Chain {
 		c.fail("%s: asked to look at %+v, the rows are those of %d, %x: %v", m.name, v, index, chain, err)
 	}
-	if len(m.core.byID[v.Shard].applies) > 0 {
+	if !m.core.byID[v.Shard].backlog.isEmpty() {
 		c.happened[applyHeldBack]++
 	}
 }
@@ -321,12 +328,33 @@ func (c *cluster) sync(m *member) {
 	m.core.SyncDone(turn.Seq)
 }
 
+// apply runs or reports one of the member's Applies, in any order.
+func (c *cluster) apply(m *member) {
+	if len(m.toRun)+len(m.toReport) == 0 {
+		return
+	}
+	i := c.rng.IntN(len(m.toRun) + len(m.toReport))
+	if i < len(m.toRun) {
+		c.happened[appliedOutside]++
+		m.toRun[i].Run()
+		m.toReport = append(m.toReport, m.toRun[i])
+		m.toRun = slices.Delete(m.toRun, i, i+1)
+		return
+	}
+	i -= len(m.toRun)
+	m.core.ApplyDone(m.toReport[i])
+	m.toReport = slices.Delete(m.toReport, i, i+1)
+}
+
 // round runs everything that is currently possible: turns, syncs and deliveries.
 func (c *cluster) round() {
 	for _, m := range c.members {
 		c.turn(m)
 		c.sync(m)
 		c.install(m)
+		for len(m.toRun)+len(m.toReport) > 0 {
+			c.apply(m)
+		}
 	}
 	for n := len(c.wire); n > 0; n-- {
 		c.deliver()

@@ -7,7 +7,7 @@ import (
 	"github.com/carillon-scheduler/carillon/store"
 )
 
-// write is the batch that a turn builds, with the actions that depend on its sync.
+// write is the batch that a turn or an Apply builds, with the actions that depend on its sync.
 type write struct {
 	batch   store.Batch
 	stampMS int64
@@ -21,7 +21,42 @@ type write struct {
 	// births are started after the commit.
 	births []birth
 	// apart collects the writes that an injected fault keeps out of batch. It is nil without faults.
-	apart store.Batch
+	apart  store.Batch
+	faults *Faults
+}
+
+func newWrite(engine store.Engine, batch store.Batch, faults *Faults) *write {
+	w := &write{batch: batch, faults: faults}
+	if *faults != (Faults{}) {
+		w.apart = engine.NewBatch()
+	}
+	return w
+}
+
+// setApplied puts the applied index into the batch that carries the state.
+func (w *write) setApplied(shard uint32, applied appliedState) {
+	b := w.batch
+	if w.faults.AppliedIndexApart {
+		b = w.apart
+	}
+	b.Set(rowKey(shard, fsm.KindApplied), encodeApplied(applied))
+}
+
+// flush adds a shard's uncommitted rows.
+func (w *write) flush(rows *store.Shard) error {
+	if w.faults.IdempotencyApart {
+		return rows.Flush(divertingBatch{w.batch, w.apart})
+	}
+	return rows.Flush(w.batch)
+}
+
+// commit commits the batch, and then the writes that an injected fault kept out of it.
+func (w *write) commit(engine store.Engine, sync bool) (wait func() error, err error) {
+	wait, err = engine.Commit(w.batch, sync)
+	if err == nil && w.apart != nil && w.apart.Len() > 0 {
+		_, err = engine.Commit(w.apart, false)
+	}
+	return wait, err
 }
 
 // commit writes the batch. If anything depends on its durability, commit returns a function that waits for the sync.
@@ -40,10 +75,8 @@ func (c *Core) commit(w *write) (wait func() error, err error) {
 		}
 		w.batch.Set(rowKey(r.shard, fsm.KindHardState), encodeHardState(r.hard))
 	}
-	if wait, err = c.engine.Commit(w.batch, sync); err != nil {
-		return nil, err
-	}
-	if err := c.commitApart(w.apart); err != nil {
+	c.batch = nil
+	if wait, err = w.commit(c.engine, sync); err != nil {
 		return nil, err
 	}
 	if sync {
@@ -56,15 +89,6 @@ func (c *Core) commit(w *write) (wait func() error, err error) {
 		})
 	}
 	return wait, nil
-}
-
-// commitApart commits the writes that an injected fault kept out of the turn's batch.
-func (c *Core) commitApart(apart store.Batch) error {
-	if apart == nil || apart.Len() == 0 {
-		return nil
-	}
-	_, err := c.engine.Commit(apart, false)
-	return err
 }
 
 // divertingBatch implements Faults.IdempotencyApart by diverting idempotency records to another batch.

@@ -93,6 +93,10 @@ type Config struct {
 	LogCacheBytes uint64
 	// CopyRows limits the rows that one call of Core.CopyPiece copies. The default is 250.
 	CopyRows int
+	// DeferWrites lets a follower collect committed entries until the next tick, or until they amount to about this many row
+	// writes. From about HandOffWrites, entries are applied outside the turn; see Turn.Applies. If they are 0, New does neither and
+	// NewHost uses 8,192 and 128.
+	DeferWrites, HandOffWrites int
 
 	// ReadAhead is called with the keys that a newly proposed entry will read, so that they can be prefetched. All
 	// shards share the loop, which therefore must not wait for the disk. ReadAhead must not block, and may be nil.
@@ -102,7 +106,7 @@ type Config struct {
 }
 
 // Machine is a shard's state machine: fsm.Machine, or a small one in simulations. A shard can be split only if its Machine
-// also has the Meta method of fsm.Machine.
+// also has the Meta method of fsm.Machine. The Machines of different shards may run concurrently.
 type Machine interface {
 	// Apply applies the entry at index and returns one result per command. It must be a function of state and entry.
 	Apply(s fsm.State, index uint64, e *storagev1.Entry) ([]fsm.Result, fsm.Effects)
@@ -193,6 +197,10 @@ func (c Config) Validate() error {
 		return errors.New("config: Logger is nil")
 	case c.QueueCommands < 0:
 		return fmt.Errorf("config: QueueCommands is %d", c.QueueCommands)
+	case c.DeferWrites < 0 || c.DeferWrites > maxLagWrites:
+		return fmt.Errorf("config: DeferWrites is %d, outside 0 to %d", c.DeferWrites, maxLagWrites)
+	case c.HandOffWrites < 0:
+		return fmt.Errorf("config: HandOffWrites is %d", c.HandOffWrites)
 	case c.CopyRows < 0:
 		return fmt.Errorf("config: CopyRows is %d", c.CopyRows)
 	case c.QueueBytes != 0 && c.QueueBytes < MaxCommandBytes:

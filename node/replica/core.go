@@ -25,6 +25,8 @@ type Core struct {
 	dirty []*replica
 
 	seq uint64
+	// batch is kept for the next turn if it is still empty. Most turns write nothing, and a new batch is expensive.
+	batch store.Batch
 	// unsynced are the turns that are waiting for their sync, oldest first.
 	unsynced []unsynced
 	out      Turn
@@ -214,6 +216,7 @@ func (c *Core) Step(from string, m PeerMessage) {
 	if r.lead != nil && m.Message.GetType() == raftpb.MsgReadIndex {
 		r.lead.noteRead(m.Message.GetFrom())
 	}
+	r.backlog.noteMessage(m.Message)
 	// An error means that raft dropped the message, which it may.
 	_ = r.node.Step(m.Message)
 	c.markDirty(r)
@@ -326,11 +329,12 @@ func (c *Core) Turn(stampMS int64) (turn Turn, err error) {
 	work := c.dirty
 	c.dirty, c.worked = c.worked[:0], work
 	slices.SortFunc(work, byShard)
-	c.shareTurn(work)
-	w := &write{batch: c.engine.NewBatch(), stampMS: stampMS}
-	if c.cfg.Faults != (Faults{}) {
-		w.apart = c.engine.NewBatch()
+	c.shareTurn()
+	if c.batch == nil {
+		c.batch = c.engine.NewBatch()
 	}
+	w := newWrite(c.engine, c.batch, &c.cfg.Faults)
+	w.stampMS = stampMS
 	for _, r := range work {
 		r.dirty = false
 		if err := c.drive(r, w); err != nil {
@@ -348,6 +352,7 @@ func (c *Core) Turn(stampMS int64) (turn Turn, err error) {
 	}
 	for _, r := range work {
 		r.committed()
+		c.scheduleBacklog(r)
 	}
 	for _, born := range w.births {
 		if err := c.startChildren(born); err != nil {
@@ -361,9 +366,9 @@ func (c *Core) Turn(stampMS int64) (turn Turn, err error) {
 }
 
 // shareTurn divides a turn's budget for new work among the shards that have some queued.
-func (c *Core) shareTurn(work []*replica) {
+func (c *Core) shareTurn() {
 	shards := 0
-	for _, r := range work {
+	for _, r := range c.all {
 		if len(r.queue.accepted.waiting) > 0 {
 			c.acceptedMS = c.nowMS
 		}

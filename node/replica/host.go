@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -62,7 +63,7 @@ type HostConfig struct {
 	// OnSealed is called for each Sealed event, on the loop goroutine, and must not block. It may be nil.
 	OnSealed func(parent uint32, s SplitStatus)
 	// Room returns the capacity for new work: how many bytes may be admitted until the next call, or math.MaxInt for
-	// no limit. busy is the fraction of the time since the previous call that the loop spent working. Room is called
+	// no limit. busy is the time spent on turns and Applies since the previous call, as a fraction of at most 1. Room is called
 	// four times a second while there is work, on a goroutine of its own. If nil, only the engine's pressure limits
 	// new work.
 	Room func(busy float64) int
@@ -78,6 +79,7 @@ type Host struct {
 	cfg  HostConfig
 	core *Core
 	mail *mailbox
+	pool applyPool
 	// syncs carries turns to waitForSyncs, and durable carries the results back. Both can buffer all turns in flight.
 	syncs   chan Turn
 	durable chan synced
@@ -85,7 +87,7 @@ type Host struct {
 	imports chan importJob
 	// turned holds a token if a turn has written something since the engine's pressure was last sampled.
 	turned chan struct{}
-	// worked is the total time, in nanoseconds, spent on turns and on reading rows ahead of them.
+	// worked is the total time, in nanoseconds, spent on turns, on Applies and on reading rows ahead of them.
 	worked atomic.Int64
 	// syncing is when the current wait for a sync started, in monotonic nanoseconds since began. It is 0 if there is
 	// none.
@@ -122,6 +124,8 @@ func NewHost(cfg HostConfig, engine store.Engine, replicas []ReplicaState) (*Hos
 		return nil, errors.New("config: Now is nil")
 	}
 	setDefault(&cfg.StopTimeout, 5*time.Second)
+	setDefault(&cfg.DeferWrites, hostDeferWrites)
+	setDefault(&cfg.HandOffWrites, hostHandOffWrites)
 	volume := engine.Metrics().Volume
 	cfg.LogBytes, cfg.LogTailBytes = volume.Scale(cfg.LogBytes), volume.Scale(cfg.LogTailBytes)
 	core, err := New(cfg.Config, engine, replicas)
@@ -132,6 +136,7 @@ func NewHost(cfg HostConfig, engine store.Engine, replicas []ReplicaState) (*Hos
 		cfg: cfg, core: core, mail: newMailbox(), statuses: make(map[uint32]Status, len(core.all)),
 		syncs: make(chan Turn, maxTurnsInFlight), durable: make(chan synced, maxTurnsInFlight),
 		imports: make(chan importJob, maxImportJobs), turned: make(chan struct{}, 1), began: time.Now(),
+		pool: applyPool{queue: make(chan pooledApply, maxQueuedApplies)},
 	}
 	for _, r := range core.all {
 		h.statuses[r.shard] = core.statusOf(r)
@@ -287,12 +292,19 @@ func (h *Host) Run(ctx context.Context) error {
 	var g errgroup.Group
 	g.Go(h.waitForSyncs)
 	g.Go(h.doImports)
+	for range runtime.GOMAXPROCS(0) {
+		g.Go(func() error {
+			h.pool.work(h.runApply)
+			return nil
+		})
+	}
 	g.Go(func() error { return h.watchPressure(watching, engine) })
 	g.Go(func() error {
 		defer unwatch()
 		defer close(h.syncs)
 		defer close(h.imports)
 		defer h.failPending()
+		defer h.pool.close()
 		return h.loop(ctx)
 	})
 	return g.Wait()

@@ -166,6 +166,13 @@ type removal struct {
 	// written and durable track the progress of the tombstone.
 	written, durable bool
 	done             []func(error)
+	// applying is the Apply that the replica had when it was removed, if any.
+	applying *Apply
+}
+
+// canDelete reports whether the tombstone is durable, and neither a snapshot nor an Apply can still write the replica's rows.
+func (c *Core) canDelete(gone *removal) bool {
+	return gone.durable && !c.installs[gone.shard] && (gone.applying == nil || gone.applying.isDone)
 }
 
 // Add starts a replica that was created at run time and read by Load.
@@ -200,7 +207,7 @@ func (c *Core) Remove(shard uint32, done func(error)) {
 		c.deliverDone(done, ErrNoReplica)
 		return
 	}
-	gone := &removal{shard: shard, next: r.id + 1, done: []func(error){done}}
+	gone := &removal{shard: shard, next: r.id + 1, done: []func(error){done}, applying: r.applying}
 	c.removals = append(c.removals, gone)
 	r.gone = true
 	r.rows.Release()
@@ -228,11 +235,10 @@ func (c *Core) removalOf(shard uint32) *removal {
 	return nil
 }
 
-// driveRemovals writes the tombstones of removed replicas. It deletes a replica's rows once the tombstone is durable
-// and no snapshot is being installed over them.
+// driveRemovals writes the tombstones of removed replicas, and later deletes their rows.
 func (c *Core) driveRemovals(w *write) error {
 	c.removals = slices.DeleteFunc(c.removals, func(gone *removal) bool {
-		if !gone.durable || c.installs[gone.shard] {
+		if !c.canDelete(gone) {
 			return false
 		}
 		w.batch.DeleteRange(store.Span(gone.shard))
@@ -262,6 +268,6 @@ func (c *Core) driveRemovals(w *write) error {
 // removalsWait reports whether a turn could advance a removal.
 func (c *Core) removalsWait() bool {
 	return slices.ContainsFunc(c.removals, func(gone *removal) bool {
-		return !gone.written || gone.durable && !c.installs[gone.shard]
+		return !gone.written || c.canDelete(gone)
 	})
 }

@@ -16,6 +16,7 @@ func (h *Host) loop(ctx context.Context) error {
 	stop := ctx.Done()
 	var deadline <-chan time.Time
 	for {
+		h.pool.awaitOverdue()
 		h.mail.drain(h.core)
 		busy := h.core.HasWork() && h.core.InFlight() < maxTurnsInFlight
 		if busy {
@@ -152,6 +153,9 @@ func (h *Host) turn() error {
 	}
 	for _, d := range turn.Results {
 		d.Deliver()
+	}
+	for _, a := range turn.Applies {
+		h.pool.start(a)
 	}
 	took := time.Since(began)
 	h.worked.Add(int64(took))

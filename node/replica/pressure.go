@@ -106,7 +106,7 @@ func (h *Host) watchPressure(ctx context.Context, engine store.Engine) error {
 		h.pressed.Store(bytes != math.MaxInt)
 		if h.cfg.Room != nil {
 			now, total := time.Now(), h.worked.Load()
-			bytes = min(bytes, h.cfg.Room(float64(total-worked)/float64(max(now.Sub(sampled), 1))))
+			bytes = min(bytes, h.cfg.Room(min(1, float64(total-worked)/float64(max(now.Sub(sampled), 1)))))
 			sampled, worked = now, total
 		}
 		h.mail.call(func(c *Core) { c.SetRoom(bytes) })

@@ -90,7 +90,7 @@ func (c *Core) readAhead(r *replica, e *storagev1.Entry) {
 // only an optimization and affects no result.
 func (c *Core) CheckNewIDs() bool {
 	for _, r := range c.worked {
-		if f := r.inflight; f != nil && !f.idsChecked && !r.gone && slices.ContainsFunc(f.entry.Commands, createsJobs) {
+		if f := r.inflight; f != nil && !f.idsChecked && !r.gone && r.applying == nil && slices.ContainsFunc(f.entry.Commands, createsJobs) {
 			f.idsChecked = true
 			r.rows.NoteMissing(newJobKeys(f.entry))
 			return true

@@ -72,16 +72,21 @@ type replica struct {
 	skipTicks int
 	members   membership
 
-	// incoming is a received snapshot that has been offered to raft, and installing is one that is being installed.
+	// incoming is a received snapshot, which raft has seen if isOffered is true. installing is one that is being installed.
 	// deferredAppend is raft's append message that had to wait for the installation.
 	incoming       *Received
+	isOffered      bool
 	installing     *installation
 	deferredAppend *raftpb.Message
 
-	// applies are raft's messages whose committed entries are not yet applied. While verifying is true, they wait
-	// until the current turn is committed.
-	applies   []*raftpb.Message
+	backlog backlog
+	// applying is the Apply that has left the loop, if any. It owns machine, rows and state.
+	applying *Apply
+	// verifying is true if the backlog must wait until the current turn is committed.
 	verifying bool
+	// hasResults is true if the current turn reports an entry that this leader proposed. The next entry is cut in the next turn, so
+	// that it can include the reactions to those results.
+	hasResults bool
 
 	queue     queue
 	inflight  *inflightEntry
@@ -189,6 +194,7 @@ func (r *replica) tick() {
 		r.noteLastSeen()
 	}
 	r.reads.tick()
+	r.backlog.makeDue(r.hard.commit)
 }
 
 func (r *replica) campaign() {
@@ -217,12 +223,16 @@ func (c *Core) drive(r *replica, w *write) error {
 	if err := c.applyWaiting(r, w); err != nil {
 		return err
 	}
-	for range maxPasses {
+	r.offerSnapshot()
+	r.queue.sheddable.stamp(w.stampMS)
+	for pass := 0; pass < maxPasses && !r.awaitsApply(); pass++ {
 		if r.lead != nil {
 			c.advanceLease(r)
 			c.advanceMembership(r)
 			c.advanceDrain(r)
-			c.proposeNext(r, w.stampMS)
+			if !r.hasResults {
+				c.proposeNext(r, w.stampMS)
+			}
 		}
 		c.requestReads(r)
 		if r.installing != nil || !r.node.HasReady() {
@@ -234,7 +244,7 @@ func (c *Core) drive(r *replica, w *write) error {
 	}
 	c.releaseReads(r)
 	c.refuseUnwanted(r)
-	if r.installing == nil && r.node.HasReady() || len(r.applies) > 0 {
+	if r.hasResults && r.queue.len() > 0 || r.installing == nil && !r.awaitsApply() && r.node.HasReady() {
 		c.markDirty(r)
 	}
 	// Nothing is written to a snapshot's span during its installation, except that an applied index must be written
@@ -243,34 +253,27 @@ func (c *Core) drive(r *replica, w *write) error {
 		r.identityDirty = false
 		// This bypasses the recorder: the row holds the replica's own id, and the hash chain must be equal on all
 		// replicas.
-		r.rows.Set([]byte{fsm.KindConfState}, encodeIdentity(r.identity()))
+		w.batch.Set(rowKey(r.shard, fsm.KindConfState), encodeIdentity(r.identity()))
 	}
 	if r.appliedDirty {
 		r.appliedDirty = false
-		c.writeApplied(r, w)
+		w.setApplied(r.shard, r.applied)
 	}
 	if lc := r.split.copy; lc != nil && lc.unsaved {
 		lc.save(w.batch)
 	}
-	if c.cfg.Faults.IdempotencyApart {
-		return r.rows.Flush(divertingBatch{w.batch, w.apart})
+	if r.applying != nil {
+		return nil
 	}
-	return r.rows.Flush(w.batch)
-}
-
-// writeApplied puts the applied index into the batch that carries the state.
-func (c *Core) writeApplied(r *replica, w *write) {
-	if c.cfg.Faults.AppliedIndexApart {
-		w.apart.Set(rowKey(r.shard, fsm.KindApplied), encodeApplied(r.applied))
-		return
-	}
-	w.batch.Set(rowKey(r.shard, fsm.KindApplied), encodeApplied(r.applied))
+	return w.flush(r.rows)
 }
 
 // committed is called when the turn's batch is visible.
 func (r *replica) committed() {
-	r.verifying = false
-	r.rows.Committed()
+	r.verifying, r.hasResults = false, false
+	if r.applying == nil {
+		r.rows.Committed()
+	}
 	r.freshness.advance(r.applied.index)
 }
 
@@ -287,14 +290,12 @@ func (c *Core) handle(r *replica, rd raft.Ready, w *write) error {
 		switch m.GetTo() {
 		case raft.LocalAppendThread:
 			if m.GetSnapshot() != nil {
-				if err := c.beginInstall(r, m, w); err != nil {
-					return err
-				}
+				c.beginInstall(r, m, w)
 				continue
 			}
 			c.appendLog(r, m, w)
 		case raft.LocalApplyThread:
-			r.applies = append(r.applies, m)
+			r.backlog.add(m.Entries)
 			if err := c.applyWaiting(r, w); err != nil {
 				return err
 			}

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"slices"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -33,10 +34,11 @@ func (c *Core) KeepRows(shard uint32, runs []fsm.KeyRun) {
 // KeepPiece does a small part of the work that KeepRows requested, and reports whether there was any. A failed read
 // makes the shard's next turn fail.
 func (c *Core) KeepPiece() bool {
-	if len(c.toKeep) == 0 {
+	at := c.nextToKeep()
+	if at < 0 {
 		return false
 	}
-	order := &c.toKeep[0]
+	order := &c.toKeep[at]
 	r := c.byID[order.shard]
 	if r == nil || r.lead == nil {
 		order.runs = nil
@@ -49,9 +51,17 @@ func (c *Core) KeepPiece() bool {
 		})
 	}
 	if len(order.runs) == 0 {
-		c.toKeep[0], c.toKeep = keepOrder{}, c.toKeep[1:]
+		c.toKeep = slices.Delete(c.toKeep, at, at+1)
 	}
 	return true
+}
+
+// nextToKeep returns the index of the oldest request whose shard's rows are not in use by an Apply, or -1.
+func (c *Core) nextToKeep() int {
+	return slices.IndexFunc(c.toKeep, func(order keepOrder) bool {
+		r := c.byID[order.shard]
+		return r == nil || r.applying == nil
+	})
 }
 
 // KeepRows caches rows that upcoming commands will read; see Core.KeepRows. It does not block.
@@ -70,5 +80,5 @@ func (h *Host) keepPieces() bool {
 		took = time.Since(began)
 	}
 	h.worked.Add(int64(took))
-	return len(h.core.toKeep) > 0
+	return h.core.nextToKeep() >= 0
 }

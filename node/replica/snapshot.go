@@ -104,7 +104,19 @@ func (c *Core) StepSnapshot(got Received) {
 		c.out.Aborts = append(c.out.Aborts, got.rows)
 		return
 	}
-	r.incoming = &got
+	r.incoming, r.isOffered = &got, false
+	r.offerSnapshot()
+	c.markDirty(r)
+}
+
+// offerSnapshot passes the incoming snapshot to raft once the backlog is empty. Raft adopts the snapshot's configuration at once, so
+// no earlier entry may be applied afterwards.
+func (r *replica) offerSnapshot() {
+	got := r.incoming
+	if got == nil || r.isOffered || !r.backlog.isEmpty() {
+		return
+	}
+	r.isOffered = true
 	// The rows result from committed entries, so they are valid whoever leads now. Attribute them to the current
 	// leader, so that they need not be sent again just because the sender has lost its leadership.
 	if now := r.node.BasicStatus(); now.GetTerm() > got.term && now.Lead != raft.None {
@@ -115,15 +127,11 @@ func (c *Core) StepSnapshot(got Received) {
 		Type: raftpb.MsgSnap.Enum(), From: &got.from, To: &got.to, Term: &got.term,
 		Snapshot: newSnapshot(got.applied.position, got.conf),
 	})
-	c.markDirty(r)
 }
 
 // beginInstall is called when raft accepts a snapshot. The accompanying hard state must be durable before the snapshot
 // is installed. No Ready is taken from the replica until the installation is complete.
-func (c *Core) beginInstall(r *replica, m *raftpb.Message, w *write) error {
-	if err := c.applyAll(r, w); err != nil {
-		return err
-	}
+func (c *Core) beginInstall(r *replica, m *raftpb.Message, w *write) {
 	at := m.GetSnapshot().GetMetadata()
 	if r.incoming == nil || r.incoming.applied.index != at.GetIndex() || r.incoming.applied.term != at.GetTerm() {
 		panic(fmt.Sprintf("replica: shard %d: raft accepted a snapshot at index %d that was never received", r.shard, at.GetIndex()))
@@ -135,7 +143,6 @@ func (c *Core) beginInstall(r *replica, m *raftpb.Message, w *write) error {
 	r.incoming = nil
 	c.installs[r.shard] = true
 	w.installs = append(w.installs, r)
-	return nil
 }
 
 // installation is a snapshot that is being installed, with raft's append message that waits for it.
@@ -146,7 +153,7 @@ type installation struct {
 
 // refuseUnwanted aborts an import that raft did not accept. An accepted one appears in the first Ready.
 func (c *Core) refuseUnwanted(r *replica) {
-	if r.incoming == nil {
+	if r.incoming == nil || !r.isOffered {
 		return
 	}
 	c.out.Aborts = append(c.out.Aborts, r.incoming.rows)

@@ -68,9 +68,17 @@ type splitState struct {
 	sealReported bool
 }
 
-// meta returns the shard's applied meta row, or nil if its Machine has none.
+// meta returns the shard's applied meta row, or nil if its Machine has none. Only the fields about splits may be read, because the
+// others are missing while an Apply is running.
 func (r *replica) meta() *storagev1.Meta {
-	if machine, ok := r.machine.(splittable); ok {
+	if r.applying != nil {
+		return r.applying.meta
+	}
+	return metaOf(r.machine)
+}
+
+func metaOf(m Machine) *storagev1.Meta {
+	if machine, ok := m.(splittable); ok {
 		return machine.Meta()
 	}
 	return nil

@@ -48,7 +48,7 @@ func (c *Core) statusOf(r *replica) Status {
 		Applied: r.applied.index, Commit: max(r.hard.commit, r.applied.index),
 		LogFirst: r.log.truncated.index + 1, LogLast: r.log.last, LogBytes: r.log.bytes, CatchUpLogBytes: r.catchUpBytes(),
 		Conf: r.view, Gen: r.gen, Installing: r.installing != nil,
-		Queued: r.queue.len(), Rows: r.rows.Counters(), Split: r.splitStatus(), currentAt: r.freshness.currentAt,
+		Queued: r.queue.len(), Rows: r.rowCounters(), Split: r.splitStatus(), currentAt: r.freshness.currentAt,
 	}
 	if r.soft.Lead == r.id && r.soft.RaftState == raft.StateLeader {
 		s.LeaderStore = c.cfg.Store

@@ -12,13 +12,16 @@ func (c *Core) Stop() {
 	for _, r := range c.all {
 		c.refuseQueue(r, ErrStopped)
 		c.failReads(r, ErrStopped)
+		if !r.backlog.isEmpty() {
+			c.markDirty(r)
+		}
 	}
 }
 
-// Idle reports whether no command is in flight, no sync is pending and no result is undelivered.
+// Idle reports whether no command is in flight, no sync or Apply is pending and no result is undelivered.
 func (c *Core) Idle() bool {
 	return len(c.unsynced) == 0 && len(c.out.Results) == 0 &&
-		!slices.ContainsFunc(c.all, func(r *replica) bool { return r.inflight != nil })
+		!slices.ContainsFunc(c.all, func(r *replica) bool { return r.inflight != nil || r.applying != nil })
 }
 
 // Abandon returns an outcome for every caller that is still waiting. It may be called after a failed Turn, and must be

@@ -32,20 +32,37 @@ func (t *tally) led(term uint64) bool {
 }
 
 // applyCounting applies an entry of the given term, and counts its events if this process proposed it.
-func (c *Core) applyCounting(r *replica, state fsm.State, index, term uint64, entry *storagev1.Entry) ([]fsm.Result, fsm.Effects) {
-	machine, counts := r.machine.(totaler)
-	if !r.tally.led(term) || !counts {
-		return r.machine.Apply(state, index, entry)
+func (a *Apply) applyCounting(index, term uint64, entry *storagev1.Entry) ([]fsm.Result, fsm.Effects) {
+	machine := a.replica.machine
+	counter, counts := machine.(totaler)
+	if !a.tally.led(term) || !counts {
+		return machine.Apply(a.state, index, entry)
 	}
-	before := machine.Totals()
-	results, effects := r.machine.Apply(state, index, entry)
-	c.counters.Events.AddGrowth(before, machine.Totals())
+	before := counter.Totals()
+	results, effects := machine.Apply(a.state, index, entry)
+	a.events.AddGrowth(before, counter.Totals())
 	return results, effects
+}
+
+// countApply adds what a finished Apply has counted.
+func (c *Core) countApply(a *Apply) {
+	c.counters.EntriesApplied += a.commandEntries
+	c.counters.CommandsApplied += a.commands
+	c.counters.Events.AddGrowth(fsm.Totals{}, a.events)
+	a.replica.tally.led(a.applied.term) // forgets earlier terms
+}
+
+// rowCounters returns the replica's reads and writes, without those of a running Apply.
+func (r *replica) rowCounters() store.Counters {
+	if r.applying != nil {
+		return r.applying.rows
+	}
+	return r.rows.Counters()
 }
 
 // countRows adds the replica's reads and writes since the last call.
 func (c *Core) countRows(r *replica) {
-	sum, before, after := &c.counters.Rows, r.tally.rows, r.rows.Counters()
+	sum, before, after := &c.counters.Rows, r.tally.rows, r.rowCounters()
 	sum.Gets += after.Gets - before.Gets
 	sum.OverlayHits += after.OverlayHits - before.OverlayHits
 	sum.CacheHits += after.CacheHits - before.CacheHits

@@ -50,16 +50,11 @@ func (c *Core) truncateTo(b store.Batch, budget, protected uint64, limit func(*C
 // passes it to the followers in its entries, so that no follower truncates entries that it might have to send as the
 // next leader.
 func (c *Core) replicatedIndex(r *replica) uint64 {
-	if r.keepsLog() {
+	if r.installing != nil {
 		return 0
 	}
 	return min(r.everywhere, r.applied.index)
 }
-
-// keepsLog reports whether the log must not be truncated now. That is the case while a snapshot replaces its rows, and
-// while an apply message is only partly processed: raft then still counts applied entries as unapplied, and reads them
-// when it campaigns.
-func (r *replica) keepsLog() bool { return r.installing != nil || len(r.applies) > 0 }
 
 // matched returns the index up to which every replica has the log. Only the leader knows it.
 func (r *replica) matched() uint64 {
@@ -87,7 +82,7 @@ func (c *Core) largestLogs() []*replica {
 // the progress of the others, so if it becomes the leader it may have to send them snapshots. A leader keeps no
 // entries for replicas whose store is suspected, or that lag by more than one shard's share of the log budget.
 func (c *Core) truncatable(r *replica) uint64 {
-	if r.keepsLog() {
+	if r.installing != nil {
 		return 0
 	}
 	limit := r.applied.index

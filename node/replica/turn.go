@@ -28,8 +28,10 @@ type Turn struct {
 	Installs  []Install
 	Aborts    []store.Import
 	// Verifies are requests to verify rows in their current state. Take a snapshot of the engine for each before the
-	// next turn.
+	// next turn, and before running Applies.
 	Verifies []Verify
+	// Applies must each be run, and then passed to Core.ApplyDone. There are none unless Config.HandOffWrites is set.
+	Applies []*Apply
 	// More is true if another turn already has work to do.
 	More bool
 }

@@ -2,7 +2,6 @@ package replica
 
 import (
 	"fmt"
-	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/store"
@@ -29,19 +28,6 @@ func (c *Core) requestVerifies(r *replica, ids []string) {
 			Shard: r.shard, ID: id, Index: r.applied.index, Term: r.applied.term, Chain: r.applied.chain,
 		})
 	}
-}
-
-// applyAll applies all pending entries and drops the shard's verification requests, because a snapshot is about to
-// replace the rows.
-func (c *Core) applyAll(r *replica, w *write) error {
-	for len(r.applies) > 0 {
-		r.verifying = false
-		if err := c.applyWaiting(r, w); err != nil {
-			return err
-		}
-	}
-	c.out.Verifies = slices.DeleteFunc(c.out.Verifies, func(v Verify) bool { return v.Shard == r.shard })
-	return nil
 }
 
 // passVerifies passes a snapshot of the engine to OnVerify for each verification request.

@@ -256,7 +256,7 @@ func TestCandidateThatVerifiesKeepsItsLog(t *testing.T) {
 	c.release()
 	third := c.cores[2]
 	r := third.byID[1]
-	for len(r.applies) == 0 {
+	for r.backlog.isEmpty() {
 		if !third.HasWork() {
 			t.Fatal("nothing waits behind the entry to verify")
 		}
@@ -267,8 +267,8 @@ func TestCandidateThatVerifiesKeepsItsLog(t *testing.T) {
 		Type: raftpb.MsgTimeoutNow.Enum(), From: &from, To: &to, Term: &r.hard.term,
 	}})
 	c.run()
-	if !r.leads() || len(r.applies) > 0 || r.log.truncated.index != r.applied.index {
-		t.Errorf("leads %v, %d messages to apply, applied %d, truncated %d",
-			r.leads(), len(r.applies), r.applied.index, r.log.truncated.index)
+	if !r.leads() || !r.backlog.isEmpty() || r.log.truncated.index != r.applied.index {
+		t.Errorf("leads %v, %d entries to apply, applied %d, truncated %d",
+			r.leads(), len(r.backlog.entries), r.applied.index, r.log.truncated.index)
 	}
 }

@@ -101,6 +101,7 @@ func (h dispatchHost) ProposeAll(all []dispatch.Proposal) {
 	proposals := make([]replica.Proposal, len(all))
 	for i, p := range all {
 		proposals[i] = h.proposal(p.Shard, p.Command, p.Done)
+		proposals[i].Last = true
 	}
 	h.local.Host.ProposeAll(proposals)
 }

@@ -27,7 +27,7 @@ func (n *Node) serve(serving context.Context, s *services) {
 		{"replicas", n.runReplicas},
 		{"read-ahead", s.ahead.Run},
 		{"leader leases", s.leases.Run},
-		{"dispatcher", n.local.Dispatcher.Run},
+		{"dispatcher", n.local.Dispatcher.RunLoader},
 		{"expander", s.expander.Run},
 		{"poller", s.gateway.Poller.Run},
 		{"gossip", s.gossip.Run},

@@ -81,6 +81,23 @@ func TestAJobWithoutAScheduleIsDueAtOnce(t *testing.T) {
 	s.refusedAt("job.schedule", &carillonv1.JobSpec{Schedule: &carillonv1.Schedule{}})
 }
 
+func TestOnARealClockOnlyAZeroDelayIsDueInItsOwnEntry(t *testing.T) {
+	s := newKeyScene(t, 1)
+	first := s.create(&carillonv1.JobSpec{Id: "rounded"})
+	s.testServer = withHandlers(must(assemble(s.b, Options{Logger: testLogger(t), HasRealClock: true})))
+	if again := s.create(&carillonv1.JobSpec{Id: "rounded"}); !proto.Equal(first, again) {
+		t.Errorf("the retry of a create whose delay was rounded up got %v, want %v", again, first)
+	}
+	s.create(&carillonv1.JobSpec{Schedule: in(1)})
+	s.create(&carillonv1.JobSpec{Schedule: in(0)})
+	s.create(&carillonv1.JobSpec{})
+	must(s.PutJob(t.Context(), &carillonv1.PutJobRequest{Id: "put", Job: &carillonv1.JobSpec{}}))
+	s.b.pass(0)
+	if leases := s.claimAll(); len(leases) != 3 {
+		t.Errorf("claimed %d executions, want the 3 without a delay", len(leases))
+	}
+}
+
 func TestCreatingAFinishedJobAgainWarns(t *testing.T) {
 	s := newKeyScene(t, 2)
 	views := s.countJobViews()

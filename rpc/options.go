@@ -45,6 +45,9 @@ type Options struct {
 	MaxPayloadBytes int
 	// MaxFiresPerDay limits how often a recurring job may fire on its busiest day. 0 means no limit.
 	MaxFiresPerDay int
+	// HasRealClock means that the backend's clock is not virtual. A new job without a delay is then due at the timestamp of its log
+	// entry instead of a millisecond later, so that the same entry can lease it.
+	HasRealClock bool
 	// Calendar evaluates cron schedules. The default uses the built-in time zone data.
 	Calendar *schedule.Calendar
 	// Workers records the workers that call this node. The default is a new table.

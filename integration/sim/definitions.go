@@ -44,7 +44,7 @@ func (w *crew) schedule() *storagev1.Schedule {
 	case 2:
 		return &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: c.between(200, 1500), MaxRuns: uint64(c.between(2, 6))}}
 	case 3:
-		return &storagev1.Schedule{DelayMs: c.between(0, 2000)}
+		return &storagev1.Schedule{DelayMs: max(0, c.between(-1000, 2000))} // a third run now
 	default:
 		return &storagev1.Schedule{AtMs: at}
 	}

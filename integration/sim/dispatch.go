@@ -23,7 +23,11 @@ type dispatcher struct {
 	// planAt is when the next plan is scheduled, or 0. loading is set while a load is scheduled.
 	planAt  int64
 	loading bool
-	waits   []*wait
+	// wantsPlan is set from then until the replica loop makes the plan.
+	wantsPlan bool
+	waits     []*wait
+	// next holds the commands of the entries that are being planned.
+	next map[uint32][]*storagev1.Command
 	// linger is how long a poll with no wait time may still wait for work that is already ready.
 	linger time.Duration
 	// delayed holds the commands that wait for the next tick.
@@ -105,15 +109,31 @@ func (d *dispatcher) planIn(t int64) {
 	d.planAt = at
 	d.after(t, func() {
 		if d.planAt == at {
-			d.planAt = 0
-			d.plan()
+			d.planAt, d.wantsPlan = 0, true
+			d.n.poke()
 		}
 	})
 }
 
+// canPlan reports whether a plan is wanted and need not wait for the entries in flight.
+func (d *dispatcher) canPlan() bool {
+	if !d.wantsPlan {
+		return false
+	}
+	_, isBusy := d.n.core.NextEntries()
+	return !isBusy
+}
+
+// plan precedes each turn, as in replica.Host.
 func (d *dispatcher) plan() {
-	sleep := d.real.Plan()
-	d.n.poke()
+	next, isBusy := d.n.core.NextEntries()
+	if isBusy || len(next) == 0 && !d.wantsPlan {
+		return
+	}
+	d.wantsPlan = false
+	d.next = next
+	sleep := d.real.PlanEntries(next)
+	d.next = nil
 	if sleep < time.Hour {
 		d.planIn(max(sleep.Microseconds(), millisecond))
 	}
@@ -181,7 +201,7 @@ func (d *dispatcher) poll(ctx context.Context, req dispatch.PollRequest) ([]*sto
 	return leases, nil
 }
 
-// piggyback lets commands wait for the next tick. It checks L4: they wait no longer than that.
+// piggyback lets commands wait for the next tick. It checks L4: they wait no longer than that, except for a busy replica loop.
 func (d *dispatcher) piggyback(proposals []dispatch.Proposal) {
 	first := proposals[0].Command
 	d.delayed[first] = true
@@ -192,7 +212,7 @@ func (d *dispatcher) piggyback(proposals []dispatch.Proposal) {
 	d.n.c.count(CompletionDelayed)
 	d.after(tuning.FireTick.Microseconds(), func() {
 		d.after(5*millisecond, func() { // A second event lets a node that was stalled plan first.
-			if d.delayed[first] {
+			if d.delayed[first] && !d.wantsPlan {
 				d.n.c.fail("L4: %s has delayed a completion for more than a tick", d.n)
 			}
 		})
@@ -223,6 +243,17 @@ func (d *dispatcher) eachWait(cmd *storagev1.Command, fn func(*wait)) {
 	}
 }
 
+// countLeasedAtCreate counts the leases of jobs that earlier commands of the same entry created.
+func (d *dispatcher) countLeasedAtCreate(earlier []*storagev1.Command, leases []*storagev1.Execution) {
+	for _, cmd := range earlier {
+		for _, job := range cmd.GetCreateJobs().GetItems() {
+			if slices.ContainsFunc(leases, func(e *storagev1.Execution) bool { return e.JobId == job.JobId }) {
+				d.n.c.count(LeasedAtCreate)
+			}
+		}
+	}
+}
+
 // host gives the real dispatcher the node's replicas and clock.
 type host struct{ d *dispatcher }
 
@@ -235,13 +266,15 @@ func (h host) ProposeAll(all []dispatch.Proposal) {
 				d.n.c.claims.excuse(w.claimID)
 			}
 		})
-		d.n.propose(p.Shard, p.Command, func(r fsm.Result, err error) {
+		earlier := d.next[p.Shard]
+		d.n.submit(replica.Proposal{Shard: p.Shard, Command: p.Command, Last: true}, func(r fsm.Result, err error) {
 			if !d.current() {
 				return
 			}
 			if isAmbiguous(err) {
 				d.eachWait(p.Command, func(w *wait) { w.ambiguous = true })
 			}
+			d.countLeasedAtCreate(earlier, r.Leases)
 			p.Done(r, err)
 			d.look()
 		})

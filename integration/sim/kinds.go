@@ -83,6 +83,7 @@ const (
 	ClaimInDoubt
 	LevelRaised
 	CompletionDelayed
+	LeasedAtCreate
 	UniqueKeyHeld
 	Debounced
 	TimedOut
@@ -128,7 +129,8 @@ func (k Kind) String() string {
 		"dispatchers thrown away", "polls left by their callers", "hints followed", "claims that had their leases already",
 		"askings for permits", "starts under limits", "disks rolled back",
 		"commands forwarded", "polls relayed", "releases forwarded", "claims with an ambiguous outcome",
-		"levels raised in shards with jobs", "completions delayed", "creates that found their unique key held", "jobs debounced",
+		"levels raised in shards with jobs", "completions delayed", "jobs leased in the entry that created them",
+		"creates that found their unique key held", "jobs debounced",
 		"attempts timed out", "executions cancelled in bulk", "jobs deleted in bulk", "dead letters requeued", "clusters restored",
 		"repairs of rows", "repairs of counters", "paths changed",
 		"splits finished", "splits cancelled", "children split again", "copies that failed verification", "seals without a verified copy",

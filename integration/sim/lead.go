@@ -131,8 +131,13 @@ func (l *leadership) propose(cmd *storagev1.Command, done func(fsm.Result, error
 // propose proposes one of the leader's own commands. Only commands about time zone data may be rejected, unless the shard is
 // sealed. If the node restarts in the meantime, the outcome is unknown.
 func (n *node) propose(shard uint32, cmd *storagev1.Command, done func(fsm.Result, error)) {
-	life := n.life
-	n.core.Propose(replica.Proposal{Shard: shard, Command: cmd, Done: func(r fsm.Result, err error) {
+	n.submit(replica.Proposal{Shard: shard, Command: cmd}, done)
+}
+
+// submit is propose for a proposal with options.
+func (n *node) submit(p replica.Proposal, done func(fsm.Result, error)) {
+	life, shard, cmd := n.life, p.Shard, p.Command
+	p.Done = func(r fsm.Result, err error) {
 		if n.life != life {
 			done(fsm.Result{}, replica.ErrAmbiguous)
 			return
@@ -142,5 +147,6 @@ func (n *node) propose(shard uint32, cmd *storagev1.Command, done func(fsm.Resul
 			n.c.fail("shard %d: %s of its leader refused: %s", shard, n.name, r.Refusal.Message)
 		}
 		done(r, err)
-	}})
+	}
+	n.core.Propose(p)
 }

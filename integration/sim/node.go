@@ -245,7 +245,7 @@ func (n *node) tick() {
 
 // poke schedules a loop iteration if there is work to do.
 func (n *node) poke() {
-	if n.turnDue || n.core == nil || !n.core.HasWork() {
+	if n.turnDue || n.core == nil || !n.core.HasWork() && !n.dispatcher.canPlan() {
 		return
 	}
 	n.turnDue = true
@@ -257,6 +257,9 @@ func (n *node) turn() {
 	n.turnDue = false
 	if n.core.InFlight() >= maxTurnsInFlight {
 		return // the next completed sync schedules another iteration
+	}
+	if n.dispatcher.plan(); !n.core.HasWork() {
+		return
 	}
 	if n.c.chance(2000) {
 		n.c.count(CrashedBeforeSync)

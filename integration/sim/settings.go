@@ -38,13 +38,10 @@ func (c *cluster) dispatcherSettings() dispatch.Config {
 	shrink(c, &cfg.Horizon, time.Second)
 	shrink(c, &cfg.MaxTimers, 64)
 	shrink(c, &cfg.MaxReady, 64)
-	shrink(c, &cfg.RoundsPerSecond, 50)
-	shrink(c, &cfg.RoundBurst, 1)
 	shrink(c, &cfg.Tick, time.Millisecond)
 	shrink(c, &cfg.Grace, time.Millisecond)
 	shrink(c, &cfg.CongestedLeases, 1)
 	shrink(c, &cfg.Linger, time.Millisecond)
-	shrink(c, &cfg.MinBatch, 1)
 	return cfg
 }
 

@@ -6,7 +6,7 @@ import (
 )
 
 // advances plans an advance for each shard with due timers. The longest-waiting shards go first, because there may not
-// be enough tokens or polls for all.
+// be enough polls for all.
 func (pl *plan) advances() {
 	var due []*shard
 	for _, sh := range pl.d.shards.led {

@@ -16,7 +16,7 @@ import (
 func BenchmarkLeases(b *testing.B) {
 	for _, how := range []string{"due while polled", "ready before"} {
 		b.Run(how, func(b *testing.B) {
-			w := newWorld(b, 64, dispatch.Config{Grace: time.Minute, MaxReady: 1 << 20, RoundsPerSecond: 1_000_000}, time.Now)
+			w := newWorld(b, 64, dispatch.Config{Grace: time.Minute, MaxReady: 1 << 20}, time.Now)
 			w.turn.Store(0)
 			ctx, cancel := context.WithCancel(b.Context())
 			var running sync.WaitGroup

@@ -47,7 +47,7 @@ func TestPollsKeepWithinTheirByteLimit(t *testing.T) {
 				for delivered, claims := 0, 0; delivered < 120; claims++ {
 					req := limitedPoll(fmt.Sprint("c", claims), maxBytes)
 					leases := w.pollFor(req)
-					if len(leases) == 0 || fsm.LeasesWithin(leases, maxBytes) < len(leases) || claims > 20 {
+					if len(leases) == 0 || fsm.LeasesWithin(leases, maxBytes) < len(leases) || claims >= 120/(maxBytes/largePayload) {
 						t.Fatalf("claim %d got %v", claims, idsOf(leases))
 					}
 					if again := w.pollFor(req); !slices.Equal(idsOf(again), idsOf(leases)) {

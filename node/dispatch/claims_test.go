@@ -15,7 +15,7 @@ import (
 
 // loaded is a dispatcher that leads n shards of which nothing is to be read. Its proposals get no answer.
 func loaded(t testing.TB, shards int) *Dispatcher {
-	d, err := New(Config{MaxReady: 1 << 20, RoundBurst: 1000}, &model{t: t})
+	d, err := New(Config{MaxReady: 1 << 20}, &model{t: t})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -107,7 +107,7 @@ func TestPollsAreServedInTheOrderInWhichTheyCame(t *testing.T) {
 		}
 		maps.DeleteFunc(want, func(_ string, list []int64) bool { return len(list) == 0 })
 		got := map[string][]int64{}
-		proposals, _ := d.plan(time.Now())
+		proposals, _ := d.plan(time.Now(), nil)
 		for _, p := range proposals {
 			claim := p.Command.Claim
 			for _, key := range claim.Picks {
@@ -155,7 +155,7 @@ func BenchmarkPlanOfReady(b *testing.B) {
 			b.StopTimer()
 			d := ready(b)
 			b.StartTimer()
-			if proposals, _ := d.plan(time.Now()); len(proposals) != benchmarkShards*commandLimit {
+			if proposals, _ := d.plan(time.Now(), nil); len(proposals) != benchmarkShards*commandLimit {
 				b.Fatalf("%d claims", len(proposals))
 			}
 		}
@@ -168,7 +168,7 @@ func BenchmarkPlanOfReady(b *testing.B) {
 		d.Takeover(benchmarkShards, 1)
 		d.shards.byID[benchmarkShards].discovered, d.shards.byID[benchmarkShards].ready = true, true
 		for b.Loop() {
-			if proposals, _ := d.plan(time.Now()); len(proposals) != 0 {
+			if proposals, _ := d.plan(time.Now(), nil); len(proposals) != 0 {
 				b.Fatalf("%d claims", len(proposals))
 			}
 		}
@@ -185,7 +185,7 @@ func BenchmarkPlanOfDue(b *testing.B) {
 			d.timers.countDue(sh, 1, time.Now())
 		}
 		b.StartTimer()
-		if proposals, _ := d.plan(time.Now()); len(proposals) != benchmarkShards {
+		if proposals, _ := d.plan(time.Now(), nil); len(proposals) != benchmarkShards {
 			b.Fatalf("%d advances", len(proposals))
 		}
 	}

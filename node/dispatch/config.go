@@ -93,10 +93,9 @@ type Config struct {
 	MaxReady int
 	// MaxPolls bounds the waiting polls. Default 20,000.
 	MaxPolls int
-	// RoundsPerSecond and RoundBurst configure the token bucket that limits rounds of proposals. Defaults 2,000 and 64.
-	RoundsPerSecond int
-	RoundBurst      int
-	// Quantum is the minimum interval between plans. Default 1 ms.
+	// Deprecated: RoundsPerSecond and RoundBurst have no effect. Rounds are paced by the commits of their entries.
+	RoundsPerSecond, RoundBurst int
+	// Deprecated: Quantum has no effect.
 	Quantum time.Duration
 	// Tick is the period in which due timers are collected so that they fire together; see tick.go. It is rounded down to
 	// milliseconds. The default of 1 ms fires every timer as it falls due.
@@ -108,11 +107,11 @@ type Config struct {
 	// CongestedLeases is the average number of leases in flight to a queue's workers at which the queue counts as
 	// congested. Its due timers then wait for up to 10 times Grace, or 50 times on a busy node. Default 500.
 	CongestedLeases int
-	// Linger is how long a poll that already has a lease waits for more. It does so only while the backlog is at least
-	// MinBatch, or enough to fill it. Defaults 20 ms and 32.
-	Linger   time.Duration
+	// Linger is how long a non-blocking poll may wait for a round to take the work that it found. Default 20 ms.
+	Linger time.Duration
+	// Deprecated: MinBatch has no effect. A poll that has a lease does not wait for more.
 	MinBatch int
-	// Clock is a monotonic clock that keeps running. It paces rounds and measures Linger and Grace. The default is
+	// Clock is a monotonic clock that keeps running. It measures Grace and other delays. The default is
 	// time.Now. A caller that supplies another clock must call Plan and Load instead of Run.
 	Clock func() time.Time
 	// ClockStands means that Host.Now is a manual clock: it changes only in steps, each followed by a call to
@@ -169,14 +168,10 @@ func (c Config) withDefaults() Config {
 	set(&c.MaxTimers, 1_000_000)
 	set(&c.MaxReady, 131_072)
 	set(&c.MaxPolls, 20_000)
-	set(&c.RoundsPerSecond, 2_000)
-	set(&c.RoundBurst, 64)
-	set(&c.Quantum, time.Millisecond)
 	set(&c.Tick, time.Millisecond)
 	set(&c.Grace, 100*time.Millisecond)
 	set(&c.CongestedLeases, 500)
 	set(&c.Linger, 20*time.Millisecond)
-	set(&c.MinBatch, 32)
 	if c.Clock == nil {
 		c.Clock = time.Now
 	}
@@ -221,14 +216,10 @@ func (c Config) Validate() error {
 		{"max timers", int64(c.MaxTimers), 64},
 		{"max ready", int64(c.MaxReady), 64},
 		{"max polls", int64(c.MaxPolls), 1},
-		{"rounds per second", int64(c.RoundsPerSecond), 1},
-		{"round burst", int64(c.RoundBurst), 1},
-		{"quantum", int64(c.Quantum), 1},
 		{"tick", c.Tick.Milliseconds(), 1},
 		{"grace", int64(c.Grace), 1},
 		{"congested leases", int64(c.CongestedLeases), 1},
 		{"linger", int64(c.Linger), 1},
-		{"min batch", int64(c.MinBatch), 1},
 	} {
 		if f.value < f.min {
 			return fmt.Errorf("dispatch: %s: %d is below %d", f.name, f.value, f.min)

@@ -42,7 +42,6 @@ type Dispatcher struct {
 	polls    pollTable
 	loader   loader
 
-	pace        pace
 	piggybacked piggybacked
 	counts      Counters
 	// busy is the value last passed to SetBusy. Until overrunUntil, due timers count as a backlog because congestion
@@ -62,7 +61,6 @@ func New(cfg Config, host Host) (*Dispatcher, error) {
 	d := &Dispatcher{
 		cfg: cfg, host: host, log: cfg.Logger,
 		wakePlanner: make(chan struct{}, 1), wakeLoader: make(chan struct{}, 1),
-		pace: pace{rate: float64(cfg.RoundsPerSecond), burst: float64(cfg.RoundBurst)},
 	}
 	d.connect(host)
 	return d, nil
@@ -121,7 +119,7 @@ func (d *Dispatcher) connect(host Host) {
 func (d *Dispatcher) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return d.runPlanner(ctx) })
-	group.Go(func() error { return d.runLoader(ctx) })
+	group.Go(func() error { return d.RunLoader(ctx) })
 	return group.Wait()
 }
 
@@ -181,15 +179,17 @@ func (d *Dispatcher) Applied(id uint32, effects *fsm.Effects) {
 
 // applyEffects is the part of Applied that holds the lock. It returns the ready keys that it added to memory.
 func (d *Dispatcher) applyEffects(id uint32, effects *fsm.Effects) (heads []fsm.KeyRun) {
-	immediateMS := d.host.Now() + 1 // due times are rounded up
+	nowMS := d.host.Now()
+	immediateMS := nowMS + 1 // due times are rounded up
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	sh := d.shards.byID[id]
 	if sh == nil {
 		return nil
 	}
-	wake := d.timers.addTimers(sh, effects.Timers)
-	if slices.ContainsFunc(effects.Timers, func(t fsm.TimerRef) bool { return t.AtMS <= immediateMS }) {
+	timers := d.timers.settleExpected(sh, effects.Timers, nowMS)
+	wake := d.timers.addTimers(sh, timers)
+	if slices.ContainsFunc(timers, func(t fsm.TimerRef) bool { return t.AtMS <= immediateMS }) {
 		d.timers.ticker.hurry(immediateMS)
 		wake = true
 	}
@@ -221,12 +221,13 @@ func (d *Dispatcher) applyEffects(id uint32, effects *fsm.Effects) (heads []fsm.
 // may be called more than once.
 func (d *Dispatcher) Stop() {
 	d.mu.Lock()
-	defer d.mu.Unlock()
 	d.stopped = true
 	for _, p := range slices.SortedFunc(maps.Values(d.polls.byClaim), func(a, b *poll) int { return cmp.Compare(a.seq, b.seq) }) {
 		d.polls.close(p)
 	}
-	signal(d.wakePlanner) // for piggybacked commands
+	waiting := d.piggybacked.take()
+	d.mu.Unlock()
+	d.propose(waiting)
 }
 
 // ClockChanged wakes the planner so that it rereads the clock. Call it when the clock guard changes state or the clock
@@ -315,35 +316,4 @@ func signal(ch chan struct{}) {
 	case ch <- struct{}{}:
 	default:
 	}
-}
-
-// pace is the token bucket that limits the rate of rounds.
-type pace struct {
-	rate, burst float64
-	tokens      float64
-	at          time.Time
-}
-
-// refill adds the tokens that have accrued by now.
-func (p *pace) refill(now time.Time) {
-	if p.at.IsZero() {
-		p.tokens = p.burst
-	} else {
-		p.tokens = min(p.burst, p.tokens+p.rate*now.Sub(p.at).Seconds())
-	}
-	p.at = now
-}
-
-// take uses a token, if there is one.
-func (p *pace) take() bool {
-	if p.tokens < 1 {
-		return false
-	}
-	p.tokens--
-	return true
-}
-
-// wait returns the time until the next token is available.
-func (p *pace) wait() time.Duration {
-	return time.Duration((1-p.tokens)/p.rate*float64(time.Second)) + time.Microsecond
 }

@@ -38,9 +38,11 @@
 //
 // Each pass of the planner is a plan, and the commands that a plan proposes to one shard are a round. A round may
 // release undelivered leases, claim ready executions, and advance the shard's clock, which fires due timers and can lease
-// their executions directly. A shard has at most one round in flight, and a node-wide token bucket limits the rate of
-// rounds. Under load, work therefore accumulates into larger rounds and the number of log entries stays low. At moderate
-// load, ticks have the same effect; see tick.go and Dispatcher.Piggyback.
+// their executions directly. A shard has at most one round in flight, so under load work accumulates into larger rounds. At
+// moderate load, ticks have the same effect; see tick.go and Dispatcher.Piggyback.
+//
+// A node plans just before it cuts log entries, and puts each round at the end of its entry. Every entry can therefore have a round,
+// which shares its commit with completions and creates and can lease the jobs just created; see expect.go.
 //
 // Before a round is proposed, the leases that it may grant are reserved in each poll, and the reservation is cancelled
 // when the result arrives. A poll thus never gets more leases than it requested.
@@ -55,15 +57,15 @@
 //
 // # Concurrency
 //
-// Run starts two goroutines. The planner is the only one that proposes commands. The loader does all reading from
-// storage, except that a retried poll reads its own leases. Takeover, StepDown, Applied and the callbacks of proposals
-// run on the replica loop's goroutine; they update memory, wake the other goroutines and never block. Poll blocks its
+// In a node, the planner's goroutine is the replica loop, which calls PlanEntries. RunLoader does all reading from storage, except that
+// a retried poll reads its own leases. Run starts a planner and a loader for other hosts. Takeover, StepDown, Applied and the callbacks
+// of proposals run on the replica loop too; they update memory, wake the planner and the loader, and never block. Poll blocks its
 // caller's goroutine.
 //
 // One lock, Dispatcher.mu, guards all components. Code that holds it does not take another lock, read rows or propose
 // commands, and touches at most a few thousand entries. A function whose comment ends in "Locked." must be called with
 // the lock held.
 //
-// A deterministic simulation can drive a dispatcher from a single goroutine. It sets Config.Clock, calls Plan, Load and
+// A deterministic simulation can drive a dispatcher from a single goroutine. It sets Config.Clock, calls PlanEntries, Load and
 // Woken instead of Run, and calls Begin instead of Poll.
 package dispatch

@@ -112,13 +112,13 @@ func (l leasedRows) Get(key []byte) ([]byte, bool) {
 
 // TestATakeoverLeavesAWaitingPollWhatItHas: a poll has lease 1 and waits on for another shard's round, which may bring it
 // one more, while the leadership of the first shard comes back. There stands lease 2 of its claim, too, of which it has not
-// heard. It keeps the first, once, and the second is given to it if it may have it, else back.
+// heard. It keeps the first, once, and the second is released, because a poll that has a lease takes no more.
 func TestATakeoverLeavesAWaitingPollWhatItHas(t *testing.T) {
 	for name, c := range map[string]struct {
 		most          int
 		got, released []uint64
 	}{
-		"it takes more":     {most: 3, got: []uint64{1, 2}},
+		"it has room":       {most: 3, got: []uint64{1}, released: []uint64{2}},
 		"it has all it may": {most: 2, got: []uint64{1}, released: []uint64{2}},
 	} {
 		m := newModel(t, 1)
@@ -139,9 +139,6 @@ func TestATakeoverLeavesAWaitingPollWhatItHas(t *testing.T) {
 		p, err := d.enter(&PollRequest{ClaimID: "c", Worker: "w", Queues: []string{"q"}, Max: c.most, Wait: time.Minute}, 0, true)
 		if err != nil {
 			t.Fatal(err)
-		}
-		for range 3 {
-			d.ready.readyAdded(m.sh, m.newRef()) // so that it does not end with what it has
 		}
 		d.polls.reserve(p, 1, 0)
 		d.polls.credit(p, 0, 0, leases[:1])

@@ -108,7 +108,7 @@ func TestChangesOfInterestAreGathered(t *testing.T) {
 
 // A poll without a wait costs no plan and no time when nothing of its queues is there, whatever else falls due.
 func TestAskingForNothingIsCheap(t *testing.T) {
-	inWorld(t, 4, dispatch.Config{Quantum: 20 * time.Millisecond}, func(t *testing.T, w *world) {
+	inWorld(t, 4, dispatch.Config{Tick: 20 * time.Millisecond}, func(t *testing.T, w *world) {
 		jobs := numbered(200, job{})
 		for i := range jobs {
 			jobs[i].in = time.Second + time.Duration(i)*time.Millisecond
@@ -118,7 +118,7 @@ func TestAskingForNothingIsCheap(t *testing.T) {
 		before := w.d.Stats().Plans
 		for range 2000 {
 			began := time.Now()
-			got := w.pollFor(dispatch.PollRequest{ClaimID: "c", Worker: "w", Queues: []string{"idle"}, Max: 1})
+			got := w.pollFor(dispatch.PollRequest{ClaimID: "c", Worker: "w", Queues: []string{"idle"}, Max: 1, CanWait: true})
 			if len(got) > 0 || time.Since(began) > 0 {
 				t.Fatalf("got %v after %v", ids(got), time.Since(began))
 			}

@@ -57,8 +57,8 @@ type pendingLoads struct {
 	loadingSettings bool
 }
 
-// runLoader runs loads until ctx is done or one fails.
-func (d *Dispatcher) runLoader(ctx context.Context) error {
+// RunLoader is Run without the planner, for a host that calls PlanEntries.
+func (d *Dispatcher) RunLoader(ctx context.Context) error {
 	for {
 		if err := ctx.Err(); err != nil {
 			return err

@@ -16,7 +16,7 @@ import (
 // Under load executions gather into rounds and polls: entries and calls per second are the cost.
 func TestLoadGathersIntoFewEntriesAndFullPolls(t *testing.T) {
 	testtier.Slow(t)
-	inWorld(t, 64, dispatch.Config{}, func(t *testing.T, w *world) {
+	inWorld(t, 16, dispatch.Config{Tick: tick}, func(t *testing.T, w *world) {
 		const perSecond = 20_000
 		n := testtier.Size(10_000, 40_000)
 		jobs := numbered(n, job{})

@@ -5,25 +5,31 @@ import (
 	"time"
 )
 
-// maxPiggybacked bounds the commands that wait for the next rounds.
+// maxPiggybacked bounds the commands that wait for the next entries.
 const maxPiggybacked = 1024
 
-// piggybacked holds commands that wait to share a commit with the planner's next rounds. Guarded by Dispatcher.mu.
+// piggybacked holds commands that wait to share a commit with other work. Guarded by Dispatcher.mu.
 type piggybacked struct {
 	proposals []Proposal
-	// until is when they are proposed even if there has been no round.
+	// until is when they are proposed even if there has been no other entry.
 	until time.Time
+	// expectedAt is when a plan last saw the create of a job to run now.
+	expectedAt time.Time
+}
+
+func (p *piggybacked) take() (proposals []Proposal) {
+	proposals, p.proposals = p.proposals, nil
+	return proposals
 }
 
 // Piggyback proposes commands that are not urgent, such as the completions of an idle worker. If timers will fire within
-// Config.Tick, the commands wait that long at most for the next rounds, and share their log entries, messages and syncs.
-// Otherwise they are proposed at once. They never wait in a shard where they could free the permit of a limit.
+// Config.Tick, or a job to run now has arrived within the last one, the commands wait that long at most for the next entries, and
+// share their messages and syncs. Otherwise they are proposed at once. They never wait in a shard where they could free the permit of
+// a limit.
 func (d *Dispatcher) Piggyback(proposals []Proposal) {
-	if d.holdForTick(proposals, d.host.Now()) {
-		signal(d.wakePlanner)
-		return
+	if !d.holdForTick(proposals, d.host.Now()) {
+		d.host.ProposeAll(proposals)
 	}
-	d.host.ProposeAll(proposals)
 }
 
 // holdForTick keeps the proposals for a later plan, and reports whether it did.
@@ -38,12 +44,15 @@ func (d *Dispatcher) holdForTick(proposals []Proposal, nowMS int64) bool {
 		sh := d.shards.byID[one.Shard]
 		return sh == nil || !sh.ready || sh.runsLimitedWork()
 	}
+	now := d.cfg.Clock()
+	commitsSoon := now.Sub(p.expectedAt) < d.cfg.Tick || slices.ContainsFunc(d.shards.led, firesSoon)
 	if d.stopped || d.cfg.ClockStands || len(p.proposals)+len(proposals) > maxPiggybacked ||
-		!slices.ContainsFunc(d.shards.led, firesSoon) || slices.ContainsFunc(proposals, isUrgent) {
+		!commitsSoon || slices.ContainsFunc(proposals, isUrgent) {
 		return false
 	}
 	if len(p.proposals) == 0 {
-		p.until = d.cfg.Clock().Add(d.cfg.Tick)
+		p.until = now.Add(d.cfg.Tick)
+		signal(d.wakePlanner)
 	}
 	p.proposals = append(p.proposals, proposals...)
 	return true
@@ -59,14 +68,12 @@ func (sh *shard) runsLimitedWork() bool {
 	return false
 }
 
-// takePiggybacked returns the waiting commands if this plan has rounds or their time is up.
-func (pl *plan) takePiggybacked() []Proposal {
+// takePiggybacked returns the waiting commands if there is a commit to share or their time is up.
+func (pl *plan) takePiggybacked(hasCommit bool) []Proposal {
 	p := &pl.d.piggybacked
-	if rest := p.until.Sub(pl.now); len(p.proposals) > 0 && rest > 0 && len(pl.rounds) == 0 && !pl.d.stopped {
+	if rest := p.until.Sub(pl.now); len(p.proposals) > 0 && rest > 0 && !hasCommit {
 		pl.wakeAfter(rest)
 		return nil
 	}
-	proposals := p.proposals
-	p.proposals = nil
-	return proposals
+	return p.take()
 }

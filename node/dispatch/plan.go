@@ -4,32 +4,25 @@ import (
 	"context"
 	"math"
 	"time"
+
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // longSleep is the duration above which the planner wakes slightly early, so that clock slewing during the sleep does
 // not make a timer late.
 const longSleep = 100 * time.Millisecond
 
-// runPlanner makes a plan whenever it is woken or its sleep ends, but at most once per Config.Quantum.
+// runPlanner makes a plan whenever it is woken or its sleep ends.
 func (d *Dispatcher) runPlanner(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
-		began := d.cfg.Clock()
 		timer.Reset(d.Plan())
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-d.wakePlanner:
 		case <-timer.C:
-		}
-		if rest := d.cfg.Quantum - d.cfg.Clock().Sub(began); rest > 0 {
-			timer.Reset(rest)
-			select {
-			case <-ctx.Done():
-				return ctx.Err()
-			case <-timer.C:
-			}
 		}
 	}
 }
@@ -46,19 +39,18 @@ type plan struct {
 	sleep time.Duration
 }
 
-// plan makes one plan. It returns the commands to propose and how long to sleep afterwards.
-func (d *Dispatcher) plan(now time.Time) ([]Proposal, time.Duration) {
+// plan makes one plan; see PlanEntries for next. It returns the commands to propose and how long to sleep afterwards.
+func (d *Dispatcher) plan(now time.Time, next map[uint32][]*storagev1.Command) ([]Proposal, time.Duration) {
 	nowMS, mayFire := d.host.Now(), d.host.MayFire()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.counts.Plans++
 	d.timers.plannedMS = nowMS
 	pl := &plan{d: d, number: d.counts.Plans, nowMS: nowMS, now: now, sleep: math.MaxInt64}
-	pl.endLingering()
 	pl.interest()
 	if !mayFire {
 		pl.wakeAfter(guardRecheck)
-		proposals := pl.takePiggybacked()
+		proposals := pl.takePiggybacked(len(next) > 0)
 		return proposals, pl.sleep
 	}
 	if len(d.ready.toLoad) > 0 && d.budget.full() {
@@ -68,9 +60,9 @@ func (d *Dispatcher) plan(now time.Time) ([]Proposal, time.Duration) {
 	if wait, stalled := d.ready.moveWindows(now); stalled {
 		pl.wakeAfter(wait)
 	}
-	d.pace.refill(now)
 	d.timers.noticeDue(nowMS, now)
 	for _, sh := range d.shards.led {
+		pl.expect(sh, next[sh.id])
 		pl.checkShard(sh)
 	}
 	if !d.stopped {
@@ -78,7 +70,7 @@ func (d *Dispatcher) plan(now time.Time) ([]Proposal, time.Duration) {
 		pl.advances()
 		pl.hints()
 	}
-	proposals := pl.takePiggybacked()
+	proposals := pl.takePiggybacked(len(next)+len(pl.rounds) > 0)
 	for _, r := range pl.rounds {
 		proposals = append(proposals, d.proposals(r)...)
 	}
@@ -99,25 +91,9 @@ func (pl *plan) wakeAtMS(at int64) {
 	}
 	t := time.Duration(at-pl.nowMS) * time.Millisecond
 	if t > longSleep {
-		t -= t / 50
+		t -= (t / 50).Truncate(time.Millisecond)
 	}
 	pl.wakeAfter(t)
-}
-
-// endLingering closes the polls that have lingered for Config.Linger.
-func (pl *plan) endLingering() {
-	d := pl.d
-	for len(d.polls.lingering) > 0 {
-		p := d.polls.lingering[0]
-		if rest := p.lingerUntil.Sub(pl.now); rest > 0 && !p.completed {
-			pl.wakeAfter(rest)
-			return
-		}
-		shift(&d.polls.lingering)
-		if !p.completed {
-			d.polls.close(p)
-		}
-	}
 }
 
 // checkShard updates a shard's throttled work, schedules a timer load if one is needed, and opens a
@@ -148,7 +124,7 @@ func (pl *plan) checkShard(sh *shard) {
 }
 
 // canOpen reports whether this plan can add work to the shard. Either the plan has already opened a round there that is
-// not full, or the shard has no round in flight, is not backing off, and a token is available.
+// not full, or the shard has no round in flight and is not backing off.
 func (pl *plan) canOpen(sh *shard) bool {
 	if !sh.ready {
 		return false
@@ -160,10 +136,6 @@ func (pl *plan) canOpen(sh *shard) bool {
 		pl.wakeAfter(rest)
 		return false
 	}
-	if pl.d.pace.tokens < 1 {
-		pl.wakeAfter(pl.d.pace.wait())
-		return false
-	}
 	return true
 }
 
@@ -173,7 +145,6 @@ func (pl *plan) open(sh *shard) *round {
 		return nil
 	}
 	if sh.round == nil {
-		pl.d.pace.take()
 		pl.d.counts.Rounds++
 		sh.round = &round{shard: sh, plan: pl.number, began: pl.now}
 		pl.rounds = append(pl.rounds, sh.round)

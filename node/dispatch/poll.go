@@ -67,8 +67,6 @@ type pollTable struct {
 	byClaim map[string]*poll
 	// seq is the arrival number of the latest poll.
 	seq uint64
-	// lingering lists the polls that have leases and wait for more, in order of deadline.
-	lingering []*poll
 	// starts counts the leases granted in the last minute.
 	starts starts
 }
@@ -98,9 +96,8 @@ type poll struct {
 	// closing means that the poll accepts nothing beyond its reservations. completed means that done is closed.
 	closing, completed bool
 	// waits means that the poll is blocking: one of its calls has a positive Wait.
-	waits       bool
-	done        chan struct{}
-	lingerUntil time.Time
+	waits bool
+	done  chan struct{}
 }
 
 // remaining returns how many more executions may be reserved for the poll. The caller must hold the lock.
@@ -235,6 +232,7 @@ func (d *Dispatcher) wait(ctx context.Context, p *poll, req *PollRequest) ([]*st
 // expire ends one call's wait. It returns true if the call can return at once, because other calls keep the poll open
 // and nothing is granted or reserved. Otherwise it closes the poll, which completes when its rounds in flight do.
 func (d *Dispatcher) expire(p *poll) bool {
+	d.planBeforeExpiry(p)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if !p.completed && p.waiters > 1 && p.reserved == 0 && len(p.got) == 0 {
@@ -243,6 +241,19 @@ func (d *Dispatcher) expire(p *poll) bool {
 	}
 	d.polls.close(p)
 	return false
+}
+
+// planBeforeExpiry makes a plan if p would otherwise end empty although there is work for it. The host postpones plans while its entries
+// are in flight, which on a slow disk can outlast a short wait.
+func (d *Dispatcher) planBeforeExpiry(p *poll) {
+	d.mu.Lock()
+	missesWork := p.remaining() == p.req.Max && slices.ContainsFunc(p.queues, func(q *queue) bool { return q.availableNow() > 0 })
+	d.mu.Unlock()
+	if missesWork {
+		proposals, _ := d.plan(d.cfg.Clock(), nil)
+		d.propose(proposals)
+		signal(d.wakePlanner) // to send this plan's notifications
+	}
 }
 
 // received returns the leases of a completed poll, or leaves the poll if ctx is done.
@@ -349,22 +360,18 @@ func (pt *pollTable) reserve(p *poll, n, bytes int) {
 	}
 }
 
-// credit cancels a reservation and adds the granted leases to the poll. A poll that has a lease waits for more only if
-// there is a large backlog, so that it is not delayed at low load. The caller must hold the lock.
+// credit cancels a reservation and adds the granted leases to the poll. A poll that has a lease waits only for its
+// other reservations. The caller must hold the lock.
 func (pt *pollTable) credit(p *poll, reserved, reservedBytes int, leases []*storagev1.Execution) {
 	p.reserved -= reserved
 	p.reservedBytes -= reservedBytes
 	for _, e := range leases {
 		p.gotBytes += fsm.LeaseBytes(e)
 	}
-	if len(leases) > 0 && len(p.got) == 0 {
-		p.lingerUntil = pt.cfg.Clock().Add(pt.cfg.Linger)
-		pt.lingering = append(pt.lingering, p)
-	}
 	p.got = append(p.got, leases...)
 	pt.counts.LeasesGranted += uint64(len(leases))
 	pt.starts.count(leases, pt.cfg.Clock())
-	if len(p.got) > 0 && p.backlog() < min(p.remaining(), pt.cfg.MinBatch) {
+	if len(p.got) > 0 {
 		p.closing = true
 		pt.dequeue(p)
 	}
@@ -372,16 +379,6 @@ func (pt *pollTable) credit(p *poll, reserved, reservedBytes int, leases []*stor
 		pt.enqueue(p)
 	}
 	pt.completeIfDone(p)
-}
-
-// backlog returns the number of due and ready executions in the poll's queues. The caller must hold the lock.
-func (p *poll) backlog() (n int) {
-	for _, q := range p.queues {
-		if n += q.due; len(q.offers) > 0 {
-			n += q.heads
-		}
-	}
-	return n
 }
 
 // completeIfDone completes the poll if it has no reservations and takes no more leases. If no call is waiting for the

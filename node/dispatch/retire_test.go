@@ -96,7 +96,7 @@ func TestABusyShardHoldsUpItsOwnQueueOnly(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, sleep := d.plan(now); both.reserved == 0 || only.reserved == 0 {
+	if _, sleep := d.plan(now, nil); both.reserved == 0 || only.reserved == 0 {
 		t.Errorf("of 5 ready in b: a poll of a and b gets %d, one of b %d; the planner sleeps %v", both.reserved, only.reserved, sleep)
 	}
 }
@@ -125,7 +125,7 @@ func TestABusyShardWithSomethingFarOlderIsWaitedForAWhile(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if d.plan(now); p.reserved != c.want {
+		if d.plan(now, nil); p.reserved != c.want {
 			t.Errorf("%s: the poll gets %d, want %d", c.name, p.reserved, c.want)
 		}
 	}

@@ -31,6 +31,8 @@ type shard struct {
 	ambiguous bool
 
 	timers timers
+	// expected counts, by queue, the due timers that the next entry to be applied should write; see expect.go.
+	expected map[string]int
 
 	queues map[string]*shardQueue
 	// discovered means that all levels with rows have been found. Until then, missed buffers the executions that become
@@ -79,7 +81,7 @@ func newShard(id uint32, term uint64, nowMS, horizonMS int64) *shard {
 			loadedUntil: nowMS + horizonMS, reloadAt: math.MaxInt64, loading: true,
 		},
 		queues: map[string]*shardQueue{}, claims: map[string][]uint64{}, shared: map[string]struct{}{},
-		loadingLeases: map[uint64]struct{}{}, limits: newLimits(),
+		loadingLeases: map[uint64]struct{}{}, limits: newLimits(), expected: map[string]int{},
 	}
 }
 

@@ -48,7 +48,7 @@ func TestQuietSaysWhatIsDueNext(t *testing.T) {
 	var moved atomic.Int64
 	begin := time.Date(2026, 3, 8, 0, 0, 0, 0, time.UTC)
 	clock := func() time.Time { return begin.Add(time.Duration(moved.Load())) }
-	cfg := dispatch.Config{ClockStands: true, Grace: 1, Quantum: 1, Horizon: 24 * time.Hour}
+	cfg := dispatch.Config{ClockStands: true, Grace: 1, Horizon: 24 * time.Hour}
 	inWorldOf(t, 1, cfg, clock, func(t *testing.T, w *world) {
 		wants := func(next int64, unknown int) {
 			t.Helper()

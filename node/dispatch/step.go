@@ -10,14 +10,27 @@ import (
 // Plan makes one plan, submits its proposals and sends its notifications. It returns how long the planner may sleep
 // unless it is woken. Run calls it. A caller that replaces Run must call it when Woken reports plan, and when the sleep
 // has elapsed on Config.Clock.
-func (d *Dispatcher) Plan() (sleep time.Duration) {
-	proposals, sleep := d.plan(d.cfg.Clock())
-	if len(proposals) > 0 {
-		d.host.ProposeAll(proposals)
-	}
+func (d *Dispatcher) Plan() (sleep time.Duration) { return d.PlanEntries(nil) }
+
+// PlanEntries is Plan for a host that is about to cut log entries. next holds their commands so far, by shard, and those shards must
+// have no other entry that has yet to be passed to Applied. If the host puts the plan's proposals at the end of these entries, they
+// can lease the jobs that the entries create.
+func (d *Dispatcher) PlanEntries(next map[uint32][]*storagev1.Command) (sleep time.Duration) {
+	proposals, sleep := d.plan(d.cfg.Clock(), next)
+	d.propose(proposals)
 	d.notify()
 	d.cfg.Planned()
 	return sleep
+}
+
+// PlanWanted returns the channel that wakes the planner. It is for callers that replace Run.
+func (d *Dispatcher) PlanWanted() <-chan struct{} { return d.wakePlanner }
+
+// propose submits proposals, if there are any. The caller must not hold the lock.
+func (d *Dispatcher) propose(proposals []Proposal) {
+	if len(proposals) > 0 {
+		d.host.ProposeAll(proposals)
+	}
 }
 
 // Load runs the next pending load and reports whether there was one, in which case more may follow. An error means that

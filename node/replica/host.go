@@ -49,6 +49,8 @@ type HostConfig struct {
 	Keeper LeaseKeeper
 	// Listener may be nil.
 	Listener Listener
+	// Planner may be nil.
+	Planner Planner
 	// Send passes a frame to the transport and must not block. It may be nil if there are no peers.
 	Send func(Frame)
 	// SendSnapshot starts streaming a shard's rows from source to another store with WriteSnapshot. It must not block.
@@ -80,6 +82,8 @@ type Host struct {
 	core *Core
 	mail *mailbox
 	pool applyPool
+
+	planning planning
 	// syncs carries turns to waitForSyncs, and durable carries the results back. Both can buffer all turns in flight.
 	syncs   chan Turn
 	durable chan synced

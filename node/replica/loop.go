@@ -18,6 +18,7 @@ func (h *Host) loop(ctx context.Context) error {
 	for {
 		h.pool.awaitOverdue()
 		h.mail.drain(h.core)
+		h.plan()
 		busy := h.core.HasWork() && h.core.InFlight() < maxTurnsInFlight
 		if busy {
 			if err := h.turn(); err != nil {
@@ -93,6 +94,10 @@ func (h *Host) next(stop <-chan struct{}, deadline <-chan time.Time, busy bool) 
 		return stopRequested, nil
 	case <-deadline:
 		return stopOverdue, nil
+	case <-h.planning.wanted:
+		h.planning.request()
+	case <-h.planning.due:
+		h.planning.request()
 	case <-h.mail.wake:
 	case <-poll:
 	}

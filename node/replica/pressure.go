@@ -68,17 +68,14 @@ func (c *Core) hasReserve(maxDelay time.Duration) bool {
 }
 
 func (c *Core) spendReserve(p Proposal) {
-	bytes := capacityUsed([]Proposal{p})
+	bytes := capacityUsed(p)
 	c.reserve -= bytes
 	c.sheddableCapacity -= bytes
 }
 
 // capacityUsed returns how much capacity the given new work consumes.
-func capacityUsed(sheddable []Proposal) (bytes int) {
-	for _, p := range sheddable {
-		bytes += max(len(p.Encoded), len(p.Command.GetCreateJobs().GetItems())*fsm.LeastJobBytes)
-	}
-	return bytes
+func capacityUsed(p Proposal) (bytes int) {
+	return max(len(p.Encoded), len(p.Command.GetCreateJobs().GetItems())*fsm.LeastJobBytes)
 }
 
 // capacityUnder returns the capacity for new work at the given engine pressure, in percent. Without this limit, an

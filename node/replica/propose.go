@@ -62,7 +62,9 @@ func (c *Core) proposeNext(r *replica, stampMS int64) {
 		return
 	}
 	c.readAhead(r, f.entry)
-	c.sheddableCapacity -= capacityUsed(batch[cut.accepted:])
+	for _, w := range r.queue.sheddable.waiting[:cut.sheddable] {
+		c.sheddableCapacity -= capacityUsed(w.Proposal)
+	}
 	for i := range batch {
 		batch[i].Encoded = nil
 	}

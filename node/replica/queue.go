@@ -102,14 +102,22 @@ func (q *queue) next(sheddableBytes int) (c cut) {
 	return c
 }
 
-// proposals returns the proposals that c selects.
+// proposals returns the proposals that c selects, in the order of their entry.
 func (q *queue) proposals(c cut) []Proposal {
 	batch := make([]Proposal, 0, c.commands())
-	for _, w := range q.accepted.waiting[:c.accepted] {
-		batch = append(batch, w.Proposal)
+	accepted := q.accepted.waiting[:c.accepted]
+	for _, w := range accepted {
+		if !w.Last {
+			batch = append(batch, w.Proposal)
+		}
 	}
 	for _, w := range q.sheddable.waiting[:c.sheddable] {
 		batch = append(batch, w.Proposal)
+	}
+	for _, w := range accepted {
+		if w.Last {
+			batch = append(batch, w.Proposal)
+		}
 	}
 	return batch
 }

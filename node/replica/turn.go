@@ -46,6 +46,8 @@ type Proposal struct {
 	// Relaxed means that the result is not reported outside the process. If the replica is its group's only member,
 	// the entry may then be applied before it is durable. It becomes durable with the store's next sync.
 	Relaxed bool
+	// Last puts a command that is not sheddable behind the other commands of its entry, so that it sees their changes.
+	Last bool
 	// Done is called exactly once with the outcome.
 	Done func(fsm.Result, error)
 }

@@ -65,7 +65,7 @@ func (v *Virtual) Relaxed(cmd *storagev1.Command) bool {
 // ahead, nothing is delayed for batching, and timestamps do not measure how long new work has waited.
 func (v *Virtual) Tune(d *dispatch.Config, e *expand.Config, h *replica.HostConfig) {
 	d.ClockStands, d.Horizon, d.Planned = true, 24*time.Hour, v.Notify
-	d.Grace, d.Quantum, d.Tick, d.RoundsPerSecond = 1, 1, time.Millisecond, 1_000_000
+	d.Grace, d.Tick = 1, time.Millisecond
 	e.Pace, e.Settled = 0, v.Notify
 	maxDelay := h.Patience
 	h.Standstills = false

@@ -37,7 +37,7 @@ func Parse(v *validate.Violations, cal *schedule.Calendar, s *carillonv1.Schedul
 			v.Add("job.schedule.delay", "is required")
 			return nil
 		}
-		// A zero delay is stored as 1 ms, because 0 means unset.
+		// A zero delay becomes 1 ms, on which the hashes of requests depend.
 		out = &storagev1.Schedule{DelayMs: max(1, v.Duration("job.schedule.delay", when.Delay, 0, 0, limits.Horizon))}
 	case *carillonv1.Schedule_Every:
 		out = &storagev1.Schedule{Every: parseEvery(v, when.Every, nowMS)}

@@ -251,6 +251,7 @@ func (s *Service) createOf(
 		identify(create, key, requestID, index, req.Job.TagId)
 	}
 	raiseDefaultMaxDelay(create.Template, req.Job.Retry)
+	s.restoreZeroDelay(create, req.Job)
 	if err := s.checkFrequencyUnlessAccepted(ctx, create, nowMS); err != nil {
 		return nil, err
 	}

@@ -15,6 +15,8 @@ type Service struct {
 	Clock      backend.Clock
 	Eval       *timetable.Evaluator
 	MaxPayload int
+	// HasRealClock means that Clock is not virtual.
+	HasRealClock bool
 	// HasKeyLimits reports, without blocking, whether a queue limits each fairness key.
 	HasKeyLimits func(queue string) bool
 }

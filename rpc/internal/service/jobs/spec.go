@@ -48,6 +48,15 @@ func (s *Service) jobDefinition(v *validate.Violations, spec *carillonv1.JobSpec
 	return c
 }
 
+// restoreZeroDelay makes a job without a delay due at the timestamp of its log entry, so that the same entry can lease it. It must run
+// after the request has been hashed, because every version hashes that delay as 1 ms. On a virtual clock the job keeps the
+// millisecond, and so waits for the next advance.
+func (s *Service) restoreZeroDelay(c *storagev1.CreateJob, spec *carillonv1.JobSpec) {
+	if s.HasRealClock && spec.GetSchedule().GetDelay().AsDuration() == 0 {
+		c.Schedule.DelayMs = 0
+	}
+}
+
 // payload checks a payload and what describes it.
 func (s *Service) payload(v *validate.Violations, payload []byte, contentType, ref string) {
 	v.Size("job.payload", len(payload), s.MaxPayload)

@@ -185,7 +185,7 @@ func nominals(s *carillonv1.Schedule) (out []time.Time) {
 		if c.GetLines()[0] != "*/1 * * * * *" {
 			panic("the fake does not know the pattern " + c.GetLines()[0])
 		}
-		first, interval, end = c.GetStart(), time.Second, c.GetEnd()
+		first, interval, end = c.GetStart(), time.Second, timestamppb.New(c.GetStart().AsTime().Add(time.Duration(c.GetMaxRuns()-1)*time.Second))
 	}
 	for at := first.AsTime(); !at.After(end.AsTime()); at = at.Add(interval) {
 		out = append(out, at)

@@ -72,8 +72,9 @@ func (r *recurrence) schedule(firstMS int64) *carillonv1.Schedule {
 	start := timestamppb.New(r.start)
 	end := timestamppb.New(r.start.Add(time.Duration(r.runs)*r.interval - time.Millisecond))
 	if r.cron {
+		// An end time would spare the server the refills of run times that it needs for an endless schedule.
 		return &carillonv1.Schedule{Spread: durationpb.New(r.interval), When: &carillonv1.Schedule_Cron{
-			Cron: &carillonv1.Cron{Lines: []string{r.line()}, Zone: cronZone, Start: start, End: end}}}
+			Cron: &carillonv1.Cron{Lines: []string{r.line()}, Zone: cronZone, Start: start, MaxRuns: uint64(r.runs)}}}
 	}
 	return &carillonv1.Schedule{When: &carillonv1.Schedule_Every{Every: &carillonv1.Every{
 		Interval: durationpb.New(r.interval), Anchor: timestamppb.New(time.UnixMilli(firstMS)), Start: start, End: end}}}

@@ -133,6 +133,7 @@ const (
 	KindPermit      = keys.KindPermit
 	KindAudit       = keys.KindAudit
 	KindMonitor     = keys.KindMonitor
+	KindPhase       = keys.KindPhase
 	KindLog         = keys.KindLog
 	KindHardState   = keys.KindHardState
 	KindConfState   = keys.KindConfState

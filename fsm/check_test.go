@@ -75,6 +75,12 @@ func changed[T any, M interface {
 	}
 }
 
+// jobChanged changes a whole job, in whichever row it is stored.
+func jobChanged(change func(*storagev1.Job) bool) func(*memState) bool {
+	unlessHead := func(j *storagev1.Job) bool { return j.PhaseMs == 0 && change(j) }
+	return func(s *memState) bool { return changed(KindPhase, change)(s) || changed(KindJob, unlessHead)(s) }
+}
+
 func metaChanged(change func(*storagev1.Meta)) func(*memState) bool {
 	return changed(KindMeta, func(m *storagev1.Meta) bool { change(m); return true })
 }
@@ -136,16 +142,16 @@ var plantings = []planting{
 	{"a recurring job at another time", RuleTimer, timerMoved(TimerRecurring)},
 	{"a cron job without its wait for a horizon", RuleTimer, without(KindTimer, timerOf(TimerExpand))},
 	{"a cron job's wait at another time", RuleTimer, timerMoved(TimerExpand)},
-	{"an execution in the way that its job does not know of", RuleOccurrence, changed(KindJob, func(j *storagev1.Job) bool {
+	{"an execution in the way that its job does not know of", RuleOccurrence, jobChanged(func(j *storagev1.Job) bool {
 		known := len(j.LiveMs) > 0
 		j.LiveMs = nil
 		return known
 	})},
-	{"an execution in the way that is not there", RuleOccurrence, changed(KindJob, func(j *storagev1.Job) bool {
+	{"an execution in the way that is not there", RuleOccurrence, jobChanged(func(j *storagev1.Job) bool {
 		j.LiveMs = append(j.LiveMs, 1)
 		return j.State == storagev1.JobState_JOB_STATE_ACTIVE && j.Horizon != nil
 	})},
-	{"a horizon out of order", RuleRow, changed(KindJob, func(j *storagev1.Job) bool {
+	{"a horizon out of order", RuleRow, jobChanged(func(j *storagev1.Job) bool {
 		next := j.Horizon.GetNextMs()
 		slices.Reverse(next)
 		return len(next) > 1
@@ -175,14 +181,18 @@ var plantings = []planting{
 	{"a paused job without the timer of its end", RuleTimer, without(KindTimer, timerOf(TimerResume))},
 	{"a paused job that is resumed at another time", RuleTimer, timerMoved(TimerResume)},
 	{"a parked job without its row", RuleTimer, without(KindParked, anyRow)},
-	{"a parked job that has a timer as well", RuleTimer, func(s *memState) bool {
-		return firstRow(s, KindParked, func(key, _ []byte) bool {
-			tenant, jobID, _ := keys.ParseJob(key, KindParked)
-			j := rows.JobAt(s, JobKey(tenant, jobID))
-			j.NextMs = bound.MaxInstantMS
-			s.Set(JobKey(tenant, jobID), rows.MustEncode(j.MarshalVT()))
-			return true
-		})
+	{"a parked job that has a timer as well", RuleTimer, jobChanged(func(j *storagev1.Job) bool {
+		j.NextMs = bound.MaxInstantMS
+		return j.Parked
+	})},
+	{"a head without its phase row", RuleRow, without(KindPhase, anyRow)},
+	{"a phase row without its head", RuleRow, without(KindJob, func(key, value []byte) bool {
+		_, j := rows.PeekJob(key, value)
+		return j.PhaseMs != 0
+	})},
+	{"a phase row of another version", RuleRow, changed(KindPhase, func(j *storagev1.Job) bool { j.Version++; return true })},
+	{"a phase row that cannot be read", RuleRow, func(s *memState) bool {
+		return firstRow(s, KindPhase, func(key, _ []byte) bool { return added(key, []byte{0xFF})(s) })
 	}},
 	{"a job is parked that is not there", RuleTimer, added(ParkedKey("t", "nobody"), nil)},
 	{"more jobs parked than there are", RuleCounter, metaChanged(func(m *storagev1.Meta) { m.Parked++ })},
@@ -210,7 +220,7 @@ var plantings = []planting{
 		ref, ok := keys.ParseEnded(key)
 		return ok && ref.Char == keys.CharSchedule && e.UnmarshalVT(value) == nil && e.OneShot
 	})},
-	{"an occurrence that was decided", RuleOccurrence, changed(KindJob, func(j *storagev1.Job) bool {
+	{"an occurrence that was decided", RuleOccurrence, jobChanged(func(j *storagev1.Job) bool {
 		j.WatermarkMs = j.NextMs
 		return j.NextMs != 0
 	})},
@@ -228,12 +238,12 @@ var plantings = []planting{
 			return true
 		})
 	}},
-	{"exhausted with runs left", RuleOccurrence, changed(KindJob, func(j *storagev1.Job) bool {
+	{"exhausted with runs left", RuleOccurrence, jobChanged(func(j *storagev1.Job) bool {
 		left := j.Schedule.GetEvery().GetMaxRuns() > 0 && j.State == storagev1.JobState_JOB_STATE_EXHAUSTED
 		j.Runs, j.QueuedMs = 0, nil
 		return left
 	})},
-	{"stopped, and the rule of a pause that ended is to decide", RuleOccurrence, changed(KindJob, func(j *storagev1.Job) bool {
+	{"stopped, and the rule of a pause that ended is to decide", RuleOccurrence, jobChanged(func(j *storagev1.Job) bool {
 		j.HeldRule = storagev1.CatchUp_CATCH_UP_NONE
 		return j.Parked
 	})},

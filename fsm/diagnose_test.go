@@ -128,7 +128,7 @@ func TestEveryViolationIsRepairedOrComesWithAdviceThatResolvesIt(t *testing.T) {
 				after := rowsWhere(sh.s, isAuthoritative)
 				for key, was := range before {
 					// A recurring job's row also holds the time of its timer, which is derived.
-					if is, ok := after[key]; is != was && !(ok && key[0] == KindJob) && !(removesDuplicate && key[0] == KindEnded) {
+					if is, ok := after[key]; is != was && !(ok && (key[0] == KindJob || key[0] == KindPhase)) && !(removesDuplicate && key[0] == KindEnded) {
 						t.Fatalf("the repair changed row %q", key)
 					}
 				}

@@ -129,8 +129,10 @@ func TestMonitorRowsMoveWithTheirJobsWhenShardsAreSplit(t *testing.T) {
 func TestActivitiesAgreeWithTheShardsTotals(t *testing.T) {
 	s := newMemState()
 	m := Open(1, s)
+	r := newRecorder(2, MaxLevel)
+	r.play(400)
 	var got Totals
-	for i, e := range monitoredLog(2, MaxLevel) {
+	for i, e := range r.log {
 		_, effects := m.Apply(s, uint64(i+1), e)
 		for _, a := range effects.Activities {
 			switch {

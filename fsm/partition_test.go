@@ -151,6 +151,7 @@ func (c *testCluster) contents(t *testing.T) map[string]string {
 				all[ExecutionID(e)] += string(rows.MustEncode(e.MarshalVT()))
 			case key[0] == KindJob:
 				name, j := rows.PeekJob(key, value)
+				j = rows.WholeJob(r.s, key, j)
 				if c.shardOf(name.Tenant, name.JobID) != r {
 					t.Fatalf("%v is in the wrong shard", name)
 				}

@@ -13,7 +13,8 @@ const (
 	// horizon is the number of fire times that an expansion adds, and maxHorizon the most that a job may store.
 	horizon    = 16
 	maxHorizon = 64
-	// refillThreshold is the number of stored fire times above which a job needs no expansion.
+	// refillThreshold is the number of stored fire times at which a job needs an expansion at the latest. It may
+	// request one as soon as it has fewer than horizon.
 	refillThreshold = 4
 	// maxMissedPerExpansion limits the missed occurrences that one expansion counts. A long outage takes several
 	// expansions.
@@ -127,7 +128,7 @@ func (x *expansion) run() (*storagev1.ExpandJob, error) {
 	switch {
 	case fsm.IsOlder(j, x.ZoneVersion): // recompute the whole horizon with the newer data
 		known, from = nil, j.WatermarkMs
-	case !isActive || h.GetEnded() || len(known) > refillThreshold:
+	case !isActive || h.GetEnded() || len(known) >= horizon:
 		return nil, nil
 	}
 	carried, err := x.handOver(from)

@@ -127,7 +127,7 @@ func TestExpander(t *testing.T) {
 		h.run(30 * time.Minute)
 		h.check(0, 50, began)
 		h.check(1, 20, began)
-		if n := len(h.proposals); n > 2*(30/12+2) {
+		if n := len(h.proposals); n > 2*(30+1) { // one per shard and minute
 			t.Errorf("%d proposals for %d jobs: %v", n, 70, h.proposals)
 		}
 		s := h.x.Stats()

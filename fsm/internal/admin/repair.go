@@ -127,7 +127,7 @@ func (t repairTarget) RewindTimers(atMS int64, key, value []byte) {
 
 func (t repairTarget) Rearm(tenant, jobID string, j *storagev1.Job) {
 	t.r.Scheduler.Rearm(tenant, jobID, j, 0)
-	t.r.Tx.Put(keys.Job(tenant, jobID), j)
+	t.r.Tx.PutJob(keys.Job(tenant, jobID), j)
 }
 
 func (t repairTarget) SetStop(tenant, jobID string, s rows.Stop) {

@@ -27,6 +27,10 @@ const RecoveryLevel = 3
 // cluster in which another shard has been.
 const SplitLevel = 3
 
+// PhaseLevel is the level from which recurring jobs are stored in the order in which they fire,
+// and cron jobs request their expansions at different times.
+const PhaseLevel = 3
+
 // AuditLevel is the level from which a shard accepts PutAudit. The command must not
 // be proposed to a shard below it, whose replicas may not know it.
 const AuditLevel = 2

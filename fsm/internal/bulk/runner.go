@@ -185,7 +185,7 @@ func (rn *Runner) removeOfTenant(tenant string, row rows.Row) bool {
 		if j.State == storagev1.JobState_JOB_STATE_DELETED {
 			return false
 		}
-		rn.Remover.Remove(tenant, jobID, j, false)
+		rn.Remover.Remove(tenant, jobID, rows.WholeJob(rn.Tx, row.Key, j), false)
 		return true
 	case keys.KindRetrying:
 		id := keys.MustIdentity(row.Key)

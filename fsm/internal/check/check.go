@@ -132,7 +132,7 @@ func (c *checker) run(maxHashes int) {
 		{keys.KindPermit, c.permitRow}, {keys.KindTimer, c.timerRow}, {keys.KindParked, c.parkedRow}, {keys.KindReady, c.readyRow},
 		{keys.KindLeased, c.leasedRow()}, {keys.KindHeld, c.heldRow},
 		{keys.KindRetrying, c.retryingRow}, {keys.KindDead, c.deadRow}, {keys.KindEnded, c.endedRow}, {keys.KindBlob, c.blobRow},
-		{keys.KindIdempotency, c.recordRow}, {keys.KindAudit, c.auditRow}, {keys.KindMonitor, c.monitorRow},
+		{keys.KindIdempotency, c.recordRow}, {keys.KindAudit, c.auditRow}, {keys.KindMonitor, c.monitorRow}, {keys.KindPhase, c.phaseRow},
 	} {
 		c.each(kind.kind, kind.check)
 		if kind.kind == keys.KindSettings {
@@ -171,11 +171,8 @@ func (c *checker) job(tenant, jobID string) *storagev1.Job {
 	if string(key) == string(c.lastKey) {
 		return c.lastJob
 	}
-	c.lastKey, c.lastJob = key, nil
-	value, ok := c.r.Get(key)
-	if j := (&storagev1.Job{}); ok && j.UnmarshalVT(value) == nil {
-		c.lastJob = j
-	}
+	c.lastKey = key
+	c.lastJob, _ = readJob(c.r, key)
 	return c.lastJob
 }
 
@@ -190,7 +187,7 @@ func (c *checker) unknownKinds() {
 		string(keys.KindLeased) + string(keys.KindHeld) + string(keys.KindRetrying) + string(keys.KindDead) + string(keys.KindEnded) +
 		string(keys.KindStop) +
 		string(keys.KindIdempotency) + string(keys.KindEvent) + string(keys.KindExpiry) + string(keys.KindSettings) + string(keys.KindTask) +
-		string(keys.KindParked) + string(keys.KindPermit) + string(keys.KindAudit) + string(keys.KindMonitor)
+		string(keys.KindParked) + string(keys.KindPermit) + string(keys.KindAudit) + string(keys.KindMonitor) + string(keys.KindPhase)
 	for kind := keys.StateStart[0]; kind < keys.StateEnd[0]; kind++ {
 		if strings.IndexByte(known, kind) < 0 {
 			c.each(kind, func(key, _ []byte) { c.fail(RuleRow, key, "the row is of an unknown kind") })

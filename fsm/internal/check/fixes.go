@@ -113,14 +113,7 @@ func (d deriver) fix(rule string, key, value []byte) Fix {
 // job returns a job's row. It is nil if the row is missing, and also if it cannot be
 // decoded, in which case readable is false.
 func (d deriver) job(tenant, jobID string) (j *storagev1.Job, readable bool) {
-	value, ok := d.r.Get(keys.Job(tenant, jobID))
-	if !ok {
-		return nil, true
-	}
-	if j = (&storagev1.Job{}); j.UnmarshalVT(value) != nil {
-		return nil, false
-	}
-	return j, true
+	return readJob(d.r, keys.Job(tenant, jobID))
 }
 
 // isGone reports whether an incarnation of a job has been deleted or has no row.

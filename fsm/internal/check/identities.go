@@ -132,6 +132,15 @@ func (c *checker) jobsAndIdentities() {
 			c.fail(RuleRow, key, "the row cannot be decoded")
 			return
 		}
+		if head := j; head.PhaseMs != 0 {
+			if j = wholeJob(c.r, key, head); j == nil {
+				c.fail(RuleRow, key, "the job's phase row is missing or cannot be decoded")
+				return
+			}
+			if !rows.IsHeadOf(head, j) {
+				c.fail(RuleRow, key, "the job's definition differs from that in its phase row")
+			}
+		}
 		c.jobRow(key, tenant, jobID, j)
 		if isLiveOneShot(j) {
 			id := keys.OneShotIdentity(tenant, jobID, j)

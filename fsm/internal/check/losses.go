@@ -103,6 +103,10 @@ func ownerOfRow(key, value []byte) keys.Identity {
 		if tenant, jobID := k.Name(), k.Name(); !k.Bad {
 			return keys.Identity{Tenant: tenant, JobID: jobID}
 		}
+	case keys.KindPhase:
+		if job, ok := keys.JobIn(key); ok {
+			return keys.Identity{Tenant: job.Tenant, JobID: job.JobID}
+		}
 	case keys.KindTimer:
 		t, _ := keys.ParseTimer(key)
 		return keys.Identity{Tenant: t.ID.Tenant, JobID: t.ID.JobID}

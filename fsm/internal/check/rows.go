@@ -222,7 +222,7 @@ func (c *checker) timerRow(key, value []byte) {
 	case keys.TimerRecurring:
 		j := c.job(t.ID.Tenant, t.ID.JobID)
 		if j == nil || series.IsOneShot(j) || j.State != storagev1.JobState_JOB_STATE_ACTIVE || j.NextMs == 0 || series.TimerAt(j) != t.AtMS ||
-			string(value) != j.Template.GetQueue() {
+			!isTimerValueOf(j, value) {
 			c.fail(RuleTimer, key, "the timer does not match an active recurring job of its queue")
 		}
 	case keys.TimerExpand:

@@ -56,7 +56,7 @@ func (d deriver) ensureTimer(action storagev1.RowAction, key, value []byte) Fix 
 
 // jobTimer returns the one timer that a job's row calls for, or a nil key. The timer of a
 // waiting one-shot job is not derived: it holds the job's execution.
-func jobTimer(tenant, jobID string, j *storagev1.Job) (key, value []byte) {
+func (d deriver) jobTimer(tenant, jobID string, j *storagev1.Job) (key, value []byte) {
 	switch {
 	case j.GetState() == storagev1.JobState_JOB_STATE_PAUSED && j.Pause.GetUntilMs() != 0:
 		return keys.JobTimer(j.Pause.UntilMs, keys.TimerResume, tenant, jobID), []byte{}
@@ -64,9 +64,12 @@ func jobTimer(tenant, jobID string, j *storagev1.Job) (key, value []byte) {
 		return nil, nil
 	case j.NextMs == 0:
 		return keys.JobTimer(j.TimerMs, keys.TimerExpand, tenant, jobID), []byte{}
-	default:
-		return keys.JobTimer(series.TimerAt(j), keys.TimerRecurring, tenant, jobID), []byte(j.Template.GetQueue())
 	}
+	key = keys.JobTimer(series.TimerAt(j), keys.TimerRecurring, tenant, jobID)
+	if stored, ok := d.r.Get(key); ok && isTimerValueOf(j, stored) {
+		return key, stored
+	}
+	return key, rows.RecurringTimer(j.Template.GetQueue(), j.PhaseMs)
 }
 
 // jobTimerFix writes a job's timer or parked row. An active job that has forgotten its
@@ -74,7 +77,7 @@ func jobTimer(tenant, jobID string, j *storagev1.Job) (key, value []byte) {
 func (d deriver) jobTimerFix(tenant, jobID string) Fix {
 	const action = storagev1.RowAction_ROW_ACTION_JOB_TIMER
 	j, _ := d.job(tenant, jobID)
-	key, value := jobTimer(tenant, jobID, j)
+	key, value := d.jobTimer(tenant, jobID, j)
 	switch {
 	case j.GetState() == storagev1.JobState_JOB_STATE_PAUSED && key != nil:
 		return d.ensureTimer(storagev1.RowAction_ROW_ACTION_PAUSE_TIMER, key, value)
@@ -116,7 +119,7 @@ func (d deriver) timerRowFix(key, value []byte) Fix {
 		if !readable {
 			return Fix{}
 		}
-		want, wantValue := jobTimer(t.ID.Tenant, t.ID.JobID, j)
+		want, wantValue := d.jobTimer(t.ID.Tenant, t.ID.JobID, j)
 		if !bytes.Equal(want, key) {
 			return removal(storagev1.RowAction_ROW_ACTION_REMOVE_TIMER, key)
 		}

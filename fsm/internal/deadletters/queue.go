@@ -165,7 +165,7 @@ func (dl *Queue) notePurge(e *storagev1.Execution) {
 	}
 	if j := dl.Status.JobOf(e); j != nil && (!e.OneShot || j.Triggered) && j.PurgedToMs < e.NominalMs {
 		j.PurgedToMs = e.NominalMs
-		dl.Tx.Put(keys.Job(e.Tenant, e.JobId), j)
+		dl.Tx.PutJob(keys.Job(e.Tenant, e.JobId), j)
 	}
 }
 

@@ -52,13 +52,13 @@ func (q *requeuer) requeue(key []byte, e *storagev1.Execution) result.Item {
 		q.notePurge(e) // the other queue may keep its history for a shorter time
 		if e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL && q.Tx.Meta.Level >= bound.RecoveryLevel {
 			j.Triggered = true // for mayHaveMoved, since notePurge covers only scheduled executions
-			q.Tx.Put(jobKey, j)
+			q.Tx.PutJob(jobKey, j)
 		}
 	}
 	if e.OneShot && j.Queue != e.Template.GetQueue() {
 		// The job's row must point to the execution's new stream.
 		rows.SetStream(j, e.Template)
-		q.Tx.Put(jobKey, j)
+		q.Tx.PutJob(jobKey, j)
 	}
 	q.emitOrder(storagev1.EventType_EVENT_TYPE_REQUEUED, e, q.order).Changed = changed
 	q.Starter.Admit(e, nil)

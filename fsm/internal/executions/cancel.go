@@ -76,7 +76,7 @@ func (s *Store) CancelUnfinished(key []byte, e *storagev1.Execution, reason stri
 	}
 	j := rows.JobAt(s.Tx, key)
 	j.Template = nil
-	s.Tx.Put(key, j)
+	s.Tx.PutJob(key, j)
 	e.Error = reason
 	s.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
 }

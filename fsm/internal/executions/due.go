@@ -37,7 +37,7 @@ func (s *Starter) skipMissed(e *storagev1.Execution) bool {
 		return false
 	}
 	j.State = storagev1.JobState_JOB_STATE_EXHAUSTED
-	s.Tx.Put(key, j)
+	s.Tx.PutJob(key, j)
 	series.CountSkipped(s.Tx.Meta, series.WhySkippedMissed, 1)
 	s.Executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_SKIPPED)
 	return true

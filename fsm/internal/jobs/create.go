@@ -69,7 +69,7 @@ func (cr *Creator) createJob(c *storagev1.CreateJob) result.Item {
 		return result.Item{Refusal: r}
 	}
 	key := keys.Job(c.Tenant, c.JobId)
-	if old := rows.Get[storagev1.Job](cr.Tx, key); old != nil {
+	if old := rows.JobAt(cr.Tx, key); old != nil {
 		exists := old.State != storagev1.JobState_JOB_STATE_DELETED
 		sameKey := c.KeyHash != 0 && c.KeyHash == old.CreateKey
 		switch {
@@ -110,7 +110,7 @@ func (cr *Creator) createJob(c *storagev1.CreateJob) result.Item {
 		cr.Tx.Meta.Incarnation--
 		return result.Item{Refusal: r}
 	}
-	cr.Tx.Put(key, j)
+	cr.Tx.PutJob(key, j)
 	cr.Tx.Meta.Jobs++
 	cr.Tx.Meta.AcceptedTotal++
 	cr.Events.EmitJob(storagev1.EventType_EVENT_TYPE_JOB_CREATED, c.Tenant, c.JobId, j).NominalMs = series.FirstNominal(j)
@@ -229,7 +229,7 @@ func (cr *Creator) Put(c *storagev1.PutJob) result.Result {
 	if res.Put != storagev1.PutOutcome_PUT_OUTCOME_UNCHANGED {
 		j = rows.JobAt(cr.Tx, key)
 		j.PutHash = want.Hash
-		cr.Tx.Put(key, j)
+		cr.Tx.PutJob(key, j)
 	}
 	cr.Records.Put(keys.MethodPut, want.Tenant, want.JobId, c.IdempotencyKey, &storagev1.IdempotencyRecord{
 		Hash: c.Hash, Job: res.Job, Put: res.Put,

@@ -27,7 +27,7 @@ func (up *Updater) FireResume(t *txn.DueTimer) {
 	u := &update{Updater: up, c: &storagev1.UpdateJob{Tenant: tenant, JobId: jobID}, j: j}
 	u.resume()
 	up.Status.Close()
-	up.Tx.Put(key, j)
+	up.Tx.PutJob(key, j)
 }
 
 // pause takes the job's timer out of the index and marks the job, so that its live executions are held.

@@ -97,7 +97,7 @@ func (rl *Releaser) releaseParkedRow(row rows.Row) bool {
 	released := rl.Scheduler.Unpark(tenant, jobID, j, rl.Tasks.ResumePolicy(tenant, j))
 	rl.Status.Close()
 	if released {
-		rl.Tx.Put(key, j)
+		rl.Tx.PutJob(key, j)
 	}
 	return released
 }

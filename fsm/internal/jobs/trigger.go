@@ -65,7 +65,7 @@ func (tr *Triggers) Trigger(c *storagev1.TriggerJob) result.Result {
 	}
 	if !j.Triggered || strict {
 		j.Triggered = true
-		tr.Tx.Put(key, j)
+		tr.Tx.PutJob(key, j)
 	}
 	e := &storagev1.Execution{
 		Tenant: c.Tenant, JobId: c.JobId, Incarnation: j.Incarnation, JobVersion: j.Version,

@@ -80,7 +80,7 @@ func (up *Updater) Update(c *storagev1.UpdateJob) result.Result {
 	}
 	u.run()
 	up.Status.Close()
-	up.Tx.Put(key, j)
+	up.Tx.PutJob(key, j)
 	response := u.response()
 	up.Records.Put(keys.MethodUpdate, c.Tenant, c.JobId, c.IdempotencyKey, &storagev1.IdempotencyRecord{
 		Hash: c.Hash, Job: response, Fields: c.Fields,
@@ -92,7 +92,7 @@ func (up *Updater) Update(c *storagev1.UpdateJob) result.Result {
 // payload.
 func jobForResponse(j *storagev1.Job, t *storagev1.Template) *storagev1.Job {
 	response := j.CloneVT()
-	response.CreateHash, response.PutHash = nil, nil
+	response.CreateHash, response.PutHash, response.PhaseMs = nil, nil, 0
 	if t != nil {
 		response.Template = t.CloneVT()
 		response.Template.Payload = nil

@@ -116,16 +116,19 @@ func (st *Status) IsOpen(j *storagev1.Job) bool { return j == st.current.j }
 
 // Job returns the job or tombstone with an id, using the open job if it is the
 // same, or nil if there is none.
-func (st *Status) Job(tenant, jobID string) *storagev1.Job {
+func (st *Status) Job(tenant, jobID string) *storagev1.Job { return st.job(tenant, jobID, 0) }
+
+// job is Job with a guess of the job's phase.
+func (st *Status) job(tenant, jobID string, phaseMS int64) *storagev1.Job {
 	if st.current.j != nil && st.current.jobID == jobID && st.current.tenant == tenant {
 		return st.current.j
 	}
-	return rows.ReadJob(st.Tx, tenant, jobID)
+	return rows.JobWithPhase(st.Tx, keys.Job(tenant, jobID), phaseMS)
 }
 
 // JobOf returns e's job, or nil if that incarnation was deleted.
 func (st *Status) JobOf(e *storagev1.Execution) *storagev1.Job {
-	j := st.Job(e.Tenant, e.JobId)
+	j := st.job(e.Tenant, e.JobId, e.OffsetMs) // a cron job's phase is its offset
 	if j == nil || j.Incarnation != e.Incarnation || j.State == storagev1.JobState_JOB_STATE_DELETED {
 		return nil
 	}

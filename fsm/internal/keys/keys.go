@@ -32,6 +32,7 @@ const (
 	KindPermit      = 'n'
 	KindAudit       = 'u'
 	KindMonitor     = 'o'
+	KindPhase       = 'c'
 
 	// These kinds belong to package node/replica, for its log, HardState, ConfState,
 	// applied index and truncated state.
@@ -102,6 +103,11 @@ func AppendIdentity(b []byte, id *Identity, char byte) []byte {
 func Meta() []byte { return []byte{KindMeta} }
 
 func Job(tenant, jobID string) []byte { return OfJob(KindJob, tenant, jobID) }
+
+// Phase returns the key of the phase row of the job whose key is jobKey.
+func Phase(phaseMS int64, jobKey []byte) []byte {
+	return append(AppendTime(append(make([]byte, 0, 8+len(jobKey)), KindPhase), phaseMS), jobKey[1:]...)
+}
 
 func Stop(tenant, jobID string) []byte { return OfJob(KindStop, tenant, jobID) }
 

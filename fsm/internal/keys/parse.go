@@ -203,6 +203,8 @@ func JobIn(key []byte) (job JobRef, ok bool) {
 	k := Read(key, key[0])
 	switch key[0] {
 	case KindJob, KindBlob, KindHeld, KindRetrying, KindDead, KindStop, KindParked, KindMonitor:
+	case KindPhase:
+		k.Time()
 	case KindIdempotency:
 		k.Byte()
 	case KindEnded:

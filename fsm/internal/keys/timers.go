@@ -15,7 +15,7 @@ const (
 	TimerStartDeadline TimerKind = 3
 	// TimerOneShot fires a one-shot: ref = tenant and job, value = its execution.
 	TimerOneShot TimerKind = 4
-	// TimerRecurring fires a recurring job: ref = tenant and job, value = its queue.
+	// TimerRecurring fires a recurring job: ref = tenant and job, value = its queue and phase.
 	TimerRecurring TimerKind = 5
 	// TimerExpand asks for a cron job's next instants: ref = tenant and job, no value.
 	TimerExpand TimerKind = 6

@@ -237,7 +237,7 @@ func (p *Partition) addLease(s *source, key, value []byte) error {
 }
 
 // renumber changes a lease's fencing number, also in a strict job that waits for the lease.
-// Jobs sort before leases, so that job has been written.
+// Jobs and phase rows sort before leases, so that job has been written.
 func (t *target) renumber(e *storagev1.Execution, fencing uint64) error {
 	old := rows.PredecessorEntry(e.Fencing)
 	e.Fencing = fencing
@@ -245,6 +245,12 @@ func (t *target) renumber(e *storagev1.Execution, fencing uint64) error {
 	key, j := keys.Job(e.Tenant, e.JobId), &storagev1.Job{}
 	if value, ok := t.rows.Get(key); ok && j.UnmarshalVT(value) != nil {
 		return keys.Corrupt(key)
+	}
+	if j.PhaseMs != 0 {
+		key, j = keys.Phase(j.PhaseMs, key), &storagev1.Job{}
+		if value, ok := t.rows.Get(key); ok && j.UnmarshalVT(value) != nil {
+			return keys.Corrupt(key)
+		}
 	}
 	if i := slices.Index(j.LiveMs, old); i >= 0 {
 		j.LiveMs[i] = rows.PredecessorEntry(fencing)

@@ -70,7 +70,7 @@ func (r *releaseStep) releaseJob(key []byte) bool {
 	j := rows.JobAt(r.Tx, key)
 	if e := search.PausedOneShot(keys.JobRef{Tenant: tenant, JobID: jobID}, j); e != nil {
 		j.Template = nil
-		r.Tx.Put(key, j)
+		r.Tx.PutJob(key, j)
 		r.Status.MarkPaused(tenant, jobID, j) // so that a requeue holds the execution
 		r.Tx.Meta.FiredTotal++
 		r.end(e)
@@ -83,7 +83,7 @@ func (r *releaseStep) releaseJob(key []byte) bool {
 		}
 	}
 	r.skipDue(tenant, jobID, j, beyond)
-	r.Tx.Put(key, j)
+	r.Tx.PutJob(key, j)
 	return true
 }
 

@@ -44,7 +44,7 @@ func (p *ReleasePreview) Add(r rows.Reader) {
 	p.scanKind(r, keys.KindHeld, func(key, value []byte) { p.queueOf(key, value).Held++ })
 	p.scanKind(r, keys.KindLeased, func(key, value []byte) { p.queueOf(key, value).Leased++ })
 	p.scanKind(r, keys.KindTask, func(key, value []byte) {
-		if mayHaveRun(key, value, p.UntilMS, meta.Level) {
+		if mayHaveRun(r, key, value, p.UntilMS, meta.Level) {
 			p.Tasks++
 		}
 	})
@@ -53,7 +53,8 @@ func (p *ReleasePreview) Add(r rows.Reader) {
 	dueEnd := keys.TimerStart(p.UntilMS + 1)
 	allTimers := meta.LowWaterMs > p.UntilMS || p.scan(r, keys.TimerStart(meta.LowWaterMs), dueEnd, p.addDueTimer)
 	allJobs := p.scanKind(r, keys.KindJob, p.addJobWithoutDueTimer)
-	p.JobsIncomplete = p.JobsIncomplete || !allTimers || !allJobs
+	allPhases := p.scanKind(r, keys.KindPhase, p.addJobWithoutDueTimer)
+	p.JobsIncomplete = p.JobsIncomplete || !allTimers || !allJobs || !allPhases
 	p.addRetrying(r, meta)
 }
 
@@ -87,13 +88,16 @@ func (p *ReleasePreview) addDueTimer(key, value []byte) {
 		p.queueOf(key, value).OneShotJobs++
 	case keys.TimerRecurring:
 		p.Total.RecurringJobs++
-		p.queue(string(value)).RecurringJobs++
+		p.queue(rows.MustTimerRef(key, value).Queue).RecurringJobs++
 	default:
 	}
 }
 
 func (p *ReleasePreview) addJobWithoutDueTimer(key, value []byte) {
-	switch _, j := rows.PeekJob(key, value); {
+	j := &storagev1.Job{}
+	rows.MustDecode(key, value, j.UnmarshalVTUnsafe)
+	switch {
+	case j.PhaseMs != 0 && key[0] == keys.KindJob: // counted at its phase row
 	case !isDueBy(j, p.UntilMS), hasTimerBy(j, p.UntilMS):
 	case series.IsOneShot(j):
 		p.Total.OneShotJobs++

@@ -164,19 +164,28 @@ func nextToRelease(r rows.Reader, q *storagev1.Quarantine, level uint32, limit i
 		switch {
 		case len(rowKeys) == limit || *skips == 0:
 			next = bytes.Clone(key)
-		case mayHaveRun(key, value, q.UntilMs, level):
+		case mayHaveRun(r, key, value, q.UntilMs, level):
 			rowKeys = append(rowKeys, bytes.Clone(key))
 		default:
-			*skips--
+			*skips = max(0, *skips-skipCost(key, value))
 		}
 		return next == nil
 	})
 	return rowKeys, next
 }
 
+// skipCost returns what reading past a row counts as. A head also takes a lookup, and an entry
+// makes at most bound.MaxBatch of those.
+func skipCost(key, value []byte) int {
+	if phase, _ := rows.FieldVarint(value, rows.JobPhase); key[0] == keys.KindJob && phase != 0 {
+		return bound.MaxFindRows / bound.MaxBatch
+	}
+	return 1
+}
+
 // mayHaveRun reports whether a row holds work that the old cluster may have done by UntilMS.
 // A timer must be due by then.
-func mayHaveRun(key, value []byte, untilMS int64, level uint32) bool {
+func mayHaveRun(r rows.Reader, key, value []byte, untilMS int64, level uint32) bool {
 	switch key[0] {
 	case keys.KindTask:
 		t := &storagev1.Task{}
@@ -184,7 +193,7 @@ func mayHaveRun(key, value []byte, untilMS int64, level uint32) bool {
 		return !t.Finished && (t.Kind == storagev1.TaskKind_TASK_KIND_BACKFILL || t.Kind == storagev1.TaskKind_TASK_KIND_REQUEUE_DEAD)
 	case keys.KindJob:
 		_, j := rows.PeekJob(key, value)
-		return isDueBy(j, untilMS)
+		return isDueBy(rows.WholeJob(r, key, j), untilMS)
 	case keys.KindTimer:
 		t, _ := keys.ParseTimer(key)
 		return t.Kind == keys.TimerOneShot
@@ -313,7 +322,7 @@ func (r *releaseStep) skip(e *storagev1.Execution) {
 	if e.OneShot {
 		if j := r.Status.JobOf(e); j.GetState() == storagev1.JobState_JOB_STATE_ACTIVE {
 			j.State = storagev1.JobState_JOB_STATE_EXHAUSTED
-			r.Tx.Put(keys.Job(e.Tenant, e.JobId), j)
+			r.Tx.PutJob(keys.Job(e.Tenant, e.JobId), j)
 		}
 	}
 	series.CountSkipped(r.Tx.Meta, series.WhySkippedRestored, 1)

@@ -158,7 +158,7 @@ func OlderHorizons(r rows.Reader, version string, cursor []byte, limit, budget i
 			return false
 		}
 		read++
-		if ref, j := cronJob(key, value); j != nil && series.IsOlder(j, version) {
+		if ref, j := cronJob(r, key, value); j != nil && series.IsOlder(j, version) {
 			older = append(older, ref)
 		}
 		return true
@@ -168,17 +168,18 @@ func OlderHorizons(r rows.Reader, version string, cursor []byte, limit, budget i
 
 func ScanCron(r rows.Reader, fn func(key []byte, ref keys.JobRef, j *storagev1.Job) bool) {
 	r.Scan(keys.FirstJob(), keys.PrefixEnd(keys.FirstJob()), func(key, value []byte) bool {
-		ref, j := cronJob(key, value)
+		ref, j := cronJob(r, key, value)
 		return j == nil || fn(bytes.Clone(key), ref, j)
 	})
 }
 
 // cronJob decodes a job's row, or returns nil if it is not a cron job.
-func cronJob(key, value []byte) (keys.JobRef, *storagev1.Job) {
+func cronJob(r rows.Reader, key, value []byte) (keys.JobRef, *storagev1.Job) {
 	if c, ok := rows.FieldBytes(value, rows.JobSchedule, rows.ScheduleCron); ok && c == nil {
 		return keys.JobRef{}, nil
 	}
-	return rows.DecodeJob(key, value)
+	ref, j := rows.DecodeJob(key, value)
+	return ref, rows.WholeJob(r, key, j)
 }
 
 func ZoneChanges(r rows.Reader, tenant string, cursor []byte, limit, budget int) (jobs []JobView, next []byte) {
@@ -198,6 +199,7 @@ func ZoneChanges(r rows.Reader, tenant string, cursor []byte, limit, budget int)
 			return true
 		}
 		if ref, j := rows.DecodeJob(key, value); j.State != storagev1.JobState_JOB_STATE_DELETED {
+			j = rows.WholeJob(r, key, j)
 			jobs = append(jobs, JobView{Tenant: ref.Tenant, JobID: ref.JobID, Job: j, State: j.State, NextMS: j.NextMs})
 		}
 		return true

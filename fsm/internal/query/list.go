@@ -47,7 +47,7 @@ func ListJobs(r rows.Reader, filter JobFilter, cursor []byte, limit, budget int)
 		if !filter.mayMatch(j) {
 			return true
 		}
-		if v := ViewOf(f, job.Tenant, job.JobID, j, filter.Queue != ""); filter.matches(&v) {
+		if v := ViewOf(f, job.Tenant, job.JobID, rows.WholeJob(r, key, j), filter.Queue != ""); filter.matches(&v) {
 			jobs = append(jobs, v)
 		}
 		return true
@@ -61,6 +61,9 @@ func (f *JobFilter) mayMatch(j *storagev1.Job) bool {
 		return false
 	}
 	if f.Queue != "" && series.IsOneShot(j) && j.Queue != f.Queue {
+		return false
+	}
+	if j.PhaseMs != 0 && (f.Queue != "" && f.Queue != rows.JobQueue(j) || f.State != storagev1.JobState_JOB_STATE_UNSPECIFIED && f.State != j.State) {
 		return false
 	}
 	return hasLabels(j, f.Labels)

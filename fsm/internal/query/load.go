@@ -124,6 +124,11 @@ func (s *loadStep) readJobs() bool {
 			s.left -= loadDecodeCost
 			j := &storagev1.Job{}
 			rows.MustDecode(key, value, j.UnmarshalVT)
+			// A head determines the future occurrences, unless their number is limited.
+			if j.PhaseMs != 0 && series.RunsLeft(j) != math.MaxUint64 {
+				s.left -= loadGetCost
+				j = rows.WholeJob(s.r, key, j)
+			}
 			s.addJob(j)
 		} else if !s.scansTimers() {
 			if queue, _ := rows.FieldBytes(value, loadJobQueue); s.Queue == "" || s.Queue == string(queue) {

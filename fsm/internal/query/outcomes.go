@@ -57,7 +57,7 @@ func (j JobRow) Queue() string { return rows.JobQueue(j.Job) }
 func JobRowsFrom(r rows.Reader, from keys.JobRef, limit int) (page []JobRow) {
 	r.Scan(keys.Job(from.Tenant, from.JobID), []byte{keys.KindJob + 1}, func(key, value []byte) bool {
 		ref, j := rows.DecodeJob(key, value)
-		page = append(page, JobRow{ref, j})
+		page = append(page, JobRow{ref, rows.WholeJob(r, key, j)})
 		return len(page) < limit
 	})
 	return page

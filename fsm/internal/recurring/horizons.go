@@ -62,6 +62,7 @@ func (hs *Horizons) expandJob(c *storagev1.ExpandJob) *result.Refusal {
 	if r := hs.mayPass(c, j, replaces); r != nil {
 		return r
 	}
+	zoneChange := j.ZoneChange
 	hs.Status.Open(c.Tenant, c.JobId, j)
 	if replaces {
 		hs.replaceHorizon(c, j)
@@ -75,7 +76,11 @@ func (hs *Horizons) expandJob(c *storagev1.ExpandJob) *result.Refusal {
 		hs.Scheduler.Rearm(c.Tenant, c.JobId, j, notBefore)
 	}
 	hs.Status.Close()
-	hs.Tx.Put(key, j)
+	if j.ZoneChange != zoneChange {
+		hs.Tx.PutJob(key, j)
+	} else {
+		hs.Tx.PutProgress(key, j)
+	}
 	return nil
 }
 

@@ -114,7 +114,7 @@ func (s *Scheduler) unblock(tenant, jobID string, j *storagev1.Job, entry int64,
 	s.StartQueued(tenant, jobID, j)
 	if !isOpen {
 		s.Status.Close()
-		s.Tx.Put(keys.Job(tenant, jobID), j)
+		s.Tx.PutProgress(keys.Job(tenant, jobID), j)
 	}
 }
 

@@ -42,13 +42,14 @@ func (s *Scheduler) Fire(t *txn.DueTimer, d *executions.Matcher) {
 	s.Tx.Work++
 	s.Tx.Delete(t.Key)
 	key := keys.Job(t.ID.Tenant, t.ID.JobID)
-	j := rows.JobAt(s.Tx, key)
+	_, phase := rows.ParseRecurringTimer(t.Value)
+	j := rows.JobWithPhase(s.Tx, key, phase)
 	if j == nil || j.NextMs == 0 || series.TimerAt(j) != t.AtMS || j.State != storagev1.JobState_JOB_STATE_ACTIVE {
 		panic(keys.Corrupt(t.Key))
 	}
 	if s.Settings.PausedIndirectly(t.ID.Tenant, j) {
 		s.park(t.ID.Tenant, t.ID.JobID, j)
-		s.Tx.Put(key, j)
+		s.Tx.PutProgress(key, j)
 		return
 	}
 	if s.Tx.Stamp-t.AtMS > bound.MissedAfterMS {
@@ -58,7 +59,7 @@ func (s *Scheduler) Fire(t *txn.DueTimer, d *executions.Matcher) {
 	notBefore := s.DecideDue(t.ID.Tenant, t.ID.JobID, j, d, true)
 	s.Rearm(t.ID.Tenant, t.ID.JobID, j, notBefore)
 	s.Status.Close()
-	s.Tx.Put(key, j)
+	s.Tx.PutProgress(key, j)
 }
 
 // DecideDue decides j's due occurrences. Missed ones follow the catch-up policy. The
@@ -149,7 +150,7 @@ func (s *Scheduler) Arm(tenant, jobID string, j *storagev1.Job, next, notBefore 
 		j.TimerMs = at
 	}
 	queue := j.Template.GetQueue()
-	s.Timers.Put(at, keys.JobTimer(at, keys.TimerRecurring, tenant, jobID), []byte(queue), keys.TimerRecurring, queue)
+	s.Timers.Put(at, keys.JobTimer(at, keys.TimerRecurring, tenant, jobID), rows.RecurringTimer(queue, s.Tx.PhaseOf(j)), keys.TimerRecurring, queue)
 }
 
 // Disarm removes j's timer, of either kind, or its parked row.
@@ -181,7 +182,7 @@ func (s *Scheduler) Rearm(tenant, jobID string, j *storagev1.Job, notBefore int6
 	switch {
 	case ok && !series.Undecided(j, next, series.MissedTo(j, s.Tx.Stamp)):
 		s.Arm(tenant, jobID, j, next, notBefore)
-		if series.ExceedsHorizon(j) && len(j.Horizon.GetNextMs()) <= series.LowHorizon {
+		if series.ExceedsHorizon(j) && len(j.Horizon.GetNextMs()) <= s.refillThreshold(j) {
 			s.requestHorizon(tenant, jobID)
 		}
 	case ok || series.ExceedsHorizon(j):
@@ -193,6 +194,15 @@ func (s *Scheduler) Rearm(tenant, jobID string, j *storagev1.Job, notBefore int6
 		}
 		s.Events.EmitJob(storagev1.EventType_EVENT_TYPE_JOB_EXHAUSTED, tenant, jobID, j)
 	}
+}
+
+// refillThreshold returns the number of remaining occurrences at which j requests more. It
+// varies, or jobs that were created together would all be expanded in the same period.
+func (s *Scheduler) refillThreshold(j *storagev1.Job) int {
+	if s.Tx.Meta.Level < bound.PhaseLevel {
+		return series.LowHorizon
+	}
+	return series.LowHorizon + int((j.Incarnation-1)%(series.EarlyHorizon-series.LowHorizon+1))
 }
 
 // requestHorizon asks the leader's expander to extend a job's horizon.
@@ -225,5 +235,5 @@ func (s *Scheduler) FireExpand(t *txn.DueTimer) {
 	} else {
 		s.setExpandTimer(t.ID.Tenant, t.ID.JobID, j, s.Tx.Stamp+expandAgainMS)
 	}
-	s.Tx.Put(key, j)
+	s.Tx.PutProgress(key, j)
 }

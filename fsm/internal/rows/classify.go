@@ -38,6 +38,8 @@ func TenantOf(key, value []byte) []byte {
 	case keys.KindJob, keys.KindBlob, keys.KindHeld, keys.KindParked, keys.KindRetrying, keys.KindDead, keys.KindStop:
 	case keys.KindIdempotency:
 		skip = 2
+	case keys.KindPhase:
+		skip = 1 + 8
 	case keys.KindEnded:
 		skip = 1 + 4
 	case keys.KindTimer:
@@ -94,7 +96,7 @@ func MeasureUsage(r Reader, tenants map[string]*storagev1.Usage, keepGoing func(
 	sums, rows, scanComplete := map[string]Usage{}, 0, true
 	for _, kind := range [...]byte{
 		keys.KindJob, keys.KindBlob, keys.KindTimer, keys.KindReady, keys.KindLeased, keys.KindHeld, keys.KindRetrying, keys.KindDead,
-		keys.KindEnded, keys.KindStop, keys.KindIdempotency, keys.KindParked,
+		keys.KindEnded, keys.KindStop, keys.KindIdempotency, keys.KindParked, keys.KindPhase,
 	} {
 		ScanKind(r, kind, func(key, value []byte) bool {
 			if owner := TenantOf(key, value); tenants[string(owner)] != nil {

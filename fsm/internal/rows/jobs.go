@@ -9,7 +9,10 @@ import (
 )
 
 // JobAt returns the job at key, or nil. It shares memory with the row.
-func JobAt(r Reader, key []byte) *storagev1.Job {
+func JobAt(r Reader, key []byte) *storagev1.Job { return WholeJob(r, key, storedJob(r, key)) }
+
+// storedJob decodes the job, head or phase row at key. It returns nil if there is none.
+func storedJob(r Reader, key []byte) *storagev1.Job {
 	value, ok := r.Get(key)
 	if !ok {
 		return nil
@@ -24,6 +27,7 @@ func JobAt(r Reader, key []byte) *storagev1.Job {
 // ReadJob returns a job's row, nil when there is none.
 func ReadJob(r Reader, tenant, jobID string) *storagev1.Job { return JobAt(r, keys.Job(tenant, jobID)) }
 
+// DecodeJob decodes a job's row, which may be only a head; see WholeJob.
 func DecodeJob(key, value []byte) (keys.JobRef, *storagev1.Job) {
 	tenant, jobID, ok := keys.ParseJob(key, keys.KindJob)
 	j := &storagev1.Job{}
@@ -33,7 +37,7 @@ func DecodeJob(key, value []byte) (keys.JobRef, *storagev1.Job) {
 	return keys.JobRef{Tenant: tenant, JobID: jobID}, j
 }
 
-// PeekJob decodes a job's row. The job shares memory with value.
+// PeekJob is DecodeJob, but the job shares memory with value.
 func PeekJob(key, value []byte) (keys.JobRef, *storagev1.Job) {
 	tenant, jobID, ok := keys.ParseJob(key, keys.KindJob)
 	j := &storagev1.Job{}

@@ -26,7 +26,8 @@ func DecodeTimer(key, value []byte) (TimerRef, error) {
 		}
 		ref.Queue, ref.LeaseBytes = string(queue), LeaseBytes(key, value)
 	case keys.TimerRecurring:
-		ref.Queue = string(value)
+		queue, _ := ParseRecurringTimer(value)
+		ref.Queue = string(queue)
 	case keys.TimerLeaseEnd, keys.TimerStartDeadline, keys.TimerExpand, keys.TimerPauseEnd, keys.TimerResume:
 	}
 	return ref, nil
@@ -43,6 +44,7 @@ const (
 	JobSchedule       protowire.Number = 7
 	jobTemplate       protowire.Number = 11
 	JobZoneChange     protowire.Number = 32
+	JobPhase          protowire.Number = 72
 	ScheduleCron      protowire.Number = 3
 	EventRecordAtMS   protowire.Number = 3
 	MetaSeal          protowire.Number = 81

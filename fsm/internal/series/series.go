@@ -19,8 +19,9 @@ const (
 	// MaxHorizon limits the occurrences, and the skipped ranges, in a horizon.
 	MaxHorizon = 64
 	// LowHorizon is the number of remaining occurrences at which more are requested
-	// from the expander.
-	LowHorizon = 4
+	// from the expander at the latest, and EarlyHorizon that at which they are at the earliest.
+	LowHorizon   = 4
+	EarlyHorizon = 15
 	// MaxCronBytes bounds a calendar schedule as it is stored.
 	MaxCronBytes = 32 << 10
 	MaxSpreadMS  = bound.DayMS
@@ -100,6 +101,18 @@ func First(j *storagev1.Job, nowMS int64) (at int64, ok bool) {
 // Offset returns the job's jitter: how long after their scheduled times its
 // occurrences are due.
 func Offset(j *storagev1.Job) int64 { return j.Schedule.GetOffsetMs() }
+
+// Phase returns how far into each period of its schedule a recurring job is due. Jobs that
+// differ only in jitter or anchor always fire in the order of their phases. It is 0 for a one-shot job.
+func Phase(j *storagev1.Job) int64 {
+	switch e := j.Schedule.GetEvery(); {
+	case e != nil:
+		return FloorMod(e.AnchorMs+Offset(j), e.IntervalMs)
+	case IsOneShot(j):
+		return 0
+	}
+	return Offset(j)
+}
 
 func IsOneShot(j *storagev1.Job) bool { return !Recurs(j.Schedule) }
 

@@ -1573,7 +1573,10 @@ type Job struct {
 	// or retention. 0 if that was not recorded, in which case it is not after updated_ms.
 	RedefinedMs int64 `protobuf:"varint,70,opt,name=redefined_ms,json=redefinedMs,proto3" json:"redefined_ms,omitempty"`
 	// Level 2. The latest nominal time of a scheduled dead letter that was purged or moved to another queue, or 0.
-	PurgedToMs    int64 `protobuf:"varint,71,opt,name=purged_to_ms,json=purgedToMs,proto3" json:"purged_to_ms,omitempty"`
+	PurgedToMs int64 `protobuf:"varint,71,opt,name=purged_to_ms,json=purgedToMs,proto3" json:"purged_to_ms,omitempty"`
+	// Level 3. If it is not 0, the job is stored in a phase row under this phase. The row at the job's own key is then only a
+	// head, which has no payload or horizon and is not rewritten when the job fires.
+	PhaseMs       int64 `protobuf:"varint,72,opt,name=phase_ms,json=phaseMs,proto3" json:"phase_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1905,6 +1908,13 @@ func (x *Job) GetRedefinedMs() int64 {
 func (x *Job) GetPurgedToMs() int64 {
 	if x != nil {
 		return x.PurgedToMs
+	}
+	return 0
+}
+
+func (x *Job) GetPhaseMs() int64 {
+	if x != nil {
+		return x.PhaseMs
 	}
 	return 0
 }
@@ -5895,7 +5905,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\fretention_ms\x18\v \x01(\x03R\vretentionMs\x12!\n" +
 	"\fblob_version\x18\f \x01(\x04R\vblobVersion\x12\x1b\n" +
 	"\tblob_size\x18\r \x01(\x04R\bblobSize\x12,\n" +
-	"\x12attempt_timeout_ms\x18\x0e \x01(\x03R\x10attemptTimeoutMs\"\xdf\f\n" +
+	"\x12attempt_timeout_ms\x18\x0e \x01(\x03R\x10attemptTimeoutMs\"\xfa\f\n" +
 	"\x03Job\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x123\n" +
@@ -5949,7 +5959,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x0estrict_overlap\x18? \x01(\bR\rstrictOverlap\x12!\n" +
 	"\fredefined_ms\x18F \x01(\x03R\vredefinedMs\x12 \n" +
 	"\fpurged_to_ms\x18G \x01(\x03R\n" +
-	"purgedToMs\"\xad\x01\n" +
+	"purgedToMs\x12\x19\n" +
+	"\bphase_ms\x18H \x01(\x03R\aphaseMs\"\xad\x01\n" +
 	"\n" +
 	"ZoneChange\x12!\n" +
 	"\ffrom_version\x18\x01 \x01(\tR\vfromVersion\x12\x1d\n" +

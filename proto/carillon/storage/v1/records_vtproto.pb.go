@@ -257,6 +257,7 @@ func (m *Job) CloneVT() *Job {
 	r.StrictOverlap = m.StrictOverlap
 	r.RedefinedMs = m.RedefinedMs
 	r.PurgedToMs = m.PurgedToMs
+	r.PhaseMs = m.PhaseMs
 	if rhs := m.CreateHash; rhs != nil {
 		tmpBytes := make([]byte, len(rhs))
 		copy(tmpBytes, rhs)
@@ -1823,6 +1824,13 @@ func (m *Job) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.PhaseMs != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.PhaseMs))
+		i--
+		dAtA[i] = 0x4
+		i--
+		dAtA[i] = 0xc0
 	}
 	if m.PurgedToMs != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.PurgedToMs))
@@ -5995,6 +6003,9 @@ func (m *Job) SizeVT() (n int) {
 	}
 	if m.PurgedToMs != 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(m.PurgedToMs))
+	}
+	if m.PhaseMs != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.PhaseMs))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -10267,6 +10278,25 @@ func (m *Job) UnmarshalVT(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.PurgedToMs |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 72:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field PhaseMs", wireType)
+			}
+			m.PhaseMs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.PhaseMs |= int64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -22735,6 +22765,25 @@ func (m *Job) UnmarshalVTUnsafe(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.PurgedToMs |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 72:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field PhaseMs", wireType)
+			}
+			m.PhaseMs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.PhaseMs |= int64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

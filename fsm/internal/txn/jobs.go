@@ -1,0 +1,42 @@
+package txn
+
+import (
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/series"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// PhaseOf returns the phase under which j is to be stored, or 0 if it gets no phase row.
+func (tx *Tx) PhaseOf(j *storagev1.Job) int64 {
+	if tx.Meta.Level < bound.PhaseLevel || j.State != storagev1.JobState_JOB_STATE_ACTIVE {
+		return 0
+	}
+	return series.Phase(j)
+}
+
+// PutJob stores the job whose key is key, and creates, moves or removes its phase row. j must
+// be a whole job, not a head.
+func (tx *Tx) PutJob(key []byte, j *storagev1.Job) {
+	phase := tx.PhaseOf(j)
+	if j.PhaseMs != 0 && j.PhaseMs != phase {
+		tx.Delete(keys.Phase(j.PhaseMs, key))
+	}
+	if j.PhaseMs = phase; phase == 0 {
+		tx.Put(key, j)
+		return
+	}
+	tx.Put(keys.Phase(phase, key), j)
+	tx.Put(key, rows.Head(j))
+}
+
+// PutProgress is PutJob for a job of which only the progress has changed, unless it has also
+// ceased to be active. It leaves the head alone.
+func (tx *Tx) PutProgress(key []byte, j *storagev1.Job) {
+	if j.PhaseMs == 0 || j.PhaseMs != tx.PhaseOf(j) {
+		tx.PutJob(key, j)
+		return
+	}
+	tx.Put(keys.Phase(j.PhaseMs, key), j)
+}

@@ -120,6 +120,21 @@ func TestAScanWalksTheRowsAsTheyStoodWhenItBegan(t *testing.T) {
 	}
 }
 
+func TestARowCreatedAndDeletedInOneBatchIsNotWritten(t *testing.T) {
+	engine := store.OpenMemory()
+	s := store.NewShard(engine, 1, store.NewCache(0))
+	set(s, "old", "1")
+	commit(t, engine, s)
+	for _, key := range []string{"old", "new"} {
+		set(s, key, "2")
+		s.Delete([]byte(key))
+	}
+	commit(t, engine, s)
+	if rows, writes := rowsOf(s, nil, nil), s.Counters().KeyWrites; len(rows) != 0 || writes != 2 {
+		t.Errorf("rows %q after %d writes, want none after the two writes of the old row", rows, writes)
+	}
+}
+
 func TestAScanMayScan(t *testing.T) {
 	engine := store.OpenMemory()
 	shard := store.NewShard(engine, 1, store.NewCache(0))

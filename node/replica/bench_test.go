@@ -3,8 +3,10 @@ package replica
 import (
 	"context"
 	"fmt"
+	"math"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -18,22 +20,22 @@ import (
 
 const benchShards = 64
 
-// benchHost runs a Host of benchShards shards on Pebble in a temporary directory, fsync on.
-func benchHost(b *testing.B) *Host {
+// benchHost runs a Host on Pebble in a temporary directory, fsync on.
+func benchHost(b *testing.B, shards int, config Config) *Host {
 	b.Helper()
 	engine, err := store.OpenPebble(b.TempDir(), store.Options{})
 	if err != nil {
 		b.Fatal(err)
 	}
-	cfg := HostConfig{Config: benchConfig(), Now: func() int64 { return time.Now().UnixMilli() }}
-	h, err := NewHost(cfg, engine, benchReplicas(b, engine))
+	cfg := HostConfig{Config: config, Now: func() int64 { return time.Now().UnixMilli() }}
+	h, err := NewHost(cfg, engine, benchReplicas(b, engine)[:shards])
 	if err != nil {
 		b.Fatal(err)
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() { ended <- h.Run(ctx) }()
-	for shard := uint32(1); shard <= benchShards; shard++ {
+	for shard := uint32(1); shard <= uint32(shards); shard++ {
 		for st, _ := h.StatusOf(shard); !st.Established; st, _ = h.StatusOf(shard) {
 			time.Sleep(time.Millisecond)
 		}
@@ -64,7 +66,7 @@ func cpu(b *testing.B) time.Duration {
 func BenchmarkHost(b *testing.B) {
 	for _, inFlight := range []int{1, 64, 4096} {
 		b.Run(fmt.Sprintf("inflight=%d", inFlight), func(b *testing.B) {
-			h := benchHost(b)
+			h := benchHost(b, benchShards, benchConfig())
 			slots := make(chan struct{}, inFlight)
 			var wg sync.WaitGroup
 			pad := strings.Repeat("x", 150)
@@ -88,6 +90,28 @@ func BenchmarkHost(b *testing.B) {
 			b.ReportMetric(float64((cpu(b)-used).Microseconds())/n, "cpu-µs/command")
 			b.ReportMetric(n/float64(after.EntriesProposed-before.EntriesProposed), "commands/entry")
 			b.ReportMetric(n/float64(after.Turns-before.Turns), "commands/turn")
+		})
+	}
+}
+
+// BenchmarkParallelApply creates, leases and completes jobs on eight shards. Compare its results for -cpu 1,2. serial-% is the loop's
+// share of the time spent on turns and Applies.
+func BenchmarkParallelApply(b *testing.B) {
+	const shards, jobs = 8, 200
+	for name, handOffWrites := range map[string]int{"loop": math.MaxInt, "pool": hostHandOffWrites} {
+		b.Run(name, func(b *testing.B) {
+			var inTurns atomic.Int64
+			cfg := testConfig("a")
+			cfg.OpenMachine, cfg.HandOffWrites, cfg.Cache = openFSM, handOffWrites, store.NewCache(32<<20, fsm.CachedKinds...)
+			cfg.Hooks.Turn = func(took time.Duration) { inTurns.Add(int64(took)) }
+			h := benchHost(b, shards, cfg)
+			used, total := cpu(b), float64(b.N*shards*jobs)
+			b.ResetTimer()
+			runBatches(b, h, b.N, jobs)
+			b.StopTimer()
+			b.ReportMetric(total/b.Elapsed().Seconds(), "jobs/s")
+			b.ReportMetric(float64((cpu(b)-used).Microseconds())/total, "cpu-µs/job")
+			b.ReportMetric(100*float64(inTurns.Load())/float64(h.worked.Load()), "serial-%")
 		})
 	}
 }

@@ -13,6 +13,12 @@
 // through which other goroutines reach the loop, and three more goroutines that wait for syncs, install snapshots and
 // sample the engine's write pressure.
 //
+// # Applying entries
+//
+// Followers collect committed entries and apply them together. A large batch leaves the turn as an [Apply], which Host
+// runs on a pool of GOMAXPROCS goroutines. A shard has at most one, and its results are reported by a later turn.
+// backlog.go has the rules.
+//
 // # Membership and snapshots
 //
 // The control plane supplies each group's desired membership through [Core.Want]. The group's leader reaches it with
@@ -36,8 +42,8 @@
 //   - Nothing that depends on an append takes effect before that append is synced. This covers votes, acknowledgements
 //     to a leader, and counting the local disk toward a commit. The responses of raft's MsgStorageAppend identify
 //     these messages, and Turn.Wait and SyncDone determine when they are released.
-//   - A turn's log appends, its state changes and the applied index with its hash chain are written in one batch.
-//     After a crash they reflect the same prefix of turns, and replay starts at the applied index.
+//   - State changes and the applied index with its hash chain are written in one batch, never ahead of their entries.
+//     A crash keeps a prefix of the batches, and replay starts at the applied index.
 //   - A replica serves only while its leadership is established: raft has elected it, its first entry is applied, and
 //     the control plane has recorded its epoch (the raft term) or the wait for that has timed out.
 //   - A replica id belongs to one store permanently and is never reused. A replica is created only from the control

@@ -15,7 +15,7 @@ func (pl *plan) advances() {
 		}
 	}
 	slices.SortStableFunc(due, func(a, b *shard) int {
-		return cmp.Or(cmp.Compare(a.timers.cohorts.oldestMS(), b.timers.cohorts.oldestMS()), a.timers.since.Compare(b.timers.since))
+		return cmp.Or(cmp.Compare(a.timers.oldestMS, b.timers.oldestMS), a.timers.since.Compare(b.timers.since))
 	})
 	for _, sh := range due {
 		pl.advance(sh)
@@ -27,13 +27,11 @@ func (pl *plan) advances() {
 // Config.Grace, or longer under congestion.
 func (pl *plan) advance(sh *shard) {
 	t := &sh.timers
-	if !pl.canOpen(sh) {
+	// An advance joins even a full round. Otherwise the claims of a backlog could delay lease expiries and new work indefinitely.
+	if hasRound := sh.round != nil && sh.round.plan == pl.number; !hasRound && !pl.canOpen(sh) {
 		return
 	}
 	limit := roundLimit
-	if sh.round != nil {
-		limit -= sh.round.rows
-	}
 	adv := &advance{nowMS: pl.nowMS, before: t.total, shareOf: map[*poll]int{}}
 	waiting := 0
 	for _, c := range t.due {
@@ -69,7 +67,7 @@ func (pl *plan) advance(sh *shard) {
 		adv.widen(sh)
 	}
 	adv.limit = limit
-	r := pl.open(sh)
+	r := cmp.Or(pl.open(sh), sh.round)
 	r.advance = adv
 	adv.promise()
 	r.commands++

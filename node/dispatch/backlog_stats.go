@@ -19,7 +19,7 @@ func (d *Dispatcher) Backlogs() (ready map[Party]int64, shards map[uint32]ShardB
 	d.mu.Unlock()
 	for _, sh := range led {
 		d.mu.Lock()
-		backlog, isDropped, isCounted := sh.waiting.byQueue.clone(), sh.dropped, sh.ready && !sh.undercounted
+		backlog, isDropped, isCounted := sh.waiting.byQueue.clone(), sh.dropped, sh.ready && sh.census == nil && !sh.undercounted
 		all := sh.waiting.all
 		d.mu.Unlock()
 		if isDropped {
@@ -48,9 +48,4 @@ func (t *readyTally) add(queue, tenant, key string, n int64) {
 		t.byQueue.of = map[Party]int64{}
 	}
 	t.byQueue.addTo(Party{Tenant: tenant, Queue: queue}, n)
-}
-
-func (t *readyTally) merge(other *readyTally) {
-	t.tally.merge(&other.tally)
-	t.byQueue.merge(&other.byQueue)
 }

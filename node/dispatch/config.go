@@ -30,7 +30,7 @@ const (
 	// MaxQueuesPerPoll bounds PollRequest.Queues.
 	MaxQueuesPerPoll = 100
 
-	// roundLimit is the most executions that one round may change.
+	// roundLimit is the most executions that one round may claim or release, and the most timers that it may fire.
 	roundLimit = 1000
 	// sliceLimit is the most executions that a poll picks from one shard before the other shards are considered.
 	sliceLimit = 250
@@ -40,12 +40,11 @@ const (
 	// congestedGraces is the longest that a queue stays congested after its last lease, in multiples of Config.Grace.
 	congestedGraces = 5
 	// maxLagGraces is the age, in multiples of Config.Grace, at which a due timer fires even if no poll takes it.
-	// busyLagGraces replaces it on a busy node. cohortMS is the resolution with which that age is tracked.
+	// busyLagGraces replaces it on a busy node.
 	maxLagGraces  = 10
 	busyLagGraces = 50
-	cohortMS      = 20
-	// congestedDepth is the most ready executions that a queue may have in a shard that delays due timers. With a
-	// larger backlog, fair ordering matters more.
+	// congestedDepth is the most ready executions that a queue may have in a shard that delays due timers, once they
+	// are older than those bounds. With a larger backlog, fair ordering matters more.
 	congestedDepth = 1000
 )
 

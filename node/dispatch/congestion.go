@@ -6,13 +6,16 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// An execution that becomes ready and is claimed later costs up to twice as much as one that is leased as its timer
+// An execution that becomes ready and is claimed later costs about half as much again as one that is leased as its timer
 // fires. The extra cost buys fair ordering when workers are the bottleneck. When the node is the bottleneck it only
 // does harm: after a brief delay everything would take the expensive path, and the node would never catch up.
 //
 // So while workers are waiting for the node, due timers stay in the timer index until a poll can take them, for up to
 // maxLagGraces. A CPU-bound node makes executions ready hardly faster than it leases them, so doing that would not help
 // later timers; its bound is busyLagGraces.
+//
+// Timers also wait behind ready executions that are within the bound, such as those that a new leader made ready before its workers
+// arrived. That backlog then drains, and the shard returns to direct leases.
 
 // SetBusy sets whether the node's bottleneck is CPU, rather than its disk or its peers. The value holds until the next
 // call.
@@ -52,17 +55,18 @@ func (pl *plan) congestion(sh *shard) time.Duration {
 	if len(t.due) == 0 {
 		return 0
 	}
-	d, lag := pl.d, time.Duration(pl.nowMS-t.cohorts.oldestMS())*time.Millisecond
-	rest := maxLagGraces*d.cfg.Grace - lag
+	d, lag := pl.d, time.Duration(pl.nowMS-t.oldestMS)*time.Millisecond
+	bound := maxLagGraces * d.cfg.Grace
 	if d.busy {
-		rest = busyLagGraces*d.cfg.Grace - lag
+		bound = busyLagGraces * d.cfg.Grace
 	}
+	rest := bound - lag
 	for _, c := range t.due {
 		q := c.queue
 		if rest = min(rest, q.congestedUntil.Sub(pl.now)); rest <= 0 {
 			return 0
 		}
-		if !sh.handsOver(q) && (q.waitList.Len() > 0 || sh.depth(q) > congestedDepth) {
+		if !sh.handsOver(q) && (q.waitList.Len() > 0 || sh.queues[q.name].blocksDelay(pl.nowMS-bound.Milliseconds())) {
 			return 0
 		}
 	}
@@ -86,53 +90,18 @@ func (d *Dispatcher) Overrun() (overrun bool, leases uint64) {
 	return d.overrunUntil.After(now), d.counts.LeasesGranted
 }
 
-// depth returns the known number of q's ready executions in the shard. The caller must hold the lock.
-func (sh *shard) depth(q *queue) (n int) {
-	sq := sh.queues[q.name]
+// blocksDelay reports whether the ready executions, if any, are too many and too old for due timers to wait behind them. It looks
+// only at the next pick of each level. The caller must hold the lock.
+func (sq *shardQueue) blocksDelay(oldMS int64) bool {
 	if sq == nil {
-		return 0
+		return false
 	}
+	depth, isOld := int64(0), false
 	for _, lvl := range sq.levels {
 		if lvl != nil {
-			n += int(lvl.depth)
+			depth += lvl.depth
+			isOld = isOld || len(lvl.offers) == 0 || lvl.offers.first().oldest().nominal <= oldMS
 		}
 	}
-	return n
-}
-
-// cohorts is a histogram of a shard's due timers by due time, in the order in which they were noticed. A timer that was
-// already overdue when it was added joins the newest cohort.
-type cohorts []cohort
-
-type cohort struct {
-	atMS int64
-	n    int
-}
-
-func (all *cohorts) add(atMS int64) {
-	if len(*all) == 0 || atMS-(*all)[len(*all)-1].atMS >= cohortMS {
-		*all = append(*all, cohort{atMS: atMS})
-	}
-	(*all)[len(*all)-1].n++
-}
-
-// oldestMS returns the due time of the oldest cohort. It returns 0 if there is none, because due timers that are not
-// counted may be of any age.
-func (all *cohorts) oldestMS() int64 {
-	if len(*all) == 0 {
-		return 0
-	}
-	return (*all)[0].atMS
-}
-
-// remove removes the n oldest timers.
-func (all *cohorts) remove(n int) {
-	for n > 0 && len(*all) > 0 {
-		first := &(*all)[0]
-		taken := min(n, first.n)
-		n -= taken
-		if first.n -= taken; first.n == 0 {
-			*all = (*all)[1:]
-		}
-	}
+	return isOld && depth > congestedDepth
 }

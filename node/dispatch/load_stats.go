@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -69,17 +68,6 @@ func (t *tally) addTo(p Party, n int64) {
 	}
 }
 
-// merge adds the counts of other.
-func (t *tally) merge(other *tally) {
-	if t.of == nil {
-		t.of = map[Party]int64{}
-	}
-	t.all += other.all
-	for p, n := range other.of {
-		t.addTo(p, n)
-	}
-}
-
 // shrink drops the half of the entries with the smallest counts.
 func (t *tally) shrink() {
 	median := slices.Sorted(maps.Values(t.of))[len(t.of)/2]
@@ -103,13 +91,6 @@ func (s *starts) count(leases []*storagev1.Execution, at time.Time) {
 		p.number, p.tally = number, tally{}
 	}
 	addLeases(p.add, leases, 1)
-}
-
-// countReady adds n, which may be negative, to the shard's tally of ready executions. The caller must hold the lock.
-func (lvl *priorityLevel) countReady(ref *fsm.ReadyRef, n int64) {
-	if !lvl.uncounted {
-		lvl.sq.shard.waiting.add(ref.Queue, ref.Tenant, ref.FairnessKey, n)
-	}
 }
 
 // Loads returns the load of each tenant and fairness key in the shards led here, and the total. It holds the lock only

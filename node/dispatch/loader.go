@@ -16,10 +16,6 @@ import (
 const (
 	// loadChunk is the most rows that the loader stores in one critical section.
 	loadChunk = 1024
-	// depthLimit bounds the ready rows that takeovers count. It is divided among the shards led here, but each gets at least
-	// minShardDepth.
-	depthLimit    = 1 << 20
-	minShardDepth = 65_536
 	// longRun is the number of consecutive level loads after which a waiting timer load goes first.
 	longRun = 8
 )
@@ -51,6 +47,7 @@ type pendingLoads struct {
 	takeovers []*shard
 	settings  []*shard
 	timers    []*shard
+	censuses  []*shard
 	// run counts the level loads since the last timer load.
 	run int
 	// loadingSettings is set from when a settings load leaves its list until the settings take effect.
@@ -99,6 +96,9 @@ func (ld *loader) nextLoad() func(context.Context) error {
 		j.run++
 		lvl := shift(&ld.ready.toLoad)
 		return func(context.Context) error { return ld.loadLevel(lvl) }
+	case len(j.censuses) > 0:
+		sh := shift(&j.censuses)
+		return func(context.Context) error { return ld.stepCensus(sh) }
 	default:
 		return nil
 	}
@@ -118,7 +118,7 @@ func (ld *loader) loadShard(ctx context.Context, sh *shard) error {
 	if ld.isDropped(sh) {
 		return nil
 	}
-	for _, load := range []func(*shard) error{ld.loadSettings, ld.loadLeases, ld.loadTimers, ld.discover} {
+	for _, load := range []func(*shard) error{ld.loadSettings, ld.loadLeases, ld.loadTimers, ld.discover, ld.stepCensus} {
 		if err := load(sh); err != nil {
 			return err
 		}
@@ -225,9 +225,12 @@ func (ld *loader) loadTimers(sh *shard) error {
 	now := ld.host.Now()
 	ld.mu.Lock()
 	t := &sh.timers
-	from, until := t.loadedUntil+1, now+ld.cfg.Horizon.Milliseconds()
+	from, until := timerKey(t.loadedUntil+1), now+ld.cfg.Horizon.Milliseconds()
+	if bytes.HasPrefix(t.resume, timerKey(t.loadedUntil)) {
+		from = t.resume
+	}
 	first := !sh.ready
-	capacity := max(loadChunk/16, ld.timers.timerLimit()*3/4-t.wheel.Len()-t.total)
+	capacity := max(loadChunk/16, ld.timers.timerLimit()*3/4-t.wheel.Len())
 	// From now on, Applied adds new timers up to until directly. The scan may add them a second time, which is
 	// harmless.
 	t.loadedUntil, t.cut, t.loading = max(until, t.loadedUntil), false, true
@@ -236,22 +239,22 @@ func (ld *loader) loadTimers(sh *shard) error {
 
 	rows := ld.host.Rows(sh.id)
 	if first {
-		from = lowWater(rows)
+		from = timerKey(lowWater(rows))
 		if ld.cfg.Faults.DueTimersLost {
-			from = now + 1
+			from = timerKey(now + 1)
 		}
 	}
-	read, last, err := ld.scanTimers(sh, rows, from, until, capacity)
+	read, resume, err := ld.scanTimers(sh, rows, from, until, capacity)
 	if err != nil {
 		return fmt.Errorf("load timers of shard %d: %w", sh.id, err)
 	}
 	ld.mu.Lock()
 	defer ld.mu.Unlock()
 	ld.counts.TimerRowsRead += uint64(read)
-	t.loading = false
+	t.loading, t.resume = false, resume
 	t.reloadAt = until - ld.cfg.Horizon.Milliseconds()/2
-	if read >= capacity {
-		t.cut, t.loadedUntil = true, min(t.loadedUntil, last)
+	if resume != nil {
+		t.cut, t.loadedUntil = true, min(t.loadedUntil, nominalOf(resume, 1))
 	}
 	signal(ld.wakePlanner)
 	return nil
@@ -267,18 +270,20 @@ func lowWater(rows fsm.Reader) int64 {
 	return meta.LowWaterMs
 }
 
-// scanTimers adds at most limit timers in [from, until] to the wheel. It returns how many it read and the time of the
-// last.
-func (ld *loader) scanTimers(sh *shard, rows Rows, from, until int64, limit int) (read int, last int64, err error) {
+// scanTimers adds at most limit timers to the wheel, from a key up to and including a time. It returns how many it read and, if
+// that is the limit, the key just after the last.
+func (ld *loader) scanTimers(sh *shard, rows Rows, from []byte, until int64, limit int) (read int, resume []byte, err error) {
 	chunk := make([]fsm.TimerRef, 0, loadChunk)
-	rows.Scan(timerKey(from), timerKey(until+1), func(key, value []byte) bool {
+	rows.Scan(from, timerKey(until+1), func(key, value []byte) bool {
 		ref, e := fsm.DecodeTimer(key, value)
 		if e != nil {
 			err = e
 			return false
 		}
 		chunk = append(chunk, ref)
-		read, last = read+1, ref.AtMS
+		if read++; read == limit {
+			resume = append(bytes.Clone(key), 0)
+		}
 		if len(chunk) == loadChunk {
 			ld.addLoaded(sh, chunk)
 			chunk = chunk[:0]
@@ -289,7 +294,7 @@ func (ld *loader) scanTimers(sh *shard, rows Rows, from, until int64, limit int)
 	if err == nil {
 		err = rows.Err()
 	}
-	return read, last, err
+	return read, resume, err
 }
 
 // addLoaded adds timers read from storage to the wheel.
@@ -388,7 +393,7 @@ func (ix *readyIndex) addDiscovered(sh *shard, found []fsm.ReadyRef) bool {
 	for i := range found {
 		lvl := ix.levelFor(sh, found[i].Queue, found[i].Priority)
 		lvl.unloaded.add(lvl.prefix, lvl.loading)
-		lvl.uncounted = true
+		sh.census = &census{from: []byte{fsm.KindReady}}
 	}
 	missed := sh.missed
 	sh.missed.list, sh.missed.over = nil, false
@@ -402,7 +407,7 @@ func (ix *readyIndex) addDiscovered(sh *shard, found []fsm.ReadyRef) bool {
 	return true
 }
 
-// loadLevels counts and loads the shard's ready executions until no level needs more or memory is full.
+// loadLevels loads the shard's ready executions until no level needs more or memory is full.
 func (ld *loader) loadLevels(ctx context.Context, sh *shard) error {
 	ld.mu.Lock()
 	var levels []*priorityLevel
@@ -413,14 +418,8 @@ func (ld *loader) loadLevels(ctx context.Context, sh *shard) error {
 			}
 		}
 	}
-	budget := max(minShardDepth, depthLimit/max(1, len(ld.shards.led)))
 	ld.mu.Unlock()
 	for _, lvl := range levels {
-		n, err := ld.countLevel(lvl, budget)
-		if err != nil {
-			return err
-		}
-		budget -= n
 		for more := true; more; {
 			if ctx.Err() != nil {
 				return nil
@@ -434,42 +433,4 @@ func (ld *loader) loadLevels(ctx context.Context, sh *shard) error {
 		}
 	}
 	return nil
-}
-
-// countLevel counts up to limit rows of a level, in total and by tenant and fairness key.
-func (ld *loader) countLevel(lvl *priorityLevel, limit int) (n int, err error) {
-	rows := ld.host.Rows(lvl.sq.shard.id)
-	var found readyTally
-	var ref fsm.ReadyRef
-	var flow []byte
-	if limit > 0 {
-		rows.Scan(lvl.prefix, fsm.PrefixEnd(lvl.prefix), func(key, _ []byte) bool {
-			if n == 0 || !bytes.HasPrefix(key, flow) {
-				if ref, err = fsm.DecodeReady(key); err != nil {
-					return false
-				}
-				flow = bytes.Clone(key[:flowLen(&ref)])
-			}
-			found.add(ref.Queue, ref.Tenant, ref.FairnessKey, 1)
-			n++
-			return n < limit
-		})
-	}
-	if err == nil {
-		err = rows.Err()
-	}
-	if err != nil {
-		return n, fmt.Errorf("count ready executions of shard %d: %w", lvl.sq.shard.id, err)
-	}
-	ld.mu.Lock()
-	defer ld.mu.Unlock()
-	lvl.depth += int64(n)
-	if n >= limit {
-		lvl.sq.shard.undercounted = true
-	}
-	if lvl.uncounted {
-		lvl.uncounted = false
-		lvl.sq.shard.waiting.merge(&found)
-	}
-	return n, nil
 }

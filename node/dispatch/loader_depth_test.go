@@ -23,12 +23,14 @@ func TestTheShardsOfANodeDivideWhatATakeoverCounts(t *testing.T) {
 		for id := uint32(1); id < led; id++ {
 			m.d.Takeover(id, 1)
 		}
-		if err := m.d.loader.discover(m.sh); err != nil {
+		m.d.loader.pending.takeovers = nil
+		if err := m.d.loader.loadShard(t.Context(), m.sh); err != nil {
 			t.Fatal(err)
 		}
-		if err := m.d.loader.loadLevels(t.Context(), m.sh); err != nil {
-			t.Fatal(err)
+		if _, shards := m.d.Backlogs(); shards[0] != (ShardBacklog{Ready: censusStep}) {
+			t.Errorf("when dispatching begins, the shard reports %+v; want one step of the census", shards[0])
 		}
+		m.rest()
 		if _, shards := m.d.Backlogs(); shards[0] != want {
 			t.Errorf("one of %d shards reports %+v, want %+v", led, shards[0], want)
 		}

@@ -17,11 +17,10 @@ import (
 // budget is for these windows, so that one class's backlog cannot keep another's work out of memory.
 
 const (
-	// maxFlowKeys and minFlowKeys bound the keys of one flow in memory: see flowLimit.
-	maxFlowKeys = 512
+	// maxFlowKeys and minFlowKeys bound the keys of one flow in memory: see flowLimit. A flow is refilled at half of its
+	// limit, which at the maximum is still enough for a round.
+	maxFlowKeys = 2 * loadChunk
 	minFlowKeys = 2
-	// flowLowWater is the highest key count at which a flow with more rows in storage is refilled.
-	flowLowWater = 64
 	// windowQuota is how many picks a class of weight 1 gets each time that a window reaches it.
 	windowQuota = 4
 	// newTenantCost is the memory needed to load a tenant: one unit each for the tenant, a flow and a key.

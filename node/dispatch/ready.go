@@ -92,8 +92,6 @@ type priorityLevel struct {
 	// is exact once all of them are in memory.
 	items, inflight int
 	depth           int64
-	// uncounted means that the takeover has not counted the level's rows yet.
-	uncounted bool
 }
 
 // item is a ready key in memory, with its nominal time in Unix milliseconds.
@@ -141,7 +139,6 @@ func (ix *readyIndex) readyAdded(sh *shard, ref fsm.ReadyRef) bool {
 		return false
 	}
 	lvl := ix.levelFor(sh, ref.Queue, ref.Priority)
-	lvl.depth++
 	lvl.countReady(&ref, 1)
 	return ix.insert(lvl, entryOf(&ref))
 }
@@ -161,7 +158,6 @@ func (ix *readyIndex) readyRemoved(sh *shard, key []byte) {
 	if lvl == nil {
 		return
 	}
-	lvl.depth = max(0, lvl.depth-1)
 	lvl.countReady(&ref, -1)
 	lvl.noteRemoved(key)
 	f := lvl.flows[string(key[:flowLen(&ref)])]

@@ -146,7 +146,7 @@ func (d *Dispatcher) claimDone(r *round, c *claim, result fsm.Result, err error)
 			d.ready.putBack(c)
 		} else {
 			d.ready.claimed(c, result.Leases)
-			addLeases(sh.waiting.add, result.Leases, -1)
+			sh.countClaimed(result.Leases)
 			for _, e := range result.Leases {
 				sh.addLease(e)
 			}
@@ -197,7 +197,9 @@ func (ix *readyIndex) claimed(c *claim, leases []*storagev1.Execution) {
 		t.level.inflight--
 		if all || leased[string(t.key)] {
 			t.level.sq.shard.decided(t)
-			t.level.depth = max(0, t.level.depth-1)
+			if !t.level.sq.shard.census.defers(t.key, false) {
+				t.level.depth = max(0, t.level.depth-1)
+			}
 			t.level.noteRemoved(t.key)
 		} else {
 			ix.counts.PassedOver++

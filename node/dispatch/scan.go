@@ -383,7 +383,7 @@ func (ld *loader) mergeRun(lvl *priorityLevel, f *flow, r *run, incomplete bool)
 
 // recount makes the depth exact if all of the level is in memory. The caller must hold the lock.
 func (lvl *priorityLevel) recount() {
-	if lvl.unloaded.some || len(lvl.sq.shard.settings.pausedTenants) > 0 {
+	if sh := lvl.sq.shard; lvl.unloaded.some || len(sh.settings.pausedTenants) > 0 || sh.census != nil {
 		return
 	}
 	for _, t := range lvl.tenants {

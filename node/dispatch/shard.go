@@ -50,8 +50,10 @@ type shard struct {
 	loadingLeases map[uint64]struct{}
 
 	limits limits
-	// waiting counts the ready executions. undercounted means that the takeover stopped counting early; see depthLimit.
+	// waiting counts the ready executions. census is nil unless the takeover is still counting them, and undercounted means that
+	// it stopped early; see depthLimit.
 	waiting      readyTally
+	census       *census
 	undercounted bool
 
 	// round is the round in flight, or nil.
@@ -79,6 +81,7 @@ func newShard(id uint32, term uint64, nowMS, horizonMS int64) *shard {
 		timers: timers{
 			wheel: wheel.New[*queue](nowMS), next: math.MaxInt64, dueAt: map[*queue]int{},
 			loadedUntil: nowMS + horizonMS, reloadAt: math.MaxInt64, loading: true,
+			repeats: repeats{extra: map[wheelEntry]int{}},
 		},
 		queues: map[string]*shardQueue{}, claims: map[string][]uint64{}, shared: map[string]struct{}{},
 		loadingLeases: map[uint64]struct{}{}, limits: newLimits(), expected: map[string]int{},

@@ -62,7 +62,7 @@ func (d *Dispatcher) Stats() Stats {
 		if sh.ready {
 			s.ShardsReady++
 		}
-		s.Timers += sh.timers.wheel.Len()
+		s.Timers += sh.timers.wheel.Len() + sh.timers.repeats.total
 		s.Leases += sh.leases
 		for name, sq := range sh.queues {
 			s.Queues[name] = sq.addTo(s.Queues[name])

@@ -33,13 +33,16 @@ type timerIndex struct {
 // Guarded by Dispatcher.mu.
 type timers struct {
 	// wheel holds the queue of each timer, or nil for a timer that makes no execution ready.
-	wheel *wheel.Wheel[*queue]
+	wheel   *wheel.Wheel[*queue]
+	repeats repeats
 	// next is a lower bound on the wheel's earliest time, or math.MaxInt64 if the wheel is empty.
 	next int64
 	// Every timer up to loadedUntil is in the wheel or has already fallen due. cut means that the wheel filled up
 	// before the horizon.
 	loadedUntil int64
 	cut         bool
+	// resume is the key at which the last load was cut, which may be among the timers for loadedUntil.
+	resume []byte
 	// reloadAt is when to load the next half of the horizon, unless cut is set.
 	reloadAt int64
 	// loading means that a timer load is queued or running.
@@ -51,8 +54,8 @@ type timers struct {
 	dueAt map[*queue]int
 	other int
 	total int
-	// cohorts counts the same timers by age.
-	cohorts cohorts
+	// oldestMS estimates the time of the oldest due timer. Each advance corrects it.
+	oldestMS int64
 	// since is an upper bound on when the oldest due timer was noticed.
 	since time.Time
 	// moreDue means that the last advance left due timers that are not counted here.
@@ -88,6 +91,9 @@ func (ti *timerIndex) addTimers(sh *shard, refs []fsm.TimerRef) (earlier bool) {
 				q.timerSizes.add(size, max(at, ti.plannedMS))
 			}
 		}
+		if t.repeats.absorb(at, q) {
+			continue
+		}
 		t.wheel.Add(at, q)
 		if at < t.next {
 			t.next, earlier = at, true
@@ -107,7 +113,7 @@ func (ti *timerIndex) shrinkTimers(sh *shard) {
 	t.wheel = wheel.New[*queue](t.next)
 	full.Advance(math.MaxInt64, func(at int64, q *queue) {
 		if t.wheel.Len() == keep {
-			ti.queues.unref(q, 1)
+			ti.queues.unref(q, t.repeats.take(at, q))
 			return
 		}
 		t.wheel.Add(at, q)
@@ -126,8 +132,7 @@ func (ti *timerIndex) countDue(sh *shard, nowMS int64, now time.Time) {
 		t.since = now
 	}
 	t.wheel.Advance(nowMS, func(at int64, q *queue) {
-		t.cohorts.add(at)
-		t.count(q)
+		t.count(at, q, t.repeats.take(at, q))
 		if q != nil {
 			ti.interest.markChanged(q)
 		}
@@ -148,26 +153,28 @@ func (t *timers) trim(nowMS int64) {
 	}
 }
 
-// count adds a due timer, which keeps its reference to the queue. The caller must hold the lock.
-func (t *timers) count(q *queue) {
-	t.total++
+// count adds n due timers, which keep their references to the queue. The caller must hold the lock.
+func (t *timers) count(atMS int64, q *queue, n int) {
+	if t.total == 0 && !t.moreDue {
+		t.oldestMS = atMS
+	}
+	t.total += n
 	if q == nil {
-		t.other++
+		t.other += n
 		return
 	}
-	q.due++
+	q.due += n
 	at, ok := t.dueAt[q]
 	if !ok {
 		at = len(t.due)
 		t.due, t.dueAt[q] = append(t.due, dueCount{queue: q}), at
 	}
-	t.due[at].n++
+	t.due[at].n += n
 }
 
 // removeDue subtracts n timers from the due counts. It starts with the queues in leased, and takes the rest from any
 // queue, because an advance does not report the queues of the other timers. The caller must hold the lock.
 func (ti *timerIndex) removeDue(t *timers, n int, leased map[string]int) {
-	t.cohorts.remove(n)
 	for i := range t.due {
 		taken := min(n, t.due[i].n, leased[t.due[i].queue.name])
 		ti.uncount(t, i, taken)
@@ -206,7 +213,7 @@ func (ti *timerIndex) uncount(t *timers, i, n int) {
 func (ti *timerIndex) dropTimers(sh *shard) {
 	t := &sh.timers
 	ti.removeDue(t, t.total, nil)
-	t.wheel.Advance(math.MaxInt64, func(_ int64, q *queue) { ti.queues.unref(q, 1) })
+	t.wheel.Advance(math.MaxInt64, func(at int64, q *queue) { ti.queues.unref(q, t.repeats.take(at, q)) })
 	t.next = math.MaxInt64
 }
 
@@ -217,7 +224,8 @@ func (ti *timerIndex) needsTimers(sh *shard, nowMS int64) bool {
 		return false
 	}
 	if t.cut {
-		return t.wheel.Len()+t.total <= ti.timerLimit()/4
+		// Due and repeated timers use no memory. Their bound only limits how far the loader reads ahead.
+		return t.wheel.Len() <= ti.timerLimit()/4 && t.total+t.repeats.total <= ti.cfg.MaxTimers/len(ti.shards.led)
 	}
 	return nowMS >= t.reloadAt
 }
@@ -229,6 +237,10 @@ func (ti *timerIndex) advanced(sh *shard, result *fsm.Result, before int, propos
 	ti.removeDue(t, min(before, result.Fired), countByQueue(result.Leases))
 	if result.Fired >= before {
 		t.since = proposed
+	}
+	t.oldestMS = ti.ticker.dueMS
+	if result.MoreDue {
+		t.oldestMS = result.NextDueMS
 	}
 	switch {
 	case result.MoreDue && (result.NextDueMS <= ti.ticker.dueMS || result.NextDueMS < t.next):

@@ -253,7 +253,6 @@ func (n *Node) assembleShards(s *services, replicas []replica.ReplicaState) (err
 	dispatching := dispatch.Config{
 		Logger: n.logger, Starved: s.permits.Starved, Tick: tuning.FireTick,
 		IsAmbiguous: func(err error) bool { return errors.Is(err, replica.ErrAmbiguous) },
-		NewHeads:    func(shard uint32, runs []fsm.KeyRun) { local.Host.KeepRows(shard, runs) },
 	}
 	expanding := expand.Config{Evaluator: n.zones.Evaluator(), Pace: tuning.ExpandPace, Failed: n.local.CorruptRows.Observe, Logger: n.logger}
 	hosting := replica.HostConfig{

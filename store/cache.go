@@ -8,8 +8,8 @@ import (
 // Cache holds recently written rows of all shards of one replication loop, up to a
 // size in bytes, because those are the rows read next. The shards' writes keep it
 // consistent with the engine. When it is full, it evicts the oldest row that has not
-// been used since it was last considered (second chance). Rows pinned by [Shard.Keep]
-// are stored separately and may take up to half of the budget. It is safe for
+// been used since it was last considered (second chance). Rows that were read ahead or pinned by
+// [Shard.Keep] are stored separately and may take up to half of the budget. It is safe for
 // concurrent use.
 type Cache struct {
 	budget int64

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"fmt"
 	"iter"
-	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 )
@@ -61,7 +60,10 @@ func (s *Shard) Get(key []byte) (value []byte, ok bool) {
 	if _, ok := s.missing[string(key)]; ok {
 		return nil, false
 	}
-	return s.committed.Get(key)
+	if value, ok = s.committed.Get(key); ok {
+		s.readAhead(key)
+	}
+	return value, ok
 }
 
 // NoteMissing checks now for rows that probably do not exist, so that a later Get need
@@ -96,11 +98,7 @@ func (s *Shard) Keep(run fsm.KeyRun) {
 		return
 	}
 	s.committed.Scan(first, append(bytes.Clone(last), 0), func(key, value []byte) bool {
-		// Copy the row, so that it does not pin the memory of the others that were
-		// read with it.
-		row := slices.Concat(key, value)
-		s.cache.put(s.cached, row[:len(key):len(key)], row[len(key):])
-		s.cache.keep(s.cached, key)
+		s.keepRow(key, value)
 		return true
 	})
 }

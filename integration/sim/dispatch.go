@@ -49,7 +49,6 @@ func newDispatcher(n *node) *dispatcher {
 	c := n.c
 	cfg := c.dispatcherSettings()
 	cfg.Clock, cfg.Hint, cfg.Starved, cfg.IsAmbiguous = env{n}.Now, n.sendHint, n.permits.wake, isAmbiguous
-	cfg.NewHeads = func(shard uint32, runs []fsm.KeyRun) { n.core.KeepRows(shard, runs) }
 	d := &dispatcher{n: n, linger: cmp.Or(cfg.Linger, defaultLinger), delayed: map[*storagev1.Command]bool{}}
 	var err error
 	if d.real, err = dispatch.New(cfg, host{d}); err != nil {

@@ -281,7 +281,6 @@ func (n *node) turn() {
 	if n.core.Counters().TruncatedBytes > truncated {
 		n.c.count(LogTruncated)
 	}
-	n.core.KeepPiece()
 	n.core.CheckNewIDs() // prechecks the job ids of one entry; the others are applied without that optimization
 	n.carryOut(turn)
 }

@@ -132,9 +132,9 @@ type Config struct {
 	// Planned is called after each plan, so that a caller can recheck Quiet. It is called on the planner's goroutine
 	// without the lock and must not block. The default does nothing.
 	Planned func()
-	// NewHeads receives the ready keys that an applied entry or a load has brought into memory. Claims will read those
-	// rows next, so they are worth caching. Applied and the loader call it without the lock, and it must not block. The
-	// default does nothing.
+	// NewHeads is never called.
+	//
+	// Deprecated: store.Shard reads ahead by itself.
 	NewHeads func(shard uint32, runs []fsm.KeyRun)
 	// IsAmbiguous reports whether a proposal that failed with err may still be applied under the next leader. The
 	// default returns false.
@@ -185,9 +185,6 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Planned == nil {
 		c.Planned = func() {}
-	}
-	if c.NewHeads == nil {
-		c.NewHeads = func(uint32, []fsm.KeyRun) {}
 	}
 	if c.IsAmbiguous == nil {
 		c.IsAmbiguous = func(error) bool { return false }

@@ -172,20 +172,13 @@ func (d *Dispatcher) drop(id uint32) {
 // Applied updates a shard with the effects of a log entry. It is called on the replica loop's goroutine, in log order,
 // after the entry's rows have become visible. The caller must not modify effects afterwards.
 func (d *Dispatcher) Applied(id uint32, effects *fsm.Effects) {
-	if heads := d.applyEffects(id, effects); len(heads) > 0 {
-		d.cfg.NewHeads(id, heads)
-	}
-}
-
-// applyEffects is the part of Applied that holds the lock. It returns the ready keys that it added to memory.
-func (d *Dispatcher) applyEffects(id uint32, effects *fsm.Effects) (heads []fsm.KeyRun) {
 	nowMS := d.host.Now()
 	immediateMS := nowMS + 1 // due times are rounded up
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	sh := d.shards.byID[id]
 	if sh == nil {
-		return nil
+		return
 	}
 	timers := d.timers.settleExpected(sh, effects.Timers, nowMS)
 	wake := d.timers.addTimers(sh, timers)
@@ -194,9 +187,7 @@ func (d *Dispatcher) applyEffects(id uint32, effects *fsm.Effects) (heads []fsm.
 		wake = true
 	}
 	for _, ref := range effects.Ready {
-		if d.ready.readyAdded(sh, ref) {
-			heads = append(heads, fsm.KeyRun{ref.Key})
-		}
+		d.ready.readyAdded(sh, ref)
 	}
 	for _, key := range effects.Unready {
 		d.ready.readyRemoved(sh, key)
@@ -213,7 +204,6 @@ func (d *Dispatcher) applyEffects(id uint32, effects *fsm.Effects) (heads []fsm.
 	if wake || len(effects.Ready) > 0 && len(d.queues.hot)+len(d.interest.outbox.hintPending) > 0 {
 		signal(d.wakePlanner)
 	}
-	return heads
 }
 
 // Stop completes the waiting polls with the leases that they have and makes later polls return nothing, so that all

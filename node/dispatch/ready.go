@@ -132,15 +132,15 @@ func (m *missed[T]) add(v T) {
 	m.list = append(m.list, v)
 }
 
-// readyAdded records an execution that became ready, and reports whether its key was added to memory. The caller must hold the lock.
-func (ix *readyIndex) readyAdded(sh *shard, ref fsm.ReadyRef) bool {
+// readyAdded records an execution that became ready. The caller must hold the lock.
+func (ix *readyIndex) readyAdded(sh *shard, ref fsm.ReadyRef) {
 	if !sh.discovered {
 		sh.missed.add(ref)
-		return false
+		return
 	}
 	lvl := ix.levelFor(sh, ref.Queue, ref.Priority)
 	lvl.countReady(&ref, 1)
-	return ix.insert(lvl, entryOf(&ref))
+	ix.insert(lvl, entryOf(&ref))
 }
 
 // readyRemoved removes an execution that stopped being ready other than by one of this dispatcher's claims. The caller must hold the lock.
@@ -203,32 +203,32 @@ func flowLen(ref *fsm.ReadyRef) int {
 	return 1 + len(ref.Queue) + 1 + 1 + len(ref.Tenant) + 1 + len(ref.FairnessKey) + 1
 }
 
-// insert adds a key to memory, or leaves it for a later load to find. It reports whether the key was added. Inserting a
+// insert adds a key to memory, or leaves it for a later load to find. Inserting a
 // key that is already present does nothing. The caller must hold the lock.
-func (ix *readyIndex) insert(lvl *priorityLevel, e entry) bool {
+func (ix *readyIndex) insert(lvl *priorityLevel, e entry) {
 	if lvl.tenantPaused(e.tenant) {
-		return false
+		return
 	}
 	f := lvl.flows[string(e.flow())]
 	if f == nil {
 		if lvl.mayContain(e.tenant, e.flow()) {
 			lvl.noteSkipped(e)
-			return false
+			return
 		}
 		if lvl.sq.paused || !ix.admits(lvl, e.tenant) {
 			ix.markUnloaded(lvl, e.tenant, e.flow())
 			lvl.noteSkipped(e)
-			return false
+			return
 		}
 		f = ix.newFlow(lvl, e.tenant, string(e.flow()))
 	}
 	if f.more && bytes.Compare(e.key, f.from) >= 0 {
 		lvl.noteSkipped(e)
-		return false
+		return
 	}
 	at, found := f.find(e.key)
 	if found {
-		return false
+		return
 	}
 	f.items = slices.Insert(f.items, at, e.item)
 	lvl.sq.largest = max(lvl.sq.largest, e.leaseBytes)
@@ -237,7 +237,6 @@ func (ix *readyIndex) insert(lvl *priorityLevel, e entry) bool {
 		ix.evict(lvl, f, len(f.items)-1)
 	}
 	ix.updateFlow(lvl, f)
-	return at < len(f.items)
 }
 
 // tenantPaused reports whether the tenant is paused. The caller must hold the lock.

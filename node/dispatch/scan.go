@@ -68,8 +68,6 @@ type run struct {
 	keys     []item
 	// cut means that more rows may follow the keys.
 	cut bool
-	// heads lists the keys that were added to memory.
-	heads fsm.KeyRun
 }
 
 // loadLevel runs one scan of a level.
@@ -86,9 +84,7 @@ func (ld *loader) loadLevel(lvl *priorityLevel) error {
 	if s.err != nil {
 		return fmt.Errorf("load ready executions of shard %d: %w", lvl.sq.shard.id, s.err)
 	}
-	if heads := ld.endScan(s); len(heads) > 0 {
-		ld.cfg.NewHeads(lvl.sq.shard.id, heads)
-	}
+	ld.endScan(s)
 	return nil
 }
 
@@ -268,8 +264,8 @@ func nominalOf(key []byte, prefix int) int64 {
 	return int64(binary.BigEndian.Uint64(key[prefix:]) ^ 1<<63)
 }
 
-// endScan merges a scan's results into the index and returns the keys that it added.
-func (ld *loader) endScan(s *levelScan) (heads []fsm.KeyRun) {
+// endScan merges a scan's results into the index.
+func (ld *loader) endScan(s *levelScan) {
 	ld.mu.Lock()
 	defer ld.mu.Unlock()
 	lvl := s.level
@@ -290,33 +286,15 @@ func (ld *loader) endScan(s *levelScan) (heads []fsm.KeyRun) {
 	}
 	lvl.loading, lvl.gone, lvl.missed = false, nil, missedEntries{}
 	if lvl.sq.shard.dropped {
-		return nil
+		return
 	}
-	heads = s.newHeads()
 	for _, e := range missed.list {
-		if ld.ready.insert(lvl, e) {
-			heads = append(heads, fsm.KeyRun{e.key})
-		}
+		ld.ready.insert(lvl, e)
 	}
 	lvl.recount()
 	ld.ready.scheduleLoad(lvl)
 	ld.ready.dropIfEmpty(lvl)
 	signal(ld.wakePlanner)
-	return heads
-}
-
-// newHeads returns the keys that were added to memory, grouped by run.
-func (s *levelScan) newHeads() (heads []fsm.KeyRun) {
-	runs := s.refills
-	for _, v := range slices.Concat(s.found, s.known) {
-		runs = append(runs, v.runs...)
-	}
-	for _, r := range runs {
-		if len(r.heads) > 0 {
-			heads = append(heads, r.heads)
-		}
-	}
-	return heads
 }
 
 // mergeTenants adds the tenants that the scan found, as far as memory allows. The caller must hold the lock.
@@ -367,13 +345,14 @@ func (ld *loader) mergeRun(lvl *priorityLevel, f *flow, r *run, incomplete bool)
 	if capacity := max(0, ld.cfg.MaxReady-ld.budget.used); len(r.keys) > capacity {
 		r.keys, r.cut = r.keys[:capacity], true
 	}
+	had := len(f.items)
 	for _, it := range r.keys {
 		if !lvl.gone[string(it.key)] {
-			f.items, r.heads = append(f.items, it), append(r.heads, it.key)
+			f.items = append(f.items, it)
 			lvl.sq.largest = max(lvl.sq.largest, it.leaseBytes)
 		}
 	}
-	ld.ready.countKeys(lvl, len(r.heads))
+	ld.ready.countKeys(lvl, len(f.items)-had)
 	if !r.cut {
 		f.more, f.from = false, nil
 	} else if n := len(r.keys); n > 0 {

@@ -52,8 +52,6 @@ type Core struct {
 	// queuedBytes is the size of the commands in all queues.
 	queuedBytes int
 	counters    Counters
-	// toKeep are the pending requests to cache rows, oldest first.
-	toKeep []keepOrder
 	// worked are the replicas that took part in the last turn.
 	worked []*replica
 	// setVersion is incremented whenever a replica is added or removed.

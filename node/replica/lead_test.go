@@ -300,24 +300,6 @@ func TestTheIDsOfNewJobsAreLookedUpWhileTheirEntryWaits(t *testing.T) {
 	}
 }
 
-func TestRowsAreKeptPieceByPieceAndOnlyWhereTheShardIsLed(t *testing.T) {
-	s := newSolo(t, nil).established()
-	rows := s.core.byID[1].rows
-	before := rows.Counters().Scans
-	s.core.KeepRows(2, []fsm.KeyRun{{[]byte("r")}})
-	for range maxKeepOrders { // one too many
-		s.core.KeepRows(1, slices.Repeat([]fsm.KeyRun{{[]byte("r")}}, keepPieceRows+1))
-	}
-	pieces := 0
-	for s.core.KeepPiece() {
-		pieces++
-	}
-	const orders = maxKeepOrders - 1
-	if scans := rows.Counters().Scans - before; pieces != 1+2*orders || scans != orders*(keepPieceRows+1) {
-		t.Errorf("%d scans in %d pieces, for %d orders of two pieces each", scans, pieces, orders)
-	}
-}
-
 func TestReadsWaitForTheLeadership(t *testing.T) {
 	s := newSolo(t, nil)
 	s.settle()

@@ -27,7 +27,6 @@ func (h *Host) loop(ctx context.Context) error {
 		} else {
 			busy = h.checkNewIDs()
 		}
-		busy = h.keepPieces() || busy
 		busy = h.copyPieces() || busy
 		if stop == nil && h.core.Idle() && !h.core.HasWork() {
 			return nil

@@ -38,8 +38,6 @@ type host struct {
 	turn    atomic.Int64
 	wake    chan struct{}
 	mayFire atomic.Bool
-	// writeTime is what each key write adds to a turn. A command adds five times as much.
-	writeTime atomic.Int64
 	// pause, if not nil, is called between rows that are read.
 	pause func()
 	// held: proposals stay in the mailbox.
@@ -149,17 +147,14 @@ func (h *host) run(ctx context.Context) {
 			byShard[p.shard] = append(byShard[p.shard], p)
 		}
 		var finish []func()
-		work := 5 * uint64(len(batch))
 		for id, list := range byShard {
 			if len(list) > 0 {
 				h.loop.Lock()
-				before := h.shards[id].rows.Counters().KeyWrites
 				finish = append(finish, h.apply(h.shards[id], list))
-				work += h.shards[id].rows.Counters().KeyWrites - before
 				h.loop.Unlock()
 			}
 		}
-		if turn := time.Duration(h.turn.Load() + int64(work)*h.writeTime.Load()); turn > 0 {
+		if turn := time.Duration(h.turn.Load()); turn > 0 {
 			time.Sleep(turn)
 		}
 		for _, f := range finish {

@@ -2,24 +2,29 @@ package dispatch_test
 
 import (
 	"context"
-	"crypto/rand"
 	"fmt"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// overload is a workload for a node whose only costs are key writes and commands, on the virtual clock.
+// The costs of a modelled node. Their ratio is roughly that of three real nodes.
+const (
+	keyWriteTime = 200 * time.Microsecond
+	callTime     = 15 * keyWriteTime
+)
+
+// overload is a workload for a node whose only costs are key writes and workers' calls.
 type overload struct {
 	// claims is the number of concurrent claims, and each is their size.
 	claims, each    int
 	tenants, queues int
-	// congestedLeases is scaled down for the large worker, like its claims. The fleet never counts as congested.
+	// congestedLeases is scaled down for the large worker, like its claims.
 	congestedLeases int
 }
 
@@ -30,73 +35,133 @@ var overloads = map[string]overload{
 	"fleet, many classes":        {claims: 30, each: 5, tenants: 100, queues: 8},
 }
 
-// run creates a burst of jobs that are due at once, and a steady rate of jobs after it. The shard has no leader during the outage, which
-// begins with the burst. run returns how long all jobs took, and the lateness of the last.
-func (o overload) run(t *testing.T, burst, perSecond, seconds int, outage time.Duration) (took, lastLate time.Duration) {
-	t.Helper()
-	inWorld(t, 1, dispatch.Config{CongestedLeases: o.congestedLeases}, func(t *testing.T, w *world) {
-		var queues []string
-		for i := range o.queues {
-			queues = append(queues, fmt.Sprint("q", i))
-		}
-		jobs := numbered(burst+perSecond*seconds, job{in: time.Second})
-		for i := range jobs {
-			jobs[i].queue, jobs[i].tenant = queues[i%o.queues], fmt.Sprint("t", i/o.queues%o.tenants)
-			if i >= burst {
-				jobs[i].in += time.Duration(i-burst) * time.Second / time.Duration(perSecond)
-			}
-		}
-		began := time.Now().Add(time.Second)
-		w.create(jobs...)
-		w.d.SetBusy(true)
-		w.writeTime.Store(int64(200 * time.Microsecond))
-		if outage > 0 {
-			w.depose(w.shards[0])
-			time.Sleep(time.Until(began) + outage)
-			w.lead(w.shards[0])
-			time.Sleep(500 * time.Millisecond) // until the workers find the new leader
-		}
-		ctx, stop := context.WithTimeout(t.Context(), 5*time.Minute)
-		defer stop()
-		var started atomic.Int64
-		var workers sync.WaitGroup
-		for range o.claims {
-			workers.Go(func() {
-				for ctx.Err() == nil {
-					got, _ := w.d.Poll(ctx, dispatch.PollRequest{ClaimID: rand.Text(), Worker: "w", Queues: queues, Max: o.each, Wait: time.Minute})
-					if len(got) > 0 && started.Add(int64(len(got))) == int64(len(jobs)) {
-						took, lastLate = time.Since(began), late(got[len(got)-1])
-						stop()
-					}
-					workers.Go(func() { w.complete(got...) })
-				}
-			})
-		}
-		workers.Wait()
-		if took == 0 {
-			t.Fatalf("%d of %d jobs started", started.Load(), len(jobs))
-		}
-	})
-	return took, lastLate
+// modelledNode runs a dispatcher, a shard and workers on one goroutine and a virtual clock.
+type modelledNode struct {
+	*world
+	clock   time.Time
+	request dispatch.PollRequest
+	waiters []*dispatch.Waiter
+	// polls counts the claims made, and started the leases. lateness is that of the latest lease.
+	polls, started int
+	lateness       time.Duration
 }
 
-// drainRate returns the number of jobs per second at which a burst is delivered.
-func (o overload) drainRate(t *testing.T, burst int) int {
-	t.Helper()
-	took, _ := o.run(t, burst, 0, 0, 0)
-	return int(float64(burst) / took.Seconds())
+// start returns a node that has a burst of jobs due now, and a steady rate of jobs after it.
+func (o overload) start(t *testing.T, burst, perSecond, seconds int) *modelledNode {
+	n := &modelledNode{
+		clock: time.Unix(1_700_000_000, 0), waiters: make([]*dispatch.Waiter, o.claims),
+		request: dispatch.PollRequest{Worker: "w", Max: o.each, Wait: time.Hour},
+	}
+	now := func() time.Time { return n.clock }
+	n.world = newWorld(t, 1, dispatch.Config{Clock: now, CongestedLeases: o.congestedLeases}, now)
+	n.d.SetBusy(true)
+	for i := range o.queues {
+		n.request.Queues = append(n.request.Queues, fmt.Sprint("q", i))
+	}
+	jobs := numbered(burst+perSecond*seconds, job{})
+	for i := range jobs {
+		jobs[i].queue, jobs[i].tenant = n.request.Queues[i%o.queues], fmt.Sprint("t", i/o.queues%o.tenants)
+		if i >= burst {
+			jobs[i].in = time.Duration(i-burst) * time.Second / time.Duration(perSecond)
+		}
+	}
+	n.lead(n.shards[0])
+	n.load()
+	ctx, stop := context.WithCancel(t.Context())
+	go func() {
+		defer stop()
+		n.create(jobs...)
+	}()
+	n.run(ctx)
+	return n
+}
+
+func (n *modelledNode) load() {
+	for more, err := true, error(nil); more; {
+		if more, err = n.d.Load(n.t.Context()); err != nil {
+			n.t.Fatal(err)
+		}
+	}
+}
+
+// step plans and applies one entry, which also pays for the given number of calls.
+func (n *modelledNode) step(calls int) {
+	n.load()
+	n.d.Plan()
+	sh, entry := n.shards[0], n.mailbox
+	before := sh.rows.Counters().KeyWrites
+	n.mailbox = nil
+	report := n.apply(sh, entry)
+	n.clock = n.clock.Add(turnTime + time.Duration(sh.rows.Counters().KeyWrites-before)*keyWriteTime + time.Duration(calls)*callTime)
+	report()
+}
+
+// work runs the workers until total jobs have started, and returns the rate per second.
+func (n *modelledNode) work(total int) int {
+	began, before := n.clock, n.started
+	for n.started < total {
+		if n.clock.Sub(began) > time.Minute {
+			n.t.Fatalf("%d of %d jobs started", n.started, total)
+		}
+		calls := 0
+		for i, w := range n.waiters {
+			if w != nil {
+				leases, isOver := w.Over()
+				if !isOver {
+					continue
+				}
+				n.succeed(leases)
+			}
+			calls += 2
+			n.polls++
+			n.request.ClaimID = fmt.Sprint(n.polls)
+			var err error
+			if _, n.waiters[i], err = n.d.Begin(n.request); err != nil {
+				n.t.Fatal(err)
+			}
+		}
+		n.step(calls)
+	}
+	return int(float64(n.started-before) / n.clock.Sub(began).Seconds())
+}
+
+func (n *modelledNode) succeed(leases []*storagev1.Execution) {
+	done := &storagev1.Completions{}
+	for _, e := range leases {
+		done.Items = append(done.Items, &storagev1.Completion{
+			ExecutionId: fsm.ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED,
+		})
+		n.started++
+		n.lateness = n.clock.Sub(time.UnixMilli(e.NominalMs))
+	}
+	n.Propose(0, &storagev1.Command{Completions: done}, func(fsm.Result, error) {})
+}
+
+// failOver replaces the leader after an outage. The new one makes the overdue jobs ready before any worker finds it.
+func (n *modelledNode) failOver(outage time.Duration) {
+	n.depose(n.shards[0])
+	n.clock = n.clock.Add(outage)
+	n.lead(n.shards[0])
+	for range 3 {
+		n.step(0)
+	}
 }
 
 func TestANodeAtFourFifthsOfItsCapacityCatchesUp(t *testing.T) {
 	testtier.Slow(t)
+	const seconds = 14
 	for name, o := range overloads {
 		t.Run(name, func(t *testing.T) {
-			capacity := o.drainRate(t, 2000)
-			if _, by := o.run(t, 2*capacity, capacity*4/5, 16, 0); by > 500*time.Millisecond {
-				t.Errorf("16 s after a burst, jobs are %v late", by)
+			capacity := o.start(t, 1500, 0, 0).work(1500)
+			rate := capacity * 4 / 5
+			n := o.start(t, 2*capacity, rate, seconds)
+			if n.work(2*capacity + rate*(seconds-1)); n.lateness > 500*time.Millisecond {
+				t.Errorf("after a burst, jobs are still %v late", n.lateness)
 			}
-			if _, by := o.run(t, 0, capacity*4/5, 16, 1500*time.Millisecond); by > 500*time.Millisecond {
-				t.Errorf("16 s after a failover, jobs are %v late", by)
+			n = o.start(t, 0, rate, seconds)
+			n.failOver(1500 * time.Millisecond)
+			if n.work(rate * (seconds - 1)); n.lateness > 500*time.Millisecond {
+				t.Errorf("after a failover, jobs are still %v late", n.lateness)
 			}
 		})
 	}

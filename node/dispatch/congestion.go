@@ -34,7 +34,11 @@ func (d *Dispatcher) noteDelay(r *round, leases []*storagev1.Execution) {
 	for name, n := range of {
 		if q := d.queues.byName[name]; q != nil {
 			delay := now.Sub(r.began) * time.Duration(min(n*len(of), len(leases))) / time.Duration(d.cfg.CongestedLeases)
-			q.congestedUntil = now.Add(min(max(q.congestedUntil.Sub(now), 0)+delay, congestedGraces*d.cfg.Grace))
+			lead := max(q.delayedUntil.Sub(now), 0) + delay
+			q.delayedUntil = now.Add(min(lead, congestedGraces*d.cfg.Grace))
+			if lead >= now.Sub(r.began) { // any lease puts the sum ahead for a moment, and the next plan follows at once
+				q.congestedUntil = q.delayedUntil
+			}
 		}
 	}
 }

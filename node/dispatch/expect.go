@@ -41,8 +41,7 @@ func (pl *plan) expect(sh *shard, next []*storagev1.Command) {
 	for job := range dueJobs(next, pl.nowMS) {
 		q := d.queues.acquire(job.Template.GetQueue())
 		q.timerSizes.add(fsm.LeaseBytes(&storagev1.Execution{Tenant: job.Tenant, JobId: job.JobId, Template: job.Template}), pl.nowMS)
-		t.cohorts.add(cmp.Or(job.Schedule.GetAtMs(), pl.nowMS))
-		t.count(q)
+		t.count(cmp.Or(job.Schedule.GetAtMs(), pl.nowMS), q, 1)
 		d.interest.markChanged(q)
 		sh.expected[q.name]++
 	}

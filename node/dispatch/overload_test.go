@@ -167,6 +167,30 @@ func TestANodeAtFourFifthsOfItsCapacityCatchesUp(t *testing.T) {
 	}
 }
 
+func TestThroughputDoesNotFallAsAReadyBacklogGrows(t *testing.T) {
+	testtier.Slow(t)
+	for name, o := range overloads {
+		rate := func(backlog int) int {
+			n := o.start(t, backlog, 0, 0)
+			began := n.clock.Add(10 * time.Second)
+			n.failOver(10 * time.Second)
+			n.work(backlog)
+			return int(float64(backlog) / n.clock.Sub(began).Seconds())
+		}
+		if shallow, deep := rate(3000), rate(9000); deep < shallow*95/100 {
+			t.Errorf("%s: %d jobs/s with a backlog of 3,000, but %d with 9,000", name, shallow, deep)
+		}
+	}
+}
+
+func TestSmallClaimsInEveryEntryAreNotCongestion(t *testing.T) {
+	n := overloads["fleet, one class"].start(t, 2000, 0, 0)
+	n.work(600)
+	if s := n.d.Stats(); s.Congested > 0 || s.Fired != 2000 {
+		t.Errorf("%d timers fired, and %d advances were congested", s.Fired, s.Congested)
+	}
+}
+
 func TestABurstLargerThanTheWheelIsLeasedDirectly(t *testing.T) {
 	for _, isTakenOver := range []bool{false, true} {
 		inWorld(t, 1, dispatch.Config{MaxTimers: 400}, func(t *testing.T, w *world) {

@@ -27,8 +27,9 @@ type queue struct {
 	timerSizes timerSizes
 	// lastPoll is when a poll last arrived or completed.
 	lastPoll time.Time
-	// Until congestedUntil, this node is the bottleneck rather than the queue's workers. See noteDelay.
-	congestedUntil time.Time
+	// Until congestedUntil, this node is the bottleneck rather than the queue's workers. delayedUntil is the sum from which
+	// noteDelay decides that.
+	congestedUntil, delayedUntil time.Time
 	// throttledAt is when the queue's limits last throttled it, by Config.Clock. It is zero if they never have.
 	throttledAt time.Time
 	// timeSlice tracks this leader's position among the leaders that compete for the queue's permits.

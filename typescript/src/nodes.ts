@@ -1,6 +1,6 @@
 import type { DescMessage, DescMethodUnary } from "@bufbuild/protobuf";
 import { Int32ValueSchema } from "@bufbuild/protobuf/wkt";
-import type { Transport } from "@connectrpc/connect";
+import type { Transport, UnaryResponse } from "@connectrpc/connect";
 import { CarillonError, elsewhere, isIsolated, proxyStatus, UnauthenticatedError } from "./errors.js";
 import { ClusterService } from "./gen/carillon/v1/cluster_service_pb.js";
 
@@ -32,9 +32,16 @@ const healthCheck: DescMethodUnary = {
 };
 const notServing = 2;
 
+/** Returns which node leads most shards according to a response: "self", "other", "none", or "" if it does not say. */
+export function leaderHint(header: Headers): string {
+  return header.get("Carillon-Leader") ?? "";
+}
+
 /** Chooses which of a cluster's nodes receives calls. */
 export class Nodes {
   readonly transports: Transport[];
+  /** The latest {@link leaderHint} of the node in use, or undefined if it has not been asked. */
+  hint: string | undefined;
   readonly #avoidUntil: number[];
   readonly #probes = new Set<AbortController>();
   #current = 0;
@@ -45,11 +52,11 @@ export class Nodes {
     this.#avoidUntil = transports.map(() => 0);
   }
 
-  /** Returns the node in use. The client goes back to the first when it can, or a rolling restart would gather all clients on one. */
+  /** Returns the node in use. Unless that leads, the client goes back to the first, or a rolling restart would gather all on one. */
   current(): number {
-    if (this.#current !== 0 && performance.now() >= this.#returnAt) {
+    if (this.#current !== 0 && this.hint !== "self" && performance.now() >= this.#returnAt) {
       this.#returnAt = performance.now() + returnMs;
-      void this.#probe(0).then((health) => health === Health.Healthy && this.move(this.#current, 0));
+      void this.probe(0).then((health) => health === Health.Healthy && this.move(this.#current, 0));
     }
     return this.#current;
   }
@@ -71,6 +78,7 @@ export class Nodes {
   move(from: number, to: number): void {
     if (this.#current === from) {
       this.#current = to;
+      this.hint = undefined;
       if (from === 0) {
         this.#returnAt = performance.now() + returnMs;
       }
@@ -80,7 +88,7 @@ export class Nodes {
   /** Probes the other nodes and returns the healthiest. Among equals it takes the next in order, so that repeated moves visit all. */
   async best(from: number): Promise<{ node: number; health: Health }> {
     let best = { node: from, health: Health.Unreachable };
-    for (const probe of this.#after(from).map(async (node) => ({ node, health: await this.#probe(node) }))) {
+    for (const probe of this.#after(from).map(async (node) => ({ node, health: await this.probe(node) }))) {
       const result = await probe;
       if (result.health === Health.Healthy) {
         return result;
@@ -95,6 +103,16 @@ export class Nodes {
     return this.#healthBy(healthCheck, node);
   }
 
+  /** Asks a node's health service who leads. */
+  fetchHint(node: number): Promise<string> {
+    return this.#call(healthCheck, node).then(({ header }) => leaderHint(header), () => "");
+  }
+
+  /** Returns the other nodes, except those that were recently lost. */
+  alternatives(node: number): number[] {
+    return this.#after(node).filter((i) => this.#avoidUntil[i]! <= performance.now());
+  }
+
   endProbes(): void {
     this.#probes.forEach((probe) => probe.abort());
   }
@@ -104,15 +122,13 @@ export class Nodes {
   }
 
   /** Examines a node before the client moves to it. It also calls the API, because a proxy may not pass health checks on. */
-  async #probe(node: number): Promise<Health> {
+  async probe(node: number): Promise<Health> {
     return Math.min(...(await Promise.all([this.#healthBy(getClock, node), this.check(node)])));
   }
 
   async #healthBy(method: DescMethodUnary<DescMessage, DescMessage>, node: number): Promise<Health> {
-    const probe = new AbortController();
-    this.#probes.add(probe);
     try {
-      const { header, message } = await this.transports[node]!.unary(method, probe.signal, probeMs, undefined, {});
+      const { header, message } = await this.#call(method, node);
       if (isIsolated(header)) {
         return Health.Isolated;
       }
@@ -124,6 +140,14 @@ export class Nodes {
       const failed = CarillonError.from(thrown);
       const tokenFailed = failed instanceof UnauthenticatedError && !failed.answered; // The probe was never sent.
       return tokenFailed || elsewhere(failed) ? Health.Unreachable : Health.Healthy;
+    }
+  }
+
+  async #call(method: DescMethodUnary<DescMessage, DescMessage>, node: number): Promise<UnaryResponse> {
+    const probe = new AbortController();
+    this.#probes.add(probe);
+    try {
+      return await this.transports[node]!.unary(method, probe.signal, probeMs, undefined, {});
     } finally {
       this.#probes.delete(probe);
     }

@@ -20,8 +20,9 @@ import { newTokenSecret } from "./auth.js";
 import { hasUnavailableItem, itemErrors, sendSplitting, withItemKeys } from "./batch.js";
 import { ambiguousItems, CarillonError, elsewhere, isIsolated, mayRepeat, proxyStatus } from "./errors.js";
 import { isSafeToRetry, needOf, withRetryKey } from "./facts.js";
+import { LeaderFinder } from "./leader.js";
 import { Abandoned, Monitor } from "./monitor.js";
-import { Nodes } from "./nodes.js";
+import { leaderHint, Nodes } from "./nodes.js";
 import { Revisions } from "./revision.js";
 import { backoff, firstDelayMs, sleep } from "./time.js";
 import { readWarnings, type WarningHandler } from "./warnings.js";
@@ -58,6 +59,7 @@ const lengthyMs = 120_000;
 /** A transport over those of several nodes: it gives calls an identity, repeats them and throws {@link CarillonError}. */
 export class RetryingTransport implements Transport {
   readonly #nodes: Nodes;
+  readonly #leader: LeaderFinder;
   readonly #monitors: Monitor[];
   readonly #revisions: Revisions;
   readonly #onWarning: WarningHandler;
@@ -70,6 +72,7 @@ export class RetryingTransport implements Transport {
       throw new TypeError("no address is given");
     }
     this.#nodes = new Nodes(nodes);
+    this.#leader = new LeaderFinder(this.#nodes);
     this.#monitors = nodes.map((_, index) => new Monitor(this.#nodes, index));
     this.#revisions = new Revisions(nodes);
     this.#onWarning = onWarning;
@@ -140,6 +143,10 @@ export class RetryingTransport implements Transport {
     const need = needOf(method, call.message);
     this.#budget.called();
     for (let tries = 1; ; tries++) {
+      const search = call.isLongPoll ? this.#leader.pending() : undefined;
+      if (search) {
+        await search;
+      }
       let node = this.#nodes.current();
       let isSent = false;
       try {
@@ -154,6 +161,7 @@ export class RetryingTransport implements Transport {
         const sent = call.message as MessageInitShape<I>;
         const send = (signal: AbortSignal) => transports[node]!.unary(method, signal, Math.ceil(limit), header, sent, contextValues);
         const response = await (interruptions > 0 ? monitor.watch(signal, send) : send(signal));
+        this.#leader.observe(node, leaderHint(response.header));
         if (isIsolated(response.header) || hasUnavailableItem(response.message)) {
           monitor.suspect();
         }
@@ -217,6 +225,7 @@ interface Call<I extends DescMessage> {
   message: MessageShape<I>;
   /** Sending it twice does what sending it once does. */
   identified: boolean;
+  isLongPoll: boolean;
   tryMs: number;
 }
 
@@ -230,7 +239,7 @@ function identify<I extends DescMessage>(method: DescMethodUnary<I>, input: Mess
   const longest = longTriesMs[method.name] ?? tryMs;
   // A long poll waits at the server.
   const limit = fields.wait ? durationMs(fields.wait as Duration) + tryMs : longest;
-  return { message, identified: isSafeToRetry(method, message), tryMs: limit };
+  return { message, identified: isSafeToRetry(method, message), isLongPoll: Boolean(fields.wait) && limit > tryMs, tryMs: limit };
 }
 
 /** Throws if a message cannot be sent because of what is in it: no try would change that. */

@@ -60,7 +60,8 @@ for (const [name, fault] of Object.entries<Node>({ silent, isolated, oldIsolated
         }
         return { results: [{ status: HeartbeatStatus.OK }] };
       };
-      const carillon = cluster(t, (method, header) => (leases.length > 0 ? { leases: leases.splice(0) } : fault(method, header)), healthy);
+      const first: Node = (method, header) => (leases.length > 0 && !isProbe(method) ? { leases: leases.splice(0) } : fault(method, header));
+      const carillon = cluster(t, first, healthy);
       const stop = new AbortController();
       const config = { queues: ["q"], concurrency: 1, logger: { info() {}, warn() {}, error() {} } };
       await new Worker(carillon, config, () => sleep(takesMs).then(() => stop.abort())).run(stop.signal);
@@ -90,6 +91,44 @@ test("calls do not return to an isolated node, even during an election", async (
     await sleep(5000);
   }
   assert.equal(calls, 1);
+});
+
+/** A node that sends a leader hint, and records the methods that it serves. */
+const hinting = (hint: () => string, served: string[]): Node => (method, header) => {
+  header.set("Carillon-Leader", hint());
+  served.push(method);
+  return {};
+};
+
+test("calls move to the leader, stay there, and follow it back", async (t) => {
+  const first: string[] = [];
+  let firstLeads = false;
+  const carillon = cluster(t, hinting(() => (firstLeads ? "self" : "other"), first), hinting(() => (firstLeads ? "other" : "self"), []));
+  for (const want of [1, 10]) {
+    for (let i = 0; i < 10; i++) {
+      await carillon.jobs.getJob({});
+      await sleep(5000);
+    }
+    assert.equal(first.filter((method) => method === "GetJob").length, want);
+    firstLeads = true;
+  }
+});
+
+test("the first long poll goes to the leader", async (t) => {
+  const first: string[] = [];
+  await cluster(t, hinting(() => "other", first), hinting(() => "self", [])).workers.claim({ wait: durationFromMs(1000) });
+  assert.deepEqual(first, ["Check"]);
+});
+
+test("an isolated leader is not followed, and searches become rare", async (t) => {
+  const first: string[] = [];
+  const deposed: Node = (method, header) => (header.set("Carillon-Leader", "self"), isolated(method, header));
+  const carillon = cluster(t, hinting(() => "other", first), deposed);
+  for (let i = 0; i < 50; i++) {
+    await carillon.jobs.getJob({});
+    await sleep(500);
+  }
+  assert.equal(first.filter(isProbe).length, 5);
 });
 
 test("an isolated node is used if there is no other", async (t) => {
@@ -138,7 +177,7 @@ for (const [succeeds, leaseMs, delayMs] of [[true, 3000, 875], [true, 600_000, 1
       if (method === "Complete") {
         completedAt = performance.now();
       }
-      return method === "Heartbeat" ? silent() : { leases: leases.splice(0), results: [{}] };
+      return method === "Heartbeat" ? silent() : isProbe(method) ? {} : { leases: leases.splice(0), results: [{}] };
     };
     const stop = new AbortController();
     const config = { queues: ["q"], concurrency: 1, graceMs: 50_000, logger: { info() {}, warn() {}, error() {} } };

@@ -45,7 +45,7 @@ type Negotiator struct {
 // NewNegotiator returns the transport of a client with the given number of addresses.
 func NewNegotiator(addresses int, config *tls.Config) *Negotiator {
 	dialer := &net.Dialer{Timeout: dialTimeout, KeepAlive: 15 * time.Second}
-	direct := newTransportOver(dialer.DialContext, secureDial(dialer, config))
+	direct := newTransportOver(plainDial(dialer), secureDial(dialer, config))
 	if addresses > 1 {
 		direct.HTTP2.SendPingTimeout, direct.HTTP2.PingTimeout = pingAfter, pingTimeout
 	}

@@ -13,7 +13,20 @@ import (
 
 	"connectrpc.com/connect"
 	"go.opentelemetry.io/otel/propagation"
+
+	"github.com/carillon-scheduler/carillon/internal/h2conn"
 )
+
+// plainDial returns a dial function for unencrypted HTTP/2.
+func plainDial(dialer *net.Dialer) dial {
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := dialer.DialContext(ctx, network, address)
+		if err != nil {
+			return nil, err
+		}
+		return h2conn.Wrap(conn), nil
+	}
+}
 
 // secureDial returns a dial function that fails with errNoHTTP2 unless the server
 // selects HTTP/2.

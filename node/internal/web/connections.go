@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/h2conn"
 	"github.com/carillon-scheduler/carillon/node/peer"
 )
 
@@ -84,7 +85,7 @@ func (l *limitListener) tryAcquire() bool {
 }
 
 func (l *limitListener) wrap(conn net.Conn) net.Conn {
-	return &limitConn{Conn: conn, listener: l, release: sync.OnceFunc(func() { <-l.slots })}
+	return &limitConn{Conn: h2conn.Wrap(conn), listener: l, release: sync.OnceFunc(func() { <-l.slots })}
 }
 
 // closeIdlest closes the connection that has been idle longest, if that is at least minIdle, and reports whether it did.

@@ -3,6 +3,7 @@ package route
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"time"
@@ -115,16 +116,36 @@ func (f *pollCall) queryLeases() (*clusterv1.HeldResponse, error) {
 
 // recoverEarlier collects the leases that earlier calls of the claim were granted.
 func (f *pollCall) recoverEarlier() error {
-	if f.req.FirstTry {
-		// A proxy may have repeated the request unchanged. That is rare, so a first try queries the leaders at most once and
-		// never waits for a shard.
-		if f.p.alone() || !f.p.claims.maybeRetried(f.req.ClaimID, f.p.env.Now()) && !f.p.router.disturbedWithin(claimMemory) {
-			return nil
-		}
+	// A proxy may have repeated a first try unchanged. That is rare, so a first try queries the leaders at most once and never
+	// waits for a shard.
+	if f.req.FirstTry && (f.p.alone() || !f.mayBeRepeated()) {
+		return nil
 	}
 	leases, _, err := f.find(!f.req.FirstTry)
 	f.add(leases)
 	return err
+}
+
+// mayBeRepeated reports whether a first try may have been served before: by this node, or by a node that was then lost.
+//
+// A worker waits for one claim before it sends the next, so only its first claim after the loss can be a repeat. Callers that
+// claim concurrently under one name are covered for repeatWindow.
+func (f *pollCall) mayBeRepeated() bool {
+	now, disturbed := f.p.env.Now(), f.p.router.disturbed.Load()
+	switch age := now.Sub(time.Unix(0, disturbed)); {
+	case age < repeatWindow || f.p.claims.maybeRetried(f.req.ClaimID, now):
+		return true
+	case age >= claimMemory:
+		return false
+	}
+	// The key stands for all claims of the worker since this loss.
+	worker := fmt.Sprintf("%d %s %s", disturbed, f.req.Worker, f.req.Queues)
+	if f.p.claims.maybeRetried(worker, now) {
+		return false
+	}
+	f.p.claims.remember(worker, now)
+	f.p.claims.remember(f.req.ClaimID, now) // in case the query fails and the proxy repeats the claim again
+	return true
 }
 
 // resolveAmbiguous collects the leases granted by a leader whose response was lost, or whose leadership ended before it knew

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -189,6 +191,37 @@ func TestARetryWaitsForEveryShardOfTheCurrentMap(t *testing.T) {
 		retry.FirstTry = false
 		if again, err := a.poller.Poll(t.Context(), retry); err != nil || !slices.Equal(jobs(again), jobs(first)) {
 			t.Errorf("the retry got %v, %v; want %v", jobs(again), err, jobs(first))
+		}
+	})
+}
+
+func TestAfterALossOnlyOneLateClaimPerWorkerQueriesTheLeaders(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, a, b, _ := three(t)
+		var lostAt time.Time
+		for i, step := range []struct {
+			age     time.Duration
+			worker  string
+			queries bool
+		}{
+			{0, "w", true}, {repeatWindow - 1, "w", true}, {repeatWindow, "w", true}, {repeatWindow, "w", false},
+			{0, "w", true}, {repeatWindow, "w", true}, {claimMemory - 1, "w", false}, {claimMemory - 1, "x", true}, {claimMemory, "y", false},
+		} {
+			if step.age == 0 {
+				lostAt = time.Now()
+				a.router.Suspect("c", true)
+				a.router.Suspect("c", false)
+			}
+			time.Sleep(time.Until(lostAt.Add(step.age)))
+			var queried atomic.Bool
+			b.mu.Lock()
+			b.onHeld = func() { queried.Store(true) }
+			b.mu.Unlock()
+			req := poll(strconv.Itoa(i), 1, 0)
+			req.Worker = step.worker
+			if _, err := a.poller.Poll(t.Context(), req); err != nil || queried.Load() != step.queries {
+				t.Errorf("step %d: queried: %t, error: %v", i, queried.Load(), err)
+			}
 		}
 	})
 }

@@ -60,6 +60,9 @@ const (
 	// claimMemory is how long a claim's id is remembered, so that a repeated first try finds its leases on other nodes. An
 	// id is kept for about one to two times this long, or less when maxClaims is reached.
 	claimMemory = 30 * time.Second
+	// repeatWindow is for how long after a node's loss or this node's start every first try may be a repeat. Until claimMemory
+	// has passed, one more of each worker may be.
+	repeatWindow = 2 * time.Second
 	// findTimeout is how long FindLeases waits for a shard, which is longer than an election takes. The pause between its
 	// queries doubles from findFirstPause to findMaxPause.
 	findTimeout    = 3 * time.Second

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"go.opentelemetry.io/otel/trace"
 
@@ -149,12 +148,6 @@ func (r *Router) anySuspected() bool {
 		}
 	}
 	return false
-}
-
-// disturbedWithin reports whether a peer became suspected, or this node started, within the last d. Workers may then arrive
-// with claims that they started on the lost node or before the restart.
-func (r *Router) disturbedWithin(d time.Duration) bool {
-	return r.cfg.Env.Now().Sub(time.Unix(0, r.disturbed.Load())) < d
 }
 
 // Open reports whether the store's circuit breaker is open, so that calls to it fail immediately.

@@ -211,7 +211,7 @@ func (n *Node) assembleRouting(s *services) {
 	})
 	s.transfers = &cluster.Transfers{Local: n.local, Peers: n.peers, Placement: s.placement, Router: s.gateway.Router, Logger: n.logger}
 	s.controller = control.NewController(control.ControllerConfig{
-		Plane: s.plane, Members: n.member.Members, Transfer: s.transfers.MoveForBalance, Logger: n.logger,
+		Plane: s.plane, Members: n.member.Members, Transfer: s.transfers.MoveForBalance, Logger: n.logger, PackLeaders: n.cfg.PackLeaders,
 	})
 }
 

@@ -102,6 +102,9 @@ type Config struct {
 	// RaiseLevelAfter is how long every node's binary must have supported a higher state machine level before the cluster switches
 	// to it. Until then, a node can be rolled back to the previous binary.
 	RaiseLevelAfter time.Duration
+	// PackLeaders lets one node lead all shards while the cluster has at most three nodes. The controller's setting applies, so it
+	// should be the same on every node.
+	PackLeaders bool
 	// ShutdownTimeout limits how long a graceful shutdown may take.
 	ShutdownTimeout time.Duration
 	// EtcdSocket, if set, is the path of a Unix socket that exposes the embedded etcd to operators and failure drills.

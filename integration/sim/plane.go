@@ -268,6 +268,9 @@ func (p *plane) govern(c *cluster) {
 		}
 		p.age(c, view)
 		plan, transfers := control.Place(view), control.BalanceLeaders(view)
+		if c.cfg.Seed%6 == 3 { // half of the runs that start with three nodes
+			transfers = control.PackLeaders(view)
+		}
 		// The decision is carried out after a delay, even if the controller has changed by then.
 		delay := c.between(millisecond, 200*millisecond)
 		if c.chance(5) {

@@ -35,6 +35,32 @@ func BalanceLeaders(v View) []Transfer {
 	return b.transfers
 }
 
+// packLevel is the lowest level of a binary that can pack leaders. An older controller would spread them again.
+const packLevel = 3
+
+// PackLeaders is like BalanceLeaders, but moves all leaderships to the store that has the most, so that clients can go there and
+// nothing is forwarded. It does so only while every store holds every shard, and thus applies every entry anyway. Otherwise it
+// returns the plan of BalanceLeaders.
+func PackLeaders(v View) []Transfer {
+	stores := slices.DeleteFunc(slices.Clone(v.Stores), func(s StoreView) bool { return s.State == StoreGone })
+	if len(stores) > MaxReplicas || slices.ContainsFunc(stores, func(s StoreView) bool { return s.Level < packLevel }) {
+		return BalanceLeaders(v)
+	}
+	b, busiest := newBalancer(v), ""
+	for _, s := range stores {
+		if s.Live && s.State == StoreUp && (busiest == "" || b.leads[s.UUID] > b.leads[busiest]) {
+			busiest = s.UUID
+		}
+	}
+	for _, shard := range b.shards {
+		if slices.Contains(b.targets, busiest) && b.leader[shard] != busiest && b.votes(shard, busiest) && len(b.transfers) < MaxTransfers {
+			b.transfer(shard, busiest)
+		}
+	}
+	b.drain()
+	return b.transfers
+}
+
 type balancer struct {
 	v View
 	// targets are the stores that may receive leaderships, sorted by node id. leads counts each store's leaderships.

@@ -25,7 +25,7 @@ const (
 	resignTimeout = time.Second
 )
 
-// ControllerConfig holds the settings for NewController. All fields are required.
+// ControllerConfig holds the settings for NewController. All fields but PackLeaders are required.
 type ControllerConfig struct {
 	Plane Plane
 	// Members returns the current client for etcd's membership.
@@ -34,6 +34,8 @@ type ControllerConfig struct {
 	// is called by one of Run's goroutines, with a context that ends with the controller's term.
 	Transfer func(ctx context.Context, t Transfer) error
 	Logger   *slog.Logger
+	// PackLeaders selects the function of that name instead of BalanceLeaders.
+	PackLeaders bool
 }
 
 // Controller places replicas and balances leaderships by carrying out the decisions of Place and BalanceLeaders. Every
@@ -195,7 +197,11 @@ func (c *Controller) balance(ctx context.Context, v View, now time.Time) {
 		return
 	}
 	c.balanced, c.moved = now, false
-	for _, t := range BalanceLeaders(v) {
+	plan := BalanceLeaders
+	if c.cfg.PackLeaders {
+		plan = PackLeaders
+	}
+	for _, t := range plan(v) {
 		if err := c.cfg.Transfer(ctx, t); err != nil {
 			c.cfg.Logger.Debug("leadership transfer failed", "shard", t.Shard, "from", t.From, "to", t.To, "error", err)
 			return

@@ -334,6 +334,34 @@ func TestBalanceLeaders(t *testing.T) {
 	}
 }
 
+func TestPackLeaders(t *testing.T) {
+	for _, c := range []struct{ name, stores, shards, transfers string }{
+		{"to the store with the most", "a b c", "Abc aBc aBc abC", "1:a>b 4:c>b"},
+		{"already packed", "a b c", strings.Repeat("abC ", 6), ""},
+		{"a few at a time", "a b c", strings.Repeat("Abc aBc ", 8), "2:b>a 4:b>a 6:b>a 8:b>a 10:b>a"},
+		{"neither to nor from a store that has just started", "a+ b c", "Abc Abc aBc", ""},
+		{"a draining store hands all to one", "a~ b c", "Abc Abc Abc", "1:a>b 2:a>b 3:a>b"},
+		{"a drain does not wait for the busiest store", "a~ b+ c", "Abc aBc", "1:a>c"},
+		{"not a shard whose replicas are changing", "a b c", "Abc Abc aBc>ab", ""},
+		{"a store that is gone does not count", "a b c d!", "Abc Abc aBc", "3:b>a"},
+		{"four stores are balanced", "a b c d", "Abc Abc Abc", "1:a>b"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			v := viewFrom(c.stores, c.shards)
+			for i := range v.Stores {
+				v.Stores[i].Level = packLevel
+			}
+			var got []string
+			for _, x := range PackLeaders(v) {
+				got = append(got, fmt.Sprintf("%d:%s>%s", x.Shard, x.From, x.To))
+			}
+			equal(t, strings.Join(got, " "), c.transfers)
+			v.Stores[0].Level--
+			equal(t, PackLeaders(v), BalanceLeaders(v))
+		})
+	}
+}
+
 // For any placement, transfers go to eligible voters, a few at a time. They end when no transfer could bring two
 // stores closer that differ by more than two.
 func TestBalancingComesToRest(t *testing.T) {

@@ -66,6 +66,7 @@ func Command() *cmd.Command {
 				Default(d.DiskReserveBytes),
 			flags.Duration("raise-level-after", "After an upgrade, enable new features once all nodes have supported them for this `DURATION`").
 				Default(d.RaiseLevelAfter),
+			flags.Bool("pack-leaders", "In a cluster of three nodes, let one node lead all shards; set it on every node"),
 			flags.Duration("shutdown-timeout", "Maximum `DURATION` of a graceful shutdown").Default(d.ShutdownTimeout),
 			flags.String("etcd-socket", "Expose the embedded etcd on a Unix socket at this `PATH`, for operators (default: disabled)"),
 			flags.String("pprof-listen", "Serve Go profiles under /debug/pprof/ at this loopback `ADDRESS`, such as 127.0.0.1:6060 (default: disabled)"),
@@ -153,7 +154,7 @@ func nodeConfig(c *cli.Context) (node.Config, error) {
 	if config.SnapshotRateBytes == 0 || config.CatchUpLogBytes == 0 { // a Config would take 0 for the default
 		return config, exit.Usagef(c, "--snapshot-rate-bytes and --catch-up-log-bytes cannot be 0: both are always limited")
 	}
-	config.RaiseLevelAfter = c.Duration("raise-level-after")
+	config.RaiseLevelAfter, config.PackLeaders = c.Duration("raise-level-after"), c.Bool("pack-leaders")
 	config.ShutdownTimeout, config.EtcdSocket = c.Duration("shutdown-timeout"), c.String("etcd-socket")
 	config.PprofListen = c.String("pprof-listen")
 	logger, err := flags.NewLogger(c)

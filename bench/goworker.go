@@ -127,7 +127,9 @@ type witness struct {
 // Do implements connect.HTTPClient.
 func (w *witness) Do(req *http.Request) (*http.Response, error) {
 	res, err := w.next.Do(req)
-	if err != nil || res.StatusCode != http.StatusOK || !strings.HasSuffix(req.URL.Path, carillonv1connect.WorkerServiceCompleteProcedure) {
+	completes := strings.HasSuffix(req.URL.Path, carillonv1connect.WorkerServiceCompleteProcedure) ||
+		strings.HasSuffix(req.URL.Path, carillonv1connect.ExchangeServiceExchangeProcedure)
+	if err != nil || res.StatusCode != http.StatusOK || !completes {
 		return res, err
 	}
 	defer res.Body.Close()
@@ -135,7 +137,7 @@ func (w *witness) Do(req *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read completion response: %w", err)
 	}
-	var answer carillonv1.CompleteResponse
+	var answer carillonv1.CompleteResponse // an ExchangeResponse has its results in the same field
 	if err := answer.UnmarshalVTUnsafe(body); err != nil {
 		return nil, fmt.Errorf("decode completion response: %w", err)
 	}

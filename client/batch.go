@@ -20,6 +20,8 @@ func hasUnavailableItem(res any) bool {
 		return slices.ContainsFunc(res.GetResults(), isUnavailable)
 	case *carillonv1.HeartbeatResponse:
 		return slices.ContainsFunc(res.GetResults(), isUnavailable)
+	case *carillonv1.ExchangeResponse:
+		return slices.ContainsFunc(res.GetResults(), isUnavailable)
 	case *carillonv1.CompleteResponse:
 		return slices.ContainsFunc(res.GetResults(), isUnavailable)
 	}

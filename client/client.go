@@ -48,6 +48,7 @@ type Client struct {
 
 	jobs       carillonv1connect.JobServiceClient
 	workers    carillonv1connect.WorkerServiceClient
+	exchanges  carillonv1connect.ExchangeServiceClient
 	executions carillonv1connect.ExecutionServiceClient
 	queues     carillonv1connect.QueueServiceClient
 	tenants    carillonv1connect.TenantServiceClient
@@ -183,6 +184,7 @@ func (c *Client) connect(doer connect.HTTPClient) {
 	)
 	c.jobs = carillonv1connect.NewJobServiceClient(doer, base, opts)
 	c.workers = carillonv1connect.NewWorkerServiceClient(doer, base, opts)
+	c.exchanges = carillonv1connect.NewExchangeServiceClient(doer, base, opts)
 	c.executions = carillonv1connect.NewExecutionServiceClient(doer, base, opts)
 	c.queues = carillonv1connect.NewQueueServiceClient(doer, base, opts)
 	c.tenants = carillonv1connect.NewTenantServiceClient(doer, base, opts)

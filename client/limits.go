@@ -61,6 +61,14 @@ const (
 	// slotsLinger is how long a busy worker waits for more slots to free up, so that
 	// it does not claim executions one by one.
 	slotsLinger = 10 * time.Millisecond
+	// Before an exchange it waits a round trip, within these bounds, for all of them.
+	minExchangeLinger = time.Millisecond
+	maxExchangeLinger = 20 * time.Millisecond
+	// maxExchangeBytes keeps exchanges well within the limits of the server and of common proxies.
+	maxExchangeBytes = 256 << 10
+	// A worker uses separate calls for this long after an exchange has failed, or has been refused.
+	exchangeFailurePause = time.Second
+	exchangeRefusalPause = time.Minute
 	// gateDelay is how long to wait before calling a Gate again that admitted nothing.
 	gateDelay = time.Second
 	// denialLogInterval is how often a worker repeats that its claims are denied.
@@ -78,6 +86,6 @@ const (
 // that it touches, so a few large ones are much cheaper for the server than many small ones.
 var (
 	createLimits     = merge.Limits{Items: 1000, Bytes: 8 << 20, Linger: 20 * time.Millisecond, Gap: time.Millisecond, InFlight: 8}
-	completionLimits = merge.Limits{Items: 1000, Bytes: 8 << 20, Linger: 10 * time.Millisecond, Gap: time.Millisecond, InFlight: 4}
+	completionLimits = merge.Limits{Items: 1000, Bytes: 8 << 20, Linger: 10 * time.Millisecond, Gap: time.Millisecond, Hold: 50 * time.Millisecond, InFlight: 4}
 	flushLimits      = merge.Limits{Items: maxBeats, Bytes: maxBeatProgress, Linger: 10 * time.Millisecond, InFlight: 4}
 )

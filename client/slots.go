@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"math"
 	"sync"
 	"time"
 )
@@ -18,14 +19,19 @@ type slots struct {
 	wanted  int
 	changed chan struct{}
 
-	handlers, executions, enough int
+	handlers, executions int
+	// A claim is worth sending when enough slots are free, and an exchange when a batch is.
+	enough, batch int
 }
 
-func newSlots(handlers, claimBatch int) *slots {
-	return &slots{
-		handlers: handlers, executions: handlers + claimBatch, enough: max(1, min(handlers, claimBatch)/4),
-		changed: make(chan struct{}, 1),
+func newSlots(concurrency, prefetch, claimBatch int) *slots {
+	s := &slots{handlers: concurrency + prefetch, changed: make(chan struct{}, 1)}
+	s.executions, s.batch = s.handlers+claimBatch, min(s.handlers, claimBatch)
+	s.enough = max(1, s.batch/4)
+	if prefetch > 0 {
+		s.batch = min(s.batch, max(s.enough, prefetch/2)) // refill before the handlers run out of work
 	}
+	return s
 }
 
 // free returns the number of free slots. The caller must hold s.mu.
@@ -67,24 +73,34 @@ func (s *slots) give(handling, holding int) {
 	}
 }
 
-// wait blocks until a slot is free and returns the number of free slots. If only a few
-// are free, it waits up to slotsLinger for more. It returns early when ctx ends.
-func (s *slots) wait(ctx context.Context) int {
-	for ctx.Err() == nil && s.want(1) < 1 {
+// wait blocks until a slot is free and returns the number of free slots. From then it
+// waits up to slotsLinger for enough of them, and up to batchLinger for a whole batch.
+// It returns early when ctx ends.
+func (s *slots) wait(ctx context.Context, batchLinger time.Duration) int {
+	s.await(ctx, 1, nil)
+	began := time.Now()
+	s.linger(ctx, s.enough, slotsLinger)
+	s.linger(ctx, s.batch, batchLinger-time.Since(began))
+	return s.want(math.MaxInt)
+}
+
+func (s *slots) linger(ctx context.Context, n int, limit time.Duration) {
+	if limit > 0 && s.want(n) < n {
+		timer := time.NewTimer(limit)
+		defer timer.Stop()
+		s.await(ctx, n, timer.C)
+	}
+}
+
+// await blocks until n slots are free, timeout fires or ctx ends.
+func (s *slots) await(ctx context.Context, n int, timeout <-chan time.Time) {
+	for s.want(n) < n {
 		select {
 		case <-s.changed:
+		case <-timeout:
+			return
 		case <-ctx.Done():
+			return
 		}
 	}
-	linger := time.NewTimer(slotsLinger)
-	defer linger.Stop()
-	for ctx.Err() == nil && s.want(s.enough) < s.enough {
-		select {
-		case <-s.changed:
-		case <-linger.C:
-			return s.want(s.enough)
-		case <-ctx.Done():
-		}
-	}
-	return s.want(s.enough)
 }

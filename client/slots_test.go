@@ -10,7 +10,7 @@ import (
 func TestSlotsComeTogether(t *testing.T) {
 	for freed, want := range map[int]time.Duration{1: slotsLinger, 3: slotsLinger, 4: 0} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newSlots(16, 16)
+			s := newSlots(16, 0, 16)
 			s.take(16)
 			first := time.Now().Add(time.Minute)
 			time.AfterFunc(time.Minute, func() {
@@ -19,7 +19,7 @@ func TestSlotsComeTogether(t *testing.T) {
 					s.handled()
 				}
 			})
-			if free := s.wait(t.Context()); free != freed || time.Since(first) != want {
+			if free := s.wait(t.Context(), 0); free != freed || time.Since(first) != want {
 				t.Errorf("%d free after %v, want %d after %v", free, time.Since(first), freed, want)
 			}
 		})

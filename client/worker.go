@@ -232,9 +232,10 @@ func (w *Worker) Run(ctx context.Context) error {
 // response is lost, the claim is retried with the same id and size, so that leases the
 // server already granted are recovered instead of left to expire.
 func (r *run) claims(ctx context.Context) error {
+	defer r.exchanger.follow(false)
 	id, n := newKey(), 0 // n is 0 until the claim is sent
 	for failures, isFirst := 0, true; ; {
-		free := r.slots.wait(ctx)
+		free := r.slots.wait(ctx, r.exchanger.linger())
 		if ctx.Err() != nil {
 			r.executions.Go(func() { r.reclaim(id, n) })
 			return nil
@@ -245,12 +246,14 @@ func (r *run) claims(ctx context.Context) error {
 			}
 			n = min(free, r.worker.config.ClaimBatch)
 		}
-		res, repeated, err := r.claim(ctx, id, failures == 0, n, min(r.worker.config.Wait, transport.ProxySafeWait))
+		req := r.worker.claimRequest(id, failures == 0, n)
+		res, err := r.exchangeOrClaim(ctx, req)
 		switch {
 		case err == nil:
 			r.logClaimRecovery()
 			id, n, failures = newKey(), 0, 0
-			r.start(ctx, res.GetLeases(), repeated)
+			r.exchanger.follow(res.GetSuggestExchange())
+			r.start(ctx, res.GetLeases(), !req.FirstTry)
 			if res.GetHeartbeatNow() {
 				r.activeLeases.expediteAll(time.Now())
 			}
@@ -288,17 +291,33 @@ func (r *run) gate(ctx context.Context, free int) int {
 	return admitted
 }
 
-// claim calls Claim and reports whether this claim id was sent more than once.
-func (r *run) claim(
-	ctx context.Context, id string, firstTry bool, n int, wait time.Duration,
-) (res *carillonv1.ClaimResponse, repeated bool, err error) {
+// claimRequest returns a claim for n executions that does not wait.
+func (w *Worker) claimRequest(id string, firstTry bool, n int) *carillonv1.ClaimRequest {
 	req := &carillonv1.ClaimRequest{
-		Worker: r.worker.config.Name, ClaimId: id, Queues: r.worker.config.Queues, Weights: r.worker.weights,
-		MaxExecutions: uint32(n), MaxBytes: uint32(r.worker.config.ClaimBytes), Wait: durationpb.New(wait), FirstTry: firstTry,
+		Worker: w.config.Name, ClaimId: id, Queues: w.config.Queues, Weights: w.weights,
+		MaxExecutions: uint32(n), MaxBytes: uint32(w.config.ClaimBytes), FirstTry: firstTry,
 	}
-	if r.worker.config.Lease > 0 {
-		req.Lease = durationpb.New(r.worker.config.Lease)
+	if w.config.Lease > 0 {
+		req.Lease = durationpb.New(w.config.Lease)
 	}
+	return req
+}
+
+// exchangeOrClaim sends req in an exchange if it can, and otherwise as a long poll.
+func (r *run) exchangeOrClaim(ctx context.Context, req *carillonv1.ClaimRequest) (*carillonv1.ClaimResponse, error) {
+	if res := r.exchanger.try(ctx, req); res != nil {
+		r.metrics().claimFinished(len(res.GetLeases()), r.exchanger.roundTrip, nil)
+		return res, nil
+	}
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	return r.claim(ctx, req, min(r.worker.config.Wait, transport.ProxySafeWait))
+}
+
+// claim calls Claim. It clears req.FirstTry if it sends req more than once.
+func (r *run) claim(ctx context.Context, req *carillonv1.ClaimRequest, wait time.Duration) (*carillonv1.ClaimResponse, error) {
+	req.Wait = durationpb.New(wait)
 	ctx, cancel := context.WithTimeout(ctx, wait+3*tryTimeout)
 	defer cancel()
 	c := r.worker.client
@@ -307,11 +326,11 @@ func (r *run) claim(
 		r.logClaimFailure(failed, address, delay)
 	}}
 	began := time.Now()
-	res, err = unary(ctx, c, p, c.workers.Claim, req)
+	res, err := unary(ctx, c, p, c.workers.Claim, req)
 	if ctx.Err() == nil {
 		r.metrics().claimFinished(len(res.GetLeases()), time.Since(began), err)
 	}
-	return res, !req.FirstTry, err
+	return res, err
 }
 
 // logClaimFailure logs the first failed claim of an outage and suppresses the rest. It
@@ -350,7 +369,7 @@ func (r *run) reclaim(id string, n int) {
 	}
 	ctx, cancel := context.WithTimeout(r.work, drainTimeout)
 	defer cancel()
-	res, _, err := r.claim(ctx, id, false, n, 0)
+	res, err := r.claim(ctx, r.worker.claimRequest(id, false, n), 0)
 	if err != nil {
 		r.log.Debug("could not recover the claim interrupted by shutdown", "error", err)
 		return

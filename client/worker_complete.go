@@ -4,103 +4,149 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
+	"sync"
 	"time"
 
 	"connectrpc.com/connect"
 
+	"github.com/carillon-scheduler/carillon/client/internal/merge"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// completion is an attempt's outcome, queued in the merger or in flight.
+// completion is an attempt's outcome on its way to the server.
 type completion struct {
 	item *carillonv1.CompleteItem
-	size int
-	// settled is buffered and receives the one result.
-	settled chan error
+	// done is called once, when the outcome has been accepted or given up.
+	done  func()
+	tries int
+	// replaced is set once a failure has taken the place of an invalid outcome, and
+	// denied once a denial has been logged.
+	replaced, denied bool
 }
 
-func (c *completion) Bytes() int { return c.size }
+func (c *completion) Bytes() int { return c.item.SizeVT() + 8 }
 
-// settle reports an attempt's outcome, retrying until the server responds or r.work is
-// cancelled. If the server rejects the outcome as invalid, such as a snooze that is
-// too long, settle reports a failure instead, so that the execution is not left
-// leased.
-func (r *run) settle(item *carillonv1.CompleteItem) {
-	replaced, denied := false, false
-	for tries := 1; ; tries++ {
-		err := r.completeMerged(item)
-		if err == nil {
-			r.metrics().accepted()
-			return
-		}
-		log := r.log.With("execution", item.GetExecutionId())
-		var failed *Error
-		switch {
-		case r.work.Err() != nil:
-			log.Warn("completion not delivered: the attempt will count as lost when its lease expires, and will be retried if attempts remain",
-				"succeeded", item.GetSucceeded() != nil, "error", err)
-			return
-		case errors.Is(err, ErrStaleLease) && reportsTimeout(item):
-			return
-		case errors.Is(err, ErrStaleLease), errors.Is(err, ErrAlreadyExists), errors.Is(err, ErrNotFound):
-			log.Warn("completion rejected", "error", err)
-			return
-		case errors.Is(err, ErrInvalid) && !replaced:
-			log.Warn("outcome rejected, reporting the attempt as failed instead", "error", err)
-			item.Outcome = failure(&carillonv1.Failed{Error: errorText(fmt.Errorf("outcome refused: %w", err))})
-			replaced = true
-		case needsCredentials(err):
-			if !denied {
-				log.Warn("completion denied, retrying until the credentials are accepted", "error", err)
-			}
-			denied, tries = true, max(tries, 5)
-		case isFinal(err):
-			log.Error("completion rejected", "error", err)
-			return
-		}
-		errors.As(err, &failed)
-		var hint time.Duration
-		if failed != nil {
-			hint = failed.RetryAfter
-		}
-		sleep(r.work, backoff(tries, hint))
-	}
-}
-
-func (r *run) completeMerged(item *carillonv1.CompleteItem) error {
-	c := &completion{item: item, size: item.SizeVT() + 8, settled: make(chan error, 1)}
-	if err := r.completions.Add(c); err != nil {
-		return err
-	}
-	return <-c.settled
-}
-
-// sendCompletions sends a batch and delivers each item's result.
-func (r *run) sendCompletions(batch []*completion) {
+func itemsOf(batch []*completion) []*carillonv1.CompleteItem {
 	items := make([]*carillonv1.CompleteItem, len(batch))
 	for i, c := range batch {
 		items[i] = c.item
 	}
-	ctx, cancel := context.WithTimeout(r.work, 2*tryTimeout)
-	defer cancel()
-	results, err := completeItems(ctx, r.worker.client, r.worker.config.Name, items)
-	// One invalid item can fail the whole request. Split the batch so that only that
-	// item gets the error.
-	var failed *Error
-	if len(batch) > 1 && errors.As(err, &failed) && failed.fromServer && failed.Code == connect.CodeInvalidArgument {
-		half := len(batch) / 2
-		r.sendCompletions(batch[:half])
-		r.sendCompletions(batch[half:])
-		return
+	return items
+}
+
+// reporter delivers outcomes in batches, retrying each until the server responds or ctx
+// ends. It is safe for concurrent use.
+type reporter struct {
+	ctx    context.Context
+	worker *Worker
+	log    *slog.Logger
+	// first batches first tries, which an exchange may take. Retries are kept apart, so
+	// that claims do not wait for a shard that is known to be unavailable.
+	first, retries *merge.Merger[*completion]
+	backingOff     sync.WaitGroup
+}
+
+func newReporter(ctx context.Context, w *Worker, log *slog.Logger) *reporter {
+	r := &reporter{ctx: ctx, worker: w, log: log}
+	r.first, r.retries = merge.New(r.send, completionLimits), merge.New(r.send, completionLimits)
+	return r
+}
+
+// close waits for the reporter's goroutines. Every completion must be done, which is why
+// adding one to a merger cannot fail.
+func (r *reporter) close() {
+	r.backingOff.Wait()
+	r.first.Close()
+	r.retries.Close()
+}
+
+// report queues an outcome and returns without waiting.
+func (r *reporter) report(item *carillonv1.CompleteItem, done func()) {
+	_ = r.first.Add(&completion{item: item, done: done})
+}
+
+func (r *reporter) resend(batch ...*completion) {
+	for _, c := range batch {
+		_ = r.retries.Add(c)
 	}
-	for i, c := range batch {
-		switch {
-		case err != nil:
-			c.settled <- err
-		case results[i].GetError() != nil:
-			c.settled <- newItemError(results[i].GetError()).ofLease()
-		default:
-			c.settled <- nil
+}
+
+// send calls Complete for a batch.
+func (r *reporter) send(batch []*completion) {
+	ctx, cancel := context.WithTimeout(r.ctx, 2*tryTimeout)
+	defer cancel()
+	results, err := completeItems(ctx, r.worker.client, r.worker.config.Name, itemsOf(batch))
+	switch failed, ok := errors.AsType[*Error](err); {
+	case err == nil:
+		r.resolveAll(batch, results)
+	case len(batch) > 1 && ok && failed.fromServer && failed.Code == connect.CodeInvalidArgument:
+		// One invalid item can fail the whole request. Split the batch so that only that
+		// item gets the error.
+		r.send(batch[:len(batch)/2])
+		r.send(batch[len(batch)/2:])
+	default:
+		for _, c := range batch {
+			r.fail(c, err)
 		}
 	}
+}
+
+// resolveAll acts on the server's result for each completion.
+func (r *reporter) resolveAll(batch []*completion, results []*carillonv1.CompleteResult) {
+	for i, c := range batch {
+		if failed := results[i].GetError(); failed != nil {
+			r.fail(c, newItemError(failed).ofLease())
+			continue
+		}
+		r.worker.config.Metrics.accepted()
+		c.done()
+	}
+}
+
+// fail gives a completion up, or sends it again after a backoff.
+func (r *reporter) fail(c *completion, err error) {
+	if c.tries++; !r.prepareRetry(c, err) {
+		c.done()
+		return
+	}
+	var hint time.Duration
+	if failed, ok := errors.AsType[*Error](err); ok {
+		hint = failed.RetryAfter
+	}
+	r.backingOff.Go(func() {
+		sleep(r.ctx, backoff(c.tries, hint))
+		r.resend(c)
+	})
+}
+
+// prepareRetry logs a failure and reports whether to try again. An outcome that the
+// server rejects as invalid, such as a snooze that is too long, is replaced by a failure,
+// so that the execution is not left leased.
+func (r *reporter) prepareRetry(c *completion, err error) bool {
+	log := r.log.With("execution", c.item.GetExecutionId())
+	switch {
+	case r.ctx.Err() != nil:
+		log.Warn("completion not delivered: the attempt will count as lost when its lease expires, and will be retried if attempts remain",
+			"succeeded", c.item.GetSucceeded() != nil, "error", err)
+		return false
+	case errors.Is(err, ErrStaleLease) && reportsTimeout(c.item):
+		return false
+	case errors.Is(err, ErrStaleLease), errors.Is(err, ErrAlreadyExists), errors.Is(err, ErrNotFound):
+		log.Warn("completion rejected", "error", err)
+		return false
+	case errors.Is(err, ErrInvalid) && !c.replaced:
+		log.Warn("outcome rejected, reporting the attempt as failed instead", "error", err)
+		c.item.Outcome = failure(&carillonv1.Failed{Error: errorText(fmt.Errorf("outcome refused: %w", err))})
+		c.replaced = true
+	case needsCredentials(err):
+		if !c.denied {
+			log.Warn("completion denied, retrying until the credentials are accepted", "error", err)
+		}
+		c.denied, c.tries = true, max(c.tries, 5)
+	case isFinal(err):
+		log.Error("completion rejected", "error", err)
+		return false
+	}
+	return true
 }

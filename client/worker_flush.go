@@ -20,9 +20,6 @@ func (f *flush) Bytes() int { return len(f.beat.item.GetProgress()) }
 // to read it, so it gets one brief try. Other outcomes retry until the server responds, but
 // not indefinitely: heartbeats whose responses come too late still keep the lease alive.
 func (r *run) flushProgress(e *Execution, succeeded bool) {
-	if !e.hasUnsentProgress() {
-		return
-	}
 	limit := max(flushTimeout, interval(e))
 	if succeeded {
 		limit = min(successFlushTimeout, interval(e))

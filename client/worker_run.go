@@ -17,7 +17,7 @@ import (
 
 // run is the state of one call of Worker.Run. The caller's goroutine runs the claim
 // loop, one background goroutine schedules heartbeats, and each execution gets a
-// goroutine that calls the handler and then reports the outcome. stop waits for all of
+// goroutine that calls the handler and then queues the outcome. stop waits for all of
 // them.
 type run struct {
 	worker       *Worker
@@ -40,8 +40,9 @@ type run struct {
 	handling    context.Context
 	endHandling context.CancelCauseFunc
 
-	completions *merge.Merger[*completion]
-	flushes     *merge.Merger[*flush]
+	reporter  *reporter
+	exchanger exchanger
+	flushes   *merge.Merger[*flush]
 	// handlers counts executions until their handler returns, and executions until
 	// their completion is done. background counts all other goroutines.
 	handlers, executions, background sync.WaitGroup
@@ -49,12 +50,13 @@ type run struct {
 
 func newRun(ctx context.Context, w *Worker) *run {
 	r := &run{worker: w, log: w.config.Logger.With("worker", w.config.Name), activeLeases: newActiveLeases()}
-	r.slots = newSlots(w.config.Concurrency+w.config.Prefetch, w.config.ClaimBatch)
+	r.slots = newSlots(w.config.Concurrency, w.config.Prefetch, w.config.ClaimBatch)
 	r.runQueue = newRunQueue(w.config.Concurrency)
 	r.handler = wrapped(w.handler, w.config.Middleware)
 	r.work, r.endWork = context.WithCancel(context.WithoutCancel(ctx))
 	r.handling, r.endHandling = context.WithCancelCause(r.work)
-	r.completions = merge.New(r.sendCompletions, completionLimits)
+	r.reporter = newReporter(r.work, w, r.log)
+	r.exchanger = exchanger{client: w.client, reporter: r.reporter}
 	r.flushes = merge.New(r.sendFlushes, flushLimits)
 	return r
 }
@@ -68,7 +70,7 @@ func (r *run) start(ctx context.Context, leases []*carillonv1.Lease, repeated bo
 	}
 	now := time.Now()
 	r.slots.take(len(leases))
-	r.completions.Expect(len(leases)) // short handlers finish together
+	r.reporter.first.Expect(len(leases)) // short handlers finish together
 	executions := make([]*Execution, len(leases))
 	for i, lease := range leases {
 		executions[i] = newExecution(lease, now)
@@ -113,17 +115,13 @@ func (r *run) giveBack(d *delivery) {
 	r.metrics().waits(d.execution, -1)
 	r.slots.handled()
 	r.handlers.Done()
-	r.executions.Go(func() {
-		defer r.dropped(d.execution)
-		if errors.Is(context.Cause(d.ctx), ErrLeaseLost) {
-			r.metrics().leaseLost(d.execution)
-			return
-		}
-		r.settle(&carillonv1.CompleteItem{
-			ExecutionId: d.execution.id, LeaseToken: d.execution.token,
-			Outcome: &carillonv1.CompleteItem_Released{Released: &carillonv1.Released{}},
-		})
-	})
+	e := d.execution
+	if errors.Is(context.Cause(d.ctx), ErrLeaseLost) {
+		r.metrics().leaseLost(e)
+		r.dropped(e)
+		return
+	}
+	r.reporter.report(releaseOf(e.id, e.token), func() { r.dropped(e) })
 }
 
 // dropped frees everything that the worker still holds for a finished execution.
@@ -146,8 +144,6 @@ var errNotReturned = errors.New("the handler ended its goroutine instead of retu
 // execute runs the handler and reports the outcome. Heartbeats continue until both are
 // done.
 func (r *run) execute(ctx context.Context, e *Execution) {
-	defer r.dropped(e)
-
 	var end *outcome
 	began := time.Now()
 	defer func() { r.ended(ctx, e, began, end) }() // deferred so that it also runs after runtime.Goexit
@@ -174,7 +170,6 @@ func (r *run) ended(ctx context.Context, e *Execution, began time.Time, end *out
 	if next := r.runQueue.leave(); next != nil {
 		r.begin(next)
 	}
-	r.slots.handled()
 	r.handlers.Done()
 
 	if end == nil {
@@ -187,6 +182,8 @@ func (r *run) ended(ctx context.Context, e *Execution, began time.Time, end *out
 	if lost && !end.succeeded() {
 		Logger(ctx).Warn("execution abandoned", "error", end.text)
 		r.metrics().endedOne(e, took, "abandoned")
+		r.slots.handled()
+		r.dropped(e)
 		return
 	}
 	r.metrics().endedOne(e, took, end.name)
@@ -194,10 +191,13 @@ func (r *run) ended(ctx context.Context, e *Execution, began time.Time, end *out
 		first, _, _ := strings.Cut(end.text, "\n")
 		Logger(ctx).Warn("attempt failed", "error", first, "non_retryable", end.item.GetFailed().GetNonRetryable())
 	}
-	if !lost {
+	if !lost && e.hasUnsentProgress() {
+		r.slots.handled()
 		r.flushProgress(e, end.succeeded())
+	} else {
+		defer r.slots.handled() // afterwards, so that the claim for this slot finds the outcome
 	}
-	r.settle(end.item)
+	r.reporter.report(end.item, func() { r.dropped(e) })
 }
 
 // outcome describes how an attempt ended. It holds only text and bytes, so using it
@@ -269,12 +269,13 @@ func errorText(err error) string {
 // release returns leases for which no handler was started.
 func (r *run) release(leases []*carillonv1.Lease) {
 	for _, lease := range leases {
-		item := &carillonv1.CompleteItem{
-			ExecutionId: lease.GetExecutionId(), LeaseToken: lease.GetLeaseToken(),
-			Outcome: &carillonv1.CompleteItem_Released{Released: &carillonv1.Released{}},
-		}
-		r.executions.Go(func() { r.settle(item) })
+		r.executions.Add(1)
+		r.reporter.report(releaseOf(lease.GetExecutionId(), lease.GetLeaseToken()), r.executions.Done)
 	}
+}
+
+func releaseOf(id, token string) *carillonv1.CompleteItem {
+	return &carillonv1.CompleteItem{ExecutionId: id, LeaseToken: token, Outcome: &carillonv1.CompleteItem_Released{Released: &carillonv1.Released{}}}
 }
 
 // stop performs the graceful shutdown described at Worker.Run.
@@ -290,7 +291,7 @@ func (r *run) stop() {
 	grace.Stop()
 	r.endWork()
 	r.flushes.Close()
-	r.completions.Close()
+	r.reporter.close()
 	r.background.Wait()
 }
 

@@ -71,6 +71,7 @@ var allowedCallers = map[protoreflect.Name][2]string{
 	"ListZoneChanges": {`{"tenant":"acme"}`, asOperator + " viewer"},
 
 	"Claim":              {`{"worker":"w","queues":["acme.mail"]}`, asWorker},
+	"Exchange":           {`{"claim":{"worker":"w","queues":["acme.mail"]}}`, asWorker},
 	"Heartbeat":          {`{"items":[{"executionId":"DEAD",` + acmeLease + `}]}`, asWorker + andStranger},
 	"Complete":           {`{"items":[{"executionId":"DEAD",` + acmeLease + `,"released":{}}]}`, asWorker + andStranger},
 	"HeartbeatExecution": {`{"id":"DEAD",` + acmeLease + `}`, asWorker + andStranger},

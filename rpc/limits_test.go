@@ -200,6 +200,11 @@ func callEdge[Req, Res any](field string, handle func(*testServer, context.Conte
 	return edge{field: field, good: run(good), bad: run(bad)}
 }
 
+func exchangeOf(items int, wait time.Duration) *carillonv1.ExchangeRequest {
+	claim := claimOf(func(r *carillonv1.ClaimRequest) { r.Wait = durationpb.New(wait) })
+	return &carillonv1.ExchangeRequest{Items: make([]*carillonv1.CompleteItem, items), Claim: claim}
+}
+
 func heartbeatOf(progress int, extend time.Duration) *carillonv1.HeartbeatExecutionRequest {
 	return &carillonv1.HeartbeatExecutionRequest{
 		Id: someExecution, LeaseToken: someToken, Progress: make([]byte, progress), Extend: durationpb.New(extend),
@@ -476,6 +481,10 @@ func limitEdges() map[string][]edge {
 				claimOf(func(r *carillonv1.ClaimRequest) { r.Queues = strings.Split(chars(65), "") })),
 			callEdge("queues[1]", (*testServer).Claim, claimOf(func(r *carillonv1.ClaimRequest) { r.Queues = []string{"a", "b"} }),
 				claimOf(func(r *carillonv1.ClaimRequest) { r.Queues = []string{"a", "\xff"} })),
+		},
+		"exchange": {
+			callEdge("items", (*testServer).Exchange, exchangeOf(1000, 0), exchangeOf(1001, 0)),
+			callEdge("claim.wait", (*testServer).Exchange, exchangeOf(0, 0), exchangeOf(0, time.Millisecond)),
 		},
 		"claim_weights": {
 			callEdge("weights", (*testServer).Claim, weighing(map[string]uint32{"a": 1000, "b": 1}), weighing(map[string]uint32{"a": 1001})),

@@ -113,7 +113,7 @@ func (s *services) methods(opts Options) []*transport.Method {
 		transport.Unary(s.schedules.PreviewSchedule), transport.Unary(s.schedules.ListZoneChanges),
 
 		transport.Unary(s.workers.Claim), transport.Unary(s.workers.Heartbeat), transport.Unary(s.workers.Complete),
-		transport.Unary(s.workers.HeartbeatExecution), transport.Unary(s.workers.CompleteExecution),
+		transport.Unary(s.workers.HeartbeatExecution), transport.Unary(s.workers.CompleteExecution), transport.Unary(s.workers.Exchange),
 
 		transport.Unary(s.executions.GetExecution), transport.Unary(s.executions.ListExecutions), transport.Unary(s.executions.CancelExecution),
 		transport.Unary(s.executions.RequeueDeadLetters), transport.Unary(s.executions.PurgeDeadLetters),

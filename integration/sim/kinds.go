@@ -101,6 +101,7 @@ const (
 	ChildrenDerived
 	SealMissed
 	AppliedOutsideLoop
+	Exchanged
 	allKinds
 )
 
@@ -135,5 +136,6 @@ func (k Kind) String() string {
 		"repairs of rows", "repairs of counters", "paths changed",
 		"splits finished", "splits cancelled", "children split again", "copies that failed verification", "seals without a verified copy",
 		"parents removed before their children started", "batches applied outside the loop",
+		"exchanges",
 	}[k]
 }

@@ -33,7 +33,13 @@ func (w *crew) askAbout(j job, build func(*node) *storagev1.Command, answer func
 	w.try(request{j.shard, build, func() uint32 { return w.c.home(j) }, answer})
 }
 
-func (w *crew) try(req request) {
+func (w *crew) try(req request) { w.tryAt(w.c.anyNode(), req) }
+
+// anyNode returns a random node, which may be down.
+func (c *cluster) anyNode() *node { return c.nodes[c.rng.IntN(len(c.nodes))] }
+
+// tryAt makes one attempt through n, and any further ones through random nodes.
+func (w *crew) tryAt(n *node, req request) {
 	c, open := w.c, true
 	answer := func(r fsm.Result) {
 		open = false
@@ -49,7 +55,6 @@ func (w *crew) try(req request) {
 	}
 	timeout := c.between(second, 2*second)
 	c.after(timeout, again)
-	n := c.nodes[c.rng.IntN(len(c.nodes))]
 	if !n.live() {
 		return
 	}

@@ -22,27 +22,49 @@ type claim struct {
 	max        int
 }
 
-// poll runs a worker: it claims work, starts what it gets, and claims again.
-func (w *crew) poll(worker string) {
+func (w *crew) newClaim(worker string) claim {
 	w.claims++
 	c := w.c
 	k := claim{id: fmt.Sprintf("claim-%d", w.claims), worker: worker, queues: []string{"q0", "q1", limitedQueue}, max: 1 + c.rng.IntN(5)}
 	if c.rng.IntN(4) == 0 {
 		k.queues = k.queues[c.rng.IntN(3):][:1]
 	}
-	w.claim(k, true, func(leases []*storagev1.Execution) {
-		for _, e := range leases {
-			w.work(c.shardOf(e.Tenant, e.JobId), e)
-		}
-		c.after(c.between(millisecond, 50*millisecond), func() { w.poll(worker) })
+	return k
+}
+
+// poll runs a worker: it claims work, starts what it gets, and claims again.
+func (w *crew) poll(worker string) {
+	w.claim(w.newClaim(worker), true, func(leases []*storagev1.Execution) {
+		w.workAll(leases)
+		w.c.after(w.c.between(millisecond, 50*millisecond), func() { w.poll(worker) })
 	})
+}
+
+func (w *crew) workAll(leases []*storagev1.Execution) {
+	for _, e := range leases {
+		w.work(w.c.shardOf(e.Tenant, e.JobId), e)
+	}
+}
+
+// completeAndClaim is an Exchange: one node gets a completion and a claim that does not wait, at the same instant. Like the real
+// client, the worker repeats each of them separately.
+func (w *crew) completeAndClaim(j job, done *storagev1.Completion) {
+	w.c.count(Exchanged)
+	w.waiting++
+	n := w.c.anyNode()
+	w.tryAt(n, request{j.shard, w.completion(j, done), func() uint32 { return w.c.home(j) }, func(fsm.Result) {}})
+	w.claimAt(n, 0, w.newClaim(done.Worker), true, w.workAll)
 }
 
 // claim sends a claim to the poller of a random node. Like the real client, it retries under the same id until it has a
 // response, which it passes to got.
 func (w *crew) claim(k claim, firstTry bool, got func([]*storagev1.Execution)) {
+	w.claimAt(w.c.anyNode(), time.Second, k, firstTry, got)
+}
+
+// claimAt is claim with a given node and wait for the first attempt.
+func (w *crew) claimAt(n *node, wait time.Duration, k claim, firstTry bool, got func([]*storagev1.Execution)) {
 	c := w.c
-	n := c.nodes[c.rng.IntN(len(c.nodes))]
 	if !n.live() {
 		c.after(c.between(50*millisecond, 200*millisecond), func() { w.claim(k, false, got) })
 		return
@@ -66,7 +88,7 @@ func (w *crew) claim(k claim, firstTry bool, got func([]*storagev1.Execution)) {
 		respond := retry // unless there is a response: the node may stop during the call
 		defer func() { c.after(c.between(100, 2*millisecond), respond) }()
 		leases, err := n.routing.poller.Poll(ctx, backend.PollRequest{
-			ClaimID: k.id, Worker: k.worker, Queues: k.queues, Max: k.max, Wait: time.Second, FirstTry: firstTry,
+			ClaimID: k.id, Worker: k.worker, Queues: k.queues, Max: k.max, Wait: wait, FirstTry: firstTry,
 		})
 		// A third of a lease is the least that a node waits for a shard before it gives up.
 		if call.waitingSince != 0 && c.now-call.waitingSince >= leaseMS/3*millisecond {
@@ -133,6 +155,10 @@ func (w *crew) work(shard uint32, e *storagev1.Execution) {
 			return
 		}
 		running = false
+		if c.chance(4) {
+			w.completeAndClaim(j, done)
+			return
+		}
 		w.askAbout(j, w.completion(j, done), func(fsm.Result) {})
 	}
 	c.after(takes, end)

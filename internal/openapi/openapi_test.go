@@ -241,6 +241,8 @@ func callWorkers(c *checker) {
 	c.ok("GET "+execution+"?withPayload=true&payloadFormat=PAYLOAD_FORMAT_JSON", "")
 	c.ok("GET /v1/jobs/succeeds/wait?wait=1s", "")
 
+	c.ok("POST /v1/workers/exchange", `{"items": [{`+token+`, "released": {}}], "claim": {"worker": "w", "queues": ["idle"]}}`)
+
 	_, token = claim("dies")
 	c.ok("POST /v1/workers/complete", `{"worker": "w", "items": [{`+token+`, "failed": {"error": "no such user", "nonRetryable": true}}]}`)
 

@@ -3,6 +3,7 @@ import { create, isMessage, type DescMessage, type DescMethodUnary, type Message
 import type { UnaryResponse } from "@connectrpc/connect";
 import { CarillonError, elsewhere, proxyStatus } from "./errors.js";
 import type { ItemError } from "./gen/carillon/v1/errors_pb.js";
+import { ExchangeResponseSchema } from "./gen/carillon/v1/exchange_service_pb.js";
 import * as jobs from "./gen/carillon/v1/job_service_pb.js";
 import * as workers from "./gen/carillon/v1/worker_service_pb.js";
 
@@ -14,6 +15,9 @@ const methods = [jobs.JobService.method.batchCreateJobs, workers.WorkerService.m
 const isBatch = (request: Message): request is BatchRequest => methods.some(({ input }) => isMessage(request, input));
 
 function resultsOf(response: Message): BatchResponse["results"][number][] {
+  if (isMessage(response, ExchangeResponseSchema)) {
+    return response.results;
+  }
   return methods.some(({ output }) => isMessage(response, output)) ? (response as BatchResponse).results : [];
 }
 

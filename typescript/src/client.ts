@@ -8,6 +8,7 @@ import { BackupService } from "./gen/carillon/v1/backup_service_pb.js";
 import { ClusterService } from "./gen/carillon/v1/cluster_service_pb.js";
 import { EventService } from "./gen/carillon/v1/event_service_pb.js";
 import type { Execution } from "./gen/carillon/v1/execution_pb.js";
+import { ExchangeService } from "./gen/carillon/v1/exchange_service_pb.js";
 import { ExecutionService } from "./gen/carillon/v1/execution_service_pb.js";
 import { JobService } from "./gen/carillon/v1/job_service_pb.js";
 import { PauseService } from "./gen/carillon/v1/pause_service_pb.js";
@@ -42,6 +43,7 @@ export class Carillon {
   readonly jobs: Client<typeof JobService>;
   readonly schedules: Client<typeof ScheduleService>;
   readonly workers: Client<typeof WorkerService>;
+  readonly exchanges: Client<typeof ExchangeService>;
   readonly executions: Client<typeof ExecutionService>;
   readonly queues: Client<typeof QueueService>;
   readonly tenants: Client<typeof TenantService>;
@@ -65,6 +67,7 @@ export class Carillon {
     this.jobs = createClient(JobService, transport);
     this.schedules = createClient(ScheduleService, transport);
     this.workers = createClient(WorkerService, transport);
+    this.exchanges = createClient(ExchangeService, transport);
     this.executions = createClient(ExecutionService, transport);
     this.queues = createClient(QueueService, transport);
     this.tenants = createClient(TenantService, transport);

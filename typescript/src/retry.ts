@@ -50,7 +50,7 @@ const longTriesMs: Record<string, number> = {
   VerifyCluster: 900_000,
   WaitJob: 40_000,
 };
-/** A call's context may have a function that is told what failed before each retry. */
+/** A call's context may have a function that is told what failed before each retry. If it throws, so does the call. */
 export const retryingKey = createContextKey<(failed: CarillonError) => void>(() => {});
 
 /** A retry of a call whose tries may be longer than this could discard many minutes of the server's work. */
@@ -197,6 +197,8 @@ export class RetryingTransport implements Transport {
         }
         if ("firstTry" in call.message) {
           call.message = { ...call.message, firstTry: false };
+        } else if ("claim" in call.message && call.message.claim) {
+          call.message = { ...call.message, claim: { ...call.message.claim, firstTry: false } };
         }
         call.retrying(failed);
         if (!(await sleep(delay, signal))) {

@@ -1,7 +1,8 @@
 import { Beats, interval } from "./beats.js";
 import { CarillonError, Code, isFinal, isRefused, mayRepeat } from "./errors.js";
+import { Exchanger, settleAll, type Completion } from "./exchange.js";
 import { Execution, Interrupted } from "./execution.js";
-import type { CompleteItem, Lease } from "./gen/carillon/v1/worker_service_pb.js";
+import type { ClaimResponse, CompleteItem, Lease } from "./gen/carillon/v1/worker_service_pb.js";
 import { refused, released, succeeded, thrown } from "./outcome.js";
 import { newKey } from "./retry.js";
 import { backoff, proxySafeWaitMs, sleep } from "./time.js";
@@ -19,17 +20,13 @@ const flushMs = 30_000;
 /** Bounds one call, in items. */
 const maxCompletions = 1000;
 
-interface Completion {
-  item: CompleteItem;
-  settled: (failed: CarillonError | undefined) => void;
-}
-
 /** One run of a worker. */
 export class Run {
   readonly #worker: Worker;
   /** Outlives the order to stop: heartbeats and completions go on under it until everything is settled. */
   readonly #work = new AbortController();
   readonly #beats: Beats;
+  readonly #exchanger: Exchanger;
   /** Those whose handlers run, and all that is not settled yet. */
   readonly #handling = new Set<Execution>();
   readonly #unsettled = new Set<Promise<void>>();
@@ -45,6 +42,7 @@ export class Run {
   constructor(worker: Worker) {
     this.#worker = worker;
     this.#beats = new Beats(worker, this.#work.signal);
+    this.#exchanger = new Exchanger(worker.carillon, (completion) => this.#complete(completion));
     this.#work.signal.addEventListener("abort", () => this.#flushing.forEach((wait) => wait.abort()));
   }
 
@@ -55,6 +53,7 @@ export class Run {
       await this.#claims(stop);
     } finally {
       stop.removeEventListener("abort", wake);
+      this.#exchanger.follow(false);
       await this.#stop(hurry);
     }
   }
@@ -72,10 +71,19 @@ export class Run {
       claim ??= { id: newKey(), n: free };
       let repeated = failures > 0;
       try {
-        const answer = await this.#worker.claim(claim.id, failures === 0, claim.n, waitMs, stop, (failed) => {
-          repeated = true;
-          this.#sayUnanswered(failed);
-        });
+        let answer: ClaimResponse | undefined;
+        if (this.#exchanger.hasCompletions) {
+          answer = await this.#exchanger.send(this.#worker.claimRequest(claim.id, !repeated, claim.n), stop);
+          repeated ||= answer === undefined;
+        }
+        if (answer === undefined) {
+          this.#exchanger.follow(false);
+          answer = await this.#worker.claim(claim.id, !repeated, claim.n, waitMs, stop, (failed) => {
+            repeated = true;
+            this.#sayUnanswered(failed);
+          });
+        }
+        this.#exchanger.follow(answer.suggestExchange);
         this.#sayAnswered();
         claim = undefined;
         failures = 0;
@@ -114,12 +122,18 @@ export class Run {
     }
   }
 
-  /** Waits until a handler may be started, and says how many. */
+  /** Waits until a handler may be started, then briefly for the running ones to end, and says how many may. */
   async #places(stop: AbortSignal): Promise<number> {
     const { concurrency } = this.#worker.config;
+    const waitMs = Math.max(this.#handling.size >= concurrency ? lingerMs : 0, this.#exchanger.lingerMs);
     while (this.#handling.size >= concurrency && !stop.aborted) {
       await new Promise<void>((resolve) => (this.#freed = resolve));
-      await sleep(lingerMs, stop);
+    }
+    const isReady = () => this.#handling.size === 0 || stop.aborted;
+    if (waitMs > 0 && !isReady()) {
+      const ready = new AbortController();
+      this.#freed = () => isReady() && ready.abort();
+      await sleep(waitMs, ready.signal);
     }
     return concurrency - this.#handling.size;
   }
@@ -164,7 +178,10 @@ export class Run {
       this.#worker.config.logger.warn("attempt failed", { execution: e.id, attempt: e.attempt, error, nonRetryable });
     }
     if (item !== undefined) {
-      await this.#tellProgress(e, item.outcome.case === "succeeded");
+      // Without an await, the outcome is queued before the claim for this slot is sent.
+      if (e.news !== undefined) {
+        await this.#tellProgress(e, item.outcome.case === "succeeded");
+      }
       await this.#settle(item);
     }
     this.#beats.remove(e);
@@ -175,9 +192,6 @@ export class Run {
    * server responds, but not indefinitely: heartbeats whose responses come too late still keep the lease alive.
    */
   async #tellProgress(e: Execution, succeeded: boolean): Promise<void> {
-    if (e.news === undefined) {
-      return;
-    }
     const over = new AbortController();
     const flush = async () => {
       for (let tries = 1; e.news !== undefined && !this.#work.signal.aborted; tries++) {
@@ -214,7 +228,10 @@ export class Run {
     const execution = item.executionId;
     let replaced = false;
     for (let tries = 1; ; tries++) {
-      const failed = await this.#complete(item);
+      // A retry never joins an exchange, so that claims do not wait for a shard that is known to be unavailable.
+      const failed = await new Promise<CarillonError | undefined>((settled) =>
+        tries === 1 ? this.#exchanger.add({ item, settled }) : this.#complete({ item, settled }),
+      );
       if (failed === undefined) {
         return;
       }
@@ -240,14 +257,12 @@ export class Run {
   }
 
   /** Sends a completion together with others: while a call is under way the next ones gather. */
-  #complete(item: CompleteItem): Promise<CarillonError | undefined> {
-    return new Promise((settled) => {
-      this.#completions.push({ item, settled });
-      if (!this.#completing) {
-        this.#completing = true;
-        void this.#sendCompletions();
-      }
-    });
+  #complete(completion: Completion): void {
+    this.#completions.push(completion);
+    if (!this.#completing) {
+      this.#completing = true;
+      void this.#sendCompletions();
+    }
   }
 
   async #sendCompletions(): Promise<void> {
@@ -264,10 +279,7 @@ export class Run {
     try {
       const options = { signal: this.#work.signal, timeoutMs: 20_000 };
       const answer = await carillon.workers.complete({ worker: config.name, items }, options);
-      batch.forEach(({ settled }, i) => {
-        const result = answer.results[i]?.result;
-        settled(result?.case === "error" ? CarillonError.fromItem(result.value) : undefined);
-      });
+      settleAll(batch, answer.results);
     } catch (error) {
       const failed = CarillonError.from(error);
       if (batch.length > 1 && isRefused(failed)) {

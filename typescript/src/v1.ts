@@ -7,6 +7,7 @@ export * from "./gen/carillon/v1/backup_service_pb.js";
 export * from "./gen/carillon/v1/cluster_service_pb.js";
 export * from "./gen/carillon/v1/errors_pb.js";
 export * from "./gen/carillon/v1/event_service_pb.js";
+export * from "./gen/carillon/v1/exchange_service_pb.js";
 export * from "./gen/carillon/v1/execution_pb.js";
 export * from "./gen/carillon/v1/execution_service_pb.js";
 export * from "./gen/carillon/v1/job_pb.js";

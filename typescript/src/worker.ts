@@ -100,6 +100,13 @@ export class Worker {
     return new Run(this).run(stop, hurry);
   }
 
+  /** @internal A claim that does not wait. */
+  claimRequest(claimId: string, firstTry: boolean, maxExecutions: number) {
+    const { name: worker, queues, weights, leaseMs, claimBytes: maxBytes } = this.config;
+    const lease = leaseMs === undefined ? undefined : durationFromMs(leaseMs);
+    return { worker, queues, weights, claimId, firstTry, maxExecutions, maxBytes, lease };
+  }
+
   /** @internal One claim, repeated under its id until it is answered, for a while; told is what failed before a retry. */
   async claim(
     claimId: string,
@@ -109,9 +116,7 @@ export class Worker {
     signal: AbortSignal,
     told: (failed: CarillonError) => void,
   ) {
-    const { name: worker, queues, weights, leaseMs, claimBytes: maxBytes } = this.config;
-    const lease = leaseMs === undefined ? undefined : durationFromMs(leaseMs);
-    const request = { worker, queues, weights, claimId, firstTry, maxExecutions, maxBytes, lease, wait: durationFromMs(waitMs) };
+    const request = { ...this.claimRequest(claimId, firstTry, maxExecutions), wait: durationFromMs(waitMs) };
     const contextValues = createContextValues().set(retryingKey, told);
     return this.carillon.workers.claim(request, { signal, timeoutMs: waitMs + 3 * tryMs, contextValues });
   }

@@ -20,6 +20,8 @@ type Limits struct {
 	Linger time.Duration
 	// Gap is how long to wait for each next item that was announced with Expect.
 	Gap time.Duration
+	// Hold is the longest that an item waits for TakeHeld.
+	Hold time.Duration
 	// InFlight is the maximum number of concurrent batches.
 	InFlight int
 }
@@ -44,6 +46,7 @@ type Merger[T interface{ Bytes() int }] struct {
 	expected   int
 	expectedBy time.Time
 	inFlight   int
+	held       bool
 	// timer calls launch at timerAt, which is zero if it is not running.
 	timer   *time.Timer
 	timerAt time.Time
@@ -91,6 +94,29 @@ func (m *Merger[T]) Expect(n int) {
 // expects reports whether announced items may still arrive. The caller must hold m.mu.
 func (m *Merger[T]) expects(now time.Time) bool { return m.expected > 0 && now.Before(m.expectedBy) }
 
+// Hold sets whether items wait for TakeHeld. They are still sent once they fill a batch or have waited for Limits.Hold.
+func (m *Merger[T]) Hold(held bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.held != held {
+		m.held = held
+		m.launch()
+	}
+}
+
+// TakeHeld removes the next batch, for the caller to send. It returns nil if the pending items are not held or exceed maxBytes.
+func (m *Merger[T]) TakeHeld(maxBytes int) []T {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !m.held || m.size > maxBytes {
+		return nil
+	}
+	batch := m.take()
+	m.stopTimer()
+	m.launch()
+	return batch
+}
+
 // Close rejects further items and waits until the queued ones have their results.
 func (m *Merger[T]) Close() {
 	m.mu.Lock()
@@ -111,6 +137,8 @@ func (m *Merger[T]) launch() {
 	switch {
 	case m.closed, len(m.pending) >= m.limits.Items, m.size >= m.limits.Bytes:
 		due = now
+	case m.held:
+		due = m.oldest.Add(m.limits.Hold)
 	case m.inFlight > 0:
 	case !m.expects(now):
 		due = now

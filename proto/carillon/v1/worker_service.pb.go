@@ -224,9 +224,12 @@ type ClaimResponse struct {
 	// Set if one of this worker's executions was cancelled while the claim was waiting. The response then has no leases;
 	// send a heartbeat now to learn which execution it was. This is only a hint and may be lost, in which case the next
 	// regular heartbeat reports the cancellation.
-	HeartbeatNow  bool `protobuf:"varint,3,opt,name=heartbeat_now,json=heartbeatNow,proto3" json:"heartbeat_now,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	HeartbeatNow bool `protobuf:"varint,3,opt,name=heartbeat_now,json=heartbeatNow,proto3" json:"heartbeat_now,omitempty"`
+	// Set if more work is probably ready, so that it pays to send the next claim together with completions, in an Exchange.
+	// A server without that call never sets it.
+	SuggestExchange bool `protobuf:"varint,4,opt,name=suggest_exchange,json=suggestExchange,proto3" json:"suggest_exchange,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ClaimResponse) Reset() {
@@ -276,6 +279,13 @@ func (x *ClaimResponse) GetClaimId() string {
 func (x *ClaimResponse) GetHeartbeatNow() bool {
 	if x != nil {
 		return x.HeartbeatNow
+	}
+	return false
+}
+
+func (x *ClaimResponse) GetSuggestExchange() bool {
+	if x != nil {
+		return x.SuggestExchange
 	}
 	return false
 }
@@ -1689,11 +1699,12 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	" \x01(\x0e2\x1a.carillon.v1.PayloadFormatB\bڙ*\x04\b\x02\x10\x01R\rpayloadFormat\x1a:\n" +
 	"\fWeightsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"{\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\xa6\x01\n" +
 	"\rClaimResponse\x12*\n" +
 	"\x06leases\x18\x01 \x03(\v2\x12.carillon.v1.LeaseR\x06leases\x12\x19\n" +
 	"\bclaim_id\x18\x02 \x01(\tR\aclaimId\x12#\n" +
-	"\rheartbeat_now\x18\x03 \x01(\bR\fheartbeatNow\"\xf2\a\n" +
+	"\rheartbeat_now\x18\x03 \x01(\bR\fheartbeatNow\x12)\n" +
+	"\x10suggest_exchange\x18\x04 \x01(\bR\x0fsuggestExchange\"\xf2\a\n" +
 	"\x05Lease\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x1f\n" +
 	"\vlease_token\x18\x02 \x01(\tR\n" +

@@ -171,6 +171,16 @@ func (m *ClaimResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.SuggestExchange {
+		i--
+		if m.SuggestExchange {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x20
+	}
 	if m.HeartbeatNow {
 		i--
 		if m.HeartbeatNow {
@@ -1530,6 +1540,9 @@ func (m *ClaimResponse) SizeVT() (n int) {
 	if m.HeartbeatNow {
 		n += 2
 	}
+	if m.SuggestExchange {
+		n += 2
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -2592,6 +2605,26 @@ func (m *ClaimResponse) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.HeartbeatNow = bool(v != 0)
+		case 4:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field SuggestExchange", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.SuggestExchange = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -6342,6 +6375,26 @@ func (m *ClaimResponse) UnmarshalVTUnsafe(dAtA []byte) error {
 				}
 			}
 			m.HeartbeatNow = bool(v != 0)
+		case 4:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field SuggestExchange", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.SuggestExchange = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

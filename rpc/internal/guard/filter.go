@@ -47,6 +47,10 @@ func (f *filter) response(res proto.Message) error {
 		}
 	case *carillonv1.ClaimResponse: // a repeated claim id returns its leases, but the token's name may since have gone to another worker
 		res.Leases = slices.DeleteFunc(res.Leases, func(l *carillonv1.Lease) bool { return !c.Effective.Allows(access.Work, access.All, l.Queue) })
+	case *carillonv1.ExchangeResponse:
+		if res.Claim != nil {
+			return f.response(res.Claim)
+		}
 	case *carillonv1.ListUpcomingRunsResponse:
 		res.Runs = Keep(res.Runs, func(r *carillonv1.UpcomingRun) bool { return c.MayRead(r.Tenant, cmp.Or(r.Queue, access.All)) })
 	case *carillonv1.ListFailuresResponse:

@@ -149,7 +149,22 @@ var scopeChecks = map[v1.CallFacts_Scope]scopeCheck{
 		return err
 	}),
 	v1.CallFacts_SCOPE_PAUSE_RULE: checkOf(func(s *scope, _ demand, r *v1.DeletePauseRuleRequest) error { return s.deletePauseRule(r.Id) }),
-	v1.CallFacts_SCOPE_CLAIM:      checkOf(func(s *scope, _ demand, r *v1.ClaimRequest) error { return s.claim(r.Queues) }),
+	v1.CallFacts_SCOPE_CLAIM: {
+		accepts: func(req proto.Message) bool { _, ok := claimIn(req); return ok },
+		run: func(s *scope, _ demand, req proto.Message) error {
+			claim, _ := claimIn(req)
+			return s.claim(claim.GetQueues())
+		},
+	},
+}
+
+// claimIn returns the claim that a request makes, and whether its type can make one.
+func claimIn(req proto.Message) (claim *v1.ClaimRequest, ok bool) {
+	if exchange, ok := req.(*v1.ExchangeRequest); ok {
+		return exchange.GetClaim(), true
+	}
+	claim, ok = req.(*v1.ClaimRequest)
+	return claim, ok
 }
 
 // checkFurtherGrants checks the requests that can reach beyond their scope: they reveal protected fields, or affect other queues.

@@ -89,6 +89,7 @@ var Table = []Limit{
 	{"claim_bytes", "`max_bytes`, the total size of a claim's leases", "at most 32 MiB; the first lease may exceed it", "3 MiB", refused},
 	{"claim_queues", "`queues`", "1 to 64", "", refused},
 	{"claim_weights", "`weights` of a claim", "1 to 1,000, only for queues listed in the claim", "1", refused},
+	{"exchange", "an Exchange request", "at most 1,000 `items` and 1 MiB; `claim.wait` must be 0", "", refused},
 	{"wait", "`wait`", "0 to 60 s", "0; WaitJob: 30 s", refused},
 	{"staleness", "`max_staleness`", "1 ms to 24 h", "no limit with `stale`, and otherwise an up-to-date read", refused},
 	{"waiters", "calls that wait for a result", "at most 10,000 per node", "", "`resource_exhausted` with a retry hint"},

@@ -20,7 +20,10 @@ import (
 func withPayloadForms(handle call.Handler) call.Handler {
 	return func(ctx context.Context, req proto.Message) (proto.Message, error) {
 		var v validate.Violations
+		formatted, formatField := req, "payload_format"
 		switch req := req.(type) {
+		case *carillonv1.ExchangeRequest:
+			formatted, formatField = req.Claim, "claim.payload_format"
 		case *carillonv1.UpdateJobRequest:
 			if p := req.Job; p != nil {
 				p.Payload, p.PayloadText, p.PayloadJson = v.Data("job.payload", p.Payload, p.PayloadText, p.PayloadJson), nil, nil
@@ -30,11 +33,11 @@ func withPayloadForms(handle call.Handler) call.Handler {
 			req.Payload, req.PayloadText, req.PayloadJson = v.Data("payload", req.Payload, req.PayloadText, req.PayloadJson), nil, nil
 		}
 		var format carillonv1.PayloadFormat
-		if req, ok := req.(interface {
+		if req, ok := formatted.(interface {
 			GetPayloadFormat() carillonv1.PayloadFormat
 		}); ok {
 			if format = req.GetPayloadFormat(); format < 0 || format > carillonv1.PayloadFormat_PAYLOAD_FORMAT_JSON {
-				v.Add("payload_format", "is %d, which is not a valid format", format)
+				v.Add(formatField, "is %d, which is not a valid format", format)
 			}
 		}
 		if err := v.Err(); err != nil {
@@ -67,8 +70,10 @@ func formatPayloads(res any, format carillonv1.PayloadFormat) {
 		}
 	}
 	switch res := res.(type) {
+	case *carillonv1.ExchangeResponse:
+		formatPayloads(res.Claim, format)
 	case *carillonv1.ClaimResponse:
-		for _, l := range res.Leases {
+		for _, l := range res.GetLeases() {
 			l.Payload, l.PayloadText, l.PayloadJson = formsOf(l.Payload, format)
 		}
 	case *carillonv1.GetJobResponse:

@@ -125,8 +125,12 @@ func (s *callSpan) annotate(caller *guard.Caller, req, res any) {
 	case *carillonv1.BatchCreateJobsRequest:
 		tenant = "" // the scope has that of the last item
 		annotateJobs(s, r.Items, func(item *carillonv1.CreateJobRequest) map[string]string { return item.GetJob().GetHeaders() })
+	case *carillonv1.ExchangeRequest:
+		exchanged, _ := res.(*carillonv1.ExchangeResponse)
+		s.annotate(caller, r.Claim, exchanged.GetClaim())
+		return
 	case *carillonv1.ClaimRequest:
-		if len(r.Queues) > 1 {
+		if len(r.GetQueues()) > 1 {
 			queue = strings.Join(r.Queues[:min(len(r.Queues), limits.MaxClaimQueues)], ",")
 		}
 		claimed, _ := res.(*carillonv1.ClaimResponse)

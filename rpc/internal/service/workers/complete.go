@@ -37,24 +37,33 @@ func (s *Service) Complete(ctx context.Context, req *carillonv1.CompleteRequest)
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	caller, now := guard.CallerOf(ctx), s.Clock.NowMS()
-	s.Roster.Seen(req.Worker, now)
-	all := make([]completion, len(req.Items))
-	for i, item := range req.Items {
-		all[i].read(s, caller, "execution_id", item.GetExecutionId(), item, req.Worker, now)
-	}
+	all := s.readCompletions(ctx, req.Worker, req.Items)
 	s.proposeCompletions(ctx, all)
-	res := &carillonv1.CompleteResponse{Results: make([]*carillonv1.CompleteResult, len(all))}
+	return &carillonv1.CompleteResponse{Results: resultsOf(all)}, nil
+}
+
+func (s *Service) readCompletions(ctx context.Context, worker string, items []*carillonv1.CompleteItem) []completion {
+	caller, now := guard.CallerOf(ctx), s.Clock.NowMS()
+	s.Roster.Seen(worker, now)
+	all := make([]completion, len(items))
+	for i, item := range items {
+		all[i].read(s, caller, "execution_id", item.GetExecutionId(), item, worker, now)
+	}
+	return all
+}
+
+func resultsOf(all []completion) []*carillonv1.CompleteResult {
+	results := make([]*carillonv1.CompleteResult, len(all))
 	for i := range all {
-		result := &carillonv1.CompleteResult{ExecutionId: req.Items[i].GetExecutionId()}
+		result := &carillonv1.CompleteResult{ExecutionId: all[i].cmd.ExecutionId}
 		if err := all[i].err; err != nil {
 			result.Result = &carillonv1.CompleteResult_Error{Error: apierror.Item(err)}
 		} else {
 			result.Result = &carillonv1.CompleteResult_State{State: carillonv1.ExecutionState(all[i].state)}
 		}
-		res.Results[i] = result
+		results[i] = result
 	}
-	return res, nil
+	return results
 }
 
 func (s *Service) CompleteExecution(
@@ -150,7 +159,7 @@ func (s *Service) proposeCompletions(ctx context.Context, all []completion) {
 	}
 	for try := 0; len(pending) > 0; try++ {
 		moved := s.proposeOnce(ctx, pending)
-		if try == propose.MaxTries {
+		if len(moved) == 0 || try == propose.MaxTries {
 			break
 		}
 		pending = s.addHints(ctx, moved)
@@ -182,7 +191,7 @@ func (s *Service) proposeOnce(ctx context.Context, pending []*completion) (moved
 		pending[i].state, pending[i].err = item.State, err
 	})
 	for _, c := range pending {
-		if propose.RefusedWith(c.err, fsm.Moved) {
+		if c.err != nil && propose.RefusedWith(c.err, fsm.Moved) {
 			moved = append(moved, c)
 		}
 	}

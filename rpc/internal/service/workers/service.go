@@ -1,4 +1,4 @@
-// Package workers implements WorkerService: claims, heartbeats and completions.
+// Package workers implements WorkerService and ExchangeService: claims, heartbeats and completions.
 package workers
 
 import (
@@ -42,14 +42,36 @@ type Service struct {
 	Log    *slog.Logger
 }
 
+// claim tracks a claim from validation to its response.
+type claim struct {
+	// id is the claim id as the worker knows it.
+	id   string
+	poll backend.PollRequest
+
+	granted []*storagev1.Execution
+	err     error
+}
+
+func newClaim(ctx context.Context, poll backend.PollRequest) *claim {
+	c := &claim{id: poll.ClaimID, poll: poll}
+	c.poll.ClaimID = guard.CallerOf(ctx).Owned(c.id)
+	return c
+}
+
 func (s *Service) Claim(ctx context.Context, req *carillonv1.ClaimRequest) (*carillonv1.ClaimResponse, error) {
-	poll, err := pollOf(req)
-	if err != nil {
+	var v validate.Violations
+	c := newClaim(ctx, parseClaim(&v, req))
+	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	caller, res := guard.CallerOf(ctx), &carillonv1.ClaimResponse{ClaimId: poll.ClaimID}
-	poll.ClaimID = caller.Owned(poll.ClaimID)
-	granted, err := s.poll(ctx, poll)
+	s.poll(ctx, c)
+	return s.deliver(ctx, c)
+}
+
+// deliver makes the response to a claim that has polled, and releases the leases that it cannot include.
+func (s *Service) deliver(ctx context.Context, c *claim) (*carillonv1.ClaimResponse, error) {
+	caller, res := guard.CallerOf(ctx), &carillonv1.ClaimResponse{ClaimId: c.id}
+	poll, granted, err := &c.poll, c.granted, c.err
 	if errors.Is(err, backend.ErrHeartbeatNow) {
 		res.HeartbeatNow = true
 		return res, nil
@@ -79,6 +101,7 @@ func (s *Service) Claim(ctx context.Context, req *carillonv1.ClaimRequest) (*car
 		return nil, fmt.Errorf("read payloads: %w", err)
 	}
 	delivered := 0
+	res.Leases = slices.Grow(res.Leases, len(granted))
 	for i, e := range granted {
 		if payloads[i] == nil {
 			s.dropWithoutPayload(ctx, e)
@@ -87,6 +110,7 @@ func (s *Service) Claim(ctx context.Context, req *carillonv1.ClaimRequest) (*car
 		delivered = i + 1
 		res.Leases = append(res.Leases, s.LeaseOf(caller, e, *payloads[i]))
 	}
+	res.SuggestExchange = len(granted) == poll.Max && poll.Max <= maxSuggestedClaim
 	call.From(ctx).Undelivered = func() { s.Poller.Release(granted[:delivered]) }
 	return res, nil
 }
@@ -102,8 +126,9 @@ func (s *Service) dropWithoutPayload(ctx context.Context, e *storagev1.Execution
 	s.Log.Error("cannot deliver an execution because its payload is missing", slog.String("execution", fsm.ExecutionID(e)))
 }
 
-// poll records the worker, waits for work, and counts the claim as waiting meanwhile.
-func (s *Service) poll(ctx context.Context, poll backend.PollRequest) ([]*storagev1.Execution, error) {
+// poll records the worker, waits for work, and counts the claim as waiting meanwhile. It may run on any goroutine.
+func (s *Service) poll(ctx context.Context, c *claim) {
+	poll := &c.poll
 	if s.Roster.BeginClaim(poll.Worker, poll.Queues, poll.Wait > 0, s.Clock.NowMS()) {
 		defer func() { s.Roster.EndClaim(poll.Worker, s.Clock.NowMS()) }()
 	}
@@ -111,21 +136,22 @@ func (s *Service) poll(ctx context.Context, poll backend.PollRequest) ([]*storag
 		s.Claims.Add(poll.Queues, 1)
 		defer s.Claims.Add(poll.Queues, -1)
 	}
-	return s.Poller.Poll(ctx, poll)
+	c.granted, c.err = s.Poller.Poll(ctx, *poll)
 }
 
-// pollOf validates a claim.
-func pollOf(req *carillonv1.ClaimRequest) (backend.PollRequest, error) {
-	var v validate.Violations
+// parseClaim validates a claim.
+func parseClaim(v *validate.Violations, req *carillonv1.ClaimRequest) backend.PollRequest {
 	v.Name("worker", req.Worker)
 	v.Key("claim_id", req.ClaimId)
 	if n := len(req.Queues); n < 1 || n > limits.MaxClaimQueues {
 		v.Add("queues", "has %d queues; 1 to %d are allowed", n, limits.MaxClaimQueues)
 	}
 	for i, queue := range req.Queues {
-		v.Name(fmt.Sprintf("queues[%d]", i), queue)
+		if !validate.IsName(queue) {
+			v.Name(fmt.Sprintf("queues[%d]", i), queue)
+		}
 	}
-	parseWeights(&v, req.Weights, req.Queues)
+	parseWeights(v, req.Weights, req.Queues)
 	if req.MaxExecutions > limits.MaxClaim {
 		v.Add("max_executions", "is %d; at most %d are allowed", req.MaxExecutions, limits.MaxClaim)
 	}
@@ -142,7 +168,7 @@ func pollOf(req *carillonv1.ClaimRequest) (backend.PollRequest, error) {
 	if poll.ClaimID == "" {
 		poll.ClaimID = ident.New()
 	}
-	return poll, v.Err()
+	return poll
 }
 
 // parseWeights validates the queue weights of a claim.

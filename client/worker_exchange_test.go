@@ -1,0 +1,214 @@
+package client_test
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"connectrpc.com/connect"
+
+	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
+)
+
+// exchangeServer adds Exchange to the fake server, and has a backlog.
+type exchangeServer struct {
+	*fake.Server
+	mux     http.ServeMux
+	workers carillonv1connect.WorkerServiceClient
+	client  *client.Client
+	ids     []string
+	// refusal, if set, fails exchanges before they are applied. respond runs afterwards.
+	refusal   error
+	respond   func(context.Context, *carillonv1.ExchangeResponse) error
+	exchanges atomic.Int32
+}
+
+func withBacklog(t *testing.T, jobs int, test func(*testing.T, *exchangeServer)) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &exchangeServer{Server: fake.NewServer(), respond: func(context.Context, *carillonv1.ExchangeResponse) error { return nil }}
+		s.workers = carillonv1connect.NewWorkerServiceClient(s.Server, "http://fake")
+		const claim, exchange = carillonv1connect.WorkerServiceClaimProcedure, carillonv1connect.ExchangeServiceExchangeProcedure
+		s.mux.Handle("/", s.Server)
+		s.mux.Handle(claim, connect.NewUnaryHandlerSimple(claim, s.claim))
+		s.mux.Handle(exchange, connect.NewUnaryHandlerSimple(exchange, s.exchange))
+		s.client = newClient(t, s.Server, client.WithTransport(s))
+		for range jobs {
+			s.ids = append(s.ids, create(t, s.client, client.Job{}))
+		}
+		test(t, s)
+	})
+}
+
+func (s *exchangeServer) Do(req *http.Request) (*http.Response, error) {
+	out := httptest.NewRecorder()
+	s.mux.ServeHTTP(out, req)
+	return out.Result(), req.Context().Err()
+}
+
+func (s *exchangeServer) claim(ctx context.Context, req *carillonv1.ClaimRequest) (*carillonv1.ClaimResponse, error) {
+	res, err := s.workers.Claim(ctx, connect.NewRequest(req))
+	if err != nil {
+		return nil, err
+	}
+	res.Msg.SuggestExchange = len(res.Msg.Leases) == int(req.MaxExecutions)
+	return res.Msg, nil
+}
+
+func (s *exchangeServer) exchange(ctx context.Context, req *carillonv1.ExchangeRequest) (*carillonv1.ExchangeResponse, error) {
+	if s.exchanges.Add(1); s.refusal != nil {
+		return nil, s.refusal
+	}
+	completed, err := s.workers.Complete(ctx, connect.NewRequest(&carillonv1.CompleteRequest{Items: req.Items}))
+	if err != nil {
+		return nil, err
+	}
+	res := &carillonv1.ExchangeResponse{Results: completed.Msg.Results}
+	res.Claim, err = s.claim(ctx, req.Claim)
+	return res, cmp.Or(err, s.respond(ctx, res))
+}
+
+// drain runs ten slots until all jobs have succeeded, each in one attempt. Handlers take 10 ms, except the first few.
+func (s *exchangeServer) drain(t *testing.T, result []byte, first ...time.Duration) {
+	t.Helper()
+	var started, running atomic.Int32
+	claimed := map[string]bool{}
+	s.Before(func(_ context.Context, call fake.Call) error {
+		if req, ok := call.Request.(*carillonv1.ClaimRequest); ok {
+			if req.FirstTry && claimed[req.ClaimId] || int32(req.MaxExecutions)+running.Load() > 10 {
+				t.Errorf("with %d handlers running, and sent before: %t, the claim is %v", running.Load(), claimed[req.ClaimId], req)
+			}
+			claimed[req.ClaimId] = true
+		}
+		return nil
+	})
+	defer work(t, s.client, client.WorkerConfig{}, func(context.Context, *client.Execution) ([]byte, error) {
+		running.Add(1)
+		defer running.Add(-1)
+		takes := 10 * time.Millisecond
+		if n := int(started.Add(1)); n <= len(first) {
+			takes = first[n-1]
+		}
+		time.Sleep(takes)
+		return result, nil
+	})()
+	for _, id := range s.ids {
+		if e := until(t, s.Server, id, carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED); e.GetAttempt() != 1 {
+			t.Errorf("%s took %d attempts", id, e.GetAttempt())
+		}
+	}
+	if int(started.Load()) != len(s.ids) {
+		t.Errorf("%d handlers ran for %d jobs", started.Load(), len(s.ids))
+	}
+}
+
+func (s *exchangeServer) wantExchanges(t *testing.T, want int32) {
+	t.Helper()
+	if got := s.exchanges.Load(); got != want {
+		t.Errorf("%d exchanges, want %d", got, want)
+	}
+}
+
+func TestABusyWorkerMakesOneCallPerBatch(t *testing.T) {
+	withBacklog(t, 50, func(t *testing.T, s *exchangeServer) {
+		s.drain(t, nil)
+		s.wantExchanges(t, 5)
+		if n := s.Calls("Complete"); n != 5 {
+			t.Errorf("%d batches of completions, want only those of the exchanges", n)
+		}
+	})
+}
+
+func TestASplitBatchIsJoinedIfHandlersAreFasterThanExchanges(t *testing.T) {
+	withBacklog(t, 53, func(t *testing.T, s *exchangeServer) {
+		s.respond = func(context.Context, *carillonv1.ExchangeResponse) error {
+			time.Sleep(15 * time.Millisecond)
+			return nil
+		}
+		s.drain(t, nil, time.Millisecond, time.Millisecond, time.Millisecond)
+		s.wantExchanges(t, 6) // one of three completions, and five of ten
+	})
+}
+
+func TestLargeResultsAreNotExchanged(t *testing.T) {
+	withBacklog(t, 10, func(t *testing.T, s *exchangeServer) {
+		s.drain(t, make([]byte, 26<<10))
+		s.wantExchanges(t, 0)
+	})
+}
+
+func TestAWorkerStopsExchangingWhereThatIsRefused(t *testing.T) {
+	for _, code := range []connect.Code{connect.CodeUnimplemented, connect.CodePermissionDenied, connect.CodeResourceExhausted} {
+		withBacklog(t, 50, func(t *testing.T, s *exchangeServer) {
+			s.refusal = connect.NewError(code, errors.New("refused"))
+			s.drain(t, nil)
+			s.wantExchanges(t, 1)
+		})
+	}
+}
+
+func TestAFailedExchangeLosesNoLeaseAndRepeatsNoWork(t *testing.T) {
+	unavailable := &carillonv1.ItemError{Code: "unavailable"}
+	for name, respond := range map[string]func(context.Context, *carillonv1.ExchangeResponse) error{
+		"lost response": func(context.Context, *carillonv1.ExchangeResponse) error {
+			return fake.Fail(connect.CodeUnavailable, "lost")
+		},
+		"no response": func(ctx context.Context, _ *carillonv1.ExchangeResponse) error { <-ctx.Done(); return ctx.Err() },
+		"no results":  func(_ context.Context, res *carillonv1.ExchangeResponse) error { res.Results = nil; return nil },
+		"failed claim": func(_ context.Context, res *carillonv1.ExchangeResponse) error {
+			res.Claim, res.ClaimError = nil, unavailable
+			return nil
+		},
+		"failed item": func(_ context.Context, res *carillonv1.ExchangeResponse) error {
+			res.Results[0].Result = &carillonv1.CompleteResult_Error{Error: unavailable}
+			return nil
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withBacklog(t, 30, func(t *testing.T, s *exchangeServer) {
+				s.respond = respond
+				s.drain(t, nil)
+			})
+		})
+	}
+}
+
+func TestAClosedGateStopsClaimsButNotCompletions(t *testing.T) {
+	withBacklog(t, 2, func(t *testing.T, s *exchangeServer) {
+		open := true
+		gate := func(ctx context.Context, _ int) int {
+			if !open {
+				<-ctx.Done()
+			}
+			open = false
+			return 1
+		}
+		defer work(t, s.client, client.WorkerConfig{Gate: gate}, func(context.Context, *client.Execution) ([]byte, error) { return nil, nil })()
+		time.Sleep(51 * time.Millisecond)
+		if claims, completes := s.Calls("Claim"), s.Calls("Complete"); claims != 1 || completes != 1 {
+			t.Errorf("%d claims and %d completions, want one of each", claims, completes)
+		}
+	})
+}
+
+func TestShutdownReleasesTheLeasesOfAnInterruptedExchange(t *testing.T) {
+	withBacklog(t, 2, func(t *testing.T, s *exchangeServer) {
+		s.respond = func(ctx context.Context, _ *carillonv1.ExchangeResponse) error { <-ctx.Done(); return ctx.Err() }
+		stop := work(t, s.client, client.WorkerConfig{Concurrency: 1}, func(context.Context, *client.Execution) ([]byte, error) { return nil, nil })
+		synctest.Wait()
+		s.wantExchanges(t, 1)
+		stop()
+		first, second := s.Execution(s.ids[0]).GetState(), s.Execution(s.ids[1]).GetState()
+		if first != carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED || second != carillonv1.ExecutionState_EXECUTION_STATE_READY {
+			t.Errorf("the executions are %s and %s", first, second)
+		}
+	})
+}

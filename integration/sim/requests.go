@@ -33,13 +33,13 @@ func (w *crew) askAbout(j job, build func(*node) *storagev1.Command, answer func
 	w.try(request{j.shard, build, func() uint32 { return w.c.home(j) }, answer})
 }
 
-func (w *crew) try(req request) { w.tryAt(w.c.anyNode(), req) }
+func (w *crew) try(req request) { w.tryAt(context.Background(), w.c.anyNode(), req) }
 
 // anyNode returns a random node, which may be down.
 func (c *cluster) anyNode() *node { return c.nodes[c.rng.IntN(len(c.nodes))] }
 
 // tryAt makes one attempt through n, and any further ones through random nodes.
-func (w *crew) tryAt(n *node, req request) {
+func (w *crew) tryAt(ctx context.Context, n *node, req request) {
 	c, open := w.c, true
 	answer := func(r fsm.Result) {
 		open = false
@@ -64,7 +64,7 @@ func (w *crew) tryAt(n *node, req request) {
 		return
 	}
 	n.spawn(func() {
-		ctx, cancel := env{n}.WithTimeout(context.Background(), time.Duration(timeout)*time.Microsecond)
+		ctx, cancel := env{n}.WithTimeout(ctx, time.Duration(timeout)*time.Microsecond)
 		defer cancel()
 		r, err := n.routing.do(ctx, n.knownAncestor(req.shard), cmd)
 		if c.chance(20) {

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/internal/regroup"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/tuning"
@@ -197,6 +198,15 @@ var _ route.Piggybacker = local{}
 func (l local) Propose(ctx context.Context, cmds []shard.Command) []shard.Outcome {
 	n := l.n
 	return l.submit(ctx, cmds, func(proposals []dispatch.Proposal) {
+		if polled, d := backend.ConcurrentPoll(ctx), n.dispatcher; polled != nil {
+			release := d.real.HoldForPoll(proposals)
+			d.look()
+			n.await(func() bool { return isClosed(polled) })
+			if d.current() {
+				release()
+			}
+			return
+		}
 		for _, p := range proposals {
 			n.core.Propose(replica.Proposal{Shard: p.Shard, Command: p.Command, Done: func(r fsm.Result, err error) {
 				if n.up() {

@@ -51,20 +51,28 @@ func (w *crew) workAll(leases []*storagev1.Execution) {
 func (w *crew) completeAndClaim(j job, done *storagev1.Completion) {
 	w.c.count(Exchanged)
 	w.waiting++
-	n := w.c.anyNode()
-	w.tryAt(n, request{j.shard, w.completion(j, done), func() uint32 { return w.c.home(j) }, func(fsm.Result) {}})
-	w.claimAt(n, 0, w.newClaim(done.Worker), true, w.workAll)
+	n, polled := w.c.anyNode(), make(chan struct{})
+	ctx := backend.WithConcurrentPoll(context.Background(), polled)
+	w.tryAt(ctx, n, request{j.shard, w.completion(j, done), func() uint32 { return w.c.home(j) }, func(fsm.Result) {}})
+	w.claimAt(claimAttempt{n, 0, polled}, w.newClaim(done.Worker), true, w.workAll)
 }
 
 // claim sends a claim to the poller of a random node. Like the real client, it retries under the same id until it has a
 // response, which it passes to got.
 func (w *crew) claim(k claim, firstTry bool, got func([]*storagev1.Execution)) {
-	w.claimAt(w.c.anyNode(), time.Second, k, firstTry, got)
+	w.claimAt(claimAttempt{w.c.anyNode(), time.Second, make(chan struct{})}, k, firstTry, got)
 }
 
-// claimAt is claim with a given node and wait for the first attempt.
-func (w *crew) claimAt(n *node, wait time.Duration, k claim, firstTry bool, got func([]*storagev1.Execution)) {
-	c := w.c
+// claimAttempt says where a claim is sent and how long it waits. polled is closed when the node's poll has returned.
+type claimAttempt struct {
+	node   *node
+	wait   time.Duration
+	polled chan struct{}
+}
+
+// claimAt is claim with a given first attempt.
+func (w *crew) claimAt(at claimAttempt, k claim, firstTry bool, got func([]*storagev1.Execution)) {
+	c, n := w.c, at.node
 	if !n.live() {
 		c.after(c.between(50*millisecond, 200*millisecond), func() { w.claim(k, false, got) })
 		return
@@ -88,8 +96,9 @@ func (w *crew) claimAt(n *node, wait time.Duration, k claim, firstTry bool, got 
 		respond := retry // unless there is a response: the node may stop during the call
 		defer func() { c.after(c.between(100, 2*millisecond), respond) }()
 		leases, err := n.routing.poller.Poll(ctx, backend.PollRequest{
-			ClaimID: k.id, Worker: k.worker, Queues: k.queues, Max: k.max, Wait: wait, FirstTry: firstTry,
+			ClaimID: k.id, Worker: k.worker, Queues: k.queues, Max: k.max, Wait: at.wait, FirstTry: firstTry,
 		})
+		close(at.polled)
 		// A third of a lease is the least that a node waits for a shard before it gives up.
 		if call.waitingSince != 0 && c.now-call.waitingSince >= leaseMS/3*millisecond {
 			c.claims.excuse(k.id)

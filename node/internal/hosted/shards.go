@@ -8,6 +8,7 @@ import (
 	"errors"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/staleness"
 	"github.com/carillon-scheduler/carillon/node/clock"
@@ -48,7 +49,15 @@ type Shards struct {
 // Propose appends commands to the logs of their shards and returns their outcomes in the same order. If ctx ends first, the
 // commands that have no outcome yet fail with replica.ErrAmbiguous, because they may still be applied.
 func (h *Shards) Propose(ctx context.Context, cmds []shard.Command) []shard.Outcome {
-	return submit(ctx, cmds, h.proposeNow)
+	polled := backend.ConcurrentPoll(ctx)
+	if polled == nil {
+		return submit(ctx, cmds, h.proposeNow)
+	}
+	return submit(ctx, cmds, func(proposals []dispatch.Proposal) {
+		release := h.Dispatcher.HoldForPoll(proposals)
+		<-polled
+		release()
+	})
 }
 
 // Piggyback is like Propose, but the commands may wait for the dispatcher's next tick. It implements route.Piggybacker.

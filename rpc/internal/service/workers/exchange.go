@@ -34,13 +34,16 @@ func (s *Service) Exchange(ctx context.Context, req *carillonv1.ExchangeRequest)
 	claim, all := newClaim(ctx, poll), s.readCompletions(ctx, poll.Worker, req.Items)
 	completing, giveUp := context.WithCancel(ctx)
 	defer giveUp()
-	polled := make(chan *time.Timer, 1)
+	var timeout *time.Timer
+	polled := make(chan struct{})
 	go func() {
+		defer close(polled)
 		s.poll(ctx, claim)
-		polled <- time.AfterFunc(completionWaitOf(claim.granted), giveUp)
+		timeout = time.AfterFunc(completionWaitOf(claim.granted), giveUp)
 	}()
-	s.proposeCompletions(completing, all)
-	(<-polled).Stop()
+	s.proposeCompletions(backend.WithConcurrentPoll(completing, polled), all)
+	<-polled
+	timeout.Stop()
 	for i := range all {
 		if errors.Is(all[i].err, context.Canceled) {
 			all[i].err = errSlowCompletion

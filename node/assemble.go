@@ -284,7 +284,7 @@ func (n *Node) assembleShards(s *services, replicas []replica.ReplicaState) (err
 	}
 	s.expander = expand.New(expanding, expandHost{host})
 	hosting.Room = admission.Regulator(local)
-	hosting.Planner = local.Dispatcher
+	hosting.Planner = quarantinePlanner{local.Dispatcher, local}
 	local.Host, err = replica.NewHost(hosting, engine, replicas)
 	return err
 }

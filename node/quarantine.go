@@ -1,10 +1,16 @@
 package node
 
 import (
+	"maps"
+	"time"
+
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/carillon-scheduler/carillon/node/dispatch"
+	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/quarantine"
+	"github.com/carillon-scheduler/carillon/node/replica"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // assembleQuarantine creates the parts that keep restored shards idle and release them.
@@ -16,6 +22,17 @@ func (n *Node) assembleQuarantine(s *services) {
 	s.collectors = append(s.collectors, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "carillon_quarantined_shards", Help: "Shards led by this node that were restored from a backup and have not been released.",
 	}, func() float64 { return float64(len(gate.Shards())) }))
+}
+
+// quarantinePlanner hides the entries of quarantined shards from the dispatcher, which would try to lease the jobs that they create.
+type quarantinePlanner struct {
+	replica.Planner
+	local *hosted.Shards
+}
+
+func (p quarantinePlanner) PlanEntries(next map[uint32][]*storagev1.Command) time.Duration {
+	maps.DeleteFunc(next, func(shard uint32, _ []*storagev1.Command) bool { return p.local.Quarantine.Has(shard) })
+	return p.Planner.PlanEntries(next)
 }
 
 // idleRows is the dispatcher's view of a shard in quarantine. Its scans find no timers, leases or ready executions, so the shard

@@ -130,6 +130,10 @@ func (d *dispatcher) plan() {
 		return
 	}
 	d.wantsPlan = false
+	maps.DeleteFunc(next, func(shard uint32, _ []*storagev1.Command) bool {
+		l := d.n.leaderships[shard]
+		return l != nil && l.quarantined
+	})
 	d.next = next
 	sleep := d.real.PlanEntries(next)
 	d.next = nil

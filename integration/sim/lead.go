@@ -143,10 +143,8 @@ func (n *node) submit(p replica.Proposal, done func(fsm.Result, error)) {
 			return
 		}
 		n.c.checks.acknowledged(n, shard, cmd, r, err)
-		// The dispatcher also passes on the completions of workers, which do not know of a quarantine.
-		quarantined := cmd.Completions != nil && r.Refusal != nil && r.Refusal.Message == fsm.QuarantineRefusal().Message
-		if err == nil && r.Refusal != nil && !isSealed(r) && !quarantined && cmd.SetZoneVersion == nil {
-			n.c.fail("shard %d: %s of its leader refused: %s", shard, n.name, r.Refusal.Message)
+		if err == nil && r.Refusal != nil && !isSealed(r) && cmd.SetZoneVersion == nil {
+			n.c.fail("shard %d: %s had its command %v refused: %s", shard, n.name, cmd, r.Refusal.Message)
 		}
 		done(r, err)
 	}

@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -57,4 +58,26 @@ func TestAReadAtAFollowerDoesNotWaitForAHeartbeat(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestALeaderSyncsOnceIfItsFollowersAreFaster(t *testing.T) {
+	c := newTrio(t, 0)
+	leader, isDone := c.cores[0], false
+	before := leader.Counters().Syncs
+	leader.Propose(Proposal{Shard: 1, Command: createDueJob("a"), Done: func(_ fsm.Result, err error) { isDone = err == nil }})
+	slow, err := leader.Turn(c.stamp)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, f := range slow.Frames {
+		c.pass(f)
+	}
+	if c.run(); isDone {
+		t.Fatal("the entry was applied before the leader's sync")
+	}
+	leader.SyncDone(slow.Seq)
+	c.run()
+	if syncs := leader.Counters().Syncs - before; syncs != 1 || !isDone {
+		t.Errorf("%d syncs, want 1; done: %v", syncs, isDone)
+	}
 }

@@ -279,6 +279,7 @@ func (r *replica) committed() {
 
 // handle processes one raft.Ready.
 func (c *Core) handle(r *replica, rd raft.Ready, w *write) error {
+	term := r.hard.term
 	if !raft.IsEmptyHardState(rd.HardState) {
 		c.noteHardState(r, rd, w.batch)
 	}
@@ -293,7 +294,9 @@ func (c *Core) handle(r *replica, rd raft.Ready, w *write) error {
 				c.beginInstall(r, m, w)
 				continue
 			}
-			c.appendLog(r, m, w)
+			if r.hard.term != term || !repeatsAppend(m) {
+				c.appendLog(r, m, w)
+			}
 		case raft.LocalApplyThread:
 			r.backlog.add(m.Entries)
 			if err := c.applyWaiting(r, w); err != nil {
@@ -317,6 +320,12 @@ func (c *Core) handle(r *replica, rd raft.Ready, w *write) error {
 		r.reads.learn(rs, c.nonce)
 	}
 	return nil
+}
+
+// repeatsAppend reports whether m only asks again to be notified of an append whose sync is pending. Raft does that when followers
+// commit an entry before the leader's own sync ends. Within one term the first notification is enough, which saves a sync.
+func repeatsAppend(m *raftpb.Message) bool {
+	return len(m.Entries) == 0 && len(m.Responses) == 1 && m.Responses[0].GetType() == raftpb.MsgStorageAppendResp
 }
 
 // noteHardState writes the hard state if the term or vote changed. A new commit index alone is not written, because it

@@ -13,7 +13,7 @@ import (
 
 func autoSplitCommand() *cmd.Command {
 	return &cmd.Command{
-		Name: "auto-split", Usage: "Show whether shards split automatically, or turn that on or off", ArgsUsage: "[on|off]",
+		Name: "auto-split", Usage: "Show whether shards split automatically, or turn that on or off", ArgsUsage: "[STATE]",
 		Description: "A shard is split when it exceeds a threshold, and a cluster of more than three nodes grows to two shards per\n" +
 			"node. Splits cannot be undone. A flag that is left out keeps its value. After a cancelled or failed split,\n" +
 			"automatic splits pause for an hour or more; 'on' resumes them. 'off' does not cancel a running split.",
@@ -37,7 +37,7 @@ func autoSplit(ctx context.Context, c *cmd.Call) error {
 	case state == "on" || state == "off":
 		return updateAutoSplit(ctx, c, state == "on")
 	case c.Args().Present():
-		return c.Usagef("the argument is %q; give on or off", state)
+		return c.Usagef("STATE is %q; give on or off", state)
 	case c.IsSet("max-jobs") || c.IsSet("max-bytes") || c.IsSet("loosen-key-limits"):
 		return c.Usagef("give on or off to change a setting")
 	}

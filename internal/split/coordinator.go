@@ -229,7 +229,11 @@ func awaitCopies(o *Observation, r *control.SplitRecord) *storagev1.Command {
 		case report.GetMapVersion() != o.Map.Version():
 			r.CopiedPercent, r.Message = min(r.CopiedPercent, o.Record.CopiedPercent), "waiting for node "+o.store(store).Name
 		case copyOf(report, r) < clusterv1.CopyState_COPY_STATE_COMPLETE:
-			r.CopiedPercent = min(r.CopiedPercent, int(min(99, 100*report.CopyBytes/max(report.ShardBytes, 1))))
+			percent := int(100 * report.CopyBytes / max(report.ShardBytes, 1))
+			if o.Record.CopiedPercent < 100 { // compactions shrink a copy that is still growing
+				percent = max(percent, o.Record.CopiedPercent)
+			}
+			r.CopiedPercent = min(r.CopiedPercent, percent, 99)
 		}
 	}
 	if !begun {

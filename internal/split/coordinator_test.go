@@ -122,6 +122,18 @@ func TestASplitGivesUpBeforeTheSeal(t *testing.T) {
 	}
 }
 
+func TestProgressDoesNotFallWhenACopyIsCompacted(t *testing.T) {
+	f := begun(t)
+	for _, step := range []struct{ size, want int }{{60, 60}, {50, 60}, {70, 70}, {120, 99}} {
+		for _, r := range f.Reports {
+			r.ShardBytes, r.CopyBytes = 100, uint64(step.size)
+		}
+		if f.step(backend.SplitCopying); f.Record.CopiedPercent != step.want {
+			t.Errorf("%d of 100 bytes count as %d %%, want %d %%", step.size, f.Record.CopiedPercent, step.want)
+		}
+	}
+}
+
 func TestADrainCancelsASplitWithoutFailingIt(t *testing.T) {
 	f := begun(t)
 	f.Placement.Stores[2].State = control.StoreDraining

@@ -15,7 +15,7 @@ func TestAutoSplitChangesOnlyTheGivenSettings(t *testing.T) {
 	s := startReal(t)
 	s.wantLine("cluster auto-split", exit.OK, `auto-split +off\nmax jobs +5000000\nmax bytes +8.*GiB\nloosen key limits +false`)
 	s.must(words("cluster auto-split on --max-jobs 1000 --max-bytes 1MiB --loosen-key-limits")...)
-	s.wantLine("audit list -o json", exit.OK, `(?s)UpdateAutoSplit.*loosen_key_limits: *true`)
+	s.wantLine("audit list -o json", exit.OK, `(?s)UpdateAutoSplit.*"enabled=true max_jobs=1000 max_bytes=1048576 loosen_key_limits=true"`)
 	for args, message := range map[string]string{"yes": "give on or off", "--max-jobs 2000": "give on or off", "off --max-bytes much": "--max-bytes"} {
 		s.wantLine("cluster auto-split "+args, exit.Usage, message)
 	}
@@ -24,6 +24,7 @@ func TestAutoSplitChangesOnlyTheGivenSettings(t *testing.T) {
 	s.wantLine("cluster status", exit.OK, `auto-split +on\n`)
 	s.wantLine("cluster auto-split off", exit.OK, `auto-split +off\nmax jobs +1000\nmax bytes +1.*MiB\nloosen key limits +true`)
 	s.wantLine("cluster auto-split on --loosen-key-limits=false", exit.OK, `loosen key limits +false`)
+	s.wantLine("audit list -o json", exit.OK, `"enabled=true loosen_key_limits=false"`)
 	s.wantLine("cluster auto-split -o json", exit.OK, `(?s)"enabled": +true.*"maxJobs": +"1000"`)
 }
 

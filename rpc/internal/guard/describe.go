@@ -3,6 +3,7 @@ package guard
 import (
 	"cmp"
 	"fmt"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -66,13 +67,26 @@ func describeRequest(s *scope, req proto.Message) {
 	case *v1.SplitShardRequest:
 		s.detail, s.skipAudit = fmt.Sprintf("loosen_key_limits=%t", r.LoosenKeyLimits), r.DryRun
 	case *v1.UpdateAutoSplitRequest:
-		s.detail = r.String()
+		s.detail = describeSetFields(r)
 	case *v1.ReleaseQuarantineRequest:
 		s.detail = "mode=" + cmp.Or(r.Mode, v1.ReleaseMode_RELEASE_MODE_DEAD_LETTERS).String()
 		if r.Until != nil {
 			s.detail += " until=" + r.Until.AsTime().Format(time.RFC3339Nano)
 		}
 	}
+}
+
+// describeSetFields lists the scalar fields that a request sets, as name=value. Protobuf's own text format varies between builds.
+func describeSetFields(req proto.Message) string {
+	var parts []string
+	m := req.ProtoReflect()
+	fields := m.Descriptor().Fields()
+	for i := range fields.Len() {
+		if f := fields.Get(i); m.Has(f) {
+			parts = append(parts, fmt.Sprintf("%s=%v", f.Name(), m.Get(f)))
+		}
+	}
+	return strings.Join(parts, " ")
 }
 
 func describeCondition(b *v1.Binding) string {

@@ -20,7 +20,7 @@ func TestSplitShowsItsPlanThenSplitsOnce(t *testing.T) {
 	}
 	s.must("cluster", "verify")
 	const children = `new shards +5 \(slots 1024-1535\), 6 \(slots 1536-2047\)\nmap version +2\n`
-	s.wantLine("cluster split 2 --dry-run", exit.OK, `split +planned\n`+children+`disk space +about`)
+	s.wantLine("cluster split 2 --dry-run", exit.OK, `split +planned\n`+children+`disk space +(a little|about [1-9])`)
 	s.wantLine("cluster status --shards", exit.OK, `(?s)map version +1\n.*\n2 [^\n]* 1024-2047`)
 	if records := s.must("audit", "list"); strings.Contains(records, "SplitShard") {
 		t.Errorf("the dry run was audited:\n%s", records)

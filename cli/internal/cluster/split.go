@@ -151,7 +151,11 @@ func splitRows(s *carillonv1.Split) [][]string {
 	}
 	rows = append(rows, []string{"new shards", strings.Join(children, ", ")}, []string{"map version", fmt.Sprint(s.GetMapVersion())})
 	if s.GetPhase() == splitPlanned {
-		rows = append(rows, []string{"disk space", "about " + cell.Size(s.CopyBytes) + " more on each replica, until the split ends"})
+		size := "about " + cell.Size(s.CopyBytes)
+		if s.CopyBytes == 0 { // the estimate leaves out rows that have not been flushed yet
+			size = "a little"
+		}
+		rows = append(rows, []string{"disk space", size + " more on each replica, until the split ends"})
 	}
 	if s.GetVerifiedReplicas() > 0 {
 		rows = append(rows, []string{"verified", fmt.Sprintf("on %d of %d replicas", s.VerifiedReplicas, s.Replicas)})

@@ -54,6 +54,8 @@ const (
 	maxUnflushedMemTables = 3
 	bloomBitsPerKey       = 10
 	maxOpenFiles          = 1000
+	// tableBlockBytes is twice the default. Larger blocks make compactions cheaper and uncached reads of single rows more expensive.
+	tableBlockBytes = 8 << 10
 	// A compaction starts at l0Start/2 sublevels. Each one rewrites the level below,
 	// and the later it runs, the more rows have been deleted. Writes stall at l0Stop.
 	// Pressure rises from l0PressureStart to l0Full, where node/replica accepts no more new
@@ -148,9 +150,11 @@ func (o *Options) pebbleOptions(p *Pebble) *pebble.Options {
 	}
 	settings.TargetFileSizes[0] = int64(p.volume.Scale(l0TableBytes))
 	settings.Experimental.TombstoneDenseCompactionThreshold = denseTombstones
-	settings.ApplyCompressionSettings(func() pebble.DBCompressionSettings { return pebble.DBCompressionBalanced })
+	// The other presets use zstd, for which a build without cgo creates a new decoder for every block.
+	settings.ApplyCompressionSettings(func() pebble.DBCompressionSettings { return pebble.DBCompressionFastest })
 	for i := range settings.Levels {
 		settings.Levels[i].FilterPolicy = bloom.FilterPolicy(bloomBitsPerKey)
+		settings.Levels[i].BlockSize = tableBlockBytes
 	}
 	settings.AddEventListener(o.listener(p))
 	return settings

@@ -92,9 +92,12 @@ func (p *Pebble) open(options Options) (err error) {
 	if err := p.openImports(p.dir, settings); err != nil {
 		return fmt.Errorf("remove leftover import files: %w", err)
 	}
+	boundaries := &tableBoundaries{}
+	boundaries.install(settings)
 	if p.db, err = pebble.Open(p.dir, settings); err != nil {
 		return oneLine{err}
 	}
+	boundaries.db.Store(p.db)
 	// The flush gives this run a manifest of its own for the tracker. It also ends a new database's first log, which Pebble
 	// writes without the synced offsets that reveal damage.
 	if err = p.flush(); err == nil {

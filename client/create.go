@@ -8,7 +8,6 @@ import (
 
 	"connectrpc.com/connect"
 	"go.opentelemetry.io/otel/trace"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/internal/callspec"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -50,11 +49,12 @@ func WithIdempotencyKey(key string) CreateOption {
 func (c *Client) CreateJob(
 	ctx context.Context, job *JobSpec, opts ...CreateOption,
 ) (*carillonv1.JobReceipt, error) {
-	req := &carillonv1.CreateJobRequest{Job: traced(ctx, job)}
+	req := &carillonv1.CreateJobRequest{Job: job}
 	for _, opt := range opts {
 		opt(req)
 	}
-	req.IdempotencyKey = keyOr(req.GetIdempotencyKey())
+	ensureKey(req)
+	req = outgoing(ctx, req)
 	if !c.options.merge {
 		return c.createOne(ctx, standard, req)
 	}
@@ -242,7 +242,7 @@ type CreateResult struct {
 // A request that a proxy refuses as too large is split.
 //
 // Unless req has a request id, items without an idempotency key are given a random one
-// in place, so that the same req can safely be sent again. Items that fail
+// in place, so that the same req can safely be passed to this method again. Items that fail
 // individually with [ErrOverloaded] or [ErrUnavailable] are not retried; that is up to
 // the caller.
 func (c *Client) BatchCreateJobs(ctx context.Context, req *carillonv1.BatchCreateJobsRequest) ([]CreateResult, error) {
@@ -251,13 +251,9 @@ func (c *Client) BatchCreateJobs(ctx context.Context, req *carillonv1.BatchCreat
 		// With a request id, the server identifies a keyless item by that id and its
 		// index.
 		if req.GetRequestId() == "" {
-			item.IdempotencyKey = keyOr(item.GetIdempotencyKey())
+			ensureKey(item)
 		}
-		items[i] = item
-		if job := traced(ctx, item.GetJob()); job != item.GetJob() {
-			items[i] = proto.CloneOf(item)
-			items[i].Job = job
-		}
+		items[i] = outgoing(ctx, item)
 	}
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()

@@ -24,8 +24,8 @@ type (
 
 // Job describes a job for [Client.Create]. Fields left at zero take the server's defaults.
 type Job struct {
-	// ID identifies the job within its tenant. If empty, it is derived from the
-	// idempotency key.
+	// ID identifies the job within its tenant. If empty, it is derived from
+	// IdempotencyKey, or generated if that is empty too.
 	ID string
 	// Tenant owns the job, and Queue is where workers claim its executions. Both
 	// default to "default".

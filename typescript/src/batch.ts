@@ -31,15 +31,6 @@ export function itemErrors(response: Message): ItemError[] {
   return resultsOf(response).flatMap((item) => ("result" in item ? item.result.case === "error" && item.result.value : item.error) || []);
 }
 
-/** Gives the jobs of a batch without a request id their own keys, so that their identity does not depend on their position. */
-export function withItemKeys<M extends Message>(request: M, newKey: () => string): M {
-  if (!isMessage(request, jobs.BatchCreateJobsRequestSchema) || request.requestId) {
-    return request;
-  }
-  const key = newKey();
-  return { ...request, items: request.items.map((item, i) => ({ ...item, idempotencyKey: item.idempotencyKey || `${key}-${i}` })) };
-}
-
 /**
  * Sends a request. If it is a batch that a proxy refuses as too large, it is sent in parts, and an item that is too large by itself
  * gets the error as its result. If a part fails in another way, the whole call does.

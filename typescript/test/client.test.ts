@@ -172,6 +172,33 @@ test("a call is repeated under one identity", async () => {
   assert.deepEqual(Object.keys(request), ["job"], "the caller's message is as it was");
 });
 
+test("a job without an id or a key gets a time-ordered id, which retries keep", async () => {
+  const sent: string[] = [];
+  const transport = createRouterTransport(({ service }) => {
+    service(JobService, {
+      createJob: ({ job }) => {
+        if (sent.push(job!.id) === 1) {
+          throw unavailable(false);
+        }
+        return {};
+      },
+      batchCreateJobs: ({ items }) => {
+        sent.push(...items.map(({ job }) => job!.id));
+        return {};
+      },
+    });
+  });
+  const { jobs } = new Carillon([transport]);
+  const job = {};
+  await jobs.createJob({ job });
+  await jobs.batchCreateJobs({ items: [{ job }, { job }, { job, idempotencyKey: "k" }, { job: { id: "mine" } }] });
+  await jobs.batchCreateJobs({ items: [{ job }], requestId: "r" });
+  const [first = "", retry, second = "", third = "", ...others] = sent;
+  assert.match(first, /^[0-9A-Za-z]{20}$/);
+  assert.ok(first === retry && first < second && second < third, `ids ${sent}`);
+  assert.deepEqual(others, ["", "mine", ""]);
+});
+
 test("a call without identity is repeated only if nothing was done", async () => {
   const calls: string[] = [];
   assert.equal((await failure(new Carillon([flaky(1, false, calls)]).queues.deleteQueue({}))).code, Code.Unavailable);

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/carillon-scheduler/carillon/internal/idhash"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -48,11 +49,16 @@ type marshaler interface {
 	MarshalToSizedBufferVT([]byte) (int, error)
 }
 
+// hashBuffers saves an allocation for each request of ordinary size.
+var hashBuffers = sync.Pool{New: func() any { return new([1024]byte) }}
+
 // HashOf returns the 16-byte hash that distinguishes a retry from a different request with the same identity. It covers the
 // validated request with defaults filled in, so an explicit default equals an omitted one.
 func HashOf(domain string, m marshaler) []byte {
 	prefix, size := "carillon/"+domain+"/1\x00", m.SizeVT()
-	b := append(make([]byte, 0, len(prefix)+size), prefix...)[:len(prefix)+size]
+	buf := hashBuffers.Get().(*[1024]byte)
+	defer hashBuffers.Put(buf)
+	b := slices.Grow(append(buf[:0], prefix...), size)[:len(prefix)+size]
 	if _, err := m.MarshalToSizedBufferVT(b[len(prefix):]); err != nil {
 		panic("marshal own message: " + err.Error())
 	}
@@ -88,7 +94,8 @@ const KeyInID = 1
 
 // HashKey is the hash of an idempotency key that came with an id: never 0, never KeyInID.
 func HashKey(key string) uint64 {
-	sum := sha256.Sum256(idhash.AppendPart([]byte("carillon/create-key/1"), key))
+	var buf [256]byte
+	sum := sha256.Sum256(idhash.AppendPart(append(buf[:0], "carillon/create-key/1"...), key))
 	return binary.BigEndian.Uint64(sum[:8]) | 2
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/jobid"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -260,7 +261,7 @@ func (s *Service) createOf(
 }
 
 // identify sets the hashes and the job id of a create: the given id, one derived from the idempotency key, one derived from the
-// batch's request id and the item's index, or else a random one. With tagID, the id begins with the fairness key's tag.
+// batch's request id and the item's index, or else a new one. With tagID, the id begins with the fairness key's tag.
 func identify(create *storagev1.CreateJob, key, requestID string, index int, tagID bool) {
 	keyHash := uint64(0)
 	switch {
@@ -274,7 +275,7 @@ func identify(create *storagev1.CreateJob, key, requestID string, index int, tag
 	case requestID != "":
 		create.JobId, keyHash = ident.JobIDFromBatch(create.Tenant, requestID, index), ident.KeyInID
 	default:
-		create.JobId = ident.New()
+		create.JobId = jobid.New()
 	}
 	if tagID {
 		create.JobId = ident.WithTag(create.JobId, create.Template.FairnessKey)

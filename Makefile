@@ -135,8 +135,9 @@ fuzz: ## Run each fuzz test for FUZZTIME (30s)
 bench: build ## Run the one-node benchmarks and print their figures (about an hour)
 	./carillon bench all
 
-scale: build ## Grow one node to 1, 10 and 100 million jobs and measure each size (about two hours, and 45 GB in TMPDIR)
-	./carillon bench scale
+SCALE_DIR ?= carillon-scale
+scale: build ## Grow one node to 1, 10 and 100 million jobs and measure each size (45 GB in SCALE_DIR; run it again to resume)
+	./carillon bench scale --dir '$(SCALE_DIR)'
 
 soak: build ## Run recurring jobs for an hour while their history expires every minute
 	./carillon bench soak

@@ -27,7 +27,7 @@ type Config struct {
 	Workload string
 	// Nodes is the number of nodes to start: 1, or 3 to 9 for a cluster. With Target, the existing nodes are counted instead.
 	Nodes int
-	// Shards is the number of shards for the servers that are started. Zero selects the server's default.
+	// Shards is the number of shards for the servers that are started. Zero selects the server's default or, in scale, enough for N.
 	Shards int
 	// N is the number of jobs, from 1 to MaxN. With All, it caps the number of jobs in each workload.
 	N int
@@ -45,6 +45,12 @@ type Config struct {
 	GoWorker bool
 	// Keys is the number of fairness keys over which each tenant's jobs are randomly distributed. Zero means no keys.
 	Keys int
+	// Dir is where scale keeps its store and its progress. A run with the same settings continues where the last one stopped. The
+	// default is a temporary directory.
+	Dir string
+	// HashedIDs gives the jobs of scale ids that are derived from their idempotency keys, as in the other workloads. The default is
+	// time-ordered ids, like those that the clients generate.
+	HashedIDs bool
 	// Target is the URL of a running server, or the comma-separated URLs of a cluster's nodes. If it is empty, Run starts and
 	// stops its own server.
 	Target string
@@ -108,8 +114,8 @@ func (c *Config) Validate() error {
 	if c.Target != "" && c.Shards != 0 {
 		return fmt.Errorf("shards: cannot be set for an existing server (--target)")
 	}
-	if c.Workload == scaleWorkload && (c.Nodes > 1 || c.Secure) {
-		return fmt.Errorf("workload: %s measures one node and cannot be combined with --nodes or --secure", scaleWorkload)
+	if err := c.validateScale(); err != nil {
+		return err
 	}
 	if c.Target != "" && (c.Workload == "store" || c.Workload == scaleWorkload || c.Workload == All) {
 		return fmt.Errorf("target: cannot be used with %s, which kills and restarts its own server", c.Workload)
@@ -305,6 +311,9 @@ func settings(c *Config) map[string]string {
 	}
 	if c.GoWorker {
 		s["go-worker"] = "true"
+	}
+	if c.HashedIDs {
+		s["hashed-ids"] = "true"
 	}
 	if c.Secure {
 		s["secure"] = "true"

@@ -19,16 +19,19 @@ import (
 
 // fleet manages the server processes under test: a single node, or a cluster on this machine.
 type fleet struct {
-	dir   string
-	nodes []*server
+	dir string
+	// temporary is set if close removes dir.
+	temporary bool
+	nodes     []*server
 	// scheme, tls and adminToken say how to call the nodes. secure changes them.
 	scheme     string
 	tls        *tls.Config
 	adminToken string
 }
 
-// newFleet prepares n nodes, which close removes. An empty binary selects this executable, and 0 shards the server's default.
-func newFleet(binary string, n, shards int) (*fleet, error) {
+// newFleet prepares n nodes. An empty binary selects this executable, an empty dir a temporary directory, and
+// 0 shards the server's default.
+func newFleet(binary, dir string, n, shards int) (f *fleet, err error) {
 	if binary == "" {
 		self, err := os.Executable()
 		if err != nil {
@@ -36,15 +39,20 @@ func newFleet(binary string, n, shards int) (*fleet, error) {
 		}
 		binary = self
 	}
-	dir, err := os.MkdirTemp("", "carillon-bench-")
+	temporary := dir == ""
+	if temporary {
+		dir, err = os.MkdirTemp("", "carillon-bench-")
+	} else {
+		err = os.MkdirAll(dir, 0o700)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("create data directory: %w", err)
 	}
-	f := &fleet{dir: dir, scheme: "http"}
+	f = &fleet{dir: dir, temporary: temporary, scheme: "http"}
 	if n == 1 {
 		f.nodes = []*server{{binary: binary, dir: filepath.Join(dir, "data"), addr: "127.0.0.1:0", output: &tail{}}}
 	} else if err := f.cluster(binary, n); err != nil {
-		return nil, errors.Join(err, os.RemoveAll(dir))
+		return nil, errors.Join(err, f.close())
 	}
 	if shards != 0 {
 		for _, s := range f.nodes {
@@ -116,11 +124,14 @@ func (f *fleet) restart(ctx context.Context) error {
 	return group.Wait()
 }
 
-// close shuts the servers down gracefully and removes their data.
+// close shuts the servers down gracefully and removes a temporary directory.
 func (f *fleet) close() error {
 	group := new(errgroup.Group)
 	for _, s := range f.nodes {
 		group.Go(s.stop)
+	}
+	if !f.temporary {
+		return group.Wait()
 	}
 	return errors.Join(group.Wait(), os.RemoveAll(f.dir))
 }

@@ -26,10 +26,13 @@ func (s *session) verify(ctx context.Context, r *Result) error {
 }
 
 // backUp records the duration and size of a backup without a rate limit, and compares its number of jobs with the acknowledged
-// ones. It removes the backup again.
-func (s *session) backUp(ctx context.Context, r *Result) (err error) {
+// ones, which it may exceed by uncounted. It removes the backup again.
+func (s *session) backUp(ctx context.Context, r *Result, uncounted int) (err error) {
 	s.log.Info("taking a backup")
 	dir := filepath.Join(s.fleet.dir, "backup")
+	if err := os.RemoveAll(dir); err != nil { // left by a run that was killed
+		return err
+	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	start := time.Now()
 	out, err := s.fleet.command(ctx, "backup", "create", "--to", dir, "--rate", "0", "-o", "json")
@@ -42,9 +45,9 @@ func (s *session) backUp(ctx context.Context, r *Result) (err error) {
 		return fmt.Errorf("read the output of backup create: %w", err)
 	}
 	r.BackupBytesPerJob = ratio(float64(backup.Bytes), float64(backup.Jobs))
-	if want, _ := s.print.read(); backup.Jobs != want {
+	if want, _ := s.print.read(); backup.Jobs < want || backup.Jobs > want+uncounted {
 		r.judge(tally{
-			lost: max(0, want-backup.Jobs), duplicates: max(0, backup.Jobs-want),
+			lost: max(0, want-backup.Jobs), duplicates: max(0, backup.Jobs-want-uncounted),
 			examples: []string{fmt.Sprintf("the backup has %d jobs, but %d were acknowledged", backup.Jobs, want)},
 		})
 	}

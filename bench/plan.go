@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/carillon-scheduler/carillon/internal/jobid"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -37,6 +38,8 @@ type plan struct {
 	fairnessKeys int
 	// retention is how long the jobs' history is kept, or 0 for the server's default.
 	retention time.Duration
+	// firstIDMicros is the time in the first job's id. If it is 0, the server derives the ids from the idempotency keys.
+	firstIDMicros int64
 }
 
 // newPlan returns a plan of n jobs. queuePrefix keeps this run's queues separate from others on the server.
@@ -189,6 +192,9 @@ func (p *plan) fill(req *carillonv1.CreateJobRequest, i int) {
 		}
 	}
 	req.IdempotencyKey = p.key(i)
+	if p.firstIDMicros != 0 {
+		req.Job.Id = jobid.Format(p.firstIDMicros+int64(i), mix(^p.seed^uint64(i)))
+	}
 	req.Job.Tenant = p.tenant(i)
 	req.Job.Queue = p.queue(i)
 	p.payload(req.Job.Payload, i)

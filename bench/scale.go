@@ -2,6 +2,7 @@ package bench
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
 	"time"
@@ -17,7 +18,35 @@ const (
 	// rule in docs/capacity.md.
 	scaleCacheBytesPerJob = 4
 	minScaleCacheBytes    = 64 << 20
+	// scaleAhead is when the first stored job is due. A run can be resumed until then.
+	scaleAhead = 365 * 24 * time.Hour
+	// scaleJobsPerShard is the size above which a server splits a shard by default.
+	scaleJobsPerShard = 5_000_000
 )
+
+func (c *Config) validateScale() error {
+	switch isScale := c.Workload == scaleWorkload; {
+	case isScale && (c.Nodes > 1 || c.Secure):
+		return fmt.Errorf("workload: %s measures one node and cannot be combined with --nodes or --secure", scaleWorkload)
+	case !isScale && c.Dir != "":
+		return fmt.Errorf("dir: applies only to %s", scaleWorkload)
+	case !isScale && c.HashedIDs:
+		return fmt.Errorf("hashed-ids: applies only to %s", scaleWorkload)
+	case c.Dir != "" && (c.Encrypt || c.Repeat > 1):
+		return errors.New("dir: cannot be combined with --encrypt or --repeat")
+	}
+	return nil
+}
+
+// scaleShards returns the number of shards that automatic splits produce for n jobs. The server has them from the start and does
+// not split, so that the sizes differ only in their jobs, and no measurement competes with the copying of a shard.
+func scaleShards(n int) int {
+	shards := 1
+	for shards*scaleJobsPerShard < n {
+		shards *= 2
+	}
+	return shards
+}
 
 // scaleServerArgs returns the server's flags, which are the same for all sizes. Background verification is off, because it would
 // disturb the measurements at arbitrary times. The verification that is measured may use a whole core.
@@ -37,60 +66,106 @@ func scaleSizes(n int) (sizes []int) {
 }
 
 // runScale grows one store to a hundredth, a tenth and all of the session's jobs, and returns a result for each size.
-func runScale(ctx context.Context, s *session) ([]Result, error) {
-	empty, err := diskBytes(s.fleet.dir)
-	if err != nil {
-		return nil, err
-	}
-	g := &growingStore{session: s, emptyBytes: empty, nextDue: time.Now().Add(storeAhead)}
-	var results []Result
-	for _, size := range scaleSizes(s.n) {
-		r := s.result(size)
-		for _, measure := range []func(context.Context, *Result) error{g.grow, g.footprint, g.lateness, s.crash, s.verify, s.backUp} {
-			if err := measure(ctx, &r); err != nil {
-				return nil, fmt.Errorf("at %d jobs: %w", size, err)
-			}
-		}
-		// The largest size takes hours, so the smaller ones are logged as soon as they are known.
-		line, err := r.line()
-		if err != nil {
+func runScale(ctx context.Context, s *session) (_ []Result, err error) {
+	g := &growingStore{session: s, scaleProgress: s.progress, earlierProbes: s.progress.Probes}
+	if g.EmptyBytes == 0 {
+		if g.EmptyBytes, err = diskBytes(s.fleet.dir); err != nil {
 			return nil, err
 		}
-		s.log.Info("measured a size", "result", string(line[:len(line)-1]))
-		results = append(results, r)
 	}
-	return results, nil
+	s.print.count = g.Pending
+	s.queuePrefix = newQueuePrefix() // an interrupted run may have left due jobs
+	steps := []func(context.Context, *Result) error{g.grow, g.footprint, g.lateness, g.crash, s.verify, g.backUp}
+	for g.Steps < len(g.Results)*len(steps) {
+		r := &g.Results[g.Steps/len(steps)]
+		if err := steps[g.Steps%len(steps)](ctx, r); err != nil {
+			return nil, fmt.Errorf("at %d jobs: %w", r.N, err)
+		}
+		g.Steps++
+		if err := g.save(s.fleet.dir); err != nil {
+			return nil, err
+		}
+		if g.Steps%len(steps) == 0 { // the largest size takes long, so the smaller ones are logged as soon as they are known
+			line, err := r.line()
+			if err != nil {
+				return nil, err
+			}
+			s.log.Info("measured a size", "result", string(line[:len(line)-1]))
+		}
+	}
+	return g.Results, nil
 }
 
-// growingStore is the state of a scale run.
+// growingStore has the steps of a scale run. Each can be repeated after an interruption.
 type growingStore struct {
 	session *session
-	// emptyBytes is the disk use before the first job.
-	emptyBytes int64
-	// pending counts the jobs that are due after the run, and nextDue is when those of the next chunk begin.
-	pending int
-	nextDue time.Time
+	*scaleProgress
+	// earlierProbes bounds the probe jobs from before the run was resumed. Their number is unknown, because their creation may have
+	// been interrupted and their history may have expired.
+	earlierProbes int
 }
 
-// grow adds jobs until r.N are pending, and records the rate and cost of the last chunk.
+// grow adds jobs until r.N are pending, and records the rate and cost of the last chunk. An interrupted chunk consists partly of
+// retries, so another always follows it.
 func (g *growingStore) grow(ctx context.Context, r *Result) error {
 	s := g.session
-	for g.pending < r.N {
-		n := (r.N-g.pending-1)%scaleChunk + 1 // a partial chunk comes first, so that the measured one is whole
-		s.log.Info("creating jobs", "stored", g.pending, "of", r.N, "last_chunk", g.pending+n == r.N)
-		chunk := &creates{plan: s.plan(n, uniform(g.nextDue, scaleChunkSpan, n)), print: &s.print}
-		p, err := s.measure(ctx, func() error { return createBatches(ctx, s.producers, chunk) })
-		if err != nil {
+	for measured := false; !measured || g.Pending < r.N; {
+		if measured = g.Chunk == nil; measured {
+			g.Chunk = &chunk{N: min(r.N, scaleChunk), Seed: s.seed(), Began: time.Now()}
+			if g.Pending < r.N {
+				g.Chunk.N = (r.N-g.Pending-1)%scaleChunk + 1 // a partial chunk comes first, so that the last one is whole
+			}
+		}
+		if err := g.save(s.fleet.dir); err != nil {
 			return err
 		}
-		r.cost(p, n)
-		r.JobsPerSecond = perSecond(n, p.elapsed())
-		g.pending, g.nextDue = g.pending+n, g.nextDue.Add(scaleChunkSpan)
+		s.log.Info("creating jobs", "stored", g.Pending, "of", r.N)
+		if err := g.createChunk(ctx, r); err != nil {
+			return err
+		}
+		s.log.Info("created jobs", "jobs_per_s", value(r.JobsPerSecond), "server_cpu_us_per_job", value(r.ServerCPUMicrosPerJob))
 	}
+	peak, err := peakMemory(s.fleet.pids())
+	r.ServerPeakRSSMB = megabytes(peak)
+	return err
+}
+
+// createChunk creates g.Chunk, and records its rate and cost.
+func (g *growingStore) createChunk(ctx context.Context, r *Result) error {
+	s, n := g.session, g.Chunk.N
+	jobs := newPlan(g.Chunk.Seed, n, "", uniform(g.NextDue, scaleChunkSpan, n))
+	jobs.fairnessKeys = s.keys
+	if !s.hashedIDs {
+		jobs.firstIDMicros = g.Chunk.Began.UnixMicro()
+	}
+	p, err := s.measure(ctx, func() error { return createBatches(ctx, s.producers, &creates{plan: jobs, print: &s.print}) })
+	if err != nil {
+		return err
+	}
+	r.cost(p, n)
+	r.JobsPerSecond = perSecond(n, p.elapsed())
+	g.Pending, g.NextDue, g.Chunk = g.Pending+n, g.NextDue.Add(scaleChunkSpan), nil
 	return nil
 }
 
-// footprint records the server's peak memory since its last start, and its memory and disk use at rest.
+// addProbes records that n jobs are about to be created beside the pending ones.
+func (g *growingStore) addProbes(n int) error {
+	g.Probes += n
+	return g.save(g.session.fleet.dir)
+}
+
+func (g *growingStore) crash(ctx context.Context, r *Result) error {
+	if err := g.addProbes(firingJobs); err != nil {
+		return err
+	}
+	return g.session.crash(ctx, r)
+}
+
+func (g *growingStore) backUp(ctx context.Context, r *Result) error {
+	return g.session.backUp(ctx, r, g.earlierProbes)
+}
+
+// footprint records the server's memory and disk use at rest.
 func (g *growingStore) footprint(ctx context.Context, r *Result) error {
 	s := g.session
 	s.log.Info("waiting for compactions to settle")
@@ -98,16 +173,18 @@ func (g *growingStore) footprint(ctx context.Context, r *Result) error {
 	if err != nil {
 		return err
 	}
-	peak, err := peakMemory(s.fleet.pids())
-	r.DiskBytesPerJob = ratio(float64(disk-g.emptyBytes), float64(r.N))
-	r.ServerRSSMB, r.ServerPeakRSSMB = megabytes(memory), megabytes(peak)
-	return err
+	r.DiskBytesPerJob = ratio(float64(disk-g.EmptyBytes), float64(g.Pending))
+	r.ServerRSSMB = megabytes(memory)
+	return nil
 }
 
 // lateness runs further jobs at the session's rate, and records their lateness and the checks of their delivery.
 func (g *growingStore) lateness(ctx context.Context, r *Result) error {
 	s := g.session
 	n := max(1, int(float64(s.rate)*s.span.Seconds()))
+	if err := g.addProbes(n); err != nil {
+		return err
+	}
 	// Intake varies more in a large store than after a warm-up, so only half of the measured rate is counted on.
 	start := s.foresee(n, value(r.JobsPerSecond)/2)
 	l, due := newLedger(s.plan(n, uniform(start, s.span, n)), n), s.result(n)

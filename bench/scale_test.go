@@ -1,7 +1,10 @@
 package bench
 
 import (
+	"os"
+	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -14,6 +17,33 @@ func TestScaleMeasuresAHundredthATenthAndAll(t *testing.T) {
 	} {
 		if got := scaleSizes(n); !slices.Equal(got, want) {
 			t.Errorf("sizes on the way to %d: %v, want %v", n, got, want)
+		}
+	}
+}
+
+func TestScaleStartsWithTheShardsThatSplitsWouldProduce(t *testing.T) {
+	for n, want := range map[int]int{1: 1, 5_000_000: 1, 5_000_001: 2, 100_000_000: 32, MaxN: 256} {
+		if got := scaleShards(n); got != want {
+			t.Errorf("%d jobs: %d shards, want %d", n, got, want)
+		}
+	}
+}
+
+func TestScaleRefusesAndKeepsADirectoryThatIsNotOfItsRun(t *testing.T) {
+	for _, c := range []struct{ file, content, want string }{
+		{"FORMAT", "1", "is not empty"},
+		{progressFile, "{", "read " + progressFile},
+		{progressFile, `{"flags": "--n 7"}`, "holds a run with --n 7"},
+	} {
+		dir := t.TempDir()
+		if err := os.WriteFile(filepath.Join(dir, c.file), []byte(c.content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := measure(t, Config{Workload: "scale", N: 9, Dir: dir}); err == nil || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("got %v, want %q", err, c.want)
+		}
+		if entries, err := os.ReadDir(dir); len(entries) != 1 {
+			t.Errorf("the directory now has %v (%v)", entries, err)
 		}
 	}
 }

@@ -57,6 +57,11 @@ type session struct {
 	interval time.Duration
 	cron     bool
 	goWorker bool
+	// shards is 0 for the server's default.
+	shards int
+	// hashedIDs and progress belong to the scale workload.
+	hashedIDs bool
+	progress  *scaleProgress
 	// claimMax is how many executions each claim asks for.
 	claimMax  int
 	fleet     *fleet // nil with a target
@@ -77,10 +82,15 @@ func runOnce(ctx context.Context, c Config, w *workload) (results []Result, err 
 	ctx, cancel := context.WithTimeout(ctx, s.limit())
 	defer cancel()
 	if c.Target == "" {
-		if s.fleet, err = newFleet(c.Binary, max(1, c.Nodes), c.Shards); err != nil {
+		if s.fleet, err = newFleet(c.Binary, c.Dir, max(1, c.Nodes), s.shards); err != nil {
 			return nil, err
 		}
 		defer func() { err = errors.Join(err, s.fleet.close()) }()
+		if w.name == scaleWorkload { // before a server touches the directory
+			if s.progress, err = openProgress(s.fleet.dir, s); err != nil {
+				return nil, err
+			}
+		}
 		if w.serverArgs != nil {
 			for _, node := range s.fleet.nodes {
 				node.args = append(node.args, w.serverArgs(s)...)
@@ -95,7 +105,7 @@ func runOnce(ctx context.Context, c Config, w *workload) (results []Result, err 
 			return nil, fmt.Errorf("target: %w", err)
 		}
 		s.endpoints = sameForAll(target)
-		s.queuePrefix = "bench-" + strconv.FormatUint(rand.Uint64(), 36) + "-"
+		s.queuePrefix = newQueuePrefix()
 	}
 	s.connect()
 	defer s.disconnect()
@@ -106,6 +116,9 @@ func runOnce(ctx context.Context, c Config, w *workload) (results []Result, err 
 	}
 	return w.run(ctx, s)
 }
+
+// newQueuePrefix returns a prefix that keeps a session's queues apart from any others on the server.
+func newQueuePrefix() string { return "bench-" + strconv.FormatUint(rand.Uint64(), 36) + "-" }
 
 // startFleet starts the session's own servers with the security features that c selects.
 func (s *session) startFleet(ctx context.Context, c *Config) (err error) {
@@ -130,7 +143,8 @@ func (s *session) startFleet(ctx context.Context, c *Config) (err error) {
 // jobs.
 func newSession(c Config, w *workload) *session {
 	s := &session{log: c.Log, waits: defaultWaits, n: w.n, keys: c.Keys, rate: w.rate, span: w.span,
-		interval: cmp.Or(c.Interval, w.interval, recurringInterval), cron: c.Cron, goWorker: c.GoWorker, claimMax: claimMax}
+		interval: cmp.Or(c.Interval, w.interval, recurringInterval), cron: c.Cron, goWorker: c.GoWorker, claimMax: claimMax,
+		shards: c.Shards, hashedIDs: c.HashedIDs}
 	if c.waits != nil {
 		s.waits = *c.waits
 	}
@@ -149,6 +163,9 @@ func newSession(c Config, w *workload) *session {
 	}
 	if c.N != 0 && paced && c.For == 0 {
 		s.span = max(time.Second, time.Duration(float64(c.N)/float64(s.rate)*float64(time.Second)))
+	}
+	if w.name == scaleWorkload {
+		s.shards = cmp.Or(c.Shards, scaleShards(s.n))
 	}
 	s.blank = Result{Workload: w.name, Nodes: max(1, c.Nodes), Settings: settings(&c)}
 	return s

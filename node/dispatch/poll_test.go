@@ -209,7 +209,7 @@ func TestW11_RetryTakesOverWhenTheFirstCallWasCancelledInFlight(t *testing.T) {
 			}
 		})
 		w.create(job{id: "a", in: time.Second})
-		time.Sleep(time.Second - time.Millisecond)
+		time.Sleep(time.Second - 5*time.Millisecond)
 		w.held.Store(true)
 		time.Sleep(10 * time.Millisecond)
 		cancel()
@@ -238,7 +238,7 @@ func TestCallerThatVanishesGivesItsLeasesBackUncounted(t *testing.T) {
 			}
 		})
 		w.create(numbered(3, job{in: time.Second})...)
-		time.Sleep(time.Second - time.Millisecond)
+		time.Sleep(time.Second - 5*time.Millisecond)
 		w.held.Store(true)
 		time.Sleep(10 * time.Millisecond)
 		cancel()

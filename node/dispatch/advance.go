@@ -3,7 +3,13 @@ package dispatch
 import (
 	"cmp"
 	"slices"
+
+	"github.com/carillon-scheduler/carillon/fsm"
 )
+
+// firedPerLease is how many overdue timers a round fires for each execution that it leases, if that is more than one command can fire.
+// Firing must outpace workers that take whole rounds, or later timers would wait for the entire backlog.
+const firedPerLease = 4
 
 // advances plans an advance for each shard with due timers. The longest-waiting shards go first, because there may not
 // be enough polls for all.
@@ -58,6 +64,12 @@ func (pl *plan) advance(sh *shard) {
 			return
 		}
 		limit = min(limit, t.total-waiting)
+	} else if grace <= 0 {
+		leases := adv.total
+		if sh.round != nil {
+			leases += sh.round.rows
+		}
+		adv.extra = max(0, min(firedPerLease*leases, t.total)/roundLimit-1)
 	}
 	if adv.total > 0 || !t.moreDue {
 		// Do not fire timers that are not counted yet: no demand would be left for them, and their tick would find nothing.
@@ -74,6 +86,18 @@ func (pl *plan) advance(sh *shard) {
 	for _, s := range adv.shares {
 		pl.d.polls.reserve(s.poll, s.n, s.n*s.leaseBytes)
 	}
+}
+
+// extraAdvanceDone handles the result of one of a round's extra commands. It leaves moreDue set, so that the next advance finds out
+// whether any timers remain.
+func (d *Dispatcher) extraAdvanceDone(r *round, result fsm.Result, err error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.counts.Fired += uint64(result.Fired)
+	if t := &r.shard.timers; !d.refused(r, &result, err) && t.moreDue {
+		d.timers.removeDue(t, result.Fired, nil)
+	}
+	d.finishOne(r)
 }
 
 // handsOver reports whether q's due executions may be leased directly, without becoming ready first. The caller must hold the lock.

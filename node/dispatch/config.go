@@ -30,7 +30,7 @@ const (
 	// MaxQueuesPerPoll bounds PollRequest.Queues.
 	MaxQueuesPerPoll = 100
 
-	// roundLimit is the most executions that one round may claim or release, and the most timers that it may fire.
+	// roundLimit is the most executions that one round may claim or release, and the most timers that one command may fire.
 	roundLimit = 1000
 	// sliceLimit is the most executions that a poll picks from one shard before the other shards are considered.
 	sliceLimit = 250

@@ -6,7 +6,7 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// An execution that becomes ready and is claimed later costs about half as much again as one that is leased as its timer
+// An execution that becomes ready and is claimed later costs two more key writes than one that is leased as its timer
 // fires. The extra cost buys fair ordering when workers are the bottleneck. When the node is the bottleneck it only
 // does harm: after a brief delay everything would take the expensive path, and the node would never catch up.
 //

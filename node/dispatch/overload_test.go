@@ -13,7 +13,7 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// The costs of a modelled node. Their ratio is roughly that of three real nodes.
+// The costs of a modelled node.
 const (
 	keyWriteTime = 200 * time.Microsecond
 	callTime     = 15 * keyWriteTime
@@ -188,6 +188,15 @@ func TestSmallClaimsInEveryEntryAreNotCongestion(t *testing.T) {
 	n.work(600)
 	if s := n.d.Stats(); s.Congested > 0 || s.Fired != 2000 {
 		t.Errorf("%d timers fired, and %d advances were congested", s.Fired, s.Congested)
+	}
+}
+
+func TestFiringOutpacesWorkersThatTakeWholeRounds(t *testing.T) {
+	n := overload{claims: 2, each: 1000, tenants: 1, queues: 1}.start(t, 9000, 0, 0)
+	n.clock = n.clock.Add(10 * time.Second)
+	n.work(3000)
+	if s := n.d.Stats(); s.Fired != 9000 || s.Queues["q0"].Due != 0 {
+		t.Errorf("after %d leases, %d timers have fired and %d are due", n.started, s.Fired, s.Queues["q0"].Due)
 	}
 }
 

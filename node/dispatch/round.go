@@ -32,6 +32,8 @@ type claim struct {
 // advance is the part of a round that fires at most limit due timers and leases their executions directly to polls.
 type advance struct {
 	limit int
+	// extra is the number of further commands, which each fire up to roundLimit timers and lease nothing.
+	extra int
 	nowMS int64
 	// before is the number of timers that were counted as due when the advance was planned.
 	before int
@@ -112,6 +114,10 @@ func (d *Dispatcher) proposals(r *round) (list []Proposal) {
 			})
 		}
 		add(&storagev1.Command{Advance: cmd}, func(result fsm.Result, err error) { d.advanceDone(r, result, err) })
+		for range r.advance.extra {
+			add(&storagev1.Command{Advance: &storagev1.Advance{Limit: roundLimit}},
+				func(result fsm.Result, err error) { d.extraAdvanceDone(r, result, err) })
+		}
 	}
 	r.pending = len(list)
 	return list

@@ -268,7 +268,7 @@ func (p *plane) govern(c *cluster) {
 		}
 		p.age(c, view)
 		plan, transfers := control.Place(view), control.BalanceLeaders(view)
-		if c.cfg.Seed%6 == 3 { // half of the runs that start with three nodes
+		if c.cfg.Seed%6 == 3 && !c.cfg.Quiet { // half of the random runs that start with three nodes
 			transfers = control.PackLeaders(view)
 		}
 		// The decision is carried out after a delay, even if the controller has changed by then.

@@ -11,7 +11,7 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/leaderhint"
 )
 
-// hintingNodes adds headers to the responses of a pair, and serves its health checks.
+// hintingNodes adds headers to the responses of a pair, and serves its health checks, except at the host "proxy".
 type hintingNodes struct {
 	*pair
 	mark func(host string, h http.Header)
@@ -22,7 +22,7 @@ func (n hintingNodes) Do(req *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	if req.URL.Path == healthProcedure {
+	if req.URL.Path == healthProcedure && req.URL.Host != "proxy" {
 		res = &http.Response{StatusCode: http.StatusOK, Header: http.Header{"Content-Type": {"application/proto"}}, Body: http.NoBody}
 	}
 	n.mark(req.URL.Host, res.Header)
@@ -121,6 +121,15 @@ func TestFruitlessSearchesBecomeRare(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestSearchesBecomeRareBehindAProxyThatRefusesHealthChecks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, c := withHints(t, "proxy,b", ledBy("c"))
+		if createEverySecond(t, c, 30); p.count("proxy Check") != 5 {
+			t.Errorf("calls: %v", p.sent)
+		}
+	})
 }
 
 func TestAClientDoesNotFlapBetweenLoadBalancers(t *testing.T) {

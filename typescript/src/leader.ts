@@ -65,12 +65,16 @@ export class LeaderFinder {
   /** Moves to the first other node that says that it leads and is healthy. */
   async #search(from: number): Promise<void> {
     const nodes = this.#nodes;
-    if ((await nodes.fetchHint(from)) !== "other") {
+    const reported = nodes.hint === "other"; // A proxy may pass calls on, but not health checks.
+    const confirmed = (await nodes.fetchHint(from)) === "other";
+    if (reported || confirmed) {
+      const now = performance.now();
+      this.#delayMs = now - this.#nextSearch > resetMs ? minDelayMs : Math.min(2 * this.#delayMs, maxDelayMs);
+      this.#nextSearch = now + this.#delayMs;
+    }
+    if (!confirmed) {
       return;
     }
-    const now = performance.now();
-    this.#delayMs = now - this.#nextSearch > resetMs ? minDelayMs : Math.min(2 * this.#delayMs, maxDelayMs);
-    this.#nextSearch = now + this.#delayMs;
     await Promise.all(
       nodes.alternatives(from).map(async (node) => {
         if ((await nodes.fetchHint(node)) === "self" && (await nodes.probe(node)) === Health.Healthy) {

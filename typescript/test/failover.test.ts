@@ -131,6 +131,18 @@ test("an isolated leader is not followed, and searches become rare", async (t) =
   assert.equal(first.filter(isProbe).length, 5);
 });
 
+test("searches become rare behind a proxy that refuses health checks", async (t) => {
+  let checks = 0;
+  const proxy: Node = (method, header) =>
+    method === "Check" ? (checks++, Promise.reject(new ConnectError("not found", Code.Unimplemented))) : hinting(() => "other", [])(method, header);
+  const carillon = cluster(t, proxy, proxy);
+  for (let i = 0; i < 50; i++) {
+    await carillon.jobs.getJob({});
+    await sleep(500);
+  }
+  assert.equal(checks, 5);
+});
+
 test("an isolated node is used if there is no other", async (t) => {
   const carillon = cluster(t, isolated, silent);
   await carillon.cluster.getClock({});

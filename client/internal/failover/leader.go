@@ -85,10 +85,14 @@ func (f *LeaderFinder) start(from uint32) {
 	}
 	waiting, release := context.WithTimeout(context.Background(), maxSearchWait)
 	f.searching = waiting.Done()
+	reported := f.hint == leaderhint.Other
 	f.spawn(func(ctx context.Context) {
 		defer release()
-		if f.prober.Hint(ctx, from) == leaderhint.Other {
+		confirmed := f.prober.Hint(ctx, from) == leaderhint.Other
+		if reported || confirmed { // a proxy may pass calls on, but not health checks
 			f.backOff(time.Now())
+		}
+		if confirmed {
 			f.search(ctx, from)
 		}
 		f.mu.Lock()

@@ -59,6 +59,15 @@ func TestJitteredJobsRunFromAdjacentRows(t *testing.T) {
 	})
 }
 
+func TestAnAdvanceFiresAFullBatchOfRecurringJobs(t *testing.T) {
+	for level, want := range map[uint32]int{2: MaxBatch / 2, bound.PhaseLevel: MaxBatch} {
+		b := jitteredShard(t, level, MaxBatch, storagev1.Overlap_OVERLAP_ALLOW)
+		if got := len(b.nextMinute()); got != want {
+			t.Errorf("level %d: %d leases, want %d", level, got, want)
+		}
+	}
+}
+
 func TestReadersSeeTheProgressOfAJobThatMovedToAPhaseRowAfterAnUpgrade(t *testing.T) {
 	for level := uint32(1); level <= MaxLevel; level++ {
 		b := jitteredShard(t, level, 1, storagev1.Overlap_OVERLAP_ALLOW)

@@ -28,7 +28,7 @@ const RecoveryLevel = 3
 const SplitLevel = 3
 
 // PhaseLevel is the level from which recurring jobs are stored in the order in which they fire,
-// and cron jobs request their expansions at different times.
+// an advance fires MaxBatch of them, and cron jobs request their expansions at different times.
 const PhaseLevel = 3
 
 // AuditLevel is the level from which a shard accepts PutAudit. The command must not

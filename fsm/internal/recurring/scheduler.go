@@ -56,7 +56,11 @@ func (s *Scheduler) Fire(t *txn.DueTimer, d *executions.Matcher) {
 		j.WindowFromMs = 0 // Catching up was interrupted by another outage, so start a new window.
 	}
 	s.Status.Open(t.ID.Tenant, t.ID.JobID, j)
+	runs := j.Runs
 	notBefore := s.DecideDue(t.ID.Tenant, t.ID.JobID, j, d, true)
+	if j.Runs > runs && s.Tx.Meta.Level >= bound.PhaseLevel {
+		s.Tx.Work-- // The timer and its execution count as one, like those of a one-shot job.
+	}
 	s.Rearm(t.ID.Tenant, t.ID.JobID, j, notBefore)
 	s.Status.Close()
 	s.Tx.PutProgress(key, j)

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -50,6 +51,12 @@ func TestAFailedClaimKeepsTheResultsOfItsExchange(t *testing.T) {
 	if res.Results[0].GetError() != nil || res.Claim != nil || res.ClaimError.GetCode() != "resource_exhausted" {
 		t.Errorf("got %v", res)
 	}
+}
+
+func TestAPanicInThePollFailsOnlyItsExchange(t *testing.T) {
+	g := newGuardedScene(t)
+	g.b.onPoll = func(backend.PollRequest) { panic("bug") }
+	g.as("worker", "POST /v1/workers/exchange", `{"claim":{"worker":"w","queues":["mail"]}}`, 500)
 }
 
 // stalledBackend never applies a batch of commands.

@@ -3,6 +3,8 @@ package workers
 import (
 	"context"
 	"errors"
+	"fmt"
+	"runtime/debug"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/backend"
@@ -32,29 +34,42 @@ func (s *Service) Exchange(ctx context.Context, req *carillonv1.ExchangeRequest)
 		return nil, err
 	}
 	claim, all := newClaim(ctx, poll), s.readCompletions(ctx, poll.Worker, req.Items)
-	completing, giveUp := context.WithCancel(ctx)
-	defer giveUp()
-	var timeout *time.Timer
-	polled := make(chan struct{})
-	go func() {
-		defer close(polled)
-		s.poll(ctx, claim)
-		timeout = time.AfterFunc(completionWaitOf(claim.granted), giveUp)
-	}()
-	s.proposeCompletions(backend.WithConcurrentPoll(completing, polled), all)
-	<-polled
-	timeout.Stop()
-	for i := range all {
-		if errors.Is(all[i].err, context.Canceled) {
-			all[i].err = errSlowCompletion
-		}
-	}
+	s.completeWhilePolling(ctx, all, claim)
 	res := &carillonv1.ExchangeResponse{Results: resultsOf(all)}
 	if res.Claim, err = s.deliver(ctx, claim); err != nil {
 		// As the error of the call, its retry hint would promise that the completions were not applied.
 		res.ClaimError = apierror.Item(err)
 	}
 	return res, nil
+}
+
+// completeWhilePolling runs the poll on a second goroutine. A panic there is raised again on the caller's, where it fails only the call.
+func (s *Service) completeWhilePolling(ctx context.Context, all []completion, c *claim) {
+	completing, giveUp := context.WithCancel(ctx)
+	defer giveUp()
+	var timeout *time.Timer
+	var panicked string
+	polled := make(chan struct{})
+	go func() {
+		defer func() {
+			if p := recover(); p != nil {
+				panicked = fmt.Sprintf("%v\n\n%s", p, debug.Stack())
+			}
+			timeout = time.AfterFunc(completionWaitOf(c.granted), giveUp)
+			close(polled)
+		}()
+		s.poll(ctx, c)
+	}()
+	s.proposeCompletions(backend.WithConcurrentPoll(completing, polled), all)
+	<-polled
+	if timeout.Stop(); panicked != "" {
+		panic(panicked)
+	}
+	for i := range all {
+		if errors.Is(all[i].err, context.Canceled) {
+			all[i].err = errSlowCompletion
+		}
+	}
 }
 
 // completionWaitOf leaves the worker time for its first heartbeat, which it sends after a third of a lease.

@@ -31,6 +31,10 @@ const SplitLevel = 3
 // an advance fires MaxBatch of them, and cron jobs request their expansions at different times.
 const PhaseLevel = 3
 
+// ZeroDelayLevel is the level from which a put treats delays of 0 and 1 ms alike, and compares
+// both with the job's current time.
+const ZeroDelayLevel = 3
+
 // AuditLevel is the level from which a shard accepts PutAudit. The command must not
 // be proposed to a shard below it, whose replicas may not know it.
 const AuditLevel = 2

@@ -264,7 +264,7 @@ func (cr *Creator) putOver(want *storagev1.CreateJob, j *storagev1.Job) result.R
 		return result.Result{Refusal: spec.FiredRefusal(cr.Tx.Meta.Level)}
 	}
 	var fields []string
-	for _, field := range cr.definitionDifference(want, j, t, spec.StillScheduled(want.Schedule, j)) {
+	for _, field := range cr.definitionDifference(want, j, t, spec.StillScheduled(want.Schedule, j, cr.Tx.Meta.Level)) {
 		if field = spec.UpdatedAs(field); !slices.Contains(fields, field) {
 			fields = append(fields, field)
 		}

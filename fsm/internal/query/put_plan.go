@@ -25,12 +25,13 @@ func PlanPut(r rows.Reader, c *storagev1.PutJob, nowMS int64) result.Result {
 	if r := spec.PutRefusal(c, j); r != nil {
 		return result.Result{Refusal: r}
 	}
+	level := rows.ReadMeta(r).GetLevel()
 	res := result.Result{Put: storagev1.PutOutcome_PUT_OUTCOME_CREATED}
 	planned := &storagev1.Job{State: storagev1.JobState_JOB_STATE_ACTIVE, CreatedMs: nowMS, UpdatedMs: nowMS}
 	if j != nil {
 		planned = j.CloneVT()
 		planned.State, planned.NextMs = view.State, view.NextMS
-		if res = view.planOver(want, rows.ReadMeta(r).GetLevel()); res.Refusal != nil {
+		if res = view.planOver(want, level); res.Refusal != nil {
 			return res
 		}
 	}
@@ -55,7 +56,10 @@ func PlanPut(r rows.Reader, c *storagev1.PutJob, nowMS int64) result.Result {
 	if planned.Overlap == storagev1.Overlap_OVERLAP_SKIP {
 		planned.QueuedMs = nil
 	}
-	if j != nil && spec.StillScheduled(want.Schedule, j) {
+	if j != nil && spec.StillScheduled(want.Schedule, j, level) {
+		if series.IsOneShot(j) {
+			planned.Schedule = j.Schedule // the delay does not start again
+		}
 		planRevival(planned, nowMS)
 		return res // the pending occurrence is kept
 	}
@@ -77,7 +81,7 @@ func (v *JobView) planOver(want *storagev1.CreateJob, level uint32) result.Resul
 	if series.IsOneShot(v.Job) == series.Recurs(want.Schedule) {
 		return result.Result{Refusal: spec.KindRefusal()}
 	}
-	fields := append(spec.JobDifference(want, v.Job, spec.StillScheduled(want.Schedule, v.Job)),
+	fields := append(spec.JobDifference(want, v.Job, spec.StillScheduled(want.Schedule, v.Job, level)),
 		spec.TemplateDifference(want.Template, v.Job.Template, v.Payload)...)
 	switch {
 	case len(fields) == 0:

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"slices"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -33,12 +34,18 @@ func sameKeyValues(a, b []*storagev1.KeyValue) bool {
 // StillScheduled reports whether s is the job's current schedule. A delay is counted
 // from the job's creation; a delay set by a later put is recognized only by the put's
 // hash.
-func StillScheduled(s *storagev1.Schedule, j *storagev1.Job) bool {
+func StillScheduled(s *storagev1.Schedule, j *storagev1.Job, level uint32) bool {
+	if level >= bound.ZeroDelayLevel && !series.Recurs(s) && s.GetAtMs() == 0 && isNoDelay(s.GetDelayMs()) {
+		return series.IsOneShot(j) && isNoDelay(j.Schedule.GetAtMs()-j.CreatedMs)
+	}
 	if s.GetDelayMs() != 0 {
 		return series.IsOneShot(j) && j.Schedule.GetAtMs() == j.CreatedMs+s.DelayMs
 	}
 	return SameSchedule(s, j)
 }
+
+// isNoDelay includes 1 ms, to which older nodes and those on a virtual clock round a zero delay.
+func isNoDelay(delayMS int64) bool { return delayMS == 0 || delayMS == 1 }
 
 // PutDifference lists the fields in which a put differs from the one recorded for its
 // key. Records do not store payloads.

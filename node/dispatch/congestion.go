@@ -70,7 +70,10 @@ func (pl *plan) congestion(sh *shard) time.Duration {
 		if rest = min(rest, q.congestedUntil.Sub(pl.now)); rest <= 0 {
 			return 0
 		}
-		if !sh.handsOver(q) && (q.waitList.Len() > 0 || sh.queues[q.name].blocksDelay(pl.nowMS-bound.Milliseconds())) {
+		// A poll that waits beside offered work is only waiting for the next round.
+		sq := sh.queues[q.name]
+		isStarved := q.waitList.Len() > 0 && (sq == nil || sq.mask == 0)
+		if !sh.handsOver(q) && (isStarved || sq.blocksDelay(pl.nowMS-bound.Milliseconds())) {
 			return 0
 		}
 	}

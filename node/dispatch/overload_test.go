@@ -200,6 +200,15 @@ func TestFiringOutpacesWorkersThatTakeWholeRounds(t *testing.T) {
 	}
 }
 
+func TestTimersWaitBehindAYoungBacklogThatFillsEveryRound(t *testing.T) {
+	n := overload{claims: 4, each: 1000, tenants: 100, queues: 1}.start(t, 3000, 100, 4)
+	n.failOver(0)
+	n.work(1000)
+	if n.d.Stats().Queues["q0"].Due == 0 {
+		t.Error("the timers became ready, so the shard cannot return to direct leases")
+	}
+}
+
 func TestABurstLargerThanTheWheelIsLeasedDirectly(t *testing.T) {
 	for _, isTakenOver := range []bool{false, true} {
 		inWorld(t, 1, dispatch.Config{MaxTimers: 400}, func(t *testing.T, w *world) {

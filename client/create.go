@@ -8,6 +8,7 @@ import (
 
 	"connectrpc.com/connect"
 	"go.opentelemetry.io/otel/trace"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/internal/callspec"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -49,12 +50,11 @@ func WithIdempotencyKey(key string) CreateOption {
 func (c *Client) CreateJob(
 	ctx context.Context, job *JobSpec, opts ...CreateOption,
 ) (*carillonv1.JobReceipt, error) {
-	req := &carillonv1.CreateJobRequest{Job: job}
+	req := &carillonv1.CreateJobRequest{Job: traced(ctx, job)}
 	for _, opt := range opts {
 		opt(req)
 	}
-	ensureKey(req)
-	req = outgoing(ctx, req)
+	identify(req)
 	if !c.options.merge {
 		return c.createOne(ctx, standard, req)
 	}
@@ -242,7 +242,7 @@ type CreateResult struct {
 // A request that a proxy refuses as too large is split.
 //
 // Unless req has a request id, items without an idempotency key are given a random one
-// in place, so that the same req can safely be passed to this method again. Items that fail
+// in place, so that the same req can safely be sent again. Items that fail
 // individually with [ErrOverloaded] or [ErrUnavailable] are not retried; that is up to
 // the caller.
 func (c *Client) BatchCreateJobs(ctx context.Context, req *carillonv1.BatchCreateJobsRequest) ([]CreateResult, error) {
@@ -251,9 +251,13 @@ func (c *Client) BatchCreateJobs(ctx context.Context, req *carillonv1.BatchCreat
 		// With a request id, the server identifies a keyless item by that id and its
 		// index.
 		if req.GetRequestId() == "" {
-			ensureKey(item)
+			item.IdempotencyKey = keyOr(item.GetIdempotencyKey())
 		}
-		items[i] = outgoing(ctx, item)
+		items[i] = item
+		if job := traced(ctx, item.GetJob()); job != item.GetJob() {
+			items[i] = proto.CloneOf(item)
+			items[i].Job = job
+		}
 	}
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()

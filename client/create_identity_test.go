@@ -10,32 +10,34 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-func TestGeneratedIDsAscendAndSurviveSendingABatchAgain(t *testing.T) {
+func TestGeneratedIDsAscend(t *testing.T) {
 	in(t, func(t *testing.T, _ *fake.Server, c *client.Client) {
-		shared := &client.JobSpec{Schedule: now()}
-		alone, err := c.CreateJob(t.Context(), shared)
-		if err != nil {
+		shared, last := &client.JobSpec{Schedule: now()}, ""
+		for range 3 {
+			receipt, err := c.CreateJob(t.Context(), shared)
+			if err != nil || len(receipt.GetId()) != jobid.Len || receipt.GetId() <= last || shared.GetId() != "" {
+				t.Fatalf("%v, %v after the id %q; the caller's job has %q", receipt, err, last, shared.GetId())
+			}
+			last = receipt.GetId()
+		}
+	})
+}
+
+func TestABatchIsSentAsItIsLeftForAnotherClientToRepeat(t *testing.T) {
+	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+		sent := make(chan *carillonv1.BatchCreateJobsRequest, 1)
+		s.After(func(_ context.Context, call fake.Call) error {
+			if req, ok := call.Request.(*carillonv1.BatchCreateJobsRequest); ok {
+				sent <- req
+			}
+			return nil
+		})
+		item := &carillonv1.CreateJobRequest{Job: &client.JobSpec{Schedule: now()}}
+		if _, err := c.BatchCreateJobs(t.Context(), &carillonv1.BatchCreateJobsRequest{Items: []*carillonv1.CreateJobRequest{item}}); err != nil {
 			t.Fatal(err)
 		}
-		req := &carillonv1.BatchCreateJobsRequest{Items: []*carillonv1.CreateJobRequest{{Job: shared}, {Job: shared}}}
-		send := func() (first, second string) {
-			results, err := c.BatchCreateJobs(t.Context(), req)
-			if err != nil {
-				t.Fatal(err)
-			}
-			return results[0].Receipt.ID, results[1].Receipt.ID
-		}
-		a, b := send()
-		if len(a) != jobid.Len || alone.GetId() >= a || a >= b || shared.GetId() != "" {
-			t.Errorf("ids %q, %q and %q; the caller's job has %q", alone.GetId(), a, b, shared.GetId())
-		}
-		req.Items[1].IdempotencyKey = ""
-		if same, next := send(); same != a || next <= b {
-			t.Errorf("ids %q and %q, want %q and a new one for the item whose key was cleared", same, next, a)
-		}
-		again, err := c.CreateJob(t.Context(), shared, client.WithIdempotencyKey(req.Items[0].GetIdempotencyKey()))
-		if err != nil || again.GetId() != a {
-			t.Errorf("the first item sent alone: %v, %v; want the id %q", again, err, a)
+		if got := (<-sent).Items[0]; got.GetIdempotencyKey() != item.GetIdempotencyKey() || got.GetJob().GetId() != item.GetJob().GetId() {
+			t.Errorf("sent %v, but the caller has %v", got, item)
 		}
 	})
 }
@@ -55,10 +57,4 @@ func TestNoIDIsGeneratedForACallersKey(t *testing.T) {
 			}
 		}
 	})
-}
-
-func TestCreateRequestsHaveNoFieldThatTheClientDrops(t *testing.T) {
-	if n := new(carillonv1.CreateJobRequest).ProtoReflect().Descriptor().Fields().Len(); n != 2 {
-		t.Errorf("CreateJobRequest has %d fields, but the function outgoing copies 2", n)
-	}
 }

@@ -74,6 +74,7 @@ const (
 	AuditLevel          = bound.AuditLevel
 	ShortRetentionLevel = bound.ShortRetentionLevel
 	SplitLevel          = bound.SplitLevel
+	ZeroDelayLevel      = bound.ZeroDelayLevel
 )
 
 // Limits and durations that hold on every shard. Each is explained beside its value.

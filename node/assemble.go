@@ -142,8 +142,9 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 		Logger: n.logger, CORSOrigins: n.cfg.CORSOrigins, Ready: s.readiness.Err, Calendar: n.zones.Calendar(),
 		MaxPayloadBytes: n.cfg.MaxPayloadBytes, MaxFiresPerDay: n.cfg.MaxFiresPerDay, Metrics: s.metrics,
 		Workers: s.status.Workers, ClusterWorkers: s.status.ClusterWorkers, Stopping: ctx.Done(), ClusterID: n.dir.Ident().ClusterID,
-		TracerProvider: n.cfg.TracerProvider, HasRealClock: !n.cfg.virtual(),
-		MetricsPage: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.metricsPage.ServeHTTP(w, r) }),
+		TracerProvider: n.cfg.TracerProvider,
+		KeepsZeroDelay: func() bool { return !n.cfg.virtual() && s.levels.Reached(fsm.ZeroDelayLevel) },
+		MetricsPage:    http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.metricsPage.ServeHTTP(w, r) }),
 	}
 	n.assembleIdentity(s, &options)
 	n.assembleAudit(s, &options)

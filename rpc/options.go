@@ -45,9 +45,9 @@ type Options struct {
 	MaxPayloadBytes int
 	// MaxFiresPerDay limits how often a recurring job may fire on its busiest day. 0 means no limit.
 	MaxFiresPerDay int
-	// HasRealClock means that the backend's clock is not virtual. A new job without a delay is then due at the timestamp of its log
-	// entry instead of a millisecond later, so that the same entry can lease it.
-	HasRealClock bool
+	// KeepsZeroDelay reports whether a new job without a delay is due at the timestamp of its log entry, so that the same entry can
+	// lease it. That needs a real clock and fsm.ZeroDelayLevel. By default, the job is due a millisecond later.
+	KeepsZeroDelay func() bool
 	// Calendar evaluates cron schedules. The default uses the built-in time zone data.
 	Calendar *schedule.Calendar
 	// Workers records the workers that call this node. The default is a new table.
@@ -109,6 +109,9 @@ func (opts Options) withDefaults(b Backend) (Options, error) {
 	opts.Audit = cmp.Or[access.AuditLog](opts.Audit, guard.Unguarded{})
 	if opts.Ready == nil {
 		opts.Ready = func() error { return nil }
+	}
+	if opts.KeepsZeroDelay == nil {
+		opts.KeepsZeroDelay = func() bool { return false }
 	}
 	if opts.Forming == nil {
 		opts.Forming = func() bool { return false }

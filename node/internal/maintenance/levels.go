@@ -16,8 +16,8 @@ import (
 	"github.com/carillon-scheduler/carillon/store"
 )
 
-// Levels raises the level of the state machine in the shards that this node leads. Forming and Raised may be called concurrently
-// with Run.
+// Levels raises the level of the state machine in the shards that this node leads. Its other exported methods may be called
+// concurrently with Run.
 type Levels struct {
 	Local    *hosted.Shards
 	Plane    control.Plane
@@ -34,6 +34,8 @@ type Levels struct {
 	Failures     *Failures
 
 	formed, raised atomic.Bool
+	// reached is a level that all replicas on this node have had.
+	reached atomic.Uint32
 	// common is the highest level that all stores support, and since is when Run first saw that.
 	common uint32
 	since  time.Time
@@ -52,6 +54,9 @@ func (lv *Levels) Forming() bool { return lv.Founding && !lv.formed.Load() }
 // Raised reports whether a replica on this node has reached control.AccessLevel, which rules out a rollback to a binary that rejects
 // signed lease tokens.
 func (lv *Levels) Raised() bool { return lv.raised.Load() }
+
+// Reached reports whether all replicas on this node have reached a level. It reads no rows, and can lag by a few seconds.
+func (lv *Levels) Reached(level uint32) bool { return lv.reached.Load() >= level }
 
 // Run raises the level of the shards that this node leads, until ctx ends. It waits until every store's binary has supported the
 // higher level for lv.After, which leaves time to roll an upgrade back. A level is never lowered.
@@ -106,6 +111,9 @@ func (lv *Levels) target(common uint32, supported time.Duration) uint32 {
 func (lv *Levels) noteRaised(replicas replicaLevels) {
 	if slices.ContainsFunc(replicas, func(r replicaLevel) bool { return r.level >= control.AccessLevel }) {
 		lv.raised.Store(true)
+	}
+	for replicas.allAt(lv.reached.Load() + 1) {
+		lv.reached.Add(1)
 	}
 }
 

@@ -80,3 +80,15 @@ func TestLeaseTokensMayBeSignedBeforeTheNewestLevel(t *testing.T) {
 		}
 	}
 }
+
+func TestALevelIsReachedOnceEveryLocalReplicaHasIt(t *testing.T) {
+	var lv Levels
+	for _, step := range []struct {
+		replicas replicaLevels
+		want     uint32
+	}{{nil, 0}, {replicaLevels{{level: 3}, {level: 2}}, 2}, {replicaLevels{{level: 3}}, 3}, {nil, 3}} {
+		if lv.noteRaised(step.replicas); !lv.Reached(step.want) || lv.Reached(step.want+1) {
+			t.Errorf("with %v the level is %d, want %d", step.replicas, lv.reached.Load(), step.want)
+		}
+	}
+}

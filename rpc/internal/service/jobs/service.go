@@ -15,8 +15,8 @@ type Service struct {
 	Clock      backend.Clock
 	Eval       *timetable.Evaluator
 	MaxPayload int
-	// HasRealClock means that Clock is not virtual.
-	HasRealClock bool
+	// KeepsZeroDelay reports whether a zero delay is proposed as it is, instead of as 1 ms.
+	KeepsZeroDelay func() bool
 	// HasKeyLimits reports, without blocking, whether a queue limits each fairness key.
 	HasKeyLimits func(queue string) bool
 }

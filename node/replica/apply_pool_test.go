@@ -68,7 +68,7 @@ func TestAStoreWithAnOverdueApplyIsNotAlive(t *testing.T) {
 		if err := rig.host.Alive(ctx); err != nil {
 			t.Errorf("just before the limit: %v", err)
 		}
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		if rig.host.Alive(ctx) == nil {
 			t.Error("alive at the limit")
 		}

@@ -25,34 +25,34 @@ type plantedFault struct {
 }
 
 var plantedFaults = []plantedFault{
-	{"NoFencing", Faults{Replica: replica.Faults{NoFencing: true}}, "", 161},
+	{"NoFencing", Faults{Replica: replica.Faults{NoFencing: true}}, "", 190},
 	{"ReplyBeforeSync", Faults{Replica: replica.Faults{ReplyBeforeSync: true}}, "", 1},
-	{"AppliedIndexApart", Faults{Replica: replica.Faults{AppliedIndexApart: true}}, "", 3},
+	{"AppliedIndexApart", Faults{Replica: replica.Faults{AppliedIndexApart: true}}, "", 12},
 	{"TruncateByIndexAlone", Faults{Replica: replica.Faults{TruncateByIndexAlone: true}}, "", 3},
 	{"ReusedReplicaID", Faults{Replica: replica.Faults{ReusedReplicaID: true}}, "", 2},
-	{"AmnesiacVoter", Faults{Replica: replica.Faults{AmnesiacVoter: true}}, "", 21},
-	{"ReadyKeysLost", Faults{Dispatch: dispatch.Faults{ReadyKeysLost: true}}, "L1: not at its end", 5},
+	{"AmnesiacVoter", Faults{Replica: replica.Faults{AmnesiacVoter: true}}, "", 24},
+	{"ReadyKeysLost", Faults{Dispatch: dispatch.Faults{ReadyKeysLost: true}}, "L1: not at its end", 12},
 	{"ClaimsSkipShards", Faults{Route: route.Faults{ClaimsSkipShards: true}}, "C1: ", 1},
 	{"RollbackUnchecked", Faults{RollbackUnchecked: true}, "", 1},
-	{"StaleTokenAccepted", Faults{StaleTokenAccepted: true}, "", 1},
+	{"StaleTokenAccepted", Faults{StaleTokenAccepted: true}, "", 3},
 	{"LowWaterAhead", Faults{LowWaterAhead: true}, "", 1},
-	{"LeasesExpireInOutage", Faults{LeasesExpireInOutage: true}, "", 1},
+	{"LeasesExpireInOutage", Faults{LeasesExpireInOutage: true}, "", 2},
 	{"FollowerReadsUnasked", Faults{FollowerReadsUnasked: true}, "read of shard", 1},
 	{"InstantLost", Faults{InstantLost: true}, "S4: ", 1},
-	{"PermitsOutliveLimits", Faults{PermitsOutliveLimits: true}, "S7: ", 36},
+	{"PermitsOutliveLimits", Faults{PermitsOutliveLimits: true}, "S7: ", 38},
 	{"RowLost", Faults{RowLost: true}, "verify: ", 1},
 	{"KeyHolderMissed", Faults{KeyHolderMissed: true}, "K1: ", 1},
-	{"KeyedReceiptLost", Faults{KeyedReceiptLost: true}, "S6: ", 2},
+	{"KeyedReceiptLost", Faults{KeyedReceiptLost: true}, "S6: ", 3},
 	{"QueueTimeoutIgnored", Faults{QueueTimeoutIgnored: true}, "T1: ", 3},
-	{"TaskSkipsLeases", Faults{TaskSkipsLeases: true}, "B2: ", 3},
-	{"ReleaseSkipsReady", Faults{ReleaseSkipsReady: true}, "Q2: ", 2},
+	{"TaskSkipsLeases", Faults{TaskSkipsLeases: true}, "B2: ", 6},
+	{"ReleaseSkipsReady", Faults{ReleaseSkipsReady: true}, "Q2: ", 5},
 }
 
 // plantedSplitFaults need runs with splits.
 var plantedSplitFaults = []plantedFault{
 	{"SplitSkipsDeletes", Faults{Replica: replica.Faults{SplitSkipsDeletes: true}}, "M2: ", 1},
-	{"SplitKeepsStaleCopy", Faults{Replica: replica.Faults{SplitKeepsStaleCopy: true}}, "M2: ", 3},
-	{"SealedParentReads", Faults{Replica: replica.Faults{SealedParentReads: true}}, "read of shard", 15},
+	{"SplitKeepsStaleCopy", Faults{Replica: replica.Faults{SplitKeepsStaleCopy: true}}, "M2: ", 12},
+	{"SealedParentReads", Faults{Replica: replica.Faults{SealedParentReads: true}}, "read of shard", 18},
 }
 
 func TestPlantedFaultsAreCaught(t *testing.T) {

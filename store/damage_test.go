@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"maps"
 	"math/rand/v2"
+	"os"
 	"path"
 	"slices"
 	"strings"
@@ -35,11 +36,14 @@ func must[T any](value T, err error) T {
 func copyFiles(fs vfs.FS) files {
 	copied := files{}
 	for _, name := range must(fs.List("data")) {
-		if !must(fs.Stat("data/" + name)).IsDir() {
-			file := must(fs.Open("data/" + name))
-			copied[name] = must(io.ReadAll(file))
-			_ = file.Close()
+		file, err := fs.Open("data/" + name)
+		if errors.Is(err, os.ErrNotExist) { // a compaction has replaced it since the listing
+			return copyFiles(fs)
 		}
+		if !must(must(file, err).Stat()).IsDir() {
+			copied[name] = must(io.ReadAll(file))
+		}
+		_ = file.Close()
 	}
 	return copied
 }

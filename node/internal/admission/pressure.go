@@ -198,13 +198,14 @@ func (c *Controller) firingLag() (most time.Duration, err error) {
 		return 0, nil
 	}
 	for shard, busy := range c.Local.Dispatcher.Behind(lagPerPriority / 2) {
-		at, ok, err := c.Local.FirstTimer(shard)
-		if err != nil {
+		// Each advance moves the low-water mark to the oldest timer that it leaves. A search for that timer would have to skip the
+		// tombstones of all that fired at the same millisecond.
+		r := store.NewReader(c.Local.Engine, shard)
+		oldestMS := fsm.ReadMeta(r).GetLowWaterMs()
+		if err := r.Err(); err != nil {
 			return 0, err
 		}
-		if ok {
-			most = max(most, min(busy, time.Duration(c.Local.Clock.Now()-at)*time.Millisecond))
-		}
+		most = max(most, min(busy, time.Duration(c.Local.Clock.Now()-oldestMS)*time.Millisecond))
 	}
 	return most, nil
 }

@@ -84,7 +84,8 @@ type Config struct {
 	// index. On a small volume, NewHost scales it and LogTailBytes down.
 	LogBytes uint64
 	// LogTailBytes is the total log size above which entries that every replica is known to have are truncated. The
-	// smaller it is, the more entries are deleted before the engine flushes them. If 0, it equals LogBytes.
+	// smaller it is, the more entries are deleted before the engine flushes them. If 0, it equals LogBytes. At most 2 MiB
+	// per shard are used.
 	LogTailBytes uint64
 	// CatchUpLogBytes limits the entries that all shards together keep, beyond those budgets, for replicas that are
 	// being rebuilt from snapshots. The default is 4 GiB.

@@ -12,13 +12,17 @@ import (
 // maxTruncations bounds the range deletes of one turn.
 const maxTruncations = 4
 
+// maxShardTailBytes lowers Config.LogTailBytes for a store with few shards. A tail only keeps range deletes rare, and every flush
+// writes it to a table.
+const maxShardTailBytes = 2 << 20
+
 // truncateLogs keeps the logs of all shards within their budgets, truncating the largest first. Above
 // Config.LogTailBytes, it removes entries that every replica is known to have. Above Config.LogBytes, it also removes
 // locally applied entries that a lost or far-behind replica may still lack. That replica will receive a snapshot.
 // The entries that follow a snapshot are exempt from both budgets; see catchup.go.
 func (c *Core) truncateLogs(b store.Batch) {
 	protected := c.limitCatchUps()
-	c.truncateTo(b, c.cfg.LogTailBytes, protected, (*Core).replicatedIndex)
+	c.truncateTo(b, min(c.cfg.LogTailBytes, uint64(len(c.all))*maxShardTailBytes), protected, (*Core).replicatedIndex)
 	c.truncateTo(b, c.cfg.LogBytes, protected, (*Core).truncatable)
 }
 

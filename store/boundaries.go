@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/carillon-scheduler/carillon/fsm"
 )
 
 const (
@@ -25,6 +27,9 @@ const (
 //
 //	new table             [new jobs ...................... new timers]
 //	level below [old jobs]          [old timers][old timers]
+//
+// Timers and ready executions are deleted at one end of their key space and added further on. A table with both would span the whole
+// backlog, so these spaces also have a boundary before each table of the level below.
 //
 // Boundaries affect only the cost of compactions. They are not stored, and may change at any time.
 type tableBoundaries struct {
@@ -55,7 +60,8 @@ func (b *tableBoundaries) after(key []byte) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		b.starts = largeSpaces(levels)
+		b.starts = append(largeSpaces(levels), queueTables(levels)...)
+		slices.Sort(b.starts)
 	}
 	for _, start := range b.starts {
 		if start > string(key) {
@@ -84,5 +90,23 @@ func largeSpaces(levels [][]pebble.SSTableInfo) (starts []string) {
 		}
 	}
 	slices.Sort(starts)
+	return starts
+}
+
+// queueTables returns the first keys of the tables of timers and ready executions in the level into which L0 is compacted. Small
+// tables are left out, so that compactions can merge them.
+func queueTables(levels [][]pebble.SSTableInfo) (starts []string) {
+	for _, tables := range levels[1:] {
+		for i := range tables {
+			first := tables[i].Smallest.UserKey
+			isQueue := len(first) >= keySpaceLen && (first[prefixLen] == fsm.KindTimer || first[prefixLen] == fsm.KindReady)
+			if isQueue && tables[i].Size >= l0TableBytes && len(starts) < maxBoundaries {
+				starts = append(starts, string(first))
+			}
+		}
+		if len(tables) > 0 {
+			break
+		}
+	}
 	return starts
 }

@@ -2,6 +2,7 @@ package store
 
 import (
 	"crypto/rand"
+	"slices"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -45,5 +46,20 @@ func TestTheNumberOfBoundariesIsLimited(t *testing.T) {
 		if got := len(largeSpaces([][]pebble.SSTableInfo{tables})); got != want {
 			t.Errorf("%d equal key spaces have %d boundaries, want %d", shards, got, want)
 		}
+	}
+}
+
+func TestTablesOfTimersAndReadyRowsAreBoundaries(t *testing.T) {
+	table := func(key string, size uint64) (info pebble.SSTableInfo) {
+		info.Smallest.UserKey, info.Size = AppendKey(nil, 1, []byte(key)), size
+		return info
+	}
+	base := []pebble.SSTableInfo{table("j1", l0TableBytes), table("r1", l0TableBytes), table("r2", l0TableBytes-1), table("t1", l0TableBytes)}
+	got := queueTables([][]pebble.SSTableInfo{{table("t0", l0TableBytes)}, nil, base, {table("t2", l0TableBytes)}})
+	if want := []string{string(base[1].Smallest.UserKey), string(base[3].Smallest.UserKey)}; !slices.Equal(got, want) {
+		t.Errorf("the boundaries are %q, want %q", got, want)
+	}
+	if got := len(queueTables([][]pebble.SSTableInfo{nil, slices.Repeat(base[3:], maxBoundaries+1)})); got != maxBoundaries {
+		t.Errorf("there are %d boundaries, want %d", got, maxBoundaries)
 	}
 }

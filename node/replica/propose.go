@@ -73,14 +73,25 @@ func (c *Core) proposeNext(r *replica, stampMS int64) {
 	c.countEntry(len(batch), len(data))
 }
 
-// readAhead prefetches the rows that the entry's claims select and that are not in the cache.
+// readAhead prefetches the rows that the entry's claims select and that are not in the cache. One row of each stream is enough,
+// because store.Shard reads the following ones with it.
 func (c *Core) readAhead(r *replica, e *storagev1.Entry) {
 	if c.cfg.ReadAhead == nil {
 		return
 	}
+	type stream struct {
+		queue, tenant, fairnessKey string
+		priority                   uint32
+	}
+	prefetched := map[stream]bool{}
 	for _, cmd := range e.Commands {
 		for _, key := range cmd.GetClaim().GetPicks() {
-			if !r.rows.Holds(key) {
+			if r.rows.Holds(key) {
+				continue
+			}
+			ref, err := fsm.DecodeReady(key)
+			if s := (stream{ref.Queue, ref.Tenant, ref.FairnessKey, ref.Priority}); err == nil && !prefetched[s] {
+				prefetched[s] = true
 				c.cfg.ReadAhead(r.shard, key)
 			}
 		}

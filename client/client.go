@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"connectrpc.com/connect"
@@ -45,6 +46,8 @@ type Client struct {
 	budget    *budget
 	creates   *merge.Merger[*pendingCreate]
 	warnings  *warningLog
+	// orderedKeys is whether the response to the latest batch of creates allowed ordered keys.
+	orderedKeys atomic.Bool
 
 	jobs       carillonv1connect.JobServiceClient
 	workers    carillonv1connect.WorkerServiceClient

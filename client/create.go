@@ -241,7 +241,7 @@ type CreateResult struct {
 // result per item, in order. The error is non-nil only if the call as a whole failed.
 // A request that a proxy refuses as too large is split.
 //
-// Unless req has a request id, items without an idempotency key are given a random one
+// Unless req has a request id, items without an idempotency key are given a unique one
 // in place, so that the same req can safely be sent again. Items that fail
 // individually with [ErrOverloaded] or [ErrUnavailable] are not retried; that is up to
 // the caller.
@@ -250,8 +250,8 @@ func (c *Client) BatchCreateJobs(ctx context.Context, req *carillonv1.BatchCreat
 	for i, item := range req.GetItems() {
 		// With a request id, the server identifies a keyless item by that id and its
 		// index.
-		if req.GetRequestId() == "" {
-			item.IdempotencyKey = keyOr(item.GetIdempotencyKey())
+		if req.GetRequestId() == "" && item.GetIdempotencyKey() == "" {
+			item.IdempotencyKey = c.newItemKey()
 		}
 		items[i] = item
 		if job := traced(ctx, item.GetJob()); job != item.GetJob() {

@@ -42,6 +42,18 @@ func TestABatchIsSentAsItIsLeftForAnotherClientToRepeat(t *testing.T) {
 	})
 }
 
+func TestOrderedKeysAreNotSentToAServerThatHasNotAllowedThem(t *testing.T) {
+	in(t, func(t *testing.T, _ *fake.Server, c *client.Client) {
+		for range 2 {
+			item := &carillonv1.CreateJobRequest{Job: &client.JobSpec{Schedule: now()}}
+			_, err := c.BatchCreateJobs(t.Context(), &carillonv1.BatchCreateJobsRequest{Items: []*carillonv1.CreateJobRequest{item}})
+			if _, isOrdered := jobid.FromKey(item.GetIdempotencyKey()); err != nil || isOrdered {
+				t.Fatalf("the key is %q, and the error %v", item.GetIdempotencyKey(), err)
+			}
+		}
+	})
+}
+
 func TestNoIDIsGeneratedForACallersKey(t *testing.T) {
 	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
 		s.After(func(_ context.Context, call fake.Call) error {

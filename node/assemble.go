@@ -13,6 +13,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/jobid"
 	"github.com/carillon-scheduler/carillon/internal/roster"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/tuning"
@@ -142,9 +143,10 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 		Logger: n.logger, CORSOrigins: n.cfg.CORSOrigins, Ready: s.readiness.Err, Calendar: n.zones.Calendar(),
 		MaxPayloadBytes: n.cfg.MaxPayloadBytes, MaxFiresPerDay: n.cfg.MaxFiresPerDay, Metrics: s.metrics,
 		Workers: s.status.Workers, ClusterWorkers: s.status.ClusterWorkers, Stopping: ctx.Done(), ClusterID: n.dir.Ident().ClusterID,
-		TracerProvider: n.cfg.TracerProvider,
-		KeepsZeroDelay: func() bool { return !n.cfg.virtual() && s.levels.Reached(fsm.ZeroDelayLevel) },
-		MetricsPage:    http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.metricsPage.ServeHTTP(w, r) }),
+		TracerProvider:     n.cfg.TracerProvider,
+		KeepsZeroDelay:     func() bool { return !n.cfg.virtual() && s.levels.Reached(fsm.ZeroDelayLevel) },
+		AcceptsOrderedKeys: func() bool { return s.levels.Reached(jobid.KeyLevel) },
+		MetricsPage:        http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.metricsPage.ServeHTTP(w, r) }),
 	}
 	n.assembleIdentity(s, &options)
 	n.assembleAudit(s, &options)

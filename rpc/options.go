@@ -48,6 +48,8 @@ type Options struct {
 	// KeepsZeroDelay reports whether a new job without a delay is due at the timestamp of its log entry, so that the same entry can
 	// lease it. That needs a real clock and fsm.ZeroDelayLevel. By default, the job is due a millisecond later.
 	KeepsZeroDelay func() bool
+	// AcceptsOrderedKeys reports whether clients may be told that every node knows ordered idempotency keys. The default returns false.
+	AcceptsOrderedKeys func() bool
 	// Calendar evaluates cron schedules. The default uses the built-in time zone data.
 	Calendar *schedule.Calendar
 	// Workers records the workers that call this node. The default is a new table.
@@ -112,6 +114,9 @@ func (opts Options) withDefaults(b Backend) (Options, error) {
 	}
 	if opts.KeepsZeroDelay == nil {
 		opts.KeepsZeroDelay = func() bool { return false }
+	}
+	if opts.AcceptsOrderedKeys == nil {
+		opts.AcceptsOrderedKeys = func() bool { return false }
 	}
 	if opts.Forming == nil {
 		opts.Forming = func() bool { return false }

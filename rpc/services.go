@@ -73,7 +73,7 @@ func newServices(b Backend, opts Options) *services {
 		level: level,
 		jobs: &jobs.Service{
 			Shards: shards, Level: level, Admitter: b, Clock: b, Eval: eval, MaxPayload: opts.MaxPayloadBytes, HasKeyLimits: opts.HasKeyLimits,
-			KeepsZeroDelay: opts.KeepsZeroDelay,
+			KeepsZeroDelay: opts.KeepsZeroDelay, AcceptsOrderedKeys: opts.AcceptsOrderedKeys,
 		},
 		executions: &executions.Service{
 			Shards: shards, Level: level, Tasks: b, Clock: b, MaxPayload: opts.MaxPayloadBytes, Events: eventLog, Stopping: opts.Stopping, Log: log,

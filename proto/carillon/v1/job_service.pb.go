@@ -337,9 +337,12 @@ func (x *BatchCreateJobsRequest) GetWithDetails() bool {
 type BatchCreateJobsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One result per item.
-	Results       []*BatchCreateJobsResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Results []*BatchCreateJobsResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
+	// Set, with with_details, if every node knows ordered keys. An ordered key is an idempotency key that consists of "carillon-job-id."
+	// and 20 letters or digits, which become the id of a job that has none. Jobs with ascending ids are cheaper to store.
+	AcceptsOrderedKeys bool `protobuf:"varint,2,opt,name=accepts_ordered_keys,json=acceptsOrderedKeys,proto3" json:"accepts_ordered_keys,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *BatchCreateJobsResponse) Reset() {
@@ -377,6 +380,13 @@ func (x *BatchCreateJobsResponse) GetResults() []*BatchCreateJobsResult {
 		return x.Results
 	}
 	return nil
+}
+
+func (x *BatchCreateJobsResponse) GetAcceptsOrderedKeys() bool {
+	if x != nil {
+		return x.AcceptsOrderedKeys
+	}
+	return false
 }
 
 // BatchCreateJobsResult is the receipt or the error of one item.
@@ -2563,9 +2573,10 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\x05items\x18\x01 \x03(\v2\x1d.carillon.v1.CreateJobRequestR\x05items\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x02 \x01(\tR\trequestId\x12+\n" +
-	"\fwith_details\x18\x03 \x01(\bB\bڙ*\x04\b\x02\x10\x01R\vwithDetails\"W\n" +
+	"\fwith_details\x18\x03 \x01(\bB\bڙ*\x04\b\x02\x10\x01R\vwithDetails\"\x89\x01\n" +
 	"\x17BatchCreateJobsResponse\x12<\n" +
-	"\aresults\x18\x01 \x03(\v2\".carillon.v1.BatchCreateJobsResultR\aresults\"\xd2\x01\n" +
+	"\aresults\x18\x01 \x03(\v2\".carillon.v1.BatchCreateJobsResultR\aresults\x120\n" +
+	"\x14accepts_ordered_keys\x18\x02 \x01(\bR\x12acceptsOrderedKeys\"\xd2\x01\n" +
 	"\x15BatchCreateJobsResult\x123\n" +
 	"\areceipt\x18\x01 \x01(\v2\x17.carillon.v1.JobReceiptH\x00R\areceipt\x12.\n" +
 	"\x05error\x18\x02 \x01(\v2\x16.carillon.v1.ItemErrorH\x00R\x05error\x12\x18\n" +

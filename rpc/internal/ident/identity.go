@@ -12,6 +12,7 @@ import (
 	"sync"
 
 	"github.com/carillon-scheduler/carillon/internal/idhash"
+	"github.com/carillon-scheduler/carillon/internal/jobid"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
 )
@@ -25,7 +26,12 @@ func New() string {
 }
 
 // JobIDFromKey is the id of a job that was created with a key and without an id.
-func JobIDFromKey(tenant, key string) string { return idhash.Derive("job-key", tenant, key) }
+func JobIDFromKey(tenant, key string) string {
+	if id, ok := jobid.FromKey(key); ok {
+		return id
+	}
+	return idhash.Derive("job-key", tenant, key)
+}
 
 // JobIDFromBatch is the id of a job that was created in a batch with a request id, without an id and a key of its own.
 func JobIDFromBatch(tenant, requestID string, index int) string {

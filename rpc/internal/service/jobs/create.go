@@ -88,6 +88,7 @@ func (s *Service) BatchCreateJobs(ctx context.Context, req *carillonv1.BatchCrea
 	firsts := make([]int64, len(req.Items))
 	results := make([]carillonv1.BatchCreateJobsResult, len(req.Items))
 	res := &carillonv1.BatchCreateJobsResponse{Results: make([]*carillonv1.BatchCreateJobsResult, len(req.Items))}
+	res.AcceptsOrderedKeys = req.WithDetails && s.AcceptsOrderedKeys()
 	var warnings itemWarnings
 	for i, item := range req.Items {
 		res.Results[i] = &results[i]

@@ -17,6 +17,8 @@ type Service struct {
 	MaxPayload int
 	// KeepsZeroDelay reports whether a zero delay is proposed as it is, instead of as 1 ms.
 	KeepsZeroDelay func() bool
+	// AcceptsOrderedKeys reports whether every node derives the same id from a key of jobid.NewKey.
+	AcceptsOrderedKeys func() bool
 	// HasKeyLimits reports, without blocking, whether a queue limits each fairness key.
 	HasKeyLimits func(queue string) bool
 }

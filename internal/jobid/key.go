@@ -1,0 +1,19 @@
+package jobid
+
+import "strings"
+
+// keyPrefix marks an ordered key: an idempotency key that contains the id of its job.
+const keyPrefix = "carillon-job-id."
+
+// KeyLevel is the state machine level at which every node of a cluster knows ordered keys.
+const KeyLevel = 3
+
+// NewKey returns an ordered key for a new id. A server that does not know such keys hashes them like any other, so a retry there would
+// create a second job. Use them only once the cluster has said that all its nodes know them.
+func NewKey() string { return keyPrefix + New() }
+
+// FromKey returns the id in an ordered key, and false for any other key. Its result must never change between versions.
+func FromKey(key string) (id string, ok bool) {
+	id, ok = strings.CutPrefix(key, keyPrefix)
+	return id, ok && len(id) == Len && !strings.ContainsFunc(id, func(r rune) bool { return !strings.ContainsRune(digits, r) })
+}

@@ -268,7 +268,7 @@ func TestEntriesAreCapped(t *testing.T) {
 	}
 }
 
-func TestTheFirstPickOfEachStreamIsReadAhead(t *testing.T) {
+func TestSomePicksOfEachStreamAreReadAhead(t *testing.T) {
 	var read []string
 	s := newSolo(t, func(c *Config) {
 		c.ReadAhead = func(shard uint32, key []byte) { read = append(read, fmt.Sprintf("%d/%s", shard, key)) }
@@ -280,11 +280,14 @@ func TestTheFirstPickOfEachStreamIsReadAhead(t *testing.T) {
 			Tenant: tenant, JobId: job, Incarnation: 1, Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, Template: &storagev1.Template{Queue: "q"},
 		})
 	}
-	claim.Claim = &storagev1.Claim{Picks: [][]byte{pick("a", "1"), pick("b", "1"), pick("a", "2")}}
+	claim.Claim = &storagev1.Claim{Picks: [][]byte{pick("a", "1"), pick("b", "1")}}
+	for i := range prefetchStride {
+		claim.Claim.Picks = append(claim.Claim.Picks, pick("a", fmt.Sprint(i+2)))
+	}
 	s.core.Propose(Proposal{Shard: 1, Command: claim, Done: func(fsm.Result, error) {}})
 	s.turn()
 	s.wantGot() // nothing is applied yet
-	if want := []string{"1/" + string(pick("a", "1")), "1/" + string(pick("b", "1"))}; !slices.Equal(read, want) {
+	if want := []string{"1/" + string(pick("a", "1")), "1/" + string(pick("b", "1")), "1/" + string(pick("a", "33"))}; !slices.Equal(read, want) {
 		t.Fatalf("read ahead are %q, must be %q", read, want)
 	}
 }

@@ -73,8 +73,11 @@ func (c *Core) proposeNext(r *replica, stampMS int64) {
 	c.countEntry(len(batch), len(data))
 }
 
-// readAhead prefetches the rows that the entry's claims select and that are not in the cache. One row of each stream is enough,
-// because store.Shard reads the following ones with it.
+// prefetchStride is about how many ready rows share one of the engine's blocks.
+const prefetchStride = 32
+
+// readAhead prefetches the rows that the entry's claims select and that are not in the cache. The picks of a stream are adjacent,
+// so one in prefetchStride loads the blocks of the others.
 func (c *Core) readAhead(r *replica, e *storagev1.Entry) {
 	if c.cfg.ReadAhead == nil {
 		return
@@ -83,15 +86,15 @@ func (c *Core) readAhead(r *replica, e *storagev1.Entry) {
 		queue, tenant, fairnessKey string
 		priority                   uint32
 	}
-	prefetched := map[stream]bool{}
+	misses := map[stream]int{}
 	for _, cmd := range e.Commands {
 		for _, key := range cmd.GetClaim().GetPicks() {
 			if r.rows.Holds(key) {
 				continue
 			}
 			ref, err := fsm.DecodeReady(key)
-			if s := (stream{ref.Queue, ref.Tenant, ref.FairnessKey, ref.Priority}); err == nil && !prefetched[s] {
-				prefetched[s] = true
+			s := stream{ref.Queue, ref.Tenant, ref.FairnessKey, ref.Priority}
+			if misses[s]++; err == nil && misses[s]%prefetchStride == 1 {
 				c.cfg.ReadAhead(r.shard, key)
 			}
 		}

@@ -191,8 +191,8 @@ func (c *Controller) shedLevels() (s shedLevels, err error) {
 	return s, err
 }
 
-// firingLag returns how far firing is behind: the age of the oldest due timer. It is capped at the time for which the shard has
-// continuously had due timers on this node, so that timers that fell due during an outage do not cause shedding at once.
+// firingLag returns how far firing is behind: an upper bound on the age of the oldest due timer. It is capped at the time for which the shard
+// has continuously had due timers on this node, so that timers that fell due during an outage do not cause shedding at once.
 func (c *Controller) firingLag() (most time.Duration, err error) {
 	if !c.Local.Clock.MayFire() {
 		return 0, nil

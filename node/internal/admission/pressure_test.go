@@ -131,7 +131,7 @@ func TestWorkIsRefusedWhileFiringIsBehind(t *testing.T) {
 	apply(fireOne)
 	after(time.Second, 3, 1)
 	apply(fireOne)
-	after(time.Millisecond, 0, 0)
+	after(time.Second, 0.999, 0) // the dispatcher still counts due timers, which cannot be older than the last advance
 }
 
 // stalledController returns a controller whose dispatcher's proposals are dropped. apply changes the rows of shard 0 without

@@ -70,10 +70,11 @@ const (
 	// tombstones to trigger an early compaction. Rows constantly move between keys
 	// here, so nearly every flush would reach Pebble's default of a tenth.
 	denseTombstones = 0.5
-	// levelBaseBytes is how much the first level below L0 holds.
-	levelBaseBytes = 256 << 20
+	// levelBaseBytes is how much the first level below L0 holds. History rows arrive in no order, so each round of compactions
+	// from L0 rewrites most of that level to add a few memtables to it.
+	levelBaseBytes = 64 << 20
 	// l0TableBytes is the size of a table in L0, which doubles with each level, and manifestBytes the size at which the
-	// manifest is rewritten. Both are Pebble's defaults. A small volume scales these three, because a compaction needs free
+	// manifest is rewritten. All three are Pebble's defaults. A small volume scales them, because a compaction needs free
 	// space for its output.
 	l0TableBytes  = 2 << 20
 	manifestBytes = 128 << 20

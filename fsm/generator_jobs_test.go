@@ -105,6 +105,7 @@ func (r *recorder) expand() *storagev1.Command {
 		}
 		c := &storagev1.ExpandJob{
 			Tenant: tenant, JobId: jobID, Incarnation: j.Incarnation, Version: j.Version - r.rng.Uint64N(10)/9, FromMs: j.Horizon.GetToMs(),
+			PhaseMs: j.PhaseMs * int64(len(x.Items)%3), // missing, right or wrong
 		}
 		if j.NextMs == 0 || r.rng.IntN(3) == 0 {
 			c.FromMs = j.WatermarkMs

@@ -19,6 +19,11 @@ func UsageOf(row *storagev1.Usage) Usage { return rows.UsageOf(row) }
 // ReadJob returns a job's row, nil when there is none. It must not be changed.
 func ReadJob(r Reader, tenant, jobID string) *storagev1.Job { return rows.ReadJob(r, tenant, jobID) }
 
+// ReadJobWithPhase is ReadJob for a caller that can guess the job's phase. A right guess saves a read.
+func ReadJobWithPhase(r Reader, job JobRef, phaseMS int64) *storagev1.Job {
+	return rows.JobWithPhase(r, JobKey(job.Tenant, job.JobID), phaseMS)
+}
+
 // MonitorValue returns the value of MonitorLabel among a job's labels, if it is there.
 func MonitorValue(labels []*storagev1.KeyValue) (value string, ok bool) {
 	return rows.MonitorValue(labels)

@@ -58,7 +58,7 @@ func (l *leadership) applied(e *fsm.Effects) {
 	l.tasks = l.tasks || e.TasksStarted || e.QuarantineEnded
 	switch {
 	case !l.quarantined:
-		l.queue.Add(l.at(), e.Expand...)
+		l.queue.AddRequested(l.at(), e)
 		d.real.Applied(l.shard, e)
 	case e.QuarantineEnded:
 		l.quarantined = false

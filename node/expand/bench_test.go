@@ -94,7 +94,7 @@ func (s *benchShard) apply(c *storagev1.Command) (result fsm.Result) {
 	s.index++
 	s.rows.Together(func() {
 		results, effects := s.machine.Apply(s.rows, s.index, &storagev1.Entry{Term: 1, StampMs: s.now, Commands: []*storagev1.Command{c}})
-		s.queue.Add(s.now, effects.Expand...)
+		s.queue.AddRequested(s.now, &effects)
 		result = results[0]
 	})
 	batch := s.engine.NewBatch()

@@ -68,7 +68,15 @@ func (b *Batch) Err() error {
 
 // Evaluate reads the given jobs and computes their expansions at nowMS, the time of the disciplined clock. It always
 // evaluates at least one job, and stops early when the command is full or outOfTime returns true.
-func (e *Evaluator) Evaluate(rows fsm.Reader, jobs []job, nowMS int64, outOfTime func() bool) *Batch {
+func (e *Evaluator) Evaluate(rows fsm.Reader, jobs []job, nowMS int64, outOfTime func() bool) (b *Batch) {
+	if shared, ok := rows.(interface{ Together(func()) }); ok { // see store.Reader.Together
+		shared.Together(func() { b = e.evaluate(rows, jobs, nowMS, outOfTime) })
+		return b
+	}
+	return e.evaluate(rows, jobs, nowMS, outOfTime)
+}
+
+func (e *Evaluator) evaluate(rows fsm.Reader, jobs []job, nowMS int64, outOfTime func() bool) *Batch {
 	b := &Batch{needsMore: map[fsm.JobRef]bool{}}
 	bytes := 0
 	for i, j := range jobs {
@@ -78,7 +86,7 @@ func (e *Evaluator) Evaluate(rows fsm.Reader, jobs []job, nowMS int64, outOfTime
 		}
 		var row *storagev1.Job
 		var item *storagev1.ExpandJob
-		err := shard.CatchCorrupt(func() { row = fsm.ReadJob(rows, j.ref.Tenant, j.ref.JobID) })
+		err := shard.CatchCorrupt(func() { row = fsm.ReadJobWithPhase(rows, j.ref, j.phaseMS) })
 		x := expansion{Evaluator: e, job: row, nowMS: nowMS, outOfTime: outOfTime}
 		if err == nil {
 			item, err = x.run()
@@ -93,6 +101,7 @@ func (e *Evaluator) Evaluate(rows fsm.Reader, jobs []job, nowMS int64, outOfTime
 			b.settled = append(b.settled, j)
 		default:
 			item.Tenant, item.JobId, item.Incarnation, item.Version = j.ref.Tenant, j.ref.JobID, row.Incarnation, row.Version
+			item.PhaseMs = row.PhaseMs
 			bytes += item.SizeVT()
 			b.Items, b.itemJobs = append(b.Items, item), append(b.itemJobs, j)
 			if x.more {

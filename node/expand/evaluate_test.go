@@ -3,6 +3,7 @@ package expand
 import (
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -155,5 +156,34 @@ func TestOvertaken(t *testing.T) {
 	w.apply(&storagev1.Command{DeleteJob: &storagev1.DeleteJob{Tenant: tenant, JobId: "j", Hash: []byte("12345678")}})
 	if w.settle(); w.queue.Len() != 0 || w.counts.Failed != 0 {
 		t.Fatalf("%+v, %d wait", w.counts, w.queue.Len())
+	}
+}
+
+// jitteredJobAwaitingExpansion returns a world whose job "j" has a phase row and has requested its first horizon.
+func jitteredJobAwaitingExpansion(t *testing.T) *world {
+	w := newWorld(t, start)
+	w.create("j", minutely, func(c *storagev1.CreateJob) { c.Schedule.SpreadMs, c.Schedule.OffsetMs = 60_000, 7 })
+	return w
+}
+
+func TestARequestedExpansionDoesNotReadTheJobsHead(t *testing.T) {
+	w := jitteredJobAwaitingExpansion(t)
+	w.rows.Delete(fsm.JobKey(tenant, "j"))
+	w.apply()
+	w.settle()
+	if got := fsm.ReadJobWithPhase(w.read(), ref("j"), 7).Horizon.NextMs; len(got) != horizon {
+		t.Errorf("the job has %d run times, want %d", len(got), horizon)
+	}
+}
+
+func TestAnExpansionFindsItsJobDespiteAWrongPhase(t *testing.T) {
+	for _, phase := range []int64{-1, 0, 8} {
+		w := jitteredJobAwaitingExpansion(t)
+		b := w.eval.Evaluate(w.read(), []job{{ref: ref("j"), phaseMS: phase}}, w.now, never)
+		b.Items[0].PhaseMs = phase
+		w.apply(b.Command())
+		if j := w.job("j"); len(j.Horizon.NextMs) != horizon || j.PhaseMs != 7 {
+			t.Errorf("phase %d: the job is %v", phase, j)
+		}
 	}
 }

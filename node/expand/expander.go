@@ -76,7 +76,7 @@ type ledShard struct {
 
 // inbox holds what the replica loop has reported for a shard since Run's last round. It is guarded by Expander.mu.
 type inbox struct {
-	hints []fsm.JobRef
+	hints []job
 	// completions process the results of proposals. Their argument is the current time on the queue's clock.
 	completions []func(at int64)
 }
@@ -132,7 +132,7 @@ func (x *Expander) Applied(id uint32, effects *fsm.Effects) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if sh := x.shards[id]; sh != nil && len(sh.inbox.hints) < maxWaiting {
-		sh.inbox.hints = append(sh.inbox.hints, effects.Expand...)
+		sh.inbox.hints = appendRequested(sh.inbox.hints, effects)
 		x.signal()
 	}
 }

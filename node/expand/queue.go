@@ -49,6 +49,8 @@ type job struct {
 	ref       fsm.JobRef
 	since, at int64
 	tries     int
+	// phaseMS is a guess for fsm.ReadJobWithPhase.
+	phaseMS int64
 }
 
 // NewQueue returns an empty queue whose batches are at least paceMS apart. It updates counts, which queues may share.
@@ -59,9 +61,32 @@ func NewQueue(paceMS int64, counts *Counters) *Queue {
 // Add queues the jobs that are not already in the queue.
 func (q *Queue) Add(at int64, refs ...fsm.JobRef) {
 	for _, ref := range refs {
-		if !q.Waits(ref) && len(q.known) < maxWaiting {
-			q.known[ref] = struct{}{}
-			q.waiting = append(q.waiting, job{ref: ref, since: at})
+		q.add(at, job{ref: ref})
+	}
+}
+
+// AddRequested is Add for the jobs that an applied entry requests. They are cheaper to read, because their phases are known.
+func (q *Queue) AddRequested(at int64, effects *fsm.Effects) {
+	q.add(at, appendRequested(nil, effects)...)
+}
+
+func appendRequested(jobs []job, effects *fsm.Effects) []job {
+	for i, ref := range effects.Expand {
+		j := job{ref: ref}
+		if i < len(effects.ExpandPhasesMS) {
+			j.phaseMS = effects.ExpandPhasesMS[i]
+		}
+		jobs = append(jobs, j)
+	}
+	return jobs
+}
+
+func (q *Queue) add(at int64, jobs ...job) {
+	for _, j := range jobs {
+		if !q.Waits(j.ref) && len(q.known) < maxWaiting {
+			j.since = at
+			q.known[j.ref] = struct{}{}
+			q.waiting = append(q.waiting, j)
 		}
 	}
 }

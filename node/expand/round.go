@@ -41,7 +41,7 @@ func (x *Expander) round() (sleep time.Duration, err error) {
 		for _, complete := range inboxes[i].completions {
 			complete(x.at())
 		}
-		sh.queue.Add(x.at(), inboxes[i].hints...)
+		sh.queue.add(x.at(), inboxes[i].hints...)
 		if !mayFire {
 			continue
 		}

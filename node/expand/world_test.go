@@ -83,7 +83,7 @@ func (w *world) apply(cmds ...*storagev1.Command) []fsm.Result {
 		w.t.Fatal(err)
 	}
 	w.rows.Committed()
-	w.queue.Add(w.now, effects.Expand...)
+	w.queue.AddRequested(w.now, &effects)
 	w.asked = append(w.asked, effects.Expand...)
 	fsm.Events(w.read(), w.offset, func(offset uint64, record *storagev1.EventRecord) bool {
 		w.offset = offset + 1

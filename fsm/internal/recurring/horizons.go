@@ -41,7 +41,7 @@ func (hs *Horizons) expandJob(c *storagev1.ExpandJob) *result.Refusal {
 		return r
 	}
 	key := keys.Job(c.Tenant, c.JobId)
-	j := rows.JobAt(hs.Tx, key)
+	j := rows.JobWithPhase(hs.Tx, key, c.PhaseMs)
 	if j == nil || j.State == storagev1.JobState_JOB_STATE_DELETED || j.Incarnation != c.Incarnation || j.Schedule.GetCron() == nil {
 		return result.Refuse(result.NotFound, "no cron job %q of incarnation %d", c.JobId, c.Incarnation)
 	}

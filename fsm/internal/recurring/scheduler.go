@@ -187,7 +187,7 @@ func (s *Scheduler) Rearm(tenant, jobID string, j *storagev1.Job, notBefore int6
 	case ok && !series.Undecided(j, next, series.MissedTo(j, s.Tx.Stamp)):
 		s.Arm(tenant, jobID, j, next, notBefore)
 		if series.ExceedsHorizon(j) && len(j.Horizon.GetNextMs()) <= s.refillThreshold(j) {
-			s.requestHorizon(tenant, jobID)
+			s.requestHorizon(tenant, jobID, j)
 		}
 	case ok || series.ExceedsHorizon(j):
 		s.awaitHorizon(tenant, jobID, j)
@@ -210,8 +210,9 @@ func (s *Scheduler) refillThreshold(j *storagev1.Job) int {
 }
 
 // requestHorizon asks the leader's expander to extend a job's horizon.
-func (s *Scheduler) requestHorizon(tenant, jobID string) {
+func (s *Scheduler) requestHorizon(tenant, jobID string, j *storagev1.Job) {
 	s.Tx.Effects.Expand = append(s.Tx.Effects.Expand, keys.JobRef{Tenant: tenant, JobID: jobID})
+	s.Tx.Effects.ExpandPhasesMS = append(s.Tx.Effects.ExpandPhasesMS, s.Tx.PhaseOf(j))
 }
 
 // awaitHorizon makes j wait for the leader's expander. It does not fire until then.
@@ -222,7 +223,7 @@ func (s *Scheduler) awaitHorizon(tenant, jobID string, j *storagev1.Job) {
 func (s *Scheduler) setExpandTimer(tenant, jobID string, j *storagev1.Job, at int64) {
 	j.NextMs, j.TimerMs = 0, at
 	s.Timers.Put(at, keys.JobTimer(at, keys.TimerExpand, tenant, jobID), []byte{}, keys.TimerExpand, "")
-	s.requestHorizon(tenant, jobID)
+	s.requestHorizon(tenant, jobID, j)
 }
 
 // FireExpand repeats the request for a job's horizon.

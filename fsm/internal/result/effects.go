@@ -46,6 +46,8 @@ type Effects struct {
 	// Expand are the cron jobs whose horizon is nearly or fully used up, for the
 	// expander to extend.
 	Expand []keys.JobRef
+	// ExpandPhasesMS has the phase under which each job of Expand is stored.
+	ExpandPhasesMS []int64
 	// SettingsChanged says that a queue's or tenant's settings were replaced, or that a pause of one is over.
 	SettingsChanged bool
 	// Permits are the shard's shares of limits that changed or were used. KeyBuckets

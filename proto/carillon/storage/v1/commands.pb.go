@@ -1189,9 +1189,11 @@ type ExpandJob struct {
 	Horizon     *Horizon               `protobuf:"bytes,6,opt,name=horizon,proto3" json:"horizon,omitempty"`
 	// The first, the last and the number of the missed times before the horizon that the catch-up policy skips. If they
 	// are set, from_ms must be the watermark.
-	PassedFromMs  int64  `protobuf:"varint,7,opt,name=passed_from_ms,json=passedFromMs,proto3" json:"passed_from_ms,omitempty"`
-	PassedToMs    int64  `protobuf:"varint,8,opt,name=passed_to_ms,json=passedToMs,proto3" json:"passed_to_ms,omitempty"`
-	PassedCount   uint64 `protobuf:"varint,9,opt,name=passed_count,json=passedCount,proto3" json:"passed_count,omitempty"`
+	PassedFromMs int64  `protobuf:"varint,7,opt,name=passed_from_ms,json=passedFromMs,proto3" json:"passed_from_ms,omitempty"`
+	PassedToMs   int64  `protobuf:"varint,8,opt,name=passed_to_ms,json=passedToMs,proto3" json:"passed_to_ms,omitempty"`
+	PassedCount  uint64 `protobuf:"varint,9,opt,name=passed_count,json=passedCount,proto3" json:"passed_count,omitempty"`
+	// Level 3. Job.phase_ms as the leader read it, which saves each replica a read. It never affects the result.
+	PhaseMs       int64 `protobuf:"varint,10,opt,name=phase_ms,json=phaseMs,proto3" json:"phase_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1285,6 +1287,13 @@ func (x *ExpandJob) GetPassedToMs() int64 {
 func (x *ExpandJob) GetPassedCount() uint64 {
 	if x != nil {
 		return x.PassedCount
+	}
+	return 0
+}
+
+func (x *ExpandJob) GetPhaseMs() int64 {
+	if x != nil {
+		return x.PhaseMs
 	}
 	return 0
 }
@@ -3485,7 +3494,7 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\x05parts\x18\x04 \x01(\rR\x05parts\x12\x17\n" +
 	"\anext_ms\x18\x05 \x01(\x03R\x06nextMs\">\n" +
 	"\x06Expand\x124\n" +
-	"\x05items\x18\x01 \x03(\v2\x1e.carillon.storage.v1.ExpandJobR\x05items\"\xb2\x02\n" +
+	"\x05items\x18\x01 \x03(\v2\x1e.carillon.storage.v1.ExpandJobR\x05items\"\xcd\x02\n" +
 	"\tExpandJob\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12 \n" +
@@ -3496,7 +3505,9 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\x0epassed_from_ms\x18\a \x01(\x03R\fpassedFromMs\x12 \n" +
 	"\fpassed_to_ms\x18\b \x01(\x03R\n" +
 	"passedToMs\x12!\n" +
-	"\fpassed_count\x18\t \x01(\x04R\vpassedCount\">\n" +
+	"\fpassed_count\x18\t \x01(\x04R\vpassedCount\x12\x19\n" +
+	"\bphase_ms\x18\n" +
+	" \x01(\x03R\aphaseMs\">\n" +
 	"\x0eSetZoneVersion\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x12\n" +
 	"\x04done\x18\x02 \x01(\bR\x04done\"7\n" +

@@ -357,6 +357,7 @@ func (m *ExpandJob) CloneVT() *ExpandJob {
 	r.PassedFromMs = m.PassedFromMs
 	r.PassedToMs = m.PassedToMs
 	r.PassedCount = m.PassedCount
+	r.PhaseMs = m.PhaseMs
 	if len(m.unknownFields) > 0 {
 		r.unknownFields = make([]byte, len(m.unknownFields))
 		copy(r.unknownFields, m.unknownFields)
@@ -2177,6 +2178,11 @@ func (m *ExpandJob) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.PhaseMs != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.PhaseMs))
+		i--
+		dAtA[i] = 0x50
 	}
 	if m.PassedCount != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.PassedCount))
@@ -4552,6 +4558,9 @@ func (m *ExpandJob) SizeVT() (n int) {
 	}
 	if m.PassedCount != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.PassedCount))
+	}
+	if m.PhaseMs != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.PhaseMs))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -8537,6 +8546,25 @@ func (m *ExpandJob) UnmarshalVT(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.PassedCount |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 10:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field PhaseMs", wireType)
+			}
+			m.PhaseMs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.PhaseMs |= int64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -16866,6 +16894,25 @@ func (m *ExpandJob) UnmarshalVTUnsafe(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.PassedCount |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 10:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field PhaseMs", wireType)
+			}
+			m.PhaseMs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.PhaseMs |= int64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

@@ -80,7 +80,9 @@ func createItems(
 			}
 			req := &carillonv1.BatchCreateJobsRequest{Items: append(padding, items[from:to]...), RequestId: requestID, WithDetails: true}
 			res, err := unary(ctx, c, p, c.jobs.BatchCreateJobs, req)
-			c.orderedKeys.Store(res.GetAcceptsOrderedKeys())
+			if err == nil {
+				c.orderedKeys.Store(res.GetAcceptsOrderedKeys())
+			}
 			results := res.GetResults()
 			return results[min(len(padding), len(results)):], err
 		},

@@ -11,6 +11,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/testbinary"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // previousBinary is a build that reports one state machine level less than it supports. make upgrade-test uses the real release.
@@ -61,14 +62,24 @@ func TestARollingUpgrade(t *testing.T) {
 	if got := f.levels(); got != current {
 		t.Errorf("one node is behind, and shards are at levels %s", got)
 	}
+	if f.nodes[0].acceptsOrderedKeys() {
+		t.Error("clients may use ordered keys, although one node would derive other ids from them")
+	}
 	upgrade(f.nodes[1], previous) // it goes back
 	upgrade(f.nodes[1], next)
 	upgrade(f.nodes[2], next)
 	await(t, "every shard is at level "+higher, func() bool { return f.levels() == higher })
+	await(t, "clients may use ordered keys", f.nodes[0].acceptsOrderedKeys)
 	d.awaitFiring("three nodes are upgraded one after the other")
 
 	f.refusesToJoin(fmt.Sprintf("n%d", len(f.nodes)+1), "older than the cluster's")
 	d.end()
+}
+
+// acceptsOrderedKeys sends a batch whose only item is invalid, so that it creates no job.
+func (s *server) acceptsOrderedKeys() bool {
+	req := &carillonv1.BatchCreateJobsRequest{Items: []*carillonv1.CreateJobRequest{{}}, WithDetails: true}
+	return call(s.t, s.jobs().BatchCreateJobs, req).GetAcceptsOrderedKeys()
 }
 
 func TestAShardAtAnUnknownLevelStopsTheStart(t *testing.T) {

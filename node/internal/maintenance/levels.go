@@ -69,6 +69,7 @@ func (lv *Levels) Run(ctx context.Context) error {
 		if err := hosted.SaveFounding(lv.Local.Engine, false); err != nil {
 			return err
 		}
+		lv.noteRaised(lv.replicas()) // before the node is ready
 		lv.formed.Store(true)
 	}
 	for lv.noteRaised(lv.replicas()); loop.Sleep(ctx, min(levelEvery, lv.After)) == nil; lv.noteRaised(lv.replicas()) {

@@ -89,7 +89,8 @@ type CreateJobRequest struct {
 	Job *JobSpec `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
 	// The idempotency key, at most 128 bytes. If job.id is empty, the id is derived from the tenant and this key, so a
 	// retry finds the same job. If job.id is set, the key is scoped to that id, and the same key with another id creates
-	// another job. A retry gets the same receipt for as long as the job or its tombstone exists.
+	// another job. A retry gets the same receipt for as long as the job or its tombstone exists. Keys that begin with
+	// "carillon-job-id." are reserved; see BatchCreateJobsResponse.accepts_ordered_keys.
 	IdempotencyKey string `protobuf:"bytes,2,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache

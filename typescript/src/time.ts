@@ -5,6 +5,26 @@ export function durationFromMs(ms: number): Duration {
   return fromWholeMs(Math.ceil(ms));
 }
 
+/** The sleeps on each signal. They share one listener, because Node.js warns of a leak when a signal has more than ten. */
+const sleepsOf = new WeakMap<AbortSignal, Set<() => void>>();
+
+function endSleeps(this: AbortSignal): void {
+  sleepsOf.get(this)?.forEach((end) => end());
+}
+
+/** Calls end when the signal is aborted, until the returned function is called. */
+function onAbort(signal: AbortSignal, end: () => void): () => void {
+  const sleeps = sleepsOf.get(signal) ?? new Set();
+  sleepsOf.set(signal, sleeps.add(end));
+  signal.addEventListener("abort", endSleeps); // adding the same listener again does nothing
+  return () => {
+    sleeps.delete(end);
+    if (sleeps.size === 0) {
+      signal.removeEventListener("abort", endSleeps);
+    }
+  };
+}
+
 /** Waits, and reports false if the signal was aborted first. */
 export function sleep(ms: number, signal?: AbortSignal): Promise<boolean> {
   if (signal?.aborted || ms <= 0) {
@@ -12,10 +32,10 @@ export function sleep(ms: number, signal?: AbortSignal): Promise<boolean> {
   }
   return new Promise((resolve) => {
     const timer = setTimeout(end, ms);
-    signal?.addEventListener("abort", end);
+    const stopListening = signal && onAbort(signal, end);
     function end() {
       clearTimeout(timer);
-      signal?.removeEventListener("abort", end);
+      stopListening?.();
       resolve(!signal?.aborted);
     }
   });

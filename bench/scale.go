@@ -75,7 +75,7 @@ func runScale(ctx context.Context, s *session) (_ []Result, err error) {
 	}
 	s.print.count = g.Pending
 	s.queuePrefix = newQueuePrefix() // an interrupted run may have left due jobs
-	steps := []func(context.Context, *Result) error{g.grow, g.footprint, g.lateness, g.crash, s.verify, g.backUp}
+	steps := [scaleSteps]func(context.Context, *Result) error{g.grow, g.footprint, g.lateness, g.crash, s.verify, g.backUp}
 	for g.Steps < len(g.Results)*len(steps) {
 		r := &g.Results[g.Steps/len(steps)]
 		if err := steps[g.Steps%len(steps)](ctx, r); err != nil {

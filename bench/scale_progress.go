@@ -10,7 +10,11 @@ import (
 	"time"
 )
 
-const progressFile = "progress.json"
+const (
+	progressFile = "progress.json"
+	// scaleSteps is the number of steps for each size.
+	scaleSteps = 6
+)
 
 // scaleProgress is what a scale run needs to continue after an interruption. It is saved beside the server's data before each
 // chunk of jobs and after each step.
@@ -54,13 +58,27 @@ func openProgress(dir string, s *session) (*scaleProgress, error) {
 	if err == nil {
 		err = json.Unmarshal(data, p)
 	}
-	if err != nil {
-		return nil, fmt.Errorf("dir: read %s: %w", progressFile, err)
-	}
-	if p.Flags != flags {
+	if err == nil && p.Flags != flags && p.Flags != "" {
 		return nil, fmt.Errorf("dir: %s holds a run with %s; use those flags, or another directory", dir, p.Flags)
 	}
+	if err == nil {
+		err = p.validate(dir, len(scaleSizes(s.n)))
+	}
+	if err != nil {
+		return nil, fmt.Errorf("dir: read %s in %s: %w; begin again in a new directory", progressFile, dir, err)
+	}
 	return p, nil
+}
+
+// validate checks that a run with the given number of sizes can continue from p.
+func (p *scaleProgress) validate(dir string, sizes int) error {
+	if p.Flags == "" || len(p.Results) != sizes || p.Steps < 0 || p.Steps > sizes*scaleSteps {
+		return errors.New("its flags, results or steps are missing or out of range")
+	}
+	if _, err := os.Stat(filepath.Join(dir, "data")); err != nil && p.Pending > 0 {
+		return fmt.Errorf("the store with its %d jobs is missing: %w", p.Pending, err)
+	}
+	return nil
 }
 
 func (p *scaleProgress) begin(dir string) error {

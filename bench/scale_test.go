@@ -48,6 +48,23 @@ func TestScaleRefusesAndKeepsADirectoryThatIsNotOfItsRun(t *testing.T) {
 	}
 }
 
+func TestInconsistentScaleProgressIsRefused(t *testing.T) {
+	one := make([]Result, 1)
+	for name, p := range map[string]scaleProgress{
+		"no flags":       {Results: one},
+		"no results":     {Flags: "--n 9"},
+		"too many steps": {Flags: "--n 9", Results: one, Steps: scaleSteps + 1},
+		"no store":       {Flags: "--n 9", Results: one, Pending: 9},
+	} {
+		if err := p.validate(t.TempDir(), 1); err == nil {
+			t.Errorf("progress with %s was accepted", name)
+		}
+	}
+	if err := (&scaleProgress{Flags: "--n 9", Results: one, Steps: scaleSteps}).validate(t.TempDir(), 1); err != nil {
+		t.Errorf("a finished run was refused: %v", err)
+	}
+}
+
 func TestSoakReportsEachPeriod(t *testing.T) {
 	results, err := measureFake(t, faults{}, Config{Workload: "soak", N: 50, Interval: time.Second, For: 3 * time.Second})
 	if err != nil {

@@ -28,10 +28,10 @@ func TestAFlushDoesNotSpanALargeKeySpace(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		flush(oldBytes, true, "t1")
-		flush(1, false, "e2", "j2", "t", "t2", "x2")
+		flush(oldBytes, true, "j1")
+		flush(1, false, "e2", "j", "j2", "t2", "x2")
 		if got := p.db.Metrics().Levels[0].TablesCount; got != want {
-			t.Errorf("above %d bytes of timers, a flush wrote %d tables, want %d", oldBytes, got, want)
+			t.Errorf("above %d bytes of jobs, a flush wrote %d tables, want %d", oldBytes, got, want)
 		}
 	}
 }

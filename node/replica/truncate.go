@@ -12,8 +12,8 @@ import (
 // maxTruncations bounds the range deletes of one turn.
 const maxTruncations = 4
 
-// maxShardTailBytes lowers Config.LogTailBytes for a store with few shards. A tail only keeps range deletes rare, and every flush
-// writes it to a table.
+// maxShardTailBytes lowers Config.LogTailBytes for a store with few shards. A longer tail needs fewer range deletes, but
+// every flush has to write it to a table.
 const maxShardTailBytes = 2 << 20
 
 // truncateLogs keeps the logs of all shards within their budgets, truncating the largest first. Above

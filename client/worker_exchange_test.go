@@ -105,6 +105,7 @@ func (s *exchangeServer) drain(t *testing.T, result []byte, first ...time.Durati
 			t.Errorf("%s took %d attempts", id, e.GetAttempt())
 		}
 	}
+	synctest.Wait() // stopping the worker before it has the last response would make it send those completions again
 	if int(started.Load()) != len(s.ids) {
 		t.Errorf("%d handlers ran for %d jobs", started.Load(), len(s.ids))
 	}

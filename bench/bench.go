@@ -43,6 +43,8 @@ type Config struct {
 	// GoWorker runs the jobs of due, lateness and burst with the Go client's worker instead of the benchmark's own claim loops.
 	// It cannot be set with All, which always uses that worker for due and burst.
 	GoWorker bool
+	// Outage delays the workers of due until this long after the first job is due. The result says how long they took to catch up.
+	Outage time.Duration
 	// Keys is the number of fairness keys over which each tenant's jobs are randomly distributed. Zero means no keys.
 	Keys int
 	// Dir is where scale keeps its store and its progress. A run with the same settings continues where the last one stopped. The
@@ -102,6 +104,7 @@ func (c *Config) Validate() error {
 		{"shards", int64(c.Shards), 0, 1024},
 		{"rate", int64(c.Rate), 0, 10_000_000},
 		{"for", int64(c.For), 0, int64(maxSpan)},
+		{"outage", int64(c.Outage), 0, int64(maxOutage)},
 		{"repeat", int64(c.Repeat), 0, 100},
 	} {
 		if f.value < f.min || f.value > f.max {
@@ -122,6 +125,9 @@ func (c *Config) Validate() error {
 	}
 	if c.GoWorker && !slices.Contains(goWorkloads, c.Workload) {
 		return fmt.Errorf("go-worker: applies only to %s", strings.Join(goWorkloads, ", "))
+	}
+	if c.Outage != 0 && c.Workload != "due" {
+		return errors.New("outage: applies only to due")
 	}
 	if err := c.validateSecurity(); err != nil {
 		return err
@@ -311,6 +317,9 @@ func settings(c *Config) map[string]string {
 	}
 	if c.GoWorker {
 		s["go-worker"] = "true"
+	}
+	if c.Outage != 0 {
+		s["outage"] = c.Outage.String()
 	}
 	if c.HashedIDs {
 		s["hashed-ids"] = "true"

@@ -13,6 +13,8 @@ const (
 	foresight = 1.5
 	// workersAhead is how long before the first due time the workers start claiming.
 	workersAhead = time.Second
+	// maxOutage bounds Config.Outage.
+	maxOutage = 5 * time.Minute
 )
 
 func runDue(ctx context.Context, s *session) ([]Result, error) {
@@ -102,8 +104,14 @@ func (s *session) measureDue(ctx context.Context, r *Result, l *ledger, start ti
 	if s.goWorker {
 		workers = newGoWorkers(s.endpoints.worker, l, s.log).run
 	}
+	resume := start.Add(s.outage)
+	if s.outage > 0 {
+		if err := wait(ctx, time.Until(resume)); err != nil {
+			return p, err
+		}
+	}
 	nothing := func(context.Context) error { return nil }
-	end, err := s.drive(ctx, l, workers, start.Add(s.span), nothing, beside...)
+	end, err := s.drive(ctx, l, workers, start.Add(max(s.span, s.outage)), nothing, beside...)
 	if err != nil {
 		return p, err
 	}
@@ -115,5 +123,8 @@ func (s *session) measureDue(ctx context.Context, r *Result, l *ledger, start ti
 	r.judge(l.close())
 	r.JobsPerSecond = perSecond(items-r.Lost, end.Sub(start))
 	r.LatenessMS = quantiles(l.lateness())
+	if s.outage > 0 {
+		r.RecoverySeconds = rounded(recovery(l.receipts(), resume.UnixMilli(), peakLimitUS))
+	}
 	return p, nil
 }

@@ -59,9 +59,10 @@ type Result struct {
 	OtherCallsMS     *Quantiles `json:"other_calls_ms,omitempty"`
 	OtherCallsFailed *int       `json:"other_calls_failed,omitempty"`
 	// For peak: jobs that could not be submitted on time, rejected jobs, and rejections without a retry hint.
-	Unsent          *int     `json:"unsent,omitempty"`
-	Shed            *int     `json:"shed,omitempty"`
-	ShedWithoutHint *int     `json:"shed_without_hint,omitempty"`
+	Unsent          *int `json:"unsent,omitempty"`
+	Shed            *int `json:"shed,omitempty"`
+	ShedWithoutHint *int `json:"shed_without_hint,omitempty"`
+	// RecoverySeconds is how long after a peak or an outage the p99 lateness was still above 1 s.
 	RecoverySeconds *float64 `json:"recovery_s,omitempty"`
 	// For recurring, whose per-job figures are per occurrence: the number of occurrences, the lateness of the jobs' first and
 	// last occurrences, the difference between those two medians, and evenly spaced samples of the server's memory.

@@ -32,6 +32,16 @@ func TestDueOfARightServer(t *testing.T) {
 	}
 }
 
+func TestDueReportsTheRecoveryFromAnOutage(t *testing.T) {
+	results, err := measureFake(t, faults{}, Config{Workload: "due", N: 500, For: 5 * time.Second, Outage: 3 * time.Second})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if r := results[0]; r.LatenessMS.Max < 3000 || value(r.RecoverySeconds) != 1 || r.Settings["outage"] != "3s" {
+		t.Errorf("lateness %+v, recovery %v s, settings %v", r.LatenessMS, value(r.RecoverySeconds), r.Settings)
+	}
+}
+
 func TestDueIsRightWhenAnswersAreLost(t *testing.T) {
 	for _, goWorker := range []bool{false, true} {
 		t.Run(fmt.Sprint("Go worker ", goWorker), func(t *testing.T) {
@@ -219,6 +229,8 @@ func TestConfigNamesTheWrongField(t *testing.T) {
 		{Config{Workload: "scale", Nodes: 3}, "workload: scale measures one node"},
 		{Config{Workload: "soak", Rate: 5}, "rate: cannot be set for soak"},
 		{Config{Workload: "fair", Keys: -1}, "keys: -1"},
+		{Config{Workload: "peak", Outage: time.Second}, "outage: applies only to due"},
+		{Config{Workload: "due", Outage: maxOutage + 1}, "outage: "},
 		{Config{Workload: "peak", GoWorker: true}, "go-worker: applies only to due"},
 	} {
 		if err := tc.c.Validate(); err == nil || !strings.HasPrefix(err.Error(), tc.says) {

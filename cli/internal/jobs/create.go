@@ -34,7 +34,7 @@ func createCommand() *cmd.Command {
 			# Enqueue a job and wait for its result.
 			carillon jobs create --queue sums --payload-json '{"numbers": [1, 2]}' --wait`,
 		Flags: slices.Concat([]flags.Flag{
-			flags.String("id", "`ID` of the job (default: derived from the idempotency key)"),
+			flags.String("id", "`ID` of the job (default: generated, or derived from --idempotency-key)"),
 			flags.IdempotencyKey,
 			flags.String("unique-key", "Create the job only if no unfinished job has this `KEY`; otherwise show that job. The key is readable in the job ID").
 				Sets("unique_key"),

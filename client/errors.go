@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"syscall"
 	"time"
 
 	"connectrpc.com/connect"
@@ -162,6 +163,9 @@ func newError(err error) *Error {
 			e.Code = connect.CodeDeadlineExceeded
 		}
 		return e
+	}
+	if e.Code == connect.CodeCanceled && (errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)) {
+		e.Code = connect.CodeUnavailable // Connect reports a broken connection as a server would see it
 	}
 	e.Message, e.isolated = connectErr.Message(), e.fromServer && isIsolated(connectErr.Meta())
 	for _, detail := range connectErr.Details() {

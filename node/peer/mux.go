@@ -226,6 +226,9 @@ func (m *Mux) identify(ctx context.Context, conn net.Conn) (net.Conn, string, er
 	case hello.mayBeEarlierNode():
 		return m.authenticate(ctx, conn, "a TLS connection was refused: a caller needs this node to have --tls-cert, "+
 			"and a node needs the same cluster secret")
+	case m.public.isClosed():
+		// A client whose plain connection was closed tries TLS to find the cause.
+		return nil, "", net.ErrClosed
 	}
 	m.warnings.warn("a caller's TLS connection was refused: this node was started without --tls-cert", "peer", conn.RemoteAddr().String())
 	_, err = io.WriteString(conn, noTLSResponse)

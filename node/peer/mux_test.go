@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -33,7 +34,7 @@ func runMux(t testing.TB, cfg MuxConfig, handlers map[string]func(net.Conn)) *te
 	if err != nil {
 		t.Fatal(err)
 	}
-	cfg.Listener, cfg.Logger = l, slog.New(slog.DiscardHandler)
+	cfg.Listener, cfg.Logger = l, cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	mux, err := NewMux(cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -374,5 +375,20 @@ func TestMuxListenerCloses(t *testing.T) {
 	t.Cleanup(calls.CloseIdleConnections)
 	if got := post(t, calls, "https://"+m.addr, ""); got != "cluster HTTP/2.0 tls=true " {
 		t.Error(got)
+	}
+}
+
+func TestAStoppingNodeDoesNotWarnOfAClientThatTriesTLS(t *testing.T) {
+	var log strings.Builder
+	m := runMux(t, MuxConfig{Logger: slog.New(slog.NewTextHandler(&log, nil))}, nil)
+	if err := m.Public().Close(); err != nil {
+		t.Fatal(err)
+	}
+	if conn, err := tls.Dial("tcp", m.addr, &tls.Config{ServerName: "localhost"}); err == nil {
+		conn.Close()
+		t.Error("the handshake succeeded")
+	}
+	if m.stop(); log.Len() > 0 {
+		t.Errorf("the node logged %s", log.String())
 	}
 }

@@ -58,7 +58,7 @@ func (m *Member) passGate(ctx context.Context) (admitted, error) {
 			reasons = []string{err.Error()}
 		}
 		if text := strings.Join(reasons, "; "); ctx.Err() == nil {
-			m.deps.WaitFor(text)
+			m.deps.WaitFor("the other nodes: " + text)
 			if time.Since(logged) > waitLogEvery {
 				m.logger.Info("waiting to join or form the cluster", "for", text)
 				logged = time.Now()

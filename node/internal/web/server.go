@@ -74,7 +74,7 @@ func (w *Server) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 func (w *Server) serveStarting(rw http.ResponseWriter, r *http.Request) {
 	reason := "starting"
 	if waiting := w.waiting.Load(); waiting != nil {
-		reason += ": " + *waiting
+		reason += ": waiting for " + *waiting
 	}
 	switch r.URL.Path {
 	case "/healthz":

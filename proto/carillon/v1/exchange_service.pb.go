@@ -77,7 +77,8 @@ func (x *ExchangeRequest) GetClaim() *ClaimRequest {
 	return nil
 }
 
-// ExchangeResponse has the results of the items and of the claim, which succeed or fail independently.
+// ExchangeResponse has the results of the items and of the claim, which succeed or fail independently once the request is
+// valid.
 type ExchangeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One result per item, in the order of the request. The claim's response waits for them for a second, or for a quarter of

@@ -45,7 +45,7 @@ type ExchangeServiceClient interface {
 	// claim with the same claim_id. For example, in REST:
 	//
 	//	POST /v1/workers/exchange {"items": [{"executionId": "ID", "leaseToken": "TOKEN", "succeeded": {}}],
-	//	  "claim": {"worker": "w1", "queues": ["email"], "maxExecutions": 10}}
+	//	  "claim": {"claimId": "c-17", "worker": "w1", "queues": ["email"], "maxExecutions": 10}}
 	Exchange(context.Context, *connect.Request[v1.ExchangeRequest]) (*connect.Response[v1.ExchangeResponse], error)
 }
 
@@ -86,7 +86,7 @@ type ExchangeServiceHandler interface {
 	// claim with the same claim_id. For example, in REST:
 	//
 	//	POST /v1/workers/exchange {"items": [{"executionId": "ID", "leaseToken": "TOKEN", "succeeded": {}}],
-	//	  "claim": {"worker": "w1", "queues": ["email"], "maxExecutions": 10}}
+	//	  "claim": {"claimId": "c-17", "worker": "w1", "queues": ["email"], "maxExecutions": 10}}
 	Exchange(context.Context, *connect.Request[v1.ExchangeRequest]) (*connect.Response[v1.ExchangeResponse], error)
 }
 

@@ -74,11 +74,13 @@ const (
 	AuditLevel          = bound.AuditLevel
 	ShortRetentionLevel = bound.ShortRetentionLevel
 	SplitLevel          = bound.SplitLevel
+	FireAheadLevel      = bound.FireAheadLevel
 	ZeroDelayLevel      = bound.ZeroDelayLevel
 )
 
 // Limits and durations that hold on every shard. Each is explained beside its value.
 const (
+	MissedAfterMS       = bound.MissedAfterMS
 	AuditIDBytes        = bound.AuditIDBytes
 	AuditKeptMS         = bound.AuditKeptMS
 	LeastJobBytes       = bound.LeastJobBytes

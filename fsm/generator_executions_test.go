@@ -6,6 +6,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/executions"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -15,6 +16,9 @@ func (r *recorder) advance() *storagev1.Command {
 	adv := &storagev1.Advance{Limit: uint32(r.rng.IntN(20))}
 	if r.rng.IntN(2) == 0 {
 		adv.Demand = []*storagev1.Demand{{ClaimId: fmt.Sprint("c", r.n), Worker: "w1", Queues: []string{"q0", "q1"}, Max: 5}}
+	}
+	if r.m.Meta().Level >= FireAheadLevel && r.oneIn(4) {
+		adv.Timers = timerKeys(r.s, func(keys.Timer) bool { return r.oneIn(2) })
 	}
 	return &storagev1.Command{Advance: adv}
 }

@@ -173,7 +173,11 @@ func (m *Machine) advance(c *storagev1.Advance) Result {
 		return Result{Refusal: r}
 	}
 	d := executions.NewMatcher(c.Demand)
-	return m.timers.Advance(bound.StepLimit(c.Limit), func(t *txn.DueTimer) { m.fire(t, d) })
+	limit, fire := bound.StepLimit(c.Limit), func(t *txn.DueTimer) { m.fire(t, d) }
+	if len(c.Timers) > 0 && m.tx.Meta.Level >= bound.FireAheadLevel {
+		return m.timers.FireAhead(c.Timers, limit, fire)
+	}
+	return m.timers.Advance(limit, fire)
 }
 
 // fire passes a due timer to the part that set it.

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -49,12 +50,17 @@ func (m *modelTest) advance() {
 	// A waiting worker gets only executions that become ready now.
 	fired := slices.DeleteFunc(m.executionsIn("ready"), func(e *modelExecution) bool { return e.isHeld() || slices.Contains(wasReady, e) })
 	wanted, granted := m.intN(4), 0
-	for more := true; more; {
+	var ahead [][]byte
+	if m.level >= FireAheadLevel && m.intN(3) == 0 {
+		ahead = timerKeys(m.s, func(t keys.Timer) bool { return t.Kind != TimerOneShot })
+	}
+	for more := true; more; ahead = nil {
 		r := m.must(&storagev1.Command{Advance: &storagev1.Advance{
+			Timers: ahead,
 			Demand: []*storagev1.Demand{{ClaimId: "c", Worker: "w", Queues: []string{"q"}, Max: uint32(wanted - granted)}},
 		}})
 		m.granted(r.Leases, fired)
-		more, granted = r.MoreDue, granted+len(r.Leases)
+		more, granted = r.MoreDue || ahead != nil, granted+len(r.Leases)
 	}
 	expectEqual(m, "leases", granted, min(wanted, len(fired)))
 }

@@ -55,7 +55,7 @@ func newDispatcher(n *node) *dispatcher {
 		c.fail("%s: %w", n, err)
 		return d
 	}
-	d.real.SetBusy(c.cfg.SmallLimits && c.rng.IntN(2) == 0)
+	d.real.SetBusy(c.cfg.Saturated || c.cfg.SmallLimits && c.rng.IntN(2) == 0)
 	return d
 }
 
@@ -278,6 +278,9 @@ func (h host) ProposeAll(all []dispatch.Proposal) {
 				d.eachWait(p.Command, func(w *wait) { w.ambiguous = true })
 			}
 			d.countLeasedAtCreate(earlier, r.Leases)
+			if len(p.Command.GetAdvance().GetTimers()) > 0 && r.Fired > 0 {
+				d.n.c.count(FiredAhead)
+			}
 			p.Done(r, err)
 			d.look()
 		})

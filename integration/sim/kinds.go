@@ -84,6 +84,7 @@ const (
 	LevelRaised
 	CompletionDelayed
 	LeasedAtCreate
+	FiredAhead
 	UniqueKeyHeld
 	Debounced
 	TimedOut
@@ -131,6 +132,7 @@ func (k Kind) String() string {
 		"askings for permits", "starts under limits", "disks rolled back",
 		"commands forwarded", "polls relayed", "releases forwarded", "claims with an ambiguous outcome",
 		"levels raised in shards with jobs", "completions delayed", "jobs leased in the entry that created them",
+		"advances ahead of deferred jobs",
 		"creates that found their unique key held", "jobs debounced",
 		"attempts timed out", "executions cancelled in bulk", "jobs deleted in bulk", "dead letters requeued", "clusters restored",
 		"repairs of rows", "repairs of counters", "paths changed",

@@ -42,6 +42,9 @@ func (c *cluster) dispatcherSettings() dispatch.Config {
 	shrink(c, &cfg.Grace, time.Millisecond)
 	shrink(c, &cfg.CongestedLeases, 1)
 	shrink(c, &cfg.Linger, time.Millisecond)
+	if c.cfg.Saturated {
+		cfg.Grace, cfg.CongestedLeases = 10*time.Millisecond, 1
+	}
 	return cfg
 }
 

@@ -50,6 +50,8 @@ type Config struct {
 	StartLevel uint32
 	// SmallLimits replaces production settings with tiny ones, so that a short run truncates logs and fills caches and queues.
 	SmallLimits bool
+	// Saturated makes dispatchers treat any load as congestion on a busy node, and scales their delays down.
+	Saturated bool
 	// Restore destroys the cluster halfway through the steps, restores it from a backup and releases it from quarantine.
 	Restore bool
 	// Damage removes derived rows and corrupts counters on all replicas, which an operator then repairs.

@@ -1,6 +1,7 @@
 package dispatch
 
 import (
+	"math"
 	"time"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -15,7 +16,7 @@ import (
 // later timers; its bound is busyLagGraces.
 //
 // Timers also wait behind ready executions that are within the bound, such as those that a new leader made ready before its workers
-// arrived. That backlog then drains, and the shard returns to direct leases.
+// arrived. That backlog then drains, and the shard returns to direct leases. For longer backlogs, see deferral.go.
 
 // SetBusy sets whether the node's bottleneck is CPU, rather than its disk or its peers. The value holds until the next
 // call.
@@ -64,20 +65,38 @@ func (pl *plan) congestion(sh *shard) time.Duration {
 	if d.busy {
 		bound = busyLagGraces * d.cfg.Grace
 	}
-	rest := bound - lag
+	rest, isBlocked := time.Duration(math.MaxInt64), false
 	for _, c := range t.due {
 		q := c.queue
-		if rest = min(rest, q.congestedUntil.Sub(pl.now)); rest <= 0 {
+		until := q.congestedUntil
+		if sh.deferral.isActive() {
+			if !sh.deferral.queues[q.name] {
+				continue // the sweep finds its timers
+			}
+			until = until.Add(deferralSlackGraces * d.cfg.Grace)
+		}
+		if rest = min(rest, until.Sub(pl.now)); rest <= 0 {
 			return 0
 		}
 		// A poll that waits beside offered work is only waiting for the next round.
 		sq := sh.queues[q.name]
-		isStarved := q.waitList.Len() > 0 && (sq == nil || sq.mask == 0)
-		if !sh.handsOver(q) && (isStarved || sq.blocksDelay(pl.nowMS-bound.Milliseconds())) {
+		if !sh.handsOver(q) {
+			if isStarved := q.waitList.Len() > 0 && (sq == nil || sq.mask == 0); isStarved && !sh.deferral.isActive() {
+				return 0
+			}
+			isBlocked = isBlocked || sq.blocksDelay(pl.nowMS-bound.Milliseconds())
+		}
+	}
+	isOverdue := lag > maxLagGraces*d.cfg.Grace
+	if isBlocked || isOverdue {
+		if sweptMS, ok := pl.defers(sh); ok {
+			lag, bound = time.Duration(pl.nowMS-sweptMS)*time.Millisecond, busyLagGraces*d.cfg.Grace
+			rest = min(rest, d.cfg.Grace) // for the next sweep
+		} else if isBlocked {
 			return 0
 		}
 	}
-	if lag > maxLagGraces*d.cfg.Grace {
+	if rest = min(rest, bound-lag); rest > 0 && isOverdue {
 		d.overrunUntil = pl.now.Add(congestedGraces * d.cfg.Grace)
 	}
 	return rest

@@ -10,6 +10,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // slowTurn is a turn of a node that is busy.
@@ -63,6 +64,7 @@ func TestUnderCongestionTimersWaitTenGracesAtMost(t *testing.T) {
 func TestOnABusyNodeTimersWaitFiftyGracesAtMostAndAreAnOverrunAfterTen(t *testing.T) {
 	inWorld(t, 1, dispatch.Config{CongestedLeases: 50}, func(t *testing.T, w *world) {
 		w.d.SetBusy(true)
+		w.settings(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, ShedAfterMs: 60_000}}) // rules out a deferral
 		w.flood(14_000, slowTurn)
 		want := func(when string, overrun, ready bool) {
 			t.Helper()

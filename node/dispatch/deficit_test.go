@@ -124,6 +124,9 @@ func TestSharesHoldUnderLimits(t *testing.T) {
 					a.tenant, b.tenant = cmp.Or(a.tenant, "t"), cmp.Or(b.tenant, "t")
 					a.id, b.id, b.in = "a", "{b}", time.Second
 					n := max(testtier.Size(300, 500), testtier.Size(8, 20)*int(limit.perSecond))
+					if parties.percent <= 10 {
+						n *= 2 // the order of the workers' goroutines moves a few starts, which is much of a small share
+					}
 					w.create(slices.Concat(numbered(n+200, a), numbered(n+200, b))...)
 					time.Sleep(2 * time.Second)
 					started, took := w.work(n)

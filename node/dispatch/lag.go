@@ -3,7 +3,8 @@ package dispatch
 import "time"
 
 // Behind returns the shards led here that have continuously had due timers for longer than limit, with the duration for
-// each. Such a shard is not necessarily late, since new timers may be falling due all the time.
+// each. Such a shard is not necessarily late, since new timers may be falling due all the time. Deferred timers are a backlog, and do
+// not count.
 func (d *Dispatcher) Behind(limit time.Duration) map[uint32]time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -13,7 +14,11 @@ func (d *Dispatcher) Behind(limit time.Duration) map[uint32]time.Duration {
 		if sh.timers.total == 0 {
 			continue
 		}
-		if age := now.Sub(sh.timers.since); age > limit {
+		age := now.Sub(sh.timers.since)
+		if sh.deferral.isActive() {
+			age = min(age, time.Duration(d.timers.plannedMS-sh.deferral.sweptMS)*time.Millisecond)
+		}
+		if age > limit {
 			if behind == nil {
 				behind = map[uint32]time.Duration{}
 			}

@@ -47,6 +47,7 @@ type pendingLoads struct {
 	takeovers []*shard
 	settings  []*shard
 	timers    []*shard
+	sweeps    []*shard
 	censuses  []*shard
 	// run counts the level loads since the last timer load.
 	run int
@@ -88,6 +89,9 @@ func (ld *loader) nextLoad() func(context.Context) error {
 		sh := shift(&j.settings)
 		j.loadingSettings = true
 		return func(context.Context) error { return ld.loadSettings(sh) }
+	case len(j.sweeps) > 0:
+		sh := shift(&j.sweeps)
+		return func(context.Context) error { return ld.loadDeferral(sh) }
 	case len(j.timers) > 0 && (j.run >= longRun || len(ld.ready.toLoad) == 0 || ld.budget.full()):
 		j.run = 0
 		sh := shift(&j.timers)
@@ -155,7 +159,7 @@ func (ld *loader) loadSettings(sh *shard) error {
 	rows := ld.host.Rows(sh.id)
 	loaded := settings{
 		pausedQueues: map[string]bool{}, pausedTenants: map[string]bool{}, shares: map[string]Shares{}, weights: map[string]uint32{},
-		limits: map[limitName]*storagev1.Limits{},
+		limits: map[limitName]*storagev1.Limits{}, shedding: map[string]bool{},
 	}
 	var err error
 	scanSettings(rows, fsm.QueueKey(""), func(value []byte) {
@@ -166,6 +170,9 @@ func (ld *loader) loadSettings(sh *shard) error {
 		}
 		if fsm.QueuePaused(&s) {
 			loaded.pausedQueues[s.Name] = true
+		}
+		if s.ShedAfterMs > 0 && !s.Deleted {
+			loaded.shedding[s.Name] = true
 		}
 		if shares, ok := sharesFrom(s.Shares); ok && !s.Deleted {
 			loaded.shares[s.Name] = shares
@@ -262,12 +269,19 @@ func (ld *loader) loadTimers(sh *shard) error {
 
 // lowWater returns a lower bound on the times of the shard's timers.
 func lowWater(rows fsm.Reader) int64 {
-	var meta storagev1.Meta
-	value, ok := rows.Get(fsm.MetaKey())
-	if !ok || meta.UnmarshalVT(value) != nil {
-		return math.MinInt64
+	if meta := storedMeta(rows); meta != nil {
+		return meta.LowWaterMs
 	}
-	return meta.LowWaterMs
+	return math.MinInt64
+}
+
+// storedMeta returns the shard's meta row, or nil if it is missing or corrupt.
+func storedMeta(rows fsm.Reader) *storagev1.Meta {
+	meta := &storagev1.Meta{}
+	if value, ok := rows.Get(fsm.MetaKey()); !ok || meta.UnmarshalVT(value) != nil {
+		return nil
+	}
+	return meta
 }
 
 // scanTimers adds at most limit timers to the wheel, from a key up to and including a time. It returns how many it read and, if

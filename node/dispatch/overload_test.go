@@ -44,13 +44,17 @@ type modelledNode struct {
 	// polls counts the claims made, and started the leases. lateness is that of the latest lease.
 	polls, started int
 	lateness       time.Duration
+	// The maps hold the lateness of each job's and tenant's latest lease. Workers never report on the job abandons.
+	latenessByID, latenessByTenant map[string]time.Duration
+	abandons                       string
 }
 
-// start returns a node that has a burst of jobs due now, and a steady rate of jobs after it.
-func (o overload) start(t *testing.T, burst, perSecond, seconds int) *modelledNode {
+// start returns a node that has a burst of jobs due now, and a steady rate of jobs after it, and any other jobs.
+func (o overload) start(t *testing.T, burst, perSecond, seconds int, others ...job) *modelledNode {
 	n := &modelledNode{
 		clock: time.Unix(1_700_000_000, 0), waiters: make([]*dispatch.Waiter, o.claims),
-		request: dispatch.PollRequest{Worker: "w", Max: o.each, Wait: time.Hour},
+		request:      dispatch.PollRequest{Worker: "w", Max: o.each, Wait: time.Hour},
+		latenessByID: map[string]time.Duration{}, latenessByTenant: map[string]time.Duration{},
 	}
 	now := func() time.Time { return n.clock }
 	n.world = newWorld(t, 1, dispatch.Config{Clock: now, CongestedLeases: o.congestedLeases}, now)
@@ -67,13 +71,17 @@ func (o overload) start(t *testing.T, burst, perSecond, seconds int) *modelledNo
 	}
 	n.lead(n.shards[0])
 	n.load()
-	ctx, stop := context.WithCancel(t.Context())
+	n.createNow(append(jobs, others...)...)
+	return n
+}
+
+func (n *modelledNode) createNow(jobs ...job) {
+	ctx, stop := context.WithCancel(n.t.Context())
 	go func() {
 		defer stop()
 		n.create(jobs...)
 	}()
 	n.run(ctx)
-	return n
 }
 
 func (n *modelledNode) load() {
@@ -128,11 +136,14 @@ func (n *modelledNode) work(total int) int {
 func (n *modelledNode) succeed(leases []*storagev1.Execution) {
 	done := &storagev1.Completions{}
 	for _, e := range leases {
-		done.Items = append(done.Items, &storagev1.Completion{
-			ExecutionId: fsm.ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED,
-		})
 		n.started++
 		n.lateness = n.clock.Sub(time.UnixMilli(e.NominalMs))
+		n.latenessByID[e.JobId], n.latenessByTenant[e.Tenant] = n.lateness, n.lateness
+		if e.JobId != n.abandons {
+			done.Items = append(done.Items, &storagev1.Completion{
+				ExecutionId: fsm.ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED,
+			})
+		}
 	}
 	n.Propose(0, &storagev1.Command{Completions: done}, func(fsm.Result, error) {})
 }

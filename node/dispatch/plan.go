@@ -114,6 +114,7 @@ func (pl *plan) checkShard(sh *shard) {
 		pl.wakeAtMS(t.reloadAt)
 	}
 	pl.wakeAtMS(d.timers.tickOf(t.next))
+	pl.fireAhead(sh)
 	if len(sh.releases) > 0 {
 		if r := pl.open(sh); r != nil {
 			n := min(len(sh.releases), roundLimit)

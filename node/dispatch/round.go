@@ -19,6 +19,8 @@ type round struct {
 	releases       []*storagev1.Completion
 	claims         []*claim
 	advance        *advance
+	// ahead lists the timers to fire ahead of deferred ones.
+	ahead []aheadTimer
 }
 
 // claim holds the ready executions that a round tries to lease to one poll.
@@ -118,6 +120,9 @@ func (d *Dispatcher) proposals(r *round) (list []Proposal) {
 			add(&storagev1.Command{Advance: &storagev1.Advance{Limit: roundLimit}},
 				func(result fsm.Result, err error) { d.extraAdvanceDone(r, result, err) })
 		}
+	}
+	if len(r.ahead) > 0 {
+		add(fireAheadCommand(r.ahead), func(result fsm.Result, err error) { d.aheadDone(r, result, err) })
 	}
 	r.pending = len(list)
 	return list

@@ -31,6 +31,9 @@ type shard struct {
 	ambiguous bool
 
 	timers timers
+	// deferral is nil unless the shard is trying to catch up, which it does not before retryDeferralAt.
+	deferral        *deferral
+	retryDeferralAt time.Time
 	// expected counts, by queue, the due timers that the next entry to be applied should write; see expect.go.
 	expected map[string]int
 
@@ -69,8 +72,10 @@ type shard struct {
 // differ from the default.
 type settings struct {
 	pausedQueues, pausedTenants map[string]bool
-	shares                      map[string]Shares
-	weights                     map[string]uint32
+	// shedding holds the queues that reject new work by the age of their ready executions.
+	shedding map[string]bool
+	shares   map[string]Shares
+	weights  map[string]uint32
 	// limits holds the current limits of queues and tenants.
 	limits map[limitName]*storagev1.Limits
 }

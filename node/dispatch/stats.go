@@ -1,5 +1,7 @@
 package dispatch
 
+import "cmp"
+
 // Counters holds the dispatcher's cumulative counters.
 type Counters struct {
 	// Plans counts plans, Rounds the rounds that they opened, and Refused the proposals that failed or were rejected.
@@ -14,13 +16,15 @@ type Counters struct {
 	LeasesReleased, ReleasesDropped uint64
 	// Congested counts the advances that left due timers unfired because of congestion.
 	Congested uint64
+	// Deferrals counts the times that a shard began to catch up by deferring timers.
+	Deferrals uint64
 	// Hints counts the queue names sent to other nodes in hints.
 	Hints uint64
 }
 
 // QueueStats describes the backlog of a queue across the shards led here.
 type QueueStats struct {
-	// Ready is the number of ready executions. After a takeover with a deep backlog it may be too low, until the whole
+	// Ready is the number of ready executions and deferred timers. After a takeover with a deep backlog it may be too low, until the whole
 	// backlog fits in memory.
 	Ready int64
 	// OldestNominalMS is the nominal time of the oldest ready execution in memory, or 0 if there is none.
@@ -67,6 +71,7 @@ func (d *Dispatcher) Stats() Stats {
 		for name, sq := range sh.queues {
 			s.Queues[name] = sq.addTo(s.Queues[name])
 		}
+		sh.addDeferredTo(s.Queues)
 	}
 	for _, p := range d.polls.byClaim {
 		for _, q := range p.queues {
@@ -76,6 +81,19 @@ func (d *Dispatcher) Stats() Stats {
 		}
 	}
 	return s
+}
+
+// addDeferredTo counts the due timers of a shard that defers them as ready. The caller must hold the lock.
+func (sh *shard) addDeferredTo(queues map[string]QueueStats) {
+	if !sh.deferral.isActive() {
+		return
+	}
+	for _, c := range sh.timers.due {
+		s := queues[c.queue.name]
+		s.Ready += int64(c.n)
+		s.OldestNominalMS = min(cmp.Or(s.OldestNominalMS, sh.timers.oldestMS), sh.timers.oldestMS)
+		queues[c.queue.name] = s
+	}
 }
 
 // addTo returns s with this shardQueue's statistics added. The caller must hold the lock.

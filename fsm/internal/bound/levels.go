@@ -31,6 +31,9 @@ const SplitLevel = 3
 // an advance fires MaxBatch of them, and cron jobs request their expansions at different times.
 const PhaseLevel = 3
 
+// FireAheadLevel is the level from which an advance can name the timers to fire.
+const FireAheadLevel = 3
+
 // ZeroDelayLevel is the level from which a put treats delays of 0 and 1 ms alike, and compares
 // both with the job's current time.
 const ZeroDelayLevel = 3

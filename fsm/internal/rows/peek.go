@@ -33,6 +33,32 @@ func DecodeTimer(key, value []byte) (TimerRef, error) {
 	return ref, nil
 }
 
+// TimerFlow describes where a one-shot job's execution will wait if it becomes ready.
+type TimerFlow struct {
+	Queue, Tenant  string
+	Priority       uint32
+	HasFairnessKey bool
+}
+
+// DecodeTimerFlow implements fsm.DecodeTimerFlow.
+func DecodeTimerFlow(key, value []byte) (f TimerFlow, isOneShot bool, err error) {
+	t, ok := keys.ParseTimer(key)
+	if !ok {
+		return f, false, fmt.Errorf("decode timer %q: %w", key, keys.ErrKey)
+	}
+	if t.Kind != keys.TimerOneShot {
+		return f, false, nil
+	}
+	template, okTemplate := FieldBytes(value, executionTemplate)
+	queue, okQueue := FieldBytes(template, templateQueue)
+	priority, okPriority := FieldVarint(template, templatePriority)
+	fairnessKey, okKey := FieldBytes(template, templateFairness)
+	if !okTemplate || !okQueue || !okPriority || !okKey {
+		return f, false, fmt.Errorf("decode timer %q: %w", key, errValue)
+	}
+	return TimerFlow{Queue: string(queue), Tenant: t.ID.Tenant, Priority: uint32(priority), HasFairnessKey: len(fairnessKey) > 0}, true, nil
+}
+
 // Field numbers of records.proto that are read without decoding the whole message.
 const (
 	executionTenant   protowire.Number = 1
@@ -40,6 +66,8 @@ const (
 	executionTemplate protowire.Number = 8
 	ExecutionReadyMS  protowire.Number = 12
 	templateQueue     protowire.Number = 1
+	templatePriority  protowire.Number = 2
+	templateFairness  protowire.Number = 3
 	templateBlobSize  protowire.Number = 13
 	JobSchedule       protowire.Number = 7
 	jobTemplate       protowire.Number = 11

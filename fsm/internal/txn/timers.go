@@ -107,6 +107,26 @@ func (x *Timers) Advance(limit int, fire func(*DueTimer)) result.Result {
 	return result.Result{Fired: fired}
 }
 
+// FireAhead is Advance for the timers with the given keys, whatever older timers there are. The result has MoreDue
+// if it stopped before the last key.
+func (x *Timers) FireAhead(timerKeys [][]byte, limit int, fire func(*DueTimer)) (res result.Result) {
+	for i, key := range timerKeys {
+		if i == limit || x.tx.Work >= bound.MaxBatch {
+			res.MoreDue, res.NextDueMS = true, x.tx.Meta.LowWaterMs
+			break
+		}
+		timer, ok := keys.ParseTimer(key)
+		if !ok || timer.AtMS > x.tx.Stamp {
+			continue
+		}
+		if value, ok := x.tx.Get(key); ok {
+			fire(&DueTimer{Key: key, Value: value, Timer: timer})
+			res.Fired++
+		}
+	}
+	return res
+}
+
 // Restore is Put for a row whose key and value say everything about it.
 func (x *Timers) Restore(key, value []byte) {
 	if ref, err := rows.DecodeTimer(key, value); err == nil {

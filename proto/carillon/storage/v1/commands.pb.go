@@ -2155,9 +2155,11 @@ func (x *TriggerJob) GetOverQuota() string {
 // Advance fires up to limit timers that are due at the entry's timestamp, oldest first. Executions that match demand
 // are leased to the waiting workers in the same step.
 type Advance struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Limit         uint32                 `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"`
-	Demand        []*Demand              `protobuf:"bytes,2,rep,name=demand,proto3" json:"demand,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Limit  uint32                 `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"`
+	Demand []*Demand              `protobuf:"bytes,2,rep,name=demand,proto3" json:"demand,omitempty"`
+	// Level 3. If not empty, the command fires the timers with these keys instead, and ignores those that are gone or not due.
+	Timers        [][]byte `protobuf:"bytes,3,rep,name=timers,proto3" json:"timers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2202,6 +2204,13 @@ func (x *Advance) GetLimit() uint32 {
 func (x *Advance) GetDemand() []*Demand {
 	if x != nil {
 		return x.Demand
+	}
+	return nil
+}
+
+func (x *Advance) GetTimers() [][]byte {
+	if x != nil {
+		return x.Timers
 	}
 	return nil
 }
@@ -3586,10 +3595,11 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\rdiscriminator\x18\x03 \x01(\tR\rdiscriminator\x12\x12\n" +
 	"\x04hash\x18\x04 \x01(\fR\x04hash\x12\x1d\n" +
 	"\n" +
-	"over_quota\x18< \x01(\tR\toverQuota\"T\n" +
+	"over_quota\x18< \x01(\tR\toverQuota\"l\n" +
 	"\aAdvance\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\rR\x05limit\x123\n" +
-	"\x06demand\x18\x02 \x03(\v2\x1b.carillon.storage.v1.DemandR\x06demand\"\x80\x01\n" +
+	"\x06demand\x18\x02 \x03(\v2\x1b.carillon.storage.v1.DemandR\x06demand\x12\x16\n" +
+	"\x06timers\x18\x03 \x03(\fR\x06timers\"\x80\x01\n" +
 	"\x06Demand\x12\x19\n" +
 	"\bclaim_id\x18\x01 \x01(\tR\aclaimId\x12\x16\n" +
 	"\x06worker\x18\x02 \x01(\tR\x06worker\x12\x16\n" +

@@ -1,0 +1,51 @@
+package fsm
+
+import (
+	"bytes"
+	"testing"
+
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// timerKeys returns the keys of the timers that keep accepts.
+func timerKeys(r Reader, keep func(keys.Timer) bool) (found [][]byte) {
+	r.Scan([]byte{KindTimer}, []byte{KindTimer + 1}, func(key, _ []byte) bool {
+		if keep(keys.MustTimer(key)) {
+			found = append(found, bytes.Clone(key))
+		}
+		return true
+	})
+	return found
+}
+
+func TestAnAdvanceFiresTheDueTimersThatItNames(t *testing.T) {
+	for level, wantReady := range map[uint32]uint64{FireAheadLevel - 1: 3, FireAheadLevel: 1} {
+		s := newAuditShard(t, level)
+		for _, id := range []string{"a", "b", "c"} {
+			s.do(createWithID(id))
+		}
+		s.nowMS += 1000
+		s.do(createWithID("later"))
+		all := timerKeys(s.rows, func(keys.Timer) bool { return true })
+		named := [][]byte{all[1], all[1], all[3], nil, []byte("t"), JobKey("t", "a")}
+		r := s.do(&storagev1.Command{Advance: &storagev1.Advance{Timers: named}})
+		if ready := s.m.Meta().Ready; ready != wantReady || r.Fired != int(wantReady) || r.MoreDue {
+			t.Errorf("level %d: %d are ready after %+v", level, ready, r)
+		}
+		if s.do(&storagev1.Command{Advance: &storagev1.Advance{}}); s.m.Meta().Ready != 3 {
+			t.Errorf("level %d: %d are ready after an ordinary advance", level, s.m.Meta().Ready)
+		}
+	}
+}
+
+func TestAnAdvanceFiresNoMoreNamedTimersThanItsLimit(t *testing.T) {
+	s := newAuditShard(t, FireAheadLevel)
+	s.do(createWithID("a"))
+	s.do(createWithID("b"))
+	s.nowMS += 1000
+	named := timerKeys(s.rows, func(keys.Timer) bool { return true })
+	if r := s.do(&storagev1.Command{Advance: &storagev1.Advance{Limit: 1, Timers: named}}); r.Fired != 1 || !r.MoreDue {
+		t.Errorf("got %+v", r)
+	}
+}

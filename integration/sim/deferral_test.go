@@ -1,0 +1,36 @@
+package sim
+
+import (
+	"testing"
+
+	"github.com/carillon-scheduler/carillon/internal/testtier"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// One tenant's jobs fall due faster than workers take them, so that leaders defer them. A leader crashes meanwhile.
+func TestASmallTenantIsOnTimeBesideDeferredJobs(t *testing.T) {
+	testtier.Slow(t)
+	for seed := range uint64(2) {
+		playOn(t, 3, Config{Seed: seed, Quiet: true, Saturated: true}, func(s *script) {
+			const large, small = 8000, 40
+			first := s.trueMS() + 5000
+			s.createMany(large, func(i int, item *storagev1.CreateJob) { item.Schedule.AtMs = first + int64(i*2000/large) })
+			s.createMany(small, func(i int, item *storagev1.CreateJob) {
+				item.Tenant, item.Schedule.AtMs = "small", first+int64(i*2000/small)
+			})
+			g := s.gang(30/len(s.shardIDs()), storagev1.Outcome_OUTCOME_SUCCEEDED)
+			s.until("the last job is due", func() bool { return s.trueMS() > first+2200 })
+			started := 0
+			for i, e := range g.got {
+				if e.Tenant == "small" && g.lateMS[i] < 300 {
+					started++
+				}
+			}
+			if ahead := s.report.Count(FiredAhead); started != small || ahead < small/2 || len(g.got) > large/2 {
+				s.t.Fatalf("seed %d: of %d leases, %d are the small tenant's and on time; %d timers fired ahead", seed, len(g.got), started, ahead)
+			}
+			s.crashLeader(s.shardIDs()[0])
+			s.until("nearly all jobs have started", func() bool { return len(g.got) > large-100 }) // the crash may keep some leases
+		})
+	}
+}

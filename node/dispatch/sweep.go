@@ -1,0 +1,127 @@
+package dispatch
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+)
+
+// sweepRows bounds the timers that one survey or sweep reads, and with it the memory and the delay of other loads.
+const sweepRows = 32 << 10
+
+// timerScan is a range of timers, divided into those of one-shot jobs, by flow, and the rest.
+type timerScan struct {
+	counts map[fsm.TimerFlow]int
+	total  int
+	// resume is the key after the last timer if the range had more than sweepRows.
+	resume []byte
+}
+
+// scanFlows counts the timers from a key up to a time, and calls other for those that are not one-shot jobs of the given flows.
+func scanFlows(rows Rows, from []byte, untilMS int64, flows map[fsm.TimerFlow]int, other func(key, value []byte)) (s timerScan, err error) {
+	s.counts = map[fsm.TimerFlow]int{}
+	rows.Scan(from, timerKey(untilMS), func(key, value []byte) bool {
+		var f fsm.TimerFlow
+		var isOneShot bool
+		if f, isOneShot, err = fsm.DecodeTimerFlow(key, value); err != nil {
+			return false
+		}
+		if isOneShot {
+			s.counts[f]++
+		}
+		if !isOneShot || flows[f] == 0 {
+			other(key, value)
+		}
+		if s.total++; s.total == sweepRows {
+			s.resume = append(bytes.Clone(key), 0)
+		}
+		return s.resume == nil
+	})
+	return s, cmp.Or(err, rows.Err())
+}
+
+// loadDeferral does the next step of a shard's deferral; see deferral.go.
+func (ld *loader) loadDeferral(sh *shard) error {
+	ld.mu.Lock()
+	df := sh.deferral
+	isCurrent := df != nil && df.loading && !sh.dropped
+	ld.mu.Unlock()
+	if !isCurrent {
+		return nil
+	}
+	// Only the loader changes df.flows and df.from, so it can read them without the lock.
+	step := ld.sweep
+	if df.flows == nil {
+		step = ld.survey
+	}
+	if err := step(sh, df); err != nil {
+		return fmt.Errorf("read the overdue timers of shard %d: %w", sh.id, err)
+	}
+	nowMS := ld.host.Now()
+	ld.mu.Lock()
+	defer ld.mu.Unlock()
+	df.loading = false
+	switch {
+	case sh.deferral != df:
+	case !df.isFair(sh, ld.cfg, nowMS):
+		sh.abandonDeferral(ld.cfg)
+	case !df.isActive():
+		df.isSurveyed = true
+		ld.counts.Deferrals++
+	}
+	signal(ld.wakePlanner)
+	return nil
+}
+
+// survey chooses the flows to defer. It also counts timers that are not due yet, because the overdue ones may all have fired.
+func (ld *loader) survey(sh *shard, df *deferral) error {
+	rows := ld.host.Rows(sh.id)
+	if storedMeta(rows).GetLevel() < fsm.FireAheadLevel {
+		return rows.Err()
+	}
+	s, err := scanFlows(rows, df.from, ld.host.Now()+busyLagGraces*ld.cfg.Grace.Milliseconds(), nil, func(_, _ []byte) {})
+	if err != nil {
+		return err
+	}
+	ld.mu.Lock()
+	defer ld.mu.Unlock()
+	df.flows, df.others, df.queues = sh.chooseFlows(s.counts), s.total, map[string]bool{}
+	for f, n := range df.flows {
+		df.queues[f.Queue] = true
+		df.others -= n
+	}
+	return nil
+}
+
+// sweep finds the due timers that must fire ahead of the deferred ones.
+func (ld *loader) sweep(sh *shard, df *deferral) error {
+	untilMS := ld.host.Now() - sweepGraces*ld.cfg.Grace.Milliseconds()
+	ld.mu.Lock()
+	untilMS = max(untilMS, df.scannedMS)
+	df.scannedMS = untilMS // before the scan, so that noteNewTimers sees the timers that it misses
+	ld.mu.Unlock()
+	var ahead []aheadTimer
+	s, err := scanFlows(ld.host.Rows(sh.id), df.from, untilMS, df.flows, func(key, value []byte) {
+		ref, _ := fsm.DecodeTimer(key, value) // the state machine reports a corrupt row
+		ahead = append(ahead, aheadTimer{bytes.Clone(key), ref.Queue})
+	})
+	if err != nil {
+		return err
+	}
+	ld.mu.Lock()
+	defer ld.mu.Unlock()
+	for f, n := range s.counts {
+		if df.flows[f] > 0 {
+			df.flows[f] += n
+		}
+	}
+	df.ahead, df.others = ahead, df.others+len(ahead)
+	if s.resume != nil {
+		df.from, df.sweptMS = s.resume, nominalOf(s.resume, 1)
+	} else {
+		df.from, df.sweptMS, df.nextLoad = timerKey(untilMS), untilMS, ld.cfg.Clock().Add(2*ld.cfg.Grace)
+	}
+	return nil
+}

@@ -94,7 +94,7 @@ func (m *modelTest) limit() {
 	m.putQueue(&storagev1.QueueSettings{})
 }
 
-// split begins, cancels or seals a split. No job of the model has the last slot, so the run continues in the heir.
+// split begins, cancels or seals a split. The run continues in the heir, so a split that would take a job away from it is cancelled.
 func (m *modelTest) split() {
 	s := m.splitting
 	m.splitting = nil
@@ -102,7 +102,7 @@ func (m *modelTest) split() {
 	case s == nil:
 		m.splitting = splitInto(m.shard, 2*uint32(m.next()), Slots-1)
 		m.must(beginSplit(m.splitting))
-	case m.oneIn(3):
+	case m.oneIn(3) || m.usesLastSlot():
 		m.must(cancelSplit(s))
 		m.expect(FailedPrecondition, choose(m, beginSplit(s), sealSplit(s)))
 	default:
@@ -114,6 +114,20 @@ func (m *modelTest) split() {
 		m.leader()
 		m.countUsage()
 	}
+}
+
+func (m *modelTest) usesLastSlot() bool {
+	for id := range m.jobs {
+		if Slot("t", id) == Slots-1 {
+			return true
+		}
+	}
+	for _, e := range m.executions {
+		if Slot("t", e.id.JobID) == Slots-1 {
+			return true
+		}
+	}
+	return false
 }
 
 // maintain issues the commands that must leave jobs and executions alone. A run is shorter than every retention.

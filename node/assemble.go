@@ -254,7 +254,7 @@ func (n *Node) assembleShards(s *services, replicas []replica.ReplicaState) (err
 		Logger:     n.logger,
 	})
 	dispatching := dispatch.Config{
-		Logger: n.logger, Starved: s.permits.Starved, Tick: tuning.FireTick,
+		Logger: n.logger, Starved: s.permits.Starved, Tick: tuning.FireTick, SlowTick: tuning.SlowFireTick,
 		IsAmbiguous: func(err error) bool { return errors.Is(err, replica.ErrAmbiguous) },
 	}
 	expanding := expand.Config{Evaluator: n.zones.Evaluator(), Pace: tuning.ExpandPace, Failed: n.local.CorruptRows.Observe, Logger: n.logger}

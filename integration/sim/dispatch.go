@@ -213,7 +213,7 @@ func (d *dispatcher) piggyback(proposals []dispatch.Proposal) {
 		return
 	}
 	d.n.c.count(CompletionDelayed)
-	d.after(tuning.FireTick.Microseconds(), func() {
+	d.after(tuning.SlowFireTick.Microseconds(), func() {
 		d.after(5*millisecond, func() { // A second event lets a node that was stalled plan first.
 			if d.delayed[first] && !d.wantsPlan {
 				d.n.c.fail("L4: %s has delayed a completion for more than a tick", d.n)

@@ -34,11 +34,12 @@ func (c *cluster) replicaSettings() replica.Config {
 
 // dispatcherSettings returns a node's settings. With Config.SmallLimits, a random half of them are tiny.
 func (c *cluster) dispatcherSettings() dispatch.Config {
-	cfg := dispatch.Config{Tick: tuning.FireTick, Faults: c.cfg.Faults.Dispatch}
+	cfg := dispatch.Config{Tick: tuning.FireTick, SlowTick: tuning.SlowFireTick, Faults: c.cfg.Faults.Dispatch}
 	shrink(c, &cfg.Horizon, time.Second)
 	shrink(c, &cfg.MaxTimers, 64)
 	shrink(c, &cfg.MaxReady, 64)
 	shrink(c, &cfg.Tick, time.Millisecond)
+	cfg.SlowTick = min(cfg.SlowTick, 2*cfg.Tick)
 	shrink(c, &cfg.Grace, time.Millisecond)
 	shrink(c, &cfg.CongestedLeases, 1)
 	shrink(c, &cfg.Linger, time.Millisecond)

@@ -20,6 +20,8 @@ const (
 	ExpandPace = 20 * time.Millisecond
 	// FireTick is how long a due timer may wait to share a commit with others.
 	FireTick = 25 * time.Millisecond
+	// SlowFireTick replaces FireTick while few timers fall due.
+	SlowFireTick = 2 * FireTick
 	// InterestEvery is how often a node repeats which queues its polls are waiting for.
 	InterestEvery = 200 * time.Millisecond
 )

@@ -99,6 +99,8 @@ type Config struct {
 	// Tick is the period in which due timers are collected so that they fire together; see tick.go. It is rounded down to
 	// milliseconds. The default of 1 ms fires every timer as it falls due.
 	Tick time.Duration
+	// SlowTick replaces Tick while few timers fall due. It should be a multiple of Tick, which is the default. ClockStands turns it off.
+	SlowTick time.Duration
 	// Grace is how long a due timer waits for a poll, provided that its queue was polled within the last second or has
 	// a poll waiting on another node, which is sent a hint. Leasing an execution as its timer fires saves one log entry
 	// and two key writes. Default 100 ms.
@@ -168,6 +170,9 @@ func (c Config) withDefaults() Config {
 	set(&c.MaxReady, 131_072)
 	set(&c.MaxPolls, 20_000)
 	set(&c.Tick, time.Millisecond)
+	if c.SlowTick == 0 || c.ClockStands {
+		c.SlowTick = c.Tick
+	}
 	set(&c.Grace, 100*time.Millisecond)
 	set(&c.CongestedLeases, 500)
 	set(&c.Linger, 20*time.Millisecond)
@@ -213,6 +218,7 @@ func (c Config) Validate() error {
 		{"max ready", int64(c.MaxReady), 64},
 		{"max polls", int64(c.MaxPolls), 1},
 		{"tick", c.Tick.Milliseconds(), 1},
+		{"slow tick", c.SlowTick.Milliseconds(), c.Tick.Milliseconds()},
 		{"grace", int64(c.Grace), 1},
 		{"congested leases", int64(c.CongestedLeases), 1},
 		{"linger", int64(c.Linger), 1},

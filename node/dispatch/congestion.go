@@ -2,6 +2,7 @@ package dispatch
 
 import (
 	"math"
+	"slices"
 	"time"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -81,7 +82,8 @@ func (pl *plan) congestion(sh *shard) time.Duration {
 		// A poll that waits beside offered work is only waiting for the next round.
 		sq := sh.queues[q.name]
 		if !sh.handsOver(q) {
-			if isStarved := q.waitList.Len() > 0 && (sq == nil || sq.mask == 0); isStarved && !sh.deferral.isActive() {
+			isStarved := q.waitList.Len() > 0 && (sq == nil || sq.mask == 0)
+			if isStarved && !(sh.deferral.isActive() && sq.awaitsLoader()) {
 				return 0
 			}
 			isBlocked = isBlocked || sq.blocksDelay(pl.nowMS-bound.Milliseconds())
@@ -114,6 +116,11 @@ func (d *Dispatcher) Overrun() (overrun bool, leases uint64) {
 		}
 	}
 	return d.overrunUntil.After(now), d.counts.LeasesGranted
+}
+
+// awaitsLoader reports whether none of the ready executions is in memory. sq may be nil. The caller must hold the lock.
+func (sq *shardQueue) awaitsLoader() bool {
+	return sq != nil && !sq.paused && !slices.ContainsFunc(sq.levels[:], func(lvl *priorityLevel) bool { return lvl != nil && lvl.items > 0 })
 }
 
 // blocksDelay reports whether the ready executions, if any, are too many and too old for due timers to wait behind them. It looks

@@ -53,6 +53,9 @@ type deferral struct {
 	// loading means that the loader has the deferral, and nextLoad is when it is due to get it again.
 	loading  bool
 	nextLoad time.Time
+	// evenMS is the last time at which no flow had to wait for a backlog of ready executions in which it had none. Flows run out of
+	// them at slightly different times, so that is allowed within the bound of congestion.
+	evenMS int64
 	// wantedAt is when the planner last had a use for the deferral.
 	wantedAt time.Time
 }
@@ -79,7 +82,7 @@ func (pl *plan) defers(sh *shard) (sweptMS int64, ok bool) {
 		return 0, false
 	case sh.deferral == nil:
 		oldestMS := sh.timers.oldestMS
-		sh.deferral = &deferral{from: timerKey(oldestMS), sweptMS: oldestMS, scannedMS: oldestMS}
+		sh.deferral = &deferral{from: timerKey(oldestMS), sweptMS: oldestMS, scannedMS: oldestMS, evenMS: oldestMS}
 	}
 	df := sh.deferral
 	df.wantedAt = pl.now
@@ -96,8 +99,8 @@ func (pl *plan) fireAhead(sh *shard) {
 	df := sh.deferral
 	switch {
 	case df == nil:
-	case pl.now.Sub(df.wantedAt) > maxLagGraces*pl.d.cfg.Grace:
-		sh.deferral = nil
+	case pl.d.stopped || pl.now.Sub(df.wantedAt) > maxLagGraces*pl.d.cfg.Grace:
+		sh.endDeferral(pl.now)
 	case len(df.ahead) > 0:
 		if r := pl.open(sh); r != nil {
 			n := min(len(df.ahead), roundLimit/4) // leave most of the round to claims
@@ -116,16 +119,16 @@ func fireAheadCommand(timers []aheadTimer) *storagev1.Command {
 	return &storagev1.Command{Advance: advance}
 }
 
-// removeAhead subtracts timers that have fired from the due counts. The caller must hold the lock.
-func (ti *timerIndex) removeAhead(t *timers, fired []aheadTimer) {
+// removeAhead updates the due counts after some of the named timers have fired. The caller must hold the lock.
+func (ti *timerIndex) removeAhead(t *timers, named []aheadTimer, fired int) {
 	byQueue := map[string]int{}
-	for _, one := range fired {
+	for _, one := range named {
 		byQueue[one.queue]++
 	}
-	other := min(t.other, byQueue[""])
+	other := min(t.other, byQueue[""], fired)
 	t.other, t.total = t.other-other, t.total-other
 	t.moreDue = true // in case the counts were wrong
-	ti.removeDue(t, len(fired)-byQueue[""], byQueue)
+	ti.removeDue(t, max(0, fired-byQueue[""]), byQueue)
 }
 
 // aheadDone handles the result of firing timers ahead of the deferred ones.
@@ -137,7 +140,7 @@ func (d *Dispatcher) aheadDone(r *round, result fsm.Result, err error) {
 	if d.refused(r, &result, err) || result.MoreDue {
 		sh.abandonDeferral(&d.cfg)
 	} else if !sh.dropped {
-		d.timers.removeAhead(&sh.timers, r.ahead[:result.Fired])
+		d.timers.removeAhead(&sh.timers, r.ahead, result.Fired)
 	}
 	d.finishOne(r)
 }
@@ -154,8 +157,17 @@ func (sh *shard) noteNewTimers(cfg *Config, timers []fsm.TimerRef) {
 // abandonDeferral lets all due timers fire. The caller must hold the lock.
 func (sh *shard) abandonDeferral(cfg *Config) {
 	if sh.deferral != nil {
-		sh.deferral, sh.retryDeferralAt = nil, cfg.Clock().Add(retryDeferralGraces*cfg.Grace)
+		sh.endDeferral(cfg.Clock())
+		sh.retryDeferralAt = cfg.Clock().Add(retryDeferralGraces * cfg.Grace)
 	}
+}
+
+// endDeferral drops the deferral. Its timers were a backlog so far, so their wait does not count as firing lag.
+func (sh *shard) endDeferral(now time.Time) {
+	if sh.deferral.isActive() {
+		sh.timers.since = now
+	}
+	sh.deferral = nil
 }
 
 // chooseFlows returns the largest of the counted flows and those that resemble it.
@@ -184,16 +196,22 @@ func (sh *shard) mayDefer(f fsm.TimerFlow) bool {
 
 // isFair reports whether the order of due times is still close to fair order. The caller must hold the lock.
 func (df *deferral) isFair(sh *shard, cfg *Config, nowMS int64) bool {
-	// A flow without ready executions may wait behind those of others only if they are not much older than its own timers.
-	oldestMS := min(sh.timers.oldestMS, nowMS)
-	oldMS := oldestMS - busyLagGraces*cfg.Grace.Milliseconds() - (nowMS-oldestMS)/4
-	smallest, largest, total := math.MaxInt, 0, df.others
+	boundMS := busyLagGraces * cfg.Grace.Milliseconds()
+	smallest, largest, total, isBehind := math.MaxInt, 0, df.others, false
 	for f, n := range df.flows {
 		sq := sh.queues[f.Queue]
-		if !sh.mayDefer(f) || sq.blocksDelay(oldMS) && sq.flow(rankOf(f.Priority), f.Tenant, "") == nil {
+		if sq.blocksDelay(nowMS) && sq.flow(rankOf(f.Priority), f.Tenant, "") == nil {
+			if isBehind = true; !df.isSurveyed && sq.blocksDelay(nowMS-boundMS) {
+				return false
+			}
+		}
+		if !sh.mayDefer(f) {
 			return false
 		}
 		smallest, largest, total = min(smallest, n), max(largest, n), total+n
 	}
-	return len(df.flows) > 0 && largest <= 2*deferredSpread*smallest && df.others*othersShare <= total
+	if !isBehind {
+		df.evenMS = nowMS
+	}
+	return len(df.flows) > 0 && largest <= 2*deferredSpread*smallest && df.others*othersShare <= total && nowMS-df.evenMS < boundMS
 }

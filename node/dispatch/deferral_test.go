@@ -1,6 +1,7 @@
 package dispatch_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -77,6 +78,22 @@ func TestAFlowIsNotDeferredBehindAnotherTenantsBacklog(t *testing.T) {
 	}
 }
 
+func TestAFlowWaitsBehindAYoungBacklogOnlyWithinTheBoundOfCongestion(t *testing.T) {
+	testtier.Slow(t)
+	n := overloads["large worker, one class"].start(t, 0, 50, 25, numbered(20_000, job{id: "flood", tenant: "large", queue: "q0"})...)
+	n.failOver(0)
+	n.idle(time.Second)
+	n.work(15_000)
+	for id, late := range n.latenessByID {
+		if !strings.HasPrefix(id, "flood") && late > 7*time.Second {
+			t.Fatalf("job %s of the small tenant was %v late", id, late)
+		}
+	}
+	if late := n.latenessByTenant["t0"]; late > time.Second || n.d.Stats().Deferrals == 0 {
+		t.Errorf("after %d deferrals, the small tenant is %v late", n.d.Stats().Deferrals, late)
+	}
+}
+
 func TestDeferredJobsFireBeforeTheyCountAsMissed(t *testing.T) {
 	testtier.Slow(t)
 	n := overloads["large worker, one class"].start(t, 20_000, 0, 0)
@@ -94,6 +111,9 @@ func TestAJobThatIsCreatedInThePastEndsADeferral(t *testing.T) {
 	n, rate := overloads["large worker, one class"].afterOutage(t, 80, 25)
 	n.work(rate * 6)
 	n.createNow(job{id: "past", tenant: "small", queue: "q0", in: -2 * time.Second})
+	if behind := n.d.Behind(2 * time.Second); len(behind) > 0 {
+		t.Errorf("the deferral counts as a firing lag of %v", behind)
+	}
 	n.work(rate * 8)
 	if _, ok := n.latenessByID["past"]; !ok || n.d.Stats().Deferrals == 0 {
 		t.Errorf("started: %t, after %d deferrals", ok, n.d.Stats().Deferrals)

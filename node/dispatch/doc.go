@@ -32,7 +32,7 @@
 //   - pollTable holds the waiting polls, and leaseIndex the active leases of each claim.
 //   - interestTable tracks the polls that are waiting on other nodes.
 //   - queueTable and shardSet hold the per-queue and per-shard state on which the others work.
-//   - loader fills the indexes from storage.
+//   - loader fills the indexes from storage. It also finds the timers that a deferral must not delay; see deferral.go.
 //
 // # How a poll is filled
 //

@@ -204,6 +204,7 @@ func TestSmallClaimsInEveryEntryAreNotCongestion(t *testing.T) {
 
 func TestFiringOutpacesWorkersThatTakeWholeRounds(t *testing.T) {
 	n := overload{claims: 2, each: 1000, tenants: 1, queues: 1}.start(t, 9000, 0, 0)
+	n.d.SetBusy(false) // or the timers would be deferred
 	n.clock = n.clock.Add(10 * time.Second)
 	n.work(3000)
 	if s := n.d.Stats(); s.Fired != 9000 || s.Queues["q0"].Due != 0 {

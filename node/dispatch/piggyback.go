@@ -23,7 +23,7 @@ func (p *piggybacked) take() (proposals []Proposal) {
 }
 
 // Piggyback proposes commands that are not urgent, such as the completions of an idle worker. If timers will fire within
-// Config.Tick, or a job to run now has arrived within the last one, the commands wait that long at most for the next entries, and
+// a tick, or a job to run now has arrived within Config.Tick, the commands wait for at most a tick for the next entries, and
 // share their messages and syncs. Otherwise they are proposed at once. They never wait in a shard where they could free the permit of
 // a limit.
 func (d *Dispatcher) Piggyback(proposals []Proposal) {
@@ -37,8 +37,9 @@ func (d *Dispatcher) holdForTick(proposals []Proposal, nowMS int64) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	p := &d.piggybacked
+	period := d.timers.period()
 	firesSoon := func(sh *shard) bool {
-		return sh.ready && (sh.timers.total > 0 || d.timers.tickOf(sh.timers.next) <= nowMS+d.cfg.Tick.Milliseconds())
+		return sh.ready && (sh.timers.total > 0 || d.timers.tickOf(sh.timers.next) <= nowMS+period.Milliseconds())
 	}
 	isUrgent := func(one Proposal) bool {
 		sh := d.shards.byID[one.Shard]
@@ -51,7 +52,7 @@ func (d *Dispatcher) holdForTick(proposals []Proposal, nowMS int64) bool {
 		return false
 	}
 	if len(p.proposals) == 0 {
-		p.until = now.Add(d.cfg.Tick)
+		p.until = now.Add(period)
 		signal(d.wakePlanner)
 	}
 	p.proposals = append(p.proposals, proposals...)

@@ -89,6 +89,9 @@ func (sh *shard) addDeferredTo(queues map[string]QueueStats) {
 		return
 	}
 	for _, c := range sh.timers.due {
+		if !sh.deferral.queues[c.queue.name] {
+			continue
+		}
 		s := queues[c.queue.name]
 		s.Ready += int64(c.n)
 		s.OldestNominalMS = min(cmp.Or(s.OldestNominalMS, sh.timers.oldestMS), sh.timers.oldestMS)

@@ -3,17 +3,27 @@ package dispatch
 import (
 	"slices"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/fsm"
 )
 
 // A commit has a fixed cost in messages, syncs and wake-ups that is many times the cost of one execution. Timers are therefore
 // noticed in ticks: at most once in each Config.Tick, for all shards together, so that their rounds share one commit and one claim.
-// Ticks are aligned to the clock, so the leaders on all nodes fire together.
+// Ticks are aligned to the clock, so the leaders on all nodes fire together. If they find few timers, nearly all
+// the cost is fixed, and they come only once in each Config.SlowTick.
 //
 // A timer on an idle node does not wait: the first one after idleTicks periods without a tick starts a tick at once.
 // So does a timer that is already due when it is written, such as that of a job to run now, and a claim that does not wait.
 
-// idleTicks is the number of periods without a tick after which a node counts as idle.
-const idleTicks = 10
+const (
+	// idleTicks is the number of periods without a tick after which a node counts as idle.
+	idleTicks = 10
+	// sparseTimers is the number of timers per Config.SlowTick below which that is the period.
+	sparseTimers = 8
+	// shortSlowTicks is the delay, in multiples of Config.SlowTick, up to which a slow tick would lengthen it noticeably. Paced
+	// catch-up, for example, would fall behind its rate.
+	shortSlowTicks = 5
+)
 
 // ticker decides up to which time timers count as due. Guarded by Dispatcher.mu.
 type ticker struct {
@@ -21,16 +31,40 @@ type ticker struct {
 	dueMS int64
 	// Timers up to hurryMS start a tick as soon as they are due.
 	hurryMS int64
+	// isSparse means that the latest tick found few timers for the time that it covered.
+	isSparse bool
+	// Timers up to shortMS do not wait for a slow tick.
+	shortMS int64
+}
+
+// period returns the current time between ticks. The caller must hold the lock.
+func (ti *timerIndex) period() time.Duration {
+	if ti.ticker.isSparse {
+		return ti.cfg.SlowTick
+	}
+	return ti.cfg.Tick
 }
 
 // hurry exempts the timers up to atMS from waiting for a tick.
 func (t *ticker) hurry(atMS int64) { t.hurryMS = max(t.hurryMS, atMS) }
 
+// noteShort exempts new timers with a short delay from slow ticks. The caller must hold the lock.
+func (ti *timerIndex) noteShort(timers []fsm.TimerRef, nowMS int64) {
+	for i := range timers {
+		if at := timers[i].AtMS; at-nowMS <= shortSlowTicks*ti.cfg.SlowTick.Milliseconds() {
+			ti.ticker.shortMS = max(ti.ticker.shortMS, at)
+		}
+	}
+}
+
 // tickOf returns the time of the tick that will notice a timer for atMS. The caller must hold the lock.
 func (ti *timerIndex) tickOf(atMS int64) int64 {
-	t, period := &ti.ticker, ti.cfg.Tick.Milliseconds()
-	if atMS <= max(t.dueMS, t.hurryMS) || atMS-t.dueMS > idleTicks*period {
+	t, period := &ti.ticker, ti.period().Milliseconds()
+	if atMS <= max(t.dueMS, t.hurryMS) || atMS-t.dueMS > idleTicks*ti.cfg.Tick.Milliseconds() {
 		return atMS
+	}
+	if atMS <= t.shortMS {
+		period = ti.cfg.Tick.Milliseconds()
 	}
 	return atMS + (period-atMS%period)%period
 }
@@ -39,12 +73,19 @@ func (ti *timerIndex) tickOf(atMS int64) int64 {
 // it is time for one. The caller must hold the lock.
 func (ti *timerIndex) noticeDue(nowMS int64, now time.Time) {
 	t := &ti.ticker
+	lastMS := t.dueMS
 	if slices.ContainsFunc(ti.shards.led, func(sh *shard) bool { return sh.ready && ti.tickOf(sh.timers.next) <= nowMS }) {
 		t.dueMS = nowMS
 	}
+	noticed := 0
 	for _, sh := range ti.shards.led {
 		if sh.ready {
+			noticed -= sh.timers.total
 			ti.countDue(sh, t.dueMS, now)
+			noticed += sh.timers.total
 		}
+	}
+	if t.dueMS > lastMS {
+		t.isSparse = int64(noticed)*ti.cfg.SlowTick.Milliseconds() < sparseTimers*(t.dueMS-lastMS)
 	}
 }

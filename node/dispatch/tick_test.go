@@ -52,6 +52,41 @@ func TestTimersOfOneTickShareAnEntry(t *testing.T) {
 	})
 }
 
+func TestTicksAreSlowWhileFewTimersFallDue(t *testing.T) {
+	for perSecond, wantClaims := range map[int]int{100: 20, 1000: 40} {
+		inWorld(t, 1, dispatch.Config{Tick: tick, SlowTick: 2 * tick}, func(t *testing.T, w *world) {
+			jobs := numbered(perSecond, job{})
+			for i := range jobs {
+				jobs[i].in = time.Second + time.Duration(i)*time.Second/time.Duration(perSecond)
+			}
+			w.create(jobs...)
+			claims := 0
+			for got := 0; got < perSecond; claims++ {
+				got += len(w.poll(fmt.Sprint("c", claims), 100, time.Minute))
+			}
+			if claims < wantClaims-1 || claims > wantClaims+2 {
+				t.Errorf("%d jobs in a second took %d claims, want about %d", perSecond, claims, wantClaims)
+			}
+		})
+	}
+}
+
+func TestAManualClockHasNoSlowTicks(t *testing.T) {
+	now := time.Unix(1_700_000_000, 0)
+	clock := func() time.Time { return now }
+	cfg := dispatch.Config{Clock: clock, ClockStands: true, SlowTick: 2 * tick}
+	n := &modelledNode{world: newWorld(t, 1, cfg, clock)}
+	n.lead(n.shards[0])
+	n.load()
+	n.createNow(job{id: "a", in: 1001 * time.Millisecond}, job{id: "b", in: 1005 * time.Millisecond})
+	for i, step := range []time.Duration{1001 * time.Millisecond, 4 * time.Millisecond} {
+		now = now.Add(step)
+		if n.step(0); n.rowsOf(fsm.KindReady) != i+1 {
+			t.Errorf("%d jobs have fired, want %d", n.rowsOf(fsm.KindReady), i+1)
+		}
+	}
+}
+
 func TestATimerOnAnIdleNodeDoesNotWaitForATick(t *testing.T) {
 	const after = time.Second + 3*time.Millisecond
 	ticking(t, []time.Duration{after}, func(t *testing.T, w *world, _ *storagev1.Execution) {

@@ -155,7 +155,7 @@ func (t *timers) trim(nowMS int64) {
 
 // count adds n due timers, which keep their references to the queue. The caller must hold the lock.
 func (t *timers) count(atMS int64, q *queue, n int) {
-	if t.total == 0 && !t.moreDue {
+	if t.total == 0 && !t.moreDue || atMS < t.oldestMS {
 		t.oldestMS = atMS
 	}
 	t.total += n

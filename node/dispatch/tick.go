@@ -20,6 +20,8 @@ const (
 	idleTicks = 10
 	// sparseTimers is the number of timers per Config.SlowTick below which that is the period.
 	sparseTimers = 8
+	// sampleSlowTicks is the time over which that rate is measured, in multiples of Config.SlowTick. Single ticks vary too much.
+	sampleSlowTicks = 5
 	// shortSlowTicks is the delay, in multiples of Config.SlowTick, up to which a slow tick would lengthen it noticeably. Paced
 	// catch-up, for example, would fall behind its rate.
 	shortSlowTicks = 5
@@ -31,8 +33,9 @@ type ticker struct {
 	dueMS int64
 	// Timers up to hurryMS start a tick as soon as they are due.
 	hurryMS int64
-	// isSparse means that the latest tick found few timers for the time that it covered.
-	isSparse bool
+	// isSparse means that few timers fell due in the last sample. The current one began at sampleMS, and has sampled timers.
+	isSparse          bool
+	sampleMS, sampled int64
 	// Timers up to shortMS do not wait for a slow tick.
 	shortMS int64
 }
@@ -86,6 +89,15 @@ func (ti *timerIndex) noticeDue(nowMS int64, now time.Time) {
 		}
 	}
 	if t.dueMS > lastMS {
-		t.isSparse = int64(noticed)*ti.cfg.SlowTick.Milliseconds() < sparseTimers*(t.dueMS-lastMS)
+		t.measure(noticed, ti.cfg.SlowTick.Milliseconds())
+	}
+}
+
+// measure adds a tick's timers to the sample, and updates isSparse once the sample is long or large enough.
+func (t *ticker) measure(noticed int, slowMS int64) {
+	t.sampled += int64(noticed)
+	if lengthMS := t.dueMS - t.sampleMS; lengthMS >= sampleSlowTicks*slowMS || t.sampled >= sampleSlowTicks*sparseTimers {
+		t.isSparse = t.sampled*slowMS < sparseTimers*lengthMS
+		t.sampled, t.sampleMS = 0, t.dueMS
 	}
 }

@@ -264,3 +264,18 @@ func TestDiagnosisNamesALimitedNumberOfRowsAndRemovesStrayTimersFirst(t *testing
 	}
 	checkInvariants(t, sh.s)
 }
+
+func TestAnUnreadableRowCanBeDiscardedDuringADryRun(t *testing.T) {
+	s := newAuditShard(t, MaxLevel)
+	if r := s.do(&storagev1.Command{StartTask: &storagev1.StartTask{
+		Id: "task", Kind: storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS, Filter: &storagev1.Filter{Tenant: "t", Queue: "q"}, DryRun: true,
+	}}); r.Refusal != nil {
+		t.Fatal(r.Refusal)
+	}
+	key := JobKey("t", "unreadable")
+	s.rows.Set(key, []byte{0xff})
+	s.do(&storagev1.Command{Repair: &storagev1.Repair{Rows: []*storagev1.RepairRow{Diagnose(s.rows).Losses[0].Row}}})
+	if _, ok := s.rows.Get(key); ok {
+		t.Error("the row is still there")
+	}
+}

@@ -190,9 +190,21 @@ func (l *MoveLog) recordOld(key []byte) {
 	if !l.forDryRun {
 		return
 	}
-	if value, ok := l.Get(key); ok {
+	if value, ok := l.Get(key); ok && isReadable(rows.Row{Key: key, Value: value}) {
 		l.removed = append(l.removed, rows.Row{Key: bytes.Clone(key), Value: bytes.Clone(value)})
 	}
+}
+
+// isReadable reports whether UnfinishedIn can decode r. A repair removes rows that it cannot, and no scan has counted those.
+func isReadable(r rows.Row) (ok bool) {
+	defer func() {
+		p := recover()
+		if _, isCorrupt := p.(keys.CorruptRow); p != nil && !isCorrupt {
+			panic(p)
+		}
+	}()
+	UnfinishedIn(r)
+	return true
 }
 
 // UnfinishedIn returns the unfinished execution that a row holds, or nil. position is

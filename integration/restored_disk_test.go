@@ -170,36 +170,52 @@ func TestANodeThatHoldsWhatTheClusterLostRefusesToRejoin(t *testing.T) {
 	n1.hasJobs("missed-", 20)
 }
 
+// killAfterSyncedWrite kills victim, which every write must need, and returns the position of an acknowledged write in its newest
+// write-ahead log. It tries again if the store began a new log after that write.
+func killAfterSyncedWrite(other, victim *server) (log string, offset int64) {
+	t := victim.t
+	for try := range 10 {
+		marker := fmt.Sprintf("marker%d-", try)
+		other.createLater(marker+"first", 1)
+		other.createLater(marker+"second", 1)
+		victim.kill()
+		logs, err := filepath.Glob(filepath.Join(victim.dir, "pebble", "*.log"))
+		if err != nil || len(logs) == 0 {
+			t.Fatalf("no write-ahead log: %v", err)
+		}
+		log = logs[len(logs)-1]
+		content, err := os.ReadFile(log)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if at := strings.Index(string(content), marker+"first"); at >= 0 && strings.Contains(string(content[at:]), marker+"second") {
+			return log, int64(at)
+		}
+		victim.start()
+	}
+	t.Fatal("the newest write-ahead log never held the last writes")
+	return "", 0
+}
+
 func TestAnOldOrDamagedDirectoryIsRefusedByAHealthyCluster(t *testing.T) {
 	parallel(t)
 	f, n1, n2, n3 := startWholeFleet(t)
 	old := n3.snapshotDir()
 	n2.stop() // so that every write needs n3
-	// A follower applies its last entries without a sync. With several batches, the second half of its log has synced writes too.
-	for _, prefix := range []string{"a-", "b-", "c-", "d-", "job-"} {
-		n1.createLater(prefix, 40)
-	}
+	n1.createLater("job-", 40)
+	log, offset := killAfterSyncedWrite(n1, n3)
 	n2.start()
-	n3.kill()
 	crashed := n3.snapshotDir()
 
 	copyTree(t, old, n3.dir)
 	n3.startIsRefused("older than the cluster", "move the directory away")
 
 	copyTree(t, crashed, n3.dir)
-	logs, err := filepath.Glob(filepath.Join(n3.dir, "pebble", "*.log"))
-	if err != nil || len(logs) == 0 {
-		t.Fatalf("no write-ahead log: %v", err)
-	}
 	// Without its record of what was synced, the store cannot see the damage by itself. The peers must.
 	if err := os.Remove(filepath.Join(n3.dir, "pebble", "SYNCED")); err != nil {
 		t.Fatal(err)
 	}
-	content, err := os.ReadFile(logs[len(logs)-1])
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Truncate(logs[len(logs)-1], int64(len(strings.TrimRight(string(content), "\x00"))/2)); err != nil {
+	if err := os.Truncate(log, offset); err != nil {
 		t.Fatal(err)
 	}
 	n3.startIsRefused("older than the cluster", "move the directory away")

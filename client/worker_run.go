@@ -54,11 +54,20 @@ func newRun(ctx context.Context, w *Worker) *run {
 	r.runQueue = newRunQueue(w.config.Concurrency)
 	r.handler = wrapped(w.handler, w.config.Middleware)
 	r.work, r.endWork = context.WithCancel(context.WithoutCancel(ctx))
-	r.handling, r.endHandling = context.WithCancelCause(r.work)
+	r.handling, r.endHandling = context.WithCancelCause(context.WithValue(r.work, stoppingKey{}, ctx.Done()))
 	r.reporter = newReporter(r.work, w, r.log)
 	r.exchanger = exchanger{client: w.client, reporter: r.reporter}
 	r.flushes = merge.New(r.sendFlushes, flushLimits)
 	return r
+}
+
+type stoppingKey struct{}
+
+// Stopping returns a channel that is closed when the context of [Worker.Run] ends and the
+// grace period begins. It returns nil unless ctx is or derives from a handler's context.
+func Stopping(ctx context.Context) <-chan struct{} {
+	stopping, _ := ctx.Value(stoppingKey{}).(<-chan struct{})
+	return stopping
 }
 
 // start runs or queues the executions returned by a claim. The leases of a repeated

@@ -12,7 +12,8 @@
 //
 // A Runner is safe for concurrent use. Each call of Handle owns one process, its
 // process group and the goroutines that read its output, and all of them have ended
-// when Handle returns.
+// when Handle returns. The exception is a background process that a shell script has
+// detached from its output; see [Runner.Handle].
 package command
 
 import (
@@ -32,6 +33,9 @@ import (
 // failed, but it should run again later. It is EX_TEMPFAIL from sysexits.h.
 const ExitTempFail = 75
 
+// scriptType is the content type of converted crontab lines.
+const scriptType = "text/x-shellscript"
+
 // Config specifies the program to run and how to interpret its exit code. Args and
 // Logger are required.
 type Config struct {
@@ -49,6 +53,11 @@ type Config struct {
 	// FatalCodes lists exit codes, 1 to 255, that mean a permanent failure, which is
 	// not retried. Default: none.
 	FatalCodes []int
+	// AtMostOnce never starts the program twice for one execution, as under cron. Every
+	// failure is permanent, including ExitTempFail and being stopped by a shutdown. If a
+	// job allows several attempts, all but the first fail without running the program,
+	// even after a requeue. Default: false.
+	AtMostOnce bool
 	// Address is the server address, passed to the program in CARILLON_ADDR.
 	Address string
 	// Logger receives the program's standard error and a record of how each run ended.
@@ -92,12 +101,39 @@ func New(config Config) (*Runner, error) {
 // errTimeout is the context's cause when Config.Timeout expires.
 var errTimeout = errors.New("the program timed out")
 
+// errRepeat fails an attempt that Config.AtMostOnce rules out.
+var errRepeat = errors.New("not started: an earlier attempt may have run the program, and this worker runs it at most once; " +
+	"trigger the job to run it again")
+
 // Handle is a [client.Handler] that runs the program. The program receives the payload
 // on standard input and the execution's other fields in CARILLON_* environment
-// variables. If it exits with code 0, its standard output is the result.
+// variables. If it exits with code 0, its standard output is the result, without its
+// middle if it exceeds [client.MaxResult]. Otherwise the error has the end of its output.
+//
+// Processes that the program leaves in the background are killed. With Config.AtMostOnce
+// or the content type text/x-shellscript they continue as under cron, and Handle waits for
+// those that share the program's output.
 func (r *Runner) Handle(ctx context.Context, e *client.Execution) ([]byte, error) {
 	log := r.config.Logger.With("execution", e.ID, "attempt", e.Attempt)
+	if !r.config.AtMostOnce {
+		return r.run(ctx, e, log)
+	}
+	// With a single attempt, only a requeue raises the attempt number.
+	if e.Attempt > 1 && e.MaxAttempts > 1 {
+		log.Warn("program not started, because an earlier attempt may have run it")
+		return nil, client.NonRetryable(errRepeat)
+	}
+	result, err := r.run(ctx, e, log)
+	if err != nil {
+		return nil, client.NonRetryable(err)
+	}
+	return result, nil
+}
+
+func (r *Runner) run(ctx context.Context, e *client.Execution, log *slog.Logger) ([]byte, error) {
 	began := time.Now()
+	shutdown := watchShutdown(client.Stopping(ctx))
+	defer shutdown.close()
 	if r.config.Timeout > 0 {
 		limited, cancel := context.WithTimeoutCause(ctx, r.config.Timeout, errTimeout)
 		defer cancel()
@@ -110,55 +146,71 @@ func (r *Runner) Handle(ctx context.Context, e *client.Execution) ([]byte, error
 		log.Error("could not start program", "error", err)
 		return nil, fmt.Errorf("start program: %w", err)
 	}
-	if err := p.end(ctx, r.config.KillAfter); err != nil {
+	if err := p.end(ctx, r.config.KillAfter, r.config.AtMostOnce || e.ContentType == scriptType); err != nil {
 		log.Warn("could not close the program's pipes cleanly", "error", err)
 	}
 	log = log.With("state", cmd.ProcessState, "took", time.Since(began).Round(time.Millisecond))
-	if ctx.Err() != nil {
-		log = log.With("stopped", context.Cause(ctx))
+	stopped := context.Cause(ctx)
+	if stopped == nil && !p.succeeded() && !r.snoozes(p) && shutdown.explains(cmd.ProcessState) {
+		stopped = client.ErrShutdown
 	}
-	result, err := r.outcome(ctx, p)
-	if err != nil && isFailure(ctx, p) {
-		first, _, _ := strings.Cut(err.Error(), "\n") // the rest is standard error, which is already logged
+	if stopped != nil {
+		log = log.With("stopped", stopped)
+	}
+	result, err := r.outcome(p, stopped)
+	switch {
+	case err != nil && r.isFailure(p, stopped):
+		first, _, _ := strings.Cut(err.Error(), "\n")
 		log.Warn("program failed", "error", first)
-	} else {
+	case err == nil && p.result.truncated():
+		log.Warn("program ended, and its result was truncated", "bytes", p.result.total, "limit", client.MaxResult)
+	default:
 		log.Info("program ended")
 	}
 	return result, err
 }
 
+// snoozes reports whether the program asked for a later attempt, and may have one.
+func (r *Runner) snoozes(p *process) bool {
+	return p.cmd.ProcessState.ExitCode() == ExitTempFail && !r.config.AtMostOnce
+}
+
 // isFailure reports whether an unsuccessful run counts as a failure, as opposed to a
-// snooze or being stopped by the worker.
-func isFailure(ctx context.Context, p *process) bool {
-	if ctx.Err() != nil {
-		return errors.Is(context.Cause(ctx), errTimeout) || errors.Is(context.Cause(ctx), client.ErrAttemptTimeout)
+// snooze or an interruption. stopped is why the program was stopped, or nil.
+func (r *Runner) isFailure(p *process, stopped error) bool {
+	switch {
+	case stopped == nil:
+		return !r.snoozes(p)
+	case errors.Is(stopped, client.ErrShutdown):
+		return r.config.AtMostOnce
 	}
-	return p.cmd.ProcessState.ExitCode() != ExitTempFail
+	return errors.Is(stopped, errTimeout) || errors.Is(stopped, client.ErrAttemptTimeout)
 }
 
 // outcome converts the program's exit status to a handler's return values.
-func (r *Runner) outcome(ctx context.Context, p *process) ([]byte, error) {
-	code := p.cmd.ProcessState.ExitCode() // -1 if killed by a signal
+func (r *Runner) outcome(p *process, stopped error) ([]byte, error) {
 	switch {
-	case code == 0 && p.result.total > client.MaxResult:
-		return nil, fmt.Errorf("result is too long: %d bytes of standard output, the limit is %d", p.result.total, client.MaxResult)
-	case code == 0:
-		return p.result.kept, nil
-	case code == ExitTempFail && ctx.Err() == nil:
+	case p.succeeded():
+		return p.result.bytes(), nil
+	case r.snoozes(p) && stopped == nil:
 		return nil, client.SnoozeFor(r.config.TempFailDelay)
 	}
-	text := p.cmd.ProcessState.String()
-	if meaning := meanings[code]; meaning != "" {
-		text += " (" + meaning + ")"
+	code, status := p.cmd.ProcessState.ExitCode(), p.cmd.ProcessState.String()
+	if p.backgroundStopped {
+		status += " (background processes were still running)"
+	} else if meaning := meanings[code]; meaning != "" {
+		status += " (" + meaning + ")"
 	}
-	err := errors.New(withStderrTail(text, p.last.String()))
+	err := errors.New(withOutput(status, p.result.tail.text(maxStdoutTail), p.stderr.text(maxStderrTail)))
 	switch {
-	case errors.Is(context.Cause(ctx), errTimeout):
+	case errors.Is(stopped, errTimeout):
 		return nil, fmt.Errorf("timeout after %s: %w", r.config.Timeout, err)
-	case errors.Is(context.Cause(ctx), client.ErrAttemptTimeout):
+	case errors.Is(stopped, client.ErrAttemptTimeout):
 		return nil, fmt.Errorf("%w: %w", client.ErrAttemptTimeout, err)
-	case ctx.Err() != nil:
-		return nil, fmt.Errorf("stopped, %w: %w", context.Cause(ctx), err)
+	case errors.Is(stopped, client.ErrShutdown):
+		return nil, client.Release(fmt.Errorf("stopped, %w: %w", stopped, err)) // Config.AtMostOnce overrides this
+	case stopped != nil:
+		return nil, fmt.Errorf("stopped, %w: %w", stopped, err)
 	case slices.Contains(r.config.FatalCodes, code):
 		return nil, client.NonRetryable(err)
 	}
@@ -167,18 +219,3 @@ func (r *Runner) outcome(ctx context.Context, p *process) ([]byte, error) {
 
 // meanings explains the exit codes that shells reserve.
 var meanings = map[int]string{126: "a command cannot be executed", 127: "a command was not found"}
-
-// withStderrTail appends the last line of standard error to text, followed by the
-// whole tail if that has more lines.
-func withStderrTail(text, tail string) string {
-	tail = strings.TrimRight(tail, "\n")
-	last := tail[strings.LastIndexByte(tail, '\n')+1:]
-	if last == "" {
-		return text
-	}
-	text += ": " + last
-	if last != tail {
-		text += "\nstandard error:\n" + tail
-	}
-	return text
-}

@@ -15,7 +15,9 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
+	"unicode/utf8"
 
 	"go.uber.org/goleak"
 
@@ -104,6 +106,10 @@ func TestExitCodesDecide(t *testing.T) {
 		{"exit 1", "exit status 1"},
 		{"echo first >&2; echo no luck >&2; exit 3", "exit status 3: no luck\nstandard error:\nfirst\nno luck"},
 		{"echo only >&2; exit 3", "exit status 3: only"},
+		{"echo disk-is-full; exit 1", "exit status 1: disk-is-full"},
+		{"echo one; echo two; echo; exit 1", "exit status 1: two\nstandard output:\none\ntwo"},
+		{"echo copying; printf denied >&2; exit 1", "exit status 1: denied\nstandard output:\ncopying"},
+		{"kill $$", "signal: terminated"},
 		{"kill -9 $$", "signal: killed"},
 		{"nosuchcommand 2>&-", "exit status 127 (a command was not found)"},
 		{"/dev/null 2>&-", "exit status 126 (a command cannot be executed)"},
@@ -138,12 +144,78 @@ func TestResultHasALimit_W7(t *testing.T) {
 	if got, err := run(t, write(client.MaxResult), &client.Execution{}, nil); err != nil || len(got) != client.MaxResult {
 		t.Errorf("%d bytes, %v", len(got), err)
 	}
-	_, err := run(t, write(client.MaxResult+1), &client.Execution{}, nil)
-	if err == nil || err.Error() != "result is too long: 262145 bytes of standard output, the limit is 262144" {
-		t.Errorf("beyond it: %v", err)
+	for _, size := range []int{client.MaxResult + 1, 64 << 20} {
+		got, err := run(t, "printf first; "+write(size-9)+"; printf last", &client.Execution{}, nil)
+		mark := fmt.Sprintf("\n[carillon: output truncated, %d of %d bytes omitted]\n", size-2*keptPerEnd, size)
+		if text := strings.ReplaceAll(string(got), "\x00", ""); err != nil || len(got) > client.MaxResult || text != "first"+mark+"last" {
+			t.Errorf("%d bytes of output: a result of %d bytes with %q, %v", size, len(got), text, err)
+		}
 	}
-	if _, err := run(t, write(64<<20), &client.Execution{}, nil); err == nil || !strings.Contains(err.Error(), "67108864 bytes") {
-		t.Errorf("far beyond it: %v", err)
+}
+
+func TestTruncatedTextIsStillText(t *testing.T) {
+	for _, padding := range []string{"", "x", "xx"} {
+		payload := []byte(padding + strings.Repeat("€", client.MaxResult) + padding)
+		if got, err := run(t, "cat", &client.Execution{Payload: payload}, nil); err != nil || !utf8.Valid(got) {
+			t.Errorf("padding %q: valid UTF-8: %t, %v", padding, utf8.Valid(got), err)
+		}
+	}
+}
+
+func TestErrorHasTheEndOfBothStreamsWithinTheServersLimit(t *testing.T) {
+	const noise = "head -c 9000 /dev/zero"
+	_, err := run(t, noise+"; printf out; ("+noise+"; printf err) >&2; exit 127", &client.Execution{}, nil)
+	text := fmt.Sprint(err)
+	if len(text) > 4000 || !utf8.ValidString(text) || !strings.Contains(text, "out\nstandard error:") || !strings.HasSuffix(text, "err") {
+		t.Errorf("error of %d bytes: %q", len(text), text)
+	}
+}
+
+func TestAtMostOnceMakesEveryFailurePermanent(t *testing.T) {
+	once := func(c *Config) { c.AtMostOnce = true }
+	permanent := fmt.Sprintf("%T", client.NonRetryable(nil))
+	for _, code := range []string{"1", "75"} {
+		if _, err := run(t, "exit "+code, &client.Execution{}, once); fmt.Sprintf("%T", err) != permanent || err.Error() != "exit status "+code {
+			t.Errorf("exit code %s: %T %v", code, err, err)
+		}
+	}
+	if _, err := run(t, "true", &client.Execution{Attempt: 2, MaxAttempts: 5}, once); !errors.Is(err, errRepeat) {
+		t.Errorf("a retry: %v", err)
+	}
+	if _, err := run(t, "true", &client.Execution{Attempt: 2, MaxAttempts: 1}, once); err != nil {
+		t.Errorf("a requeue: %v", err)
+	}
+}
+
+func TestBackgroundProcessesOfAScriptFinish(t *testing.T) {
+	script := &client.Execution{ContentType: scriptType}
+	const task = "(sleep 0.2; echo finished) &"
+	if got, err := run(t, task, script, nil); err != nil || string(got) != "finished\n" {
+		t.Errorf("a script: %q, %v", got, err)
+	}
+	if got, err := run(t, task, &client.Execution{}, func(c *Config) { c.AtMostOnce = true }); err != nil || string(got) != "finished\n" {
+		t.Errorf("at most once: %q, %v", got, err)
+	}
+
+	// This process can finish only after Handle has returned.
+	pipe := filepath.Join(t.TempDir(), "pipe")
+	if err := syscall.Mkfifo(pipe, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := run(t, "(exec >/dev/null 2>&1; echo finished > "+pipe+") &", script, nil); err != nil {
+		t.Fatal(err)
+	}
+	defer time.AfterFunc(time.Minute, func() { _ = os.WriteFile(pipe, nil, 0) }).Stop()
+	if got, err := os.ReadFile(pipe); err != nil || string(got) != "finished\n" {
+		t.Errorf("a process with redirected output: %q, %v", got, err)
+	}
+}
+
+func TestStoppingABackgroundProcessIsNotASuccess(t *testing.T) {
+	const task = "(sleep 0.2; echo > $READY; exec sleep 1000) &"
+	err := stopping(t, task, errTimeout, func(c *Config) { c.AtMostOnce = true })
+	if err == nil || !strings.Contains(err.Error(), "background processes were still running") {
+		t.Errorf("error is %v", err)
 	}
 }
 
@@ -161,7 +233,6 @@ func TestFailedAttemptIsAWarning(t *testing.T) {
 		{script: "echo first >&2; echo no luck >&2; exit 3", warning: `error="exit status 3: no luck"`},
 		{script: "exit 65", warning: `error="exit status 65"`},
 		{script: loop, timeout: 50 * time.Millisecond, warning: `error="timeout after 50ms`},
-		{script: fmt.Sprintf("head -c %d /dev/zero", client.MaxResult+1), warning: `error="result is too long`},
 	} {
 		r, log := shell(t, test.script, func(c *Config) { c.Timeout, c.FatalCodes = test.timeout, []int{65} })
 		ctx, stop := context.WithCancelCause(t.Context())
@@ -388,5 +459,40 @@ func TestProgramThatJoinsAnotherGroupIsKilled(t *testing.T) {
 	killGroup(cmd)
 	if cmd.Wait() == nil {
 		t.Error("it ran to its end")
+	}
+}
+
+func TestShutdownExplainsAFailureRightAfterItOrByAStopSignal(t *testing.T) {
+	const never = time.Hour
+	for _, test := range []struct {
+		script string
+		// shutdown is when the worker begins to stop, relative to the program's exit.
+		shutdown time.Duration
+		want     bool
+	}{
+		{"kill $$", -time.Minute, true},
+		{"kill $$", signalSkew - 1, true},
+		{"kill $$", never, false},
+		{"exit 130", -time.Minute, true},
+		{"kill -9 $$", -time.Minute, false},
+		{"exit 1", 1 - signalSkew, true},
+		{"exit 1", -signalSkew, false},
+		{"exit 1", signalLatency - 1, true},
+		{"exit 1", never, false},
+	} {
+		cmd := exec.Command("sh", "-c", test.script)
+		if cmd.Run() == nil {
+			t.Fatalf("%s succeeded", test.script)
+		}
+		synctest.Test(t, func(t *testing.T) {
+			stopping := make(chan struct{})
+			watch := watchShutdown(stopping)
+			defer watch.close()
+			defer time.AfterFunc(max(test.shutdown, 0), func() { close(stopping) }).Stop()
+			time.Sleep(-test.shutdown)
+			if got := watch.explains(cmd.ProcessState); got != test.want {
+				t.Errorf("%s with a shutdown after %s: %t", test.script, test.shutdown, got)
+			}
+		})
 	}
 }

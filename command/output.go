@@ -4,44 +4,117 @@ import (
 	"bufio"
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
+	"slices"
+	"strings"
+	"unicode/utf8"
 
 	"github.com/carillon-scheduler/carillon/client"
 )
 
+// maxLine limits the bytes of standard error in one log record. Longer lines are split.
+const maxLine = 4 << 10
+
+// These limit the output in an attempt's error. Together they leave room for the exit
+// status within the 4,096 bytes that the server stores.
 const (
-	// maxLine limits the bytes of standard error in one log record. Longer lines are
-	// split.
-	maxLine = 4 << 10
-	// maxStderrTail limits the bytes of standard error included in an attempt's error.
+	maxSummary    = 256
 	maxStderrTail = 2 << 10
+	maxStdoutTail = 1536
 )
 
-// result collects standard output up to client.MaxResult. It counts and discards the
-// rest, so that the program never blocks on a write.
-type result struct {
-	kept  []byte
-	total int
+// tail is a writer that keeps at least the last limit bytes.
+type tail struct {
+	limit int
+	data  []byte
 }
 
 // Write implements io.Writer.
-func (r *result) Write(b []byte) (int, error) {
-	r.total += len(b)
-	r.kept = append(r.kept, b[:min(len(b), client.MaxResult-len(r.kept))]...)
+func (t *tail) Write(b []byte) (int, error) {
+	t.data = append(t.data, b...)
+	if keep := t.limit + 1; len(t.data) > 2*keep { // the extra byte shows lastBytes that there was more
+		t.data = append(t.data[:0], t.data[len(t.data)-keep:]...)
+	}
 	return len(b), nil
 }
 
-// stderrTail keeps the last maxStderrTail bytes of the lines added to it.
-type stderrTail struct{ text []byte }
-
-func (l *stderrTail) add(line []byte) {
-	l.text = append(append(l.text, line...), '\n')
-	if over := len(l.text) - maxStderrTail; over > 0 {
-		l.text = append(l.text[:0], l.text[over:]...)
-	}
+// text returns the end of the output as at most n bytes of text that an error can hold.
+func (t *tail) text(n int) string {
+	text := bytes.TrimRight(t.data, " \t\r\n")
+	text = bytes.ToValidUTF8(lastBytes(text, n), []byte("\uFFFD"))
+	return string(lastBytes(bytes.ReplaceAll(text, []byte{0}, []byte("\uFFFD")), n))
 }
 
-func (l *stderrTail) String() string { return string(l.text) }
+// firstBytes and lastBytes return at most n bytes of b, without splitting a UTF-8 character.
+func firstBytes(b []byte, n int) []byte {
+	end := min(n, len(b))
+	for end < len(b) && end > n-utf8.UTFMax+1 && !utf8.RuneStart(b[end]) {
+		end--
+	}
+	return b[:end]
+}
+
+func lastBytes(b []byte, n int) []byte {
+	start := max(0, len(b)-n)
+	for start > 0 && len(b)-start > n-utf8.UTFMax+1 && !utf8.RuneStart(b[start]) {
+		start++
+	}
+	return b[start:]
+}
+
+// result collects standard output. Beyond client.MaxResult it keeps only the beginning
+// and the end, so that the program never blocks on a write.
+type result struct {
+	head  []byte
+	tail  tail
+	total int64
+}
+
+// keptPerEnd is how much of each end of an oversized output is kept. The rest of
+// client.MaxResult is for the line between them.
+const keptPerEnd = client.MaxResult/2 - 64
+
+// Write implements io.Writer.
+func (r *result) Write(b []byte) (int, error) {
+	r.total += int64(len(b))
+	r.head = append(r.head, b[:min(len(b), client.MaxResult-len(r.head))]...)
+	return r.tail.Write(b)
+}
+
+func (r *result) truncated() bool { return r.total > client.MaxResult }
+
+// bytes returns the output, with a line in place of whatever was omitted.
+func (r *result) bytes() []byte {
+	if !r.truncated() {
+		return r.head
+	}
+	first, last := firstBytes(r.head, keptPerEnd), lastBytes(r.tail.data, keptPerEnd)
+	omitted := r.total - int64(len(first)+len(last))
+	return slices.Concat(first, fmt.Appendf(nil, "\n[carillon: output truncated, %d of %d bytes omitted]\n", omitted, r.total), last)
+}
+
+// withOutput returns the error text of a failed program. Its first line is status and the
+// last line of output, preferably from standard error. The end of each stream follows,
+// unless that line was all of it.
+func withOutput(status, stdout, stderr string) string {
+	source := stderr
+	if source == "" {
+		source = stdout
+	}
+	if source == "" {
+		return status
+	}
+	summary := string(firstBytes([]byte(source[strings.LastIndexAny(source, "\r\n")+1:]), maxSummary))
+	text := status + ": " + summary
+	if stdout != "" && stdout != summary {
+		text += "\nstandard output:\n" + stdout
+	}
+	if stderr != "" && stderr != summary {
+		text += "\nstandard error:\n" + stderr
+	}
+	return text
+}
 
 // readLines calls each for every line of r, without the line ending. The slice is
 // valid only during the call.

@@ -25,9 +25,12 @@ type process struct {
 	cmd    *exec.Cmd
 	pipes  [2]*os.File
 	result result
-	last   stderrTail
+	stderr tail
+	// backgroundStopped is set if the program exited by itself, but end then had to stop
+	// the background processes that it was waiting for.
+	backgroundStopped bool
 	// reading counts the goroutines that read the pipes. drained is closed when they
-	// have returned; only then may result, last and faults be read.
+	// have returned; only then may result, stderr and faults be read.
 	reading sync.WaitGroup
 	drained chan struct{}
 	faults  [3]error
@@ -37,7 +40,7 @@ type process struct {
 // start starts cmd with the given standard input, and calls each for every line that
 // it writes to standard error.
 func start(cmd *exec.Cmd, stdin []byte, each func(line string)) (*process, error) {
-	p := &process{cmd: cmd, drained: make(chan struct{})}
+	p := &process{cmd: cmd, result: result{tail: tail{limit: keptPerEnd}}, stderr: tail{limit: maxStderrTail}, drained: make(chan struct{})}
 	stdout, writeOut, err := os.Pipe()
 	if err != nil {
 		return nil, err
@@ -56,18 +59,16 @@ func start(cmd *exec.Cmd, stdin []byte, each func(line string)) (*process, error
 	}
 	p.reading.Go(func() { _, p.faults[0] = io.Copy(&p.result, stdout) })
 	p.reading.Go(func() {
-		p.faults[1] = readLines(stderr, func(line []byte) {
-			p.last.add(line)
-			each(string(line))
-		})
+		p.faults[1] = readLines(io.TeeReader(stderr, &p.stderr), func(line []byte) { each(string(line)) })
 	})
 	return p, nil
 }
 
 // end waits for the program to exit, terminating it if stop is cancelled, and then
-// kills the rest of its process group. The error concerns the pipes; the exit status
-// is in cmd.ProcessState.
-func (p *process) end(stop context.Context, killAfter time.Duration) error {
+// kills the rest of its process group. With keepBackground it does as cron does instead:
+// it waits for the processes that share the program's output, and leaves the others
+// running. The error concerns the pipes; the exit status is in cmd.ProcessState.
+func (p *process) end(stop context.Context, killAfter time.Duration, keepBackground bool) error {
 	var waiting sync.WaitGroup
 	defer waiting.Wait()
 	exited := make(chan struct{})
@@ -79,13 +80,17 @@ func (p *process) end(stop context.Context, killAfter time.Duration) error {
 		p.reading.Wait()
 		close(p.drained)
 	})
-	select {
-	case <-exited:
-	case <-stop.Done():
+	finished := closesBefore(stop, exited)
+	if keepBackground && finished {
+		finished = closesBefore(stop, p.drained)
+		p.backgroundStopped = !finished
+	}
+	if !finished {
 		p.terminate(exited, killAfter)
 	}
-	// Kill any children left behind, even if the program exited by itself.
-	killGroup(p.cmd)
+	if !finished || !keepBackground {
+		killGroup(p.cmd)
+	}
 	<-exited
 	err := p.drain()
 	var exit *exec.ExitError
@@ -93,6 +98,19 @@ func (p *process) end(stop context.Context, killAfter time.Duration) error {
 		err = errors.Join(err, waited)
 	}
 	return err
+}
+
+// succeeded reports, after end, whether the program has done all its work.
+func (p *process) succeeded() bool { return p.cmd.ProcessState.Success() && !p.backgroundStopped }
+
+// closesBefore waits for done or for ctx to end, and reports whether done came first.
+func closesBefore(ctx context.Context, done <-chan struct{}) bool {
+	select {
+	case <-done:
+		return true
+	case <-ctx.Done():
+		return false
+	}
 }
 
 // terminate sends SIGTERM to the group and waits up to killAfter for it to exit. Most

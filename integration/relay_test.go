@@ -90,7 +90,7 @@ func TestRelayCompletesByStatus(t *testing.T) {
 		{"gone", deadState, "410 Gone: not here any more"},
 		{"broken", deadState, "500 Internal Server Error"},
 		{"moved", deadState, `308 Permanent Redirect: redirect to "/elsewhere" is not followed`},
-		{"long", deadState, "result is too long"},
+		{"long", succeededState, ""},
 		{"ok", succeededState, ""},
 		{"busy", carillonv1.ExecutionState_EXECUTION_STATE_RETRYING, "429 Too Many Requests"},
 	}

@@ -158,7 +158,7 @@ func TestWorkRunsAProgramPerExecution(t *testing.T) {
 		{"hopeless", deadState, "exit status 65"},
 		{"signalled", deadState, "signal: segmentation fault"},
 		{"missing", deadState, "exit status 127 (a command was not found)"},
-		{"long", deadState, "result is too long: 262145 bytes of standard output, the limit is 262144"},
+		{"long", succeededState, ""},
 		{"later", carillonv1.ExecutionState_EXECUTION_STATE_RETRYING, ""},
 		{"ok", succeededState, ""},
 	}
@@ -275,6 +275,50 @@ func TestW3StoppedWorkOfAProgram(t *testing.T) {
 	e := s.execution(s.onlyExecution("w3").GetId())
 	if e.GetState() != succeededState || string(e.GetResult()) != "worked done\n" || e.GetAttempt() != 1 {
 		t.Errorf("it ended as %v", e)
+	}
+}
+
+// By default, systemd sends SIGTERM to every process of a service.
+func TestProgramThatIsSignalledWithItsWorkerIsReleased(t *testing.T) {
+	parallel(t)
+	s := startServer(t, "", "--shards", "1")
+	for name, trap := range map[string]string{"dies": "", "cleans-up": "trap 'sleep 1; exit 143' TERM; "} {
+		s.create(&carillonv1.JobSpec{Id: name, Queue: name, Schedule: in(0), Retry: &carillonv1.RetryPolicy{MaxAttempts: 1}})
+		began := fifo(t)
+		w := s.work(name, trap+"echo $$ > "+began+"; while :; do sleep 0.05; done", "--grace", "1h")
+		pid, err := strconv.Atoi(said(t, began))
+		if err != nil {
+			t.Fatal(err)
+		}
+		w.signal(syscall.SIGTERM)
+		await(t, "the worker is stopping", func() bool { return strings.Contains(w.log.String(), "stopping") })
+		if err := syscall.Kill(-pid, syscall.SIGTERM); err != nil {
+			t.Fatal(err)
+		}
+		if code, e := w.ends(), s.onlyExecution(name); code != 0 || e.GetState() != readyState || e.GetAttempt() != 0 {
+			t.Errorf("%s: the worker ended with %d, and the execution is %v", name, code, e)
+		}
+	}
+}
+
+func TestAtMostOnceRepeatsNothingAfterTheWorkerRestarts(t *testing.T) {
+	parallel(t)
+	s := startVirtual(t, march)
+	for name, signal := range map[string]syscall.Signal{"stopped": syscall.SIGTERM, "killed": syscall.SIGKILL} {
+		s.create(&carillonv1.JobSpec{Id: name, Queue: name, Schedule: at(s.now()), Lease: durationpb.New(2 * time.Second)})
+		began := fifo(t)
+		w := s.work(name, "echo > "+began+"; exec sleep 1000", "--at-most-once", "--grace", "0")
+		said(t, began)
+		w.signal(signal)
+		w.ends()
+		if signal == syscall.SIGKILL {
+			s.expireLease(name)
+		}
+		s.work(name, "true", "--at-most-once")
+		await(t, name+" has finished", func() bool { return s.onlyExecution(name).GetFinishTime() != nil })
+		if e := s.onlyExecution(name); e.GetState() != deadState {
+			t.Errorf("%s: the execution is %v", name, e)
+		}
 	}
 }
 

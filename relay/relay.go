@@ -17,6 +17,7 @@ package relay
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -27,6 +28,7 @@ import (
 	"net/url"
 	"sync/atomic"
 	"time"
+	"unicode/utf8"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -34,7 +36,7 @@ import (
 )
 
 // Config specifies where and how executions are delivered. All fields except Secrets,
-// AllowPrivate and MaxRedirects are required.
+// AllowPrivate, MaxRedirects and DetectJSON are required.
 type Config struct {
 	// URL is the http or https endpoint to post to.
 	URL string
@@ -50,6 +52,9 @@ type Config struct {
 	// MaxRedirects is the number of redirects to follow per request, 0 to 10.
 	// Redirects that change the method or downgrade from https are never followed.
 	MaxRedirects int
+	// DetectJSON sends a payload as application/json if it is valid JSON and its job has no
+	// content type. The default for such jobs is application/octet-stream.
+	DetectJSON bool
 	// MaxRetryAfter caps the delay that a Retry-After header can request.
 	MaxRetryAfter time.Duration
 	// Failures is the number of consecutive failures that opens the circuit breaker.
@@ -145,10 +150,10 @@ func (r *Relay) Gate(ctx context.Context, free int) int {
 func (r *Relay) Close() { r.http.CloseIdleConnections() }
 
 // Handle is a [client.Handler] that posts the execution and derives the outcome from
-// the HTTP status. A 2xx response succeeds, with the body as the result. Redirects
-// that are not followed, 401, 408, 425, 429 and 5xx are retried, and other 4xx
-// statuses fail permanently. While the host is unreachable or the breaker is probing,
-// executions are snoozed instead. See docs/guides/workers.md.
+// the HTTP status. A 2xx response succeeds, with the body as the result, which is
+// truncated to [client.MaxResult]. Redirects that are not followed, 401, 408, 425, 429 and
+// 5xx are retried, and other 4xx statuses fail permanently. While the host is unreachable
+// or the breaker is probing, executions are snoozed instead. See docs/guides/workers.md.
 func (r *Relay) Handle(ctx context.Context, e *client.Execution) ([]byte, error) {
 	if wait := r.throttle.remaining(); wait > 0 {
 		return nil, client.Release(fmt.Errorf("%w for another %s", errThrottled, wait.Round(time.Millisecond)))
@@ -160,6 +165,9 @@ func (r *Relay) Handle(ctx context.Context, e *client.Execution) ([]byte, error)
 	began := time.Now()
 	header := http.Header{}
 	setHeaders(header, e)
+	if r.config.DetectJSON && e.ContentType == "" && utf8.Valid(e.Payload) && json.Valid(e.Payload) {
+		header.Set("Content-Type", "application/json")
+	}
 	a := r.post(ctx, e.ID, header, e.Payload)
 	verdict := r.judge(ctx, a)
 	if verdict == nil {

@@ -222,9 +222,32 @@ func TestResultHasALimit_W7(t *testing.T) {
 		t.Errorf("%d bytes, %v", len(got), err)
 	}
 	size++
-	_, err := to(t, url, nil).Handle(t.Context(), &client.Execution{})
-	if kindOf(err) != "failure" || err.Error() != "result is too long: more than 262144 bytes with status 200" {
-		t.Errorf("beyond it: %v", err)
+	got, err := to(t, url, nil).Handle(t.Context(), &client.Execution{})
+	const mark = "\n[carillon: response truncated, it has more than 262144 bytes]\n"
+	if err != nil || len(got) != client.MaxResult || !bytes.HasSuffix(got, []byte(mark)) {
+		t.Errorf("beyond it: %d bytes, %v", len(got), err)
+	}
+}
+
+func TestDetectJSONLabelsOnlyJSONWithoutAContentType(t *testing.T) {
+	url := receiver(t, func(w http.ResponseWriter, req *http.Request) {
+		_, _ = io.WriteString(w, req.Header.Get("Content-Type"))
+	})
+	for _, test := range []struct {
+		detect                     bool
+		payload, contentType, want string
+	}{
+		{true, `{"a":1}`, "", "application/json"},
+		{true, `{"a":1}`, "text/plain", "text/plain"},
+		{true, "hello", "", "application/octet-stream"},
+		{true, "", "", "application/octet-stream"},
+		{false, `{"a":1}`, "", "application/octet-stream"},
+	} {
+		r := to(t, url, func(c *Config) { c.DetectJSON = test.detect })
+		got, err := r.Handle(t.Context(), &client.Execution{Payload: []byte(test.payload), ContentType: test.contentType})
+		if err != nil || string(got) != test.want {
+			t.Errorf("%+v: %q, %v", test, got, err)
+		}
 	}
 }
 

@@ -132,14 +132,14 @@ func printWorkers(to output.Notices, result *convert.Result) error {
 	lines := []string{fmt.Sprintf("Jobs converted from %s: %d. Each runs when a worker hands its payload to a program:", result.Format, len(result.Jobs))}
 	queues := slices.Sorted(maps.Keys(onlyScripts))
 	for _, queue := range queues[:min(len(queues), maxShown)] {
-		program := "YOUR_PROGRAM"
+		program := "-- YOUR_PROGRAM"
 		switch {
 		case onlyScripts[queue]:
-			program = "sh    # start it in the directory that the commands expect; cron uses the home directory"
+			program = "--at-most-once -- sh    # start it in the directory that the commands expect; cron uses the home directory"
 		case result.Format == convert.Kubernetes:
 			program += "    # reads JSON with image, command, args, env and workingDir"
 		}
-		lines = append(lines, fmt.Sprintf("  carillon work --queue %s --concurrency 10 -- %s", output.ShellWords(queue), program))
+		lines = append(lines, fmt.Sprintf("  carillon work --queue %s --concurrency 10 %s", output.ShellWords(queue), program))
 	}
 	if more := len(queues) - maxShown; more > 0 {
 		lines = append(lines, fmt.Sprintf("  and %d more queues", more))

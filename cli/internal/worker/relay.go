@@ -2,6 +2,7 @@ package worker
 
 import (
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -25,8 +26,10 @@ func RelayCommand(dial connection.Dialer) *cmd.Command {
 			"The first SIGINT or SIGTERM lets requests finish within --grace, and the second aborts them. See\n" +
 			"docs/guides/workers.md.",
 		Examples: `# Post the executions of the hooks queue as signed webhooks.
-			carillon relay --queue hooks --url https://example.com/hook --secret-file hook.secret`,
-		Flags:        append(RelayFlags(), workerFlags(10)...),
+			carillon relay --queue hooks --url https://example.com/hook --secret-file hook.secret --detect-json`,
+		Flags: slices.Concat(RelayFlags(), []flags.Flag{
+			flags.Bool("detect-json", "Send JSON payloads of jobs without a content type as application/json, not application/octet-stream"),
+		}, workerFlags(10)),
 		UntilStopped: true, Action: cmd.Plain(func(c *cli.Context) error {
 			logger, err := flags.NewLogger(c)
 			if err != nil {
@@ -68,7 +71,7 @@ func NewRelay(c *cli.Context, logger *slog.Logger) (*relay.Relay, error) {
 		return nil, exit.Usagef(c, "--url is missing")
 	}
 	config := relay.Config{
-		URL: c.String("url"), Timeout: c.Duration("timeout"), AllowPrivate: c.Bool("allow-private"),
+		URL: c.String("url"), Timeout: c.Duration("timeout"), AllowPrivate: c.Bool("allow-private"), DetectJSON: c.Bool("detect-json"),
 		MaxRedirects: c.Int("max-redirects"), MaxRetryAfter: c.Duration("max-retry-after"),
 		Failures: c.Int("breaker-failures"), Pause: c.Duration("breaker-pause"), Logger: logger,
 	}

@@ -57,6 +57,7 @@ func WorkCommand(dial connection.Dialer) *cmd.Command {
 			flags.Duration("kill-after", "Send SIGKILL if the program is still running this `DURATION` after SIGTERM").Default(defaultKillAfter),
 			flags.Duration("tempfail-delay", "`DURATION` before the next attempt after exit code 75").Default(defaultTempFailDelay),
 			flags.Ints("fatal-exit", "Treat this exit `CODE` as a permanent failure that is not retried; repeatable"),
+			flags.Bool("at-most-once", "Never run an execution twice, as under cron: every failure is permanent, including exit code 75 and a shutdown"),
 		}, workerFlags(1)...),
 		Customize: func(built *cli.Command) {
 			usual := built.OnUsageError
@@ -83,7 +84,7 @@ func WorkCommand(dial connection.Dialer) *cmd.Command {
 			runner, err := command.New(command.Config{
 				Args: c.Args().Slice(), Timeout: c.Duration("timeout"), KillAfter: c.Duration("kill-after"),
 				TempFailDelay: c.Duration("tempfail-delay"), FatalCodes: c.IntSlice("fatal-exit"),
-				Address: server.Address(), Logger: logger,
+				AtMostOnce: c.Bool("at-most-once"), Address: server.Address(), Logger: logger,
 			})
 			switch {
 			case exit.IsNoProgram(err):

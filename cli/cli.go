@@ -81,6 +81,7 @@ func newApp(name string, dial connection.Dialer) *cli.App {
 			clock.Command(),
 			activity.WorkersCommand(),
 			events.Command(dial),
+			events.NotifyCommand(dial),
 			backups.Command(),
 			reconcile.Command(),
 			jobfiles.ConvertCommand(),

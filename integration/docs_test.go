@@ -69,7 +69,7 @@ func (r *reader) shell(dir, block string) *exec.Cmd {
 	block = strings.NewReplacer(append(r.ports, "localhost:7070", r.addr)...).Replace(block)
 	cmd := exec.Command("bash", "-e", "-c", block)
 	cmd.Dir = dir
-	cmd.Env = append(os.Environ(), "CARILLON_LISTEN="+r.addr, "CARILLON_ADDR="+r.addr, "CARILLON_TENANT=default",
+	cmd.Env = append(os.Environ(), "CARILLON_LISTEN="+r.addr, "CARILLON_ADDR="+r.addr, "CARILLON_TENANT=default", "XDG_STATE_HOME="+filepath.Join(r.dir, "state"),
 		"CARILLON_CONFIG="+filepath.Join(r.dir, "contexts.json"), "PATH="+r.dir+":"+os.Getenv("PATH"))
 	return cmd
 }

@@ -20,9 +20,9 @@ const serverPackages = "{node,rpc,fsm,store}/... proto/carillon/{storage,cluster
 var importBans = []struct{ from, to, except string }{
 	{"node/...", "rpc/... internal/console/...", "node"},
 	{"rpc/...", "node/... store internal/console/...", ""},
-	{"{client,command,relay,bench}/... internal/console/...", serverPackages, "client/clienttest"},
-	{"{client,command,relay}/...", "internal/{console,access,httpserver}/...", "client/clienttest"},
-	{serverPackages + " internal/...", "{cli,client,command,relay,bench}/...", ""},
+	{"{client,command,relay,notify,bench}/... internal/console/...", serverPackages, "client/clienttest"},
+	{"{client,command,relay,notify}/...", "internal/{console,access,httpserver}/...", "client/clienttest"},
+	{serverPackages + " internal/...", "{cli,client,command,relay,notify,bench}/...", ""},
 	{"node/{dispatch,expand,control}", "store", ""},
 	{"node/{route,peer,replica,dispatch,expand}", "node/control", ""},
 }
@@ -49,6 +49,7 @@ var dependencyOwners = map[string]string{
 	"github.com/{coreos/go-oidc,go-jose}/...": "node/internal/identity",
 	"github.com/{minio/minio-go,aws}/...":     "cli/internal/archive",
 	"filippo.io/age/...":                      "cli/internal/archive",
+	"github.com/emersion/...":                 "notify",
 	"github.com/sony/gobreaker/...":           "relay",
 }
 

@@ -1,4 +1,4 @@
-// Package events implements the events commands. Package cli mounts it. The commands wait for the consumers that they run.
+// Package events implements the events and notify commands. Package cli mounts it. The commands wait for the consumers that they run.
 package events
 
 import (
@@ -37,14 +37,21 @@ func Command(dial connection.Dialer) *cmd.Command {
 	}
 }
 
-// eventFilterFlags are the flags that eventFilter reads, except --tenant.
-var eventFilterFlags = []flags.Flag{
+// jobFilterFlags are the flags of eventFilterFlags that select jobs.
+var jobFilterFlags = []flags.Flag{
 	flags.Bool("all-tenants", "Select the events of every tenant that you may read, instead of only --tenant"),
 	flags.String("queue", "Select only events of this `QUEUE`"),
 	flags.String("job", "Select only events of the job with this `ID`"),
+}
+
+// eventFilterFlags are the flags that eventFilter reads, except --tenant.
+var eventFilterFlags = slices.Clip(append(jobFilterFlags,
 	flags.Strings("type", "Select only events of these `TYPES`, such as dead,skipped; repeatable. "+
 		"dead includes poisoned, which is also a dead letter"),
-}
+))
+
+// tenantFlag is --tenant for the commands that have none of the common flags.
+var tenantFlag = flags.String("tenant", "Select only events of this `TENANT`").Default(connection.DefaultTenant).FromEnv()
 
 // eventSinceFlag returns --since, whose help begins with verb.
 func eventSinceFlag(verb string) flags.Flag {

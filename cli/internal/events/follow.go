@@ -17,10 +17,12 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/connection"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
+	"github.com/carillon-scheduler/carillon/cli/internal/notifier"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/cli/internal/poll"
 	"github.com/carillon-scheduler/carillon/cli/internal/worker"
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/notify"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -77,13 +79,14 @@ func eventsRelayCommand(dial connection.Dialer) *cmd.Command {
 			"after a 2xx status. After any other outcome the batch is sent again, with backoff, until it is accepted or\n" +
 			"the consumer is reset. An event can arrive more than once; its id identifies repeats.\n\n" + consumerHelp,
 		Examples: `# Notify a service of dead letters and missed runs.
-			carillon events relay --consumer alerts --all-tenants --type dead,skipped,expired \
+			carillon events relay --consumer alerts --all-tenants --type dead,skipped,expired --group-skipped 1h \
 			--url https://ops.example/hooks/carillon --secret-file alerts.secret`,
 		Flags: slices.Concat([]flags.Flag{
 			flags.String("consumer", "`NAME` of the consumer that keeps the position"),
-			flags.String("tenant", "Select only events of this `TENANT`").Default(connection.DefaultTenant).FromEnv(),
-			eventSinceFlag("Begin at"), oldestFlag("Begin at"),
+			tenantFlag, eventSinceFlag("Begin at"), oldestFlag("Begin at"),
 			flags.Int("batch-size", "Post at most `N` events in one request, up to 1000").Default(100),
+			flags.Duration("group-skipped", "Combine a job's repeated skipped events into one per `DURATION`").DefaultText("post each one"),
+			notifier.StateDirFlag,
 			flags.String("metrics-listen", "Serve Prometheus metrics at /metrics on this `ADDRESS` (host:port)").DefaultText("disabled").AllowEmpty(),
 			flags.LogLevel,
 			flags.LogFormat,
@@ -97,6 +100,8 @@ func eventsRelayCommand(dial connection.Dialer) *cmd.Command {
 				return exit.Usagef(c, "--consumer is missing")
 			case size < 1 || size > maxEventPage:
 				return exit.Usagef(c, "--batch-size must be 1 to %d, is %d", maxEventPage, size)
+			case c.IsSet("group-skipped") && c.Duration("group-skipped") <= 0:
+				return exit.Usagef(c, "--group-skipped must be positive, is %s", c.Duration("group-skipped"))
 			}
 			r, err := worker.NewRelay(c, logger)
 			if err != nil {
@@ -105,10 +110,40 @@ func eventsRelayCommand(dial connection.Dialer) *cmd.Command {
 			defer r.Close()
 			return following(c, dial, logger, func(ctx context.Context, c *cmd.Call) error {
 				return worker.WithMetrics(c.String("metrics-listen"), r.Collectors(), func() error {
-					return consume(ctx, c, client.ConsumerConfig{BatchSize: c.Int("batch-size"), Logger: logger}, r.EventHandler(c.String("consumer")))
+					return relayEvents(ctx, c, logger, r.EventHandler(c.String("consumer")))
 				})
 			})
 		}),
+	}
+}
+
+// relayEvents runs the consumer of events relay, which passes its batches to post.
+func relayEvents(ctx context.Context, c *cmd.Call, logger *slog.Logger, post client.EventHandler) error {
+	config := client.ConsumerConfig{BatchSize: c.Int("batch-size"), Logger: logger}
+	if !c.IsSet("group-skipped") {
+		return consume(ctx, c, config, post)
+	}
+	dir, err := notifier.StateDir(c.Context, "")
+	if err != nil {
+		return err
+	}
+	grouper, err := notify.NewSkipGrouper(inBatches(config.BatchSize, post), c.Duration("group-skipped"), dir, c.String("consumer"))
+	if err != nil {
+		return c.Usagef("--%s", err)
+	}
+	defer grouper.Start(ctx, logger)()
+	return consume(ctx, c, config, grouper.Handle)
+}
+
+// inBatches returns a handler that passes at most size events at a time to next.
+func inBatches(size int, next client.EventHandler) client.EventHandler {
+	return func(ctx context.Context, events []*client.Event) error {
+		for batch := range slices.Chunk(events, size) {
+			if err := next(ctx, batch); err != nil {
+				return err
+			}
+		}
+		return nil
 	}
 }
 

@@ -1,0 +1,279 @@
+package notify
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"mime"
+	"mime/quotedprintable"
+	"net"
+	"net/mail"
+	"net/netip"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/emersion/go-sasl"
+	"github.com/emersion/go-smtp"
+
+	"github.com/carillon-scheduler/carillon/internal/usertext"
+)
+
+// Security is how the connection to an SMTP server is protected.
+type Security string
+
+// The values of [EmailConfig.Security].
+const (
+	// StartTLS upgrades the connection, and fails if the server cannot.
+	StartTLS Security = "starttls"
+	// TLS encrypts the connection from its start.
+	TLS Security = "tls"
+	// Plaintext uses no encryption.
+	Plaintext Security = "none"
+)
+
+// maxPasswordFile limits the bytes in EmailConfig.PasswordFile.
+const maxPasswordFile = 4 << 10
+
+// EmailConfig configures an [Email] destination. Addr and Logger are required.
+type EmailConfig struct {
+	// Addr is the SMTP server's host:port.
+	Addr string
+	// Security defaults to TLS on port 465, Plaintext on a loopback address, and StartTLS otherwise.
+	Security Security
+	// RootCAs verifies the server's certificate. Default: the system's authorities.
+	RootCAs *x509.CertPool
+	// Username and the password in PasswordFile authenticate with PLAIN or LOGIN, which
+	// requires TLS or a loopback address. The file is read for each message, so that the
+	// password can be rotated. Default: no authentication.
+	Username, PasswordFile string
+	// From is the sender's address. Default: carillon at this host.
+	From string
+	// To lists the recipients of messages that name none. As in cron's MAILTO, an address
+	// without a domain is at this host.
+	To []string
+	// Logger receives the recipients that could not be reached.
+	Logger *slog.Logger
+}
+
+// Email is a [Destination] that sends plain text over SMTP. Create one with [NewEmail].
+type Email struct {
+	config           EmailConfig
+	server, hostname string
+	from             *mail.Address
+}
+
+// NewEmail returns an Email without connecting. If the configuration is invalid, the error
+// begins with the name of the setting.
+func NewEmail(config EmailConfig) (*Email, error) {
+	server, port, err := net.SplitHostPort(config.Addr)
+	if err != nil || server == "" || port == "" {
+		return nil, fmt.Errorf("smtp-addr: want host:port, such as mail.example.com:587, is %q", config.Addr)
+	}
+	ip, _ := netip.ParseAddr(server)
+	isLocal := server == "localhost" || ip.IsLoopback()
+	switch {
+	case config.Security != "":
+	case port == "465":
+		config.Security = TLS
+	case isLocal:
+		config.Security = Plaintext
+	default:
+		config.Security = StartTLS
+	}
+	switch {
+	case config.Security != StartTLS && config.Security != TLS && config.Security != Plaintext:
+		return nil, fmt.Errorf("smtp-tls: want starttls, tls or none, is %q", config.Security)
+	case (config.Username == "") != (config.PasswordFile == ""):
+		return nil, errors.New("smtp-user: a user name and a password file must be given together")
+	case config.Username != "" && config.Security == Plaintext && !isLocal:
+		return nil, errors.New("smtp-tls: a password is sent to another host only with starttls or tls")
+	}
+	hostname, _ := os.Hostname()
+	e := &Email{config: config, server: server, hostname: cmp.Or(hostname, "localhost")}
+	if e.from, err = e.parseAddress(cmp.Or(config.From, "Carillon <carillon@"+e.hostname+">")); err != nil {
+		return nil, fmt.Errorf("mail-from: %w", err)
+	}
+	for _, to := range config.To {
+		if _, err := e.parseAddress(to); err != nil {
+			return nil, fmt.Errorf("mail-to: %w", err)
+		}
+	}
+	if config.PasswordFile != "" {
+		if _, err := e.password(); err != nil {
+			return nil, fmt.Errorf("smtp-password-file: %w", err)
+		}
+	}
+	return e, nil
+}
+
+func (e *Email) parseAddress(text string) (*mail.Address, error) {
+	full := strings.TrimSpace(text)
+	if !strings.Contains(full, "@") {
+		full += "@" + e.hostname
+	}
+	address, err := mail.ParseAddress(full)
+	if err != nil {
+		return nil, fmt.Errorf("%q is not an email address: %w", text, err)
+	}
+	return address, nil
+}
+
+// envelope returns an address as SMTP commands take it, with any quotes that it needs.
+func envelope(a *mail.Address) string {
+	return strings.Trim((&mail.Address{Address: a.Address}).String(), "<>")
+}
+
+func (e *Email) password() (string, error) {
+	content, err := usertext.ReadFile(e.config.PasswordFile, maxPasswordFile)
+	password := strings.TrimRight(string(content), "\r\n")
+	if err == nil && password == "" {
+		err = fmt.Errorf("%s is empty", e.config.PasswordFile)
+	}
+	return password, err
+}
+
+// Send implements [Destination]. Recipients that are malformed or permanently refused are
+// logged and left out. If the server refuses all of them, or one temporarily, or the
+// message itself, the error wraps [ErrRejected].
+func (e *Email) Send(ctx context.Context, m *Message) error {
+	names := m.Recipients
+	if len(names) == 0 {
+		names = e.config.To
+	}
+	var to []*mail.Address
+	for _, name := range names {
+		if address, err := e.parseAddress(name); err != nil {
+			e.config.Logger.Error("recipient left out", "job", m.JobID, "error", err)
+		} else {
+			to = append(to, address)
+		}
+	}
+	if len(to) == 0 {
+		e.config.Logger.Error("email has no recipient", "subject", m.Subject())
+		return nil
+	}
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", e.config.Addr)
+	if err == nil {
+		defer conn.Close()
+		defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+		err = e.transfer(conn, to, m)
+	}
+	if err != nil {
+		return fmt.Errorf("send email through %s: %w", e.config.Addr, cmp.Or(ctx.Err(), err))
+	}
+	return nil
+}
+
+// transfer runs one SMTP session.
+func (e *Email) transfer(conn net.Conn, to []*mail.Address, m *Message) error {
+	c, err := e.open(conn)
+	if err != nil {
+		return err
+	}
+	if err := c.Mail(envelope(e.from), nil); err != nil {
+		return fmt.Errorf("sender %s: %w", e.from.Address, err)
+	}
+	var refusals []error
+	for _, address := range to {
+		if err := c.Rcpt(envelope(address), nil); err != nil {
+			err = fmt.Errorf("recipient %s: %w", address.Address, err)
+			if reply, ok := errors.AsType[*smtp.SMTPError](err); !ok || reply.Temporary() {
+				return rejection(err)
+			}
+			refusals = append(refusals, err)
+		}
+	}
+	if len(refusals) == len(to) {
+		return rejection(errors.Join(refusals...))
+	}
+	data, err := c.Data()
+	if err != nil {
+		return err
+	}
+	if _, err := data.Write(e.compose(to, m)); err != nil {
+		return err
+	}
+	if err := data.Close(); err != nil {
+		return rejection(err)
+	}
+	for _, err := range refusals {
+		e.config.Logger.Error("recipient left out", "job", m.JobID, "error", err)
+	}
+	_ = c.Quit() // the message has been accepted
+	return nil
+}
+
+// rejection marks a server's reply as ErrRejected, unless it is about the whole session:
+// the service is closing (421), or it requires authentication (530).
+func rejection(err error) error {
+	if reply, ok := errors.AsType[*smtp.SMTPError](err); ok && reply.Code != 421 && reply.Code != 530 {
+		return fmt.Errorf("%w: %w", ErrRejected, err)
+	}
+	return err
+}
+
+// open secures and authenticates a connection.
+func (e *Email) open(conn net.Conn) (c *smtp.Client, err error) {
+	switch config := (&tls.Config{ServerName: e.server, RootCAs: e.config.RootCAs}); e.config.Security {
+	case TLS:
+		c = smtp.NewClient(tls.Client(conn, config))
+	case StartTLS:
+		if c, err = smtp.NewClientStartTLS(conn, config); err != nil {
+			return nil, err
+		}
+	default:
+		c = smtp.NewClient(conn)
+	}
+	if err := c.Hello(e.hostname); err != nil || e.config.Username == "" {
+		return c, err
+	}
+	password, err := e.password()
+	if err != nil {
+		return nil, fmt.Errorf("read password: %w", err)
+	}
+	mechanism := sasl.NewPlainClient("", e.config.Username, password)
+	if !c.SupportsAuth(sasl.Plain) && c.SupportsAuth(sasl.Login) {
+		mechanism = sasl.NewLoginClient(e.config.Username, password)
+	}
+	if err := c.Auth(mechanism); err != nil {
+		return nil, fmt.Errorf("authenticate as %s: %w", e.config.Username, err)
+	}
+	return c, nil
+}
+
+// compose returns the email's headers and body. A repeated message has the same Message-ID,
+// by which mailboxes can drop it.
+func (e *Email) compose(to []*mail.Address, m *Message) []byte {
+	recipients := make([]string, len(to))
+	for i, address := range to {
+		recipients[i] = address.String()
+	}
+	id := sha256.Sum256(fmt.Append(nil, m.Kind, m.ID, recipients))
+	var b bytes.Buffer
+	for _, header := range []field{
+		{"From", e.from.String()},
+		{"To", strings.Join(recipients, ",\r\n ")},
+		{"Subject", mime.QEncoding.Encode("utf-8", "[Carillon] "+m.Subject())},
+		{"Date", time.Now().Format(time.RFC1123Z)},
+		{"Message-ID", fmt.Sprintf("<%x@carillon.invalid>", id[:16])},
+		{"Auto-Submitted", "auto-generated"},
+		{"MIME-Version", "1.0"},
+		{"Content-Type", "text/plain; charset=utf-8"},
+		{"Content-Transfer-Encoding", "quoted-printable"},
+	} {
+		b.WriteString(header.name + ": " + header.value + "\r\n")
+	}
+	b.WriteString("\r\n")
+	body := quotedprintable.NewWriter(&b)
+	_, _ = io.WriteString(body, m.Text()) // writing to a buffer cannot fail
+	_ = body.Close()
+	return b.Bytes()
+}

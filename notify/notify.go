@@ -1,0 +1,292 @@
+// Package notify tells people that jobs have failed or missed runs, and that they have
+// recovered. It implements "carillon notify".
+//
+// A [Notifier] is an event consumer with one [Destination]: [Email], [Slack], [Command] or
+// your own. Run one for each destination, so that an outage of one does not delay the others:
+//
+//	n, err := notify.New(c, notify.Config{
+//		Consumer: "alerts", StateDir: "/var/lib/alerts", ConsoleURL: "https://jobs.example.com/console/",
+//		Destination: &notify.Command{Line: "wall"}, Logger: slog.Default(),
+//	})
+//	if err != nil {
+//		return err
+//	}
+//	return n.Run(ctx)
+//
+// Events are grouped into incidents, one for each job and kind of problem. An incident is
+// reported when it begins, at most once per Config.RepeatInterval while it lasts, and when
+// the job succeeds again. Incidents are saved to a file before the consumer's checkpoint
+// moves, and the checkpoint waits while the destination is down. Delivery is at least once.
+//
+// A Notifier calls its destination and the functions in its Config one at a time.
+package notify
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/client"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// DefaultRepeatInterval is the default of Config.RepeatInterval.
+const DefaultRepeatInterval = time.Hour
+
+// sendTimeout limits the delivery of one message.
+const sendTimeout = time.Minute
+
+// A Destination delivers messages to people.
+type Destination interface {
+	// Send delivers m. After an error the destination counts as down: m is sent again
+	// until it is accepted, and later messages wait. An error that wraps [ErrRejected]
+	// postpones only m.
+	Send(ctx context.Context, m *Message) error
+}
+
+// ErrRejected means that a destination works but has refused one message, for example
+// because of its recipients. The message is sent again with backoff for five days.
+var ErrRejected = errors.New("message rejected")
+
+// Config configures a [Notifier]. Consumer, Destination, StateDir, ConsoleURL and Logger
+// are required.
+type Config struct {
+	// Consumer names the event consumer, which is created if it does not exist.
+	Consumer string
+	// Destination receives the messages.
+	Destination Destination
+	// StateDir is the directory for the file of incidents, which is named after Consumer.
+	// It is created if necessary.
+	StateDir string
+	// ConsoleURL is the address of the web console in a reader's browser, such as
+	// https://jobs.example.com/console/.
+	ConsoleURL string
+	// Filter selects jobs by tenant, queue or id. Its types are ignored, and it cannot
+	// change once the consumer exists. Default: all jobs that the client may read.
+	Filter *carillonv1.EventFilter
+	// Match selects among those jobs, for example by label. If a job has been removed or
+	// may not be read, it has only its id, tenant and queue. Default: all of them.
+	Match func(*carillonv1.Job) bool
+	// Recipients chooses [Message.Recipients] for a job that matches. If it returns none,
+	// the job is not reported. Default: the destination's own recipients.
+	Recipients func(*carillonv1.Job) []string
+	// Start is where a new consumer begins. Default: after the newest event.
+	Start *carillonv1.EventStart
+	// RepeatInterval is the minimum time between messages about one incident. Default:
+	// DefaultRepeatInterval.
+	RepeatInterval time.Duration
+	// Logger receives deliveries and failures.
+	Logger *slog.Logger
+}
+
+// Notifier reports the problems of jobs to one destination. Create one with [New].
+type Notifier struct {
+	client *client.Client
+	config Config
+	log    *slog.Logger
+	file   stateFile
+
+	// mu guards incidents, and is held during deliveries.
+	mu        sync.Mutex
+	incidents incidents
+}
+
+// New returns a Notifier with the incidents that are saved in config.StateDir. It makes no
+// calls. If the configuration is invalid, the error begins with the name of the setting.
+func New(c *client.Client, config Config) (*Notifier, error) {
+	switch console, err := url.Parse(config.ConsoleURL); {
+	case config.Consumer == "":
+		return nil, errors.New("consumer: a name is required")
+	case config.Destination == nil:
+		return nil, errors.New("destination: one is required")
+	case config.RepeatInterval < 0:
+		return nil, fmt.Errorf("repeat-interval: must be positive, is %s", config.RepeatInterval)
+	case err != nil || !isHTTP(console) || console.User != nil || strings.ContainsAny(config.ConsoleURL, "?#|<> "):
+		return nil, errors.New("console-url: want an http or https URL without credentials or a query, such as https://jobs.example.com/console/")
+	default:
+		config.ConsoleURL = console.Scheme + "://" + console.Host + cmp.Or(strings.TrimRight(console.EscapedPath(), "/"), "/console") + "/"
+	}
+	n := &Notifier{client: c, config: config, log: config.Logger.With("consumer", config.Consumer)}
+	n.incidents.interval = cmp.Or(config.RepeatInterval, DefaultRepeatInterval)
+	var err error
+	if n.file, err = openState(config.StateDir, config.Consumer, &n.incidents); err != nil {
+		return nil, err
+	}
+	return n, nil
+}
+
+func isHTTP(u *url.URL) bool {
+	return (u.Scheme == "http" || u.Scheme == "https") && u.Hostname() != ""
+}
+
+// Run sends notifications until ctx ends, and then returns nil. It waits through outages.
+// If one lasts so long that unread events are removed, Run reports that to the destination
+// and continues with the rest. Its errors are those of [client.Consumer.Run].
+func (n *Notifier) Run(ctx context.Context) error {
+	defer runPeriodically(ctx, n.log, n.deliverDue)()
+	filter := n.config.Filter
+	consumer := client.NewConsumer(n.client, client.ConsumerConfig{
+		Name: n.config.Consumer, Start: n.config.Start, BatchSize: batchSize, Logger: n.config.Logger,
+		Filter: &carillonv1.EventFilter{Tenant: filter.GetTenant(), Queue: filter.GetQueue(), JobId: filter.GetJobId(), Types: eventTypes},
+	}, n.handle)
+	for {
+		err := consumer.Run(ctx)
+		if !errors.Is(err, client.ErrCursorExpired) {
+			return err
+		}
+		switch resetErr := n.skipGap(ctx); {
+		case resetErr == nil:
+			n.log.Error("unread events are gone, so some problems may not be reported", "error", err)
+		case errors.Is(resetErr, client.ErrNotFound): // Config.Start is too old
+			return err
+		case ctx.Err() == nil && !errors.Is(resetErr, client.ErrUnavailable) && !errors.Is(resetErr, context.DeadlineExceeded):
+			return fmt.Errorf("reset consumer %s: %w", n.config.Consumer, resetErr)
+		}
+	}
+}
+
+// SendTest sends a sample message to the destination's own recipients, without calling the
+// server.
+func (n *Notifier) SendTest(ctx context.Context) error {
+	return n.send(ctx, &Message{Kind: Test, ID: fmt.Sprint("test-", time.Now().UnixNano()), Time: time.Now(), URL: n.config.ConsoleURL})
+}
+
+// skipGap records that events are missing, and moves the checkpoint to the oldest one that is left.
+func (n *Notifier) skipGap(ctx context.Context) error {
+	if _, err := n.client.GetEventConsumer(ctx, &carillonv1.GetEventConsumerRequest{Name: n.config.Consumer}); err != nil {
+		return err
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.incidents.addGap(time.Now())
+	if err := n.file.save(&n.incidents); err != nil {
+		return err
+	}
+	_, err := n.client.ResetEventConsumer(ctx, &carillonv1.ResetEventConsumerRequest{
+		Name: n.config.Consumer, Start: &carillonv1.EventStart{Oldest: true},
+	})
+	return err
+}
+
+// handle is the consumer's handler.
+func (n *Notifier) handle(ctx context.Context, events []*client.Event) error {
+	if err := n.record(ctx, events); err != nil {
+		return err
+	}
+	return n.deliverDue(ctx)
+}
+
+// record adds events to the incidents.
+func (n *Notifier) record(ctx context.Context, events []*client.Event) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	audiences := map[jobKey]*audience{}
+	for _, e := range events {
+		if _, known := audiences[keyOf(e)]; known || kindOf(e) == "" {
+			continue
+		}
+		var err error
+		if audiences[keyOf(e)], err = n.audienceOf(ctx, e); err != nil {
+			return fmt.Errorf("get job %s: %w", e.GetJobId(), err)
+		}
+	}
+	n.incidents.add(events, audiences, time.Now())
+	return nil
+}
+
+// audienceOf returns who is notified about an event's job, or nil if nobody is.
+func (n *Notifier) audienceOf(ctx context.Context, e *client.Event) (*audience, error) {
+	job, err := n.client.GetJob(ctx, &carillonv1.GetJobRequest{Tenant: e.GetTenant(), Id: e.GetJobId()})
+	switch {
+	case errors.Is(err, client.ErrNotFound), errors.Is(err, client.ErrPermissionDenied):
+		job = &carillonv1.Job{Id: e.GetJobId(), Tenant: e.GetTenant(), Queue: e.GetQueue()}
+	case err != nil:
+		return nil, err
+	}
+	if n.config.Match != nil && !n.config.Match(job) {
+		return nil, nil
+	}
+	a := &audience{recurring: job.GetSchedule().GetCron() != nil || job.GetSchedule().GetEvery() != nil}
+	if n.config.Recipients != nil {
+		if a.recipients = slices.Clone(n.config.Recipients(job)); len(a.recipients) == 0 {
+			return nil, nil
+		}
+	}
+	return a, nil
+}
+
+// deliverDue sends the messages that are due, and stops at the first sign of an outage. It
+// saves the incidents before each one, so that a crash repeats at most one message.
+func (n *Notifier) deliverDue(ctx context.Context) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, abandoned := range n.incidents.expire(time.Now()) {
+		n.log.Error("giving up on a rejected notification", "job", abandoned.JobID, "recipients", abandoned.Recipients)
+	}
+	for {
+		if n.incidents.changed {
+			if err := n.file.save(&n.incidents); err != nil {
+				return err
+			}
+			n.incidents.changed = false
+		}
+		in := n.incidents.due(time.Now())
+		if in == nil {
+			return nil
+		}
+		m := in.message(n.config.ConsoleURL)
+		if err := n.addOutput(ctx, m); err != nil {
+			return fmt.Errorf("get execution %s: %w", m.ExecutionID, err)
+		}
+		switch err := n.send(ctx, m); {
+		case err == nil:
+			n.log.Info("notified", "subject", m.Subject())
+			n.incidents.delivered(in, time.Now())
+		case errors.Is(err, ErrRejected):
+			n.log.Warn("notification will be sent again", "subject", m.Subject(), "delay", n.incidents.rejected(in, time.Now()), "error", err)
+		default:
+			return err
+		}
+	}
+}
+
+func (n *Notifier) send(ctx context.Context, m *Message) error {
+	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
+	defer cancel()
+	return n.config.Destination.Send(ctx, m)
+}
+
+// addOutput fills in the error and the log of the attempt that m is about.
+func (n *Notifier) addOutput(ctx context.Context, m *Message) error {
+	if m.Attempt == 0 {
+		return nil
+	}
+	e, err := n.client.GetExecution(ctx, &carillonv1.GetExecutionRequest{Id: m.ExecutionID})
+	switch {
+	case errors.Is(err, client.ErrNotFound):
+		m.Error = "(the execution is no longer stored)"
+		return nil
+	case errors.Is(err, client.ErrPermissionDenied), e.GetRedacted():
+		m.Error = "(hidden, because the notifier may not read payloads)"
+		return nil
+	case err != nil:
+		return err
+	}
+	text := e.GetError()
+	if e.GetState() != carillonv1.ExecutionState_EXECUTION_STATE_DEAD { // it was requeued
+		for _, attempt := range e.GetAttempts() {
+			if attempt.GetNumber() == m.Attempt {
+				text = attempt.GetError()
+			}
+		}
+	}
+	m.Error, m.Log, _ = strings.Cut(printable(text), "\n")
+	return nil
+}

@@ -1,0 +1,100 @@
+package notify
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"golang.org/x/net/http/httpproxy"
+
+	"github.com/carillon-scheduler/carillon/client"
+)
+
+// Slack splits a text of over 4,000 characters, and the second part would not be in a code
+// block. These limits count characters after escaping.
+const (
+	maxSlackField = 500
+	maxSlackLog   = 1500
+)
+
+// Slack is a [Destination] that posts to an incoming webhook of Slack, or of a compatible
+// service such as Mattermost. Create one with [NewSlack].
+type Slack struct {
+	url  *url.URL
+	http *http.Client
+}
+
+// NewSlack returns a destination for a webhook's URL, which is a secret and never appears
+// in errors. Requests follow the proxy variables of the environment.
+func NewSlack(webhook string) (*Slack, error) {
+	u, err := url.Parse(webhook)
+	if err != nil || !isHTTP(u) {
+		return nil, errors.New("slack-url: want a URL that begins with https:// or http://")
+	}
+	proxyFor := httpproxy.FromEnvironment().ProxyFunc()
+	return &Slack{url: u, http: &http.Client{
+		Transport:     &http.Transport{Proxy: func(r *http.Request) (*url.URL, error) { return proxyFor(r.URL) }, DisableKeepAlives: true},
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}}, nil
+}
+
+// Send implements [Destination].
+func (s *Slack) Send(ctx context.Context, m *Message) error {
+	body, err := json.Marshal(map[string]any{"text": slackText(m), "unfurl_links": false, "unfurl_media": false})
+	if err != nil {
+		return err
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, s.url.String(), bytes.NewReader(body))
+	if err != nil {
+		return fmt.Errorf("post to %s: %w", s.url.Host, errors.Unwrap(err))
+	}
+	req.Header.Set("Content-Type", "application/json")
+	res, err := s.http.Do(req)
+	if err != nil {
+		return fmt.Errorf("post to %s: %w", s.url.Host, errors.Unwrap(err)) // without the URL
+	}
+	defer res.Body.Close()
+	if res.StatusCode >= 200 && res.StatusCode < 300 {
+		return nil
+	}
+	reply, _ := io.ReadAll(io.LimitReader(res.Body, 200))
+	err = fmt.Errorf("post to %s: %s: %q", s.url.Host, res.Status, reply)
+	if res.StatusCode == http.StatusBadRequest || res.StatusCode == http.StatusRequestEntityTooLarge {
+		return fmt.Errorf("%w: %w", ErrRejected, err)
+	}
+	if delay, bad := time.ParseDuration(res.Header.Get("Retry-After") + "s"); bad == nil {
+		return client.RetryAfter(err, min(delay, time.Hour))
+	}
+	return err
+}
+
+// slackEscaper neutralizes links and mentions, and the backquotes that would end a code span or block.
+var slackEscaper = strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;", "`", "\u02CB")
+
+// slackText formats a message with every value in a code span or block, where no other markup applies.
+func slackText(m *Message) string {
+	code := func(value string) string {
+		text := []rune(slackEscaper.Replace(value))
+		if len(text) > maxSlackField {
+			text = append(text[:maxSlackField], '…')
+		}
+		return "`" + string(text) + "`"
+	}
+	lines := []string{"*" + m.subject(code) + "*"}
+	for _, f := range m.fields() {
+		if f.value != "" {
+			lines = append(lines, f.name+": "+code(f.value))
+		}
+	}
+	if log := []rune(slackEscaper.Replace(m.Log)); len(log) > 0 {
+		lines = append(lines, "```", string(log[max(0, len(log)-maxSlackLog):]), "```")
+	}
+	return strings.Join(append(lines, "<"+slackEscaper.Replace(m.URL)+"|Open in the console>"), "\n")
+}

@@ -1,0 +1,92 @@
+package notify
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net/url"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+)
+
+// stateFile is the name of a JSON file with what a consumer has read but not finished with.
+type stateFile string
+
+// openState reads a consumer's file into state, if there is one, and checks that it can be written.
+func openState(dir, consumer string, state any) (stateFile, error) {
+	if dir == "" {
+		return "", errors.New("state-dir: a directory is required")
+	}
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return "", fmt.Errorf("state-dir: %w", err)
+	}
+	file := stateFile(filepath.Join(dir, url.QueryEscape(consumer)+".json"))
+	switch content, err := os.ReadFile(string(file)); {
+	case errors.Is(err, fs.ErrNotExist):
+	case err != nil:
+		return "", fmt.Errorf("state-dir: %w", err)
+	default:
+		if err := json.Unmarshal(content, state); err != nil {
+			return "", fmt.Errorf("state-dir: %s is damaged; delete it to start without the repeats and recoveries that it held: %w", file, err)
+		}
+	}
+	if err := file.save(state); err != nil {
+		return "", fmt.Errorf("state-dir: %w", err)
+	}
+	return file, nil
+}
+
+// save replaces the file atomically and durably.
+func (f stateFile) save(state any) error {
+	dir := filepath.Dir(string(f))
+	temp, err := os.OpenFile(string(f)+".tmp", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return fmt.Errorf("save state: %w", err)
+	}
+	if err := errors.Join(json.NewEncoder(temp).Encode(state), temp.Sync(), temp.Close()); err != nil {
+		return fmt.Errorf("save state: %w", err)
+	}
+	if err := os.Rename(temp.Name(), string(f)); err != nil {
+		return fmt.Errorf("save state: %w", err)
+	}
+	if d, err := os.Open(dir); err == nil {
+		_ = errors.Join(d.Sync(), d.Close()) // not every platform can sync a directory
+	}
+	return nil
+}
+
+// Messages that are due by time rather than by an event are looked for at checkInterval,
+// or at outageInterval after a failure.
+const (
+	checkInterval  = time.Second
+	outageInterval = 10 * time.Second
+)
+
+// runPeriodically calls deliver in a goroutine until ctx ends or stop is called, which waits for it.
+func runPeriodically(ctx context.Context, log *slog.Logger, deliver func(context.Context) error) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() {
+		for wait := checkInterval; ; {
+			select {
+			case <-ctx.Done():
+				return
+			case <-time.After(wait):
+			}
+			wait = checkInterval
+			if err := deliver(ctx); err != nil && ctx.Err() == nil {
+				wait = outageInterval
+				log.Warn("not delivered, and will be sent again", "error", err)
+			}
+		}
+	})
+	return func() {
+		cancel()
+		running.Wait()
+	}
+}

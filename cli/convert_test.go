@@ -3,6 +3,7 @@ package cli
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/convert"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
@@ -29,7 +30,7 @@ func TestConvertedFilesApplyToAServer(t *testing.T) {
 	for name, want := range map[string]struct{ exported, notes []string }{
 		"crontab.txt": {
 			[]string{"30 2 * * *", "payloadText: /usr/local/bin/backup.sh --full", "*/5 * * * *"},
-			[]string{"crontab.txt:2: MAILTO is not carried over", "crontab.txt:3: no time zone", "carillon work --queue crontab"},
+			[]string{"crontab.txt:2: MAILTO is not carried over", "crontab.txt:3: no time zone", "carillon work --queue crontab --concurrency 10 --at-most-once"},
 		},
 		"cronjob.yaml": {[]string{"id: nightly", "zone: Europe/Berlin", "overlap: skip", "image: example/backup"}, []string{"cronjob.yaml:13: "}},
 		"jobs.csv":     {[]string{"id: nightly", "id: weekly", "queue: mail", "0 8 * * 1"}, []string{"carillon work --queue mail"}},
@@ -67,7 +68,7 @@ func TestConvertFailsButWritesTheOtherJobsIfAnEntryIsLeftOut(t *testing.T) {
 
 func TestConvertRejectsBadOptionsAndLargeFiles(t *testing.T) {
 	const entry = "@daily /bin/x\n"
-	for flag, value := range map[string]string{"--format": "xml", "--dialect": "jenkins", "--zone": "Berlin", "--queue": "a b", "--output": "table"} {
+	for flag, value := range map[string]string{"--format": "xml", "--dialect": "jenkins", "--zone": "Berlin", "--queue": "a b", "--source": "a:b", "--output": "table"} {
 		if out, errs, code := runConvert(t, entry, flag, value, "-"); code != exit.Usage || out != "" || !strings.Contains(errs, flag) {
 			t.Errorf("%s %s: exit %d\n%s%s", flag, value, code, out, errs)
 		}
@@ -117,4 +118,66 @@ func TestExportWarnsOfAPausedJob(t *testing.T) {
 	s.must("jobs", "pause", "j")
 	_, warnings, _ := s.run("", "jobs", "export")
 	requireParts(t, warnings, "job j is paused")
+}
+
+// applyCrontab converts a host's crontab and applies it with the command that convert recommends.
+func applyCrontab(s realServer, host, text string) {
+	s.t.Helper()
+	file, notes, _ := runConvert(s.t, text, "--source", host, "-")
+	requireParts(s.t, notes, "carillon apply -f FILE --prune -l carillon/source="+host)
+	if out, errs, code := s.run(file, "apply", "-f", "-", "--prune", "-l", "carillon/source="+host); code != exit.OK {
+		s.t.Fatalf("apply: exit %d\n%s%s", code, out, errs)
+	}
+}
+
+func TestConvertedSourcesNeitherOverwriteEachOtherNorKeepEditedLines(t *testing.T) {
+	s := startReal(t)
+	applyCrontab(s, "web1", "@daily /bin/backup --old")
+	applyCrontab(s, "web2", "@hourly /bin/backup --old")
+	applyCrontab(s, "web1", "@daily /bin/backup --new")
+	exported := s.must("jobs", "export")
+	if requireParts(t, exported, "queue: crontab@web1", "queue: crontab@web2", "--new"); strings.Count(exported, "--old") != 1 {
+		t.Errorf("want the old arguments only for web2:\n%s", exported)
+	}
+}
+
+func TestConvertedRunsDoNotPileUpWithoutAWorker(t *testing.T) {
+	s := startReal(t)
+	applyCrontab(s, "web1", "* * * * * /bin/check")
+	s.Advance(30*time.Minute + time.Second)
+	for state, want := range map[string]int{"ready": 1, "expired": 29} {
+		if out := s.must("executions", "list", "--state", state); strings.Count(out, "\n") != want+1 {
+			t.Errorf("want %d executions that are %s:\n%s", want, state, out)
+		}
+	}
+}
+
+func TestFilesWithAYAMLDirectiveOrCarriageReturnsAreRead(t *testing.T) {
+	s := startReal(t)
+	const yaml = "%YAML 1.2\n---\nid: a\nschedule: {every: 1h}\n...\n%YAML 1.2\n---\nid: b\nschedule: {every: 1h}\n"
+	const lines = `{"id": "c", "schedule": {"every": "1h"}}` + "\r" + `{"id": "d", "schedule": {"every": "1h"}}` + "\r"
+	for _, args := range [][]string{{"jobs", "import", "-"}, {"apply", "-f", "-"}} {
+		for _, text := range []string{yaml, lines} {
+			if out, errs, code := s.run(text, args...); code != exit.OK {
+				t.Errorf("%q of %q: exit %d\n%s%s", args, text, code, out, errs)
+			}
+		}
+		requireParts(t, s.must("jobs", "export"), "id: a", "id: b", "id: c", "id: d")
+	}
+	const cronJob = "%YAML 1.2\n---\napiVersion: batch/v1\nkind: CronJob\nmetadata: {name: k}\n" +
+		"spec: {schedule: '@daily', jobTemplate: {spec: {template: {spec: {containers: [{image: i}]}}}}}\n"
+	out, errs, _ := runConvert(t, cronJob, "-")
+	requireParts(t, out+errs, "id: k")
+}
+
+func TestAStoredScheduleIsShownInASpellingThatGetsNoWarning(t *testing.T) {
+	s := startReal(t)
+	for _, line := range []string{"0 0 1-31/2 * MON", "0 0 1,11,21,31 * 1-5", "0 0 1-31/3,L * FRI#2", "0 0 13 * 0,2,4,6"} {
+		s.must("jobs", "put", "a", "--cron", line)
+		for _, args := range [][]string{{"jobs", "update", "a", "--zone", "Asia/Tokyo"}, {"apply", "-f", "-"}} {
+			if out, errs, code := s.run(s.must("jobs", "export"), args...); code != exit.OK || strings.Contains(errs, "Vixie") {
+				t.Errorf("%s, %q: exit %d\n%s%s", line, args, code, out, errs)
+			}
+		}
+	}
 }

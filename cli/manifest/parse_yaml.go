@@ -11,12 +11,13 @@ import (
 	"go.yaml.in/yaml/v4/plugin/loaderlimits"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/yamlwidth"
+	"github.com/carillon-scheduler/carillon/internal/usertext"
 )
 
 // parseYAML calls document with each document of src that is not empty.
 func parseYAML(src *source, document func(*node) error) error {
 	src.isYAML = true
-	width := yamlwidth.NewReader(src)
+	width := yamlwidth.NewReader(usertext.NewYAMLReader(src))
 	loader, err := yaml.NewLoader(width, yaml.WithPlugin(resettingPerCollection(width)))
 	if err != nil {
 		return fmt.Errorf("create YAML loader: %w", err)

@@ -14,9 +14,12 @@ import (
 
 var errBadUTF16 = errors.New("the text is not valid UTF-16; save it as UTF-8")
 
-// NewReader returns the text of a stream of any size as UTF-8 without a byte order mark. It recognizes UTF-16 by its byte order
-// mark, or by a first character that is ASCII. It reads the first bytes at once; r must repeat an error that occurs then.
-func NewReader(r io.Reader) io.Reader {
+// NewReader returns the text of a stream of any size as UTF-8 without a byte order mark, in which every line ends with LF or CR LF.
+// It recognizes UTF-16 by its byte order mark, or by a first character that is ASCII. It reads the first bytes at once; r must
+// repeat an error that occurs then.
+func NewReader(r io.Reader) io.Reader { return transform.NewReader(inUTF8(r), &lineEnds{}) }
+
+func inUTF8(r io.Reader) io.Reader {
 	in := bufio.NewReader(r)
 	start, _ := in.Peek(4)
 	var order binary.ByteOrder
@@ -39,6 +42,32 @@ func NewReader(r io.Reader) io.Reader {
 		return in
 	}
 	return transform.NewReader(in, utf16Decoder{order: order})
+}
+
+// lineEnds replaces CR with LF where it ends a line by itself. It adds no line to text whose lines end with CR LF, CR CR LF or LF CR,
+// because an import identifies jobs by their line numbers.
+type lineEnds struct{ last byte }
+
+// Reset implements transform.Transformer.
+func (l *lineEnds) Reset() { l.last = 0 }
+
+// Transform implements transform.Transformer.
+func (l *lineEnds) Transform(dst, src []byte, atEOF bool) (written, read int, err error) {
+	for i, c := range src {
+		if i == len(dst) {
+			return i, i, transform.ErrShortDst
+		}
+		if dst[i] = c; c == '\r' && l.last != '\n' {
+			switch next := src[i+1:]; {
+			case !atEOF && (len(next) == 0 || string(next) == "\r"):
+				return i, i, transform.ErrShortSrc
+			case !bytes.HasPrefix(next, []byte("\n")) && !bytes.HasPrefix(next, []byte("\r\n")):
+				dst[i] = '\n'
+			}
+		}
+		l.last = c
+	}
+	return len(src), len(src), nil
 }
 
 // utf16Decoder converts UTF-16 to UTF-8. Unlike the decoder of x/text, it fails on damaged text instead of replacing it.

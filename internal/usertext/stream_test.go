@@ -38,3 +38,23 @@ func TestDamagedUTF16IsRefused(t *testing.T) {
 		}
 	}
 }
+
+func TestALoneCarriageReturnEndsALine(t *testing.T) {
+	for text, want := range map[string]string{
+		"a\rb\r\rc\r": "a\nb\n\nc\n", "a\r\nb\rc\n": "a\r\nb\nc\n", "a\r\r\nb": "a\r\r\nb", "a\n\rb": "a\n\rb",
+		strings.Repeat("\r", 9000): strings.Repeat("\n", 9000),
+	} {
+		for _, in := range []io.Reader{strings.NewReader(text), iotest.OneByteReader(strings.NewReader(text))} {
+			if got, err := io.ReadAll(NewReader(in)); err != nil || string(got) != want {
+				t.Errorf("%.20q is read as %.20q, %v", text, got, err)
+			}
+		}
+	}
+}
+
+func TestOnlyTheYAMLDirectiveIsRewritten(t *testing.T) {
+	const text, want = "%YAML 1.2\n---\na: |\n %YAML 1.2\n...\r%YAML \t1.2\n%YAML 2.2\n", "%YAML 1.1\n---\na: |\n %YAML 1.2\n...\r%YAML \t1.1\n%YAML 2.2\n"
+	if got, err := io.ReadAll(NewYAMLReader(iotest.OneByteReader(strings.NewReader(text)))); err != nil || string(got) != want {
+		t.Errorf("read %q, %v", got, err)
+	}
+}

@@ -67,7 +67,7 @@ func Read(path string) ([]Entry, error) {
 
 // load returns the root of the only document that is not empty, or nil if there is none.
 func load(path string, content []byte) (root *yaml.Node, err error) {
-	loader, err := yaml.NewLoader(bytes.NewReader(content))
+	loader, err := yaml.NewLoader(usertext.NewYAMLReader(bytes.NewReader(content)))
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", path, err)
 	}

@@ -1,5 +1,5 @@
 // Package convert turns the job definitions of other schedulers into Carillon's. It reads crontabs, Kubernetes CronJob manifests
-// and CSV tables for the convert command, which writes the result with package manifest.
+// and CSV tables for the convert command, which writes the result with package manifest, and crontabs for the cron command.
 //
 // Nothing is dropped silently. An entry whose schedule cannot be kept is left out, and a Note says so. Any other setting that is
 // lost or assumed gets a Note too. Notes never quote the value of a variable.
@@ -39,6 +39,11 @@ type Options struct {
 	Dialect cron.Dialect
 	// Zone and Queue apply to the entries that name none.
 	Zone, Queue string
+	// Source names the file's origin, such as its host. If it is set, it begins each id and is the value of the label SourceLabel.
+	Source string
+	// LookUp, if set, reports whether a word names a user or a program where the commands will run. It helps to tell the two kinds
+	// of crontab apart.
+	LookUp func(word string) (isUser, isProgram bool)
 	// Now is the time before which a one-shot job is overdue.
 	Now time.Time
 	// IncludeSuspended converts suspended entries too, and gives them the label suspended=true.
@@ -50,6 +55,16 @@ type Note struct {
 	// Line is 0 if the note concerns the whole file.
 	Line int
 	Text string
+	// IsLeftOut reports that the entry at the line did not become a job. Text then says why.
+	IsLeftOut bool
+}
+
+// String returns the text of the note, and says if its entry is left out.
+func (n Note) String() string {
+	if n.IsLeftOut {
+		return "left out: " + n.Text
+	}
+	return n.Text
 }
 
 // Result is a converted file.
@@ -65,7 +80,7 @@ type Result struct {
 // Convert converts the content of a file. The name only helps to detect the format. An error means that the file as a whole
 // cannot be read.
 func Convert(name string, content []byte, options Options) (*Result, error) {
-	c := &conversion{Options: options, ids: map[string]int{}, repeats: map[string]int{}, noted: map[string]bool{}}
+	c := newConversion(options)
 	text, err := c.decode(content)
 	if err != nil {
 		return nil, err
@@ -76,7 +91,7 @@ func Convert(name string, content []byte, options Options) (*Result, error) {
 	c.result.Format = cmp.Or(options.Format, detect(name, text))
 	switch c.result.Format {
 	case Crontab, SystemCrontab:
-		c.readCrontab(text)
+		err = c.readCrontab(name, text, &scriptWriter{conversion: c})
 	case Kubernetes:
 		err = c.readKubernetes(text)
 	case CSV:
@@ -85,6 +100,19 @@ func Convert(name string, content []byte, options Options) (*Result, error) {
 		err = errors.New("the file is not recognized as a crontab, a Kubernetes manifest or a CSV table with a schedule column; " +
 			"name its format with --format")
 	}
+	if c.hasDerivedIDs && c.Source == "" {
+		c.note(0, "the ids are derived from the entries, so the same entry in another host's file replaces the job, and an edited entry "+
+			"runs beside its old version; use --source NAME to keep files apart and to prune by")
+	}
+	return c.finish(err)
+}
+
+func newConversion(options Options) *conversion {
+	return &conversion{Options: options, ids: map[string]int{}, repeats: map[string]int{}, noted: map[string]bool{}}
+}
+
+// finish returns the result, unless reading has failed with err or has exceeded a limit.
+func (c *conversion) finish(err error) (*Result, error) {
 	if err = cmp.Or(c.overLimit(), err); err != nil {
 		return nil, err
 	}
@@ -96,10 +124,12 @@ func Convert(name string, content []byte, options Options) (*Result, error) {
 type conversion struct {
 	Options
 	result Result
-	// ids maps the tenant and id of each job to the line that defines it.
+	// ids maps the tenant and id of each job, without the source, to the line that defines it.
 	ids map[string]int
 	// repeats counts the entries that would have had the same derived id.
 	repeats map[string]int
+	// hasDerivedIDs is set once an id has been derived from the content of an entry.
+	hasDerivedIDs bool
 	// noted holds the texts of noteOnce.
 	noted map[string]bool
 	// spent counts toward maxResultBytes.
@@ -120,7 +150,7 @@ func (c *conversion) overLimit() error {
 func (c *conversion) note(line int, format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
 	if c.spent += len(text); c.spent <= maxResultBytes {
-		c.result.Notes = append(c.result.Notes, Note{line, text})
+		c.result.Notes = append(c.result.Notes, Note{Line: line, Text: text})
 	}
 }
 
@@ -135,18 +165,24 @@ func (c *conversion) noteOnce(line int, text string) {
 // add adds the job of the entry at a line. If err is not nil, or the job is invalid, it notes that the entry is left out.
 func (c *conversion) add(line int, job *carillonv1.JobSpec, err error) {
 	c.spent += proto.Size(job)
+	key := idKey(job.GetTenant(), job.GetId())
+	if err == nil && c.Source != "" && job.Id != "" {
+		job.Id = c.Source + ":" + job.Id
+		setLabel(job, SourceLabel, c.Source)
+	}
 	if err == nil {
 		err = checkJob(job)
 	}
-	if first, taken := c.ids[idKey(job.GetTenant(), job.GetId())]; taken && err == nil {
+	if first, taken := c.ids[key]; taken && err == nil {
 		err = fmt.Errorf("the id %q is already used in line %d; rename one of them", job.Id, first)
 	}
 	if err != nil {
 		c.result.LeftOut++
-		c.note(line, "left out: %v", err)
+		c.spent += len(err.Error())
+		c.result.Notes = append(c.result.Notes, Note{Line: line, Text: err.Error(), IsLeftOut: true})
 		return
 	}
-	c.ids[idKey(job.Tenant, job.Id)] = line
+	c.ids[key] = line
 	c.result.Jobs = append(c.result.Jobs, job)
 }
 

@@ -28,7 +28,7 @@ func mustConvert(t *testing.T, text string, options Options) *Result {
 func wantNotes(t *testing.T, r *Result, want map[int]string) {
 	t.Helper()
 	for line, text := range want {
-		if !slices.ContainsFunc(r.Notes, func(n Note) bool { return n.Line == line && strings.Contains(n.Text, text) }) {
+		if !slices.ContainsFunc(r.Notes, func(n Note) bool { return n.Line == line && strings.Contains(n.String(), text) }) {
 			t.Errorf("line %d has no note with %q: %+v", line, text, r.Notes)
 		}
 	}

@@ -5,12 +5,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/carillon-scheduler/carillon/cron"
 )
 
 // cronDefaults is what every job of a crontab has.
-const cronDefaults = ` catch_up: CATCH_UP_NONE retry {max_attempts: 1} content_type: "text/x-shellscript" `
+const cronDefaults = ` catch_up: CATCH_UP_NONE retry {max_attempts: 1} start_deadline {seconds: 3600} content_type: "text/x-shellscript" `
 
 func TestCrontabVariablesApplyToTheLinesBelowThem(t *testing.T) {
 	r := mustConvert(t, `# nightly work
@@ -36,7 +37,7 @@ export TOKEN=hunter2 a b c d e
 		   ': "${URL?must be set in the environment of the worker}"\n/bin/report'`+cronDefaults)
 	wantNotes(t, r, map[int]string{
 		1: "comments", 2: "MAILTO is not carried over", 3: "--zone", 6: "PATH is copied", 7: "secret", 8: "secret",
-		10: "left out", 11: "left out", 12: "--dialect quartz", 13: "no command",
+		10: "left out", 11: "left out", 12: "--dialect standard", 13: "no command",
 	})
 	if strings.Contains(fmt.Sprint(r), "hunter2") || r.LeftOut != 4 {
 		t.Errorf("a secret is shown, or the count is wrong: %+v", r)
@@ -44,7 +45,7 @@ export TOKEN=hunter2 a b c d e
 }
 
 func TestASecretInACommandIsNoted(t *testing.T) {
-	r := mustConvert(t, "@daily curl https://me:hunter2@example.org\n@daily sync --password=hunter2\n@daily sync --password=$P\n", Options{Zone: "UTC"})
+	r := mustConvert(t, "@daily curl https://me:hunter2@example.org\n@daily sync --password=hunter2\n@daily sync --password=$P\n", Options{Zone: "UTC", Source: "web"})
 	if wantNotes(t, r, map[int]string{1: "secret", 2: "secret"}); len(r.Notes) != 2 {
 		t.Errorf("notes: %+v", r.Notes)
 	}
@@ -72,11 +73,130 @@ func TestASystemCrontabHasAQueuePerUser(t *testing.T) {
 		`id: "clean-" queue: "crontab-deploy" labels {key: "user" value: "deploy"} payload: "/bin/clean"
 		 schedule {cron {lines: "@daily" zone: "Europe/Berlin"}}`+cronDefaults)
 	wantNotes(t, r, map[int]string{0: "system crontab", 1: "root", 3: "lacks the user"})
+}
 
-	const unclear = "@daily deploy /bin/clean\n"
-	wantNotes(t, mustConvert(t, unclear, Options{}), map[int]string{1: "--format system-crontab"})
-	if format, _ := Detect("/etc/cron.d/app", []byte(unclear)); format != SystemCrontab {
-		t.Errorf("a file in cron.d is detected as %q", format)
+func TestAUserIsNeverSilentlyTakenForAProgram(t *testing.T) {
+	const asks Format = ""
+	for text, want := range map[string]Format{
+		"0 3 * * * postgres /usr/bin/vacuumdb -a":                SystemCrontab,
+		"0 0 3 * * * * root /bin/x":                              SystemCrontab,
+		"@daily deploy ./clean\n@daily root ./x":                 SystemCrontab,
+		"# m h dom mon dow user command\n@daily deploy ./clean":  SystemCrontab,
+		"@daily deploy ./clean":                                  asks,
+		"@daily deploy php artisan schedule:run":                 asks,
+		"@daily node /usr/local/bin/node app.js":                 asks,
+		"@daily git cd /srv && ./gc":                             asks,
+		"@daily deploy /usr/bin/clean\n@daily /usr/bin/userless": asks,
+		"@daily restic backup /srv\n@daily /usr/bin/userless":    Crontab,
+		"@daily restic --quiet backup":                           Crontab,
+		"@daily restic >/dev/null 2>&1":                          Crontab,
+		"@daily root -b -q plot.C":                               Crontab,
+		"@daily node /srv/app.js":                                Crontab,
+		"@daily nice /usr/bin/clean\n@daily certbot renew":       Crontab,
+	} {
+		r, err := Convert("-", []byte(text), Options{})
+		if want == asks && (err == nil || !strings.Contains(err.Error(), "--format system-crontab")) || want != asks && (err != nil || r.Format != want) {
+			t.Errorf("%q: %+v, %v; want the format %q", text, r, err, want)
+		}
+	}
+	for name, want := range map[string]Format{"/etc/cron.d/app": SystemCrontab, "/var/spool/cron/crontabs/ada": Crontab} {
+		if r, err := Convert(name, []byte("@daily deploy ./clean"), Options{}); err != nil || r.Format != want {
+			t.Errorf("%s: %+v, %v", name, r, err)
+		}
+	}
+}
+
+func TestTheHostsUsersAndProgramsSettleTheFormat(t *testing.T) {
+	options := Options{LookUp: func(word string) (bool, bool) { return word != "restic", word != "deploy" }}
+	for word, want := range map[string]Format{"deploy": SystemCrontab, "restic": Crontab, "backup": ""} {
+		if _, r, err := ReadCrontab("-", []byte("@daily "+word+" now"), options); (err != nil) != (want == "") || err == nil && r.Format != want {
+			t.Errorf("%s: %+v, %v", word, r, err)
+		}
+	}
+}
+
+func TestEntriesWithSecondsOrAYear(t *testing.T) {
+	for _, c := range []struct {
+		fields     string
+		dialect    cron.Dialect
+		want, note string
+	}{
+		{fields: "0 0 9 * * 1 *", want: "0 9 * * 1"},
+		{fields: "*/2 * * * * * *", want: "*/2 * * * * *"},
+		{fields: "0 0 9 * * Monday 2040", want: "0 0 9 * * 1 2040"},
+		{fields: "0 9 * * 1 2040", want: "0 0 9 * * 1 2040"},
+		{fields: "0 9 * * MON *", want: "0 9 * * 1"},
+		{fields: "0 9 * * 1 *", note: "put 0 for the second"},
+		{fields: "0 0 9 * * 1", note: "--dialect standard"},
+		{fields: "0 0 9 * * 1", dialect: cron.DialectStandard, want: "0 9 * * 1"},
+		{fields: "0 0 9 ? * 2 *", note: "--dialect quartz"},
+		{fields: "0 0 9 * * 1 *", dialect: cron.DialectQuartz, want: "0 9 * * 0", note: "lacks the ?"},
+		{fields: "0 0 9 * * 1 * *", note: "too many"},
+	} {
+		r, got := mustConvert(t, c.fields+" /opt/report", Options{Dialect: c.dialect}), ""
+		if len(r.Jobs) > 0 {
+			pattern, _ := cron.Parse(r.Jobs[0].Schedule.GetCron().Lines[0])
+			got = pattern.String() + " " + string(r.Jobs[0].Payload)
+		}
+		if wantNotes(t, r, map[int]string{1: c.note}); strings.TrimSuffix(got, " /opt/report") != c.want {
+			t.Errorf("%+v: %q", c, got)
+		}
+	}
+}
+
+func TestARunExpiresBeforeTheNextIsDue(t *testing.T) {
+	for fields, want := range map[string]time.Duration{
+		"* * * * *": time.Minute, "*/7 * * * *": 4 * time.Minute, "10,30 3 * * *": 20 * time.Minute, "@weekly": time.Hour,
+		"*/25 * * * * * *": 10 * time.Second, "30 */5 * * * * *": 5 * time.Minute, "@every 90s": 90 * time.Second, "@every 24h": time.Hour,
+	} {
+		if got := mustConvert(t, fields+" /bin/x", Options{}).Jobs[0].StartDeadline.AsDuration(); got != want {
+			t.Errorf("%s: the start deadline is %s, want %s", fields, got, want)
+		}
+	}
+}
+
+func TestAListInACrontabIsNotTheHeaderOfATable(t *testing.T) {
+	for _, text := range []string{
+		"0 9 * * 1 /opt/export --columns id,name,date", "@daily /opt/export -c 'x;queue;cron;id'", "0 9 * * 1 ps | time | tz",
+		"COLUMNS=a,id,name,date\n@daily /opt/export", "\t# id,cron\n@daily /opt/export", "0\t9\t*\t*\t1\ttime\tjob",
+	} {
+		if r := mustConvert(t, text, Options{LookUp: func(string) (bool, bool) { return false, true }}); r.Format != Crontab || len(r.Jobs) != 1 {
+			t.Errorf("%q: %+v", text, r)
+		}
+	}
+	if r := mustConvert(t, "cron,id\n0 9 * * * ,a b\n", Options{}); r.Format != CSV {
+		t.Errorf("a table that begins with its schedules is read as %s", r.Format)
+	}
+}
+
+func TestOnlyVariablesThatHoldASecretAreWithheld(t *testing.T) {
+	for want, list := range map[bool]string{
+		false: `AUTH_DIR=/x/auth GIT_AUTHOR_EMAIL=a@b.c BYPASS_CACHE=1 PASSENGER_ENV=prod PWD=/x SSH_AUTH_SOCK=/x TOKEN_TTL=60 PGPASSFILE=/x
+			SSH_KEY=/home/a/id GOOGLE_APPLICATION_CREDENTIALS=/etc/a.json PRIVATE_IP=10.0.0.1 USE_AUTH=true AUTH_URL=https://a.example/in`,
+		true: `DB_PASSWORD=x PGPASSWORD=x MYSQL_PWD=x APIKEY=x AUTHORIZATION=x AUTH=x AWS_SECRET_ACCESS_KEY=/k7/x SECRET_KEY_BASE=x DIR_TOKEN=x
+			BYPASS_TOKEN=x SLACK_WEBHOOK_URL=https://a.example/x AUTH_URL=https://a.example/?t=x AUTH_HOST=ftp://a:b@c`,
+	} {
+		for variable := range strings.FieldsSeq(list) {
+			if name, value, _ := strings.Cut(variable, "="); isSecret(name, value) != want {
+				t.Errorf("%s: withheld is %t", variable, !want)
+			}
+		}
+	}
+}
+
+func TestASourceScopesIDsAndQueues(t *testing.T) {
+	const text = "@daily root /bin/x\n"
+	wantNotes(t, mustConvert(t, text, Options{}), map[int]string{0: "--source NAME"})
+	r := mustConvert(t, text, Options{Source: "web1"})
+	wantJobs(t, r, `id: "web1:x-" queue: "crontab-root@web1" labels {key: "user" value: "root"} labels {key: "carillon/source" value: "web1"}
+		payload: "/bin/x" schedule {cron {lines: "@daily" zone: "UTC"}}`+cronDefaults)
+	if strings.Contains(fmt.Sprint(r.Notes), "--source") {
+		t.Errorf("notes: %v", r.Notes)
+	}
+	longest := strings.Repeat("s", MaxSourceBytes)
+	r = mustConvert(t, strings.Repeat("@daily /"+strings.Repeat("p", 200)+"\n", 2), Options{Source: longest})
+	if len(r.Jobs) != 2 || CheckSource(longest) != nil || CheckSource(longest+"s") == nil || CheckSource("a:b") == nil {
+		t.Errorf("with the longest source: %+v", r)
 	}
 }
 

@@ -21,7 +21,8 @@ const (
 // Formats lists all formats.
 var Formats = []Format{Crontab, SystemCrontab, Kubernetes, CSV}
 
-// Detect returns the format of a file from its name and content, or false if it has none of the formats.
+// Detect returns the format of a file from its name and content, or false if it has none of the formats. It reports both
+// kinds of crontab as Crontab.
 func Detect(name string, content []byte) (Format, bool) {
 	text, err := new(conversion).decode(content)
 	if err != nil {
@@ -36,10 +37,6 @@ var (
 	kubernetesVersion = regexp.MustCompile(`apiVersion"?\s*:`)
 	// crontabEntry matches the start of a line with a schedule.
 	crontabEntry = regexp.MustCompile(`^-?(@[A-Za-z]+[ \t]|[\d*H~][\d*/,~H()-]*([ \t]+[\w*/,~?#()-]+){4}[ \t]+\S)`)
-	// systemEntry matches an entry for a user that no program is named after.
-	systemEntry = regexp.MustCompile(`(?m)^[ \t]*-?(@\w+|[\d*]\S*([ \t]+\S+){4})[ \t]+(root|www-data|nobody)[ \t]+\S`)
-	// systemLegend matches the comment that names the columns of a system crontab.
-	systemLegend = regexp.MustCompile(`(?mi)^#.*(dow|\*)[ \t]+user(-?name)?[ \t]+command`)
 	// yamlStart matches the first line of a YAML or JSON document.
 	yamlStart = regexp.MustCompile(`^(---|- |[{\[]|%YAML|[\w"'.-]+ *:(\s|$))`)
 )
@@ -52,18 +49,21 @@ func detect(name, text string) Format {
 	extension := strings.ToLower(filepath.Ext(name))
 	isCrontab := !isStructured && hasCrontabEntry(text)
 	h, hasHeader := findHeader(text)
-	isLegend := hasHeader && isCrontab && strings.HasPrefix(h.headings[0], "#")
-	if hasHeader && !isLegend || h.tooWide != nil && !isCrontab && !isStructured || extension == ".csv" || extension == ".tsv" {
+	if hasHeader && !(isCrontab && isCrontabLine(h.headings[0])) || h.tooWide != nil && !isCrontab && !isStructured ||
+		extension == ".csv" || extension == ".tsv" {
 		return CSV
 	}
 	if !isCrontab {
 		return ""
 	}
-	dir := filepath.Base(filepath.Dir(name))
-	if dir == "cron.d" || dir == "etc" && filepath.Base(name) == "crontab" || systemEntry.MatchString(text) || systemLegend.MatchString(text) {
-		return SystemCrontab
-	}
 	return Crontab
+}
+
+// isCrontabLine reports whether a line that begins with start is a comment, a variable or an entry. Any of them can contain a list
+// such as id,name,date, which looks like the header of a table.
+func isCrontabLine(start string) bool {
+	start = strings.TrimLeft(start, " \t-")
+	return strings.HasPrefix(start, "#") || assignment.MatchString(start) || entryStart.MatchString(start)
 }
 
 // firstLine returns the first line that is neither empty nor a comment, without the blanks around it.

@@ -37,6 +37,22 @@ func CheckName(name string) error {
 	return nil
 }
 
+// SourceLabel is the key of the label that holds Options.Source.
+const SourceLabel = "carillon/source"
+
+// MaxSourceBytes limits the name of a source, so that every derived id fits behind it.
+const MaxSourceBytes = 40
+
+var sourceName = regexp.MustCompile(`^[A-Za-z0-9._-]+$`)
+
+// CheckSource returns an error unless name is valid as Options.Source.
+func CheckSource(name string) error {
+	if len(name) > MaxSourceBytes || !sourceName.MatchString(name) {
+		return fmt.Errorf("%.64q is not a valid name; use 1 to %d characters of [A-Za-z0-9._-]", name, MaxSourceBytes)
+	}
+	return nil
+}
+
 // checkJob checks what all formats can get wrong.
 func checkJob(job *carillonv1.JobSpec) error {
 	if err := CheckName(job.Id); err != nil {
@@ -69,16 +85,16 @@ func derivedID(name, identity string) string {
 	return name[:min(len(name), maxNameBytes)] + "-" + hex.EncodeToString(sum[:4])
 }
 
-// unusedID returns id, or if an earlier job has it, id with the next free number.
+// unusedID returns a derived id, or if an earlier job has it, that id with the next free number.
 func (c *conversion) unusedID(line int, tenant, id string) string {
+	c.hasDerivedIDs = true
 	for free := id; ; free = fmt.Sprintf("%s-%d", id, c.repeats[id]+1) {
 		if _, taken := c.ids[idKey(tenant, free)]; taken {
 			c.repeats[id]++
 			continue
 		}
 		if free != id {
-			c.note(line, "the id %s depends on the order of the entries, because an earlier one has the id %s; "+
-				"if you convert an edited file again, delete the jobs that it no longer has", free, id)
+			c.note(line, "the id %s depends on the order of the entries, because an earlier one has the id %s", free, id)
 		}
 		return free
 	}

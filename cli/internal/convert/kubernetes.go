@@ -16,6 +16,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cli/internal/yamlwidth"
 	"github.com/carillon-scheduler/carillon/cron"
+	"github.com/carillon-scheduler/carillon/internal/usertext"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -40,7 +41,7 @@ func (c *conversion) readKubernetes(text string) error {
 	if c.Dialect >= cron.DialectQuartz {
 		return fmt.Errorf("a CronJob's schedule is never in %s syntax; remove --dialect", c.Dialect)
 	}
-	width := yamlwidth.NewReader(strings.NewReader(text))
+	width := yamlwidth.NewReader(usertext.NewYAMLReader(strings.NewReader(text)))
 	loader, err := yaml.NewLoader(width)
 	for err == nil && c.overLimit() == nil {
 		width.Reset()

@@ -2,6 +2,8 @@ package convert
 
 import (
 	"cmp"
+	"errors"
+	"fmt"
 	"path"
 	"slices"
 	"strings"
@@ -12,6 +14,61 @@ const ScriptType = "text/x-shellscript"
 
 // defaultShell is the shell of cron and of the worker that runs the scripts.
 const defaultShell = "/bin/sh"
+
+// crontabQueue is the default queue of a crontab's jobs. Its workers run payloads as shell scripts, so it is not the queue that
+// other jobs get by default.
+const crontabQueue = "crontab"
+
+// scriptWriter gives each entry of a crontab a payload that a worker can run with sh, and notes what the payloads lack or reveal.
+type scriptWriter struct {
+	*conversion
+	env environment
+}
+
+func (w *scriptWriter) comment(line int) {
+	w.noteOnce(line, "comments, including entries that are commented out, are not carried over")
+}
+
+func (w *scriptWriter) variable(line int, name, value string) {
+	switch {
+	case slices.Contains([]string{"MAILTO", "MAILFROM", "CONTENT_TYPE", "CONTENT_TRANSFER_ENCODING"}, name):
+		if value != "" {
+			w.note(line, "%s is not carried over: output is kept as the execution's result, and failures become dead letters", name)
+		}
+	case name == "SHELL":
+		w.env.shell = value
+	case name == "TZ":
+		w.env.set(variable{name: name, value: value})
+	case strings.ContainsAny(name, ".-"):
+		w.note(line, "%.64s is not carried over: a shell cannot set a variable with that name", name)
+	case isSecret(name, value):
+		w.note(line, "%.64s looks like a secret and is not copied; set it in the worker's environment, or the commands below it fail", name)
+		w.env.set(variable{name: name, isSecret: true})
+	default:
+		w.note(line, "%.64s is copied into the payloads below it, where everyone who may read the jobs can see it", name)
+		w.env.set(variable{name: name, value: value})
+	}
+}
+
+// entry gives each user and each source a queue, so that a worker can run under that account and on that host.
+func (w *scriptWriter) entry(e *Entry) error {
+	if e.Job.Schedule == nil {
+		return errors.New("@reboot has no equivalent in a job file; have the machine's init system run the command, or use carillon cron")
+	}
+	queue := crontabQueue
+	if e.User != "" {
+		queue += "-" + e.User
+	}
+	if w.Source != "" {
+		queue += "@" + w.Source
+	}
+	e.Job.Queue, e.Job.Payload, e.Job.ContentType = cmp.Or(w.Queue, queue), []byte(w.env.script(e.Command, e.Input)), ScriptType
+	if e.User != "" {
+		w.noteOnce(e.Line, fmt.Sprintf("commands run as the worker's user; to keep the user %s, run the workers of the queue %s under that account",
+			e.User, e.Job.Queue))
+	}
+	return nil
+}
 
 // environment is what a crontab's variables pass to its commands.
 type environment struct {
@@ -98,7 +155,11 @@ var (
 	launchers = []string{
 		"sh", "bash", "env", "exec", "nice", "ionice", "nohup", "sudo", "timeout", "chronic", "php", "python", "python3", "perl", "ruby", "node",
 	}
-	utilities = []string{"echo", "date", "find", "curl", "wget", "rm", "cp", "mv", "cat", "touch", "tar", "rsync", "flock", "run-parts", "docker", "systemctl"}
+	utilities = []string{
+		"echo", "printf", "date", "find", "curl", "wget", "rm", "cp", "mv", "cat", "touch", "tar", "rsync", "flock", "run-parts", "docker", "systemctl",
+		"service", "certbot", "git", "make", "npm", "mysql", "mysqldump", "pg_dump", "psql", "logrotate", "logger", "ls", "mkdir", "chmod", "chown",
+		"gzip", "grep", "kill", "pkill", "ssh", "scp", "exit", "if", "for", "while", "carillon",
+	}
 )
 
 func isCommonProgram(word string) bool {

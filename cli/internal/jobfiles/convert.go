@@ -30,12 +30,13 @@ func ConvertCommand() *cmd.Command {
 			"Everything that is not carried over is listed on standard error. If an entry is left out altogether, the\n" +
 			"other jobs are still written and the exit code is 1. See docs/guides/migrating.md.",
 		Examples: `# Convert the system crontab, and see what applying the result would do.
-			carillon convert --zone Europe/Berlin /etc/crontab > jobs.yaml
-			carillon apply -f jobs.yaml --dry-run
+			carillon convert --source web1 --zone Europe/Berlin /etc/crontab > jobs.yaml
+			carillon apply -f jobs.yaml --prune -l carillon/source=web1 --dry-run
 			# Convert a table of Quartz schedules.
 			carillon convert --dialect quartz triggers.csv > jobs.yaml`,
 		Flags: []flags.Flag{
 			flags.String("format", "`FORMAT` of the file: crontab, system-crontab, kubernetes or csv (default: detected)"),
+			flags.String("source", "`NAME` of the file's origin, such as its host; begins each id, and sets the label carillon/source to prune by"),
 			flags.String("dialect", "`DIALECT` of the cron expressions: standard, quartz or eventbridge").Alias("cron-dialect"),
 			flags.String("zone", "Time `ZONE` of the entries that name none, such as Europe/Berlin (default: UTC)"),
 			flags.String("queue", "`QUEUE` of the entries that name none (default: crontab for shell commands, kubernetes for CronJobs)"),
@@ -48,7 +49,7 @@ func ConvertCommand() *cmd.Command {
 }
 
 func convertFile(c *cli.Context) error {
-	options, err := convertOptions(c)
+	options, err := ConvertOptions(c)
 	if err != nil {
 		return err
 	}
@@ -69,7 +70,7 @@ func convertFile(c *cli.Context) error {
 		return &exit.UsageError{Text: fmt.Sprintf("%s: %v", name, err)}
 	}
 	for _, note := range result.Notes {
-		output.NoticesOf(c).Warnf("%s", manifest.Fault{File: name, Line: note.Line, Text: note.Text})
+		output.NoticesOf(c).Warnf("%s", manifest.Fault{File: name, Line: note.Line, Text: note.String()})
 	}
 	if len(result.Jobs) == 0 {
 		return fmt.Errorf("%s has no entry that can be converted", name)
@@ -83,16 +84,17 @@ func convertFile(c *cli.Context) error {
 			return err
 		}
 	}
-	if err := errors.Join(w.Close(), printWorkers(output.NoticesOf(c), result)); err != nil || result.LeftOut == 0 {
+	if err := errors.Join(w.Close(), printNextSteps(output.NoticesOf(c), result, options.Source)); err != nil || result.LeftOut == 0 {
 		return err
 	}
 	return fmt.Errorf("left out %d of %d entries; the output has the others", result.LeftOut, result.LeftOut+len(result.Jobs))
 }
 
-func convertOptions(c *cli.Context) (convert.Options, error) {
+// ConvertOptions reads and checks the flags of convert. A command may declare only some of them.
+func ConvertOptions(c *cli.Context) (convert.Options, error) {
 	options := convert.Options{
 		Format: convert.Format(strings.ToLower(c.String("format"))), Zone: c.String("zone"), Queue: c.String("queue"),
-		IncludeSuspended: c.Bool("include-suspended"), Now: time.Now(),
+		Source: c.String("source"), IncludeSuspended: c.Bool("include-suspended"), Now: time.Now(),
 	}
 	if options.Format != "" && !slices.Contains(convert.Formats, options.Format) {
 		return options, exit.Usagef(c, "--format must be crontab, system-crontab, kubernetes or csv, is %q", c.String("format"))
@@ -102,6 +104,9 @@ func convertOptions(c *cli.Context) (convert.Options, error) {
 	}
 	if err := convert.CheckName(options.Queue); err != nil && options.Queue != "" {
 		return options, exit.Usagef(c, "--queue: %v", err)
+	}
+	if err := convert.CheckSource(options.Source); err != nil && options.Source != "" {
+		return options, exit.Usagef(c, "--source: %v", err)
 	}
 	dialect, err := flags.ReadEnum[carillonv1.CronDialect](c, "dialect")
 	options.Dialect = cron.Dialect(dialect)
@@ -120,8 +125,8 @@ func jobFileWriter(c *cli.Context) (*manifest.Writer, error) {
 	}
 }
 
-// printWorkers says on standard error which workers the converted jobs need.
-func printWorkers(to output.Notices, result *convert.Result) error {
+// printNextSteps says on standard error which workers the converted jobs need, and how to prune the jobs of the source.
+func printNextSteps(to output.Notices, result *convert.Result, source string) error {
 	const maxShown = 10
 	onlyScripts := map[string]bool{}
 	for _, job := range result.Jobs {
@@ -143,6 +148,10 @@ func printWorkers(to output.Notices, result *convert.Result) error {
 	}
 	if more := len(queues) - maxShown; more > 0 {
 		lines = append(lines, fmt.Sprintf("  and %d more queues", more))
+	}
+	if source != "" {
+		lines = append(lines, "To apply them and delete the jobs of entries that were edited or removed:",
+			fmt.Sprintf("  carillon apply -f FILE --prune -l %s=%s", convert.SourceLabel, source))
 	}
 	return output.Lines(to.Err, lines)
 }

@@ -215,13 +215,18 @@ func WithElement(list []string, i int, text string) []string {
 	return list
 }
 
-// readableLines returns stored cron expressions in the form in which responses show them. Only those with a step in the days of
-// the week are rewritten, because nobody recognizes */6 as SAT,SUN. Programs may compare the others with what they sent.
+// readableLines returns stored cron expressions in the form in which responses show them. Programs may compare them with what they
+// sent, so only two kinds are rewritten: those with a step in the days of the week, because nobody recognizes */6 as SAT,SUN, and
+// those like 0 0 */2 * 1, which mean something else in Vixie cron and would get a warning when they are sent back.
 func readableLines(stored []string) []string {
 	lines := stored
 	for i, line := range stored {
 		fields := strings.Fields(line)
-		if weekdays := min(len(fields), 6) - 1; weekdays > 0 && strings.Contains(fields[weekdays], "/") {
+		if len(fields) < 5 {
+			continue
+		}
+		last := min(len(fields), 6) - 1
+		if days, weekdays := fields[last-2], fields[last]; strings.Contains(weekdays, "/") || strings.HasPrefix(days, "*/") && weekdays != "*" {
 			lines = WithElement(lines, i, cron.Readable(line))
 		}
 	}

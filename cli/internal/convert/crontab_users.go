@@ -1,0 +1,129 @@
+package convert
+
+import (
+	"errors"
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+var (
+	userName = regexp.MustCompile(`^[A-Za-z_][\w.-]{0,31}$`)
+	// systemLegend matches the comment that names the columns of a system crontab.
+	systemLegend = regexp.MustCompile(`(?mi)^#.*(dow|\*)[ \t]+user(-?name)?[ \t]+command`)
+	// notACommand matches text that can follow a program but not a user: an option, a redirection, an operator or a comment.
+	notACommand = regexp.MustCompile(`^([-+#|&;]|\d*[<>])`)
+	// likeACommand matches text that is much more likely to begin a command than to be the arguments of one.
+	likeACommand = regexp.MustCompile(`^(cd[ \t]|/\S*bin/)`)
+
+	// usualAccounts are users that no program in a crontab is named after.
+	usualAccounts = []string{"root", "www-data", "nobody", "daemon", "postgres", "apache", "ubuntu", "ec2-user"}
+	// programAccounts are common programs that users are named after.
+	programAccounts = []string{"node", "docker", "git", "mysql", "test"}
+)
+
+// role is what the first word after an entry's schedule seems to be.
+type role int
+
+const (
+	// roleProgram cannot be a user.
+	roleProgram role = iota
+	// roleLikelyProgram is the name of a known program.
+	roleLikelyProgram
+	roleUnknown
+	// roleLikelyUser is followed by what looks like a command, or is both a user and a program.
+	roleLikelyUser
+	roleUser
+)
+
+// roleOf classifies the first word of what follows an entry's schedule.
+func (o *Options) roleOf(text string) role {
+	word, rest := cutWord(text)
+	if !userName.MatchString(word) || rest == "" || notACommand.MatchString(rest) {
+		return roleProgram
+	}
+	isUser, isProgram := slices.Contains(usualAccounts, word), isCommonProgram(word)
+	if o.LookUp != nil && !isUser {
+		var isInstalled bool
+		isUser, isInstalled = o.LookUp(word)
+		isProgram = isProgram || isInstalled
+	}
+	second, _ := cutWord(rest)
+	switch isBeforeCommand := likeACommand.MatchString(rest) || second == word; {
+	case isUser && !isProgram:
+		return roleUser
+	case isUser, isBeforeCommand && (!isProgram || slices.Contains(programAccounts, word)):
+		return roleLikelyUser
+	case isProgram:
+		return roleLikelyProgram
+	}
+	return roleUnknown
+}
+
+// crontabFormat decides whether the entries of a crontab name users. A wrong guess would run the wrong program, or run it as the wrong
+// user, so it returns an error unless the file's path, its legend or its entries settle the question.
+func (o *Options) crontabFormat(name, text string) (Format, error) {
+	dir := filepath.Base(filepath.Dir(name))
+	if dir == "cron.d" || dir == "etc" && filepath.Base(name) == "crontab" || systemLegend.MatchString(text) {
+		return SystemCrontab, nil
+	}
+	if SpoolUser(name) != "" {
+		return Crontab, nil
+	}
+	first := map[role]error{} // asks about the first entry with each role
+	line, entries := 0, 0
+	for content := range strings.Lines(text) {
+		line++
+		if content = strings.TrimPrefix(strings.TrimSpace(content), "-"); !entryStart.MatchString(content) {
+			continue
+		}
+		if entries++; entries > maxEntries {
+			return Crontab, nil // reading it reports the limit
+		}
+		_, rest := cutSchedule(content)
+		switch r := o.roleOf(rest); {
+		case r == roleUser:
+			return SystemCrontab, nil
+		case rest != "" && first[r] == nil:
+			word, _ := cutWord(rest)
+			first[r] = fmt.Errorf("line %d: %.64q may be a user or a program; use --format system-crontab if each entry names a user "+
+				"before its command, and otherwise --format crontab", line, word)
+		}
+	}
+	if first[roleLikelyUser] != nil || first[roleProgram] != nil {
+		return Crontab, first[roleLikelyUser]
+	}
+	return Crontab, first[roleUnknown]
+}
+
+// SpoolUser returns the user whose crontab a path is, if it is in one of the directories where crontab(1) stores them.
+func SpoolUser(path string) string {
+	dirs := []string{"/var/spool/cron", "/var/spool/cron/crontabs", "/var/spool/cron/tabs", "/var/cron/tabs", "/etc/crontabs"}
+	if slices.Contains(dirs, filepath.Dir(path)) {
+		return filepath.Base(path)
+	}
+	return ""
+}
+
+// cutUser splits what follows the schedule into the user, which only a system crontab has, and the command.
+func (t *crontab) cutUser(line int, text string) (user, command string, err error) {
+	first, rest := cutWord(text)
+	switch {
+	case text == "":
+		return "", "", errors.New("it has no command; an entry has five time fields or a macro such as @daily, and then the command")
+	case isTimeField(first):
+		return "", "", errors.New("it has too many time fields; an entry has a macro, five fields, or seven with the second and the year")
+	case t.result.Format == SystemCrontab && (!userName.MatchString(first) || rest == ""):
+		return "", "", errors.New("it lacks the user before the command; for a crontab without users, use --format crontab")
+	case t.result.Format == SystemCrontab:
+		user, text = first, rest
+	case t.Format == "" && t.roleOf(text) == roleUnknown:
+		t.noteOnce(line, fmt.Sprintf("%q is read as a program; if it is a user, use --format system-crontab", first))
+	}
+	if text[0] == '-' {
+		return "", "", errors.New("options before the command, such as -n or -s, are not supported; remove them, and use flock in place of -s")
+	}
+	return user, text, nil
+}

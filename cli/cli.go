@@ -25,6 +25,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/connection"
 	"github.com/carillon-scheduler/carillon/cli/internal/contexts"
+	"github.com/carillon-scheduler/carillon/cli/internal/crontab"
 	"github.com/carillon-scheduler/carillon/cli/internal/deadletters"
 	"github.com/carillon-scheduler/carillon/cli/internal/demo"
 	"github.com/carillon-scheduler/carillon/cli/internal/encryption"
@@ -64,6 +65,7 @@ func newApp(name string, dial connection.Dialer) *cli.App {
 			carillon work --queue default -- cat`,
 		Subcommands: []*cmd.Command{
 			serve.Command(),
+			crontab.Command(dial),
 			demo.Command(name),
 			worker.WorkCommand(dial),
 			worker.RelayCommand(dial),

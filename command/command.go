@@ -58,6 +58,9 @@ type Config struct {
 	// job allows several attempts, all but the first fail without running the program,
 	// even after a requeue. Default: false.
 	AtMostOnce bool
+	// Session sets the program's environment, directory and user. Default: those of the
+	// worker.
+	Session *Session
 	// Address is the server address, passed to the program in CARILLON_ADDR.
 	Address string
 	// Logger receives the program's standard error and a record of how each run ended.
@@ -139,8 +142,10 @@ func (r *Runner) run(ctx context.Context, e *client.Execution, log *slog.Logger)
 		defer cancel()
 		ctx = limited
 	}
-	cmd := exec.Command(r.config.Args[0], r.config.Args[1:]...)
-	cmd.Env = environment(cmd.Environ(), e, r.config.Address)
+	cmd, err := r.config.command(e)
+	if err != nil {
+		return nil, fmt.Errorf("start program: %w", err)
+	}
 	p, err := start(cmd, e.Payload, func(line string) { log.Info("stderr", "line", line) })
 	if err != nil {
 		log.Error("could not start program", "error", err)

@@ -51,7 +51,7 @@ func start(cmd *exec.Cmd, stdin []byte, each func(line string)) (*process, error
 	}
 	p.pipes = [2]*os.File{stdout, stderr}
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(stdin), writeOut, writeErr
-	cmd.SysProcAttr, cmd.WaitDelay = ownGroup(), pipeDrainTimeout
+	cmd.WaitDelay = pipeDrainTimeout
 	err = cmd.Start()
 	p.faults[2] = errors.Join(writeOut.Close(), writeErr.Close()) // the program has its own copies
 	if err != nil {

@@ -56,7 +56,8 @@ var dependencyOwners = map[string]string{
 // groupExceptions are the only imports of a command group from within cli/internal.
 var groupExceptions = map[string][]string{
 	"child": {"serve"}, "cluster": {"encryption"}, "deadletters": {"executions"}, "demo": {"executions"}, "events": {"access", "worker"},
-	"jobs": {"executions", "jobfiles", "pauses", "schedules"}, "queues": {"pauses"}, "settings": {"pauses"}, "tenants": {"pauses"},
+	"crontab": {"jobfiles", "serve", "worker"},
+	"jobs":    {"executions", "jobfiles", "pauses", "schedules"}, "queues": {"pauses"}, "settings": {"pauses"}, "tenants": {"pauses"},
 }
 
 // expandBraces turns a/{b,c} into a/b and a/c.

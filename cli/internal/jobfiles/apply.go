@@ -1,5 +1,5 @@
 // Package jobfiles implements the commands that read or write files of jobs: apply, convert, jobs import and jobs export. Packages
-// cli and jobs mount them. They send a bounded number of requests at once, and wait for all of them.
+// cli and jobs mount them, and package crontab uses parts of them. They send a bounded number of requests at once, and wait for all of them.
 package jobfiles
 
 import (
@@ -126,7 +126,7 @@ func readJobs(ctx context.Context, c *cmd.Call) ([]manifest.Job, error) {
 	if err != nil {
 		var faults manifest.Faults
 		if errors.As(err, &faults) {
-			return nil, &filesError{faults}
+			return nil, &FilesError{faults}
 		}
 		return nil, flags.WithInputRemedy(err)
 	}
@@ -150,15 +150,16 @@ func readJobs(ctx context.Context, c *cmd.Call) ([]manifest.Job, error) {
 	return jobs, nil
 }
 
-// filesError is a usage error that lists the problems found in the files.
-type filesError struct{ faults manifest.Faults }
+// FilesError is a usage error that lists the problems found in the files.
+type FilesError struct{ Faults manifest.Faults }
 
-func (e *filesError) Lines() []string {
-	return append([]string{"nothing was changed because the files have errors"}, e.faults.Lines()...)
+// Lines returns a heading and a line for each problem.
+func (e *FilesError) Lines() []string {
+	return append([]string{"nothing was changed because the files have errors"}, e.Faults.Lines()...)
 }
 
-func (e *filesError) Error() string { return strings.Join(e.Lines(), "\n") }
-func (e *filesError) Unwrap() error { return &exit.UsageError{Text: e.Error()} }
+func (e *FilesError) Error() string { return strings.Join(e.Lines(), "\n") }
+func (e *FilesError) Unwrap() error { return &exit.UsageError{Text: e.Error()} }
 
 // hasLabels reports whether labels match every filter. As in ListJobs, a filter is "key=value", or "key" for any value.
 func hasLabels(labels map[string]string, filters []string) bool {

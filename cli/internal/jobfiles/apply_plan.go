@@ -23,13 +23,8 @@ import (
 // planOf computes the step for each job and for each deletion of --prune. For a dry run it also previews the fire times. If any
 // job is invalid, it returns no plan and one error that lists them all.
 func planOf(ctx context.Context, c *cmd.Call, jobs []manifest.Job) (*plan, error) {
-	plan := &plan{}
-	for _, job := range jobs {
-		plan.steps = append(plan.steps, &step{job: job})
-	}
-	if err := each(ctx, plan.steps, c.Print.Bar(int64(len(jobs)), "comparing"), func(ctx context.Context, s *step) error {
-		return s.decide(ctx, c)
-	}); err != nil {
+	plan, err := compare(ctx, c.Client, jobs, c.Print.Bar(int64(len(jobs)), "comparing"))
+	if err != nil {
 		return nil, err
 	}
 	if err := plan.faults(); err != nil {
@@ -50,6 +45,15 @@ func planOf(ctx context.Context, c *cmd.Call, jobs []manifest.Job) (*plan, error
 		s.fires, err = firesOf(ctx, c, s)
 		return err
 	})
+}
+
+// compare returns a plan with a step for each job. The steps of invalid jobs have an error.
+func compare(ctx context.Context, api *client.Client, jobs []manifest.Job, bar output.Progress) (*plan, error) {
+	plan := &plan{}
+	for _, job := range jobs {
+		plan.steps = append(plan.steps, &step{job: job})
+	}
+	return plan, each(ctx, plan.steps, bar, func(ctx context.Context, s *step) error { return s.decide(ctx, api) })
 }
 
 // each calls do concurrently for the steps and stops at the first error or when ctx ends. It advances bar.
@@ -73,13 +77,13 @@ func each(ctx context.Context, steps []*step, bar output.Progress, do func(conte
 }
 
 // decide chooses the step's action. It has the server validate the file's job, and compares the result with the stored job.
-func (s *step) decide(ctx context.Context, c *cmd.Call) error {
+func (s *step) decide(ctx context.Context, api *client.Client) error {
 	if s.job.Spec.GetSchedule() == nil {
-		if err := s.keepTime(ctx, c); err != nil || s.err != nil {
+		if err := s.keepTime(ctx, api); err != nil || s.err != nil {
 			return err
 		}
 	}
-	planned, err := c.Client.PutJob(ctx, &carillonv1.PutJobRequest{
+	planned, err := api.PutJob(ctx, &carillonv1.PutJobRequest{
 		Id: s.id(), Job: s.job.Spec, ValidateOnly: true,
 	})
 	switch {
@@ -90,7 +94,7 @@ func (s *step) decide(ctx context.Context, c *cmd.Call) error {
 		return fmt.Errorf("check job %s: %w", s.id(), err)
 	}
 	if planned.GetOutcome() != carillonv1.PutOutcome_PUT_OUTCOME_CREATED {
-		current, err := c.Client.GetJob(ctx, &carillonv1.GetJobRequest{Id: s.id(), Tenant: s.tenant()})
+		current, err := api.GetJob(ctx, &carillonv1.GetJobRequest{Id: s.id(), Tenant: s.tenant()})
 		switch {
 		case errors.Is(err, client.ErrNotFound): // deleted meanwhile
 		case err != nil:
@@ -105,7 +109,7 @@ func (s *step) decide(ctx context.Context, c *cmd.Call) error {
 	}
 	if !s.current.GetRedacted() {
 		s.changes = manifest.Compare(SpecIn(s.current), s.planned)
-	} else if s.changes, err = s.compareRedacted(ctx, c, planned.GetOutcome()); err != nil {
+	} else if s.changes, err = s.compareRedacted(ctx, api, planned.GetOutcome()); err != nil {
 		return err
 	}
 	version := s.job.Version
@@ -128,8 +132,8 @@ func (s *step) decide(ctx context.Context, c *cmd.Call) error {
 
 // keepTime handles a job without a schedule, which runs once when it is created. If the job exists, it keeps the time that it got
 // then, so that applying the file again does not run it again.
-func (s *step) keepTime(ctx context.Context, c *cmd.Call) error {
-	current, err := c.Client.GetJob(ctx, &carillonv1.GetJobRequest{Id: s.id(), Tenant: s.tenant()})
+func (s *step) keepTime(ctx context.Context, api *client.Client) error {
+	current, err := api.GetJob(ctx, &carillonv1.GetJobRequest{Id: s.id(), Tenant: s.tenant()})
 	switch {
 	case errors.Is(err, client.ErrNotFound), errors.Is(err, client.ErrInvalid): // the check of the whole job names the field
 	case err != nil:
@@ -190,18 +194,23 @@ func (s *step) failure() string {
 	if s.source() != "" {
 		where = s.source() + ": " + where
 	}
+	return where + s.reason()
+}
+
+// reason formats the step's error.
+func (s *step) reason() string {
 	var failed *client.Error
 	switch {
 	case !errors.As(s.err, &failed):
-		return where + s.err.Error()
+		return s.err.Error()
 	case len(failed.Violations) == 0:
-		return where + failed.Message
+		return failed.Message
 	}
 	var all []string
 	for _, v := range failed.Violations {
 		all = append(all, fieldInFile(v.Field)+" "+v.Description)
 	}
-	return where + strings.Join(all, "; ")
+	return strings.Join(all, "; ")
 }
 
 // fieldInFile converts a request's field path to its spelling in a file, such as job.catch_up to catchUp.
@@ -263,7 +272,7 @@ func withProtectedFields(spec, from *carillonv1.JobSpec) *carillonv1.JobSpec {
 
 // compareRedacted returns the changes to a stored job whose protected fields are hidden. Only the server can compare those.
 // outcome is its verdict on the whole planned job.
-func (s *step) compareRedacted(ctx context.Context, c *cmd.Call, outcome carillonv1.PutOutcome) ([]manifest.Change, error) {
+func (s *step) compareRedacted(ctx context.Context, api *client.Client, outcome carillonv1.PutOutcome) ([]manifest.Change, error) {
 	visible := withProtectedFields(SpecIn(s.current), s.planned)
 	changes := manifest.Compare(visible, s.planned)
 	change := manifest.Change{Field: "payload, payloadRef or headers", Old: cell.Hidden}
@@ -272,7 +281,7 @@ func (s *step) compareRedacted(ctx context.Context, c *cmd.Call, outcome carillo
 	}
 	if len(changes) > 0 {
 		// Ask whether the file's protected fields alone would change the job.
-		res, err := c.Client.PutJob(ctx, &carillonv1.PutJobRequest{Id: s.id(), Job: visible, ValidateOnly: true})
+		res, err := api.PutJob(ctx, &carillonv1.PutJobRequest{Id: s.id(), Job: visible, ValidateOnly: true})
 		switch outcome = res.GetOutcome(); {
 		case errors.Is(err, client.ErrInvalid), errors.Is(err, client.ErrFailedPrecondition):
 			change.Field = "possibly " + change.Field // the stored definition would no longer be accepted

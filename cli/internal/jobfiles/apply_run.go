@@ -30,7 +30,7 @@ func executePlan(ctx context.Context, c *cmd.Call, plan *plan) error {
 		}
 		block := left[:n]
 		left = left[n:]
-		stopped = each(ctx, block, bar, func(ctx context.Context, s *step) error { return s.take(ctx, c) })
+		stopped = each(ctx, block, bar, func(ctx context.Context, s *step) error { return s.take(ctx, c.Client) })
 		for _, s := range block {
 			if err := printStep(c, s); err != nil {
 				return err
@@ -66,17 +66,17 @@ func blockOf(steps []*step) int {
 }
 
 // take executes the step and records its result. It returns an error only if the whole apply should stop.
-func (s *step) take(ctx context.Context, c *cmd.Call) error {
+func (s *step) take(ctx context.Context, api *client.Client) error {
 	var err error
 	switch s.action {
 	case actionCreate:
-		_, err = c.Client.PutJob(ctx, &carillonv1.PutJobRequest{Id: s.id(), Job: s.job.Spec, MustNotExist: true})
+		_, err = api.PutJob(ctx, &carillonv1.PutJobRequest{Id: s.id(), Job: s.job.Spec, MustNotExist: true})
 	case actionUpdate:
-		_, err = c.Client.PutJob(ctx, &carillonv1.PutJobRequest{
+		_, err = api.PutJob(ctx, &carillonv1.PutJobRequest{
 			Id: s.id(), Job: s.job.Spec, ExpectedVersion: s.current.GetVersion(),
 		})
 	case actionDelete:
-		_, err = c.Client.DeleteJob(ctx, &carillonv1.DeleteJobRequest{
+		_, err = api.DeleteJob(ctx, &carillonv1.DeleteJobRequest{
 			Id: s.id(), Tenant: s.tenant(), ExpectedVersion: s.current.GetVersion(),
 		})
 		if errors.Is(err, client.ErrNotFound) {

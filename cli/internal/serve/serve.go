@@ -1,8 +1,10 @@
 // Package serve implements the serve command, which builds a node's configuration from flags, the environment and a file. Package cli
-// mounts it. The command returns when the node has stopped.
+// mounts it, and package crontab embeds it. The command returns when the node has stopped.
 package serve
 
 import (
+	"context"
+	"io"
 	"os"
 
 	"github.com/urfave/cli/v2"
@@ -16,7 +18,17 @@ import (
 )
 
 // Command declares the serve command.
-func Command() *cmd.Command {
+func Command() *cmd.Command { return command(func(string, node.Security) {}) }
+
+// Embed runs the serve command with the given arguments in this process, until ctx ends. It calls ready, which must not block, when the
+// node accepts calls.
+func Embed(ctx context.Context, args []string, stderr io.Writer, ready func(address string, security node.Security)) error {
+	app := cmd.NewApp(&cmd.Command{Name: "carillon", Subcommands: []*cmd.Command{command(ready)}}, node.Version, nil)
+	app.HelpName, app.Writer, app.ErrWriter = app.Name, stderr, stderr
+	return app.RunContext(ctx, append([]string{app.Name, "serve"}, args...))
+}
+
+func command(ready func(address string, security node.Security)) *cmd.Command {
 	d := node.DefaultConfig()
 	sizes, clock, cluster := "memory:", "clock:", "cluster:"
 	return &cmd.Command{
@@ -95,6 +107,7 @@ func Command() *cmd.Command {
 				return err
 			}
 			defer restore()
+			config.Ready = func(running *node.Running) { ready(running.Address, config.Security) }
 			defer node.PaceCollector(c.Context)()
 			return runWithTraces(c, config)
 		}),

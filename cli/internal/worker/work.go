@@ -209,15 +209,21 @@ func WithMetrics(address string, metrics []prometheus.Collector, work func() err
 // signal to the process and another to its group.
 const sameSignal = 200 * time.Millisecond
 
-// untilSignals returns a context that the first signal cancels, and a channel that the second signal closes. Calling release
-// restores the previous signal handling.
+// untilSignals is UntilSignals for the signals that stop a worker.
 func untilSignals(parent context.Context, log *slog.Logger) (ctx context.Context, second <-chan struct{}, release func()) {
+	stopping := []os.Signal{os.Interrupt, syscall.SIGTERM}
+	if !signal.Ignored(syscall.SIGHUP) { // handling an ignored SIGHUP would defeat nohup
+		stopping = append(stopping, syscall.SIGHUP)
+	}
+	return UntilSignals(parent, log, stopping...)
+}
+
+// UntilSignals returns a context that the first of the given signals cancels, and a channel that the second closes. Calling release
+// restores the previous signal handling.
+func UntilSignals(parent context.Context, log *slog.Logger, stopping ...os.Signal) (ctx context.Context, second <-chan struct{}, release func()) {
 	ctx, stop := context.WithCancel(parent)
 	signals, released, hurry := make(chan os.Signal, 2), make(chan struct{}), make(chan struct{})
-	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
-	if !signal.Ignored(syscall.SIGHUP) { // handling an ignored SIGHUP would defeat nohup
-		signal.Notify(signals, syscall.SIGHUP)
-	}
+	signal.Notify(signals, stopping...)
 	// The same Ctrl-C may stop the process that reads our log, and the resulting SIGPIPE must not abort running work. The signal
 	// is caught instead of ignored because child processes would inherit an ignored signal.
 	unread := make(chan os.Signal, 1)

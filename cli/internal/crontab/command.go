@@ -1,0 +1,142 @@
+// Package crontab implements the cron command, which runs a crontab. Package cli mounts it.
+//
+// Package convert reads the file into a table, the publisher applies the table's jobs as the apply command does, and a worker runs their
+// executions. The server decides only when a line runs. What runs, and as whom, always comes from the table, so access to the API
+// gives no access to the host.
+//
+// One goroutine watches the file and owns the publisher. It replaces the current table, which the worker's goroutines only read. The
+// command waits for both before it stops an embedded server.
+package crontab
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"os"
+	"os/signal"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
+	"github.com/carillon-scheduler/carillon/cli/internal/connection"
+	"github.com/carillon-scheduler/carillon/cli/internal/exit"
+	"github.com/carillon-scheduler/carillon/cli/internal/flags"
+	"github.com/carillon-scheduler/carillon/cli/internal/worker"
+	"github.com/carillon-scheduler/carillon/client"
+)
+
+// Command declares the cron command.
+func Command(dial connection.Dialer) *cmd.Command {
+	const remote = "connection:"
+	return &cmd.Command{
+		Name: "cron", ArgsUsage: "FILE", Usage: "Run a crontab, with history and the web console",
+		Description: "Runs the commands in FILE by cron's rules, on an embedded server or, with --addr, on a cluster. The file is read\n" +
+			"again when it changes and on SIGHUP. If an edit has errors, they are logged and the last good schedule continues.\n\n" +
+			"The first SIGINT or SIGTERM lets running commands finish within --grace, and the second stops them.\n" +
+			"See docs/guides/cron.md.",
+		Examples: `# Run a crontab, with the console at http://127.0.0.1:7070/console/.
+			carillon cron ./crontab
+			# Run this on several hosts. Each line then runs on one of them.
+			carillon cron --addr jobs.example.com:7070 --source billing /etc/billing/crontab`,
+		Flags: flags.Merge(append([]flags.Flag{
+			flags.String("source", "`NAME` under which the jobs are stored; hosts with the same name share the work").
+				DefaultText("local, or with --addr a name for this host and file"),
+			flags.String("format", "`FORMAT` of the file: crontab, or system-crontab with a user in each line (default: detected)"),
+			flags.String("dialect", "`DIALECT` of the cron expressions: standard, quartz or eventbridge").Alias("cron-dialect"),
+			flags.String("zone", "Time `ZONE` of the lines without CRON_TZ, such as Europe/Berlin (default: the host's)"),
+			flags.String("user", "Run the lines that name no user as this `USER` (default: the current user)"),
+			flags.Bool("keep-env", "Pass this process's environment to the commands, as is usual in a container"),
+			flags.Duration("retention", "`DURATION` for which the history of runs is kept").Default(30 * 24 * time.Hour),
+			flags.Int("concurrency", "Run up to `N` commands at once").Default(1000).Sets("concurrency"),
+			flags.Duration("grace", "`DURATION` that commands may keep running after the first signal").Default(20 * time.Second),
+			flags.LogLevel,
+			flags.LogFormat,
+			flags.String("addr", "Use the server at this `ADDRESS`, as host:port or a URL; separate several with commas").
+				DefaultText("an embedded server").In(remote).FromEnv(),
+			flags.String("tenant", "`TENANT` of the jobs").Default(connection.DefaultTenant).In(remote).FromEnv(),
+		}, embeddedFlags...), connection.Flags(remote)),
+		UntilStopped: true, Action: cmd.Plain(func(c *cli.Context) error {
+			if os.Getpid() == 1 {
+				return runAsInit(c.Context)
+			}
+			err := run(c, dial)
+			if c.Err() != nil && errors.Is(err, context.Canceled) {
+				return nil // stopped during the start
+			}
+			return err
+		}),
+	}
+}
+
+func run(c *cli.Context, dial connection.Dialer) error {
+	switch {
+	case c.Int("concurrency") < 1: // 0 would be the library's default
+		return exit.Usagef(c, "--concurrency must be positive, is %d", c.Int("concurrency"))
+	case c.Duration("grace") < 0:
+		return exit.Usagef(c, "--grace must not be negative, is %s", c.Duration("grace"))
+	}
+	log, err := flags.NewLogger(c)
+	if err != nil {
+		return err
+	}
+	reload := make(chan os.Signal, 1)
+	signal.Notify(reload, syscall.SIGHUP)
+	defer signal.Stop(reload)
+	ctx, hurry, release := worker.UntilSignals(c.Context, log, os.Interrupt, syscall.SIGTERM)
+	defer release()
+
+	server, err := serverSettings(c)
+	if err != nil {
+		return err
+	}
+	loader, err := newLoader(c, server.Tenant, log)
+	if err != nil {
+		return err
+	}
+	file := &file{name: c.Args().First(), stdin: c.App.Reader}
+	content, err := file.read(ctx)
+	if err != nil {
+		return err
+	}
+	first, err := loader.load(content)
+	if err != nil {
+		return err
+	}
+	return withServer(ctx, c, server, func(ctx context.Context, server connection.Settings) error {
+		api, err := dial.NewClient(c, server, client.WithLogger(log), client.WithTimeout(requestTimeout),
+			client.WithWarningHandler(func(w client.Warning) { log.Warn(w.Message) }))
+		if err != nil {
+			return err
+		}
+		h := &handler{tenant: server.Tenant, address: server.Address(), log: log}
+		w := &watcher{
+			file: file, loader: loader, reload: reload, log: log, seen: version{content: content}, loaded: version{content: content},
+			publisher: &publisher{api: api, source: loader.source, current: &h.table, log: log},
+		}
+		config := client.WorkerConfig{
+			Queues: first.queues(loader.source), Concurrency: c.Int("concurrency"), Grace: max(c.Duration("grace"), time.Nanosecond),
+			Hurry: hurry, Logger: log, QuietFailures: true,
+		}
+		return errors.Join(work(ctx, client.NewWorker(api, config, h.handle), w, first, log.With("console", consoleURL(server))), api.Close())
+	})
+}
+
+// work publishes the first table, and then runs the worker and the watcher until ctx ends or the worker fails.
+func work(ctx context.Context, worker *client.Worker, w *watcher, first *table, log *slog.Logger) error {
+	if err := worker.Validate(); err != nil {
+		return err
+	}
+	if err := w.publisher.start(ctx, first); err != nil {
+		return err
+	}
+	log.Info("running the crontab", "file", w.file.name, "source", w.loader.source.name, "zone", w.loader.options.Zone)
+	ctx, stop := context.WithCancel(ctx)
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	defer stop()
+	watching.Go(func() { w.run(ctx) })
+	return worker.Run(ctx)
+}

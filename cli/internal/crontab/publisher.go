@@ -1,0 +1,146 @@
+package crontab
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/cli/internal/exit"
+	"github.com/carillon-scheduler/carillon/cli/internal/jobfiles"
+	"github.com/carillon-scheduler/carillon/client"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+const (
+	// requestTimeout limits one request with its retries.
+	requestTimeout = 10 * time.Second
+	// pausedBy marks the pause of a job whose line was removed.
+	pausedBy = "carillon cron"
+)
+
+// publisher makes the source's jobs on the server match a table. It does so only when its own file is loaded, so hosts whose files
+// differ for a while do not keep undoing each other's changes. It is for one goroutine at a time.
+type publisher struct {
+	api    *client.Client
+	source source
+	// current is the table of the handler.
+	current *atomic.Pointer[table]
+	// retired has the paused jobs whose lines were removed. Deleting a job would stop its running command, which an edit does not do
+	// under cron, so each is deleted only when it has none.
+	retired []*carillonv1.Job
+	log     *slog.Logger
+}
+
+// start publishes the first table, waiting for the server if necessary, and creates the jobs of its @reboot lines.
+func (p *publisher) start(ctx context.Context, t *table) error {
+	for {
+		err := p.publish(ctx, t)
+		if err == nil {
+			break
+		}
+		// A conflict means that another host is publishing at the same moment.
+		if code := exit.Code(ctx, err); code == exit.Unavailable {
+			p.log.Warn("waiting for the server", "error", err)
+		} else if code != exit.Conflict {
+			return err
+		}
+		select {
+		case <-time.After(pollInterval):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	for _, job := range t.atStart {
+		if _, err := p.api.CreateJob(ctx, job.Spec); err != nil {
+			return fmt.Errorf("%s:%d: %w", job.File, job.Line, err)
+		}
+	}
+	return nil
+}
+
+// publish creates and updates the jobs of t, and retires the source's other jobs. If the server rejects a line, it changes nothing and
+// returns a *jobfiles.FilesError. After any other error it can be called again.
+func (p *publisher) publish(ctx context.Context, t *table) error {
+	changes, err := jobfiles.PlanChanges(ctx, p.api, t.scheduled, p.source.owns)
+	if err != nil {
+		return err
+	}
+	p.current.Store(t)
+	p.retired = nil
+	// Retire first, so that an edited line does not run in both versions.
+	if err := p.retireOthers(ctx, t); err != nil {
+		return err
+	}
+	created, updated, err := changes.Apply(ctx)
+	if err != nil {
+		return err
+	}
+	removed := len(p.retired)
+	p.deleteRetired(ctx)
+	p.log.Info("loaded the crontab", "lines", len(t.lines), "created", created, "updated", updated, "removed", removed)
+	return nil
+}
+
+// retireOthers pauses the source's jobs that are not in t, and resumes the retired ones whose lines have come back.
+func (p *publisher) retireOthers(ctx context.Context, t *table) error {
+	list := &carillonv1.ListJobsRequest{Tenant: p.source.tenant, Label: []string{ownerLabel + "=" + p.source.name}, PageSize: 1000}
+	for job, err := range p.api.ListJobs(ctx, list) {
+		if err != nil {
+			return fmt.Errorf("list the crontab's jobs: %w", err)
+		}
+		id, isKept := job.GetId(), t.lines[job.GetId()] != nil
+		switch {
+		case !p.source.owns(job):
+			continue
+		case isKept && job.GetState() == carillonv1.JobState_JOB_STATE_PAUSED && job.GetPausedBy() == pausedBy:
+			_, err = p.api.ResumeJob(ctx, &carillonv1.ResumeJobRequest{Id: id, Tenant: job.GetTenant(), ExpectedVersion: job.GetVersion()})
+		case !isKept && job.GetState() == carillonv1.JobState_JOB_STATE_ACTIVE:
+			job, err = p.api.PauseJob(ctx, &carillonv1.PauseJobRequest{
+				Id: id, Tenant: job.GetTenant(), ExpectedVersion: job.GetVersion(), PausedBy: pausedBy,
+				Reason: "its line was removed from the crontab; the job is deleted when its last run has ended",
+			})
+		}
+		switch {
+		case errors.Is(err, client.ErrNotFound) && !isKept: // another host has deleted it
+		case err != nil:
+			return fmt.Errorf("change job %s: %w", id, err)
+		case !isKept:
+			p.retired = append(p.retired, job)
+		}
+	}
+	return nil
+}
+
+// deleteRetired deletes the retired jobs that have no running command. It forgets those that someone else has changed.
+func (p *publisher) deleteRetired(ctx context.Context) {
+	var left []*carillonv1.Job
+	for i, job := range p.retired {
+		isRunning, err := p.isRunning(ctx, job)
+		if err == nil && !isRunning {
+			_, err = p.api.DeleteJob(ctx, &carillonv1.DeleteJobRequest{Id: job.GetId(), Tenant: job.GetTenant(), ExpectedVersion: job.GetVersion()})
+		}
+		switch {
+		case isRunning:
+			left = append(left, job)
+		case err == nil, errors.Is(err, client.ErrNotFound), errors.Is(err, client.ErrVersionConflict):
+		case exit.Code(ctx, err) == exit.Unavailable || ctx.Err() != nil:
+			p.retired = append(left, p.retired[i:]...)
+			return
+		default:
+			p.log.Warn("could not delete the job of a removed line; it stays paused", "job", job.GetId(), "error", err)
+		}
+	}
+	p.retired = left
+}
+
+func (p *publisher) isRunning(ctx context.Context, job *carillonv1.Job) (bool, error) {
+	for _, err := range p.api.ListExecutions(ctx, &carillonv1.ListExecutionsRequest{
+		Tenant: job.GetTenant(), JobId: job.GetId(), State: carillonv1.ExecutionState_EXECUTION_STATE_LEASED, PageSize: 1,
+	}) {
+		return err == nil, err
+	}
+	return false, nil
+}

@@ -1,0 +1,113 @@
+package crontab
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/carillon-scheduler/carillon/cli/internal/connection"
+	"github.com/carillon-scheduler/carillon/cli/internal/exit"
+	"github.com/carillon-scheduler/carillon/cli/internal/flags"
+	"github.com/carillon-scheduler/carillon/cli/internal/serve"
+	"github.com/carillon-scheduler/carillon/node"
+)
+
+const embedded = "embedded server:"
+
+// embeddedFlags are passed on to the serve command, which also reads its environment variables.
+var embeddedFlags = []flags.Flag{
+	flags.String("data", "Data `DIRECTORY`").Default(node.DefaultConfig().DataDir).In(embedded),
+	flags.String("listen", "`ADDRESS` of the console and the API, as host:port").Default(node.DefaultConfig().Listen).In(embedded),
+	flags.Bool("insecure", "Allow a non-loopback address without TLS or authentication").In(embedded),
+	flags.String("config", "Read further settings of 'carillon serve' from this YAML `FILE`").In(embedded),
+}
+
+// isRemote reports whether the command uses another server. The current context does not count: it is for interactive commands.
+func isRemote(c *cli.Context) bool { return c.IsSet("addr") || c.IsSet("context") }
+
+// serverSettings returns how to call the server. For an embedded one, withServer adds the address.
+func serverSettings(c *cli.Context) (connection.Settings, error) {
+	if !isRemote(c) {
+		server := connection.Settings{Tenant: connection.DefaultTenant}
+		err := server.Override(c)
+		return server, err
+	}
+	for _, f := range embeddedFlags {
+		if c.IsSet(f.Name) {
+			return connection.Settings{}, exit.Usagef(c, "--%s is for the embedded server, but --addr or --context selects another; "+
+				"check CARILLON_ADDR and CARILLON_CONTEXT too", f.Name)
+		}
+	}
+	return connection.Resolve(c)
+}
+
+// withServer calls use once the server can be called. An embedded server runs until use has returned, so that commands that end
+// during a shutdown are recorded. If it fails, the context of use is cancelled.
+func withServer(ctx context.Context, c *cli.Context, server connection.Settings, use func(context.Context, connection.Settings) error) error {
+	if isRemote(c) {
+		return use(ctx, server)
+	}
+	ctx, failed := context.WithCancel(ctx)
+	defer failed()
+	serving, stop := context.WithCancel(context.WithoutCancel(ctx))
+	ready, ended := make(chan connection.Settings, 1), make(chan error, 1)
+	go func() {
+		defer failed()
+		ended <- serve.Embed(serving, serveArgs(c), c.App.ErrWriter, func(address string, security node.Security) {
+			ready <- embeddedSettings(server, address, security)
+		})
+	}()
+	var err error
+	select {
+	case server := <-ready:
+		err = use(ctx, server)
+	case <-ctx.Done():
+	}
+	stop()
+	if failure := <-ended; failure != nil {
+		return errors.Join(fmt.Errorf("embedded server: %w", failure), err)
+	}
+	return err
+}
+
+func serveArgs(c *cli.Context) []string {
+	level := c.String("log-level")
+	if strings.EqualFold(level, "info") {
+		level = "warn" // the log is about the commands
+	}
+	args := []string{"--log-level", level, "--log-format", c.String("log-format")}
+	for _, f := range embeddedFlags {
+		if c.IsSet(f.Name) {
+			args = append(args, fmt.Sprintf("--%s=%v", f.Name, c.Value(f.Name)))
+		}
+	}
+	return args
+}
+
+// embeddedSettings adds the address of an embedded server to settings, and its admin token unless they have another.
+func embeddedSettings(settings connection.Settings, address string, security node.Security) connection.Settings {
+	if host, port, _ := net.SplitHostPort(address); net.ParseIP(host).IsUnspecified() {
+		address = net.JoinHostPort("127.0.0.1", port)
+	}
+	if settings.Addr = "http://" + address; security.TLSCertFile != "" {
+		settings.Addr = "https://" + address
+	}
+	if settings.Token == "" {
+		settings.TokenFile = cmp.Or(settings.TokenFile, security.AdminTokenFile)
+	}
+	return settings
+}
+
+// consoleURL returns the address of the console on the first server.
+func consoleURL(server connection.Settings) string {
+	address, _, _ := strings.Cut(server.Address(), ",")
+	if !strings.Contains(address, "://") {
+		address = "http://" + address
+	}
+	return strings.TrimSuffix(address, "/") + "/console/"
+}

@@ -1,0 +1,159 @@
+package crontab
+
+import (
+	"cmp"
+	"fmt"
+	"log/slog"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/urfave/cli/v2"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/carillon-scheduler/carillon/cli/internal/convert"
+	"github.com/carillon-scheduler/carillon/cli/internal/exit"
+	"github.com/carillon-scheduler/carillon/cli/internal/jobfiles"
+	"github.com/carillon-scheduler/carillon/cli/manifest"
+)
+
+// maxLateness is how late a run may start. It is the server's own limit for an occurrence that it could not fire on time.
+const maxLateness = time.Minute
+
+// table is a version of the crontab without errors. It is immutable.
+type table struct {
+	// lines has the entries by the id of their job.
+	lines map[string]*line
+	// scheduled has the jobs of the lines with a schedule, and atStart those of the @reboot lines.
+	scheduled, atStart []manifest.Job
+	// environment is what all commands inherit.
+	environment []string
+}
+
+// line is an entry with the user who runs it.
+type line struct {
+	*convert.Entry
+	account *account
+}
+
+func (l *line) shell() string { return cmp.Or(l.Variable("SHELL"), defaultShell) }
+
+// queues returns the queues of a process that starts with this table.
+func (t *table) queues(s source) []string {
+	if len(t.atStart) == 0 {
+		return []string{s.queue}
+	}
+	return []string{s.queue, s.hostQueue}
+}
+
+// loader turns the content of the file into a table. It is for one goroutine at a time.
+type loader struct {
+	// name is the file as the user gave it, and path its absolute form.
+	name, path string
+	options    convert.Options
+	source     source
+	// user runs the lines that name none. It is empty for this process's user.
+	user        string
+	environment []string
+	retention   time.Duration
+	log         *slog.Logger
+}
+
+func newLoader(c *cli.Context, tenant string, log *slog.Logger) (l *loader, err error) {
+	l = &loader{name: c.Args().First(), environment: baseEnvironment(c.Bool("keep-env")), retention: c.Duration("retention"), log: log}
+	if format := convert.Format(c.String("format")); !slices.Contains([]convert.Format{"", convert.Crontab, convert.SystemCrontab}, format) {
+		return nil, exit.Usagef(c, "--format must be crontab or system-crontab, is %q", format)
+	}
+	if l.retention <= 0 {
+		return nil, exit.Usagef(c, "--retention must be positive, is %s", l.retention)
+	}
+	if err := convert.CheckName(tenant); err != nil {
+		return nil, exit.Usagef(c, "--tenant: %v", err)
+	}
+	if l.options, err = jobfiles.ConvertOptions(c); err != nil {
+		return nil, err
+	}
+	if l.options.Zone == "" {
+		if l.options.Zone, err = hostZone(); err != nil {
+			return nil, exit.Usagef(c, "%v", err)
+		}
+	}
+	if l.path, err = filepath.Abs(l.name); err != nil {
+		return nil, err
+	}
+	if l.source, err = newSource(c, tenant); err != nil {
+		return nil, err
+	}
+	l.options.Source, l.options.Queue, l.options.LookUp = l.source.name, l.source.queue, lookUpWord
+	l.user = cmp.Or(c.String("user"), convert.SpoolUser(l.path))
+	if _, err := lookUpAccount(l.user); err != nil {
+		return nil, exit.Usagef(c, "%v", err)
+	}
+	return l, nil
+}
+
+// load returns the table of a file, or a *jobfiles.FilesError that lists its errors by line. It logs what is merely doubtful.
+func (l *loader) load(content string) (*table, error) {
+	entries, result, err := convert.ReadCrontab(l.path, []byte(content), l.options)
+	if err != nil {
+		return nil, &jobfiles.FilesError{Faults: manifest.Faults{{File: l.name, Text: err.Error()}}}
+	}
+	var faults manifest.Faults
+	for _, note := range result.Notes {
+		if fault := (manifest.Fault{File: l.name, Line: note.Line, Text: note.Text}); note.IsLeftOut {
+			faults = append(faults, fault)
+		} else {
+			l.log.Warn(fault.String())
+		}
+	}
+	t := &table{lines: map[string]*line{}, environment: l.environment}
+	account, findShell := cached(lookUpAccount), cached(exec.LookPath)
+	for _, e := range entries {
+		line := &line{Entry: e}
+		if line.account, err = account(cmp.Or(e.User, l.user)); err != nil {
+			faults = append(faults, manifest.Fault{File: l.name, Line: e.Line, Text: err.Error()})
+		} else if _, err := findShell(line.shell()); err != nil {
+			faults = append(faults, manifest.Fault{File: l.name, Line: e.Line, Text: fmt.Sprintf("its SHELL cannot be run: %v", err)})
+		}
+		l.add(t, line)
+	}
+	if len(faults) > 0 {
+		slices.SortStableFunc(faults, func(a, b manifest.Fault) int { return a.Line - b.Line })
+		return nil, &jobfiles.FilesError{Faults: faults}
+	}
+	if result.Format == convert.SystemCrontab {
+		// No later edit may turn the users into programs, which would run as this process's user.
+		l.options.Format = convert.SystemCrontab
+	}
+	return t, nil
+}
+
+// add completes the job of a line and adds both to t.
+func (l *loader) add(t *table, line *line) {
+	spec := line.Job
+	job := manifest.Job{Spec: spec, File: l.name, Line: line.Line}
+	spec.Tenant, spec.Retention = l.source.tenant, durationpb.New(l.retention)
+	delete(spec.Labels, convert.SourceLabel)
+	spec.Labels[ownerLabel] = l.source.name
+	if spec.Schedule == nil {
+		spec.Id, spec.Queue, spec.StartDeadline = spec.Id+"-"+l.source.start, l.source.hostQueue, durationpb.New(maxLateness)
+		t.atStart = append(t.atStart, job)
+	} else {
+		spec.StartDeadline = durationpb.New(min(spec.StartDeadline.AsDuration(), maxLateness))
+		t.scheduled = append(t.scheduled, job)
+	}
+	t.lines[spec.Id] = line
+}
+
+// cached returns a function that calls lookUp once for each name.
+func cached[T any](lookUp func(string) (T, error)) func(string) (T, error) {
+	results := map[string]func() (T, error){}
+	return func(name string) (T, error) {
+		if results[name] == nil {
+			results[name] = sync.OnceValues(func() (T, error) { return lookUp(name) })
+		}
+		return results[name]()
+	}
+}

@@ -20,8 +20,9 @@ func TestServeVariablesMeanNothingElse(t *testing.T) {
 			t.Errorf("%s already has another meaning", variable)
 		}
 		for name, c := range commands {
-			// The commands that open a data directory or a backup share the server's key on purpose.
-			if name != "serve" && hasVariable(c, variable) && variable != "CARILLON_ENCRYPTION_KEY_FILE" {
+			// The commands that open a data directory or a backup share the server's key on purpose, and those that send
+			// notifications share its console's URL.
+			if name != "serve" && hasVariable(c, variable) && variable != "CARILLON_ENCRYPTION_KEY_FILE" && variable != "CARILLON_CONSOLE_URL" {
 				t.Errorf("%s also sets a flag of %q", variable, name)
 			}
 		}

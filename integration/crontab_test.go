@@ -3,6 +3,10 @@ package integration
 import (
 	"errors"
 	"fmt"
+	"io"
+	"mime/quotedprintable"
+	"net"
+	"net/mail"
 	"os"
 	"os/exec"
 	"os/user"
@@ -14,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/emersion/go-smtp"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/client"
@@ -356,6 +361,77 @@ func TestCronRefusesBadInputBeforeItStarts(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(s.out, "data")); err == nil {
 		t.Error("a server was started")
 	}
+}
+
+func TestCronWaitsForItsServer(t *testing.T) {
+	parallel(t)
+	s := newCronSite(t)
+	file := s.save("crontab", "@daily date +%F\n") // the warning about the % shows that the file has been read
+	stopped, waiting := s.startProcess(s.cronCommand("--addr", s.addr, file)), s.startProcess(s.cronCommand("--addr", s.addr, file))
+	stopped.prints("crontab:1: ")
+	stopped.stopsCleanly()
+	waiting.prints("waiting for the server")
+	t.Cleanup(s.kill)
+	s.start()
+	waiting.prints("running the crontab")
+}
+
+// mailbox is an SMTP session that records each message after its recipients, with the body decoded.
+type mailbox struct {
+	to       []string
+	messages chan<- string
+}
+
+func (m *mailbox) Reset()                               { m.to = nil }
+func (m *mailbox) Logout() error                        { return nil }
+func (m *mailbox) Mail(string, *smtp.MailOptions) error { return nil }
+
+func (m *mailbox) Rcpt(to string, _ *smtp.RcptOptions) error {
+	m.to = append(m.to, to)
+	return nil
+}
+
+func (m *mailbox) Data(r io.Reader) error {
+	message, err := mail.ReadMessage(r)
+	if err != nil {
+		return err
+	}
+	body, err := io.ReadAll(quotedprintable.NewReader(message.Body))
+	m.messages <- fmt.Sprintf("%s\n%s", m.to, body)
+	return err
+}
+
+func TestCronMailsAFailureToMailto(t *testing.T) {
+	parallel(t)
+	s, messages := newCronSite(t), make(chan string, 10)
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	mailServer := smtp.NewServer(smtp.BackendFunc(func(*smtp.Conn) (smtp.Session, error) { return &mailbox{messages: messages}, nil }))
+	go func() { _ = mailServer.Serve(listener) }() // it ends with Close
+	t.Cleanup(func() { _ = mailServer.Close() })
+
+	const failing = "echo disk is $((99+1)) percent full; exit 3"
+	file := s.save("crontab", "0 0 29 2 * exit 1\nMAILTO=\"\"\n0 0 29 2 * exit 2\nMAILTO=ada@example.org, bob@example.org\n0 0 29 2 * "+failing+"\n")
+	cron := s.startCron(s.cronCommand("--data", s.dir, "--listen", s.addr, "--smtp-addr", listener.Addr().String(), "--mail-to", "ops@example.org", file))
+	for _, command := range []string{"exit 1", "exit 2", failing} {
+		s.finished(s.startLine(command))
+	}
+	await(t, "two messages have arrived", func() bool { return len(messages) >= 2 })
+	if first := <-messages; !strings.HasPrefix(first, "[ops@example.org]") {
+		t.Errorf("the line without MAILTO is reported as:\n%s", first)
+	}
+	message := <-messages
+	_, link, _ := strings.Cut(message, "Console: http://"+s.addr)
+	if !strings.HasPrefix(message, "[ada@example.org bob@example.org]") || !strings.Contains(message, "disk is 100 percent full") || link == "" {
+		t.Fatalf("the line with MAILTO is reported as:\n%s", message)
+	}
+	if status, page := s.get(strings.Fields(link)[0]); status != 200 || !strings.Contains(page, "disk is 100 percent full") {
+		t.Errorf("the link leads to %d:\n%s", status, page)
+	}
+	cron.stopsCleanly()
+	s.startCron(s.cronCommand("--data", s.dir, "--listen", s.addr, file)).prints("MAILTO has no effect")
 }
 
 // childrenOf returns the ids of a process's children, including zombies.

@@ -29,12 +29,18 @@ type Entry struct {
 
 // Variable returns the value of one of the entry's variables, or "".
 func (e *Entry) Variable(name string) string {
+	value, _ := e.LookUp(name)
+	return value
+}
+
+// LookUp is like Variable, but also reports whether the variable is set.
+func (e *Entry) LookUp(name string) (value string, isSet bool) {
 	for _, v := range slices.Backward(e.Variables) {
 		if value, ok := strings.CutPrefix(v, name+"="); ok {
-			return value
+			return value, true
 		}
 	}
-	return ""
+	return "", false
 }
 
 // crontabTarget receives the lines of a crontab in order: a scriptWriter for Convert, or an entryList for ReadCrontab.

@@ -33,7 +33,7 @@ func (w *scriptWriter) variable(line int, name, value string) {
 	switch {
 	case slices.Contains([]string{"MAILTO", "MAILFROM", "CONTENT_TYPE", "CONTENT_TRANSFER_ENCODING"}, name):
 		if value != "" {
-			w.note(line, "%s is not carried over: output is kept as the execution's result, and failures become dead letters", name)
+			w.note(line, "%s is not carried over: for email about failures, run carillon notify beside the worker, or use carillon cron", name)
 		}
 	case name == "SHELL":
 		w.env.shell = value

@@ -4,8 +4,8 @@
 // executions. The server decides only when a line runs. What runs, and as whom, always comes from the table, so access to the API
 // gives no access to the host.
 //
-// One goroutine watches the file and owns the publisher. It replaces the current table, which the worker's goroutines only read. The
-// command waits for both before it stops an embedded server.
+// One goroutine watches the file and owns the publisher. It replaces the current table, which the worker and the notifiers only read.
+// The command waits for all of them before it stops an embedded server.
 package crontab
 
 import (
@@ -14,6 +14,7 @@ import (
 	"log/slog"
 	"os"
 	"os/signal"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -24,6 +25,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/connection"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
+	"github.com/carillon-scheduler/carillon/cli/internal/notifier"
 	"github.com/carillon-scheduler/carillon/cli/internal/worker"
 	"github.com/carillon-scheduler/carillon/client"
 )
@@ -39,9 +41,11 @@ func Command(dial connection.Dialer) *cmd.Command {
 			"See docs/guides/cron.md.",
 		Examples: `# Run a crontab, with the console at http://127.0.0.1:7070/console/.
 			carillon cron ./crontab
+			# Send email about failed and missed runs to each line's MAILTO.
+			carillon cron --smtp-addr localhost:25 /etc/crontab
 			# Run this on several hosts. Each line then runs on one of them.
 			carillon cron --addr jobs.example.com:7070 --source billing /etc/billing/crontab`,
-		Flags: flags.Merge(append([]flags.Flag{
+		Flags: flags.Merge(slices.Concat([]flags.Flag{
 			flags.String("source", "`NAME` under which the jobs are stored; hosts with the same name share the work").
 				DefaultText("local, or with --addr a name for this host and file"),
 			flags.String("format", "`FORMAT` of the file: crontab, or system-crontab with a user in each line (default: detected)"),
@@ -57,16 +61,12 @@ func Command(dial connection.Dialer) *cmd.Command {
 			flags.String("addr", "Use the server at this `ADDRESS`, as host:port or a URL; separate several with commas").
 				DefaultText("an embedded server").In(remote).FromEnv(),
 			flags.String("tenant", "`TENANT` of the jobs").Default(connection.DefaultTenant).In(remote).FromEnv(),
-		}, embeddedFlags...), connection.Flags(remote)),
+		}, embeddedFlags, notifier.Flags()), connection.Flags(remote)),
 		UntilStopped: true, Action: cmd.Plain(func(c *cli.Context) error {
 			if os.Getpid() == 1 {
 				return runAsInit(c.Context)
 			}
-			err := run(c, dial)
-			if c.Err() != nil && errors.Is(err, context.Canceled) {
-				return nil // stopped during the start
-			}
-			return err
+			return run(c, dial)
 		}),
 	}
 }
@@ -88,55 +88,74 @@ func run(c *cli.Context, dial connection.Dialer) error {
 	ctx, hurry, release := worker.UntilSignals(c.Context, log, os.Interrupt, syscall.SIGTERM)
 	defer release()
 
-	server, err := serverSettings(c)
+	settings, err := serverSettings(c)
 	if err != nil {
 		return err
 	}
-	loader, err := newLoader(c, server.Tenant, log)
+	loader, err := newLoader(c, settings.Tenant, log)
 	if err != nil {
 		return err
 	}
-	file := &file{name: c.Args().First(), stdin: c.App.Reader}
-	content, err := file.read(ctx)
+	w := &watcher{file: &file{name: c.Args().First(), stdin: c.App.Reader}, loader: loader, reload: reload, log: log}
+	first, err := w.first(ctx)
 	if err != nil {
-		return err
+		return unlessStopped(ctx, err)
 	}
-	first, err := loader.load(content)
-	if err != nil {
-		return err
-	}
-	return withServer(ctx, c, server, func(ctx context.Context, server connection.Settings) error {
-		api, err := dial.NewClient(c, server, client.WithLogger(log), client.WithTimeout(requestTimeout),
+	return withServer(ctx, c, settings, func(ctx context.Context, at server) (err error) {
+		api, err := dial.NewClient(c, at.Settings, client.WithLogger(log), client.WithTimeout(requestTimeout),
 			client.WithWarningHandler(func(w client.Warning) { log.Warn(w.Message) }))
 		if err != nil {
 			return err
 		}
-		h := &handler{tenant: server.Tenant, address: server.Address(), log: log}
-		w := &watcher{
-			file: file, loader: loader, reload: reload, log: log, seen: version{content: content}, loaded: version{content: content},
-			publisher: &publisher{api: api, source: loader.source, current: &h.table, log: log},
-		}
-		config := client.WorkerConfig{
+		defer func() { err = errors.Join(err, api.Close()) }()
+		h := &handler{tenant: at.Tenant, address: at.Address(), log: log}
+		w.publisher = &publisher{api: api, source: loader.source, current: &h.table, log: log}
+		s := service{watcher: w, log: log.With("console", at.consoleURL())}
+		s.worker = client.NewWorker(api, client.WorkerConfig{
 			Queues: first.queues(loader.source), Concurrency: c.Int("concurrency"), Grace: max(c.Duration("grace"), time.Nanosecond),
 			Hurry: hurry, Logger: log, QuietFailures: true,
+		}, h.handle)
+		if s.notifications, err = newNotifications(c, api, at, loader.source, &h.table, log); err != nil {
+			return err
 		}
-		return errors.Join(work(ctx, client.NewWorker(api, config, h.handle), w, first, log.With("console", consoleURL(server))), api.Close())
+		return s.run(ctx, first)
 	})
 }
 
-// work publishes the first table, and then runs the worker and the watcher until ctx ends or the worker fails.
-func work(ctx context.Context, worker *client.Worker, w *watcher, first *table, log *slog.Logger) error {
-	if err := worker.Validate(); err != nil {
+// unlessStopped returns the error of a step of the start, or nil if a signal has interrupted it.
+func unlessStopped(ctx context.Context, err error) error {
+	if ctx.Err() != nil {
+		return nil
+	}
+	return err
+}
+
+// service holds the parts that run side by side.
+type service struct {
+	worker        *client.Worker
+	watcher       *watcher
+	notifications *notifications
+	log           *slog.Logger
+}
+
+// run publishes the first table, and then runs the parts until ctx ends or the worker fails.
+func (s service) run(ctx context.Context, first *table) error {
+	if err := s.worker.Validate(); err != nil {
 		return err
 	}
-	if err := w.publisher.start(ctx, first); err != nil {
-		return err
+	if err := s.watcher.publisher.start(ctx, first); err != nil {
+		return unlessStopped(ctx, err)
 	}
-	log.Info("running the crontab", "file", w.file.name, "source", w.loader.source.name, "zone", w.loader.options.Zone)
+	if err := s.notifications.begin(ctx); err != nil {
+		return unlessStopped(ctx, err)
+	}
+	loader := s.watcher.loader
+	s.log.Info("running the crontab", "file", loader.name, "source", loader.source.name, "zone", loader.options.Zone)
 	ctx, stop := context.WithCancel(ctx)
-	var watching sync.WaitGroup
-	defer watching.Wait()
+	var others sync.WaitGroup
+	defer others.Wait()
 	defer stop()
-	watching.Go(func() { w.run(ctx) })
-	return worker.Run(ctx)
+	others.Go(func() { s.watcher.run(ctx) })
+	others.Go(func() { s.notifications.run(ctx) })
+	return s.worker.Run(ctx)
 }

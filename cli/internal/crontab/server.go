@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"path/filepath"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -27,15 +28,22 @@ var embeddedFlags = []flags.Flag{
 	flags.String("config", "Read further settings of 'carillon serve' from this YAML `FILE`").In(embedded),
 }
 
+// server is a server that can be called.
+type server struct {
+	connection.Settings
+	// stateDir is the default directory for the state of notifications. It is empty unless the server is embedded.
+	stateDir string
+}
+
 // isRemote reports whether the command uses another server. The current context does not count: it is for interactive commands.
 func isRemote(c *cli.Context) bool { return c.IsSet("addr") || c.IsSet("context") }
 
 // serverSettings returns how to call the server. For an embedded one, withServer adds the address.
 func serverSettings(c *cli.Context) (connection.Settings, error) {
 	if !isRemote(c) {
-		server := connection.Settings{Tenant: connection.DefaultTenant}
-		err := server.Override(c)
-		return server, err
+		settings := connection.Settings{Tenant: connection.DefaultTenant}
+		err := settings.Override(c)
+		return settings, err
 	}
 	for _, f := range embeddedFlags {
 		if c.IsSet(f.Name) {
@@ -48,24 +56,24 @@ func serverSettings(c *cli.Context) (connection.Settings, error) {
 
 // withServer calls use once the server can be called. An embedded server runs until use has returned, so that commands that end
 // during a shutdown are recorded. If it fails, the context of use is cancelled.
-func withServer(ctx context.Context, c *cli.Context, server connection.Settings, use func(context.Context, connection.Settings) error) error {
+func withServer(ctx context.Context, c *cli.Context, settings connection.Settings, use func(context.Context, server) error) error {
 	if isRemote(c) {
-		return use(ctx, server)
+		return use(ctx, server{Settings: settings})
 	}
 	ctx, failed := context.WithCancel(ctx)
 	defer failed()
 	serving, stop := context.WithCancel(context.WithoutCancel(ctx))
-	ready, ended := make(chan connection.Settings, 1), make(chan error, 1)
+	ready, ended := make(chan server, 1), make(chan error, 1)
 	go func() {
 		defer failed()
-		ended <- serve.Embed(serving, serveArgs(c), c.App.ErrWriter, func(address string, security node.Security) {
-			ready <- embeddedSettings(server, address, security)
+		ended <- serve.Embed(serving, serveArgs(c), c.App.ErrWriter, func(address string, config node.Config) {
+			ready <- server{embeddedSettings(settings, address, config.Security), filepath.Join(config.DataDir, "notifications")}
 		})
 	}()
 	var err error
 	select {
-	case server := <-ready:
-		err = use(ctx, server)
+	case at := <-ready:
+		err = use(ctx, at)
 	case <-ctx.Done():
 	}
 	stop()
@@ -81,6 +89,9 @@ func serveArgs(c *cli.Context) []string {
 		level = "warn" // the log is about the commands
 	}
 	args := []string{"--log-level", level, "--log-format", c.String("log-format")}
+	if c.IsSet("console-url") { // the server must accept that host name
+		args = append(args, "--console-url", c.String("console-url"))
+	}
 	for _, f := range embeddedFlags {
 		if c.IsSet(f.Name) {
 			args = append(args, fmt.Sprintf("--%s=%v", f.Name, c.Value(f.Name)))
@@ -104,8 +115,8 @@ func embeddedSettings(settings connection.Settings, address string, security nod
 }
 
 // consoleURL returns the address of the console on the first server.
-func consoleURL(server connection.Settings) string {
-	address, _, _ := strings.Cut(server.Address(), ",")
+func (s server) consoleURL() string {
+	address, _, _ := strings.Cut(s.Address(), ",")
 	if !strings.Contains(address, "://") {
 		address = "http://" + address
 	}

@@ -52,7 +52,9 @@ func newSource(c *cli.Context, tenant string) (source, error) {
 	if s.queue = "cron@" + s.name; tenant != connection.DefaultTenant {
 		s.queue += "@" + tenant // all tenants share the queues
 	}
-	s.hostQueue = s.queue + ":" + shortHash(host)
+	if s.hostQueue = s.queue; isRemote(c) {
+		s.hostQueue += ":" + shortHash(host)
+	}
 	return s, nil
 }
 
@@ -64,5 +66,5 @@ func shortHash(text string) string {
 // owns reports whether a job was made from a line with a schedule in this source's file. The label alone is not enough, because a copy
 // of the job has it too.
 func (s source) owns(job *carillonv1.Job) bool {
-	return job.GetLabels()[ownerLabel] == s.name && strings.HasPrefix(job.GetId(), s.name+":") && !strings.HasPrefix(job.GetQueue(), s.queue+":")
+	return job.GetLabels()[ownerLabel] == s.name && strings.HasPrefix(job.GetId(), s.name+":")
 }

@@ -42,7 +42,7 @@ func (l *line) shell() string { return cmp.Or(l.Variable("SHELL"), defaultShell)
 
 // queues returns the queues of a process that starts with this table.
 func (t *table) queues(s source) []string {
-	if len(t.atStart) == 0 {
+	if len(t.atStart) == 0 || s.hostQueue == s.queue {
 		return []string{s.queue}
 	}
 	return []string{s.queue, s.hostQueue}
@@ -58,11 +58,13 @@ type loader struct {
 	user        string
 	environment []string
 	retention   time.Duration
+	sendsMail   bool
 	log         *slog.Logger
 }
 
 func newLoader(c *cli.Context, tenant string, log *slog.Logger) (l *loader, err error) {
 	l = &loader{name: c.Args().First(), environment: baseEnvironment(c.Bool("keep-env")), retention: c.Duration("retention"), log: log}
+	l.sendsMail = c.IsSet("smtp-addr")
 	if format := convert.Format(c.String("format")); !slices.Contains([]convert.Format{"", convert.Crontab, convert.SystemCrontab}, format) {
 		return nil, exit.Usagef(c, "--format must be crontab or system-crontab, is %q", format)
 	}
@@ -123,6 +125,9 @@ func (l *loader) load(content string) (*table, error) {
 		slices.SortStableFunc(faults, func(a, b manifest.Fault) int { return a.Line - b.Line })
 		return nil, &jobfiles.FilesError{Faults: faults}
 	}
+	if !l.sendsMail && slices.ContainsFunc(entries, func(e *convert.Entry) bool { return e.Variable("MAILTO") != "" }) {
+		l.log.Warn("MAILTO has no effect without --smtp-addr", "file", l.name)
+	}
 	if result.Format == convert.SystemCrontab {
 		// No later edit may turn the users into programs, which would run as this process's user.
 		l.options.Format = convert.SystemCrontab
@@ -136,11 +141,11 @@ func (l *loader) add(t *table, line *line) {
 	job := manifest.Job{Spec: spec, File: l.name, Line: line.Line}
 	spec.Tenant, spec.Retention = l.source.tenant, durationpb.New(l.retention)
 	delete(spec.Labels, convert.SourceLabel)
-	spec.Labels[ownerLabel] = l.source.name
 	if spec.Schedule == nil {
 		spec.Id, spec.Queue, spec.StartDeadline = spec.Id+"-"+l.source.start, l.source.hostQueue, durationpb.New(maxLateness)
 		t.atStart = append(t.atStart, job)
 	} else {
+		spec.Labels[ownerLabel] = l.source.name
 		spec.StartDeadline = durationpb.New(min(spec.StartDeadline.AsDuration(), maxLateness))
 		t.scheduled = append(t.scheduled, job)
 	}

@@ -56,6 +56,16 @@ type watcher struct {
 	failure string
 }
 
+// first loads the file at the start.
+func (w *watcher) first(ctx context.Context) (*table, error) {
+	content, err := w.file.read(ctx)
+	if err != nil {
+		return nil, err
+	}
+	w.seen, w.loaded = version{content: content}, version{content: content}
+	return w.loader.load(content)
+}
+
 func (w *watcher) run(ctx context.Context) {
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()

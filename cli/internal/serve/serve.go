@@ -18,17 +18,17 @@ import (
 )
 
 // Command declares the serve command.
-func Command() *cmd.Command { return command(func(string, node.Security) {}) }
+func Command() *cmd.Command { return command(func(string, node.Config) {}) }
 
 // Embed runs the serve command with the given arguments in this process, until ctx ends. It calls ready, which must not block, when the
 // node accepts calls.
-func Embed(ctx context.Context, args []string, stderr io.Writer, ready func(address string, security node.Security)) error {
+func Embed(ctx context.Context, args []string, stderr io.Writer, ready func(address string, config node.Config)) error {
 	app := cmd.NewApp(&cmd.Command{Name: "carillon", Subcommands: []*cmd.Command{command(ready)}}, node.Version, nil)
 	app.HelpName, app.Writer, app.ErrWriter = app.Name, stderr, stderr
 	return app.RunContext(ctx, append([]string{app.Name, "serve"}, args...))
 }
 
-func command(ready func(address string, security node.Security)) *cmd.Command {
+func command(ready func(address string, config node.Config)) *cmd.Command {
 	d := node.DefaultConfig()
 	sizes, clock, cluster := "memory:", "clock:", "cluster:"
 	return &cmd.Command{
@@ -107,7 +107,7 @@ func command(ready func(address string, security node.Security)) *cmd.Command {
 				return err
 			}
 			defer restore()
-			config.Ready = func(running *node.Running) { ready(running.Address, config.Security) }
+			config.Ready = func(running *node.Running) { ready(running.Address, config) }
 			defer node.PaceCollector(c.Context)()
 			return runWithTraces(c, config)
 		}),

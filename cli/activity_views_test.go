@@ -77,7 +77,7 @@ func TestACappedCountIsExplained(t *testing.T) {
 		if out, errs, _ := s.run("", words(command)...); !strings.Contains(out, "4000+") || !strings.Contains(errs, "lower bound") {
 			t.Errorf("%s prints\n%s%s", command, out, errs)
 		}
-		if out, errs, _ := s.run("", words(command+" --count-all")...); !strings.Contains(out, "4001") || errs != "" {
+		if out, errs, _ := s.run("", words(command+" --count-all")...); !strings.Contains(out, "4001") || strings.Contains(errs, "count") {
 			t.Errorf("%s --count-all prints\n%s%s", command, out, errs)
 		}
 	}
@@ -85,7 +85,7 @@ func TestACappedCountIsExplained(t *testing.T) {
 
 func TestWorkersListShowsQueuesAndLastContact(t *testing.T) {
 	s := startWithOutcomes(t)
-	s.expectLines("workers list", "NAME QUEUES LAST CONTACT CLAIMS WAITING NODE", `mailer mail \d{4}-\S+ \d \S+`)
+	s.expectLines("workers list", "NAME QUEUES LAST CONTACT CLAIMS WAITING NODE STATE RUNNING", `mailer mail \d{4}-\S+ \d \S+ (idle|waiting) 0`)
 	s.expectLines("workers list --queue mail -o json", ` "name": "mailer",`)
 	s.expectLines("workers list --queue idle -o json", ` "workers": \[\]`)
 }

@@ -8,8 +8,15 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// ListWorkers returns the workers that have called any node in the last five minutes,
-// ordered by name. The response names the nodes whose workers are missing from it.
+// ExplainJob says why a job is waiting or did not run, and which command changes that.
+// The first explanation is the most important.
+func (c *Client) ExplainJob(ctx context.Context, req *carillonv1.ExplainJobRequest) (*carillonv1.ExplainJobResponse, error) {
+	return unary(ctx, c, overview, c.activity.ExplainJob, req)
+}
+
+// ListWorkers returns the workers that have called any node in the last five minutes or
+// that hold a lease, ordered by name. The response names the nodes whose workers are
+// missing from it.
 func (c *Client) ListWorkers(
 	ctx context.Context, req *carillonv1.ListWorkersRequest,
 ) (*carillonv1.ListWorkersResponse, error) {

@@ -187,6 +187,7 @@ type (
 	OneShot         = query.OneShot
 	FinishedJob     = query.FinishedJob
 	MonitoredJob    = query.MonitoredJob
+	CurrentRuns     = query.CurrentRuns
 	JobView         = query.JobView
 	JobFilter       = query.JobFilter
 	LabelFilter     = query.LabelFilter

@@ -165,6 +165,12 @@ func LastRun(r Reader, view *JobView) (e *storagev1.Execution, removed bool) {
 	return query.LastRun(r, view)
 }
 
+// ReadCurrentRuns returns what a job that is not deleted is doing and did last. view must come from GetJob. It examines up to
+// 100 unfinished executions, which it looks for in up to 10,000 rows. The latest scheduled one is always found.
+func ReadCurrentRuns(r Reader, view *JobView, nowMS int64) CurrentRuns {
+	return query.ReadCurrentRuns(r, view, nowMS)
+}
+
 // LastRuns calls fn with the result of LastRun for each job of a page from ListJobs.
 // It stops between two jobs once it has made budget reads, and returns the number of
 // jobs that it has covered, which is at least one. In addition, it scans the leases at

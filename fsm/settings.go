@@ -58,6 +58,17 @@ func PaceOf(r *storagev1.Rate, parts, of uint32) Pace { return permits.PaceOf(r,
 // RateParts is how many equal parts a rate has.
 func RateParts(r *storagev1.Rate) uint32 { return permits.RateParts(r) }
 
+// NextStartMS returns when the shard's current or former share of a queue's or tenant's rate limit allows the next start. The
+// result is not after nowMS if it does now, or if there is no such limit.
+func NextStartMS(r Reader, of storagev1.LimitOf, name string, nowMS int64) int64 {
+	return permits.NextStartMS(r, of, name, nowMS)
+}
+
+// NextKeyStartMS is NextStartMS for the rate limit on an execution's fairness key.
+func NextKeyStartMS(r Reader, e *storagev1.Execution, rate *storagev1.Rate, nowMS int64) int64 {
+	return permits.NextKeyStartMS(r, e, rate, nowMS)
+}
+
 // ReadGrants returns the grants of a queue's or tenant's limits from the shard that
 // coordinates them. The result is empty if nothing has been granted.
 func ReadGrants(r Reader, of storagev1.LimitOf, name string) *storagev1.Grants {

@@ -92,6 +92,7 @@ var allowedCallers = map[protoreflect.Name][2]string{
 	"ListWorkers":      {`{}`, asViewer + andStranger},
 	"ListUpcomingRuns": {`{"tenant":"acme"}`, asViewer},
 	"GetUpcomingLoad":  {`{"tenant":"acme","queue":"acme.mail"}`, asViewer},
+	"ExplainJob":       {acmeJob, asViewer},
 	"ListFailures":     {`{"tenant":"acme"}`, asViewer},
 	"GetThroughput":    {`{"tenant":"acme"}`, asViewer},
 

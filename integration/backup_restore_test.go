@@ -132,6 +132,11 @@ func (w unfinishedWork) wantQuarantine(c recoveryCLI) {
 	if _, err := try(c.workers().CompleteExecution, succeeded(w.lease, "w", "")); err == nil {
 		t.Error("a lease of the old cluster was completed")
 	}
+	for _, id := range []string{"leased", "ready", "due", "tick"} {
+		if out := c.must("jobs", "explain", id); !strings.HasPrefix(out, "quarantine:") || strings.Contains(out, "worker") {
+			t.Errorf("job %s is explained as\n%s", id, out)
+		}
+	}
 	status := c.quarantine("status")
 	total := status.GetTotal()
 	if status.GetQuarantine().GetState() != carillonv1.QuarantineState_QUARANTINE_STATE_QUARANTINED || len(status.GetQueues()) != 2 ||

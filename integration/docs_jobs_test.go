@@ -21,6 +21,7 @@ func TestEverydayJobsGuideExamples(t *testing.T) {
 	r.outputs(waits[1].text, `"resultText":"PHOTO.JPG`)
 	w.ctrlC()
 
+	r.outputs(fences(t, views, "Why did a job not run?", 2)[0].text, "queue-paused: Queue billing is paused", "carillon queues resume billing")
 	r.outputs(fences(t, views, "Queues", 1)[0].text, "mail")
 	for _, section := range []string{"Workers", "Upcoming runs", "Upcoming load", "Recent failures", "Throughput"} {
 		r.types(fences(t, views, section, 1)[0].text)

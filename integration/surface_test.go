@@ -39,6 +39,7 @@ var commands = map[protoreflect.Name]string{
 	"ListAuditRecords": "audit list",
 	"RetryExecution":   "executions retry", "CancelExecutions": "executions cancel", "DeleteJobs": "jobs delete",
 	"GroupDeadLetters": "dead-letters groups",
+	"ExplainJob":       "jobs explain",
 	"WaitJob":          "jobs wait", "ListWorkers": "workers list", "ListUpcomingRuns": "jobs upcoming", "ListFailures": "executions failures",
 	"GetThroughput":   "throughput",
 	"GetUpcomingLoad": "jobs load",

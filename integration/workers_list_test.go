@@ -17,7 +17,7 @@ func TestAnyNodeListsTheWorkersOfAllNodesAndNamesThoseThatAreDown(t *testing.T) 
 	}
 	out := f.nodes[0].cli("workers", "list")
 	for i := 1; i <= 3; i++ {
-		if !regexp.MustCompile(fmt.Sprintf(`(?m)^w%d +mail .* n%d$`, i, i)).MatchString(out) {
+		if !regexp.MustCompile(fmt.Sprintf(`(?m)^w%d +mail .* n%d +idle +0$`, i, i)).MatchString(out) {
 			t.Errorf("the worker of node %d is missing:\n%s", i, out)
 		}
 	}

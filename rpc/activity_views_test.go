@@ -163,8 +163,16 @@ func TestClaimsAndHeartbeatsKeepAWorkerListed(t *testing.T) {
 		Worker: "w", Items: []*carillonv1.HeartbeatItem{{ExecutionId: lease.ExecutionId, LeaseToken: lease.LeaseToken}},
 	}))
 	want := &carillonv1.ConnectedWorker{Name: "w", Queues: []string{"q"}, LastContactTime: convert.Time(s.b.NowMS())}
+	want.State, want.Running = carillonv1.WorkerState_WORKER_STATE_BUSY, 1
 	if got := list(); len(got) != 1 || !proto.Equal(got[0], want) {
 		t.Errorf("got %v, want %v", got, want)
+	}
+	must(s.finish(lease, &carillonv1.Succeeded{}))
+	if s.b.pass(60_000); list()[0].State != carillonv1.WorkerState_WORKER_STATE_IDLE {
+		t.Errorf("after a minute: %v", list())
+	}
+	if s.b.pass(1); list()[0].State != carillonv1.WorkerState_WORKER_STATE_ABSENT {
+		t.Errorf("after more than a minute: %v", list())
 	}
 	if s.b.pass(roster.ExpiryMS); len(list()) != 0 {
 		t.Errorf("a silent worker is listed: %v", list())
@@ -178,7 +186,8 @@ func TestClaimsAndHeartbeatsKeepAWorkerListed(t *testing.T) {
 }
 
 func TestWorkersAreMergedAcrossNodes(t *testing.T) {
-	s := &activity.Service{Workers: func(context.Context) []roster.Report {
+	b := newFakeBackend(1)
+	s := &activity.Service{Shards: b, Clock: b, Workers: func(context.Context) []roster.Report {
 		return []roster.Report{
 			{Node: "n1", Contacts: []roster.Contact{{Name: "w", Queues: []string{"b", "c"}, LastMS: 1, WaitingClaims: 1}, {Name: "x", LastMS: 1}}},
 			{Node: "n2", Contacts: []roster.Contact{{Name: "w", Queues: []string{"a", "b"}, LastMS: 2, WaitingClaims: 2}}, Incomplete: true},
@@ -187,7 +196,10 @@ func TestWorkersAreMergedAcrossNodes(t *testing.T) {
 	}}
 	want := &carillonv1.ListWorkersResponse{
 		Workers: []*carillonv1.ConnectedWorker{
-			{Name: "w", Queues: []string{"a", "b", "c"}, LastContactTime: convert.Time(2), Node: "n2", WaitingClaims: 3},
+			{
+				Name: "w", Queues: []string{"a", "b", "c"}, LastContactTime: convert.Time(2), Node: "n2", WaitingClaims: 3,
+				State: carillonv1.WorkerState_WORKER_STATE_WAITING,
+			},
 		},
 		UnreachableNodes: []string{"n3"}, Incomplete: true,
 	}

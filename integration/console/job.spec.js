@@ -91,7 +91,7 @@ test("the timeline pages in both directions, and admits what is no longer kept",
     await expect(timelineRows(page).last()).toContainText(oldest);
   };
   await expectPage("21:01:00", "20:37:00");
-  await expect(timelineRows(page).nth(1)).toContainText("waits for a worker");
+  await expect(timelineRows(page).nth(1)).toContainText("has not started yet");
   await expect(timelineRows(page).nth(2)).toContainText("start deadline");
   await page.getByRole("link", { name: "Older" }).click();
   await expectPage("20:36:00", "20:12:00");
@@ -133,7 +133,7 @@ test("a job is paused, run, resumed and deleted, and its changes are listed", as
 
   const submitted = page.waitForRequest(/job-run/);
   await page.getByRole("button", { name: "Run now" }).click();
-  await expect(page.getByRole("main")).toContainText("No worker is connected to its queue");
+  await expect(page.getByRole("main")).toContainText("No worker is serving queue");
   const request = await submitted;
   const again = await page.request.post(request.url(), { form: request.postDataJSON() });
   expect(again.url()).toBe(page.url());
@@ -235,7 +235,7 @@ test("a viewer sees a job's settings, but neither its payload nor any action", a
   await createJob({ id: "report", schedule: NIGHTLY, payloadJson: JSON.stringify({ secret: MARKUP }), headers: { token: "secret" }, fairnessKey: MARKUP });
   await api("QueueService/CreateQueue", { queue: { name: queue, paused: true } });
   await open("job", { id: "report" });
-  await expect(page.locator("#job-summary .notice")).toContainText(`held back by the pause of queue ${queue}`);
+  await expect(page.locator("#job-summary .notice")).toContainText(`Queue ${queue} is paused`);
   await page.getByRole("link", { name: "Settings and payload" }).click();
   await expect(page.getByRole("group", { name: "Payload" })).toContainText('"secret": "');
   await checkPage("job-settings");

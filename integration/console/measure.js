@@ -49,7 +49,7 @@ try {
     "", "jobs", "jobs?label=team=none", "jobs?state=paused", "executions", "executions?state=ready", "executions?state=dead",
     "executions?state=failures", "executions?label=team=none", "search?q=later-5", "search?q=nothing", "job?id=daily-1", "job?id=ready-1",
     `execution?id=${encodeURIComponent(id)}`, "job-edit?id=daily-1", "upcoming?horizon=6h", "upcoming?horizon=7d", "dead-letters", "queues",
-    "queue?name=mail", "workers", "tenants", "tenant?name=default", "cluster", "tokens", "audit",
+    "queue?name=mail", "workers", "pause-rules", "tenants", "tenant?name=default", "cluster", "tokens", "audit",
   ]) {
     const times = [];
     while (times.length < LOADS) times.push(await time(page));

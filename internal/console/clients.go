@@ -23,6 +23,7 @@ type clients struct {
 	Events     api.EventServiceClient
 	Executions api.ExecutionServiceClient
 	Jobs       api.JobServiceClient
+	Pauses     api.PauseServiceClient
 	Queues     api.QueueServiceClient
 	Schedules  api.ScheduleServiceClient
 	Tenants    api.TenantServiceClient
@@ -40,6 +41,7 @@ func newClients(handler http.Handler) *clients {
 		Events:     api.NewEventServiceClient(t, base, uncompressed),
 		Executions: api.NewExecutionServiceClient(t, base, uncompressed),
 		Jobs:       api.NewJobServiceClient(t, base, uncompressed),
+		Pauses:     api.NewPauseServiceClient(t, base, uncompressed),
 		Queues:     api.NewQueueServiceClient(t, base, uncompressed),
 		Schedules:  api.NewScheduleServiceClient(t, base, uncompressed),
 		Tenants:    api.NewTenantServiceClient(t, base, uncompressed),

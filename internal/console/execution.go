@@ -16,8 +16,8 @@ type executionView struct {
 	*v1.Execution
 	Status                 badge
 	Origin, RunTime, Delay string
-	// Obstacle is a reason why a ready execution does not start, if one was found.
-	Obstacle string
+	// Explanations say what keeps a pending execution from starting.
+	Explanations []explanation
 	// AttemptRows are newest first. OmittedAttempts counts those that the server no longer keeps.
 	AttemptRows     []attemptRow
 	OmittedAttempts uint64
@@ -82,8 +82,8 @@ func executionPage(r *request) error {
 		CanRequeue:      r.can(access.Operate, e.Tenant, e.Queue) && e.State == v1.ExecutionState_EXECUTION_STATE_DEAD,
 	}
 	page.CanCancel, page.CanStopBackfill = canWrite && page.IsUnfinished && !e.CancelRequested, canWrite && page.IsUnfinished && page.IsBackfill
-	if e.State == v1.ExecutionState_EXECUTION_STATE_READY {
-		page.Obstacle = obstacleOf(r, e)
+	if page.IsUnfinished && e.State != v1.ExecutionState_EXECUTION_STATE_LEASED {
+		page.Explanations = r.explain(e.JobId, e.Id)
 	}
 	if e.State == v1.ExecutionState_EXECUTION_STATE_CANCELLED || e.CancelRequested {
 		page.LastError = errorText{ID: "cancel-reason", Text: e.Error, protection: page.Protection}
@@ -97,21 +97,6 @@ func executionPage(r *request) error {
 		page.AttemptRows = append(page.AttemptRows, row)
 	}
 	return r.render("execution", "Execution of "+e.JobId, page)
-}
-
-// obstacleOf looks for the usual reasons why a ready execution is not delivered. It is only a hint, so it ignores errors.
-func obstacleOf(r *request, e *v1.Execution) string {
-	jobs, _ := callRedacted(r, r.api.Jobs.GetJob, &v1.GetJobRequest{Tenant: e.Tenant, Id: e.JobId})
-	switch job := jobs.GetJob(); {
-	case len(job.GetStoppedBy()) > 0:
-		return "Its job is paused through its queue, its tenant or a pause rule."
-	case job.GetState() == v1.JobState_JOB_STATE_PAUSED && e.Kind != v1.ExecutionKind_EXECUTION_KIND_TRIGGER:
-		return "Its job is paused."
-	}
-	if res, err := call(r, r.api.Activity.ListWorkers, &v1.ListWorkersRequest{Queue: e.Queue}); err == nil && !res.Incomplete && len(res.Workers) == 0 {
-		return "No worker is connected to its queue."
-	}
-	return ""
 }
 
 func (r *request) executionAddress() string { return r.link("execution", "id", r.value("id")) }

@@ -2,6 +2,7 @@ package console
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 
 	"connectrpc.com/connect"
@@ -21,7 +22,7 @@ type jobView struct {
 	// JobZone is the time zone of a cron schedule, and otherwise the visitor's.
 	JobZone                                    string
 	NextRuns                                   []nextRun
-	Stops                                      []jobStop
+	Explanations                               []explanation
 	IsRecurring, IsPaused, IsDeleted, CanWrite bool
 	CanPause                                   bool
 
@@ -41,16 +42,18 @@ type jobStop struct{ Kind, Name, Address string }
 func jobPage(r *request) error {
 	job, err := r.jobOrTombstone()
 	if err != nil {
-		return err
+		return r.explainFailedRead(err)
 	}
 	zone := r.zoneOfJob(job)
 	page := jobView{
-		Job: job, Status: jobStatus(job), JobZone: zone.Name(), Stops: r.jobStops(job.StoppedBy), IsRecurring: isRecurring(job),
+		Job: job, Status: jobStatus(job), JobZone: zone.Name(), IsRecurring: isRecurring(job),
 		IsPaused: job.State == v1.JobState_JOB_STATE_PAUSED, IsDeleted: job.State == v1.JobState_JOB_STATE_DELETED,
 		CanPause: job.State == v1.JobState_JOB_STATE_ACTIVE, LastStatus: stateOutcome(job.LastRun.GetState()),
 	}
 	if !page.IsDeleted {
 		page.InWords, page.CanWrite = describeSchedule(job.Schedule), r.can(access.Write, r.tenant, job.Queue)
+		// The page has its own notice and button for the job's pause.
+		page.Explanations = slices.DeleteFunc(r.explain(job.Id, ""), func(e explanation) bool { return e.Reason == v1.Reason_REASON_JOB_PAUSED })
 	}
 	for _, next := range job.NextTimes {
 		page.NextRuns = append(page.NextRuns, nextRun{next.Time, formatWithOffset(next.Time, zone)})
@@ -70,6 +73,18 @@ func jobPage(r *request) error {
 		return err
 	}
 	return r.render("job", "Job "+job.Id, page)
+}
+
+// explainFailedRead adds the cause to the error of a job that cannot be read because its shard has no leader.
+func (r *request) explainFailedRead(err error) error {
+	if connect.CodeOf(err) != connect.CodeUnavailable {
+		return err
+	}
+	p := problemOf(err)
+	if found := r.explain(r.value("id"), ""); len(found) > 0 && found[0].Reason == v1.Reason_REASON_NO_LEADER {
+		p.Message, p.Hint = found[0].Message, found[0].Remedy+": "+found[0].Command
+	}
+	return p
 }
 
 // requestedJob returns the job that the parameter "id" names, for a page that does not show its payload.
@@ -134,12 +149,12 @@ func jobStatus(job *v1.Job) badge {
 func (r *request) jobStops(subjects []string) []jobStop {
 	var stops []jobStop
 	for _, subject := range subjects {
-		switch kind, name, _ := strings.Cut(subject, ":"); kind {
-		case "queue", "tenant":
-			stops = append(stops, jobStop{"the pause of " + kind, name, r.link(kind, "name", name)})
-		default:
-			stops = append(stops, jobStop{Kind: "the pause " + kind, Name: name})
+		kind, name, _ := strings.Cut(subject, ":")
+		stop := jobStop{"the pause of " + kind, name, r.subjectAddress(kind, name)}
+		if kind == "rule" {
+			stop.Kind = "the pause rule"
 		}
+		stops = append(stops, stop)
 	}
 	return stops
 }

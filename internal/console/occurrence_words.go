@@ -13,7 +13,7 @@ const notableLateness = 5 * time.Second
 
 var executionStateReasons = map[v1.ExecutionState]string{
 	v1.ExecutionState_EXECUTION_STATE_WAITING:   "It is not due yet.",
-	v1.ExecutionState_EXECUTION_STATE_READY:     "It is due, and waits for a worker to take it.",
+	v1.ExecutionState_EXECUTION_STATE_READY:     "It is due, and has not started yet.",
 	v1.ExecutionState_EXECUTION_STATE_LEASED:    "A worker is running it.",
 	v1.ExecutionState_EXECUTION_STATE_RETRYING:  "An attempt did not succeed, and the next one is not due yet.",
 	v1.ExecutionState_EXECUTION_STATE_DEAD:      "It failed, and will not be tried again unless it is requeued.",

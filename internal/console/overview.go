@@ -24,8 +24,10 @@ type overview struct {
 	Cluster    *v1.GetClusterResponse
 	ReadyNodes int
 	Alarms     []alarmGroup
-	Failures   *v1.ListFailuresResponse
-	Upcoming   *v1.ListUpcomingRunsResponse
+	// Unserved are the queues that have a backlog and no worker.
+	Unserved []*v1.Queue
+	Failures *v1.ListFailuresResponse
+	Upcoming *v1.ListUpcomingRunsResponse
 
 	ClusterProblem, FailuresProblem, UpcomingProblem *problem
 }
@@ -54,6 +56,7 @@ func overviewPage(r *request) error {
 		res, err := call(&lists, r.api.Activity.ListUpcomingRuns, &v1.ListUpcomingRunsRequest{Tenant: r.tenant, PageSize: overviewRows})
 		o.Upcoming, o.UpcomingProblem = res, problemOf(err)
 	})
+	loading.Go(func() { o.Unserved = unservedQueues(&lists) })
 	if r.can(access.Read, access.All, access.All) {
 		res, err := call(r, r.api.Cluster.GetCluster, &v1.GetClusterRequest{})
 		o.Cluster, o.ClusterProblem = res, problemOf(err)

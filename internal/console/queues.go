@@ -10,10 +10,15 @@ import (
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/statename"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-const queuesPerPage = 100
+const (
+	queuesPerPage = 100
+	// maxCheckedQueues is how many queues the overview checks for workers.
+	maxCheckedQueues = 1000
+)
 
 var queueLimits = []limitField{
 	{Name: "concurrency", Label: "Concurrency", Help: "How many executions may run at once, across the cluster."},
@@ -35,8 +40,7 @@ type queueRow struct {
 // newQueueRow finds the state of a queue. Its backlog is nil if the visitor may not read the jobs of every tenant in it.
 func newQueueRow(q *v1.Queue, workers workerList) queueRow {
 	row, b := queueRow{Queue: q, Workers: workers.inContact[q.Name]}, q.Backlog
-	// A running execution has a worker even if that has not claimed for a long time.
-	row.IsUnserved = !q.Paused && b.GetReady() > 0 && b.GetRunning() == 0 && row.Workers == 0 && workers.IsComplete
+	row.IsUnserved = len(statename.Unserved([]*v1.Queue{q}, workers.all)) > 0
 	switch {
 	case q.Paused:
 		row.State = badge{Label: "Paused", Tone: "warn"}
@@ -67,9 +71,10 @@ func (q queueRow) Limits() string {
 
 // queueList is the data of the page "queues".
 type queueList struct {
-	Queues, Unserved []queueRow
-	Workers          workerList
-	NextToken        string
+	Queues    []queueRow
+	Unserved  []*v1.Queue
+	Workers   workerList
+	NextToken string
 	// IsCapped means that some counts are lower bounds, and HasHiddenCounts that some queues have none.
 	IsCapped, HasHiddenCounts bool
 }
@@ -86,11 +91,21 @@ func queuesPage(r *request) error {
 	for _, q := range queues {
 		row := newQueueRow(q, list.Workers)
 		if list.Queues = append(list.Queues, row); row.IsUnserved {
-			list.Unserved = append(list.Unserved, row)
+			list.Unserved = append(list.Unserved, q)
 		}
 		list.IsCapped, list.HasHiddenCounts = list.IsCapped || q.Backlog.GetReadyIsMore(), list.HasHiddenCounts || q.Backlog == nil
 	}
 	return r.render("queues", "Queues", list)
+}
+
+// unservedQueues returns the queues that have a backlog and no worker. It is only for a warning, so it ignores errors.
+func unservedQueues(r *request) []*v1.Queue {
+	queues, _ := call(r, r.api.Queues.ListQueues, &v1.ListQueuesRequest{PageSize: maxCheckedQueues, Stale: true})
+	if !slices.ContainsFunc(queues.GetQueues(), statename.IsStalled) {
+		return nil
+	}
+	workers, _ := call(r, r.api.Activity.ListWorkers, &v1.ListWorkersRequest{})
+	return statename.Unserved(queues.Queues, workers)
 }
 
 // withIdleQueues adds the queues that only have workers to a complete list, as far as they fit on the page. Otherwise a healthy queue

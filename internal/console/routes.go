@@ -54,6 +54,10 @@ func init() {
 		"tenant-resume": {action: resumeTenant, section: "tenants"},
 		"tenant-limits": {page: tenantLimitsPage, action: saveTenantLimits, section: "tenants"},
 
+		"pause-rules":       {page: pauseRulesPage},
+		"pause-rule-create": {page: pauseRuleCreatePage, action: createPauseRule, section: "pause-rules"},
+		"pause-rule-delete": {action: deletePauseRule, section: "pause-rules"},
+
 		"dead-letters":         {page: deadLettersPage},
 		"dead-letter-group":    {page: deadLetterGroupPage, section: "dead-letters"},
 		"dead-letters-requeue": {action: requeueDeadLetters, section: "dead-letters"},

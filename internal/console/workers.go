@@ -4,7 +4,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -13,8 +12,6 @@ const (
 	// maxWorkerRows limits the workers on one page, and maxWorkerQueues the queues in one row.
 	maxWorkerRows   = 200
 	maxWorkerQueues = 12
-	// workerContactTimeout is how long after its last call a worker still counts as serving its queues. The API lists it for longer.
-	workerContactTimeout = time.Minute
 )
 
 // workerList is the data of the part "worker-table".
@@ -22,10 +19,11 @@ type workerList struct {
 	// Workers are the first of Total workers that match the filter.
 	Workers []workerRow
 	Total   int
-	// IsComplete is false if workers may be missing, and Note or Problem then says why.
-	IsComplete bool
-	Note       string
-	Problem    *problem
+	// Note or Problem is set if workers may be missing, and says why.
+	Note    string
+	Problem *problem
+	// all is the whole response, or nil after an error.
+	all *v1.ListWorkersResponse
 	// inContact counts all workers that are in contact, by queue.
 	inContact map[string]int
 }
@@ -33,8 +31,16 @@ type workerList struct {
 type workerRow struct {
 	*v1.ConnectedWorker
 	State badge
-	// MoreQueues is the number of queues that were left out.
-	MoreQueues int
+	// ShownQueues are the first queues, and MoreQueues is the number of the others.
+	ShownQueues []string
+	MoreQueues  int
+}
+
+var workerStates = map[v1.WorkerState]badge{
+	v1.WorkerState_WORKER_STATE_WAITING: {Label: "Waiting for work", Tone: "good"},
+	v1.WorkerState_WORKER_STATE_BUSY:    {Label: "Busy", Tone: "violet"},
+	v1.WorkerState_WORKER_STATE_IDLE:    {Label: "Idle", Tone: "neutral"},
+	v1.WorkerState_WORKER_STATE_ABSENT:  {Label: "No recent contact", Tone: "warn"},
 }
 
 // listWorkers reads the workers of one queue, or of all if it is empty. The parameter "worker" filters the rows by name.
@@ -43,36 +49,30 @@ func listWorkers(r *request, queue string) workerList {
 	if err != nil {
 		return workerList{Problem: problemOf(err)}
 	}
-	return newWorkerList(res, r.value("worker"), r.now)
+	return newWorkerList(res, r.value("worker"))
 }
 
-func newWorkerList(res *v1.ListWorkersResponse, nameContains string, now time.Time) workerList {
-	list := workerList{inContact: map[string]int{}}
+func newWorkerList(res *v1.ListWorkersResponse, nameContains string) workerList {
+	list := workerList{all: res, inContact: map[string]int{}}
 	switch {
 	case len(res.UnreachableNodes) > 0:
 		list.Note = "The workers of " + strings.Join(res.UnreachableNodes, ", ") + " are missing, because there was no response."
 	case res.Incomplete:
 		list.Note = "Some workers are missing, because a node did not respond or has more than it can list."
-	default:
-		list.IsComplete = true
 	}
 	for _, w := range res.Workers {
-		row := workerRow{ConnectedWorker: w, State: badge{Label: "No recent contact", Tone: "warn"}}
-		if w.WaitingClaims > 0 || now.Sub(w.LastContactTime.AsTime()) <= workerContactTimeout {
-			row.State = badge{Label: "In contact", Tone: "good"}
+		row := workerRow{ConnectedWorker: w, State: workerStates[w.State]}
+		if w.State != v1.WorkerState_WORKER_STATE_ABSENT {
 			for _, queue := range w.Queues {
 				list.inContact[queue]++
 			}
-		}
-		if w.WaitingClaims > 0 {
-			row.State.Label = "Waiting for work"
 		}
 		if !strings.Contains(strings.ToLower(w.Name), strings.ToLower(nameContains)) {
 			continue
 		}
 		if list.Total++; list.Total <= maxWorkerRows {
 			shown := min(len(w.Queues), maxWorkerQueues)
-			row.MoreQueues, w.Queues = len(w.Queues)-shown, w.Queues[:shown]
+			row.MoreQueues, row.ShownQueues = len(w.Queues)-shown, w.Queues[:shown]
 			list.Workers = append(list.Workers, row)
 		}
 	}

@@ -240,6 +240,7 @@ func callWorkers(c *checker) {
 	c.ok("POST "+execution+"/complete", `{`+token+`, "succeeded": {"resultJson": {"sent": true}}}`)
 	c.ok("GET "+execution+"?withPayload=true&payloadFormat=PAYLOAD_FORMAT_JSON", "")
 	c.ok("GET /v1/jobs/succeeds/wait?wait=1s", "")
+	c.ok("GET /v1/jobs/succeeds/explain", "")
 
 	c.ok("POST /v1/workers/exchange", `{"items": [{`+token+`, "released": {}}], "claim": {"worker": "w", "queues": ["idle"]}}`)
 

@@ -1,7 +1,8 @@
 // Package roster remembers which workers have recently called a node.
 //
 // Package rpc updates a node's [Table] on every worker call, and package node sends it to the peers that ask for it. The table
-// lives only in memory, and nothing depends on it except the list of workers. Time is an argument, in milliseconds since 1970.
+// lives only in memory, and nothing depends on it except the list of workers and the explanations of jobs. Time is an argument, in
+// milliseconds since 1970.
 package roster
 
 import (

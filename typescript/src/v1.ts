@@ -10,6 +10,7 @@ export * from "./gen/carillon/v1/event_service_pb.js";
 export * from "./gen/carillon/v1/exchange_service_pb.js";
 export * from "./gen/carillon/v1/execution_pb.js";
 export * from "./gen/carillon/v1/execution_service_pb.js";
+export * from "./gen/carillon/v1/explanation_pb.js";
 export * from "./gen/carillon/v1/job_pb.js";
 export * from "./gen/carillon/v1/job_service_pb.js";
 export * from "./gen/carillon/v1/load_pb.js";

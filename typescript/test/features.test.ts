@@ -13,7 +13,7 @@ import {
   type Handler,
   type ServerWarning,
 } from "@carillon-scheduler/client/node";
-import { CreateOutcome, ExecutionState, Outcome, PayloadFormat } from "@carillon-scheduler/client/v1";
+import { CreateOutcome, ExecutionState, Outcome, PayloadFormat, Reason } from "@carillon-scheduler/client/v1";
 import { eventually, startServer } from "./server.js";
 
 const server = await startServer();
@@ -70,7 +70,10 @@ test("unique and debounce keys find the pending job, and deleteJobs removes it",
     outcomes.push((await carillon.jobs.createJob({ job: { ...job, ...key } })).outcome);
   }
   assert.deepEqual(outcomes, [CreateOutcome.CREATED, CreateOutcome.EXISTS, CreateOutcome.CREATED, CreateOutcome.REPLACED]);
-  assert.equal((await carillon.activity.listUpcomingRuns({ queue: "keyed" })).runs.length, 2);
+  const { runs } = await carillon.activity.listUpcomingRuns({ queue: "keyed" });
+  assert.equal(runs.length, 2);
+  const { explanations } = await carillon.activity.explainJob({ id: runs[0]!.jobId });
+  assert.equal(explanations[0]?.reason, Reason.NOT_DUE);
   const request = { filter: { queue: "keyed" }, requestId: "delete-keyed" };
   await eventually(
     async () => (await carillon.backlog.deleteJobs(request)).task?.finished === true,

@@ -20,7 +20,9 @@ func WorkersCommand() *cmd.Command {
 		Examples: `# Show the connected workers.
 			carillon workers list`,
 		Subcommands: []*cmd.Command{{
-			Name: "list", Usage: "List the workers of the last five minutes, with their queues and last contact",
+			Name: "list", Usage: "List the workers of the last five minutes, with their queues and state",
+			Description: "A worker is waiting if it has a free slot and is asking for work, and busy if it runs executions and is not.\n" +
+				"Otherwise it is idle, and absent after a minute without a call.",
 			Examples: `# Check whether any worker serves the mail queue.
 				carillon workers list --queue mail`,
 			Flags:  []flags.Flag{flags.String("queue", "List only workers that claim from this `QUEUE`"), flags.Limit},
@@ -35,11 +37,11 @@ func listWorkers(ctx context.Context, c *cmd.Call) error {
 		return err
 	}
 	workers := output.Items(res.GetWorkers())
-	header := []string{"NAME", "QUEUES", "LAST CONTACT", "CLAIMS WAITING", "NODE"}
+	header := []string{"NAME", "QUEUES", "LAST CONTACT", "CLAIMS WAITING", "NODE", "STATE", "RUNNING"}
 	more, err := output.List(c.Print, "workers", workers, c.Int("limit"), header, func(w *carillonv1.ConnectedWorker) []string {
 		return []string{
 			w.GetName(), cell.OrDash(strings.Join(w.GetQueues(), ",")), cell.Time(w.GetLastContactTime()), fmt.Sprint(w.GetWaitingClaims()),
-			cell.OrDash(w.GetNode()),
+			cell.OrDash(w.GetNode()), cell.EnumOrDash(w.GetState()), fmt.Sprint(w.GetRunning()),
 		}
 	})
 	if err != nil {

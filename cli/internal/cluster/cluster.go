@@ -9,6 +9,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
@@ -75,7 +76,26 @@ func clusterStatus(ctx context.Context, c *cmd.Call) error {
 	if len(res.GetAlarms()) > 0 {
 		blocks = append(blocks, alarmRows(res))
 	}
-	return c.Print.Message(res, blocks...)
+	if err := c.Print.Message(res, blocks...); err != nil {
+		return err
+	}
+	if res.GetBacklog().GetReady() > 0 && !c.Print.JSON {
+		checkQueues(ctx, c)
+	}
+	return nil
+}
+
+// checkQueues warns of the queues that have a backlog and no worker. It gives up quickly, because the status matters most in an outage.
+func checkQueues(ctx context.Context, c *cmd.Call) {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	var stalled []*carillonv1.Queue
+	for q, err := range c.Client.ListQueues(ctx, &carillonv1.ListQueuesRequest{PageSize: 1000, Stale: true}) {
+		if err == nil && statename.IsStalled(q) {
+			stalled = append(stalled, q)
+		}
+	}
+	c.WarnOfUnserved(ctx, stalled...)
 }
 
 func clusterRows(res *carillonv1.GetClusterResponse) [][]string {

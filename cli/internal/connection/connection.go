@@ -47,6 +47,18 @@ func Flags(category string) []flags.Flag {
 	}
 }
 
+// Arguments returns the flags of Flags that were given on the command line, for repeating them in a suggested command. It leaves out
+// --token, which is a secret.
+func Arguments(c *cli.Context) (args []string) {
+	for _, f := range Flags("") {
+		value := c.String(f.Name)
+		if f.Name != "token" && c.IsSet(f.Name) && value != os.Getenv(flags.Variable(f.Name)) {
+			args = append(args, "--"+f.Name+"="+value)
+		}
+	}
+	return args
+}
+
 // Fields maps the names of flags to the text fields that they set.
 func (n *Settings) Fields() map[string]*string {
 	return map[string]*string{

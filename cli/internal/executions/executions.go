@@ -55,7 +55,10 @@ func getExecution(ctx context.Context, c *cmd.Call) error {
 	if err != nil {
 		return err
 	}
-	return Show(c, e)
+	if err := Show(c, e); err != nil {
+		return err
+	}
+	return printBlockersOf(c, c.Print.Out, e)
 }
 
 func listExecutions(ctx context.Context, c *cmd.Call) error {

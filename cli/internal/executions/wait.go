@@ -92,7 +92,7 @@ func Wait(
 		}
 		err = fmt.Errorf("%s %w: %s", name, exit.ErrUnsuccessful, state)
 	}
-	return errors.Join(err, showAwaited(c, e))
+	return errors.Join(err, showAwaited(c, e), printBlockersOf(c, c.Print.Err, e))
 }
 
 // showAwaited prints an execution at the end of a wait. e is nil if the job is paused and has none.

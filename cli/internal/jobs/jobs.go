@@ -8,6 +8,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
+	"github.com/carillon-scheduler/carillon/cli/internal/executions"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/jobfiles"
 	"github.com/carillon-scheduler/carillon/cli/internal/pauses"
@@ -31,6 +32,7 @@ func Command() *cmd.Command {
 					carillon jobs get report -o json`,
 				Action: cmd.Read(getJob),
 			},
+			explainCommand(),
 			listJobsCommand(),
 			updateCommand(),
 			putCommand(),
@@ -79,7 +81,10 @@ func Command() *cmd.Command {
 
 func getJob(ctx context.Context, c *cmd.Call) error {
 	job, err := c.Client.GetJob(ctx, &carillonv1.GetJobRequest{Id: c.Args().First(), Tenant: c.Tenant, Stale: c.Stale, MaxStaleness: c.MaxStaleness})
-	return showJob(c, job, err)
+	if err := showJob(c, job, err); err != nil {
+		return err
+	}
+	return executions.PrintBlockers(c, c.Print.Out, &carillonv1.ExplainJobRequest{Id: job.GetId(), Tenant: c.Tenant})
 }
 
 func pauseJob(ctx context.Context, c *cmd.Call) error {

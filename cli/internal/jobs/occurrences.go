@@ -3,10 +3,12 @@ package jobs
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
+	"github.com/carillon-scheduler/carillon/cli/internal/executions"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/internal/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -64,6 +66,14 @@ func jobOccurrences(ctx context.Context, c *cmd.Call) error {
 	}
 	if err := printCoverage(c, all, more); err != nil {
 		return err
+	}
+	isReady := func(o *carillonv1.Occurrence) bool {
+		return o.GetState() == carillonv1.ExecutionState_EXECUTION_STATE_READY
+	}
+	if slices.ContainsFunc(all.GetOccurrences(), isReady) {
+		if err := executions.PrintBlockers(c, c.Print.Err, &carillonv1.ExplainJobRequest{Id: req.Id, Tenant: c.Tenant}); err != nil {
+			return err
+		}
 	}
 	return c.PrintTruncated(more)
 }

@@ -3,12 +3,13 @@ package output
 import (
 	"fmt"
 	"io"
-	"regexp"
 	"strconv"
 	"strings"
 	"unicode"
 	"unicode/utf16"
 	"unicode/utf8"
+
+	"github.com/carillon-scheduler/carillon/internal/shellword"
 )
 
 // Escape replaces everything that a terminal would not show as itself with a Go escape sequence: control characters, line breaks,
@@ -82,30 +83,24 @@ func (j JSONWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// plainWord matches what no shell treats specially.
-var plainWord = regexp.MustCompile(`^[\w@%+:,./-][\w@%+:,./=~-]*$`)
-
 // ShellWords joins words into a command line that a shell splits into the same words. A word with control characters needs the
 // $'...' quoting of POSIX.1-2024, bash and zsh.
 func ShellWords(words ...string) string {
 	quoted := make([]string, len(words))
 	for i, word := range words {
-		switch {
-		case plainWord.MatchString(word):
-			quoted[i] = word
-		case Escape(word) == word:
-			quoted[i] = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
-		default:
-			var b strings.Builder
-			for _, c := range []byte(word) {
-				if c < ' ' || c > '~' || c == '\\' || c == '\'' {
-					fmt.Fprintf(&b, `\%03o`, c)
-				} else {
-					b.WriteByte(c)
-				}
-			}
-			quoted[i] = "$'" + b.String() + "'"
+		if Escape(word) == word {
+			quoted[i] = shellword.Quote(word)
+			continue
 		}
+		var b strings.Builder
+		for _, c := range []byte(word) {
+			if c < ' ' || c > '~' || c == '\\' || c == '\'' {
+				fmt.Fprintf(&b, `\%03o`, c)
+			} else {
+				b.WriteByte(c)
+			}
+		}
+		quoted[i] = "$'" + b.String() + "'"
 	}
 	return strings.Join(quoted, " ")
 }

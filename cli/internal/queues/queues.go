@@ -16,6 +16,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/pauses"
 	"github.com/carillon-scheduler/carillon/cli/internal/poll"
 	"github.com/carillon-scheduler/carillon/cli/internal/settings"
+	"github.com/carillon-scheduler/carillon/internal/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -118,6 +119,7 @@ func getQueue(ctx context.Context, c *cmd.Call) error {
 	if err := showQueue(c, q, nil); err != nil {
 		return err
 	}
+	c.WarnOfUnserved(ctx, q)
 	var notes countNotes
 	notes.see(q.GetBacklog())
 	return printCountNotes(ctx, c, notes)
@@ -132,6 +134,7 @@ func listQueues(ctx context.Context, c *cmd.Call) error {
 		"RUNNING", "RETRYING", "DEAD",
 	}
 	var notes countNotes
+	var stalled []*carillonv1.Queue
 	more, err := output.List(c.Print, "queues", queues, c.Int("limit"), header, func(q *carillonv1.Queue) []string {
 		version := "-" // no settings
 		if q.GetVersion() > 0 {
@@ -142,7 +145,9 @@ func listQueues(ctx context.Context, c *cmd.Call) error {
 		if b == nil { // the caller may not read all tenants
 			ready, oldest, claims = cell.Hidden, cell.Hidden, cell.Hidden
 		}
-		notes.see(b)
+		if notes.see(b); statename.IsStalled(q) {
+			stalled = append(stalled, q)
+		}
 		running, retrying, dead := stateTexts(b)
 		return []string{
 			q.GetName(), ready, oldest, claims,
@@ -153,6 +158,7 @@ func listQueues(ctx context.Context, c *cmd.Call) error {
 	if err != nil {
 		return err
 	}
+	c.WarnOfUnserved(ctx, stalled...)
 	return errors.Join(printCountNotes(ctx, c, notes), c.PrintTruncated(more))
 }
 

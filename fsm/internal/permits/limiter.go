@@ -231,7 +231,7 @@ func (lim *Limiter) Take(c *storagev1.PermitItem) result.Item {
 		taken.Concurrency = max(p.Concurrency, uint32(lim.running().queues[n.name]))
 	}
 	if l.Rate != nil {
-		taken.NextMs = lim.nextStart(l, p)
+		taken.NextMs = nextStart(l, p, lim.Tx.Stamp)
 	}
 	return result.Item{Taken: taken}
 }
@@ -244,20 +244,10 @@ func (lim *Limiter) carryBucket(l *storagev1.Limits, old, next *storagev1.Permit
 	case old.GetParts() > 0:
 		return paceOfPermits(l, old).after(old.Bucket, lim.Tx.Stamp, 0)
 	case next.Parts > 0:
-		return paceOfPermits(l, next).from(lim.Tx.Stamp, max(firstMS, lim.nextStart(l, old)))
+		return paceOfPermits(l, next).from(lim.Tx.Stamp, max(firstMS, nextStart(l, old, lim.Tx.Stamp)))
 	default:
 		return old.GetBucket()
 	}
-}
-
-// nextStart returns when the shard's current or former share of the rate allows the
-// next start.
-func (lim *Limiter) nextStart(l *storagev1.Limits, p *storagev1.Permits) int64 {
-	if p.GetBucket() == nil {
-		return 0
-	}
-	at, _ := PaceOf(l.Rate, max(p.Parts, 1), RateParts(l.Rate)).NextMS(p.Bucket, lim.Tx.Stamp, 1)
-	return at
 }
 
 type limitName struct {

@@ -171,13 +171,21 @@ func (s *Stops) Of(j *storagev1.Job) (by []string) {
 		by = append(by, (&settings.Pause{Scope: keys.ScopeQueue, Name: queue}).String())
 	}
 	by = append(by, s.ofAll...)
-	for _, rule := range s.rules {
-		if settings.RuleMatches(rule, s.tenant, j.Labels) {
-			stop := settings.PauseOfRule(rule)
-			by = append(by, stop.String())
-		}
+	for _, rule := range s.Rules(j) {
+		stop := settings.PauseOfRule(rule)
+		by = append(by, stop.String())
 	}
 	return by
+}
+
+// Rules returns the pause rules that stop a job.
+func (s *Stops) Rules(j *storagev1.Job) (matching []*storagev1.PauseRule) {
+	for _, rule := range s.rules {
+		if settings.RuleMatches(rule, s.tenant, j.Labels) {
+			matching = append(matching, rule)
+		}
+	}
+	return matching
 }
 
 func PausedExecution(r rows.Reader, e *storagev1.Execution) bool {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shellword"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -115,28 +116,12 @@ func (e *examination) misplacedJobs() (losses []*carillonv1.DataLoss) {
 func describeLoss(shard uint32, loss *storagev1.Loss) *carillonv1.DataLoss {
 	row := hex.EncodeToString(loss.Row.GetKey())
 	names := strings.NewReplacer(
-		"TENANT", quote(loss.Tenant), "JOB", argument(loss.JobId), "EXECUTION", argument(loss.ExecutionId), "SHARD", fmt.Sprint(shard), "ROW", row)
+		"TENANT", shellword.Quote(loss.Tenant), "JOB", shellword.Argument(loss.JobId), "EXECUTION", shellword.Argument(loss.ExecutionId),
+		"SHARD", fmt.Sprint(shard), "ROW", row)
 	return &carillonv1.DataLoss{
 		Tenant: loss.Tenant, JobId: loss.JobId, ExecutionId: loss.ExecutionId, Row: row, Problem: loss.Problem,
 		Advice: names.Replace(remedies[loss.Remedy]), Discardable: loss.Remedy == storagev1.Remedy_REMEDY_DISCARD_ROW,
 	}
-}
-
-// quote makes a word safe to paste into a shell.
-func quote(word string) string {
-	const plain = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_@%+:,./-~"
-	if word != "" && word[0] != '~' && strings.Trim(word, plain) == "" {
-		return word
-	}
-	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
-}
-
-// argument is quote for the last word of a command, which must not look like a flag.
-func argument(word string) string {
-	if strings.HasPrefix(word, "-") {
-		return "-- " + quote(word)
-	}
-	return quote(word)
 }
 
 func (b *rebuild) step() *carillonv1.RepairStep {

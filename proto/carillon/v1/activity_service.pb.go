@@ -24,6 +24,67 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// WorkerState is what a worker is doing.
+type WorkerState int32
+
+const (
+	// The server is too old to say.
+	WorkerState_WORKER_STATE_UNSPECIFIED WorkerState = 0
+	// It has a free slot, and a claim that is waiting for work.
+	WorkerState_WORKER_STATE_WAITING WorkerState = 1
+	// It holds leases and is not asking for more work.
+	WorkerState_WORKER_STATE_BUSY WorkerState = 2
+	// It has neither leases nor a waiting claim, but has called in the last minute. It may be polling, or may have just stopped.
+	WorkerState_WORKER_STATE_IDLE WorkerState = 3
+	// It has no leases and has not called for a minute.
+	WorkerState_WORKER_STATE_ABSENT WorkerState = 4
+)
+
+// Enum value maps for WorkerState.
+var (
+	WorkerState_name = map[int32]string{
+		0: "WORKER_STATE_UNSPECIFIED",
+		1: "WORKER_STATE_WAITING",
+		2: "WORKER_STATE_BUSY",
+		3: "WORKER_STATE_IDLE",
+		4: "WORKER_STATE_ABSENT",
+	}
+	WorkerState_value = map[string]int32{
+		"WORKER_STATE_UNSPECIFIED": 0,
+		"WORKER_STATE_WAITING":     1,
+		"WORKER_STATE_BUSY":        2,
+		"WORKER_STATE_IDLE":        3,
+		"WORKER_STATE_ABSENT":      4,
+	}
+)
+
+func (x WorkerState) Enum() *WorkerState {
+	p := new(WorkerState)
+	*p = x
+	return p
+}
+
+func (x WorkerState) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (WorkerState) Descriptor() protoreflect.EnumDescriptor {
+	return file_carillon_v1_activity_service_proto_enumTypes[0].Descriptor()
+}
+
+func (WorkerState) Type() protoreflect.EnumType {
+	return &file_carillon_v1_activity_service_proto_enumTypes[0]
+}
+
+func (x WorkerState) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use WorkerState.Descriptor instead.
+func (WorkerState) EnumDescriptor() ([]byte, []int) {
+	return file_carillon_v1_activity_service_proto_rawDescGZIP(), []int{0}
+}
+
 // WaitJobRequest names a one-shot job.
 type WaitJobRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -152,6 +213,135 @@ func (x *WaitJobResponse) GetExecution() *Execution {
 	return nil
 }
 
+// ExplainJobRequest names a job.
+type ExplainJobRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The job's id.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// The tenant. Default: "default".
+	Tenant string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	// Explain only this execution of the job. Default: the job's schedule, its pending executions and its latest outcome.
+	ExecutionId   string `protobuf:"bytes,3,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExplainJobRequest) Reset() {
+	*x = ExplainJobRequest{}
+	mi := &file_carillon_v1_activity_service_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExplainJobRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExplainJobRequest) ProtoMessage() {}
+
+func (x *ExplainJobRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_activity_service_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExplainJobRequest.ProtoReflect.Descriptor instead.
+func (*ExplainJobRequest) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_activity_service_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ExplainJobRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *ExplainJobRequest) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *ExplainJobRequest) GetExecutionId() string {
+	if x != nil {
+		return x.ExecutionId
+	}
+	return ""
+}
+
+// ExplainJobResponse has the reasons for a job's current state.
+type ExplainJobResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// At least one explanation, the most important first. Of several pending executions with the same state and queue, only the first
+	// in line is explained.
+	Explanations []*Explanation `protobuf:"bytes,1,rep,name=explanations,proto3" json:"explanations,omitempty"`
+	// The job's queue, or the execution's if the request names one. Empty with REASON_NO_LEADER.
+	Queue string `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
+	// Whether explanations may be missing, because a node or shard did not respond or a search reached its limit.
+	Incomplete    bool `protobuf:"varint,3,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExplainJobResponse) Reset() {
+	*x = ExplainJobResponse{}
+	mi := &file_carillon_v1_activity_service_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExplainJobResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExplainJobResponse) ProtoMessage() {}
+
+func (x *ExplainJobResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_activity_service_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExplainJobResponse.ProtoReflect.Descriptor instead.
+func (*ExplainJobResponse) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_activity_service_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ExplainJobResponse) GetExplanations() []*Explanation {
+	if x != nil {
+		return x.Explanations
+	}
+	return nil
+}
+
+func (x *ExplainJobResponse) GetQueue() string {
+	if x != nil {
+		return x.Queue
+	}
+	return ""
+}
+
+func (x *ExplainJobResponse) GetIncomplete() bool {
+	if x != nil {
+		return x.Incomplete
+	}
+	return false
+}
+
 // ListWorkersRequest filters the workers.
 type ListWorkersRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -163,7 +353,7 @@ type ListWorkersRequest struct {
 
 func (x *ListWorkersRequest) Reset() {
 	*x = ListWorkersRequest{}
-	mi := &file_carillon_v1_activity_service_proto_msgTypes[2]
+	mi := &file_carillon_v1_activity_service_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -175,7 +365,7 @@ func (x *ListWorkersRequest) String() string {
 func (*ListWorkersRequest) ProtoMessage() {}
 
 func (x *ListWorkersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_activity_service_proto_msgTypes[2]
+	mi := &file_carillon_v1_activity_service_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -188,7 +378,7 @@ func (x *ListWorkersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWorkersRequest.ProtoReflect.Descriptor instead.
 func (*ListWorkersRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_activity_service_proto_rawDescGZIP(), []int{2}
+	return file_carillon_v1_activity_service_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ListWorkersRequest) GetQueue() string {
@@ -205,7 +395,7 @@ type ListWorkersResponse struct {
 	Workers []*ConnectedWorker `protobuf:"bytes,1,rep,name=workers,proto3" json:"workers,omitempty"`
 	// The nodes that did not respond. Workers that call only these nodes are missing.
 	UnreachableNodes []string `protobuf:"bytes,2,rep,name=unreachable_nodes,json=unreachableNodes,proto3" json:"unreachable_nodes,omitempty"`
-	// Whether workers are missing because a node knows more than it can list.
+	// Whether workers or leases are missing, because there are more than can be listed or a shard could not be read.
 	Incomplete    bool `protobuf:"varint,3,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -213,7 +403,7 @@ type ListWorkersResponse struct {
 
 func (x *ListWorkersResponse) Reset() {
 	*x = ListWorkersResponse{}
-	mi := &file_carillon_v1_activity_service_proto_msgTypes[3]
+	mi := &file_carillon_v1_activity_service_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -225,7 +415,7 @@ func (x *ListWorkersResponse) String() string {
 func (*ListWorkersResponse) ProtoMessage() {}
 
 func (x *ListWorkersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_activity_service_proto_msgTypes[3]
+	mi := &file_carillon_v1_activity_service_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -238,7 +428,7 @@ func (x *ListWorkersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWorkersResponse.ProtoReflect.Descriptor instead.
 func (*ListWorkersResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_activity_service_proto_rawDescGZIP(), []int{3}
+	return file_carillon_v1_activity_service_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ListWorkersResponse) GetWorkers() []*ConnectedWorker {
@@ -262,7 +452,7 @@ func (x *ListWorkersResponse) GetIncomplete() bool {
 	return false
 }
 
-// ConnectedWorker is a worker that has recently contacted the cluster.
+// ConnectedWorker is a worker that has recently contacted the cluster, or that holds a lease.
 type ConnectedWorker struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The name that it gives in its calls.
@@ -275,13 +465,17 @@ type ConnectedWorker struct {
 	Node string `protobuf:"bytes,4,opt,name=node,proto3" json:"node,omitempty"`
 	// The number of its claims that are waiting for work.
 	WaitingClaims uint32 `protobuf:"varint,5,opt,name=waiting_claims,json=waitingClaims,proto3" json:"waiting_claims,omitempty"`
+	// What it is doing.
+	State WorkerState `protobuf:"varint,6,opt,name=state,proto3,enum=carillon.v1.WorkerState" json:"state,omitempty"`
+	// The number of its leases, in the tenants and queues that the caller may read.
+	Running       uint32 `protobuf:"varint,7,opt,name=running,proto3" json:"running,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ConnectedWorker) Reset() {
 	*x = ConnectedWorker{}
-	mi := &file_carillon_v1_activity_service_proto_msgTypes[4]
+	mi := &file_carillon_v1_activity_service_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -293,7 +487,7 @@ func (x *ConnectedWorker) String() string {
 func (*ConnectedWorker) ProtoMessage() {}
 
 func (x *ConnectedWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_activity_service_proto_msgTypes[4]
+	mi := &file_carillon_v1_activity_service_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -306,7 +500,7 @@ func (x *ConnectedWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConnectedWorker.ProtoReflect.Descriptor instead.
 func (*ConnectedWorker) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_activity_service_proto_rawDescGZIP(), []int{4}
+	return file_carillon_v1_activity_service_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ConnectedWorker) GetName() string {
@@ -344,6 +538,20 @@ func (x *ConnectedWorker) GetWaitingClaims() uint32 {
 	return 0
 }
 
+func (x *ConnectedWorker) GetState() WorkerState {
+	if x != nil {
+		return x.State
+	}
+	return WorkerState_WORKER_STATE_UNSPECIFIED
+}
+
+func (x *ConnectedWorker) GetRunning() uint32 {
+	if x != nil {
+		return x.Running
+	}
+	return 0
+}
+
 // ListUpcomingRunsRequest filters the upcoming runs of one tenant.
 type ListUpcomingRunsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -363,7 +571,7 @@ type ListUpcomingRunsRequest struct {
 
 func (x *ListUpcomingRunsRequest) Reset() {
 	*x = ListUpcomingRunsRequest{}
-	mi := &file_carillon_v1_activity_service_proto_msgTypes[5]
+	mi := &file_carillon_v1_activity_service_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -375,7 +583,7 @@ func (x *ListUpcomingRunsRequest) String() string {
 func (*ListUpcomingRunsRequest) ProtoMessage() {}
 
 func (x *ListUpcomingRunsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_activity_service_proto_msgTypes[5]
+	mi := &file_carillon_v1_activity_service_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -388,7 +596,7 @@ func (x *ListUpcomingRunsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUpcomingRunsRequest.ProtoReflect.Descriptor instead.
 func (*ListUpcomingRunsRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_activity_service_proto_rawDescGZIP(), []int{5}
+	return file_carillon_v1_activity_service_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ListUpcomingRunsRequest) GetTenant() string {
@@ -439,7 +647,7 @@ type ListUpcomingRunsResponse struct {
 
 func (x *ListUpcomingRunsResponse) Reset() {
 	*x = ListUpcomingRunsResponse{}
-	mi := &file_carillon_v1_activity_service_proto_msgTypes[6]
+	mi := &file_carillon_v1_activity_service_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -451,7 +659,7 @@ func (x *ListUpcomingRunsResponse) String() string {
 func (*ListUpcomingRunsResponse) ProtoMessage() {}
 
 func (x *ListUpcomingRunsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_activity_service_proto_msgTypes[6]
+	mi := &file_carillon_v1_activity_service_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -464,7 +672,7 @@ func (x *ListUpcomingRunsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUpcomingRunsResponse.ProtoReflect.Descriptor instead.
 func (*ListUpcomingRunsResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_activity_service_proto_rawDescGZIP(), []int{6}
+	return file_carillon_v1_activity_service_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ListUpcomingRunsResponse) GetRuns() []*UpcomingRun {
@@ -504,7 +712,7 @@ type UpcomingRun struct {
 
 func (x *UpcomingRun) Reset() {
 	*x = UpcomingRun{}
-	mi := &file_carillon_v1_activity_service_proto_msgTypes[7]
+	mi := &file_carillon_v1_activity_service_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -516,7 +724,7 @@ func (x *UpcomingRun) String() string {
 func (*UpcomingRun) ProtoMessage() {}
 
 func (x *UpcomingRun) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_activity_service_proto_msgTypes[7]
+	mi := &file_carillon_v1_activity_service_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -529,7 +737,7 @@ func (x *UpcomingRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpcomingRun.ProtoReflect.Descriptor instead.
 func (*UpcomingRun) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_activity_service_proto_rawDescGZIP(), []int{7}
+	return file_carillon_v1_activity_service_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *UpcomingRun) GetTime() *timestamppb.Timestamp {
@@ -602,7 +810,7 @@ type ListFailuresRequest struct {
 
 func (x *ListFailuresRequest) Reset() {
 	*x = ListFailuresRequest{}
-	mi := &file_carillon_v1_activity_service_proto_msgTypes[8]
+	mi := &file_carillon_v1_activity_service_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -614,7 +822,7 @@ func (x *ListFailuresRequest) String() string {
 func (*ListFailuresRequest) ProtoMessage() {}
 
 func (x *ListFailuresRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_activity_service_proto_msgTypes[8]
+	mi := &file_carillon_v1_activity_service_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -627,7 +835,7 @@ func (x *ListFailuresRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFailuresRequest.ProtoReflect.Descriptor instead.
 func (*ListFailuresRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_activity_service_proto_rawDescGZIP(), []int{8}
+	return file_carillon_v1_activity_service_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ListFailuresRequest) GetTenant() string {
@@ -688,7 +896,7 @@ type ListFailuresResponse struct {
 
 func (x *ListFailuresResponse) Reset() {
 	*x = ListFailuresResponse{}
-	mi := &file_carillon_v1_activity_service_proto_msgTypes[9]
+	mi := &file_carillon_v1_activity_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -700,7 +908,7 @@ func (x *ListFailuresResponse) String() string {
 func (*ListFailuresResponse) ProtoMessage() {}
 
 func (x *ListFailuresResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_activity_service_proto_msgTypes[9]
+	mi := &file_carillon_v1_activity_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -713,7 +921,7 @@ func (x *ListFailuresResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFailuresResponse.ProtoReflect.Descriptor instead.
 func (*ListFailuresResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_activity_service_proto_rawDescGZIP(), []int{9}
+	return file_carillon_v1_activity_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListFailuresResponse) GetFailures() []*Failure {
@@ -768,7 +976,7 @@ type Failure struct {
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_carillon_v1_activity_service_proto_msgTypes[10]
+	mi := &file_carillon_v1_activity_service_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -780,7 +988,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_activity_service_proto_msgTypes[10]
+	mi := &file_carillon_v1_activity_service_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -793,7 +1001,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_activity_service_proto_rawDescGZIP(), []int{10}
+	return file_carillon_v1_activity_service_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Failure) GetTime() *timestamppb.Timestamp {
@@ -877,7 +1085,7 @@ var File_carillon_v1_activity_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_activity_service_proto_rawDesc = "" +
 	"\n" +
-	"\"carillon/v1/activity_service.proto\x12\vcarillon.v1\x1a\x1bcarillon/v1/execution.proto\x1a\x16carillon/v1/load.proto\x1a\x19carillon/v1/options.proto\x1a\x1ccarillon/v1/throughput.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xaa\x01\n" +
+	"\"carillon/v1/activity_service.proto\x12\vcarillon.v1\x1a\x1bcarillon/v1/execution.proto\x1a\x1dcarillon/v1/explanation.proto\x1a\x16carillon/v1/load.proto\x1a\x19carillon/v1/options.proto\x1a\x1ccarillon/v1/throughput.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xaa\x01\n" +
 	"\x0eWaitJobRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12-\n" +
@@ -885,7 +1093,17 @@ const file_carillon_v1_activity_service_proto_rawDesc = "" +
 	"\x0epayload_format\x18\x04 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\"c\n" +
 	"\x0fWaitJobResponse\x12\x1a\n" +
 	"\bfinished\x18\x01 \x01(\bR\bfinished\x124\n" +
-	"\texecution\x18\x02 \x01(\v2\x16.carillon.v1.ExecutionR\texecution\"*\n" +
+	"\texecution\x18\x02 \x01(\v2\x16.carillon.v1.ExecutionR\texecution\"^\n" +
+	"\x11ExplainJobRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
+	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12!\n" +
+	"\fexecution_id\x18\x03 \x01(\tR\vexecutionId\"\x88\x01\n" +
+	"\x12ExplainJobResponse\x12<\n" +
+	"\fexplanations\x18\x01 \x03(\v2\x18.carillon.v1.ExplanationR\fexplanations\x12\x14\n" +
+	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x1e\n" +
+	"\n" +
+	"incomplete\x18\x03 \x01(\bR\n" +
+	"incomplete\"*\n" +
 	"\x12ListWorkersRequest\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\"\x9a\x01\n" +
 	"\x13ListWorkersResponse\x126\n" +
@@ -893,13 +1111,15 @@ const file_carillon_v1_activity_service_proto_rawDesc = "" +
 	"\x11unreachable_nodes\x18\x02 \x03(\tR\x10unreachableNodes\x12\x1e\n" +
 	"\n" +
 	"incomplete\x18\x03 \x01(\bR\n" +
-	"incomplete\"\xc0\x01\n" +
+	"incomplete\"\x8a\x02\n" +
 	"\x0fConnectedWorker\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06queues\x18\x02 \x03(\tR\x06queues\x12F\n" +
 	"\x11last_contact_time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x0flastContactTime\x12\x12\n" +
 	"\x04node\x18\x04 \x01(\tR\x04node\x12%\n" +
-	"\x0ewaiting_claims\x18\x05 \x01(\rR\rwaitingClaims\"\xb5\x01\n" +
+	"\x0ewaiting_claims\x18\x05 \x01(\rR\rwaitingClaims\x12.\n" +
+	"\x05state\x18\x06 \x01(\x0e2\x18.carillon.v1.WorkerStateR\x05state\x12\x18\n" +
+	"\arunning\x18\a \x01(\rR\arunning\"\xb5\x01\n" +
 	"\x17ListUpcomingRunsRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x120\n" +
@@ -943,9 +1163,17 @@ const file_carillon_v1_activity_service_proto_rawDesc = "" +
 	"\x06worker\x18\t \x01(\tR\x06worker\x121\n" +
 	"\x05state\x18\n" +
 	" \x01(\x0e2\x1b.carillon.v1.ExecutionStateR\x05state\x12\x1a\n" +
-	"\bredacted\x18\v \x01(\bR\bredacted2\xe0\x06\n" +
+	"\bredacted\x18\v \x01(\bR\bredacted*\x8c\x01\n" +
+	"\vWorkerState\x12\x1c\n" +
+	"\x18WORKER_STATE_UNSPECIFIED\x10\x00\x12\x18\n" +
+	"\x14WORKER_STATE_WAITING\x10\x01\x12\x15\n" +
+	"\x11WORKER_STATE_BUSY\x10\x02\x12\x15\n" +
+	"\x11WORKER_STATE_IDLE\x10\x03\x12\x17\n" +
+	"\x13WORKER_STATE_ABSENT\x10\x042\xed\a\n" +
 	"\x0fActivityService\x12j\n" +
-	"\aWaitJob\x12\x1b.carillon.v1.WaitJobRequest\x1a\x1c.carillon.v1.WaitJobResponse\"$ڙ*\x06\b\x02\x10\tP\x01\x82\xd3\xe4\x93\x02\x14\x12\x12/v1/jobs/{id}/wait\x12\x81\x01\n" +
+	"\aWaitJob\x12\x1b.carillon.v1.WaitJobRequest\x1a\x1c.carillon.v1.WaitJobResponse\"$ڙ*\x06\b\x02\x10\tP\x01\x82\xd3\xe4\x93\x02\x14\x12\x12/v1/jobs/{id}/wait\x12\x8a\x01\n" +
+	"\n" +
+	"ExplainJob\x12\x1e.carillon.v1.ExplainJobRequest\x1a\x1f.carillon.v1.ExplainJobResponse\";ڙ*\x1a\b\x02\x10\x03\x1a\x06tenant*\bjob/{id}@\x01P\x01\x82\xd3\xe4\x93\x02\x17\x12\x15/v1/jobs/{id}/explain\x12\x81\x01\n" +
 	"\vListWorkers\x12\x1f.carillon.v1.ListWorkersRequest\x1a .carillon.v1.ListWorkersResponse\"/ڙ*\x18\b\x02\x10\x02\"\x05queue*\aworkers@\x01P\x01\x82\xd3\xe4\x93\x02\r\x12\v/v1/workers\x12\x94\x01\n" +
 	"\x10ListUpcomingRuns\x12$.carillon.v1.ListUpcomingRunsRequest\x1a%.carillon.v1.ListUpcomingRunsResponse\"3ڙ*\x1b\b\x02\x10\x03\x1a\x06tenant\"\x05queue*\x04jobsP\x01\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/upcoming\x12\x96\x01\n" +
 	"\x0fGetUpcomingLoad\x12#.carillon.v1.GetUpcomingLoadRequest\x1a$.carillon.v1.GetUpcomingLoadResponse\"8ڙ*\x1b\b\x02\x10\x04\x1a\x06tenant\"\x05queue*\x04jobsP\x01\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/upcoming/load\x12\x8e\x01\n" +
@@ -966,62 +1194,71 @@ func file_carillon_v1_activity_service_proto_rawDescGZIP() []byte {
 	return file_carillon_v1_activity_service_proto_rawDescData
 }
 
-var file_carillon_v1_activity_service_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_carillon_v1_activity_service_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_carillon_v1_activity_service_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_carillon_v1_activity_service_proto_goTypes = []any{
-	(*WaitJobRequest)(nil),           // 0: carillon.v1.WaitJobRequest
-	(*WaitJobResponse)(nil),          // 1: carillon.v1.WaitJobResponse
-	(*ListWorkersRequest)(nil),       // 2: carillon.v1.ListWorkersRequest
-	(*ListWorkersResponse)(nil),      // 3: carillon.v1.ListWorkersResponse
-	(*ConnectedWorker)(nil),          // 4: carillon.v1.ConnectedWorker
-	(*ListUpcomingRunsRequest)(nil),  // 5: carillon.v1.ListUpcomingRunsRequest
-	(*ListUpcomingRunsResponse)(nil), // 6: carillon.v1.ListUpcomingRunsResponse
-	(*UpcomingRun)(nil),              // 7: carillon.v1.UpcomingRun
-	(*ListFailuresRequest)(nil),      // 8: carillon.v1.ListFailuresRequest
-	(*ListFailuresResponse)(nil),     // 9: carillon.v1.ListFailuresResponse
-	(*Failure)(nil),                  // 10: carillon.v1.Failure
-	(*durationpb.Duration)(nil),      // 11: google.protobuf.Duration
-	(PayloadFormat)(0),               // 12: carillon.v1.PayloadFormat
-	(*Execution)(nil),                // 13: carillon.v1.Execution
-	(*timestamppb.Timestamp)(nil),    // 14: google.protobuf.Timestamp
-	(Outcome)(0),                     // 15: carillon.v1.Outcome
-	(ExecutionState)(0),              // 16: carillon.v1.ExecutionState
-	(*GetUpcomingLoadRequest)(nil),   // 17: carillon.v1.GetUpcomingLoadRequest
-	(*GetThroughputRequest)(nil),     // 18: carillon.v1.GetThroughputRequest
-	(*GetUpcomingLoadResponse)(nil),  // 19: carillon.v1.GetUpcomingLoadResponse
-	(*GetThroughputResponse)(nil),    // 20: carillon.v1.GetThroughputResponse
+	(WorkerState)(0),                 // 0: carillon.v1.WorkerState
+	(*WaitJobRequest)(nil),           // 1: carillon.v1.WaitJobRequest
+	(*WaitJobResponse)(nil),          // 2: carillon.v1.WaitJobResponse
+	(*ExplainJobRequest)(nil),        // 3: carillon.v1.ExplainJobRequest
+	(*ExplainJobResponse)(nil),       // 4: carillon.v1.ExplainJobResponse
+	(*ListWorkersRequest)(nil),       // 5: carillon.v1.ListWorkersRequest
+	(*ListWorkersResponse)(nil),      // 6: carillon.v1.ListWorkersResponse
+	(*ConnectedWorker)(nil),          // 7: carillon.v1.ConnectedWorker
+	(*ListUpcomingRunsRequest)(nil),  // 8: carillon.v1.ListUpcomingRunsRequest
+	(*ListUpcomingRunsResponse)(nil), // 9: carillon.v1.ListUpcomingRunsResponse
+	(*UpcomingRun)(nil),              // 10: carillon.v1.UpcomingRun
+	(*ListFailuresRequest)(nil),      // 11: carillon.v1.ListFailuresRequest
+	(*ListFailuresResponse)(nil),     // 12: carillon.v1.ListFailuresResponse
+	(*Failure)(nil),                  // 13: carillon.v1.Failure
+	(*durationpb.Duration)(nil),      // 14: google.protobuf.Duration
+	(PayloadFormat)(0),               // 15: carillon.v1.PayloadFormat
+	(*Execution)(nil),                // 16: carillon.v1.Execution
+	(*Explanation)(nil),              // 17: carillon.v1.Explanation
+	(*timestamppb.Timestamp)(nil),    // 18: google.protobuf.Timestamp
+	(Outcome)(0),                     // 19: carillon.v1.Outcome
+	(ExecutionState)(0),              // 20: carillon.v1.ExecutionState
+	(*GetUpcomingLoadRequest)(nil),   // 21: carillon.v1.GetUpcomingLoadRequest
+	(*GetThroughputRequest)(nil),     // 22: carillon.v1.GetThroughputRequest
+	(*GetUpcomingLoadResponse)(nil),  // 23: carillon.v1.GetUpcomingLoadResponse
+	(*GetThroughputResponse)(nil),    // 24: carillon.v1.GetThroughputResponse
 }
 var file_carillon_v1_activity_service_proto_depIdxs = []int32{
-	11, // 0: carillon.v1.WaitJobRequest.wait:type_name -> google.protobuf.Duration
-	12, // 1: carillon.v1.WaitJobRequest.payload_format:type_name -> carillon.v1.PayloadFormat
-	13, // 2: carillon.v1.WaitJobResponse.execution:type_name -> carillon.v1.Execution
-	4,  // 3: carillon.v1.ListWorkersResponse.workers:type_name -> carillon.v1.ConnectedWorker
-	14, // 4: carillon.v1.ConnectedWorker.last_contact_time:type_name -> google.protobuf.Timestamp
-	14, // 5: carillon.v1.ListUpcomingRunsRequest.until:type_name -> google.protobuf.Timestamp
-	7,  // 6: carillon.v1.ListUpcomingRunsResponse.runs:type_name -> carillon.v1.UpcomingRun
-	14, // 7: carillon.v1.UpcomingRun.time:type_name -> google.protobuf.Timestamp
-	14, // 8: carillon.v1.ListFailuresRequest.since:type_name -> google.protobuf.Timestamp
-	10, // 9: carillon.v1.ListFailuresResponse.failures:type_name -> carillon.v1.Failure
-	14, // 10: carillon.v1.ListFailuresResponse.known_from:type_name -> google.protobuf.Timestamp
-	14, // 11: carillon.v1.Failure.time:type_name -> google.protobuf.Timestamp
-	15, // 12: carillon.v1.Failure.outcome:type_name -> carillon.v1.Outcome
-	16, // 13: carillon.v1.Failure.state:type_name -> carillon.v1.ExecutionState
-	0,  // 14: carillon.v1.ActivityService.WaitJob:input_type -> carillon.v1.WaitJobRequest
-	2,  // 15: carillon.v1.ActivityService.ListWorkers:input_type -> carillon.v1.ListWorkersRequest
-	5,  // 16: carillon.v1.ActivityService.ListUpcomingRuns:input_type -> carillon.v1.ListUpcomingRunsRequest
-	17, // 17: carillon.v1.ActivityService.GetUpcomingLoad:input_type -> carillon.v1.GetUpcomingLoadRequest
-	8,  // 18: carillon.v1.ActivityService.ListFailures:input_type -> carillon.v1.ListFailuresRequest
-	18, // 19: carillon.v1.ActivityService.GetThroughput:input_type -> carillon.v1.GetThroughputRequest
-	1,  // 20: carillon.v1.ActivityService.WaitJob:output_type -> carillon.v1.WaitJobResponse
-	3,  // 21: carillon.v1.ActivityService.ListWorkers:output_type -> carillon.v1.ListWorkersResponse
-	6,  // 22: carillon.v1.ActivityService.ListUpcomingRuns:output_type -> carillon.v1.ListUpcomingRunsResponse
-	19, // 23: carillon.v1.ActivityService.GetUpcomingLoad:output_type -> carillon.v1.GetUpcomingLoadResponse
-	9,  // 24: carillon.v1.ActivityService.ListFailures:output_type -> carillon.v1.ListFailuresResponse
-	20, // 25: carillon.v1.ActivityService.GetThroughput:output_type -> carillon.v1.GetThroughputResponse
-	20, // [20:26] is the sub-list for method output_type
-	14, // [14:20] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	14, // 0: carillon.v1.WaitJobRequest.wait:type_name -> google.protobuf.Duration
+	15, // 1: carillon.v1.WaitJobRequest.payload_format:type_name -> carillon.v1.PayloadFormat
+	16, // 2: carillon.v1.WaitJobResponse.execution:type_name -> carillon.v1.Execution
+	17, // 3: carillon.v1.ExplainJobResponse.explanations:type_name -> carillon.v1.Explanation
+	7,  // 4: carillon.v1.ListWorkersResponse.workers:type_name -> carillon.v1.ConnectedWorker
+	18, // 5: carillon.v1.ConnectedWorker.last_contact_time:type_name -> google.protobuf.Timestamp
+	0,  // 6: carillon.v1.ConnectedWorker.state:type_name -> carillon.v1.WorkerState
+	18, // 7: carillon.v1.ListUpcomingRunsRequest.until:type_name -> google.protobuf.Timestamp
+	10, // 8: carillon.v1.ListUpcomingRunsResponse.runs:type_name -> carillon.v1.UpcomingRun
+	18, // 9: carillon.v1.UpcomingRun.time:type_name -> google.protobuf.Timestamp
+	18, // 10: carillon.v1.ListFailuresRequest.since:type_name -> google.protobuf.Timestamp
+	13, // 11: carillon.v1.ListFailuresResponse.failures:type_name -> carillon.v1.Failure
+	18, // 12: carillon.v1.ListFailuresResponse.known_from:type_name -> google.protobuf.Timestamp
+	18, // 13: carillon.v1.Failure.time:type_name -> google.protobuf.Timestamp
+	19, // 14: carillon.v1.Failure.outcome:type_name -> carillon.v1.Outcome
+	20, // 15: carillon.v1.Failure.state:type_name -> carillon.v1.ExecutionState
+	1,  // 16: carillon.v1.ActivityService.WaitJob:input_type -> carillon.v1.WaitJobRequest
+	3,  // 17: carillon.v1.ActivityService.ExplainJob:input_type -> carillon.v1.ExplainJobRequest
+	5,  // 18: carillon.v1.ActivityService.ListWorkers:input_type -> carillon.v1.ListWorkersRequest
+	8,  // 19: carillon.v1.ActivityService.ListUpcomingRuns:input_type -> carillon.v1.ListUpcomingRunsRequest
+	21, // 20: carillon.v1.ActivityService.GetUpcomingLoad:input_type -> carillon.v1.GetUpcomingLoadRequest
+	11, // 21: carillon.v1.ActivityService.ListFailures:input_type -> carillon.v1.ListFailuresRequest
+	22, // 22: carillon.v1.ActivityService.GetThroughput:input_type -> carillon.v1.GetThroughputRequest
+	2,  // 23: carillon.v1.ActivityService.WaitJob:output_type -> carillon.v1.WaitJobResponse
+	4,  // 24: carillon.v1.ActivityService.ExplainJob:output_type -> carillon.v1.ExplainJobResponse
+	6,  // 25: carillon.v1.ActivityService.ListWorkers:output_type -> carillon.v1.ListWorkersResponse
+	9,  // 26: carillon.v1.ActivityService.ListUpcomingRuns:output_type -> carillon.v1.ListUpcomingRunsResponse
+	23, // 27: carillon.v1.ActivityService.GetUpcomingLoad:output_type -> carillon.v1.GetUpcomingLoadResponse
+	12, // 28: carillon.v1.ActivityService.ListFailures:output_type -> carillon.v1.ListFailuresResponse
+	24, // 29: carillon.v1.ActivityService.GetThroughput:output_type -> carillon.v1.GetThroughputResponse
+	23, // [23:30] is the sub-list for method output_type
+	16, // [16:23] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_activity_service_proto_init() }
@@ -1030,6 +1267,7 @@ func file_carillon_v1_activity_service_proto_init() {
 		return
 	}
 	file_carillon_v1_execution_proto_init()
+	file_carillon_v1_explanation_proto_init()
 	file_carillon_v1_load_proto_init()
 	file_carillon_v1_options_proto_init()
 	file_carillon_v1_throughput_proto_init()
@@ -1038,13 +1276,14 @@ func file_carillon_v1_activity_service_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_v1_activity_service_proto_rawDesc), len(file_carillon_v1_activity_service_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   11,
+			NumEnums:      1,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_carillon_v1_activity_service_proto_goTypes,
 		DependencyIndexes: file_carillon_v1_activity_service_proto_depIdxs,
+		EnumInfos:         file_carillon_v1_activity_service_proto_enumTypes,
 		MessageInfos:      file_carillon_v1_activity_service_proto_msgTypes,
 	}.Build()
 	File_carillon_v1_activity_service_proto = out.File

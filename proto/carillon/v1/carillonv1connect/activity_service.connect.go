@@ -35,6 +35,9 @@ const (
 const (
 	// ActivityServiceWaitJobProcedure is the fully-qualified name of the ActivityService's WaitJob RPC.
 	ActivityServiceWaitJobProcedure = "/carillon.v1.ActivityService/WaitJob"
+	// ActivityServiceExplainJobProcedure is the fully-qualified name of the ActivityService's
+	// ExplainJob RPC.
+	ActivityServiceExplainJobProcedure = "/carillon.v1.ActivityService/ExplainJob"
 	// ActivityServiceListWorkersProcedure is the fully-qualified name of the ActivityService's
 	// ListWorkers RPC.
 	ActivityServiceListWorkersProcedure = "/carillon.v1.ActivityService/ListWorkers"
@@ -60,7 +63,12 @@ type ActivityServiceClient interface {
 	//
 	//	GET /v1/jobs/resize-42/wait?wait=30s&payloadFormat=json
 	WaitJob(context.Context, *connect.Request[v1.WaitJobRequest]) (*connect.Response[v1.WaitJobResponse], error)
-	// ListWorkers returns the workers that have recently contacted any node, ordered by name.
+	// ExplainJob says why a job is waiting or did not run, and which command changes that. It fails with not_found, except for a job
+	// that was deleted in the last 24 h. A shard without a leader is an explanation, not an error. For example, in REST:
+	//
+	//	GET /v1/jobs/report/explain
+	ExplainJob(context.Context, *connect.Request[v1.ExplainJobRequest]) (*connect.Response[v1.ExplainJobResponse], error)
+	// ListWorkers returns the workers that have recently contacted any node or that hold a lease, ordered by name.
 	ListWorkers(context.Context, *connect.Request[v1.ListWorkersRequest]) (*connect.Response[v1.ListWorkersResponse], error)
 	// ListUpcomingRuns returns the next run of each of a tenant's jobs, and its pending retries, in time order.
 	ListUpcomingRuns(context.Context, *connect.Request[v1.ListUpcomingRunsRequest]) (*connect.Response[v1.ListUpcomingRunsResponse], error)
@@ -93,6 +101,12 @@ func NewActivityServiceClient(httpClient connect.HTTPClient, baseURL string, opt
 			httpClient,
 			baseURL+ActivityServiceWaitJobProcedure,
 			connect.WithSchema(activityServiceMethods.ByName("WaitJob")),
+			connect.WithClientOptions(opts...),
+		),
+		explainJob: connect.NewClient[v1.ExplainJobRequest, v1.ExplainJobResponse](
+			httpClient,
+			baseURL+ActivityServiceExplainJobProcedure,
+			connect.WithSchema(activityServiceMethods.ByName("ExplainJob")),
 			connect.WithClientOptions(opts...),
 		),
 		listWorkers: connect.NewClient[v1.ListWorkersRequest, v1.ListWorkersResponse](
@@ -131,6 +145,7 @@ func NewActivityServiceClient(httpClient connect.HTTPClient, baseURL string, opt
 // activityServiceClient implements ActivityServiceClient.
 type activityServiceClient struct {
 	waitJob          *connect.Client[v1.WaitJobRequest, v1.WaitJobResponse]
+	explainJob       *connect.Client[v1.ExplainJobRequest, v1.ExplainJobResponse]
 	listWorkers      *connect.Client[v1.ListWorkersRequest, v1.ListWorkersResponse]
 	listUpcomingRuns *connect.Client[v1.ListUpcomingRunsRequest, v1.ListUpcomingRunsResponse]
 	getUpcomingLoad  *connect.Client[v1.GetUpcomingLoadRequest, v1.GetUpcomingLoadResponse]
@@ -141,6 +156,11 @@ type activityServiceClient struct {
 // WaitJob calls carillon.v1.ActivityService.WaitJob.
 func (c *activityServiceClient) WaitJob(ctx context.Context, req *connect.Request[v1.WaitJobRequest]) (*connect.Response[v1.WaitJobResponse], error) {
 	return c.waitJob.CallUnary(ctx, req)
+}
+
+// ExplainJob calls carillon.v1.ActivityService.ExplainJob.
+func (c *activityServiceClient) ExplainJob(ctx context.Context, req *connect.Request[v1.ExplainJobRequest]) (*connect.Response[v1.ExplainJobResponse], error) {
+	return c.explainJob.CallUnary(ctx, req)
 }
 
 // ListWorkers calls carillon.v1.ActivityService.ListWorkers.
@@ -176,7 +196,12 @@ type ActivityServiceHandler interface {
 	//
 	//	GET /v1/jobs/resize-42/wait?wait=30s&payloadFormat=json
 	WaitJob(context.Context, *connect.Request[v1.WaitJobRequest]) (*connect.Response[v1.WaitJobResponse], error)
-	// ListWorkers returns the workers that have recently contacted any node, ordered by name.
+	// ExplainJob says why a job is waiting or did not run, and which command changes that. It fails with not_found, except for a job
+	// that was deleted in the last 24 h. A shard without a leader is an explanation, not an error. For example, in REST:
+	//
+	//	GET /v1/jobs/report/explain
+	ExplainJob(context.Context, *connect.Request[v1.ExplainJobRequest]) (*connect.Response[v1.ExplainJobResponse], error)
+	// ListWorkers returns the workers that have recently contacted any node or that hold a lease, ordered by name.
 	ListWorkers(context.Context, *connect.Request[v1.ListWorkersRequest]) (*connect.Response[v1.ListWorkersResponse], error)
 	// ListUpcomingRuns returns the next run of each of a tenant's jobs, and its pending retries, in time order.
 	ListUpcomingRuns(context.Context, *connect.Request[v1.ListUpcomingRunsRequest]) (*connect.Response[v1.ListUpcomingRunsResponse], error)
@@ -205,6 +230,12 @@ func NewActivityServiceHandler(svc ActivityServiceHandler, opts ...connect.Handl
 		ActivityServiceWaitJobProcedure,
 		svc.WaitJob,
 		connect.WithSchema(activityServiceMethods.ByName("WaitJob")),
+		connect.WithHandlerOptions(opts...),
+	)
+	activityServiceExplainJobHandler := connect.NewUnaryHandler(
+		ActivityServiceExplainJobProcedure,
+		svc.ExplainJob,
+		connect.WithSchema(activityServiceMethods.ByName("ExplainJob")),
 		connect.WithHandlerOptions(opts...),
 	)
 	activityServiceListWorkersHandler := connect.NewUnaryHandler(
@@ -241,6 +272,8 @@ func NewActivityServiceHandler(svc ActivityServiceHandler, opts ...connect.Handl
 		switch r.URL.Path {
 		case ActivityServiceWaitJobProcedure:
 			activityServiceWaitJobHandler.ServeHTTP(w, r)
+		case ActivityServiceExplainJobProcedure:
+			activityServiceExplainJobHandler.ServeHTTP(w, r)
 		case ActivityServiceListWorkersProcedure:
 			activityServiceListWorkersHandler.ServeHTTP(w, r)
 		case ActivityServiceListUpcomingRunsProcedure:
@@ -262,6 +295,10 @@ type UnimplementedActivityServiceHandler struct{}
 
 func (UnimplementedActivityServiceHandler) WaitJob(context.Context, *connect.Request[v1.WaitJobRequest]) (*connect.Response[v1.WaitJobResponse], error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ActivityService.WaitJob is not implemented"))
+}
+
+func (UnimplementedActivityServiceHandler) ExplainJob(context.Context, *connect.Request[v1.ExplainJobRequest]) (*connect.Response[v1.ExplainJobResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ActivityService.ExplainJob is not implemented"))
 }
 
 func (UnimplementedActivityServiceHandler) ListWorkers(context.Context, *connect.Request[v1.ListWorkersRequest]) (*connect.Response[v1.ListWorkersResponse], error) {

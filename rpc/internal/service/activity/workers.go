@@ -5,11 +5,16 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/carillon-scheduler/carillon/internal/query"
 	"github.com/carillon-scheduler/carillon/internal/roster"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
+	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
 )
+
+// absentAfterMS is how long after its last call a worker without leases still counts as serving its queues.
+const absentAfterMS = 60_000
 
 func (s *Service) ListWorkers(ctx context.Context, req *carillonv1.ListWorkersRequest) (*carillonv1.ListWorkersResponse, error) {
 	var v validate.Violations
@@ -17,27 +22,62 @@ func (s *Service) ListWorkers(ctx context.Context, req *carillonv1.ListWorkersRe
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	res := &carillonv1.ListWorkersResponse{}
+	// The read is stale so that workers can be listed during an outage.
+	res := s.listWorkers(ctx, query.ReadUsage(ctx, s.Shards, true, nil, s.Clock.NowMS()))
+	res.Workers = guard.Keep(res.Workers, func(w *carillonv1.ConnectedWorker) bool {
+		return req.Queue == "" || slices.Contains(w.Queues, req.Queue)
+	})
+	return res, nil
+}
+
+// listWorkers combines the workers that the nodes have seen with those that hold leases. A worker with a long lease may not have
+// called for longer than a node remembers.
+func (s *Service) listWorkers(ctx context.Context, usage query.Usage) *carillonv1.ListWorkersResponse {
+	res := &carillonv1.ListWorkersResponse{Incomplete: usage.Incomplete}
 	workers := map[string]*carillonv1.ConnectedWorker{}
+	named := func(name string) *carillonv1.ConnectedWorker {
+		if workers[name] == nil {
+			workers[name] = &carillonv1.ConnectedWorker{Name: name}
+		}
+		return workers[name]
+	}
 	for _, report := range s.Workers(ctx) {
 		if report.Missing {
 			res.UnreachableNodes = append(res.UnreachableNodes, report.Node)
 		}
 		res.Incomplete = res.Incomplete || report.Incomplete
 		for _, contact := range report.Contacts {
-			if workers[contact.Name] == nil {
-				workers[contact.Name] = &carillonv1.ConnectedWorker{Name: contact.Name}
-			}
-			addContact(workers[contact.Name], report.Node, contact)
+			addContact(named(contact.Name), report.Node, contact)
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(workers)) {
-		if w := workers[name]; req.Queue == "" || slices.Contains(w.Queues, req.Queue) {
-			res.Workers = append(res.Workers, w)
+	hasLeases, caller := map[string]bool{}, guard.CallerOf(ctx)
+	for holder, held := range usage.Leases {
+		w := named(holder.Worker)
+		addContact(w, w.Node, roster.Contact{Queues: []string{holder.Queue}, LastMS: held.RenewedMS})
+		if hasLeases[w.Name] = true; caller.MayRead(holder.Tenant, holder.Queue) {
+			w.Running += held.Count
 		}
+	}
+	nowMS := s.Clock.NowMS()
+	for _, name := range slices.Sorted(maps.Keys(workers)) {
+		w := workers[name]
+		w.State = stateOf(w, hasLeases[name], nowMS)
+		res.Workers = append(res.Workers, w)
 	}
 	slices.Sort(res.UnreachableNodes)
-	return res, nil
+	return res
+}
+
+func stateOf(w *carillonv1.ConnectedWorker, hasLeases bool, nowMS int64) carillonv1.WorkerState {
+	switch {
+	case w.WaitingClaims > 0:
+		return carillonv1.WorkerState_WORKER_STATE_WAITING
+	case hasLeases:
+		return carillonv1.WorkerState_WORKER_STATE_BUSY
+	case nowMS-w.LastContactTime.AsTime().UnixMilli() <= absentAfterMS:
+		return carillonv1.WorkerState_WORKER_STATE_IDLE
+	}
+	return carillonv1.WorkerState_WORKER_STATE_ABSENT
 }
 
 // addContact merges one node's knowledge of a worker into w.

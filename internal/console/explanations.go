@@ -1,0 +1,44 @@
+package console
+
+import (
+	"strings"
+
+	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// explanation is an item of the part "explanations".
+type explanation struct {
+	*v1.Explanation
+	// SubjectAddress is the page of the queue, tenant or pause rule that it concerns, and SubjectName the text of the link.
+	SubjectAddress, SubjectName string
+}
+
+// explain returns what holds back a job or one of its executions, and why the job's latest run failed or was skipped. Pages work
+// without it, so it ignores errors.
+func (r *request) explain(jobID, executionID string) (shown []explanation) {
+	res, _ := call(r, r.api.Activity.ExplainJob, &v1.ExplainJobRequest{Tenant: r.tenant, Id: jobID, ExecutionId: executionID})
+	for _, e := range res.GetExplanations() {
+		if !e.Blocking && !setbacks[e.Reason] {
+			continue
+		}
+		item := explanation{Explanation: e}
+		if kind, name, ok := strings.Cut(e.Subject, ":"); ok {
+			item.SubjectAddress, item.SubjectName = r.subjectAddress(kind, name), "Open the "+kind
+		}
+		shown = append(shown, item)
+	}
+	return shown
+}
+
+// setbacks are the past outcomes that are worth a notice.
+var setbacks = map[v1.Reason]bool{
+	v1.Reason_REASON_DEAD_LETTER: true, v1.Reason_REASON_EXPIRED: true, v1.Reason_REASON_MISSED: true, v1.Reason_REASON_OVERLAP: true,
+}
+
+// subjectAddress returns the page of a queue, a tenant or a pause rule.
+func (r *request) subjectAddress(kind, name string) string {
+	if kind == "rule" {
+		return r.link("pause-rules", "id", name)
+	}
+	return r.link(kind, "name", name)
+}

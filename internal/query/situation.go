@@ -1,0 +1,126 @@
+package query
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// leaderTimeout is how long ReadSituation waits for the leader of a job's shard.
+const leaderTimeout = 3 * time.Second
+
+// ErrNoLeader means that this node cannot reach a leader of a job's shard.
+var ErrNoLeader = errors.New("the shard has no reachable leader")
+
+// Situation is everything in a job's shard that decides whether the job runs.
+type Situation struct {
+	Ref fsm.JobRef
+	// Job is nil if only an execution was asked about, and its job is gone.
+	Job *storagev1.Job
+	// State is the job's effective state.
+	State storagev1.JobState
+	// Queue is that of the job, or of the execution that was asked about. It is empty for a deleted recurring job.
+	Queue string
+	// OfExecution means that CurrentRuns holds only the execution that was asked about.
+	OfExecution bool
+	fsm.CurrentRuns
+
+	// Quarantine and Tenant may be nil, as may the values of Queues, which has an entry for each queue in use.
+	Quarantine *storagev1.Quarantine
+	Tenant     *storagev1.TenantSettings
+	Queues     map[string]*storagev1.QueueSettings
+	// Rules are the pause rules that apply to the job.
+	Rules []*storagev1.PauseRule
+	// Keys has an entry for each pending execution whose fairness key is subject to limits.
+	Keys map[*storagev1.Execution]KeyUsage
+}
+
+// KeyUsage is how much of its limits a fairness key is using in a shard.
+type KeyUsage struct {
+	Running     uint32
+	NextStartMS int64
+}
+
+// ReadSituation reads the situation of a job or, unless executionID is empty, of one of its executions. It fails with ErrNoLeader.
+func ReadSituation(ctx context.Context, s shard.Source, job fsm.JobRef, executionID string, nowMS int64) (*Situation, error) {
+	reading, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	timeout := time.AfterFunc(leaderTimeout, func() { cancel(ErrNoLeader) })
+	defer timeout.Stop()
+	found, err := OfJob(reading, s, job, false, func(r fsm.Reader) (*Situation, error) {
+		timeout.Stop()
+		return situationOf(r, job, executionID, nowMS)
+	})
+	_, isUnavailable := errors.AsType[*shard.Unavailable](err)
+	if isUnavailable && !shard.IsRetired(err) || err != nil && errors.Is(context.Cause(reading), ErrNoLeader) {
+		return nil, ErrNoLeader
+	}
+	return found, err
+}
+
+func situationOf(r fsm.Reader, job fsm.JobRef, executionID string, nowMS int64) (*Situation, error) {
+	view, exists := fsm.GetJob(r, job.Tenant, job.JobID)
+	s := &Situation{Ref: job, Job: view.Job, State: view.State, OfExecution: executionID != ""}
+	switch {
+	case s.OfExecution:
+		e, _, ok := fsm.Find(r, executionID)
+		if !ok {
+			return nil, refuse(fsm.NotFound, "no execution %q", executionID)
+		}
+		s.narrowTo(e)
+	case !exists:
+		return nil, noJob(job)
+	default:
+		s.Queue = cmp.Or(view.Job.Template.GetQueue(), view.Job.Queue)
+		if view.State != storagev1.JobState_JOB_STATE_DELETED {
+			s.CurrentRuns = fsm.ReadCurrentRuns(r, &view, nowMS)
+		}
+	}
+	s.readSettings(r, nowMS)
+	return s, nil
+}
+
+func (s *Situation) narrowTo(e *storagev1.Execution) {
+	s.Queue = e.Template.GetQueue()
+	if s.Job.GetIncarnation() != e.Incarnation || s.State == storagev1.JobState_JOB_STATE_DELETED {
+		s.Job, s.State = nil, storagev1.JobState_JOB_STATE_DELETED
+	}
+	if HasEnded(e) {
+		s.Finished = append(s.Finished, e)
+	} else {
+		s.Pending = append(s.Pending, e)
+	}
+}
+
+func (s *Situation) readSettings(r fsm.Reader, nowMS int64) {
+	s.Quarantine, s.Tenant = fsm.ReadMeta(r).GetQuarantine(), fsm.ReadTenant(r, s.Ref.Tenant)
+	s.Queues, s.Keys = map[string]*storagev1.QueueSettings{s.Queue: fsm.ReadQueue(r, s.Queue)}, map[*storagev1.Execution]KeyUsage{}
+	for _, e := range s.Pending {
+		queue := e.Template.GetQueue()
+		s.Queues[queue] = fsm.ReadQueue(r, queue)
+		if l := fsm.QueueLimits(s.Queues[queue]); l != nil && e.Template.GetFairnessKey() != "" {
+			s.Keys[e] = keyUsageOf(r, e, l, nowMS)
+		}
+	}
+	if s.Job != nil {
+		s.Rules = fsm.NewStops(r, s.Ref.Tenant).Rules(s.Job)
+	}
+}
+
+func keyUsageOf(r fsm.Reader, e *storagev1.Execution, l *storagev1.Limits, nowMS int64) (u KeyUsage) {
+	if l.KeyRate != nil {
+		u.NextStartMS = fsm.NextKeyStartMS(r, e, l.KeyRate, nowMS)
+	}
+	fsm.ScanLeases(r, func(o *storagev1.Execution) bool {
+		if o.Tenant == e.Tenant && o.Template.GetQueue() == e.Template.Queue && o.Template.GetFairnessKey() == e.Template.FairnessKey {
+			u.Running++
+		}
+		return u.Running < l.KeyConcurrency
+	})
+	return u
+}

@@ -1,0 +1,120 @@
+package explain
+
+import (
+	"github.com/carillon-scheduler/carillon/fsm"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// overdueMS is how long after its time work may still be unprocessed in a healthy cluster.
+const overdueMS = 5000
+
+// runName names an execution at the start of a sentence.
+func runName(e *storagev1.Execution) string {
+	switch e.Kind {
+	case storagev1.ExecutionKind_EXECUTION_KIND_TRIGGER:
+		return "The manual run of " + timeText(e.NominalMs)
+	case storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL:
+		return "The backfill run for " + timeText(e.NominalMs)
+	}
+	return "The run for " + timeText(e.NominalMs)
+}
+
+// timerOf returns when a waiting or retrying execution becomes ready.
+func timerOf(e *storagev1.Execution) int64 {
+	if e.State == storagev1.ExecutionState_EXECUTION_STATE_WAITING {
+		return e.NominalMs
+	}
+	return e.ReadyMs
+}
+
+// isDue reports whether e is ready, or will be in a moment.
+func (in *Input) isDue(e *storagev1.Execution) bool {
+	late := in.NowMS - timerOf(e)
+	return e.State == storagev1.ExecutionState_EXECUTION_STATE_READY || !isLeased(e) && late >= -1 && late < overdueMS
+}
+
+func (in *Input) pending(e *storagev1.Execution) (found []finding) {
+	switch atMS := timerOf(e); {
+	case isLeased(e) && in.Quarantine == nil:
+		found = append(found, running(e))
+	case !isLeased(e) && !in.isDue(e) && atMS > in.NowMS:
+		found = append(found, in.notReady(e).until(atMS))
+	case in.Quarantine != nil:
+	case in.isDue(e):
+		found = in.capacity(e)
+	default:
+		found = append(found, overdue(atMS))
+	}
+	for _, f := range found {
+		f.of(e)
+	}
+	return found
+}
+
+func running(e *storagev1.Execution) finding {
+	f := note(v1.Reason_REASON_RUNNING, "%s is running on worker %s, since %s.", runName(e), e.Worker, timeText(e.LeasedMs))
+	if e.CancelRequested {
+		f.Message += " The worker has been asked to stop it."
+	}
+	return f
+}
+
+// notReady explains an execution whose time has not come.
+func (in *Input) notReady(e *storagev1.Execution) finding {
+	if e.State == storagev1.ExecutionState_EXECUTION_STATE_WAITING {
+		return note(v1.Reason_REASON_NOT_DUE, "The job is not due until %s.", timeText(e.NominalMs)).
+			fix("Reschedule it for now", in.jobCommand("update --in 0s"))
+	}
+	f := blocker(v1.Reason_REASON_BACKOFF, "%s is backing off after attempt %d, until %s.", runName(e), e.Attempt, timeText(e.ReadyMs))
+	if n := len(e.Attempts); n > 0 && e.Attempts[n-1].Outcome == storagev1.Outcome_OUTCOME_SNOOZED {
+		f = blocker(v1.Reason_REASON_BACKOFF, "%s was snoozed by its worker until %s.", runName(e), timeText(e.ReadyMs))
+	}
+	return f.fix("Retry it now", command("executions retry", fsm.ExecutionID(e)))
+}
+
+func overdue(dueMS int64) finding {
+	return blocker(v1.Reason_REASON_OVERDUE, "The job has been due since %s, but its shard has not processed it yet. "+
+		"The cluster may be overloaded or catching up, or may not trust its clock.", timeText(dueMS)).
+		fix("Check the cluster's alarms", "carillon cluster status")
+}
+
+func (in *Input) finished(e *storagev1.Execution) finding {
+	var f finding
+	switch e.State {
+	case storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED:
+		return note(v1.Reason_REASON_SUCCEEDED, "%s succeeded at %s.", runName(e), timeText(e.FinishedMs)).of(e)
+	case storagev1.ExecutionState_EXECUTION_STATE_DEAD:
+		f = note(v1.Reason_REASON_DEAD_LETTER, "%s is a dead letter: %s.", runName(e), deadCause(e)).
+			fix("Requeue it", command("dead-letters requeue", fsm.ExecutionID(e)))
+	case storagev1.ExecutionState_EXECUTION_STATE_EXPIRED:
+		f = note(v1.Reason_REASON_EXPIRED, "%s expired at %s, because it had not started by the job's start deadline.", runName(e), timeText(e.FinishedMs))
+	case storagev1.ExecutionState_EXECUTION_STATE_CANCELLED:
+		f = note(v1.Reason_REASON_CANCELLED, "%s was cancelled at %s.", runName(e), timeText(e.FinishedMs))
+	default:
+		why := "skipped_missed"
+		if e.Restored {
+			why = "skipped_restored"
+		}
+		f = note(skips[why].reason, "%s was skipped: %s.", runName(e), skips[why].cause)
+	}
+	switch {
+	case in.Job == nil:
+		f.fix("", "") // nothing can run without the job
+	case f.Command == "":
+		in.runNow(f)
+	}
+	return f.of(e)
+}
+
+func (in *Input) runNow(f finding) finding { return f.fix("Run the job now", in.jobCommand("trigger")) }
+
+func deadCause(e *storagev1.Execution) string {
+	switch fsm.DeadReason(e) {
+	case storagev1.DeadReason_DEAD_REASON_POISONED:
+		return "several workers in a row stopped responding while they ran it"
+	case storagev1.DeadReason_DEAD_REASON_RESTORED:
+		return skips["skipped_restored"].cause
+	}
+	return "it failed after " + count(uint64(e.Attempt), "attempt")
+}

@@ -1,0 +1,169 @@
+// Package explain puts into words why a job is waiting or did not run, and chooses the command that changes that. Package
+// activity reads the facts and calls it. It does no I/O, and takes the time as an argument.
+//
+// A message never quotes a payload or an error, and never counts the work of other tenants. It can therefore go to anyone who may
+// read the job, except where Input.MayRead is consulted.
+package explain
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/query"
+	"github.com/carillon-scheduler/carillon/internal/shellword"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
+)
+
+// Input is what is known about a job.
+type Input struct {
+	*query.Situation
+	NowMS int64
+	// Usage and Workers are needed only if HasDueWork is true.
+	Usage   query.Usage
+	Workers []*v1.ConnectedWorker
+	// MayRead reports whether the caller may read a tenant and queue.
+	MayRead func(tenant, queue string) bool
+}
+
+// HasDueWork reports whether an execution could start if there were a worker and no limits.
+func (in *Input) HasDueWork() bool {
+	return in.Quarantine == nil && slices.ContainsFunc(in.Pending, in.isDue)
+}
+
+// RateLimits returns the limits that Usage must cover.
+func (in *Input) RateLimits() (rates []query.RateLimit) {
+	for name, q := range in.Queues {
+		if fsm.QueueLimits(q).GetRate() != nil {
+			rates = append(rates, queueRate(name))
+		}
+	}
+	if fsm.TenantLimits(in.Tenant) != nil {
+		rates = append(rates, tenantRate(in.Ref.Tenant))
+	}
+	return rates
+}
+
+// NoLeader explains that nothing can be known about the jobs of a shard.
+func NoLeader(shard uint32) *v1.Explanation {
+	return blocker(v1.Reason_REASON_NO_LEADER, "This node cannot reach a leader of the job's shard, %d. "+
+		"A shard starts nothing unless a majority of its replicas are up and connected.", shard).
+		fix("See which nodes are down or cut off", "carillon cluster status").Explanation
+}
+
+// Job returns the explanations of a job, the most important first. There is at least one.
+func Job(in *Input) []*v1.Explanation {
+	in.dropHidden()
+	found := slices.Concat(in.quarantine(), in.pauses())
+	for _, e := range in.Pending {
+		found = append(found, in.pending(e)...)
+	}
+	for _, e := range in.Finished {
+		found = append(found, in.finished(e))
+	}
+	if !in.OfExecution {
+		found = slices.Concat(found, in.queued(), in.skipped(), in.schedule())
+	}
+	if len(found) == 0 {
+		found = append(found, note(v1.Reason_REASON_EXHAUSTED, "The job has no more scheduled times, and no record of its run was found."))
+	}
+	slices.SortStableFunc(found, func(a, b finding) int { return cmp.Compare(a.rank(), b.rank()) })
+	var list []*v1.Explanation
+	for _, f := range found {
+		if !slices.ContainsFunc(list, func(e *v1.Explanation) bool { return e.Message == f.Message }) {
+			list = append(list, f.Explanation)
+		}
+	}
+	return list
+}
+
+// dropHidden removes the executions that are in another queue than the job, if the caller may not read that queue.
+func (in *Input) dropHidden() {
+	isHidden := func(e *storagev1.Execution) bool {
+		queue := e.Template.GetQueue()
+		return queue != in.Queue && !in.MayRead(e.Tenant, queue)
+	}
+	in.Pending, in.Finished = slices.DeleteFunc(in.Pending, isHidden), slices.DeleteFunc(in.Finished, isHidden)
+}
+
+func (in *Input) quarantine() []finding {
+	switch {
+	case in.Quarantine == nil || !in.hasWorkAhead() && !slices.ContainsFunc(in.Pending, isLeased):
+		return nil
+	case in.Quarantine.Mode != storagev1.ReleaseMode_RELEASE_MODE_UNSPECIFIED:
+		return []finding{blocker(v1.Reason_REASON_QUARANTINE, "The cluster was restored from a backup, and its release from quarantine has not finished.").
+			fix("Follow the release", "carillon backup status")}
+	}
+	return []finding{blocker(v1.Reason_REASON_QUARANTINE, "The cluster was restored from a backup, and runs nothing until it is released from quarantine.").
+		fix("Preview the release, and repeat it with --yes instead of --dry-run once the old cluster is stopped", "carillon backup release --dry-run")}
+}
+
+// willFire reports whether the schedule is being explained and has more times.
+func (in *Input) willFire() bool {
+	return !in.OfExecution && (in.State == storagev1.JobState_JOB_STATE_ACTIVE || in.State == storagev1.JobState_JOB_STATE_PAUSED)
+}
+
+// hasWorkAhead reports whether there is anything that a pause could hold back.
+func (in *Input) hasWorkAhead() bool {
+	return in.willFire() || slices.ContainsFunc(in.Pending, func(e *storagev1.Execution) bool { return !isLeased(e) })
+}
+
+func isLeased(e *storagev1.Execution) bool {
+	return e.State == storagev1.ExecutionState_EXECUTION_STATE_LEASED
+}
+
+// jobCommand returns a command about the job. It always names the tenant, because the reader's context may select another.
+func (in *Input) jobCommand(verbAndFlags string) string {
+	return command("jobs "+verbAndFlags+" --tenant "+shellword.Quote(in.Ref.Tenant), in.Ref.JobID)
+}
+
+func command(words, argument string) string {
+	return "carillon " + words + " " + shellword.Argument(argument)
+}
+
+// finding builds an Explanation.
+type finding struct{ *v1.Explanation }
+
+func note(reason v1.Reason, format string, args ...any) finding {
+	return finding{&v1.Explanation{Reason: reason, Message: fmt.Sprintf(format, args...)}}
+}
+
+func blocker(reason v1.Reason, format string, args ...any) finding {
+	f := note(reason, format, args...)
+	f.Blocking = true
+	return f
+}
+
+func (f finding) fix(remedy, command string) finding {
+	f.Remedy, f.Command = remedy, command
+	return f
+}
+
+func (f finding) about(kind, name string) finding {
+	f.Subject = kind + ":" + name
+	return f
+}
+
+func (f finding) of(e *storagev1.Execution) finding {
+	f.ExecutionId = fsm.ExecutionID(e)
+	return f
+}
+
+func (f finding) until(atMS int64) finding {
+	f.Until = convert.OptionalTime(atMS)
+	return f
+}
+
+// rank puts what blocks work first, and otherwise follows the order of the reasons.
+func (f finding) rank() v1.Reason {
+	if f.Blocking {
+		return 0
+	}
+	return f.Reason
+}
+
+func timeText(ms int64) string { return time.UnixMilli(ms).UTC().Format(time.RFC3339) }

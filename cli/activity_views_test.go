@@ -112,3 +112,24 @@ func TestPausingAnUnusedQueuePrintsAWarning(t *testing.T) {
 		t.Errorf("exit %d: %s", code, errs)
 	}
 }
+
+func TestListsAreFilteredAndOrderedNewestFirst(t *testing.T) {
+	s := startWithOutcomes(t)
+	s.Advance(time.Hour)
+	s.must(words("jobs create --id tick --every 1h")...)
+	s.Advance(time.Second)
+	s.must(words("jobs create --id late --in 1h --header handler=email")...)
+	s.must(words("executions cancel --prefix late")...)
+	s.expectLines("executions list --newest-first", `ID QUEUE STATE FINISHED .*\ndefault~late~.*(\ndefault~(good|bad)~.*){2}\n\z`)
+	s.expectLines("executions list --since 1m", `ID .*\ndefault~late~.*\n\z`)
+	s.expectLines("executions list --handler email", `ID .*\ndefault~late~.*\n\z`)
+	s.expectLines("executions list --before 1m --state dead", `ID .*\ndefault~bad~.*\n\z`)
+	s.expectLines("executions failures --before 2h", `TIME .*\n\z`)
+	s.expectLines("jobs list --recurring", `ID .*\ntick .*\n\z`)
+	s.expectLines("jobs list --newest-first --limit 2", `ID .*\nlate .*\ntick .*\n\z`)
+	for flags, named := range map[string]string{"--state ready --newest-first": "state", "--since 1h --before 2h": "--before", "--newest-first --stale": "--newest-first"} {
+		if _, errs, code := s.run("", words("executions list "+flags)...); code != exit.Usage || !strings.Contains(errs, named) {
+			t.Errorf("%s: exit %d, %s", flags, code, errs)
+		}
+	}
+}

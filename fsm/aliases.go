@@ -172,6 +172,7 @@ type (
 	LoggedEvent   = query.LoggedEvent
 	EventScan     = query.EventScan
 	EventPosition = query.EventPosition
+	EventTypes    = query.EventTypes
 	FailureQuery  = query.FailureQuery
 	FailureEvent  = query.FailureEvent
 	FailureScan   = query.FailureScan

@@ -211,6 +211,11 @@ func ListExecutionsByLabel(
 	return query.ListExecutionsByLabel(r, filter, labels, cursor, limit, budget)
 }
 
+// MatchesExecution reports whether ListExecutionsByLabel would list an execution.
+func MatchesExecution(r Reader, filter ExecutionFilter, labels []LabelFilter, e *storagev1.Execution) bool {
+	return query.MatchesExecution(&filter, e) && (len(labels) == 0 || query.JobHasLabels(r, e, labels))
+}
+
 // ListDead returns up to limit dead letters from cursor on; it is ListExecutions for one state.
 func ListDead(r Reader, filter ExecutionFilter, cursor []byte, limit, budget int) (found []*storagev1.Execution, next []byte) {
 	return query.ListDead(r, filter, cursor, limit, budget)

@@ -151,6 +151,7 @@ func TestFailuresAreFiltered(t *testing.T) {
 		must(s.finish(lease, &carillonv1.Failed{}))
 	}
 	s.wantFailures(&carillonv1.ListFailuresRequest{Since: since}, "mail 1 FAILED", "b 1 FAILED_FINAL no")
+	s.wantFailures(&carillonv1.ListFailuresRequest{Before: since}, "a 1 FAILED_FINAL no")
 	s.wantFailures(&carillonv1.ListFailuresRequest{JobId: "a"}, "a 1 FAILED_FINAL no")
 	s.wantFailures(&carillonv1.ListFailuresRequest{Queue: "mail"}, "mail 1 FAILED")
 	s.wantFailures(&carillonv1.ListFailuresRequest{Tenant: "acme"}, "foreign 1 FAILED")

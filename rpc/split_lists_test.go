@@ -86,6 +86,12 @@ var shardedLists = map[string]func(s *splitScene, token string) ([]string, strin
 	"executions": func(s *splitScene, token string) ([]string, string) {
 		return listPage(s, s.ListExecutions, &carillonv1.ListExecutionsRequest{}, "executions", token)
 	},
+	"newest jobs": func(s *splitScene, token string) ([]string, string) {
+		return listPage(s, s.ListJobs, &carillonv1.ListJobsRequest{NewestFirst: true}, "jobs", token)
+	},
+	"newest executions": func(s *splitScene, token string) ([]string, string) {
+		return listPage(s, s.ListExecutions, &carillonv1.ListExecutionsRequest{NewestFirst: true}, "executions", token)
+	},
 	"executions of a job": func(s *splitScene, token string) ([]string, string) {
 		return listPage(s, s.ListExecutions, &carillonv1.ListExecutionsRequest{JobId: movingJob}, "executions", token)
 	},

@@ -174,3 +174,25 @@ test("the search box finds jobs, executions, prefixes and labels", async ({ page
   await open("search", { q: "far" });
   await expect(jobIDs(page)).toHaveText(["far"]);
 });
+
+test("finished executions and jobs are listed newest first, and recurring jobs on their own", async ({ page, open, createJob, work, checkPage }) => {
+  for (const id of ["a", "c", "b"]) {
+    await createJob({ id, headers: { handler: id === "c" ? "invoice" : "email" } });
+    await work({ succeeded: {} });
+  }
+  await createJob({ id: "yearly", schedule: { cron: { lines: ["0 0 1 1 *"] } } });
+  const ids = page.getByRole("link", { name: /^([abc]|yearly)$/ });
+  await open("executions");
+  await page.getByLabel("Order").selectOption("newest");
+  await page.getByLabel("Handler").fill("email");
+  await page.getByLabel("Finished since").fill("1h ago");
+  await page.keyboard.press("Enter");
+  await expect(ids).toHaveText(["b", "a"]);
+  await checkPage("executions-newest");
+  await open("executions", { before: "1h ago" });
+  await expect(page.getByRole("heading", { name: "Nothing matches" })).toBeVisible();
+  await open("jobs", { order: "newest" });
+  await expect(ids).toHaveText(["yearly", "b", "c", "a"]);
+  await page.getByRole("link", { name: "Recurring" }).click();
+  await expect(ids).toHaveText(["yearly"]);
+});

@@ -20,10 +20,9 @@ type executionList struct {
 	// Empty explains a list that has no rows although it has no filters.
 	Empty      string
 	Executions []executionRow
-	// Failures and KnownFrom are set on the tab of failed attempts; see ListFailuresResponse.
+	// Failures is set on the tab of failed attempts.
 	IsFailures bool
 	Failures   []*v1.Failure
-	KnownFrom  *timestamppb.Timestamp
 	IsDead     bool
 }
 
@@ -73,19 +72,26 @@ func (l *executionList) readExecutions(r *request, state v1.ExecutionState) erro
 		JobId: l.filter(r, listFilter{Name: "job", Label: "Job ID"}), Queue: l.filter(r, listFilter{Name: "queue", Label: "Queue"}),
 		Label: l.labelFilter(r),
 	}
-	var kindErr, deadErr error
+	var kindErr, deadErr, periodErr error
 	req.Kind, kindErr = enumFilter[v1.ExecutionKind](l.filter(r, listFilter{
 		Name: "kind", Label: "Started by", Options: []fact{{"Anything", ""}, {"Schedule", "schedule"}, {"Run now", "trigger"}, {"Backfill", "backfill"}},
 	}), "kind")
 	if l.IsDead {
 		deadErr = l.filterDeadLetters(r, req)
 	}
-	if err := cmp.Or(kindErr, deadErr); err != nil {
+	if r.can(access.ReadPayloads, r.tenant, access.Any) || r.value("handler") != "" {
+		req.Handler = l.filter(r, listFilter{Name: "handler", Label: "Handler"})
+	}
+	if state == v1.ExecutionState_EXECUTION_STATE_UNSPECIFIED || state >= v1.ExecutionState_EXECUTION_STATE_SUCCEEDED {
+		periodErr = l.filterFinished(r, req)
+	}
+	if err := cmp.Or(kindErr, deadErr, periodErr); err != nil {
 		return err
 	}
 	executions, err := fillPage(r, &l.listing, func(token string, size int32) ([]*v1.Execution, string, error) {
 		req.PageToken, req.PageSize = token, size
 		res, err := call(r, r.api.Executions.ListExecutions, req)
+		l.KnownFrom = cmp.Or(res.GetKnownFrom(), l.KnownFrom)
 		return res.GetExecutions(), res.GetNextPageToken(), err
 	})
 	for _, e := range executions {
@@ -99,6 +105,17 @@ func (l *executionList) readExecutions(r *request, state v1.ExecutionState) erro
 	}
 	slices.SortStableFunc(l.Executions, func(a, b executionRow) int { return order * compareTimes(a.EventTime, b.EventTime) })
 	return err
+}
+
+// filterFinished adds the filters and the order that apply only to finished executions.
+func (l *executionList) filterFinished(r *request, req *v1.ListExecutionsRequest) error {
+	var sinceErr, beforeErr error
+	req.FinishedSince, sinceErr = l.timeFilter(r, "since", "Finished since")
+	if !l.IsDead { // dead letters have this filter already
+		req.FinishedBefore, beforeErr = l.timeFilter(r, "before", "Finished before")
+	}
+	req.NewestFirst = l.orderFilter(r, "Finished, newest first")
+	return cmp.Or(sinceErr, beforeErr)
 }
 
 // filterDeadLetters adds the filters that the API has only for dead letters.
@@ -126,7 +143,10 @@ func (l *executionList) readFailures(r *request) (err error) {
 	req := &v1.ListFailuresRequest{
 		Tenant: r.tenant, JobId: l.filter(r, listFilter{Name: "job", Label: "Job ID"}), Queue: l.filter(r, listFilter{Name: "queue", Label: "Queue"}),
 	}
-	if req.Since, err = l.timeFilter(r, "since", "Since"); err != nil {
+	var sinceErr, beforeErr error
+	req.Since, sinceErr = l.timeFilter(r, "since", "Since")
+	req.Before, beforeErr = l.timeFilter(r, "before", "Before")
+	if err := cmp.Or(sinceErr, beforeErr); err != nil {
 		return err
 	}
 	l.Failures, err = fillPage(r, &l.listing, func(token string, size int32) ([]*v1.Failure, string, error) {

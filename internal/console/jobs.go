@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -11,10 +12,11 @@ import (
 // maxRowLabels is the number of labels that a row of a list shows.
 const maxRowLabels = 3
 
-// jobList is the data of the page "jobs".
+// jobList is the data of the pages "jobs" and "recurring".
 type jobList struct {
 	listing
-	Jobs []jobRow
+	Jobs        []jobRow
+	IsRecurring bool
 }
 
 // jobRow is a job in the part "job-table".
@@ -44,32 +46,40 @@ func jobRows(jobs []*v1.Job) (rows []jobRow) {
 		row.PausedThrough = strings.Join(pauses, ", ")
 		rows = append(rows, row)
 	}
-	slices.SortStableFunc(rows, func(a, b jobRow) int { return strings.Compare(a.Id, b.Id) })
 	return rows
 }
 
 func jobsPage(r *request) error {
-	var list jobList
+	list, title := jobList{IsRecurring: r.name == "recurring"}, "Jobs"
+	if list.IsRecurring {
+		title = "Recurring jobs"
+	}
 	state, err := enumFilter[v1.JobState](r.value("state"), "state")
 	list.addStateTabs(r, state, true)
 	req := &v1.ListJobsRequest{
-		Tenant: r.tenant, State: state, WithLastRun: true,
-		IdPrefix: list.filter(r, listFilter{Name: "prefix", Label: "ID starts with"}),
-		Queue:    list.filter(r, listFilter{Name: "queue", Label: "Queue"}),
-		Label:    list.labelFilter(r),
+		Tenant: r.tenant, State: state, WithLastRun: true, Recurring: list.IsRecurring,
+		IdPrefix:    list.filter(r, listFilter{Name: "prefix", Label: "ID starts with"}),
+		Queue:       list.filter(r, listFilter{Name: "queue", Label: "Queue"}),
+		Label:       list.labelFilter(r),
+		NewestFirst: list.orderFilter(r, "Newest first"),
 	}
 	if err == nil {
 		var jobs []*v1.Job
 		jobs, err = listJobs(r, &list.listing, req)
 		list.Jobs = jobRows(jobs)
 	}
-	return list.render(r, "jobs", "Jobs", &list, err)
+	return list.render(r, "jobs", title, &list, err)
 }
 
 func listJobs(r *request, l *listing, req *v1.ListJobsRequest) ([]*v1.Job, error) {
-	return fillPage(r, l, func(token string, size int32) ([]*v1.Job, string, error) {
+	jobs, err := fillPage(r, l, func(token string, size int32) ([]*v1.Job, string, error) {
 		req.PageToken, req.PageSize = token, size
 		res, err := callRedacted(r, r.api.Jobs.ListJobs, req)
+		l.KnownFrom = cmp.Or(res.GetKnownFrom(), l.KnownFrom)
 		return res.GetJobs(), res.GetNextPageToken(), err
 	})
+	if !req.NewestFirst {
+		slices.SortStableFunc(jobs, func(a, b *v1.Job) int { return strings.Compare(a.Id, b.Id) })
+	}
+	return jobs, err
 }

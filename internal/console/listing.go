@@ -35,6 +35,9 @@ type listing struct {
 	Problem *problem
 	// IsFirst is set on the first page. IsShort means that the page is not full although there are more rows to examine.
 	IsFirst, IsShort bool
+	// IsNewestFirst means that the rows are in one order across pages. Those before KnownFrom, if it is set, may then be missing.
+	IsNewestFirst bool
+	KnownFrom     *timestamppb.Timestamp
 }
 
 // listFilter is one field of a list's filter form. It is a select if it has options.
@@ -79,6 +82,12 @@ func (l *listing) labelFilter(r *request) (labels []string) {
 	return labels
 }
 
+// orderFilter adds the choice of the newest-first order, which label describes, and reports whether it was made.
+func (l *listing) orderFilter(r *request, label string) bool {
+	l.IsNewestFirst = l.filter(r, listFilter{Name: "order", Label: "Order", Options: []fact{{"Any", ""}, {label, "newest"}}}) == "newest"
+	return l.IsNewestFirst
+}
+
 // IsFiltered reports whether any field of the form has a value.
 func (l *listing) IsFiltered() bool {
 	return slices.ContainsFunc(l.Filters, func(f listFilter) bool { return f.Value != "" })
@@ -109,12 +118,13 @@ func fillPage[T any](r *request, l *listing, read func(token string, size int32)
 // filterLabels names the filter that each field of a list request comes from.
 var filterLabels = map[string]string{
 	"queue": "The queue", "id_prefix": "The ID prefix", "job_id": "The job ID", "label": "A label filter", "error_contains": "The error text",
-	"dead_before": "The time", "since": "The time", "tenant": "The tenant",
+	"dead_before": "The time", "since": "The time", "before": "The end", "finished_since": "The time", "finished_before": "The end",
+	"handler": "The handler", "tenant": "The tenant",
 }
 
 // render responds with a list. An error in the filters appears beside them, so that they can be corrected.
 func (l *listing) render(r *request, name, title string, data any, err error) error {
-	l.Unfiltered = r.link(name, "state", r.value("state"))
+	l.Unfiltered = r.link(r.name, "state", r.value("state"))
 	if err == nil {
 		return r.render(name, title, data)
 	}

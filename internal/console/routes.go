@@ -23,6 +23,7 @@ func init() {
 		"oidc-callback": {page: oidcPage(finishOIDC), isPublic: true},
 
 		"jobs":        {page: jobsPage},
+		"recurring":   {page: jobsPage},
 		"job-edit":    {page: jobEditPage, action: saveJob, section: "jobs"},
 		"job-preview": {action: previewJobSchedule},
 		"executions":  {page: executionsPage},

@@ -163,7 +163,8 @@ func (v view) Frame() frame {
 			f.Menu = append(f.Menu, g)
 		}
 	}
-	group("", true, "", "Overview", "jobs", "Jobs", "executions", "Executions", "upcoming", "Upcoming", "dead-letters", "Dead letters")
+	group("", true, "", "Overview", "jobs", "Jobs", "recurring", "Recurring", "executions", "Executions",
+		"upcoming", "Upcoming", "dead-letters", "Dead letters")
 	group("Operations", true, "queues", "Queues", "workers", "Workers", "tenants", "Tenants", "pause-rules", "Pause rules")
 	group("Operations", r.can(access.Read, access.All, access.All), "cluster", "Cluster")
 	group("Access", r.can(access.Administer, access.All, access.All), "tokens", "Tokens", "audit", "Audit log")

@@ -69,20 +69,48 @@ type failureCandidate struct {
 	event *fsm.FailureEvent
 }
 
-// Failures is a page of failed attempts, newest first.
-type Failures struct {
-	List []*carillonv1.Failure
-	// KnownFromMS is the time from which no shard has trimmed any event.
+// Recent is a page of a list that follows the event logs, newest first.
+type Recent[T any] struct {
+	List []*T
+	// KnownFromMS is the time from which no shard has trimmed any event. It is 0 if the list does not reach back that far.
 	KnownFromMS int64
 }
 
-// ListFailures lists the failed attempts that the tenant, job and start time of q select. An empty queue matches all. It reads the
-// event logs backward for candidates, and confirms those in the rows of their executions.
-func ListFailures(ctx context.Context, s shard.Source, q fsm.FailureQuery, queue string, p Paging) (page Failures, next string, err error) {
-	list := shard.ListOf("failures", q.Tenant, queue, q.JobID, decimal(q.SinceMS))
+// confirmer sets found[i] to the item that events[i] stands for, if it still has one in a shard's rows.
+type confirmer[T any] func(r fsm.Reader, events []*fsm.FailureEvent, found []*T)
+
+// ListFailures lists the failed attempts that the tenant, job and start time of q select. An empty queue matches all, and a beforeMS
+// of 0 sets no end.
+func ListFailures(
+	ctx context.Context, s shard.Source, q fsm.FailureQuery, queue string, beforeMS int64, p Paging,
+) (page Recent[carillonv1.Failure], next string, err error) {
+	list := shard.ListOf("failures"+ifSet("before", beforeMS), q.Tenant, queue, q.JobID, decimal(q.SinceMS))
+	return listRecent(ctx, s, list, q, beforeMS, p, func(r fsm.Reader, events []*fsm.FailureEvent, found []*carillonv1.Failure) {
+		fsm.FindAll(r, executionIDs(events), func(i int, e *storagev1.Execution, _ []byte) {
+			if f := failureOf(events[i], e); queue == "" || f.GetQueue() == queue {
+				found[i] = f
+			}
+		})
+	})
+}
+
+func executionIDs(events []*fsm.FailureEvent) (ids []string) {
+	for _, event := range events {
+		ids = append(ids, event.ID.String())
+	}
+	return ids
+}
+
+// listRecent reads the event logs backward for candidates, from beforeMS unless that is 0, and confirms them in the shards' rows.
+func listRecent[T any](
+	ctx context.Context, s shard.Source, list shard.List, q fsm.FailureQuery, beforeMS int64, p Paging, confirm confirmer[T],
+) (page Recent[T], next string, err error) {
 	before, err := parseFailurePosition(p.Token, list)
 	if err != nil {
 		return page, "", err
+	}
+	if p.Token == "" && beforeMS != 0 {
+		before.event.AtMS = beforeMS
 	}
 	var logs []uint32
 	scans, err := shard.WithMap(s, func(m *shard.Map) ([]fsm.FailureScan, error) {
@@ -93,6 +121,9 @@ func ListFailures(ctx context.Context, s shard.Source, q fsm.FailureQuery, queue
 			return nil, err
 		}
 		q.MaxBytes, q.MaxEvents = maxFailureScanBytes/len(logs), min(maxFailureScanEvents/len(logs)+1, maxFailureLookups)
+		if q.Types != 0 { // nearly every candidate is an item
+			q.MaxEvents = min(q.MaxEvents, 2*maxNewestPage)
+		}
 		return shard.Gather(ctx, logs, shard.Concurrency, func(ctx context.Context, log uint32) (fsm.FailureScan, error) {
 			q := q
 			q.Before = before.in(log)
@@ -103,11 +134,13 @@ func ListFailures(ctx context.Context, s shard.Source, q fsm.FailureQuery, queue
 		return page, "", err
 	}
 	for _, scan := range scans {
-		page.KnownFromMS = max(page.KnownFromMS, scan.KnownFromMS)
+		if scan.KnownFromMS > q.SinceMS {
+			page.KnownFromMS = max(page.KnownFromMS, scan.KnownFromMS)
+		}
 	}
 	candidates, rest := mergeFailureScans(logs, scans)
 	var used int
-	switch page.List, used, err = confirmFailures(ctx, s, candidates, queue, p.Limit); {
+	switch page.List, used, err = confirmCandidates(ctx, s, candidates, p.Limit, confirm); {
 	case err != nil:
 	case used < len(candidates):
 		next = candidates[used-1].at.token(list)
@@ -134,42 +167,53 @@ func mergeFailureScans(logs []uint32, scans []fsm.FailureScan) (candidates []fai
 	return merged.Items, ends[string(merged.Next)]
 }
 
-// confirmFailures returns up to limit failures among the first candidates, and how many candidates it has dealt with. An empty
-// queue matches all.
-func confirmFailures(
-	ctx context.Context, s shard.Source, candidates []failureCandidate, queue string, limit int,
-) (failures []*carillonv1.Failure, used int, err error) {
+// confirmCandidates returns up to limit items for the first candidates, and how many candidates it has dealt with.
+func confirmCandidates[T any](
+	ctx context.Context, s shard.Source, candidates []failureCandidate, limit int, confirm confirmer[T],
+) (items []*T, used int, err error) {
 	type attempt struct {
 		execution fsm.Identity
 		fencing   uint64
 	}
-	// An attempt has several events that pass for its failure if its execution changed again in the same millisecond.
+	// An attempt has several events that pass for its end if its execution changed again in the same millisecond.
 	listed := map[attempt]bool{}
 	candidates = candidates[:min(len(candidates), maxFailureLookups)]
-	for size := 2 * limit; used < len(candidates); size *= 2 {
+	for size := 2 * limit; used < len(candidates) && len(items) < limit; size *= 2 {
 		batch := candidates[used:min(used+size, len(candidates))]
-		ids, found := make([]fsm.Identity, len(batch)), make([]*carillonv1.Failure, len(batch))
-		for i, c := range batch {
-			ids[i] = c.event.ID
-		}
-		_, err := FindExecutions(ctx, s, ids, func(i int, e *storagev1.Execution, _ []byte) { found[i] = failureOf(batch[i].event, e) })
+		found, err := confirmBatch(ctx, s, batch, confirm)
 		if err != nil {
 			return nil, 0, err
 		}
-		for i, f := range found {
-			if id := (attempt{ids[i], batch[i].event.Fencing}); f != nil && (queue == "" || f.Queue == queue) && !listed[id] {
-				if len(failures) == limit {
-					return failures, used, nil
+		for i, item := range found {
+			if id := (attempt{batch[i].event.ID, batch[i].event.Fencing}); item != nil && !listed[id] {
+				if len(items) == limit {
+					return items, used, nil
 				}
-				failures, listed[id] = append(failures, f), true
+				items, listed[id] = append(items, item), true
 			}
 			used++
 		}
-		if len(failures) == limit {
-			break
-		}
 	}
-	return failures, used, nil
+	return items, used, nil
+}
+
+// confirmBatch returns the item of each candidate, or nil.
+func confirmBatch[T any](ctx context.Context, s shard.Source, batch []failureCandidate, confirm confirmer[T]) ([]*T, error) {
+	jobs, found := map[int]fsm.JobRef{}, make([]*T, len(batch))
+	for i, c := range batch {
+		jobs[i] = jobOf(c.event.ID)
+	}
+	_, err := ofJobs(ctx, s, jobs, func(r fsm.Reader, indexes []int) {
+		events, items := make([]*fsm.FailureEvent, len(indexes)), make([]*T, len(indexes))
+		for k, i := range indexes {
+			events[k] = batch[i].event
+		}
+		confirm(r, events, items)
+		for k, i := range indexes {
+			found[i] = items[k]
+		}
+	})
+	return found, err
 }
 
 // failureOf returns the failure that an event of e records, or nil if it records none. e is nil if it is no longer stored.

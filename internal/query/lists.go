@@ -2,6 +2,7 @@ package query
 
 import (
 	"context"
+	"fmt"
 	"strconv"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -80,12 +81,30 @@ func labelledList(labels []fsm.LabelFilter, parts ...string) shard.List {
 
 func decimal[N ~int32 | ~int64](n N) string { return strconv.FormatInt(int64(n), 10) }
 
+// ifSet extends a list's name by a filter that is set, so that the page tokens of lists without it stay valid across releases.
+func ifSet[V comparable](name string, value V) string {
+	if value == *new(V) {
+		return ""
+	}
+	return fmt.Sprintf(" %s=%#v", name, value)
+}
+
+func jobList(name string, f fsm.JobFilter) shard.List {
+	return labelledList(f.Labels, name+ifSet("recurring", f.Recurring), f.Tenant, f.Queue, f.IDPrefix, decimal(f.State))
+}
+
+func executionList(name string, f fsm.ExecutionFilter, labels []fsm.LabelFilter) shard.List {
+	name += f.DeadGroup + ifSet("since", f.FinishedSinceMS) + ifSet("before", f.FinishedBeforeMS) + ifSet("handler", f.Handler)
+	return labelledList(labels, name, f.Tenant, f.JobID, f.Queue, decimal(f.State), decimal(f.Kind), decimal(f.Reason),
+		decimal(f.DeadBeforeMS), f.ErrorContains)
+}
+
 // ListJobs lists what show makes of the matching jobs. A last run's strings share memory with its whole row, so show should copy
 // those that it keeps. If finding the last runs takes too many reads, the page ends early.
 func ListJobs[T any](
 	ctx context.Context, s shard.Source, f fsm.JobFilter, withLastRun bool, p Paging, show func(Job) T,
 ) (jobs []T, next string, err error) {
-	list := labelledList(f.Labels, "jobs", f.Tenant, f.Queue, f.IDPrefix, decimal(f.State))
+	list := jobList("jobs", f)
 	return concat(ctx, s, list, fsm.JobRef{}, p, func(r fsm.Reader, from []byte, limit int) (shown []T, next []byte) {
 		views, next := fsm.ListJobs(r, f, from, limit, maxRowsPerPage)
 		stops := fsm.NewStops(r, f.Tenant)
@@ -107,9 +126,7 @@ func ListJobs[T any](
 func ListExecutions[T any](
 	ctx context.Context, s shard.Source, f fsm.ExecutionFilter, labels []fsm.LabelFilter, withPayloads bool, p Paging, show func(Execution) T,
 ) (executions []T, next string, err error) {
-	// The group extends the list's name, so that page tokens of lists without one stay valid across releases.
-	list := labelledList(labels, "executions"+f.DeadGroup, f.Tenant, f.JobID, f.Queue, decimal(f.State), decimal(f.Kind), decimal(f.Reason),
-		decimal(f.DeadBeforeMS), f.ErrorContains)
+	list := executionList("executions", f, labels)
 	only := fsm.JobRef{Tenant: f.Tenant, JobID: f.JobID}
 	return concat(ctx, s, list, only, p, func(r fsm.Reader, from []byte, limit int) (shown []T, next []byte) {
 		rows, next := fsm.ListExecutionsByLabel(r, f, labels, from, limit, maxRowsPerPage)

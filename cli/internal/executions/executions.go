@@ -5,6 +5,7 @@ package executions
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
@@ -30,7 +31,9 @@ func Command() *cmd.Command {
 			{
 				Name: "list", Usage: "List executions",
 				Examples: `# List the executions in the mail queue that are waiting for a retry.
-					carillon executions list --queue mail --state retrying`,
+					carillon executions list --queue mail --state retrying
+					# List what became a dead letter in the last 12 hours, the latest first.
+					carillon executions list --state dead --since 12h --newest-first`,
 				Flags: []flags.Flag{
 					flags.String("job", "List only executions of the job with this `ID`"),
 					flags.String("queue", "List only executions in this `QUEUE`"),
@@ -38,6 +41,11 @@ func Command() *cmd.Command {
 						"dead, cancelled, expired or skipped"),
 					flags.String("kind", "List only executions of this `KIND`: schedule, trigger or backfill").Sets("kind"),
 					flags.Labels("List only executions whose job has this label: `KEY=VALUE`, or KEY for any value; repeatable"),
+					flags.String("handler", "List only executions whose header 'handler' has this `NAME`").Sets("handler"),
+					flags.Time("since", "List only executions that finished from this `TIME` on: a duration ago such as 1h, or an instant").
+						Sets("finished_since"),
+					flags.Time("before", "List only executions that finished before this `TIME`, in the same forms").Sets("finished_before"),
+					flags.Bool("newest-first", "List only finished executions, the latest first, as far back as events are kept").Sets("newest_first"),
 					flags.Limit,
 				},
 				Action: cmd.Read(listExecutions),
@@ -70,8 +78,13 @@ func listExecutions(ctx context.Context, c *cmd.Call) error {
 	if err != nil {
 		return err
 	}
+	since, before, err := readPeriod(ctx, c)
+	if err != nil {
+		return err
+	}
 	return List(ctx, c, "executions", &carillonv1.ListExecutionsRequest{
-		State: state, Kind: kind, Label: c.StringSlice("label"),
+		State: state, Kind: kind, Label: c.StringSlice("label"), Handler: c.String("handler"),
+		FinishedSince: since, FinishedBefore: before, NewestFirst: c.Bool("newest-first"),
 		Stale: c.Stale, MaxStaleness: c.MaxStaleness,
 	})
 }
@@ -96,10 +109,14 @@ func List(
 		stateName, stateOf = "WHY", deadReason
 	}
 	header := []string{"ID", "QUEUE", stateName, "NOMINAL", "ATTEMPT", "LATE", "WORKER", "ERROR"}
+	timeOf := (*carillonv1.Execution).GetNominalTime
+	if req.GetNewestFirst() || req.GetFinishedSince() != nil || req.GetFinishedBefore() != nil {
+		header[slices.Index(header, "NOMINAL")], timeOf = "FINISHED", (*carillonv1.Execution).GetFinishTime
+	}
 	return cmd.List(c, name, c.Client.ListExecutions(ctx, req), header,
 		func(e *carillonv1.Execution) []string {
 			return []string{
-				e.GetId(), e.GetQueue(), stateOf(e), cell.Time(e.GetNominalTime()),
+				e.GetId(), e.GetQueue(), stateOf(e), cell.Time(timeOf(e)),
 				fmt.Sprintf("%d/%d", e.GetAttempt(), e.GetMaxAttempts()), cell.Duration(e.GetLateness()), cell.OrDash(lastWorker(e)),
 				cell.Error(e.GetError(), e.GetRedacted()),
 			}

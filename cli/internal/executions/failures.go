@@ -28,6 +28,7 @@ func failuresCommand() *cmd.Command {
 			carillon executions failures --queue email --limit 10`,
 		Flags: []flags.Flag{
 			flags.Time("since", "List only failures from this `TIME` on: a duration ago such as 1h, or an instant"),
+			flags.Time("before", "List only failures before this `TIME`, in the same forms"),
 			flags.String("queue", "List only failures in this `QUEUE`"),
 			flags.String("job", "List only failures of the job with this `ID`"),
 			flags.Limit,
@@ -37,12 +38,12 @@ func failuresCommand() *cmd.Command {
 }
 
 func listFailures(ctx context.Context, c *cmd.Call) error {
-	since, err := sinceFlag(ctx, c)
+	since, before, err := readPeriod(ctx, c)
 	if err != nil {
 		return err
 	}
 	req := &carillonv1.ListFailuresRequest{
-		Tenant: c.Tenant, Queue: c.String("queue"), JobId: c.String("job"), Since: since, PageSize: c.PageSize(),
+		Tenant: c.Tenant, Queue: c.String("queue"), JobId: c.String("job"), Since: since, Before: before, PageSize: c.PageSize(),
 	}
 	var knownFrom, oldest *timestamppb.Timestamp
 	failures := func(yield func(*carillonv1.Failure, error) bool) {
@@ -73,15 +74,23 @@ func listFailures(ctx context.Context, c *cmd.Call) error {
 	return c.PrintTruncated(more)
 }
 
-// sinceFlag reads --since, where a duration without a sign counts back from the server's clock.
-func sinceFlag(ctx context.Context, c *cmd.Call) (*timestamppb.Timestamp, error) {
-	ago, err := userinput.ParseDuration(c.String("since"))
-	if !c.IsSet("since") || err != nil {
-		return flags.ReadTime(c.Context, "since")
+// readPeriod reads --since and --before.
+func readPeriod(ctx context.Context, c *cmd.Call) (since, before *timestamppb.Timestamp, err error) {
+	if since, err = readPastTime(ctx, c, "since"); err == nil {
+		before, err = readPastTime(ctx, c, "before")
+	}
+	return since, before, err
+}
+
+// readPastTime reads a time flag, where a duration without a sign counts back from the server's clock.
+func readPastTime(ctx context.Context, c *cmd.Call, name string) (*timestamppb.Timestamp, error) {
+	ago, err := userinput.ParseDuration(c.String(name))
+	if !c.IsSet(name) || err != nil {
+		return flags.ReadTime(c.Context, name)
 	}
 	clock, err := c.Client.GetClock(ctx, &carillonv1.GetClockRequest{})
 	if err != nil {
-		return nil, fmt.Errorf("read the server's clock for --since: %w", err)
+		return nil, fmt.Errorf("read the server's clock for --%s: %w", name, err)
 	}
 	return timestamppb.New(clock.GetTime().AsTime().Add(-ago)), nil
 }

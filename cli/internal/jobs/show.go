@@ -17,12 +17,16 @@ func listJobsCommand() *cmd.Command {
 	return &cmd.Command{
 		Name: "list", Usage: "List jobs",
 		Examples: `# List the billing team's paused jobs.
-			carillon jobs list --state paused --label team=billing`,
+			carillon jobs list --state paused --label team=billing
+			# List the recurring jobs with their next run and last outcome.
+			carillon jobs list --recurring`,
 		Flags: []flags.Flag{
 			flags.String("queue", "List only jobs in this `QUEUE`"),
 			flags.String("state", "List only jobs in this `STATE`: active, paused, exhausted (no occurrences left) or deleted"),
 			flags.String("prefix", "List only jobs whose ID starts with `PREFIX`"),
 			flags.Labels("List only jobs with this label: `KEY=VALUE`, or KEY for any value; repeatable"),
+			flags.Bool("recurring", "List only jobs with an interval or cron schedule"),
+			flags.Bool("newest-first", "List the most recently created job first, as far back as events are kept").Sets("newest_first"),
 			flags.Limit,
 		},
 		Action: cmd.Read(listJobs),
@@ -36,6 +40,7 @@ func listJobs(ctx context.Context, c *cmd.Call) error {
 	}
 	jobs := c.Client.ListJobs(ctx, &carillonv1.ListJobsRequest{
 		Tenant: c.Tenant, Queue: c.String("queue"), State: state, IdPrefix: c.String("prefix"),
+		Recurring: c.Bool("recurring"), NewestFirst: c.Bool("newest-first"),
 		Label: c.StringSlice("label"), PageSize: c.PageSize(), WithLastRun: true, Stale: c.Stale, MaxStaleness: c.MaxStaleness,
 	})
 	header := []string{"ID", "QUEUE", "STATE", "SCHEDULE", "NEXT", "RUNS", "LAST RUN"}

@@ -47,7 +47,12 @@ type FailureQuery struct {
 	// MaxEvents limits the results, and MaxBytes the size of the records that are read.
 	// The newest few records are read whatever their size.
 	MaxEvents, MaxBytes int
+	// Types, unless it is empty, selects the events of these types instead of failures.
+	Types EventTypes
 }
+
+// EventTypes is a set of event types, in which type t is the bit 1<<t.
+type EventTypes uint64
 
 // FailureEvent is an event that may record a failed, timed-out or lost attempt.
 type FailureEvent struct {
@@ -159,7 +164,10 @@ type failureChunk struct {
 // readFailureChunk reads the records in [start, end). It gives up once their size
 // exceeds maxBytes.
 func readFailureChunk(r rows.Reader, q *FailureQuery, start, end uint64, maxBytes int) (chunk failureChunk) {
-	offset := start
+	offset, appendEvents := start, appendFailureEvents
+	if q.Types != 0 {
+		appendEvents = appendEventsOfTypes
+	}
 	r.Scan(keys.Event(start), keys.Event(end), func(key, record []byte) bool {
 		if chunk.size += len(record); chunk.size > maxBytes {
 			return false
@@ -169,7 +177,7 @@ func readFailureChunk(r rows.Reader, q *FailureQuery, start, end uint64, maxByte
 			chunk.firstMS = at.AtMS
 		}
 		if offset++; at.AtMS >= q.SinceMS {
-			chunk.events = appendFailureEvents(chunk.events, q, at, key, record)
+			chunk.events = appendEvents(chunk.events, q, at, key, record)
 		}
 		return true
 	})
@@ -200,6 +208,22 @@ func appendFailureEvents(events []FailureEvent, q *FailureQuery, at EventPositio
 		}
 		if ev := decodeEvent(key, encoded); ev.Tenant == q.Tenant && (q.JobID == "" || ev.JobId == q.JobID) {
 			events = append(events, FailureEvent{Position: at, ID: eventIdentity(ev), Fencing: fencing, eventType: t, number: ev.Attempt})
+		}
+	})
+	return events
+}
+
+// appendEventsOfTypes is appendFailureEvents for a query with Types. It leaves out ranges of skipped occurrences, which have no
+// execution.
+func appendEventsOfTypes(events []FailureEvent, q *FailureQuery, at EventPosition, key, record []byte) []FailureEvent {
+	eachEvent(key, record, func(index uint32, t storagev1.EventType, encoded []byte) {
+		if at.Index = index; q.Types&(1<<t) == 0 || at.Compare(q.Before) >= 0 {
+			return
+		}
+		ev := decodeEvent(key, encoded)
+		isRange := t == storagev1.EventType_EVENT_TYPE_SKIPPED && ev.Kind == storagev1.ExecutionKind_EXECUTION_KIND_UNSPECIFIED
+		if ev.Tenant == q.Tenant && (q.JobID == "" || ev.JobId == q.JobID) && !isRange {
+			events = append(events, FailureEvent{Position: at, ID: eventIdentity(ev), Fencing: ev.Fencing, eventType: t, number: ev.Attempt})
 		}
 	})
 	return events

@@ -21,6 +21,8 @@ type JobFilter struct {
 	State    storagev1.JobState
 	IDPrefix string
 	Labels   []LabelFilter
+	// Recurring leaves out one-shot jobs.
+	Recurring bool
 }
 
 // LabelFilter asks for a label, of any value or of one.
@@ -60,7 +62,7 @@ func (f *JobFilter) mayMatch(j *storagev1.Job) bool {
 	if (j.State == storagev1.JobState_JOB_STATE_DELETED) != (f.State == storagev1.JobState_JOB_STATE_DELETED) {
 		return false
 	}
-	if f.Queue != "" && series.IsOneShot(j) && j.Queue != f.Queue {
+	if series.IsOneShot(j) && (f.Recurring || f.Queue != "" && j.Queue != f.Queue) {
 		return false
 	}
 	if j.PhaseMs != 0 && (f.Queue != "" && f.Queue != rows.JobQueue(j) || f.State != storagev1.JobState_JOB_STATE_UNSPECIFIED && f.State != j.State) {
@@ -95,6 +97,19 @@ type ExecutionFilter struct {
 	DeadBeforeMS  int64
 	ErrorContains string
 	DeadGroup     string
+	// With either of these only finished executions match. The first is inclusive.
+	FinishedSinceMS, FinishedBeforeMS int64
+	// Handler is the value of the header "handler".
+	Handler string
+}
+
+func (f *ExecutionFilter) onlyFinished() bool {
+	return f.FinishedSinceMS != 0 || f.FinishedBeforeMS != 0
+}
+
+func (f *ExecutionFilter) matchesTime(e *storagev1.Execution) bool {
+	return !f.onlyFinished() || e.State >= storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED &&
+		e.FinishedMs >= f.FinishedSinceMS && (f.FinishedBeforeMS == 0 || e.FinishedMs < f.FinishedBeforeMS)
 }
 
 func (f *ExecutionFilter) onlyDead() bool {
@@ -107,6 +122,7 @@ func MatchesExecution(f *ExecutionFilter, e *storagev1.Execution) bool {
 	return (f.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED || f.State == e.State) &&
 		(f.Kind == storagev1.ExecutionKind_EXECUTION_KIND_UNSPECIFIED || f.Kind == e.Kind) &&
 		(!f.onlyDead() || e.State == storagev1.ExecutionState_EXECUTION_STATE_DEAD) &&
+		f.matchesTime(e) && (f.Handler == "" || filters.HasLabel(e.Template.GetHeaders(), "handler", f.Handler, false)) &&
 		filters.MatchesDead(&storagev1.Filter{
 			Tenant: f.Tenant, JobId: f.JobID, Queue: f.Queue, Reason: f.Reason, BeforeMs: f.DeadBeforeMS, ErrorContains: f.ErrorContains,
 		}, e) && filters.InDeadGroup(e, f.DeadGroup)
@@ -132,7 +148,7 @@ func ListExecutionsByLabel(
 		}
 		if len(labels) > 0 {
 			w.Spent += jobLookupCost
-			if j := rows.ReadJob(r, e.Tenant, e.JobId); j == nil || j.Incarnation != e.Incarnation || !hasLabels(j, labels) {
+			if !JobHasLabels(r, e, labels) {
 				return false
 			}
 		}
@@ -140,6 +156,12 @@ func ListExecutionsByLabel(
 		return true
 	})
 	return found, next
+}
+
+// JobHasLabels reports whether the job of an execution still exists and has all the labels.
+func JobHasLabels(r rows.Reader, e *storagev1.Execution, labels []LabelFilter) bool {
+	j := rows.ReadJob(r, e.Tenant, e.JobId)
+	return j != nil && j.Incarnation == e.Incarnation && hasLabels(j, labels)
 }
 
 func ListDead(r rows.Reader, filter ExecutionFilter, cursor []byte, limit, budget int) (found []*storagev1.Execution, next []byte) {
@@ -222,7 +244,8 @@ func (w *walk) spans() []keys.Span {
 	f := w.filter
 	var spans []keys.Span
 	wants := func(states ...storagev1.ExecutionState) bool {
-		return f.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED || slices.Contains(states, f.State)
+		return (f.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED || slices.Contains(states, f.State)) &&
+			(!f.onlyFinished() || states[0] >= storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED)
 	}
 	if wants(storagev1.ExecutionState_EXECUTION_STATE_RETRYING) {
 		spans = append(spans, keys.PrefixSpan(keys.RowsPrefix(keys.KindRetrying, f.Tenant, f.JobID)))

@@ -803,7 +803,9 @@ type ListFailuresRequest struct {
 	// The maximum number of items to return, up to 1,000. Default: 100.
 	PageSize int32 `protobuf:"varint,5,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	// The next_page_token of the previous page, or empty for the first page. The other fields must not change between pages.
-	PageToken     string `protobuf:"bytes,6,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	PageToken string `protobuf:"bytes,6,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	// Only failures before this time.
+	Before        *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=before,proto3" json:"before,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -878,6 +880,13 @@ func (x *ListFailuresRequest) GetPageToken() string {
 		return x.PageToken
 	}
 	return ""
+}
+
+func (x *ListFailuresRequest) GetBefore() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Before
+	}
+	return nil
 }
 
 // ListFailuresResponse is one page of failures.
@@ -1137,7 +1146,7 @@ const file_carillon_v1_activity_service_proto_rawDesc = "" +
 	"\x05queue\x18\x04 \x01(\tR\x05queue\x12!\n" +
 	"\fexecution_id\x18\x05 \x01(\tR\vexecutionId\x12\x18\n" +
 	"\aattempt\x18\x06 \x01(\rR\aattempt\x12\x1c\n" +
-	"\trecurring\x18\a \x01(\bR\trecurring\"\xc8\x01\n" +
+	"\trecurring\x18\a \x01(\bR\trecurring\"\x84\x02\n" +
 	"\x13ListFailuresRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x15\n" +
@@ -1145,7 +1154,8 @@ const file_carillon_v1_activity_service_proto_rawDesc = "" +
 	"\x05since\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x1b\n" +
 	"\tpage_size\x18\x05 \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
-	"page_token\x18\x06 \x01(\tR\tpageToken\"\xab\x01\n" +
+	"page_token\x18\x06 \x01(\tR\tpageToken\x12:\n" +
+	"\x06before\x18\a \x01(\v2\x1a.google.protobuf.TimestampB\x06ڙ*\x02\b\x03R\x06before\"\xab\x01\n" +
 	"\x14ListFailuresResponse\x120\n" +
 	"\bfailures\x18\x01 \x03(\v2\x14.carillon.v1.FailureR\bfailures\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x129\n" +
@@ -1235,30 +1245,31 @@ var file_carillon_v1_activity_service_proto_depIdxs = []int32{
 	10, // 8: carillon.v1.ListUpcomingRunsResponse.runs:type_name -> carillon.v1.UpcomingRun
 	18, // 9: carillon.v1.UpcomingRun.time:type_name -> google.protobuf.Timestamp
 	18, // 10: carillon.v1.ListFailuresRequest.since:type_name -> google.protobuf.Timestamp
-	13, // 11: carillon.v1.ListFailuresResponse.failures:type_name -> carillon.v1.Failure
-	18, // 12: carillon.v1.ListFailuresResponse.known_from:type_name -> google.protobuf.Timestamp
-	18, // 13: carillon.v1.Failure.time:type_name -> google.protobuf.Timestamp
-	19, // 14: carillon.v1.Failure.outcome:type_name -> carillon.v1.Outcome
-	20, // 15: carillon.v1.Failure.state:type_name -> carillon.v1.ExecutionState
-	1,  // 16: carillon.v1.ActivityService.WaitJob:input_type -> carillon.v1.WaitJobRequest
-	3,  // 17: carillon.v1.ActivityService.ExplainJob:input_type -> carillon.v1.ExplainJobRequest
-	5,  // 18: carillon.v1.ActivityService.ListWorkers:input_type -> carillon.v1.ListWorkersRequest
-	8,  // 19: carillon.v1.ActivityService.ListUpcomingRuns:input_type -> carillon.v1.ListUpcomingRunsRequest
-	21, // 20: carillon.v1.ActivityService.GetUpcomingLoad:input_type -> carillon.v1.GetUpcomingLoadRequest
-	11, // 21: carillon.v1.ActivityService.ListFailures:input_type -> carillon.v1.ListFailuresRequest
-	22, // 22: carillon.v1.ActivityService.GetThroughput:input_type -> carillon.v1.GetThroughputRequest
-	2,  // 23: carillon.v1.ActivityService.WaitJob:output_type -> carillon.v1.WaitJobResponse
-	4,  // 24: carillon.v1.ActivityService.ExplainJob:output_type -> carillon.v1.ExplainJobResponse
-	6,  // 25: carillon.v1.ActivityService.ListWorkers:output_type -> carillon.v1.ListWorkersResponse
-	9,  // 26: carillon.v1.ActivityService.ListUpcomingRuns:output_type -> carillon.v1.ListUpcomingRunsResponse
-	23, // 27: carillon.v1.ActivityService.GetUpcomingLoad:output_type -> carillon.v1.GetUpcomingLoadResponse
-	12, // 28: carillon.v1.ActivityService.ListFailures:output_type -> carillon.v1.ListFailuresResponse
-	24, // 29: carillon.v1.ActivityService.GetThroughput:output_type -> carillon.v1.GetThroughputResponse
-	23, // [23:30] is the sub-list for method output_type
-	16, // [16:23] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	18, // 11: carillon.v1.ListFailuresRequest.before:type_name -> google.protobuf.Timestamp
+	13, // 12: carillon.v1.ListFailuresResponse.failures:type_name -> carillon.v1.Failure
+	18, // 13: carillon.v1.ListFailuresResponse.known_from:type_name -> google.protobuf.Timestamp
+	18, // 14: carillon.v1.Failure.time:type_name -> google.protobuf.Timestamp
+	19, // 15: carillon.v1.Failure.outcome:type_name -> carillon.v1.Outcome
+	20, // 16: carillon.v1.Failure.state:type_name -> carillon.v1.ExecutionState
+	1,  // 17: carillon.v1.ActivityService.WaitJob:input_type -> carillon.v1.WaitJobRequest
+	3,  // 18: carillon.v1.ActivityService.ExplainJob:input_type -> carillon.v1.ExplainJobRequest
+	5,  // 19: carillon.v1.ActivityService.ListWorkers:input_type -> carillon.v1.ListWorkersRequest
+	8,  // 20: carillon.v1.ActivityService.ListUpcomingRuns:input_type -> carillon.v1.ListUpcomingRunsRequest
+	21, // 21: carillon.v1.ActivityService.GetUpcomingLoad:input_type -> carillon.v1.GetUpcomingLoadRequest
+	11, // 22: carillon.v1.ActivityService.ListFailures:input_type -> carillon.v1.ListFailuresRequest
+	22, // 23: carillon.v1.ActivityService.GetThroughput:input_type -> carillon.v1.GetThroughputRequest
+	2,  // 24: carillon.v1.ActivityService.WaitJob:output_type -> carillon.v1.WaitJobResponse
+	4,  // 25: carillon.v1.ActivityService.ExplainJob:output_type -> carillon.v1.ExplainJobResponse
+	6,  // 26: carillon.v1.ActivityService.ListWorkers:output_type -> carillon.v1.ListWorkersResponse
+	9,  // 27: carillon.v1.ActivityService.ListUpcomingRuns:output_type -> carillon.v1.ListUpcomingRunsResponse
+	23, // 28: carillon.v1.ActivityService.GetUpcomingLoad:output_type -> carillon.v1.GetUpcomingLoadResponse
+	12, // 29: carillon.v1.ActivityService.ListFailures:output_type -> carillon.v1.ListFailuresResponse
+	24, // 30: carillon.v1.ActivityService.GetThroughput:output_type -> carillon.v1.GetThroughputResponse
+	24, // [24:31] is the sub-list for method output_type
+	17, // [17:24] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_activity_service_proto_init() }

@@ -200,7 +200,16 @@ type ListExecutionsRequest struct {
 	// Only dead letters in the group with this id; see GroupDeadLetters.
 	DeadGroup string `protobuf:"bytes,15,opt,name=dead_group,json=deadGroup,proto3" json:"dead_group,omitempty"`
 	// Only executions whose job now has all of these labels, each "key=value", or "key" for any value. At most 16.
-	Label         []string `protobuf:"bytes,16,rep,name=label,proto3" json:"label,omitempty"`
+	Label []string `protobuf:"bytes,16,rep,name=label,proto3" json:"label,omitempty"`
+	// Only executions that finished at or after this time.
+	FinishedSince *timestamppb.Timestamp `protobuf:"bytes,18,opt,name=finished_since,json=finishedSince,proto3" json:"finished_since,omitempty"`
+	// Only executions that finished before this time.
+	FinishedBefore *timestamppb.Timestamp `protobuf:"bytes,19,opt,name=finished_before,json=finishedBefore,proto3" json:"finished_before,omitempty"`
+	// Only executions whose header "handler" has this value, at most 4,096 bytes. It needs permission to read payloads.
+	Handler string `protobuf:"bytes,20,opt,name=handler,proto3" json:"handler,omitempty"`
+	// List only finished executions, the most recently finished first, across all pages. The list reaches back as far as the event log;
+	// see known_from. A page has at most 100 executions. It cannot be combined with a stale read.
+	NewestFirst   bool `protobuf:"varint,21,opt,name=newest_first,json=newestFirst,proto3" json:"newest_first,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -347,6 +356,34 @@ func (x *ListExecutionsRequest) GetLabel() []string {
 	return nil
 }
 
+func (x *ListExecutionsRequest) GetFinishedSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.FinishedSince
+	}
+	return nil
+}
+
+func (x *ListExecutionsRequest) GetFinishedBefore() *timestamppb.Timestamp {
+	if x != nil {
+		return x.FinishedBefore
+	}
+	return nil
+}
+
+func (x *ListExecutionsRequest) GetHandler() string {
+	if x != nil {
+		return x.Handler
+	}
+	return ""
+}
+
+func (x *ListExecutionsRequest) GetNewestFirst() bool {
+	if x != nil {
+		return x.NewestFirst
+	}
+	return false
+}
+
 // ListExecutionsResponse is one page of executions.
 type ListExecutionsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -354,6 +391,9 @@ type ListExecutionsResponse struct {
 	Executions []*Execution `protobuf:"bytes,1,rep,name=executions,proto3" json:"executions,omitempty"`
 	// The token for the next page, or empty on the last page. A page may be short or even empty without being the last.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	// With newest_first: set if executions that finished before this time may be missing, because the server no longer has their events.
+	// The last page then also has the warning events_trimmed.
+	KnownFrom     *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=known_from,json=knownFrom,proto3" json:"known_from,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -400,6 +440,13 @@ func (x *ListExecutionsResponse) GetNextPageToken() string {
 		return x.NextPageToken
 	}
 	return ""
+}
+
+func (x *ListExecutionsResponse) GetKnownFrom() *timestamppb.Timestamp {
+	if x != nil {
+		return x.KnownFrom
+	}
+	return nil
 }
 
 // CancelExecutionRequest names an execution to cancel.
@@ -978,7 +1025,7 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\x0epayload_format\x18\x04 \x01(\x0e2\x1a.carillon.v1.PayloadFormatB\bڙ*\x04\b\x02\x10\x01R\rpayloadFormat\x12)\n" +
 	"\fwith_payload\x18\x05 \x01(\bB\x06ڙ*\x02\b\x02R\vwithPayload\"L\n" +
 	"\x14GetExecutionResponse\x124\n" +
-	"\texecution\x18\x01 \x01(\v2\x16.carillon.v1.ExecutionR\texecution\"\xb2\x05\n" +
+	"\texecution\x18\x01 \x01(\v2\x16.carillon.v1.ExecutionR\texecution\"\x97\a\n" +
 	"\x15ListExecutionsRequest\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x03 \x01(\tR\x05jobId\x12\x14\n" +
@@ -1000,12 +1047,18 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\x0epayload_format\x18\x0e \x01(\x0e2\x1a.carillon.v1.PayloadFormatB\bڙ*\x04\b\x02\x10\x01R\rpayloadFormat\x12%\n" +
 	"\n" +
 	"dead_group\x18\x0f \x01(\tB\x06ڙ*\x02\b\x02R\tdeadGroup\x12\x1c\n" +
-	"\x05label\x18\x10 \x03(\tB\x06ڙ*\x02\b\x02R\x05labelJ\x04\b\x01\x10\x02\"x\n" +
+	"\x05label\x18\x10 \x03(\tB\x06ڙ*\x02\b\x02R\x05label\x12I\n" +
+	"\x0efinished_since\x18\x12 \x01(\v2\x1a.google.protobuf.TimestampB\x06ڙ*\x02\b\x03R\rfinishedSince\x12K\n" +
+	"\x0ffinished_before\x18\x13 \x01(\v2\x1a.google.protobuf.TimestampB\x06ڙ*\x02\b\x03R\x0efinishedBefore\x12 \n" +
+	"\ahandler\x18\x14 \x01(\tB\x06ڙ*\x02\b\x03R\ahandler\x12)\n" +
+	"\fnewest_first\x18\x15 \x01(\bB\x06ڙ*\x02\b\x03R\vnewestFirstJ\x04\b\x01\x10\x02\"\xb3\x01\n" +
 	"\x16ListExecutionsResponse\x126\n" +
 	"\n" +
 	"executions\x18\x01 \x03(\v2\x16.carillon.v1.ExecutionR\n" +
 	"executions\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"@\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x129\n" +
+	"\n" +
+	"known_from\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tknownFrom\"@\n" +
 	"\x16CancelExecutionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\"O\n" +
@@ -1109,33 +1162,36 @@ var file_carillon_v1_execution_service_proto_depIdxs = []int32{
 	17, // 7: carillon.v1.ListExecutionsRequest.dead_reason:type_name -> carillon.v1.DeadReason
 	18, // 8: carillon.v1.ListExecutionsRequest.dead_before:type_name -> google.protobuf.Timestamp
 	13, // 9: carillon.v1.ListExecutionsRequest.payload_format:type_name -> carillon.v1.PayloadFormat
-	14, // 10: carillon.v1.ListExecutionsResponse.executions:type_name -> carillon.v1.Execution
-	14, // 11: carillon.v1.CancelExecutionResponse.execution:type_name -> carillon.v1.Execution
-	18, // 12: carillon.v1.DeadLetterFilter.dead_before:type_name -> google.protobuf.Timestamp
-	17, // 13: carillon.v1.DeadLetterFilter.reason:type_name -> carillon.v1.DeadReason
-	6,  // 14: carillon.v1.DeadLetterGroupFilter.filter:type_name -> carillon.v1.DeadLetterFilter
-	6,  // 15: carillon.v1.RequeueDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
-	7,  // 16: carillon.v1.RequeueDeadLettersRequest.group:type_name -> carillon.v1.DeadLetterGroupFilter
-	19, // 17: carillon.v1.RequeueDeadLettersResponse.task:type_name -> carillon.v1.Task
-	20, // 18: carillon.v1.RequeueDeadLettersResponse.warnings:type_name -> carillon.v1.Warning
-	6,  // 19: carillon.v1.PurgeDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
-	7,  // 20: carillon.v1.PurgeDeadLettersRequest.group:type_name -> carillon.v1.DeadLetterGroupFilter
-	19, // 21: carillon.v1.PurgeDeadLettersResponse.task:type_name -> carillon.v1.Task
-	0,  // 22: carillon.v1.ExecutionService.GetExecution:input_type -> carillon.v1.GetExecutionRequest
-	2,  // 23: carillon.v1.ExecutionService.ListExecutions:input_type -> carillon.v1.ListExecutionsRequest
-	4,  // 24: carillon.v1.ExecutionService.CancelExecution:input_type -> carillon.v1.CancelExecutionRequest
-	8,  // 25: carillon.v1.ExecutionService.RequeueDeadLetters:input_type -> carillon.v1.RequeueDeadLettersRequest
-	10, // 26: carillon.v1.ExecutionService.PurgeDeadLetters:input_type -> carillon.v1.PurgeDeadLettersRequest
-	1,  // 27: carillon.v1.ExecutionService.GetExecution:output_type -> carillon.v1.GetExecutionResponse
-	3,  // 28: carillon.v1.ExecutionService.ListExecutions:output_type -> carillon.v1.ListExecutionsResponse
-	5,  // 29: carillon.v1.ExecutionService.CancelExecution:output_type -> carillon.v1.CancelExecutionResponse
-	9,  // 30: carillon.v1.ExecutionService.RequeueDeadLetters:output_type -> carillon.v1.RequeueDeadLettersResponse
-	11, // 31: carillon.v1.ExecutionService.PurgeDeadLetters:output_type -> carillon.v1.PurgeDeadLettersResponse
-	27, // [27:32] is the sub-list for method output_type
-	22, // [22:27] is the sub-list for method input_type
-	22, // [22:22] is the sub-list for extension type_name
-	22, // [22:22] is the sub-list for extension extendee
-	0,  // [0:22] is the sub-list for field type_name
+	18, // 10: carillon.v1.ListExecutionsRequest.finished_since:type_name -> google.protobuf.Timestamp
+	18, // 11: carillon.v1.ListExecutionsRequest.finished_before:type_name -> google.protobuf.Timestamp
+	14, // 12: carillon.v1.ListExecutionsResponse.executions:type_name -> carillon.v1.Execution
+	18, // 13: carillon.v1.ListExecutionsResponse.known_from:type_name -> google.protobuf.Timestamp
+	14, // 14: carillon.v1.CancelExecutionResponse.execution:type_name -> carillon.v1.Execution
+	18, // 15: carillon.v1.DeadLetterFilter.dead_before:type_name -> google.protobuf.Timestamp
+	17, // 16: carillon.v1.DeadLetterFilter.reason:type_name -> carillon.v1.DeadReason
+	6,  // 17: carillon.v1.DeadLetterGroupFilter.filter:type_name -> carillon.v1.DeadLetterFilter
+	6,  // 18: carillon.v1.RequeueDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
+	7,  // 19: carillon.v1.RequeueDeadLettersRequest.group:type_name -> carillon.v1.DeadLetterGroupFilter
+	19, // 20: carillon.v1.RequeueDeadLettersResponse.task:type_name -> carillon.v1.Task
+	20, // 21: carillon.v1.RequeueDeadLettersResponse.warnings:type_name -> carillon.v1.Warning
+	6,  // 22: carillon.v1.PurgeDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
+	7,  // 23: carillon.v1.PurgeDeadLettersRequest.group:type_name -> carillon.v1.DeadLetterGroupFilter
+	19, // 24: carillon.v1.PurgeDeadLettersResponse.task:type_name -> carillon.v1.Task
+	0,  // 25: carillon.v1.ExecutionService.GetExecution:input_type -> carillon.v1.GetExecutionRequest
+	2,  // 26: carillon.v1.ExecutionService.ListExecutions:input_type -> carillon.v1.ListExecutionsRequest
+	4,  // 27: carillon.v1.ExecutionService.CancelExecution:input_type -> carillon.v1.CancelExecutionRequest
+	8,  // 28: carillon.v1.ExecutionService.RequeueDeadLetters:input_type -> carillon.v1.RequeueDeadLettersRequest
+	10, // 29: carillon.v1.ExecutionService.PurgeDeadLetters:input_type -> carillon.v1.PurgeDeadLettersRequest
+	1,  // 30: carillon.v1.ExecutionService.GetExecution:output_type -> carillon.v1.GetExecutionResponse
+	3,  // 31: carillon.v1.ExecutionService.ListExecutions:output_type -> carillon.v1.ListExecutionsResponse
+	5,  // 32: carillon.v1.ExecutionService.CancelExecution:output_type -> carillon.v1.CancelExecutionResponse
+	9,  // 33: carillon.v1.ExecutionService.RequeueDeadLetters:output_type -> carillon.v1.RequeueDeadLettersResponse
+	11, // 34: carillon.v1.ExecutionService.PurgeDeadLetters:output_type -> carillon.v1.PurgeDeadLettersResponse
+	30, // [30:35] is the sub-list for method output_type
+	25, // [25:30] is the sub-list for method input_type
+	25, // [25:25] is the sub-list for extension type_name
+	25, // [25:25] is the sub-list for extension extendee
+	0,  // [0:25] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_execution_service_proto_init() }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -45,6 +46,14 @@ func Warn(ctx context.Context, code, format string, args ...any) {
 func WarnOfState(ctx context.Context, code, format string, args ...any) {
 	c := From(ctx)
 	c.Warnings = append(c.Warnings, NewWarning(true, code, format, args))
+}
+
+// WarnOfTrimmedEvents warns on the last page of a newest-first list if it lacks the items before knownFromMS, which may be 0.
+func WarnOfTrimmedEvents(ctx context.Context, nextPageToken string, knownFromMS int64) {
+	if nextPageToken == "" && knownFromMS != 0 {
+		WarnOfState(ctx, "events_trimmed", "the newest-first order reaches back only to %s, because older events are no longer kept; "+
+			"the default order lists everything", time.UnixMilli(knownFromMS).UTC().Format(time.RFC3339))
+	}
 }
 
 // SendWarnings puts the first warning of each code into the response's headers and, where that does not make the body differ

@@ -187,7 +187,7 @@ func checkFurtherGrants(s *scope, req proto.Message) (err error) {
 			s.detail = fmt.Sprintf("queue=%s job=%s state=%s", r.Queue, r.JobId, r.State)
 			err = payloads(named(r.Queue, anyName))
 		}
-		if r.ErrorContains != "" || r.DeadGroup != "" { // a match would reveal the text
+		if r.ErrorContains != "" || r.DeadGroup != "" || r.Handler != "" { // a match would reveal the text
 			return cmp.Or(err, payloads(named(r.Queue, allNames)))
 		}
 	case *v1.GroupDeadLettersRequest:

@@ -7,6 +7,8 @@ import (
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
 
@@ -83,5 +85,21 @@ func (v *Violations) DeadLetterFilter(f *carillonv1.DeadLetterFilter, nowMS int6
 func (v *Violations) DeadReason(field string, reason carillonv1.DeadReason) {
 	if _, ok := carillonv1.DeadReason_name[int32(reason)]; !ok {
 		v.Add(field, "is %d, which is not a valid reason", reason)
+	}
+}
+
+// End is Instant for the exclusive end of a period that begins at startMS.
+func (v *Violations) End(field string, t *timestamppb.Timestamp, startMS, nowMS int64) int64 {
+	endMS := v.Instant(field, t, nowMS)
+	if endMS != 0 && endMS <= startMS {
+		v.Add(field, "is not after the start of the period")
+	}
+	return endMS
+}
+
+// NewestFirst rejects a stale read of a list in that order.
+func (v *Violations) NewestFirst(isNewestFirst, isStale bool) {
+	if isNewestFirst && isStale {
+		v.Add("newest_first", "cannot be combined with a stale read")
 	}
 }

@@ -55,9 +55,9 @@ type ExecutionServiceClient interface {
 	// GetExecution returns an execution with its attempts and result. It fails with not_found if the execution does not
 	// exist or its retention period has ended. In REST, the response body is the execution.
 	GetExecution(context.Context, *connect.Request[v1.GetExecutionRequest]) (*connect.Response[v1.GetExecutionResponse], error)
-	// ListExecutions returns a tenant's executions in pages, in an unspecified order and without their results. To list
-	// dead letters, filter by the state DEAD. The pages are not a snapshot: an execution that changes state between two
-	// pages may appear twice or not at all.
+	// ListExecutions returns a tenant's executions in pages, without their results. The order is unspecified unless
+	// newest_first is set. To list dead letters, filter by the state DEAD. The pages are not a snapshot: an execution that
+	// changes state between two pages may appear twice or not at all.
 	ListExecutions(context.Context, *connect.Request[v1.ListExecutionsRequest]) (*connect.Response[v1.ListExecutionsResponse], error)
 	// CancelExecution cancels an execution. One that is waiting, ready or retrying ends immediately. For a running one,
 	// cancel_requested is set, the worker is notified at its next heartbeat, and there is no further attempt. The call is
@@ -165,9 +165,9 @@ type ExecutionServiceHandler interface {
 	// GetExecution returns an execution with its attempts and result. It fails with not_found if the execution does not
 	// exist or its retention period has ended. In REST, the response body is the execution.
 	GetExecution(context.Context, *connect.Request[v1.GetExecutionRequest]) (*connect.Response[v1.GetExecutionResponse], error)
-	// ListExecutions returns a tenant's executions in pages, in an unspecified order and without their results. To list
-	// dead letters, filter by the state DEAD. The pages are not a snapshot: an execution that changes state between two
-	// pages may appear twice or not at all.
+	// ListExecutions returns a tenant's executions in pages, without their results. The order is unspecified unless
+	// newest_first is set. To list dead letters, filter by the state DEAD. The pages are not a snapshot: an execution that
+	// changes state between two pages may appear twice or not at all.
 	ListExecutions(context.Context, *connect.Request[v1.ListExecutionsRequest]) (*connect.Response[v1.ListExecutionsResponse], error)
 	// CancelExecution cancels an execution. One that is waiting, ready or retrying ends immediately. For a running one,
 	// cancel_requested is set, the worker is notified at its next heartbeat, and there is no further attempt. The call is

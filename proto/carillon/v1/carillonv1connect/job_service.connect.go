@@ -85,8 +85,8 @@ type JobServiceClient interface {
 	BatchCreateJobs(context.Context, *connect.Request[v1.BatchCreateJobsRequest]) (*connect.Response[v1.BatchCreateJobsResponse], error)
 	// GetJob returns a job. It fails with not_found for a missing or deleted job. In REST, the response body is the job.
 	GetJob(context.Context, *connect.Request[v1.GetJobRequest]) (*connect.Response[v1.GetJobResponse], error)
-	// ListJobs returns a tenant's jobs in pages, without payloads. The order is unspecified but stable: a job that exists
-	// during the whole listing appears exactly once.
+	// ListJobs returns a tenant's jobs in pages, without payloads. Unless newest_first is set, the order is unspecified but
+	// stable. A job that exists during the whole listing appears exactly once.
 	ListJobs(context.Context, *connect.Request[v1.ListJobsRequest]) (*connect.Response[v1.ListJobsResponse], error)
 	// UpdateJob changes the given fields of a job. A one-shot job can be changed until it starts. For a recurring job,
 	// the change applies to future occurrences.
@@ -371,8 +371,8 @@ type JobServiceHandler interface {
 	BatchCreateJobs(context.Context, *connect.Request[v1.BatchCreateJobsRequest]) (*connect.Response[v1.BatchCreateJobsResponse], error)
 	// GetJob returns a job. It fails with not_found for a missing or deleted job. In REST, the response body is the job.
 	GetJob(context.Context, *connect.Request[v1.GetJobRequest]) (*connect.Response[v1.GetJobResponse], error)
-	// ListJobs returns a tenant's jobs in pages, without payloads. The order is unspecified but stable: a job that exists
-	// during the whole listing appears exactly once.
+	// ListJobs returns a tenant's jobs in pages, without payloads. Unless newest_first is set, the order is unspecified but
+	// stable. A job that exists during the whole listing appears exactly once.
 	ListJobs(context.Context, *connect.Request[v1.ListJobsRequest]) (*connect.Response[v1.ListJobsResponse], error)
 	// UpdateJob changes the given fields of a job. A one-shot job can be changed until it starts. For a recurring job,
 	// the change applies to future occurrences.

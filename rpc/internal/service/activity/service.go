@@ -72,18 +72,15 @@ func (s *Service) ListFailures(ctx context.Context, req *carillonv1.ListFailures
 	v.OptionalName("queue", req.Queue)
 	v.OptionalName("job_id", req.JobId)
 	q := fsm.FailureQuery{Tenant: cmp.Or(req.Tenant, limits.DefaultName), JobID: req.JobId, SinceMS: v.Instant("since", req.Since, s.Clock.NowMS())}
+	beforeMS := v.End("before", req.Before, q.SinceMS, s.Clock.NowMS())
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	page, next, err := query.ListFailures(ctx, s.Shards, q, req.Queue, query.Paging{Token: req.PageToken, Limit: limit})
+	page, next, err := query.ListFailures(ctx, s.Shards, q, req.Queue, beforeMS, query.Paging{Token: req.PageToken, Limit: limit})
 	if err != nil {
 		return nil, err
 	}
-	res := &carillonv1.ListFailuresResponse{Failures: page.List, NextPageToken: next}
-	if page.KnownFromMS > q.SinceMS {
-		res.KnownFrom = convert.Time(page.KnownFromMS)
-	}
-	return res, nil
+	return &carillonv1.ListFailuresResponse{Failures: page.List, NextPageToken: next, KnownFrom: convert.OptionalTime(page.KnownFromMS)}, nil
 }
 
 func (s *Service) WaitJob(ctx context.Context, req *carillonv1.WaitJobRequest) (*carillonv1.WaitJobResponse, error) {

@@ -116,6 +116,14 @@ func (s *Service) ListExecutions(
 	v.DeadGroup("dead_group", req.DeadGroup)
 	labels := v.LabelFilters("label", req.Label)
 	before := v.Instant("dead_before", req.DeadBefore, s.Clock.NowMS())
+	finishedSince := v.Instant("finished_since", req.FinishedSince, s.Clock.NowMS())
+	finishedBefore := v.End("finished_before", req.FinishedBefore, finishedSince, s.Clock.NowMS())
+	v.Text("handler", req.Handler, limits.MaxHeaderValueBytes)
+	v.NewestFirst(req.NewestFirst, req.Stale || req.MaxStaleness != nil)
+	isUnfinished := req.State != carillonv1.ExecutionState_EXECUTION_STATE_UNSPECIFIED && req.State < carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED
+	if isUnfinished && (req.NewestFirst || finishedSince != 0 || finishedBefore != 0) {
+		v.Add("state", "is not a final state, but only finished executions can be listed newest first or by time")
+	}
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
@@ -123,15 +131,34 @@ func (s *Service) ListExecutions(
 		Tenant: req.Tenant, JobID: req.JobId, Queue: req.Queue, State: storagev1.ExecutionState(req.State),
 		Kind: storagev1.ExecutionKind(req.Kind), Reason: storagev1.DeadReason(req.DeadReason),
 		DeadBeforeMS: before, ErrorContains: req.ErrorContains, DeadGroup: req.DeadGroup,
+		FinishedSinceMS: finishedSince, FinishedBeforeMS: finishedBefore, Handler: req.Handler,
 	}
 	if filter.Tenant == "" {
 		filter.Tenant = limits.DefaultName
 	}
 	paging := query.Paging{Token: req.PageToken, Limit: limit, Stale: req.Stale}
+	if req.NewestFirst {
+		return s.listFinished(ctx, filter, labels, req.Payloads, paging)
+	}
 	executions, next, err := query.ListExecutions(ctx, s.Shards, filter, labels, req.Payloads, paging,
 		func(found query.Execution) *carillonv1.Execution { return showExecution(found, false) })
 	if err != nil {
 		return nil, err
 	}
 	return &carillonv1.ListExecutionsResponse{Executions: executions, NextPageToken: next}, nil
+}
+
+func (s *Service) listFinished(
+	ctx context.Context, filter fsm.ExecutionFilter, labels []fsm.LabelFilter, withPayloads bool, paging query.Paging,
+) (*carillonv1.ListExecutionsResponse, error) {
+	page, next, err := query.ListFinishedExecutions(ctx, s.Shards, filter, labels, withPayloads, paging)
+	if err != nil {
+		return nil, err
+	}
+	call.WarnOfTrimmedEvents(ctx, next, page.KnownFromMS)
+	res := &carillonv1.ListExecutionsResponse{NextPageToken: next, KnownFrom: convert.OptionalTime(page.KnownFromMS)}
+	for _, found := range page.List {
+		res.Executions = append(res.Executions, showExecution(*found, false))
+	}
+	return res, nil
 }

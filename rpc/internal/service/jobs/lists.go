@@ -10,6 +10,7 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
@@ -23,6 +24,9 @@ func (s *Service) ListJobs(ctx context.Context, req *carillonv1.ListJobsRequest)
 		return nil, err
 	}
 	paging := query.Paging{Token: req.PageToken, Limit: limit, Stale: req.Stale}
+	if req.NewestFirst {
+		return s.listNewestJobs(ctx, filter, req.WithLastRun, paging)
+	}
 	jobs, next, err := query.ListJobs(ctx, s.Shards, filter, req.WithLastRun, paging, s.showJob)
 	if err != nil {
 		return nil, err
@@ -34,6 +38,19 @@ func (s *Service) ListJobs(ctx context.Context, req *carillonv1.ListJobsRequest)
 	return res, nil
 }
 
+func (s *Service) listNewestJobs(ctx context.Context, filter fsm.JobFilter, withLastRun bool, paging query.Paging) (*carillonv1.ListJobsResponse, error) {
+	page, next, err := query.ListNewestJobs(ctx, s.Shards, filter, withLastRun, paging)
+	if err != nil {
+		return nil, err
+	}
+	call.WarnOfTrimmedEvents(ctx, next, page.KnownFromMS)
+	res := &carillonv1.ListJobsResponse{NextPageToken: next, KnownFrom: convert.OptionalTime(page.KnownFromMS)}
+	for _, found := range page.List {
+		res.Jobs = append(res.Jobs, s.showJob(*found).sendTo(guard.CallerOf(ctx)))
+	}
+	return res, nil
+}
+
 // jobFilter validates and translates the filters of a list of jobs.
 func jobFilter(req *carillonv1.ListJobsRequest) (fsm.JobFilter, int, error) {
 	var v validate.Violations
@@ -41,7 +58,8 @@ func jobFilter(req *carillonv1.ListJobsRequest) (fsm.JobFilter, int, error) {
 	v.OptionalName("tenant", req.Tenant)
 	v.OptionalName("queue", req.Queue)
 	v.OptionalName("id_prefix", req.IdPrefix)
-	filter := fsm.JobFilter{Tenant: req.Tenant, Queue: req.Queue, IDPrefix: req.IdPrefix}
+	v.NewestFirst(req.NewestFirst, req.Stale || req.MaxStaleness != nil)
+	filter := fsm.JobFilter{Tenant: req.Tenant, Queue: req.Queue, IDPrefix: req.IdPrefix, Recurring: req.Recurring}
 	if filter.Tenant == "" {
 		filter.Tenant = limits.DefaultName
 	}

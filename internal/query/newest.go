@@ -1,0 +1,85 @@
+package query
+
+import (
+	"context"
+	"strings"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// No row is keyed by the time at which an execution finished or a job was created, and an index would cost every job another write.
+// The event logs have that order already, so these lists read them backward, as ListFailures does.
+
+// maxNewestPage limits a page, because its rows are in memory together with their results.
+const maxNewestPage = 100
+
+// endingEvents are the events with which an execution reaches each final state.
+var endingEvents = map[storagev1.ExecutionState]fsm.EventTypes{
+	storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED: 1 << storagev1.EventType_EVENT_TYPE_SUCCEEDED,
+	storagev1.ExecutionState_EXECUTION_STATE_DEAD:      1<<storagev1.EventType_EVENT_TYPE_DEAD | 1<<storagev1.EventType_EVENT_TYPE_POISONED,
+	storagev1.ExecutionState_EXECUTION_STATE_CANCELLED: 1 << storagev1.EventType_EVENT_TYPE_CANCELLED,
+	storagev1.ExecutionState_EXECUTION_STATE_EXPIRED:   1 << storagev1.EventType_EVENT_TYPE_EXPIRED,
+	storagev1.ExecutionState_EXECUTION_STATE_SKIPPED:   1 << storagev1.EventType_EVENT_TYPE_SKIPPED,
+}
+
+// ListFinishedExecutions is ListExecutions for finished executions, the most recently finished first. f.State must be unspecified
+// or final.
+func ListFinishedExecutions(
+	ctx context.Context, s shard.Source, f fsm.ExecutionFilter, labels []fsm.LabelFilter, withPayloads bool, p Paging,
+) (page Recent[Execution], next string, err error) {
+	q := fsm.FailureQuery{Tenant: f.Tenant, JobID: f.JobID, SinceMS: f.FinishedSinceMS}
+	for state, types := range endingEvents {
+		if f.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED || f.State == state {
+			q.Types |= types
+		}
+	}
+	p.Limit = min(p.Limit, maxNewestPage)
+	list := executionList("finished executions", f, labels)
+	return listRecent(ctx, s, list, q, f.FinishedBeforeMS, p, func(r fsm.Reader, events []*fsm.FailureEvent, found []*Execution) {
+		fsm.FindAll(r, executionIDs(events), func(i int, e *storagev1.Execution, _ []byte) {
+			// A dead letter that was requeued has a newer ending, or none.
+			isCurrent := HasEnded(e) && e.FinishedMs == events[i].Position.AtMS && lastFencing(e) == events[i].Fencing
+			if isCurrent && fsm.MatchesExecution(r, f, labels, e) {
+				found[i] = new(executionOf(r, e, nil, withPayloads))
+			}
+		})
+	})
+}
+
+// lastFencing returns the fencing number that the events of an execution carry.
+func lastFencing(e *storagev1.Execution) uint64 {
+	if n := len(e.Attempts); e.Fencing == 0 && n > 0 {
+		return e.Attempts[n-1].Fencing
+	}
+	return e.Fencing
+}
+
+// ListNewestJobs is ListJobs with the most recently created job first.
+func ListNewestJobs(ctx context.Context, s shard.Source, f fsm.JobFilter, withLastRun bool, p Paging) (page Recent[Job], next string, err error) {
+	q := fsm.FailureQuery{Tenant: f.Tenant, Types: 1 << storagev1.EventType_EVENT_TYPE_JOB_CREATED}
+	p.Limit = min(p.Limit, maxNewestPage)
+	return listRecent(ctx, s, jobList("newest jobs", f), q, 0, p, func(r fsm.Reader, events []*fsm.FailureEvent, found []*Job) {
+		stops := fsm.NewStops(r, f.Tenant)
+		var views []fsm.JobView
+		var jobs []*Job
+		for i, event := range events {
+			if !strings.HasPrefix(event.ID.JobID, f.IDPrefix) {
+				continue
+			}
+			one := f
+			one.IDPrefix = event.ID.JobID // the job itself is the first row with that prefix
+			if v, _ := fsm.ListJobs(r, one, nil, 1, 1); len(v) > 0 && v[0].JobID == event.ID.JobID && v[0].Job.Incarnation == event.ID.Incarnation {
+				found[i] = &Job{View: &v[0], StoppedBy: stoppedBy(stops, &v[0])}
+				views, jobs = append(views, v[0]), append(jobs, found[i])
+			}
+		}
+		for withLastRun && len(views) > 0 {
+			n := fsm.LastRuns(r, views, maxRowsPerPage, func(i int, last *storagev1.Execution, removed bool) {
+				jobs[i].LastRun, jobs[i].LastRunRemoved = last, removed
+			})
+			views, jobs = views[n:], jobs[n:]
+		}
+	})
+}

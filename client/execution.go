@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/carillon-scheduler/carillon/client/internal/capture"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -83,6 +84,8 @@ type Execution struct {
 	// hasProgress schedules an early heartbeat. It is nil in an Execution that a test
 	// built by hand.
 	hasProgress func()
+	// log is nil unless the worker captures logs.
+	log *capture.Log
 
 	mu       sync.Mutex
 	deadline time.Time

@@ -55,6 +55,10 @@ const (
 	// maxBeatProgress limits the bytes of progress in one Heartbeat request, so that
 	// leases do not depend on a large request.
 	maxBeatProgress = 1 << 20
+	// logDelay is the minimum interval between heartbeats with log lines, and maxBeatLogs limits
+	// their size. It exceeds what one attempt can have buffered.
+	logDelay    = time.Second
+	maxBeatLogs = 128 << 10
 	// progressDelay is the minimum interval between heartbeats sent for new progress.
 	progressDelay = time.Second
 

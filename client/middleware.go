@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"runtime/debug"
 	"strings"
 )
@@ -55,23 +54,4 @@ func panicStack() string {
 		}
 	}
 	return strings.Join(stack[:min(len(stack), lines)], "\n")
-}
-
-type loggerKey struct{}
-
-// Logger returns the worker's logger with the attributes worker, execution and
-// attempt, if ctx is or derives from a handler's context. Otherwise it returns
-// [slog.Default].
-func Logger(ctx context.Context) *slog.Logger {
-	if e, ok := ctx.Value(loggerKey{}).(executionLogger); ok {
-		return e.logger.With("execution", e.execution.id, "attempt", e.execution.attempt)
-	}
-	return slog.Default()
-}
-
-// executionLogger lets Logger build the logger on demand, because most executions log
-// nothing.
-type executionLogger struct {
-	logger    *slog.Logger
-	execution *Execution
 }

@@ -93,6 +93,11 @@ type WorkerConfig struct {
 	// QuietFailures turns off the warning logged for each failed attempt. Set it if
 	// the handler or a middleware logs failures itself.
 	QuietFailures bool
+	// CaptureLogs stores what handlers write to [Logger], [LogHandler] and [LogWriter]
+	// with their attempts, where the console and [Client.GetExecutionLogs] show it. Lines
+	// normally arrive within a second. Logging never blocks or fails an attempt: of a long
+	// log, the first 16 KiB and the last 48 KiB are kept.
+	CaptureLogs bool
 }
 
 // Worker claims executions from queues and runs a [Handler] for each. It renews their
@@ -223,6 +228,9 @@ func (w *Worker) Run(ctx context.Context) error {
 	}
 	r := newRun(ctx, w)
 	r.background.Go(r.beats)
+	if w.config.CaptureLogs {
+		r.background.Go(func() { r.logs.run(r.work) })
+	}
 	err := r.claims(ctx)
 	r.stop()
 	return err

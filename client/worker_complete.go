@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
 	"sync"
 	"time"
 
 	"connectrpc.com/connect"
 
 	"github.com/carillon-scheduler/carillon/client/internal/merge"
+	"github.com/carillon-scheduler/carillon/client/internal/transport"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -135,6 +137,9 @@ func (r *reporter) prepareRetry(c *completion, err error) bool {
 	case errors.Is(err, ErrStaleLease), errors.Is(err, ErrAlreadyExists), errors.Is(err, ErrNotFound):
 		log.Warn("completion rejected", "error", err)
 		return false
+	case len(c.item.Logs) > 0 && strings.Contains(err.Error(), transport.ErrTooLarge.Error()): // an item's error is only text
+		log.Warn("completion rejected as too large, sending it without its log lines", "error", err)
+		c.item.Logs = nil
 	case errors.Is(err, ErrInvalid) && !c.replaced:
 		log.Warn("outcome rejected, reporting the attempt as failed instead", "error", err)
 		c.item.Outcome = failure(&carillonv1.Failed{Error: errorText(fmt.Errorf("outcome refused: %w", err))})

@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/carillon-scheduler/carillon/client/internal/capture"
 	"github.com/carillon-scheduler/carillon/client/internal/merge"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -43,6 +44,7 @@ type run struct {
 	reporter  *reporter
 	exchanger exchanger
 	flushes   *merge.Merger[*flush]
+	logs      *logSender
 	// handlers counts executions until their handler returns, and executions until
 	// their completion is done. background counts all other goroutines.
 	handlers, executions, background sync.WaitGroup
@@ -57,6 +59,7 @@ func newRun(ctx context.Context, w *Worker) *run {
 	r.handling, r.endHandling = context.WithCancelCause(context.WithValue(r.work, stoppingKey{}, ctx.Done()))
 	r.reporter = newReporter(r.work, w, r.log)
 	r.exchanger = exchanger{client: w.client, reporter: r.reporter}
+	r.logs = newLogSender(w, r.log)
 	r.flushes = merge.New(r.sendFlushes, flushLimits)
 	return r
 }
@@ -103,6 +106,9 @@ func (r *run) deliver(e *Execution) *delivery {
 	ctx, cancel := context.WithCancelCause(r.handling)
 	e.cancel = cancel
 	e.hasProgress = func() { r.activeLeases.scheduleProgress(e, time.Now()) }
+	if r.worker.config.CaptureLogs {
+		e.log = capture.NewLog(func() { r.logs.enqueue(e) })
+	}
 	ctx = context.WithValue(traceOf(ctx, e), loggerKey{}, executionLogger{r.log, e})
 	d := &delivery{ctx: ctx, execution: e}
 	if !e.attemptDeadline.IsZero() {
@@ -185,6 +191,9 @@ func (r *run) ended(ctx context.Context, e *Execution, began time.Time, end *out
 		Logger(ctx).Error("handler did not return")
 		end = outcomeOf(ctx, e, nil, errNotReturned)
 	}
+	if e.log != nil {
+		end.item.Logs = e.log.Close()
+	}
 	if lost {
 		r.metrics().leaseLost(e)
 	}
@@ -192,7 +201,11 @@ func (r *run) ended(ctx context.Context, e *Execution, began time.Time, end *out
 		Logger(ctx).Warn("execution abandoned", "error", end.text)
 		r.metrics().endedOne(e, took, "abandoned")
 		r.slots.handled()
-		r.dropped(e)
+		if len(end.item.Logs) == 0 {
+			r.dropped(e)
+		} else { // the server rejects the outcome, but stores the lines
+			r.reporter.report(end.item, func() { r.dropped(e) })
+		}
 		return
 	}
 	r.metrics().endedOne(e, took, end.name)

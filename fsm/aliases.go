@@ -76,6 +76,7 @@ const (
 	SplitLevel          = bound.SplitLevel
 	FireAheadLevel      = bound.FireAheadLevel
 	ZeroDelayLevel      = bound.ZeroDelayLevel
+	AttemptLogLevel     = bound.AttemptLogLevel
 )
 
 // Limits and durations that hold on every shard. Each is explained beside its value.
@@ -88,6 +89,7 @@ const (
 	MaxAuditRecordBytes = bound.MaxAuditRecordBytes
 	MaxBatch            = bound.MaxBatch
 	MaxKeyedBatch       = bound.MaxKeyedBatch
+	MaxLogBatch         = bound.MaxLogBatch
 	MaxLostInARow       = bound.MaxLostInARow
 	MaxMovedExecutions  = bound.MaxMovedExecutions
 	MaxRepairRows       = bound.MaxRepairRows
@@ -137,6 +139,7 @@ const (
 	KindAudit       = keys.KindAudit
 	KindMonitor     = keys.KindMonitor
 	KindPhase       = keys.KindPhase
+	KindAttemptLog  = keys.KindAttemptLog
 	KindLog         = keys.KindLog
 	KindHardState   = keys.KindHardState
 	KindConfState   = keys.KindConfState

@@ -277,6 +277,12 @@ var plantings = []planting{
 		})
 	}},
 
+	{"pages of a log without their index", RuleHousekeeping, without(KindAttemptLog, anyRow)},
+	{"a log of no execution", RuleRow, added(keys.LogIndex(&Identity{Tenant: "t", JobID: "nobody"}), nil)},
+	{"a log that cannot be read", RuleRow, func(s *memState) bool {
+		return firstRow(s, KindAttemptLog, func(key, _ []byte) bool { return added(key, []byte{0xFF})(s) })
+	}},
+
 	{"a payload that is gone", RulePayload, func(s *memState) bool {
 		return firstRow(s, KindJob, func(key, _ []byte) bool {
 			tenant, jobID, _ := keys.ParseJob(key, KindJob)

@@ -120,6 +120,7 @@ func (r *recorder) command() *storagev1.Command {
 	if r.m.Meta().Level >= JobFeaturesLevel {
 		r.addJobFeatures(cmd)
 	}
+	r.addLogs(cmd)
 	return cmd
 }
 

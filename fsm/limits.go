@@ -21,9 +21,9 @@ func requestedRows(c *storagev1.Command) int {
 	case c.Claim != nil:
 		return len(c.Claim.Picks)
 	case c.Completions != nil:
-		return len(c.Completions.Items)
+		return reportRows(c.Completions.Items)
 	case c.Heartbeats != nil:
-		return len(c.Heartbeats.Items)
+		return reportRows(c.Heartbeats.Items)
 	case c.Advance != nil:
 		return bound.StepLimit(c.Advance.Limit)
 	case c.StepTask != nil:
@@ -46,6 +46,17 @@ func requestedRows(c *storagev1.Command) int {
 		return len(c.RequeueDead.GetExecutionIds()) + len(c.PurgeDead.GetExecutionIds()) + len(c.Expand.GetItems()) +
 			len(c.SetPermits.GetItems()) + len(c.AskPermits.GetItems()) + len(c.CountUsage.GetItems())
 	}
+}
+
+// reportRows weighs heartbeats or completions. One with log lines also writes an index and some pages.
+func reportRows[R interface{ GetLogs() []*storagev1.LogLine }](reports []R) int {
+	n := len(reports)
+	for _, r := range reports {
+		if len(r.GetLogs()) > 0 {
+			n += MaxBatch/MaxLogBatch - 1
+		}
+	}
+	return n
 }
 
 // LeaseBytes is an upper bound on the size of an execution's lease in the API's binary encoding.

@@ -55,6 +55,7 @@ func (m *modelTest) check(*rapid.T) {
 	}
 	m.checkCounts()
 	m.checkAudit()
+	m.checkLogs()
 	checkInvariants(m.t, m.s)
 	m.events.compare(m.t, m.s)
 }

@@ -29,6 +29,10 @@ type modelLease struct {
 	report   *storagev1.Completion
 	code     Code
 	timedOut bool
+
+	// attempt is the attempt's number, and lines counts its stored log lines.
+	attempt uint32
+	lines   uint64
 }
 
 func (m *modelTest) timeoutOf(l *modelLease) int64 {
@@ -52,6 +56,7 @@ func (m *modelTest) granted(leases []*storagev1.Execution, candidates []*modelEx
 		}
 		m.leases = append(m.leases, l)
 		e.attempt++
+		l.attempt = e.attempt
 		e.state, e.lease, e.hasStarted, e.firstStart = "leased", l, true, cmp.Or(e.firstStart, m.now)
 		expectEqual(m, "lease", viewOfRow(got), e.view())
 	}
@@ -91,7 +96,7 @@ func (m *modelTest) heartbeat(e *modelExecution) {
 		l.deadline = cmp.Or(l.finalLimit, min(l.deadline, l.limit))
 	}
 	item := m.must(&storagev1.Command{Heartbeats: &storagev1.Heartbeats{Items: []*storagev1.Heartbeat{{
-		ExecutionId: e.id.String(), Fencing: l.fencing, ExtendMs: extend,
+		ExecutionId: e.id.String(), Fencing: l.fencing, ExtendMs: extend, Logs: m.nextLines(l),
 	}}}}).Items[0]
 	expectEqual(m, "deadline", item.DeadlineMS, l.deadline)
 	expectEqual(m, "request to stop", item.CancelRequested, e.cancel)
@@ -170,7 +175,9 @@ func (m *modelTest) complete(e *modelExecution) {
 		}
 		m.retry(e, e.backoff())
 	}
-	expectEqual(m, "state after the report", state(m.expect(l.code, reportCommand(c)).Items[0].State), e.state)
+	sent := c.CloneVT() // l.report stays without lines, since a retry may have others
+	sent.Logs = m.nextLines(l)
+	expectEqual(m, "state after the report", state(m.expect(l.code, reportCommand(sent)).Items[0].State), e.state)
 }
 
 // lateReport reports with a token that is not valid, which never changes the execution.
@@ -193,6 +200,8 @@ func (m *modelTest) lateReport() {
 	case l.timedOut && c.Error == executions.ErrorTimedOut:
 		want = OK
 	}
-	c.Hint = m.hint(e)
+	if c.Hint = m.hint(e); c.Fencing == l.fencing {
+		c.Logs = m.nextLines(l)
+	}
 	m.expect(want, reportCommand(c))
 }

@@ -149,4 +149,7 @@ func (m *modelTest) deleteTenant() {
 			m.purged(e)
 		}
 	}
+	for _, l := range m.leases {
+		l.lines = 0
+	}
 }

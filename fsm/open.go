@@ -84,10 +84,11 @@ func newMachine(tx *txn.Tx) *Machine {
 	m.status = &jobstore.Status{Tx: tx, Timers: m.timers, Settings: m.settings}
 	m.events = &events.Log{Tx: tx, Monitors: m.monitors}
 	m.tasks = &tasks.Registry{Tx: tx, Expiry: m.expiry}
+	logs := &executions.Logs{Tx: tx, Expiry: m.expiry}
 	onEnded := func(e *storagev1.Execution) { m.scheduler.ExecutionEnded(e) } // the one call to a later part
 	m.executions = &executions.Store{
 		Tx: tx, Timers: m.timers, Expiry: m.expiry, Settings: m.settings, Permits: m.permits, Events: m.events, Tasks: m.tasks,
-		OnEnded: onEnded,
+		Logs: logs, OnEnded: onEnded,
 	}
 	m.starter = &executions.Starter{
 		Tx: tx, Timers: m.timers, Settings: m.settings, Permits: m.permits, Records: records, Status: m.status, Events: m.events,
@@ -95,7 +96,7 @@ func newMachine(tx *txn.Tx) *Machine {
 	}
 	m.attempts = &executions.Tracker{
 		Tx: tx, Timers: m.timers, Monitors: m.monitors, Status: m.status, Events: m.events, Executions: m.executions,
-		Starter: m.starter,
+		Starter: m.starter, Logs: logs,
 	}
 	m.backfills = &recurring.Backfills{
 		Tx: tx, Settings: m.settings, Status: m.status, Events: m.events, Tasks: m.tasks, Starter: m.starter,
@@ -125,7 +126,7 @@ func newMachine(tx *txn.Tx) *Machine {
 	}
 	m.deadLetters = &deadletters.Queue{
 		Tx: tx, Settings: m.settings, Records: records, Payloads: payloads, Status: m.status, Events: m.events,
-		Executions: m.executions, Starter: m.starter, UniqueKeys: uniqueKeys, Remover: m.remover,
+		Executions: m.executions, Logs: logs, Starter: m.starter, UniqueKeys: uniqueKeys, Remover: m.remover,
 	}
 	m.bulk = &bulk.Runner{
 		Tx: tx, Settings: m.settings, Meter: m.meter, Status: m.status, Events: m.events, Tasks: m.tasks, Executions: m.executions,
@@ -133,7 +134,7 @@ func newMachine(tx *txn.Tx) *Machine {
 	}
 	m.sweeper = &admin.Sweeper{
 		Tx: tx, Expiry: m.expiry, Permits: m.permits, Payloads: payloads, Status: m.status, Events: m.events,
-		Executions: m.executions, UniqueKeys: uniqueKeys, Remover: m.remover, DeadLetters: m.deadLetters,
+		Executions: m.executions, Logs: logs, UniqueKeys: uniqueKeys, Remover: m.remover, DeadLetters: m.deadLetters,
 	}
 	m.settingsWriter = &admin.SettingsWriter{
 		Tx: tx, Timers: m.timers, Settings: m.settings, Meter: m.meter, Permits: m.permits, Events: m.events, Tasks: m.tasks,

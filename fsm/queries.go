@@ -116,6 +116,14 @@ func RetryResult(r Reader, id Identity, idempotencyKey string) *storagev1.Execut
 	return query.RetryResult(r, id, idempotencyKey)
 }
 
+// ReadLogIndex returns the list of an execution's attempt logs, or nil if it has none.
+func ReadLogIndex(r Reader, id Identity) *storagev1.LogIndex { return query.ReadLogIndex(r, id) }
+
+// ReadLogLines returns the stored lines of a log in the index whose numbers exceed after, in order.
+func ReadLogLines(r Reader, id Identity, log *storagev1.AttemptLog, after uint64) []*storagev1.LogLine {
+	return query.ReadLogLines(r, id, log, after)
+}
+
 // HasRunningPredecessor reports whether an execution of a deleted job with the same id as
 // the current one is still leased.
 func HasRunningPredecessor(r Reader, tenant, jobID string) bool {

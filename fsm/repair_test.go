@@ -107,6 +107,7 @@ var derivedDamages = []derivedDamage{
 	{name: "expiry of deleted jobs missing", plant: everywhere(without(KindExpiry, expiryOf(keys.ExpireJob)))},
 	{name: "expiry of tasks missing", plant: everywhere(without(KindExpiry, expiryOf(keys.ExpireTask)))},
 	{name: "expiry of payloads missing", plant: everywhere(without(KindExpiry, expiryOf(keys.ExpireBlob)))},
+	{name: "expiry of logs missing", plant: everywhere(without(KindExpiry, expiryOf(keys.ExpireLog)))},
 	{name: "expiry of a dead letter at the wrong time", plant: expiryMoved(keys.ExpireDead)},
 	{name: "expiry of no row", plant: added(keys.Expiry(bound.MaxInstantMS, keys.ExpireTask, TaskKey("none")[1:]), nil)},
 	{name: "pause marker of no job", plant: added(StopKey("t", "nobody"), rows.Stop{Paused: true}.Encode())},

@@ -78,6 +78,7 @@ var allowedCallers = map[protoreflect.Name][2]string{
 	"CompleteExecution":  {`{"id":"DEAD",` + acmeLease + `,"released":{}}`, asWorker + andStranger},
 
 	"GetExecution":       {`{"id":"DEAD"}`, asViewer},
+	"GetExecutionLogs":   {`{"id":"DEAD"}`, ""}, // also needs permission to read payloads
 	"ListExecutions":     {`{"tenant":"acme"}`, asViewer},
 	"CancelExecution":    {`{"id":"DEAD"}`, asProducer},
 	"RequeueDeadLetters": {`{"filter":{"tenant":"acme","jobId":"none"}}`, asOperator},

@@ -286,7 +286,7 @@ func limitEdges() map[string][]edge {
 			jobEdge("job.payload_ref", "", "ref", func(j spec, s string) { j.PayloadRef, j.Payload = s, []byte("p") }),
 		},
 		// What lies beyond these two is accepted, and has tests of its own.
-		"result": nil, "error": nil,
+		"result": nil, "error": nil, "log_line": nil, "logs": nil,
 		"progress": {callEdge("progress", (*testServer).HeartbeatExecution, heartbeatOf(16<<10, time.Second), heartbeatOf(16<<10+1, time.Second))},
 		"reason": {callEdge("reason", (*testServer).PauseJob, &carillonv1.PauseJobRequest{Id: "j", Reason: chars(1024)},
 			&carillonv1.PauseJobRequest{Id: "j", Reason: chars(1025)})},

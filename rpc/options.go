@@ -64,6 +64,11 @@ type Options struct {
 	Forming func() bool
 	// HasKeyLimits reports, without blocking, whether a queue limits each fairness key. The default is a stale read.
 	HasKeyLimits func(queue string) bool
+	// StorageFull returns why a tenant's attempt logs cannot be stored in a shard now, or "" if they can. It must not block.
+	// By default they always can.
+	StorageFull func(shard uint32, tenant string) string
+	// CountLogLines, if not nil, is notified of the log lines in each report: outcome is "accepted", or why they were dropped.
+	CountLogLines func(outcome string, lines int)
 	// Connected returns a context that ends when the node is cut off from its cluster, and has ended for as long as that lasts.
 	// Calls that need a quorum then fail at once. It is nil for a single node.
 	Connected func() context.Context
@@ -120,6 +125,12 @@ func (opts Options) withDefaults(b Backend) (Options, error) {
 	}
 	if opts.Forming == nil {
 		opts.Forming = func() bool { return false }
+	}
+	if opts.StorageFull == nil {
+		opts.StorageFull = func(uint32, string) string { return "" }
+	}
+	if opts.CountLogLines == nil {
+		opts.CountLogLines = func(string, int) {}
 	}
 	if opts.Connected == nil {
 		opts.Connected = context.Background

@@ -69,6 +69,7 @@ func newServices(b Backend, opts Options) *services {
 	if opts.Splitter != nil {
 		lastSplit, lastAuto = opts.Splitter.Last, opts.Splitter.LastAutoSplit
 	}
+	logs := workers.LogIntake{Level: level, StorageFull: opts.StorageFull, Count: opts.CountLogLines}
 	return &services{
 		level: level,
 		jobs: &jobs.Service{
@@ -83,7 +84,7 @@ func newServices(b Backend, opts Options) *services {
 			Counter: query.NewLoadCounter(b, opts.Calendar, query.DefaultLoadBudget),
 		},
 		schedules:   &schedules.Service{Shards: b, Clock: b, Eval: eval},
-		workers:     &workers.Service{Shards: shards, Poller: b, Clock: b, Claims: claims, Roster: opts.Workers, Log: log},
+		workers:     &workers.Service{Shards: shards, Poller: b, Clock: b, Claims: claims, Roster: opts.Workers, Logs: logs, Log: log},
 		queues:      &queues.Service{Store: b, Shards: b, Clock: b, Claims: claims, Level: level},
 		tenants:     &tenants.Service{Store: b, Usage: b, Clock: b},
 		pauses:      &pauses.Service{Store: b, Clock: b},
@@ -117,6 +118,7 @@ func (s *services) methods(opts Options) []*transport.Method {
 
 		transport.Unary(s.executions.GetExecution), transport.Unary(s.executions.ListExecutions), transport.Unary(s.executions.CancelExecution),
 		transport.Unary(s.executions.RequeueDeadLetters), transport.Unary(s.executions.PurgeDeadLetters),
+		transport.Unary(s.executions.GetExecutionLogs),
 
 		transport.Unary(s.backlog.RetryExecution), transport.Unary(s.backlog.CancelExecutions), transport.Unary(s.backlog.DeleteJobs),
 		transport.Unary(s.backlog.GroupDeadLetters),

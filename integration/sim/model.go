@@ -213,6 +213,9 @@ func (in *entry) afterEvents(cmd *storagev1.Command, r fsm.Result, rows fsm.Read
 	for k, item := range cmd.GetCreateJobs().GetItems() {
 		in.created(item, r.Items[k])
 	}
+	for k, h := range cmd.GetHeartbeats().GetItems() {
+		in.logged(h, r.Items[k], rows)
+	}
 	for k := range cmd.GetCompletions().GetItems() {
 		if refusal := r.Items[k].Refusal; refusal != nil && refusal.Code == fsm.FailedPrecondition {
 			in.c.count(StaleRefused)

@@ -132,6 +132,7 @@ func (w *crew) work(shard uint32, e *storagev1.Execution) {
 	}
 	done := &storagev1.Completion{
 		ExecutionId: fsm.ExecutionID(e), Fencing: e.Fencing, Worker: e.Worker, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED,
+		Logs: logLines(e.Fencing, 3),
 	}
 	switch n := c.rng.IntN(20); {
 	case !c.trouble || n < 12:
@@ -195,7 +196,7 @@ func (w *crew) beat(shard uint32, e *storagev1.Execution, running *bool) {
 		}
 		w.ask(shard, func(*node) *storagev1.Command {
 			return &storagev1.Command{Heartbeats: &storagev1.Heartbeats{Items: []*storagev1.Heartbeat{{
-				ExecutionId: fsm.ExecutionID(e), Fencing: e.Fencing,
+				ExecutionId: fsm.ExecutionID(e), Fencing: e.Fencing, Logs: logLines(e.Fencing, 2),
 			}}}}
 		}, func(r fsm.Result) {
 			if r.Items[0].Refusal == nil {

@@ -235,7 +235,8 @@ func callWorkers(c *checker) {
 	}
 
 	execution, token := claim("succeeds")
-	c.ok("POST "+execution+"/heartbeat", `{`+token+`, "extend": "60s"}`)
+	c.ok("POST "+execution+"/heartbeat", `{`+token+`, "extend": "60s", "logs": [{"number": "1", "level": "LOG_LEVEL_INFO", "text": "sent"}]}`)
+	c.ok("GET "+execution+"/logs?attempt=1&tail=5", "")
 	c.ok("POST /v1/workers/heartbeat", `{"worker": "w", "items": [{`+token+`}]}`)
 	c.ok("POST "+execution+"/complete", `{`+token+`, "succeeded": {"resultJson": {"sent": true}}}`)
 	c.ok("GET "+execution+"?withPayload=true&payloadFormat=PAYLOAD_FORMAT_JSON", "")

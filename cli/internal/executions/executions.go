@@ -50,6 +50,7 @@ func Command() *cmd.Command {
 				},
 				Action: cmd.Read(listExecutions),
 			},
+			logsCommand(),
 			cancelCommand(),
 			retryCommand(),
 			waitExecutionCommand(),

@@ -115,6 +115,9 @@ func executionRows(e *carillonv1.Execution) [][]string {
 	if e.GetRedacted() {
 		rows = append(rows, cell.HiddenRow("payload, progress, result and error text"))
 	}
+	if e.GetHasLogs() {
+		rows = append(rows, []string{"logs", output.Suggest("executions logs", e.GetId())})
+	}
 	if e.GetCancelRequested() {
 		rows = append(rows, []string{"cancel", "requested"})
 	}

@@ -29,6 +29,15 @@ func Escape(s string) string {
 	return b.String()
 }
 
+// EscapeExceptTabs is Escape for a line that is not a table's cell.
+func EscapeExceptTabs(line string) string {
+	parts := strings.Split(line, "\t")
+	for i := range parts {
+		parts[i] = Escape(parts[i])
+	}
+	return strings.Join(parts, "\t")
+}
+
 // Linef prints one escaped line.
 func Linef(w io.Writer, format string, args ...any) error {
 	_, err := fmt.Fprintln(w, Escape(fmt.Sprintf(format, args...)))
@@ -51,11 +60,7 @@ func Block(w io.Writer, heading, text string) error {
 	var b strings.Builder
 	b.WriteString("\n" + Escape(heading) + "\n")
 	for line := range strings.Lines(strings.TrimRight(text, "\r\n")) {
-		parts := strings.Split(strings.TrimRight(line, "\r\n"), "\t")
-		for i := range parts {
-			parts[i] = Escape(parts[i])
-		}
-		b.WriteString("  " + strings.Join(parts, "\t") + "\n")
+		b.WriteString("  " + EscapeExceptTabs(strings.TrimRight(line, "\r\n")) + "\n")
 	}
 	_, err := io.WriteString(w, b.String())
 	return err

@@ -73,7 +73,7 @@ func NewServer() *Server {
 	opts := connect.WithInterceptors(connect.UnaryInterceptorFunc(s.intercept))
 	mux.Handle(carillonv1connect.NewJobServiceHandler(jobService{s}, opts))
 	mux.Handle(carillonv1connect.NewWorkerServiceHandler(workerService{s}, opts))
-	mux.Handle(carillonv1connect.NewExecutionServiceHandler(executionService{s}, opts))
+	mux.Handle(carillonv1connect.NewExecutionServiceHandler(executionService{Server: s}, opts))
 	mux.Handle(carillonv1connect.NewQueueServiceHandler(queueService{s}, opts))
 	mux.Handle(carillonv1connect.NewTenantServiceHandler(tenantService{s}, opts))
 	mux.Handle(carillonv1connect.NewPauseServiceHandler(pauseService{s}, opts))

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
 // Short names of states.
@@ -360,7 +361,10 @@ func (s workerService) CompleteExecution(
 	return connect.NewResponse(&carillonv1.CompleteExecutionResponse{State: state}), nil
 }
 
-type executionService struct{ *Server }
+type executionService struct {
+	*Server
+	carillonv1connect.UnimplementedExecutionServiceHandler
+}
 
 func (s executionService) GetExecution(
 	_ context.Context, req *connect.Request[carillonv1.GetExecutionRequest],

@@ -27,6 +27,7 @@ type Sweeper struct {
 	Status      *jobstore.Status
 	Events      *events.Log
 	Executions  *executions.Store
+	Logs        *executions.Logs
 	UniqueKeys  *jobs.UniqueKeys
 	Remover     *jobs.Remover
 	DeadLetters *deadletters.Queue
@@ -81,6 +82,8 @@ func (sw *Sweeper) expire(key []byte) {
 		sw.Permits.SweepBucket(at, append([]byte{keys.KindPermit}, ref...))
 	case keys.ExpireBlob:
 		sw.Payloads.SweepBlob(append([]byte{keys.KindBlob}, ref...))
+	case keys.ExpireLog:
+		sw.Logs.Sweep(at, append([]byte{keys.KindAttemptLog}, ref...))
 	case keys.ExpireDead:
 		row := append([]byte{keys.KindDead}, ref...)
 		id, ok := keys.ParseExecution(row, keys.KindDead)

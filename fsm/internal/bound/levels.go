@@ -38,6 +38,10 @@ const FireAheadLevel = 3
 // both with the job's current time.
 const ZeroDelayLevel = 3
 
+// AttemptLogLevel is the level from which the log lines of heartbeats and completions are stored.
+// Below it they are ignored, as they are by a binary that does not know them.
+const AttemptLogLevel = 3
+
 // AuditLevel is the level from which a shard accepts PutAudit. The command must not
 // be proposed to a shard below it, whose replicas may not know it.
 const AuditLevel = 2

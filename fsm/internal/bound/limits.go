@@ -140,3 +140,19 @@ const (
 	// AuditKeptMS is how long an audit record is kept.
 	AuditKeptMS = 400 * DayMS
 )
+
+const (
+	// MaxLogLineBytes limits the text of a log line, and MaxLogBatchBytes the encoded lines of one
+	// heartbeat or completion.
+	MaxLogLineBytes  = 4 << 10
+	MaxLogBatchBytes = 96 << 10
+	// A page of an attempt's log takes lines until it has LogPageBytes. The first LogHeadPages and the
+	// last LogTailPages are kept. The last may be almost empty, so that is at least 16 and 48 KiB.
+	LogPageBytes = 8 << 10
+	LogHeadPages = 2
+	LogTailPages = 7
+	// MaxKeptLogs is how many deliveries of an execution keep their logs: the first half and the last half.
+	MaxKeptLogs = 8
+	// MaxLogBatch is how many heartbeats or completions with log lines count as a full command.
+	MaxLogBatch = 125
+)

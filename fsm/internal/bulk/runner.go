@@ -144,6 +144,10 @@ func (rn *Runner) stepDeleteTenant(t *storagev1.Task, limit int) {
 		// Remove blob rows now rather than with their jobs' tombstones.
 		blobs := keys.TenantPrefix(keys.KindBlob, tenant)
 		s.DeleteRange(blobs, keys.PrefixEnd(blobs))
+		if rn.Tx.Meta.Level >= bound.AttemptLogLevel {
+			logs := keys.TenantPrefix(keys.KindAttemptLog, tenant)
+			s.DeleteRange(logs, keys.PrefixEnd(logs))
+		}
 		t.Cursor, t.Finished = nil, true
 		return
 	}

@@ -85,6 +85,8 @@ type checker struct {
 	// one-shot jobs without an execution.
 	replaced map[uint64]struct{}
 	purged   map[uint64]struct{}
+	// liveLogs holds the identity hashes of the unfinished executions that have logs.
+	liveLogs map[uint64]struct{}
 	// buckets are the keys of the fairness key buckets that have an expiry row.
 	buckets map[string]bool
 	// blocking counts, by job, the executions found that block its next occurrence.
@@ -109,8 +111,8 @@ type leaseRange struct {
 func newChecker(r rows.Reader, report func(Violation)) *checker {
 	return &checker{
 		r: r, sink: report, meta: &storagev1.Meta{Level: 1}, stops: map[keys.JobRef]rows.Stop{},
-		settings: settings.NewCache(),
-		swept:    map[keys.JobRef]bool{}, resuming: map[keys.JobRef]bool{}, replaced: map[uint64]struct{}{},
+		settings: settings.NewCache(), liveLogs: map[uint64]struct{}{},
+		swept: map[keys.JobRef]bool{}, resuming: map[keys.JobRef]bool{}, replaced: map[uint64]struct{}{},
 		purged: map[uint64]struct{}{}, buckets: map[string]bool{}, orphanBlobs: map[keys.JobRef][]byte{}, blocking: map[keys.JobRef]int{},
 	}
 }
@@ -133,6 +135,7 @@ func (c *checker) run(maxHashes int) {
 		{keys.KindLeased, c.leasedRow()}, {keys.KindHeld, c.heldRow},
 		{keys.KindRetrying, c.retryingRow}, {keys.KindDead, c.deadRow}, {keys.KindEnded, c.endedRow}, {keys.KindBlob, c.blobRow},
 		{keys.KindIdempotency, c.recordRow}, {keys.KindAudit, c.auditRow}, {keys.KindMonitor, c.monitorRow}, {keys.KindPhase, c.phaseRow},
+		{keys.KindAttemptLog, c.logRow},
 	} {
 		c.each(kind.kind, kind.check)
 		if kind.kind == keys.KindSettings {
@@ -187,7 +190,8 @@ func (c *checker) unknownKinds() {
 		string(keys.KindLeased) + string(keys.KindHeld) + string(keys.KindRetrying) + string(keys.KindDead) + string(keys.KindEnded) +
 		string(keys.KindStop) +
 		string(keys.KindIdempotency) + string(keys.KindEvent) + string(keys.KindExpiry) + string(keys.KindSettings) + string(keys.KindTask) +
-		string(keys.KindParked) + string(keys.KindPermit) + string(keys.KindAudit) + string(keys.KindMonitor) + string(keys.KindPhase)
+		string(keys.KindParked) + string(keys.KindPermit) + string(keys.KindAudit) + string(keys.KindMonitor) + string(keys.KindPhase) +
+		string(keys.KindAttemptLog)
 	for kind := keys.StateStart[0]; kind < keys.StateEnd[0]; kind++ {
 		if strings.IndexByte(known, kind) < 0 {
 			c.each(kind, func(key, _ []byte) { c.fail(RuleRow, key, "the row is of an unknown kind") })

@@ -129,6 +129,9 @@ func (d deriver) has(key []byte) bool {
 
 // expiryFix writes the expiry row that a row lacks, or removes one that matches no row.
 func (d deriver) expiryFix(key, value []byte) Fix {
+	if key[0] == keys.KindAttemptLog {
+		return d.logFix(key, value)
+	}
 	if key[0] != keys.KindExpiry {
 		if at, what, ok := expiryOfRow(key, value); ok {
 			return d.ensureExpiry(at, what, key[1:])

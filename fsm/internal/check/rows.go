@@ -158,6 +158,7 @@ func (c *checker) expiryRow(key, value []byte) {
 		c.buckets[string(row(keys.KindPermit))] = true
 	case keys.ExpireBlob:
 		c.replaced[xxhash.Sum64(ref)] = struct{}{}
+	case keys.ExpireLog: // the log may have gone with its tenant
 	case keys.ExpireRecord:
 		rec := &storagev1.IdempotencyRecord{}
 		c.requireRow(key, row(keys.KindIdempotency), at, rec.UnmarshalVT, func() int64 { return rec.RecordedMs + bound.RecordKeptMS })
@@ -462,6 +463,9 @@ func (c *checker) live(key []byte, e *storagev1.Execution) {
 	c.numbers(key, e.Incarnation, 0)
 	if !c.isSummed(key, e) {
 		c.checkJobOf(key, e)
+	}
+	if e.HasLogs {
+		c.liveLogs[keys.IdentityHash(new(keys.IdentityOf(e)))] = struct{}{}
 	}
 	if e.Blocks {
 		c.blocks(key, e)

@@ -28,6 +28,7 @@ type Queue struct {
 	Status     *jobstore.Status
 	Events     *events.Log
 	Executions *executions.Store
+	Logs       *executions.Logs
 	Starter    *executions.Starter
 	UniqueKeys *jobs.UniqueKeys
 	Remover    *jobs.Remover
@@ -115,6 +116,7 @@ func (dl *Queue) withDead(id *keys.Identity, do func(key []byte, e *storagev1.Ex
 // the job may be live or is a dead letter.
 func (dl *Queue) Remove(key []byte, e *storagev1.Execution, order *storagev1.DeadLetterOrder) result.Item {
 	dl.Executions.DropDead(key, e)
+	dl.Logs.ExpireAt(e, dl.Tx.Stamp)
 	dl.notePurge(e)
 	dl.emitOrder(storagev1.EventType_EVENT_TYPE_PURGED, e, order)
 	if dl.Status.JobOf(e) == nil {

@@ -31,6 +31,7 @@ type Tracker struct {
 	Events     *events.Log
 	Executions *Store
 	Starter    *Starter
+	Logs       *Logs
 }
 
 // leased returns the execution that is leased under a fencing number; nil when no lease with it is valid.
@@ -72,6 +73,7 @@ func (tr *Tracker) Heartbeat(h *storagev1.Heartbeat) result.Item {
 	if h.HasProgress {
 		e.Progress = h.Progress
 	}
+	tr.Logs.addLive(e, h.Logs)
 	tr.Executions.PutLease(e)
 	return result.Item{DeadlineMS: e.DeadlineMs, CancelRequested: e.CancelRequested, State: e.State}
 }

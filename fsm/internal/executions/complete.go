@@ -42,6 +42,7 @@ func (tr *Tracker) Complete(c *storagev1.Completion) result.Item {
 	if e == nil {
 		return tr.completeStale(c, &id)
 	}
+	tr.Logs.addLive(e, c.Logs)
 	digest := completionDigest(c)
 	if e.CancelRequested {
 		return tr.completeCancelled(e, c, digest)
@@ -120,7 +121,7 @@ func (tr *Tracker) completeCancelled(e *storagev1.Execution, c *storagev1.Comple
 
 // completeStale handles a report whose token is no longer valid. It is a retry of an
 // accepted report, a different report after an accepted one (a conflict), or a report
-// that came too late. The hint locates the execution.
+// that came too late. The hint locates the execution. Its log lines are stored in any case.
 func (tr *Tracker) completeStale(c *storagev1.Completion, id *keys.Identity) result.Item {
 	if c.Fencing > tr.Tx.Meta.Fencing || c.Fencing == 0 {
 		return result.Item{Refusal: result.Refuse(result.FailedPrecondition, "lease token %d was never granted", c.Fencing)}
@@ -129,6 +130,7 @@ func (tr *Tracker) completeStale(c *storagev1.Completion, id *keys.Identity) res
 	if e == nil || keys.IdentityOf(e) != *id {
 		return result.Item{Refusal: result.Refuse(result.Moved, "the lease was not found; the execution must be looked up")}
 	}
+	tr.Logs.addLate(c.Hint, e, c.Fencing, c.Logs)
 	digest := completionDigest(c)
 	for _, at := range e.Attempts {
 		if at.Fencing == c.Fencing && confirmsTimeout(at, c) {

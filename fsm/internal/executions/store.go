@@ -1,6 +1,6 @@
 // Package executions stores executions (Store), takes them from due to leased (Starter), and handles
-// heartbeats, completions, timeouts, lost leases and retries (Tracker). Its parts belong to one
-// fsm.Machine and are not safe for concurrent use.
+// heartbeats, completions, timeouts, lost leases and retries (Tracker). It also stores the lines that
+// attempts log (Logs). Its parts belong to one fsm.Machine and are not safe for concurrent use.
 //
 // An execution has one row, whose key depends on its state. The Put methods write
 // the row under its new key and the Drop methods remove the old one. Both maintain
@@ -37,6 +37,7 @@ type Store struct {
 	Permits  *permits.Limiter
 	Events   *events.Log
 	Tasks    *tasks.Registry
+	Logs     *Logs
 
 	// OnEnded is called after a tracked execution has ended. See the package comment.
 	OnEnded func(*storagev1.Execution)
@@ -187,8 +188,9 @@ func (s *Store) DropDead(key []byte, e *storagev1.Execution) {
 func (s *Store) PutEnded(e *storagev1.Execution, state storagev1.ExecutionState) {
 	e.State = state
 	e.FinishedMs = s.Tx.Meta.ClockMs
-	id := keys.IdentityOf(e)
-	s.Tx.Set(keys.Ended(s.HistoryBucket(e), &id, keys.KindChar(e.Kind)), rows.EncodeNamed(e))
+	id, bucket := keys.IdentityOf(e), s.HistoryBucket(e)
+	s.Tx.Set(keys.Ended(bucket, &id, keys.KindChar(e.Kind)), rows.EncodeNamed(e))
+	s.Logs.ExpireAt(e, keys.BucketEnd(bucket))
 	s.Events.Emit(endedEvent(state), e)
 	if e.Tracked {
 		s.OnEnded(e)

@@ -51,6 +51,14 @@ func minuteBucket(nowMS, retentionMS int64) uint32 {
 	return uint32(firstMinuteBucket + minutes)
 }
 
+// BucketEnd returns the time at which a bucket expires.
+func BucketEnd(bucket uint32) int64 {
+	if bucket >= firstMinuteBucket {
+		return int64(bucket-firstMinuteBucket) * bound.MinuteMS
+	}
+	return int64(bucket) * bound.HourMS
+}
+
 // ExpiredHistory returns the key ranges of the hour buckets and the minute buckets whose
 // time has come at nowMS.
 func ExpiredHistory(nowMS int64) [2]Span {

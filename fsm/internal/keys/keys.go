@@ -33,6 +33,7 @@ const (
 	KindAudit       = 'u'
 	KindMonitor     = 'o'
 	KindPhase       = 'c'
+	KindAttemptLog  = 'i'
 
 	// These kinds belong to package node/replica, for its log, HardState, ConfState,
 	// applied index and truncated state.
@@ -85,6 +86,7 @@ const (
 	ExpireBlob    = 'b'
 	ExpireBucket  = 'n'
 	ExpireAudit   = 'u'
+	ExpireLog     = 'i'
 )
 
 // AppendName appends a name and its terminator.

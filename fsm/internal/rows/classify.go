@@ -35,7 +35,7 @@ func UsageOf(row *storagev1.Usage) Usage {
 func TenantOf(key, value []byte) []byte {
 	skip := 1
 	switch key[0] {
-	case keys.KindJob, keys.KindBlob, keys.KindHeld, keys.KindParked, keys.KindRetrying, keys.KindDead, keys.KindStop:
+	case keys.KindJob, keys.KindBlob, keys.KindHeld, keys.KindParked, keys.KindRetrying, keys.KindDead, keys.KindStop, keys.KindAttemptLog:
 	case keys.KindIdempotency:
 		skip = 2
 	case keys.KindPhase:
@@ -96,7 +96,7 @@ func MeasureUsage(r Reader, tenants map[string]*storagev1.Usage, keepGoing func(
 	sums, rows, scanComplete := map[string]Usage{}, 0, true
 	for _, kind := range [...]byte{
 		keys.KindJob, keys.KindBlob, keys.KindTimer, keys.KindReady, keys.KindLeased, keys.KindHeld, keys.KindRetrying, keys.KindDead,
-		keys.KindEnded, keys.KindStop, keys.KindIdempotency, keys.KindParked, keys.KindPhase,
+		keys.KindEnded, keys.KindStop, keys.KindIdempotency, keys.KindParked, keys.KindPhase, keys.KindAttemptLog,
 	} {
 		ScanKind(r, kind, func(key, value []byte) bool {
 			if owner := TenantOf(key, value); tenants[string(owner)] != nil {

@@ -110,15 +110,20 @@ func newDisks(node string, shards *shard.LiveMap, hosts func(shard uint32) bool)
 
 // rejection returns the reason why a shard accepts no new work, or "".
 func (d *disks) rejection(shard uint32) string {
-	node := d.peers.lowNode(shard)
-	if d.isLow.Load() && d.hosts(shard) {
-		node = d.node
-	}
+	node := d.lowNode(shard)
 	if node == "" {
 		return ""
 	}
 	d.refused.Add(1)
 	return backend.DiskReserveReason(node)
+}
+
+// lowNode returns the name of a node, possibly this one, that has a replica of shard and is below its reserve, or "".
+func (d *disks) lowNode(shard uint32) string {
+	if d.isLow.Load() && d.hosts(shard) {
+		return d.node
+	}
+	return d.peers.lowNode(shard)
 }
 
 // state returns this node's report for the gossip loop.

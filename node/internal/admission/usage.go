@@ -35,6 +35,23 @@ func (c *Controller) TakeQuota(
 	return c.quotas.await(ctx, timeout, c.Leaders.Of(shard), tenant, work)
 }
 
+// StorageFull returns why a tenant may not store more in a shard, or "". Unlike TakeQuota, it considers only disks and stored
+// bytes, and reserves nothing.
+func (c *Controller) StorageFull(shard uint32, tenant string) string {
+	if node := c.disks.lowNode(shard); node != "" {
+		return "node " + node + " is below its disk reserve"
+	}
+	if !c.quotas.busy.Load() {
+		return ""
+	}
+	c.readUsages()
+	c.quotas.mu.Lock()
+	defer c.quotas.mu.Unlock()
+	s := c.quotas.clusterBalance(tenant, time.Now())
+	s.usage = fsm.Usage{StoredBytes: s.usage.StoredBytes}
+	return s.full(tenant, fsm.Usage{})
+}
+
 // readUsages loads the usage of newly led shards before a request depends on it. An error is only logged: usageState repeats the
 // read, and stops the node if the store has failed.
 func (c *Controller) readUsages() {

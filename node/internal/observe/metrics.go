@@ -20,6 +20,7 @@ type Metrics struct {
 	fsync     prometheus.Histogram
 	commands  prometheus.Histogram
 	calls     *prometheus.HistogramVec
+	logLines  *prometheus.CounterVec
 	outcomes  *outcomes
 }
 
@@ -28,7 +29,7 @@ func NewMetrics() *Metrics {
 	histogram := func(name, help string, buckets []float64) prometheus.Histogram {
 		return prometheus.NewHistogram(prometheus.HistogramOpts{Name: name, Help: help, Buckets: buckets})
 	}
-	return &Metrics{
+	m := &Metrics{
 		lateness: histogram("carillon_lateness_seconds", "Delay from an execution's scheduled time to the start of its first attempt.",
 			[]float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60, 300, 3600}),
 		iteration: histogram("carillon_turn_seconds", "Duration of one iteration of the replica loop, excluding its disk sync.",
@@ -41,8 +42,13 @@ func NewMetrics() *Metrics {
 			Name: "carillon_rpc_seconds", Help: "Duration of API calls by procedure and code. Claim includes the time spent waiting for work.",
 			Buckets: []float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 60},
 		}, []string{"procedure", "code"}),
+		logLines: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "carillon_log_lines_total", Help: "Lines of attempt logs that workers sent to this node, by whether they were accepted or why not.",
+		}, []string{"outcome"}),
 		outcomes: newOutcomes(),
 	}
+	m.CountLogLines("accepted", 0)
+	return m
 }
 
 // Hooks returns the callbacks through which the replica loop reports its timings.
@@ -69,10 +75,15 @@ func (m *Metrics) Called(procedure, code string, took time.Duration) {
 	m.calls.WithLabelValues(procedure, code).Observe(took.Seconds())
 }
 
+// CountLogLines is rpc.Options.CountLogLines.
+func (m *Metrics) CountLogLines(outcome string, lines int) {
+	m.logLines.WithLabelValues(outcome).Add(float64(lines))
+}
+
 // Registry returns everything that /metrics serves: the histograms, the Go runtime and the given collectors.
 func (m *Metrics) Registry(others ...prometheus.Collector) *prometheus.Registry {
 	r := prometheus.NewRegistry()
-	r.MustRegister(m.lateness, m.iteration, m.fsync, m.commands, m.calls, m.outcomes,
+	r.MustRegister(m.lateness, m.iteration, m.fsync, m.commands, m.calls, m.logLines, m.outcomes,
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	r.MustRegister(others...)
 	return r

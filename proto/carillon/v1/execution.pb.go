@@ -302,6 +302,120 @@ func (Outcome) EnumDescriptor() ([]byte, []int) {
 	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{3}
 }
 
+// LogLevel is the severity of a log line.
+type LogLevel int32
+
+const (
+	// The line has no level, like a program's output.
+	LogLevel_LOG_LEVEL_UNSPECIFIED LogLevel = 0
+	// Details for debugging.
+	LogLevel_LOG_LEVEL_DEBUG LogLevel = 1
+	// Normal operation.
+	LogLevel_LOG_LEVEL_INFO LogLevel = 2
+	// A possible problem.
+	LogLevel_LOG_LEVEL_WARN LogLevel = 3
+	// A failure.
+	LogLevel_LOG_LEVEL_ERROR LogLevel = 4
+)
+
+// Enum value maps for LogLevel.
+var (
+	LogLevel_name = map[int32]string{
+		0: "LOG_LEVEL_UNSPECIFIED",
+		1: "LOG_LEVEL_DEBUG",
+		2: "LOG_LEVEL_INFO",
+		3: "LOG_LEVEL_WARN",
+		4: "LOG_LEVEL_ERROR",
+	}
+	LogLevel_value = map[string]int32{
+		"LOG_LEVEL_UNSPECIFIED": 0,
+		"LOG_LEVEL_DEBUG":       1,
+		"LOG_LEVEL_INFO":        2,
+		"LOG_LEVEL_WARN":        3,
+		"LOG_LEVEL_ERROR":       4,
+	}
+)
+
+func (x LogLevel) Enum() *LogLevel {
+	p := new(LogLevel)
+	*p = x
+	return p
+}
+
+func (x LogLevel) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (LogLevel) Descriptor() protoreflect.EnumDescriptor {
+	return file_carillon_v1_execution_proto_enumTypes[4].Descriptor()
+}
+
+func (LogLevel) Type() protoreflect.EnumType {
+	return &file_carillon_v1_execution_proto_enumTypes[4]
+}
+
+func (x LogLevel) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use LogLevel.Descriptor instead.
+func (LogLevel) EnumDescriptor() ([]byte, []int) {
+	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{4}
+}
+
+// LogStream is where a log line was written.
+type LogStream int32
+
+const (
+	// A handler's logger.
+	LogStream_LOG_STREAM_UNSPECIFIED LogStream = 0
+	// A program's standard output.
+	LogStream_LOG_STREAM_STDOUT LogStream = 1
+	// A program's standard error.
+	LogStream_LOG_STREAM_STDERR LogStream = 2
+)
+
+// Enum value maps for LogStream.
+var (
+	LogStream_name = map[int32]string{
+		0: "LOG_STREAM_UNSPECIFIED",
+		1: "LOG_STREAM_STDOUT",
+		2: "LOG_STREAM_STDERR",
+	}
+	LogStream_value = map[string]int32{
+		"LOG_STREAM_UNSPECIFIED": 0,
+		"LOG_STREAM_STDOUT":      1,
+		"LOG_STREAM_STDERR":      2,
+	}
+)
+
+func (x LogStream) Enum() *LogStream {
+	p := new(LogStream)
+	*p = x
+	return p
+}
+
+func (x LogStream) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (LogStream) Descriptor() protoreflect.EnumDescriptor {
+	return file_carillon_v1_execution_proto_enumTypes[5].Descriptor()
+}
+
+func (LogStream) Type() protoreflect.EnumType {
+	return &file_carillon_v1_execution_proto_enumTypes[5]
+}
+
+func (x LogStream) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use LogStream.Descriptor instead.
+func (LogStream) EnumDescriptor() ([]byte, []int) {
+	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{5}
+}
+
 // PayloadFormat selects the fields in which a response carries payloads and results. Data that does not fit the format is
 // returned in the next one that fits: JSON, then text, then bytes.
 type PayloadFormat int32
@@ -340,11 +454,11 @@ func (x PayloadFormat) String() string {
 }
 
 func (PayloadFormat) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_v1_execution_proto_enumTypes[4].Descriptor()
+	return file_carillon_v1_execution_proto_enumTypes[6].Descriptor()
 }
 
 func (PayloadFormat) Type() protoreflect.EnumType {
-	return &file_carillon_v1_execution_proto_enumTypes[4]
+	return &file_carillon_v1_execution_proto_enumTypes[6]
 }
 
 func (x PayloadFormat) Number() protoreflect.EnumNumber {
@@ -353,7 +467,7 @@ func (x PayloadFormat) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use PayloadFormat.Descriptor instead.
 func (PayloadFormat) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{4}
+	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{6}
 }
 
 // Attempt is one delivery of an execution under one lease.
@@ -544,8 +658,10 @@ type Execution struct {
 	ResultJson *string `protobuf:"bytes,35,opt,name=result_json,json=resultJson,proto3,oneof" json:"result_json,omitempty"`
 	// When the running attempt times out, whatever its heartbeats. Set while LEASED, if an attempt timeout applies.
 	AttemptDeadline *timestamppb.Timestamp `protobuf:"bytes,36,opt,name=attempt_deadline,json=attemptDeadline,proto3" json:"attempt_deadline,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Whether an attempt has stored log lines; see GetExecutionLogs.
+	HasLogs       bool `protobuf:"varint,40,opt,name=has_logs,json=hasLogs,proto3" json:"has_logs,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Execution) Reset() {
@@ -830,6 +946,126 @@ func (x *Execution) GetAttemptDeadline() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *Execution) GetHasLogs() bool {
+	if x != nil {
+		return x.HasLogs
+	}
+	return false
+}
+
+// LogLine is one line of an attempt's log. A worker sends lines with heartbeats and with the completion, oldest first, and
+// repeats those for which it got no response. The server keeps the first 16 KiB and the last 48 KiB of each attempt.
+//
+// Lines never make a call fail. If they are misnumbered or cannot be stored, they are dropped with the warning logs_dropped.
+type LogLine struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The line's position in its attempt, from 1. The server ignores a line unless its number exceeds all that it has stored.
+	// Skip the numbers of lines that were left out. Required.
+	Number uint64 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	// When the line was written. Default: when the server received it.
+	Time *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=time,proto3" json:"time,omitempty"`
+	// The severity.
+	Level LogLevel `protobuf:"varint,3,opt,name=level,proto3,enum=carillon.v1.LogLevel" json:"level,omitempty"`
+	// Where the line was written.
+	Stream LogStream `protobuf:"varint,4,opt,name=stream,proto3,enum=carillon.v1.LogStream" json:"stream,omitempty"`
+	// The text, without the line break. It is truncated to 4,096 bytes, and may contain a terminal's escape sequences.
+	Text string `protobuf:"bytes,5,opt,name=text,proto3" json:"text,omitempty"`
+	// Output only. The number of the attempt.
+	Attempt uint32 `protobuf:"varint,6,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	// Output only. The fencing number of the attempt's lease, which tells a released attempt from the next one.
+	FencingNumber uint64 `protobuf:"varint,7,opt,name=fencing_number,json=fencingNumber,proto3" json:"fencing_number,omitempty"`
+	// Output only. How many lines of the attempt are missing between this one and the last one that was returned.
+	OmittedBefore uint64 `protobuf:"varint,8,opt,name=omitted_before,json=omittedBefore,proto3" json:"omitted_before,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LogLine) Reset() {
+	*x = LogLine{}
+	mi := &file_carillon_v1_execution_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LogLine) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LogLine) ProtoMessage() {}
+
+func (x *LogLine) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_execution_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LogLine.ProtoReflect.Descriptor instead.
+func (*LogLine) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *LogLine) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *LogLine) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *LogLine) GetLevel() LogLevel {
+	if x != nil {
+		return x.Level
+	}
+	return LogLevel_LOG_LEVEL_UNSPECIFIED
+}
+
+func (x *LogLine) GetStream() LogStream {
+	if x != nil {
+		return x.Stream
+	}
+	return LogStream_LOG_STREAM_UNSPECIFIED
+}
+
+func (x *LogLine) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *LogLine) GetAttempt() uint32 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
+func (x *LogLine) GetFencingNumber() uint64 {
+	if x != nil {
+		return x.FencingNumber
+	}
+	return 0
+}
+
+func (x *LogLine) GetOmittedBefore() uint64 {
+	if x != nil {
+		return x.OmittedBefore
+	}
+	return 0
+}
+
 // Requeue records one requeue of a dead letter.
 type Requeue struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -855,7 +1091,7 @@ type Requeue struct {
 
 func (x *Requeue) Reset() {
 	*x = Requeue{}
-	mi := &file_carillon_v1_execution_proto_msgTypes[2]
+	mi := &file_carillon_v1_execution_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -867,7 +1103,7 @@ func (x *Requeue) String() string {
 func (*Requeue) ProtoMessage() {}
 
 func (x *Requeue) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_proto_msgTypes[2]
+	mi := &file_carillon_v1_execution_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -880,7 +1116,7 @@ func (x *Requeue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Requeue.ProtoReflect.Descriptor instead.
 func (*Requeue) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{2}
+	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Requeue) GetTime() *timestamppb.Timestamp {
@@ -967,7 +1203,7 @@ type RangeVerdict struct {
 
 func (x *RangeVerdict) Reset() {
 	*x = RangeVerdict{}
-	mi := &file_carillon_v1_execution_proto_msgTypes[3]
+	mi := &file_carillon_v1_execution_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -979,7 +1215,7 @@ func (x *RangeVerdict) String() string {
 func (*RangeVerdict) ProtoMessage() {}
 
 func (x *RangeVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_proto_msgTypes[3]
+	mi := &file_carillon_v1_execution_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -992,7 +1228,7 @@ func (x *RangeVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeVerdict.ProtoReflect.Descriptor instead.
 func (*RangeVerdict) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{3}
+	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *RangeVerdict) GetFrom() *timestamppb.Timestamp {
@@ -1066,7 +1302,7 @@ type LateAttempt struct {
 
 func (x *LateAttempt) Reset() {
 	*x = LateAttempt{}
-	mi := &file_carillon_v1_execution_proto_msgTypes[4]
+	mi := &file_carillon_v1_execution_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1078,7 +1314,7 @@ func (x *LateAttempt) String() string {
 func (*LateAttempt) ProtoMessage() {}
 
 func (x *LateAttempt) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_proto_msgTypes[4]
+	mi := &file_carillon_v1_execution_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1091,7 +1327,7 @@ func (x *LateAttempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LateAttempt.ProtoReflect.Descriptor instead.
 func (*LateAttempt) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{4}
+	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *LateAttempt) GetExecutionId() string {
@@ -1159,7 +1395,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_carillon_v1_execution_proto_msgTypes[5]
+	mi := &file_carillon_v1_execution_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1171,7 +1407,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_proto_msgTypes[5]
+	mi := &file_carillon_v1_execution_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1184,7 +1420,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{5}
+	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Task) GetId() string {
@@ -1250,7 +1486,7 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"\bend_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\aendTime\x12.\n" +
 	"\aoutcome\x18\x06 \x01(\x0e2\x14.carillon.v1.OutcomeR\aoutcome\x12\x14\n" +
 	"\x05error\x18\a \x01(\tR\x05error\x125\n" +
-	"\blateness\x18\b \x01(\v2\x19.google.protobuf.DurationR\blateness\"\xdd\v\n" +
+	"\blateness\x18\b \x01(\v2\x19.google.protobuf.DurationR\blateness\"\xf8\v\n" +
 	"\tExecution\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12\x16\n" +
@@ -1294,11 +1530,21 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"resultText\x88\x01\x01\x12$\n" +
 	"\vresult_json\x18# \x01(\tH\x03R\n" +
 	"resultJson\x88\x01\x01\x12E\n" +
-	"\x10attempt_deadline\x18$ \x01(\v2\x1a.google.protobuf.TimestampR\x0fattemptDeadlineB\x0f\n" +
+	"\x10attempt_deadline\x18$ \x01(\v2\x1a.google.protobuf.TimestampR\x0fattemptDeadline\x12\x19\n" +
+	"\bhas_logs\x18( \x01(\bR\ahasLogsB\x0f\n" +
 	"\r_payload_textB\x0f\n" +
 	"\r_payload_jsonB\x0e\n" +
 	"\f_result_textB\x0e\n" +
-	"\f_result_json\"\xa2\x02\n" +
+	"\f_result_json\"\xaa\x02\n" +
+	"\aLogLine\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\x04R\x06number\x12.\n" +
+	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12+\n" +
+	"\x05level\x18\x03 \x01(\x0e2\x15.carillon.v1.LogLevelR\x05level\x12.\n" +
+	"\x06stream\x18\x04 \x01(\x0e2\x16.carillon.v1.LogStreamR\x06stream\x12\x12\n" +
+	"\x04text\x18\x05 \x01(\tR\x04text\x12\x18\n" +
+	"\aattempt\x18\x06 \x01(\rR\aattempt\x12%\n" +
+	"\x0efencing_number\x18\a \x01(\x04R\rfencingNumber\x12%\n" +
+	"\x0eomitted_before\x18\b \x01(\x04R\romittedBefore\"\xa2\x02\n" +
 	"\aRequeue\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12#\n" +
 	"\rafter_attempt\x18\x02 \x01(\rR\fafterAttempt\x12\x0e\n" +
@@ -1372,7 +1618,17 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"\fOUTCOME_LOST\x10\x06\x12\x15\n" +
 	"\x11OUTCOME_CANCELLED\x10\a\x12\x10\n" +
 	"\fOUTCOME_LATE\x10\b\x12\x15\n" +
-	"\x11OUTCOME_TIMED_OUT\x10\t*a\n" +
+	"\x11OUTCOME_TIMED_OUT\x10\t*w\n" +
+	"\bLogLevel\x12\x19\n" +
+	"\x15LOG_LEVEL_UNSPECIFIED\x10\x00\x12\x13\n" +
+	"\x0fLOG_LEVEL_DEBUG\x10\x01\x12\x12\n" +
+	"\x0eLOG_LEVEL_INFO\x10\x02\x12\x12\n" +
+	"\x0eLOG_LEVEL_WARN\x10\x03\x12\x13\n" +
+	"\x0fLOG_LEVEL_ERROR\x10\x04*U\n" +
+	"\tLogStream\x12\x1a\n" +
+	"\x16LOG_STREAM_UNSPECIFIED\x10\x00\x12\x15\n" +
+	"\x11LOG_STREAM_STDOUT\x10\x01\x12\x15\n" +
+	"\x11LOG_STREAM_STDERR\x10\x02*a\n" +
 	"\rPayloadFormat\x12\x1e\n" +
 	"\x1aPAYLOAD_FORMAT_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13PAYLOAD_FORMAT_TEXT\x10\x01\x12\x17\n" +
@@ -1390,53 +1646,59 @@ func file_carillon_v1_execution_proto_rawDescGZIP() []byte {
 	return file_carillon_v1_execution_proto_rawDescData
 }
 
-var file_carillon_v1_execution_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_carillon_v1_execution_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_carillon_v1_execution_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
+var file_carillon_v1_execution_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_carillon_v1_execution_proto_goTypes = []any{
 	(ExecutionKind)(0),            // 0: carillon.v1.ExecutionKind
 	(ExecutionState)(0),           // 1: carillon.v1.ExecutionState
 	(DeadReason)(0),               // 2: carillon.v1.DeadReason
 	(Outcome)(0),                  // 3: carillon.v1.Outcome
-	(PayloadFormat)(0),            // 4: carillon.v1.PayloadFormat
-	(*Attempt)(nil),               // 5: carillon.v1.Attempt
-	(*Execution)(nil),             // 6: carillon.v1.Execution
-	(*Requeue)(nil),               // 7: carillon.v1.Requeue
-	(*RangeVerdict)(nil),          // 8: carillon.v1.RangeVerdict
-	(*LateAttempt)(nil),           // 9: carillon.v1.LateAttempt
-	(*Task)(nil),                  // 10: carillon.v1.Task
-	(*timestamppb.Timestamp)(nil), // 11: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 12: google.protobuf.Duration
+	(LogLevel)(0),                 // 4: carillon.v1.LogLevel
+	(LogStream)(0),                // 5: carillon.v1.LogStream
+	(PayloadFormat)(0),            // 6: carillon.v1.PayloadFormat
+	(*Attempt)(nil),               // 7: carillon.v1.Attempt
+	(*Execution)(nil),             // 8: carillon.v1.Execution
+	(*LogLine)(nil),               // 9: carillon.v1.LogLine
+	(*Requeue)(nil),               // 10: carillon.v1.Requeue
+	(*RangeVerdict)(nil),          // 11: carillon.v1.RangeVerdict
+	(*LateAttempt)(nil),           // 12: carillon.v1.LateAttempt
+	(*Task)(nil),                  // 13: carillon.v1.Task
+	(*timestamppb.Timestamp)(nil), // 14: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 15: google.protobuf.Duration
 }
 var file_carillon_v1_execution_proto_depIdxs = []int32{
-	11, // 0: carillon.v1.Attempt.start_time:type_name -> google.protobuf.Timestamp
-	11, // 1: carillon.v1.Attempt.end_time:type_name -> google.protobuf.Timestamp
+	14, // 0: carillon.v1.Attempt.start_time:type_name -> google.protobuf.Timestamp
+	14, // 1: carillon.v1.Attempt.end_time:type_name -> google.protobuf.Timestamp
 	3,  // 2: carillon.v1.Attempt.outcome:type_name -> carillon.v1.Outcome
-	12, // 3: carillon.v1.Attempt.lateness:type_name -> google.protobuf.Duration
+	15, // 3: carillon.v1.Attempt.lateness:type_name -> google.protobuf.Duration
 	0,  // 4: carillon.v1.Execution.kind:type_name -> carillon.v1.ExecutionKind
-	11, // 5: carillon.v1.Execution.nominal_time:type_name -> google.protobuf.Timestamp
+	14, // 5: carillon.v1.Execution.nominal_time:type_name -> google.protobuf.Timestamp
 	1,  // 6: carillon.v1.Execution.state:type_name -> carillon.v1.ExecutionState
-	5,  // 7: carillon.v1.Execution.attempts:type_name -> carillon.v1.Attempt
-	11, // 8: carillon.v1.Execution.start_time:type_name -> google.protobuf.Timestamp
-	11, // 9: carillon.v1.Execution.finish_time:type_name -> google.protobuf.Timestamp
-	12, // 10: carillon.v1.Execution.lateness:type_name -> google.protobuf.Duration
-	11, // 11: carillon.v1.Execution.next_time:type_name -> google.protobuf.Timestamp
-	11, // 12: carillon.v1.Execution.deadline:type_name -> google.protobuf.Timestamp
+	7,  // 7: carillon.v1.Execution.attempts:type_name -> carillon.v1.Attempt
+	14, // 8: carillon.v1.Execution.start_time:type_name -> google.protobuf.Timestamp
+	14, // 9: carillon.v1.Execution.finish_time:type_name -> google.protobuf.Timestamp
+	15, // 10: carillon.v1.Execution.lateness:type_name -> google.protobuf.Duration
+	14, // 11: carillon.v1.Execution.next_time:type_name -> google.protobuf.Timestamp
+	14, // 12: carillon.v1.Execution.deadline:type_name -> google.protobuf.Timestamp
 	2,  // 13: carillon.v1.Execution.dead_reason:type_name -> carillon.v1.DeadReason
-	7,  // 14: carillon.v1.Execution.requeues:type_name -> carillon.v1.Requeue
-	11, // 15: carillon.v1.Execution.attempt_deadline:type_name -> google.protobuf.Timestamp
-	11, // 16: carillon.v1.Requeue.time:type_name -> google.protobuf.Timestamp
-	11, // 17: carillon.v1.RangeVerdict.from:type_name -> google.protobuf.Timestamp
-	11, // 18: carillon.v1.RangeVerdict.to:type_name -> google.protobuf.Timestamp
-	11, // 19: carillon.v1.RangeVerdict.record_time:type_name -> google.protobuf.Timestamp
-	3,  // 20: carillon.v1.LateAttempt.outcome:type_name -> carillon.v1.Outcome
-	11, // 21: carillon.v1.LateAttempt.record_time:type_name -> google.protobuf.Timestamp
-	11, // 22: carillon.v1.Task.create_time:type_name -> google.protobuf.Timestamp
-	11, // 23: carillon.v1.Task.update_time:type_name -> google.protobuf.Timestamp
-	24, // [24:24] is the sub-list for method output_type
-	24, // [24:24] is the sub-list for method input_type
-	24, // [24:24] is the sub-list for extension type_name
-	24, // [24:24] is the sub-list for extension extendee
-	0,  // [0:24] is the sub-list for field type_name
+	10, // 14: carillon.v1.Execution.requeues:type_name -> carillon.v1.Requeue
+	14, // 15: carillon.v1.Execution.attempt_deadline:type_name -> google.protobuf.Timestamp
+	14, // 16: carillon.v1.LogLine.time:type_name -> google.protobuf.Timestamp
+	4,  // 17: carillon.v1.LogLine.level:type_name -> carillon.v1.LogLevel
+	5,  // 18: carillon.v1.LogLine.stream:type_name -> carillon.v1.LogStream
+	14, // 19: carillon.v1.Requeue.time:type_name -> google.protobuf.Timestamp
+	14, // 20: carillon.v1.RangeVerdict.from:type_name -> google.protobuf.Timestamp
+	14, // 21: carillon.v1.RangeVerdict.to:type_name -> google.protobuf.Timestamp
+	14, // 22: carillon.v1.RangeVerdict.record_time:type_name -> google.protobuf.Timestamp
+	3,  // 23: carillon.v1.LateAttempt.outcome:type_name -> carillon.v1.Outcome
+	14, // 24: carillon.v1.LateAttempt.record_time:type_name -> google.protobuf.Timestamp
+	14, // 25: carillon.v1.Task.create_time:type_name -> google.protobuf.Timestamp
+	14, // 26: carillon.v1.Task.update_time:type_name -> google.protobuf.Timestamp
+	27, // [27:27] is the sub-list for method output_type
+	27, // [27:27] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_execution_proto_init() }
@@ -1451,8 +1713,8 @@ func file_carillon_v1_execution_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_v1_execution_proto_rawDesc), len(file_carillon_v1_execution_proto_rawDesc)),
-			NumEnums:      5,
-			NumMessages:   6,
+			NumEnums:      7,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

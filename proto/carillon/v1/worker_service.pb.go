@@ -605,7 +605,9 @@ type HeartbeatItem struct {
 	Extend *durationpb.Duration `protobuf:"bytes,3,opt,name=extend,proto3" json:"extend,omitempty"`
 	// Progress data or a checkpoint, which is stored and passed to the next attempt. At most 16 KiB. If unset, the
 	// previous value is kept.
-	Progress      []byte `protobuf:"bytes,4,opt,name=progress,proto3,oneof" json:"progress,omitempty"`
+	Progress []byte `protobuf:"bytes,4,opt,name=progress,proto3,oneof" json:"progress,omitempty"`
+	// New lines of the attempt's log; see LogLine.
+	Logs          []*LogLine `protobuf:"bytes,5,rep,name=logs,proto3" json:"logs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -664,6 +666,13 @@ func (x *HeartbeatItem) GetExtend() *durationpb.Duration {
 func (x *HeartbeatItem) GetProgress() []byte {
 	if x != nil {
 		return x.Progress
+	}
+	return nil
+}
+
+func (x *HeartbeatItem) GetLogs() []*LogLine {
+	if x != nil {
+		return x.Logs
 	}
 	return nil
 }
@@ -801,7 +810,9 @@ type HeartbeatExecutionRequest struct {
 	// previous value is kept.
 	Progress []byte `protobuf:"bytes,4,opt,name=progress,proto3,oneof" json:"progress,omitempty"`
 	// Name of the worker, as in its claims.
-	Worker        string `protobuf:"bytes,5,opt,name=worker,proto3" json:"worker,omitempty"`
+	Worker string `protobuf:"bytes,5,opt,name=worker,proto3" json:"worker,omitempty"`
+	// New lines of the attempt's log; see LogLine.
+	Logs          []*LogLine `protobuf:"bytes,6,rep,name=logs,proto3" json:"logs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -869,6 +880,13 @@ func (x *HeartbeatExecutionRequest) GetWorker() string {
 		return x.Worker
 	}
 	return ""
+}
+
+func (x *HeartbeatExecutionRequest) GetLogs() []*LogLine {
+	if x != nil {
+		return x.Logs
+	}
+	return nil
 }
 
 // HeartbeatExecutionResponse is the result of an accepted heartbeat.
@@ -1219,7 +1237,9 @@ type CompleteItem struct {
 	//	*CompleteItem_Failed
 	//	*CompleteItem_Snoozed
 	//	*CompleteItem_Released
-	Outcome       isCompleteItem_Outcome `protobuf_oneof:"outcome"`
+	Outcome isCompleteItem_Outcome `protobuf_oneof:"outcome"`
+	// The last lines of the attempt's log, which are stored even if the lease has ended; see LogLine.
+	Logs          []*LogLine `protobuf:"bytes,7,rep,name=logs,proto3" json:"logs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1307,6 +1327,13 @@ func (x *CompleteItem) GetReleased() *Released {
 		if x, ok := x.Outcome.(*CompleteItem_Released); ok {
 			return x.Released
 		}
+	}
+	return nil
+}
+
+func (x *CompleteItem) GetLogs() []*LogLine {
+	if x != nil {
+		return x.Logs
 	}
 	return nil
 }
@@ -1503,7 +1530,9 @@ type CompleteExecutionRequest struct {
 	//	*CompleteExecutionRequest_Released
 	Outcome isCompleteExecutionRequest_Outcome `protobuf_oneof:"outcome"`
 	// Name of the worker, as in its claims.
-	Worker        string `protobuf:"bytes,7,opt,name=worker,proto3" json:"worker,omitempty"`
+	Worker string `protobuf:"bytes,7,opt,name=worker,proto3" json:"worker,omitempty"`
+	// The last lines of the attempt's log, which are stored even if the lease has ended; see LogLine.
+	Logs          []*LogLine `protobuf:"bytes,8,rep,name=logs,proto3" json:"logs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1600,6 +1629,13 @@ func (x *CompleteExecutionRequest) GetWorker() string {
 		return x.Worker
 	}
 	return ""
+}
+
+func (x *CompleteExecutionRequest) GetLogs() []*LogLine {
+	if x != nil {
+		return x.Logs
+	}
+	return nil
 }
 
 type isCompleteExecutionRequest_Outcome interface {
@@ -1740,13 +1776,14 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\r_payload_json\"\\\n" +
 	"\x10HeartbeatRequest\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x120\n" +
-	"\x05items\x18\x02 \x03(\v2\x1a.carillon.v1.HeartbeatItemR\x05items\"\xb4\x01\n" +
+	"\x05items\x18\x02 \x03(\v2\x1a.carillon.v1.HeartbeatItemR\x05items\"\xe8\x01\n" +
 	"\rHeartbeatItem\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x1f\n" +
 	"\vlease_token\x18\x02 \x01(\tR\n" +
 	"leaseToken\x121\n" +
 	"\x06extend\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x06extend\x12\x1f\n" +
-	"\bprogress\x18\x04 \x01(\fH\x00R\bprogress\x88\x01\x01B\v\n" +
+	"\bprogress\x18\x04 \x01(\fH\x00R\bprogress\x88\x01\x01\x122\n" +
+	"\x04logs\x18\x05 \x03(\v2\x14.carillon.v1.LogLineB\bڙ*\x04\b\x03\x10\x01R\x04logsB\v\n" +
 	"\t_progress\"K\n" +
 	"\x11HeartbeatResponse\x126\n" +
 	"\aresults\x18\x01 \x03(\v2\x1c.carillon.v1.HeartbeatResultR\aresults\"\xd0\x01\n" +
@@ -1754,14 +1791,15 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x124\n" +
 	"\x06status\x18\x02 \x01(\x0e2\x1c.carillon.v1.HeartbeatStatusR\x06status\x126\n" +
 	"\bdeadline\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\bdeadline\x12,\n" +
-	"\x05error\x18\x04 \x01(\v2\x16.carillon.v1.ItemErrorR\x05error\"\xc5\x01\n" +
+	"\x05error\x18\x04 \x01(\v2\x16.carillon.v1.ItemErrorR\x05error\"\xf9\x01\n" +
 	"\x19HeartbeatExecutionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
 	"\vlease_token\x18\x02 \x01(\tR\n" +
 	"leaseToken\x121\n" +
 	"\x06extend\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x06extend\x12\x1f\n" +
 	"\bprogress\x18\x04 \x01(\fH\x00R\bprogress\x88\x01\x01\x12\x16\n" +
-	"\x06worker\x18\x05 \x01(\tR\x06workerB\v\n" +
+	"\x06worker\x18\x05 \x01(\tR\x06worker\x122\n" +
+	"\x04logs\x18\x06 \x03(\v2\x14.carillon.v1.LogLineB\bڙ*\x04\b\x03\x10\x01R\x04logsB\v\n" +
 	"\t_progress\"\x8a\x01\n" +
 	"\x1aHeartbeatExecutionResponse\x124\n" +
 	"\x06status\x18\x01 \x01(\x0e2\x1c.carillon.v1.HeartbeatStatusR\x06status\x126\n" +
@@ -1786,7 +1824,7 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\bReleased\"Z\n" +
 	"\x0fCompleteRequest\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12/\n" +
-	"\x05items\x18\x02 \x03(\v2\x19.carillon.v1.CompleteItemR\x05items\"\xab\x02\n" +
+	"\x05items\x18\x02 \x03(\v2\x19.carillon.v1.CompleteItemR\x05items\"\xdf\x02\n" +
 	"\fCompleteItem\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x1f\n" +
 	"\vlease_token\x18\x02 \x01(\tR\n" +
@@ -1794,7 +1832,8 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\tsucceeded\x18\x03 \x01(\v2\x16.carillon.v1.SucceededH\x00R\tsucceeded\x12-\n" +
 	"\x06failed\x18\x04 \x01(\v2\x13.carillon.v1.FailedH\x00R\x06failed\x120\n" +
 	"\asnoozed\x18\x05 \x01(\v2\x14.carillon.v1.SnoozedH\x00R\asnoozed\x123\n" +
-	"\breleased\x18\x06 \x01(\v2\x15.carillon.v1.ReleasedH\x00R\breleasedB\t\n" +
+	"\breleased\x18\x06 \x01(\v2\x15.carillon.v1.ReleasedH\x00R\breleased\x122\n" +
+	"\x04logs\x18\a \x03(\v2\x14.carillon.v1.LogLineB\bڙ*\x04\b\x03\x10\x01R\x04logsB\t\n" +
 	"\aoutcome\"I\n" +
 	"\x10CompleteResponse\x125\n" +
 	"\aresults\x18\x01 \x03(\v2\x1b.carillon.v1.CompleteResultR\aresults\"\xa2\x01\n" +
@@ -1802,7 +1841,7 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x123\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x1b.carillon.v1.ExecutionStateH\x00R\x05state\x12.\n" +
 	"\x05error\x18\x03 \x01(\v2\x16.carillon.v1.ItemErrorH\x00R\x05errorB\b\n" +
-	"\x06result\"\xbc\x02\n" +
+	"\x06result\"\xf0\x02\n" +
 	"\x18CompleteExecutionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
 	"\vlease_token\x18\x02 \x01(\tR\n" +
@@ -1811,7 +1850,8 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\x06failed\x18\x04 \x01(\v2\x13.carillon.v1.FailedH\x00R\x06failed\x120\n" +
 	"\asnoozed\x18\x05 \x01(\v2\x14.carillon.v1.SnoozedH\x00R\asnoozed\x123\n" +
 	"\breleased\x18\x06 \x01(\v2\x15.carillon.v1.ReleasedH\x00R\breleased\x12\x16\n" +
-	"\x06worker\x18\a \x01(\tR\x06workerB\t\n" +
+	"\x06worker\x18\a \x01(\tR\x06worker\x122\n" +
+	"\x04logs\x18\b \x03(\v2\x14.carillon.v1.LogLineB\bڙ*\x04\b\x03\x10\x01R\x04logsB\t\n" +
 	"\aoutcome\"N\n" +
 	"\x19CompleteExecutionResponse\x121\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1b.carillon.v1.ExecutionStateR\x05state*\x8e\x01\n" +
@@ -1868,8 +1908,9 @@ var file_carillon_v1_worker_service_proto_goTypes = []any{
 	(PayloadFormat)(0),                 // 23: carillon.v1.PayloadFormat
 	(*timestamppb.Timestamp)(nil),      // 24: google.protobuf.Timestamp
 	(ExecutionKind)(0),                 // 25: carillon.v1.ExecutionKind
-	(*ItemError)(nil),                  // 26: carillon.v1.ItemError
-	(ExecutionState)(0),                // 27: carillon.v1.ExecutionState
+	(*LogLine)(nil),                    // 26: carillon.v1.LogLine
+	(*ItemError)(nil),                  // 27: carillon.v1.ItemError
+	(ExecutionState)(0),                // 28: carillon.v1.ExecutionState
 }
 var file_carillon_v1_worker_service_proto_depIdxs = []int32{
 	22, // 0: carillon.v1.ClaimRequest.lease:type_name -> google.protobuf.Duration
@@ -1886,44 +1927,48 @@ var file_carillon_v1_worker_service_proto_depIdxs = []int32{
 	22, // 11: carillon.v1.Lease.attempt_timeout:type_name -> google.protobuf.Duration
 	5,  // 12: carillon.v1.HeartbeatRequest.items:type_name -> carillon.v1.HeartbeatItem
 	22, // 13: carillon.v1.HeartbeatItem.extend:type_name -> google.protobuf.Duration
-	7,  // 14: carillon.v1.HeartbeatResponse.results:type_name -> carillon.v1.HeartbeatResult
-	0,  // 15: carillon.v1.HeartbeatResult.status:type_name -> carillon.v1.HeartbeatStatus
-	24, // 16: carillon.v1.HeartbeatResult.deadline:type_name -> google.protobuf.Timestamp
-	26, // 17: carillon.v1.HeartbeatResult.error:type_name -> carillon.v1.ItemError
-	22, // 18: carillon.v1.HeartbeatExecutionRequest.extend:type_name -> google.protobuf.Duration
-	0,  // 19: carillon.v1.HeartbeatExecutionResponse.status:type_name -> carillon.v1.HeartbeatStatus
-	24, // 20: carillon.v1.HeartbeatExecutionResponse.deadline:type_name -> google.protobuf.Timestamp
-	22, // 21: carillon.v1.Failed.retry_after:type_name -> google.protobuf.Duration
-	24, // 22: carillon.v1.Snoozed.until:type_name -> google.protobuf.Timestamp
-	22, // 23: carillon.v1.Snoozed.delay:type_name -> google.protobuf.Duration
-	15, // 24: carillon.v1.CompleteRequest.items:type_name -> carillon.v1.CompleteItem
-	10, // 25: carillon.v1.CompleteItem.succeeded:type_name -> carillon.v1.Succeeded
-	11, // 26: carillon.v1.CompleteItem.failed:type_name -> carillon.v1.Failed
-	12, // 27: carillon.v1.CompleteItem.snoozed:type_name -> carillon.v1.Snoozed
-	13, // 28: carillon.v1.CompleteItem.released:type_name -> carillon.v1.Released
-	17, // 29: carillon.v1.CompleteResponse.results:type_name -> carillon.v1.CompleteResult
-	27, // 30: carillon.v1.CompleteResult.state:type_name -> carillon.v1.ExecutionState
-	26, // 31: carillon.v1.CompleteResult.error:type_name -> carillon.v1.ItemError
-	10, // 32: carillon.v1.CompleteExecutionRequest.succeeded:type_name -> carillon.v1.Succeeded
-	11, // 33: carillon.v1.CompleteExecutionRequest.failed:type_name -> carillon.v1.Failed
-	12, // 34: carillon.v1.CompleteExecutionRequest.snoozed:type_name -> carillon.v1.Snoozed
-	13, // 35: carillon.v1.CompleteExecutionRequest.released:type_name -> carillon.v1.Released
-	27, // 36: carillon.v1.CompleteExecutionResponse.state:type_name -> carillon.v1.ExecutionState
-	1,  // 37: carillon.v1.WorkerService.Claim:input_type -> carillon.v1.ClaimRequest
-	4,  // 38: carillon.v1.WorkerService.Heartbeat:input_type -> carillon.v1.HeartbeatRequest
-	14, // 39: carillon.v1.WorkerService.Complete:input_type -> carillon.v1.CompleteRequest
-	8,  // 40: carillon.v1.WorkerService.HeartbeatExecution:input_type -> carillon.v1.HeartbeatExecutionRequest
-	18, // 41: carillon.v1.WorkerService.CompleteExecution:input_type -> carillon.v1.CompleteExecutionRequest
-	2,  // 42: carillon.v1.WorkerService.Claim:output_type -> carillon.v1.ClaimResponse
-	6,  // 43: carillon.v1.WorkerService.Heartbeat:output_type -> carillon.v1.HeartbeatResponse
-	16, // 44: carillon.v1.WorkerService.Complete:output_type -> carillon.v1.CompleteResponse
-	9,  // 45: carillon.v1.WorkerService.HeartbeatExecution:output_type -> carillon.v1.HeartbeatExecutionResponse
-	19, // 46: carillon.v1.WorkerService.CompleteExecution:output_type -> carillon.v1.CompleteExecutionResponse
-	42, // [42:47] is the sub-list for method output_type
-	37, // [37:42] is the sub-list for method input_type
-	37, // [37:37] is the sub-list for extension type_name
-	37, // [37:37] is the sub-list for extension extendee
-	0,  // [0:37] is the sub-list for field type_name
+	26, // 14: carillon.v1.HeartbeatItem.logs:type_name -> carillon.v1.LogLine
+	7,  // 15: carillon.v1.HeartbeatResponse.results:type_name -> carillon.v1.HeartbeatResult
+	0,  // 16: carillon.v1.HeartbeatResult.status:type_name -> carillon.v1.HeartbeatStatus
+	24, // 17: carillon.v1.HeartbeatResult.deadline:type_name -> google.protobuf.Timestamp
+	27, // 18: carillon.v1.HeartbeatResult.error:type_name -> carillon.v1.ItemError
+	22, // 19: carillon.v1.HeartbeatExecutionRequest.extend:type_name -> google.protobuf.Duration
+	26, // 20: carillon.v1.HeartbeatExecutionRequest.logs:type_name -> carillon.v1.LogLine
+	0,  // 21: carillon.v1.HeartbeatExecutionResponse.status:type_name -> carillon.v1.HeartbeatStatus
+	24, // 22: carillon.v1.HeartbeatExecutionResponse.deadline:type_name -> google.protobuf.Timestamp
+	22, // 23: carillon.v1.Failed.retry_after:type_name -> google.protobuf.Duration
+	24, // 24: carillon.v1.Snoozed.until:type_name -> google.protobuf.Timestamp
+	22, // 25: carillon.v1.Snoozed.delay:type_name -> google.protobuf.Duration
+	15, // 26: carillon.v1.CompleteRequest.items:type_name -> carillon.v1.CompleteItem
+	10, // 27: carillon.v1.CompleteItem.succeeded:type_name -> carillon.v1.Succeeded
+	11, // 28: carillon.v1.CompleteItem.failed:type_name -> carillon.v1.Failed
+	12, // 29: carillon.v1.CompleteItem.snoozed:type_name -> carillon.v1.Snoozed
+	13, // 30: carillon.v1.CompleteItem.released:type_name -> carillon.v1.Released
+	26, // 31: carillon.v1.CompleteItem.logs:type_name -> carillon.v1.LogLine
+	17, // 32: carillon.v1.CompleteResponse.results:type_name -> carillon.v1.CompleteResult
+	28, // 33: carillon.v1.CompleteResult.state:type_name -> carillon.v1.ExecutionState
+	27, // 34: carillon.v1.CompleteResult.error:type_name -> carillon.v1.ItemError
+	10, // 35: carillon.v1.CompleteExecutionRequest.succeeded:type_name -> carillon.v1.Succeeded
+	11, // 36: carillon.v1.CompleteExecutionRequest.failed:type_name -> carillon.v1.Failed
+	12, // 37: carillon.v1.CompleteExecutionRequest.snoozed:type_name -> carillon.v1.Snoozed
+	13, // 38: carillon.v1.CompleteExecutionRequest.released:type_name -> carillon.v1.Released
+	26, // 39: carillon.v1.CompleteExecutionRequest.logs:type_name -> carillon.v1.LogLine
+	28, // 40: carillon.v1.CompleteExecutionResponse.state:type_name -> carillon.v1.ExecutionState
+	1,  // 41: carillon.v1.WorkerService.Claim:input_type -> carillon.v1.ClaimRequest
+	4,  // 42: carillon.v1.WorkerService.Heartbeat:input_type -> carillon.v1.HeartbeatRequest
+	14, // 43: carillon.v1.WorkerService.Complete:input_type -> carillon.v1.CompleteRequest
+	8,  // 44: carillon.v1.WorkerService.HeartbeatExecution:input_type -> carillon.v1.HeartbeatExecutionRequest
+	18, // 45: carillon.v1.WorkerService.CompleteExecution:input_type -> carillon.v1.CompleteExecutionRequest
+	2,  // 46: carillon.v1.WorkerService.Claim:output_type -> carillon.v1.ClaimResponse
+	6,  // 47: carillon.v1.WorkerService.Heartbeat:output_type -> carillon.v1.HeartbeatResponse
+	16, // 48: carillon.v1.WorkerService.Complete:output_type -> carillon.v1.CompleteResponse
+	9,  // 49: carillon.v1.WorkerService.HeartbeatExecution:output_type -> carillon.v1.HeartbeatExecutionResponse
+	19, // 50: carillon.v1.WorkerService.CompleteExecution:output_type -> carillon.v1.CompleteExecutionResponse
+	46, // [46:51] is the sub-list for method output_type
+	41, // [41:46] is the sub-list for method input_type
+	41, // [41:41] is the sub-list for extension type_name
+	41, // [41:41] is the sub-list for extension extendee
+	0,  // [0:41] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_worker_service_proto_init() }

@@ -111,7 +111,7 @@ func Execution(e *storagev1.Execution, id string, withResult bool) *carillonv1.E
 		AttemptsTotal: e.AttemptsTotal, StartTime: OptionalTime(e.FirstStartedMs), FinishTime: OptionalTime(e.FinishedMs),
 		Error: e.Error, Priority: e.Template.GetPriority(), CancelRequested: e.CancelRequested, JobVersion: e.JobVersion,
 		Incarnation: e.Incarnation, MaxAttempts: e.Template.GetRetry().GetMaxAttempts(), Progress: e.Progress,
-		Discriminator: e.Discriminator, DeadReason: carillonv1.DeadReason(fsm.DeadReason(e)),
+		Discriminator: e.Discriminator, DeadReason: carillonv1.DeadReason(fsm.DeadReason(e)), HasLogs: e.HasLogs,
 	}
 	due := e.NominalMs + e.OffsetMs
 	for _, a := range e.Attempts {

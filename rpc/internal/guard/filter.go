@@ -40,6 +40,8 @@ func (f *filter) response(res proto.Message) error {
 	case *carillonv1.GetExecutionResponse:
 		f.execution(res.Execution)
 		return c.requireRead(res.Execution.Tenant, res.Execution.Queue)
+	case *carillonv1.GetExecutionLogsResponse:
+		return f.logs(res)
 	case *carillonv1.WaitJobResponse:
 		if e := res.Execution; e != nil {
 			f.execution(e)
@@ -205,6 +207,21 @@ func (f *filter) execution(e *carillonv1.Execution) bool {
 		}
 	}
 	return true
+}
+
+// logs denies the call to a caller who may not read payloads, since nothing else would be left of the response.
+func (f *filter) logs(res *carillonv1.GetExecutionLogsResponse) error {
+	c, queue := f.caller, cmp.Or(res.Queue, access.All)
+	if err := c.requireRead(res.Tenant, queue); err != nil {
+		return err
+	}
+	if !c.Effective.Allows(access.ReadPayloads, res.Tenant, queue) {
+		return c.deny(denied(c.Effective, access.ReadPayloads, " for the tenant and queue of this execution"))
+	}
+	if f.hides(res.Tenant, queue, len(res.Lines) > 0) {
+		res.Lines, res.Cursor, res.Redacted = nil, "", true
+	}
+	return nil
 }
 
 // failure redacts a failure, and reports whether the caller may see it at all.

@@ -29,6 +29,8 @@ var Table = []Limit{
 	{"result", "`succeeded.result`", "at most 256 KiB", "", refused + ", and the attempt is recorded as failed"},
 	{"progress", "`progress`", "at most 16 KiB", "", refused},
 	{"error", "`failed.error`", "at most 4,096 bytes of UTF-8", "", "truncated; invalid UTF-8 is replaced"},
+	{"log_line", "`logs.text`", "at most 4,096 bytes of UTF-8", "", "truncated; the SDKs continue a long line in the next one"},
+	{"logs", "`logs`, the lines of an attempt", "the first 16 KiB and the last 48 KiB, counting 32 bytes more for each line, of the first four and the last four attempts that logged", "", "the rest is removed, and `omitted_before` or `attempts_omitted` is set"},
 	{"reason", "`reason`, `pause_reason`, `error_contains`", "at most 1,024 bytes of UTF-8 without NUL", "", refused},
 	{"paused_by", "`paused_by`, `requested_by`", "at most 256 bytes of UTF-8 without NUL", "", refused},
 	{"pause_until", "`until` and `pause_until` of a pause", "in the future, at most 100 years ahead; rounded up to the millisecond", "paused until resumed", refused},

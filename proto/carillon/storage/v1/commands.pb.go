@@ -2412,9 +2412,11 @@ type Heartbeat struct {
 	ExecutionId string                 `protobuf:"bytes,1,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
 	Fencing     uint64                 `protobuf:"varint,2,opt,name=fencing,proto3" json:"fencing,omitempty"`
 	// The extension, or 0 for the duration with which the lease was granted.
-	ExtendMs      int64  `protobuf:"varint,3,opt,name=extend_ms,json=extendMs,proto3" json:"extend_ms,omitempty"`
-	Progress      []byte `protobuf:"bytes,4,opt,name=progress,proto3" json:"progress,omitempty"`
-	HasProgress   bool   `protobuf:"varint,5,opt,name=has_progress,json=hasProgress,proto3" json:"has_progress,omitempty"`
+	ExtendMs    int64  `protobuf:"varint,3,opt,name=extend_ms,json=extendMs,proto3" json:"extend_ms,omitempty"`
+	Progress    []byte `protobuf:"bytes,4,opt,name=progress,proto3" json:"progress,omitempty"`
+	HasProgress bool   `protobuf:"varint,5,opt,name=has_progress,json=hasProgress,proto3" json:"has_progress,omitempty"`
+	// Level 3; ignored below it.
+	Logs          []*LogLine `protobuf:"bytes,6,rep,name=logs,proto3" json:"logs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2484,6 +2486,13 @@ func (x *Heartbeat) GetHasProgress() bool {
 	return false
 }
 
+func (x *Heartbeat) GetLogs() []*LogLine {
+	if x != nil {
+		return x.Logs
+	}
+	return nil
+}
+
 type Completions struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Items         []*Completion          `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty"`
@@ -2547,6 +2556,8 @@ type Completion struct {
 	// It is a duration rather than a time so that a retried completion is identical.
 	RetryAfterMs  int64 `protobuf:"varint,9,opt,name=retry_after_ms,json=retryAfterMs,proto3" json:"retry_after_ms,omitempty"`
 	HasRetryAfter bool  `protobuf:"varint,10,opt,name=has_retry_after,json=hasRetryAfter,proto3" json:"has_retry_after,omitempty"`
+	// Level 3; ignored below it. A retry may have other lines, so they are not part of the digest.
+	Logs          []*LogLine `protobuf:"bytes,11,rep,name=logs,proto3" json:"logs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2649,6 +2660,13 @@ func (x *Completion) GetHasRetryAfter() bool {
 		return x.HasRetryAfter
 	}
 	return false
+}
+
+func (x *Completion) GetLogs() []*LogLine {
+	if x != nil {
+		return x.Logs
+	}
+	return nil
 }
 
 // CancelExecution ends a waiting, ready or retrying execution, or asks the holder of a leased one to stop.
@@ -3613,15 +3631,16 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\x05picks\x18\x04 \x03(\fR\x05picks\"B\n" +
 	"\n" +
 	"Heartbeats\x124\n" +
-	"\x05items\x18\x01 \x03(\v2\x1e.carillon.storage.v1.HeartbeatR\x05items\"\xa4\x01\n" +
+	"\x05items\x18\x01 \x03(\v2\x1e.carillon.storage.v1.HeartbeatR\x05items\"\xd6\x01\n" +
 	"\tHeartbeat\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x18\n" +
 	"\afencing\x18\x02 \x01(\x04R\afencing\x12\x1b\n" +
 	"\textend_ms\x18\x03 \x01(\x03R\bextendMs\x12\x1a\n" +
 	"\bprogress\x18\x04 \x01(\fR\bprogress\x12!\n" +
-	"\fhas_progress\x18\x05 \x01(\bR\vhasProgress\"D\n" +
+	"\fhas_progress\x18\x05 \x01(\bR\vhasProgress\x120\n" +
+	"\x04logs\x18\x06 \x03(\v2\x1c.carillon.storage.v1.LogLineR\x04logs\"D\n" +
 	"\vCompletions\x125\n" +
-	"\x05items\x18\x01 \x03(\v2\x1f.carillon.storage.v1.CompletionR\x05items\"\xc4\x02\n" +
+	"\x05items\x18\x01 \x03(\v2\x1f.carillon.storage.v1.CompletionR\x05items\"\xf6\x02\n" +
 	"\n" +
 	"Completion\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x18\n" +
@@ -3634,7 +3653,8 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\x06worker\x18\b \x01(\tR\x06worker\x12$\n" +
 	"\x0eretry_after_ms\x18\t \x01(\x03R\fretryAfterMs\x12&\n" +
 	"\x0fhas_retry_after\x18\n" +
-	" \x01(\bR\rhasRetryAfter\"`\n" +
+	" \x01(\bR\rhasRetryAfter\x120\n" +
+	"\x04logs\x18\v \x03(\v2\x1c.carillon.storage.v1.LogLineR\x04logs\"`\n" +
 	"\x0fCancelExecution\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x12\n" +
 	"\x04hint\x18\x02 \x01(\fR\x04hint\x12\x16\n" +
@@ -3770,11 +3790,12 @@ var file_carillon_storage_v1_commands_proto_goTypes = []any{
 	(Overlap)(0),              // 54: carillon.storage.v1.Overlap
 	(JobState)(0),             // 55: carillon.storage.v1.JobState
 	(*Pause)(nil),             // 56: carillon.storage.v1.Pause
-	(Outcome)(0),              // 57: carillon.storage.v1.Outcome
-	(*DeadLetterOrder)(nil),   // 58: carillon.storage.v1.DeadLetterOrder
-	(TaskKind)(0),             // 59: carillon.storage.v1.TaskKind
-	(*Filter)(nil),            // 60: carillon.storage.v1.Filter
-	(*Origin)(nil),            // 61: carillon.storage.v1.Origin
+	(*LogLine)(nil),           // 57: carillon.storage.v1.LogLine
+	(Outcome)(0),              // 58: carillon.storage.v1.Outcome
+	(*DeadLetterOrder)(nil),   // 59: carillon.storage.v1.DeadLetterOrder
+	(TaskKind)(0),             // 60: carillon.storage.v1.TaskKind
+	(*Filter)(nil),            // 61: carillon.storage.v1.Filter
+	(*Origin)(nil),            // 62: carillon.storage.v1.Origin
 }
 var file_carillon_storage_v1_commands_proto_depIdxs = []int32{
 	2,  // 0: carillon.storage.v1.Entry.commands:type_name -> carillon.storage.v1.Command
@@ -3841,19 +3862,21 @@ var file_carillon_storage_v1_commands_proto_depIdxs = []int32{
 	18, // 61: carillon.storage.v1.PutJob.job:type_name -> carillon.storage.v1.CreateJob
 	24, // 62: carillon.storage.v1.Advance.demand:type_name -> carillon.storage.v1.Demand
 	27, // 63: carillon.storage.v1.Heartbeats.items:type_name -> carillon.storage.v1.Heartbeat
-	29, // 64: carillon.storage.v1.Completions.items:type_name -> carillon.storage.v1.Completion
-	57, // 65: carillon.storage.v1.Completion.outcome:type_name -> carillon.storage.v1.Outcome
-	58, // 66: carillon.storage.v1.RequeueDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	58, // 67: carillon.storage.v1.PurgeDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	59, // 68: carillon.storage.v1.StartTask.kind:type_name -> carillon.storage.v1.TaskKind
-	60, // 69: carillon.storage.v1.StartTask.filter:type_name -> carillon.storage.v1.Filter
-	58, // 70: carillon.storage.v1.StartTask.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	61, // 71: carillon.storage.v1.StartTask.origin:type_name -> carillon.storage.v1.Origin
-	72, // [72:72] is the sub-list for method output_type
-	72, // [72:72] is the sub-list for method input_type
-	72, // [72:72] is the sub-list for extension type_name
-	72, // [72:72] is the sub-list for extension extendee
-	0,  // [0:72] is the sub-list for field type_name
+	57, // 64: carillon.storage.v1.Heartbeat.logs:type_name -> carillon.storage.v1.LogLine
+	29, // 65: carillon.storage.v1.Completions.items:type_name -> carillon.storage.v1.Completion
+	58, // 66: carillon.storage.v1.Completion.outcome:type_name -> carillon.storage.v1.Outcome
+	57, // 67: carillon.storage.v1.Completion.logs:type_name -> carillon.storage.v1.LogLine
+	59, // 68: carillon.storage.v1.RequeueDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	59, // 69: carillon.storage.v1.PurgeDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	60, // 70: carillon.storage.v1.StartTask.kind:type_name -> carillon.storage.v1.TaskKind
+	61, // 71: carillon.storage.v1.StartTask.filter:type_name -> carillon.storage.v1.Filter
+	59, // 72: carillon.storage.v1.StartTask.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	62, // 73: carillon.storage.v1.StartTask.origin:type_name -> carillon.storage.v1.Origin
+	74, // [74:74] is the sub-list for method output_type
+	74, // [74:74] is the sub-list for method input_type
+	74, // [74:74] is the sub-list for extension type_name
+	74, // [74:74] is the sub-list for extension extendee
+	0,  // [0:74] is the sub-list for field type_name
 }
 
 func init() { file_carillon_storage_v1_commands_proto_init() }

@@ -2240,7 +2240,9 @@ type Execution struct {
 	// incarnation at that time. Only tasks with a higher last_incarnation match it.
 	CreatedAfter uint64 `protobuf:"varint,44,opt,name=created_after,json=createdAfter,proto3" json:"created_after,omitempty"`
 	// Level 2. Set if the release of a restored shard made it a dead letter or skipped it. A requeue clears it.
-	Restored      bool `protobuf:"varint,45,opt,name=restored,proto3" json:"restored,omitempty"`
+	Restored bool `protobuf:"varint,45,opt,name=restored,proto3" json:"restored,omitempty"`
+	// Level 3. Set once the execution has a LogIndex.
+	HasLogs       bool `protobuf:"varint,50,opt,name=has_logs,json=hasLogs,proto3" json:"has_logs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2541,6 +2543,270 @@ func (x *Execution) GetRestored() bool {
 	return false
 }
 
+func (x *Execution) GetHasLogs() bool {
+	if x != nil {
+		return x.HasLogs
+	}
+	return false
+}
+
+// LogIndex lists the logs of an execution's attempts. Their pages follow its row. Level 3.
+type LogIndex struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// In the order of their fencing numbers.
+	Attempts []*AttemptLog `protobuf:"bytes,1,rep,name=attempts,proto3" json:"attempts,omitempty"`
+	// Set once the log of an attempt has been removed to make room.
+	AttemptsOmitted bool `protobuf:"varint,2,opt,name=attempts_omitted,json=attemptsOmitted,proto3" json:"attempts_omitted,omitempty"`
+	// When the index and the pages are removed. 0 while the execution is unfinished or a dead letter.
+	ExpiresMs     int64 `protobuf:"varint,3,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LogIndex) Reset() {
+	*x = LogIndex{}
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LogIndex) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LogIndex) ProtoMessage() {}
+
+func (x *LogIndex) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LogIndex.ProtoReflect.Descriptor instead.
+func (*LogIndex) Descriptor() ([]byte, []int) {
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *LogIndex) GetAttempts() []*AttemptLog {
+	if x != nil {
+		return x.Attempts
+	}
+	return nil
+}
+
+func (x *LogIndex) GetAttemptsOmitted() bool {
+	if x != nil {
+		return x.AttemptsOmitted
+	}
+	return false
+}
+
+func (x *LogIndex) GetExpiresMs() int64 {
+	if x != nil {
+		return x.ExpiresMs
+	}
+	return 0
+}
+
+// AttemptLog describes the log of one delivery.
+type AttemptLog struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Fencing uint64                 `protobuf:"varint,1,opt,name=fencing,proto3" json:"fencing,omitempty"`
+	Attempt uint32                 `protobuf:"varint,2,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	// The number of the last line.
+	LastLine uint64 `protobuf:"varint,3,opt,name=last_line,json=lastLine,proto3" json:"last_line,omitempty"`
+	// The number of the page that has it, from 0.
+	LastPage      uint64 `protobuf:"varint,4,opt,name=last_page,json=lastPage,proto3" json:"last_page,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AttemptLog) Reset() {
+	*x = AttemptLog{}
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AttemptLog) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AttemptLog) ProtoMessage() {}
+
+func (x *AttemptLog) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AttemptLog.ProtoReflect.Descriptor instead.
+func (*AttemptLog) Descriptor() ([]byte, []int) {
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *AttemptLog) GetFencing() uint64 {
+	if x != nil {
+		return x.Fencing
+	}
+	return 0
+}
+
+func (x *AttemptLog) GetAttempt() uint32 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
+func (x *AttemptLog) GetLastLine() uint64 {
+	if x != nil {
+		return x.LastLine
+	}
+	return 0
+}
+
+func (x *AttemptLog) GetLastPage() uint64 {
+	if x != nil {
+		return x.LastPage
+	}
+	return 0
+}
+
+// LogPage holds lines in the order of their numbers. It has no other field, so appending one encoded page to another joins them.
+type LogPage struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Lines         []*LogLine             `protobuf:"bytes,1,rep,name=lines,proto3" json:"lines,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LogPage) Reset() {
+	*x = LogPage{}
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LogPage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LogPage) ProtoMessage() {}
+
+func (x *LogPage) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LogPage.ProtoReflect.Descriptor instead.
+func (*LogPage) Descriptor() ([]byte, []int) {
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *LogPage) GetLines() []*LogLine {
+	if x != nil {
+		return x.Lines
+	}
+	return nil
+}
+
+type LogLine struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Number uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	AtMs   int64                  `protobuf:"varint,2,opt,name=at_ms,json=atMs,proto3" json:"at_ms,omitempty"`
+	// The numbers of a carillon.v1.LogLevel and a carillon.v1.LogStream.
+	Level         uint32 `protobuf:"varint,3,opt,name=level,proto3" json:"level,omitempty"`
+	Stream        uint32 `protobuf:"varint,4,opt,name=stream,proto3" json:"stream,omitempty"`
+	Text          string `protobuf:"bytes,5,opt,name=text,proto3" json:"text,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LogLine) Reset() {
+	*x = LogLine{}
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LogLine) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LogLine) ProtoMessage() {}
+
+func (x *LogLine) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LogLine.ProtoReflect.Descriptor instead.
+func (*LogLine) Descriptor() ([]byte, []int) {
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *LogLine) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *LogLine) GetAtMs() int64 {
+	if x != nil {
+		return x.AtMs
+	}
+	return 0
+}
+
+func (x *LogLine) GetLevel() uint32 {
+	if x != nil {
+		return x.Level
+	}
+	return 0
+}
+
+func (x *LogLine) GetStream() uint32 {
+	if x != nil {
+		return x.Stream
+	}
+	return 0
+}
+
+func (x *LogLine) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
 // Requeue records one requeue of a dead letter.
 type Requeue struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2560,7 +2826,7 @@ type Requeue struct {
 
 func (x *Requeue) Reset() {
 	*x = Requeue{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[12]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2572,7 +2838,7 @@ func (x *Requeue) String() string {
 func (*Requeue) ProtoMessage() {}
 
 func (x *Requeue) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[12]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2585,7 +2851,7 @@ func (x *Requeue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Requeue.ProtoReflect.Descriptor instead.
 func (*Requeue) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{12}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Requeue) GetAtMs() int64 {
@@ -2664,7 +2930,7 @@ type DeadLetterOrder struct {
 
 func (x *DeadLetterOrder) Reset() {
 	*x = DeadLetterOrder{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[13]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2676,7 +2942,7 @@ func (x *DeadLetterOrder) String() string {
 func (*DeadLetterOrder) ProtoMessage() {}
 
 func (x *DeadLetterOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[13]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2689,7 +2955,7 @@ func (x *DeadLetterOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterOrder.ProtoReflect.Descriptor instead.
 func (*DeadLetterOrder) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{13}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DeadLetterOrder) GetBy() string {
@@ -2764,7 +3030,7 @@ type RangeVerdict struct {
 
 func (x *RangeVerdict) Reset() {
 	*x = RangeVerdict{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[14]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2776,7 +3042,7 @@ func (x *RangeVerdict) String() string {
 func (*RangeVerdict) ProtoMessage() {}
 
 func (x *RangeVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[14]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2789,7 +3055,7 @@ func (x *RangeVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeVerdict.ProtoReflect.Descriptor instead.
 func (*RangeVerdict) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{14}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RangeVerdict) GetFromMs() int64 {
@@ -2858,7 +3124,7 @@ type IdempotencyRecord struct {
 
 func (x *IdempotencyRecord) Reset() {
 	*x = IdempotencyRecord{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[15]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2870,7 +3136,7 @@ func (x *IdempotencyRecord) String() string {
 func (*IdempotencyRecord) ProtoMessage() {}
 
 func (x *IdempotencyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[15]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2883,7 +3149,7 @@ func (x *IdempotencyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdempotencyRecord.ProtoReflect.Descriptor instead.
 func (*IdempotencyRecord) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{15}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *IdempotencyRecord) GetHash() []byte {
@@ -3082,7 +3348,7 @@ type Meta struct {
 
 func (x *Meta) Reset() {
 	*x = Meta{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[16]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3094,7 +3360,7 @@ func (x *Meta) String() string {
 func (*Meta) ProtoMessage() {}
 
 func (x *Meta) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[16]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3107,7 +3373,7 @@ func (x *Meta) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Meta.ProtoReflect.Descriptor instead.
 func (*Meta) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{16}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Meta) GetLevel() uint32 {
@@ -3496,7 +3762,7 @@ type Quarantine struct {
 
 func (x *Quarantine) Reset() {
 	*x = Quarantine{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[17]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3508,7 +3774,7 @@ func (x *Quarantine) String() string {
 func (*Quarantine) ProtoMessage() {}
 
 func (x *Quarantine) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[17]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3521,7 +3787,7 @@ func (x *Quarantine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quarantine.ProtoReflect.Descriptor instead.
 func (*Quarantine) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{17}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Quarantine) GetBackupMs() int64 {
@@ -3619,7 +3885,7 @@ type QueueSettings struct {
 
 func (x *QueueSettings) Reset() {
 	*x = QueueSettings{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[18]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3631,7 +3897,7 @@ func (x *QueueSettings) String() string {
 func (*QueueSettings) ProtoMessage() {}
 
 func (x *QueueSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[18]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3644,7 +3910,7 @@ func (x *QueueSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueSettings.ProtoReflect.Descriptor instead.
 func (*QueueSettings) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{18}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *QueueSettings) GetName() string {
@@ -3773,7 +4039,7 @@ type PriorityShares struct {
 
 func (x *PriorityShares) Reset() {
 	*x = PriorityShares{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[19]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3785,7 +4051,7 @@ func (x *PriorityShares) String() string {
 func (*PriorityShares) ProtoMessage() {}
 
 func (x *PriorityShares) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[19]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3798,7 +4064,7 @@ func (x *PriorityShares) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PriorityShares.ProtoReflect.Descriptor instead.
 func (*PriorityShares) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{19}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *PriorityShares) GetWeights() []uint32 {
@@ -3849,7 +4115,7 @@ type TenantSettings struct {
 
 func (x *TenantSettings) Reset() {
 	*x = TenantSettings{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[20]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3861,7 +4127,7 @@ func (x *TenantSettings) String() string {
 func (*TenantSettings) ProtoMessage() {}
 
 func (x *TenantSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[20]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3874,7 +4140,7 @@ func (x *TenantSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantSettings.ProtoReflect.Descriptor instead.
 func (*TenantSettings) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{20}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *TenantSettings) GetName() string {
@@ -3987,7 +4253,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[21]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3999,7 +4265,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[21]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4012,7 +4278,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{21}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Quota) GetMaxPendingJobs() uint64 {
@@ -4053,7 +4319,7 @@ type Usage struct {
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[22]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4065,7 +4331,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[22]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4078,7 +4344,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{22}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Usage) GetEra() uint64 {
@@ -4134,7 +4400,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[23]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4146,7 +4412,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[23]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4159,7 +4425,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{23}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Limits) GetEra() uint64 {
@@ -4208,7 +4474,7 @@ type Rate struct {
 
 func (x *Rate) Reset() {
 	*x = Rate{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[24]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4220,7 +4486,7 @@ func (x *Rate) String() string {
 func (*Rate) ProtoMessage() {}
 
 func (x *Rate) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[24]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4233,7 +4499,7 @@ func (x *Rate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rate.ProtoReflect.Descriptor instead.
 func (*Rate) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{24}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Rate) GetStarts() uint32 {
@@ -4267,7 +4533,7 @@ type Permits struct {
 
 func (x *Permits) Reset() {
 	*x = Permits{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[25]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4279,7 +4545,7 @@ func (x *Permits) String() string {
 func (*Permits) ProtoMessage() {}
 
 func (x *Permits) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[25]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4292,7 +4558,7 @@ func (x *Permits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Permits.ProtoReflect.Descriptor instead.
 func (*Permits) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{25}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Permits) GetEra() uint64 {
@@ -4342,7 +4608,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[26]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4354,7 +4620,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[26]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4367,7 +4633,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{26}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Bucket) GetAtMs() int64 {
@@ -4401,7 +4667,7 @@ type Grants struct {
 
 func (x *Grants) Reset() {
 	*x = Grants{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[27]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4413,7 +4679,7 @@ func (x *Grants) String() string {
 func (*Grants) ProtoMessage() {}
 
 func (x *Grants) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[27]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4426,7 +4692,7 @@ func (x *Grants) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grants.ProtoReflect.Descriptor instead.
 func (*Grants) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{27}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Grants) GetEra() uint64 {
@@ -4498,7 +4764,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[28]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4510,7 +4776,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[28]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4523,7 +4789,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{28}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Grant) GetShard() uint32 {
@@ -4657,7 +4923,7 @@ type PauseRule struct {
 
 func (x *PauseRule) Reset() {
 	*x = PauseRule{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[29]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4669,7 +4935,7 @@ func (x *PauseRule) String() string {
 func (*PauseRule) ProtoMessage() {}
 
 func (x *PauseRule) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[29]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4682,7 +4948,7 @@ func (x *PauseRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseRule.ProtoReflect.Descriptor instead.
 func (*PauseRule) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{29}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *PauseRule) GetId() string {
@@ -4760,7 +5026,7 @@ type LabelSelector struct {
 
 func (x *LabelSelector) Reset() {
 	*x = LabelSelector{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[30]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4772,7 +5038,7 @@ func (x *LabelSelector) String() string {
 func (*LabelSelector) ProtoMessage() {}
 
 func (x *LabelSelector) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[30]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4785,7 +5051,7 @@ func (x *LabelSelector) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LabelSelector.ProtoReflect.Descriptor instead.
 func (*LabelSelector) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{30}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *LabelSelector) GetKey() string {
@@ -4847,7 +5113,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[31]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4859,7 +5125,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[31]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4872,7 +5138,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{31}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Task) GetId() string {
@@ -5027,7 +5293,7 @@ type Origin struct {
 
 func (x *Origin) Reset() {
 	*x = Origin{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[32]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5039,7 +5305,7 @@ func (x *Origin) String() string {
 func (*Origin) ProtoMessage() {}
 
 func (x *Origin) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[32]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5052,7 +5318,7 @@ func (x *Origin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Origin.ProtoReflect.Descriptor instead.
 func (*Origin) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{32}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Origin) GetRequestId() string {
@@ -5087,7 +5353,7 @@ type SlotIncarnation struct {
 
 func (x *SlotIncarnation) Reset() {
 	*x = SlotIncarnation{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[33]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5099,7 +5365,7 @@ func (x *SlotIncarnation) String() string {
 func (*SlotIncarnation) ProtoMessage() {}
 
 func (x *SlotIncarnation) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[33]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5112,7 +5378,7 @@ func (x *SlotIncarnation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotIncarnation.ProtoReflect.Descriptor instead.
 func (*SlotIncarnation) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{33}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *SlotIncarnation) GetFirstSlot() uint32 {
@@ -5155,7 +5421,7 @@ type Backfill struct {
 
 func (x *Backfill) Reset() {
 	*x = Backfill{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[34]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5167,7 +5433,7 @@ func (x *Backfill) String() string {
 func (*Backfill) ProtoMessage() {}
 
 func (x *Backfill) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[34]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5180,7 +5446,7 @@ func (x *Backfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backfill.ProtoReflect.Descriptor instead.
 func (*Backfill) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{34}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Backfill) GetId() string {
@@ -5304,7 +5570,7 @@ type Filter struct {
 
 func (x *Filter) Reset() {
 	*x = Filter{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5316,7 +5582,7 @@ func (x *Filter) String() string {
 func (*Filter) ProtoMessage() {}
 
 func (x *Filter) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5329,7 +5595,7 @@ func (x *Filter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filter.ProtoReflect.Descriptor instead.
 func (*Filter) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{35}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Filter) GetTenant() string {
@@ -5433,7 +5699,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[36]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5445,7 +5711,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[36]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5458,7 +5724,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{36}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Event) GetType() EventType {
@@ -5630,7 +5896,7 @@ type EventRecord struct {
 
 func (x *EventRecord) Reset() {
 	*x = EventRecord{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[37]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5642,7 +5908,7 @@ func (x *EventRecord) String() string {
 func (*EventRecord) ProtoMessage() {}
 
 func (x *EventRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[37]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5655,7 +5921,7 @@ func (x *EventRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventRecord.ProtoReflect.Descriptor instead.
 func (*EventRecord) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{37}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *EventRecord) GetSchema() uint32 {
@@ -5720,7 +5986,7 @@ type AuditRecord struct {
 
 func (x *AuditRecord) Reset() {
 	*x = AuditRecord{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[38]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5732,7 +5998,7 @@ func (x *AuditRecord) String() string {
 func (*AuditRecord) ProtoMessage() {}
 
 func (x *AuditRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[38]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5745,7 +6011,7 @@ func (x *AuditRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRecord.ProtoReflect.Descriptor instead.
 func (*AuditRecord) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{38}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *AuditRecord) GetId() []byte {
@@ -5985,7 +6251,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\aoutcome\x18\x06 \x01(\x0e2\x1c.carillon.storage.v1.OutcomeR\aoutcome\x12\x14\n" +
 	"\x05error\x18\a \x01(\tR\x05error\x12\x16\n" +
 	"\x06digest\x18\b \x01(\x06R\x06digest\x129\n" +
-	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\"\xb5\n" +
+	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\"\xd0\n" +
 	"\n" +
 	"\tExecution\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
@@ -6032,7 +6298,27 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x13attempt_deadline_ms\x18* \x01(\x03R\x11attemptDeadlineMs\x12*\n" +
 	"\x11budget_started_ms\x18+ \x01(\x03R\x0fbudgetStartedMs\x12#\n" +
 	"\rcreated_after\x18, \x01(\x04R\fcreatedAfter\x12\x1a\n" +
-	"\brestored\x18- \x01(\bR\brestored\"\xec\x01\n" +
+	"\brestored\x18- \x01(\bR\brestored\x12\x19\n" +
+	"\bhas_logs\x182 \x01(\bR\ahasLogs\"\x91\x01\n" +
+	"\bLogIndex\x12;\n" +
+	"\battempts\x18\x01 \x03(\v2\x1f.carillon.storage.v1.AttemptLogR\battempts\x12)\n" +
+	"\x10attempts_omitted\x18\x02 \x01(\bR\x0fattemptsOmitted\x12\x1d\n" +
+	"\n" +
+	"expires_ms\x18\x03 \x01(\x03R\texpiresMs\"z\n" +
+	"\n" +
+	"AttemptLog\x12\x18\n" +
+	"\afencing\x18\x01 \x01(\x04R\afencing\x12\x18\n" +
+	"\aattempt\x18\x02 \x01(\rR\aattempt\x12\x1b\n" +
+	"\tlast_line\x18\x03 \x01(\x04R\blastLine\x12\x1b\n" +
+	"\tlast_page\x18\x04 \x01(\x04R\blastPage\"=\n" +
+	"\aLogPage\x122\n" +
+	"\x05lines\x18\x01 \x03(\v2\x1c.carillon.storage.v1.LogLineR\x05lines\"x\n" +
+	"\aLogLine\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x13\n" +
+	"\x05at_ms\x18\x02 \x01(\x03R\x04atMs\x12\x14\n" +
+	"\x05level\x18\x03 \x01(\rR\x05level\x12\x16\n" +
+	"\x06stream\x18\x04 \x01(\rR\x06stream\x12\x12\n" +
+	"\x04text\x18\x05 \x01(\tR\x04text\"\xec\x01\n" +
 	"\aRequeue\x12\x13\n" +
 	"\x05at_ms\x18\x01 \x01(\x03R\x04atMs\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12\x0e\n" +
@@ -6514,7 +6800,7 @@ func file_carillon_storage_v1_records_proto_rawDescGZIP() []byte {
 }
 
 var file_carillon_storage_v1_records_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
-var file_carillon_storage_v1_records_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
+var file_carillon_storage_v1_records_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
 var file_carillon_storage_v1_records_proto_goTypes = []any{
 	(JobState)(0),             // 0: carillon.storage.v1.JobState
 	(CatchUp)(0),              // 1: carillon.storage.v1.CatchUp
@@ -6540,38 +6826,42 @@ var file_carillon_storage_v1_records_proto_goTypes = []any{
 	(*Pause)(nil),             // 21: carillon.storage.v1.Pause
 	(*Attempt)(nil),           // 22: carillon.storage.v1.Attempt
 	(*Execution)(nil),         // 23: carillon.storage.v1.Execution
-	(*Requeue)(nil),           // 24: carillon.storage.v1.Requeue
-	(*DeadLetterOrder)(nil),   // 25: carillon.storage.v1.DeadLetterOrder
-	(*RangeVerdict)(nil),      // 26: carillon.storage.v1.RangeVerdict
-	(*IdempotencyRecord)(nil), // 27: carillon.storage.v1.IdempotencyRecord
-	(*Meta)(nil),              // 28: carillon.storage.v1.Meta
-	(*Quarantine)(nil),        // 29: carillon.storage.v1.Quarantine
-	(*QueueSettings)(nil),     // 30: carillon.storage.v1.QueueSettings
-	(*PriorityShares)(nil),    // 31: carillon.storage.v1.PriorityShares
-	(*TenantSettings)(nil),    // 32: carillon.storage.v1.TenantSettings
-	(*Quota)(nil),             // 33: carillon.storage.v1.Quota
-	(*Usage)(nil),             // 34: carillon.storage.v1.Usage
-	(*Limits)(nil),            // 35: carillon.storage.v1.Limits
-	(*Rate)(nil),              // 36: carillon.storage.v1.Rate
-	(*Permits)(nil),           // 37: carillon.storage.v1.Permits
-	(*Bucket)(nil),            // 38: carillon.storage.v1.Bucket
-	(*Grants)(nil),            // 39: carillon.storage.v1.Grants
-	(*Grant)(nil),             // 40: carillon.storage.v1.Grant
-	(*PauseRule)(nil),         // 41: carillon.storage.v1.PauseRule
-	(*LabelSelector)(nil),     // 42: carillon.storage.v1.LabelSelector
-	(*Task)(nil),              // 43: carillon.storage.v1.Task
-	(*Origin)(nil),            // 44: carillon.storage.v1.Origin
-	(*SlotIncarnation)(nil),   // 45: carillon.storage.v1.SlotIncarnation
-	(*Backfill)(nil),          // 46: carillon.storage.v1.Backfill
-	(*Filter)(nil),            // 47: carillon.storage.v1.Filter
-	(*Event)(nil),             // 48: carillon.storage.v1.Event
-	(*EventRecord)(nil),       // 49: carillon.storage.v1.EventRecord
-	(*AuditRecord)(nil),       // 50: carillon.storage.v1.AuditRecord
-	(*Split)(nil),             // 51: carillon.storage.v1.Split
-	(*Seal)(nil),              // 52: carillon.storage.v1.Seal
+	(*LogIndex)(nil),          // 24: carillon.storage.v1.LogIndex
+	(*AttemptLog)(nil),        // 25: carillon.storage.v1.AttemptLog
+	(*LogPage)(nil),           // 26: carillon.storage.v1.LogPage
+	(*LogLine)(nil),           // 27: carillon.storage.v1.LogLine
+	(*Requeue)(nil),           // 28: carillon.storage.v1.Requeue
+	(*DeadLetterOrder)(nil),   // 29: carillon.storage.v1.DeadLetterOrder
+	(*RangeVerdict)(nil),      // 30: carillon.storage.v1.RangeVerdict
+	(*IdempotencyRecord)(nil), // 31: carillon.storage.v1.IdempotencyRecord
+	(*Meta)(nil),              // 32: carillon.storage.v1.Meta
+	(*Quarantine)(nil),        // 33: carillon.storage.v1.Quarantine
+	(*QueueSettings)(nil),     // 34: carillon.storage.v1.QueueSettings
+	(*PriorityShares)(nil),    // 35: carillon.storage.v1.PriorityShares
+	(*TenantSettings)(nil),    // 36: carillon.storage.v1.TenantSettings
+	(*Quota)(nil),             // 37: carillon.storage.v1.Quota
+	(*Usage)(nil),             // 38: carillon.storage.v1.Usage
+	(*Limits)(nil),            // 39: carillon.storage.v1.Limits
+	(*Rate)(nil),              // 40: carillon.storage.v1.Rate
+	(*Permits)(nil),           // 41: carillon.storage.v1.Permits
+	(*Bucket)(nil),            // 42: carillon.storage.v1.Bucket
+	(*Grants)(nil),            // 43: carillon.storage.v1.Grants
+	(*Grant)(nil),             // 44: carillon.storage.v1.Grant
+	(*PauseRule)(nil),         // 45: carillon.storage.v1.PauseRule
+	(*LabelSelector)(nil),     // 46: carillon.storage.v1.LabelSelector
+	(*Task)(nil),              // 47: carillon.storage.v1.Task
+	(*Origin)(nil),            // 48: carillon.storage.v1.Origin
+	(*SlotIncarnation)(nil),   // 49: carillon.storage.v1.SlotIncarnation
+	(*Backfill)(nil),          // 50: carillon.storage.v1.Backfill
+	(*Filter)(nil),            // 51: carillon.storage.v1.Filter
+	(*Event)(nil),             // 52: carillon.storage.v1.Event
+	(*EventRecord)(nil),       // 53: carillon.storage.v1.EventRecord
+	(*AuditRecord)(nil),       // 54: carillon.storage.v1.AuditRecord
+	(*Split)(nil),             // 55: carillon.storage.v1.Split
+	(*Seal)(nil),              // 56: carillon.storage.v1.Seal
 }
 var file_carillon_storage_v1_records_proto_depIdxs = []int32{
-	26, // 0: carillon.storage.v1.Horizon.skipped:type_name -> carillon.storage.v1.RangeVerdict
+	30, // 0: carillon.storage.v1.Horizon.skipped:type_name -> carillon.storage.v1.RangeVerdict
 	13, // 1: carillon.storage.v1.Schedule.every:type_name -> carillon.storage.v1.Every
 	14, // 2: carillon.storage.v1.Schedule.cron:type_name -> carillon.storage.v1.Cron
 	12, // 3: carillon.storage.v1.Template.headers:type_name -> carillon.storage.v1.KeyValue
@@ -6593,51 +6883,53 @@ var file_carillon_storage_v1_records_proto_depIdxs = []int32{
 	18, // 19: carillon.storage.v1.Execution.template:type_name -> carillon.storage.v1.Template
 	6,  // 20: carillon.storage.v1.Execution.state:type_name -> carillon.storage.v1.ExecutionState
 	22, // 21: carillon.storage.v1.Execution.attempts:type_name -> carillon.storage.v1.Attempt
-	24, // 22: carillon.storage.v1.Execution.requeues:type_name -> carillon.storage.v1.Requeue
-	19, // 23: carillon.storage.v1.IdempotencyRecord.job:type_name -> carillon.storage.v1.Job
-	3,  // 24: carillon.storage.v1.IdempotencyRecord.put:type_name -> carillon.storage.v1.PutOutcome
-	25, // 25: carillon.storage.v1.IdempotencyRecord.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	2,  // 26: carillon.storage.v1.IdempotencyRecord.create:type_name -> carillon.storage.v1.CreateOutcome
-	23, // 27: carillon.storage.v1.IdempotencyRecord.execution:type_name -> carillon.storage.v1.Execution
-	29, // 28: carillon.storage.v1.Meta.quarantine:type_name -> carillon.storage.v1.Quarantine
-	29, // 29: carillon.storage.v1.Meta.released:type_name -> carillon.storage.v1.Quarantine
-	51, // 30: carillon.storage.v1.Meta.split:type_name -> carillon.storage.v1.Split
-	52, // 31: carillon.storage.v1.Meta.seal:type_name -> carillon.storage.v1.Seal
-	51, // 32: carillon.storage.v1.Meta.birth:type_name -> carillon.storage.v1.Split
-	8,  // 33: carillon.storage.v1.Quarantine.mode:type_name -> carillon.storage.v1.ReleaseMode
-	12, // 34: carillon.storage.v1.QueueSettings.labels:type_name -> carillon.storage.v1.KeyValue
-	21, // 35: carillon.storage.v1.QueueSettings.pause:type_name -> carillon.storage.v1.Pause
-	31, // 36: carillon.storage.v1.QueueSettings.shares:type_name -> carillon.storage.v1.PriorityShares
-	35, // 37: carillon.storage.v1.QueueSettings.limits:type_name -> carillon.storage.v1.Limits
-	12, // 38: carillon.storage.v1.TenantSettings.labels:type_name -> carillon.storage.v1.KeyValue
-	21, // 39: carillon.storage.v1.TenantSettings.pause:type_name -> carillon.storage.v1.Pause
-	35, // 40: carillon.storage.v1.TenantSettings.limits:type_name -> carillon.storage.v1.Limits
-	33, // 41: carillon.storage.v1.TenantSettings.quota:type_name -> carillon.storage.v1.Quota
-	36, // 42: carillon.storage.v1.Limits.rate:type_name -> carillon.storage.v1.Rate
-	36, // 43: carillon.storage.v1.Limits.key_rate:type_name -> carillon.storage.v1.Rate
-	38, // 44: carillon.storage.v1.Permits.bucket:type_name -> carillon.storage.v1.Bucket
-	40, // 45: carillon.storage.v1.Grants.shards:type_name -> carillon.storage.v1.Grant
-	42, // 46: carillon.storage.v1.PauseRule.labels:type_name -> carillon.storage.v1.LabelSelector
-	21, // 47: carillon.storage.v1.PauseRule.pause:type_name -> carillon.storage.v1.Pause
-	9,  // 48: carillon.storage.v1.Task.kind:type_name -> carillon.storage.v1.TaskKind
-	47, // 49: carillon.storage.v1.Task.filter:type_name -> carillon.storage.v1.Filter
-	1,  // 50: carillon.storage.v1.Task.resume:type_name -> carillon.storage.v1.CatchUp
-	46, // 51: carillon.storage.v1.Task.backfill:type_name -> carillon.storage.v1.Backfill
-	25, // 52: carillon.storage.v1.Task.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	45, // 53: carillon.storage.v1.Task.slot_incarnations:type_name -> carillon.storage.v1.SlotIncarnation
-	44, // 54: carillon.storage.v1.Task.origin:type_name -> carillon.storage.v1.Origin
-	16, // 55: carillon.storage.v1.Backfill.schedule:type_name -> carillon.storage.v1.Schedule
-	42, // 56: carillon.storage.v1.Filter.labels:type_name -> carillon.storage.v1.LabelSelector
-	10, // 57: carillon.storage.v1.Filter.reason:type_name -> carillon.storage.v1.DeadReason
-	11, // 58: carillon.storage.v1.Event.type:type_name -> carillon.storage.v1.EventType
-	5,  // 59: carillon.storage.v1.Event.kind:type_name -> carillon.storage.v1.ExecutionKind
-	0,  // 60: carillon.storage.v1.Event.job_state:type_name -> carillon.storage.v1.JobState
-	48, // 61: carillon.storage.v1.EventRecord.events:type_name -> carillon.storage.v1.Event
-	62, // [62:62] is the sub-list for method output_type
-	62, // [62:62] is the sub-list for method input_type
-	62, // [62:62] is the sub-list for extension type_name
-	62, // [62:62] is the sub-list for extension extendee
-	0,  // [0:62] is the sub-list for field type_name
+	28, // 22: carillon.storage.v1.Execution.requeues:type_name -> carillon.storage.v1.Requeue
+	25, // 23: carillon.storage.v1.LogIndex.attempts:type_name -> carillon.storage.v1.AttemptLog
+	27, // 24: carillon.storage.v1.LogPage.lines:type_name -> carillon.storage.v1.LogLine
+	19, // 25: carillon.storage.v1.IdempotencyRecord.job:type_name -> carillon.storage.v1.Job
+	3,  // 26: carillon.storage.v1.IdempotencyRecord.put:type_name -> carillon.storage.v1.PutOutcome
+	29, // 27: carillon.storage.v1.IdempotencyRecord.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	2,  // 28: carillon.storage.v1.IdempotencyRecord.create:type_name -> carillon.storage.v1.CreateOutcome
+	23, // 29: carillon.storage.v1.IdempotencyRecord.execution:type_name -> carillon.storage.v1.Execution
+	33, // 30: carillon.storage.v1.Meta.quarantine:type_name -> carillon.storage.v1.Quarantine
+	33, // 31: carillon.storage.v1.Meta.released:type_name -> carillon.storage.v1.Quarantine
+	55, // 32: carillon.storage.v1.Meta.split:type_name -> carillon.storage.v1.Split
+	56, // 33: carillon.storage.v1.Meta.seal:type_name -> carillon.storage.v1.Seal
+	55, // 34: carillon.storage.v1.Meta.birth:type_name -> carillon.storage.v1.Split
+	8,  // 35: carillon.storage.v1.Quarantine.mode:type_name -> carillon.storage.v1.ReleaseMode
+	12, // 36: carillon.storage.v1.QueueSettings.labels:type_name -> carillon.storage.v1.KeyValue
+	21, // 37: carillon.storage.v1.QueueSettings.pause:type_name -> carillon.storage.v1.Pause
+	35, // 38: carillon.storage.v1.QueueSettings.shares:type_name -> carillon.storage.v1.PriorityShares
+	39, // 39: carillon.storage.v1.QueueSettings.limits:type_name -> carillon.storage.v1.Limits
+	12, // 40: carillon.storage.v1.TenantSettings.labels:type_name -> carillon.storage.v1.KeyValue
+	21, // 41: carillon.storage.v1.TenantSettings.pause:type_name -> carillon.storage.v1.Pause
+	39, // 42: carillon.storage.v1.TenantSettings.limits:type_name -> carillon.storage.v1.Limits
+	37, // 43: carillon.storage.v1.TenantSettings.quota:type_name -> carillon.storage.v1.Quota
+	40, // 44: carillon.storage.v1.Limits.rate:type_name -> carillon.storage.v1.Rate
+	40, // 45: carillon.storage.v1.Limits.key_rate:type_name -> carillon.storage.v1.Rate
+	42, // 46: carillon.storage.v1.Permits.bucket:type_name -> carillon.storage.v1.Bucket
+	44, // 47: carillon.storage.v1.Grants.shards:type_name -> carillon.storage.v1.Grant
+	46, // 48: carillon.storage.v1.PauseRule.labels:type_name -> carillon.storage.v1.LabelSelector
+	21, // 49: carillon.storage.v1.PauseRule.pause:type_name -> carillon.storage.v1.Pause
+	9,  // 50: carillon.storage.v1.Task.kind:type_name -> carillon.storage.v1.TaskKind
+	51, // 51: carillon.storage.v1.Task.filter:type_name -> carillon.storage.v1.Filter
+	1,  // 52: carillon.storage.v1.Task.resume:type_name -> carillon.storage.v1.CatchUp
+	50, // 53: carillon.storage.v1.Task.backfill:type_name -> carillon.storage.v1.Backfill
+	29, // 54: carillon.storage.v1.Task.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	49, // 55: carillon.storage.v1.Task.slot_incarnations:type_name -> carillon.storage.v1.SlotIncarnation
+	48, // 56: carillon.storage.v1.Task.origin:type_name -> carillon.storage.v1.Origin
+	16, // 57: carillon.storage.v1.Backfill.schedule:type_name -> carillon.storage.v1.Schedule
+	46, // 58: carillon.storage.v1.Filter.labels:type_name -> carillon.storage.v1.LabelSelector
+	10, // 59: carillon.storage.v1.Filter.reason:type_name -> carillon.storage.v1.DeadReason
+	11, // 60: carillon.storage.v1.Event.type:type_name -> carillon.storage.v1.EventType
+	5,  // 61: carillon.storage.v1.Event.kind:type_name -> carillon.storage.v1.ExecutionKind
+	0,  // 62: carillon.storage.v1.Event.job_state:type_name -> carillon.storage.v1.JobState
+	52, // 63: carillon.storage.v1.EventRecord.events:type_name -> carillon.storage.v1.Event
+	64, // [64:64] is the sub-list for method output_type
+	64, // [64:64] is the sub-list for method input_type
+	64, // [64:64] is the sub-list for extension type_name
+	64, // [64:64] is the sub-list for extension extendee
+	0,  // [0:64] is the sub-list for field type_name
 }
 
 func init() { file_carillon_storage_v1_records_proto_init() }
@@ -6652,7 +6944,7 @@ func file_carillon_storage_v1_records_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_storage_v1_records_proto_rawDesc), len(file_carillon_storage_v1_records_proto_rawDesc)),
 			NumEnums:      12,
-			NumMessages:   39,
+			NumMessages:   43,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -45,9 +45,10 @@ func (s *Service) Complete(ctx context.Context, req *carillonv1.CompleteRequest)
 func (s *Service) readCompletions(ctx context.Context, worker string, items []*carillonv1.CompleteItem) []completion {
 	caller, now := guard.CallerOf(ctx), s.Clock.NowMS()
 	s.Roster.Seen(worker, now)
-	all := make([]completion, len(items))
+	all, logs := make([]completion, len(items)), s.newLogReader()
 	for i, item := range items {
 		all[i].read(s, caller, "execution_id", item.GetExecutionId(), item, worker, now)
+		all[i].readLogs(ctx, &logs, item.GetLogs())
 	}
 	return all
 }
@@ -74,8 +75,9 @@ func (s *Service) CompleteExecution(
 		return nil, v.Err()
 	}
 	s.Roster.Seen(req.Worker, s.Clock.NowMS())
-	all := make([]completion, 1)
+	all, logs := make([]completion, 1), s.newLogReader()
 	all[0].read(s, guard.CallerOf(ctx), "id", req.Id, req, req.Worker, s.Clock.NowMS())
+	all[0].readLogs(ctx, &logs, req.Logs)
 	s.proposeCompletions(ctx, all)
 	if err := all[0].err; err != nil {
 		return nil, err
@@ -119,6 +121,13 @@ func (c *completion) read(s *Service, caller *guard.Caller, idField, executionID
 		v.Add("outcome", "is required: one of succeeded, failed, snoozed, released")
 	}
 	c.err = v.Err()
+}
+
+// readLogs adds log lines to a report that has been read, unless it is invalid.
+func (c *completion) readLogs(ctx context.Context, logs *logReader, lines []*carillonv1.LogLine) {
+	if c.err == nil {
+		c.cmd.Logs = logs.read(ctx, holder{id: c.id, shard: c.shard}, lines)
+	}
 }
 
 // succeeded records a successful outcome. An oversized result fails the attempt instead, and the worker gets an error.
@@ -174,7 +183,7 @@ func (s *Service) proposeCompletions(ctx context.Context, all []completion) {
 // proposeOnce proposes each completion once and returns those that need a hint.
 func (s *Service) proposeOnce(ctx context.Context, pending []*completion) (moved []*completion) {
 	parts := propose.Chunks(len(pending), func(i int) (propose.ChunkKey, int, bool) {
-		return propose.ChunkKey{Shard: pending[i].shard}, pending[i].cmd.SizeVT(), true
+		return propose.ChunkKey{Shard: pending[i].shard}, chunkSize(pending[i].cmd.SizeVT(), pending[i].cmd.Logs), true
 	})
 	s.Shards.ProposeChunks(ctx, parts, func(c *propose.Chunk) *storagev1.Command {
 		cmd := call.NewCommand(ctx)

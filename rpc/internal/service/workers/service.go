@@ -39,6 +39,7 @@ type Service struct {
 	Claims *roster.ClaimsWaiting
 	// Roster is updated here and read by activity.Service.
 	Roster *roster.Table
+	Logs   LogIntake
 	Log    *slog.Logger
 }
 
@@ -246,7 +247,7 @@ func (s *Service) Heartbeat(ctx context.Context, req *carillonv1.HeartbeatReques
 		return nil, err
 	}
 	s.Roster.Seen(req.Worker, s.Clock.NowMS())
-	caller := guard.CallerOf(ctx)
+	caller, logs := guard.CallerOf(ctx), s.newLogReader()
 	beats := make([]*storagev1.Heartbeat, len(req.Items))
 	shards := make([]uint32, len(req.Items))
 	res := &carillonv1.HeartbeatResponse{Results: make([]*carillonv1.HeartbeatResult, len(req.Items))}
@@ -259,13 +260,14 @@ func (s *Service) Heartbeat(ctx context.Context, req *carillonv1.HeartbeatReques
 			res.Results[i].Error = apierror.Item(err)
 			continue
 		}
+		beat.Logs = logs.read(ctx, h, item.GetLogs())
 		beats[i], shards[i] = beat, h.shard
 	}
 	all := propose.Chunks(len(beats), func(i int) (propose.ChunkKey, int, bool) {
 		if beats[i] == nil {
 			return propose.ChunkKey{}, 0, false
 		}
-		return propose.ChunkKey{Shard: shards[i]}, beats[i].SizeVT(), true
+		return propose.ChunkKey{Shard: shards[i]}, chunkSize(beats[i].SizeVT(), beats[i].Logs), true
 	})
 	s.Shards.ProposeChunks(ctx, all, func(c *propose.Chunk) *storagev1.Command {
 		cmd := call.NewCommand(ctx)
@@ -324,6 +326,8 @@ func (s *Service) HeartbeatExecution(
 		return nil, err
 	}
 	s.Roster.Seen(req.Worker, s.Clock.NowMS())
+	logs := s.newLogReader()
+	beat.Logs = logs.read(ctx, h, req.Logs)
 	cmd := call.NewCommand(ctx)
 	cmd.Heartbeats = &storagev1.Heartbeats{Items: []*storagev1.Heartbeat{beat}}
 	items, err := s.Shards.ProposeItems(ctx, h.shard, cmd, 1)

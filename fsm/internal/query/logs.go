@@ -1,0 +1,29 @@
+package query
+
+import (
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+func ReadLogIndex(r rows.Reader, id keys.Identity) *storagev1.LogIndex {
+	return rows.Get[storagev1.LogIndex](r, keys.LogIndex(&id))
+}
+
+func ReadLogLines(r rows.Reader, id keys.Identity, log *storagev1.AttemptLog, after uint64) (lines []*storagev1.LogLine) {
+	if log.LastLine <= after {
+		return nil
+	}
+	index := keys.LogIndex(&id)
+	r.Scan(keys.LogPage(index, log.Fencing, 0), keys.LogPage(index, log.Fencing, log.LastPage+1), func(key, value []byte) bool {
+		page := &storagev1.LogPage{}
+		rows.MustDecode(key, value, page.UnmarshalVT)
+		for _, line := range page.Lines {
+			if line.Number > after {
+				lines, after = append(lines, line), line.Number
+			}
+		}
+		return true
+	})
+	return lines
+}

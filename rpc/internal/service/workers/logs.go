@@ -1,0 +1,118 @@
+package workers
+
+import (
+	"context"
+	"time"
+
+	"connectrpc.com/connect"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/attemptlog"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
+	"github.com/carillon-scheduler/carillon/rpc/internal/call"
+	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
+)
+
+// levelWait limits how long a report waits to learn whether the cluster can store logs.
+const levelWait = 250 * time.Millisecond
+
+// LogIntake decides which log lines of heartbeats and completions are proposed. It is safe for concurrent use.
+type LogIntake struct {
+	Level *propose.LevelGate
+	// StorageFull and Count are rpc.Options.StorageFull and CountLogLines.
+	StorageFull func(shard uint32, tenant string) string
+	Count       func(outcome string, lines int)
+}
+
+// logReader translates the lines of one call's items.
+type logReader struct {
+	LogIntake
+	nowMS int64
+	// belowLevel is why the cluster cannot store logs yet, or "". It is nil until an item has lines.
+	belowLevel *string
+}
+
+func (s *Service) newLogReader() logReader {
+	return logReader{LogIntake: s.Logs, nowMS: s.Clock.NowMS()}
+}
+
+// read returns the lines to store for a lease. It drops them with a warning rather than fail the report.
+func (r *logReader) read(ctx context.Context, h holder, lines []*carillonv1.LogLine) []*storagev1.LogLine {
+	if len(lines) == 0 {
+		return nil
+	}
+	outcome, why := r.refusal(ctx, h, lines)
+	if r.Count(outcome, len(lines)); why != "" {
+		call.WarnOfState(ctx, "logs_dropped", "log lines were not stored: %s", why)
+		return nil
+	}
+	var kept attemptlog.Buffer
+	for _, line := range lines {
+		kept.Add(r.clean(line))
+	}
+	var stored []*storagev1.LogLine
+	for _, line := range kept.Lines() {
+		stored = append(stored, &storagev1.LogLine{
+			Number: line.Number, AtMs: line.Time.UnixMilli(), Level: uint32(line.Level), Stream: uint32(line.Stream), Text: line.Text,
+		})
+	}
+	return stored
+}
+
+// refusal returns the label under which lines are counted and, unless they are accepted, the reason.
+func (r *logReader) refusal(ctx context.Context, h holder, lines []*carillonv1.LogLine) (outcome, why string) {
+	previous := uint64(0)
+	for _, line := range lines {
+		if line.GetNumber() <= previous {
+			return "misnumbered", "their numbers must be at least 1, and increase"
+		}
+		previous = line.Number
+	}
+	if r.belowLevel == nil {
+		r.belowLevel = new(r.checkLevel(ctx))
+	}
+	if *r.belowLevel != "" {
+		return "below_level", *r.belowLevel
+	}
+	if full := r.StorageFull(h.shard, h.id.Tenant); full != "" {
+		return "storage_full", full
+	}
+	return "accepted", ""
+}
+
+// checkLevel returns why logs cannot be stored yet. If the level is unknown, because some shard is unavailable, lines are
+// proposed anyway. That is safe, since every release ignores them below their level.
+func (r *logReader) checkLevel(ctx context.Context) string {
+	ctx, cancel := context.WithTimeout(ctx, levelWait)
+	defer cancel()
+	if err := r.Level.RequireLevel(ctx, fsm.AttemptLogLevel, "that"); connect.CodeOf(err) == connect.CodeFailedPrecondition {
+		apiErr, _ := apierror.From(err)
+		return apiErr.Message()
+	}
+	return ""
+}
+
+// clean truncates a line's text, and replaces its other invalid fields with their defaults.
+func (r *logReader) clean(line *carillonv1.LogLine) attemptlog.Line {
+	clean := attemptlog.Line{Number: line.Number, Time: time.UnixMilli(r.nowMS), Text: apierror.CutText(line.Text, attemptlog.MaxLineBytes)}
+	if line.Time.IsValid() && line.Time.Seconds > 0 {
+		clean.Time = line.Time.AsTime()
+	}
+	if _, ok := carillonv1.LogLevel_name[int32(line.Level)]; ok {
+		clean.Level = line.Level
+	}
+	if _, ok := carillonv1.LogStream_name[int32(line.Stream)]; ok {
+		clean.Stream = line.Stream
+	}
+	return clean
+}
+
+// chunkSize returns what a report of the given size counts towards its chunk, which holds only fsm.MaxLogBatch with lines.
+func chunkSize(size int, lines []*storagev1.LogLine) int {
+	if len(lines) == 0 {
+		return size
+	}
+	return max(size, propose.MaxChunkBytes/fsm.MaxLogBatch)
+}

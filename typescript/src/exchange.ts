@@ -2,6 +2,7 @@ import { createContextValues } from "@connectrpc/connect";
 import type { Carillon } from "./client.js";
 import { CarillonError, mayRepeat } from "./errors.js";
 import type { ClaimResponse, CompleteItem, CompleteResult } from "./gen/carillon/v1/worker_service_pb.js";
+import { sizeOfLines } from "./logs.js";
 import { retryingKey, tryMs } from "./retry.js";
 
 /** The longest that a completion waits for the next claim. */
@@ -30,8 +31,9 @@ export function settleAll(batch: Completion[], results: CompleteResult[]): void 
   });
 }
 
-function sizeOf({ outcome }: CompleteItem): number {
-  return itemBytes + (outcome.case === "succeeded" ? outcome.value.result.length : outcome.case === "failed" ? outcome.value.error.length : 0);
+function sizeOf({ outcome, logs }: CompleteItem): number {
+  const outcomeBytes = outcome.case === "succeeded" ? outcome.value.result.length : outcome.case === "failed" ? outcome.value.error.length : 0;
+  return itemBytes + outcomeBytes + sizeOfLines(logs);
 }
 
 /**

@@ -1,6 +1,7 @@
 import { durationMs, timestampDate } from "@bufbuild/protobuf/wkt";
 import type { ExecutionKind } from "./gen/carillon/v1/execution_pb.js";
 import type { Lease } from "./gen/carillon/v1/worker_service_pb.js";
+import { AttemptLog } from "./logs.js";
 
 /** What setProgress takes at most, in bytes. */
 const maxProgress = 16 << 10;
@@ -86,6 +87,8 @@ export class Execution {
   readonly jobVersion: bigint;
   /** What the previous attempt reported last; empty: nothing. */
   readonly progress: Uint8Array;
+  /** The attempt's log, which is stored on the server if the worker has `captureLogs`. */
+  readonly log: AttemptLog = new AttemptLog();
 
   /** @internal */ readonly token: string;
   /** @internal */ readonly leaseMs: number;

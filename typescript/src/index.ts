@@ -4,6 +4,7 @@ export { Carillon, type ConnectOptions } from "./client.js";
 export { Consumer, type ConsumerConfig, type EventHandler } from "./consumer.js";
 export { CarillonError, Code, PermissionDeniedError, UnauthenticatedError, type Violation } from "./errors.js";
 export { Execution, Interrupted, NonRetryable, Release, RetryAfter, Snooze, TimedOut } from "./execution.js";
+export { AttemptLog } from "./logs.js";
 export { after, at, cron, every } from "./schedule.js";
 export { stalenessMs } from "./staleness.js";
 export { durationFromMs } from "./time.js";

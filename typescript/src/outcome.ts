@@ -21,13 +21,22 @@ export function succeeded(e: Execution, result: Uint8Array | string | void): Com
 
 /** The end of an attempt whose outcome the server refuses. */
 export function refused(item: CompleteItem, why: string): CompleteItem {
-  const { executionId, leaseToken, outcome } = item;
+  const { executionId, leaseToken, outcome, logs } = item;
   const what = outcome.case === "succeeded" ? `result of ${outcome.value.result.length} bytes` : "outcome";
   return create(CompleteItemSchema, {
     executionId,
     leaseToken,
+    logs,
     outcome: { case: "failed", value: { error: `${what} refused: ${why}` } },
   });
+}
+
+/**
+ * The report of an attempt whose lease is over, which is sent for the sake of its log. The server recognizes a timeout by the first
+ * words of the reason, and records any other such report as late.
+ */
+export function abandoned(e: Execution, reason: Error): CompleteItem {
+  return item(e, { case: "failed", value: { error: reason.message } });
 }
 
 /** The end of a lease that nothing was done with. */

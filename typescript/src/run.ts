@@ -3,7 +3,8 @@ import { CarillonError, Code, isFinal, isRefused, mayRepeat } from "./errors.js"
 import { Exchanger, settleAll, type Completion } from "./exchange.js";
 import { Execution, Interrupted } from "./execution.js";
 import type { ClaimResponse, CompleteItem, Lease } from "./gen/carillon/v1/worker_service_pb.js";
-import { refused, released, succeeded, thrown } from "./outcome.js";
+import { LogSender } from "./log-sender.js";
+import { abandoned, refused, released, succeeded, thrown } from "./outcome.js";
 import { newKey } from "./retry.js";
 import { backoff, proxySafeWaitMs, sleep } from "./time.js";
 import { armAttemptTimeout } from "./timeout.js";
@@ -27,6 +28,7 @@ export class Run {
   readonly #work = new AbortController();
   readonly #beats: Beats;
   readonly #exchanger: Exchanger;
+  readonly #logs: LogSender;
   /** Those whose handlers run, and all that is not settled yet. */
   readonly #handling = new Set<Execution>();
   readonly #unsettled = new Set<Promise<void>>();
@@ -42,6 +44,7 @@ export class Run {
   constructor(worker: Worker) {
     this.#worker = worker;
     this.#beats = new Beats(worker, this.#work.signal);
+    this.#logs = new LogSender(worker, this.#work.signal);
     this.#exchanger = new Exchanger(worker.carillon, (completion) => this.#complete(completion));
     this.#work.signal.addEventListener("abort", () => this.#flushing.forEach((wait) => wait.abort()));
   }
@@ -156,6 +159,9 @@ export class Run {
     this.#handling.add(e);
     this.#beats.add(e);
     e.hasNews = () => this.#beats.soon(e);
+    if (this.#worker.config.captureLogs) {
+      e.log.onLines = () => this.#logs.enqueue(e);
+    }
     if (this.#shutdown) {
       e.control.abort(new Interrupted("shutdown"));
     }
@@ -171,6 +177,7 @@ export class Run {
   /** Runs the handler and settles the execution. The heartbeats go on until that is done. */
   async #execute(e: Execution): Promise<void> {
     const item = await this.#handle(e);
+    const logs = e.log.close();
     this.#handling.delete(e);
     this.#freed();
     if (item?.outcome.case === "failed") {
@@ -178,11 +185,14 @@ export class Run {
       this.#worker.config.logger.warn("attempt failed", { execution: e.id, attempt: e.attempt, error, nonRetryable });
     }
     if (item !== undefined) {
+      item.logs = logs;
       // Without an await, the outcome is queued before the claim for this slot is sent.
       if (e.news !== undefined) {
         await this.#tellProgress(e, item.outcome.case === "succeeded");
       }
       await this.#settle(item);
+    } else if (logs.length > 0) {
+      await this.#settle({ ...abandoned(e, e.control.signal.reason as Interrupted), logs });
     }
     this.#beats.remove(e);
   }
@@ -243,7 +253,10 @@ export class Run {
         );
         return;
       }
-      if (isRefused(failed) && !replaced) {
+      if (isRefused(failed) && item.logs.length > 0 && item.outcome.case === "succeeded") {
+        // The lines may have made the request too large for a proxy, which must not fail the attempt.
+        item = { ...item, logs: [] };
+      } else if (isRefused(failed) && !replaced) {
         // A snooze that is too long, say, must not leave the attempt hanging.
         logger.warn("outcome refused, the attempt fails instead", { execution, error: failed });
         item = refused(item, failed.message);

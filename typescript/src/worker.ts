@@ -46,6 +46,11 @@ export interface WorkerConfig {
   graceMs?: number;
   /** Is told of lost leases and of calls that fail. Default: the console. */
   logger?: Pick<Console, "info" | "warn" | "error">;
+  /**
+   * Stores what handlers write to `execution.log` with their attempts, where the console and `getExecutionLogs` show it. Of a long
+   * log, the first 16 KiB and the last 48 KiB are kept. Default: false.
+   */
+  captureLogs?: boolean;
 }
 
 /** Claims executions and runs them. */
@@ -72,6 +77,7 @@ export class Worker {
       waitMs: 30_000,
       graceMs: 20_000,
       logger: console,
+      captureLogs: false,
       ...Object.fromEntries(Object.entries(config).filter(([, value]) => value !== undefined)),
       queues: [...config.queues],
     };

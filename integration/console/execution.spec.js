@@ -29,7 +29,7 @@ test("an execution is retried early, requeued and completed", async ({ page, ope
   await api("WorkerService/CompleteExecution", { id, leaseToken, succeeded: { result: result.toString("base64") } });
   await page.reload();
   await expect(attempts(page)).toHaveText([/Succeeded/, /Failed.*mailbox is full/s, /Failed.*worker-1.*timeout/s]);
-  await expect(page.locator("#result")).toContainText(/Binary, 195.3 KiB.*89 50 4e 47.*first 512 bytes/s);
+  await expect(page.locator("#result")).toContainText(/Binary, 195.3 KiB.*89 50 4e 47.*last 194.8 KiB are left out/s);
   await checkPage("execution");
   const download = await page.getByRole("link", { name: "Download: Result" }).getAttribute("href");
   expect((await (await page.request.get(new URL(download, page.url()).href)).body()).equals(result)).toBe(true);
@@ -136,4 +136,36 @@ test("only pages that show a payload or an error are recorded as payload reads",
   await open("job", { id: "report", view: "settings" });
   await expect(page.getByRole("group", { name: "Payload" })).toHaveText("hello");
   expect(await reads()).toHaveLength(2);
+});
+
+test("logs and long coloured output are readable to their end", async ({ page, open, api, createJob, work, signInAs, checkPage, refresh }) => {
+  await createJob({ id: "report", retry: { firstDelay: "3600s" } });
+  const { executionId: id, leaseToken: first } = await work();
+  const failed = { error: "\x1b[31mexit status 1\x1b[0m" };
+  await api("WorkerService/CompleteExecution", { id, leaseToken: first, failed, logs: [{ number: 1, level: "LOG_LEVEL_ERROR", text: MARKUP }] });
+  await api("BacklogService/RetryExecution", { id });
+  const { leaseToken } = await work();
+  const logs = Array.from({ length: 5000 }, (_, i) => ({ number: i + 1, text: `\x1b[32mrow ${i + 1}\x1b[0m` }));
+  await api("WorkerService/HeartbeatExecution", { id, leaseToken, logs });
+  const log = (attempt) => page.getByRole("group", { name: `Log of attempt ${attempt}` });
+
+  await open("execution", { id });
+  await expect(log(2)).toContainText(/row 1\n.*\[\d+ lines omitted\].*row 5000/s);
+  await log(2).scrollIntoViewIfNeeded();
+  await expect(log(2).locator(".log-time").last()).toBeInViewport();
+  await refresh();
+  await expect(log(2)).toContainText("row 5000");
+
+  const resultText = `${"\x1b[1;32mok\x1b[0m a line of output\n".repeat(5000)}\x1b[31mthe end\x1b[0m\n`;
+  await api("WorkerService/CompleteExecution", { id, leaseToken, succeeded: { resultText } });
+  await page.reload();
+  await expect(page.getByRole("group", { name: "Result" })).toHaveText(/^ok a line of output.*KiB omitted.*the end\s*$/s);
+  await page.getByText("Log of attempt 1").click();
+  await expect(log(1)).toContainText(`ERROR ${MARKUP}`);
+  expect(await page.content()).not.toContain("\x1b");
+  await checkPage("execution-logs");
+
+  await signInAs("viewer");
+  await open("execution", { id });
+  expect(await page.content()).not.toContain("row 5000");
 });

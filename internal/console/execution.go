@@ -22,6 +22,7 @@ type executionView struct {
 	AttemptRows     []attemptRow
 	OmittedAttempts uint64
 	LastError       errorText
+	Logs            logsView
 
 	Protection                               protection
 	PayloadValue, ProgressValue, ResultValue storedValue
@@ -63,18 +64,16 @@ func executionPage(r *request) error {
 	if err != nil {
 		return err
 	}
-	value := func(name, field string, data []byte) storedValue {
-		return newStoredValue(name, data, r.link("download", "execution", e.Id, "field", field))
-	}
+	download := func(field string) string { return r.link("download", "execution", e.Id, "field", field) }
 	canWrite := r.can(access.Write, e.Tenant, e.Queue)
 	page := executionView{
 		Execution: e, Status: executionOutcome(e), Origin: cmp.Or(originOf(e.Kind), "Schedule"), RunTime: formatElapsed(e.StartTime, e.FinishTime),
 		Delay:           formatRoughDuration(e.Lateness.AsDuration()),
 		OmittedAttempts: e.AttemptsTotal - min(e.AttemptsTotal, uint64(len(e.Attempts))),
 		Protection:      r.protectionOf(e.Redacted, e.Tenant, e.Queue),
-		PayloadValue:    value("Payload", "payload", e.Payload),
-		ProgressValue:   value("Progress", "progress", e.Progress),
-		ResultValue:     value("Result", "result", e.Result),
+		PayloadValue:    newStoredValue("Payload", e.Payload, download("payload")),
+		ProgressValue:   newOutputValue("Progress", e.Progress, download("progress")),
+		ResultValue:     newOutputValue("Result", e.Result, download("result")),
 		IsUnfinished:    e.State <= v1.ExecutionState_EXECUTION_STATE_RETRYING,
 		IsBackfill:      e.Kind == v1.ExecutionKind_EXECUTION_KIND_BACKFILL,
 		HasSucceeded:    e.State == v1.ExecutionState_EXECUTION_STATE_SUCCEEDED,
@@ -95,6 +94,9 @@ func executionPage(r *request) error {
 			row.Failure.protection = page.Protection
 		}
 		page.AttemptRows = append(page.AttemptRows, row)
+	}
+	if page.Logs, err = logsOf(r, e, page.Protection); err != nil {
+		return err
 	}
 	return r.render("execution", "Execution of "+e.JobId, page)
 }

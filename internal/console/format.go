@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/cron"
+	"github.com/carillon-scheduler/carillon/internal/attemptlog"
 	"github.com/carillon-scheduler/carillon/internal/statename"
 )
 
@@ -24,6 +25,7 @@ var templateFuncs = template.FuncMap{
 	"count":    formatCount,
 	"duration": func(d *durationpb.Duration) string { return formatDuration(d.AsDuration()) },
 	"enum":     formatEnum,
+	"plain":    attemptlog.Plain,
 	"plural":   plural,
 	"sentence": sentence,
 	"truncate": truncate,

@@ -2,6 +2,7 @@ package console
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
@@ -13,11 +14,13 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/attemptlog"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 const (
-	// maxShownText and maxShownBinary limit the bytes of a value that a page shows. The rest can be downloaded.
+	// maxShownText and maxShownBinary limit the bytes of a value that a page shows: the start and the end of a text, or the
+	// start of binary data. The rest can be downloaded.
 	maxShownText   = 16 << 10
 	maxShownBinary = 512
 	// maxIndentedDepth limits the nesting of JSON that is indented, because the indentation grows with its square.
@@ -30,31 +33,45 @@ type storedValue struct {
 	// Format is "JSON", "Text" or "Binary", or empty if there is no value.
 	Format string
 	Size   int
-	Text   string
-	// Shown is the number of bytes that Text stands for.
-	Shown    int
-	Download string
+	// Text is the value or its start. If it is too long, Omitted counts the bytes that are missing after it, and End is the
+	// end of a text.
+	Text, End string
+	Omitted   int
+	Download  string
 }
 
 func newStoredValue(name string, data []byte, download string) storedValue {
-	v := storedValue{Name: name, Size: len(data), Shown: len(data), Download: download}
+	v := storedValue{Name: name, Size: len(data), Download: download}
 	switch {
 	case len(data) == 0:
 	case !isPlainText(data):
-		v.Format, v.Shown = "Binary", min(len(data), maxShownBinary)
-		v.Text = hex.Dump(data[:v.Shown])
+		shown := min(len(data), maxShownBinary)
+		v.Format, v.Text, v.Omitted = "Binary", hex.Dump(data[:shown]), len(data)-shown
 	default:
-		v.Format = "Text"
+		v.Format, v.Text = "Text", string(data)
 		if json.Valid(data) {
 			v.Format = "JSON"
 		}
-		v.Text = strings.ToValidUTF8(string(data[:min(len(data), maxShownText)]), "") // the cut may split a character
-		v.Shown = len(v.Text)
 		var indented bytes.Buffer
-		if v.Shown == v.Size && isShallowJSON(data) && json.Indent(&indented, data, "", "  ") == nil {
+		if len(data) > maxShownText {
+			// The cuts may split characters.
+			v.Text, v.End = strings.ToValidUTF8(v.Text[:maxShownText/2], ""), strings.ToValidUTF8(v.Text[len(data)-maxShownText/2:], "")
+			v.Omitted = len(data) - len(v.Text) - len(v.End)
+		} else if isShallowJSON(data) && json.Indent(&indented, data, "", "  ") == nil {
 			v.Text = indented.String()
 		}
 	}
+	return v
+}
+
+// newOutputValue is newStoredValue for what a worker returned, which may be a program's output for a terminal.
+func newOutputValue(name string, data []byte, download string) storedValue {
+	plain := []byte(attemptlog.Plain(string(data)))
+	if json.Valid(data) || !isPlainText(plain) {
+		return newStoredValue(name, data, download)
+	}
+	v := newStoredValue(name, plain, download)
+	v.Format, v.Size = cmp.Or(v.Format, "Text"), len(data)
 	return v
 }
 
@@ -133,5 +150,5 @@ type errorText struct {
 
 // ErrorText describes an error message from a queue of the current tenant. key identifies the message within the page.
 func (v view) ErrorText(key, text string, isRedacted bool, queue string) errorText {
-	return errorText{ID: "error-" + key, Text: text, protection: v.r.protectionOf(isRedacted, v.Tenant, queue)}
+	return errorText{ID: "error-" + key, Text: attemptlog.Plain(text), protection: v.r.protectionOf(isRedacted, v.Tenant, queue)}
 }

@@ -56,13 +56,13 @@ async function refresh() {
     for (const element of document.querySelectorAll("[data-live]")) {
       const current = page.getElementById(element.id);
       if (current && !isInUse(element)) {
-        const offsets = Array.from(element.querySelectorAll(".scroll"), (table) => table.scrollLeft);
+        const offsets = Array.from(element.querySelectorAll(".scroll, .log"), (box) => ({ left: box.scrollLeft, top: box.scrollTop }));
         for (const placeholder of current.querySelectorAll("[data-withheld]")) {
           const shown = document.getElementById(placeholder.id);
           if (shown) placeholder.replaceWith(shown);
         }
         element.replaceWith(current);
-        current.querySelectorAll(".scroll").forEach((table, i) => (table.scrollLeft = offsets[i] ?? 0));
+        current.querySelectorAll(".scroll, .log").forEach((box, i) => box.scrollTo(offsets[i]));
       }
     }
     warning.hidden = true;

@@ -61,6 +61,9 @@ type Config struct {
 	// Session sets the program's environment, directory and user. Default: those of the
 	// worker.
 	Session *Session
+	// NoResult leaves the result empty, for a program whose standard output is only a log.
+	// Default: false.
+	NoResult bool
 	// Address is the server address, passed to the program in CARILLON_ADDR.
 	Address string
 	// Logger receives the program's standard error and a record of how each run ended.
@@ -112,6 +115,7 @@ var errRepeat = errors.New("not started: an earlier attempt may have run the pro
 // on standard input and the execution's other fields in CARILLON_* environment
 // variables. If it exits with code 0, its standard output is the result, without its
 // middle if it exceeds [client.MaxResult]. Otherwise the error has the end of its output.
+// With [client.WorkerConfig.CaptureLogs], both streams are also stored as the attempt's log.
 //
 // Processes that the program leaves in the background are killed. With Config.AtMostOnce
 // or the content type text/x-shellscript they continue as under cron, and Handle waits for
@@ -146,7 +150,7 @@ func (r *Runner) run(ctx context.Context, e *client.Execution, log *slog.Logger)
 	if err != nil {
 		return nil, fmt.Errorf("start program: %w", err)
 	}
-	p, err := start(cmd, e.Payload, func(line string) { log.Info("stderr", "line", line) })
+	p, err := start(ctx, cmd, e.Payload, func(line string) { log.Info("stderr", "line", line) })
 	if err != nil {
 		log.Error("could not start program", "error", err)
 		return nil, fmt.Errorf("start program: %w", err)
@@ -167,7 +171,7 @@ func (r *Runner) run(ctx context.Context, e *client.Execution, log *slog.Logger)
 	case err != nil && r.isFailure(p, stopped):
 		first, _, _ := strings.Cut(err.Error(), "\n")
 		log.Warn("program failed", "error", first)
-	case err == nil && p.result.truncated():
+	case err == nil && p.result.truncated() && !r.config.NoResult:
 		log.Warn("program ended, and its result was truncated", "bytes", p.result.total, "limit", client.MaxResult)
 	default:
 		log.Info("program ended")
@@ -195,6 +199,8 @@ func (r *Runner) isFailure(p *process, stopped error) bool {
 // outcome converts the program's exit status to a handler's return values.
 func (r *Runner) outcome(p *process, stopped error) ([]byte, error) {
 	switch {
+	case p.succeeded() && r.config.NoResult:
+		return nil, nil
 	case p.succeeded():
 		return p.result.bytes(), nil
 	case r.snoozes(p) && stopped == nil:

@@ -9,6 +9,9 @@ import (
 	"os/exec"
 	"sync"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/client"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // pipeDrainTimeout is how long to keep reading after the program has exited, if a
@@ -37,9 +40,9 @@ type process struct {
 	reaped
 }
 
-// start starts cmd with the given standard input, and calls each for every line that
-// it writes to standard error.
-func start(cmd *exec.Cmd, stdin []byte, each func(line string)) (*process, error) {
+// start starts cmd with the given standard input. It copies the program's output to the log of
+// the attempt that ctx belongs to, and calls each for every line of standard error.
+func start(ctx context.Context, cmd *exec.Cmd, stdin []byte, each func(line string)) (*process, error) {
 	p := &process{cmd: cmd, result: result{tail: tail{limit: keptPerEnd}}, stderr: tail{limit: maxStderrTail}, drained: make(chan struct{})}
 	stdout, writeOut, err := os.Pipe()
 	if err != nil {
@@ -57,9 +60,15 @@ func start(cmd *exec.Cmd, stdin []byte, each func(line string)) (*process, error
 	if err != nil {
 		return nil, errors.Join(err, p.faults[2], stdout.Close(), stderr.Close())
 	}
-	p.reading.Go(func() { _, p.faults[0] = io.Copy(&p.result, stdout) })
 	p.reading.Go(func() {
-		p.faults[1] = readLines(io.TeeReader(stderr, &p.stderr), func(line []byte) { each(string(line)) })
+		log := client.LogWriter(ctx, carillonv1.LogStream_LOG_STREAM_STDOUT)
+		defer log.Close()
+		_, p.faults[0] = io.Copy(io.MultiWriter(&p.result, log), stdout)
+	})
+	p.reading.Go(func() {
+		log := client.LogWriter(ctx, carillonv1.LogStream_LOG_STREAM_STDERR)
+		defer log.Close()
+		p.faults[1] = readLines(io.TeeReader(stderr, io.MultiWriter(&p.stderr, log)), func(line []byte) { each(string(line)) })
 	})
 	return p, nil
 }

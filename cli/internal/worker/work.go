@@ -58,6 +58,8 @@ func WorkCommand(dial connection.Dialer) *cmd.Command {
 			flags.Duration("tempfail-delay", "`DURATION` before the next attempt after exit code 75").Default(defaultTempFailDelay),
 			flags.Ints("fatal-exit", "Treat this exit `CODE` as a permanent failure that is not retried; repeatable"),
 			flags.Bool("at-most-once", "Never run an execution twice, as under cron: every failure is permanent, including exit code 75 and a shutdown"),
+			flags.Bool("capture-logs", "Store the program's standard output and error with each attempt, for 'executions logs' and the console"),
+			flags.Bool("no-result", "Do not make standard output the result; implies --capture-logs unless that is set to false"),
 		}, workerFlags(1)...),
 		Customize: func(built *cli.Command) {
 			usual := built.OnUsageError
@@ -84,7 +86,7 @@ func WorkCommand(dial connection.Dialer) *cmd.Command {
 			runner, err := command.New(command.Config{
 				Args: c.Args().Slice(), Timeout: c.Duration("timeout"), KillAfter: c.Duration("kill-after"),
 				TempFailDelay: c.Duration("tempfail-delay"), FatalCodes: c.IntSlice("fatal-exit"),
-				AtMostOnce: c.Bool("at-most-once"), Address: server.Address(), Logger: logger,
+				AtMostOnce: c.Bool("at-most-once"), NoResult: c.Bool("no-result"), Address: server.Address(), Logger: logger,
 			})
 			switch {
 			case exit.IsNoProgram(err):
@@ -92,7 +94,8 @@ func WorkCommand(dial connection.Dialer) *cmd.Command {
 			case err != nil:
 				return exit.Usagef(c, "--%s", err)
 			}
-			return runUntilSignals(c, dial, server, client.WorkerConfig{Logger: logger}, runner.Handle)
+			captures := c.Bool("capture-logs") || c.Bool("no-result") && !c.IsSet("capture-logs")
+			return runUntilSignals(c, dial, server, client.WorkerConfig{Logger: logger, CaptureLogs: captures}, runner.Handle)
 		}),
 	}
 }

@@ -145,16 +145,16 @@ test("logs and long coloured output are readable to their end", async ({ page, o
   await api("WorkerService/CompleteExecution", { id, leaseToken: first, failed, logs: [{ number: 1, level: "LOG_LEVEL_ERROR", text: MARKUP }] });
   await api("BacklogService/RetryExecution", { id });
   const { leaseToken } = await work();
-  const logs = Array.from({ length: 5000 }, (_, i) => ({ number: i + 1, text: `\x1b[32mrow ${i + 1}\x1b[0m` }));
+  const logs = Array.from({ length: 200 }, (_, i) => ({ number: i + 1, text: `\x1b[32mrow ${i + 1}\x1b[0m ${"words ".repeat(100)}` }));
   await api("WorkerService/HeartbeatExecution", { id, leaseToken, logs });
   const log = (attempt) => page.getByRole("group", { name: `Log of attempt ${attempt}` });
 
   await open("execution", { id });
-  await expect(log(2)).toContainText(/row 1\n.*\[\d+ lines omitted\].*row 5000/s);
+  await expect(log(2)).toContainText(/row 1 words.*\[\d+ lines omitted\].*row 200/s);
   await log(2).scrollIntoViewIfNeeded();
   await expect(log(2).locator(".log-time").last()).toBeInViewport();
   await refresh();
-  await expect(log(2)).toContainText("row 5000");
+  await expect(log(2)).toContainText("row 200");
 
   const resultText = `${"\x1b[1;32mok\x1b[0m a line of output\n".repeat(5000)}\x1b[31mthe end\x1b[0m\n`;
   await api("WorkerService/CompleteExecution", { id, leaseToken, succeeded: { resultText } });
@@ -167,5 +167,5 @@ test("logs and long coloured output are readable to their end", async ({ page, o
 
   await signInAs("viewer");
   await open("execution", { id });
-  expect(await page.content()).not.toContain("row 5000");
+  expect(await page.content()).not.toContain("row 200");
 });

@@ -128,6 +128,11 @@ function valueText(value: unknown): string {
   if (typeof value === "object" && !(value instanceof Error)) {
     return JSON.stringify(value, (_, inner: unknown) => (typeof inner === "bigint" ? String(inner) : inner));
   }
+  return quoted(value);
+}
+
+/** Converts a value to text, in quotes unless that is a single word. */
+function quoted(value: unknown): string {
   const text = String(value);
   return /^[^\s"=]+$/.test(text) ? text : JSON.stringify(text);
 }

@@ -164,6 +164,208 @@ func (x *GetExecutionResponse) GetExecution() *Execution {
 	return nil
 }
 
+// GetExecutionLogsRequest selects log lines of an execution.
+type GetExecutionLogsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The execution's id.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// Only lines of the attempt with this number. Default: all attempts.
+	Attempt uint32 `protobuf:"varint,2,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	// Only the last lines, at most this many. Default: all.
+	Tail uint32 `protobuf:"varint,3,opt,name=tail,proto3" json:"tail,omitempty"`
+	// Only lines that were stored after the response that had this cursor. attempt must not change between the calls.
+	Cursor string `protobuf:"bytes,4,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	// Allow a stale read from the nearest replica, which may be lagging or partitioned. By default, reads are up to date.
+	Stale bool `protobuf:"varint,5,opt,name=stale,proto3" json:"stale,omitempty"`
+	// Allow a stale read only from a replica that is at most this old, from 1 ms to 24 hours. An older replica does an
+	// up-to-date read instead. It implies stale. The response header Carillon-Staleness-Ms has the age of a stale read.
+	MaxStaleness  *durationpb.Duration `protobuf:"bytes,6,opt,name=max_staleness,json=maxStaleness,proto3" json:"max_staleness,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetExecutionLogsRequest) Reset() {
+	*x = GetExecutionLogsRequest{}
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetExecutionLogsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetExecutionLogsRequest) ProtoMessage() {}
+
+func (x *GetExecutionLogsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetExecutionLogsRequest.ProtoReflect.Descriptor instead.
+func (*GetExecutionLogsRequest) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *GetExecutionLogsRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *GetExecutionLogsRequest) GetAttempt() uint32 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
+func (x *GetExecutionLogsRequest) GetTail() uint32 {
+	if x != nil {
+		return x.Tail
+	}
+	return 0
+}
+
+func (x *GetExecutionLogsRequest) GetCursor() string {
+	if x != nil {
+		return x.Cursor
+	}
+	return ""
+}
+
+func (x *GetExecutionLogsRequest) GetStale() bool {
+	if x != nil {
+		return x.Stale
+	}
+	return false
+}
+
+func (x *GetExecutionLogsRequest) GetMaxStaleness() *durationpb.Duration {
+	if x != nil {
+		return x.MaxStaleness
+	}
+	return nil
+}
+
+// GetExecutionLogsResponse has all selected lines; there are no pages.
+type GetExecutionLogsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The lines, ordered by attempt and then by number.
+	Lines []*LogLine `protobuf:"bytes,1,rep,name=lines,proto3" json:"lines,omitempty"`
+	// The cursor with which to get later lines. It is empty while there are none.
+	Cursor string `protobuf:"bytes,2,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	// Whether the execution has reached a final state, or the requested attempt has ended. A worker that lost its lease or
+	// timed out may still add its last lines.
+	Finished bool `protobuf:"varint,3,opt,name=finished,proto3" json:"finished,omitempty"`
+	// The execution's current state.
+	State ExecutionState `protobuf:"varint,4,opt,name=state,proto3,enum=carillon.v1.ExecutionState" json:"state,omitempty"`
+	// Tenant of the job.
+	Tenant string `protobuf:"bytes,5,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	// The queue that the execution is in.
+	Queue string `protobuf:"bytes,6,opt,name=queue,proto3" json:"queue,omitempty"`
+	// Whether the logs of some attempts were removed. Those of the first four and the last four are kept.
+	AttemptsOmitted bool `protobuf:"varint,7,opt,name=attempts_omitted,json=attemptsOmitted,proto3" json:"attempts_omitted,omitempty"`
+	// Whether the lines and the cursor were left out because of the request header Carillon-Redact.
+	Redacted      bool `protobuf:"varint,8,opt,name=redacted,proto3" json:"redacted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetExecutionLogsResponse) Reset() {
+	*x = GetExecutionLogsResponse{}
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetExecutionLogsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetExecutionLogsResponse) ProtoMessage() {}
+
+func (x *GetExecutionLogsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetExecutionLogsResponse.ProtoReflect.Descriptor instead.
+func (*GetExecutionLogsResponse) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *GetExecutionLogsResponse) GetLines() []*LogLine {
+	if x != nil {
+		return x.Lines
+	}
+	return nil
+}
+
+func (x *GetExecutionLogsResponse) GetCursor() string {
+	if x != nil {
+		return x.Cursor
+	}
+	return ""
+}
+
+func (x *GetExecutionLogsResponse) GetFinished() bool {
+	if x != nil {
+		return x.Finished
+	}
+	return false
+}
+
+func (x *GetExecutionLogsResponse) GetState() ExecutionState {
+	if x != nil {
+		return x.State
+	}
+	return ExecutionState_EXECUTION_STATE_UNSPECIFIED
+}
+
+func (x *GetExecutionLogsResponse) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *GetExecutionLogsResponse) GetQueue() string {
+	if x != nil {
+		return x.Queue
+	}
+	return ""
+}
+
+func (x *GetExecutionLogsResponse) GetAttemptsOmitted() bool {
+	if x != nil {
+		return x.AttemptsOmitted
+	}
+	return false
+}
+
+func (x *GetExecutionLogsResponse) GetRedacted() bool {
+	if x != nil {
+		return x.Redacted
+	}
+	return false
+}
+
 // ListExecutionsRequest filters the executions of one tenant; empty fields match all.
 type ListExecutionsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -216,7 +418,7 @@ type ListExecutionsRequest struct {
 
 func (x *ListExecutionsRequest) Reset() {
 	*x = ListExecutionsRequest{}
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[2]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -228,7 +430,7 @@ func (x *ListExecutionsRequest) String() string {
 func (*ListExecutionsRequest) ProtoMessage() {}
 
 func (x *ListExecutionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[2]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -241,7 +443,7 @@ func (x *ListExecutionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListExecutionsRequest.ProtoReflect.Descriptor instead.
 func (*ListExecutionsRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{2}
+	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ListExecutionsRequest) GetTenant() string {
@@ -400,7 +602,7 @@ type ListExecutionsResponse struct {
 
 func (x *ListExecutionsResponse) Reset() {
 	*x = ListExecutionsResponse{}
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[3]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -412,7 +614,7 @@ func (x *ListExecutionsResponse) String() string {
 func (*ListExecutionsResponse) ProtoMessage() {}
 
 func (x *ListExecutionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[3]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -425,7 +627,7 @@ func (x *ListExecutionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListExecutionsResponse.ProtoReflect.Descriptor instead.
 func (*ListExecutionsResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{3}
+	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ListExecutionsResponse) GetExecutions() []*Execution {
@@ -462,7 +664,7 @@ type CancelExecutionRequest struct {
 
 func (x *CancelExecutionRequest) Reset() {
 	*x = CancelExecutionRequest{}
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[4]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -474,7 +676,7 @@ func (x *CancelExecutionRequest) String() string {
 func (*CancelExecutionRequest) ProtoMessage() {}
 
 func (x *CancelExecutionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[4]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -487,7 +689,7 @@ func (x *CancelExecutionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelExecutionRequest.ProtoReflect.Descriptor instead.
 func (*CancelExecutionRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{4}
+	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *CancelExecutionRequest) GetId() string {
@@ -515,7 +717,7 @@ type CancelExecutionResponse struct {
 
 func (x *CancelExecutionResponse) Reset() {
 	*x = CancelExecutionResponse{}
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[5]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -527,7 +729,7 @@ func (x *CancelExecutionResponse) String() string {
 func (*CancelExecutionResponse) ProtoMessage() {}
 
 func (x *CancelExecutionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[5]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -540,7 +742,7 @@ func (x *CancelExecutionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelExecutionResponse.ProtoReflect.Descriptor instead.
 func (*CancelExecutionResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{5}
+	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *CancelExecutionResponse) GetExecution() *Execution {
@@ -571,7 +773,7 @@ type DeadLetterFilter struct {
 
 func (x *DeadLetterFilter) Reset() {
 	*x = DeadLetterFilter{}
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[6]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -583,7 +785,7 @@ func (x *DeadLetterFilter) String() string {
 func (*DeadLetterFilter) ProtoMessage() {}
 
 func (x *DeadLetterFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[6]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -596,7 +798,7 @@ func (x *DeadLetterFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterFilter.ProtoReflect.Descriptor instead.
 func (*DeadLetterFilter) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{6}
+	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *DeadLetterFilter) GetTenant() string {
@@ -655,7 +857,7 @@ type DeadLetterGroupFilter struct {
 
 func (x *DeadLetterGroupFilter) Reset() {
 	*x = DeadLetterGroupFilter{}
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[7]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -667,7 +869,7 @@ func (x *DeadLetterGroupFilter) String() string {
 func (*DeadLetterGroupFilter) ProtoMessage() {}
 
 func (x *DeadLetterGroupFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[7]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -680,7 +882,7 @@ func (x *DeadLetterGroupFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterGroupFilter.ProtoReflect.Descriptor instead.
 func (*DeadLetterGroupFilter) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{7}
+	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *DeadLetterGroupFilter) GetId() string {
@@ -730,7 +932,7 @@ type RequeueDeadLettersRequest struct {
 
 func (x *RequeueDeadLettersRequest) Reset() {
 	*x = RequeueDeadLettersRequest{}
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[8]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -742,7 +944,7 @@ func (x *RequeueDeadLettersRequest) String() string {
 func (*RequeueDeadLettersRequest) ProtoMessage() {}
 
 func (x *RequeueDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[8]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -755,7 +957,7 @@ func (x *RequeueDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequeueDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*RequeueDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{8}
+	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RequeueDeadLettersRequest) GetExecutionIds() []string {
@@ -842,7 +1044,7 @@ type RequeueDeadLettersResponse struct {
 
 func (x *RequeueDeadLettersResponse) Reset() {
 	*x = RequeueDeadLettersResponse{}
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[9]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -854,7 +1056,7 @@ func (x *RequeueDeadLettersResponse) String() string {
 func (*RequeueDeadLettersResponse) ProtoMessage() {}
 
 func (x *RequeueDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[9]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -867,7 +1069,7 @@ func (x *RequeueDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequeueDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*RequeueDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{9}
+	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RequeueDeadLettersResponse) GetTask() *Task {
@@ -903,7 +1105,7 @@ type PurgeDeadLettersRequest struct {
 
 func (x *PurgeDeadLettersRequest) Reset() {
 	*x = PurgeDeadLettersRequest{}
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[10]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -915,7 +1117,7 @@ func (x *PurgeDeadLettersRequest) String() string {
 func (*PurgeDeadLettersRequest) ProtoMessage() {}
 
 func (x *PurgeDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[10]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -928,7 +1130,7 @@ func (x *PurgeDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*PurgeDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{10}
+	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *PurgeDeadLettersRequest) GetExecutionIds() []string {
@@ -977,7 +1179,7 @@ type PurgeDeadLettersResponse struct {
 
 func (x *PurgeDeadLettersResponse) Reset() {
 	*x = PurgeDeadLettersResponse{}
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[11]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -989,7 +1191,7 @@ func (x *PurgeDeadLettersResponse) String() string {
 func (*PurgeDeadLettersResponse) ProtoMessage() {}
 
 func (x *PurgeDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[11]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1002,7 +1204,7 @@ func (x *PurgeDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*PurgeDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{11}
+	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *PurgeDeadLettersResponse) GetTask() *Task {
@@ -1025,7 +1227,23 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\x0epayload_format\x18\x04 \x01(\x0e2\x1a.carillon.v1.PayloadFormatB\bڙ*\x04\b\x02\x10\x01R\rpayloadFormat\x12)\n" +
 	"\fwith_payload\x18\x05 \x01(\bB\x06ڙ*\x02\b\x02R\vwithPayload\"L\n" +
 	"\x14GetExecutionResponse\x124\n" +
-	"\texecution\x18\x01 \x01(\v2\x16.carillon.v1.ExecutionR\texecution\"\x97\a\n" +
+	"\texecution\x18\x01 \x01(\v2\x16.carillon.v1.ExecutionR\texecution\"\xc5\x01\n" +
+	"\x17GetExecutionLogsRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
+	"\aattempt\x18\x02 \x01(\rR\aattempt\x12\x12\n" +
+	"\x04tail\x18\x03 \x01(\rR\x04tail\x12\x16\n" +
+	"\x06cursor\x18\x04 \x01(\tR\x06cursor\x12\x14\n" +
+	"\x05stale\x18\x05 \x01(\bR\x05stale\x12>\n" +
+	"\rmax_staleness\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\fmaxStaleness\"\xa2\x02\n" +
+	"\x18GetExecutionLogsResponse\x12*\n" +
+	"\x05lines\x18\x01 \x03(\v2\x14.carillon.v1.LogLineR\x05lines\x12\x16\n" +
+	"\x06cursor\x18\x02 \x01(\tR\x06cursor\x12\x1a\n" +
+	"\bfinished\x18\x03 \x01(\bR\bfinished\x121\n" +
+	"\x05state\x18\x04 \x01(\x0e2\x1b.carillon.v1.ExecutionStateR\x05state\x12\x16\n" +
+	"\x06tenant\x18\x05 \x01(\tR\x06tenant\x12\x14\n" +
+	"\x05queue\x18\x06 \x01(\tR\x05queue\x12)\n" +
+	"\x10attempts_omitted\x18\a \x01(\bR\x0fattemptsOmitted\x12\x1a\n" +
+	"\bredacted\x18\b \x01(\bR\bredacted\"\x97\a\n" +
 	"\x15ListExecutionsRequest\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x03 \x01(\tR\x05jobId\x12\x14\n" +
@@ -1104,9 +1322,10 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\frequested_by\x18\x04 \x01(\tR\vrequestedBy\x12@\n" +
 	"\x05group\x18\x05 \x01(\v2\".carillon.v1.DeadLetterGroupFilterB\x06ڙ*\x02\b\x02R\x05group\"A\n" +
 	"\x18PurgeDeadLettersResponse\x12%\n" +
-	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task2\x90\x06\n" +
+	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task2\xa0\a\n" +
 	"\x10ExecutionService\x12\x85\x01\n" +
-	"\fGetExecution\x12 .carillon.v1.GetExecutionRequest\x1a!.carillon.v1.GetExecutionResponse\"0ڙ*\x06\b\x02\x10\fP\x01\x82\xd3\xe4\x93\x02 b\texecution\x12\x13/v1/executions/{id}\x12\x98\x01\n" +
+	"\fGetExecution\x12 .carillon.v1.GetExecutionRequest\x1a!.carillon.v1.GetExecutionResponse\"0ڙ*\x06\b\x02\x10\fP\x01\x82\xd3\xe4\x93\x02 b\texecution\x12\x13/v1/executions/{id}\x12\x8d\x01\n" +
+	"\x10GetExecutionLogs\x12$.carillon.v1.GetExecutionLogsRequest\x1a%.carillon.v1.GetExecutionLogsResponse\",ڙ*\b\b\x02\x10\f8\x03P\x01\x82\xd3\xe4\x93\x02\x1a\x12\x18/v1/executions/{id}/logs\x12\x98\x01\n" +
 	"\x0eListExecutions\x12\".carillon.v1.ListExecutionsRequest\x1a#.carillon.v1.ListExecutionsResponse\"=ڙ*#\b\x02\x10\x03\x1a\x06tenant\"\x05queue*\n" +
 	"executions0\x04P\x01\x82\xd3\xe4\x93\x02\x10\x12\x0e/v1/executions\x12\x9a\x01\n" +
 	"\x0fCancelExecution\x12#.carillon.v1.CancelExecutionRequest\x1a$.carillon.v1.CancelExecutionResponse\"<ڙ*\b\b\x03\x10\f0\x01P\x01\x82\xd3\xe4\x93\x02*:\x01*b\texecution\"\x1a/v1/executions/{id}/cancel\x12\xa0\x01\n" +
@@ -1127,71 +1346,79 @@ func file_carillon_v1_execution_service_proto_rawDescGZIP() []byte {
 	return file_carillon_v1_execution_service_proto_rawDescData
 }
 
-var file_carillon_v1_execution_service_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_carillon_v1_execution_service_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_carillon_v1_execution_service_proto_goTypes = []any{
 	(*GetExecutionRequest)(nil),        // 0: carillon.v1.GetExecutionRequest
 	(*GetExecutionResponse)(nil),       // 1: carillon.v1.GetExecutionResponse
-	(*ListExecutionsRequest)(nil),      // 2: carillon.v1.ListExecutionsRequest
-	(*ListExecutionsResponse)(nil),     // 3: carillon.v1.ListExecutionsResponse
-	(*CancelExecutionRequest)(nil),     // 4: carillon.v1.CancelExecutionRequest
-	(*CancelExecutionResponse)(nil),    // 5: carillon.v1.CancelExecutionResponse
-	(*DeadLetterFilter)(nil),           // 6: carillon.v1.DeadLetterFilter
-	(*DeadLetterGroupFilter)(nil),      // 7: carillon.v1.DeadLetterGroupFilter
-	(*RequeueDeadLettersRequest)(nil),  // 8: carillon.v1.RequeueDeadLettersRequest
-	(*RequeueDeadLettersResponse)(nil), // 9: carillon.v1.RequeueDeadLettersResponse
-	(*PurgeDeadLettersRequest)(nil),    // 10: carillon.v1.PurgeDeadLettersRequest
-	(*PurgeDeadLettersResponse)(nil),   // 11: carillon.v1.PurgeDeadLettersResponse
-	(*durationpb.Duration)(nil),        // 12: google.protobuf.Duration
-	(PayloadFormat)(0),                 // 13: carillon.v1.PayloadFormat
-	(*Execution)(nil),                  // 14: carillon.v1.Execution
-	(ExecutionState)(0),                // 15: carillon.v1.ExecutionState
-	(ExecutionKind)(0),                 // 16: carillon.v1.ExecutionKind
-	(DeadReason)(0),                    // 17: carillon.v1.DeadReason
-	(*timestamppb.Timestamp)(nil),      // 18: google.protobuf.Timestamp
-	(*Task)(nil),                       // 19: carillon.v1.Task
-	(*Warning)(nil),                    // 20: carillon.v1.Warning
+	(*GetExecutionLogsRequest)(nil),    // 2: carillon.v1.GetExecutionLogsRequest
+	(*GetExecutionLogsResponse)(nil),   // 3: carillon.v1.GetExecutionLogsResponse
+	(*ListExecutionsRequest)(nil),      // 4: carillon.v1.ListExecutionsRequest
+	(*ListExecutionsResponse)(nil),     // 5: carillon.v1.ListExecutionsResponse
+	(*CancelExecutionRequest)(nil),     // 6: carillon.v1.CancelExecutionRequest
+	(*CancelExecutionResponse)(nil),    // 7: carillon.v1.CancelExecutionResponse
+	(*DeadLetterFilter)(nil),           // 8: carillon.v1.DeadLetterFilter
+	(*DeadLetterGroupFilter)(nil),      // 9: carillon.v1.DeadLetterGroupFilter
+	(*RequeueDeadLettersRequest)(nil),  // 10: carillon.v1.RequeueDeadLettersRequest
+	(*RequeueDeadLettersResponse)(nil), // 11: carillon.v1.RequeueDeadLettersResponse
+	(*PurgeDeadLettersRequest)(nil),    // 12: carillon.v1.PurgeDeadLettersRequest
+	(*PurgeDeadLettersResponse)(nil),   // 13: carillon.v1.PurgeDeadLettersResponse
+	(*durationpb.Duration)(nil),        // 14: google.protobuf.Duration
+	(PayloadFormat)(0),                 // 15: carillon.v1.PayloadFormat
+	(*Execution)(nil),                  // 16: carillon.v1.Execution
+	(*LogLine)(nil),                    // 17: carillon.v1.LogLine
+	(ExecutionState)(0),                // 18: carillon.v1.ExecutionState
+	(ExecutionKind)(0),                 // 19: carillon.v1.ExecutionKind
+	(DeadReason)(0),                    // 20: carillon.v1.DeadReason
+	(*timestamppb.Timestamp)(nil),      // 21: google.protobuf.Timestamp
+	(*Task)(nil),                       // 22: carillon.v1.Task
+	(*Warning)(nil),                    // 23: carillon.v1.Warning
 }
 var file_carillon_v1_execution_service_proto_depIdxs = []int32{
-	12, // 0: carillon.v1.GetExecutionRequest.max_staleness:type_name -> google.protobuf.Duration
-	12, // 1: carillon.v1.GetExecutionRequest.wait:type_name -> google.protobuf.Duration
-	13, // 2: carillon.v1.GetExecutionRequest.payload_format:type_name -> carillon.v1.PayloadFormat
-	14, // 3: carillon.v1.GetExecutionResponse.execution:type_name -> carillon.v1.Execution
-	15, // 4: carillon.v1.ListExecutionsRequest.state:type_name -> carillon.v1.ExecutionState
-	16, // 5: carillon.v1.ListExecutionsRequest.kind:type_name -> carillon.v1.ExecutionKind
-	12, // 6: carillon.v1.ListExecutionsRequest.max_staleness:type_name -> google.protobuf.Duration
-	17, // 7: carillon.v1.ListExecutionsRequest.dead_reason:type_name -> carillon.v1.DeadReason
-	18, // 8: carillon.v1.ListExecutionsRequest.dead_before:type_name -> google.protobuf.Timestamp
-	13, // 9: carillon.v1.ListExecutionsRequest.payload_format:type_name -> carillon.v1.PayloadFormat
-	18, // 10: carillon.v1.ListExecutionsRequest.finished_since:type_name -> google.protobuf.Timestamp
-	18, // 11: carillon.v1.ListExecutionsRequest.finished_before:type_name -> google.protobuf.Timestamp
-	14, // 12: carillon.v1.ListExecutionsResponse.executions:type_name -> carillon.v1.Execution
-	18, // 13: carillon.v1.ListExecutionsResponse.known_from:type_name -> google.protobuf.Timestamp
-	14, // 14: carillon.v1.CancelExecutionResponse.execution:type_name -> carillon.v1.Execution
-	18, // 15: carillon.v1.DeadLetterFilter.dead_before:type_name -> google.protobuf.Timestamp
-	17, // 16: carillon.v1.DeadLetterFilter.reason:type_name -> carillon.v1.DeadReason
-	6,  // 17: carillon.v1.DeadLetterGroupFilter.filter:type_name -> carillon.v1.DeadLetterFilter
-	6,  // 18: carillon.v1.RequeueDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
-	7,  // 19: carillon.v1.RequeueDeadLettersRequest.group:type_name -> carillon.v1.DeadLetterGroupFilter
-	19, // 20: carillon.v1.RequeueDeadLettersResponse.task:type_name -> carillon.v1.Task
-	20, // 21: carillon.v1.RequeueDeadLettersResponse.warnings:type_name -> carillon.v1.Warning
-	6,  // 22: carillon.v1.PurgeDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
-	7,  // 23: carillon.v1.PurgeDeadLettersRequest.group:type_name -> carillon.v1.DeadLetterGroupFilter
-	19, // 24: carillon.v1.PurgeDeadLettersResponse.task:type_name -> carillon.v1.Task
-	0,  // 25: carillon.v1.ExecutionService.GetExecution:input_type -> carillon.v1.GetExecutionRequest
-	2,  // 26: carillon.v1.ExecutionService.ListExecutions:input_type -> carillon.v1.ListExecutionsRequest
-	4,  // 27: carillon.v1.ExecutionService.CancelExecution:input_type -> carillon.v1.CancelExecutionRequest
-	8,  // 28: carillon.v1.ExecutionService.RequeueDeadLetters:input_type -> carillon.v1.RequeueDeadLettersRequest
-	10, // 29: carillon.v1.ExecutionService.PurgeDeadLetters:input_type -> carillon.v1.PurgeDeadLettersRequest
-	1,  // 30: carillon.v1.ExecutionService.GetExecution:output_type -> carillon.v1.GetExecutionResponse
-	3,  // 31: carillon.v1.ExecutionService.ListExecutions:output_type -> carillon.v1.ListExecutionsResponse
-	5,  // 32: carillon.v1.ExecutionService.CancelExecution:output_type -> carillon.v1.CancelExecutionResponse
-	9,  // 33: carillon.v1.ExecutionService.RequeueDeadLetters:output_type -> carillon.v1.RequeueDeadLettersResponse
-	11, // 34: carillon.v1.ExecutionService.PurgeDeadLetters:output_type -> carillon.v1.PurgeDeadLettersResponse
-	30, // [30:35] is the sub-list for method output_type
-	25, // [25:30] is the sub-list for method input_type
-	25, // [25:25] is the sub-list for extension type_name
-	25, // [25:25] is the sub-list for extension extendee
-	0,  // [0:25] is the sub-list for field type_name
+	14, // 0: carillon.v1.GetExecutionRequest.max_staleness:type_name -> google.protobuf.Duration
+	14, // 1: carillon.v1.GetExecutionRequest.wait:type_name -> google.protobuf.Duration
+	15, // 2: carillon.v1.GetExecutionRequest.payload_format:type_name -> carillon.v1.PayloadFormat
+	16, // 3: carillon.v1.GetExecutionResponse.execution:type_name -> carillon.v1.Execution
+	14, // 4: carillon.v1.GetExecutionLogsRequest.max_staleness:type_name -> google.protobuf.Duration
+	17, // 5: carillon.v1.GetExecutionLogsResponse.lines:type_name -> carillon.v1.LogLine
+	18, // 6: carillon.v1.GetExecutionLogsResponse.state:type_name -> carillon.v1.ExecutionState
+	18, // 7: carillon.v1.ListExecutionsRequest.state:type_name -> carillon.v1.ExecutionState
+	19, // 8: carillon.v1.ListExecutionsRequest.kind:type_name -> carillon.v1.ExecutionKind
+	14, // 9: carillon.v1.ListExecutionsRequest.max_staleness:type_name -> google.protobuf.Duration
+	20, // 10: carillon.v1.ListExecutionsRequest.dead_reason:type_name -> carillon.v1.DeadReason
+	21, // 11: carillon.v1.ListExecutionsRequest.dead_before:type_name -> google.protobuf.Timestamp
+	15, // 12: carillon.v1.ListExecutionsRequest.payload_format:type_name -> carillon.v1.PayloadFormat
+	21, // 13: carillon.v1.ListExecutionsRequest.finished_since:type_name -> google.protobuf.Timestamp
+	21, // 14: carillon.v1.ListExecutionsRequest.finished_before:type_name -> google.protobuf.Timestamp
+	16, // 15: carillon.v1.ListExecutionsResponse.executions:type_name -> carillon.v1.Execution
+	21, // 16: carillon.v1.ListExecutionsResponse.known_from:type_name -> google.protobuf.Timestamp
+	16, // 17: carillon.v1.CancelExecutionResponse.execution:type_name -> carillon.v1.Execution
+	21, // 18: carillon.v1.DeadLetterFilter.dead_before:type_name -> google.protobuf.Timestamp
+	20, // 19: carillon.v1.DeadLetterFilter.reason:type_name -> carillon.v1.DeadReason
+	8,  // 20: carillon.v1.DeadLetterGroupFilter.filter:type_name -> carillon.v1.DeadLetterFilter
+	8,  // 21: carillon.v1.RequeueDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
+	9,  // 22: carillon.v1.RequeueDeadLettersRequest.group:type_name -> carillon.v1.DeadLetterGroupFilter
+	22, // 23: carillon.v1.RequeueDeadLettersResponse.task:type_name -> carillon.v1.Task
+	23, // 24: carillon.v1.RequeueDeadLettersResponse.warnings:type_name -> carillon.v1.Warning
+	8,  // 25: carillon.v1.PurgeDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
+	9,  // 26: carillon.v1.PurgeDeadLettersRequest.group:type_name -> carillon.v1.DeadLetterGroupFilter
+	22, // 27: carillon.v1.PurgeDeadLettersResponse.task:type_name -> carillon.v1.Task
+	0,  // 28: carillon.v1.ExecutionService.GetExecution:input_type -> carillon.v1.GetExecutionRequest
+	2,  // 29: carillon.v1.ExecutionService.GetExecutionLogs:input_type -> carillon.v1.GetExecutionLogsRequest
+	4,  // 30: carillon.v1.ExecutionService.ListExecutions:input_type -> carillon.v1.ListExecutionsRequest
+	6,  // 31: carillon.v1.ExecutionService.CancelExecution:input_type -> carillon.v1.CancelExecutionRequest
+	10, // 32: carillon.v1.ExecutionService.RequeueDeadLetters:input_type -> carillon.v1.RequeueDeadLettersRequest
+	12, // 33: carillon.v1.ExecutionService.PurgeDeadLetters:input_type -> carillon.v1.PurgeDeadLettersRequest
+	1,  // 34: carillon.v1.ExecutionService.GetExecution:output_type -> carillon.v1.GetExecutionResponse
+	3,  // 35: carillon.v1.ExecutionService.GetExecutionLogs:output_type -> carillon.v1.GetExecutionLogsResponse
+	5,  // 36: carillon.v1.ExecutionService.ListExecutions:output_type -> carillon.v1.ListExecutionsResponse
+	7,  // 37: carillon.v1.ExecutionService.CancelExecution:output_type -> carillon.v1.CancelExecutionResponse
+	11, // 38: carillon.v1.ExecutionService.RequeueDeadLetters:output_type -> carillon.v1.RequeueDeadLettersResponse
+	13, // 39: carillon.v1.ExecutionService.PurgeDeadLetters:output_type -> carillon.v1.PurgeDeadLettersResponse
+	34, // [34:40] is the sub-list for method output_type
+	28, // [28:34] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_execution_service_proto_init() }
@@ -1202,14 +1429,14 @@ func file_carillon_v1_execution_service_proto_init() {
 	file_carillon_v1_errors_proto_init()
 	file_carillon_v1_execution_proto_init()
 	file_carillon_v1_options_proto_init()
-	file_carillon_v1_execution_service_proto_msgTypes[8].OneofWrappers = []any{}
+	file_carillon_v1_execution_service_proto_msgTypes[10].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_v1_execution_service_proto_rawDesc), len(file_carillon_v1_execution_service_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   12,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

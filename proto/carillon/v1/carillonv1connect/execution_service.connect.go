@@ -36,6 +36,9 @@ const (
 	// ExecutionServiceGetExecutionProcedure is the fully-qualified name of the ExecutionService's
 	// GetExecution RPC.
 	ExecutionServiceGetExecutionProcedure = "/carillon.v1.ExecutionService/GetExecution"
+	// ExecutionServiceGetExecutionLogsProcedure is the fully-qualified name of the ExecutionService's
+	// GetExecutionLogs RPC.
+	ExecutionServiceGetExecutionLogsProcedure = "/carillon.v1.ExecutionService/GetExecutionLogs"
 	// ExecutionServiceListExecutionsProcedure is the fully-qualified name of the ExecutionService's
 	// ListExecutions RPC.
 	ExecutionServiceListExecutionsProcedure = "/carillon.v1.ExecutionService/ListExecutions"
@@ -55,6 +58,12 @@ type ExecutionServiceClient interface {
 	// GetExecution returns an execution with its attempts and result. It fails with not_found if the execution does not
 	// exist or its retention period has ended. In REST, the response body is the execution.
 	GetExecution(context.Context, *connect.Request[v1.GetExecutionRequest]) (*connect.Response[v1.GetExecutionResponse], error)
+	// GetExecutionLogs returns the log lines that the attempts of an execution have stored. To follow a running execution,
+	// repeat the call with the response's cursor until finished is set. It needs permission to read payloads, and fails
+	// with not_found like GetExecution. For example, in REST:
+	//
+	//	GET /v1/executions/ID/logs?attempt=2&tail=20
+	GetExecutionLogs(context.Context, *connect.Request[v1.GetExecutionLogsRequest]) (*connect.Response[v1.GetExecutionLogsResponse], error)
 	// ListExecutions returns a tenant's executions in pages, without their results. The order is unspecified unless
 	// newest_first is set. To list dead letters, filter by the state DEAD. The pages are not a snapshot: an execution that
 	// changes state between two pages may appear twice or not at all.
@@ -99,6 +108,12 @@ func NewExecutionServiceClient(httpClient connect.HTTPClient, baseURL string, op
 			connect.WithSchema(executionServiceMethods.ByName("GetExecution")),
 			connect.WithClientOptions(opts...),
 		),
+		getExecutionLogs: connect.NewClient[v1.GetExecutionLogsRequest, v1.GetExecutionLogsResponse](
+			httpClient,
+			baseURL+ExecutionServiceGetExecutionLogsProcedure,
+			connect.WithSchema(executionServiceMethods.ByName("GetExecutionLogs")),
+			connect.WithClientOptions(opts...),
+		),
 		listExecutions: connect.NewClient[v1.ListExecutionsRequest, v1.ListExecutionsResponse](
 			httpClient,
 			baseURL+ExecutionServiceListExecutionsProcedure,
@@ -129,6 +144,7 @@ func NewExecutionServiceClient(httpClient connect.HTTPClient, baseURL string, op
 // executionServiceClient implements ExecutionServiceClient.
 type executionServiceClient struct {
 	getExecution       *connect.Client[v1.GetExecutionRequest, v1.GetExecutionResponse]
+	getExecutionLogs   *connect.Client[v1.GetExecutionLogsRequest, v1.GetExecutionLogsResponse]
 	listExecutions     *connect.Client[v1.ListExecutionsRequest, v1.ListExecutionsResponse]
 	cancelExecution    *connect.Client[v1.CancelExecutionRequest, v1.CancelExecutionResponse]
 	requeueDeadLetters *connect.Client[v1.RequeueDeadLettersRequest, v1.RequeueDeadLettersResponse]
@@ -138,6 +154,11 @@ type executionServiceClient struct {
 // GetExecution calls carillon.v1.ExecutionService.GetExecution.
 func (c *executionServiceClient) GetExecution(ctx context.Context, req *connect.Request[v1.GetExecutionRequest]) (*connect.Response[v1.GetExecutionResponse], error) {
 	return c.getExecution.CallUnary(ctx, req)
+}
+
+// GetExecutionLogs calls carillon.v1.ExecutionService.GetExecutionLogs.
+func (c *executionServiceClient) GetExecutionLogs(ctx context.Context, req *connect.Request[v1.GetExecutionLogsRequest]) (*connect.Response[v1.GetExecutionLogsResponse], error) {
+	return c.getExecutionLogs.CallUnary(ctx, req)
 }
 
 // ListExecutions calls carillon.v1.ExecutionService.ListExecutions.
@@ -165,6 +186,12 @@ type ExecutionServiceHandler interface {
 	// GetExecution returns an execution with its attempts and result. It fails with not_found if the execution does not
 	// exist or its retention period has ended. In REST, the response body is the execution.
 	GetExecution(context.Context, *connect.Request[v1.GetExecutionRequest]) (*connect.Response[v1.GetExecutionResponse], error)
+	// GetExecutionLogs returns the log lines that the attempts of an execution have stored. To follow a running execution,
+	// repeat the call with the response's cursor until finished is set. It needs permission to read payloads, and fails
+	// with not_found like GetExecution. For example, in REST:
+	//
+	//	GET /v1/executions/ID/logs?attempt=2&tail=20
+	GetExecutionLogs(context.Context, *connect.Request[v1.GetExecutionLogsRequest]) (*connect.Response[v1.GetExecutionLogsResponse], error)
 	// ListExecutions returns a tenant's executions in pages, without their results. The order is unspecified unless
 	// newest_first is set. To list dead letters, filter by the state DEAD. The pages are not a snapshot: an execution that
 	// changes state between two pages may appear twice or not at all.
@@ -205,6 +232,12 @@ func NewExecutionServiceHandler(svc ExecutionServiceHandler, opts ...connect.Han
 		connect.WithSchema(executionServiceMethods.ByName("GetExecution")),
 		connect.WithHandlerOptions(opts...),
 	)
+	executionServiceGetExecutionLogsHandler := connect.NewUnaryHandler(
+		ExecutionServiceGetExecutionLogsProcedure,
+		svc.GetExecutionLogs,
+		connect.WithSchema(executionServiceMethods.ByName("GetExecutionLogs")),
+		connect.WithHandlerOptions(opts...),
+	)
 	executionServiceListExecutionsHandler := connect.NewUnaryHandler(
 		ExecutionServiceListExecutionsProcedure,
 		svc.ListExecutions,
@@ -233,6 +266,8 @@ func NewExecutionServiceHandler(svc ExecutionServiceHandler, opts ...connect.Han
 		switch r.URL.Path {
 		case ExecutionServiceGetExecutionProcedure:
 			executionServiceGetExecutionHandler.ServeHTTP(w, r)
+		case ExecutionServiceGetExecutionLogsProcedure:
+			executionServiceGetExecutionLogsHandler.ServeHTTP(w, r)
 		case ExecutionServiceListExecutionsProcedure:
 			executionServiceListExecutionsHandler.ServeHTTP(w, r)
 		case ExecutionServiceCancelExecutionProcedure:
@@ -252,6 +287,10 @@ type UnimplementedExecutionServiceHandler struct{}
 
 func (UnimplementedExecutionServiceHandler) GetExecution(context.Context, *connect.Request[v1.GetExecutionRequest]) (*connect.Response[v1.GetExecutionResponse], error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ExecutionService.GetExecution is not implemented"))
+}
+
+func (UnimplementedExecutionServiceHandler) GetExecutionLogs(context.Context, *connect.Request[v1.GetExecutionLogsRequest]) (*connect.Response[v1.GetExecutionLogsResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ExecutionService.GetExecutionLogs is not implemented"))
 }
 
 func (UnimplementedExecutionServiceHandler) ListExecutions(context.Context, *connect.Request[v1.ListExecutionsRequest]) (*connect.Response[v1.ListExecutionsResponse], error) {

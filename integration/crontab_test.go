@@ -182,6 +182,9 @@ func TestCronKeepsCronsRules(t *testing.T) {
 	if failed.State != carillonv1.ExecutionState_EXECUTION_STATE_DEAD || !strings.Contains(failed.String(), "disk is full") {
 		t.Errorf("the failed run: %v", failed)
 	}
+	if logs, err := s.api.GetExecutionLogs(t.Context(), &carillonv1.GetExecutionLogsRequest{Id: failed.Id}); !strings.Contains(logs.String(), "disk is full") {
+		t.Errorf("the log of the failed run: %v, %v", logs, err)
+	}
 	s.advance(time.Second) // for the @reboot line
 	s.awaitExecutions(succeededState, 4)
 	for name, want := range map[string]string{

@@ -113,7 +113,7 @@ func run(c *cli.Context, dial connection.Dialer) error {
 		s := service{watcher: w, log: log.With("console", at.consoleURL())}
 		s.worker = client.NewWorker(api, client.WorkerConfig{
 			Queues: first.queues(loader.source), Concurrency: c.Int("concurrency"), Grace: max(c.Duration("grace"), time.Nanosecond),
-			Hurry: hurry, Logger: log, QuietFailures: true,
+			Hurry: hurry, Logger: log, QuietFailures: true, CaptureLogs: true,
 		}, h.handle)
 		if s.notifications, err = newNotifications(c, api, at, loader.source, &h.table, log); err != nil {
 			return err

@@ -81,6 +81,8 @@ type Execution struct {
 	stopTimers      func()
 	// cancel cancels the handler's context.
 	cancel context.CancelCauseFunc
+	// beatBy brings the next heartbeat forward. It is nil without an attempt timeout.
+	beatBy func(time.Time)
 	// hasProgress schedules an early heartbeat. It is nil in an Execution that a test
 	// built by hand.
 	hasProgress func()
@@ -98,6 +100,8 @@ type Execution struct {
 	progressInFlight chan struct{}
 	// progressSentAt is when a heartbeat with progress was last sent.
 	progressSentAt time.Time
+	// enforcesTimeout is set by EnforceTimeout.
+	enforcesTimeout bool
 }
 
 func newExecution(l *carillonv1.Lease, now time.Time) *Execution {
@@ -177,7 +181,7 @@ type heartbeat struct {
 func (e *Execution) beat(capacity int) heartbeat {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	b := heartbeat{item: &carillonv1.HeartbeatItem{ExecutionId: e.id, LeaseToken: e.token}}
+	b := heartbeat{item: &carillonv1.HeartbeatItem{ExecutionId: e.id, LeaseToken: e.token, WorkerEnforcesTimeout: e.enforcesTimeout}}
 	switch {
 	case e.changes == e.reported:
 	case e.progressInFlight != nil:

@@ -71,13 +71,13 @@ func (h *activeLeases) expediteAll(now time.Time) {
 	h.wake()
 }
 
-// expedite makes the heartbeats of the given executions due now, if their leases are
-// still active.
-func (h *activeLeases) expedite(executions []*Execution, now time.Time) {
+// expedite makes the heartbeats of the given executions due no later than at, if their
+// leases are still active.
+func (h *activeLeases) expedite(executions []*Execution, at time.Time) {
 	h.mu.Lock()
 	for _, e := range executions {
-		if _, ok := h.next[e]; ok {
-			h.next[e] = now
+		if next, ok := h.next[e]; ok && at.Before(next) {
+			h.next[e] = at
 		}
 	}
 	h.mu.Unlock()

@@ -20,6 +20,7 @@ func (r *run) limitAttempt(d *delivery) {
 	e := d.execution
 	ctx, cancel := context.WithDeadlineCause(d.ctx, e.attemptDeadline, ErrAttemptTimeout)
 	d.ctx, e.stopTimers = ctx, cancel
+	e.beatBy = func(at time.Time) { r.activeLeases.expedite([]*Execution{e}, at) }
 	if r.worker.config.Prefetch == 0 {
 		return
 	}
@@ -33,6 +34,24 @@ func (r *run) limitAttempt(d *delivery) {
 		waiting.Stop()
 		cancel()
 	}
+}
+
+// EnforceTimeout declares that the handler is certain to return after its attempt timeout,
+// for example because it kills a process. The attempt then lasts until the handler has
+// returned, so its error is stored and no retry runs beside it. Otherwise the server ends
+// the attempt at the timeout, which also protects against a handler that hangs.
+//
+// Call it when the handler starts. It has no effect without an attempt timeout, or on a
+// cluster below state machine level 3.
+func (e *Execution) EnforceTimeout() {
+	if e.beatBy == nil {
+		return
+	}
+	e.mu.Lock()
+	e.enforcesTimeout = true
+	e.mu.Unlock()
+	// The server must know before the timeout, but short attempts need no heartbeat.
+	e.beatBy(time.Now().Add(time.Until(e.attemptDeadline) / 4))
 }
 
 // timedOut reports whether the attempt timeout is what stopped e's handler. A handler

@@ -139,6 +139,7 @@ func (r *Runner) Handle(ctx context.Context, e *client.Execution) ([]byte, error
 
 func (r *Runner) run(ctx context.Context, e *client.Execution, log *slog.Logger) ([]byte, error) {
 	began := time.Now()
+	e.EnforceTimeout()
 	shutdown := watchShutdown(client.Stopping(ctx))
 	defer shutdown.close()
 	if r.config.Timeout > 0 {
@@ -199,6 +200,7 @@ func (r *Runner) isFailure(p *process, stopped error) bool {
 // outcome converts the program's exit status to a handler's return values.
 func (r *Runner) outcome(p *process, stopped error) ([]byte, error) {
 	switch {
+	case p.terminated && errors.Is(stopped, client.ErrAttemptTimeout): // too late to succeed
 	case p.succeeded() && r.config.NoResult:
 		return nil, nil
 	case p.succeeded():

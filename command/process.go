@@ -29,6 +29,8 @@ type process struct {
 	pipes  [2]*os.File
 	result result
 	stderr tail
+	// terminated is set if end had to send SIGTERM.
+	terminated bool
 	// backgroundStopped is set if the program exited by itself, but end then had to stop
 	// the background processes that it was waiting for.
 	backgroundStopped bool
@@ -94,7 +96,7 @@ func (p *process) end(stop context.Context, killAfter time.Duration, keepBackgro
 		finished = closesBefore(stop, p.drained)
 		p.backgroundStopped = !finished
 	}
-	if !finished {
+	if p.terminated = !finished; p.terminated {
 		p.terminate(exited, killAfter)
 	}
 	if !finished || !keepBackground {

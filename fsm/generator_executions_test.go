@@ -33,6 +33,7 @@ func (r *recorder) heartbeat() *storagev1.Command {
 	h := &storagev1.Heartbeats{}
 	ScanLeases(r.s, func(e *storagev1.Execution) bool {
 		h.Items = append(h.Items, &storagev1.Heartbeat{ExecutionId: ExecutionID(e), Fencing: e.Fencing, HasProgress: true, Progress: []byte("half")})
+		h.Items[len(h.Items)-1].WorkerEnforcesTimeout = e.Fencing%3 == 0
 		return len(h.Items) < 3
 	})
 	return &storagev1.Command{Heartbeats: h}

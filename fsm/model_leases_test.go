@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/executions"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -24,6 +25,8 @@ type modelLease struct {
 	// limit is when the attempt times out, or 0. A change of leader postpones that, unless a heartbeat has arrived in an earlier
 	// grace period, whose end is then finalLimit.
 	limit, finalLimit int64
+	// enforced means that the worker enforces the limit, which then does not end the lease.
+	enforced bool
 
 	// report is the completion that ended the lease, and code its result. timedOut means that the server ended it at its limit.
 	report   *storagev1.Completion
@@ -36,6 +39,9 @@ type modelLease struct {
 }
 
 func (m *modelTest) timeoutOf(l *modelLease) int64 {
+	if l.enforced {
+		return max(l.limit, l.deadline, m.leaderSince+l.length)
+	}
 	if m.leaderSince > l.start {
 		return cmp.Or(l.finalLimit, max(l.limit, m.leaderSince+modelGraceMS))
 	}
@@ -89,14 +95,16 @@ func (m *modelTest) heartbeat(e *modelExecution) {
 	}
 	l.length = cmp.Or(extend, l.length)
 	l.deadline = max(l.deadline, m.now+l.length)
-	if l.limit != 0 {
+	enforces := m.intN(4) == 0
+	l.enforced = l.enforced || enforces && m.level >= bound.WorkerTimeoutLevel
+	if l.limit != 0 && !l.enforced {
 		if end := m.timeoutOf(l); m.now >= l.limit && end > l.limit {
 			l.finalLimit = end
 		}
 		l.deadline = cmp.Or(l.finalLimit, min(l.deadline, l.limit))
 	}
 	item := m.must(&storagev1.Command{Heartbeats: &storagev1.Heartbeats{Items: []*storagev1.Heartbeat{{
-		ExecutionId: e.id.String(), Fencing: l.fencing, ExtendMs: extend, Logs: m.nextLines(l),
+		ExecutionId: e.id.String(), Fencing: l.fencing, ExtendMs: extend, Logs: m.nextLines(l), WorkerEnforcesTimeout: enforces,
 	}}}}).Items[0]
 	expectEqual(m, "deadline", item.DeadlineMS, l.deadline)
 	expectEqual(m, "request to stop", item.CancelRequested, e.cancel)

@@ -8,7 +8,8 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// timedShard is a script whose create and queue lines also take timeout= and elapsed=.
+// timedShard is a script whose create and queue lines also take timeout= and elapsed=. Its line "enforce" is a
+// heartbeat of a worker that enforces the timeout.
 type timedShard struct{ *script }
 
 func newTimedShard(t *testing.T, lines ...string) timedShard {
@@ -31,6 +32,10 @@ func (s timedShard) run(lines ...string) string {
 		case "queue":
 			cmd := commands[a.cmd](s.script, a)
 			cmd.PutQueue.AttemptTimeoutMs = a.dur("timeout", 0)
+			s.apply(cmd)
+		case "enforce":
+			cmd := commands["heartbeat"](s.script, a)
+			cmd.Heartbeats.Items[0].WorkerEnforcesTimeout = true
 			s.apply(cmd)
 		default:
 			s.line(&out, line)
@@ -133,6 +138,15 @@ func TestResultSurvivesAnOutageAcrossTheTimeout(t *testing.T) {
 			s.expect("executions id=hangs", "timed_out")
 		})
 	}
+}
+
+func TestAttemptWhoseWorkerEnforcesTheTimeoutEndsWithItsLease(t *testing.T) {
+	s := newTimedShard(t, "create at=1s lease=10s timeout=2s", fireAndClaim, "enforce lease=1", "advance now=10s")
+	s.expect("heartbeat lease=1", "until 20s")
+	s.run("leader now=1m", "advance now=69s")
+	s.expect("executions", "leased")
+	s.run("advance now=70s")
+	s.expect("executions", "timed_out")
 }
 
 func TestRepeatedOutagesDoNotDisableTheTimeout(t *testing.T) {

@@ -278,6 +278,33 @@ func TestW3StoppedWorkOfAProgram(t *testing.T) {
 	}
 }
 
+// The program takes longer to stop than the retry delay, and then exits with 0.
+func TestRetryWaitsForAProgramThatOutlivesItsAttemptTimeout(t *testing.T) {
+	parallel(t)
+	s := startVirtual(t, march)
+	s.create(&carillonv1.JobSpec{Id: "slow", Queue: "slow", Schedule: at(s.now()), AttemptTimeout: durationpb.New(2 * time.Second)})
+	signalled, goOn := fifo(t), fifo(t)
+	s.work("slow", fmt.Sprintf("echo last-words >&2; trap 'echo > %s; cat %s; exit 0' TERM; while :; do sleep 0.05; done 2>&-", signalled, goOn),
+		"--kill-after", "1h")
+	said(t, signalled)
+	await(t, "the lease outlasts the timeout", func() bool {
+		e := s.onlyExecution("slow")
+		return e.GetDeadline().AsTime().After(e.GetAttemptDeadline().AsTime())
+	})
+	s.advance(s.now().Add(20 * time.Second))
+	if e := s.onlyExecution("slow"); e.GetAttempt() != 1 || e.GetDeadline() == nil {
+		t.Fatalf("while the program runs, the execution is %v", e)
+	}
+	if err := os.WriteFile(goOn, nil, 0); err != nil {
+		t.Fatal(err)
+	}
+	await(t, "the attempt has ended", func() bool { return s.onlyExecution("slow").GetAttempts()[0].GetEndTime() != nil })
+	if a := s.onlyExecution("slow").GetAttempts()[0]; a.GetOutcome() != carillonv1.Outcome_OUTCOME_TIMED_OUT ||
+		a.GetError() != "attempt timed out after 2s: exit status 0: last-words" {
+		t.Errorf("the attempt is %v", a)
+	}
+}
+
 // By default, systemd sends SIGTERM to every process of a service.
 func TestProgramThatIsSignalledWithItsWorkerIsReleased(t *testing.T) {
 	parallel(t)

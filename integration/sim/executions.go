@@ -49,6 +49,7 @@ func (in *entry) extended(h *storagev1.Heartbeat, item fsm.Item) {
 	if j := in.s.jobs[id.JobID]; in.level >= 3 && (j.deleted || j.incarnation > id.Incarnation) && !item.CancelRequested {
 		in.c.fail("shard %d: the worker of %s was not told that its job is deleted", in.shard, id)
 	}
+	l.workerEnforces = l.workerEnforces || h.WorkerEnforcesTimeout && in.level >= 3
 	in.extendedWithinTimeout(l, item.DeadlineMS)
 	l.deadline = max(l.deadline, item.DeadlineMS)
 }

@@ -85,6 +85,8 @@ type lease struct {
 	claimID          string
 	// leasedMS is when it was granted, and timeoutAt the deadline of its attempt, or 0.
 	leasedMS, timeoutAt int64
+	// workerEnforces means that heartbeats may extend it beyond timeoutAt.
+	workerEnforces bool
 	limited
 }
 

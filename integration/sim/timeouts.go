@@ -16,6 +16,11 @@ func (w *crew) attemptTimeout() int64 {
 	return w.c.between(200, 2*leaseMS)
 }
 
+// enforcesTimeout reports whether an attempt's worker takes over its timeout. Such a worker never hangs.
+func enforcesTimeout(e *storagev1.Execution) bool {
+	return e.AttemptDeadlineMs != 0 && e.Fencing%3 == 0
+}
+
 // putQueue records a queue's settings, unless the shard has newer ones.
 func (s *shardModel) putQueue(q *storagev1.QueueSettings) {
 	if q.GetVersion() > s.queues[q.GetName()].GetVersion() {
@@ -35,9 +40,9 @@ func (in *entry) attemptDeadline(e *storagev1.Execution) (want int64) {
 }
 
 // extendedWithinTimeout checks T1: a heartbeat extends a lease beyond the attempt's deadline at most once, for the grace period
-// after an outage.
+// after an outage, unless the worker enforces the timeout.
 func (in *entry) extendedWithinTimeout(l *lease, toMS int64) {
-	if l.timeoutAt != 0 && toMS > max(l.timeoutAt, l.deadline) && (in.stampMS < l.timeoutAt || l.deadline > l.timeoutAt) {
+	if l.timeoutAt != 0 && !l.workerEnforces && toMS > max(l.timeoutAt, l.deadline) && (in.stampMS < l.timeoutAt || l.deadline > l.timeoutAt) {
 		in.c.fail("T1: shard %d: a lease was extended to %d, but its attempt times out at %d", in.shard, toMS, l.timeoutAt)
 	}
 }
@@ -51,7 +56,7 @@ func (in *entry) timedOut(id fsm.Identity, x *execution) {
 		return
 	}
 	end := max(l.timeoutAt, l.deadline)
-	if in.s.since > l.leasedMS && l.deadline <= l.timeoutAt {
+	if in.s.since > l.leasedMS && (l.deadline <= l.timeoutAt || l.workerEnforces) {
 		end = max(end, in.s.since+l.length)
 	}
 	if in.stampMS < end {

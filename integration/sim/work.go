@@ -155,7 +155,7 @@ func (w *crew) work(shard uint32, e *storagev1.Execution) {
 	if beats {
 		w.beat(shard, e, &running)
 	}
-	if e.AttemptDeadlineMs != 0 && c.chance(4) {
+	if e.AttemptDeadlineMs != 0 && c.chance(4) && !enforcesTimeout(e) {
 		return // the handler hangs, so only the attempt timeout ends the heartbeats
 	}
 	var end func()
@@ -196,7 +196,7 @@ func (w *crew) beat(shard uint32, e *storagev1.Execution, running *bool) {
 		}
 		w.ask(shard, func(*node) *storagev1.Command {
 			return &storagev1.Command{Heartbeats: &storagev1.Heartbeats{Items: []*storagev1.Heartbeat{{
-				ExecutionId: fsm.ExecutionID(e), Fencing: e.Fencing, Logs: logLines(e.Fencing, 2),
+				ExecutionId: fsm.ExecutionID(e), Fencing: e.Fencing, Logs: logLines(e.Fencing, 2), WorkerEnforcesTimeout: enforcesTimeout(e),
 			}}}}
 		}, func(r fsm.Result) {
 			if r.Items[0].Refusal == nil {

@@ -42,6 +42,10 @@ const ZeroDelayLevel = 3
 // Below it they are ignored, as they are by a binary that does not know them.
 const AttemptLogLevel = 3
 
+// WorkerTimeoutLevel is the level from which a worker can take over the enforcement of an
+// attempt's timeout.
+const WorkerTimeoutLevel = 3
+
 // AuditLevel is the level from which a shard accepts PutAudit. The command must not
 // be proposed to a shard below it, whose replicas may not know it.
 const AuditLevel = 2

@@ -69,6 +69,9 @@ func (tr *Tracker) Heartbeat(h *storagev1.Heartbeat) result.Item {
 	if h.ExtendMs != 0 {
 		e.LeaseLengthMs = h.ExtendMs
 	}
+	if h.WorkerEnforcesTimeout && e.AttemptDeadlineMs != 0 && tr.Tx.Meta.Level >= bound.WorkerTimeoutLevel {
+		e.WorkerEnforcesTimeout = true
+	}
 	e.DeadlineMs = tr.renewedDeadline(e)
 	if h.HasProgress {
 		e.Progress = h.Progress
@@ -188,13 +191,16 @@ func (tr *Tracker) Record(e *storagev1.Execution, outcome storagev1.Outcome, mes
 	e.Attempts = append(e.Attempts, at)
 	e.AttemptsTotal++
 	tr.Executions.Report(e, result.Activity{Kind: result.AttemptEnded, Outcome: outcome, MS: at.EndedMs - at.StartedMs})
-	e.AttemptDeadlineMs = 0
+	e.AttemptDeadlineMs, e.WorkerEnforcesTimeout = 0, false
 	return at
 }
 
 // An attempt timeout needs no timer of its own. It caps the lease's deadline, so the
 // lease-end timer fires in time and FireLeaseEnd decides which of the two limits came
 // first. As with a lease, a result that arrives before the timer has fired is accepted.
+//
+// A worker that runs processes can kill them, but that takes time. If it enforces the
+// timeout itself, the lease is not capped, and the attempt ends with its report or its lease.
 
 // timeoutGraceMS is the longest time after a server outage for which an attempt is not
 // timed out, so that a worker that finished during the outage can report its result.
@@ -209,6 +215,9 @@ const ErrorTimedOut = "attempt timed out"
 // out. That is the deadline, unless a leader change or a stall during the attempt has
 // started a grace period that ends later.
 func (tr *Tracker) timeoutAt(e *storagev1.Execution) int64 {
+	if e.WorkerEnforcesTimeout {
+		return max(e.AttemptDeadlineMs, tr.leaseEnd(e))
+	}
 	if e.DeadlineMs > e.AttemptDeadlineMs {
 		return e.DeadlineMs // see renewedDeadline
 	}
@@ -226,7 +235,7 @@ func (tr *Tracker) timeoutAt(e *storagev1.Execution) int64 {
 func (tr *Tracker) renewedDeadline(e *storagev1.Execution) int64 {
 	deadline := max(e.DeadlineMs, tr.Tx.Stamp+e.LeaseLengthMs)
 	switch {
-	case e.AttemptDeadlineMs == 0:
+	case e.AttemptDeadlineMs == 0, e.WorkerEnforcesTimeout:
 		return deadline
 	case tr.Tx.Stamp < e.AttemptDeadlineMs:
 		return max(e.DeadlineMs, min(deadline, e.AttemptDeadlineMs))

@@ -336,8 +336,8 @@ type Lease struct {
 	// it, so compare the two before reporting a delay of your own. Unset if there is no delay or the server is too old to
 	// report it.
 	Backoff *durationpb.Duration `protobuf:"bytes,20,opt,name=backoff,proto3" json:"backoff,omitempty"`
-	// The time limit for this attempt, counted from receipt. Heartbeats do not extend the lease beyond it. Unset if there is
-	// no limit.
+	// The time limit for this attempt, counted from receipt. Heartbeats extend the lease beyond it only with
+	// worker_enforces_timeout. Unset if there is no limit.
 	AttemptTimeout *durationpb.Duration `protobuf:"bytes,21,opt,name=attempt_timeout,json=attemptTimeout,proto3" json:"attempt_timeout,omitempty"`
 	// The payload as UTF-8 text. Set instead of payload if the request's payload_format asks for it.
 	PayloadText *string `protobuf:"bytes,22,opt,name=payload_text,json=payloadText,proto3,oneof" json:"payload_text,omitempty"`
@@ -607,9 +607,12 @@ type HeartbeatItem struct {
 	// previous value is kept.
 	Progress []byte `protobuf:"bytes,4,opt,name=progress,proto3,oneof" json:"progress,omitempty"`
 	// New lines of the attempt's log; see LogLine.
-	Logs          []*LogLine `protobuf:"bytes,5,rep,name=logs,proto3" json:"logs,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Logs []*LogLine `protobuf:"bytes,5,rep,name=logs,proto3" json:"logs,omitempty"`
+	// Declares that the worker stops the attempt at its timeout, and reports that once the work has really ended. From then on,
+	// heartbeats extend the lease beyond the timeout, so that no retry starts beside the work. Ignored below level 3.
+	WorkerEnforcesTimeout bool `protobuf:"varint,10,opt,name=worker_enforces_timeout,json=workerEnforcesTimeout,proto3" json:"worker_enforces_timeout,omitempty"`
+	unknownFields         protoimpl.UnknownFields
+	sizeCache             protoimpl.SizeCache
 }
 
 func (x *HeartbeatItem) Reset() {
@@ -675,6 +678,13 @@ func (x *HeartbeatItem) GetLogs() []*LogLine {
 		return x.Logs
 	}
 	return nil
+}
+
+func (x *HeartbeatItem) GetWorkerEnforcesTimeout() bool {
+	if x != nil {
+		return x.WorkerEnforcesTimeout
+	}
+	return false
 }
 
 // HeartbeatResponse has one result per item, in the order of the request.
@@ -812,9 +822,11 @@ type HeartbeatExecutionRequest struct {
 	// Name of the worker, as in its claims.
 	Worker string `protobuf:"bytes,5,opt,name=worker,proto3" json:"worker,omitempty"`
 	// New lines of the attempt's log; see LogLine.
-	Logs          []*LogLine `protobuf:"bytes,6,rep,name=logs,proto3" json:"logs,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Logs []*LogLine `protobuf:"bytes,6,rep,name=logs,proto3" json:"logs,omitempty"`
+	// As in HeartbeatItem.
+	WorkerEnforcesTimeout bool `protobuf:"varint,10,opt,name=worker_enforces_timeout,json=workerEnforcesTimeout,proto3" json:"worker_enforces_timeout,omitempty"`
+	unknownFields         protoimpl.UnknownFields
+	sizeCache             protoimpl.SizeCache
 }
 
 func (x *HeartbeatExecutionRequest) Reset() {
@@ -887,6 +899,13 @@ func (x *HeartbeatExecutionRequest) GetLogs() []*LogLine {
 		return x.Logs
 	}
 	return nil
+}
+
+func (x *HeartbeatExecutionRequest) GetWorkerEnforcesTimeout() bool {
+	if x != nil {
+		return x.WorkerEnforcesTimeout
+	}
+	return false
 }
 
 // HeartbeatExecutionResponse is the result of an accepted heartbeat.
@@ -1776,14 +1795,16 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\r_payload_json\"\\\n" +
 	"\x10HeartbeatRequest\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x120\n" +
-	"\x05items\x18\x02 \x03(\v2\x1a.carillon.v1.HeartbeatItemR\x05items\"\xe8\x01\n" +
+	"\x05items\x18\x02 \x03(\v2\x1a.carillon.v1.HeartbeatItemR\x05items\"\xaa\x02\n" +
 	"\rHeartbeatItem\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x1f\n" +
 	"\vlease_token\x18\x02 \x01(\tR\n" +
 	"leaseToken\x121\n" +
 	"\x06extend\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x06extend\x12\x1f\n" +
 	"\bprogress\x18\x04 \x01(\fH\x00R\bprogress\x88\x01\x01\x122\n" +
-	"\x04logs\x18\x05 \x03(\v2\x14.carillon.v1.LogLineB\bڙ*\x04\b\x03\x10\x01R\x04logsB\v\n" +
+	"\x04logs\x18\x05 \x03(\v2\x14.carillon.v1.LogLineB\bڙ*\x04\b\x03\x10\x01R\x04logs\x12@\n" +
+	"\x17worker_enforces_timeout\x18\n" +
+	" \x01(\bB\bڙ*\x04\b\x03\x10\x01R\x15workerEnforcesTimeoutB\v\n" +
 	"\t_progress\"K\n" +
 	"\x11HeartbeatResponse\x126\n" +
 	"\aresults\x18\x01 \x03(\v2\x1c.carillon.v1.HeartbeatResultR\aresults\"\xd0\x01\n" +
@@ -1791,7 +1812,7 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x124\n" +
 	"\x06status\x18\x02 \x01(\x0e2\x1c.carillon.v1.HeartbeatStatusR\x06status\x126\n" +
 	"\bdeadline\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\bdeadline\x12,\n" +
-	"\x05error\x18\x04 \x01(\v2\x16.carillon.v1.ItemErrorR\x05error\"\xf9\x01\n" +
+	"\x05error\x18\x04 \x01(\v2\x16.carillon.v1.ItemErrorR\x05error\"\xbb\x02\n" +
 	"\x19HeartbeatExecutionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
 	"\vlease_token\x18\x02 \x01(\tR\n" +
@@ -1799,7 +1820,9 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\x06extend\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x06extend\x12\x1f\n" +
 	"\bprogress\x18\x04 \x01(\fH\x00R\bprogress\x88\x01\x01\x12\x16\n" +
 	"\x06worker\x18\x05 \x01(\tR\x06worker\x122\n" +
-	"\x04logs\x18\x06 \x03(\v2\x14.carillon.v1.LogLineB\bڙ*\x04\b\x03\x10\x01R\x04logsB\v\n" +
+	"\x04logs\x18\x06 \x03(\v2\x14.carillon.v1.LogLineB\bڙ*\x04\b\x03\x10\x01R\x04logs\x12@\n" +
+	"\x17worker_enforces_timeout\x18\n" +
+	" \x01(\bB\bڙ*\x04\b\x03\x10\x01R\x15workerEnforcesTimeoutB\v\n" +
 	"\t_progress\"\x8a\x01\n" +
 	"\x1aHeartbeatExecutionResponse\x124\n" +
 	"\x06status\x18\x01 \x01(\x0e2\x1c.carillon.v1.HeartbeatStatusR\x06status\x126\n" +

@@ -2416,9 +2416,11 @@ type Heartbeat struct {
 	Progress    []byte `protobuf:"bytes,4,opt,name=progress,proto3" json:"progress,omitempty"`
 	HasProgress bool   `protobuf:"varint,5,opt,name=has_progress,json=hasProgress,proto3" json:"has_progress,omitempty"`
 	// Level 3; ignored below it.
-	Logs          []*LogLine `protobuf:"bytes,6,rep,name=logs,proto3" json:"logs,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Logs []*LogLine `protobuf:"bytes,6,rep,name=logs,proto3" json:"logs,omitempty"`
+	// Level 3; ignored below it. Sets the field of that name in an Execution that has an attempt deadline.
+	WorkerEnforcesTimeout bool `protobuf:"varint,10,opt,name=worker_enforces_timeout,json=workerEnforcesTimeout,proto3" json:"worker_enforces_timeout,omitempty"`
+	unknownFields         protoimpl.UnknownFields
+	sizeCache             protoimpl.SizeCache
 }
 
 func (x *Heartbeat) Reset() {
@@ -2491,6 +2493,13 @@ func (x *Heartbeat) GetLogs() []*LogLine {
 		return x.Logs
 	}
 	return nil
+}
+
+func (x *Heartbeat) GetWorkerEnforcesTimeout() bool {
+	if x != nil {
+		return x.WorkerEnforcesTimeout
+	}
+	return false
 }
 
 type Completions struct {
@@ -3631,14 +3640,16 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\x05picks\x18\x04 \x03(\fR\x05picks\"B\n" +
 	"\n" +
 	"Heartbeats\x124\n" +
-	"\x05items\x18\x01 \x03(\v2\x1e.carillon.storage.v1.HeartbeatR\x05items\"\xd6\x01\n" +
+	"\x05items\x18\x01 \x03(\v2\x1e.carillon.storage.v1.HeartbeatR\x05items\"\x8e\x02\n" +
 	"\tHeartbeat\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x18\n" +
 	"\afencing\x18\x02 \x01(\x04R\afencing\x12\x1b\n" +
 	"\textend_ms\x18\x03 \x01(\x03R\bextendMs\x12\x1a\n" +
 	"\bprogress\x18\x04 \x01(\fR\bprogress\x12!\n" +
 	"\fhas_progress\x18\x05 \x01(\bR\vhasProgress\x120\n" +
-	"\x04logs\x18\x06 \x03(\v2\x1c.carillon.storage.v1.LogLineR\x04logs\"D\n" +
+	"\x04logs\x18\x06 \x03(\v2\x1c.carillon.storage.v1.LogLineR\x04logs\x126\n" +
+	"\x17worker_enforces_timeout\x18\n" +
+	" \x01(\bR\x15workerEnforcesTimeout\"D\n" +
 	"\vCompletions\x125\n" +
 	"\x05items\x18\x01 \x03(\v2\x1f.carillon.storage.v1.CompletionR\x05items\"\xf6\x02\n" +
 	"\n" +

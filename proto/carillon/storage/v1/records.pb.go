@@ -2242,9 +2242,11 @@ type Execution struct {
 	// Level 2. Set if the release of a restored shard made it a dead letter or skipped it. A requeue clears it.
 	Restored bool `protobuf:"varint,45,opt,name=restored,proto3" json:"restored,omitempty"`
 	// Level 3. Set once the execution has a LogIndex.
-	HasLogs       bool `protobuf:"varint,50,opt,name=has_logs,json=hasLogs,proto3" json:"has_logs,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	HasLogs bool `protobuf:"varint,50,opt,name=has_logs,json=hasLogs,proto3" json:"has_logs,omitempty"`
+	// Level 3. Set while leased, if attempt_deadline_ms does not limit the lease because the worker will report the timeout.
+	WorkerEnforcesTimeout bool `protobuf:"varint,58,opt,name=worker_enforces_timeout,json=workerEnforcesTimeout,proto3" json:"worker_enforces_timeout,omitempty"`
+	unknownFields         protoimpl.UnknownFields
+	sizeCache             protoimpl.SizeCache
 }
 
 func (x *Execution) Reset() {
@@ -2546,6 +2548,13 @@ func (x *Execution) GetRestored() bool {
 func (x *Execution) GetHasLogs() bool {
 	if x != nil {
 		return x.HasLogs
+	}
+	return false
+}
+
+func (x *Execution) GetWorkerEnforcesTimeout() bool {
+	if x != nil {
+		return x.WorkerEnforcesTimeout
 	}
 	return false
 }
@@ -6251,8 +6260,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\aoutcome\x18\x06 \x01(\x0e2\x1c.carillon.storage.v1.OutcomeR\aoutcome\x12\x14\n" +
 	"\x05error\x18\a \x01(\tR\x05error\x12\x16\n" +
 	"\x06digest\x18\b \x01(\x06R\x06digest\x129\n" +
-	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\"\xd0\n" +
-	"\n" +
+	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\"\x88\v\n" +
 	"\tExecution\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12 \n" +
@@ -6299,7 +6307,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x11budget_started_ms\x18+ \x01(\x03R\x0fbudgetStartedMs\x12#\n" +
 	"\rcreated_after\x18, \x01(\x04R\fcreatedAfter\x12\x1a\n" +
 	"\brestored\x18- \x01(\bR\brestored\x12\x19\n" +
-	"\bhas_logs\x182 \x01(\bR\ahasLogs\"\x91\x01\n" +
+	"\bhas_logs\x182 \x01(\bR\ahasLogs\x126\n" +
+	"\x17worker_enforces_timeout\x18: \x01(\bR\x15workerEnforcesTimeout\"\x91\x01\n" +
 	"\bLogIndex\x12;\n" +
 	"\battempts\x18\x01 \x03(\v2\x1f.carillon.storage.v1.AttemptLogR\battempts\x12)\n" +
 	"\x10attempts_omitted\x18\x02 \x01(\bR\x0fattemptsOmitted\x12\x1d\n" +

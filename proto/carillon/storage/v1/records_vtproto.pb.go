@@ -407,6 +407,7 @@ func (m *Execution) CloneVT() *Execution {
 	r.CreatedAfter = m.CreatedAfter
 	r.Restored = m.Restored
 	r.HasLogs = m.HasLogs
+	r.WorkerEnforcesTimeout = m.WorkerEnforcesTimeout
 	if rhs := m.Progress; rhs != nil {
 		tmpBytes := make([]byte, len(rhs))
 		copy(tmpBytes, rhs)
@@ -2539,6 +2540,18 @@ func (m *Execution) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.WorkerEnforcesTimeout {
+		i--
+		if m.WorkerEnforcesTimeout {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x3
+		i--
+		dAtA[i] = 0xd0
 	}
 	if m.HasLogs {
 		i--
@@ -6556,6 +6569,9 @@ func (m *Execution) SizeVT() (n int) {
 		n += 3
 	}
 	if m.HasLogs {
+		n += 3
+	}
+	if m.WorkerEnforcesTimeout {
 		n += 3
 	}
 	n += len(m.unknownFields)
@@ -12216,6 +12232,26 @@ func (m *Execution) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.HasLogs = bool(v != 0)
+		case 58:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field WorkerEnforcesTimeout", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.WorkerEnforcesTimeout = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -25256,6 +25292,26 @@ func (m *Execution) UnmarshalVTUnsafe(dAtA []byte) error {
 				}
 			}
 			m.HasLogs = bool(v != 0)
+		case 58:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field WorkerEnforcesTimeout", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.WorkerEnforcesTimeout = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

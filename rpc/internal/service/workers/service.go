@@ -284,8 +284,9 @@ func (s *Service) Heartbeat(ctx context.Context, req *carillonv1.HeartbeatReques
 // parseBeat translates a heartbeat.
 func parseBeat(v *validate.Violations, h holder, id string, item interface {
 	GetProgress() []byte
+	GetWorkerEnforcesTimeout() bool
 }) *storagev1.Heartbeat {
-	beat := &storagev1.Heartbeat{ExecutionId: id, Fencing: h.fencing}
+	beat := &storagev1.Heartbeat{ExecutionId: id, Fencing: h.fencing, WorkerEnforcesTimeout: item.GetWorkerEnforcesTimeout()}
 	switch item := item.(type) {
 	case *carillonv1.HeartbeatItem:
 		beat.HasProgress = item != nil && item.Progress != nil

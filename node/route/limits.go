@@ -42,6 +42,8 @@ const (
 	// maxEarlyEnds is how many times in a row a poll's wait may end early and empty before the poll returns nothing. That
 	// happens when this node is stopping, or when other calls of the same claim come and go.
 	maxEarlyEnds = 3
+	// defaultMinShare is the default of PollerConfig.MinShare. Smaller shares would often leave work behind and need another poll.
+	defaultMinShare = 32
 	// recheckAfter is how often the other leaders are polled without a hint, once for all waiting polls of a queue. A hint
 	// may have been lost, or its sender may have been unreachable at the time.
 	recheckAfter = 5 * time.Second

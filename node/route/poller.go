@@ -1,6 +1,7 @@
 package route
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,6 +33,8 @@ type PollerConfig struct {
 	ShardOf func(tenant, jobID string) uint32
 	// Interested is called when Interest has gained a queue, so that the leaders can be notified at once. It must not block.
 	Interested func()
+	// MinShare is the smallest number of leases per leader for which a poll asks several leaders at once. The default is 32.
+	MinShare int
 	// Faults is set only by the simulation.
 	Faults Faults
 }
@@ -54,7 +57,7 @@ func (m fixedMap) Shards() (ids []uint32) {
 // Poller serves the claims that workers send to this node, with leases from all leaders. Its methods are safe for concurrent
 // use. Run must be running for leases to be released on other nodes.
 //
-// A poll asks one leader at a time for the leases that it still lacks, so it never holds more than the worker requested. It
+// A poll asks the leaders only for the leases that it still lacks, so it never holds more than the worker requested. It
 // uses the same claim id with every leader.
 type Poller struct {
 	cfg      PollerConfig
@@ -80,6 +83,7 @@ func NewPoller(router *Router, cfg PollerConfig) *Poller {
 	if cfg.Map == nil {
 		cfg.Map = func() shard.Sharding { return fixedMap{cfg.Shards, cfg.ShardOf} }
 	}
+	cfg.MinShare = cmp.Or(cfg.MinShare, defaultMinShare)
 	return &Poller{
 		cfg: cfg, router: router, local: router.cfg.Local, self: router.cfg.Self, log: router.cfg.Logger,
 		hints: newHints(router.cfg.Env.Now, cfg.Interested), claims: newClaims(router.cfg.Env.Now()), env: router.cfg.Env,
@@ -189,6 +193,8 @@ type pollCall struct {
 	got   []*storagev1.Execution
 	// cursor selects the shard whose leader is polled first.
 	cursor uint64
+	// isShare means that this call fetches a share for another call, which already has leases.
+	isShare bool
 	// asked lists the other leaders that this call has polled.
 	asked []string
 	// ambiguous, if not nil, is the reason why a leader may have granted leases that are not in got.
@@ -214,13 +220,16 @@ func (f *pollCall) gotBytes() (n int) {
 func (f *pollCall) remainder(lacks int) dispatch.PollRequest {
 	req := dispatch.PollRequest{
 		ClaimID: f.req.ClaimID, Worker: f.req.Worker, Queues: f.req.Queues, Weights: f.req.Weights, Max: lacks, LeaseMS: f.req.LeaseMS,
-		Continued: len(f.got) > 0, CanWait: f.req.Wait > 0,
+		Continued: f.isContinued(), CanWait: f.req.Wait > 0,
 	}
 	if f.req.MaxBytes > 0 {
 		req.MaxBytes = f.req.MaxBytes - f.gotBytes()
 	}
 	return req
 }
+
+// isContinued reports whether the claim already has leases from some leader.
+func (f *pollCall) isContinued() bool { return len(f.got) > 0 || f.isShare }
 
 // done reports whether the call has leases to return or an ambiguous outcome to resolve.
 func (f *pollCall) done() bool { return len(f.got) > 0 || f.ambiguous != nil }
@@ -358,7 +367,7 @@ func (f *pollCall) askLocal(lacks int, wait time.Duration, hurry <-chan struct{}
 	req := f.remainder(lacks)
 	req.Wait, req.Hurry = wait, hurry
 	leases, err := f.p.local.Poll(f.ctx, req)
-	if errors.Is(err, dispatch.ErrClaimInUse) && len(f.got) > 0 {
+	if errors.Is(err, dispatch.ErrClaimInUse) && f.isContinued() {
 		return nil // Another call of the claim is waiting here, and this one already has leases to return.
 	}
 	f.collect(leases)
@@ -430,9 +439,12 @@ func (f *pollCall) askKnown(asked []string) error {
 	return nil
 }
 
-// askAll polls the stores one after another until the call lacks nothing.
+// askAll polls the stores until the call lacks nothing: one after another, or together if that is worthwhile.
 func (f *pollCall) askAll(stores []string) error {
-	for _, store := range stores {
+	for i, store := range stores {
+		if f.shouldShare(len(stores) - i) {
+			return f.askTogether(stores[i:])
+		}
 		if err := f.ask(store); err != nil {
 			return err
 		}

@@ -167,3 +167,20 @@ func TestFailuresWarnThatOlderEventsWereTrimmed(t *testing.T) {
 		}
 	}
 }
+
+func TestWaitingNamesOrFollowsTheReplacementOfADebouncedJob(t *testing.T) {
+	s := startReal(t)
+	var ids []string
+	for _, payload := range []string{"first", "second", "third"} {
+		var receipt struct{ ID string }
+		if err := json.Unmarshal([]byte(s.must(words("jobs create --debounce-key k --in 1s -o json --payload "+payload)...)), &receipt); err != nil {
+			t.Fatal(err)
+		}
+		ids = append(ids, receipt.ID)
+		s.Advance(time.Second)
+	}
+	s.wantExit("jobs wait "+ids[0], exit.Unsuccessful, "replaced by", "replaced by job "+ids[1])
+	s.wantExit("jobs wait --follow-replacements --wait-timeout 0s "+ids[0], exit.NotFinished, ids[2], "")
+	defer s.echoOrFail()()
+	s.wantExit("jobs wait --follow-replacements "+ids[0], exit.OK, "third", "")
+}

@@ -85,6 +85,12 @@ type Job struct {
 	// TagID begins the job's id with a {tag} derived from FairnessKey, which makes a
 	// queue's per-key limits exact. The receipt has the whole id.
 	TagID bool
+	// DebounceMaxWait limits how long a job with a DebounceKey can be postponed after it
+	// was first created; 0 means no limit.
+	DebounceMaxWait time.Duration
+	// SupersedeRetries cancels the retries of the previous job with the same DebounceKey,
+	// so that it cannot run after this one.
+	SupersedeRetries bool
 }
 
 // Spec converts the job to its protobuf message. The idempotency key is not part of
@@ -99,6 +105,7 @@ func (j Job) Spec() *JobSpec {
 		CatchUpPerMinute: j.CatchUpPerMinute, PauseAfterFailures: j.PauseAfterFailures,
 		AttemptTimeout: duration(j.AttemptTimeout), UniqueKey: j.UniqueKey, DebounceKey: j.DebounceKey,
 		StrictOverlap: j.StrictOverlap, TagId: j.TagID,
+		DebounceMaxWait: duration(j.DebounceMaxWait), SupersedeRetries: j.SupersedeRetries,
 	}
 }
 

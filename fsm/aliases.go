@@ -74,6 +74,8 @@ const (
 	AuditLevel          = bound.AuditLevel
 	ShortRetentionLevel = bound.ShortRetentionLevel
 	SplitLevel          = bound.SplitLevel
+	KeyOptionsLevel     = bound.KeyOptionsLevel
+	StrictElapsedLevel  = bound.StrictElapsedLevel
 	FireAheadLevel      = bound.FireAheadLevel
 	ZeroDelayLevel      = bound.ZeroDelayLevel
 	AttemptLogLevel     = bound.AttemptLogLevel

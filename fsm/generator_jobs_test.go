@@ -26,6 +26,9 @@ func (r *recorder) keyedCreate() *storagev1.Command {
 		keyed.UniqueKey, keyed.JobId = key, "{u"+key+"}"+c.Template.Queue+"-"
 	} else {
 		keyed.DebounceKey, keyed.JobId = key, "{d"+key+"}"+c.Template.Queue+"-"
+		if r.m.Meta().Level >= KeyOptionsLevel {
+			keyed.SupersedeRetries, keyed.DebounceMaxWaitMs = r.n%2 == 0, int64(r.n%3)*10_000
+		}
 	}
 	return &storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{keyed}}}
 }

@@ -124,6 +124,7 @@ func (r *recorder) addTimeLimits(t *storagev1.Template) {
 	t.AttemptTimeoutMs = pick[int64](r, 0, 5000, 15_000, 40_000)
 	if t.Retry != nil {
 		t.Retry.MaxElapsedMs = pick[int64](r, 0, 20_000, 2*bound.MinuteMS)
+		t.Retry.StrictMaxElapsed = r.m.Meta().Level >= StrictElapsedLevel && r.n%2 == 0
 	}
 	if r.oneIn(5) {
 		t.RetentionMs = 2 * bound.MinuteMS

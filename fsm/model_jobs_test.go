@@ -164,7 +164,7 @@ func (m *modelTest) createKeyed() {
 		m.keys[key] = j
 	}
 	expectEqual(m, "receipt", fmt.Sprint(item.JobID, item.Incarnation, item.FirstMS), fmt.Sprint(j.id, j.inc, j.at))
-	item.Duplicate = true
+	item.Duplicate, item.RetryingJobID = true, ""
 	m.repeats = append(m.repeats, func() { expectEqual(m, "repeated receipt", m.must(createCommand(c)).Items[0], item) })
 }
 

@@ -28,6 +28,7 @@ func (s timedShard) run(lines ...string) string {
 			cmd := commands[a.cmd](s.script, a)
 			t := cmd.CreateJobs.Items[0].Template
 			t.AttemptTimeoutMs, t.Retry.MaxElapsedMs = a.dur("timeout", 0), a.dur("elapsed", 0)
+			t.Retry.StrictMaxElapsed = a.has("strict")
 			s.apply(cmd)
 		case "queue":
 			cmd := commands[a.cmd](s.script, a)
@@ -169,6 +170,21 @@ func TestMaxElapsedEndsRetries(t *testing.T) {
 	} {
 		s := newTimedShard(t, "create at=1s elapsed=20s "+c.job, fireAndClaim, c.end)
 		s.expect("executions", c.want)
+	}
+}
+
+func TestStrictMaxElapsedStopsARetryThatWaitedTooLong(t *testing.T) {
+	const dead = `dead, attempt 1, error "no retry within retry.max_elapsed (20s): x"`
+	for _, c := range []struct{ option, claimAt, want string }{
+		{"", "1h", "leased, attempt 2"},
+		{"strict", "21s", "leased, attempt 2"},
+		{"strict", "21.001s", dead},
+	} {
+		for _, meanwhile := range []string{"advance now=2.5s", "advance now=5s"} { // it is still a timer, or already ready
+			s := newTimedShard(t, "create at=1s elapsed=20s "+c.option, fireAndClaim, "complete lease=1 outcome=failed error=x now=2s", meanwhile)
+			s.run("advance now="+c.claimAt, "claim")
+			s.expect("executions", c.want)
+		}
 	}
 }
 

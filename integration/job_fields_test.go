@@ -18,8 +18,10 @@ import (
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// notSettings are the fields of JobSpec that identify a job, or are another form of its payload.
-var notSettings = []string{"id", "tenant", "unique_key", "debounce_key", "tag_id", "payload_text", "payload_json"}
+// notSettings are the fields of JobSpec that identify a job, are options of a create, or are another form of its payload.
+var notSettings = []string{
+	"id", "tenant", "unique_key", "debounce_key", "debounce_max_wait", "supersede_retries", "tag_id", "payload_text", "payload_json",
+}
 
 // samples holds a valid JSON value other than the default for each type, and for each field that needs one of its own.
 var samples = map[string]string{
@@ -27,7 +29,7 @@ var samples = map[string]string{
 	"labels": `{"a": "b"}`, "headers": `{"a": "b"}`,
 	"schedule": `{"spread": "60s", "maxFiresPerDay": 50, "every": {"interval": "7200s", "anchor": "2020-01-01T00:00:00Z"}}`,
 	"retry": `{"maxAttempts": 7, "firstDelay": "2s", "factorThousandths": 3000, "maxDelay": "60s", "jitterThousandths": 7, "maxLost": 2,
-		"maxElapsed": "7200s"}`,
+		"maxElapsed": "7200s", "strictMaxElapsed": true}`,
 }
 
 // The fields come from the descriptor, so a new one fails here until every layer carries it.

@@ -418,6 +418,8 @@ func limitEdges() map[string][]edge {
 			func(j spec, d *durationpb.Duration) { j.StartDeadline = d }),
 		"attempt_timeout": spanEdges("job.attempt_timeout", time.Second, 30*24*time.Hour,
 			func(j spec, d *durationpb.Duration) { j.AttemptTimeout = d }),
+		"debounce_max_wait": spanEdges("job.debounce_max_wait", time.Second, limits.Year,
+			func(j spec, d *durationpb.Duration) { j.Id, j.DebounceKey, j.DebounceMaxWait = "", "k", d }),
 		"max_elapsed": spanEdges("job.retry.max_elapsed", time.Second, limits.Year,
 			func(j spec, d *durationpb.Duration) { j.Retry = &carillonv1.RetryPolicy{MaxElapsed: d} }),
 		"job_key":   {jobEdge("job.unique_key", chars(128), chars(129), func(j spec, s string) { j.UniqueKey = s })},

@@ -28,7 +28,7 @@ const (
 var ownFields = []string{fieldVersion, fieldPayloadFile}
 
 // creationFields say how a job is created, not what it is. An import accepts them; apply does not, and they are never written.
-var creationFields = []string{"uniqueKey", "debounceKey", "tagId"}
+var creationFields = []string{"uniqueKey", "debounceKey", "debounceMaxWait", "supersedeRetries", "tagId"}
 
 var (
 	durationName  = (&durationpb.Duration{}).ProtoReflect().Descriptor().FullName()

@@ -47,7 +47,7 @@ func TestMergedEntriesCountAsValues(t *testing.T) {
 }
 
 func TestCreationFieldsAreRefusedByReadAndNeverWritten(t *testing.T) {
-	for _, field := range []string{"uniqueKey: k", "debounceKey: k", "tagId: true"} {
+	for _, field := range []string{"uniqueKey: k", "debounceKey: k", "debounceMaxWait: 5m", "supersedeRetries: true", "tagId: true"} {
 		if got := show(t, Stdin, "id: a\n"+field, false); !strings.Contains(got, "cannot be applied") {
 			t.Errorf("%s: %s", field, got)
 		}

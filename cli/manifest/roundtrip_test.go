@@ -139,6 +139,7 @@ func TestEveryFieldComesBack(t *testing.T) {
 		})
 		// A file's payload is always read as bytes, and the fields that only creation uses are never written.
 		spec.PayloadText, spec.PayloadJson, spec.UniqueKey, spec.DebounceKey, spec.TagId = nil, nil, "", "", false
+		spec.DebounceMaxWait, spec.SupersedeRetries = nil, false
 		job := Job{Spec: spec, Version: 7}
 		if chosen.Name() != "delay" {
 			comesBack(t, job)

@@ -9,7 +9,7 @@ import (
 
 // Scan reads the jobs of one file for an import, and calls do with each job and its faults. Unlike Read it keeps only one job in
 // memory, so it limits neither their number nor the size of the file, and it accepts what only creation allows: a job without an
-// id, a delay, uniqueKey, debounceKey and tagId. name locates payload files; of the options, only IdleTimeout is used.
+// id, a delay, and the creationFields. name locates payload files; of the options, only IdleTimeout is used.
 //
 // If the rest of the file cannot be parsed, Scan returns an error of type Faults. An error from do ends it and is returned as is.
 func Scan(ctx context.Context, name string, in io.Reader, options Options, do func(Job, Faults) error) error {

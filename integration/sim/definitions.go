@@ -31,6 +31,7 @@ func (w *crew) template() *storagev1.Template {
 	}
 	if w.hasJobFeatures() {
 		t.Retry.MaxElapsedMs = oneOf[int64](c, 0, 0, 2000)
+		t.Retry.StrictMaxElapsed = t.Retry.MaxElapsedMs > 0 && t.Priority%2 == 0 && c.atLevel(fsm.StrictElapsedLevel)
 	}
 	return t
 }

@@ -21,6 +21,9 @@ func (w *crew) createKeyed() {
 		item.UniqueKey = key
 	} else {
 		item.DebounceKey = key
+		if c.atLevel(fsm.KeyOptionsLevel) {
+			item.SupersedeRetries, item.DebounceMaxWaitMs = oneOf(c, false, true), oneOf[int64](c, 0, 1000)
+		}
 	}
 	item.JobId = idhash.KeyPrefix(item.JobId, item.Template.Queue, item.UniqueKey, item.DebounceKey)
 	shard := c.shardOf(tenant, item.JobId)

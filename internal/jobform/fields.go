@@ -193,6 +193,7 @@ var fields = []Field{
 		Name: "max_elapsed", path: "retry.max_elapsed", section: Retries, Label: "Time limit for all attempts", Control: Line, Placeholder: "no limit",
 		fact: Fact{"Time limit for all attempts", "None"},
 	},
+	{Name: "strict_max_elapsed", path: "retry.strict_max_elapsed", section: Retries, Label: "Also stop retries that had to wait past it", Control: Checkbox},
 	{
 		Name: "attempt_timeout", path: "attempt_timeout", section: Retries, Label: "Time limit for one attempt", Control: Line, Placeholder: "as the queue",
 		fact: Fact{"Attempt timeout", "The queue's, if it has one"},

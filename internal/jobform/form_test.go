@@ -19,7 +19,7 @@ const (
 		"contentType": "image/png", "labels": {"team": "a=b", " odd ": "two\nlines", "q": "\"x\""}, "headers": {"a=b": ""}, "priority": 0,
 		"fairnessKey": "k", "lease": "45s", "startDeadline": "0.250s", "retention": "604800s", "attemptTimeout": "60s",
 		"retry": {"maxAttempts": 7, "firstDelay": "0s", "factorThousandths": 1001, "maxDelay": "7200s", "jitterThousandths": 0, "maxLost": 2,
-		"maxElapsed": "86400s"}`
+		"maxElapsed": "86400s", "strictMaxElapsed": true}`
 	recurringSettings = settings + `, "overlap": "OVERLAP_QUEUE_ONE", "strictOverlap": true, "catchUpPerMinute": 9, "pauseAfterFailures": 4`
 	// The end is in the hour that Berlin repeats.
 	cronJob = `{` + recurringSettings + `, "schedule": {"spread": "300s", "maxFiresPerDay": 9, "cron": {"lines": ["30 2 * * *", "0 9 * * MON"],
@@ -68,7 +68,9 @@ func TestEverySettingSurvivesTheForm(t *testing.T) {
 }
 
 func TestEveryFieldOfAJobIsInTheForm(t *testing.T) {
-	covered := []string{"tenant", "payload_text", "payload_json", "unique_key", "debounce_key", "tag_id"} // left out on purpose
+	covered := []string{ // left out on purpose
+		"tenant", "payload_text", "payload_json", "unique_key", "debounce_key", "debounce_max_wait", "supersede_retries", "tag_id",
+	}
 	for _, f := range fields {
 		name, _, _ := strings.Cut(f.path, ".")
 		covered = append(covered, name)

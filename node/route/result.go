@@ -47,6 +47,7 @@ func encodeResult(r *fsm.Result) *clusterv1.Result {
 		to.CancelRequested, to.State = from.CancelRequested, from.State
 		to.Grants, to.Taken = from.Grants, from.Taken
 		to.JobId, to.Version, to.Create = from.JobID, from.Version, from.Create
+		to.HasOtherHandler, to.RetryingJobId = from.HasOtherHandler, from.RetryingJobID
 		out.Items[i] = to
 	}
 	return out
@@ -67,6 +68,7 @@ func decodeResult(r *clusterv1.Result) fsm.Result {
 			FirstMS: item.FirstMs, Duplicate: item.Duplicate, DeadlineMS: item.DeadlineMs,
 			CancelRequested: item.CancelRequested, State: item.State, Grants: item.Grants, Taken: item.Taken,
 			JobID: item.JobId, Version: item.Version, Create: item.Create,
+			HasOtherHandler: item.HasOtherHandler, RetryingJobID: item.RetryingJobId,
 		}
 	}
 	return out

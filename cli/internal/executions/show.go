@@ -109,7 +109,7 @@ func executionRows(e *carillonv1.Execution) [][]string {
 	rows = append(rows, cell.PresentRows([][]string{
 		{"why", deadReason(e)}, {"next", cell.Time(e.GetNextTime())}, {"started", cell.Time(e.GetStartTime())}, {"late", cell.Duration(e.GetLateness())},
 		{"finished", cell.Time(e.GetFinishTime())}, {"worker", e.GetWorker()}, {"lease ends", cell.Time(e.GetDeadline())},
-		{"times out", cell.Time(e.GetAttemptDeadline())},
+		{"times out", cell.Time(e.GetAttemptDeadline())}, {"replaced by", e.GetReplacedBy()},
 		{"result", cell.Data(e.GetResult())}, {"error", cell.FirstLine(e.GetError())}, {"progress", cell.Data(e.GetProgress())},
 	})...)
 	if e.GetRedacted() {

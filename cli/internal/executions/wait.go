@@ -86,6 +86,9 @@ func Wait(
 		err = fmt.Errorf("%s has %w: it is %s", name, err, state)
 	case err != nil:
 		return err
+	case e.GetReplacedBy() != "":
+		err = fmt.Errorf("%s %w: it was replaced by job %s, which has the same debounce key; 'jobs wait --follow-replacements' waits for that job",
+			name, exit.ErrUnsuccessful, e.GetReplacedBy())
 	case e.GetState() != carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED:
 		if e.GetError() != "" {
 			state += ": " + cell.FirstLine(e.GetError())

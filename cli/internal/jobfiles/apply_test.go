@@ -17,7 +17,7 @@ func TestJobHasTheFieldsOfItsSpec(t *testing.T) {
 	spec, job := (&carillonv1.JobSpec{}).ProtoReflect().Descriptor().Fields(), (&carillonv1.Job{}).ProtoReflect().Descriptor().Fields()
 	for i := range spec.Len() {
 		field := spec.Get(i)
-		if field.Name() == "tag_id" { // it only changes the id
+		if name := field.Name(); name == "tag_id" || name == "debounce_max_wait" || name == "supersede_retries" { // options of a create
 			continue
 		}
 		same := job.ByNumber(field.Number())

@@ -29,8 +29,8 @@ func createCommand() *cmd.Command {
 			carillon jobs create --id report --cron '30 2 * * MON-FRI' --zone Europe/Berlin
 			# Enqueue a sync now, unless one is already waiting or running.
 			carillon jobs create --unique-key sync-42
-			# Rebuild an index 30 seconds after the last of a burst of edits.
-			carillon jobs create --debounce-key index-42 --in 30s
+			# Rebuild an index 30 seconds after the last of a burst of edits, and at least every five minutes.
+			carillon jobs create --debounce-key index-42 --in 30s --debounce-max-wait 5m --supersede-retries
 			# Enqueue a job and wait for its result.
 			carillon jobs create --queue sums --payload-json '{"numbers": [1, 2]}' --wait`,
 		Flags: slices.Concat([]flags.Flag{
@@ -40,6 +40,10 @@ func createCommand() *cmd.Command {
 				Sets("unique_key"),
 			flags.String("debounce-key", "Replace and reschedule the job with this `KEY` if it has not started; otherwise create one. The key is readable in the job ID").
 				Sets("debounce_key"),
+			flags.String("debounce-max-wait", "Postpone a debounced job for at most this `DURATION` after it was first created (default: no limit)").
+				Sets("debounce_max_wait"),
+			flags.Bool("supersede-retries", "Cancel the retries of the previous job with the same --debounce-key, so that it cannot run after this one").
+				Sets("supersede_retries"),
 			flags.Bool("tag-id", "Begin the ID with a {tag} for --fairness-key, which makes the queue's per-key limits exact. The key is readable in the job ID").
 				Sets("tag_id"),
 		}, createWaitFlags(), schedules.Flags(), jobFields),
@@ -54,6 +58,10 @@ func createJob(ctx context.Context, c *cmd.Call) error {
 	}
 	spec.Id, spec.Tenant = c.String("id"), c.Tenant
 	spec.UniqueKey, spec.DebounceKey, spec.TagId = c.String("unique-key"), c.String("debounce-key"), c.Bool("tag-id")
+	spec.SupersedeRetries = c.Bool("supersede-retries")
+	if spec.DebounceMaxWait, err = flags.ReadDuration(c.Context, "debounce-max-wait"); err != nil {
+		return err
+	}
 	if err := checkCreateWait(c, spec); err != nil {
 		return err
 	}

@@ -55,8 +55,10 @@ var jobFields = []flags.Flag{
 	flags.String("lease", "Lease `DURATION`: how long a worker may go without a heartbeat (default: 30s)").In(failure).Sets("lease"),
 	flags.String("attempt-timeout", "End an attempt as timed out after this `DURATION`, even if its worker sends heartbeats (default: the queue's, or no limit)").
 		In(failure).Sets("attempt_timeout"),
-	flags.String("retry-max-elapsed", "Start no retry later than this `DURATION` after the first attempt began (default: no limit)").
+	flags.String("retry-max-elapsed", "Schedule no retry later than this `DURATION` after the first attempt began (default: no limit)").
 		In(failure).Sets("retry.max_elapsed"),
+	flags.Bool("strict-max-elapsed", "Start no attempt after --retry-max-elapsed, even if it was due in time and had to wait for a worker").
+		In(failure).Sets("retry.strict_max_elapsed"),
 	flags.Int64("max-attempts", "Make at most `N` attempts, including the first").
 		DefaultText("5").In(failure).Sets("retry.max_attempts").ReadWith(flags.ReadPositive),
 	flags.String("retry-delay", "Backoff `DURATION` before the first retry (default: 1s)").In(failure).Sets("retry.first_delay"),
@@ -137,6 +139,9 @@ func retryText(r *carillonv1.RetryPolicy) string {
 	}
 	if r.GetMaxElapsed() != nil {
 		text += ", all within " + cell.Duration(r.GetMaxElapsed())
+		if r.GetStrictMaxElapsed() {
+			text += " (strict)"
+		}
 	}
 	return text
 }

@@ -34,6 +34,13 @@ const PhaseLevel = 3
 // FireAheadLevel is the level from which an advance can name the timers to fire.
 const FireAheadLevel = 3
 
+// KeyOptionsLevel is the level from which a debounce can have a maximum wait and supersede retries,
+// a replaced execution names its replacement, and a job with a unique key records its handler.
+const KeyOptionsLevel = 3
+
+// StrictElapsedLevel is the level from which a retry policy can have strict_max_elapsed.
+const StrictElapsedLevel = 3
+
 // ZeroDelayLevel is the level from which a put treats delays of 0 and 1 ms alike, and compares
 // both with the job's current time.
 const ZeroDelayLevel = 3

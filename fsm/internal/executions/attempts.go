@@ -163,11 +163,11 @@ func (tr *Tracker) lose(e *storagev1.Execution, d *Matcher) {
 		at.State = storagev1.ExecutionState_EXECUTION_STATE_CANCELLED
 		tr.Executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
 	case spec.IsPoisoned(e):
-		tr.giveUp(e, at, spec.PoisonedError(e))
+		tr.Starter.giveUp(e, at, spec.PoisonedError(e))
 	case spec.AttemptsSpent(e):
-		tr.giveUp(e, at, errorLeaseLost)
+		tr.Starter.giveUp(e, at, errorLeaseLost)
 	case spec.TooLateToRetry(e, tr.Tx.Stamp+delay):
-		tr.giveUp(e, at, spec.TooLateError(e, errorLeaseLost))
+		tr.Starter.giveUp(e, at, spec.TooLateError(e, errorLeaseLost))
 	default:
 		tr.Tx.Meta.RetriedTotal++
 		if delay > 0 {

@@ -81,6 +81,15 @@ func (s *Store) CancelUnfinished(key []byte, e *storagev1.Execution, reason stri
 	s.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
 }
 
+// NoteReplaced records in e that a job with the same debounce key takes its place, and returns the reason for cancelling it. That
+// is stored in rows and must not change.
+func (s *Store) NoteReplaced(e *storagev1.Execution, byJobID string) (reason string) {
+	if s.Tx.Meta.Level >= bound.KeyOptionsLevel {
+		e.ReplacedBy = byJobID
+	}
+	return "replaced by job " + byJobID + ", which has the same debounce key"
+}
+
 // CancelByTask stores e as cancelled if a task matches it, and reports whether it did.
 // The caller has dropped e's old row.
 func (s *Store) CancelByTask(e *storagev1.Execution) bool {

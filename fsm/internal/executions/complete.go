@@ -179,27 +179,14 @@ func (tr *Tracker) retryAfter(e *storagev1.Execution, at *storagev1.Attempt, del
 	until := tr.Tx.Stamp + max(delayMS, 0)
 	switch {
 	case at.Outcome == storagev1.Outcome_OUTCOME_FAILED_FINAL || spec.AttemptsSpent(e):
-		tr.giveUp(e, at, at.Error)
+		tr.Starter.giveUp(e, at, at.Error)
 	case spec.TooLateToRetry(e, until):
-		tr.giveUp(e, at, spec.TooLateError(e, at.Error))
+		tr.Starter.giveUp(e, at, spec.TooLateError(e, at.Error))
 	default:
 		e.Error = at.Error
 		tr.Tx.Meta.RetriedTotal++
 		tr.waitUntil(e, at, until, storagev1.EventType_EVENT_TYPE_RETRYING)
 	}
-}
-
-// giveUp makes e a dead letter after the attempt at. If it is requeued, the time limit of
-// its retry policy starts again.
-func (tr *Tracker) giveUp(e *storagev1.Execution, at *storagev1.Attempt, message string) {
-	e.Error, e.BudgetStartedMs = message, 0
-	if tr.Status.OutlivedJob(e) { // it could never be requeued, and its payload is gone
-		at.State = storagev1.ExecutionState_EXECUTION_STATE_CANCELLED
-		tr.Executions.PutEnded(e, at.State)
-		return
-	}
-	at.State = storagev1.ExecutionState_EXECUTION_STATE_DEAD
-	tr.Executions.PutDead(e)
 }
 
 // waitUntil schedules e's next attempt for UntilMS, or makes it ready now if that has

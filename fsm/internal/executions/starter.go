@@ -11,6 +11,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
+	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
 	"github.com/carillon-scheduler/carillon/fsm/internal/tasks"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -51,13 +52,17 @@ func (s *Starter) Admit(e *storagev1.Execution, d *Matcher) {
 }
 
 // mayStart reports whether e may be leased. If not, it has stored e as cancelled (a
-// task matches it, its job is deleted or a later occurrence replaces it), held (paused)
-// or expired (past its start deadline). The caller has dropped e's old row.
+// task matches it, its job is deleted, or a later occurrence or job replaces it), held (paused),
+// expired (past its start deadline) or dead (too late to retry). The caller has dropped e's old row.
 func (s *Starter) mayStart(e *storagev1.Execution) bool {
 	switch stop := s.Status.StopOf(e); {
 	case s.Executions.CancelByTask(e):
 		return false
 	case stop == storagev1.JobState_JOB_STATE_DELETED:
+		s.Executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
+		return false
+	case s.Status.Successor(e) != "":
+		e.Error = s.Executions.NoteReplaced(e, s.Status.Successor(e))
 		s.Executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
 		return false
 	case stop == storagev1.JobState_JOB_STATE_PAUSED || s.Status.PausedByRule(e):
@@ -73,7 +78,24 @@ func (s *Starter) mayStart(e *storagev1.Execution) bool {
 		s.Executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_EXPIRED)
 		return false
 	}
+	if e.Template.GetRetry().GetStrictMaxElapsed() && s.Tx.Meta.Level >= bound.StrictElapsedLevel && spec.TooLateToRetry(e, s.Tx.Stamp) {
+		s.giveUp(e, new(storagev1.Attempt), spec.TooLateError(e, e.Error))
+		return false
+	}
 	return true
+}
+
+// giveUp makes e a dead letter, and notes its new state in at, the attempt that has just ended. If e is requeued, the time limit of its
+// retry policy starts again.
+func (s *Starter) giveUp(e *storagev1.Execution, at *storagev1.Attempt, message string) {
+	e.Error, e.BudgetStartedMs = message, 0
+	if s.Status.OutlivedJob(e) { // it could never be requeued, and its payload is gone
+		at.State = storagev1.ExecutionState_EXECUTION_STATE_CANCELLED
+		s.Executions.PutEnded(e, at.State)
+		return
+	}
+	at.State = storagev1.ExecutionState_EXECUTION_STATE_DEAD
+	s.Executions.PutDead(e)
 }
 
 // Claim leases the ready executions that the dispatcher picked. It skips picks that

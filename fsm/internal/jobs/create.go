@@ -102,6 +102,7 @@ func (cr *Creator) createJob(c *storagev1.CreateJob) result.Item {
 	spec.DefineJob(j, c, schedule)
 	if cr.Tx.HasJobFeatures() {
 		j.UniqueKey, j.DebounceKey = c.UniqueKey, c.DebounceKey
+		noteHandler(cr.Tx, j, c.Template)
 	}
 	if c.Paused {
 		j.State = storagev1.JobState_JOB_STATE_PAUSED

@@ -9,7 +9,6 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
-	"github.com/carillon-scheduler/carillon/fsm/internal/search"
 	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -82,36 +81,19 @@ func (cr *Creator) repeatKeyed(c *storagev1.CreateJob, rec *storagev1.Idempotenc
 
 // applyKey returns, replaces or succeeds the job that holds c's key.
 func (cr *Creator) applyKey(c *storagev1.CreateJob) result.Item {
-	find := cr.UniqueKeys.newest
-	if c.UniqueKey != "" {
-		find = cr.UniqueKeys.holder
+	if c.DebounceKey != "" {
+		return cr.debounce(c)
 	}
-	jobID, j, r := find(c)
+	jobID, j, r := cr.UniqueKeys.holder(c)
 	switch {
 	case r != nil:
 		return result.Item{Refusal: r}
 	case j == nil:
 		return cr.createNextOfKey(c)
-	case c.UniqueKey != "":
-		return keyedReceipt(jobID, j, storagev1.CreateOutcome_CREATE_OUTCOME_EXISTS)
 	}
-	run := search.LocateOneShot(cr.Tx, c.Tenant, jobID, j)
-	switch {
-	case run.Waiting:
-		// A replaced job keeps its incarnation, so a task that began earlier would remove
-		// the new definition if that matches its filter.
-		replaced := &storagev1.Job{Incarnation: j.Incarnation, Queue: j.Queue, Labels: c.Labels}
-		if !cr.Tasks.IsTargeted(c.Tenant, jobID, replaced) {
-			return cr.replaceWaiting(c, jobID)
-		}
-		if run.Key, run.Execution = search.Waiting(cr.Tx, c.Tenant, jobID, j); run.Execution == nil {
-			run.Key, run.Execution = keys.Job(c.Tenant, jobID), search.PausedOneShot(keys.JobRef{Tenant: c.Tenant, JobID: jobID}, j)
-		}
-		return cr.replaceByNewJob(c, j, &run)
-	case run.IsDueUnstarted():
-		return cr.replaceByNewJob(c, j, &run)
-	}
-	return cr.createNextOfKey(c)
+	item := keyedReceipt(jobID, j, storagev1.CreateOutcome_CREATE_OUTCOME_EXISTS)
+	item.HasOtherHandler = j.HandlerHash != 0 && j.HandlerHash != handlerHash(c.Template)
+	return item
 }
 
 // createNextOfKey creates a job that becomes the newest of its key.
@@ -127,40 +109,6 @@ func (cr *Creator) createNextOfKey(c *storagev1.CreateJob) result.Item {
 	if item.Refusal == nil {
 		item.JobID, item.Version, item.Create = jobID, 1, storagev1.CreateOutcome_CREATE_OUTCOME_CREATED
 	}
-	return item
-}
-
-// replaceWaiting updates a job that has not fired. Like any update, that needs no
-// quota and leaves a paused job paused. A draining queue refuses it, because a job that
-// keeps being postponed would never leave the queue.
-func (cr *Creator) replaceWaiting(c *storagev1.CreateJob, jobID string) result.Item {
-	if r := cr.Settings.DrainRefusal(c.Template.Queue); r != nil {
-		return result.Item{Refusal: r}
-	}
-	res := cr.Updater.Update(spec.UpdateFrom(c, jobID, spec.ReplacedFields(cr.Tx.Meta.Level)))
-	if res.Refusal != nil {
-		return result.Item{Refusal: res.Refusal}
-	}
-	return keyedReceipt(jobID, res.Job, storagev1.CreateOutcome_CREATE_OUTCOME_REPLACED)
-}
-
-// replaceByNewJob replaces a job that has not started but cannot be updated. Usually it
-// has fired, and the scheduled time is part of its execution's identity. The execution is
-// cancelled and a new job takes over, together with the old one's pause.
-func (cr *Creator) replaceByNewJob(c *storagev1.CreateJob, old *storagev1.Job, run *search.OneShotRun) result.Item {
-	item := cr.createNextOfKey(c)
-	if item.Refusal != nil {
-		return item
-	}
-	cr.Executions.CancelUnfinished(run.Key, run.Execution, "replaced by job "+item.JobID+", which has the same debounce key")
-	if old.State == storagev1.JobState_JOB_STATE_PAUSED {
-		// This is refused only if the pause has just reached its end time.
-		cr.Updater.Update(&storagev1.UpdateJob{
-			Tenant: c.Tenant, JobId: item.JobID, Fields: []string{"state", "pause_reason", "pause"},
-			State: old.State, PauseReason: old.PauseReason, Pause: old.Pause,
-		})
-	}
-	item.Create = storagev1.CreateOutcome_CREATE_OUTCOME_REPLACED
 	return item
 }
 

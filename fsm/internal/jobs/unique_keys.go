@@ -3,6 +3,8 @@ package jobs
 import (
 	"strings"
 
+	"github.com/cespare/xxhash/v2"
+
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/jobstore"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
@@ -103,4 +105,24 @@ func (u *UniqueKeys) Renew(key []byte, rec *storagev1.IdempotencyRecord) {
 	if tenant, prefix, queue := k.Name(), k.Name(), k.Name(); u.requeued(tenant, queue, rec) != nil {
 		u.Records.Put(keys.MethodKeyHolder, tenant, prefix, queue, rec)
 	}
+}
+
+// handlerHeader is the header by which the SDKs choose a job's handler.
+const handlerHeader = "handler"
+
+// noteHandler records the handler of a job with a unique key, so that a create for another handler can be warned of the clash.
+func noteHandler(tx *txn.Tx, j *storagev1.Job, t *storagev1.Template) {
+	if j.UniqueKey != "" && tx.Meta.Level >= bound.KeyOptionsLevel {
+		j.HandlerHash = handlerHash(t)
+	}
+}
+
+func handlerHash(t *storagev1.Template) uint64 {
+	name := ""
+	for _, header := range t.GetHeaders() {
+		if header.GetKey() == handlerHeader {
+			name = header.Value
+		}
+	}
+	return xxhash.Sum64String(name) | 1
 }

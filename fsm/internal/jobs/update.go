@@ -285,6 +285,7 @@ func (u *update) setTemplate(t *storagev1.Template) {
 	}
 	if series.IsOneShot(u.j) {
 		rows.SetStream(u.j, t)
+		noteHandler(u.Tx, u.j, t)
 	}
 	switch {
 	case u.waiting != nil:

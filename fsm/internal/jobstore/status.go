@@ -3,6 +3,8 @@
 package jobstore
 
 import (
+	"strings"
+
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
@@ -166,10 +168,19 @@ func (st *Status) Superseded(e *storagev1.Execution) bool {
 	return j != nil && j.Overlap == storagev1.Overlap_OVERLAP_CANCEL_RUNNING && len(j.QueuedMs) > 0
 }
 
+// Successor returns the job that supersedes the retries of e's debounced job, or "". A requeued dead letter is exempt. Only a job
+// whose id begins with a {tag} can have a key, so no other's row is read.
+func (st *Status) Successor(e *storagev1.Execution) string {
+	if e.FirstStartedMs == 0 || !e.OneShot || e.RequeuesTotal > 0 || !strings.HasPrefix(e.JobId, "{") {
+		return ""
+	}
+	return st.JobOf(e).GetSupersededBy()
+}
+
 // MustEnd reports whether e must end instead of being retried, because its job was
-// deleted or a later occurrence replaces it.
+// deleted, or a later occurrence or job replaces it.
 func (st *Status) MustEnd(e *storagev1.Execution) bool {
-	return st.StopOf(e) == storagev1.JobState_JOB_STATE_DELETED || st.Superseded(e)
+	return st.StopOf(e) == storagev1.JobState_JOB_STATE_DELETED || st.Superseded(e) || st.Successor(e) != ""
 }
 
 // openJob is the job that the current command is modifying. Changes caused by its

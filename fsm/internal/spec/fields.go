@@ -94,7 +94,7 @@ func sameRetry(a, b *storagev1.RetryPolicy) bool {
 	return a.GetMaxAttempts() == b.GetMaxAttempts() && a.GetFirstDelayMs() == b.GetFirstDelayMs() &&
 		a.GetFactorThousandths() == b.GetFactorThousandths() && a.GetMaxDelayMs() == b.GetMaxDelayMs() &&
 		a.GetJitterThousandths() == b.GetJitterThousandths() && a.GetMaxLost() == b.GetMaxLost() &&
-		a.GetMaxElapsedMs() == b.GetMaxElapsedMs()
+		a.GetMaxElapsedMs() == b.GetMaxElapsedMs() && a.GetStrictMaxElapsed() == b.GetStrictMaxElapsed()
 }
 
 // jobSettings is the part of a definition that Job, CreateJob and UpdateJob each have a copy of.

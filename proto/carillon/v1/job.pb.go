@@ -882,10 +882,13 @@ type RetryPolicy struct {
 	// than a heartbeat resets the count. Default: 3.
 	MaxLost uint32 `protobuf:"varint,6,opt,name=max_lost,json=maxLost,proto3" json:"max_lost,omitempty"`
 	// The time limit for all attempts together, counted from the start of the first: 1 s to 1 year. An execution whose next
-	// attempt would start later becomes a dead letter instead. Default: no limit.
-	MaxElapsed    *durationpb.Duration `protobuf:"bytes,7,opt,name=max_elapsed,json=maxElapsed,proto3" json:"max_elapsed,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// attempt would be due later becomes a dead letter instead. Default: no limit.
+	MaxElapsed *durationpb.Duration `protobuf:"bytes,7,opt,name=max_elapsed,json=maxElapsed,proto3" json:"max_elapsed,omitempty"`
+	// Start no attempt after max_elapsed, even if it was snoozed, or was due in time and then had to wait for a worker, a limit or a
+	// pause. The execution becomes a dead letter when it would otherwise start.
+	StrictMaxElapsed bool `protobuf:"varint,8,opt,name=strict_max_elapsed,json=strictMaxElapsed,proto3" json:"strict_max_elapsed,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *RetryPolicy) Reset() {
@@ -967,6 +970,13 @@ func (x *RetryPolicy) GetMaxElapsed() *durationpb.Duration {
 	return nil
 }
 
+func (x *RetryPolicy) GetStrictMaxElapsed() bool {
+	if x != nil {
+		return x.StrictMaxElapsed
+	}
+	return false
+}
+
 // JobSpec is the definition of a job, as given by a client.
 type JobSpec struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1042,9 +1052,15 @@ type JobSpec struct {
 	// Begin the job's id with a {tag} derived from fairness_key. All such jobs with the same key are then in one shard,
 	// which makes a queue's per-key limits exact. Only for creating a job without a unique or debounce key. The fairness key
 	// is then readable in the job's id.
-	TagId         bool `protobuf:"varint,66,opt,name=tag_id,json=tagId,proto3" json:"tag_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	TagId bool `protobuf:"varint,66,opt,name=tag_id,json=tagId,proto3" json:"tag_id,omitempty"`
+	// With debounce_key: the job is due at most this long after it was first created, however often it is replaced. Once it is due,
+	// it keeps its id and its place in the queue, and only its definition is replaced. 1 s to 1 year. Default: no limit.
+	DebounceMaxWait *durationpb.Duration `protobuf:"bytes,67,opt,name=debounce_max_wait,json=debounceMaxWait,proto3" json:"debounce_max_wait,omitempty"`
+	// With debounce_key: cancel the retries of the key's previous job, so that it cannot run after this one. An attempt that is
+	// running may finish.
+	SupersedeRetries bool `protobuf:"varint,68,opt,name=supersede_retries,json=supersedeRetries,proto3" json:"supersede_retries,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *JobSpec) Reset() {
@@ -1262,6 +1278,20 @@ func (x *JobSpec) GetStrictOverlap() bool {
 func (x *JobSpec) GetTagId() bool {
 	if x != nil {
 		return x.TagId
+	}
+	return false
+}
+
+func (x *JobSpec) GetDebounceMaxWait() *durationpb.Duration {
+	if x != nil {
+		return x.DebounceMaxWait
+	}
+	return nil
+}
+
+func (x *JobSpec) GetSupersedeRetries() bool {
+	if x != nil {
+		return x.SupersedeRetries
 	}
 	return false
 }
@@ -2351,7 +2381,7 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"Exclusions\x12\x14\n" +
 	"\x05dates\x18\x01 \x03(\tR\x05dates\x12\x1a\n" +
 	"\bweekdays\x18\x02 \x01(\tR\bweekdays\x12\x14\n" +
-	"\x05lines\x18\x03 \x03(\tR\x05lines\"\xfd\x02\n" +
+	"\x05lines\x18\x03 \x03(\tR\x05lines\"\xb3\x03\n" +
 	"\vRetryPolicy\x12!\n" +
 	"\fmax_attempts\x18\x01 \x01(\rR\vmaxAttempts\x12:\n" +
 	"\vfirst_delay\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\n" +
@@ -2361,9 +2391,9 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\x12jitter_thousandths\x18\x05 \x01(\rH\x00R\x11jitterThousandths\x88\x01\x01\x12\x19\n" +
 	"\bmax_lost\x18\x06 \x01(\rR\amaxLost\x12B\n" +
 	"\vmax_elapsed\x18\a \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x02R\n" +
-	"maxElapsedB\x15\n" +
-	"\x13_jitter_thousandths\"\xe6\n" +
-	"\n" +
+	"maxElapsed\x124\n" +
+	"\x12strict_max_elapsed\x18\b \x01(\bB\x06ڙ*\x02\b\x03R\x10strictMaxElapsedB\x15\n" +
+	"\x13_jitter_thousandths\"\xea\v\n" +
 	"\aJobSpec\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
@@ -2394,7 +2424,9 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"unique_key\x18? \x01(\tB\x06ڙ*\x02\b\x02R\tuniqueKey\x12)\n" +
 	"\fdebounce_key\x18@ \x01(\tB\x06ڙ*\x02\b\x02R\vdebounceKey\x12-\n" +
 	"\x0estrict_overlap\x18A \x01(\bB\x06ڙ*\x02\b\x02R\rstrictOverlap\x12\x1d\n" +
-	"\x06tag_id\x18B \x01(\bB\x06ڙ*\x02\b\x02R\x05tagId\x1a9\n" +
+	"\x06tag_id\x18B \x01(\bB\x06ڙ*\x02\b\x02R\x05tagId\x12M\n" +
+	"\x11debounce_max_wait\x18C \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x03R\x0fdebounceMaxWait\x123\n" +
+	"\x11supersede_retries\x18D \x01(\bB\x06ڙ*\x02\b\x03R\x10supersedeRetries\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
@@ -2663,54 +2695,55 @@ var file_carillon_v1_job_proto_depIdxs = []int32{
 	26, // 26: carillon.v1.JobSpec.retention:type_name -> google.protobuf.Duration
 	3,  // 27: carillon.v1.JobSpec.overlap:type_name -> carillon.v1.Overlap
 	26, // 28: carillon.v1.JobSpec.attempt_timeout:type_name -> google.protobuf.Duration
-	7,  // 29: carillon.v1.Job.schedule:type_name -> carillon.v1.Schedule
-	4,  // 30: carillon.v1.Job.catch_up:type_name -> carillon.v1.CatchUp
-	26, // 31: carillon.v1.Job.catch_up_window:type_name -> google.protobuf.Duration
-	21, // 32: carillon.v1.Job.labels:type_name -> carillon.v1.Job.LabelsEntry
-	22, // 33: carillon.v1.Job.headers:type_name -> carillon.v1.Job.HeadersEntry
-	11, // 34: carillon.v1.Job.retry:type_name -> carillon.v1.RetryPolicy
-	26, // 35: carillon.v1.Job.lease:type_name -> google.protobuf.Duration
-	26, // 36: carillon.v1.Job.start_deadline:type_name -> google.protobuf.Duration
-	26, // 37: carillon.v1.Job.retention:type_name -> google.protobuf.Duration
-	3,  // 38: carillon.v1.Job.overlap:type_name -> carillon.v1.Overlap
-	5,  // 39: carillon.v1.Job.state:type_name -> carillon.v1.JobState
-	25, // 40: carillon.v1.Job.create_time:type_name -> google.protobuf.Timestamp
-	25, // 41: carillon.v1.Job.update_time:type_name -> google.protobuf.Timestamp
-	25, // 42: carillon.v1.Job.next_time:type_name -> google.protobuf.Timestamp
-	15, // 43: carillon.v1.Job.next_times:type_name -> carillon.v1.FireTime
-	25, // 44: carillon.v1.Job.pause_until:type_name -> google.protobuf.Timestamp
-	4,  // 45: carillon.v1.Job.resume_rule:type_name -> carillon.v1.CatchUp
-	14, // 46: carillon.v1.Job.last_run:type_name -> carillon.v1.LastRun
-	27, // 47: carillon.v1.Job.warnings:type_name -> carillon.v1.Warning
-	26, // 48: carillon.v1.Job.attempt_timeout:type_name -> google.protobuf.Duration
-	25, // 49: carillon.v1.LastRun.time:type_name -> google.protobuf.Timestamp
-	28, // 50: carillon.v1.LastRun.state:type_name -> carillon.v1.ExecutionState
-	29, // 51: carillon.v1.LastRun.verdict:type_name -> carillon.v1.Verdict
-	25, // 52: carillon.v1.LastRun.start_time:type_name -> google.protobuf.Timestamp
-	25, // 53: carillon.v1.LastRun.finish_time:type_name -> google.protobuf.Timestamp
-	25, // 54: carillon.v1.FireTime.time:type_name -> google.protobuf.Timestamp
-	7,  // 55: carillon.v1.JobPatch.schedule:type_name -> carillon.v1.Schedule
-	4,  // 56: carillon.v1.JobPatch.catch_up:type_name -> carillon.v1.CatchUp
-	26, // 57: carillon.v1.JobPatch.catch_up_window:type_name -> google.protobuf.Duration
-	23, // 58: carillon.v1.JobPatch.labels:type_name -> carillon.v1.JobPatch.LabelsEntry
-	24, // 59: carillon.v1.JobPatch.headers:type_name -> carillon.v1.JobPatch.HeadersEntry
-	11, // 60: carillon.v1.JobPatch.retry:type_name -> carillon.v1.RetryPolicy
-	26, // 61: carillon.v1.JobPatch.lease:type_name -> google.protobuf.Duration
-	26, // 62: carillon.v1.JobPatch.start_deadline:type_name -> google.protobuf.Duration
-	26, // 63: carillon.v1.JobPatch.retention:type_name -> google.protobuf.Duration
-	3,  // 64: carillon.v1.JobPatch.overlap:type_name -> carillon.v1.Overlap
-	5,  // 65: carillon.v1.JobPatch.state:type_name -> carillon.v1.JobState
-	26, // 66: carillon.v1.JobPatch.attempt_timeout:type_name -> google.protobuf.Duration
-	25, // 67: carillon.v1.JobReceipt.create_time:type_name -> google.protobuf.Timestamp
-	25, // 68: carillon.v1.JobReceipt.next_time:type_name -> google.protobuf.Timestamp
-	15, // 69: carillon.v1.JobReceipt.next_times:type_name -> carillon.v1.FireTime
-	6,  // 70: carillon.v1.JobReceipt.outcome:type_name -> carillon.v1.CreateOutcome
-	26, // 71: carillon.v1.Rate.per:type_name -> google.protobuf.Duration
-	72, // [72:72] is the sub-list for method output_type
-	72, // [72:72] is the sub-list for method input_type
-	72, // [72:72] is the sub-list for extension type_name
-	72, // [72:72] is the sub-list for extension extendee
-	0,  // [0:72] is the sub-list for field type_name
+	26, // 29: carillon.v1.JobSpec.debounce_max_wait:type_name -> google.protobuf.Duration
+	7,  // 30: carillon.v1.Job.schedule:type_name -> carillon.v1.Schedule
+	4,  // 31: carillon.v1.Job.catch_up:type_name -> carillon.v1.CatchUp
+	26, // 32: carillon.v1.Job.catch_up_window:type_name -> google.protobuf.Duration
+	21, // 33: carillon.v1.Job.labels:type_name -> carillon.v1.Job.LabelsEntry
+	22, // 34: carillon.v1.Job.headers:type_name -> carillon.v1.Job.HeadersEntry
+	11, // 35: carillon.v1.Job.retry:type_name -> carillon.v1.RetryPolicy
+	26, // 36: carillon.v1.Job.lease:type_name -> google.protobuf.Duration
+	26, // 37: carillon.v1.Job.start_deadline:type_name -> google.protobuf.Duration
+	26, // 38: carillon.v1.Job.retention:type_name -> google.protobuf.Duration
+	3,  // 39: carillon.v1.Job.overlap:type_name -> carillon.v1.Overlap
+	5,  // 40: carillon.v1.Job.state:type_name -> carillon.v1.JobState
+	25, // 41: carillon.v1.Job.create_time:type_name -> google.protobuf.Timestamp
+	25, // 42: carillon.v1.Job.update_time:type_name -> google.protobuf.Timestamp
+	25, // 43: carillon.v1.Job.next_time:type_name -> google.protobuf.Timestamp
+	15, // 44: carillon.v1.Job.next_times:type_name -> carillon.v1.FireTime
+	25, // 45: carillon.v1.Job.pause_until:type_name -> google.protobuf.Timestamp
+	4,  // 46: carillon.v1.Job.resume_rule:type_name -> carillon.v1.CatchUp
+	14, // 47: carillon.v1.Job.last_run:type_name -> carillon.v1.LastRun
+	27, // 48: carillon.v1.Job.warnings:type_name -> carillon.v1.Warning
+	26, // 49: carillon.v1.Job.attempt_timeout:type_name -> google.protobuf.Duration
+	25, // 50: carillon.v1.LastRun.time:type_name -> google.protobuf.Timestamp
+	28, // 51: carillon.v1.LastRun.state:type_name -> carillon.v1.ExecutionState
+	29, // 52: carillon.v1.LastRun.verdict:type_name -> carillon.v1.Verdict
+	25, // 53: carillon.v1.LastRun.start_time:type_name -> google.protobuf.Timestamp
+	25, // 54: carillon.v1.LastRun.finish_time:type_name -> google.protobuf.Timestamp
+	25, // 55: carillon.v1.FireTime.time:type_name -> google.protobuf.Timestamp
+	7,  // 56: carillon.v1.JobPatch.schedule:type_name -> carillon.v1.Schedule
+	4,  // 57: carillon.v1.JobPatch.catch_up:type_name -> carillon.v1.CatchUp
+	26, // 58: carillon.v1.JobPatch.catch_up_window:type_name -> google.protobuf.Duration
+	23, // 59: carillon.v1.JobPatch.labels:type_name -> carillon.v1.JobPatch.LabelsEntry
+	24, // 60: carillon.v1.JobPatch.headers:type_name -> carillon.v1.JobPatch.HeadersEntry
+	11, // 61: carillon.v1.JobPatch.retry:type_name -> carillon.v1.RetryPolicy
+	26, // 62: carillon.v1.JobPatch.lease:type_name -> google.protobuf.Duration
+	26, // 63: carillon.v1.JobPatch.start_deadline:type_name -> google.protobuf.Duration
+	26, // 64: carillon.v1.JobPatch.retention:type_name -> google.protobuf.Duration
+	3,  // 65: carillon.v1.JobPatch.overlap:type_name -> carillon.v1.Overlap
+	5,  // 66: carillon.v1.JobPatch.state:type_name -> carillon.v1.JobState
+	26, // 67: carillon.v1.JobPatch.attempt_timeout:type_name -> google.protobuf.Duration
+	25, // 68: carillon.v1.JobReceipt.create_time:type_name -> google.protobuf.Timestamp
+	25, // 69: carillon.v1.JobReceipt.next_time:type_name -> google.protobuf.Timestamp
+	15, // 70: carillon.v1.JobReceipt.next_times:type_name -> carillon.v1.FireTime
+	6,  // 71: carillon.v1.JobReceipt.outcome:type_name -> carillon.v1.CreateOutcome
+	26, // 72: carillon.v1.Rate.per:type_name -> google.protobuf.Duration
+	73, // [73:73] is the sub-list for method output_type
+	73, // [73:73] is the sub-list for method input_type
+	73, // [73:73] is the sub-list for extension type_name
+	73, // [73:73] is the sub-list for extension extendee
+	0,  // [0:73] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_job_proto_init() }

@@ -98,7 +98,7 @@ func Retry(r *storagev1.RetryPolicy) *carillonv1.RetryPolicy {
 	return &carillonv1.RetryPolicy{
 		MaxAttempts: r.MaxAttempts, FirstDelay: Duration(r.FirstDelayMs), FactorThousandths: r.FactorThousandths,
 		MaxDelay: Duration(r.MaxDelayMs), JitterThousandths: &jitter, MaxLost: r.MaxLost,
-		MaxElapsed: OptionalDuration(r.MaxElapsedMs),
+		MaxElapsed: OptionalDuration(r.MaxElapsedMs), StrictMaxElapsed: r.StrictMaxElapsed,
 	}
 }
 
@@ -112,6 +112,7 @@ func Execution(e *storagev1.Execution, id string, withResult bool) *carillonv1.E
 		Error: e.Error, Priority: e.Template.GetPriority(), CancelRequested: e.CancelRequested, JobVersion: e.JobVersion,
 		Incarnation: e.Incarnation, MaxAttempts: e.Template.GetRetry().GetMaxAttempts(), Progress: e.Progress,
 		Discriminator: e.Discriminator, DeadReason: carillonv1.DeadReason(fsm.DeadReason(e)), HasLogs: e.HasLogs,
+		ReplacedBy: e.ReplacedBy,
 	}
 	due := e.NominalMs + e.OffsetMs
 	for _, a := range e.Attempts {

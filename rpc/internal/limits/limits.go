@@ -124,6 +124,8 @@ const (
 	MaxAttemptTimeout = 30 * 24 * time.Hour
 	MinRetryElapsed   = time.Second
 	MaxRetryElapsed   = Year
+	MinDebounceWait   = time.Second
+	MaxDebounceWait   = Year
 	MinRetention      = time.Hour
 	MinJobRetention   = time.Minute
 	MinShedAfter      = time.Second

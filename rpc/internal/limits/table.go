@@ -22,6 +22,7 @@ var Table = []Limit{
 	{"idempotency_key", "`idempotency_key`, `request_id`, `claim_id`", "at most 128 printable ASCII characters", "", refused},
 	{"execution_id", "`execution_id`, `id` of an execution", "at most 512 characters, exactly as returned by the server", "", refused},
 	{"job_key", "`unique_key`, `debounce_key`", "at most 128 bytes of UTF-8 without NUL", "", refused},
+	{"debounce_max_wait", "`debounce_max_wait`", "1 s to 1 year", "no limit", refused},
 	{"fairness_key", "`fairness_key`", "at most 128 bytes of UTF-8 without NUL", "", refused},
 	{"payload", "`payload`", "at most 256 KiB; an operator can raise the limit to 1 MiB", "", refused},
 	{"content_type", "`content_type`", "at most 256 printable ASCII characters", "", refused},

@@ -1527,8 +1527,11 @@ type CreateJob struct {
 	StrictOverlap bool   `protobuf:"varint,63,opt,name=strict_overlap,json=strictOverlap,proto3" json:"strict_overlap,omitempty"`
 	// Level 2. Identifies a request with a unique or debounce key. It is not part of the request's hash.
 	IdempotencyKey string `protobuf:"bytes,64,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Level 3. Options of a create with a debounce key, as in JobSpec.
+	DebounceMaxWaitMs int64 `protobuf:"varint,65,opt,name=debounce_max_wait_ms,json=debounceMaxWaitMs,proto3" json:"debounce_max_wait_ms,omitempty"`
+	SupersedeRetries  bool  `protobuf:"varint,66,opt,name=supersede_retries,json=supersedeRetries,proto3" json:"supersede_retries,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *CreateJob) Reset() {
@@ -1699,6 +1702,20 @@ func (x *CreateJob) GetIdempotencyKey() string {
 		return x.IdempotencyKey
 	}
 	return ""
+}
+
+func (x *CreateJob) GetDebounceMaxWaitMs() int64 {
+	if x != nil {
+		return x.DebounceMaxWaitMs
+	}
+	return 0
+}
+
+func (x *CreateJob) GetSupersedeRetries() bool {
+	if x != nil {
+		return x.SupersedeRetries
+	}
+	return false
 }
 
 // UpdateJob changes the named fields; pausing and resuming are updates of state.
@@ -3555,7 +3572,7 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\x05level\x18\x01 \x01(\rR\x05level\"B\n" +
 	"\n" +
 	"CreateJobs\x124\n" +
-	"\x05items\x18\x01 \x03(\v2\x1e.carillon.storage.v1.CreateJobR\x05items\"\xbe\x06\n" +
+	"\x05items\x18\x01 \x03(\v2\x1e.carillon.storage.v1.CreateJobR\x05items\"\x9c\a\n" +
 	"\tCreateJob\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12\x12\n" +
@@ -3579,7 +3596,9 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"unique_key\x18= \x01(\tR\tuniqueKey\x12!\n" +
 	"\fdebounce_key\x18> \x01(\tR\vdebounceKey\x12%\n" +
 	"\x0estrict_overlap\x18? \x01(\bR\rstrictOverlap\x12'\n" +
-	"\x0fidempotency_key\x18@ \x01(\tR\x0eidempotencyKey\"\xf7\x06\n" +
+	"\x0fidempotency_key\x18@ \x01(\tR\x0eidempotencyKey\x12/\n" +
+	"\x14debounce_max_wait_ms\x18A \x01(\x03R\x11debounceMaxWaitMs\x12+\n" +
+	"\x11supersede_retries\x18B \x01(\bR\x10supersedeRetries\"\xf7\x06\n" +
 	"\tUpdateJob\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12'\n" +

@@ -51,6 +51,9 @@ func (s *Service) CreateJob(ctx context.Context, req *carillonv1.CreateJobReques
 	if items[0].Duplicate {
 		s.warnIfFinished(ctx, validate.JobRef{Tenant: r.Tenant, ID: r.Id})
 	}
+	if w, ok := keyWarning(&items[0]); ok {
+		call.From(ctx).Warnings = append(call.From(ctx).Warnings, w)
+	}
 	s.warnOfOverlap(ctx, create)
 	return &carillonv1.CreateJobResponse{
 		Id: r.Id, Tenant: r.Tenant, Incarnation: r.Incarnation, Version: r.Version, CreateTime: r.CreateTime, NextTime: r.NextTime,
@@ -111,17 +114,17 @@ func (s *Service) BatchCreateJobs(ctx context.Context, req *carillonv1.BatchCrea
 			results[i].Result = &carillonv1.BatchCreateJobsResult_Error{Error: apierror.Item(err)}
 		}
 	}
-	duplicates := s.finishBatch(ctx, req, creates, firsts, now, res.Results)
+	duplicates := s.finishBatch(ctx, req, creates, firsts, now, res.Results, &warnings)
 	s.eachFinished(ctx, duplicates, warnings.add)
 	warnings.deliver(call.From(ctx), res.Results, req.WithDetails)
 	return res, nil
 }
 
-// finishBatch proposes the non-nil creates of a batch and fills in their results. It returns the jobs of up to MaxFinishedChecks
-// items that repeated an earlier request, by the item's index.
+// finishBatch proposes the non-nil creates of a batch and fills in their results and warnings. It returns the jobs of up to
+// MaxFinishedChecks items that repeated an earlier request, by the item's index.
 func (s *Service) finishBatch(
 	ctx context.Context, req *carillonv1.BatchCreateJobsRequest, creates []*storagev1.CreateJob, firsts []int64, nowMS int64,
-	results []*carillonv1.BatchCreateJobsResult,
+	results []*carillonv1.BatchCreateJobsResult, warnings *itemWarnings,
 ) map[int]validate.JobRef {
 	caller, duplicates := guard.CallerOf(ctx), map[int]validate.JobRef{}
 	var lastErr error
@@ -146,6 +149,9 @@ func (s *Service) finishBatch(
 		}
 		receipt := ReceiptOf(creates[i], &item)
 		results[i].Result, results[i].Existed = &carillonv1.BatchCreateJobsResult_Receipt{Receipt: receipt}, req.WithDetails && !addedJob(&item)
+		if w, ok := keyWarning(&item); ok {
+			warnings.add(i, w)
+		}
 		if item.Duplicate && len(duplicates) < MaxFinishedChecks {
 			duplicates[i] = validate.JobRef{Tenant: receipt.Tenant, ID: receipt.Id}
 		}

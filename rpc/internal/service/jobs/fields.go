@@ -179,7 +179,13 @@ func parseHeaders(v *validate.Violations, headers map[string]string) []*storagev
 
 // requireLevelForJob fails unless the cluster has the features that a job's definition uses, if any.
 func (s *Service) requireLevelForJob(ctx context.Context, c *storagev1.CreateJob) error {
-	switch {
+	switch { // the highest level first
+	case c.Template.GetRetry().GetStrictMaxElapsed():
+		return s.Level.RequireLevel(ctx, fsm.StrictElapsedLevel, "retry.strict_max_elapsed")
+	case c.DebounceMaxWaitMs != 0:
+		return s.Level.RequireLevel(ctx, fsm.KeyOptionsLevel, "debounce_max_wait")
+	case c.SupersedeRetries:
+		return s.Level.RequireLevel(ctx, fsm.KeyOptionsLevel, "supersede_retries")
 	case c.Template.GetAttemptTimeoutMs() != 0:
 		return s.Level.Require(ctx, "attempt_timeout")
 	case c.Template.GetRetry().GetMaxElapsedMs() != 0:
@@ -198,7 +204,9 @@ func (s *Service) requireLevelForJob(ctx context.Context, c *storagev1.CreateJob
 func (s *Service) requireLevelForUpdate(ctx context.Context, u *storagev1.UpdateJob) error {
 	for _, field := range [...]string{"attempt_timeout", "strict_overlap"} {
 		if slices.Contains(u.Fields, field) {
-			return s.Level.Require(ctx, field)
+			if err := s.Level.Require(ctx, field); err != nil {
+				return err
+			}
 		}
 	}
 	return s.requireLevelForJob(ctx, &storagev1.CreateJob{Template: u.Template})

@@ -48,8 +48,9 @@ type triggered struct {
 	stoppedBy []string
 	// isPending means that the job is a one-shot job that has yet to fire.
 	isPending bool
-	// overlaps means that the job has a blocking overlap policy and another live execution.
-	overlaps bool
+	// escapesPolicy means that the job has a blocking overlap policy that does not cover triggers, and hasOther that it also has
+	// another live execution.
+	escapesPolicy, hasOther bool
 }
 
 // warnOfTrigger warns if a triggered execution does not run yet, or runs in addition to another.
@@ -62,8 +63,8 @@ func (s *Service) warnOfTrigger(ctx context.Context, ref validate.JobRef, execut
 		t.job, t.stoppedBy = jobOf(&view), fsm.NewStops(r, ref.Tenant).Of(view.Job)
 		// A one-shot job that was paused before it fired has no execution.
 		t.isPending = !timetable.IsRecurring(t.job.Schedule) && (view.NextMS != 0 || view.Execution == nil && view.Job.Template != nil)
-		t.overlaps = view.Job.Overlap > storagev1.Overlap_OVERLAP_ALLOW && !view.Job.StrictOverlap &&
-			fsm.HasOtherLiveExecution(r, ref.Tenant, ref.ID, executionID)
+		t.escapesPolicy = view.Job.Overlap > storagev1.Overlap_OVERLAP_ALLOW && !view.Job.StrictOverlap
+		t.hasOther = t.escapesPolicy && fsm.HasOtherLiveExecution(r, ref.Tenant, ref.ID, executionID)
 		return t
 	})
 	if t.job == nil || !guard.CallerOf(ctx).MayRead(ref.Tenant, cmp.Or(t.job.Queue, access.All)) {
@@ -84,9 +85,14 @@ func (s *Service) warnOfTrigger(ctx context.Context, ref validate.JobRef, execut
 			"to run it early instead, cancel execution %s and update the job's schedule (jobs update --in 0s)",
 			ref.ID, t.job.Schedule.GetAt().AsTime().Format(time.RFC3339), executionID)
 	}
-	if t.overlaps {
+	const remedy = "set strict_overlap (--strict-overlap) to apply the overlap policy to triggers"
+	switch {
+	case t.hasOther:
 		call.WarnOfState(ctx, "overlap_not_covered", "job %q has another unfinished execution, and the triggered one may run at the same time; "+
-			"set strict_overlap (--strict-overlap) to apply the overlap policy to triggers", ref.ID)
+			remedy, ref.ID)
+	case t.escapesPolicy && t.job.NextTime != nil:
+		call.WarnOfState(ctx, "overlap_not_covered", "job %q runs again at %s, even if the triggered execution has not finished by then; "+
+			remedy, ref.ID, t.job.NextTime.AsTime().Format(time.RFC3339))
 	}
 }
 

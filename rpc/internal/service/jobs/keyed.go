@@ -7,6 +7,7 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/idhash"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/ident"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
@@ -25,6 +26,9 @@ func keyPrefix(c *storagev1.CreateJob) string {
 // parseCreateOptions checks the fields that only a create may have, and copies the keys to c.
 func parseCreateOptions(v *validate.Violations, c *storagev1.CreateJob, spec *carillonv1.JobSpec) {
 	c.UniqueKey, c.DebounceKey = spec.UniqueKey, spec.DebounceKey
+	c.DebounceMaxWaitMs = v.Duration("job.debounce_max_wait", spec.DebounceMaxWait, 0, limits.MinDebounceWait, limits.MaxDebounceWait)
+	c.SupersedeRetries = spec.SupersedeRetries
+	checkDebounceOptions(v, spec)
 	switch {
 	case c.UniqueKey != "" && c.DebounceKey != "":
 		v.Add("job.debounce_key", "cannot be combined with unique_key; set only one of them")
@@ -37,6 +41,17 @@ func parseCreateOptions(v *validate.Violations, c *storagev1.CreateJob, spec *ca
 		v.Add("job.tag_id", "needs a fairness_key from which to derive the tag")
 	case len(spec.Id) <= limits.MaxIDBytes && len(ident.WithTag(spec.Id, spec.FairnessKey)) > limits.MaxIDBytes:
 		v.Add("job.id", "has %d characters with its tag; at most %d are allowed", len(ident.WithTag(spec.Id, spec.FairnessKey)), limits.MaxIDBytes)
+	}
+}
+
+// checkDebounceOptions rejects the options of a debounce key in a request that has none.
+func checkDebounceOptions(v *validate.Violations, spec *carillonv1.JobSpec) {
+	const needsKey = "is only for creating a job with a debounce_key (--debounce-key)"
+	if spec.GetDebounceKey() == "" && spec.GetDebounceMaxWait() != nil {
+		v.Add("job.debounce_max_wait", needsKey)
+	}
+	if spec.GetDebounceKey() == "" && spec.GetSupersedeRetries() {
+		v.Add("job.supersede_retries", needsKey)
 	}
 }
 
@@ -64,6 +79,7 @@ func refuseCreateOptions(v *validate.Violations, spec *carillonv1.JobSpec) {
 	if spec.GetDebounceKey() != "" {
 		v.Add("job.debounce_key", onlyCreate+"remove it, or create the job without an id")
 	}
+	checkDebounceOptions(v, spec)
 	if spec.GetTagId() {
 		v.Add("job.tag_id", onlyCreate+"begin the id with a {tag} instead")
 	}
@@ -88,6 +104,19 @@ func addedJob(item *fsm.Item) bool {
 		return item.Version == 1
 	}
 	return true
+}
+
+// keyWarning returns the warning about another job of the key, if an accepted create needs one.
+func keyWarning(item *fsm.Item) (w call.Warning, ok bool) {
+	switch {
+	case item.HasOtherHandler:
+		return call.NewWarning(true, "unique_key_clash", `nothing was created, because job %q has the same unique key, although its header "handler" `+
+			"is different; a key applies to the whole queue, so begin it with the handler's name", []any{item.JobID}), true
+	case item.RetryingJobID != "":
+		return call.NewWarning(true, "debounce_retry_pending", "job %q has the same debounce key and is waiting for a retry, which may run after "+
+			"the new job; set supersede_retries (--supersede-retries) to cancel such retries", []any{item.RetryingJobID}), true
+	}
+	return w, false
 }
 
 // createChunks groups the non-nil creates into chunks. Items that share a unique or debounce key are applied in the order of the

@@ -22,6 +22,7 @@ func parseRetry(v *validate.Violations, r *carillonv1.RetryPolicy) *storagev1.Re
 		MaxDelayMs:        v.Duration("job.retry.max_delay", r.GetMaxDelay(), limits.DefaultMaxDelay, 0, limits.MaxRetryDelay),
 		JitterThousandths: limits.DefaultJitter,
 		MaxElapsedMs:      v.Duration("job.retry.max_elapsed", r.GetMaxElapsed(), 0, limits.MinRetryElapsed, limits.MaxRetryElapsed),
+		StrictMaxElapsed:  r.GetStrictMaxElapsed(),
 		MaxLost:           cmp.Or(r.GetMaxLost(), limits.DefaultMaxLost),
 	}
 	if r != nil && r.JitterThousandths != nil {
@@ -38,6 +39,9 @@ func parseRetry(v *validate.Violations, r *carillonv1.RetryPolicy) *storagev1.Re
 	}
 	if out.JitterThousandths > limits.MaxJitter {
 		v.Add("job.retry.jitter_thousandths", "is %d; it must be 0 to %d", out.JitterThousandths, limits.MaxJitter)
+	}
+	if out.StrictMaxElapsed && r.MaxElapsed == nil {
+		v.Warn("strict_max_elapsed_unused", "retry.strict_max_elapsed has no effect without retry.max_elapsed (--retry-max-elapsed)")
 	}
 	if r.GetMaxDelay() != nil && out.MaxDelayMs > 0 && out.MaxDelayMs < out.FirstDelayMs {
 		limit := time.Duration(out.MaxDelayMs) * time.Millisecond

@@ -1,0 +1,120 @@
+package jobs
+
+import (
+	"slices"
+
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/result"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/search"
+	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// debounce replaces the newest job of c's debounce key if that has not started, and otherwise creates its successor.
+func (cr *Creator) debounce(c *storagev1.CreateJob) result.Item {
+	jobID, j, r := cr.UniqueKeys.newest(c)
+	switch {
+	case r != nil:
+		return result.Item{Refusal: r}
+	case j == nil:
+		return cr.createNextOfKey(cr.withinMaxWait(c, cr.Tx.Stamp))
+	}
+	run := search.LocateOneShot(cr.Tx, c.Tenant, jobID, j)
+	if !run.Waiting && !run.IsDueUnstarted() {
+		item := cr.createNextOfKey(cr.withinMaxWait(c, cr.Tx.Stamp))
+		if item.Refusal == nil && !run.Finished {
+			cr.succeedStarted(c, jobID, &run, &item)
+		}
+		return item
+	}
+	// A job that is replaced in place keeps its incarnation, so a task that began earlier
+	// would remove the new definition if that matches its filter.
+	isTargeted := cr.Tasks.IsTargeted(c.Tenant, jobID, &storagev1.Job{Incarnation: j.Incarnation, Queue: j.Queue, Labels: c.Labels})
+	fields := spec.ReplacedFields(cr.Tx.Meta.Level)
+	switch {
+	case !isTargeted && cr.maxWaitMS(c) > 0 && (!run.Waiting || j.Schedule.GetAtMs() <= cr.Tx.Stamp):
+		// Postponing a due job could keep it from ever reaching the head of a busy queue.
+		return cr.replaceInPlace(c, jobID, slices.DeleteFunc(fields, func(name string) bool { return name == "schedule" }))
+	case !isTargeted && run.Waiting:
+		return cr.replaceInPlace(cr.withinMaxWait(c, j.CreatedMs), jobID, fields)
+	case run.Waiting:
+		if run.Key, run.Execution = search.Waiting(cr.Tx, c.Tenant, jobID, j); run.Execution == nil {
+			run.Key, run.Execution = keys.Job(c.Tenant, jobID), search.PausedOneShot(keys.JobRef{Tenant: c.Tenant, JobID: jobID}, j)
+		}
+	}
+	return cr.replaceByNewJob(cr.withinMaxWait(c, cr.Tx.Stamp), j, &run)
+}
+
+func (cr *Creator) maxWaitMS(c *storagev1.CreateJob) int64 {
+	if cr.Tx.Meta.Level < bound.KeyOptionsLevel {
+		return 0
+	}
+	return min(c.DebounceMaxWaitMs, bound.MaxDurationMS)
+}
+
+// withinMaxWait returns c, or a copy that is due when its maximum wait since sinceMS ends, if that is earlier. The caller has
+// validated the schedule.
+func (cr *Creator) withinMaxWait(c *storagev1.CreateJob, sinceMS int64) *storagev1.CreateJob {
+	maxWait := cr.maxWaitMS(c)
+	if maxWait <= 0 {
+		return c
+	}
+	if schedule, _ := spec.ResolveSchedule(c.Schedule, nil, cr.Tx.Stamp); schedule.AtMs > sinceMS+maxWait {
+		c = c.CloneVT()
+		c.Schedule = &storagev1.Schedule{AtMs: max(sinceMS+maxWait, cr.Tx.Stamp)}
+	}
+	return c
+}
+
+// replaceInPlace updates a job that has not started. Like any update, that needs no
+// quota and leaves a paused job paused. A draining queue refuses it, because a job that
+// keeps being postponed would never leave the queue.
+func (cr *Creator) replaceInPlace(c *storagev1.CreateJob, jobID string, fields []string) result.Item {
+	if r := cr.Settings.DrainRefusal(c.Template.Queue); r != nil {
+		return result.Item{Refusal: r}
+	}
+	res := cr.Updater.Update(spec.UpdateFrom(c, jobID, fields))
+	if res.Refusal != nil {
+		return result.Item{Refusal: res.Refusal}
+	}
+	return keyedReceipt(jobID, res.Job, storagev1.CreateOutcome_CREATE_OUTCOME_REPLACED)
+}
+
+// replaceByNewJob replaces a job that has not started but cannot be updated. Usually it
+// has fired, and the scheduled time is part of its execution's identity. The execution is
+// cancelled and a new job takes over, together with the old one's pause.
+func (cr *Creator) replaceByNewJob(c *storagev1.CreateJob, old *storagev1.Job, run *search.OneShotRun) result.Item {
+	item := cr.createNextOfKey(c)
+	if item.Refusal != nil {
+		return item
+	}
+	cr.Executions.CancelUnfinished(run.Key, run.Execution, cr.Executions.NoteReplaced(run.Execution, item.JobID))
+	if old.State == storagev1.JobState_JOB_STATE_PAUSED {
+		// This is refused only if the pause has just reached its end time.
+		cr.Updater.Update(&storagev1.UpdateJob{
+			Tenant: c.Tenant, JobId: item.JobID, Fields: []string{"state", "pause_reason", "pause"},
+			State: old.State, PauseReason: old.PauseReason, Pause: old.Pause,
+		})
+	}
+	item.Create = storagev1.CreateOutcome_CREATE_OUTCOME_REPLACED
+	return item
+}
+
+// succeedStarted deals with the retries of the unfinished job oldID, after the job in item has been created as its successor. A lease
+// cannot be found cheaply, so a running job is marked in its own row, which jobstore.Status reads before a retry.
+func (cr *Creator) succeedStarted(c *storagev1.CreateJob, oldID string, run *search.OneShotRun, item *result.Item) {
+	isRunning := run.Execution == nil
+	switch supersedes := c.SupersedeRetries && cr.Tx.Meta.Level >= bound.KeyOptionsLevel; {
+	case supersedes && isRunning:
+		key := keys.Job(c.Tenant, oldID)
+		old := rows.JobAt(cr.Tx, key)
+		old.SupersededBy = item.JobID
+		cr.Tx.PutJob(key, old)
+	case supersedes:
+		cr.Executions.Cancel(run.Key, run.Execution, cr.Executions.NoteReplaced(run.Execution, item.JobID))
+	case !isRunning:
+		item.RetryingJobID = oldID
+	}
+}

@@ -179,6 +179,12 @@ func ReadCurrentRuns(r Reader, view *JobView, nowMS int64) CurrentRuns {
 	return query.ReadCurrentRuns(r, view, nowMS)
 }
 
+// LastOutcomes returns the nominal times of a recurring job's latest scheduled success and
+// dead letter, even if their rows have been removed. Each is 0 if there is none.
+func LastOutcomes(r Reader, view *JobView) (successMS, failureMS int64) {
+	return query.LastOutcomes(r, view)
+}
+
 // LastRuns calls fn with the result of LastRun for each job of a page from ListJobs.
 // It stops between two jobs once it has made budget reads, and returns the number of
 // jobs that it has covered, which is at least one. In addition, it scans the leases at

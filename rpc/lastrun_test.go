@@ -1,12 +1,16 @@
 package rpc
 
 import (
+	"cmp"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -90,6 +94,75 @@ func TestLastRunThatIsRemoved(t *testing.T) {
 	}
 	if run := s.job("j").LastRun; !run.GetRemoved() || run.Time != nil {
 		t.Errorf("after its retention: %v", run)
+	}
+}
+
+func TestARecurringJobKeepsItsLastOutcomesBeyondTheirRetention(t *testing.T) {
+	const week = 7 * 24 * time.Hour
+	s := newKeyScene(t, 1)
+	s.create(&carillonv1.JobSpec{Id: "j", Schedule: every(&carillonv1.Every{Interval: durationpb.New(week), MaxRuns: 4})})
+	pass := func(d time.Duration) {
+		s.b.pass(d.Milliseconds())
+		for range 10 {
+			s.b.shard(1).apply(s.b.now, &storagev1.Command{Housekeep: &storagev1.Housekeep{Limit: 100}})
+		}
+	}
+	var success, failure *timestamppb.Timestamp
+	check := func(when string, last *timestamppb.Timestamp, state carillonv1.ExecutionState) {
+		t.Helper()
+		job := s.job("j")
+		run := job.LastRun
+		if !proto.Equal(cmp.Or(run.Time, run.RemovedTime), last) || cmp.Or(run.State, run.RemovedState) != state ||
+			!proto.Equal(job.LastSuccessTime, success) || !proto.Equal(job.LastFailureTime, failure) {
+			t.Errorf("%s: the last run is %v, the last success %v and the last failure %v", when, run, job.LastSuccessTime, job.LastFailureTime)
+		}
+	}
+	const (
+		succeeded = carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED
+		dead      = carillonv1.ExecutionState_EXECUTION_STATE_DEAD
+		cancelled = carillonv1.ExecutionState_EXECUTION_STATE_CANCELLED
+	)
+	var last *timestamppb.Timestamp
+	pass(week)
+	for i, state := range []carillonv1.ExecutionState{succeeded, dead, succeeded, cancelled} {
+		lease := s.claimAll()[0]
+		switch last = s.execution(lease.ExecutionId).NominalTime; state {
+		case succeeded:
+			success = last
+			must(s.finish(lease, &carillonv1.Succeeded{}))
+		case dead:
+			failure = last
+			must(s.finish(lease, &carillonv1.Failed{NonRetryable: true}))
+		default:
+			must(s.finish(lease, &carillonv1.Released{}))
+			must(s.CancelExecution(t.Context(), &carillonv1.CancelExecutionRequest{Id: lease.ExecutionId}))
+		}
+		check(fmt.Sprint("after run ", i), last, state)
+		pass(5 * 24 * time.Hour)
+		check(fmt.Sprint("five days after run ", i), last, state)
+		pass(2 * 24 * time.Hour)
+	}
+	pass(10 * week)
+	check("after the dead letter has expired", last, cancelled)
+}
+
+func TestTheLastSuccessIsFoundBehindCancelledRuns(t *testing.T) {
+	s := newScene(t, 1)
+	s.create(&carillonv1.JobSpec{Id: "j", Schedule: every(&carillonv1.Every{Interval: durationpb.New(time.Second)})})
+	var want *timestamppb.Timestamp
+	for i := range 4 {
+		s.b.pass(1000)
+		lease := s.claimAll()[0]
+		if i < 2 {
+			want = s.execution(lease.ExecutionId).NominalTime
+			must(s.finish(lease, &carillonv1.Succeeded{}))
+		} else {
+			must(s.CancelExecution(t.Context(), &carillonv1.CancelExecutionRequest{Id: lease.ExecutionId}))
+			must(s.finish(lease, &carillonv1.Released{}))
+		}
+	}
+	if got := s.job("j").LastSuccessTime; !proto.Equal(got, want) {
+		t.Errorf("the last success is %v, want %v", got, want)
 	}
 }
 

@@ -19,6 +19,8 @@ type Job struct {
 	// LastRun and LastRunRemoved are the results of fsm.LastRun.
 	LastRun        *storagev1.Execution
 	LastRunRemoved bool
+	// LastSuccessMS and LastFailureMS are the results of fsm.LastOutcomes. Only GetJob sets them.
+	LastSuccessMS, LastFailureMS int64
 }
 
 // GetJob returns a job that exists and is not deleted.
@@ -28,8 +30,10 @@ func GetJob(ctx context.Context, s shard.Source, job fsm.JobRef, stale bool) (Jo
 		if !ok || view.State == storagev1.JobState_JOB_STATE_DELETED {
 			return Job{}, noJob(job)
 		}
-		last, removed := fsm.LastRun(r, &view)
-		return Job{&view, stoppedBy(fsm.NewStops(r, job.Tenant), &view), last, removed}, nil
+		found := Job{View: &view, StoppedBy: stoppedBy(fsm.NewStops(r, job.Tenant), &view)}
+		found.LastRun, found.LastRunRemoved = fsm.LastRun(r, &view)
+		found.LastSuccessMS, found.LastFailureMS = fsm.LastOutcomes(r, &view)
+		return found, nil
 	})
 }
 

@@ -109,7 +109,7 @@ func ListJobs[T any](
 		views, next := fsm.ListJobs(r, f, from, limit, maxRowsPerPage)
 		stops := fsm.NewStops(r, f.Tenant)
 		add := func(i int, last *storagev1.Execution, removed bool) {
-			shown = append(shown, show(Job{&views[i], stoppedBy(stops, &views[i]), last, removed}))
+			shown = append(shown, show(Job{View: &views[i], StoppedBy: stoppedBy(stops, &views[i]), LastRun: last, LastRunRemoved: removed}))
 		}
 		if !withLastRun {
 			for i := range views {

@@ -89,6 +89,8 @@ func jobRows(j *carillonv1.Job) [][]string {
 	}, schedules.Rows(j.GetSchedule()), next, [][]string{
 		{"runs", runsText(j)},
 		{"last run", lastRunText(j.GetLastRun())},
+		{"last success", shownIf(j.GetLastSuccessTime() != nil, cell.Time(j.GetLastSuccessTime()))},
+		{"last failure", shownIf(j.GetLastFailureTime() != nil, cell.Time(j.GetLastFailureTime()))},
 		{"catch-up", cell.EnumOrDash(j.GetCatchUp())},
 		{"catch-up window", cell.Duration(j.GetCatchUpWindow())},
 		{"catch-up per minute", shownIf(j.GetCatchUpPerMinute() > 0, j.GetCatchUpPerMinute())},

@@ -57,6 +57,8 @@ func lastRunCell(r *carillonv1.LastRun) string {
 	switch {
 	case r == nil:
 		return "-"
+	case r.GetRemovedTime() != nil:
+		return statename.Of(r.GetRemovedState())
 	case r.GetRemoved():
 		return "unknown"
 	case r.GetStartTime() == nil:
@@ -104,6 +106,8 @@ func lastRunText(r *carillonv1.LastRun) string {
 	switch {
 	case r == nil:
 		return ""
+	case r.GetRemovedTime() != nil:
+		return cell.Time(r.GetRemovedTime()) + "  " + statename.Of(r.GetRemovedState()) + "; its details are no longer kept"
 	case r.GetRemoved():
 		return "unknown: its history has passed the retention period"
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/search"
+	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -194,14 +195,19 @@ func (sw *Sweeper) expireHistoryIn(expired keys.Span, limit int) (removed int, m
 	if len(page) == 0 {
 		return 0, more
 	}
+	var runs []*storagev1.Execution
 	for _, row := range page {
 		ref := keys.MustEnded(row.Key)
-		if ref.Char == keys.CharSchedule {
-			if e := rows.DecodeNamed(row.Key, row.Value, &ref.ID); e.OneShot {
-				sw.sweepOneShot(e)
-			}
+		if ref.Char != keys.CharSchedule {
+			continue
+		}
+		if e := rows.DecodeNamed(row.Key, row.Value, &ref.ID); e.OneShot {
+			sw.sweepOneShot(e)
+		} else if sw.Tx.Meta.Level >= bound.RemovedRunsLevel {
+			runs = append(runs, e)
 		}
 	}
+	sw.noteRemoved(runs)
 	if !more {
 		next = append(bytes.Clone(page[len(page)-1].Key), 0)
 	}
@@ -213,6 +219,23 @@ func (sw *Sweeper) expireHistoryIn(expired keys.Span, limit int) (removed int, m
 	}
 	sw.Tx.DeleteRange(start, next)
 	return len(page), more
+}
+
+// noteRemoved records executions of recurring jobs in their jobs. Those of one job are mostly consecutive, and then share a write.
+func (sw *Sweeper) noteRemoved(runs []*storagev1.Execution) {
+	for len(runs) > 0 {
+		first, n := runs[0], 1
+		for n < len(runs) && runs[n].JobId == first.JobId && runs[n].Tenant == first.Tenant && runs[n].Incarnation == first.Incarnation {
+			n++
+		}
+		if j := sw.Status.JobOf(first); j != nil {
+			for _, e := range runs[:n] {
+				series.NoteRemoved(j, e)
+			}
+			sw.Tx.PutJob(keys.Job(first.Tenant, first.JobId), j)
+		}
+		runs = runs[n:]
+	}
 }
 
 func HousekeepDue(r rows.Reader, nowMS, eventsMaxAgeMS int64) bool {

@@ -38,6 +38,9 @@ const FireAheadLevel = 3
 // a replaced execution names its replacement, and a job with a unique key records its handler.
 const KeyOptionsLevel = 3
 
+// RemovedRunsLevel is the level from which a recurring job remembers how its removed executions ended.
+const RemovedRunsLevel = 3
+
 // StrictElapsedLevel is the level from which a retry policy can have strict_max_elapsed.
 const StrictElapsedLevel = 3
 

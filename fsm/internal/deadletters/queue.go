@@ -14,6 +14,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -117,7 +118,7 @@ func (dl *Queue) withDead(id *keys.Identity, do func(key []byte, e *storagev1.Ex
 func (dl *Queue) Remove(key []byte, e *storagev1.Execution, order *storagev1.DeadLetterOrder) result.Item {
 	dl.Executions.DropDead(key, e)
 	dl.Logs.ExpireAt(e, dl.Tx.Stamp)
-	dl.notePurge(e)
+	dl.notePurge(e, true)
 	dl.emitOrder(storagev1.EventType_EVENT_TYPE_PURGED, e, order)
 	if dl.Status.JobOf(e) == nil {
 		dl.Payloads.Free(e.Tenant, e.JobId, e.Incarnation, key)
@@ -160,13 +161,21 @@ func (dl *Queue) OrderRefusal(o *storagev1.DeadLetterOrder) *result.Refusal {
 
 // notePurge records in e's job that e may be gone before the job's retention ends. A
 // one-shot job needs no record, because it is removed with its execution, unless it has
-// been triggered.
-func (dl *Queue) notePurge(e *storagev1.Execution) {
+// been triggered. isRemoved is false if e is only moving to another queue.
+func (dl *Queue) notePurge(e *storagev1.Execution, isRemoved bool) {
 	if !dl.Tx.HasJobFeatures() || e.Kind != storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE {
 		return
 	}
-	if j := dl.Status.JobOf(e); j != nil && (!e.OneShot || j.Triggered) && j.PurgedToMs < e.NominalMs {
-		j.PurgedToMs = e.NominalMs
+	j := dl.Status.JobOf(e)
+	if j == nil || e.OneShot && !j.Triggered {
+		return
+	}
+	isNoted := isRemoved && !e.OneShot && dl.Tx.Meta.Level >= bound.RemovedRunsLevel
+	if isNoted {
+		series.NoteRemoved(j, e)
+	}
+	if isNoted || j.PurgedToMs < e.NominalMs {
+		j.PurgedToMs = max(j.PurgedToMs, e.NominalMs)
 		dl.Tx.PutJob(keys.Job(e.Tenant, e.JobId), j)
 	}
 }

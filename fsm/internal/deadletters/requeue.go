@@ -49,7 +49,7 @@ func (q *requeuer) requeue(key []byte, e *storagev1.Execution) result.Item {
 	changed := q.change(e, j)
 	e.Restored = false
 	if !e.OneShot && slices.Contains(changed, "queue") {
-		q.notePurge(e) // the other queue may keep its history for a shorter time
+		q.notePurge(e, false) // the other queue may keep its history for a shorter time
 		if e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL && q.Tx.Meta.Level >= bound.RecoveryLevel {
 			j.Triggered = true // for mayHaveMoved, since notePurge covers only scheduled executions
 			q.Tx.PutJob(jobKey, j)

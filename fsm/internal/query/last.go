@@ -31,7 +31,53 @@ func LastRun(r rows.Reader, view *JobView) (e *storagev1.Execution, removed bool
 	if e, _ = f.Find(&id); e == nil {
 		e = newest(f, &id, j)
 	}
-	return e, e == nil
+	if e == nil || e.NominalMs < j.RemovedRuns.GetLastMs() { // an older dead letter can outlast a success
+		return nil, true
+	}
+	return e, false
+}
+
+// maxSuccessRows limits the history that LastOutcomes reads past the runs of a job that expired or were cancelled.
+const maxSuccessRows = 100_000
+
+// LastOutcomes returns the nominal times of a recurring job's latest scheduled success and dead letter, or 0.
+func LastOutcomes(r rows.Reader, view *JobView) (successMS, failureMS int64) {
+	j := view.Job
+	if series.IsOneShot(j) || j.Runs == 0 {
+		return 0, 0
+	}
+	successMS, failureMS = j.RemovedRuns.GetSuccessMs(), j.RemovedRuns.GetFailureMs()
+	f, budget := search.NewFinder(r, 0), maxSuccessRows
+	c := &occurrenceLister{Finder: f, q: OccurrenceQuery{Tenant: view.Tenant, JobID: view.JobID}, j: j}
+	for _, g := range slices.Backward(c.groups()) {
+		decode := func(key, value []byte) *storagev1.Execution {
+			k := keys.ReadPart(key[len(g.prefix):])
+			id := keys.ScheduledIdentity(view.Tenant, view.JobID, j, k.Time())
+			return rows.DecodeNamed(key, value, &id)
+		}
+		noteSuccess := func(key, value []byte) bool {
+			e := decode(key, value)
+			if e.State == storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED {
+				successMS = e.NominalMs
+			}
+			return successMS == e.NominalMs
+		}
+		switch {
+		case g.prefix[0] == keys.KindDead:
+			if key, value := newestOf(f, g.prefix, failureMS+1, j.WatermarkMs); key != nil {
+				failureMS = decode(key, value).NominalMs
+			}
+		case g.prefix[0] == keys.KindEnded && g.char == keys.CharSchedule:
+			if key, value := newestOf(f, g.prefix, successMS+1, j.WatermarkMs); key != nil && !noteSuccess(key, value) {
+				r.Scan(keys.AppendTime(bytes.Clone(g.prefix), successMS+1), key, func(key, value []byte) bool {
+					noteSuccess(key, value)
+					budget--
+					return budget > 0
+				})
+			}
+		}
+	}
+	return successMS, failureMS
 }
 
 // newest finds the execution of a job's schedule with the highest nominal instant before id's.

@@ -17,7 +17,10 @@ import (
 func describeLastRun(cal *schedule.Calendar, view *fsm.JobView, last *storagev1.Execution, removed bool) *carillonv1.LastRun {
 	switch {
 	case removed:
-		return &carillonv1.LastRun{Removed: true}
+		runs := view.Job.RemovedRuns
+		return &carillonv1.LastRun{
+			Removed: true, RemovedTime: convert.OptionalTime(runs.GetLastMs()), RemovedState: carillonv1.ExecutionState(runs.GetLastState()),
+		}
 	case last == nil:
 		return nil
 	}
@@ -39,6 +42,7 @@ type shownJob struct {
 func (s *Service) showJob(found query.Job) shownJob {
 	job := jobOf(found.View)
 	job.StoppedBy, job.LastRun = found.StoppedBy, describeLastRun(s.Eval.Calendar, found.View, found.LastRun, found.LastRunRemoved)
+	job.LastSuccessTime, job.LastFailureTime = convert.OptionalTime(found.LastSuccessMS), convert.OptionalTime(found.LastFailureMS)
 	return shownJob{job, strings.Clone(found.LastRun.GetTemplate().GetQueue())}
 }
 

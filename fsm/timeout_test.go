@@ -188,6 +188,11 @@ func TestStrictMaxElapsedStopsARetryThatWaitedTooLong(t *testing.T) {
 	}
 }
 
+func TestAReleaseAfterAStrictMaxElapsedReportsTheDeadLetter(t *testing.T) {
+	s := newTimedShard(t, "create at=1s elapsed=20s strict", fireAndClaim, "complete lease=1 outcome=failed now=2s", "advance now=5s", "claim")
+	s.expect("complete lease=2 outcome=released now=22s", "dead")
+}
+
 func TestMaxElapsedCountsFromTheFirstAttemptAfterAReleaseOrRequeue(t *testing.T) {
 	s := newTimedShard(t, "create at=1s elapsed=20s attempts=9", fireAndClaim, "complete lease=1 outcome=released", "claim now=1m")
 	s.expect("complete lease=2 outcome=failed", "retrying")

@@ -76,6 +76,24 @@ func TestADebounceWarnsOfAPendingRetry(t *testing.T) {
 	if got := s.warningsOfCreate(debounced("newer"), ""); got != "" {
 		t.Errorf("replacing a waiting job warned: %s", got)
 	}
+	advised := debounced("newest")
+	advised.SupersedeRetries = true
+	if id := s.create(advised).Id; s.execution(old.ExecutionId).ReplacedBy != id {
+		t.Error("following the warning's advice did not cancel the retry")
+	}
+}
+
+func TestAMaximumWaitDoesNotShortenAStartDeadline(t *testing.T) {
+	s := newKeyScene(t, 1)
+	spec := debounced("x")
+	spec.DebounceMaxWait, spec.StartDeadline = durationpb.New(time.Minute), durationpb.New(time.Minute)
+	s.create(spec)
+	s.b.pass(119_000)
+	s.create(spec)
+	s.b.pass(30_000)
+	if leases := s.claimAll(); len(leases) != 1 {
+		t.Errorf("claimed %d executions 30 s after the last request, want 1", len(leases))
+	}
 }
 
 func TestSteadyDebouncingEndsAtTheMaximumWait(t *testing.T) {

@@ -232,7 +232,7 @@ func (sw *Sweeper) noteRemoved(runs []*storagev1.Execution) {
 			for _, e := range runs[:n] {
 				series.NoteRemoved(j, e)
 			}
-			sw.Tx.PutJob(keys.Job(first.Tenant, first.JobId), j)
+			sw.Tx.PutProgress(keys.Job(first.Tenant, first.JobId), j)
 		}
 		runs = runs[n:]
 	}

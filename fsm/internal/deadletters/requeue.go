@@ -41,6 +41,10 @@ func (q *requeuer) requeue(key []byte, e *storagev1.Execution) result.Item {
 		return result.Item{State: e.State, Refusal: r}
 	}
 	q.Executions.DropDead(key, e)
+	if e.OneShot && j.SupersededBy != "" { // the operator wants it to run all the same
+		j.SupersededBy = ""
+		q.Tx.PutJob(jobKey, j)
+	}
 	e.BudgetBase = e.Attempt
 	e.FinishedMs, e.Error = 0, ""
 	// A requeued execution neither blocks the schedule nor counts towards

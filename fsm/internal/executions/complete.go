@@ -205,6 +205,8 @@ func (tr *Tracker) Readmit(e *storagev1.Execution, at *storagev1.Attempt, d *Mat
 	at.State = storagev1.ExecutionState_EXECUTION_STATE_READY
 	if tr.Status.MustEnd(e) {
 		at.State = storagev1.ExecutionState_EXECUTION_STATE_CANCELLED
+	} else if tr.Starter.isTooLate(e) && !tr.Status.MustHold(e) {
+		at.State = storagev1.ExecutionState_EXECUTION_STATE_DEAD
 	}
 	tr.Starter.Admit(e, d)
 }

@@ -78,11 +78,16 @@ func (s *Starter) mayStart(e *storagev1.Execution) bool {
 		s.Executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_EXPIRED)
 		return false
 	}
-	if e.Template.GetRetry().GetStrictMaxElapsed() && s.Tx.Meta.Level >= bound.StrictElapsedLevel && spec.TooLateToRetry(e, s.Tx.Stamp) {
+	if s.isTooLate(e) {
 		s.giveUp(e, new(storagev1.Attempt), spec.TooLateError(e, e.Error))
 		return false
 	}
 	return true
+}
+
+// isTooLate reports whether e's retry policy forbids starting an attempt now.
+func (s *Starter) isTooLate(e *storagev1.Execution) bool {
+	return e.Template.GetRetry().GetStrictMaxElapsed() && s.Tx.Meta.Level >= bound.StrictElapsedLevel && spec.TooLateToRetry(e, s.Tx.Stamp)
 }
 
 // giveUp makes e a dead letter, and notes its new state in at, the attempt that has just ended. If e is requeued, the time limit of its

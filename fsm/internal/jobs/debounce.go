@@ -29,22 +29,41 @@ func (cr *Creator) debounce(c *storagev1.CreateJob) result.Item {
 		}
 		return item
 	}
+	item := cr.replaceUnstarted(c, jobID, j, &run)
+	if item.Refusal == nil && cr.supersedes(c) { // the request for the replaced job may not have asked for that
+		if oldID, old, _ := cr.UniqueKeys.newestBefore(c, jobID); old != nil {
+			if run := search.LocateOneShot(cr.Tx, c.Tenant, oldID, old); !run.Finished && !run.Waiting && !run.IsDueUnstarted() {
+				cr.succeedStarted(c, oldID, &run, &item)
+			}
+		}
+	}
+	return item
+}
+
+// replaceUnstarted replaces the job j, in place if it can.
+func (cr *Creator) replaceUnstarted(c *storagev1.CreateJob, jobID string, j *storagev1.Job, run *search.OneShotRun) result.Item {
 	// A job that is replaced in place keeps its incarnation, so a task that began earlier
 	// would remove the new definition if that matches its filter.
 	isTargeted := cr.Tasks.IsTargeted(c.Tenant, jobID, &storagev1.Job{Incarnation: j.Incarnation, Queue: j.Queue, Labels: c.Labels})
-	fields := spec.ReplacedFields(cr.Tx.Meta.Level)
+	// Postponing a due job could keep it from ever reaching the head of a busy queue. But a start
+	// deadline counts from the job's time, and must not have run down before the request.
+	keepsTime := cr.maxWaitMS(c) > 0 && c.Template.StartDeadlineMs == 0 && (!run.Waiting || j.Schedule.GetAtMs() <= cr.Tx.Stamp)
+	c, fields := cr.withinMaxWait(c, j.CreatedMs), spec.ReplacedFields(cr.Tx.Meta.Level)
 	switch {
-	case !isTargeted && cr.maxWaitMS(c) > 0 && (!run.Waiting || j.Schedule.GetAtMs() <= cr.Tx.Stamp):
-		// Postponing a due job could keep it from ever reaching the head of a busy queue.
+	case !isTargeted && keepsTime:
 		return cr.replaceInPlace(c, jobID, slices.DeleteFunc(fields, func(name string) bool { return name == "schedule" }))
 	case !isTargeted && run.Waiting:
-		return cr.replaceInPlace(cr.withinMaxWait(c, j.CreatedMs), jobID, fields)
+		return cr.replaceInPlace(c, jobID, fields)
 	case run.Waiting:
 		if run.Key, run.Execution = search.Waiting(cr.Tx, c.Tenant, jobID, j); run.Execution == nil {
 			run.Key, run.Execution = keys.Job(c.Tenant, jobID), search.PausedOneShot(keys.JobRef{Tenant: c.Tenant, JobID: jobID}, j)
 		}
 	}
-	return cr.replaceByNewJob(cr.withinMaxWait(c, cr.Tx.Stamp), j, &run)
+	return cr.replaceByNewJob(c, j, run)
+}
+
+func (cr *Creator) supersedes(c *storagev1.CreateJob) bool {
+	return c.SupersedeRetries && cr.Tx.Meta.Level >= bound.KeyOptionsLevel
 }
 
 func (cr *Creator) maxWaitMS(c *storagev1.CreateJob) int64 {
@@ -106,7 +125,7 @@ func (cr *Creator) replaceByNewJob(c *storagev1.CreateJob, old *storagev1.Job, r
 // cannot be found cheaply, so a running job is marked in its own row, which jobstore.Status reads before a retry.
 func (cr *Creator) succeedStarted(c *storagev1.CreateJob, oldID string, run *search.OneShotRun, item *result.Item) {
 	isRunning := run.Execution == nil
-	switch supersedes := c.SupersedeRetries && cr.Tx.Meta.Level >= bound.KeyOptionsLevel; {
+	switch supersedes := cr.supersedes(c); {
 	case supersedes && isRunning:
 		key := keys.Job(c.Tenant, oldID)
 		old := rows.JobAt(cr.Tx, key)

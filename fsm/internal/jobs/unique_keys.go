@@ -29,9 +29,17 @@ type UniqueKeys struct {
 // newest returns the newest job of c's key. It returns nil if there is none, or if
 // that job has been deleted or moved to a queue that the caller may have no access to.
 func (u *UniqueKeys) newest(c *storagev1.CreateJob) (jobID string, j *storagev1.Job, r *result.Refusal) {
+	return u.newestBefore(c, "")
+}
+
+// newestBefore is newest among the jobs of the key that are older than laterID, unless that is empty.
+func (u *UniqueKeys) newestBefore(c *storagev1.CreateJob, laterID string) (jobID string, j *storagev1.Job, r *result.Refusal) {
 	prefix := append(keys.TenantPrefix(keys.KindJob, c.Tenant), c.JobId...)
-	skipped := 0
-	rows.ScanPrefix(u.Tx, prefix, func(key, value []byte) bool {
+	start, skipped := prefix, 0
+	if laterID != "" {
+		start = append(keys.Job(c.Tenant, laterID), 0)
+	}
+	u.Tx.Scan(start, keys.PrefixEnd(prefix), func(key, value []byte) bool {
 		job, row := rows.DecodeJob(key, value)
 		if row.UniqueKey == c.UniqueKey && row.DebounceKey == c.DebounceKey {
 			jobID, j = strings.Clone(job.JobID), row

@@ -168,10 +168,10 @@ func (st *Status) Superseded(e *storagev1.Execution) bool {
 	return j != nil && j.Overlap == storagev1.Overlap_OVERLAP_CANCEL_RUNNING && len(j.QueuedMs) > 0
 }
 
-// Successor returns the job that supersedes the retries of e's debounced job, or "". A requeued dead letter is exempt. Only a job
-// whose id begins with a {tag} can have a key, so no other's row is read.
+// Successor returns the job that supersedes the retries of e's debounced job, or "". Only a job whose id begins with a {tag}
+// can have a key, so no other's row is read.
 func (st *Status) Successor(e *storagev1.Execution) string {
-	if e.FirstStartedMs == 0 || !e.OneShot || e.RequeuesTotal > 0 || !strings.HasPrefix(e.JobId, "{") {
+	if e.FirstStartedMs == 0 || !e.OneShot || !strings.HasPrefix(e.JobId, "{") {
 		return ""
 	}
 	return st.JobOf(e).GetSupersededBy()

@@ -37,10 +37,11 @@ func LastRun(r rows.Reader, view *JobView) (e *storagev1.Execution, removed bool
 	return e, false
 }
 
-// maxSuccessRows limits the history that LastOutcomes reads past the runs of a job that expired or were cancelled.
-const maxSuccessRows = 100_000
+// maxSuccessRows limits how many runs that expired or were cancelled LastOutcomes reads to find a success.
+const maxSuccessRows = 10_000
 
-// LastOutcomes returns the nominal times of a recurring job's latest scheduled success and dead letter, or 0.
+// LastOutcomes returns the nominal times of a recurring job's latest scheduled success and dead letter. Each is 0 if there is none,
+// and the success also if it lies too far back.
 func LastOutcomes(r rows.Reader, view *JobView) (successMS, failureMS int64) {
 	j := view.Job
 	if series.IsOneShot(j) || j.Runs == 0 {
@@ -50,32 +51,37 @@ func LastOutcomes(r rows.Reader, view *JobView) (successMS, failureMS int64) {
 	f, budget := search.NewFinder(r, 0), maxSuccessRows
 	c := &occurrenceLister{Finder: f, q: OccurrenceQuery{Tenant: view.Tenant, JobID: view.JobID}, j: j}
 	for _, g := range slices.Backward(c.groups()) {
-		decode := func(key, value []byte) *storagev1.Execution {
+		timeOf := func(key []byte) int64 {
 			k := keys.ReadPart(key[len(g.prefix):])
-			id := keys.ScheduledIdentity(view.Tenant, view.JobID, j, k.Time())
-			return rows.DecodeNamed(key, value, &id)
-		}
-		noteSuccess := func(key, value []byte) bool {
-			e := decode(key, value)
-			if e.State == storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED {
-				successMS = e.NominalMs
-			}
-			return successMS == e.NominalMs
+			return k.Time()
 		}
 		switch {
 		case g.prefix[0] == keys.KindDead:
-			if key, value := newestOf(f, g.prefix, failureMS+1, j.WatermarkMs); key != nil {
-				failureMS = decode(key, value).NominalMs
+			if key, _ := newestOf(f, g.prefix, failureMS+1, j.WatermarkMs); key != nil {
+				failureMS = timeOf(key)
 			}
-		case g.prefix[0] == keys.KindEnded && g.char == keys.CharSchedule:
-			if key, value := newestOf(f, g.prefix, successMS+1, j.WatermarkMs); key != nil && !noteSuccess(key, value) {
-				r.Scan(keys.AppendTime(bytes.Clone(g.prefix), successMS+1), key, func(key, value []byte) bool {
-					noteSuccess(key, value)
-					budget--
+		case g.prefix[0] == keys.KindEnded && g.char == keys.CharSchedule && budget > 0:
+			key, _ := newestOf(f, g.prefix, successMS+1, j.WatermarkMs)
+			if key == nil {
+				continue
+			}
+			// Rows can only be scanned forward, so this goes back in windows of doubling length.
+			for toMS, length := timeOf(key)+1, int64(1); toMS > successMS+1 && budget > 0; toMS, length = toMS-length, 2*length {
+				from := keys.AppendTime(bytes.Clone(g.prefix), max(toMS-length, successMS+1))
+				r.Scan(from, keys.AppendTime(bytes.Clone(g.prefix), toMS), func(key, value []byte) bool {
+					id := keys.ScheduledIdentity(view.Tenant, view.JobID, j, timeOf(key))
+					if rows.DecodeNamed(key, value, &id).State == storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED {
+						successMS = id.NominalMS
+					} else {
+						budget--
+					}
 					return budget > 0
 				})
 			}
 		}
+	}
+	if budget <= 0 {
+		successMS = 0
 	}
 	return successMS, failureMS
 }

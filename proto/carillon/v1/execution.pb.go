@@ -658,6 +658,8 @@ type Execution struct {
 	ResultJson *string `protobuf:"bytes,35,opt,name=result_json,json=resultJson,proto3,oneof" json:"result_json,omitempty"`
 	// When the running attempt times out, whatever its heartbeats. Set while LEASED, if an attempt timeout applies.
 	AttemptDeadline *timestamppb.Timestamp `protobuf:"bytes,36,opt,name=attempt_deadline,json=attemptDeadline,proto3" json:"attempt_deadline,omitempty"`
+	// If the execution was cancelled in favour of a newer job with the same debounce key, that job's id.
+	ReplacedBy string `protobuf:"bytes,37,opt,name=replaced_by,json=replacedBy,proto3" json:"replaced_by,omitempty"`
 	// Whether an attempt has stored log lines; see GetExecutionLogs.
 	HasLogs       bool `protobuf:"varint,40,opt,name=has_logs,json=hasLogs,proto3" json:"has_logs,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -944,6 +946,13 @@ func (x *Execution) GetAttemptDeadline() *timestamppb.Timestamp {
 		return x.AttemptDeadline
 	}
 	return nil
+}
+
+func (x *Execution) GetReplacedBy() string {
+	if x != nil {
+		return x.ReplacedBy
+	}
+	return ""
 }
 
 func (x *Execution) GetHasLogs() bool {
@@ -1486,7 +1495,7 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"\bend_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\aendTime\x12.\n" +
 	"\aoutcome\x18\x06 \x01(\x0e2\x14.carillon.v1.OutcomeR\aoutcome\x12\x14\n" +
 	"\x05error\x18\a \x01(\tR\x05error\x125\n" +
-	"\blateness\x18\b \x01(\v2\x19.google.protobuf.DurationR\blateness\"\xf8\v\n" +
+	"\blateness\x18\b \x01(\v2\x19.google.protobuf.DurationR\blateness\"\x99\f\n" +
 	"\tExecution\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12\x16\n" +
@@ -1530,7 +1539,9 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"resultText\x88\x01\x01\x12$\n" +
 	"\vresult_json\x18# \x01(\tH\x03R\n" +
 	"resultJson\x88\x01\x01\x12E\n" +
-	"\x10attempt_deadline\x18$ \x01(\v2\x1a.google.protobuf.TimestampR\x0fattemptDeadline\x12\x19\n" +
+	"\x10attempt_deadline\x18$ \x01(\v2\x1a.google.protobuf.TimestampR\x0fattemptDeadline\x12\x1f\n" +
+	"\vreplaced_by\x18% \x01(\tR\n" +
+	"replacedBy\x12\x19\n" +
 	"\bhas_logs\x18( \x01(\bR\ahasLogsB\x0f\n" +
 	"\r_payload_textB\x0f\n" +
 	"\r_payload_jsonB\x0e\n" +

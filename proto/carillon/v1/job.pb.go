@@ -1388,6 +1388,11 @@ type Job struct {
 	Redacted bool `protobuf:"varint,47,opt,name=redacted,proto3" json:"redacted,omitempty"`
 	// Warnings about the request; see Warning.
 	Warnings []*Warning `protobuf:"bytes,48,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// The nominal time of a recurring job's latest scheduled run that succeeded, even if its record is gone. Set only by GetJob,
+	// and not if 10,000 later runs have expired or been cancelled.
+	LastSuccessTime *timestamppb.Timestamp `protobuf:"bytes,49,opt,name=last_success_time,json=lastSuccessTime,proto3" json:"last_success_time,omitempty"`
+	// The same for the latest one that became a dead letter and was not requeued.
+	LastFailureTime *timestamppb.Timestamp `protobuf:"bytes,50,opt,name=last_failure_time,json=lastFailureTime,proto3" json:"last_failure_time,omitempty"`
 	// The time limit for one attempt, 1 s to 30 days. The attempt then ends as timed out, even if its worker still sends
 	// heartbeats, and the retry policy applies. Default: the queue's attempt_timeout, or no limit.
 	AttemptTimeout *durationpb.Duration `protobuf:"bytes,60,opt,name=attempt_timeout,json=attemptTimeout,proto3" json:"attempt_timeout,omitempty"`
@@ -1702,6 +1707,20 @@ func (x *Job) GetWarnings() []*Warning {
 	return nil
 }
 
+func (x *Job) GetLastSuccessTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.LastSuccessTime
+	}
+	return nil
+}
+
+func (x *Job) GetLastFailureTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.LastFailureTime
+	}
+	return nil
+}
+
 func (x *Job) GetAttemptTimeout() *durationpb.Duration {
 	if x != nil {
 		return x.AttemptTimeout
@@ -1747,7 +1766,7 @@ func (x *Job) GetStrictOverlap() bool {
 // LastRun is the most recent scheduled occurrence that became an execution. Triggers and backfills do not count.
 type LastRun struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The nominal time. If removed is set, this and all other fields are unset.
+	// The nominal time. If removed is set, see removed_time and removed_state; the other fields are then unset.
 	Time *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=time,proto3" json:"time,omitempty"`
 	// The same time in the schedule's time zone (UTC if it has none), in RFC 3339 format with offset.
 	Local string `protobuf:"bytes,2,opt,name=local,proto3" json:"local,omitempty"`
@@ -1764,7 +1783,11 @@ type LastRun struct {
 	// The error message of the most recent failure.
 	Error string `protobuf:"bytes,8,opt,name=error,proto3" json:"error,omitempty"`
 	// Whether the job has run but the record was removed at the end of its retention period.
-	Removed       bool `protobuf:"varint,9,opt,name=removed,proto3" json:"removed,omitempty"`
+	Removed bool `protobuf:"varint,9,opt,name=removed,proto3" json:"removed,omitempty"`
+	// The nominal time of the removed run of a recurring job. Unset if it was removed before state machine level 3.
+	RemovedTime *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=removed_time,json=removedTime,proto3" json:"removed_time,omitempty"`
+	// The final state of that run.
+	RemovedState  ExecutionState `protobuf:"varint,11,opt,name=removed_state,json=removedState,proto3,enum=carillon.v1.ExecutionState" json:"removed_state,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1860,6 +1883,20 @@ func (x *LastRun) GetRemoved() bool {
 		return x.Removed
 	}
 	return false
+}
+
+func (x *LastRun) GetRemovedTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.RemovedTime
+	}
+	return nil
+}
+
+func (x *LastRun) GetRemovedState() ExecutionState {
+	if x != nil {
+		return x.RemovedState
+	}
+	return ExecutionState_EXECUTION_STATE_UNSPECIFIED
 }
 
 // FireTime is an instant at which a job fires.
@@ -2435,7 +2472,7 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\v\n" +
 	"\t_priorityB\x0f\n" +
 	"\r_payload_textB\x0f\n" +
-	"\r_payload_json\"\x85\x10\n" +
+	"\r_payload_json\"\x95\x11\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
@@ -2482,7 +2519,9 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"stopped_by\x18- \x03(\tR\tstoppedBy\x12/\n" +
 	"\blast_run\x18. \x01(\v2\x14.carillon.v1.LastRunR\alastRun\x12\x1a\n" +
 	"\bredacted\x18/ \x01(\bR\bredacted\x120\n" +
-	"\bwarnings\x180 \x03(\v2\x14.carillon.v1.WarningR\bwarnings\x12B\n" +
+	"\bwarnings\x180 \x03(\v2\x14.carillon.v1.WarningR\bwarnings\x12F\n" +
+	"\x11last_success_time\x181 \x01(\v2\x1a.google.protobuf.TimestampR\x0flastSuccessTime\x12F\n" +
+	"\x11last_failure_time\x182 \x01(\v2\x1a.google.protobuf.TimestampR\x0flastFailureTime\x12B\n" +
 	"\x0fattempt_timeout\x18< \x01(\v2\x19.google.protobuf.DurationR\x0eattemptTimeout\x12&\n" +
 	"\fpayload_text\x18= \x01(\tH\x01R\vpayloadText\x88\x01\x01\x12&\n" +
 	"\fpayload_json\x18> \x01(\tH\x02R\vpayloadJson\x88\x01\x01\x12\x1d\n" +
@@ -2498,7 +2537,7 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\v\n" +
 	"\t_priorityB\x0f\n" +
 	"\r_payload_textB\x0f\n" +
-	"\r_payload_jsonJ\x04\b\x15\x10\x1e\"\xfd\x02\n" +
+	"\r_payload_jsonJ\x04\b\x15\x10\x1e\"\xfe\x03\n" +
 	"\aLastRun\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x14\n" +
 	"\x05local\x18\x02 \x01(\tR\x05local\x121\n" +
@@ -2510,7 +2549,10 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\vfinish_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"finishTime\x12\x14\n" +
 	"\x05error\x18\b \x01(\tR\x05error\x12\x18\n" +
-	"\aremoved\x18\t \x01(\bR\aremoved\"P\n" +
+	"\aremoved\x18\t \x01(\bR\aremoved\x12=\n" +
+	"\fremoved_time\x18\n" +
+	" \x01(\v2\x1a.google.protobuf.TimestampR\vremovedTime\x12@\n" +
+	"\rremoved_state\x18\v \x01(\x0e2\x1b.carillon.v1.ExecutionStateR\fremovedState\"P\n" +
 	"\bFireTime\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x14\n" +
 	"\x05local\x18\x02 \x01(\tR\x05local\"\x9c\f\n" +
@@ -2715,35 +2757,39 @@ var file_carillon_v1_job_proto_depIdxs = []int32{
 	4,  // 46: carillon.v1.Job.resume_rule:type_name -> carillon.v1.CatchUp
 	14, // 47: carillon.v1.Job.last_run:type_name -> carillon.v1.LastRun
 	27, // 48: carillon.v1.Job.warnings:type_name -> carillon.v1.Warning
-	26, // 49: carillon.v1.Job.attempt_timeout:type_name -> google.protobuf.Duration
-	25, // 50: carillon.v1.LastRun.time:type_name -> google.protobuf.Timestamp
-	28, // 51: carillon.v1.LastRun.state:type_name -> carillon.v1.ExecutionState
-	29, // 52: carillon.v1.LastRun.verdict:type_name -> carillon.v1.Verdict
-	25, // 53: carillon.v1.LastRun.start_time:type_name -> google.protobuf.Timestamp
-	25, // 54: carillon.v1.LastRun.finish_time:type_name -> google.protobuf.Timestamp
-	25, // 55: carillon.v1.FireTime.time:type_name -> google.protobuf.Timestamp
-	7,  // 56: carillon.v1.JobPatch.schedule:type_name -> carillon.v1.Schedule
-	4,  // 57: carillon.v1.JobPatch.catch_up:type_name -> carillon.v1.CatchUp
-	26, // 58: carillon.v1.JobPatch.catch_up_window:type_name -> google.protobuf.Duration
-	23, // 59: carillon.v1.JobPatch.labels:type_name -> carillon.v1.JobPatch.LabelsEntry
-	24, // 60: carillon.v1.JobPatch.headers:type_name -> carillon.v1.JobPatch.HeadersEntry
-	11, // 61: carillon.v1.JobPatch.retry:type_name -> carillon.v1.RetryPolicy
-	26, // 62: carillon.v1.JobPatch.lease:type_name -> google.protobuf.Duration
-	26, // 63: carillon.v1.JobPatch.start_deadline:type_name -> google.protobuf.Duration
-	26, // 64: carillon.v1.JobPatch.retention:type_name -> google.protobuf.Duration
-	3,  // 65: carillon.v1.JobPatch.overlap:type_name -> carillon.v1.Overlap
-	5,  // 66: carillon.v1.JobPatch.state:type_name -> carillon.v1.JobState
-	26, // 67: carillon.v1.JobPatch.attempt_timeout:type_name -> google.protobuf.Duration
-	25, // 68: carillon.v1.JobReceipt.create_time:type_name -> google.protobuf.Timestamp
-	25, // 69: carillon.v1.JobReceipt.next_time:type_name -> google.protobuf.Timestamp
-	15, // 70: carillon.v1.JobReceipt.next_times:type_name -> carillon.v1.FireTime
-	6,  // 71: carillon.v1.JobReceipt.outcome:type_name -> carillon.v1.CreateOutcome
-	26, // 72: carillon.v1.Rate.per:type_name -> google.protobuf.Duration
-	73, // [73:73] is the sub-list for method output_type
-	73, // [73:73] is the sub-list for method input_type
-	73, // [73:73] is the sub-list for extension type_name
-	73, // [73:73] is the sub-list for extension extendee
-	0,  // [0:73] is the sub-list for field type_name
+	25, // 49: carillon.v1.Job.last_success_time:type_name -> google.protobuf.Timestamp
+	25, // 50: carillon.v1.Job.last_failure_time:type_name -> google.protobuf.Timestamp
+	26, // 51: carillon.v1.Job.attempt_timeout:type_name -> google.protobuf.Duration
+	25, // 52: carillon.v1.LastRun.time:type_name -> google.protobuf.Timestamp
+	28, // 53: carillon.v1.LastRun.state:type_name -> carillon.v1.ExecutionState
+	29, // 54: carillon.v1.LastRun.verdict:type_name -> carillon.v1.Verdict
+	25, // 55: carillon.v1.LastRun.start_time:type_name -> google.protobuf.Timestamp
+	25, // 56: carillon.v1.LastRun.finish_time:type_name -> google.protobuf.Timestamp
+	25, // 57: carillon.v1.LastRun.removed_time:type_name -> google.protobuf.Timestamp
+	28, // 58: carillon.v1.LastRun.removed_state:type_name -> carillon.v1.ExecutionState
+	25, // 59: carillon.v1.FireTime.time:type_name -> google.protobuf.Timestamp
+	7,  // 60: carillon.v1.JobPatch.schedule:type_name -> carillon.v1.Schedule
+	4,  // 61: carillon.v1.JobPatch.catch_up:type_name -> carillon.v1.CatchUp
+	26, // 62: carillon.v1.JobPatch.catch_up_window:type_name -> google.protobuf.Duration
+	23, // 63: carillon.v1.JobPatch.labels:type_name -> carillon.v1.JobPatch.LabelsEntry
+	24, // 64: carillon.v1.JobPatch.headers:type_name -> carillon.v1.JobPatch.HeadersEntry
+	11, // 65: carillon.v1.JobPatch.retry:type_name -> carillon.v1.RetryPolicy
+	26, // 66: carillon.v1.JobPatch.lease:type_name -> google.protobuf.Duration
+	26, // 67: carillon.v1.JobPatch.start_deadline:type_name -> google.protobuf.Duration
+	26, // 68: carillon.v1.JobPatch.retention:type_name -> google.protobuf.Duration
+	3,  // 69: carillon.v1.JobPatch.overlap:type_name -> carillon.v1.Overlap
+	5,  // 70: carillon.v1.JobPatch.state:type_name -> carillon.v1.JobState
+	26, // 71: carillon.v1.JobPatch.attempt_timeout:type_name -> google.protobuf.Duration
+	25, // 72: carillon.v1.JobReceipt.create_time:type_name -> google.protobuf.Timestamp
+	25, // 73: carillon.v1.JobReceipt.next_time:type_name -> google.protobuf.Timestamp
+	15, // 74: carillon.v1.JobReceipt.next_times:type_name -> carillon.v1.FireTime
+	6,  // 75: carillon.v1.JobReceipt.outcome:type_name -> carillon.v1.CreateOutcome
+	26, // 76: carillon.v1.Rate.per:type_name -> google.protobuf.Duration
+	77, // [77:77] is the sub-list for method output_type
+	77, // [77:77] is the sub-list for method input_type
+	77, // [77:77] is the sub-list for extension type_name
+	77, // [77:77] is the sub-list for extension extendee
+	0,  // [0:77] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_job_proto_init() }

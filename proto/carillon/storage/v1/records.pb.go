@@ -1256,9 +1256,11 @@ type RetryPolicy struct {
 	// The number of consecutive lost leases that makes an execution poisoned. 0 means never.
 	MaxLost uint32 `protobuf:"varint,6,opt,name=max_lost,json=maxLost,proto3" json:"max_lost,omitempty"`
 	// Level 2. The time limit for all attempts together. 0 means no limit.
-	MaxElapsedMs  int64 `protobuf:"varint,7,opt,name=max_elapsed_ms,json=maxElapsedMs,proto3" json:"max_elapsed_ms,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	MaxElapsedMs int64 `protobuf:"varint,7,opt,name=max_elapsed_ms,json=maxElapsedMs,proto3" json:"max_elapsed_ms,omitempty"`
+	// Level 3. The limit is checked again when an attempt is about to start.
+	StrictMaxElapsed bool `protobuf:"varint,8,opt,name=strict_max_elapsed,json=strictMaxElapsed,proto3" json:"strict_max_elapsed,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *RetryPolicy) Reset() {
@@ -1338,6 +1340,13 @@ func (x *RetryPolicy) GetMaxElapsedMs() int64 {
 		return x.MaxElapsedMs
 	}
 	return 0
+}
+
+func (x *RetryPolicy) GetStrictMaxElapsed() bool {
+	if x != nil {
+		return x.StrictMaxElapsed
+	}
+	return false
 }
 
 // Template is the copy of a job's settings that an execution is created with.
@@ -1576,7 +1585,13 @@ type Job struct {
 	PurgedToMs int64 `protobuf:"varint,71,opt,name=purged_to_ms,json=purgedToMs,proto3" json:"purged_to_ms,omitempty"`
 	// Level 3. If it is not 0, the job is stored in a phase row under this phase. The row at the job's own key is then only a
 	// head, which has no payload or horizon and is not rewritten when the job fires.
-	PhaseMs       int64 `protobuf:"varint,72,opt,name=phase_ms,json=phaseMs,proto3" json:"phase_ms,omitempty"`
+	PhaseMs int64 `protobuf:"varint,72,opt,name=phase_ms,json=phaseMs,proto3" json:"phase_ms,omitempty"`
+	// Level 3. The later job of its debounce key that supersedes this job's retries, if one was created while it was running.
+	SupersededBy string `protobuf:"bytes,73,opt,name=superseded_by,json=supersededBy,proto3" json:"superseded_by,omitempty"`
+	// Level 3. For a job with a unique key, a hash of its header "handler", which is never 0. The template is not at hand once the job runs.
+	HandlerHash uint64 `protobuf:"fixed64,74,opt,name=handler_hash,json=handlerHash,proto3" json:"handler_hash,omitempty"`
+	// Level 3. What a recurring job remembers of the scheduled executions that retention or a purge has removed.
+	RemovedRuns   *RemovedRuns `protobuf:"bytes,75,opt,name=removed_runs,json=removedRuns,proto3" json:"removed_runs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1919,6 +1934,96 @@ func (x *Job) GetPhaseMs() int64 {
 	return 0
 }
 
+func (x *Job) GetSupersededBy() string {
+	if x != nil {
+		return x.SupersededBy
+	}
+	return ""
+}
+
+func (x *Job) GetHandlerHash() uint64 {
+	if x != nil {
+		return x.HandlerHash
+	}
+	return 0
+}
+
+func (x *Job) GetRemovedRuns() *RemovedRuns {
+	if x != nil {
+		return x.RemovedRuns
+	}
+	return nil
+}
+
+// RemovedRuns holds the nominal times of a job's latest removed execution, success and dead letter. Each is 0 if there is none.
+type RemovedRuns struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	LastMs        int64                  `protobuf:"varint,1,opt,name=last_ms,json=lastMs,proto3" json:"last_ms,omitempty"`
+	LastState     ExecutionState         `protobuf:"varint,2,opt,name=last_state,json=lastState,proto3,enum=carillon.storage.v1.ExecutionState" json:"last_state,omitempty"`
+	SuccessMs     int64                  `protobuf:"varint,3,opt,name=success_ms,json=successMs,proto3" json:"success_ms,omitempty"`
+	FailureMs     int64                  `protobuf:"varint,4,opt,name=failure_ms,json=failureMs,proto3" json:"failure_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemovedRuns) Reset() {
+	*x = RemovedRuns{}
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemovedRuns) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemovedRuns) ProtoMessage() {}
+
+func (x *RemovedRuns) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemovedRuns.ProtoReflect.Descriptor instead.
+func (*RemovedRuns) Descriptor() ([]byte, []int) {
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *RemovedRuns) GetLastMs() int64 {
+	if x != nil {
+		return x.LastMs
+	}
+	return 0
+}
+
+func (x *RemovedRuns) GetLastState() ExecutionState {
+	if x != nil {
+		return x.LastState
+	}
+	return ExecutionState_EXECUTION_STATE_UNSPECIFIED
+}
+
+func (x *RemovedRuns) GetSuccessMs() int64 {
+	if x != nil {
+		return x.SuccessMs
+	}
+	return 0
+}
+
+func (x *RemovedRuns) GetFailureMs() int64 {
+	if x != nil {
+		return x.FailureMs
+	}
+	return 0
+}
+
 // ZoneChange records that new time zone data moved a cron job's times.
 type ZoneChange struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
@@ -1934,7 +2039,7 @@ type ZoneChange struct {
 
 func (x *ZoneChange) Reset() {
 	*x = ZoneChange{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[8]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1946,7 +2051,7 @@ func (x *ZoneChange) String() string {
 func (*ZoneChange) ProtoMessage() {}
 
 func (x *ZoneChange) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[8]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1959,7 +2064,7 @@ func (x *ZoneChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ZoneChange.ProtoReflect.Descriptor instead.
 func (*ZoneChange) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{8}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ZoneChange) GetFromVersion() string {
@@ -2015,7 +2120,7 @@ type Pause struct {
 
 func (x *Pause) Reset() {
 	*x = Pause{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[9]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2027,7 +2132,7 @@ func (x *Pause) String() string {
 func (*Pause) ProtoMessage() {}
 
 func (x *Pause) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[9]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2040,7 +2145,7 @@ func (x *Pause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pause.ProtoReflect.Descriptor instead.
 func (*Pause) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{9}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Pause) GetBy() string {
@@ -2091,7 +2196,7 @@ type Attempt struct {
 
 func (x *Attempt) Reset() {
 	*x = Attempt{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[10]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2103,7 +2208,7 @@ func (x *Attempt) String() string {
 func (*Attempt) ProtoMessage() {}
 
 func (x *Attempt) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[10]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2116,7 +2221,7 @@ func (x *Attempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attempt.ProtoReflect.Descriptor instead.
 func (*Attempt) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{10}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Attempt) GetNumber() uint32 {
@@ -2241,6 +2346,8 @@ type Execution struct {
 	CreatedAfter uint64 `protobuf:"varint,44,opt,name=created_after,json=createdAfter,proto3" json:"created_after,omitempty"`
 	// Level 2. Set if the release of a restored shard made it a dead letter or skipped it. A requeue clears it.
 	Restored bool `protobuf:"varint,45,opt,name=restored,proto3" json:"restored,omitempty"`
+	// Level 3. The job that took the place of this cancelled execution, because it has the same debounce key.
+	ReplacedBy string `protobuf:"bytes,46,opt,name=replaced_by,json=replacedBy,proto3" json:"replaced_by,omitempty"`
 	// Level 3. Set once the execution has a LogIndex.
 	HasLogs bool `protobuf:"varint,50,opt,name=has_logs,json=hasLogs,proto3" json:"has_logs,omitempty"`
 	// Level 3. Set while leased, if attempt_deadline_ms does not limit the lease because the worker will report the timeout.
@@ -2251,7 +2358,7 @@ type Execution struct {
 
 func (x *Execution) Reset() {
 	*x = Execution{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[11]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2263,7 +2370,7 @@ func (x *Execution) String() string {
 func (*Execution) ProtoMessage() {}
 
 func (x *Execution) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[11]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2276,7 +2383,7 @@ func (x *Execution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Execution.ProtoReflect.Descriptor instead.
 func (*Execution) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{11}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Execution) GetTenant() string {
@@ -2545,6 +2652,13 @@ func (x *Execution) GetRestored() bool {
 	return false
 }
 
+func (x *Execution) GetReplacedBy() string {
+	if x != nil {
+		return x.ReplacedBy
+	}
+	return ""
+}
+
 func (x *Execution) GetHasLogs() bool {
 	if x != nil {
 		return x.HasLogs
@@ -2574,7 +2688,7 @@ type LogIndex struct {
 
 func (x *LogIndex) Reset() {
 	*x = LogIndex{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[12]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2586,7 +2700,7 @@ func (x *LogIndex) String() string {
 func (*LogIndex) ProtoMessage() {}
 
 func (x *LogIndex) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[12]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2599,7 +2713,7 @@ func (x *LogIndex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogIndex.ProtoReflect.Descriptor instead.
 func (*LogIndex) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{12}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *LogIndex) GetAttempts() []*AttemptLog {
@@ -2638,7 +2752,7 @@ type AttemptLog struct {
 
 func (x *AttemptLog) Reset() {
 	*x = AttemptLog{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[13]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2650,7 +2764,7 @@ func (x *AttemptLog) String() string {
 func (*AttemptLog) ProtoMessage() {}
 
 func (x *AttemptLog) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[13]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2663,7 +2777,7 @@ func (x *AttemptLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttemptLog.ProtoReflect.Descriptor instead.
 func (*AttemptLog) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{13}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *AttemptLog) GetFencing() uint64 {
@@ -2704,7 +2818,7 @@ type LogPage struct {
 
 func (x *LogPage) Reset() {
 	*x = LogPage{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[14]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2716,7 +2830,7 @@ func (x *LogPage) String() string {
 func (*LogPage) ProtoMessage() {}
 
 func (x *LogPage) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[14]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2729,7 +2843,7 @@ func (x *LogPage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogPage.ProtoReflect.Descriptor instead.
 func (*LogPage) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{14}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *LogPage) GetLines() []*LogLine {
@@ -2753,7 +2867,7 @@ type LogLine struct {
 
 func (x *LogLine) Reset() {
 	*x = LogLine{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[15]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2765,7 +2879,7 @@ func (x *LogLine) String() string {
 func (*LogLine) ProtoMessage() {}
 
 func (x *LogLine) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[15]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2778,7 +2892,7 @@ func (x *LogLine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogLine.ProtoReflect.Descriptor instead.
 func (*LogLine) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{15}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *LogLine) GetNumber() uint64 {
@@ -2835,7 +2949,7 @@ type Requeue struct {
 
 func (x *Requeue) Reset() {
 	*x = Requeue{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[16]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2847,7 +2961,7 @@ func (x *Requeue) String() string {
 func (*Requeue) ProtoMessage() {}
 
 func (x *Requeue) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[16]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2860,7 +2974,7 @@ func (x *Requeue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Requeue.ProtoReflect.Descriptor instead.
 func (*Requeue) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{16}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Requeue) GetAtMs() int64 {
@@ -2939,7 +3053,7 @@ type DeadLetterOrder struct {
 
 func (x *DeadLetterOrder) Reset() {
 	*x = DeadLetterOrder{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[17]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2951,7 +3065,7 @@ func (x *DeadLetterOrder) String() string {
 func (*DeadLetterOrder) ProtoMessage() {}
 
 func (x *DeadLetterOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[17]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2964,7 +3078,7 @@ func (x *DeadLetterOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterOrder.ProtoReflect.Descriptor instead.
 func (*DeadLetterOrder) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{17}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *DeadLetterOrder) GetBy() string {
@@ -3039,7 +3153,7 @@ type RangeVerdict struct {
 
 func (x *RangeVerdict) Reset() {
 	*x = RangeVerdict{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[18]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3051,7 +3165,7 @@ func (x *RangeVerdict) String() string {
 func (*RangeVerdict) ProtoMessage() {}
 
 func (x *RangeVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[18]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3064,7 +3178,7 @@ func (x *RangeVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeVerdict.ProtoReflect.Descriptor instead.
 func (*RangeVerdict) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{18}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RangeVerdict) GetFromMs() int64 {
@@ -3133,7 +3247,7 @@ type IdempotencyRecord struct {
 
 func (x *IdempotencyRecord) Reset() {
 	*x = IdempotencyRecord{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[19]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3145,7 +3259,7 @@ func (x *IdempotencyRecord) String() string {
 func (*IdempotencyRecord) ProtoMessage() {}
 
 func (x *IdempotencyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[19]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3158,7 +3272,7 @@ func (x *IdempotencyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdempotencyRecord.ProtoReflect.Descriptor instead.
 func (*IdempotencyRecord) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{19}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *IdempotencyRecord) GetHash() []byte {
@@ -3357,7 +3471,7 @@ type Meta struct {
 
 func (x *Meta) Reset() {
 	*x = Meta{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[20]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3369,7 +3483,7 @@ func (x *Meta) String() string {
 func (*Meta) ProtoMessage() {}
 
 func (x *Meta) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[20]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3382,7 +3496,7 @@ func (x *Meta) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Meta.ProtoReflect.Descriptor instead.
 func (*Meta) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{20}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Meta) GetLevel() uint32 {
@@ -3771,7 +3885,7 @@ type Quarantine struct {
 
 func (x *Quarantine) Reset() {
 	*x = Quarantine{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[21]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3783,7 +3897,7 @@ func (x *Quarantine) String() string {
 func (*Quarantine) ProtoMessage() {}
 
 func (x *Quarantine) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[21]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3796,7 +3910,7 @@ func (x *Quarantine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quarantine.ProtoReflect.Descriptor instead.
 func (*Quarantine) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{21}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Quarantine) GetBackupMs() int64 {
@@ -3894,7 +4008,7 @@ type QueueSettings struct {
 
 func (x *QueueSettings) Reset() {
 	*x = QueueSettings{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[22]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3906,7 +4020,7 @@ func (x *QueueSettings) String() string {
 func (*QueueSettings) ProtoMessage() {}
 
 func (x *QueueSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[22]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3919,7 +4033,7 @@ func (x *QueueSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueSettings.ProtoReflect.Descriptor instead.
 func (*QueueSettings) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{22}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *QueueSettings) GetName() string {
@@ -4048,7 +4162,7 @@ type PriorityShares struct {
 
 func (x *PriorityShares) Reset() {
 	*x = PriorityShares{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[23]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4060,7 +4174,7 @@ func (x *PriorityShares) String() string {
 func (*PriorityShares) ProtoMessage() {}
 
 func (x *PriorityShares) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[23]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4073,7 +4187,7 @@ func (x *PriorityShares) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PriorityShares.ProtoReflect.Descriptor instead.
 func (*PriorityShares) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{23}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *PriorityShares) GetWeights() []uint32 {
@@ -4124,7 +4238,7 @@ type TenantSettings struct {
 
 func (x *TenantSettings) Reset() {
 	*x = TenantSettings{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[24]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4136,7 +4250,7 @@ func (x *TenantSettings) String() string {
 func (*TenantSettings) ProtoMessage() {}
 
 func (x *TenantSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[24]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4149,7 +4263,7 @@ func (x *TenantSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantSettings.ProtoReflect.Descriptor instead.
 func (*TenantSettings) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{24}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *TenantSettings) GetName() string {
@@ -4262,7 +4376,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[25]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4274,7 +4388,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[25]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4287,7 +4401,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{25}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Quota) GetMaxPendingJobs() uint64 {
@@ -4328,7 +4442,7 @@ type Usage struct {
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[26]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4340,7 +4454,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[26]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4353,7 +4467,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{26}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Usage) GetEra() uint64 {
@@ -4409,7 +4523,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[27]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4421,7 +4535,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[27]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4434,7 +4548,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{27}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Limits) GetEra() uint64 {
@@ -4483,7 +4597,7 @@ type Rate struct {
 
 func (x *Rate) Reset() {
 	*x = Rate{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[28]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4495,7 +4609,7 @@ func (x *Rate) String() string {
 func (*Rate) ProtoMessage() {}
 
 func (x *Rate) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[28]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4508,7 +4622,7 @@ func (x *Rate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rate.ProtoReflect.Descriptor instead.
 func (*Rate) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{28}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Rate) GetStarts() uint32 {
@@ -4542,7 +4656,7 @@ type Permits struct {
 
 func (x *Permits) Reset() {
 	*x = Permits{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[29]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4554,7 +4668,7 @@ func (x *Permits) String() string {
 func (*Permits) ProtoMessage() {}
 
 func (x *Permits) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[29]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4567,7 +4681,7 @@ func (x *Permits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Permits.ProtoReflect.Descriptor instead.
 func (*Permits) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{29}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Permits) GetEra() uint64 {
@@ -4617,7 +4731,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[30]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4629,7 +4743,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[30]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4642,7 +4756,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{30}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Bucket) GetAtMs() int64 {
@@ -4676,7 +4790,7 @@ type Grants struct {
 
 func (x *Grants) Reset() {
 	*x = Grants{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[31]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4688,7 +4802,7 @@ func (x *Grants) String() string {
 func (*Grants) ProtoMessage() {}
 
 func (x *Grants) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[31]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4701,7 +4815,7 @@ func (x *Grants) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grants.ProtoReflect.Descriptor instead.
 func (*Grants) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{31}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Grants) GetEra() uint64 {
@@ -4773,7 +4887,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[32]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4785,7 +4899,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[32]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4798,7 +4912,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{32}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Grant) GetShard() uint32 {
@@ -4932,7 +5046,7 @@ type PauseRule struct {
 
 func (x *PauseRule) Reset() {
 	*x = PauseRule{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[33]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4944,7 +5058,7 @@ func (x *PauseRule) String() string {
 func (*PauseRule) ProtoMessage() {}
 
 func (x *PauseRule) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[33]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4957,7 +5071,7 @@ func (x *PauseRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseRule.ProtoReflect.Descriptor instead.
 func (*PauseRule) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{33}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *PauseRule) GetId() string {
@@ -5035,7 +5149,7 @@ type LabelSelector struct {
 
 func (x *LabelSelector) Reset() {
 	*x = LabelSelector{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[34]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5047,7 +5161,7 @@ func (x *LabelSelector) String() string {
 func (*LabelSelector) ProtoMessage() {}
 
 func (x *LabelSelector) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[34]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5060,7 +5174,7 @@ func (x *LabelSelector) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LabelSelector.ProtoReflect.Descriptor instead.
 func (*LabelSelector) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{34}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *LabelSelector) GetKey() string {
@@ -5122,7 +5236,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5134,7 +5248,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5147,7 +5261,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{35}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Task) GetId() string {
@@ -5302,7 +5416,7 @@ type Origin struct {
 
 func (x *Origin) Reset() {
 	*x = Origin{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[36]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5314,7 +5428,7 @@ func (x *Origin) String() string {
 func (*Origin) ProtoMessage() {}
 
 func (x *Origin) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[36]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5327,7 +5441,7 @@ func (x *Origin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Origin.ProtoReflect.Descriptor instead.
 func (*Origin) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{36}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Origin) GetRequestId() string {
@@ -5362,7 +5476,7 @@ type SlotIncarnation struct {
 
 func (x *SlotIncarnation) Reset() {
 	*x = SlotIncarnation{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[37]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5374,7 +5488,7 @@ func (x *SlotIncarnation) String() string {
 func (*SlotIncarnation) ProtoMessage() {}
 
 func (x *SlotIncarnation) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[37]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5387,7 +5501,7 @@ func (x *SlotIncarnation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotIncarnation.ProtoReflect.Descriptor instead.
 func (*SlotIncarnation) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{37}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *SlotIncarnation) GetFirstSlot() uint32 {
@@ -5430,7 +5544,7 @@ type Backfill struct {
 
 func (x *Backfill) Reset() {
 	*x = Backfill{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[38]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5442,7 +5556,7 @@ func (x *Backfill) String() string {
 func (*Backfill) ProtoMessage() {}
 
 func (x *Backfill) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[38]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5455,7 +5569,7 @@ func (x *Backfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backfill.ProtoReflect.Descriptor instead.
 func (*Backfill) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{38}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Backfill) GetId() string {
@@ -5579,7 +5693,7 @@ type Filter struct {
 
 func (x *Filter) Reset() {
 	*x = Filter{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[39]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5591,7 +5705,7 @@ func (x *Filter) String() string {
 func (*Filter) ProtoMessage() {}
 
 func (x *Filter) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[39]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5604,7 +5718,7 @@ func (x *Filter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filter.ProtoReflect.Descriptor instead.
 func (*Filter) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{39}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Filter) GetTenant() string {
@@ -5708,7 +5822,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[40]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5720,7 +5834,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[40]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5733,7 +5847,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{40}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Event) GetType() EventType {
@@ -5905,7 +6019,7 @@ type EventRecord struct {
 
 func (x *EventRecord) Reset() {
 	*x = EventRecord{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[41]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5917,7 +6031,7 @@ func (x *EventRecord) String() string {
 func (*EventRecord) ProtoMessage() {}
 
 func (x *EventRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[41]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5930,7 +6044,7 @@ func (x *EventRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventRecord.ProtoReflect.Descriptor instead.
 func (*EventRecord) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{41}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *EventRecord) GetSchema() uint32 {
@@ -5995,7 +6109,7 @@ type AuditRecord struct {
 
 func (x *AuditRecord) Reset() {
 	*x = AuditRecord{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[42]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6007,7 +6121,7 @@ func (x *AuditRecord) String() string {
 func (*AuditRecord) ProtoMessage() {}
 
 func (x *AuditRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[42]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6020,7 +6134,7 @@ func (x *AuditRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRecord.ProtoReflect.Descriptor instead.
 func (*AuditRecord) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{42}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *AuditRecord) GetId() []byte {
@@ -6154,7 +6268,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\bdelay_ms\x18\x04 \x01(\x03R\adelayMs\x12\x1b\n" +
 	"\tspread_ms\x18\x05 \x01(\x03R\bspreadMs\x12\x1b\n" +
 	"\toffset_ms\x18\x06 \x01(\x03R\boffsetMs\x12)\n" +
-	"\x11max_fires_per_day\x18\a \x01(\rR\x0emaxFiresPerDay\"\x97\x02\n" +
+	"\x11max_fires_per_day\x18\a \x01(\rR\x0emaxFiresPerDay\"\xc5\x02\n" +
 	"\vRetryPolicy\x12!\n" +
 	"\fmax_attempts\x18\x01 \x01(\rR\vmaxAttempts\x12$\n" +
 	"\x0efirst_delay_ms\x18\x02 \x01(\x03R\ffirstDelayMs\x12-\n" +
@@ -6163,7 +6277,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"maxDelayMs\x12-\n" +
 	"\x12jitter_thousandths\x18\x05 \x01(\rR\x11jitterThousandths\x12\x19\n" +
 	"\bmax_lost\x18\x06 \x01(\rR\amaxLost\x12$\n" +
-	"\x0emax_elapsed_ms\x18\a \x01(\x03R\fmaxElapsedMs\"\x86\x04\n" +
+	"\x0emax_elapsed_ms\x18\a \x01(\x03R\fmaxElapsedMs\x12,\n" +
+	"\x12strict_max_elapsed\x18\b \x01(\bR\x10strictMaxElapsed\"\x86\x04\n" +
 	"\bTemplate\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x1a\n" +
 	"\bpriority\x18\x02 \x01(\rR\bpriority\x12!\n" +
@@ -6180,7 +6295,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\fretention_ms\x18\v \x01(\x03R\vretentionMs\x12!\n" +
 	"\fblob_version\x18\f \x01(\x04R\vblobVersion\x12\x1b\n" +
 	"\tblob_size\x18\r \x01(\x04R\bblobSize\x12,\n" +
-	"\x12attempt_timeout_ms\x18\x0e \x01(\x03R\x10attemptTimeoutMs\"\xfa\f\n" +
+	"\x12attempt_timeout_ms\x18\x0e \x01(\x03R\x10attemptTimeoutMs\"\x87\x0e\n" +
 	"\x03Job\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x123\n" +
@@ -6235,7 +6350,18 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\fredefined_ms\x18F \x01(\x03R\vredefinedMs\x12 \n" +
 	"\fpurged_to_ms\x18G \x01(\x03R\n" +
 	"purgedToMs\x12\x19\n" +
-	"\bphase_ms\x18H \x01(\x03R\aphaseMs\"\xad\x01\n" +
+	"\bphase_ms\x18H \x01(\x03R\aphaseMs\x12#\n" +
+	"\rsuperseded_by\x18I \x01(\tR\fsupersededBy\x12!\n" +
+	"\fhandler_hash\x18J \x01(\x06R\vhandlerHash\x12C\n" +
+	"\fremoved_runs\x18K \x01(\v2 .carillon.storage.v1.RemovedRunsR\vremovedRuns\"\xa8\x01\n" +
+	"\vRemovedRuns\x12\x17\n" +
+	"\alast_ms\x18\x01 \x01(\x03R\x06lastMs\x12B\n" +
+	"\n" +
+	"last_state\x18\x02 \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\tlastState\x12\x1d\n" +
+	"\n" +
+	"success_ms\x18\x03 \x01(\x03R\tsuccessMs\x12\x1d\n" +
+	"\n" +
+	"failure_ms\x18\x04 \x01(\x03R\tfailureMs\"\xad\x01\n" +
 	"\n" +
 	"ZoneChange\x12!\n" +
 	"\ffrom_version\x18\x01 \x01(\tR\vfromVersion\x12\x1d\n" +
@@ -6260,7 +6386,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\aoutcome\x18\x06 \x01(\x0e2\x1c.carillon.storage.v1.OutcomeR\aoutcome\x12\x14\n" +
 	"\x05error\x18\a \x01(\tR\x05error\x12\x16\n" +
 	"\x06digest\x18\b \x01(\x06R\x06digest\x129\n" +
-	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\"\x88\v\n" +
+	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\"\xa9\v\n" +
 	"\tExecution\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12 \n" +
@@ -6306,7 +6432,9 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x13attempt_deadline_ms\x18* \x01(\x03R\x11attemptDeadlineMs\x12*\n" +
 	"\x11budget_started_ms\x18+ \x01(\x03R\x0fbudgetStartedMs\x12#\n" +
 	"\rcreated_after\x18, \x01(\x04R\fcreatedAfter\x12\x1a\n" +
-	"\brestored\x18- \x01(\bR\brestored\x12\x19\n" +
+	"\brestored\x18- \x01(\bR\brestored\x12\x1f\n" +
+	"\vreplaced_by\x18. \x01(\tR\n" +
+	"replacedBy\x12\x19\n" +
 	"\bhas_logs\x182 \x01(\bR\ahasLogs\x126\n" +
 	"\x17worker_enforces_timeout\x18: \x01(\bR\x15workerEnforcesTimeout\"\x91\x01\n" +
 	"\bLogIndex\x12;\n" +
@@ -6809,7 +6937,7 @@ func file_carillon_storage_v1_records_proto_rawDescGZIP() []byte {
 }
 
 var file_carillon_storage_v1_records_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
-var file_carillon_storage_v1_records_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
+var file_carillon_storage_v1_records_proto_msgTypes = make([]protoimpl.MessageInfo, 44)
 var file_carillon_storage_v1_records_proto_goTypes = []any{
 	(JobState)(0),             // 0: carillon.storage.v1.JobState
 	(CatchUp)(0),              // 1: carillon.storage.v1.CatchUp
@@ -6831,46 +6959,47 @@ var file_carillon_storage_v1_records_proto_goTypes = []any{
 	(*RetryPolicy)(nil),       // 17: carillon.storage.v1.RetryPolicy
 	(*Template)(nil),          // 18: carillon.storage.v1.Template
 	(*Job)(nil),               // 19: carillon.storage.v1.Job
-	(*ZoneChange)(nil),        // 20: carillon.storage.v1.ZoneChange
-	(*Pause)(nil),             // 21: carillon.storage.v1.Pause
-	(*Attempt)(nil),           // 22: carillon.storage.v1.Attempt
-	(*Execution)(nil),         // 23: carillon.storage.v1.Execution
-	(*LogIndex)(nil),          // 24: carillon.storage.v1.LogIndex
-	(*AttemptLog)(nil),        // 25: carillon.storage.v1.AttemptLog
-	(*LogPage)(nil),           // 26: carillon.storage.v1.LogPage
-	(*LogLine)(nil),           // 27: carillon.storage.v1.LogLine
-	(*Requeue)(nil),           // 28: carillon.storage.v1.Requeue
-	(*DeadLetterOrder)(nil),   // 29: carillon.storage.v1.DeadLetterOrder
-	(*RangeVerdict)(nil),      // 30: carillon.storage.v1.RangeVerdict
-	(*IdempotencyRecord)(nil), // 31: carillon.storage.v1.IdempotencyRecord
-	(*Meta)(nil),              // 32: carillon.storage.v1.Meta
-	(*Quarantine)(nil),        // 33: carillon.storage.v1.Quarantine
-	(*QueueSettings)(nil),     // 34: carillon.storage.v1.QueueSettings
-	(*PriorityShares)(nil),    // 35: carillon.storage.v1.PriorityShares
-	(*TenantSettings)(nil),    // 36: carillon.storage.v1.TenantSettings
-	(*Quota)(nil),             // 37: carillon.storage.v1.Quota
-	(*Usage)(nil),             // 38: carillon.storage.v1.Usage
-	(*Limits)(nil),            // 39: carillon.storage.v1.Limits
-	(*Rate)(nil),              // 40: carillon.storage.v1.Rate
-	(*Permits)(nil),           // 41: carillon.storage.v1.Permits
-	(*Bucket)(nil),            // 42: carillon.storage.v1.Bucket
-	(*Grants)(nil),            // 43: carillon.storage.v1.Grants
-	(*Grant)(nil),             // 44: carillon.storage.v1.Grant
-	(*PauseRule)(nil),         // 45: carillon.storage.v1.PauseRule
-	(*LabelSelector)(nil),     // 46: carillon.storage.v1.LabelSelector
-	(*Task)(nil),              // 47: carillon.storage.v1.Task
-	(*Origin)(nil),            // 48: carillon.storage.v1.Origin
-	(*SlotIncarnation)(nil),   // 49: carillon.storage.v1.SlotIncarnation
-	(*Backfill)(nil),          // 50: carillon.storage.v1.Backfill
-	(*Filter)(nil),            // 51: carillon.storage.v1.Filter
-	(*Event)(nil),             // 52: carillon.storage.v1.Event
-	(*EventRecord)(nil),       // 53: carillon.storage.v1.EventRecord
-	(*AuditRecord)(nil),       // 54: carillon.storage.v1.AuditRecord
-	(*Split)(nil),             // 55: carillon.storage.v1.Split
-	(*Seal)(nil),              // 56: carillon.storage.v1.Seal
+	(*RemovedRuns)(nil),       // 20: carillon.storage.v1.RemovedRuns
+	(*ZoneChange)(nil),        // 21: carillon.storage.v1.ZoneChange
+	(*Pause)(nil),             // 22: carillon.storage.v1.Pause
+	(*Attempt)(nil),           // 23: carillon.storage.v1.Attempt
+	(*Execution)(nil),         // 24: carillon.storage.v1.Execution
+	(*LogIndex)(nil),          // 25: carillon.storage.v1.LogIndex
+	(*AttemptLog)(nil),        // 26: carillon.storage.v1.AttemptLog
+	(*LogPage)(nil),           // 27: carillon.storage.v1.LogPage
+	(*LogLine)(nil),           // 28: carillon.storage.v1.LogLine
+	(*Requeue)(nil),           // 29: carillon.storage.v1.Requeue
+	(*DeadLetterOrder)(nil),   // 30: carillon.storage.v1.DeadLetterOrder
+	(*RangeVerdict)(nil),      // 31: carillon.storage.v1.RangeVerdict
+	(*IdempotencyRecord)(nil), // 32: carillon.storage.v1.IdempotencyRecord
+	(*Meta)(nil),              // 33: carillon.storage.v1.Meta
+	(*Quarantine)(nil),        // 34: carillon.storage.v1.Quarantine
+	(*QueueSettings)(nil),     // 35: carillon.storage.v1.QueueSettings
+	(*PriorityShares)(nil),    // 36: carillon.storage.v1.PriorityShares
+	(*TenantSettings)(nil),    // 37: carillon.storage.v1.TenantSettings
+	(*Quota)(nil),             // 38: carillon.storage.v1.Quota
+	(*Usage)(nil),             // 39: carillon.storage.v1.Usage
+	(*Limits)(nil),            // 40: carillon.storage.v1.Limits
+	(*Rate)(nil),              // 41: carillon.storage.v1.Rate
+	(*Permits)(nil),           // 42: carillon.storage.v1.Permits
+	(*Bucket)(nil),            // 43: carillon.storage.v1.Bucket
+	(*Grants)(nil),            // 44: carillon.storage.v1.Grants
+	(*Grant)(nil),             // 45: carillon.storage.v1.Grant
+	(*PauseRule)(nil),         // 46: carillon.storage.v1.PauseRule
+	(*LabelSelector)(nil),     // 47: carillon.storage.v1.LabelSelector
+	(*Task)(nil),              // 48: carillon.storage.v1.Task
+	(*Origin)(nil),            // 49: carillon.storage.v1.Origin
+	(*SlotIncarnation)(nil),   // 50: carillon.storage.v1.SlotIncarnation
+	(*Backfill)(nil),          // 51: carillon.storage.v1.Backfill
+	(*Filter)(nil),            // 52: carillon.storage.v1.Filter
+	(*Event)(nil),             // 53: carillon.storage.v1.Event
+	(*EventRecord)(nil),       // 54: carillon.storage.v1.EventRecord
+	(*AuditRecord)(nil),       // 55: carillon.storage.v1.AuditRecord
+	(*Split)(nil),             // 56: carillon.storage.v1.Split
+	(*Seal)(nil),              // 57: carillon.storage.v1.Seal
 }
 var file_carillon_storage_v1_records_proto_depIdxs = []int32{
-	30, // 0: carillon.storage.v1.Horizon.skipped:type_name -> carillon.storage.v1.RangeVerdict
+	31, // 0: carillon.storage.v1.Horizon.skipped:type_name -> carillon.storage.v1.RangeVerdict
 	13, // 1: carillon.storage.v1.Schedule.every:type_name -> carillon.storage.v1.Every
 	14, // 2: carillon.storage.v1.Schedule.cron:type_name -> carillon.storage.v1.Cron
 	12, // 3: carillon.storage.v1.Template.headers:type_name -> carillon.storage.v1.KeyValue
@@ -6882,63 +7011,65 @@ var file_carillon_storage_v1_records_proto_depIdxs = []int32{
 	18, // 9: carillon.storage.v1.Job.template:type_name -> carillon.storage.v1.Template
 	4,  // 10: carillon.storage.v1.Job.overlap:type_name -> carillon.storage.v1.Overlap
 	15, // 11: carillon.storage.v1.Job.horizon:type_name -> carillon.storage.v1.Horizon
-	20, // 12: carillon.storage.v1.Job.zone_change:type_name -> carillon.storage.v1.ZoneChange
-	21, // 13: carillon.storage.v1.Job.pause:type_name -> carillon.storage.v1.Pause
+	21, // 12: carillon.storage.v1.Job.zone_change:type_name -> carillon.storage.v1.ZoneChange
+	22, // 13: carillon.storage.v1.Job.pause:type_name -> carillon.storage.v1.Pause
 	1,  // 14: carillon.storage.v1.Job.held_rule:type_name -> carillon.storage.v1.CatchUp
-	1,  // 15: carillon.storage.v1.Pause.resume:type_name -> carillon.storage.v1.CatchUp
-	7,  // 16: carillon.storage.v1.Attempt.outcome:type_name -> carillon.storage.v1.Outcome
-	6,  // 17: carillon.storage.v1.Attempt.state:type_name -> carillon.storage.v1.ExecutionState
-	5,  // 18: carillon.storage.v1.Execution.kind:type_name -> carillon.storage.v1.ExecutionKind
-	18, // 19: carillon.storage.v1.Execution.template:type_name -> carillon.storage.v1.Template
-	6,  // 20: carillon.storage.v1.Execution.state:type_name -> carillon.storage.v1.ExecutionState
-	22, // 21: carillon.storage.v1.Execution.attempts:type_name -> carillon.storage.v1.Attempt
-	28, // 22: carillon.storage.v1.Execution.requeues:type_name -> carillon.storage.v1.Requeue
-	25, // 23: carillon.storage.v1.LogIndex.attempts:type_name -> carillon.storage.v1.AttemptLog
-	27, // 24: carillon.storage.v1.LogPage.lines:type_name -> carillon.storage.v1.LogLine
-	19, // 25: carillon.storage.v1.IdempotencyRecord.job:type_name -> carillon.storage.v1.Job
-	3,  // 26: carillon.storage.v1.IdempotencyRecord.put:type_name -> carillon.storage.v1.PutOutcome
-	29, // 27: carillon.storage.v1.IdempotencyRecord.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	2,  // 28: carillon.storage.v1.IdempotencyRecord.create:type_name -> carillon.storage.v1.CreateOutcome
-	23, // 29: carillon.storage.v1.IdempotencyRecord.execution:type_name -> carillon.storage.v1.Execution
-	33, // 30: carillon.storage.v1.Meta.quarantine:type_name -> carillon.storage.v1.Quarantine
-	33, // 31: carillon.storage.v1.Meta.released:type_name -> carillon.storage.v1.Quarantine
-	55, // 32: carillon.storage.v1.Meta.split:type_name -> carillon.storage.v1.Split
-	56, // 33: carillon.storage.v1.Meta.seal:type_name -> carillon.storage.v1.Seal
-	55, // 34: carillon.storage.v1.Meta.birth:type_name -> carillon.storage.v1.Split
-	8,  // 35: carillon.storage.v1.Quarantine.mode:type_name -> carillon.storage.v1.ReleaseMode
-	12, // 36: carillon.storage.v1.QueueSettings.labels:type_name -> carillon.storage.v1.KeyValue
-	21, // 37: carillon.storage.v1.QueueSettings.pause:type_name -> carillon.storage.v1.Pause
-	35, // 38: carillon.storage.v1.QueueSettings.shares:type_name -> carillon.storage.v1.PriorityShares
-	39, // 39: carillon.storage.v1.QueueSettings.limits:type_name -> carillon.storage.v1.Limits
-	12, // 40: carillon.storage.v1.TenantSettings.labels:type_name -> carillon.storage.v1.KeyValue
-	21, // 41: carillon.storage.v1.TenantSettings.pause:type_name -> carillon.storage.v1.Pause
-	39, // 42: carillon.storage.v1.TenantSettings.limits:type_name -> carillon.storage.v1.Limits
-	37, // 43: carillon.storage.v1.TenantSettings.quota:type_name -> carillon.storage.v1.Quota
-	40, // 44: carillon.storage.v1.Limits.rate:type_name -> carillon.storage.v1.Rate
-	40, // 45: carillon.storage.v1.Limits.key_rate:type_name -> carillon.storage.v1.Rate
-	42, // 46: carillon.storage.v1.Permits.bucket:type_name -> carillon.storage.v1.Bucket
-	44, // 47: carillon.storage.v1.Grants.shards:type_name -> carillon.storage.v1.Grant
-	46, // 48: carillon.storage.v1.PauseRule.labels:type_name -> carillon.storage.v1.LabelSelector
-	21, // 49: carillon.storage.v1.PauseRule.pause:type_name -> carillon.storage.v1.Pause
-	9,  // 50: carillon.storage.v1.Task.kind:type_name -> carillon.storage.v1.TaskKind
-	51, // 51: carillon.storage.v1.Task.filter:type_name -> carillon.storage.v1.Filter
-	1,  // 52: carillon.storage.v1.Task.resume:type_name -> carillon.storage.v1.CatchUp
-	50, // 53: carillon.storage.v1.Task.backfill:type_name -> carillon.storage.v1.Backfill
-	29, // 54: carillon.storage.v1.Task.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	49, // 55: carillon.storage.v1.Task.slot_incarnations:type_name -> carillon.storage.v1.SlotIncarnation
-	48, // 56: carillon.storage.v1.Task.origin:type_name -> carillon.storage.v1.Origin
-	16, // 57: carillon.storage.v1.Backfill.schedule:type_name -> carillon.storage.v1.Schedule
-	46, // 58: carillon.storage.v1.Filter.labels:type_name -> carillon.storage.v1.LabelSelector
-	10, // 59: carillon.storage.v1.Filter.reason:type_name -> carillon.storage.v1.DeadReason
-	11, // 60: carillon.storage.v1.Event.type:type_name -> carillon.storage.v1.EventType
-	5,  // 61: carillon.storage.v1.Event.kind:type_name -> carillon.storage.v1.ExecutionKind
-	0,  // 62: carillon.storage.v1.Event.job_state:type_name -> carillon.storage.v1.JobState
-	52, // 63: carillon.storage.v1.EventRecord.events:type_name -> carillon.storage.v1.Event
-	64, // [64:64] is the sub-list for method output_type
-	64, // [64:64] is the sub-list for method input_type
-	64, // [64:64] is the sub-list for extension type_name
-	64, // [64:64] is the sub-list for extension extendee
-	0,  // [0:64] is the sub-list for field type_name
+	20, // 15: carillon.storage.v1.Job.removed_runs:type_name -> carillon.storage.v1.RemovedRuns
+	6,  // 16: carillon.storage.v1.RemovedRuns.last_state:type_name -> carillon.storage.v1.ExecutionState
+	1,  // 17: carillon.storage.v1.Pause.resume:type_name -> carillon.storage.v1.CatchUp
+	7,  // 18: carillon.storage.v1.Attempt.outcome:type_name -> carillon.storage.v1.Outcome
+	6,  // 19: carillon.storage.v1.Attempt.state:type_name -> carillon.storage.v1.ExecutionState
+	5,  // 20: carillon.storage.v1.Execution.kind:type_name -> carillon.storage.v1.ExecutionKind
+	18, // 21: carillon.storage.v1.Execution.template:type_name -> carillon.storage.v1.Template
+	6,  // 22: carillon.storage.v1.Execution.state:type_name -> carillon.storage.v1.ExecutionState
+	23, // 23: carillon.storage.v1.Execution.attempts:type_name -> carillon.storage.v1.Attempt
+	29, // 24: carillon.storage.v1.Execution.requeues:type_name -> carillon.storage.v1.Requeue
+	26, // 25: carillon.storage.v1.LogIndex.attempts:type_name -> carillon.storage.v1.AttemptLog
+	28, // 26: carillon.storage.v1.LogPage.lines:type_name -> carillon.storage.v1.LogLine
+	19, // 27: carillon.storage.v1.IdempotencyRecord.job:type_name -> carillon.storage.v1.Job
+	3,  // 28: carillon.storage.v1.IdempotencyRecord.put:type_name -> carillon.storage.v1.PutOutcome
+	30, // 29: carillon.storage.v1.IdempotencyRecord.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	2,  // 30: carillon.storage.v1.IdempotencyRecord.create:type_name -> carillon.storage.v1.CreateOutcome
+	24, // 31: carillon.storage.v1.IdempotencyRecord.execution:type_name -> carillon.storage.v1.Execution
+	34, // 32: carillon.storage.v1.Meta.quarantine:type_name -> carillon.storage.v1.Quarantine
+	34, // 33: carillon.storage.v1.Meta.released:type_name -> carillon.storage.v1.Quarantine
+	56, // 34: carillon.storage.v1.Meta.split:type_name -> carillon.storage.v1.Split
+	57, // 35: carillon.storage.v1.Meta.seal:type_name -> carillon.storage.v1.Seal
+	56, // 36: carillon.storage.v1.Meta.birth:type_name -> carillon.storage.v1.Split
+	8,  // 37: carillon.storage.v1.Quarantine.mode:type_name -> carillon.storage.v1.ReleaseMode
+	12, // 38: carillon.storage.v1.QueueSettings.labels:type_name -> carillon.storage.v1.KeyValue
+	22, // 39: carillon.storage.v1.QueueSettings.pause:type_name -> carillon.storage.v1.Pause
+	36, // 40: carillon.storage.v1.QueueSettings.shares:type_name -> carillon.storage.v1.PriorityShares
+	40, // 41: carillon.storage.v1.QueueSettings.limits:type_name -> carillon.storage.v1.Limits
+	12, // 42: carillon.storage.v1.TenantSettings.labels:type_name -> carillon.storage.v1.KeyValue
+	22, // 43: carillon.storage.v1.TenantSettings.pause:type_name -> carillon.storage.v1.Pause
+	40, // 44: carillon.storage.v1.TenantSettings.limits:type_name -> carillon.storage.v1.Limits
+	38, // 45: carillon.storage.v1.TenantSettings.quota:type_name -> carillon.storage.v1.Quota
+	41, // 46: carillon.storage.v1.Limits.rate:type_name -> carillon.storage.v1.Rate
+	41, // 47: carillon.storage.v1.Limits.key_rate:type_name -> carillon.storage.v1.Rate
+	43, // 48: carillon.storage.v1.Permits.bucket:type_name -> carillon.storage.v1.Bucket
+	45, // 49: carillon.storage.v1.Grants.shards:type_name -> carillon.storage.v1.Grant
+	47, // 50: carillon.storage.v1.PauseRule.labels:type_name -> carillon.storage.v1.LabelSelector
+	22, // 51: carillon.storage.v1.PauseRule.pause:type_name -> carillon.storage.v1.Pause
+	9,  // 52: carillon.storage.v1.Task.kind:type_name -> carillon.storage.v1.TaskKind
+	52, // 53: carillon.storage.v1.Task.filter:type_name -> carillon.storage.v1.Filter
+	1,  // 54: carillon.storage.v1.Task.resume:type_name -> carillon.storage.v1.CatchUp
+	51, // 55: carillon.storage.v1.Task.backfill:type_name -> carillon.storage.v1.Backfill
+	30, // 56: carillon.storage.v1.Task.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	50, // 57: carillon.storage.v1.Task.slot_incarnations:type_name -> carillon.storage.v1.SlotIncarnation
+	49, // 58: carillon.storage.v1.Task.origin:type_name -> carillon.storage.v1.Origin
+	16, // 59: carillon.storage.v1.Backfill.schedule:type_name -> carillon.storage.v1.Schedule
+	47, // 60: carillon.storage.v1.Filter.labels:type_name -> carillon.storage.v1.LabelSelector
+	10, // 61: carillon.storage.v1.Filter.reason:type_name -> carillon.storage.v1.DeadReason
+	11, // 62: carillon.storage.v1.Event.type:type_name -> carillon.storage.v1.EventType
+	5,  // 63: carillon.storage.v1.Event.kind:type_name -> carillon.storage.v1.ExecutionKind
+	0,  // 64: carillon.storage.v1.Event.job_state:type_name -> carillon.storage.v1.JobState
+	53, // 65: carillon.storage.v1.EventRecord.events:type_name -> carillon.storage.v1.Event
+	66, // [66:66] is the sub-list for method output_type
+	66, // [66:66] is the sub-list for method input_type
+	66, // [66:66] is the sub-list for extension type_name
+	66, // [66:66] is the sub-list for extension extendee
+	0,  // [0:66] is the sub-list for field type_name
 }
 
 func init() { file_carillon_storage_v1_records_proto_init() }
@@ -6953,7 +7084,7 @@ func file_carillon_storage_v1_records_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_storage_v1_records_proto_rawDesc), len(file_carillon_storage_v1_records_proto_rawDesc)),
 			NumEnums:      12,
-			NumMessages:   43,
+			NumMessages:   44,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -2,10 +2,12 @@ package notify
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
 	"time"
 	"unicode"
+
+	"github.com/carillon-scheduler/carillon/internal/attemptlog"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // Kind is what a message reports.
@@ -135,20 +137,29 @@ func (m *Message) Text() string {
 	return b.String()
 }
 
-// terminalCodes matches the escape sequences for colours, cursor movement, titles and links.
-var terminalCodes = regexp.MustCompile(`\x1b\[[0-?]*[ -/]*[@-~]|\x1b\][^\a\x1b\n]*(\a|\x1b\\)|\x1b\([A-Z]`)
+// These limit Message.Log, which must fit in a command's environment variable.
+const (
+	maxLogLines = 30
+	maxLogBytes = 16 << 10
+)
+
+// logText joins the lines of a log.
+func logText(lines []*carillonv1.LogLine) string {
+	texts := make([]string, len(lines))
+	for i, line := range lines {
+		texts[i] = attemptlog.Text(line)
+	}
+	text := printable(strings.Join(texts, "\n"))
+	return strings.ToValidUTF8(text[max(0, len(text)-maxLogBytes):], "")
+}
 
 // printable removes a terminal's escape sequences from text, and replaces other characters
 // that would not be displayed as themselves.
 func printable(text string) string {
-	text = strings.ReplaceAll(terminalCodes.ReplaceAllString(text, ""), "\r\n", "\n")
 	return strings.Map(func(r rune) rune {
-		switch {
-		case r == '\r':
-			return '\n'
-		case r == '\n', r == '\t', unicode.IsGraphic(r):
+		if r == '\n' || r == '\t' || unicode.IsGraphic(r) {
 			return r
 		}
 		return unicode.ReplacementChar
-	}, text)
+	}, attemptlog.Plain(text))
 }

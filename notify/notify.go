@@ -287,6 +287,15 @@ func (n *Notifier) addOutput(ctx context.Context, m *Message) error {
 			}
 		}
 	}
+	// Without a stored log, the rest of a program's error has the end of its output.
 	m.Error, m.Log, _ = strings.Cut(printable(text), "\n")
+	if !e.GetHasLogs() {
+		return nil
+	}
+	logs, err := n.client.GetExecutionLogs(ctx, &carillonv1.GetExecutionLogsRequest{Id: m.ExecutionID, Attempt: m.Attempt, Tail: maxLogLines})
+	if err != nil && !errors.Is(err, client.ErrNotFound) {
+		return err
+	}
+	m.Log = cmp.Or(logText(logs.GetLines()), m.Log)
 	return nil
 }

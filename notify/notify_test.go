@@ -3,6 +3,7 @@ package notify
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"os"
@@ -57,7 +58,7 @@ func failUntil(s *clienttest.Server, fixed *atomic.Bool) {
 		if fixed.Load() {
 			return nil, nil
 		}
-		return nil, errors.New("exit status 1\n\x1b[31mdisk-is-full\x1b[0m\a")
+		return nil, errors.New("exit status 1\n\x1b[31mdisk-is-full\x1b[0m\x01")
 	})
 }
 
@@ -99,6 +100,30 @@ func TestFailureAndRecoveryAreMailedDespiteOutages(t *testing.T) {
 	start(t, s, config)
 	if got := server.next(t); got.header.Get("Subject") != "[Carillon] Job backup recovered after 3 failed runs" || !strings.Contains(got.body, "disk-is-full") {
 		t.Errorf("the second email is %+v", got)
+	}
+}
+
+func TestMessageHasTheEndOfAStoredLog(t *testing.T) {
+	s, server := clienttest.Start(t), startMailServer(t, Plaintext)
+	s.Work(client.WorkerConfig{Queues: []string{"default"}, Logger: quiet, CaptureLogs: true}, func(ctx context.Context, _ *client.Execution) ([]byte, error) {
+		for i := range maxLogLines + 1 {
+			client.Logger(ctx).Warn(fmt.Sprintf("step %d.", i))
+		}
+		return nil, errors.New("no luck")
+	})
+	create(t, s, client.Job{ID: "a"})
+	s.Advance(time.Second)
+	start(t, s, Config{Destination: server.email(t, EmailConfig{To: []string{"ops@example.com"}}), StateDir: t.TempDir()})
+	body := server.next(t).body
+	if !strings.Contains(body, "Error: no luck\n") || strings.Contains(body, "step 0.") || strings.Count(body, "  WARN step") != maxLogLines {
+		t.Errorf("the email is %s", body)
+	}
+}
+
+func TestLongLogIsCutToItsEnd(t *testing.T) {
+	got := logText([]*carillonv1.LogLine{{Text: "€" + strings.Repeat("x", maxLogBytes-5)}, {Text: "end"}})
+	if got != strings.Repeat("x", maxLogBytes-5)+"\nend" {
+		t.Errorf("%d bytes that begin with %.10q", len(got), got)
 	}
 }
 

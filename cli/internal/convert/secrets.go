@@ -1,6 +1,9 @@
 package convert
 
-import "regexp"
+import (
+	"regexp"
+	"strings"
+)
 
 var (
 	secretName = regexp.MustCompile(`(?i)pass|pwd|secret|token|credential|private|auth|webhook|dsn|key($|_)`)
@@ -9,8 +12,12 @@ var (
 	// describingName matches the end of a name whose value says where a secret is or how it is used, such as AUTH_DIR and TOKEN_TTL.
 	describingName = regexp.MustCompile(`(?i)(dir|directory|folder|file|_home|_sock|_socket|_user|_username|_host|_port|_ip|_name|_ttl|_timeout|` +
 		`_lifetime|_length|_mode|_method|_type|_backend|_provider|_enabled|_disabled)$`)
-	// loginPage matches a variable with the address of a service that checks secrets, if the address has no query.
-	loginPage = regexp.MustCompile(`(?i)(auth|token)\w*_(url|uri|endpoint|server)=https?://[^?#]*$`)
+	// loginPage matches the part of a name that stands for the address of a service that checks secrets.
+	loginPage = regexp.MustCompile(`(?i)(auth|token)\w*_(url|uri|endpoint|server)$`)
+	// secretAddress matches the name of an address that is itself a secret.
+	secretAddress = regexp.MustCompile(`(?i)hook|secret|private|dsn`)
+	// plainURL matches an address with no room for a secret: it has no user or query, and its path has only words such as oauth2 and v1.0.
+	plainURL = regexp.MustCompile(`^\w+://[\w.:-]+(/[a-z._-]{0,20}(\d(\.\d)?)?)*$`)
 	// plainValue matches a switch, or a path below a usual directory. Not any path, because a key in base64 can begin with a slash.
 	plainValue = regexp.MustCompile(`^((?i:true|false)$|(/(etc|home|root|run|srv|var|opt|usr|tmp|mnt|app|data|secrets)|~|\.\.?|\$HOME)/)`)
 	// secretText matches a password in a URL, a private key, an authorization header, and an option or assignment that is named
@@ -25,7 +32,13 @@ func isSecret(name, value string) bool {
 	switch {
 	case secretText.MatchString(value):
 		return true
-	case value == "" || describingName.MatchString(name) || loginPage.MatchString(name+"="+value) || plainValue.MatchString(value):
+	case value == "" || plainValue.MatchString(value):
+		return false
+	case !strings.Contains(value, "://"):
+		if describingName.MatchString(name) {
+			return false
+		}
+	case plainURL.MatchString(value) && !secretAddress.MatchString(name) && (describingName.MatchString(name) || loginPage.MatchString(name)):
 		return false
 	}
 	return secretName.MatchString(innocentWord.ReplaceAllString(name, "_"))

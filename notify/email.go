@@ -142,7 +142,8 @@ func (e *Email) password() (string, error) {
 
 // Send implements [Destination]. Recipients that are malformed or permanently refused are
 // logged and left out. If the server refuses all of them, or one temporarily, or the
-// message itself, the error wraps [ErrRejected].
+// message itself, the error wraps [ErrRejected]. Recipients that the server accepts do not
+// wait for those that it defers, and a [Notifier] sends the message again only to the latter.
 func (e *Email) Send(ctx context.Context, m *Message) error {
 	names := m.Recipients
 	if len(names) == 0 {
@@ -181,18 +182,23 @@ func (e *Email) transfer(conn net.Conn, to []*mail.Address, m *Message) error {
 	if err := c.Mail(envelope(e.from), nil); err != nil {
 		return fmt.Errorf("sender %s: %w", e.from.Address, err)
 	}
-	var refusals []error
+	var refusals, deferrals []error
+	var deferred []string
 	for _, address := range to {
 		if err := c.Rcpt(envelope(address), nil); err != nil {
 			err = fmt.Errorf("recipient %s: %w", address.Address, err)
-			if reply, ok := errors.AsType[*smtp.SMTPError](err); !ok || reply.Temporary() {
-				return rejection(err)
+			switch reply, ok := errors.AsType[*smtp.SMTPError](err); {
+			case !ok || reply.Code == 421:
+				return err
+			case reply.Temporary():
+				deferrals, deferred = append(deferrals, err), append(deferred, envelope(address))
+			default:
+				refusals = append(refusals, err)
 			}
-			refusals = append(refusals, err)
 		}
 	}
-	if len(refusals) == len(to) {
-		return rejection(errors.Join(refusals...))
+	if len(refusals)+len(deferrals) == len(to) {
+		return rejection(errors.Join(append(deferrals, refusals...)...))
 	}
 	data, err := c.Data()
 	if err != nil {
@@ -208,8 +214,19 @@ func (e *Email) transfer(conn net.Conn, to []*mail.Address, m *Message) error {
 		e.config.Logger.Error("recipient left out", "job", m.JobID, "error", err)
 	}
 	_ = c.Quit() // the message has been accepted
+	if len(deferred) > 0 {
+		return &partialDelivery{deferred, rejection(errors.Join(deferrals...))}
+	}
 	return nil
 }
+
+// partialDelivery is the rejection of a message that has reached all but the deferred recipients.
+type partialDelivery struct {
+	deferred []string
+	error
+}
+
+func (p *partialDelivery) Unwrap() error { return p.error }
 
 // rejection marks a server's reply as ErrRejected, unless it is about the whole session:
 // the service is closing (421), or it requires authentication (530).

@@ -21,7 +21,9 @@ import (
 	"github.com/emersion/go-sasl"
 	"github.com/emersion/go-smtp"
 
+	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/internal/certs"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 var quiet = slog.New(slog.DiscardHandler)
@@ -41,6 +43,8 @@ type mailServer struct {
 	// down makes it refuse every message, which refused counts.
 	down    atomic.Bool
 	refused atomic.Int64
+	// idle makes it accept the recipient named busy.
+	idle atomic.Bool
 }
 
 type receivedMail struct {
@@ -122,7 +126,7 @@ func (s *mailSession) Mail(string, *smtp.MailOptions) error {
 }
 
 func (s *mailSession) Rcpt(to string, _ *smtp.RcptOptions) error {
-	if code, ok := map[string]int{"unknown@example.com": 550, "busy@example.com": 450}[to]; ok {
+	if code, ok := map[string]int{"unknown@example.com": 550, "busy@example.com": 450}[to]; ok && (code != 450 || !s.server.idle.Load()) {
 		return &smtp.SMTPError{Code: code, Message: "refused"}
 	}
 	s.mail.to = append(s.mail.to, to)
@@ -187,7 +191,7 @@ func TestJobTextStaysTextInEmail(t *testing.T) {
 func TestRefusedRecipients(t *testing.T) {
 	server := startMailServer(t, Plaintext)
 	email := server.email(t, EmailConfig{})
-	for _, to := range [][]string{{"unknown@example.com"}, {"ops@example.com", "busy@example.com"}} {
+	for _, to := range [][]string{{"unknown@example.com"}, {"unknown@example.com", "busy@example.com"}} {
 		if err := email.Send(t.Context(), &Message{Kind: Test, Recipients: to}); !errors.Is(err, ErrRejected) {
 			t.Errorf("to %q: %v", to, err)
 		}
@@ -195,6 +199,38 @@ func TestRefusedRecipients(t *testing.T) {
 	check(t, email.Send(t.Context(), &Message{Kind: Test, Recipients: []string{"unknown@example.com", " root"}}))
 	if got := server.next(t).to; !slices.Equal(got, []string{"root@" + email.hostname}) {
 		t.Errorf("it went to %q", got)
+	}
+}
+
+func TestADeferredRecipientDelaysNobodyElse(t *testing.T) {
+	server := startMailServer(t, Plaintext)
+	config := Config{
+		Consumer: "alerts", StateDir: t.TempDir(), ConsoleURL: "http://localhost/", Logger: quiet,
+		Destination: server.email(t, EmailConfig{To: []string{"busy@example.com", "ops@example.com"}}),
+	}
+	n, err := New(nil, config) // a missed run needs no call to the server
+	check(t, err)
+	for _, kind := range []carillonv1.EventType{carillonv1.EventType_EVENT_TYPE_EXPIRED, carillonv1.EventType_EVENT_TYPE_SUCCEEDED} {
+		e := &client.Event{Id: kind.String(), Type: kind, JobId: "report"}
+		n.incidents.add([]*client.Event{e}, map[jobKey]*audience{keyOf(e): {}}, time.Now())
+		check(t, n.deliverDue(t.Context()))
+	}
+	server.idle.Store(true)
+	n, err = New(nil, config) // a restart
+	check(t, err)
+	for _, in := range n.incidents.List {
+		in.RetryAt = time.Time{}
+	}
+	check(t, n.deliverDue(t.Context()))
+	var got []string
+	for len(server.received) > 0 {
+		m := server.next(t)
+		got = append(got, strings.Join(m.to, ",")+" "+m.header.Get("Subject"))
+	}
+	const missed, recovered = " [Carillon] Job report had 1 missed run", " [Carillon] Job report recovered after 1 missed run"
+	want := []string{"ops@example.com" + missed, "ops@example.com" + recovered, "busy@example.com" + missed, "busy@example.com" + recovered}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 

@@ -91,6 +91,9 @@ type incident struct {
 	// Flapping means that a success ends the incident only after a whole repeat interval
 	// without problems.
 	Flapping bool
+	// Resend marks a copy that exists only to send one message to the recipients that it
+	// has not reached. Events do not change it.
+	Resend bool
 
 	// Total counts the affected runs, and Unreported those since the last message.
 	Total, Unreported uint64
@@ -155,7 +158,7 @@ func (s *incidents) incidentFor(e *client.Event, kind Kind, to *audience, now ti
 	var shared *incident
 	ofQueue, ofJob := 0, 0
 	for _, in := range s.List {
-		if in.Kind != kind || in.Tenant != e.GetTenant() || in.Queue != e.GetQueue() || !slices.Equal(in.Recipients, to.recipients) {
+		if in.Resend || in.Kind != kind || in.Tenant != e.GetTenant() || in.Queue != e.GetQueue() || !slices.Equal(in.Recipients, to.recipients) {
 			continue
 		}
 		switch {
@@ -204,7 +207,7 @@ func (in *incident) add(e *client.Event, now time.Time) {
 // was due, because a long run says nothing about the time in which it blocked others.
 func (s *incidents) recover(e *client.Event) {
 	for _, in := range s.List {
-		if in.Tenant != e.GetTenant() || in.JobID != e.GetJobId() || in.RecoveryID != "" {
+		if in.Resend || in.Tenant != e.GetTenant() || in.JobID != e.GetJobId() || in.RecoveryID != "" {
 			continue
 		}
 		if !in.Flapping || e.GetScheduledTime().AsTime().Sub(in.Last.Time) >= s.interval {
@@ -260,7 +263,18 @@ func (in *incident) message(console string) *Message {
 func (s *incidents) delivered(in *incident, now time.Time) {
 	in.Closed = in.reportsRecovery()
 	in.Unreported, in.Jobs, in.Reported, in.RejectedSince, in.RetryAt = 0, nil, now, time.Time{}, time.Time{}
+	s.List = slices.DeleteFunc(s.List, func(other *incident) bool { return other == in && in.Resend })
 	s.changed = true
+}
+
+// deliveredExcept records that in's message has reached all but the deferred recipients. It
+// returns a copy of in that holds the message for them, so that they delay nobody else.
+func (s *incidents) deliveredExcept(in *incident, deferred []string, now time.Time) *incident {
+	rest := *in
+	rest.Recipients, rest.Resend = deferred, true
+	s.delivered(in, now)
+	s.List = append(s.List, &rest)
+	return &rest
 }
 
 // rejected postpones in's message, and returns the delay.

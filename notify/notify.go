@@ -250,6 +250,9 @@ func (n *Notifier) deliverDue(ctx context.Context) error {
 			n.log.Info("notified", "subject", m.Subject())
 			n.incidents.delivered(in, time.Now())
 		case errors.Is(err, ErrRejected):
+			if partial, ok := errors.AsType[*partialDelivery](err); ok {
+				in = n.incidents.deliveredExcept(in, partial.deferred, time.Now())
+			}
 			n.log.Warn("notification will be sent again", "subject", m.Subject(), "delay", n.incidents.rejected(in, time.Now()), "error", err)
 		default:
 			return err

@@ -341,6 +341,50 @@ func TestCronRunsALineAsItsUser(t *testing.T) {
 	cron = s.host("own", "@daily true; "+show, "--user", "nobody")
 	s.finished(s.startLine("true; " + show))
 	cron.prints(want)
+
+	cron = s.host("legend", "# m h dom mon dow user command\n@daily root true; "+show, "--user", "nobody")
+	s.finished(s.startLine("root true; " + show))
+	cron.prints(want)
+
+	cron = s.host("plain", "@daily /bin/true\n")
+	s.save("plain", "@daily root /bin/true\n")
+	cron.prints("now seems to name users")
+	if err := os.Chmod(filepath.Join(s.out, "plain"), 0o666); err != nil {
+		t.Fatal(err)
+	}
+	cron.prints("is writable by")
+}
+
+func TestCronKeepsAPauseWithItsLineAmongLinesWithOneCommand(t *testing.T) {
+	parallel(t)
+	s := startCronSite(t)
+	const first, second = "0 1 * * * /bin/true\n", "0 2 * * * /bin/true\n"
+	cron := s.host("crontab", first, "--source", "a")
+	if _, err := s.api.PauseJob(t.Context(), &carillonv1.PauseJobRequest{Id: s.cronJobs()["/bin/true"].Id, Reason: "repairs"}); err != nil {
+		t.Fatal(err)
+	}
+	for i, step := range []struct{ text, want string }{
+		{second + first, "0 1 * * *=repairs,0 2 * * *="},
+		{first, "0 1 * * *=repairs"},
+		{first + second, "0 1 * * *=repairs,0 2 * * *="},
+		{second, "0 2 * * *="},
+	} {
+		s.save("crontab", step.text)
+		cron.signal(syscall.SIGHUP)
+		await(t, "the edit is loaded", func() bool {
+			return strings.Count(cron.log.String(), "removed=1")+strings.Count(cron.log.String(), "removed=2") > i
+		})
+		var got []string
+		for job, err := range s.api.ListJobs(t.Context(), &carillonv1.ListJobsRequest{}) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			got = append(got, job.GetSchedule().GetCron().GetLines()[0]+"="+job.GetPauseReason())
+		}
+		if slices.Sort(got); strings.Join(got, ",") != step.want {
+			t.Fatalf("after edit %d the jobs are %q, want %s", i+1, got, step.want)
+		}
+	}
 }
 
 func TestCronRefusesBadInputBeforeItStarts(t *testing.T) {
@@ -459,6 +503,11 @@ func TestCronAsPID1ReapsOrphansAndRecordsTheLastRun(t *testing.T) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags:  syscall.CLONE_NEWUSER | syscall.CLONE_NEWPID,
 		UidMappings: []syscall.SysProcIDMap{{HostID: os.Geteuid(), Size: 1}}, GidMappings: []syscall.SysProcIDMap{{HostID: os.Getegid(), Size: 1}},
+	}
+	probe := exec.Command("/bin/sh", "-c", ":")
+	probe.SysProcAttr = cmd.SysProcAttr
+	if err := probe.Run(); err != nil {
+		t.Skipf("this host does not allow user and PID namespaces: %v", err)
 	}
 	cron := s.startCron(cmd)
 	s.finished(s.startLine(orphan))

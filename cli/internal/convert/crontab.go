@@ -2,7 +2,9 @@ package convert
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"errors"
+	"fmt"
 	"regexp"
 	"slices"
 	"strconv"
@@ -25,6 +27,12 @@ type Entry struct {
 	Command, Input string
 	// Variables has the assignments above the line in their order, as NAME=value. Entries share it, so it must not be modified.
 	Variables []string
+	// Key and LongID are set by ReadCrontab, and do not depend on other entries. Key is derived from the user, the command and the
+	// schedule, and LongID from the variables too. The job's id ends in one of them if another entry has the same command.
+	Key, LongID string
+
+	// identity is the user and the command as written, and schedule the time fields with CRON_TZ.
+	identity, schedule string
 }
 
 // Variable returns the value of one of the entry's variables, or "".
@@ -153,7 +161,7 @@ func (t *crontab) entry(line int, text string) (job *carillonv1.JobSpec, err err
 		t.note(line, `the command ends at its first %%, and the rest is its standard input, as in cron; write \%% for a percent sign`)
 	}
 	t.noteSecretIn(line, rest)
-	job.Id = t.unusedID(line, "", derivedID(programOf(e.Command), e.User+" "+rest))
+	e.identity, e.schedule = e.User+" "+rest, strings.Join(fields, " ")+" "+t.zone
 	if e.User != "" {
 		setLabel(job, "user", e.User)
 	}
@@ -163,11 +171,12 @@ func (t *crontab) entry(line int, text string) (job *carillonv1.JobSpec, err err
 // ReadCrontab reads a crontab for a program that runs the commands itself. The name only helps to detect the format. The payload of each
 // job shows its command, and no job contains a variable. The result lists the lines that are left out, and is valid only without any.
 func ReadCrontab(name string, content []byte, options Options) ([]*Entry, *Result, error) {
-	c, list := newConversion(options), &entryList{queue: cmp.Or(options.Queue, crontabQueue)}
+	c, list := newConversion(options), &entryList{queue: cmp.Or(options.Queue, crontabQueue), uses: map[string]int{}}
 	text, err := decodeUnicode(content) // other bytes reach the shell unchanged, as in cron
 	if err == nil {
 		err = c.readCrontab(name, text, list)
 	}
+	list.shortenIDs()
 	result, err := c.finish(err)
 	return list.entries, result, err
 }
@@ -176,13 +185,47 @@ func ReadCrontab(name string, content []byte, options Options) ([]*Entry, *Resul
 type entryList struct {
 	queue   string
 	entries []*Entry
+	// variables is a hash of the variables so far.
+	variables [sha256.Size]byte
+	// uses counts the entries that could have each id.
+	uses map[string]int
 }
 
-func (*entryList) comment(int)                  {}
-func (*entryList) variable(int, string, string) {}
+func (*entryList) comment(int) {}
+
+func (l *entryList) variable(_ int, name, value string) {
+	l.variables = sha256.Sum256(append(l.variables[:], name+"="+value...))
+}
 
 func (l *entryList) entry(e *Entry) error {
 	e.Job.Queue, e.Job.Payload, e.Job.ContentType = l.queue, []byte(e.Command), "text/plain"
+	e.Key = e.derivedID("\n" + e.schedule)
+	// Two bytes of the hash tell entries apart, and are too few to confirm a guess at a secret.
+	e.LongID = e.derivedID(fmt.Sprintf("\n%s\n%x", e.schedule, l.variables[:2]))
+	for _, id := range []string{e.derivedID(""), e.Key, e.LongID} {
+		l.uses[id]++
+	}
+	if e.Job.Id = e.LongID; l.uses[e.LongID] > 1 { // nothing but their order tells such entries apart
+		e.Job.Id += "-" + strconv.Itoa(l.uses[e.LongID])
+	}
 	l.entries = append(l.entries, e)
 	return nil
+}
+
+// shortenIDs derives each id from as little as makes it unique, so that the usual entry keeps it when its schedule or variables change.
+// Unlike numbering, this never passes an entry's id to another one that remains when it is removed.
+func (l *entryList) shortenIDs() {
+	for _, e := range l.entries {
+		for _, id := range []string{e.derivedID(""), e.Key} {
+			if l.uses[id] == 1 {
+				e.Job.Id = strings.TrimSuffix(e.Job.Id, e.LongID) + id // the source remains
+				break
+			}
+		}
+	}
+}
+
+// derivedID returns an id for the entry's user and command, together with any further text.
+func (e *Entry) derivedID(further string) string {
+	return derivedID(programOf(e.Command), e.identity+further)
 }

@@ -172,15 +172,45 @@ func TestAListInACrontabIsNotTheHeaderOfATable(t *testing.T) {
 func TestOnlyVariablesThatHoldASecretAreWithheld(t *testing.T) {
 	for want, list := range map[bool]string{
 		false: `AUTH_DIR=/x/auth GIT_AUTHOR_EMAIL=a@b.c BYPASS_CACHE=1 PASSENGER_ENV=prod PWD=/x SSH_AUTH_SOCK=/x TOKEN_TTL=60 PGPASSFILE=/x
-			SSH_KEY=/home/a/id GOOGLE_APPLICATION_CREDENTIALS=/etc/a.json PRIVATE_IP=10.0.0.1 USE_AUTH=true AUTH_URL=https://a.example/in`,
+			SSH_KEY=/home/a/id GOOGLE_APPLICATION_CREDENTIALS=/etc/a.json PRIVATE_IP=10.0.0.1 USE_AUTH=true AUTH_URL=https://a.example/in
+			TOKEN_URL=https://a.example:8443/oauth2/v2.0/token`,
 		true: `DB_PASSWORD=x PGPASSWORD=x MYSQL_PWD=x APIKEY=x AUTHORIZATION=x AUTH=x AWS_SECRET_ACCESS_KEY=/k7/x SECRET_KEY_BASE=x DIR_TOKEN=x
-			BYPASS_TOKEN=x SLACK_WEBHOOK_URL=https://a.example/x AUTH_URL=https://a.example/?t=x AUTH_HOST=ftp://a:b@c`,
+			BYPASS_TOKEN=x SLACK_WEBHOOK_URL=https://a.example/x AUTH_URL=https://a.example/?t=x AUTH_HOST=ftp://a:b@c
+			AUTH_WEBHOOK_URL=https://hooks.example/services/T/B/SECRET AUTH_WEBHOOK_URL=https://a.example/x TOKEN_URL=https://TOKEN@host/
+			AUTH_URL=https://a.example/in/k7Qx93 AUTH_HOST=https://TOKEN@host`,
 	} {
 		for variable := range strings.FieldsSeq(list) {
 			if name, value, _ := strings.Cut(variable, "="); isSecret(name, value) != want {
 				t.Errorf("%s: withheld is %t", variable, !want)
 			}
 		}
+	}
+}
+
+func TestEntriesWithOneCommandAreToldApartByTheirContent(t *testing.T) {
+	ids := func(text string) (all []string) {
+		entries, r, err := ReadCrontab("-", []byte(text), Options{Source: "a", Zone: "UTC"})
+		if err != nil || r.LeftOut > 0 {
+			t.Fatal(r, err)
+		}
+		for _, e := range entries {
+			if slices.Contains(all, e.Job.Id) || !strings.HasPrefix(e.Job.Id, "a:x-") {
+				t.Errorf("line %d of %q has the id %s", e.Line, text, e.Job.Id)
+			}
+			all = append(all, e.Job.Id)
+		}
+		return all
+	}
+	const daily, hourly, weekly = "@daily /bin/x\n", "@hourly /bin/x\n", "@weekly /bin/x\n"
+	for _, c := range [][2]string{{daily, hourly + weekly}, {daily, "A=1\n" + daily + "A=2\n" + daily}} {
+		if before, after := ids(c[0]+c[1]), ids(c[1]); !slices.Equal(before[1:], after) {
+			t.Errorf("removing the first line of %q changes %q to %q", c[0]+c[1], before, after)
+		}
+	}
+	ids(daily + daily)
+	converted := mustConvert(t, daily+hourly, Options{Source: "a"}).Jobs
+	if alone := ids(weekly)[0]; converted[0].Id != alone || converted[1].Id != alone+"-2" {
+		t.Errorf("a single entry has the id %s, and Convert gives %v", alone, converted)
 	}
 }
 

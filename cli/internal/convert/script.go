@@ -52,6 +52,7 @@ func (w *scriptWriter) variable(line int, name, value string) {
 
 // entry gives each user and each source a queue, so that a worker can run under that account and on that host.
 func (w *scriptWriter) entry(e *Entry) error {
+	e.Job.Id = w.unusedID(e.Line, "", e.derivedID(""))
 	if e.Job.Schedule == nil {
 		return errors.New("@reboot has no equivalent in a job file; have the machine's init system run the command, or use carillon cron")
 	}

@@ -4,7 +4,8 @@
 // executions. The server decides only when a line runs. What runs, and as whom, always comes from the table, so access to the API
 // gives no access to the host.
 //
-// One goroutine watches the file and owns the publisher. It replaces the current table, which the worker and the notifiers only read.
+// One goroutine watches the file and owns the publisher. It replaces the current table, which the worker only reads, and updates
+// the recipients, which the notifiers only read.
 // The command waits for all of them before it stops an embedded server.
 package crontab
 
@@ -96,7 +97,7 @@ func run(c *cli.Context, dial connection.Dialer) error {
 	if err != nil {
 		return err
 	}
-	w := &watcher{file: &file{name: c.Args().First(), stdin: c.App.Reader}, loader: loader, reload: reload, log: log}
+	w := &watcher{file: &file{name: c.Args().First(), stdin: c.App.Reader, check: loader.checkWriters}, loader: loader, reload: reload, log: log}
 	first, err := w.first(ctx)
 	if err != nil {
 		return unlessStopped(ctx, err)
@@ -109,15 +110,18 @@ func run(c *cli.Context, dial connection.Dialer) error {
 		}
 		defer func() { err = errors.Join(err, api.Close()) }()
 		h := &handler{tenant: at.Tenant, address: at.Address(), log: log}
-		w.publisher = &publisher{api: api, source: loader.source, current: &h.table, log: log}
 		s := service{watcher: w, log: log.With("console", at.consoleURL())}
 		s.worker = client.NewWorker(api, client.WorkerConfig{
 			Queues: first.queues(loader.source), Concurrency: c.Int("concurrency"), Grace: max(c.Duration("grace"), time.Nanosecond),
 			Hurry: hurry, Logger: log, QuietFailures: true, CaptureLogs: true,
 		}, h.handle)
-		if s.notifications, err = newNotifications(c, api, at, loader.source, &h.table, log); err != nil {
+		if s.notifications, err = newNotifications(c, api, at, loader.source, log); err != nil {
 			return err
 		}
+		w.publisher = newPublisher(api, loader.source, log, func(t *table) {
+			s.notifications.recipients.update(t)
+			h.table.Store(t)
+		})
 		return s.run(ctx, first)
 	})
 }

@@ -3,8 +3,9 @@ package crontab
 import (
 	"context"
 	"log/slog"
+	"net/url"
+	"path/filepath"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -21,28 +22,30 @@ const restartDelay = time.Minute
 // notifications reports the failed and missed runs of a source. Email goes to each line's MAILTO, which like its command comes from the
 // file and not from the server.
 type notifications struct {
-	api       *client.Client
-	notifiers notifier.Set
+	api        *client.Client
+	notifiers  notifier.Set
+	recipients *recipients
 	// start is where the event consumers begin if they are new.
 	start *carillonv1.EventStart
 	log   *slog.Logger
 }
 
-func newNotifications(c *cli.Context, api *client.Client, at server, s source, current *atomic.Pointer[table], log *slog.Logger) (*notifications, error) {
-	n, fallback := &notifications{api: api, start: &carillonv1.EventStart{}, log: log}, notifier.MailTo(c)
+func newNotifications(c *cli.Context, api *client.Client, at server, s source, log *slog.Logger) (*notifications, error) {
+	n := &notifications{api: api, recipients: &recipients{fallback: notifier.MailTo(c), log: log}, start: &carillonv1.EventStart{}, log: log}
 	var err error
 	n.notifiers, err = notifier.New(c, api, at.Settings, notify.Config{
 		Consumer: s.queue, Filter: &carillonv1.EventFilter{Tenant: s.tenant, Queue: s.queue}, Start: n.start, StateDir: at.stateDir, Logger: log,
-		Recipients: func(job *carillonv1.Job) []string {
-			if line := current.Load().lines[job.GetId()]; line != nil {
-				if list, isSet := line.LookUp("MAILTO"); isSet {
-					return addresses(list)
-				}
-			}
-			return fallback
-		},
+		Recipients: func(job *carillonv1.Job) []string { return n.recipients.of(job.GetId()) },
 	})
-	return n, err
+	if err != nil || !c.IsSet("smtp-addr") {
+		return n, err
+	}
+	dir, err := notifier.StateDir(c, at.stateDir)
+	if err != nil {
+		return nil, err
+	}
+	n.recipients.open(filepath.Join(dir, url.QueryEscape(s.queue)+"-recipients.json"))
+	return n, nil
 }
 
 // addresses splits the value of MAILTO.

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"sync/atomic"
+	"slices"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
@@ -26,12 +26,18 @@ const (
 type publisher struct {
 	api    *client.Client
 	source source
-	// current is the table of the handler.
-	current *atomic.Pointer[table]
+	// use makes a table the current one.
+	use func(*table)
+	// pauses has the pauses that new jobs have yet to take over, by the id of the new job.
+	pauses map[string]*carillonv1.PauseJobRequest
 	// retired has the paused jobs whose lines were removed. Deleting a job would stop its running command, which an edit does not do
 	// under cron, so each is deleted only when it has none.
 	retired []*carillonv1.Job
 	log     *slog.Logger
+}
+
+func newPublisher(api *client.Client, s source, log *slog.Logger, use func(*table)) *publisher {
+	return &publisher{api: api, source: s, use: use, pauses: map[string]*carillonv1.PauseJobRequest{}, log: log}
 }
 
 // start publishes the first table, waiting for the server if necessary, and creates the jobs of its @reboot lines.
@@ -68,15 +74,25 @@ func (p *publisher) publish(ctx context.Context, t *table) error {
 	if err != nil {
 		return err
 	}
-	p.current.Store(t)
+	p.use(t)
 	p.retired = nil
 	// Retire first, so that an edited line does not run in both versions.
-	if err := p.retireOthers(ctx, t); err != nil {
+	existing, err := p.retireOthers(ctx, t)
+	if err != nil {
 		return err
 	}
+	p.planPauses(t, existing)
 	created, updated, err := changes.Apply(ctx)
 	if err != nil {
 		return err
+	}
+	for id, pause := range p.pauses {
+		// The request is invalid if the pause has run out meanwhile.
+		_, err := p.api.PauseJob(ctx, pause)
+		if err != nil && !errors.Is(err, client.ErrNotFound) && !errors.Is(err, client.ErrInvalid) {
+			return fmt.Errorf("pause job %s: %w", id, err)
+		}
+		delete(p.pauses, id)
 	}
 	removed := len(p.retired)
 	p.deleteRetired(ctx)
@@ -84,12 +100,14 @@ func (p *publisher) publish(ctx context.Context, t *table) error {
 	return nil
 }
 
-// retireOthers pauses the source's jobs that are not in t, and resumes the retired ones whose lines have come back.
-func (p *publisher) retireOthers(ctx context.Context, t *table) error {
+// retireOthers pauses the source's jobs that are not in t, and resumes the retired ones whose lines have come back. It returns
+// the ids of the source's jobs.
+func (p *publisher) retireOthers(ctx context.Context, t *table) (map[string]bool, error) {
+	existing := map[string]bool{}
 	list := &carillonv1.ListJobsRequest{Tenant: p.source.tenant, Label: []string{ownerLabel + "=" + p.source.name}, PageSize: 1000}
 	for job, err := range p.api.ListJobs(ctx, list) {
 		if err != nil {
-			return fmt.Errorf("list the crontab's jobs: %w", err)
+			return nil, fmt.Errorf("list the crontab's jobs: %w", err)
 		}
 		id, isKept := job.GetId(), t.lines[job.GetId()] != nil
 		switch {
@@ -106,12 +124,40 @@ func (p *publisher) retireOthers(ctx context.Context, t *table) error {
 		switch {
 		case errors.Is(err, client.ErrNotFound) && !isKept: // another host has deleted it
 		case err != nil:
-			return fmt.Errorf("change job %s: %w", id, err)
+			return nil, fmt.Errorf("change job %s: %w", id, err)
 		case !isKept:
 			p.retired = append(p.retired, job)
 		}
+		existing[id] = true
 	}
-	return nil
+	return existing, nil
+}
+
+// planPauses keeps a paused line paused when its id changes, as it does when another line with the same command is added or removed.
+func (p *publisher) planPauses(t *table, existing map[string]bool) {
+	byKey := map[string][]*carillonv1.Job{}
+	for _, job := range p.retired {
+		key := job.GetLabels()[lineLabel]
+		byKey[key] = append(byKey[key], job)
+	}
+	for _, job := range t.scheduled {
+		id := job.Spec.GetId()
+		if existing[id] {
+			continue
+		}
+		line := t.lines[id]
+		former := byKey[line.Key]
+		if i := slices.IndexFunc(former, func(j *carillonv1.Job) bool { return j.GetId() == p.source.name+":"+line.LongID }); i >= 0 {
+			former = former[i : i+1]
+		}
+		for _, old := range former {
+			if old.GetState() == carillonv1.JobState_JOB_STATE_PAUSED && old.GetPausedBy() != pausedBy {
+				p.pauses[id] = &carillonv1.PauseJobRequest{
+					Id: id, Tenant: p.source.tenant, PausedBy: old.GetPausedBy(), Reason: old.GetPauseReason(), Until: old.GetPauseUntil(),
+				}
+			}
+		}
+	}
 }
 
 // deleteRetired deletes the retired jobs that have no running command. It forgets those that someone else has changed.

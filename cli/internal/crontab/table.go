@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"log/slog"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -55,7 +56,12 @@ type loader struct {
 	options    convert.Options
 	source     source
 	// user runs the lines that name none. It is empty for this process's user.
-	user        string
+	user string
+	// Unless trustsWriters is set, the file must belong to root or to the user id in owner, and nobody else may write it.
+	trustsWriters bool
+	owner         uint32
+	// format is that of the first table.
+	format      convert.Format
 	environment []string
 	retention   time.Duration
 	sendsMail   bool
@@ -89,11 +95,30 @@ func newLoader(c *cli.Context, tenant string, log *slog.Logger) (l *loader, err 
 		return nil, err
 	}
 	l.options.Source, l.options.Queue, l.options.LookUp = l.source.name, l.source.queue, lookUpWord
-	l.user = cmp.Or(c.String("user"), convert.SpoolUser(l.path))
-	if _, err := lookUpAccount(l.user); err != nil {
+	if err := l.chooseUser(c.String("user")); err != nil {
 		return nil, exit.Usagef(c, "%v", err)
 	}
 	return l, nil
+}
+
+// chooseUser decides who runs the lines and who may write them, from --user, --format and the path. The content has no say: a file that
+// runs as one user could otherwise gain privileges by looking like a system crontab.
+func (l *loader) chooseUser(named string) error {
+	target, _ := filepath.EvalSymlinks(l.path) // reading the file reports an error
+	l.user = cmp.Or(named, convert.SpoolUser(l.path), convert.SpoolUser(target))
+	account, err := lookUpAccount(l.user)
+	if err != nil {
+		return err
+	}
+	if l.user != "" {
+		l.options.Format = cmp.Or(l.options.Format, convert.Crontab)
+	}
+	isConfined := account.ids != nil && l.options.Format == convert.Crontab
+	if isConfined {
+		l.owner = account.ids.UID
+	}
+	l.trustsWriters = os.Geteuid() != 0 || named != "" && (isConfined || account.ids == nil)
+	return nil
 }
 
 // load returns the table of a file, or a *jobfiles.FilesError that lists its errors by line. It logs what is merely doubtful.
@@ -101,6 +126,10 @@ func (l *loader) load(content string) (*table, error) {
 	entries, result, err := convert.ReadCrontab(l.path, []byte(content), l.options)
 	if err != nil {
 		return nil, &jobfiles.FilesError{Faults: manifest.Faults{{File: l.name, Text: err.Error()}}}
+	}
+	if l.format != "" && result.Format != l.format {
+		const text = "the file now seems to name users, which it did not at the start; restart with --format system-crontab or --format crontab"
+		return nil, &jobfiles.FilesError{Faults: manifest.Faults{{File: l.name, Text: text}}}
 	}
 	var faults manifest.Faults
 	for _, note := range result.Notes {
@@ -128,7 +157,7 @@ func (l *loader) load(content string) (*table, error) {
 	if !l.sendsMail && slices.ContainsFunc(entries, func(e *convert.Entry) bool { return e.Variable("MAILTO") != "" }) {
 		l.log.Warn("MAILTO has no effect without --smtp-addr", "file", l.name)
 	}
-	if result.Format == convert.SystemCrontab {
+	if l.format = result.Format; l.format == convert.SystemCrontab {
 		// No later edit may turn the users into programs, which would run as this process's user.
 		l.options.Format = convert.SystemCrontab
 	}
@@ -145,7 +174,7 @@ func (l *loader) add(t *table, line *line) {
 		spec.Id, spec.Queue, spec.StartDeadline = spec.Id+"-"+l.source.start, l.source.hostQueue, durationpb.New(maxLateness)
 		t.atStart = append(t.atStart, job)
 	} else {
-		spec.Labels[ownerLabel] = l.source.name
+		spec.Labels[ownerLabel], spec.Labels[lineLabel] = l.source.name, line.Key
 		spec.StartDeadline = durationpb.New(min(spec.StartDeadline.AsDuration(), maxLateness))
 		t.scheduled = append(t.scheduled, job)
 	}

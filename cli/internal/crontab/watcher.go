@@ -20,6 +20,7 @@ const pollInterval = time.Second
 type file struct {
 	name  string
 	stdin io.Reader
+	check func(*os.File) error
 	// piped is the content of standard input or a pipe, which can be read only once.
 	piped *string
 }
@@ -30,7 +31,7 @@ func (f *file) read(ctx context.Context) (string, error) {
 	}
 	info, err := os.Stat(f.name)
 	isPipe := f.name == input.Stdin || err == nil && info.Mode()&os.ModeNamedPipe != 0
-	body, err := input.Opener{Stdin: f.stdin, Idle: time.Minute}.ReadAll(ctx, f.name, convert.MaxFileBytes)
+	body, err := input.Opener{Stdin: f.stdin, Idle: time.Minute, Check: f.check}.ReadAll(ctx, f.name, convert.MaxFileBytes)
 	content := string(body)
 	if isPipe && err == nil {
 		f.piped = &content

@@ -32,6 +32,8 @@ var (
 
 // Opener opens named inputs.
 type Opener struct {
+	// Check, if set, can refuse a file that was opened by name, before it is read.
+	Check func(*os.File) error
 	// Stdin is read for the name "-". Without it, "-" is an ordinary file name.
 	Stdin io.Reader
 	// Idle is how long a source other than a terminal may deliver nothing. Zero means no limit.
@@ -62,6 +64,11 @@ func (o Opener) Open(ctx context.Context, name string) (*Reader, error) {
 		}
 		if err != nil {
 			return nil, err
+		}
+		if o.Check != nil {
+			if err := o.Check(file); err != nil {
+				return nil, errors.Join(err, file.Close())
+			}
 		}
 		r.source, r.close = file, file.Close
 		if info, err := file.Stat(); err == nil && info.Mode().IsRegular() {

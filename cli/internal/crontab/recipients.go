@@ -1,0 +1,87 @@
+package crontab
+
+import (
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"os"
+	"slices"
+	"sync"
+)
+
+// maxRemovedLines is the number of removed lines whose MAILTO is remembered.
+const maxRemovedLines = 10_000
+
+// recipients knows the MAILTO of current and removed lines, because an event may be read long after its line was edited. It is safe for
+// concurrent use.
+type recipients struct {
+	// fallback is for the lines without MAILTO.
+	fallback []string
+	log      *slog.Logger
+
+	mu sync.Mutex
+	// path is the file that keeps lines across restarts. It is empty if no email is sent.
+	path string
+	// lines has the removed lines in the order of their removal, and then the current ones.
+	lines []mailTo
+}
+
+// mailTo is the MAILTO of a job's line. It is stored as JSON, so its field names must not change.
+type mailTo struct{ Job, List string }
+
+// open reads the file at path, to which later updates are saved. A damaged file is no reason not to run the crontab.
+func (r *recipients) open(path string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.path = path
+	content, err := os.ReadFile(path)
+	if err == nil {
+		err = json.Unmarshal(content, &r.lines)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		r.log.Warn("could not read the recipients of removed lines; their email goes to --mail-to", "file", path, "error", err)
+	}
+}
+
+// of returns the addresses for a job.
+func (r *recipients) of(job string) []string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if i := slices.IndexFunc(r.lines, func(m mailTo) bool { return m.Job == job }); i >= 0 {
+		return addresses(r.lines[i].List)
+	}
+	return r.fallback
+}
+
+// update makes the lines of t the current ones.
+func (r *recipients) update(t *table) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.lines = slices.DeleteFunc(r.lines, func(m mailTo) bool { return t.lines[m.Job] != nil })
+	r.lines = slices.Delete(r.lines, 0, max(0, len(r.lines)-maxRemovedLines))
+	for _, id := range slices.Sorted(maps.Keys(t.lines)) {
+		if list, isSet := t.lines[id].LookUp("MAILTO"); isSet {
+			r.lines = append(r.lines, mailTo{id, list})
+		}
+	}
+	if r.path == "" {
+		return
+	}
+	if err := r.save(); err != nil {
+		r.log.Warn("could not save the recipients; after a restart, email about removed lines may go to --mail-to", "error", err)
+	}
+}
+
+// save replaces the file atomically.
+func (r *recipients) save() error {
+	temp, err := os.OpenFile(r.path+".tmp", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(json.NewEncoder(temp).Encode(r.lines), temp.Sync(), temp.Close()); err != nil {
+		return err
+	}
+	return os.Rename(temp.Name(), r.path)
+}

@@ -9,7 +9,7 @@ import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 
-const binary = process.env.CARILLON ?? fileURLToPath(new URL("../../carillon", import.meta.url));
+export const binary = process.env.CARILLON ?? fileURLToPath(new URL("../../carillon", import.meta.url));
 
 /** Starts a node and waits until it is ready. It enforces authentication unless `secured` is false. */
 export async function startServer({ secured = true, listen = "127.0.0.1:0", args = [] } = {}) {

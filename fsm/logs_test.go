@@ -106,6 +106,16 @@ func TestRepeatedLogLinesAreStoredOnce(t *testing.T) {
 	r.expectLogs(e, "1:1-7")
 }
 
+func TestLinesThatTheirCompletionOvertakesAreNotALateAttempt(t *testing.T) {
+	r, e := startOneShot(t, nil)
+	r.reportWithLogs(e, "succeeded", logLines(1, 3, 10))
+	beat := &storagev1.Heartbeat{ExecutionId: ExecutionID(e), Fencing: e.Fencing, Logs: logLines(1, 2, 10)}
+	item := r.do(&storagev1.Command{Heartbeats: &storagev1.Heartbeats{Items: []*storagev1.Heartbeat{beat}}}).Items[0]
+	if stale := r.m.Meta().StaleTotal; item.Refusal == nil || stale != 0 {
+		t.Errorf("the refusal is %v, and %d reports count as stale", item.Refusal, stale)
+	}
+}
+
 func TestALongLogKeepsItsHeadAndTail(t *testing.T) {
 	r, e := startOneShot(t, nil)
 	for n := uint64(1); n <= 72; n++ { // eight lines fill a page

@@ -173,6 +173,16 @@ func TestMaxElapsedEndsRetries(t *testing.T) {
 	}
 }
 
+func TestAWorkerThatCannotStopItsProgramLosesTheAttemptAfterAnHour(t *testing.T) {
+	s := newTimedShard(t, "create at=1s lease=30m timeout=15s attempts=1", fireAndClaim)
+	for _, now := range []string{"2s", "25m", "50m", "75m"} {
+		s.run("advance now="+now, "enforce lease=1")
+		s.expect("executions", "leased")
+	}
+	s.run("advance now=81m")
+	s.expect("executions", "attempt timed out")
+}
+
 func TestStrictMaxElapsedStopsARetryThatWaitedTooLong(t *testing.T) {
 	const dead = `dead, attempt 1, error "no retry within retry.max_elapsed (20s): x"`
 	for _, c := range []struct{ option, claimAt, want string }{

@@ -1,6 +1,8 @@
 package integration
 
 import (
+	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -16,12 +18,10 @@ func TestEveryNodeExplainsAJobAlikeAndTheLastOneReportsNoLeader(t *testing.T) {
 	wantOnEveryNode := func(nodes []*server, want ...string) {
 		t.Helper()
 		for i, s := range nodes {
-			out := s.cli("jobs", "explain", "second")
-			for _, text := range want {
-				if !strings.Contains(out, text) {
-					t.Errorf("node %d does not say %q:\n%s", i+1, text, out)
-				}
-			}
+			await(t, fmt.Sprintf("node %d to say %q", i+1, want), func() bool { // a slow answer is incomplete
+				out := s.cli("jobs", "explain", "second")
+				return !slices.ContainsFunc(want, func(text string) bool { return !strings.Contains(out, text) })
+			})
 		}
 	}
 	f.nodes[0].cli("queues", "create", "mail", "--concurrency", "1", "--rate", "1/h")

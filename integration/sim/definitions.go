@@ -1,6 +1,9 @@
 package sim
 
-import storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+import (
+	"github.com/carillon-scheduler/carillon/fsm"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
 
 // definition returns a random definition for a job.
 func (w *crew) definition(j job) *storagev1.CreateJob {

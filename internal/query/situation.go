@@ -103,7 +103,7 @@ func (s *Situation) readSettings(r fsm.Reader, nowMS int64) {
 	for _, e := range s.Pending {
 		queue := e.Template.GetQueue()
 		s.Queues[queue] = fsm.ReadQueue(r, queue)
-		if l := fsm.QueueLimits(s.Queues[queue]); l != nil && e.Template.GetFairnessKey() != "" {
+		if l := fsm.QueueLimits(s.Queues[queue]); l != nil && e.Template.GetFairnessKey() != "" && e.State != storagev1.ExecutionState_EXECUTION_STATE_LEASED {
 			s.Keys[e] = keyUsageOf(r, e, l, nowMS)
 		}
 	}

@@ -1,5 +1,5 @@
 import { Beats, interval } from "./beats.js";
-import { CarillonError, Code, isFinal, isRefused, mayRepeat } from "./errors.js";
+import { CarillonError, Code, isFinal, isRefused, mayRepeat, proxyStatus } from "./errors.js";
 import { Exchanger, settleAll, type Completion } from "./exchange.js";
 import { Execution, Interrupted } from "./execution.js";
 import type { ClaimResponse, CompleteItem, Lease } from "./gen/carillon/v1/worker_service_pb.js";
@@ -253,8 +253,8 @@ export class Run {
         );
         return;
       }
-      if (isRefused(failed) && item.logs.length > 0 && item.outcome.case === "succeeded") {
-        // The lines may have made the request too large for a proxy, which must not fail the attempt.
+      if (isRefused(failed) && item.logs.length > 0 && (item.outcome.case === "succeeded" || proxyStatus(failed.cause) === 413)) {
+        // The lines may have made the request too large for a proxy, which must not change the outcome.
         item = { ...item, logs: [] };
       } else if (isRefused(failed) && !replaced) {
         // A snooze that is too long, say, must not leave the attempt hanging.

@@ -85,12 +85,16 @@ func (tr *Tracker) Heartbeat(h *storagev1.Heartbeat) result.Item {
 // event, which shows when a frozen worker woke up, but is not worth the lookup that a
 // row would need. A token that was never granted gets no event.
 func (tr *Tracker) heartbeatStale(h *storagev1.Heartbeat, id *keys.Identity) result.Item {
+	refusal := result.Refuse(result.FailedPrecondition, "the lease has ended; stop working on this execution")
+	if len(h.Logs) > 0 && tr.Tx.Meta.Level >= bound.AttemptLogLevel {
+		return result.Item{Refusal: refusal} // a healthy attempt's completion can overtake its last lines
+	}
 	tr.Tx.Meta.StaleTotal++
 	if h.Fencing != 0 && h.Fencing <= tr.Tx.Meta.Fencing {
 		ev := tr.Events.Add(storagev1.EventType_EVENT_TYPE_LATE_ATTEMPT, id.Tenant, id.JobID, id.Incarnation, 0)
 		ev.Kind, ev.NominalMs, ev.Discriminator, ev.Fencing = id.Kind, id.NominalMS, id.Discriminator, h.Fencing
 	}
-	return result.Item{Refusal: result.Refuse(result.FailedPrecondition, "the lease has ended; stop working on this execution")}
+	return result.Item{Refusal: refusal}
 }
 
 // FireLeaseEnd checks the leases granted by one entry. It ends the expired ones as lost
@@ -206,6 +210,10 @@ func (tr *Tracker) Record(e *storagev1.Execution, outcome storagev1.Outcome, mes
 // timed out, so that a worker that finished during the outage can report its result.
 const timeoutGraceMS = 10_000
 
+// maxStopMS is for how long after the timeout a worker that enforces it can renew its lease. Some
+// programs cannot be killed, and their attempts must end all the same.
+const maxStopMS = bound.HourMS
+
 // ErrorTimedOut begins the error of an attempt that timed out. A worker that enforces
 // the timeout itself begins its error with the same words. Like errorLeaseLost, it is
 // stored in rows and must not change.
@@ -235,6 +243,8 @@ func (tr *Tracker) timeoutAt(e *storagev1.Execution) int64 {
 func (tr *Tracker) renewedDeadline(e *storagev1.Execution) int64 {
 	deadline := max(e.DeadlineMs, tr.Tx.Stamp+e.LeaseLengthMs)
 	switch {
+	case e.WorkerEnforcesTimeout && tr.Tx.Stamp > e.AttemptDeadlineMs+maxStopMS:
+		return e.DeadlineMs
 	case e.AttemptDeadlineMs == 0, e.WorkerEnforcesTimeout:
 		return deadline
 	case tr.Tx.Stamp < e.AttemptDeadlineMs:

@@ -191,7 +191,9 @@ func (x *Expiry) Sweep(limit int, expire func(key []byte)) (removed int, more bo
 	}
 	for i, row := range rows {
 		if x.tx.Searched >= bound.MaxFindRows {
-			x.from = row.Key
+			if bytes.Compare(row.Key, x.from) < 0 { // expire may have put an earlier row
+				x.from = row.Key
+			}
 			return i, true
 		}
 		x.tx.Delete(row.Key)

@@ -33,8 +33,8 @@ func TestUpdateChangesOnlyWhatItsFlagsName(t *testing.T) {
 	}{
 		{"--max-attempts 10", func() { want.Retry.MaxAttempts = 10 }},
 		{"--retry-max-elapsed 1m", func() { want.Retry.MaxElapsed = minute }},
-		{"--strict-max-elapsed", func() { want.Retry.StrictMaxElapsed = true }},
-		{"--strict-max-elapsed=false", func() { want.Retry.StrictMaxElapsed = false }},
+		{"--strict-max-elapsed", func() { want.Retry.StrictMaxElapsed = new(true) }},
+		{"--strict-max-elapsed=false", func() { want.Retry.StrictMaxElapsed = nil }},
 		{"--clear retry.max-elapsed", func() { want.Retry.MaxElapsed = nil }},
 		{"--retry-delay 6h", func() {
 			want.Retry.FirstDelay, want.Retry.MaxDelay = durationpb.New(6*time.Hour), durationpb.New(6*time.Hour)

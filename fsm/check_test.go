@@ -215,11 +215,17 @@ var plantings = []planting{
 	{"twice: retrying", RuleOccurrence, again(KindTimer)},
 	{"twice: dead", RuleOccurrence, again(KindDead)},
 	{"twice: ended", RuleOccurrence, again(KindEnded)},
-	{"a one-shot whose history is gone", RuleOccurrence, without(KindEnded, func(key, value []byte) bool {
-		e := &storagev1.Execution{}
-		ref, ok := keys.ParseEnded(key)
-		return ok && ref.Char == keys.CharSchedule && e.UnmarshalVT(value) == nil && e.OneShot
-	})},
+	{"a one-shot whose history is gone", RuleOccurrence, func(s *memState) bool {
+		return without(KindEnded, func(key, value []byte) bool {
+			e := &storagev1.Execution{}
+			ref, ok := keys.ParseEnded(key)
+			if !ok || ref.Char != keys.CharSchedule || e.UnmarshalVT(value) != nil || !e.OneShot {
+				return false
+			}
+			j := ReadJob(s, ref.ID.Tenant, ref.ID.JobID) // a deleted or triggered job needs no history
+			return j.GetIncarnation() == ref.ID.Incarnation && j.State != storagev1.JobState_JOB_STATE_DELETED && !j.Triggered
+		})(s)
+	}},
 	{"an occurrence that was decided", RuleOccurrence, jobChanged(func(j *storagev1.Job) bool {
 		j.WatermarkMs = j.NextMs
 		return j.NextMs != 0

@@ -10,7 +10,9 @@ func TestEverydayJobsGuideExamples(t *testing.T) {
 	const page, views = "../docs/guides/jobs.md", "../docs/guides/inspecting.md"
 	r := newReader(t, startServer(t, "", "--shards", "4"))
 	r.types(fences(t, page, "Enqueueing", 1)[0].text)
-	r.outputs(fences(t, page, "Unique and debounced jobs", 1)[0].text, "created", "exists", "replaced")
+	keyed := fences(t, page, "Unique and debounced jobs", 2)
+	r.outputs(keyed[0].text, "created", "exists", "replaced")
+	r.outputs(keyed[1].text, "created")
 	r.outputs(fences(t, page, "Changing a job", 1)[0].text, "invoice-7")
 	r.outputs("carillon jobs get invoice-7", "corrected")
 

@@ -101,9 +101,6 @@ func updateRequest(c *cmd.Call, given *carillonv1.JobPatch, stored *carillonv1.J
 	}
 	patch := proto.CloneOf(given)
 	patch.Retry = mergedRetry(stored.GetRetry(), given.GetRetry())
-	if c.IsSet("strict-max-elapsed") { // merging cannot tell false from unset
-		patch.Retry.StrictMaxElapsed = c.Bool("strict-max-elapsed")
-	}
 	if every := patch.Schedule.GetEvery(); every.GetStart() != nil && !c.IsSet("anchor") && !c.IsSet("start") {
 		// Without an anchor, the server would align the schedule to the start that was kept.
 		every.Anchor = stored.GetSchedule().GetEvery().GetAnchor()

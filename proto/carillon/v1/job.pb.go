@@ -886,7 +886,7 @@ type RetryPolicy struct {
 	MaxElapsed *durationpb.Duration `protobuf:"bytes,7,opt,name=max_elapsed,json=maxElapsed,proto3" json:"max_elapsed,omitempty"`
 	// Start no attempt after max_elapsed, even if it was snoozed, or was due in time and then had to wait for a worker, a limit or a
 	// pause. The execution becomes a dead letter when it would otherwise start.
-	StrictMaxElapsed bool `protobuf:"varint,8,opt,name=strict_max_elapsed,json=strictMaxElapsed,proto3" json:"strict_max_elapsed,omitempty"`
+	StrictMaxElapsed *bool `protobuf:"varint,8,opt,name=strict_max_elapsed,json=strictMaxElapsed,proto3,oneof" json:"strict_max_elapsed,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -971,8 +971,8 @@ func (x *RetryPolicy) GetMaxElapsed() *durationpb.Duration {
 }
 
 func (x *RetryPolicy) GetStrictMaxElapsed() bool {
-	if x != nil {
-		return x.StrictMaxElapsed
+	if x != nil && x.StrictMaxElapsed != nil {
+		return *x.StrictMaxElapsed
 	}
 	return false
 }
@@ -2418,7 +2418,7 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"Exclusions\x12\x14\n" +
 	"\x05dates\x18\x01 \x03(\tR\x05dates\x12\x1a\n" +
 	"\bweekdays\x18\x02 \x01(\tR\bweekdays\x12\x14\n" +
-	"\x05lines\x18\x03 \x03(\tR\x05lines\"\xb3\x03\n" +
+	"\x05lines\x18\x03 \x03(\tR\x05lines\"\xcf\x03\n" +
 	"\vRetryPolicy\x12!\n" +
 	"\fmax_attempts\x18\x01 \x01(\rR\vmaxAttempts\x12:\n" +
 	"\vfirst_delay\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\n" +
@@ -2428,9 +2428,10 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\x12jitter_thousandths\x18\x05 \x01(\rH\x00R\x11jitterThousandths\x88\x01\x01\x12\x19\n" +
 	"\bmax_lost\x18\x06 \x01(\rR\amaxLost\x12B\n" +
 	"\vmax_elapsed\x18\a \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x02R\n" +
-	"maxElapsed\x124\n" +
-	"\x12strict_max_elapsed\x18\b \x01(\bB\x06ڙ*\x02\b\x03R\x10strictMaxElapsedB\x15\n" +
-	"\x13_jitter_thousandths\"\xea\v\n" +
+	"maxElapsed\x129\n" +
+	"\x12strict_max_elapsed\x18\b \x01(\bB\x06ڙ*\x02\b\x03H\x01R\x10strictMaxElapsed\x88\x01\x01B\x15\n" +
+	"\x13_jitter_thousandthsB\x15\n" +
+	"\x13_strict_max_elapsed\"\xea\v\n" +
 	"\aJobSpec\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +

@@ -421,9 +421,9 @@ func (m *RetryPolicy) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
-	if m.StrictMaxElapsed {
+	if m.StrictMaxElapsed != nil {
 		i--
-		if m.StrictMaxElapsed {
+		if *m.StrictMaxElapsed {
 			dAtA[i] = 1
 		} else {
 			dAtA[i] = 0
@@ -2045,7 +2045,7 @@ func (m *RetryPolicy) SizeVT() (n int) {
 		l = (*durationpb.Duration)(m.MaxElapsed).SizeVT()
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
-	if m.StrictMaxElapsed {
+	if m.StrictMaxElapsed != nil {
 		n += 2
 	}
 	n += len(m.unknownFields)
@@ -3771,7 +3771,8 @@ func (m *RetryPolicy) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
-			m.StrictMaxElapsed = bool(v != 0)
+			b := bool(v != 0)
+			m.StrictMaxElapsed = &b
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -9534,7 +9535,8 @@ func (m *RetryPolicy) UnmarshalVTUnsafe(dAtA []byte) error {
 					break
 				}
 			}
-			m.StrictMaxElapsed = bool(v != 0)
+			b := bool(v != 0)
+			m.StrictMaxElapsed = &b
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -95,11 +95,15 @@ func Retry(r *storagev1.RetryPolicy) *carillonv1.RetryPolicy {
 		return nil
 	}
 	jitter := r.JitterThousandths
-	return &carillonv1.RetryPolicy{
+	out := &carillonv1.RetryPolicy{
 		MaxAttempts: r.MaxAttempts, FirstDelay: Duration(r.FirstDelayMs), FactorThousandths: r.FactorThousandths,
 		MaxDelay: Duration(r.MaxDelayMs), JitterThousandths: &jitter, MaxLost: r.MaxLost,
-		MaxElapsed: OptionalDuration(r.MaxElapsedMs), StrictMaxElapsed: r.StrictMaxElapsed,
+		MaxElapsed: OptionalDuration(r.MaxElapsedMs),
 	}
+	if r.StrictMaxElapsed {
+		out.StrictMaxElapsed = new(true)
+	}
+	return out
 }
 
 // Execution converts an execution to its API form. The storage and API enums for states, kinds, outcomes and reasons use

@@ -102,3 +102,27 @@ func TestAnExplanationIsIncompleteBeyondAHundredExecutions(t *testing.T) {
 	}
 	s.wantReasons("a", carillonv1.Reason_REASON_NO_WORKER, carillonv1.Reason_REASON_NOT_DUE)
 }
+
+func TestAReplacedJobIsExplainedByItsReplacement(t *testing.T) {
+	s := newScene(t, 1)
+	old := s.create(debounced("old")).Id
+	s.b.pass(60_000)
+	newer := s.create(debounced("new")).Id
+	if got := s.explain(old).Explanations[0]; !strings.Contains(got.Message, newer) || !strings.Contains(got.Command, "jobs explain") {
+		t.Errorf("got %v, want the replacement and no advice to run the job", got)
+	}
+}
+
+func TestAnExplanationNamesAStrictTimeLimit(t *testing.T) {
+	s := newScene(t, 1)
+	retry := &carillonv1.RetryPolicy{MaxElapsed: durationpb.New(time.Minute), StrictMaxElapsed: new(true)}
+	must(s.finish(s.claimOne(&carillonv1.JobSpec{Id: "j", Retry: retry}), &carillonv1.Failed{}))
+	s.b.pass(10_000)
+	s.b.pass(60_000)
+	for _, want := range []string{"will become a dead letter", "allowed no more"} {
+		if got := s.explain("j").Explanations[0]; !strings.Contains(got.Message, want) {
+			t.Errorf("got %v, want %q", got, want)
+		}
+		s.claimAll()
+	}
+}

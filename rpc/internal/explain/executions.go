@@ -1,7 +1,10 @@
 package explain
 
 import (
+	"strings"
+
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shellword"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -45,6 +48,11 @@ func (in *Input) pending(e *storagev1.Execution) (found []finding) {
 		found = in.capacity(e)
 	default:
 		found = append(found, overdue(atMS))
+	}
+	retry := e.Template.GetRetry()
+	if endMS := e.BudgetStartedMs + retry.GetMaxElapsedMs(); retry.GetStrictMaxElapsed() && e.BudgetStartedMs != 0 && endMS < in.NowMS &&
+		!isLeased(e) && len(found) > 0 {
+		found[0].Message += " The time limit for its attempts ended at " + timeText(endMS) + ", so it will become a dead letter instead of starting."
 	}
 	for _, f := range found {
 		f.of(e)
@@ -90,6 +98,10 @@ func (in *Input) finished(e *storagev1.Execution) finding {
 	case storagev1.ExecutionState_EXECUTION_STATE_EXPIRED:
 		f = note(v1.Reason_REASON_EXPIRED, "%s expired at %s, because it had not started by the job's start deadline.", runName(e), timeText(e.FinishedMs))
 	case storagev1.ExecutionState_EXECUTION_STATE_CANCELLED:
+		if e.ReplacedBy != "" { // running it now would undo the newer job's work
+			return note(v1.Reason_REASON_CANCELLED, "%s was replaced by job %s, which has the same debounce key.", runName(e), e.ReplacedBy).
+				fix("Look at that job", command("jobs explain --tenant "+shellword.Quote(in.Ref.Tenant), e.ReplacedBy)).of(e)
+		}
 		f = note(v1.Reason_REASON_CANCELLED, "%s was cancelled at %s.", runName(e), timeText(e.FinishedMs))
 	default:
 		why := "skipped_missed"
@@ -116,5 +128,9 @@ func deadCause(e *storagev1.Execution) string {
 	case storagev1.DeadReason_DEAD_REASON_RESTORED:
 		return skips["skipped_restored"].cause
 	}
-	return "it failed after " + count(uint64(e.Attempt), "attempt")
+	cause := "it failed after " + count(uint64(e.Attempt), "attempt")
+	if e.Template.GetRetry().GetMaxElapsedMs() > 0 && strings.HasPrefix(e.Error, "no retry within retry.max_elapsed") {
+		cause += ", and the time limit for its attempts allowed no more"
+	}
+	return cause
 }

@@ -48,7 +48,7 @@ func (f *filter) response(res proto.Message) error {
 			return c.requireRead(e.Tenant, e.Queue)
 		}
 	case *carillonv1.ExplainJobResponse: // the handler has left out other queues' executions and the details of hidden pause rules
-		if res.Explanations[0].Reason != carillonv1.Reason_REASON_NO_LEADER {
+		if len(res.Explanations) == 0 || res.Explanations[0].Reason != carillonv1.Reason_REASON_NO_LEADER {
 			return c.requireRead(c.scope.tenant, res.Queue)
 		}
 	case *carillonv1.ClaimResponse: // a repeated claim id returns its leases, but the token's name may since have gone to another worker

@@ -39,7 +39,7 @@ type Message struct {
 	// RecoveredFrom is the problem that has ended, if Kind is Recovered.
 	RecoveredFrom        Kind
 	Tenant, Queue, JobID string
-	// Jobs names some of the jobs, if so many of a queue had problems that they share a message.
+	// Jobs lists some of the affected jobs when one message covers several jobs of a queue.
 	Jobs []string
 	// Recipients is the result of Config.Recipients, or empty.
 	Recipients []string

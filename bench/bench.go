@@ -43,7 +43,7 @@ type Config struct {
 	// GoWorker runs the jobs of due, lateness and burst with the Go client's worker instead of the benchmark's own claim loops.
 	// It cannot be set with All, which always uses that worker for due and burst.
 	GoWorker bool
-	// Outage delays the workers of due until this long after the first job is due. The result says how long they took to catch up.
+	// Outage delays the workers of due or recurring until this long after the first job is due. The result says how long they took to catch up.
 	Outage time.Duration
 	// Keys is the number of fairness keys over which each tenant's jobs are randomly distributed. Zero means no keys.
 	Keys int
@@ -126,8 +126,8 @@ func (c *Config) Validate() error {
 	if c.GoWorker && !slices.Contains(goWorkloads, c.Workload) {
 		return fmt.Errorf("go-worker: applies only to %s", strings.Join(goWorkloads, ", "))
 	}
-	if c.Outage != 0 && c.Workload != "due" {
-		return errors.New("outage: applies only to due")
+	if c.Outage != 0 && c.Workload != "due" && c.Workload != recurringWorkload {
+		return errors.New("outage: applies only to due and recurring")
 	}
 	if err := c.validateSecurity(); err != nil {
 		return err

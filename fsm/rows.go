@@ -41,12 +41,13 @@ func RowLeaseBytes(key, value []byte) int { return rows.LeaseBytes(key, value) }
 // DecodeTimer reads a timer row. It reads no more of the value than the queue needs.
 func DecodeTimer(key, value []byte) (TimerRef, error) { return rows.DecodeTimer(key, value) }
 
-// TimerFlow describes where a one-shot job's execution will wait if it becomes ready.
+// TimerFlow describes where the execution of a job's timer will wait if it becomes ready.
 type TimerFlow = rows.TimerFlow
 
-// DecodeTimerFlow reads the flow from the timer row of a one-shot job, and reports whether the row is one.
-func DecodeTimerFlow(key, value []byte) (f TimerFlow, isOneShot bool, err error) {
-	return rows.DecodeTimerFlow(key, value)
+// ReadTimerFlow returns the kind of a timer row and, if it belongs to a one-shot or recurring job, its flow. For a recurring job it
+// reads one more row.
+func ReadTimerFlow(r Reader, key, value []byte) (f TimerFlow, kind TimerKind, err error) {
+	return rows.ReadTimerFlow(r, key, value)
 }
 
 // MergeAudit adds to rec what another version of the same record knows. The first outcome

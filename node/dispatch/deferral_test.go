@@ -94,15 +94,63 @@ func TestAFlowWaitsBehindAYoungBacklogOnlyWithinTheBoundOfCongestion(t *testing.
 	}
 }
 
-func TestDeferredJobsFireBeforeTheyCountAsMissed(t *testing.T) {
-	testtier.Slow(t)
-	n := overloads["large worker, one class"].start(t, 20_000, 0, 0)
+// crawl has the workers take small batches from a large burst until the burst is old enough to count as missed.
+func (o overload) crawl(t *testing.T) *modelledNode {
+	n := o.start(t, 30_000, 0, 0)
 	n.request.Max = 50
-	for began := n.clock; n.clock.Sub(began) < fsm.MissedAfterMS*time.Millisecond; n.clock = n.clock.Add(200 * time.Millisecond) {
+	for began := n.clock; n.clock.Sub(began) < fsm.MissedAfterMS*time.Millisecond+time.Second; n.clock = n.clock.Add(200 * time.Millisecond) {
 		n.work(n.started + 1)
 	}
+	return n
+}
+
+func TestDeferredRecurringJobsFireBeforeTheyCountAsMissed(t *testing.T) {
+	testtier.Slow(t)
+	o := overloads["large worker, one class"]
+	o.recurs = true
+	n := o.crawl(t)
 	if s := n.d.Stats(); s.Deferrals == 0 || s.Queues["q0"].Due > 0 || n.shards[0].machine.Meta().LateTotal > 0 {
 		t.Errorf("%d deferrals, %d timers are due, and %d were missed", s.Deferrals, s.Queues["q0"].Due, n.shards[0].machine.Meta().LateTotal)
+	}
+}
+
+func TestDeferredOneShotJobsAreNotMissedEvenAfterAFailover(t *testing.T) {
+	testtier.Slow(t)
+	n := overloads["large worker, one class"].crawl(t)
+	if s := n.d.Stats(); s.Deferrals != 1 || s.Queues["q0"].Due == 0 {
+		t.Fatalf("%d deferrals, and %d timers are due", s.Deferrals, s.Queues["q0"].Due)
+	}
+	n.failOver(time.Hour)
+	n.idle(5 * time.Second)
+	if meta := n.shards[0].machine.Meta(); meta.Waiting > 0 || meta.LateTotal > 0 {
+		t.Errorf("%d jobs are waiting, and %d were missed", meta.Waiting, meta.LateTotal)
+	}
+}
+
+func TestRecurringJobsCatchUpAfterALongOutage(t *testing.T) {
+	testtier.Slow(t)
+	const seconds = 55
+	o := overloads["large worker, many classes"]
+	o.recurs = true
+	n, rate := o.afterOutage(t, 80, seconds)
+	if n.work(rate * (seconds - 1)); n.lateness > 500*time.Millisecond || n.d.Stats().Deferrals == 0 {
+		t.Errorf("after %d deferrals, jobs are still %v late", n.d.Stats().Deferrals, n.lateness)
+	}
+}
+
+func TestANodeCatchesUpWithABurstOfOverAMinutesWork(t *testing.T) {
+	testtier.Slow(t)
+	const burstSeconds, seconds = 70, 400
+	o := overloads["large worker, one class"]
+	o.keyWrite = 3 * keyWriteTime // for fewer jobs
+	capacity := o.start(t, 1500, 0, 0).work(1500)
+	rate := capacity * 4 / 5
+	n := o.start(t, burstSeconds*capacity, rate, seconds)
+	for total := burstSeconds*capacity + rate*(seconds-1); n.started < total; {
+		n.work(min(total, n.started+capacity))
+	}
+	if n.lateness > time.Second {
+		t.Errorf("jobs are still %v late", n.lateness)
 	}
 }
 

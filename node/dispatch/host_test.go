@@ -337,6 +337,8 @@ type job struct {
 	in time.Duration
 	// payloadBytes is the size of its payload.
 	payloadBytes int
+	// recurs makes it a job that runs every day.
+	recurs bool
 }
 
 // create accepts jobs: those of one shard in one command.
@@ -351,9 +353,13 @@ func (h *host) create(jobs ...job) {
 			j.queue = "q"
 		}
 		shard := h.ShardOf(j.tenant, j.id)
+		schedule := &storagev1.Schedule{AtMs: now + j.in.Milliseconds()}
+		if j.recurs {
+			schedule = &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: 24 * time.Hour.Milliseconds(), AnchorMs: schedule.AtMs + 1}}
+		}
 		byShard[shard] = append(byShard[shard], &storagev1.CreateJob{
 			Tenant: j.tenant, JobId: j.id, Hash: []byte("0123456789abcdef"),
-			Schedule: &storagev1.Schedule{AtMs: now + j.in.Milliseconds()},
+			Schedule: schedule,
 			CatchUp:  storagev1.CatchUp_CATCH_UP_ALL, CatchUpWindowMs: 1 << 40,
 			Template: &storagev1.Template{
 				Queue: j.queue, Priority: j.priority, FairnessKey: j.fairness, LeaseMs: 30_000, Payload: make([]byte, j.payloadBytes),

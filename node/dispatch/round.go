@@ -19,8 +19,9 @@ type round struct {
 	releases       []*storagev1.Completion
 	claims         []*claim
 	advance        *advance
-	// ahead lists the timers to fire ahead of deferred ones.
-	ahead []aheadTimer
+	// deferral is set if the round continues one, and ahead lists the timers to fire ahead of the deferred ones.
+	deferral *deferral
+	ahead    []aheadTimer
 }
 
 // claim holds the ready executions that a round tries to lease to one poll.
@@ -121,7 +122,7 @@ func (d *Dispatcher) proposals(r *round) (list []Proposal) {
 				func(result fsm.Result, err error) { d.extraAdvanceDone(r, result, err) })
 		}
 	}
-	if len(r.ahead) > 0 {
+	if r.deferral != nil {
 		add(fireAheadCommand(r.ahead), func(result fsm.Result, err error) { d.aheadDone(r, result, err) })
 	}
 	r.pending = len(list)

@@ -11,34 +11,39 @@ import (
 // sweepRows bounds the timers that one survey or sweep reads, and with it the memory and the delay of other loads.
 const sweepRows = 32 << 10
 
-// timerScan is a range of timers, divided into those of one-shot jobs, by flow, and the rest.
+// timerScan counts a range of timers: all of them, those of recurring jobs, and those that the deferral could cover, by flow.
 type timerScan struct {
-	counts map[fsm.TimerFlow]int
-	total  int
+	total, recurring int
+	counts           map[fsm.TimerFlow]int
 	// resume is the key after the last timer if the range had more than sweepRows.
 	resume []byte
 }
 
-// scanFlows counts the timers from a key up to a time, and calls other for those that are not one-shot jobs of the given flows.
-func scanFlows(rows Rows, from []byte, untilMS int64, flows map[fsm.TimerFlow]int, other func(key, value []byte)) (s timerScan, err error) {
+// scan counts the timers from df.from up to a time, and calls other for those that are not deferred.
+func (df *deferral) scan(rows Rows, untilMS int64, other func(key, value []byte)) (s timerScan, err error) {
 	s.counts = map[fsm.TimerFlow]int{}
-	rows.Scan(from, timerKey(untilMS), func(key, value []byte) bool {
+	visit := func(key, value []byte) bool {
 		var f fsm.TimerFlow
-		var isOneShot bool
-		if f, isOneShot, err = fsm.DecodeTimerFlow(key, value); err != nil {
+		var kind fsm.TimerKind
+		if f, kind, err = fsm.ReadTimerFlow(rows, key, value); err != nil {
 			return false
 		}
-		if isOneShot {
+		if kind == fsm.TimerRecurring {
+			s.recurring++
+		}
+		isCovered := kind == fsm.TimerOneShot || kind == fsm.TimerRecurring && !df.isOneShotOnly
+		if isCovered {
 			s.counts[f]++
 		}
-		if !isOneShot || flows[f] == 0 {
+		if !isCovered || df.flows[f] == 0 {
 			other(key, value)
 		}
 		if s.total++; s.total == sweepRows {
 			s.resume = append(bytes.Clone(key), 0)
 		}
 		return s.resume == nil
-	})
+	}
+	rows.Together(func() { rows.Scan(df.from, timerKey(untilMS), visit) })
 	return s, cmp.Or(err, rows.Err())
 }
 
@@ -51,7 +56,7 @@ func (ld *loader) loadDeferral(sh *shard) error {
 	if !isCurrent {
 		return nil
 	}
-	// Only the loader changes df.flows and df.from, so it can read them without the lock.
+	// Only the loader changes df.flows, df.isOneShotOnly and df.from, so it can read them without the lock.
 	step := ld.sweep
 	if df.flows == nil {
 		step = ld.survey
@@ -81,13 +86,14 @@ func (ld *loader) survey(sh *shard, df *deferral) error {
 	if storedMeta(rows).GetLevel() < fsm.FireAheadLevel {
 		return rows.Err()
 	}
-	s, err := scanFlows(rows, df.from, ld.host.Now()+busyLagGraces*ld.cfg.Grace.Milliseconds(), nil, func(_, _ []byte) {})
+	s, err := df.scan(rows, ld.host.Now()+busyLagGraces*ld.cfg.Grace.Milliseconds(), func(_, _ []byte) {})
 	if err != nil {
 		return err
 	}
 	ld.mu.Lock()
 	defer ld.mu.Unlock()
 	df.flows, df.others, df.queues = sh.chooseFlows(s.counts), s.total, map[string]bool{}
+	df.isOneShotOnly = s.recurring*othersShare <= s.total/2
 	for f, n := range df.flows {
 		df.queues[f.Queue] = true
 		df.others -= n
@@ -103,7 +109,7 @@ func (ld *loader) sweep(sh *shard, df *deferral) error {
 	df.scannedMS = untilMS // before the scan, so that noteNewTimers sees the timers that it misses
 	ld.mu.Unlock()
 	var ahead []aheadTimer
-	s, err := scanFlows(ld.host.Rows(sh.id), df.from, untilMS, df.flows, func(key, value []byte) {
+	s, err := df.scan(ld.host.Rows(sh.id), untilMS, func(key, value []byte) {
 		ref, _ := fsm.DecodeTimer(key, value) // the state machine reports a corrupt row
 		ahead = append(ahead, aheadTimer{bytes.Clone(key), ref.Queue})
 	})
@@ -112,16 +118,29 @@ func (ld *loader) sweep(sh *shard, df *deferral) error {
 	}
 	ld.mu.Lock()
 	defer ld.mu.Unlock()
-	for f, n := range s.counts {
-		if df.flows[f] > 0 {
-			df.flows[f] += n
-		}
-	}
-	df.ahead, df.others = ahead, df.others+len(ahead)
+	df.count(s.counts, len(ahead))
+	df.ahead, df.hasSwept = ahead, true
 	if s.resume != nil {
 		df.from, df.sweptMS = s.resume, nominalOf(s.resume, 1)
 	} else {
 		df.from, df.sweptMS, df.nextLoad = timerKey(untilMS), untilMS, ld.cfg.Clock().Add(2*ld.cfg.Grace)
 	}
 	return nil
+}
+
+// count adds the timers of a sweep to the deferral's counts. The caller must hold the lock.
+func (df *deferral) count(flows map[fsm.TimerFlow]int, others int) {
+	df.others += others
+	total := df.others
+	for f := range df.flows {
+		df.flows[f] += flows[f]
+		total += df.flows[f]
+	}
+	if total < maxCounted {
+		return
+	}
+	df.others /= 2
+	for f, n := range df.flows {
+		df.flows[f] = (n + 1) / 2 // a count of zero would mean that the flow is not deferred
+	}
 }

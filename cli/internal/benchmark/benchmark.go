@@ -47,7 +47,7 @@ func Command() *cmd.Command {
 			flags.Duration("interval", "`INTERVAL` between a job's occurrences, for the workloads recurring and soak").DefaultText("1m; 10s for soak"),
 			flags.Bool("cron", "Give the recurring workload's jobs a cron expression with jitter instead of an interval"),
 			flags.Bool("go-worker", "Run the jobs of due, lateness or burst with the Go client's worker instead of the benchmark's own claim loops"),
-			flags.Duration("outage", "Start the workers of due this `DURATION` after the first job is due, and report how long they take to catch up").DefaultText("none"),
+			flags.Duration("outage", "Start the workers of due or recurring this `DURATION` after the first job is due, and report how long they take to catch up").DefaultText("none"),
 			flags.String("dir", "`DIRECTORY` in which scale keeps its store and progress, so that the same command resumes it").DefaultText("a temporary one"),
 			flags.Bool("hashed-ids", "Give the jobs of scale ids that are derived from idempotency keys instead of time-ordered ones"),
 			flags.Bool("secure", "Start the servers with TLS and enforced authentication, and call them with API tokens"),

@@ -15,11 +15,12 @@ func (s *Starter) FireOneShot(t *txn.DueTimer, d *Matcher) {
 	s.Tx.Work++
 	s.Executions.DropWaiting(t.Key)
 	e := t.Execution()
-	if late := s.Tx.Stamp - e.NominalMs; late > bound.MissedAfterMS && s.skipMissed(e) {
+	isMissed := s.Timers.IsMissed(e.NominalMs)
+	if isMissed && s.skipMissed(e) {
 		return
 	}
 	s.Tx.Meta.FiredTotal++
-	if e.Late = s.Tx.Stamp-e.NominalMs > bound.MissedAfterMS; e.Late {
+	if e.Late = isMissed; e.Late {
 		s.Tx.Meta.LateTotal++
 	}
 	s.Admit(e, d)

@@ -33,30 +33,47 @@ func DecodeTimer(key, value []byte) (TimerRef, error) {
 	return ref, nil
 }
 
-// TimerFlow describes where a one-shot job's execution will wait if it becomes ready.
+// TimerFlow describes where the execution of a job's timer will wait if it becomes ready.
 type TimerFlow struct {
 	Queue, Tenant  string
 	Priority       uint32
 	HasFairnessKey bool
 }
 
-// DecodeTimerFlow implements fsm.DecodeTimerFlow.
-func DecodeTimerFlow(key, value []byte) (f TimerFlow, isOneShot bool, err error) {
+// ReadTimerFlow implements fsm.ReadTimerFlow.
+func ReadTimerFlow(r Reader, key, value []byte) (f TimerFlow, kind keys.TimerKind, err error) {
 	t, ok := keys.ParseTimer(key)
 	if !ok {
-		return f, false, fmt.Errorf("decode timer %q: %w", key, keys.ErrKey)
+		return f, 0, fmt.Errorf("decode timer %q: %w", key, keys.ErrKey)
 	}
-	if t.Kind != keys.TimerOneShot {
-		return f, false, nil
+	var template []byte
+	switch t.Kind {
+	case keys.TimerOneShot:
+		template, ok = FieldBytes(value, executionTemplate)
+	case keys.TimerRecurring:
+		template, ok = FieldBytes(jobRowOfTimer(r, &t, value), jobTemplate)
+	default:
+		return f, t.Kind, nil
 	}
-	template, okTemplate := FieldBytes(value, executionTemplate)
 	queue, okQueue := FieldBytes(template, templateQueue)
 	priority, okPriority := FieldVarint(template, templatePriority)
 	fairnessKey, okKey := FieldBytes(template, templateFairness)
-	if !okTemplate || !okQueue || !okPriority || !okKey {
-		return f, false, fmt.Errorf("decode timer %q: %w", key, errValue)
+	if !ok || !okQueue || !okPriority || !okKey {
+		return f, 0, fmt.Errorf("decode timer %q: %w", key, errValue)
 	}
-	return TimerFlow{Queue: string(queue), Tenant: t.ID.Tenant, Priority: uint32(priority), HasFairnessKey: len(fairnessKey) > 0}, true, nil
+	return TimerFlow{Queue: string(queue), Tenant: t.ID.Tenant, Priority: uint32(priority), HasFairnessKey: len(fairnessKey) > 0}, t.Kind, nil
+}
+
+// jobRowOfTimer returns the row from which a recurring timer fires, or nil if its job is gone.
+func jobRowOfTimer(r Reader, t *keys.Timer, value []byte) []byte {
+	key := keys.Job(t.ID.Tenant, t.ID.JobID)
+	if _, phaseMS := ParseRecurringTimer(value); phaseMS != 0 {
+		if row, ok := r.Get(keys.Phase(phaseMS, key)); ok {
+			return row
+		}
+	}
+	row, _ := r.Get(key)
+	return row
 }
 
 // Field numbers of records.proto that are read without decoding the whole message.

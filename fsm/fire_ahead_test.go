@@ -49,33 +49,3 @@ func TestAnAdvanceFiresNoMoreNamedTimersThanItsLimit(t *testing.T) {
 		t.Errorf("got %+v", r)
 	}
 }
-
-func TestOnlyJobsThatWereDeferredInTimeDoNotCountAsMissed(t *testing.T) {
-	s := newAuditShard(t, FireAheadLevel)
-	createAt := func(id string, atMS int64) {
-		c := createWithID(id)
-		c.CreateJobs.Items[0].Schedule = &storagev1.Schedule{AtMs: atMS}
-		s.do(c)
-	}
-	began := s.nowMS
-	createAt("missed-before", began-MissedAfterMS-1)
-	createAt("oldest-deferred", began-MissedAfterMS)
-	createAt("newest-deferred", began+2*MissedAfterMS)
-	createAt("missed-after", began+2*MissedAfterMS+1)
-	for range 3 {
-		if r := s.do(&storagev1.Command{Advance: &storagev1.Advance{Defers: true}}); r.Fired != 0 {
-			t.Fatalf("a deferral fired %d timers", r.Fired)
-		}
-		s.nowMS += MissedAfterMS
-	}
-	s.nowMS += 10 * MissedAfterMS
-	for i, wantLate := range []uint64{1, 1, 1, 2} {
-		if s.do(&storagev1.Command{Advance: &storagev1.Advance{Limit: 1}}); s.m.Meta().LateTotal != wantLate {
-			t.Errorf("after %d timers, %d were missed, want %d", i+1, s.m.Meta().LateTotal, wantLate)
-		}
-	}
-	createAt("created-in-the-past", began)
-	if s.do(&storagev1.Command{Advance: &storagev1.Advance{}}); s.m.Meta().LateTotal != 3 || s.m.Meta().DeferredToMs != 0 {
-		t.Errorf("the range outlasted its jobs: %v", s.m.Meta())
-	}
-}

@@ -19,7 +19,6 @@ func (r *recorder) advance() *storagev1.Command {
 	}
 	if r.m.Meta().Level >= FireAheadLevel && r.oneIn(4) {
 		adv.Timers = timerKeys(r.s, func(keys.Timer) bool { return r.oneIn(2) })
-		adv.Defers = r.oneIn(2)
 	}
 	return &storagev1.Command{Advance: adv}
 }

@@ -174,10 +174,7 @@ func (m *Machine) advance(c *storagev1.Advance) Result {
 	}
 	d := executions.NewMatcher(c.Demand)
 	limit, fire := bound.StepLimit(c.Limit), func(t *txn.DueTimer) { m.fire(t, d) }
-	if (c.Defers || len(c.Timers) > 0) && m.tx.Meta.Level >= bound.FireAheadLevel {
-		if c.Defers {
-			m.timers.Defer()
-		}
+	if len(c.Timers) > 0 && m.tx.Meta.Level >= bound.FireAheadLevel {
 		return m.timers.FireAhead(c.Timers, limit, fire)
 	}
 	return m.timers.Advance(limit, fire)

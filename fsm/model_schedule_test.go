@@ -35,11 +35,6 @@ func (m *modelTest) wait() {
 }
 
 func (m *modelTest) advance() {
-	if m.level >= FireAheadLevel && m.intN(4) == 0 {
-		m.must(&storagev1.Command{Advance: &storagev1.Advance{Defers: true}})
-		m.deferredAt = m.now
-		defer func() { m.deferredAt = 0 }()
-	}
 	m.wait()
 	wasReady := m.executionsIn("ready")
 	for _, e := range m.executions {
@@ -80,8 +75,7 @@ func (m *modelTest) fire(j *modelJob) {
 			return
 		}
 		j.waiting = false
-		isDeferred := j.at <= m.deferredAt && m.deferredAt-j.at <= bound.MissedAfterMS
-		if m.now-j.at > bound.MissedAfterMS && !isDeferred && j.catchUp == storagev1.CatchUp_CATCH_UP_NONE {
+		if m.now-j.at > bound.MissedAfterMS && j.catchUp == storagev1.CatchUp_CATCH_UP_NONE {
 			j.state = "exhausted"
 			m.add(j, j.ownExecution()).state = "skipped"
 			return

@@ -48,9 +48,6 @@ func setFlagDefault(t *testing.T, name string, value int) bool {
 
 // modelTest is a shard and the model of it. All jobs belong to the tenant "t" and the queue "q", and times are whole seconds.
 type modelTest struct {
-	// deferredAt is when the current advance deferred the due timers, or 0.
-	deferredAt int64
-
 	t *rapid.T
 	s *memState
 	m *Machine

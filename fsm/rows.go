@@ -44,9 +44,9 @@ func DecodeTimer(key, value []byte) (TimerRef, error) { return rows.DecodeTimer(
 // TimerFlow describes where the execution of a job's timer will wait if it becomes ready.
 type TimerFlow = rows.TimerFlow
 
-// ReadTimerFlow returns the kind of a timer row and, if it belongs to a one-shot or recurring job, its flow. For a recurring job it
-// reads one more row.
-func ReadTimerFlow(r Reader, key, value []byte) (f TimerFlow, kind TimerKind, err error) {
+// ReadTimerFlow returns the flow of a timer row. It has no queue unless the timer is that of a one-shot or recurring job. For a
+// recurring job it reads one more row.
+func ReadTimerFlow(r Reader, key, value []byte) (TimerFlow, error) {
 	return rows.ReadTimerFlow(r, key, value)
 }
 

@@ -21,11 +21,8 @@ import (
 // deferral delays nothing else for longer than congestion does.
 
 const (
-	// maxUnrecordedMS is how long timers may be deferred unless the state machine has recorded it. It leaves time to fire a large
-	// burst before its jobs count as missed.
-	maxUnrecordedMS = fsm.MissedAfterMS / 2
-	// maxCounted is the number of timers at which a deferral halves its counts, so that they describe the recent timers.
-	maxCounted = 1 << 20
+	// maxDeferral is the age at which a deferred timer fires anyway. It leaves time to fire a large burst before it counts as missed.
+	maxDeferral = fsm.MissedAfterMS * time.Millisecond / 2
 	// deferredSpread is how many times as large as another a flow may be when both are deferred. The deferral ends at twice that.
 	deferredSpread = 4
 	// othersShare is the inverse of the largest share of other timers. Their executions go first, whatever their fair share is.
@@ -45,18 +42,12 @@ type deferral struct {
 	others int
 	// queues holds the queues of flows.
 	queues map[string]bool
-	// isOneShotOnly means that recurring jobs are few enough to fire ahead. Only then can the deferral last, because the state machine
-	// counts a recurring job as missed even if it was deferred.
-	isOneShotOnly bool
 	// isSurveyed means that the survey has found the flows fit to be deferred.
 	isSurveyed bool
 	// The sweep continues at the key from. All timers before sweptMS are deferred or have fired, except for those in ahead.
 	from    []byte
 	sweptMS int64
 	ahead   []aheadTimer
-	// hasSwept means that the latest sweep has not been proposed yet. The state machine knows that timers before recordedMS are deferred.
-	hasSwept   bool
-	recordedMS int64
 	// scannedMS is the end of the latest scan, even if that is still running.
 	scannedMS int64
 	// loading means that the loader has the deferral, and nextLoad is when it is due to get it again.
@@ -82,12 +73,9 @@ func (df *deferral) isActive() bool { return df != nil && df.isSurveyed }
 // others may not have fired yet.
 func (pl *plan) defers(sh *shard) (sweptMS int64, ok bool) {
 	d := pl.d
-	unrecordedMS := sh.timers.oldestMS
-	if sh.deferral != nil && sh.deferral.isOneShotOnly {
-		unrecordedMS = max(unrecordedMS, sh.deferral.recordedMS)
-	}
+	age := time.Duration(pl.nowMS-sh.timers.oldestMS) * time.Millisecond
 	switch {
-	case pl.nowMS-unrecordedMS >= maxUnrecordedMS:
+	case age >= maxDeferral:
 		sh.abandonDeferral(&d.cfg)
 		return 0, false
 	case sh.deferral == nil && (!d.busy || d.cfg.ClockStands || pl.now.Before(sh.retryDeferralAt)):
@@ -98,7 +86,7 @@ func (pl *plan) defers(sh *shard) (sweptMS int64, ok bool) {
 	}
 	df := sh.deferral
 	df.wantedAt = pl.now
-	if !df.loading && !df.hasSwept && !pl.now.Before(df.nextLoad) {
+	if !df.loading && len(df.ahead) == 0 && !pl.now.Before(df.nextLoad) {
 		df.loading = true
 		d.loader.pending.sweeps = append(d.loader.pending.sweeps, sh)
 		signal(d.wakeLoader)
@@ -113,19 +101,18 @@ func (pl *plan) fireAhead(sh *shard) {
 	case df == nil:
 	case pl.d.stopped || pl.now.Sub(df.wantedAt) > maxLagGraces*pl.d.cfg.Grace:
 		sh.endDeferral(pl.now)
-	case df.hasSwept:
+	case len(df.ahead) > 0:
 		if r := pl.open(sh); r != nil {
 			n := min(len(df.ahead), roundLimit/4) // leave most of the round to claims
 			r.ahead, df.ahead = df.ahead[:n:n], df.ahead[n:]
-			r.deferral, df.hasSwept = df, len(df.ahead) > 0
 			r.commands++
 		}
 	}
 }
 
-// fireAheadCommand returns the command that fires the given timers, and records that the others are deferred.
+// fireAheadCommand returns the command that fires the given timers.
 func fireAheadCommand(timers []aheadTimer) *storagev1.Command {
-	advance := &storagev1.Advance{Limit: uint32(len(timers)), Defers: true}
+	advance := &storagev1.Advance{Limit: uint32(len(timers))}
 	for _, t := range timers {
 		advance.Timers = append(advance.Timers, t.key)
 	}
@@ -154,7 +141,6 @@ func (d *Dispatcher) aheadDone(r *round, result fsm.Result, err error) {
 		sh.abandonDeferral(&d.cfg)
 	} else if !sh.dropped {
 		d.timers.removeAhead(&sh.timers, r.ahead, result.Fired)
-		r.deferral.recordedMS = r.deferral.sweptMS
 	}
 	d.finishOne(r)
 }

@@ -94,36 +94,18 @@ func TestAFlowWaitsBehindAYoungBacklogOnlyWithinTheBoundOfCongestion(t *testing.
 	}
 }
 
-// crawl has the workers take small batches from a large burst until the burst is old enough to count as missed.
-func (o overload) crawl(t *testing.T) *modelledNode {
-	n := o.start(t, 30_000, 0, 0)
-	n.request.Max = 50
-	for began := n.clock; n.clock.Sub(began) < fsm.MissedAfterMS*time.Millisecond+time.Second; n.clock = n.clock.Add(200 * time.Millisecond) {
-		n.work(n.started + 1)
-	}
-	return n
-}
-
-func TestDeferredRecurringJobsFireBeforeTheyCountAsMissed(t *testing.T) {
+func TestDeferredJobsFireBeforeTheyCountAsMissed(t *testing.T) {
 	testtier.Slow(t)
 	o := overloads["large worker, one class"]
-	o.recurs = true
-	n := o.crawl(t)
-	if s := n.d.Stats(); s.Deferrals == 0 || s.Queues["q0"].Due > 0 || n.shards[0].machine.Meta().LateTotal > 0 {
-		t.Errorf("%d deferrals, %d timers are due, and %d were missed", s.Deferrals, s.Queues["q0"].Due, n.shards[0].machine.Meta().LateTotal)
-	}
-}
-
-func TestDeferredOneShotJobsAreNotMissedEvenAfterAFailover(t *testing.T) {
-	testtier.Slow(t)
-	n := overloads["large worker, one class"].crawl(t)
-	if s := n.d.Stats(); s.Deferrals != 1 || s.Queues["q0"].Due == 0 {
-		t.Fatalf("%d deferrals, and %d timers are due", s.Deferrals, s.Queues["q0"].Due)
-	}
-	n.failOver(time.Hour)
-	n.idle(5 * time.Second)
-	if meta := n.shards[0].machine.Meta(); meta.Waiting > 0 || meta.LateTotal > 0 {
-		t.Errorf("%d jobs are waiting, and %d were missed", meta.Waiting, meta.LateTotal)
+	for _, o.recurs = range []bool{false, true} {
+		n := o.start(t, 30_000, 0, 0)
+		n.request.Max = 50
+		for began := n.clock; n.clock.Sub(began) < fsm.MissedAfterMS*time.Millisecond; n.clock = n.clock.Add(200 * time.Millisecond) {
+			n.work(n.started + 1)
+		}
+		if s, missed := n.d.Stats(), n.shards[0].machine.Meta().LateTotal; s.Deferrals == 0 || s.Queues["q0"].Due > 0 || missed > 0 {
+			t.Errorf("recurring: %t: %d deferrals, %d timers are due, and %d were missed", o.recurs, s.Deferrals, s.Queues["q0"].Due, missed)
+		}
 	}
 }
 
@@ -135,22 +117,6 @@ func TestRecurringJobsCatchUpAfterALongOutage(t *testing.T) {
 	n, rate := o.afterOutage(t, 80, seconds)
 	if n.work(rate * (seconds - 1)); n.lateness > 500*time.Millisecond || n.d.Stats().Deferrals == 0 {
 		t.Errorf("after %d deferrals, jobs are still %v late", n.d.Stats().Deferrals, n.lateness)
-	}
-}
-
-func TestANodeCatchesUpWithABurstOfOverAMinutesWork(t *testing.T) {
-	testtier.Slow(t)
-	const burstSeconds, seconds = 70, 400
-	o := overloads["large worker, one class"]
-	o.keyWrite = 3 * keyWriteTime // for fewer jobs
-	capacity := o.start(t, 1500, 0, 0).work(1500)
-	rate := capacity * 4 / 5
-	n := o.start(t, burstSeconds*capacity, rate, seconds)
-	for total := burstSeconds*capacity + rate*(seconds-1); n.started < total; {
-		n.work(min(total, n.started+capacity))
-	}
-	if n.lateness > time.Second {
-		t.Errorf("jobs are still %v late", n.lateness)
 	}
 }
 

@@ -1,7 +1,6 @@
 package dispatch_test
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"sync"
@@ -28,8 +27,6 @@ type overload struct {
 	// congestedLeases is scaled down for the large worker, like its claims.
 	congestedLeases int
 	recurs          bool
-	// keyWrite replaces keyWriteTime if it is set.
-	keyWrite time.Duration
 }
 
 var overloads = map[string]overload{
@@ -42,10 +39,9 @@ var overloads = map[string]overload{
 // modelledNode runs a dispatcher, a shard and workers on one goroutine and a virtual clock.
 type modelledNode struct {
 	*world
-	clock    time.Time
-	keyWrite time.Duration
-	request  dispatch.PollRequest
-	waiters  []*dispatch.Waiter
+	clock   time.Time
+	request dispatch.PollRequest
+	waiters []*dispatch.Waiter
 	// polls counts the claims made, and started the leases. lateness is that of the latest lease.
 	polls, started int
 	lateness       time.Duration
@@ -57,7 +53,7 @@ type modelledNode struct {
 // start returns a node that has a burst of jobs due now, and a steady rate of jobs after it, and any other jobs.
 func (o overload) start(t *testing.T, burst, perSecond, seconds int, others ...job) *modelledNode {
 	n := &modelledNode{
-		clock: time.Unix(1_700_000_000, 0), waiters: make([]*dispatch.Waiter, o.claims), keyWrite: cmp.Or(o.keyWrite, keyWriteTime),
+		clock: time.Unix(1_700_000_000, 0), waiters: make([]*dispatch.Waiter, o.claims),
 		request:      dispatch.PollRequest{Worker: "w", Max: o.each, Wait: time.Hour},
 		latenessByID: map[string]time.Duration{}, latenessByTenant: map[string]time.Duration{},
 	}
@@ -105,7 +101,7 @@ func (n *modelledNode) step(calls int) {
 	before := sh.rows.Counters().KeyWrites
 	n.mailbox = nil
 	report := n.apply(sh, entry)
-	n.clock = n.clock.Add(turnTime + time.Duration(sh.rows.Counters().KeyWrites-before)*n.keyWrite + time.Duration(calls)*callTime)
+	n.clock = n.clock.Add(turnTime + time.Duration(sh.rows.Counters().KeyWrites-before)*keyWriteTime + time.Duration(calls)*callTime)
 	report()
 }
 

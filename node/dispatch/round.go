@@ -19,9 +19,8 @@ type round struct {
 	releases       []*storagev1.Completion
 	claims         []*claim
 	advance        *advance
-	// deferral is set if the round continues one, and ahead lists the timers to fire ahead of the deferred ones.
-	deferral *deferral
-	ahead    []aheadTimer
+	// ahead lists the timers to fire ahead of deferred ones.
+	ahead []aheadTimer
 }
 
 // claim holds the ready executions that a round tries to lease to one poll.
@@ -122,7 +121,7 @@ func (d *Dispatcher) proposals(r *round) (list []Proposal) {
 				func(result fsm.Result, err error) { d.extraAdvanceDone(r, result, err) })
 		}
 	}
-	if r.deferral != nil {
+	if len(r.ahead) > 0 {
 		add(fireAheadCommand(r.ahead), func(result fsm.Result, err error) { d.aheadDone(r, result, err) })
 	}
 	r.pending = len(list)

@@ -11,31 +11,26 @@ import (
 // sweepRows bounds the timers that one survey or sweep reads, and with it the memory and the delay of other loads.
 const sweepRows = 32 << 10
 
-// timerScan counts a range of timers: all of them, those of recurring jobs, and those that the deferral could cover, by flow.
+// timerScan is a range of timers, divided into those of jobs, by flow, and the rest.
 type timerScan struct {
-	total, recurring int
-	counts           map[fsm.TimerFlow]int
+	counts map[fsm.TimerFlow]int
+	total  int
 	// resume is the key after the last timer if the range had more than sweepRows.
 	resume []byte
 }
 
-// scan counts the timers from df.from up to a time, and calls other for those that are not deferred.
-func (df *deferral) scan(rows Rows, untilMS int64, other func(key, value []byte)) (s timerScan, err error) {
+// scanFlows counts the timers from a key up to a time, and calls other for those that are not jobs of the given flows.
+func scanFlows(rows Rows, from []byte, untilMS int64, flows map[fsm.TimerFlow]int, other func(key, value []byte)) (s timerScan, err error) {
 	s.counts = map[fsm.TimerFlow]int{}
 	visit := func(key, value []byte) bool {
 		var f fsm.TimerFlow
-		var kind fsm.TimerKind
-		if f, kind, err = fsm.ReadTimerFlow(rows, key, value); err != nil {
+		if f, err = fsm.ReadTimerFlow(rows, key, value); err != nil {
 			return false
 		}
-		if kind == fsm.TimerRecurring {
-			s.recurring++
-		}
-		isCovered := kind == fsm.TimerOneShot || kind == fsm.TimerRecurring && !df.isOneShotOnly
-		if isCovered {
+		if f.Queue != "" {
 			s.counts[f]++
 		}
-		if !isCovered || df.flows[f] == 0 {
+		if flows[f] == 0 {
 			other(key, value)
 		}
 		if s.total++; s.total == sweepRows {
@@ -43,7 +38,7 @@ func (df *deferral) scan(rows Rows, untilMS int64, other func(key, value []byte)
 		}
 		return s.resume == nil
 	}
-	rows.Together(func() { rows.Scan(df.from, timerKey(untilMS), visit) })
+	rows.Together(func() { rows.Scan(from, timerKey(untilMS), visit) })
 	return s, cmp.Or(err, rows.Err())
 }
 
@@ -56,7 +51,7 @@ func (ld *loader) loadDeferral(sh *shard) error {
 	if !isCurrent {
 		return nil
 	}
-	// Only the loader changes df.flows, df.isOneShotOnly and df.from, so it can read them without the lock.
+	// Only the loader changes df.flows and df.from, so it can read them without the lock.
 	step := ld.sweep
 	if df.flows == nil {
 		step = ld.survey
@@ -86,14 +81,13 @@ func (ld *loader) survey(sh *shard, df *deferral) error {
 	if storedMeta(rows).GetLevel() < fsm.FireAheadLevel {
 		return rows.Err()
 	}
-	s, err := df.scan(rows, ld.host.Now()+busyLagGraces*ld.cfg.Grace.Milliseconds(), func(_, _ []byte) {})
+	s, err := scanFlows(rows, df.from, ld.host.Now()+busyLagGraces*ld.cfg.Grace.Milliseconds(), nil, func(_, _ []byte) {})
 	if err != nil {
 		return err
 	}
 	ld.mu.Lock()
 	defer ld.mu.Unlock()
 	df.flows, df.others, df.queues = sh.chooseFlows(s.counts), s.total, map[string]bool{}
-	df.isOneShotOnly = s.recurring*othersShare <= s.total/2
 	for f, n := range df.flows {
 		df.queues[f.Queue] = true
 		df.others -= n
@@ -109,7 +103,7 @@ func (ld *loader) sweep(sh *shard, df *deferral) error {
 	df.scannedMS = untilMS // before the scan, so that noteNewTimers sees the timers that it misses
 	ld.mu.Unlock()
 	var ahead []aheadTimer
-	s, err := df.scan(ld.host.Rows(sh.id), untilMS, func(key, value []byte) {
+	s, err := scanFlows(ld.host.Rows(sh.id), df.from, untilMS, df.flows, func(key, value []byte) {
 		ref, _ := fsm.DecodeTimer(key, value) // the state machine reports a corrupt row
 		ahead = append(ahead, aheadTimer{bytes.Clone(key), ref.Queue})
 	})
@@ -118,29 +112,16 @@ func (ld *loader) sweep(sh *shard, df *deferral) error {
 	}
 	ld.mu.Lock()
 	defer ld.mu.Unlock()
-	df.count(s.counts, len(ahead))
-	df.ahead, df.hasSwept = ahead, true
+	for f, n := range s.counts {
+		if df.flows[f] > 0 {
+			df.flows[f] += n
+		}
+	}
+	df.ahead, df.others = ahead, df.others+len(ahead)
 	if s.resume != nil {
 		df.from, df.sweptMS = s.resume, nominalOf(s.resume, 1)
 	} else {
 		df.from, df.sweptMS, df.nextLoad = timerKey(untilMS), untilMS, ld.cfg.Clock().Add(2*ld.cfg.Grace)
 	}
 	return nil
-}
-
-// count adds the timers of a sweep to the deferral's counts. The caller must hold the lock.
-func (df *deferral) count(flows map[fsm.TimerFlow]int, others int) {
-	df.others += others
-	total := df.others
-	for f := range df.flows {
-		df.flows[f] += flows[f]
-		total += df.flows[f]
-	}
-	if total < maxCounted {
-		return
-	}
-	df.others /= 2
-	for f, n := range df.flows {
-		df.flows[f] = (n + 1) / 2 // a count of zero would mean that the flow is not deferred
-	}
 }

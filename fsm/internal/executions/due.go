@@ -15,12 +15,11 @@ func (s *Starter) FireOneShot(t *txn.DueTimer, d *Matcher) {
 	s.Tx.Work++
 	s.Executions.DropWaiting(t.Key)
 	e := t.Execution()
-	isMissed := s.Timers.IsMissed(e.NominalMs)
-	if isMissed && s.skipMissed(e) {
+	if late := s.Tx.Stamp - e.NominalMs; late > bound.MissedAfterMS && s.skipMissed(e) {
 		return
 	}
 	s.Tx.Meta.FiredTotal++
-	if e.Late = isMissed; e.Late {
+	if e.Late = s.Tx.Stamp-e.NominalMs > bound.MissedAfterMS; e.Late {
 		s.Tx.Meta.LateTotal++
 	}
 	s.Admit(e, d)

@@ -41,10 +41,10 @@ type TimerFlow struct {
 }
 
 // ReadTimerFlow implements fsm.ReadTimerFlow.
-func ReadTimerFlow(r Reader, key, value []byte) (f TimerFlow, kind keys.TimerKind, err error) {
+func ReadTimerFlow(r Reader, key, value []byte) (f TimerFlow, err error) {
 	t, ok := keys.ParseTimer(key)
 	if !ok {
-		return f, 0, fmt.Errorf("decode timer %q: %w", key, keys.ErrKey)
+		return f, fmt.Errorf("decode timer %q: %w", key, keys.ErrKey)
 	}
 	var template []byte
 	switch t.Kind {
@@ -53,15 +53,15 @@ func ReadTimerFlow(r Reader, key, value []byte) (f TimerFlow, kind keys.TimerKin
 	case keys.TimerRecurring:
 		template, ok = FieldBytes(jobRowOfTimer(r, &t, value), jobTemplate)
 	default:
-		return f, t.Kind, nil
+		return f, nil
 	}
 	queue, okQueue := FieldBytes(template, templateQueue)
 	priority, okPriority := FieldVarint(template, templatePriority)
 	fairnessKey, okKey := FieldBytes(template, templateFairness)
 	if !ok || !okQueue || !okPriority || !okKey {
-		return f, 0, fmt.Errorf("decode timer %q: %w", key, errValue)
+		return f, fmt.Errorf("decode timer %q: %w", key, errValue)
 	}
-	return TimerFlow{Queue: string(queue), Tenant: t.ID.Tenant, Priority: uint32(priority), HasFairnessKey: len(fairnessKey) > 0}, t.Kind, nil
+	return TimerFlow{Queue: string(queue), Tenant: t.ID.Tenant, Priority: uint32(priority), HasFairnessKey: len(fairnessKey) > 0}, nil
 }
 
 // jobRowOfTimer returns the row from which a recurring timer fires, or nil if its job is gone.

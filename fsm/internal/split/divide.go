@@ -145,7 +145,6 @@ func divideMeta(parent, counted *storagev1.Meta) (heirRow, otherRow []byte) {
 		Level: h.Level, LeaderTerm: h.LeaderTerm, LeaderSinceMs: h.LeaderSinceMs, Birth: h.Birth,
 		Fencing: h.Fencing, Incarnation: h.Incarnation, History: h.History, Repairs: h.Repairs,
 		ClockMs: h.ClockMs, LowWaterMs: h.LowWaterMs, PurgedToMs: h.PurgedToMs, ExpiredToMs: h.ExpiredToMs,
-		DeferredFromMs: h.DeferredFromMs, DeferredToMs: h.DeferredToMs,
 		ZoneVersion: h.ZoneVersion, ZoneTarget: h.ZoneTarget,
 		EventLog: parent.Split.Other, EventForkOffset: h.EventOffset, ForkFencing: h.Fencing,
 	}

@@ -101,7 +101,6 @@ func (x *Timers) Advance(limit int, fire func(*DueTimer)) result.Result {
 	if fired < len(due) {
 		x.lower(due[fired].AtMS, due[fired].Key)
 	}
-	x.trimDeferred()
 	if bytes.Compare(x.from, end) < 0 {
 		return result.Result{Fired: fired, MoreDue: true, NextDueMS: x.tx.Meta.LowWaterMs}
 	}
@@ -126,34 +125,6 @@ func (x *Timers) FireAhead(timerKeys [][]byte, limit int, fire func(*DueTimer)) 
 		}
 	}
 	return res
-}
-
-// Defer adds the timers that are due, and not yet missed, to the deferred range. There is only one range, so a gap ends the old one.
-func (x *Timers) Defer() {
-	meta, onTimeFrom := x.tx.Meta, x.tx.Stamp-bound.MissedAfterMS
-	if meta.DeferredToMs < onTimeFrom {
-		meta.DeferredFromMs = onTimeFrom
-	}
-	meta.DeferredToMs = max(meta.DeferredToMs, x.tx.Stamp)
-	x.trimDeferred()
-}
-
-// trimDeferred removes the part of the deferred range that has fired, so that it does not cover jobs that are later created in the past.
-func (x *Timers) trimDeferred() {
-	switch meta := x.tx.Meta; {
-	case meta.DeferredToMs == 0:
-	case meta.LowWaterMs > meta.DeferredToMs:
-		meta.DeferredFromMs, meta.DeferredToMs = 0, 0
-	default:
-		meta.DeferredFromMs = max(meta.DeferredFromMs, meta.LowWaterMs)
-	}
-}
-
-// IsMissed reports whether a one-shot job that was due at atMS and fires now must follow its catch-up policy.
-func (x *Timers) IsMissed(atMS int64) bool {
-	meta := x.tx.Meta
-	isDeferred := meta.DeferredToMs != 0 && meta.DeferredFromMs <= atMS && atMS <= meta.DeferredToMs
-	return x.tx.Stamp-atMS > bound.MissedAfterMS && !isDeferred
 }
 
 // Restore is Put for a row whose key and value say everything about it.

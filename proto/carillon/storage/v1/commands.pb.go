@@ -2175,11 +2175,8 @@ type Advance struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Limit  uint32                 `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"`
 	Demand []*Demand              `protobuf:"bytes,2,rep,name=demand,proto3" json:"demand,omitempty"`
-	// Level 3. The command fires only the timers with these keys, and ignores those that are gone or not due.
-	Timers [][]byte `protobuf:"bytes,3,rep,name=timers,proto3" json:"timers,omitempty"`
-	// Level 3. Says that the leader has seen the other due timers and is leaving them for later; see Meta.deferred_from_ms. The
-	// command then fires only the named timers, even if there are none.
-	Defers        bool `protobuf:"varint,4,opt,name=defers,proto3" json:"defers,omitempty"`
+	// Level 3. If not empty, the command fires the timers with these keys instead, and ignores those that are gone or not due.
+	Timers        [][]byte `protobuf:"bytes,3,rep,name=timers,proto3" json:"timers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2233,13 +2230,6 @@ func (x *Advance) GetTimers() [][]byte {
 		return x.Timers
 	}
 	return nil
-}
-
-func (x *Advance) GetDefers() bool {
-	if x != nil {
-		return x.Defers
-	}
-	return false
 }
 
 // Demand is a waiting poll's request for up to max executions from these queues.
@@ -3651,12 +3641,11 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\rdiscriminator\x18\x03 \x01(\tR\rdiscriminator\x12\x12\n" +
 	"\x04hash\x18\x04 \x01(\fR\x04hash\x12\x1d\n" +
 	"\n" +
-	"over_quota\x18< \x01(\tR\toverQuota\"\x84\x01\n" +
+	"over_quota\x18< \x01(\tR\toverQuota\"l\n" +
 	"\aAdvance\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\rR\x05limit\x123\n" +
 	"\x06demand\x18\x02 \x03(\v2\x1b.carillon.storage.v1.DemandR\x06demand\x12\x16\n" +
-	"\x06timers\x18\x03 \x03(\fR\x06timers\x12\x16\n" +
-	"\x06defers\x18\x04 \x01(\bR\x06defers\"\x80\x01\n" +
+	"\x06timers\x18\x03 \x03(\fR\x06timers\"\x80\x01\n" +
 	"\x06Demand\x12\x19\n" +
 	"\bclaim_id\x18\x01 \x01(\tR\aclaimId\x12\x16\n" +
 	"\x06worker\x18\x02 \x01(\tR\x06worker\x12\x16\n" +

@@ -633,7 +633,6 @@ func (m *Advance) CloneVT() *Advance {
 	}
 	r := new(Advance)
 	r.Limit = m.Limit
-	r.Defers = m.Defers
 	if rhs := m.Demand; rhs != nil {
 		tmpContainer := make([]*Demand, len(rhs))
 		for k, v := range rhs {
@@ -3090,16 +3089,6 @@ func (m *Advance) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
-	if m.Defers {
-		i--
-		if m.Defers {
-			dAtA[i] = 1
-		} else {
-			dAtA[i] = 0
-		}
-		i--
-		dAtA[i] = 0x20
-	}
 	if len(m.Timers) > 0 {
 		for iNdEx := len(m.Timers) - 1; iNdEx >= 0; iNdEx-- {
 			i -= len(m.Timers[iNdEx])
@@ -5015,9 +5004,6 @@ func (m *Advance) SizeVT() (n int) {
 			l = len(b)
 			n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 		}
-	}
-	if m.Defers {
-		n += 2
 	}
 	n += len(m.unknownFields)
 	return n
@@ -11057,26 +11043,6 @@ func (m *Advance) UnmarshalVT(dAtA []byte) error {
 			m.Timers = append(m.Timers, make([]byte, postIndex-iNdEx))
 			copy(m.Timers[len(m.Timers)-1], dAtA[iNdEx:postIndex])
 			iNdEx = postIndex
-		case 4:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Defers", wireType)
-			}
-			var v int
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				v |= int(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
-			m.Defers = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -19651,26 +19617,6 @@ func (m *Advance) UnmarshalVTUnsafe(dAtA []byte) error {
 			}
 			m.Timers = append(m.Timers, dAtA[iNdEx:postIndex])
 			iNdEx = postIndex
-		case 4:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Defers", wireType)
-			}
-			var v int
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				v |= int(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
-			m.Defers = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -3464,13 +3464,9 @@ type Meta struct {
 	EventForkOffset uint64 `protobuf:"varint,84,opt,name=event_fork_offset,json=eventForkOffset,proto3" json:"event_fork_offset,omitempty"`
 	ForkFencing     uint64 `protobuf:"varint,85,opt,name=fork_fencing,json=forkFencing,proto3" json:"fork_fencing,omitempty"`
 	// Level 3. The shard that began this shard's event log. 0 in a shard that no split created.
-	EventLog uint32 `protobuf:"varint,86,opt,name=event_log,json=eventLog,proto3" json:"event_log,omitempty"`
-	// Level 3. One-shot jobs that are due in this range were deferred by a leader, so they do not count as missed however late they
-	// fire. The range shrinks as they fire, and both fields are 0 once it is empty.
-	DeferredFromMs int64 `protobuf:"varint,87,opt,name=deferred_from_ms,json=deferredFromMs,proto3" json:"deferred_from_ms,omitempty"`
-	DeferredToMs   int64 `protobuf:"varint,88,opt,name=deferred_to_ms,json=deferredToMs,proto3" json:"deferred_to_ms,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	EventLog      uint32 `protobuf:"varint,86,opt,name=event_log,json=eventLog,proto3" json:"event_log,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Meta) Reset() {
@@ -3863,20 +3859,6 @@ func (x *Meta) GetForkFencing() uint64 {
 func (x *Meta) GetEventLog() uint32 {
 	if x != nil {
 		return x.EventLog
-	}
-	return 0
-}
-
-func (x *Meta) GetDeferredFromMs() int64 {
-	if x != nil {
-		return x.DeferredFromMs
-	}
-	return 0
-}
-
-func (x *Meta) GetDeferredToMs() int64 {
-	if x != nil {
-		return x.DeferredToMs
 	}
 	return 0
 }
@@ -6523,7 +6505,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\n" +
 	"created_ms\x18\x10 \x01(\x03R\tcreatedMs\x12\x19\n" +
 	"\bfirst_ms\x18\x11 \x01(\x03R\afirstMs\x12<\n" +
-	"\texecution\x18\x12 \x01(\v2\x1e.carillon.storage.v1.ExecutionR\texecution\"\x8d\x0f\n" +
+	"\texecution\x18\x12 \x01(\v2\x1e.carillon.storage.v1.ExecutionR\texecution\"\xbd\x0e\n" +
 	"\x04Meta\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x1f\n" +
 	"\vleader_term\x18\x02 \x01(\x04R\n" +
@@ -6589,9 +6571,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x05birth\x18S \x01(\v2\x1a.carillon.storage.v1.SplitR\x05birth\x12*\n" +
 	"\x11event_fork_offset\x18T \x01(\x04R\x0feventForkOffset\x12!\n" +
 	"\ffork_fencing\x18U \x01(\x04R\vforkFencing\x12\x1b\n" +
-	"\tevent_log\x18V \x01(\rR\beventLog\x12(\n" +
-	"\x10deferred_from_ms\x18W \x01(\x03R\x0edeferredFromMs\x12$\n" +
-	"\x0edeferred_to_ms\x18X \x01(\x03R\fdeferredToMs\"\xc1\x02\n" +
+	"\tevent_log\x18V \x01(\rR\beventLog\"\xc1\x02\n" +
 	"\n" +
 	"Quarantine\x12\x1b\n" +
 	"\tbackup_ms\x18\x01 \x01(\x03R\bbackupMs\x12\x1f\n" +

@@ -725,8 +725,6 @@ func (m *Meta) CloneVT() *Meta {
 	r.EventForkOffset = m.EventForkOffset
 	r.ForkFencing = m.ForkFencing
 	r.EventLog = m.EventLog
-	r.DeferredFromMs = m.DeferredFromMs
-	r.DeferredToMs = m.DeferredToMs
 	if rhs := m.SkippedBy; rhs != nil {
 		tmpContainer := make([]uint64, len(rhs))
 		copy(tmpContainer, rhs)
@@ -3633,20 +3631,6 @@ func (m *Meta) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
-	}
-	if m.DeferredToMs != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.DeferredToMs))
-		i--
-		dAtA[i] = 0x5
-		i--
-		dAtA[i] = 0xc0
-	}
-	if m.DeferredFromMs != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.DeferredFromMs))
-		i--
-		dAtA[i] = 0x5
-		i--
-		dAtA[i] = 0xb8
 	}
 	if m.EventLog != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.EventLog))
@@ -7186,12 +7170,6 @@ func (m *Meta) SizeVT() (n int) {
 	}
 	if m.EventLog != 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(m.EventLog))
-	}
-	if m.DeferredFromMs != 0 {
-		n += 2 + protohelpers.SizeOfVarint(uint64(m.DeferredFromMs))
-	}
-	if m.DeferredToMs != 0 {
-		n += 2 + protohelpers.SizeOfVarint(uint64(m.DeferredToMs))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -15529,44 +15507,6 @@ func (m *Meta) UnmarshalVT(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.EventLog |= uint32(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
-		case 87:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field DeferredFromMs", wireType)
-			}
-			m.DeferredFromMs = 0
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				m.DeferredFromMs |= int64(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
-		case 88:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field DeferredToMs", wireType)
-			}
-			m.DeferredToMs = 0
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				m.DeferredToMs |= int64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -28950,44 +28890,6 @@ func (m *Meta) UnmarshalVTUnsafe(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.EventLog |= uint32(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
-		case 87:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field DeferredFromMs", wireType)
-			}
-			m.DeferredFromMs = 0
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				m.DeferredFromMs |= int64(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
-		case 88:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field DeferredToMs", wireType)
-			}
-			m.DeferredToMs = 0
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				m.DeferredToMs |= int64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

@@ -10,6 +10,8 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/carillon-scheduler/carillon/internal/jobheader"
 )
 
 // Handle adapts a function with a typed payload and result to a [Handler]. Both types
@@ -106,8 +108,8 @@ func isProtobuf(contentType string) bool {
 	return media == "application/protobuf" || media == "application/x-protobuf"
 }
 
-// HandlerHeader is the name of the job header that [Mux] uses to choose a handler.
-const HandlerHeader = "handler"
+// HandlerHeader is "handler", the name of the job header that [Mux] uses to choose a handler.
+const HandlerHeader = jobheader.Handler
 
 // Mux returns a handler for a queue that carries several kinds of job. It calls the
 // handler named by the job's [HandlerHeader] header, or the one registered under "" if

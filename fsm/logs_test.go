@@ -271,3 +271,20 @@ func TestLinesAreIgnoredBelowTheirLevel(t *testing.T) {
 		t.Error("the lines changed the rows")
 	}
 }
+
+func TestLogsStayWhileATriggeredExecutionExtendsTheirHistory(t *testing.T) {
+	r, e := startOneShot(t, nil)
+	r.reportWithLogs(e, "succeeded", logLines(1, 2, 10))
+	r.must(&storagev1.Command{TriggerJob: &storagev1.TriggerJob{Tenant: e.Tenant, JobId: e.JobId, Discriminator: "again", Hash: []byte{1}}})
+	for range 3 {
+		r.housekeepAfter(5 * bound.DayMS)
+		if _, _, ok := Find(r.s, ExecutionID(e)); !ok {
+			t.Fatal("the history is gone")
+		}
+		r.expectLogs(e, "1:1-2")
+	}
+	r.reportWithLogs(r.claimReady(), "succeeded", nil)
+	r.housekeepAfter(5 * bound.DayMS)
+	r.housekeepAfter(2 * bound.HourMS)
+	r.expectLogs(e, "")
+}

@@ -83,6 +83,19 @@ func TestADebounceWarnsOfAPendingRetry(t *testing.T) {
 	}
 }
 
+func TestADebounceWarnsOfARunningJobUnlessItSupersedesItsRetries(t *testing.T) {
+	for _, supersedes := range []bool{false, true} {
+		s := newKeyScene(t, 1)
+		s.create(debounced("old"))
+		old, newer := s.startDueKeyed(), debounced("new")
+		newer.SupersedeRetries = supersedes
+		got := s.warningsOfCreate(newer, "")
+		if warned := strings.Contains(got, "debounce_retry_pending") && strings.Contains(got, old.JobId); warned == supersedes {
+			t.Errorf("with supersede_retries %t, the warnings are %q", supersedes, got)
+		}
+	}
+}
+
 func TestAMaximumWaitDoesNotShortenAStartDeadline(t *testing.T) {
 	s := newKeyScene(t, 1)
 	spec := debounced("x")

@@ -84,7 +84,7 @@ func (sw *Sweeper) expire(key []byte) {
 	case keys.ExpireBlob:
 		sw.Payloads.SweepBlob(append([]byte{keys.KindBlob}, ref...))
 	case keys.ExpireLog:
-		sw.Logs.Sweep(at, append([]byte{keys.KindAttemptLog}, ref...))
+		sw.sweepLog(at, append([]byte{keys.KindAttemptLog}, ref...))
 	case keys.ExpireDead:
 		row := append([]byte{keys.KindDead}, ref...)
 		id, ok := keys.ParseExecution(row, keys.KindDead)
@@ -99,6 +99,20 @@ func (sw *Sweeper) expire(key []byte) {
 	default:
 		panic(keys.Corrupt(key))
 	}
+}
+
+// sweepLog removes an execution's logs, unless sweepOneShot may yet extend its history. Expiry rows are swept before history, so those
+// logs get another hour.
+func (sw *Sweeper) sweepLog(atMS int64, key []byte) {
+	if id, _, ok := keys.ParseLog(key); ok {
+		row := keys.Ended(keys.ExpiryBucket(atMS, 0), &id, keys.KindChar(id.Kind))
+		if value, ok := sw.Tx.Get(row); ok {
+			if e := rows.DecodeNamed(row, value, &id); e.OneShot && sw.Status.JobOf(e).GetTriggered() {
+				sw.Logs.ExpireAt(e, keys.BucketEnd(keys.ExpiryBucket(sw.Tx.Stamp, bound.HourMS)))
+			}
+		}
+	}
+	sw.Logs.Sweep(atMS, key)
 }
 
 // sweepTombstone removes a deleted job's row and payloads, and cancels executions that
@@ -158,8 +172,9 @@ func (sw *Sweeper) sweepOneShot(e *storagev1.Execution) {
 		return
 	}
 	if j.Triggered && sw.Remover.MayLive(e.Tenant, e.JobId, e.Incarnation) {
-		id := keys.IdentityOf(e)
-		sw.Tx.Set(keys.Ended(keys.ExpiryBucket(sw.Tx.Stamp, bound.HourMS), &id, keys.CharSchedule), rows.EncodeNamed(e))
+		id, bucket := keys.IdentityOf(e), keys.ExpiryBucket(sw.Tx.Stamp, bound.HourMS)
+		sw.Tx.Set(keys.Ended(bucket, &id, keys.CharSchedule), rows.EncodeNamed(e))
+		sw.Logs.ExpireAt(e, keys.BucketEnd(bucket))
 		return
 	}
 	if j.Triggered || j.CreatedMs+bound.RecordKeptMS > sw.Tx.Stamp {

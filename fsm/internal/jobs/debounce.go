@@ -133,7 +133,7 @@ func (cr *Creator) succeedStarted(c *storagev1.CreateJob, oldID string, run *sea
 		cr.Tx.PutJob(key, old)
 	case supersedes:
 		cr.Executions.Cancel(run.Key, run.Execution, cr.Executions.NoteReplaced(run.Execution, item.JobID))
-	case !isRunning:
+	default:
 		item.RetryingJobID = oldID
 	}
 }

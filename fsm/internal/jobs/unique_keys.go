@@ -13,6 +13,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/search"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
 	"github.com/carillon-scheduler/carillon/internal/idhash"
+	"github.com/carillon-scheduler/carillon/internal/jobheader"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -115,9 +116,6 @@ func (u *UniqueKeys) Renew(key []byte, rec *storagev1.IdempotencyRecord) {
 	}
 }
 
-// handlerHeader is the header by which the SDKs choose a job's handler.
-const handlerHeader = "handler"
-
 // noteHandler records the handler of a job with a unique key, so that a create for another handler can be warned of the clash.
 func noteHandler(tx *txn.Tx, j *storagev1.Job, t *storagev1.Template) {
 	if j.UniqueKey != "" && tx.Meta.Level >= bound.KeyOptionsLevel {
@@ -128,7 +126,7 @@ func noteHandler(tx *txn.Tx, j *storagev1.Job, t *storagev1.Template) {
 func handlerHash(t *storagev1.Template) uint64 {
 	name := ""
 	for _, header := range t.GetHeaders() {
-		if header.GetKey() == handlerHeader {
+		if header.GetKey() == jobheader.Handler {
 			name = header.Value
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/search"
 	"github.com/carillon-scheduler/carillon/fsm/internal/series"
+	"github.com/carillon-scheduler/carillon/internal/jobheader"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -122,7 +123,7 @@ func MatchesExecution(f *ExecutionFilter, e *storagev1.Execution) bool {
 	return (f.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED || f.State == e.State) &&
 		(f.Kind == storagev1.ExecutionKind_EXECUTION_KIND_UNSPECIFIED || f.Kind == e.Kind) &&
 		(!f.onlyDead() || e.State == storagev1.ExecutionState_EXECUTION_STATE_DEAD) &&
-		f.matchesTime(e) && (f.Handler == "" || filters.HasLabel(e.Template.GetHeaders(), "handler", f.Handler, false)) &&
+		f.matchesTime(e) && (f.Handler == "" || filters.HasLabel(e.Template.GetHeaders(), jobheader.Handler, f.Handler, false)) &&
 		filters.MatchesDead(&storagev1.Filter{
 			Tenant: f.Tenant, JobId: f.JobID, Queue: f.Queue, Reason: f.Reason, BeforeMs: f.DeadBeforeMS, ErrorContains: f.ErrorContains,
 		}, e) && filters.InDeadGroup(e, f.DeadGroup)

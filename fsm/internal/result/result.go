@@ -92,7 +92,7 @@ type Item struct {
 	Version uint64
 	Create  storagev1.CreateOutcome
 	// HasOtherHandler means that the job that holds the unique key is for another handler.
-	// RetryingJobID is the debounce key's previous job, if that is waiting for a retry.
+	// RetryingJobID is the debounce key's previous job, if that is running or waiting for a retry.
 	// Both are only for warnings, and a duplicate has neither.
 	HasOtherHandler bool
 	RetryingJobID   string

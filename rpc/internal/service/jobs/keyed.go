@@ -113,8 +113,8 @@ func keyWarning(item *fsm.Item) (w call.Warning, ok bool) {
 		return call.NewWarning(true, "unique_key_clash", `nothing was created, because job %q has the same unique key, although its header "handler" `+
 			"is different; a key applies to the whole queue, so begin it with the handler's name", []any{item.JobID}), true
 	case item.RetryingJobID != "":
-		return call.NewWarning(true, "debounce_retry_pending", "job %q has the same debounce key and is waiting for a retry, which may run after "+
-			"the new job; set supersede_retries (--supersede-retries) to cancel such retries", []any{item.RetryingJobID}), true
+		return call.NewWarning(true, "debounce_retry_pending", "job %q has the same debounce key and is running or waiting for a retry, so it may be "+
+			"retried after the new job; set supersede_retries (--supersede-retries) to cancel such retries", []any{item.RetryingJobID}), true
 	}
 	return w, false
 }

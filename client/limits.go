@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/client/internal/merge"
+	"github.com/carillon-scheduler/carillon/internal/truncate"
 )
 
 // DefaultTimeout is the timeout, including retries, of calls whose context has no
@@ -14,9 +15,11 @@ const DefaultTimeout = 30 * time.Second
 // [Execution.SetProgress].
 const MaxProgress = 16 << 10
 
-// MaxResult is the maximum size in bytes of a handler's result. A larger result fails
-// the attempt.
-const MaxResult = 256 << 10
+// MaxResult is the maximum size in bytes of a handler's result, 256 KiB. With a larger
+// one the attempt still succeeds, but the result is truncated: text keeps its beginning
+// and end around a line that counts the omitted bytes, and binary data is replaced by
+// that line. [ResultOf] reports it.
+const MaxResult = truncate.MaxResult
 
 const (
 	// tryTimeout limits one try of a call, so that a frozen node costs one try rather

@@ -3,20 +3,50 @@ package client
 import (
 	"context"
 	"errors"
+	"fmt"
 	"iter"
 	"math"
 	"time"
+	"unicode/utf8"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/internal/paging"
+	"github.com/carillon-scheduler/carillon/internal/truncate"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // ErrNotFinished is returned by [Client.WaitJob] and [Client.WaitExecution] if the
 // execution has not ended within the request's Wait.
 var ErrNotFinished = errors.New("not finished")
+
+// ErrResultTruncated is returned by [ResultOf] if the work succeeded, but its result
+// exceeded [MaxResult].
+var ErrResultTruncated = errors.New("the result was truncated")
+
+// ResultOf returns an execution's result, in whichever payload format it was requested.
+// Call it before decoding a result: it fails with [ErrResultTruncated] if a part is missing.
+func ResultOf(e *carillonv1.Execution) ([]byte, error) {
+	result := e.GetResult()
+	if text := e.GetResultText() + e.GetResultJson(); text != "" {
+		result = []byte(text)
+	}
+	if truncate.IsMarked(result) {
+		return nil, fmt.Errorf("execution %s: %w, because it exceeded %d bytes", e.GetId(), ErrResultTruncated, MaxResult)
+	}
+	return result, nil
+}
+
+// truncateResult shortens an oversized result. It keeps nothing of binary data, whose
+// pieces might decode as something else.
+func truncateResult(result []byte, contentType string) []byte {
+	total := int64(len(result))
+	if isProtobuf(contentType) || !utf8.Valid(result) {
+		result = nil
+	}
+	return truncate.Middle(result, result, total)
+}
 
 const (
 	// resultPollWait is how long one long poll for a result waits. It is below the idle
@@ -30,7 +60,7 @@ const (
 //
 //	e, err := c.WaitJob(ctx, &carillonv1.WaitJobRequest{Id: receipt.ID})
 //	if err == nil && e.GetState() == carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED {
-//		use(e.GetResult())
+//		use(client.ResultOf(e))
 //	}
 //
 // It waits through retries, pauses, rescheduling and failovers. A deleted job ends as

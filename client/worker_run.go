@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"strings"
 	"sync"
@@ -175,6 +174,10 @@ func (r *run) handle(ctx context.Context, e *Execution) (end *outcome) {
 		}
 	}()
 	result, err := r.handler(ctx, e)
+	if err == nil && len(result) > MaxResult {
+		Logger(ctx).Warn("the result was truncated", "bytes", len(result), "limit", MaxResult)
+		result = truncateResult(result, e.ContentType)
+	}
 	return outcomeOf(ctx, e, result, err)
 }
 
@@ -236,11 +239,6 @@ func (o *outcome) succeeded() bool { return o.item.GetSucceeded() != nil }
 // methods, which may panic.
 func outcomeOf(ctx context.Context, e *Execution, result []byte, err error) *outcome {
 	end := &outcome{name: "succeeded", item: &carillonv1.CompleteItem{ExecutionId: e.id, LeaseToken: e.token}}
-	if err == nil && len(result) > MaxResult {
-		end.name, end.text = "failed", fmt.Sprintf("result of %d bytes exceeds the limit of %d", len(result), MaxResult)
-		end.item.Outcome = failure(&carillonv1.Failed{Error: end.text})
-		return end
-	}
 	if err == nil {
 		end.item.Outcome = &carillonv1.CompleteItem_Succeeded{Succeeded: &carillonv1.Succeeded{Result: result}}
 		return end

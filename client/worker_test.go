@@ -3,6 +3,7 @@ package client_test
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -15,6 +16,8 @@ import (
 	"time"
 
 	"connectrpc.com/connect"
+
+	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
@@ -468,34 +471,38 @@ func TestWorkGoesOnWhileTheServersAreAway_W13(t *testing.T) {
 	})
 }
 
-func TestResultThatIsTooLongFailsTheAttempt_W7(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
-		id := create(t, c, client.Job{ID: "a", Retry: &client.RetryPolicy{MaxAttempts: 1}})
-		stop := work(t, c, client.WorkerConfig{}, func(context.Context, *client.Execution) ([]byte, error) {
-			return make([]byte, 256<<10+1), nil
-		})
-		e := until(t, s, id, dead)
-		stop()
-		if !strings.Contains(e.GetError(), "result of 262145 bytes exceeds the limit") || s.Calls("Complete") != 1 {
-			t.Errorf("after %d completions the error is %q", s.Calls("Complete"), e.GetError())
-		}
-	})
-}
-
-func TestResultThatIsTooLongLeavesItsProgress(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
-		id := create(t, c, client.Job{ID: "a"})
-		stop := work(t, c, client.WorkerConfig{}, func(_ context.Context, e *client.Execution) ([]byte, error) {
-			if e.Attempt == 2 {
-				return e.Progress, nil
+func TestAnOversizedResultSucceedsOnceAndCannotBeMisread(t *testing.T) {
+	quoted := func(size int) []byte { return []byte(`"` + strings.Repeat("x", size-2) + `"`) }
+	const onlyMark = "\n[carillon: output truncated, 262145 of 262145 bytes omitted]\n"
+	for name, tc := range map[string]struct {
+		result            []byte
+		contentType, want string
+	}{
+		"at the limit": {result: quoted(client.MaxResult)},
+		"JSON":         {result: quoted(client.MaxResult + 1), want: `"` + "\n[carillon: output truncated, 129 of 262145 bytes omitted]\n" + `"`},
+		"binary":       {result: append(quoted(client.MaxResult), 0xff), want: onlyMark},
+		"protobuf":     {result: quoted(client.MaxResult + 1), contentType: "application/protobuf", want: onlyMark},
+	} {
+		in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+			id := create(t, c, client.Job{ID: "a", ContentType: tc.contentType})
+			stop := work(t, c, client.WorkerConfig{}, func(context.Context, *client.Execution) ([]byte, error) { return tc.result, nil })
+			e := until(t, s, id, succeeded)
+			stop()
+			result, err := client.ResultOf(e)
+			switch stored := strings.ReplaceAll(string(e.GetResult()), "x", ""); {
+			case e.GetAttempt() != 1:
+				t.Errorf("%s: it ran %d times", name, e.GetAttempt())
+			case tc.want == "":
+				if err != nil || string(result) != string(tc.result) {
+					t.Errorf("%s: got %d bytes, %v", name, len(result), err)
+				}
+			case stored != tc.want || !errors.Is(err, client.ErrResultTruncated):
+				t.Errorf("%s: stored %q, and reading it gives %v", name, stored, err)
+			case json.Valid(e.GetResult()), tc.want == onlyMark && proto.Unmarshal(e.GetResult(), &carillonv1.Succeeded{}) == nil:
+				t.Errorf("%s: the truncated result can be decoded", name)
 			}
-			return make([]byte, client.MaxResult+1), e.SetProgress([]byte("last"))
 		})
-		if e := until(t, s, id, succeeded); string(e.GetResult()) != "last" {
-			t.Errorf("the second attempt found %q", e.GetResult())
-		}
-		stop()
-	})
+	}
 }
 
 // The server takes no instant before 1970, and none needs it.

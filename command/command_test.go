@@ -22,6 +22,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/truncate"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -146,7 +147,7 @@ func TestResultHasALimit_W7(t *testing.T) {
 	}
 	for _, size := range []int{client.MaxResult + 1, 64 << 20} {
 		got, err := run(t, "printf first; "+write(size-9)+"; printf last", &client.Execution{}, nil)
-		mark := fmt.Sprintf("\n[carillon: output truncated, %d of %d bytes omitted]\n", size-2*keptPerEnd, size)
+		mark := fmt.Sprintf("\n[carillon: output truncated, %d of %d bytes omitted]\n", size-2*truncate.KeptPerEnd, size)
 		if text := strings.ReplaceAll(string(got), "\x00", ""); err != nil || len(got) > client.MaxResult || text != "first"+mark+"last" {
 			t.Errorf("%d bytes of output: a result of %d bytes with %q, %v", size, len(got), text, err)
 		}

@@ -4,13 +4,11 @@ import (
 	"bufio"
 	"bytes"
 	"errors"
-	"fmt"
 	"io"
-	"slices"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/truncate"
 )
 
 // maxLine limits the bytes of standard error in one log record. Longer lines are split.
@@ -33,7 +31,7 @@ type tail struct {
 // Write implements io.Writer.
 func (t *tail) Write(b []byte) (int, error) {
 	t.data = append(t.data, b...)
-	if keep := t.limit + 1; len(t.data) > 2*keep { // the extra byte shows lastBytes that there was more
+	if keep := t.limit + 1; len(t.data) > 2*keep { // the extra byte shows truncate.Last that there was more
 		t.data = append(t.data[:0], t.data[len(t.data)-keep:]...)
 	}
 	return len(b), nil
@@ -42,25 +40,8 @@ func (t *tail) Write(b []byte) (int, error) {
 // text returns the end of the output as at most n bytes of text that an error can hold.
 func (t *tail) text(n int) string {
 	text := bytes.TrimRight(t.data, " \t\r\n")
-	text = bytes.ToValidUTF8(lastBytes(text, n), []byte("\uFFFD"))
-	return string(lastBytes(bytes.ReplaceAll(text, []byte{0}, []byte("\uFFFD")), n))
-}
-
-// firstBytes and lastBytes return at most n bytes of b, without splitting a UTF-8 character.
-func firstBytes(b []byte, n int) []byte {
-	end := min(n, len(b))
-	for end < len(b) && end > n-utf8.UTFMax+1 && !utf8.RuneStart(b[end]) {
-		end--
-	}
-	return b[:end]
-}
-
-func lastBytes(b []byte, n int) []byte {
-	start := max(0, len(b)-n)
-	for start > 0 && len(b)-start > n-utf8.UTFMax+1 && !utf8.RuneStart(b[start]) {
-		start++
-	}
-	return b[start:]
+	text = bytes.ToValidUTF8(truncate.Last(text, n), []byte("\uFFFD"))
+	return string(truncate.Last(bytes.ReplaceAll(text, []byte{0}, []byte("\uFFFD")), n))
 }
 
 // result collects standard output. Beyond client.MaxResult it keeps only the beginning
@@ -70,10 +51,6 @@ type result struct {
 	tail  tail
 	total int64
 }
-
-// keptPerEnd is how much of each end of an oversized output is kept. The rest of
-// client.MaxResult is for the line between them.
-const keptPerEnd = client.MaxResult/2 - 64
 
 // Write implements io.Writer.
 func (r *result) Write(b []byte) (int, error) {
@@ -89,9 +66,7 @@ func (r *result) bytes() []byte {
 	if !r.truncated() {
 		return r.head
 	}
-	first, last := firstBytes(r.head, keptPerEnd), lastBytes(r.tail.data, keptPerEnd)
-	omitted := r.total - int64(len(first)+len(last))
-	return slices.Concat(first, fmt.Appendf(nil, "\n[carillon: output truncated, %d of %d bytes omitted]\n", omitted, r.total), last)
+	return truncate.Middle(r.head, r.tail.data, r.total)
 }
 
 // withOutput returns the error text of a failed program. Its first line is status and the
@@ -105,7 +80,7 @@ func withOutput(status, stdout, stderr string) string {
 	if source == "" {
 		return status
 	}
-	summary := string(firstBytes([]byte(source[strings.LastIndexAny(source, "\r\n")+1:]), maxSummary))
+	summary := string(truncate.First([]byte(source[strings.LastIndexAny(source, "\r\n")+1:]), maxSummary))
 	text := status + ": " + summary
 	if stdout != "" && stdout != summary {
 		text += "\nstandard output:\n" + stdout

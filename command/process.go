@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/truncate"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -45,7 +46,7 @@ type process struct {
 // start starts cmd with the given standard input. It copies the program's output to the log of
 // the attempt that ctx belongs to, and calls each for every line of standard error.
 func start(ctx context.Context, cmd *exec.Cmd, stdin []byte, each func(line string)) (*process, error) {
-	p := &process{cmd: cmd, result: result{tail: tail{limit: keptPerEnd}}, stderr: tail{limit: maxStderrTail}, drained: make(chan struct{})}
+	p := &process{cmd: cmd, result: result{tail: tail{limit: truncate.KeptPerEnd}}, stderr: tail{limit: maxStderrTail}, drained: make(chan struct{})}
 	stdout, writeOut, err := os.Pipe()
 	if err != nil {
 		return nil, err

@@ -9,9 +9,9 @@ import (
 	"strings"
 	"time"
 	"unicode"
-	"unicode/utf8"
 
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/truncate"
 )
 
 // response is the result of one HTTP request.
@@ -103,7 +103,7 @@ func (r *Relay) outcome(ctx context.Context, e *client.Execution, a response, ve
 	case a.err != nil:
 		return nil, a.err
 	case a.status >= 200 && a.status < 300:
-		return truncateResult(a.body), nil
+		return truncate.End(a.body), nil
 	case a.status < 400:
 		return nil, fmt.Errorf("%s: redirect to %q is not followed", a.text, a.location)
 	}
@@ -115,19 +115,6 @@ func (r *Relay) outcome(ctx context.Context, e *client.Execution, a response, ve
 		return nil, client.RetryAfter(err, a.retryAfter)
 	}
 	return nil, err
-}
-
-// truncateResult cuts a body that exceeds client.MaxResult, and ends it with a line that says so.
-func truncateResult(body []byte) []byte {
-	if len(body) <= client.MaxResult {
-		return body
-	}
-	mark := fmt.Sprintf("\n[carillon: response truncated, it has more than %d bytes]\n", client.MaxResult)
-	end := client.MaxResult - len(mark)
-	for least := end - utf8.UTFMax + 1; end > least && !utf8.RuneStart(body[end]); {
-		end--
-	}
-	return append(body[:end], mark...)
 }
 
 // bodyExcerpt formats the start of a response body as a one-line suffix for an error.

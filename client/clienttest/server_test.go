@@ -79,17 +79,12 @@ func TestAdvanceWaitsForHandlers(t *testing.T) {
 
 // An outcome that the server does not take, whatever it is, fails the attempt and says why: nothing is left hanging.
 func TestAdvancePastWhatTheServerRefuses(t *testing.T) {
-	type end struct {
-		result []byte
-		err    error
-	}
 	srv := clienttest.Start(t, clienttest.LogLevel(slog.LevelError))
-	ends := map[string]end{
-		"result of 34603008 bytes exceeds the limit of 262144":   {result: make([]byte, 33<<20)},
-		"outcome refused: invalid_argument: snoozed.until":       {err: client.SnoozeUntil(time.Date(10000, 1, 1, 0, 0, 0, 0, time.UTC))},
-		"outcome refused: invalid_argument: snoozed.until is 23": {err: client.SnoozeUntil(time.Date(2300, 1, 1, 0, 0, 0, 0, time.UTC))},
+	ends := map[string]error{
+		"outcome refused: invalid_argument: snoozed.until":       client.SnoozeUntil(time.Date(10000, 1, 1, 0, 0, 0, 0, time.UTC)),
+		"outcome refused: invalid_argument: snoozed.until is 23": client.SnoozeUntil(time.Date(2300, 1, 1, 0, 0, 0, 0, time.UTC)),
 	}
-	jobs := map[string]end{}
+	jobs := map[string]error{}
 	for text, how := range ends {
 		job := client.Job{Schedule: client.After(0), Retry: &client.RetryPolicy{MaxAttempts: 1}}
 		receipt, err := srv.Client().Create(t.Context(), job)
@@ -107,7 +102,7 @@ func TestAdvancePastWhatTheServerRefuses(t *testing.T) {
 	}
 	srv.Work(client.WorkerConfig{Queues: []string{"default"}, Logger: slog.New(slog.DiscardHandler)},
 		func(_ context.Context, e *client.Execution) ([]byte, error) {
-			return jobs[e.JobID].result, jobs[e.JobID].err
+			return nil, jobs[e.JobID]
 		})
 	srv.Advance(time.Second)
 }

@@ -8,6 +8,7 @@ export { AttemptLog } from "./logs.js";
 export { after, at, cron, every } from "./schedule.js";
 export { stalenessMs } from "./staleness.js";
 export { durationFromMs } from "./time.js";
+export { resultOf, ResultTruncated } from "./result.js";
 export type { WaitOptions } from "./wait.js";
 export type { ServerWarning, WarningHandler } from "./warnings.js";
 export { Worker, type Handler, type WorkerConfig } from "./worker.js";

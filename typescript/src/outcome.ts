@@ -2,11 +2,11 @@ import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { CompleteItemSchema, type CompleteItem } from "./gen/carillon/v1/worker_service_pb.js";
 import { NonRetryable, Release, RetryAfter, Snooze, type Execution } from "./execution.js";
+import { truncated } from "./result.js";
 import { durationFromMs } from "./time.js";
 
 /** What the server keeps of an error, in bytes. */
 const maxErrorBytes = 4096;
-const maxResultBytes = 256 << 10;
 const weekMs = 7 * 24 * 3600 * 1000;
 
 /** The end of an attempt that succeeded. Throws if the result is none, which only the compiler rules out. */
@@ -15,8 +15,7 @@ export function succeeded(e: Execution, result: Uint8Array | string | void): Com
     throw new NonRetryable(`a handler returns a string, a Uint8Array or nothing, not ${typeof result}: see JSON.stringify`);
   }
   const bytes = typeof result === "string" ? new TextEncoder().encode(result) : new Uint8Array(result ?? []); // a copy: it is sent later
-  const end = item(e, { case: "succeeded", value: { result: bytes } });
-  return bytes.length > maxResultBytes ? refused(end, `${maxResultBytes} are the most`) : end;
+  return item(e, { case: "succeeded", value: { result: truncated(bytes, e.contentType) } });
 }
 
 /** The end of an attempt whose outcome the server refuses. */

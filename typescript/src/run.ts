@@ -4,7 +4,7 @@ import { Exchanger, settleAll, type Completion } from "./exchange.js";
 import { Execution, Interrupted } from "./execution.js";
 import type { ClaimResponse, CompleteItem, Lease } from "./gen/carillon/v1/worker_service_pb.js";
 import { LogSender } from "./log-sender.js";
-import { abandoned, refused, released, succeeded, thrown } from "./outcome.js";
+import { abandoned, causes, refused, released, succeeded, thrown } from "./outcome.js";
 import { newKey } from "./retry.js";
 import { backoff, proxySafeWaitMs, sleep } from "./time.js";
 import { armAttemptTimeout } from "./timeout.js";
@@ -253,7 +253,8 @@ export class Run {
         );
         return;
       }
-      if (isRefused(failed) && item.logs.length > 0 && (item.outcome.case === "succeeded" || proxyStatus(failed.cause) === 413)) {
+      const isTooLarge = causes(failed).some((cause) => proxyStatus(cause) === 413);
+      if (isRefused(failed) && item.logs.length > 0 && (item.outcome.case === "succeeded" || isTooLarge)) {
         // The lines may have made the request too large for a proxy, which must not change the outcome.
         item = { ...item, logs: [] };
       } else if (isRefused(failed) && !replaced) {

@@ -8,8 +8,8 @@ import { durationFromMs } from "./time.js";
 
 /**
  * Runs one execution. The signal is aborted when the lease is lost, the execution is cancelled or the worker has stopped for
- * longer than its grace; `signal.reason` is an {@link Interrupted} that tells which. What it returns is the result, at most
- * 256 KiB; what it throws fails the attempt, unless it is a {@link NonRetryable}, {@link RetryAfter}, {@link Snooze} or
+ * longer than its grace; `signal.reason` is an {@link Interrupted} that tells which. What it returns is the result, truncated
+ * to 256 KiB; what it throws fails the attempt, unless it is a {@link NonRetryable}, {@link RetryAfter}, {@link Snooze} or
  * {@link Release}, or has one as its `cause`. A handler must end when its signal is aborted: the worker keeps the lease
  * until then.
  */

@@ -35,7 +35,7 @@ async function workUntil(t: TestContext, methods: Partial<Methods>, handler: Han
   useVirtualClock(t);
   const transport = createRouterTransport(({ service }) => service(WorkerService, { complete, ...methods }));
   const stop = new AbortController();
-  const config = { queues: ["q"], concurrency: 1000, graceMs: 0, logger: quiet };
+  const config = { queues: ["q"], concurrency: 1000, graceMs: 0, logger: quiet, captureLogs: true };
   const run = new Worker(new Carillon([transport]), config, handler).run(stop.signal);
   try {
     await eventually(done, () => what, 10_000);
@@ -137,3 +137,23 @@ test("a beat without an answer is soon followed by another", async (t) => {
   };
   await workUntil(t, methods, (_, signal) => untilAborted(signal), () => beats === 2, "a second beat");
 });
+
+for (const outcome of ["succeeded", "failed"]) {
+  test(`a completion that a proxy refuses with 413 is sent again without its log: ${outcome}`, async (t) => {
+    const sent: [string | undefined, number][] = [];
+    const limited: Methods["complete"] = ({ items: [item] }) => {
+      const end = item!.outcome;
+      sent.push([end.case === "failed" ? end.value.error : end.case, item!.logs.length]);
+      if (item!.logs.length > 0) {
+        throw new ConnectError("HTTP 413", Code.Unknown);
+      }
+      return { results: [{}] };
+    };
+    const handler: Handler = ({ log }) => {
+      log.info("a line");
+      if (outcome === "failed") throw new Error(outcome);
+    };
+    await workUntil(t, { claim: claims([lease("e", hourMs)]), complete: limited }, handler, () => sent.length >= 2, "it is sent again");
+    assert.deepEqual(sent, [[outcome, 1], [outcome, 0]]);
+  });
+}

@@ -11,6 +11,8 @@ import {
   Interrupted,
   NonRetryable,
   Release,
+  resultOf,
+  ResultTruncated,
   RetryAfter,
   Snooze,
   timestampMs,
@@ -364,17 +366,29 @@ test("a claim says that it is a first try only when its id is new", async () => 
   assert.deepEqual(firstTries, [true, false, true, false, true, false]);
 });
 
-test("a result that is too long fails the attempt with an error that says so", async () => {
-  for (const [length, error] of [
-    [256 * 1024 + 1, /^result of 262145 bytes refused/],
-    [33 << 20, /^result of 34603008 bytes refused: /],
+test("an oversized result succeeds once, and cannot be misread", async () => {
+  const limit = 256 << 10;
+  const mark = (omitted: number, total: number) => `\n[carillon: output truncated, ${omitted} of ${total} bytes omitted]\n`;
+  for (const [id, result, contentType, stored] of [
+    ["at-limit", "x".repeat(limit), "", undefined],
+    ["json", JSON.stringify("x".repeat(limit - 1)), "", `"${mark(129, limit + 1)}"`],
+    ["text", "€".repeat(limit), "", mark(524418, 3 * limit)],
+    ["binary", new Uint8Array(33 << 20).fill(0xff), "", mark(33 << 20, 33 << 20)],
+    ["protobuf", new Uint8Array(limit + 1), "application/protobuf", mark(limit + 1, limit + 1)],
   ] as const) {
-    const job = { id: `too-long-${length}`, queue: "too-long", schedule: after(0), retry: { maxAttempts: 1 } };
-    await working(carillon, { queues: [job.queue] }, () => new Uint8Array(length), async () => {
+    const job = { id: `oversized-${id}`, queue: "oversized", schedule: after(0), contentType };
+    await working(carillon, { queues: [job.queue] }, () => result, async () => {
       await carillon.jobs.createJob({ job });
-      await reaches(carillon, job.id, ExecutionState.DEAD);
+      await reaches(carillon, job.id, ExecutionState.SUCCEEDED);
     });
-    assert.match((await execution(carillon, job.id)).error, error);
+    const seen = await execution(carillon, job.id);
+    assert.equal(seen.attempt, 1);
+    if (stored === undefined) {
+      assert.equal(resultOf(seen).length, limit);
+    } else {
+      assert.equal(new TextDecoder().decode(seen.result).replace(/[x€]/g, ""), stored);
+      assert.throws(() => resultOf(seen), ResultTruncated);
+    }
   }
 });
 

@@ -49,6 +49,9 @@ type ConsumerConfig struct {
 	// BatchSize is the maximum number of events in a batch, up to 1,000. The default is
 	// 100.
 	BatchSize int
+	// Shared declares that several processes use Name, so that it is no cause for a warning
+	// when another moves the checkpoint.
+	Shared bool
 	// Logger receives failures and resets. The default is the logger of [WithLogger],
 	// or [slog.Default].
 	Logger *slog.Logger
@@ -271,7 +274,9 @@ func (r *consumerRun) followStored(ctx context.Context) (moved bool, err error) 
 	if err != nil || stored.GetVersion() == r.stored.GetVersion() && stored.GetCursor() == r.stored.GetCursor() {
 		return false, err
 	}
-	r.log.Warn("the checkpoint was reset, or another process uses this name; continuing from the stored checkpoint")
+	if !r.config.Shared {
+		r.log.Warn("the checkpoint was reset, or another process uses this name; continuing from the stored checkpoint")
+	}
 	r.adopt(stored)
 	return true, nil
 }

@@ -448,9 +448,8 @@ func (m *mailbox) Data(r io.Reader) error {
 	return err
 }
 
-func TestCronMailsAFailureToMailto(t *testing.T) {
-	parallel(t)
-	s, messages := newCronSite(t), make(chan string, 10)
+func startMailbox(t *testing.T) (addr string, messages chan string) {
+	messages = make(chan string, 20)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -458,10 +457,42 @@ func TestCronMailsAFailureToMailto(t *testing.T) {
 	mailServer := smtp.NewServer(smtp.BackendFunc(func(*smtp.Conn) (smtp.Session, error) { return &mailbox{messages: messages}, nil }))
 	go func() { _ = mailServer.Serve(listener) }() // it ends with Close
 	t.Cleanup(func() { _ = mailServer.Close() })
+	return listener.Addr().String(), messages
+}
 
+func TestCronHostsSendOneMailPerFailure(t *testing.T) {
+	parallel(t)
+	s := startCronSite(t)
+	smtpAddr, messages := startMailbox(t)
+	var hosts []*programWorker
+	for _, file := range []string{"a", "b"} {
+		hosts = append(hosts, s.host(file, "MAILTO=ada@example.org\n@daily exit 1\n@daily exit 2\n@daily exit 3\n",
+			"--source", "shared", "--smtp-addr", smtpAddr, "--state-dir", t.TempDir()))
+	}
+	for i, command := range []string{"exit 1", "exit 2", "exit 3"} {
+		if i == 2 {
+			hosts[0].stopsCleanly()
+		}
+		s.finished(s.startLine(command))
+		await(t, "the failure is reported", func() bool {
+			return strings.Count(hosts[0].log.String()+hosts[1].log.String(), "msg=notified") > i
+		})
+		if got := <-messages; !strings.Contains(got, fmt.Sprint("exit status ", i+1)) {
+			t.Fatalf("the message after %q is:\n%s", command, got)
+		}
+	}
+	if hosts[1].stopsCleanly(); len(messages) > 0 {
+		t.Errorf("there is another message:\n%s", <-messages)
+	}
+}
+
+func TestCronMailsAFailureToMailto(t *testing.T) {
+	parallel(t)
+	s := newCronSite(t)
+	smtpAddr, messages := startMailbox(t)
 	const failing = "echo disk is $((99+1)) percent full; exit 3"
 	file := s.save("crontab", "0 0 29 2 * exit 1\nMAILTO=\"\"\n0 0 29 2 * exit 2\nMAILTO=ada@example.org, bob@example.org\n0 0 29 2 * "+failing+"\n")
-	cron := s.startCron(s.cronCommand("--data", s.dir, "--listen", s.addr, "--smtp-addr", listener.Addr().String(), "--mail-to", "ops@example.org", file))
+	cron := s.startCron(s.cronCommand("--data", s.dir, "--listen", s.addr, "--smtp-addr", smtpAddr, "--mail-to", "ops@example.org", file))
 	for _, command := range []string{"exit 1", "exit 2", failing} {
 		s.finished(s.startLine(command))
 	}

@@ -204,10 +204,11 @@ func (in *incident) add(e *client.Event, now time.Time) {
 }
 
 // recover ends the incidents of a job that has succeeded. Flapping is judged by when the run
-// was due, because a long run says nothing about the time in which it blocked others.
+// was due, because a long run says nothing about the time in which it blocked others. A success
+// from before the problem is one that another process has already passed.
 func (s *incidents) recover(e *client.Event) {
 	for _, in := range s.List {
-		if in.Resend || in.Tenant != e.GetTenant() || in.JobID != e.GetJobId() || in.RecoveryID != "" {
+		if in.Resend || in.Tenant != e.GetTenant() || in.JobID != e.GetJobId() || in.RecoveryID != "" || e.GetTime().AsTime().Before(in.Last.Time) {
 			continue
 		}
 		if !in.Flapping || e.GetScheduledTime().AsTime().Sub(in.Last.Time) >= s.interval {

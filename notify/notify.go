@@ -17,6 +17,7 @@
 // reported when it begins, at most once per Config.RepeatInterval while it lasts, and when
 // the job succeeds again. Incidents are saved to a file before the consumer's checkpoint
 // moves, and the checkpoint waits while the destination is down. Delivery is at least once.
+// With [Sharing], the incidents are saved on the server instead, for several processes.
 //
 // A Notifier calls its destination and the functions in its Config one at a time.
 package notify
@@ -40,8 +41,13 @@ import (
 // DefaultRepeatInterval is the default of Config.RepeatInterval.
 const DefaultRepeatInterval = time.Hour
 
-// sendTimeout limits the delivery of one message.
-const sendTimeout = time.Minute
+const (
+	// sendTimeout limits the delivery of one message, and saveTimeout the save that follows it.
+	sendTimeout = time.Minute
+	saveTimeout = 10 * time.Second
+	// reloadInterval is how often an idle Notifier checks for messages that another process has left.
+	reloadInterval = 10 * time.Second
+)
 
 // A Destination delivers messages to people.
 type Destination interface {
@@ -65,6 +71,8 @@ type Config struct {
 	// StateDir is the directory for the file of incidents, which is named after Consumer.
 	// It is created if necessary.
 	StateDir string
+	// Sharing, if set, lets several processes use Consumer, and replaces StateDir.
+	Sharing *Sharing
 	// ConsoleURL is the address of the web console in a reader's browser, such as
 	// https://jobs.example.com/console/.
 	ConsoleURL string
@@ -91,10 +99,10 @@ type Notifier struct {
 	client *client.Client
 	config Config
 	log    *slog.Logger
-	file   stateFile
 
-	// mu guards incidents, and is held during deliveries.
+	// mu guards store and incidents, and is held during deliveries.
 	mu        sync.Mutex
+	store     store
 	incidents incidents
 }
 
@@ -115,10 +123,15 @@ func New(c *client.Client, config Config) (*Notifier, error) {
 	}
 	n := &Notifier{client: c, config: config, log: config.Logger.With("consumer", config.Consumer)}
 	n.incidents.interval = cmp.Or(config.RepeatInterval, DefaultRepeatInterval)
-	var err error
-	if n.file, err = openState(config.StateDir, config.Consumer, &n.incidents); err != nil {
+	if config.Sharing != nil {
+		n.store = newSharedStore(c, config, n.log)
+		return n, nil
+	}
+	file, err := openState(config.StateDir, config.Consumer, &n.incidents)
+	if err != nil {
 		return nil, err
 	}
+	n.store = fileStore{file}
 	return n, nil
 }
 
@@ -133,7 +146,7 @@ func (n *Notifier) Run(ctx context.Context) error {
 	defer runPeriodically(ctx, n.log, n.deliverDue)()
 	filter := n.config.Filter
 	consumer := client.NewConsumer(n.client, client.ConsumerConfig{
-		Name: n.config.Consumer, Start: n.config.Start, BatchSize: batchSize, Logger: n.config.Logger,
+		Name: n.config.Consumer, Start: n.config.Start, BatchSize: batchSize, Shared: n.config.Sharing != nil, Logger: n.config.Logger,
 		Filter: &carillonv1.EventFilter{Tenant: filter.GetTenant(), Queue: filter.GetQueue(), JobId: filter.GetJobId(), Types: eventTypes},
 	}, n.handle)
 	for {
@@ -165,8 +178,7 @@ func (n *Notifier) skipGap(ctx context.Context) error {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.incidents.addGap(time.Now())
-	if err := n.file.save(&n.incidents); err != nil {
+	if err := n.update(ctx, func() { n.incidents.addGap(time.Now()) }); err != nil {
 		return err
 	}
 	_, err := n.client.ResetEventConsumer(ctx, &carillonv1.ResetEventConsumerRequest{
@@ -197,8 +209,20 @@ func (n *Notifier) record(ctx context.Context, events []*client.Event) error {
 			return fmt.Errorf("get job %s: %w", e.GetJobId(), err)
 		}
 	}
-	n.incidents.add(events, audiences, time.Now())
-	return nil
+	return n.update(ctx, func() { n.incidents.add(events, audiences, time.Now()) })
+}
+
+// update applies a change to the latest incidents and saves them. The caller holds mu.
+func (n *Notifier) update(ctx context.Context, change func()) error {
+	for {
+		if err := n.store.load(ctx, &n.incidents, 0); err != nil {
+			return err
+		}
+		change()
+		if err := n.store.save(ctx, &n.incidents, false); !errors.Is(err, errConflict) {
+			return err
+		}
+	}
 }
 
 // audienceOf returns who is notified about an event's job, or nil if nobody is.
@@ -222,45 +246,67 @@ func (n *Notifier) audienceOf(ctx context.Context, e *client.Event) (*audience, 
 	return a, nil
 }
 
-// deliverDue sends the messages that are due, and stops at the first sign of an outage. It
-// saves the incidents before each one, so that a crash repeats at most one message.
+// deliverDue sends the messages that are due, and stops at the first sign of an outage.
 func (n *Notifier) deliverDue(ctx context.Context) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for _, abandoned := range n.incidents.expire(time.Now()) {
-		n.log.Error("giving up on a rejected notification", "job", abandoned.JobID, "recipients", abandoned.Recipients)
-	}
 	for {
-		if n.incidents.changed {
-			if err := n.file.save(&n.incidents); err != nil {
-				return err
-			}
-			n.incidents.changed = false
-		}
-		in := n.incidents.due(time.Now())
-		if in == nil {
-			return nil
-		}
-		m := in.message(n.config.ConsoleURL)
-		if err := n.addOutput(ctx, m); err != nil {
-			return fmt.Errorf("get execution %s: %w", m.ExecutionID, err)
-		}
-		switch err := n.send(ctx, m); {
-		case err == nil:
-			n.log.Info("notified", "subject", m.Subject())
-			n.incidents.delivered(in, time.Now())
-		case errors.Is(err, ErrRejected):
-			if partial, ok := errors.AsType[*partialDelivery](err); ok {
-				in = n.incidents.deliveredExcept(in, partial.deferred, time.Now())
-			}
-			n.log.Warn("notification will be sent again", "subject", m.Subject(), "delay", n.incidents.rejected(in, time.Now()), "error", err)
-		default:
+		if more, err := n.deliverNext(ctx); !errors.Is(err, errConflict) && (err != nil || !more) {
 			return err
 		}
 	}
 }
 
+// deliverNext sends one message, and reports whether one was due. It saves the incidents
+// before and afterwards, so that a crash repeats at most that message.
+func (n *Notifier) deliverNext(ctx context.Context) (wasDue bool, err error) {
+	if err := n.store.load(ctx, &n.incidents, reloadInterval); err != nil {
+		return false, err
+	}
+	for _, abandoned := range n.incidents.expire(time.Now()) {
+		n.log.Error("giving up on a rejected notification", "job", abandoned.JobID, "recipients", abandoned.Recipients)
+	}
+	in := n.incidents.due(time.Now())
+	if in == nil {
+		return false, n.store.save(ctx, &n.incidents, false)
+	}
+	m := in.message(n.config.ConsoleURL)
+	if err := n.addOutput(ctx, m); err != nil {
+		return true, fmt.Errorf("get execution %s: %w", m.ExecutionID, err)
+	}
+	if err := n.store.save(ctx, &n.incidents, true); err != nil {
+		return true, err
+	}
+	err = n.deliver(ctx, in, m)
+	// Even a process that is stopping records the outcome, or the others would wait for it and then repeat the message.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), saveTimeout)
+	defer cancel()
+	return true, cmp.Or(err, n.store.save(ctx, &n.incidents, false))
+}
+
+// deliver sends an incident's message and records the outcome. It returns an error if the destination is down.
+func (n *Notifier) deliver(ctx context.Context, in *incident, m *Message) error {
+	switch err := n.send(ctx, m); {
+	case err == nil:
+		n.log.Info("notified", "subject", m.Subject())
+		n.incidents.delivered(in, time.Now())
+	case errors.Is(err, ErrRejected):
+		if partial, ok := errors.AsType[*partialDelivery](err); ok {
+			in = n.incidents.deliveredExcept(in, partial.deferred, time.Now())
+		}
+		n.log.Warn("notification will be sent again", "subject", m.Subject(), "delay", n.incidents.rejected(in, time.Now()), "error", err)
+	default:
+		return err
+	}
+	return nil
+}
+
 func (n *Notifier) send(ctx context.Context, m *Message) error {
+	if n.config.Sharing != nil {
+		if err := n.config.Sharing.checkRecipients(m, n.config.Destination); err != nil {
+			return err
+		}
+	}
 	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
 	defer cancel()
 	return n.config.Destination.Send(ctx, m)

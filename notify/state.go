@@ -14,6 +14,29 @@ import (
 	"time"
 )
 
+// store keeps a Notifier's incidents. It is for one goroutine at a time.
+type store interface {
+	// load brings the incidents up to date with other processes' changes, unless it has done so within maxAge.
+	load(ctx context.Context, into *incidents, maxAge time.Duration) error
+	// save stores the incidents if they have changed, or fails with errConflict. With isSending, it keeps other processes
+	// from changing them until the next save.
+	save(ctx context.Context, from *incidents, isSending bool) error
+}
+
+// fileStore is the store of a Notifier that runs alone.
+type fileStore struct{ file stateFile }
+
+func (fileStore) load(context.Context, *incidents, time.Duration) error { return nil }
+
+func (s fileStore) save(_ context.Context, from *incidents, _ bool) error {
+	if !from.changed {
+		return nil
+	}
+	err := s.file.save(from)
+	from.changed = err != nil
+	return err
+}
+
 // stateFile is the name of a JSON file with what a consumer has read but not finished with.
 type stateFile string
 

@@ -32,10 +32,14 @@ type notifications struct {
 
 func newNotifications(c *cli.Context, api *client.Client, at server, s source, log *slog.Logger) (*notifications, error) {
 	n := &notifications{api: api, recipients: &recipients{fallback: notifier.MailTo(c), log: log}, start: &carillonv1.EventStart{}, log: log}
+	var sharing *notify.Sharing
+	if isRemote(c) && c.IsSet("source") {
+		sharing = &notify.Sharing{KnownRecipients: n.recipients.all}
+	}
 	var err error
 	n.notifiers, err = notifier.New(c, api, at.Settings, notify.Config{
 		Consumer: s.queue, Filter: &carillonv1.EventFilter{Tenant: s.tenant, Queue: s.queue}, Start: n.start, StateDir: at.stateDir, Logger: log,
-		Recipients: func(job *carillonv1.Job) []string { return n.recipients.of(job.GetId()) },
+		Recipients: func(job *carillonv1.Job) []string { return n.recipients.of(job.GetId()) }, Sharing: sharing,
 	})
 	if err != nil || !c.IsSet("smtp-addr") {
 		return n, err

@@ -33,7 +33,9 @@ type publisher struct {
 	// retired has the paused jobs whose lines were removed. Deleting a job would stop its running command, which an edit does not do
 	// under cron, so each is deleted only when it has none.
 	retired []*carillonv1.Job
-	log     *slog.Logger
+	// created and updated count the changes that have not been logged. A conflict with another host spreads them over several tries.
+	created, updated int
+	log              *slog.Logger
 }
 
 func newPublisher(api *client.Client, s source, log *slog.Logger, use func(*table)) *publisher {
@@ -83,6 +85,7 @@ func (p *publisher) publish(ctx context.Context, t *table) error {
 	}
 	p.planPauses(t, existing)
 	created, updated, err := changes.Apply(ctx)
+	p.created, p.updated = p.created+created, p.updated+updated
 	if err != nil {
 		return err
 	}
@@ -96,7 +99,8 @@ func (p *publisher) publish(ctx context.Context, t *table) error {
 	}
 	removed := len(p.retired)
 	p.deleteRetired(ctx)
-	p.log.Info("loaded the crontab", "lines", len(t.lines), "created", created, "updated", updated, "removed", removed)
+	p.log.Info("loaded the crontab", "lines", len(t.lines), "created", p.created, "updated", p.updated, "removed", removed)
+	p.created, p.updated = 0, 0
 	return nil
 }
 

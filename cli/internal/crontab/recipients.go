@@ -55,6 +55,18 @@ func (r *recipients) of(job string) []string {
 	return r.fallback
 }
 
+// all returns every address that of can return.
+func (r *recipients) all() []string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	known := slices.Clone(r.fallback)
+	for _, line := range r.lines {
+		known = append(known, addresses(line.List)...)
+	}
+	slices.Sort(known)
+	return slices.Compact(known)
+}
+
 // update makes the lines of t the current ones.
 func (r *recipients) update(t *table) {
 	r.mu.Lock()

@@ -42,15 +42,19 @@ func PlanChanges(ctx context.Context, api *client.Client, jobs []manifest.Job, m
 	return &Changes{api, plan}, nil
 }
 
-// Apply makes the changes. It tries all of them unless the server is unreachable, and returns the first failure.
+// Apply makes the changes. It tries all of them unless the server is unreachable, and returns the first failure. The counts are of the
+// changes that succeeded, even then.
 func (c *Changes) Apply(ctx context.Context) (created, updated int, err error) {
-	if err := each(ctx, c.plan.steps, output.Progress{}, func(ctx context.Context, s *step) error { return s.take(ctx, c.api) }); err != nil {
-		return 0, 0, err
-	}
+	err = each(ctx, c.plan.steps, output.Progress{}, func(ctx context.Context, s *step) error { return s.take(ctx, c.api) })
 	for _, s := range c.plan.steps {
-		if s.err != nil {
-			return 0, 0, fmt.Errorf("%s: %s: %w", s.source(), s.id(), s.err)
+		switch {
+		case s.err != nil && err == nil:
+			err = fmt.Errorf("%s: %s: %w", s.source(), s.id(), s.err)
+		case s.done && s.action == actionCreate:
+			created++
+		case s.done && s.action == actionUpdate:
+			updated++
 		}
 	}
-	return c.plan.count(actionCreate), c.plan.count(actionUpdate), nil
+	return created, updated, err
 }

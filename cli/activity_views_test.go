@@ -4,6 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"regexp"
 	"strings"
 	"testing"
@@ -11,6 +15,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/client"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // expectLines runs a command and checks that each pattern matches a whole line of its output.
@@ -132,4 +137,50 @@ func TestListsAreFilteredAndOrderedNewestFirst(t *testing.T) {
 			t.Errorf("%s: exit %d, %s", flags, code, errs)
 		}
 	}
+}
+
+func TestAFailedAdditionIsReportedUnlessItIsExpected(t *testing.T) {
+	s := startReal(t)
+	s.must(words("jobs create --id a --queue idle")...)
+	s.Advance(time.Hour)
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: s.Addr})
+	for code, isReported := range map[string]bool{"data_loss": true, "unimplemented": false, "permission_denied": false} {
+		front := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if !strings.HasSuffix(r.URL.Path, "/ExplainJob") && !strings.HasSuffix(r.URL.Path, "/ListWorkers") {
+				proxy.ServeHTTP(w, r)
+				return
+			}
+			w.Header().Set("Content-Type", "application/json")
+			w.WriteHeader(http.StatusInternalServerError)
+			fmt.Fprintf(w, `{"code": %q, "message": "no luck"}`, code)
+		}))
+		front.Config.Protocols = new(http.Protocols)
+		front.Config.Protocols.SetHTTP1(true)
+		front.Config.Protocols.SetUnencryptedHTTP2(true)
+		front.Start()
+		defer front.Close()
+		for _, command := range []string{"jobs get a", "queues get idle"} {
+			var out, errs strings.Builder
+			exitCode := Run(t.Context(), words("carillon --addr "+front.URL+" "+command), strings.NewReader(""), &out, &errs)
+			if exitCode != exit.OK || strings.Contains(errs.String(), "is unavailable: "+code+": no luck") != isReported {
+				t.Errorf("%s after %s: exit %d, %q", command, code, exitCode, errs.String())
+			}
+		}
+	}
+}
+
+func TestARequeuedRunShowsNoMaximumOfAttempts(t *testing.T) {
+	s := startWithOutcomes(t)
+	for e, err := range s.Client().ListExecutions(t.Context(), &carillonv1.ListExecutionsRequest{JobId: "bad"}) {
+		if err == nil {
+			_, err = s.Client().RequeueDeadLetters(t.Context(), &carillonv1.RequeueDeadLettersRequest{ExecutionIds: []string{e.Id}})
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.Work(client.WorkerConfig{Queues: []string{"mail"}}, func(context.Context, *client.Execution) ([]byte, error) { return nil, nil })
+		s.Advance(time.Second)
+		s.expectLines("executions get "+e.Id, "attempt 2")
+	}
+	s.expectLines("executions list", `\S+~bad~\S+ mail succeeded \S+ 2 .*`, `\S+~good~\S+ mail succeeded \S+ 1/5 .*`)
 }

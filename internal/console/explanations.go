@@ -14,9 +14,12 @@ type explanation struct {
 }
 
 // explain returns what holds back a job or one of its executions, and why the job's latest run failed or was skipped. Pages work
-// without it, so it ignores errors.
+// without it, so an error becomes a notice.
 func (r *request) explain(jobID, executionID string) (shown []explanation) {
-	res, _ := call(r, r.api.Activity.ExplainJob, &v1.ExplainJobRequest{Tenant: r.tenant, Id: jobID, ExecutionId: executionID})
+	res, err := call(r, r.api.Activity.ExplainJob, &v1.ExplainJobRequest{Tenant: r.tenant, Id: jobID, ExecutionId: executionID})
+	if notice := missingNotice("The explanation of what holds work back", err); notice != "" {
+		return []explanation{{Explanation: &v1.Explanation{Message: notice}}}
+	}
 	for _, e := range res.GetExplanations() {
 		if !e.Blocking && !setbacks[e.Reason] {
 			continue

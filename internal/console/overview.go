@@ -24,10 +24,11 @@ type overview struct {
 	Cluster    *v1.GetClusterResponse
 	ReadyNodes int
 	Alarms     []alarmGroup
-	// Unserved are the queues that have a backlog and no worker.
-	Unserved []*v1.Queue
-	Failures *v1.ListFailuresResponse
-	Upcoming *v1.ListUpcomingRunsResponse
+	// Unserved are the queues that have a backlog and no worker. UnservedNotice says why they are unknown.
+	Unserved       []*v1.Queue
+	UnservedNotice string
+	Failures       *v1.ListFailuresResponse
+	Upcoming       *v1.ListUpcomingRunsResponse
 
 	ClusterProblem, FailuresProblem, UpcomingProblem *problem
 }
@@ -56,7 +57,10 @@ func overviewPage(r *request) error {
 		res, err := call(&lists, r.api.Activity.ListUpcomingRuns, &v1.ListUpcomingRunsRequest{Tenant: r.tenant, PageSize: overviewRows})
 		o.Upcoming, o.UpcomingProblem = res, problemOf(err)
 	})
-	loading.Go(func() { o.Unserved = unservedQueues(&lists) })
+	loading.Go(func() {
+		queues, err := unservedQueues(&lists)
+		o.Unserved, o.UnservedNotice = queues, missingNotice("The check for queues without a worker", err)
+	})
 	if r.can(access.Read, access.All, access.All) {
 		res, err := call(r, r.api.Cluster.GetCluster, &v1.GetClusterRequest{})
 		o.Cluster, o.ClusterProblem = res, problemOf(err)

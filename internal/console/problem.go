@@ -70,6 +70,15 @@ func problemOf(err error) *problem {
 	return &p
 }
 
+// missingNotice says why an addition to a page could not be loaded. It returns "" for nil, and if that is to be expected: a node is too
+// old, the visitor lacks permission, or the subject is gone.
+func missingNotice(what string, err error) string {
+	if code := connect.CodeOf(err); err == nil || code == connect.CodeUnimplemented || code == connect.CodePermissionDenied || code == connect.CodeNotFound {
+		return ""
+	}
+	return what + " is unavailable. " + problemOf(err).Message
+}
+
 // badInput returns the error for a value that the console itself rejects.
 func badInput(format string, args ...any) error {
 	return connect.NewError(connect.CodeInvalidArgument, fmt.Errorf(format, args...))

@@ -98,14 +98,14 @@ func queuesPage(r *request) error {
 	return r.render("queues", "Queues", list)
 }
 
-// unservedQueues returns the queues that have a backlog and no worker. It is only for a warning, so it ignores errors.
-func unservedQueues(r *request) []*v1.Queue {
-	queues, _ := call(r, r.api.Queues.ListQueues, &v1.ListQueuesRequest{PageSize: maxCheckedQueues, Stale: true})
+// unservedQueues returns the queues that have a backlog and no worker.
+func unservedQueues(r *request) ([]*v1.Queue, error) {
+	queues, err := call(r, r.api.Queues.ListQueues, &v1.ListQueuesRequest{PageSize: maxCheckedQueues, Stale: true})
 	if !slices.ContainsFunc(queues.GetQueues(), statename.IsStalled) {
-		return nil
+		return nil, err
 	}
-	workers, _ := call(r, r.api.Activity.ListWorkers, &v1.ListWorkersRequest{})
-	return statename.Unserved(queues.Queues, workers)
+	workers, err := call(r, r.api.Activity.ListWorkers, &v1.ListWorkersRequest{})
+	return statename.Unserved(queues.Queues, workers), err
 }
 
 // withIdleQueues adds the queues that only have workers to a complete list, as far as they fit on the page. Otherwise a healthy queue

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"iter"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -13,6 +14,9 @@ import (
 
 // leaderTimeout is how long ReadSituation waits for the leader of a job's shard.
 const leaderTimeout = 3 * time.Second
+
+// maxScannedLeases limits the search for the leases of a job's fairness keys.
+const maxScannedLeases = 10_000
 
 // ErrNoLeader means that this node cannot reach a leader of a job's shard.
 var ErrNoLeader = errors.New("the shard has no reachable leader")
@@ -36,7 +40,7 @@ type Situation struct {
 	Queues     map[string]*storagev1.QueueSettings
 	// Rules are the pause rules that apply to the job.
 	Rules []*storagev1.PauseRule
-	// Keys has an entry for each pending execution whose fairness key is subject to limits.
+	// Keys has the usage of each pending execution's fairness key. More is set if the numbers of running executions are lower bounds.
 	Keys map[*storagev1.Execution]KeyUsage
 }
 
@@ -100,11 +104,24 @@ func (s *Situation) narrowTo(e *storagev1.Execution) {
 func (s *Situation) readSettings(r fsm.Reader, nowMS int64) {
 	s.Quarantine, s.Tenant = fsm.ReadMeta(r).GetQuarantine(), fsm.ReadTenant(r, s.Ref.Tenant)
 	s.Queues, s.Keys = map[string]*storagev1.QueueSettings{s.Queue: fsm.ReadQueue(r, s.Queue)}, map[*storagev1.Execution]KeyUsage{}
+	running := map[fairnessKey]uint32{}
 	for _, e := range s.Pending {
 		queue := e.Template.GetQueue()
 		s.Queues[queue] = fsm.ReadQueue(r, queue)
 		if l := fsm.QueueLimits(s.Queues[queue]); l != nil && e.Template.GetFairnessKey() != "" && e.State != storagev1.ExecutionState_EXECUTION_STATE_LEASED {
-			s.Keys[e] = keyUsageOf(r, e, l, nowMS)
+			if l.KeyRate != nil {
+				s.Keys[e] = KeyUsage{NextStartMS: fsm.NextKeyStartMS(r, e, l.KeyRate, nowMS)}
+			}
+			if l.KeyConcurrency > 0 {
+				running[fairnessKeyOf(e)] = 0
+			}
+		}
+	}
+	if len(running) > 0 {
+		isComplete := countLeases(func(yield func(*storagev1.Execution) bool) { fsm.ScanLeases(r, yield) }, running)
+		s.More = s.More || !isComplete
+		for _, e := range s.Pending {
+			s.Keys[e] = KeyUsage{Running: running[fairnessKeyOf(e)], NextStartMS: s.Keys[e].NextStartMS}
 		}
 	}
 	if s.Job != nil {
@@ -112,15 +129,22 @@ func (s *Situation) readSettings(r fsm.Reader, nowMS int64) {
 	}
 }
 
-func keyUsageOf(r fsm.Reader, e *storagev1.Execution, l *storagev1.Limits, nowMS int64) (u KeyUsage) {
-	if l.KeyRate != nil {
-		u.NextStartMS = fsm.NextKeyStartMS(r, e, l.KeyRate, nowMS)
-	}
-	fsm.ScanLeases(r, func(o *storagev1.Execution) bool {
-		if o.Tenant == e.Tenant && o.Template.GetQueue() == e.Template.Queue && o.Template.GetFairnessKey() == e.Template.FairnessKey {
-			u.Running++
+type fairnessKey struct{ tenant, queue, key string }
+
+func fairnessKeyOf(e *storagev1.Execution) fairnessKey {
+	return fairnessKey{e.Tenant, e.Template.GetQueue(), e.Template.GetFairnessKey()}
+}
+
+// countLeases adds the first maxScannedLeases leases to the keys that running already has, and reports whether those were all.
+func countLeases(leases iter.Seq[*storagev1.Execution], running map[fairnessKey]uint32) (isComplete bool) {
+	scanned := 0
+	for e := range leases {
+		if scanned++; scanned > maxScannedLeases {
+			return false
 		}
-		return u.Running < l.KeyConcurrency
-	})
-	return u
+		if n, ok := running[fairnessKeyOf(e)]; ok {
+			running[fairnessKeyOf(e)] = n + 1
+		}
+	}
+	return true
 }

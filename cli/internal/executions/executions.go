@@ -4,7 +4,6 @@ package executions
 
 import (
 	"context"
-	"fmt"
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
@@ -118,7 +117,7 @@ func List(
 		func(e *carillonv1.Execution) []string {
 			return []string{
 				e.GetId(), e.GetQueue(), stateOf(e), cell.Time(timeOf(e)),
-				fmt.Sprintf("%d/%d", e.GetAttempt(), e.GetMaxAttempts()), cell.Duration(e.GetLateness()), cell.OrDash(lastWorker(e)),
+				attemptOf(e, "/"), cell.Duration(e.GetLateness()), cell.OrDash(lastWorker(e)),
 				cell.Error(e.GetError(), e.GetRedacted()),
 			}
 		})

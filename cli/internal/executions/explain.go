@@ -34,15 +34,18 @@ func PrintExplanations(c *cmd.Call, w io.Writer, explanations []*carillonv1.Expl
 	return output.Lines(w, lines)
 }
 
-// PrintBlockers follows a table with what keeps a job or execution from starting, if anything does. It is an extra, so it ignores
-// a server that cannot say.
+// PrintBlockers follows a table with what keeps a job or execution from starting, if anything does. It is an extra, so a failed
+// call is only a warning.
 func PrintBlockers(c *cmd.Call, w io.Writer, req *carillonv1.ExplainJobRequest) error {
 	if c.Print.JSON || c.Stale || c.MaxStaleness != nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(c.Context.Context, blockersTimeout)
 	defer cancel()
-	res, _ := c.Client.ExplainJob(ctx, req)
+	res, err := c.Client.ExplainJob(ctx, req)
+	if err != nil {
+		c.WarnOfMissing("the explanation of what holds work back", err)
+	}
 	blockers := slices.DeleteFunc(res.GetExplanations(), func(e *carillonv1.Explanation) bool { return !e.GetBlocking() })
 	if len(blockers) == 0 {
 		return nil

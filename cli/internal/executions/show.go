@@ -43,6 +43,14 @@ func showResult(w io.Writer, result []byte) error {
 	return output.Block(w, "Result:", text)
 }
 
+// attemptOf formats the number of e's attempt with the maximum, unless the two cannot be compared: requeues and snoozes allow more attempts.
+func attemptOf(e *carillonv1.Execution, separator string) string {
+	if e.GetRequeuesTotal() > 0 || e.GetAttempt() > e.GetMaxAttempts() {
+		return fmt.Sprint(e.GetAttempt())
+	}
+	return fmt.Sprintf("%d%s%d", e.GetAttempt(), separator, e.GetMaxAttempts())
+}
+
 // attemptRows returns the rows for an execution's attempts and requeues, in chronological order.
 func attemptRows(e *carillonv1.Execution) (rows [][]string) {
 	requeues := e.GetRequeues()
@@ -104,7 +112,7 @@ func executionRows(e *carillonv1.Execution) [][]string {
 		{"id", e.GetId()}, {"job", e.GetJobId()}, {"tenant", e.GetTenant()}, {"queue", e.GetQueue()},
 		{"kind", statename.Of(e.GetKind())}, {"state", statename.Of(e.GetState())},
 		{"nominal", cell.Time(e.GetNominalTime())},
-		{"attempt", fmt.Sprintf("%d of %d", e.GetAttempt(), e.GetMaxAttempts())},
+		{"attempt", attemptOf(e, " of ")},
 	}
 	rows = append(rows, cell.PresentRows([][]string{
 		{"why", deadReason(e)}, {"next", cell.Time(e.GetNextTime())}, {"started", cell.Time(e.GetStartTime())}, {"late", cell.Duration(e.GetLateness())},

@@ -53,7 +53,8 @@ var jobFields = []flags.Flag{
 		In(work).AllowEmpty().Sets("fairness_key"),
 	flags.String("retention", "Keep finished executions for this `DURATION`").In(work).Sets("retention"),
 	flags.String("lease", "Lease `DURATION`: how long a worker may go without a heartbeat (default: 30s)").In(failure).Sets("lease"),
-	flags.String("attempt-timeout", "End an attempt as timed out after this `DURATION`, even if its worker sends heartbeats (default: the queue's, or no limit)").
+	flags.String("attempt-timeout", "End an attempt as timed out after this `DURATION`, even if its worker sends heartbeats; "+
+		"'carillon work' keeps the lease while it stops the program (default: the queue's, or no limit)").
 		In(failure).Sets("attempt_timeout"),
 	flags.String("retry-max-elapsed", "Schedule no retry later than this `DURATION` after the first attempt began (default: no limit)").
 		In(failure).Sets("retry.max_elapsed"),

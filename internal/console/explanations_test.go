@@ -1,0 +1,34 @@
+package console
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+
+	"connectrpc.com/connect"
+
+	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	api "github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
+)
+
+type failingActivity struct {
+	api.ActivityServiceClient
+	code connect.Code
+}
+
+func (a failingActivity) ExplainJob(context.Context, *connect.Request[v1.ExplainJobRequest]) (*connect.Response[v1.ExplainJobResponse], error) {
+	return nil, connect.NewError(a.code, errors.New("too many requests"))
+}
+
+func TestAFailedExplanationIsReportedUnlessItIsExpected(t *testing.T) {
+	for code, isShown := range map[connect.Code]bool{
+		connect.CodeResourceExhausted: true, connect.CodeUnimplemented: false, connect.CodePermissionDenied: false,
+	} {
+		r := &request{ctx: t.Context(), api: &clients{Activity: failingActivity{code: code}}}
+		got := r.explain("a", "")
+		if (len(got) > 0) != isShown || isShown && !strings.Contains(got[0].Message, "is unavailable. Too many requests") {
+			t.Errorf("%s: %v", code, got)
+		}
+	}
+}

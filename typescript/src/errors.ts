@@ -154,6 +154,11 @@ export function proxyStatus(thrown: unknown): number | undefined {
   return match ? Number(match[1]) : undefined;
 }
 
+/** Reports whether a proxy refused a request for its size. It compares the message, because a batch item's error has no cause. */
+export function isTooLarge(e: CarillonError): boolean {
+  return e.message === tooLarge;
+}
+
 /** Reports whether a response's headers, or a transport's error, are from a node that cannot reach a majority. */
 export function isIsolated(from: unknown): boolean {
   const header = from instanceof ConnectError ? from.metadata : from;

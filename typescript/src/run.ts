@@ -1,10 +1,10 @@
 import { Beats, interval } from "./beats.js";
-import { CarillonError, Code, isFinal, isRefused, mayRepeat, proxyStatus } from "./errors.js";
+import { CarillonError, Code, isFinal, isRefused, mayRepeat, isTooLarge } from "./errors.js";
 import { Exchanger, settleAll, type Completion } from "./exchange.js";
 import { Execution, Interrupted } from "./execution.js";
 import type { ClaimResponse, CompleteItem, Lease } from "./gen/carillon/v1/worker_service_pb.js";
 import { LogSender } from "./log-sender.js";
-import { abandoned, causes, refused, released, succeeded, thrown } from "./outcome.js";
+import { abandoned, refused, released, succeeded, thrown } from "./outcome.js";
 import { newKey } from "./retry.js";
 import { backoff, proxySafeWaitMs, sleep } from "./time.js";
 import { armAttemptTimeout } from "./timeout.js";
@@ -253,8 +253,7 @@ export class Run {
         );
         return;
       }
-      const isTooLarge = causes(failed).some((cause) => proxyStatus(cause) === 413);
-      if (isRefused(failed) && item.logs.length > 0 && (item.outcome.case === "succeeded" || isTooLarge)) {
+      if (isRefused(failed) && item.logs.length > 0 && (item.outcome.case === "succeeded" || isTooLarge(failed))) {
         // The lines may have made the request too large for a proxy, which must not change the outcome.
         item = { ...item, logs: [] };
       } else if (isRefused(failed) && !replaced) {

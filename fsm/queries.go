@@ -96,6 +96,12 @@ func FindAll(r Reader, executionIDs []string, fn func(i int, e *storagev1.Execut
 	query.FindAll(r, executionIDs, fn)
 }
 
+// FindFinished calls fn for the executions of events that ended them, with the index of the
+// event. It reads only dead letters and history, so it leaves out those that are live again.
+func FindFinished(r Reader, events []*FailureEvent, fn func(i int, e *storagev1.Execution)) {
+	query.FindFinished(r, events, fn)
+}
+
 // FindOneShot returns the scheduled execution of a job, even a deleted one. ok is false
 // if there is neither a job nor a tombstone.
 func FindOneShot(r Reader, tenant, jobID string) (found OneShot, ok bool) {

@@ -38,9 +38,9 @@ func ListFinishedExecutions(
 	p.Limit = min(p.Limit, maxNewestPage)
 	list := executionList("finished executions", f, labels)
 	return listRecent(ctx, s, list, q, f.FinishedBeforeMS, p, func(r fsm.Reader, events []*fsm.FailureEvent, found []*Execution) {
-		fsm.FindAll(r, executionIDs(events), func(i int, e *storagev1.Execution, _ []byte) {
-			// A dead letter that was requeued has a newer ending, or none.
-			isCurrent := HasEnded(e) && e.FinishedMs == events[i].Position.AtMS && lastFencing(e) == events[i].Fencing
+		fsm.FindFinished(r, events, func(i int, e *storagev1.Execution) {
+			// A dead letter that was requeued has a newer ending.
+			isCurrent := e.FinishedMs == events[i].Position.AtMS && lastFencing(e) == events[i].Fencing
 			if isCurrent && fsm.MatchesExecution(r, f, labels, e) {
 				found[i] = new(executionOf(r, e, nil, withPayloads))
 			}

@@ -37,6 +37,22 @@ func FindAll(r rows.Reader, executionIDs []string, fn func(i int, e *storagev1.E
 	}
 }
 
+func FindFinished(r rows.Reader, events []*FailureEvent, fn func(i int, e *storagev1.Execution)) {
+	f := search.NewFinder(r, 0)
+	for i, event := range events {
+		var e *storagev1.Execution
+		if t := event.eventType; t == storagev1.EventType_EVENT_TYPE_DEAD || t == storagev1.EventType_EVENT_TYPE_POISONED {
+			e, _ = f.Dead(&event.ID)
+		}
+		if e == nil {
+			e = f.RecentlyEnded(&event.ID)
+		}
+		if e != nil {
+			fn(i, e)
+		}
+	}
+}
+
 // OneShot is what a job's rows say about its only scheduled execution.
 type OneShot struct {
 	// Recurring means that the job is not a one-shot job. Only Deleted is then valid.

@@ -46,6 +46,9 @@ func ListJobs(r rows.Reader, filter JobFilter, cursor []byte, limit, budget int)
 			next = bytes.Clone(key)
 			return false
 		}
+		if filter.Recurring && rows.IsOneShotRow(value) {
+			return true
+		}
 		job, j := rows.DecodeJob(key, value)
 		if !filter.mayMatch(j) {
 			return true
@@ -63,7 +66,7 @@ func (f *JobFilter) mayMatch(j *storagev1.Job) bool {
 	if (j.State == storagev1.JobState_JOB_STATE_DELETED) != (f.State == storagev1.JobState_JOB_STATE_DELETED) {
 		return false
 	}
-	if series.IsOneShot(j) && (f.Recurring || f.Queue != "" && j.Queue != f.Queue) {
+	if series.IsOneShot(j) && f.Queue != "" && j.Queue != f.Queue {
 		return false
 	}
 	if j.PhaseMs != 0 && (f.Queue != "" && f.Queue != rows.JobQueue(j) || f.State != storagev1.JobState_JOB_STATE_UNSPECIFIED && f.State != j.State) {

@@ -90,6 +90,7 @@ const (
 	jobTemplate       protowire.Number = 11
 	JobZoneChange     protowire.Number = 32
 	JobPhase          protowire.Number = 72
+	scheduleEvery     protowire.Number = 2
 	ScheduleCron      protowire.Number = 3
 	EventRecordAtMS   protowire.Number = 3
 	MetaSeal          protowire.Number = 81
@@ -162,6 +163,14 @@ func QueueIn(key, value []byte) []byte {
 		panic(keys.Corrupt(key))
 	}
 	return queue
+}
+
+// IsOneShotRow reports whether a job's row is that of a one-shot job, without decoding it. It is false for a malformed row.
+func IsOneShotRow(value []byte) bool {
+	schedule, ok := FieldBytes(value, JobSchedule)
+	every, okEvery := FieldBytes(schedule, scheduleEvery)
+	cron, okCron := FieldBytes(schedule, ScheduleCron)
+	return ok && okEvery && okCron && every == nil && cron == nil
 }
 
 // JobOfLease returns the job of a leased row, without decoding the rest.

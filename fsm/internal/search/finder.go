@@ -4,6 +4,7 @@ package search
 
 import (
 	"bytes"
+	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
@@ -106,6 +107,16 @@ func (f *Finder) Ended(id *keys.Identity) (*storagev1.Execution, []byte) {
 		}
 	}
 	return nil, nil
+}
+
+// RecentlyEnded is Ended for an execution that is likely to be in one of the latest buckets.
+func (f *Finder) RecentlyEnded(id *keys.Identity) *storagev1.Execution {
+	for _, bucket := range slices.Backward(f.LiveBuckets()) {
+		if e, _ := f.At(keys.Ended(bucket, id, keys.KindChar(id.Kind)), id); e != nil {
+			return e
+		}
+	}
+	return nil
 }
 
 // LiveBuckets lists the history buckets that hold rows: at most 82.

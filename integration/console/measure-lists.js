@@ -7,6 +7,17 @@ const LOADS = 9;
 const server = await startServer({ args: [] });
 let finished = 0;
 
+async function complete(leases) {
+  const items = leases.map(({ executionId, leaseToken, headers }) => ({
+    executionId,
+    leaseToken,
+    ...(headers.handler === "rare" ? { failed: { error: "refused", nonRetryable: true } } : { succeeded: {} }),
+  }));
+  const { results } = await server.call("WorkerService/Complete", { worker: "w", items });
+  const refused = results.find((result) => result.error);
+  if (refused) throw new Error(`a completion was refused: ${refused.error.message}`);
+}
+
 async function finishJobs(total) {
   const runBatches = async () => {
     while (finished < total) {
@@ -15,11 +26,8 @@ async function finishJobs(total) {
       await server.call("JobService/BatchCreateJobs", { items });
       for (let left = BATCH; left > 0; ) {
         const { leases = [] } = await server.call("WorkerService/Claim", { worker: "w", queues: ["default"], maxExecutions: left, wait: "5s" });
-        const outcomes = leases.map(({ leaseToken, headers }) =>
-          headers.handler === "rare" ? { leaseToken, failed: { error: "refused", nonRetryable: true } } : { leaseToken, succeeded: {} },
-        );
-        if (outcomes.length > 0) await server.call("WorkerService/Complete", { worker: "w", items: outcomes });
-        left -= outcomes.length;
+        if (leases.length > 0) await complete(leases);
+        left -= leases.length;
       }
     }
   };
@@ -36,6 +44,7 @@ async function firstPage(method, request) {
     count += (page.executions ?? page.jobs ?? []).length;
     pageToken = page.nextPageToken ?? "";
   } while (count < 50 && pageToken !== "");
+  if (count < 50) throw new Error(`${method} ${JSON.stringify(request)} has only ${count} items`);
   return performance.now() - start;
 }
 

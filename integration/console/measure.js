@@ -23,7 +23,11 @@ async function store(share, spec) {
 async function failAll(queue, count) {
   for (let done = 0; done < count; ) {
     const { leases = [] } = await server.call("WorkerService/Claim", { worker: "w", queues: [queue], maxExecutions: 500, wait: "5s" });
-    const items = leases.map(({ leaseToken }, i) => ({ leaseToken, failed: { error: `order ${done + i}: ${i % 3 ? "timeout" : "refused"}` } }));
+    const items = leases.map(({ executionId, leaseToken }, i) => ({
+      executionId,
+      leaseToken,
+      failed: { error: `order ${done + i}: ${i % 3 ? "timeout" : "refused"}` },
+    }));
     if (items.length > 0) await server.call("WorkerService/Complete", { worker: "w", items });
     done += items.length;
   }

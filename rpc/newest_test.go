@@ -94,6 +94,31 @@ func TestFiltersSelectTheSameExecutionsInBothOrders(t *testing.T) {
 	}
 }
 
+func TestAnUnfinishedSearchSaysHowFarBackItGot(t *testing.T) {
+	s := newScene(t, 1)
+	must(s.finish(s.claimOne(&carillonv1.JobSpec{Id: "mail", Headers: map[string]string{"handler": "email"}}), &carillonv1.Succeeded{}))
+	var finishedMS []int64
+	for i := range 210 {
+		s.failForGood(fmt.Sprint("job-", i))
+		finishedMS = slices.Insert(finishedMS, 0, s.b.now)
+	}
+	req := &carillonv1.ListExecutionsRequest{NewestFirst: true, Handler: "email"}
+	res := must(s.ListExecutions(t.Context(), req))
+	if len(res.Executions) != 0 || res.NextPageToken == "" || res.SearchedTo.AsTime().UnixMilli() != finishedMS[199] {
+		t.Fatalf("the first page is %v, want it to end at %v", res, convert.Time(finishedMS[199]))
+	}
+	req.PageToken = res.NextPageToken
+	if res = must(s.ListExecutions(t.Context(), req)); len(res.Executions) != 1 || res.NextPageToken != "" || res.SearchedTo != nil {
+		t.Errorf("the last page is %v", res)
+	}
+	if res := must(s.ListJobs(t.Context(), &carillonv1.ListJobsRequest{NewestFirst: true, PageSize: 1})); res.SearchedTo == nil {
+		t.Errorf("the first page of jobs is %v", res)
+	}
+	if res := must(s.services.activity.ListFailures(t.Context(), &carillonv1.ListFailuresRequest{PageSize: 1})); res.SearchedTo == nil {
+		t.Errorf("the first page of failures is %v", res)
+	}
+}
+
 func TestANewestFirstListSaysWhereTheEventLogEnds(t *testing.T) {
 	s := newScene(t, 1)
 	s.failForGood("old")

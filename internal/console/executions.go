@@ -91,7 +91,7 @@ func (l *executionList) readExecutions(r *request, state v1.ExecutionState) erro
 	executions, err := fillPage(r, &l.listing, func(token string, size int32) ([]*v1.Execution, string, error) {
 		req.PageToken, req.PageSize = token, size
 		res, err := call(r, r.api.Executions.ListExecutions, req)
-		l.KnownFrom = cmp.Or(res.GetKnownFrom(), l.KnownFrom)
+		l.noteReach(res)
 		return res.GetExecutions(), res.GetNextPageToken(), err
 	})
 	for _, e := range executions {
@@ -140,6 +140,7 @@ func (l *executionList) timeFilter(r *request, name, label string) (*timestamppb
 
 func (l *executionList) readFailures(r *request) (err error) {
 	l.Empty = "Attempts that failed, timed out or lost their worker appear here, newest first."
+	l.searchesLong = true
 	req := &v1.ListFailuresRequest{
 		Tenant: r.tenant, JobId: l.filter(r, listFilter{Name: "job", Label: "Job ID"}), Queue: l.filter(r, listFilter{Name: "queue", Label: "Queue"}),
 	}
@@ -152,7 +153,7 @@ func (l *executionList) readFailures(r *request) (err error) {
 	l.Failures, err = fillPage(r, &l.listing, func(token string, size int32) ([]*v1.Failure, string, error) {
 		req.PageToken, req.PageSize = token, size
 		res, err := call(r, r.api.Activity.ListFailures, req)
-		l.KnownFrom = cmp.Or(res.GetKnownFrom(), l.KnownFrom)
+		l.noteReach(res)
 		return res.GetFailures(), res.GetNextPageToken(), err
 	})
 	return err

@@ -1,7 +1,6 @@
 package console
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -52,7 +51,7 @@ func jobRows(jobs []*v1.Job) (rows []jobRow) {
 func jobsPage(r *request) error {
 	list, title := jobList{IsRecurring: r.name == "recurring"}, "Jobs"
 	if list.IsRecurring {
-		title = "Recurring jobs"
+		title, list.searchesLong = "Recurring jobs", true
 	}
 	state, err := enumFilter[v1.JobState](r.value("state"), "state")
 	list.addStateTabs(r, state, true)
@@ -75,7 +74,7 @@ func listJobs(r *request, l *listing, req *v1.ListJobsRequest) ([]*v1.Job, error
 	jobs, err := fillPage(r, l, func(token string, size int32) ([]*v1.Job, string, error) {
 		req.PageToken, req.PageSize = token, size
 		res, err := callRedacted(r, r.api.Jobs.ListJobs, req)
-		l.KnownFrom = cmp.Or(res.GetKnownFrom(), l.KnownFrom)
+		l.noteReach(res)
 		return res.GetJobs(), res.GetNextPageToken(), err
 	})
 	if !req.NewestFirst {

@@ -15,13 +15,24 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/userinput"
 )
 
-const (
-	listPageSize = 50
-	// The API ends a page early when it has examined many rows. A list then calls it again, up to maxListCalls times, but not after
-	// listTimeBudget.
-	maxListCalls   = 8
-	listTimeBudget = 150 * time.Millisecond
+const listPageSize = 50
+
+// searchBudget limits how often, and for how long, a list calls the API to fill one page. The API ends a page early when it has
+// examined many rows.
+type searchBudget struct {
+	calls    int
+	duration time.Duration
+}
+
+var (
+	quickSearch = searchBudget{8, 150 * time.Millisecond}
+	// longSearch is for lists that usually read past many rows: those that follow the event log, and that of recurring jobs.
+	longSearch = searchBudget{64, time.Second}
 )
+
+func (b searchBudget) isSpent(calls int, start time.Time) bool {
+	return calls >= b.calls || time.Since(start) > b.duration
+}
 
 // listing is what the lists of jobs and executions have in common.
 type listing struct {
@@ -38,6 +49,12 @@ type listing struct {
 	// IsNewestFirst means that the rows are in one order across pages. Those before KnownFrom, if it is set, may then be missing.
 	IsNewestFirst bool
 	KnownFrom     *timestamppb.Timestamp
+	// Unordered is the address of the same list in the default order, which also has the older rows.
+	Unordered string
+	// SearchedTo is how far back a list that follows the event log has got, unless it has ended.
+	SearchedTo *timestamppb.Timestamp
+	// searchesLong selects the budget longSearch. isExpensive means that the page took more than quickSearch.
+	searchesLong, isExpensive bool
 }
 
 // listFilter is one field of a list's filter form. It is a select if it has options.
@@ -85,6 +102,7 @@ func (l *listing) labelFilter(r *request) (labels []string) {
 // orderFilter adds the choice of the newest-first order, which label describes, and reports whether it was made.
 func (l *listing) orderFilter(r *request, label string) bool {
 	l.IsNewestFirst = l.filter(r, listFilter{Name: "order", Label: "Order", Options: []fact{{"Any", ""}, {label, "newest"}}}) == "newest"
+	l.Unordered, l.searchesLong = r.here("order", ""), l.searchesLong || l.IsNewestFirst
 	return l.IsNewestFirst
 }
 
@@ -93,19 +111,33 @@ func (l *listing) IsFiltered() bool {
 	return slices.ContainsFunc(l.Filters, func(f listFilter) bool { return f.Value != "" })
 }
 
-// IsLive reports whether the list is refreshed. A search that did not fill its page is too expensive to repeat.
-func (l *listing) IsLive() bool { return l.IsFirst && !l.IsShort && l.Problem == nil }
+// IsLive reports whether the list is refreshed. A search that did not fill its page quickly is too expensive to repeat.
+func (l *listing) IsLive() bool { return l.IsFirst && !l.isExpensive && l.Problem == nil }
+
+// recentPage is a response of a list that can follow the event log.
+type recentPage interface {
+	GetKnownFrom() *timestamppb.Timestamp
+	GetSearchedTo() *timestamppb.Timestamp
+}
+
+// noteReach records how far back the list reaches after a response.
+func (l *listing) noteReach(res recentPage) {
+	l.KnownFrom, l.SearchedTo = cmp.Or(res.GetKnownFrom(), l.KnownFrom), res.GetSearchedTo()
+}
 
 // fillPage collects one page of a list. read returns up to size items from a page token on, and the next token.
 func fillPage[T any](r *request, l *listing, read func(token string, size int32) ([]T, string, error)) (items []T, err error) {
 	token, start := r.value(pageTokenField), time.Now()
 	l.IsFirst = token == ""
-	for range maxListCalls {
+	for calls := 1; ; calls++ {
 		var found []T
 		if found, token, err = read(token, int32(listPageSize-len(items))); err != nil {
 			return nil, err
 		}
-		if items = append(items, found...); token == "" || len(items) >= listPageSize || time.Since(start) > listTimeBudget {
+		if items = append(items, found...); token == "" || len(items) >= listPageSize {
+			break
+		}
+		if l.isExpensive = quickSearch.isSpent(calls, start); l.isExpensive && (!l.searchesLong || longSearch.isSpent(calls, start)) {
 			break
 		}
 	}

@@ -74,6 +74,8 @@ type Recent[T any] struct {
 	List []*T
 	// KnownFromMS is the time from which no shard has trimmed any event. It is 0 if the list does not reach back that far.
 	KnownFromMS int64
+	// SearchedToMS is the time from which the next page continues. It is 0 on the last page.
+	SearchedToMS int64
 }
 
 // confirmer sets found[i] to the item that events[i] stands for, if it still has one in a shard's rows.
@@ -140,14 +142,16 @@ func listRecent[T any](
 	}
 	candidates, rest := mergeFailureScans(logs, scans)
 	var used int
-	switch page.List, used, err = confirmCandidates(ctx, s, candidates, p.Limit, confirm); {
-	case err != nil:
-	case used < len(candidates):
-		next = candidates[used-1].at.token(list)
-	case rest != nil:
-		next = rest.token(list)
+	if page.List, used, err = confirmCandidates(ctx, s, candidates, p.Limit, confirm); err != nil {
+		return page, "", err
 	}
-	return page, next, err
+	if used < len(candidates) {
+		rest = &candidates[used-1].at
+	}
+	if rest != nil {
+		next, page.SearchedToMS = rest.token(list), rest.event.AtMS
+	}
+	return page, next, nil
 }
 
 // mergeFailureScans returns the candidates of all logs, newest first, and the position before which the list continues, or nil.

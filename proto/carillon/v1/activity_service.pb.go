@@ -898,7 +898,9 @@ type ListFailuresResponse struct {
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	// Set if failures before this time may be missing although the request asks for them, because the server no longer has
 	// the events that recorded them.
-	KnownFrom     *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=known_from,json=knownFrom,proto3" json:"known_from,omitempty"`
+	KnownFrom *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=known_from,json=knownFrom,proto3" json:"known_from,omitempty"`
+	// How far back the search has got. The next page continues from this time. Unset on the last page.
+	SearchedTo    *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=searched_to,json=searchedTo,proto3" json:"searched_to,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -950,6 +952,13 @@ func (x *ListFailuresResponse) GetNextPageToken() string {
 func (x *ListFailuresResponse) GetKnownFrom() *timestamppb.Timestamp {
 	if x != nil {
 		return x.KnownFrom
+	}
+	return nil
+}
+
+func (x *ListFailuresResponse) GetSearchedTo() *timestamppb.Timestamp {
+	if x != nil {
+		return x.SearchedTo
 	}
 	return nil
 }
@@ -1155,12 +1164,14 @@ const file_carillon_v1_activity_service_proto_rawDesc = "" +
 	"\tpage_size\x18\x05 \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x06 \x01(\tR\tpageToken\x12:\n" +
-	"\x06before\x18\a \x01(\v2\x1a.google.protobuf.TimestampB\x06ڙ*\x02\b\x03R\x06before\"\xab\x01\n" +
+	"\x06before\x18\a \x01(\v2\x1a.google.protobuf.TimestampB\x06ڙ*\x02\b\x03R\x06before\"\xe8\x01\n" +
 	"\x14ListFailuresResponse\x120\n" +
 	"\bfailures\x18\x01 \x03(\v2\x14.carillon.v1.FailureR\bfailures\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x129\n" +
 	"\n" +
-	"known_from\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tknownFrom\"\xe8\x02\n" +
+	"known_from\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tknownFrom\x12;\n" +
+	"\vsearched_to\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"searchedTo\"\xe8\x02\n" +
 	"\aFailure\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x15\n" +
@@ -1248,28 +1259,29 @@ var file_carillon_v1_activity_service_proto_depIdxs = []int32{
 	18, // 11: carillon.v1.ListFailuresRequest.before:type_name -> google.protobuf.Timestamp
 	13, // 12: carillon.v1.ListFailuresResponse.failures:type_name -> carillon.v1.Failure
 	18, // 13: carillon.v1.ListFailuresResponse.known_from:type_name -> google.protobuf.Timestamp
-	18, // 14: carillon.v1.Failure.time:type_name -> google.protobuf.Timestamp
-	19, // 15: carillon.v1.Failure.outcome:type_name -> carillon.v1.Outcome
-	20, // 16: carillon.v1.Failure.state:type_name -> carillon.v1.ExecutionState
-	1,  // 17: carillon.v1.ActivityService.WaitJob:input_type -> carillon.v1.WaitJobRequest
-	3,  // 18: carillon.v1.ActivityService.ExplainJob:input_type -> carillon.v1.ExplainJobRequest
-	5,  // 19: carillon.v1.ActivityService.ListWorkers:input_type -> carillon.v1.ListWorkersRequest
-	8,  // 20: carillon.v1.ActivityService.ListUpcomingRuns:input_type -> carillon.v1.ListUpcomingRunsRequest
-	21, // 21: carillon.v1.ActivityService.GetUpcomingLoad:input_type -> carillon.v1.GetUpcomingLoadRequest
-	11, // 22: carillon.v1.ActivityService.ListFailures:input_type -> carillon.v1.ListFailuresRequest
-	22, // 23: carillon.v1.ActivityService.GetThroughput:input_type -> carillon.v1.GetThroughputRequest
-	2,  // 24: carillon.v1.ActivityService.WaitJob:output_type -> carillon.v1.WaitJobResponse
-	4,  // 25: carillon.v1.ActivityService.ExplainJob:output_type -> carillon.v1.ExplainJobResponse
-	6,  // 26: carillon.v1.ActivityService.ListWorkers:output_type -> carillon.v1.ListWorkersResponse
-	9,  // 27: carillon.v1.ActivityService.ListUpcomingRuns:output_type -> carillon.v1.ListUpcomingRunsResponse
-	23, // 28: carillon.v1.ActivityService.GetUpcomingLoad:output_type -> carillon.v1.GetUpcomingLoadResponse
-	12, // 29: carillon.v1.ActivityService.ListFailures:output_type -> carillon.v1.ListFailuresResponse
-	24, // 30: carillon.v1.ActivityService.GetThroughput:output_type -> carillon.v1.GetThroughputResponse
-	24, // [24:31] is the sub-list for method output_type
-	17, // [17:24] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	18, // 14: carillon.v1.ListFailuresResponse.searched_to:type_name -> google.protobuf.Timestamp
+	18, // 15: carillon.v1.Failure.time:type_name -> google.protobuf.Timestamp
+	19, // 16: carillon.v1.Failure.outcome:type_name -> carillon.v1.Outcome
+	20, // 17: carillon.v1.Failure.state:type_name -> carillon.v1.ExecutionState
+	1,  // 18: carillon.v1.ActivityService.WaitJob:input_type -> carillon.v1.WaitJobRequest
+	3,  // 19: carillon.v1.ActivityService.ExplainJob:input_type -> carillon.v1.ExplainJobRequest
+	5,  // 20: carillon.v1.ActivityService.ListWorkers:input_type -> carillon.v1.ListWorkersRequest
+	8,  // 21: carillon.v1.ActivityService.ListUpcomingRuns:input_type -> carillon.v1.ListUpcomingRunsRequest
+	21, // 22: carillon.v1.ActivityService.GetUpcomingLoad:input_type -> carillon.v1.GetUpcomingLoadRequest
+	11, // 23: carillon.v1.ActivityService.ListFailures:input_type -> carillon.v1.ListFailuresRequest
+	22, // 24: carillon.v1.ActivityService.GetThroughput:input_type -> carillon.v1.GetThroughputRequest
+	2,  // 25: carillon.v1.ActivityService.WaitJob:output_type -> carillon.v1.WaitJobResponse
+	4,  // 26: carillon.v1.ActivityService.ExplainJob:output_type -> carillon.v1.ExplainJobResponse
+	6,  // 27: carillon.v1.ActivityService.ListWorkers:output_type -> carillon.v1.ListWorkersResponse
+	9,  // 28: carillon.v1.ActivityService.ListUpcomingRuns:output_type -> carillon.v1.ListUpcomingRunsResponse
+	23, // 29: carillon.v1.ActivityService.GetUpcomingLoad:output_type -> carillon.v1.GetUpcomingLoadResponse
+	12, // 30: carillon.v1.ActivityService.ListFailures:output_type -> carillon.v1.ListFailuresResponse
+	24, // 31: carillon.v1.ActivityService.GetThroughput:output_type -> carillon.v1.GetThroughputResponse
+	25, // [25:32] is the sub-list for method output_type
+	18, // [18:25] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_activity_service_proto_init() }

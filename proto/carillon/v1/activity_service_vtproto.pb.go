@@ -762,6 +762,16 @@ func (m *ListFailuresResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) 
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.SearchedTo != nil {
+		size, err := (*timestamppb.Timestamp)(m.SearchedTo).MarshalToSizedBufferVT(dAtA[:i])
+		if err != nil {
+			return 0, err
+		}
+		i -= size
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(size))
+		i--
+		dAtA[i] = 0x22
+	}
 	if m.KnownFrom != nil {
 		size, err := (*timestamppb.Timestamp)(m.KnownFrom).MarshalToSizedBufferVT(dAtA[:i])
 		if err != nil {
@@ -1207,6 +1217,10 @@ func (m *ListFailuresResponse) SizeVT() (n int) {
 	}
 	if m.KnownFrom != nil {
 		l = (*timestamppb.Timestamp)(m.KnownFrom).SizeVT()
+		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
+	}
+	if m.SearchedTo != nil {
+		l = (*timestamppb.Timestamp)(m.SearchedTo).SizeVT()
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
 	n += len(m.unknownFields)
@@ -3255,6 +3269,42 @@ func (m *ListFailuresResponse) UnmarshalVT(dAtA []byte) error {
 				m.KnownFrom = &timestamppb1.Timestamp{}
 			}
 			if err := (*timestamppb.Timestamp)(m.KnownFrom).UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
+				return err
+			}
+			iNdEx = postIndex
+		case 4:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field SearchedTo", wireType)
+			}
+			var msglen int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				msglen |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			if msglen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + msglen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			if m.SearchedTo == nil {
+				m.SearchedTo = &timestamppb1.Timestamp{}
+			}
+			if err := (*timestamppb.Timestamp)(m.SearchedTo).UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
 				return err
 			}
 			iNdEx = postIndex
@@ -5724,6 +5774,42 @@ func (m *ListFailuresResponse) UnmarshalVTUnsafe(dAtA []byte) error {
 				m.KnownFrom = &timestamppb1.Timestamp{}
 			}
 			if err := (*timestamppb.Timestamp)(m.KnownFrom).UnmarshalVTUnsafe(dAtA[iNdEx:postIndex]); err != nil {
+				return err
+			}
+			iNdEx = postIndex
+		case 4:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field SearchedTo", wireType)
+			}
+			var msglen int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				msglen |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			if msglen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + msglen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			if m.SearchedTo == nil {
+				m.SearchedTo = &timestamppb1.Timestamp{}
+			}
+			if err := (*timestamppb.Timestamp)(m.SearchedTo).UnmarshalVTUnsafe(dAtA[iNdEx:postIndex]); err != nil {
 				return err
 			}
 			iNdEx = postIndex

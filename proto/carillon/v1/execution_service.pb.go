@@ -595,7 +595,9 @@ type ListExecutionsResponse struct {
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	// With newest_first: set if executions that finished before this time may be missing, because the server no longer has their events.
 	// The last page then also has the warning events_trimmed.
-	KnownFrom     *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=known_from,json=knownFrom,proto3" json:"known_from,omitempty"`
+	KnownFrom *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=known_from,json=knownFrom,proto3" json:"known_from,omitempty"`
+	// With newest_first: how far back the search has got. The next page continues from this time. Unset on the last page.
+	SearchedTo    *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=searched_to,json=searchedTo,proto3" json:"searched_to,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -647,6 +649,13 @@ func (x *ListExecutionsResponse) GetNextPageToken() string {
 func (x *ListExecutionsResponse) GetKnownFrom() *timestamppb.Timestamp {
 	if x != nil {
 		return x.KnownFrom
+	}
+	return nil
+}
+
+func (x *ListExecutionsResponse) GetSearchedTo() *timestamppb.Timestamp {
+	if x != nil {
+		return x.SearchedTo
 	}
 	return nil
 }
@@ -1269,14 +1278,16 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\x0efinished_since\x18\x12 \x01(\v2\x1a.google.protobuf.TimestampB\x06ڙ*\x02\b\x03R\rfinishedSince\x12K\n" +
 	"\x0ffinished_before\x18\x13 \x01(\v2\x1a.google.protobuf.TimestampB\x06ڙ*\x02\b\x03R\x0efinishedBefore\x12 \n" +
 	"\ahandler\x18\x14 \x01(\tB\x06ڙ*\x02\b\x03R\ahandler\x12)\n" +
-	"\fnewest_first\x18\x15 \x01(\bB\x06ڙ*\x02\b\x03R\vnewestFirstJ\x04\b\x01\x10\x02\"\xb3\x01\n" +
+	"\fnewest_first\x18\x15 \x01(\bB\x06ڙ*\x02\b\x03R\vnewestFirstJ\x04\b\x01\x10\x02\"\xf0\x01\n" +
 	"\x16ListExecutionsResponse\x126\n" +
 	"\n" +
 	"executions\x18\x01 \x03(\v2\x16.carillon.v1.ExecutionR\n" +
 	"executions\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x129\n" +
 	"\n" +
-	"known_from\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tknownFrom\"@\n" +
+	"known_from\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tknownFrom\x12;\n" +
+	"\vsearched_to\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"searchedTo\"@\n" +
 	"\x16CancelExecutionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\"O\n" +
@@ -1391,34 +1402,35 @@ var file_carillon_v1_execution_service_proto_depIdxs = []int32{
 	21, // 14: carillon.v1.ListExecutionsRequest.finished_before:type_name -> google.protobuf.Timestamp
 	16, // 15: carillon.v1.ListExecutionsResponse.executions:type_name -> carillon.v1.Execution
 	21, // 16: carillon.v1.ListExecutionsResponse.known_from:type_name -> google.protobuf.Timestamp
-	16, // 17: carillon.v1.CancelExecutionResponse.execution:type_name -> carillon.v1.Execution
-	21, // 18: carillon.v1.DeadLetterFilter.dead_before:type_name -> google.protobuf.Timestamp
-	20, // 19: carillon.v1.DeadLetterFilter.reason:type_name -> carillon.v1.DeadReason
-	8,  // 20: carillon.v1.DeadLetterGroupFilter.filter:type_name -> carillon.v1.DeadLetterFilter
-	8,  // 21: carillon.v1.RequeueDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
-	9,  // 22: carillon.v1.RequeueDeadLettersRequest.group:type_name -> carillon.v1.DeadLetterGroupFilter
-	22, // 23: carillon.v1.RequeueDeadLettersResponse.task:type_name -> carillon.v1.Task
-	23, // 24: carillon.v1.RequeueDeadLettersResponse.warnings:type_name -> carillon.v1.Warning
-	8,  // 25: carillon.v1.PurgeDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
-	9,  // 26: carillon.v1.PurgeDeadLettersRequest.group:type_name -> carillon.v1.DeadLetterGroupFilter
-	22, // 27: carillon.v1.PurgeDeadLettersResponse.task:type_name -> carillon.v1.Task
-	0,  // 28: carillon.v1.ExecutionService.GetExecution:input_type -> carillon.v1.GetExecutionRequest
-	2,  // 29: carillon.v1.ExecutionService.GetExecutionLogs:input_type -> carillon.v1.GetExecutionLogsRequest
-	4,  // 30: carillon.v1.ExecutionService.ListExecutions:input_type -> carillon.v1.ListExecutionsRequest
-	6,  // 31: carillon.v1.ExecutionService.CancelExecution:input_type -> carillon.v1.CancelExecutionRequest
-	10, // 32: carillon.v1.ExecutionService.RequeueDeadLetters:input_type -> carillon.v1.RequeueDeadLettersRequest
-	12, // 33: carillon.v1.ExecutionService.PurgeDeadLetters:input_type -> carillon.v1.PurgeDeadLettersRequest
-	1,  // 34: carillon.v1.ExecutionService.GetExecution:output_type -> carillon.v1.GetExecutionResponse
-	3,  // 35: carillon.v1.ExecutionService.GetExecutionLogs:output_type -> carillon.v1.GetExecutionLogsResponse
-	5,  // 36: carillon.v1.ExecutionService.ListExecutions:output_type -> carillon.v1.ListExecutionsResponse
-	7,  // 37: carillon.v1.ExecutionService.CancelExecution:output_type -> carillon.v1.CancelExecutionResponse
-	11, // 38: carillon.v1.ExecutionService.RequeueDeadLetters:output_type -> carillon.v1.RequeueDeadLettersResponse
-	13, // 39: carillon.v1.ExecutionService.PurgeDeadLetters:output_type -> carillon.v1.PurgeDeadLettersResponse
-	34, // [34:40] is the sub-list for method output_type
-	28, // [28:34] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	21, // 17: carillon.v1.ListExecutionsResponse.searched_to:type_name -> google.protobuf.Timestamp
+	16, // 18: carillon.v1.CancelExecutionResponse.execution:type_name -> carillon.v1.Execution
+	21, // 19: carillon.v1.DeadLetterFilter.dead_before:type_name -> google.protobuf.Timestamp
+	20, // 20: carillon.v1.DeadLetterFilter.reason:type_name -> carillon.v1.DeadReason
+	8,  // 21: carillon.v1.DeadLetterGroupFilter.filter:type_name -> carillon.v1.DeadLetterFilter
+	8,  // 22: carillon.v1.RequeueDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
+	9,  // 23: carillon.v1.RequeueDeadLettersRequest.group:type_name -> carillon.v1.DeadLetterGroupFilter
+	22, // 24: carillon.v1.RequeueDeadLettersResponse.task:type_name -> carillon.v1.Task
+	23, // 25: carillon.v1.RequeueDeadLettersResponse.warnings:type_name -> carillon.v1.Warning
+	8,  // 26: carillon.v1.PurgeDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
+	9,  // 27: carillon.v1.PurgeDeadLettersRequest.group:type_name -> carillon.v1.DeadLetterGroupFilter
+	22, // 28: carillon.v1.PurgeDeadLettersResponse.task:type_name -> carillon.v1.Task
+	0,  // 29: carillon.v1.ExecutionService.GetExecution:input_type -> carillon.v1.GetExecutionRequest
+	2,  // 30: carillon.v1.ExecutionService.GetExecutionLogs:input_type -> carillon.v1.GetExecutionLogsRequest
+	4,  // 31: carillon.v1.ExecutionService.ListExecutions:input_type -> carillon.v1.ListExecutionsRequest
+	6,  // 32: carillon.v1.ExecutionService.CancelExecution:input_type -> carillon.v1.CancelExecutionRequest
+	10, // 33: carillon.v1.ExecutionService.RequeueDeadLetters:input_type -> carillon.v1.RequeueDeadLettersRequest
+	12, // 34: carillon.v1.ExecutionService.PurgeDeadLetters:input_type -> carillon.v1.PurgeDeadLettersRequest
+	1,  // 35: carillon.v1.ExecutionService.GetExecution:output_type -> carillon.v1.GetExecutionResponse
+	3,  // 36: carillon.v1.ExecutionService.GetExecutionLogs:output_type -> carillon.v1.GetExecutionLogsResponse
+	5,  // 37: carillon.v1.ExecutionService.ListExecutions:output_type -> carillon.v1.ListExecutionsResponse
+	7,  // 38: carillon.v1.ExecutionService.CancelExecution:output_type -> carillon.v1.CancelExecutionResponse
+	11, // 39: carillon.v1.ExecutionService.RequeueDeadLetters:output_type -> carillon.v1.RequeueDeadLettersResponse
+	13, // 40: carillon.v1.ExecutionService.PurgeDeadLetters:output_type -> carillon.v1.PurgeDeadLettersResponse
+	35, // [35:41] is the sub-list for method output_type
+	29, // [29:35] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_execution_service_proto_init() }

@@ -792,7 +792,9 @@ type ListJobsResponse struct {
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	// With newest_first: set if jobs that were created before this time may be missing, because the server no longer has their events.
 	// The last page then also has the warning events_trimmed.
-	KnownFrom     *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=known_from,json=knownFrom,proto3" json:"known_from,omitempty"`
+	KnownFrom *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=known_from,json=knownFrom,proto3" json:"known_from,omitempty"`
+	// With newest_first: how far back the search has got. The next page continues from this time. Unset on the last page.
+	SearchedTo    *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=searched_to,json=searchedTo,proto3" json:"searched_to,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -844,6 +846,13 @@ func (x *ListJobsResponse) GetNextPageToken() string {
 func (x *ListJobsResponse) GetKnownFrom() *timestamppb.Timestamp {
 	if x != nil {
 		return x.KnownFrom
+	}
+	return nil
+}
+
+func (x *ListJobsResponse) GetSearchedTo() *timestamppb.Timestamp {
+	if x != nil {
+		return x.SearchedTo
 	}
 	return nil
 }
@@ -2637,12 +2646,14 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	" \x01(\bB\bڙ*\x04\b\x02\x10\x01R\tforExport\x12,\n" +
 	"\rwith_last_run\x18\v \x01(\bB\bڙ*\x04\b\x02\x10\x01R\vwithLastRun\x12$\n" +
 	"\trecurring\x18\r \x01(\bB\x06ڙ*\x02\b\x03R\trecurring\x12)\n" +
-	"\fnewest_first\x18\x0e \x01(\bB\x06ڙ*\x02\b\x03R\vnewestFirstJ\x04\b\x01\x10\x02\"\x9b\x01\n" +
+	"\fnewest_first\x18\x0e \x01(\bB\x06ڙ*\x02\b\x03R\vnewestFirstJ\x04\b\x01\x10\x02\"\xd8\x01\n" +
 	"\x10ListJobsResponse\x12$\n" +
 	"\x04jobs\x18\x01 \x03(\v2\x10.carillon.v1.JobR\x04jobs\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x129\n" +
 	"\n" +
-	"known_from\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tknownFrom\"\xf4\x01\n" +
+	"known_from\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tknownFrom\x12;\n" +
+	"\vsearched_to\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"searchedTo\"\xf4\x01\n" +
 	"\x10UpdateJobRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12'\n" +
@@ -2893,73 +2904,74 @@ var file_carillon_v1_job_service_proto_depIdxs = []int32{
 	40, // 15: carillon.v1.ListJobsRequest.max_staleness:type_name -> google.protobuf.Duration
 	42, // 16: carillon.v1.ListJobsResponse.jobs:type_name -> carillon.v1.Job
 	34, // 17: carillon.v1.ListJobsResponse.known_from:type_name -> google.protobuf.Timestamp
-	44, // 18: carillon.v1.UpdateJobRequest.job:type_name -> carillon.v1.JobPatch
-	45, // 19: carillon.v1.UpdateJobRequest.update_mask:type_name -> google.protobuf.FieldMask
-	42, // 20: carillon.v1.UpdateJobResponse.job:type_name -> carillon.v1.Job
-	33, // 21: carillon.v1.PutJobRequest.job:type_name -> carillon.v1.JobSpec
-	42, // 22: carillon.v1.PutJobResponse.job:type_name -> carillon.v1.Job
-	0,  // 23: carillon.v1.PutJobResponse.outcome:type_name -> carillon.v1.PutOutcome
-	37, // 24: carillon.v1.PutJobResponse.warnings:type_name -> carillon.v1.Warning
-	34, // 25: carillon.v1.PauseJobRequest.until:type_name -> google.protobuf.Timestamp
-	46, // 26: carillon.v1.PauseJobRequest.resume_rule:type_name -> carillon.v1.CatchUp
-	42, // 27: carillon.v1.PauseJobResponse.job:type_name -> carillon.v1.Job
-	46, // 28: carillon.v1.ResumeJobRequest.resume_rule:type_name -> carillon.v1.CatchUp
-	42, // 29: carillon.v1.ResumeJobResponse.job:type_name -> carillon.v1.Job
-	46, // 30: carillon.v1.PreviewResumeRequest.resume_rule:type_name -> carillon.v1.CatchUp
-	40, // 31: carillon.v1.PreviewResumeRequest.max_staleness:type_name -> google.protobuf.Duration
-	20, // 32: carillon.v1.PreviewResumeResponse.skipped:type_name -> carillon.v1.SkippedCount
-	42, // 33: carillon.v1.DeleteJobResponse.job:type_name -> carillon.v1.Job
-	37, // 34: carillon.v1.TriggerJobResponse.warnings:type_name -> carillon.v1.Warning
-	40, // 35: carillon.v1.GetJobHistoryRequest.max_staleness:type_name -> google.protobuf.Duration
-	47, // 36: carillon.v1.GetJobHistoryResponse.executions:type_name -> carillon.v1.Execution
-	48, // 37: carillon.v1.GetJobHistoryResponse.verdicts:type_name -> carillon.v1.RangeVerdict
-	49, // 38: carillon.v1.GetJobHistoryResponse.late_attempts:type_name -> carillon.v1.LateAttempt
-	34, // 39: carillon.v1.ListOccurrencesRequest.from:type_name -> google.protobuf.Timestamp
-	34, // 40: carillon.v1.ListOccurrencesRequest.to:type_name -> google.protobuf.Timestamp
-	40, // 41: carillon.v1.ListOccurrencesRequest.max_staleness:type_name -> google.protobuf.Duration
-	50, // 42: carillon.v1.ListOccurrencesResponse.occurrences:type_name -> carillon.v1.Occurrence
-	34, // 43: carillon.v1.ListOccurrencesResponse.known_from:type_name -> google.protobuf.Timestamp
-	34, // 44: carillon.v1.ListOccurrencesResponse.known_to:type_name -> google.protobuf.Timestamp
-	34, // 45: carillon.v1.BackfillJobRequest.from:type_name -> google.protobuf.Timestamp
-	34, // 46: carillon.v1.BackfillJobRequest.to:type_name -> google.protobuf.Timestamp
-	51, // 47: carillon.v1.BackfillJobRequest.overlap:type_name -> carillon.v1.Overlap
-	52, // 48: carillon.v1.BackfillJobResponse.task:type_name -> carillon.v1.Task
-	52, // 49: carillon.v1.CancelBackfillResponse.task:type_name -> carillon.v1.Task
-	1,  // 50: carillon.v1.JobService.CreateJob:input_type -> carillon.v1.CreateJobRequest
-	3,  // 51: carillon.v1.JobService.BatchCreateJobs:input_type -> carillon.v1.BatchCreateJobsRequest
-	6,  // 52: carillon.v1.JobService.GetJob:input_type -> carillon.v1.GetJobRequest
-	8,  // 53: carillon.v1.JobService.ListJobs:input_type -> carillon.v1.ListJobsRequest
-	10, // 54: carillon.v1.JobService.UpdateJob:input_type -> carillon.v1.UpdateJobRequest
-	12, // 55: carillon.v1.JobService.PutJob:input_type -> carillon.v1.PutJobRequest
-	14, // 56: carillon.v1.JobService.PauseJob:input_type -> carillon.v1.PauseJobRequest
-	16, // 57: carillon.v1.JobService.ResumeJob:input_type -> carillon.v1.ResumeJobRequest
-	18, // 58: carillon.v1.JobService.PreviewResume:input_type -> carillon.v1.PreviewResumeRequest
-	21, // 59: carillon.v1.JobService.DeleteJob:input_type -> carillon.v1.DeleteJobRequest
-	23, // 60: carillon.v1.JobService.TriggerJob:input_type -> carillon.v1.TriggerJobRequest
-	25, // 61: carillon.v1.JobService.GetJobHistory:input_type -> carillon.v1.GetJobHistoryRequest
-	27, // 62: carillon.v1.JobService.ListOccurrences:input_type -> carillon.v1.ListOccurrencesRequest
-	29, // 63: carillon.v1.JobService.BackfillJob:input_type -> carillon.v1.BackfillJobRequest
-	31, // 64: carillon.v1.JobService.CancelBackfill:input_type -> carillon.v1.CancelBackfillRequest
-	2,  // 65: carillon.v1.JobService.CreateJob:output_type -> carillon.v1.CreateJobResponse
-	4,  // 66: carillon.v1.JobService.BatchCreateJobs:output_type -> carillon.v1.BatchCreateJobsResponse
-	7,  // 67: carillon.v1.JobService.GetJob:output_type -> carillon.v1.GetJobResponse
-	9,  // 68: carillon.v1.JobService.ListJobs:output_type -> carillon.v1.ListJobsResponse
-	11, // 69: carillon.v1.JobService.UpdateJob:output_type -> carillon.v1.UpdateJobResponse
-	13, // 70: carillon.v1.JobService.PutJob:output_type -> carillon.v1.PutJobResponse
-	15, // 71: carillon.v1.JobService.PauseJob:output_type -> carillon.v1.PauseJobResponse
-	17, // 72: carillon.v1.JobService.ResumeJob:output_type -> carillon.v1.ResumeJobResponse
-	19, // 73: carillon.v1.JobService.PreviewResume:output_type -> carillon.v1.PreviewResumeResponse
-	22, // 74: carillon.v1.JobService.DeleteJob:output_type -> carillon.v1.DeleteJobResponse
-	24, // 75: carillon.v1.JobService.TriggerJob:output_type -> carillon.v1.TriggerJobResponse
-	26, // 76: carillon.v1.JobService.GetJobHistory:output_type -> carillon.v1.GetJobHistoryResponse
-	28, // 77: carillon.v1.JobService.ListOccurrences:output_type -> carillon.v1.ListOccurrencesResponse
-	30, // 78: carillon.v1.JobService.BackfillJob:output_type -> carillon.v1.BackfillJobResponse
-	32, // 79: carillon.v1.JobService.CancelBackfill:output_type -> carillon.v1.CancelBackfillResponse
-	65, // [65:80] is the sub-list for method output_type
-	50, // [50:65] is the sub-list for method input_type
-	50, // [50:50] is the sub-list for extension type_name
-	50, // [50:50] is the sub-list for extension extendee
-	0,  // [0:50] is the sub-list for field type_name
+	34, // 18: carillon.v1.ListJobsResponse.searched_to:type_name -> google.protobuf.Timestamp
+	44, // 19: carillon.v1.UpdateJobRequest.job:type_name -> carillon.v1.JobPatch
+	45, // 20: carillon.v1.UpdateJobRequest.update_mask:type_name -> google.protobuf.FieldMask
+	42, // 21: carillon.v1.UpdateJobResponse.job:type_name -> carillon.v1.Job
+	33, // 22: carillon.v1.PutJobRequest.job:type_name -> carillon.v1.JobSpec
+	42, // 23: carillon.v1.PutJobResponse.job:type_name -> carillon.v1.Job
+	0,  // 24: carillon.v1.PutJobResponse.outcome:type_name -> carillon.v1.PutOutcome
+	37, // 25: carillon.v1.PutJobResponse.warnings:type_name -> carillon.v1.Warning
+	34, // 26: carillon.v1.PauseJobRequest.until:type_name -> google.protobuf.Timestamp
+	46, // 27: carillon.v1.PauseJobRequest.resume_rule:type_name -> carillon.v1.CatchUp
+	42, // 28: carillon.v1.PauseJobResponse.job:type_name -> carillon.v1.Job
+	46, // 29: carillon.v1.ResumeJobRequest.resume_rule:type_name -> carillon.v1.CatchUp
+	42, // 30: carillon.v1.ResumeJobResponse.job:type_name -> carillon.v1.Job
+	46, // 31: carillon.v1.PreviewResumeRequest.resume_rule:type_name -> carillon.v1.CatchUp
+	40, // 32: carillon.v1.PreviewResumeRequest.max_staleness:type_name -> google.protobuf.Duration
+	20, // 33: carillon.v1.PreviewResumeResponse.skipped:type_name -> carillon.v1.SkippedCount
+	42, // 34: carillon.v1.DeleteJobResponse.job:type_name -> carillon.v1.Job
+	37, // 35: carillon.v1.TriggerJobResponse.warnings:type_name -> carillon.v1.Warning
+	40, // 36: carillon.v1.GetJobHistoryRequest.max_staleness:type_name -> google.protobuf.Duration
+	47, // 37: carillon.v1.GetJobHistoryResponse.executions:type_name -> carillon.v1.Execution
+	48, // 38: carillon.v1.GetJobHistoryResponse.verdicts:type_name -> carillon.v1.RangeVerdict
+	49, // 39: carillon.v1.GetJobHistoryResponse.late_attempts:type_name -> carillon.v1.LateAttempt
+	34, // 40: carillon.v1.ListOccurrencesRequest.from:type_name -> google.protobuf.Timestamp
+	34, // 41: carillon.v1.ListOccurrencesRequest.to:type_name -> google.protobuf.Timestamp
+	40, // 42: carillon.v1.ListOccurrencesRequest.max_staleness:type_name -> google.protobuf.Duration
+	50, // 43: carillon.v1.ListOccurrencesResponse.occurrences:type_name -> carillon.v1.Occurrence
+	34, // 44: carillon.v1.ListOccurrencesResponse.known_from:type_name -> google.protobuf.Timestamp
+	34, // 45: carillon.v1.ListOccurrencesResponse.known_to:type_name -> google.protobuf.Timestamp
+	34, // 46: carillon.v1.BackfillJobRequest.from:type_name -> google.protobuf.Timestamp
+	34, // 47: carillon.v1.BackfillJobRequest.to:type_name -> google.protobuf.Timestamp
+	51, // 48: carillon.v1.BackfillJobRequest.overlap:type_name -> carillon.v1.Overlap
+	52, // 49: carillon.v1.BackfillJobResponse.task:type_name -> carillon.v1.Task
+	52, // 50: carillon.v1.CancelBackfillResponse.task:type_name -> carillon.v1.Task
+	1,  // 51: carillon.v1.JobService.CreateJob:input_type -> carillon.v1.CreateJobRequest
+	3,  // 52: carillon.v1.JobService.BatchCreateJobs:input_type -> carillon.v1.BatchCreateJobsRequest
+	6,  // 53: carillon.v1.JobService.GetJob:input_type -> carillon.v1.GetJobRequest
+	8,  // 54: carillon.v1.JobService.ListJobs:input_type -> carillon.v1.ListJobsRequest
+	10, // 55: carillon.v1.JobService.UpdateJob:input_type -> carillon.v1.UpdateJobRequest
+	12, // 56: carillon.v1.JobService.PutJob:input_type -> carillon.v1.PutJobRequest
+	14, // 57: carillon.v1.JobService.PauseJob:input_type -> carillon.v1.PauseJobRequest
+	16, // 58: carillon.v1.JobService.ResumeJob:input_type -> carillon.v1.ResumeJobRequest
+	18, // 59: carillon.v1.JobService.PreviewResume:input_type -> carillon.v1.PreviewResumeRequest
+	21, // 60: carillon.v1.JobService.DeleteJob:input_type -> carillon.v1.DeleteJobRequest
+	23, // 61: carillon.v1.JobService.TriggerJob:input_type -> carillon.v1.TriggerJobRequest
+	25, // 62: carillon.v1.JobService.GetJobHistory:input_type -> carillon.v1.GetJobHistoryRequest
+	27, // 63: carillon.v1.JobService.ListOccurrences:input_type -> carillon.v1.ListOccurrencesRequest
+	29, // 64: carillon.v1.JobService.BackfillJob:input_type -> carillon.v1.BackfillJobRequest
+	31, // 65: carillon.v1.JobService.CancelBackfill:input_type -> carillon.v1.CancelBackfillRequest
+	2,  // 66: carillon.v1.JobService.CreateJob:output_type -> carillon.v1.CreateJobResponse
+	4,  // 67: carillon.v1.JobService.BatchCreateJobs:output_type -> carillon.v1.BatchCreateJobsResponse
+	7,  // 68: carillon.v1.JobService.GetJob:output_type -> carillon.v1.GetJobResponse
+	9,  // 69: carillon.v1.JobService.ListJobs:output_type -> carillon.v1.ListJobsResponse
+	11, // 70: carillon.v1.JobService.UpdateJob:output_type -> carillon.v1.UpdateJobResponse
+	13, // 71: carillon.v1.JobService.PutJob:output_type -> carillon.v1.PutJobResponse
+	15, // 72: carillon.v1.JobService.PauseJob:output_type -> carillon.v1.PauseJobResponse
+	17, // 73: carillon.v1.JobService.ResumeJob:output_type -> carillon.v1.ResumeJobResponse
+	19, // 74: carillon.v1.JobService.PreviewResume:output_type -> carillon.v1.PreviewResumeResponse
+	22, // 75: carillon.v1.JobService.DeleteJob:output_type -> carillon.v1.DeleteJobResponse
+	24, // 76: carillon.v1.JobService.TriggerJob:output_type -> carillon.v1.TriggerJobResponse
+	26, // 77: carillon.v1.JobService.GetJobHistory:output_type -> carillon.v1.GetJobHistoryResponse
+	28, // 78: carillon.v1.JobService.ListOccurrences:output_type -> carillon.v1.ListOccurrencesResponse
+	30, // 79: carillon.v1.JobService.BackfillJob:output_type -> carillon.v1.BackfillJobResponse
+	32, // 80: carillon.v1.JobService.CancelBackfill:output_type -> carillon.v1.CancelBackfillResponse
+	66, // [66:81] is the sub-list for method output_type
+	51, // [51:66] is the sub-list for method input_type
+	51, // [51:51] is the sub-list for extension type_name
+	51, // [51:51] is the sub-list for extension extendee
+	0,  // [0:51] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_job_service_proto_init() }

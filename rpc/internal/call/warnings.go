@@ -51,8 +51,8 @@ func WarnOfState(ctx context.Context, code, format string, args ...any) {
 // WarnOfTrimmedEvents warns on the last page of a newest-first list if it lacks the items before knownFromMS, which may be 0.
 func WarnOfTrimmedEvents(ctx context.Context, nextPageToken string, knownFromMS int64) {
 	if nextPageToken == "" && knownFromMS != 0 {
-		WarnOfState(ctx, "events_trimmed", "the newest-first order reaches back only to %s, because older events are no longer kept; "+
-			"the default order lists everything", time.UnixMilli(knownFromMS).UTC().Format(time.RFC3339))
+		WarnOfState(ctx, "events_trimmed", "the newest-first order reaches back only to %s, where the event log ends "+
+			"(after 24 hours by default); to see older ones, list again without that order", time.UnixMilli(knownFromMS).UTC().Format(time.RFC3339))
 	}
 }
 

@@ -80,7 +80,10 @@ func (s *Service) ListFailures(ctx context.Context, req *carillonv1.ListFailures
 	if err != nil {
 		return nil, err
 	}
-	return &carillonv1.ListFailuresResponse{Failures: page.List, NextPageToken: next, KnownFrom: convert.OptionalTime(page.KnownFromMS)}, nil
+	return &carillonv1.ListFailuresResponse{
+		Failures: page.List, NextPageToken: next,
+		KnownFrom: convert.OptionalTime(page.KnownFromMS), SearchedTo: convert.OptionalTime(page.SearchedToMS),
+	}, nil
 }
 
 func (s *Service) WaitJob(ctx context.Context, req *carillonv1.WaitJobRequest) (*carillonv1.WaitJobResponse, error) {

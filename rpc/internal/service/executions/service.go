@@ -156,7 +156,9 @@ func (s *Service) listFinished(
 		return nil, err
 	}
 	call.WarnOfTrimmedEvents(ctx, next, page.KnownFromMS)
-	res := &carillonv1.ListExecutionsResponse{NextPageToken: next, KnownFrom: convert.OptionalTime(page.KnownFromMS)}
+	res := &carillonv1.ListExecutionsResponse{
+		NextPageToken: next, KnownFrom: convert.OptionalTime(page.KnownFromMS), SearchedTo: convert.OptionalTime(page.SearchedToMS),
+	}
 	for _, found := range page.List {
 		res.Executions = append(res.Executions, showExecution(*found, false))
 	}

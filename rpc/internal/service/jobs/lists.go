@@ -44,7 +44,9 @@ func (s *Service) listNewestJobs(ctx context.Context, filter fsm.JobFilter, with
 		return nil, err
 	}
 	call.WarnOfTrimmedEvents(ctx, next, page.KnownFromMS)
-	res := &carillonv1.ListJobsResponse{NextPageToken: next, KnownFrom: convert.OptionalTime(page.KnownFromMS)}
+	res := &carillonv1.ListJobsResponse{
+		NextPageToken: next, KnownFrom: convert.OptionalTime(page.KnownFromMS), SearchedTo: convert.OptionalTime(page.SearchedToMS),
+	}
 	for _, found := range page.List {
 		res.Jobs = append(res.Jobs, s.showJob(*found).sendTo(guard.CallerOf(ctx)))
 	}

@@ -147,8 +147,9 @@ func TestAnItemTooLargeForAProxyGetsAClearError(t *testing.T) {
 		id := create(t, c, client.Job{Retry: &client.RetryPolicy{MaxAttempts: 1}})
 		defer work(t, c, client.WorkerConfig{}, func(context.Context, *client.Execution) ([]byte, error) { return large.Payload, nil })()
 		time.Sleep(time.Second)
-		if e := s.Execution(id); !strings.Contains(e.String(), "HTTP 413") {
-			t.Errorf("execution: %v", e)
+		e := s.Execution(id)
+		if _, err := client.ResultOf(e); e.GetState() != carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED || !errors.Is(err, client.ErrResultTruncated) {
+			t.Errorf("the execution is %s, and reading its result gives %v", e.GetState(), err)
 		}
 	})
 }

@@ -22,7 +22,7 @@ import (
 var ErrNotFinished = errors.New("not finished")
 
 // ErrResultTruncated is returned by [ResultOf] if the work succeeded, but its result
-// exceeded [MaxResult].
+// exceeded [MaxResult] or the request size limit of a proxy in front of the server.
 var ErrResultTruncated = errors.New("the result was truncated")
 
 // ResultOf returns an execution's result, in whichever payload format it was requested.
@@ -33,7 +33,7 @@ func ResultOf(e *carillonv1.Execution) ([]byte, error) {
 		result = []byte(text)
 	}
 	if truncate.IsMarked(result) {
-		return nil, fmt.Errorf("execution %s: %w, because it exceeded %d bytes", e.GetId(), ErrResultTruncated, MaxResult)
+		return nil, fmt.Errorf("execution %s: %w, because it exceeded %d bytes or a proxy's limit", e.GetId(), ErrResultTruncated, MaxResult)
 	}
 	return result, nil
 }
@@ -42,10 +42,14 @@ func ResultOf(e *carillonv1.Execution) ([]byte, error) {
 // pieces might decode as something else.
 func truncateResult(result []byte, contentType string) []byte {
 	total := int64(len(result))
-	if isProtobuf(contentType) || !utf8.Valid(result) {
+	if !isText(result, contentType) {
 		result = nil
 	}
 	return truncate.Middle(result, result, total)
+}
+
+func isText(result []byte, contentType string) bool {
+	return !isProtobuf(contentType) && utf8.Valid(result)
 }
 
 const (

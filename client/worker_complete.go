@@ -13,18 +13,22 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client/internal/merge"
 	"github.com/carillon-scheduler/carillon/client/internal/transport"
+	"github.com/carillon-scheduler/carillon/internal/truncate"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // completion is an attempt's outcome on its way to the server.
 type completion struct {
 	item *carillonv1.CompleteItem
+	// contentType is the job's, if item may have a result.
+	contentType string
 	// done is called once, when the outcome has been accepted or given up.
 	done  func()
 	tries int
-	// replaced is set once a failure has taken the place of an invalid outcome, and
-	// denied once a denial has been logged.
-	replaced, denied bool
+	// shortened is set once the result has been truncated for a proxy, replaced once a
+	// failure has taken the place of an invalid outcome, and denied once a denial has
+	// been logged.
+	shortened, replaced, denied bool
 }
 
 func (c *completion) Bytes() int { return c.item.SizeVT() + 8 }
@@ -64,9 +68,7 @@ func (r *reporter) close() {
 }
 
 // report queues an outcome and returns without waiting.
-func (r *reporter) report(item *carillonv1.CompleteItem, done func()) {
-	_ = r.first.Add(&completion{item: item, done: done})
-}
+func (r *reporter) report(c *completion) { _ = r.first.Add(c) }
 
 func (r *reporter) resend(batch ...*completion) {
 	for _, c := range batch {
@@ -127,7 +129,8 @@ func (r *reporter) fail(c *completion, err error) {
 // so that the execution is not left leased.
 func (r *reporter) prepareRetry(c *completion, err error) bool {
 	log := r.log.With("execution", c.item.GetExecutionId())
-	switch {
+	tooLarge := strings.Contains(err.Error(), transport.ErrTooLarge.Error()) // an item's error is only text
+	switch result := c.item.GetSucceeded().GetResult(); {
 	case r.ctx.Err() != nil:
 		log.Warn("completion not delivered: the attempt will count as lost when its lease expires, and will be retried if attempts remain",
 			"succeeded", c.item.GetSucceeded() != nil, "error", err)
@@ -137,9 +140,12 @@ func (r *reporter) prepareRetry(c *completion, err error) bool {
 	case errors.Is(err, ErrStaleLease), errors.Is(err, ErrAlreadyExists), errors.Is(err, ErrNotFound):
 		log.Warn("completion rejected", "error", err)
 		return false
-	case len(c.item.Logs) > 0 && strings.Contains(err.Error(), transport.ErrTooLarge.Error()): // an item's error is only text
+	case tooLarge && len(c.item.Logs) > 0:
 		log.Warn("completion rejected as too large, sending it without its log lines", "error", err)
 		c.item.Logs = nil
+	case tooLarge && len(result) > 0 && !c.shortened: // the work is done, and must not run again
+		log.Warn("completion rejected as too large, sending it with a truncated result", "error", err)
+		c.item.GetSucceeded().Result, c.shortened = truncate.Brief(result, isText(result, c.contentType)), true
 	case errors.Is(err, ErrInvalid) && !c.replaced:
 		log.Warn("outcome rejected, reporting the attempt as failed instead", "error", err)
 		c.item.Outcome = failure(&carillonv1.Failed{Error: errorText(fmt.Errorf("outcome refused: %w", err))})

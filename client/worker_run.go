@@ -135,7 +135,7 @@ func (r *run) giveBack(d *delivery) {
 		r.dropped(e)
 		return
 	}
-	r.reporter.report(releaseOf(e.id, e.token), func() { r.dropped(e) })
+	r.reporter.report(&completion{item: releaseOf(e.id, e.token), done: func() { r.dropped(e) }})
 }
 
 // dropped frees everything that the worker still holds for a finished execution.
@@ -207,7 +207,7 @@ func (r *run) ended(ctx context.Context, e *Execution, began time.Time, end *out
 		if len(end.item.Logs) == 0 {
 			r.dropped(e)
 		} else { // the server rejects the outcome, but stores the lines
-			r.reporter.report(end.item, func() { r.dropped(e) })
+			r.reporter.report(&completion{item: end.item, done: func() { r.dropped(e) }})
 		}
 		return
 	}
@@ -222,7 +222,7 @@ func (r *run) ended(ctx context.Context, e *Execution, began time.Time, end *out
 	} else {
 		defer r.slots.handled() // afterwards, so that the claim for this slot finds the outcome
 	}
-	r.reporter.report(end.item, func() { r.dropped(e) })
+	r.reporter.report(&completion{item: end.item, contentType: e.ContentType, done: func() { r.dropped(e) }})
 }
 
 // outcome describes how an attempt ended. It holds only text and bytes, so using it
@@ -290,7 +290,7 @@ func errorText(err error) string {
 func (r *run) release(leases []*carillonv1.Lease) {
 	for _, lease := range leases {
 		r.executions.Add(1)
-		r.reporter.report(releaseOf(lease.GetExecutionId(), lease.GetLeaseToken()), r.executions.Done)
+		r.reporter.report(&completion{item: releaseOf(lease.GetExecutionId(), lease.GetLeaseToken()), done: r.executions.Done})
 	}
 }
 

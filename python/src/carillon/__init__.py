@@ -1,0 +1,47 @@
+"""Tasks, schedules and workers for the Carillon job scheduler.
+
+    app = carillon.App()
+
+    @app.task
+    def add(a: int, b: int) -> int:
+        return a + b
+
+    add.enqueue(1, 2).result(timeout=10)
+
+Start a worker with `python -m carillon worker module:app`. Apps and clients are safe to share among threads and event loops, and
+keep working after a fork.
+"""
+
+from . import outbox
+from .app import App, Job, Task
+from .client import AsyncClient, Client, JobHandle
+from .errors import BatchError, CarillonError, JobFailed, ResultTruncated
+from .execution import Execution, Interrupted, NonRetryable, RetryAfter, Snooze, current
+from .options import Options, Recurrence, Retry
+from .outbox import once
+from .worker import Worker
+
+__all__ = [
+    "App",
+    "AsyncClient",
+    "BatchError",
+    "CarillonError",
+    "Client",
+    "Execution",
+    "Interrupted",
+    "Job",
+    "JobFailed",
+    "JobHandle",
+    "NonRetryable",
+    "Options",
+    "Recurrence",
+    "ResultTruncated",
+    "Retry",
+    "RetryAfter",
+    "Snooze",
+    "Task",
+    "Worker",
+    "current",
+    "once",
+    "outbox",
+]

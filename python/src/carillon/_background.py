@@ -1,0 +1,52 @@
+"""The event loop on which all clients of a process make their calls.
+
+It runs in a thread of its own. Blocking and asyncio clients therefore share one implementation, a client works from any number of event
+loops, and health checks continue while a caller waits.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import threading
+from collections.abc import Coroutine
+from typing import Any, TypeVar
+
+T = TypeVar("T")
+
+_lock = threading.Lock()
+_loops: dict[int, asyncio.AbstractEventLoop] = {}
+"""By process id. A forked child must keep its parent's loop, because closing that would also disturb the parent's sockets."""
+
+
+def _after_fork() -> None:
+    global _lock
+    _lock = threading.Lock()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_after_fork)
+
+
+def _loop() -> asyncio.AbstractEventLoop:
+    with _lock:
+        if os.getpid() not in _loops:
+            loop = _loops[os.getpid()] = asyncio.new_event_loop()
+            threading.Thread(target=loop.run_forever, name="carillon-client", daemon=True).start()
+        return _loops[os.getpid()]
+
+
+def run(call: Coroutine[Any, Any, T]) -> T:
+    """Runs a coroutine on the loop, and blocks until it has ended."""
+    future = asyncio.run_coroutine_threadsafe(call, _loop())
+    try:
+        return future.result()
+    finally:
+        future.cancel()  # after KeyboardInterrupt
+
+
+async def run_async(call: Coroutine[Any, Any, T]) -> T:
+    """Runs a coroutine on the loop, from any loop."""
+    if asyncio.get_running_loop() is (loop := _loop()):
+        return await call
+    return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(call, loop))

@@ -1,0 +1,62 @@
+"""Creates jobs so that no retry can create one twice."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+
+from ._connection import Connection, backoff, mark_ambiguous, send_batch
+from ._wire import Message, batches, new_job_id, new_key
+from .errors import CarillonError
+from .options import revision_needed
+
+_MAX_BATCH_BYTES = 4 << 20
+
+
+def create_request(spec: Message, idempotency_key: str | None) -> Message:
+    """Returns a CreateJobRequest that is safe to repeat."""
+    if idempotency_key is None and not spec.keys() & {"id", "uniqueKey", "debounceKey"}:
+        spec = {**spec, "id": new_job_id()}
+    return {"job": spec, "idempotencyKey": idempotency_key or new_key()}
+
+
+async def create_many(connection: Connection, requests: list[Message]) -> list[Message | CarillonError]:
+    """Returns a receipt or an error for each request. The client's timeout applies to each batch, and an outage ends the work."""
+    results: list[Message | CarillonError] = []
+    for batch in batches(requests, lambda request: len(request["job"]["payload"]) + 512, _MAX_BATCH_BYTES):
+        results += await _create_batch(connection, batch)
+        if isinstance(last := results[-1], CarillonError) and last.retryable:
+            unsent = CarillonError(last.code, f"not sent, because an earlier job failed: {last.message}", not_applied=True)
+            return results + [unsent] * (len(requests) - len(results))
+    return results
+
+
+async def _create_batch(connection: Connection, requests: list[Message]) -> list[Message | CarillonError]:
+    deadline = time.monotonic() + connection.timeout
+    ambiguous = False
+
+    def record(error: CarillonError) -> None:
+        nonlocal ambiguous
+        ambiguous = ambiguous or not error.not_applied
+
+    async def send(items: list[Message]) -> Message:
+        revision = max(revision_needed(item["job"]) for item in items)
+        timeout = deadline - time.monotonic()
+        return await connection.call("JobService/BatchCreateJobs", {"items": items}, timeout=timeout, revision=revision, on_retry=record)
+
+    results: dict[int, Message | CarillonError] = {}
+    pending, tries = list(range(len(requests))), 0
+    while pending:
+        tries += 1
+        for index, result in zip(pending, await send_batch([requests[index] for index in pending], send), strict=True):
+            results[index] = mark_ambiguous(result) if ambiguous else result
+        failures = {index: result for index in pending if isinstance(result := results[index], CarillonError) and result.retryable}
+        for failure in failures.values():
+            record(failure)
+        if pending := list(failures):
+            slowest = max(failures.values(), key=lambda failure: failure.retry_after or 0)
+            delay = backoff(tries, slowest.retry_after)
+            if time.monotonic() + delay >= deadline or not connection.budget.allows(slowest):
+                break
+            await asyncio.sleep(delay)
+    return [result if isinstance(result, CarillonError) else result["receipt"] for result in results.values()]

@@ -1,0 +1,116 @@
+"""Claims executions, together with the delivery of outcomes while the worker is busy."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import math
+import time
+
+from .._connection import TRY_TIMEOUT, Connection, backoff, item_results
+from .._node import TLSError
+from .._wire import Message, new_key
+from ..errors import CarillonError
+from .channel import Config
+from .reporter import Reporter
+
+log = logging.getLogger("carillon.worker")
+
+_WAIT = "30s"
+_RECOVERY_TIMEOUT = 5.0
+_FAILURE_LOG_INTERVAL = 60.0
+_DENIALS = ("unauthenticated", "permission_denied")
+_FINAL = (*_DENIALS, "invalid_argument", "not_found", "failed_precondition", "unimplemented")
+
+
+class Claims:
+    """A claim keeps its id until it has a response, so that a lost response loses no leases."""
+
+    def __init__(self, connection: Connection, config: Config, reporter: Reporter) -> None:
+        self.linger = 0.0
+        """How many seconds free slots should wait for the others, so that short tasks share one exchange."""
+        self._connection = connection
+        self._config = config
+        self._reporter = reporter
+        self._unanswered: Message | None = None
+        self._exchanges_resume = self._failure_logged = -math.inf
+        self._has_tried = False
+
+    async def claim(self, count: int) -> tuple[Message, bool]:
+        """Returns a ClaimResponse, and whether the claim was repeated. It raises CarillonError only if no retry can succeed."""
+        request = self._unanswered = {**self._config.claim, "claimId": new_key(), "maxExecutions": min(count, 1000), "firstTry": True}
+        began = time.monotonic()
+        response = await self._exchange(request) if self.linger else None
+        round_trip = time.monotonic() - began
+        if response is None:
+            self.stop_exchanging()
+            response = await self._poll(request)
+        self._unanswered = None
+        if response.get("suggestExchange") and time.monotonic() >= self._exchanges_resume:
+            self.linger = min(max(round_trip, 0.001), 0.02)
+            self._reporter.hold(True)
+        else:
+            self.stop_exchanging()
+        return response, not request["firstTry"]
+
+    def stop_exchanging(self) -> None:
+        self.linger = 0
+        self._reporter.hold(False)
+
+    async def recover(self) -> list[Message]:
+        """Repeats the claim that a shutdown has interrupted, and returns the leases that the server may have granted for it."""
+        if self._unanswered:
+            request = {**self._unanswered, "firstTry": False, "wait": "0s"}
+            with contextlib.suppress(CarillonError):
+                return list((await self._connection.call("WorkerService/Claim", request, timeout=_RECOVERY_TIMEOUT)).get("leases", []))
+        return []
+
+    async def _exchange(self, request: Message) -> Message | None:
+        """Is tried once. If it fails in any way, its parts are repeated separately, which deals with outages, proxies and denials."""
+        if not (batch := self._reporter.take()):
+            return None
+
+        def give_up(error: CarillonError) -> None:
+            raise error
+
+        response: Message = {}
+        try:
+            exchange = {"items": [completion.item for completion in batch], "claim": request}
+            response = await self._connection.call("ExchangeService/Exchange", exchange, timeout=TRY_TIMEOUT, on_retry=give_up)
+        except CarillonError as error:  # A proxy or an older node may refuse the call itself.
+            self._exchanges_resume = time.monotonic() + (1 if error.retryable else 60)
+        finally:
+            if len(response.get("results", ())) == len(batch):
+                self._reporter.resolve(batch, item_results(response["results"]))
+            else:
+                self._reporter.resend(batch)
+        request["firstTry"] = "claim" in response
+        return response.get("claim")
+
+    async def _poll(self, request: Message) -> Message:
+        def failed(error: CarillonError) -> None:
+            request["firstTry"] = False
+            if time.monotonic() - self._failure_logged >= _FAILURE_LOG_INTERVAL:
+                self._failure_logged = time.monotonic()
+                log.warning("claim failed, retrying until it is accepted: %s", error)
+
+        request["wait"] = _WAIT
+        tries = 4
+        while True:
+            is_first, self._has_tried = not self._has_tried, True
+            try:
+                response = await self._connection.call("WorkerService/Claim", request, on_retry=failed)
+                break
+            except CarillonError as error:
+                may_get_new_token = error.code in _DENIALS and self._config.settings.token() is not None
+                if (error.code in _FINAL and not may_get_new_token) or (is_first and isinstance(error, TLSError)):
+                    self._unanswered = None
+                    raise
+                failed(error)
+                tries += 1
+                await asyncio.sleep(backoff(tries, error.retry_after))
+        if self._failure_logged > -math.inf:
+            self._failure_logged = -math.inf
+            log.info("claims are succeeding again")
+        return response

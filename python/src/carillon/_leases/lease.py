@@ -1,0 +1,109 @@
+"""The state of one lease."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import time
+from collections import deque
+from datetime import datetime, timezone
+
+from .._wire import Message, clean_text, first_bytes, parse_duration, timestamp
+from ..execution import Reason
+
+TIMED_OUT = "attempt timed out"
+"""The server recognizes the report of a timeout by these first words."""
+
+_MAX_ERROR_BYTES = 4096
+_MAX_LINE_BYTES = 4096
+_HEAD_BYTES = 16 << 10
+_TAIL_BYTES = 48 << 10
+_LINE_OVERHEAD = 32
+_LEVELS = ((logging.ERROR, "ERROR"), (logging.WARNING, "WARN"), (logging.INFO, "INFO"))
+
+
+class Log:
+    """The unsent lines of an attempt. Like the server, it keeps only the beginning and the end of a long log."""
+
+    def __init__(self) -> None:
+        self._head: deque[tuple[int, Message]] = deque()  # with their sizes
+        self._tail: deque[tuple[int, Message]] = deque()
+        self._count = self._total_bytes = self._tail_bytes = 0
+
+    def add(self, created: float, level: int, text: str) -> None:
+        fields = {
+            "time": timestamp("time", datetime.fromtimestamp(created, timezone.utc)),
+            "level": "LOG_LEVEL_" + next((name for least, name in _LEVELS if level >= least), "DEBUG"),
+        }
+        for line in clean_text(text).removesuffix(b"\n").split(b"\n"):
+            line, start = line.removesuffix(b"\r"), 0
+            while True:
+                part = first_bytes(line[start : start + _MAX_LINE_BYTES], _MAX_LINE_BYTES)
+                self._count += 1
+                self._append(len(part) + _LINE_OVERHEAD, {**fields, "number": self._count, "text": part.decode()})
+                if (start := start + len(part)) == len(line):
+                    break
+
+    def _append(self, size: int, line: Message) -> None:
+        self._total_bytes += size
+        if self._total_bytes <= _HEAD_BYTES:
+            self._head.append((size, line))
+            return
+        self._tail.append((size, line))
+        self._tail_bytes += size
+        while self._tail_bytes > _TAIL_BYTES:
+            self._tail_bytes -= self._tail.popleft()[0]
+
+    def size(self) -> int:
+        return sum(size for size, _ in self._head) + self._tail_bytes
+
+    def unsent(self) -> list[Message]:
+        return [line for _, line in (*self._head, *self._tail)]
+
+    def acknowledge(self, number: int) -> None:
+        while self._head and self._head[0][1]["number"] <= number:
+            self._head.popleft()
+        while self._tail and self._tail[0][1]["number"] <= number:
+            self._tail_bytes -= self._tail.popleft()[0]
+
+
+class Lease:
+    """Exists from a claim until the outcome has been delivered or given up. Times are those of time.monotonic."""
+
+    def __init__(self, number: int, granted: Message) -> None:
+        now = time.monotonic()
+        self.number = number
+        self.id: str = granted["executionId"]
+        self.reference = {"executionId": self.id, "leaseToken": granted["leaseToken"]}
+        self.length = max(1.0, parse_duration(granted.get("leaseLength", "1s")))
+        self.interval = self.length / 3
+        self.renewed = now
+        self.next_heartbeat = now + self.interval
+        self.attempt_deadline = now + parse_duration(granted["attemptTimeout"]) if "attemptTimeout" in granted else math.inf
+        self.timer: asyncio.TimerHandle | None = None
+        self.reason: Reason | None = None
+        """Why the task was first asked to stop."""
+        self.log = Log()
+        self.log_sent = -math.inf
+
+    def why_ended(self) -> Reason:
+        """A lease that was renewed up to the attempt's deadline cannot have expired, so the server has seen the timeout first."""
+        return "timeout" if self.renewed + self.length >= self.attempt_deadline else "lease_lost"
+
+    def completion(self, outcome: Message) -> Message:
+        """Returns the CompleteItem for what the task did, given why it was asked to stop."""
+        failed = outcome.get("failed")
+        if failed is not None and self.reason == "shutdown" and not failed.get("nonRetryable"):
+            outcome = {"released": {}}
+        elif failed is not None and self.reason == "timeout":
+            outcome = failure(f"{TIMED_OUT}: {failed['error']}" if failed["error"] else TIMED_OUT)
+        elif failed is not None:
+            outcome = {"failed": failed | failure(failed["error"])["failed"]}
+        lines = self.log.unsent()
+        self.log = Log()
+        return {**self.reference, **outcome, **({"logs": lines} if lines else {})}
+
+
+def failure(text: str) -> Message:
+    return {"failed": {"error": first_bytes(clean_text(text), _MAX_ERROR_BYTES).decode()}}

@@ -1,0 +1,130 @@
+"""Delivers outcomes in batches."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from .._connection import TRY_TIMEOUT, Connection, backoff, send_batch
+from .._wire import Message, batches
+from ..errors import CarillonError
+from .lease import TIMED_OUT, Lease, failure
+from .tasks import Tasks
+
+log = logging.getLogger("carillon.worker")
+
+_LINGER = 0.002
+_HOLD = 0.05
+"""How many seconds an outcome waits for an exchange."""
+_MAX_IN_FLIGHT = 4
+_MAX_BATCH_BYTES = 4 << 20
+_MAX_EXCHANGE_BYTES = 256 << 10
+
+
+@dataclass
+class Completion:
+    lease: Lease
+    item: Message
+    tries: int = 0
+    is_replaced: bool = False
+
+    def size(self) -> int:
+        """Estimates the bytes in a request."""
+        text = self.item.get("succeeded", {}).get("result") or self.item.get("failed", {}).get("error", "")
+        return 256 + len(text) + sum(len(line["text"]) + 100 for line in self.item.get("logs", ()))
+
+
+class Reporter:
+    """Retries each outcome until the server has accepted or rejected it, and then calls settled."""
+
+    def __init__(self, connection: Connection, worker: str, tasks: Tasks, settled: Callable[[Lease], None]) -> None:
+        self._connection = connection
+        self._worker = worker
+        self._tasks = tasks
+        self._settled = settled
+        self._is_holding = False
+        self._fresh: list[Completion] = []
+        # Retries are kept apart, so that no exchange waits for a shard that is known to be unavailable.
+        self._retries: list[Completion] = []
+        self._timer: asyncio.TimerHandle | None = None
+        self._in_flight = 0
+
+    def report(self, lease: Lease, item: Message) -> None:
+        self._fresh.append(Completion(lease, item))
+        self._schedule()
+
+    def hold(self, is_holding: bool) -> None:
+        """Starts or stops keeping outcomes for the next exchange."""
+        if is_holding != self._is_holding:
+            self._is_holding = is_holding
+            self._reschedule()
+
+    def take(self) -> list[Completion]:
+        """Hands over the outcomes for an exchange. The caller must pass them to resolve or resend."""
+        batch = next(batches(self._fresh, Completion.size, _MAX_EXCHANGE_BYTES), [])
+        if batch and batch[0].size() > _MAX_EXCHANGE_BYTES:
+            return []
+        del self._fresh[: len(batch)]
+        self._reschedule()
+        return batch
+
+    def resend(self, batch: list[Completion]) -> None:
+        self._retries += batch
+        self._schedule()
+
+    def resolve(self, batch: list[Completion], results: list[Message | CarillonError]) -> None:
+        for completion, result in zip(batch, results, strict=True):
+            if isinstance(result, CarillonError) and _prepare_retry(completion, result):
+                completion.tries += 1
+                asyncio.get_running_loop().call_later(backoff(completion.tries, result.retry_after), self.resend, [completion])
+            else:
+                self._settled(completion.lease)
+
+    def _reschedule(self) -> None:
+        if self._timer:
+            self._timer.cancel()
+            self._timer = None
+        self._schedule()
+
+    def _schedule(self) -> None:
+        if (self._fresh or self._retries) and not self._timer and self._in_flight < _MAX_IN_FLIGHT:
+            self._timer = asyncio.get_running_loop().call_later(_HOLD if self._is_holding else _LINGER, self._flush)
+
+    def _flush(self) -> None:
+        self._timer = None
+        for waiting in (self._fresh, self._retries):
+            if batch := next(batches(waiting, Completion.size, _MAX_BATCH_BYTES), None):
+                del waiting[: len(batch)]
+                self._in_flight += 1
+                self._tasks.start(self._send(batch))
+        self._schedule()
+
+    async def _send(self, batch: list[Completion]) -> None:
+        async def complete(items: list[Message]) -> Message:
+            return await self._connection.call("WorkerService/Complete", {"worker": self._worker, "items": items}, timeout=2 * TRY_TIMEOUT)
+
+        self.resolve(batch, await send_batch([completion.item for completion in batch], complete))
+        self._in_flight -= 1
+        self._schedule()
+
+
+def _prepare_retry(completion: Completion, error: CarillonError) -> bool:
+    """Reports whether to try again. An outcome that is rejected as invalid becomes a failure, so that the execution is not left leased."""
+    lease, item = completion.lease, completion.item
+    if error.code == "invalid_argument" and "logs" in item:
+        log.warning("the outcome of %s was rejected, sending it without its log lines: %s", lease.id, error)
+        del item["logs"]
+    elif error.code == "invalid_argument" and not completion.is_replaced:
+        log.warning("the outcome of %s was rejected, reporting the attempt as failed instead: %s", lease.id, error)
+        completion.item, completion.is_replaced = {**lease.reference, **failure(f"outcome refused: {error}")}, True
+    elif error.code in ("unauthenticated", "permission_denied") and error.not_applied:  # The denial of a single item is final.
+        if completion.tries == 0:
+            log.warning("the outcome of %s was denied, retrying until the credentials are accepted: %s", lease.id, error)
+        completion.tries = max(completion.tries, 5)
+    elif not error.retryable and error.code not in ("internal", "unknown", "canceled", "resource_exhausted"):
+        if not item.get("failed", {}).get("error", "").startswith(TIMED_OUT):  # The server has usually ended such an attempt already.
+            log.warning("the outcome of %s was rejected: %s", lease.id, error)
+        return False
+    return True

@@ -1,0 +1,224 @@
+"""Single requests to one node, in the Connect protocol with JSON. A Node belongs to one event loop."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import enum
+import json
+import math
+import ssl
+import time
+import urllib.request
+from typing import Any, NamedTuple
+
+import httpx
+
+from ._settings import Settings, is_loopback
+from ._wire import Message, parse_duration
+from .errors import CarillonError
+
+GET_CLOCK = "carillon.v1.ClusterService/GetClock"
+_HEALTH_CHECK = "grpc.health.v1.Health/Check"
+_PROBE_TIMEOUT = 1.0
+_REVISION_TRUST = 60.0
+"""For how many seconds a node's API revision is relied on, which bounds how long a rollback goes unnoticed."""
+
+_PROXY_CODES = {400: "invalid_argument", 401: "unauthenticated", 403: "permission_denied", 404: "unimplemented", 405: "unimplemented"}
+
+
+class Unreachable(CarillonError):
+    """The node did not respond, or reported that it is cut off from the majority."""
+
+
+class Isolated(Unreachable):
+    """The node cannot reach a majority."""
+
+
+class Abandoned(Unreachable):
+    """The request was ended because another node is healthier."""
+
+
+class TLSError(Unreachable):
+    """The handshake failed, which usually points to the configuration."""
+
+
+class TooLarge(CarillonError):
+    """A proxy refused the size of the request."""
+
+
+class Health(enum.IntEnum):
+    """Greater is better."""
+
+    UNREACHABLE = 0
+    ISOLATED = 1
+    DEGRADED = 2
+    """The node cannot serve some shards, which may be true of every node."""
+    HEALTHY = 3
+
+
+class Response(NamedTuple):
+    message: Message
+    headers: httpx.Headers
+
+    @property
+    def isolated(self) -> bool:
+        return bool(self.headers.get("Carillon-Isolated") == "true")
+
+    @property
+    def leader(self) -> str:
+        """Which node leads most shards: "self", "other", "none", or "" if the response does not say."""
+        return str(self.headers.get("Carillon-Leader", ""))
+
+
+class Node:
+    """One address."""
+
+    def __init__(self, url: str, settings: Settings) -> None:
+        self.url = url
+        self.requests: set[asyncio.Task[Response]] = set()
+        """The requests that may be abandoned."""
+        self.last_success = -math.inf
+        self._settings = settings
+        self._revision, self._revision_time = 1, -math.inf
+        self._tls = settings.tls_context() if url.startswith("https:") else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        # The bare transport neither follows redirects, which would carry the token along, nor logs every request.
+        self._transport = httpx.AsyncHTTPTransport(
+            verify=self._tls, proxy=_proxy_for(url), limits=httpx.Limits(max_connections=None, max_keepalive_connections=32)
+        )
+
+    async def close(self) -> None:
+        await self._transport.aclose()
+
+    async def post(self, procedure: str, request: Message, timeout: float, *, may_abandon: bool = False) -> Response:
+        """Makes one request. Raises CarillonError."""
+        task = asyncio.create_task(self._post(procedure, request))
+        task.add_done_callback(lambda task: task.cancelled() or task.exception())  # It may fail after its caller has left.
+        if may_abandon:
+            self.requests.add(task)
+        try:
+            await asyncio.wait([task], timeout=timeout)
+            if not task.done():
+                raise Unreachable("deadline_exceeded", f"{self.url} did not respond in time")
+        finally:
+            task.cancel()
+            self.requests.discard(task)
+        if task.cancelled():
+            raise Abandoned("unavailable", f"{self.url} has stopped responding or cannot serve, and another node is healthier")
+        return task.result()
+
+    async def _post(self, procedure: str, message: Message) -> Response:
+        headers = {"Content-Type": "application/json", "Connect-Protocol-Version": "1", "User-Agent": "carillon-python"}
+        if token := self._settings.token():
+            headers["Authorization"] = f"Bearer {token}"
+        body = json.dumps(message, separators=(",", ":")).encode()
+        try:
+            response = await self._transport.handle_async_request(
+                httpx.Request("POST", f"{self.url}/{procedure}", headers=headers, content=body)
+            )
+            try:
+                await response.aread()
+            finally:
+                await response.aclose()
+        except (httpx.HTTPError, OSError) as error:
+            raise self._transport_error(error) from error
+        if response.status_code == 401:
+            self._renew_certificate()
+        if response.status_code == 401 or "Carillon-Isolated" in response.headers:
+            # Only a new connection can present a renewed certificate, or reach another node through a load balancer.
+            await response.extensions["network_stream"].aclose()
+        return _interpret(response, self.url, len(body))
+
+    def _transport_error(self, error: Exception) -> CarillonError:
+        not_sent = isinstance(error, httpx.ConnectError)
+        cause: BaseException | None = error
+        while cause:
+            if isinstance(cause, ssl.SSLError) and cause.errno == ssl.SSL_ERROR_SSL and "EOF" not in str(cause):
+                self._renew_certificate()
+                return TLSError("unavailable", f"TLS with {self.url} failed: {cause}", not_applied=not_sent)
+            cause = cause.__cause__ or cause.__context__
+        return Unreachable("unavailable", f"cannot reach {self.url}: {str(error) or 'the connection broke'}", not_applied=not_sent)
+
+    def _renew_certificate(self) -> None:
+        with contextlib.suppress(ValueError):  # The files may be half replaced.
+            self._settings.load_certificate(self._tls)
+
+    async def check(self, procedure: str = _HEALTH_CHECK) -> tuple[Health, str]:
+        """Returns the node's health and its leader hint. The health service is not rate limited, so idle workers can call it often."""
+        try:
+            response = await self.post(procedure, {}, _PROBE_TIMEOUT)
+        except Isolated:
+            return Health.ISOLATED, ""
+        except CarillonError as error:
+            return Health.UNREACHABLE if suggests_failover(error) else Health.HEALTHY, ""
+        if response.isolated:
+            return Health.ISOLATED, ""
+        return Health.DEGRADED if "NOT_SERVING" in str(response.message.get("status")) else Health.HEALTHY, response.leader
+
+    async def probe(self) -> Health:
+        """Examines the node before the client moves to it. It also calls the API, because a proxy may not pass health checks on."""
+        return min(health for health, _ in await asyncio.gather(self.check(), self.check(GET_CLOCK)))
+
+    async def revision(self, needed: int, timeout: float) -> int:
+        """Returns the node's API revision, which is fetched unless it is known to suffice."""
+        if self._revision < needed or time.monotonic() - self._revision_time > _REVISION_TRUST:
+            response = await self.post(GET_CLOCK, {}, timeout, may_abandon=True)
+            # Before servers reported a revision, it was equal to their level. The first sent neither.
+            self._revision = int(response.message.get("apiRevision") or response.headers.get("Carillon-Max-Level", 1))
+            self._revision_time = time.monotonic()
+        return self._revision
+
+    def forget_revision(self) -> None:
+        self._revision = 1
+
+
+def suggests_failover(error: CarillonError) -> bool:
+    return error.code in ("unavailable", "deadline_exceeded")
+
+
+def item_error(item: Message) -> CarillonError:
+    """Converts the error of one item of a batch."""
+    hint = parse_duration(item["retryAfter"]) if "retryAfter" in item else None
+    return CarillonError(item.get("code", "unknown"), item.get("message", ""), not_applied=hint is not None, retry_after=hint)
+
+
+def _proxy_for(url: str) -> str | None:
+    scheme, _, rest = url.partition("://")
+    if is_loopback(url) or urllib.request.proxy_bypass(rest.partition("/")[0]):
+        return None
+    proxy = urllib.request.getproxies().get(scheme)
+    return f"http://{proxy}" if proxy and "://" not in proxy else proxy
+
+
+def _interpret(response: httpx.Response, url: str, request_bytes: int) -> Response:
+    try:
+        body: Any = json.loads(response.content)
+    except ValueError:
+        body = None
+    if isinstance(body, dict) and response.status_code == 200:
+        return Response(body, response.headers)
+    if not isinstance(body, dict) or not isinstance(body.get("code"), str):
+        raise _proxy_error(response, url, request_bytes)
+    hint = None
+    for detail in body.get("details", ()):
+        if detail.get("type") == "carillon.v1.RetryHint":
+            hint = parse_duration(detail.get("debug", {}).get("retryAfter", "0s"))
+    if hint is None and response.status_code == 429 and "Retry-After" in response.headers:
+        hint = 1.0
+    kind = Isolated if "Carillon-Isolated" in response.headers and response.status_code in (503, 504) else CarillonError
+    rejected = hint is not None or (400 <= response.status_code < 500 and body["code"] not in ("canceled", "deadline_exceeded"))
+    raise kind(body["code"], body.get("message", ""), not_applied=rejected, retry_after=hint)
+
+
+def _proxy_error(response: httpx.Response, url: str, request_bytes: int) -> CarillonError:
+    """Explains a response that is not Carillon's."""
+    status = response.status_code
+    if status == 413:
+        advice = f"raise its limit, such as nginx's client_max_body_size, to at least {request_bytes} bytes"
+        return TooLarge("invalid_argument", f"a proxy refused the request as too large (HTTP 413); {advice}", not_applied=True)
+    if 300 <= status < 400:
+        return CarillonError("failed_precondition", f"{url} sent a redirect; use the server's own address", not_applied=True)
+    text = f"{url} sent HTTP {status} instead of a response from Carillon: {response.text.strip()[:200]!r}"
+    if status in _PROXY_CODES:
+        return CarillonError(_PROXY_CODES[status], text, not_applied=True)
+    return Unreachable("unavailable", text)

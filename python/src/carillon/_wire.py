@@ -1,0 +1,116 @@
+"""Converts between Python values and the API's JSON."""
+
+from __future__ import annotations
+
+import base64
+import math
+import re
+import secrets
+import string
+import time
+from collections.abc import Callable, Iterable, Iterator
+from datetime import datetime, timedelta, timezone
+from typing import Any, TypeVar
+
+T = TypeVar("T")
+
+Message = dict[str, Any]
+Duration = float | timedelta
+
+HANDLER_HEADER = "handler"
+MAX_RESULT = 256 << 10
+
+_KEPT_PER_END = MAX_RESULT // 2 - 64
+_TRUNCATION_MARK = re.compile(rb"\n\[carillon: (output|response) truncated, [^]\n]+\]\n")
+_ID_DIGITS = string.digits + string.ascii_uppercase + string.ascii_lowercase
+
+
+def seconds(name: str, value: Duration) -> float:
+    """Returns a duration in seconds. The name is for error messages."""
+    if isinstance(value, timedelta):
+        value = value.total_seconds()
+    if isinstance(value, bool) or not isinstance(value, int | float):
+        raise TypeError(f"{name} must be a number of seconds or a timedelta, not {type(value).__name__}")
+    if not 0 <= value < math.inf:
+        raise ValueError(f"{name} must be finite and not negative, but is {value}")
+    return value
+
+
+def duration(name: str, value: Duration) -> str:
+    return f"{seconds(name, value):.3f}s"
+
+
+def parse_duration(text: str) -> float:
+    return float(text.removesuffix("s"))
+
+
+def timestamp(name: str, value: datetime) -> str:
+    if not isinstance(value, datetime):
+        raise TypeError(f"{name} must be a datetime, not {type(value).__name__}")
+    if value.utcoffset() is None:
+        raise ValueError(f"{name} has no time zone; set its tzinfo, or call astimezone() if it is a local time")
+    return value.astimezone(timezone.utc).isoformat().replace("+00:00", "Z")
+
+
+def parse_timestamp(text: str) -> datetime:
+    return datetime.fromisoformat(text.replace("Z", "+00:00"))
+
+
+def to_base64(data: bytes) -> str:
+    return base64.b64encode(data).decode()
+
+
+def clean_text(text: str) -> bytes:
+    """Encodes text as the server accepts it: valid UTF-8 without NUL."""
+    return text.replace("\0", "\ufffd").encode(errors="backslashreplace")
+
+
+def first_bytes(text: bytes, limit: int) -> bytes:
+    """Returns the beginning of UTF-8 text, without splitting a character."""
+    return text[:limit].decode(errors="ignore").encode()
+
+
+def truncate_result(result: bytes) -> bytes:
+    """Replaces the middle of an oversized result by a line that is not valid JSON, as all workers do."""
+    if len(result) <= MAX_RESULT:
+        return result
+    head, tail = first_bytes(result, _KEPT_PER_END), result[-_KEPT_PER_END:].decode(errors="ignore").encode()
+    omitted = len(result) - len(head) - len(tail)
+    return b"%s\n[carillon: output truncated, %d of %d bytes omitted]\n%s" % (head, omitted, len(result), tail)
+
+
+def is_truncated(result: bytes) -> bool:
+    """Reports whether a JSON result was truncated. Valid JSON cannot contain the mark."""
+    return _TRUNCATION_MARK.search(result) is not None
+
+
+def new_key() -> str:
+    return secrets.token_hex(16)
+
+
+def new_job_id() -> str:
+    """Returns an id that begins with the time, because the server stores ascending ids more cheaply."""
+    return _base62(time.time_ns() // 1000, 9) + _base62(secrets.randbits(64), 11)
+
+
+def _base62(number: int, width: int) -> str:
+    digits = ""
+    for _ in range(width):
+        number, digit = divmod(number, 62)
+        digits = _ID_DIGITS[digit] + digits
+    return digits
+
+
+def batches(items: Iterable[T], size: Callable[[T], int], max_bytes: int) -> Iterator[list[T]]:
+    """Groups items into batches of at most 1,000 items and max_bytes. A larger item is a batch by itself."""
+    batch: list[T] = []
+    total = 0
+    for item in items:
+        item_size = size(item)
+        if batch and (len(batch) == 1000 or total + item_size > max_bytes):
+            yield batch
+            batch, total = [], 0
+        batch.append(item)
+        total += item_size
+    if batch:
+        yield batch

@@ -1,0 +1,147 @@
+"""Apps, the tasks that they declare, and jobs, which are calls of tasks."""
+
+from __future__ import annotations
+
+import copy
+import functools
+from collections.abc import Callable, Coroutine, Iterable, Sequence
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, overload
+
+from . import _values
+from ._settings import ClientOptions
+from ._wire import Message
+from .client import Client, JobHandle
+from .options import Options, Recurrence, job_spec, merge_options
+
+if TYPE_CHECKING:
+    from typing_extensions import Self, Unpack
+
+P = ParamSpec("P")
+R = TypeVar("R")
+R_co = TypeVar("R_co", covariant=True)
+Returned = TypeVar("Returned")
+
+
+@dataclass(frozen=True)
+class Job(Generic[R_co]):
+    """A call of a task that can be enqueued, scheduled, or written to an outbox."""
+
+    app: App = field(repr=False)
+    spec: Message
+    """The API's JobSpec."""
+    idempotency_key: str | None
+    result_type: Any = field(repr=False)
+
+    def enqueue(self) -> JobHandle[R_co]:
+        return self.app.client.enqueue(self)
+
+    async def enqueue_async(self) -> JobHandle[R_co]:
+        return await self.app.client.aio.enqueue(self)
+
+    def schedule(self, id: str, **recurrence: Unpack[Recurrence]) -> None:
+        """Creates or updates the recurring job with this id. Repeating it changes nothing, so a program can call it at every start."""
+        self.app.client.schedule(id, self, **recurrence)
+
+    async def schedule_async(self, id: str, **recurrence: Unpack[Recurrence]) -> None:
+        await self.app.client.aio.schedule(id, self, **recurrence)
+
+
+class Task(Generic[P, R, Returned]):
+    """A function that workers run. Declare one with App.task.
+
+    P is its parameters and R its result. Returned is what a direct call returns: R, or a coroutine if the function is async.
+    """
+
+    def __init__(self, app: App, name: str, function: Callable[P, Returned], options: Options) -> None:
+        functools.update_wrapper(self, function, updated=())
+        self.app = app
+        self.name = name
+        self.function = function
+        self._signature = _values.Signature(name, function)
+        self._options = options
+
+    def __repr__(self) -> str:
+        return f"<Task {self.name}>"
+
+    def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> Returned:
+        """Calls the function here, without a server."""
+        return self.function(*args, **kwargs)
+
+    @property
+    def queue(self) -> str:
+        return self._options.get("queue") or "default"
+
+    def options(self, **options: Unpack[Options]) -> Self:
+        """Returns a copy of the task with other options, as in send.options(delay=60).enqueue(to="ada")."""
+        changed = copy.copy(self)
+        changed._options = merge_options(self._options, options)
+        return changed
+
+    def job(self, /, *args: P.args, **kwargs: P.kwargs) -> Job[R]:
+        """Prepares a call without enqueueing it. Raises TypeError if the arguments do not fit the task, or are not JSON."""
+        spec = job_spec(self.name, self._signature.encode(args, kwargs), self._options)
+        return Job(self.app, spec, self._options.get("idempotency_key"), self._signature.hint("return"))
+
+    def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]:
+        """Enqueues a call, and returns when it is stored durably."""
+        return self.job(*args, **kwargs).enqueue()
+
+    async def enqueue_async(self, /, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]:
+        return await self.job(*args, **kwargs).enqueue_async()
+
+
+class _Decorator(Protocol):
+    @overload
+    def __call__(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R, Coroutine[Any, Any, R]]: ...
+    @overload
+    def __call__(self, function: Callable[P, R], /) -> Task[P, R, R]: ...
+
+
+class App:
+    """A set of tasks, and the client that enqueues them.
+
+    defaults has the options of all its jobs. The other arguments are those of Client.
+    """
+
+    def __init__(
+        self, addresses: str | Sequence[str] | None = None, *, defaults: Options | None = None, **options: Unpack[ClientOptions]
+    ) -> None:
+        self.client = Client(addresses, **options)
+        self.tasks: dict[str, Task[..., Any, Any]] = {}
+        self._defaults = merge_options({}, defaults or {})
+
+    @overload
+    def task(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R, Coroutine[Any, Any, R]]: ...
+    @overload
+    def task(self, function: Callable[P, R], /) -> Task[P, R, R]: ...
+    @overload
+    def task(self, /, *, name: str | None = None, **options: Unpack[Options]) -> _Decorator: ...
+    def task(self, function: Callable[..., Any] | None = None, /, *, name: str | None = None, **options: Unpack[Options]) -> Any:
+        """Declares a function as a task. Its name, by default the function's, is the kind of its jobs in all languages."""
+        merged = merge_options(self._defaults, options)
+
+        def declare(function: Callable[..., Any]) -> Task[..., Any, Any]:
+            if not callable(function):
+                raise TypeError(f"task decorates a function, not {function!r}; to name a task, use name=")
+            kind = function.__name__ if name is None else name
+            if kind in self.tasks:
+                raise ValueError(f"the app already has a task named {kind!r}; give one of them another name=")
+            job_spec(kind, b"", merged)  # Reports invalid options where they are written.
+            task = self.tasks[kind] = Task(self, kind, function, merged)
+            return task
+
+        return declare if function is None else declare(function)
+
+    def job(self, kind: str, argument: object = None, **options: Unpack[Options]) -> Job[Any]:
+        """Prepares a job whose handler is in another program or language."""
+        merged = merge_options(self._defaults, options)
+        spec = job_spec(kind, _values.encode(argument, f"the argument of {kind}"), merged)
+        return Job(self, spec, merged.get("idempotency_key"), Any)
+
+    def enqueue_many(self, jobs: Iterable[Job[R]]) -> list[JobHandle[R]]:
+        """Enqueues any number of jobs in batches. If some fail, it raises BatchError, which has the outcome of each."""
+        return self.client.enqueue_many(jobs)
+
+    async def enqueue_many_async(self, jobs: Iterable[Job[R]]) -> list[JobHandle[R]]:
+        return await self.client.aio.enqueue_many(jobs)

@@ -1,0 +1,223 @@
+"""The asyncio client, the blocking client that wraps it, and handles of enqueued jobs."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import math
+import os
+import time
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
+
+from . import _background, _values
+from ._connection import Connection
+from ._creates import create_many, create_request
+from ._settings import ClientOptions, Settings
+from ._wire import Duration, Message, duration, is_truncated, new_key, seconds
+from .errors import BatchError, CarillonError, JobFailed, ResultTruncated
+from .options import Recurrence, recurring_spec, revision_needed
+
+if TYPE_CHECKING:
+    from typing_extensions import Self, Unpack
+
+    from .app import Job
+
+R = TypeVar("R")
+R_co = TypeVar("R_co", covariant=True)
+
+_RESULT_POLL = 30.0
+"""The seconds that one request waits for a result, which is below the idle timeout of common proxies."""
+
+
+class AsyncClient:
+    """A client for asyncio. It connects on first use, retries, and fails over among its addresses.
+
+    addresses defaults to CARILLON_ADDR, or else 127.0.0.1:7070. Failed calls raise CarillonError.
+    """
+
+    def __init__(self, addresses: str | Sequence[str] | None = None, **options: Unpack[ClientOptions]) -> None:
+        self._settings = Settings(addresses, options)
+        self._connections: dict[int, Connection] = {}  # By process id, because a forked child cannot share its parent's.
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *exception: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Closes the connections. A later call opens new ones."""
+        if connection := self._connections.pop(os.getpid(), None):
+            await _background.run_async(connection.close())
+
+    async def enqueue(self, job: Job[R]) -> JobHandle[R]:
+        """Returns when the job is stored durably."""
+        request, revision = create_request(job.spec, job.idempotency_key), revision_needed(job.spec)
+        receipt = await self._run(lambda connection: connection.call("JobService/CreateJob", request, revision=revision))
+        return JobHandle(self, receipt, job.result_type)
+
+    async def enqueue_many(self, jobs: Iterable[Job[R]]) -> list[JobHandle[R]]:
+        """Enqueues any number of jobs in batches. If some fail, it raises BatchError, which has the outcome of each."""
+        jobs = list(jobs)
+        requests = [create_request(job.spec, job.idempotency_key) for job in jobs]
+        receipts = await self._run(lambda connection: create_many(connection, requests))
+        results: list[JobHandle[Any] | CarillonError] = [
+            receipt if isinstance(receipt, CarillonError) else JobHandle(self, receipt, job.result_type)
+            for job, receipt in zip(jobs, receipts, strict=True)
+        ]
+        handles = [result for result in results if isinstance(result, JobHandle)]
+        if len(handles) < len(results):
+            raise BatchError(results)
+        return handles
+
+    async def schedule(self, id: str, job: Job[Any], **recurrence: Unpack[Recurrence]) -> None:
+        """Creates or updates the recurring job with this id. Repeating it changes nothing, so a program can call it at every start."""
+        request = {"id": id, "job": recurring_spec(job.spec, recurrence), "idempotencyKey": new_key()}
+        await self._run(lambda connection: connection.call("JobService/PutJob", request, revision=revision_needed(job.spec)))
+
+    async def delete(self, id: str, *, tenant: str | None = None) -> None:
+        """Deletes a job, cancels its pending runs and asks workers to stop its running ones."""
+        await self.call("JobService/DeleteJob", {"id": id, "tenant": tenant, "idempotencyKey": new_key()}, idempotent=True)
+
+    def handle(self, id: str, *, tenant: str | None = None) -> JobHandle[Any]:
+        """Returns the handle of a job that was enqueued earlier."""
+        return JobHandle(self, {"id": id, "tenant": tenant}, Any)
+
+    async def call(self, method: str, request: Message, *, idempotent: bool = False) -> Message:
+        """Makes any call of the API in its canonical JSON, as in call("JobService/GetJob", {"id": "report"}).
+
+        Unless the call is idempotent, it is retried only if it is known to have had no effect.
+        """
+        return await self._run(lambda connection: connection.call(method, request, idempotent=idempotent))
+
+    async def _run(self, operation: Callable[[Connection], Awaitable[R]]) -> R:
+        async def run() -> R:
+            if os.getpid() not in self._connections:
+                self._connections[os.getpid()] = Connection(self._settings)
+            return await operation(self._connections[os.getpid()])
+
+        return await _background.run_async(run())
+
+
+class Client:
+    """A blocking client. AsyncClient documents its arguments and methods."""
+
+    def __init__(self, addresses: str | Sequence[str] | None = None, **options: Unpack[ClientOptions]) -> None:
+        self.aio = AsyncClient(addresses, **options)
+        """The same client for asyncio."""
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        _background.run(self.aio.close())
+
+    def enqueue(self, job: Job[R]) -> JobHandle[R]:
+        return _background.run(self.aio.enqueue(job))
+
+    def enqueue_many(self, jobs: Iterable[Job[R]]) -> list[JobHandle[R]]:
+        return _background.run(self.aio.enqueue_many(list(jobs)))  # A generator must run in its caller's thread.
+
+    def schedule(self, id: str, job: Job[Any], **recurrence: Unpack[Recurrence]) -> None:
+        _background.run(self.aio.schedule(id, job, **recurrence))
+
+    def delete(self, id: str, *, tenant: str | None = None) -> None:
+        _background.run(self.aio.delete(id, tenant=tenant))
+
+    def handle(self, id: str, *, tenant: str | None = None) -> JobHandle[Any]:
+        return self.aio.handle(id, tenant=tenant)
+
+    def call(self, method: str, request: Message, *, idempotent: bool = False) -> Message:
+        return _background.run(self.aio.call(method, request, idempotent=idempotent))
+
+
+class JobHandle(Generic[R_co]):
+    """An enqueued job."""
+
+    def __init__(self, client: AsyncClient, receipt: Message, result_type: Any) -> None:
+        self.id: str = receipt["id"]
+        self.tenant: str = receipt.get("tenant") or "default"
+        self.existed = receipt.get("outcome") in ("CREATE_OUTCOME_EXISTS", "CREATE_OUTCOME_REPLACED")
+        """Whether the unique or debounce key matched an earlier job."""
+        self._client = client
+        self._result_type = result_type
+
+    def __repr__(self) -> str:
+        return f"<JobHandle {self.id}>"
+
+    def result(self, timeout: Duration | None = None) -> R_co:
+        """Waits through retries and failovers until the job has ended, and returns its result.
+
+        Raises JobFailed if it did not succeed, ResultTruncated, or TimeoutError. A timeout does not cancel the job.
+        """
+        return self._result_of(_background.run(self._wait(timeout)))
+
+    async def result_async(self, timeout: Duration | None = None) -> R_co:
+        return self._result_of(await self._wait(timeout))
+
+    def state(self) -> str:
+        """Returns "waiting", "ready", "leased" (running), "retrying", "succeeded", "dead", "cancelled", "expired" or "skipped"."""
+        return _background.run(self.state_async())
+
+    async def state_async(self) -> str:
+        request = {"id": self.id, "tenant": self.tenant, "wait": "0s"}
+        return _state_of((await self._client.call("ActivityService/WaitJob", request, idempotent=True)).get("execution", {}))
+
+    def cancel(self) -> None:
+        """Deletes the job. If it is running, its worker is asked to stop it."""
+        _background.run(self.cancel_async())
+
+    async def cancel_async(self) -> None:
+        await self._client.delete(self.id, tenant=self.tenant)
+
+    async def _wait(self, timeout: Duration | None) -> Message | None:
+        deadline = math.inf if timeout is None else time.monotonic() + seconds("timeout", timeout)
+        return await self._client._run(lambda connection: self._poll(connection, deadline))
+
+    async def _poll(self, connection: Connection, deadline: float) -> Message | None:
+        """Returns the execution once it has ended, or None at the deadline."""
+        incarnation = None
+        while True:
+            began = time.monotonic()
+            left = max(0, deadline - began)
+            wait = min(left, _RESULT_POLL)
+            request = {"id": self.id, "tenant": self.tenant, "wait": duration("wait", wait)}
+            try:
+                response = await connection.call("ActivityService/WaitJob", request, timeout=min(wait + connection.timeout, left + 2))
+            except CarillonError as error:
+                if error.code == "deadline_exceeded" and time.monotonic() >= deadline:
+                    return None
+                raise
+            execution: Message = response.get("execution", {})
+            incarnation = incarnation or execution.get("incarnation")
+            if execution and execution.get("incarnation") != incarnation:  # The job was deleted between polls, and its id reused.
+                return {"state": "EXECUTION_STATE_CANCELLED"}
+            if response.get("finished"):
+                return execution
+            if time.monotonic() >= deadline:
+                return None
+            if time.monotonic() - began < wait / 2:  # A node that shuts down responds early.
+                await asyncio.sleep(0.1)
+
+    def _result_of(self, execution: Message | None) -> R_co:
+        if execution is None:
+            raise TimeoutError(f"job {self.id} has not finished")
+        if (state := _state_of(execution)) != "succeeded":
+            raise JobFailed(self.id, state, execution.get("error", ""))
+        if execution.get("redacted"):
+            raise CarillonError(
+                "permission_denied", f"job {self.id} has succeeded, but reading its result needs the grant to read payloads"
+            )
+        data, name = base64.b64decode(execution.get("result", "")), f"the result of job {self.id}"
+        if is_truncated(data):
+            raise ResultTruncated(f"{name} exceeded 256 KiB and was truncated")
+        result: R_co = _values.convert(_values.parse(data, name), self._result_type, name)
+        return result
+
+
+def _state_of(execution: Message) -> str:
+    return str(execution.get("state", "waiting")).removeprefix("EXECUTION_STATE_").lower()

@@ -1,0 +1,60 @@
+"""The exceptions that clients raise."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from .client import JobHandle
+
+
+class CarillonError(Exception):
+    """A call, or one item of a batch, has failed."""
+
+    def __init__(self, code: str, message: str = "", *, not_applied: bool = False, retry_after: float | None = None) -> None:
+        super().__init__(code, message)
+        self.code = code
+        """The API's error code, such as "invalid_argument", "already_exists" or "unavailable"."""
+        self.message = message
+        self.not_applied = not_applied
+        """Whether every try is known to have had no effect. Otherwise the call may or may not have been applied."""
+        self.retry_after = retry_after
+        """The seconds that the server asked to wait before a retry."""
+
+    def __str__(self) -> str:
+        return f"{self.code}: {self.message.removeprefix(self.code + ': ')}"
+
+    @property
+    def retryable(self) -> bool:
+        """Whether the same request may succeed later."""
+        # Without a retry hint, resource_exhausted means a quota.
+        return self.code in ("unavailable", "deadline_exceeded") or (self.code == "resource_exhausted" and self.retry_after is not None)
+
+
+class BatchError(Exception):
+    """Some jobs of a batch have failed. The others were enqueued."""
+
+    def __init__(self, results: list[JobHandle[Any] | CarillonError]) -> None:
+        failed = [(index, result) for index, result in enumerate(results) if isinstance(result, CarillonError)]
+        super().__init__(f"{len(failed)} of {len(results)} jobs failed; the first is at index {failed[0][0]}: {failed[0][1]}")
+        self.results = results
+        """A handle or an error for each job, in order."""
+
+
+class JobFailed(Exception):
+    """A job has ended without succeeding."""
+
+    def __init__(self, job_id: str, state: str, error: str) -> None:
+        super().__init__(job_id, state, error)
+        self.job_id = job_id
+        self.state = state
+        """One of "dead", "cancelled", "expired" and "skipped"."""
+        self.error = error
+        """The message of the last failed attempt, if any."""
+
+    def __str__(self) -> str:
+        return f"job {self.job_id} is {self.state}" + (f": {self.error}" if self.error else "")
+
+
+class ResultTruncated(Exception):
+    """A job has succeeded, but its result exceeded 256 KiB and was stored only in part."""

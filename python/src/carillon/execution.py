@@ -1,0 +1,82 @@
+"""What a running task can know about its execution, and the exceptions by which it chooses an outcome."""
+
+from __future__ import annotations
+
+import contextvars
+import logging
+import threading
+from datetime import datetime
+from typing import Literal
+
+from ._wire import Duration, Message, duration, parse_timestamp, seconds, timestamp
+
+Reason = Literal["cancelled", "timeout", "lease_lost", "shutdown"]
+
+_logger = logging.getLogger("carillon.task")
+if _logger.level == logging.NOTSET:
+    _logger.setLevel(logging.INFO)
+
+
+class NonRetryable(Exception):
+    """Fails the job at once, whatever its retry policy."""
+
+
+class RetryAfter(Exception):
+    """Fails the attempt, and sets the delay before the next one, up to seven days."""
+
+    def __init__(self, delay: Duration, message: str = "") -> None:
+        super().__init__(message)
+        self.delay = min(seconds("delay", delay), 7 * 24 * 3600)
+
+
+class Snooze(Exception):
+    """Postpones the job by a duration, or until a time. Snoozing never makes it a dead letter."""
+
+    def __init__(self, until: Duration | datetime) -> None:
+        super().__init__(until)
+        self._message = {"until": timestamp("until", until)} if isinstance(until, datetime) else {"delay": duration("until", until)}
+
+
+class Interrupted(BaseException):
+    """Stops a task that must not continue. Like asyncio.CancelledError, it passes through `except Exception`."""
+
+
+class Execution:
+    """One attempt at a job. Get it with current()."""
+
+    def __init__(self, lease: Message) -> None:
+        self.id: str = lease["executionId"]
+        """The same for all attempts."""
+        self.job_id: str = lease["jobId"]
+        self.tenant: str = lease["tenant"]
+        self.queue: str = lease["queue"]
+        self.attempt: int = lease["attempt"]
+        """Counts from 1."""
+        self.max_attempts: int = lease["maxAttempts"]
+        self.fencing = int(lease.get("fencingNumber", 0))
+        """Increases with each lease of the execution, so a data store can reject writes from an earlier one."""
+        self.headers: dict[str, str] = lease.get("headers", {})
+        self.nominal_time: datetime = parse_timestamp(lease["nominalTime"])
+        """The time for which the execution was scheduled."""
+        self.cancelled = threading.Event()
+        """Set when the task should stop."""
+        self.reason: Reason | None = None
+        """Why cancelled is set."""
+        self.logger = logging.LoggerAdapter(_logger, {"execution_id": self.id, "job_id": self.job_id, "attempt": self.attempt})
+        """A logger whose lines are stored with the attempt, from level INFO."""
+
+    def raise_if_cancelled(self) -> None:
+        """Raises Interrupted if the task should stop. A task that returns normally has succeeded, even after it was asked to stop."""
+        if self.cancelled.is_set():
+            raise Interrupted(self.reason)
+
+
+running: contextvars.ContextVar[Execution] = contextvars.ContextVar("carillon.execution")
+
+
+def current() -> Execution:
+    """Returns the execution of the task that is running in this thread or coroutine."""
+    try:
+        return running.get()
+    except LookupError:
+        raise RuntimeError("no task is running here: carillon.current() works only in a task that a worker has started") from None

@@ -1,0 +1,166 @@
+"""The settings of jobs, and their translation to the API's JobSpec."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any, Literal, TypedDict
+
+from ._wire import HANDLER_HEADER, Duration, Message, duration, timestamp, to_base64
+
+
+@dataclass(frozen=True, kw_only=True)
+class Retry:
+    """A retry policy with exponential backoff. Durations are seconds or timedeltas. Unset fields have the server's defaults."""
+
+    max_attempts: int | None = None
+    """The number of attempts, including the first."""
+    first_delay: Duration | None = None
+    factor: float | None = None
+    """By how much each delay exceeds the previous one, from 1 to 10."""
+    max_delay: Duration | None = None
+    jitter: float | None = None
+    """The fraction by which delays vary, from 0 to 1."""
+    max_elapsed: Duration | None = None
+    """The time limit for all attempts together."""
+    max_lost: int | None = None
+    """After how many consecutive lost leases, as from crashed workers, the job becomes a dead letter."""
+
+
+class Options(TypedDict, total=False):
+    """The settings of a job. Durations are seconds or timedeltas. None removes a default of the task or app."""
+
+    queue: str | None
+    tenant: str | None
+    id: str | None
+    idempotency_key: str | None
+    """Makes an enqueue safe to repeat, even from another process."""
+    delay: Duration | None
+    at: datetime | None
+    priority: int | None
+    """From 0 to 9, where 9 is the highest."""
+    retry: Retry | None
+    attempt_timeout: Duration | None
+    start_deadline: Duration | None
+    """The job expires if it has not started this long after it was due."""
+    lease: Duration | None
+    retention: Duration | None
+    unique_key: str | None
+    """While a job of this task with this key is unfinished, enqueueing returns that job."""
+    debounce_key: str | None
+    """Enqueueing replaces the job of this task with this key, if that has not started."""
+    debounce_max_wait: Duration | None
+    fairness_key: str | None
+    labels: Mapping[str, str] | None
+    headers: Mapping[str, str] | None
+
+
+class Recurrence(TypedDict, total=False):
+    """When a recurring job runs. Either cron or every is required."""
+
+    cron: str | Sequence[str]
+    zone: str
+    """The IANA time zone of cron. Default: UTC."""
+    every: Duration
+    start: datetime
+    end: datetime
+    spread: Duration
+    """Jitter: the longest time by which runs are delayed."""
+    overlap: Literal["allow", "skip", "queue_one", "queue_all", "cancel_running"]
+    catch_up: Literal["none", "latest", "all"]
+
+
+_DURATIONS = {"first_delay", "max_delay", "max_elapsed", "attempt_timeout", "start_deadline", "lease", "retention", "debounce_max_wait"}
+
+
+def merge_options(base: Options, overrides: Options) -> Options:
+    """Returns base with overrides applied. Labels and headers are combined."""
+    _reject_unknown(overrides, Options)
+    merged: Options = {**base, **overrides}
+    if labels := overrides.get("labels"):
+        merged["labels"] = {**(base.get("labels") or {}), **labels}
+    if headers := overrides.get("headers"):
+        merged["headers"] = {**(base.get("headers") or {}), **headers}
+    if "at" in overrides and "delay" not in overrides:
+        merged.pop("delay", None)
+    if "delay" in overrides and "at" not in overrides:
+        merged.pop("at", None)
+    return merged
+
+
+def _reject_unknown(given: Mapping[str, Any], known: type) -> None:
+    for name in given:
+        if name not in known.__annotations__:
+            raise TypeError(f"unknown option {name!r}; the options are {', '.join(known.__annotations__)}")
+
+
+def job_spec(kind: str, payload: bytes, options: Options) -> Message:
+    """Returns the JobSpec of a one-shot job."""
+    given: dict[str, Any] = {name: value for name, value in options.items() if value is not None}
+    for name in ("id", "idempotency_key", "unique_key", "debounce_key", "queue", "tenant"):
+        if given.get(name) == "":
+            raise ValueError(f"{name} is empty; pass None to leave it unset")
+    given.pop("idempotency_key", None)
+    if "at" in given and "delay" in given:
+        raise ValueError("at and delay cannot be combined")
+    if "at" in given:
+        given["schedule"] = {"at": timestamp("at", given.pop("at"))}
+    if "delay" in given:
+        given["schedule"] = {"delay": duration("delay", given.pop("delay"))}
+    if "retry" in given:
+        given["retry"] = _retry_policy(given["retry"])
+    if "labels" in given:
+        given["labels"] = dict(given["labels"])
+    for name in given.keys() & {"unique_key", "debounce_key"}:
+        given[name] = f"{kind}:{given[name]}"
+    given["headers"] = {**given.get("headers", {}), HANDLER_HEADER: kind}
+    return {**_message(given), "payload": to_base64(payload), "contentType": "application/json"}
+
+
+def _retry_policy(retry: Retry) -> Message:
+    if not isinstance(retry, Retry):
+        raise TypeError(f"retry must be a carillon.Retry, such as Retry(max_attempts=10), not {type(retry).__name__}")
+    given = {name: value for name, value in vars(retry).items() if value is not None}
+    for name in given.keys() & {"factor", "jitter"}:
+        given[name + "_thousandths"] = round(given.pop(name) * 1000)
+    return _message(given)
+
+
+def _message(fields: dict[str, Any]) -> Message:
+    return {_camel_case(name): duration(name, value) if name in _DURATIONS else value for name, value in fields.items()}
+
+
+def _camel_case(name: str) -> str:
+    return name[0] + name.title().replace("_", "")[1:]
+
+
+def recurring_spec(spec: Message, recurrence: Recurrence) -> Message:
+    """Returns spec with a recurring schedule."""
+    _reject_unknown(recurrence, Recurrence)
+    if ("cron" in recurrence) == ("every" in recurrence):
+        raise ValueError("a schedule needs either cron or every")
+    if "schedule" in spec:
+        raise ValueError("a recurring job cannot have the options delay and at; use start")
+    when: Message = {name: timestamp(name, recurrence[name]) for name in ("start", "end") if name in recurrence}
+    if "cron" in recurrence:
+        lines = recurrence["cron"]
+        schedule: Message = {"cron": {**when, "lines": [lines] if isinstance(lines, str) else list(lines), "zone": recurrence.get("zone")}}
+    elif "zone" in recurrence:
+        raise ValueError("zone applies only to cron, because an interval is elapsed time")
+    else:
+        schedule = {"every": {**when, "interval": duration("every", recurrence["every"])}}
+    if "spread" in recurrence:
+        schedule["spread"] = duration("spread", recurrence["spread"])
+    policies = {_camel_case(name): f"{name}_{recurrence[name]}".upper() for name in ("overlap", "catch_up") if name in recurrence}
+    return {**spec, **policies, "schedule": schedule}
+
+
+def revision_needed(spec: Message) -> tuple[int, str]:
+    """Returns the lowest API revision that understands all of spec, and the option that needs it."""
+    if "debounceMaxWait" in spec:
+        return 3, "debounce_max_wait"
+    for name in ("unique_key", "debounce_key", "attempt_timeout", "max_elapsed"):
+        if _camel_case(name) in spec or _camel_case(name) in spec.get("retry", ()):
+            return 2, name
+    return 1, ""

@@ -1,0 +1,157 @@
+"""Enqueues jobs in a database transaction, and applies a task's database changes once.
+
+Both take a connection of sqlite3, psycopg or PyMySQL, and need the tables that `carillon outbox schema` prints.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import inspect
+import json
+from collections.abc import Callable, Iterator, Mapping
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+
+from . import _values
+from ._wire import MAX_RESULT
+from .execution import NonRetryable, current
+
+if TYPE_CHECKING:
+    from .app import Job
+
+R = TypeVar("R")
+
+_MAX_ID_BYTES = 512
+_MYSQL_DUPLICATE_KEY = 1062
+
+
+class Connection(Protocol):
+    """A DB-API connection."""
+
+    def cursor(self) -> Any: ...
+
+
+def enqueue(connection: Connection, job: Job[Any], *, sequence_key: str | None = None) -> None:
+    """Adds a job to the connection's transaction. After the commit, `carillon outbox run` enqueues it.
+
+    Jobs with the same sequence_key are enqueued in the order of their rows.
+    """
+    with _cursor(connection) as cursor:
+        sql = "INSERT INTO carillon_outbox (job, idempotency_key, sequence_key) VALUES (%s, %s, %s)"
+        _execute(cursor, sql, json.dumps(job.spec), job.idempotency_key, sequence_key)
+
+
+def once(connection: Connection, function: Callable[[Any], R], *, key: str | None = None) -> R:
+    """Calls function with a cursor in a new transaction, unless an earlier delivery of the running execution has committed it.
+
+    It returns the function's result, which is stored as JSON, or the stored one. With a key, the function commits once for that key,
+    whichever job calls it. The function must neither commit nor roll back, and its effects outside the transaction can repeat.
+    """
+    execution = current()
+    marker = execution.id if key is None else f"key/{key}"
+    if key == "" or len(marker.encode()) > _MAX_ID_BYTES:
+        raise NonRetryable(f"the key of once must have 1 to {_MAX_ID_BYTES - len('key/')} bytes")
+    with _cursor(connection) as cursor:
+        driver = _driver(cursor)
+        with _transaction(connection, cursor, driver) as commit:
+            if _insert_marker(cursor, driver, marker, execution.fencing):
+                with _cursor(connection) as own:
+                    result = function(own)
+                _execute(cursor, "UPDATE carillon_once SET result = %s WHERE id = %s", _encode_result(result), marker)
+                commit()
+                return result
+        # The rolled-back transaction's snapshot may predate the commit that it collided with.
+        with _transaction(connection, cursor, driver):
+            _execute(cursor, "SELECT result FROM carillon_once WHERE id = %s", marker)
+            row = cursor.fetchone()
+    if row is None:
+        raise LookupError(f"the row {marker!r} of carillon_once was deleted while it was being read")
+    stored = bytes((row["result"] if isinstance(row, Mapping) else row[0]) or b"")
+    name = "the stored result of once"
+    converted: R = _values.convert(_values.parse(stored, name), _values.hints_of(function).get("return", Any), name)
+    return converted
+
+
+def _encode_result(result: object) -> bytes:
+    try:
+        data = _values.encode(result, "the result of once")
+    except TypeError as error:
+        raise NonRetryable(str(error)) from None
+    if len(data) > MAX_RESULT:
+        raise NonRetryable(f"the result of once has {len(data)} bytes, and the limit is 256 KiB; nothing was committed")
+    return data
+
+
+@contextlib.contextmanager
+def _cursor(connection: Connection) -> Iterator[Any]:
+    cursor = connection.cursor()
+    if inspect.isawaitable(cursor) or inspect.iscoroutinefunction(cursor.execute):
+        raise TypeError("the outbox and once need a blocking DB-API connection, not an async one")
+    with contextlib.closing(cursor):
+        yield cursor
+
+
+def _driver(cursor: Any) -> str:
+    """Returns the package that a cursor is from, or "" if it is an unknown one."""
+    packages = (kind.__module__.partition(".")[0] for kind in type(cursor).__mro__)
+    return next((package for package in packages if package in ("sqlite3", "psycopg", "pymysql")), "")
+
+
+def _execute(cursor: Any, sql: str, *parameters: object) -> None:
+    cursor.execute(sql.replace("%s", "?") if _driver(cursor) == "sqlite3" else sql, parameters)
+
+
+def _insert_marker(cursor: Any, driver: str, marker: str, fencing: int) -> bool:
+    """Reports whether the marker is new. It waits for a concurrent transaction with the same marker."""
+    sql = "INSERT INTO carillon_once (id, fencing) VALUES (%s, %s)"
+    try:
+        _execute(cursor, sql if driver == "pymysql" else f"{sql} ON CONFLICT DO NOTHING", marker, fencing)
+    except Exception as error:
+        if driver == "pymysql" and error.args[:1] == (_MYSQL_DUPLICATE_KEY,):
+            return False
+        raise
+    return bool(cursor.rowcount == 1)
+
+
+@contextlib.contextmanager
+def _transaction(connection: Any, cursor: Any, driver: str) -> Iterator[Callable[[], None]]:
+    """Yields a function that commits. Unless that is called, the transaction is rolled back."""
+    begin = _begin_statement(connection, driver)
+    committed = False
+
+    def end(statement: str) -> None:
+        if begin:  # In autocommit mode, a driver's own methods may do nothing.
+            cursor.execute(statement.upper())
+        else:
+            getattr(connection, statement)()
+
+    def commit() -> None:
+        nonlocal committed
+        end("commit")
+        committed = True
+
+    if begin:
+        cursor.execute(begin)
+    try:
+        yield commit
+    finally:
+        if not committed:
+            with contextlib.suppress(Exception):  # A broken connection has rolled back, and the first error says why.
+                end("rollback")
+
+
+def _begin_statement(connection: Any, driver: str) -> str | None:
+    """Returns the SQL that begins a transaction, or None if the driver does that itself."""
+    if driver == "sqlite3" and getattr(connection, "autocommit", None) is False:  # Such a connection is always in a transaction.
+        return None
+    begin: str | None
+    if driver == "sqlite3":
+        is_open, begin = connection.in_transaction, "BEGIN IMMEDIATE"
+    elif driver == "psycopg":
+        is_open, begin = connection.info.transaction_status.name in ("INTRANS", "INERROR"), "BEGIN" if connection.autocommit else None
+    elif driver == "pymysql":
+        is_open, begin = connection.server_status & 1, "BEGIN"
+    else:
+        raise TypeError(f"once needs a connection of sqlite3, psycopg or PyMySQL, not {type(connection).__name__}")
+    if is_open:
+        raise RuntimeError("once needs a transaction of its own, but the connection has one open; commit or roll back first")
+    return begin

@@ -9,6 +9,7 @@ import (
 	"connectrpc.com/connect"
 	"go.opentelemetry.io/otel/trace"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/internal/callspec"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -25,7 +26,7 @@ import (
 // Common errors are [ErrInvalid], [ErrAlreadyExists], [ErrOverloaded] and
 // [ErrUnavailable]; see [Error] for their details.
 func (c *Client) Create(ctx context.Context, job Job) (Receipt, error) {
-	receipt, err := c.CreateJob(ctx, job.Spec(), WithIdempotencyKey(job.IdempotencyKey))
+	receipt, err := c.CreateJob(ctx, job.Spec(), WithIdempotencyKey(job.IdempotencyKey), WithCreateBefore(job.CreateBefore))
 	if err != nil {
 		return Receipt{}, err
 	}
@@ -40,6 +41,20 @@ type CreateOption func(*carillonv1.CreateJobRequest)
 // same key with a different job fails with [ErrAlreadyExists].
 func WithIdempotencyKey(key string) CreateOption {
 	return func(r *carillonv1.CreateJobRequest) { r.IdempotencyKey = key }
+}
+
+// WithCreateBefore sets a deadline on the server's clock, which [Client.GetClock] reads.
+// From then on, a retry still gets its receipt, but nothing is created: the call fails
+// with [ErrCreateDeadline]. The zero time means no deadline.
+//
+// The receipt for an idempotency key is kept for at least 24 hours. A deadline within
+// 24 hours of the first try therefore makes retries safe however late they are.
+func WithCreateBefore(deadline time.Time) CreateOption {
+	return func(r *carillonv1.CreateJobRequest) {
+		if r.CreateBefore = nil; !deadline.IsZero() {
+			r.CreateBefore = timestamppb.New(deadline)
+		}
+	}
 }
 
 // CreateJob is like [Client.Create] but uses the API's protobuf messages.

@@ -56,6 +56,11 @@ var (
 // [ErrUnavailable].
 var ErrTLS = fmt.Errorf("TLS failure: %w", ErrUnavailable)
 
+// ErrCreateDeadline means that the deadline of [WithCreateBefore] has passed, and the
+// server has no receipt for the create. An earlier try can have succeeded only if it was
+// more than 24 hours ago. It also matches [ErrFailedPrecondition].
+var ErrCreateDeadline = fmt.Errorf("create deadline passed: %w", ErrFailedPrecondition)
+
 // kinds maps API codes to sentinel errors; it is the inverse of the server's table.
 // The deadline is sent to the server, which may notice its expiry first, so that code
 // maps to the context's error.
@@ -140,6 +145,9 @@ func (e *Error) Error() string {
 
 // Is reports whether e matches one of the package's sentinel errors.
 func (e *Error) Is(target error) bool {
+	if target == ErrCreateDeadline {
+		return e.Code == connect.CodeFailedPrecondition && len(e.Violations) > 0 && e.Violations[0].Field == "create_before"
+	}
 	return target == kinds[e.Code] || e.kind != nil && errors.Is(e.kind, target)
 }
 

@@ -91,10 +91,20 @@ type Job struct {
 	// SupersedeRetries cancels the retries of the previous job with the same DebounceKey,
 	// so that it cannot run after this one.
 	SupersedeRetries bool
+	// CreateBefore is a deadline for the create, on the server's clock; see
+	// [WithCreateBefore]. The zero time means none.
+	CreateBefore time.Time
 }
 
-// Spec converts the job to its protobuf message. The idempotency key is not part of
-// it.
+// Request converts the job to an item for [Client.BatchCreateJobs].
+func (j Job) Request() *carillonv1.CreateJobRequest {
+	req := &carillonv1.CreateJobRequest{Job: j.Spec(), IdempotencyKey: j.IdempotencyKey}
+	WithCreateBefore(j.CreateBefore)(req)
+	return req
+}
+
+// Spec converts the job to its protobuf message. IdempotencyKey and CreateBefore are
+// not part of it.
 func (j Job) Spec() *JobSpec {
 	return &JobSpec{
 		Id: j.ID, Tenant: j.Tenant, Queue: j.Queue, Schedule: j.Schedule, CatchUp: j.CatchUp,

@@ -76,6 +76,8 @@ const (
 	SplitLevel          = bound.SplitLevel
 	KeyOptionsLevel     = bound.KeyOptionsLevel
 	StrictElapsedLevel  = bound.StrictElapsedLevel
+	CreateBeforeLevel   = bound.CreateBeforeLevel
+	QueueRetryLevel     = bound.QueueRetryLevel
 	FireAheadLevel      = bound.FireAheadLevel
 	ZeroDelayLevel      = bound.ZeroDelayLevel
 	AttemptLogLevel     = bound.AttemptLogLevel

@@ -96,6 +96,9 @@ func (r *recorder) addJobFeatures(cmd *storagev1.Command) {
 			continue
 		}
 		r.addTimeLimits(c.Template)
+		if cmd.CreateJobs != nil && r.m.Meta().Level >= CreateBeforeLevel {
+			c.CreateBeforeMs = r.now + int64(r.n%8)*1000
+		}
 		c.StrictOverlap = series.Recurs(c.Schedule) && r.oneIn(2)
 		if len(c.Labels) == 1 && r.oneIn(3) {
 			c.Labels = []*storagev1.KeyValue{{Key: MonitorLabel, Value: "1h"}, c.Labels[0]}
@@ -109,6 +112,9 @@ func (r *recorder) addJobFeatures(cmd *storagev1.Command) {
 		r.addTimeLimits(cmd.UpdateJob.Template)
 	case cmd.PutQueue != nil:
 		cmd.PutQueue.AttemptTimeoutMs = r.rng.Int64N(2) * 8000
+		if r.m.Meta().Level >= QueueRetryLevel && r.n%2 == 0 {
+			cmd.PutQueue.Retry = &storagev1.RetryPolicy{MaxAttempts: 2, FirstDelayMs: 500, FactorThousandths: 1000, MaxDelayMs: 5000, MaxElapsedMs: bound.MinuteMS}
+		}
 	case cmd.StartTask != nil:
 		c := cmd.StartTask
 		c.Origin = &storagev1.Origin{RequestId: "start", TraceId: "trace", Actor: "ann"}
@@ -125,6 +131,9 @@ func (r *recorder) addTimeLimits(t *storagev1.Template) {
 	if t.Retry != nil {
 		t.Retry.MaxElapsedMs = pick[int64](r, 0, 20_000, 2*bound.MinuteMS)
 		t.Retry.StrictMaxElapsed = r.m.Meta().Level >= StrictElapsedLevel && r.n%2 == 0
+		if r.m.Meta().Level >= QueueRetryLevel && r.n%3 == 0 {
+			t.Retry.MaxAttempts, t.Retry.Pinned = 5, uint32(r.n%2)
+		}
 	}
 	if r.oneIn(5) {
 		t.RetentionMs = 2 * bound.MinuteMS

@@ -6,6 +6,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/jobs"
 	"github.com/carillon-scheduler/carillon/fsm/internal/recurring"
 	"github.com/carillon-scheduler/carillon/fsm/internal/series"
+	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
 	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -36,6 +37,31 @@ func BackfillTaskID(tenant, jobID string, incarnation uint64, id string) string 
 
 // BackoffMS is the delay, jitter included, that a leased execution's retry policy applies if its current attempt fails.
 func BackoffMS(e *storagev1.Execution) int64 { return spec.BackoffMS(e) }
+
+// RetryOf returns the retry policy that applies to e. For an execution that is not running or
+// finished, call [ReadNextRetry] first.
+func RetryOf(e *storagev1.Execution) *storagev1.RetryPolicy { return spec.RetryOf(e) }
+
+// ReadNextRetry gives a pending execution the retry policy that its next attempt would have under
+// the current settings of its queue. It does nothing if e is nil, running or finished.
+func ReadNextRetry(r Reader, e *storagev1.Execution) {
+	switch e.GetState() {
+	case storagev1.ExecutionState_EXECUTION_STATE_WAITING, storagev1.ExecutionState_EXECUTION_STATE_READY,
+		storagev1.ExecutionState_EXECUTION_STATE_RETRYING:
+		spec.PrepareRetry(e, settings.ReadRetry(r, e.Template))
+	default:
+	}
+}
+
+// MergeRetry returns a job's retry policy, with the values of its queue's in the fields that it
+// does not set itself. Either may be nil.
+func MergeRetry(job, queue *storagev1.RetryPolicy) *storagev1.RetryPolicy {
+	return spec.MergeRetry(job, queue)
+}
+
+// OwnRetryFields returns the fields that a job's retry policy sets itself, because they are pinned or
+// differ from the built-in defaults. Bit n-1 stands for field number n.
+func OwnRetryFields(p *storagev1.RetryPolicy) uint32 { return uint32(spec.OwnRetryFields(p)) }
 
 // DeadReason says why e is a dead letter; unspecified when it is none.
 func DeadReason(e *storagev1.Execution) storagev1.DeadReason { return spec.DeadReason(e) }

@@ -24,7 +24,15 @@ func (m *modelTest) raiseLevel() {
 
 func (m *modelTest) putQueue(q *storagev1.QueueSettings) {
 	q.Name, q.Version, q.AttemptTimeoutMs = "q", m.next(), m.queueTimeout
+	if m.queueAttempts != 0 {
+		q.Retry = &storagev1.RetryPolicy{MaxAttempts: m.queueAttempts, FirstDelayMs: 1, FactorThousandths: 2000, MaxLost: 3}
+	}
 	m.must(&storagev1.Command{PutQueue: q})
+}
+
+func (m *modelTest) setQueueRetry() {
+	m.queueAttempts = choose[uint32](m, 0, 1, 2, 7)
+	m.putQueue(&storagev1.QueueSettings{})
 }
 
 func (m *modelTest) setQueueTimeout() {

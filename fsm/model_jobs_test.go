@@ -15,6 +15,8 @@ type modelSettings struct {
 	payload              string
 	maxAttempts, maxLost uint32
 	timeout, maxElapsed  int64
+	// followsQueue means that maxAttempts is the built-in default, and not pinned.
+	followsQueue bool
 }
 
 func (m *modelTest) drawSettings() modelSettings {
@@ -22,14 +24,22 @@ func (m *modelTest) drawSettings() modelSettings {
 	if m.level >= JobFeaturesLevel {
 		s.timeout, s.maxElapsed = choose[int64](m, 0, 0, 10_000, 30_000, 45_000), choose[int64](m, 0, 0, 15_000, 60_000)
 	}
+	if m.oneIn(3) {
+		s.maxAttempts, s.followsQueue = 5, m.level < QueueRetryLevel || !m.oneIn(3)
+	}
 	return s
 }
 
 func (s modelSettings) template() *storagev1.Template {
+	var pinned uint32
+	if s.maxAttempts == 5 && !s.followsQueue {
+		pinned = 1
+	}
 	return &storagev1.Template{
 		Queue: "q", Payload: []byte(s.payload), LeaseMs: modelLeaseMS, AttemptTimeoutMs: s.timeout,
 		Retry: &storagev1.RetryPolicy{
 			MaxAttempts: s.maxAttempts, MaxLost: s.maxLost, MaxElapsedMs: s.maxElapsed, FirstDelayMs: modelBackoffMS, FactorThousandths: 2000,
+			Pinned: pinned,
 		},
 	}
 }
@@ -115,11 +125,32 @@ func (m *modelTest) createJob(j *modelJob) {
 		m.expect(AlreadyExists, cmd)
 		return
 	}
+	c := cmd.CreateJobs.Items[0]
+	if c.KeyHash = m.next(); m.missesDeadline(c) {
+		return
+	}
 	m.register(j)
 	expectEqual(m, "incarnation", m.must(cmd).Items[0].Incarnation, j.inc)
 	if j.cron {
 		m.expand(j)
 	}
+	if inc, keptUntil := j.inc, m.now+bound.RecordKeptMS; m.level >= CreateBeforeLevel {
+		m.repeats = append(m.repeats, func() {
+			if m.now < keptUntil {
+				expectEqual(m, "repeated incarnation", m.must(cmd).Items[0].Incarnation, inc)
+			}
+		})
+	}
+}
+
+// missesDeadline may give a new create a deadline. If that has passed, it applies the create, which must be refused.
+func (m *modelTest) missesDeadline(c *storagev1.CreateJob) bool {
+	c.CreateBeforeMs = choose(m, 0, 0, 0, 0, 0, m.now+1, m.now+1, m.now)
+	if c.CreateBeforeMs != m.now || m.level < CreateBeforeLevel {
+		return false
+	}
+	expectEqual(m, "refused field", m.expect(FailedPrecondition, createCommand(c)).Items[0].Refusal.Field, "create_before")
+	return true
 }
 
 func (m *modelTest) register(j *modelJob) {
@@ -142,6 +173,9 @@ func (m *modelTest) createKeyed() {
 		c.JobId = idhash.KeyPrefix(j.id, c.Template.Queue, key, "")
 	} else {
 		c.DebounceKey = key
+	}
+	if m.missesDeadline(c) {
+		return
 	}
 	item := m.must(createCommand(c)).Items[0]
 	j.id = item.JobID

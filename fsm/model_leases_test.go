@@ -36,6 +36,8 @@ type modelLease struct {
 	// attempt is the attempt's number, and lines counts its stored log lines.
 	attempt uint32
 	lines   uint64
+	// maxAttempts is the limit that applied when the attempt started.
+	maxAttempts uint32
 }
 
 func (m *modelTest) timeoutOf(l *modelLease) int64 {
@@ -62,7 +64,11 @@ func (m *modelTest) granted(leases []*storagev1.Execution, candidates []*modelEx
 		}
 		m.leases = append(m.leases, l)
 		e.attempt++
-		l.attempt = e.attempt
+		l.attempt, l.maxAttempts = e.attempt, e.maxAttempts
+		if e.followsQueue {
+			l.maxAttempts = max(cmp.Or(m.queueAttempts, e.maxAttempts), e.attempt-e.base)
+		}
+		expectEqual(m, "maximum attempts", RetryOf(got).MaxAttempts, l.maxAttempts)
 		e.state, e.lease, e.hasStarted, e.firstStart = "leased", l, true, cmp.Or(e.firstStart, m.now)
 		expectEqual(m, "lease", viewOfRow(got), e.view())
 	}
@@ -134,7 +140,7 @@ func (m *modelTest) retry(e *modelExecution, delay int64) {
 		e.state = "cancelled"
 	case e.maxLost > 0 && e.lost >= e.maxLost:
 		e.die(storagev1.DeadReason_DEAD_REASON_POISONED)
-	case e.attempt-e.base >= e.maxAttempts, e.maxElapsed > 0 && m.now+delay > e.firstStart+e.maxElapsed:
+	case e.attempt-e.base >= e.lease.maxAttempts, e.maxElapsed > 0 && m.now+delay > e.firstStart+e.maxElapsed:
 		e.die(storagev1.DeadReason_DEAD_REASON_FAILED)
 	case delay == 0:
 		e.state = "ready"

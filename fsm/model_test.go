@@ -74,9 +74,11 @@ type modelTest struct {
 	// repeats send an earlier request again, and check that it gets its first result.
 	repeats      []func()
 	queueTimeout int64
-	timeouts     uint64
-	metered      bool
-	audit        map[byte]modelAudit
+	// queueAttempts is the limit in the queue's retry policy, or 0 if it has none.
+	queueAttempts uint32
+	timeouts      uint64
+	metered       bool
+	audit         map[byte]modelAudit
 }
 
 func newModelTest(t *rapid.T, used coverage) *modelTest {
@@ -116,6 +118,9 @@ func (m *modelTest) step(*rapid.T) {
 	}
 	if m.level >= SplitLevel {
 		add(2, m.split)
+	}
+	if m.level >= QueueRetryLevel {
+		add(3, m.setQueueRetry)
 	}
 	add(1, m.restore)
 	choose(m, choices...)()

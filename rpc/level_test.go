@@ -41,6 +41,29 @@ func TestANewClustersFirstCallsWaitForItsLevel(t *testing.T) {
 	})
 }
 
+func TestDeadlinesAndQueueRetryPoliciesNeedLevel3(t *testing.T) {
+	g := newGuardedScene(t)
+	sh := g.b.restartAtLevel1()
+	sh.apply(g.b.now, &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.JobFeaturesLevel}})
+	g.as("admin", "POST /v1/queues", `{"name":"q"}`, 200)
+	g.as("admin", "POST /v1/jobs", `{"id":"a","schedule":{"every":"1h"},"retry":{"maxAttempts":5}}`, 200)
+	if pinned := fsm.ReadJob(sh.state, "default", "a").Template.Retry.Pinned; pinned != 0 {
+		t.Errorf("a job at level 2 has the pinned fields %b", pinned)
+	}
+	calls := [][2]string{
+		{"POST /v1/jobs?createBefore=2030-01-01T00:00:00Z", `{}`},
+		{"POST /v1/queues", `{"name":"r","retry":{"maxAttempts":20}}`},
+		{"PATCH /v1/queues/q", `{"retry":{"maxAttempts":20}}`},
+	}
+	for _, c := range calls {
+		shows(t, g.as("admin", c[0], c[1], 412), "needs state machine level 3")
+	}
+	sh.apply(g.b.now, &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: 3}})
+	for _, c := range calls {
+		g.as("admin", c[0], c[1], 200)
+	}
+}
+
 func TestNewFeaturesAreRefusedUntilTheLevelIsRaised(t *testing.T) {
 	g := newGuardedScene(t)
 	sh := g.b.restartAtLevel1()

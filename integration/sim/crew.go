@@ -122,6 +122,9 @@ func (w *crew) create(next func(fsm.Result)) {
 	j.shard = c.shardOf(j.tenant, j.id)
 	item := w.definition(j)
 	item.Hash, item.KeyHash = hash, uint64(w.asked)
+	if w.asked%4 == 0 && c.atLevel(fsm.CreateBeforeLevel) {
+		item.CreateBeforeMs = c.trueMS() + int64(w.asked%3)*200
+	}
 	knows := c.rng.IntN(2) == 0
 	w.askAbout(j, func(n *node) *storagev1.Command {
 		item := item.CloneVT()
@@ -131,7 +134,7 @@ func (w *crew) create(next func(fsm.Result)) {
 		return &storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{item}}}
 	}, func(r fsm.Result) {
 		if refusal := r.Items[0].Refusal; refusal != nil {
-			if !w.tooLate(j, item.Schedule, refusal) {
+			if refusal.Field != "create_before" && !w.tooLate(j, item.Schedule, refusal) {
 				c.fail("create of %s refused: %+v", j.id, refusal)
 			}
 			next(r)
@@ -244,7 +247,7 @@ func (w *crew) freeze(shard uint32, what int, paused bool, next func(fsm.Result)
 	c.count(Frozen)
 	cmd := frozen[what](p, paused, w.frozen)
 	if q := cmd.PutQueue; q != nil {
-		q.AttemptTimeoutMs = w.attemptTimeout()
+		q.AttemptTimeoutMs, q.Retry = w.attemptTimeout(), w.queueRetry()
 	}
 	if t := cmd.PutTenant; t != nil && c.rng.IntN(2) == 0 {
 		t.Quota = &storagev1.Quota{MaxPendingJobs: 1 << 20} // Any quota makes the shard meter the tenant.

@@ -36,7 +36,32 @@ func (w *crew) template() *storagev1.Template {
 		t.Retry.MaxElapsedMs = oneOf[int64](c, 0, 0, 2000)
 		t.Retry.StrictMaxElapsed = t.Retry.MaxElapsedMs > 0 && t.Priority%2 == 0 && c.atLevel(fsm.StrictElapsedLevel)
 	}
+	if t.Priority%3 == 0 {
+		t.Retry.MaxAttempts = defaultAttempts
+	}
 	return t
+}
+
+// defaultAttempts is the built-in default, with which a job follows its queue's retry policy.
+const defaultAttempts = 5
+
+// queueRetry returns a retry policy for a queue, or nil.
+func (w *crew) queueRetry() *storagev1.RetryPolicy {
+	if w.frozen%3 == 0 || !w.c.atLevel(fsm.QueueRetryLevel) {
+		return nil
+	}
+	return &storagev1.RetryPolicy{MaxAttempts: uint32(1 + w.frozen%4), FirstDelayMs: 100, FactorThousandths: 2000, MaxDelayMs: 1000}
+}
+
+// checkMaxAttempts checks T1: a new attempt has its job's limit of attempts, or else its queue's, but is never beyond the limit.
+func (in *entry) checkMaxAttempts(e *storagev1.Execution) {
+	want := e.Template.Retry.GetMaxAttempts()
+	if queue := in.s.queues[e.Template.Queue].GetRetry(); queue != nil && want == defaultAttempts {
+		want = max(queue.MaxAttempts, e.Attempt-e.BudgetBase)
+	}
+	if got := fsm.RetryOf(e).GetMaxAttempts(); got != want {
+		in.c.fail("T1: shard %d: %s may have %d attempts, want %d", in.shard, fsm.ExecutionID(e), got, want)
+	}
 }
 
 func (w *crew) schedule() *storagev1.Schedule {

@@ -15,6 +15,7 @@ func (in *entry) granted(leases []*storagev1.Execution) {
 			deadline: e.DeadlineMs, length: e.LeaseLengthMs, claimID: e.ClaimId, limited: in.limited(e),
 			leasedMS: e.LeasedMs, timeoutAt: in.attemptDeadline(e),
 		}
+		in.checkMaxAttempts(e)
 		in.c.claims.grant(e.ClaimId, leaseOf(e))
 	}
 }

@@ -41,15 +41,21 @@ func (in *entry) trackJob(ev *storagev1.Event) {
 	}
 }
 
-// created checks S6: the result of a create matches its event, and every retry gets the same result.
+// created checks S6: the result of a create matches its event, and every retry gets the same result. After its deadline, a
+// create gets only the result of an earlier try.
 func (in *entry) created(item *storagev1.CreateJob, r fsm.Item) {
+	request := string(item.Hash)
+	first, isRetry := in.s.receipts[request]
 	if r.Refusal != nil {
+		if r.Refusal.Field == "create_before" && (isRetry || item.CreateBeforeMs == 0) {
+			in.c.fail("S6: shard %d: create of %s was refused for its deadline, although it has a receipt or no deadline", in.shard, item.JobId)
+		}
 		return
 	}
 	r.Duplicate = false
-	request := string(item.Hash)
-	first, isRetry := in.s.receipts[request]
 	switch j := in.s.jobs[item.JobId]; {
+	case !isRetry && item.CreateBeforeMs != 0 && in.stampMS >= item.CreateBeforeMs:
+		in.c.fail("S6: shard %d: %s was created at %d, but its deadline was %d", in.shard, item.JobId, in.stampMS, item.CreateBeforeMs)
 	case isRetry:
 		if first != r {
 			in.c.fail("S6: shard %d: create of %s returned %+v, and its retry %+v", in.shard, item.JobId, first, r)

@@ -20,6 +20,7 @@ type Execution struct {
 }
 
 func executionOf(r fsm.Reader, e *storagev1.Execution, key []byte, withPayload bool) Execution {
+	fsm.ReadNextRetry(r, e)
 	found := Execution{Row: e, Key: bytes.Clone(key)}
 	if withPayload {
 		found.Payload, _ = fsm.Payload(r, e.Tenant, e.JobId, e.Incarnation, e.Template)

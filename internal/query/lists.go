@@ -181,6 +181,9 @@ func ListHistory(ctx context.Context, s shard.Source, job fsm.JobRef, p Paging) 
 		if !exists && p.Token == "" && h.Next == nil && len(h.Executions)+len(h.Verdicts)+len(h.Late) == 0 {
 			return History{}, nil, refuse(fsm.NotFound, "no job %q in tenant %q, and no history of it", job.JobID, job.Tenant)
 		}
+		for _, e := range h.Executions {
+			fsm.ReadNextRetry(r, e)
+		}
 		return History{h, view.Job}, h.Next, nil
 	})
 }

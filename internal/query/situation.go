@@ -106,6 +106,7 @@ func (s *Situation) readSettings(r fsm.Reader, nowMS int64) {
 	s.Queues, s.Keys = map[string]*storagev1.QueueSettings{s.Queue: fsm.ReadQueue(r, s.Queue)}, map[*storagev1.Execution]KeyUsage{}
 	running := map[fairnessKey]uint32{}
 	for _, e := range s.Pending {
+		fsm.ReadNextRetry(r, e)
 		queue := e.Template.GetQueue()
 		s.Queues[queue] = fsm.ReadQueue(r, queue)
 		if l := fsm.QueueLimits(s.Queues[queue]); l != nil && e.Template.GetFairnessKey() != "" && e.State != storagev1.ExecutionState_EXECUTION_STATE_LEASED {

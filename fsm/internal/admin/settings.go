@@ -38,6 +38,9 @@ func (w *SettingsWriter) PutQueue(q *storagev1.QueueSettings) result.Result {
 	if r := spec.ValidPause(q.Pause); r != nil {
 		return result.Result{Refusal: r}
 	}
+	if r := spec.ValidRetry(q.Retry); r != nil && w.Tx.Meta.Level >= bound.QueueRetryLevel {
+		return result.Result{Refusal: r}
+	}
 	old := w.Settings.Queues[q.Name]
 	if old != nil && old.Version >= q.Version {
 		return result.Result{}

@@ -56,6 +56,13 @@ const AttemptLogLevel = 3
 // attempt's timeout.
 const WorkerTimeoutLevel = 3
 
+// CreateBeforeLevel is the level from which a create can have a deadline, and a deleted job's
+// receipt survives the reuse of its id.
+const CreateBeforeLevel = 3
+
+// QueueRetryLevel is the level from which a queue can have a retry policy, and a job's policy can have pinned fields.
+const QueueRetryLevel = 3
+
 // AuditLevel is the level from which a shard accepts PutAudit. The command must not
 // be proposed to a shard below it, whose replicas may not know it.
 const AuditLevel = 2

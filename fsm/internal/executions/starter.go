@@ -54,6 +54,7 @@ func (s *Starter) Admit(e *storagev1.Execution, d *Matcher) {
 // mayStart reports whether e may be leased. If not, it has stored e as cancelled (a
 // task matches it, its job is deleted, or a later occurrence or job replaces it), held (paused),
 // expired (past its start deadline) or dead (too late to retry). The caller has dropped e's old row.
+// An execution that may start has the retry policy of that attempt.
 func (s *Starter) mayStart(e *storagev1.Execution) bool {
 	switch stop := s.Status.StopOf(e); {
 	case s.Executions.CancelByTask(e):
@@ -78,6 +79,7 @@ func (s *Starter) mayStart(e *storagev1.Execution) bool {
 		s.Executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_EXPIRED)
 		return false
 	}
+	spec.PrepareRetry(e, s.Settings.Retry(e.Template, s.Tx.Meta.Level))
 	if s.isTooLate(e) {
 		s.giveUp(e, new(storagev1.Attempt), spec.TooLateError(e, e.Error))
 		return false
@@ -87,7 +89,7 @@ func (s *Starter) mayStart(e *storagev1.Execution) bool {
 
 // isTooLate reports whether e's retry policy forbids starting an attempt now.
 func (s *Starter) isTooLate(e *storagev1.Execution) bool {
-	return e.Template.GetRetry().GetStrictMaxElapsed() && s.Tx.Meta.Level >= bound.StrictElapsedLevel && spec.TooLateToRetry(e, s.Tx.Stamp)
+	return spec.RetryOf(e).GetStrictMaxElapsed() && s.Tx.Meta.Level >= bound.StrictElapsedLevel && spec.TooLateToRetry(e, s.Tx.Stamp)
 }
 
 // giveUp makes e a dead letter, and notes its new state in at, the attempt that has just ended. If e is requeued, the time limit of its
@@ -181,7 +183,7 @@ func (s *Starter) startTimeLimits(e *storagev1.Execution) {
 		e.AttemptDeadlineMs = s.Tx.Stamp + min(ms, bound.MaxDurationMS)
 		e.DeadlineMs = min(e.DeadlineMs, e.AttemptDeadlineMs)
 	}
-	if t.GetRetry().GetMaxElapsedMs() > 0 && e.BudgetStartedMs == 0 {
+	if spec.RetryOf(e).GetMaxElapsedMs() > 0 && e.BudgetStartedMs == 0 {
 		e.BudgetStartedMs = e.LeasedMs
 	}
 }

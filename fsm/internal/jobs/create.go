@@ -69,7 +69,11 @@ func (cr *Creator) createJob(c *storagev1.CreateJob) result.Item {
 		return result.Item{Refusal: r}
 	}
 	key := keys.Job(c.Tenant, c.JobId)
-	if old := rows.JobAt(cr.Tx, key); old != nil {
+	old := rows.JobAt(cr.Tx, key)
+	if old != nil {
+		if item, ok := cr.displacedReceipt(c); ok {
+			return item
+		}
 		exists := old.State != storagev1.JobState_JOB_STATE_DELETED
 		sameKey := c.KeyHash != 0 && c.KeyHash == old.CreateKey
 		switch {
@@ -83,6 +87,9 @@ func (cr *Creator) createJob(c *storagev1.CreateJob) result.Item {
 			return result.Item{Refusal: cr.createConflict(c, old)}
 		}
 		// A different request with the id of a deleted job creates a new job.
+	}
+	if r := cr.deadlineRefusal(c); r != nil {
+		return result.Item{Refusal: r}
 	}
 	if cr.Settings.TenantGone(c.Tenant) {
 		return result.Item{Refusal: result.Refuse(result.FailedPrecondition, "tenant %q is deleted", c.Tenant)}
@@ -110,6 +117,9 @@ func (cr *Creator) createJob(c *storagev1.CreateJob) result.Item {
 	if r := cr.placeNewJob(j, c); r != nil {
 		cr.Tx.Meta.Incarnation--
 		return result.Item{Refusal: r}
+	}
+	if old != nil {
+		cr.keepReceipt(c.Tenant, c.JobId, old)
 	}
 	cr.Tx.PutJob(key, j)
 	cr.Tx.Meta.Jobs++
@@ -187,10 +197,6 @@ func (cr *Creator) definitionDifference(c *storagev1.CreateJob, j *storagev1.Job
 	return append(fields, spec.TemplateDifference(c.Template, t, payload)...)
 }
 
-func receipt(j *storagev1.Job) result.Item {
-	return result.Item{Incarnation: j.Incarnation, CreatedMS: j.CreatedMs, FirstMS: series.FirstNominal(j)}
-}
-
 // Put creates a job or updates the fields that differ from its definition, if any.
 // A paused job stays paused.
 func (cr *Creator) Put(c *storagev1.PutJob) result.Result {
@@ -227,6 +233,7 @@ func (cr *Creator) Put(c *storagev1.PutJob) result.Result {
 	if res.Refusal != nil {
 		return res
 	}
+	res.Job.QueueRetry = cr.Settings.Retry(res.Job.Template, cr.Tx.Meta.Level)
 	if res.Put != storagev1.PutOutcome_PUT_OUTCOME_UNCHANGED {
 		j = rows.JobAt(cr.Tx, key)
 		j.PutHash = want.Hash
@@ -255,7 +262,7 @@ func (cr *Creator) putOver(want *storagev1.CreateJob, j *storagev1.Job) result.R
 	if _, due := search.Unstarted(cr.Tx, cr.Tx.Meta.Level, want.Tenant, want.JobId, j); due != nil {
 		t, unchanged.Job = due.Template, dueJobForResponse(j, due.Template)
 	}
-	if spec.SameDefinition(want, j) && !(cr.Tx.HasJobFeatures() && spec.MaxDelayDiffers(want, t)) {
+	if spec.SameDefinition(want, j) && !(cr.Tx.HasJobFeatures() && spec.UnhashedRetryDiffers(want, t)) {
 		return unchanged
 	}
 	switch {

@@ -41,6 +41,9 @@ func (cr *Creator) createKeyed(c *storagev1.CreateJob) result.Item {
 	if rec := cr.Records.Get(keys.MethodKeyedCreate, c.Tenant, tag, c.IdempotencyKey); rec != nil {
 		return cr.repeatKeyed(c, rec)
 	}
+	if r := cr.deadlineRefusal(c); r != nil {
+		return result.Item{Refusal: r}
+	}
 	if cr.Settings.TenantGone(c.Tenant) {
 		return result.Item{Refusal: result.Refuse(result.FailedPrecondition, "tenant %q is deleted", c.Tenant)}
 	}

@@ -82,6 +82,7 @@ func (up *Updater) Update(c *storagev1.UpdateJob) result.Result {
 	up.Status.Close()
 	up.Tx.PutJob(key, j)
 	response := u.response()
+	response.QueueRetry = up.Settings.Retry(response.Template, up.Tx.Meta.Level)
 	up.Records.Put(keys.MethodUpdate, c.Tenant, c.JobId, c.IdempotencyKey, &storagev1.IdempotencyRecord{
 		Hash: c.Hash, Job: response, Fields: c.Fields,
 	})

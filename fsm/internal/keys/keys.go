@@ -66,6 +66,8 @@ const (
 	MethodRetryNow    = 'n'
 	// MethodKeyHolder is not a request's record; see jobs.UniqueKeys.
 	MethodKeyHolder = 'h'
+	// Level 3. The receipt of a deleted job whose id was reused.
+	MethodCreate = 'c'
 )
 
 // Subkinds of permit rows.

@@ -11,13 +11,14 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/search"
 	"github.com/carillon-scheduler/carillon/fsm/internal/series"
+	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // JobView is a job's current state, assembled from its rows.
 type JobView struct {
 	Tenant, JobID string
-	// Job is the job's row with its template filled in, without the payload.
+	// Job is the job's row with its template and its queue's retry policy filled in, without the payload.
 	Job *storagev1.Job
 	// Payload is set by GetJob only.
 	Payload []byte
@@ -78,7 +79,7 @@ func ViewOf(f *search.Finder, tenant, jobID string, j *storagev1.Job, whole bool
 	}
 	slim := t.CloneVT()
 	slim.Payload = nil
-	j.Template = slim
+	j.Template, j.QueueRetry = slim, settings.ReadRetry(f.Rows, t)
 	return v
 }
 

@@ -52,7 +52,7 @@ func PlanPut(r rows.Reader, c *storagev1.PutJob, nowMS int64) result.Result {
 	}
 	spec.DefineJob(planned, want, schedule)
 	spec.DefineRecurring(planned, want)
-	planned.Template = want.Template.CloneVT()
+	planned.Template, planned.QueueRetry = want.Template.CloneVT(), settings.ReadRetry(r, want.Template)
 	if planned.Overlap == storagev1.Overlap_OVERLAP_SKIP {
 		planned.QueuedMs = nil
 	}
@@ -75,7 +75,7 @@ func PlanPut(r rows.Reader, c *storagev1.PutJob, nowMS int64) result.Result {
 // planOver returns the outcome that a put would have on an existing job.
 func (v *JobView) planOver(want *storagev1.CreateJob, level uint32) result.Result {
 	isChangeable := !series.IsOneShot(v.Job) || v.Execution == nil || v.NextMS != 0 || rows.IsUnstarted(v.Execution)
-	if spec.SameDefinition(want, v.Job) && !(level >= bound.JobFeaturesLevel && isChangeable && spec.MaxDelayDiffers(want, v.Job.Template)) {
+	if spec.SameDefinition(want, v.Job) && !(level >= bound.JobFeaturesLevel && isChangeable && spec.UnhashedRetryDiffers(want, v.Job.Template)) {
 		return result.Result{Put: storagev1.PutOutcome_PUT_OUTCOME_UNCHANGED}
 	}
 	if series.IsOneShot(v.Job) == series.Recurs(want.Schedule) {

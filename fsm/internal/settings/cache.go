@@ -46,6 +46,14 @@ func (c *Cache) Limits(of storagev1.LimitOf, name string) *storagev1.Limits {
 	}
 }
 
+// Retry returns the retry policy of a template's queue at a level, or nil. t may be nil.
+func (c *Cache) Retry(t *storagev1.Template, level uint32) *storagev1.RetryPolicy {
+	if level < bound.QueueRetryLevel {
+		return nil
+	}
+	return c.Queues[t.GetQueue()].GetRetry()
+}
+
 func NewCache() *Cache {
 	return &Cache{
 		Queues: map[string]*storagev1.QueueSettings{}, Tenants: map[string]*storagev1.TenantSettings{}, Rules: map[string]*storagev1.PauseRule{},

@@ -88,6 +88,14 @@ func ReadQueue(r rows.Reader, name string) *storagev1.QueueSettings {
 	return rows.Get[storagev1.QueueSettings](r, keys.Queue(name))
 }
 
+// ReadRetry returns the retry policy of a template's queue, or nil. t may be nil.
+func ReadRetry(r rows.Reader, t *storagev1.Template) *storagev1.RetryPolicy {
+	if t == nil {
+		return nil
+	}
+	return ReadQueue(r, t.Queue).GetRetry()
+}
+
 // ReadTenant returns a tenant's settings as the shard has them; nil when none were put.
 func ReadTenant(r rows.Reader, name string) *storagev1.TenantSettings {
 	return rows.Get[storagev1.TenantSettings](r, keys.Tenant(name))

@@ -85,11 +85,12 @@ func SameDefinition(want *storagev1.CreateJob, j *storagev1.Job) bool {
 	return bytes.Equal(j.PutHash, want.Hash) || j.Version == 1 && bytes.Equal(j.CreateHash, want.Hash)
 }
 
-// MaxDelayDiffers reports whether a request has another maximum retry delay than the stored
-// template, if there is one. The request's hash does not distinguish an omitted maximum
-// from one hour.
-func MaxDelayDiffers(want *storagev1.CreateJob, t *storagev1.Template) bool {
-	return t != nil && t.GetRetry().GetMaxDelayMs() != want.Template.GetRetry().GetMaxDelayMs()
+// UnhashedRetryDiffers reports whether a request's retry policy differs from that of the stored
+// template, if there is one, in what the request's hash does not show. That is whether a field
+// was omitted or given its default, and whether the maximum delay was omitted or is one hour.
+func UnhashedRetryDiffers(want *storagev1.CreateJob, t *storagev1.Template) bool {
+	a, b := t.GetRetry(), want.Template.GetRetry()
+	return t != nil && (a.GetMaxDelayMs() != b.GetMaxDelayMs() || a.GetPinned() != b.GetPinned())
 }
 
 // JobDifference lists the fields outside the template in which a request differs from a job.

@@ -81,7 +81,11 @@ func validTemplate(t *storagev1.Template) *result.Refusal {
 	case !bound.IsDuration(t.RetentionMs):
 		return result.Invalid("retention", "out of range")
 	}
-	p := t.Retry
+	return ValidRetry(t.Retry)
+}
+
+// ValidRetry refuses the retry policy of a job or a queue if it is out of range.
+func ValidRetry(p *storagev1.RetryPolicy) *result.Refusal {
 	if p.GetFirstDelayMs() < 0 || p.GetFirstDelayMs() > bound.MaxRetryMS || p.GetMaxDelayMs() < 0 || p.GetMaxDelayMs() > bound.MaxRetryMS ||
 		p.GetFactorThousandths() > 100_000 || p.GetJitterThousandths() > 1000 || p.GetMaxLost() > bound.MaxLostInARow ||
 		!bound.IsDuration(p.GetMaxElapsedMs()) {
@@ -94,7 +98,7 @@ func sameRetry(a, b *storagev1.RetryPolicy) bool {
 	return a.GetMaxAttempts() == b.GetMaxAttempts() && a.GetFirstDelayMs() == b.GetFirstDelayMs() &&
 		a.GetFactorThousandths() == b.GetFactorThousandths() && a.GetMaxDelayMs() == b.GetMaxDelayMs() &&
 		a.GetJitterThousandths() == b.GetJitterThousandths() && a.GetMaxLost() == b.GetMaxLost() &&
-		a.GetMaxElapsedMs() == b.GetMaxElapsedMs() && a.GetStrictMaxElapsed() == b.GetStrictMaxElapsed()
+		a.GetMaxElapsedMs() == b.GetMaxElapsedMs() && a.GetStrictMaxElapsed() == b.GetStrictMaxElapsed() && a.GetPinned() == b.GetPinned()
 }
 
 // jobSettings is the part of a definition that Job, CreateJob and UpdateJob each have a copy of.

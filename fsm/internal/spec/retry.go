@@ -15,25 +15,25 @@ import (
 // fails.
 func BackoffMS(e *storagev1.Execution) int64 {
 	id := keys.IdentityOf(e)
-	return delay(e.Template.GetRetry(), &id, e.Attempt-e.BudgetBase, e.Attempt)
+	return delay(RetryOf(e), &id, e.Attempt-e.BudgetBase, e.Attempt)
 }
 
 // AttemptsSpent reports whether e has used all its attempts.
 func AttemptsSpent(e *storagev1.Execution) bool {
-	return e.Attempt-e.BudgetBase >= max(e.Template.GetRetry().GetMaxAttempts(), 1)
+	return e.Attempt-e.BudgetBase >= max(RetryOf(e).GetMaxAttempts(), 1)
 }
 
 // TooLateToRetry reports whether a retry at atMS would start after the time limit of e's
 // retry policy.
 func TooLateToRetry(e *storagev1.Execution, atMS int64) bool {
-	limit := e.Template.GetRetry().GetMaxElapsedMs()
+	limit := RetryOf(e).GetMaxElapsedMs()
 	return limit > 0 && e.BudgetStartedMs != 0 && atMS > e.BudgetStartedMs+limit
 }
 
 // TooLateError returns the error of an execution that it is too late to retry. Like
 // errorLeaseLost, it is stored in rows and must not change.
 func TooLateError(e *storagev1.Execution, lastError string) string {
-	limit := DurationText(e.Template.GetRetry().GetMaxElapsedMs())
+	limit := DurationText(RetryOf(e).GetMaxElapsedMs())
 	message := fmt.Sprintf("no retry within retry.max_elapsed (%s)", limit)
 	if lastError != "" {
 		message += ": " + lastError
@@ -105,7 +105,7 @@ func ConsecutiveLostLeases(e *storagev1.Execution) (n uint32) {
 
 // IsPoisoned reports whether e has reached its job's limit of consecutive lost leases.
 func IsPoisoned(e *storagev1.Execution) bool {
-	most := e.Template.GetRetry().GetMaxLost()
+	most := RetryOf(e).GetMaxLost()
 	return most > 0 && ConsecutiveLostLeases(e) >= most
 }
 
@@ -118,7 +118,7 @@ const maxLastChanceMS = 60_000
 // loses its innocent executions; without the delay they would all go to the next
 // worker together and be poisoned together.
 func LastChanceDelay(e *storagev1.Execution) int64 {
-	retry := e.Template.GetRetry()
+	retry := RetryOf(e)
 	if lost := ConsecutiveLostLeases(e); lost < 2 || lost+1 != retry.GetMaxLost() || retry.GetJitterThousandths() == 0 {
 		return 0
 	}

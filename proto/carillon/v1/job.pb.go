@@ -1010,7 +1010,7 @@ type JobSpec struct {
 	// The key for fair queueing, such as a customer id. Within one queue, priority and tenant, each key gets an equal
 	// share of the workers. At most 128 bytes.
 	FairnessKey string `protobuf:"bytes,13,opt,name=fairness_key,json=fairnessKey,proto3" json:"fairness_key,omitempty"`
-	// The retry policy. Unset fields take their defaults.
+	// The retry policy. Unset fields follow the queue's policy or, if it has none, take their defaults.
 	Retry *RetryPolicy `protobuf:"bytes,14,opt,name=retry,proto3" json:"retry,omitempty"`
 	// The lease duration: how long a worker may go without a heartbeat, unless its claim sets another. 1 s to 24 h.
 	// Default: 30 s.
@@ -1329,7 +1329,7 @@ type Job struct {
 	// The key for fair queueing, such as a customer id. Within one queue, priority and tenant, each key gets an equal
 	// share of the workers. At most 128 bytes.
 	FairnessKey string `protobuf:"bytes,13,opt,name=fairness_key,json=fairnessKey,proto3" json:"fairness_key,omitempty"`
-	// The retry policy. Unset fields take their defaults.
+	// The retry policy in effect: own_retry, completed by the queue's policy or the defaults.
 	Retry *RetryPolicy `protobuf:"bytes,14,opt,name=retry,proto3" json:"retry,omitempty"`
 	// The lease duration: how long a worker may go without a heartbeat, unless its claim sets another. 1 s to 24 h.
 	// Default: 30 s.
@@ -1407,6 +1407,9 @@ type Job struct {
 	// Whether overlap also covers triggered executions, and executions of a deleted job that had the same id. Recurring
 	// jobs only.
 	StrictOverlap bool `protobuf:"varint,65,opt,name=strict_overlap,json=strictOverlap,proto3" json:"strict_overlap,omitempty"`
+	// The fields of retry that the job sets itself. Send this, not retry, to write the job back without detaching it from
+	// its queue's policy. Present whenever retry is, except from servers before API revision 3.
+	OwnRetry      *RetryPolicy `protobuf:"bytes,69,opt,name=own_retry,json=ownRetry,proto3" json:"own_retry,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1761,6 +1764,13 @@ func (x *Job) GetStrictOverlap() bool {
 		return x.StrictOverlap
 	}
 	return false
+}
+
+func (x *Job) GetOwnRetry() *RetryPolicy {
+	if x != nil {
+		return x.OwnRetry
+	}
+	return nil
 }
 
 // LastRun is the most recent scheduled occurrence that became an execution. Triggers and backfills do not count.
@@ -2473,7 +2483,7 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\v\n" +
 	"\t_priorityB\x0f\n" +
 	"\r_payload_textB\x0f\n" +
-	"\r_payload_json\"\x95\x11\n" +
+	"\r_payload_json\"\xcc\x11\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
@@ -2529,7 +2539,8 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\n" +
 	"unique_key\x18? \x01(\tR\tuniqueKey\x12!\n" +
 	"\fdebounce_key\x18@ \x01(\tR\vdebounceKey\x12%\n" +
-	"\x0estrict_overlap\x18A \x01(\bR\rstrictOverlap\x1a9\n" +
+	"\x0estrict_overlap\x18A \x01(\bR\rstrictOverlap\x125\n" +
+	"\town_retry\x18E \x01(\v2\x18.carillon.v1.RetryPolicyR\bownRetry\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
@@ -2761,36 +2772,37 @@ var file_carillon_v1_job_proto_depIdxs = []int32{
 	25, // 49: carillon.v1.Job.last_success_time:type_name -> google.protobuf.Timestamp
 	25, // 50: carillon.v1.Job.last_failure_time:type_name -> google.protobuf.Timestamp
 	26, // 51: carillon.v1.Job.attempt_timeout:type_name -> google.protobuf.Duration
-	25, // 52: carillon.v1.LastRun.time:type_name -> google.protobuf.Timestamp
-	28, // 53: carillon.v1.LastRun.state:type_name -> carillon.v1.ExecutionState
-	29, // 54: carillon.v1.LastRun.verdict:type_name -> carillon.v1.Verdict
-	25, // 55: carillon.v1.LastRun.start_time:type_name -> google.protobuf.Timestamp
-	25, // 56: carillon.v1.LastRun.finish_time:type_name -> google.protobuf.Timestamp
-	25, // 57: carillon.v1.LastRun.removed_time:type_name -> google.protobuf.Timestamp
-	28, // 58: carillon.v1.LastRun.removed_state:type_name -> carillon.v1.ExecutionState
-	25, // 59: carillon.v1.FireTime.time:type_name -> google.protobuf.Timestamp
-	7,  // 60: carillon.v1.JobPatch.schedule:type_name -> carillon.v1.Schedule
-	4,  // 61: carillon.v1.JobPatch.catch_up:type_name -> carillon.v1.CatchUp
-	26, // 62: carillon.v1.JobPatch.catch_up_window:type_name -> google.protobuf.Duration
-	23, // 63: carillon.v1.JobPatch.labels:type_name -> carillon.v1.JobPatch.LabelsEntry
-	24, // 64: carillon.v1.JobPatch.headers:type_name -> carillon.v1.JobPatch.HeadersEntry
-	11, // 65: carillon.v1.JobPatch.retry:type_name -> carillon.v1.RetryPolicy
-	26, // 66: carillon.v1.JobPatch.lease:type_name -> google.protobuf.Duration
-	26, // 67: carillon.v1.JobPatch.start_deadline:type_name -> google.protobuf.Duration
-	26, // 68: carillon.v1.JobPatch.retention:type_name -> google.protobuf.Duration
-	3,  // 69: carillon.v1.JobPatch.overlap:type_name -> carillon.v1.Overlap
-	5,  // 70: carillon.v1.JobPatch.state:type_name -> carillon.v1.JobState
-	26, // 71: carillon.v1.JobPatch.attempt_timeout:type_name -> google.protobuf.Duration
-	25, // 72: carillon.v1.JobReceipt.create_time:type_name -> google.protobuf.Timestamp
-	25, // 73: carillon.v1.JobReceipt.next_time:type_name -> google.protobuf.Timestamp
-	15, // 74: carillon.v1.JobReceipt.next_times:type_name -> carillon.v1.FireTime
-	6,  // 75: carillon.v1.JobReceipt.outcome:type_name -> carillon.v1.CreateOutcome
-	26, // 76: carillon.v1.Rate.per:type_name -> google.protobuf.Duration
-	77, // [77:77] is the sub-list for method output_type
-	77, // [77:77] is the sub-list for method input_type
-	77, // [77:77] is the sub-list for extension type_name
-	77, // [77:77] is the sub-list for extension extendee
-	0,  // [0:77] is the sub-list for field type_name
+	11, // 52: carillon.v1.Job.own_retry:type_name -> carillon.v1.RetryPolicy
+	25, // 53: carillon.v1.LastRun.time:type_name -> google.protobuf.Timestamp
+	28, // 54: carillon.v1.LastRun.state:type_name -> carillon.v1.ExecutionState
+	29, // 55: carillon.v1.LastRun.verdict:type_name -> carillon.v1.Verdict
+	25, // 56: carillon.v1.LastRun.start_time:type_name -> google.protobuf.Timestamp
+	25, // 57: carillon.v1.LastRun.finish_time:type_name -> google.protobuf.Timestamp
+	25, // 58: carillon.v1.LastRun.removed_time:type_name -> google.protobuf.Timestamp
+	28, // 59: carillon.v1.LastRun.removed_state:type_name -> carillon.v1.ExecutionState
+	25, // 60: carillon.v1.FireTime.time:type_name -> google.protobuf.Timestamp
+	7,  // 61: carillon.v1.JobPatch.schedule:type_name -> carillon.v1.Schedule
+	4,  // 62: carillon.v1.JobPatch.catch_up:type_name -> carillon.v1.CatchUp
+	26, // 63: carillon.v1.JobPatch.catch_up_window:type_name -> google.protobuf.Duration
+	23, // 64: carillon.v1.JobPatch.labels:type_name -> carillon.v1.JobPatch.LabelsEntry
+	24, // 65: carillon.v1.JobPatch.headers:type_name -> carillon.v1.JobPatch.HeadersEntry
+	11, // 66: carillon.v1.JobPatch.retry:type_name -> carillon.v1.RetryPolicy
+	26, // 67: carillon.v1.JobPatch.lease:type_name -> google.protobuf.Duration
+	26, // 68: carillon.v1.JobPatch.start_deadline:type_name -> google.protobuf.Duration
+	26, // 69: carillon.v1.JobPatch.retention:type_name -> google.protobuf.Duration
+	3,  // 70: carillon.v1.JobPatch.overlap:type_name -> carillon.v1.Overlap
+	5,  // 71: carillon.v1.JobPatch.state:type_name -> carillon.v1.JobState
+	26, // 72: carillon.v1.JobPatch.attempt_timeout:type_name -> google.protobuf.Duration
+	25, // 73: carillon.v1.JobReceipt.create_time:type_name -> google.protobuf.Timestamp
+	25, // 74: carillon.v1.JobReceipt.next_time:type_name -> google.protobuf.Timestamp
+	15, // 75: carillon.v1.JobReceipt.next_times:type_name -> carillon.v1.FireTime
+	6,  // 76: carillon.v1.JobReceipt.outcome:type_name -> carillon.v1.CreateOutcome
+	26, // 77: carillon.v1.Rate.per:type_name -> google.protobuf.Duration
+	78, // [78:78] is the sub-list for method output_type
+	78, // [78:78] is the sub-list for method input_type
+	78, // [78:78] is the sub-list for extension type_name
+	78, // [78:78] is the sub-list for extension extendee
+	0,  // [0:78] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_job_proto_init() }

@@ -92,8 +92,13 @@ type CreateJobRequest struct {
 	// another job. A retry gets the same receipt for as long as the job or its tombstone exists. Keys that begin with
 	// "carillon-job-id." are reserved; see BatchCreateJobsResponse.accepts_ordered_keys.
 	IdempotencyKey string `protobuf:"bytes,2,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// A deadline on the server's clock (see GetClock). From then on, a retry still gets its receipt, but nothing is created
+	// or replaced: the request fails with failed_precondition and a FieldViolation for "create_before". Receipts of requests
+	// with an idempotency key are kept for at least 24 hours, so a deadline within 24 hours of the first try makes retries
+	// safe however late they are. It may differ between tries. Default: no deadline.
+	CreateBefore  *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=create_before,json=createBefore,proto3" json:"create_before,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CreateJobRequest) Reset() {
@@ -138,6 +143,13 @@ func (x *CreateJobRequest) GetIdempotencyKey() string {
 		return x.IdempotencyKey
 	}
 	return ""
+}
+
+func (x *CreateJobRequest) GetCreateBefore() *timestamppb.Timestamp {
+	if x != nil {
+		return x.CreateBefore
+	}
+	return nil
 }
 
 // CreateJobResponse is the job's receipt: the fields of JobReceipt, with the same names and numbers.
@@ -2590,10 +2602,11 @@ var File_carillon_v1_job_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1dcarillon/v1/job_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x15carillon/v1/job.proto\x1a\x1ccarillon/v1/occurrence.proto\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"c\n" +
+	"\x1dcarillon/v1/job_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x15carillon/v1/job.proto\x1a\x1ccarillon/v1/occurrence.proto\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xac\x01\n" +
 	"\x10CreateJobRequest\x12&\n" +
 	"\x03job\x18\x01 \x01(\v2\x14.carillon.v1.JobSpecR\x03job\x12'\n" +
-	"\x0fidempotency_key\x18\x02 \x01(\tR\x0eidempotencyKey\"\xaf\x03\n" +
+	"\x0fidempotency_key\x18\x02 \x01(\tR\x0eidempotencyKey\x12G\n" +
+	"\rcreate_before\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampB\x06ڙ*\x02\b\x03R\fcreateBefore\"\xaf\x03\n" +
 	"\x11CreateJobResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12 \n" +
@@ -2887,91 +2900,92 @@ var file_carillon_v1_job_service_proto_goTypes = []any{
 }
 var file_carillon_v1_job_service_proto_depIdxs = []int32{
 	33, // 0: carillon.v1.CreateJobRequest.job:type_name -> carillon.v1.JobSpec
-	34, // 1: carillon.v1.CreateJobResponse.create_time:type_name -> google.protobuf.Timestamp
-	34, // 2: carillon.v1.CreateJobResponse.next_time:type_name -> google.protobuf.Timestamp
-	35, // 3: carillon.v1.CreateJobResponse.next_times:type_name -> carillon.v1.FireTime
-	36, // 4: carillon.v1.CreateJobResponse.outcome:type_name -> carillon.v1.CreateOutcome
-	37, // 5: carillon.v1.CreateJobResponse.warnings:type_name -> carillon.v1.Warning
-	1,  // 6: carillon.v1.BatchCreateJobsRequest.items:type_name -> carillon.v1.CreateJobRequest
-	5,  // 7: carillon.v1.BatchCreateJobsResponse.results:type_name -> carillon.v1.BatchCreateJobsResult
-	38, // 8: carillon.v1.BatchCreateJobsResult.receipt:type_name -> carillon.v1.JobReceipt
-	39, // 9: carillon.v1.BatchCreateJobsResult.error:type_name -> carillon.v1.ItemError
-	37, // 10: carillon.v1.BatchCreateJobsResult.warnings:type_name -> carillon.v1.Warning
-	40, // 11: carillon.v1.GetJobRequest.max_staleness:type_name -> google.protobuf.Duration
-	41, // 12: carillon.v1.GetJobRequest.payload_format:type_name -> carillon.v1.PayloadFormat
-	42, // 13: carillon.v1.GetJobResponse.job:type_name -> carillon.v1.Job
-	43, // 14: carillon.v1.ListJobsRequest.state:type_name -> carillon.v1.JobState
-	40, // 15: carillon.v1.ListJobsRequest.max_staleness:type_name -> google.protobuf.Duration
-	42, // 16: carillon.v1.ListJobsResponse.jobs:type_name -> carillon.v1.Job
-	34, // 17: carillon.v1.ListJobsResponse.known_from:type_name -> google.protobuf.Timestamp
-	34, // 18: carillon.v1.ListJobsResponse.searched_to:type_name -> google.protobuf.Timestamp
-	44, // 19: carillon.v1.UpdateJobRequest.job:type_name -> carillon.v1.JobPatch
-	45, // 20: carillon.v1.UpdateJobRequest.update_mask:type_name -> google.protobuf.FieldMask
-	42, // 21: carillon.v1.UpdateJobResponse.job:type_name -> carillon.v1.Job
-	33, // 22: carillon.v1.PutJobRequest.job:type_name -> carillon.v1.JobSpec
-	42, // 23: carillon.v1.PutJobResponse.job:type_name -> carillon.v1.Job
-	0,  // 24: carillon.v1.PutJobResponse.outcome:type_name -> carillon.v1.PutOutcome
-	37, // 25: carillon.v1.PutJobResponse.warnings:type_name -> carillon.v1.Warning
-	34, // 26: carillon.v1.PauseJobRequest.until:type_name -> google.protobuf.Timestamp
-	46, // 27: carillon.v1.PauseJobRequest.resume_rule:type_name -> carillon.v1.CatchUp
-	42, // 28: carillon.v1.PauseJobResponse.job:type_name -> carillon.v1.Job
-	46, // 29: carillon.v1.ResumeJobRequest.resume_rule:type_name -> carillon.v1.CatchUp
-	42, // 30: carillon.v1.ResumeJobResponse.job:type_name -> carillon.v1.Job
-	46, // 31: carillon.v1.PreviewResumeRequest.resume_rule:type_name -> carillon.v1.CatchUp
-	40, // 32: carillon.v1.PreviewResumeRequest.max_staleness:type_name -> google.protobuf.Duration
-	20, // 33: carillon.v1.PreviewResumeResponse.skipped:type_name -> carillon.v1.SkippedCount
-	42, // 34: carillon.v1.DeleteJobResponse.job:type_name -> carillon.v1.Job
-	37, // 35: carillon.v1.TriggerJobResponse.warnings:type_name -> carillon.v1.Warning
-	40, // 36: carillon.v1.GetJobHistoryRequest.max_staleness:type_name -> google.protobuf.Duration
-	47, // 37: carillon.v1.GetJobHistoryResponse.executions:type_name -> carillon.v1.Execution
-	48, // 38: carillon.v1.GetJobHistoryResponse.verdicts:type_name -> carillon.v1.RangeVerdict
-	49, // 39: carillon.v1.GetJobHistoryResponse.late_attempts:type_name -> carillon.v1.LateAttempt
-	34, // 40: carillon.v1.ListOccurrencesRequest.from:type_name -> google.protobuf.Timestamp
-	34, // 41: carillon.v1.ListOccurrencesRequest.to:type_name -> google.protobuf.Timestamp
-	40, // 42: carillon.v1.ListOccurrencesRequest.max_staleness:type_name -> google.protobuf.Duration
-	50, // 43: carillon.v1.ListOccurrencesResponse.occurrences:type_name -> carillon.v1.Occurrence
-	34, // 44: carillon.v1.ListOccurrencesResponse.known_from:type_name -> google.protobuf.Timestamp
-	34, // 45: carillon.v1.ListOccurrencesResponse.known_to:type_name -> google.protobuf.Timestamp
-	34, // 46: carillon.v1.BackfillJobRequest.from:type_name -> google.protobuf.Timestamp
-	34, // 47: carillon.v1.BackfillJobRequest.to:type_name -> google.protobuf.Timestamp
-	51, // 48: carillon.v1.BackfillJobRequest.overlap:type_name -> carillon.v1.Overlap
-	52, // 49: carillon.v1.BackfillJobResponse.task:type_name -> carillon.v1.Task
-	52, // 50: carillon.v1.CancelBackfillResponse.task:type_name -> carillon.v1.Task
-	1,  // 51: carillon.v1.JobService.CreateJob:input_type -> carillon.v1.CreateJobRequest
-	3,  // 52: carillon.v1.JobService.BatchCreateJobs:input_type -> carillon.v1.BatchCreateJobsRequest
-	6,  // 53: carillon.v1.JobService.GetJob:input_type -> carillon.v1.GetJobRequest
-	8,  // 54: carillon.v1.JobService.ListJobs:input_type -> carillon.v1.ListJobsRequest
-	10, // 55: carillon.v1.JobService.UpdateJob:input_type -> carillon.v1.UpdateJobRequest
-	12, // 56: carillon.v1.JobService.PutJob:input_type -> carillon.v1.PutJobRequest
-	14, // 57: carillon.v1.JobService.PauseJob:input_type -> carillon.v1.PauseJobRequest
-	16, // 58: carillon.v1.JobService.ResumeJob:input_type -> carillon.v1.ResumeJobRequest
-	18, // 59: carillon.v1.JobService.PreviewResume:input_type -> carillon.v1.PreviewResumeRequest
-	21, // 60: carillon.v1.JobService.DeleteJob:input_type -> carillon.v1.DeleteJobRequest
-	23, // 61: carillon.v1.JobService.TriggerJob:input_type -> carillon.v1.TriggerJobRequest
-	25, // 62: carillon.v1.JobService.GetJobHistory:input_type -> carillon.v1.GetJobHistoryRequest
-	27, // 63: carillon.v1.JobService.ListOccurrences:input_type -> carillon.v1.ListOccurrencesRequest
-	29, // 64: carillon.v1.JobService.BackfillJob:input_type -> carillon.v1.BackfillJobRequest
-	31, // 65: carillon.v1.JobService.CancelBackfill:input_type -> carillon.v1.CancelBackfillRequest
-	2,  // 66: carillon.v1.JobService.CreateJob:output_type -> carillon.v1.CreateJobResponse
-	4,  // 67: carillon.v1.JobService.BatchCreateJobs:output_type -> carillon.v1.BatchCreateJobsResponse
-	7,  // 68: carillon.v1.JobService.GetJob:output_type -> carillon.v1.GetJobResponse
-	9,  // 69: carillon.v1.JobService.ListJobs:output_type -> carillon.v1.ListJobsResponse
-	11, // 70: carillon.v1.JobService.UpdateJob:output_type -> carillon.v1.UpdateJobResponse
-	13, // 71: carillon.v1.JobService.PutJob:output_type -> carillon.v1.PutJobResponse
-	15, // 72: carillon.v1.JobService.PauseJob:output_type -> carillon.v1.PauseJobResponse
-	17, // 73: carillon.v1.JobService.ResumeJob:output_type -> carillon.v1.ResumeJobResponse
-	19, // 74: carillon.v1.JobService.PreviewResume:output_type -> carillon.v1.PreviewResumeResponse
-	22, // 75: carillon.v1.JobService.DeleteJob:output_type -> carillon.v1.DeleteJobResponse
-	24, // 76: carillon.v1.JobService.TriggerJob:output_type -> carillon.v1.TriggerJobResponse
-	26, // 77: carillon.v1.JobService.GetJobHistory:output_type -> carillon.v1.GetJobHistoryResponse
-	28, // 78: carillon.v1.JobService.ListOccurrences:output_type -> carillon.v1.ListOccurrencesResponse
-	30, // 79: carillon.v1.JobService.BackfillJob:output_type -> carillon.v1.BackfillJobResponse
-	32, // 80: carillon.v1.JobService.CancelBackfill:output_type -> carillon.v1.CancelBackfillResponse
-	66, // [66:81] is the sub-list for method output_type
-	51, // [51:66] is the sub-list for method input_type
-	51, // [51:51] is the sub-list for extension type_name
-	51, // [51:51] is the sub-list for extension extendee
-	0,  // [0:51] is the sub-list for field type_name
+	34, // 1: carillon.v1.CreateJobRequest.create_before:type_name -> google.protobuf.Timestamp
+	34, // 2: carillon.v1.CreateJobResponse.create_time:type_name -> google.protobuf.Timestamp
+	34, // 3: carillon.v1.CreateJobResponse.next_time:type_name -> google.protobuf.Timestamp
+	35, // 4: carillon.v1.CreateJobResponse.next_times:type_name -> carillon.v1.FireTime
+	36, // 5: carillon.v1.CreateJobResponse.outcome:type_name -> carillon.v1.CreateOutcome
+	37, // 6: carillon.v1.CreateJobResponse.warnings:type_name -> carillon.v1.Warning
+	1,  // 7: carillon.v1.BatchCreateJobsRequest.items:type_name -> carillon.v1.CreateJobRequest
+	5,  // 8: carillon.v1.BatchCreateJobsResponse.results:type_name -> carillon.v1.BatchCreateJobsResult
+	38, // 9: carillon.v1.BatchCreateJobsResult.receipt:type_name -> carillon.v1.JobReceipt
+	39, // 10: carillon.v1.BatchCreateJobsResult.error:type_name -> carillon.v1.ItemError
+	37, // 11: carillon.v1.BatchCreateJobsResult.warnings:type_name -> carillon.v1.Warning
+	40, // 12: carillon.v1.GetJobRequest.max_staleness:type_name -> google.protobuf.Duration
+	41, // 13: carillon.v1.GetJobRequest.payload_format:type_name -> carillon.v1.PayloadFormat
+	42, // 14: carillon.v1.GetJobResponse.job:type_name -> carillon.v1.Job
+	43, // 15: carillon.v1.ListJobsRequest.state:type_name -> carillon.v1.JobState
+	40, // 16: carillon.v1.ListJobsRequest.max_staleness:type_name -> google.protobuf.Duration
+	42, // 17: carillon.v1.ListJobsResponse.jobs:type_name -> carillon.v1.Job
+	34, // 18: carillon.v1.ListJobsResponse.known_from:type_name -> google.protobuf.Timestamp
+	34, // 19: carillon.v1.ListJobsResponse.searched_to:type_name -> google.protobuf.Timestamp
+	44, // 20: carillon.v1.UpdateJobRequest.job:type_name -> carillon.v1.JobPatch
+	45, // 21: carillon.v1.UpdateJobRequest.update_mask:type_name -> google.protobuf.FieldMask
+	42, // 22: carillon.v1.UpdateJobResponse.job:type_name -> carillon.v1.Job
+	33, // 23: carillon.v1.PutJobRequest.job:type_name -> carillon.v1.JobSpec
+	42, // 24: carillon.v1.PutJobResponse.job:type_name -> carillon.v1.Job
+	0,  // 25: carillon.v1.PutJobResponse.outcome:type_name -> carillon.v1.PutOutcome
+	37, // 26: carillon.v1.PutJobResponse.warnings:type_name -> carillon.v1.Warning
+	34, // 27: carillon.v1.PauseJobRequest.until:type_name -> google.protobuf.Timestamp
+	46, // 28: carillon.v1.PauseJobRequest.resume_rule:type_name -> carillon.v1.CatchUp
+	42, // 29: carillon.v1.PauseJobResponse.job:type_name -> carillon.v1.Job
+	46, // 30: carillon.v1.ResumeJobRequest.resume_rule:type_name -> carillon.v1.CatchUp
+	42, // 31: carillon.v1.ResumeJobResponse.job:type_name -> carillon.v1.Job
+	46, // 32: carillon.v1.PreviewResumeRequest.resume_rule:type_name -> carillon.v1.CatchUp
+	40, // 33: carillon.v1.PreviewResumeRequest.max_staleness:type_name -> google.protobuf.Duration
+	20, // 34: carillon.v1.PreviewResumeResponse.skipped:type_name -> carillon.v1.SkippedCount
+	42, // 35: carillon.v1.DeleteJobResponse.job:type_name -> carillon.v1.Job
+	37, // 36: carillon.v1.TriggerJobResponse.warnings:type_name -> carillon.v1.Warning
+	40, // 37: carillon.v1.GetJobHistoryRequest.max_staleness:type_name -> google.protobuf.Duration
+	47, // 38: carillon.v1.GetJobHistoryResponse.executions:type_name -> carillon.v1.Execution
+	48, // 39: carillon.v1.GetJobHistoryResponse.verdicts:type_name -> carillon.v1.RangeVerdict
+	49, // 40: carillon.v1.GetJobHistoryResponse.late_attempts:type_name -> carillon.v1.LateAttempt
+	34, // 41: carillon.v1.ListOccurrencesRequest.from:type_name -> google.protobuf.Timestamp
+	34, // 42: carillon.v1.ListOccurrencesRequest.to:type_name -> google.protobuf.Timestamp
+	40, // 43: carillon.v1.ListOccurrencesRequest.max_staleness:type_name -> google.protobuf.Duration
+	50, // 44: carillon.v1.ListOccurrencesResponse.occurrences:type_name -> carillon.v1.Occurrence
+	34, // 45: carillon.v1.ListOccurrencesResponse.known_from:type_name -> google.protobuf.Timestamp
+	34, // 46: carillon.v1.ListOccurrencesResponse.known_to:type_name -> google.protobuf.Timestamp
+	34, // 47: carillon.v1.BackfillJobRequest.from:type_name -> google.protobuf.Timestamp
+	34, // 48: carillon.v1.BackfillJobRequest.to:type_name -> google.protobuf.Timestamp
+	51, // 49: carillon.v1.BackfillJobRequest.overlap:type_name -> carillon.v1.Overlap
+	52, // 50: carillon.v1.BackfillJobResponse.task:type_name -> carillon.v1.Task
+	52, // 51: carillon.v1.CancelBackfillResponse.task:type_name -> carillon.v1.Task
+	1,  // 52: carillon.v1.JobService.CreateJob:input_type -> carillon.v1.CreateJobRequest
+	3,  // 53: carillon.v1.JobService.BatchCreateJobs:input_type -> carillon.v1.BatchCreateJobsRequest
+	6,  // 54: carillon.v1.JobService.GetJob:input_type -> carillon.v1.GetJobRequest
+	8,  // 55: carillon.v1.JobService.ListJobs:input_type -> carillon.v1.ListJobsRequest
+	10, // 56: carillon.v1.JobService.UpdateJob:input_type -> carillon.v1.UpdateJobRequest
+	12, // 57: carillon.v1.JobService.PutJob:input_type -> carillon.v1.PutJobRequest
+	14, // 58: carillon.v1.JobService.PauseJob:input_type -> carillon.v1.PauseJobRequest
+	16, // 59: carillon.v1.JobService.ResumeJob:input_type -> carillon.v1.ResumeJobRequest
+	18, // 60: carillon.v1.JobService.PreviewResume:input_type -> carillon.v1.PreviewResumeRequest
+	21, // 61: carillon.v1.JobService.DeleteJob:input_type -> carillon.v1.DeleteJobRequest
+	23, // 62: carillon.v1.JobService.TriggerJob:input_type -> carillon.v1.TriggerJobRequest
+	25, // 63: carillon.v1.JobService.GetJobHistory:input_type -> carillon.v1.GetJobHistoryRequest
+	27, // 64: carillon.v1.JobService.ListOccurrences:input_type -> carillon.v1.ListOccurrencesRequest
+	29, // 65: carillon.v1.JobService.BackfillJob:input_type -> carillon.v1.BackfillJobRequest
+	31, // 66: carillon.v1.JobService.CancelBackfill:input_type -> carillon.v1.CancelBackfillRequest
+	2,  // 67: carillon.v1.JobService.CreateJob:output_type -> carillon.v1.CreateJobResponse
+	4,  // 68: carillon.v1.JobService.BatchCreateJobs:output_type -> carillon.v1.BatchCreateJobsResponse
+	7,  // 69: carillon.v1.JobService.GetJob:output_type -> carillon.v1.GetJobResponse
+	9,  // 70: carillon.v1.JobService.ListJobs:output_type -> carillon.v1.ListJobsResponse
+	11, // 71: carillon.v1.JobService.UpdateJob:output_type -> carillon.v1.UpdateJobResponse
+	13, // 72: carillon.v1.JobService.PutJob:output_type -> carillon.v1.PutJobResponse
+	15, // 73: carillon.v1.JobService.PauseJob:output_type -> carillon.v1.PauseJobResponse
+	17, // 74: carillon.v1.JobService.ResumeJob:output_type -> carillon.v1.ResumeJobResponse
+	19, // 75: carillon.v1.JobService.PreviewResume:output_type -> carillon.v1.PreviewResumeResponse
+	22, // 76: carillon.v1.JobService.DeleteJob:output_type -> carillon.v1.DeleteJobResponse
+	24, // 77: carillon.v1.JobService.TriggerJob:output_type -> carillon.v1.TriggerJobResponse
+	26, // 78: carillon.v1.JobService.GetJobHistory:output_type -> carillon.v1.GetJobHistoryResponse
+	28, // 79: carillon.v1.JobService.ListOccurrences:output_type -> carillon.v1.ListOccurrencesResponse
+	30, // 80: carillon.v1.JobService.BackfillJob:output_type -> carillon.v1.BackfillJobResponse
+	32, // 81: carillon.v1.JobService.CancelBackfill:output_type -> carillon.v1.CancelBackfillResponse
+	67, // [67:82] is the sub-list for method output_type
+	52, // [52:67] is the sub-list for method input_type
+	52, // [52:52] is the sub-list for extension type_name
+	52, // [52:52] is the sub-list for extension extendee
+	0,  // [0:52] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_job_service_proto_init() }

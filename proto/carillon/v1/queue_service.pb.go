@@ -80,8 +80,11 @@ type Queue struct {
 	ShedAfter *durationpb.Duration `protobuf:"bytes,41,opt,name=shed_after,json=shedAfter,proto3" json:"shed_after,omitempty"`
 	// The attempt timeout of jobs that set none of their own, 1 s to 30 days. Default: no limit.
 	AttemptTimeout *durationpb.Duration `protobuf:"bytes,42,opt,name=attempt_timeout,json=attemptTimeout,proto3" json:"attempt_timeout,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The default retry policy. A job follows it in every field that the job does not set itself. A change applies to
+	// existing jobs too, from the start of their next attempt. It is returned with its own defaults filled in.
+	Retry         *RetryPolicy `protobuf:"bytes,43,opt,name=retry,proto3" json:"retry,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Queue) Reset() {
@@ -257,6 +260,13 @@ func (x *Queue) GetShedAfter() *durationpb.Duration {
 func (x *Queue) GetAttemptTimeout() *durationpb.Duration {
 	if x != nil {
 		return x.AttemptTimeout
+	}
+	return nil
+}
+
+func (x *Queue) GetRetry() *RetryPolicy {
+	if x != nil {
+		return x.Retry
 	}
 	return nil
 }
@@ -582,8 +592,11 @@ type QueuePatch struct {
 	ShedAfter *durationpb.Duration `protobuf:"bytes,41,opt,name=shed_after,json=shedAfter,proto3" json:"shed_after,omitempty"`
 	// The new default attempt timeout. To remove it, name it in update_mask and leave it unset.
 	AttemptTimeout *durationpb.Duration `protobuf:"bytes,42,opt,name=attempt_timeout,json=attemptTimeout,proto3" json:"attempt_timeout,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The new default retry policy, which replaces the whole existing one. To remove it, name it in update_mask and leave
+	// it unset.
+	Retry         *RetryPolicy `protobuf:"bytes,43,opt,name=retry,proto3" json:"retry,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *QueuePatch) Reset() {
@@ -724,6 +737,13 @@ func (x *QueuePatch) GetShedAfter() *durationpb.Duration {
 func (x *QueuePatch) GetAttemptTimeout() *durationpb.Duration {
 	if x != nil {
 		return x.AttemptTimeout
+	}
+	return nil
+}
+
+func (x *QueuePatch) GetRetry() *RetryPolicy {
+	if x != nil {
+		return x.Retry
 	}
 	return nil
 }
@@ -1370,7 +1390,7 @@ var File_carillon_v1_queue_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_queue_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1fcarillon/v1/queue_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x15carillon/v1/job.proto\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc4\b\n" +
+	"\x1fcarillon/v1/queue_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x15carillon/v1/job.proto\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xfc\b\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
@@ -1399,7 +1419,8 @@ const file_carillon_v1_queue_service_proto_rawDesc = "" +
 	"\x0ekey_start_rate\x18! \x01(\v2\x11.carillon.v1.RateR\fkeyStartRate\x128\n" +
 	"\n" +
 	"shed_after\x18) \x01(\v2\x19.google.protobuf.DurationR\tshedAfter\x12J\n" +
-	"\x0fattempt_timeout\x18* \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x02R\x0eattemptTimeout\x1a9\n" +
+	"\x0fattempt_timeout\x18* \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x02R\x0eattemptTimeout\x126\n" +
+	"\x05retry\x18+ \x01(\v2\x18.carillon.v1.RetryPolicyB\x06ڙ*\x02\b\x03R\x05retry\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"g\n" +
@@ -1427,7 +1448,7 @@ const file_carillon_v1_queue_service_proto_rawDesc = "" +
 	"\awaiting\x18\x01 \x01(\x04R\awaiting\x12\x18\n" +
 	"\arunning\x18\x02 \x01(\x04R\arunning\x12%\n" +
 	"\x0erecurring_jobs\x18\x03 \x01(\x04R\rrecurringJobs\x12\x12\n" +
-	"\x04more\x18\x04 \x01(\bR\x04more\"\xf7\a\n" +
+	"\x04more\x18\x04 \x01(\bR\x04more\"\xaf\b\n" +
 	"\n" +
 	"QueuePatch\x12\x1b\n" +
 	"\x06paused\x18\x01 \x01(\bH\x00R\x06paused\x88\x01\x01\x12&\n" +
@@ -1449,7 +1470,8 @@ const file_carillon_v1_queue_service_proto_rawDesc = "" +
 	"\x0ekey_start_rate\x18! \x01(\v2\x11.carillon.v1.RateR\fkeyStartRate\x128\n" +
 	"\n" +
 	"shed_after\x18) \x01(\v2\x19.google.protobuf.DurationR\tshedAfter\x12J\n" +
-	"\x0fattempt_timeout\x18* \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x02R\x0eattemptTimeout\x1a9\n" +
+	"\x0fattempt_timeout\x18* \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x02R\x0eattemptTimeout\x126\n" +
+	"\x05retry\x18+ \x01(\v2\x18.carillon.v1.RetryPolicyB\x06ڙ*\x02\b\x03R\x05retry\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\t\n" +
@@ -1552,8 +1574,9 @@ var file_carillon_v1_queue_service_proto_goTypes = []any{
 	(*timestamppb.Timestamp)(nil), // 18: google.protobuf.Timestamp
 	(CatchUp)(0),                  // 19: carillon.v1.CatchUp
 	(*Rate)(nil),                  // 20: carillon.v1.Rate
-	(*Warning)(nil),               // 21: carillon.v1.Warning
-	(*fieldmaskpb.FieldMask)(nil), // 22: google.protobuf.FieldMask
+	(*RetryPolicy)(nil),           // 21: carillon.v1.RetryPolicy
+	(*Warning)(nil),               // 22: carillon.v1.Warning
+	(*fieldmaskpb.FieldMask)(nil), // 23: google.protobuf.FieldMask
 }
 var file_carillon_v1_queue_service_proto_depIdxs = []int32{
 	17, // 0: carillon.v1.Queue.retention:type_name -> google.protobuf.Duration
@@ -1569,45 +1592,47 @@ var file_carillon_v1_queue_service_proto_depIdxs = []int32{
 	20, // 10: carillon.v1.Queue.key_start_rate:type_name -> carillon.v1.Rate
 	17, // 11: carillon.v1.Queue.shed_after:type_name -> google.protobuf.Duration
 	17, // 12: carillon.v1.Queue.attempt_timeout:type_name -> google.protobuf.Duration
-	18, // 13: carillon.v1.QueueBacklog.oldest_ready_time:type_name -> google.protobuf.Timestamp
-	3,  // 14: carillon.v1.QueueBacklog.left:type_name -> carillon.v1.QueueLeft
-	18, // 15: carillon.v1.QueueBacklog.count_time:type_name -> google.protobuf.Timestamp
-	17, // 16: carillon.v1.QueuePatch.retention:type_name -> google.protobuf.Duration
-	17, // 17: carillon.v1.QueuePatch.dead_retention:type_name -> google.protobuf.Duration
-	16, // 18: carillon.v1.QueuePatch.labels:type_name -> carillon.v1.QueuePatch.LabelsEntry
-	18, // 19: carillon.v1.QueuePatch.pause_until:type_name -> google.protobuf.Timestamp
-	19, // 20: carillon.v1.QueuePatch.resume_rule:type_name -> carillon.v1.CatchUp
-	1,  // 21: carillon.v1.QueuePatch.priority_shares:type_name -> carillon.v1.PriorityShares
-	20, // 22: carillon.v1.QueuePatch.start_rate:type_name -> carillon.v1.Rate
-	20, // 23: carillon.v1.QueuePatch.key_start_rate:type_name -> carillon.v1.Rate
-	17, // 24: carillon.v1.QueuePatch.shed_after:type_name -> google.protobuf.Duration
-	17, // 25: carillon.v1.QueuePatch.attempt_timeout:type_name -> google.protobuf.Duration
-	0,  // 26: carillon.v1.CreateQueueRequest.queue:type_name -> carillon.v1.Queue
-	0,  // 27: carillon.v1.CreateQueueResponse.queue:type_name -> carillon.v1.Queue
-	21, // 28: carillon.v1.CreateQueueResponse.warnings:type_name -> carillon.v1.Warning
-	17, // 29: carillon.v1.GetQueueRequest.max_staleness:type_name -> google.protobuf.Duration
-	0,  // 30: carillon.v1.GetQueueResponse.queue:type_name -> carillon.v1.Queue
-	17, // 31: carillon.v1.ListQueuesRequest.max_staleness:type_name -> google.protobuf.Duration
-	0,  // 32: carillon.v1.ListQueuesResponse.queues:type_name -> carillon.v1.Queue
-	4,  // 33: carillon.v1.UpdateQueueRequest.queue:type_name -> carillon.v1.QueuePatch
-	22, // 34: carillon.v1.UpdateQueueRequest.update_mask:type_name -> google.protobuf.FieldMask
-	0,  // 35: carillon.v1.UpdateQueueResponse.queue:type_name -> carillon.v1.Queue
-	21, // 36: carillon.v1.UpdateQueueResponse.warnings:type_name -> carillon.v1.Warning
-	5,  // 37: carillon.v1.QueueService.CreateQueue:input_type -> carillon.v1.CreateQueueRequest
-	7,  // 38: carillon.v1.QueueService.GetQueue:input_type -> carillon.v1.GetQueueRequest
-	9,  // 39: carillon.v1.QueueService.ListQueues:input_type -> carillon.v1.ListQueuesRequest
-	11, // 40: carillon.v1.QueueService.UpdateQueue:input_type -> carillon.v1.UpdateQueueRequest
-	13, // 41: carillon.v1.QueueService.DeleteQueue:input_type -> carillon.v1.DeleteQueueRequest
-	6,  // 42: carillon.v1.QueueService.CreateQueue:output_type -> carillon.v1.CreateQueueResponse
-	8,  // 43: carillon.v1.QueueService.GetQueue:output_type -> carillon.v1.GetQueueResponse
-	10, // 44: carillon.v1.QueueService.ListQueues:output_type -> carillon.v1.ListQueuesResponse
-	12, // 45: carillon.v1.QueueService.UpdateQueue:output_type -> carillon.v1.UpdateQueueResponse
-	14, // 46: carillon.v1.QueueService.DeleteQueue:output_type -> carillon.v1.DeleteQueueResponse
-	42, // [42:47] is the sub-list for method output_type
-	37, // [37:42] is the sub-list for method input_type
-	37, // [37:37] is the sub-list for extension type_name
-	37, // [37:37] is the sub-list for extension extendee
-	0,  // [0:37] is the sub-list for field type_name
+	21, // 13: carillon.v1.Queue.retry:type_name -> carillon.v1.RetryPolicy
+	18, // 14: carillon.v1.QueueBacklog.oldest_ready_time:type_name -> google.protobuf.Timestamp
+	3,  // 15: carillon.v1.QueueBacklog.left:type_name -> carillon.v1.QueueLeft
+	18, // 16: carillon.v1.QueueBacklog.count_time:type_name -> google.protobuf.Timestamp
+	17, // 17: carillon.v1.QueuePatch.retention:type_name -> google.protobuf.Duration
+	17, // 18: carillon.v1.QueuePatch.dead_retention:type_name -> google.protobuf.Duration
+	16, // 19: carillon.v1.QueuePatch.labels:type_name -> carillon.v1.QueuePatch.LabelsEntry
+	18, // 20: carillon.v1.QueuePatch.pause_until:type_name -> google.protobuf.Timestamp
+	19, // 21: carillon.v1.QueuePatch.resume_rule:type_name -> carillon.v1.CatchUp
+	1,  // 22: carillon.v1.QueuePatch.priority_shares:type_name -> carillon.v1.PriorityShares
+	20, // 23: carillon.v1.QueuePatch.start_rate:type_name -> carillon.v1.Rate
+	20, // 24: carillon.v1.QueuePatch.key_start_rate:type_name -> carillon.v1.Rate
+	17, // 25: carillon.v1.QueuePatch.shed_after:type_name -> google.protobuf.Duration
+	17, // 26: carillon.v1.QueuePatch.attempt_timeout:type_name -> google.protobuf.Duration
+	21, // 27: carillon.v1.QueuePatch.retry:type_name -> carillon.v1.RetryPolicy
+	0,  // 28: carillon.v1.CreateQueueRequest.queue:type_name -> carillon.v1.Queue
+	0,  // 29: carillon.v1.CreateQueueResponse.queue:type_name -> carillon.v1.Queue
+	22, // 30: carillon.v1.CreateQueueResponse.warnings:type_name -> carillon.v1.Warning
+	17, // 31: carillon.v1.GetQueueRequest.max_staleness:type_name -> google.protobuf.Duration
+	0,  // 32: carillon.v1.GetQueueResponse.queue:type_name -> carillon.v1.Queue
+	17, // 33: carillon.v1.ListQueuesRequest.max_staleness:type_name -> google.protobuf.Duration
+	0,  // 34: carillon.v1.ListQueuesResponse.queues:type_name -> carillon.v1.Queue
+	4,  // 35: carillon.v1.UpdateQueueRequest.queue:type_name -> carillon.v1.QueuePatch
+	23, // 36: carillon.v1.UpdateQueueRequest.update_mask:type_name -> google.protobuf.FieldMask
+	0,  // 37: carillon.v1.UpdateQueueResponse.queue:type_name -> carillon.v1.Queue
+	22, // 38: carillon.v1.UpdateQueueResponse.warnings:type_name -> carillon.v1.Warning
+	5,  // 39: carillon.v1.QueueService.CreateQueue:input_type -> carillon.v1.CreateQueueRequest
+	7,  // 40: carillon.v1.QueueService.GetQueue:input_type -> carillon.v1.GetQueueRequest
+	9,  // 41: carillon.v1.QueueService.ListQueues:input_type -> carillon.v1.ListQueuesRequest
+	11, // 42: carillon.v1.QueueService.UpdateQueue:input_type -> carillon.v1.UpdateQueueRequest
+	13, // 43: carillon.v1.QueueService.DeleteQueue:input_type -> carillon.v1.DeleteQueueRequest
+	6,  // 44: carillon.v1.QueueService.CreateQueue:output_type -> carillon.v1.CreateQueueResponse
+	8,  // 45: carillon.v1.QueueService.GetQueue:output_type -> carillon.v1.GetQueueResponse
+	10, // 46: carillon.v1.QueueService.ListQueues:output_type -> carillon.v1.ListQueuesResponse
+	12, // 47: carillon.v1.QueueService.UpdateQueue:output_type -> carillon.v1.UpdateQueueResponse
+	14, // 48: carillon.v1.QueueService.DeleteQueue:output_type -> carillon.v1.DeleteQueueResponse
+	44, // [44:49] is the sub-list for method output_type
+	39, // [39:44] is the sub-list for method input_type
+	39, // [39:39] is the sub-list for extension type_name
+	39, // [39:39] is the sub-list for extension extendee
+	0,  // [0:39] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_queue_service_proto_init() }

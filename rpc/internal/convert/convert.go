@@ -106,6 +106,26 @@ func Retry(r *storagev1.RetryPolicy) *carillonv1.RetryPolicy {
 	return out
 }
 
+// OwnRetry returns the fields of a job's stored retry policy that the job sets itself. Both messages use the same field numbers.
+func OwnRetry(r *storagev1.RetryPolicy) *carillonv1.RetryPolicy {
+	if r == nil {
+		return nil
+	}
+	own := fsm.OwnRetryFields(r)
+	if own == 0 {
+		return &carillonv1.RetryPolicy{}
+	}
+	out := Retry(r)
+	out.StrictMaxElapsed = new(r.StrictMaxElapsed)
+	m := out.ProtoReflect()
+	for field := range m.Range {
+		if own&(1<<(field.Number()-1)) == 0 {
+			m.Clear(field)
+		}
+	}
+	return out
+}
+
 // Execution converts an execution to its API form. The storage and API enums for states, kinds, outcomes and reasons use
 // the same numbers, which a test verifies.
 func Execution(e *storagev1.Execution, id string, withResult bool) *carillonv1.Execution {
@@ -114,7 +134,7 @@ func Execution(e *storagev1.Execution, id string, withResult bool) *carillonv1.E
 		NominalTime: Time(e.NominalMs), State: carillonv1.ExecutionState(e.State), Attempt: e.Attempt,
 		AttemptsTotal: e.AttemptsTotal, StartTime: OptionalTime(e.FirstStartedMs), FinishTime: OptionalTime(e.FinishedMs),
 		Error: e.Error, Priority: e.Template.GetPriority(), CancelRequested: e.CancelRequested, JobVersion: e.JobVersion,
-		Incarnation: e.Incarnation, MaxAttempts: e.Template.GetRetry().GetMaxAttempts(), Progress: e.Progress,
+		Incarnation: e.Incarnation, MaxAttempts: fsm.RetryOf(e).GetMaxAttempts(), Progress: e.Progress,
 		Discriminator: e.Discriminator, DeadReason: carillonv1.DeadReason(fsm.DeadReason(e)), HasLogs: e.HasLogs,
 		ReplacedBy: e.ReplacedBy,
 	}

@@ -49,7 +49,7 @@ func (in *Input) pending(e *storagev1.Execution) (found []finding) {
 	default:
 		found = append(found, overdue(atMS))
 	}
-	retry := e.Template.GetRetry()
+	retry := fsm.RetryOf(e)
 	if endMS := e.BudgetStartedMs + retry.GetMaxElapsedMs(); retry.GetStrictMaxElapsed() && e.BudgetStartedMs != 0 && endMS < in.NowMS &&
 		!isLeased(e) && len(found) > 0 {
 		found[0].Message += " The time limit for its attempts ended at " + timeText(endMS) + ", so it will become a dead letter instead of starting."
@@ -129,7 +129,7 @@ func deadCause(e *storagev1.Execution) string {
 		return skips["skipped_restored"].cause
 	}
 	cause := "it failed after " + count(uint64(e.Attempt), "attempt")
-	if e.Template.GetRetry().GetMaxElapsedMs() > 0 && strings.HasPrefix(e.Error, "no retry within retry.max_elapsed") {
+	if fsm.RetryOf(e).GetMaxElapsedMs() > 0 && strings.HasPrefix(e.Error, "no retry within retry.max_elapsed") {
 		cause += ", and the time limit for its attempts allowed no more"
 	}
 	return cause

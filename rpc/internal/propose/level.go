@@ -3,6 +3,7 @@ package propose
 import (
 	"context"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -20,6 +21,8 @@ type LevelGate struct {
 	Forming func() bool
 	// reached is a level that every shard is known to have. A level is never lowered.
 	reached atomic.Uint32
+	// shardLevels maps the id of a shard to a level that it is known to have.
+	shardLevels sync.Map
 }
 
 const (
@@ -49,6 +52,24 @@ func (g *LevelGate) isOpen(ctx context.Context, level uint32) (bool, error) {
 		}
 	}
 	return true, nil
+}
+
+// ShardHasLevel reports whether a job's shard has reached the level. It does not depend on other shards, and may briefly be false
+// after the level has been raised.
+func (g *LevelGate) ShardHasLevel(ctx context.Context, job fsm.JobRef, level uint32) (bool, error) {
+	if g.reached.Load() >= level || g.Forming() {
+		return g.isOpen(ctx, level)
+	}
+	id := g.Shards.ShardOf(job.Tenant, job.JobID)
+	if known, ok := g.shardLevels.Load(id); ok && known.(uint32) >= level {
+		return true, nil
+	}
+	has, err := query.OfJob(ctx, g.Shards, job, true, func(r fsm.Reader) (uint32, error) { return fsm.ReadMeta(r).GetLevel(), nil })
+	if err != nil {
+		return false, err
+	}
+	g.shardLevels.Store(id, has)
+	return has >= level, nil
 }
 
 // Require is RequireLevel for fsm.JobFeaturesLevel.

@@ -1530,8 +1530,11 @@ type CreateJob struct {
 	// Level 3. Options of a create with a debounce key, as in JobSpec.
 	DebounceMaxWaitMs int64 `protobuf:"varint,65,opt,name=debounce_max_wait_ms,json=debounceMaxWaitMs,proto3" json:"debounce_max_wait_ms,omitempty"`
 	SupersedeRetries  bool  `protobuf:"varint,66,opt,name=supersede_retries,json=supersedeRetries,proto3" json:"supersede_retries,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// Level 3. From this time on, the request can only get the receipt of an earlier try. 0 means never. It is not part of the
+	// request's hash.
+	CreateBeforeMs int64 `protobuf:"varint,67,opt,name=create_before_ms,json=createBeforeMs,proto3" json:"create_before_ms,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *CreateJob) Reset() {
@@ -1716,6 +1719,13 @@ func (x *CreateJob) GetSupersedeRetries() bool {
 		return x.SupersedeRetries
 	}
 	return false
+}
+
+func (x *CreateJob) GetCreateBeforeMs() int64 {
+	if x != nil {
+		return x.CreateBeforeMs
+	}
+	return 0
 }
 
 // UpdateJob changes the named fields; pausing and resuming are updates of state.
@@ -3572,7 +3582,7 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\x05level\x18\x01 \x01(\rR\x05level\"B\n" +
 	"\n" +
 	"CreateJobs\x124\n" +
-	"\x05items\x18\x01 \x03(\v2\x1e.carillon.storage.v1.CreateJobR\x05items\"\x9c\a\n" +
+	"\x05items\x18\x01 \x03(\v2\x1e.carillon.storage.v1.CreateJobR\x05items\"\xc6\a\n" +
 	"\tCreateJob\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12\x12\n" +
@@ -3598,7 +3608,8 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\x0estrict_overlap\x18? \x01(\bR\rstrictOverlap\x12'\n" +
 	"\x0fidempotency_key\x18@ \x01(\tR\x0eidempotencyKey\x12/\n" +
 	"\x14debounce_max_wait_ms\x18A \x01(\x03R\x11debounceMaxWaitMs\x12+\n" +
-	"\x11supersede_retries\x18B \x01(\bR\x10supersedeRetries\"\xf7\x06\n" +
+	"\x11supersede_retries\x18B \x01(\bR\x10supersedeRetries\x12(\n" +
+	"\x10create_before_ms\x18C \x01(\x03R\x0ecreateBeforeMs\"\xf7\x06\n" +
 	"\tUpdateJob\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12'\n" +

@@ -470,6 +470,7 @@ func (m *CreateJob) CloneVT() *CreateJob {
 	r.IdempotencyKey = m.IdempotencyKey
 	r.DebounceMaxWaitMs = m.DebounceMaxWaitMs
 	r.SupersedeRetries = m.SupersedeRetries
+	r.CreateBeforeMs = m.CreateBeforeMs
 	if rhs := m.Hash; rhs != nil {
 		tmpBytes := make([]byte, len(rhs))
 		copy(tmpBytes, rhs)
@@ -2474,6 +2475,13 @@ func (m *CreateJob) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.CreateBeforeMs != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.CreateBeforeMs))
+		i--
+		dAtA[i] = 0x4
+		i--
+		dAtA[i] = 0x98
 	}
 	if m.SupersedeRetries {
 		i--
@@ -4801,6 +4809,9 @@ func (m *CreateJob) SizeVT() (n int) {
 	}
 	if m.SupersedeRetries {
 		n += 3
+	}
+	if m.CreateBeforeMs != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.CreateBeforeMs))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -9675,6 +9686,25 @@ func (m *CreateJob) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.SupersedeRetries = bool(v != 0)
+		case 67:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field CreateBeforeMs", wireType)
+			}
+			m.CreateBeforeMs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.CreateBeforeMs |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -18211,6 +18241,25 @@ func (m *CreateJob) UnmarshalVTUnsafe(dAtA []byte) error {
 				}
 			}
 			m.SupersedeRetries = bool(v != 0)
+		case 67:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field CreateBeforeMs", wireType)
+			}
+			m.CreateBeforeMs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.CreateBeforeMs |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

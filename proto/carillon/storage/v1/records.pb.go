@@ -1259,8 +1259,11 @@ type RetryPolicy struct {
 	MaxElapsedMs int64 `protobuf:"varint,7,opt,name=max_elapsed_ms,json=maxElapsedMs,proto3" json:"max_elapsed_ms,omitempty"`
 	// Level 3. The limit is checked again when an attempt is about to start.
 	StrictMaxElapsed bool `protobuf:"varint,8,opt,name=strict_max_elapsed,json=strictMaxElapsed,proto3" json:"strict_max_elapsed,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Level 3. In a template, a field that has its built-in default follows the queue's policy, unless the job asked for that value.
+	// Bit n-1 is set if it did so for field n. It is not part of a request's hash.
+	Pinned        uint32 `protobuf:"varint,9,opt,name=pinned,proto3" json:"pinned,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RetryPolicy) Reset() {
@@ -1347,6 +1350,13 @@ func (x *RetryPolicy) GetStrictMaxElapsed() bool {
 		return x.StrictMaxElapsed
 	}
 	return false
+}
+
+func (x *RetryPolicy) GetPinned() uint32 {
+	if x != nil {
+		return x.Pinned
+	}
+	return 0
 }
 
 // Template is the copy of a job's settings that an execution is created with.
@@ -1591,7 +1601,9 @@ type Job struct {
 	// Level 3. For a job with a unique key, a hash of its header "handler", which is never 0. The template is not at hand once the job runs.
 	HandlerHash uint64 `protobuf:"fixed64,74,opt,name=handler_hash,json=handlerHash,proto3" json:"handler_hash,omitempty"`
 	// Level 3. What a recurring job remembers of the scheduled executions that retention or a purge has removed.
-	RemovedRuns   *RemovedRuns `protobuf:"bytes,75,opt,name=removed_runs,json=removedRuns,proto3" json:"removed_runs,omitempty"`
+	RemovedRuns *RemovedRuns `protobuf:"bytes,75,opt,name=removed_runs,json=removedRuns,proto3" json:"removed_runs,omitempty"`
+	// Level 3. The retry policy of the job's queue. Set only in the results of commands and reads, never in a job's row.
+	QueueRetry    *RetryPolicy `protobuf:"bytes,76,opt,name=queue_retry,json=queueRetry,proto3" json:"queue_retry,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1951,6 +1963,13 @@ func (x *Job) GetHandlerHash() uint64 {
 func (x *Job) GetRemovedRuns() *RemovedRuns {
 	if x != nil {
 		return x.RemovedRuns
+	}
+	return nil
+}
+
+func (x *Job) GetQueueRetry() *RetryPolicy {
+	if x != nil {
+		return x.QueueRetry
 	}
 	return nil
 }
@@ -2352,8 +2371,10 @@ type Execution struct {
 	HasLogs bool `protobuf:"varint,50,opt,name=has_logs,json=hasLogs,proto3" json:"has_logs,omitempty"`
 	// Level 3. Set while leased, if attempt_deadline_ms does not limit the lease because the worker will report the timeout.
 	WorkerEnforcesTimeout bool `protobuf:"varint,58,opt,name=worker_enforces_timeout,json=workerEnforcesTimeout,proto3" json:"worker_enforces_timeout,omitempty"`
-	unknownFields         protoimpl.UnknownFields
-	sizeCache             protoimpl.SizeCache
+	// Level 3. The retry policy of the latest attempt, if its queue made that differ from the template's.
+	Retry         *RetryPolicy `protobuf:"bytes,59,opt,name=retry,proto3" json:"retry,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Execution) Reset() {
@@ -2671,6 +2692,13 @@ func (x *Execution) GetWorkerEnforcesTimeout() bool {
 		return x.WorkerEnforcesTimeout
 	}
 	return false
+}
+
+func (x *Execution) GetRetry() *RetryPolicy {
+	if x != nil {
+		return x.Retry
+	}
+	return nil
 }
 
 // LogIndex lists the logs of an execution's attempts. Their pages follow its row. Level 3.
@@ -3232,7 +3260,7 @@ type IdempotencyRecord struct {
 	Order *DeadLetterOrder `protobuf:"bytes,10,opt,name=order,proto3" json:"order,omitempty"`
 	// Set for a requeue or purge if the execution was not a dead letter.
 	PassedOver bool `protobuf:"varint,11,opt,name=passed_over,json=passedOver,proto3" json:"passed_over,omitempty"`
-	// Level 2. The receipt of a create with a unique or debounce key.
+	// Level 2. The receipt of a create with a unique or debounce key or, from level 3, of a deleted job whose id was reused.
 	JobId       string        `protobuf:"bytes,12,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
 	Create      CreateOutcome `protobuf:"varint,13,opt,name=create,proto3,enum=carillon.storage.v1.CreateOutcome" json:"create,omitempty"`
 	Incarnation uint64        `protobuf:"varint,14,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
@@ -4002,8 +4030,10 @@ type QueueSettings struct {
 	ShedAfterMs int64 `protobuf:"varint,41,opt,name=shed_after_ms,json=shedAfterMs,proto3" json:"shed_after_ms,omitempty"`
 	// Level 2. The attempt timeout of jobs that have none of their own. 0 means no limit.
 	AttemptTimeoutMs int64 `protobuf:"varint,42,opt,name=attempt_timeout_ms,json=attemptTimeoutMs,proto3" json:"attempt_timeout_ms,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Level 3. Replaces the built-in defaults in the retry policies of jobs. All its own defaults are filled in.
+	Retry         *RetryPolicy `protobuf:"bytes,43,opt,name=retry,proto3" json:"retry,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *QueueSettings) Reset() {
@@ -4146,6 +4176,13 @@ func (x *QueueSettings) GetAttemptTimeoutMs() int64 {
 		return x.AttemptTimeoutMs
 	}
 	return 0
+}
+
+func (x *QueueSettings) GetRetry() *RetryPolicy {
+	if x != nil {
+		return x.Retry
+	}
+	return nil
 }
 
 // PriorityShares defines how a queue's dispatches are divided among its priorities.
@@ -6268,7 +6305,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\bdelay_ms\x18\x04 \x01(\x03R\adelayMs\x12\x1b\n" +
 	"\tspread_ms\x18\x05 \x01(\x03R\bspreadMs\x12\x1b\n" +
 	"\toffset_ms\x18\x06 \x01(\x03R\boffsetMs\x12)\n" +
-	"\x11max_fires_per_day\x18\a \x01(\rR\x0emaxFiresPerDay\"\xc5\x02\n" +
+	"\x11max_fires_per_day\x18\a \x01(\rR\x0emaxFiresPerDay\"\xdd\x02\n" +
 	"\vRetryPolicy\x12!\n" +
 	"\fmax_attempts\x18\x01 \x01(\rR\vmaxAttempts\x12$\n" +
 	"\x0efirst_delay_ms\x18\x02 \x01(\x03R\ffirstDelayMs\x12-\n" +
@@ -6278,7 +6315,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x12jitter_thousandths\x18\x05 \x01(\rR\x11jitterThousandths\x12\x19\n" +
 	"\bmax_lost\x18\x06 \x01(\rR\amaxLost\x12$\n" +
 	"\x0emax_elapsed_ms\x18\a \x01(\x03R\fmaxElapsedMs\x12,\n" +
-	"\x12strict_max_elapsed\x18\b \x01(\bR\x10strictMaxElapsed\"\x86\x04\n" +
+	"\x12strict_max_elapsed\x18\b \x01(\bR\x10strictMaxElapsed\x12\x16\n" +
+	"\x06pinned\x18\t \x01(\rR\x06pinned\"\x86\x04\n" +
 	"\bTemplate\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x1a\n" +
 	"\bpriority\x18\x02 \x01(\rR\bpriority\x12!\n" +
@@ -6295,7 +6333,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\fretention_ms\x18\v \x01(\x03R\vretentionMs\x12!\n" +
 	"\fblob_version\x18\f \x01(\x04R\vblobVersion\x12\x1b\n" +
 	"\tblob_size\x18\r \x01(\x04R\bblobSize\x12,\n" +
-	"\x12attempt_timeout_ms\x18\x0e \x01(\x03R\x10attemptTimeoutMs\"\x87\x0e\n" +
+	"\x12attempt_timeout_ms\x18\x0e \x01(\x03R\x10attemptTimeoutMs\"\xca\x0e\n" +
 	"\x03Job\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x123\n" +
@@ -6353,7 +6391,9 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\bphase_ms\x18H \x01(\x03R\aphaseMs\x12#\n" +
 	"\rsuperseded_by\x18I \x01(\tR\fsupersededBy\x12!\n" +
 	"\fhandler_hash\x18J \x01(\x06R\vhandlerHash\x12C\n" +
-	"\fremoved_runs\x18K \x01(\v2 .carillon.storage.v1.RemovedRunsR\vremovedRuns\"\xa8\x01\n" +
+	"\fremoved_runs\x18K \x01(\v2 .carillon.storage.v1.RemovedRunsR\vremovedRuns\x12A\n" +
+	"\vqueue_retry\x18L \x01(\v2 .carillon.storage.v1.RetryPolicyR\n" +
+	"queueRetry\"\xa8\x01\n" +
 	"\vRemovedRuns\x12\x17\n" +
 	"\alast_ms\x18\x01 \x01(\x03R\x06lastMs\x12B\n" +
 	"\n" +
@@ -6386,7 +6426,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\aoutcome\x18\x06 \x01(\x0e2\x1c.carillon.storage.v1.OutcomeR\aoutcome\x12\x14\n" +
 	"\x05error\x18\a \x01(\tR\x05error\x12\x16\n" +
 	"\x06digest\x18\b \x01(\x06R\x06digest\x129\n" +
-	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\"\xa9\v\n" +
+	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\"\xe1\v\n" +
 	"\tExecution\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12 \n" +
@@ -6436,7 +6476,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\vreplaced_by\x18. \x01(\tR\n" +
 	"replacedBy\x12\x19\n" +
 	"\bhas_logs\x182 \x01(\bR\ahasLogs\x126\n" +
-	"\x17worker_enforces_timeout\x18: \x01(\bR\x15workerEnforcesTimeout\"\x91\x01\n" +
+	"\x17worker_enforces_timeout\x18: \x01(\bR\x15workerEnforcesTimeout\x126\n" +
+	"\x05retry\x18; \x01(\v2 .carillon.storage.v1.RetryPolicyR\x05retry\"\x91\x01\n" +
 	"\bLogIndex\x12;\n" +
 	"\battempts\x18\x01 \x03(\v2\x1f.carillon.storage.v1.AttemptLogR\battempts\x12)\n" +
 	"\x10attempts_omitted\x18\x02 \x01(\bR\x0fattemptsOmitted\x12\x1d\n" +
@@ -6585,7 +6626,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"executions\x12%\n" +
 	"\x0erecurring_jobs\x18\a \x01(\x04R\rrecurringJobs\x12 \n" +
 	"\voccurrences\x18\b \x01(\x04R\voccurrences\x12#\n" +
-	"\rstopped_tasks\x18\t \x01(\x04R\fstoppedTasks\"\xe8\x04\n" +
+	"\rstopped_tasks\x18\t \x01(\x04R\fstoppedTasks\"\xa0\x05\n" +
 	"\rQueueSettings\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
@@ -6605,7 +6646,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\bdraining\x18( \x01(\bR\bdraining\x123\n" +
 	"\x06limits\x18\x1e \x01(\v2\x1b.carillon.storage.v1.LimitsR\x06limits\x12\"\n" +
 	"\rshed_after_ms\x18) \x01(\x03R\vshedAfterMs\x12,\n" +
-	"\x12attempt_timeout_ms\x18* \x01(\x03R\x10attemptTimeoutMs\"g\n" +
+	"\x12attempt_timeout_ms\x18* \x01(\x03R\x10attemptTimeoutMs\x126\n" +
+	"\x05retry\x18+ \x01(\v2 .carillon.storage.v1.RetryPolicyR\x05retry\"g\n" +
 	"\x0ePriorityShares\x12\x18\n" +
 	"\aweights\x18\x01 \x03(\rR\aweights\x12\x16\n" +
 	"\x06strict\x18\x02 \x01(\bR\x06strict\x12#\n" +
@@ -7015,61 +7057,64 @@ var file_carillon_storage_v1_records_proto_depIdxs = []int32{
 	22, // 13: carillon.storage.v1.Job.pause:type_name -> carillon.storage.v1.Pause
 	1,  // 14: carillon.storage.v1.Job.held_rule:type_name -> carillon.storage.v1.CatchUp
 	20, // 15: carillon.storage.v1.Job.removed_runs:type_name -> carillon.storage.v1.RemovedRuns
-	6,  // 16: carillon.storage.v1.RemovedRuns.last_state:type_name -> carillon.storage.v1.ExecutionState
-	1,  // 17: carillon.storage.v1.Pause.resume:type_name -> carillon.storage.v1.CatchUp
-	7,  // 18: carillon.storage.v1.Attempt.outcome:type_name -> carillon.storage.v1.Outcome
-	6,  // 19: carillon.storage.v1.Attempt.state:type_name -> carillon.storage.v1.ExecutionState
-	5,  // 20: carillon.storage.v1.Execution.kind:type_name -> carillon.storage.v1.ExecutionKind
-	18, // 21: carillon.storage.v1.Execution.template:type_name -> carillon.storage.v1.Template
-	6,  // 22: carillon.storage.v1.Execution.state:type_name -> carillon.storage.v1.ExecutionState
-	23, // 23: carillon.storage.v1.Execution.attempts:type_name -> carillon.storage.v1.Attempt
-	29, // 24: carillon.storage.v1.Execution.requeues:type_name -> carillon.storage.v1.Requeue
-	26, // 25: carillon.storage.v1.LogIndex.attempts:type_name -> carillon.storage.v1.AttemptLog
-	28, // 26: carillon.storage.v1.LogPage.lines:type_name -> carillon.storage.v1.LogLine
-	19, // 27: carillon.storage.v1.IdempotencyRecord.job:type_name -> carillon.storage.v1.Job
-	3,  // 28: carillon.storage.v1.IdempotencyRecord.put:type_name -> carillon.storage.v1.PutOutcome
-	30, // 29: carillon.storage.v1.IdempotencyRecord.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	2,  // 30: carillon.storage.v1.IdempotencyRecord.create:type_name -> carillon.storage.v1.CreateOutcome
-	24, // 31: carillon.storage.v1.IdempotencyRecord.execution:type_name -> carillon.storage.v1.Execution
-	34, // 32: carillon.storage.v1.Meta.quarantine:type_name -> carillon.storage.v1.Quarantine
-	34, // 33: carillon.storage.v1.Meta.released:type_name -> carillon.storage.v1.Quarantine
-	56, // 34: carillon.storage.v1.Meta.split:type_name -> carillon.storage.v1.Split
-	57, // 35: carillon.storage.v1.Meta.seal:type_name -> carillon.storage.v1.Seal
-	56, // 36: carillon.storage.v1.Meta.birth:type_name -> carillon.storage.v1.Split
-	8,  // 37: carillon.storage.v1.Quarantine.mode:type_name -> carillon.storage.v1.ReleaseMode
-	12, // 38: carillon.storage.v1.QueueSettings.labels:type_name -> carillon.storage.v1.KeyValue
-	22, // 39: carillon.storage.v1.QueueSettings.pause:type_name -> carillon.storage.v1.Pause
-	36, // 40: carillon.storage.v1.QueueSettings.shares:type_name -> carillon.storage.v1.PriorityShares
-	40, // 41: carillon.storage.v1.QueueSettings.limits:type_name -> carillon.storage.v1.Limits
-	12, // 42: carillon.storage.v1.TenantSettings.labels:type_name -> carillon.storage.v1.KeyValue
-	22, // 43: carillon.storage.v1.TenantSettings.pause:type_name -> carillon.storage.v1.Pause
-	40, // 44: carillon.storage.v1.TenantSettings.limits:type_name -> carillon.storage.v1.Limits
-	38, // 45: carillon.storage.v1.TenantSettings.quota:type_name -> carillon.storage.v1.Quota
-	41, // 46: carillon.storage.v1.Limits.rate:type_name -> carillon.storage.v1.Rate
-	41, // 47: carillon.storage.v1.Limits.key_rate:type_name -> carillon.storage.v1.Rate
-	43, // 48: carillon.storage.v1.Permits.bucket:type_name -> carillon.storage.v1.Bucket
-	45, // 49: carillon.storage.v1.Grants.shards:type_name -> carillon.storage.v1.Grant
-	47, // 50: carillon.storage.v1.PauseRule.labels:type_name -> carillon.storage.v1.LabelSelector
-	22, // 51: carillon.storage.v1.PauseRule.pause:type_name -> carillon.storage.v1.Pause
-	9,  // 52: carillon.storage.v1.Task.kind:type_name -> carillon.storage.v1.TaskKind
-	52, // 53: carillon.storage.v1.Task.filter:type_name -> carillon.storage.v1.Filter
-	1,  // 54: carillon.storage.v1.Task.resume:type_name -> carillon.storage.v1.CatchUp
-	51, // 55: carillon.storage.v1.Task.backfill:type_name -> carillon.storage.v1.Backfill
-	30, // 56: carillon.storage.v1.Task.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	50, // 57: carillon.storage.v1.Task.slot_incarnations:type_name -> carillon.storage.v1.SlotIncarnation
-	49, // 58: carillon.storage.v1.Task.origin:type_name -> carillon.storage.v1.Origin
-	16, // 59: carillon.storage.v1.Backfill.schedule:type_name -> carillon.storage.v1.Schedule
-	47, // 60: carillon.storage.v1.Filter.labels:type_name -> carillon.storage.v1.LabelSelector
-	10, // 61: carillon.storage.v1.Filter.reason:type_name -> carillon.storage.v1.DeadReason
-	11, // 62: carillon.storage.v1.Event.type:type_name -> carillon.storage.v1.EventType
-	5,  // 63: carillon.storage.v1.Event.kind:type_name -> carillon.storage.v1.ExecutionKind
-	0,  // 64: carillon.storage.v1.Event.job_state:type_name -> carillon.storage.v1.JobState
-	53, // 65: carillon.storage.v1.EventRecord.events:type_name -> carillon.storage.v1.Event
-	66, // [66:66] is the sub-list for method output_type
-	66, // [66:66] is the sub-list for method input_type
-	66, // [66:66] is the sub-list for extension type_name
-	66, // [66:66] is the sub-list for extension extendee
-	0,  // [0:66] is the sub-list for field type_name
+	17, // 16: carillon.storage.v1.Job.queue_retry:type_name -> carillon.storage.v1.RetryPolicy
+	6,  // 17: carillon.storage.v1.RemovedRuns.last_state:type_name -> carillon.storage.v1.ExecutionState
+	1,  // 18: carillon.storage.v1.Pause.resume:type_name -> carillon.storage.v1.CatchUp
+	7,  // 19: carillon.storage.v1.Attempt.outcome:type_name -> carillon.storage.v1.Outcome
+	6,  // 20: carillon.storage.v1.Attempt.state:type_name -> carillon.storage.v1.ExecutionState
+	5,  // 21: carillon.storage.v1.Execution.kind:type_name -> carillon.storage.v1.ExecutionKind
+	18, // 22: carillon.storage.v1.Execution.template:type_name -> carillon.storage.v1.Template
+	6,  // 23: carillon.storage.v1.Execution.state:type_name -> carillon.storage.v1.ExecutionState
+	23, // 24: carillon.storage.v1.Execution.attempts:type_name -> carillon.storage.v1.Attempt
+	29, // 25: carillon.storage.v1.Execution.requeues:type_name -> carillon.storage.v1.Requeue
+	17, // 26: carillon.storage.v1.Execution.retry:type_name -> carillon.storage.v1.RetryPolicy
+	26, // 27: carillon.storage.v1.LogIndex.attempts:type_name -> carillon.storage.v1.AttemptLog
+	28, // 28: carillon.storage.v1.LogPage.lines:type_name -> carillon.storage.v1.LogLine
+	19, // 29: carillon.storage.v1.IdempotencyRecord.job:type_name -> carillon.storage.v1.Job
+	3,  // 30: carillon.storage.v1.IdempotencyRecord.put:type_name -> carillon.storage.v1.PutOutcome
+	30, // 31: carillon.storage.v1.IdempotencyRecord.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	2,  // 32: carillon.storage.v1.IdempotencyRecord.create:type_name -> carillon.storage.v1.CreateOutcome
+	24, // 33: carillon.storage.v1.IdempotencyRecord.execution:type_name -> carillon.storage.v1.Execution
+	34, // 34: carillon.storage.v1.Meta.quarantine:type_name -> carillon.storage.v1.Quarantine
+	34, // 35: carillon.storage.v1.Meta.released:type_name -> carillon.storage.v1.Quarantine
+	56, // 36: carillon.storage.v1.Meta.split:type_name -> carillon.storage.v1.Split
+	57, // 37: carillon.storage.v1.Meta.seal:type_name -> carillon.storage.v1.Seal
+	56, // 38: carillon.storage.v1.Meta.birth:type_name -> carillon.storage.v1.Split
+	8,  // 39: carillon.storage.v1.Quarantine.mode:type_name -> carillon.storage.v1.ReleaseMode
+	12, // 40: carillon.storage.v1.QueueSettings.labels:type_name -> carillon.storage.v1.KeyValue
+	22, // 41: carillon.storage.v1.QueueSettings.pause:type_name -> carillon.storage.v1.Pause
+	36, // 42: carillon.storage.v1.QueueSettings.shares:type_name -> carillon.storage.v1.PriorityShares
+	40, // 43: carillon.storage.v1.QueueSettings.limits:type_name -> carillon.storage.v1.Limits
+	17, // 44: carillon.storage.v1.QueueSettings.retry:type_name -> carillon.storage.v1.RetryPolicy
+	12, // 45: carillon.storage.v1.TenantSettings.labels:type_name -> carillon.storage.v1.KeyValue
+	22, // 46: carillon.storage.v1.TenantSettings.pause:type_name -> carillon.storage.v1.Pause
+	40, // 47: carillon.storage.v1.TenantSettings.limits:type_name -> carillon.storage.v1.Limits
+	38, // 48: carillon.storage.v1.TenantSettings.quota:type_name -> carillon.storage.v1.Quota
+	41, // 49: carillon.storage.v1.Limits.rate:type_name -> carillon.storage.v1.Rate
+	41, // 50: carillon.storage.v1.Limits.key_rate:type_name -> carillon.storage.v1.Rate
+	43, // 51: carillon.storage.v1.Permits.bucket:type_name -> carillon.storage.v1.Bucket
+	45, // 52: carillon.storage.v1.Grants.shards:type_name -> carillon.storage.v1.Grant
+	47, // 53: carillon.storage.v1.PauseRule.labels:type_name -> carillon.storage.v1.LabelSelector
+	22, // 54: carillon.storage.v1.PauseRule.pause:type_name -> carillon.storage.v1.Pause
+	9,  // 55: carillon.storage.v1.Task.kind:type_name -> carillon.storage.v1.TaskKind
+	52, // 56: carillon.storage.v1.Task.filter:type_name -> carillon.storage.v1.Filter
+	1,  // 57: carillon.storage.v1.Task.resume:type_name -> carillon.storage.v1.CatchUp
+	51, // 58: carillon.storage.v1.Task.backfill:type_name -> carillon.storage.v1.Backfill
+	30, // 59: carillon.storage.v1.Task.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	50, // 60: carillon.storage.v1.Task.slot_incarnations:type_name -> carillon.storage.v1.SlotIncarnation
+	49, // 61: carillon.storage.v1.Task.origin:type_name -> carillon.storage.v1.Origin
+	16, // 62: carillon.storage.v1.Backfill.schedule:type_name -> carillon.storage.v1.Schedule
+	47, // 63: carillon.storage.v1.Filter.labels:type_name -> carillon.storage.v1.LabelSelector
+	10, // 64: carillon.storage.v1.Filter.reason:type_name -> carillon.storage.v1.DeadReason
+	11, // 65: carillon.storage.v1.Event.type:type_name -> carillon.storage.v1.EventType
+	5,  // 66: carillon.storage.v1.Event.kind:type_name -> carillon.storage.v1.ExecutionKind
+	0,  // 67: carillon.storage.v1.Event.job_state:type_name -> carillon.storage.v1.JobState
+	53, // 68: carillon.storage.v1.EventRecord.events:type_name -> carillon.storage.v1.Event
+	69, // [69:69] is the sub-list for method output_type
+	69, // [69:69] is the sub-list for method input_type
+	69, // [69:69] is the sub-list for extension type_name
+	69, // [69:69] is the sub-list for extension extendee
+	0,  // [0:69] is the sub-list for field type_name
 }
 
 func init() { file_carillon_storage_v1_records_proto_init() }

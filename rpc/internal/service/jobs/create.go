@@ -247,8 +247,14 @@ func (s *Service) createOf(
 	}
 	key := req.GetIdempotencyKey()
 	v.Key("idempotency_key", key)
+	deadlineMS := v.Instant("create_before", req.GetCreateBefore(), nowMS)
 	if err := v.Finish(ctx); err != nil {
 		return nil, err
+	}
+	if deadlineMS != 0 {
+		if err := s.Level.RequireLevel(ctx, fsm.CreateBeforeLevel, "create_before"); err != nil {
+			return nil, err
+		}
 	}
 	if err := s.requireLevelForJob(ctx, create); err != nil {
 		return nil, err
@@ -258,7 +264,10 @@ func (s *Service) createOf(
 	} else {
 		identify(create, key, requestID, index, req.Job.TagId)
 	}
-	raiseDefaultMaxDelay(create.Template, req.Job.Retry)
+	create.CreateBeforeMs = deadlineMS // not part of the hash
+	if err := s.completeRetry(ctx, validate.JobRef{Tenant: create.Tenant, ID: create.JobId}, create.Template, req.Job.Retry); err != nil {
+		return nil, err
+	}
 	s.restoreZeroDelay(create, req.Job)
 	if err := s.checkFrequencyUnlessAccepted(ctx, create, nowMS); err != nil {
 		return nil, err

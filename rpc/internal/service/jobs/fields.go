@@ -30,7 +30,7 @@ func storeJobFields(v *validate.Violations, spec *carillonv1.JobSpec) *storagev1
 			ContentType:      spec.ContentType,
 			PayloadRef:       spec.PayloadRef,
 			Headers:          parseHeaders(v, spec.Headers),
-			Retry:            parseRetry(v, spec.Retry),
+			Retry:            v.Retry("job.retry", spec.Retry),
 			LeaseMs:          v.Duration("job.lease", spec.Lease, limits.DefaultLease, limits.MinLease, limits.MaxLease),
 			StartDeadlineMs:  v.Positive("job.start_deadline", spec.StartDeadline, limits.MaxStartDeadline),
 			AttemptTimeoutMs: v.Duration("job.attempt_timeout", spec.AttemptTimeout, 0, limits.MinAttemptTimeout, limits.MaxAttemptTimeout),
@@ -51,7 +51,8 @@ func jobOfRow(ref validate.JobRef, j *storagev1.Job) *carillonv1.Job {
 	out := &carillonv1.Job{
 		Id: ref.ID, Tenant: ref.Tenant, Queue: cmp.Or(t.GetQueue(), j.Queue), Schedule: convert.Schedule(j.Schedule), CatchUp: carillonv1.CatchUp(j.CatchUp),
 		CatchUpWindow: convert.OptionalDuration(j.CatchUpWindowMs), ContentType: t.GetContentType(), PayloadRef: t.GetPayloadRef(),
-		Labels: convert.Map(j.Labels), Headers: convert.Map(t.GetHeaders()), FairnessKey: cmp.Or(t.GetFairnessKey(), j.FairnessKey), Retry: convert.Retry(t.GetRetry()),
+		Labels: convert.Map(j.Labels), Headers: convert.Map(t.GetHeaders()), FairnessKey: cmp.Or(t.GetFairnessKey(), j.FairnessKey),
+		Retry: convert.Retry(fsm.MergeRetry(t.GetRetry(), j.QueueRetry)), OwnRetry: convert.OwnRetry(t.GetRetry()),
 		Lease: convert.OptionalDuration(t.GetLeaseMs()), StartDeadline: convert.OptionalDuration(t.GetStartDeadlineMs()),
 		Retention: convert.OptionalDuration(t.GetRetentionMs()), Version: j.Version, Incarnation: j.Incarnation,
 		State: convert.JobStates[j.State], CreateTime: convert.Time(j.CreatedMs), UpdateTime: convert.Time(max(j.CreatedMs, j.UpdatedMs)),

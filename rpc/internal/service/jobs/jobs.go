@@ -124,7 +124,9 @@ func (s *Service) updateOf(ctx context.Context, v *validate.Violations, u *jobUp
 	if update.Hash = u.hash; u.hash == nil {
 		update.Hash = ident.HashUpdate(update)
 	}
-	raiseDefaultMaxDelay(update.Template, u.patch.Retry)
+	if err := s.completeRetry(ctx, u.ref, update.Template, u.patch.Retry); err != nil {
+		return nil, err
+	}
 	now := s.Clock.NowMS()
 	if err := s.Eval.CheckFrequency(update.Schedule, now); err != nil {
 		return nil, err

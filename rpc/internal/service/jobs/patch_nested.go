@@ -15,7 +15,6 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
 	"github.com/carillon-scheduler/carillon/rpc/internal/ident"
-	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
 )
@@ -87,22 +86,14 @@ func readLiveJob(r fsm.Reader, ref validate.JobRef) *carillonv1.Job {
 
 // merge returns the request's patch, in which each field with nested paths has the stored value except at those paths.
 func (u *nestedUpdate) merge(stored *carillonv1.Job) *carillonv1.JobPatch {
-	base := &carillonv1.JobPatch{Schedule: stored.Schedule, Retry: stored.Retry, Labels: stored.Labels, Headers: stored.Headers}
+	base := &carillonv1.JobPatch{Schedule: stored.Schedule, Retry: stored.OwnRetry, Labels: stored.Labels, Headers: stored.Headers}
 	if c := base.Schedule.GetCron(); c != nil {
 		c.Dialect = carillonv1.CronDialect_CRON_DIALECT_STANDARD
 		if c.Zone == "UTC" {
 			c.Zone = "" // the default, which lets new lines name a zone of their own
 		}
 	}
-	merged := u.overlay(proto.CloneOf(base))
-	if r := merged.Retry; r != nil && u.names("retry.first_delay") && !u.names("retry.max_delay") && hasDefaultMaxDelay(stored.Retry) {
-		r.MaxDelay = nil // the default follows the first delay
-	}
-	return merged
-}
-
-func hasDefaultMaxDelay(r *carillonv1.RetryPolicy) bool {
-	return r.GetMaxDelay().AsDuration() == max(limits.DefaultMaxDelay, r.GetFirstDelay().AsDuration())
+	return u.overlay(proto.CloneOf(base))
 }
 
 // overlay completes base with the request's values: those at the nested paths, and the fields that are named as a whole.

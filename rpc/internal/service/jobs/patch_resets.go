@@ -53,7 +53,7 @@ func warnOfResets(ctx context.Context, sent *carillonv1.JobPatch, before, after 
 		d.compare("schedule.", sent.Schedule.ProtoReflect(), before.Schedule.ProtoReflect(), after.Schedule.ProtoReflect())
 	}
 	if sent.Retry != nil {
-		d.compare("retry.", sent.Retry.ProtoReflect(), before.Retry.ProtoReflect(), after.Retry.ProtoReflect())
+		d.compare("retry.", sent.Retry.ProtoReflect(), before.OwnRetry.ProtoReflect(), after.OwnRetry.ProtoReflect())
 	}
 	if len(sent.Labels) > 0 {
 		d.compareLabels(sent.Labels, before.Labels)
@@ -105,8 +105,6 @@ func (d *resets) compare(prefix string, sent, before, after protoreflect.Message
 // The messages are those that contain the setting.
 func isDerived(path string, sent, before, after protoreflect.Message) bool {
 	switch path {
-	case "retry.max_delay":
-		return hasDefaultMaxDelay(before.Interface().(*carillonv1.RetryPolicy))
 	case "schedule.cron.zone": // a line can name the zone
 		return after.Interface().(*carillonv1.Cron).GetZone() != "UTC"
 	case "schedule.every.anchor":

@@ -38,7 +38,7 @@ type Service struct {
 func (s *Service) CreateQueue(ctx context.Context, req *carillonv1.CreateQueueRequest) (*carillonv1.CreateQueueResponse, error) {
 	var v validate.Violations
 	wanted := parseQueue(&v, req.Queue, s.Clock.NowMS())
-	if err := v.Err(); err != nil {
+	if err := v.Finish(ctx); err != nil {
 		return nil, err
 	}
 	if err := s.requireLevel(ctx, wanted); err != nil {
@@ -190,17 +190,15 @@ func (s *Service) UpdateQueue(ctx context.Context, req *carillonv1.UpdateQueueRe
 		PauseUntil: patch.PauseUntil, ResumeRule: patch.GetResumeRule(), Retention: patch.Retention,
 		DeadRetention: patch.DeadRetention, Labels: patch.Labels, PriorityShares: patch.PriorityShares,
 		Concurrency: patch.GetConcurrency(), StartRate: patch.StartRate, KeyConcurrency: patch.GetKeyConcurrency(), KeyStartRate: patch.KeyStartRate,
-		Draining: patch.GetDraining(), ShedAfter: patch.ShedAfter, AttemptTimeout: patch.AttemptTimeout,
+		Draining: patch.GetDraining(), ShedAfter: patch.ShedAfter, AttemptTimeout: patch.AttemptTimeout, Retry: patch.Retry,
 	}, s.Clock.NowMS())
-	if err := v.Err(); err != nil {
+	if err := v.Finish(ctx); err != nil {
 		return nil, err
 	}
-	if slices.Contains(fields, "attempt_timeout") {
-		if err := s.requireLevel(ctx, values); err != nil {
-			return nil, err
-		}
-	}
 	nowMS := s.Clock.NowMS()
+	if err := s.requireLevel(ctx, patchedQueue(&storagev1.QueueSettings{}, fields, values, nowMS)); err != nil {
+		return nil, err
+	}
 	change := func(q *storagev1.QueueSettings) *storagev1.QueueSettings {
 		return patchedQueue(q, fields, values, nowMS)
 	}
@@ -252,6 +250,8 @@ func patchedQueue(q *storagev1.QueueSettings, fields []string, values *storagev1
 			q.ShedAfterMs = values.ShedAfterMs
 		case "attempt_timeout":
 			q.AttemptTimeoutMs = values.AttemptTimeoutMs
+		case "retry":
+			q.Retry = values.Retry
 		}
 	}
 	q.Limits = settings.WithGeneration(settings.LimitsOrNil(limits), q.Limits, nowMS)
@@ -274,10 +274,23 @@ func (s *Service) DeleteQueue(ctx context.Context, req *carillonv1.DeleteQueueRe
 
 // requireLevel refuses settings that some shard cannot apply yet.
 func (s *Service) requireLevel(ctx context.Context, q *storagev1.QueueSettings) error {
-	if q.AttemptTimeoutMs == 0 {
+	switch { // the highest level first
+	case q.Retry != nil:
+		return s.Level.RequireLevel(ctx, fsm.QueueRetryLevel, "a queue's retry policy")
+	case q.AttemptTimeoutMs != 0:
+		return s.Level.Require(ctx, "attempt_timeout")
+	}
+	return nil
+}
+
+// parseRetry translates a queue's retry policy, which may be nil.
+func parseRetry(v *validate.Violations, r *carillonv1.RetryPolicy) *storagev1.RetryPolicy {
+	if r == nil {
 		return nil
 	}
-	return s.Level.Require(ctx, "attempt_timeout")
+	policy := v.Retry("queue.retry", r)
+	validate.RaiseDefaultMaxDelay(policy, r)
+	return policy
 }
 
 // parseQueue validates and translates the settings of a queue.
@@ -304,13 +317,15 @@ func parseQueue(v *validate.Violations, q *carillonv1.Queue, nowMS int64) *stora
 		}), nil, nowMS),
 		ShedAfterMs:      v.Duration("queue.shed_after", q.ShedAfter, 0, limits.MinShedAfter, limits.MaxShedAfter),
 		AttemptTimeoutMs: v.Duration("queue.attempt_timeout", q.AttemptTimeout, 0, limits.MinAttemptTimeout, limits.MaxAttemptTimeout),
+		Retry:            parseRetry(v, q.Retry),
 	}
 }
 
 func sameQueue(a, b *storagev1.QueueSettings) bool {
 	return a.Name == b.Name && a.Paused == b.Paused && a.PauseReason == b.PauseReason && settings.SamePause(a.Pause, b.Pause) && a.RetentionMs == b.RetentionMs &&
 		a.DeadRetentionMs == b.DeadRetentionMs && settings.SamePairs(a.Labels, b.Labels) && proto.Equal(a.Shares, b.Shares) &&
-		a.Draining == b.Draining && a.ShedAfterMs == b.ShedAfterMs && a.AttemptTimeoutMs == b.AttemptTimeoutMs && settings.SameLimits(a.Limits, b.Limits)
+		a.Draining == b.Draining && a.ShedAfterMs == b.ShedAfterMs && a.AttemptTimeoutMs == b.AttemptTimeoutMs && settings.SameLimits(a.Limits, b.Limits) &&
+		proto.Equal(a.Retry, b.Retry)
 }
 
 func (s *Service) queueOf(q *storagev1.QueueSettings) *carillonv1.Queue {
@@ -322,6 +337,7 @@ func (s *Service) queueOf(q *storagev1.QueueSettings) *carillonv1.Queue {
 		Concurrency: q.Limits.GetConcurrency(), StartRate: settings.RateOf(q.Limits.GetRate()),
 		KeyConcurrency: q.Limits.GetKeyConcurrency(), KeyStartRate: settings.RateOf(q.Limits.GetKeyRate()),
 		Draining: q.Draining, ShedAfter: convert.OptionalDuration(q.ShedAfterMs), AttemptTimeout: convert.OptionalDuration(q.AttemptTimeoutMs),
+		Retry: convert.Retry(q.Retry),
 	}
 	if p.Paused {
 		out.PausedBy, out.PauseUntil = p.Pause.GetBy(), convert.OptionalTime(p.Pause.GetUntilMs())

@@ -194,7 +194,7 @@ func (s *Service) LeaseOf(caller *guard.Caller, e *storagev1.Execution, payload 
 	token := caller.SignLease(guard.LeaseToken{Shard: s.Shards.Current().First().ShardOf(e.Tenant, e.JobId), Fencing: e.Fencing}, id)
 	return &carillonv1.Lease{
 		ExecutionId: id, LeaseToken: token.String(), FencingNumber: e.Fencing, JobId: e.JobId, Tenant: e.Tenant,
-		Queue: t.GetQueue(), Attempt: e.Attempt, MaxAttempts: t.GetRetry().GetMaxAttempts(), NominalTime: convert.Time(e.NominalMs),
+		Queue: t.GetQueue(), Attempt: e.Attempt, MaxAttempts: fsm.RetryOf(e).GetMaxAttempts(), NominalTime: convert.Time(e.NominalMs),
 		Deadline: convert.Time(e.DeadlineMs), LeaseLength: convert.Duration(e.LeaseLengthMs), Payload: payload,
 		ContentType: t.GetContentType(), PayloadRef: t.GetPayloadRef(), Headers: convert.Map(t.GetHeaders()), Priority: t.GetPriority(),
 		Kind: carillonv1.ExecutionKind(e.Kind), JobVersion: e.JobVersion, Progress: e.Progress, Backoff: convert.OptionalDuration(fsm.BackoffMS(e)),

@@ -1,0 +1,97 @@
+package spec
+
+import (
+	"cmp"
+
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// A job's retry policy is stored with the built-in defaults filled in, and every level has done so.
+// A field therefore follows the queue's policy if it has its default value, unless the job has
+// pinned it by asking for that value. That costs ordinary jobs no storage, and covers the jobs that
+// were created before queues had policies.
+//
+// The two policies are merged when an attempt is about to start, and the execution keeps the result.
+// An attempt is thus judged by the policy that its worker was told.
+
+// RetryFields is a set of fields of storagev1.RetryPolicy. Bit n-1 stands for field number n.
+type RetryFields uint32
+
+const (
+	retryMaxAttempts RetryFields = 1 << iota
+	retryFirstDelay
+	retryFactor
+	retryMaxDelay
+	retryJitter
+	retryMaxLost
+	retryMaxElapsed
+	retryStrictMaxElapsed
+)
+
+// OwnRetryFields returns the fields that a job's policy sets itself. The defaults here are those in
+// stored rows, so they must never change.
+func OwnRetryFields(p *storagev1.RetryPolicy) RetryFields {
+	own := RetryFields(p.GetPinned())
+	add := func(field RetryFields, isDefault bool) {
+		if !isDefault {
+			own |= field
+		}
+	}
+	add(retryMaxAttempts, p.GetMaxAttempts() == 5)
+	add(retryFirstDelay, p.GetFirstDelayMs() == 1000)
+	add(retryFactor, p.GetFactorThousandths() == 2000)
+	add(retryMaxDelay, p.GetMaxDelayMs() == max(bound.HourMS, p.GetFirstDelayMs()))
+	add(retryJitter, p.GetJitterThousandths() == 100)
+	add(retryMaxLost, p.GetMaxLost() == 3)
+	add(retryMaxElapsed, p.GetMaxElapsedMs() == 0)
+	add(retryStrictMaxElapsed, !p.GetStrictMaxElapsed())
+	return own
+}
+
+// MergeRetry returns a job's policy, with the queue's values in the fields that it does not set itself.
+// It returns job itself if either policy is nil.
+func MergeRetry(job, queue *storagev1.RetryPolicy) *storagev1.RetryPolicy {
+	if job == nil || queue == nil {
+		return job
+	}
+	own := OwnRetryFields(job)
+	from := func(field RetryFields) *storagev1.RetryPolicy {
+		if own&field != 0 {
+			return job
+		}
+		return queue
+	}
+	p := &storagev1.RetryPolicy{
+		MaxAttempts: from(retryMaxAttempts).MaxAttempts, FirstDelayMs: from(retryFirstDelay).FirstDelayMs,
+		FactorThousandths: from(retryFactor).FactorThousandths, MaxDelayMs: from(retryMaxDelay).MaxDelayMs,
+		JitterThousandths: from(retryJitter).JitterThousandths, MaxLost: from(retryMaxLost).MaxLost,
+		MaxElapsedMs: from(retryMaxElapsed).MaxElapsedMs, StrictMaxElapsed: from(retryStrictMaxElapsed).StrictMaxElapsed,
+	}
+	if own&retryFirstDelay != 0 && own&retryMaxDelay == 0 && p.MaxDelayMs != 0 {
+		p.MaxDelayMs = max(p.MaxDelayMs, p.FirstDelayMs) // the queue's maximum must not override the job's delay
+	}
+	return p
+}
+
+// RetryOf returns the policy that applies to e.
+func RetryOf(e *storagev1.Execution) *storagev1.RetryPolicy {
+	return cmp.Or(e.Retry, e.Template.GetRetry())
+}
+
+// PrepareRetry gives e, which is not running, the policy of its next attempt. queue may be nil.
+func PrepareRetry(e *storagev1.Execution, queue *storagev1.RetryPolicy) {
+	if queue == nil && e.Retry == nil {
+		return
+	}
+	job := e.Template.GetRetry()
+	p := MergeRetry(job, queue)
+	if next := e.Attempt - e.BudgetBase + 1; p != nil && next > p.MaxAttempts {
+		// The queue's limit was lowered after this attempt had been granted. It becomes the last one.
+		p = p.CloneVT()
+		p.MaxAttempts = next
+	}
+	if e.Retry = p; p == job {
+		e.Retry = nil
+	}
+}

@@ -64,7 +64,7 @@ func playCases(t *testing.T, f *fleet, cases []workerCase) {
 					s.t = t
 				}
 				c.play(&crew{
-					server: f.nodes[0], f: f, queue: strings.ToLower(c.id) + "-" + kind, kind: kind, dir: t.TempDir(), process: start,
+					server: f.nodes[0], f: f, queue: strings.ToLower(c.id) + "-" + kind, dir: t.TempDir(), process: start,
 				})
 			})
 		}
@@ -136,12 +136,8 @@ func bytesAsTheyAre(c *crew) {
 	if e := c.awaitState("exact", succeededState); !bytes.Equal(e.GetResult(), payload) {
 		c.t.Errorf("a payload of %d bytes came back as %d other ones", len(payload), len(e.GetResult()))
 	}
-	if c.kind == "program" {
-		if e := c.awaitState("long", succeededState); e.GetAttempt() != 1 || !bytes.Contains(e.GetResult(), []byte("output truncated")) {
-			c.t.Errorf("long output succeeded in attempt %d with %d bytes, which must say that they are truncated", e.GetAttempt(), len(e.GetResult()))
-		}
-	} else if e := c.awaitState("long", deadState); !strings.Contains(e.GetError(), "result") || !strings.Contains(e.GetError(), fmt.Sprint(maxBytes)) {
-		c.t.Errorf("a result that is too long ends with %q", e.GetError())
+	if e := c.awaitState("long", succeededState); e.GetAttempt() != 1 || !bytes.Contains(e.GetResult(), []byte("output truncated")) {
+		c.t.Errorf("long output succeeded in attempt %d with %d bytes, which must say that they are truncated", e.GetAttempt(), len(e.GetResult()))
 	}
 }
 

@@ -25,8 +25,6 @@ type crew struct {
 	*server
 	f     *fleet
 	queue string
-	// kind is a key of workerKinds.
-	kind string
 	// dir has the file ran with a line for each attempt that has begun, and the file go when those that wait may end.
 	dir     string
 	process func(t *testing.T, addr, queue, dir string, concurrency int) *exec.Cmd

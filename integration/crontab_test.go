@@ -260,6 +260,8 @@ func TestCronHostsShareTheWorkWithoutABurstAfterAnOutage(t *testing.T) {
 	s := startCronSite(t)
 	const crontab = "* * * * * echo $CARILLON_NOMINAL_TIME >>OUT/runs\n"
 	first, second := s.host("one", crontab, "--source", "a"), s.host("two", crontab, "--source", "a")
+	first.prints("created=1 updated=0 removed=0")
+	second.prints("created=0 updated=0 removed=0")
 	for n := 1; n <= 3; n++ {
 		s.advance(30 * time.Second)
 		s.awaitExecutions(succeededState, n)
@@ -484,6 +486,49 @@ func TestCronHostsSendOneMailPerFailure(t *testing.T) {
 	if hosts[1].stopsCleanly(); len(messages) > 0 {
 		t.Errorf("there is another message:\n%s", <-messages)
 	}
+}
+
+func TestCronHostsMailTheCurrentMailtoOfANewLine(t *testing.T) {
+	parallel(t)
+	s := startCronSite(t)
+	smtpAddr, messages := startMailbox(t)
+	host := func(file, text string, flags ...string) *programWorker {
+		return s.host(file, text, append(flags, "--source", "shared", "--state-dir", t.TempDir())...)
+	}
+	expect := func(to, text string) {
+		t.Helper()
+		await(t, "a message arrives", func() bool { return len(messages) > 0 })
+		if got := <-messages; !strings.HasPrefix(got, to) || !strings.Contains(got, text) {
+			t.Fatalf("want %q for %s, got:\n%s", text, to, got)
+		}
+	}
+	const command = "test -e OUT/fixed"
+	old := host("old", "@daily true\n", "--smtp-addr", smtpAddr, "--mail-to", "ops@example.org")
+	// This host sends no email, so the one that lacks the line is the first to record the failure.
+	runner := host("new", "MAILTO=ada@example.org\n@daily "+command+"\n")
+	id := s.startLine(command)
+	await(t, "the run has failed", func() bool {
+		state := s.execution(id).GetState()
+		if state == carillonv1.ExecutionState_EXECUTION_STATE_RETRYING { // the host that lacks the line has snoozed it
+			s.advance(time.Second)
+		}
+		return state == deadState
+	})
+	await(t, "the failure is recorded", func() bool {
+		_, err := s.api.GetJob(t.Context(), &carillonv1.GetJobRequest{Id: "cron@shared-email"})
+		return err == nil
+	})
+	runner.stopsCleanly()
+	sender := host("new", "MAILTO=ada@example.org\n@daily "+command+"\n", "--smtp-addr", smtpAddr)
+	expect("[ada@example.org]", "failed")
+
+	sender.prints("msg=notified")
+	sender.stopsCleanly()
+	old.stopsCleanly()
+	host("new", "MAILTO=bob@example.org\n@daily "+command+"\n", "--smtp-addr", smtpAddr)
+	s.save("fixed", "")
+	s.startLine(command)
+	expect("[bob@example.org]", "recovered")
 }
 
 func TestCronMailsAFailureToMailto(t *testing.T) {

@@ -17,6 +17,7 @@ import (
 	"net/mail"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -129,6 +130,20 @@ func (e *Email) parseAddress(text string) (*mail.Address, error) {
 // envelope returns an address as SMTP commands take it, with any quotes that it needs.
 func envelope(a *mail.Address) string {
 	return strings.Trim((&mail.Address{Address: a.Address}).String(), "<>")
+}
+
+// reaches reports whether a message to names goes to all the given envelope addresses, of which there must be at least one.
+func (e *Email) reaches(names, addresses []string) bool {
+	if len(names) == 0 {
+		names = e.config.To
+	}
+	missing := slices.Clone(addresses)
+	for _, name := range names {
+		if address, err := e.parseAddress(name); err == nil {
+			missing = slices.DeleteFunc(missing, func(a string) bool { return a == envelope(address) })
+		}
+	}
+	return len(addresses) > 0 && len(missing) == 0
 }
 
 func (e *Email) password() (string, error) {

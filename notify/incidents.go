@@ -75,6 +75,8 @@ func keyOf(e *client.Event) jobKey { return jobKey{e.GetTenant(), e.GetJobId()} 
 type audience struct {
 	recipients []string
 	recurring  bool
+	// isProvisional means that the recipients are chosen again on sending, so a job keeps its incident when they change.
+	isProvisional bool
 }
 
 // incident is a series of problems of one kind. It is stored as JSON, so its field names
@@ -108,6 +110,8 @@ type incident struct {
 	// These times are by the local clock. RejectedSince and RetryAt are zero unless the
 	// destination has rejected the next message.
 	Opened, Updated, Reported, RejectedSince, RetryAt time.Time
+	// UnclaimedSince is when a process first left the next message to the others, or zero.
+	UnclaimedSince time.Time
 }
 
 // problem is the part of an event that a message needs.
@@ -158,7 +162,8 @@ func (s *incidents) incidentFor(e *client.Event, kind Kind, to *audience, now ti
 	var shared *incident
 	ofQueue, ofJob := 0, 0
 	for _, in := range s.List {
-		if in.Resend || in.Kind != kind || in.Tenant != e.GetTenant() || in.Queue != e.GetQueue() || !slices.Equal(in.Recipients, to.recipients) {
+		isSameAudience := slices.Equal(in.Recipients, to.recipients) || to.isProvisional && in.JobID == e.GetJobId()
+		if in.Resend || in.Kind != kind || in.Tenant != e.GetTenant() || in.Queue != e.GetQueue() || !isSameAudience {
 			continue
 		}
 		switch {
@@ -225,11 +230,11 @@ func (s *incidents) addGap(now time.Time) {
 	s.changed = true
 }
 
-// due returns the oldest incident that has a message to send, or nil.
-func (s *incidents) due(now time.Time) *incident {
+// due returns the oldest incident that has a message to send and that claims accepts, or nil.
+func (s *incidents) due(now time.Time, claims func(*incident) bool) *incident {
 	for _, in := range s.List {
 		isDue := in.RecoveryID != "" || in.Unreported > 0 && now.Sub(in.Reported) >= s.interval
-		if isDue && !in.Closed && !now.Before(in.RetryAt) {
+		if isDue && !in.Closed && !now.Before(in.RetryAt) && claims(in) {
 			return in
 		}
 	}
@@ -240,11 +245,11 @@ func (s *incidents) due(now time.Time) *incident {
 // first, even if it is over by the time that it can be sent.
 func (in *incident) reportsRecovery() bool { return in.RecoveryID != "" && !in.Reported.IsZero() }
 
-// message returns the next message about the incident, without the attempt's output.
+// message returns the next message about the incident, without its recipients and the attempt's output.
 func (in *incident) message(console string) *Message {
 	last := in.Last
 	m := &Message{
-		ID: last.EventID, Kind: in.Kind, Tenant: in.Tenant, Queue: in.Queue, JobID: last.JobID, Jobs: in.Jobs, Recipients: in.Recipients,
+		ID: last.EventID, Kind: in.Kind, Tenant: in.Tenant, Queue: in.Queue, JobID: last.JobID, Jobs: in.Jobs,
 		Count: in.Unreported, Total: in.Total, Since: in.Since, Time: last.Time, Scheduled: last.Scheduled,
 		ExecutionID: last.ExecutionID, Attempt: last.Attempt, Error: last.Reason, URL: console,
 	}
@@ -262,7 +267,7 @@ func (in *incident) message(console string) *Message {
 
 // delivered records that the destination has accepted in's message.
 func (s *incidents) delivered(in *incident, now time.Time) {
-	in.Closed = in.reportsRecovery()
+	in.Closed, in.UnclaimedSince = in.reportsRecovery(), time.Time{}
 	in.Unreported, in.Jobs, in.Reported, in.RejectedSince, in.RetryAt = 0, nil, now, time.Time{}, time.Time{}
 	s.List = slices.DeleteFunc(s.List, func(other *incident) bool { return other == in && in.Resend })
 	s.changed = true
@@ -284,7 +289,7 @@ func (s *incidents) rejected(in *incident, now time.Time) time.Duration {
 		in.RejectedSince = now
 	}
 	delay := min(max(now.Sub(in.RejectedSince), firstRejectionDelay), lastRejectionDelay).Round(time.Second)
-	in.RetryAt, s.changed = now.Add(delay), true
+	in.RetryAt, in.UnclaimedSince, s.changed = now.Add(delay), time.Time{}, true
 	return delay
 }
 

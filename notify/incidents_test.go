@@ -49,7 +49,7 @@ func (l *timeline) expect(want ...string) {
 	l.t.Helper()
 	l.expire(l.now)
 	var got []string
-	for in := l.due(l.now); in != nil; in = l.due(l.now) {
+	for in := l.due(l.now, claimAll); in != nil; in = l.due(l.now, claimAll) {
 		got = append(got, in.message("").Subject())
 		l.delivered(in, l.now)
 	}
@@ -137,7 +137,7 @@ func TestExcessJobsOfAQueueShareAMessage(t *testing.T) {
 	for i := range 1000 {
 		l.happen(dead, fmt.Sprint("more", i), "")
 	}
-	if named := l.due(l.now).Jobs; len(named) != maxNewPerQueue {
+	if named := l.due(l.now, claimAll).Jobs; len(named) != maxNewPerQueue {
 		t.Errorf("the message names %q", named)
 	}
 	l.expect("Queue q had 1000 failed runs of further jobs")
@@ -153,13 +153,15 @@ func TestRejectedMessageIsRetriedForFiveDaysAndDelaysNoOther(t *testing.T) {
 	began := l.now
 	l.happen(dead, "a", "")
 	l.happen(dead, "b", "")
-	delay := l.rejected(l.due(l.now), l.now)
+	delay := l.rejected(l.due(l.now, claimAll), l.now)
 	l.expect("Job b failed")
 	for len(l.expire(l.now)) == 0 {
 		l.wait(delay)
-		delay = l.rejected(l.due(l.now), l.now)
+		delay = l.rejected(l.due(l.now, claimAll), l.now)
 	}
 	if took := l.now.Sub(began); took > rejectionLifetime || took < rejectionLifetime-lastRejectionDelay {
 		t.Errorf("gave up after %s", took)
 	}
 }
+
+func claimAll(*incident) bool { return true }

@@ -100,10 +100,13 @@ type Notifier struct {
 	config Config
 	log    *slog.Logger
 
-	// mu guards store and incidents, and is held during deliveries.
+	// mu guards the fields below, and is held during deliveries.
 	mu        sync.Mutex
 	store     store
 	incidents incidents
+	// outage is the result of the last delivery, which ended at lastDelivery.
+	outage       error
+	lastDelivery time.Time
 }
 
 // New returns a Notifier with the incidents that are saved in config.StateDir. It makes no
@@ -239,7 +242,8 @@ func (n *Notifier) audienceOf(ctx context.Context, e *client.Event) (*audience, 
 	}
 	a := &audience{recurring: job.GetSchedule().GetCron() != nil || job.GetSchedule().GetEvery() != nil}
 	if n.config.Recipients != nil {
-		if a.recipients = slices.Clone(n.config.Recipients(job)); len(a.recipients) == 0 {
+		a.recipients, a.isProvisional = slices.Clone(n.config.Recipients(job)), n.config.Sharing != nil
+		if len(a.recipients) == 0 && !a.isProvisional {
 			return nil, nil
 		}
 	}
@@ -266,11 +270,21 @@ func (n *Notifier) deliverNext(ctx context.Context) (wasDue bool, err error) {
 	for _, abandoned := range n.incidents.expire(time.Now()) {
 		n.log.Error("giving up on a rejected notification", "job", abandoned.JobID, "recipients", abandoned.Recipients)
 	}
-	in := n.incidents.due(time.Now())
+	in := n.incidents.due(time.Now(), n.claims)
 	if in == nil {
 		return false, n.store.save(ctx, &n.incidents, false)
 	}
 	m := in.message(n.config.ConsoleURL)
+	var hasRecipients bool
+	if m.Recipients, hasRecipients = n.recipientsOf(in); !hasRecipients {
+		n.log.Info("not notified, because the job has no recipients", "subject", m.Subject())
+		n.incidents.delivered(in, time.Now())
+		return true, n.store.save(ctx, &n.incidents, false)
+	}
+	// After a failure, give the other processes time to take the lock. They may be able to reach the destination.
+	if n.config.Sharing != nil && n.outage != nil && time.Since(n.lastDelivery) < outageInterval {
+		return true, n.outage
+	}
 	if err := n.addOutput(ctx, m); err != nil {
 		return true, fmt.Errorf("get execution %s: %w", m.ExecutionID, err)
 	}
@@ -278,6 +292,7 @@ func (n *Notifier) deliverNext(ctx context.Context) (wasDue bool, err error) {
 		return true, err
 	}
 	err = n.deliver(ctx, in, m)
+	n.outage, n.lastDelivery = err, time.Now()
 	// Even a process that is stopping records the outcome, or the others would wait for it and then repeat the message.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), saveTimeout)
 	defer cancel()
@@ -302,11 +317,6 @@ func (n *Notifier) deliver(ctx context.Context, in *incident, m *Message) error 
 }
 
 func (n *Notifier) send(ctx context.Context, m *Message) error {
-	if n.config.Sharing != nil {
-		if err := n.config.Sharing.checkRecipients(m, n.config.Destination); err != nil {
-			return err
-		}
-	}
 	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
 	defer cancel()
 	return n.config.Destination.Send(ctx, m)

@@ -25,18 +25,23 @@ const (
 	// maxSharedBytes is the default limit of a payload, and maxExpandedBytes limits its decompression.
 	maxSharedBytes   = 256 << 10
 	maxExpandedBytes = 64 << 20
-	// neverDue is the delay of the job that holds the incidents.
+	// neverDue is the interval of the job that holds the incidents. Unlike a one-shot job, a recurring one has no pending execution
+	// whose cancellation would end it.
 	neverDue = 50 * 365 * 24 * time.Hour
 )
 
 // Sharing lets several processes run a [Notifier] with the same Consumer. Each message is sent by one of them, and any of them can
 // continue the work of the others. The incidents are kept on the server, in the payload of a job that is named after the consumer and
 // is never due. The job belongs to the tenant and queue of Config.Filter, where the client must be allowed to write jobs and to read
-// payloads.
+// payloads. A process that may not read them continues with its own copy in memory, so messages may be repeated.
+//
+// Config.Recipients is called again by the process that sends a message, with only the job's id, tenant and queue. The stored
+// recipients are not trusted, because permission to edit the job is not permission to send email. A process that finds no recipients
+// leaves the message to the others for five minutes, and then discards it.
 type Sharing struct {
-	// KnownRecipients returns all that Config.Recipients may choose. A message to anyone else is left to the other processes, so that
-	// permission to edit the job is not permission to send email. It is required with Config.Recipients.
-	KnownRecipients func() []string
+	// KnowsJob reports whether this process has the information that Config.Recipients needs for a job. If not, the job's messages are
+	// left to the others for five minutes, or for five days if Config.Recipients returns none. Default: it knows every job.
+	KnowsJob func(id string) bool
 }
 
 // errConflict means that another process has saved the incidents since they were loaded.
@@ -56,6 +61,10 @@ type sharedStore struct {
 	version       uint64
 	sender        string
 	loaded, since time.Time
+	// isRedacted means that the job's payload may not be read, so this process must not overwrite it either.
+	isRedacted bool
+	// isRefused means that the server refused the last save. It keeps the error from being logged again.
+	isRefused bool
 }
 
 // sharedState is the job's payload before compression. It is stored as JSON, so its field names must not change.
@@ -101,7 +110,10 @@ func (s *sharedStore) read(ctx context.Context, into *incidents) error {
 	case err != nil:
 		return err
 	case job.GetRedacted():
-		return errors.New("the notifier may not read payloads")
+		if !s.isRedacted {
+			s.log.Error("cannot read the shared incidents, so messages may be repeated; use a token with --read-payloads", "job", s.id)
+		}
+		s.sender = ""
 	case job.GetVersion() != s.version:
 		state, err := decodeShared(job.GetPayload())
 		if err != nil {
@@ -111,7 +123,7 @@ func (s *sharedStore) read(ctx context.Context, into *incidents) error {
 		into.List, into.Seen, into.changed = state.Incidents.List, state.Incidents.Seen, err != nil
 		s.version, s.sender, s.since = job.GetVersion(), state.Sender, time.Now()
 	}
-	s.loaded = time.Now()
+	s.loaded, s.isRedacted = time.Now(), job.GetRedacted() && job.GetState() != carillonv1.JobState_JOB_STATE_DELETED
 	return nil
 }
 
@@ -120,7 +132,7 @@ func (s *sharedStore) save(ctx context.Context, from *incidents, isSending bool)
 	if isSending {
 		state.Sender = s.self
 	}
-	if !from.changed && !isSending && s.sender != s.self {
+	if s.isRedacted || !from.changed && !isSending && s.sender != s.self {
 		return nil
 	}
 	payload, err := encodeShared(state)
@@ -136,17 +148,24 @@ func (s *sharedStore) save(ctx context.Context, from *incidents, isSending bool)
 	res, err := s.client.PutJob(ctx, &carillonv1.PutJobRequest{
 		Id: s.id, ExpectedVersion: s.version, MustNotExist: s.version == 0,
 		Job: &carillonv1.JobSpec{
-			Tenant: s.tenant, Queue: s.queue, Schedule: client.After(neverDue), Payload: payload, ContentType: "application/gzip",
+			Tenant: s.tenant, Queue: s.queue, Schedule: client.Every(neverDue), Payload: payload, ContentType: "application/gzip",
 			Labels: map[string]string{"carillon/notify": "state"},
 		},
 	})
 	switch {
 	case errors.Is(err, client.ErrVersionConflict), errors.Is(err, client.ErrAlreadyExists), errors.Is(err, client.ErrNotFound):
 		return errConflict
+	case errors.Is(err, client.ErrFailedPrecondition): // for example, a one-shot job has taken the id
+		if !s.isRefused {
+			s.log.Error("cannot save the shared incidents, so messages may be repeated; delete the job to have it replaced", "job", s.id, "error", err)
+		}
+		s.isRefused, from.changed = true, false
+		return nil
 	case err != nil:
 		return fmt.Errorf("save incidents in job %s: %w", s.id, err)
 	}
 	s.version, s.sender, s.loaded, from.changed = res.GetJob().GetVersion(), state.Sender, time.Now(), false
+	s.isRefused = false
 	return nil
 }
 
@@ -167,25 +186,4 @@ func decodeShared(payload []byte) (state sharedState, err error) {
 		err = errors.New("an incident is null")
 	}
 	return state, err
-}
-
-// checkRecipients rejects a message to someone whom this process would not have chosen.
-func (s *Sharing) checkRecipients(m *Message, to Destination) error {
-	var known []string
-	if s.KnownRecipients != nil {
-		known = slices.Clone(s.KnownRecipients())
-	}
-	if email, ok := to.(*Email); ok { // a partial delivery records the bare addresses
-		for _, name := range slices.Concat(known, email.config.To) {
-			if address, err := email.parseAddress(name); err == nil {
-				known = append(known, envelope(address))
-			}
-		}
-	}
-	for _, name := range m.Recipients {
-		if !slices.Contains(known, name) {
-			return fmt.Errorf("%w: this process does not know the recipient %q", ErrRejected, name)
-		}
-	}
-	return nil
 }

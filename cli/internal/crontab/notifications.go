@@ -34,7 +34,7 @@ func newNotifications(c *cli.Context, api *client.Client, at server, s source, l
 	n := &notifications{api: api, recipients: &recipients{fallback: notifier.MailTo(c), log: log}, start: &carillonv1.EventStart{}, log: log}
 	var sharing *notify.Sharing
 	if isRemote(c) && c.IsSet("source") {
-		sharing = &notify.Sharing{KnownRecipients: n.recipients.all}
+		sharing = &notify.Sharing{KnowsJob: n.recipients.knows}
 	}
 	var err error
 	n.notifiers, err = notifier.New(c, api, at.Settings, notify.Config{

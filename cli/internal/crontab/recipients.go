@@ -29,7 +29,11 @@ type recipients struct {
 }
 
 // mailTo is the MAILTO of a job's line. It is stored as JSON, so its field names must not change.
-type mailTo struct{ Job, List string }
+type mailTo struct {
+	Job, List string
+	// IsUnset means that the line has no MAILTO.
+	IsUnset bool `json:",omitempty"`
+}
 
 // open reads the file at path, to which later updates are saved. A damaged file is no reason not to run the crontab.
 func (r *recipients) open(path string) {
@@ -49,22 +53,17 @@ func (r *recipients) open(path string) {
 func (r *recipients) of(job string) []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if i := slices.IndexFunc(r.lines, func(m mailTo) bool { return m.Job == job }); i >= 0 {
+	if i := slices.IndexFunc(r.lines, func(m mailTo) bool { return m.Job == job }); i >= 0 && !r.lines[i].IsUnset {
 		return addresses(r.lines[i].List)
 	}
 	return r.fallback
 }
 
-// all returns every address that of can return.
-func (r *recipients) all() []string {
+// knows reports whether a job is a current or removed line. If not, another host may have a newer file.
+func (r *recipients) knows(job string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	known := slices.Clone(r.fallback)
-	for _, line := range r.lines {
-		known = append(known, addresses(line.List)...)
-	}
-	slices.Sort(known)
-	return slices.Compact(known)
+	return slices.ContainsFunc(r.lines, func(m mailTo) bool { return m.Job == job })
 }
 
 // update makes the lines of t the current ones.
@@ -74,9 +73,8 @@ func (r *recipients) update(t *table) {
 	r.lines = slices.DeleteFunc(r.lines, func(m mailTo) bool { return t.lines[m.Job] != nil })
 	r.lines = slices.Delete(r.lines, 0, max(0, len(r.lines)-maxRemovedLines))
 	for _, id := range slices.Sorted(maps.Keys(t.lines)) {
-		if list, isSet := t.lines[id].LookUp("MAILTO"); isSet {
-			r.lines = append(r.lines, mailTo{id, list})
-		}
+		list, isSet := t.lines[id].LookUp("MAILTO")
+		r.lines = append(r.lines, mailTo{Job: id, List: list, IsUnset: !isSet})
 	}
 	if r.path == "" {
 		return

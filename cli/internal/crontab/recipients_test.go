@@ -31,7 +31,7 @@ func TestRecipientsOfRemovedLinesAreKeptUpToALimit(t *testing.T) {
 	with := func(variables ...string) *line { return &line{Entry: &convert.Entry{Variables: variables}} }
 	step(map[string]*line{"a": with("MAILTO=ada, bob"), "b": with("MAILTO="), "c": with("MAILTO=eve")}, map[string]string{"c": "eve"})
 	many := map[string]*line{"c": with()}
-	for i := range maxRemovedLines - 1 {
+	for i := range maxRemovedLines - 2 {
 		many[fmt.Sprint(i)] = with("MAILTO=many")
 	}
 	step(many, map[string]string{"a": "ada bob", "b": "", "c": "ops"})

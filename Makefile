@@ -188,13 +188,12 @@ $(RELEASE_SOURCE):
 	mv $@.tmp $@
 
 typescript/node_modules: typescript/package.json typescript/package-lock.json
-	cd typescript && npm ci
+	cd typescript && npm ci --ignore-scripts
 	@touch $@
 
 build-ts: typescript/node_modules ## Generate and build the TypeScript client (needs Node.js 20.3 and npm)
-	$(TOOL) buf generate --template typescript/buf.gen.yaml
 	rm -rf typescript/dist
-	cd typescript && npm run --silent build
+	cd typescript && npm run --silent generate && npm run --silent build
 
 test-ts: build build-ts ## Test the TypeScript client against a real server (needs Node.js 20.10 and nginx)
 	cd typescript && npm run --silent test

@@ -56,20 +56,24 @@ export class Beats {
     this.#arm();
   }
 
+  /** Makes the next beat of an execution due at a time, unless it is due earlier or its lease is over. */
+  expedite(e: Execution, at: number): void {
+    if (at < (this.#next.get(e) ?? -Infinity)) {
+      this.#next.set(e, at);
+      this.#arm();
+    }
+  }
+
   /** Brings the beat of one forward that has new progress. */
   soon(e: Execution): void {
     const now = performance.now();
-    const at = this.#next.get(e);
-    if (at === undefined || e.carrying) {
+    if (!this.#next.has(e) || e.carrying) {
       return; // The end of that heartbeat sees to it.
     }
     if (this.#progress <= now) {
       this.#progress = now + progressMs;
     }
-    if (this.#progress < at) {
-      this.#next.set(e, this.#progress);
-      this.#arm();
-    }
+    this.expedite(e, this.#progress);
   }
 
   /** Sends the last progress of an attempt, together with that of others that end before the previous batch does. */
@@ -133,7 +137,12 @@ export class Beats {
   /** Makes the call. It ends before the next one is due, unless that is brought forward; if it fails the leases are as they were. */
   async #send(executions: Execution[], news: (Uint8Array | undefined)[]): Promise<CarillonError | undefined> {
     const { carillon, config } = this.#worker;
-    const items = executions.map((e, i) => ({ executionId: e.id, leaseToken: e.token, progress: news[i] }));
+    const items = executions.map((e, i) => ({
+      executionId: e.id,
+      leaseToken: e.token,
+      progress: news[i],
+      workerEnforcesTimeout: e.enforcesTimeout,
+    }));
     const timeoutMs = Math.min(...executions.map(interval)) * (7 / 8);
     try {
       const answer = await carillon.workers.heartbeat({ worker: config.name, items }, { signal: this.#work, timeoutMs });

@@ -56,7 +56,7 @@ export class Interrupted extends Error {
   }
 }
 
-/** The signal's reason when the attempt has reached its time limit. The server ends the lease, so `why` is `lost`. */
+/** The signal's reason when the attempt has reached its time limit. Its `why` is `lost`. */
 export class TimedOut extends Interrupted {
   constructor() {
     super("lost");
@@ -97,6 +97,10 @@ export class Execution {
   /** @internal Is told of news. */ hasNews: () => void = () => {};
   /** @internal The heartbeat that is under way with progress. */ carrying: Promise<unknown> | undefined;
   /** @internal When one last set out with progress, on the clock of performance.now. */ lastCarried = 0;
+  /** @internal Is set by enforceTimeout. */ enforcesTimeout = false;
+  /** @internal Requests a heartbeat by a time on the clock of performance.now. */ beatBy: (at: number) => void = () => {};
+  /** When the attempt times out, on the same clock. */
+  readonly #timeoutAt: number | undefined;
 
   /** Made of what a claim brings; a test of a handler may make one, too. */
   constructor(lease: Lease) {
@@ -118,6 +122,7 @@ export class Execution {
     this.progress = lease.progress;
     this.token = lease.leaseToken;
     this.leaseMs = Math.max(1000, lease.leaseLength ? durationMs(lease.leaseLength) : 0);
+    this.#timeoutAt = lease.attemptTimeout && performance.now() + durationMs(lease.attemptTimeout);
   }
 
   /** The payload as text. */
@@ -145,5 +150,21 @@ export class Execution {
     }
     this.news = bytes;
     this.hasNews();
+  }
+
+  /**
+   * Declares that the handler is certain to end after its attempt timeout, for example because it kills a process. The attempt then
+   * lasts until the handler has ended, so its error is stored and no retry runs beside it. Otherwise the server ends the attempt at
+   * the timeout, which also protects against a handler that hangs.
+   *
+   * Call it when the handler starts. It has no effect without an attempt timeout, or on a cluster below state machine level 3.
+   */
+  enforceTimeout(): void {
+    if (this.#timeoutAt !== undefined) {
+      this.enforcesTimeout = true;
+      // The server must know before the timeout, but short attempts need no heartbeat.
+      const now = performance.now();
+      this.beatBy(now + (this.#timeoutAt - now) / 4);
+    }
   }
 }

@@ -30,10 +30,22 @@ export function refused(item: CompleteItem, why: string): CompleteItem {
   });
 }
 
-/**
- * The report of an attempt whose lease is over, which is sent for the sake of its log. The server recognizes a timeout by the first
- * words of the reason, and records any other such report as late.
- */
+/** The server recognizes the report of a timeout by these first words. */
+const timeoutPrefix = "attempt timed out";
+
+/** The end of an attempt whose handler threw after its timeout. */
+export function timedOut(e: Execution, error: unknown): CompleteItem {
+  const { outcome } = thrown(e, error, false);
+  const text = outcome.case === "failed" ? outcome.value.error : timeoutPrefix;
+  return item(e, { case: "failed", value: { error: text.startsWith(timeoutPrefix) ? text : errorText(`${timeoutPrefix}: ${text}`) } });
+}
+
+/** Reports whether an item is the report of a timeout. The server has usually ended such an attempt already, and rejects the report. */
+export function reportsTimeout({ outcome }: CompleteItem): boolean {
+  return outcome.case === "failed" && outcome.value.error.startsWith(timeoutPrefix);
+}
+
+/** The report of an attempt whose lease is over, which is sent for the sake of its log. The server records it as late. */
 export function abandoned(e: Execution, reason: Error): CompleteItem {
   return item(e, { case: "failed", value: { error: reason.message } });
 }

@@ -1,7 +1,8 @@
 // Oversized results. The marks are the same as those of the Go SDK, `carillon work` and `carillon relay`.
 import type { Execution } from "./gen/carillon/v1/execution_pb.js";
 
-const maxResultBytes = 256 << 10;
+/** The limit for a result. */
+export const maxResultBytes = 256 << 10;
 /** How much of each end is kept. The rest of the limit is for the line between them. */
 const keptPerEnd = maxResultBytes / 2 - 64;
 const middleMark = /\n\[carillon: output truncated, (\d+) of (\d+) bytes omitted\]\n/g;
@@ -44,7 +45,7 @@ export function truncated(result: Uint8Array, contentType: string): Uint8Array {
   if (result.length <= maxResultBytes) {
     return result;
   }
-  const kept = /^application\/(x-)?protobuf\s*(;|$)/i.test(contentType) || !isUtf8(result) ? 0 : keptPerEnd;
+  const kept = isProtobuf(contentType) || !isUtf8(result) ? 0 : keptPerEnd;
   const isInsideCharacter = (i: number) => ((result[i] ?? 0) & 0xc0) === 0x80;
   let [from, to] = [kept, result.length - kept];
   while (from > 0 && isInsideCharacter(from)) from--;
@@ -55,6 +56,11 @@ export function truncated(result: Uint8Array, contentType: string): Uint8Array {
   short.set(mark, from);
   short.set(result.subarray(to), from + mark.length);
   return short;
+}
+
+/** Reports whether a content type denotes the protobuf binary format. */
+export function isProtobuf(contentType: string): boolean {
+  return /^application\/(x-)?protobuf\s*(;|$)/i.test(contentType);
 }
 
 function isUtf8(bytes: Uint8Array): boolean {

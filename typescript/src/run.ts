@@ -1,10 +1,10 @@
 import { Beats, interval } from "./beats.js";
 import { CarillonError, Code, isFinal, isRefused, mayRepeat, isTooLarge } from "./errors.js";
 import { Exchanger, settleAll, type Completion } from "./exchange.js";
-import { Execution, Interrupted } from "./execution.js";
+import { Execution, Interrupted, TimedOut } from "./execution.js";
 import type { ClaimResponse, CompleteItem, Lease } from "./gen/carillon/v1/worker_service_pb.js";
 import { LogSender } from "./log-sender.js";
-import { abandoned, refused, released, succeeded, thrown } from "./outcome.js";
+import { abandoned, refused, released, reportsTimeout, succeeded, thrown, timedOut } from "./outcome.js";
 import { newKey } from "./retry.js";
 import { backoff, proxySafeWaitMs, sleep } from "./time.js";
 import { armAttemptTimeout } from "./timeout.js";
@@ -52,6 +52,9 @@ export class Run {
   async run(stop: AbortSignal, hurry?: AbortSignal): Promise<void> {
     const wake = () => this.#freed();
     stop.addEventListener("abort", wake);
+    if (this.#worker.config.captureLogs) {
+      this.#logs.warnIfUnsupported();
+    }
     try {
       await this.#claims(stop);
     } finally {
@@ -159,6 +162,7 @@ export class Run {
     this.#handling.add(e);
     this.#beats.add(e);
     e.hasNews = () => this.#beats.soon(e);
+    e.beatBy = (at) => this.#beats.expedite(e, at);
     if (this.#worker.config.captureLogs) {
       e.log.onLines = () => this.#logs.enqueue(e);
     }
@@ -223,6 +227,9 @@ export class Run {
     try {
       return succeeded(e, await this.#worker.handler(e, e.control.signal));
     } catch (error) {
+      if (e.control.signal.reason instanceof TimedOut) {
+        return timedOut(e, error);
+      }
       const why = e.control.signal.aborted ? (e.control.signal.reason as Interrupted).why : undefined;
       if (why === "lost") {
         this.#worker.config.logger.warn("execution abandoned", { execution: e.id, attempt: e.attempt, error });
@@ -262,7 +269,9 @@ export class Run {
         item = refused(item, failed.message);
         replaced = true;
       } else if (isFinal(failed) || isRefused(failed) || failed.code === Code.AlreadyExists) {
-        logger.warn("completion refused", { execution, error: failed });
+        if (!reportsTimeout(item)) {
+          logger.warn("completion refused", { execution, error: failed });
+        }
         return;
       }
       await sleep(backoff(tries, failed.retryAfterMs), this.#work.signal);

@@ -2,6 +2,7 @@ import { createContextValues } from "@connectrpc/connect";
 import type { Carillon } from "./client.js";
 import type { CarillonError } from "./errors.js";
 import type { Execution } from "./execution.js";
+import { wrapped, type Middleware } from "./middleware.js";
 import { retryingKey, tryMs } from "./retry.js";
 import { Run } from "./run.js";
 import { durationFromMs } from "./time.js";
@@ -51,6 +52,8 @@ export interface WorkerConfig {
    * log, the first 16 KiB and the last 48 KiB are kept. Default: false.
    */
   captureLogs?: boolean;
+  /** Wraps the handler, for example for logging or tracing. The first is the outermost. */
+  middleware?: Middleware[];
 }
 
 /** Claims executions and runs them. */
@@ -68,7 +71,6 @@ export class Worker {
       throw new RangeError(`handler: want a function, is ${typeof handler}`);
     }
     this.carillon = carillon;
-    this.handler = handler;
     this.config = {
       name: "typescript",
       weights: {},
@@ -78,9 +80,11 @@ export class Worker {
       graceMs: 20_000,
       logger: console,
       captureLogs: false,
+      middleware: [],
       ...Object.fromEntries(Object.entries(config).filter(([, value]) => value !== undefined)),
       queues: [...config.queues],
     };
+    this.handler = wrapped(handler, this.config.middleware);
     within("queues.length", this.config.queues.length, 1, 64);
     for (const [queue, weight] of Object.entries(this.config.weights)) {
       if (!this.config.queues.includes(queue)) {

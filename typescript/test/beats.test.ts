@@ -5,11 +5,10 @@ import { ConnectError, createRouterTransport, type ServiceImpl } from "@connectr
 import { Carillon, Code, durationFromMs, Worker, type Execution, type Handler } from "@carillon-scheduler/client";
 import { HeartbeatStatus, WorkerService } from "@carillon-scheduler/client/v1";
 import { useVirtualClock } from "./clock.js";
-import { eventually } from "./server.js";
+import { eventually, quiet } from "./server.js";
 
 type Methods = ServiceImpl<typeof WorkerService>;
 
-const quiet = { info() {}, warn() {}, error() {} };
 const hourMs = 3_600_000;
 
 const lease = (executionId: string, ms: number) => ({ executionId, leaseToken: "t", leaseLength: durationFromMs(ms) });

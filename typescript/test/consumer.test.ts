@@ -10,7 +10,7 @@ import {
   type ConsumerConfig,
   type EventHandler,
 } from "@carillon-scheduler/client/node";
-import { eventually, startServer } from "./server.js";
+import { eventually, startServer, startVirtualServer } from "./server.js";
 
 const server = await startServer();
 let commits = 0;
@@ -144,21 +144,20 @@ test("a consumer continues after the server was killed", async (t) => {
   const consumer = consume(t, "outage");
   await consumer.sees("before");
   await server.kill();
-  await server.start();
+  await server.restart();
   await create("outage", "afterwards");
   await consumer.sees("afterwards");
   await catchesUp("outage");
 });
 
 test("a consumer stops when retention has passed its checkpoint", async (t) => {
-  const virtual = await startServer("--virtual-clock", "2026-01-01T00:00:00Z");
-  const client = connect(virtual.address);
-  t.after(() => client.close());
+  const virtual = await startVirtualServer();
+  const { client } = virtual;
   await client.events.createEventConsumer({ name: "late" });
   await client.jobs.createJob({ job: { id: "missed" } });
   await eventually(
     async () => {
-      await client.cluster.advanceClock({ goal: { case: "by", value: { seconds: 30n * 86_400n } } });
+      await virtual.advance(30 * 86_400_000);
       return (await client.events.getEventConsumer({ name: "late" })).consumer?.expired === true;
     },
     () => "the checkpoint expires",

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { after as afterTests, test } from "node:test";
+import { test } from "node:test";
 import * as web from "@carillon-scheduler/client/web";
 import {
   after,
@@ -9,30 +9,21 @@ import {
   durationFromMs,
   stalenessMs,
   TimedOut,
-  Worker,
   type Handler,
   type ServerWarning,
 } from "@carillon-scheduler/client/node";
 import { CreateOutcome, ExecutionState, Outcome, PayloadFormat, Reason } from "@carillon-scheduler/client/v1";
-import { eventually, startServer } from "./server.js";
+import { eventually, quiet, startServer } from "./server.js";
 
 const server = await startServer();
-const carillon = connect(server.address);
-afterTests(() => carillon.close());
+const carillon = server.client;
 
 const hour = 3_600_000;
 
 /** Runs a worker on a queue for as long as body runs. */
 async function withWorker<T>(queue: string, handler: Handler, body: () => Promise<T>): Promise<T> {
-  const stop = new AbortController();
-  const logger = { info() {}, warn() {}, error() {} };
-  const run = new Worker(carillon, { name: `${queue}-worker`, queues: [queue], logger }, handler).run(stop.signal);
-  try {
-    return await body();
-  } finally {
-    stop.abort();
-    await run;
-  }
+  const stop = server.work({ name: `${queue}-worker`, queues: [queue], logger: quiet }, handler);
+  return body().finally(stop);
 }
 
 test("a JSON job without a schedule runs at once, and waitForJob returns its result", async () => {

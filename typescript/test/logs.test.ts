@@ -1,12 +1,12 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { connect } from "@carillon-scheduler/client/node";
-import { durationFromMs, Worker, type Handler } from "@carillon-scheduler/client";
-import { LogLevel, Outcome, type LogLine } from "@carillon-scheduler/client/v1";
-import { eventually, startServer } from "./server.js";
+import { setTimeout } from "node:timers/promises";
+import { createRouterTransport } from "@connectrpc/connect";
+import { Carillon, durationFromMs, Worker, type Handler } from "@carillon-scheduler/client";
+import { ClusterService, LogLevel, Outcome, WorkerService, type LogLine } from "@carillon-scheduler/client/v1";
+import { eventually, quiet, startServer } from "./server.js";
 
 const server = await startServer();
-const quiet = { info() {}, warn() {}, error() {} };
 
 /** Runs one attempt of a job until its stored lines satisfy isDone, and returns them with the execution. */
 async function run(
@@ -15,12 +15,11 @@ async function run(
   handler: Handler,
   isDone: (lines: LogLine[], finished: boolean) => boolean,
 ) {
-  const carillon = connect(server.address);
+  const carillon = server.client;
   const attemptTimeout = options.timeoutMs === undefined ? undefined : durationFromMs(options.timeoutMs);
   await carillon.jobs.createJob({ job: { id: queue, queue, attemptTimeout, retry: { maxAttempts: 1 } } });
   const id = (await carillon.executions.listExecutions({ jobId: queue })).executions[0]!.id;
-  const stop = new AbortController();
-  const running = new Worker(carillon, { queues: [queue], logger: quiet, captureLogs: options.captureLogs }, handler).run(stop.signal);
+  const stop = server.work({ queues: [queue], logger: quiet, captureLogs: options.captureLogs }, handler);
   let lines: LogLine[] = [];
   try {
     await eventually(
@@ -32,9 +31,7 @@ async function run(
     );
     return { lines, execution: (await carillon.executions.getExecution({ id })).execution! };
   } finally {
-    stop.abort();
-    await running;
-    carillon.close();
+    await stop();
   }
 }
 
@@ -90,4 +87,23 @@ test("lines after a timeout are stored, and the attempt stays timed out", async 
 test("nothing is stored without captureLogs", async () => {
   const { execution } = await run("off", {}, ({ log }) => log.error("secret"), (_, finished) => finished);
   assert.equal(execution.hasLogs, false);
+});
+
+test("a worker that captures logs warns if the server is too old to store them", async () => {
+  for (const [apiRevision, captureLogs, warns] of [[0, true, true], [3, true, false], [0, false, false]] as const) {
+    const stop = new AbortController();
+    let claims = 0;
+    const claim = async () => {
+      await setTimeout(5);
+      if (++claims === 10) stop.abort();
+      return {};
+    };
+    const transport = createRouterTransport((router) =>
+      router.service(ClusterService, { getClock: () => ({ apiRevision }) }).service(WorkerService, { claim }),
+    );
+    const warnings: unknown[] = [];
+    const logger = { ...quiet, warn: (message: unknown) => warnings.push(message) };
+    await new Worker(new Carillon([transport]), { queues: ["q"], captureLogs, logger }, () => {}).run(stop.signal);
+    assert.deepEqual(warnings, warns ? ["the server is too old to store logs; upgrade it"] : []);
+  }
 });

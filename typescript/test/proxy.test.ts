@@ -15,12 +15,12 @@ import { Code, Worker } from "@carillon-scheduler/client";
 import * as node from "@carillon-scheduler/client/node";
 import { ExecutionState } from "@carillon-scheduler/client/v1";
 import * as web from "@carillon-scheduler/client/web";
-import { eventually, freePort, startServer } from "./server.js";
+import { binary, eventually, freePort, startServer } from "./server.js";
 
 const remote = "jobs.carillon.test";
 const server = await startServer();
 const dir = await mkdtemp(join(tmpdir(), "carillon-ts-"));
-execFileSync(process.env.CARILLON ?? "../carillon", ["certs", "create", "--dir", dir, "--host", "127.0.0.1", "--host", remote]);
+execFileSync(binary, ["certs", "create", "--dir", dir, "--host", "127.0.0.1", "--host", remote]);
 const tls = { ca: await readFile(join(dir, "ca.pem")) };
 const [port, tlsPort] = [await freePort(), await freePort()];
 const [plain, secure] = [`127.0.0.1:${port}`, `127.0.0.1:${tlsPort}`];

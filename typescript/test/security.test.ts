@@ -13,9 +13,8 @@ import * as node from "@carillon-scheduler/client/node";
 import { AuthMode, Role } from "@carillon-scheduler/client/v1";
 import * as web from "@carillon-scheduler/client/web";
 import { deadlineAfterTwoTries } from "./clock.js";
-import { eventually, freePort, startServer } from "./server.js";
+import { binary, eventually, freePort, startServer } from "./server.js";
 
-const binary = process.env.CARILLON ?? "../carillon";
 const dir = await mkdtemp(join(tmpdir(), "carillon-ts-"));
 const file = (name: string) => join(dir, name);
 await promisify(execFile)(binary, ["certs", "create", "--dir", dir, "--host", "127.0.0.1"]);

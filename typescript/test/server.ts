@@ -1,51 +1,23 @@
-// A real server for the tests: the binary that `make build` puts at the repository's top.
-import { spawn, type ChildProcess } from "node:child_process";
+// Real servers for the tests: by default, the binary that `make build` puts at the repository's top.
 import { once } from "node:events";
-import { mkdtemp, rm } from "node:fs/promises";
 import { createServer, type AddressInfo } from "node:net";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { resolve } from "node:path";
 import { after } from "node:test";
+import * as testing from "@carillon-scheduler/client/testing";
 
-const binary = process.env.CARILLON ?? "../carillon";
+export const binary = (process.env.CARILLON_BINARY ||= resolve("../carillon"));
 
-export interface Server {
-  address: string;
-  /** Ends the process at once and waits for that. */
-  kill(): Promise<void>;
-  /** Starts it again, on the same data. */
-  start(): Promise<void>;
+export const quiet = { info() {}, warn() {}, error() {} };
+
+/** Starts a server on the system clock, which stops with the current test or file. */
+export function startServer(...flags: string[]): Promise<testing.TestServer> {
+  return startVirtualServer({ realClock: true, flags });
 }
 
-/** Starts a server that ends with the file's tests. */
-export async function startServer(...args: string[]): Promise<Server> {
-  const data = await mkdtemp(join(tmpdir(), "carillon-ts-"));
-  const address = `127.0.0.1:${await freePort()}`;
-  let child: ChildProcess;
-  let log = "";
-  const server: Server = {
-    address,
-    async kill() {
-      if (child.exitCode === null && child.signalCode === null) {
-        child.kill("SIGKILL");
-        await once(child, "exit");
-      }
-    },
-    async start() {
-      const flags = ["--listen", address, "--data", data, "--shards", "2", ...args];
-      child = spawn(binary, ["serve", ...flags], { stdio: ["ignore", "ignore", "pipe"] });
-      child.stderr!.on("data", (chunk) => (log += chunk));
-      await eventually(
-        async () => (await fetch(`http://${address}/readyz`)).ok,
-        () => `the server is ready; it says\n${log}`,
-      );
-    },
-  };
-  after(async () => {
-    await server.kill();
-    await rm(data, { recursive: true });
-  });
-  await server.start();
+/** Starts a server on a virtual clock, which stops with the current test or file. */
+export async function startVirtualServer(options: testing.ServerOptions = {}): Promise<testing.TestServer> {
+  const server = await testing.startServer({ workerTimeoutMs: 120_000, ...options });
+  after(() => server.stop());
   return server;
 }
 

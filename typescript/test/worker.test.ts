@@ -22,11 +22,10 @@ import {
   type WorkerConfig,
 } from "@carillon-scheduler/client";
 import { ExecutionState, Outcome, WorkerService, type Execution as Seen } from "@carillon-scheduler/client/v1";
-import { eventually, startServer } from "./server.js";
+import { eventually, quiet, startServer, startVirtualServer } from "./server.js";
 
 // Short leases are tested on a virtual clock, where a busy machine cannot make them expire.
-const [server, virtualServer] = await Promise.all([startServer(), startServer("--virtual-clock", "2026-01-01T00:00:00Z")]);
-const quiet = { info() {}, warn() {}, error() {} };
+const [server, virtualServer] = await Promise.all([startServer(), startVirtualServer()]);
 
 /** Runs a worker over what body does; it stops gracefully then. */
 async function working(
@@ -420,7 +419,7 @@ test("work goes on while the server is away", async () => {
     await eventually(() => finish !== undefined, () => "the handler runs");
     await server.kill();
     finish!();
-    await server.start();
+    await server.restart();
     await reaches(carillon, "outage", ExecutionState.SUCCEEDED);
   });
   assert.equal((await execution(carillon, "outage")).attemptsTotal, 1n);

@@ -1,0 +1,158 @@
+/** Typed jobs. The conventions on the wire are those of the Go and Python clients, so that each can run the others' jobs. */
+import { create, type MessageInitShape } from "@bufbuild/protobuf";
+import { timestampFromDate } from "@bufbuild/protobuf/wkt";
+import type { Carillon } from "./client.js";
+import { NonRetryable, type Execution } from "./execution.js";
+import { ExecutionState, type Execution as StoredExecution } from "./gen/carillon/v1/execution_pb.js";
+import { JobSpecSchema, type JobSpec } from "./gen/carillon/v1/job_pb.js";
+import type { CreateJobResponse } from "./gen/carillon/v1/job_service_pb.js";
+import { decodeJson, encodeJson, encodeResult } from "./json.js";
+import { errorText } from "./outcome.js";
+import { isProtobuf, resultOf } from "./result.js";
+import { handlerHeader, type Route } from "./route.js";
+import type { WaitOptions } from "./wait.js";
+
+type PayloadField = "payload" | "payloadText" | "payloadJson" | "payloadRef" | "contentType";
+
+/** Any fields of a job except its payload. They replace the kind's defaults, except that labels and headers are merged. */
+export type JobOptions = Omit<MessageInitShape<typeof JobSpecSchema>, PayloadField | "$typeName" | "$unknown">;
+
+/** The defaults of a kind's jobs, such as `queue` and `retry`, and its validator. */
+export interface KindOptions<Args> extends Omit<JobOptions, "id"> {
+  /**
+   * Checks a decoded payload, and returns the handler's argument or throws. The `parse` function of a schema library fits. It runs when
+   * a job is made and again before the handler. Without it, any JSON is accepted.
+   */
+  parse?: (value: unknown) => Args;
+}
+
+/** Options of {@link Kind.enqueue}. */
+export interface EnqueueOptions extends JobOptions {
+  /** Repeating the call with the same key, even from another process, creates no second job. */
+  idempotencyKey?: string;
+  /** From this time on the server's clock, a repeated call still gets its receipt, but no job is created. */
+  createBefore?: Date;
+  /** Aborts the call. */
+  signal?: AbortSignal;
+}
+
+/** A job that the server has accepted. */
+export interface Enqueued<Result> {
+  id: string;
+  receipt: CreateJobResponse;
+  /** Waits for the result, as {@link Kind.result} does. */
+  result(options?: Pick<WaitOptions, "signal">): Promise<Result>;
+}
+
+/** Thrown instead of a result if the job ended without success. */
+export class JobFailed extends Error {
+  override readonly name = "JobFailed";
+  /** The execution, with its state and its attempts. */
+  readonly execution: StoredExecution;
+
+  constructor(execution: StoredExecution) {
+    const state = ExecutionState[execution.state]?.toLowerCase() ?? execution.state;
+    super(`job ${execution.jobId} ended as ${state}${execution.error && `: ${execution.error}`}`);
+    this.execution = execution;
+  }
+}
+
+/**
+ * A kind of job, with the types of its argument and its result. Producers and workers share one declaration:
+ *
+ *     const add = new Kind<{ a: number; b: number }, number>("add", { queue: "sums" });
+ *     const job = await add.enqueue(carillon, { a: 1, b: 2 });
+ *     const handler = route(add.handle(({ a, b }) => a + b));
+ *
+ * Arguments and results travel as JSON. A missing argument is sent, and an empty payload is read, as `{}`.
+ */
+export class Kind<Args = void, Result = void> {
+  /** The value of the jobs' `handler` header. */
+  readonly name: string;
+  readonly #defaults: JobOptions;
+  readonly #parse: (value: unknown) => Args;
+
+  constructor(name: string, options: KindOptions<Args> = {}) {
+    if (typeof name !== "string" || name === "") {
+      throw new RangeError("a kind needs a name");
+    }
+    const { parse = (value) => value as Args, ...defaults } = options;
+    this.name = name;
+    this.#defaults = defaults;
+    this.#parse = parse;
+  }
+
+  /**
+   * Returns a job without sending it, for the outbox, a batch or `putJob`. Its unique or debounce key is prefixed with the kind's name
+   * and a colon. Throws a TypeError if the argument cannot be encoded or the validator rejects it.
+   */
+  job(args: Args, options: JobOptions = {}): JobSpec {
+    const given = Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined));
+    const fields: JobOptions = { ...this.#defaults, ...given };
+    return create(JobSpecSchema, {
+      ...fields,
+      payload: this.#encode(args),
+      contentType: "application/json",
+      labels: { ...this.#defaults.labels, ...options.labels },
+      headers: { ...this.#defaults.headers, ...options.headers, [handlerHeader]: this.name },
+      uniqueKey: fields.uniqueKey && `${this.name}:${fields.uniqueKey}`,
+      debounceKey: fields.debounceKey && `${this.name}:${fields.debounceKey}`,
+    });
+  }
+
+  /** Creates a job. It runs at once unless the options have a `schedule`. */
+  async enqueue(carillon: Carillon, args: Args, options: EnqueueOptions = {}): Promise<Enqueued<Result>> {
+    const { idempotencyKey, createBefore, signal, ...fields } = options;
+    const request = { job: this.job(args, fields), idempotencyKey, createBefore: createBefore && timestampFromDate(createBefore) };
+    const receipt = await carillon.jobs.createJob(request, { signal });
+    const { id, tenant } = receipt;
+    return { id, receipt, result: (wait) => this.result(carillon, id, { ...wait, tenant }) };
+  }
+
+  /** Waits until a one-shot job has ended, and returns its result. Throws {@link JobFailed} or `ResultTruncated` if there is none. */
+  async result(carillon: Carillon, id: string, options: Omit<WaitOptions, "payloadFormat"> = {}): Promise<Result> {
+    const execution = await carillon.waitForJob(id, options);
+    if (execution.state !== ExecutionState.SUCCEEDED) {
+      throw new JobFailed(execution);
+    }
+    const result = resultOf(execution);
+    try {
+      return decodeJson(result) as Result;
+    } catch (cause) {
+      throw new TypeError(`the result of job ${id} is not JSON: ${errorText(cause)}`, { cause });
+    }
+  }
+
+  /** Binds a function to this kind, for `route`. A job whose payload does not fit becomes a dead letter without a retry. */
+  handle(run: (args: Args, execution: Execution, signal: AbortSignal) => Promise<Result> | Result): Route {
+    return {
+      kind: this.name,
+      handler: async (execution, signal) => encodeResult(await run(this.#argsOf(execution), execution, signal)),
+    };
+  }
+
+  #encode(args: Args): Uint8Array {
+    try {
+      const payload = encodeJson(args === undefined ? {} : args);
+      this.#decode(payload); // The validator must see what the worker will.
+      return payload;
+    } catch (cause) {
+      throw new TypeError(`invalid argument for kind "${this.name}": ${errorText(cause)}`, { cause });
+    }
+  }
+
+  #decode(payload: Uint8Array): Args {
+    return this.#parse(payload.length === 0 ? {} : decodeJson(payload));
+  }
+
+  #argsOf({ payload, payloadRef, contentType }: Execution): Args {
+    try {
+      if (payloadRef !== "" || isProtobuf(contentType)) {
+        throw new TypeError(`want JSON, not ${payloadRef ? "a payload reference" : contentType}`);
+      }
+      return this.#decode(payload);
+    } catch (cause) {
+      throw new NonRetryable(`invalid payload for kind "${this.name}": ${errorText(cause)}`, { cause });
+    }
+  }
+}

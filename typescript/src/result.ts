@@ -5,10 +5,12 @@ import type { Execution } from "./gen/carillon/v1/execution_pb.js";
 export const maxResultBytes = 256 << 10;
 /** How much of each end is kept. The rest of the limit is for the line between them. */
 const keptPerEnd = maxResultBytes / 2 - 64;
+/** The most that is kept of each end if a proxy refuses a result. */
+const briefPerEnd = 1 << 10;
 const middleMark = /\n\[carillon: output truncated, (\d+) of (\d+) bytes omitted\]\n/g;
 const endMark = `\n[carillon: response truncated, it has more than ${maxResultBytes} bytes]\n`;
 
-/** Thrown by {@link resultOf} if the work succeeded, but its result exceeded 256 KiB. */
+/** Thrown by {@link resultOf} if the work succeeded, but its result exceeded 256 KiB or a proxy's limit. */
 export class ResultTruncated extends Error {
   override name = "ResultTruncated";
 }
@@ -21,20 +23,23 @@ export function resultOf(execution: Execution): Uint8Array {
   const text = execution.resultText ?? execution.resultJson;
   const result = text === undefined ? execution.result : new TextEncoder().encode(text);
   if (isMarked(result)) {
-    throw new ResultTruncated(`execution ${execution.id}: the result was truncated, because it exceeded ${maxResultBytes} bytes`);
+    throw new ResultTruncated(`execution ${execution.id}: the result was truncated, because it exceeded ${maxResultBytes} bytes or a proxy's limit`);
   }
   return result;
 }
 
-/** The size must agree with the mark, so a result may quote one. */
 function isMarked(result: Uint8Array): boolean {
-  const text = new TextDecoder().decode(result);
-  for (const [mark, omitted, total] of text.matchAll(middleMark)) {
-    if (Number(total) > maxResultBytes && Number(total) - Number(omitted) === result.length - mark.length) {
-      return true;
+  return originalSize(result) > 0 || (result.length > maxResultBytes - 4 && new TextDecoder().decode(result).endsWith(endMark));
+}
+
+/** Returns the size of a result before its middle was omitted, or 0. The size must agree with the mark, so a result may quote one. */
+function originalSize(result: Uint8Array): number {
+  for (const [mark, omitted, total] of new TextDecoder().decode(result).matchAll(middleMark)) {
+    if (Number(omitted) > 0 && Number(total) - Number(omitted) === result.length - mark.length) {
+      return Number(total);
     }
   }
-  return result.length > maxResultBytes - 4 && text.endsWith(endMark);
+  return 0;
 }
 
 /**
@@ -42,15 +47,22 @@ function isMarked(result: Uint8Array): boolean {
  * Nothing is kept of binary data, whose pieces might decode as something else.
  */
 export function truncated(result: Uint8Array, contentType: string): Uint8Array {
-  if (result.length <= maxResultBytes) {
-    return result;
-  }
-  const kept = isProtobuf(contentType) || !isUtf8(result) ? 0 : keptPerEnd;
+  return result.length <= maxResultBytes ? result : withoutMiddle(result, contentType, keptPerEnd, result.length);
+}
+
+/** Returns a short form of a result that a proxy has refused. If it was truncated before, the mark still counts the original's bytes. */
+export function brief(result: Uint8Array, contentType: string): Uint8Array {
+  return withoutMiddle(result, contentType, Math.min(briefPerEnd, result.length >> 3), originalSize(result) || result.length);
+}
+
+function withoutMiddle(result: Uint8Array, contentType: string, textPerEnd: number, total: number): Uint8Array {
+  const kept = isProtobuf(contentType) || !isUtf8(result) ? 0 : textPerEnd;
   const isInsideCharacter = (i: number) => ((result[i] ?? 0) & 0xc0) === 0x80;
   let [from, to] = [kept, result.length - kept];
   while (from > 0 && isInsideCharacter(from)) from--;
   while (isInsideCharacter(to)) to++;
-  const mark = new TextEncoder().encode(`\n[carillon: output truncated, ${to - from} of ${result.length} bytes omitted]\n`);
+  const omitted = total - from - (result.length - to);
+  const mark = new TextEncoder().encode(`\n[carillon: output truncated, ${omitted} of ${total} bytes omitted]\n`);
   const short = new Uint8Array(from + mark.length + result.length - to);
   short.set(result.subarray(0, from));
   short.set(mark, from);

@@ -5,6 +5,7 @@ import { Execution, Interrupted, TimedOut } from "./execution.js";
 import type { ClaimResponse, CompleteItem, Lease } from "./gen/carillon/v1/worker_service_pb.js";
 import { LogSender } from "./log-sender.js";
 import { abandoned, refused, released, reportsTimeout, succeeded, thrown, timedOut } from "./outcome.js";
+import { brief } from "./result.js";
 import { newKey } from "./retry.js";
 import { backoff, proxySafeWaitMs, sleep } from "./time.js";
 import { armAttemptTimeout } from "./timeout.js";
@@ -194,7 +195,7 @@ export class Run {
       if (e.news !== undefined) {
         await this.#tellProgress(e, item.outcome.case === "succeeded");
       }
-      await this.#settle(item);
+      await this.#settle(item, e.contentType);
     } else if (logs.length > 0) {
       await this.#settle({ ...abandoned(e, e.control.signal.reason as Interrupted), logs });
     }
@@ -240,9 +241,10 @@ export class Run {
   }
 
   /** Tells the server how an attempt ended, until it is answered or the run's work ends. */
-  async #settle(item: CompleteItem): Promise<void> {
+  async #settle(item: CompleteItem, contentType = ""): Promise<void> {
     const { logger } = this.#worker.config;
     const execution = item.executionId;
+    let shortened = false;
     let replaced = false;
     for (let tries = 1; ; tries++) {
       // A retry never joins an exchange, so that claims do not wait for a shard that is known to be unavailable.
@@ -263,6 +265,11 @@ export class Run {
       if (isRefused(failed) && item.logs.length > 0 && (item.outcome.case === "succeeded" || isTooLarge(failed))) {
         // The lines may have made the request too large for a proxy, which must not change the outcome.
         item = { ...item, logs: [] };
+      } else if (isTooLarge(failed) && item.outcome.case === "succeeded" && item.outcome.value.result.length > 0 && !shortened) {
+        // The work is done, and must not run again.
+        logger.warn("completion refused as too large, sending it with a truncated result", { execution, error: failed });
+        item.outcome.value.result = brief(item.outcome.value.result, contentType);
+        shortened = true;
       } else if (isRefused(failed) && !replaced) {
         // A snooze that is too long, say, must not leave the attempt hanging.
         logger.warn("outcome refused, the attempt fails instead", { execution, error: failed });

@@ -109,6 +109,8 @@ class Connection:
             delay = 0 if moves_on else _delay(tries, failure, deadline)
             if time.monotonic() + delay >= deadline or not (moves_on or self.budget.allows(failure)):
                 raise failure
+            if wait:  # Only an outage may use up the time limit, not a second wait. The caller polls again.
+                request["wait"], wait = "0s", 0
             if on_retry:
                 on_retry(failure)
             await asyncio.sleep(delay)

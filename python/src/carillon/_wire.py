@@ -20,7 +20,6 @@ Duration = float | timedelta
 HANDLER_HEADER = "handler"
 MAX_RESULT = 256 << 10
 
-_KEPT_PER_END = MAX_RESULT // 2 - 64
 _TRUNCATION_MARK = re.compile(rb"\n\[carillon: (output|response) truncated, [^]\n]+\]\n")
 _ID_DIGITS = string.digits + string.ascii_uppercase + string.ascii_lowercase
 
@@ -72,11 +71,18 @@ def first_bytes(text: bytes, limit: int) -> bytes:
 
 def truncate_result(result: bytes) -> bytes:
     """Replaces the middle of an oversized result by a line that is not valid JSON, as all workers do."""
-    if len(result) <= MAX_RESULT:
-        return result
-    head, tail = first_bytes(result, _KEPT_PER_END), result[-_KEPT_PER_END:].decode(errors="ignore").encode()
-    omitted = len(result) - len(head) - len(tail)
-    return b"%s\n[carillon: output truncated, %d of %d bytes omitted]\n%s" % (head, omitted, len(result), tail)
+    return result if len(result) <= MAX_RESULT else _keep_ends(result, MAX_RESULT // 2 - 64, len(result))
+
+
+def brief_result(result: bytes) -> bytes:
+    """Shortens a result that a proxy has refused, whose limit is unknown."""
+    earlier = re.search(rb"(\d+) bytes omitted\]\n", result)
+    return _keep_ends(result, min(1024, len(result) // 8), int(earlier[1]) if earlier else len(result))
+
+
+def _keep_ends(result: bytes, kept: int, total: int) -> bytes:
+    head, tail = first_bytes(result, kept), result[len(result) - kept :].decode(errors="ignore").encode()
+    return b"%s\n[carillon: output truncated, %d of %d bytes omitted]\n%s" % (head, total - len(head) - len(tail), total, tail)
 
 
 def is_truncated(result: bytes) -> bool:

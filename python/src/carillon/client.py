@@ -164,15 +164,24 @@ class JobHandle(Generic[R_co]):
         return _background.run(self.state_async())
 
     async def state_async(self) -> str:
-        request = {"id": self.id, "tenant": self.tenant, "wait": "0s"}
-        return _state_of((await self._client.call("ActivityService/WaitJob", request, idempotent=True)).get("execution", {}))
+        return _state_of(await self._execution())
 
     def cancel(self) -> None:
-        """Deletes the job. If it is running, its worker is asked to stop it."""
+        """Cancels the job, unless it has ended. If it is running, its worker is asked to stop it."""
         _background.run(self.cancel_async())
 
     async def cancel_async(self) -> None:
-        await self._client.delete(self.id, tenant=self.tenant)
+        if not (execution := await self._execution()):  # A paused job has none.
+            return await self._client.delete(self.id, tenant=self.tenant)
+        try:
+            await self._client.call("ExecutionService/CancelExecution", {"id": execution["id"]}, idempotent=True)
+        except CarillonError as error:
+            if error.code != "failed_precondition":
+                raise
+
+    async def _execution(self) -> Message:
+        response = await self._client.call("ActivityService/WaitJob", {"id": self.id, "tenant": self.tenant, "wait": "0s"}, idempotent=True)
+        return dict(response.get("execution", {}))
 
     async def _wait(self, timeout: Duration | None) -> Message | None:
         deadline = math.inf if timeout is None else time.monotonic() + seconds("timeout", timeout)
@@ -214,7 +223,7 @@ class JobHandle(Generic[R_co]):
             )
         data, name = base64.b64decode(execution.get("result", "")), f"the result of job {self.id}"
         if is_truncated(data):
-            raise ResultTruncated(f"{name} exceeded 256 KiB and was truncated")
+            raise ResultTruncated(f"{name} was truncated, because it exceeded 256 KiB or a proxy's limit")
         result: R_co = _values.convert(_values.parse(data, name), self._result_type, name)
         return result
 

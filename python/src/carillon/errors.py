@@ -57,4 +57,4 @@ class JobFailed(Exception):
 
 
 class ResultTruncated(Exception):
-    """A job has succeeded, but its result exceeded 256 KiB and was stored only in part."""
+    """A job has succeeded, but its result exceeded 256 KiB or a proxy's limit, and was stored only in part."""

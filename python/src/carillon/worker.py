@@ -6,12 +6,14 @@ import asyncio
 import contextlib
 import contextvars
 import logging
+import math
 import os
 import queue
 import re
 import signal
 import socket
 import threading
+import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
@@ -22,6 +24,9 @@ from .app import App
 from .execution import Execution, running
 
 log = logging.getLogger("carillon.worker")
+
+_SAME_SIGNAL = 0.2
+"""Signals within this many seconds count as one, because a wrapper may forward what the whole process group has received."""
 
 
 class Worker:
@@ -137,14 +142,16 @@ class Worker:
 
     @contextlib.contextmanager
     def _stopping_on_signals(self) -> Iterator[None]:
-        pid = os.getpid()
+        pid, last_stop = os.getpid(), -math.inf
 
         def handle(number: int, frame: object) -> None:
-            if os.getpid() == pid:
-                self.stop()
-            else:  # A process that a task has forked inherits this handler, and must still be able to be terminated.
+            nonlocal last_stop
+            if os.getpid() != pid:  # A process that a task has forked inherits this handler, and must still be able to be terminated.
                 signal.signal(number, signal.SIG_DFL)
                 signal.raise_signal(number)
+            elif time.monotonic() - last_stop >= _SAME_SIGNAL:
+                last_stop = time.monotonic()
+                self.stop()
 
         is_main = threading.current_thread() is threading.main_thread()
         previous = {number: signal.signal(number, handle) for number in (signal.SIGINT, signal.SIGTERM) if is_main}

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass
 
 from .._connection import TRY_TIMEOUT, Connection, backoff, send_batch
-from .._wire import Message, batches
+from .._node import TooLarge
+from .._wire import Message, batches, brief_result, to_base64
 from ..errors import CarillonError
 from .lease import TIMED_OUT, Lease, failure
 from .tasks import Tasks
@@ -28,6 +30,7 @@ class Completion:
     lease: Lease
     item: Message
     tries: int = 0
+    is_shortened: bool = False
     is_replaced: bool = False
 
     def size(self) -> int:
@@ -116,6 +119,10 @@ def _prepare_retry(completion: Completion, error: CarillonError) -> bool:
     if error.code == "invalid_argument" and "logs" in item:
         log.warning("the outcome of %s was rejected, sending it without its log lines: %s", lease.id, error)
         del item["logs"]
+    elif isinstance(error, TooLarge) and "succeeded" in item and not completion.is_shortened:  # The work is done, and must not run again.
+        log.warning("the outcome of %s was rejected, sending it with a truncated result: %s", lease.id, error)
+        item["succeeded"] = {"result": to_base64(brief_result(base64.b64decode(item["succeeded"]["result"])))}
+        completion.is_shortened = True
     elif error.code == "invalid_argument" and not completion.is_replaced:
         log.warning("the outcome of %s was rejected, reporting the attempt as failed instead: %s", lease.id, error)
         completion.item, completion.is_replaced = {**lease.reference, **failure(f"outcome refused: {error}")}, True

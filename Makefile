@@ -36,7 +36,7 @@ RELEASE        = b177a15
 RELEASE_SOURCE = bin/.release-$(RELEASE)
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build build-cgo release check-install demo cluster secure-cluster test-binary test-short test check-release test-s3 test-nginx test-alerts test-deploy test-kubernetes test-race integration sim drills drill-partitions cases fuzz bench scale soak lint lint-python fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts test-console clean
+.PHONY: help setup build build-cgo release check-install demo cluster secure-cluster test-binary test-short test check-release test-databases test-s3 test-nginx test-alerts test-deploy test-kubernetes test-race integration sim drills drill-partitions cases fuzz bench scale soak lint lint-python fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts test-console clean
 
 help: ## Print this help
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -82,6 +82,9 @@ test: test-binary ## Run all Go tests (needs bash, curl, jq and Python 3.10)
 check-release: ## Run the long tests: fresh seeds, drills, full-size cases and the rolling upgrade (needs the git history)
 	$(MAKE) -j1 --keep-going upgrade-test sim drills cases
 
+test-databases: ## Test the outbox and Once on PostgreSQL and MySQL (needs initdb, postgres and mysqld)
+	$(GO_TEST) -tags databases ./client/sqljobs/...
+
 test-s3: test-binary ## Test backups against a local MinIO server (needs minio)
 	$(GO_TEST) -tags s3 -run '^TestS3$$' ./cli
 
@@ -114,7 +117,7 @@ sim: ## Simulate clusters with injected faults and with lasting partitions, each
 	SIM_FOR=$(SIM_FOR) $(GO) test -count=1 -timeout 24h -v -run 'TestSim$$|TestPartialPartitions$$' ./integration/sim $(SIM_ARGS)
 
 DRILL_FOR ?= 10m
-drills: test-binary drill-partitions ## Run the partition drills, then the crash and failover drills with fresh seeds, repeating their rounds for DRILL_FOR (10m)
+drills: test-binary drill-partitions ## Run the partition drills, then the crash and failover drills with fresh seeds, repeating their rounds for DRILL_FOR (10m; needs PostgreSQL)
 	CARILLON_DRILL=$(DRILL_FOR) $(GO_TEST) -timeout 3h -v -run 'Crash|Drill' ./integration
 
 drill-partitions: test-binary build-ts ## Cut links between nodes in network namespaces (needs Linux user namespaces, iproute2 and Node.js)
@@ -143,7 +146,7 @@ soak: build ## Run recurring jobs for an hour while their history expires every 
 	./carillon bench soak
 
 # These tags only add test files.
-TEST_TAGS = compat,upgrade,s3,deploy,netns,nginx,kubernetes
+TEST_TAGS = compat,upgrade,s3,deploy,netns,nginx,kubernetes,databases
 lint: ## Run gofmt, go vet, staticcheck and buf lint
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { echo 'gofmt needed:'; gofmt -l $$(git ls-files '*.go'); exit 1; }
 	$(FAST_GO) vet -tags $(TEST_TAGS) ./...

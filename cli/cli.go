@@ -33,6 +33,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/executions"
 	"github.com/carillon-scheduler/carillon/cli/internal/jobfiles"
 	"github.com/carillon-scheduler/carillon/cli/internal/jobs"
+	"github.com/carillon-scheduler/carillon/cli/internal/outbox"
 	"github.com/carillon-scheduler/carillon/cli/internal/pauses"
 	"github.com/carillon-scheduler/carillon/cli/internal/queues"
 	"github.com/carillon-scheduler/carillon/cli/internal/reconcile"
@@ -69,6 +70,7 @@ func newApp(name string, dial connection.Dialer) *cli.App {
 			demo.Command(name),
 			worker.WorkCommand(dial),
 			worker.RelayCommand(dial),
+			outbox.Command(dial),
 			benchmark.Command(),
 			jobfiles.ApplyCommand(),
 			jobs.Command(),

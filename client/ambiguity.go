@@ -24,7 +24,7 @@ func (a *ambiguity) correct(failed *Error) *Error {
 		return failed
 	}
 	corrected := *failed
-	corrected.NotApplied = false
+	corrected.NotApplied, corrected.refused = false, false
 	return &corrected
 }
 
@@ -32,7 +32,7 @@ func (a *ambiguity) correct(failed *Error) *Error {
 func (a *ambiguity) correctCall(err error) error {
 	failed, ok := errors.AsType[*Error](err)
 	switch {
-	case !a.seen || !ok || !failed.NotApplied:
+	case !a.seen || !ok || !failed.CreatedNothing():
 		return err
 	case errors.Is(err, errRetryBudget):
 		return budgetExhausted(a.correct(failed))

@@ -59,7 +59,7 @@ func (s splitter[Result]) results(from, to int) ([]Result, error) {
 	rest, err := s.results(middle, to)
 	if err != nil {
 		if failed, ok := errors.AsType[*Error](err); ok {
-			failed.NotApplied = false // the first half was
+			failed.NotApplied, failed.refused = false, false // the first half was applied
 		}
 		return nil, err
 	}
@@ -82,6 +82,8 @@ func createItems(
 			res, err := unary(ctx, c, p, c.jobs.BatchCreateJobs, req)
 			if err == nil {
 				c.orderedKeys.Store(res.GetAcceptsOrderedKeys())
+			} else if failed, ok := errors.AsType[*Error](err); ok {
+				failed.ofCreate() // the caller accounts for earlier tries
 			}
 			results := res.GetResults()
 			return results[min(len(padding), len(results)):], err

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/carillon-scheduler/carillon/client/internal/jobtrace"
 	"github.com/carillon-scheduler/carillon/internal/callspec"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -65,7 +66,7 @@ func WithCreateBefore(deadline time.Time) CreateOption {
 func (c *Client) CreateJob(
 	ctx context.Context, job *JobSpec, opts ...CreateOption,
 ) (*carillonv1.JobReceipt, error) {
-	req := &carillonv1.CreateJobRequest{Job: traced(ctx, job)}
+	req := &carillonv1.CreateJobRequest{Job: jobtrace.With(ctx, job)}
 	for _, opt := range opts {
 		opt(req)
 	}
@@ -232,7 +233,7 @@ func batchSpan(batch []*pendingCreate) trace.SpanContext {
 
 func createResult(result *carillonv1.BatchCreateJobsResult) (*carillonv1.JobReceipt, *Error) {
 	if failed := result.GetError(); failed != nil {
-		return nil, newItemError(failed)
+		return nil, newItemError(failed).ofCreate()
 	}
 	if result.GetReceipt() == nil {
 		return nil, newItemError(&carillonv1.ItemError{Code: "internal", Message: "neither receipt nor error"})
@@ -269,7 +270,7 @@ func (c *Client) BatchCreateJobs(ctx context.Context, req *carillonv1.BatchCreat
 			item.IdempotencyKey = c.newItemKey()
 		}
 		items[i] = item
-		if job := traced(ctx, item.GetJob()); job != item.GetJob() {
+		if job := jobtrace.With(ctx, item.GetJob()); job != item.GetJob() {
 			items[i] = proto.CloneOf(item)
 			items[i].Job = job
 		}

@@ -108,6 +108,8 @@ type Error struct {
 	isolated bool
 	// hinted is true if the server sent a retry hint.
 	hinted bool
+	// refused is true if the server refused a create, and no earlier try may have been applied.
+	refused bool
 	// ofItem is true if the error is that of one item in a batch.
 	ofItem bool
 	cause  error
@@ -222,6 +224,21 @@ func newItemError(item *carillonv1.ItemError) *Error {
 func (e *Error) ofLease() *Error {
 	if e.Code == connect.CodeFailedPrecondition {
 		e.kind = ErrStaleLease
+	}
+	return e
+}
+
+// CreatedNothing reports, for an error of [Client.BatchCreateJobs] or one of its items,
+// whether no try can have created a job. Unlike NotApplied, it also covers final refusals
+// such as an invalid field or a full quota.
+func (e *Error) CreatedNothing() bool { return e.NotApplied || e.refused }
+
+// ofCreate records whether the server has refused one try of a create.
+func (e *Error) ofCreate() *Error {
+	switch e.Code {
+	case connect.CodeInvalidArgument, connect.CodeAlreadyExists, connect.CodeFailedPrecondition,
+		connect.CodeResourceExhausted, connect.CodeUnauthenticated, connect.CodePermissionDenied:
+		e.refused = e.fromServer
 	}
 	return e
 }

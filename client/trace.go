@@ -2,42 +2,15 @@ package client
 
 import (
 	"context"
-	"maps"
 
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
 	"go.opentelemetry.io/otel/propagation"
 	"go.opentelemetry.io/otel/trace"
-	"google.golang.org/protobuf/proto"
-
-	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // traceContext propagates the W3C Trace Context headers, traceparent and tracestate.
 var traceContext propagation.TraceContext
-
-// traced returns a one-shot job with the trace context of ctx added to its headers,
-// unless it already has one. Recurring jobs are left alone, because years of
-// executions would otherwise belong to one trace. A repeated create may carry
-// different trace headers; the server does not treat that as a conflict.
-func traced(ctx context.Context, job *JobSpec) *JobSpec {
-	switch job.GetSchedule().GetWhen().(type) {
-	case nil, *carillonv1.Schedule_At, *carillonv1.Schedule_Delay:
-	default:
-		return job
-	}
-	if _, ok := job.GetHeaders()["traceparent"]; ok || job == nil || !trace.SpanContextFromContext(ctx).IsValid() {
-		return job
-	}
-	headers := maps.Clone(job.GetHeaders())
-	if headers == nil {
-		headers = make(map[string]string, 2)
-	}
-	traceContext.Inject(ctx, propagation.MapCarrier(headers))
-	with := proto.CloneOf(job)
-	with.Headers = headers
-	return with
-}
 
 // traceOf returns ctx with the trace context from the job's headers as the remote
 // parent.

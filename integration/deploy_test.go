@@ -12,6 +12,9 @@ import (
 
 	"go.yaml.in/yaml/v4"
 
+	"github.com/carillon-scheduler/carillon/client/sqljobs"
+	"github.com/carillon-scheduler/carillon/internal/dburl"
+	"github.com/carillon-scheduler/carillon/internal/testdb"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -171,7 +174,8 @@ func TestAClusterExportsEveryMetricOfTheRulesAndTheDashboard(t *testing.T) {
 	} {
 		r.types(fences(t, runbook, entry, 1)[0].text)
 	}
-	series := scrapeAll(f.nodes...)
+	scraped := append(slices.Clone(f.nodes), startOutboxRelay(t, s))
+	series := scrapeAll(scraped...)
 	var alarms []string
 	for _, labels := range scrapeAll(s)["carillon_alarm_raised"] {
 		alarms = append(alarms, labels["alarm"])
@@ -181,7 +185,7 @@ func TestAClusterExportsEveryMetricOfTheRulesAndTheDashboard(t *testing.T) {
 	}
 	// Some series appear only with the next periodic check. Those of server errors appear when the quorum is lost, below.
 	serverErrors := func(problem string) bool { return strings.HasPrefix(problem, "CarillonCallsFailing: no series") }
-	for deadline := time.Now().Add(hangTimeout); ; series = scrapeAll(f.nodes...) {
+	for deadline := time.Now().Add(hangTimeout); ; series = scrapeAll(scraped...) {
 		missing := slices.DeleteFunc(missingSeries(series, rules, queries), serverErrors)
 		if len(missing) == 0 {
 			break
@@ -209,6 +213,17 @@ func TestAClusterExportsEveryMetricOfTheRulesAndTheDashboard(t *testing.T) {
 	if missing := missingSeries(series, rules, queries); len(missing) > 0 {
 		t.Error(strings.Join(missing, "\n"))
 	}
+}
+
+// startOutboxRelay runs a relay of an empty outbox, and returns its metrics listener.
+func startOutboxRelay(t *testing.T, s *server) *server {
+	db, url := testdb.New(t, dburl.SQLite)
+	if err := sqljobs.New(sqljobs.SQLite).CreateTables(t.Context(), db); err != nil {
+		t.Fatal(err)
+	}
+	listener := &server{t: t, addr: freeAddr(t), http: http.DefaultClient}
+	keepRunning(t, "CARILLON_DATABASE_URL="+url, binary(t), "outbox", "run", "--addr", s.addr, "--metrics-listen", listener.addr)
+	return listener
 }
 
 // awaitSamples waits until the node's metrics contain each of the lines.

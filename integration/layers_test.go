@@ -23,6 +23,7 @@ var importBans = []struct{ from, to, except string }{
 	{"{client,command,relay,notify,bench}/... internal/console/...", serverPackages, "client/clienttest"},
 	{"{client,command,relay,notify}/...", "internal/{console,access,httpserver}/...", "client/clienttest"},
 	{serverPackages + " internal/...", "{cli,client,command,relay,notify,bench}/...", ""},
+	{"{client,command,relay,notify}/... " + serverPackages, "internal/dburl github.com/jackc/...", "client/sqljobs/pgxjobs"},
 	{"node/{dispatch,expand,control}", "store", ""},
 	{"node/{route,peer,replica,dispatch,expand}", "node/control", ""},
 }
@@ -44,11 +45,14 @@ var dependencyOwners = map[string]string{
 	"connectrpc.com/...":                      "{rpc,client,cli,proto}/... bench internal/console node/route node/internal/{export,repair,splitter} integration/sim",
 	"github.com/urfave/cli/...":               "cli cli/internal/...",
 	"go.yaml.in/yaml/...":                     "cli/manifest cli/internal/{convert,configfile}",
-	"github.com/prometheus/...":               "node node/internal/... relay cli/internal/worker client",
+	"github.com/prometheus/...":               "node node/internal/... relay cli/internal/worker client client/sqljobs",
 	"go.opentelemetry.io/...":                 "{client,rpc}/... cli/internal/otlp internal/spans node node/internal/cluster node/route",
 	"github.com/{coreos/go-oidc,go-jose}/...": "node/internal/identity",
 	"github.com/{minio/minio-go,aws}/...":     "cli/internal/archive",
 	"filippo.io/age/...":                      "cli/internal/archive",
+	"github.com/jackc/...":                    "internal/dburl client/sqljobs/pgxjobs",
+	"github.com/go-sql-driver/...":            "internal/dburl",
+	"modernc.org/...":                         "internal/dburl",
 	"github.com/emersion/...":                 "notify",
 	"github.com/sony/gobreaker/...":           "relay",
 }
@@ -56,8 +60,8 @@ var dependencyOwners = map[string]string{
 // groupExceptions are the only imports of a command group from within cli/internal.
 var groupExceptions = map[string][]string{
 	"child": {"serve"}, "cluster": {"encryption"}, "deadletters": {"executions"}, "demo": {"executions"}, "events": {"access", "worker"},
-	"crontab": {"jobfiles", "serve", "worker"},
-	"jobs":    {"executions", "jobfiles", "pauses", "schedules"}, "queues": {"pauses"}, "settings": {"pauses"}, "tenants": {"pauses"},
+	"crontab": {"jobfiles", "serve", "worker"}, "outbox": {"worker"},
+	"jobs": {"executions", "jobfiles", "pauses", "schedules"}, "queues": {"pauses"}, "settings": {"pauses"}, "tenants": {"pauses"},
 }
 
 // expandBraces turns a/{b,c} into a/b and a/c.

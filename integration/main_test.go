@@ -8,12 +8,17 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/internal/testbinary"
+	"github.com/carillon-scheduler/carillon/internal/testdb"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
 )
 
 func TestMain(m *testing.M) {
 	if text := os.Getenv(workerEnv); text != "" {
 		os.Exit(workAsTold(text))
+	}
+	if text := os.Getenv(transferEnv); text != "" {
+		fmt.Fprintln(os.Stderr, runTransferProcess(text))
+		os.Exit(1)
 	}
 	if err := run(m); err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -23,6 +28,7 @@ func TestMain(m *testing.M) {
 
 func run(m *testing.M) error {
 	defer testbinary.Remove()
+	defer testdb.Stop()
 	testtier.Parallelism(maxParallel)
 	dir, err := os.MkdirTemp("", "carillon-integration-")
 	if err != nil {

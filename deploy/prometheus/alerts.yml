@@ -255,3 +255,20 @@ groups:
         annotations:
           summary: "The alarm {{ $labels.alarm }} is raised; see carillon cluster status."
           runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#{{ $labels.alarm }}"
+
+  # These metrics come from carillon outbox run. Scrape the relays of each outbox as one job, under a name such as "outbox".
+  - name: carillon-outbox
+    rules:
+      - alert: CarillonOutboxLagging
+        expr: max by (job) (carillon_outbox_lag_seconds) > 120 or max by (job) (carillon_outbox_database_up) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Committed rows of the outbox are not becoming jobs."
+          runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#the-outbox-is-stuck"
+      - alert: CarillonOutboxRowsParked
+        expr: max by (job, state) (carillon_outbox_rows{state=~"parked|ambiguous"}) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The outbox has {{ $labels.state }} rows."
+          runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#the-outbox-is-stuck"

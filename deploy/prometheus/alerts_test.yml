@@ -453,3 +453,30 @@ tests:
             exp_annotations:
               summary: The alarm two-voters is raised; see carillon cluster status.
               runbook_url: https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#two-voters
+
+  - name: an outbox falls behind, parks a row and loses its database
+    interval: 1m
+    input_series:
+      - {series: 'carillon_outbox_lag_seconds{job="outbox", instance="r1"}', values: 0x9 300x9 0x9}
+      - {series: 'carillon_outbox_database_up{job="outbox", instance="r1"}', values: 1x29 0x9}
+      - {series: 'carillon_outbox_rows{job="outbox", instance="r1", state="pending"}', values: 5x29}
+      - {series: 'carillon_outbox_rows{job="outbox", instance="r1", state="parked"}', values: 0x19 1x9}
+    alert_rule_test:
+      - {eval_time: 12m, alertname: CarillonOutboxLagging, exp_alerts: []}
+      - eval_time: 17m
+        alertname: CarillonOutboxLagging
+        exp_alerts: &outboxLagging
+          - exp_labels: {severity: warning, job: outbox}
+            exp_annotations:
+              summary: Committed rows of the outbox are not becoming jobs.
+              runbook_url: https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#the-outbox-is-stuck
+      - {eval_time: 25m, alertname: CarillonOutboxLagging, exp_alerts: []}
+      - {eval_time: 37m, alertname: CarillonOutboxLagging, exp_alerts: *outboxLagging}
+      - {eval_time: 17m, alertname: CarillonOutboxRowsParked, exp_alerts: []}
+      - eval_time: 25m
+        alertname: CarillonOutboxRowsParked
+        exp_alerts:
+          - exp_labels: {severity: warning, job: outbox, state: parked}
+            exp_annotations:
+              summary: The outbox has parked rows.
+              runbook_url: https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#the-outbox-is-stuck

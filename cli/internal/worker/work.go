@@ -1,5 +1,5 @@
-// Package worker implements the work and relay commands. Package cli mounts it, and package events shares its relay and metrics
-// listener. The commands wait for the goroutines and programs that they start.
+// Package worker implements the work and relay commands. Package cli mounts it, and packages events and outbox share its relay or
+// metrics listener. The commands wait for the goroutines and programs that they start.
 package worker
 
 import (

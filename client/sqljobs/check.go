@@ -1,0 +1,90 @@
+package sqljobs
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/carillon-scheduler/carillon/client"
+)
+
+// These limits hold for every server, whatever its settings. A test compares them with a real one.
+const (
+	maxKeyBytes     = 128
+	maxPayloadBytes = 1 << 20
+	maxPairs        = 64
+	maxPriority     = 9
+	maxAttempts     = 1000
+)
+
+// maxSequenceKeyBytes is the width of the sequence_key column.
+const maxSequenceKeyBytes = 255
+
+var namePattern = regexp.MustCompile(`^[A-Za-z0-9._:@+{}-]*$`)
+
+// checkJob finds the common mistakes in a job while its producer can still roll back.
+func checkJob(job client.Job) error {
+	isKeyed := job.UniqueKey != "" || job.DebounceKey != ""
+	switch {
+	case !job.CreateBefore.IsZero():
+		return errors.New("create_before cannot be used, because the relay sets it")
+	case job.Priority != nil && *job.Priority > maxPriority:
+		return fmt.Errorf("priority is %d; at most %d is allowed", *job.Priority, maxPriority)
+	case job.Retry.GetMaxAttempts() > maxAttempts:
+		return fmt.Errorf("retry.max_attempts is %d; at most %d is allowed", job.Retry.GetMaxAttempts(), maxAttempts)
+	case len(job.Labels) > maxPairs || len(job.Headers) > maxPairs:
+		return fmt.Errorf("labels and headers may each have at most %d entries", maxPairs)
+	case job.UniqueKey != "" && job.DebounceKey != "":
+		return errors.New("unique_key and debounce_key cannot be used together")
+	case isKeyed && (job.ID != "" || job.Schedule.GetEvery() != nil || job.Schedule.GetCron() != nil):
+		return errors.New("unique_key and debounce_key are only for one-shot jobs without an id")
+	}
+	return cmp.Or(
+		checkName("id", job.ID), checkName("tenant", job.Tenant), checkName("queue", job.Queue),
+		checkIdempotencyKey(job.IdempotencyKey),
+		checkSize("payload", len(job.Payload), maxPayloadBytes), checkSize("fairness_key", len(job.FairnessKey), maxKeyBytes),
+		checkDuration("lease", job.Lease, time.Second), checkDuration("attempt_timeout", job.AttemptTimeout, time.Second),
+		checkDuration("retention", job.Retention, time.Minute),
+		checkDuration("schedule.every.interval", job.Schedule.GetEvery().GetInterval().AsDuration(), time.Second),
+	)
+}
+
+func checkName(field, name string) error {
+	if !namePattern.MatchString(name) {
+		return fmt.Errorf("%s is %.140q; only letters, digits and ._:@+{}- are allowed", field, name)
+	}
+	return checkSize(field, len(name), maxKeyBytes)
+}
+
+func checkIdempotencyKey(key string) error {
+	if len(key) > maxKeyBytes || strings.ContainsFunc(key, func(r rune) bool { return r < ' ' || r > '~' }) {
+		return fmt.Errorf("idempotency_key must be at most %d printable ASCII characters", maxKeyBytes)
+	}
+	return nil
+}
+
+func checkSequenceKey(key string) error {
+	if key == "" || !utf8.ValidString(key) || strings.ContainsRune(key, 0) {
+		return errors.New("sequence_key must be valid UTF-8 without NUL characters, and not empty")
+	}
+	return checkSize("sequence_key", len(key), maxSequenceKeyBytes)
+}
+
+func checkSize(field string, size, limit int) error {
+	if size > limit {
+		return fmt.Errorf("%s has %d bytes; at most %d are allowed", field, size, limit)
+	}
+	return nil
+}
+
+// checkDuration accepts 0, which selects the default.
+func checkDuration(field string, d, least time.Duration) error {
+	if d != 0 && d < least {
+		return fmt.Errorf("%s is %s; it must be at least %s", field, d, least)
+	}
+	return nil
+}

@@ -1,0 +1,84 @@
+package sqljobs
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"strings"
+
+	"google.golang.org/protobuf/encoding/protojson"
+
+	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/client/internal/jobtrace"
+)
+
+// One INSERT, and one batch of the relay, has at most this many rows and bytes of JSON.
+const (
+	maxBatchRows  = 500
+	maxBatchBytes = 4 << 20
+)
+
+// Enqueue inserts a job into the outbox as part of tx. If tx commits, a [Relay] creates the job; a delay in its schedule counts from
+// then. The job's idempotency key and the trace context of ctx are stored with it.
+//
+// A job with a malformed name or key, or a size or number that no server accepts, fails with [client.ErrInvalid] and leaves tx
+// usable. The server makes the remaining checks, and the relay parks a row that fails them.
+func (j *Jobs) Enqueue(ctx context.Context, tx Execer, job client.Job) error {
+	return j.enqueue(ctx, tx, "", []client.Job{job})
+}
+
+// EnqueueBatch is like [Jobs.Enqueue] for any number of jobs, with few statements. If one is invalid, none is inserted.
+func (j *Jobs) EnqueueBatch(ctx context.Context, tx Execer, jobs []client.Job) error {
+	return j.enqueue(ctx, tx, "", jobs)
+}
+
+// EnqueueInSequence is like [Jobs.EnqueueBatch], but each job is created only after those that were inserted earlier with the same
+// key, which is 1 to 255 bytes of UTF-8. A parked row holds back the rest of its sequence. Only creation is ordered: the jobs may
+// still run concurrently.
+//
+// To order the jobs of concurrent transactions, lock a common row, such as the account's, before calling it.
+func (j *Jobs) EnqueueInSequence(ctx context.Context, tx Execer, key string, jobs ...client.Job) error {
+	if err := checkSequenceKey(key); err != nil {
+		return fmt.Errorf("enqueue: %w: %w", client.ErrInvalid, err)
+	}
+	return j.enqueue(ctx, tx, key, jobs)
+}
+
+func (j *Jobs) enqueue(ctx context.Context, tx Execer, sequenceKey string, jobs []client.Job) error {
+	texts := make([]string, len(jobs))
+	for i, job := range jobs {
+		var err error
+		if texts[i], err = encodeJob(ctx, job); err != nil && len(jobs) == 1 {
+			return fmt.Errorf("enqueue: %w: %w", client.ErrInvalid, err)
+		} else if err != nil {
+			return fmt.Errorf("enqueue jobs[%d]: %w: %w", i, client.ErrInvalid, err)
+		}
+	}
+	for next := 0; next < len(jobs); {
+		var args []any
+		rows := 0
+		for size := 0; next < len(jobs) && rows < maxBatchRows && size+len(texts[next]) <= maxBatchBytes; next++ {
+			args = append(args, texts[next], nullIfEmpty(jobs[next].IdempotencyKey), nullIfEmpty(sequenceKey))
+			rows, size = rows+1, size+len(texts[next])
+		}
+		insert := "INSERT INTO carillon_outbox (job, idempotency_key, sequence_key) VALUES (?, ?, ?)" + strings.Repeat(", (?, ?, ?)", rows-1)
+		if _, err := tx.ExecContext(ctx, j.sql.Bind(insert), args...); err != nil {
+			return fmt.Errorf("enqueue: insert into carillon_outbox: %w", err)
+		}
+	}
+	return nil
+}
+
+// encodeJob checks a job and returns the value of its job column.
+func encodeJob(ctx context.Context, job client.Job) (string, error) {
+	if err := checkJob(job); err != nil {
+		return "", err
+	}
+	text, err := protojson.Marshal(jobtrace.With(ctx, job.Spec()))
+	if err != nil {
+		return "", err
+	}
+	return string(text), checkSize("job", len(text), maxBatchBytes)
+}
+
+func nullIfEmpty(s string) sql.NullString { return sql.NullString{String: s, Valid: s != ""} }

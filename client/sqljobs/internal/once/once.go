@@ -1,0 +1,98 @@
+// Package once commits a function's database changes at most once for an id. Packages sqljobs and pgxjobs adapt it to their drivers.
+// It keeps no state outside the database.
+package once
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/client/sqljobs/internal/dialect"
+)
+
+const (
+	maxIDBytes = 512
+	// keyPrefix separates business keys from execution ids, which contain no slash.
+	keyPrefix = "key/"
+)
+
+// Driver is a database whose transactions have the type Tx.
+type Driver[Tx any] interface {
+	Begin(ctx context.Context) (Tx, error)
+	Exec(ctx context.Context, tx Tx, query string, args ...any) (affected int64, err error)
+	Commit(ctx context.Context, tx Tx) error
+	// Rollback does nothing to a transaction that has ended.
+	Rollback(ctx context.Context, tx Tx)
+	// QueryBytes reads one value outside any transaction.
+	QueryBytes(ctx context.Context, query string, args ...any) ([]byte, error)
+}
+
+// Record identifies an effect. The fencing number is stored only as a record of which delivery committed.
+type Record struct {
+	id      string
+	fencing uint64
+}
+
+// OfExecution identifies the effect of an execution.
+func OfExecution(e *client.Execution) Record { return Record{e.ID, e.FencingNumber} }
+
+// OfKey identifies an effect by a business key.
+func OfKey(e *client.Execution, key string) Record { return Record{keyPrefix + key, e.FencingNumber} }
+
+func (r Record) validate() error {
+	key := strings.TrimPrefix(r.id, keyPrefix)
+	switch {
+	case key == "":
+		return errors.New("once: the key or execution id is empty")
+	case len(r.id) > maxIDBytes:
+		return fmt.Errorf("once: the key has %d bytes; at most %d are allowed", len(key), maxIDBytes-len(keyPrefix))
+	case !utf8.ValidString(key) || strings.ContainsRune(key, 0):
+		return fmt.Errorf("once: the key %q must be valid UTF-8 without NUL characters", key)
+	}
+	return nil
+}
+
+// Run calls f in a transaction that also stores the record and f's result. If the record exists, it returns the stored result instead.
+//
+// The record is inserted first, so a concurrent delivery waits on its primary key until this transaction ends.
+func Run[Tx any](ctx context.Context, db Driver[Tx], d *dialect.SQL, r Record, f func(Tx) ([]byte, error)) ([]byte, error) {
+	if err := r.validate(); err != nil {
+		return nil, client.NonRetryable(err)
+	}
+	tx, err := db.Begin(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("once: begin transaction: %w", err)
+	}
+	defer db.Rollback(ctx, tx)
+	inserted, err := db.Exec(ctx, tx, d.Bind(d.InsertOnce), r.id, int64(r.fencing))
+	if err != nil {
+		return nil, fmt.Errorf("once: insert into carillon_once: %w", err)
+	}
+	if inserted == 0 {
+		db.Rollback(ctx, tx) // its snapshot may be older than the other delivery's commit
+		result, err := db.QueryBytes(ctx, d.Bind("SELECT result FROM carillon_once WHERE id = ?"), r.id)
+		if err != nil {
+			return nil, fmt.Errorf("once: read the stored result: %w", err)
+		}
+		return result, nil
+	}
+	result, err := f(tx)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(result) > client.MaxResult:
+		return nil, client.NonRetryable(fmt.Errorf("once: rolled back, because the result has %d bytes; at most %d are allowed",
+			len(result), client.MaxResult))
+	case len(result) > 0:
+		if _, err := db.Exec(ctx, tx, d.Bind("UPDATE carillon_once SET result = ? WHERE id = ?"), result, r.id); err != nil {
+			return nil, fmt.Errorf("once: store the result: %w", err)
+		}
+	}
+	if err := db.Commit(ctx, tx); err != nil {
+		return nil, fmt.Errorf("once: commit: %w", err)
+	}
+	return result, nil
+}

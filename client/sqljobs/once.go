@@ -1,0 +1,68 @@
+package sqljobs
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/client/sqljobs/internal/once"
+)
+
+// Once calls f in a transaction that commits at most once for the execution, and returns f's result. Later deliveries get the stored
+// result without a call of f, and a concurrent one waits for the first. The first commit wins, even if its worker has lost its lease.
+//
+// If f returns an error or panics, the transaction is rolled back and the next attempt calls f again. A result larger than
+// [client.MaxResult] is rolled back with a non-retryable error. The function must not end the transaction itself, and its effects
+// outside the transaction may be repeated.
+func (j *Jobs) Once(ctx context.Context, db *sql.DB, e *client.Execution, f func(*sql.Tx) ([]byte, error)) ([]byte, error) {
+	return once.Run(ctx, sqlDriver{db}, j.sql, once.OfExecution(e), f)
+}
+
+// OnceKey is like [Jobs.Once], but commits at most once for a business key such as "refund/42", whichever execution runs. The key
+// is 1 to 508 bytes of UTF-8, and is shared by all tenants and queues.
+func (j *Jobs) OnceKey(ctx context.Context, db *sql.DB, e *client.Execution, key string, f func(*sql.Tx) ([]byte, error)) ([]byte, error) {
+	return once.Run(ctx, sqlDriver{db}, j.sql, once.OfKey(e, key), f)
+}
+
+// PruneOnce deletes the records of [Jobs.Once] and [Jobs.OnceKey] that are older than age, in small batches, and returns their number.
+// An execution that is delivered after its record was deleted takes effect again, so age must exceed all retries, the retention of dead
+// letters, and the age of any backup that may be restored.
+func (j *Jobs) PruneOnce(ctx context.Context, db Execer, age time.Duration) (deleted int64, err error) {
+	if age < time.Millisecond {
+		return 0, fmt.Errorf("prune carillon_once: the age must be at least 1ms, is %s", age)
+	}
+	for {
+		n, err := affected(db.ExecContext(ctx, j.sql.Bind(j.sql.PruneOnce), age.Milliseconds()))
+		if err != nil {
+			return deleted, fmt.Errorf("prune carillon_once: %w", err)
+		}
+		if deleted += n; n == 0 {
+			return deleted, nil
+		}
+	}
+}
+
+func affected(result sql.Result, err error) (int64, error) {
+	if err != nil {
+		return 0, err
+	}
+	return result.RowsAffected()
+}
+
+// sqlDriver implements once.Driver for database/sql.
+type sqlDriver struct{ db *sql.DB }
+
+func (d sqlDriver) Begin(ctx context.Context) (*sql.Tx, error) { return d.db.BeginTx(ctx, nil) }
+func (sqlDriver) Commit(_ context.Context, tx *sql.Tx) error   { return tx.Commit() }
+func (sqlDriver) Rollback(_ context.Context, tx *sql.Tx)       { _ = tx.Rollback() }
+
+func (sqlDriver) Exec(ctx context.Context, tx *sql.Tx, query string, args ...any) (int64, error) {
+	return affected(tx.ExecContext(ctx, query, args...))
+}
+
+func (d sqlDriver) QueryBytes(ctx context.Context, query string, args ...any) (value []byte, err error) {
+	err = d.db.QueryRowContext(ctx, query, args...).Scan(&value)
+	return value, err
+}

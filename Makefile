@@ -198,7 +198,7 @@ build-ts: typescript/node_modules ## Generate and build the TypeScript client (n
 	rm -rf typescript/dist
 	cd typescript && npm run --silent generate && npm run --silent build
 
-test-ts: build build-ts ## Test the TypeScript client against a real server (needs Node.js 20.10 and nginx)
+test-ts: build build-ts ## Test the TypeScript client against a real server (needs Node.js 20.10, nginx, PostgreSQL and MySQL)
 	cd typescript && npm run --silent test
 
 integration/console/node_modules: integration/console/package.json integration/console/package-lock.json

@@ -6,8 +6,6 @@ import tseslint from "typescript-eslint";
 
 // These files were written before the package had a linter. Every other file is checked: do not add to this list.
 const unchecked = [
-  "examples/producer.ts",
-  "examples/worker.ts",
   "src/beats.ts",
   "src/client.ts",
   "src/errors.ts",
@@ -24,8 +22,6 @@ const unchecked = [
   "src/worker.ts",
   "test/beats.test.ts",
   "test/client.test.ts",
-  "test/examples.test.ts",
-  "test/server.ts",
   "test/worker.test.ts",
 ];
 

@@ -1,20 +1,14 @@
-// A worker of the queue "greetings", until Ctrl-C. CARILLON_ADDR names the servers.
-import { connect, NonRetryable, work } from "@carillon-scheduler/client/node";
+// worker.ts: runs jobs until Ctrl-C.
+import { connect, route, work, type Middleware } from "@carillon-scheduler/client/node";
+import { sendMail } from "./mail.js";
+
+const handler = route(sendMail.handle(({ to }) => `sent to ${to}`));
+
+const timing: Middleware = (next) => (execution, signal) => {
+  const began = Date.now();
+  return next(execution, signal).finally(() => console.log(`${execution.headers.handler} took ${Date.now() - began} ms`));
+};
 
 const carillon = connect();
-
-await work(carillon, { queues: ["greetings"], concurrency: 20 }, async (execution, signal) => {
-  const mail = execution.json<{ to?: string; text: string }>();
-  if (!mail.to) {
-    throw new NonRetryable("nobody to write to");
-  }
-  await send(mail.to, mail.text, signal);
-  console.log(`${execution.jobId} attempt ${execution.attempt}: wrote to ${mail.to}`);
-  return "sent";
-});
+await work(carillon, { queues: ["mail"], concurrency: 20, middleware: [timing] }, handler);
 carillon.close();
-
-/** Stands for whatever sends a mail; it stops when the signal is aborted. */
-async function send(_to: string, _text: string, signal: AbortSignal): Promise<void> {
-  signal.throwIfAborted();
-}

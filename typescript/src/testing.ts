@@ -19,8 +19,12 @@ import { Worker, type Handler, type WorkerConfig } from "./worker.js";
 
 /** The interval at which busy workers are checked. */
 const pollMs = 5;
-/** Under a limit, a shard may need several exchanges with the others before it gets the permit for a start. */
-const permitRounds = 20;
+/**
+ * Under a limit, a shard needs a permit for each start, and the server pauses for up to 160 ms between requests for permits. The wait
+ * for them is counted in calls to the server, so that it grows when the server is slow.
+ */
+const permitRounds = 15;
+const permitPauseMs = 20;
 
 /** Options of {@link startServer}. */
 export interface ServerOptions {
@@ -209,7 +213,7 @@ export class TestServer {
         return;
       }
       previous = backlog;
-      await sleep(busy.length > 0 || unchanged > 0 ? pollMs : 0);
+      await sleep(busy.length > 0 ? pollMs : unchanged > 0 ? permitPauseMs : 0);
       if (busy.length === 0) {
         await this.#advanceTo(nowMs);
       }

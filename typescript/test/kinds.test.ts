@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { every, JobFailed, Kind, ResultTruncated, route, Worker, type Middleware } from "@carillon-scheduler/client";
+import { Code, every, JobFailed, Kind, ResultTruncated, route, Worker, type Middleware } from "@carillon-scheduler/client";
 import { CreateOutcome, ExecutionState } from "@carillon-scheduler/client/v1";
 import { quiet, startVirtualServer } from "./server.js";
 
@@ -66,6 +66,24 @@ test("unique keys are scoped by kind, and an idempotency key repeats the receipt
   assert.deepEqual(outcomes, [CreateOutcome.CREATED, CreateOutcome.CREATED, CreateOutcome.EXISTS]);
   const enqueue = async () => (await a.enqueue(client, undefined, { idempotencyKey: "order-1" })).id;
   assert.equal(await enqueue(), await enqueue());
+});
+
+test("after createBefore, a repeated call gets its receipt but no job is created", async () => {
+  const late = new Kind("late", { queue: "unserved" });
+  const createBefore = new Date((await server.now()).getTime() + 1000);
+  const enqueue = (idempotencyKey: string) => late.enqueue(client, undefined, { idempotencyKey, createBefore });
+  const { id } = await enqueue("in-time");
+  await server.advance(1000);
+  assert.equal((await enqueue("in-time")).id, id);
+  await assert.rejects(enqueue("too-late"), { code: Code.FailedPrecondition });
+});
+
+test("a kind without a retry policy follows its queue's", async (t) => {
+  await client.queues.createQueue({ queue: { name: "twice", retry: { maxAttempts: 2 } } });
+  const job = await new Kind("unknown", { queue: "twice" }).enqueue(client);
+  t.after(server.work({ queues: ["twice"], logger: quiet }, route()));
+  await server.advance(60_000);
+  assert.equal((await client.waitForJob(job.id)).attempts.length, 2);
 });
 
 test("a payload that does not fit, or a result that cannot be encoded, fails without a retry", async (t) => {

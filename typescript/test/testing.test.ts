@@ -46,14 +46,15 @@ test("advance drains a backlog under a concurrency limit, and the jobs that hand
 
 test("advance passes executions that a pause or a rate limit holds back", async (t) => {
   await client.queues.createQueue({ queue: { name: "slow", startRate: { starts: 1, per: durationFromMs(hour) } } });
-  await client.jobs.batchCreateJobs({ items: Array.from({ length: 3 }, () => ({ job: { queue: "slow" } })) });
-  let runs = 0;
-  t.after(server.work({ queues: ["slow"] }, () => void runs++));
-  await server.advance(1.5 * hour);
-  assert.equal(runs, 2);
+  await client.jobs.batchCreateJobs({ items: Array.from({ length: 8 }, () => ({ job: { queue: "slow" } })) });
+  const elapsed = await stopwatch();
+  const hours: number[] = [];
+  t.after(server.work({ queues: ["slow"] }, async () => void hours.push(Math.round((await elapsed()) / hour))));
+  await server.advance(3.5 * hour);
+  assert.deepEqual(hours, [0, 1, 2, 3]);
   await client.queues.updateQueue({ name: "slow", queue: { paused: true } });
   await server.advance(5 * hour);
-  assert.equal(runs, 2);
+  assert.equal(hours.length, 4);
 });
 
 test("a restarted server keeps its address, its jobs and its time", async () => {

@@ -1,0 +1,76 @@
+import type { Execution } from "./execution.js";
+import { insertRecord, recordOf, runOnce, runOnceJson, type OnceOptions, type Session } from "./sql-once.js";
+import { insertJob, outboxRow, type Job, type OutboxOptions } from "./sql-outbox.js";
+
+/** A `Connection` or `PoolConnection` of `mysql2/promise`. */
+export interface MySqlConnection {
+  query(sql: string): Promise<[unknown, unknown]>;
+  execute(sql: string, values: (string | Uint8Array | null)[]): Promise<[unknown, unknown]>;
+}
+
+interface PooledConnection extends MySqlConnection {
+  release(): void;
+  destroy(): void;
+}
+
+/** A `Pool` of `mysql2/promise`. */
+export interface MySqlPool<Connection> {
+  getConnection(): Promise<Connection>;
+}
+
+/** MySQL's error number for a duplicate key. */
+const duplicateEntry = 1062;
+
+/** The outbox and `once` for MySQL, through `mysql2/promise`. */
+export const mysql = {
+  /** Inserts a job into the outbox. Pass the connection that has begun the transaction, not its pool. */
+  async enqueue(tx: MySqlConnection, job: Job, options?: OutboxOptions): Promise<void> {
+    await tx.execute(insertJob, outboxRow(job, options));
+  },
+
+  /** Calls `run` in a transaction that commits at most once for the execution, and returns its result, which is stored as JSON. */
+  async once<Connection extends PooledConnection, Result>(
+    pool: MySqlPool<Connection>,
+    execution: Execution,
+    run: (tx: Connection) => Promise<Result> | Result,
+    options?: OnceOptions,
+  ): Promise<Result> {
+    const record = recordOf(execution, options);
+    return runOnceJson(sessionOf(await pool.getConnection()), record, run);
+  },
+
+  /** Is like `once`, for a result that is stored as it is. */
+  async onceBytes<Connection extends PooledConnection>(
+    pool: MySqlPool<Connection>,
+    execution: Execution,
+    run: (tx: Connection) => Promise<Uint8Array> | Uint8Array,
+    options?: OnceOptions,
+  ): Promise<Uint8Array> {
+    const record = recordOf(execution, options);
+    return runOnce(sessionOf(await pool.getConnection()), record, run);
+  },
+};
+
+function sessionOf<Connection extends PooledConnection>(connection: Connection): Session<Connection> {
+  const run: Session<Connection>["run"] = async (sql, values) => {
+    // Values go in prepared statements, because the driver's own escaping depends on the SQL mode.
+    const [result] = await (values ? connection.execute(sql, values) : connection.query(sql));
+    return Array.isArray(result) ? { rows: result, changed: 0 } : { rows: [], changed: (result as { affectedRows: number }).affectedRows };
+  };
+  return {
+    tx: connection,
+    run,
+    async insert(record) {
+      try {
+        await run(insertRecord, record);
+        return true;
+      } catch (error) {
+        if ((error as { errno?: number }).errno !== duplicateEntry) {
+          throw error;
+        }
+        return false;
+      }
+    },
+    release: (isBroken) => (isBroken ? connection.destroy() : connection.release()),
+  };
+}

@@ -1,0 +1,113 @@
+/**
+ * The protocol of `once`. A transaction first inserts a record into `carillon_once`, so a concurrent delivery waits on its primary key
+ * until that transaction ends. It then runs the function, and stores the result in the record.
+ */
+import { NonRetryable, type Execution } from "./execution.js";
+import { decodeJson, encodeResult } from "./json.js";
+import { maxResultBytes } from "./result.js";
+import { isKey } from "./sql-outbox.js";
+
+/** Options of `once`. */
+export interface OnceOptions {
+  /**
+   * A business key such as `refund/42`, for which the function commits at most once whichever execution runs. It has 1 to 508 bytes,
+   * and is shared by all tenants and queues. Default: once for each execution.
+   */
+  key?: string;
+}
+
+const maxIdBytes = 512;
+/** Separates business keys from execution ids, which contain no slash. */
+const keyPrefix = "key/";
+
+export const insertRecord = "INSERT INTO carillon_once (id, fencing) VALUES (?, ?)";
+export const selectResult = "SELECT result FROM carillon_once WHERE id = ?";
+/** It matches no row if the transaction was rolled back meanwhile, as MySQL does after a deadlock whose error the function ignores. */
+export const updateResult = "UPDATE carillon_once SET result = ? WHERE id = ? AND fencing = ?";
+
+/** The id and the fencing number of a record. */
+export type OnceRecord = [id: string, fencing: string];
+
+export function recordOf({ id, fencingNumber }: Execution, { key }: OnceOptions = {}): OnceRecord {
+  const [name, value, prefix] = key === undefined ? ["the execution's id", id, ""] : ["the key", key, keyPrefix];
+  if (!isKey(value, maxIdBytes - prefix.length)) {
+    throw new NonRetryable(`once: ${name} must be 1 to ${maxIdBytes - prefix.length} bytes of UTF-8 without NUL characters`);
+  }
+  return [prefix + value, String(fencingNumber)];
+}
+
+/** Checks a result before it is stored. */
+export function storable(result: Uint8Array): Buffer {
+  if (!(result instanceof Uint8Array)) {
+    throw new NonRetryable(`once: rolled back, because onceBytes needs a Uint8Array as the result, not ${typeof result}`);
+  }
+  if (result.length > maxResultBytes) {
+    throw new NonRetryable(`once: rolled back, because the result has ${result.length} bytes; at most ${maxResultBytes} are allowed`);
+  }
+  return Buffer.from(result);
+}
+
+/** Checks the number of rows that {@link updateResult} changed. */
+export function checkStored(rows: number): void {
+  if (rows !== 1) {
+    throw new Error("once: the transaction ended while the function was running");
+  }
+}
+
+/** Returns the result in the row that {@link selectResult} found. */
+export function storedResult(row: unknown): Uint8Array {
+  if (row === undefined) {
+    throw new Error("once: the record was deleted before its result could be read");
+  }
+  return new Uint8Array((row as { result: ArrayLike<number> | null }).result ?? []);
+}
+
+/** Decodes a result. Every delivery passes it through JSON, so that the first returns the same as later ones. */
+export function decodeResult<Result>(bytes: Uint8Array): Result {
+  try {
+    return decodeJson(bytes) as Result;
+  } catch (cause) {
+    throw new NonRetryable("once: the stored result is not JSON; read it with onceBytes", { cause });
+  }
+}
+
+/** A connection that was taken from a pool. */
+export interface Session<Tx> {
+  /** What the user's function receives. */
+  tx: Tx;
+  /** Runs a statement with `?` placeholders. */
+  run(sql: string, values?: (string | Uint8Array)[]): Promise<{ rows: unknown[]; changed: number }>;
+  /** Runs {@link insertRecord}, and returns false if the id exists. */
+  insert(record: OnceRecord): Promise<boolean>;
+  /** Returns the connection to its pool, or discards it if it is broken. */
+  release(isBroken: boolean): void;
+}
+
+/** Runs the protocol, and releases the session. */
+export async function runOnce<Tx>(session: Session<Tx>, record: OnceRecord, run: (tx: Tx) => Promise<Uint8Array> | Uint8Array): Promise<Uint8Array> {
+  let isBroken = false;
+  try {
+    await session.run("BEGIN");
+    if (!(await session.insert(record))) {
+      await session.run("ROLLBACK"); // Its snapshot may be older than the other delivery's commit.
+      await session.run("BEGIN");
+      const { rows } = await session.run(selectResult, [record[0]]);
+      await session.run("COMMIT");
+      return storedResult(rows[0]);
+    }
+    const result = await run(session.tx);
+    checkStored((await session.run(updateResult, [storable(result), ...record])).changed);
+    await session.run("COMMIT");
+    return result;
+  } catch (error) {
+    await session.run("ROLLBACK").catch(() => (isBroken = true));
+    throw error;
+  } finally {
+    session.release(isBroken);
+  }
+}
+
+/** Runs the protocol for a function whose result is JSON. */
+export async function runOnceJson<Tx, Result>(session: Session<Tx>, record: OnceRecord, run: (tx: Tx) => Promise<Result> | Result): Promise<Result> {
+  return decodeResult(await runOnce(session, record, async (tx) => encodeResult(await run(tx))));
+}

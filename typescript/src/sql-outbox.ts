@@ -1,0 +1,57 @@
+/** The rows of `carillon_outbox`. The server makes most checks of a job, and the relay parks a row that fails them. */
+import { create, toJsonString, type MessageInitShape } from "@bufbuild/protobuf";
+import { JobSpecSchema } from "./gen/carillon/v1/job_pb.js";
+
+/** A job, as a kind's `job` method returns it or as `createJob` takes it. */
+export type Job = MessageInitShape<typeof JobSpecSchema>;
+
+/** Options for a job in the outbox. */
+export interface OutboxOptions {
+  /** Rows with the same key create one job. At most 128 printable ASCII characters. */
+  idempotencyKey?: string;
+  /** Rows with the same key become jobs in the order of their insertion. 1 to 255 bytes. The jobs may still run concurrently. */
+  sequenceKey?: string;
+}
+
+/** The most JSON that the relay sends in one request. */
+const maxJobBytes = 4 << 20;
+
+export const insertJob = "INSERT INTO carillon_outbox (job, idempotency_key, sequence_key) VALUES (?, ?, ?)";
+
+/** Returns the values for {@link insertJob}. It finds common mistakes while the producer can still roll back. */
+export function outboxRow(job: Job, { idempotencyKey = "", sequenceKey }: OutboxOptions = {}): (string | null)[] {
+  // REST has the JSON value itself where the message has its text.
+  const { payloadJson, ...spec } = create(JobSpecSchema, job);
+  for (const field of ["id", "tenant", "queue"] as const) {
+    if (!/^[A-Za-z0-9._:@+{}-]{0,128}$/.test(spec[field])) {
+      throw new RangeError(`${field}: want at most 128 letters, digits and ._:@+{}-, is ${JSON.stringify(spec[field].slice(0, 140))}`);
+    }
+  }
+  if (!/^[ -~]{0,128}$/.test(idempotencyKey)) {
+    throw new RangeError("idempotencyKey: want at most 128 printable ASCII characters");
+  }
+  if (sequenceKey !== undefined && !isKey(sequenceKey, 255)) {
+    throw new RangeError("sequenceKey: want 1 to 255 bytes of UTF-8 without NUL characters");
+  }
+  const fields = [toJsonString(JobSpecSchema, spec).slice(1, -1), payloadJson === undefined ? "" : payloadField(payloadJson)];
+  const text = `{${fields.filter((field) => field !== "").join(",")}}`;
+  if (Buffer.byteLength(text) > maxJobBytes) {
+    throw new RangeError(`job: want at most ${maxJobBytes} bytes of JSON, is ${Buffer.byteLength(text)}`);
+  }
+  return [text, idempotencyKey || null, sequenceKey ?? null];
+}
+
+/** Keeps the text as it is, because decoding it would round large numbers. */
+function payloadField(json: string): string {
+  try {
+    JSON.parse(json);
+  } catch (cause) {
+    throw new RangeError(`payloadJson: ${(cause as Error).message}`, { cause });
+  }
+  return `"payloadJson":${json}`;
+}
+
+/** Reports whether every database stores a key unchanged. Unpaired surrogates would all become the same character. */
+export function isKey(key: unknown, maxBytes: number): boolean {
+  return typeof key === "string" && key !== "" && Buffer.byteLength(key) <= maxBytes && !key.includes("\0") && !/\p{Surrogate}/u.test(key);
+}

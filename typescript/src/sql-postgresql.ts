@@ -1,0 +1,75 @@
+import type { Execution } from "./execution.js";
+import { insertRecord, recordOf, runOnce, runOnceJson, type OnceOptions, type Session } from "./sql-once.js";
+import { insertJob, outboxRow, type Job, type OutboxOptions } from "./sql-outbox.js";
+
+/** A `Client` or `PoolClient` of `pg`. */
+export interface PgClient {
+  query(sql: string, values?: unknown[]): Promise<{ rows: unknown[]; rowCount: number | null }>;
+}
+
+interface PooledClient extends PgClient {
+  release(destroy?: boolean): void;
+  on(event: "error", listener: () => void): unknown;
+  off(event: "error", listener: () => void): unknown;
+}
+
+/** A `Pool` of `pg`. */
+export interface PgPool<Client> {
+  connect(): Promise<Client>;
+  /** Is never called. TypeScript infers `Client` only if the overloads line up with those of `pg`. */
+  connect(callback: never): void;
+}
+
+/** The outbox and `once` for PostgreSQL, through `pg`. */
+export const postgresql = {
+  /** Inserts a job into the outbox. Pass the client that has begun the transaction, not its pool. */
+  async enqueue(tx: PgClient, job: Job, options?: OutboxOptions): Promise<void> {
+    await tx.query(numbered(insertJob), outboxRow(job, options));
+  },
+
+  /** Calls `run` in a transaction that commits at most once for the execution, and returns its result, which is stored as JSON. */
+  async once<Client extends PooledClient, Result>(
+    pool: PgPool<Client>,
+    execution: Execution,
+    run: (tx: Client) => Promise<Result> | Result,
+    options?: OnceOptions,
+  ): Promise<Result> {
+    const record = recordOf(execution, options);
+    return runOnceJson(sessionOf(await pool.connect()), record, run);
+  },
+
+  /** Is like `once`, for a result that is stored as it is. */
+  async onceBytes<Client extends PooledClient>(
+    pool: PgPool<Client>,
+    execution: Execution,
+    run: (tx: Client) => Promise<Uint8Array> | Uint8Array,
+    options?: OnceOptions,
+  ): Promise<Uint8Array> {
+    const record = recordOf(execution, options);
+    return runOnce(sessionOf(await pool.connect()), record, run);
+  },
+};
+
+function numbered(sql: string): string {
+  let n = 0;
+  return sql.replaceAll("?", () => `$${++n}`);
+}
+
+function sessionOf<Client extends PooledClient>(client: Client): Session<Client> {
+  // Without a listener, losing the connection between statements would end the process. The next statement reports it.
+  const ignore = () => {};
+  client.on("error", ignore);
+  const run = async (sql: string, values?: unknown[]) => {
+    const { rows, rowCount } = await client.query(numbered(sql), values);
+    return { rows, changed: rowCount ?? 0 };
+  };
+  return {
+    tx: client,
+    run,
+    insert: async (record) => (await run(`${insertRecord} ON CONFLICT DO NOTHING`, record)).changed === 1,
+    release(isBroken) {
+      client.release(isBroken);
+      client.off("error", ignore);
+    },
+  };
+}

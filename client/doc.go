@@ -41,8 +41,12 @@
 // If a handler returns an error, the execution is retried with backoff according to
 // the job's [RetryPolicy], and becomes a dead letter after the last attempt. A handler
 // can change this with [NonRetryable], [RetryAfter], [SnoozeFor] or [Release].
-// [Handle] builds a handler with typed payloads, and [Mux] routes several kinds of job
-// in one queue.
+//
+// # Typed jobs
+//
+// A [Kind] declares a job's argument and result types once, for producers and workers.
+// It builds on [Handle], which makes a handler with typed payloads, and [Mux], which
+// routes several kinds of job in one queue.
 //
 // # Retries and idempotency keys
 //

@@ -14,8 +14,9 @@ import (
 type (
 	// JobSpec is the API's form of a [Job]. All its fields are optional.
 	JobSpec = carillonv1.JobSpec
-	// RetryPolicy sets the number of attempts and the backoff between them. The
-	// default is 5 attempts, with a delay that starts at 1 second and doubles.
+	// RetryPolicy sets the number of attempts and the backoff between them, for a job
+	// or as the default of a queue. The built-in default is 5 attempts, with a delay
+	// that starts at 1 second and doubles.
 	RetryPolicy = carillonv1.RetryPolicy
 	// Schedule determines when a job fires. Build one with [At], [After], [Every] or
 	// [Cron].
@@ -57,7 +58,7 @@ type Job struct {
 	// FairnessKey groups jobs, for example by customer. Within a queue, priority and
 	// tenant, each key gets an equal share of the deliveries.
 	FairnessKey string
-	// Retry is the retry policy. Nil means the default; see [RetryPolicy].
+	// Retry is the retry policy. Its unset fields follow the queue's [RetryPolicy].
 	Retry *RetryPolicy
 	// Lease is how long a worker may go without a heartbeat before it loses the
 	// execution. The default is 30 seconds.

@@ -260,13 +260,14 @@ func TestGettingStartedCluster(t *testing.T) {
 	}
 }
 
-// The two examples are fragments, so the test wraps each in a function.
+// The examples are fragments, so the test wraps each in a function.
 func TestGoClientGuideExamples(t *testing.T) {
 	parallel(t)
 	r := newReader(t, startServer(t, "", "--shards", "4"))
 	mail := r.module(fences(t, gettingStarted, "Run a Go worker", 3)[0].text)
 	produce := fences(t, "../docs/guides/go-client.md", "Creating jobs", 1)[0].text
-	work := fences(t, "../docs/guides/go-client.md", "Running a worker", 2)[0].text // The second block is only a signature.
+	work := fences(t, "../docs/guides/go-client.md", "Running a worker", 1)[0].text
+	typed := fences(t, "../docs/guides/go-client.md", "Typed jobs", 4)
 	r.writes(filepath.Join(mail, "main.go"), `package main
 
 import (
@@ -278,8 +279,28 @@ import (
 	"syscall"
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
+
 	"github.com/carillon-scheduler/carillon/client"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
+
+`+typed[0].text+`
+func workTyped(ctx context.Context, c *client.Client) error {
+`+typed[1].text+`
+	return err
+}
+
+func produceTyped(ctx context.Context, c *client.Client) error {
+`+typed[2].text+`
+	fmt.Println(result)
+	return err
+}
+
+func createQueue(ctx context.Context, c *client.Client) error {
+`+typed[3].text+`
+	return err
+}
 
 func send(_ context.Context, payload []byte) ([]byte, error) {
 	fmt.Printf("sent %s\n", payload)
@@ -305,6 +326,12 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
+	go workTyped(context.Background(), c)
+	for _, step := range []func(context.Context, *client.Client) error{createQueue, produceTyped} {
+		if err := step(context.Background(), c); err != nil {
+			log.Fatal(err)
+		}
+	}
 	if err := work(c); err != nil {
 		log.Fatal(err)
 	}
@@ -312,7 +339,7 @@ func main() {
 `)
 	r.compile(mail)
 	w := r.leaves(mail, "go run .")
-	w.prints("created welcome-eve\n", "sent hello Eve\n")
+	w.prints("created welcome-eve\n", "charged 500 cents\n", "sent hello Eve\n")
 	w.ctrlC()
 }
 

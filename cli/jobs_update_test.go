@@ -23,7 +23,7 @@ func TestUpdateChangesOnlyWhatItsFlagsName(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		job.Version, job.UpdateTime, job.NextTimes = 0, nil, nil
+		job.Version, job.UpdateTime, job.NextTimes, job.OwnRetry = 0, nil, nil, nil
 		return job
 	}
 	want, minute := get(), durationpb.New(time.Minute)

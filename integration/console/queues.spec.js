@@ -104,6 +104,34 @@ test("limits are set, corrected and removed without overwriting another change",
   expect((await settings()).concurrency).toBe(7);
 });
 
+test("a retry policy is set, corrected and removed, and the queue's jobs follow it", async ({ page, open, api, queue, createJob, checkPage }) => {
+  const policy = async () => (await api("QueueService/GetQueue", { name: queue })).queue.retry;
+  const attempts = page.getByLabel("Maximum attempts");
+  const save = () => page.getByRole("button", { name: "Save the policy" }).click();
+  await createJob({ id: "a" });
+  await open("queue", { name: queue });
+  await page.getByRole("link", { name: "Change retries" }).click();
+  await attempts.fill("1001");
+  await page.getByLabel("Longest retry delay").fill("5m");
+  await save();
+  await expect(attempts).toHaveAccessibleDescription(/1 to 1000/);
+  await checkPage("queue-retry");
+  await attempts.fill("25");
+  await save();
+  await expect(page.locator("#queue-details")).toContainText("At most 25");
+  expect(await policy()).toMatchObject({ maxAttempts: 25, maxDelay: "300s" });
+  await open("job", { id: "a" });
+  await page.getByRole("link", { name: "Settings and payload" }).click();
+  await expect(page.getByRole("main")).toContainText("At most 25");
+
+  await open("queue-retry", { name: queue });
+  await expect(attempts).toHaveValue("25");
+  for (const input of await page.getByRole("main").getByRole("textbox").all()) await input.clear();
+  await save();
+  await expect(page.getByRole("status")).toHaveText("The retry policy is saved.");
+  expect(await policy()).toBeUndefined();
+});
+
 test("a viewer of one tenant sees a queue without its counts or actions", async ({ page, open, api, tenant, queue, signInAs }) => {
   await api("QueueService/CreateQueue", { queue: { name: queue, concurrency: 3, draining: true } });
   await signInAs("viewer", { tenants: [tenant] });
@@ -112,6 +140,7 @@ test("a viewer of one tenant sees a queue without its counts or actions", async 
   await page.getByRole("link", { name: queue }).click();
   await expect(page.getByText("new work is rejected")).toBeVisible();
   await expect(page.getByText("need permission to read all tenants")).toBeVisible();
-  await expect(page.getByRole("main").getByText(/^(Pause|Change limits)$/)).toHaveCount(0);
+  await expect(page.getByRole("main").getByText(/^(Pause|Change limits|Change retries)$/)).toHaveCount(0);
   expect((await open("queue-limits", { name: queue })).status()).toBe(403);
+  expect((await open("queue-retry", { name: queue })).status()).toBe(403);
 });

@@ -123,6 +123,9 @@ func jobEditPage(r *request) error {
 	return editor.render(r, http.StatusOK)
 }
 
+// RetrySection returns the section that has the retry policy.
+func (*jobEditor) RetrySection() jobform.Section { return jobform.Retries }
+
 func (e *jobEditor) render(r *request, status int) error {
 	e.Preview = previewForm(r, e.Form, e.Job)
 	title := "New job"

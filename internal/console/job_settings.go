@@ -75,17 +75,18 @@ func schedulingFacts(job *v1.Job) []fact {
 	return append(facts, fact{"Unique key", job.UniqueKey}, fact{"Debounce key", job.DebounceKey})
 }
 
-func deliveryFacts(job *v1.Job) []fact {
-	retry := job.Retry
+func retryFacts(retry *v1.RetryPolicy) []fact {
 	backoff := fmt.Sprintf("%s, multiplied by %s each time, up to %s", formatDuration(retry.GetFirstDelay().AsDuration()),
 		strconv.FormatFloat(float64(retry.GetFactorThousandths())/1000, 'f', -1, 64), formatDuration(retry.GetMaxDelay().AsDuration()))
+	return []fact{{"Attempts", "At most " + formatCount(retry.GetMaxAttempts())}, {"Delay between attempts", backoff}}
+}
+
+func deliveryFacts(job *v1.Job) []fact {
 	return slices.Concat([]fact{
 		{"Queue", job.Queue},
 		{"Priority", fmt.Sprintf("%d (0 is the lowest, 9 the highest)", job.GetPriority())},
 		{"Fairness key", job.FairnessKey},
-		{"Attempts", "At most " + formatCount(retry.GetMaxAttempts())},
-		{"Delay between attempts", backoff},
-	}, plainFacts(job, jobform.Retries), plainFacts(job, jobform.Other), []fact{
+	}, retryFacts(job.Retry), plainFacts(job, jobform.Retries), plainFacts(job, jobform.Other), []fact{
 		{"Content type", job.ContentType},
 		{"Payload reference", job.PayloadRef},
 	})

@@ -165,6 +165,10 @@ func queueSettings(q *v1.Queue) []fact {
 			facts = append(facts, fact{name, value})
 		}
 	}
+	if q.Retry != nil {
+		facts = append(facts, retryFacts(q.Retry)...)
+		add(q.Retry.MaxElapsed != nil, "Time limit for all attempts", formatDuration(q.Retry.MaxElapsed.AsDuration()))
+	}
 	add(q.AttemptTimeout != nil, "Attempt timeout", formatDuration(q.AttemptTimeout.AsDuration()))
 	add(q.ShedAfter != nil, "Rejects new jobs", "Once an execution has been ready for "+formatDuration(q.ShedAfter.AsDuration()))
 	add(q.PriorityShares.GetStrict(), "Priorities", "Highest first")

@@ -48,6 +48,7 @@ func init() {
 		"queue-pause":   {action: pauseQueue, section: "queues"},
 		"queue-resume":  {action: resumeQueue, section: "queues"},
 		"queue-limits":  {page: queueLimitsPage, action: saveQueueLimits, section: "queues"},
+		"queue-retry":   {page: queueRetryPage, action: saveQueueRetry, section: "queues"},
 		"workers":       {page: workersPage},
 		"tenants":       {page: tenantsPage},
 		"tenant":        {page: tenantPage, section: "tenants"},

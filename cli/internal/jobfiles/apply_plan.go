@@ -153,7 +153,7 @@ func isPast(job *carillonv1.Job) bool {
 }
 
 // SpecIn extracts the definition of a job. It relies on Job and JobSpec using the same field numbers. The keys with which a job
-// was created are not part of its definition.
+// was created are not part of its definition, and neither are the retry settings that it leaves to its queue.
 func SpecIn(job *carillonv1.Job) *carillonv1.JobSpec {
 	spec := new(carillonv1.JobSpec)
 	from, to := job.ProtoReflect(), spec.ProtoReflect()
@@ -165,6 +165,11 @@ func SpecIn(job *carillonv1.Job) *carillonv1.JobSpec {
 		}
 	}
 	spec.UniqueKey, spec.DebounceKey = "", ""
+	if own := job.GetOwnRetry(); own != nil {
+		if spec.Retry = own; proto.Size(own) == 0 {
+			spec.Retry = nil
+		}
+	}
 	return proto.CloneOf(spec)
 }
 

@@ -20,6 +20,7 @@ func createCommand() *cmd.Command {
 			"With --id or --idempotency-key the command is idempotent: repeating it with the same definition changes\n" +
 			"nothing, and repeating it with a different definition fails with exit code 4. An ID stays taken after\n" +
 			"its job has finished, for as long as the job is retained.\n\n" +
+			"Retry settings that you omit follow the queue's retry policy, if it has one, instead of the defaults below.\n\n" +
 			"--unique-key and --debounce-key are for one-shot jobs without an ID. A key applies within the tenant and the\n" +
 			"queue, and can be used again once its job has finished. Job IDs appear in logs and events, so keep secrets\n" +
 			"and personal data out of keys.",

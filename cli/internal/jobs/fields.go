@@ -8,10 +8,10 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
-	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/cli/internal/pauses"
+	"github.com/carillon-scheduler/carillon/cli/internal/retry"
 	"github.com/carillon-scheduler/carillon/cli/internal/schedules"
 	"github.com/carillon-scheduler/carillon/internal/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -22,7 +22,7 @@ const when, work, failure = "when:", "work:", "failure:"
 
 // jobFields are the flags for the fields that JobSpec and JobPatch share, apart from the schedule. To add a field, add its flag here
 // and its row to jobRows below. That gives it to create, put and update, to --clear, and to the error messages.
-var jobFields = []flags.Flag{
+var jobFields = slices.Concat([]flags.Flag{
 	flags.String("queue", "`QUEUE` that receives the job's executions (default: default)").In(work),
 	flags.String("catch-up", "Catch-up `POLICY` that selects which missed occurrences run: none, latest or all").
 		In(when).AllowEmpty().Sets("catch_up"),
@@ -47,8 +47,6 @@ var jobFields = []flags.Flag{
 		In(work).Sets("headers").ReadWith(flags.ReadHeaders),
 	flags.Labels("Label for filtering and pause rules, as `KEY=VALUE`; repeatable").In(work).Sets("labels"),
 	flags.Int64("priority", "Priority `N`, from 0 (lowest) to 9 (highest)").DefaultText("5").In(work).Sets("priority"),
-	flags.Int64("max-lost", "Move an execution to the dead letters as poisoned after `N` consecutive lost leases").
-		DefaultText("3").In(failure).Sets("retry.max_lost").ReadWith(flags.ReadPositive),
 	flags.String("fairness-key", "Fairness `KEY`, such as a customer ID; a queue's workers are shared evenly among keys").
 		In(work).AllowEmpty().Sets("fairness_key"),
 	flags.String("retention", "Keep finished executions for this `DURATION`").In(work).Sets("retention"),
@@ -56,20 +54,7 @@ var jobFields = []flags.Flag{
 	flags.String("attempt-timeout", "End an attempt as timed out after this `DURATION`, even if its worker sends heartbeats; "+
 		"'carillon work' keeps the lease while it stops the program (default: the queue's, or no limit)").
 		In(failure).Sets("attempt_timeout"),
-	flags.String("retry-max-elapsed", "Schedule no retry later than this `DURATION` after the first attempt began (default: no limit)").
-		In(failure).Sets("retry.max_elapsed"),
-	flags.Bool("strict-max-elapsed", "Start no attempt after --retry-max-elapsed, even if it was due in time and had to wait for a worker").
-		In(failure).Sets("retry.strict_max_elapsed"),
-	flags.Int64("max-attempts", "Make at most `N` attempts, including the first").
-		DefaultText("5").In(failure).Sets("retry.max_attempts").ReadWith(flags.ReadPositive),
-	flags.String("retry-delay", "Backoff `DURATION` before the first retry (default: 1s)").In(failure).Sets("retry.first_delay"),
-	flags.Float("retry-factor", "`FACTOR` by which the backoff grows after each attempt").
-		DefaultText("2").In(failure).Sets("retry.factor_thousandths").ReadWith(readThousandths),
-	flags.String("retry-max-delay", "Maximum backoff `DURATION` between attempts (default: 1h, or --retry-delay if that is longer)").
-		In(failure).Sets("retry.max_delay"),
-	flags.Float("retry-jitter", "`FRACTION` of the backoff that is randomized").
-		DefaultText("0.1").In(failure).Sets("retry.jitter_thousandths").ReadWith(readThousandths),
-}
+}, retry.Flags(failure))
 
 // jobRows returns the table that shows a job. It has no rows for the fields that are unset.
 func jobRows(j *carillonv1.Job) [][]string {
@@ -108,7 +93,7 @@ func jobRows(j *carillonv1.Job) [][]string {
 		{"content type", j.GetContentType()},
 		{"labels", cell.Pairs(j.GetLabels())},
 		{"headers", cell.Pairs(j.GetHeaders())},
-		{"retry", retryText(j.GetRetry())},
+		{"retry", retry.Text(j.GetRetry())},
 		{"lease", cell.Duration(j.GetLease())},
 		{"attempt timeout", cell.Duration(j.GetAttemptTimeout())},
 		{"start deadline", cell.Duration(j.GetStartDeadline())},
@@ -124,29 +109,6 @@ func shownIf(isSet bool, value any) string {
 		return ""
 	}
 	return fmt.Sprint(value)
-}
-
-func retryText(r *carillonv1.RetryPolicy) string {
-	if r == nil {
-		return ""
-	}
-	text := fmt.Sprintf("%d attempts", r.GetMaxAttempts())
-	if r.GetFirstDelay() != nil {
-		text += ", first after " + cell.Duration(r.GetFirstDelay())
-	}
-	if f := r.GetFactorThousandths(); f > 0 {
-		text += fmt.Sprintf(", times %g", float64(f)/1000)
-	}
-	if r.GetMaxDelay() != nil {
-		text += ", at most " + cell.Duration(r.GetMaxDelay())
-	}
-	if r.GetMaxElapsed() != nil {
-		text += ", all within " + cell.Duration(r.GetMaxElapsed())
-		if r.GetStrictMaxElapsed() {
-			text += " (strict)"
-		}
-	}
-	return text
 }
 
 // readSpec builds the definition of a job from its flags, leaving fields unset if their flags are.
@@ -168,11 +130,3 @@ func warnOfCommandTimeout(c *cli.Context) {
 }
 
 func readPayloadField(c *cli.Context, _ string) (any, error) { return flags.ReadPayload(c) }
-
-func readThousandths(c *cli.Context, name string) (any, error) {
-	f := c.Float64(name)
-	if !(f >= 0 && f <= 1e6) {
-		return nil, exit.Usagef(c, "--%s: %v is out of range", name, f)
-	}
-	return uint32(f*1000 + 0.5), nil
-}

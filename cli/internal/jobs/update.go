@@ -7,14 +7,13 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
+	"github.com/carillon-scheduler/carillon/cli/internal/retry"
 	"github.com/carillon-scheduler/carillon/cli/internal/schedules"
 	"github.com/carillon-scheduler/carillon/client"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -100,7 +99,7 @@ func updateRequest(c *cmd.Call, given *carillonv1.JobPatch, stored *carillonv1.J
 		named["schedule"] = true
 	}
 	patch := proto.CloneOf(given)
-	patch.Retry = mergedRetry(stored.GetRetry(), given.GetRetry())
+	patch.Retry = mergedRetry(stored, given.GetRetry())
 	if every := patch.Schedule.GetEvery(); every.GetStart() != nil && !c.IsSet("anchor") && !c.IsSet("start") {
 		// Without an anchor, the server would align the schedule to the start that was kept.
 		every.Anchor = stored.GetSchedule().GetEvery().GetAnchor()
@@ -137,18 +136,13 @@ func clearedPath(text string) (field, path string) {
 	return field, field
 }
 
-// mergedRetry returns the stored policy with the settings of given, or nil if given is.
-func mergedRetry(stored, given *carillonv1.RetryPolicy) *carillonv1.RetryPolicy {
-	if stored == nil || given == nil {
-		return given
+// mergedRetry returns the job's own policy with the settings of given, or nil if given is.
+func mergedRetry(stored *carillonv1.Job, given *carillonv1.RetryPolicy) *carillonv1.RetryPolicy {
+	switch {
+	case given == nil:
+		return nil
+	case stored.GetOwnRetry() != nil:
+		return retry.Merge(stored.OwnRetry, given)
 	}
-	merged := proto.CloneOf(stored)
-	if given.FirstDelay != nil && stored.MaxDelay.AsDuration() == max(time.Hour, stored.FirstDelay.AsDuration()) {
-		merged.MaxDelay = nil // it has its default, which follows the first delay
-	}
-	given.ProtoReflect().Range(func(fd protoreflect.FieldDescriptor, value protoreflect.Value) bool {
-		merged.ProtoReflect().Set(fd, value)
-		return true
-	})
-	return merged
+	return retry.MergeFilled(stored.GetRetry(), given) // from a server whose queues have no policies
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/pauses"
+	"github.com/carillon-scheduler/carillon/cli/internal/retry"
 	"github.com/carillon-scheduler/carillon/cli/internal/settings"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -21,7 +22,7 @@ import (
 const keyScope = " and shard; exact if the key's job IDs share a {tag}"
 
 // queueFields are the flags for the fields that Queue and QueuePatch share.
-var queueFields = []flags.Flag{
+var queueFields = slices.Concat([]flags.Flag{
 	flags.String("dead-retention", "Keep dead letters for this `DURATION`").Sets("dead_retention"),
 	flags.String("shed-after", "Load shedding: reject new work once a ready execution has waited for this `DURATION`"),
 	flags.String("attempt-timeout", "End an attempt after this `DURATION`, unless its job has an attempt timeout of its own").
@@ -37,7 +38,7 @@ var queueFields = []flags.Flag{
 	settings.RateFlag,
 	flags.Int64("key-concurrency", "Run at most `N` executions at once per fairness key"+keyScope+"; 0 means no limit").Sets("key_concurrency"),
 	flags.String("key-rate", "Limit execution starts to this `RATE` per fairness key"+keyScope).Sets("key_start_rate").ReadWith(settings.ReadRate),
-}
+}, retry.Flags("retry policy, for the settings that a job omits:"))
 
 func showQueue(c *cmd.Call, q *carillonv1.Queue, pending []uint32) error {
 	rows := [][]string{{"name", q.GetName()}, {"paused", settings.PausedText(q.GetPaused(), q.GetPauseReason())}}
@@ -57,6 +58,7 @@ func showQueue(c *cmd.Call, q *carillonv1.Queue, pending []uint32) error {
 		{"concurrency of a key", perShard(concurrencyText(q.GetKeyConcurrency()), q.GetKeyConcurrency() > 0)},
 		{"start rate of a key", perShard(settings.RateText(q.GetKeyStartRate()), q.GetKeyStartRate() != nil)},
 		{"shed after", cell.Duration(q.GetShedAfter())}, {"attempt timeout", cell.Duration(q.GetAttemptTimeout())},
+		{"retry", cell.OrDash(retry.Text(q.GetRetry()))},
 		{"labels", cell.OrDash(cell.Pairs(q.GetLabels()))}, {"version", fmt.Sprint(q.GetVersion())},
 		{"created", cell.Time(q.GetCreateTime())}, {"updated", cell.Time(q.GetUpdateTime())},
 	}), pending)

@@ -2,6 +2,7 @@
 package queues
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,7 +16,9 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/cli/internal/pauses"
 	"github.com/carillon-scheduler/carillon/cli/internal/poll"
+	"github.com/carillon-scheduler/carillon/cli/internal/retry"
 	"github.com/carillon-scheduler/carillon/cli/internal/settings"
+	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/internal/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -31,7 +34,9 @@ func Command() *cmd.Command {
 			{
 				Name: "create", Usage: "Create settings for a queue", ArgsUsage: "NAME",
 				Examples: `# Allow 20 executions at once and 100 starts per second.
-					carillon queues create mail --concurrency 20 --rate 100/s`,
+					carillon queues create mail --concurrency 20 --rate 100/s
+					# Keep retrying failed jobs for over an hour.
+					carillon queues create billing --max-attempts 25 --retry-max-delay 5m`,
 				Flags:  slices.Concat(settings.PausedFlags, queueFields),
 				Action: cmd.Remote(createQueue),
 			},
@@ -53,6 +58,8 @@ func Command() *cmd.Command {
 			},
 			{
 				Name: "update", Usage: "Update selected settings of a queue", ArgsUsage: "NAME",
+				Description: "Retry flags that you omit keep their values, unless you also give --clear retry. A new retry policy applies to\n" +
+					"existing jobs from their next attempt.",
 				Examples: `# Raise the concurrency limit and remove the rate limit.
 					carillon queues update mail --concurrency 50 --clear rate`,
 				Flags:  slices.Concat([]flags.Flag{flags.ExpectedVersion, settings.ClearFlag}, queueFields),
@@ -166,16 +173,43 @@ func updateQueue(ctx context.Context, c *cmd.Call) error {
 	patch := &carillonv1.QueuePatch{}
 	mask, err := settings.ReadPatch(c.Context, patch, queueFields,
 		"retention", "dead_retention", "labels", "priority_shares", "concurrency", "start_rate", "key_concurrency",
-		"key_start_rate", "shed_after", "attempt_timeout")
+		"key_start_rate", "shed_after", "attempt_timeout", "retry")
 	if err != nil {
 		return err
+	}
+	if patch.Retry != nil && !slices.Contains(c.StringSlice("clear"), "retry") {
+		return settings.WithCreateHint(c, "queues", changeRetry(ctx, c, patch, mask))
 	}
 	return settings.WithCreateHint(c, "queues", changeQueue(ctx, c, patch, mask))
 }
 
+// maxUpdateTries is how often changeRetry reads the queue, if someone else keeps changing it at the same moment.
+const maxUpdateTries = 5
+
+// changeRetry is changeQueue for a patch with part of a retry policy. The server replaces a policy as a whole, so it adds the stored
+// values and makes the update conditional on the version that it read.
+func changeRetry(ctx context.Context, c *cmd.Call, patch *carillonv1.QueuePatch, mask *fieldmaskpb.FieldMask) error {
+	given, expected := patch.Retry, c.Uint64("expected-version")
+	for try := 1; ; try++ {
+		stored, err := c.Client.GetQueue(ctx, &carillonv1.GetQueueRequest{Name: c.Args().First()})
+		if err != nil {
+			return err
+		}
+		patch.Retry = retry.MergeFilled(stored.GetRetry(), given)
+		err = changeVersion(ctx, c, patch, mask, cmp.Or(expected, stored.GetVersion()))
+		if !errors.Is(err, client.ErrVersionConflict) || expected != 0 || try == maxUpdateTries {
+			return err
+		}
+	}
+}
+
 func changeQueue(ctx context.Context, c *cmd.Call, patch *carillonv1.QueuePatch, mask *fieldmaskpb.FieldMask) error {
+	return changeVersion(ctx, c, patch, mask, c.Uint64("expected-version"))
+}
+
+func changeVersion(ctx context.Context, c *cmd.Call, patch *carillonv1.QueuePatch, mask *fieldmaskpb.FieldMask, version uint64) error {
 	res, err := c.Client.UpdateQueue(ctx, &carillonv1.UpdateQueueRequest{
-		Name: c.Args().First(), Queue: patch, UpdateMask: mask, ExpectedVersion: c.Uint64("expected-version"),
+		Name: c.Args().First(), Queue: patch, UpdateMask: mask, ExpectedVersion: version,
 	})
 	if err != nil {
 		return err

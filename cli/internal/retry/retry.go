@@ -1,0 +1,87 @@
+// Package retry has the flags and the text of a retry policy, which packages jobs and queues share. It keeps no state.
+package retry
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/urfave/cli/v2"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/carillon-scheduler/carillon/cli/internal/cell"
+	"github.com/carillon-scheduler/carillon/cli/internal/exit"
+	"github.com/carillon-scheduler/carillon/cli/internal/flags"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// Flags returns the flags for a message's field "retry", under a heading of the help.
+func Flags(category string) []flags.Flag {
+	return []flags.Flag{
+		flags.String("retry-max-elapsed", "Schedule no retry later than this `DURATION` after the first attempt began (default: no limit)").
+			In(category).Sets("retry.max_elapsed"),
+		flags.Bool("strict-max-elapsed", "Start no attempt after --retry-max-elapsed, even if it was due in time and had to wait for a worker").
+			In(category).Sets("retry.strict_max_elapsed"),
+		flags.Int64("max-attempts", "Make at most `N` attempts, including the first").
+			DefaultText("5").In(category).Sets("retry.max_attempts").ReadWith(flags.ReadPositive),
+		flags.String("retry-delay", "Backoff `DURATION` before the first retry (default: 1s)").In(category).Sets("retry.first_delay"),
+		flags.Float("retry-factor", "`FACTOR` by which the backoff grows after each attempt").
+			DefaultText("2").In(category).Sets("retry.factor_thousandths").ReadWith(readThousandths),
+		flags.String("retry-max-delay", "Maximum backoff `DURATION` between attempts (default: 1h, or --retry-delay if that is longer)").
+			In(category).Sets("retry.max_delay"),
+		flags.Float("retry-jitter", "`FRACTION` of the backoff that is randomized").
+			DefaultText("0.1").In(category).Sets("retry.jitter_thousandths").ReadWith(readThousandths),
+		flags.Int64("max-lost", "Move an execution to the dead letters as poisoned after `N` consecutive lost leases").
+			DefaultText("3").In(category).Sets("retry.max_lost").ReadWith(flags.ReadPositive),
+	}
+}
+
+func readThousandths(c *cli.Context, name string) (any, error) {
+	f := c.Float64(name)
+	if !(f >= 0 && f <= 1e6) {
+		return nil, exit.Usagef(c, "--%s: %v is out of range", name, f)
+	}
+	return uint32(f*1000 + 0.5), nil
+}
+
+// Text describes a policy in a table cell, or returns "" for nil.
+func Text(r *carillonv1.RetryPolicy) string {
+	if r == nil {
+		return ""
+	}
+	text := fmt.Sprintf("%d attempts", r.GetMaxAttempts())
+	if r.GetFirstDelay() != nil {
+		text += ", first after " + cell.Duration(r.GetFirstDelay())
+	}
+	if f := r.GetFactorThousandths(); f > 0 {
+		text += fmt.Sprintf(", times %g", float64(f)/1000)
+	}
+	if r.GetMaxDelay() != nil {
+		text += ", at most " + cell.Duration(r.GetMaxDelay())
+	}
+	if r.GetMaxElapsed() != nil {
+		text += ", all within " + cell.Duration(r.GetMaxElapsed())
+		if r.GetStrictMaxElapsed() {
+			text += " (strict)"
+		}
+	}
+	return text
+}
+
+// Merge returns a copy of base with the settings of given. base may be nil.
+func Merge(base, given *carillonv1.RetryPolicy) *carillonv1.RetryPolicy {
+	merged := &carillonv1.RetryPolicy{}
+	proto.Merge(merged, base)
+	for field, value := range given.ProtoReflect().Range {
+		merged.ProtoReflect().Set(field, value)
+	}
+	return merged
+}
+
+// MergeFilled is Merge for a base whose defaults a server has filled in. A default maximum delay keeps following the first delay.
+func MergeFilled(base, given *carillonv1.RetryPolicy) *carillonv1.RetryPolicy {
+	merged := Merge(base, given)
+	if given.FirstDelay != nil && given.MaxDelay == nil && base.GetMaxDelay().AsDuration() == max(time.Hour, base.GetFirstDelay().AsDuration()) {
+		merged.MaxDelay = nil
+	}
+	return merged
+}

@@ -36,7 +36,7 @@ RELEASE        = b177a15
 RELEASE_SOURCE = bin/.release-$(RELEASE)
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build build-cgo release check-install demo cluster secure-cluster test-binary test-short test check-release test-databases test-s3 test-nginx test-alerts test-deploy test-kubernetes test-race integration sim drills drill-partitions cases fuzz bench scale soak lint lint-python fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts test-console clean
+.PHONY: help setup build build-cgo release check-install demo cluster secure-cluster test-binary test-short test check-release test-databases test-s3 test-nginx test-alerts test-deploy test-kubernetes test-race integration sim drills drill-partitions cases fuzz bench scale soak lint lint-python test-python fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts test-console clean
 
 help: ## Print this help
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -75,7 +75,7 @@ test-short: ## Run the fast tests
 	$(GO) test -vet=off -short -p 4 $(TEST_FLAGS) ./...
 
 # CI sets RACE_FLAG=-race, which needs a C compiler.
-test: test-binary ## Run all Go tests (needs bash, curl, jq and Python 3.10)
+test: test-binary ## Run all Go tests (needs bash, curl and jq)
 	$(GO_TEST) -p 2 $(FIRST) $(if $(RACE_FLAG),$(filter-out $(RACE),$(PACKAGES)),./...)
 	$(if $(RACE_FLAG),$(MAKE) test-race)
 
@@ -153,9 +153,8 @@ lint: ## Run gofmt, go vet, staticcheck and buf lint
 	$(TOOL) staticcheck -tags $(TEST_TAGS) ./...
 	$(TOOL) buf lint
 
-lint-python: ## Run ruff and mypy on the Python example
-	ruff check --no-cache --line-length 140 docs/examples
-	mypy --strict --cache-dir /dev/null docs/examples
+lint-python: ## Run ruff and mypy on the Python SDK
+	cd python && ruff check --no-cache && ruff format --no-cache --diff && mypy --cache-dir /dev/null
 
 fmt: ## Format the Go and proto files
 	gofmt -w $$(git ls-files '*.go')
@@ -200,6 +199,9 @@ build-ts: typescript/node_modules ## Generate and build the TypeScript client (n
 
 test-ts: build build-ts ## Test the TypeScript client against a real server (needs Node.js 20.10, nginx, PostgreSQL and MySQL)
 	cd typescript && npm run --silent test
+
+test-python: test-binary ## Test the Python SDK against a real server, PostgreSQL and MySQL (see python/README.md)
+	cd python && CARILLON_BINARY='$(TEST_BINARY)' python3 -m pytest -q
 
 integration/console/node_modules: integration/console/package.json integration/console/package-lock.json
 	cd integration/console && npm ci

@@ -1,0 +1,139 @@
+import contextvars
+import subprocess
+import threading
+import uuid
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
+from decimal import Decimal
+
+import databases
+import psycopg.rows
+import pymysql.cursors
+import pytest
+from support import HANG, binary, eventually, jobs_in
+
+import carillon
+from carillon import outbox
+
+
+@pytest.fixture(scope="module", params=["sqlite", "postgresql", "mysql"])
+def database(request):
+    with ExitStack() as cleanup:
+        database = databases.start(request.param, cleanup)
+        database.query("CREATE TABLE effects (name VARCHAR(64))")
+        yield database
+
+
+@pytest.fixture
+def connection(database):
+    database.query("DELETE FROM effects")
+    with closing(database.connect()) as connection:
+        yield connection
+
+
+@pytest.fixture
+def delivery():
+    """Makes the test look like a running task."""
+    lease = {"executionId": uuid.uuid4().hex, "jobId": "j", "tenant": "t", "queue": "q", "attempt": 1, "maxAttempts": 1}
+    token = carillon.execution.running.set(carillon.Execution({**lease, "nominalTime": "2026-01-01T00:00:00Z"}))
+    yield
+    carillon.execution.running.reset(token)
+
+
+def effect(name, result=None):
+    def apply(cursor):
+        cursor.execute(f"INSERT INTO effects VALUES ('{name}')")
+        if isinstance(result, Exception):
+            raise result
+        return result
+
+    return apply
+
+
+def effects(database):
+    return sorted(name for (name,) in database.query("SELECT name FROM effects"))
+
+
+def test_a_committed_job_is_relayed_and_takes_effect_once(database, connection, app, server, work, queue, tmp_path, cleanup):
+    @app.task(retry=carillon.Retry(first_delay=0.01))
+    def pay(name: str, note: str) -> list:
+        attempt = carillon.current().attempt
+        with closing(database.connect()) as own:
+            result = carillon.once(own, effect(name, [attempt, note]))
+        if attempt == 1:
+            raise OSError("failed after the commit")
+        return result
+
+    outbox.enqueue(connection, pay.job("rolled back", ""))
+    connection.rollback()
+    for _ in range(2):
+        outbox.enqueue(connection, pay.options(idempotency_key=queue).job("committed", "'%s\\ 🔔"), sequence_key="account")
+    connection.commit()
+
+    (tmp_path / "url").write_text(database.url)
+    command = [binary(), "outbox", "run", "--addr", server.address, "--database-url-file", tmp_path / "url"]
+    cleanup.callback(cleanup.enter_context(subprocess.Popen(command)).kill)
+    work(app)
+    eventually(lambda: not database.query("SELECT id FROM carillon_outbox"))
+    [job] = jobs_in(app.client, queue)
+    assert app.client.handle(job["id"]).result(HANG) == [1, "'%s\\ 🔔"]
+    assert effects(database) == ["committed"]
+
+
+def test_racing_deliveries_get_the_same_result(database, connection, delivery):
+    together = threading.Barrier(4)
+
+    def deliver(number):
+        with closing(database.connect()) as own:
+            together.wait(HANG)
+            return carillon.once(own, effect(number, number))
+
+    with ThreadPoolExecutor(4) as pool:
+        deliveries = [pool.submit(contextvars.copy_context().run, deliver, number) for number in range(4)]
+    [winner] = effects(database)
+    assert [future.result() for future in deliveries] == [int(winner)] * 4
+
+
+def test_a_failure_commits_nothing(database, connection, delivery):
+    with pytest.raises(OSError):
+        carillon.once(connection, effect("raised", OSError()))
+    with pytest.raises(carillon.NonRetryable, match="as JSON"):
+        carillon.once(connection, effect("not JSON", object()))
+    largest = "x" * ((256 << 10) - len('""'))
+    with pytest.raises(carillon.NonRetryable, match="256 KiB"):
+        carillon.once(connection, effect("too large", largest + "x"))
+    assert carillon.once(connection, effect("largest", largest)) == carillon.once(connection, effect("again")) == largest
+    assert effects(database) == ["largest"]
+
+
+def test_keys_are_exact_and_limited(database, connection, delivery):
+    for key in ("a", "A", "a ", "a", "k" * 508):
+        carillon.once(connection, effect(key[:2]), key=key)
+    assert effects(database) == ["A", "a", "a ", "kk"]
+    for key in ("", "k" * 509):
+        with pytest.raises(carillon.NonRetryable, match="1 to 508 bytes"):
+            carillon.once(connection, effect("invalid"), key=key)
+
+
+def test_autocommit_and_dictionary_rows_work(database, connection, delivery):
+    def charge(cursor) -> Decimal:
+        return effect("charged", Decimal("0.10"))(cursor)
+
+    options = {
+        "sqlite": {"isolation_level": None},
+        "postgres": {"autocommit": True, "row_factory": psycopg.rows.dict_row},
+        "mysql": {"autocommit": True, "cursorclass": pymysql.cursors.DictCursor},
+    }[database.url.partition(":")[0]]
+    with closing(database.connect(**options)) as own:
+        with pytest.raises(OSError):
+            carillon.once(own, effect("raised", OSError()))
+        assert [carillon.once(own, charge) for _ in range(2)] == [Decimal("0.10")] * 2
+    assert effects(database) == ["charged"]
+
+
+def test_an_open_transaction_is_refused_and_left_alone(database, connection, delivery):
+    effect("pending")(connection.cursor())
+    with pytest.raises(RuntimeError, match="has one open"):
+        carillon.once(connection, effect("inner"))
+    connection.commit()
+    assert effects(database) == ["pending"]

@@ -1,0 +1,125 @@
+"""The worker as a process: signals, the GIL and the command."""
+
+import os
+import signal
+import subprocess
+import time
+from pathlib import Path
+
+import pytest
+from support import HANG, eventually, outcomes_of
+
+TASKS = """
+import ctypes, multiprocessing, os, pathlib, time
+import carillon
+
+app = carillon.App()
+
+def started(name):
+    pathlib.Path(name).touch()
+
+@app.task
+def hold_gil(seconds: int) -> None:
+    started("hold_gil")
+    ctypes.PyDLL(None).sleep(seconds)  # Like a huge regular expression, a call through PyDLL keeps the GIL.
+
+@app.task
+def wait_for(name: str) -> None:
+    started("waits for " + name)
+    while not os.path.exists(name):
+        time.sleep(0.01)
+
+@app.task
+def fork() -> None:
+    with multiprocessing.get_context("fork").Pool(1) as pool:
+        pool.apply(started, ["fork"])
+        wait_for("end")
+
+@app.task
+def leave_child() -> None:
+    if os.fork() == 0:
+        wait_for("end")
+        os._exit(0)
+"""
+
+
+@pytest.fixture
+def start_worker(python, tmp_path, queue):
+    (tmp_path / "tasks.py").write_text(TASKS)
+    yield lambda *flags, **options: python("-m", "carillon", "worker", "tasks:app", "--queue", queue, *flags, **options)
+    (tmp_path / "end").touch()
+
+
+def lease_process_of(worker: subprocess.Popen) -> int:
+    return int(eventually(lambda: Path(f"/proc/{worker.pid}/task/{worker.pid}/children").read_text().split())[0])
+
+
+def has_exited(pid: int) -> bool:
+    try:
+        return ") Z " in Path(f"/proc/{pid}/stat").read_text()
+    except OSError:
+        return True
+
+
+def test_leases_survive_a_task_that_holds_the_gil(app, start_worker, tmp_path):
+    start_worker("--lease=3")
+    holder = app.job("hold_gil", {"seconds": 5}).enqueue()
+    eventually((tmp_path / "hold_gil").exists)
+    late = app.job("hold_gil", {"seconds": 0}).enqueue()  # It is claimed while nothing in the worker can run.
+    for job in (holder, late):
+        job.result(HANG)
+        assert outcomes_of(app.client, job) == ["succeeded"]
+
+
+def test_a_killed_worker_leaves_no_process_that_renews_its_leases(app, start_worker, tmp_path):
+    worker = start_worker()
+    app.job("leave_child").enqueue()  # The forked child keeps the worker's pipes open.
+    lease_process = lease_process_of(worker)
+    eventually((tmp_path / "waits for end").exists)
+    worker.kill()
+    eventually(lambda: has_exited(lease_process))
+
+
+def test_a_suspended_worker_loses_its_leases(app, start_worker, tmp_path):
+    worker = start_worker("--lease=1")
+    job = app.job("wait_for", {"name": "end"}).enqueue()
+    eventually((tmp_path / "waits for end").exists)
+    worker.send_signal(signal.SIGSTOP)
+    eventually(lambda: "lost" in outcomes_of(app.client, job))
+
+
+def test_a_worker_exits_if_its_lease_process_is_killed(start_worker):
+    worker = start_worker(stderr=subprocess.PIPE)
+    os.kill(lease_process_of(worker), signal.SIGKILL)
+    assert "lease process ended unexpectedly" in worker.communicate(timeout=HANG)[1]
+    assert worker.returncode == 1
+
+
+def test_a_shutdown_finishes_what_it_can_and_releases_the_rest(app, start_worker, tmp_path):
+    worker = start_worker("--grace=3600", stderr=subprocess.PIPE)
+    forking, stuck = app.job("fork").enqueue(), app.job("wait_for", {"name": "never"}).enqueue()
+    eventually(lambda: (tmp_path / "waits for end").exists() and (tmp_path / "waits for never").exists())
+    for pid in (worker.pid, lease_process_of(worker)):  # as a service manager does
+        os.kill(pid, signal.SIGTERM)
+    assert any("stopping: 2 running tasks" in line for line in worker.stderr)
+    (tmp_path / "end").touch()
+    forking.result(HANG)
+    time.sleep(1)  # Signals in quick succession count as one.
+    worker.send_signal(signal.SIGINT)
+    assert worker.wait(HANG) == 0
+    assert stuck.state() == "ready"
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        (["missing:app"], "cannot find the module missing"),
+        (["tasks.py"], "is not the name of a module"),
+        (["tasks:time"], "has no carillon.App named time"),
+        (["tasks", "--queue", "a b"], "cannot claim jobs: invalid_argument"),
+    ],
+)
+def test_the_command_explains_mistakes(python, start_worker, arguments, message):
+    process = python("-m", "carillon", "worker", *arguments, stderr=subprocess.PIPE)
+    errors = process.communicate(timeout=HANG)[1]
+    assert process.returncode != 0 and message in errors and "Traceback" not in errors

@@ -1,0 +1,280 @@
+import asyncio
+import base64
+import logging
+import sys
+import threading
+import time
+
+import pytest
+from support import HANG, Reply, eventually, execution_of, jobs_in, outcomes_of
+
+import carillon
+
+ONE_ATTEMPT = carillon.Retry(max_attempts=1)
+
+
+def logs_of(app, job):
+    request = {"id": execution_of(app.client, job)["id"]}
+    return app.client.call("ExecutionService/GetExecutionLogs", request).get("lines", [])
+
+
+def test_sync_and_async_tasks_share_the_slots(app, work):
+    together, running, most = threading.Barrier(4), set(), []
+
+    def meet():
+        running.add(carillon.current().id)
+        together.wait(HANG)
+        most.append(len(running))
+        together.wait(HANG)
+        running.remove(carillon.current().id)
+
+    @app.task
+    def plain(n: int) -> int:
+        meet()
+        return n
+
+    @app.task
+    async def awaited(n: int) -> int:
+        await asyncio.to_thread(meet)
+        return -n
+
+    jobs = app.enqueue_many(task.job(n) for n in range(1, 7) for task in (plain, awaited))
+    work(app, concurrency=4)
+    assert [job.result(HANG) for job in jobs] == [sign * n for n in range(1, 7) for sign in (1, -1)]
+    assert max(most) == 4
+
+
+def test_bad_payloads_and_results_are_dead_letters_and_the_worker_continues(app, work, queue):
+    @app.task
+    def add(a: int, b: int = 0) -> int:
+        return {1: object(), 2: float("inf")}.get(a, a + b)
+
+    work(app)
+    for payload, message in [
+        (b'{"a": ', "the payload is not JSON"),
+        (b"\xff\xfe", "the payload is not JSON"),
+        (b'{"a": NaN}', "the payload is not JSON"),
+        (b"[" * 100_000, "the payload is not JSON"),
+        (b"[1, 2]", "must be a JSON object"),
+        (b"", "missing a required argument: 'a'"),
+        (b'{"a": 0, "c": 0}', "unexpected keyword argument 'c'"),
+        (b'{"a": "two"}', "a must be int, but is 'two'"),
+        (b'{"a": 1}', "cannot write the result of task add as JSON"),
+        (b'{"a": 2}', "cannot write the result of task add as JSON"),
+    ]:
+        spec = {"queue": queue, "headers": {"handler": "add"}, "payload": base64.b64encode(payload).decode()}
+        job = app.client.handle(app.client.call("JobService/CreateJob", {"job": spec})["id"])
+        with pytest.raises(carillon.JobFailed, match=message):
+            job.result(HANG)
+        assert outcomes_of(app.client, job) == ["failed_final"]
+    assert add.enqueue(2**53, 1).result(HANG) == 2**53 + 1
+
+
+def test_any_exception_fails_only_its_attempt(app, work):
+    class Unprintable(Exception):
+        def __str__(self):
+            raise RuntimeError
+
+    errors = [SystemExit(3), KeyboardInterrupt(), asyncio.CancelledError(), Unprintable(), ValueError("\0\ud800" + "é" * 5000)]
+
+    @app.task(retry=ONE_ATTEMPT)
+    def plain(index: int) -> None:
+        raise errors[index]
+
+    @app.task(retry=ONE_ATTEMPT)
+    async def awaited(index: int) -> None:
+        raise errors[index]
+
+    work(app, concurrency=1)
+    for task in (plain, awaited):
+        for index, error in enumerate(errors):
+            with pytest.raises(carillon.JobFailed, match=type(error).__name__):
+                task.enqueue(index).result(HANG)
+    unknown = app.job("newer", retry=carillon.Retry(first_delay=3600)).enqueue()
+    eventually(lambda: unknown.state() == "retrying")
+    assert "no task is named 'newer'" in execution_of(app.client, unknown)["error"]
+
+
+def test_exceptions_choose_the_outcome(carillon_server):
+    app, minutes = carillon.App(), []
+
+    @app.task(retry=carillon.Retry(first_delay=60, jitter=0))
+    def task() -> None:
+        minutes.append(carillon_server.now().minute)
+        raise [OSError(), carillon.Snooze(600), carillon.RetryAfter(120), carillon.NonRetryable("no: never")][len(minutes) - 1]
+
+    carillon_server.work(app)
+    job = task.enqueue()
+    carillon_server.advance(3600)
+    assert minutes == [0, 1, 11, 13]
+    with pytest.raises(carillon.JobFailed, match=r"is dead: no: never$"):
+        job.result(0)
+
+
+def test_advance_runs_schedules_chains_and_limited_queues(carillon_server):
+    app, hours, followers = carillon.App(), [], []
+
+    @app.task
+    def follow(n: int) -> None:
+        time.sleep(0.002)
+        followers.append(n)
+
+    @app.task
+    def hourly() -> None:
+        hours.append(carillon_server.now().hour)
+        app.enqueue_many(follow.job(n) for n in range(5))
+
+    carillon_server.client.call("QueueService/CreateQueue", {"queue": {"name": "default", "concurrency": 2}})
+    carillon_server.work(app)
+    for _ in range(2):  # Scheduling again, as at a restart, must not shift the interval.
+        hourly.job().schedule("hourly", every=3600, overlap="skip")
+        carillon_server.advance(2.5 * 3600 + 1)
+    assert hours == [1, 2, 3, 4, 5]
+    assert len(followers) == 25
+    assert carillon_server.client.call("JobService/GetJob", {"id": "hourly"})["job"]["version"] == "1"
+
+
+def test_scheduling_again_keeps_a_pause(app, queue):
+    app.job("a").schedule(queue, cron="0 9 * * *", zone="Europe/Berlin", catch_up="none")
+    app.client.call("JobService/PauseJob", {"id": queue})
+    app.job("a").schedule(queue, cron="0 10 * * *", zone="Europe/Berlin")
+    stored = app.client.call("JobService/GetJob", {"id": queue})["job"]
+    assert (stored["state"], stored["schedule"]["cron"]["lines"]) == ("JOB_STATE_PAUSED", ["0 10 * * *"])
+    app.client.delete(queue)
+    assert not jobs_in(app.client, queue)
+
+
+def test_cancellation_and_timeouts_stop_tasks(app, work):
+    reasons = []
+
+    @app.task(retry=ONE_ATTEMPT, lease=6)
+    def cooperative() -> None:
+        carillon.current().cancelled.wait(HANG)
+        reasons.append(carillon.current().reason)
+        carillon.current().raise_if_cancelled()
+
+    @app.task(retry=ONE_ATTEMPT, lease=6)
+    async def awaited() -> None:
+        try:
+            await asyncio.sleep(HANG)
+        finally:
+            reasons.append(carillon.current().reason)
+
+    @app.task(retry=ONE_ATTEMPT)
+    def oblivious() -> None:
+        try:
+            while True:
+                time.sleep(0.01)
+        finally:
+            reasons.append(carillon.current().reason)
+
+    worker = work(app)
+    cancelled = [task.enqueue() for task in (cooperative, awaited)]
+    timed = [task.options(attempt_timeout=2).enqueue() for task in (cooperative, awaited, oblivious)]
+    eventually(lambda: worker.attempts_started == 5)
+    for job in cancelled:
+        job.cancel()
+    eventually(lambda: len(reasons) == 5)
+    assert sorted(reasons) == ["cancelled"] * 2 + ["timeout"] * 3
+    for job in cancelled + timed:
+        with pytest.raises(carillon.JobFailed, match="is cancelled" if job in cancelled else "timed out"):
+            job.result(HANG)
+
+
+def test_logs_are_stored_with_their_own_attempt(app, work):
+    finish = threading.Event()
+
+    @app.task(retry=ONE_ATTEMPT)
+    def slow() -> None:
+        carillon.current().logger.info("first\nsecond")
+        finish.wait(HANG)
+        logging.getLogger("library").warning("%s", "é" * 3000)
+        raise OSError("disk full")
+
+    @app.task
+    async def chatty() -> None:
+        for n in range(3000):
+            carillon.current().logger.info("line %d", n)
+
+    work(app)
+    job, other = slow.enqueue(), chatty.enqueue()
+    assert [line["text"] for line in eventually(lambda: logs_of(app, job))] == ["first", "second"]
+    finish.set()
+    eventually(lambda: job.state() == "dead")
+    lines = logs_of(app, job)
+    assert [(line["level"], line["text"]) for line in lines[2:4]] == [("LOG_LEVEL_WARN", "é" * 2048), ("LOG_LEVEL_WARN", "é" * 952)]
+    assert lines[-1]["text"] == "OSError: disk full"
+    other.result(HANG)
+    texts = [line["text"] for line in logs_of(app, other)]
+    assert (texts[0], texts[-1]) == ("line 0", "line 2999") and len(texts) < 3000
+
+
+def test_lost_responses_run_nothing_twice(make_app, proxy, work, server):
+    app, runs = make_app(proxy.address), []
+    task = app.task(name="record", lease=3600)(lambda n: runs.append(n))
+    jobs = server.client.enqueue_many(task.job(n) for n in range(40))
+    eventually(lambda: jobs[-1].state() == "ready")
+    proxy.lose_first_response("Claim", "Exchange", "Complete")
+    work(app, concurrency=4)
+    for job in jobs:
+        job.result(HANG)
+    assert sorted(runs) == list(range(40))
+    first, repeated = proxy.bodies("Claim")[:2]
+    assert (repeated["claimId"], first["firstTry"], repeated["firstTry"]) == (first["claimId"], True, False)
+    assert proxy.bodies("Exchange")
+
+
+def test_an_oversized_result_is_truncated_and_still_succeeds(make_app, proxy, work):
+    app = make_app(proxy.address)
+    task = app.task(name="repeat")(lambda n: "€" * n)
+    work(app)
+    assert task.enqueue(87_000).result(HANG) == "€" * 87_000
+    with pytest.raises(carillon.ResultTruncated):
+        task.enqueue(88_000).result(HANG)
+    proxy.limit_size(10_000)
+    with pytest.raises(carillon.ResultTruncated):
+        task.enqueue(10_000).result(HANG)
+
+
+def test_a_task_learns_that_its_lease_is_lost(make_app, proxy, work):
+    app, retried, reasons = make_app(proxy.address), threading.Event(), []
+
+    @app.task(lease=1, retry=carillon.Retry(first_delay=0.01))
+    def task() -> int:
+        execution = carillon.current()
+        if execution.attempt == 1:
+            execution.cancelled.wait(HANG)
+            reasons.append(execution.reason)
+        retried.set()
+        return execution.attempt
+
+    proxy.intercept = lambda call: Reply(503) if call.method == "Heartbeat" and not retried.is_set() else call.forward()
+    work(app)
+    assert task.enqueue().result(HANG) > 1
+    assert eventually(lambda: reasons) == ["lease_lost"]
+
+
+def test_an_embedded_worker_uses_the_callers_loop_and_stops_when_cancelled(app):
+    async def main() -> None:
+        started = asyncio.Event()
+
+        @app.task
+        async def wait() -> None:
+            started.set()
+            await asyncio.sleep(HANG)
+
+        worker = asyncio.create_task(carillon.Worker(app, grace=0).run_async())
+        job = await wait.enqueue_async()
+        await asyncio.wait_for(started.wait(), HANG)
+        worker.cancel()
+        await asyncio.wait([worker])
+        assert await job.state_async() == "ready"
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("options", [{"concurrency": 0}, {"concurrency": 100_001}, {"lease": 0.9}, {"queues": []}, {"grace": -1}])
+def test_an_invalid_setting_is_named(app, options):
+    app.task(sys.getrecursionlimit)
+    with pytest.raises(ValueError, match=next(iter(options))):
+        carillon.Worker(app, **options)

@@ -134,6 +134,7 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 	}
 	n.assembleAdmin(s)
 	s.work.Gateway, s.work.Expander, s.work.Tasks, s.work.Housekeeper = s.gateway, s.expander, s.tasks, s.housekeeper
+	s.work.Permits = s.permits
 	n.publicAPI = &apiBackend{
 		Mapper: n.local.Map, Proposer: s.gateway, Viewer: s.gateway, Poller: s.gateway, Admitter: s.admission,
 		QueueStore: s.settings, PauseStore: s.settings, TenantStore: s.tenants, TaskRunner: s.tasks,

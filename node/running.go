@@ -14,12 +14,6 @@ type Running struct {
 
 	dispatcher *dispatch.Dispatcher
 	work       *timecontrol.Work
-	permits    permitRequester
-}
-
-// permitRequester requests permits for throttled executions once. It returns nil if no execution is throttled.
-type permitRequester interface {
-	Ask(context.Context) *dispatch.Asking
 }
 
 // Work is a snapshot of a node's ready executions, leases and waiting claims.
@@ -50,7 +44,7 @@ func (r *Running) Work(ctx context.Context) (Work, error) {
 	}
 	stats := dispatcher.Stats()
 	// Executions that wait for permits count as throttled only if a request for permits gets none.
-	if exchange := r.permits.Ask(ctx); exchange != nil && exchange.Moved() || dispatcher.MayOfferMore() {
+	if r.work.MayUnthrottle(ctx) {
 		idle = false
 	}
 	// A claim that arrived after the first check is counted next to the executions that it is about to get, which would make them

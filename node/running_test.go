@@ -37,12 +37,12 @@ func TestWorkIsNotSettledWhenAClaimComesMeanwhile(t *testing.T) {
 	local := &hosted.Shards{Dispatcher: d, Map: shard.NewLiveMap(&shard.Map{})}
 	r := &Running{
 		dispatcher: d, work: &timecontrol.Work{Local: local, Expander: &expand.Expander{}, Tasks: &maintenance.Tasks{}},
-		permits: onPermitRequest(func() {}),
 	}
+	r.work.Permits = onPermitRequest(func() {})
 	if work, err := r.Work(t.Context()); err != nil || !work.Settled || work.Queues["q"].Ready != 1 {
 		t.Fatalf("without a claim: %+v, %v", work, err)
 	}
-	r.permits = onPermitRequest(func() { // called between the two idle checks
+	r.work.Permits = onPermitRequest(func() { // called between the two idle checks
 		if _, _, err := d.Begin(dispatch.PollRequest{ClaimID: "c", Worker: "w", Queues: []string{"q"}, Max: 1, Wait: time.Second}); err != nil {
 			t.Fatal(err)
 		}
@@ -52,7 +52,7 @@ func TestWorkIsNotSettledWhenAClaimComesMeanwhile(t *testing.T) {
 	}
 }
 
-// onPermitRequest is a permitRequester that calls itself and reports that nothing is throttled.
+// onPermitRequest calls itself and reports that nothing is throttled.
 type onPermitRequest func()
 
 func (f onPermitRequest) Ask(context.Context) *dispatch.Asking {

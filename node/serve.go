@@ -122,7 +122,7 @@ func (n *Node) announce(ctx context.Context, s *services) error {
 	n.logger.Info("ready", "after", time.Since(n.started).Round(time.Millisecond).String())
 	address := n.web.Listener().Addr().String()
 	if n.cfg.Ready != nil {
-		n.cfg.Ready(&Running{Address: address, dispatcher: n.local.Dispatcher, work: s.work, permits: s.permits})
+		n.cfg.Ready(&Running{Address: address, dispatcher: n.local.Dispatcher, work: s.work})
 	}
 	return n.dir.WriteAddress(address)
 }

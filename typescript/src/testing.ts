@@ -19,12 +19,6 @@ import { Worker, type Handler, type WorkerConfig } from "./worker.js";
 
 /** The interval at which busy workers are checked. */
 const pollMs = 5;
-/**
- * Under a limit, a shard needs a permit for each start, and the server pauses for up to 160 ms between requests for permits. The wait
- * for them is counted in calls to the server, so that it grows when the server is slow.
- */
-const permitRounds = 15;
-const permitPauseMs = 20;
 
 /** Options of {@link startServer}. */
 export interface ServerOptions {
@@ -73,8 +67,6 @@ interface Backlog {
   busy: string[];
   /** The numbers of pending executions, in a form that can be compared. */
   counts: string;
-  /** Whether executions are ready in a queue that is served and not paused. */
-  mayNeedPermits: boolean;
 }
 
 /** A server that {@link startServer} has started. */
@@ -198,31 +190,27 @@ export class TestServer {
   async #settle(nowMs: number): Promise<void> {
     const deadline = performance.now() + this.#workerTimeoutMs;
     let previous: Backlog | undefined;
-    for (let unchanged = 0; this.#workers.size > 0; ) {
+    while (this.#workers.size > 0) {
       const failure = [...this.#workers].find((worker) => worker.failure)?.failure;
       if (failure) {
         throw failure;
       }
       const backlog = await this.#backlog();
-      const { busy, counts, mayNeedPermits } = backlog;
+      const { busy, counts } = backlog;
       if (busy.length > 0 && performance.now() > deadline) {
         throw new Error(`at ${new Date(nowMs).toISOString()} the workers are not done: ${busy.join(", ")}`);
       }
-      unchanged = busy.length === 0 && previous?.busy.length === 0 && counts === previous.counts ? unchanged + 1 : 0;
-      if (unchanged >= (mayNeedPermits ? permitRounds : 1)) {
+      if (busy.length === 0 && previous?.busy.length === 0 && counts === previous.counts) {
         return;
       }
       previous = backlog;
-      await sleep(busy.length > 0 ? pollMs : unchanged > 0 ? permitPauseMs : 0);
-      if (busy.length === 0) {
-        await this.#advanceTo(nowMs);
-      }
+      await (busy.length > 0 ? sleep(pollMs) : this.#advanceTo(nowMs));
     }
   }
 
   async #backlog(): Promise<Backlog> {
     const served = new Set([...this.#workers].flatMap((worker) => worker.queues));
-    const all: Backlog = { busy: [], counts: "", mayNeedPermits: false };
+    const all: Backlog = { busy: [], counts: "" };
     let pageToken = "";
     do {
       const page = await this.client.queues.listQueues({ countAll: true, allStates: true, pageSize: 1000, pageToken });
@@ -231,11 +219,8 @@ export class TestServer {
         if (running > 0n) {
           all.busy.push(`${running} running in queue ${name}`);
         }
-        if (ready > 0n && served.has(name) && !paused) {
-          all.mayNeedPermits = true;
-          if (waitingClaims === 0) {
-            all.busy.push(`${ready} ready in queue ${name}, which no worker is polling`);
-          }
+        if (ready > 0n && served.has(name) && !paused && waitingClaims === 0) {
+          all.busy.push(`${ready} ready in queue ${name}, which no worker is polling`);
         }
         all.counts += `${name} ${ready} ${retrying}\n`;
       }

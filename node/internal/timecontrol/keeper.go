@@ -58,6 +58,16 @@ type Work struct {
 	Expander, Tasks interface{ Idle() bool }
 	// Housekeeper applies retention at the end of an advance.
 	Housekeeper interface{ RemoveExpired(context.Context) error }
+	// Permits requests permits for throttled executions once. It returns nil if no execution is throttled.
+	Permits interface {
+		Ask(context.Context) *dispatch.Asking
+	}
+}
+
+// MayUnthrottle requests permits, and reports whether executions that a limit was holding back may now be leased.
+func (w *Work) MayUnthrottle(ctx context.Context) bool {
+	exchange := w.Permits.Ask(ctx)
+	return exchange != nil && exchange.Moved() || w.Local.Dispatcher.MayOfferMore()
 }
 
 // Idle reports whether everything due has fired and the dispatcher, the cron expander and the tasks have no work left. If so, nextMS

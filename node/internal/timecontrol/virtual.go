@@ -157,10 +157,16 @@ func withAdvanceDeadline(ctx context.Context) (context.Context, context.CancelFu
 	return context.WithTimeout(ctx, timeout)
 }
 
-// advanceToGoal fires everything that is due up to the goal, and then removes the rows whose retention has expired.
+// maxPermitRequests bounds the requests at the end of an advance, because running workers can keep permits moving.
+const maxPermitRequests = 16
+
+// advanceToGoal fires everything that is due up to the goal, gives waiting claims what their limits allow, and then removes the rows
+// whose retention has expired.
 func (v *Virtual) advanceToGoal(ctx context.Context) error {
-	if err := v.advancer.advance(ctx); err != nil {
-		return err
+	for requests := 0; requests == 0 || requests <= maxPermitRequests && v.MayUnthrottle(ctx); requests++ {
+		if err := v.advancer.advance(ctx); err != nil {
+			return err
+		}
 	}
 	if err := v.Housekeeper.RemoveExpired(ctx); err != nil {
 		return err

@@ -110,7 +110,7 @@ def test_keys_are_exact_and_limited(database, connection, delivery):
     for key in ("a", "A", "a ", "a", "k" * 508):
         carillon.once(connection, effect(key[:2]), key=key)
     assert effects(database) == ["A", "a", "a ", "kk"]
-    for key in ("", "k" * 509):
+    for key in ("", "k" * 509, "a\0", "\ud800"):
         with pytest.raises(carillon.NonRetryable, match="1 to 508 bytes"):
             carillon.once(connection, effect("invalid"), key=key)
 
@@ -137,3 +137,58 @@ def test_an_open_transaction_is_refused_and_left_alone(database, connection, del
         carillon.once(connection, effect("inner"))
     connection.commit()
     assert effects(database) == ["pending"]
+
+
+def test_changes_after_a_rollback_are_not_committed(database, connection, delivery):
+    def recover(cursor):
+        connection.rollback()  # MySQL does the same after a deadlock, whose error the function may ignore.
+        effect("unrecorded")(cursor)
+
+    with pytest.raises(RuntimeError, match="rolled back while the function was running"):
+        carillon.once(connection, recover)
+    carillon.once(connection, effect("retried"))
+    assert effects(database) == ["retried"]
+
+
+def test_a_function_that_commits_and_then_fails_does_not_count_as_done(database, connection, delivery):
+    def transfer(cursor):
+        effect("debit")(cursor)
+        connection.commit()
+        raise OSError
+
+    with pytest.raises(OSError):
+        carillon.once(connection, transfer)
+    with pytest.raises(carillon.NonRetryable, match="committed by itself and did not finish"):
+        carillon.once(connection, transfer)
+    assert effects(database) == ["debit"]
+
+
+def test_the_first_delivery_returns_what_later_ones_do(database, connection, delivery):
+    def mistyped(cursor) -> int:
+        return effect("mistyped", "text")(cursor)
+
+    with pytest.raises(carillon.NonRetryable, match="must be int"):
+        carillon.once(connection, mistyped)
+    assert [carillon.once(connection, effect("pair", (1, {2: 3}))) for _ in range(2)] == [[1, {"2": 3}]] * 2
+    assert effects(database) == ["pair"]
+
+
+def test_invalid_keys_are_refused_before_the_insert(connection, app):
+    outbox.enqueue(connection, app.job("a", idempotency_key="k" * 128), sequence_key="€" * 85)
+    with pytest.raises(ValueError, match="idempotency_key"):
+        outbox.enqueue(connection, app.job("a", idempotency_key="k" * 129))
+    for key in ("", "k" * 256):
+        with pytest.raises(ValueError, match="sequence_key"):
+            outbox.enqueue(connection, app.job("a"), sequence_key=key)
+
+
+def test_pruning_deletes_only_old_records(database, connection):
+    day = 24 * 3600
+    database.query("DELETE FROM carillon_once")
+    database.query("INSERT INTO carillon_once (id, fencing) VALUES " + ",".join(f"('old{n}', 1)" for n in range(1001)))
+    database.query(f"UPDATE carillon_once SET created_at = created_at - {2 * day * 1000}")
+    database.query("INSERT INTO carillon_once (id, fencing) VALUES ('new', 2)")
+    with pytest.raises(ValueError, match="age"):
+        outbox.prune_once(connection, 0)
+    assert [outbox.prune_once(connection, days * day) for days in (3, 1)] == [0, 1001]
+    assert database.query("SELECT fencing FROM carillon_once") == [(2,)]

@@ -7,7 +7,9 @@ import time
 from pathlib import Path
 
 import pytest
-from support import HANG, eventually, outcomes_of
+from support import HANG, eventually, execution_of, outcomes_of
+
+import carillon
 
 TASKS = """
 import ctypes, multiprocessing, os, pathlib, time
@@ -62,8 +64,8 @@ def has_exited(pid: int) -> bool:
 
 
 def test_leases_survive_a_task_that_holds_the_gil(app, start_worker, tmp_path):
-    start_worker("--lease=3")
-    holder = app.job("hold_gil", {"seconds": 5}).enqueue()
+    start_worker("--lease=6")
+    holder = app.job("hold_gil", {"seconds": 8}).enqueue()
     eventually((tmp_path / "hold_gil").exists)
     late = app.job("hold_gil", {"seconds": 0}).enqueue()  # It is claimed while nothing in the worker can run.
     for job in (holder, late):
@@ -80,12 +82,16 @@ def test_a_killed_worker_leaves_no_process_that_renews_its_leases(app, start_wor
     eventually(lambda: has_exited(lease_process))
 
 
-def test_a_suspended_worker_loses_its_leases(app, start_worker, tmp_path):
+def test_a_suspended_worker_loses_its_leases_and_stops_claiming(app, start_worker, tmp_path):
     worker = start_worker("--lease=1")
-    job = app.job("wait_for", {"name": "end"}).enqueue()
+    job = app.job("wait_for", {"name": "end"}, retry=carillon.Retry(max_attempts=20, max_lost=20, first_delay=0.01)).enqueue()
     eventually((tmp_path / "waits for end").exists)
     worker.send_signal(signal.SIGSTOP)
+    eventually(lambda: ") T " in Path(f"/proc/{worker.pid}/stat").read_text())
+    attempt = execution_of(app.client, job)["attempt"]
     eventually(lambda: "lost" in outcomes_of(app.client, job))
+    time.sleep(3)
+    assert execution_of(app.client, job)["attempt"] <= attempt + 1  # One claim was waiting already.
 
 
 def test_a_worker_exits_if_its_lease_process_is_killed(start_worker):

@@ -1,5 +1,6 @@
 import asyncio
 import base64
+import contextlib
 import logging
 import sys
 import threading
@@ -196,7 +197,7 @@ def test_logs_are_stored_with_their_own_attempt(app, work):
         for n in range(3000):
             carillon.current().logger.info("line %d", n)
 
-    work(app)
+    work(app, capture_logs=True)
     job, other = slow.enqueue(), chatty.enqueue()
     assert [line["text"] for line in eventually(lambda: logs_of(app, job))] == ["first", "second"]
     finish.set()
@@ -207,6 +208,83 @@ def test_logs_are_stored_with_their_own_attempt(app, work):
     other.result(HANG)
     texts = [line["text"] for line in logs_of(app, other)]
     assert (texts[0], texts[-1]) == ("line 0", "line 2999") and len(texts) < 3000
+
+
+def test_logs_are_not_stored_by_default(app, work):
+    task = app.task(name="private")(lambda: carillon.current().logger.warning("a secret"))
+    work(app)
+    job = task.enqueue()
+    job.result(HANG)
+    assert logs_of(app, job) == []
+
+
+def test_a_payload_reference_does_not_call_a_task_with_its_defaults(app, work, queue):
+    app.task(name="purge")(lambda account="all": account)
+    work(app)
+    spec = {"queue": queue, "headers": {"handler": "purge"}, "payloadRef": "s3://bucket/arguments"}
+    with pytest.raises(carillon.JobFailed, match="not as a payload reference"):
+        app.client.handle(app.client.call("JobService/CreateJob", {"job": spec})["id"]).result(HANG)
+
+
+def test_middleware_surrounds_plain_and_async_tasks(make_app, work):
+    events = []
+
+    @contextlib.contextmanager
+    def trace(execution):
+        events.append(execution.kind)
+        try:
+            yield
+        except Exception as error:
+            events.append(type(error).__name__)
+            raise
+
+    @contextlib.contextmanager
+    def give_up(execution):
+        try:
+            yield
+        except KeyError:
+            raise carillon.NonRetryable("unknown key") from None
+
+    app = make_app(middleware=[trace, give_up])
+
+    @app.task
+    def plain(key: str) -> int:
+        return {"a": 1}[key]
+
+    @app.task
+    async def awaited(key: str) -> int:
+        await asyncio.sleep(0)
+        return plain(key)
+
+    work(app)
+    for task in (plain, awaited):
+        assert task.enqueue("a").result(HANG) == 1
+        with pytest.raises(carillon.JobFailed, match="unknown key"):
+            task.enqueue("b").result(HANG)
+    assert events == ["plain", "plain", "NonRetryable", "awaited", "awaited", "NonRetryable"]
+
+
+def test_a_retry_resumes_from_the_last_checkpoint(app, work):
+    finish, largest = threading.Event(), "x" * ((16 << 10) - len('""'))
+
+    @app.task(retry=carillon.Retry(max_attempts=2, first_delay=0.01))
+    def count() -> int:
+        execution = carillon.current()
+        if execution.checkpoint is not None:
+            return execution.checkpoint
+        with pytest.raises(ValueError, match="16 KiB"):
+            execution.save_checkpoint(largest + "x")
+        execution.save_checkpoint(largest)
+        finish.wait(HANG)
+        for n in range(5000):
+            execution.save_checkpoint(n)
+        raise OSError
+
+    work(app)
+    job = count.enqueue()
+    assert base64.b64decode(eventually(lambda: execution_of(app.client, job).get("progress"))).decode() == f'"{largest}"'
+    finish.set()
+    assert job.result(HANG) == 4999
 
 
 def test_lost_responses_run_nothing_twice(make_app, proxy, work, server):

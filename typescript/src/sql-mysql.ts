@@ -1,5 +1,5 @@
 import type { Execution } from "./execution.js";
-import { insertRecord, recordOf, runOnce, runOnceJson, type OnceOptions, type Session } from "./sql-once.js";
+import { deleteAll, insertRecord, oldRecords, recordOf, runOnce, runOnceJson, type OnceOptions, type Session } from "./sql-once.js";
 import { insertJob, outboxRow, type Job, type OutboxOptions } from "./sql-outbox.js";
 
 /** A `Connection` or `PoolConnection` of `mysql2/promise`. */
@@ -48,6 +48,12 @@ export const mysql = {
   ): Promise<Uint8Array> {
     const record = recordOf(execution, options);
     return runOnce(sessionOf(await pool.getConnection()), record, run);
+  },
+
+  /** Deletes the records of `once` that are older than an age, and returns their number. */
+  async pruneOnce(pool: Pick<MySqlConnection, "query">, ageMs: number): Promise<number> {
+    const old = oldRecords("TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(3)) DIV 1000", ageMs);
+    return deleteAll(async () => ((await pool.query(`DELETE ${old}`))[0] as { affectedRows: number }).affectedRows);
   },
 };
 

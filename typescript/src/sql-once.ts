@@ -20,7 +20,10 @@ const maxIdBytes = 512;
 /** Separates business keys from execution ids, which contain no slash. */
 const keyPrefix = "key/";
 
-export const insertRecord = "INSERT INTO carillon_once (id, fencing) VALUES (?, ?)";
+/** A record's result while its function runs. Other transactions see it only if the function commits by itself. */
+const unfinished = "[carillon: unfinished]";
+
+export const insertRecord = `INSERT INTO carillon_once (id, fencing, result) VALUES (?, ?, '${unfinished}')`;
 export const selectResult = "SELECT result FROM carillon_once WHERE id = ?";
 /** It matches no row if the transaction was rolled back meanwhile, as MySQL does after a deadlock whose error the function ignores. */
 export const updateResult = "UPDATE carillon_once SET result = ? WHERE id = ? AND fencing = ?";
@@ -59,7 +62,30 @@ export function storedResult(row: unknown): Uint8Array {
   if (row === undefined) {
     throw new Error("once: the record was deleted before its result could be read");
   }
-  return new Uint8Array((row as { result: ArrayLike<number> | null }).result ?? []);
+  // SQLite returns the text that insertRecord wrote as a string.
+  const stored = (row as { result: ArrayLike<number> | string | null }).result ?? [];
+  const result = typeof stored === "string" ? new TextEncoder().encode(stored) : new Uint8Array(stored);
+  if (Buffer.from(unfinished).equals(result)) {
+    throw new NonRetryable("once: the function committed by itself and did not finish; check its changes and its row of carillon_once");
+  }
+  return result;
+}
+
+/** Returns the clauses that select a batch of old records. `now` is SQL for the database's time in milliseconds. */
+export function oldRecords(now: string, ageMs: number): string {
+  if (!Number.isSafeInteger(ageMs) || ageMs < 1) {
+    throw new RangeError(`pruneOnce: want an age of a whole number of milliseconds, 1 or more, is ${ageMs}`);
+  }
+  return `FROM carillon_once WHERE created_at < ${now} - ${ageMs} ORDER BY created_at LIMIT 1000`;
+}
+
+/** Deletes batches until one is empty, and returns the number of records. */
+export async function deleteAll(deleteBatch: () => Promise<number> | number): Promise<number> {
+  let total = 0;
+  for (let count; (count = await deleteBatch()) > 0; ) {
+    total += count;
+  }
+  return total;
 }
 
 /** Decodes a result. Every delivery passes it through JSON, so that the first returns the same as later ones. */

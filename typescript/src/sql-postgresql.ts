@@ -1,5 +1,5 @@
 import type { Execution } from "./execution.js";
-import { insertRecord, recordOf, runOnce, runOnceJson, type OnceOptions, type Session } from "./sql-once.js";
+import { deleteAll, insertRecord, oldRecords, recordOf, runOnce, runOnceJson, type OnceOptions, type Session } from "./sql-once.js";
 import { insertJob, outboxRow, type Job, type OutboxOptions } from "./sql-outbox.js";
 
 /** A `Client` or `PoolClient` of `pg`. */
@@ -47,6 +47,12 @@ export const postgresql = {
   ): Promise<Uint8Array> {
     const record = recordOf(execution, options);
     return runOnce(sessionOf(await pool.connect()), record, run);
+  },
+
+  /** Deletes the records of `once` that are older than an age, and returns their number. */
+  async pruneOnce(pool: PgClient, ageMs: number): Promise<number> {
+    const old = oldRecords("CAST(EXTRACT(EPOCH FROM statement_timestamp()) * 1000 AS BIGINT)", ageMs);
+    return deleteAll(async () => (await pool.query(`DELETE FROM carillon_once WHERE id IN (SELECT id ${old})`)).rowCount ?? 0);
   },
 };
 

@@ -3,7 +3,9 @@ import { encodeResult } from "./json.js";
 import {
   checkStored,
   decodeResult,
+  deleteAll,
   insertRecord,
+  oldRecords,
   recordOf,
   selectResult,
   storable,
@@ -24,7 +26,7 @@ export interface SqliteDatabase {
 }
 
 /**
- * The outbox and `once` for SQLite. They are synchronous, and so must be the function that `once` calls: concurrent handlers share the
+ * The outbox and `once` for SQLite. Both are synchronous, and so must be the function that `once` calls: concurrent handlers share the
  * connection, and their statements would join a transaction that stayed open across an `await`.
  */
 export const sqlite = {
@@ -41,6 +43,12 @@ export const sqlite = {
   /** Is like `once`, for a result that is stored as it is. */
   onceBytes<Db extends SqliteDatabase>(db: Db, execution: Execution, run: (tx: Db) => Uint8Array, options?: OnceOptions): Uint8Array {
     return runOnce(db, execution, run, (bytes) => bytes, options);
+  },
+
+  /** Deletes the records of `once` that are older than an age, and returns their number. */
+  async pruneOnce(db: SqliteDatabase, ageMs: number): Promise<number> {
+    const old = oldRecords("CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER)", ageMs);
+    return deleteAll(() => Number(db.prepare(`DELETE FROM carillon_once WHERE id IN (SELECT id ${old})`).run().changes));
   },
 };
 

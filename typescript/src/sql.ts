@@ -8,6 +8,9 @@
  * a call, and a concurrent one waits for the first. If the function throws, the transaction is rolled back and the next attempt calls
  * it again. The function must not end the transaction, and its effects outside the transaction may be repeated. The result is stored as
  * JSON, at most 256 KiB, for a kind's handler to return. `onceBytes` is the same for a handler that returns bytes.
+ *
+ * `pruneOnce` deletes old records of `once` in small batches. A delivery after its record was deleted takes effect again, so the age must
+ * exceed all retries, the retention of dead letters, and the age of any backup that may be restored.
  */
 export { mysql, type MySqlConnection, type MySqlPool } from "./sql-mysql.js";
 export type { OnceOptions } from "./sql-once.js";

@@ -26,6 +26,7 @@ interface Database {
   /** Runs a statement and then a function in once. Only a database server may be given an asynchronous function. */
   once<R>(execution: Execution, sql: string, then: (exec: Exec) => R | Promise<R>, options?: OnceOptions): Promise<R>;
   onceBytes(execution: Execution, result: Uint8Array): Promise<Uint8Array>;
+  pruneOnce(ageMs: number): Promise<number>;
 }
 
 let fencingNumber = 0n;
@@ -95,6 +96,28 @@ async function testEveryDatabase(t: TestContext, queue: string, db: Database): P
     assert.deepEqual(await db.onceBytes(delivery("bytes"), new Uint8Array()), bytes);
     await assert.rejects(db.once(delivery("bytes"), effect("void"), () => {}), /the stored result is not JSON/);
   });
+
+  await t.test("a function that commits and then fails does not count as done", async () => {
+    const fail = () => assert.fail("declined");
+    const attempt = () =>
+      db.once(delivery("partial"), effect("partial"), (exec) => {
+        const committing = exec("COMMIT");
+        return committing instanceof Promise ? committing.then(fail) : fail();
+      });
+    await assert.rejects(attempt(), /declined/);
+    await assert.rejects(attempt(), { name: "NonRetryable", message: /committed by itself and did not finish/ });
+    assert.equal(await effects(db, "partial"), 1);
+  });
+
+  await t.test("pruning deletes only old records", async () => {
+    const dayMs = 86_400_000;
+    const count = () => db.number("SELECT COUNT(*) FROM carillon_once");
+    const recent = await count();
+    await db.exec(`INSERT INTO carillon_once (id, fencing) VALUES ${Array.from({ length: 1001 }, (_, i) => `('old${i}', 0)`).join()}`);
+    await db.exec(`UPDATE carillon_once SET created_at = created_at - ${2 * dayMs} WHERE fencing = 0`);
+    await assert.rejects(db.pruneOnce(0), RangeError);
+    assert.deepEqual([await db.pruneOnce(3 * dayMs), await db.pruneOnce(dayMs), await count()], [0, 1001, recent]);
+  });
 }
 
 /** Takes a query that counts the deliveries waiting for a lock, and a statement that kills its own connection. */
@@ -141,6 +164,7 @@ test("PostgreSQL", async (t) => {
     },
     once: (e, sql, then, options) => postgresql.once(pool, e, (tx) => tx.query(sql).then(() => then((sql) => tx.query(sql))), options),
     onceBytes: (e, result) => postgresql.onceBytes(pool, e, () => result),
+    pruneOnce: (ageMs) => postgresql.pruneOnce(pool, ageMs),
   };
   await testEveryDatabase(t, "postgresql", db);
   await testServer(t, db, "SELECT COUNT(*) FROM pg_locks WHERE NOT granted", "SELECT pg_terminate_backend(pg_backend_pid())");
@@ -167,6 +191,7 @@ test("MySQL", async (t) => {
     },
     once: (e, sql, then, options) => mysql.once(pool, e, (tx) => tx.query(sql).then(() => then((sql) => tx.query(sql))), options),
     onceBytes: (e, result) => mysql.onceBytes(pool, e, () => result),
+    pruneOnce: (ageMs) => mysql.pruneOnce(pool, ageMs),
   };
   await testEveryDatabase(t, "mysql", db);
   const countWaiting = "SELECT COUNT(*) FROM information_schema.processlist WHERE info LIKE 'INSERT INTO carillon_once%'";
@@ -187,6 +212,7 @@ test("SQLite", async (t) => {
       }),
     once: async (e, sql, then, options) => sqlite.once(file, e, (tx) => (tx.exec(sql), then((sql) => void tx.exec(sql))), options),
     onceBytes: (e, result) => later(() => sqlite.onceBytes(file, e, () => result)),
+    pruneOnce: (ageMs) => sqlite.pruneOnce(file, ageMs),
   };
   await testEveryDatabase(t, "sqlite", db);
 

@@ -23,7 +23,7 @@ def _parser() -> argparse.ArgumentParser:
     worker.add_argument("--lease", type=float, metavar="SECONDS", help="the lease duration (default: each job's own)")
     worker.add_argument("--grace", type=float, default=20, metavar="SECONDS", help="how long tasks may run after a signal (default: 20)")
     worker.add_argument("--name", help="the worker's name in histories (default: the host name and process id)")
-    worker.add_argument("--no-capture-logs", action="store_true", help="do not store what tasks log on the server")
+    worker.add_argument("--capture-logs", action="store_true", help="store what tasks log on the server")
     worker.add_argument("--log-level", type=str.lower, choices=["debug", "info", "warning", "error"], default="info", help="default: info")
     return parser
 
@@ -58,7 +58,7 @@ def main() -> None:
             lease=args.lease,
             grace=args.grace,
             name=args.name,
-            capture_logs=not args.no_capture_logs,
+            capture_logs=args.capture_logs,
         )
     except ValueError as error:
         parser.error(str(error))

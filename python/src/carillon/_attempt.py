@@ -11,7 +11,7 @@ import inspect
 import logging
 import threading
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from . import _values
@@ -28,11 +28,13 @@ _FORCE_DELAY = 1.0
 class Attempt:
     """start and interrupt are called on the event loop. finish is called once, with the outcome of a CompleteItem, from any thread."""
 
-    def __init__(self, app: App, lease: Message, finish: Callable[[Message], None]) -> None:
-        self.execution = Execution(lease)
-        self._kind = self.execution.headers.get(HANDLER_HEADER, "")
+    def __init__(self, app: App, lease: Message, finish: Callable[[Message], None], send_checkpoint: Callable[[str], None]) -> None:
+        self.execution = Execution(lease, send_checkpoint)
+        self._kind = self.execution.kind
+        self._middleware = app.middleware
         self._task = app.tasks.get(self._kind)
         self._payload = lease.get("payload", "")
+        self._has_payload_ref = bool(lease.get("payloadRef"))
         self._finish = finish
         self._coroutine: asyncio.Task[None] | None = None
         self._awaiting = False
@@ -68,13 +70,15 @@ class Attempt:
 
     def _run_sync(self) -> None:
         try:
-            try:
-                self._set_thread(threading.get_ident())
-                result = self._call()
-                if inspect.iscoroutine(result):  # an async function behind a plain decorator
-                    result = asyncio.run(result)
-            finally:
-                self._set_thread(None)
+            result = None  # Middleware may suppress an exception.
+            with self._in_middleware():
+                try:
+                    self._set_thread(threading.get_ident())
+                    result = self._call()
+                    if inspect.iscoroutine(result):  # an async function behind a plain decorator
+                        result = asyncio.run(result)
+                finally:
+                    self._set_thread(None)
             outcome = self._success(result)
         except BaseException as error:  # Even sys.exit() must fail only this attempt.
             outcome = self._failure(error)
@@ -83,14 +87,26 @@ class Attempt:
     async def _run_async(self) -> None:
         self._awaiting = True  # Cancelling a coroutine before it has started would skip all of this.
         try:
-            outcome = self._success(await self._call())
+            result = None
+            with self._in_middleware():
+                result = await self._call()
+            outcome = self._success(result)
         except BaseException as error:
             outcome = self._failure(error)
         self._finish(outcome)
 
+    @contextlib.contextmanager
+    def _in_middleware(self) -> Iterator[None]:
+        with contextlib.ExitStack() as stack:
+            for middleware in self._middleware:
+                stack.enter_context(middleware(self.execution))
+            yield
+
     def _call(self) -> Any:
         if not self._task:  # An ordinary failure, so that the job survives a rolling deployment.
             raise LookupError(f"no task is named {self._kind!r} (the job's header {HANDLER_HEADER!r})")
+        if self._has_payload_ref:  # The empty payload would call the task with its default arguments.
+            raise NonRetryable(f"task {self._kind} needs its arguments as JSON, not as a payload reference")
         try:
             arguments = self._task._signature.decode(base64.b64decode(self._payload))
         except TypeError as error:

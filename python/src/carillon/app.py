@@ -5,6 +5,7 @@ from __future__ import annotations
 import copy
 import functools
 from collections.abc import Callable, Coroutine, Iterable, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, overload
 
@@ -12,6 +13,7 @@ from . import _values
 from ._settings import ClientOptions
 from ._wire import Message
 from .client import Client, JobHandle
+from .execution import Execution
 from .options import Options, Recurrence, job_spec, merge_options
 
 if TYPE_CHECKING:
@@ -101,12 +103,21 @@ class _Decorator(Protocol):
 class App:
     """A set of tasks, and the client that enqueues them.
 
-    defaults has the options of all its jobs. The other arguments are those of Client.
+    defaults has the options of all its jobs. Each function in middleware takes the execution and returns a context manager, in which a
+    worker runs the attempt; the first is the outermost. The other arguments are those of Client.
     """
 
     def __init__(
-        self, addresses: str | Sequence[str] | None = None, *, defaults: Options | None = None, **options: Unpack[ClientOptions]
+        self,
+        addresses: str | Sequence[str] | None = None,
+        *,
+        defaults: Options | None = None,
+        middleware: Iterable[Callable[[Execution], AbstractContextManager[object]]] = (),
+        **options: Unpack[ClientOptions],
     ) -> None:
+        self.middleware = list(middleware)
+        if not all(map(callable, self.middleware)):
+            raise TypeError("middleware must be functions that take an execution and return a context manager")
         self.client = Client(addresses, **options)
         self.tasks: dict[str, Task[..., Any, Any]] = {}
         self._defaults = merge_options({}, defaults or {})

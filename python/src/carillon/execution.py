@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import base64
 import contextvars
 import logging
 import threading
+from collections.abc import Callable
 from datetime import datetime
-from typing import Literal
+from typing import Any, Literal
 
-from ._wire import Duration, Message, duration, parse_timestamp, seconds, timestamp
+from . import _values
+from ._wire import HANDLER_HEADER, Duration, Message, duration, parse_timestamp, seconds, timestamp, to_base64
 
 Reason = Literal["cancelled", "timeout", "lease_lost", "shutdown"]
+
+_MAX_CHECKPOINT_BYTES = 16 << 10
 
 _logger = logging.getLogger("carillon.task")
 if _logger.level == logging.NOTSET:
@@ -44,7 +49,7 @@ class Interrupted(BaseException):
 class Execution:
     """One attempt at a job. Get it with current()."""
 
-    def __init__(self, lease: Message) -> None:
+    def __init__(self, lease: Message, send_checkpoint: Callable[[str], None] = lambda data: None) -> None:
         self.id: str = lease["executionId"]
         """The same for all attempts."""
         self.job_id: str = lease["jobId"]
@@ -56,6 +61,8 @@ class Execution:
         self.fencing = int(lease.get("fencingNumber", 0))
         """Increases with each lease of the execution, so a data store can reject writes from an earlier one."""
         self.headers: dict[str, str] = lease.get("headers", {})
+        self.kind = self.headers.get(HANDLER_HEADER, "")
+        """The name of the task."""
         self.nominal_time: datetime = parse_timestamp(lease["nominalTime"])
         """The time for which the execution was scheduled."""
         self.cancelled = threading.Event()
@@ -63,7 +70,22 @@ class Execution:
         self.reason: Reason | None = None
         """Why cancelled is set."""
         self.logger = logging.LoggerAdapter(_logger, {"execution_id": self.id, "job_id": self.job_id, "attempt": self.attempt})
-        """A logger whose lines are stored with the attempt, from level INFO."""
+        """A logger at level INFO, whose records name the execution."""
+        self._checkpoint: str = lease.get("progress", "")
+        self._send_checkpoint = send_checkpoint
+
+    @property
+    def checkpoint(self) -> Any:
+        """The JSON value that this attempt or an earlier one has saved last, or None."""
+        return _values.parse(base64.b64decode(self._checkpoint), "the checkpoint")
+
+    def save_checkpoint(self, value: object) -> None:
+        """Saves up to 16 KiB of JSON for the next attempt. It is sent in the background, so after a crash an earlier one may remain."""
+        data = _values.encode(value, "the checkpoint")
+        if len(data) > _MAX_CHECKPOINT_BYTES:
+            raise ValueError(f"the checkpoint has {len(data)} bytes, and the limit is 16 KiB")
+        self._checkpoint = to_base64(data)
+        self._send_checkpoint(self._checkpoint)
 
     def raise_if_cancelled(self) -> None:
         """Raises Interrupted if the task should stop. A task that returns normally has succeeded, even after it was asked to stop."""

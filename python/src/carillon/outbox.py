@@ -8,11 +8,12 @@ from __future__ import annotations
 import contextlib
 import inspect
 import json
+import re
 from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from . import _values
-from ._wire import MAX_RESULT
+from ._wire import MAX_RESULT, Duration, seconds
 from .execution import NonRetryable, current
 
 if TYPE_CHECKING:
@@ -20,8 +21,15 @@ if TYPE_CHECKING:
 
 R = TypeVar("R")
 
-_MAX_ID_BYTES = 512
+_MAX_KEY_BYTES = 512 - len("key/")
 _MYSQL_DUPLICATE_KEY = 1062
+_UNFINISHED = b"[carillon: unfinished]"
+"""A record's result while its function runs. Other transactions see it only if the function commits by itself."""
+_NOW_MILLISECONDS = {
+    "sqlite3": "CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER)",
+    "psycopg": "CAST(EXTRACT(EPOCH FROM statement_timestamp()) * 1000 AS BIGINT)",
+    "pymysql": "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(3)) DIV 1000",
+}
 
 
 class Connection(Protocol):
@@ -35,6 +43,10 @@ def enqueue(connection: Connection, job: Job[Any], *, sequence_key: str | None =
 
     Jobs with the same sequence_key are enqueued in the order of their rows.
     """
+    if job.idempotency_key is not None and not re.fullmatch("[ -~]{1,128}", job.idempotency_key):
+        raise ValueError("idempotency_key must have 1 to 128 printable ASCII characters")
+    if sequence_key is not None and not _is_key(sequence_key, 255):
+        raise ValueError("sequence_key must be a string of 1 to 255 bytes of UTF-8 without NUL characters")
     with _cursor(connection) as cursor:
         sql = "INSERT INTO carillon_outbox (job, idempotency_key, sequence_key) VALUES (%s, %s, %s)"
         _execute(cursor, sql, json.dumps(job.spec), job.idempotency_key, sequence_key)
@@ -43,20 +55,24 @@ def enqueue(connection: Connection, job: Job[Any], *, sequence_key: str | None =
 def once(connection: Connection, function: Callable[[Any], R], *, key: str | None = None) -> R:
     """Calls function with a cursor in a new transaction, unless an earlier delivery of the running execution has committed it.
 
-    It returns the function's result, which is stored as JSON, or the stored one. With a key, the function commits once for that key,
-    whichever job calls it. The function must neither commit nor roll back, and its effects outside the transaction can repeat.
+    The function's result is stored as JSON. Every delivery returns it as read back, with the function's return annotation.
+    With a key, the function commits once for that key, whichever job calls it.
+    The function must neither commit nor roll back, and its effects outside the transaction can repeat.
     """
     execution = current()
     marker = execution.id if key is None else f"key/{key}"
-    if key == "" or len(marker.encode()) > _MAX_ID_BYTES:
-        raise NonRetryable(f"the key of once must have 1 to {_MAX_ID_BYTES - len('key/')} bytes")
+    if key is not None and not _is_key(key, _MAX_KEY_BYTES):
+        raise NonRetryable(f"the key of once must be a string of 1 to {_MAX_KEY_BYTES} bytes of UTF-8 without NUL characters")
     with _cursor(connection) as cursor:
         driver = _driver(cursor)
         with _transaction(connection, cursor, driver) as commit:
             if _insert_marker(cursor, driver, marker, execution.fencing):
                 with _cursor(connection) as own:
-                    result = function(own)
-                _execute(cursor, "UPDATE carillon_once SET result = %s WHERE id = %s", _encode_result(result), marker)
+                    data = _encode_result(function(own))
+                result = _decode_result(data, function)
+                _execute(cursor, "UPDATE carillon_once SET result = %s WHERE id = %s AND result = %s", data, marker, _UNFINISHED)
+                if cursor.rowcount != 1:  # Committing now would apply the function's later changes without a record.
+                    raise RuntimeError("the transaction of once was rolled back while the function was running")
                 commit()
                 return result
         # The rolled-back transaction's snapshot may predate the commit that it collided with.
@@ -66,9 +82,47 @@ def once(connection: Connection, function: Callable[[Any], R], *, key: str | Non
     if row is None:
         raise LookupError(f"the row {marker!r} of carillon_once was deleted while it was being read")
     stored = bytes((row["result"] if isinstance(row, Mapping) else row[0]) or b"")
-    name = "the stored result of once"
-    converted: R = _values.convert(_values.parse(stored, name), _values.hints_of(function).get("return", Any), name)
-    return converted
+    if stored == _UNFINISHED:
+        raise NonRetryable(
+            f"the function of once committed by itself and did not finish; check its changes and the row {marker!r} of carillon_once"
+        )
+    return _decode_result(stored, function)
+
+
+def prune_once(connection: Connection, age: Duration) -> int:
+    """Deletes the records of once that are older than age, in small transactions, and returns their number.
+
+    A delivery after its record was deleted takes effect again, so age must exceed all retries, the retention of dead letters, and the
+    age of any backup that may be restored.
+    """
+    if (milliseconds := int(seconds("age", age) * 1000)) < 1:
+        raise ValueError(f"age must be at least a millisecond, but is {age}")
+    deleted = 0
+    with _cursor(connection) as cursor:
+        driver = _driver(cursor)
+        while True:
+            with _transaction(connection, cursor, driver) as commit:
+                old = f"FROM carillon_once WHERE created_at < {_NOW_MILLISECONDS[driver]} - %s ORDER BY created_at LIMIT 1000"
+                sql = f"DELETE {old}" if driver == "pymysql" else f"DELETE FROM carillon_once WHERE id IN (SELECT id {old})"
+                _execute(cursor, sql, milliseconds)
+                if cursor.rowcount == 0:
+                    return deleted
+                deleted += cursor.rowcount
+                commit()
+
+
+def _is_key(key: object, max_bytes: int) -> bool:
+    """Reports whether every database stores a key unchanged."""
+    return isinstance(key, str) and not re.search(r"[\0\ud800-\udfff]", key) and 1 <= len(key.encode()) <= max_bytes
+
+
+def _decode_result(data: bytes, function: Callable[[Any], R]) -> R:
+    name = "the result of once"
+    try:
+        result: R = _values.convert(_values.parse(data, name), _values.hints_of(function).get("return", Any), name)
+    except TypeError as error:
+        raise NonRetryable(str(error)) from None
+    return result
 
 
 def _encode_result(result: object) -> bytes:
@@ -102,9 +156,9 @@ def _execute(cursor: Any, sql: str, *parameters: object) -> None:
 
 def _insert_marker(cursor: Any, driver: str, marker: str, fencing: int) -> bool:
     """Reports whether the marker is new. It waits for a concurrent transaction with the same marker."""
-    sql = "INSERT INTO carillon_once (id, fencing) VALUES (%s, %s)"
+    sql = "INSERT INTO carillon_once (id, fencing, result) VALUES (%s, %s, %s)"
     try:
-        _execute(cursor, sql if driver == "pymysql" else f"{sql} ON CONFLICT DO NOTHING", marker, fencing)
+        _execute(cursor, sql if driver == "pymysql" else f"{sql} ON CONFLICT DO NOTHING", marker, fencing, _UNFINISHED)
     except Exception as error:
         if driver == "pymysql" and error.args[:1] == (_MYSQL_DUPLICATE_KEY,):
             return False

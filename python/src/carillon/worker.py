@@ -49,7 +49,7 @@ class Worker:
         lease: Duration | None = None,
         grace: Duration = 20,
         name: str | None = None,
-        capture_logs: bool = True,
+        capture_logs: bool = False,
     ) -> None:
         if isinstance(queues, str):
             queues = [queues]
@@ -131,14 +131,17 @@ class Worker:
             del self._numbers[self._attempts.pop(number).execution]
             self._leases.send(("finish", number, outcome))
 
-        attempt = self._attempts[number] = Attempt(self._app, lease, finish)
+        def send_checkpoint(data: str) -> None:
+            self._leases.send_paced(("checkpoint", number, data))
+
+        attempt = self._attempts[number] = Attempt(self._app, lease, finish, send_checkpoint)
         self._numbers[attempt.execution] = number
         self.attempts_started += 1
         attempt.start(contextvars.copy_context(), lambda work: self._threads.run(work, len(self._attempts)))
 
     def _store_line(self, record: logging.LogRecord, formatter: logging.Handler) -> None:
         if (execution := running.get(None)) and (number := self._numbers.get(execution)) is not None:
-            self._leases.send(("line", number, record.created, record.levelno, formatter.format(record)))
+            self._leases.send_paced(("line", number, record.created, record.levelno, formatter.format(record)))
 
     @contextlib.contextmanager
     def _stopping_on_signals(self) -> Iterator[None]:

@@ -7,5 +7,6 @@ application's code, runs on one event loop, and exits when its parent is gone.
 The two exchange tuples, in which a number identifies an attempt:
 
     to the worker:    ("start", number, lease), ("interrupt", number, reason), ("log", level, text), ("exit", error or None)
-    from the worker:  ("config", Config), ("line", number, time, level, text), ("finish", number, outcome), ("stop",)
+    from the worker:  ("config", Config), ("line", number, time, level, text), ("checkpoint", number, base64),
+                      ("finish", number, outcome), ("stop",)
 """

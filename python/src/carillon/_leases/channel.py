@@ -12,6 +12,7 @@ import socket
 import subprocess
 import sys
 import threading
+import time
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 from typing import IO, Any
@@ -30,6 +31,7 @@ from carillon._leases.process import main
 main(int(sys.argv[1]), int(sys.argv[2]))
 """
 _CLOSE = ("close",)
+_MAX_QUEUED = 1000
 
 
 @dataclass(frozen=True)
@@ -61,10 +63,18 @@ class LeaseProcess:
     def __init__(self, config: Config) -> None:
         self._outgoing: queue.SimpleQueue[tuple[Any, ...]] = queue.SimpleQueue()
         self._is_stopping = False
+        self._writer_pid: int | None = None  # Set while a thread of that process writes the messages.
         self.send(("config", config))
 
     def send(self, message: tuple[Any, ...]) -> None:
         self._outgoing.put(message)
+
+    def send_paced(self, message: tuple[Any, ...]) -> None:
+        """Is for what tasks send without limit. It waits while many messages are queued, and drops those that nobody would write."""
+        while self._writer_pid == os.getpid():
+            if self._outgoing.qsize() < _MAX_QUEUED:
+                return self.send(message)
+            time.sleep(0.001)
 
     def stop(self) -> None:
         self._is_stopping = True
@@ -76,6 +86,7 @@ class LeaseProcess:
         with output:
             command = [sys.executable, "-c", _PROGRAM, str(output.fileno()), str(os.getpid()), *map(str, sys.path)]
             process = subprocess.Popen(command, stdin=subprocess.PIPE, pass_fds=[output.fileno()])
+        self._writer_pid = os.getpid()
         threading.Thread(target=self._write, args=[process.stdin], name="carillon-leases", daemon=True).start()
         reader, writer = await asyncio.open_connection(sock=incoming)
         try:
@@ -101,6 +112,7 @@ class LeaseProcess:
                 while not self._outgoing.empty() and len(messages) < 1000:
                     messages.append(self._outgoing.get())
                 if _CLOSE in messages:
-                    return
+                    break
                 pipe.write(frame(messages))
                 pipe.flush()
+        self._writer_pid = None

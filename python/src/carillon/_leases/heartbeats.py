@@ -1,4 +1,4 @@
-"""Renews leases, and sends the logs of running attempts."""
+"""Renews leases, and sends the logs and checkpoints of running attempts."""
 
 from __future__ import annotations
 
@@ -20,6 +20,9 @@ log = logging.getLogger("carillon.worker")
 _TICK = 0.1
 _LOG_INTERVAL = 1.0
 _MAX_LOG_BYTES = 128 << 10
+_CHECKPOINT_INTERVAL = 1.0
+_CHECKPOINT_TIMEOUT = 3.0
+_MAX_CHECKPOINT_BATCH_BYTES = 512 << 10
 
 
 class Heartbeats:
@@ -97,6 +100,27 @@ class Heartbeats:
                     is_done = result.get("status") != "HEARTBEAT_STATUS_LOST"
                 if is_done:
                     lease.log.acknowledge(item["logs"][-1]["number"])
+
+    async def send_checkpoints_forever(self, sent: Callable[[], None]) -> None:
+        """Makes one request at a time, so that checkpoints are stored in order, and calls sent after each."""
+        while True:
+            await asyncio.sleep(_TICK)
+            now = time.monotonic()
+            due = [lease for lease in self.leases if lease.checkpoint and lease.next_checkpoint <= now]
+            if not due or self._is_suspended():
+                continue
+            for batch in batches(due, lambda lease: len(lease.checkpoint or ""), _MAX_CHECKPOINT_BATCH_BYTES):
+                items: list[Message] = [{**lease.reference, "progress": lease.checkpoint} for lease in batch]
+                for lease in batch:
+                    lease.next_checkpoint = now + _CHECKPOINT_INTERVAL
+                for lease, item, result in zip(batch, items, await self._send(items, _CHECKPOINT_TIMEOUT), strict=True):
+                    if isinstance(result, CarillonError):
+                        if result.code != "invalid_argument":
+                            continue
+                        log.warning("the checkpoint of %s was rejected: %s", lease.id, result)
+                    if lease.checkpoint == item["progress"]:
+                        lease.checkpoint = None
+                sent()
 
     async def _send(self, items: list[Message], timeout: float) -> list[Message | CarillonError]:
         return await send_batch(

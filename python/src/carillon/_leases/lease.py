@@ -86,6 +86,9 @@ class Lease:
         """Why the task was first asked to stop."""
         self.log = Log()
         self.log_sent = -math.inf
+        self.checkpoint: str | None = None
+        """The last checkpoint, in base64, until the server has stored or rejected it."""
+        self.next_checkpoint = -math.inf
 
     def why_ended(self) -> Reason:
         """A lease that was renewed up to the attempt's deadline cannot have expired, so the server has seen the timeout first."""

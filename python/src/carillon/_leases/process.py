@@ -31,6 +31,8 @@ _INTERRUPT_WAIT = 3.0
 """How many seconds interrupted tasks have to return at shutdown before their jobs are released without them."""
 _DRAIN_TIMEOUT = 10.0
 """For at least how many seconds a stopping worker retries its last outcomes."""
+_CHECKPOINT_WAIT = 5.0
+"""For at most how many seconds an outcome waits for its attempt's last checkpoint to be stored."""
 _MAX_UNREPORTED = 1000
 """Claims pause while this many outcomes are waiting for the server."""
 
@@ -91,6 +93,7 @@ class _Manager:
         self._tasks.start(self._receive(messages))
         self._tasks.start(self._heartbeats.renew_forever())
         self._tasks.start(self._heartbeats.send_logs_forever())
+        self._tasks.start(self._heartbeats.send_checkpoints_forever(self._notify))
         claiming = self._tasks.start(self._fill_slots())
         await self._wait_until(lambda: self._stops or self._error)
         claiming.cancel()
@@ -105,6 +108,8 @@ class _Manager:
                     self._finish(self._running[number], outcome)
                 case ("line", number, created, level, text) if number in self._running:
                     self._running[number].log.add(created, level, text)
+                case ("checkpoint", number, data) if number in self._running:
+                    self._running[number].checkpoint = data
                 case ("stop",):
                     self._stops += 1
                     self._notify()
@@ -115,6 +120,8 @@ class _Manager:
             await self._wait_until(lambda: len(self._running) < self._config.concurrency and len(self._unreported) < _MAX_UNREPORTED)
             if self._claims.linger:
                 await self._wait_until(lambda: not self._running, self._claims.linger)
+            while self._parent.is_suspended():  # Every further lease would expire, and bring its job closer to being a dead letter.
+                await asyncio.sleep(0.2)
             try:
                 response, was_repeated = await self._claims.claim(self._config.concurrency - len(self._running))
             except CarillonError as error:
@@ -149,8 +156,17 @@ class _Manager:
         if lease.timer:
             lease.timer.cancel()
         self._unreported.add(lease)
-        self._reporter.report(lease, lease.completion(outcome))
+        item = lease.completion(outcome)
+        if lease.checkpoint and lease in self._heartbeats.leases:
+            self._tasks.start(self._report_after_checkpoint(lease, item))
+        else:
+            self._reporter.report(lease, item)
         self._notify()
+
+    async def _report_after_checkpoint(self, lease: Lease, item: Message) -> None:
+        lease.next_checkpoint = -math.inf
+        await self._wait_until(lambda: not lease.checkpoint, _CHECKPOINT_WAIT)
+        self._reporter.report(lease, item)
 
     def _settled(self, lease: Lease) -> None:
         self._unreported.remove(lease)

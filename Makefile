@@ -36,7 +36,7 @@ RELEASE        = b177a15
 RELEASE_SOURCE = bin/.release-$(RELEASE)
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build build-cgo release check-install demo cluster secure-cluster test-binary test-short test check-release test-databases test-s3 test-nginx test-alerts test-deploy test-kubernetes test-race integration sim drills drill-partitions cases fuzz bench scale soak lint lint-python test-python fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts test-console clean
+.PHONY: help setup build build-cgo release check-install demo cluster secure-cluster test-binary test-short test check-release test-databases test-s3 test-nginx test-alerts test-deploy test-kubernetes test-race integration sim drills drill-partitions cases fuzz bench scale soak lint lint-python test-python test-sdks fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts test-console clean
 
 help: ## Print this help
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -146,15 +146,17 @@ soak: build ## Run recurring jobs for an hour while their history expires every 
 	./carillon bench soak
 
 # These tags only add test files.
-TEST_TAGS = compat,upgrade,s3,deploy,netns,nginx,kubernetes,databases
+TEST_TAGS = compat,upgrade,s3,deploy,netns,nginx,kubernetes,databases,sdks
 lint: ## Run gofmt, go vet, staticcheck and buf lint
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { echo 'gofmt needed:'; gofmt -l $$(git ls-files '*.go'); exit 1; }
 	$(FAST_GO) vet -tags $(TEST_TAGS) ./...
 	$(TOOL) staticcheck -tags $(TEST_TAGS) ./...
 	$(TOOL) buf lint
 
-lint-python: ## Run ruff and mypy on the Python SDK
-	cd python && ruff check --no-cache && ruff format --no-cache --diff && mypy --cache-dir /dev/null
+lint-python: ## Run ruff and mypy on the Python SDK and its program for test-sdks
+	cd python && ruff check --no-cache --config pyproject.toml . ../integration/sdk
+	cd python && ruff format --no-cache --config pyproject.toml --diff . ../integration/sdk
+	cd python && mypy --cache-dir /dev/null
 
 fmt: ## Format the Go and proto files
 	gofmt -w $$(git ls-files '*.go')
@@ -202,6 +204,10 @@ test-ts: build build-ts ## Test the TypeScript client against a real server (nee
 
 test-python: test-binary ## Test the Python SDK against a real server, PostgreSQL and MySQL (see python/README.md)
 	cd python && CARILLON_BINARY='$(TEST_BINARY)' python3 -m pytest -q
+
+# The scenarios mostly wait, so more of them than there are cores run at once.
+test-sdks: test-binary build-ts ## Run the same worker scenarios against the Go, TypeScript and Python SDKs (needs Linux, Node.js and httpx)
+	$(GO_TEST) -tags sdks -parallel 8 ./integration/sdk
 
 integration/console/node_modules: integration/console/package.json integration/console/package-lock.json
 	cd integration/console && npm ci

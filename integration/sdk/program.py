@@ -1,0 +1,64 @@
+"""The Python SDK's program for the scenarios. process_test.go describes its interface."""
+
+import json
+import os
+import sys
+import threading
+from collections.abc import Callable
+from typing import TypedDict
+
+import carillon
+
+
+class StepResult(TypedDict):
+    language: str
+    attempt: int
+    text: str
+
+
+app = carillon.App()
+output_lock = threading.Lock()
+
+
+def report(event_type: str, name: str, **details: object) -> None:
+    with output_lock:
+        print(json.dumps({"type": event_type, "name": name, **details}), flush=True)
+
+
+@app.task(name="step")
+def step(name: str, text: str, repeat: int, gate: str, ignore_interruption: bool) -> StepResult:
+    execution = carillon.current()
+    report("started", name, attempt=execution.attempt)
+    while gate and not os.path.exists(gate) and not execution.cancelled.is_set():
+        execution.cancelled.wait(0.025)
+    if execution.cancelled.is_set():
+        report("interrupted", name, attempt=execution.attempt, reason="lost" if execution.reason == "lease_lost" else execution.reason)
+        if not ignore_interruption:
+            execution.raise_if_cancelled()
+    report("returned", name, attempt=execution.attempt)
+    return {"language": "python", "attempt": execution.attempt, "text": text * repeat}
+
+
+def produce(queue: str, enqueue: Callable[[list[carillon.Job[StepResult]]], list[carillon.JobHandle[StepResult]]]) -> None:
+    steps = json.load(sys.stdin.buffer)
+    handles = enqueue([step.options(queue=queue).job(**arguments) for arguments in steps])
+    jobs = {arguments["name"]: handle for arguments, handle in zip(steps, handles, strict=True)}
+    for name, handle in jobs.items():
+        report("enqueued", name, job_id=handle.id)
+    for name, handle in jobs.items():
+        try:
+            report("result", name, result=handle.result())
+        except carillon.ResultTruncated:
+            report("truncated", name)
+
+
+if __name__ == "__main__":
+    match sys.argv[1:]:
+        case ["work", queue, concurrency, grace]:
+            carillon.Worker(app, [queue], concurrency=int(concurrency), grace=float(grace)).run()
+        case ["enqueue", queue]:
+            produce(queue, lambda jobs: [job.enqueue() for job in jobs])
+        case ["enqueue-batch", queue]:
+            produce(queue, app.enqueue_many)
+        case arguments:
+            sys.exit(f"unknown command: {arguments}")

@@ -27,6 +27,7 @@ func TestTheOutboxCommandsRelayListRetryAndDiscardRows(t *testing.T) {
 	db, url := testdb.New(t, dburl.SQLite)
 	saveText(t, "db.url", url+"\n")
 	s.expect(exit.Failed, "outbox run --database-url-file db.url", "carillon_outbox", "carillon outbox schema")
+	s.expect(exit.OK, "outbox schema --database postgres", "BYTEA")
 	s.expect(exit.OK, "outbox schema --database sqlite -o json", `"statements"`)
 	for range 2 {
 		mustExec(t, db, s.expect(exit.OK, "outbox schema --database sqlite"))

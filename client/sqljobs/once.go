@@ -3,10 +3,12 @@ package sqljobs
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"fmt"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/client/sqljobs/internal/dialect"
 	"github.com/carillon-scheduler/carillon/client/sqljobs/internal/once"
 )
 
@@ -17,13 +19,49 @@ import (
 // [client.MaxResult] is rolled back with a non-retryable error. The function must not end the transaction itself, and its effects
 // outside the transaction may be repeated.
 func (j *Jobs) Once(ctx context.Context, db *sql.DB, e *client.Execution, f func(*sql.Tx) ([]byte, error)) ([]byte, error) {
-	return once.Run(ctx, sqlDriver{db}, j.sql, once.OfExecution(e), f)
+	return j.runOnce(ctx, db, once.OfExecution(e), f)
 }
 
 // OnceKey is like [Jobs.Once], but commits at most once for a business key such as "refund/42", whichever execution runs. The key
 // is 1 to 508 bytes of UTF-8, and is shared by all tenants and queues.
 func (j *Jobs) OnceKey(ctx context.Context, db *sql.DB, e *client.Execution, key string, f func(*sql.Tx) ([]byte, error)) ([]byte, error) {
-	return once.Run(ctx, sqlDriver{db}, j.sql, once.OfKey(e, key), f)
+	return j.runOnce(ctx, db, once.OfKey(e, key), f)
+}
+
+// runOnce turns MySQL's autocommit off meanwhile. A deadlock ends the transaction there, and if f ignored the error, each of its later
+// statements would otherwise commit by itself.
+func (j *Jobs) runOnce(ctx context.Context, db *sql.DB, r once.Record, f func(*sql.Tx) ([]byte, error)) ([]byte, error) {
+	if j.sql != dialect.MySQL {
+		return once.Run(ctx, sqlDriver{db}, j.sql, r, f)
+	}
+	conn, err := db.Conn(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("once: connect: %w", err)
+	}
+	defer conn.Close()
+	var autocommits bool
+	if err := conn.QueryRowContext(ctx, "SELECT @@autocommit").Scan(&autocommits); err != nil {
+		return nil, fmt.Errorf("once: read autocommit: %w", err)
+	}
+	if autocommits {
+		defer restoreAutocommit(ctx, conn)
+		if _, err := conn.ExecContext(ctx, "SET autocommit = 0"); err != nil {
+			return nil, fmt.Errorf("once: turn autocommit off: %w", err)
+		}
+	}
+	return once.Run(ctx, sqlDriver{conn}, j.sql, r, f)
+}
+
+// restoreAutocommit turns autocommit on, or else discards the connection. After a cancellation, database/sql may not have rolled back
+// yet, and turning it on would commit.
+func restoreAutocommit(ctx context.Context, conn *sql.Conn) {
+	err := ctx.Err()
+	if err == nil {
+		_, err = conn.ExecContext(ctx, "SET autocommit = 1")
+	}
+	if err != nil {
+		_ = conn.Raw(func(any) error { return driver.ErrBadConn })
+	}
 }
 
 // PruneOnce deletes the records of [Jobs.Once] and [Jobs.OnceKey] that are older than age, in small batches, and returns their number.
@@ -52,7 +90,12 @@ func affected(result sql.Result, err error) (int64, error) {
 }
 
 // sqlDriver implements once.Driver for database/sql.
-type sqlDriver struct{ db *sql.DB }
+type sqlDriver struct{ db poolOrConn }
+
+type poolOrConn interface {
+	BeginTx(ctx context.Context, options *sql.TxOptions) (*sql.Tx, error)
+	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
+}
 
 func (d sqlDriver) Begin(ctx context.Context) (*sql.Tx, error) { return d.db.BeginTx(ctx, nil) }
 func (sqlDriver) Commit(_ context.Context, tx *sql.Tx) error   { return tx.Commit() }

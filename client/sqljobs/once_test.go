@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/client/sqljobs"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -80,6 +81,51 @@ func TestAFailureOrPanicRollsBackAndTheNextAttemptRuns(t *testing.T) {
 			if result, err := f.jobs.Once(f.Context(), f.db, e, effect); len(result) > 0 || err != nil {
 				f.Errorf("Once returned %q, %v", result, err)
 			}
+		}
+		f.expectEffects(1)
+	})
+}
+
+func TestARollbackInsideTheFunctionFailsTheAttempt(t *testing.T) {
+	onEachDatabase(t, func(f *fixture) {
+		f.db.SetMaxOpenConns(1)
+		e, effect := &client.Execution{ID: "deadlocked"}, f.effect(nil, nil)
+		_, err := f.jobs.Once(f.Context(), f.db, e, func(tx *sql.Tx) ([]byte, error) {
+			_, err := tx.Exec("ROLLBACK")
+			if f.must(err); f.dialect == sqljobs.MySQL { // which does the same after a deadlock, and lets the function continue
+				return effect(tx)
+			}
+			return nil, nil
+		})
+		if err == nil || !strings.Contains(err.Error(), "the transaction ended") {
+			f.Errorf("Once returned %v", err)
+		}
+		f.expectEffects(0)
+		_, err = f.jobs.Once(f.Context(), f.db, e, effect)
+		f.must(err)
+		f.expectEffects(1)
+		if f.dialect == sqljobs.MySQL && f.count("effects WHERE @@autocommit") != 1 {
+			f.Error("the connection went back to the pool without autocommit")
+		}
+	})
+}
+
+func TestAFunctionThatCommitsAndThenFailsDoesNotCountAsDone(t *testing.T) {
+	onEachDatabase(t, func(f *fixture) {
+		e, effect := &client.Execution{ID: "partial"}, f.effect(nil, nil)
+		for _, want := range []string{"declined", "committed by itself and did not finish"} {
+			_, err := f.jobs.Once(f.Context(), f.db, e, func(tx *sql.Tx) ([]byte, error) {
+				_, effectErr := effect(tx)
+				_, commitErr := tx.Exec("COMMIT")
+				return nil, errors.Join(effectErr, commitErr, errors.New("declined"))
+			})
+			if err == nil || !strings.Contains(err.Error(), want) {
+				f.Errorf("Once returned %v, want %q", err, want)
+			}
+		}
+		_, err := f.jobs.Once(f.Context(), f.db, &client.Execution{ID: "reserved"}, f.effect([]byte("[carillon: unfinished]"), nil))
+		if err == nil || !strings.Contains(err.Error(), "is reserved") {
+			f.Errorf("Once returned %v", err)
 		}
 		f.expectEffects(1)
 	})

@@ -78,9 +78,9 @@ func TestBadRowsAreParkedWithTheirReasonsWhileOthersProceed(t *testing.T) {
 		_, err := f.server().Client().Create(f.Context(), client.Job{ID: "taken", Labels: named("existing").Labels})
 		f.must(err)
 		bad := [][2]string{
-			{`{"queue":`, "job is malformed"},
-			{``, "job is malformed"},
-			{`[]`, "job is malformed"},
+			{`{"queue":`, "job is not valid JSON: unexpected end"},
+			{``, "job is not valid JSON: unexpected end"},
+			{`[]`, "job must be a JSON object"},
 			{`{"qeue":"mail"}`, "qeue"},
 			{`{"lease":"soon"}`, "lease"},
 			{`{"payloadText":"\ud800"}`, "job is malformed"},
@@ -106,7 +106,7 @@ func TestBadRowsAreParkedWithTheirReasonsWhileOthersProceed(t *testing.T) {
 		f.enqueue(named("after"))
 		f.relay()
 		for i, row := range f.awaitRows(len(bad), sqljobs.Parked) {
-			if !strings.Contains(row.Error, bad[i][1]) || len(row.Error) > 1<<10 {
+			if !strings.Contains(row.Error, bad[i][1]) || len(row.Error) > 1<<10 || strings.Contains(row.Error, "proto:") {
 				f.Errorf("%.40q was parked with %q, want %q", bad[i][0], row.Error, bad[i][1])
 			}
 		}

@@ -1,8 +1,10 @@
 package sqljobs
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -63,13 +65,21 @@ func (r *claimedRow) request() (*carillonv1.CreateJobRequest, error) {
 	if !utf8.Valid(r.job) {
 		return nil, errors.New("job is not valid UTF-8")
 	}
+	if err := json.Unmarshal(r.job, new(json.RawMessage)); err != nil {
+		return nil, fmt.Errorf("job is not valid JSON: %w", err)
+	}
+	if bytes.TrimSpace(r.job)[0] != '{' {
+		return nil, errors.New("job must be a JSON object")
+	}
 	job := new(client.JobSpec)
 	document, invalid := userinput.Canonical(r.job, job.ProtoReflect().Descriptor())
 	if invalid != nil {
 		return nil, fmt.Errorf("job is malformed: %w", invalid)
 	}
 	if err := protojson.Unmarshal(document.JSON, job); err != nil {
-		return nil, fmt.Errorf("job is malformed: %w", err)
+		// protojson randomizes the kind of space in its messages.
+		text := strings.TrimPrefix(strings.ReplaceAll(document.Relocate(err.Error()), "\u00a0", " "), "proto: ")
+		return nil, fmt.Errorf("job is malformed: %s", text)
 	}
 	return &carillonv1.CreateJobRequest{Job: job, IdempotencyKey: r.key, CreateBefore: timestamppb.New(time.UnixMilli(r.createBefore))}, nil
 }

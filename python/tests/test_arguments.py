@@ -133,3 +133,9 @@ def test_a_result_is_truncated_only_beyond_the_limit():
     assert len(cut) <= _wire.MAX_RESULT
     assert b"\n[carillon: output truncated, 129 of 262145 bytes omitted]\n" in cut
     assert b"\n[carillon: output truncated, 260097 of 262145 bytes omitted]\n" in _wire.brief_result(cut)
+
+
+@pytest.mark.parametrize(("option", "allowed"), [("overlap", "'skip'"), ("catch_up", "'latest'")])
+def test_an_unknown_policy_is_refused_with_the_allowed_ones(app, option, allowed):
+    with pytest.raises(ValueError, match=f"{option} must be one of .*{allowed}.*, but is 'x'"):
+        app.job("a").schedule("a", every=60, **{option: "x"})

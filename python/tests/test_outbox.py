@@ -144,8 +144,11 @@ def test_changes_after_a_rollback_are_not_committed(database, connection, delive
         connection.rollback()  # MySQL does the same after a deadlock, whose error the function may ignore.
         effect("unrecorded")(cursor)
 
+    if is_mysql := database.url.startswith("mysql"):
+        connection.autocommit(True)
     with pytest.raises(RuntimeError, match="rolled back while the function was running"):
         carillon.once(connection, recover)
+    assert not is_mysql or connection.get_autocommit()
     carillon.once(connection, effect("retried"))
     assert effects(database) == ["retried"]
 
@@ -180,6 +183,36 @@ def test_invalid_keys_are_refused_before_the_insert(connection, app):
     for key in ("", "k" * 256):
         with pytest.raises(ValueError, match="sequence_key"):
             outbox.enqueue(connection, app.job("a"), sequence_key=key)
+
+
+def test_mistakes_are_refused_before_the_insert(connection, app):
+    for field in ("id", "tenant", "queue"):
+        outbox.enqueue(connection, app.job("a", **{field: "{n}" + "x" * 125}))
+        for name in ("a b", "x" * 129):
+            with pytest.raises(ValueError, match=f"{field} must have"):
+                outbox.enqueue(connection, app.job("a", **{field: name}))
+    with pytest.raises(ValueError, match="4 MiB"):
+        outbox.enqueue(connection, app.job("a", "x" * (3 << 20)))
+    with pytest.raises(TypeError, match=r"connection, not \w*Cursor"):
+        outbox.enqueue(connection.cursor(), app.job("a"))
+    with pytest.raises(TypeError, match=r"task\.job.*not Task"):
+        outbox.enqueue(connection, app.task(name="a")(lambda: None))
+
+
+def test_an_autocommit_connection_needs_an_open_transaction(database, app):
+    options = {"isolation_level": None} if database.url.startswith("sqlite") else {"autocommit": True}
+    with closing(database.connect(**options)) as own:
+        with pytest.raises(RuntimeError, match="needs a transaction"):
+            outbox.enqueue(own, app.job("a"))
+        own.cursor().execute("BEGIN")
+        outbox.enqueue(own, app.job("a"))
+    assert not database.query("SELECT id FROM carillon_outbox")
+
+
+def test_a_record_that_another_client_left_unfinished_is_recognized(database, connection, delivery):
+    database.query("INSERT INTO carillon_once (id, fencing, result) VALUES ('key/shared', 1, '[carillon: unfinished]')")
+    with pytest.raises(carillon.NonRetryable, match="did not finish"):
+        carillon.once(connection, effect("again"), key="shared")
 
 
 def test_pruning_deletes_only_old_records(database, connection):

@@ -356,3 +356,13 @@ def test_an_invalid_setting_is_named(app, options):
     app.task(sys.getrecursionlimit)
     with pytest.raises(ValueError, match=next(iter(options))):
         carillon.Worker(app, **options)
+
+
+def test_a_job_without_a_kind_fails_with_the_missing_header(app, work, caplog):
+    app.task(name="other")(lambda: None)
+    job = app.job("removed", retry=ONE_ATTEMPT)
+    del job.spec["headers"]
+    work(app)
+    with pytest.raises(carillon.JobFailed, match="has no header 'handler'"):
+        job.enqueue().result(HANG)
+    assert "the worker failed in attempt 1" in caplog.text

@@ -1,6 +1,6 @@
 import type { Execution } from "./execution.js";
 import { deleteAll, insertRecord, oldRecords, recordOf, runOnce, runOnceJson, type OnceOptions, type Session } from "./sql-once.js";
-import { insertJob, outboxRow, type Job, type OutboxOptions } from "./sql-outbox.js";
+import { checkTransaction, insertJob, outboxRow, type Job, type OutboxOptions } from "./sql-outbox.js";
 
 /** A `Connection` or `PoolConnection` of `mysql2/promise`. */
 export interface MySqlConnection {
@@ -25,7 +25,9 @@ const duplicateEntry = 1062;
 export const mysql = {
   /** Inserts a job into the outbox. Pass the connection that has begun the transaction, not its pool. */
   async enqueue(tx: MySqlConnection, job: Job, options?: OutboxOptions): Promise<void> {
-    await tx.execute(insertJob, outboxRow(job, options));
+    const row = outboxRow(job, options);
+    checkTransaction("getConnection" in tx || (await commitsEachStatement(tx)));
+    await tx.execute(insertJob, row);
   },
 
   /** Calls `run` in a transaction that commits at most once for the execution, and returns its result, which is stored as JSON. */
@@ -36,7 +38,7 @@ export const mysql = {
     options?: OnceOptions,
   ): Promise<Result> {
     const record = recordOf(execution, options);
-    return runOnceJson(sessionOf(await pool.getConnection()), record, run);
+    return runOnceJson(await sessionOf(await pool.getConnection()), record, run);
   },
 
   /** Is like `once`, for a result that is stored as it is. */
@@ -47,7 +49,7 @@ export const mysql = {
     options?: OnceOptions,
   ): Promise<Uint8Array> {
     const record = recordOf(execution, options);
-    return runOnce(sessionOf(await pool.getConnection()), record, run);
+    return runOnce(await sessionOf(await pool.getConnection()), record, run);
   },
 
   /** Deletes the records of `once` that are older than an age, and returns their number. */
@@ -57,7 +59,25 @@ export const mysql = {
   },
 };
 
-function sessionOf<Connection extends PooledConnection>(connection: Connection): Session<Connection> {
+/** Reports whether a connection is in autocommit mode and outside a transaction. */
+async function commitsEachStatement(connection: MySqlConnection): Promise<boolean> {
+  const [inTransaction, autocommit] = [1, 2];
+  const [result] = await connection.query("DO 0");
+  return ((result as { serverStatus: number }).serverStatus & (inTransaction | autocommit)) === autocommit;
+}
+
+/** Turns autocommit off until the release. Otherwise, statements would commit by themselves after a deadlock has ended the transaction. */
+async function sessionOf<Connection extends PooledConnection>(connection: Connection): Promise<Session<Connection>> {
+  let autocommits: boolean;
+  try {
+    autocommits = await commitsEachStatement(connection);
+    if (autocommits) {
+      await connection.query("SET autocommit = 0");
+    }
+  } catch (error) {
+    connection.destroy();
+    throw error;
+  }
   const run: Session<Connection>["run"] = async (sql, values) => {
     // Values go in prepared statements, because the driver's own escaping depends on the SQL mode.
     const [result] = await (values ? connection.execute(sql, values) : connection.query(sql));
@@ -77,6 +97,11 @@ function sessionOf<Connection extends PooledConnection>(connection: Connection):
         return false;
       }
     },
-    release: (isBroken) => (isBroken ? connection.destroy() : connection.release()),
+    async release(isBroken) {
+      if (autocommits && !isBroken) {
+        await connection.query("SET autocommit = 1").catch(() => (isBroken = true));
+      }
+      return isBroken ? connection.destroy() : connection.release();
+    },
   };
 }

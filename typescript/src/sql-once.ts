@@ -26,7 +26,7 @@ const unfinished = "[carillon: unfinished]";
 export const insertRecord = `INSERT INTO carillon_once (id, fencing, result) VALUES (?, ?, '${unfinished}')`;
 export const selectResult = "SELECT result FROM carillon_once WHERE id = ?";
 /** It matches no row if the transaction was rolled back meanwhile, as MySQL does after a deadlock whose error the function ignores. */
-export const updateResult = "UPDATE carillon_once SET result = ? WHERE id = ? AND fencing = ?";
+export const updateResult = `UPDATE carillon_once SET result = ? WHERE id = ? AND fencing = ? AND result = '${unfinished}'`;
 
 /** The id and the fencing number of a record. */
 export type OnceRecord = [id: string, fencing: string];
@@ -46,6 +46,9 @@ export function storable(result: Uint8Array): Buffer {
   }
   if (result.length > maxResultBytes) {
     throw new NonRetryable(`once: rolled back, because the result has ${result.length} bytes; at most ${maxResultBytes} are allowed`);
+  }
+  if (Buffer.from(unfinished).equals(result)) {
+    throw new NonRetryable(`once: rolled back, because the result ${unfinished} is reserved`);
   }
   return Buffer.from(result);
 }
@@ -106,7 +109,7 @@ export interface Session<Tx> {
   /** Runs {@link insertRecord}, and returns false if the id exists. */
   insert(record: OnceRecord): Promise<boolean>;
   /** Returns the connection to its pool, or discards it if it is broken. */
-  release(isBroken: boolean): void;
+  release(isBroken: boolean): Promise<void> | void;
 }
 
 /** Runs the protocol, and releases the session. */
@@ -129,7 +132,7 @@ export async function runOnce<Tx>(session: Session<Tx>, record: OnceRecord, run:
     await session.run("ROLLBACK").catch(() => (isBroken = true));
     throw error;
   } finally {
-    session.release(isBroken);
+    await session.release(isBroken);
   }
 }
 

@@ -18,6 +18,13 @@ const maxJobBytes = 4 << 20;
 
 export const insertJob = "INSERT INTO carillon_outbox (job, idempotency_key, sequence_key) VALUES (?, ?, ?)";
 
+/** Refuses a job that would commit by itself. */
+export function checkTransaction(isOutside: boolean): void {
+  if (isOutside) {
+    throw new Error("enqueue: want the connection that has begun the transaction, not a pool or an idle connection");
+  }
+}
+
 /** Returns the values for {@link insertJob}. It finds common mistakes while the producer can still roll back. */
 export function outboxRow(job: Job, { idempotencyKey = "", sequenceKey }: OutboxOptions = {}): (string | null)[] {
   // REST has the JSON value itself where the message has its text.

@@ -1,10 +1,12 @@
 import type { Execution } from "./execution.js";
 import { deleteAll, insertRecord, oldRecords, recordOf, runOnce, runOnceJson, type OnceOptions, type Session } from "./sql-once.js";
-import { insertJob, outboxRow, type Job, type OutboxOptions } from "./sql-outbox.js";
+import { checkTransaction, insertJob, outboxRow, type Job, type OutboxOptions } from "./sql-outbox.js";
 
 /** A `Client` or `PoolClient` of `pg`. */
 export interface PgClient {
   query(sql: string, values?: unknown[]): Promise<{ rows: unknown[]; rowCount: number | null }>;
+  /** Returns "I" outside a transaction. Older versions of `pg` lack it. */
+  getTransactionStatus?(): string | null;
 }
 
 interface PooledClient extends PgClient {
@@ -24,7 +26,9 @@ export interface PgPool<Client> {
 export const postgresql = {
   /** Inserts a job into the outbox. Pass the client that has begun the transaction, not its pool. */
   async enqueue(tx: PgClient, job: Job, options?: OutboxOptions): Promise<void> {
-    await tx.query(numbered(insertJob), outboxRow(job, options));
+    const row = outboxRow(job, options);
+    checkTransaction("idleCount" in tx || tx.getTransactionStatus?.() === "I");
+    await tx.query(numbered(insertJob), row);
   },
 
   /** Calls `run` in a transaction that commits at most once for the execution, and returns its result, which is stored as JSON. */

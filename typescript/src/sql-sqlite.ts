@@ -13,7 +13,7 @@ import {
   updateResult,
   type OnceOptions,
 } from "./sql-once.js";
-import { insertJob, outboxRow, type Job, type OutboxOptions } from "./sql-outbox.js";
+import { checkTransaction, insertJob, outboxRow, type Job, type OutboxOptions } from "./sql-outbox.js";
 
 /** A `Database` of `better-sqlite3`, or of a package with the same interface, such as `libsql`. */
 export interface SqliteDatabase {
@@ -32,7 +32,9 @@ export interface SqliteDatabase {
 export const sqlite = {
   /** Inserts a job into the outbox, as part of the database's current transaction. */
   enqueue(db: SqliteDatabase, job: Job, options?: OutboxOptions): void {
-    db.prepare(insertJob).run(...outboxRow(job, options));
+    const row = outboxRow(job, options);
+    checkTransaction(!db.inTransaction);
+    db.prepare(insertJob).run(...row);
   },
 
   /** Calls `run` in a transaction that commits at most once for the execution, and returns its result, which is stored as JSON. */

@@ -95,6 +95,7 @@ async function testEveryDatabase(t: TestContext, queue: string, db: Database): P
     await db.onceBytes(delivery("bytes"), bytes);
     assert.deepEqual(await db.onceBytes(delivery("bytes"), new Uint8Array()), bytes);
     await assert.rejects(db.once(delivery("bytes"), effect("void"), () => {}), /the stored result is not JSON/);
+    await assert.rejects(db.onceBytes(delivery("reserved"), Buffer.from("[carillon: unfinished]")), /is reserved/);
   });
 
   await t.test("a function that commits and then fails does not count as done", async () => {
@@ -169,6 +170,12 @@ test("PostgreSQL", async (t) => {
   await testEveryDatabase(t, "postgresql", db);
   await testServer(t, db, "SELECT COUNT(*) FROM pg_locks WHERE NOT granted", "SELECT pg_terminate_backend(pg_backend_pid())");
 
+  await t.test("enqueueing outside a transaction is refused", async () => {
+    await assert.rejects(postgresql.enqueue(pool, {}), /not a pool/);
+    const idle = await pool.connect();
+    await assert.rejects(postgresql.enqueue(idle, {}), /idle connection/).finally(() => idle.release());
+  });
+
   await t.test("the guide's example", async () => {
     await pool.query("CREATE TABLE orders (id SERIAL PRIMARY KEY, item TEXT); CREATE TABLE stock AS SELECT 'bell' AS item, 10 AS count");
     const shop = runExample("orders", { CARILLON_ADDR: server.address, DATABASE_URL: url });
@@ -196,6 +203,18 @@ test("MySQL", async (t) => {
   await testEveryDatabase(t, "mysql", db);
   const countWaiting = "SELECT COUNT(*) FROM information_schema.processlist WHERE info LIKE 'INSERT INTO carillon_once%'";
   await testServer(t, db, countWaiting, "KILL CONNECTION_ID()");
+
+  await t.test("enqueueing outside a transaction is refused", async () => {
+    await assert.rejects(mysql.enqueue(pool, {}), /not a pool/);
+    const idle = await pool.getConnection();
+    await assert.rejects(mysql.enqueue(idle, {}), /idle connection/).finally(() => idle.release());
+  });
+
+  await t.test("changes after a rollback, as by a deadlock, are not committed", async () => {
+    const attempt = db.once(delivery("deadlocked"), "ROLLBACK", (exec) => exec(effect("unrecorded")));
+    await assert.rejects(attempt, /the transaction ended/);
+    assert.deepEqual([await effects(db, "unrecorded"), await db.number("SELECT @@autocommit")], [0, 1]);
+  });
 });
 
 test("SQLite", async (t) => {
@@ -225,6 +244,7 @@ test("SQLite", async (t) => {
   await t.test("a malformed job or key is refused before it is inserted", () => {
     const cases: [Job, OutboxOptions, RegExp][] = [
       [{ queue: "two words" }, {}, /queue: want/],
+      [{}, {}, /idle connection/],
       [{ id: "x".repeat(129) }, {}, /id: want/],
       [{ payloadJson: '1,"queue":"other"' }, {}, /payloadJson: /],
       [{ payloadText: "x".repeat((4 << 20) - '{"payloadText":""}'.length + 1) }, {}, /at most 4194304 bytes of JSON, is 4194305/],

@@ -52,6 +52,9 @@ func Command(dial connection.Dialer) *cmd.Command {
 
 func printSchema(c *cli.Context, print *output.Printer) error {
 	dialect := sqljobs.Dialect(c.String("database"))
+	if dialect == "postgres" { // as in its URLs
+		dialect = sqljobs.PostgreSQL
+	}
 	if !dialect.IsValid() {
 		return exit.Usagef(c, "--database must be postgresql, mysql or sqlite") // the value is not quoted, as it may be a URL
 	}

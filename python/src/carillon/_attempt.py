@@ -104,6 +104,8 @@ class Attempt:
 
     def _call(self) -> Any:
         if not self._task:  # An ordinary failure, so that the job survives a rolling deployment.
+            if not self._kind:
+                raise LookupError(f"the job names no task, because it has no header {HANDLER_HEADER!r}")
             raise LookupError(f"no task is named {self._kind!r} (the job's header {HANDLER_HEADER!r})")
         if self._has_payload_ref:  # The empty payload would call the task with its default arguments.
             raise NonRetryable(f"task {self._kind} needs its arguments as JSON, not as a payload reference")
@@ -137,5 +139,6 @@ class Attempt:
         if isinstance(error, RetryAfter):
             failed["retryAfter"] = duration("delay", error.delay)
         with contextlib.suppress(Exception):  # A broken log handler must not cost the outcome.
-            log.warning("task %s failed in attempt %d of job %s", self._kind, self.execution.attempt, self.execution.job_id, exc_info=error)
+            task = f"task {self._kind}" if self._kind else "the worker"
+            log.warning("%s failed in attempt %d of job %s", task, self.execution.attempt, self.execution.job_id, exc_info=error)
         return {"failed": failed}

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any, Literal, TypedDict
+from typing import Any, Literal, TypedDict, get_args, get_type_hints
 
 from ._wire import HANDLER_HEADER, Duration, Message, duration, timestamp, to_base64
 
@@ -152,6 +152,10 @@ def recurring_spec(spec: Message, recurrence: Recurrence) -> Message:
         schedule = {"every": {**when, "interval": duration("every", recurrence["every"])}}
     if "spread" in recurrence:
         schedule["spread"] = duration("spread", recurrence["spread"])
+    for name in ("overlap", "catch_up"):
+        allowed = get_args(get_type_hints(Recurrence)[name])
+        if name in recurrence and recurrence[name] not in allowed:
+            raise ValueError(f"{name} must be one of {', '.join(map(repr, allowed))}, but is {recurrence[name]!r}")
     policies = {_camel_case(name): f"{name}_{recurrence[name]}".upper() for name in ("overlap", "catch_up") if name in recurrence}
     return {**spec, **policies, "schedule": schedule}
 

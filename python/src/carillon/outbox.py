@@ -10,18 +10,17 @@ import inspect
 import json
 import re
 from collections.abc import Callable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from . import _values
 from ._wire import MAX_RESULT, Duration, seconds
+from .app import Job
 from .execution import NonRetryable, current
-
-if TYPE_CHECKING:
-    from .app import Job
 
 R = TypeVar("R")
 
 _MAX_KEY_BYTES = 512 - len("key/")
+_MAX_JOB_BYTES = 4 << 20
 _MYSQL_DUPLICATE_KEY = 1062
 _UNFINISHED = b"[carillon: unfinished]"
 """A record's result while its function runs. Other transactions see it only if the function commits by itself."""
@@ -43,13 +42,22 @@ def enqueue(connection: Connection, job: Job[Any], *, sequence_key: str | None =
 
     Jobs with the same sequence_key are enqueued in the order of their rows.
     """
+    if not isinstance(job, Job):
+        raise TypeError(f"the outbox needs a job, such as task.job(...) returns, not {type(job).__name__}")
+    for field in ("id", "tenant", "queue"):
+        if not isinstance(name := job.spec.get(field, ""), str) or not re.fullmatch("[A-Za-z0-9._:@+{}-]{0,128}", name):
+            raise ValueError(f"{field} must have at most 128 letters, digits and ._:@+{{}}-, but is {name!r:.140}")
+    if len(text := json.dumps(job.spec)) > _MAX_JOB_BYTES:
+        raise ValueError(f"the job has {len(text)} bytes of JSON, and the limit is 4 MiB")
     if job.idempotency_key is not None and not re.fullmatch("[ -~]{1,128}", job.idempotency_key):
         raise ValueError("idempotency_key must have 1 to 128 printable ASCII characters")
     if sequence_key is not None and not _is_key(sequence_key, 255):
         raise ValueError("sequence_key must be a string of 1 to 255 bytes of UTF-8 without NUL characters")
     with _cursor(connection) as cursor:
+        if _commits_each_statement(cursor):
+            raise RuntimeError("the outbox needs a transaction, but the connection is in autocommit mode and has none open; begin one")
         sql = "INSERT INTO carillon_outbox (job, idempotency_key, sequence_key) VALUES (%s, %s, %s)"
-        _execute(cursor, sql, json.dumps(job.spec), job.idempotency_key, sequence_key)
+        _execute(cursor, sql, text, job.idempotency_key, sequence_key)
 
 
 def once(connection: Connection, function: Callable[[Any], R], *, key: str | None = None) -> R:
@@ -65,7 +73,7 @@ def once(connection: Connection, function: Callable[[Any], R], *, key: str | Non
         raise NonRetryable(f"the key of once must be a string of 1 to {_MAX_KEY_BYTES} bytes of UTF-8 without NUL characters")
     with _cursor(connection) as cursor:
         driver = _driver(cursor)
-        with _transaction(connection, cursor, driver) as commit:
+        with _without_mysql_autocommit(cursor), _transaction(connection, cursor, driver) as commit:
             if _insert_marker(cursor, driver, marker, execution.fencing):
                 with _cursor(connection) as own:
                     data = _encode_result(function(own))
@@ -81,7 +89,8 @@ def once(connection: Connection, function: Callable[[Any], R], *, key: str | Non
             row = cursor.fetchone()
     if row is None:
         raise LookupError(f"the row {marker!r} of carillon_once was deleted while it was being read")
-    stored = bytes((row["result"] if isinstance(row, Mapping) else row[0]) or b"")
+    value = (row["result"] if isinstance(row, Mapping) else row[0]) or b""
+    stored = value.encode() if isinstance(value, str) else bytes(value)  # In SQLite, other clients write _UNFINISHED as text.
     if stored == _UNFINISHED:
         raise NonRetryable(
             f"the function of once committed by itself and did not finish; check its changes and the row {marker!r} of carillon_once"
@@ -137,6 +146,8 @@ def _encode_result(result: object) -> bytes:
 
 @contextlib.contextmanager
 def _cursor(connection: Connection) -> Iterator[Any]:
+    if not callable(getattr(connection, "cursor", None)):
+        raise TypeError(f"the outbox and once need a DB-API connection, not {type(connection).__name__}")
     cursor = connection.cursor()
     if inspect.isawaitable(cursor) or inspect.iscoroutinefunction(cursor.execute):
         raise TypeError("the outbox and once need a blocking DB-API connection, not an async one")
@@ -148,6 +159,33 @@ def _driver(cursor: Any) -> str:
     """Returns the package that a cursor is from, or "" if it is an unknown one."""
     packages = (kind.__module__.partition(".")[0] for kind in type(cursor).__mro__)
     return next((package for package in packages if package in ("sqlite3", "psycopg", "pymysql")), "")
+
+
+def _commits_each_statement(cursor: Any) -> bool:
+    """Reports whether a cursor's connection is known to be in autocommit mode and outside a transaction."""
+    if not (driver := _driver(cursor)):
+        return False
+    connection = cursor.connection
+    if driver == "sqlite3":
+        return not connection.in_transaction and (getattr(connection, "autocommit", None) is True or connection.isolation_level is None)
+    if driver == "psycopg":
+        return bool(connection.autocommit and connection.info.transaction_status.name == "IDLE")
+    return bool(connection.get_autocommit() and not connection.server_status & 1)
+
+
+@contextlib.contextmanager
+def _without_mysql_autocommit(cursor: Any) -> Iterator[None]:
+    """Keeps statements from committing by themselves after a deadlock has ended MySQL's transaction."""
+    if _driver(cursor) != "pymysql" or not _commits_each_statement(cursor):
+        yield
+        return
+    cursor.connection.autocommit(False)
+    try:
+        yield
+    finally:
+        with contextlib.suppress(Exception):  # The connection is broken.
+            cursor.connection.rollback()  # Turning autocommit on would commit.
+            cursor.connection.autocommit(True)
 
 
 def _execute(cursor: Any, sql: str, *parameters: object) -> None:

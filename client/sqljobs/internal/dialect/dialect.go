@@ -10,6 +10,10 @@ import (
 	"strings"
 )
 
+// Unfinished is the result in a record of carillon_once while its function runs. Other transactions see it only if the function commits
+// by itself. The Python and TypeScript clients use the same text.
+const Unfinished = "[carillon: unfinished]"
+
 // SQL describes one kind of database.
 type SQL struct {
 	// Schema holds the statements that create the tables and indexes, unless they exist.
@@ -52,7 +56,7 @@ const (
 	mysqlNow    = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(3)) DIV 1000"
 	sqliteNow   = "CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER)"
 
-	insertOnce = "INSERT INTO carillon_once (id, fencing) VALUES (?, ?) ON CONFLICT DO NOTHING"
+	insertOnce = "INSERT INTO carillon_once (id, fencing, result) VALUES (?, ?, '" + Unfinished + "') ON CONFLICT DO NOTHING"
 
 	dueIndex      = "CREATE INDEX IF NOT EXISTS carillon_outbox_due ON carillon_outbox (next_try, id) WHERE state = 'pending'"
 	sequenceIndex = "CREATE INDEX IF NOT EXISTS carillon_outbox_sequence ON carillon_outbox (sequence_key, id) WHERE sequence_key IS NOT NULL"
@@ -114,7 +118,7 @@ var MySQL = &SQL{
 	DueRows:    "carillon_outbox FORCE INDEX (carillon_outbox_due)",
 	Update:     "UPDATE carillon_outbox FORCE INDEX (PRIMARY)",
 	Delete:     "DELETE carillon_outbox FROM carillon_outbox FORCE INDEX (PRIMARY)",
-	InsertOnce: "INSERT IGNORE INTO carillon_once (id, fencing) VALUES (?, ?)",
+	InsertOnce: "INSERT IGNORE INTO carillon_once (id, fencing, result) VALUES (?, ?, '" + Unfinished + "')",
 	PruneOnce:  "DELETE FROM carillon_once WHERE created_at < " + mysqlNow + " - ? ORDER BY created_at LIMIT 1000",
 }
 

@@ -17,6 +17,9 @@ const (
 	maxIDBytes = 512
 	// keyPrefix separates business keys from execution ids, which contain no slash.
 	keyPrefix = "key/"
+	// updateResult matches no row if the transaction was rolled back meanwhile, as MySQL does after a deadlock whose error the function
+	// ignores. Committing then would apply the function's later changes without a record.
+	updateResult = "UPDATE carillon_once SET result = ? WHERE id = ? AND result = '" + dialect.Unfinished + "'"
 )
 
 // Driver is a database whose transactions have the type Tx.
@@ -26,7 +29,7 @@ type Driver[Tx any] interface {
 	Commit(ctx context.Context, tx Tx) error
 	// Rollback does nothing to a transaction that has ended.
 	Rollback(ctx context.Context, tx Tx)
-	// QueryBytes reads one value outside any transaction.
+	// QueryBytes reads one value, after the transaction has ended.
 	QueryBytes(ctx context.Context, query string, args ...any) ([]byte, error)
 }
 
@@ -73,11 +76,7 @@ func Run[Tx any](ctx context.Context, db Driver[Tx], d *dialect.SQL, r Record, f
 	}
 	if inserted == 0 {
 		db.Rollback(ctx, tx) // its snapshot may be older than the other delivery's commit
-		result, err := db.QueryBytes(ctx, d.Bind("SELECT result FROM carillon_once WHERE id = ?"), r.id)
-		if err != nil {
-			return nil, fmt.Errorf("once: read the stored result: %w", err)
-		}
-		return result, nil
+		return storedResult(ctx, db, d, r)
 	}
 	result, err := f(tx)
 	switch {
@@ -86,13 +85,29 @@ func Run[Tx any](ctx context.Context, db Driver[Tx], d *dialect.SQL, r Record, f
 	case len(result) > client.MaxResult:
 		return nil, client.NonRetryable(fmt.Errorf("once: rolled back, because the result has %d bytes; at most %d are allowed",
 			len(result), client.MaxResult))
-	case len(result) > 0:
-		if _, err := db.Exec(ctx, tx, d.Bind("UPDATE carillon_once SET result = ? WHERE id = ?"), result, r.id); err != nil {
-			return nil, fmt.Errorf("once: store the result: %w", err)
-		}
+	case string(result) == dialect.Unfinished:
+		return nil, client.NonRetryable(fmt.Errorf("once: rolled back, because the result %s is reserved", result))
+	}
+	switch updated, err := db.Exec(ctx, tx, d.Bind(updateResult), result, r.id); {
+	case err != nil:
+		return nil, fmt.Errorf("once: store the result: %w", err)
+	case updated != 1:
+		return nil, errors.New("once: the transaction ended while the function was running")
 	}
 	if err := db.Commit(ctx, tx); err != nil {
 		return nil, fmt.Errorf("once: commit: %w", err)
+	}
+	return result, nil
+}
+
+func storedResult[Tx any](ctx context.Context, db Driver[Tx], d *dialect.SQL, r Record) ([]byte, error) {
+	result, err := db.QueryBytes(ctx, d.Bind("SELECT result FROM carillon_once WHERE id = ?"), r.id)
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("once: read the stored result: %w", err)
+	case string(result) == dialect.Unfinished:
+		return nil, client.NonRetryable(fmt.Errorf(
+			"once: the function committed by itself and did not finish; check its changes and the row %q of carillon_once", r.id))
 	}
 	return result, nil
 }

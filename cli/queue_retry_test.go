@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
@@ -39,4 +40,24 @@ func TestUpdatingOrExportingAJobKeepsItOnItsQueuesRetryPolicy(t *testing.T) {
 	s.expect(exported, "apply -f -", exit.OK)
 	s.expect("", "jobs get follows", exit.OK, "30 attempts, first after 3s")
 	s.expect("", "jobs get own", exit.OK, "5 attempts, first after 3s")
+}
+
+func TestWithoutAQueuesPolicyExportsAndPlansShowTheDefaults(t *testing.T) {
+	s := startReal(t)
+	s.must(words("jobs create --id plain --every 1h")...)
+	s.must(words("jobs create --id slow --every 1h --retry-delay 2h --retry-jitter 0 --max-attempts 5")...)
+	s.must(words("jobs create --id eager --every 1h --retry-delay 0s --retry-max-delay 0s --strict-max-elapsed=false")...)
+	for _, id := range []string{"plain", "slow", "eager"} {
+		s.expect("", "jobs export -o json "+id, exit.OK, `"maxAttempts": 5`, `"maxLost": 3`, `"firstDelay"`, `"maxDelay"`)
+	}
+	s.expect(s.expect("", "jobs export", exit.OK), "apply -f -", exit.OK, "3 unchanged")
+	exported := s.expect("", "jobs export plain", exit.OK)
+	s.expect(strings.Replace(exported, "maxAttempts: 5", "maxAttempts: 9", 1), "apply --dry-run -f -", exit.OK, "5 → 9")
+
+	s.must(words("queues create default --max-attempts 25")...)
+	if out := s.expect("", "jobs export slow", exit.OK, "maxAttempts: 5"); strings.Contains(out, "maxLost") {
+		t.Errorf("the export has a setting that the job leaves to its queue:\n%s", out)
+	}
+	s.expect(exported, "apply -f -", exit.OK, "1 updated")
+	s.expect("", "jobs get plain", exit.OK, "5 attempts")
 }

@@ -4,6 +4,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/admin"
 	"github.com/carillon-scheduler/carillon/fsm/internal/filters"
 	"github.com/carillon-scheduler/carillon/fsm/internal/jobs"
+	"github.com/carillon-scheduler/carillon/fsm/internal/query"
 	"github.com/carillon-scheduler/carillon/fsm/internal/recurring"
 	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
@@ -52,6 +53,10 @@ func ReadNextRetry(r Reader, e *storagev1.Execution) {
 	default:
 	}
 }
+
+// ReadCancellation marks a pending execution as cancelled if its job has been deleted. A delete may leave such a row for the next
+// claim or sweep to remove, but it can never start. It does nothing if e is nil, running or finished.
+func ReadCancellation(r Reader, e *storagev1.Execution) { query.ReadCancellation(r, e) }
 
 // MergeRetry returns a job's retry policy, with the values of its queue's in the fields that it
 // does not set itself. Either may be nil.

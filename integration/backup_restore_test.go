@@ -228,7 +228,9 @@ func TestRestoreChangesTheNumberOfShards(t *testing.T) {
 	parallel(t)
 	const jobs = 200
 	c := recoveryCLI{server: startServer(t, "", "--shards", "3")}
-	c.must("queues", "create", "mail", "--rate", "100/s")
+	c.must("queues", "create", "mail", "--rate", "100/s", "--max-attempts", "25")
+	c.create(&carillonv1.JobSpec{Id: "follows", Queue: "mail", Schedule: in(time.Hour)})
+	c.create(&carillonv1.JobSpec{Id: "own", Queue: "mail", Schedule: in(time.Hour), Retry: &carillonv1.RetryPolicy{MaxAttempts: 5}})
 	c.createLater("later-", jobs)
 	queue := c.queue("mail")
 	for _, shards := range []int{8, 2} {
@@ -248,6 +250,11 @@ func TestRestoreChangesTheNumberOfShards(t *testing.T) {
 		}
 		if got := c.queue("mail"); got.GetVersion() != queue.GetVersion() || !proto.Equal(got.GetStartRate(), queue.GetStartRate()) {
 			t.Errorf("the queue is %v, and was %v", got, queue)
+		}
+		for id, want := range map[string]uint32{"follows": 25, "own": 5} {
+			if got := c.job(id).GetRetry().GetMaxAttempts(); got != want {
+				t.Errorf("job %s has %d attempts, want %d", id, got, want)
+			}
 		}
 		if released := c.quarantine("release", "--yes").GetQuarantine(); released.GetExecutions() != 20 {
 			t.Errorf("the release reports %v, want 20 executions", released)

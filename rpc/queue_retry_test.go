@@ -1,7 +1,9 @@
 package rpc
 
 import (
+	"context"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -186,5 +188,48 @@ func TestAQueuesRetryPolicyHasTheLimitsOfAJobs(t *testing.T) {
 	}
 	if _, err := create(&carillonv1.RetryPolicy{MaxAttempts: 2}); err == nil {
 		t.Error("a create with another policy was taken for a retry")
+	}
+}
+
+func TestWithoutAQueuesPolicyAnOmittedRetryFieldEqualsItsDefault(t *testing.T) {
+	s := newKeyScene(t, 1)
+	put := func(id string, retry *carillonv1.RetryPolicy, isDryRun bool) *carillonv1.PutJobResponse {
+		job := &carillonv1.JobSpec{Schedule: in(time.Hour), Retry: retry}
+		return must(s.PutJob(t.Context(), &carillonv1.PutJobRequest{Id: id, Job: job, ValidateOnly: isDryRun}))
+	}
+	defaults := put("omitted", nil, false).Job.Retry
+	put("given", defaults, false)
+	for id, retry := range map[string]*carillonv1.RetryPolicy{"omitted": defaults, "given": nil} {
+		for _, isDryRun := range []bool{true, false} {
+			if res := put(id, retry, isDryRun); res.Outcome != carillonv1.PutOutcome_PUT_OUTCOME_UNCHANGED || res.Job.Version != 1 {
+				t.Errorf("a put over %q (dry run: %t) was %v, at version %d", id, isDryRun, res.Outcome, res.Job.Version)
+			}
+		}
+	}
+	_, err := s.CreateJob(t.Context(), &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Id: "given", Schedule: in(time.Hour), Payload: []byte("x")}})
+	if fields := conflictFields(t, err); !slices.Equal(fields, []string{"payload"}) {
+		t.Errorf("a create that differs only in its payload conflicts in %q", fields)
+	}
+	if warnings := s.warningsDuring(func(ctx context.Context) {
+		must(s.UpdateJob(ctx, &carillonv1.UpdateJobRequest{Id: "given", Job: &carillonv1.JobPatch{Retry: &carillonv1.RetryPolicy{MaxLost: 9}}}))
+	}); warnings != "" {
+		t.Errorf("an update that reset no value warned: %s", warnings)
+	}
+}
+
+func TestStrictWarnsOnlyIfTheQueueHasNoTimeLimitEither(t *testing.T) {
+	strict := &carillonv1.RetryPolicy{StrictMaxElapsed: new(true)}
+	for _, queue := range []*carillonv1.RetryPolicy{nil, {MaxElapsed: durationpb.New(time.Hour)}} {
+		s := newKeyScene(t, 1)
+		s.setQueueRetry(queue)
+		job := &carillonv1.JobSpec{Id: "a", Schedule: in(time.Hour), Retry: strict}
+		warnings := s.warningsDuring(func(ctx context.Context) {
+			must(s.CreateJob(ctx, &carillonv1.CreateJobRequest{Job: job}))
+			must(s.PutJob(ctx, &carillonv1.PutJobRequest{Id: "a", Job: job}))
+			must(s.UpdateJob(ctx, &carillonv1.UpdateJobRequest{Id: "a", Job: &carillonv1.JobPatch{Retry: strict}}))
+		})
+		if n := strings.Count(warnings, "strict_max_elapsed_unused"); queue == nil && n != 3 || queue != nil && n != 0 {
+			t.Errorf("with the queue's policy %v, the warnings are:\n%s", queue, warnings)
+		}
 	}
 }

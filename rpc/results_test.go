@@ -178,6 +178,19 @@ func TestAWaitEndsInEveryFinalState(t *testing.T) {
 	}
 }
 
+func TestAWaitEndsWhenADeleteLeavesTheExecutionInItsQueue(t *testing.T) {
+	inWaitScene(t, func(t *testing.T, s *waitScene) {
+		s.create(&carillonv1.JobSpec{Id: "a", Schedule: in(time.Second)})
+		s.b.pass(1000)
+		job, execution := s.waitForJob("a"), s.waitForExecution(s.onlyExecutionID("a"))
+		// A delete has no hint for an execution that became ready after the search, or that is deep in a backlog.
+		must(s.b.Do(t.Context(), 1, &storagev1.Command{DeleteJob: &storagev1.DeleteJob{Tenant: limits.DefaultName, JobId: "a"}}))
+		for _, done := range []<-chan waited{job, execution, s.waitForJob("a")} {
+			s.wantEnd(done, carillonv1.ExecutionState_EXECUTION_STATE_CANCELLED)
+		}
+	})
+}
+
 func TestAWaitThatRunsOutReturnsTheCurrentState(t *testing.T) {
 	inWaitScene(t, func(t *testing.T, s *waitScene) {
 		s.create(&carillonv1.JobSpec{Id: "a", Schedule: in(time.Second)})

@@ -109,6 +109,13 @@ func TestAnUpdateNamesOnlyWhatChanged(t *testing.T) {
 	}
 }
 
+func TestUncheckingStrictOverridesTheQueuesPolicy(t *testing.T) {
+	patch, _, _ := submit(Open(decode(t, &carillonv1.Job{}, cronJob), "UTC"), "strict_max_elapsed", "").Update()
+	if r := patch.GetRetry(); r == nil || r.StrictMaxElapsed == nil || *r.StrictMaxElapsed {
+		t.Errorf("the patch has the policy %v, want an explicit false", r)
+	}
+}
+
 func TestPayloadsKeepEveryByte(t *testing.T) {
 	for payload, format := range map[string]string{
 		"\n leading\n": formatText, "a\r\nb\r\n": formatCRLF, "a\r\nb\n": formatBase64, "a\rb": formatBase64, "a\r\r\n": formatBase64,

@@ -19,6 +19,7 @@ func WaitJob(ctx context.Context, log *eventlog.Reader, job fsm.JobRef, wait eve
 	var last fsm.Identity
 	err = log.Await(ctx, eventlog.Subject{Job: job}, wait, func(r fsm.Reader) (done bool, err error) {
 		e, err = findOneShot(r, job, &last)
+		fsm.ReadCancellation(r, e)
 		fsm.ReadNextRetry(r, e)
 		return HasEnded(e), err
 	})
@@ -51,6 +52,7 @@ func findOneShot(r fsm.Reader, job fsm.JobRef, last *fsm.Identity) (*storagev1.E
 func WaitExecution(ctx context.Context, log *eventlog.Reader, id fsm.Identity, wait eventlog.Wait) (e *storagev1.Execution, err error) {
 	err = log.Await(ctx, eventlog.Subject{Job: jobOf(id), Execution: id}, wait, func(r fsm.Reader) (done bool, err error) {
 		e, err = findAwaitedExecution(r, id)
+		fsm.ReadCancellation(r, e)
 		fsm.ReadNextRetry(r, e)
 		return HasEnded(e), err
 	})

@@ -103,13 +103,17 @@ func (s *step) decide(ctx context.Context, api *client.Client) error {
 			s.current = current
 		}
 	}
-	s.planned = SpecIn(planned.GetJob())
+	specOf := SpecIn
+	if inheritsRetry(s.current) || inheritsRetry(planned.GetJob()) {
+		specOf = ownSpecIn
+	}
+	s.planned = specOf(planned.GetJob())
 	if planned.GetJob().GetRedacted() {
 		s.planned = withProtectedFields(s.planned, s.job.Spec)
 	}
 	if !s.current.GetRedacted() {
-		s.changes = manifest.Compare(SpecIn(s.current), s.planned)
-	} else if s.changes, err = s.compareRedacted(ctx, api, planned.GetOutcome()); err != nil {
+		s.changes = manifest.Compare(specOf(s.current), s.planned)
+	} else if s.changes, err = s.compareRedacted(ctx, api, specOf(s.current), planned.GetOutcome()); err != nil {
 		return err
 	}
 	version := s.job.Version
@@ -153,7 +157,7 @@ func isPast(job *carillonv1.Job) bool {
 }
 
 // SpecIn extracts the definition of a job. It relies on Job and JobSpec using the same field numbers. The keys with which a job
-// was created are not part of its definition, and neither are the retry settings that it leaves to its queue.
+// was created are not part of its definition.
 func SpecIn(job *carillonv1.Job) *carillonv1.JobSpec {
 	spec := new(carillonv1.JobSpec)
 	from, to := job.ProtoReflect(), spec.ProtoReflect()
@@ -165,11 +169,6 @@ func SpecIn(job *carillonv1.Job) *carillonv1.JobSpec {
 		}
 	}
 	spec.UniqueKey, spec.DebounceKey = "", ""
-	if own := job.GetOwnRetry(); own != nil {
-		if spec.Retry = own; proto.Size(own) == 0 {
-			spec.Retry = nil
-		}
-	}
 	return proto.CloneOf(spec)
 }
 
@@ -277,8 +276,10 @@ func withProtectedFields(spec, from *carillonv1.JobSpec) *carillonv1.JobSpec {
 
 // compareRedacted returns the changes to a stored job whose protected fields are hidden. Only the server can compare those.
 // outcome is its verdict on the whole planned job.
-func (s *step) compareRedacted(ctx context.Context, api *client.Client, outcome carillonv1.PutOutcome) ([]manifest.Change, error) {
-	visible := withProtectedFields(SpecIn(s.current), s.planned)
+func (s *step) compareRedacted(
+	ctx context.Context, api *client.Client, current *carillonv1.JobSpec, outcome carillonv1.PutOutcome,
+) ([]manifest.Change, error) {
+	visible := withProtectedFields(current, s.planned)
 	changes := manifest.Compare(visible, s.planned)
 	change := manifest.Change{Field: "payload, payloadRef or headers", Old: cell.Hidden}
 	if len(s.planned.GetPayload())+len(s.planned.GetPayloadRef())+len(s.planned.GetHeaders()) > 0 {

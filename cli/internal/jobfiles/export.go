@@ -67,13 +67,13 @@ func exportJobs(ctx context.Context, c *cmd.Call) error {
 // exportAll writes the selected jobs, a block at a time.
 func exportAll(ctx context.Context, c *cmd.Call, w *manifest.Writer) error {
 	var block []string
-	written, warn := 0, c.Print.WarningHandler()
+	written, warn, queues := 0, c.Print.WarningHandler(), queuePolicies{}
 	write := func(job *carillonv1.Job) error {
 		if isPaused(job) {
 			warn(client.Warning{Code: "paused_job_exported", Message: "job " + job.GetId() + " is paused, which a job file cannot say; " +
 				"a job that is created from this file will be active"})
 		}
-		out := manifest.Job{Spec: SpecIn(job)}
+		out := manifest.Job{Spec: queues.specOf(ctx, c.Client, job)}
 		if c.Bool("versions") {
 			out.Version = job.GetVersion()
 		}

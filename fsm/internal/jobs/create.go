@@ -175,7 +175,9 @@ func (cr *Creator) placeNewJob(j *storagev1.Job, c *storagev1.CreateJob) *result
 // createConflict refuses to create a job that a different request already created, and
 // lists the fields that differ from its current definition.
 func (cr *Creator) createConflict(c *storagev1.CreateJob, j *storagev1.Job) *result.Refusal {
-	fields := cr.definitionDifference(c, j, search.TemplateOf(cr.Tx, c.Tenant, c.JobId, j), spec.SameSchedule(c.Schedule, j))
+	t := search.TemplateOf(cr.Tx, c.Tenant, c.JobId, j)
+	// Pins are not part of a request's hash, so they never cause a conflict.
+	fields := cr.definitionDifference(spec.KeepPins(c, t, nil), j, t, spec.SameSchedule(c.Schedule, j))
 	if len(fields) == 0 {
 		// Every field that can still be compared is equal, but the request is a
 		// different one.
@@ -262,6 +264,7 @@ func (cr *Creator) putOver(want *storagev1.CreateJob, j *storagev1.Job) result.R
 	if _, due := search.Unstarted(cr.Tx, cr.Tx.Meta.Level, want.Tenant, want.JobId, j); due != nil {
 		t, unchanged.Job = due.Template, dueJobForResponse(j, due.Template)
 	}
+	want = spec.KeepPins(want, t, cr.Settings.Retry(want.Template, cr.Tx.Meta.Level))
 	if spec.SameDefinition(want, j) && !(cr.Tx.HasJobFeatures() && spec.UnhashedRetryDiffers(want, t)) {
 		return unchanged
 	}

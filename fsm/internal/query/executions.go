@@ -88,6 +88,21 @@ func FindOneShot(r rows.Reader, tenant, jobID string) (found OneShot, ok bool) {
 	return found, true
 }
 
+func ReadCancellation(r rows.Reader, e *storagev1.Execution) {
+	if e == nil || e.State == storagev1.ExecutionState_EXECUTION_STATE_LEASED || e.State >= storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED {
+		return
+	}
+	value, marked := r.Get(keys.Stop(e.Tenant, e.JobId))
+	if !marked {
+		return
+	}
+	if stop, _ := rows.DecodeStop(value); e.Incarnation <= stop.DeletedTo {
+		e.State = storagev1.ExecutionState_EXECUTION_STATE_CANCELLED
+		j := rows.ReadJob(r, e.Tenant, e.JobId)
+		e.FinishedMs = max(j.GetDeletedMs(), j.GetCreatedMs()) // the latter if the id has been reused
+	}
+}
+
 func LiveExecutionKeys(r rows.Reader, tenant, jobID string, limit int) (keys [][]byte, complete bool) {
 	return search.NewFinder(r, bound.MaxHintRows).Live(tenant, jobID, limit)
 }

@@ -29,6 +29,7 @@ func PlanPut(r rows.Reader, c *storagev1.PutJob, nowMS int64) result.Result {
 	res := result.Result{Put: storagev1.PutOutcome_PUT_OUTCOME_CREATED}
 	planned := &storagev1.Job{State: storagev1.JobState_JOB_STATE_ACTIVE, CreatedMs: nowMS, UpdatedMs: nowMS}
 	if j != nil {
+		want = spec.KeepPins(want, j.Template, settings.ReadRetry(r, want.Template))
 		planned = j.CloneVT()
 		planned.State, planned.NextMs = view.State, view.NextMS
 		if res = view.planOver(want, level); res.Refusal != nil {

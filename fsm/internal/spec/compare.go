@@ -52,7 +52,7 @@ func isNoDelay(delayMS int64) bool { return delayMS == 0 || delayMS == 1 }
 func PutDifference(want *storagev1.CreateJob, rec *storagev1.IdempotencyRecord) []string {
 	have := rec.Job.GetTemplate()
 	fields := JobDifference(want, rec.Job, SameSchedule(want.Schedule, rec.Job))
-	fields = append(fields, TemplateDifference(want.Template, have, want.Template.GetPayload())...)
+	fields = append(fields, TemplateDifference(KeepPins(want, have, nil).Template, have, want.Template.GetPayload())...)
 	if len(fields) == 0 {
 		fields = []string{"payload"}
 	}

@@ -95,3 +95,17 @@ func PrepareRetry(e *storagev1.Execution, queue *storagev1.RetryPolicy) {
 		e.Retry = nil
 	}
 }
+
+// KeepPins returns the definition that a put applies over the stored template t, which may be nil. While the queue has no
+// policy, omitting a field means the same as giving its default, so that difference alone does not change the job.
+func KeepPins(want *storagev1.CreateJob, t *storagev1.Template, queue *storagev1.RetryPolicy) *storagev1.CreateJob {
+	stored := t.GetRetry()
+	if queue != nil || stored == nil || want.Template.GetRetry() == nil || want.Template.Retry.Pinned == stored.Pinned {
+		return want
+	}
+	kept := want.CloneVT()
+	if kept.Template.Retry.Pinned = stored.Pinned; !sameRetry(kept.Template.Retry, stored) {
+		return want
+	}
+	return kept
+}

@@ -12,6 +12,9 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
 
+// StrictUnused is the text of the warning strict_max_elapsed_unused.
+const StrictUnused = "retry.strict_max_elapsed has no effect without retry.max_elapsed (--retry-max-elapsed)"
+
 // Retry translates the retry policy of a job or a queue, each unset field by its default. The caller must then call
 // RaiseDefaultMaxDelay.
 func (v *Violations) Retry(field string, r *carillonv1.RetryPolicy) *storagev1.RetryPolicy {
@@ -46,9 +49,6 @@ func (v *Violations) Retry(field string, r *carillonv1.RetryPolicy) *storagev1.R
 	}
 	if out.JitterThousandths > limits.MaxJitter {
 		v.Add(field+".jitter_thousandths", "is %d; it must be 0 to %d", out.JitterThousandths, limits.MaxJitter)
-	}
-	if out.StrictMaxElapsed && r.MaxElapsed == nil {
-		v.Warn("strict_max_elapsed_unused", "retry.strict_max_elapsed has no effect without retry.max_elapsed (--retry-max-elapsed)")
 	}
 	if r.GetMaxDelay() != nil && out.MaxDelayMs > 0 && out.MaxDelayMs < out.FirstDelayMs {
 		limit := time.Duration(out.MaxDelayMs) * time.Millisecond

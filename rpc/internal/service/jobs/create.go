@@ -265,7 +265,9 @@ func (s *Service) createOf(
 		identify(create, key, requestID, index, req.Job.TagId)
 	}
 	create.CreateBeforeMs = deadlineMS // not part of the hash
-	if err := s.completeRetry(ctx, validate.JobRef{Tenant: create.Tenant, ID: create.JobId}, create.Template, req.Job.Retry); err != nil {
+	ref := validate.JobRef{Tenant: create.Tenant, ID: create.JobId}
+	s.warnIfStrictUnused(ctx, ref, create.Template.GetQueue(), create.Template.GetRetry())
+	if err := s.completeRetry(ctx, ref, create.Template, req.Job.Retry); err != nil {
 		return nil, err
 	}
 	s.restoreZeroDelay(create, req.Job)

@@ -124,6 +124,7 @@ func (s *Service) updateOf(ctx context.Context, v *validate.Violations, u *jobUp
 	if update.Hash = u.hash; u.hash == nil {
 		update.Hash = ident.HashUpdate(update)
 	}
+	s.warnIfStrictUnused(ctx, u.ref, u.patch.GetQueue(), update.Template.GetRetry())
 	if err := s.completeRetry(ctx, u.ref, update.Template, u.patch.Retry); err != nil {
 		return nil, err
 	}

@@ -11,6 +11,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
 )
@@ -53,7 +54,7 @@ func warnOfResets(ctx context.Context, sent *carillonv1.JobPatch, before, after 
 		d.compare("schedule.", sent.Schedule.ProtoReflect(), before.Schedule.ProtoReflect(), after.Schedule.ProtoReflect())
 	}
 	if sent.Retry != nil {
-		d.compare("retry.", sent.Retry.ProtoReflect(), before.OwnRetry.ProtoReflect(), after.OwnRetry.ProtoReflect())
+		d.compare("retry.", sent.Retry.ProtoReflect(), before.Retry.ProtoReflect(), after.Retry.ProtoReflect())
 	}
 	if len(sent.Labels) > 0 {
 		d.compareLabels(sent.Labels, before.Labels)
@@ -105,6 +106,9 @@ func (d *resets) compare(prefix string, sent, before, after protoreflect.Message
 // The messages are those that contain the setting.
 func isDerived(path string, sent, before, after protoreflect.Message) bool {
 	switch path {
+	case "retry.max_delay":
+		was := before.Interface().(*carillonv1.RetryPolicy)
+		return was.GetMaxDelay().AsDuration() == max(limits.DefaultMaxDelay, was.GetFirstDelay().AsDuration())
 	case "schedule.cron.zone": // a line can name the zone
 		return after.Interface().(*carillonv1.Cron).GetZone() != "UTC"
 	case "schedule.every.anchor":

@@ -124,7 +124,9 @@ func (s *Service) putOf(ctx context.Context, req *carillonv1.PutJobRequest, now 
 	}
 	put := &storagev1.PutJob{Job: create, MustNotExist: req.MustNotExist}
 	put.Hash = ident.HashOf("put", put)
-	if err := s.completeRetry(ctx, validate.JobRef{Tenant: create.Tenant, ID: create.JobId}, create.Template, job.GetRetry()); err != nil {
+	ref := validate.JobRef{Tenant: create.Tenant, ID: create.JobId}
+	s.warnIfStrictUnused(ctx, ref, create.Template.GetQueue(), create.Template.GetRetry())
+	if err := s.completeRetry(ctx, ref, create.Template, job.GetRetry()); err != nil {
 		return nil, err
 	}
 	s.restoreZeroDelay(create, job)

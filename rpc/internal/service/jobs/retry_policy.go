@@ -6,6 +6,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
 )
 
@@ -30,4 +31,22 @@ func (s *Service) completeRetry(ctx context.Context, job validate.JobRef, t *sto
 		policy.Pinned = pinned
 	}
 	return err
+}
+
+// warnIfStrictUnused warns of a strict policy for which neither the job nor its queue has a time limit. An empty queue stands for
+// that of the stored job.
+func (s *Service) warnIfStrictUnused(ctx context.Context, job validate.JobRef, queue string, policy *storagev1.RetryPolicy) {
+	if !policy.GetStrictMaxElapsed() || policy.MaxElapsedMs != 0 {
+		return
+	}
+	limitMS := inspect(ctx, s.Shards, job, true, func(r fsm.Reader) int64 {
+		if queue != "" {
+			return fsm.ReadQueue(r, queue).GetRetry().GetMaxElapsedMs()
+		}
+		stored, _ := fsm.GetJob(r, job.Tenant, job.ID)
+		return stored.Job.GetQueueRetry().GetMaxElapsedMs()
+	})
+	if limitMS == 0 {
+		call.Warn(ctx, "strict_max_elapsed_unused", validate.StrictUnused)
+	}
 }

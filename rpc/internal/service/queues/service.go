@@ -290,6 +290,9 @@ func parseRetry(v *validate.Violations, r *carillonv1.RetryPolicy) *storagev1.Re
 	}
 	policy := v.Retry("queue.retry", r)
 	validate.RaiseDefaultMaxDelay(policy, r)
+	if policy.StrictMaxElapsed && policy.MaxElapsedMs == 0 {
+		v.Warn("strict_max_elapsed_unused", validate.StrictUnused)
+	}
 	return policy
 }
 

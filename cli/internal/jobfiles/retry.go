@@ -1,0 +1,62 @@
+package jobfiles
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/carillon-scheduler/carillon/cli/internal/retry"
+	"github.com/carillon-scheduler/carillon/client"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// Exports and plans show a job's whole retry policy, defaults included, because scripts read those fields. If its queue has a
+// policy, they show only what the job sets itself, so that applying an export does not detach the job from the queue's.
+
+// ownSpecIn is SpecIn without the retry settings that the job leaves to its queue.
+func ownSpecIn(job *carillonv1.Job) *carillonv1.JobSpec {
+	spec := SpecIn(job)
+	if own := job.GetOwnRetry(); own != nil {
+		if spec.Retry = proto.CloneOf(own); proto.Size(own) == 0 {
+			spec.Retry = nil
+		}
+	}
+	return spec
+}
+
+// inheritsRetry reports whether a job's queue gives one of its retry settings another value than the built-in default.
+func inheritsRetry(job *carillonv1.Job) bool {
+	own := job.GetOwnRetry()
+	if own == nil {
+		return false
+	}
+	alone := retry.Merge(&carillonv1.RetryPolicy{
+		MaxAttempts: 5, FirstDelay: durationpb.New(time.Second), FactorThousandths: 2000, JitterThousandths: new(uint32(100)), MaxLost: 3,
+	}, own)
+	alone.MaxDelay = cmp.Or(alone.MaxDelay, durationpb.New(max(time.Hour, alone.FirstDelay.AsDuration())))
+	if !alone.GetStrictMaxElapsed() {
+		alone.StrictMaxElapsed = nil
+	}
+	return !proto.Equal(alone, job.GetRetry())
+}
+
+// queuePolicies caches which queues have a retry policy.
+type queuePolicies map[string]bool
+
+// specOf returns the definition of a job for an export.
+func (known queuePolicies) specOf(ctx context.Context, api *client.Client, job *carillonv1.Job) *carillonv1.JobSpec {
+	hasPolicy, ok := known[job.GetQueue()]
+	if !ok && job.GetOwnRetry() != nil {
+		// The queue may have no settings, or the caller may not read them. The job's own values decide then.
+		queue, _ := api.GetQueue(ctx, &carillonv1.GetQueueRequest{Name: job.GetQueue()})
+		hasPolicy = queue.GetRetry() != nil
+		known[job.GetQueue()] = hasPolicy
+	}
+	if hasPolicy || inheritsRetry(job) {
+		return ownSpecIn(job)
+	}
+	return SpecIn(job)
+}

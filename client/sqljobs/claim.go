@@ -46,6 +46,9 @@ type outcome struct {
 	clearsDeadline bool
 }
 
+// isLocked is the condition for rows that the claim has locked. Checking their state again could make the planner scan all pending rows.
+const isLocked = "TRUE"
+
 // claimOptions describe a claim to make.
 type claimOptions struct {
 	length time.Duration
@@ -122,7 +125,7 @@ func (t table) setAsideFollowers(ctx context.Context, tx *sql.Tx, c *claim) erro
 		}
 		return isFollower
 	})
-	_, err = t.change(ctx, tx, t.sql.Update+" SET state = 'waiting', claim = NULL", followers, "state = 'pending'")
+	_, err = t.change(ctx, tx, t.sql.Update+" SET state = 'waiting', claim = NULL", followers, isLocked)
 	return err
 }
 
@@ -157,7 +160,7 @@ func (t table) markClaimed(ctx context.Context, tx *sql.Tx, c *claim, o claimOpt
 	if newKeys.Len() > 0 {
 		update += ", idempotency_key = CASE id" + newKeys.String() + " ELSE idempotency_key END"
 	}
-	_, err := t.change(ctx, tx, update, c.ids(), "state = 'pending'")
+	_, err := t.change(ctx, tx, update, c.ids(), isLocked)
 	return err
 }
 

@@ -44,8 +44,8 @@ func (t table) transact(ctx context.Context, f func(*sql.Tx) error) error {
 		return err
 	}
 	defer func() { _ = tx.Rollback() }()
-	if t.sql.LockTable != "" {
-		if _, err := tx.ExecContext(ctx, t.sql.LockTable); err != nil {
+	if t.sql.Prelude != "" {
+		if _, err := tx.ExecContext(ctx, t.sql.Prelude); err != nil {
 			return err
 		}
 	}

@@ -23,8 +23,8 @@ type SQL struct {
 
 	// Isolation is the level of the relay's transactions. At a stricter one, MySQL's gap locks would block producers.
 	Isolation sql.IsolationLevel
-	// LockTable, if set, is the first statement of those transactions. LockRows is the clause that locks the rows of a claim.
-	LockTable, LockRows string
+	// Prelude, if set, is the first statement of those transactions. LockRows is the clause that locks the rows of a claim.
+	Prelude, LockRows string
 	// DueRows names the outbox in a search for due rows. Update and Delete begin statements that select rows by id.
 	DueRows, Update, Delete string
 
@@ -63,7 +63,8 @@ const (
 	onceIndex     = "CREATE INDEX IF NOT EXISTS carillon_once_age ON carillon_once (created_at)"
 )
 
-// PostgreSQL is the dialect of PostgreSQL.
+// PostgreSQL is the dialect of PostgreSQL. Its statistics usually describe an empty outbox, so without the prelude the planner would
+// sort the whole of a new backlog for every claim, instead of reading the beginning of the index.
 var PostgreSQL = &SQL{
 	Schema: []string{`CREATE TABLE IF NOT EXISTS carillon_outbox (
   id              BIGINT GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
@@ -84,7 +85,7 @@ var PostgreSQL = &SQL{
   created_at BIGINT NOT NULL DEFAULT ` + postgresNow + `
 )`, onceIndex},
 	Now: postgresNow, JobSize: "octet_length(job)",
-	Isolation: sql.LevelReadCommitted, LockRows: "FOR UPDATE SKIP LOCKED",
+	Isolation: sql.LevelReadCommitted, Prelude: "SET LOCAL enable_sort = off", LockRows: "FOR UPDATE SKIP LOCKED",
 	DueRows: "carillon_outbox", Update: "UPDATE carillon_outbox", Delete: "DELETE FROM carillon_outbox",
 	InsertOnce: insertOnce, PruneOnce: pruneOnce(postgresNow), numberedParameters: true,
 }
@@ -144,8 +145,8 @@ var SQLite = &SQL{
   created_at INTEGER NOT NULL DEFAULT (` + sqliteNow + `)
 )`, onceIndex},
 	Now: sqliteNow, JobSize: "length(CAST(job AS BLOB))",
-	LockTable: "DELETE FROM carillon_outbox WHERE id IS NULL",
-	DueRows:   "carillon_outbox", Update: "UPDATE carillon_outbox", Delete: "DELETE FROM carillon_outbox",
+	Prelude: "DELETE FROM carillon_outbox WHERE id IS NULL",
+	DueRows: "carillon_outbox", Update: "UPDATE carillon_outbox", Delete: "DELETE FROM carillon_outbox",
 	InsertOnce: insertOnce, PruneOnce: pruneOnce(sqliteNow),
 }
 

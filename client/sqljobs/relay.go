@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -35,8 +36,8 @@ const (
 	stopGrace = 3 * time.Second
 	// sweepInterval is the time between two searches for sequences that nobody has woken.
 	sweepInterval = 10 * time.Second
-	// retryShare reserves every retryShare-th of consecutive full batches for retries, which new rows would otherwise starve.
-	retryShare = 4
+	// backlogBatches are relayed at once during a backlog. The last is reserved for retries, which new rows would otherwise starve.
+	backlogBatches = 4
 )
 
 // RelayConfig configures a [Relay]. The zero value selects the defaults.
@@ -67,6 +68,7 @@ type Relay struct {
 }
 
 // NewRelay returns a relay from the outbox in db to the cluster of c. The caller closes both after [Relay.Run] has returned.
+// The relay uses up to four connections.
 func (j *Jobs) NewRelay(db *sql.DB, c *client.Client, config RelayConfig) *Relay {
 	config.PollInterval = cmp.Or(config.PollInterval, DefaultPollInterval)
 	config.ClaimTimeout = cmp.Or(config.ClaimTimeout, DefaultClaimTimeout)
@@ -74,7 +76,7 @@ func (j *Jobs) NewRelay(db *sql.DB, c *client.Client, config RelayConfig) *Relay
 	return &Relay{table: table{db, j.sql}, client: c, config: config, relayed: newRelayedCounter()}
 }
 
-// Run relays rows until ctx is cancelled. It then finishes its current batch and returns nil.
+// Run relays rows until ctx is cancelled. It then finishes its current batches and returns nil.
 //
 // It fails at the start if it cannot read the outbox, if its credentials are refused, or if the cluster is below state machine level 3.
 // It waits for a server that is unavailable, and logs and outlasts every later failure.
@@ -83,25 +85,40 @@ func (r *Relay) Run(ctx context.Context) error {
 		return err
 	}
 	var swept time.Time
-	idlePause, fullBatches := minPollInterval, 0
+	idlePause, hasBacklog := minPollInterval, false
 	for ctx.Err() == nil {
 		if time.Since(swept) >= sweepInterval {
 			r.persist(ctx, "cannot read the outbox", r.table.sweepSequences)
 			swept = time.Now()
 		}
-		onlyRetries := fullBatches%retryShare == retryShare-1
-		switch c := r.relayBatch(ctx, onlyRetries); {
-		case c == nil:
+		var hadRows bool
+		switch hadRows, hasBacklog = r.relayRound(ctx, hasBacklog); {
+		case !hadRows:
 			sleep(ctx, min(idlePause, r.config.PollInterval))
-			idlePause, fullBatches = min(2*idlePause, r.config.PollInterval), 0
-		case c.isFull || onlyRetries:
-			fullBatches++
-		default:
-			idlePause, fullBatches = minPollInterval, 0
+			idlePause = min(2*idlePause, r.config.PollInterval)
+		case !hasBacklog:
+			idlePause = minPollInterval
 			sleep(ctx, minPollInterval)
 		}
 	}
 	return nil
+}
+
+// relayRound relays one batch or, during a backlog, several at once. It reports whether any had rows, and whether any was full.
+func (r *Relay) relayRound(ctx context.Context, hasBacklog bool) (hadRows, wasFull bool) {
+	claims := make([]*claim, 1)
+	if hasBacklog {
+		claims = make([]*claim, backlogBatches)
+	}
+	var batches sync.WaitGroup
+	for i := range claims {
+		batches.Go(func() { claims[i] = r.relayBatch(ctx, i == backlogBatches-1) })
+	}
+	batches.Wait()
+	for _, c := range claims {
+		hadRows, wasFull = hadRows || c != nil, wasFull || c != nil && c.isFull
+	}
+	return hadRows, wasFull
 }
 
 // start checks the configuration, the database and the server.
@@ -171,7 +188,7 @@ func (r *Relay) claim(ctx context.Context, onlyRetries bool) (*claim, error) {
 	ctx, cancel := withGrace(ctx, stepTimeout) // a commit that is interrupted could leave the rows claimed
 	defer cancel()
 	c, err := r.table.claim(ctx, claimOptions{r.config.ClaimTimeout, clock.GetTime().AsTime().Add(sendWindow), onlyRetries})
-	if err != nil || len(c.rows)+len(c.sequences) == 0 && !onlyRetries {
+	if err != nil || len(c.rows)+len(c.sequences) == 0 {
 		return nil, err
 	}
 	return c, nil

@@ -172,7 +172,7 @@ func TestARowWhoseReceiptHasExpiredIsAmbiguousAndUnsentRowsProceed(t *testing.T)
 	})
 }
 
-func TestAnOutageExposesOnlyOneBatchToADeadline(t *testing.T) {
+func TestAnOutageGivesNoDeadlineToUnsentRows(t *testing.T) {
 	onEachDatabase(t, func(f *fixture) {
 		var isDown, isOver atomic.Bool
 		var probes atomic.Int64

@@ -56,6 +56,7 @@ func run(c *cli.Context, dial connection.Dialer) (err error) {
 		return err
 	}
 	defer db.Close()
+	db.SetMaxIdleConns(5) // four batches and a scrape
 	api, err := dial.NewClient(c, server, client.WithLogger(config.Logger))
 	if err != nil {
 		return err

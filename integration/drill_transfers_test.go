@@ -71,7 +71,9 @@ func runTransferDrill(t *testing.T, withOnce bool) transferFaults {
 		d.exec(fmt.Sprint("UPDATE goal SET transfers = ", round*perRound))
 		d.killOneOfEach(random)
 		d.await("the round's transfers are committed", func() bool { return d.count("transfers") == round*perRound })
+		d.await("the workers are at most one round behind", func() bool { return d.count("applied") >= (round-1)*perRound })
 	}
+	d.await("every transfer is applied", func() bool { return d.audit().Missing == 0 })
 	d.await("the outbox is empty", func() bool { return d.count("carillon_outbox") == 0 })
 	var executions []*carillonv1.Execution
 	d.nodes[0].awaitStatus("every shard is whole", whole)

@@ -33,7 +33,7 @@ func (j *Jobs) EnqueueBatch(ctx context.Context, tx Execer, jobs []client.Job) e
 }
 
 // EnqueueInSequence is like [Jobs.EnqueueBatch], but each job is created only after those that were inserted earlier with the same
-// key, which is 1 to 255 bytes of UTF-8. A parked row holds back the rest of its sequence. Only creation is ordered: the jobs may
+// key, which is 1 to 255 bytes of UTF-8. A parked row blocks the rest of its sequence. Only creation is ordered: the jobs may
 // still run concurrently.
 //
 // To order the jobs of concurrent transactions, lock a common row, such as the account's, before calling it.

@@ -38,8 +38,14 @@ type fixture struct {
 	server  func() *clienttest.Server
 }
 
-func onEachDatabase(t *testing.T, test func(*fixture)) {
+func onEachDatabase(t *testing.T, test func(*fixture)) { onDatabases(t, dialects, test) }
+
+// onDatabases runs a test on those of dialects that it applies to.
+func onDatabases(t *testing.T, applicable []sqljobs.Dialect, test func(*fixture)) {
 	for _, dialect := range dialects {
+		if !slices.Contains(applicable, dialect) {
+			continue
+		}
 		t.Run(string(dialect), func(t *testing.T) {
 			f := &fixture{T: t, dialect: dialect, jobs: sqljobs.New(dialect)}
 			f.db, _ = testdb.New(t, string(dialect))

@@ -48,10 +48,8 @@ func TestTheGuidesExamplesInvoiceEachOrderOnce(t *testing.T) {
 	if len(blocks) != 3 || sourceErr != nil {
 		t.Fatalf("the guide has %d blocks of Go or SQL: %v, %v", len(blocks), guideErr, sourceErr)
 	}
-	onEachDatabase(t, func(f *fixture) {
-		if f.dialect == sqljobs.MySQL {
-			f.Skip("the examples use numbered placeholders")
-		}
+	// The examples use numbered placeholders, which MySQL lacks.
+	onDatabases(t, []sqljobs.Dialect{sqljobs.PostgreSQL, sqljobs.SQLite}, func(f *fixture) {
 		jobs = f.jobs
 		f.exec("CREATE TABLE orders (id TEXT PRIMARY KEY)")
 		f.exec("CREATE TABLE invoices (order_id TEXT)")

@@ -16,8 +16,10 @@ import (
 // result without a call of f, and a concurrent one waits for the first. The first commit wins, even if its worker has lost its lease.
 //
 // If f returns an error or panics, the transaction is rolled back and the next attempt calls f again. A result larger than
-// [client.MaxResult] is rolled back with a non-retryable error. The function must not end the transaction itself, and its effects
-// outside the transaction may be repeated.
+// [client.MaxResult] is rolled back with a non-retryable error. The function's effects outside the transaction may be repeated.
+//
+// The function must not end the transaction itself. On PostgreSQL and SQLite, statements after a rollback commit by themselves, so
+// the error is then non-retryable.
 func (j *Jobs) Once(ctx context.Context, db *sql.DB, e *client.Execution, f func(*sql.Tx) ([]byte, error)) ([]byte, error) {
 	return j.runOnce(ctx, db, once.OfExecution(e), f)
 }
@@ -103,6 +105,11 @@ func (sqlDriver) Rollback(_ context.Context, tx *sql.Tx)       { _ = tx.Rollback
 
 func (sqlDriver) Exec(ctx context.Context, tx *sql.Tx, query string, args ...any) (int64, error) {
 	return affected(tx.ExecContext(ctx, query, args...))
+}
+
+func (sqlDriver) Count(ctx context.Context, tx *sql.Tx, query string, args ...any) (n int64, err error) {
+	err = tx.QueryRowContext(ctx, query, args...).Scan(&n)
+	return n, err
 }
 
 func (d sqlDriver) QueryBytes(ctx context.Context, query string, args ...any) (value []byte, err error) {

@@ -110,6 +110,36 @@ func TestARollbackInsideTheFunctionFailsTheAttempt(t *testing.T) {
 	})
 }
 
+func TestChangesThatCommitAfterARollbackAreNotRepeated(t *testing.T) {
+	onDatabases(t, []sqljobs.Dialect{sqljobs.PostgreSQL, sqljobs.SQLite}, func(f *fixture) {
+		effect, rollback := f.effect(nil, nil), "ROLLBACK"
+		if f.dialect == sqljobs.SQLite {
+			rollback = "INSERT OR ROLLBACK INTO carillon_once (id, fencing) SELECT id, fencing FROM carillon_once"
+		}
+		f.server().Work(client.WorkerConfig{Queues: []string{"mail"}}, func(ctx context.Context, e *client.Execution) ([]byte, error) {
+			return f.jobs.Once(ctx, f.db, e, func(tx *sql.Tx) ([]byte, error) {
+				_, _ = tx.Exec(rollback)
+				_, err := effect(tx)
+				switch string(e.Payload) {
+				case "fails":
+					return nil, errors.New("declined")
+				case "snoozes":
+					return nil, client.SnoozeFor(time.Second)
+				case "panics":
+					panic("declined")
+				}
+				return nil, err
+			})
+		})
+		for i, name := range []string{"succeeds", "fails", "snoozes", "panics"} {
+			_, err := f.server().Client().Create(f.Context(), named(name))
+			f.must(err)
+			f.server().Advance(time.Minute)
+			f.expectEffects(i + 1)
+		}
+	})
+}
+
 func TestAFunctionThatCommitsAndThenFailsDoesNotCountAsDone(t *testing.T) {
 	onEachDatabase(t, func(f *fixture) {
 		e, effect := &client.Execution{ID: "partial"}, f.effect(nil, nil)

@@ -146,11 +146,25 @@ def test_changes_after_a_rollback_are_not_committed(database, connection, delive
 
     if is_mysql := database.url.startswith("mysql"):
         connection.autocommit(True)
-    with pytest.raises(RuntimeError, match="rolled back while the function was running"):
+    expected = carillon.NonRetryable if database.url.startswith("sqlite") else RuntimeError
+    with pytest.raises(expected, match="rolled back while the function was running"):
         carillon.once(connection, recover)
     assert not is_mysql or connection.get_autocommit()
     carillon.once(connection, effect("retried"))
     assert effects(database) == ["retried"]
+
+
+@pytest.mark.parametrize("result", [None, OSError("declined")])
+def test_changes_that_commit_after_a_rollback_are_not_retried(database, connection, delivery, result):
+    def recover(cursor):
+        cursor.execute("ROLLBACK")
+        effect("unrecorded", result)(cursor)
+
+    is_mysql = database.url.startswith("mysql")  # There, once turns autocommit off.
+    options = {"isolation_level": None} if database.url.startswith("sqlite") else {"autocommit": True}
+    with closing(database.connect(**options)) as own, pytest.raises((RuntimeError, OSError) if is_mysql else carillon.NonRetryable):
+        carillon.once(own, recover)
+    assert effects(database) == ([] if is_mysql else ["unrecorded"])
 
 
 def test_a_function_that_commits_and_then_fails_does_not_count_as_done(database, connection, delivery):

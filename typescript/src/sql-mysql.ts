@@ -85,6 +85,7 @@ async function sessionOf<Connection extends PooledConnection>(connection: Connec
   };
   return {
     tx: connection,
+    autocommits: false,
     run,
     async insert(record) {
       try {

@@ -27,6 +27,8 @@ export const insertRecord = `INSERT INTO carillon_once (id, fencing, result) VAL
 export const selectResult = "SELECT result FROM carillon_once WHERE id = ?";
 /** It matches no row if the transaction was rolled back meanwhile, as MySQL does after a deadlock whose error the function ignores. */
 export const updateResult = `UPDATE carillon_once SET result = ? WHERE id = ? AND fencing = ? AND result = '${unfinished}'`;
+/** It finds no row in the same case. */
+export const selectUnfinished = `SELECT 1 FROM carillon_once WHERE id = ? AND fencing = ? AND result = '${unfinished}'`;
 
 /** The id and the fencing number of a record. */
 export type OnceRecord = [id: string, fencing: string];
@@ -58,6 +60,13 @@ export function checkStored(rows: number): void {
   if (rows !== 1) {
     throw new Error("once: the transaction ended while the function was running");
   }
+}
+
+/** Wraps a failure after a rollback, on a connection where later statements commit by themselves. A retry would repeat them. */
+export function failureAfterRollback(error: unknown): NonRetryable {
+  const reason = "once: not retried, because the function's changes after a rollback may have been committed; check them";
+  // It has no `cause`, because a Snooze there would take precedence.
+  return new NonRetryable(error instanceof Error ? `${reason}: ${error.message}` : reason);
 }
 
 /** Returns the result in the row that {@link selectResult} found. */
@@ -104,6 +113,8 @@ export function decodeResult<Result>(bytes: Uint8Array): Result {
 export interface Session<Tx> {
   /** What the user's function receives. */
   tx: Tx;
+  /** Whether statements commit by themselves once the transaction has ended. */
+  autocommits: boolean;
   /** Runs a statement with `?` placeholders. */
   run(sql: string, values?: (string | Uint8Array)[]): Promise<{ rows: unknown[]; changed: number }>;
   /** Runs {@link insertRecord}, and returns false if the id exists. */
@@ -124,8 +135,7 @@ export async function runOnce<Tx>(session: Session<Tx>, record: OnceRecord, run:
       await session.run("COMMIT");
       return storedResult(rows[0]);
     }
-    const result = await run(session.tx);
-    checkStored((await session.run(updateResult, [storable(result), ...record])).changed);
+    const result = await apply(session, record, run);
     await session.run("COMMIT");
     return result;
   } catch (error) {
@@ -133,6 +143,19 @@ export async function runOnce<Tx>(session: Session<Tx>, record: OnceRecord, run:
     throw error;
   } finally {
     await session.release(isBroken);
+  }
+}
+
+/** Calls the function and stores its result in the record. */
+async function apply<Tx>(session: Session<Tx>, record: OnceRecord, run: (tx: Tx) => Promise<Uint8Array> | Uint8Array): Promise<Uint8Array> {
+  try {
+    const result = await run(session.tx);
+    checkStored((await session.run(updateResult, [storable(result), ...record])).changed);
+    return result;
+  } catch (error) {
+    // The query fails if PostgreSQL has aborted the transaction, which then commits nothing.
+    const found = session.autocommits ? await session.run(selectUnfinished, record).catch(() => undefined) : undefined;
+    throw found?.rows.length === 0 ? failureAfterRollback(error) : error;
   }
 }
 

@@ -5,7 +5,7 @@ import { checkTransaction, insertJob, outboxRow, type Job, type OutboxOptions } 
 /** A `Client` or `PoolClient` of `pg`. */
 export interface PgClient {
   query(sql: string, values?: unknown[]): Promise<{ rows: unknown[]; rowCount: number | null }>;
-  /** Returns "I" outside a transaction. Older versions of `pg` lack it. */
+  /** Returns "I" outside a transaction. Versions of `pg` before 8.21 lack it. */
   getTransactionStatus?(): string | null;
 }
 
@@ -75,6 +75,7 @@ function sessionOf<Client extends PooledClient>(client: Client): Session<Client>
   };
   return {
     tx: client,
+    autocommits: true,
     run,
     insert: async (record) => (await run(`${insertRecord} ON CONFLICT DO NOTHING`, record)).changed === 1,
     release(isBroken) {

@@ -4,10 +4,12 @@ import {
   checkStored,
   decodeResult,
   deleteAll,
+  failureAfterRollback,
   insertRecord,
   oldRecords,
   recordOf,
   selectResult,
+  selectUnfinished,
   storable,
   storedResult,
   updateResult,
@@ -70,8 +72,13 @@ function runOnce<Db extends SqliteDatabase, Result>(
     if (Number(db.prepare(`${insertRecord} ON CONFLICT DO NOTHING`).run(...record).changes) === 0) {
       return storedResult(db.prepare(selectResult).get(record[0])); // The write lock makes this read current.
     }
-    const result = encode(run(db));
-    checkStored(Number(db.prepare(updateResult).run(storable(result), ...record).changes));
+    let result: Uint8Array;
+    try {
+      result = encode(run(db));
+      checkStored(Number(db.prepare(updateResult).run(storable(result), ...record).changes));
+    } catch (error) {
+      throw db.prepare(selectUnfinished).get(...record) ? error : failureAfterRollback(error);
+    }
     db.exec("COMMIT");
     return result;
   } finally {

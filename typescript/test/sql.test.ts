@@ -121,6 +121,21 @@ async function testEveryDatabase(t: TestContext, queue: string, db: Database): P
   });
 }
 
+/** Tests a database on which statements after a rollback commit by themselves. */
+async function testAutocommit(t: TestContext, db: Database): Promise<void> {
+  await t.test("changes that commit after a rollback are not retried", async () => {
+    for (const end of [() => {}, () => assert.fail("declined")]) {
+      const attempt = db.once(delivery("unrecorded"), "ROLLBACK", (exec) => {
+        const inserting = exec(effect("unrecorded"));
+        return inserting instanceof Promise ? inserting.then(end) : end();
+      });
+      await assert.rejects(attempt, { name: "NonRetryable", message: /after a rollback may have been committed/ });
+    }
+    assert.equal(await effects(db, "unrecorded"), 2);
+    await assert.rejects(db.once(delivery("invalid"), "SELECT missing", () => {}), (error) => !(error instanceof NonRetryable));
+  });
+}
+
 /** Takes a query that counts the deliveries waiting for a lock, and a statement that kills its own connection. */
 async function testServer(t: TestContext, db: Database, countWaiting: string, killConnection: string): Promise<void> {
   /** Starts a second delivery during the first, which ends only when the second waits for it. */
@@ -168,6 +183,7 @@ test("PostgreSQL", async (t) => {
     pruneOnce: (ageMs) => postgresql.pruneOnce(pool, ageMs),
   };
   await testEveryDatabase(t, "postgresql", db);
+  await testAutocommit(t, db);
   await testServer(t, db, "SELECT COUNT(*) FROM pg_locks WHERE NOT granted", "SELECT pg_terminate_backend(pg_backend_pid())");
 
   await t.test("enqueueing outside a transaction is refused", async () => {
@@ -234,6 +250,7 @@ test("SQLite", async (t) => {
     pruneOnce: (ageMs) => sqlite.pruneOnce(file, ageMs),
   };
   await testEveryDatabase(t, "sqlite", db);
+  await testAutocommit(t, db);
 
   await t.test("an asynchronous function is refused", async () => {
     await assert.rejects(later(() => sqlite.once(file, delivery("async"), async (tx) => tx.exec(await later(() => effect("async"))))), /must be synchronous/);

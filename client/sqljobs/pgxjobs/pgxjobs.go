@@ -91,6 +91,11 @@ func (pgxDriver) Exec(ctx context.Context, tx pgx.Tx, query string, args ...any)
 	return tag.RowsAffected(), err
 }
 
+func (pgxDriver) Count(ctx context.Context, tx pgx.Tx, query string, args ...any) (n int64, err error) {
+	err = tx.QueryRow(ctx, query, args...).Scan(&n)
+	return n, err
+}
+
 func (d pgxDriver) QueryBytes(ctx context.Context, query string, args ...any) (value []byte, err error) {
 	err = d.db.QueryRow(ctx, query, args...).Scan(&value)
 	return value, err

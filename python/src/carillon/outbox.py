@@ -75,12 +75,13 @@ def once(connection: Connection, function: Callable[[Any], R], *, key: str | Non
         driver = _driver(cursor)
         with _without_mysql_autocommit(cursor), _transaction(connection, cursor, driver) as commit:
             if _insert_marker(cursor, driver, marker, execution.fencing):
-                with _cursor(connection) as own:
-                    data = _encode_result(function(own))
-                result = _decode_result(data, function)
-                _execute(cursor, "UPDATE carillon_once SET result = %s WHERE id = %s AND result = %s", data, marker, _UNFINISHED)
-                if cursor.rowcount != 1:  # Committing now would apply the function's later changes without a record.
-                    raise RuntimeError("the transaction of once was rolled back while the function was running")
+                with _no_retry_after_rollback(cursor, marker):
+                    with _cursor(connection) as own:
+                        data = _encode_result(function(own))
+                    result = _decode_result(data, function)
+                    _execute(cursor, "UPDATE carillon_once SET result = %s WHERE id = %s AND result = %s", data, marker, _UNFINISHED)
+                    if cursor.rowcount != 1:  # Committing now would apply the function's later changes without a record.
+                        raise RuntimeError("the transaction of once was rolled back while the function was running")
                 commit()
                 return result
         # The rolled-back transaction's snapshot may predate the commit that it collided with.
@@ -186,6 +187,30 @@ def _without_mysql_autocommit(cursor: Any) -> Iterator[None]:
         with contextlib.suppress(Exception):  # The connection is broken.
             cursor.connection.rollback()  # Turning autocommit on would commit.
             cursor.connection.autocommit(True)
+
+
+@contextlib.contextmanager
+def _no_retry_after_rollback(cursor: Any, marker: str) -> Iterator[None]:
+    """Makes a failure non-retryable if statements may have committed by themselves after a rollback, because a retry would repeat them.
+
+    Even outside autocommit mode, sqlite3 begins a new transaction only for some statements.
+    """
+    autocommits = _driver(cursor) == "sqlite3" or (_driver(cursor) == "psycopg" and cursor.connection.autocommit)
+    try:
+        yield
+    except Exception as error:
+        if autocommits and _is_rolled_back(cursor, marker):
+            reason = "once is not retried, because the function's changes after a rollback may have been committed; check them"
+            raise NonRetryable(f"{reason}: {error}") from error
+        raise
+
+
+def _is_rolled_back(cursor: Any, marker: str) -> bool:
+    try:
+        _execute(cursor, "SELECT 1 FROM carillon_once WHERE id = %s AND result = %s", marker, _UNFINISHED)
+        return not cursor.fetchall()
+    except Exception:  # PostgreSQL has aborted the transaction, which then commits nothing.
+        return False
 
 
 def _execute(cursor: Any, sql: str, *parameters: object) -> None:

@@ -20,12 +20,15 @@ const (
 	// updateResult matches no row if the transaction was rolled back meanwhile, as MySQL does after a deadlock whose error the function
 	// ignores. Committing then would apply the function's later changes without a record.
 	updateResult = "UPDATE carillon_once SET result = ? WHERE id = ? AND result = '" + dialect.Unfinished + "'"
+	// countUnfinished returns 0 in the same case.
+	countUnfinished = "SELECT COUNT(*) FROM carillon_once WHERE id = ? AND result = '" + dialect.Unfinished + "'"
 )
 
 // Driver is a database whose transactions have the type Tx.
 type Driver[Tx any] interface {
 	Begin(ctx context.Context) (Tx, error)
 	Exec(ctx context.Context, tx Tx, query string, args ...any) (affected int64, err error)
+	Count(ctx context.Context, tx Tx, query string, args ...any) (int64, error)
 	Commit(ctx context.Context, tx Tx) error
 	// Rollback does nothing to a transaction that has ended.
 	Rollback(ctx context.Context, tx Tx)
@@ -78,8 +81,38 @@ func Run[Tx any](ctx context.Context, db Driver[Tx], d *dialect.SQL, r Record, f
 		db.Rollback(ctx, tx) // its snapshot may be older than the other delivery's commit
 		return storedResult(ctx, db, d, r)
 	}
-	result, err := f(tx)
-	switch {
+	result, err := apply(ctx, db, tx, d, r, f)
+	if err != nil {
+		return nil, err
+	}
+	if err := db.Commit(ctx, tx); err != nil {
+		return nil, fmt.Errorf("once: commit: %w", err)
+	}
+	return result, nil
+}
+
+// apply calls f and stores its result in the record.
+//
+// Except on MySQL, where autocommit is off, each statement after a rollback commits by itself. A retry would repeat those statements,
+// so any failure is non-retryable once the record is gone.
+func apply[Tx any](ctx context.Context, db Driver[Tx], tx Tx, d *dialect.SQL, r Record, f func(Tx) ([]byte, error)) (result []byte, err error) {
+	isStored := false
+	defer func() {
+		if isStored || d == dialect.MySQL {
+			return
+		}
+		// The query fails if PostgreSQL has aborted the transaction, which then commits nothing.
+		if n, countErr := db.Count(ctx, tx, d.Bind(countUnfinished), r.id); countErr != nil || n > 0 {
+			return
+		}
+		if p := recover(); p != nil {
+			err = fmt.Errorf("panic: %v", p)
+		}
+		// The cause is not wrapped, because a snooze would take precedence.
+		err = client.NonRetryable(fmt.Errorf(
+			"once: not retried, because the function's changes after a rollback may have been committed; check them: %v", err))
+	}()
+	switch result, err = f(tx); {
 	case err != nil:
 		return nil, err
 	case len(result) > client.MaxResult:
@@ -94,9 +127,7 @@ func Run[Tx any](ctx context.Context, db Driver[Tx], d *dialect.SQL, r Record, f
 	case updated != 1:
 		return nil, errors.New("once: the transaction ended while the function was running")
 	}
-	if err := db.Commit(ctx, tx); err != nil {
-		return nil, fmt.Errorf("once: commit: %w", err)
-	}
+	isStored = true
 	return result, nil
 }
 

@@ -17,6 +17,9 @@ const (
 	// maxNewPerQueue is how many incidents a queue may open within the repeat interval.
 	// Further jobs share one incident, which names up to that many of them.
 	maxNewPerQueue = 20
+	// maxUnknownPerQueue replaces that limit for jobs that the recording process does not know, because it cannot group them by
+	// their recipients.
+	maxUnknownPerQueue = 200
 	// flappingIncidents is how many incidents within the repeat interval mark a job as flapping.
 	flappingIncidents = 3
 	// An incident without news is forgotten after these times. A yearly job can still recover.
@@ -77,6 +80,8 @@ type audience struct {
 	recurring  bool
 	// isProvisional means that the recipients are chosen again on sending, so a job keeps its incident when they change.
 	isProvisional bool
+	// isUnknown means that only another process can choose the job's own recipients.
+	isUnknown bool
 }
 
 // incident is a series of problems of one kind. It is stored as JSON, so its field names
@@ -180,7 +185,7 @@ func (s *incidents) incidentFor(e *client.Event, kind Kind, to *audience, now ti
 	}
 	in := &incident{Kind: kind, Tenant: e.GetTenant(), Queue: e.GetQueue(), Recipients: to.recipients, Since: e.GetTime().AsTime(), Opened: now}
 	switch {
-	case ofQueue < maxNewPerQueue:
+	case ofQueue < maxNewPerQueue, to.isUnknown && ofQueue < maxUnknownPerQueue:
 		// A job whose runs overlap keeps succeeding between the runs that it skips.
 		in.JobID, in.Recurring, in.Flapping = e.GetJobId(), to.recurring, kind == Overlapped || ofJob+1 >= flappingIncidents
 	case shared != nil:

@@ -243,6 +243,7 @@ func (n *Notifier) audienceOf(ctx context.Context, e *client.Event) (*audience, 
 	a := &audience{recurring: job.GetSchedule().GetCron() != nil || job.GetSchedule().GetEvery() != nil}
 	if n.config.Recipients != nil {
 		a.recipients, a.isProvisional = slices.Clone(n.config.Recipients(job)), n.config.Sharing != nil
+		a.isUnknown = !n.knows(job.GetId())
 		if len(a.recipients) == 0 && !a.isProvisional {
 			return nil, nil
 		}
@@ -285,7 +286,9 @@ func (n *Notifier) deliverNext(ctx context.Context) (wasDue bool, err error) {
 	if n.config.Sharing != nil && n.outage != nil && time.Since(n.lastDelivery) < outageInterval {
 		return true, n.outage
 	}
-	if err := n.addOutput(ctx, m); err != nil {
+	if m.Attempt != 0 && !n.mayShowOutput(in) {
+		m.Error = "(hidden, because these jobs have different recipients)"
+	} else if err := n.addOutput(ctx, m); err != nil {
 		return true, fmt.Errorf("get execution %s: %w", m.ExecutionID, err)
 	}
 	if err := n.store.save(ctx, &n.incidents, true); err != nil {
@@ -311,6 +314,7 @@ func (n *Notifier) deliver(ctx context.Context, in *incident, m *Message) error 
 		}
 		n.log.Warn("notification will be sent again", "subject", m.Subject(), "delay", n.incidents.rejected(in, time.Now()), "error", err)
 	default:
+		n.renewClaims()
 		return err
 	}
 	return nil

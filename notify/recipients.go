@@ -15,20 +15,40 @@ func (n *Notifier) choosesOnSending(in *incident) bool {
 	return n.config.Sharing != nil && n.config.Recipients != nil && in.Kind != Gap
 }
 
+// knows reports whether this process has the information to choose a job's recipients.
+func (n *Notifier) knows(id string) bool {
+	sharing := n.config.Sharing
+	return sharing == nil || sharing.KnowsJob == nil || sharing.KnowsJob(id)
+}
+
+// chooseFor returns this process's recipients for one of an incident's jobs.
+func (n *Notifier) chooseFor(in *incident, id string) []string {
+	return n.config.Recipients(&carillonv1.Job{Id: id, Tenant: in.Tenant, Queue: in.Queue})
+}
+
 // choose returns this process's recipients for the jobs in an incident's message, and whether it knows all those jobs.
 func (n *Notifier) choose(in *incident) (to []string, isKnown bool) {
 	isKnown = true
 	for _, id := range append(slices.Clone(in.Jobs), in.Last.JobID) {
-		if knows := n.config.Sharing.KnowsJob; knows != nil && !knows(id) {
-			isKnown = false
-		}
-		for _, name := range n.config.Recipients(&carillonv1.Job{Id: id, Tenant: in.Tenant, Queue: in.Queue}) {
+		isKnown = isKnown && n.knows(id)
+		for _, name := range n.chooseFor(in, id) {
 			if !slices.Contains(to, name) {
 				to = append(to, name)
 			}
 		}
 	}
 	return to, isKnown
+}
+
+// mayShowOutput reports whether all recipients of an incident's message are recipients of the job whose error and log it would show.
+// The process that grouped the jobs may have had other addresses for them.
+func (n *Notifier) mayShowOutput(in *incident) bool {
+	if !n.choosesOnSending(in) {
+		return true
+	}
+	to, _ := n.choose(in)
+	own := n.chooseFor(in, in.Last.JobID)
+	return !slices.ContainsFunc(to, func(name string) bool { return !slices.Contains(own, name) })
 }
 
 // claims reports whether this process should deal with a message that is due. If it leaves the message to the others, it notes since when.
@@ -47,6 +67,18 @@ func (n *Notifier) claims(in *incident) bool {
 		return time.Since(in.UnclaimedSince) >= rejectionLifetime
 	}
 	return time.Since(in.UnclaimedSince) >= handoverTimeout
+}
+
+// renewClaims keeps other processes from discarding the messages that this one will send after an outage of its destination.
+func (n *Notifier) renewClaims() {
+	for _, in := range n.incidents.List {
+		if in.UnclaimedSince.IsZero() || !n.choosesOnSending(in) {
+			continue
+		}
+		if to, isKnown := n.choose(in); isKnown && len(to) > 0 {
+			in.UnclaimedSince, n.incidents.changed = time.Time{}, true
+		}
+	}
 }
 
 // recipientsOf returns the Message.Recipients for an incident, or false if its message is for nobody.

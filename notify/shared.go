@@ -37,7 +37,7 @@ const (
 //
 // Config.Recipients is called again by the process that sends a message, with only the job's id, tenant and queue. The stored
 // recipients are not trusted, because permission to edit the job is not permission to send email. A process that finds no recipients
-// leaves the message to the others for five minutes, and then discards it.
+// leaves the message to the others for five minutes, and then discards it, unless one of them is still trying to send it.
 type Sharing struct {
 	// KnowsJob reports whether this process has the information that Config.Recipients needs for a job. If not, the job's messages are
 	// left to the others for five minutes, or for five days if Config.Recipients returns none. Default: it knows every job.

@@ -229,6 +229,72 @@ func TestAHostWithAnOlderFileLeavesAMessageToTheOthers(t *testing.T) {
 	}
 }
 
+func TestJobsThatTheRecordingHostLacksGetTheirOwnMessages(t *testing.T) {
+	c, mailTo := clienttest.Start(t).Client(), map[string][]string{}
+	var events []*client.Event
+	var want []string
+	for i := range maxUnknownPerQueue + 2 {
+		job := fmt.Sprint(i)
+		mailTo[job], events = []string{job}, append(events, failureOf(job)...)
+		if i < maxUnknownPerQueue {
+			want = append(want, fmt.Sprintf("failed[%d]", i))
+		}
+	}
+	newHost(t, c, nil).sends(events)
+	newHost(t, c, mailTo).sends(nil, append(want, fmt.Sprintf("failed[%d %d]", maxUnknownPerQueue, maxUnknownPerQueue+1))...)
+}
+
+func TestASharedMessageShowsAJobsErrorOnlyToItsRecipients(t *testing.T) {
+	for name, test := range map[string]struct {
+		last []string
+		want string
+	}{
+		"same recipients":  {[]string{"ada"}, "exit status 1"},
+		"other recipients": {[]string{"bob"}, "(hidden, because these jobs have different recipients)"},
+		"no recipients":    {nil, "(hidden, because these jobs have different recipients)"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := clienttest.Start(t)
+			var fixed atomic.Bool
+			failUntil(s, &fixed)
+			create(t, s, client.Job{ID: "b"})
+			s.Advance(time.Minute)
+			h := newHost(t, s.Client(), map[string][]string{"a": {"ada"}, "b": test.last})
+			var got *Message
+			h.config.Destination = destinationFunc(func(_ context.Context, m *Message) error {
+				got = m
+				return nil
+			})
+			for e, err := range s.Client().ListExecutions(t.Context(), &carillonv1.ListExecutionsRequest{}) {
+				check(t, err)
+				last := problem{JobID: "b", ExecutionID: e.GetId(), Attempt: 1}
+				h.incidents.List = []*incident{{Kind: Failed, Jobs: []string{"a", "b"}, Unreported: 2, Last: last}}
+			}
+			if check(t, h.deliverDue(t.Context())); got.Error != test.want {
+				t.Errorf("%q got the error %q", got.Recipients, got.Error)
+			}
+		})
+	}
+}
+
+func TestMessagesAreNotDiscardedWhileAnotherHostRetriesThem(t *testing.T) {
+	c := clienttest.Start(t).Client()
+	older, newer := newHost(t, c, map[string][]string{"a": nil, "b": nil}), newHost(t, c, toAda)
+	older.sends(slices.Concat(failureOf("a"), failureOf("b")))
+	check(t, older.update(t.Context(), func() {
+		for _, in := range older.incidents.List {
+			in.UnclaimedSince, older.incidents.changed = in.UnclaimedSince.Add(-handoverTimeout), true
+		}
+	}))
+	newer.err = errors.New("the mail server is down")
+	if err := newer.handle(t.Context(), nil); !errors.Is(err, newer.err) {
+		t.Fatalf("during the outage: %v", err)
+	}
+	older.sends(nil)
+	newer.err, newer.lastDelivery = nil, time.Time{}
+	newer.sends(nil, "failed[ada]", "failed[ada]")
+}
+
 func TestCancellingExecutionsDoesNotEndTheSharing(t *testing.T) {
 	c := clienttest.Start(t).Client()
 	first, second := newHost(t, c, toAda), newHost(t, c, toAda)

@@ -61,3 +61,17 @@ func TestWithoutAQueuesPolicyExportsAndPlansShowTheDefaults(t *testing.T) {
 	s.expect(exported, "apply -f -", exit.OK, "1 updated")
 	s.expect("", "jobs get plain", exit.OK, "5 attempts")
 }
+
+func TestApplyChangesARetrySettingThatEqualsTheInheritedValue(t *testing.T) {
+	s := startReal(t)
+	s.must(words("queues create default --max-attempts 10")...)
+	s.must(words("jobs create --id a --every 1h --max-attempts 7")...)
+	follows := s.expect("", "jobs export", exit.OK)
+	s.must(words("jobs update a --max-lost 3")...)
+	own := s.expect("", "jobs export", exit.OK, "maxLost: 3")
+	for _, file := range []string{follows, own} {
+		s.expect(file, "apply --dry-run -f -", exit.OK, "maxLost")
+		s.expect(file, "apply -f -", exit.OK, "1 updated")
+		s.expect(file, "apply -f -", exit.OK, "1 unchanged")
+	}
+}

@@ -2,6 +2,8 @@ package rpc
 
 import (
 	"context"
+	"errors"
+	"net/http"
 	"slices"
 	"strings"
 	"testing"
@@ -11,8 +13,10 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
+	"github.com/carillon-scheduler/carillon/fsm"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
+	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
 
@@ -231,5 +235,29 @@ func TestStrictWarnsOnlyIfTheQueueHasNoTimeLimitEither(t *testing.T) {
 		if n := strings.Count(warnings, "strict_max_elapsed_unused"); queue == nil && n != 3 || queue != nil && n != 0 {
 			t.Errorf("with the queue's policy %v, the warnings are:\n%s", queue, warnings)
 		}
+	}
+}
+
+// unreadableShards fails every read.
+type unreadableShards struct{}
+
+func (unreadableShards) View(context.Context, uint32, bool, func(fsm.Reader) error) error {
+	return errors.New("the shard cannot be read")
+}
+
+func TestTheStrictWarningDependsOnAReadOfTheQueue(t *testing.T) {
+	s := newKeyScene(t, 1)
+	req := &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Schedule: in(time.Hour), Retry: &carillonv1.RetryPolicy{StrictMaxElapsed: new(true)}}}
+	s.warningsDuring(func(ctx context.Context) {
+		res, c := must(s.CreateJob(ctx, req)), call.From(ctx)
+		c.Header = http.Header{}
+		before := proto.CloneOf(res)
+		if c.SendWarnings(req, res); len(c.Header) == 0 || !proto.Equal(res, before) {
+			t.Errorf("a repeatable response must warn only in its headers, but they are %v and its body is %v", c.Header, res)
+		}
+	})
+	s.jobHandlers.Shards.Viewer = unreadableShards{}
+	if warnings := s.warningsOfCreate(req.Job, ""); warnings != "" {
+		t.Errorf("after a failed read, the warnings are:\n%s", warnings)
 	}
 }

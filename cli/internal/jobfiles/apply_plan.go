@@ -104,7 +104,7 @@ func (s *step) decide(ctx context.Context, api *client.Client) error {
 		}
 	}
 	specOf := SpecIn
-	if inheritsRetry(s.current) || inheritsRetry(planned.GetJob()) {
+	if inheritsRetry(s.current) || inheritsRetry(planned.GetJob()) || changesOnlyOwnRetry(s.current, planned) {
 		specOf = ownSpecIn
 	}
 	s.planned = specOf(planned.GetJob())

@@ -73,7 +73,11 @@ func exportAll(ctx context.Context, c *cmd.Call, w *manifest.Writer) error {
 			warn(client.Warning{Code: "paused_job_exported", Message: "job " + job.GetId() + " is paused, which a job file cannot say; " +
 				"a job that is created from this file will be active"})
 		}
-		out := manifest.Job{Spec: queues.specOf(ctx, c.Client, job)}
+		spec, err := queues.specOf(ctx, c.Client, job)
+		if err != nil {
+			return err
+		}
+		out := manifest.Job{Spec: spec}
 		if c.Bool("versions") {
 			out.Version = job.GetVersion()
 		}

@@ -3,12 +3,15 @@ package jobfiles
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/retry"
+	"github.com/carillon-scheduler/carillon/cli/manifest"
 	"github.com/carillon-scheduler/carillon/client"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -43,20 +46,30 @@ func inheritsRetry(job *carillonv1.Job) bool {
 	return !proto.Equal(alone, job.GetRetry())
 }
 
+// changesOnlyOwnRetry reports whether a put changes a job although all its effective values stay the same. That happens when the job
+// starts or stops setting a retry field to the value that it would get from its queue's policy.
+func changesOnlyOwnRetry(current *carillonv1.Job, planned *carillonv1.PutJobResponse) bool {
+	return planned.GetOutcome() == carillonv1.PutOutcome_PUT_OUTCOME_CHANGED && !current.GetRedacted() &&
+		len(manifest.Compare(SpecIn(current), SpecIn(planned.GetJob()))) == 0
+}
+
 // queuePolicies caches which queues have a retry policy.
 type queuePolicies map[string]bool
 
 // specOf returns the definition of a job for an export.
-func (known queuePolicies) specOf(ctx context.Context, api *client.Client, job *carillonv1.Job) *carillonv1.JobSpec {
+func (known queuePolicies) specOf(ctx context.Context, api *client.Client, job *carillonv1.Job) (*carillonv1.JobSpec, error) {
 	hasPolicy, ok := known[job.GetQueue()]
 	if !ok && job.GetOwnRetry() != nil {
 		// The queue may have no settings, or the caller may not read them. The job's own values decide then.
-		queue, _ := api.GetQueue(ctx, &carillonv1.GetQueueRequest{Name: job.GetQueue()})
+		queue, err := api.GetQueue(ctx, &carillonv1.GetQueueRequest{Name: job.GetQueue()})
+		if err != nil && !errors.Is(err, client.ErrNotFound) && !errors.Is(err, client.ErrPermissionDenied) {
+			return nil, fmt.Errorf("read the retry policy of queue %s: %w", job.GetQueue(), err)
+		}
 		hasPolicy = queue.GetRetry() != nil
 		known[job.GetQueue()] = hasPolicy
 	}
 	if hasPolicy || inheritsRetry(job) {
-		return ownSpecIn(job)
+		return ownSpecIn(job), nil
 	}
-	return SpecIn(job)
+	return SpecIn(job), nil
 }

@@ -39,14 +39,14 @@ func (s *Service) warnIfStrictUnused(ctx context.Context, job validate.JobRef, q
 	if !policy.GetStrictMaxElapsed() || policy.MaxElapsedMs != 0 {
 		return
 	}
-	limitMS := inspect(ctx, s.Shards, job, true, func(r fsm.Reader) int64 {
+	isUnlimited := inspect(ctx, s.Shards, job, true, func(r fsm.Reader) bool {
 		if queue != "" {
-			return fsm.ReadQueue(r, queue).GetRetry().GetMaxElapsedMs()
+			return fsm.ReadQueue(r, queue).GetRetry().GetMaxElapsedMs() == 0
 		}
-		stored, _ := fsm.GetJob(r, job.Tenant, job.ID)
-		return stored.Job.GetQueueRetry().GetMaxElapsedMs()
+		stored, found := fsm.GetJob(r, job.Tenant, job.ID)
+		return found && stored.Job.GetQueueRetry().GetMaxElapsedMs() == 0
 	})
-	if limitMS == 0 {
-		call.Warn(ctx, "strict_max_elapsed_unused", validate.StrictUnused)
+	if isUnlimited {
+		call.WarnOfState(ctx, "strict_max_elapsed_unused", validate.StrictUnused)
 	}
 }

@@ -1,0 +1,34 @@
+package jobfiles
+
+import (
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+
+	"connectrpc.com/connect"
+
+	"github.com/carillon-scheduler/carillon/client"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+func TestAnExportFailsIfAQueuesPolicyCannotBeRead(t *testing.T) {
+	for code, isIgnored := range map[connect.Code]bool{connect.CodeNotFound: true, connect.CodePermissionDenied: true, connect.CodeInternal: false} {
+		t.Run(code.String(), func(t *testing.T) {
+			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				_ = connect.NewErrorWriter().Write(w, r, connect.NewError(code, errors.New("no queue")))
+			}))
+			defer server.Close()
+			api, err := client.New(server.URL, client.WithTransport(server.Client()))
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer api.Close()
+			known := queuePolicies{}
+			_, err = known.specOf(t.Context(), api, &carillonv1.Job{Queue: "mail", OwnRetry: &carillonv1.RetryPolicy{}})
+			if _, isCached := known["mail"]; (err == nil) != isIgnored || isCached != isIgnored {
+				t.Errorf("the error is %v, and the cache has %v", err, known)
+			}
+		})
+	}
+}

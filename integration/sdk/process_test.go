@@ -45,7 +45,8 @@ type stepResult struct {
 }
 
 // event is a line of a program's output. A handler reports "started", then perhaps "interrupted", and "returned" if it succeeds.
-// A producer reports "enqueued", and later "result" or "truncated".
+// A producer reports "enqueued", and later "result" or "truncated". A worker reports "stopping", without a name, once it has
+// handled SIGTERM.
 type event struct {
 	Type    string `json:"type"`
 	Name    string `json:"name"`

@@ -39,6 +39,12 @@ def step(name: str, text: str, repeat: int, gate: str, ignore_interruption: bool
     return {"language": "python", "attempt": execution.attempt, "text": text * repeat}
 
 
+class Worker(carillon.Worker):
+    def stop(self) -> None:
+        super().stop()
+        report("stopping", "")
+
+
 def produce(queue: str, enqueue: Callable[[list[carillon.Job[StepResult]]], list[carillon.JobHandle[StepResult]]]) -> None:
     steps = json.load(sys.stdin.buffer)
     handles = enqueue([step.options(queue=queue).job(**arguments) for arguments in steps])
@@ -55,7 +61,7 @@ def produce(queue: str, enqueue: Callable[[list[carillon.Job[StepResult]]], list
 if __name__ == "__main__":
     match sys.argv[1:]:
         case ["work", queue, concurrency, grace]:
-            carillon.Worker(app, [queue], concurrency=int(concurrency), grace=float(grace)).run()
+            Worker(app, [queue], concurrency=int(concurrency), grace=float(grace)).run()
         case ["enqueue", queue]:
             produce(queue, lambda jobs: [job.enqueue() for job in jobs])
         case ["enqueue-batch", queue]:

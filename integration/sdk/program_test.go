@@ -57,6 +57,7 @@ func workUntilSignal(c *client.Client, config client.WorkerConfig) error {
 	go func() { // ends with the process
 		<-signals
 		stop()
+		report(event{Type: "stopping"})
 		<-signals
 		close(hurry)
 	}()

@@ -187,10 +187,11 @@ func shutdown(s scene) {
 	worker.awaitAttempt(short.Name, 1)
 	worker.awaitAttempt(long.Name, 1)
 	worker.terminate()
-	time.Sleep(time.Second) // signals in quick succession count as one
+	worker.awaitEvent("", "stopping")
 	finish.open(s.t)
 	s.expectOneRun(worker, short.Name, short)
 	worker.expectCalls(long.Name, "started 1")
+	time.Sleep(time.Second) // Python counts a signal within 0.2 s of handling the first as the same one; a delay only widens the gap
 	worker.stop()
 	s.expectReleased(worker, long.Name)
 }

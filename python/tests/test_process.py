@@ -90,7 +90,7 @@ def test_a_suspended_worker_loses_its_leases_and_stops_claiming(app, start_worke
     eventually(lambda: ") T " in Path(f"/proc/{worker.pid}/stat").read_text())
     attempt = execution_of(app.client, job)["attempt"]
     eventually(lambda: "lost" in outcomes_of(app.client, job))
-    time.sleep(3)
+    time.sleep(3)  # Nothing signals the absence of a claim. A slow machine only makes fewer of them.
     assert execution_of(app.client, job)["attempt"] <= attempt + 1  # One claim was waiting already.
 
 
@@ -110,7 +110,7 @@ def test_a_shutdown_finishes_what_it_can_and_releases_the_rest(app, start_worker
     assert any("stopping: 2 running tasks" in line for line in worker.stderr)
     (tmp_path / "end").touch()
     forking.result(HANG)
-    time.sleep(1)  # Signals in quick succession count as one.
+    time.sleep(1)  # Signals within 0.2 s count as one. The log line shows that the first was handled, so a delay only widens the gap.
     worker.send_signal(signal.SIGINT)
     assert worker.wait(HANG) == 0
     assert stuck.state() == "ready"

@@ -123,7 +123,7 @@ export class TestServer {
 
   /**
    * Moves the virtual clock forward, from one due time to the next. At each, including the first and the last, it waits until no
-   * execution is leased and none is ready in the workers' queues, except those held back by a pause or a limit. A test can therefore
+   * execution is leased and none is ready in the workers' queues, except those blocked by a pause or a limit. A test can therefore
    * check results as soon as it returns. Even a job without a delay needs an advance of 1 ms.
    *
    * The clock does not move while a handler runs, so no lease expires. For that, call `client.cluster.advanceClock`.
@@ -184,8 +184,8 @@ export class TestServer {
   }
 
   /**
-   * Waits until the workers are idle. An execution that is ready while a claim waits is either held back or about to be dispatched.
-   * It is held back if the counts stay the same while the server comes to rest.
+   * Waits until the workers are idle. An execution that is ready while a claim waits is either blocked or about to be dispatched.
+   * It is blocked if the counts stay the same while the server comes to rest.
    */
   async #settle(nowMs: number): Promise<void> {
     const deadline = performance.now() + this.#workerTimeoutMs;

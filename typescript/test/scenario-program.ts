@@ -89,6 +89,7 @@ async function produce(enqueue: (steps: Step[]) => Promise<string[]>): Promise<v
 if (command === "work") {
   const logger = new console.Console(process.stderr);
   const config = { queues: [queue], concurrency: Number(concurrency), graceMs: Number(graceSeconds) * 1000, logger };
+  process.once("SIGTERM", () => report("stopping", ""));
   await work(carillon, config, route(stepKind.handle(runStep)));
 } else {
   await produce(command === "enqueue-batch" ? enqueueBatch : enqueueEach);

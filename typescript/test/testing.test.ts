@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import { after, durationFromMs, every, Worker } from "@carillon-scheduler/client";
 import { startServer } from "@carillon-scheduler/client/testing";
-import { quiet, startVirtualServer } from "./server.js";
+import { eventually, quiet, startVirtualServer } from "./server.js";
 
 const hour = 3_600_000;
 const at = new Date("2030-05-01T00:00:00Z");
@@ -44,7 +44,7 @@ test("advance drains a backlog under a concurrency limit, and the jobs that hand
   assert.equal(children, 20);
 });
 
-test("advance passes executions that a pause or a rate limit holds back", async (t) => {
+test("advance passes executions that a pause or a rate limit blocks", async (t) => {
   await client.queues.createQueue({ queue: { name: "slow", startRate: { starts: 1, per: durationFromMs(hour) } } });
   await client.jobs.batchCreateJobs({ items: Array.from({ length: 8 }, () => ({ job: { queue: "slow" } })) });
   const elapsed = await stopwatch();
@@ -77,7 +77,9 @@ test("advance waits for a worker that the test starts, and says when there is no
   server.expectWorker("own");
   let runs = 0;
   const stop = new AbortController();
-  const running = setTimeout(100).then(() => new Worker(client, { queues: ["own"] }, () => void runs++).run(stop.signal));
+  const elapsed = await stopwatch();
+  const due = eventually(async () => (await elapsed()) > 0, () => "advance has made the job due");
+  const running = due.then(() => new Worker(client, { queues: ["own"] }, () => void runs++).run(stop.signal));
   await server.advance(1).finally(() => stop.abort());
   assert.equal(runs, 1);
   await running;

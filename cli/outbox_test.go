@@ -44,7 +44,7 @@ func TestTheOutboxCommandsRelayListRetryAndDiscardRows(t *testing.T) {
 	awaitText(t, "permission_denied", func() string { return s.expect(exit.OK, "outbox list --state parked") })
 	stop()
 	s.expect(exit.OK, "jobs get allowed", `{"order":42}`)
-	if table := s.expect(exit.OK, "outbox list", "job is malformed"); strings.Contains(table, "\x1b") {
+	if table := s.expect(exit.OK, "outbox list", "job is not valid JSON"); strings.Contains(table, "\x1b") {
 		t.Errorf("the table has a control character: %q", table)
 	}
 	var listed struct{ Rows []struct{ ID, State string } }

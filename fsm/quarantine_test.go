@@ -7,6 +7,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -226,6 +227,13 @@ func TestReleaseAsRunOnlyEndsLeases(t *testing.T) {
 		r.restore(bound.HourMS)
 		before := r.m.Meta().CloneVT()
 		r.release(asRun, r.now, 2)
+		// A strict time limit that ran out during the outage allows no further attempt.
+		dead, _ := ListExecutions(r.s, ExecutionFilter{State: storagev1.ExecutionState_EXECUTION_STATE_DEAD}, nil, 1<<20, 1<<20)
+		for _, e := range dead {
+			if policy := spec.RetryOf(e); e.FinishedMs >= r.now && policy.GetStrictMaxElapsed() && policy.MaxElapsedMs <= bound.HourMS {
+				before.Dead++
+			}
+		}
 		if m := r.m.Meta(); m.Leased != 0 || m.Dead != before.Dead || m.Waiting != before.Waiting || m.Retrying != before.Retrying ||
 			m.Ready < before.Ready || m.LostTotal != before.LostTotal {
 			t.Errorf("seed %d: the shard went from\n%v\nto\n%v", seed, before, m)

@@ -40,7 +40,7 @@ func Open(text string) (db *sql.DB, kind string, err error) {
 		db, err = openSQLite(strings.TrimPrefix(rest, "//"))
 		return db, SQLite, err
 	}
-	return nil, "", errors.New("the database URL must begin with postgres://, mysql:// or sqlite:")
+	return nil, "", errors.New("the database URL must begin with sqlite:, postgres:// or mysql://")
 }
 
 // parse refuses an @ after the host. It means that an unescaped character has ended the password early, and the rest of the password

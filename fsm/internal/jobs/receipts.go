@@ -44,7 +44,7 @@ func (cr *Creator) keepReceipt(tenant, jobID string, old *storagev1.Job) {
 }
 
 // displacedReceipt returns the result of a create whose receipt keepReceipt has saved. The job that
-// displaced it has a row for at least as long, so only a create that finds a row needs to ask.
+// displaced it has a row for at least as long, so only a create that finds a row needs to check.
 func (cr *Creator) displacedReceipt(c *storagev1.CreateJob) (item result.Item, ok bool) {
 	if c.KeyHash == 0 || cr.Tx.Meta.Level < bound.CreateBeforeLevel {
 		return item, false

@@ -9,11 +9,11 @@ import (
 
 // A job's retry policy is stored with the built-in defaults filled in, and every level has done so.
 // A field therefore follows the queue's policy if it has its default value, unless the job has
-// pinned it by asking for that value. That costs ordinary jobs no storage, and covers the jobs that
+// pinned it by setting that value. That costs ordinary jobs no storage, and covers the jobs that
 // were created before queues had policies.
 //
 // The two policies are merged when an attempt is about to start, and the execution keeps the result.
-// An attempt is thus judged by the policy that its worker was told.
+// An attempt is thus judged by the policy that its worker received.
 
 // RetryFields is a set of fields of storagev1.RetryPolicy. Bit n-1 stands for field number n.
 type RetryFields uint32

@@ -19,11 +19,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/cli/internal/archive"
 	"github.com/carillon-scheduler/carillon/cli/internal/backups"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/archive"
 	"github.com/carillon-scheduler/carillon/internal/backup"
+	"github.com/carillon-scheduler/carillon/internal/objstore"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -170,9 +171,9 @@ func TestVerifyListsEveryDamagedFile(t *testing.T) {
 // shard descriptions that change leaves.
 func rewriteBackup(t *testing.T, to string, drop byte, change func(*backup.Description)) {
 	ctx := t.Context()
-	source, err := archive.ParseLocation("b", archive.S3Options{})
+	source, err := objstore.ParseLocation("b", objstore.S3Options{})
 	backupMust(t, err)
-	target, err := archive.ParseLocation(to, archive.S3Options{})
+	target, err := objstore.ParseLocation(to, objstore.S3Options{})
 	backupMust(t, err)
 	r, err := archive.Open(ctx, source, archive.Keys{})
 	backupMust(t, err)

@@ -6,11 +6,12 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/carillon-scheduler/carillon/cli/internal/archive"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
+	"github.com/carillon-scheduler/carillon/internal/archive"
 	"github.com/carillon-scheduler/carillon/internal/backup"
+	"github.com/carillon-scheduler/carillon/internal/objstore"
 )
 
 // s3Flags returns the flags that say how to reach a backup at s3://.
@@ -38,11 +39,11 @@ func backupSourceFlags() []flags.Flag {
 }
 
 // backupLocation reads a flag that names a backup, together with s3Flags.
-func backupLocation(c *cli.Context, flag string) (archive.Location, error) {
+func backupLocation(c *cli.Context, flag string) (objstore.Location, error) {
 	if c.IsSet("s3-profile") && c.Bool("s3-use-role") {
 		return nil, exit.Usagef(c, "give either --s3-profile or --s3-use-role, not both")
 	}
-	location, err := archive.ParseLocation(c.String(flag), archive.S3Options{
+	location, err := objstore.ParseLocation(c.String(flag), objstore.S3Options{
 		Endpoint: c.String("s3-endpoint"),
 		Region:   cmp.Or(c.String("s3-region"), os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION")),
 		Profile:  c.String("s3-profile"),

@@ -10,12 +10,13 @@ import (
 	"github.com/schollz/progressbar/v3"
 	"golang.org/x/time/rate"
 
-	"github.com/carillon-scheduler/carillon/cli/internal/archive"
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/archive"
 	"github.com/carillon-scheduler/carillon/internal/backup"
+	"github.com/carillon-scheduler/carillon/internal/objstore"
 	"github.com/carillon-scheduler/carillon/internal/paging"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -31,7 +32,7 @@ var (
 // backupRun copies a cluster to a location. It reads one page at a time, which bounds both its memory and its load on the cluster.
 type backupRun struct {
 	client  *client.Client
-	to      archive.Location
+	to      objstore.Location
 	keys    archive.Keys
 	limiter *rate.Limiter
 	notices output.Notices

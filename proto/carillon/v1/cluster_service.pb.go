@@ -274,7 +274,9 @@ type GetClusterResponse struct {
 	// The running split. Unset if there is none.
 	Split *Split `protobuf:"bytes,11,opt,name=split,proto3" json:"split,omitempty"`
 	// Automatic splits, as the responding node last saw them. Unset if it has not reached the control plane yet.
-	AutoSplit     *AutoSplit `protobuf:"bytes,12,opt,name=auto_split,json=autoSplit,proto3" json:"auto_split,omitempty"`
+	AutoSplit *AutoSplit `protobuf:"bytes,12,opt,name=auto_split,json=autoSplit,proto3" json:"auto_split,omitempty"`
+	// The continuous backup. Unset if no node archives.
+	Archive       *ArchiveStatus `protobuf:"bytes,13,opt,name=archive,proto3" json:"archive,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -393,6 +395,104 @@ func (x *GetClusterResponse) GetAutoSplit() *AutoSplit {
 	return nil
 }
 
+func (x *GetClusterResponse) GetArchive() *ArchiveStatus {
+	if x != nil {
+		return x.Archive
+	}
+	return nil
+}
+
+// ArchiveStatus describes the continuous backup.
+type ArchiveStatus struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The directory or S3 prefix that the nodes archive to.
+	Location string `protobuf:"bytes,1,opt,name=location,proto3" json:"location,omitempty"`
+	// The id of the history that they add to. Empty until the archive has been reached.
+	History string `protobuf:"bytes,2,opt,name=history,proto3" json:"history,omitempty"`
+	// The newest time that can be restored for all slots and for the control records. Unset if there is none yet.
+	RecoveryPoint *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=recovery_point,json=recoveryPoint,proto3" json:"recovery_point,omitempty"`
+	// The size of the log entries that the responding node keeps because they have not been archived.
+	HeldLogBytes uint64 `protobuf:"varint,4,opt,name=held_log_bytes,json=heldLogBytes,proto3" json:"held_log_bytes,omitempty"`
+	// The shards whose recent changes cannot be restored until their next base has been uploaded, in ascending order.
+	ShardsAwaitingBase []uint32 `protobuf:"varint,5,rep,packed,name=shards_awaiting_base,json=shardsAwaitingBase,proto3" json:"shards_awaiting_base,omitempty"`
+	// Why archiving fails, with the name of the node. Empty if it works.
+	Problem       string `protobuf:"bytes,6,opt,name=problem,proto3" json:"problem,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ArchiveStatus) Reset() {
+	*x = ArchiveStatus{}
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ArchiveStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ArchiveStatus) ProtoMessage() {}
+
+func (x *ArchiveStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ArchiveStatus.ProtoReflect.Descriptor instead.
+func (*ArchiveStatus) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ArchiveStatus) GetLocation() string {
+	if x != nil {
+		return x.Location
+	}
+	return ""
+}
+
+func (x *ArchiveStatus) GetHistory() string {
+	if x != nil {
+		return x.History
+	}
+	return ""
+}
+
+func (x *ArchiveStatus) GetRecoveryPoint() *timestamppb.Timestamp {
+	if x != nil {
+		return x.RecoveryPoint
+	}
+	return nil
+}
+
+func (x *ArchiveStatus) GetHeldLogBytes() uint64 {
+	if x != nil {
+		return x.HeldLogBytes
+	}
+	return 0
+}
+
+func (x *ArchiveStatus) GetShardsAwaitingBase() []uint32 {
+	if x != nil {
+		return x.ShardsAwaitingBase
+	}
+	return nil
+}
+
+func (x *ArchiveStatus) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
 // HotSpots lists the busiest tenants and fairness keys, over all leaders that responded. The lists are sorted by starts
 // and then by ready executions, both descending.
 type HotSpots struct {
@@ -409,7 +509,7 @@ type HotSpots struct {
 
 func (x *HotSpots) Reset() {
 	*x = HotSpots{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[2]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -421,7 +521,7 @@ func (x *HotSpots) String() string {
 func (*HotSpots) ProtoMessage() {}
 
 func (x *HotSpots) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[2]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -434,7 +534,7 @@ func (x *HotSpots) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotSpots.ProtoReflect.Descriptor instead.
 func (*HotSpots) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{2}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *HotSpots) GetTenants() []*HotSpot {
@@ -478,7 +578,7 @@ type HotSpot struct {
 
 func (x *HotSpot) Reset() {
 	*x = HotSpot{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[3]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -490,7 +590,7 @@ func (x *HotSpot) String() string {
 func (*HotSpot) ProtoMessage() {}
 
 func (x *HotSpot) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[3]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -503,7 +603,7 @@ func (x *HotSpot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotSpot.ProtoReflect.Descriptor instead.
 func (*HotSpot) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{3}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *HotSpot) GetTenant() string {
@@ -556,7 +656,7 @@ type TenantLoad struct {
 
 func (x *TenantLoad) Reset() {
 	*x = TenantLoad{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[4]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -568,7 +668,7 @@ func (x *TenantLoad) String() string {
 func (*TenantLoad) ProtoMessage() {}
 
 func (x *TenantLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[4]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -581,7 +681,7 @@ func (x *TenantLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantLoad.ProtoReflect.Descriptor instead.
 func (*TenantLoad) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{4}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *TenantLoad) GetTenant() string {
@@ -653,7 +753,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[5]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -665,7 +765,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[5]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -678,7 +778,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{5}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Node) GetName() string {
@@ -827,7 +927,7 @@ type Locality struct {
 
 func (x *Locality) Reset() {
 	*x = Locality{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[6]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -839,7 +939,7 @@ func (x *Locality) String() string {
 func (*Locality) ProtoMessage() {}
 
 func (x *Locality) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[6]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -852,7 +952,7 @@ func (x *Locality) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Locality.ProtoReflect.Descriptor instead.
 func (*Locality) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{6}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Locality) GetRegion() string {
@@ -901,7 +1001,7 @@ type Shard struct {
 
 func (x *Shard) Reset() {
 	*x = Shard{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[7]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -913,7 +1013,7 @@ func (x *Shard) String() string {
 func (*Shard) ProtoMessage() {}
 
 func (x *Shard) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[7]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -926,7 +1026,7 @@ func (x *Shard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Shard.ProtoReflect.Descriptor instead.
 func (*Shard) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{7}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Shard) GetId() uint32 {
@@ -1025,7 +1125,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[8]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1037,7 +1137,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[8]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1050,7 +1150,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{8}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Replica) GetNode() string {
@@ -1113,7 +1213,7 @@ type Backlog struct {
 
 func (x *Backlog) Reset() {
 	*x = Backlog{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[9]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1125,7 +1225,7 @@ func (x *Backlog) String() string {
 func (*Backlog) ProtoMessage() {}
 
 func (x *Backlog) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[9]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1138,7 +1238,7 @@ func (x *Backlog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backlog.ProtoReflect.Descriptor instead.
 func (*Backlog) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{9}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Backlog) GetJobs() uint64 {
@@ -1216,7 +1316,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[10]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1228,7 +1328,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[10]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1241,7 +1341,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{10}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Alarm) GetName() string {
@@ -1294,7 +1394,7 @@ type TransferLeaderRequest struct {
 
 func (x *TransferLeaderRequest) Reset() {
 	*x = TransferLeaderRequest{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[11]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1306,7 +1406,7 @@ func (x *TransferLeaderRequest) String() string {
 func (*TransferLeaderRequest) ProtoMessage() {}
 
 func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[11]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1319,7 +1419,7 @@ func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeaderRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{11}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *TransferLeaderRequest) GetShards() []uint32 {
@@ -1353,7 +1453,7 @@ type TransferLeaderResponse struct {
 
 func (x *TransferLeaderResponse) Reset() {
 	*x = TransferLeaderResponse{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[12]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1365,7 +1465,7 @@ func (x *TransferLeaderResponse) String() string {
 func (*TransferLeaderResponse) ProtoMessage() {}
 
 func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[12]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1378,7 +1478,7 @@ func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeaderResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{12}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *TransferLeaderResponse) GetTransfers() []*LeaderTransfer {
@@ -1407,7 +1507,7 @@ type LeaderTransfer struct {
 
 func (x *LeaderTransfer) Reset() {
 	*x = LeaderTransfer{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[13]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1419,7 +1519,7 @@ func (x *LeaderTransfer) String() string {
 func (*LeaderTransfer) ProtoMessage() {}
 
 func (x *LeaderTransfer) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[13]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1432,7 +1532,7 @@ func (x *LeaderTransfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderTransfer.ProtoReflect.Descriptor instead.
 func (*LeaderTransfer) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{13}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *LeaderTransfer) GetShard() uint32 {
@@ -1481,7 +1581,7 @@ type DrainNodeRequest struct {
 
 func (x *DrainNodeRequest) Reset() {
 	*x = DrainNodeRequest{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[14]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1493,7 +1593,7 @@ func (x *DrainNodeRequest) String() string {
 func (*DrainNodeRequest) ProtoMessage() {}
 
 func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[14]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1506,7 +1606,7 @@ func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*DrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{14}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *DrainNodeRequest) GetNode() string {
@@ -1527,7 +1627,7 @@ type UndrainNodeRequest struct {
 
 func (x *UndrainNodeRequest) Reset() {
 	*x = UndrainNodeRequest{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[15]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1539,7 +1639,7 @@ func (x *UndrainNodeRequest) String() string {
 func (*UndrainNodeRequest) ProtoMessage() {}
 
 func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[15]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1552,7 +1652,7 @@ func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*UndrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{15}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *UndrainNodeRequest) GetNode() string {
@@ -1573,7 +1673,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[16]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1585,7 +1685,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[16]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1598,7 +1698,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{16}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RemoveNodeRequest) GetNode() string {
@@ -1619,7 +1719,7 @@ type ReplaceStoreRequest struct {
 
 func (x *ReplaceStoreRequest) Reset() {
 	*x = ReplaceStoreRequest{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[17]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1631,7 +1731,7 @@ func (x *ReplaceStoreRequest) String() string {
 func (*ReplaceStoreRequest) ProtoMessage() {}
 
 func (x *ReplaceStoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[17]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1644,7 +1744,7 @@ func (x *ReplaceStoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceStoreRequest.ProtoReflect.Descriptor instead.
 func (*ReplaceStoreRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{17}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ReplaceStoreRequest) GetNode() string {
@@ -1664,7 +1764,7 @@ type DrainNodeResponse struct {
 
 func (x *DrainNodeResponse) Reset() {
 	*x = DrainNodeResponse{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[18]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1676,7 +1776,7 @@ func (x *DrainNodeResponse) String() string {
 func (*DrainNodeResponse) ProtoMessage() {}
 
 func (x *DrainNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[18]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1689,7 +1789,7 @@ func (x *DrainNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeResponse.ProtoReflect.Descriptor instead.
 func (*DrainNodeResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{18}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *DrainNodeResponse) GetChange() *NodeChange {
@@ -1709,7 +1809,7 @@ type UndrainNodeResponse struct {
 
 func (x *UndrainNodeResponse) Reset() {
 	*x = UndrainNodeResponse{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[19]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1721,7 +1821,7 @@ func (x *UndrainNodeResponse) String() string {
 func (*UndrainNodeResponse) ProtoMessage() {}
 
 func (x *UndrainNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[19]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1734,7 +1834,7 @@ func (x *UndrainNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndrainNodeResponse.ProtoReflect.Descriptor instead.
 func (*UndrainNodeResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{19}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *UndrainNodeResponse) GetChange() *NodeChange {
@@ -1754,7 +1854,7 @@ type RemoveNodeResponse struct {
 
 func (x *RemoveNodeResponse) Reset() {
 	*x = RemoveNodeResponse{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[20]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1766,7 +1866,7 @@ func (x *RemoveNodeResponse) String() string {
 func (*RemoveNodeResponse) ProtoMessage() {}
 
 func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[20]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1779,7 +1879,7 @@ func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveNodeResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{20}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *RemoveNodeResponse) GetChange() *NodeChange {
@@ -1799,7 +1899,7 @@ type ReplaceStoreResponse struct {
 
 func (x *ReplaceStoreResponse) Reset() {
 	*x = ReplaceStoreResponse{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[21]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1811,7 +1911,7 @@ func (x *ReplaceStoreResponse) String() string {
 func (*ReplaceStoreResponse) ProtoMessage() {}
 
 func (x *ReplaceStoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[21]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1824,7 +1924,7 @@ func (x *ReplaceStoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceStoreResponse.ProtoReflect.Descriptor instead.
 func (*ReplaceStoreResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{21}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ReplaceStoreResponse) GetChange() *NodeChange {
@@ -1859,7 +1959,7 @@ type NodeChange struct {
 
 func (x *NodeChange) Reset() {
 	*x = NodeChange{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[22]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1871,7 +1971,7 @@ func (x *NodeChange) String() string {
 func (*NodeChange) ProtoMessage() {}
 
 func (x *NodeChange) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[22]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1884,7 +1984,7 @@ func (x *NodeChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeChange.ProtoReflect.Descriptor instead.
 func (*NodeChange) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{22}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *NodeChange) GetNode() string {
@@ -1954,7 +2054,7 @@ type VerifyClusterRequest struct {
 
 func (x *VerifyClusterRequest) Reset() {
 	*x = VerifyClusterRequest{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[23]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1966,7 +2066,7 @@ func (x *VerifyClusterRequest) String() string {
 func (*VerifyClusterRequest) ProtoMessage() {}
 
 func (x *VerifyClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[23]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1979,7 +2079,7 @@ func (x *VerifyClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyClusterRequest.ProtoReflect.Descriptor instead.
 func (*VerifyClusterRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{23}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *VerifyClusterRequest) GetShards() []uint32 {
@@ -2002,7 +2102,7 @@ type VerifyClusterResponse struct {
 
 func (x *VerifyClusterResponse) Reset() {
 	*x = VerifyClusterResponse{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[24]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2014,7 +2114,7 @@ func (x *VerifyClusterResponse) String() string {
 func (*VerifyClusterResponse) ProtoMessage() {}
 
 func (x *VerifyClusterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[24]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2027,7 +2127,7 @@ func (x *VerifyClusterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyClusterResponse.ProtoReflect.Descriptor instead.
 func (*VerifyClusterResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{24}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *VerifyClusterResponse) GetResult() VerifyResult {
@@ -2066,7 +2166,7 @@ type ShardVerification struct {
 
 func (x *ShardVerification) Reset() {
 	*x = ShardVerification{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[25]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2078,7 +2178,7 @@ func (x *ShardVerification) String() string {
 func (*ShardVerification) ProtoMessage() {}
 
 func (x *ShardVerification) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[25]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2091,7 +2191,7 @@ func (x *ShardVerification) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardVerification.ProtoReflect.Descriptor instead.
 func (*ShardVerification) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{25}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ShardVerification) GetShard() uint32 {
@@ -2159,7 +2259,7 @@ type ReplicaVerification struct {
 
 func (x *ReplicaVerification) Reset() {
 	*x = ReplicaVerification{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[26]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2171,7 +2271,7 @@ func (x *ReplicaVerification) String() string {
 func (*ReplicaVerification) ProtoMessage() {}
 
 func (x *ReplicaVerification) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[26]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2184,7 +2284,7 @@ func (x *ReplicaVerification) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaVerification.ProtoReflect.Descriptor instead.
 func (*ReplicaVerification) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{26}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ReplicaVerification) GetNode() string {
@@ -2251,7 +2351,7 @@ type Violation struct {
 
 func (x *Violation) Reset() {
 	*x = Violation{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[27]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2263,7 +2363,7 @@ func (x *Violation) String() string {
 func (*Violation) ProtoMessage() {}
 
 func (x *Violation) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[27]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2276,7 +2376,7 @@ func (x *Violation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Violation.ProtoReflect.Descriptor instead.
 func (*Violation) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{27}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Violation) GetRule() string {
@@ -2309,7 +2409,7 @@ type GetClockRequest struct {
 
 func (x *GetClockRequest) Reset() {
 	*x = GetClockRequest{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[28]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2321,7 +2421,7 @@ func (x *GetClockRequest) String() string {
 func (*GetClockRequest) ProtoMessage() {}
 
 func (x *GetClockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[28]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2334,7 +2434,7 @@ func (x *GetClockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetClockRequest.ProtoReflect.Descriptor instead.
 func (*GetClockRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{28}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{29}
 }
 
 // GetClockResponse is the clock.
@@ -2350,7 +2450,7 @@ type GetClockResponse struct {
 
 func (x *GetClockResponse) Reset() {
 	*x = GetClockResponse{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[29]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2362,7 +2462,7 @@ func (x *GetClockResponse) String() string {
 func (*GetClockResponse) ProtoMessage() {}
 
 func (x *GetClockResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[29]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2375,7 +2475,7 @@ func (x *GetClockResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetClockResponse.ProtoReflect.Descriptor instead.
 func (*GetClockResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{29}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *GetClockResponse) GetClock() *Clock {
@@ -2409,7 +2509,7 @@ type Clock struct {
 
 func (x *Clock) Reset() {
 	*x = Clock{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[30]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2421,7 +2521,7 @@ func (x *Clock) String() string {
 func (*Clock) ProtoMessage() {}
 
 func (x *Clock) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[30]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2434,7 +2534,7 @@ func (x *Clock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Clock.ProtoReflect.Descriptor instead.
 func (*Clock) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{30}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Clock) GetTime() *timestamppb.Timestamp {
@@ -2474,7 +2574,7 @@ type AdvanceClockRequest struct {
 
 func (x *AdvanceClockRequest) Reset() {
 	*x = AdvanceClockRequest{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[31]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2486,7 +2586,7 @@ func (x *AdvanceClockRequest) String() string {
 func (*AdvanceClockRequest) ProtoMessage() {}
 
 func (x *AdvanceClockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[31]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2499,7 +2599,7 @@ func (x *AdvanceClockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceClockRequest.ProtoReflect.Descriptor instead.
 func (*AdvanceClockRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{31}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *AdvanceClockRequest) GetGoal() isAdvanceClockRequest_Goal {
@@ -2563,7 +2663,7 @@ type AdvanceClockResponse struct {
 
 func (x *AdvanceClockResponse) Reset() {
 	*x = AdvanceClockResponse{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[32]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2575,7 +2675,7 @@ func (x *AdvanceClockResponse) String() string {
 func (*AdvanceClockResponse) ProtoMessage() {}
 
 func (x *AdvanceClockResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[32]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2588,7 +2688,7 @@ func (x *AdvanceClockResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceClockResponse.ProtoReflect.Descriptor instead.
 func (*AdvanceClockResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{32}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *AdvanceClockResponse) GetClock() *Clock {
@@ -2627,7 +2727,7 @@ const file_carillon_v1_cluster_service_proto_rawDesc = "" +
 	"\x11GetClusterRequest\x12\x1f\n" +
 	"\vtop_tenants\x18\x01 \x01(\rR\n" +
 	"topTenants\x12\x17\n" +
-	"\atop_hot\x18\x02 \x01(\rR\x06topHot\"\x9d\x04\n" +
+	"\atop_hot\x18\x02 \x01(\rR\x06topHot\"\xd3\x04\n" +
 	"\x12GetClusterResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12'\n" +
@@ -2644,7 +2744,15 @@ const file_carillon_v1_cluster_service_proto_rawDesc = "" +
 	"mapVersion\x12(\n" +
 	"\x05split\x18\v \x01(\v2\x12.carillon.v1.SplitR\x05split\x125\n" +
 	"\n" +
-	"auto_split\x18\f \x01(\v2\x16.carillon.v1.AutoSplitR\tautoSplit\"\x8f\x01\n" +
+	"auto_split\x18\f \x01(\v2\x16.carillon.v1.AutoSplitR\tautoSplit\x124\n" +
+	"\aarchive\x18\r \x01(\v2\x1a.carillon.v1.ArchiveStatusR\aarchive\"\xfa\x01\n" +
+	"\rArchiveStatus\x12\x1a\n" +
+	"\blocation\x18\x01 \x01(\tR\blocation\x12\x18\n" +
+	"\ahistory\x18\x02 \x01(\tR\ahistory\x12A\n" +
+	"\x0erecovery_point\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\rrecoveryPoint\x12$\n" +
+	"\x0eheld_log_bytes\x18\x04 \x01(\x04R\fheldLogBytes\x120\n" +
+	"\x14shards_awaiting_base\x18\x05 \x03(\rR\x12shardsAwaitingBase\x12\x18\n" +
+	"\aproblem\x18\x06 \x01(\tR\aproblem\"\x8f\x01\n" +
 	"\bHotSpots\x12.\n" +
 	"\atenants\x18\x01 \x03(\v2\x14.carillon.v1.HotSpotR\atenants\x129\n" +
 	"\rfairness_keys\x18\x02 \x03(\v2\x14.carillon.v1.HotSpotR\ffairnessKeys\x12\x18\n" +
@@ -2847,116 +2955,119 @@ func file_carillon_v1_cluster_service_proto_rawDescGZIP() []byte {
 }
 
 var file_carillon_v1_cluster_service_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_carillon_v1_cluster_service_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_carillon_v1_cluster_service_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
 var file_carillon_v1_cluster_service_proto_goTypes = []any{
 	(StoreState)(0),                // 0: carillon.v1.StoreState
 	(ControlRole)(0),               // 1: carillon.v1.ControlRole
 	(VerifyResult)(0),              // 2: carillon.v1.VerifyResult
 	(*GetClusterRequest)(nil),      // 3: carillon.v1.GetClusterRequest
 	(*GetClusterResponse)(nil),     // 4: carillon.v1.GetClusterResponse
-	(*HotSpots)(nil),               // 5: carillon.v1.HotSpots
-	(*HotSpot)(nil),                // 6: carillon.v1.HotSpot
-	(*TenantLoad)(nil),             // 7: carillon.v1.TenantLoad
-	(*Node)(nil),                   // 8: carillon.v1.Node
-	(*Locality)(nil),               // 9: carillon.v1.Locality
-	(*Shard)(nil),                  // 10: carillon.v1.Shard
-	(*Replica)(nil),                // 11: carillon.v1.Replica
-	(*Backlog)(nil),                // 12: carillon.v1.Backlog
-	(*Alarm)(nil),                  // 13: carillon.v1.Alarm
-	(*TransferLeaderRequest)(nil),  // 14: carillon.v1.TransferLeaderRequest
-	(*TransferLeaderResponse)(nil), // 15: carillon.v1.TransferLeaderResponse
-	(*LeaderTransfer)(nil),         // 16: carillon.v1.LeaderTransfer
-	(*DrainNodeRequest)(nil),       // 17: carillon.v1.DrainNodeRequest
-	(*UndrainNodeRequest)(nil),     // 18: carillon.v1.UndrainNodeRequest
-	(*RemoveNodeRequest)(nil),      // 19: carillon.v1.RemoveNodeRequest
-	(*ReplaceStoreRequest)(nil),    // 20: carillon.v1.ReplaceStoreRequest
-	(*DrainNodeResponse)(nil),      // 21: carillon.v1.DrainNodeResponse
-	(*UndrainNodeResponse)(nil),    // 22: carillon.v1.UndrainNodeResponse
-	(*RemoveNodeResponse)(nil),     // 23: carillon.v1.RemoveNodeResponse
-	(*ReplaceStoreResponse)(nil),   // 24: carillon.v1.ReplaceStoreResponse
-	(*NodeChange)(nil),             // 25: carillon.v1.NodeChange
-	(*VerifyClusterRequest)(nil),   // 26: carillon.v1.VerifyClusterRequest
-	(*VerifyClusterResponse)(nil),  // 27: carillon.v1.VerifyClusterResponse
-	(*ShardVerification)(nil),      // 28: carillon.v1.ShardVerification
-	(*ReplicaVerification)(nil),    // 29: carillon.v1.ReplicaVerification
-	(*Violation)(nil),              // 30: carillon.v1.Violation
-	(*GetClockRequest)(nil),        // 31: carillon.v1.GetClockRequest
-	(*GetClockResponse)(nil),       // 32: carillon.v1.GetClockResponse
-	(*Clock)(nil),                  // 33: carillon.v1.Clock
-	(*AdvanceClockRequest)(nil),    // 34: carillon.v1.AdvanceClockRequest
-	(*AdvanceClockResponse)(nil),   // 35: carillon.v1.AdvanceClockResponse
-	(*timestamppb.Timestamp)(nil),  // 36: google.protobuf.Timestamp
-	(*Split)(nil),                  // 37: carillon.v1.Split
-	(*AutoSplit)(nil),              // 38: carillon.v1.AutoSplit
-	(*durationpb.Duration)(nil),    // 39: google.protobuf.Duration
-	(*SlotRange)(nil),              // 40: carillon.v1.SlotRange
+	(*ArchiveStatus)(nil),          // 5: carillon.v1.ArchiveStatus
+	(*HotSpots)(nil),               // 6: carillon.v1.HotSpots
+	(*HotSpot)(nil),                // 7: carillon.v1.HotSpot
+	(*TenantLoad)(nil),             // 8: carillon.v1.TenantLoad
+	(*Node)(nil),                   // 9: carillon.v1.Node
+	(*Locality)(nil),               // 10: carillon.v1.Locality
+	(*Shard)(nil),                  // 11: carillon.v1.Shard
+	(*Replica)(nil),                // 12: carillon.v1.Replica
+	(*Backlog)(nil),                // 13: carillon.v1.Backlog
+	(*Alarm)(nil),                  // 14: carillon.v1.Alarm
+	(*TransferLeaderRequest)(nil),  // 15: carillon.v1.TransferLeaderRequest
+	(*TransferLeaderResponse)(nil), // 16: carillon.v1.TransferLeaderResponse
+	(*LeaderTransfer)(nil),         // 17: carillon.v1.LeaderTransfer
+	(*DrainNodeRequest)(nil),       // 18: carillon.v1.DrainNodeRequest
+	(*UndrainNodeRequest)(nil),     // 19: carillon.v1.UndrainNodeRequest
+	(*RemoveNodeRequest)(nil),      // 20: carillon.v1.RemoveNodeRequest
+	(*ReplaceStoreRequest)(nil),    // 21: carillon.v1.ReplaceStoreRequest
+	(*DrainNodeResponse)(nil),      // 22: carillon.v1.DrainNodeResponse
+	(*UndrainNodeResponse)(nil),    // 23: carillon.v1.UndrainNodeResponse
+	(*RemoveNodeResponse)(nil),     // 24: carillon.v1.RemoveNodeResponse
+	(*ReplaceStoreResponse)(nil),   // 25: carillon.v1.ReplaceStoreResponse
+	(*NodeChange)(nil),             // 26: carillon.v1.NodeChange
+	(*VerifyClusterRequest)(nil),   // 27: carillon.v1.VerifyClusterRequest
+	(*VerifyClusterResponse)(nil),  // 28: carillon.v1.VerifyClusterResponse
+	(*ShardVerification)(nil),      // 29: carillon.v1.ShardVerification
+	(*ReplicaVerification)(nil),    // 30: carillon.v1.ReplicaVerification
+	(*Violation)(nil),              // 31: carillon.v1.Violation
+	(*GetClockRequest)(nil),        // 32: carillon.v1.GetClockRequest
+	(*GetClockResponse)(nil),       // 33: carillon.v1.GetClockResponse
+	(*Clock)(nil),                  // 34: carillon.v1.Clock
+	(*AdvanceClockRequest)(nil),    // 35: carillon.v1.AdvanceClockRequest
+	(*AdvanceClockResponse)(nil),   // 36: carillon.v1.AdvanceClockResponse
+	(*timestamppb.Timestamp)(nil),  // 37: google.protobuf.Timestamp
+	(*Split)(nil),                  // 38: carillon.v1.Split
+	(*AutoSplit)(nil),              // 39: carillon.v1.AutoSplit
+	(*durationpb.Duration)(nil),    // 40: google.protobuf.Duration
+	(*SlotRange)(nil),              // 41: carillon.v1.SlotRange
 }
 var file_carillon_v1_cluster_service_proto_depIdxs = []int32{
-	8,  // 0: carillon.v1.GetClusterResponse.nodes:type_name -> carillon.v1.Node
-	10, // 1: carillon.v1.GetClusterResponse.shards:type_name -> carillon.v1.Shard
-	12, // 2: carillon.v1.GetClusterResponse.backlog:type_name -> carillon.v1.Backlog
-	13, // 3: carillon.v1.GetClusterResponse.alarms:type_name -> carillon.v1.Alarm
-	36, // 4: carillon.v1.GetClusterResponse.time:type_name -> google.protobuf.Timestamp
-	7,  // 5: carillon.v1.GetClusterResponse.tenants:type_name -> carillon.v1.TenantLoad
-	5,  // 6: carillon.v1.GetClusterResponse.hot:type_name -> carillon.v1.HotSpots
-	37, // 7: carillon.v1.GetClusterResponse.split:type_name -> carillon.v1.Split
-	38, // 8: carillon.v1.GetClusterResponse.auto_split:type_name -> carillon.v1.AutoSplit
-	6,  // 9: carillon.v1.HotSpots.tenants:type_name -> carillon.v1.HotSpot
-	6,  // 10: carillon.v1.HotSpots.fairness_keys:type_name -> carillon.v1.HotSpot
-	36, // 11: carillon.v1.Node.start_time:type_name -> google.protobuf.Timestamp
-	0,  // 12: carillon.v1.Node.state:type_name -> carillon.v1.StoreState
-	36, // 13: carillon.v1.Node.silent_since:type_name -> google.protobuf.Timestamp
-	1,  // 14: carillon.v1.Node.control_role:type_name -> carillon.v1.ControlRole
-	39, // 15: carillon.v1.Node.clock_offset:type_name -> google.protobuf.Duration
-	9,  // 16: carillon.v1.Node.locality:type_name -> carillon.v1.Locality
-	12, // 17: carillon.v1.Shard.backlog:type_name -> carillon.v1.Backlog
-	11, // 18: carillon.v1.Shard.members:type_name -> carillon.v1.Replica
-	36, // 19: carillon.v1.Shard.last_verified:type_name -> google.protobuf.Timestamp
-	40, // 20: carillon.v1.Shard.slots:type_name -> carillon.v1.SlotRange
-	36, // 21: carillon.v1.Backlog.oldest_waiting_time:type_name -> google.protobuf.Timestamp
-	36, // 22: carillon.v1.Alarm.since:type_name -> google.protobuf.Timestamp
-	16, // 23: carillon.v1.TransferLeaderResponse.transfers:type_name -> carillon.v1.LeaderTransfer
-	25, // 24: carillon.v1.DrainNodeResponse.change:type_name -> carillon.v1.NodeChange
-	25, // 25: carillon.v1.UndrainNodeResponse.change:type_name -> carillon.v1.NodeChange
-	25, // 26: carillon.v1.RemoveNodeResponse.change:type_name -> carillon.v1.NodeChange
-	25, // 27: carillon.v1.ReplaceStoreResponse.change:type_name -> carillon.v1.NodeChange
-	0,  // 28: carillon.v1.NodeChange.state:type_name -> carillon.v1.StoreState
-	2,  // 29: carillon.v1.VerifyClusterResponse.result:type_name -> carillon.v1.VerifyResult
-	28, // 30: carillon.v1.VerifyClusterResponse.shards:type_name -> carillon.v1.ShardVerification
-	2,  // 31: carillon.v1.ShardVerification.result:type_name -> carillon.v1.VerifyResult
-	29, // 32: carillon.v1.ShardVerification.replicas:type_name -> carillon.v1.ReplicaVerification
-	30, // 33: carillon.v1.ShardVerification.cluster_violations:type_name -> carillon.v1.Violation
-	30, // 34: carillon.v1.ReplicaVerification.violations:type_name -> carillon.v1.Violation
-	33, // 35: carillon.v1.GetClockResponse.clock:type_name -> carillon.v1.Clock
-	36, // 36: carillon.v1.Clock.time:type_name -> google.protobuf.Timestamp
-	36, // 37: carillon.v1.Clock.next_due_time:type_name -> google.protobuf.Timestamp
-	39, // 38: carillon.v1.AdvanceClockRequest.by:type_name -> google.protobuf.Duration
-	36, // 39: carillon.v1.AdvanceClockRequest.to:type_name -> google.protobuf.Timestamp
-	33, // 40: carillon.v1.AdvanceClockResponse.clock:type_name -> carillon.v1.Clock
-	36, // 41: carillon.v1.AdvanceClockResponse.goal:type_name -> google.protobuf.Timestamp
-	3,  // 42: carillon.v1.ClusterService.GetCluster:input_type -> carillon.v1.GetClusterRequest
-	14, // 43: carillon.v1.ClusterService.TransferLeader:input_type -> carillon.v1.TransferLeaderRequest
-	17, // 44: carillon.v1.ClusterService.DrainNode:input_type -> carillon.v1.DrainNodeRequest
-	18, // 45: carillon.v1.ClusterService.UndrainNode:input_type -> carillon.v1.UndrainNodeRequest
-	19, // 46: carillon.v1.ClusterService.RemoveNode:input_type -> carillon.v1.RemoveNodeRequest
-	20, // 47: carillon.v1.ClusterService.ReplaceStore:input_type -> carillon.v1.ReplaceStoreRequest
-	26, // 48: carillon.v1.ClusterService.VerifyCluster:input_type -> carillon.v1.VerifyClusterRequest
-	31, // 49: carillon.v1.ClusterService.GetClock:input_type -> carillon.v1.GetClockRequest
-	34, // 50: carillon.v1.ClusterService.AdvanceClock:input_type -> carillon.v1.AdvanceClockRequest
-	4,  // 51: carillon.v1.ClusterService.GetCluster:output_type -> carillon.v1.GetClusterResponse
-	15, // 52: carillon.v1.ClusterService.TransferLeader:output_type -> carillon.v1.TransferLeaderResponse
-	21, // 53: carillon.v1.ClusterService.DrainNode:output_type -> carillon.v1.DrainNodeResponse
-	22, // 54: carillon.v1.ClusterService.UndrainNode:output_type -> carillon.v1.UndrainNodeResponse
-	23, // 55: carillon.v1.ClusterService.RemoveNode:output_type -> carillon.v1.RemoveNodeResponse
-	24, // 56: carillon.v1.ClusterService.ReplaceStore:output_type -> carillon.v1.ReplaceStoreResponse
-	27, // 57: carillon.v1.ClusterService.VerifyCluster:output_type -> carillon.v1.VerifyClusterResponse
-	32, // 58: carillon.v1.ClusterService.GetClock:output_type -> carillon.v1.GetClockResponse
-	35, // 59: carillon.v1.ClusterService.AdvanceClock:output_type -> carillon.v1.AdvanceClockResponse
-	51, // [51:60] is the sub-list for method output_type
-	42, // [42:51] is the sub-list for method input_type
-	42, // [42:42] is the sub-list for extension type_name
-	42, // [42:42] is the sub-list for extension extendee
-	0,  // [0:42] is the sub-list for field type_name
+	9,  // 0: carillon.v1.GetClusterResponse.nodes:type_name -> carillon.v1.Node
+	11, // 1: carillon.v1.GetClusterResponse.shards:type_name -> carillon.v1.Shard
+	13, // 2: carillon.v1.GetClusterResponse.backlog:type_name -> carillon.v1.Backlog
+	14, // 3: carillon.v1.GetClusterResponse.alarms:type_name -> carillon.v1.Alarm
+	37, // 4: carillon.v1.GetClusterResponse.time:type_name -> google.protobuf.Timestamp
+	8,  // 5: carillon.v1.GetClusterResponse.tenants:type_name -> carillon.v1.TenantLoad
+	6,  // 6: carillon.v1.GetClusterResponse.hot:type_name -> carillon.v1.HotSpots
+	38, // 7: carillon.v1.GetClusterResponse.split:type_name -> carillon.v1.Split
+	39, // 8: carillon.v1.GetClusterResponse.auto_split:type_name -> carillon.v1.AutoSplit
+	5,  // 9: carillon.v1.GetClusterResponse.archive:type_name -> carillon.v1.ArchiveStatus
+	37, // 10: carillon.v1.ArchiveStatus.recovery_point:type_name -> google.protobuf.Timestamp
+	7,  // 11: carillon.v1.HotSpots.tenants:type_name -> carillon.v1.HotSpot
+	7,  // 12: carillon.v1.HotSpots.fairness_keys:type_name -> carillon.v1.HotSpot
+	37, // 13: carillon.v1.Node.start_time:type_name -> google.protobuf.Timestamp
+	0,  // 14: carillon.v1.Node.state:type_name -> carillon.v1.StoreState
+	37, // 15: carillon.v1.Node.silent_since:type_name -> google.protobuf.Timestamp
+	1,  // 16: carillon.v1.Node.control_role:type_name -> carillon.v1.ControlRole
+	40, // 17: carillon.v1.Node.clock_offset:type_name -> google.protobuf.Duration
+	10, // 18: carillon.v1.Node.locality:type_name -> carillon.v1.Locality
+	13, // 19: carillon.v1.Shard.backlog:type_name -> carillon.v1.Backlog
+	12, // 20: carillon.v1.Shard.members:type_name -> carillon.v1.Replica
+	37, // 21: carillon.v1.Shard.last_verified:type_name -> google.protobuf.Timestamp
+	41, // 22: carillon.v1.Shard.slots:type_name -> carillon.v1.SlotRange
+	37, // 23: carillon.v1.Backlog.oldest_waiting_time:type_name -> google.protobuf.Timestamp
+	37, // 24: carillon.v1.Alarm.since:type_name -> google.protobuf.Timestamp
+	17, // 25: carillon.v1.TransferLeaderResponse.transfers:type_name -> carillon.v1.LeaderTransfer
+	26, // 26: carillon.v1.DrainNodeResponse.change:type_name -> carillon.v1.NodeChange
+	26, // 27: carillon.v1.UndrainNodeResponse.change:type_name -> carillon.v1.NodeChange
+	26, // 28: carillon.v1.RemoveNodeResponse.change:type_name -> carillon.v1.NodeChange
+	26, // 29: carillon.v1.ReplaceStoreResponse.change:type_name -> carillon.v1.NodeChange
+	0,  // 30: carillon.v1.NodeChange.state:type_name -> carillon.v1.StoreState
+	2,  // 31: carillon.v1.VerifyClusterResponse.result:type_name -> carillon.v1.VerifyResult
+	29, // 32: carillon.v1.VerifyClusterResponse.shards:type_name -> carillon.v1.ShardVerification
+	2,  // 33: carillon.v1.ShardVerification.result:type_name -> carillon.v1.VerifyResult
+	30, // 34: carillon.v1.ShardVerification.replicas:type_name -> carillon.v1.ReplicaVerification
+	31, // 35: carillon.v1.ShardVerification.cluster_violations:type_name -> carillon.v1.Violation
+	31, // 36: carillon.v1.ReplicaVerification.violations:type_name -> carillon.v1.Violation
+	34, // 37: carillon.v1.GetClockResponse.clock:type_name -> carillon.v1.Clock
+	37, // 38: carillon.v1.Clock.time:type_name -> google.protobuf.Timestamp
+	37, // 39: carillon.v1.Clock.next_due_time:type_name -> google.protobuf.Timestamp
+	40, // 40: carillon.v1.AdvanceClockRequest.by:type_name -> google.protobuf.Duration
+	37, // 41: carillon.v1.AdvanceClockRequest.to:type_name -> google.protobuf.Timestamp
+	34, // 42: carillon.v1.AdvanceClockResponse.clock:type_name -> carillon.v1.Clock
+	37, // 43: carillon.v1.AdvanceClockResponse.goal:type_name -> google.protobuf.Timestamp
+	3,  // 44: carillon.v1.ClusterService.GetCluster:input_type -> carillon.v1.GetClusterRequest
+	15, // 45: carillon.v1.ClusterService.TransferLeader:input_type -> carillon.v1.TransferLeaderRequest
+	18, // 46: carillon.v1.ClusterService.DrainNode:input_type -> carillon.v1.DrainNodeRequest
+	19, // 47: carillon.v1.ClusterService.UndrainNode:input_type -> carillon.v1.UndrainNodeRequest
+	20, // 48: carillon.v1.ClusterService.RemoveNode:input_type -> carillon.v1.RemoveNodeRequest
+	21, // 49: carillon.v1.ClusterService.ReplaceStore:input_type -> carillon.v1.ReplaceStoreRequest
+	27, // 50: carillon.v1.ClusterService.VerifyCluster:input_type -> carillon.v1.VerifyClusterRequest
+	32, // 51: carillon.v1.ClusterService.GetClock:input_type -> carillon.v1.GetClockRequest
+	35, // 52: carillon.v1.ClusterService.AdvanceClock:input_type -> carillon.v1.AdvanceClockRequest
+	4,  // 53: carillon.v1.ClusterService.GetCluster:output_type -> carillon.v1.GetClusterResponse
+	16, // 54: carillon.v1.ClusterService.TransferLeader:output_type -> carillon.v1.TransferLeaderResponse
+	22, // 55: carillon.v1.ClusterService.DrainNode:output_type -> carillon.v1.DrainNodeResponse
+	23, // 56: carillon.v1.ClusterService.UndrainNode:output_type -> carillon.v1.UndrainNodeResponse
+	24, // 57: carillon.v1.ClusterService.RemoveNode:output_type -> carillon.v1.RemoveNodeResponse
+	25, // 58: carillon.v1.ClusterService.ReplaceStore:output_type -> carillon.v1.ReplaceStoreResponse
+	28, // 59: carillon.v1.ClusterService.VerifyCluster:output_type -> carillon.v1.VerifyClusterResponse
+	33, // 60: carillon.v1.ClusterService.GetClock:output_type -> carillon.v1.GetClockResponse
+	36, // 61: carillon.v1.ClusterService.AdvanceClock:output_type -> carillon.v1.AdvanceClockResponse
+	53, // [53:62] is the sub-list for method output_type
+	44, // [44:53] is the sub-list for method input_type
+	44, // [44:44] is the sub-list for extension type_name
+	44, // [44:44] is the sub-list for extension extendee
+	0,  // [0:44] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_cluster_service_proto_init() }
@@ -2966,8 +3077,8 @@ func file_carillon_v1_cluster_service_proto_init() {
 	}
 	file_carillon_v1_options_proto_init()
 	file_carillon_v1_split_service_proto_init()
-	file_carillon_v1_cluster_service_proto_msgTypes[10].OneofWrappers = []any{}
-	file_carillon_v1_cluster_service_proto_msgTypes[31].OneofWrappers = []any{
+	file_carillon_v1_cluster_service_proto_msgTypes[11].OneofWrappers = []any{}
+	file_carillon_v1_cluster_service_proto_msgTypes[32].OneofWrappers = []any{
 		(*AdvanceClockRequest_By)(nil),
 		(*AdvanceClockRequest_To)(nil),
 	}
@@ -2977,7 +3088,7 @@ func file_carillon_v1_cluster_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_v1_cluster_service_proto_rawDesc), len(file_carillon_v1_cluster_service_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   33,
+			NumMessages:   34,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -3,30 +3,16 @@ package archive
 import (
 	"context"
 	"crypto/rand"
-	"crypto/sha256"
-	"encoding/binary"
-	"encoding/hex"
 	"errors"
 	"fmt"
-	"hash"
 	"io"
 	"io/fs"
 	"slices"
 	"strings"
-	"time"
-
-	"filippo.io/age"
-	"github.com/klauspost/compress/zstd"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/internal/backup"
+	"github.com/carillon-scheduler/carillon/internal/objstore"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-)
-
-const (
-	// windowBytes is how far back the compressor looks, and so how much a reader has to keep.
-	windowBytes    = 4 << 20
-	cleanupTimeout = 30 * time.Second
 )
 
 // fileHeader is the first line of a file's content. It ties the file to its backup and its name.
@@ -36,26 +22,20 @@ func fileHeader(backupID, name string) string {
 
 // Writer writes one backup: the shards in ascending order, the control records, and finally the manifest.
 type Writer struct {
-	to         Location
-	keys       Keys
-	compressor *zstd.Encoder
-	manifest   Manifest
+	to       objstore.Location
+	encoder  *encoder
+	manifest Manifest
 	// created lists the files that may exist, including one whose upload failed only in its response.
 	created []string
 }
 
 // Create reserves a location, which must be empty, for a new backup. The caller must end with a successful Finish or with Discard.
-func Create(ctx context.Context, to Location, keys Keys) (*Writer, error) {
-	compressor, err := zstd.NewWriter(nil,
-		zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(windowBytes))
-	if err != nil {
-		return nil, err
-	}
-	w := &Writer{to: to, keys: keys, compressor: compressor, created: []string{markerName}}
+func Create(ctx context.Context, to objstore.Location, keys Keys) (*Writer, error) {
+	w := &Writer{to: to, encoder: newEncoder(keys), created: []string{markerName}}
 	w.manifest.ID, w.manifest.Encryption = strings.ToLower(rand.Text()), keys.kind()
-	empty, err := to.isEmpty(ctx)
+	empty, err := to.IsEmpty(ctx)
 	if empty {
-		err = to.reserve(ctx, []byte(w.manifest.ID+"\n"))
+		err = to.Create(ctx, markerName, []byte(w.manifest.ID+"\n"))
 	}
 	switch {
 	case err == nil && !empty, errors.Is(err, fs.ErrExist):
@@ -67,7 +47,7 @@ func Create(ctx context.Context, to Location, keys Keys) (*Writer, error) {
 }
 
 // describeOccupant says what a location that is not empty holds, and what to do about it.
-func describeOccupant(ctx context.Context, l Location) string {
+func describeOccupant(ctx context.Context, l objstore.Location) string {
 	switch {
 	case exists(ctx, l, manifestName):
 		return "it already holds a backup. Give each backup its own destination, such as one named after the time"
@@ -77,8 +57,8 @@ func describeOccupant(ctx context.Context, l Location) string {
 	return "choose a new directory or prefix for the backup"
 }
 
-func exists(ctx context.Context, l Location, name string) bool {
-	file, err := l.open(ctx, name)
+func exists(ctx context.Context, l objstore.Location, name string) bool {
+	file, err := l.Open(ctx, name)
 	return err == nil && file.Close() == nil
 }
 
@@ -102,49 +82,19 @@ func (w *Writer) WriteControl(ctx context.Context, export func(add func(*carillo
 	w.manifest.ControlRecords = 0
 	return w.writeFile(ctx, w.manifest.Encryption.controlFile(), func(content io.Writer) error {
 		return export(func(record *carillonv1.ControlRecord) error {
-			encoded, err := proto.Marshal(record)
-			if err != nil {
-				return err
-			}
 			w.manifest.ControlRecords++
-			_, err = content.Write(append(binary.AppendUvarint(nil, uint64(len(encoded))), encoded...))
-			return err
+			return writeRecord(content, record)
 		})
 	})
 }
 
 func (w *Writer) writeFile(ctx context.Context, name string, write func(io.Writer) error) error {
 	w.created = append(w.created, name)
-	digest := newDigest()
-	err := w.to.put(ctx, name, func(file io.Writer) error {
-		stored := io.MultiWriter(file, digest)
-		if w.manifest.Encryption == Unencrypted {
-			return w.compress(stored, name, write)
-		}
-		encrypted, err := age.Encrypt(stored, w.keys.recipients...)
-		if err != nil {
-			return err
-		}
-		if err := w.compress(encrypted, name, write); err != nil {
-			return err
-		}
-		return encrypted.Close()
-	})
+	file, err := w.encoder.put(ctx, w.to, name, fileHeader(w.manifest.ID, name), write)
 	if err == nil {
-		w.manifest.Files = append(w.manifest.Files, digest.file(name))
+		w.manifest.Files = append(w.manifest.Files, file)
 	}
 	return err
-}
-
-func (w *Writer) compress(to io.Writer, name string, write func(io.Writer) error) error {
-	w.compressor.Reset(to)
-	if _, err := io.WriteString(w.compressor, fileHeader(w.manifest.ID, name)); err != nil {
-		return err
-	}
-	if err := write(w.compressor); err != nil {
-		return err
-	}
-	return w.compressor.Close()
 }
 
 // Finish completes the backup by writing its manifest. The recovery point is the earliest time among the shards.
@@ -158,7 +108,7 @@ func (w *Writer) Finish(ctx context.Context, layout *carillonv1.GetBackupLayoutR
 	content, err := m.encode()
 	if err == nil {
 		w.created = append(w.created, manifestName)
-		err = w.to.put(ctx, manifestName, writing(content))
+		err = objstore.WriteFile(ctx, w.to, manifestName, content)
 	}
 	if err != nil {
 		return Manifest{}, fmt.Errorf("write %s: %w", manifestName, err)
@@ -170,34 +120,12 @@ func (w *Writer) Finish(ctx context.Context, layout *carillonv1.GetBackupLayoutR
 // from the manifest to the marker, so whatever remains after a failure is recognized as incomplete.
 func (w *Writer) Discard(ctx context.Context) error {
 	for _, name := range slices.Backward(slices.Compact(w.created)) {
-		cleanup, cancel := cleanupContext(ctx)
-		err := w.to.remove(cleanup, name)
+		cleanup, cancel := objstore.CleanupContext(ctx)
+		err := w.to.Remove(cleanup, name)
 		cancel()
 		if err != nil {
 			return fmt.Errorf("remove the incomplete backup at %s: %v", w.to, err)
 		}
 	}
 	return nil
-}
-
-func cleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
-}
-
-// digest computes the size and checksum of what is written to it.
-type digest struct {
-	hash hash.Hash
-	size int64
-}
-
-func newDigest() *digest { return &digest{hash: sha256.New()} }
-
-// Write implements io.Writer.
-func (d *digest) Write(p []byte) (int, error) {
-	d.size += int64(len(p))
-	return d.hash.Write(p)
-}
-
-func (d *digest) file(name string) File {
-	return File{Name: name, Size: d.size, SHA256: hex.EncodeToString(d.hash.Sum(nil))}
 }

@@ -1,4 +1,4 @@
-package archive
+package objstore
 
 import (
 	"bytes"
@@ -10,6 +10,8 @@ import (
 	"io"
 	"io/fs"
 	"net/http"
+	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/minio/minio-go/v7"
@@ -69,7 +71,8 @@ func (b *bucket) explain(ctx context.Context, err error) error {
 	return fmt.Errorf("S3 server %s: %v", server, err)
 }
 
-func (b *bucket) isEmpty(ctx context.Context) (empty bool, err error) {
+// IsEmpty implements Location.
+func (b *bucket) IsEmpty(ctx context.Context) (empty bool, err error) {
 	err = b.retry(ctx, func() error {
 		for object := range b.client.Client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: b.prefix, MaxKeys: 2}) {
 			// Web consoles represent an empty folder by an object with the folder's name.
@@ -83,16 +86,39 @@ func (b *bucket) isEmpty(ctx context.Context) (empty bool, err error) {
 	return empty, b.explain(ctx, err)
 }
 
-func (b *bucket) reserve(ctx context.Context, content []byte) error {
+// List implements Location.
+func (b *bucket) List(ctx context.Context, folder string) (objects []Object, err error) {
+	prefix := b.prefix
+	if folder != "" {
+		prefix += folder + "/"
+	}
+	err = b.retry(ctx, func() error {
+		objects = nil
+		for object := range b.client.Client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: prefix}) {
+			if object.Err != nil {
+				return object.Err
+			}
+			if name, isFolder := strings.CutSuffix(strings.TrimPrefix(object.Key, prefix), "/"); name != "" {
+				objects = append(objects, Object{Name: name, Size: object.Size, IsFolder: isFolder})
+			}
+		}
+		return ctx.Err()
+	})
+	slices.SortFunc(objects, func(x, y Object) int { return strings.Compare(x.Name, y.Name) }) // each page has its files first
+	return objects, b.explain(ctx, err)
+}
+
+// Create implements Location.
+func (b *bucket) Create(ctx context.Context, name string, content []byte) error {
 	var ifAbsent minio.PutObjectOptions
 	ifAbsent.SetMatchETagExcept("*")
-	err := b.putObject(ctx, markerName, content, ifAbsent)
+	err := b.putObject(ctx, name, content, ifAbsent)
 	if minio.ToErrorResponse(err).StatusCode == http.StatusNotImplemented { // the server has no conditional writes
-		err = b.putObject(ctx, markerName, content, minio.PutObjectOptions{})
+		err = b.putObject(ctx, name, content, minio.PutObjectOptions{})
 	}
 	if err = b.explain(ctx, err); errors.Is(err, fs.ErrExist) {
-		// The marker is ours if the request was repeated after its response was lost.
-		if stored, readErr := readFile(ctx, b, markerName, len(content)); readErr == nil && bytes.Equal(stored, content) {
+		// The file is ours if the request was repeated after its response was lost.
+		if stored, readErr := ReadFile(ctx, b, name, len(content)); readErr == nil && bytes.Equal(stored, content) {
 			return nil
 		}
 	}
@@ -113,14 +139,15 @@ func contentMD5(content []byte) string {
 	return base64.StdEncoding.EncodeToString(sum[:])
 }
 
-func (b *bucket) put(ctx context.Context, name string, write func(io.Writer) error) error {
+// Put implements Location.
+func (b *bucket) Put(ctx context.Context, name string, write func(io.Writer) error) error {
 	u := &upload{ctx: ctx, bucket: b, name: name}
 	err := write(u)
 	if err == nil {
 		err = u.finish()
 	}
 	if err != nil && u.id != "" {
-		cleanup, cancel := cleanupContext(ctx)
+		cleanup, cancel := CleanupContext(ctx)
 		defer cancel()
 		// Parts that remain are not visible as an object.
 		_ = b.retry(cleanup, func() error { return b.client.AbortMultipartUpload(cleanup, b.name, b.prefix+name, u.id) })
@@ -194,8 +221,8 @@ func (u *upload) finish() error {
 	return b.explain(u.ctx, b.retry(u.ctx, u.complete))
 }
 
-// complete joins the parts. If the response to an earlier attempt was lost, the upload is gone and the object exists. The marker keeps
-// other backups from writing an object of that name.
+// complete joins the parts. If the response to an earlier attempt was lost, the upload is gone and the object exists. Callers do not
+// write large objects of the same name concurrently.
 func (u *upload) complete() error {
 	b := u.bucket
 	_, err := b.client.CompleteMultipartUpload(u.ctx, b.name, b.prefix+u.name, u.id, u.parts, minio.PutObjectOptions{})
@@ -209,12 +236,14 @@ func (u *upload) complete() error {
 	return err
 }
 
-func (b *bucket) open(ctx context.Context, name string) (io.ReadCloser, error) {
-	d := &download{ctx: ctx, bucket: b, name: name}
-	if err := b.retry(ctx, d.request); err != nil {
-		return nil, b.explain(ctx, err)
-	}
-	return d, nil
+// Open implements Location.
+func (b *bucket) Open(ctx context.Context, name string) (io.ReadCloser, error) {
+	return (&download{ctx: ctx, bucket: b, name: name}).start()
+}
+
+// OpenRange implements Location.
+func (b *bucket) OpenRange(ctx context.Context, name string, offset, length int64) (io.ReadCloser, error) {
+	return (&download{ctx: ctx, bucket: b, name: name, offset: offset, last: strconv.FormatInt(offset+length-1, 10)}).start()
 }
 
 // download reads one object, and resumes where it was if the connection breaks.
@@ -224,14 +253,26 @@ type download struct {
 	name   string
 	body   io.ReadCloser
 	offset int64
+	// last is the offset of the last byte to read, or empty for the end of the object.
+	last string
+}
+
+func (d *download) start() (io.ReadCloser, error) {
+	if err := d.bucket.retry(d.ctx, d.request); err != nil {
+		return nil, d.bucket.explain(d.ctx, err)
+	}
+	return d, nil
 }
 
 func (d *download) request() error {
 	var options minio.GetObjectOptions
-	if d.offset > 0 {
-		options.Set("Range", fmt.Sprintf("bytes=%d-", d.offset))
+	if d.offset > 0 || d.last != "" {
+		options.Set("Range", fmt.Sprintf("bytes=%d-%s", d.offset, d.last))
 	}
 	body, _, _, err := d.bucket.client.GetObject(d.ctx, d.bucket.name, d.bucket.prefix+d.name, options)
+	if minio.ToErrorResponse(err).StatusCode == http.StatusRequestedRangeNotSatisfiable { // the object ends before the offset
+		body, err = http.NoBody, nil
+	}
 	if err != nil {
 		return err
 	}
@@ -267,7 +308,8 @@ func (d *download) Read(p []byte) (int, error) {
 // Close implements io.Closer.
 func (d *download) Close() error { return d.body.Close() }
 
-func (b *bucket) remove(ctx context.Context, name string) error {
+// Remove implements Location.
+func (b *bucket) Remove(ctx context.Context, name string) error {
 	err := b.retry(ctx, func() error { return b.client.RemoveObject(ctx, b.name, b.prefix+name, minio.RemoveObjectOptions{}) })
 	if err := b.explain(ctx, err); !errors.Is(err, fs.ErrNotExist) {
 		return err

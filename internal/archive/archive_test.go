@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/backup"
+	"github.com/carillon-scheduler/carillon/internal/objstore"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -50,7 +51,7 @@ func writeRow(w io.Writer, key, value []byte) error {
 }
 
 // writeFiles writes two shards of one row each and a control record, but no manifest.
-func writeFiles(t *testing.T, to Location, keys Keys) *Writer {
+func writeFiles(t *testing.T, to objstore.Location, keys Keys) *Writer {
 	t.Helper()
 	w, err := Create(t.Context(), to, keys)
 	must(t, err)
@@ -65,16 +66,18 @@ func writeFiles(t *testing.T, to Location, keys Keys) *Writer {
 	return w
 }
 
-func writeSample(t *testing.T, keys Keys) directory {
+func pathIn(dir objstore.Directory, name string) string { return filepath.Join(string(dir), name) }
+
+func writeSample(t *testing.T, keys Keys) objstore.Directory {
 	t.Helper()
-	dir := directory(filepath.Join(t.TempDir(), "new", "backup"))
+	dir := objstore.Directory(filepath.Join(t.TempDir(), "new", "backup"))
 	_, err := writeFiles(t, dir, keys).Finish(t.Context(), sampleLayout)
 	must(t, err)
 	return dir
 }
 
 // readAll returns the rows and control records of a backup as name=value.
-func readAll(ctx context.Context, from Location, keys Keys) (items []string, err error) {
+func readAll(ctx context.Context, from objstore.Location, keys Keys) (items []string, err error) {
 	r, err := Open(ctx, from, keys)
 	if err != nil {
 		return nil, err
@@ -95,7 +98,7 @@ func readAll(ctx context.Context, from Location, keys Keys) (items []string, err
 	return items, err
 }
 
-func wantSample(t *testing.T, from Location, keys Keys) {
+func wantSample(t *testing.T, from objstore.Location, keys Keys) {
 	t.Helper()
 	items, err := readAll(t.Context(), from, keys)
 	if err != nil || !slices.Equal(items, []string{"j0=" + secret, "j1=" + secret, "mail=" + secret}) {
@@ -132,20 +135,22 @@ func TestABackupReadsBackAndIsReadableOnlyWithoutEncryption(t *testing.T) {
 func TestDamagedFilesAreNamed(t *testing.T) {
 	for _, keys := range []Keys{{}, loadKeys(t, hexKey)} {
 		name, other := keys.kind().shardFile(1), writeSample(t, keys)
-		flip := func(at func(size int) int) func(directory) {
-			return func(d directory) { edit(t, d.path(name), func(b []byte) []byte { b[at(len(b))] ^= 1; return b }) }
+		flip := func(at func(size int) int) func(objstore.Directory) {
+			return func(d objstore.Directory) {
+				edit(t, pathIn(d, name), func(b []byte) []byte { b[at(len(b))] ^= 1; return b })
+			}
 		}
-		for damage, apply := range map[string]func(directory){
-			"truncated":           func(d directory) { edit(t, d.path(name), func(b []byte) []byte { return b[:len(b)-1] }) },
-			"emptied":             func(d directory) { must(t, os.Truncate(d.path(name), 0)) },
-			"extended":            func(d directory) { edit(t, d.path(name), func(b []byte) []byte { return append(b, 0) }) },
+		for damage, apply := range map[string]func(objstore.Directory){
+			"truncated":           func(d objstore.Directory) { edit(t, pathIn(d, name), func(b []byte) []byte { return b[:len(b)-1] }) },
+			"emptied":             func(d objstore.Directory) { must(t, os.Truncate(pathIn(d, name), 0)) },
+			"extended":            func(d objstore.Directory) { edit(t, pathIn(d, name), func(b []byte) []byte { return append(b, 0) }) },
 			"flipped in header":   flip(func(int) int { return 40 }),
 			"flipped in middle":   flip(func(size int) int { return size / 2 }),
 			"flipped at end":      flip(func(size int) int { return size - 1 }),
-			"missing":             func(d directory) { must(t, os.Remove(d.path(name))) },
-			"from another backup": func(d directory) { must(t, os.Rename(other.path(name), d.path(name))) },
-			"from another shard": func(d directory) {
-				must(t, errors.Join(os.Remove(d.path(name)), os.Link(d.path(keys.kind().shardFile(0)), d.path(name))))
+			"missing":             func(d objstore.Directory) { must(t, os.Remove(pathIn(d, name))) },
+			"from another backup": func(d objstore.Directory) { must(t, os.Rename(pathIn(other, name), pathIn(d, name))) },
+			"from another shard": func(d objstore.Directory) {
+				must(t, errors.Join(os.Remove(pathIn(d, name)), os.Link(pathIn(d, keys.kind().shardFile(0)), pathIn(d, name))))
 			},
 		} {
 			dir := writeSample(t, keys)
@@ -164,7 +169,7 @@ func TestAFileOfAnotherBackupIsRefusedEvenWithAMatchingChecksum(t *testing.T) {
 	foreign, err := Open(t.Context(), other, Keys{})
 	must(t, err)
 	r.manifest.Files[0] = foreign.manifest.Files[0]
-	must(t, os.Rename(other.path("shard-00000.zst"), dir.path("shard-00000.zst")))
+	must(t, os.Rename(pathIn(other, "shard-00000.zst"), pathIn(dir, "shard-00000.zst")))
 	wantError(t, r.ReadShard(t.Context(), 0, func(_, _ []byte) error { return nil }), ErrDamaged, "another backup")
 }
 
@@ -181,7 +186,7 @@ func TestAnAlteredManifestIsRefused(t *testing.T) {
 		{"}}\n", "}}" + strings.Repeat(" ", maxManifestBytes), ErrDamaged, "has more than"},
 	} {
 		dir := writeSample(t, Keys{})
-		edit(t, dir.path(manifestName), func(b []byte) []byte { return bytes.Replace(b, []byte(c.old), []byte(c.new), 1) })
+		edit(t, pathIn(dir, manifestName), func(b []byte) []byte { return bytes.Replace(b, []byte(c.old), []byte(c.new), 1) })
 		_, err := Open(t.Context(), dir, Keys{})
 		wantError(t, err, c.want, c.text)
 	}
@@ -199,7 +204,7 @@ func TestAManifestCannotNameAFileOutsideItsBackup(t *testing.T) {
 
 func TestAManifestSavedByAnEditorIsRead(t *testing.T) {
 	dir := writeSample(t, Keys{})
-	edit(t, dir.path(manifestName), func(b []byte) []byte {
+	edit(t, pathIn(dir, manifestName), func(b []byte) []byte {
 		var indented bytes.Buffer
 		must(t, json.Indent(&indented, b, "", "\t"))
 		return []byte("\uFEFF" + strings.ReplaceAll(indented.String(), "\n", "\r\n"))
@@ -208,7 +213,7 @@ func TestAManifestSavedByAnEditorIsRead(t *testing.T) {
 }
 
 func TestABackupWithoutAManifestIsIncomplete(t *testing.T) {
-	dir := directory(t.TempDir())
+	dir := objstore.Directory(t.TempDir())
 	w := writeFiles(t, dir, Keys{})
 	_, err := Open(t.Context(), dir, Keys{})
 	wantError(t, err, ErrIncomplete, "interrupted")
@@ -224,7 +229,7 @@ func TestABackupWithoutAManifestIsIncomplete(t *testing.T) {
 }
 
 func TestTheManifestIsNotALocation(t *testing.T) {
-	_, err := Open(t.Context(), directory(writeSample(t, Keys{}).path(manifestName)), Keys{})
+	_, err := Open(t.Context(), objstore.Directory(pathIn(writeSample(t, Keys{}), manifestName)), Keys{})
 	wantError(t, err, ErrNoBackup, "give the directory")
 }
 
@@ -232,13 +237,13 @@ func TestNothingIsOverwritten(t *testing.T) {
 	dir := writeSample(t, Keys{})
 	_, err := Create(t.Context(), dir, Keys{})
 	wantError(t, err, ErrNotEmpty, "already holds a backup")
-	_, err = Create(t.Context(), directory(filepath.Dir(string(dir))), Keys{})
+	_, err = Create(t.Context(), objstore.Directory(filepath.Dir(string(dir))), Keys{})
 	wantError(t, err, ErrNotEmpty, "choose a new directory")
 	wantSample(t, dir, Keys{})
 }
 
 func TestOneOfSeveralConcurrentBackupsGetsTheLocation(t *testing.T) {
-	dir, errs := directory(filepath.Join(t.TempDir(), "backup")), make([]error, 8)
+	dir, errs := objstore.Directory(filepath.Join(t.TempDir(), "backup")), make([]error, 8)
 	var wg sync.WaitGroup
 	for i := range errs {
 		wg.Go(func() { _, errs[i] = Create(t.Context(), dir, Keys{}) })
@@ -266,7 +271,7 @@ func TestMemoryDoesNotGrowWithTheSizeOfAShard(t *testing.T) {
 			t.Errorf("while %s, the heap grew from %d to %d bytes", doing, early, stats.HeapAlloc)
 		}
 	}
-	dir, keys, value := directory(t.TempDir()), loadKeys(t, hexKey), make([]byte, rowBytes)
+	dir, keys, value := objstore.Directory(t.TempDir()), loadKeys(t, hexKey), make([]byte, rowBytes)
 	w, err := Create(t.Context(), dir, keys)
 	must(t, err)
 	must(t, w.WriteShard(t.Context(), 0, func(out io.Writer) (backup.Shard, error) {

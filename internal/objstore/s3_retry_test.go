@@ -1,4 +1,4 @@
-package archive
+package objstore
 
 import (
 	"bytes"
@@ -76,16 +76,22 @@ func useFaultyBucket(ctx context.Context, t *testing.T, fault s3Fault) error {
 	client, err := minio.NewCore("127.0.0.1", &minio.Options{Creds: credentials.NewStaticV4("a", "b", ""), Transport: &memoryS3{fault: fault}})
 	must(t, err)
 	b, content := &bucket{client: *client, name: "backups"}, make([]byte, partBytes+1)
-	if _, err := Create(ctx, b, Keys{}); err != nil {
+	if _, err := b.IsEmpty(ctx); err != nil {
 		return err
 	}
-	if err := b.put(ctx, "file", writing(content)); err != nil {
+	if _, err := b.List(ctx, "folder"); err != nil {
 		return err
 	}
-	if read, err := readFile(ctx, b, "file", len(content)); err != nil || !bytes.Equal(read, content) {
+	if err := b.Create(ctx, "marker", []byte("marker")); err != nil {
+		return err
+	}
+	if err := b.Put(ctx, "file", writing(content)); err != nil {
+		return err
+	}
+	if read, err := ReadFile(ctx, b, "file", len(content)); err != nil || !bytes.Equal(read, content) {
 		return fmt.Errorf("read %d bytes: %v", len(read), err)
 	}
-	return b.remove(ctx, "file")
+	return b.Remove(ctx, "file")
 }
 
 func cutResponse() (*http.Response, error) {

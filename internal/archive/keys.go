@@ -116,3 +116,6 @@ func (k Keys) kind() Encryption {
 	}
 	return k.encryption
 }
+
+// Encrypts reports whether what is written with k is encrypted.
+func (k Keys) Encrypts() bool { return k.recipients != nil }

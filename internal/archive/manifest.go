@@ -1,10 +1,3 @@
-// Package archive writes and reads backups in a directory or an S3 bucket, for the carillon backup commands.
-//
-// A backup has one file for each shard, one for the control records, and a manifest with the size and checksum of each. The manifest
-// is written last and atomically, so a backup is complete exactly if it has one. docs/operations/backup.md specifies the format.
-//
-// Files are streamed through buffers of a fixed size. A Writer belongs to one goroutine, and a Reader is safe for concurrent use.
-// The package starts no goroutines of its own.
 package archive
 
 import (
@@ -124,22 +117,31 @@ func checksum(content []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-func decodeManifest(content []byte) (m Manifest, err error) {
+// checkEnvelope returns a JSON file as UTF-8, unless its format is above newest or decoding it would take too much memory.
+func checkEnvelope(name string, content []byte, newest int) ([]byte, error) {
 	// An editor may have added a byte order mark or saved the file as UTF-16.
-	if content, err = io.ReadAll(usertext.NewReader(bytes.NewReader(content))); err != nil {
-		return m, damaged("%s: %v", manifestName, err)
+	content, err := io.ReadAll(usertext.NewReader(bytes.NewReader(content)))
+	if err != nil {
+		return nil, damaged("%s: %v", name, err)
 	}
 	// A newer format may change everything but this field.
 	var version struct{ Format int }
 	if err := json.Unmarshal(content, &version); err != nil {
-		return m, damaged("%s is not a valid manifest: %v", manifestName, err)
+		return nil, damaged("%s is not a valid manifest: %v", name, err)
 	}
-	if version.Format > Format {
-		return m, fmt.Errorf("%w: it has format %d, and this program reads up to format %d; use a newer carillon",
-			ErrNewerFormat, version.Format, Format)
+	if version.Format > newest {
+		return nil, fmt.Errorf("%w: it has format %d, and this program reads up to format %d; use a newer carillon",
+			ErrNewerFormat, version.Format, newest)
 	}
 	if bytes.Count(content, []byte(",")) >= maxManifestValues {
-		return m, damaged("%s has more than %d values", manifestName, maxManifestValues)
+		return nil, damaged("%s has more than %d values", name, maxManifestValues)
+	}
+	return content, nil
+}
+
+func decodeManifest(content []byte) (m Manifest, err error) {
+	if content, err = checkEnvelope(manifestName, content, Format); err != nil {
+		return m, err
 	}
 	var e envelope
 	var body bytes.Buffer

@@ -1,0 +1,153 @@
+package archive
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/carillon-scheduler/carillon/internal/shard"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// Step is a way to rebuild a shard: begin with a base or with what the parent's seal derives, and replay the log.
+type Step struct {
+	Shard        uint32
+	ShardHistory uint64
+	// Base is nil if the shard begins at its parent's seal, with a hash chain of 0.
+	Base *Base
+	// After is the index at the beginning, and Through is the last one that may be replayed.
+	After, Through uint64
+	// Seal is set if the step ends with the shard's seal, at Through.
+	Seal *Seal
+	// Interval has the times that the step can restore. It may be empty if the step only leads to a seal.
+	Interval
+}
+
+// Steps returns a step for every base and for every child whose parent's seal can be reached, in order of shard and then of index.
+// Parents come before their children.
+func (c *Catalog) Steps() (steps []Step) {
+	for _, id := range slices.Sorted(maps.Keys(c.steps)) {
+		steps = append(steps, c.steps[id]...)
+	}
+	return steps
+}
+
+// Plan says how to restore a time.
+type Plan struct {
+	TimeMS int64
+	// Map is the shard map at that time.
+	Map *shard.Map
+	// Steps has one step for each shard of Map, and one with a Seal for each ancestor that must be replayed. Parents come first. A
+	// child that has a Base does not use what its parent's seal derives.
+	Steps []Step
+	// ControlMS is the time of the control records, which is the last at or before TimeMS.
+	ControlMS int64
+
+	controlSegment string
+}
+
+// Plan returns the fastest way to restore a time. The error matches ErrNotRestorable, and says why, if there is none.
+func (c *Catalog) Plan(ms int64) (Plan, error) {
+	if !c.times.contains(ms) {
+		return Plan{}, c.refusal(ms)
+	}
+	p := Plan{TimeMS: ms, Map: c.newest.First()}
+	for _, s := range c.snapshots {
+		if s.timeMS <= ms {
+			p.ControlMS, p.controlSegment = s.timeMS, s.segment
+		}
+	}
+	steps := map[uint32]Step{}
+	var splits []shard.Split
+	for pending := slices.Clone(p.Map.Shards()); len(pending) > 0; pending = pending[1:] {
+		if step, ok := c.stepAt(pending[0], ms); ok {
+			c.addWithAncestors(steps, step)
+		} else {
+			split, _ := c.newest.SplitOf(pending[0]) // timesOf found the time in its descendants
+			splits, pending = append(splits, split), append(pending, split.Heir, split.Other)
+		}
+	}
+	slices.SortFunc(splits, func(a, b shard.Split) int { return cmp.Compare(a.Version, b.Version) })
+	for _, split := range splits {
+		next, err := p.Map.Apply(split)
+		if err != nil {
+			return Plan{}, fmt.Errorf("%s %w, because the nodes' clocks disagree on the order of two splits; choose another time",
+				FormatTime(ms), ErrNotRestorable)
+		}
+		p.Map = next
+	}
+	for _, id := range slices.Sorted(maps.Keys(steps)) {
+		p.Steps = append(p.Steps, steps[id])
+	}
+	return p, nil
+}
+
+// stepAt returns the newest step that restores a shard at a time before its seal.
+func (c *Catalog) stepAt(id uint32, ms int64) (Step, bool) {
+	for _, s := range slices.Backward(c.steps[id]) {
+		if s.Contains(ms) {
+			if s.Seal != nil {
+				s.Through, s.Seal = s.Seal.Index-1, nil
+			}
+			return s, true
+		}
+	}
+	return Step{}, false
+}
+
+func (c *Catalog) addWithAncestors(steps map[uint32]Step, s Step) {
+	for steps[s.Shard] = s; s.Base == nil; steps[s.Shard] = s {
+		birth, _ := c.newest.BirthOf(s.Shard)
+		s, _ = c.stepToSeal(birth.Parent) // findSteps began the child with it
+	}
+}
+
+// StepsFor returns the steps that lead to some of the shards of Map, parents first.
+func (p Plan) StepsFor(shards []uint32) (steps []Step) {
+	needed := slices.Clone(shards)
+	for _, s := range slices.Backward(p.Steps) {
+		if !slices.Contains(needed, s.Shard) {
+			continue
+		}
+		steps = append(steps, s)
+		if birth, ok := p.Map.BirthOf(s.Shard); ok && s.Base == nil {
+			needed = append(needed, birth.Parent)
+		}
+	}
+	slices.Reverse(steps)
+	return steps
+}
+
+// ReadControl calls fn for each control record of a plan.
+func (c *Catalog) ReadControl(ctx context.Context, p Plan, fn func(*carillonv1.ControlRecord) error) error {
+	return c.History.readControl(ctx, p.controlSegment, fn)
+}
+
+// ReadAllControl calls fn for each record of every snapshot of the control records that the catalog has, with the name of its file.
+func (c *Catalog) ReadAllControl(ctx context.Context, fn func(object string, record *carillonv1.ControlRecord) error) error {
+	for _, s := range c.snapshots {
+		if s.isLost {
+			continue
+		}
+		err := c.History.readControl(ctx, s.segment, func(r *carillonv1.ControlRecord) error { return fn(c.History.path(s.segment), r) })
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (h *History) readControl(ctx context.Context, segment string, fn func(*carillonv1.ControlRecord) error) error {
+	index, err := h.readIndex(ctx, segment)
+	if err != nil {
+		return err
+	}
+	note := cmp.Or(index.Control, &controlNote{})
+	stored, err := h.readPart(ctx, segment, index.dataStart, note.Data)
+	if err != nil {
+		return err
+	}
+	return content{index.Encryption, h.header(segment, "control"), note.Records}.readBytes(index.Path, stored, h.archive.keys, recordReader(fn))
+}

@@ -18,6 +18,8 @@ const (
 	BackupRecord = "backup"
 	// SealHoldRecord says until when a backup delays the seal of a split.
 	SealHoldRecord = "seal-hold"
+	// ArchiveRecord says which continuous archive the cluster writes to. Its value is an ArchiveTarget.
+	ArchiveRecord = "archive"
 )
 
 // RecordPlane stores small records that are read on demand and changed one at a time. Their values are opaque to the control plane,

@@ -26,6 +26,17 @@ func BeginHistory(s State, floor uint64) {
 	permits.Revoke(s)
 }
 
+// BeginQuarantine turns a shard of one cluster, as it was at backupMS, into a quarantined shard
+// of a new cluster, in place. It has the effects of [BeginHistory] with the current time in
+// microseconds, and raises the shard to MaxLevel. The shard keeps its events and its ancestry,
+// so its raft group must continue after the last applied index and term.
+//
+// It may be repeated, and changes nothing if it returns an error, such as [ErrCountersAhead].
+// No Machine may be open on s.
+func BeginQuarantine(s State, backupMS int64, nowMicros uint64) error {
+	return partition.Amend(s, backupMS, nowMicros)
+}
+
 // ErrCountersAhead means that a shard has issued fencing or incarnation numbers that are
 // not below the current time in microseconds, so the clock must be behind.
 var ErrCountersAhead = partition.ErrCountersAhead

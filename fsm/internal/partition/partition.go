@@ -1,5 +1,6 @@
-// Package partition redistributes the rows of a backup's shards for a restore. It works on rows
-// alone, without a machine, on one goroutine. Rows are classified by keys.JobIn and rows.GaugeOf.
+// Package partition prepares a backup's shards for a new cluster: a Partition redistributes their rows,
+// and Amend changes one shard in place. Both work on rows alone, without a machine, on one goroutine.
+// Rows are classified by keys.JobIn and rows.GaugeOf.
 package partition
 
 import (
@@ -283,18 +284,8 @@ func (p *Partition) addMeta(s *source, key, value []byte) error {
 	if s.meta.Level > bound.MaxLevel {
 		return rows.UnsupportedLevel{Shard: s.id, Level: s.meta.Level}
 	}
-	if q := s.meta.Quarantine; q != nil {
-		s.backupMS = min(s.backupMS, q.BackupMs) // nothing has run since that earlier backup
-	}
-	return s.requireBelow(p.nowMicros)
-}
-
-// requireBelow returns an error unless all numbers that s has issued are less than limit.
-func (s *source) requireBelow(limit uint64) error {
-	if issued := max(s.meta.Fencing, s.meta.Incarnation, s.meta.History); issued >= limit {
-		return fmt.Errorf("%w: the highest is %d, and the time in microseconds is %d", ErrCountersAhead, issued, limit)
-	}
-	return nil
+	s.backupMS = lastRunMS(s.meta, s.backupMS)
+	return requireBelow(s.meta, p.nowMicros)
 }
 
 // Finish writes the rows that depend on all sources. It returns the meta row of each
@@ -317,15 +308,13 @@ func (p *Partition) Finish() ([]*storagev1.Meta, error) {
 }
 
 // combineMeta completes a target's meta row. Its term stays 0, so that the first leader of
-// the new raft group is accepted. Like any new cluster it has no upgrade to roll back, so it
-// starts at the highest level, and the release of an old backup follows the current rules.
+// the new raft group is accepted.
 func (p *Partition) combineMeta(t *target) error {
 	m, first := t.meta, t.sources[0]
-	m.Level, m.ZoneVersion = bound.MaxLevel, first.meta.ZoneVersion
-	m.Fencing, m.Incarnation, m.History = p.nowMicros, p.nowMicros, p.nowMicros
-	m.Quarantine = &storagev1.Quarantine{BackupMs: first.backupMS, RestoredMs: p.nowMS()}
+	m.ZoneVersion = first.meta.ZoneVersion
+	markRestored(m, first.backupMS, p.nowMicros)
 	for _, s := range t.sources {
-		if err := s.requireBelow(p.nowMicros - t.renumbered); err != nil {
+		if err := requireBelow(s.meta, p.nowMicros-t.renumbered); err != nil {
 			return fmt.Errorf("shard %d: %w", s.id, err)
 		}
 		m.ClockMs = max(m.ClockMs, s.meta.ClockMs)

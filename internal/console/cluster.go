@@ -33,6 +33,20 @@ type clusterView struct {
 // SplitState describes the running split.
 func (c *clusterView) SplitState() string { return statename.Split(c.Split) }
 
+// ArchiveTone rates the continuous backup.
+func (c *clusterView) ArchiveTone() string {
+	switch {
+	case slices.ContainsFunc(c.Alarms, func(a *v1.Alarm) bool { return a.Name == archiveAlarm }):
+		return "bad"
+	case c.Archive.GetProblem() != "" || c.Archive.GetRecoveryPoint() == nil || len(c.Archive.GetShardsAwaitingBase()) > 0:
+		return "warn"
+	}
+	return "good"
+}
+
+// archiveAlarm is raised while the recovery point is too old.
+const archiveAlarm = "archive-behind"
+
 type nodeRow struct {
 	*v1.Node
 	Badge        badge

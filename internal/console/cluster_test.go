@@ -1,9 +1,18 @@
 package console
 
 import (
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"path"
 	"slices"
+	"strings"
 	"testing"
 
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/internal/statename"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -30,5 +39,40 @@ func TestShardsThatNeedAttentionComeFirstAmongMany(t *testing.T) {
 	}
 	if page.selectShards("all", "a"); len(page.Rows) != 255 {
 		t.Errorf("node a leads %d shards", len(page.Rows))
+	}
+}
+
+func TestTheClusterPageShowsTheRecoveryPoint(t *testing.T) {
+	pageFor := func(res *v1.GetClusterResponse) string {
+		api := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("Content-Type", "application/proto")
+			if body, _ := proto.Marshal(res); path.Base(r.URL.Path) == "GetCluster" {
+				_, _ = w.Write(body)
+			}
+		})
+		w := httptest.NewRecorder()
+		New(Config{Access: openAccess{}, SignIn: access.NoSignIn{}, Logger: slog.New(slog.DiscardHandler), API: api}).
+			ServeHTTP(w, httptest.NewRequest(http.MethodGet, Path+"cluster", nil))
+		if w.Code != http.StatusOK {
+			t.Fatalf("status %d: %s", w.Code, w.Body)
+		}
+		return strings.Join(strings.Fields(w.Body.String()), " ")
+	}
+	if page := pageFor(&v1.GetClusterResponse{}); strings.Contains(page, "Recovery point") {
+		t.Error("a cluster that does not archive has a recovery point")
+	}
+	working := &v1.ArchiveStatus{Location: "s3://b/p", RecoveryPoint: timestamppb.Now()}
+	failing := &v1.ArchiveStatus{Location: "/<b>", Problem: "n2: <i>denied", ShardsAwaitingBase: []uint32{1, 2}}
+	for res, texts := range map[*v1.GetClusterResponse][]string{
+		{Archive: working}: {`"good"> <dt>Recovery point</dt> <dd><time`, "s3://b/p"},
+		{Archive: working, Alarms: []*v1.Alarm{{Name: archiveAlarm}}}: {`"bad"> <dt>Recovery point`},
+		{Archive: failing}: {`"warn"> <dt>Recovery point</dt> <dd>None yet`, "/&lt;b&gt;", "n2: &lt;i&gt;denied", "a base of 2 shards"},
+	} {
+		page := pageFor(res)
+		for _, text := range texts {
+			if !strings.Contains(page, text) {
+				t.Errorf("the page lacks %q:\n%s", text, page)
+			}
+		}
 	}
 }

@@ -63,7 +63,7 @@ func clusterStatus(ctx context.Context, c *cmd.Call) error {
 	if err != nil {
 		return err
 	}
-	blocks := [][][]string{slices.Concat(clusterRows(res), shardMapRows(res), zoneDataRows(res.GetNodes())), nodeRows(res)}
+	blocks := [][][]string{slices.Concat(clusterRows(res), shardMapRows(res), archiveRows(res), zoneDataRows(res.GetNodes())), nodeRows(res)}
 	if c.Bool("shards") {
 		blocks = append(blocks, shardRows(res))
 	}
@@ -325,6 +325,24 @@ func hotKeyRows(hot *carillonv1.HotSpots) [][]string {
 		})
 	}
 	return rows
+}
+
+// archiveRows are the lines of `cluster status` about the continuous backup. There are none if no node archives.
+func archiveRows(res *carillonv1.GetClusterResponse) [][]string {
+	a := res.GetArchive()
+	if a == nil {
+		return nil
+	}
+	point := "none yet"
+	if t := a.GetRecoveryPoint(); t != nil {
+		age := max(0, res.GetTime().AsTime().Sub(t.AsTime())) // it may come from another node's clock
+		point = fmt.Sprintf("%s (%s ago)", cell.Time(t), age.Round(time.Second))
+	}
+	text := point + " in " + a.GetLocation()
+	if n := len(a.GetShardsAwaitingBase()); n > 0 {
+		text += "; awaiting a base of " + shardCount(n)
+	}
+	return cell.PresentRows([][]string{{"recovery point", text}, {"archive problem", cell.OrDash(a.GetProblem())}})
 }
 
 // zoneDataRows is the line of `cluster status` about time zone data. There is none if the server does not report versions.

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"bytes"
+	"strings"
 	"testing"
 	"time"
 
@@ -110,6 +111,25 @@ func TestNodeThatDoesNotRespondIsShownAsUnreachable(t *testing.T) {
 		rows := nodeRows(&carillonv1.GetClusterResponse{Nodes: []*carillonv1.Node{{Name: "n1", State: state}}})
 		if got := rows[1][1]; got != want {
 			t.Errorf("%s is shown as %q, want %q", state, got, want)
+		}
+	}
+}
+
+func TestStatusShowsTheRecoveryPoint(t *testing.T) {
+	now := time.Date(2026, 1, 1, 0, 1, 0, 0, time.UTC)
+	ago := func(d time.Duration) *timestamppb.Timestamp { return timestamppb.New(now.Add(-d)) }
+	for want, archive := range map[string]*carillonv1.ArchiveStatus{
+		"": nil,
+		"recovery point  2026-01-01T00:00:56Z (4s ago) in s3://b/p\n": {Location: "s3://b/p", RecoveryPoint: ago(4 * time.Second)},
+		"recovery point  2026-01-01T00:01:02Z (0s ago) in /a\n":       {Location: "/a", RecoveryPoint: ago(-2 * time.Second)},
+		"recovery point   none yet in /a; awaiting a base of 2 shards\narchive problem  n2: denied\n": {
+			Location: "/a", ShardsAwaitingBase: []uint32{1, 4}, Problem: "n2: denied",
+		},
+	} {
+		var got strings.Builder
+		err := (&output.Printer{Out: &got}).Table(archiveRows(&carillonv1.GetClusterResponse{Time: ago(0), Archive: archive}))
+		if err != nil || got.String() != want {
+			t.Errorf("got %q and %v, want %q", &got, err, want)
 		}
 	}
 }

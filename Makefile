@@ -87,6 +87,7 @@ test-databases: ## Test the outbox and Once on PostgreSQL and MySQL (needs initd
 
 test-s3: test-binary ## Test backups against a local MinIO server (needs minio)
 	$(GO_TEST) -tags s3 -run '^TestS3$$' ./cli
+	CARILLON_TEST_ARCHIVE=s3 $(GO_TEST) -run '^TestArchive' ./integration
 
 test-nginx: test-binary ## Test the CLI and the Go client through nginx (needs Linux and nginx)
 	$(GO_TEST) -tags nginx ./integration/nginx

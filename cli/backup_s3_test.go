@@ -6,56 +6,24 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"os"
-	"os/exec"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/minio/minio-go/v7"
-	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
-	"github.com/carillon-scheduler/carillon/internal/freeport"
+	"github.com/carillon-scheduler/carillon/internal/testminio"
 )
 
-const minioUser, minioPassword = "carillon", "carillon-test-password"
-
-// startMinIO runs the minio program from PATH on loopback with a bucket "backups", and directs the commands to it.
+// startMinIO starts a server with the bucket "backups", and directs the commands to it.
 func startMinIO(t *testing.T) minio.Core {
-	address, err := freeport.Addr()
+	server, err := testminio.Start(t.TempDir())
 	backupMust(t, err)
-	dir, log := t.TempDir(), &syncedLog{}
-	server := exec.Command("minio", "server", "--address", address, "--quiet", t.TempDir())
-	server.Env = []string{
-		"HOME=" + dir, "MINIO_ROOT_USER=" + minioUser, "MINIO_ROOT_PASSWORD=" + minioPassword,
-		"MINIO_UPDATE=off", "MINIO_BROWSER=off", "MINIO_CALLHOME_ENABLE=off",
+	t.Cleanup(server.Stop)
+	for name, value := range server.Environment() {
+		t.Setenv(name, value)
 	}
-	server.Stdout, server.Stderr = log, log
-	if err := server.Start(); err != nil {
-		t.Fatalf("%v; these tests need MinIO, such as conda-forge's minio-server", err)
-	}
-	t.Cleanup(func() { _, _ = server.Process.Kill(), server.Wait() })
-	for _, variable := range os.Environ() {
-		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "AWS_") {
-			unsetenv(t, name)
-		}
-	}
-	t.Setenv("AWS_EC2_METADATA_DISABLED", "true")
-	t.Setenv("AWS_CONFIG_FILE", os.DevNull)
-	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", os.DevNull)
-	t.Setenv("AWS_ENDPOINT_URL", "http://"+address)
-	t.Setenv("AWS_ACCESS_KEY_ID", minioUser)
-	t.Setenv("AWS_SECRET_ACCESS_KEY", minioPassword)
-	s3, err := minio.NewCore(address, &minio.Options{Creds: credentials.NewStaticV4(minioUser, minioPassword, ""), MaxRetries: 1})
-	backupMust(t, err)
-	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(100 * time.Millisecond) {
-		if err := s3.MakeBucket(t.Context(), "backups", minio.MakeBucketOptions{}); err == nil {
-			return *s3
-		} else if time.Now().After(deadline) {
-			t.Fatalf("MinIO did not start: %v\n%s", err, log)
-		}
-	}
+	return server.Client
 }
 
 func s3Objects(t *testing.T, s3 minio.Core, prefix string) (objects []minio.ObjectInfo) {

@@ -48,7 +48,7 @@ var dependencyOwners = map[string]string{
 	"github.com/prometheus/...":               "node node/internal/... relay cli/internal/worker client client/sqljobs",
 	"go.opentelemetry.io/...":                 "{client,rpc}/... cli/internal/otlp internal/spans node node/internal/cluster node/route",
 	"github.com/{coreos/go-oidc,go-jose}/...": "node/internal/identity",
-	"github.com/{minio/minio-go,aws}/...":     "internal/objstore",
+	"github.com/{minio/minio-go,aws}/...":     "internal/{objstore,testminio}",
 	"filippo.io/age/...":                      "internal/archive",
 	"github.com/jackc/...":                    "internal/dburl client/sqljobs/pgxjobs",
 	"github.com/go-sql-driver/...":            "internal/dburl",

@@ -9,6 +9,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/internal/testbinary"
 	"github.com/carillon-scheduler/carillon/internal/testdb"
+	"github.com/carillon-scheduler/carillon/internal/testminio"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
 )
 
@@ -38,6 +39,18 @@ func run(m *testing.M) error {
 	// The commands that the tests run must not use the developer's saved contexts.
 	if err := os.Setenv("CARILLON_CONFIG", filepath.Join(dir, "contexts.json")); err != nil {
 		return err
+	}
+	if isArchiveOnS3 {
+		minio, err := testminio.Start(dir)
+		if err != nil {
+			return err
+		}
+		defer minio.Stop()
+		for name, value := range minio.Environment() {
+			if err := os.Setenv(name, value); err != nil {
+				return err
+			}
+		}
 	}
 	m.Run()
 	return nil

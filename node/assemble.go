@@ -75,6 +75,8 @@ type services struct {
 	operator      *admin.Operator
 	splits        *splitter.Service
 	disk          func() diskspace.Status
+	mayRetire     func(parent uint32) bool
+	flushArchive  func(context.Context)
 	readiness     *observe.Readiness
 	api           http.Handler
 	authenticator access.Authenticator
@@ -161,6 +163,9 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 	n.assembleQuarantine(s)
 	n.assembleVerification(s)
 	n.assembleDiskWatcher(s)
+	if err := n.assembleArchive(s); err != nil {
+		return nil, err
+	}
 	n.assembleRepair(s, &options)
 	n.assembleSplits(s, &options)
 	if n.cfg.clustered() {
@@ -262,15 +267,16 @@ func (n *Node) assembleShards(s *services, replicas []replica.ReplicaState) (err
 	expanding := expand.Config{Evaluator: n.zones.Evaluator(), Pace: tuning.ExpandPace, Failed: n.local.CorruptRows.Observe, Logger: n.logger}
 	hosting := replica.HostConfig{
 		Config: replica.Config{
-			Store:          local.Store,
-			OpenMachine:    func(shard uint32, rows fsm.Reader) replica.Machine { return fsm.Open(shard, rows) },
-			Cache:          store.NewCache(n.cfg.RowCacheBytes, fsm.KindReady, fsm.KindLeased),
-			LogBytes:       tuning.LogTailBytes,
-			Logger:         n.logger,
-			Hooks:          s.metrics.Hooks(),
-			Patience:       tuning.MaxQueueDelay,
-			UrgentPatience: tuning.UrgentQueueDelay,
-			ReadAhead:      s.ahead.Want,
+			Store:           local.Store,
+			OpenMachine:     func(shard uint32, rows fsm.Reader) replica.Machine { return fsm.Open(shard, rows) },
+			Cache:           store.NewCache(n.cfg.RowCacheBytes, fsm.KindReady, fsm.KindLeased),
+			LogBytes:        tuning.LogTailBytes,
+			ArchiveLogBytes: n.cfg.Archive.heldLogBytes(),
+			Logger:          n.logger,
+			Hooks:           s.metrics.Hooks(),
+			Patience:        tuning.MaxQueueDelay,
+			UrgentPatience:  tuning.UrgentQueueDelay,
+			ReadAhead:       s.ahead.Want,
 		},
 		Now: local.Clock.Now, Keeper: s.leases, Listener: shardListener{s, n.logger}, OnVerify: s.checker.Enqueue, OnSealed: s.sealed,
 		StopTimeout: n.cfg.ShutdownTimeout / 3, Standstills: true,

@@ -99,6 +99,8 @@ type Config struct {
 	// DiskReserveBytes is the free space of DataDir's file system below which the shards on this node reject new work. It is at most
 	// 16 TiB, or AutomaticDiskReserve. Zero reserves nothing.
 	DiskReserveBytes int64
+	// Archive configures the continuous backup. It is off by default.
+	Archive Archive
 	// RaiseLevelAfter is how long every node's binary must have supported a higher state machine level before the cluster switches
 	// to it. Until then, a node can be rolled back to the previous binary.
 	RaiseLevelAfter time.Duration
@@ -146,6 +148,7 @@ func DefaultConfig() Config {
 		SnapshotRateBytes:   defaultSnapshotRateBytes,
 		CatchUpLogBytes:     defaultCatchUpLogBytes,
 		DiskReserveBytes:    AutomaticDiskReserve,
+		Archive:             Archive{}.withDefaults(),
 	}
 }
 
@@ -197,6 +200,9 @@ func (c *Config) Validate() error {
 		return err
 	}
 	if err := c.validateDiskReserve(); err != nil {
+		return err
+	}
+	if err := c.validateArchive(); err != nil {
 		return err
 	}
 	if err := c.validatePprofListen(); err != nil {

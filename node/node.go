@@ -142,6 +142,7 @@ func (n *Node) run(ctx context.Context) error {
 		return nil
 	})
 	err = errors.Join(err, front.Wait(), leaving.Wait())
+	n.flushArchive()
 	err = errors.Join(err, n.work.Stop())
 	n.member.StopEtcd() // the streams of other members would otherwise never end
 	err = errors.Join(err, n.links.Stop())

@@ -16,7 +16,7 @@ func (n *Node) assembleSplits(s *services, options *rpc.Options) {
 	}
 	observer := &splitter.Observer{Plane: s.plane.(splitter.Plane), Reporter: reporter, Logger: n.logger}
 	auto := &splitter.AutoStore{Plane: observer.Plane, Engine: n.local.Engine}
-	follower := splitter.NewFollower(observer, auto, s.maps, s.placement, s.alarms)
+	follower := splitter.NewFollower(observer, auto, s.maps, s.placement, s.alarms, s.mayRetire)
 	driver := &splitter.Driver{
 		Observer: observer, Follower: follower, Local: n.local, Proposer: s.gateway, Hold: split.NewHold(s.records), Logger: n.logger,
 		IsController: func() bool { return !n.cfg.clustered() || s.controller.Active() },

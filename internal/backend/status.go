@@ -24,6 +24,21 @@ type ClusterStatus struct {
 	// minute.
 	HotTenants, HotKeys []HotSpot
 	Started             int64
+	// Archive is nil if the responding node has no continuous backup.
+	Archive *ArchiveStatus
+}
+
+// ArchiveStatus describes the continuous backup.
+type ArchiveStatus struct {
+	Location, History string
+	// RecoveryPointMS is the newest time that can be restored, or 0 if there is none.
+	RecoveryPointMS int64
+	// HeldLogBytes is the size of the entries that the responding node keeps because they are not archived.
+	HeldLogBytes uint64
+	// AwaitingBase lists the shards whose recent changes cannot be restored until their next base, in ascending order.
+	AwaitingBase []uint32
+	// Problem says why archiving fails, and on which node. It is empty if archiving works.
+	Problem string
 }
 
 // HotSpot is the work of a tenant, or of one of its fairness keys in a queue.

@@ -170,6 +170,9 @@ func rescueMember(ctx context.Context, cfg ServerConfig, r Rescue) ([]Shard, err
 	if err := r.endSplits(ctx, s, cfg.Logger); err != nil {
 		return nil, err
 	}
+	if err := endArchiveHistory(ctx, s, cfg.Logger); err != nil {
+		return nil, err
+	}
 	view, err := readPlacement(ctx, s.client)
 	if err != nil {
 		return nil, err
@@ -211,6 +214,21 @@ func (r Rescue) endSplits(ctx context.Context, s *Server, logger *slog.Logger) e
 		return nil
 	}
 	return plane.PutSplit(ctx, record)
+}
+
+// endArchiveHistory makes the cluster begin a new history in its archive, because the lost stores may have archived entries whose
+// indexes it will use again.
+func endArchiveHistory(ctx context.Context, s *Server, logger *slog.Logger) error {
+	plane, err := NewEtcd(EtcdConfig{Server: s, Logger: logger})
+	if err != nil {
+		return err
+	}
+	target, err := GetArchiveTarget(ctx, plane)
+	if err != nil || target.History == "" {
+		return err
+	}
+	target.History = ""
+	return PutArchiveTarget(ctx, plane, target)
 }
 
 // plan returns the writes of a rescue and the resulting placements. The writes are safe to repeat.

@@ -42,14 +42,6 @@ func (r *replica) oldestCatchUp() (u catchUp, ok bool) {
 	return slices.MinFunc(r.lead.catchUps, func(a, b catchUp) int { return cmp.Compare(a.index, b.index) }), true
 }
 
-// unprotected returns index, or the last entry that no catch-up needs if that is lower.
-func (r *replica) unprotected(index uint64) uint64 {
-	if u, ok := r.oldestCatchUp(); ok {
-		return min(index, u.index)
-	}
-	return index
-}
-
 // catchUpBytes returns the size of the protected entries.
 func (r *replica) catchUpBytes() uint64 {
 	if u, ok := r.oldestCatchUp(); ok {
@@ -80,16 +72,15 @@ func (c *Core) tickCatchUps(r *replica) {
 	r.lead.catchUps = kept
 }
 
-// limitCatchUps abandons the largest catch-ups until the rest fit Config.CatchUpLogBytes. It returns the size of the entries that
-// are still protected.
-func (c *Core) limitCatchUps() uint64 {
+// limitCatchUps abandons the largest catch-ups until the rest fit Config.CatchUpLogBytes.
+func (c *Core) limitCatchUps() {
 	for {
 		total := uint64(0)
 		for _, r := range c.all {
 			total += r.catchUpBytes()
 		}
 		if total <= c.cfg.CatchUpLogBytes {
-			return total
+			return
 		}
 		r := slices.MaxFunc(c.all, func(a, b *replica) int { return cmp.Compare(a.catchUpBytes(), b.catchUpBytes()) })
 		u, _ := r.oldestCatchUp()

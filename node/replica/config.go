@@ -90,6 +90,9 @@ type Config struct {
 	// CatchUpLogBytes limits the entries that all shards together keep, beyond those budgets, for replicas that are
 	// being rebuilt from snapshots. The default is 4 GiB.
 	CatchUpLogBytes uint64
+	// ArchiveLogBytes limits the entries that all shards together keep, beyond those budgets, until they are archived; see
+	// Core.Archived. If 0, none are kept.
+	ArchiveLogBytes uint64
 	// LogCacheBytes limits the entries that all shards together keep in memory for peers that are catching up.
 	LogCacheBytes uint64
 	// CopyRows limits the rows that one call of Core.CopyPiece copies. The default is 250.
@@ -148,6 +151,8 @@ type Faults struct {
 	SplitKeepsStaleCopy bool
 	// SealedParentReads lets Core.ReadIndex succeed on a sealed shard.
 	SealedParentReads bool
+	// HoldIgnored truncates entries that are held for the archive.
+	HoldIgnored bool
 }
 
 // withDefaults returns c with defaults in place of zero values.

@@ -70,6 +70,8 @@ type Core struct {
 	// sending tracks the one outgoing snapshot. installs holds the shards whose snapshots are being installed.
 	sending  sendGate
 	installs map[uint32]bool
+	// isDiskLow is true while the disk is at its reserve.
+	isDiskLow bool
 	// broken is a fatal error that occurred between turns. Turn returns it.
 	broken error
 }

@@ -223,7 +223,10 @@ func (l *raftLog) cut(last uint64) {
 func (l *raftLog) truncate(b store.Batch, index uint64) {
 	b.DeleteRange(logKey(l.shard, l.truncated.index+1), logKey(l.shard, index+1))
 	l.bytes = l.bytesAfter(index)
-	l.offsets = slices.Clone(l.offsets[index-l.truncated.index:])
+	removed := index - l.truncated.index
+	if l.offsets = l.offsets[removed:]; removed >= uint64(len(l.offsets)) { // a long held log shrinks in many small steps
+		l.offsets = slices.Clone(l.offsets)
+	}
 	l.evict(index, 0)
 	l.truncated = position{index: index, term: l.termAt(index)}
 	for len(l.terms) > 1 && l.terms[1].index <= index {

@@ -94,6 +94,7 @@ type replica struct {
 	tally     tally
 	freshness freshness
 	split     splitState
+	hold      Hold
 }
 
 func openReplica(c *Core, s ReplicaState) (*replica, error) {

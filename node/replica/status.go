@@ -31,6 +31,9 @@ type Status struct {
 	LogFirst, LogLast, LogBytes uint64
 	// CatchUpLogBytes is the part of LogBytes that is kept for replicas that are being rebuilt from snapshots.
 	CatchUpLogBytes uint64
+	// Hold says which entries are kept for the archive, and HeldLogBytes is their part of LogBytes.
+	Hold         Hold
+	HeldLogBytes uint64
 	// Queued is the number of commands waiting to be proposed.
 	Queued int
 	// Rows counts the state machine's reads and writes.
@@ -47,7 +50,7 @@ func (c *Core) statusOf(r *replica) Status {
 		Shard: r.shard, ReplicaID: r.id, LeaderStore: r.stores[r.soft.Lead], Term: r.hard.term,
 		Applied: r.applied.index, Commit: max(r.hard.commit, r.applied.index),
 		LogFirst: r.log.truncated.index + 1, LogLast: r.log.last, LogBytes: r.log.bytes, CatchUpLogBytes: r.catchUpBytes(),
-		Conf: r.view, Gen: r.gen, Installing: r.installing != nil,
+		Hold: r.hold, HeldLogBytes: c.heldBytes(r), Conf: r.view, Gen: r.gen, Installing: r.installing != nil,
 		Queued: r.queue.len(), Rows: r.rowCounters(), Split: r.splitStatus(), currentAt: r.freshness.currentAt,
 	}
 	if r.soft.Lead == r.id && r.soft.RaftState == raft.StateLeader {

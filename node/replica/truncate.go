@@ -19,15 +19,20 @@ const maxShardTailBytes = 2 << 20
 // truncateLogs keeps the logs of all shards within their budgets, truncating the largest first. Above
 // Config.LogTailBytes, it removes entries that every replica is known to have. Above Config.LogBytes, it also removes
 // locally applied entries that a lost or far-behind replica may still lack. That replica will receive a snapshot.
-// The entries that follow a snapshot are exempt from both budgets; see catchup.go.
+// The entries that follow a snapshot, and those held for the archive, are exempt from both budgets; see catchup.go and hold.go.
 func (c *Core) truncateLogs(b store.Batch) {
-	protected := c.limitCatchUps()
+	c.limitCatchUps()
+	c.limitHolds()
+	protected := uint64(0)
+	for _, r := range c.all {
+		protected += r.log.bytesAfter(c.unprotected(r, r.log.last))
+	}
 	c.truncateTo(b, min(c.cfg.LogTailBytes, uint64(len(c.all))*maxShardTailBytes), protected, (*Core).replicatedIndex)
 	c.truncateTo(b, c.cfg.LogBytes, protected, (*Core).truncatable)
 }
 
 // truncateTo truncates the largest logs, each up to the index that limit returns, until their total size is within
-// budget. protected is the size of the entries that catch-ups need, which are neither counted nor removed.
+// budget. protected is the size of the entries that catch-ups and holds need, which are neither counted nor removed.
 func (c *Core) truncateTo(b store.Batch, budget, protected uint64, limit func(*Core, *replica) uint64) {
 	total := c.logBytes() - protected
 	if total <= budget {
@@ -39,7 +44,7 @@ func (c *Core) truncateTo(b store.Batch, budget, protected uint64, limit func(*C
 		if total <= budget || truncated == maxTruncations {
 			return
 		}
-		before, upTo := r.log.bytes, r.unprotected(limit(c, r))
+		before, upTo := r.log.bytes, c.unprotected(r, limit(c, r))
 		if upTo <= r.log.truncated.index || r.log.bytesTo(upTo) < step {
 			continue // whatever holds this log back need not delay the others
 		}
@@ -48,6 +53,17 @@ func (c *Core) truncateTo(b store.Batch, budget, protected uint64, limit func(*C
 		c.counters.TruncatedBytes += before - r.log.bytes
 		total -= before - r.log.bytes
 	}
+}
+
+// unprotected returns index, or the last entry that neither a catch-up nor the hold needs if that is lower.
+func (c *Core) unprotected(r *replica, index uint64) uint64 {
+	if u, ok := r.oldestCatchUp(); ok {
+		index = min(index, u.index)
+	}
+	if c.isHolding(r) && !c.cfg.Faults.HoldIgnored {
+		index = min(index, r.hold.After)
+	}
+	return index
 }
 
 // replicatedIndex returns the last applied index that every replica is known to have. The leader computes it and

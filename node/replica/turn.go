@@ -121,6 +121,8 @@ type Counters struct {
 	// CatchUpsAbandoned counts the times that the entries after a snapshot lost their protection, because they outgrew
 	// Config.CatchUpLogBytes or their replica stopped responding.
 	CatchUpsAbandoned uint64
+	// HoldsDropped counts the times that a replica stopped keeping its entries for the archive.
+	HoldsDropped uint64
 	// Events are those of the applied entries that this process proposed. Each event of a cluster is counted on one store only.
 	Events fsm.Totals
 	// Rows counts the reads and writes of a Host's state machines, including those of replicas that have since been

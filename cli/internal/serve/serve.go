@@ -6,6 +6,7 @@ import (
 	"context"
 	"io"
 	"os"
+	"slices"
 
 	"github.com/urfave/cli/v2"
 
@@ -43,7 +44,7 @@ func command(ready func(address string, config node.Config)) *cmd.Command {
 			# Run the first node of a three-node cluster.
 			carillon serve --name n1 --listen 10.0.0.1:7070 --insecure --cluster-secret-file secret \
 			--peers n1=10.0.0.1:7070,n2=10.0.0.2:7070,n3=10.0.0.3:7070`,
-		Flags: allowingEmpty(append([]flags.Flag{
+		Flags: allowingEmpty(slices.Concat([]flags.Flag{
 			flags.String(configFlag, "Read settings from this YAML `FILE`, whose keys are the names of these flags"),
 			flags.String("data", "Data `DIRECTORY`").Default(d.DataDir),
 			flags.String("listen", "`ADDRESS` to listen on, as host:port; port 0 picks a free port").Default(d.Listen),
@@ -95,7 +96,7 @@ func command(ready func(address string, config node.Config)) *cmd.Command {
 				Default(d.ClockHold).In(clock),
 			flags.String("virtual-clock", "For development: use a virtual clock that starts at this `TIME` and moves only with 'carillon clock advance' or 'set'").
 				In(clock),
-		}, securityFlags()...)),
+		}, securityFlags(), archiveFlags(d.Archive))),
 		Customize:    withSettings,
 		UntilStopped: true, Action: cmd.Plain(func(c *cli.Context) error {
 			config, err := nodeConfig(c)
@@ -166,6 +167,9 @@ func nodeConfig(c *cli.Context) (node.Config, error) {
 	config.SnapshotRateBytes, config.CatchUpLogBytes = c.Int64("snapshot-rate-bytes"), c.Int64("catch-up-log-bytes")
 	if config.SnapshotRateBytes == 0 || config.CatchUpLogBytes == 0 { // a Config would take 0 for the default
 		return config, exit.Usagef(c, "--snapshot-rate-bytes and --catch-up-log-bytes cannot be 0: both are always limited")
+	}
+	if config.Archive, err = archiveConfig(c); err != nil {
+		return config, err
 	}
 	config.RaiseLevelAfter, config.PackLeaders = c.Duration("raise-level-after"), c.Bool("pack-leaders")
 	config.ShutdownTimeout, config.EtcdSocket = c.Duration("shutdown-timeout"), c.String("etcd-socket")

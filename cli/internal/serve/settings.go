@@ -31,7 +31,7 @@ const (
 var pairFlags = []string{"peers", "locality"}
 
 // mentionedFlag matches the name of a flag in an error message.
-var mentionedFlag = regexp.MustCompile(`--([a-z][a-z-]*)`)
+var mentionedFlag = regexp.MustCompile(`--([a-z][a-z0-9-]*)`)
 
 // setting is a flag of serve that can also be set in the environment or in the configuration file. The wrapped flag must have no
 // EnvVars: the library would read 010 as octal, and would not know days, sizes or lists.

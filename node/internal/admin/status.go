@@ -45,6 +45,8 @@ type Status struct {
 	ZoneDataStale func(nowMS int64) bool
 	// LastVerified returns when each shard was last verified completely.
 	LastVerified func() map[uint32]int64
+	// Archive describes the continuous backup. It is nil if the node has none.
+	Archive func() *backend.ArchiveStatus
 	// Locality is this node's. Only a single node needs it, because a cluster's come from the control plane.
 	Locality control.Locality
 	// Clustered is false for a single node, whose replicas the control plane does not place.
@@ -100,6 +102,9 @@ func (st *Status) Cluster(ctx context.Context, topTenants, topHot int) (backend.
 	}
 	if topHot > 0 {
 		addLoads(&status, responses, topHot)
+	}
+	if st.Archive != nil {
+		status.Archive = st.Archive()
 	}
 	st.describeNodes(&status)
 	slices.SortFunc(status.Shards, func(a, b backend.ShardStatus) int { return int(a.ID) - int(b.ID) })

@@ -38,6 +38,8 @@ const (
 	KindLowDisk Kind = 7
 	// KindMap holds the sender's shard map, once a shard has been split.
 	KindMap Kind = 8
+	// KindArchive says how far the sender's shards are archived, if the sender has an archive.
+	KindArchive Kind = 9
 )
 
 // Topic is a piece of this node's state that its peers need. Messages can be lost, so the whole state is sent again every Period.

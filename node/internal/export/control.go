@@ -66,6 +66,20 @@ func (c *Control) ControlPage(ctx context.Context, token string) (*carillonv1.Ex
 	return res, nil
 }
 
+// Records returns all records, ordered by kind and name. They are consistent with each other if the Plane is a control.Snapshot.
+func (c *Control) Records(ctx context.Context) (records []*carillonv1.ControlRecord, err error) {
+	for kind := firstKind; kind <= lastKind; kind++ {
+		values, err := c.values(ctx, kind)
+		if err != nil {
+			return nil, err
+		}
+		for _, name := range slices.Sorted(maps.Keys(values)) {
+			records = append(records, &carillonv1.ControlRecord{Kind: kind, Name: name, Value: values[name]})
+		}
+	}
+	return records, nil
+}
+
 // values returns the records of one kind by name.
 func (c *Control) values(ctx context.Context, kind carillonv1.ControlRecordKind) (map[string][]byte, error) {
 	switch kind {
@@ -77,8 +91,9 @@ func (c *Control) values(ctx context.Context, kind carillonv1.ControlRecordKind)
 		return c.settings(ctx, control.PauseRule, func(s control.Setting) ([]byte, error) { return s.Rule.MarshalVT() })
 	case carillonv1.ControlRecordKind_CONTROL_RECORD_KIND_ACCESS:
 		records, err := c.Plane.ReadAccess(ctx)
-		maps.DeleteFunc(records.Values, func(key string, _ []byte) bool { return !identity.IsBackedUp(key) })
-		return records.Values, err
+		values := maps.Clone(records.Values)
+		maps.DeleteFunc(values, func(key string, _ []byte) bool { return !identity.IsBackedUp(key) })
+		return values, err
 	case carillonv1.ControlRecordKind_CONTROL_RECORD_KIND_AUTO_SPLIT:
 		r, err := c.Plane.GetAutoSplit(ctx)
 		if err != nil || r.Revision == 0 { // an older release can restore a backup without this kind

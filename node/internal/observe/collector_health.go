@@ -14,6 +14,7 @@ var alarmNames = []string{
 	"clock", "clock-offset", "control-plane", "corrupt-row", "denials", "disk", "disk-forecast", "disk-reserve", "event-consumer", "expander",
 	"foreign-peer", "isolated", "link-cut", "node-silent", "not-found", "quarantine", "slot-map", "store-lag", "tls-certificate", "two-voters", "verify",
 	"verify-incomplete", "verify-overdue", "zone-majority", "oidc-issuer", "token-expiry", "split-failed", "split-blocked",
+	"archive-behind",
 }
 
 var descAlarm = prometheus.NewDesc("carillon_alarm_raised", "1 while the named alarm is raised on this node.", []string{"alarm"}, nil)

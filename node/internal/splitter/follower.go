@@ -23,6 +23,8 @@ const (
 	retryPause = time.Second
 )
 
+var errSealNotArchived = errors.New("the seal of a shard that has been split is not archived yet")
+
 // Follower applies the control plane's split record to this node: it learns the published map, removes the replicas of retired
 // parents, and raises the alarms about failed and blocked splits.
 type Follower struct {
@@ -31,6 +33,8 @@ type Follower struct {
 	maps      *cluster.Maps
 	placement *cluster.Placement
 	alarms    *alarm.Board
+	// mayRetire reports whether the archive can do without the local replica of a parent.
+	mayRetire func(parent uint32) bool
 
 	// seen has the record and the map as last read. Both signals follow each read.
 	seen                    atomic.Pointer[split.Cluster]
@@ -40,9 +44,11 @@ type Follower struct {
 }
 
 // NewFollower returns a Follower that knows of no split until it runs.
-func NewFollower(observer *Observer, auto *AutoStore, maps *cluster.Maps, placement *cluster.Placement, alarms *alarm.Board) *Follower {
+func NewFollower(
+	observer *Observer, auto *AutoStore, maps *cluster.Maps, placement *cluster.Placement, alarms *alarm.Board, mayRetire func(parent uint32) bool,
+) *Follower {
 	f := &Follower{
-		observer: observer, auto: auto, maps: maps, placement: placement, alarms: alarms,
+		observer: observer, auto: auto, maps: maps, placement: placement, alarms: alarms, mayRetire: mayRetire,
 		wakeDriver: loop.NewSignal(), wakeStarter: loop.NewSignal(),
 	}
 	f.seen.Store(&split.Cluster{Map: maps.Current().First()})
@@ -63,7 +69,8 @@ func (f *Follower) Run(ctx context.Context) error {
 		if err == nil || loop.Sleep(ctx, retryPause) != nil {
 			continue
 		}
-		if !errors.Is(err, control.ErrUnavailable) && !errors.Is(err, control.ErrNoMap) { // these have their own alarms
+		// These have their own alarms.
+		if !errors.Is(err, control.ErrUnavailable) && !errors.Is(err, control.ErrNoMap) && !errors.Is(err, errSealNotArchived) {
 			f.observer.Logger.Warn("cannot apply the state of a split; retrying", "error", err)
 		}
 		changed.Notify()
@@ -82,19 +89,29 @@ func (f *Follower) update(ctx context.Context) error {
 		c.Record.Parent, c.Record.Message))
 	f.seen.Store(c)
 	f.wakeDriver.Notify()
-	for _, s := range c.Map.Splits()[min(f.retired, len(c.Map.Splits())):] { // oldest first, because a parent may start its children until it is removed
-		if split.IsObsolete(c.Record, c.Map, s.Parent) {
-			if err := f.placement.Retire(ctx, s.Parent); err != nil {
-				return err
-			}
-			f.retired++
-		}
-	}
+	retireErr := f.retire(ctx, c)
 	auto, err := f.auto.read(ctx)
 	if err != nil {
 		return err
 	}
 	f.alarms.Set(blockedAlarm, auto.Blocked, auto.Waiting)
 	f.wakeStarter.Notify()
+	return retireErr
+}
+
+// retire removes the replicas of obsolete parents, oldest first, because a parent may start its children until it is removed.
+func (f *Follower) retire(ctx context.Context, c *split.Cluster) error {
+	for _, s := range c.Map.Splits()[min(f.retired, len(c.Map.Splits())):] {
+		if !split.IsObsolete(c.Record, c.Map, s.Parent) {
+			continue
+		}
+		if !f.mayRetire(s.Parent) {
+			return errSealNotArchived
+		}
+		if err := f.placement.Retire(ctx, s.Parent); err != nil {
+			return err
+		}
+		f.retired++
+	}
 	return nil
 }

@@ -96,6 +96,12 @@ func (s *Service) GetCluster(ctx context.Context, req *carillonv1.GetClusterRequ
 	if split := s.LastSplit(); split.Phase.Running() {
 		res.Split = convert.Split(split)
 	}
+	if a := status.Archive; a != nil {
+		res.Archive = &carillonv1.ArchiveStatus{
+			Location: a.Location, History: a.History, RecoveryPoint: convert.OptionalTime(a.RecoveryPointMS),
+			HeldLogBytes: a.HeldLogBytes, ShardsAwaitingBase: a.AwaitingBase, Problem: a.Problem,
+		}
+	}
 	for _, a := range status.Alarms {
 		res.Alarms = append(res.Alarms, &carillonv1.Alarm{
 			Name: a.Name, Message: a.Message, Since: convert.OptionalTime(a.SinceMS), Node: a.Node,

@@ -1,0 +1,47 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/node/internal/archiver"
+)
+
+// flushTimeout limits the last round of archiving when a node stops.
+const flushTimeout = 3 * time.Second
+
+// assembleArchive creates the archiver, if the node has an archive.
+func (n *Node) assembleArchive(s *services) error {
+	s.mayRetire, s.flushArchive = func(uint32) bool { return true }, func(context.Context) {}
+	cfg := n.cfg.Archive.withDefaults()
+	if cfg.To == "" {
+		return nil
+	}
+	keys, err := cfg.keys()
+	if err != nil {
+		return fmt.Errorf("archive-recipient: %w", err)
+	}
+	a, err := archiver.New(archiver.Config{
+		OpenLocation: cfg.location, Keys: keys, Every: cfg.Every, BaseEvery: cfg.BaseEvery, Retention: cfg.Retention,
+		Node: n.cfg.Name, ClusterID: n.dir.Ident().ClusterID, Version: Version, Clustered: n.cfg.clustered(),
+		Local: n.local, Plane: s.plane.(archiver.Plane), Peers: n.peers, Gossip: s.gossip, Alarms: s.alarms, Logger: n.logger,
+		IsController: func() bool { return !n.cfg.clustered() || s.controller.Active() },
+		IsDiskLow:    func() bool { return s.disk().BelowReserve },
+	})
+	if err != nil {
+		return fmt.Errorf("archive-to: %w", err)
+	}
+	s.mayRetire, s.flushArchive, s.status.Archive = a.MayRetire, a.Flush, a.Status
+	s.loops, s.collectors = append(s.loops, namedLoop{"archive", a.Run}), append(s.collectors, a.Collectors()...)
+	return nil
+}
+
+// flushArchive archives what has been acknowledged since the last round. It is called after the last call has ended.
+func (n *Node) flushArchive() {
+	if s := n.live.Load(); s != nil {
+		ctx, cancel := context.WithTimeout(n.work.Context(), min(flushTimeout, n.cfg.ShutdownTimeout/5))
+		defer cancel()
+		s.flushArchive(ctx)
+	}
+}

@@ -36,6 +36,31 @@ type RestoreResult = restore.Result
 //
 // If Restore fails or is interrupted, no node starts on the directory, and Restore may be called for it again.
 func Restore(ctx context.Context, source backup.Source, options RestoreOptions) (RestoreResult, error) {
+	return runRestore(ctx, restore.Full(source), options)
+}
+
+// RestoreRequest names a time in a continuous archive.
+type RestoreRequest = restore.Request
+
+// RestorePoint is a time that a history of an archive can restore.
+type RestorePoint = restore.Point
+
+// ErrAmbiguousHistory means that a RestoreRequest must name a history.
+var ErrAmbiguousHistory = restore.ErrAmbiguousHistory
+
+// FindRestorePoint chooses the history and the time for a request. If dataDir has an unfinished restore of the same request, it keeps
+// that one's choice.
+func FindRestorePoint(ctx context.Context, request RestoreRequest, dataDir string) (*RestorePoint, error) {
+	return restore.Find(ctx, request, dataDir)
+}
+
+// RestoreArchive is Restore for a point in a continuous archive. Unless options.Shards is set, the new cluster has the old one's
+// shards and events. A repeated call continues where the previous one stopped.
+func RestoreArchive(ctx context.Context, point *RestorePoint, options RestoreOptions) (RestoreResult, error) {
+	return runRestore(ctx, point, options)
+}
+
+func runRestore(ctx context.Context, source restore.Source, options RestoreOptions) (RestoreResult, error) {
 	if options.Shards < 0 || options.Shards > MaxRestoredShards {
 		return RestoreResult{}, fmt.Errorf("shards: must be between 1 and %d, got %d", MaxRestoredShards, options.Shards)
 	}

@@ -156,6 +156,18 @@ func (c *Continuous) Histories(ctx context.Context) (histories []*History, probl
 	return histories, problems, nil
 }
 
+// Select is Histories, or returns only the history with an id if that is not empty.
+func (c *Continuous) Select(ctx context.Context, id string) ([]*History, []Problem, error) {
+	if id == "" {
+		return c.Histories(ctx)
+	}
+	h, err := c.History(ctx, id)
+	if err != nil {
+		return nil, nil, err
+	}
+	return []*History{h}, nil, nil
+}
+
 // path returns the name in the location of one of the history's files.
 func (h *History) path(elements ...string) string { return path.Join(h.ID, path.Join(elements...)) }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"iter"
 	"maps"
 	"slices"
 
@@ -125,14 +126,27 @@ func (c *Catalog) ReadControl(ctx context.Context, p Plan, fn func(*carillonv1.C
 	return c.History.readControl(ctx, p.controlSegment, fn)
 }
 
-// ReadAllControl calls fn for each record of every snapshot of the control records that the catalog has, with the name of its file.
-func (c *Catalog) ReadAllControl(ctx context.Context, fn func(object string, record *carillonv1.ControlRecord) error) error {
-	for _, s := range c.snapshots {
-		if s.isLost {
-			continue
+// ControlReader calls fn for each record of one snapshot of the control records.
+type ControlReader = func(ctx context.Context, fn func(*carillonv1.ControlRecord) error) error
+
+// ControlSnapshots yields every snapshot of the control records that the catalog has, with the name of its file.
+func (c *Catalog) ControlSnapshots() iter.Seq2[string, ControlReader] {
+	return func(yield func(string, ControlReader) bool) {
+		for _, s := range c.snapshots {
+			read := func(ctx context.Context, fn func(*carillonv1.ControlRecord) error) error {
+				return c.History.readControl(ctx, s.segment, fn)
+			}
+			if !s.isLost && !yield(c.History.path(s.segment), read) {
+				return
+			}
 		}
-		err := c.History.readControl(ctx, s.segment, func(r *carillonv1.ControlRecord) error { return fn(c.History.path(s.segment), r) })
-		if err != nil {
+	}
+}
+
+// ReadAllControl calls fn for each record of ControlSnapshots.
+func (c *Catalog) ReadAllControl(ctx context.Context, fn func(object string, record *carillonv1.ControlRecord) error) error {
+	for object, read := range c.ControlSnapshots() {
+		if err := read(ctx, func(r *carillonv1.ControlRecord) error { return fn(object, r) }); err != nil {
 			return err
 		}
 	}

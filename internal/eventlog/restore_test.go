@@ -41,3 +41,31 @@ func TestACheckpointFromBeforeASplitHasAGapIfTheNewLogHasEvents(t *testing.T) {
 		}
 	}
 }
+
+func TestACheckpointContinuesInARestoredLog(t *testing.T) {
+	at := func(cluster string, history uint64, offsets ...uint64) Cursor {
+		var metas []*storagev1.Meta
+		for _, offset := range offsets {
+			metas = append(metas, &storagev1.Meta{History: history, EventOffset: offset})
+		}
+		return End(cluster, metas)
+	}
+	for name, c := range map[string]struct {
+		checkpoint, want Cursor
+		hasGap           bool
+	}{
+		"behind":                  {at("old", 1, 2, 3), at("new", 9, 2, 3), false},
+		"beyond the end":          {at("old", 1, 6, 3), at("new", 9, 5, 3), false},
+		"from before a split":     {at("old", 1, 2), at("new", 9, 2, 0), false},
+		"from after a later one":  {at("old", 1, 7, 7, 7), at("new", 9, 5, 5), false},
+		"from before a rescue":    {at("old", 0, 2, 3), at("old", 0, 2, 3), true},
+		"from an earlier cluster": {at("older", 1, 2, 3), at("older", 1, 2, 3), true},
+	} {
+		if got, hasGap := Continue(c.checkpoint.String(), at("old", 1, 5, 5), at("new", 9, 5, 5)); got != c.want.String() || hasGap != c.hasGap {
+			t.Errorf("%s: got %q and %t", name, got, hasGap)
+		}
+	}
+	if got, hasGap := Continue("", at("old", 1, 5), at("new", 9, 5)); got != "" || hasGap {
+		t.Errorf("a consumer without a checkpoint gets %q and %t", got, hasGap)
+	}
+}

@@ -2,10 +2,10 @@ package replica
 
 import (
 	"fmt"
+	"math"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/store"
-	"go.etcd.io/raft/v3/raftpb"
 )
 
 // ApplyAndAmend applies the rest of a shard's log, and then lets amend change the rows outside the log. It returns when the result is
@@ -24,19 +24,12 @@ func ApplyAndAmend(engine store.Engine, shard uint32, amend func(fsm.State)) err
 	if err := state.discardCopy(engine); err != nil {
 		return fmt.Errorf("amend shard %d: %w", shard, err)
 	}
-	rows := store.NewShard(engine, shard, store.NewCache(0))
-	var machine *fsm.Machine
-	err = guard(rows, func() { machine = fsm.Open(shard, rows) })
-	for err == nil && state.applied.index < state.log.last {
-		if err = state.applyNext(machine, rows); err == nil {
-			err = state.commitRows(engine, rows)
-		}
+	r, err := newReplayer(engine, state, saveApplied)
+	for err == nil && r.Index() < state.log.last {
+		err = state.replayNext(r)
 	}
 	if err == nil {
-		err = guard(rows, func() { amend(rows) })
-	}
-	if err == nil {
-		err = state.commitRows(engine, rows)
+		err = r.Amend(func(rows fsm.State) error { amend(rows); return nil })
 	}
 	if err != nil {
 		return fmt.Errorf("apply the log of shard %d: %w", shard, err)
@@ -56,40 +49,12 @@ func (s *ReplicaState) discardCopy(engine store.Engine) error {
 	return err
 }
 
-// applyNext applies as many of the next entries as fit in one message.
-func (s *ReplicaState) applyNext(machine *fsm.Machine, rows *store.Shard) error {
-	entries, err := s.log.Entries(s.applied.index+1, s.log.last+1, maxMessageBytes)
-	if err != nil {
-		return err
+// replayNext applies as many of the log's next entries as fit in one message.
+func (s *ReplicaState) replayNext(r *Replayer) error {
+	entries, err := s.log.Entries(r.Index()+1, s.log.last+1, maxMessageBytes)
+	for i := 0; err == nil && i < len(entries); i++ {
+		e := entries[i]
+		_, err = r.Apply(e.GetIndex(), e.GetTerm(), byte(e.GetType()), e.Data, math.MaxInt64)
 	}
-	state := &recorder{rows: rows}
-	for _, e := range entries {
-		state.begin(s.applied.chain, e)
-		if e.GetType() == raftpb.EntryNormal && len(e.Data) > 0 {
-			entry, err := decodeEntry(nil, e)
-			if err == nil {
-				err = guard(rows, func() { machine.Apply(state, e.GetIndex(), entry) })
-			}
-			if err != nil {
-				return fmt.Errorf("entry %d: %w", e.GetIndex(), err)
-			}
-		}
-		s.applied = appliedState{position: position{index: e.GetIndex(), term: e.GetTerm()}, chain: state.sum()}
-	}
-	return nil
-}
-
-// commitRows durably stores the pending writes of rows together with the applied index.
-func (s *ReplicaState) commitRows(engine store.Engine, rows *store.Shard) error {
-	b := engine.NewBatch()
-	if err := rows.Flush(b); err != nil {
-		return err
-	}
-	b.Set(rowKey(s.Shard, fsm.KindApplied), encodeApplied(s.applied))
-	wait, err := engine.Commit(b, true)
-	if err != nil {
-		return err
-	}
-	rows.Committed()
-	return wait()
+	return err
 }

@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"cmp"
+	"context"
 	"fmt"
 	"slices"
 
@@ -156,13 +158,13 @@ func (c *Core) refusalOfReads(r *replica) error {
 // DeriveChildren creates the children of a sealed parent as a running store would, and returns when they are durable. It does
 // nothing if the store has no sealed replica of the parent, or has started the children. The store must not be running.
 func DeriveChildren(engine store.Engine, parent uint32) error {
-	if err := deriveChildren(engine, parent); err != nil {
+	if err := deriveChildren(context.Background(), engine, parent); err != nil {
 		return fmt.Errorf("derive the children of shard %d: %w", parent, err)
 	}
 	return nil
 }
 
-func deriveChildren(engine store.Engine, parent uint32) error {
+func deriveChildren(ctx context.Context, engine store.Engine, parent uint32) error {
 	state, exists, err := Load(engine, parent)
 	if err != nil || !exists {
 		return err
@@ -180,7 +182,7 @@ func deriveChildren(engine store.Engine, parent uint32) error {
 	}
 	lc := newLocalCopy(meta.Split, state.applied.index)
 	for lc.state == CopyRunning {
-		if err := lc.step(engine, rows, copyPieceRows); err != nil {
+		if err := cmp.Or(lc.step(engine, rows, copyPieceRows), ctx.Err()); err != nil {
 			return err
 		}
 	}

@@ -2,7 +2,10 @@ package backups
 
 import (
 	"cmp"
+	"errors"
+	"fmt"
 	"os"
+	"slices"
 
 	"github.com/urfave/cli/v2"
 
@@ -10,7 +13,6 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/internal/archive"
-	"github.com/carillon-scheduler/carillon/internal/backup"
 	"github.com/carillon-scheduler/carillon/internal/objstore"
 )
 
@@ -30,12 +32,14 @@ func s3Flags() []flags.Flag {
 var backupKeyFlag = flags.String("encryption-key-file", "`FILE` with the encryption key: 64 hexadecimal digits, as from 'openssl rand -hex 32', or an age identity").
 	FromEnv()
 
-// backupSourceFlags returns the flags that openBackup reads.
+var (
+	fromFlag    = flags.String("from", "`LOCATION` of the backup or archive: a directory or s3://BUCKET/PREFIX").Required()
+	historyFlag = flags.String("history", "`ID` of one of an archive's histories, as 'carillon backup list' shows it")
+)
+
+// backupSourceFlags returns the flags that openSource and backupKeys read.
 func backupSourceFlags() []flags.Flag {
-	return append([]flags.Flag{
-		flags.String("from", "`LOCATION` of the backup: a directory or s3://BUCKET/PREFIX").Required(),
-		backupKeyFlag,
-	}, s3Flags()...)
+	return append([]flags.Flag{fromFlag, historyFlag, backupKeyFlag}, s3Flags()...)
 }
 
 // backupLocation reads a flag that names a backup, together with s3Flags.
@@ -66,32 +70,39 @@ func backupKeys(c *cli.Context) (keys archive.Keys, err error) {
 	return keys, nil
 }
 
-// openArchive reads the manifest of the backup that backupSourceFlags name.
-func openArchive(c *cli.Context, keys archive.Keys) (*archive.Reader, error) {
+// openSource opens what --from names, which is either a full backup or a continuous archive.
+func openSource(c *cli.Context, keys archive.Keys) (full *archive.Reader, continuous *archive.Continuous, err error) {
 	from, err := backupLocation(c, "from")
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	reader, err := archive.Open(c.Context, from, keys)
-	if err == nil && reader.IgnoresKeys() {
+	full, err = archive.Open(c.Context, from, keys)
+	if errors.Is(err, archive.ErrNoBackup) {
+		continuous, archiveErr := archive.OpenContinuous(c.Context, from, keys)
+		if errors.Is(archiveErr, archive.ErrNoArchive) {
+			return nil, nil, fmt.Errorf("%w or archive.json", err)
+		}
+		return nil, continuous, archiveErr
+	} else if err != nil {
+		return nil, nil, err
+	}
+	for _, flag := range []string{"at", "history"} {
+		if c.IsSet(flag) {
+			return nil, nil, exit.Usagef(c, "--%s is only for a continuous archive, but %s is a full backup, whose only recovery point is %s",
+				flag, from, archive.FormatTime(full.Manifest().Time.UnixMilli()))
+		}
+	}
+	if full.IgnoresKeys() {
 		output.NoticesOf(c).Warnf("a key was given, but the backup at %s is neither encrypted nor authenticated; "+
 			"if you created it with a key, it has been replaced", from)
 	}
-	return reader, err
+	return full, nil, nil
 }
 
-// openBackup opens the backup that backupSourceFlags name, and checks that it is complete and that the key decrypts it.
-func openBackup(c *cli.Context) (backup.Source, error) {
-	keys, err := backupKeys(c)
-	if err != nil {
-		return nil, err
+// warnIfUnencrypted warns if a key was given for a history that was written without one.
+func warnIfUnencrypted(c *cli.Context, catalog *archive.Catalog) {
+	isPlain := func(b archive.Base) bool { return b.Encryption == archive.Unencrypted }
+	if c.String("encryption-key-file") != "" && slices.ContainsFunc(catalog.Bases, isPlain) {
+		output.NoticesOf(c).Warnf("a key was given, but history %s has files that are not encrypted", catalog.History.ID)
 	}
-	reader, err := openArchive(c, keys)
-	if err != nil {
-		return nil, err
-	}
-	if err := reader.CheckKey(c.Context); err != nil {
-		return nil, err
-	}
-	return reader, nil
 }

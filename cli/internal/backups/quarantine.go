@@ -21,7 +21,7 @@ func quarantineCommands() []*cmd.Command {
 	until := flags.Time("until", "`TIME` at which the old cluster stopped (RFC 3339, or an offset such as -2h)").DefaultText("now")
 	release := &cmd.Command{
 		Name: "release", Usage: "End the quarantine of a restored cluster, so that jobs fire again",
-		Description: "The old cluster may already have run the executions that were ready or running in the backup, and the work that fell\n" +
+		Description: "The old cluster may already have run the executions that were ready or running at the recovery point, and the work that fell\n" +
 			"due up to --until. With --as dead-letters, such executions become dead letters with the reason 'restored', and\n" +
 			"the occurrences of recurring jobs are recorded as skipped. With --as skip, all are recorded as skipped. With\n" +
 			"--as run, they run as they would after an outage.\n\n" +
@@ -42,7 +42,7 @@ func quarantineCommands() []*cmd.Command {
 	}
 	return []*cmd.Command{
 		{
-			Name: "status", Usage: "Show the quarantine of a restored cluster and the work that fell due since the backup",
+			Name: "status", Usage: "Show the quarantine of a restored cluster and the work that fell due since its recovery point",
 			Examples: `# Count the work that the old cluster may have run since the backup.
 				carillon backup status
 				# Count only the work that was due when the old cluster stopped.
@@ -162,7 +162,7 @@ func quarantineRows(status *carillonv1.GetQuarantineResponse) [][]string {
 	}
 	rows := [][]string{
 		{"state", statename.Of(q.GetState())},
-		{"backup taken", cell.Time(q.GetBackupTime())},
+		{"recovery point", cell.Time(q.GetBackupTime())},
 		{"restored", cell.Time(q.GetRestoreTime())},
 		{"shards in quarantine", fmt.Sprintf("%d of %d", q.GetQuarantinedShards(), q.GetShards())},
 		{"work due until", cell.Time(q.GetUntil())},

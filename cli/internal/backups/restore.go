@@ -1,9 +1,11 @@
 package backups
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -14,26 +16,38 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
+	"github.com/carillon-scheduler/carillon/internal/archive"
+	"github.com/carillon-scheduler/carillon/internal/backup"
 	"github.com/carillon-scheduler/carillon/internal/statename"
+	"github.com/carillon-scheduler/carillon/internal/userinput"
 	"github.com/carillon-scheduler/carillon/node"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 func restoreCommand() *cmd.Command {
 	return &cmd.Command{
-		Name: "restore", Usage: "Turn a backup into the data directory of a new cluster with one node",
+		Name: "restore", Usage: "Turn a backup or an archive into the data directory of a new cluster with one node",
 		Description: "It needs no server. Start a node on the directory afterwards; other nodes join it with empty directories.\n" +
 			"The new cluster is in quarantine: reads work, but nothing fires until 'carillon backup release'.\n\n" +
-			"If the restore fails or is interrupted, no node starts on the directory. Run the command again.",
+			"An archive is restored to the time that --at names, with its events and its consumers' checkpoints.\n\n" +
+			"If the restore fails or is interrupted, no node starts on the directory. Run the command again. The restore of an\n" +
+			"archive then continues where it stopped, with the time that it first chose.",
 		Examples: `# Restore a backup, start the node, and see what fell due since the backup.
 			carillon backup restore --from /backups/2026-01-31 --data /var/lib/carillon
 			carillon serve --data /var/lib/carillon
 			carillon backup status
 
+			# Restore an archive to just before a mistake, or as far as it goes.
+			carillon backup restore --from s3://backups/prod --at 2026-01-31T09:00:00Z --data /var/lib/carillon
+			carillon backup restore --from s3://backups/prod --at latest --data /var/lib/carillon
+
 			# Restore an encrypted backup from S3 into 64 shards.
 			carillon backup restore --from s3://backups/carillon/2026-01-31 --encryption-key-file backup.key --data /var/lib/carillon --shards 64`,
 		Flags: append(backupSourceFlags(),
+			flags.String("at", "`TIME` to restore from an archive: latest, an RFC 3339 time, or an offset from now such as -2h"),
 			flags.String("data", "New or empty data `DIRECTORY`").Required(),
-			flags.Int("shards", "`NUMBER` of shards of the new cluster, from 1 to 1024; turns automatic splits off").DefaultText("as in the backup"),
+			flags.Int("shards", "`NUMBER` of shards of the new cluster, from 1 to 1024; drops events and turns automatic splits off").
+				DefaultText("as in the backup"),
 			flags.String("data-encryption-key-file", "Encrypt the data directory with the key in `FILE`, for 'serve --encryption-key-file'"),
 		),
 		Action: cmd.Offline(restoreBackup),
@@ -54,30 +68,97 @@ func restoreBackup(c *cli.Context, print *output.Printer) error {
 	if shards := c.Int("shards"); c.IsSet("shards") && (shards < 1 || shards > node.MaxRestoredShards) {
 		return exit.Usagef(c, "--shards must be between 1 and %d; is %d", node.MaxRestoredShards, shards)
 	}
-	source, err := openBackup(c)
+	restore, restored, err := openRestorable(c)
 	if err != nil {
 		return err
 	}
-	progress, shown := print.Bar(100, "restoring"), int64(0)
-	result, err := node.Restore(c.Context, source, node.RestoreOptions{
+	progress := newPercentage(print.Notices, "restoring")
+	result, err := restore(node.RestoreOptions{
 		DataDir: c.String("data"), Shards: c.Int("shards"), EncryptionKeyFile: c.String("data-encryption-key-file"),
-		Logger: print.Logger(slog.LevelWarn), Exit: os.Exit,
-		Progress: func(done, total uint64) {
-			percent := int64(100 * done / max(total, 1))
-			progress.Advance(percent - shown)
-			shown = percent
-		},
+		Logger: print.Logger(slog.LevelWarn), Exit: os.Exit, Progress: progress.set,
 	})
-	progress.Clear()
+	progress.bar.Clear()
 	if err != nil {
-		return exit.WithProgress(err, "%d%% was restored; run the command again before starting a node on the directory", shown)
+		return exit.WithProgress(err, "%d%% was restored; run the command again before starting a node on the directory", progress.shown)
 	}
-	took, restored := time.Since(began).Round(time.Millisecond), source.Description()
+	took := time.Since(began).Round(time.Millisecond)
 	report := restoredBackup{c.String("data"), restored.ID, restored.Time, result, took.Seconds()}
 	if err := print.Report(report, append(report.table(), []string{"duration", cell.Rounded(took)})); err != nil {
 		return err
 	}
 	return explainRestore(print.Notices, report)
+}
+
+// openRestorable opens the source that the flags name, and checks that the key decrypts it. It returns the function that restores it.
+func openRestorable(c *cli.Context) (restore func(node.RestoreOptions) (node.RestoreResult, error), _ backup.Description, err error) {
+	keys, err := backupKeys(c)
+	if err != nil {
+		return nil, backup.Description{}, err
+	}
+	full, continuous, err := openSource(c, keys)
+	if err != nil {
+		return nil, backup.Description{}, err
+	}
+	if full != nil {
+		restore = func(o node.RestoreOptions) (node.RestoreResult, error) { return node.Restore(c.Context, full, o) }
+		return restore, full.Description(), full.CheckKey(c.Context)
+	}
+	point, err := findRestorePoint(c, continuous)
+	if err != nil {
+		return nil, backup.Description{}, err
+	}
+	if c.IsSet("shards") {
+		output.NoticesOf(c).Warnf("--shards drops the events; leave it out to keep them and the consumers' positions")
+	}
+	restore = func(o node.RestoreOptions) (node.RestoreResult, error) {
+		return node.RestoreArchive(c.Context, point, o)
+	}
+	return restore, point.Description(), nil
+}
+
+// findRestorePoint reads --at and --history, and checks that the key decrypts the archive.
+func findRestorePoint(c *cli.Context, continuous *archive.Continuous) (*node.RestorePoint, error) {
+	request := node.RestoreRequest{Archive: continuous, History: c.String("history"), At: c.String("at"), Warnf: output.NoticesOf(c).Warnf}
+	var err error
+	if request.Time, err = readRestoreTime(c); err != nil {
+		return nil, err
+	}
+	point, err := node.FindRestorePoint(c.Context, request, c.String("data"))
+	if errors.Is(err, node.ErrAmbiguousHistory) {
+		return nil, exit.Usagef(c, "%s", err)
+	} else if err != nil {
+		return nil, err
+	}
+	warnIfUnencrypted(c, point.Catalog)
+	return point, point.ReadControl(c.Context, func(*carillonv1.ControlRecord) error { return nil })
+}
+
+// readRestoreTime returns the time of --at, or the zero time for latest. An offset counts from this machine's clock.
+func readRestoreTime(c *cli.Context) (time.Time, error) {
+	text := strings.TrimSpace(c.String("at"))
+	if text == "" {
+		return time.Time{}, exit.Usagef(c, "--at is required for a continuous archive: give latest, or a time that 'carillon backup list' shows")
+	}
+	if strings.EqualFold(text, "latest") {
+		return time.Time{}, nil
+	}
+	if strings.HasPrefix(text, "-") {
+		ago, err := userinput.ParseDuration(text)
+		if err != nil {
+			return time.Time{}, exit.Usagef(c, "--at: %s", err)
+		}
+		return time.Now().Add(ago), nil
+	}
+	at, err := userinput.ParseTime(text, "")
+	switch {
+	case errors.Is(err, userinput.ErrNotTime):
+		return time.Time{}, exit.Usagef(c, "--at: %q is not latest, a time such as 2026-01-31T09:00:00Z, or an offset such as -2h", text)
+	case err != nil:
+		return time.Time{}, exit.Usagef(c, "--at: %s", err)
+	case at.IsZero():
+		return time.Time{}, exit.Usagef(c, "--at: %s is out of range", text)
+	}
+	return at, nil
 }
 
 func (r restoredBackup) table() [][]string {
@@ -108,7 +189,7 @@ Next steps:
   2. Start this node: %s
      For a cluster, add --peers and a new --cluster-secret-file, and start the other nodes with empty directories.
      If the old cluster had security flags, such as --admin-token-file, add them too.
-  3. See what fell due since the backup: carillon backup status
+  3. See what fell due since the recovery point: carillon backup status
   4. End the quarantine, so that jobs fire again: carillon backup release
 `, start)
 	if err == nil && r.ExpiredConsumers > 0 {

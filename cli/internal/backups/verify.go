@@ -26,12 +26,17 @@ const maxListedProblems = 20
 
 func backupVerifyCommand() *cmd.Command {
 	return &cmd.Command{
-		Name: "verify", Usage: "Check that a backup is complete, undamaged and consistent",
+		Name: "verify", Usage: "Check that a backup or an archive is complete, undamaged and consistent",
 		Description: "It needs no cluster and changes nothing. Every file is compared with its checksum, and the rows of every shard are checked\n" +
 			"for consistency. One shard at a time is loaded into an encrypted temporary store.\n\n" +
+			"An archive's log is replayed, and the result is compared with the cluster's hash chains and with later bases. Gaps are\n" +
+			"listed, but are not errors. The cluster may go on writing to the archive.\n\n" +
 			"The exit code is 1 if the backup is incomplete, damaged or inconsistent, or could not be read.",
 		Examples: `# Check a backup's files and data.
 			carillon backup verify --from /backups/2026-01-31
+
+			# Replay everything in a continuous archive.
+			carillon backup verify --from s3://backups/prod --encryption-key-file archive.key
 
 			# Check the files of an encrypted backup without its key.
 			carillon backup verify --from s3://backups/carillon/2026-01-31 --checksums-only`,
@@ -43,9 +48,21 @@ func backupVerifyCommand() *cmd.Command {
 	}
 }
 
-// VerifyReport is the output of backup verify.
+// The results of backup verify.
+const (
+	resultOK           = "ok"
+	resultDamaged      = "damaged"
+	resultInconsistent = "inconsistent"
+)
+
+// VerifyReport is the output of backup verify for a full backup.
 type VerifyReport struct {
 	Summary
+	Findings
+}
+
+// Findings is the part of the output of backup verify that full backups and archives share.
+type Findings struct {
 	// Result is "ok", "damaged" if a file is not as it was written, or else "inconsistent" if the backed up data violates a rule.
 	Result        string          `json:"result"`
 	ChecksumsOnly bool            `json:"checksumsOnly"`
@@ -69,27 +86,40 @@ func verifyBackup(c *cli.Context, print *output.Printer) error {
 	if err != nil {
 		return err
 	}
-	reader, err := openArchive(c, keys)
+	reader, continuous, err := openSource(c, keys)
 	if err != nil {
 		return err
 	}
-	report := &VerifyReport{
-		Summary: summarizeBackup(c.String("from"), reader.Manifest()),
-		Result:  "ok", ChecksumsOnly: c.Bool("checksums-only"), Problems: []backupProblem{},
+	if continuous != nil {
+		return verifyArchive(c, print, continuous)
 	}
+	report := &VerifyReport{summarizeBackup(c.String("from"), reader.Manifest()), newFindings(c)}
 	if report.ChecksumsOnly {
 		err = verifyChecksums(c.Context, print.Notices, reader, report)
 	} else {
 		err = verifyContent(c.Context, print.Notices, reader, c.String("temp-dir"), report)
 	}
 	if errors.Is(err, archive.ErrKeyRequired) {
-		return exit.Usagef(c, "%s, or check only its files with --checksums-only", err)
+		return keyRequired(c, err)
 	} else if err != nil {
 		return err
 	}
-	took := time.Since(began).Round(time.Millisecond)
-	report.Seconds = took.Seconds()
-	return errors.Join(printVerification(print, report, took), report.err())
+	return errors.Join(report.print(print, report, report.table(), began), report.err())
+}
+
+func newFindings(c *cli.Context) Findings {
+	return Findings{Result: resultOK, ChecksumsOnly: c.Bool("checksums-only"), Problems: []backupProblem{}}
+}
+
+func keyRequired(c *cli.Context, err error) error {
+	return exit.Usagef(c, "%s, or check only its files with --checksums-only", err)
+}
+
+func exitOnStoreFailure(print output.Notices) func(error) {
+	return func(err error) {
+		_ = print.Notef("carillon: the temporary store failed: %v", err) // the exit code still reports it
+		os.Exit(exit.Storage)
+	}
 }
 
 func verifyChecksums(ctx context.Context, print output.Notices, reader *archive.Reader, report *VerifyReport) error {
@@ -117,10 +147,7 @@ func verifyContent(ctx context.Context, print output.Notices, reader *archive.Re
 		count := 0
 		err := node.CheckBackup(ctx, countingSource{reader, progress}, shard, node.BackupCheckOptions{
 			TempDir: tempDir,
-			OnFatal: func(err error) {
-				_ = print.Notef("carillon: the temporary store failed: %v", err) // the exit code still reports it
-				os.Exit(exit.Storage)
-			},
+			OnFatal: exitOnStoreFailure(print),
 			OnViolation: func(rule string, key []byte, detail string) {
 				if count++; count <= maxListedProblems {
 					problems = append(problems, backupProblem{manifest.Files[i].Name, rule, detail, fmt.Sprintf("%q", key)})
@@ -158,40 +185,46 @@ func (s countingSource) ReadShard(ctx context.Context, shard uint32, fn func(key
 }
 
 // addDamage records err if it says that file is damaged, so that the other files are still checked. It returns any other error.
-func (r *VerifyReport) addDamage(file archive.File, err error) error {
+func (r *Findings) addDamage(file archive.File, err error) error {
 	var damage *archive.Damage
 	if !errors.As(err, &damage) {
 		return err
 	}
-	r.Result, r.ProblemCount = "damaged", r.ProblemCount+1
-	r.Problems = append(r.Problems, backupProblem{File: file.Name, Rule: "file", Detail: damage.Detail})
+	r.addDamaged(backupProblem{File: file.Name, Rule: "file", Detail: damage.Detail})
 	return nil
 }
 
-func (r *VerifyReport) addViolations(listed []backupProblem, count int) {
-	if count > 0 && r.Result == "ok" {
-		r.Result = "inconsistent"
+func (r *Findings) addDamaged(problem backupProblem) {
+	r.Result, r.ProblemCount, r.Problems = resultDamaged, r.ProblemCount+1, append(r.Problems, problem)
+}
+
+func (r *Findings) addViolations(listed []backupProblem, count int) {
+	if count > 0 && r.Result == resultOK {
+		r.Result = resultInconsistent
 	}
 	r.Problems, r.ProblemCount = append(r.Problems, listed...), r.ProblemCount+count
 }
 
-func (r *VerifyReport) err() error {
+func (r *Findings) err() error {
 	switch r.Result {
-	case "damaged":
+	case resultDamaged:
 		return exit.Damaged(fmt.Errorf("%w and cannot be restored; use another copy of it, or another backup", archive.ErrDamaged))
-	case "inconsistent":
+	case resultInconsistent:
 		return exit.Damaged(errors.New("the backup's files are intact, but the data was inconsistent when it was backed up; " +
 			"run 'carillon cluster verify' and 'carillon cluster repair', and then make a new backup"))
 	}
 	return nil
 }
 
-func printVerification(p *output.Printer, r *VerifyReport, took time.Duration) error {
+// print completes the findings and prints report, which embeds them, or else the rows of summary followed by their own.
+func (r *Findings) print(p *output.Printer, report any, summary [][]string, began time.Time) error {
+	took := time.Since(began).Round(time.Millisecond)
+	r.Seconds = took.Seconds()
 	checked := "checksums and content"
 	if r.ChecksumsOnly {
 		checked = "checksums only"
 	}
-	err := p.Report(r, slices.Concat(r.table(), [][]string{{"checked", checked}, {"duration", cell.Rounded(took)}, {"result", r.Result}}))
+	err := p.Report(report, slices.Concat(summary, [][]string{{"checked", checked}, {"duration", cell.Rounded(took)}, {"result", r.Result}}))
 	if err != nil || p.JSON || r.ProblemCount == 0 {
 		return err
 	}

@@ -1,4 +1,4 @@
-// Package backupcheck checks the shards of a backup without a cluster, for carillon backup verify.
+// Package backupcheck checks the shards of a full backup or a continuous archive without a cluster, for carillon backup verify.
 //
 // fsm.Check needs random access, so a shard is loaded into a temporary store on disk. That store is always encrypted, with a key that
 // exists only in memory, so that even a killed process leaves nothing readable behind. Calls are independent and may be concurrent.
@@ -18,8 +18,8 @@ import (
 
 const (
 	cacheBytes = 32 << 20
-	// memTableBytes is small because rows are imported as whole tables.
-	memTableBytes = 1 << 20
+	// memTableBytes holds several batches of a replay. Other rows are imported as whole tables.
+	memTableBytes = 16 << 20
 	jobsPerPage   = 100
 )
 
@@ -41,7 +41,7 @@ type Options struct {
 
 // Shard checks one shard of source. It returns an error only if the check could not be completed, and then the violations that it has
 // reported must be disregarded. Errors of source are wrapped.
-func Shard(ctx context.Context, source backup.Source, shard backup.Shard, options Options) (err error) {
+func Shard(ctx context.Context, source backup.Source, shard backup.Shard, options Options) error {
 	slots := source.Description().Slots
 	switch {
 	case shard.Level > fsm.MaxLevel:
@@ -49,23 +49,30 @@ func Shard(ctx context.Context, source backup.Source, shard backup.Shard, option
 	case len(slots) != fsm.Slots:
 		return fmt.Errorf("the backup's slot map has %d slots instead of %d", len(slots), fsm.Slots)
 	}
-	dir, err := os.MkdirTemp(options.TempDir, "carillon-verify-")
+	return withStore(options.TempDir, options.OnFatal, func(engine store.Engine) error {
+		report := func(v fsm.Violation) { options.OnViolation(v.Rule, v.Key, v.Detail) }
+		if err := load(ctx, source, shard.ID, engine, report); err != nil {
+			return err
+		}
+		rows := store.NewReader(engine, shard.ID)
+		rows.Together(func() { check(cancelableReader{rows, ctx}, shard, slots, report) })
+		return errors.Join(rows.Err(), ctx.Err())
+	})
+}
+
+// withStore calls use with an empty store below tempDir, and removes that afterwards.
+func withStore(tempDir string, onFatal func(error), use func(store.Engine) error) (err error) {
+	dir, err := os.MkdirTemp(tempDir, "carillon-verify-")
 	if err != nil {
 		return fmt.Errorf("create a temporary store: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	engine, err := openStore(dir, options.OnFatal)
+	engine, err := openStore(dir, onFatal)
 	if err != nil {
 		return fmt.Errorf("create a temporary store: %w", err)
 	}
 	defer func() { err = errors.Join(err, engine.Close()) }()
-	report := func(v fsm.Violation) { options.OnViolation(v.Rule, v.Key, v.Detail) }
-	if err := load(ctx, source, shard.ID, engine, report); err != nil {
-		return err
-	}
-	rows := store.NewReader(engine, shard.ID)
-	rows.Together(func() { check(cancelableReader{rows, ctx}, shard, slots, report) })
-	return errors.Join(rows.Err(), ctx.Err())
+	return use(engine)
 }
 
 func openStore(dir string, onFatal func(error)) (*store.Pebble, error) {

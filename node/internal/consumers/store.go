@@ -13,7 +13,6 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/internal/backend"
-	"github.com/carillon-scheduler/carillon/internal/eventlog"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -45,13 +44,13 @@ type grant struct {
 // Check reports whether value is a stored consumer.
 func Check(value []byte) error { return json.Unmarshal(value, &record{}) }
 
-// Restore returns a consumer from a backup with its checkpoint carried to the new cluster; see eventlog.Carry.
-func Restore(value []byte, oldEnd, newStart eventlog.Cursor) (restored []byte, hasGap bool, err error) {
+// Restore returns a consumer from a backup with its checkpoint carried to the new cluster; see eventlog.Carry and eventlog.Continue.
+func Restore(value []byte, carry func(checkpoint string) (carried string, hasGap bool)) (restored []byte, hasGap bool, err error) {
 	var r record
 	if err := json.Unmarshal(value, &r); err != nil {
 		return nil, false, err
 	}
-	r.Cursor, hasGap = eventlog.Carry(r.Cursor, oldEnd, newStart)
+	r.Cursor, hasGap = carry(r.Cursor)
 	restored, err = json.Marshal(r)
 	return restored, hasGap, err
 }

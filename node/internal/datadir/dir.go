@@ -39,6 +39,7 @@ const (
 	tlsDir      = "tls"
 	rescueFile  = "RESCUE"
 	restoreFile = "RESTORE"
+	replayDir   = "replay"
 )
 
 var (
@@ -88,6 +89,7 @@ type Dir struct {
 //	pebble/ the shards
 //	RESCUE  present while a rescue is unfinished
 //	RESTORE present while a restore is unfinished
+//	replay/ the shards of an archive, while a restore repartitions them
 //	auth-mode a copy of the authentication mode
 //	AUDIT-* audit records that the next start adds to the audit log
 func Open(path, name string) (*Dir, error) {

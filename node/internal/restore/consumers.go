@@ -9,27 +9,26 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/backup"
 	"github.com/carillon-scheduler/carillon/internal/eventlog"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/consumers"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// metaRecorder is a backup that remembers the meta row of each shard that is read. A backup has no events, but those rows say where
+// metaRecorder is a source of rows that remembers the meta row of each shard that is read. A backup has no events, but those rows say where
 // the event logs ended.
 type metaRecorder struct {
-	backup.Source
+	rowSource
 	metas map[uint32]*storagev1.Meta
 }
 
-func recordMetas(source backup.Source) metaRecorder {
+func recordMetas(source rowSource) metaRecorder {
 	return metaRecorder{source, map[uint32]*storagev1.Meta{}}
 }
 
 func (m metaRecorder) ReadShard(ctx context.Context, shard uint32, fn func(key, value []byte) error) error {
 	m.metas[shard] = &storagev1.Meta{}
-	return m.Source.ReadShard(ctx, shard, func(key, value []byte) error {
+	return m.rowSource.ReadShard(ctx, shard, func(key, value []byte) error {
 		if bytes.Equal(key, fsm.MetaKey()) {
 			_ = m.metas[shard].UnmarshalVT(value) // the caller reports a damaged row
 		}
@@ -37,27 +36,25 @@ func (m metaRecorder) ReadShard(ctx context.Context, shard uint32, fn func(key, 
 	})
 }
 
-// restoreConsumers stores the backup's consumers, after the shards have been restored. Those that had unread events have expired.
-func (r *restorer) restoreConsumers(ctx context.Context, values map[string][]byte) error {
-	var oldMetas, newMetas []*storagev1.Meta
+// endOfLogs returns the cursor after the last event of a cluster whose shards have these meta rows.
+func endOfLogs(clusterID string, metas map[uint32]*storagev1.Meta) eventlog.Cursor {
 	byLog := map[uint32]*storagev1.Meta{}
-	for shard, meta := range r.source.metas {
+	for shard, meta := range metas {
 		byLog[cmp.Or(meta.EventLog, shard)] = meta
 	}
+	var ordered []*storagev1.Meta
 	for _, log := range slices.Sorted(maps.Keys(byLog)) {
-		oldMetas = append(oldMetas, byLog[log])
+		ordered = append(ordered, byLog[log])
 	}
-	rows := newRowWriter(ctx, r.engine)
-	for _, shard := range r.slots.Shards() {
-		newMetas = append(newMetas, fsm.ReadMeta(rows.shard(shard)))
-	}
-	if rows.err != nil {
-		return rows.err
-	}
-	oldEnd, newStart := eventlog.End(r.backup.ClusterID, oldMetas), eventlog.End(r.result.ClusterID, newMetas)
+	return eventlog.End(clusterID, ordered)
+}
+
+// restoreConsumers stores the source's consumers. Those whose unread events were not restored have expired.
+func (r *restorer) restoreConsumers(ctx context.Context) error {
+	values := r.records.consumers
 	var expired []string
 	for _, name := range slices.Sorted(maps.Keys(values)) {
-		value, hasGap, err := consumers.Restore(values[name], oldEnd, newStart)
+		value, hasGap, err := consumers.Restore(values[name], r.carry)
 		if err == nil {
 			_, err = r.plane.PutRecord(ctx, control.Record{Key: control.ConsumerRecords + name, Value: value})
 		}
@@ -69,7 +66,7 @@ func (r *restorer) restoreConsumers(ctx context.Context, values map[string][]byt
 		}
 	}
 	if r.result.ExpiredConsumers = len(expired); len(expired) > 0 {
-		r.Logger.Warn("event consumers had unread events, which a backup does not contain; "+
+		r.Logger.Warn("event consumers had unread events, which the new cluster does not have; "+
 			"each stops until you run 'carillon events consumers reset NAME --oldest'", "consumers", expired)
 	}
 	return nil

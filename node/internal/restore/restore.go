@@ -1,12 +1,12 @@
-// Package restore turns a backup into the data directory of a new cluster with one node. The shards are in quarantine until an
-// operator releases them; see package quarantine.
+// Package restore turns a full backup, or a point in a continuous archive, into the data directory of a new cluster with one node. The
+// shards are in quarantine until an operator releases them; see package quarantine.
 //
-// A restore runs offline, on the caller's goroutine, and holds the directory's lock. Its memory grows with the settings, access
-// records and bulk tasks, but not with the jobs. Package node calls it.
+// A restore runs offline and holds the directory's lock. Its source writes the shards: a full backup is partitioned again, and an
+// archive's shards are replayed concurrently and amended in place. The control plane and the store's identity follow. Memory grows
+// with the settings, access records and bulk tasks, but not with the jobs. Package node calls it.
 package restore
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,6 +20,8 @@ import (
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/audit"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
+	"github.com/carillon-scheduler/carillon/node/internal/hosted"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -33,7 +35,7 @@ type Options struct {
 	Shards int
 	// EncryptionKeyFile, if set, encrypts the new data directory. It is not the backup's key.
 	EncryptionKeyFile string
-	// Progress is required. It is called often, with how many of total steps are done.
+	// Progress is required. It is called often, but not concurrently, with how many of total steps are done.
 	Progress func(done, total uint64)
 	// Logger is required.
 	Logger *slog.Logger
@@ -59,10 +61,25 @@ type Result struct {
 	AutoSplit bool `json:"autoSplit"`
 }
 
+// Source is what a restore reads: the result of Full, or a Point.
+type Source interface {
+	Description() backup.Description
+	ReadControl(ctx context.Context, fn func(*carillonv1.ControlRecord) error) error
+
+	// begin locks the data directory, and keeps what it can use of an unfinished restore.
+	begin(r *restorer) (*datadir.Dir, error)
+	// writeShards opens r.engine and fills it with quarantined shards, each a raft group with this store as its only voter. It also sets
+	// r.slots, r.carry and the counts of r.result.
+	writeShards(ctx context.Context, r *restorer) error
+	// abandon leaves the directory of a failed restore.
+	abandon(dir *datadir.Dir) error
+	// archiveID names the archive in which the new cluster may continue, if there is one.
+	archiveID() string
+}
+
 // Run restores source into options.DataDir. If it fails, no node starts on the directory, and Run may be called for it again.
-func Run(ctx context.Context, source backup.Source, options Options) (_ Result, err error) {
-	r := &restorer{Options: options, source: recordMetas(source), backup: source.Description(), hasFixedShards: options.Shards != 0}
-	r.Shards = cmp.Or(r.Shards, len(r.backup.Shards))
+func Run(ctx context.Context, source Source, options Options) (_ Result, err error) {
+	r := &restorer{Options: options, source: source, backup: source.Description()}
 	r.fatal = (&datadir.Terminator{Logger: r.Logger, Exit: r.Exit, Remedy: "restore to another disk"}).StorageFailed
 	if now := time.Now(); r.backup.Time.Sub(now) > maxClockLag {
 		return Result{}, fmt.Errorf("this machine's clock shows %s, but the backup was taken later, at %s; correct the clock",
@@ -73,14 +90,14 @@ func Run(ctx context.Context, source backup.Source, options Options) (_ Result, 
 		return Result{}, err
 	}
 	keys.WarnIfUnsafe(r.DataDir, r.Logger)
-	if r.dir, err = datadir.BeginRestore(r.DataDir); err != nil {
+	if r.dir, err = source.begin(r); err != nil {
 		return Result{}, err
 	}
 	defer func() { err = errors.Join(err, r.dir.Close()) }()
 	if err = errors.Join(r.write(ctx, keys), r.closeDatabases()); err == nil {
 		err = r.dir.EndRestore()
 	} else {
-		err = errors.Join(err, r.dir.DiscardRestore())
+		err = errors.Join(err, source.abandon(r.dir))
 	}
 	if err != nil {
 		return Result{}, fmt.Errorf("restore into %s: %w", r.dir, err)
@@ -91,51 +108,52 @@ func Run(ctx context.Context, source backup.Source, options Options) (_ Result, 
 // restorer is one call of Run.
 type restorer struct {
 	Options
-	source metaRecorder
+	source Source
 	backup backup.Description
 	fatal  func(error)
-	// hasFixedShards is true if the operator chose the number of shards.
-	hasFixedShards bool
 
-	dir    *datadir.Dir
-	engine *store.Pebble
-	etcd   *control.Server
-	plane  *control.Etcd
-	slots  *shard.Map
+	dir        *datadir.Dir
+	encryption datadir.Encryption
+	records    *controlRecords
+	engine     *store.Pebble
+	etcd       *control.Server
+	plane      *control.Etcd
+	slots      *shard.Map
+	// carry returns what a consumer's checkpoint becomes in the new cluster.
+	carry  func(checkpoint string) (carried string, hasGap bool)
 	result Result
 }
 
 // write fills the directory.
-func (r *restorer) write(ctx context.Context, keys datadir.KeyFile) error {
-	records, err := readControlRecords(ctx, r.source)
-	if err != nil {
+func (r *restorer) write(ctx context.Context, keys datadir.KeyFile) (err error) {
+	if r.records, err = readControlRecords(ctx, r.source); err != nil {
 		return err
 	}
-	encryption, err := r.dir.Unlock(keys)
-	if err != nil {
+	if r.encryption, err = r.dir.Unlock(keys); err != nil {
 		return err
 	}
 	r.result = Result{
-		ClusterID: r.dir.Ident().ClusterID, Shards: r.Shards, AuthMode: records.mode.String(), EventConsumers: len(records.consumers),
-		Encrypted: encryption.Enabled(),
+		ClusterID: r.dir.Ident().ClusterID, AuthMode: r.records.mode.String(), EventConsumers: len(r.records.consumers),
+		Encrypted: r.encryption.Enabled(),
 	}
 	if err := datadir.CheckFreeSpace(r.DataDir); err != nil {
 		return err
 	}
-	r.engine, err = store.OpenPebble(r.dir.PebbleDir(), store.Options{Logger: r.Logger, OnFatal: r.fatal, EncryptionKey: encryption.StoreKey()})
-	if err != nil {
+	if err := r.source.writeShards(ctx, r); err != nil {
 		return err
 	}
-	if err := r.createControlPlane(ctx); err != nil {
+	r.result.Shards = len(r.slots.Shards())
+	if err := hosted.SaveMap(r.engine, r.slots); err != nil {
 		return err
 	}
-	if err := r.restoreShards(ctx, records.settings); err != nil {
-		return err
-	}
-	if err := r.restoreControlRecords(ctx, records); err != nil {
+	if err := r.writeControlPlane(ctx); err != nil {
 		return err
 	}
 	return r.writeIdentity()
+}
+
+func (r *restorer) openStore(dir string) (*store.Pebble, error) {
+	return store.OpenPebble(dir, store.Options{Logger: r.Logger, OnFatal: r.fatal, EncryptionKey: r.encryption.StoreKey()})
 }
 
 // writeIdentity makes the directory that of a formed store. It comes last, because without these files even a release that does not
@@ -144,7 +162,7 @@ func (r *restorer) writeIdentity() error {
 	err := audit.LeaveRecord(r.dir.String(), access.Action{
 		Caller: audit.OfflineCaller(), Category: access.CategoryRecovery, Name: "Restore", Target: "cluster",
 		Detail: fmt.Sprintf("backup %s of cluster %s, taken at %s; %d shards restored as %d", r.backup.ID, r.backup.ClusterID,
-			r.backup.Time.UTC().Format(time.RFC3339), len(r.backup.Shards), r.Shards),
+			r.backup.Time.UTC().Format(time.RFC3339), len(r.backup.Shards), r.result.Shards),
 	})
 	if err != nil {
 		return err

@@ -74,7 +74,7 @@ func TestDamagedContentIsAnError(t *testing.T) {
 	for name, source := range sources {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
-			if _, err := Run(t.Context(), source, optionsFor(dir)); err == nil {
+			if _, err := Run(t.Context(), Full(source), optionsFor(dir)); err == nil {
 				t.Fatal("it was restored")
 			}
 			wantStartRefused(t, dir)
@@ -96,15 +96,15 @@ func TestInterruptedRestoreCanBeRepeated(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if _, err := Run(ctx, oneShard{}, options); !errors.Is(err, context.Canceled) {
+	if _, err := Run(ctx, Full(oneShard{}), options); !errors.Is(err, context.Canceled) {
 		t.Fatalf("a cancelled restore returns %v", err)
 	}
 	for _, dir := range []string{dir, crashed} {
 		wantStartRefused(t, dir)
-		if _, err := Run(t.Context(), oneShard{}, optionsFor(dir)); err != nil {
+		if _, err := Run(t.Context(), Full(oneShard{}), optionsFor(dir)); err != nil {
 			t.Error(err)
 		}
-		if _, err := Run(t.Context(), oneShard{}, optionsFor(dir)); !errors.Is(err, datadir.ErrNotEmpty) {
+		if _, err := Run(t.Context(), Full(oneShard{}), optionsFor(dir)); !errors.Is(err, datadir.ErrNotEmpty) {
 			t.Errorf("a restore over a finished one returns %v", err)
 		}
 	}
@@ -112,12 +112,12 @@ func TestInterruptedRestoreCanBeRepeated(t *testing.T) {
 
 func TestClockMustNotBeBehindTheBackup(t *testing.T) {
 	options := optionsFor(t.TempDir())
-	_, err := Run(t.Context(), oneShard{ahead: maxClockLag + 10*time.Second}, options)
+	_, err := Run(t.Context(), Full(oneShard{ahead: maxClockLag + 10*time.Second}), options)
 	if err == nil || !strings.Contains(err.Error(), "correct the clock") {
 		t.Errorf("Run returns %v", err)
 	}
 	options.Shards = 1024
-	if _, err := Run(t.Context(), oneShard{ahead: maxClockLag}, options); err != nil {
+	if _, err := Run(t.Context(), Full(oneShard{ahead: maxClockLag}), options); err != nil {
 		t.Error(err)
 	}
 }

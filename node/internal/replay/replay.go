@@ -1,0 +1,138 @@
+// Package replay rebuilds a shard from a continuous archive, in a store that is not running. Packages restore and backupcheck call
+// it. Different shards may be replayed concurrently, and its memory does not depend on their size.
+package replay
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/archive"
+	"github.com/carillon-scheduler/carillon/node/replica"
+	"github.com/carillon-scheduler/carillon/store"
+)
+
+const (
+	// EntryCost is how many rows of a base take about as long as one log entry. It weighs the two in reports of progress.
+	EntryCost = 16
+	// progressRows is how many rows are loaded between two reports of progress.
+	progressRows = 1024
+)
+
+// errPastTime ends a replay at the first entry that is stamped after its time.
+var errPastTime = errors.New("the entry is past the time")
+
+// Mismatch is the error for a file that matches its checksum, but does not fit the shard's other files. It wraps an archive.Damage.
+type Mismatch struct{ Object, Detail string }
+
+func (m *Mismatch) Error() string { return m.Unwrap().Error() }
+
+func (m *Mismatch) Unwrap() error { return &archive.Damage{Detail: m.Object + ": " + m.Detail} }
+
+// Mismatchf returns a Mismatch.
+func Mismatchf(object, format string, args ...any) error {
+	return &Mismatch{object, fmt.Sprintf(format, args...)}
+}
+
+// Replay reads one history into one store.
+type Replay struct {
+	History *archive.History
+	Log     *archive.Log
+	Engine  store.Engine
+	// Advance is called with each amount of work that was done, in rows.
+	Advance func(rows uint64)
+}
+
+// Load replaces a shard with a base.
+func (r Replay) Load(ctx context.Context, base archive.Base) (*replica.Replayer, error) {
+	if base.Level > fsm.MaxLevel {
+		return nil, fmt.Errorf("%s has state machine level %d, and this program supports up to level %d; use a newer carillon",
+			base.File.Name, base.Level, fsm.MaxLevel)
+	}
+	err := replica.LoadSnapshot(r.Engine, base.Shard, base.Index, base.Term, base.Chain, func(add func(key, value []byte) error) error {
+		return r.ReadBase(ctx, base, add)
+	})
+	if err != nil {
+		return nil, err
+	}
+	shard, _, err := replica.OpenReplayer(r.Engine, base.Shard)
+	return shard, explain(base.File.Name, base.Shard, err)
+}
+
+// ReadBase is History.ReadBase, but it reports progress and refuses rows that are not replicated.
+func (r Replay) ReadBase(ctx context.Context, base archive.Base, fn func(key, value []byte) error) error {
+	var rows uint64
+	var refused error
+	err := r.History.ReadBase(ctx, base, func(key, value []byte) error {
+		if rows++; rows%progressRows == 0 {
+			r.Advance(progressRows)
+		}
+		if len(key) == 0 || key[0] < firstKind || key[0] > lastKind {
+			refused = Mismatchf(base.File.Name, "a base must not contain the row %q", key)
+		}
+		if refused != nil {
+			return nil // the file is read to its end, because a wrong checksum is the better explanation
+		}
+		return fn(key, value)
+	})
+	r.Advance(rows % progressRows)
+	return cmp.Or(err, refused)
+}
+
+// The keys of replicated rows begin with a letter in this range. Other rows belong to one replica.
+const firstKind, lastKind = 'a', 'z'
+
+// RowSpan returns the bounds of a shard's replicated rows in its store.
+func RowSpan(shard uint32) (start, end []byte) {
+	return store.AppendKey(nil, shard, []byte{firstKind}), store.AppendKey(nil, shard, []byte{lastKind + 1})
+}
+
+// Entries applies a step's entries that follow the shard's index, and compares the hash chains. Unless the step has a seal, it stops
+// before the first entry that is stamped after untilMS. The result is durable, even if the archive fails or ctx ends on the way.
+func (r Replay) Entries(ctx context.Context, shard *replica.Replayer, step archive.Step, untilMS int64) error {
+	if step.After = shard.Index(); step.Seal != nil {
+		untilMS = math.MaxInt64
+	}
+	var failed error
+	err := r.Log.Read(ctx, step, untilMS, func(e archive.LogEntry) error {
+		applied, err := shard.Apply(e.Index, e.Term, e.Type, e.Data, untilMS)
+		switch {
+		case err != nil:
+			failed = explain(e.Object, step.Shard, err)
+		case !applied:
+			return errPastTime
+		case e.Chain != nil && *e.Chain != shard.Chain():
+			failed = Mismatchf(e.Object, "replaying shard %d up to entry %d gives the hash chain %016x, but the cluster had %016x",
+				step.Shard, e.Index, shard.Chain(), *e.Chain)
+		}
+		r.Advance(EntryCost)
+		return cmp.Or(failed, ctx.Err())
+	})
+	if failed != nil {
+		return failed
+	}
+	if errors.Is(err, errPastTime) {
+		err = nil
+	}
+	return cmp.Or(err, shard.Commit())
+}
+
+// Divide replaces a shard that has reached its step's seal with its children.
+func (r Replay) Divide(ctx context.Context, shard *replica.Replayer, step archive.Step) error {
+	return explain(r.History.ID, step.Shard, shard.Divide(ctx))
+}
+
+// explain names the object that caused an error, and makes it a Mismatch if its content is at fault.
+func explain(object string, shard uint32, err error) error {
+	var corrupt fsm.CorruptRow
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, replica.ErrBadEntry), errors.As(err, &corrupt):
+		return Mismatchf(object, "shard %d: %v", shard, err)
+	}
+	return fmt.Errorf("%s: shard %d: %w", object, shard, err)
+}

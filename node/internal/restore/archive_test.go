@@ -1,0 +1,277 @@
+package restore_test
+
+import (
+	"context"
+	"errors"
+	"io"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/archive"
+	"github.com/carillon-scheduler/carillon/node/internal/datadir"
+	"github.com/carillon-scheduler/carillon/node/internal/restore"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+var latest time.Time
+
+func wantError(t *testing.T, err error, phrase string) {
+	t.Helper()
+	if err == nil || !strings.Contains(err.Error(), phrase) {
+		t.Errorf("the error is %v, want one with %q", err, phrase)
+	}
+}
+
+func (c *cluster) wantWarning(phrase string) {
+	c.t.Helper()
+	if !strings.Contains(strings.Join(c.warnings, "\n"), phrase) {
+		c.t.Errorf("the warnings are %q, want one with %q", c.warnings, phrase)
+	}
+}
+
+func TestReplayStopsAtTheTimeAndEntersQuarantine(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1)
+	c.create(10)
+	demand := []*storagev1.Demand{{ClaimId: "c", Worker: "w", Queues: []string{"q"}, Max: 3}}
+	c.do(1, &storagev1.Command{Advance: &storagev1.Advance{Limit: 100, Demand: demand}})
+	at, old := time.UnixMilli(c.nowMS), c.meta(1)
+	c.create(5)
+	c.segment()
+	began := uint64(time.Now().UnixMicro())
+	meta := c.restore(at, optionsFor(t.TempDir()), 10)[1]
+	if meta.Quarantine.GetBackupMs() != at.UnixMilli() || meta.Level != fsm.MaxLevel || min(meta.Fencing, meta.History) < began {
+		t.Errorf("the shard has not begun a new history in quarantine: %v", meta)
+	}
+	if meta.Leased != 3 || meta.EventOffset != old.EventOffset || meta.EventOffset == 0 {
+		t.Errorf("the shard has lost leases or events: %v", meta)
+	}
+}
+
+func TestRestoreFollowsSplitsAndCancelsAnUnsealedOne(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1)
+	c.create(20)
+	split := c.beginSplit(1)
+	unsealed := c.segment()
+	c.seal(split)
+	c.create(20)
+	c.base(3)
+	c.seal(c.beginSplit(2))
+	c.create(20)
+	c.segment()
+
+	if meta := c.restore(unsealed, optionsFor(t.TempDir()), 20)[1]; meta.Split != nil || meta.CancelledHeir != 0 {
+		t.Errorf("the shard remembers its split: %v", meta)
+	}
+	if shards := slices.Sorted(maps.Keys(c.restore(latest, optionsFor(t.TempDir()), 60))); !slices.Equal(shards, []uint32{3, 4, 5}) {
+		t.Errorf("the shards are %v", shards)
+	}
+	options := optionsFor(t.TempDir())
+	options.Shards = 2
+	if metas := c.restore(latest, options, 60); len(metas) != 2 || metas[1].EventOffset != 0 || metas[1].Quarantine == nil {
+		t.Errorf("the repartitioned shards are %v", metas)
+	}
+	if _, err := os.Stat(filepath.Join(options.DataDir, "replay")); err == nil {
+		t.Error("the replayed shards were not removed")
+	}
+	if objects := c.verify(c.catalog()); objects != nil {
+		t.Errorf("a check names %v", objects)
+	}
+}
+
+// interrupt cancels a restore once it has reached a percentage.
+func (c *cluster) interrupt(options restore.Options, percent uint64) {
+	c.t.Helper()
+	ctx, cancel := context.WithCancel(c.t.Context())
+	defer cancel()
+	options.Progress = func(done, total uint64) {
+		if 100*done >= percent*total {
+			cancel()
+		}
+	}
+	_, err := restore.Run(ctx, c.point(latest, options.DataDir), options)
+	if _, refusal := datadir.Lock(options.DataDir, "n1"); !errors.Is(err, context.Canceled) || !errors.Is(refusal, datadir.ErrRestoreUnfinished) {
+		c.t.Fatalf("at %d%%, the restore returns %v, and a start returns %v", percent, err, refusal)
+	}
+}
+
+func TestARestoreCanBeInterruptedAtAnyStep(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, 2)
+	c.create(20)
+	c.seal(c.beginSplit(1))
+	c.create(20)
+	c.base(4)
+	c.create(20)
+	c.segment()
+	key := filepath.Join(t.TempDir(), "key")
+	must(t, os.WriteFile(key, []byte(strings.Repeat("ab", 32)), 0o600))
+	for _, change := range map[string]func(*restore.Options){
+		"plain":         func(*restore.Options) {},
+		"encrypted":     func(o *restore.Options) { o.EncryptionKeyFile = key },
+		"repartitioned": func(o *restore.Options) { o.Shards = 2 },
+	} {
+		options := optionsFor(t.TempDir())
+		change(&options)
+		for _, percent := range []uint64{1, 20, 40, 60, 80, 100} { // at 100, the shards have been amended
+			c.interrupt(options, percent)
+		}
+		c.restore(latest, options, 60)
+	}
+}
+
+func TestAResumedRestoreKeepsItsTimeAndDoesNotReadAgain(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1)
+	c.create(10)
+	base := c.base(1)
+	c.segment()
+	c.create(10)
+	c.segment()
+	applied := filepath.Join(c.dir, c.newestSegment())
+	c.create(10)
+	earlier := c.segment()
+	c.create(10)
+	c.segment()
+	damage := func(path string) (repair func()) {
+		content, err := os.ReadFile(path)
+		must(t, err)
+		flipped := slices.Clone(content)
+		flipped[len(flipped)-1] ^= 1
+		must(t, os.WriteFile(path, flipped, 0o600))
+		return func() { must(t, os.WriteFile(path, content, 0o600)) }
+	}
+	repair := damage(filepath.Join(c.dir, c.newestSegment()))
+	same, other := optionsFor(t.TempDir()), optionsFor(t.TempDir())
+	for _, options := range []restore.Options{same, other} {
+		_, err := restore.Run(t.Context(), c.point(latest, options.DataDir), options)
+		wantError(t, err, c.newestSegment())
+	}
+	repair()
+	c.restore(earlier.Add(-2*time.Second), other, 20)
+	c.wantWarning("starting again")
+
+	c.create(10)
+	c.segment()
+	damage(applied)
+	damage(filepath.Join(c.dir, base.File.Name))
+	c.restore(latest, same, 40)
+	c.wantWarning("resuming")
+}
+
+func TestAWrongHashChainNamesItsSegment(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1)
+	c.create(10)
+	c.segment(func(s *archive.Section) { *s.Chain++ })
+	options := optionsFor(t.TempDir())
+	for range 2 { // a second run must not get past it
+		_, err := restore.Run(t.Context(), c.point(latest, options.DataDir), options)
+		wantError(t, err, c.newestSegment()+": replaying shard 1 up to entry 12 gives the hash chain")
+	}
+}
+
+func TestACheckNamesEveryObjectAndGoesOn(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, 2)
+	c.create(10)
+	c.segment(func(s *archive.Section) {
+		if s.Shard == 1 {
+			*s.Chain++
+		}
+	})
+	want := []string{c.newestSegment()}
+	c.create(10)
+	want = append(want, c.base(2, fsm.KindTimer).File.Name, c.base(1, fsm.KindTimer).File.Name)
+	c.records = []*carillonv1.ControlRecord{{Kind: carillonv1.ControlRecordKind_CONTROL_RECORD_KIND_QUEUE, Name: "q", Value: []byte{0xff}}}
+	c.segment()
+	want = append(want, c.newestSegment())
+	slices.Sort(want)
+	if got := slices.Sorted(slices.Values(c.verify(c.catalog()))); !slices.Equal(got, want) {
+		t.Errorf("the check names %v, want %v", got, want)
+	}
+}
+
+func TestACheckDistinguishesLossFromPruning(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1)
+	c.nowMS -= 10 * time.Hour.Milliseconds()
+	c = c.successor(c.nowMS, 1)
+	for range 3 {
+		c.create(5)
+		c.segment()
+		c.nowMS += 3 * time.Hour.Milliseconds()
+		c.base(1)
+		c.segment()
+	}
+	before, err := c.history.Check(t.Context(), io.Discard)
+	must(t, err)
+	must(t, c.history.Prune(t.Context(), c.nowMS, time.Hour))
+	if len(c.catalog().Bases) == len(before.Bases) {
+		t.Fatal("nothing was pruned")
+	}
+	if objects := c.verify(before); objects != nil {
+		t.Errorf("after pruning, the check names %v", objects)
+	}
+	before = c.catalog()
+	lost := before.Bases[0].File.Name
+	must(t, os.Remove(filepath.Join(c.dir, lost)))
+	if objects := c.verify(before); !slices.Equal(objects, []string{lost}) {
+		t.Errorf("the check names %v, want %s", objects, lost)
+	}
+}
+
+func TestTheHistoryIsChosenUnlessThatIsAmbiguous(t *testing.T) {
+	t.Parallel()
+	first := newCluster(t, 1)
+	inFirst := first.segment()
+	second := first.successor(first.nowMS+10_000, 1)
+	inSecond := second.segment()
+	wantHistory := func(at time.Time, id string, want *cluster) {
+		t.Helper()
+		if point, err := first.find(at, id, t.TempDir()); err != nil || point.Catalog.History.ID != want.history.ID {
+			t.Errorf("at %v with history %q: the wrong history, or %v", at, id, err)
+		}
+	}
+	wantHistory(inFirst, "", first)
+	wantHistory(latest, "", second)
+	_, err := first.find(inFirst.Add(time.Second), "", t.TempDir())
+	wantError(t, err, "the archive ends at")
+	wantError(t, err, "the archive begins at")
+
+	empty, err := first.archive.BeginHistory(t.Context(), archive.HistoryInfo{StartMS: second.nowMS + 10_000})
+	must(t, err)
+	wantHistory(latest, "", second)
+	first.wantWarning("the newer history " + empty.ID)
+
+	first.nowMS = second.nowMS
+	first.segment()
+	for _, at := range []time.Time{latest, inSecond} {
+		if _, err := first.find(at, "", t.TempDir()); !errors.Is(err, restore.ErrAmbiguousHistory) {
+			t.Errorf("at %v: %v", at, err)
+		}
+		wantHistory(at, second.history.ID, second)
+	}
+
+	must(t, os.Remove(filepath.Join(first.dir, second.history.ID, "history.json")))
+	_, err = first.find(latest, "", t.TempDir())
+	wantError(t, err, second.history.ID+"/history.json is missing")
+}
+
+func TestLatestWarnsIfAShardStoppedArchiving(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, 2)
+	delete(c.shards, 2)
+	c.nowMS += 2 * time.Minute.Milliseconds()
+	c.segment()
+	c.point(latest, t.TempDir())
+	c.wantWarning("a part of the cluster archived until")
+}

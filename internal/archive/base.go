@@ -64,7 +64,10 @@ func (h *History) WriteBase(ctx context.Context, base Base, scan func(add func(k
 	if err != nil {
 		return Base{}, fmt.Errorf("write %s: %w", h.baseFile(base), err)
 	}
-	return base, h.writeDocument(ctx, manifestOf(base.Name), baseDocument{h.originOf(manifestOf(base.Name)), base})
+	if err := h.writeDocument(ctx, manifestOf(base.Name), baseDocument{h.originOf(manifestOf(base.Name)), base}); err != nil {
+		return Base{}, err
+	}
+	return base, h.checkPresent(ctx)
 }
 
 // ReadBase calls fn for each row in key order, with slices that are valid until it returns. The checksum is compared only at the

@@ -359,3 +359,31 @@ func TestPruningKeepsTheNewestRestorableTimeAndNewerHistories(t *testing.T) {
 	m.wantTimes(Interval{lastMS, lastMS})
 	m.wantRestored(lastMS, "map[1:22 2:22]")
 }
+
+// unmounting is a directory whose content disappears just before each file is stored.
+type unmounting struct{ objstore.Directory }
+
+func (u unmounting) Put(ctx context.Context, name string, write func(io.Writer) error) error {
+	return errors.Join(os.RemoveAll(string(u.Directory)), u.Directory.Put(ctx, name, write))
+}
+
+func TestAnUploadBelowAMountPointFails(t *testing.T) {
+	for name, upload := range map[string]func(m *modelCluster) error{
+		"segment": func(m *modelCluster) error {
+			m.writer.Begin(m.nowMS)
+			m.addEntries(1, nil)
+			_, err := m.writer.Commit(t.Context())
+			return err
+		},
+		"base": func(m *modelCluster) error {
+			_, err := m.history.WriteBase(t.Context(), Base{Shard: 1}, func(func(key, value []byte) error) error { return nil })
+			return err
+		},
+	} {
+		m := newModelCluster(t, Keys{})
+		m.history.archive.location = unmounting{m.dir}
+		if err := upload(m); !errors.Is(err, fs.ErrNotExist) {
+			t.Errorf("%s: got %v, want a missing history", name, err)
+		}
+	}
+}

@@ -143,6 +143,9 @@ func (w *SegmentWriter) Commit(ctx context.Context) (size int, err error) {
 	if err != nil {
 		return 0, fmt.Errorf("write %s: %w", w.index.Path, err)
 	}
+	if err := w.history.checkPresent(ctx); err != nil {
+		return 0, err
+	}
 	w.previous, w.control = w.index.name, w.newControl
 	return len(head) + w.data.Len(), nil
 }

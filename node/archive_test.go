@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -187,23 +188,36 @@ func TestAStoppedNodeHasArchivedEverything(t *testing.T) {
 }
 
 func TestAnOutageWithinTheHoldLeavesNoGap(t *testing.T) {
-	configs, dir := archiveConfigs(t, 1, 1)
+	configs, dir := archiveConfigs(t, 1, 2)
 	n := startSplitNodes(t, configs...)[0]
 	n.awaitRecoveryPoint()
 	mount := dir.unmount()
 	n.awaitProblem("mount or share the volume again")
-	n.createLargeJobs("during")
+	for i := range 8 { // more than a segment, in one shard
+		n.createLargeJobs(fmt.Sprint("{one}", i, "-"))
+	}
 	n.stop()
 
 	n = startSplitNodes(t, configs...)[0]
 	n.createJobs("restarted")
 	n.awaitProblem("node n1: " + dir.path)
-	if held := n.metric("carillon_archive_held_log_bytes"); held < 4<<20 {
+	if held := n.metric("carillon_archive_held_log_bytes"); held < 36<<20 {
 		t.Errorf("%v bytes are held", held)
 	}
 	mount()
-	if c := dir.wantUnbroken(n.awaitRecoveryPoint()); len(c.Bases) != 1 || len(dir.histories()) != 1 {
+	c := dir.wantUnbroken(n.awaitRecoveryPoint())
+	if len(c.Bases) != 2 || len(dir.histories()) != 1 {
 		t.Errorf("there are %d bases and %d histories", len(c.Bases), len(dir.histories()))
+	}
+	sizes := map[string]int{}
+	for _, step := range c.Steps() {
+		noError(t, c.Log(c.Steps()).Read(t.Context(), step, c.ActiveMS(), func(e archive.LogEntry) error {
+			sizes[e.Object] += len(e.Data)
+			return nil
+		}))
+	}
+	if largest := slices.Max(slices.Collect(maps.Values(sizes))); largest < 31<<20 || largest > 33<<20 {
+		t.Errorf("the largest segment has %d bytes of entries, want about 32 MiB", largest)
 	}
 	n.awaitArchive("the release of the hold", func(s *backend.ArchiveStatus) bool { return s.HeldLogBytes == 0 && s.Problem == "" })
 }
@@ -320,6 +334,17 @@ func TestANodeThatGoesBackToACopyBeginsANewHistory(t *testing.T) {
 	recoveryMS := run("again")
 	if c := dir.wantUnbroken(recoveryMS); len(dir.histories()) != 2 || hasText(t, c, recoveryMS, "lost0") || !hasText(t, c, recoveryMS, "again0") {
 		t.Errorf("the last of %d histories does not have the jobs of the copy", len(dir.histories()))
+	}
+}
+
+func TestARebuiltControlPlaneBeginsANewHistory(t *testing.T) {
+	configs, dir := archiveConfigs(t, 1, 1)
+	n := startSplitNodes(t, configs...)[0]
+	n.awaitRecoveryPoint()
+	n.stop()
+	noError(t, os.RemoveAll(n.node.dir.EtcdDir()))
+	if dir.wantUnbroken(startSplitNodes(t, configs...)[0].awaitRecoveryPoint()); len(dir.histories()) != 2 {
+		t.Errorf("there are %d histories, want 2", len(dir.histories()))
 	}
 }
 

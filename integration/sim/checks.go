@@ -45,6 +45,8 @@ type checks struct {
 	// seatOf their heir (M2).
 	births    map[uint32]birth
 	corrupted map[string]bool
+	// archived is the index through which the archive has each shard (R14).
+	archived map[uint32]uint64
 }
 
 func newChecks() checks {
@@ -54,6 +56,7 @@ func newChecks() checks {
 		promised: map[[2]uint64]uint64{},
 		votes:    map[[3]uint64]uint64{}, owners: map[[2]uint64]string{}, removed: map[string]uint64{},
 		confs: map[[2]uint64]replica.Conf{}, lost: map[string]*store.Memory{}, births: map[uint32]birth{}, corrupted: map[string]bool{},
+		archived: map[uint32]uint64{},
 	}
 }
 

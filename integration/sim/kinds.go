@@ -103,6 +103,8 @@ const (
 	SealMissed
 	AppliedOutsideLoop
 	Exchanged
+	EntryArchived
+	HoldDropped
 	allKinds
 )
 
@@ -138,6 +140,6 @@ func (k Kind) String() string {
 		"repairs of rows", "repairs of counters", "paths changed",
 		"splits finished", "splits cancelled", "children split again", "copies that failed verification", "seals without a verified copy",
 		"parents removed before their children started", "batches applied outside the loop",
-		"exchanges",
+		"exchanges", "entries archived", "holds dropped",
 	}[k]
 }

@@ -61,6 +61,8 @@ type node struct {
 	joinedWith *shard.Map
 	// splits is nil without Config.Splits.
 	splits *splitStore
+	// archiver is nil without Config.Archive.
+	archiver *archiver
 
 	placement placement
 	// heard is when each other store's last heartbeat arrived.
@@ -194,6 +196,9 @@ func (n *node) start() {
 	if n.c.cfg.Splits {
 		n.startSplits()
 	}
+	if n.c.cfg.Archive {
+		n.startArchiver(cfg.ArchiveLogBytes)
+	}
 	n.poke()
 }
 
@@ -272,11 +277,17 @@ func (n *node) turn() {
 			n.before[shard] = at.Conf
 		}
 	}
+	if n.c.cfg.Archive {
+		n.archiver.beforeTurn()
+	}
 	n.awake()
 	turn, err := n.core.Turn(n.clockMS())
 	if err != nil {
 		n.stopped(err)
 		return
+	}
+	if n.c.cfg.Archive {
+		n.archiver.afterTurn()
 	}
 	if n.core.Counters().TruncatedBytes > truncated {
 		n.c.count(LogTruncated)

@@ -28,6 +28,9 @@ func (c *cluster) replicaSettings() replica.Config {
 		cfg.CopyRows = 4 << c.rng.IntN(5)                                   // so that even a small shard changes while it is copied
 		cfg.LogBytes, cfg.LogTailBytes = cfg.LogBytes/8, cfg.LogTailBytes/8 // so that a small log is truncated within one phase
 	}
+	if c.cfg.Archive {
+		cfg.ArchiveLogBytes = 8 << 10 << c.rng.IntN(6)
+	}
 	cfg.Cache = store.NewCache(cacheBytes, fsm.KindReady, fsm.KindLeased)
 	return cfg
 }

@@ -60,7 +60,9 @@ type Config struct {
 	NoRelays bool
 	// Splits starts with one or two shards, which an operator splits repeatedly. Some of the splits are cancelled.
 	Splits bool
-	Faults Faults
+	// Archive makes the replicas hold their logs for an archive, whose uploads fail now and then.
+	Archive bool
+	Faults  Faults
 	// Log receives a line for each notable event. It may be nil.
 	Log io.Writer
 }

@@ -43,6 +43,7 @@ func configOf(seed uint64) Config {
 	if cfg.Splits = seed > seedsWithoutSplits && !oneIn(3); cfg.Splits {
 		cfg.Steps *= 2 // time for several splits
 	}
+	cfg.Archive = seed > fixedSeeds && oneIn(2) // archive_test.go has fixed seeds of its own
 	if *verbose {
 		cfg.Log = os.Stdout
 	}
@@ -106,6 +107,7 @@ func requireCoverage(t *testing.T, total *Report) {
 		}
 	}
 	scripted := []Kind{CopyRejected, ChildrenDerived, SealMissed, FiredAhead} // too rare for a few seeds; see split_test.go and deferral_test.go
+	scripted = append(scripted, EntryArchived, HoldDropped)                   // see archive_test.go
 	for k := range allKinds {
 		if total.Count(k) == 0 && !slices.Contains(scripted, k) {
 			t.Errorf("no seed had any %s", k)

@@ -46,6 +46,7 @@ func TestTheLastOfThreeMembersIsRescued(t *testing.T) {
 	// Not parallel: see ReadRemains.
 	n1, n2, n3 := threeVoters(t)
 	id := n3.server.MemberID()
+	must(t, PutArchiveTarget(t.Context(), openEtcd(t, n1.server), ArchiveTarget{Archive: "a", History: "h", Location: "l"}))
 	n1.put("/last", "1")
 	equal(t, n3.get("/last"), "1") // the other two are a majority without it
 	n1.halt()
@@ -78,6 +79,9 @@ func TestTheLastOfThreeMembersIsRescued(t *testing.T) {
 	equal(t, n3.server.MemberID(), id)
 	equal(t, voters(t, n3), []string{"n3-33333333"})
 	equal(t, n3.get("/last"), "1")
+	target, err := GetArchiveTarget(t.Context(), openEtcd(t, n3.server))
+	must(t, err)
+	equal(t, target, ArchiveTarget{Archive: "a", Location: "l", Revision: target.Revision})
 	view, err := openEtcd(t, n3.server).Placement(t.Context())
 	must(t, err)
 	states := map[string]StoreState{}

@@ -9,3 +9,6 @@ cluster-secret-file: /run/secrets/cluster-secret
 admin-token-file: /run/secrets/admin.token
 tls-cert: /run/secrets/server.pem
 tls-key: /run/secrets/server-key.pem
+# Continuous backup. Give each node AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in compose.yaml.
+#archive-to: s3://BUCKET/PREFIX
+#archive-recipient: [age1...]

@@ -9,11 +9,14 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"filippo.io/age"
 	"go.yaml.in/yaml/v4"
 )
 
@@ -36,7 +39,8 @@ type object struct {
 }
 
 type podSpec struct {
-	GracePeriod     int `yaml:"terminationGracePeriodSeconds"`
+	ServiceAccount  string `yaml:"serviceAccountName"`
+	GracePeriod     int    `yaml:"terminationGracePeriodSeconds"`
 	SecurityContext struct {
 		RunAsUser int `yaml:"runAsUser"`
 		FSGroup   int `yaml:"fsGroup"`
@@ -49,6 +53,7 @@ type podSpec struct {
 				FieldRef struct {
 					FieldPath string `yaml:"fieldPath"`
 				} `yaml:"fieldRef"`
+				SecretKeyRef struct{ Name, Key string } `yaml:"secretKeyRef"`
 			} `yaml:"valueFrom"`
 		}
 		Startup      probe `yaml:"startupProbe"`
@@ -69,7 +74,10 @@ type probe struct {
 type volume struct {
 	Name      string
 	ConfigMap struct{ Name string } `yaml:"configMap"`
-	Secret    struct {
+	Claim     struct {
+		Name string `yaml:"claimName"`
+	} `yaml:"persistentVolumeClaim"`
+	Secret struct {
 		SecretName  string      `yaml:"secretName"`
 		DefaultMode os.FileMode `yaml:"defaultMode"`
 	}
@@ -108,15 +116,19 @@ func (r release) host(ordinal int) string {
 
 // pod returns what the kubelet would run, on a machine in one of three zones.
 func (r release) pod(e *engine, ordinal int) container {
-	spec := r.statefulSet().Spec.Template.Spec
-	c := container{name: fmt.Sprint("carillon-", ordinal), host: r.host(ordinal), user: spec.SecurityContext.RunAsUser, files: map[string]file{}}
-	if c.user != imageUser(e.t) || spec.SecurityContext.FSGroup != c.user {
-		e.t.Fatalf("the pod's user and group are %+v, want those of the image", spec.SecurityContext)
-	}
-	fields := map[string]string{
+	c := container{name: fmt.Sprint("carillon-", ordinal), host: r.host(ordinal)}
+	return r.container(e, r.statefulSet().Spec.Template.Spec, c, map[string]string{
 		"metadata.name": c.name,
 		"metadata.labels['topology.kubernetes.io/region']": "north",
 		"metadata.labels['topology.kubernetes.io/zone']":   fmt.Sprint("north-", ordinal%3),
+	})
+}
+
+// container completes c from a pod's spec. fields has the values that its environment may refer to.
+func (r release) container(e *engine, spec podSpec, c container, fields map[string]string) container {
+	c.user, c.files = spec.SecurityContext.RunAsUser, map[string]file{}
+	if c.user != imageUser(e.t) || spec.SecurityContext.FSGroup != c.user {
+		e.t.Fatalf("the pod's user and group are %+v, want those of the image", spec.SecurityContext)
 	}
 	var references []string
 	for _, variable := range spec.Containers[0].Env {
@@ -144,6 +156,7 @@ var secretKeys = map[string]map[string]string{
 		"admin-token": "admin.token", "encryption-key": "data.key",
 	},
 	"carillon-tls": {"tls.crt": "server.pem", "tls.key": "server-key.pem", "ca.crt": "ca.pem"},
+	"archive-key":  {"archive-key": "archive.key"},
 }
 
 func (r release) mount(e *engine, c *container, v volume, path string) {
@@ -155,6 +168,9 @@ func (r release) mount(e *engine, c *container, v volume, path string) {
 		for key, credential := range secretKeys[v.Secret.SecretName] {
 			c.files[path+"/"+key] = file{content: e.secrets[credential], mode: v.Secret.DefaultMode | 0o440} // as fsGroup does
 		}
+	case v.Claim.Name != "": // all pods share it
+		shared, link := e.path("claim-"+v.Claim.Name), e.path(c.name+path)
+		check(e.t, errors.Join(os.MkdirAll(shared, 0o777), os.Chmod(shared, 0o777), os.MkdirAll(filepath.Dir(link), 0o755), os.Symlink(shared, link)))
 	default:
 		c.volumes = append(c.volumes, path)
 	}
@@ -243,20 +259,92 @@ func TestValuesReachThePodsFiles(t *testing.T) {
 	}
 }
 
+func TestThePodsArchiveToASharedVolumeThatTheJobRestores(t *testing.T) {
+	t.Parallel()
+	identity := must(age.GenerateX25519Identity())
+	values := fmt.Sprintf(`
+credentials: {encryption: true}
+config: {archive-every: 200ms}
+archive: {to: /var/lib/carillon-archive/prod, claimName: archive, retention: 48h, recipients: [%s]}
+`, identity.Recipient())
+	r := render(t, values)
+	e := newEngine(t, r.host(0), r.host(1), r.host(2))
+	pods := []container{r.pod(e, 0), r.pod(e, 1), r.pod(e, 2)}
+	for _, pod := range pods {
+		e.create(pod)
+		e.start(pod)
+	}
+	e.await(pods[0], "/readyz", http.StatusOK)
+	for deadline := time.Now().Add(timeout); ; time.Sleep(200 * time.Millisecond) {
+		if status := output(t, e.client(pods[0], "cluster", "status", "-o", "json")); strings.Contains(status, `"recoveryPoint"`) {
+			break
+		} else if time.Now().After(deadline) {
+			t.Fatalf("there is no recovery point:\n%s", status)
+		}
+	}
+
+	e.secrets["archive.key"] = []byte(identity.String())
+	r = render(t, values+"replicas: 0\nrestore: {from: /var/lib/carillon-archive/prod, at: latest, keySecretName: archive-key}")
+	job := r.container(e, r["Job/carillon-restore-1"].Spec.Template.Spec, container{name: "restore"}, nil)
+	e.create(job)
+	output(t, e.command(job, job.args))
+	if _, err := os.Stat(e.path("claim-data-carillon-0/data/pebble")); err != nil {
+		t.Errorf("the Job did not restore into the first pod's volume: %v", err)
+	}
+}
+
+func TestTheNodesAndTheRestoreJobGetTheS3Settings(t *testing.T) {
+	t.Parallel()
+	r := render(t, `
+replicas: 0
+archive: {to: "s3://b/p", s3: {endpoint: "https://s3.example.com", region: north, secretName: storage}}
+restore: {from: "s3://b/p", at: "2027-01-10T09:00:00Z"}
+backup: {serviceAccountName: backups, args: [--s3-use-role]}
+serviceAccountAnnotations: {eks.amazonaws.com/role-arn: archiver}
+`)
+	const settings = "\narchive-to: \"s3://b/p\"\narchive-s3-endpoint: \"https://s3.example.com\"\narchive-s3-region: \"north\"\n"
+	if file := r["ConfigMap/carillon"].Data["carillon-0.yaml"]; !strings.Contains(file, settings) {
+		t.Errorf("the first pod's file is:\n%s", file)
+	}
+	job := r["Job/carillon-restore-1"].Spec.Template.Spec
+	const args = "backup restore --from s3://b/p --at 2027-01-10T09:00:00Z --s3-endpoint=https://s3.example.com --s3-region=north --data=/var/lib/carillon/data"
+	if got := strings.Join(job.Containers[0].Args, " "); got != args {
+		t.Errorf("the Job runs %q, want %q", got, args)
+	}
+	for _, pod := range []podSpec{r.statefulSet().Spec.Template.Spec, job} {
+		var fromSecret []string
+		for _, variable := range pod.Containers[0].Env {
+			if ref := variable.ValueFrom.SecretKeyRef; ref.Name == "storage" && ref.Key == variable.Name {
+				fromSecret = append(fromSecret, variable.Name)
+			}
+		}
+		if _, ok := r["ServiceAccount/"+pod.ServiceAccount]; !ok || !slices.Equal(fromSecret, []string{"AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"}) {
+			t.Errorf("%s has the account %q, and %q from the Secret", pod.Containers[0].Args[0], pod.ServiceAccount, fromSecret)
+		}
+	}
+}
+
 func TestTheChartRejectsBadValues(t *testing.T) {
 	t.Parallel()
 	for values, want := range map[string]string{
-		"replicas: 2":                                          "replicas",
-		"restore: {from: /backups/1}":                          "replicas: 0",
-		"{replicas: 0, rescue: {pod: carillon-3}}":             "rescue.pod must be",
-		"backup: {to: /tmp, claimName: backups}":               "backup.to must be",
-		"backup: {schedule: '@daily'}":                         "needs backup.to",
-		"replicaCount: 5":                                      "replicaCount",
-		"config: {listen: 'a:1'}":                              "config.listen is set by the chart",
-		"locality: {perPod: [eu-west-1]}":                      "perPod",
-		"locality: {fromPodLabels: true, perPod: [zone=a]}":    "only one of",
-		"locality: {perPod: [zone=a, zone=b, zone=c, zone=d]}": "more entries",
-		"tls: {enabled: false, clientCertificates: true}":      "needs tls.enabled",
+		"replicas: 2":                                                   "replicas",
+		"restore: {from: /backups/1}":                                   "replicas: 0",
+		"{replicas: 0, rescue: {pod: carillon-3}}":                      "rescue.pod must be",
+		"backup: {to: /tmp, claimName: backups}":                        "backup.to must be",
+		"backup: {schedule: '@daily'}":                                  "needs backup.to",
+		"archive: {to: /var/lib/carillon/a, claimName: a}":              "archive.to must be",
+		"archive: {to: /var/lib/carillon-archive}":                      "archive.to must be",
+		"archive: {to: 's3://b/p', recipients: [AGE-SECRET]}":           "recipients",
+		"{archive: {to: 's3://b/p'}, credentials: {encryption: true}}":  "needs archive.recipients",
+		"archive: {to: 's3://b/p', s3: {useRole: true, secretName: s}}": "only one of",
+		"{serviceAccountName: a, serviceAccountAnnotations: {b: c}}":    "only one of",
+		"config: {archive-to: /tmp}":                                    "config.archive-to is set by the chart",
+		"replicaCount: 5":                                               "replicaCount",
+		"config: {listen: 'a:1'}":                                       "config.listen is set by the chart",
+		"locality: {perPod: [eu-west-1]}":                               "perPod",
+		"locality: {fromPodLabels: true, perPod: [zone=a]}":             "only one of",
+		"locality: {perPod: [zone=a, zone=b, zone=c, zone=d]}":          "more entries",
+		"tls: {enabled: false, clientCertificates: true}":               "needs tls.enabled",
 	} {
 		if out, err := helmTemplate(values).CombinedOutput(); err == nil || !strings.Contains(string(out), want) {
 			t.Errorf("%s: got %v, want an error with %q:\n%s", values, err, want, out)

@@ -79,6 +79,25 @@ preStopSeconds: 5
 # Raised if necessary to preStopSeconds plus the setting shutdown-timeout plus 5 seconds.
 terminationGracePeriodSeconds: 30
 
+# Continuous backup. Other archive- settings go in config.
+archive:
+  # s3://BUCKET/PREFIX, or a directory below /var/lib/carillon-archive. Empty turns it off.
+  to: ""
+  # The age public keys to encrypt to. Required with credentials.encryption.
+  recipients: []
+  # How far back a restore can go. Default: 168h.
+  retention: ""
+  # An existing ReadWriteMany PersistentVolumeClaim that all pods mount at /var/lib/carillon-archive.
+  claimName: ""
+  s3:
+    endpoint: ""
+    region: ""
+    # Take the credentials from the role of the pod or its machine.
+    useRole: false
+    # Or from an existing Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+    secretName: ""
+
+# Full backups.
 backup:
   # Where the CronJob NAME-backup creates its backups: s3://BUCKET/PREFIX, or a directory below /backups. Empty means no CronJob.
   to: ""
@@ -104,6 +123,10 @@ backup:
 restore:
   # The backup that a Job restores into a new volume for the first pod. It needs replicas: 0.
   from: ""
+  # For a continuous backup, the time to restore or "latest". The Job then uses the volume, S3 settings and account of the nodes.
+  at: ""
+  # An existing Secret whose key archive-key has the age identity of a recipient. The nodes do not mount it.
+  keySecretName: ""
   # Further flags, such as --shards=64.
   args: []
 
@@ -115,6 +138,8 @@ rescue:
 
 # An existing ServiceAccount for the pods.
 serviceAccountName: ""
+# Or create one with these annotations, such as eks.amazonaws.com/role-arn.
+serviceAccountAnnotations: {}
 # Nodes need their own token to verify those of other service accounts.
 automountServiceAccountToken: false
 podSecurityContext:

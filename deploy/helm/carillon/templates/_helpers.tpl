@@ -29,6 +29,11 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{ .Values.tls.secretName | default (printf "%s-tls" (include "carillon.name" .)) }}
 {{- end }}
 
+{{/* The nodes' ServiceAccount, or nothing for the namespace's default. */}}
+{{- define "carillon.serviceAccountName" -}}
+{{ if .Values.serviceAccountAnnotations }}{{ include "carillon.name" . }}{{ else }}{{ .Values.serviceAccountName }}{{ end }}
+{{- end }}
+
 {{/* The number of pods that have a configuration file. */}}
 {{- define "carillon.configuredPods" -}}
 {{ max 64 .Values.replicas }}
@@ -48,9 +53,9 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 
 {{/* The settings that all pods share. They do not depend on the number of pods, so scaling restarts none. */}}
 {{- define "carillon.sharedSettings" -}}
-{{- range list "name" "advertise" "data" "listen" "peers" "join" "locality" "insecure" "tls-cert" "tls-key" "tls-client-ca" "cluster-secret-file" "additional-cluster-secret-file" "admin-token-file" "encryption-key-file" }}
+{{- range list "name" "advertise" "data" "listen" "peers" "join" "locality" "insecure" "tls-cert" "tls-key" "tls-client-ca" "cluster-secret-file" "additional-cluster-secret-file" "admin-token-file" "encryption-key-file" "archive-to" "archive-recipient" "archive-retention" "archive-s3-endpoint" "archive-s3-region" "archive-s3-use-role" }}
   {{- if hasKey $.Values.config . }}
-    {{- fail (printf "config.%s is set by the chart; use the values tls, credentials and locality instead" .) }}
+    {{- fail (printf "config.%s is set by the chart; use the values tls, credentials, locality and archive instead" .) }}
   {{- end }}
 {{- end -}}
 data: /var/lib/carillon/data
@@ -74,6 +79,7 @@ tls-client-ca: /etc/carillon/tls/ca.crt
 {{- else }}
 insecure: true
 {{- end }}
+{{- include "carillon.archiveSettings" . }}
 {{- /* Helm reads numbers as floats. Unlike YAML, JSON prints large ones without an exponent. */}}
 {{- range $key, $value := .Values.config }}
 {{ $key }}: {{ toJson $value }}

@@ -5,6 +5,7 @@ The spec of a Job that runs carillon commands one after another. It takes a dict
   commands  a list of argument lists
   keys      the keys of the credentials Secret that the commands read
   claim     the volume claim of a stopped node; without it, the commands call the running cluster
+  archive   whether the commands read the continuous backup
 */}}
 {{- define "carillon.jobSpec" -}}
 {{- $values := .root.Values }}
@@ -25,7 +26,18 @@ The spec of a Job that runs carillon commands one after another. It takes a dict
   {{- $secret := dict "secretName" (include "carillon.tlsSecret" .root) "items" $items }}
   {{- $volumes = append $volumes (dict "name" "tls" "path" "/etc/carillon/tls" "secret" $secret) }}
 {{- end }}
-{{- if and $backup.claimName (ne .task "rescue") }}
+{{- $account := include "carillon.serviceAccountName" .root }}
+{{- if .archive }}
+  {{- with ($values.archive | default dict).claimName }}
+    {{- $volumes = append $volumes (dict "name" "archive" "path" "/var/lib/carillon-archive" "persistentVolumeClaim" (dict "claimName" .)) }}
+  {{- end }}
+  {{- with $values.restore.keySecretName }}
+    {{- $volumes = append $volumes (dict "name" "archive-key" "path" "/etc/carillon/archive" "secret" (dict "secretName" . "defaultMode" 288)) }}
+  {{- end }}
+{{- else }}
+  {{- $account = $backup.serviceAccountName | default $account }}
+{{- end }}
+{{- if and $backup.claimName (ne .task "rescue") (not .archive) }}
   {{- $volumes = append $volumes (dict "name" "backups" "path" "/backups" "persistentVolumeClaim" (dict "claimName" $backup.claimName)) }}
 {{- end -}}
 backoffLimit: {{ if .claim }}0{{ else }}2{{ end }}
@@ -40,7 +52,7 @@ template:
   spec:
     restartPolicy: Never
     {{- include "carillon.podSettings" .root | nindent 4 }}
-    {{- with $backup.serviceAccountName | default $values.serviceAccountName }}
+    {{- with $account }}
     serviceAccountName: {{ . | quote }}
     {{- end }}
     {{- range $field, $commands := dict "initContainers" (initial .commands) "containers" (list (last .commands)) }}
@@ -55,8 +67,10 @@ template:
             valueFrom:
               fieldRef:
                 fieldPath: metadata.name
-          {{- with $backup.env }}
-          {{- toYaml . | nindent 10 }}
+          {{- if $.archive }}
+          {{- include "carillon.archiveEnv" $.root | trim | nindent 10 }}
+          {{- else if $backup.env }}
+          {{- toYaml $backup.env | nindent 10 }}
           {{- end }}
         resources: {{ $backup.resources | default dict | toJson }}
         volumeMounts:

@@ -24,9 +24,18 @@
       {{- fail (printf "restore.from: the volume claim %s belongs to the old cluster; delete the old claims, or restore into a new release" .metadata.name) }}
     {{- end }}
   {{- end }}
-  {{- $command = concat (list "backup" "restore" "--from" $restore.from) ($backup.args | default list) ($restore.args | default list) }}
+  {{- $flags := $backup.args | default list }}
+  {{- if $restore.at }}
+    {{- $flags = list "--at" $restore.at }}
+    {{- range $flag, $value := include "carillon.archiveS3Flags" . | fromJson }}
+      {{- $flags = append $flags (printf "--%s=%v" $flag $value) }}
+    {{- end }}
+  {{- end }}
+  {{- $command = concat (list "backup" "restore" "--from" $restore.from) $flags ($restore.args | default list) }}
   {{- $dataKeyFlag = "--data-encryption-key-file" }}
-  {{- if $backup.encryption }}
+  {{- if and $restore.at $restore.keySecretName }}
+    {{- $command = append $command "--encryption-key-file=/etc/carillon/archive/archive-key" }}
+  {{- else if $backup.encryption }}
     {{- $keys = append $keys "backup-key" }}
     {{- $command = append $command "--encryption-key-file=/etc/carillon/credentials/backup-key" }}
   {{- end }}
@@ -61,5 +70,5 @@ metadata:
     {{- include "carillon.labels" . | nindent 4 }}
     app.kubernetes.io/component: {{ $task }}
 spec:
-  {{- include "carillon.jobSpec" (dict "root" . "task" $task "commands" (list $command) "keys" $keys "claim" $claim) | nindent 2 }}
+  {{- include "carillon.jobSpec" (dict "root" . "task" $task "commands" (list $command) "keys" $keys "claim" $claim "archive" (and $restore.from $restore.at)) | nindent 2 }}
 {{- end }}

@@ -1,3 +1,4 @@
+{{- $archive := .Values.archive | default dict -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -38,7 +39,7 @@ spec:
         {{- end }}
     spec:
       {{- include "carillon.podSettings" . | nindent 6 }}
-      {{- with .Values.serviceAccountName }}
+      {{- with include "carillon.serviceAccountName" . }}
       serviceAccountName: {{ . | quote }}
       {{- end }}
       terminationGracePeriodSeconds: {{ include "carillon.gracePeriod" . }}
@@ -79,6 +80,9 @@ spec:
             - name: CARILLON_LOCALITY
               value: region=$(POD_REGION),zone=$(POD_ZONE)
             {{- end }}
+            {{- with and $archive.to (include "carillon.archiveEnv" .) }}
+            {{- trim . | nindent 12 }}
+            {{- end }}
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -116,6 +120,9 @@ spec:
             {{- if .Values.tls.enabled }}
             - {name: tls, mountPath: /etc/carillon/tls, readOnly: true}
             {{- end }}
+            {{- if and $archive.to $archive.claimName }}
+            - {name: archive, mountPath: /var/lib/carillon-archive}
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -135,6 +142,11 @@ spec:
           secret:
             secretName: {{ include "carillon.tlsSecret" . | quote }}
             defaultMode: 288
+        {{- end }}
+        {{- if and $archive.to $archive.claimName }}
+        - name: archive
+          persistentVolumeClaim:
+            claimName: {{ $archive.claimName | quote }}
         {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}

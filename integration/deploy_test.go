@@ -160,7 +160,7 @@ func missingSeries(all seriesSet, rules []promRule, queries []dashboardQuery) (m
 func TestAClusterExportsEveryMetricOfTheRulesAndTheDashboard(t *testing.T) {
 	parallel(t)
 	rules, queries := promRules(t), dashboardQueries(t)
-	f := startFleet(t, 3, "--shards", "1")
+	f := startFleet(t, 3, "--shards", "1", "--archive-to", t.TempDir())
 	s := f.nodes[0]
 	s.awaitStatus("the shard has three voters", whole)
 	r := newReader(t, s)

@@ -213,15 +213,28 @@ groups:
         annotations:
           summary: "An automatic split is due but cannot start. Run carillon cluster auto-split for the reason."
           runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#split-blocked"
+      # The recovery point is 0 until the first bases have been uploaded.
+      - alert: CarillonArchiveBehind
+        expr: time() - max by (job) (carillon_archive_recovery_point_timestamp_seconds) > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The continuous backup is more than a minute behind. Run carillon cluster status for the reason."
+          runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#archive-behind"
+      # A cluster with a continuous backup needs no full backups.
       - alert: CarillonBackupOld
-        expr: time() - (max by (job) (carillon_backup_last_success_timestamp_seconds) > 0) > 26 * 3600
+        expr: |
+          time() - (max by (job) (carillon_backup_last_success_timestamp_seconds) > 0) > 26 * 3600
+          unless max by (job) (carillon_archive_recovery_point_timestamp_seconds)
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "The newest backup is more than 26 hours old."
           runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#taking-a-backup"
       - alert: CarillonBackupMissing
-        expr: max by (job) (carillon_backup_last_success_timestamp_seconds) == 0
+        expr: |
+          max by (job) (carillon_backup_last_success_timestamp_seconds) == 0
+          unless max by (job) (carillon_archive_recovery_point_timestamp_seconds)
         for: 26h
         labels: {severity: warning}
         annotations:
@@ -249,7 +262,7 @@ groups:
           runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#a-node-is-overloaded"
       # Every alarm that has no alert of its own.
       - alert: CarillonAlarm
-        expr: max by (job, alarm) (carillon_alarm_raised{alarm!~"clock|clock-offset|corrupt-row|disk|disk-forecast|disk-reserve|split-blocked|split-failed|store-lag|verify"}) == 1
+        expr: max by (job, alarm) (carillon_alarm_raised{alarm!~"archive-behind|clock|clock-offset|corrupt-row|disk|disk-forecast|disk-reserve|split-blocked|split-failed|store-lag|verify"}) == 1
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -14,7 +14,7 @@ const (
 func TestTheRunbookBacksUpAndRestores(t *testing.T) {
 	parallel(t)
 	old := newReader(t, startServer(t, "", "--shards", "2"))
-	backUp := fences(t, "../docs/operations/backup.md", "Creating a backup", 1)[0].text
+	backUp := fences(t, "../docs/operations/backup.md", "Creating a full backup", 1)[0].text
 	old.types(backUp) // an earlier backup must not be in the way, nor be restored
 	old.types("carillon jobs create --id due --in 0s && carillon jobs create --id later --in 24h")
 	old.types(backUp)

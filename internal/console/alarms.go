@@ -64,6 +64,8 @@ var alarmGuides = map[string]alarmGuide{
 		"The shard serves as before. Fix the cause and run `carillon cluster split SHARD` again, or add `--cancel` to dismiss the alarm."},
 	"split-blocked": {"An automatic split cannot start",
 		"The shard keeps serving. Remove the obstacle that the message names, or keep the shards as they are with `carillon cluster auto-split off`."},
+	archiveAlarm: {"The continuous backup is behind",
+		"Jobs are not affected, but changes after the recovery point have no backup. Fix the cause that the message names; the nodes then catch up."},
 	"quarantine": {"The restored cluster is in quarantine",
 		"Nothing fires until it is released. Stop the old cluster, review `carillon backup status`, then run `carillon backup release`."},
 	"event-consumer": {"An event consumer has missed events",

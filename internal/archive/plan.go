@@ -143,16 +143,6 @@ func (c *Catalog) ControlSnapshots() iter.Seq2[string, ControlReader] {
 	}
 }
 
-// ReadAllControl calls fn for each record of ControlSnapshots.
-func (c *Catalog) ReadAllControl(ctx context.Context, fn func(object string, record *carillonv1.ControlRecord) error) error {
-	for object, read := range c.ControlSnapshots() {
-		if err := read(ctx, func(r *carillonv1.ControlRecord) error { return fn(object, r) }); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 func (h *History) readControl(ctx context.Context, segment string, fn func(*carillonv1.ControlRecord) error) error {
 	index, err := h.readIndex(ctx, segment)
 	if err != nil {

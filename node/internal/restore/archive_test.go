@@ -14,6 +14,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/archive"
+	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 	"github.com/carillon-scheduler/carillon/node/internal/restore"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -274,4 +275,37 @@ func TestLatestWarnsIfAShardStoppedArchiving(t *testing.T) {
 	c.segment()
 	c.point(latest, t.TempDir())
 	c.wantWarning("a part of the cluster archived until")
+}
+
+func TestTheNewerVersionOfASettingWins(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1)
+	for name, versions := range map[string][2]uint64{"newer-in-shard": {2, 1}, "newer-in-control": {1, 2}} {
+		c.do(1, &storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: name, Version: versions[0]}})
+		value, err := (&storagev1.QueueSettings{Name: name, Version: versions[1]}).MarshalVT()
+		must(t, err)
+		c.records = append(c.records, &carillonv1.ControlRecord{Kind: carillonv1.ControlRecordKind_CONTROL_RECORD_KIND_QUEUE, Name: name, Value: value})
+	}
+	c.segment()
+	options := optionsFor(t.TempDir())
+	c.restore(latest, options, 0)
+
+	dir, err := datadir.OpenExisting(options.DataDir)
+	must(t, err)
+	defer func() { must(t, dir.Close()) }()
+	server, err := control.StartServer(t.Context(), control.ServerConfig{
+		Dir: dir.EtcdDir(), Name: control.MemberName("restored", dir.Ident().StoreUUID), Token: dir.Ident().ClusterID,
+		OnFatal: func(err error) { t.Error(err) }, Logger: options.Logger,
+	})
+	must(t, err)
+	defer server.Close()
+	plane, err := control.NewEtcd(control.EtcdConfig{Server: server, Logger: options.Logger})
+	must(t, err)
+	queues, err := plane.ListSettings(t.Context(), control.Queue)
+	if err != nil || len(queues) != 2 || queues[0].Version() != 2 || queues[1].Version() != 2 {
+		t.Errorf("the queues are %v: %v", queues, err)
+	}
+	if target, err := control.GetArchiveTarget(t.Context(), plane); target.Archive != c.archive.ID() || target.History != "" {
+		t.Errorf("the cluster's archive is %+v: %v", target, err)
+	}
 }

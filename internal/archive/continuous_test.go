@@ -265,6 +265,17 @@ func TestUnusableFilesAreNamedAndNeverSkipped(t *testing.T) {
 	}
 }
 
+func TestALostSegmentWithTheSameTimeAsTheOneBeforeIsNamed(t *testing.T) {
+	m := newModelCluster(t, Keys{})
+	m.run(2)
+	m.nowMS -= roundMS
+	m.run(3)
+	must(t, os.Remove(pathIn(m.dir, m.segments[2])))
+	if _, err := m.catalog().Latest(); err == nil || !strings.Contains(err.Error(), m.segments[2]) {
+		t.Errorf("the latest time has the error %v, which does not name %s", err, m.segments[2])
+	}
+}
+
 func TestAWrongKeyIsReportedWithTheFile(t *testing.T) {
 	m := newModelCluster(t, loadKeys(t, hexKey))
 	m.run(1)

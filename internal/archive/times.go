@@ -237,6 +237,9 @@ func (c *Catalog) Gaps() (gaps []Gap) {
 		}
 		gap.Reason, gap.Problems = c.lacking(gap.FromMS), c.problemsIn(gap.Interval)
 		if !last || gap.ToMS-before.ToMS > lagMS || len(gap.Problems) > 0 || c.hasHoleAt(gap.FromMS) {
+			if len(gap.Problems) == 0 { // several segments may have the same time, as under a virtual clock
+				gap.Problems = c.problemsIn(Interval{before.ToMS, before.ToMS})
+			}
 			gaps = append(gaps, gap)
 		}
 	}

@@ -160,7 +160,7 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 	n.assembleThroughput(s, &options)
 	n.assembleEvents(s, &options)
 	n.assembleBackup(s, &options)
-	n.assembleQuarantine(s)
+	n.assembleQuarantine(s, &options)
 	n.assembleVerification(s)
 	n.assembleDiskWatcher(s)
 	if err := n.assembleArchive(s); err != nil {

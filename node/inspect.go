@@ -30,6 +30,9 @@ func (n *Node) inspectDir() error {
 		if stored != nil {
 			n.local.Map = shard.NewLiveMap(stored)
 		}
+		if n.unregistered, err = hosted.LoadUnregistered(engine); err != nil {
+			return err
+		}
 		if n.known, err = cluster.LoadStores(engine); err != nil || n.cfg.clustered() {
 			return err
 		}
@@ -46,6 +49,12 @@ func (n *Node) inspectDir() error {
 	case ident.Formed && !datadir.MatchesHistory(ident, n.lineage.History()):
 		return fmt.Errorf("data directory %s: the ident file and the pebble directory are from different backups or nodes; %s",
 			n.dir, n.cfg.remedy())
+	case n.unregistered.Exists() && !n.cfg.clustered():
+		return fmt.Errorf("data directory %s was restored from a plan and holds only a part of the shards; start it with --name %s, "+
+			"--cluster-secret-file, and the plan's nodes in --peers", n.dir, n.unregistered.Node)
+	case n.unregistered.Exists() && n.unregistered.Node != n.cfg.Name:
+		return fmt.Errorf("data directory %s was restored for node %s of its plan, but --name is %s; correct --name or --data",
+			n.dir, n.unregistered.Node, n.cfg.Name)
 	case slices.ContainsFunc(replicas, needsOtherVoters):
 		return fmt.Errorf("data directory %s belongs to a cluster of several nodes; start it with that cluster's --peers or --join, "+
 			"or run 'carillon cluster rescue' if the other nodes are permanently lost", n.dir)

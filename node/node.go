@@ -58,7 +58,10 @@ type Node struct {
 	dir     *datadir.Dir
 	lineage *lineage.Tracker
 	// known are the stores that the directory knew of before this start.
-	known    []control.StoreRecord
+	known []control.StoreRecord
+	// unregistered describes the restored shards that the directory brings into its cluster.
+	unregistered hosted.Unregistered
+
 	local    *hosted.Shards
 	peers    *cluster.Peers
 	disk     *membership.DiskGuard

@@ -74,7 +74,7 @@ func (n *Node) prepareMembership() (err error) {
 	n.peers = cluster.NewPeers(n.local.Store, n.lineage)
 	n.disk, err = membership.NewDiskGuard(membership.Config{
 		Peers: slices.Clone(n.cfg.Peers), Name: n.cfg.Name, Address: n.address(), Join: n.cfg.Join, EtcdSocket: n.cfg.EtcdSocket,
-		Shards: n.cfg.Shards, AutoSplit: n.cfg.AutoSplit,
+		Shards: n.cfg.Shards, AutoSplit: n.cfg.AutoSplit, Unregistered: n.unregistered,
 		InMemory: n.cfg.InMemory, Version: Version, Remedy: n.cfg.remedy(), Locality: n.cfg.locality(),
 	}, n.dir, n.lineage, n.known, n.peers, n.logger)
 	if err != nil {

@@ -62,6 +62,8 @@ type Options struct {
 	Stopping <-chan struct{}
 	// Forming reports whether the shards of a new cluster are still being raised to their first level. It may be nil.
 	Forming func() bool
+	// AwaitedNodes returns a sentence that names the nodes whose restored shards the cluster still lacks, or "". It may be nil.
+	AwaitedNodes func(context.Context) string
 	// HasKeyLimits reports, without blocking, whether a queue limits each fairness key. The default is a stale read.
 	HasKeyLimits func(queue string) bool
 	// StorageFull returns why a tenant's attempt logs cannot be stored in a shard now, or "" if they can. It must not block.
@@ -122,6 +124,9 @@ func (opts Options) withDefaults(b Backend) (Options, error) {
 	}
 	if opts.AcceptsOrderedKeys == nil {
 		opts.AcceptsOrderedKeys = func() bool { return false }
+	}
+	if opts.AwaitedNodes == nil {
+		opts.AwaitedNodes = func(context.Context) string { return "" }
 	}
 	if opts.Forming == nil {
 		opts.Forming = func() bool { return false }

@@ -95,7 +95,7 @@ func newServices(b Backend, opts Options) *services {
 		credentials: &credentials.Service{Store: opts.Access},
 		audit:       &audit.Service{Reader: opts.AuditReader},
 		backups:     &backups.Service{Source: opts.Backups, Shards: b},
-		restores:    &restores.Service{Shards: shards, Clock: b, Log: log},
+		restores:    &restores.Service{Shards: shards, Clock: b, Log: log, AwaitedNodes: opts.AwaitedNodes},
 		reconciler:  &reconciliation.Service{Shards: b, Clock: b, Calendar: opts.Calendar},
 		repairs:     &repairs.Service{Repairer: opts.Repairer},
 		splits:      &splits.Service{Splitter: opts.Splitter},

@@ -68,6 +68,8 @@ var alarmGuides = map[string]alarmGuide{
 		"Jobs are not affected, but changes after the recovery point have no backup. Fix the cause that the message names; the nodes then catch up."},
 	"quarantine": {"The restored cluster is in quarantine",
 		"Nothing fires until it is released. Stop the old cluster, review `carillon backup status`, then run `carillon backup release`."},
+	"restore-incomplete": {"The restore is waiting for nodes",
+		"Their shards are unavailable, and the cluster cannot be released. Run `carillon backup restore --plan` on each, and start it."},
 	"event-consumer": {"An event consumer has missed events",
 		"Jobs are not affected. Run `carillon events consumers reset NAME --oldest` and restart the consumer, or delete it."},
 	"tls-certificate": {"The TLS certificate needs attention",

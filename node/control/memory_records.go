@@ -41,15 +41,23 @@ func (p *MemoryPlane) PutRecord(ctx context.Context, r Record) (int64, error) {
 	m := p.m
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if err := p.enterLocked(ctx); err != nil {
+	if err := p.putRecordLocked(ctx, r); err != nil {
 		return 0, err
 	}
+	return m.lastRecord, m.changedLocked()
+}
+
+func (p *MemoryPlane) putRecordLocked(ctx context.Context, r Record) error {
+	m := p.m
+	if err := p.enterLocked(ctx); err != nil {
+		return err
+	}
 	if m.records[r.Key].Revision != r.Revision {
-		return 0, ErrRecordChanged
+		return ErrRecordChanged
 	}
 	m.lastRecord++
 	if m.records[r.Key] = (Record{Value: bytes.Clone(r.Value), Revision: m.lastRecord}); r.Value == nil {
 		delete(m.records, r.Key)
 	}
-	return m.lastRecord, m.changedLocked()
+	return nil
 }

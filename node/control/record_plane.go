@@ -18,6 +18,8 @@ const (
 	BackupRecord = "backup"
 	// SealHoldRecord says until when a backup delays the seal of a split.
 	SealHoldRecord = "seal-hold"
+	// registryRecord is the Registry of a cluster that was restored onto several nodes.
+	registryRecord = "registry"
 	// ArchiveRecord says which continuous archive the cluster writes to. Its value is an ArchiveTarget.
 	ArchiveRecord = "archive"
 )

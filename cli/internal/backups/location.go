@@ -33,13 +33,13 @@ var backupKeyFlag = flags.String("encryption-key-file", "`FILE` with the encrypt
 	FromEnv()
 
 var (
-	fromFlag    = flags.String("from", "`LOCATION` of the backup or archive: a directory or s3://BUCKET/PREFIX").Required()
+	fromFlag    = flags.String("from", "`LOCATION` of the backup or archive: a directory or s3://BUCKET/PREFIX")
 	historyFlag = flags.String("history", "`ID` of one of an archive's histories, as 'carillon backup list' shows it")
 )
 
 // backupSourceFlags returns the flags that openSource and backupKeys read.
 func backupSourceFlags() []flags.Flag {
-	return append([]flags.Flag{fromFlag, historyFlag, backupKeyFlag}, s3Flags()...)
+	return append([]flags.Flag{fromFlag.Required(), historyFlag, backupKeyFlag}, s3Flags()...)
 }
 
 // backupLocation reads a flag that names a backup, together with s3Flags.

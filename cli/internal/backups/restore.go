@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -26,10 +27,11 @@ import (
 
 func restoreCommand() *cmd.Command {
 	return &cmd.Command{
-		Name: "restore", Usage: "Turn a backup or an archive into the data directory of a new cluster with one node",
+		Name: "restore", Usage: "Turn a backup or an archive into the data directory of a new cluster",
 		Description: "It needs no server. Start a node on the directory afterwards; other nodes join it with empty directories.\n" +
 			"The new cluster is in quarantine: reads work, but nothing fires until 'carillon backup release'.\n\n" +
-			"An archive is restored to the time that --at names, with its events and its consumers' checkpoints.\n\n" +
+			"An archive is restored to the time that --at names, with its events and its consumers' checkpoints. To restore\n" +
+			"it onto several nodes at once, write a plan with --nodes and --write-plan, and run --plan on each machine.\n\n" +
 			"If the restore fails or is interrupted, no node starts on the directory. Run the command again. The restore of an\n" +
 			"archive then continues where it stopped, with the time that it first chose.",
 		Examples: `# Restore a backup, start the node, and see what fell due since the backup.
@@ -41,16 +43,21 @@ func restoreCommand() *cmd.Command {
 			carillon backup restore --from s3://backups/prod --at 2026-01-31T09:00:00Z --data /var/lib/carillon
 			carillon backup restore --from s3://backups/prod --at latest --data /var/lib/carillon
 
+			# Divide an archive among three nodes, and restore the part of one.
+			carillon backup restore --from s3://backups/prod --at latest --nodes n1,n2,n3 --write-plan plan.json
+			carillon backup restore --plan plan.json --name n2 --data /var/lib/carillon
+
 			# Restore an encrypted backup from S3 into 64 shards.
 			carillon backup restore --from s3://backups/carillon/2026-01-31 --encryption-key-file backup.key --data /var/lib/carillon --shards 64`,
-		Flags: append(backupSourceFlags(),
+		Flags: slices.Concat([]flags.Flag{
+			fromFlag, historyFlag, backupKeyFlag,
 			flags.String("at", "`TIME` to restore from an archive: latest, an RFC 3339 time, or an offset from now such as -2h"),
-			flags.String("data", "New or empty data `DIRECTORY`").Required(),
+			flags.String("data", "New or empty data `DIRECTORY`"),
 			flags.Int("shards", "`NUMBER` of shards of the new cluster, from 1 to 1024; drops events and turns automatic splits off").
 				DefaultText("as in the backup"),
 			flags.String("data-encryption-key-file", "Encrypt the data directory with the key in `FILE`, for 'serve --encryption-key-file'"),
-		),
-		Action: cmd.Offline(restoreBackup),
+		}, planFlags(), s3Flags()),
+		Action: cmd.Offline(runRestoreForm),
 	}
 }
 

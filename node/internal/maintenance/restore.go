@@ -54,6 +54,11 @@ func RestoreControlPlane(ctx context.Context, controlPlane control.Plane, local 
 	return restoreSettings(ctx, controlPlane, local.Snapshot, shards, logger)
 }
 
+// MergeSettings gives the control plane those settings of a restored store's shards that are newer than its own.
+func MergeSettings(ctx context.Context, plane control.Plane, local *hosted.Shards) error {
+	return restoreSettings(ctx, plane, local.Snapshot, local.Map.Shards(), slog.New(slog.DiscardHandler))
+}
+
 // mapOfSingleNode describes the shards of a store that holds the only voter of each.
 func mapOfSingleNode(local *hosted.Shards, current *shard.Map, clusterID string) (*control.Map, error) {
 	replicas, err := replica.LoadAll(local.Engine)

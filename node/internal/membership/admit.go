@@ -20,6 +20,12 @@ func (m *Member) Join(ctx context.Context, req *clusterv1.JoinRequest) (*cluster
 	if !m.registered.Load() {
 		return busy("the contacted node is still starting")
 	}
+	switch err := m.checkHolding(ctx, control.Holding{Origin: req.GetShardOrigin(), Node: req.GetName(), Store: req.GetStoreUuid()}); {
+	case errors.Is(err, control.ErrNotAwaited):
+		return &clusterv1.JoinResponse{Reason: err.Error()}, nil
+	case err != nil:
+		return busy(err.Error())
+	}
 	stores, err := m.plane.Stores(ctx)
 	if err != nil {
 		return busy(err.Error())

@@ -77,28 +77,31 @@ const zonesWait = 20 * time.Second
 func (m *Member) enterCluster(ctx context.Context) error {
 	m.deps.Work.Start("etcd", m.followRole)
 	m.deps.WaitFor("the control plane")
-	for {
-		err := m.register(ctx)
-		if err == nil {
-			break
-		}
-		if !errors.Is(err, control.ErrUnavailable) {
-			return err
-		}
-		if err := loop.Sleep(ctx, formEvery); err != nil {
-			return err
-		}
+	if err := whileUnavailable(ctx, m.register); err != nil {
+		return err
 	}
 	m.registered.Store(true)
 	m.startSession()
 	if m.deps.Local.Map != nil {
-		return nil
+		return whileUnavailable(ctx, m.registerShards)
 	}
 	placed, err := m.awaitMap(ctx)
 	if err != nil {
 		return err
 	}
 	return m.makeReplicas(placed)
+}
+
+// whileUnavailable repeats step for as long as it finds the control plane unavailable.
+func whileUnavailable(ctx context.Context, step func(context.Context) error) error {
+	for {
+		if err := step(ctx); !errors.Is(err, control.ErrUnavailable) {
+			return err
+		}
+		if err := loop.Sleep(ctx, formEvery); err != nil {
+			return err
+		}
+	}
 }
 
 // startSession starts the goroutines that maintain the store's lease.
@@ -108,6 +111,9 @@ func (m *Member) startSession() {
 }
 
 func (m *Member) register(ctx context.Context) error {
+	if err := m.checkHolding(ctx, m.holding()); err != nil {
+		return fmt.Errorf("data directory %s: %w", m.dir, err)
+	}
 	ident := m.dir.Ident()
 	reg, err := m.plane.Register(ctx, control.Store{
 		ClusterID: ident.ClusterID, UUID: ident.StoreUUID, Name: m.cfg.Name, Addr: m.cfg.Address, Boots: ident.Boots, BootID: ident.BootID,

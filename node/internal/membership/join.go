@@ -53,7 +53,7 @@ func (m *Member) passGate(ctx context.Context) (admitted, error) {
 			}
 			var refused *joinRefused
 			if errors.As(err, &refused) {
-				return admitted{}, err
+				return admitted{}, refused // the errors of the other members would hide it
 			}
 			reasons = []string{err.Error()}
 		}
@@ -83,6 +83,9 @@ func (m *Member) probePeers(ctx context.Context) decision {
 		return decideJoin(responses)
 	}
 	v := decide(m.cfg.Name, m.cfg.Peers, responses)
+	if u := m.cfg.Unregistered; u.Exists() && u.FirstNode != m.cfg.Name && v.Refuse == nil && len(v.Join) == 0 {
+		v = decision{Wait: append([]string{u.FirstNode + ", the first node of the restore plan, to start"}, v.Wait...)}
+	}
 	if later := m.laterNodes(); v.Refuse == nil && !v.Form && len(later) > 0 {
 		return decision{Join: append(v.Join, later...)}
 	}
@@ -171,7 +174,7 @@ func (m *Member) requestJoinFrom(ctx context.Context, p Peer) (admitted, error) 
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	res, err := m.peers.Ask().Join(ctx, p.Addr, &clusterv1.JoinRequest{
-		Name: m.cfg.Name, StoreUuid: m.dir.Ident().StoreUUID, Address: m.cfg.Address,
+		Name: m.cfg.Name, StoreUuid: m.dir.Ident().StoreUUID, Address: m.cfg.Address, ShardOrigin: m.cfg.Unregistered.Origin,
 	})
 	switch {
 	case err != nil:

@@ -37,6 +37,8 @@ type Config struct {
 	AutoSplit  bool
 	EtcdSocket string
 	InMemory   bool
+	// Unregistered describes the shards that the store brings into its cluster at this start.
+	Unregistered hosted.Unregistered
 	// Version is the version of the binary. Remedy tells the operator how to replace an unusable data directory.
 	Version, Remedy string
 }

@@ -1,7 +1,7 @@
 // Package quarantine is a leader's part in the quarantine of restored shards. The state machine refuses to fire anything in such a
 // shard. This package keeps the node from trying, and carries out the release once an operator has begun it.
 //
-// The replica loop calls the Gate, which never blocks. Releaser.Run is the only goroutine.
+// The replica loop calls the Gate, which never blocks. Releaser.Run and Awaited.Run are the only goroutines.
 package quarantine
 
 import (

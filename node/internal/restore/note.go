@@ -17,6 +17,8 @@ type target struct {
 	History    string `json:"history"`
 	TimeMS     int64  `json:"timeMs"`
 	MapVersion uint64 `json:"mapVersion"`
+	// Part names a plan and one of its nodes, unless all shards are restored.
+	Part string `json:"part,omitempty"`
 	// Repartitions and Encrypted decide where and how the shards are stored.
 	Repartitions bool `json:"repartitions"`
 	Encrypted    bool `json:"encrypted"`

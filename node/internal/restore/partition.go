@@ -41,6 +41,8 @@ func (b fullBackup) writeShards(ctx context.Context, r *restorer) error {
 
 func (fullBackup) abandon(dir *datadir.Dir) error { return dir.DiscardRestore() }
 
+func (fullBackup) complete(ctx context.Context, r *restorer) error { return r.completeCluster(ctx) }
+
 func (fullBackup) archiveID() string { return "" }
 
 // rowSource is the part of a backup.Source that has the shards.

@@ -28,9 +28,9 @@ type Point struct {
 	// Shards are those of Plan.Map that are restored.
 	Shards []uint32
 
-	at    string
-	warnf func(format string, args ...any)
-	note  note
+	at, part string
+	warnf    func(format string, args ...any)
+	note     note
 }
 
 // Description implements Source. The id is that of the history.
@@ -51,7 +51,7 @@ func (p *Point) ReadControl(ctx context.Context, fn func(*carillonv1.ControlReco
 func (p *Point) begin(r *restorer) (*datadir.Dir, error) {
 	p.note = note{At: p.at, Finished: map[uint32]finishedShard{}, target: target{
 		Archive: p.ArchiveID, History: p.Catalog.History.ID, TimeMS: p.Plan.TimeMS, MapVersion: p.Plan.Map.Version(),
-		Repartitions: r.Shards != 0, Encrypted: r.EncryptionKeyFile != "",
+		Repartitions: r.Shards != 0, Encrypted: r.EncryptionKeyFile != "", Part: p.part,
 	}}
 	return datadir.BeginRestore(r.DataDir, func(encoded []byte) bool {
 		earlier := decodeNote(encoded)
@@ -68,6 +68,8 @@ func (p *Point) begin(r *restorer) (*datadir.Dir, error) {
 
 // abandon keeps everything for the next run.
 func (p *Point) abandon(*datadir.Dir) error { return nil }
+
+func (p *Point) complete(ctx context.Context, r *restorer) error { return r.completeCluster(ctx) }
 
 func (p *Point) archiveID() string { return p.ArchiveID }
 

@@ -1,5 +1,5 @@
-// Package restore turns a full backup, or a point in a continuous archive, into the data directory of a new cluster with one node. The
-// shards are in quarantine until an operator releases them; see package quarantine.
+// Package restore turns a full backup, or a point in a continuous archive, into the data directory of a new cluster, or of one of
+// its nodes. The shards are in quarantine until an operator releases them; see package quarantine.
 //
 // A restore runs offline and holds the directory's lock. Its source writes the shards: a full backup is partitioned again, and an
 // archive's shards are replayed concurrently and amended in place. The control plane and the store's identity follow. Memory grows
@@ -61,7 +61,7 @@ type Result struct {
 	AutoSplit bool `json:"autoSplit"`
 }
 
-// Source is what a restore reads: the result of Full, or a Point.
+// Source is what a restore reads: a Point, or the result of Full or Part.
 type Source interface {
 	Description() backup.Description
 	ReadControl(ctx context.Context, fn func(*carillonv1.ControlRecord) error) error
@@ -71,6 +71,8 @@ type Source interface {
 	// writeShards opens r.engine and fills it with quarantined shards, each a raft group with this store as its only voter. It also sets
 	// r.slots, r.carry and the counts of r.result.
 	writeShards(ctx context.Context, r *restorer) error
+	// complete writes the rest of the directory, after the shards and their map.
+	complete(ctx context.Context, r *restorer) error
 	// abandon leaves the directory of a failed restore.
 	abandon(dir *datadir.Dir) error
 	// archiveID names the archive in which the new cluster may continue, if there is one.
@@ -146,23 +148,31 @@ func (r *restorer) write(ctx context.Context, keys datadir.KeyFile) (err error) 
 	if err := hosted.SaveMap(r.engine, r.slots); err != nil {
 		return err
 	}
+	return r.source.complete(ctx, r)
+}
+
+// completeCluster completes a directory that has all the shards.
+func (r *restorer) completeCluster(ctx context.Context) error {
 	if err := r.writeControlPlane(ctx); err != nil {
 		return err
 	}
-	return r.writeIdentity()
+	if err := r.writeIdentity(fmt.Sprintf("%d shards restored as %d", len(r.backup.Shards), r.result.Shards)); err != nil {
+		return err
+	}
+	return r.dir.MarkFormed()
 }
 
 func (r *restorer) openStore(dir string) (*store.Pebble, error) {
 	return store.OpenPebble(dir, store.Options{Logger: r.Logger, OnFatal: r.fatal, EncryptionKey: r.encryption.StoreKey()})
 }
 
-// writeIdentity makes the directory that of a formed store. It comes last, because without these files even a release that does not
+// writeIdentity makes the directory that of a store. It comes last, because without these files even a release that does not
 // know the mark of an unfinished restore refuses the directory.
-func (r *restorer) writeIdentity() error {
+func (r *restorer) writeIdentity(outcome string) error {
 	err := audit.LeaveRecord(r.dir.String(), access.Action{
 		Caller: audit.OfflineCaller(), Category: access.CategoryRecovery, Name: "Restore", Target: "cluster",
-		Detail: fmt.Sprintf("backup %s of cluster %s, taken at %s; %d shards restored as %d", r.backup.ID, r.backup.ClusterID,
-			r.backup.Time.UTC().Format(time.RFC3339), len(r.backup.Shards), r.result.Shards),
+		Detail: fmt.Sprintf("backup %s of cluster %s, taken at %s; %s", r.backup.ID, r.backup.ClusterID,
+			r.backup.Time.UTC().Format(time.RFC3339), outcome),
 	})
 	if err != nil {
 		return err
@@ -170,10 +180,7 @@ func (r *restorer) writeIdentity() error {
 	if err := r.dir.CountStart(); err != nil {
 		return err
 	}
-	if err := datadir.RecordRun(r.dir, lineage.New(), r.engine); err != nil {
-		return err
-	}
-	return r.dir.MarkFormed()
+	return datadir.RecordRun(r.dir, lineage.New(), r.engine)
 }
 
 func (r *restorer) closeDatabases() error {

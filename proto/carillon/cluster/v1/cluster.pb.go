@@ -546,7 +546,9 @@ type JoinRequest struct {
 	// Where the joining node serves its cluster listener, host:port.
 	Address string `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`
 	// Set if the request was forwarded by a node that is not an etcd member. The called node must be one.
-	PassedOn      bool `protobuf:"varint,4,opt,name=passed_on,json=passedOn,proto3" json:"passed_on,omitempty"`
+	PassedOn bool `protobuf:"varint,4,opt,name=passed_on,json=passedOn,proto3" json:"passed_on,omitempty"`
+	// Set if the store brings shards that it has not registered yet. It identifies the restore plan.
+	ShardOrigin   string `protobuf:"bytes,5,opt,name=shard_origin,json=shardOrigin,proto3" json:"shard_origin,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -607,6 +609,13 @@ func (x *JoinRequest) GetPassedOn() bool {
 		return x.PassedOn
 	}
 	return false
+}
+
+func (x *JoinRequest) GetShardOrigin() string {
+	if x != nil {
+		return x.ShardOrigin
+	}
+	return ""
 }
 
 // JoinResponse tells the joining node how to start.
@@ -4139,13 +4148,14 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\bpeer_url\x18\x03 \x01(\tR\apeerUrl\x12\x18\n" +
 	"\alearner\x18\x04 \x01(\bR\alearner\x12\x1d\n" +
 	"\n" +
-	"store_uuid\x18\x05 \x01(\tR\tstoreUuid\"w\n" +
+	"store_uuid\x18\x05 \x01(\tR\tstoreUuid\"\x9a\x01\n" +
 	"\vJoinRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
 	"store_uuid\x18\x02 \x01(\tR\tstoreUuid\x12\x18\n" +
 	"\aaddress\x18\x03 \x01(\tR\aaddress\x12\x1b\n" +
-	"\tpassed_on\x18\x04 \x01(\bR\bpassedOn\"\xdf\x01\n" +
+	"\tpassed_on\x18\x04 \x01(\bR\bpassedOn\x12!\n" +
+	"\fshard_origin\x18\x05 \x01(\tR\vshardOrigin\"\xdf\x01\n" +
 	"\fJoinResponse\x12\x12\n" +
 	"\x04busy\x18\x01 \x01(\bR\x04busy\x12$\n" +
 	"\x0eretry_after_ms\x18\x02 \x01(\x03R\fretryAfterMs\x12\x16\n" +

@@ -40,10 +40,20 @@ type Service struct {
 	Shards propose.Client
 	Clock  backend.Clock
 	Log    *slog.Logger
+	// AwaitedNodes returns a sentence that names the nodes whose restored shards the cluster still lacks, or "".
+	AwaitedNodes func(context.Context) string
+}
+
+// quarantine reads the state of all shards. It does not wait for shards that no node has brought yet.
+func (s *Service) quarantine(ctx context.Context) (*carillonv1.Quarantine, error) {
+	if problem := s.AwaitedNodes(ctx); problem != "" {
+		return nil, connect.NewError(connect.CodeFailedPrecondition, errors.New(problem))
+	}
+	return query.Quarantine(ctx, s.Shards)
 }
 
 func (s *Service) GetQuarantine(ctx context.Context, req *carillonv1.GetQuarantineRequest) (*carillonv1.GetQuarantineResponse, error) {
-	q, err := query.Quarantine(ctx, s.Shards)
+	q, err := s.quarantine(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -108,7 +118,7 @@ func (s *Service) ReleaseQuarantine(
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	q, err := query.Quarantine(ctx, s.Shards)
+	q, err := s.quarantine(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -1,0 +1,255 @@
+package backups
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/carillon-scheduler/carillon/cli/internal/cell"
+	"github.com/carillon-scheduler/carillon/cli/internal/exit"
+	"github.com/carillon-scheduler/carillon/cli/internal/flags"
+	"github.com/carillon-scheduler/carillon/cli/internal/output"
+	"github.com/carillon-scheduler/carillon/internal/archive"
+	"github.com/carillon-scheduler/carillon/internal/restoreplan"
+	"github.com/carillon-scheduler/carillon/node"
+)
+
+// planFlags returns the flags of a restore onto several nodes.
+func planFlags() []flags.Flag {
+	const category = "Several nodes:"
+	return []flags.Flag{
+		flags.String("nodes", "Comma-separated `NAMES` of the nodes among which --write-plan divides an archive's shards").In(category),
+		flags.String("write-plan", "Write the plan to a new `FILE` instead of restoring").In(category),
+		flags.String("plan", "Restore one node's part of the plan in `FILE`; --from then only overrides its location").In(category),
+		flags.String("name", "`NAME` of the node whose part of --plan to restore").In(category),
+	}
+}
+
+// restoreForm is one way to call backup restore. Any of the flags in chosenBy selects it.
+type restoreForm struct {
+	chosenBy, requires, excludes []string
+	run                          func(*cli.Context, *output.Printer) error
+}
+
+func runRestoreForm(c *cli.Context, print *output.Printer) error {
+	form := restoreForm{requires: []string{"from", "data"}, run: restoreBackup}
+	for _, other := range []restoreForm{
+		{[]string{"write-plan", "nodes"}, []string{"from", "nodes", "write-plan"}, []string{"shards", "data", "data-encryption-key-file"}, writePlan},
+		{[]string{"plan", "name"}, []string{"plan", "name", "data"}, []string{"shards", "at", "history", "nodes", "write-plan"}, restorePart},
+	} {
+		if i := slices.IndexFunc(other.chosenBy, c.IsSet); i >= 0 {
+			form, form.chosenBy = other, other.chosenBy[i:]
+		}
+	}
+	if i := slices.IndexFunc(form.excludes, c.IsSet); i >= 0 {
+		return exit.Usagef(c, "--%s cannot be combined with --%s", form.excludes[i], form.chosenBy[0])
+	}
+	for _, name := range form.requires {
+		switch {
+		case c.IsSet(name):
+		case form.chosenBy == nil:
+			return exit.Usagef(c, "--%s is required", name)
+		default:
+			return exit.Usagef(c, "--%s is required with --%s", name, form.chosenBy[0])
+		}
+	}
+	return form.run(c, print)
+}
+
+// openArchiveOfPlan opens the continuous archive that --from names.
+func openArchiveOfPlan(c *cli.Context) (*archive.Continuous, error) {
+	keys, err := backupKeys(c)
+	if err != nil {
+		return nil, err
+	}
+	full, continuous, err := openSource(c, keys)
+	if full != nil {
+		return nil, exit.Usagef(c, "a plan needs a continuous archive, but %s is a full backup; "+
+			"restore it onto one node with --data, and start the other nodes with empty directories", c.String("from"))
+	}
+	return continuous, err
+}
+
+// writtenPlan is the output of --write-plan.
+type writtenPlan struct {
+	File string `json:"file"`
+	ID   string `json:"id"`
+	restoreplan.Plan
+}
+
+func writePlan(c *cli.Context, print *output.Printer) error {
+	names, err := restoreplan.ParseNames(c.String("nodes"))
+	if err != nil {
+		return exit.Usagef(c, "--nodes: %s", err)
+	}
+	continuous, err := openArchiveOfPlan(c)
+	if err != nil {
+		return err
+	}
+	point, err := findRestorePoint(c, continuous)
+	if err != nil {
+		return err
+	}
+	plan := restoreplan.Plan{
+		Format: restoreplan.Format, Location: continuous.String(), Archive: point.ArchiveID, History: point.Catalog.History.ID,
+		Time: time.UnixMilli(point.Plan.TimeMS).UTC(), Nodes: restoreplan.Assign(point.Plan, names),
+	}
+	if !strings.HasPrefix(plan.Location, "s3://") {
+		if plan.Location, err = filepath.Abs(plan.Location); err != nil {
+			return err
+		}
+	}
+	file := c.String("write-plan")
+	if err := plan.Write(file); errors.Is(err, fs.ErrExist) {
+		return fmt.Errorf("%s exists, and nodes may have been restored from it; delete it or name another file", file)
+	} else if err != nil {
+		return fmt.Errorf("write the plan: %w", err)
+	}
+	summary := [][]string{
+		{"plan", plan.ID()}, {"file", file}, {"location", plan.Location}, {"history", plan.History},
+		{"recovery point", archive.FormatTime(point.Plan.TimeMS)},
+	}
+	assignment := [][]string{nil, {"NODE", "SIZE", "SHARDS"}}
+	for _, n := range plan.Nodes {
+		assignment = append(assignment, []string{n.Name, cell.Size(uint64(n.Bytes)), shardList(n.Shards)})
+	}
+	if err := print.Report(writtenPlan{file, plan.ID(), plan}, summary, assignment); err != nil {
+		return err
+	}
+	return explainPlan(print.Notices, file, plan)
+}
+
+func shardList(shards []uint32) string {
+	if len(shards) == 0 {
+		return "none"
+	}
+	return strings.Trim(fmt.Sprint(shards), "[]")
+}
+
+func explainPlan(print output.Notices, file string, plan restoreplan.Plan) error {
+	lines := []string{"", "Next steps:", "  1. Copy the plan to each machine, and restore its part. Add the key and S3 flags that you used here."}
+	for _, n := range plan.Nodes {
+		if len(n.Shards) == 0 {
+			lines = append(lines, "       "+n.Name+" has no shard to restore, and starts with an empty directory")
+		} else {
+			lines = append(lines, "       carillon backup restore "+output.ShellWords("--plan", file, "--name", n.Name)+" --data DIR")
+		}
+	}
+	return output.Lines(print.Err, append(lines,
+		"  2. Stop every node of the old cluster.",
+		"  3. Start the nodes in any order: "+serveCommand(plan, "NAME", "DIR"),
+		"  4. Review and end the quarantine: carillon backup status, then carillon backup release"))
+}
+
+// serveCommand returns the command that starts a node of a plan, with placeholders for what the plan does not know.
+func serveCommand(plan restoreplan.Plan, name, data string) string {
+	var peers []string
+	for _, n := range plan.Nodes {
+		peers = append(peers, n.Name+"=HOST:PORT")
+	}
+	return "carillon serve " + output.ShellWords("--name", name, "--data", data, "--peers", strings.Join(peers, ",")) + " --cluster-secret-file FILE"
+}
+
+// restoredPart is the output of --plan.
+type restoredPart struct {
+	restoredBackup
+	Plan string `json:"plan"`
+	Node string `json:"node"`
+}
+
+func restorePart(c *cli.Context, print *output.Printer) error {
+	began := time.Now()
+	plan, err := restoreplan.Read(c.String("plan"))
+	if err != nil {
+		return exit.Usagef(c, "--plan: %s", err)
+	}
+	own, err := plan.Node(c.String("name"))
+	if err != nil {
+		return exit.Usagef(c, "--name: %s", err)
+	}
+	point, err := findPointOfPlan(c, plan)
+	if err != nil {
+		return err
+	}
+	report := restoredPart{restoredBackup{Data: c.String("data"), BackupID: plan.History, RecoveryPoint: plan.Time}, plan.ID(), own.Name}
+	if len(own.Shards) > 0 {
+		progress := newPercentage(print.Notices, "restoring")
+		report.RestoreResult, err = node.RestorePart(c.Context, point, plan, own.Name, node.RestoreOptions{
+			DataDir: report.Data, EncryptionKeyFile: c.String("data-encryption-key-file"),
+			Logger: print.Logger(slog.LevelWarn), Exit: os.Exit, Progress: progress.set,
+		})
+		progress.bar.Clear()
+		if err != nil {
+			return exit.WithProgress(err, "%d%% was restored; run the command again before starting a node on the directory", progress.shown)
+		}
+	}
+	took := time.Since(began).Round(time.Millisecond)
+	report.Seconds = took.Seconds()
+	rows := [][]string{
+		{"data directory", report.Data}, {"plan", report.Plan}, {"node", own.Name}, {"recovery point", archive.FormatTime(point.Plan.TimeMS)},
+		{"shards", shardList(own.Shards)}, {"jobs", fmt.Sprint(report.Jobs)}, {"duration", cell.Rounded(took)},
+	}
+	if err := print.Report(report, rows); err != nil {
+		return err
+	}
+	return explainPart(print.Notices, plan, report)
+}
+
+// findPointOfPlan opens the plan's archive, at --from if that is set, and checks that the plan fits it.
+func findPointOfPlan(c *cli.Context, plan restoreplan.Plan) (*node.RestorePoint, error) {
+	if !c.IsSet("from") && plan.Location == "" {
+		return nil, exit.Usagef(c, "--from is required, because the plan has no location")
+	}
+	if !c.IsSet("from") {
+		if err := c.Set("from", plan.Location); err != nil {
+			return nil, err
+		}
+	}
+	continuous, err := openArchiveOfPlan(c)
+	if errors.Is(err, archive.ErrNoBackup) {
+		return nil, fmt.Errorf("%w; if this machine has the archive elsewhere, add --from", err)
+	} else if err != nil {
+		return nil, err
+	}
+	if continuous.ID() != plan.Archive {
+		return nil, fmt.Errorf("the plan is for archive %s, but %s holds archive %s; correct --from", plan.Archive, continuous, continuous.ID())
+	}
+	if err := errors.Join(c.Set("history", plan.History), c.Set("at", plan.Time.Format(time.RFC3339Nano))); err != nil {
+		return nil, err
+	}
+	point, err := findRestorePoint(c, continuous)
+	if err != nil {
+		return nil, err
+	}
+	return point, plan.CheckMap(point.Plan.Map)
+}
+
+func explainPart(print output.Notices, plan restoreplan.Plan, r restoredPart) error {
+	start := serveCommand(plan, r.Node, r.Data)
+	if r.Shards == 0 {
+		return print.Notef("The plan assigns no shard to %s, so nothing was written. Start it with an empty directory: %s", r.Node, start)
+	}
+	print.Warnf("changes after the recovery point are lost, so tokens that were revoked and jobs that were deleted since then are back")
+	if r.Violations > 0 {
+		print.Warnf("these shards have %d inconsistent rows; run 'carillon cluster repair' before the release", r.Violations)
+	}
+	if r.Encrypted {
+		start += " --encryption-key-file FILE"
+	}
+	return output.Lines(print.Err, []string{
+		"", "Next steps:",
+		"  1. Stop every node of the old cluster.",
+		"  2. Start this node with a new cluster secret: " + start,
+		"     If the old cluster had security flags, such as --admin-token-file, add them too.",
+		"  3. See which nodes are awaited, and then what fell due since the recovery point: carillon backup status",
+		"  4. End the quarantine, so that jobs fire again: carillon backup release",
+	})
+}

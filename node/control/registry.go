@@ -1,0 +1,169 @@
+package control
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+// ErrNotAwaited means that the cluster does not wait for the shards that a store has brought.
+var ErrNotAwaited = errors.New("the cluster does not await the shards of this directory")
+
+// Registry lists the nodes that bring existing shards into a new cluster, each as the only voter of its shards.
+//
+// Until its node has registered, a shard has generation 0 and no replicas. Place changes only shards that have published a
+// configuration or lost a replica, and DutyOf creates only listed replicas and removes only those that a published configuration
+// omits. So nothing touches such a shard, and no empty replica can take the place of its data.
+type Registry struct {
+	// Origin identifies the source of the shards and their assignment. It is empty if the cluster began in another way.
+	Origin string `json:"origin"`
+	// History is the Meta.history that all the shards take.
+	History uint64   `json:"history,string"`
+	Holders []Holder `json:"holders"`
+
+	revision int64
+}
+
+// Holder is a node that brings shards. Store is empty until it has registered them.
+type Holder struct {
+	Node   string   `json:"node"`
+	Shards []uint32 `json:"shards"`
+	Store  string   `json:"store,omitempty"`
+}
+
+// Holding is a store's statement that it has the shards that Origin assigns to Node.
+type Holding struct{ Origin, Node, Store string }
+
+// RegistryPlane stores a Registry. Etcd and MemoryPlane implement it.
+type RegistryPlane interface {
+	RecordPlane
+	// PutRecordAndShards is PutRecord, but the same transaction also replaces the placement of some shards, whatever it was.
+	PutRecordAndShards(ctx context.Context, r Record, shards []Shard) error
+}
+
+// ReadRegistry returns the cluster's registry, which is zero if it has none. Errors: ErrUnavailable.
+func ReadRegistry(ctx context.Context, plane RecordPlane) (r Registry, err error) {
+	stored, err := plane.GetRecord(ctx, registryRecord)
+	if err != nil || stored.Revision == 0 {
+		return r, err
+	}
+	r.revision = stored.Revision
+	if err := json.Unmarshal(stored.Value, &r); err != nil {
+		return Registry{}, fmt.Errorf("decode %s: %w", registryRecord, err)
+	}
+	return r, nil
+}
+
+func (r Registry) record() Record {
+	return Record{Key: registryRecord, Value: []byte(encodeJSON(r)), Revision: r.revision}
+}
+
+// AwaitShards stores the registry of a cluster that has never run, and leaves its shards without replicas. Errors: ErrRecordChanged
+// if there is a registry already, ErrUnavailable.
+func AwaitShards(ctx context.Context, plane RegistryPlane, r Registry) error {
+	var shards []Shard
+	for _, h := range r.Holders {
+		for _, id := range h.Shards {
+			shards = append(shards, Shard{ID: id, NextRID: 1})
+		}
+	}
+	return plane.PutRecordAndShards(ctx, r.record(), shards)
+}
+
+// Awaited returns the nodes that have not registered their shards.
+func (r Registry) Awaited() (nodes []string) {
+	for _, h := range r.Holders {
+		if h.Store == "" {
+			nodes = append(nodes, h.Node)
+		}
+	}
+	return nodes
+}
+
+// Check returns an error that matches ErrNotAwaited unless the store may register its shards, or has done so.
+func (r Registry) Check(h Holding) error {
+	_, err := r.find(h)
+	return err
+}
+
+func (r Registry) find(h Holding) (int, error) {
+	i := slices.IndexFunc(r.Holders, func(holder Holder) bool { return holder.Node == h.Node })
+	switch {
+	case r.Origin == "":
+		return 0, fmt.Errorf("%w: the cluster was not restored from a plan; correct --peers or --join, "+
+			"or start the plan's first node on its restored directory", ErrNotAwaited)
+	case r.Origin != h.Origin || i < 0:
+		return 0, fmt.Errorf("%w: they were restored from plan %s, and the cluster from plan %s; "+
+			"restore this node from the cluster's plan into a new directory", ErrNotAwaited, h.Origin, r.Origin)
+	case r.Holders[i].Store != "" && r.Holders[i].Store != h.Store:
+		return 0, fmt.Errorf("%w: the shards of %s were already registered from another directory (store %s), and this one is a second copy; "+
+			"start the node on that directory, or on an empty one if the shards have replicas on other nodes; "+
+			"if neither is possible, restore every node of the plan again", ErrNotAwaited, h.Node, r.Holders[i].Store)
+	}
+	return i, nil
+}
+
+// RegisterShards makes a registered store the only replica, with id 1, of all the shards that its node brings. Only one store can
+// ever succeed for a node, and repeating the call for that store changes nothing. Errors: ErrNotAwaited, ErrUnavailable.
+func RegisterShards(ctx context.Context, plane RegistryPlane, h Holding) (Registry, error) {
+	for range casAttempts {
+		r, err := ReadRegistry(ctx, plane)
+		if err != nil {
+			return Registry{}, err
+		}
+		i, err := r.find(h)
+		if err != nil || r.Holders[i].Store == h.Store {
+			return r, err
+		}
+		r.Holders[i].Store = h.Store
+		var shards []Shard
+		for _, id := range r.Holders[i].Shards {
+			shards = append(shards, Shard{ID: id, Gen: 1, NextRID: 2, Replicas: []Replica{{RID: 1, Store: h.Store}}})
+		}
+		if err := plane.PutRecordAndShards(ctx, r.record(), shards); !errors.Is(err, ErrRecordChanged) {
+			return r, err
+		}
+	}
+	return Registry{}, unavailable(errContention)
+}
+
+// PutRecordAndShards implements RegistryPlane.
+func (p *Etcd) PutRecordAndShards(ctx context.Context, r Record, shards []Shard) error {
+	// etcd allows 128 operations on the way from the outermost transaction to any nested one, so two levels hold 63 × 64 shards.
+	const nested = 64
+	var puts, groups []clientv3.Op
+	for _, s := range shards {
+		puts = append(puts, clientv3.OpPut(shardKey(keyShards, s.ID), encodeJSON(s.record())))
+	}
+	for group := range slices.Chunk(puts, nested) {
+		groups = append(groups, clientv3.OpTxn(nil, group, nil))
+	}
+	key := keyRecords + r.Key
+	switch ok, err := p.writeIf(ctx, unchangedSince(key, r.Revision), append(groups, clientv3.OpPut(key, string(r.Value)))...); {
+	case err != nil:
+		return fmt.Errorf("write %s: %w", r.Key, err)
+	case !ok:
+		return ErrRecordChanged
+	}
+	return nil
+}
+
+// PutRecordAndShards implements RegistryPlane.
+func (p *MemoryPlane) PutRecordAndShards(ctx context.Context, r Record, shards []Shard) error {
+	m := p.m
+	var events []memoryEvent
+	defer func() { m.notify(events) }()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if err := p.putRecordLocked(ctx, r); err != nil {
+		return err
+	}
+	for _, s := range shards {
+		m.shards[s.ID], events = s.clone(), append(events, memoryEvent{wanted: s.ID})
+	}
+	return m.changedLocked()
+}

@@ -1,0 +1,83 @@
+package membership
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/node/internal/consumers"
+	"github.com/carillon-scheduler/carillon/node/internal/hosted"
+	"github.com/carillon-scheduler/carillon/node/internal/maintenance"
+	"github.com/carillon-scheduler/carillon/node/replica"
+)
+
+// A store that was restored from a plan brings shards into its cluster; see control.Registry and ADR 0048. It is checked before it
+// is admitted and again before it registers, because either step displaces an earlier store of the same name, which may hold the
+// only replicas of the shards. The replicas start only after registerShards, so a crash at any point just repeats these steps.
+
+func (m *Member) holding() control.Holding {
+	return control.Holding{Origin: m.cfg.Unregistered.Origin, Node: m.cfg.Name, Store: m.dir.Ident().StoreUUID}
+}
+
+// checkHolding returns an error that matches control.ErrNotAwaited if a store brings shards that it may not register.
+func (m *Member) checkHolding(ctx context.Context, h control.Holding) error {
+	if h.Origin == "" {
+		return nil
+	}
+	registry, err := control.ReadRegistry(ctx, m.etcdPlane)
+	if err != nil {
+		return err
+	}
+	return registry.Check(h)
+}
+
+// registerShards registers the shards that this store brings, if any, and makes them part of the cluster's history.
+func (m *Member) registerShards(ctx context.Context) error {
+	if !m.cfg.Unregistered.Exists() {
+		return nil
+	}
+	registry, err := control.RegisterShards(ctx, m.etcdPlane, m.holding())
+	if err != nil {
+		return fmt.Errorf("register the shards in %s: %w", m.dir, err)
+	}
+	if err := m.dir.MarkFormed(); err != nil {
+		return err
+	}
+	local := m.deps.Local
+	replicas, err := replica.LoadAll(local.Engine)
+	if err != nil {
+		return err
+	}
+	ends := map[uint32]uint64{}
+	for _, r := range replicas {
+		var amendErr error
+		err := replica.ApplyAndAmend(local.Engine, r.Shard, func(rows fsm.State) { ends[r.Shard], amendErr = adoptHistory(rows, registry.History) })
+		if err = errors.Join(err, amendErr); err != nil {
+			return err
+		}
+	}
+	if err := consumers.Cap(ctx, m.etcdPlane, local.Map.Current(), ends); err != nil {
+		return err
+	}
+	if err := maintenance.MergeSettings(ctx, m.plane, local); err != nil {
+		return err
+	}
+	m.logger.Info("registered the restored shards", "shards", len(replicas), "awaited_nodes", registry.Awaited())
+	return hosted.SaveUnregistered(local.Engine, hosted.Unregistered{})
+}
+
+// adoptHistory gives a shard the history that the consumers' checkpoints name, and returns the end of its event log. Its fencing
+// numbers continue from now, because another run of the plan may have issued some since this directory was restored.
+func adoptHistory(rows fsm.State, history uint64) (eventEnd uint64, err error) {
+	fsm.BeginHistory(rows, max(history, uint64(time.Now().UnixMicro())))
+	meta := fsm.ReadMeta(rows)
+	meta.History = history
+	row, err := meta.MarshalVT()
+	if err == nil {
+		rows.Set(fsm.MetaKey(), row)
+	}
+	return meta.EventOffset, err
+}

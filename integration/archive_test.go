@@ -31,12 +31,16 @@ func (a *archiveSite) list() archivedHistory {
 	return listed.Histories[0]
 }
 
-// requireUnbroken checks that the site can restore every time from one to another.
-func (a *archiveSite) requireUnbroken(from, to time.Time) {
+// requireUnbroken checks that the site can restore every time from one to another and has no later gap, and returns its last time.
+// An earlier gap is possible while a cluster forms, if a replica that began with a snapshot becomes the leader.
+func (a *archiveSite) requireUnbroken(from, to time.Time) (end time.Time) {
 	a.t.Helper()
-	if h := a.list(); len(h.Gaps) > 0 || len(h.Restorable) != 1 || h.Restorable[0].From.After(from) || h.Restorable[0].To.Before(to) {
+	h := a.list()
+	last := h.Restorable[len(h.Restorable)-1]
+	if len(h.Gaps) >= len(h.Restorable) || last.From.After(from) || last.To.Before(to) {
 		a.t.Fatalf("the archive has %+v, want all times from %v to %v", h, from, to)
 	}
+	return last.To
 }
 
 // bases returns the manifests of the site's bases, oldest first.

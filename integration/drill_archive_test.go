@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/archive"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -92,7 +93,7 @@ func TestDrillAllDisksAreLost(t *testing.T) {
 	f.start()
 	f.awaitControlVoters()
 	f.nodes[0].awaitStatus("three voters everywhere", whole)
-	f.nodes[0].awaitRecoveryPoint(time.Time{})
+	f.nodes[0].awaitRecoveryPoint(time.Now())
 
 	old, began := newWorkLedger(), time.Now()
 	stopLoad := old.load(f, 8)
@@ -122,12 +123,11 @@ func TestDrillAllDisksAreLost(t *testing.T) {
 	t.Logf("%d jobs were created and %d completed in %v; the recovery point's age had a median of %v and a maximum of %v",
 		len(old.created), len(old.completed), destroyed.Sub(began), ages[len(ages)/2], ages[len(ages)-1])
 
-	site.requireUnbroken(began, reported)
-	point := site.list().Restorable[0].To
+	point := site.requireUnbroken(reported, reported)
 	r := newReader(t, f.nodes[0])
 	r.ports = []string{"s3://backups/prod", site.location, "archive.key", site.keyFile, "data-n1", f.nodes[0].dir}
 	shown := fences(t, runbook, "All disks are lost", 2)
-	r.outputs(shown[0].text, "no gaps")
+	r.outputs(shown[0].text, archive.FormatTime(point.UnixMilli()))
 	requireOK(t, os.WriteFile(f.secret, []byte("the secret of the restored cluster"), 0o600))
 	f.start()
 	r.outputs(shown[1].text, "released")

@@ -84,6 +84,10 @@ type Options struct {
 	Backups   backend.BackupSource
 	Repairer  backend.Repairer
 	Splitter  backend.Splitter
+	// Regions, RegionOperator and Failover serve the region calls, which likewise fail without them.
+	Regions        backend.RegionReporter
+	RegionOperator backend.RegionOperator
+	Failover       backend.FailoverOperator
 
 	// The remaining options connect the handler to a node's security. With their defaults every call is served, without rate
 	// limits and without an audit log.

@@ -20,6 +20,7 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/pauses"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/queues"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/reconciliation"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/regions"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/repairs"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/restores"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/schedules"
@@ -53,6 +54,7 @@ type services struct {
 	reconciler  *reconciliation.Service
 	repairs     *repairs.Service
 	splits      *splits.Service
+	regions     *regions.Service
 }
 
 // newServices gives each service the parts of b and opts that it uses. The defaults of opts have been filled in.
@@ -99,6 +101,7 @@ func newServices(b Backend, opts Options) *services {
 		reconciler:  &reconciliation.Service{Shards: b, Clock: b, Calendar: opts.Calendar},
 		repairs:     &repairs.Service{Repairer: opts.Repairer},
 		splits:      &splits.Service{Splitter: opts.Splitter},
+		regions:     &regions.Service{Reporter: opts.Regions, Operator: opts.RegionOperator, Failover: opts.Failover},
 	}
 }
 
@@ -147,6 +150,7 @@ func (s *services) methods(opts Options) []*transport.Method {
 
 		transport.Unary(credentials.WhoAmI),
 	}
+	const withoutRegions = "this server was built without regions"
 	return slices.Concat(always,
 		transport.OnlyIf(opts.Throughput != nil, "this server does not record throughput",
 			transport.Unary(s.activity.GetThroughput)),
@@ -167,5 +171,9 @@ func (s *services) methods(opts Options) []*transport.Method {
 		transport.OnlyIf(opts.Splitter != nil, "this server was built without shard splits",
 			transport.Unary(s.splits.SplitShard), transport.Unary(s.splits.CancelSplit), transport.Unary(s.splits.GetSplit),
 			transport.Unary(s.splits.GetAutoSplit), transport.Unary(s.splits.UpdateAutoSplit)),
+		transport.OnlyIf(opts.Regions != nil, withoutRegions, transport.Unary(s.regions.GetRegions)),
+		transport.OnlyIf(opts.Regions != nil && opts.RegionOperator != nil, withoutRegions,
+			transport.Unary(s.regions.SetRegions), transport.Unary(s.regions.SwitchOver)),
+		transport.OnlyIf(opts.Failover != nil, withoutRegions, transport.Unary(s.regions.FailOver)),
 	)
 }

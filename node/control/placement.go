@@ -196,7 +196,7 @@ func successorShard(stored Shard, actual Actual, next Shard, by Basis) (done boo
 }
 
 func (s Shard) clone() Shard {
-	s.Replicas, s.Dropped = slices.Clone(s.Replicas), slices.Clone(s.Dropped)
+	s.Replicas, s.Standbys, s.Dropped = slices.Clone(s.Replicas), slices.Clone(s.Standbys), slices.Clone(s.Dropped)
 	return s
 }
 

@@ -235,6 +235,8 @@ type Shard struct {
 	// Gen is the placement generation. It increases with every change of the replicas.
 	Gen      uint64
 	Replicas []Replica
+	// Standbys are the replicas that have no vote. They share their ids with Replicas, so a replica can move between the two lists.
+	Standbys []Replica
 	// NextRID is the next replica id to assign. Ids are never reused.
 	NextRID uint64
 	// Dropped are the replicas that were desired at some point since the group's last published generation, but no

@@ -100,6 +100,7 @@ type shardRecord struct {
 	NextRID  uint64          `json:"next_rid"`
 	Dropped  []replicaRecord `json:"dropped,omitempty"`
 	Frozen   bool            `json:"frozen,omitempty"`
+	Standbys []replicaRecord `json:"standbys,omitempty"`
 }
 
 type replicaRecord struct {
@@ -202,11 +203,17 @@ func (m *Map) fill(r mapRecord) error {
 }
 
 func (s Shard) record() shardRecord {
-	return shardRecord{Gen: s.Gen, NextRID: s.NextRID, Replicas: replicaRecords(s.Replicas), Dropped: replicaRecords(s.Dropped), Frozen: s.Frozen}
+	return shardRecord{
+		Gen: s.Gen, NextRID: s.NextRID, Frozen: s.Frozen,
+		Replicas: replicaRecords(s.Replicas), Standbys: replicaRecords(s.Standbys), Dropped: replicaRecords(s.Dropped),
+	}
 }
 
 func (r shardRecord) shard(id uint32) Shard {
-	return Shard{ID: id, Gen: r.Gen, NextRID: r.NextRID, Replicas: replicas(r.Replicas), Dropped: replicas(r.Dropped), Frozen: r.Frozen}
+	return Shard{
+		ID: id, Gen: r.Gen, NextRID: r.NextRID, Frozen: r.Frozen,
+		Replicas: replicas(r.Replicas), Standbys: replicas(r.Standbys), Dropped: replicas(r.Dropped),
+	}
 }
 
 // genBounds returns two strings between which exactly the encoded shard records of generation gen sort.

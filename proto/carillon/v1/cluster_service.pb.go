@@ -276,7 +276,9 @@ type GetClusterResponse struct {
 	// Automatic splits, as the responding node last saw them. Unset if it has not reached the control plane yet.
 	AutoSplit *AutoSplit `protobuf:"bytes,12,opt,name=auto_split,json=autoSplit,proto3" json:"auto_split,omitempty"`
 	// The continuous backup. Unset if no node archives.
-	Archive       *ArchiveStatus `protobuf:"bytes,13,opt,name=archive,proto3" json:"archive,omitempty"`
+	Archive *ArchiveStatus `protobuf:"bytes,13,opt,name=archive,proto3" json:"archive,omitempty"`
+	// The home and standby regions, as the responding node last saw them. Unset if the cluster has none.
+	Regions       *Regions `protobuf:"bytes,14,opt,name=regions,proto3" json:"regions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -398,6 +400,13 @@ func (x *GetClusterResponse) GetAutoSplit() *AutoSplit {
 func (x *GetClusterResponse) GetArchive() *ArchiveStatus {
 	if x != nil {
 		return x.Archive
+	}
+	return nil
+}
+
+func (x *GetClusterResponse) GetRegions() *Regions {
+	if x != nil {
+		return x.Regions
 	}
 	return nil
 }
@@ -1118,7 +1127,9 @@ type Replica struct {
 	// Whether the replica is receiving a snapshot.
 	Snapshot bool `protobuf:"varint,4,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
 	// Whether the replica responded to the leader in the last few seconds.
-	Active        bool `protobuf:"varint,5,opt,name=active,proto3" json:"active,omitempty"`
+	Active bool `protobuf:"varint,5,opt,name=active,proto3" json:"active,omitempty"`
+	// Whether the replica is a learner that is meant to stay one, in the standby region.
+	Standby       bool `protobuf:"varint,6,opt,name=standby,proto3" json:"standby,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1184,6 +1195,13 @@ func (x *Replica) GetSnapshot() bool {
 func (x *Replica) GetActive() bool {
 	if x != nil {
 		return x.Active
+	}
+	return false
+}
+
+func (x *Replica) GetStandby() bool {
+	if x != nil {
+		return x.Standby
 	}
 	return false
 }
@@ -2723,11 +2741,11 @@ var File_carillon_v1_cluster_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_cluster_service_proto_rawDesc = "" +
 	"\n" +
-	"!carillon/v1/cluster_service.proto\x12\vcarillon.v1\x1a\x19carillon/v1/options.proto\x1a\x1fcarillon/v1/split_service.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"M\n" +
+	"!carillon/v1/cluster_service.proto\x12\vcarillon.v1\x1a\x19carillon/v1/options.proto\x1a carillon/v1/region_service.proto\x1a\x1fcarillon/v1/split_service.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"M\n" +
 	"\x11GetClusterRequest\x12\x1f\n" +
 	"\vtop_tenants\x18\x01 \x01(\rR\n" +
 	"topTenants\x12\x17\n" +
-	"\atop_hot\x18\x02 \x01(\rR\x06topHot\"\xd3\x04\n" +
+	"\atop_hot\x18\x02 \x01(\rR\x06topHot\"\x83\x05\n" +
 	"\x12GetClusterResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12'\n" +
@@ -2745,7 +2763,8 @@ const file_carillon_v1_cluster_service_proto_rawDesc = "" +
 	"\x05split\x18\v \x01(\v2\x12.carillon.v1.SplitR\x05split\x125\n" +
 	"\n" +
 	"auto_split\x18\f \x01(\v2\x16.carillon.v1.AutoSplitR\tautoSplit\x124\n" +
-	"\aarchive\x18\r \x01(\v2\x1a.carillon.v1.ArchiveStatusR\aarchive\"\xfa\x01\n" +
+	"\aarchive\x18\r \x01(\v2\x1a.carillon.v1.ArchiveStatusR\aarchive\x12.\n" +
+	"\aregions\x18\x0e \x01(\v2\x14.carillon.v1.RegionsR\aregions\"\xfa\x01\n" +
 	"\rArchiveStatus\x12\x1a\n" +
 	"\blocation\x18\x01 \x01(\tR\blocation\x12\x18\n" +
 	"\ahistory\x18\x02 \x01(\tR\ahistory\x12A\n" +
@@ -2809,13 +2828,14 @@ const file_carillon_v1_cluster_service_proto_rawDesc = "" +
 	"\amembers\x18\t \x03(\v2\x14.carillon.v1.ReplicaR\amembers\x12?\n" +
 	"\rlast_verified\x18\n" +
 	" \x01(\v2\x1a.google.protobuf.TimestampR\flastVerified\x12,\n" +
-	"\x05slots\x18\v \x01(\v2\x16.carillon.v1.SlotRangeR\x05slots\"}\n" +
+	"\x05slots\x18\v \x01(\v2\x16.carillon.v1.SlotRangeR\x05slots\"\x97\x01\n" +
 	"\aReplica\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
 	"\alearner\x18\x02 \x01(\bR\alearner\x12\x10\n" +
 	"\x03lag\x18\x03 \x01(\x04R\x03lag\x12\x1a\n" +
 	"\bsnapshot\x18\x04 \x01(\bR\bsnapshot\x12\x16\n" +
-	"\x06active\x18\x05 \x01(\bR\x06active\"\xf5\x01\n" +
+	"\x06active\x18\x05 \x01(\bR\x06active\x12\x18\n" +
+	"\astandby\x18\x06 \x01(\bR\astandby\"\xf5\x01\n" +
 	"\aBacklog\x12\x12\n" +
 	"\x04jobs\x18\x01 \x01(\x04R\x04jobs\x12\x18\n" +
 	"\awaiting\x18\x02 \x01(\x04R\awaiting\x12\x14\n" +
@@ -2997,8 +3017,9 @@ var file_carillon_v1_cluster_service_proto_goTypes = []any{
 	(*timestamppb.Timestamp)(nil),  // 37: google.protobuf.Timestamp
 	(*Split)(nil),                  // 38: carillon.v1.Split
 	(*AutoSplit)(nil),              // 39: carillon.v1.AutoSplit
-	(*durationpb.Duration)(nil),    // 40: google.protobuf.Duration
-	(*SlotRange)(nil),              // 41: carillon.v1.SlotRange
+	(*Regions)(nil),                // 40: carillon.v1.Regions
+	(*durationpb.Duration)(nil),    // 41: google.protobuf.Duration
+	(*SlotRange)(nil),              // 42: carillon.v1.SlotRange
 }
 var file_carillon_v1_cluster_service_proto_depIdxs = []int32{
 	9,  // 0: carillon.v1.GetClusterResponse.nodes:type_name -> carillon.v1.Node
@@ -3011,63 +3032,64 @@ var file_carillon_v1_cluster_service_proto_depIdxs = []int32{
 	38, // 7: carillon.v1.GetClusterResponse.split:type_name -> carillon.v1.Split
 	39, // 8: carillon.v1.GetClusterResponse.auto_split:type_name -> carillon.v1.AutoSplit
 	5,  // 9: carillon.v1.GetClusterResponse.archive:type_name -> carillon.v1.ArchiveStatus
-	37, // 10: carillon.v1.ArchiveStatus.recovery_point:type_name -> google.protobuf.Timestamp
-	7,  // 11: carillon.v1.HotSpots.tenants:type_name -> carillon.v1.HotSpot
-	7,  // 12: carillon.v1.HotSpots.fairness_keys:type_name -> carillon.v1.HotSpot
-	37, // 13: carillon.v1.Node.start_time:type_name -> google.protobuf.Timestamp
-	0,  // 14: carillon.v1.Node.state:type_name -> carillon.v1.StoreState
-	37, // 15: carillon.v1.Node.silent_since:type_name -> google.protobuf.Timestamp
-	1,  // 16: carillon.v1.Node.control_role:type_name -> carillon.v1.ControlRole
-	40, // 17: carillon.v1.Node.clock_offset:type_name -> google.protobuf.Duration
-	10, // 18: carillon.v1.Node.locality:type_name -> carillon.v1.Locality
-	13, // 19: carillon.v1.Shard.backlog:type_name -> carillon.v1.Backlog
-	12, // 20: carillon.v1.Shard.members:type_name -> carillon.v1.Replica
-	37, // 21: carillon.v1.Shard.last_verified:type_name -> google.protobuf.Timestamp
-	41, // 22: carillon.v1.Shard.slots:type_name -> carillon.v1.SlotRange
-	37, // 23: carillon.v1.Backlog.oldest_waiting_time:type_name -> google.protobuf.Timestamp
-	37, // 24: carillon.v1.Alarm.since:type_name -> google.protobuf.Timestamp
-	17, // 25: carillon.v1.TransferLeaderResponse.transfers:type_name -> carillon.v1.LeaderTransfer
-	26, // 26: carillon.v1.DrainNodeResponse.change:type_name -> carillon.v1.NodeChange
-	26, // 27: carillon.v1.UndrainNodeResponse.change:type_name -> carillon.v1.NodeChange
-	26, // 28: carillon.v1.RemoveNodeResponse.change:type_name -> carillon.v1.NodeChange
-	26, // 29: carillon.v1.ReplaceStoreResponse.change:type_name -> carillon.v1.NodeChange
-	0,  // 30: carillon.v1.NodeChange.state:type_name -> carillon.v1.StoreState
-	2,  // 31: carillon.v1.VerifyClusterResponse.result:type_name -> carillon.v1.VerifyResult
-	29, // 32: carillon.v1.VerifyClusterResponse.shards:type_name -> carillon.v1.ShardVerification
-	2,  // 33: carillon.v1.ShardVerification.result:type_name -> carillon.v1.VerifyResult
-	30, // 34: carillon.v1.ShardVerification.replicas:type_name -> carillon.v1.ReplicaVerification
-	31, // 35: carillon.v1.ShardVerification.cluster_violations:type_name -> carillon.v1.Violation
-	31, // 36: carillon.v1.ReplicaVerification.violations:type_name -> carillon.v1.Violation
-	34, // 37: carillon.v1.GetClockResponse.clock:type_name -> carillon.v1.Clock
-	37, // 38: carillon.v1.Clock.time:type_name -> google.protobuf.Timestamp
-	37, // 39: carillon.v1.Clock.next_due_time:type_name -> google.protobuf.Timestamp
-	40, // 40: carillon.v1.AdvanceClockRequest.by:type_name -> google.protobuf.Duration
-	37, // 41: carillon.v1.AdvanceClockRequest.to:type_name -> google.protobuf.Timestamp
-	34, // 42: carillon.v1.AdvanceClockResponse.clock:type_name -> carillon.v1.Clock
-	37, // 43: carillon.v1.AdvanceClockResponse.goal:type_name -> google.protobuf.Timestamp
-	3,  // 44: carillon.v1.ClusterService.GetCluster:input_type -> carillon.v1.GetClusterRequest
-	15, // 45: carillon.v1.ClusterService.TransferLeader:input_type -> carillon.v1.TransferLeaderRequest
-	18, // 46: carillon.v1.ClusterService.DrainNode:input_type -> carillon.v1.DrainNodeRequest
-	19, // 47: carillon.v1.ClusterService.UndrainNode:input_type -> carillon.v1.UndrainNodeRequest
-	20, // 48: carillon.v1.ClusterService.RemoveNode:input_type -> carillon.v1.RemoveNodeRequest
-	21, // 49: carillon.v1.ClusterService.ReplaceStore:input_type -> carillon.v1.ReplaceStoreRequest
-	27, // 50: carillon.v1.ClusterService.VerifyCluster:input_type -> carillon.v1.VerifyClusterRequest
-	32, // 51: carillon.v1.ClusterService.GetClock:input_type -> carillon.v1.GetClockRequest
-	35, // 52: carillon.v1.ClusterService.AdvanceClock:input_type -> carillon.v1.AdvanceClockRequest
-	4,  // 53: carillon.v1.ClusterService.GetCluster:output_type -> carillon.v1.GetClusterResponse
-	16, // 54: carillon.v1.ClusterService.TransferLeader:output_type -> carillon.v1.TransferLeaderResponse
-	22, // 55: carillon.v1.ClusterService.DrainNode:output_type -> carillon.v1.DrainNodeResponse
-	23, // 56: carillon.v1.ClusterService.UndrainNode:output_type -> carillon.v1.UndrainNodeResponse
-	24, // 57: carillon.v1.ClusterService.RemoveNode:output_type -> carillon.v1.RemoveNodeResponse
-	25, // 58: carillon.v1.ClusterService.ReplaceStore:output_type -> carillon.v1.ReplaceStoreResponse
-	28, // 59: carillon.v1.ClusterService.VerifyCluster:output_type -> carillon.v1.VerifyClusterResponse
-	33, // 60: carillon.v1.ClusterService.GetClock:output_type -> carillon.v1.GetClockResponse
-	36, // 61: carillon.v1.ClusterService.AdvanceClock:output_type -> carillon.v1.AdvanceClockResponse
-	53, // [53:62] is the sub-list for method output_type
-	44, // [44:53] is the sub-list for method input_type
-	44, // [44:44] is the sub-list for extension type_name
-	44, // [44:44] is the sub-list for extension extendee
-	0,  // [0:44] is the sub-list for field type_name
+	40, // 10: carillon.v1.GetClusterResponse.regions:type_name -> carillon.v1.Regions
+	37, // 11: carillon.v1.ArchiveStatus.recovery_point:type_name -> google.protobuf.Timestamp
+	7,  // 12: carillon.v1.HotSpots.tenants:type_name -> carillon.v1.HotSpot
+	7,  // 13: carillon.v1.HotSpots.fairness_keys:type_name -> carillon.v1.HotSpot
+	37, // 14: carillon.v1.Node.start_time:type_name -> google.protobuf.Timestamp
+	0,  // 15: carillon.v1.Node.state:type_name -> carillon.v1.StoreState
+	37, // 16: carillon.v1.Node.silent_since:type_name -> google.protobuf.Timestamp
+	1,  // 17: carillon.v1.Node.control_role:type_name -> carillon.v1.ControlRole
+	41, // 18: carillon.v1.Node.clock_offset:type_name -> google.protobuf.Duration
+	10, // 19: carillon.v1.Node.locality:type_name -> carillon.v1.Locality
+	13, // 20: carillon.v1.Shard.backlog:type_name -> carillon.v1.Backlog
+	12, // 21: carillon.v1.Shard.members:type_name -> carillon.v1.Replica
+	37, // 22: carillon.v1.Shard.last_verified:type_name -> google.protobuf.Timestamp
+	42, // 23: carillon.v1.Shard.slots:type_name -> carillon.v1.SlotRange
+	37, // 24: carillon.v1.Backlog.oldest_waiting_time:type_name -> google.protobuf.Timestamp
+	37, // 25: carillon.v1.Alarm.since:type_name -> google.protobuf.Timestamp
+	17, // 26: carillon.v1.TransferLeaderResponse.transfers:type_name -> carillon.v1.LeaderTransfer
+	26, // 27: carillon.v1.DrainNodeResponse.change:type_name -> carillon.v1.NodeChange
+	26, // 28: carillon.v1.UndrainNodeResponse.change:type_name -> carillon.v1.NodeChange
+	26, // 29: carillon.v1.RemoveNodeResponse.change:type_name -> carillon.v1.NodeChange
+	26, // 30: carillon.v1.ReplaceStoreResponse.change:type_name -> carillon.v1.NodeChange
+	0,  // 31: carillon.v1.NodeChange.state:type_name -> carillon.v1.StoreState
+	2,  // 32: carillon.v1.VerifyClusterResponse.result:type_name -> carillon.v1.VerifyResult
+	29, // 33: carillon.v1.VerifyClusterResponse.shards:type_name -> carillon.v1.ShardVerification
+	2,  // 34: carillon.v1.ShardVerification.result:type_name -> carillon.v1.VerifyResult
+	30, // 35: carillon.v1.ShardVerification.replicas:type_name -> carillon.v1.ReplicaVerification
+	31, // 36: carillon.v1.ShardVerification.cluster_violations:type_name -> carillon.v1.Violation
+	31, // 37: carillon.v1.ReplicaVerification.violations:type_name -> carillon.v1.Violation
+	34, // 38: carillon.v1.GetClockResponse.clock:type_name -> carillon.v1.Clock
+	37, // 39: carillon.v1.Clock.time:type_name -> google.protobuf.Timestamp
+	37, // 40: carillon.v1.Clock.next_due_time:type_name -> google.protobuf.Timestamp
+	41, // 41: carillon.v1.AdvanceClockRequest.by:type_name -> google.protobuf.Duration
+	37, // 42: carillon.v1.AdvanceClockRequest.to:type_name -> google.protobuf.Timestamp
+	34, // 43: carillon.v1.AdvanceClockResponse.clock:type_name -> carillon.v1.Clock
+	37, // 44: carillon.v1.AdvanceClockResponse.goal:type_name -> google.protobuf.Timestamp
+	3,  // 45: carillon.v1.ClusterService.GetCluster:input_type -> carillon.v1.GetClusterRequest
+	15, // 46: carillon.v1.ClusterService.TransferLeader:input_type -> carillon.v1.TransferLeaderRequest
+	18, // 47: carillon.v1.ClusterService.DrainNode:input_type -> carillon.v1.DrainNodeRequest
+	19, // 48: carillon.v1.ClusterService.UndrainNode:input_type -> carillon.v1.UndrainNodeRequest
+	20, // 49: carillon.v1.ClusterService.RemoveNode:input_type -> carillon.v1.RemoveNodeRequest
+	21, // 50: carillon.v1.ClusterService.ReplaceStore:input_type -> carillon.v1.ReplaceStoreRequest
+	27, // 51: carillon.v1.ClusterService.VerifyCluster:input_type -> carillon.v1.VerifyClusterRequest
+	32, // 52: carillon.v1.ClusterService.GetClock:input_type -> carillon.v1.GetClockRequest
+	35, // 53: carillon.v1.ClusterService.AdvanceClock:input_type -> carillon.v1.AdvanceClockRequest
+	4,  // 54: carillon.v1.ClusterService.GetCluster:output_type -> carillon.v1.GetClusterResponse
+	16, // 55: carillon.v1.ClusterService.TransferLeader:output_type -> carillon.v1.TransferLeaderResponse
+	22, // 56: carillon.v1.ClusterService.DrainNode:output_type -> carillon.v1.DrainNodeResponse
+	23, // 57: carillon.v1.ClusterService.UndrainNode:output_type -> carillon.v1.UndrainNodeResponse
+	24, // 58: carillon.v1.ClusterService.RemoveNode:output_type -> carillon.v1.RemoveNodeResponse
+	25, // 59: carillon.v1.ClusterService.ReplaceStore:output_type -> carillon.v1.ReplaceStoreResponse
+	28, // 60: carillon.v1.ClusterService.VerifyCluster:output_type -> carillon.v1.VerifyClusterResponse
+	33, // 61: carillon.v1.ClusterService.GetClock:output_type -> carillon.v1.GetClockResponse
+	36, // 62: carillon.v1.ClusterService.AdvanceClock:output_type -> carillon.v1.AdvanceClockResponse
+	54, // [54:63] is the sub-list for method output_type
+	45, // [45:54] is the sub-list for method input_type
+	45, // [45:45] is the sub-list for extension type_name
+	45, // [45:45] is the sub-list for extension extendee
+	0,  // [0:45] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_cluster_service_proto_init() }
@@ -3076,6 +3098,7 @@ func file_carillon_v1_cluster_service_proto_init() {
 		return
 	}
 	file_carillon_v1_options_proto_init()
+	file_carillon_v1_region_service_proto_init()
 	file_carillon_v1_split_service_proto_init()
 	file_carillon_v1_cluster_service_proto_msgTypes[11].OneofWrappers = []any{}
 	file_carillon_v1_cluster_service_proto_msgTypes[32].OneofWrappers = []any{

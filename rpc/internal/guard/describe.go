@@ -66,6 +66,10 @@ func describeRequest(s *scope, req proto.Message) {
 		s.detail = fmt.Sprintf("discard_rows=%d", len(r.DiscardRows))
 	case *v1.SplitShardRequest:
 		s.detail, s.skipAudit = fmt.Sprintf("loosen_key_limits=%t", r.LoosenKeyLimits), r.DryRun
+	case *v1.SetRegionsRequest:
+		s.detail = fmt.Sprintf("home=%q standby=%q", r.Home, r.Standby)
+	case *v1.FailOverRequest:
+		s.detail, s.skipAudit = fmt.Sprintf("accept_lost_shards=%t", r.AcceptLostShards), r.DryRun
 	case *v1.UpdateAutoSplitRequest:
 		s.detail = describeSetFields(r)
 	case *v1.ReleaseQuarantineRequest:

@@ -1,0 +1,70 @@
+package control
+
+import "context"
+
+// RegionsRecord is the key of the record that holds Regions as JSON.
+const RegionsRecord = "regions"
+
+// Regions says where a cluster's votes and standbys belong. The zero value is a cluster without regions.
+type Regions struct {
+	// Home has every vote, or is receiving them in a switchover. Standby may be empty.
+	Home    string `json:"home"`
+	Standby string `json:"standby,omitempty"`
+	// Epoch starts at 1, and rises whenever Home changes.
+	Epoch uint64 `json:"epoch"`
+	// Failover identifies the last forced failover.
+	Failover Failover `json:"failover,omitzero"`
+	// Switchover is set while one is running.
+	Switchover *Switchover `json:"switchover,omitempty"`
+	// SwitchedMS is when the last switchover ended. The former voters stay as standbys for a day afterwards.
+	SwitchedMS int64 `json:"switched_ms,omitempty"`
+	// Revision is the record's revision, or 0 if the cluster has none.
+	Revision int64 `json:"-"`
+}
+
+// GetRegions reads RegionsRecord. Errors: ErrUnavailable.
+func GetRegions(ctx context.Context, p RecordPlane) (Regions, error) {
+	record, err := p.GetRecord(ctx, RegionsRecord)
+	if err != nil || record.Revision == 0 {
+		return Regions{}, err
+	}
+	regions := Regions{Revision: record.Revision}
+	if err := decodeJSON(keyRecords+RegionsRecord, record.Value, &regions); err != nil {
+		return Regions{}, err
+	}
+	return regions, nil
+}
+
+// PutRegions stores r if r.Revision is still the record's revision. Errors: ErrRecordChanged, ErrUnavailable.
+func PutRegions(ctx context.Context, p RecordPlane, r Regions) error {
+	_, err := p.PutRecord(ctx, Record{Key: RegionsRecord, Value: []byte(encodeJSON(r)), Revision: r.Revision})
+	return err
+}
+
+// Failover identifies a forced failover. Nodes connect to each other only if they agree on it. The zero value stands for none.
+type Failover struct {
+	// Epoch is the region epoch that the failover began, and ID is random.
+	Epoch uint64 `json:"epoch"`
+	ID    string `json:"id"`
+}
+
+// Switchover is the progress of a planned move of the home.
+type Switchover struct {
+	To        string          `json:"to"`
+	Phase     SwitchoverPhase `json:"phase"`
+	StartedMS int64           `json:"started_ms"`
+	// Done and Total count the shards or votes of the phase, and Message says what it is waiting for.
+	Done    int    `json:"done,omitempty"`
+	Total   int    `json:"total,omitempty"`
+	Message string `json:"message,omitempty"`
+}
+
+// SwitchoverPhase is a step of a switchover. The control plane stores these values.
+type SwitchoverPhase string
+
+// The phases of a switchover, in order. Regions.Home changes when the first ends.
+const (
+	SwitchoverPreparing     SwitchoverPhase = "preparing"
+	SwitchoverMovingShards  SwitchoverPhase = "moving-shards"
+	SwitchoverMovingControl SwitchoverPhase = "moving-control-plane"
+)

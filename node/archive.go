@@ -8,8 +8,11 @@ import (
 	"github.com/carillon-scheduler/carillon/node/internal/archiver"
 )
 
-// flushTimeout limits the last round of archiving when a node stops.
-const flushTimeout = 3 * time.Second
+// These limit the rounds of archiving when a node stops: before it hands over its shards, which jobs wait for, and at the end.
+const (
+	handOverFlushTimeout = time.Second
+	lastFlushTimeout     = 3 * time.Second
+)
 
 // assembleArchive creates the archiver, if the node has an archive.
 func (n *Node) assembleArchive(s *services) error {
@@ -25,7 +28,8 @@ func (n *Node) assembleArchive(s *services) error {
 	a, err := archiver.New(archiver.Config{
 		OpenLocation: cfg.location, Keys: keys, Every: cfg.Every, BaseEvery: cfg.BaseEvery, Retention: cfg.Retention,
 		Node: n.cfg.Name, ClusterID: n.dir.Ident().ClusterID, Version: Version, Clustered: n.cfg.clustered(),
-		Local: n.local, Plane: s.plane.(archiver.Plane), Peers: n.peers, Gossip: s.gossip, Alarms: s.alarms, Logger: n.logger,
+		IsClockVirtual: !n.cfg.VirtualClock.IsZero(),
+		Local:          n.local, Plane: s.plane.(archiver.Plane), Peers: n.peers, Gossip: s.gossip, Alarms: s.alarms, Logger: n.logger,
 		IsController: func() bool { return !n.cfg.clustered() || s.controller.Active() },
 		IsDiskLow:    func() bool { return s.disk().BelowReserve },
 	})
@@ -37,10 +41,10 @@ func (n *Node) assembleArchive(s *services) error {
 	return nil
 }
 
-// flushArchive archives what has been acknowledged since the last round. It is called after the last call has ended.
-func (n *Node) flushArchive() {
+// flushArchive archives what has been acknowledged since the last round.
+func (n *Node) flushArchive(timeout time.Duration) {
 	if s := n.live.Load(); s != nil {
-		ctx, cancel := context.WithTimeout(n.work.Context(), min(flushTimeout, n.cfg.ShutdownTimeout/5))
+		ctx, cancel := context.WithTimeout(n.work.Context(), min(timeout, n.cfg.ShutdownTimeout/5))
 		defer cancel()
 		s.flushArchive(ctx)
 	}

@@ -337,6 +337,74 @@ func TestANodeThatGoesBackToACopyBeginsANewHistory(t *testing.T) {
 	}
 }
 
+func TestACopyThatHasOvertakenTheArchiveBeginsANewHistory(t *testing.T) {
+	configs, dir := archiveConfigs(t, 1, 1)
+	n := startSplitNodes(t, configs...)[0]
+	n.awaitRecoveryPoint()
+	n.stop()
+	earlier := t.TempDir()
+	noError(t, os.CopyFS(earlier, os.DirFS(configs[0].DataDir)))
+	n = startSplitNodes(t, configs...)[0]
+	n.succeed("POST", "/v1/jobs", map[string]any{"id": "lost", "schedule": map[string]any{"delay": "86400s"}})
+	n.awaitRecoveryPoint()
+	n.stop()
+
+	mount := dir.unmount()
+	configs[0].DataDir = earlier
+	n = startSplitNodes(t, configs...)[0]
+	n.createLargeJobs("again")
+	n.stop()
+	mount()
+	recoveryMS := startSplitNodes(t, configs...)[0].awaitRecoveryPoint()
+	if dir.wantUnbroken(recoveryMS); len(dir.histories()) != 2 {
+		t.Errorf("there are %d histories, want 2", len(dir.histories()))
+	}
+}
+
+func TestALostBaseIsReportedAndReplaced(t *testing.T) {
+	configs, dir := archiveConfigs(t, 1, 1)
+	configs[0].VirtualClock = time.Date(2026, time.March, 8, 0, 0, 0, 0, time.UTC)
+	n := startSplitNodes(t, configs...)[0]
+	n.awaitRecoveryPoint()
+	awaitNoError(t, func() error { // the first check has ended
+		_, err := os.Stat(filepath.Join(dir.path, dir.histories()[0].ID, "pruned.json"))
+		return err
+	})
+	lost := dir.catalog().Bases[0].File.Name
+	noError(t, os.Remove(filepath.Join(dir.path, lost)))
+	n.advance(time.Hour)
+	n.awaitProblem(lost)
+	n.awaitArchive("a new history", func(s *backend.ArchiveStatus) bool { return s.History != "" && !strings.HasPrefix(lost, s.History) })
+	dir.wantUnbroken(n.awaitRecoveryPoint())
+	if message := n.awaitBehindAlarm(true); !strings.Contains(message, lost) {
+		t.Errorf("the alarm says %q", message)
+	}
+}
+
+func TestADiskAtItsReserveDropsTheHoldDuringAnOutage(t *testing.T) {
+	configs, dir := archiveConfigs(t, 1, 1)
+	n := startSplitNodes(t, configs...)[0]
+	before := n.awaitRecoveryPoint()
+	mount := dir.unmount()
+	n.awaitProblem("is missing")
+	n.createLargeJobs("during")
+	n.stop()
+
+	configs[0].DiskReserveBytes = maxDiskReserveBytes
+	n = startSplitNodes(t, configs...)[0]
+	awaitNoError(t, func() error {
+		if held, dropped := n.status.Archive().HeldLogBytes, n.metric("carillon_archive_dropped_holds_total"); held != 0 || dropped == 0 {
+			return fmt.Errorf("%d bytes are held, and %v holds were dropped", held, dropped)
+		}
+		return nil
+	})
+	mount()
+	after := n.awaitRecoveryPoint()
+	if c := dir.catalog(); len(dir.histories()) != 1 || hasText(t, c, before, "during0") || !hasText(t, c, after, "during0") {
+		t.Errorf("%d histories do not restore the times before and after the outage", len(dir.histories()))
+	}
+}
+
 func TestARebuiltControlPlaneBeginsANewHistory(t *testing.T) {
 	configs, dir := archiveConfigs(t, 1, 1)
 	n := startSplitNodes(t, configs...)[0]

@@ -145,7 +145,7 @@ func (n *Node) run(ctx context.Context) error {
 		return nil
 	})
 	err = errors.Join(err, front.Wait(), leaving.Wait())
-	n.flushArchive()
+	n.flushArchive(lastFlushTimeout)
 	err = errors.Join(err, n.work.Stop())
 	n.member.StopEtcd() // the streams of other members would otherwise never end
 	err = errors.Join(err, n.links.Stop())
@@ -158,6 +158,7 @@ func (n *Node) handOver() {
 	if !n.cfg.clustered() || n.live.Load() == nil {
 		return
 	}
+	n.flushArchive(handOverFlushTimeout) // if all nodes are stopping, there is no quorum to prove the recovery point later
 	ctx, cancel := context.WithTimeout(context.Background(), min(handOverTimeout, n.cfg.ShutdownTimeout/3))
 	var watcher sync.WaitGroup
 	defer watcher.Wait()

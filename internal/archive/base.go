@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"path"
+	"strconv"
 	"strings"
 )
 
@@ -25,6 +26,8 @@ type Base struct {
 	Index uint64 `json:"index"`
 	Term  uint64 `json:"term"`
 	Chain uint64 `json:"chain,string"`
+	// Checksum is that of the last applied entry, or 0 if the log no longer had it.
+	Checksum uint32 `json:"checksum,omitempty"`
 	// CoveredMS is a time before which nothing was acknowledged that the base lacks. ClockMS is the latest time stamp that it has
 	// applied, so it cannot restore an earlier time.
 	CoveredMS int64  `json:"coveredMs"`
@@ -46,7 +49,7 @@ func manifestOf(base string) string { return path.Join(basesFolder, base+baseMan
 
 // WriteBase stores the rows that scan passes to add in key order, and then their manifest. The shard must not be sealed.
 func (h *History) WriteBase(ctx context.Context, base Base, scan func(add func(key, value []byte) error) error) (Base, error) {
-	if err := h.checkPresent(ctx); err != nil {
+	if err := h.CheckPresent(ctx); err != nil {
 		return Base{}, err
 	}
 	base.Name = fmt.Sprintf("%s-shard-%d", timedName(base.CoveredMS), base.Shard)
@@ -67,7 +70,7 @@ func (h *History) WriteBase(ctx context.Context, base Base, scan func(add func(k
 	if err := h.writeDocument(ctx, manifestOf(base.Name), baseDocument{h.originOf(manifestOf(base.Name)), base}); err != nil {
 		return Base{}, err
 	}
-	return base, h.checkPresent(ctx)
+	return base, h.CheckPresent(ctx)
 }
 
 // ReadBase calls fn for each row in key order, with slices that are valid until it returns. The checksum is compared only at the
@@ -89,6 +92,12 @@ func (h *History) readManifest(ctx context.Context, name string) (Base, error) {
 		err = damaged("%s describes another file", h.path(manifestOf(name)))
 	}
 	return document.Base, err
+}
+
+// shardOfBase returns the shard in the name of a base, or 0.
+func shardOfBase(name string) uint32 {
+	id, _ := strconv.ParseUint(name[strings.LastIndexByte(name, '-')+1:], 10, 32)
+	return uint32(id)
 }
 
 // baseNameOf returns the name of the base that a file in basesFolder belongs to.

@@ -231,8 +231,12 @@ func (c *Catalog) findMissing(ctx context.Context) error {
 			}
 		}
 	}
+	isListed := map[string]bool{}
+	for _, file := range c.baseFiles {
+		isListed[file.Name] = true
+	}
 	for _, name := range bases {
-		if !slices.ContainsFunc(c.baseFiles, func(o objstore.Object) bool { return o.Name == name+baseManifest }) {
+		if !isListed[name+baseManifest] {
 			absent = append(absent, manifestOf(name))
 		}
 	}
@@ -282,6 +286,9 @@ type Position struct {
 	// Index is that of the last entry that follows the base without a hole, and CoveredMS is the time that it covers.
 	Index     uint64
 	CoveredMS int64
+	// Checksum is that of the entry, or 0 if it is unknown. IsSealed is true if the entry is the shard's seal.
+	Checksum uint32
+	IsSealed bool
 }
 
 // Positions returns the positions of those shards that have a base. It lists only the hours since the oldest of these bases.
@@ -309,7 +316,16 @@ func (h *History) Positions(ctx context.Context, shards []uint32) (map[uint32]Po
 	c.joinRuns()
 	for id, p := range positions {
 		step := c.stepFrom(&p.Base)
-		positions[id] = Position{p.Base, step.Through, step.ToMS}
+		p.Index, p.CoveredMS, p.IsSealed = step.Through, step.ToMS, step.Seal != nil
+		if p.Index == p.Base.Index {
+			p.Checksum = p.Base.Checksum
+		}
+		for _, r := range c.runs[id] {
+			if r.ShardHistory == step.ShardHistory && r.Last == p.Index {
+				p.Checksum = cmp.Or(p.Checksum, r.Checksum)
+			}
+		}
+		positions[id] = p
 	}
 	return positions, nil
 }

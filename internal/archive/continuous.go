@@ -168,12 +168,15 @@ func (c *Continuous) Select(ctx context.Context, id string) ([]*History, []Probl
 	return []*History{h}, nil, nil
 }
 
+// Location returns the archive's location in its canonical form.
+func (h *History) Location() string { return objstore.Canonical(h.archive.location) }
+
 // path returns the name in the location of one of the history's files.
 func (h *History) path(elements ...string) string { return path.Join(h.ID, path.Join(elements...)) }
 
-// checkPresent fails if the history has disappeared, as it does when a volume is unmounted. Writing on would fill the disk below the
+// CheckPresent fails if the history has disappeared, as it does when a volume is unmounted. Writing on would fill the disk below the
 // mount point with files that no restore finds. Writers check before an upload, and again before they report it as stored.
-func (h *History) checkPresent(ctx context.Context) error {
+func (h *History) CheckPresent(ctx context.Context) error {
 	_, err := h.archive.History(ctx, h.ID)
 	return err
 }

@@ -103,6 +103,10 @@ func (m *modelCluster) catalog() *Catalog {
 	return c
 }
 
+func (m *modelCluster) prune(retention time.Duration) error {
+	return m.catalog().Prune(m.t.Context(), Policy{NowMS: m.nowMS, Retention: retention})
+}
+
 // restore reads everything that a plan needs, and returns the last index of each shard.
 func restore(ctx context.Context, c *Catalog, ms int64) (map[uint32]uint64, error) {
 	plan, err := c.Plan(ms)
@@ -160,7 +164,7 @@ func TestEachTimeIsRestoredFromTheNewestBaseBeforeIt(t *testing.T) {
 	_, err = c.Plan(m.nowMS + 1)
 	wantError(t, err, ErrNotRestorable, "the archive ends at "+FormatTime(m.nowMS))
 	positions, err := m.history.Positions(t.Context(), []uint32{1, 7})
-	if p := positions[1]; err != nil || len(positions) != 1 || p.Base.Index != 18 || p.Index != 26 || p.CoveredMS != m.nowMS {
+	if p := positions[1]; err != nil || len(positions) != 1 || p.Base.Index != 18 || p.Index != 26 || p.Checksum != (Entry{Term: 1, Type: 2}).Checksum() || p.CoveredMS != m.nowMS {
 		t.Errorf("the positions are %+v, %v", positions, err)
 	}
 	if len(c.Gaps())+len(c.Problems) > 0 {
@@ -225,7 +229,7 @@ func TestUnusableFilesAreNamedAndNeverSkipped(t *testing.T) {
 			t.Run(change+" "+target, func(t *testing.T) {
 				m := newModelCluster(t, Keys{})
 				m.run(6)
-				must(t, m.history.Prune(t.Context(), m.nowMS, 24*time.Hour)) // it writes the summaries
+				must(t, m.prune(24*time.Hour)) // it writes the summaries
 				names := func(m *modelCluster) string {
 					return map[string]string{
 						"segment": m.segments[2], "manifest": m.history.path(manifestOf(m.bases[1])), "rows": m.history.path(basesFolder, m.bases[1]+".zst"),
@@ -330,7 +334,7 @@ func TestEveryListedTimeRestoresAfterACrashWhilePruning(t *testing.T) {
 	crashes := 0
 	for err := errCrashed; err != nil; crashes++ {
 		location.left.Store(3)
-		if err = m.history.Prune(t.Context(), m.nowMS, retention); err != nil && !errors.Is(err, errCrashed) {
+		if err = m.prune(retention); err != nil && !errors.Is(err, errCrashed) {
 			t.Fatal(err)
 		}
 		m.wantTimes(Interval{m.nowMS - retention.Milliseconds(), m.nowMS})
@@ -364,7 +368,9 @@ func TestPruningKeepsTheNewestRestorableTimeAndNewerHistories(t *testing.T) {
 	first, lastMS := m.history, m.nowMS
 	m.begin(first.archive)
 	m.run(2)
-	must(t, first.Prune(t.Context(), m.nowMS+1000*hourMS, time.Hour))
+	c, err := first.Catalog(t.Context())
+	must(t, err)
+	must(t, c.Prune(t.Context(), Policy{NowMS: m.nowMS + 1000*hourMS, Retention: time.Hour, IsVirtual: true}))
 	m.wantTimes(Interval{m.rounds[0], m.nowMS})
 	m.history = first
 	m.wantTimes(Interval{lastMS, lastMS})

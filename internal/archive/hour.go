@@ -32,6 +32,8 @@ type run struct {
 	Last         uint64 `json:"last"`
 	CoveredMS    int64  `json:"coveredMs"`
 	Seal         *Seal  `json:"seal,omitempty"`
+	// Checksum is that of the entry Last, or 0.
+	Checksum uint32 `json:"checksum,omitempty"`
 }
 
 // mergeRuns sorts runs, and joins those that touch or overlap.
@@ -42,6 +44,9 @@ func mergeRuns(runs []run) (merged []run) {
 	for _, r := range runs {
 		if n := len(merged) - 1; n >= 0 && merged[n].Shard == r.Shard && merged[n].ShardHistory == r.ShardHistory && r.After <= merged[n].Last {
 			m := &merged[n]
+			if r.Last > m.Last || r.Last == m.Last && m.Checksum == 0 {
+				m.Checksum = r.Checksum
+			}
 			m.Last, m.CoveredMS, m.Seal = max(m.Last, r.Last), max(m.CoveredMS, r.CoveredMS), cmp.Or(m.Seal, r.Seal)
 		} else {
 			merged = append(merged, r)
@@ -182,7 +187,7 @@ func (b *summaryBuilder) add(index *segmentIndex) error {
 		b.segments[index.Previous] = true
 	}
 	for _, s := range index.Sections {
-		b.Runs = append(b.Runs, run{s.Shard, s.ShardHistory, s.After, s.Last, s.CoveredMS, s.Seal})
+		b.Runs = append(b.Runs, run{s.Shard, s.ShardHistory, s.After, s.Last, s.CoveredMS, s.Seal, s.Checksum})
 		b.bases[s.Base] = true
 	}
 	if len(b.Runs) > 2*b.merged+1024 { // an hour has a million sections if there are many shards

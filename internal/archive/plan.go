@@ -43,7 +43,7 @@ type Plan struct {
 	// Steps has one step for each shard of Map, and one with a Seal for each ancestor that must be replayed. Parents come first. A
 	// child that has a Base does not use what its parent's seal derives.
 	Steps []Step
-	// ControlMS is the time of the control records, which is the last at or before TimeMS.
+	// ControlMS is the time of the snapshot of the control records, which is the last at or before TimeMS.
 	ControlMS int64
 
 	controlSegment string
@@ -124,6 +124,28 @@ func (p Plan) StepsFor(shards []uint32) (steps []Step) {
 // ReadControl calls fn for each control record of a plan.
 func (c *Catalog) ReadControl(ctx context.Context, p Plan, fn func(*carillonv1.ControlRecord) error) error {
 	return c.History.readControl(ctx, p.controlSegment, fn)
+}
+
+// ControlTime returns the last time, up to the plan's, at which its control records were seen to be current. Changes between the two
+// times are not restored. They are far apart after an outage of the archive or of the control plane.
+func (c *Catalog) ControlTime(ctx context.Context, p Plan) (int64, error) {
+	seenMS := p.ControlMS
+	for _, hr := range c.hours {
+		if hr.ControlMS <= p.TimeMS {
+			seenMS = max(seenMS, hr.ControlMS)
+		} else if hr.startMS <= p.TimeMS {
+			_, err := c.History.readIndexes(ctx, hr, func(index *segmentIndex) error {
+				if ms, _ := timeOf(index.name); index.Control != nil && ms <= p.TimeMS {
+					seenMS = max(seenMS, ms)
+				}
+				return nil
+			})
+			if err != nil {
+				return 0, err
+			}
+		}
+	}
+	return seenMS, nil
 }
 
 // ControlReader calls fn for each record of one snapshot of the control records.

@@ -15,22 +15,31 @@ const (
 	horizonName = "pruned.json"
 	// summaryDelayMS is how long after its end an hour is summarized, so that slow uploads have arrived.
 	summaryDelayMS = 5 * 60_000
+	// maxPauseMS is the longest time between two segments that counts towards the retention.
+	maxPauseMS = 30 * 60_000
 )
 
 // horizon says what has been pruned. It is stored before any file is removed, and catalogs ignore what it excludes, so a crash while
 // pruning leaves no listed time that cannot be restored.
 type horizon struct {
 	origin
-	// FromMS is the earliest time that may be restored, and Bases names the older bases that it needs.
-	FromMS int64    `json:"fromMs"`
-	Bases  []string `json:"bases"`
+	// FromMS is the earliest time that may be restored. Bases names the bases that it needs, and Children has the shards that it
+	// restores from their parents' seals instead.
+	FromMS   int64    `json:"fromMs"`
+	Bases    []string `json:"bases"`
+	Children []uint32 `json:"children,omitempty"`
 	// LogFromMS is the start of the first hour that is kept.
 	LogFromMS int64 `json:"logFromMs"`
+	// RetentionMS is the last retention of this history's cluster, which later histories honor.
+	RetentionMS int64 `json:"retentionMs,omitempty"`
 }
 
+// keepsBase keeps every base that is newer than the one that FromMS needs, because it may have been finished after the horizon.
 func (z horizon) keepsBase(name string) bool {
 	ms, _ := timeOf(name)
-	return ms >= z.FromMS || slices.Contains(z.Bases, name)
+	id := shardOfBase(name)
+	return ms >= z.FromMS || slices.Contains(z.Children, id) ||
+		slices.ContainsFunc(z.Bases, func(needed string) bool { return needed <= name && shardOfBase(needed) == id })
 }
 
 // hasPruned reports whether a segment or a file of a base is excluded. Its name is relative to the history.
@@ -45,21 +54,32 @@ func (z horizon) hasPruned(name string) bool {
 	return ok && ms < z.LogFromMS
 }
 
+// Policy says what Prune keeps.
+type Policy struct {
+	NowMS int64
+	// Retention must be positive.
+	Retention time.Duration
+	// IsVirtual means that NowMS is from a virtual clock. Its jumps are intended, and it says nothing about other histories.
+	IsVirtual bool
+}
+
 // Prune removes what is not needed to restore the times within the retention, and summarizes past hours. It always keeps the newest
-// restorable time. Once this history can be restored, it also removes older histories that ended before the retention. Only one
-// process should call it at a time.
-func (h *History) Prune(ctx context.Context, nowMS int64, retention time.Duration) error {
-	c, err := h.Catalog(ctx)
-	if err != nil {
-		return err
-	}
-	cutoffMS := nowMS - retention.Milliseconds()
+// restorable time. Once this history can be restored, it also removes the histories that it has succeeded, after their retention.
+// Only one process should call it at a time, and the catalog is out of date afterwards.
+func (c *Catalog) Prune(ctx context.Context, p Policy) error {
+	h, nowMS, retentionMS := c.History, p.NowMS, p.Retention.Milliseconds()
 	if len(c.times) > 0 {
-		if err := c.prune(ctx, cutoffMS); err != nil {
+		cutoffMS := nowMS - retentionMS
+		if !p.IsVirtual {
+			cutoffMS = c.cutoff(nowMS, retentionMS)
+		}
+		if err := c.prune(ctx, cutoffMS, retentionMS); err != nil {
 			return err
 		}
-		if err := h.removeOlderHistories(ctx, cutoffMS); err != nil {
-			return err
+		if !p.IsVirtual {
+			if err := h.removeOlderHistories(ctx, cutoffMS, retentionMS); err != nil {
+				return err
+			}
 		}
 	}
 	for _, hr := range c.hours {
@@ -73,7 +93,28 @@ func (h *History) Prune(ctx context.Context, nowMS int64, retention time.Duratio
 	return nil
 }
 
-func (c *Catalog) prune(ctx context.Context, cutoffMS int64) error {
+// cutoff returns the beginning of the retention. Long pauses between segments do not count, so that neither a clock that has jumped
+// forward nor a cluster that was stopped for a week removes the times before.
+func (c *Catalog) cutoff(nowMS, retentionMS int64) int64 {
+	cutoffMS, laterMS := nowMS-retentionMS, nowMS
+	for _, hr := range slices.Backward(c.hours) {
+		for _, file := range slices.Backward(hr.files) {
+			ms, ok := timeOf(file.Name)
+			if !ok || ms > laterMS {
+				continue
+			}
+			if laterMS-ms > maxPauseMS {
+				cutoffMS -= laterMS - ms
+			}
+			if laterMS = ms; ms <= cutoffMS {
+				return cutoffMS
+			}
+		}
+	}
+	return cutoffMS
+}
+
+func (c *Catalog) prune(ctx context.Context, cutoffMS, retentionMS int64) error {
 	// Keep the last restorable time up to the cutoff. If it precedes a gap that a file's return would close, the rest stays too.
 	fromMS := int64(0)
 	for _, i := range c.times {
@@ -87,6 +128,9 @@ func (c *Catalog) prune(ctx context.Context, cutoffMS int64) error {
 			return err
 		}
 		c.horizon = c.horizonFor(plan)
+	}
+	if c.horizon.RetentionMS != retentionMS { // a new horizon has none
+		c.horizon.origin, c.horizon.RetentionMS = c.History.originOf(horizonName), retentionMS
 		if err := c.History.writeDocument(ctx, horizonName, c.horizon); err != nil {
 			return err
 		}
@@ -96,16 +140,13 @@ func (c *Catalog) prune(ctx context.Context, cutoffMS int64) error {
 
 // horizonFor keeps a plan's bases and control records, and every hour from the first that has entries which follow those bases.
 func (c *Catalog) horizonFor(p Plan) horizon {
-	z := horizon{origin: c.History.originOf(horizonName), FromMS: p.TimeMS, LogFromMS: p.ControlMS - p.ControlMS%hourMS}
+	z := horizon{FromMS: p.TimeMS, LogFromMS: p.ControlMS - p.ControlMS%hourMS}
 	after := map[uint32]uint64{}
 	for _, s := range p.Steps {
-		after[s.Shard] = s.After
-	}
-	for _, base := range c.Bases {
-		// A base that was begun before the plan's time may have finished after it.
-		isPlanned := slices.ContainsFunc(p.Steps, func(s Step) bool { return s.Base != nil && s.Base.Name == base.Name })
-		if isPlanned || base.CoveredMS < p.TimeMS && base.ClockMS > p.TimeMS {
-			z.Bases = append(z.Bases, base.Name)
+		if after[s.Shard] = s.After; s.Base != nil {
+			z.Bases = append(z.Bases, s.Base.Name)
+		} else {
+			z.Children = append(z.Children, s.Shard)
 		}
 	}
 	for _, hr := range c.hours {
@@ -161,7 +202,7 @@ func (c *Catalog) isUploading(file objstore.Object) bool {
 	return isTemporary(file) && ms > c.activeMS-24*hourMS
 }
 
-func (h *History) removeOlderHistories(ctx context.Context, cutoffMS int64) error {
+func (h *History) removeOlderHistories(ctx context.Context, cutoffMS, retentionMS int64) error {
 	folders, err := h.archive.location.List(ctx, "")
 	if err != nil {
 		return err
@@ -171,8 +212,8 @@ func (h *History) removeOlderHistories(ctx context.Context, cutoffMS int64) erro
 			continue
 		}
 		older := &History{HistoryInfo{ID: folder.Name}, h.archive}
-		lastMS, err := older.lastWriteMS(ctx)
-		if err == nil && max(lastMS, h.StartMS) < cutoffMS {
+		hasExpired, err := older.hasExpired(ctx, h.StartMS, cutoffMS, retentionMS)
+		if err == nil && hasExpired {
 			err = older.remove(ctx)
 		}
 		if err != nil {
@@ -182,15 +223,39 @@ func (h *History) removeOlderHistories(ctx context.Context, cutoffMS int64) erro
 	return nil
 }
 
-// lastWriteMS returns the end of the last hour that has segments, or 0.
-func (h *History) lastWriteMS(ctx context.Context) (ms int64, err error) {
+// hasExpired reports whether a history ended when its successor began at endMS, and both their retentions have passed since. One
+// that went on belongs to a cluster that may still be running, as when the successor is a rehearsal.
+func (h *History) hasExpired(ctx context.Context, endMS, cutoffMS, retentionMS int64) (bool, error) {
+	c := &Catalog{History: h}
+	if err := c.loadHorizon(ctx); err != nil {
+		return false, err
+	}
+	cutoffMS -= max(0, c.horizon.RetentionMS-retentionMS)
+	lastMS, err := h.lastWriteMS(ctx)
+	return lastMS <= endMS+lagMS && max(lastMS, endMS) < cutoffMS, err
+}
+
+// lastWriteMS returns the time of the last segment, or 0.
+func (h *History) lastWriteMS(ctx context.Context) (int64, error) {
 	folders, err := h.archive.location.List(ctx, h.path(logFolder))
-	for _, folder := range folders {
-		if start, err := time.Parse(hourLayout, folder.Name); err == nil {
-			ms = max(ms, start.UnixMilli()+hourMS)
+	if err != nil {
+		return 0, err
+	}
+	for _, folder := range slices.Backward(folders) {
+		if !folder.IsFolder {
+			continue
+		}
+		files, err := h.archive.location.List(ctx, h.path(logFolder, folder.Name))
+		if err != nil {
+			return 0, err
+		}
+		for _, file := range slices.Backward(files) {
+			if ms, ok := timeOf(file.Name); ok {
+				return ms, nil
+			}
 		}
 	}
-	return ms, err
+	return 0, nil
 }
 
 // remove deletes a whole history. A horizon in the far future first excludes all of it, and the two markers go last.

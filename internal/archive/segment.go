@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"path"
 	"time"
@@ -34,6 +35,12 @@ type Entry struct {
 	// Type is the number of its raftpb.EntryType.
 	Type byte
 	Data []byte
+}
+
+// Checksum tells an entry from another one with the same index. It is never 0.
+func (e Entry) Checksum() uint32 {
+	head := append(binary.BigEndian.AppendUint64(nil, e.Term), e.Type)
+	return max(1, crc32.Update(crc32.ChecksumIEEE(head), crc32.IEEETable, e.Data))
 }
 
 // Section describes the consecutive entries of one shard in a segment. A section without entries only extends the coverage.
@@ -78,7 +85,9 @@ type extent struct {
 
 type storedSection struct {
 	Section
-	Data extent `json:"data,omitzero"`
+	// Checksum is that of the last entry, if there is one.
+	Checksum uint32 `json:"checksum,omitempty"`
+	Data     extent `json:"data,omitzero"`
 }
 
 // controlNote says which snapshot has the control records as of its segment's time.

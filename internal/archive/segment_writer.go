@@ -44,6 +44,7 @@ func (h *History) NewSegmentWriter() *SegmentWriter {
 func (w *SegmentWriter) Begin(timeMS int64) {
 	name := segmentName(timeMS)
 	w.timeMS, w.data, w.newControl = timeMS, bytes.Buffer{}, w.control
+	w.newControl.digest = ""
 	w.index = segmentIndex{origin: w.history.originOf(name), Encryption: w.encoder.keys.kind(), Previous: w.previous, name: name}
 }
 
@@ -62,6 +63,7 @@ func (w *SegmentWriter) AddSection(s Section, entries []Entry) (err error) {
 	}
 	stored := storedSection{Section: s}
 	if len(entries) > 0 {
+		stored.Checksum = entries[len(entries)-1].Checksum()
 		stored.Data, err = w.addPart(w.history.sectionHeader(w.index.name, s), func(to io.Writer) error { return writeEntries(to, entries) })
 	}
 	if err == nil {
@@ -96,7 +98,7 @@ func (w *SegmentWriter) AddControl(m *shard.Map, records []*carillonv1.ControlRe
 	note := controlNote{Snapshot: w.index.name, Replaces: w.control.segment, Map: m.Encode(), Records: uint64(len(records))}
 	digest := checksum(note.Map) + checksum(plain.Bytes())
 	if age := w.timeMS - w.control.timeMS; digest == w.control.digest && age >= 0 && age < controlRefresh.Milliseconds() {
-		w.index.Control = &controlNote{Snapshot: w.control.segment}
+		w.index.Control, w.newControl = &controlNote{Snapshot: w.control.segment}, w.control
 		return nil
 	}
 	note.Data, err = w.addPart(w.history.header(w.index.name, "control"), func(to io.Writer) error {
@@ -127,10 +129,12 @@ func (w *SegmentWriter) addPart(header string, write func(io.Writer) error) (ext
 // harmless because sections may overlap. The error matches fs.ErrNotExist if the history has disappeared from the location.
 func (w *SegmentWriter) Commit(ctx context.Context) (size int, err error) {
 	defer func() { w.data = bytes.Buffer{} }()
+	// Readers use the newest snapshot. Unless this segment is stored with a control note, that may be a failed one or another node's.
+	w.control.digest = ""
 	if w.index.Sections == nil && w.index.Control == nil {
 		return 0, nil
 	}
-	if err := w.history.checkPresent(ctx); err != nil {
+	if err := w.history.CheckPresent(ctx); err != nil {
 		return 0, err
 	}
 	w.index.DataBytes = int64(w.data.Len())
@@ -143,7 +147,7 @@ func (w *SegmentWriter) Commit(ctx context.Context) (size int, err error) {
 	if err != nil {
 		return 0, fmt.Errorf("write %s: %w", w.index.Path, err)
 	}
-	if err := w.history.checkPresent(ctx); err != nil {
+	if err := w.history.CheckPresent(ctx); err != nil {
 		return 0, err
 	}
 	w.previous, w.control = w.index.name, w.newControl

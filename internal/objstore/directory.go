@@ -22,7 +22,9 @@ func (d Directory) path(name string) string {
 }
 
 // IsEmpty implements Location.
-func (d Directory) IsEmpty(context.Context) (bool, error) {
+func (d Directory) IsEmpty(ctx context.Context) (bool, error) { return call(ctx, d.isEmpty) }
+
+func (d Directory) isEmpty() (bool, error) {
 	dir, err := os.Open(string(d))
 	if errors.Is(err, fs.ErrNotExist) {
 		return true, nil
@@ -39,52 +41,51 @@ func (d Directory) IsEmpty(context.Context) (bool, error) {
 }
 
 // Create implements Location.
-func (d Directory) Create(_ context.Context, name string, content []byte) error {
-	folder := filepath.Dir(d.path(name))
-	if err := makeDurableDir(folder); err != nil {
+func (d Directory) Create(ctx context.Context, name string, content []byte) error {
+	if err := createFile(ctx, d.path(name), writing(content)); err != nil {
 		return err
 	}
-	if err := createFile(d.path(name), writing(content)); err != nil {
-		return err
-	}
-	return syncDir(folder)
+	return doAlways(ctx, func() error { return syncDir(filepath.Dir(d.path(name))) })
 }
 
 // Put implements Location.
-func (d Directory) Put(_ context.Context, name string, write func(io.Writer) error) error {
-	folder := filepath.Dir(d.path(name))
-	if err := makeDurableDir(folder); err != nil {
-		return err
-	}
+func (d Directory) Put(ctx context.Context, name string, write func(io.Writer) error) error {
 	temporary := d.path(name + "." + rand.Text()[:8] + TemporarySuffix)
-	if err := createFile(temporary, write); err != nil {
+	if err := createFile(ctx, temporary, write); err != nil {
 		return err
 	}
-	if err := os.Rename(temporary, d.path(name)); err != nil {
-		return errors.Join(err, os.Remove(temporary))
-	}
-	return syncDir(folder)
+	return doAlways(ctx, func() error {
+		if err := os.Rename(temporary, d.path(name)); err != nil {
+			return errors.Join(err, os.Remove(temporary))
+		}
+		return syncDir(filepath.Dir(temporary))
+	})
 }
 
 // Open implements Location.
-func (d Directory) Open(_ context.Context, name string) (io.ReadCloser, error) {
-	return os.Open(d.path(name))
+func (d Directory) Open(ctx context.Context, name string) (io.ReadCloser, error) {
+	return d.open(ctx, name, func(file *os.File) io.Reader { return file })
 }
 
 // OpenRange implements Location.
-func (d Directory) OpenRange(_ context.Context, name string, offset, length int64) (io.ReadCloser, error) {
-	file, err := os.Open(d.path(name))
+func (d Directory) OpenRange(ctx context.Context, name string, offset, length int64) (io.ReadCloser, error) {
+	return d.open(ctx, name, func(file *os.File) io.Reader { return io.NewSectionReader(file, offset, length) })
+}
+
+func (d Directory) open(ctx context.Context, name string, part func(*os.File) io.Reader) (io.ReadCloser, error) {
+	file, err := call(ctx, func() (*os.File, error) { return os.Open(d.path(name)) })
 	if err != nil {
 		return nil, err
 	}
-	return struct {
-		io.Reader
-		io.Closer
-	}{io.NewSectionReader(file, offset, length), file}, nil
+	return &fileReader{transfer{ctx: ctx}, part(file), file}, nil
 }
 
 // List implements Location.
-func (d Directory) List(_ context.Context, folder string) ([]Object, error) {
+func (d Directory) List(ctx context.Context, folder string) ([]Object, error) {
+	return call(ctx, func() ([]Object, error) { return d.list(folder) })
+}
+
+func (d Directory) list(folder string) ([]Object, error) {
 	entries, err := os.ReadDir(d.path(folder))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -108,7 +109,11 @@ func (d Directory) List(_ context.Context, folder string) ([]Object, error) {
 }
 
 // Remove implements Location.
-func (d Directory) Remove(_ context.Context, name string) error {
+func (d Directory) Remove(ctx context.Context, name string) error {
+	return do(ctx, func() error { return d.remove(name) })
+}
+
+func (d Directory) remove(name string) error {
 	if err := os.Remove(d.path(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -119,20 +124,24 @@ func (d Directory) Remove(_ context.Context, name string) error {
 	return nil
 }
 
-// createFile writes and syncs a file that must not exist yet, and removes it again if that fails.
-func createFile(path string, write func(io.Writer) error) error {
-	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+// createFile writes and syncs a file that must not exist yet, and removes it again if that fails. It calls write in the caller's
+// goroutine, which therefore never outlives what it reads from.
+func createFile(ctx context.Context, path string, write func(io.Writer) error) error {
+	file, err := call(ctx, func() (*os.File, error) {
+		if err := makeDurableDir(filepath.Dir(path)); err != nil {
+			return nil, err
+		}
+		return os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	})
 	if err != nil {
 		return err
 	}
-	if err = write(file); err == nil {
-		err = file.Sync()
-	}
-	if closeErr := file.Close(); err == nil {
-		err = closeErr
+	if err = write(&fileWriter{transfer{ctx: ctx}, file}); err == nil {
+		err = do(ctx, func() error { return errors.Join(file.Sync(), file.Close()) })
 	}
 	if err != nil {
-		_ = os.Remove(path) // the first error is the cause, and a leftover file is never read
+		// The first error is the cause, and a leftover file is never read.
+		_ = doAlways(ctx, func() error { return errors.Join(file.Close(), os.Remove(path)) })
 	}
 	return err
 }

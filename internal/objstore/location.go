@@ -1,6 +1,7 @@
 // Package objstore stores immutable files in a directory or under a prefix of an S3 bucket. Package archive keeps backups there.
 //
-// Names are relative to the location and separated by slashes. A Location is safe for concurrent use, and starts no goroutines.
+// Names are relative to the location and separated by slashes. A Location is safe for concurrent use. Its operations return within
+// two seconds after their context has ended, even if the storage hangs. A change that was under way may still take effect.
 package objstore
 
 import (
@@ -8,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"path/filepath"
 	"strings"
 	"time"
 )
@@ -61,6 +63,16 @@ func ParseLocation(text string, options S3Options) (Location, error) {
 		return newBucket(path, options)
 	}
 	return nil, fmt.Errorf("%q is neither a directory nor s3://BUCKET/PREFIX; the address of an S3-compatible server belongs in --s3-endpoint", text)
+}
+
+// Canonical returns a location in a form that does not depend on the working directory or on a trailing slash.
+func Canonical(l Location) string {
+	if d, ok := l.(Directory); ok {
+		if absolute, err := filepath.Abs(string(d)); err == nil {
+			return absolute
+		}
+	}
+	return l.String()
 }
 
 // ReadFile returns the content of a file of at most limit bytes.

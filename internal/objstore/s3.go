@@ -147,7 +147,7 @@ func (b *bucket) Put(ctx context.Context, name string, write func(io.Writer) err
 		err = u.finish()
 	}
 	if err != nil && u.id != "" {
-		cleanup, cancel := CleanupContext(ctx)
+		cleanup, cancel := withGrace(ctx, cleanupTimeout)
 		defer cancel()
 		// Parts that remain are not visible as an object.
 		_ = b.retry(cleanup, func() error { return b.client.AbortMultipartUpload(cleanup, b.name, b.prefix+name, u.id) })

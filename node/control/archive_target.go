@@ -9,7 +9,8 @@ type ArchiveTarget struct {
 	// History is the id of the cluster's history in that archive. It is empty after a restore or a rescue, until the controller
 	// has begun a new one.
 	History string `json:"history,omitempty"`
-	// Location is where the controller began that history. It distinguishes an unmounted volume from a new location.
+	// Location is where the controller began that history, or where the restore found the archive. It
+	// distinguishes an unmounted volume from a new location.
 	Location string `json:"location,omitempty"`
 	// Revision is the record's revision, or 0 if the cluster has none.
 	Revision int64 `json:"-"`

@@ -195,6 +195,7 @@ func restorePart(c *cli.Context, print *output.Printer) error {
 	report.Seconds = took.Seconds()
 	rows := [][]string{
 		{"data directory", report.Data}, {"plan", report.Plan}, {"node", own.Name}, {"recovery point", archive.FormatTime(point.Plan.TimeMS)},
+		{"control records", archive.FormatTime(point.ControlTime.UnixMilli())},
 		{"shards", shardList(own.Shards)}, {"jobs", fmt.Sprint(report.Jobs)}, {"duration", cell.Rounded(took)},
 	}
 	if err := print.Report(report, rows); err != nil {

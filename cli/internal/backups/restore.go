@@ -173,11 +173,15 @@ func (r restoredBackup) table() [][]string {
 	if r.Encrypted {
 		encryption = "encrypted"
 	}
-	return [][]string{
+	rows := [][]string{
 		{"data directory", r.Data}, {"backup", r.BackupID}, {"recovery point", cell.Time(timestamppb.New(r.RecoveryPoint))},
 		{"new cluster", r.ClusterID}, {"shards", fmt.Sprint(r.Shards)}, {"jobs", fmt.Sprint(r.Jobs)}, {"authentication", r.AuthMode},
 		{"event consumers", fmt.Sprint(r.EventConsumers)}, {"encryption at rest", encryption}, {"auto-split", statename.OnOff(r.AutoSplit)},
 	}
+	if !r.ControlTime.IsZero() {
+		rows = append(rows, []string{"control records", cell.Time(timestamppb.New(r.ControlTime))})
+	}
+	return rows
 }
 
 // explainRestore prints what the operator has to know and do next.

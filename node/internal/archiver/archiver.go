@@ -5,7 +5,7 @@
 //
 //	logWriter      each round, uploads one segment with the new entries of the shards led here; on the controller, also the control records
 //	baseUploader   uploads snapshots of the shards led here, one at a time
-//	pruner         on the controller, removes what the retention no longer needs
+//	pruner         on the controller, looks for lost files and removes what the retention no longer needs
 //	monitor        passes the archived indexes to the replicas' holds, and raises the alarm; it never waits for the archive
 //
 // They share a ledger of what the archive is known to have. Nodes broadcast their ledgers, so a new leader continues where the last
@@ -48,14 +48,14 @@ type Config struct {
 	// Every is the real time between two rounds. BaseEvery and Retention are measured by the node's clock.
 	Every, BaseEvery, Retention time.Duration
 
-	Node, ClusterID, Version string
-	Clustered                bool
-	Local                    *hosted.Shards
-	Plane                    Plane
-	Peers                    *cluster.Peers
-	Gossip                   *cluster.Gossip
-	Alarms                   *alarm.Board
-	IsController             func() bool
+	Node, ClusterID, Version  string
+	Clustered, IsClockVirtual bool
+	Local                     *hosted.Shards
+	Plane                     Plane
+	Peers                     *cluster.Peers
+	Gossip                    *cluster.Gossip
+	Alarms                    *alarm.Board
+	IsController              func() bool
 	// IsDiskLow reports whether the data directory's disk is at its reserve.
 	IsDiskLow func() bool
 	Logger    *slog.Logger

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/archive"
+	"github.com/carillon-scheduler/carillon/internal/objstore"
 	"github.com/carillon-scheduler/carillon/node/control"
 )
 
@@ -59,7 +60,7 @@ func (a *attacher) open(ctx context.Context, target control.ArchiveTarget) (*arc
 	}
 	found, err := archive.OpenContinuous(ctx, a.location, a.Keys)
 	switch {
-	case errors.Is(err, archive.ErrNoArchive) && target.Location == a.location.String():
+	case errors.Is(err, archive.ErrNoArchive) && target.Location == objstore.Canonical(a.location):
 		return nil, fmt.Errorf("%w; mount or share the volume again, or start a new archive by giving --archive-to another directory or prefix", err)
 	case errors.Is(err, archive.ErrNoArchive):
 		found = nil
@@ -117,7 +118,7 @@ func (a *attacher) begin(ctx context.Context, target control.ArchiveTarget) (*ar
 			return nil, fmt.Errorf("%s: %w", found, err)
 		}
 	}
-	target.Archive, target.History, target.Location = found.ID(), a.unrecorded.ID, a.location.String()
+	target.Archive, target.History, target.Location = found.ID(), a.unrecorded.ID, a.unrecorded.Location()
 	if err := control.PutArchiveTarget(ctx, a.Plane, target); err != nil {
 		return nil, err
 	}
@@ -125,19 +126,17 @@ func (a *attacher) begin(ctx context.Context, target control.ArchiveTarget) (*ar
 	return a.unrecorded, nil
 }
 
-// end makes the controller begin a new history, because h has entries of a shard that the cluster has lost. That happens if the data
-// directories were replaced by earlier copies. Going on would archive different entries under the same indexes.
-func (a *attacher) end(ctx context.Context, h *archive.History, shard uint32) error {
-	target, err := control.GetArchiveTarget(ctx, a.Plane)
+// endHistory makes the controller begin a new history, with new bases, because h cannot be continued.
+func (s *shared) endHistory(ctx context.Context, h *archive.History, reason string) error {
+	target, err := control.GetArchiveTarget(ctx, s.Plane)
 	if err == nil && target.History == h.ID {
-		a.Logger.Warn("the archive is ahead of a shard's log, so the cluster will begin a new history", "shard", shard, "history", h.ID)
+		s.Logger.Warn("the cluster will begin a new history in the archive", "history", h.ID, "reason", reason)
 		target.History = ""
-		err = control.PutArchiveTarget(ctx, a.Plane, target)
+		err = control.PutArchiveTarget(ctx, s.Plane, target)
 	}
-	if err != nil {
-		return err
+	if err == nil {
+		s.history.CompareAndSwap(h, nil)
+		s.wakeLog.Notify()
 	}
-	a.history.Store(nil)
-	a.wakeLog.Notify()
-	return errWaiting
+	return err
 }

@@ -144,6 +144,9 @@ func (u *baseUploader) upload(ctx context.Context, h *archive.History, id uint32
 		Shard: id, ShardHistory: s.meta.GetHistory(), Index: s.log.Applied, Term: s.log.Term, Chain: s.log.Chain,
 		CoveredMS: timeMS, ClockMS: s.meta.GetClockMs(), Level: max(1, s.meta.GetLevel()), Jobs: s.meta.GetJobs(),
 	}
+	if base.Checksum, err = s.checksumOf(base.Index); err != nil {
+		return archive.Base{}, err
+	}
 	return h.WriteBase(ctx, base, func(add func(key, value []byte) error) error {
 		return u.scan(ctx, h, store.NewReader(snapshot, id), add)
 	})

@@ -16,11 +16,12 @@ const (
 	readingShards
 	readingControl
 	writingBases
+	checking
 	pruning
 	activities
 )
 
-var activityNames = [activities]string{"upload the log", "read the log", "read the control records", "upload a base", "prune"}
+var activityNames = [activities]string{"upload the log", "read the log", "read the control records", "upload a base", "check the files", "prune"}
 
 // failures holds the last error of each activity, and logs only the beginning and the end of an outage. It is safe for concurrent use.
 type failures struct {
@@ -52,6 +53,13 @@ func (f *failures) set(a activity, err error) {
 		f.logger.Info("archiving no longer fails", "step", activityNames[a])
 	}
 	f.errs[a] = err
+}
+
+// of returns the current error of an activity, or nil.
+func (f *failures) of(a activity) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.errs[a]
 }
 
 // first returns the most important current error, or nil.

@@ -3,9 +3,7 @@ package archiver
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
-	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -30,27 +28,18 @@ type logWriter struct {
 	// flushes carries requests for a round. Each receives whether that succeeded.
 	flushes chan chan bool
 
-	// atStart has the shards that the node knew of at its start, with the last index of their local logs, or 0 if it had none.
-	atStart map[uint32]uint64
-	// writer belongs to writing. listed is the last history whose positions have been read.
+	resumer resumer
+	// writer belongs to writing.
 	writer  *archive.SegmentWriter
 	writing *archive.History
-	listed  string
 	control *control.Snapshot
 }
 
 func newLogWriter(s *shared) *logWriter {
-	w := &logWriter{
-		shared: s, attacher: attacher{shared: s, started: time.Now()}, flushes: make(chan chan bool), atStart: map[uint32]uint64{},
+	return &logWriter{
+		shared: s, attacher: attacher{shared: s, started: time.Now()}, flushes: make(chan chan bool), resumer: newResumer(s),
 		barriers: barriers{host: s.Local.Host, ledger: &s.ledger, running: map[uint32]bool{}, last: map[uint32]barrier{}},
 	}
-	for _, id := range s.Local.Map.Shards() {
-		w.atStart[id] = 0
-	}
-	for _, status := range s.Local.Host.Status() {
-		w.atStart[status.Shard] = status.LogLast
-	}
-	return w
 }
 
 // run starts rounds at multiples of the interval. All nodes then cover nearly the same time, and the recovery point is their minimum.
@@ -120,7 +109,7 @@ func (w *logWriter) writeSegment(ctx context.Context, timeMS int64) (more bool, 
 		return false, err
 	}
 	led, sealed := w.led(), w.sealed()
-	if err := w.learnPositions(ctx, h, slices.Concat(led, sealed)); err != nil {
+	if err := w.resumer.learnPositions(ctx, h, slices.Concat(led, sealed)); err != nil {
 		return false, err
 	}
 	if w.writing != h {
@@ -134,7 +123,7 @@ func (w *logWriter) writeSegment(ctx context.Context, timeMS int64) (more bool, 
 	reading.Wait()
 	for _, id := range led {
 		if b := w.barriers.of(id); b.history == h.ID && b.index < b.expected {
-			return false, w.attacher.end(ctx, h, id)
+			return false, w.resumer.endDiverged(ctx, h, id)
 		}
 	}
 	sections := &sectionReader{shared: w.shared, barriers: &w.barriers, writer: w.writer, budget: segmentBytes}
@@ -160,34 +149,6 @@ func (w *logWriter) sealed() (shards []uint32) {
 		}
 	}
 	return shards
-}
-
-// learnPositions lists the history, once, if no other node has reported on a shard that may have been archived before the start.
-func (w *logWriter) learnPositions(ctx context.Context, h *archive.History, shards []uint32) error {
-	isUnknown := func(id uint32) bool {
-		_, existed := w.atStart[id]
-		return existed && w.ledger.of(id).last == 0
-	}
-	if w.listed == h.ID || !slices.ContainsFunc(shards, isUnknown) {
-		return nil
-	}
-	positions, err := h.Positions(ctx, slices.Collect(maps.Keys(w.atStart)))
-	if err != nil {
-		return fmt.Errorf("list %s: %w", w.location, err)
-	}
-	found := knowledge{history: h.ID, shards: map[uint32]progress{}}
-	for id, at := range positions {
-		// A single node may have written more entries by now than it had lost. In a cluster, only a barrier can tell.
-		if last := w.atStart[id]; !w.Clustered && last != 0 && at.Index > last {
-			return w.attacher.end(ctx, h, id)
-		}
-		p := progressOfBase(at.Base)
-		p.run = run{after: at.Base.Index, last: at.Index, coveredMS: at.CoveredMS}
-		found.shards[id] = p
-	}
-	w.ledger.learn(found)
-	w.listed = h.ID
-	return nil
 }
 
 // addControl adds the control records if this node is the controller, and returns the time that they cover.

@@ -3,6 +3,7 @@ package archiver
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync/atomic"
@@ -93,7 +94,11 @@ func (m *monitor) findIdleNodes() {
 func (m *monitor) setAlarm() {
 	recoveryMS, nowMS := m.ledger.recoveryPoint(m.Local.Map.Shards()), m.Local.Clock.Now()
 	if !m.lag.isBehind(recoveryMS, nowMS, time.Now(), m.failures.first() != nil) {
-		m.Alarms.Set(behindAlarm, false, "")
+		if err := m.failures.of(checking); errors.Is(err, errLostRecoveryPoint) {
+			m.Alarms.Set(behindAlarm, true, err.Error())
+		} else {
+			m.Alarms.Set(behindAlarm, false, "")
+		}
 		return
 	}
 	state := "the archive has no recovery point"

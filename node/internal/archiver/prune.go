@@ -2,8 +2,12 @@ package archiver
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/archive"
 )
 
 const (
@@ -12,7 +16,9 @@ const (
 	pruneRetry = time.Minute
 )
 
-// pruner applies the retention while this node is the controller.
+var errLostRecoveryPoint = errors.New("the recovery point could not be restored, so the cluster has begun a new history")
+
+// pruner looks for lost files and applies the retention while this node is the controller.
 type pruner struct {
 	*shared
 	// dueMS is the time of the first round after which the history is pruned again, and retryAt follows a failure.
@@ -26,10 +32,11 @@ func (p *pruner) run(ctx context.Context) {
 		h, nowMS := p.history.Load(), p.roundMS.Load()
 		switch {
 		case !p.IsController():
+			p.failures.set(checking, nil)
 			p.failures.set(pruning, nil)
 		case h == nil || nowMS == 0 || nowMS < p.dueMS || time.Now().Before(p.retryAt):
 		case p.ledger.recoveryPoint(p.Local.Map.Shards()) != 0:
-			err := h.Prune(ctx, nowMS, p.Retention)
+			err := p.prune(ctx, h, nowMS)
 			if err != nil {
 				err, p.retryAt = fmt.Errorf("prune %s: %w", p.location, err), time.Now().Add(pruneRetry)
 			} else {
@@ -38,4 +45,35 @@ func (p *pruner) run(ctx context.Context) {
 			p.failures.note(ctx, pruning, err)
 		}
 	}
+}
+
+// prune ends the history instead if files that the recovery point needs are lost. The ledger cannot know that, and would go on
+// advancing.
+func (p *pruner) prune(ctx context.Context, h *archive.History, nowMS int64) error {
+	recoveryMS := p.ledger.recoveryPoint(p.Local.Map.Shards())
+	c, err := h.Catalog(ctx)
+	if err == nil {
+		err = h.CheckPresent(ctx) // an unmounted volume has lost nothing
+	}
+	if err != nil {
+		return err
+	}
+	if len(c.Problems) > 0 && !slices.ContainsFunc(c.Times(), func(i archive.Interval) bool { return i.ToMS >= recoveryMS }) {
+		lost := describeProblems(c.Problems)
+		if err := p.endHistory(ctx, h, lost.Error()); err != nil {
+			return err
+		}
+		p.failures.set(checking, fmt.Errorf("%w: %w", errLostRecoveryPoint, lost))
+		return nil
+	}
+	p.failures.set(checking, describeProblems(slices.DeleteFunc(slices.Clone(c.Problems), func(p archive.Problem) bool { return p.Kind == archive.Foreign })))
+	return c.Prune(ctx, archive.Policy{NowMS: nowMS, Retention: p.Retention, IsVirtual: p.IsClockVirtual})
+}
+
+// describeProblems returns nil if there are none.
+func describeProblems(problems []archive.Problem) error {
+	if len(problems) == 0 {
+		return nil
+	}
+	return fmt.Errorf("%s; 'carillon backup list' shows all unusable files", problems[0].Detail)
 }

@@ -54,6 +54,18 @@ func openShard(source store.Source, id uint32) (*storedShard, error) {
 	return s, nil
 }
 
+// checksumOf returns the checksum of an applied entry, or 0 if the log does not have it.
+func (s *storedShard) checksumOf(index uint64) (checksum uint32, err error) {
+	if index <= s.log.Truncated {
+		return 0, nil
+	}
+	err = s.log.Scan(index-1, func(_, term uint64, kind byte, data []byte) bool {
+		checksum = archive.Entry{Term: term, Type: kind, Data: data}.Checksum()
+		return false
+	})
+	return checksum, err
+}
+
 // backlog is the part of a shard's log that follows the index after.
 type backlog struct {
 	*storedShard

@@ -37,6 +37,21 @@ func (c *cluster) wantWarning(phrase string) {
 	}
 }
 
+func TestOldControlRecordsAreReported(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1)
+	before := c.segment()
+	c.nowMS += 10 * time.Minute.Milliseconds()
+	c.segment()
+	if c.point(before.Add(time.Minute), t.TempDir()); c.warnings != nil {
+		t.Errorf("the warnings are %q", c.warnings)
+	}
+	if got := c.point(before.Add(5*time.Minute), t.TempDir()).ControlTime; !got.Equal(before) {
+		t.Errorf("the control time is %v, want %v", got, before)
+	}
+	c.wantWarning("5m0s before the restored time")
+}
+
 func TestReplayStopsAtTheTimeAndEntersQuarantine(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1)
@@ -215,7 +230,7 @@ func TestACheckDistinguishesLossFromPruning(t *testing.T) {
 	}
 	before, err := c.history.Check(t.Context(), io.Discard)
 	must(t, err)
-	must(t, c.history.Prune(t.Context(), c.nowMS, time.Hour))
+	must(t, c.catalog().Prune(t.Context(), archive.Policy{NowMS: c.nowMS, Retention: time.Hour, IsVirtual: true}))
 	if len(c.catalog().Bases) == len(before.Bases) {
 		t.Fatal("nothing was pruned")
 	}
@@ -305,7 +320,7 @@ func TestTheNewerVersionOfASettingWins(t *testing.T) {
 	if err != nil || len(queues) != 2 || queues[0].Version() != 2 || queues[1].Version() != 2 {
 		t.Errorf("the queues are %v: %v", queues, err)
 	}
-	if target, err := control.GetArchiveTarget(t.Context(), plane); target.Archive != c.archive.ID() || target.History != "" {
+	if target, err := control.GetArchiveTarget(t.Context(), plane); target.Archive != c.archive.ID() || target.History != "" || target.Location != c.dir {
 		t.Errorf("the cluster's archive is %+v: %v", target, err)
 	}
 }

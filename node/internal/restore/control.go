@@ -143,8 +143,8 @@ func (r *restorer) restoreControlRecords(ctx context.Context) error {
 		}
 		r.result.AutoSplit = auto.Enabled
 	}
-	if id := r.source.archiveID(); id != "" {
-		if err := control.PutArchiveTarget(ctx, r.plane, control.ArchiveTarget{Archive: id}); err != nil {
+	if target := r.source.archiveTarget(); target.Archive != "" {
+		if err := control.PutArchiveTarget(ctx, r.plane, target); err != nil {
 			return err
 		}
 	}

@@ -69,7 +69,18 @@ func (q Request) find(ctx context.Context) (*Point, error) {
 		return nil, err
 	}
 	q.warnOf(catalog.Problems)
-	return &Point{Catalog: catalog, Plan: plan, ArchiveID: q.Archive.ID(), Shards: plan.Map.Shards(), at: q.At, warnf: q.Warnf}, nil
+	controlMS, err := catalog.ControlTime(ctx, plan)
+	if err != nil {
+		return nil, err
+	}
+	if age := time.Duration(ms-controlMS) * time.Millisecond; age > time.Minute {
+		q.Warnf("the control records are from %s, %v before the restored time; repeat later changes to tokens, settings and consumers",
+			archive.FormatTime(controlMS), age.Round(time.Second))
+	}
+	return &Point{
+		Catalog: catalog, Plan: plan, ArchiveID: q.Archive.ID(), ControlTime: time.UnixMilli(controlMS).UTC(), Shards: plan.Map.Shards(),
+		at: q.At, warnf: q.Warnf,
+	}, nil
 }
 
 // catalogs returns those of the histories to choose from, oldest first. There is at least one.

@@ -12,6 +12,7 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/backup"
 	"github.com/carillon-scheduler/carillon/internal/eventlog"
 	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -43,7 +44,7 @@ func (fullBackup) abandon(dir *datadir.Dir) error { return dir.DiscardRestore() 
 
 func (fullBackup) complete(ctx context.Context, r *restorer) error { return r.completeCluster(ctx) }
 
-func (fullBackup) archiveID() string { return "" }
+func (fullBackup) archiveTarget() control.ArchiveTarget { return control.ArchiveTarget{} }
 
 // rowSource is the part of a backup.Source that has the shards.
 type rowSource interface {

@@ -11,6 +11,7 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/archive"
 	"github.com/carillon-scheduler/carillon/internal/backup"
 	"github.com/carillon-scheduler/carillon/internal/eventlog"
+	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 	"github.com/carillon-scheduler/carillon/node/internal/replay"
 	"github.com/carillon-scheduler/carillon/node/replica"
@@ -25,6 +26,8 @@ type Point struct {
 	Catalog   *archive.Catalog
 	Plan      archive.Plan
 	ArchiveID string
+	// ControlTime is when the control records were last seen to be current.
+	ControlTime time.Time
 	// Shards are those of Plan.Map that are restored.
 	Shards []uint32
 
@@ -71,9 +74,12 @@ func (p *Point) abandon(*datadir.Dir) error { return nil }
 
 func (p *Point) complete(ctx context.Context, r *restorer) error { return r.completeCluster(ctx) }
 
-func (p *Point) archiveID() string { return p.ArchiveID }
+func (p *Point) archiveTarget() control.ArchiveTarget {
+	return control.ArchiveTarget{Archive: p.ArchiveID, Location: p.Catalog.History.Location()}
+}
 
 func (p *Point) writeShards(ctx context.Context, r *restorer) (err error) {
+	r.result.ControlTime = p.ControlTime
 	if err := r.dir.SaveDataKey(); err != nil {
 		return err
 	}

@@ -59,6 +59,8 @@ type Result struct {
 	ExpiredConsumers int `json:"expiredConsumers"`
 	// AutoSplit is whether the new cluster splits its shards automatically.
 	AutoSplit bool `json:"autoSplit"`
+	// ControlTime is the time of an archive's control records, and zero for a full backup.
+	ControlTime time.Time `json:"controlTime,omitzero"`
 }
 
 // Source is what a restore reads: a Point, or the result of Full or Part.
@@ -75,8 +77,8 @@ type Source interface {
 	complete(ctx context.Context, r *restorer) error
 	// abandon leaves the directory of a failed restore.
 	abandon(dir *datadir.Dir) error
-	// archiveID names the archive in which the new cluster may continue, if there is one.
-	archiveID() string
+	// archiveTarget names the archive in which the new cluster may continue, if there is one.
+	archiveTarget() control.ArchiveTarget
 }
 
 // Run restores source into options.DataDir. If it fails, no node starts on the directory, and Run may be called for it again.

@@ -1,0 +1,60 @@
+package archive
+
+import (
+	"testing"
+	"time"
+)
+
+func TestOnlyAHistoryThatHasEndedIsRemovedAfterItsOwnRetention(t *testing.T) {
+	for name, tc := range map[string]struct {
+		ownRetention      time.Duration
+		laterRounds       int
+		isVirtual, isKept bool
+	}{
+		"it has ended":               {time.Hour, 0, false, false},
+		"it has a longer retention":  {24 * time.Hour, 0, false, true},
+		"it went on":                 {time.Hour, 1, false, true},
+		"the clock is a virtual one": {time.Hour, 0, true, true},
+	} {
+		older := newModelCluster(t, Keys{})
+		older.run(1)
+		must(t, older.prune(tc.ownRetention))
+		newer := *older
+		newer.begin(older.history.archive)
+		older.run(tc.laterRounds)
+		newer.run(8)
+		must(t, newer.catalog().Prune(t.Context(), Policy{NowMS: newer.nowMS, Retention: time.Hour, IsVirtual: tc.isVirtual}))
+		if err := older.history.CheckPresent(t.Context()); (err == nil) != tc.isKept {
+			t.Errorf("%s: opening the older history returned %v", name, err)
+		}
+	}
+}
+
+func TestAJumpOfTheClockDoesNotCountTowardsTheRetention(t *testing.T) {
+	m := newModelCluster(t, Keys{})
+	m.run(6)
+	m.nowMS += 30 * 24 * hourMS
+	m.takeBases(1, 2)
+	m.run(2)
+	must(t, m.prune(time.Hour))
+	m.wantTimes(Interval{m.rounds[3], m.nowMS})
+	m.wantRestored(m.rounds[3], "map[1:18 2:18]")
+}
+
+func TestABaseThatTakesLongerThanTheRetentionIsKept(t *testing.T) {
+	for _, id := range []uint32{1, 3} { // one has an earlier base, and one begins at its parent's seal
+		m := newModelCluster(t, Keys{})
+		m.run(1)
+		m.split()
+		m.run(1)
+		slow, err := m.history.WriteBase(t.Context(), Base{Shard: id, Index: m.applied[id], CoveredMS: m.nowMS}, func(func(key, value []byte) error) error {
+			m.run(5)
+			return m.prune(time.Hour)
+		})
+		must(t, err)
+		must(t, m.prune(time.Hour))
+		if bases := m.catalog().Bases; bases[len(bases)-1].Name != slow.Name {
+			t.Errorf("the base of shard %d is not among %v", id, bases)
+		}
+	}
+}

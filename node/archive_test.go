@@ -387,7 +387,9 @@ func TestADiskAtItsReserveDropsTheHoldDuringAnOutage(t *testing.T) {
 	before := n.awaitRecoveryPoint()
 	mount := dir.unmount()
 	n.awaitProblem("is missing")
-	n.createLargeJobs("during")
+	for i := range 4 { // more than tuning.LogTailBytes
+		n.createLargeJobs(fmt.Sprint("during", i, "-"))
+	}
 	n.stop()
 
 	configs[0].DiskReserveBytes = maxDiskReserveBytes

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 	"time"
 
@@ -37,7 +38,9 @@ func (p *pruner) run(ctx context.Context) {
 		case h == nil || nowMS == 0 || nowMS < p.dueMS || time.Now().Before(p.retryAt):
 		case p.ledger.recoveryPoint(p.Local.Map.Shards()) != 0:
 			err := p.prune(ctx, h, nowMS)
-			if err != nil {
+			if errors.Is(err, fs.ErrNotExist) && h.CheckPresent(ctx) != nil {
+				continue // the rounds report an unmounted volume, and the next one that succeeds wakes this loop
+			} else if err != nil {
 				err, p.retryAt = fmt.Errorf("prune %s: %w", p.location, err), time.Now().Add(pruneRetry)
 			} else {
 				p.dueMS = nowMS + pruneEvery.Milliseconds()

@@ -22,10 +22,12 @@ type announcements struct {
 	commit map[uint64]uint64
 	// readingUntil holds, by replica id, the tick of the leadership until which the replica may be waiting to serve a read.
 	readingUntil map[uint64]int
+	// dropped holds, by learner id, the latest append for it if that was dropped.
+	dropped map[uint64]*raftpb.Message
 }
 
 func newAnnouncements() announcements {
-	return announcements{commit: map[uint64]uint64{}, readingUntil: map[uint64]int{}}
+	return announcements{commit: map[uint64]uint64{}, readingUntil: map[uint64]int{}, dropped: map[uint64]*raftpb.Message{}}
 }
 
 // noteProposed records that f has been placed in the log.
@@ -54,5 +56,21 @@ func (r *replica) canDrop(m *raftpb.Message) bool {
 	isNew := m.GetCommit() > a.commit[m.GetTo()]
 	a.commit[m.GetTo()] = m.GetCommit()
 	isReading := r.lead.ticks < a.readingUntil[m.GetTo()]
-	return isNew && len(m.GetEntries()) == 0 && m.GetCommit() == a.commandIndex && !isReading && !r.changing()
+	isDropped := isNew && len(m.GetEntries()) == 0 && m.GetCommit() == a.commandIndex && !isReading && !r.changing()
+	delete(a.dropped, m.GetTo())
+	if isDropped && r.isLearner(m.GetTo()) {
+		a.dropped[m.GetTo()] = m
+	}
+	return isDropped
+}
+
+// takeAnnouncementFor returns the dropped announcement that must accompany m, if m brings a learner its read index. A standby reads
+// several times a second, so noteRead would send it every announcement.
+func (r *replica) takeAnnouncementFor(m *raftpb.Message) *raftpb.Message {
+	if r.lead == nil || m.GetType() != raftpb.MsgReadIndexResp {
+		return nil
+	}
+	announcement := r.lead.announcements.dropped[m.GetTo()]
+	delete(r.lead.announcements.dropped, m.GetTo())
+	return announcement
 }

@@ -82,9 +82,12 @@ func (c *Core) finishApply(a *Apply, w *write) error {
 	// This replaces the responses in raft's own messages, which divide the entries differently. Raft must know the exact applied
 	// index, because it reads all later entries when it campaigns, and the log may be truncated up to there.
 	r.stepLocal(&raftpb.Message{Type: raftpb.MsgStorageApplyResp.Enum(), From: new(raft.LocalApplyThread), To: &r.id, Entries: entries})
+	if isConfChange(entries[a.count-1]) {
+		c.repeatTakeOver(r)
+	}
 	r.backlog.drop(a.count)
 	r.backlog.writesPerEntry = a.writes / a.count
-	r.log.evict(r.applied.index, c.keepInMemory(r))
+	r.log.evict(c.evictable(r), c.keepInMemory(r))
 	return c.followSplit(r, w)
 }
 

@@ -104,7 +104,9 @@ func (c *Core) applyModeOf(r *replica) applyMode {
 // canDefer reports whether nothing needs the backlog yet. A replica that knows of no leader may soon be elected.
 func (c *Core) canDefer(r *replica) bool {
 	isFollowing := r.lead == nil && r.soft.Lead != raft.None
-	return isFollowing && !c.stopping && r.reads.count() == 0 &&
+	// A distant learner has a read under way most of the time, so it applies for one only when the index has arrived.
+	isReading := r.reads.count() > 0 && (r.votes() || r.reads.haveIndex())
+	return isFollowing && !c.stopping && !isReading &&
 		r.applied.index >= r.backlog.dueIndex && r.backlog.writes() < c.cfg.DeferWrites
 }
 

@@ -29,7 +29,7 @@ type published struct {
 
 // on is the id of the replica that is wanted on a store, 0 if none.
 func (p *planned) on(store string) uint64 {
-	for _, w := range p.wanted.Replicas {
+	for _, w := range slices.Concat(p.wanted.Replicas, p.wanted.Standbys) {
 		if w.Store == store {
 			return w.ID
 		}
@@ -65,7 +65,7 @@ func (c *cluster) replace(shard uint32, from, to string) bool {
 			p.next++
 		}
 	}
-	p.wanted = Wanted{Gen: p.wanted.Gen + 1, Replicas: replicas}
+	p.wanted = Wanted{Gen: p.wanted.Gen + 1, Replicas: replicas, Standbys: p.wanted.Standbys}
 	return true
 }
 
@@ -100,7 +100,7 @@ func (c *cluster) placeOne(m *member, shard uint32) error {
 		if err := m.core.Add(s); err != nil {
 			return err
 		}
-	case r != nil && id != r.id && p.actual.gen >= r.gen && !slices.Contains(p.actual.conf.Voters, r.id):
+	case r != nil && id != r.id && p.actual.gen >= r.gen && !slices.Contains(slices.Concat(p.actual.conf.Voters, p.actual.conf.Learners), r.id):
 		c.happened[replicaRemoved]++
 		gone := r.id
 		delete(m.told, shard)

@@ -427,7 +427,7 @@ func (c *cluster) settled() bool {
 			return false
 		}
 		lead := leader.core.byID[shard]
-		if len(lead.conf.GetLearners()) > 0 || len(lead.conf.GetVotersOutgoing()) > 0 || lead.applied.index != lead.log.last {
+		if len(lead.view.Learners) != len(p.wanted.Standbys) || len(lead.view.Outgoing) > 0 || lead.applied.index != lead.log.last {
 			return false
 		}
 		for _, m := range c.members {

@@ -54,6 +54,8 @@ const (
 	quietTicks = 10
 	// readTicks is how long a follower waits for a read index.
 	readTicks = 20
+	// learnerReadRetryTicks is how long a learner waits before it repeats a request for one. It may be in another region.
+	learnerReadRetryTicks = 5
 )
 
 // Config holds the settings for New and NewHost. Store, Logger and OpenMachine are required.

@@ -213,8 +213,16 @@ func (c *Core) Step(from string, m PeerMessage) {
 		}
 		m.Message.Term = new(max(m.Message.GetTerm(), r.hard.term))
 	}
-	if r.lead != nil && m.Message.GetType() == raftpb.MsgReadIndex {
-		r.lead.noteRead(m.Message.GetFrom())
+	switch m.Message.GetType() {
+	case raftpb.MsgReadIndex:
+		if r.onlyVoter() && (r.lead == nil || !r.lead.established) {
+			return // raft would respond to a learner at once, with a commit index that may not be recovered yet
+		}
+		if r.lead != nil && !r.isLearner(m.Message.GetFrom()) {
+			r.lead.noteRead(m.Message.GetFrom())
+		}
+	case raftpb.MsgTimeoutNow:
+		r.takeOver = takeOver{request: m.Message, at: c.ticks}
 	}
 	r.backlog.noteMessage(m.Message)
 	// An error means that raft dropped the message, which it may.
@@ -277,6 +285,7 @@ func (c *Core) Tick() {
 			c.markDirty(r)
 		}
 	}
+	c.orderSnapshots()
 }
 
 // NeedsTick reports whether any replica needs Tick to be called. It is false if every group has a single voter with an

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
 )
 
 // DrainLeaders transfers each of this store's leaderships, including any that it gains later, to the most caught-up
@@ -44,4 +45,20 @@ func (c *Core) transfer(r *replica, to uint64) {
 	r.transferTicks = electionTicks
 	r.node.TransferLeader(to)
 	c.markDirty(r)
+}
+
+// takeOver is a leader's request that this replica campaign at once, and the tick of the Core at which it arrived.
+type takeOver struct {
+	request *raftpb.Message
+	at      int
+}
+
+// repeatTakeOver is called when a configuration change has been applied. Raft ignores a request to take over while one is
+// unapplied, and in a switchover the request arrives together with the commit of the promotion. Commands would then wait for the
+// transfer to time out. If raft did follow the request, it ignores the repetition because of its old term.
+func (c *Core) repeatTakeOver(r *replica) {
+	if t := r.takeOver; t.request != nil && c.ticks-t.at < electionTicks/2 {
+		// An error means that raft dropped the message, which it may.
+		_ = r.node.Step(t.request)
+	}
 }

@@ -14,17 +14,22 @@ const (
 	// A learner may become a voter once it has stayed within caughtUpEntries of the end of the log for caughtUpTicks.
 	caughtUpEntries = 1000
 	caughtUpTicks   = 20
+	// maxLagTicks is how far behind in time it may be if the group has standbys. In a switchover the learners become the
+	// majority, so commits pause until they have caught up.
+	maxLagTicks = 10
 	// changeTicks is how long to wait for a proposed configuration change before proposing it again. Raft silently
 	// replaces a change that it cannot currently accept with an empty entry.
 	changeTicks = 10
 )
 
-// Wanted is the membership that the control plane desires for a shard's group, with every replica a voter. Gen is the
-// placement generation, which increases with every change.
+// Wanted is the membership that the control plane desires for a shard's group. Gen is the placement generation, which
+// increases with every change.
 type Wanted struct {
 	Gen uint64
-	// Replicas lists the members. The first is the preferred leader when the group has none.
+	// Replicas lists the voters. The first is the preferred leader when the group has none, or its leader is being demoted.
 	Replicas []Placed
+	// Standbys lists the members that stay learners; see standby.go. A replica keeps its id when it moves between the lists.
+	Standbys []Placed
 }
 
 // Placed is a replica and the store it is on.
@@ -33,9 +38,13 @@ type Placed struct {
 	Store string
 }
 
-func (w *Wanted) has(id uint64) bool {
-	return slices.ContainsFunc(w.Replicas, func(p Placed) bool { return p.ID == id })
+func isPlaced(placed []Placed, id uint64) bool {
+	return slices.ContainsFunc(placed, func(p Placed) bool { return p.ID == id })
 }
+
+func (w *Wanted) hasVoter(id uint64) bool   { return isPlaced(w.Replicas, id) }
+func (w *Wanted) hasStandby(id uint64) bool { return isPlaced(w.Standbys, id) }
+func (w *Wanted) has(id uint64) bool        { return w.hasVoter(id) || w.hasStandby(id) }
 
 // Conf is a group's applied configuration. Outgoing is set only during a joint configuration, and holds the old
 // voters. The slices must not be modified.
@@ -57,8 +66,10 @@ type membership struct {
 	reportedGen uint64
 	// changeIn counts the ticks until a change may be proposed (again).
 	changeIn int
-	// caughtUp counts, for each learner, the consecutive ticks for which it has been caught up.
+	// caughtUp counts, for each learner that is to be promoted, the consecutive ticks for which it has been caught up.
 	caughtUp map[uint64]int
+	// logEnds holds the last index of the log at the latest ticks of a change, newest first.
+	logEnds [maxLagTicks]uint64
 	// confirms is how many of the confirmEntries have been proposed since the configuration was applied. confirmedAt is the
 	// last index of the log just before the latest one was appended.
 	confirms    int
@@ -75,8 +86,9 @@ func (m *membership) wants(id uint64) bool { return m.wanted != nil && m.wanted.
 // Want sets the desired membership of the shard's group. Call it at startup, after Add, and on every change; extra
 // calls are harmless. An older generation or an empty list is ignored.
 //
-// The leader moves its group to that membership. It adds the missing replicas as learners. When all have caught up, it
-// promotes them and removes the surplus replicas in one change, and then emits a Changed event.
+// The leader moves its group to that membership. It adds the missing voters as learners. When all have caught up, it
+// promotes them, demotes the voters that are to be standbys and removes the surplus replicas, in one change. It then adds
+// the missing standbys, and emits a Changed event without waiting for them.
 //
 // On the first call, a replica that is first in the list and knows of no leader campaigns.
 func (c *Core) Want(shard uint32, w Wanted) {
@@ -86,8 +98,9 @@ func (c *Core) Want(shard uint32, w Wanted) {
 	}
 	first := r.members.wanted == nil
 	w.Replicas = slices.Clone(w.Replicas)
+	w.Standbys = slices.DeleteFunc(slices.Clone(w.Standbys), func(p Placed) bool { return w.hasVoter(p.ID) })
 	r.members.wanted = &w
-	r.learnStores(w.Replicas)
+	r.learnStores(slices.Concat(w.Replicas, w.Standbys))
 	if first && w.Replicas[0].ID == r.id && r.votes() && r.soft.Lead == raft.None {
 		r.campaignIn = 0
 	}
@@ -136,15 +149,23 @@ func (c *Core) tickMembership(r *replica) {
 	}
 	m := &r.members
 	m.changeIn = max(0, m.changeIn-1)
+	copy(m.logEnds[1:], m.logEnds[:])
+	m.logEnds[0] = r.log.last
 	keeping := make(map[uint64]int, len(m.wanted.Replicas))
 	for _, id := range r.conf.GetLearners() {
-		if pr, ok := r.progress(id); ok && pr.State == tracker.StateReplicate &&
-			pr.Match+caughtUpEntries >= r.log.last && !c.suspects[r.stores[id]] {
+		if m.wanted.hasVoter(id) && r.keepsUp(id) && !c.suspects[r.stores[id]] {
 			keeping[id] = m.caughtUp[id] + 1
 		}
 	}
 	m.caughtUp = keeping
 	r.confirm()
+}
+
+// keepsUp reports whether a replica is close to the end of the leader's log.
+func (r *replica) keepsUp(id uint64) bool {
+	pr, ok := r.progress(id)
+	return ok && pr.State == tracker.StateReplicate && pr.Match+caughtUpEntries >= r.log.last &&
+		(len(r.members.wanted.Standbys) == 0 || pr.Match >= r.members.logEnds[maxLagTicks-1])
 }
 
 // confirm proposes the next of the confirmEntries once every voter has the previous one. It is called between turns, so any
@@ -180,8 +201,8 @@ func (r *replica) allHave(index uint64) bool {
 
 // asWanted reports whether the applied configuration has exactly the desired members.
 func (r *replica) asWanted() bool {
-	missing, learners, surplus := r.compare()
-	return len(missing)+len(learners)+len(surplus)+len(r.conf.GetVotersOutgoing()) == 0
+	d := r.compare()
+	return len(d.missing)+len(d.missingStandbys)+d.finalChanges()+len(r.conf.GetVotersOutgoing()) == 0
 }
 
 // arrived reports whether the applied configuration is the desired one and the log has recorded its generation. That
@@ -204,50 +225,77 @@ func (c *Core) advanceMembership(r *replica) {
 		c.emit(Event{Kind: Changed, Shard: r.shard, Term: r.lead.term, Gen: m.reportedGen, Conf: confOf(r.conf)})
 		return
 	}
-	if m.changeIn > 0 || r.transferTicks > 0 || c.stopping || c.anySuspect(r) || r.isMembershipFrozen() {
+	if m.changeIn > 0 || r.transferTicks > 0 || c.stopping || r.isMembershipFrozen() {
 		return
 	}
-	missing, learners, surplus := r.compare()
-	switch {
+	switch d := r.compare(); {
+	case c.waitsForSuspects(r, d):
 	case r.asWanted():
 		c.change(r, addVoter(r.id)) // already a voter, so only the generation changes
-	case len(missing) > 0:
-		c.change(r, addLearner(missing[0]))
-	case !r.allCaughtUp(learners):
-	case slices.Contains(surplus, r.id) && c.handOver(r):
+	case len(d.missing) > 0:
+		c.change(r, addLearner(d.missing[0]))
+	case d.finalChanges() == 0:
+		c.change(r, addLearner(d.missingStandbys[0]))
+	case !r.allCaughtUp(d.promoted):
+	case !m.wanted.hasVoter(r.id) && c.handOver(r):
 	default:
-		c.change(r, r.finalChange(learners, surplus)...)
+		c.change(r, r.finalChange(d)...)
 	}
 }
 
-// compare returns the desired replicas that are not in the group, the desired replicas that are still learners, and
-// the members that are not desired.
-func (r *replica) compare() (missing, learners, surplus []uint64) {
+// difference is what separates the applied configuration from the desired one.
+type difference struct {
+	// missing and missingStandbys are the desired voters and standbys that are not in the group.
+	missing, missingStandbys []uint64
+	// promoted are the learners that are to be voters, demoted the voters that are to be standbys, and surplus the members that
+	// are not desired.
+	promoted, demoted, surplus []uint64
+}
+
+func (d difference) finalChanges() int { return len(d.promoted) + len(d.demoted) + len(d.surplus) }
+
+func (r *replica) compare() (d difference) {
 	w := r.members.wanted
 	for _, p := range w.Replicas {
 		switch {
 		case slices.Contains(r.conf.GetVoters(), p.ID):
 		case slices.Contains(r.conf.GetLearners(), p.ID):
-			learners = append(learners, p.ID)
+			d.promoted = append(d.promoted, p.ID)
 		default:
-			missing = append(missing, p.ID)
+			d.missing = append(d.missing, p.ID)
+		}
+	}
+	for _, p := range w.Standbys {
+		switch {
+		case slices.Contains(r.conf.GetVoters(), p.ID):
+			d.demoted = append(d.demoted, p.ID)
+		case !slices.Contains(r.conf.GetLearners(), p.ID):
+			d.missingStandbys = append(d.missingStandbys, p.ID)
 		}
 	}
 	for _, ids := range [][]uint64{r.conf.GetVoters(), r.conf.GetLearners()} {
 		for _, id := range ids {
 			if !w.has(id) {
-				surplus = append(surplus, id)
+				d.surplus = append(d.surplus, id)
 			}
 		}
 	}
-	return missing, learners, surplus
+	return d
 }
 
-// anySuspect reports whether a voter that is to remain in the group is suspected. No change is made while one is.
-func (c *Core) anySuspect(r *replica) bool {
-	return slices.ContainsFunc(r.conf.GetVoters(), func(id uint64) bool {
-		return r.members.wanted.has(id) && c.suspects[r.stores[id]]
-	})
+// waitsForSuspects reports whether the next change must wait because a voter that is to remain one is suspected. The end of a
+// switchover needs only a majority of them, because until then commits may depend on both regions.
+func (c *Core) waitsForSuspects(r *replica, d difference) bool {
+	suspects := 0
+	for _, id := range r.conf.GetVoters() {
+		if r.members.wanted.hasVoter(id) && c.suspects[r.stores[id]] {
+			suspects++
+		}
+	}
+	if len(d.demoted) > 0 && len(d.missing)+len(d.promoted) == 0 {
+		return 2*suspects >= len(r.members.wanted.Replicas)
+	}
+	return suspects > 0
 }
 
 func (r *replica) allCaughtUp(learners []uint64) bool {
@@ -257,27 +305,38 @@ func (r *replica) allCaughtUp(learners []uint64) bool {
 	})
 }
 
-// handOver transfers the leadership to a voter that is to remain in the group. It returns false if there is no such
-// voter, and true if the transfer has started or must wait for one to become eligible.
+// handOver transfers the leadership to a voter that is to remain one. It returns false if there is no such voter, and true
+// if the transfer has started or must wait for one to become eligible.
 func (c *Core) handOver(r *replica) bool {
-	to := c.successor(r, r.members.wanted.has)
+	w, to := r.members.wanted, raft.None
+	if w.hasStandby(r.id) { // all of this store's leaderships are moving, and would otherwise crowd the fastest store
+		to = c.successor(r, func(id uint64) bool { return id == w.Replicas[0].ID && r.keepsUp(id) })
+	}
 	if to == raft.None {
-		// If no remaining replica is a voter yet, the next change promotes some, and the change after it removes this
+		to = c.successor(r, w.hasVoter)
+	}
+	if to == raft.None {
+		// If no remaining replica is a voter yet, the next change promotes some, and the change after it removes or demotes this
 		// replica.
-		return slices.ContainsFunc(r.conf.GetVoters(), func(id uint64) bool { return id != r.id && r.members.wanted.has(id) })
+		return slices.ContainsFunc(r.conf.GetVoters(), w.hasVoter)
 	}
 	c.transfer(r, to)
 	return true
 }
 
-// finalChange returns the changes that promote the learners and remove the surplus replicas. A leader never removes
-// itself: it has either transferred its leadership already, or first promotes replicas that it can transfer it to.
-func (r *replica) finalChange(learners, surplus []uint64) []*raftpb.ConfChangeSingle {
+// finalChange returns the changes that promote, demote and remove replicas. A leader never removes or demotes itself: it has
+// either transferred its leadership already, or first promotes replicas that it can transfer it to.
+func (r *replica) finalChange(d difference) []*raftpb.ConfChangeSingle {
 	var changes []*raftpb.ConfChangeSingle
-	for _, id := range learners {
+	for _, id := range d.promoted {
 		changes = append(changes, addVoter(id))
 	}
-	for _, id := range surplus {
+	for _, id := range d.demoted {
+		if id != r.id {
+			changes = append(changes, addLearner(id))
+		}
+	}
+	for _, id := range d.surplus {
 		if id != r.id {
 			changes = append(changes, &raftpb.ConfChangeSingle{Type: raftpb.ConfChangeRemoveNode.Enum(), NodeId: &id})
 		}

@@ -36,15 +36,20 @@ func (q *reads) count() int {
 	return n
 }
 
-// overdue reports whether a request has had no response for a tick. If so, it restarts the timers.
-func (q *reads) overdue() bool {
-	if !slices.ContainsFunc(q.requested, func(b readBatch) bool { return b.index == 0 && b.ticks > 0 }) {
+// overdue reports whether a request has had no response for the given number of ticks. If so, it restarts the timers.
+func (q *reads) overdue(ticks int) bool {
+	if !slices.ContainsFunc(q.requested, func(b readBatch) bool { return b.index == 0 && b.ticks >= ticks }) {
 		return false
 	}
 	for i := range q.requested {
 		q.requested[i].ticks = 0
 	}
 	return true
+}
+
+// haveIndex reports whether a read knows the index that it is waiting for.
+func (q *reads) haveIndex() bool {
+	return slices.ContainsFunc(q.requested, func(b readBatch) bool { return b.index != 0 })
 }
 
 func (q *reads) tick() {
@@ -77,7 +82,11 @@ func (c *Core) requestReads(r *replica) {
 	if r.lead == nil {
 		c.expireReads(r)
 	}
-	if r.reads.overdue() {
+	retryTicks := 1
+	if !r.votes() {
+		retryTicks = learnerReadRetryTicks
+	}
+	if r.reads.overdue(retryTicks) {
 		c.requestReadIndex(r)
 	}
 	if len(r.reads.pending) > 0 {

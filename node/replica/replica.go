@@ -62,6 +62,7 @@ type replica struct {
 	campaignIn int
 	// transferTicks counts down the ticks until a leadership transfer times out. It is 0 if none is in progress.
 	transferTicks int
+	takeOver      takeOver
 	// candidacyIn counts down the StaggerIntervals to the next candidacy, and is 0 if none is scheduled.
 	// candidacyTries is the number of attempts left, and voteWait the intervals for which the current one has waited
 	// for votes. campaigned is true if this package started the candidacy, rather than raft's election timeout.
@@ -394,11 +395,18 @@ func (c *Core) send(r *replica, m *raftpb.Message) {
 		return
 	}
 	r.stampHeartbeat(m)
+	if announcement := r.takeAnnouncementFor(m); announcement != nil {
+		c.addToFrame(to, PeerMessage{Shard: r.shard, Message: announcement})
+	}
+	c.addToFrame(to, PeerMessage{Shard: r.shard, Message: m})
+}
+
+func (c *Core) addToFrame(to string, m PeerMessage) {
 	at := slices.IndexFunc(c.out.Frames, func(f Frame) bool { return f.To == to })
 	if at < 0 {
 		at = len(c.out.Frames)
 		c.out.Frames = append(c.out.Frames, Frame{To: to, From: c.cfg.Store})
 	}
 	f := &c.out.Frames[at]
-	f.Messages = append(f.Messages, PeerMessage{Shard: r.shard, Message: m})
+	f.Messages = append(f.Messages, m)
 }

@@ -32,7 +32,7 @@ type sendGate struct {
 // Snapshot is called by raft when a peer needs entries that have been truncated. It returns only the applied position
 // and configuration. The rows that are actually sent are at least that recent; see SnapshotRequest.
 func (l *raftLog) Snapshot() (*raftpb.Snapshot, error) {
-	if l.sending == nil || l.sending.taken {
+	if l.sending == nil || l.sending.taken || l.yields {
 		return nil, raft.ErrSnapshotTemporarilyUnavailable
 	}
 	at, conf := l.state()

@@ -52,7 +52,7 @@ func (lc *localCopy) createChildren(b store.Batch, meta *storagev1.Meta, parent 
 	lc.rows.Finish(meta, lc.childrenIn(b))
 	start := position{index: meta.Seal.Index, term: meta.Seal.Term}
 	term := start.term
-	if len(parent.conf.GetVoters()) == 1 {
+	if slices.Equal(parent.conf.GetVoters(), []uint64{parent.id}) {
 		term = parentTerm // a rescue may have raised it
 	}
 	for _, child := range childrenOf(meta.Split) {

@@ -76,10 +76,14 @@ func (c *Core) replicatedIndex(r *replica) uint64 {
 	return min(r.everywhere, r.applied.index)
 }
 
-// matched returns the index up to which every replica has the log. Only the leader knows it.
+// matched returns the index up to which every replica has the log, except lost standbys. Only the leader knows it.
 func (r *replica) matched() uint64 {
 	least := r.log.last
-	r.node.WithProgress(func(_ uint64, _ raft.ProgressType, pr tracker.Progress) { least = min(least, pr.Match) })
+	r.node.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
+		if !r.isLostStandby(id, pr) {
+			least = min(least, pr.Match)
+		}
+	})
 	return least
 }
 

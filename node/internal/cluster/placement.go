@@ -196,14 +196,17 @@ func (p *Placement) reconcileShard(ctx context.Context, want control.Shard, actu
 		delete(p.applied, want.ID)
 	}
 	if duty.Stands && p.applied[want.ID] < want.Gen {
-		w := replica.Wanted{Gen: want.Gen}
-		for _, r := range want.Replicas {
-			w.Replicas = append(w.Replicas, replica.Placed{ID: r.RID, Store: r.Store})
-		}
-		p.local.Host.Want(want.ID, w)
+		p.local.Host.Want(want.ID, replica.Wanted{Gen: want.Gen, Replicas: placed(want.Replicas), Standbys: placed(want.Standbys)})
 		p.applied[want.ID] = want.Gen
 	}
 	return nil
+}
+
+func placed(replicas []control.Replica) (all []replica.Placed) {
+	for _, r := range replicas {
+		all = append(all, replica.Placed{ID: r.RID, Store: r.Store})
+	}
+	return all
 }
 
 func (p *Placement) hasReplica(shard uint32) bool {
@@ -280,13 +283,14 @@ func (p *Placement) publish(ctx context.Context) error {
 	return nil
 }
 
-// ReplicaCounts returns the desired number of replicas on each store.
+// ReplicaCounts returns the desired number of replicas on each store, including standbys.
 func (p *Placement) ReplicaCounts() map[string]int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	count := map[string]int{}
 	for _, shard := range p.local.Map.Shards() {
-		for _, r := range p.desired[p.recordedLocked(shard)].Replicas {
+		want := p.desired[p.recordedLocked(shard)]
+		for _, r := range slices.Concat(want.Replicas, want.Standbys) {
 			count[r.Store]++
 		}
 	}
@@ -298,26 +302,26 @@ func (p *Placement) Stores(shard uint32) map[uint64]string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	at, shard := map[uint64]string{}, p.recordedLocked(shard)
-	for _, list := range [][]control.Replica{p.actual[shard].Voters, p.actual[shard].Learners, p.desired[shard].Replicas} {
-		for _, r := range list {
-			if r.Store != "" {
-				at[r.RID] = r.Store
-			}
+	for _, r := range p.knownLocked(shard) {
+		if r.Store != "" {
+			at[r.RID] = r.Store
 		}
 	}
 	return at
+}
+
+// knownLocked returns a shard's published and desired replicas, most of them twice.
+func (p *Placement) knownLocked(shard uint32) []control.Replica {
+	return slices.Concat(p.actual[shard].Voters, p.actual[shard].Learners, p.desired[shard].Replicas, p.desired[shard].Standbys)
 }
 
 // Voters returns the voters in a replica's configuration whose stores are known. A voter may be listed twice.
 func (p *Placement) Voters(s replica.Status) (voters []control.Replica) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	shard := p.recordedLocked(s.Shard)
-	for _, list := range [][]control.Replica{p.actual[shard].Voters, p.desired[shard].Replicas} {
-		for _, r := range list {
-			if r.Store != "" && slices.Contains(s.Conf.Voters, r.RID) {
-				voters = append(voters, r)
-			}
+	for _, r := range p.knownLocked(p.recordedLocked(s.Shard)) {
+		if r.Store != "" && slices.Contains(s.Conf.Voters, r.RID) {
+			voters = append(voters, r)
 		}
 	}
 	return voters

@@ -149,6 +149,9 @@ func TestArchiveRestoresOnePlanOntoThreeNodesTwice(t *testing.T) {
 	p.restore(n2, "n2")
 	n2.launch()
 	n2.endsRefused("second copy")
+	n2.dir = t.TempDir()
+	n2.launch()
+	n2.endsRefused("has the only replica")
 	n2.dir = registered
 	n2.launch()
 

@@ -33,6 +33,17 @@ func (l *workLedger) note(times map[string]time.Time, job string) {
 	times[job] = time.Now()
 }
 
+func (l *workLedger) hasCompletedBefore(limit time.Time) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, at := range l.completed {
+		if at.Before(limit) {
+			return true
+		}
+	}
+	return false
+}
+
 // produce creates jobs that are due within two seconds, until ctx ends.
 func (l *workLedger) produce(ctx context.Context, c *client.Client, prefix string) {
 	for i := 0; ctx.Err() == nil; i++ {
@@ -106,7 +117,7 @@ func TestDrillAllDisksAreLost(t *testing.T) {
 				reported = point
 			}
 			if time.Now().After(sampleUntil) {
-				return reported.After(began.Add(2 * time.Second))
+				return reported.After(began.Add(2*time.Second)) && old.hasCompletedBefore(reported)
 			}
 		}
 	})

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/archive"
+	"github.com/carillon-scheduler/carillon/internal/objstore"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -113,4 +115,19 @@ func TestBackupCommandsTellAnArchiveFromAFullBackup(t *testing.T) {
 	}
 	old.fails(2, "is a full backup", "backup", "restore", "--from", full, "--at", "latest", "--data", t.TempDir())
 	old.fails(1, "manifest.json or archive.json", "backup", "list", "--from", t.TempDir())
+	old.fails(2, `"from" not set`, "backup", "list")
+	old.fails(2, "--from is required", "backup", "restore", "--data", t.TempDir())
+	old.fails(2, "--data is required", "backup", "restore", "--from", full)
+}
+
+func TestVerifyFailsForAnArchiveThatRestoresNothing(t *testing.T) {
+	parallel(t)
+	dir := t.TempDir()
+	continuous, err := archive.InitContinuous(t.Context(), objstore.Directory(dir), archive.Keys{})
+	requireOK(t, err)
+	c := newRestoreTarget(t)
+	c.fails(1, "no time can be restored", "backup", "verify", "--from", dir)
+	_, err = continuous.BeginHistory(t.Context(), archive.HistoryInfo{StartMS: time.Now().UnixMilli()})
+	requireOK(t, err)
+	c.fails(1, "no time can be restored", "backup", "verify", "--from", dir)
 }

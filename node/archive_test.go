@@ -61,10 +61,19 @@ func (d archiveDir) catalog() *archive.Catalog {
 	histories := d.histories()
 	c, err := histories[len(histories)-1].Check(d.t.Context(), io.Discard)
 	noError(d.t, err)
+	log := openLog(d.t, c)
 	for _, step := range c.Steps() {
-		noError(d.t, c.Log(c.Steps()).Read(d.t.Context(), step, c.ActiveMS(), func(archive.LogEntry) error { return nil }))
+		noError(d.t, log.Read(d.t.Context(), step, func(archive.LogEntry) error { return nil }))
 	}
 	return c
+}
+
+func openLog(t *testing.T, c *archive.Catalog) *archive.Log {
+	t.Helper()
+	log, err := c.Log(c.Steps(), "")
+	noError(t, err)
+	t.Cleanup(func() { noError(t, log.Close()) })
+	return log
 }
 
 // wantUnbroken checks that the archive can restore every time from its beginning through a recovery point.
@@ -89,7 +98,10 @@ func hasText(t *testing.T, c *archive.Catalog, ms int64, text string) (found boo
 				return nil
 			}))
 		}
-		noError(t, c.Log(plan.Steps).Read(t.Context(), step, ms, func(e archive.LogEntry) error {
+		log := openLog(t, c)
+		step, err = log.Until(t.Context(), step, ms)
+		noError(t, err)
+		noError(t, log.Read(t.Context(), step, func(e archive.LogEntry) error {
 			found = found || bytes.Contains(e.Data, []byte(text))
 			return nil
 		}))
@@ -211,7 +223,7 @@ func TestAnOutageWithinTheHoldLeavesNoGap(t *testing.T) {
 	}
 	sizes := map[string]int{}
 	for _, step := range c.Steps() {
-		noError(t, c.Log(c.Steps()).Read(t.Context(), step, c.ActiveMS(), func(e archive.LogEntry) error {
+		noError(t, openLog(t, c).Read(t.Context(), step, func(e archive.LogEntry) error {
 			sizes[e.Object] += len(e.Data)
 			return nil
 		}))

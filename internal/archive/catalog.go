@@ -99,6 +99,9 @@ func (h *History) catalog(ctx context.Context, thorough bool) (*Catalog, error) 
 	if err := c.findMissing(ctx); err != nil {
 		return nil, err
 	}
+	if err := c.findMissingHours(ctx); err != nil {
+		return nil, err
+	}
 	if err := c.settleProblems(ctx); err != nil {
 		return nil, err
 	}
@@ -210,6 +213,33 @@ func (c *Catalog) findStrays(ctx context.Context) error {
 			if !isKnown(object.Name) && !isTemporary(object) {
 				c.Problems = append(c.Problems, unknownObject(c.History.path(folder, object.Name)))
 			}
+		}
+	}
+	return nil
+}
+
+// findMissingHours reports the hours that have a summary but no segments. No other file names the last hours of a history.
+func (c *Catalog) findMissingHours(ctx context.Context) error {
+	h := c.History
+	summaries, err := h.archive.location.List(ctx, h.path(summariesFolder))
+	if err != nil {
+		return err
+	}
+	for _, file := range summaries {
+		start, err := time.Parse(hourLayout+".json", file.Name)
+		ms := start.UnixMilli()
+		if err != nil || slices.ContainsFunc(c.hours, func(hr *hour) bool { return hr.startMS == ms && len(hr.files) > 0 }) {
+			continue
+		}
+		// It may have been written or pruned during the listing.
+		folder := h.path(logFolder, hourOf(ms))
+		segments, err := h.archive.location.List(ctx, folder)
+		if err := cmp.Or(err, c.loadHorizon(ctx)); err != nil {
+			return err
+		}
+		var stored summary
+		if len(segments) == 0 && ms >= c.horizon.LogFromMS && h.readDocument(ctx, summaryName(hourOf(ms)), &stored) == nil && len(stored.Runs) > 0 {
+			c.Problems = append(c.Problems, missingObject(folder))
 		}
 	}
 	return nil

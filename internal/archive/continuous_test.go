@@ -113,7 +113,12 @@ func restore(ctx context.Context, c *Catalog, ms int64) (map[uint32]uint64, erro
 	if err != nil {
 		return nil, err
 	}
-	reached, log := map[uint32]uint64{}, c.Log(plan.Steps)
+	log, err := c.Log(plan.Steps, "")
+	if err != nil {
+		return nil, err
+	}
+	defer log.Close()
+	reached := map[uint32]uint64{}
 	for _, s := range plan.Steps {
 		if s.Base != nil {
 			if err := c.History.ReadBase(ctx, *s.Base, func(_, _ []byte) error { return nil }); err != nil {
@@ -121,7 +126,12 @@ func restore(ctx context.Context, c *Catalog, ms int64) (map[uint32]uint64, erro
 			}
 		}
 		reached[s.Shard] = s.After
-		err := log.Read(ctx, s, ms-1, func(e LogEntry) error {
+		if s.Seal == nil {
+			if s, err = log.Until(ctx, s, ms-1); err != nil {
+				return nil, err
+			}
+		}
+		err := log.Read(ctx, s, func(e LogEntry) error {
 			if reached[s.Shard]++; e.Index != reached[s.Shard] || e.Index%2 == 0 && (e.Chain == nil || *e.Chain != e.Index || e.Type != 2) {
 				return fmt.Errorf("shard %d: unexpected entry %d", s.Shard, e.Index)
 			}
@@ -402,5 +412,39 @@ func TestAnUploadBelowAMountPointFails(t *testing.T) {
 		if err := upload(m); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("%s: got %v, want a missing history", name, err)
 		}
+	}
+}
+
+func TestALostLastHourIsNamed(t *testing.T) {
+	m := newModelCluster(t, Keys{})
+	m.run(6)
+	m.nowMS += 2 * hourMS
+	must(t, m.prune(24*time.Hour)) // it writes the summaries
+	lost := m.history.path(logFolder, hourOf(m.rounds[5]))
+	must(t, os.RemoveAll(pathIn(m.dir, lost)))
+	if problems := m.catalog().Problems; !slices.Equal(problems, []Problem{missingObject(lost)}) {
+		t.Errorf("the problems are %v, want that %s is missing", problems, lost)
+	}
+}
+
+func TestALogReadsEachIndexOnceAndLeavesNoFile(t *testing.T) {
+	m := newModelCluster(t, Keys{})
+	m.run(6)
+	c, tempDir := m.catalog(), t.TempDir()
+	log, err := c.Log(c.Steps(), tempDir)
+	must(t, err)
+	for _, s := range c.Steps() {
+		var last uint64
+		must(t, log.Read(t.Context(), s, func(e LogEntry) error { last = e.Index; return nil }))
+		if last != 22 {
+			t.Errorf("shard %d ends at entry %d", s.Shard, last)
+		}
+		for _, segment := range m.segments { // only the index becomes unreadable
+			edit(t, pathIn(m.dir, segment), func(b []byte) []byte { b[0] = 0; return b })
+		}
+	}
+	must(t, log.Close())
+	if left, err := os.ReadDir(tempDir); err != nil || len(left) > 0 {
+		t.Errorf("the temporary directory has %v: %v", left, err)
 	}
 }

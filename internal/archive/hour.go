@@ -47,7 +47,10 @@ func mergeRuns(runs []run) (merged []run) {
 			if r.Last > m.Last || r.Last == m.Last && m.Checksum == 0 {
 				m.Checksum = r.Checksum
 			}
-			m.Last, m.CoveredMS, m.Seal = max(m.Last, r.Last), max(m.CoveredMS, r.CoveredMS), cmp.Or(m.Seal, r.Seal)
+			if m.Seal == nil || r.Seal != nil && r.Seal.TimeMS < m.Seal.TimeMS {
+				m.Seal = r.Seal
+			}
+			m.Last, m.CoveredMS = max(m.Last, r.Last), max(m.CoveredMS, r.CoveredMS)
 		} else {
 			merged = append(merged, r)
 		}
@@ -187,7 +190,7 @@ func (b *summaryBuilder) add(index *segmentIndex) error {
 		b.segments[index.Previous] = true
 	}
 	for _, s := range index.Sections {
-		b.Runs = append(b.Runs, run{s.Shard, s.ShardHistory, s.After, s.Last, s.CoveredMS, s.Seal, s.Checksum})
+		b.Runs = append(b.Runs, s.run())
 		b.bases[s.Base] = true
 	}
 	if len(b.Runs) > 2*b.merged+1024 { // an hour has a million sections if there are many shards

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
+	"math"
 	"slices"
 	"sync"
 )
@@ -12,8 +13,6 @@ const (
 	// A batch of sections is fetched at once. It has at least one, and otherwise at most these many sections and bytes.
 	batchSections = 2 * concurrentReads
 	batchBytes    = 8 << 20
-	// maxCachedSections bounds the indexes that a Log remembers, to about 50 MB.
-	maxCachedSections = 200_000
 )
 
 // LogEntry is an entry that was read from an archive.
@@ -24,45 +23,32 @@ type LogEntry struct {
 	Object string
 	// Chain, if set, is the hash chain that the shard must have after applying the entry.
 	Chain *uint64
+	// ReadMS is that of its section.
+	ReadMS int64
 }
 
-// Log reads the entries of some shards. It remembers the indexes of the hours that it has read, because shards share segments.
+// Log reads the entries of some shards. It is safe for concurrent use.
 type Log struct {
 	catalog *Catalog
-	shards  map[uint32]bool
-
-	mu     sync.Mutex
-	hours  map[*hour]*hourSections
-	cached int
+	spool   *spool
 }
 
-type hourSections struct {
-	// byShard has the sections that hold entries, in order of After.
-	byShard  map[uint32][]locatedSection
-	problems []Problem
-}
-
-type locatedSection struct {
-	storedSection
-	segment    string
-	dataStart  int64
-	encryption Encryption
-}
-
-// Log returns a reader for the shards of some steps.
-func (c *Catalog) Log(steps []Step) *Log {
-	l := &Log{catalog: c, shards: map[uint32]bool{}, hours: map[*hour]*hourSections{}}
-	for _, s := range steps {
-		l.shards[s.Shard] = true
+// Log returns a reader for the shards of some steps, which must be closed. It keeps a temporary file in tempDir, or in the system's
+// directory if that is empty.
+func (c *Catalog) Log(steps []Step, tempDir string) (*Log, error) {
+	s, err := newSpool(c, steps, tempDir)
+	if err != nil {
+		return nil, err
 	}
-	return l
+	return &Log{c, s}, nil
 }
 
-// Read calls fn for the entries from s.After+1 to s.Through in order, and stops at its first error. Unless the step has a Seal, it
-// also stops once it has passed every entry that was acknowledged at untilMS. It may pass later ones too, which fn must recognize
-// by their time stamps.
-func (l *Log) Read(ctx context.Context, s Step, untilMS int64, fn func(LogEntry) error) error {
-	r := logReader{history: l.catalog.History, step: s, untilMS: untilMS, fn: fn, position: s.After}
+// Close removes the temporary file.
+func (l *Log) Close() error { return l.spool.close() }
+
+// Read calls fn for the entries from s.After+1 to s.Through in order, and stops at its first error.
+func (l *Log) Read(ctx context.Context, s Step, fn func(LogEntry) error) error {
+	r := logReader{history: l.catalog.History, step: s, fn: fn, position: s.After}
 	for !r.isDone() {
 		before := r.position
 		var problems []Problem
@@ -71,14 +57,14 @@ func (l *Log) Read(ctx context.Context, s Step, untilMS int64, fn func(LogEntry)
 			if r.isDone() || !slices.ContainsFunc(hr.Runs, r.continuesWith) {
 				continue
 			}
-			sections, err := l.sectionsOf(ctx, hr)
+			sections, unusable, err := l.spool.sectionsOf(ctx, hr, s.Shard)
 			if err != nil {
 				return err
 			}
-			if err := r.readSections(ctx, sections.byShard[s.Shard]); err != nil {
+			if err := r.readSections(ctx, sections); err != nil {
 				return err
 			}
-			problems = append(problems, sections.problems...)
+			problems = append(problems, unusable...)
 		}
 		if r.position == before {
 			return damaged("no segment has entry %d of shard %d%s", before+1, s.Shard, quote(problems))
@@ -87,55 +73,57 @@ func (l *Log) Read(ctx context.Context, s Step, untilMS int64, fn func(LogEntry)
 	return nil
 }
 
-func (l *Log) sectionsOf(ctx context.Context, hr *hour) (_ *hourSections, err error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if sections := l.hours[hr]; sections != nil {
-		return sections, nil
-	}
-	if l.cached > maxCachedSections {
-		l.hours, l.cached = map[*hour]*hourSections{}, 0
-	}
-	sections := &hourSections{byShard: map[uint32][]locatedSection{}}
-	sections.problems, err = l.catalog.History.readIndexes(ctx, hr, func(index *segmentIndex) error {
-		for _, s := range index.Sections {
-			if s.Last > s.After && l.shards[s.Shard] {
-				s.Base = ""
-				sections.byShard[s.Shard] = append(sections.byShard[s.Shard], locatedSection{s, index.name, index.dataStart, index.Encryption})
-				l.cached++
+// Until shortens a step to the end of the section that covers the earliest time after untilMS. The result has every entry that was
+// acknowledged by untilMS, and may have later ones.
+func (l *Log) Until(ctx context.Context, s Step, untilMS int64) (Step, error) {
+	isOwn := func(r run) bool { return r.Shard == s.Shard && r.ShardHistory == s.ShardHistory }
+	least := s.After
+	for _, hr := range l.catalog.hours {
+		for _, r := range hr.Runs {
+			if isOwn(r) && r.CoveredMS != 0 && r.CoveredMS <= untilMS {
+				least = max(least, min(r.Last, s.Through))
 			}
 		}
-		return nil
-	})
-	if err != nil {
-		return nil, err
 	}
-	for _, list := range sections.byShard {
-		slices.SortFunc(list, func(a, b locatedSection) int {
-			return cmp.Or(cmp.Compare(a.After, b.After), cmp.Compare(a.segment, b.segment))
-		})
+	var first *hour
+	coveredMS, last := int64(math.MaxInt64), s.Through
+	isBetter := func(r run) bool {
+		return isOwn(r) && r.Last >= least && r.CoveredMS > untilMS &&
+			cmp.Or(cmp.Compare(r.CoveredMS, coveredMS), cmp.Compare(r.Last, last)) < 0
 	}
-	l.hours[hr] = sections
-	return sections, nil
+	for _, hr := range l.catalog.hours {
+		for _, r := range hr.Runs {
+			if isBetter(r) {
+				first, coveredMS, last = hr, r.CoveredMS, r.Last
+			}
+		}
+	}
+	if first == nil {
+		return s, nil
+	}
+	sections, _, err := l.spool.sectionsOf(ctx, first, s.Shard)
+	for _, section := range sections {
+		if r := section.run(); isBetter(r) {
+			coveredMS, last = r.CoveredMS, r.Last
+		}
+	}
+	s.Through = min(s.Through, last)
+	return s, err
 }
 
 // logReader is one call of Log.Read.
 type logReader struct {
 	history *History
 	step    Step
-	untilMS int64
 	fn      func(LogEntry) error
 
-	// position is the index of the last entry that was passed to fn, and coveredMS the time that this covers.
-	position  uint64
-	coveredMS int64
+	// position is the index of the last entry that was passed to fn.
+	position uint64
 	// chains has the sections of the current hour that state a hash chain, by their last index.
 	chains map[uint64]*locatedSection
 }
 
-func (r *logReader) isDone() bool {
-	return r.position >= r.step.Through || r.step.Seal == nil && r.coveredMS > r.untilMS
-}
+func (r *logReader) isDone() bool { return r.position >= r.step.Through }
 
 func (r *logReader) continuesWith(candidate run) bool {
 	return candidate.Shard == r.step.Shard && candidate.ShardHistory == r.step.ShardHistory &&
@@ -161,13 +149,13 @@ func (r *logReader) choose(sections []locatedSection) (needed []*locatedSection,
 	position := r.position
 	for i := range sections {
 		s := &sections[i]
-		if s.ShardHistory != r.step.ShardHistory || s.Last <= r.position || s.After >= r.step.Through {
+		if s.ShardHistory != r.step.ShardHistory || s.Last <= max(s.After, r.position) || s.After >= r.step.Through {
 			continue
 		}
 		if s.Chain != nil {
 			if other := r.chains[s.Last]; other != nil && *other.Chain != *s.Chain {
 				return nil, damaged("%s and %s disagree about entry %d of shard %d",
-					r.history.path(other.segment), r.history.path(s.segment), s.Last, s.Shard)
+					r.history.path(other.Segment), r.history.path(s.Segment), s.Last, s.Shard)
 			}
 			r.chains[s.Last] = s
 		}
@@ -183,7 +171,7 @@ func (r *logReader) readBatch(ctx context.Context, batch []*locatedSection) erro
 	stored, errs := make([][]byte, len(batch)), make([]error, len(batch))
 	var fetches sync.WaitGroup
 	for i, s := range batch {
-		fetches.Go(func() { stored[i], errs[i] = r.history.readPart(ctx, s.segment, s.dataStart, s.Data) })
+		fetches.Go(func() { stored[i], errs[i] = r.history.readPart(ctx, s.Segment, s.DataStart, s.Data) })
 	}
 	fetches.Wait()
 	for i := 0; i < len(batch) && !r.isDone(); i++ {
@@ -193,18 +181,17 @@ func (r *logReader) readBatch(ctx context.Context, batch []*locatedSection) erro
 		if err := r.readSection(batch[i], stored[i]); err != nil {
 			return err
 		}
-		r.coveredMS = max(r.coveredMS, batch[i].CoveredMS)
 	}
 	return nil
 }
 
 func (r *logReader) readSection(s *locatedSection, stored []byte) error {
 	h, index := r.history, s.After
-	object := h.path(s.segment)
-	return content{s.encryption, h.sectionHeader(s.segment, s.Section), s.Last - s.After}.readBytes(object, stored, h.archive.keys,
+	object := h.path(s.Segment)
+	return content{s.Encryption, h.sectionHeader(s.Segment, s.Section), s.Last - s.After}.readBytes(object, stored, h.archive.keys,
 		func(in *fields) (err error) {
 			index++
-			e := LogEntry{Entry: Entry{Index: index}, Object: object}
+			e := LogEntry{Entry: Entry{Index: index}, Object: object, ReadMS: s.ReadMS}
 			if e.Term, err = binary.ReadUvarint(in); err != nil {
 				return err
 			}

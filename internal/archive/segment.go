@@ -53,6 +53,8 @@ type Section struct {
 	Last  uint64 `json:"last"`
 	// CoveredMS is a time before which no entry after Last was acknowledged, or 0.
 	CoveredMS int64 `json:"coveredMs,omitempty"`
+	// ReadMS is a time by which all the entries had been written, or 0. A later time stamp is from a wrong clock.
+	ReadMS int64 `json:"readMs,omitempty"`
 	// Chain is the hash chain after Last, if the writer knew it.
 	Chain *uint64 `json:"chain,string,omitempty"`
 	// Seal is set if the shard was sealed at or before Last.
@@ -88,6 +90,10 @@ type storedSection struct {
 	// Checksum is that of the last entry, if there is one.
 	Checksum uint32 `json:"checksum,omitempty"`
 	Data     extent `json:"data,omitzero"`
+}
+
+func (s storedSection) run() run {
+	return run{s.Shard, s.ShardHistory, s.After, s.Last, s.CoveredMS, s.Seal, s.Checksum}
 }
 
 // controlNote says which snapshot has the control records as of its segment's time.

@@ -10,8 +10,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// ErrNotAwaited means that the cluster does not wait for the shards that a store has brought.
-var ErrNotAwaited = errors.New("the cluster does not await the shards of this directory")
+// ErrNotAwaited means that a store does not have the shards that the cluster expects of its node.
+var ErrNotAwaited = errors.New("this directory does not have the shards that the cluster expects")
 
 // Registry lists the nodes that bring existing shards into a new cluster, each as the only voter of its shards.
 //
@@ -88,6 +88,31 @@ func (r Registry) Awaited() (nodes []string) {
 func (r Registry) Check(h Holding) error {
 	_, err := r.find(h)
 	return err
+}
+
+// CheckReplacement is Check for a store that brings no shards. It may not take the name of a node whose registered store is still the
+// only voter of a shard, because the controller would declare that store gone. Errors: ErrNotAwaited, ErrUnavailable.
+func (r Registry) CheckReplacement(ctx context.Context, plane Plane, h Holding) error {
+	i := slices.IndexFunc(r.Holders, func(holder Holder) bool { return holder.Node == h.Node })
+	if i < 0 || r.Holders[i].Store == "" || r.Holders[i].Store == h.Store {
+		return nil
+	}
+	registered := r.Holders[i].Store
+	v, err := plane.Placement(ctx)
+	if err != nil || slices.ContainsFunc(v.Stores, func(s StoreView) bool { return s.UUID == registered && s.State == StoreGone }) {
+		return err
+	}
+	for _, s := range v.Wanted {
+		voters := s.Replicas
+		if actual, ok := v.Actual[s.ID]; ok {
+			voters = actual.Voters
+		}
+		if len(voters) == 1 && voters[0].Store == registered {
+			return fmt.Errorf("%w: the restored directory of %s (store %s) has the only replica of shard %d; "+
+				"start the node on that directory, or if it is lost, restore every node of the plan again", ErrNotAwaited, h.Node, registered, s.ID)
+		}
+	}
+	return nil
 }
 
 func (r Registry) find(h Holding) (int, error) {

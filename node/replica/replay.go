@@ -127,6 +127,16 @@ func (r *Replayer) Apply(index, term uint64, kind byte, data []byte, untilMS int
 	return true, nil
 }
 
+// StampOf returns the time stamp of a log entry, which is given as to Replayer.Apply. ok is false if it has none or is invalid.
+func StampOf(kind byte, data []byte) (stampMS int64, ok bool) {
+	e := newEntry(raftpb.EntryType(kind), 0, 0, data)
+	if isConfChange(e) || len(data) == 0 {
+		return 0, false
+	}
+	entry, err := decodeEntry(nil, e)
+	return entry.GetStampMs(), err == nil
+}
+
 // Commit makes the applied entries durable.
 func (r *Replayer) Commit() error { return r.commit(true) }
 

@@ -20,7 +20,7 @@ func listCommand() *cmd.Command {
 			"It finds missing and foreign files, but does not read their content. 'carillon backup verify' does.",
 		Examples: `# Show the restorable times and the gaps of an archive.
 			carillon backup list --from s3://backups/prod`,
-		Flags:  append([]flags.Flag{fromFlag, historyFlag}, s3Flags()...),
+		Flags:  append([]flags.Flag{fromFlag.Required(), historyFlag}, s3Flags()...),
 		Action: cmd.Offline(listBackup),
 	}
 }

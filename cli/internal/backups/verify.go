@@ -31,7 +31,7 @@ func backupVerifyCommand() *cmd.Command {
 			"for consistency. One shard at a time is loaded into an encrypted temporary store.\n\n" +
 			"An archive's log is replayed, and the result is compared with the cluster's hash chains and with later bases. Gaps are\n" +
 			"listed, but are not errors. The cluster may go on writing to the archive.\n\n" +
-			"The exit code is 1 if the backup is incomplete, damaged or inconsistent, or could not be read.",
+			"The exit code is 1 if the backup is incomplete, damaged or inconsistent, has no restorable time, or could not be read.",
 		Examples: `# Check a backup's files and data.
 			carillon backup verify --from /backups/2026-01-31
 

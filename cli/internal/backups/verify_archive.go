@@ -1,9 +1,11 @@
 package backups
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/schollz/progressbar/v3"
@@ -38,6 +40,10 @@ func verifyArchive(c *cli.Context, print *output.Printer, continuous *archive.Co
 				"%d of %d histories were checked, with %d problems", i, len(histories), report.ProblemCount)
 		}
 	}
+	isRestorable := slices.ContainsFunc(report.Histories, func(h HistoryListing) bool { return len(h.Restorable) > 0 })
+	if !isRestorable {
+		report.addDamaged(backupProblem{File: cmp.Or(c.String("history"), report.Location), Rule: "restorable", Detail: "no time can be restored"})
+	}
 	if !print.JSON {
 		if err := output.Lines(c.App.Writer, append(report.lines(), "")); err != nil {
 			return err
@@ -45,6 +51,9 @@ func verifyArchive(c *cli.Context, print *output.Printer, continuous *archive.Co
 	}
 	if err := report.print(print, report, nil, began); err != nil {
 		return err
+	}
+	if !isRestorable {
+		return exit.Damaged(errors.New("no time can be restored; put the missing files back, or wait if archiving has only just begun"))
 	}
 	if report.Result == resultDamaged {
 		return exit.Damaged(errors.New("the archive is damaged, and times that need the listed files cannot be restored; " +

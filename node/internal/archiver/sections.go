@@ -146,6 +146,9 @@ func (r *sectionReader) add(b backlog, share int) (archive.Section, error) {
 		return archive.Section{}, err
 	}
 	s := archive.Section{Shard: b.id, ShardHistory: b.meta.GetHistory(), After: b.after, Last: b.after + uint64(len(entries)), Base: b.base}
+	if len(entries) > 0 {
+		s.ReadMS = r.Local.Clock.Now()
+	}
 	if s.Last == b.log.Applied {
 		s.Chain = &b.log.Chain
 	}
@@ -154,7 +157,8 @@ func (r *sectionReader) add(b backlog, share int) (archive.Section, error) {
 	}
 	if seal, split := b.meta.GetSeal(), b.meta.GetSplit(); seal != nil && seal.Index <= s.Last {
 		s.Seal = &archive.Seal{
-			Index: seal.Index, TimeMS: seal.AtMs, Heir: split.Heir, Other: split.Other, Pivot: uint16(split.Pivot), MapVersion: split.MapVersion,
+			Index: seal.Index, TimeMS: sealTime(seal, entries, r.Local.Clock.Now()),
+			Heir: split.Heir, Other: split.Other, Pivot: uint16(split.Pivot), MapVersion: split.MapVersion,
 		}
 	}
 	if err := r.writer.AddSection(s, entries); err != nil {
@@ -162,4 +166,21 @@ func (r *sectionReader) add(b backlog, share int) (archive.Section, error) {
 	}
 	r.budget, r.hasMore = r.budget-size, r.hasMore || s.Last < b.log.Applied
 	return s, nil
+}
+
+// sealTime returns when a shard was sealed. The seal records the shard's clock, which stays in the future after one entry from a clock
+// that was ahead. Until that time, a restore would use the parent and omit everything that its children have acknowledged.
+func sealTime(seal *storagev1.Seal, entries []archive.Entry, nowMS int64) int64 {
+	if seal.AtMs <= nowMS {
+		return seal.AtMs
+	}
+	for _, e := range entries {
+		if e.Index != seal.Index {
+			continue
+		}
+		if stampMS, ok := replica.StampOf(e.Type, e.Data); ok {
+			return min(stampMS, nowMS)
+		}
+	}
+	return nowMS
 }

@@ -65,8 +65,13 @@ func History(ctx context.Context, catalog *archive.Catalog, options ArchiveOptio
 			}
 		}
 	}
+	log, err := catalog.Log(all, options.TempDir)
+	if err != nil {
+		return err
+	}
+	defer log.Close()
 	return withStore(options.TempDir, options.OnFatal, func(engine store.Engine) error {
-		c.replay = replay.Replay{History: catalog.History, Log: catalog.Log(all), Engine: engine, Advance: func(rows uint64) {
+		c.replay = replay.Replay{History: catalog.History, Log: log, Engine: engine, Advance: func(rows uint64) {
 			done = min(done+rows, total)
 			c.Progress(done, total)
 		}}

@@ -22,24 +22,30 @@ func (m *Member) holding() control.Holding {
 	return control.Holding{Origin: m.cfg.Unregistered.Origin, Node: m.cfg.Name, Store: m.dir.Ident().StoreUUID}
 }
 
-// checkHolding returns an error that matches control.ErrNotAwaited if a store brings shards that it may not register.
+// checkHolding returns an error that matches control.ErrNotAwaited if a store brings shards that it may not register, or lacks those
+// of which its node has the only replicas.
 func (m *Member) checkHolding(ctx context.Context, h control.Holding) error {
-	if h.Origin == "" {
+	if h.Origin == "" && !m.cfg.Clustered() {
 		return nil
 	}
-	registry, err := control.ReadRegistry(ctx, m.etcdPlane)
+	registry, err := control.ReadRegistry(ctx, m.registryPlane())
 	if err != nil {
 		return err
 	}
-	return registry.Check(h)
+	if h.Origin != "" {
+		return registry.Check(h)
+	}
+	return registry.CheckReplacement(ctx, m.plane, h)
 }
+
+func (m *Member) registryPlane() control.RegistryPlane { return m.plane.(control.RegistryPlane) }
 
 // registerShards registers the shards that this store brings, if any, and makes them part of the cluster's history.
 func (m *Member) registerShards(ctx context.Context) error {
 	if !m.cfg.Unregistered.Exists() {
 		return nil
 	}
-	registry, err := control.RegisterShards(ctx, m.etcdPlane, m.holding())
+	registry, err := control.RegisterShards(ctx, m.registryPlane(), m.holding())
 	if err != nil {
 		return fmt.Errorf("register the shards in %s: %w", m.dir, err)
 	}
@@ -59,7 +65,7 @@ func (m *Member) registerShards(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := consumers.Cap(ctx, m.etcdPlane, local.Map.Current(), ends); err != nil {
+	if err := consumers.Cap(ctx, m.registryPlane(), local.Map.Current(), ends); err != nil {
 		return err
 	}
 	if err := maintenance.MergeSettings(ctx, m.plane, local); err != nil {

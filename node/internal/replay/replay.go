@@ -22,7 +22,7 @@ const (
 	progressRows = 1024
 )
 
-// errPastTime ends a replay at the first entry that is stamped after its time.
+// errPastTime interrupts a replay at an entry that is stamped after its time.
 var errPastTime = errors.New("the entry is past the time")
 
 // Mismatch is the error for a file that matches its checksum, but does not fit the shard's other files. It wraps an archive.Damage.
@@ -91,13 +91,48 @@ func RowSpan(shard uint32) (start, end []byte) {
 }
 
 // Entries applies a step's entries that follow the shard's index, and compares the hash chains. Unless the step has a seal, it stops
-// before the first entry that is stamped after untilMS. The result is durable, even if the archive fails or ctx ends on the way.
-func (r Replay) Entries(ctx context.Context, shard *replica.Replayer, step archive.Step, untilMS int64) error {
-	if step.After = shard.Index(); step.Seal != nil {
-		untilMS = math.MaxInt64
+// before the first entry that was written after untilMS. The result is durable, even if the archive fails or ctx ends on the way.
+func (r Replay) Entries(ctx context.Context, shard *replica.Replayer, step archive.Step, untilMS int64) (err error) {
+	if step.Seal != nil {
+		return r.apply(ctx, shard, step, math.MaxInt64)
 	}
+	if step, err = r.Log.Until(ctx, step, untilMS); err != nil {
+		return err
+	}
+	if err := r.apply(ctx, shard, step, untilMS); err != nil || shard.Index() >= step.Through {
+		return err
+	}
+	step.After = shard.Index()
+	if step.Through, err = r.lastEntryBy(ctx, step, untilMS); err != nil {
+		return err
+	}
+	return r.apply(ctx, shard, step, math.MaxInt64)
+}
+
+// lastEntryBy returns the index before the first entry of a step whose time stamp is after untilMS and credible. A stamp is not
+// credible if a later entry has an earlier one, or if the entry was archived before it. Its leader's clock was then ahead, so the
+// entry and those that follow may have been acknowledged by untilMS.
+func (r Replay) lastEntryBy(ctx context.Context, step archive.Step, untilMS int64) (uint64, error) {
+	// nextMS is the stamp of the entry after last, or 0 while last is the end of the step.
+	last, nextMS := step.Through, int64(0)
+	err := r.Log.Read(ctx, step, func(e archive.LogEntry) error {
+		stampMS, ok := replica.StampOf(e.Type, e.Data)
+		if ok && stampMS < nextMS {
+			last, nextMS = step.Through, 0
+		}
+		if ok && nextMS == 0 && stampMS > untilMS && (e.ReadMS == 0 || stampMS <= e.ReadMS) {
+			last, nextMS = e.Index-1, stampMS
+		}
+		return ctx.Err()
+	})
+	return last, err
+}
+
+// apply is Entries, but it stops at the first time stamp after untilMS.
+func (r Replay) apply(ctx context.Context, shard *replica.Replayer, step archive.Step, untilMS int64) error {
+	step.After = shard.Index()
 	var failed error
-	err := r.Log.Read(ctx, step, untilMS, func(e archive.LogEntry) error {
+	err := r.Log.Read(ctx, step, func(e archive.LogEntry) error {
 		applied, err := shard.Apply(e.Index, e.Term, e.Type, e.Data, untilMS)
 		switch {
 		case err != nil:

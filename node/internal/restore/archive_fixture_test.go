@@ -41,6 +41,8 @@ type cluster struct {
 	history *archive.History
 	writer  *archive.SegmentWriter
 	nowMS   int64
+	// aheadMS is the error of the clock that stamps entries.
+	aheadMS int64
 	engine  *store.Memory
 	slots   *shard.Map
 	shards  map[uint32]*replica.Replayer
@@ -89,7 +91,7 @@ func (c *cluster) meta(id uint32) *storagev1.Meta { return fsm.ReadMeta(store.Ne
 
 func (c *cluster) do(id uint32, command *storagev1.Command) {
 	c.nowMS += 1000
-	data, err := (&storagev1.Entry{Term: term, StampMs: c.nowMS, Commands: []*storagev1.Command{command}}).MarshalVT()
+	data, err := (&storagev1.Entry{Term: term, StampMs: c.nowMS + c.aheadMS, Commands: []*storagev1.Command{command}}).MarshalVT()
 	must(c.t, err)
 	entry := archive.Entry{Index: c.shards[id].Index() + 1, Term: term, Data: data}
 	_, err = c.shards[id].Apply(entry.Index, entry.Term, entry.Type, entry.Data, math.MaxInt64)
@@ -166,6 +168,7 @@ func (c *cluster) segment(changes ...func(*archive.Section)) time.Time {
 	for id, replayer := range c.shards {
 		last, meta := replayer.Index(), c.meta(id)
 		section := archive.Section{Shard: id, After: last - uint64(len(c.pending[id])), Last: last, CoveredMS: c.nowMS, Chain: new(replayer.Chain())}
+		section.ReadMS = c.nowMS
 		if s := meta.Split; meta.Seal != nil {
 			section.Seal = &archive.Seal{
 				Index: meta.Seal.Index, TimeMS: meta.Seal.AtMs, Heir: s.Heir, Other: s.Other, Pivot: uint16(s.Pivot), MapVersion: s.MapVersion,

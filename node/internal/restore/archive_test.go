@@ -14,11 +14,14 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/archive"
+	"github.com/carillon-scheduler/carillon/internal/restoreplan"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
+	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/restore"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 var latest time.Time
@@ -322,5 +325,116 @@ func TestTheNewerVersionOfASettingWins(t *testing.T) {
 	}
 	if target, err := control.GetArchiveTarget(t.Context(), plane); target.Archive != c.archive.ID() || target.History != "" || target.Location != c.dir {
 		t.Errorf("the cluster's archive is %+v: %v", target, err)
+	}
+}
+
+func TestAcknowledgedEntriesAreRestoredWhateverTheirStamps(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1)
+	wantJobs := map[int64]int{}
+	create := func(ahead time.Duration) {
+		c.aheadMS = ahead.Milliseconds()
+		c.create(1)
+	}
+	create(24 * time.Hour)
+	wantJobs[c.segment().UnixMilli()] = 1
+	create(0)
+	wantJobs[c.nowMS] = 2
+	create(0)
+	c.segment()
+
+	// During an outage of the archive, only the next entry shows that a stamp is wrong.
+	create(time.Minute)
+	create(0)
+	wantJobs[c.nowMS] = 5
+	create(0)
+	c.nowMS += 10 * time.Minute.Milliseconds()
+
+	// A section without entries shows that a wrongly stamped entry came later.
+	wantJobs[c.segment().UnixMilli()] = 6
+	c.segment()
+	create(24 * time.Hour)
+	c.segment()
+	for ms, want := range wantJobs {
+		c.restore(time.UnixMilli(ms), optionsFor(t.TempDir()), want)
+	}
+	c.restore(latest, optionsFor(t.TempDir()), 7)
+}
+
+func TestTheErrorForADamagedBaseLeadsToAnEarlierOne(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1)
+	c.create(10)
+	file := filepath.Join(c.dir, c.base(1).File.Name)
+	c.segment()
+	content, err := os.ReadFile(file)
+	must(t, err)
+	content[len(content)/2] ^= 1
+	must(t, os.WriteFile(file, content, 0o600))
+	options := optionsFor(t.TempDir())
+	_, err = restore.Run(t.Context(), c.point(latest, options.DataDir), options)
+	wantError(t, err, "move it out of the archive")
+	must(t, os.Remove(file))
+	c.restore(latest, options, 10)
+}
+
+func TestAClockBehindALaterHistoryIsRefused(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1)
+	later, options := c.successor(time.Now().Add(time.Hour).UnixMilli(), 1), optionsFor(t.TempDir())
+	point, err := c.find(latest, c.history.ID, options.DataDir)
+	must(t, err)
+	_, err = restore.Run(t.Context(), point, options)
+	wantError(t, err, later.history.ID+" began later")
+}
+
+func TestAnInterruptedPartOfAPlanIsResumed(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, 2)
+	c.create(20)
+	c.seal(c.beginSplit(1))
+	c.create(20)
+	at := c.segment()
+	plan := restoreplan.Plan{
+		Format: restoreplan.Format, Archive: c.archive.ID(), History: c.history.ID, Time: at,
+		Nodes: []restoreplan.Node{{Name: "n1", Shards: []uint32{3}}, {Name: "n2", Shards: []uint32{2, 4}}},
+	}
+	for _, node := range plan.Nodes {
+		options := optionsFor(t.TempDir())
+		run := func(percent uint64) (restore.Result, error) {
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			options.Progress = func(done, total uint64) {
+				if 100*done >= percent*total {
+					cancel()
+				}
+			}
+			part, err := restore.Part(c.point(at, options.DataDir), plan, node.Name)
+			must(t, err)
+			return restore.Run(ctx, part, options)
+		}
+		for _, percent := range []uint64{1, 30, 60} {
+			if _, err := run(percent); !errors.Is(err, context.Canceled) {
+				t.Fatalf("at %d%%, the restore of %s returns %v", percent, node.Name, err)
+			}
+		}
+		c.warnings = nil
+		result, err := run(101)
+		must(t, err)
+		c.wantWarning("resuming")
+		var jobs uint64
+		for _, id := range node.Shards {
+			jobs += c.meta(id).Jobs
+		}
+		if result.Jobs != jobs || result.Violations != 0 || result.Shards != len(node.Shards) {
+			t.Errorf("%s has %+v, want %d jobs", node.Name, result, jobs)
+		}
+		must(t, store.Inspect(filepath.Join(options.DataDir, "pebble"), store.Options{}, func(engine store.Engine) error {
+			got, err := hosted.LoadUnregistered(engine)
+			if want := (hosted.Unregistered{Origin: plan.ID(), Node: node.Name, FirstNode: "n1"}); got != want {
+				t.Errorf("the store will register as %+v, want %+v", got, want)
+			}
+			return err
+		}))
 	}
 }

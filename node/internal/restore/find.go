@@ -77,9 +77,13 @@ func (q Request) find(ctx context.Context) (*Point, error) {
 		q.Warnf("the control records are from %s, %v before the restored time; repeat later changes to tokens, settings and consumers",
 			archive.FormatTime(controlMS), age.Round(time.Second))
 	}
+	histories, _, err := q.Archive.Histories(ctx)
+	if err != nil {
+		return nil, err
+	}
 	return &Point{
 		Catalog: catalog, Plan: plan, ArchiveID: q.Archive.ID(), ControlTime: time.UnixMilli(controlMS).UTC(), Shards: plan.Map.Shards(),
-		at: q.At, warnf: q.Warnf,
+		at: q.At, histories: histories, warnf: q.Warnf,
 	}, nil
 }
 

@@ -34,6 +34,8 @@ type Point struct {
 	at, part string
 	warnf    func(format string, args ...any)
 	note     note
+	// histories are all those of the archive.
+	histories []*archive.History
 }
 
 // Description implements Source. The id is that of the history.
@@ -52,6 +54,13 @@ func (p *Point) ReadControl(ctx context.Context, fn func(*carillonv1.ControlReco
 }
 
 func (p *Point) begin(r *restorer) (*datadir.Dir, error) {
+	// The cluster of a later history has issued fencing numbers that continue from the time when it was restored.
+	for _, h := range p.histories {
+		if now := time.Now(); time.UnixMilli(h.StartMS).Sub(now) > maxClockLag {
+			return nil, fmt.Errorf("this machine's clock shows %s, but history %s began later; correct the clock, "+
+				"or move that history's folder out of the archive if its own clock was wrong", now.UTC().Format(time.RFC3339), h.ID)
+		}
+	}
 	p.note = note{At: p.at, Finished: map[uint32]finishedShard{}, target: target{
 		Archive: p.ArchiveID, History: p.Catalog.History.ID, TimeMS: p.Plan.TimeMS, MapVersion: p.Plan.Map.Version(),
 		Repartitions: r.Shards != 0, Encrypted: r.EncryptionKeyFile != "", Part: p.part,

@@ -2,6 +2,7 @@ package restore
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"runtime"
 	"slices"
@@ -42,7 +43,11 @@ func (p *Point) rebuild(ctx context.Context, dir *datadir.Dir, engine store.Engi
 	if err := dir.SaveRestoreNote(p.note.encode()); err != nil {
 		return err
 	}
-	b.log, b.total = p.Catalog.Log(steps), b.cost(all...)
+	if b.log, err = p.Catalog.Log(steps, dir.String()); err != nil {
+		return err
+	}
+	defer b.log.Close()
+	b.total = b.cost(all...)
 	b.advance(b.total - b.cost(steps...))
 	if err := b.runAll(ctx, steps); err != nil {
 		return err
@@ -124,7 +129,9 @@ func (b *rebuilder) run(ctx context.Context, step archive.Step) error {
 	case exists && shard.Index() >= step.After:
 		r.Advance(rowsOf(step) + replay.EntryCost*(shard.Index()-step.After))
 	case step.Base != nil:
-		shard, err = r.Load(ctx, *step.Base)
+		if shard, err = r.Load(ctx, *step.Base); errors.Is(err, archive.ErrDamaged) {
+			err = fmt.Errorf("%w; put that file back from a copy, or move it out of the archive so that an earlier base is used", err)
+		}
 	default:
 		err = fmt.Errorf("the seal of its parent did not create it at entry %d", step.After)
 	}

@@ -313,6 +313,7 @@ func (n *Node) assembleAdmin(s *services) {
 	}
 	s.verifier = &admin.Verifier{
 		Local: n.local, Checker: s.checker, Proposer: s.gateway, Router: s.gateway.Router, Status: s.status, Logger: n.logger,
+		IsStandby: s.placement.IsStandby,
 	}
 	s.operator = &admin.Operator{
 		Local: n.local, Plane: s.plane, Members: n.member.Members, Peers: n.peers, Leaders: s.leaders, Placement: s.placement,

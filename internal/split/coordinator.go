@@ -27,6 +27,8 @@ const (
 	// maxBackupDelay is how long after a split's start backups can delay its seal. Overlapping backups would otherwise keep the
 	// copy on disk and the placement frozen indefinitely. It is long because the seal makes a running backup start again.
 	maxBackupDelay = 6 * time.Hour
+	// standbyGrace is how long the voters keep a sealed parent for its standbys, which need snapshots if they miss the seal.
+	standbyGrace = 3 * time.Second
 	// maxVerifications limits the Verify commands that one coordinator commits for a split.
 	maxVerifications = 20
 )
@@ -316,6 +318,10 @@ func (c *Coordinator) retire(o *Observation, r *control.SplitRecord) {
 			r.Message = fmt.Sprintf("waiting for node %s to start the new shards", store.Name)
 			return
 		}
+	}
+	if heir, _ := o.Placement.Shard(r.Heir); len(heir.Standbys) > 0 && o.NowMS-c.progressMS < standbyGrace.Milliseconds() {
+		r.Message = "passing the seal on to the standbys"
+		return
 	}
 	r.Phase, r.CopiedPercent, r.Message, r.EndedMS = backend.SplitDone, 100, "", o.NowMS
 }

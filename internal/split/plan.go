@@ -35,7 +35,8 @@ type Cluster struct {
 	NowMS      int64
 }
 
-// Stores returns the stores that a shard is placed on or, once it has been split, those of its children.
+// Stores returns the stores of a shard's voters or, once it has been split, those of its children's. Standbys follow a split on their
+// own, so that it never depends on another region.
 func (c *Cluster) Stores(id uint32) (stores []string) {
 	for _, current := range c.Map.Descendants(id) {
 		placed, _ := c.Placement.Shard(current)
@@ -157,7 +158,7 @@ func (c *Cluster) shardObstacle(metas map[uint32]*storagev1.Meta) string {
 func (c *Cluster) replicaObstacle(id uint32) string {
 	placed, _ := c.Placement.Shard(id)
 	// A node without peers publishes no configuration, and the controller never moves a shard to a single replica.
-	if len(placed.Replicas) > 1 && c.Placement.Actual[id].Gen != placed.Gen {
+	if len(placed.Replicas)+len(placed.Standbys) > 1 && c.Placement.Actual[id].Gen != placed.Gen {
 		return "its replicas are being moved"
 	}
 	var applied uint64

@@ -56,7 +56,8 @@ func VerificationOf(check replica.CopyCheck, index uint64) *clusterv1.Verificati
 }
 
 // MayCreate reports whether a store whose map is m may create an empty replica of a shard. It must not while it has one of the shard's
-// ancestors, from which it will get the rows, nor while its map is too old to name the ancestors.
+// ancestors, from which it will get the rows, nor while its map is too old to name the ancestors. hasReplica leaves out those that
+// are detached.
 func MayCreate(m *shard.Map, id uint32, hasReplica func(shard uint32) bool) bool {
 	for s, ok := m.BirthOf(id); ok; s, ok = m.BirthOf(s.Parent) {
 		if hasReplica(s.Parent) {
@@ -69,6 +70,26 @@ func MayCreate(m *shard.Map, id uint32, hasReplica func(shard uint32) bool) bool
 // IsObsolete reports whether stores must remove their replicas of a shard. r and m must come from one call of GetSplit.
 func IsObsolete(r control.SplitRecord, m *shard.Map, id uint32) bool {
 	return m.IsRetired(id) && (r.Parent != id || !r.IsRunning())
+}
+
+// Holdings are a store's replicas, and the desired placements that it knows.
+type Holdings struct {
+	Store   string
+	Map     *shard.Map
+	Desired map[uint32]control.Shard
+	// StatusOf returns the zero Status if the store has no replica of a shard.
+	StatusOf func(shard uint32) replica.Status
+}
+
+// MustKeep reports whether the store must keep an obsolete parent, because it is the standby of a descendant whose rows it lacks. The
+// parent may then be its region's only copy. The store should detach it, so that the descendants can receive snapshots.
+func (h Holdings) MustKeep(parent uint32) bool {
+	s := h.StatusOf(parent)
+	return s.Applied > 0 && slices.ContainsFunc(h.Map.Descendants(parent), func(id uint32) bool {
+		placed, isKnown := h.Desired[id]
+		isStandby := slices.ContainsFunc(placed.Standbys, func(r control.Replica) bool { return r.Store == h.Store })
+		return (isStandby || !isKnown && slices.Contains(s.Conf.Learners, s.ReplicaID)) && h.StatusOf(id).Applied == 0
+	})
 }
 
 // Of returns the split that a replica of parent reports.

@@ -20,7 +20,7 @@ type Duty struct {
 // currently desired generation, because reaching that may require a new replica on this very store.
 func DutyOf(desired Shard, actual Actual, store string, localID, gen uint64) Duty {
 	own := uint64(0)
-	for _, r := range desired.Replicas {
+	for _, r := range slices.Concat(desired.Replicas, desired.Standbys) {
 		if r.Store == store {
 			own = r.RID
 		}
@@ -43,7 +43,7 @@ func (a Actual) without(gen, id uint64) bool {
 // ActualOf builds the record that a shard's leader publishes, under its epoch, when the group has reached generation
 // gen. was is the previously published record.
 func ActualOf(desired Shard, was Actual, epoch, gen uint64, voters, learners []uint64) Actual {
-	known := slices.Concat(was.Voters, was.Learners, desired.Dropped, desired.Replicas)
+	known := slices.Concat(was.Voters, was.Learners, desired.Dropped, desired.Replicas, desired.Standbys)
 	withStores := func(ids []uint64) (at []Replica) {
 		for _, id := range ids {
 			r := Replica{RID: id}

@@ -34,8 +34,11 @@ func (v View) IsComplete(id uint32) bool {
 
 // WithoutReplica returns the placement of a shard without its replica on store. It returns an error, which explains the
 // reason to an operator, unless the other two replicas can keep the shard available and store can take the new one.
+// The replica may be a standby. Other standbys need not be reachable.
 func WithoutReplica(v View, id uint32, store string) (Shard, error) {
 	s, ok := v.Shard(id)
+	isDropped := func(r Replica) bool { return r.Store == store }
+	standby := slices.IndexFunc(s.Standbys, isDropped)
 	switch {
 	case !ok:
 		return Shard{}, ErrNoShard
@@ -43,10 +46,14 @@ func WithoutReplica(v View, id uint32, store string) (Shard, error) {
 		return Shard{}, fmt.Errorf("the shard is being split; end that with 'carillon cluster split %d --cancel'", id)
 	case !v.IsComplete(id):
 		return Shard{}, fmt.Errorf("the shard does not have %d replicas, or its replicas are being moved", MaxReplicas)
-	case !s.on(store):
+	case !s.on(store) && standby < 0:
 		return Shard{}, fmt.Errorf("the shard has no replica on store %s", store)
 	}
-	for _, r := range s.Replicas {
+	needed := s.Replicas
+	if standby >= 0 {
+		needed = slices.Concat(needed, s.Standbys[standby:standby+1])
+	}
+	for _, r := range needed {
 		i := slices.IndexFunc(v.Stores, func(s StoreView) bool { return s.UUID == r.Store })
 		switch {
 		case i < 0:
@@ -59,7 +66,10 @@ func WithoutReplica(v View, id uint32, store string) (Shard, error) {
 	}
 	next := s.clone()
 	next.Gen, next.Dropped = s.Gen+1, nil
-	next.Replicas = slices.DeleteFunc(next.Replicas, func(r Replica) bool { return r.Store == store })
+	next.Replicas = slices.DeleteFunc(next.Replicas, isDropped)
+	if next.Standbys = slices.DeleteFunc(next.Standbys, isDropped); len(next.Standbys) == 0 {
+		next.Standbys = nil // as it is read back
+	}
 	return next, nil
 }
 

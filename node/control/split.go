@@ -117,7 +117,9 @@ func effectsOf(r SplitRecord, m *Map) (e splitEffects, err error) {
 			return e, fmt.Errorf("publish: %w", err)
 		}
 		for _, id := range []uint32{r.Heir, r.Other} {
-			e.children = append(e.children, Shard{ID: id, Gen: parent.Gen, Replicas: slices.Clone(parent.Replicas), NextRID: parent.NextRID})
+			e.children = append(e.children, Shard{
+				ID: id, Gen: parent.Gen, Replicas: slices.Clone(parent.Replicas), Standbys: slices.Clone(parent.Standbys), NextRID: parent.NextRID,
+			})
 		}
 	}
 	for _, s := range m.Shards {

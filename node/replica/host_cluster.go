@@ -34,6 +34,11 @@ func (h *Host) Remove(ctx context.Context, shard uint32) error {
 	return h.callAndWait(ctx, func(c *Core, done func(error)) { c.Remove(shard, done) })
 }
 
+// Detach stops a parent from creating its children; see Core.Detach.
+func (h *Host) Detach(ctx context.Context, parent uint32) error {
+	return h.callAndWait(ctx, func(c *Core, done func(error)) { c.Detach(parent, done) })
+}
+
 // Suspect sets whether a store is suspected to be dead or stuck; see Core.Suspect.
 func (h *Host) Suspect(store string, suspect bool) {
 	h.mail.call(func(c *Core) { c.Suspect(store, suspect) })

@@ -50,7 +50,7 @@ func loadTombstone(source store.Source, shard uint32) (next uint64, err error) {
 // CreateLearner returns ErrReplicaStands, ErrReplicaGone or ErrSplitPending if the replica must not be created.
 //
 // Do not call it for the child of a split while a Host runs the parent on this store, because the parent may begin its copy at
-// the same moment. Once the parent is removed, a child that the store never started may be created under its inherited id.
+// the same moment. Once the parent is removed or detached, a child that the store never started may be created under its inherited id.
 func CreateLearner(engine store.Engine, shard uint32, id, gen uint64) error {
 	if err := createLearner(engine, shard, id, gen, Faults{}); err != nil {
 		return fmt.Errorf("create replica %d of shard %d: %w", id, shard, err)

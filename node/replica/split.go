@@ -64,6 +64,8 @@ type splitState struct {
 	copy *localCopy
 	// startedHeir is the heir of the split that has reached ChildrenStarted, or 0.
 	startedHeir uint32
+	// detached is true if the children will come from snapshots instead; see Core.Detach.
+	detached bool
 	// sealReported is true once the Sealed event has been emitted.
 	sealReported bool
 }
@@ -106,13 +108,13 @@ func (c *Core) followSplit(r *replica, w *write) error {
 	if r.installing != nil {
 		return nil
 	}
-	if lc := r.split.copy; lc != nil && !lc.isUsable(meta) {
+	if lc := r.split.copy; lc != nil && (r.split.detached || !lc.isUsable(meta)) {
 		r.split.discard(w.batch)
 	}
 	if meta.GetSplit() == nil {
 		return nil
 	}
-	if r.split.copy == nil && r.split.startedHeir != meta.Split.Heir {
+	if r.split.copy == nil && r.split.startedHeir != meta.Split.Heir && !r.split.detached {
 		if err := r.split.begin(c.engine, meta.Split, r.applied.index); err != nil {
 			return fmt.Errorf("begin to split: %w", err)
 		}
@@ -127,6 +129,23 @@ func (c *Core) followSplit(r *replica, w *write) error {
 	}
 	c.reportSeal(r)
 	return nil
+}
+
+// Detach stops a parent from creating its children until the Core restarts, and discards its copy. Once done reports success, empty
+// replicas of its descendants may be created although the parent keeps its rows. A sealed parent that is still copying is left
+// alone, and done reports ErrSplitPending.
+func (c *Core) Detach(parent uint32, done func(error)) {
+	r := c.byID[parent]
+	switch {
+	case r == nil:
+		c.deliverDone(done, ErrNoReplica)
+	case r.meta().GetSeal() != nil && r.split.copy != nil:
+		c.deliverDone(done, ErrSplitPending)
+	default:
+		r.split.detached = true
+		c.markDirty(r)
+		c.deliverDone(done, nil)
+	}
 }
 
 // begin starts an empty copy at the parent's applied index, unless the children have been started.

@@ -24,8 +24,8 @@ import (
 )
 
 // Verifier implements backend.Verifier. It proposes a Verify command, so that every replica of a shard takes a snapshot at the same
-// log index. It then polls the Checker on each voter and compares the results. If they are clean, it checks the rules that span
-// shards. Every result goes into the History. Its methods are safe for concurrent use.
+// log index. It then polls the Checker on each voter and reachable standby, and compares the results. If they are clean, it checks the
+// rules that span shards. Every result goes into the History. Its methods are safe for concurrent use.
 type Verifier struct {
 	Local    *hosted.Shards
 	Checker  *Checker
@@ -35,6 +35,8 @@ type Verifier struct {
 	Router   *route.Router
 	Status   backend.StatusReporter
 	Logger   *slog.Logger
+	// IsStandby reports whether a shard has a standby on a store.
+	IsStandby func(shard uint32, store string) bool
 
 	runs, problems atomic.Uint64
 }
@@ -83,10 +85,14 @@ func (vf *Verifier) verifyIn(ctx context.Context, m *shard.Map, shards []uint32)
 		current = append(current, holders...)
 	}
 	current = slices.Compact(slices.Sorted(slices.Values(current)))
-	voters := &voterCache{describe: vf.Status.Cluster}
+	voters := vf.newVoterCache()
 	return shard.Gather(ctx, current, verifyConcurrency, func(ctx context.Context, id uint32) (backend.ShardVerification, error) {
 		return vf.verifyShard(ctx, voters, id)
 	})
+}
+
+func (vf *Verifier) newVoterCache() *voterCache {
+	return &voterCache{describe: vf.Status.Cluster, isStandby: vf.IsStandby}
 }
 
 // verifyShard verifies one shard, and retries if that may complete an incomplete result. Problems of the shard go into the report;
@@ -97,12 +103,12 @@ func (vf *Verifier) verifyShard(ctx context.Context, cache *voterCache, id uint3
 		if attempt > 0 && loop.Sleep(ctx, verifyRetryPause) != nil {
 			break
 		}
-		voters, err := cache.of(ctx, id)
+		voters, standbys, err := cache.of(ctx, id)
 		if err != nil {
 			return report, err
 		}
 		var retry bool
-		if report, retry = vf.verifyOnce(ctx, id, voters); !retry {
+		if report, retry = vf.verifyOnce(ctx, id, voters, standbys); !retry {
 			break
 		}
 	}
@@ -120,8 +126,8 @@ func (vf *Verifier) verifyShard(ctx context.Context, cache *voterCache, id uint3
 }
 
 // verifyOnce makes one attempt, without waiting for unreachable voters. retry is set if the result is incomplete for a reason
-// other than unreachable voters.
-func (vf *Verifier) verifyOnce(ctx context.Context, shardID uint32, voters []voter) (report backend.ShardVerification, retry bool) {
+// other than unreachable voters. A standby that does not finish its check is left out of the report.
+func (vf *Verifier) verifyOnce(ctx context.Context, shardID uint32, voters, standbys []voter) (report backend.ShardVerification, retry bool) {
 	report = backend.ShardVerification{Shard: shardID, Replicas: unreachableReplicas(voters)}
 	reachable := slices.DeleteFunc(slices.Clone(voters), func(v voter) bool { return v.unreachable })
 	giveUp := func(problem string) {
@@ -145,10 +151,18 @@ func (vf *Verifier) verifyOnce(ctx context.Context, shardID uint32, voters []vot
 		giveUp("the verify command could not be committed: " + err.Error())
 		return report, true
 	}
-	found := shard.All(ctx, reachable, func(ctx context.Context, v voter) backend.ReplicaVerification {
+	found := shard.All(ctx, slices.Concat(reachable, standbys), func(ctx context.Context, v voter) backend.ReplicaVerification {
 		return awaitFindings(ctx, v.node, func() (*clusterv1.VerificationResponse, error) { return vf.findings(ctx, v.store, shardID, id) })
 	})
+	found, ofStandbys := found[:len(reachable)], found[len(reachable):]
 	report.Replicas = append(report.Replicas, found...)
+	for _, r := range ofStandbys {
+		if r.Done {
+			report.Replicas = append(report.Replicas, r)
+		} else {
+			vf.Logger.Warn("a standby was not verified", "shard", shardID, "node", r.Node, "reason", r.Reason)
+		}
+	}
 	slices.SortFunc(report.Replicas, func(a, b backend.ReplicaVerification) int { return cmp.Compare(a.Node, b.Node) })
 	judge(&report)
 	missing := slices.ContainsFunc(found, func(r backend.ReplicaVerification) bool { return !r.Done })
@@ -297,7 +311,7 @@ func (vf *Verifier) note(ctx context.Context, report *backend.ShardVerification,
 // Run verifies the shards that this node leads, one at a time as they fall due, until ctx ends.
 func (vf *Verifier) Run(ctx context.Context) error {
 	vf.History.verifyPeriodically(ctx, func(id uint32) {
-		if _, err := vf.verifyShard(ctx, &voterCache{describe: vf.Status.Cluster}, id); err != nil && !shard.IsRetired(err) && ctx.Err() == nil {
+		if _, err := vf.verifyShard(ctx, vf.newVoterCache(), id); err != nil && !shard.IsRetired(err) && ctx.Err() == nil {
 			vf.note(ctx, &backend.ShardVerification{Shard: id, Result: backend.VerifyIncomplete, Problems: []string{err.Error()}}, 0)
 		}
 	})

@@ -38,6 +38,8 @@ type Placement struct {
 	wake   loop.Signal
 	// changing is held while replicas are created or removed, so that no child is created while its parent is being removed.
 	changing sync.Mutex
+	// detached holds the obsolete parents that are kept until their descendants have rows. changing guards it.
+	detached map[uint32]bool
 
 	mu sync.Mutex
 	// mu guards the next four fields. desired and actual mirror the control plane, but keep the shards that have been split.
@@ -55,7 +57,7 @@ type Placement struct {
 func NewPlacement(local *hosted.Shards, peers *Peers, plane control.Plane, logger *slog.Logger, fatal func(error)) *Placement {
 	return &Placement{
 		local: local, peers: peers, plane: plane, logger: logger, fatal: fatal,
-		wake: loop.NewSignal(), storesDue: true, desired: map[uint32]control.Shard{},
+		wake: loop.NewSignal(), detached: map[uint32]bool{}, storesDue: true, desired: map[uint32]control.Shard{},
 		actual: map[uint32]control.Actual{}, unpublished: map[uint32]control.Actual{}, applied: map[uint32]uint64{},
 	}
 }
@@ -211,14 +213,26 @@ func placed(replicas []control.Replica) (all []replica.Placed) {
 
 func (p *Placement) hasReplica(shard uint32) bool {
 	_, ok := p.local.Host.StatusOf(shard)
-	return ok
+	return ok && !p.detached[shard]
 }
 
-// Retire removes this store's replica, if it has one, of a parent that its children no longer need. It works without Run.
+// ErrParentKept means that a standby keeps a parent for now, because it lacks the rows of a descendant.
+var ErrParentKept = errors.New("a shard that has been split is kept until the standbys of the new shards have their rows")
+
+// Retire removes this store's replica, if it has one, of a parent that its children no longer need. It works without Run. After
+// ErrParentKept, it must be called again.
 func (p *Placement) Retire(ctx context.Context, parent uint32) error {
 	p.changing.Lock()
 	defer p.changing.Unlock()
 	defer p.wake.Notify()
+	if p.mustKeep(parent) {
+		err := p.local.Host.Detach(ctx, parent)
+		if err != nil && !errors.Is(err, replica.ErrSplitPending) {
+			return fmt.Errorf("detach replica of shard %d: %w", parent, err)
+		}
+		p.detached[parent] = err == nil
+		return ErrParentKept
+	}
 	// The loop is asked even if the status shows no replica, because the status may not show one that has just started.
 	switch err := p.local.Host.Remove(ctx, parent); {
 	case err == nil:
@@ -227,6 +241,22 @@ func (p *Placement) Retire(ctx context.Context, parent uint32) error {
 		return fmt.Errorf("remove replica of shard %d: %w", parent, err)
 	}
 	return nil
+}
+
+func (p *Placement) mustKeep(parent uint32) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return split.Holdings{Store: p.local.Store, Map: p.local.Map.Current(), Desired: p.desired, StatusOf: func(shard uint32) replica.Status {
+		s, _ := p.local.Host.StatusOf(shard)
+		return s
+	}}.MustKeep(parent)
+}
+
+// IsStandby reports whether a shard has a desired standby on a store.
+func (p *Placement) IsStandby(shard uint32, store string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.ContainsFunc(p.desired[p.recordedLocked(shard)].Standbys, func(r control.Replica) bool { return r.Store == store })
 }
 
 // recordedLocked returns the shard whose records describe a shard's placement. That is an ancestor until the split is published.

@@ -127,8 +127,16 @@ func describeLoss(shard uint32, loss *storagev1.Loss) *carillonv1.DataLoss {
 func (b *rebuild) step() *carillonv1.RepairStep {
 	return &carillonv1.RepairStep{
 		Kind: carillonv1.RepairStepKind_REPAIR_STEP_KIND_REBUILD_REPLICA, Node: b.node,
-		Description: fmt.Sprintf("rebuild the replica on %s, which differs from the other two", b.node),
+		Description: fmt.Sprintf("rebuild the replica on %s, which differs from %s", b.node, comparedWith(b.isStandby)),
 	}
+}
+
+// comparedWith names the replicas that outvote a wrong one.
+func comparedWith(isStandby bool) string {
+	if isStandby {
+		return "the voters"
+	}
+	return "the other two"
 }
 
 func rowStep(action storagev1.RowAction, rows uint64) *carillonv1.RepairStep {

@@ -35,9 +35,10 @@ type examination struct {
 
 // rebuild is the removal of the replica on a node.
 type rebuild struct {
-	node  string
-	next  control.Shard
-	basis control.Basis
+	node      string
+	isStandby bool
+	next      control.Shard
+	basis     control.Basis
 }
 
 // examine verifies shards, and diagnoses those that need it.
@@ -83,16 +84,25 @@ func (e *examination) obstruct(format string, args ...any) {
 	e.obstacles = append(e.obstacles, fmt.Sprintf(format, args...))
 }
 
-// judge decides from a verification which replicas are right, whether one must be rebuilt, and which one to diagnose.
+// judge decides from a verification which replicas are right, whether one must be rebuilt, and which one to diagnose. Only the
+// voters decide what is right.
 func judge(view control.View, report backend.ShardVerification) *examination {
 	e := &examination{report: report}
 	shard, _ := view.Shard(report.Shard)
+	var voters, standbys []backend.ReplicaVerification
+	for _, r := range report.Replicas {
+		if storeOf(view, shard.Standbys, r.Node) != "" {
+			standbys = append(standbys, r)
+		} else {
+			voters = append(voters, r)
+		}
+	}
 	if e.isRebuilding = len(shard.Replicas) == 2 || len(view.Actual[shard.ID].Voters) == 2; e.isRebuilding {
 		e.obstruct("the shard has only two replicas; the cluster adds the third when a node is available for it")
 		return e
 	}
 	// The verifier learns of new replicas later than the control plane, so it may not have checked one that was just rebuilt.
-	if report.Result == backend.VerifyOK && len(report.Replicas) >= len(shard.Replicas) {
+	if report.Result == backend.VerifyOK && len(voters) >= len(shard.Replicas) {
 		return e
 	}
 	if shard.Frozen {
@@ -100,17 +110,20 @@ func judge(view control.View, report backend.ShardVerification) *examination {
 		return e
 	}
 	isMissing := func(r backend.ReplicaVerification) bool { return !r.Done }
-	if e.isUnsettled = len(report.Replicas) == 0 || slices.ContainsFunc(report.Replicas, isMissing); e.isUnsettled {
+	if e.isUnsettled = len(voters) == 0 || slices.ContainsFunc(voters, isMissing); e.isUnsettled {
 		e.obstruct("every replica must be running and verified before the shard is repaired")
 		return e
 	}
-	if e.isUnsettled = len(report.Replicas) != len(shard.Replicas); e.isUnsettled {
+	if e.isUnsettled = len(voters) != len(shard.Replicas); e.isUnsettled {
 		e.obstruct(replicasMoving)
 		return e
 	}
-	groups := groupByContent(report.Replicas)
+	groups := groupByContent(voters)
 	switch {
 	case len(groups) == 1:
+		if e.judgeStandbys(view, groups[0][0], standbys); e.isDisputed {
+			return e
+		}
 	case len(groups) > 2 || len(groups[0]) != 2 || len(groups[1]) != 1:
 		e.isDisputed = true
 		e.obstruct("no two of three replicas agree, so it is unknown which is right; restore a backup, or choose a node and run " +
@@ -122,32 +135,50 @@ func judge(view control.View, report backend.ShardVerification) *examination {
 			"restore a backup, or run `carillon cluster rescue` on that node", groups[1][0].Node)
 		return e
 	default:
-		e.planRebuild(view, groups[1][0].Node)
+		e.planRebuild(view, groups[1][0].Node, false)
 	}
 	if e.agreeing = groups[0]; e.agreeing[0].ViolationCount > 0 {
-		if e.source = storeOf(view, shard, e.agreeing[0].Node); e.source == "" {
+		if e.source = storeOf(view, shard.Replicas, e.agreeing[0].Node); e.source == "" {
 			e.obstruct(replicasMoving)
 		}
 	}
 	return e
 }
 
-func (e *examination) planRebuild(view control.View, node string) {
+// judgeStandbys plans to rebuild the first standby that differs from the voters, whose common result is agreed.
+func (e *examination) judgeStandbys(view control.View, agreed backend.ReplicaVerification, standbys []backend.ReplicaVerification) {
+	differing := slices.DeleteFunc(standbys, func(r backend.ReplicaVerification) bool { return !r.Done || sameContent(r, agreed) })
+	for _, r := range differing {
+		if r.ViolationCount < agreed.ViolationCount {
+			e.isDisputed = true
+			e.obstruct("the standby on %s differs from the voters but has fewer violations, so it may be the best copy; "+
+				"restore a backup, or stop that node and repair again", r.Node)
+			return
+		}
+	}
+	if len(differing) > 0 {
+		e.planRebuild(view, differing[0].Node, true)
+	}
+}
+
+func (e *examination) planRebuild(view control.View, node string, isStandby bool) {
 	shard, _ := view.Shard(e.report.Shard)
-	next, err := control.WithoutReplica(view, shard.ID, storeOf(view, shard, node))
+	next, err := control.WithoutReplica(view, shard.ID, storeOf(view, slices.Concat(shard.Replicas, shard.Standbys), node))
 	if err != nil {
-		e.obstruct("the replica on %s differs from the other two, but cannot be rebuilt now: %v", node, err)
+		e.obstruct("the replica on %s differs from %s, but cannot be rebuilt now: %v", node, comparedWith(isStandby), err)
 		return
 	}
-	e.rebuild = &rebuild{node: node, next: next, basis: view.BasisOf(next)}
+	e.rebuild = &rebuild{node: node, isStandby: isStandby, next: next, basis: view.BasisOf(next)}
+}
+
+func sameContent(a, b backend.ReplicaVerification) bool {
+	return a.Index == b.Index && a.Chain == b.Chain && a.Digest == b.Digest && a.Rows == b.Rows
 }
 
 // groupByContent groups the replicas that have the same rows and history, largest group first.
 func groupByContent(replicas []backend.ReplicaVerification) (groups [][]backend.ReplicaVerification) {
 	for _, r := range replicas {
-		i := slices.IndexFunc(groups, func(g []backend.ReplicaVerification) bool {
-			return g[0].Index == r.Index && g[0].Chain == r.Chain && g[0].Digest == r.Digest && g[0].Rows == r.Rows
-		})
+		i := slices.IndexFunc(groups, func(g []backend.ReplicaVerification) bool { return sameContent(g[0], r) })
 		if i < 0 {
 			i, groups = len(groups), append(groups, nil)
 		}
@@ -157,10 +188,10 @@ func groupByContent(replicas []backend.ReplicaVerification) (groups [][]backend.
 	return groups
 }
 
-// storeOf returns the store of a node's desired replica of a shard, or "". A store without a name goes by its UUID.
-func storeOf(view control.View, shard control.Shard, node string) string {
+// storeOf returns the store of a node's replica among replicas, or "". A store without a name goes by its UUID.
+func storeOf(view control.View, replicas []control.Replica, node string) string {
 	for _, s := range view.Stores {
-		if (s.Name == node || s.UUID == node) && slices.ContainsFunc(shard.Replicas, func(r control.Replica) bool { return r.Store == s.UUID }) {
+		if (s.Name == node || s.UUID == node) && slices.ContainsFunc(replicas, func(r control.Replica) bool { return r.Store == s.UUID }) {
 			return s.UUID
 		}
 	}

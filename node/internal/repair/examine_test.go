@@ -69,6 +69,42 @@ func TestAReplicaIsRebuiltOnlyIfTwoOthersAgreeAndAreNoWorse(t *testing.T) {
 	}
 }
 
+func TestAStandbyIsJudgedByTheVoters(t *testing.T) {
+	view := threeNodes()
+	var standby control.StoreView
+	standby.UUID, standby.Name, standby.Live, standby.State = "store-s", "s", true, control.StoreUp
+	view.Stores, view.Wanted[0].Standbys, view.Wanted[0].NextRID = append(view.Stores, standby), []control.Replica{{RID: 4, Store: "store-s"}}, 5
+	const wrong = backend.VerifyWrong
+	n1, n2, n3 := verified("n1", 1, 0), verified("n2", 1, 0), verified("n3", 1, 0)
+	for name, c := range map[string]struct {
+		report            backend.ShardVerification
+		rebuilt, obstacle string
+	}{
+		"all agree":                 {report: reportOf(backend.VerifyOK, n1, n2, n3, verified("s", 1, 0))},
+		"the standby is away":       {report: reportOf(backend.VerifyOK, n1, n2, n3)},
+		"the standby differs":       {report: reportOf(wrong, n1, n2, n3, verified("s", 2, 0)), rebuilt: "s"},
+		"a voter differs":           {report: reportOf(wrong, n1, verified("n2", 2, 0), n3), rebuilt: "n2"},
+		"it sides with a bad voter": {report: reportOf(wrong, n1, n2, verified("n3", 2, 0), verified("s", 2, 0)), rebuilt: "n3"},
+		"it replaces no voter":      {report: reportOf(backend.VerifyOK, n1, n2, verified("s", 1, 0)), obstacle: "being moved"},
+		"it is better": {
+			report:   reportOf(wrong, verified("n1", 2, 1), verified("n2", 2, 1), verified("n3", 2, 1), verified("s", 1, 0)),
+			obstacle: "may be the best copy",
+		},
+	} {
+		e, rebuilt := judge(view, c.report), ""
+		if e.rebuild != nil {
+			rebuilt = e.rebuild.node
+			if left := e.rebuild.next; len(left.Replicas)+len(left.Standbys) != 3 || (len(left.Standbys) == 0) != (rebuilt == "s") {
+				t.Errorf("%s: the next placement is %+v", name, left)
+			}
+		}
+		obstacles := strings.Join(e.obstacles, "\n")
+		if rebuilt != c.rebuilt || !strings.Contains(obstacles, c.obstacle) || (obstacles == "") != (c.obstacle == "") {
+			t.Errorf("%s: rebuilds %q, with obstacles %q", name, rebuilt, obstacles)
+		}
+	}
+}
+
 // scriptedCluster returns its reports in turn, and replaces a dropped replica at once.
 type scriptedCluster struct {
 	view    control.View

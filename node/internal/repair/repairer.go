@@ -28,8 +28,9 @@ import (
 )
 
 const (
-	// maxPasses limits how often one call verifies a shard and acts on the result. A rebuild and the repair of rows take one each.
-	maxPasses = 3
+	// maxPasses limits how often one call verifies a shard and acts on the result. The rebuild of a voter, that of a standby and
+	// the repair of rows take one each.
+	maxPasses = 4
 	// maxRounds limits the diagnoses of one pass. Each repairs tens of thousands of rows.
 	maxRounds = 64
 	// maxSettleAttempts limits the verifications that may miss a rebuilt replica.
@@ -166,7 +167,11 @@ func (r *run) rebuildReplica(ctx context.Context, b *rebuild) error {
 		return planeError(err, true)
 	}
 	r.done(b.step())
-	_, err = r.awaitReplicas(ctx, b.next.Gen)
+	after := b.next.Gen
+	if b.isStandby {
+		after-- // its removal is enough: the controller need not replace every standby, and nothing waits for one to be filled
+	}
+	_, err = r.awaitReplicas(ctx, after)
 	return err
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -69,8 +70,8 @@ func (f *Follower) Run(ctx context.Context) error {
 		if err == nil || loop.Sleep(ctx, retryPause) != nil {
 			continue
 		}
-		// These have their own alarms.
-		if !errors.Is(err, control.ErrUnavailable) && !errors.Is(err, control.ErrNoMap) && !errors.Is(err, errSealNotArchived) {
+		hasAlarm := []error{control.ErrUnavailable, control.ErrNoMap, errSealNotArchived, cluster.ErrParentKept}
+		if !slices.ContainsFunc(hasAlarm, func(target error) bool { return errors.Is(err, target) }) {
 			f.observer.Logger.Warn("cannot apply the state of a split; retrying", "error", err)
 		}
 		changed.Notify()
@@ -100,7 +101,8 @@ func (f *Follower) update(ctx context.Context) error {
 }
 
 // retire removes the replicas of obsolete parents, oldest first, because a parent may start its children until it is removed.
-func (f *Follower) retire(ctx context.Context, c *split.Cluster) error {
+// A parent that a standby keeps does not hold up the later ones, which may be in the way of the descendants that it waits for.
+func (f *Follower) retire(ctx context.Context, c *split.Cluster) (kept error) {
 	for _, s := range c.Map.Splits()[min(f.retired, len(c.Map.Splits())):] {
 		if !split.IsObsolete(c.Record, c.Map, s.Parent) {
 			continue
@@ -108,10 +110,14 @@ func (f *Follower) retire(ctx context.Context, c *split.Cluster) error {
 		if !f.mayRetire(s.Parent) {
 			return errSealNotArchived
 		}
-		if err := f.placement.Retire(ctx, s.Parent); err != nil {
+		switch err := f.placement.Retire(ctx, s.Parent); {
+		case errors.Is(err, cluster.ErrParentKept):
+			kept = err
+		case err != nil:
 			return err
+		case kept == nil:
+			f.retired++
 		}
-		f.retired++
 	}
-	return nil
+	return kept
 }

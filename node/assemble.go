@@ -30,6 +30,7 @@ import (
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/maintenance"
 	"github.com/carillon-scheduler/carillon/node/internal/observe"
+	"github.com/carillon-scheduler/carillon/node/internal/region"
 	"github.com/carillon-scheduler/carillon/node/internal/splitter"
 	"github.com/carillon-scheduler/carillon/node/internal/timecontrol"
 	"github.com/carillon-scheduler/carillon/node/replica"
@@ -168,6 +169,7 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 	}
 	n.assembleRepair(s, &options)
 	n.assembleSplits(s, &options)
+	n.assembleRegionOperator(s, &options)
 	if n.cfg.clustered() {
 		options.Leader = s.leaders.Hint
 		options.Connected, s.loops = s.isolation.Connected, append(s.loops, namedLoop{"isolation", s.isolation.Run})
@@ -222,6 +224,7 @@ func (n *Node) assembleRouting(s *services) {
 	s.transfers = &cluster.Transfers{Local: n.local, Peers: n.peers, Placement: s.placement, Router: s.gateway.Router, Logger: n.logger}
 	s.controller = control.NewController(control.ControllerConfig{
 		Plane: s.plane, Members: n.member.Members, Transfer: s.transfers.MoveForBalance, Logger: n.logger, PackLeaders: n.cfg.PackLeaders,
+		Locality: n.cfg.locality(), CaughtUp: region.NewProgress(s.nodeStatus).CaughtUp,
 	})
 }
 

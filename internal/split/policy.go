@@ -72,11 +72,11 @@ func (p *Policy) Next(c *Cluster, auto control.AutoSplitRecord, sizes map[uint32
 	return due
 }
 
-// countNodes returns how many nodes are up, and how many of them have been for settleTime.
+// countNodes returns how many home nodes are up, and how many of them have been for settleTime.
 func (p *Policy) countNodes(c *Cluster) (up, settled int) {
 	since := map[string]int64{}
 	for _, s := range c.Placement.Stores {
-		if s.Live && s.State == control.StoreUp {
+		if s.Live && s.State == control.StoreUp && c.Placement.Regions.IsHome(s.Locality) {
 			since[s.Name] = cmp.Or(p.upSinceMS[s.Name], c.NowMS)
 		}
 	}

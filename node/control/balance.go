@@ -39,10 +39,12 @@ func BalanceLeaders(v View) []Transfer {
 const packLevel = 3
 
 // PackLeaders is like BalanceLeaders, but moves all leaderships to the store that has the most, so that clients can go there and
-// nothing is forwarded. It does so only while every store holds every shard, and thus applies every entry anyway. Otherwise it
+// nothing is forwarded. It does so only while every home store holds every shard, and thus applies every entry anyway. Otherwise it
 // returns the plan of BalanceLeaders.
 func PackLeaders(v View) []Transfer {
-	stores := slices.DeleteFunc(slices.Clone(v.Stores), func(s StoreView) bool { return s.State == StoreGone })
+	stores := slices.DeleteFunc(slices.Clone(v.Stores), func(s StoreView) bool {
+		return s.State == StoreGone || !v.Regions.IsHome(s.Locality)
+	})
 	if len(stores) > MaxReplicas || slices.ContainsFunc(stores, func(s StoreView) bool { return s.Level < packLevel }) {
 		return BalanceLeaders(v)
 	}
@@ -75,7 +77,7 @@ type balancer struct {
 func newBalancer(v View) *balancer {
 	b := &balancer{v: v, leads: map[string]int{}, leader: map[uint32]string{}}
 	for _, s := range v.Stores {
-		if s.Live && s.State == StoreUp && s.For >= settleTime {
+		if s.isUp() && s.For >= settleTime && v.Regions.IsHome(s.Locality) {
 			b.targets = append(b.targets, s.UUID)
 		}
 	}

@@ -19,13 +19,15 @@ const (
 	// balanceEvery is how often leaderships are balanced. balancePause replaces it while there are more to move.
 	balanceEvery = 10 * time.Second
 	balancePause = time.Second
+	// switchEvery replaces placeEvery during a switchover.
+	switchEvery = 500 * time.Millisecond
 	// campaignPause is the delay after a failed attempt to become the controller.
 	campaignPause = time.Second
 	// resignTimeout limits how long a stopping controller tries to resign.
 	resignTimeout = time.Second
 )
 
-// ControllerConfig holds the settings for NewController. All fields but PackLeaders are required.
+// ControllerConfig holds the settings for NewController. The fields before PackLeaders are required.
 type ControllerConfig struct {
 	Plane Plane
 	// Members returns the current client for etcd's membership.
@@ -36,6 +38,10 @@ type ControllerConfig struct {
 	Logger   *slog.Logger
 	// PackLeaders selects the function of that name instead of BalanceLeaders.
 	PackLeaders bool
+	// Locality is this node's, and CaughtUp returns a value for View.CaughtUp. A cluster with regions needs both, and a
+	// Plane that is also a RecordPlane and a RegionsWatcher.
+	Locality Locality
+	CaughtUp func(context.Context, View) map[uint32][]uint64
 }
 
 // Controller places replicas and balances leaderships by carrying out the decisions of Place and BalanceLeaders. Every
@@ -47,7 +53,9 @@ type Controller struct {
 	// balanced is when leaderships were last balanced, and moved is whether that round moved any.
 	balanced time.Time
 	moved    bool
-	wake     chan struct{}
+	// regions are those of the last round, also of an earlier term.
+	regions Regions
+	wake    chan struct{}
 	// active is true during a term.
 	active atomic.Bool
 }
@@ -71,10 +79,14 @@ func (c *Controller) Run(ctx context.Context) error {
 		}
 		c.cfg.Logger.Info("this store is the controller")
 		err = c.serve(ctx, term)
-		if ctx.Err() == nil {
+		if ctx.Err() == nil && !errors.Is(err, errOutsideHome) {
 			c.cfg.Logger.Warn("this store is no longer the controller", "reason", err)
 		}
 		c.resign(ctx, term)
+		if errors.Is(err, errOutsideHome) {
+			c.cfg.Logger.Info("leaving the role of controller to the home region")
+			c.awaitHome(ctx)
+		}
 	}
 	return nil
 }
@@ -105,6 +117,9 @@ func (c *Controller) serve(ctx context.Context, term *Term) error {
 	group.Go(func() error { return c.cfg.Plane.WatchStores(ctx, c.poke) })
 	group.Go(func() error { return c.cfg.Plane.WatchShards(ctx, func(Shard) { c.poke() }) })
 	group.Go(func() error { return c.cfg.Plane.WatchActual(ctx, func(Actual) { c.poke() }) })
+	if regions, ok := c.cfg.Plane.(RegionsWatcher); ok {
+		group.Go(func() error { return regions.WatchRegions(ctx, func(Regions) { c.poke() }) })
+	}
 	group.Go(func() error {
 		select {
 		case <-ctx.Done():
@@ -117,7 +132,7 @@ func (c *Controller) serve(ctx context.Context, term *Term) error {
 		for {
 			switch err := c.round(ctx, term); {
 			case err == nil:
-			case errors.Is(err, ErrDeposed):
+			case errors.Is(err, ErrDeposed), errors.Is(err, errOutsideHome):
 				return err
 			case errors.Is(err, ErrUnavailable), errors.Is(err, ErrBusy):
 				c.cfg.Logger.Debug("placement is waiting for the control plane", "error", err)
@@ -144,7 +159,10 @@ func (c *Controller) poke() {
 }
 
 func (c *Controller) untilNext() time.Duration {
-	if c.moved {
+	switch {
+	case c.regions.Switchover != nil:
+		return switchEvery
+	case c.moved:
 		return balancePause
 	}
 	return placeEvery
@@ -156,9 +174,18 @@ func (c *Controller) round(ctx context.Context, term *Term) error {
 	if err != nil {
 		return err
 	}
+	if c.regions = v.Regions; !c.mayControl(v.Regions) {
+		return errOutsideHome
+	}
 	now := time.Now()
 	c.sightings.Observe(v.Stores, now)
+	if v.needsCaughtUp() {
+		v.CaughtUp = c.cfg.CaughtUp(ctx, v)
+	}
 	if err := c.place(ctx, term, v); err != nil {
+		return err
+	}
+	if err := c.advanceRegions(ctx, v, now); err != nil {
 		return err
 	}
 	c.balance(ctx, v, now)
@@ -181,7 +208,8 @@ func (c *Controller) place(ctx context.Context, term *Term, v View) error {
 		if err != nil {
 			return err
 		}
-		c.cfg.Logger.Info("changing the replicas of a shard", "shard", next.ID, "generation", next.Gen, "replicas", fmt.Sprint(next.Replicas))
+		c.cfg.Logger.Info("changing the replicas of a shard", "shard", next.ID, "generation", next.Gen, "replicas", fmt.Sprint(next.Replicas),
+			"standbys", fmt.Sprint(next.Standbys))
 	}
 	return nil
 }

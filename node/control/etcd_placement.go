@@ -71,7 +71,7 @@ func readPlacement(ctx context.Context, client *clientv3.Client, options ...clie
 	for _, prefix := range []string{keyShards, keyActual, keyLeaders} {
 		ops = append(ops, clientv3.OpGet(prefix, append(options, clientv3.WithPrefix())...))
 	}
-	response, err := client.Txn(ctx).Then(ops...).Commit()
+	response, err := client.Txn(ctx).Then(append(ops, clientv3.OpGet(keyRegions, options...))...).Commit()
 	if err != nil {
 		return View{}, unavailable(err)
 	}
@@ -108,7 +108,8 @@ func decodePlacement(responses []*pb.ResponseOp) (View, error) {
 		}
 		v.Leaders[r.Shard] = r.Store
 	}
-	return v, nil
+	v.Regions, _, err = decodeFirst(responses[5], decodeRegionsKey)
+	return v, err
 }
 
 func decodeShard(kv *mvccpb.KeyValue) (Shard, error) {
@@ -215,7 +216,7 @@ func (p *Etcd) ChangeShard(ctx context.Context, term *Term, next Shard, by Basis
 func (p *Etcd) changeShard(ctx context.Context, term *Term, next Shard, by Basis) error {
 	wanted, actual := shardKey(keyShards, next.ID), shardKey(keyActual, next.ID)
 	for range casAttempts {
-		response, err := p.client().Txn(ctx).Then(clientv3.OpGet(wanted), clientv3.OpGet(actual)).Commit()
+		response, err := p.client().Txn(ctx).Then(clientv3.OpGet(wanted), clientv3.OpGet(actual), clientv3.OpGet(keyRegions)).Commit()
 		if err != nil {
 			return unavailable(err)
 		}
@@ -235,8 +236,12 @@ func (p *Etcd) changeShard(ctx context.Context, term *Term, next Shard, by Basis
 		if done, err := successorShard(stored, published, next, by); done || err != nil {
 			return err
 		}
+		if _, regionsAt, err := decodeFirst(response.Responses[2], decodeRegionsKey); err != nil || regionsAt != by.Regions {
+			return cmp.Or(err, ErrMoved)
+		}
 		put := clientv3.OpPut(wanted, encodeJSON(next.record()))
-		done, err := p.guarded(ctx, term, put, unchangedSince(wanted, wantedAt), unchangedSince(actual, actualAt))
+		done, err := p.guarded(ctx, term, put,
+			unchangedSince(wanted, wantedAt), unchangedSince(actual, actualAt), unchangedSince(keyRegions, by.Regions))
 		if done || err != nil {
 			return err
 		}

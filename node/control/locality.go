@@ -32,12 +32,23 @@ func ParseLocality(text string) (Locality, error) {
 			return Locality{}, fmt.Errorf("%q is neither region=NAME nor zone=NAME; an example is region=eu-west,zone=eu-west-1a", part)
 		case *field != "":
 			return Locality{}, fmt.Errorf("the %s is given twice", key)
-		case len(name) > maxLocalityName || !localityName.MatchString(name):
-			return Locality{}, fmt.Errorf("the %s %q must have 1 to %d letters, digits, dots, hyphens or underscores", key, name, maxLocalityName)
+		}
+		if err := checkLocalityName(key, name); err != nil {
+			return Locality{}, err
 		}
 		*field = name
 	}
 	return l, nil
+}
+
+// CheckRegion returns an error unless name can be the region of a Locality.
+func CheckRegion(name string) error { return checkLocalityName("region", name) }
+
+func checkLocalityName(key, name string) error {
+	if len(name) > maxLocalityName || !localityName.MatchString(name) {
+		return fmt.Errorf("the %s %q must have 1 to %d letters, digits, dots, hyphens or underscores", key, name, maxLocalityName)
+	}
+	return nil
 }
 
 // String returns the form that ParseLocality reads.

@@ -60,6 +60,8 @@ type Joiner struct {
 	Living []string
 	// Successor admits the node even if there are enough members, because NextVoter names it.
 	Successor bool
+	// ClientOnly denies the node a member even if there are too few, because it is not known to be in the home region.
+	ClientOnly bool
 }
 
 // Admission holds what a joiner needs to start its member.
@@ -194,7 +196,7 @@ func planAdmission(members []Member, j Joiner) admissionPlan {
 		switch {
 		case m.PeerURL != j.PeerURL && !m.ofNode(j.Name):
 			others++
-		case m.PeerURL == j.PeerURL && m.Name == MemberName(j.Name, j.StoreUUID) && m.Learner && !m.Started:
+		case m.PeerURL == j.PeerURL && m.Name == MemberName(j.Name, j.StoreUUID) && m.Learner && !m.Started && !j.ClientOnly:
 			plan.admitted = true
 		default:
 			// This includes the joiner's own earlier member if that has started, because its log and its votes are
@@ -202,7 +204,7 @@ func planAdmission(members []Member, j Joiner) admissionPlan {
 			plan.remove = append(plan.remove, m)
 		}
 	}
-	plan.add = !plan.admitted && (others < Voters || j.Successor)
+	plan.add = !plan.admitted && !j.ClientOnly && (others < Voters || j.Successor)
 	return plan
 }
 
@@ -324,13 +326,18 @@ func (s *Server) EnsureVoter(ctx context.Context) error {
 // AwaitVote is like EnsureVoter, but also promotes the member to a fourth voter if isSuccessor reports that NextVoter
 // names it.
 func (s *Server) AwaitVote(ctx context.Context, isSuccessor func([]Member) bool) error {
+	return s.AwaitVoteIf(ctx, func() bool { return true }, isSuccessor)
+}
+
+// AwaitVoteIf is like AwaitVote, but leaves the member a learner for as long as isEligible returns false.
+func (s *Server) AwaitVoteIf(ctx context.Context, isEligible func() bool, isSuccessor func([]Member) bool) error {
 	retry := time.NewTicker(promoteEvery)
 	defer retry.Stop()
 	for {
 		if s.voter() {
 			return nil
 		}
-		if members := s.LocalMembers(); mayVote(members, s.MemberID()) || isSuccessor(members) {
+		if members := s.LocalMembers(); isEligible() && (mayVote(members, s.MemberID()) || isSuccessor(members)) {
 			s.promote(ctx)
 		}
 		select {

@@ -64,6 +64,7 @@ type memoryWatcher struct {
 	stores  func()
 	access  func()
 	split   func()
+	regions func(Regions)
 }
 
 // NewMemory returns an empty control plane: no cluster, no stores.
@@ -126,6 +127,8 @@ type memoryEvent struct {
 	stores bool
 	// access is true if the access records have changed, and split if a record of the SplitPlane has.
 	access, split bool
+	// regions is true if RegionsRecord has changed.
+	regions bool
 }
 
 // everythingLocked returns events for all current records, in a fixed order. A new watcher starts with these.
@@ -152,6 +155,9 @@ func (m *Memory) everythingLocked() []memoryEvent {
 	}
 	if m.split.Revision > 0 || m.autoSplit.Revision > 0 {
 		events = append(events, memoryEvent{split: true})
+	}
+	if m.records[RegionsRecord].Revision > 0 {
+		events = append(events, memoryEvent{regions: true})
 	}
 	if m.access.Revision > 0 {
 		events = append(events, memoryEvent{access: true})
@@ -202,8 +208,18 @@ func (m *Memory) notifyOne(w *memoryWatcher, events []memoryEvent) {
 			w.access()
 		case e.split && w.split != nil:
 			w.split()
+		case e.regions && w.regions != nil:
+			if r, err := m.regionsNow(); err == nil {
+				w.regions(r)
+			}
 		}
 	}
+}
+
+func (m *Memory) regionsNow() (Regions, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return decodeRegions(m.records[RegionsRecord])
 }
 
 func (m *Memory) leaderNow(shard uint32) LeaderRecord {

@@ -59,7 +59,11 @@ func (p *MemoryPlane) Placement(ctx context.Context) (View, error) {
 	if err := p.enterLocked(ctx); err != nil {
 		return View{}, fmt.Errorf("read placement: %w", err)
 	}
-	v := View{Actual: map[uint32]Actual{}, Leaders: map[uint32]string{}}
+	regions, err := decodeRegions(m.records[RegionsRecord])
+	if err != nil {
+		return View{}, fmt.Errorf("read placement: %w", err)
+	}
+	v := View{Actual: map[uint32]Actual{}, Leaders: map[uint32]string{}, Regions: regions}
 	for _, s := range m.storesLocked() {
 		v.Stores = append(v.Stores, StoreView{StoreRecord: s})
 	}
@@ -143,6 +147,9 @@ func (p *MemoryPlane) changeShardLocked(ctx context.Context, term *Term, next Sh
 	}
 	if term == nil || term != m.term {
 		return ErrDeposed
+	}
+	if m.records[RegionsRecord].Revision != by.Regions {
+		return ErrMoved
 	}
 	m.shards[next.ID] = next
 	return m.changedLocked()

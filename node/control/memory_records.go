@@ -39,6 +39,9 @@ func (m *Memory) recordLocked(key string) Record {
 
 func (p *MemoryPlane) PutRecord(ctx context.Context, r Record) (int64, error) {
 	m := p.m
+	if r.Key == RegionsRecord {
+		defer m.notify([]memoryEvent{{regions: true}}) // after the unlock
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if err := p.putRecordLocked(ctx, r); err != nil {

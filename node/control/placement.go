@@ -18,8 +18,8 @@ var (
 	// ErrNoShard and ErrNoStore mean that the named shard or store does not exist.
 	ErrNoShard = errors.New("no such shard")
 	ErrNoStore = errors.New("no such store")
-	// ErrMoved means that a shard change was based on a published configuration that has since changed, or that a
-	// split has since frozen the placement. Nothing was changed.
+	// ErrMoved means that a shard change was based on a published configuration or on regions that have since changed,
+	// or that a split has since frozen the placement. Nothing was changed.
 	ErrMoved = errors.New("shard's published configuration has changed")
 	// ErrStoreGone means that the store was declared lost and its replicas are being replaced. The store cannot
 	// return, but its node can, with an empty data directory.
@@ -80,6 +80,9 @@ type StoreRecord struct {
 	Live bool
 }
 
+// isUp reports whether the store is live and not draining.
+func (s StoreRecord) isUp() bool { return s.Live && s.State == StoreUp }
+
 // CommonLevel returns the highest state machine level that all stores support, ignoring stores that are gone. It
 // returns 0 if there are no stores.
 func CommonLevel(stores []StoreRecord) (level uint32) {
@@ -121,16 +124,18 @@ func (a Actual) newerThan(stored Actual) bool {
 	return a.Gen >= stored.Gen
 }
 
-// Basis identifies the records on which a shard change was based. The change succeeds only if both are still current.
+// Basis identifies the records on which a shard change was based. The change succeeds only if all are still current.
 type Basis struct {
 	// Wanted is the desired generation that the change replaces. Told is the generation of the published Actual
 	// record, or 0 if there is none yet.
 	Wanted, Told uint64
+	// Regions is the revision of RegionsRecord, so that no voter is placed in a region that has ceased to be the home.
+	Regions int64
 }
 
 // BasisOf returns the basis of a change that Place computed from v.
 func (v View) BasisOf(next Shard) Basis {
-	return Basis{Wanted: next.Gen - 1, Told: v.Actual[next.ID].Gen}
+	return Basis{Wanted: next.Gen - 1, Told: v.Actual[next.ID].Gen, Regions: v.Regions.Revision}
 }
 
 // Term is one store's tenure as the controller.
@@ -172,17 +177,17 @@ func successorShard(stored Shard, actual Actual, next Shard, by Basis) (done boo
 		return false, fmt.Errorf("change shard %d: no replica is left", next.ID)
 	}
 	before := map[Replica]bool{}
-	for _, r := range stored.Replicas {
+	for _, r := range stored.all() {
 		before[r] = true
 	}
 	if actual.Gen != stored.Gen {
-		for _, r := range slices.Concat(actual.Voters, stored.Dropped) {
+		for _, r := range slices.Concat(actual.Voters, actual.Learners, stored.Dropped) {
 			before[r] = true
 		}
 	}
 	stores := make(map[string]bool, len(next.Replicas))
 	ids := make(map[uint64]bool, len(next.Replicas))
-	for _, r := range next.Replicas {
+	for _, r := range next.all() {
 		isNew := r.RID >= stored.NextRID && r.RID < next.NextRID
 		if !before[r] && !isNew {
 			return false, fmt.Errorf("change shard %d: replica id %d was used before or has not been assigned", next.ID, r.RID)
@@ -193,6 +198,15 @@ func successorShard(stored Shard, actual Actual, next Shard, by Basis) (done boo
 		stores[r.Store], ids[r.RID] = true, true
 	}
 	return false, nil
+}
+
+// all returns the desired voters and standbys.
+func (s Shard) all() []Replica { return slices.Concat(s.Replicas, s.Standbys) }
+
+// newReplica returns a replica on store with the next unused id.
+func (s *Shard) newReplica(store string) Replica {
+	s.NextRID++
+	return Replica{RID: s.NextRID - 1, Store: store}
 }
 
 func (s Shard) clone() Shard {

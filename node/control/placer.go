@@ -33,6 +33,11 @@ type View struct {
 	Actual map[uint32]Actual
 	// Leaders holds the leading store of each shard that has a leader.
 	Leaders map[uint32]string
+	// Regions is zero if the cluster has none.
+	Regions Regions
+	// CaughtUp holds the ids of each shard's replicas that keep up with its leader. Like StoreView.For, it is the
+	// controller's observation. It matters only while a shard has several standbys, or a switchover is being prepared.
+	CaughtUp map[uint32][]uint64
 }
 
 // Plan lists the placement changes to make.
@@ -55,6 +60,9 @@ type Plan struct {
 // store and so never will. That replica is then assigned to another store. If no store is available, a replica that
 // the unfinished change had dropped is desired again.
 //
+// With regions, all of this happens among the home's stores, and each shard also gets standbys in the standby region. A
+// voter outside the home is replaced, by a standby if the home has one.
+//
 // A frozen shard is left alone too. Its split is cancelled if one of its stores is lost or drained.
 func Place(v View) Plan {
 	p := newPlacer(v)
@@ -67,15 +75,18 @@ func Place(v View) Plan {
 	// Repair the shards that have lost a replica before making any other change.
 	for _, lostFirst := range []bool{true, false} {
 		for _, s := range v.Wanted {
-			if !s.Frozen && p.hasLost(s) == lostFirst && (p.settled(s) && p.changing < MaxChanging || p.stuck(s)) {
+			if !s.Frozen && p.hasLost(s) == lostFirst && p.mayRepair(s) {
 				p.repair(s)
 			}
 		}
 	}
-	p.spread(v.Wanted)
-	if len(p.changes) == 0 && !p.unhealthy {
-		p.rebalance(v.Wanted)
+	if v.Regions.Switchover == nil { // it would have to wait for the new replicas' snapshots
+		p.spread(v.Wanted)
+		if len(p.changes) == 0 && !p.unhealthy {
+			p.rebalance(v.Wanted)
+		}
 	}
+	p.placeStandbys(v.Wanted)
 	plan.Changes = p.changes
 	return plan
 }
@@ -84,17 +95,17 @@ func Place(v View) Plan {
 type placer struct {
 	v      View
 	stores map[string]StoreView
-	// usable are the stores that may receive replicas, sorted by node id.
-	usable []string
-	// zoned is true if every node has a locality.
+	// usable and usableStandby are the stores that may receive voters and standbys, sorted by node id.
+	usable, usableStandby []string
+	// zoned is true if every node that may vote has a locality.
 	zoned bool
 	// replaced marks the unreachable stores whose node now has a newer store.
 	replaced map[string]bool
 	// replicas counts the desired replicas on each store, including planned changes.
 	replicas map[string]int
-	// changing counts the shards whose replicas are changing, including planned changes.
+	// changing counts the shards whose voters are changing, including planned changes.
 	changing int
-	// unhealthy is true if a shard was found with a replica on a lost or draining store.
+	// unhealthy is true if a shard was found with a voter that must be replaced.
 	unhealthy bool
 	changes   []Shard
 	changed   map[uint32]bool
@@ -103,23 +114,27 @@ type placer struct {
 func newPlacer(v View) *placer {
 	p := &placer{
 		v: v, stores: map[string]StoreView{}, replaced: map[string]bool{}, replicas: map[string]int{}, changed: map[uint32]bool{},
-		zoned: len(Unlocated(v.records())) == 0,
+		zoned: v.Regions.IsSet() || len(Unlocated(v.records())) == 0,
 	}
 	for _, s := range v.Stores {
 		p.stores[s.UUID] = s
 	}
 	for _, s := range v.Stores {
 		p.replaced[s.UUID] = p.isReplaced(s)
-		if s.Live && s.State == StoreUp && !p.superseded(s) {
+		switch {
+		case !s.isUp() || p.superseded(s):
+		case v.Regions.IsHome(s.Locality):
 			p.usable = append(p.usable, s.UUID)
+		case v.Regions.IsStandby(s.Locality):
+			p.usableStandby = append(p.usableStandby, s.UUID)
 		}
 	}
 	for _, s := range v.Wanted {
-		for _, r := range s.Replicas {
+		for _, r := range s.all() {
 			p.replicas[r.Store]++
 		}
 		// A shard without a leader makes no progress, so it does not count as changing.
-		if _, led := v.Leaders[s.ID]; led && !p.settled(s) {
+		if _, led := v.Leaders[s.ID]; led && p.votersChanging(s) {
 			p.changing++
 		}
 	}
@@ -151,45 +166,77 @@ func (p *placer) settled(s Shard) bool {
 	return published && a.Gen == s.Gen
 }
 
+// votersChanging reports whether a shard has an unfinished change that concerns more than its standbys.
+func (p *placer) votersChanging(s Shard) bool {
+	return !p.settled(s) && !(p.v.Regions.IsSet() && p.hasItsVoters(s))
+}
+
+// mayRepair reports whether a shard's voters may be changed now. An unfinished move to a region that is no longer the
+// home is undone at once.
+func (p *placer) mayRepair(s Shard) bool {
+	if p.votersChanging(s) {
+		return p.hasLost(s) || p.votesOutside(s)
+	}
+	return p.changing < MaxChanging || p.stuck(s)
+}
+
 // stuck reports whether a shard can never reach its desired generation, because it waits for a replica on a lost
 // store: either to be created, or to receive the entries that make its promotion to voter durable.
 func (p *placer) stuck(s Shard) bool { return !p.settled(s) && p.hasLost(s) }
 
-// repair replaces a shard's replicas on lost and draining stores, and adds missing ones. A replica that cannot be
-// replaced is kept, because it counts toward the majority and may return.
+// repair replaces a shard's voters that are lost, draining or outside the home, and adds missing ones. A voter that
+// cannot be replaced is kept, because it counts toward the majority and may return.
 func (p *placer) repair(s Shard) {
 	next := s.clone()
-	for i := 0; i < len(next.Replicas); i++ {
-		old := next.Replicas[i].Store
-		if !p.lost(old) && p.stores[old].State != StoreDraining {
+	for i, voter := range s.Replicas {
+		old := voter.Store
+		if !p.lost(old) && p.stores[old].State != StoreDraining && (!p.outside(old) || p.awaitsStandby(s)) {
 			continue
 		}
 		p.unhealthy = true
-		if to, ok := p.bestOf(p.usable, next, old); ok {
-			p.move(&next, i, to)
-		} else if r, ok := p.restorable(next, old); ok && p.lost(old) {
+		r, ok := p.nextVoter(&next, old)
+		if !ok && (p.lost(old) || p.outside(old)) {
+			r, ok = p.restorable(next, old)
+		}
+		if ok {
 			p.put(&next, i, r)
 		}
 	}
-	if lack := MaxReplicas - len(next.Replicas); lack > 0 && p.freeNodes(next) >= lack {
+	if lack := MaxReplicas - len(next.Replicas); lack > 0 && p.freeNodes(next)+len(p.promotable(next, "")) >= lack {
 		for range lack {
-			to, _ := p.bestOf(p.usable, next, "")
-			next.Replicas = append(next.Replicas, Replica{RID: next.NextRID, Store: to})
-			next.NextRID++
-			p.replicas[to]++
+			r, _ := p.nextVoter(&next, "")
+			p.removeStandby(&next, r)
+			next.Replicas = append(next.Replicas, r)
+			p.replicas[r.Store]++
 		}
 	}
 	p.propose(s, next)
 }
 
+// nextVoter returns a standby that may be promoted, or else a new replica, to replace the voter on instead if that is
+// set.
+func (p *placer) nextVoter(s *Shard, instead string) (Replica, bool) {
+	if standbys := p.promotable(*s, instead); len(standbys) > 0 {
+		return standbys[0], true
+	}
+	if to, ok := p.bestOf(p.usable, *s, instead); ok {
+		return s.newReplica(to), true
+	}
+	return Replica{}, false
+}
+
 func (p *placer) propose(s, next Shard) {
-	if slices.Equal(next.Replicas, s.Replicas) {
+	sameVoters := slices.Equal(next.Replicas, s.Replicas)
+	if sameVoters && slices.Equal(next.Standbys, s.Standbys) {
 		return
+	}
+	if len(next.Standbys) == 0 {
+		next.Standbys = nil // as it is read back
 	}
 	next.Gen, next.Dropped = s.Gen+1, p.dropped(s, next)
 	p.changes = append(p.changes, next)
 	p.changed[s.ID] = true
-	if p.settled(s) {
+	if !sameVoters && !p.votersChanging(s) {
 		p.changing++
 	}
 }
@@ -199,8 +246,8 @@ func (p *placer) dropped(s, next Shard) (gone []Replica) {
 	if p.settled(s) {
 		return nil
 	}
-	for _, r := range slices.Concat(s.Dropped, s.Replicas) {
-		if !slices.Contains(next.Replicas, r) {
+	for _, r := range slices.Concat(s.Dropped, s.all()) {
+		if !slices.Contains(next.all(), r) {
 			gone = append(gone, r)
 		}
 	}
@@ -208,28 +255,33 @@ func (p *placer) dropped(s, next Shard) (gone []Replica) {
 }
 
 // move replaces the replica at index i with a new one on the store named to.
-func (p *placer) move(s *Shard, i int, to string) {
-	p.put(s, i, Replica{RID: s.NextRID, Store: to})
-	s.NextRID++
-}
+func (p *placer) move(s *Shard, i int, to string) { p.put(s, i, s.newReplica(to)) }
 
+// put replaces the voter at index i with r, which may be a standby.
 func (p *placer) put(s *Shard, i int, r Replica) {
+	p.removeStandby(s, r)
+	p.demote(s, s.Replicas[i])
 	p.replicas[s.Replicas[i].Store]--
 	p.replicas[r.Store]++
 	s.Replicas[i] = r
+}
+
+// undestroyed returns the replicas that an unfinished change may have dropped.
+func (p *placer) undestroyed(s Shard) []Replica {
+	if p.settled(s) {
+		return nil
+	}
+	return slices.Concat(p.v.Actual[s.ID].Voters, p.v.Actual[s.ID].Learners, s.Dropped)
 }
 
 // restorable returns a dropped replica that can replace the one on the store named instead. The shard has not yet
 // reached a desired configuration without that replica, so it has not been destroyed. A replica on a draining store is
 // the last resort.
 func (p *placer) restorable(s Shard, instead string) (Replica, bool) {
-	if p.settled(s) {
-		return Replica{}, false
-	}
 	for _, state := range []StoreState{StoreUp, StoreDraining} {
-		for _, r := range slices.Concat(p.v.Actual[s.ID].Voters, s.Dropped) {
+		for _, r := range p.undestroyed(s) {
 			store := p.stores[r.Store]
-			if store.Live && store.State == state && !p.superseded(store) && p.apart(s, r.Store, instead) {
+			if store.Live && store.State == state && !p.superseded(store) && !p.outside(r.Store) && p.apart(s, r.Store, instead) {
 				return r, true
 			}
 		}
@@ -256,8 +308,8 @@ func (p *placer) freeNodes(s Shard) int {
 func (p *placer) free(s Shard, store, instead string) bool {
 	here := func(r Replica) bool { return r.Store == store }
 	a := p.v.Actual[s.ID]
-	return p.apart(s, store, instead) && !slices.ContainsFunc(a.Voters, here) && !slices.ContainsFunc(a.Learners, here) &&
-		(p.settled(s) || !slices.ContainsFunc(s.Dropped, here))
+	return p.apart(s, store, instead) && !slices.ContainsFunc(s.Standbys, here) &&
+		!slices.ContainsFunc(a.Voters, here) && !slices.ContainsFunc(a.Learners, here) && (p.settled(s) || !slices.ContainsFunc(s.Dropped, here))
 }
 
 // apart reports whether s has no desired replica on store, nor on any other store of the same node, live or not,

@@ -107,6 +107,9 @@ func (p *MemoryPlane) dropReplicaLocked(ctx context.Context, next Shard, by Basi
 	if done, err := successorShard(stored, p.m.actual[next.ID], next, by); done || err != nil {
 		return err
 	}
+	if p.m.records[RegionsRecord].Revision != by.Regions {
+		return ErrMoved
+	}
 	p.m.shards[next.ID] = next
 	return p.m.changedLocked()
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
@@ -43,7 +44,10 @@ type RemoteConfig struct {
 
 // Remote is the etcd client of a node that runs no member. It connects to the members' PeerHandler, and is safe for
 // concurrent use.
-type Remote struct{ client *clientv3.Client }
+type Remote struct {
+	client *clientv3.Client
+	cfg    RemoteConfig
+}
 
 // OpenRemote creates a Remote, which connects on first use.
 func OpenRemote(cfg RemoteConfig) (*Remote, error) {
@@ -74,11 +78,11 @@ func OpenRemote(cfg RemoteConfig) (*Remote, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open remote etcd: %w", err)
 	}
-	return &Remote{client: client}, nil
+	return &Remote{client: client, cfg: cfg}, nil
 }
 
-// Members reads the membership, which requires a majority, and directs later requests to the current voters. Errors:
-// ErrUnavailable.
+// Members reads the membership, which requires a majority, and directs later requests to the current voters. It marks
+// the leader only while there is a member too many. Errors: ErrUnavailable.
 func (r *Remote) Members(ctx context.Context) ([]Member, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -86,10 +90,17 @@ func (r *Remote) Members(ctx context.Context) ([]Member, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list members: %w", unavailable(err))
 	}
+	var leader uint64
+	if len(res.Members) > Voters {
+		status, err := pb.NewMaintenanceClient(r.client.ActiveConnection()).Status(ctx, &pb.StatusRequest{})
+		if err == nil { // otherwise removing the leader costs an election
+			leader = status.Leader
+		}
+	}
 	var members []Member
 	var endpoints []string
 	for _, m := range res.Members {
-		one := Member{ID: m.ID, Name: m.Name, Learner: m.IsLearner, Started: len(m.ClientURLs) > 0}
+		one := Member{ID: m.ID, Name: m.Name, Learner: m.IsLearner, Started: len(m.ClientURLs) > 0, Leader: m.ID == leader}
 		if len(m.PeerURLs) > 0 {
 			one.PeerURL = m.PeerURLs[0]
 		}

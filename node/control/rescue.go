@@ -181,6 +181,9 @@ func rescueMember(ctx context.Context, cfg ServerConfig, r Rescue) ([]Shard, err
 	if err != nil {
 		return nil, err
 	}
+	if view.Regions.IsSet() {
+		ops = append(ops, clientv3.OpPut(keyRegions, encodeJSON(view.regionsOfSurvivor(r.Store))))
+	}
 	for chunk := range slices.Chunk(ops, bootstrapPerTxn) {
 		if _, err := s.client.Txn(ctx).Then(chunk...).Commit(); err != nil {
 			return nil, unavailable(err)
@@ -261,6 +264,16 @@ func (r Rescue) plan(v View) (ops []clientv3.Op, shards []Shard, err error) {
 	}
 	// Delete the election key, or the previous controller would hold it until its lease expired.
 	return append(ops, clientv3.OpDelete(keyTerm)), shards, nil
+}
+
+// regionsOfSurvivor ends any switchover, with the home in the surviving store's region.
+func (v View) regionsOfSurvivor(store string) Regions {
+	r := v.Regions
+	if slices.ContainsFunc(v.Stores, func(s StoreView) bool { return s.UUID == store && r.IsStandby(s.Locality) }) {
+		r = r.swapped()
+	}
+	r.Switchover, r.SwitchedMS = nil, 0
+	return r
 }
 
 // commitLog marks the entries in a member's log as committed. They may have been committed without this member's

@@ -11,6 +11,8 @@ import (
 //  2. Once it has caught up, and is still the one named, it promotes itself to a fourth voter.
 //  3. The controller removes the member that surplusMember names. That node continues as a client of the others.
 //
+// With regions, the same steps first move the votes that are outside the home. etcd's leader hands over before its vote goes.
+//
 // Each step follows from the stores and the membership alone, so an interrupted move is finished or undone by whoever
 // looks next. A running member is removed only if its node has a locality, because the binaries that predate localities
 // exit when their member is removed.
@@ -92,17 +94,67 @@ func NextVoter(stores []StoreRecord, members []Member) (store string) {
 	return store
 }
 
+// NextVoter is like the function of that name, but chooses among the home's stores, and first replaces the voters outside the home.
+// A switchover moves them only in its last phase.
+func (r Regions) NextVoter(stores []StoreRecord, members []Member) (store string) {
+	if r.Switchover != nil && r.phase() != SwitchoverMovingControl {
+		return ""
+	}
+	voters, learners := seats(stores, members)
+	home := slices.DeleteFunc(slices.Clone(stores), func(s StoreRecord) bool { return !r.IsHome(s.Locality) })
+	if len(r.outsiders(voters)) == 0 {
+		return NextVoter(home, members)
+	}
+	candidates := slices.DeleteFunc(home, func(s StoreRecord) bool { return !s.isUp() || seated(voters, s.UUID) })
+	if len(voters) != Voters || countLive(voters) != Voters || len(candidates) == 0 {
+		return ""
+	}
+	zones := localities(voters)
+	return slices.MinFunc(candidates, func(a, b StoreRecord) int {
+		return cmp.Or(
+			compareBools(!seated(learners, a.UUID), !seated(learners, b.UUID)),
+			cmp.Compare(countInZone(zones, a.Locality), countInZone(zones, b.Locality)),
+		)
+	}).UUID
+}
+
+// isOutside reports whether a member's node is known to be outside the home.
+func (r Regions) isOutside(s seat) bool { return s.store.UUID != "" && !r.IsHome(s.store.Locality) }
+
+func (r Regions) outsiders(all []seat) []seat {
+	return slices.DeleteFunc(slices.Clone(all), func(s seat) bool { return !r.isOutside(s) })
+}
+
+// NextLeader returns the id of the member that etcd's leader should hand over to, or 0. A leader outside the home hands over once
+// half of the votes are there.
+func (r Regions) NextLeader(stores []StoreRecord, members []Member) uint64 {
+	voters, _ := seats(stores, members)
+	outside := r.outsiders(voters)
+	if 2*len(outside) > len(voters) || !slices.ContainsFunc(outside, func(s seat) bool { return s.Leader }) {
+		return 0
+	}
+	for _, s := range voters {
+		if s.store.Live && !r.isOutside(s) {
+			return s.ID
+		}
+	}
+	return 0
+}
+
 // surplusMember returns the store whose member should be removed to end a move, or "" if there is none. That is one
 // voter too many, or a learner that is no longer needed.
-func surplusMember(stores []StoreRecord, members []Member) (store string) {
+func (r Regions) surplusMember(stores []StoreRecord, members []Member) (store string) {
 	voters, learners := seats(stores, members)
 	if len(voters) > Voters {
-		return surplusVoter(voters)
+		return r.surplusVoter(voters)
+	}
+	if outside := r.outsiders(learners); len(outside) > 0 {
+		return outside[0].store.UUID
 	}
 	if countLive(voters) < Voters {
 		return "" // a learner may be about to fill a vacancy
 	}
-	next := NextVoter(stores, members)
+	next := r.NextVoter(stores, members)
 	for _, l := range learners {
 		if l.store.Locality.known() && l.store.UUID != next {
 			return l.store.UUID
@@ -111,24 +163,27 @@ func surplusMember(stores []StoreRecord, members []Member) (store string) {
 	return ""
 }
 
-// surplusVoter prefers a voter that is down, then one in the zone with the most voters, then one that is not etcd's
-// leader, then the newest node. A majority of the remaining voters must be live.
-func surplusVoter(voters []seat) (store string) {
+// surplusVoter prefers a voter that is down, then one outside the home, then one in the zone with the most voters, then
+// one that is not etcd's leader, then the newest node. A majority of the remaining voters must be live. It waits for a
+// leader outside the home to hand over.
+func (r Regions) surplusVoter(voters []seat) (store string) {
 	zones := localities(voters)
-	removable := slices.DeleteFunc(slices.Clone(voters), func(s seat) bool { return !s.store.Locality.known() })
+	removable := slices.DeleteFunc(slices.Clone(voters), func(s seat) bool { return !s.store.Locality.known() && !r.isOutside(s) })
 	if len(removable) == 0 {
 		return ""
 	}
 	worst := slices.MaxFunc(removable, func(a, b seat) int {
 		return cmp.Or(
 			compareBools(!a.store.Live, !b.store.Live),
+			compareBools(r.isOutside(a), r.isOutside(b)),
+			compareBools(r.isOutside(a) && !a.Leader, r.isOutside(b) && !b.Leader),
 			cmp.Compare(countInZone(zones, a.store.Locality), countInZone(zones, b.store.Locality)),
 			compareBools(!a.Leader, !b.Leader),
 			cmp.Compare(a.store.NodeID, b.store.NodeID),
 		)
 	})
 	rest := slices.DeleteFunc(slices.Clone(voters), func(s seat) bool { return s.ID == worst.ID })
-	if countLive(rest) <= len(rest)/2 {
+	if countLive(rest) <= len(rest)/2 || worst.Leader && worst.store.Live && r.isOutside(worst) {
 		return ""
 	}
 	return worst.store.UUID

@@ -43,7 +43,7 @@ func TestVotersMoveBetweenZones(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			stores, members := inZones(viewFrom(c.stores, ""), c.zones).records(), membersFrom(c.members)
 			equal(t, NextVoter(stores, members), c.next)
-			equal(t, surplusMember(stores, members), c.surplus)
+			equal(t, Regions{}.surplusMember(stores, members), c.surplus)
 		})
 	}
 }
@@ -59,7 +59,7 @@ func TestVotersEndUpInAsManyZonesAsPossible(t *testing.T) {
 		members := func() []Member { return membersFrom(strings.Join(voters, " ")) }
 		for moves := 0; NextVoter(stores, members()) != ""; moves++ {
 			voters = append(voters, NextVoter(stores, members()))
-			surplus := surplusMember(stores, members())
+			surplus := Regions{}.surplusMember(stores, members())
 			voters = slices.DeleteFunc(voters, func(store string) bool { return store == surplus })
 			if len(voters) != Voters || moves == Voters-1 {
 				t.Fatalf("the voters are %v after %d moves", voters, moves+1)

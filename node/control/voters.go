@@ -12,7 +12,7 @@ type Membership interface {
 }
 
 // VoterToRetire returns the store whose etcd member should be removed so that a node without one can take its place,
-// or "" if there is none. The store must be lost, a live node must have no member or a spare learner, and a majority of
+// or "" if there is none. The store must be lost, a live home node must have no member or a spare learner, and a majority of
 // the remaining members must be live.
 func VoterToRetire(v View, members []Member) (store string) {
 	p := newPlacer(v)
@@ -23,7 +23,7 @@ func VoterToRetire(v View, members []Member) (store string) {
 	for _, s := range v.Stores {
 		i := of(s)
 		switch {
-		case i < 0 && s.Live && s.State == StoreUp:
+		case i < 0 && s.isUp() && v.Regions.IsHome(s.Locality):
 			spare = true
 		case i >= 0 && s.Live && !members[i].Learner:
 			living++
@@ -40,11 +40,11 @@ func VoterToRetire(v View, members []Member) (store string) {
 }
 
 // removeMember removes at most one etcd member: that of a lost store if VoterToRetire allows it, or else one that is left
-// over from moving a voter to another zone.
+// over from moving a voter to another zone or region.
 func (c *Controller) removeMember(ctx context.Context, v View) error {
 	p := newPlacer(v)
 	concerned := func(s StoreView) bool { return p.lost(s.UUID) || s.Locality.known() }
-	if len(v.Stores) <= Voters || !slices.ContainsFunc(v.Stores, concerned) {
+	if len(v.Stores) <= Voters && !v.Regions.IsSet() || !slices.ContainsFunc(v.Stores, concerned) {
 		return nil
 	}
 	members, err := c.cfg.Members().Members(ctx)
@@ -55,8 +55,8 @@ func (c *Controller) removeMember(ctx context.Context, v View) error {
 		c.cfg.Logger.Warn("removing the etcd member of a lost store so that another node can replace it", "store", store)
 		return c.cfg.Members().RemoveMember(ctx, store)
 	}
-	if store := surplusMember(v.records(), members); store != "" {
-		c.cfg.Logger.Info("removing a surplus etcd member to spread the voters over zones", "store", store)
+	if store := v.Regions.surplusMember(v.records(), members); store != "" {
+		c.cfg.Logger.Info("removing a surplus etcd member to move a vote to another zone or region", "store", store)
 		return c.cfg.Members().RemoveMember(ctx, store)
 	}
 	return nil

@@ -47,8 +47,7 @@ func (p *placer) crowding(s Shard, store, instead string) (n int) {
 // spread moves replicas out of zones that have more of a shard than necessary.
 func (p *placer) spread(wanted []Shard) {
 	unusable := func(r Replica) bool { return !slices.Contains(p.usable, r.Store) }
-	// A zone that has just returned may fail again.
-	stable := slices.DeleteFunc(slices.Clone(p.usable), func(store string) bool { return p.stores[store].For < settleTime })
+	stable := p.stable(p.usable)
 	for _, s := range wanted {
 		if p.changing >= maxSpreading {
 			return
@@ -62,6 +61,11 @@ func (p *placer) spread(wanted []Shard) {
 			p.propose(s, next)
 		}
 	}
+}
+
+// stable returns the stores that have been live for settleTime. One that has just returned may fail again.
+func (p *placer) stable(stores []string) []string {
+	return slices.DeleteFunc(slices.Clone(stores), func(store string) bool { return p.stores[store].For < settleTime })
 }
 
 // spreadingMove returns the index of a replica of s and one of the candidate stores, such that moving it there improves

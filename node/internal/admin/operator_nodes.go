@@ -29,10 +29,14 @@ func (op *Operator) Drain(ctx context.Context, node string) (backend.NodeChange,
 	if err != nil {
 		return backend.NodeChange{}, err
 	}
+	isHome := o.view.Regions.IsHome
+	canTakeOver := func(other control.StoreView) bool {
+		return other.UUID != s.UUID && o.isAvailable(other.UUID) && (isHome(other.Locality) || !isHome(s.Locality))
+	}
 	switch {
 	case s.State == control.StoreGone:
 		return backend.NodeChange{}, gateway.Refuse(fsm.FailedPrecondition, "node", "the store of node %s is gone: there is nothing to drain", s.Name)
-	case !slices.ContainsFunc(o.view.Stores, func(other control.StoreView) bool { return other.UUID != s.UUID && o.isAvailable(other.UUID) }):
+	case !slices.ContainsFunc(o.view.Stores, canTakeOver):
 		return backend.NodeChange{}, gateway.Refuse(fsm.FailedPrecondition, "node", "no other node is available to take over from %s", s.Name)
 	}
 	if err := o.setState(ctx, s, control.StoreDraining); err != nil {
@@ -171,12 +175,12 @@ func (op *Operator) RemoveNode(ctx context.Context, node string) (backend.NodeCh
 func (o *operation) change(s control.StoreRecord) backend.NodeChange {
 	c := backend.NodeChange{Node: s.Name, Store: s.UUID, State: storeState(s.State), Led: o.leads[s.UUID]}
 	for _, shard := range o.view.Wanted {
-		wanted, actual := hasReplica(shard.Replicas, s.UUID), o.view.Actual[shard.ID]
+		wanted, actual := hasReplica(shard.Replicas, s.UUID) || hasReplica(shard.Standbys, s.UUID), o.view.Actual[shard.ID]
 		if !wanted && !hasReplica(actual.Voters, s.UUID) && !hasReplica(actual.Learners, s.UUID) {
 			continue
 		}
 		c.Replicas++
-		if wanted && !o.hasCapacity(shard) {
+		if wanted && !o.view.CanMove(shard, s.UUID) {
 			c.Staying++
 		}
 	}
@@ -185,13 +189,6 @@ func (o *operation) change(s control.StoreRecord) backend.NodeChange {
 
 func hasReplica(replicas []control.Replica, store string) bool {
 	return slices.ContainsFunc(replicas, func(r control.Replica) bool { return r.Store == store })
-}
-
-// hasCapacity reports whether an available store has no replica of the shard yet, and so could take one.
-func (o *operation) hasCapacity(shard control.Shard) bool {
-	return slices.ContainsFunc(o.view.Stores, func(s control.StoreView) bool {
-		return o.isAvailable(s.UUID) && !hasReplica(shard.Replicas, s.UUID)
-	})
 }
 
 // replacementProgress reports how far the replicas of a gone store have been recreated.

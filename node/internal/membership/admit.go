@@ -30,7 +30,13 @@ func (m *Member) Join(ctx context.Context, req *clusterv1.JoinRequest) (*cluster
 	if err != nil {
 		return busy(err.Error())
 	}
-	registered := slices.ContainsFunc(stores, func(s control.StoreRecord) bool { return s.UUID == req.GetStoreUuid() })
+	// A store that has not registered has no known region. If that turns out to be the home, it fills a vacancy afterwards.
+	var locality control.Locality
+	i := slices.IndexFunc(stores, func(s control.StoreRecord) bool { return s.UUID == req.GetStoreUuid() })
+	registered := i >= 0
+	if registered {
+		locality = stores[i].Locality
+	}
 	var liveMembers []string
 	for _, s := range stores {
 		if s.UUID == req.GetStoreUuid() && s.State == control.StoreGone {
@@ -59,9 +65,13 @@ func (m *Member) Join(ctx context.Context, req *clusterv1.JoinRequest) (*cluster
 	if etcd == nil {
 		return m.forwardJoin(ctx, req)
 	}
+	regions, err := control.GetRegions(ctx, m.etcdPlane)
+	if err != nil {
+		return busy(err.Error())
+	}
 	joined, err := etcd.Admit(ctx, control.Joiner{
 		Name: req.GetName(), StoreUUID: req.GetStoreUuid(), PeerURL: peerURL(req.GetAddress()), Living: liveMembers,
-		Successor: registered && control.NextVoter(stores, etcd.LocalMembers()) == req.GetStoreUuid(),
+		Successor: registered && regions.NextVoter(stores, etcd.LocalMembers()) == req.GetStoreUuid(), ClientOnly: !regions.IsHome(locality),
 	})
 	switch {
 	case errors.Is(err, control.ErrBusy), errors.Is(err, control.ErrUnavailable):

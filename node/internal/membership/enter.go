@@ -76,6 +76,7 @@ const zonesWait = 20 * time.Second
 // cluster's.
 func (m *Member) enterCluster(ctx context.Context) error {
 	m.deps.Work.Start("etcd", m.followRole)
+	m.deps.Work.Start("regions", m.followRegions)
 	m.deps.WaitFor("the control plane")
 	if err := whileUnavailable(ctx, m.register); err != nil {
 		return err

@@ -69,7 +69,8 @@ type Deps struct {
 }
 
 // Member manages this node's part in the control plane. The first three nodes of a cluster each run an etcd member. The others
-// are etcd clients, and one of them starts a member when another is removed or the voters need to be spread over zones.
+// are etcd clients, and one of them starts a member when another is removed or the voters need to be spread over zones. With
+// regions, only the home's nodes start members.
 //
 // A starting node calls OpenControl, OpenPlane and Enter in that order, and calls Close after the member's goroutines have ended.
 // The other methods are safe for concurrent use.
@@ -90,6 +91,8 @@ type Member struct {
 	etcdPlane  *control.Etcd
 	nodeID     atomic.Uint64
 	registered atomic.Bool
+	// regions is nil until the record has been read.
+	regions atomic.Pointer[control.Regions]
 }
 
 // NewMember returns a Member that shares the configuration and data directory of guard. It starts no goroutines.
@@ -286,16 +289,22 @@ func (m *Member) Members() control.Membership {
 	return m.remote.Load()
 }
 
-// awaitMember returns when this node's member can serve. While it waits, it looks for members that have moved.
+// awaitMember returns when this node's member can serve. While it waits, it looks for members that have moved or been replaced.
 func (m *Member) awaitMember(ctx context.Context, etcd *control.Server) error {
-	if m.cfg.Clustered() {
-		searching, stop := context.WithCancel(ctx)
-		var search sync.WaitGroup
-		search.Go(func() { m.findMovedMembers(searching, etcd) })
-		defer search.Wait()
-		defer stop()
+	if !m.cfg.Clustered() {
+		return etcd.Ready(ctx)
 	}
-	return etcd.Ready(ctx)
+	ctx, stop := context.WithCancelCause(ctx)
+	var search sync.WaitGroup
+	defer search.Wait()
+	defer stop(nil)
+	search.Go(func() { m.findMovedMembers(ctx, etcd) })
+	search.Go(func() { stop(m.watchRemoval(ctx, etcd)) })
+	err := etcd.Ready(ctx)
+	if cause := context.Cause(ctx); errors.Is(cause, control.ErrRemoved) {
+		return cause
+	}
+	return err
 }
 
 // findMovedMembers probes the configured and the recorded addresses until ctx ends, and tells etcd where each node of this

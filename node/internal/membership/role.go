@@ -18,7 +18,7 @@ const (
 	// addressRetry is the pause before a member tries again to record its address.
 	addressRetry = time.Second
 	// standByEvery is how often a node without an etcd member checks whether the cluster needs another one. movingEvery replaces it
-	// while a voter is moving to another zone, so that the node's client follows the members closely.
+	// while a voter is moving to another zone or region, so that the node's client follows the members closely.
 	standByEvery = 10 * time.Second
 	movingEvery  = time.Second
 )
@@ -36,6 +36,8 @@ func (m *Member) followRole(ctx context.Context) error {
 		group, groupCtx := errgroup.WithContext(ctx)
 		group.Go(func() error { return etcd.Run(groupCtx) })
 		group.Go(func() error { return m.maintainMember(groupCtx, etcd) })
+		group.Go(func() error { return m.watchRemoval(groupCtx, etcd) })
+		group.Go(func() error { return m.leadFromHome(groupCtx, etcd) })
 		if err := group.Wait(); !errors.Is(err, control.ErrRemoved) {
 			return err
 		}
@@ -58,15 +60,15 @@ func (m *Member) maintainMember(ctx context.Context, etcd *control.Server) error
 			return nil
 		}
 	}
-	if err := etcd.AwaitVote(ctx, m.isNextVoter); err != nil && ctx.Err() == nil {
+	if err := etcd.AwaitVoteIf(ctx, m.isHome, m.isNextVoter); err != nil && ctx.Err() == nil {
 		return err
 	}
 	return nil
 }
 
-// isNextVoter reports whether this node should take over from a voter in a more crowded zone.
+// isNextVoter reports whether this node should take over from a voter in a more crowded zone, or outside the home.
 func (m *Member) isNextVoter(members []control.Member) bool {
-	return control.NextVoter(m.peers.Records(), members) == m.dir.Ident().StoreUUID
+	return m.knownRegions().NextVoter(m.peers.Records(), members) == m.dir.Ident().StoreUUID
 }
 
 // stepDown connects the control plane client to the other members, and discards this node's member, which has been removed. The
@@ -93,13 +95,13 @@ func (m *Member) standBy(ctx context.Context) error {
 	var members []control.Member
 	var checked time.Time
 	for loop.NextTick(ctx, movingEvery) {
-		moving := len(members) > control.Voters || control.NextVoter(m.peers.Records(), members) != ""
-		if !m.registered.Load() || !moving && time.Since(checked) < standByEvery {
+		if !m.registered.Load() || m.regions.Load() != nil && !m.membersMayChange(members) && time.Since(checked) < standByEvery {
 			continue
 		}
 		current, err := m.remote.Load().Members(ctx)
 		if err != nil {
 			m.logger.Debug("cannot read the members of the control plane; retrying", "error", err)
+			m.remote.Load().Find(ctx, m.peers.Records())
 			continue
 		}
 		if m.isGone(ctx) {
@@ -108,10 +110,12 @@ func (m *Member) standBy(ctx context.Context) error {
 		members, checked = current, time.Now()
 		others := without(members, control.MemberName(m.cfg.Name, m.dir.Ident().StoreUUID))
 		switch {
+		case !m.isHome():
+			continue
 		case len(others) < control.Voters:
 			m.logger.Info("the control plane has too few members; this node is becoming one", "members", len(members))
 		case m.isNextVoter(members):
-			m.logger.Info("the control plane needs a voter in this node's zone; this node is becoming one", "locality", m.cfg.Locality.String())
+			m.logger.Info("the control plane needs a voter in this node's zone or region; this node is becoming one", "locality", m.cfg.Locality.String())
 		default:
 			continue
 		}
@@ -128,6 +132,13 @@ func (m *Member) standBy(ctx context.Context) error {
 		}
 	}
 	return ctx.Err()
+}
+
+// membersMayChange reports whether a vote is being moved, or is about to be, given the last known members.
+func (m *Member) membersMayChange(members []control.Member) bool {
+	regions := m.knownRegions()
+	return len(members) > control.Voters || regions.NextVoter(m.peers.Records(), members) != "" ||
+		regions.Switchover != nil || regions.IsSet() && m.isHome() && len(members) < control.Voters
 }
 
 // isGone reports whether the control plane confirms that this node's store is gone.

@@ -1,0 +1,203 @@
+package control
+
+import (
+	"cmp"
+	"slices"
+)
+
+// With regions, the placer chooses voters among the home's stores only, and this file adds the standbys. It also moves the votes in
+// a switchover, which needs no rule of its own: once the home has changed, every voter is outside it, and repair swaps each with a
+// standby that is inside.
+//
+// A standby that is to leave is removed only after another has caught up, because it may be its region's only copy.
+
+// outside reports whether a registered store is outside the home.
+func (p *placer) outside(store string) bool {
+	s, known := p.stores[store]
+	return known && !p.v.Regions.IsHome(s.Locality)
+}
+
+func (p *placer) votesOutside(s Shard) bool {
+	return slices.ContainsFunc(s.Replicas, func(r Replica) bool { return p.outside(r.Store) })
+}
+
+// awaitsStandby reports whether a standby that is to become a voter is briefly unreachable. The shard then keeps its voters, because
+// a replacement would need a snapshot, and moving only some would leave its majority depending on both regions.
+func (p *placer) awaitsStandby(s Shard) bool {
+	return slices.ContainsFunc(s.Standbys, func(r Replica) bool {
+		return !p.outside(r.Store) && !p.stores[r.Store].Live && !p.lost(r.Store)
+	})
+}
+
+// promotable returns the standbys of s that may become voters, in addition to all voters but the one on instead.
+func (p *placer) promotable(s Shard, instead string) []Replica {
+	return slices.DeleteFunc(slices.Clone(s.Standbys), func(r Replica) bool {
+		return !slices.Contains(p.usable, r.Store) || !p.apart(s, r.Store, instead)
+	})
+}
+
+// demote keeps a former voter as a standby if its store is in the standby region.
+func (p *placer) demote(s *Shard, r Replica) {
+	if store := p.stores[r.Store]; p.v.Regions.IsStandby(store.Locality) && store.State != StoreGone {
+		p.addStandby(s, r)
+	}
+}
+
+func (p *placer) addStandby(s *Shard, r Replica) {
+	s.Standbys = append(s.Standbys, r)
+	p.replicas[r.Store]++
+}
+
+func (p *placer) removeStandby(s *Shard, r Replica) {
+	if i := slices.Index(s.Standbys, r); i >= 0 {
+		s.Standbys = slices.Delete(s.Standbys, i, i+1)
+		p.replicas[r.Store]--
+	}
+}
+
+// hasItsVoters reports whether the group's published voters are the desired ones, so that at most its standbys are changing.
+func (p *placer) hasItsVoters(s Shard) bool {
+	voters := p.v.Actual[s.ID].Voters
+	return len(voters) == len(s.Replicas) && !slices.ContainsFunc(voters, func(r Replica) bool { return !slices.Contains(s.Replicas, r) })
+}
+
+// standbysMayChange reports whether this plan may change the standbys of a shard.
+func (p *placer) standbysMayChange(s Shard) bool {
+	return !s.Frozen && !p.changed[s.ID] && p.hasItsVoters(s)
+}
+
+// placeStandbys adds and removes the standbys of the shards whose voters are not changing. These changes do not count toward
+// MaxChanging, so that they never delay the replacement of a voter.
+func (p *placer) placeStandbys(wanted []Shard) {
+	if !p.v.Regions.IsSet() {
+		return
+	}
+	limit := len(p.changes) + MaxChanging
+	for _, s := range wanted {
+		if len(p.changes) < limit && p.standbysMayChange(s) {
+			next := s.clone()
+			p.removeUselessStandbys(&next)
+			p.addMissingStandbys(&next)
+			p.removeSurplusStandbys(&next)
+			p.propose(s, next)
+		}
+	}
+	if _, most := p.v.Regions.standbyRange(); len(p.changes) == 0 && most == 1 {
+		p.rebalanceStandbys(wanted)
+	}
+}
+
+// removeUselessStandbys removes those that are gone or outside the standby region, except those that are about to be promoted.
+func (p *placer) removeUselessStandbys(s *Shard) {
+	for _, r := range slices.Clone(s.Standbys) {
+		store, known := p.stores[r.Store]
+		belongs := p.v.Regions.IsStandby(store.Locality) || !p.outside(r.Store) && p.votesOutside(*s)
+		if !known || store.State == StoreGone || p.replaced[r.Store] || !belongs {
+			p.removeStandby(s, r)
+		}
+	}
+}
+
+// lasting returns the replicas that are in the standby region, on stores that are neither lost nor draining.
+func (p *placer) lasting(replicas []Replica) []Replica {
+	return slices.DeleteFunc(slices.Clone(replicas), func(r Replica) bool {
+		store := p.stores[r.Store]
+		return !p.v.Regions.IsStandby(store.Locality) || store.State != StoreUp || p.lost(r.Store)
+	})
+}
+
+// addMissingStandbys counts the voters in the standby region too, because they are about to be demoted.
+func (p *placer) addMissingStandbys(s *Shard) {
+	least, _ := p.v.Regions.standbyRange()
+	for range least - len(p.lasting(s.all())) {
+		if to, ok := p.bestStandbyStore(p.usableStandby, *s); ok {
+			p.addStandby(s, s.newReplica(to))
+		} else if r, ok := p.restorableStandby(*s); ok {
+			p.addStandby(s, r)
+		}
+	}
+}
+
+// bestStandbyStore is bestOf for a standby. Standbys are spread over zones like voters, which they may become.
+func (p *placer) bestStandbyStore(candidates []string, s Shard) (string, bool) {
+	s.Replicas, s.Standbys = s.Standbys, s.Replicas
+	return p.bestOf(candidates, s, "")
+}
+
+// restorableStandby is restorable for a standby.
+func (p *placer) restorableStandby(s Shard) (Replica, bool) {
+	for _, r := range p.undestroyed(s) {
+		if slices.Contains(p.usableStandby, r.Store) && !slices.Contains(s.all(), r) {
+			return r, true
+		}
+	}
+	return Replica{}, false
+}
+
+// removeSurplusStandbys removes the lost and draining standbys that have been replaced, and then those beyond the maximum, starting
+// with the unreachable ones and those on the fullest stores.
+func (p *placer) removeSurplusStandbys(s *Shard) {
+	least, most := p.v.Regions.standbyRange()
+	lasting := p.lasting(s.Standbys)
+	if len(lasting) < least {
+		return
+	}
+	caughtUp := func(r Replica) bool { return p.caughtUp(*s, r) }
+	for _, r := range slices.Clone(s.Standbys) {
+		if p.outside(r.Store) && !slices.Contains(lasting, r) && (p.lost(r.Store) || slices.ContainsFunc(lasting, caughtUp)) {
+			p.removeStandby(s, r)
+		}
+	}
+	slices.SortStableFunc(lasting, func(a, b Replica) int {
+		return cmp.Or(
+			compareBools(p.stores[a.Store].Live, p.stores[b.Store].Live),
+			cmp.Compare(p.replicas[b.Store], p.replicas[a.Store]),
+			compareBools(caughtUp(a), caughtUp(b)),
+		)
+	})
+	for ; len(lasting) > most && slices.ContainsFunc(lasting[1:], caughtUp); lasting = lasting[1:] {
+		p.removeStandby(s, lasting[0])
+	}
+}
+
+func (p *placer) caughtUp(s Shard, r Replica) bool {
+	return p.stores[r.Store].Live && slices.Contains(p.v.CaughtUp[s.ID], r.RID)
+}
+
+// rebalanceStandbys gives a few shards a second standby, on a store that has at least two fewer than that of their first.
+// removeSurplusStandbys completes the move.
+func (p *placer) rebalanceStandbys(wanted []Shard) {
+	if slices.ContainsFunc(wanted, func(s Shard) bool { return len(s.Standbys) > 1 }) {
+		return
+	}
+	stable := p.stable(p.usableStandby)
+	for _, s := range wanted {
+		if len(p.changes) == maxRebalancing || !p.standbysMayChange(s) || len(s.Standbys) == 0 || !p.settled(s) {
+			continue
+		}
+		from, alone := s.Standbys[0].Store, s.clone()
+		alone.Standbys = nil
+		to, ok := p.bestStandbyStore(stable, alone)
+		if !ok || !slices.Contains(p.usableStandby, from) || p.replicas[from]-p.replicas[to] < 2 {
+			continue
+		}
+		next := s.clone()
+		p.addStandby(&next, next.newReplica(to))
+		p.replicas[from]--
+		p.propose(s, next)
+	}
+}
+
+// CanMove reports whether another store could take over from a shard's desired replica on store.
+func (v View) CanMove(s Shard, store string) bool {
+	isVoter := s.on(store)
+	return slices.ContainsFunc(v.Stores, func(other StoreView) bool {
+		switch {
+		case isVoter:
+			return other.isUp() && v.Regions.IsHome(other.Locality) && !s.on(other.UUID)
+		case other.UUID == store:
+			return other.State == StoreGone || !v.Regions.IsStandby(other.Locality) // it is removed without a replacement
+		}
+		return other.isUp() && v.Regions.IsStandby(other.Locality)
+	})
+}

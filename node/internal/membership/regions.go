@@ -1,0 +1,81 @@
+package membership
+
+import (
+	"context"
+	"slices"
+
+	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/node/internal/loop"
+)
+
+// followRegions keeps m.regions up to date until ctx ends.
+func (m *Member) followRegions(ctx context.Context) error {
+	// The watch would not report that there is no record.
+	err := whileUnavailable(ctx, func(ctx context.Context) error {
+		regions, err := control.GetRegions(ctx, m.etcdPlane)
+		if err == nil {
+			m.regions.Store(&regions)
+		}
+		return err
+	})
+	if err == nil {
+		err = m.etcdPlane.WatchRegions(ctx, func(r control.Regions) { m.regions.Store(&r) })
+	}
+	if ctx.Err() != nil {
+		return nil
+	}
+	return err
+}
+
+// knownRegions returns the last known regions, or the zero value before they have been read.
+func (m *Member) knownRegions() control.Regions {
+	if regions := m.regions.Load(); regions != nil {
+		return *regions
+	}
+	return control.Regions{}
+}
+
+// isHome reports whether this node is known to be allowed a vote.
+func (m *Member) isHome() bool {
+	regions := m.regions.Load()
+	return regions != nil && regions.IsHome(m.cfg.Locality)
+}
+
+// leadFromHome hands etcd's leadership to the home region whenever this node has it outside, so that removing its member causes no
+// election. It runs until ctx ends.
+func (m *Member) leadFromHome(ctx context.Context, etcd *control.Server) error {
+	for loop.NextTick(ctx, movingEvery) {
+		if m.isHome() {
+			continue
+		}
+		if to := m.knownRegions().NextLeader(m.peers.Records(), etcd.LocalMembers()); to != 0 {
+			if err := etcd.HandOver(ctx, to); err != nil {
+				m.logger.Debug("the control plane's leader has not moved to the home region; retrying", "error", err)
+			}
+		}
+	}
+	return nil
+}
+
+// watchRemoval returns control.ErrRemoved if this node's member was removed, and so were all the others that could have told it. It
+// returns nil when ctx ends.
+func (m *Member) watchRemoval(ctx context.Context, etcd *control.Server) error {
+	for loop.NextTick(ctx, movingEvery) {
+		if etcd.ReachesLeader() {
+			continue
+		}
+		var urls []string
+		for _, addr := range m.guard.knownAddrs(nil) {
+			urls = append(urls, peerURL(addr))
+		}
+		for _, s := range m.peers.Records() {
+			if url := peerURL(s.Addr); s.State != control.StoreGone && !slices.Contains(urls, url) {
+				urls = append(urls, url)
+			}
+		}
+		if etcd.WasRemoved(ctx, urls) {
+			return control.ErrRemoved
+		}
+	}
+	return nil
+}

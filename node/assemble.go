@@ -32,6 +32,7 @@ import (
 	"github.com/carillon-scheduler/carillon/node/internal/observe"
 	"github.com/carillon-scheduler/carillon/node/internal/region"
 	"github.com/carillon-scheduler/carillon/node/internal/splitter"
+	"github.com/carillon-scheduler/carillon/node/internal/standby"
 	"github.com/carillon-scheduler/carillon/node/internal/timecontrol"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/rpc"
@@ -57,6 +58,7 @@ type services struct {
 	transfers  *cluster.Transfers
 	controller *control.Controller
 	gateway    *gateway.Gateway
+	regions    *standby.Reporter
 
 	leases   *control.Keeper
 	ahead    *store.Ahead
@@ -153,6 +155,7 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 		AcceptsOrderedKeys: func() bool { return s.levels.Reached(jobid.KeyLevel) },
 		MetricsPage:        http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.metricsPage.ServeHTTP(w, r) }),
 	}
+	n.assembleStandby(s, &options)
 	n.assembleIdentity(s, &options)
 	n.assembleAudit(s, &options)
 	if err := n.assembleRateLimits(s, &options); err != nil {
@@ -216,7 +219,7 @@ func (n *Node) assembleRouting(s *services) {
 	s.gossip = cluster.NewGossip(n.peers, n.logger)
 	s.maps = cluster.NewMaps(n.local, s.gossip, n.logger, n.terminator.StorageFailed)
 	s.leaders = cluster.NewLeaders(n.local, s.gossip)
-	s.isolation = cluster.NewIsolation(n.peers, s.leaders, n.member.LocalMembers, n.logger)
+	s.isolation = cluster.NewIsolation(n.peers, s.leaders, n.member.LocalMembers, n.member.Registered, n.logger)
 	s.placement = cluster.NewPlacement(n.local, n.peers, s.plane, n.logger, n.terminator.StorageFailed)
 	s.gateway = gateway.New(gateway.Config{
 		Local: n.local, Peers: n.peers, Leaders: s.leaders, Placement: s.placement, Gossip: s.gossip, Logger: n.logger,

@@ -11,6 +11,7 @@ import (
 func (n *Node) assembleAudit(s *services, options *rpc.Options) {
 	cfg := audit.Config{
 		Shards: s.gateway, HasLeader: s.leaders.Known, Forming: s.levels.Forming, Now: n.local.Clock.Now, Node: n.cfg.Name, Logger: n.logger,
+		Isolated: s.isolation.Active,
 	}
 	if !n.cfg.InMemory {
 		cfg.Dir = n.cfg.DataDir

@@ -70,6 +70,10 @@ func (n *Node) openIdentity(ctx context.Context, plane control.Plane) (err error
 	if cfg.WrappingKeys, cfg.FormerKeys, err = n.wrappingKeys(); err != nil {
 		return fmt.Errorf("derive the keys that protect the signing key: %w", err)
 	}
+	if !n.member.Registered() {
+		n.identity.store, err = identity.OpenCopy(cfg, n.controlCopy.Access)
+		return err
+	}
 	n.identity.store, err = identity.Open(ctx, cfg)
 	return err
 }

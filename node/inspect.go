@@ -10,6 +10,7 @@ import (
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
+	"github.com/carillon-scheduler/carillon/node/internal/standby"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/store"
 )
@@ -33,6 +34,9 @@ func (n *Node) inspectDir() error {
 		if n.unregistered, err = hosted.LoadUnregistered(engine); err != nil {
 			return err
 		}
+		if n.controlCopy, err = standby.Load(engine); err != nil {
+			return err
+		}
 		if n.known, err = cluster.LoadStores(engine); err != nil || n.cfg.clustered() {
 			return err
 		}
@@ -42,6 +46,7 @@ func (n *Node) inspectDir() error {
 	if err != nil {
 		return err
 	}
+	n.controlCopy.Locate(n.known)
 	ident := n.dir.Ident()
 	switch {
 	case n.local.Map == nil && ident.Formed:

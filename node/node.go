@@ -24,6 +24,7 @@ import (
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	"github.com/carillon-scheduler/carillon/node/internal/membership"
 	"github.com/carillon-scheduler/carillon/node/internal/observe"
+	"github.com/carillon-scheduler/carillon/node/internal/standby"
 	"github.com/carillon-scheduler/carillon/node/internal/web"
 	"github.com/carillon-scheduler/carillon/node/peer"
 	"github.com/carillon-scheduler/carillon/node/route"
@@ -59,6 +60,8 @@ type Node struct {
 	lineage *lineage.Tracker
 	// known are the stores that the directory knew of before this start.
 	known []control.StoreRecord
+	// controlCopy is the directory's copy of the control plane before this start. It is nil unless the cluster has regions.
+	controlCopy *standby.Copy
 	// unregistered describes the restored shards that the directory brings into its cluster.
 	unregistered hosted.Unregistered
 
@@ -166,7 +169,7 @@ func (n *Node) handOver() {
 	watcher.Go(func() {
 		defer cancel()
 		_ = loop.Until(ctx, func() bool { // it fails only when the transfer has ended
-			return !slices.ContainsFunc(n.peers.Status(), func(p peer.PeerStatus) bool { return p.Connected && !p.Suspect })
+			return !slices.ContainsFunc(n.peers.HomeStatus(), func(p peer.PeerStatus) bool { return p.Connected && !p.Suspect })
 		})
 	})
 	if err := n.local.Host.TransferAll(ctx); err != nil && !errors.Is(err, context.Canceled) {

@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 
-	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/region"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	"github.com/carillon-scheduler/carillon/rpc"
@@ -13,7 +12,7 @@ import (
 func (n *Node) assembleRegionOperator(s *services, options *rpc.Options) {
 	options.RegionOperator = &region.Operator{
 		Plane: s.plane.(region.Plane), Members: n.member.Members, Clustered: n.cfg.clustered(), Logger: n.logger,
-		Report: func(context.Context, control.Regions) {},
+		Report: s.regions.Refresh,
 	}
 }
 

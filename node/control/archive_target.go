@@ -17,7 +17,7 @@ type ArchiveTarget struct {
 }
 
 // GetArchiveTarget reads ArchiveRecord. It returns the zero value if there is none. Errors: ErrUnavailable.
-func GetArchiveTarget(ctx context.Context, p RecordPlane) (ArchiveTarget, error) {
+func GetArchiveTarget(ctx context.Context, p RecordReader) (ArchiveTarget, error) {
 	record, err := p.GetRecord(ctx, ArchiveRecord)
 	if err != nil || record.Revision == 0 {
 		return ArchiveTarget{}, err

@@ -8,12 +8,13 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// Snapshot holds what a backup needs of the control plane, as of one revision. Its methods read it like a plane, and their results
+// Snapshot holds what a backup or a standby needs of the control plane, as of one revision. Its methods read it like a plane, and their results
 // must not be modified.
 type Snapshot struct {
 	// Revision is that of the whole control plane.
 	Revision int64
 	Map      *Map
+	Stores   []StoreRecord
 
 	settings  map[SettingKind][]Setting
 	access    AccessRecords
@@ -47,6 +48,8 @@ func (p *Etcd) readSnapshot(ctx context.Context, previous *Snapshot) (s *Snapsho
 		clientv3.OpGet(keySettings, clientv3.WithPrefix()), clientv3.OpGet(keyAccess, clientv3.WithPrefix()),
 		clientv3.OpGet(keyRecords, clientv3.WithPrefix()), clientv3.OpGet(keyAutoSplit),
 	}
+	storesAt := len(ops)
+	ops = append(ops, readStores()...)
 	response, err := p.client().Txn(ctx).Then(append(ops, readMapOps()...)...).Commit()
 	if err != nil {
 		return nil, unavailable(err)
@@ -57,6 +60,9 @@ func (p *Etcd) readSnapshot(ctx context.Context, previous *Snapshot) (s *Snapsho
 		access: AccessRecords{Values: map[string][]byte{}}, autoSplit: defaultAutoSplit(false),
 	}
 	if s.Map, err = decodeMap(response.Responses[len(ops):]); err != nil {
+		return nil, err
+	}
+	if s.Stores, err = decodeStores(response.Responses[storesAt:]); err != nil {
 		return nil, err
 	}
 	for _, kv := range settings.GetResponseRange().Kvs {
@@ -87,6 +93,16 @@ func (s *Snapshot) ListSettings(_ context.Context, kind SettingKind) ([]Setting,
 
 // ReadAccess returns the values of the access records.
 func (s *Snapshot) ReadAccess(context.Context) (AccessRecords, error) { return s.access, nil }
+
+// GetRecord returns a record. Its revision is 0 if it does not exist.
+func (s *Snapshot) GetRecord(_ context.Context, key string) (Record, error) {
+	for _, r := range s.records {
+		if r.Key == key {
+			return r, nil
+		}
+	}
+	return Record{Key: key}, nil
+}
 
 // ListRecords returns the records whose keys have a prefix, ordered by key.
 func (s *Snapshot) ListRecords(_ context.Context, prefix string) (records []Record, _ error) {

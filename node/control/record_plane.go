@@ -36,6 +36,11 @@ type RecordPlane interface {
 	PutRecord(ctx context.Context, r Record) (revision int64, err error)
 }
 
+// RecordReader reads the records of a RecordPlane or of a Snapshot.
+type RecordReader interface {
+	GetRecord(ctx context.Context, key string) (Record, error)
+}
+
 // Record is one record of a RecordPlane.
 type Record struct {
 	Key   string

@@ -37,6 +37,12 @@ func (r Regions) IsHome(l Locality) bool { return !r.IsSet() || l.Region == r.Ho
 // IsStandby reports whether a node is in the standby region.
 func (r Regions) IsStandby(l Locality) bool { return r.Standby != "" && l.Region == r.Standby }
 
+// MayLackHome reports whether a node in a region must be prepared to lose the votes: the region is not the home, or the home is
+// moving.
+func (r Regions) MayLackHome(region string) bool {
+	return r.IsSet() && (region != r.Home || r.Switchover != nil)
+}
+
 // phase returns the phase of the running switchover, or "".
 func (r Regions) phase() SwitchoverPhase {
 	if r.Switchover == nil {
@@ -82,7 +88,7 @@ func (p *MemoryPlane) WatchRegions(ctx context.Context, fn func(Regions)) error 
 }
 
 // GetRegions reads RegionsRecord. Errors: ErrUnavailable.
-func GetRegions(ctx context.Context, p RecordPlane) (Regions, error) {
+func GetRegions(ctx context.Context, p RecordReader) (Regions, error) {
 	record, err := p.GetRecord(ctx, RegionsRecord)
 	if err != nil {
 		return Regions{}, err

@@ -95,10 +95,12 @@ func (c *Core) requestReads(r *replica) {
 	}
 }
 
-// expireReads fails a follower's reads that have waited for readTicks.
+// expireReads fails a follower's reads that have waited for readTicks. A learner keeps those that have their index, because
+// they measure its lag, which may be longer.
 func (c *Core) expireReads(r *replica) {
+	isLearner := slices.Contains(r.view.Learners, r.id)
 	r.reads.requested = slices.DeleteFunc(r.reads.requested, func(b readBatch) bool {
-		if b.age < readTicks || b.index != 0 && b.index <= r.applied.index {
+		if b.age < readTicks || b.index != 0 && (isLearner || b.index <= r.applied.index) {
 			return false
 		}
 		for _, done := range b.dones {

@@ -45,6 +45,9 @@ type Status struct {
 	currentAt time.Time
 }
 
+// HasRows reports whether the replica has received the shard's rows. A new learner gets them together with its first configuration.
+func (s Status) HasRows() bool { return len(s.Conf.Voters) > 0 }
+
 func (c *Core) statusOf(r *replica) Status {
 	s := Status{
 		Shard: r.shard, ReplicaID: r.id, LeaderStore: r.stores[r.soft.Lead], Term: r.hard.term,

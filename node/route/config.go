@@ -46,7 +46,7 @@ func proposeLocally(ctx context.Context, local Local, cmds []shard.Command, canW
 	})
 }
 
-// Config configures a Router. Scheme, Logger and Env are optional.
+// Config configures a Router. Scheme, IsStandby, Logger and Env are optional.
 type Config struct {
 	// Self is this node's store uuid.
 	Self  string
@@ -59,7 +59,9 @@ type Config struct {
 	Scheme string
 	// Leader returns the store that this node believes leads the shard, or "" if it knows of none. It must be cheap.
 	Leader func(shard uint32) (store string)
-	Logger *slog.Logger
+	// IsStandby reports whether a store cannot lead, so that its loss brings no election. It must not call the Router.
+	IsStandby func(store string) bool
+	Logger    *slog.Logger
 	// Env replaces the system clock, goroutines and HTTP. Only the simulation sets it.
 	Env Env
 }
@@ -67,6 +69,9 @@ type Config struct {
 func (c Config) withDefaults() Config {
 	if c.Scheme == "" {
 		c.Scheme = "https"
+	}
+	if c.IsStandby == nil {
+		c.IsStandby = func(string) bool { return false }
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)

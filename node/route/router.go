@@ -132,18 +132,18 @@ func (r *Router) Suspects(store string) bool {
 	return p.suspected
 }
 
-// anySuspected reports whether any store is suspected.
+// anySuspected reports whether any store that may lead is suspected.
 func (r *Router) anySuspected() bool {
 	if !r.everSuspected.Load() {
 		return false
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, p := range r.peers {
+	for store, p := range r.peers {
 		p.mu.Lock()
 		is := p.suspected
 		p.mu.Unlock()
-		if is {
+		if is && !r.cfg.IsStandby(store) {
 			return true
 		}
 	}

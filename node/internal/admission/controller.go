@@ -58,7 +58,7 @@ func New(cfg Config) *Controller {
 	c.quotas.leaderOf = cfg.Leaders.Of
 	c.disks = newDisks(cfg.Node, cfg.Local.Map, func(shard uint32) bool {
 		_, ok := cfg.Local.Host.StatusOf(shard)
-		return ok
+		return ok && !cfg.Gossip.Peers().IsStandby(cfg.Local.Store) // a standby's full disk must not stop the home
 	})
 	cfg.Gossip.Publish(cluster.Topic{Kind: cluster.KindLowDisk, Period: pressureEvery, State: c.disks.state, OnDemand: true})
 	cfg.Gossip.Subscribe(cluster.KindLowDisk, c.disks.receive)

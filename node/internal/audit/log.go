@@ -9,6 +9,7 @@ package audit
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"os"
 	"slices"
@@ -33,6 +34,9 @@ const (
 	retryBackground = time.Second
 )
 
+// failOverCall is the one call that must be served while no shard accepts writes, because it ends that state.
+const failOverCall = "FailOver"
+
 // Shards is the part of the gateway that the audit log uses.
 type Shards interface {
 	Shards() []uint32
@@ -47,6 +51,8 @@ type Config struct {
 	HasLeader func(shard uint32) bool
 	// Forming reports whether the shards of a new cluster are about to reach the level that the log needs.
 	Forming func() bool
+	// Isolated reports whether this node is cut off from every shard's leader. It may be nil.
+	Isolated func() bool
 	// Now returns the node's clock in milliseconds since 1970.
 	Now func() int64
 	// Node is the name of this node.
@@ -93,6 +99,9 @@ func (l *Log) Stats() Stats {
 func (l *Log) Begin(ctx context.Context, a access.Action) (finish func(outcome string), err error) {
 	intent := l.newRecord(a)
 	if err := l.store(ctx, intent); err != nil {
+		if a.Name == failOverCall && l.cfg.Dir != "" && ctx.Err() == nil {
+			return l.beginLocally(intent)
+		}
 		// The intent may still be committed. Its outcome then stays unknown, because the caller may act without the log.
 		return nil, err
 	}
@@ -102,6 +111,14 @@ func (l *Log) Begin(ctx context.Context, a access.Action) (finish func(outcome s
 		case <-time.After(outcomeWait):
 		}
 	}, nil
+}
+
+// beginLocally records an intent in the data directory, from where the next start replicates it.
+func (l *Log) beginLocally(intent *storagev1.AuditRecord) (finish func(outcome string), err error) {
+	if err := save(l.cfg.Dir, []*storagev1.AuditRecord{intent}); err != nil {
+		return nil, fmt.Errorf("save an audit record in %s: %w", l.cfg.Dir, err)
+	}
+	return func(outcome string) { l.storeEventually(withOutcome(intent, outcome)) }, nil
 }
 
 // Record implements access.AuditLog.
@@ -125,6 +142,10 @@ var errNotStored = &shard.Unavailable{
 
 // store returns once rec is durable, or gives up after recordTimeout.
 func (l *Log) store(ctx context.Context, rec *storagev1.AuditRecord) (err error) {
+	if l.cfg.Isolated != nil && l.cfg.Isolated() {
+		l.refused.Add(1)
+		return errNotStored
+	}
 	waiting, cancel := context.WithTimeout(ctx, recordTimeout)
 	defer cancel()
 	e := newEntry(rec, waiting.Done())

@@ -64,7 +64,11 @@ func (c *CatchUp) Run(ctx context.Context) error {
 		if !slices.ContainsFunc(shards, c.hasLeader) {
 			leaderless = time.Now()
 		}
-		self := newcomer{store: c.local.Store, startedEmpty: c.startedEmpty, stores: c.peers.Records()}
+		if c.peers.IsStandby(c.local.Store) {
+			shards = nil // it restores no vote
+		}
+		home := slices.DeleteFunc(slices.Clone(c.peers.Records()), func(s control.StoreRecord) bool { return c.peers.IsStandby(s.UUID) })
+		self := newcomer{store: c.local.Store, startedEmpty: c.startedEmpty, stores: home}
 		behind := c.shardsBehind(ctx, self, shards, current)
 		var reasons []string
 		if len(behind) > 0 {

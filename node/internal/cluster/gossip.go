@@ -40,6 +40,8 @@ const (
 	KindMap Kind = 8
 	// KindArchive says how far the sender's shards are archived, if the sender has an archive.
 	KindArchive Kind = 9
+	// KindCovered says how recent the replicas of a node outside the home region are.
+	KindCovered Kind = 10
 )
 
 // Topic is a piece of this node's state that its peers need. Messages can be lost, so the whole state is sent again every Period.
@@ -78,6 +80,9 @@ type Gossip struct {
 func NewGossip(peers *Peers, logger *slog.Logger) *Gossip {
 	return &Gossip{peers: peers, logger: logger, handlers: map[Kind]func(string, []byte) error{}, wake: loop.NewSignal()}
 }
+
+// Peers returns the directory of the recipients.
+func (g *Gossip) Peers() *Peers { return g.peers }
 
 // Publish adds a topic to the periodic broadcast.
 func (g *Gossip) Publish(t Topic) {

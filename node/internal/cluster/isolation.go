@@ -23,11 +23,12 @@ const (
 
 // Isolation notices when this node is cut off from the cluster, so that the API can reject calls instead of letting them time out.
 type Isolation struct {
-	peers   *Peers
-	leaders *Leaders
-	members func() []control.Member
-	logger  *slog.Logger
-	period  atomic.Pointer[connectedPeriod]
+	peers      *Peers
+	leaders    *Leaders
+	members    func() []control.Member
+	registered func() bool
+	logger     *slog.Logger
+	period     atomic.Pointer[connectedPeriod]
 }
 
 type connectedPeriod struct {
@@ -35,10 +36,13 @@ type connectedPeriod struct {
 	end context.CancelFunc
 }
 
-// NewIsolation returns an Isolation that starts as connected. members returns the control plane's members if this node is one.
-func NewIsolation(peers *Peers, leaders *Leaders, members func() []control.Member, logger *slog.Logger) *Isolation {
-	i := &Isolation{peers: peers, leaders: leaders, members: members, logger: logger}
-	i.beginPeriod()
+// NewIsolation returns an Isolation that starts as connected if the node has registered. members returns the control plane's members if
+// this node is one.
+func NewIsolation(peers *Peers, leaders *Leaders, members func() []control.Member, registered func() bool, logger *slog.Logger) *Isolation {
+	i := &Isolation{peers: peers, leaders: leaders, members: members, registered: registered, logger: logger}
+	if i.beginPeriod(); !registered() {
+		i.period.Load().end()
+	}
 	return i
 }
 
@@ -75,8 +79,9 @@ func (i *Isolation) Run(ctx context.Context) error {
 	return nil
 }
 
+// isolated ignores the standbys. The home does not need them, and they are of no use to each other.
 func (i *Isolation) isolated() bool {
-	return isIsolated(i.peers.Status(), i.leaders.current, i.members)
+	return !i.registered() || isIsolated(i.peers.HomeStatus(), i.leaders.current, i.members)
 }
 
 // isIsolated reports whether a node reaches neither a majority of the nodes nor anything that could serve a call. In a cluster of

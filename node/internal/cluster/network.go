@@ -62,8 +62,8 @@ type DiskGuard interface {
 	// Announcement appends this store's history to b, and ReceiveAnnouncement checks that of a peer.
 	Announcement(b []byte, firstContact bool) []byte
 	ReceiveAnnouncement(from string, payload []byte)
-	// Refused reports whether the disk was found to be unusable. Raft messages are dropped from then on.
-	Refused() bool
+	// MayReplicate is false while the disk is unconfirmed, and once it was found to be unusable. Raft messages are then dropped.
+	MayReplicate() bool
 }
 
 // Services are the parts that handle the traffic of peers once the node is serving.
@@ -251,7 +251,7 @@ func (nw *Network) relayer() route.Relayer {
 }
 
 func (nw *Network) receiveFrame(f replica.Frame) {
-	if nw.serving() && !nw.cfg.Disk.Refused() {
+	if nw.serving() && nw.cfg.Disk.MayReplicate() {
 		nw.cfg.Local.Host.Receive(f)
 	}
 }

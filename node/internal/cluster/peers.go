@@ -61,6 +61,9 @@ type Peers struct {
 	// stores holds the other nodes by store. all lists every registered store, including this one and those that are gone.
 	stores map[string]control.StoreRecord
 	all    []control.StoreRecord
+	// regions is zero in a cluster without regions.
+	regions   control.Regions
+	ownRegion string
 }
 
 // NewPeers returns an empty directory for the node of the store self. It retires stores that are gone from tracker.
@@ -180,9 +183,9 @@ func (ps *Peers) Hears(ctx context.Context, store string) bool {
 }
 
 // ClockOffsets returns how far each peer's clock is ahead of this node's. It omits peers that are suspected, have sent no
-// recent heartbeat, or do not trust their own clock.
+// recent heartbeat, or do not trust their own clock. Standbys are omitted too, so that they cannot outvote the home.
 func (ps *Peers) ClockOffsets() (offsets []time.Duration) {
-	for _, p := range ps.Status() {
+	for _, p := range ps.HomeStatus() {
 		if !p.Suspect && p.SilentFor < peerClockMaxAge && p.Clock.Known && p.Clock.OK {
 			offsets = append(offsets, p.Clock.ClockOffset)
 		}

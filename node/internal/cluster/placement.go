@@ -49,6 +49,8 @@ type Placement struct {
 	actual      map[uint32]control.Actual
 	unpublished map[uint32]control.Actual
 	storesDue   bool
+	// remembered is the placement before this start. It only locates replicas until the control plane responds.
+	remembered []control.Shard
 	// applied holds the generation last passed to each replica. Only Run uses it.
 	applied map[uint32]uint64
 }
@@ -259,9 +261,20 @@ func (p *Placement) IsStandby(shard uint32, store string) bool {
 	return slices.ContainsFunc(p.desired[p.recordedLocked(shard)].Standbys, func(r control.Replica) bool { return r.Store == store })
 }
 
+// desiredLocked returns a shard's desired placement, or the remembered one until the control plane responds. Its ID is 0 if there is
+// neither.
+func (p *Placement) desiredLocked(shard uint32) control.Shard {
+	if len(p.desired) == 0 {
+		if i := slices.IndexFunc(p.remembered, func(s control.Shard) bool { return s.ID == shard }); i >= 0 {
+			return p.remembered[i]
+		}
+	}
+	return p.desired[shard]
+}
+
 // recordedLocked returns the shard whose records describe a shard's placement. That is an ancestor until the split is published.
 func (p *Placement) recordedLocked(shard uint32) uint32 {
-	if _, ok := p.desired[shard]; !ok {
+	if p.desiredLocked(shard).ID == 0 {
 		if s, isChild := p.local.Map.Current().BirthOf(shard); isChild {
 			return p.recordedLocked(s.Parent)
 		}
@@ -319,13 +332,16 @@ func (p *Placement) ReplicaCounts() map[string]int {
 	defer p.mu.Unlock()
 	count := map[string]int{}
 	for _, shard := range p.local.Map.Shards() {
-		want := p.desired[p.recordedLocked(shard)]
+		want := p.desiredLocked(p.recordedLocked(shard))
 		for _, r := range slices.Concat(want.Replicas, want.Standbys) {
 			count[r.Store]++
 		}
 	}
 	return count
 }
+
+// Remember sets the placement that Stores uses until the control plane responds. It must be called before Run.
+func (p *Placement) Remember(shards []control.Shard) { p.remembered = shards }
 
 // Stores returns the known stores of a shard's replicas, by replica ID.
 func (p *Placement) Stores(shard uint32) map[uint64]string {
@@ -342,7 +358,8 @@ func (p *Placement) Stores(shard uint32) map[uint64]string {
 
 // knownLocked returns a shard's published and desired replicas, most of them twice.
 func (p *Placement) knownLocked(shard uint32) []control.Replica {
-	return slices.Concat(p.actual[shard].Voters, p.actual[shard].Learners, p.desired[shard].Replicas, p.desired[shard].Standbys)
+	want := p.desiredLocked(shard)
+	return slices.Concat(p.actual[shard].Voters, p.actual[shard].Learners, want.Replicas, want.Standbys)
 }
 
 // Voters returns the voters in a replica's configuration whose stores are known. A voter may be listed twice.

@@ -63,9 +63,10 @@ func New(cfg Config) *Gateway {
 	gw, local := &Gateway{Config: cfg, splits: regroup.New(cfg.Local.Map, systemClock{})}, cfg.Local
 	gw.Router = route.New(route.Config{
 		Self: local.Store, Local: local, Dial: cfg.Peers.Addr, HTTP: cfg.Peers.Client, Leader: cfg.Leaders.Of, Logger: cfg.Logger,
+		IsStandby: cfg.Peers.IsStandby,
 	})
 	gw.Poller = route.NewPoller(gw.Router, route.PollerConfig{
-		Leaders: cfg.Leaders.Stores, Stores: cfg.Peers.Others, Map: func() shard.Sharding { return local.Map.Current() },
+		Leaders: cfg.Leaders.Stores, Stores: cfg.Peers.HomeOthers, Map: func() shard.Sharding { return local.Map.Current() },
 		Interested: func() { cfg.Gossip.Changed(cluster.KindInterest) },
 	})
 	cfg.Gossip.Publish(cluster.Topic{
@@ -109,8 +110,8 @@ func (gw *Gateway) DoAll(ctx context.Context, cmds []shard.Command) []shard.Outc
 	})
 }
 
-// View calls fn with a snapshot of the shard's committed rows. It reads this node's replica if that is a voter, and another node's
-// otherwise. If the shard has been split, it fails with *shard.Retired and does not call fn.
+// View calls fn with a snapshot of the shard's committed rows. It reads this node's replica if that is a voter or, for a stale
+// read, a standby. Otherwise it reads another node's. If the shard has been split, it fails with *shard.Retired and does not call fn.
 func (gw *Gateway) View(ctx context.Context, shard uint32, stale bool, fn func(fsm.Reader) error) error {
 	open := func(fn func(fsm.Reader) error) error { return gw.view(ctx, shard, stale, fn) }
 	return gw.handovers.call(ctx, shard, func() (called bool, err error) {
@@ -123,8 +124,15 @@ func (gw *Gateway) View(ctx context.Context, shard uint32, stale bool, fn func(f
 }
 
 func (gw *Gateway) view(ctx context.Context, id uint32, stale bool, fn func(fsm.Reader) error) error {
-	if s, _ := gw.Local.Host.StatusOf(id); !slices.Contains(s.Conf.Voters, s.ReplicaID) {
-		err := gw.Router.View(ctx, id, stale, gw.ReadersOf(id), func(r fsm.Reader) error { return shard.Decode(id, r, fn) })
+	s, _ := gw.Local.Host.StatusOf(id)
+	if !slices.Contains(s.Conf.Voters, s.ReplicaID) && !(stale && s.HasRows() && !s.Installing && gw.Peers.IsOutsideHome(gw.Local.Store)) {
+		var readers []string
+		if stale {
+			readers = gw.nearFirst(gw.holdersOf(id))
+		} else {
+			readers = gw.ReadersOf(id)
+		}
+		err := gw.Router.View(ctx, id, stale, readers, func(r fsm.Reader) error { return shard.Decode(id, r, fn) })
 		gw.Local.CorruptRows.Observe(id, err)
 		return err
 	}
@@ -140,8 +148,28 @@ func (gw *Gateway) ShardOf(tenant, jobID string) uint32 { return gw.Local.Map.Sh
 // Current returns the newest map that this node knows.
 func (gw *Gateway) Current() *shard.Map { return gw.Local.Map.Current() }
 
-// ReadersOf returns the other stores that can serve a read of a shard, starting with its leader.
-func (gw *Gateway) ReadersOf(shard uint32) (stores []string) {
+// ReadersOf returns the other stores that can serve a linearizable read of a shard, starting with its leader. It leaves out the
+// standbys, which would have to ask the home anyway.
+func (gw *Gateway) ReadersOf(shard uint32) []string {
+	leader := gw.Leaders.Of(shard)
+	return slices.DeleteFunc(gw.holdersOf(shard), func(store string) bool { return store != leader && gw.Peers.IsStandby(store) })
+}
+
+// nearFirst moves the stores in this node's region to the front.
+func (gw *Gateway) nearFirst(stores []string) []string {
+	var near, far []string
+	for _, store := range stores {
+		if gw.Peers.IsFar(store) {
+			far = append(far, store)
+		} else {
+			near = append(near, store)
+		}
+	}
+	return append(near, far...)
+}
+
+// holdersOf returns the other stores with a replica of a shard, starting with its leader.
+func (gw *Gateway) holdersOf(shard uint32) (stores []string) {
 	add := func(store string) {
 		if store != "" && store != gw.Local.Store && !slices.Contains(stores, store) {
 			stores = append(stores, store)

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/backend"
@@ -44,6 +45,8 @@ type Shards struct {
 	Quarantine *quarantine.Gate
 	// CorruptRows observes the outcome of reads.
 	CorruptRows *alarm.CorruptRows
+	// CoveredMS returns a time before which a standby has every acknowledged write, or 0.
+	CoveredMS func(shard uint32) int64
 }
 
 // Propose appends commands to the logs of their shards and returns their outcomes in the same order. If ctx ends first, the
@@ -127,10 +130,23 @@ func (h *Shards) View(ctx context.Context, shard uint32, stale bool, fn func(fsm
 	}
 	var age staleness.Age
 	if stale { // measured first, so that the snapshot is at least this recent
-		d, isKnown := h.Host.Staleness(shard)
-		age = staleness.Age{Duration: d, IsUnknown: !isKnown}
+		if s, _ := h.Host.StatusOf(shard); !s.HasRows() {
+			return replica.ErrNoReplica
+		}
+		age = h.age(shard)
 	}
 	return h.Snapshot(shard, func(r fsm.Reader) error { return fn(agedReader{r, age}) })
+}
+
+// age returns the age of a replica's rows. A standby that has not heard from a leader since its start knows when it last had.
+func (h *Shards) age(shard uint32) staleness.Age {
+	if d, isKnown := h.Host.Staleness(shard); isKnown {
+		return staleness.Age{Duration: d}
+	}
+	if ms := h.CoveredMS(shard); ms > 0 {
+		return staleness.Age{Duration: time.Duration(max(0, h.Clock.Now()-ms)) * time.Millisecond}
+	}
+	return staleness.Unknown
 }
 
 // agedReader is a snapshot that knows its age.

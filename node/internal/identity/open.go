@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -28,14 +29,9 @@ var errAwaitingFounders = errors.New("other founding nodes have not started yet"
 // Open loads the access records of a registered store. It settles the mode of a new cluster, restores a mode that the control plane
 // has lost, and wraps the signing key under this node's keys. It waits for the control plane until ctx ends.
 func Open(ctx context.Context, cfg Config) (*Store, error) {
-	s := &Store{cfg: cfg, changing: make(chan struct{}, 1)}
-	saved, err := cfg.ModeFile.AuthMode()
+	s, err := newStore(cfg)
 	if err != nil {
-		return nil, fmt.Errorf("read the saved authentication mode: %w", err)
-	}
-	if s.savedMode, err = decodeMode(saved); err != nil {
-		return nil, errors.New("the file auth-mode in the data directory is damaged; delete it, start the node, " +
-			"and check the mode with: carillon auth mode")
+		return nil, err
 	}
 	for lastKnown, began := s.savedMode, time.Now(); ; {
 		err := s.settle(ctx, lastKnown, time.Since(began) > foundersTimeout)
@@ -53,6 +49,34 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 			return nil, err
 		}
 	}
+}
+
+// OpenCopy is Open for a node that cannot reach the control plane. It uses a copy of the records until Run has read the current ones.
+func OpenCopy(cfg Config, copied map[string][]byte) (*Store, error) {
+	s, err := newStore(cfg)
+	if err != nil {
+		return nil, err
+	}
+	records := control.AccessRecords{Values: values{}}
+	maps.Copy(records.Values, copied)
+	if mode, _ := decodeMode(copied[modeKey]); s.savedMode.Version > mode.Version { // install reports any damage
+		records.Values[modeKey] = encode(s.savedMode)
+	}
+	s.install(records)
+	return s, s.checkMode()
+}
+
+func newStore(cfg Config) (*Store, error) {
+	s := &Store{cfg: cfg, changing: make(chan struct{}, 1)}
+	saved, err := cfg.ModeFile.AuthMode()
+	if err != nil {
+		return nil, fmt.Errorf("read the saved authentication mode: %w", err)
+	}
+	if s.savedMode, err = decodeMode(saved); err != nil {
+		return nil, errors.New("the file auth-mode in the data directory is damaged; delete it, start the node, " +
+			"and check the mode with: carillon auth mode")
+	}
+	return s, nil
 }
 
 // settle makes the changes of a start. It is safe to repeat.

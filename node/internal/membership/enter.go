@@ -78,6 +78,9 @@ func (m *Member) enterCluster(ctx context.Context) error {
 	m.deps.Work.Start("etcd", m.followRole)
 	m.deps.Work.Start("regions", m.followRegions)
 	m.deps.WaitFor("the control plane")
+	if m.guard.startsDetached {
+		return m.enterDetached(ctx)
+	}
 	if err := whileUnavailable(ctx, m.register); err != nil {
 		return err
 	}

@@ -31,6 +31,9 @@ type DiskGuard struct {
 
 	// inCluster is set once the node belongs to a cluster.
 	inCluster atomic.Bool
+	// startsDetached is set if the node starts without waiting for the home region, and confirmed once that has accepted it.
+	startsDetached bool
+	confirmed      atomic.Bool
 	// refusal receives the error of the first call to Refuse, which also sets refused.
 	refusal chan error
 	refused atomic.Bool
@@ -48,16 +51,22 @@ func NewDiskGuard(
 	// it for a new node, and form a second cluster with it.
 	holds, err := control.HoldsMember(dir.EtcdDir())
 	dg.inCluster.Store(holds || dir.Ident().Formed)
+	dg.startsDetached = cfg.MayLackHome && !holds && dir.Ident().Formed && !cfg.Unregistered.Exists()
 	return dg, err
 }
 
 // Announcement appends this store's history to b, for a peer.
 func (dg *DiskGuard) Announcement(b []byte, firstContact bool) []byte {
+	if dg.isUnconfirmed() {
+		return b
+	}
 	return dg.lineage.Announcement(b, firstContact)
 }
 
-// Refused reports whether Refuse has been called.
-func (dg *DiskGuard) Refused() bool { return dg.refused.Load() }
+// MayReplicate reports whether the directory is known to be current, and Refuse has not been called.
+func (dg *DiskGuard) MayReplicate() bool { return !dg.refused.Load() && !dg.isUnconfirmed() }
+
+func (dg *DiskGuard) isUnconfirmed() bool { return dg.startsDetached && !dg.confirmed.Load() }
 
 const (
 	// saveHistoryEvery limits how much of its peers' histories an otherwise idle node can lose in a crash.

@@ -39,6 +39,8 @@ type Config struct {
 	InMemory   bool
 	// Unregistered describes the shards that the store brings into its cluster at this start.
 	Unregistered hosted.Unregistered
+	// MayLackHome is set if the store has a copy of the control plane, and must be able to start while the home region is unreachable.
+	MayLackHome bool
 	// Version is the version of the binary. Remedy tells the operator how to replace an unusable data directory.
 	Version, Remedy string
 }
@@ -162,6 +164,9 @@ func (m *Member) OpenControl(ctx context.Context) error {
 	if m.cfg.InMemory {
 		m.guard.inCluster.Store(true)
 		return nil
+	}
+	if m.guard.startsDetached {
+		return m.openDetached()
 	}
 	cfg := m.memberConfig()
 	if !m.cfg.Clustered() {

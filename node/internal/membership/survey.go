@@ -87,10 +87,13 @@ func (s survey) describeUnreachable() string {
 }
 
 // CheckWithPeers returns when enough peers have confirmed that this node's data directory is the current one of its store.
-// A node that has never been in a cluster has nothing to confirm.
+// A node that has never been in a cluster has nothing to confirm, and one that starts detached only asks once.
 func (dg *DiskGuard) CheckWithPeers(ctx context.Context, waitFor func(reason string)) error {
 	if !dg.cfg.Clustered() || !dg.inCluster.Load() {
 		return nil
+	}
+	if dg.startsDetached {
+		return dg.checkSurvey(dg.surveyPeers(ctx, dg.knownAddrs(nil)))
 	}
 	members, err := control.StoredMembers(dg.dir.EtcdDir())
 	if err != nil {
@@ -236,7 +239,7 @@ func (dg *DiskGuard) Probe(ctx context.Context, req *clusterv1.ProbeRequest) (*c
 	res := &clusterv1.ProbeResponse{
 		Name: dg.cfg.Name, StoreUuid: ident.StoreUUID, PeersHash: peersHash(dg.cfg.Peers), Formed: ident.Formed,
 		Boot: ident.Boots, BootId: ident.BootID, Version: dg.cfg.Version, Address: dg.cfg.Address,
-		History: dg.lineage.Announcement(nil, true),
+		History: dg.Announcement(nil, true),
 	}
 	if dg.inCluster.Load() {
 		res.ClusterId = ident.ClusterID

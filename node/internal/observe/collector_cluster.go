@@ -101,6 +101,7 @@ func (c *ClusterCollector) collectLag(out chan<- prometheus.Metric) {
 	if err != nil {
 		return
 	}
+	dropStandbys(progress, c.Gateway.Placement, c.Peers)
 	lag, learners := uint64(0), 0
 	for _, all := range progress {
 		for _, p := range all {
@@ -110,6 +111,6 @@ func (c *ClusterCollector) collectLag(out chan<- prometheus.Metric) {
 			}
 		}
 	}
-	gauge(out, "carillon_replication_lag_entries", "Largest lag of any replica, in log entries, among the shards that this node leads.", float64(lag))
-	gauge(out, "carillon_learners", "Learners (non-voting replicas) of the shards that this node leads.", float64(learners))
+	gauge(out, "carillon_replication_lag_entries", "Largest lag of any replica but a standby, in log entries, among the shards that this node leads.", float64(lag))
+	gauge(out, "carillon_learners", "Learners (non-voting replicas) of the shards that this node leads, without standbys.", float64(learners))
 }

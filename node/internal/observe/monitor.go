@@ -76,12 +76,22 @@ func (mo *Monitor) Run(ctx context.Context) error {
 		if err != nil {
 			continue // the node is stopping
 		}
+		dropStandbys(progress, mo.Placement, mo.Peers)
 		behind := lag.check(mo.Local.Host.Status(), progress, func(s replica.Status, id uint64) string {
 			return mo.Peers.Name(mo.Placement.ReplicaStores(s)[id])
 		})
 		mo.Alarms.Set("store-lag", len(behind) > 0, "replicas are far behind their leaders: "+alarm.Join(behind))
 	}
 	return nil
+}
+
+// dropStandbys removes the standbys from progress. They have their own alarm and metrics.
+func dropStandbys(progress map[uint32][]replica.Progress, placement *cluster.Placement, peers *cluster.Peers) {
+	for shard, all := range progress {
+		progress[shard] = slices.DeleteFunc(all, func(p replica.Progress) bool {
+			return p.Learner && peers.IsOutsideHome(placement.Stores(shard)[p.ReplicaID])
+		})
+	}
 }
 
 // expanderWatch remembers when cron jobs last failed to be evaluated.

@@ -27,6 +27,8 @@ type Service struct {
 	// LastSplit and LastAutoSplit must not block, because the status is needed most when the control plane is down.
 	LastSplit     func() backend.Split
 	LastAutoSplit func() *backend.AutoSplit
+	// Regions is nil if the server was built without regions.
+	Regions backend.RegionReporter
 }
 
 func (s *Service) GetCluster(ctx context.Context, req *carillonv1.GetClusterRequest) (*carillonv1.GetClusterResponse, error) {
@@ -92,6 +94,9 @@ func (s *Service) GetCluster(ctx context.Context, req *carillonv1.GetClusterRequ
 	}
 	slices.SortFunc(res.Shards, func(a, b *carillonv1.Shard) int { return cmp.Compare(a.Id, b.Id) })
 	addShardMap(res, shard.MapOf(s.Shards))
+	if s.Regions != nil {
+		addRegions(res, s.Regions.Regions())
+	}
 	res.AutoSplit = convert.AutoSplit(s.LastAutoSplit())
 	if split := s.LastSplit(); split.Phase.Running() {
 		res.Split = convert.Split(split)
@@ -108,6 +113,24 @@ func (s *Service) GetCluster(ctx context.Context, req *carillonv1.GetClusterRequ
 		})
 	}
 	return res, nil
+}
+
+// addRegions adds the summary of the regions, if there are any, and marks the learners outside the home as standbys.
+func addRegions(res *carillonv1.GetClusterResponse, regions *carillonv1.Regions) {
+	if regions == nil {
+		return
+	}
+	res.Regions, regions.Standbys = regions, nil
+	isOutside := map[string]bool{}
+	for _, n := range res.Nodes {
+		region := n.GetLocality().GetRegion()
+		isOutside[n.Name] = region != "" && region != regions.Home
+	}
+	for _, s := range res.Shards {
+		for _, r := range s.Members {
+			r.Standby = r.Learner && isOutside[r.Node]
+		}
+	}
 }
 
 // addShardMap adds the map's version and each shard's slots, which are always consecutive.

@@ -37,6 +37,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/pauses"
 	"github.com/carillon-scheduler/carillon/cli/internal/queues"
 	"github.com/carillon-scheduler/carillon/cli/internal/reconcile"
+	"github.com/carillon-scheduler/carillon/cli/internal/regions"
 	"github.com/carillon-scheduler/carillon/cli/internal/schedules"
 	"github.com/carillon-scheduler/carillon/cli/internal/serve"
 	"github.com/carillon-scheduler/carillon/cli/internal/tenants"
@@ -82,6 +83,7 @@ func newApp(name string, dial connection.Dialer) *cli.App {
 			tenants.Command(),
 			pauses.Command(),
 			cluster.Command(),
+			regions.Command(dial),
 			clock.Command(),
 			activity.WorkersCommand(),
 			events.Command(dial),

@@ -68,6 +68,7 @@ type Client struct {
 	reconciler carillonv1connect.ReconcileServiceClient
 	repairs    carillonv1connect.RepairServiceClient
 	splits     carillonv1connect.SplitServiceClient
+	regions    carillonv1connect.RegionServiceClient
 
 	checkHealth method[emptypb.Empty, wrapperspb.Int32Value]
 
@@ -204,6 +205,7 @@ func (c *Client) connect(doer connect.HTTPClient) {
 	c.reconciler = carillonv1connect.NewReconcileServiceClient(doer, base, opts)
 	c.repairs = carillonv1connect.NewRepairServiceClient(doer, base, opts)
 	c.splits = carillonv1connect.NewSplitServiceClient(doer, base, opts)
+	c.regions = carillonv1connect.NewRegionServiceClient(doer, base, opts)
 
 	c.checkHealth = connect.NewClient[emptypb.Empty, wrapperspb.Int32Value](doer, base+healthProcedure, opts).CallUnary
 	c.prober = failover.Prober{Endpoints: c.endpoints, Check: c.check, Probe: c.probe, Hint: c.fetchHint}

@@ -157,6 +157,11 @@ var allowedCallers = map[protoreflect.Name][2]string{
 	"GetSplit":             {`{}`, asOperator},
 	"GetAutoSplit":         {`{}`, asOperator},
 	"UpdateAutoSplit":      {`{}`, asAdmin},
+
+	"GetRegions": {`{}`, asOperator},
+	"SetRegions": {`{"home":"none"}`, asAdmin},
+	"SwitchOver": {`{"to":"none"}`, asAdmin},
+	"FailOver":   {`{"to":"none","dryRun":true}`, asAdmin},
 }
 
 // restRequest translates a request message in JSON into a REST request and its body.

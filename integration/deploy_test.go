@@ -73,7 +73,7 @@ func dashboardQueries(t *testing.T) (queries []dashboardQuery) {
 
 func TestEveryAlertIsTestedAndDocumented(t *testing.T) {
 	fires, isSilent := map[string]bool{}, map[string]bool{}
-	for _, name := range []string{"alerts_test.yml", "backup_test.yml"} {
+	for _, name := range []string{"alerts_test.yml", "backup_test.yml", "regions_test.yml"} {
 		var file struct {
 			Tests []struct {
 				Checks []struct {
@@ -160,9 +160,10 @@ func missingSeries(all seriesSet, rules []promRule, queries []dashboardQuery) (m
 func TestAClusterExportsEveryMetricOfTheRulesAndTheDashboard(t *testing.T) {
 	parallel(t)
 	rules, queries := promRules(t), dashboardQueries(t)
-	f := startFleet(t, 3, "--shards", "1", "--archive-to", t.TempDir())
+	f := startFleet(t, 3, "--shards", "1", "--archive-to", t.TempDir(), "--locality", "region=eu")
 	s := f.nodes[0]
 	s.awaitStatus("the shard has three voters", whole)
+	s.setRegions("eu", "us")
 	r := newReader(t, s)
 	r.types(`carillon jobs create --id nightly-report --cron '30 2 * * *' --label carillon/expect-success=26h
 		carillon events consumers create archive --all-tenants

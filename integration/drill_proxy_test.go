@@ -1,6 +1,7 @@
 package integration
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"io"
@@ -10,13 +11,14 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 )
 
-// network stands between the nodes of a fleet: what one sends to another goes through it, and it can lose any direction of
+// network stands between the nodes of a fleet: what one sends to another goes through it, and it can delay or lose any direction of
 // any pair. What is lost stays in the connection, as with real ones, and arrives when the direction is healed. Callers of the
 // nodes do not go through it.
 type network struct {
@@ -28,6 +30,8 @@ type network struct {
 	mu sync.Mutex
 	// cut has the directions that lose everything: from, to. The channel is closed when it is healed.
 	cut map[[2]int]chan struct{}
+	// delays has the latency of directions.
+	delays map[[2]int]time.Duration
 
 	// looking guards senders, the nodes by the addresses that they had connections from at lookedAt.
 	looking  sync.Mutex
@@ -41,11 +45,35 @@ const proxyHost = "127.0.0.2"
 // newNetwork prepares a fleet whose nodes reach each other through a network; nothing is started.
 func newNetwork(t *testing.T, args ...string) *network {
 	t.Helper()
-	f := newFleet(t, 3)
-	ctx, cancel := context.WithCancel(context.Background())
-	n := &network{f: f, ctx: ctx, cut: map[[2]int]chan struct{}{}}
+	n := interpose(newFleet(t, 3))
+	n.f.peers = n.peerList(n.f.nodes)
+	for _, s := range n.f.nodes {
+		s.args = append([]string{"--name", n.f.name(s), "--peers", n.f.peers, "--cluster-secret-file", n.f.secret}, args...)
+	}
+	return n
+}
+
+// addr returns the address at which the other nodes reach s.
+func (n *network) addr(s *server) string {
+	return n.listeners[slices.Index(n.f.nodes, s)].Addr().String()
+}
+
+// peerList returns the value of --peers for the nodes.
+func (n *network) peerList(nodes []*server) string {
 	var peers []string
-	for i, s := range f.nodes {
+	for _, s := range nodes {
+		peers = append(peers, n.f.name(s)+"="+n.addr(s))
+	}
+	return strings.Join(peers, ",")
+}
+
+// interpose starts a proxy for each node of f. The caller gives the nodes their addresses.
+func interpose(f *fleet) *network {
+	t := f.t
+	t.Helper()
+	ctx, cancel := context.WithCancel(context.Background())
+	n := &network{f: f, ctx: ctx, cut: map[[2]int]chan struct{}{}, delays: map[[2]int]time.Duration{}}
+	for _, s := range f.nodes {
 		_, port, err := net.SplitHostPort(s.addr)
 		if err != nil {
 			t.Fatal(err)
@@ -55,11 +83,8 @@ func newNetwork(t *testing.T, args ...string) *network {
 			t.Fatal(err)
 		}
 		n.listeners = append(n.listeners, l)
-		peers = append(peers, fmt.Sprintf("n%d=%s", i+1, l.Addr()))
 	}
-	f.peers = strings.Join(peers, ",")
-	for i, s := range f.nodes {
-		s.args = append([]string{"--name", fmt.Sprintf("n%d", i+1), "--peers", f.peers, "--cluster-secret-file", f.secret}, args...)
+	for i := range f.nodes {
 		n.group.Go(func() error { return n.accept(i) })
 	}
 	t.Cleanup(func() {
@@ -96,8 +121,10 @@ func (n *network) join(conn net.Conn, to int) {
 	defer conn.Close()
 	// On a busy machine, finding the sender can outlast a handshake's timeout. So traffic waits for it only while something is cut.
 	from := sync.OnceValue(func() int { return n.sender(conn) })
+	var isKnown atomic.Bool
 	n.group.Go(func() error {
 		from()
+		isKnown.Store(true)
 		return nil
 	})
 	target, err := (&net.Dialer{}).DialContext(n.ctx, "tcp", n.f.nodes[to].addr)
@@ -112,32 +139,64 @@ func (n *network) join(conn net.Conn, to int) {
 		_ = target.Close()
 	})
 	defer stop()
-	var ways errgroup.Group
-	ways.Go(func() error {
-		defer cancel()
-		n.carry(end, target, conn, func() [2]int { return [2]int{from(), to} })
-		return nil
-	})
-	ways.Go(func() error {
-		defer cancel()
-		n.carry(end, conn, target, func() [2]int { return [2]int{to, from()} })
-		return nil
-	})
-	_ = ways.Wait()
+	var ways sync.WaitGroup
+	carry := func(dst io.Writer, src io.Reader, direction func() [2]int) {
+		inFlight := make(chan packet, 256)
+		ways.Go(func() { n.transmit(end, inFlight, src, direction, isKnown.Load) })
+		ways.Go(func() { deliverPackets(dst, inFlight, cancel) })
+	}
+	carry(target, conn, func() [2]int { return [2]int{from(), to} })
+	carry(conn, target, func() [2]int { return [2]int{to, from()} })
+	ways.Wait()
 }
 
-// carry copies src to dst, as long as their direction is whole.
-func (n *network) carry(ctx context.Context, dst io.Writer, src io.Reader, direction func() [2]int) {
+// packet is data on its way, and the time at which it arrives.
+type packet struct {
+	data []byte
+	due  time.Time
+}
+
+// deliverPackets writes each packet when it is due. It calls hangUp after a failure and at the end.
+func deliverPackets(dst io.Writer, inFlight <-chan packet, hangUp func()) {
+	defer hangUp()
+	for p := range inFlight {
+		sleepUntil(p.due)
+		if _, err := dst.Write(p.data); err != nil {
+			hangUp()
+		}
+	}
+}
+
+// transmit passes on what it reads from src, as long as the direction is whole. It adds the latency once the direction is known.
+func (n *network) transmit(ctx context.Context, inFlight chan<- packet, src io.Reader, direction func() [2]int, isKnown func() bool) {
+	defer close(inFlight)
 	buf := make([]byte, 32<<10)
 	for {
 		read, err := src.Read(buf)
 		if n.hasCuts() && !n.await(ctx, direction()) {
 			return
 		}
-		if _, failed := dst.Write(buf[:read]); failed != nil || err != nil {
+		p := packet{data: bytes.Clone(buf[:read])}
+		if isKnown() {
+			p.due = time.Now().Add(n.latency(direction()))
+		}
+		if inFlight <- p; err != nil {
 			return
 		}
 	}
+}
+
+func (n *network) latency(direction [2]int) time.Duration {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.delays[direction]
+}
+
+// delay sets the latency of a direction.
+func (n *network) delay(from, to *server, by time.Duration) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.delays[[2]int{slices.Index(n.f.nodes, from), slices.Index(n.f.nodes, to)}] = by
 }
 
 func (n *network) hasCuts() bool {

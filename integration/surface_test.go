@@ -52,6 +52,7 @@ var commands = map[protoreflect.Name]string{
 	"Reconcile": "reconcile", "PlanRepair": "cluster repair", "ApplyRepair": "cluster repair",
 	"SplitShard": "cluster split", "CancelSplit": "cluster split", "GetSplit": "cluster split",
 	"GetAutoSplit": "cluster auto-split", "UpdateAutoSplit": "cluster auto-split",
+	"GetRegions": "region status", "SetRegions": "region set", "SwitchOver": "region switchover", "FailOver": "region failover",
 }
 
 // workerCalls are the calls that client.Worker makes. They have no command and no client method of their own.

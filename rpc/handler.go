@@ -3,6 +3,7 @@ package rpc
 import (
 	"net/http"
 
+	"github.com/carillon-scheduler/carillon/internal/failoverepoch"
 	"github.com/carillon-scheduler/carillon/internal/spans"
 	"github.com/carillon-scheduler/carillon/rpc/internal/capacity"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
@@ -37,6 +38,9 @@ func assemble(b Backend, opts Options) (*assembly, error) {
 	a.server, err = transport.NewServer(transport.Config{
 		Guard: a.guard, Memory: a.inflight, Logger: opts.Logger, Metrics: opts.Metrics, Tracer: spans.Tracer(opts.TracerProvider),
 		Ready: opts.Ready, Connected: opts.Connected, Leader: opts.Leader,
+		Failover: func() failoverepoch.Epoch {
+			return failoverepoch.Epoch{ClusterID: opts.ClusterID, Number: opts.FailoverEpoch()}
+		},
 		RequireLevel: a.services.level.RequireLevel, MaxPayloadBytes: opts.MaxPayloadBytes,
 	}, a.services.methods(opts))
 	if err == nil && opts.MetricsPage != nil {

@@ -35,7 +35,8 @@ func TestLimitsAreDocumented(t *testing.T) {
 	var doc strings.Builder
 	doc.WriteString("# Limits\n\nThis page lists every limit of the API, the default for an unset field, and what happens when a " +
 		"request exceeds the limit.\nErrors name the offending field; see the [API reference](api.md).\n" +
-		"The web console has [further limits](../guides/console.md#limits), and so does [the outbox](../guides/transactions.md#limits).\n\n" +
+		"The web console has [further limits](../guides/console.md#limits), and so do [the outbox](../guides/transactions.md#limits),\n" +
+		"[backups](../operations/backup.md#limits) and [regions](../operations/regions.md#limits).\n\n" +
 		"The table is generated from `rpc/internal/limits`. To update it, run `go test ./rpc -run Limits -update`.\n\n" +
 		"| Limit | Applies to | Accepted | Default | When exceeded |\n| --- | --- | --- | --- | --- |\n")
 	for _, l := range limits.Table {

@@ -88,6 +88,9 @@ type Options struct {
 	Regions        backend.RegionReporter
 	RegionOperator backend.RegionOperator
 	Failover       backend.FailoverOperator
+	// FailoverEpoch returns the epoch that the last failover began, or 0. Callers that have seen a higher one are refused. It must be
+	// cheap, and may be nil.
+	FailoverEpoch func() uint64
 
 	// The remaining options connect the handler to a node's security. With their defaults every call is served, without rate
 	// limits and without an audit log.
@@ -146,6 +149,9 @@ func (opts Options) withDefaults(b Backend) (Options, error) {
 	}
 	if opts.Leader == nil {
 		opts.Leader = func() leaderhint.Hint { return "" }
+	}
+	if opts.FailoverEpoch == nil {
+		opts.FailoverEpoch = func() uint64 { return 0 }
 	}
 	if opts.HasKeyLimits == nil {
 		opts.HasKeyLimits = func(queue string) bool { return jobs.ReadKeyLimits(b, queue) }

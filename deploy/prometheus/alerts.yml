@@ -221,6 +221,14 @@ groups:
         annotations:
           summary: "The continuous backup is more than a minute behind. Run carillon cluster status for the reason."
           runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#archive-behind"
+      # Only a cluster with regions has these metrics. The home's nodes report a growing lag when the standby is unreachable.
+      - alert: CarillonStandbyBehind
+        expr: max by (job) (carillon_standby_lag_seconds) > 30 or max by (job) (carillon_standby_missing_shards) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A shard's standby is missing or more than 30 seconds behind. Run carillon region status --shards."
+          runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#standby-behind"
       # A cluster with a continuous backup needs no full backups.
       - alert: CarillonBackupOld
         expr: |
@@ -262,7 +270,7 @@ groups:
           runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#a-node-is-overloaded"
       # Every alarm that has no alert of its own.
       - alert: CarillonAlarm
-        expr: max by (job, alarm) (carillon_alarm_raised{alarm!~"archive-behind|clock|clock-offset|corrupt-row|disk|disk-forecast|disk-reserve|split-blocked|split-failed|store-lag|verify"}) == 1
+        expr: max by (job, alarm) (carillon_alarm_raised{alarm!~"archive-behind|clock|clock-offset|corrupt-row|disk|disk-forecast|disk-reserve|split-blocked|split-failed|standby-behind|store-lag|verify"}) == 1
         for: 5m
         labels: {severity: warning}
         annotations:

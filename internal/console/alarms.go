@@ -66,6 +66,8 @@ var alarmGuides = map[string]alarmGuide{
 		"The shard keeps serving. Remove the obstacle that the message names, or keep the shards as they are with `carillon cluster auto-split off`."},
 	archiveAlarm: {"The continuous backup is behind",
 		"Jobs are not affected, but changes after the recovery point have no backup. Fix the cause that the message names; the nodes then catch up."},
+	standbyAlarm: {"The standby region is behind",
+		"Jobs are not affected, but a failover now would lose more. `carillon region status --shards` names the nodes; check them and their link."},
 	"quarantine": {"The restored cluster is in quarantine",
 		"Nothing fires until it is released. Stop the old cluster, review `carillon backup status`, then run `carillon backup release`."},
 	"restore-incomplete": {"The restore is waiting for nodes",

@@ -47,6 +47,28 @@ func (c *clusterView) ArchiveTone() string {
 // archiveAlarm is raised while the recovery point is too old.
 const archiveAlarm = "archive-behind"
 
+// SwitchoverState describes the running switchover.
+func (c *clusterView) SwitchoverState() string {
+	return statename.Switchover(c.Regions.GetSwitchover())
+}
+
+// StandbyLag formats the lag of the standby region.
+func (c *clusterView) StandbyLag() string { return statename.Lag(c.Regions.GetLag().AsDuration()) }
+
+// StandbyTone rates the standby region.
+func (c *clusterView) StandbyTone() string {
+	switch {
+	case slices.ContainsFunc(c.Alarms, func(a *v1.Alarm) bool { return a.Name == standbyAlarm }):
+		return "bad"
+	case c.Regions.GetShardsWithStandby() < c.Regions.GetShards():
+		return "warn"
+	}
+	return "good"
+}
+
+// standbyAlarm is raised while a standby is missing or far behind.
+const standbyAlarm = "standby-behind"
+
 type nodeRow struct {
 	*v1.Node
 	Badge        badge
@@ -92,7 +114,9 @@ func newClusterView(res *v1.GetClusterResponse) *clusterView {
 			page.Led++
 		}
 		for _, m := range s.Members {
-			page.MaxLag = max(page.MaxLag, m.Lag)
+			if !m.Standby {
+				page.MaxLag = max(page.MaxLag, m.Lag)
+			}
 		}
 		if s.LastVerified == nil {
 			page.Unverified++
@@ -153,6 +177,8 @@ func newShardRow(s *v1.Shard, alarms []*v1.Alarm) shardRow {
 		switch state := statename.Replica(m); {
 		case state == statename.Unreachable:
 			replica = badge{Label: m.Node + ": " + state, Tone: "bad"}
+		case state == statename.Standby:
+			replica.Label += ": " + state
 		case state != "":
 			replica = badge{Label: m.Node + ": " + state, Tone: "warn"}
 		case m.Lag > 0:

@@ -8,8 +8,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
@@ -42,23 +44,47 @@ func TestShardsThatNeedAttentionComeFirstAmongMany(t *testing.T) {
 	}
 }
 
-func TestTheClusterPageShowsTheRecoveryPoint(t *testing.T) {
-	pageFor := func(res *v1.GetClusterResponse) string {
-		api := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			w.Header().Set("Content-Type", "application/proto")
-			if body, _ := proto.Marshal(res); path.Base(r.URL.Path) == "GetCluster" {
-				_, _ = w.Write(body)
-			}
-		})
-		w := httptest.NewRecorder()
-		New(Config{Access: openAccess{}, SignIn: access.NoSignIn{}, Logger: slog.New(slog.DiscardHandler), API: api}).
-			ServeHTTP(w, httptest.NewRequest(http.MethodGet, Path+"cluster", nil))
-		if w.Code != http.StatusOK {
-			t.Fatalf("status %d: %s", w.Code, w.Body)
+func clusterPageFor(t *testing.T, res *v1.GetClusterResponse) string {
+	api := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "application/proto")
+		if body, _ := proto.Marshal(res); path.Base(r.URL.Path) == "GetCluster" {
+			_, _ = w.Write(body)
 		}
-		return strings.Join(strings.Fields(w.Body.String()), " ")
+	})
+	w := httptest.NewRecorder()
+	New(Config{Access: openAccess{}, SignIn: access.NoSignIn{}, Logger: slog.New(slog.DiscardHandler), API: api}).
+		ServeHTTP(w, httptest.NewRequest(http.MethodGet, Path+"cluster", nil))
+	if w.Code != http.StatusOK {
+		t.Fatalf("status %d: %s", w.Code, w.Body)
 	}
-	if page := pageFor(&v1.GetClusterResponse{}); strings.Contains(page, "Recovery point") {
+	return strings.Join(strings.Fields(w.Body.String()), " ")
+}
+
+func TestTheClusterPageShowsTheRegions(t *testing.T) {
+	if strings.Contains(clusterPageFor(t, &v1.GetClusterResponse{}), "Home region") {
+		t.Error("a cluster without regions has a home")
+	}
+	page := clusterPageFor(t, &v1.GetClusterResponse{
+		Regions: &v1.Regions{
+			Home: "eu", Standby: "<us>", Epoch: 3, Shards: 1, ShardsWithStandby: 1, Lag: durationpb.New(420 * time.Millisecond),
+			Switchover: &v1.Switchover{To: "<us>", Phase: v1.Switchover_PHASE_PREPARING, Done: 1, Total: 4},
+		},
+		Shards: []*v1.Shard{{Id: 1, Leader: "n1", Established: true, Members: []*v1.Replica{
+			{Node: "n1", Active: true}, {Node: "n4", Active: true, Learner: true, Standby: true, Lag: statename.NotableLag},
+		}}},
+	})
+	for _, text := range []string{
+		"<bdi>eu</bdi>", "epoch 3", `"good"> <dt>Standby lag</dt> <dd>0.4s`, "1 of 1 shard in <bdi>&lt;us&gt;", "preparing, 1 of 4 done",
+		"n4: standby", "All are healthy", "Largest replica lag</dt><dd>0<",
+	} {
+		if !strings.Contains(page, text) {
+			t.Errorf("the page lacks %q:\n%s", text, page)
+		}
+	}
+}
+
+func TestTheClusterPageShowsTheRecoveryPoint(t *testing.T) {
+	if page := clusterPageFor(t, &v1.GetClusterResponse{}); strings.Contains(page, "Recovery point") {
 		t.Error("a cluster that does not archive has a recovery point")
 	}
 	working := &v1.ArchiveStatus{Location: "s3://b/p", RecoveryPoint: timestamppb.Now()}
@@ -68,7 +94,7 @@ func TestTheClusterPageShowsTheRecoveryPoint(t *testing.T) {
 		{Archive: working, Alarms: []*v1.Alarm{{Name: archiveAlarm}}}: {`"bad"> <dt>Recovery point`},
 		{Archive: failing}: {`"warn"> <dt>Recovery point</dt> <dd>None yet`, "/&lt;b&gt;", "n2: &lt;i&gt;denied", "a base of 2 shards"},
 	} {
-		page := pageFor(res)
+		page := clusterPageFor(t, res)
 		for _, text := range texts {
 			if !strings.Contains(page, text) {
 				t.Errorf("the page lacks %q:\n%s", text, page)

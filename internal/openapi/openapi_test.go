@@ -294,7 +294,11 @@ func callOperations(c *checker) {
 	c.ok("POST /v1/cluster/split/cancel", `{"shard": 1}`)
 	c.ok("PATCH /v1/cluster/auto-split", `{"maxJobs": "2000000"}`)
 	c.ok("GET /v1/cluster/auto-split", "")
+	c.ok("GET /v1/cluster/regions", "")
 	// These succeed only in a restored cluster, or in one with more nodes.
+	c.call(http.StatusPreconditionFailed, "POST /v1/cluster/regions", `{"home": "eu", "standby": "us"}`)
+	c.call(http.StatusPreconditionFailed, "POST /v1/cluster/regions/switchover", `{"to": "us"}`)
+	c.call(http.StatusPreconditionFailed, "POST /v1/cluster/regions/failover", `{"to": "us", "dryRun": true}`)
 	c.call(http.StatusPreconditionFailed, "POST /v1/quarantine/release", `{"mode": "RELEASE_MODE_RUN", "oldClusterStopped": true}`)
 	c.call(http.StatusPreconditionFailed, "POST /v1/cluster/transfer", `{"shards": [1], "to": "n9"}`)
 	for _, action := range []string{"drain", "undrain", "remove", "replace-store"} {

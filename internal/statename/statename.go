@@ -17,6 +17,7 @@ import (
 // These are the words that callers treat specially.
 const (
 	Unreachable        = "unreachable"
+	Standby            = "standby"
 	Healthy            = "healthy"
 	NoLeader           = "no-leader"
 	FailedVerification = "failed-verification"
@@ -55,6 +56,12 @@ func Node(n *v1.Node) string {
 // Replica returns the state of a replica. It is empty for a voter that follows the leader's log.
 func Replica(r *v1.Replica) string {
 	switch {
+	case r.Standby && !r.Active:
+		return Standby + "," + Unreachable
+	case r.Standby && r.Snapshot:
+		return Standby + ",snapshot"
+	case r.Standby:
+		return Standby
 	case !r.Active:
 		return Unreachable
 	case r.Snapshot:
@@ -73,14 +80,16 @@ func Shard(s *v1.Shard, alarms []*v1.Alarm) string {
 			own = append(own, a.Name)
 		}
 	}
+	// A standby is expected to trail the leader, and the shard does not depend on it.
+	home := slices.DeleteFunc(slices.Clone(s.Members), (*v1.Replica).GetStandby)
 	switch {
 	case s.Leader == "":
 		return NoLeader
 	case slices.Contains(own, "verify"):
 		return FailedVerification
-	case slices.ContainsFunc(s.Members, func(r *v1.Replica) bool { return !r.Active }):
+	case slices.ContainsFunc(home, func(r *v1.Replica) bool { return !r.Active }):
 		return "replica-unreachable"
-	case slices.ContainsFunc(s.Members, func(r *v1.Replica) bool { return Replica(r) != "" || r.Lag >= NotableLag }):
+	case slices.ContainsFunc(home, func(r *v1.Replica) bool { return Replica(r) != "" || r.Lag >= NotableLag }):
 		return "replica-behind"
 	case !s.Established:
 		return "leader-starting"
@@ -88,6 +97,8 @@ func Shard(s *v1.Shard, alarms []*v1.Alarm) string {
 		return "degraded"
 	case len(own) > 0:
 		return "alarm:" + own[0]
+	case slices.ContainsFunc(s.Members, func(r *v1.Replica) bool { return r.Standby && !r.Active }):
+		return "standby-unreachable"
 	}
 	return Healthy
 }

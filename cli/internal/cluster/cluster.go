@@ -63,7 +63,7 @@ func clusterStatus(ctx context.Context, c *cmd.Call) error {
 	if err != nil {
 		return err
 	}
-	blocks := [][][]string{slices.Concat(clusterRows(res), shardMapRows(res), archiveRows(res), zoneDataRows(res.GetNodes())), nodeRows(res)}
+	blocks := [][][]string{slices.Concat(clusterRows(res), shardMapRows(res), regionRows(res.GetRegions()), archiveRows(res), zoneDataRows(res.GetNodes())), nodeRows(res)}
 	if c.Bool("shards") {
 		blocks = append(blocks, shardRows(res))
 	}
@@ -144,12 +144,16 @@ func controlText(res *carillonv1.GetClusterResponse) string {
 
 // replicasText summarizes the number of replicas and their maximum lag.
 func replicasText(res *carillonv1.GetClusterResponse) string {
-	all, learners, unknown, lag := 0, 0, 0, uint64(0)
+	all, learners, standbys, unknown, lag := 0, 0, 0, 0, uint64(0)
 	for _, s := range res.GetShards() {
 		if !s.GetEstablished() && len(s.GetMembers()) == 0 {
 			unknown++
 		}
 		for _, r := range s.GetMembers() {
+			if r.GetStandby() { // its lag is shown with the regions
+				standbys++
+				continue
+			}
 			all++
 			if r.GetLearner() {
 				learners++
@@ -158,6 +162,9 @@ func replicasText(res *carillonv1.GetClusterResponse) string {
 		}
 	}
 	text := fmt.Sprintf("%d, of which %d are learners; at most %d entries behind", all, learners, lag)
+	if standbys > 0 {
+		text += fmt.Sprintf("; also %d in the standby region", standbys)
+	}
 	if unknown > 0 { // only a leader reports a shard's replicas
 		return fmt.Sprintf("unknown for %s without a leader; the others have %s", shardCount(unknown), text)
 	}
@@ -274,7 +281,7 @@ func shardRows(res *carillonv1.GetClusterResponse) [][]string {
 	return rows
 }
 
-// memberText returns a shard's replicas, annotated with any unusual state, and their maximum lag.
+// memberText returns a shard's replicas, annotated with any unusual state, and the maximum lag of those at home.
 func memberText(s *carillonv1.Shard) (names, lag string) {
 	var list []string
 	worst := uint64(0)
@@ -284,7 +291,9 @@ func memberText(s *carillonv1.Shard) (names, lag string) {
 			name += "(" + state + ")"
 		}
 		list = append(list, name)
-		worst = max(worst, r.GetLag())
+		if !r.GetStandby() {
+			worst = max(worst, r.GetLag())
+		}
 	}
 	if len(list) == 0 {
 		return cell.OrDash(strings.Join(s.GetReplicas(), ",")), "-"
@@ -323,6 +332,18 @@ func hotKeyRows(hot *carillonv1.HotSpots) [][]string {
 		rows = append(rows, []string{
 			h.GetFairnessKey(), h.GetTenant(), h.GetQueue(), fmt.Sprint(h.GetStarted()), shareText(h, hot), fmt.Sprint(h.GetReady()),
 		})
+	}
+	return rows
+}
+
+// regionRows are the lines of `cluster status` about the regions. There are none if the cluster has no regions.
+func regionRows(r *carillonv1.Regions) [][]string {
+	if r == nil {
+		return nil
+	}
+	rows := [][]string{{"regions", statename.Regions(r)}}
+	if s := r.Switchover; s != nil {
+		rows = append(rows, []string{"switchover", "to " + s.To + ": " + statename.Switchover(s)})
 	}
 	return rows
 }

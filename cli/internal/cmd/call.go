@@ -34,6 +34,8 @@ func CommonFlags(timeout flags.Flag) []flags.Flag {
 // Call holds what a Remote action receives: the parsed flags, a client, a printer and the tenant. It is valid until the action returns.
 type Call struct {
 	*cli.Context
+	// Server has the settings from which Client was created.
+	Server connection.Settings
 	Client *client.Client
 	Print  *output.Printer
 	Tenant string
@@ -83,7 +85,7 @@ func newCall(c *cli.Context, dial connection.Dialer) (*Call, error) {
 	}
 	api, err := dial.NewClient(c, server, client.WithTimeout(timeout), client.WithWarningHandler(print.WarningHandler()),
 		client.WithLogger(slog.New(&retryNotice{w: print.Err, timeout: timeout})))
-	return &Call{Context: c, Client: api, Print: print, Tenant: server.Tenant}, err
+	return &Call{Context: c, Server: server, Client: api, Print: print, Tenant: server.Tenant}, err
 }
 
 // Read is a Remote action that can use stale reads. Its command also gets --stale and --max-staleness, which the action must copy

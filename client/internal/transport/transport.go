@@ -14,6 +14,7 @@ import (
 	"connectrpc.com/connect"
 	"go.opentelemetry.io/otel/propagation"
 
+	"github.com/carillon-scheduler/carillon/internal/failoverepoch"
 	"github.com/carillon-scheduler/carillon/internal/h2conn"
 )
 
@@ -109,8 +110,11 @@ func WithEndpoint(ctx context.Context, u *url.URL) context.Context {
 }
 
 // EndpointDoer sends each request to the endpoint stored in its context, with the trace
-// context in its headers.
-type EndpointDoer struct{ Next connect.HTTPClient }
+// context and the highest failover epoch seen so far in its headers.
+type EndpointDoer struct {
+	Next  connect.HTTPClient
+	epoch failoverepoch.Memory
+}
 
 // Do implements [connect.HTTPClient].
 func (d *EndpointDoer) Do(req *http.Request) (*http.Response, error) {
@@ -122,10 +126,12 @@ func (d *EndpointDoer) Do(req *http.Request) (*http.Response, error) {
 	to.Scheme, to.Host, to.Path = chosen.url.Scheme, chosen.url.Host, chosen.url.Path+req.URL.Path
 	req.URL, req.Host = &to, chosen.url.Host
 	propagation.TraceContext{}.Inject(req.Context(), propagation.HeaderCarrier(req.Header))
+	d.epoch.Write(req.Header)
 	res, err := d.Next.Do(req)
 	if err != nil {
 		return nil, err
 	}
+	d.epoch.Observe(res.Header)
 	if err := proxyError(req, res); err != nil {
 		_ = res.Body.Close() // the status says it all
 		return nil, err

@@ -23,6 +23,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/callspec"
+	"github.com/carillon-scheduler/carillon/internal/failoverepoch"
 	"github.com/carillon-scheduler/carillon/internal/leaderhint"
 	"github.com/carillon-scheduler/carillon/internal/openapi"
 	"github.com/carillon-scheduler/carillon/internal/staleness"
@@ -48,6 +49,8 @@ type Config struct {
 	Connected func() context.Context
 	// Leader says which node leads most shards.
 	Leader func() leaderhint.Hint
+	// Failover identifies the cluster and its last failover.
+	Failover func() failoverepoch.Epoch
 	// RequireLevel fails, naming the call, unless every shard has reached the level.
 	RequireLevel    func(ctx context.Context, level uint32, name string) error
 	MaxPayloadBytes int
@@ -94,9 +97,11 @@ func AllowOrigins(origins []string, h http.Handler) http.Handler {
 	return cors.New(cors.Options{
 		AllowedOrigins: origins,
 		AllowedMethods: append(connectcors.AllowedMethods(), http.MethodPut, http.MethodPatch, http.MethodDelete),
-		AllowedHeaders: append(connectcors.AllowedHeaders(), "Authorization", "X-Request-Id", "Traceparent", "Tracestate", "Idempotency-Key", guard.RedactHeader),
-		ExposedHeaders: append(connectcors.ExposedHeaders(), "X-Request-Id", "Retry-After", warning.Header, staleness.Header, isolatedHeader, leaderhint.Header),
-		MaxAge:         7200,
+		AllowedHeaders: append(connectcors.AllowedHeaders(),
+			"Authorization", "X-Request-Id", "Traceparent", "Tracestate", "Idempotency-Key", guard.RedactHeader, failoverepoch.Header),
+		ExposedHeaders: append(connectcors.ExposedHeaders(),
+			"X-Request-Id", "Retry-After", warning.Header, staleness.Header, isolatedHeader, leaderhint.Header, failoverepoch.Header),
+		MaxAge: 7200,
 	}).Handler(h)
 }
 
@@ -122,7 +127,10 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // route authenticates a request and sends it to its transport. Only health checks need no credentials.
 func (s *Server) route(c *exchange, r *http.Request) {
-	if strings.HasPrefix(r.URL.Path, "/"+grpchealth.HealthV1ServiceName+"/") {
+	// The epoch is checked before the credentials, because an old home does not know the tokens that the new one has created.
+	epoch := s.cfg.Failover()
+	superseded := checkFailover(epoch, r.Header, c.Header())
+	if superseded == nil && strings.HasPrefix(r.URL.Path, "/"+grpchealth.HealthV1ServiceName+"/") {
 		markIfIsolated(s.cfg.Connected(), c.Header())
 		leaderhint.Write(c.Header(), s.cfg.Leader())
 		s.serveOther(c, r)
@@ -148,8 +156,14 @@ func (s *Server) route(c *exchange, r *http.Request) {
 	if c.call.Name == "GetClock" {
 		c.Header().Set(warning.FeaturesHeader, strconv.Itoa(fsm.MaxLevel))
 	}
-	err := s.cfg.Guard.Authenticate(c.caller)
+	err := superseded
+	if err == nil {
+		err = s.cfg.Guard.Authenticate(c.caller)
+	}
 	c.body.charge.Identity = c.caller.PoolIdentity()
+	if err == nil {
+		epoch.Write(c.Header())
+	}
 	switch {
 	case err != nil:
 		s.refuse(c, r, err)

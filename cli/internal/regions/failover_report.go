@@ -1,0 +1,78 @@
+package regions
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"github.com/carillon-scheduler/carillon/cli/internal/cell"
+	"github.com/carillon-scheduler/carillon/cli/internal/output"
+	"github.com/carillon-scheduler/carillon/internal/statename"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// printPlan shows a failover with the possible loss of each shard.
+func printPlan(print *output.Printer, f *carillonv1.Failover) error {
+	blocks := [][][]string{failoverRows(f)}
+	if len(f.GetShards()) > 0 {
+		blocks = append(blocks, lossRows(f))
+	}
+	return print.Message(&carillonv1.FailOverResponse{Failover: f}, blocks...)
+}
+
+// printOutcome shows a finished failover and what to do next.
+func printOutcome(print *output.Printer, f *carillonv1.Failover) error {
+	if err := print.Message(&carillonv1.FailOverResponse{Failover: f}, failoverRows(f)); err != nil {
+		return err
+	}
+	return output.Lines(print.Err, []string{
+		"",
+		fmt.Sprintf("The home is now %s. No job fires until the cluster is released from quarantine. Next:", f.To),
+		"  1. Give producers and workers the addresses of the new home.",
+		"  2. Repeat any change to settings, tokens or bindings that was made after the time of the control records.",
+		"  3. Review 'carillon backup status', and run 'carillon backup release'.",
+		"  4. To get a standby again, start the old home's nodes with empty data directories and --join.",
+	})
+}
+
+func warnOfOldHome(notices output.Notices, f *carillonv1.Failover) error {
+	return output.Lines(notices.Err, []string{
+		"",
+		fmt.Sprintf("If %s is only cut off, it still has its quorums: it accepts writes and runs jobs until you stop it or", cmp.Or(f.GetFrom(), "the old home")),
+		"cut off its clients. Those writes are lost too, and jobs can run in both regions.",
+		"",
+	})
+}
+
+func failoverRows(f *carillonv1.Failover) [][]string {
+	point, control := "-", "-"
+	if f.GetRecoveryPoint() != nil {
+		point = cell.Time(f.RecoveryPoint) + " (later writes may be lost)"
+	}
+	if f.GetControlTime() != nil {
+		control = cell.Time(f.ControlTime) + " (later changes to settings, tokens and consumers are lost)"
+	}
+	return cell.PresentRows([][]string{
+		{"failover", fmt.Sprintf("from %s to %s, epoch %d: %s", cell.OrDash(f.GetFrom()), f.GetTo(), f.GetEpoch(), statename.Of(f.GetPhase()))},
+		{"nodes", cell.OrDash(strings.Join(f.GetNodes(), ", "))},
+		{"abandoned nodes", cell.OrDash(strings.Join(f.GetAbandonedNodes(), ", "))},
+		{"recovery point", point},
+		{"control records", control},
+		{"message", cell.OrDash(f.GetMessage())},
+	})
+}
+
+func lossRows(f *carillonv1.Failover) [][]string {
+	rows := [][]string{{"SHARD", "COPY ON", "LAST INDEX", "POSSIBLE LOSS"}}
+	for _, s := range f.Shards {
+		loss := "writes after " + cell.Time(s.RecoveryPoint)
+		switch {
+		case s.Node == "":
+			loss = "everything: it has no copy"
+		case s.RecoveryPoint == nil:
+			loss = "unknown: the copy has never caught up"
+		}
+		rows = append(rows, []string{fmt.Sprint(s.Shard), cell.OrDash(s.Node), fmt.Sprint(s.LastIndex), loss})
+	}
+	return rows
+}

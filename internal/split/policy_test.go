@@ -170,3 +170,15 @@ func TestAWaitingSplitIsSeldomWrittenAndBecomesBlocked(t *testing.T) {
 		t.Errorf("%d writes left %+v", writes, r)
 	}
 }
+
+func TestOnlyTheHomeRegionsNodesCallForMoreShards(t *testing.T) {
+	g := newGrowth(t, 6)
+	g.Placement.Regions = control.Regions{Home: "eu", Standby: "us"}
+	for i, region := range []string{"eu", "eu", "eu", "us", "us", "us"} {
+		g.Placement.Stores[i].Locality.Region = region
+	}
+	g.wantAfter(time.Hour, 1, "")
+	g.Placement.Stores[3].Locality.Region = "eu"
+	g.after(0)
+	g.wantAfter(time.Hour, 8, "")
+}

@@ -89,6 +89,7 @@ func TestPlaceWithRegions(t *testing.T) {
 		{"the commit swaps voters and standbys", movingToUS, "a b c w x y z", "Abc/XYZ", "1:xyz/abc"},
 		{"the swap waits for an unreachable target", movingToUS, "a b c w x y z-", "Abc/XYz", ""},
 		{"and replaces a lost one", movingToUS, "a b c w x y z--", "Abc/XYz", "1:xyw/zabc"},
+		{"a home that has lost a node can be left", movingToUS, "a b c-- x y z", "Abc>abc/XYZ", "1:xyz/abc"},
 		{"a single voter becomes three", movingToUS, "a x y z", "A/XYZ", "1:xyz/a"},
 		{"a reversal undoes an unfinished swap", movingToUS.SwitchingTo("eu", 1), "a b c x y z", "xyz>abc/abc", "1:abc/xyz"},
 		{"former voters stay", switched, "a b c x y z", "Xyz/ABC", ""},
@@ -151,6 +152,8 @@ func TestControlPlaneVotesMoveHome(t *testing.T) {
 			equal(t, strings.Trim(string(rune(c.regions.NextLeader(stores, members))), "\x00"), c.leader)
 		})
 	}
+	equal(t, VoterToRetire(regionView(movingToUS, "a b c- x", ""), membersFrom("a b c")), "")
+	equal(t, VoterToRetire(regionView(movingVotes, "a b c- x", ""), membersFrom("a b c")), "c")
 	equal(t, VoterToRetire(regionView(atHome, "a b c-- x", ""), membersFrom("a b c")), "")
 	equal(t, VoterToRetire(regionView(atHome, "a b c-- d x", ""), membersFrom("a b c")), "c")
 }

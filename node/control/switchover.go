@@ -99,9 +99,8 @@ func (p *placer) shardObstacle(s Shard) string {
 		return fmt.Sprintf("shard %d has no leader", s.ID)
 	}
 	for _, r := range s.all() {
-		if store := p.stores[r.Store]; !store.Live && !p.lost(r.Store) {
-			return fmt.Sprintf("shard %d is waiting for node %s, which is unreachable; start it, or remove it with 'carillon cluster remove %[2]s'",
-				s.ID, store.Name)
+		if store := p.stores[r.Store]; store.Locality.Region == p.v.Regions.Switchover.To && !store.Live && !p.lost(r.Store) {
+			return fmt.Sprintf("shard %d is waiting for node %s, which is unreachable; start it, or reverse the switchover", s.ID, store.Name)
 		}
 	}
 	return p.nodeShortage()
@@ -128,8 +127,7 @@ func (p *placer) controlProgress(members []Member) (done, total int, message str
 	}
 	for _, voter := range voters {
 		if !voter.store.Live {
-			return done, Voters, fmt.Sprintf("node %s has a vote and is unreachable; start it, or remove it with 'carillon cluster remove %[1]s'",
-				cmp.Or(voter.store.Name, voter.Name))
+			return done, Voters, fmt.Sprintf("node %s has a vote and is unreachable; start it", cmp.Or(voter.store.Name, voter.Name))
 		}
 	}
 	return done, Voters, p.nodeShortage()

@@ -13,12 +13,14 @@ type Membership interface {
 
 // VoterToRetire returns the store whose etcd member should be removed so that a node without one can take its place,
 // or "" if there is none. The store must be lost, a live home node must have no member or a spare learner, and a majority of
-// the remaining members must be live.
+// the remaining members must be live. A vote that a switchover is about to move anyway does not wait to be lost, because
+// etcd admits no fourth member while one of three is down.
 func VoterToRetire(v View, members []Member) (store string) {
 	p := newPlacer(v)
 	of := func(s StoreView) int {
 		return slices.IndexFunc(members, func(m Member) bool { return m.Name == MemberName(s.Name, s.UUID) })
 	}
+	leaving := func(s StoreView) bool { return !s.Live && p.outside(s.UUID) && v.Regions.phase() == SwitchoverMovingControl }
 	spare, living := false, 0
 	for _, s := range v.Stores {
 		i := of(s)
@@ -29,7 +31,7 @@ func VoterToRetire(v View, members []Member) (store string) {
 			living++
 		case i >= 0 && s.Live && len(members) > Voters:
 			spare = true
-		case i >= 0 && p.lost(s.UUID) && store == "":
+		case i >= 0 && (p.lost(s.UUID) || leaving(s)) && store == "":
 			store = s.UUID
 		}
 	}

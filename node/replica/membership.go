@@ -284,8 +284,12 @@ func (r *replica) compare() (d difference) {
 }
 
 // waitsForSuspects reports whether the next change must wait because a voter that is to remain one is suspected. The end of a
-// switchover needs only a majority of them, because until then commits may depend on both regions.
+// switchover needs only a majority of them, because until then commits may depend on both regions. Adding a standby never
+// waits, so that a home that has lost a node can still be left.
 func (c *Core) waitsForSuspects(r *replica, d difference) bool {
+	if len(d.missingStandbys) > 0 && len(d.missing)+d.finalChanges() == 0 {
+		return false
+	}
 	suspects := 0
 	for _, id := range r.conf.GetVoters() {
 		if r.members.wanted.hasVoter(id) && c.suspects[r.stores[id]] {

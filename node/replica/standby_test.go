@@ -115,6 +115,19 @@ func TestStandbysStayLearnersAndNeverCampaign(t *testing.T) {
 	c.wantConf(t, c.plane.shards[1].actual.conf, []uint64{1, 2, 3}, []uint64{4, 5, 6})
 }
 
+func TestAHomeThatHasLostAVoterCanBeLeft(t *testing.T) {
+	c := regionCluster(t, 2, nil)
+	c.desire(1, []uint64{1, 2, 3}, []uint64{4})
+	c.runUntil(t, c.isPublished)
+	leader := c.leader(1).core.byID[1]
+	c.stop(int(leader.id)%3 + 1)
+	c.desire(1, []uint64{1, 2, 3}, []uint64{4, 5, 6})
+	c.runUntil(t, func() bool { return len(leader.conf.GetLearners()) == 3 })
+	c.swap(1)
+	c.runUntil(t, c.isPublished)
+	c.wantConf(t, c.plane.shards[1].actual.conf, []uint64{4, 5, 6}, []uint64{1, 2, 3})
+}
+
 func TestDeadStandbysBlockNothing(t *testing.T) {
 	c := regionCluster(t, 2, nil)
 	c.desire(1, []uint64{1, 2, 3}, []uint64{4, 5})

@@ -192,5 +192,5 @@ func (w *network) transmit(from, to *node, reset, arrive func()) {
 			to.after(c.between(50*millisecond, 200*millisecond), attempt)
 		}
 	}
-	to.after(c.latency(), attempt)
+	to.after(c.latency()+distance(from, to), attempt)
 }

@@ -38,6 +38,8 @@ type checks struct {
 	removed map[string]uint64
 	// confs maps a shard and index to the raft configuration (R8).
 	confs map[[2]uint64]replica.Conf
+	// latest is each shard's configuration at its highest applied index (H1). Only runs with regions use it.
+	latest map[uint32]replica.Conf
 	// lost keeps the contents of lost disks, by store. They still count towards the majority of entries that they helped
 	// commit.
 	lost map[string]*store.Memory
@@ -56,7 +58,7 @@ func newChecks() checks {
 		promised: map[[2]uint64]uint64{},
 		votes:    map[[3]uint64]uint64{}, owners: map[[2]uint64]string{}, removed: map[string]uint64{},
 		confs: map[[2]uint64]replica.Conf{}, lost: map[string]*store.Memory{}, births: map[uint32]birth{}, corrupted: map[string]bool{},
-		archived: map[uint32]uint64{},
+		archived: map[uint32]uint64{}, latest: map[uint32]replica.Conf{},
 	}
 }
 
@@ -217,6 +219,10 @@ func (k *checks) configured(n *node, at [2]uint64, r replica.Inspection) {
 	conf, ok := k.confs[at]
 	if !ok && r.Applied == k.highest[r.Shard] {
 		k.countsOnNobody(n.c, r.Shard, r.Conf)
+		if n.c.cfg.Regions && !sameConf(k.latest[r.Shard], r.Conf) {
+			k.latest[r.Shard] = r.Conf
+			n.c.reconfigured(r.Shard, r.Conf)
+		}
 	}
 	if ok && !sameConf(conf, r.Conf) {
 		n.c.fail("R8: shard %d at %d: %s has configuration %+v, elsewhere it is %+v", r.Shard, r.Applied, n, r.Conf, conf)

@@ -24,6 +24,12 @@
 // (shard_map.go). The faults come in bursts that are aimed at the phases of a split (split_faults.go). At the seal, the model is
 // divided between the children (split_model.go), so every check continues there; split_checks.go adds those of the split itself.
 //
+// # Regions
+//
+// With Config.Regions, six nodes are in two distant regions. The controller places standbys and runs the production steps of the
+// switchovers that an operator starts and reverses, and the regions are sometimes partitioned (regions.go). The control plane's own
+// votes do not move, and any node may be the controller.
+//
 // # Checks
 //
 // Throughout the run it checks the replication invariants (checks.go), follower reads and replica verification (reads.go), the

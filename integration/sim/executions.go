@@ -195,6 +195,9 @@ func (in *entry) lost(id fsm.Identity, x *execution) {
 	if in.c.claims.stranded(l.claimID, leaseID{fsm.Slot(id.Tenant, id.JobID), x.token}) {
 		in.c.fail("C1: shard %d: lease %d of %s reached no worker: %s was answered without it", in.shard, x.token, id, l.claimID)
 	}
+	if in.c.isUndisturbed() {
+		in.c.fail("H3: shard %d: the lease of %s was lost", in.shard, id)
+	}
 	in.c.count(LeaseLost)
 	in.endLease(x)
 }

@@ -105,6 +105,10 @@ const (
 	Exchanged
 	EntryArchived
 	HoldDropped
+	SwitchedOver
+	SwitchoverReversed
+	RegionsCut
+	ParentKept
 	allKinds
 )
 
@@ -141,5 +145,6 @@ func (k Kind) String() string {
 		"splits finished", "splits cancelled", "children split again", "copies that failed verification", "seals without a verified copy",
 		"parents removed before their children started", "batches applied outside the loop",
 		"exchanges", "entries archived", "holds dropped",
+		"switchovers", "switchovers reversed", "partitions between the regions", "parents kept by standbys",
 	}[k]
 }

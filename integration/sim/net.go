@@ -33,7 +33,7 @@ func (w *network) send(from *node, f replica.Frame) {
 }
 
 func (w *network) carry(from *node, to string, p packet) {
-	from.c.after(from.c.latency(), func() { w.arrive(from, to, p) })
+	from.c.after(from.c.latency()+distance(from, from.c.byStore(to)), func() { w.arrive(from, to, p) })
 }
 
 // latency returns a random network delay, which is occasionally long while faults are injected.
@@ -95,7 +95,7 @@ func (w *network) tell(from, to *node, arrive func()) {
 		c.count(Dropped)
 		return
 	}
-	c.after(c.between(100, 2*millisecond), func() {
+	c.after(c.between(100, 2*millisecond)+distance(from, to), func() {
 		if to.live() && w.open(from, to) {
 			arrive()
 		}
@@ -115,6 +115,7 @@ func (w *network) word(from, to *node, arrive func()) {
 // sendSnapshot streams a shard's rows as they are after the current loop iteration.
 func (n *node) sendSnapshot(req replica.SnapshotRequest) {
 	n.c.count(SnapshotSent)
+	n.c.requireEmptyRecipient(req)
 	source, err := n.engine.NewSnapshot()
 	if err != nil {
 		n.stopped(err)
@@ -128,7 +129,7 @@ func (n *node) sendSnapshot(req replica.SnapshotRequest) {
 		n.c.fail("%s: close snapshot: %w", n.name, err)
 	}
 	core := n.core
-	n.c.after(n.c.between(millisecond, 300*millisecond), func() {
+	n.c.after(n.c.between(millisecond, 300*millisecond)+distance(n, n.c.byStore(req.Store)), func() {
 		arrived := n.c.deliverSnapshot(n, req, b.Bytes())
 		if n.core == core {
 			n.core.SnapshotSent(req, arrived)

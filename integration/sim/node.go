@@ -25,6 +25,8 @@ var errDisk = errors.New("input/output error")
 type node struct {
 	c    *cluster
 	name string
+	// region is empty without Config.Regions.
+	region string
 
 	// store is the disk's UUID, engine holds its contents, and boots counts the node's starts with this disk.
 	store  string

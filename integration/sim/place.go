@@ -19,6 +19,8 @@ type placement struct {
 	// told is the last generation passed to each replica, and going marks the replicas that are being removed.
 	told  map[uint32]uint64
 	going map[uint32]bool
+	// detached marks the parents that a standby keeps until their descendants have rows.
+	detached map[uint32]bool
 	// untold holds the memberships that groups led by this node have reached but that the control plane has not been sent yet.
 	untold map[uint32]control.Actual
 }
@@ -26,7 +28,7 @@ type placement struct {
 func newPlacement() placement {
 	return placement{
 		wanted: map[uint32]control.Shard{}, actual: map[uint32]control.Actual{}, told: map[uint32]uint64{},
-		going: map[uint32]bool{}, untold: map[uint32]control.Actual{},
+		going: map[uint32]bool{}, detached: map[uint32]bool{}, untold: map[uint32]control.Actual{},
 	}
 }
 
@@ -78,18 +80,28 @@ func (n *node) reconcileShard(want control.Shard) {
 		n.remove(want.ID, at.ReplicaID)
 		return
 	}
-	if duty.Add != 0 && (!split.MayCreate(n.shards.Current(), want.ID, n.has) || !n.add(want, duty.Add)) {
+	if duty.Add != 0 && (!split.MayCreate(n.shards.Current(), want.ID, n.hasAttached) || !n.add(want, duty.Add)) {
 		return
 	}
 	if duty.Stands && n.placement.told[want.ID] < want.Gen {
-		w := replica.Wanted{Gen: want.Gen}
-		for _, r := range want.Replicas {
-			w.Replicas = append(w.Replicas, replica.Placed{ID: r.RID, Store: r.Store})
+		w := replica.Wanted{Gen: want.Gen, Replicas: placed(want.Replicas), Standbys: placed(want.Standbys)}
+		if n.c.cfg.Faults.StandbysVote {
+			w.Replicas = placed(members(want))
 		}
 		n.core.Want(want.ID, w)
 		n.placement.told[want.ID] = want.Gen
 	}
 }
+
+func placed(replicas []control.Replica) (all []replica.Placed) {
+	for _, r := range replicas {
+		all = append(all, replica.Placed{ID: r.RID, Store: r.Store})
+	}
+	return all
+}
+
+// hasAttached is has, except for a parent that is detached.
+func (n *node) hasAttached(shard uint32) bool { return n.has(shard) && !n.placement.detached[shard] }
 
 // has reports whether the node has a replica of a shard, or is still removing one.
 func (n *node) has(shard uint32) bool {

@@ -44,6 +44,8 @@ type plane struct {
 	officer string
 	// ids remembers which replica ids were on a store, for the fault ReusedReplicaID.
 	ids map[string]uint64
+	// committed holds the shards' commit indexes at the controller's last round. Only runs with regions use it.
+	committed map[uint32]uint64
 }
 
 // seat is a store's session with the control plane, which lasts for one boot. Its lease expires ttl after renewed.
@@ -64,7 +66,7 @@ func newPlane(first *shard.Map) plane {
 	mem := control.NewMemory()
 	return plane{
 		mem: mem, audit: mem.Plane(), cut: map[string]bool{}, seats: map[string]*seat{}, since: map[string]standing{},
-		ids: map[string]uint64{}, published: first,
+		ids: map[string]uint64{}, committed: map[uint32]uint64{}, published: first,
 	}
 }
 
@@ -131,6 +133,7 @@ func (p *plane) register(n *node) {
 	}
 	_, err := s.plane.Register(context.Background(), control.Store{
 		ClusterID: clusterID, UUID: n.store, Name: n.name, Addr: n.name, Boots: n.boots, BootID: fmt.Sprint(n.boots), Level: fsm.MaxLevel,
+		Locality: control.Locality{Region: n.region},
 	})
 	p.done(n.c)
 	switch {
@@ -267,6 +270,9 @@ func (p *plane) govern(c *cluster) {
 			continue
 		}
 		p.age(c, view)
+		if c.cfg.Regions {
+			p.observeStandbys(c, &view)
+		}
 		plan, transfers := control.Place(view), control.BalanceLeaders(view)
 		if c.cfg.Seed%6 == 3 && !c.cfg.Quiet { // half of the random runs that start with three nodes
 			transfers = control.PackLeaders(view)
@@ -319,6 +325,7 @@ func (p *plane) carryOut(n *node, term *control.Term, view control.View, plan co
 		}
 	}
 	p.done(n.c)
+	p.advanceRegions(n, view)
 	for _, t := range transfers {
 		n.c.transfer(t.Shard, t.To)
 	}
@@ -327,11 +334,14 @@ func (p *plane) carryOut(n *node, term *control.Term, view control.View, plan co
 // countAgain counts the replicas that next brings back: those dropped before standing, the placement that next replaces.
 func (c *cluster) countAgain(standing, next control.Shard) {
 	for _, r := range next.Replicas {
-		if r.RID < standing.NextRID && !slices.Contains(standing.Replicas, r) {
+		if r.RID < standing.NextRID && !slices.Contains(members(standing), r) {
 			c.count(ReplicaWantedAgain)
 		}
 	}
 }
+
+// members returns a shard's desired voters and standbys.
+func members(s control.Shard) []control.Replica { return slices.Concat(s.Replicas, s.Standbys) }
 
 // odd reports whether err is an error that a controller should never receive.
 func (p *plane) odd(err error) bool {

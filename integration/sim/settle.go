@@ -157,6 +157,9 @@ func (c *cluster) left() string {
 	if left := c.unfinishedSplit(); left != "" {
 		return left
 	}
+	if left := c.unfinishedSwitchover(); left != "" {
+		return left
+	}
 	if left := c.crew.unused(); left != "" {
 		return left
 	}
@@ -191,17 +194,17 @@ func (c *cluster) misplaced(leader *node, shard uint32) string {
 	lead, _ := leader.core.Inspect(shard)
 	want, _ := c.plane.view.Shard(shard)
 	actual, ok := c.plane.view.Actual[shard]
-	if !ok || actual.Gen != want.Gen || len(lead.Conf.Learners)+len(lead.Conf.Outgoing) > 0 {
+	if !ok || actual.Gen != want.Gen || len(lead.Conf.Learners) != len(want.Standbys) || len(lead.Conf.Outgoing) > 0 {
 		return fmt.Sprintf("shard %d is wanted as %+v and is %+v", shard, want, actual)
 	}
-	for _, r := range want.Replicas {
+	for _, r := range members(want) {
 		if c.byStore(r.Store) == nil {
 			return fmt.Sprintf("shard %d is wanted on %s, which is gone", shard, r.Store)
 		}
 	}
 	for _, n := range c.nodes {
 		id := uint64(0)
-		for _, r := range want.Replicas {
+		for _, r := range members(want) {
 			if r.Store == n.store {
 				id = r.RID
 			}
@@ -221,7 +224,7 @@ func (c *cluster) final() {
 	for _, shard := range c.shardIDs() {
 		first := uint64(0)
 		want, _ := c.plane.view.Shard(shard)
-		for _, r := range want.Replicas {
+		for _, r := range members(want) {
 			n := c.byStore(r.Store)
 			c.accepted(n.rows(shard), n, shard)
 			sum, err := sumRows(n.engine, shard)

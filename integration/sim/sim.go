@@ -62,6 +62,8 @@ type Config struct {
 	Splits bool
 	// Archive makes the replicas hold their logs for an archive, whose uploads fail now and then.
 	Archive bool
+	// Regions runs six nodes in two regions, between which an operator switches over. It excludes Restore.
+	Regions bool
 	Faults  Faults
 	// Log receives a line for each notable event. It may be nil.
 	Log io.Writer
@@ -98,6 +100,10 @@ type Faults struct {
 	TaskSkipsLeases bool
 	// ReleaseSkipsReady makes a release from quarantine overlook ready executions.
 	ReleaseSkipsReady bool
+	// StandbysVote promotes standbys like any other learner.
+	StandbysVote bool
+	// SwitchoverEndsEarly ends a switchover when the new voters are desired, instead of when they are published.
+	SwitchoverEndsEarly bool
 }
 
 // Report summarizes a run.
@@ -228,15 +234,24 @@ func newCluster(cfg Config) *cluster {
 }
 
 func (c *cluster) play() error {
-	if err := c.form(3 + int(c.cfg.Seed%3)); err != nil {
+	nodes := 3 + int(c.cfg.Seed%3)
+	if c.cfg.Regions {
+		nodes = regionNodes
+	}
+	if err := c.form(nodes); err != nil {
 		return err
 	}
 	c.trouble = !c.cfg.Quiet
 	c.upgrade()
 	c.crew.start()
 	c.plane.start(c)
-	if c.cfg.Splits {
+	if c.cfg.Splits || c.cfg.Regions {
 		c.beginLull()
+	}
+	if c.cfg.Regions {
+		c.after(c.between(second, 3*second), c.operateRegions)
+	}
+	if c.cfg.Splits {
 		c.after(c.between(2*second, 3*second), c.crew.operateSplits)
 	}
 	if c.trouble {
@@ -248,7 +263,7 @@ func (c *cluster) play() error {
 	if c.trouble && c.cfg.Rollbacks {
 		c.after(second/2, c.backUp)
 	}
-	for c.backingUp = c.cfg.Restore; c.report.Steps < c.cfg.Steps && c.err == nil; c.step() {
+	for c.backingUp = c.cfg.Restore && !c.cfg.Regions; c.report.Steps < c.cfg.Steps && c.err == nil; c.step() {
 		if c.backingUp && c.report.Steps >= c.cfg.Steps/2 {
 			c.backingUp = !c.disaster()
 		}
@@ -326,6 +341,11 @@ func (c *cluster) formWith(count int, prefix string, disk *store.Memory) error {
 	}
 	if err := c.plane.bootstrap(seed); err != nil {
 		return err
+	}
+	if c.cfg.Regions {
+		if err := c.setRegions(); err != nil {
+			return err
+		}
 	}
 	for _, s := range c.plane.view.Wanted {
 		for _, r := range s.Replicas {

@@ -43,7 +43,10 @@ func configOf(seed uint64) Config {
 	if cfg.Splits = seed > seedsWithoutSplits && !oneIn(3); cfg.Splits {
 		cfg.Steps *= 2 // time for several splits
 	}
-	cfg.Archive = seed > fixedSeeds && oneIn(2) // archive_test.go has fixed seeds of its own
+	cfg.Archive = seed > fixedSeeds && oneIn(2)                   // archive_test.go has fixed seeds of its own
+	if cfg.Regions = seed > fixedSeeds && oneIn(4); cfg.Regions { // so has regions_test.go
+		cfg.Steps = regionSteps * *steps
+	}
 	if *verbose {
 		cfg.Log = os.Stdout
 	}
@@ -106,8 +109,9 @@ func requireCoverage(t *testing.T, total *Report) {
 			t.Errorf("no shard accepted the command %s: make a simulated client or leader issue it", field.Name())
 		}
 	}
-	scripted := []Kind{CopyRejected, ChildrenDerived, SealMissed, FiredAhead} // too rare for a few seeds; see split_test.go and deferral_test.go
-	scripted = append(scripted, EntryArchived, HoldDropped)                   // see archive_test.go
+	scripted := []Kind{CopyRejected, ChildrenDerived, SealMissed, FiredAhead}             // too rare for a few seeds; see split_test.go and deferral_test.go
+	scripted = append(scripted, EntryArchived, HoldDropped)                               // see archive_test.go
+	scripted = append(scripted, SwitchedOver, SwitchoverReversed, RegionsCut, ParentKept) // see regions_test.go
 	for k := range allKinds {
 		if total.Count(k) == 0 && !slices.Contains(scripted, k) {
 			t.Errorf("no seed had any %s", k)

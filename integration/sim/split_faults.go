@@ -33,6 +33,7 @@ func (c *cluster) beginLull() {
 
 func (c *cluster) endLull() {
 	c.lull = nil
+	c.upsetRegions()
 	if parent, ok := c.plane.view.Shard(c.plane.split.Parent); ok && c.chance(2) {
 		c.leaveBehind(oneOf(c, parent.Replicas...).Store)
 	}

@@ -115,13 +115,40 @@ func (s *splitStore) followRecord() {
 		}
 		seen = state.Record.Revision
 		n.learnMap(state.Map)
+		isKept := false
 		for _, past := range state.Map.Splits() {
-			if split.IsObsolete(state.Record, state.Map, past.Parent) {
+			switch {
+			case !split.IsObsolete(state.Record, state.Map, past.Parent):
+			case s.mustKeep(past.Parent):
+				isKept = true
+				s.detach(past.Parent)
+			default:
 				s.retire(past.Parent)
 			}
 		}
 		n.after(microsecond, n.reconcile)
+		if isKept {
+			seen = 0
+			n.sleep(200 * millisecond)
+		}
 	}
+}
+
+func (s *splitStore) mustKeep(parent uint32) bool {
+	n := s.n
+	return split.Holdings{Store: n.store, Map: n.shards.Current(), Desired: n.placement.wanted, StatusOf: func(id uint32) replica.Status {
+		at, _ := n.core.Inspect(id)
+		return at.Status
+	}}.MustKeep(parent)
+}
+
+// detach lets the descendants of a parent that is kept be created from snapshots, unless the parent is about to create them.
+func (s *splitStore) detach(parent uint32) {
+	n, isDone := s.n, false
+	n.c.count(ParentKept)
+	n.core.Detach(parent, func(err error) { n.placement.detached[parent], isDone = err == nil, true })
+	n.poke()
+	n.await(func() bool { return isDone })
 }
 
 // retire removes the local replica of a parent, if there is one, and waits until it is gone.

@@ -226,9 +226,10 @@ func (n *node) lose() {
 	c.after(c.downtime(), n.start)
 }
 
-// loseNode removes a node permanently if at least three remain, most often while it is taking over a replica.
+// loseNode removes a node permanently if at least three remain, most often while it is taking over a replica. Regions need all
+// their nodes.
 func (c *cluster) loseNode(n *node) {
-	if len(c.nodes) <= 3 || !c.mayLose(n) || !c.takesOver(n) && c.rng.IntN(8) > 0 {
+	if len(c.nodes) <= 3 || c.cfg.Regions || !c.mayLose(n) || !c.takesOver(n) && c.rng.IntN(8) > 0 {
 		return
 	}
 	c.count(NodeLost)
@@ -245,11 +246,11 @@ func (c *cluster) loseNode(n *node) {
 // mayLose reports whether n's disk may be lost: no shard has lost another disk, in any configuration that its group may have.
 func (c *cluster) mayLose(n *node) bool {
 	for _, s := range c.plane.view.Wanted {
-		members := s.Replicas
+		voters := s.Replicas
 		if a := c.plane.view.Actual[s.ID]; a.Gen != s.Gen {
-			members = slices.Concat(s.Replicas, s.Dropped, a.Voters)
+			voters = slices.Concat(s.Replicas, s.Dropped, a.Voters)
 		}
-		for _, r := range members {
+		for _, r := range voters {
 			if r.Store != n.store && c.byStore(r.Store) == nil {
 				return false
 			}

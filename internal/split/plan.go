@@ -119,6 +119,8 @@ func (c *Cluster) mapObstacle(id uint32) string {
 	switch {
 	case c.Record.IsRunning():
 		return fmt.Sprintf("the split of shard %d is still %s, and only one runs at a time", c.Record.Parent, c.Record.Phase)
+	case c.Placement.Regions.Switchover != nil:
+		return fmt.Sprintf("a switchover to region %s is running", c.Placement.Regions.Switchover.To)
 	case len(c.Map.Shards()) >= maxShards:
 		return fmt.Sprintf("the cluster has the maximum of %d shards", maxShards)
 	case len(c.Map.SlotsOf(id)) < 2:

@@ -67,6 +67,8 @@ func TestPlanRefusesAnUnsafeSplit(t *testing.T) {
 	}{
 		"unknown shard":         {func(f *fixture) { f.request.Shard = 3 }, "no shard 3"},
 		"another split":         {func(f *fixture) { f.Record.Phase = backend.SplitRetiring }, "one runs at a time"},
+		"switchover":            {func(f *fixture) { f.Placement.Regions.Switchover = &control.Switchover{To: "us"} }, "switchover to region us"},
+		"unreachable standby":   {func(f *fixture) { f.Placement.Wanted[0].Standbys = []control.Replica{{RID: 4, Store: "d"}} }, ""},
 		"failed split":          {func(f *fixture) { f.Record.Phase = backend.SplitFailed }, ""},
 		"maximum of shards":     {func(f *fixture) { f.setShards(maxShards) }, "maximum of 1024"},
 		"last two slots":        {func(f *fixture) { f.setSlots(2) }, ""},

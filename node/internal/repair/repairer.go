@@ -203,7 +203,7 @@ func canComplete(view control.View, s control.Shard) bool {
 		if !store.Live && slices.ContainsFunc(s.Replicas, func(r control.Replica) bool { return r.Store == store.UUID }) {
 			return false
 		}
-		if store.Live && store.State == control.StoreUp {
+		if store.Live && store.State == control.StoreUp && view.Regions.IsHome(store.Locality) {
 			available++
 		}
 	}

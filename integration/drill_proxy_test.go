@@ -3,8 +3,11 @@ package integration
 import (
 	"bytes"
 	"context"
+	byteorder "encoding/binary"
+	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"os"
 	"path/filepath"
@@ -16,6 +19,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
 )
 
 // network stands between the nodes of a fleet: what one sends to another goes through it, and it can delay or lose any direction of
@@ -33,7 +37,7 @@ type network struct {
 	// delays has the latency of directions.
 	delays map[[2]int]time.Duration
 
-	// looking guards senders, the nodes by the addresses that they had connections from at lookedAt.
+	// looking guards senders, the nodes by the sockets that they had at lookedAt.
 	looking  sync.Mutex
 	senders  map[string]int
 	lookedAt time.Time
@@ -245,25 +249,32 @@ func (n *network) heal() {
 	}
 }
 
-// sender is the node whose process has the other end of conn, -1 if none has. All who wait share one look: it goes through all sockets of
-// the machine, and with one for each a busy machine falls behind nodes that give up and dial again.
+// sender is the node whose process has the other end of conn, -1 if none has. All who wait share one scan of the nodes' files.
 func (n *network) sender(conn net.Conn) int {
+	inode, err := peerInode(conn)
+	if err != nil && !errors.Is(err, unix.ENOENT) {
+		n.f.t.Errorf("find the sender of a connection: %v", err)
+	}
+	if inode == 0 {
+		return -1
+	}
 	came := time.Now()
 	n.looking.Lock()
 	defer n.looking.Unlock()
-	if n.lookedAt.Before(came) {
+	socket := fmt.Sprintf("socket:[%d]", inode)
+	if _, ok := n.senders[socket]; !ok && n.lookedAt.Before(came) {
 		n.lookedAt = time.Now()
 		n.senders = n.look()
 	}
-	if from, ok := n.senders[tableAddr(conn.RemoteAddr())+tableAddr(conn.LocalAddr())]; ok {
+	if from, ok := n.senders[socket]; ok {
 		return from
 	}
 	return -1
 }
 
-// look finds the nodes' sockets in the kernel's table, by both their ends.
+// look returns the nodes by the names of their open files.
 func (n *network) look() map[string]int {
-	owners, senders := map[string]int{}, map[string]int{}
+	owners := map[string]int{}
 	for i, s := range n.f.nodes {
 		files, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", s.pid.Load())) // fails for a bad pattern only
 		for _, name := range files {
@@ -272,24 +283,41 @@ func (n *network) look() map[string]int {
 			}
 		}
 	}
-	table, err := os.ReadFile("/proc/net/tcp")
-	if err != nil {
-		n.f.t.Error(err)
-	}
-	for line := range strings.Lines(string(table)) {
-		if fields := strings.Fields(line); len(fields) >= 10 {
-			if i, ok := owners["socket:["+fields[9]+"]"]; ok {
-				senders[fields[1]+fields[2]] = i
-			}
-		}
-	}
-	return senders
+	return owners
 }
 
-// tableAddr is an IPv4 address as that table has it on little-endian machines.
-func tableAddr(addr net.Addr) string {
-	tcp := addr.(*net.TCPAddr)
-	ip := slices.Clone([]byte(tcp.IP.To4()))
-	slices.Reverse(ip)
-	return fmt.Sprintf("%X:%04X", ip, tcp.Port)
+// peerInode asks the kernel for the socket at the other end of a loopback connection; see sock_diag(7). It returns 0 if that is closed.
+// Reading /proc/net/tcp instead takes so long on a busy machine that handshakes time out, which causes yet more connections.
+func peerInode(conn net.Conn) (uint32, error) {
+	const headerBytes, requestBytes, inodeOffset = unix.SizeofNlMsghdr, 56, 68
+	from, to, native := conn.RemoteAddr().(*net.TCPAddr), conn.LocalAddr().(*net.TCPAddr), byteorder.NativeEndian
+	message := make([]byte, headerBytes+requestBytes)
+	native.PutUint32(message, uint32(len(message)))
+	native.PutUint16(message[4:], unix.SOCK_DIAG_BY_FAMILY)
+	native.PutUint16(message[6:], unix.NLM_F_REQUEST)
+	request := message[headerBytes:] // struct inet_diag_req_v2
+	request[0], request[1] = unix.AF_INET, unix.IPPROTO_TCP
+	native.PutUint32(request[4:], math.MaxUint32) // any state
+	byteorder.BigEndian.PutUint16(request[8:], uint16(from.Port))
+	byteorder.BigEndian.PutUint16(request[10:], uint16(to.Port))
+	copy(request[12:], from.IP.To4())
+	copy(request[28:], to.IP.To4())
+	native.PutUint64(request[48:], math.MaxUint64) // no cookie
+
+	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, unix.NETLINK_SOCK_DIAG)
+	if err != nil {
+		return 0, err
+	}
+	defer unix.Close(fd)
+	if _, err := unix.Write(fd, message); err != nil {
+		return 0, err
+	}
+	response := make([]byte, 1024)
+	if _, err := unix.Read(fd, response); err != nil {
+		return 0, err
+	}
+	if native.Uint16(response[4:]) == unix.NLMSG_ERROR {
+		return 0, unix.Errno(-int32(native.Uint32(response[headerBytes:])))
+	}
+	return native.Uint32(response[headerBytes+inodeOffset:]), nil
 }

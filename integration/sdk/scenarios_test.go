@@ -8,12 +8,14 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/failoverepoch"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -45,6 +47,7 @@ var scenarios = []struct {
 	{"attempt timeout", attemptTimeout},
 	{"unknown kind", unknownKind},
 	{"payload that does not fit", unfitPayload},
+	{"failover epoch", failoverEpoch},
 }
 
 func TestScenarios(t *testing.T) {
@@ -274,6 +277,32 @@ func oversizedResult(s scene) {
 	s.expectWorkerContinues(worker)
 	for _, st := range steps {
 		worker.expectCalls(st.Name, "started 1, returned 1")
+	}
+}
+
+// failoverEpoch checks that a worker sends back the highest epoch of the cluster that it saw last.
+func failoverEpoch(s scene) {
+	var announced, sent atomic.Pointer[string]
+	announced.Store(new(""))
+	f := newFault(claim, exchange, complete)
+	f.handle = func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
+		sent.Store(new(r.Header.Get(failoverepoch.Header)))
+		w.Header().Set(failoverepoch.Header, *announced.Load())
+		forward.ServeHTTP(w, r)
+	}
+	worker := s.startWorker(1, f)
+	for i, stage := range []struct{ announced, want string }{
+		{"", ""}, {"c1/9", "c1/9"}, {"c1/10", "c1/10"}, {"c1/2", "c1/10"}, {"", "c1/10"}, {"c1/11x", "c1/10"}, {"c2/3", "c2/3"},
+	} {
+		announced.Store(&stage.announced)
+		for _, st := range numberedSteps(3*i+3, "text")[3*i:] { // enough to end the calls of the previous stage
+			s.create(client.Job{Queue: queue}, st)
+			s.makeDue()
+			s.expectOneRun(worker, st.Name, st)
+		}
+		if got := *sent.Load(); got != stage.want {
+			s.t.Errorf("after responses with %q, the worker sends %q, want %q", stage.announced, got, stage.want)
+		}
 	}
 }
 

@@ -1,5 +1,6 @@
 import { createClient, type Client, type Interceptor, type Transport } from "@connectrpc/connect";
 import type { TokenOptions } from "./auth.js";
+import { withFailoverEpoch } from "./epoch.js";
 import { AccessService } from "./gen/carillon/v1/access_service_pb.js";
 import { ActivityService } from "./gen/carillon/v1/activity_service_pb.js";
 import { AuditService } from "./gen/carillon/v1/audit_service_pb.js";
@@ -14,6 +15,7 @@ import { JobService } from "./gen/carillon/v1/job_service_pb.js";
 import { PauseService } from "./gen/carillon/v1/pause_service_pb.js";
 import { QueueService } from "./gen/carillon/v1/queue_service_pb.js";
 import { ReconcileService } from "./gen/carillon/v1/reconcile_service_pb.js";
+import { RegionService } from "./gen/carillon/v1/region_service_pb.js";
 import { RepairService } from "./gen/carillon/v1/repair_service_pb.js";
 import { RestoreService } from "./gen/carillon/v1/restore_service_pb.js";
 import { ScheduleService } from "./gen/carillon/v1/schedule_service_pb.js";
@@ -59,11 +61,12 @@ export class Carillon {
   readonly reconcile: Client<typeof ReconcileService>;
   readonly repairs: Client<typeof RepairService>;
   readonly splits: Client<typeof SplitService>;
+  readonly regions: Client<typeof RegionService>;
   readonly #close: () => void;
 
   /** Takes a transport per node, and what closes them. See `connect` of `/node` and `/web`. */
   constructor(nodes: Transport[], close: () => void = () => {}, onWarning: WarningHandler = warningLogger()) {
-    const transport = new RetryingTransport(nodes, onWarning);
+    const transport = new RetryingTransport(withFailoverEpoch(nodes), onWarning);
     this.jobs = createClient(JobService, transport);
     this.schedules = createClient(ScheduleService, transport);
     this.workers = createClient(WorkerService, transport);
@@ -83,6 +86,7 @@ export class Carillon {
     this.reconcile = createClient(ReconcileService, transport);
     this.repairs = createClient(RepairService, transport);
     this.splits = createClient(SplitService, transport);
+    this.regions = createClient(RegionService, transport);
     this.#close = () => {
       transport.drop();
       close();

@@ -19,6 +19,7 @@ export * from "./gen/carillon/v1/options_pb.js";
 export * from "./gen/carillon/v1/pause_service_pb.js";
 export * from "./gen/carillon/v1/queue_service_pb.js";
 export * from "./gen/carillon/v1/reconcile_service_pb.js";
+export * from "./gen/carillon/v1/region_service_pb.js";
 export * from "./gen/carillon/v1/repair_service_pb.js";
 export * from "./gen/carillon/v1/restore_service_pb.js";
 export * from "./gen/carillon/v1/schedule_service_pb.js";

@@ -49,6 +49,7 @@ test("a call whose response is lost is retried only if the protos say that this 
     [2, () => c.repairs.applyRepair({})],
     [2, () => c.splits.splitShard({ shard: 1 })],
     [2, () => c.splits.updateAutoSplit({ enabled: true })],
+    [2, () => c.regions.switchOver({ to: "us" })],
     [2, () => c.jobs.triggerJob({})],
     [2, () => c.access.createToken({})],
     [2, () => c.queues.updateQueue({})],

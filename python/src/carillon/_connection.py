@@ -12,7 +12,7 @@ import time
 from collections.abc import Awaitable, Callable
 
 from ._failover import Failover
-from ._node import Abandoned, Node, Response, TLSError, TooLarge, item_error, suggests_failover
+from ._node import Abandoned, FailoverEpoch, Node, Response, TLSError, TooLarge, item_error, suggests_failover
 from ._settings import Settings
 from ._wire import Message, parse_duration
 from .errors import CarillonError
@@ -58,7 +58,8 @@ class Connection:
     def __init__(self, settings: Settings) -> None:
         self.timeout = settings.timeout
         self.budget = _RetryBudget()
-        self._failover = Failover([Node(url, settings) for url in settings.urls])
+        epoch = FailoverEpoch()
+        self._failover = Failover([Node(url, settings, epoch) for url in settings.urls])
         self._in_flight = asyncio.Semaphore(_MAX_IN_FLIGHT)
         self._warned: dict[str, float] = {}
 

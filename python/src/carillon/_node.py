@@ -7,6 +7,7 @@ import contextlib
 import enum
 import json
 import math
+import re
 import ssl
 import time
 import urllib.request
@@ -71,15 +72,34 @@ class Response(NamedTuple):
         return str(self.headers.get("Carillon-Leader", ""))
 
 
+class FailoverEpoch:
+    """The highest failover epoch of the cluster that a client saw last. The nodes of an old home refuse requests that carry it."""
+
+    _HEADER = "Carillon-Failover"
+    _FORMAT = re.compile(r"([\w-]{1,64})/([1-9]\d{0,14})", re.ASCII)
+
+    def __init__(self) -> None:
+        self._cluster_id, self._epoch = "", 0
+
+    def observe(self, response: httpx.Headers) -> None:
+        match = self._FORMAT.fullmatch(response.get(self._HEADER, ""))
+        if match and (match[1] != self._cluster_id or int(match[2]) > self._epoch):
+            self._cluster_id, self._epoch = match[1], int(match[2])
+
+    def headers(self) -> dict[str, str]:
+        return {self._HEADER: f"{self._cluster_id}/{self._epoch}"} if self._epoch else {}
+
+
 class Node:
     """One address."""
 
-    def __init__(self, url: str, settings: Settings) -> None:
+    def __init__(self, url: str, settings: Settings, epoch: FailoverEpoch) -> None:
         self.url = url
         self.requests: set[asyncio.Task[Response]] = set()
         """The requests that may be abandoned."""
         self.last_success = -math.inf
         self._settings = settings
+        self._epoch = epoch
         self._revision, self._revision_time = 1, -math.inf
         self._tls = settings.tls_context() if url.startswith("https:") else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         # The bare transport neither follows redirects, which would carry the token along, nor logs every request.
@@ -109,6 +129,7 @@ class Node:
 
     async def _post(self, procedure: str, message: Message) -> Response:
         headers = {"Content-Type": "application/json", "Connect-Protocol-Version": "1", "User-Agent": "carillon-python"}
+        headers |= self._epoch.headers()
         if token := self._settings.token():
             headers["Authorization"] = f"Bearer {token}"
         body = json.dumps(message, separators=(",", ":")).encode()
@@ -122,6 +143,7 @@ class Node:
                 await response.aclose()
         except (httpx.HTTPError, OSError) as error:
             raise self._transport_error(error) from error
+        self._epoch.observe(response.headers)
         if response.status_code == 401:
             self._renew_certificate()
         if response.status_code == 401 or "Carillon-Isolated" in response.headers:

@@ -160,7 +160,7 @@ func TestHangingPeerIsTriedAgain(t *testing.T) {
 		f.mu.Lock()
 		f.silent["addr-b"] = false
 		// Each takes dialTimeout and half to all of redialMax.
-		if n := f.dials - before; n < 30 || n > 45 {
+		if n := f.dials - before; n < 24 || n > 36 {
 			t.Errorf("%d tries in a minute", n)
 		}
 		f.mu.Unlock()

@@ -300,3 +300,20 @@ func TestPagesMergeTheShardsNewestFirst(t *testing.T) {
 		}
 	}
 }
+
+func TestAnIsolatedNodeRefusesActionsAtOnceButSavesAFailover(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, dir, began := newCluster(t, fsm.MaxLevel), t.TempDir(), time.Now()
+		isolated := New(Config{Shards: c, Isolated: func() bool { return true }, Now: func() int64 { return time.Now().UnixMilli() }, Dir: dir})
+		if _, err := isolated.Begin(t.Context(), action("Purge")); !errors.Is(err, errNotStored) {
+			t.Errorf("Begin returns %v", err)
+		}
+		begin(t, isolated, "FailOver")
+		if waited := time.Since(began); waited > 0 {
+			t.Errorf("the calls waited for %v", waited)
+		}
+		c.start(dir) // after a crash
+		time.Sleep(time.Second)
+		c.expect("FailOver=")
+	})
+}

@@ -58,6 +58,15 @@ func OpenContinuous(ctx context.Context, location objstore.Location, keys Keys) 
 	return &Continuous{location, keys, marker.ID}, nil
 }
 
+// HistoryAt returns the id of the history whose own folder a location is, or "" if it is no such folder.
+func HistoryAt(ctx context.Context, location objstore.Location) string {
+	var document historyDocument
+	if readDocument(ctx, location, historyMarker, &document) != nil {
+		return ""
+	}
+	return document.ID
+}
+
 // InitContinuous opens an archive, and first creates it if the location is empty.
 func InitContinuous(ctx context.Context, location objstore.Location, keys Keys) (*Continuous, error) {
 	empty, err := location.IsEmpty(ctx)

@@ -21,6 +21,9 @@ const (
 	newKeyHint = "create one with: openssl rand -hex 32"
 )
 
+// ErrPublicKey is the error for a line of a key file that cannot decrypt.
+var ErrPublicKey = errors.New("is an age public key, but this file needs the secret key (AGE-SECRET-KEY-...)")
+
 // Keys encrypts and decrypts backups. With the zero value, backups are not encrypted.
 type Keys struct {
 	encryption Encryption
@@ -72,7 +75,7 @@ func parseKey(line string) (Keys, error) {
 	case strings.HasPrefix(upper, "AGE-SECRET-KEY-"):
 		return Keys{}, errors.New("is not a valid age identity; check that it was copied completely")
 	case strings.HasPrefix(upper, "AGE1"):
-		return Keys{}, errors.New("is an age public key, which belongs after --recipient; this file needs the secret key (AGE-SECRET-KEY-...)")
+		return Keys{}, ErrPublicKey
 	}
 	return Keys{}, fmt.Errorf("is neither a key of %d hexadecimal digits nor an age identity (%s)", 2*keyBytes, newKeyHint)
 }
@@ -98,7 +101,11 @@ func ParseRecipients(values []string) (Keys, error) {
 	for i, value := range values {
 		recipients, err := age.ParseRecipients(strings.NewReader(strings.TrimSpace(value)))
 		if err != nil {
-			return Keys{}, fmt.Errorf("value %d is not an age public key; it starts with age1, and 'age-keygen -y FILE' prints it", i+1)
+			problem := "is not an age public key"
+			if strings.Contains(strings.ToUpper(value), "AGE-SECRET-KEY-") {
+				problem = "is a secret key, which must be kept private"
+			}
+			return Keys{}, fmt.Errorf("value %d %s; give the public key (age1...) that 'age-keygen -y FILE' prints", i+1, problem)
 		}
 		keys.recipients = append(keys.recipients, recipients...)
 	}

@@ -51,7 +51,8 @@ func TestEachRecipientCanDecrypt(t *testing.T) {
 	dir := writeSample(t, keys)
 	wantSample(t, dir, loadKeys(t, first.String()))
 	wantSample(t, dir, loadKeys(t, "# public key: "+second.Recipient().String()+"\n"+second.String()+"\n"))
-	if _, err := ParseRecipients([]string{first.String()}); err == nil || strings.Contains(err.Error(), first.String()) {
+	if _, err := ParseRecipients([]string{first.String()}); err == nil || strings.Contains(err.Error(), first.String()) ||
+		!strings.Contains(err.Error(), "is a secret key") {
 		t.Errorf("a secret key as a recipient gives %v", err)
 	}
 }
@@ -74,7 +75,7 @@ func TestBadKeyFilesAreRefusedWithoutBeingQuoted(t *testing.T) {
 		"\n" + hexKey[1:]:                      "line 2 is neither",
 		"correct horse battery staple":         "openssl rand -hex 32",
 		identity.String()[:60]:                 "copied completely",
-		identity.Recipient().String():          "--recipient",
+		identity.Recipient().String():          "needs the secret key",
 		strings.Repeat("#", maxKeyFileBytes+1): "larger than 16 KiB",
 	} {
 		_, err := LoadKeyFile(saveFile(t, content))

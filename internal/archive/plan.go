@@ -148,6 +148,31 @@ func (c *Catalog) ControlTime(ctx context.Context, p Plan) (int64, error) {
 	return seenMS, nil
 }
 
+// NextControl is the snapshot of the control records that the first control note after a plan's time begins. It is the only
+// evidence of the changes between ControlTime and the plan's time, and it includes later ones too.
+type NextControl struct {
+	// Read is nil if that note says that nothing has changed, or if IsUnknown is true.
+	Read ControlReader
+	// IsUnknown is true if the snapshot is lost, or was taken over a minute after the plan's time.
+	IsUnknown bool
+}
+
+// NextControl returns what the first control note after a plan's time reveals.
+func (c *Catalog) NextControl(ctx context.Context, p Plan) (NextControl, error) {
+	i := slices.IndexFunc(c.snapshots, func(s controlSnapshot) bool { return s.timeMS > p.TimeMS })
+	if i < 0 {
+		return NextControl{}, nil
+	}
+	next := c.snapshots[i]
+	if unchangedMS, err := c.ControlTime(ctx, Plan{TimeMS: next.timeMS - 1}); err != nil || unchangedMS > p.TimeMS {
+		return NextControl{}, err
+	}
+	if next.isLost || next.timeMS-p.TimeMS > lagMS {
+		return NextControl{IsUnknown: true}, nil
+	}
+	return NextControl{Read: c.controlReader(next)}, nil
+}
+
 // ControlReader calls fn for each record of one snapshot of the control records.
 type ControlReader = func(ctx context.Context, fn func(*carillonv1.ControlRecord) error) error
 
@@ -155,13 +180,16 @@ type ControlReader = func(ctx context.Context, fn func(*carillonv1.ControlRecord
 func (c *Catalog) ControlSnapshots() iter.Seq2[string, ControlReader] {
 	return func(yield func(string, ControlReader) bool) {
 		for _, s := range c.snapshots {
-			read := func(ctx context.Context, fn func(*carillonv1.ControlRecord) error) error {
-				return c.History.readControl(ctx, s.segment, fn)
-			}
-			if !s.isLost && !yield(c.History.path(s.segment), read) {
+			if !s.isLost && !yield(c.History.path(s.segment), c.controlReader(s)) {
 				return
 			}
 		}
+	}
+}
+
+func (c *Catalog) controlReader(s controlSnapshot) ControlReader {
+	return func(ctx context.Context, fn func(*carillonv1.ControlRecord) error) error {
+		return c.History.readControl(ctx, s.segment, fn)
 	}
 }
 

@@ -53,3 +53,6 @@ func missingObject(name string) Problem { return Problem{Missing, name, name + "
 func unknownObject(name string) Problem {
 	return Problem{Foreign, name, fmt.Sprintf("%q is not part of the archive", name)}
 }
+
+// IsStray reports whether the file has a name that the archive never uses, so that it cannot have replaced one of the archive's files.
+func (p Problem) IsStray() bool { return p == unknownObject(p.Object) }

@@ -281,6 +281,9 @@ func (c *Catalog) hasHoleAt(ms int64) bool {
 	})
 }
 
+// Lacking says why a history without restorable times has none.
+func (c *Catalog) Lacking() string { return c.lacking(c.activeMS) }
+
 // lacking says why a time cannot be restored.
 func (c *Catalog) lacking(ms int64) string {
 	if c.newest == nil {
@@ -302,7 +305,7 @@ func (c *Catalog) lacking(ms int64) string {
 // the loss is the operator's choice.
 func (c *Catalog) Latest() (int64, error) {
 	if len(c.times) == 0 {
-		return 0, fmt.Errorf("the archive %w yet: %s%s", ErrNotRestorable, c.lacking(c.activeMS), quote(c.Problems))
+		return 0, fmt.Errorf("the archive %w yet: %s%s", ErrNotRestorable, c.Lacking(), quote(c.Problems))
 	}
 	latest := c.times[len(c.times)-1].ToMS
 	if gaps := c.Gaps(); len(gaps) > 0 {

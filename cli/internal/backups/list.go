@@ -1,12 +1,15 @@
 package backups
 
 import (
+	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
+	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/internal/archive"
@@ -44,6 +47,10 @@ type HistoryListing struct {
 	Bases         []listedBase `json:"bases"`
 	Segments      int          `json:"segments"`
 	Bytes         int64        `json:"bytes"`
+	// Reason says what a history without restorable times lacks.
+	Reason string `json:"reason,omitempty"`
+
+	isDamaged bool
 }
 
 // timeRange includes both of its ends. Only a gap has a reason.
@@ -86,13 +93,32 @@ func listBackup(c *cli.Context, print *output.Printer) error {
 		}
 		listing.Histories, problems = append(listing.Histories, listHistory(catalog)), append(problems, catalog.Problems...)
 	}
+	if err := listing.printWith(c, print, problems); err != nil {
+		return err
+	}
+	if !listing.isRestorable() && slices.ContainsFunc(problems, func(p archive.Problem) bool { return !p.IsStray() }) {
+		return exit.Damaged(errors.New("no time can be restored; put the listed files back from a copy"))
+	}
+	return nil
+}
+
+func (l ArchiveListing) isRestorable() bool {
+	return slices.ContainsFunc(l.Histories, func(h HistoryListing) bool { return len(h.Restorable) > 0 })
+}
+
+// isDamage reports whether a problem may affect a restore. A stray file does only if it may be the renamed segment of a gap.
+func isDamage(p archive.Problem, gaps []archive.Gap) bool {
+	return !p.IsStray() || slices.ContainsFunc(gaps, func(gap archive.Gap) bool { return slices.Contains(gap.Problems, p) })
+}
+
+func (l ArchiveListing) printWith(c *cli.Context, print *output.Printer, problems []archive.Problem) error {
 	if print.JSON {
 		return print.Report(struct {
 			ArchiveListing
 			Problems []archive.Problem `json:"problems"`
-		}{listing, append([]archive.Problem{}, problems...)})
+		}{l, append([]archive.Problem{}, problems...)})
 	}
-	lines := listing.lines()
+	lines := l.lines()
 	for _, problem := range problems {
 		lines = append(lines, "problem: "+problem.Detail)
 	}
@@ -112,7 +138,12 @@ func listHistory(c *archive.Catalog) HistoryListing {
 	for _, i := range c.Times() {
 		h.Restorable = append(h.Restorable, timeRange{From: archive.FormatTime(i.FromMS), To: archive.FormatTime(i.ToMS)})
 	}
-	for _, gap := range c.Gaps() {
+	if len(h.Restorable) == 0 {
+		h.Reason = c.Lacking()
+	}
+	gaps := c.Gaps()
+	h.isDamaged = slices.ContainsFunc(c.Problems, func(p archive.Problem) bool { return isDamage(p, gaps) })
+	for _, gap := range gaps {
 		h.Gaps = append(h.Gaps, timeRange{archive.FormatTime(gap.FromMS), archive.FormatTime(max(gap.FromMS, gap.ToMS)), gap.Reason})
 	}
 	for _, b := range c.Bases {
@@ -144,10 +175,14 @@ func (h HistoryListing) lines() []string {
 			lines = append(lines, fmt.Sprintf("gap %s to %s: %s", h.Gaps[i].From, h.Gaps[i].To, h.Gaps[i].Reason))
 		}
 	}
-	if len(h.Restorable) == 0 {
-		return append(lines, "nothing is restorable: the history lacks the control records or the base of a shard")
-	}
-	if len(h.Gaps) == 0 {
+	switch {
+	case len(h.Restorable) == 0 && h.isDamaged:
+		return append(lines, "nothing is restorable, because files are missing or damaged: "+h.Reason)
+	case len(h.Restorable) == 0:
+		return append(lines, "nothing is restorable until the first uploads are complete: "+h.Reason)
+	case h.isDamaged:
+		return append(lines, "a restore of these times fails if it needs one of the files below")
+	case len(h.Gaps) == 0:
 		lines[len(lines)-1] += ", no gaps"
 	}
 	return lines

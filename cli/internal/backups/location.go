@@ -63,7 +63,11 @@ func backupLocation(c *cli.Context, flag string) (objstore.Location, error) {
 // backupKeys loads the key file of a backup, if there is one.
 func backupKeys(c *cli.Context) (keys archive.Keys, err error) {
 	if path := c.String("encryption-key-file"); path != "" {
-		if keys, err = archive.LoadKeyFile(path); err != nil {
+		keys, err = archive.LoadKeyFile(path)
+		if errors.Is(err, archive.ErrPublicKey) && c.Command.Name == "create" {
+			err = fmt.Errorf("%w; a public key belongs after --recipient", err)
+		}
+		if err != nil {
 			return archive.Keys{}, exit.Usagef(c, "--encryption-key-file: %s", err)
 		}
 	}
@@ -80,6 +84,9 @@ func openSource(c *cli.Context, keys archive.Keys) (full *archive.Reader, contin
 	if errors.Is(err, archive.ErrNoBackup) {
 		continuous, archiveErr := archive.OpenContinuous(c.Context, from, keys)
 		if errors.Is(archiveErr, archive.ErrNoArchive) {
+			if id := archive.HistoryAt(c.Context, from); id != "" {
+				return nil, nil, exit.Usagef(c, "%s is one history of an archive; give its parent as --from, and add --history %s", from, id)
+			}
 			return nil, nil, fmt.Errorf("%w or archive.json", err)
 		}
 		return nil, continuous, archiveErr

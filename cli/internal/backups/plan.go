@@ -135,7 +135,11 @@ func shardList(shards []uint32) string {
 }
 
 func explainPlan(print output.Notices, file string, plan restoreplan.Plan) error {
-	lines := []string{"", "Next steps:", "  1. Copy the plan to each machine, and restore its part. Add the key and S3 flags that you used here."}
+	lines := []string{
+		"", "Next steps:",
+		"  1. Copy the plan to each machine, and restore its part. Add the S3 flags that you used here,",
+		"     and --encryption-key-file if the archive is encrypted.",
+	}
 	for _, n := range plan.Nodes {
 		if len(n.Shards) == 0 {
 			lines = append(lines, "       "+n.Name+" has no shard to restore, and starts with an empty directory")
@@ -238,7 +242,7 @@ func explainPart(print output.Notices, plan restoreplan.Plan, r restoredPart) er
 	if r.Shards == 0 {
 		return print.Notef("The plan assigns no shard to %s, so nothing was written. Start it with an empty directory: %s", r.Node, start)
 	}
-	print.Warnf("changes after the recovery point are lost, so tokens that were revoked and jobs that were deleted since then are back")
+	warnOfLostChanges(print, r.restoredBackup)
 	if r.Violations > 0 {
 		print.Warnf("these shards have %d inconsistent rows; run 'carillon cluster repair' before the release", r.Violations)
 	}

@@ -181,7 +181,8 @@ func quarantineRows(status *carillonv1.GetQuarantineResponse) [][]string {
 	}
 	return append(rows,
 		[]string{executions, fmt.Sprint(q.GetExecutions())},
-		[]string{"occurrences skipped", fmt.Sprintf("%d of %d recurring jobs", q.GetOccurrences(), q.GetRecurringJobs())},
+		[]string{"occurrences skipped", fmt.Sprint(q.GetOccurrences())},
+		[]string{"recurring jobs affected", fmt.Sprint(q.GetRecurringJobs())},
 		[]string{"backfills and requeues stopped", fmt.Sprint(q.GetStoppedTasks())})
 }
 

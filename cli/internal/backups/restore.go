@@ -123,7 +123,7 @@ func openRestorable(c *cli.Context) (restore func(node.RestoreOptions) (node.Res
 	return restore, point.Description(), nil
 }
 
-// findRestorePoint reads --at and --history, and checks that the key decrypts the archive.
+// findRestorePoint reads --at and --history, and checks that the key decrypts the archive. Writing a plan needs no key.
 func findRestorePoint(c *cli.Context, continuous *archive.Continuous) (*node.RestorePoint, error) {
 	request := node.RestoreRequest{Archive: continuous, History: c.String("history"), At: c.String("at"), Warnf: output.NoticesOf(c).Warnf}
 	var err error
@@ -137,6 +137,9 @@ func findRestorePoint(c *cli.Context, continuous *archive.Continuous) (*node.Res
 		return nil, err
 	}
 	warnIfUnencrypted(c, point.Catalog)
+	if c.IsSet("write-plan") && c.String("encryption-key-file") == "" {
+		return point, nil
+	}
 	return point, point.ReadControl(c.Context, func(*carillonv1.ControlRecord) error { return nil })
 }
 
@@ -173,8 +176,12 @@ func (r restoredBackup) table() [][]string {
 	if r.Encrypted {
 		encryption = "encrypted"
 	}
+	source := "backup"
+	if !r.ControlTime.IsZero() {
+		source = "history"
+	}
 	rows := [][]string{
-		{"data directory", r.Data}, {"backup", r.BackupID}, {"recovery point", cell.Time(timestamppb.New(r.RecoveryPoint))},
+		{"data directory", r.Data}, {source, r.BackupID}, {"recovery point", cell.Time(timestamppb.New(r.RecoveryPoint))},
 		{"new cluster", r.ClusterID}, {"shards", fmt.Sprint(r.Shards)}, {"jobs", fmt.Sprint(r.Jobs)}, {"authentication", r.AuthMode},
 		{"event consumers", fmt.Sprint(r.EventConsumers)}, {"encryption at rest", encryption}, {"auto-split", statename.OnOff(r.AutoSplit)},
 	}
@@ -184,9 +191,18 @@ func (r restoredBackup) table() [][]string {
 	return rows
 }
 
+// warnOfLostChanges says what the new cluster lacks.
+func warnOfLostChanges(print output.Notices, r restoredBackup) {
+	print.Warnf("changes after the recovery point are lost, so tokens that were revoked and jobs that were deleted since then are back")
+	if !r.ControlTime.IsZero() && r.ControlTime.Before(r.RecoveryPoint) {
+		print.Warnf("the control records are from %s, so later changes to settings, consumers and the authentication mode may be lost too, "+
+			"and later tokens, bindings and grants are left out", archive.FormatTime(r.ControlTime.UnixMilli()))
+	}
+}
+
 // explainRestore prints what the operator has to know and do next.
 func explainRestore(print output.Notices, r restoredBackup) error {
-	print.Warnf("changes after the recovery point are lost, so tokens that were revoked and jobs that were deleted since then are back")
+	warnOfLostChanges(print, r)
 	if r.Violations > 0 {
 		print.Warnf("the backup has %d inconsistent rows; run 'carillon cluster repair' before the release", r.Violations)
 	}
@@ -195,7 +211,9 @@ func explainRestore(print output.Notices, r restoredBackup) error {
 		start += " --encryption-key-file FILE"
 	}
 	_, err := fmt.Fprintf(print.Err, `
-Next steps:
+To read or export from this copy while the old cluster runs, start it without --peers and --archive-to, and do not release it.
+
+Next steps, to replace the old cluster:
   1. Stop every node of the old cluster.
   2. Start this node: %s
      For a cluster, add --peers and a new --cluster-secret-file, and start the other nodes with empty directories.

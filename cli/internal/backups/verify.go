@@ -53,6 +53,7 @@ const (
 	resultOK           = "ok"
 	resultDamaged      = "damaged"
 	resultInconsistent = "inconsistent"
+	resultForeign      = "foreign"
 )
 
 // VerifyReport is the output of backup verify for a full backup.
@@ -64,6 +65,7 @@ type VerifyReport struct {
 // Findings is the part of the output of backup verify that full backups and archives share.
 type Findings struct {
 	// Result is "ok", "damaged" if a file is not as it was written, or else "inconsistent" if the backed up data violates a rule.
+	// It is "foreign" if an archive's only problem is stray files.
 	Result        string          `json:"result"`
 	ChecksumsOnly bool            `json:"checksumsOnly"`
 	ProblemCount  int             `json:"problemCount"`
@@ -212,6 +214,8 @@ func (r *Findings) err() error {
 	case resultInconsistent:
 		return exit.Damaged(errors.New("the backup's files are intact, but the data was inconsistent when it was backed up; " +
 			"run 'carillon cluster verify' and 'carillon cluster repair', and then make a new backup"))
+	case resultForeign:
+		return exit.Damaged(errors.New("the archive is intact and its listed times can be restored, but the location has other files; move them out"))
 	}
 	return nil
 }

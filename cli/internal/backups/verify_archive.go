@@ -5,7 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/schollz/progressbar/v3"
@@ -31,7 +32,7 @@ func verifyArchive(c *cli.Context, print *output.Printer, continuous *archive.Co
 		return err
 	}
 	report := &ArchiveReport{newArchiveListing(c, continuous), newFindings(c)}
-	report.addProblems(problems)
+	report.addProblems(problems, nil)
 	for i, h := range histories {
 		if err := verifyHistory(c, print.Notices, h, report); errors.Is(err, archive.ErrKeyRequired) {
 			return keyRequired(c, err)
@@ -40,13 +41,21 @@ func verifyArchive(c *cli.Context, print *output.Printer, continuous *archive.Co
 				"%d of %d histories were checked, with %d problems", i, len(histories), report.ProblemCount)
 		}
 	}
-	isRestorable := slices.ContainsFunc(report.Histories, func(h HistoryListing) bool { return len(h.Restorable) > 0 })
+	isRestorable := report.isRestorable()
 	if !isRestorable {
 		report.addDamaged(backupProblem{File: cmp.Or(c.String("history"), report.Location), Rule: "restorable", Detail: "no time can be restored"})
+	}
+	if report.Result == resultOK && report.ProblemCount > 0 {
+		report.Result = resultForeign
 	}
 	if !print.JSON {
 		if err := output.Lines(c.App.Writer, append(report.lines(), "")); err != nil {
 			return err
+		}
+		for i, p := range report.Problems {
+			if strings.Contains(p.File, "/") { // the table has a column for these long names
+				report.Problems[i].Detail = strings.NewReplacer(strconv.Quote(p.File), "the file", p.File, "the file").Replace(p.Detail)
+			}
 		}
 	}
 	if err := report.print(print, report, nil, began); err != nil {
@@ -56,8 +65,8 @@ func verifyArchive(c *cli.Context, print *output.Printer, continuous *archive.Co
 		return exit.Damaged(errors.New("no time can be restored; put the missing files back, or wait if archiving has only just begun"))
 	}
 	if report.Result == resultDamaged {
-		return exit.Damaged(errors.New("the archive is damaged, and times that need the listed files cannot be restored; " +
-			"put those files back from a copy, and remove any that are foreign"))
+		return exit.Damaged(errors.New("the listed files are damaged or missing; put them back from a copy, or move the damaged ones out " +
+			"of the archive, so that restores use other bases and logs, and see which times remain with 'carillon backup list'"))
 	}
 	return report.err()
 }
@@ -80,8 +89,9 @@ func verifyHistory(c *cli.Context, print output.Notices, h *archive.History, rep
 		return err
 	}
 	listing := listHistory(catalog)
+	at := len(report.Histories)
 	report.Histories = append(report.Histories, listing)
-	report.addProblems(catalog.Problems)
+	report.addProblems(catalog.Problems, catalog.Gaps())
 	if len(listing.Gaps) > 0 || len(listing.Restorable) == 0 {
 		print.Warnf("history %s has times that cannot be restored", h.ID)
 	}
@@ -95,6 +105,7 @@ func verifyHistory(c *cli.Context, print output.Notices, h *archive.History, rep
 		OnFinding: func(f node.ArchiveFinding) {
 			problem := backupProblem{File: f.Object, Rule: f.Rule, Detail: f.Detail}
 			if f.IsDamage {
+				report.Histories[at].isDamaged = true
 				report.addDamaged(problem)
 			} else if perObject[f.Object]++; perObject[f.Object] <= maxListedProblems {
 				problem.Row = fmt.Sprintf("%q", f.Key)
@@ -116,8 +127,12 @@ func checkArchiveKey(ctx context.Context, catalog *archive.Catalog) error {
 	return nil
 }
 
-func (r *ArchiveReport) addProblems(problems []archive.Problem) {
+func (r *ArchiveReport) addProblems(problems []archive.Problem, gaps []archive.Gap) {
 	for _, p := range problems {
-		r.addDamaged(backupProblem{File: p.Object, Rule: "file", Detail: p.Detail})
+		if isDamage(p, gaps) {
+			r.addDamaged(backupProblem{File: p.Object, Rule: "file", Detail: p.Detail})
+		} else {
+			r.Problems, r.ProblemCount = append(r.Problems, backupProblem{File: p.Object, Rule: resultForeign, Detail: p.Detail}), r.ProblemCount+1
+		}
 	}
 }

@@ -2,6 +2,7 @@ package serve
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -35,9 +36,26 @@ func archiveConfig(c *cli.Context) (node.Archive, error) {
 		LogBytes: c.Int64("archive-log-bytes"), S3Endpoint: c.String("archive-s3-endpoint"), S3Region: c.String("archive-s3-region"),
 		S3Profile: c.String("archive-s3-profile"), S3UseRole: c.Bool("archive-s3-use-role"),
 	}
+	if name := firstArchiveSetting(c); a.To == "" && name != "" {
+		return a, exit.Usagef(c, "--%s needs --archive-to, without which nothing is backed up; give a location, or remove the setting", name)
+	}
 	if a.Retention == 0 || a.Every == 0 || a.BaseEvery == 0 || a.LogBytes == 0 { // a Config would take 0 for the default
 		return a, exit.Usagef(c, "--archive-retention, --archive-every, --archive-base-every and --archive-log-bytes cannot be 0; "+
 			"to turn the archive off, leave out --archive-to")
 	}
 	return a, nil
+}
+
+// firstArchiveSetting returns the name of an archive flag that was given, or "". Empty and false values turn a setting off.
+func firstArchiveSetting(c *cli.Context) string {
+	for _, f := range archiveFlags(node.Archive{}) {
+		value := c.Value(f.Name)
+		if list, ok := value.(cli.StringSlice); ok {
+			value = strings.Join(list.Value(), "")
+		}
+		if c.IsSet(f.Name) && value != "" && value != false {
+			return f.Name
+		}
+	}
+	return ""
 }

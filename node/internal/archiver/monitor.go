@@ -29,14 +29,31 @@ type monitor struct {
 	// duties are the shards that the rounds had to cover at the last check, and 0 if this node was the controller.
 	duties     []uint32
 	wasDiskLow bool
-	// unreported says since when each reachable peer has had no valid report, and idleNodes names those for which that is too long.
+	// unreported says since when each reachable peer has had no valid report.
 	unreported map[string]time.Time
-	idleNodes  atomic.Pointer[[]string]
+	silent     atomic.Pointer[silentPeers]
+}
+
+// silentPeers names the reachable peers without a valid report. The idle ones have had none for too long, and the awaited ones
+// may only have connected recently.
+type silentPeers struct{ idle, awaited []string }
+
+// problem names the peers that hold the archive up, if there are any.
+func (p *silentPeers) problem(hasRecoveryPoint bool) string {
+	switch {
+	case len(p.idle) == 1:
+		return fmt.Sprintf("node %s: it runs without --archive-to, which every node needs", p.idle[0])
+	case len(p.idle) > 1:
+		return fmt.Sprintf("nodes %s: they run without --archive-to, which every node needs", alarm.Join(p.idle))
+	case len(p.awaited) > 0 && !hasRecoveryPoint:
+		return fmt.Sprintf("waiting for a report from %s; every node needs --archive-to", alarm.Join(p.awaited))
+	}
+	return ""
 }
 
 func newMonitor(s *shared) *monitor {
 	m := &monitor{shared: s, lag: newLag(s.Every, s.Local.Clock.Now(), time.Now())}
-	m.idleNodes.Store(new([]string))
+	m.silent.Store(&silentPeers{})
 	return m
 }
 
@@ -75,7 +92,7 @@ func (m *monitor) followReplicas() {
 
 // findIdleNodes finds the peers that are running without an Archiver.
 func (m *monitor) findIdleNodes() {
-	var names []string
+	var silent silentPeers
 	unreported := map[string]time.Time{}
 	for _, p := range m.Peers.Status() {
 		if !p.Connected || p.Suspect || m.reports.isValid(p.Store) {
@@ -83,12 +100,15 @@ func (m *monitor) findIdleNodes() {
 		}
 		unreported[p.Store] = cmp.Or(m.unreported[p.Store], time.Now())
 		if time.Since(unreported[p.Store]) >= reportTimeout(m.reportPeriod()) {
-			names = append(names, m.Peers.Name(p.Store))
+			silent.idle = append(silent.idle, m.Peers.Name(p.Store))
+		} else {
+			silent.awaited = append(silent.awaited, m.Peers.Name(p.Store))
 		}
 	}
-	slices.Sort(names)
+	slices.Sort(silent.idle)
+	slices.Sort(silent.awaited)
 	m.unreported = unreported
-	m.idleNodes.Store(&names)
+	m.silent.Store(&silent)
 }
 
 func (m *monitor) setAlarm() {
@@ -151,9 +171,7 @@ func (m *monitor) status() *backend.ArchiveStatus {
 	}
 	slices.Sort(status.AwaitingBase)
 	status.AwaitingBase = slices.Compact(status.AwaitingBase)
-	if names := *m.idleNodes.Load(); status.Problem == "" && len(names) > 0 {
-		status.Problem = fmt.Sprintf("node %s: it runs without --archive-to, which every node needs", names[0])
-	}
+	status.Problem = cmp.Or(status.Problem, m.silent.Load().problem(status.RecoveryPointMS != 0))
 	return status
 }
 

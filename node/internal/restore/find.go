@@ -73,7 +73,11 @@ func (q Request) find(ctx context.Context) (*Point, error) {
 	if err != nil {
 		return nil, err
 	}
-	if age := time.Duration(ms-controlMS) * time.Millisecond; age > time.Minute {
+	next, err := catalog.NextControl(ctx, plan)
+	if err != nil {
+		return nil, err
+	}
+	if age := time.Duration(ms-controlMS) * time.Millisecond; age > time.Minute || age > 0 && next.IsUnknown {
 		q.Warnf("the control records are from %s, %v before the restored time; repeat later changes to tokens, settings and consumers",
 			archive.FormatTime(controlMS), age.Round(time.Second))
 	}
@@ -83,7 +87,7 @@ func (q Request) find(ctx context.Context) (*Point, error) {
 	}
 	return &Point{
 		Catalog: catalog, Plan: plan, ArchiveID: q.Archive.ID(), ControlTime: time.UnixMilli(controlMS).UTC(), Shards: plan.Map.Shards(),
-		at: q.At, histories: histories, warnf: q.Warnf,
+		at: q.At, histories: histories, next: next, warnf: q.Warnf,
 	}, nil
 }
 

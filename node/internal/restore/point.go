@@ -36,6 +36,7 @@ type Point struct {
 	note     note
 	// histories are all those of the archive.
 	histories []*archive.History
+	next      archive.NextControl
 }
 
 // Description implements Source. The id is that of the history.
@@ -50,7 +51,7 @@ func (p *Point) Description() backup.Description {
 
 // ReadControl implements Source.
 func (p *Point) ReadControl(ctx context.Context, fn func(*carillonv1.ControlRecord) error) error {
-	return p.Catalog.ReadControl(ctx, p.Plan, fn)
+	return p.readNarrowedControl(ctx, fn)
 }
 
 func (p *Point) begin(r *restorer) (*datadir.Dir, error) {

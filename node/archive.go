@@ -43,7 +43,7 @@ func (n *Node) assembleArchive(s *services) error {
 
 // flushArchive archives what has been acknowledged since the last round.
 func (n *Node) flushArchive(timeout time.Duration) {
-	if s := n.live.Load(); s != nil {
+	if s := n.live.Load(); s != nil && n.reopening.Err() == nil { // a failover ends the history
 		ctx, cancel := context.WithTimeout(n.work.Context(), min(timeout, n.cfg.ShutdownTimeout/5))
 		defer cancel()
 		s.flushArchive(ctx)

@@ -171,6 +171,7 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 		return nil, err
 	}
 	n.assembleRepair(s, &options)
+	n.assembleFailover(&options)
 	n.assembleSplits(s, &options)
 	n.assembleRegionOperator(s, &options)
 	if n.cfg.clustered() {

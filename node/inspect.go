@@ -9,6 +9,7 @@ import (
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
+	"github.com/carillon-scheduler/carillon/node/internal/failover"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/standby"
 	"github.com/carillon-scheduler/carillon/node/replica"
@@ -37,6 +38,11 @@ func (n *Node) inspectDir() error {
 		if n.controlCopy, err = standby.Load(engine); err != nil {
 			return err
 		}
+		if n.controlCopy != nil || n.dir.FailoverBegun() {
+			if n.failover.atStart, err = failover.ReadInventory(engine, nil); err != nil {
+				return err
+			}
+		}
 		if n.known, err = cluster.LoadStores(engine); err != nil || n.cfg.clustered() {
 			return err
 		}
@@ -49,6 +55,10 @@ func (n *Node) inspectDir() error {
 	n.controlCopy.Locate(n.known)
 	ident := n.dir.Ident()
 	switch {
+	case n.dir.FailoverBegun() && !n.cfg.clustered():
+		return fmt.Errorf("data directory %s is part of an unfinished failover; start it with its usual --peers or --join", n.dir)
+	case n.dir.FailoverBegun(): // its history and its control plane may be half replaced
+		return datadir.CheckFreeSpace(n.cfg.DataDir)
 	case n.local.Map == nil && ident.Formed:
 		return fmt.Errorf("open store %s: %w; %s", n.dir.PebbleDir(), ErrShardsLost, n.cfg.remedy())
 	case ident.Formed && !datadir.MatchesHistory(ident, n.lineage.History()):

@@ -53,6 +53,9 @@ type Node struct {
 	terminator *datadir.Terminator
 	// work has the goroutines that stop first. links has those that respond to peers, which stop afterwards.
 	work, links *loop.Group
+	// reopening ends, with a reopenRequest as its cause, when the node must close and open again.
+	reopening     context.Context
+	requestReopen context.CancelCauseFunc
 
 	// These are set by bind, which writes nothing to the data directory.
 	web     *web.Server
@@ -70,6 +73,7 @@ type Node struct {
 	disk     *membership.DiskGuard
 	member   *membership.Member
 	identity identityParts
+	failover failoverParts
 	// keys is the encryption of the store, and tls that of the API.
 	keys datadir.Encryption
 	tls  apiTLS
@@ -81,18 +85,38 @@ type Node struct {
 	live *atomic.Pointer[services]
 }
 
-// Run runs a node until ctx ends, and then stops it gracefully.
-func Run(ctx context.Context, cfg Config) (err error) {
+// Run runs a node until ctx ends, and then stops it gracefully. A failover closes the node and opens it again on the way.
+func Run(ctx context.Context, cfg Config) error {
+	for {
+		if reopen, err := runOnce(ctx, cfg); err != nil || !reopen || ctx.Err() != nil {
+			return err
+		}
+	}
+}
+
+func runOnce(ctx context.Context, cfg Config) (reopen bool, err error) {
 	n, err := newNode(cfg)
 	if err != nil {
-		return err
+		return false, err
 	}
 	defer func() { err = datadir.ExplainError(errors.Join(err, n.close()), cfg.remedy()) }()
 	if err := n.bind(); err != nil {
-		return err
+		return false, err
 	}
-	return n.run(ctx)
+	err = n.run(ctx)
+	if request, ok := context.Cause(n.reopening).(reopenRequest); ok {
+		return true, errors.Join(err, request())
+	}
+	return false, err
 }
+
+// reopenRequest is what must be done between stopping the node and closing its directory.
+type reopenRequest func() error
+
+func (reopenRequest) Error() string { return "the node is reopening" }
+
+// reopen implements failover.Config.Reopen.
+func (n *Node) reopen(stopped func() error) { n.requestReopen(reopenRequest(stopped)) }
 
 // newNode validates cfg and returns a node that has opened nothing yet.
 func newNode(cfg Config) (*Node, error) {
@@ -103,7 +127,9 @@ func newNode(cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
+	reopening, requestReopen := context.WithCancelCause(context.Background())
 	return &Node{
+		reopening: reopening, requestReopen: requestReopen,
 		cfg: cfg, logger: cfg.Logger, started: time.Now(), zones: zones, work: loop.NewGroup(), links: loop.NewGroup(),
 		terminator: &datadir.Terminator{Logger: cfg.Logger, Exit: cfg.exit(), Remedy: cfg.remedy()},
 		local:      &hosted.Shards{}, live: new(atomic.Pointer[services]),
@@ -115,8 +141,8 @@ func newNode(cfg Config) (*Node, error) {
 func (n *Node) run(ctx context.Context) error {
 	serving, stopServing := context.WithCancel(ctx)
 	defer stopServing()
-	for _, group := range []*loop.Group{n.work, n.links} {
-		stop := context.AfterFunc(group.Context(), stopServing) // a failed part stops the node
+	for _, cause := range []context.Context{n.work.Context(), n.links.Context(), n.reopening} {
+		stop := context.AfterFunc(cause, stopServing) // a failed part or a failover stops the node
 		defer stop()
 	}
 	front := new(errgroup.Group)
@@ -158,7 +184,7 @@ func (n *Node) run(ctx context.Context) error {
 
 // handOver transfers the leaderships to other nodes before this one stops. It gives up when none is left, as when all stop together.
 func (n *Node) handOver() {
-	if !n.cfg.clustered() || n.live.Load() == nil {
+	if !n.cfg.clustered() || n.live.Load() == nil || n.reopening.Err() != nil {
 		return
 	}
 	n.flushArchive(handOverFlushTimeout) // if all nodes are stopping, there is no quorum to prove the recovery point later

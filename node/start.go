@@ -47,6 +47,9 @@ func (n *Node) bind() (err error) {
 	if err := n.prepareMembership(); err != nil {
 		return err
 	}
+	if err := n.prepareFailover(); err != nil {
+		return err
+	}
 	connections, err := web.MaxConnections()
 	if err != nil {
 		return err
@@ -60,10 +63,12 @@ func (n *Node) bind() (err error) {
 		Listener: n.web.Listener(), MaxWaiting: waiting, PublicTLS: n.tls.enabled(), SnapshotRateBytes: n.cfg.snapshotRateBytes(),
 		SecretFile: n.cfg.ClusterSecretFile, AdditionalSecretFile: n.cfg.AdditionalSecretFile, Store: n.local.Store, Boot: n.dir.Ident().Boots,
 		Local: n.local, Peers: n.peers, Member: n.peerCalls, Disk: n.disk, Logger: n.logger, Tracer: spans.Tracer(n.cfg.TracerProvider),
+		Failover: n.failover.participant.Last(), OnMismatch: n.failover.participant.PeerDiffers,
 	})
 	if err != nil {
 		return err
 	}
+	n.network.Mount(n.failover.participant.Handler())
 	n.web.Limit(n.network.Public(), served)
 	return nil
 }
@@ -105,6 +110,14 @@ func (n *Node) dialMember(ctx context.Context, addr string) (net.Conn, error) {
 func (n *Node) open(ctx context.Context) (*services, error) {
 	if n.tls.enabled() {
 		n.work.Start("TLS files", n.tls.certificates.Watch)
+	}
+	stopOffering, err := n.offerFailover(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer stopOffering()
+	if n.failover.participant.IsFenced() {
+		return nil, n.runFenced(ctx)
 	}
 	if err := n.disk.CheckWithPeers(ctx, n.web.WaitFor); err != nil {
 		return nil, err

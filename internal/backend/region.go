@@ -24,3 +24,16 @@ type FailoverOperator interface {
 	// FailOver plans, starts or continues a failover, and returns its progress. It is safe to repeat.
 	FailOver(ctx context.Context, req *carillonv1.FailOverRequest) (*carillonv1.Failover, error)
 }
+
+type actorKey struct{}
+
+// WithActor tells a FailoverOperator who is calling. It writes an audit record of its own, which must outlive the old control plane.
+func WithActor(ctx context.Context, actor string) context.Context {
+	return context.WithValue(ctx, actorKey{}, actor)
+}
+
+// Actor returns what WithActor has set, or "".
+func Actor(ctx context.Context) string {
+	actor, _ := ctx.Value(actorKey{}).(string)
+	return actor
+}

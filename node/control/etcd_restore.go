@@ -41,6 +41,32 @@ func (p *Etcd) RestoreMap(ctx context.Context, m *Map, store string) (restored b
 	return true, nil
 }
 
+// RestoreGone copies those of an earlier control plane's stores that are gone into a new one. The others register again, under new
+// node ids. Errors: ErrUnavailable.
+func (p *Etcd) RestoreGone(ctx context.Context, stores []StoreRecord) error {
+	var ops []clientv3.Op
+	var lastNodeID uint64
+	for _, s := range stores {
+		if lastNodeID = max(lastNodeID, s.NodeID); s.State == StoreGone {
+			ops = append(ops, putGone(s))
+		}
+	}
+	ops = append(ops, clientv3.OpPut(keyNodeAlloc, encodeJSON(lastNodeID)))
+	for chunk := range slices.Chunk(ops, bootstrapPerTxn) {
+		if _, err := p.client().Txn(ctx).Then(chunk...).Commit(); err != nil {
+			return fmt.Errorf("record the stores that are gone: %w", unavailable(err))
+		}
+	}
+	return nil
+}
+
+func putGone(s StoreRecord) clientv3.Op {
+	return clientv3.OpPut(keyNodes+s.UUID, encodeJSON(nodeRecord{
+		NodeID: s.NodeID, Name: s.Name, Addr: s.Addr, Boots: s.Boots, BootID: s.BootID, State: StoreGone, Level: s.Level,
+		Region: s.Locality.Region, Zone: s.Locality.Zone,
+	}))
+}
+
 // RestoredSetting describes what RestoreSettings did about one name.
 type RestoredSetting struct {
 	// Stored is the control plane's value now.

@@ -13,6 +13,9 @@ import (
 // ErrNotAwaited means that a store does not have the shards that the cluster expects of its node.
 var ErrNotAwaited = errors.New("this directory does not have the shards that the cluster expects")
 
+// FailoverOrigin begins the Registry.Origin of a failover, and is followed by its id.
+const FailoverOrigin = "failover-"
+
 // Registry lists the nodes that bring existing shards into a new cluster, each as the only voter of its shards.
 //
 // Until its node has registered, a shard has generation 0 and no replicas. Place changes only shards that have published a

@@ -253,14 +253,9 @@ func (r Rescue) plan(v View) (ops []clientv3.Op, shards []Shard, err error) {
 		ops = append(ops, clientv3.OpPut(shardKey(keyShards, s.ID), encodeJSON(next.record())))
 	}
 	for _, s := range v.Stores {
-		if s.UUID == r.Store {
-			continue
+		if s.UUID != r.Store {
+			ops = append(ops, putGone(s.StoreRecord), clientv3.OpDelete(keyLive+s.UUID))
 		}
-		gone := nodeRecord{
-			NodeID: s.NodeID, Name: s.Name, Addr: s.Addr, Boots: s.Boots, BootID: s.BootID, State: StoreGone, Level: s.Level,
-			Region: s.Locality.Region, Zone: s.Locality.Zone,
-		}
-		ops = append(ops, clientv3.OpPut(keyNodes+s.UUID, encodeJSON(gone)), clientv3.OpDelete(keyLive+s.UUID))
 	}
 	// Delete the election key, or the previous controller would hold it until its lease expired.
 	return append(ops, clientv3.OpDelete(keyTerm)), shards, nil

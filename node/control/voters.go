@@ -20,7 +20,9 @@ func VoterToRetire(v View, members []Member) (store string) {
 	of := func(s StoreView) int {
 		return slices.IndexFunc(members, func(m Member) bool { return m.Name == MemberName(s.Name, s.UUID) })
 	}
-	leaving := func(s StoreView) bool { return !s.Live && p.outside(s.UUID) && v.Regions.phase() == SwitchoverMovingControl }
+	leaving := func(s StoreView) bool {
+		return !s.Live && p.outside(s.UUID) && v.Regions.phase() == SwitchoverMovingControl
+	}
 	spare, living := false, 0
 	for _, s := range v.Stores {
 		i := of(s)

@@ -63,18 +63,27 @@ type Credentials struct {
 	// keyDER is the leaf's key in PKCS #8.
 	keyDER  []byte
 	network network
+	// failover is part of the leaf.
+	failover   Failover
+	onMismatch MismatchFunc
 }
 
 // NewCredentials derives the cluster's CA from the secret and makes a new key and certificate for the store.
 func NewCredentials(secret Secret, store string) (*Credentials, error) {
-	c, err := newCredentials(secret, store)
+	return NewCredentialsAfter(secret, store, Failover{}, func(Failover, bool) {})
+}
+
+// NewCredentialsAfter is NewCredentials for a store whose last failover is given. They refuse peers with another one.
+func NewCredentialsAfter(secret Secret, store string, last Failover, onMismatch MismatchFunc) (*Credentials, error) {
+	c, err := newCredentials(secret, store, last)
 	if err != nil {
 		return nil, fmt.Errorf("make node certificate: %w", err)
 	}
+	c.onMismatch = onMismatch
 	return c, nil
 }
 
-func newCredentials(secret Secret, store string) (*Credentials, error) {
+func newCredentials(secret Secret, store string, last Failover) (*Credentials, error) {
 	if store == "" || len(store) > maxStoreName {
 		return nil, fmt.Errorf("store name must be 1 to %d bytes long, got %d", maxStoreName, len(store))
 	}
@@ -92,7 +101,7 @@ func newCredentials(secret Secret, store string) (*Credentials, error) {
 	}
 	template := &x509.Certificate{
 		SerialNumber: serial,
-		Subject:      pkix.Name{Organization: []string{"Carillon"}, CommonName: store},
+		Subject:      pkix.Name{Organization: []string{"Carillon"}, OrganizationalUnit: last.units(), CommonName: store},
 		DNSNames:     []string{ServerName},
 		NotBefore:    validFrom,
 		NotAfter:     time.Now().AddDate(10, 0, 0),
@@ -112,7 +121,7 @@ func newCredentials(secret Secret, store string) (*Credentials, error) {
 		pool.AddCert(root)
 	}
 	return &Credentials{
-		store: store, ca: trust.issuer, roots: trust.roots, pool: pool, keyDER: keyDER, network: directNetwork{},
+		store: store, ca: trust.issuer, roots: trust.roots, pool: pool, keyDER: keyDER, network: directNetwork{}, failover: last,
 		leaf: tls.Certificate{Certificate: append([][]byte{der}, trust.intermediates...), PrivateKey: key},
 	}, nil
 }
@@ -172,11 +181,12 @@ func (c *Credentials) Store() string { return c.store }
 // serverConfig returns the TLS configuration for the node's port. It offers protos in order of preference.
 func (c *Credentials) serverConfig(protos ...string) *tls.Config {
 	return &tls.Config{
-		MinVersion:   tls.VersionTLS13,
-		Certificates: []tls.Certificate{c.leaf},
-		ClientAuth:   tls.RequireAndVerifyClientCert,
-		ClientCAs:    c.pool,
-		NextProtos:   protos,
+		MinVersion:       tls.VersionTLS13,
+		Certificates:     []tls.Certificate{c.leaf},
+		ClientAuth:       tls.RequireAndVerifyClientCert,
+		ClientCAs:        c.pool,
+		NextProtos:       protos,
+		VerifyConnection: c.requireSameFailover(false),
 		// Connections between nodes are long-lived, so session tickets would never be used.
 		SessionTicketsDisabled: true,
 		// Frames are written in batches, so starting with small TLS records costs more than it saves.
@@ -191,6 +201,7 @@ func (c *Credentials) clientConfig(protos ...string) *tls.Config {
 		RootCAs:                     c.pool,
 		ServerName:                  ServerName,
 		NextProtos:                  protos,
+		VerifyConnection:            c.requireSameFailover(true),
 		DynamicRecordSizingDisabled: true,
 	}
 }

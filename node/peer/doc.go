@@ -2,9 +2,11 @@
 //
 // A node listens on one port (see Mux). The connections of API clients are passed on. Nodes use mutual TLS, with certificates
 // that are generated from the cluster secret at every start (see Secret and Credentials), so a process is accepted as a
-// node if and only if it knows the secret. Each pair of nodes has one connection in each direction for raft frames, small
-// messages and heartbeats (see Transport). Snapshots (Credentials.DialBulk) and HTTP requests between nodes
-// (Credentials.HTTPClient) use separate connections. A Mesh opens all of them, and etcd's too, through other nodes if a link is cut.
+// node if and only if it knows the secret and has the same last Failover.
+//
+// Each pair of nodes has one connection in each direction for raft frames, small messages and heartbeats (see Transport).
+// Snapshots (Credentials.DialBulk) and HTTP requests between nodes (Credentials.HTTPClient) use separate connections. A Mesh
+// opens all of them, and etcd's too, through other nodes if a link is cut.
 //
 // The transport uses the heartbeats to decide which peers are suspected of having failed. A suspicion only triggers
 // elections. Safety depends neither on suspicions nor on delivery: a frame that does not fit in its queue is dropped and

@@ -245,6 +245,8 @@ func (m *Mux) authenticate(ctx context.Context, conn net.Conn, warning string) (
 	if err := secured.HandshakeContext(ctx); err != nil {
 		if isNetworkError(err) {
 			warning = "a peer became unreachable while it was connecting"
+		} else if m.cfg.TLS.failover != (Failover{}) {
+			warning += "; this is expected once from a new node, and from nodes that the last failover has given up"
 		}
 		if ctx.Err() == nil {
 			m.warnings.warn(warning, "peer", conn.RemoteAddr().String(), "error", err)

@@ -118,9 +118,9 @@ func LoadAll(engine store.Engine) ([]ReplicaState, error) {
 }
 
 // nextShard returns the lowest shard at or above from that has rows.
-func nextShard(engine store.Engine, from uint32) (shard uint32, ok bool, err error) {
+func nextShard(source store.Source, from uint32) (shard uint32, ok bool, err error) {
 	start, _ := store.Span(from)
-	iter, err := engine.NewIter(start, nil)
+	iter, err := source.NewIter(start, nil)
 	if err != nil {
 		return 0, false, err
 	}

@@ -21,13 +21,7 @@ func ApplyAndAmend(engine store.Engine, shard uint32, amend func(fsm.State)) err
 	if conf := state.Conf(); !exists || len(conf.Voters) != 1 || conf.Voters[0] != state.ID {
 		return fmt.Errorf("amend shard %d: its replica is not the only member of its group", shard)
 	}
-	if err := state.discardCopy(engine); err != nil {
-		return fmt.Errorf("amend shard %d: %w", shard, err)
-	}
-	r, err := newReplayer(engine, state, saveApplied)
-	for err == nil && r.Index() < state.log.last {
-		err = state.replayNext(r)
-	}
+	r, err := state.applyRest(engine)
 	if err == nil {
 		err = r.Amend(func(rows fsm.State) error { amend(rows); return nil })
 	}
@@ -35,6 +29,18 @@ func ApplyAndAmend(engine store.Engine, shard uint32, amend func(fsm.State)) err
 		return fmt.Errorf("apply the log of shard %d: %w", shard, err)
 	}
 	return nil
+}
+
+// applyRest discards the replica's copy for a split, and applies every entry of its log. The caller must commit the result.
+func (s *ReplicaState) applyRest(engine store.Engine) (*Replayer, error) {
+	if err := s.discardCopy(engine); err != nil {
+		return nil, err
+	}
+	r, err := newReplayer(engine, *s, saveApplied)
+	for err == nil && r.Index() < s.log.last {
+		err = s.replayNext(r)
+	}
+	return r, err
 }
 
 // discardCopy deletes the replica's copy for a split, if it has one.

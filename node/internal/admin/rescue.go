@@ -17,6 +17,7 @@ import (
 	"github.com/carillon-scheduler/carillon/node/internal/audit"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
+	"github.com/carillon-scheduler/carillon/node/internal/recovery"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/store"
 )
@@ -42,6 +43,8 @@ type Rescue struct {
 	lost map[uint32]control.Survivor
 	// issued is the highest fencing or incarnation number of any local replica.
 	issued uint64
+	// fork is the latest fork among their event logs.
+	fork recovery.Fork
 }
 
 // RescueFindings describes what a rescue found in the data directory.
@@ -131,6 +134,8 @@ func (r *Rescue) open(ctx context.Context, dataDir, keyFile string) error {
 	case r.slots == nil:
 		r.Found.Refused = "it has no shards"
 		return nil
+	case r.dir.FailoverBegun():
+		r.Found.Refused = "it is part of an unfinished failover; start the node and run 'carillon region failover' again"
 	case !holds:
 		r.Found.Refused = "it has no member of the control plane; only a node that has one can be rescued"
 	default:
@@ -242,7 +247,7 @@ func (r *Rescue) inspectShard(shard uint32, names map[string]string) (RescueShar
 	r.replicas = append(r.replicas, state)
 	rows := store.NewReader(r.engine, state.Shard)
 	meta := fsm.ReadMeta(rows)
-	r.issued = max(r.issued, meta.GetFencing(), meta.GetIncarnation())
+	r.issued, r.fork = max(r.issued, meta.GetFencing(), meta.GetIncarnation()), r.fork.Later(recovery.ForkOf(meta))
 	return found, rows.Err()
 }
 
@@ -332,9 +337,9 @@ func (r *Rescue) rescueShards(wanted []control.Shard) error {
 // raiseFencing makes every shard continue its fencing and incarnation numbers from the time in microseconds, because the lost disks
 // may have issued higher numbers than this one knows of.
 func (r *Rescue) raiseFencing() error {
-	floor := uint64(time.Now().UnixMicro())
+	history := uint64(time.Now().UnixMicro())
 	for _, shard := range r.slots.Shards() {
-		if err := replica.ApplyAndAmend(r.engine, shard, func(rows fsm.State) { fsm.BeginHistory(rows, floor) }); err != nil {
+		if _, err := recovery.AdoptHistory(r.engine, shard, history); err != nil {
 			return err
 		}
 	}
@@ -343,11 +348,7 @@ func (r *Rescue) raiseFencing() error {
 
 // recreate creates an empty shard.
 func (r *Rescue) recreate(want control.Shard) (replica.ReplicaState, error) {
-	rows, err := r.emptyRows(want.ID)
-	if err == nil {
-		err = replica.BeginAnew(r.engine, want.ID, want.Replicas[0].RID, rows)
-	}
-	if err != nil {
+	if err := recovery.Recreate(r.engine, r.slots, want.ID, want.Replicas[0].RID, r.fork); err != nil {
 		return replica.ReplicaState{}, err
 	}
 	state, exists, err := replica.Load(r.engine, want.ID)

@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 
@@ -9,8 +8,8 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/split"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
+	"github.com/carillon-scheduler/carillon/node/internal/recovery"
 	"github.com/carillon-scheduler/carillon/node/replica"
-	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -82,69 +81,15 @@ func (r *Rescue) deriveChildren(id uint32) error {
 	if err != nil || !exists || state.CanBeSole() != nil {
 		return nil // the inspection has reported what is lost with it
 	}
-	known, isRetired := r.slots.SplitOf(id)
-	if rows := store.NewReader(r.engine, id); fsm.InQuarantine(rows) || !isRetired && fsm.ReadMeta(rows).GetSplit() == nil {
+	if rows := store.NewReader(r.engine, id); fsm.InQuarantine(rows) || !r.slots.IsRetired(id) && fsm.ReadMeta(rows).GetSplit() == nil {
 		return rows.Err()
 	}
 	if err := replica.MakeSole(r.engine, []replica.Sole{{State: state, Store: r.Found.Store, Gen: state.Gen()}}); err != nil {
 		return err
 	}
-	var sealed *storagev1.Split
-	err = replica.ApplyAndAmend(r.engine, id, func(rows fsm.State) {
-		if isRetired && fsm.SealOf(rows) == nil {
-			sealAt(rows, known, state.LogEnd())
-		}
-		sealed = fsm.SealOf(rows)
-	})
-	switch {
-	case err != nil:
-		return err
-	case sealed == nil && isRetired:
-		return errors.New("its rows contradict the slot map")
-	case sealed == nil:
-		return nil
-	}
-	if err := r.addSplit(split.FromMessage(sealed)); err != nil {
+	sealed, err := recovery.Divide(r.engine, r.slots, id)
+	if err != nil || sealed == nil {
 		return err
 	}
-	return replica.DeriveChildren(r.engine, id)
-}
-
-// sealAt seals a parent whose log ends at index, before the seal that only the lost disks had. A replica that was dropped before the
-// split may also lack the commands that made the split possible.
-func sealAt(rows fsm.State, s shard.Split, index uint64) {
-	machine := fsm.Open(s.Parent, rows)
-	apply := func(cmd *storagev1.Command) {
-		machine.Apply(rows, index, &storagev1.Entry{Term: max(machine.Meta().LeaderTerm, 1), Commands: []*storagev1.Command{cmd}})
-	}
-	if machine.Meta().LeaderTerm == 0 {
-		apply(&storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: 1}})
-	}
-	apply(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.SplitLevel}})
-	if running := machine.Meta().Split; running != nil && running.Heir < s.Heir {
-		apply(&storagev1.Command{CancelSplit: &storagev1.CancelSplit{Split: running}})
-	}
-	apply(&storagev1.Command{BeginSplit: &storagev1.BeginSplit{Split: split.Message(s)}})
-	apply(&storagev1.Command{SealSplit: &storagev1.SealSplit{Split: split.Message(s)}})
-}
-
-// emptyRows returns a function that writes the rows of a lost shard. Only the child of a split has one: a meta row that keeps its
-// place among the event logs. Its log continues after every fork, because readers start a branch only once they have passed that.
-func (r *Rescue) emptyRows(id uint32) (func(store.Batch), error) {
-	birth, isChild := r.slots.BirthOf(id)
-	if !isChild {
-		return func(store.Batch) {}, nil
-	}
-	meta := &storagev1.Meta{Level: fsm.SplitLevel, Birth: split.Message(birth), EventLog: r.slots.LogOf(id)}
-	for _, state := range r.replicas {
-		rows := store.NewReader(r.engine, state.Shard)
-		if other := fsm.ReadMeta(rows); other.EventForkOffset > meta.EventOffset {
-			meta.EventOffset, meta.EventTrimmed, meta.EventTrimmedMs = other.EventForkOffset, other.EventForkOffset, other.ClockMs
-		}
-		if err := rows.Err(); err != nil {
-			return nil, err
-		}
-	}
-	row, err := meta.MarshalVT()
-	return func(b store.Batch) { b.Set(store.AppendKey(nil, id, fsm.MetaKey()), row) }, err
+	return r.addSplit(split.FromMessage(sealed))
 }

@@ -43,6 +43,9 @@ type NetworkConfig struct {
 	// Store and Boot identify this start of this node.
 	Store string
 	Boot  uint64
+	// Failover is the node's last one, or zero. OnMismatch is told of the peers that are refused for having another.
+	Failover   peer.Failover
+	OnMismatch peer.MismatchFunc
 	// SnapshotRateBytes limits outgoing snapshots to this many bytes per second.
 	SnapshotRateBytes int64
 	// Local is used only after Serve.
@@ -149,7 +152,8 @@ func (nw *Network) loadCredentials() error {
 		return err
 	}
 	nw.secrets = []peer.Secret{secret}
-	if nw.creds, err = peer.NewCredentials(secret, nw.cfg.Store); err != nil || nw.cfg.AdditionalSecretFile == "" {
+	nw.creds, err = peer.NewCredentialsAfter(secret, nw.cfg.Store, nw.cfg.Failover, nw.cfg.OnMismatch)
+	if err != nil || nw.cfg.AdditionalSecretFile == "" {
 		return err
 	}
 	additional, err := peer.LoadSecret(nw.cfg.AdditionalSecretFile)

@@ -158,7 +158,7 @@ func (p *Placement) refreshStores(ctx context.Context) error {
 		}
 	}
 	p.peers.Set(stores)
-	if err := saveStores(p.local.Engine, stores); err != nil {
+	if err := SaveStores(p.local.Engine, stores); err != nil {
 		p.fatal(fmt.Errorf("save the addresses of stores: %w", err))
 	}
 	return nil

@@ -20,8 +20,8 @@ type knownStore struct {
 	Addr string `json:"addr"`
 }
 
-// saveStores stores the addresses of the stores if they have changed.
-func saveStores(engine store.Engine, stores []control.StoreRecord) error {
+// SaveStores stores the addresses of the stores if they have changed.
+func SaveStores(engine store.Engine, stores []control.StoreRecord) error {
 	var known []knownStore
 	for _, s := range stores {
 		if s.State != control.StoreGone {

@@ -89,6 +89,8 @@ type Dir struct {
 //	pebble/ the shards
 //	RESCUE  present while a rescue is unfinished
 //	RESTORE present while a restore is unfinished
+//	FAILOVER present while a failover is unfinished
+//	last-failover the last finished failover, which peers must share
 //	replay/ the shards of an archive, while a restore repartitions them
 //	auth-mode a copy of the authentication mode
 //	AUDIT-* audit records that the next start adds to the audit log

@@ -12,8 +12,8 @@ import (
 var mapKey = store.AppendKey(nil, 0, []byte{'M'})
 
 // LoadMap reads the store's copy of the map. It returns nil if there is none.
-func LoadMap(engine store.Engine) (*shard.Map, error) {
-	row, ok, err := engine.Get(mapKey)
+func LoadMap(source store.Source) (*shard.Map, error) {
+	row, ok, err := source.Get(mapKey)
 	if err != nil {
 		return nil, fmt.Errorf("read slot map: %w", err)
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/carillon-scheduler/carillon/store"
 )
 
-// unregisteredKey exists from the restore of a part of a cluster's shards until they are registered and ready to run.
+// unregisteredKey exists from a failover, or the restore of a part of a cluster's shards, until they are registered and ready to run.
 var unregisteredKey = store.AppendKey(nil, 0, []byte{'U'})
 
 // Unregistered describes the shards that a store has yet to register with its cluster; see control.Registry. It is zero if there

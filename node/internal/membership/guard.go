@@ -68,6 +68,9 @@ func (dg *DiskGuard) MayReplicate() bool { return !dg.refused.Load() && !dg.isUn
 
 func (dg *DiskGuard) isUnconfirmed() bool { return dg.startsDetached && !dg.confirmed.Load() }
 
+// InCluster reports whether the node belongs to a cluster.
+func (dg *DiskGuard) InCluster() bool { return dg.inCluster.Load() }
+
 const (
 	// saveHistoryEvery limits how much of its peers' histories an otherwise idle node can lose in a crash.
 	saveHistoryEvery = time.Second

@@ -2,21 +2,19 @@ package membership
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/consumers"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/maintenance"
+	"github.com/carillon-scheduler/carillon/node/internal/recovery"
 	"github.com/carillon-scheduler/carillon/node/replica"
 )
 
-// A store that was restored from a plan brings shards into its cluster; see control.Registry and ADR 0048. It is checked before it
-// is admitted and again before it registers, because either step displaces an earlier store of the same name, which may hold the
-// only replicas of the shards. The replicas start only after registerShards, so a crash at any point just repeats these steps.
+// After a restore from a plan or a failover, a store brings shards into its cluster; see control.Registry and ADR 0048. It is checked
+// before it is admitted and again before it registers, because either step displaces an earlier store of the same name, which may hold
+// the only replicas of the shards. The replicas start only after registerShards, so a crash at any point just repeats these steps.
 
 func (m *Member) holding() control.Holding {
 	return control.Holding{Origin: m.cfg.Unregistered.Origin, Node: m.cfg.Name, Store: m.dir.Ident().StoreUUID}
@@ -59,11 +57,11 @@ func (m *Member) registerShards(ctx context.Context) error {
 	}
 	ends := map[uint32]uint64{}
 	for _, r := range replicas {
-		var amendErr error
-		err := replica.ApplyAndAmend(local.Engine, r.Shard, func(rows fsm.State) { ends[r.Shard], amendErr = adoptHistory(rows, registry.History) })
-		if err = errors.Join(err, amendErr); err != nil {
+		meta, err := recovery.AdoptHistory(local.Engine, r.Shard, registry.History)
+		if err != nil {
 			return err
 		}
+		ends[r.Shard] = meta.EventOffset
 	}
 	if err := consumers.Cap(ctx, m.registryPlane(), local.Map.Current(), ends); err != nil {
 		return err
@@ -73,17 +71,4 @@ func (m *Member) registerShards(ctx context.Context) error {
 	}
 	m.logger.Info("registered the restored shards", "shards", len(replicas), "awaited_nodes", registry.Awaited())
 	return hosted.SaveUnregistered(local.Engine, hosted.Unregistered{})
-}
-
-// adoptHistory gives a shard the history that the consumers' checkpoints name, and returns the end of its event log. Its fencing
-// numbers continue from now, because another run of the plan may have issued some since this directory was restored.
-func adoptHistory(rows fsm.State, history uint64) (eventEnd uint64, err error) {
-	fsm.BeginHistory(rows, max(history, uint64(time.Now().UnixMicro())))
-	meta := fsm.ReadMeta(rows)
-	meta.History = history
-	row, err := meta.MarshalVT()
-	if err == nil {
-		rows.Set(fsm.MetaKey(), row)
-	}
-	return meta.EventOffset, err
 }

@@ -2,6 +2,7 @@ package quarantine
 
 import (
 	"context"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -13,7 +14,7 @@ import (
 // awaitedEvery is how often the awaited nodes are read while there are any.
 const awaitedEvery = 500 * time.Millisecond
 
-// Awaited reports the nodes of a restore plan that have not registered their shards. It is safe for concurrent use.
+// Awaited reports the nodes of a restore plan or a failover that have not registered their shards. It is safe for concurrent use.
 type Awaited struct {
 	Records control.RecordPlane
 	Alarms  *alarm.Board
@@ -33,7 +34,10 @@ func (a *Awaited) Problem(ctx context.Context) string {
 		return ""
 	}
 	problem := ""
-	if nodes := registry.Awaited(); len(nodes) > 0 {
+	if nodes := registry.Awaited(); len(nodes) > 0 && strings.HasPrefix(registry.Origin, control.FailoverOrigin) {
+		problem = "the failover is waiting for " + alarm.Join(nodes) +
+			"; start each, or give it up with 'carillon region failover --accept-lost-shards'"
+	} else if len(nodes) > 0 {
 		problem = "the restore is waiting for the shards of " + alarm.Join(nodes) +
 			"; on each, run 'carillon backup restore --plan' and start the node"
 	} else {

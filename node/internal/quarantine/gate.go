@@ -76,5 +76,5 @@ func (g *Gate) Shards() []uint32 {
 
 func (g *Gate) updateAlarm() {
 	g.alarms.Set("quarantine", len(g.terms) > 0,
-		"the cluster was restored from a backup and nothing fires; see 'carillon backup status', then run 'carillon backup release'")
+		"the cluster was restored from a backup or has failed over, and nothing fires; see 'carillon backup status', then run 'carillon backup release'")
 }

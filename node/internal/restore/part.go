@@ -4,14 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/eventlog"
 	"github.com/carillon-scheduler/carillon/internal/restoreplan"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
-	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/node/internal/recovery"
 )
 
 // part is the Source of one node of a plan. Every node registers its shards at its first start; see package membership. Only the
@@ -69,42 +67,19 @@ func (p part) complete(ctx context.Context, r *restorer) error {
 // writeControlPlane creates a control plane that awaits every shard.
 func (p part) writeControlPlane(ctx context.Context, r *restorer) error {
 	registry := control.Registry{Origin: p.plan.ID(), History: uint64(time.Now().UnixMicro())}
+	histories := map[uint32]uint64{}
 	for _, step := range p.Plan.Steps {
-		registry.History = max(registry.History, step.ShardHistory+1)
+		histories[step.Shard], registry.History = step.ShardHistory, max(registry.History, step.ShardHistory+1)
 	}
 	for _, n := range p.plan.Holders() {
 		registry.Holders = append(registry.Holders, control.Holder{Node: n.Name, Shards: n.Shards})
 	}
-	r.carry = p.carryTo(r.result.ClusterID, registry.History)
+	r.carry = recovery.CarryToRegistry(p.Plan.Map, p.Catalog.History.ClusterID, histories, r.result.ClusterID, registry.History)
 	if err := r.startControlPlane(ctx); err != nil {
 		return err
 	}
-	m := &control.Map{ClusterID: r.result.ClusterID, Version: r.slots.Version(), Slots: r.slots.Slots(), Splits: r.slots.Splits()}
-	for _, id := range r.slots.Shards() {
-		m.Shards = append(m.Shards, control.Shard{ID: id})
-	}
-	if _, err := r.plane.RestoreMap(ctx, m, r.dir.Ident().StoreUUID); err != nil {
-		return err
-	}
-	if err := control.AwaitShards(ctx, r.plane, registry); err != nil {
-		return err
-	}
-	if err := r.finishLastSplit(ctx); err != nil {
+	if err := r.plane.AwaitShards(ctx, r.slots, registry); err != nil {
 		return err
 	}
 	return r.restoreControlRecords(ctx)
-}
-
-// carryTo returns a function that moves checkpoints to the new cluster and history. It caps no position, because only the node that
-// restores a shard learns where its event log ends.
-func (p part) carryTo(clusterID string, history uint64) func(checkpoint string) (string, bool) {
-	before, after := map[uint32]*storagev1.Meta{}, map[uint32]*storagev1.Meta{}
-	for _, step := range p.Plan.Steps {
-		if m := p.Plan.Map; m.Has(step.Shard) {
-			before[step.Shard] = &storagev1.Meta{EventLog: m.LogOf(step.Shard), History: step.ShardHistory}
-			after[step.Shard] = &storagev1.Meta{EventLog: m.LogOf(step.Shard), History: history, EventOffset: math.MaxUint64}
-		}
-	}
-	oldEnd, newEnd := endOfLogs(p.Catalog.History.ClusterID, before), endOfLogs(clusterID, after)
-	return func(checkpoint string) (string, bool) { return eventlog.Continue(checkpoint, oldEnd, newEnd) }
 }

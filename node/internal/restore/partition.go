@@ -14,6 +14,7 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
+	"github.com/carillon-scheduler/carillon/node/internal/recovery"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/store"
@@ -86,7 +87,7 @@ func (r *restorer) partition(ctx context.Context, source rowSource, progress fun
 		progress(rows+rows*uint64(i+1)/uint64(len(ids)), 2*rows)
 		seeds = append(seeds, replica.Seed{Shard: id, ID: firstReplica, Voters: []uint64{firstReplica}})
 	}
-	oldEnd, newStart := endOfLogs(r.backup.ClusterID, old.metas), eventlog.End(r.result.ClusterID, metas)
+	oldEnd, newStart := recovery.EndOfLogs(r.backup.ClusterID, old.metas), eventlog.End(r.result.ClusterID, metas)
 	r.carry = func(checkpoint string) (string, bool) { return eventlog.Carry(checkpoint, oldEnd, newStart) }
 	return replica.Bootstrap(r.engine, seeds) // it syncs the rows too
 }
@@ -114,7 +115,7 @@ func (r *restorer) copyRows(ctx context.Context, source rowSource, progress func
 	if err != nil {
 		return nil, err
 	}
-	for key, value := range r.records.settings {
+	for key, value := range r.records.Settings {
 		if err := partition.AddSetting([]byte(key), value); err != nil {
 			return nil, fmt.Errorf("control records: %w", err)
 		}

@@ -13,8 +13,8 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/eventlog"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
+	"github.com/carillon-scheduler/carillon/node/internal/recovery"
 	"github.com/carillon-scheduler/carillon/node/internal/replay"
-	"github.com/carillon-scheduler/carillon/node/replica"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/store"
@@ -107,27 +107,20 @@ func (p *Point) writeShards(ctx context.Context, r *restorer) (err error) {
 }
 
 // amend puts the replayed shards into quarantine, all with the same new history.
-func (p *Point) amend(r *restorer) error {
+func (p *Point) amend(r *restorer) (err error) {
 	nowMicros := uint64(time.Now().UnixMicro())
 	before, after := map[uint32]*storagev1.Meta{}, map[uint32]*storagev1.Meta{}
 	for _, id := range p.Shards {
-		shard, _, err := replica.OpenReplayer(r.engine, id)
-		if err == nil {
-			err = shard.Amend(func(rows fsm.State) error {
-				err := fsm.BeginQuarantine(rows, p.Plan.TimeMS, nowMicros)
-				after[id] = fsm.ReadMeta(rows)
-				return err
-			})
-		}
+		after[id], err = recovery.Amend(r.engine, id, func(rows fsm.State) error { return fsm.BeginQuarantine(rows, p.Plan.TimeMS, nowMicros) })
 		if err != nil {
-			return fmt.Errorf("shard %d: %w", id, err)
+			return err
 		}
 		finished := p.note.Finished[id]
 		before[id] = after[id].CloneVT()
 		before[id].History = finished.History
 		r.result.Jobs, r.result.Violations = r.result.Jobs+after[id].Jobs, r.result.Violations+finished.Violations
 	}
-	oldEnd, newEnd := endOfLogs(r.backup.ClusterID, before), endOfLogs(r.result.ClusterID, after)
+	oldEnd, newEnd := recovery.EndOfLogs(r.backup.ClusterID, before), recovery.EndOfLogs(r.result.ClusterID, after)
 	r.carry = func(checkpoint string) (string, bool) { return eventlog.Continue(checkpoint, oldEnd, newEnd) }
 	return nil
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/carillon-scheduler/carillon/node/internal/audit"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
+	"github.com/carillon-scheduler/carillon/node/internal/recovery"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/store"
 )
@@ -118,14 +119,12 @@ type restorer struct {
 
 	dir        *datadir.Dir
 	encryption datadir.Encryption
-	records    *controlRecords
+	records    *recovery.Records
 	engine     *store.Pebble
-	etcd       *control.Server
-	plane      *control.Etcd
+	plane      *recovery.Plane
 	slots      *shard.Map
-	// carry returns what a consumer's checkpoint becomes in the new cluster.
-	carry  func(checkpoint string) (carried string, hasGap bool)
-	result Result
+	carry      recovery.Carry
+	result     Result
 }
 
 // write fills the directory.
@@ -137,7 +136,7 @@ func (r *restorer) write(ctx context.Context, keys datadir.KeyFile) (err error) 
 		return err
 	}
 	r.result = Result{
-		ClusterID: r.dir.Ident().ClusterID, AuthMode: r.records.mode.String(), EventConsumers: len(r.records.consumers),
+		ClusterID: r.dir.Ident().ClusterID, AuthMode: r.records.Mode.String(), EventConsumers: len(r.records.Consumers),
 		Encrypted: r.encryption.Enabled(),
 	}
 	if err := datadir.CheckFreeSpace(r.DataDir); err != nil {
@@ -186,8 +185,8 @@ func (r *restorer) writeIdentity(outcome string) error {
 }
 
 func (r *restorer) closeDatabases() error {
-	if r.etcd != nil {
-		r.etcd.Close()
+	if r.plane != nil {
+		r.plane.Close()
 	}
 	if r.engine == nil {
 		return nil

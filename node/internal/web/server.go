@@ -67,7 +67,12 @@ func (w *Server) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 		(*handler).ServeHTTP(rw, r)
 		return
 	}
-	httpserver.Limit(http.HandlerFunc(w.serveStarting), maxProbeBytes).ServeHTTP(rw, r)
+	w.Starting().ServeHTTP(rw, r)
+}
+
+// Starting returns the handler that serves until Open is called.
+func (w *Server) Starting() http.Handler {
+	return httpserver.Limit(http.HandlerFunc(w.serveStarting), maxProbeBytes)
 }
 
 // serveStarting reports that the node is alive but not ready, and what it is waiting for.

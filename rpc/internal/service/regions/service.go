@@ -7,6 +7,7 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/backend"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
+	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 )
 
 // Service has a method for each call. It is safe for concurrent use.
@@ -51,7 +52,7 @@ func (s *Service) FailOver(ctx context.Context, req *carillonv1.FailOverRequest)
 		return nil, apierror.InvalidField("old_home_stopped",
 			"is required; stop the old home's nodes or cut off their clients first, because they keep running jobs otherwise")
 	}
-	failover, err := s.Failover.FailOver(ctx, req)
+	failover, err := s.Failover.FailOver(backend.WithActor(ctx, call.From(ctx).Actor), req)
 	if err != nil {
 		return nil, err
 	}

@@ -1,0 +1,122 @@
+package failover
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"time"
+
+	"connectrpc.com/connect"
+
+	"github.com/carillon-scheduler/carillon/internal/shard"
+)
+
+// The calls between nodes use the Connect protocol with JSON, because their messages are the records that the data directory stores.
+const (
+	servicePath     = "/carillon.cluster.v1.FailoverService/"
+	maxMessageBytes = 16 << 20
+	// callTimeout leaves a node time to find that the control plane does not respond, and the mesh to find a path around a cut link.
+	callTimeout = 3 * time.Second
+)
+
+// method is a call between nodes.
+type method[Req, Res any] struct {
+	name    string
+	timeout time.Duration
+}
+
+var (
+	reportCall   = method[struct{}, Report]{"Report", callTimeout}
+	fenceCall    = method[Attempt, struct{}]{"Fence", callTimeout}
+	findHomeCall = method[[]Node, string]{"FindHome", 2 * callTimeout}
+)
+
+// request names the store that the caller expects to reach, because another node may have taken over the address.
+type request[Req any] struct {
+	Store string `json:"store"`
+	Body  Req    `json:"body"`
+}
+
+type jsonCodec struct{}
+
+func (jsonCodec) Name() string                       { return "json" }
+func (jsonCodec) Marshal(v any) ([]byte, error)      { return json.Marshal(v) }
+func (jsonCodec) Unmarshal(data []byte, v any) error { return json.Unmarshal(data, v) }
+
+var callOptions = connect.WithOptions(connect.WithCodec(jsonCodec{}), connect.WithReadMaxBytes(maxMessageBytes))
+
+func (m method[Req, Res]) mount(mux *http.ServeMux, self string, handle func(context.Context, Req) (Res, error)) {
+	mux.Handle(servicePath+m.name, connect.NewUnaryHandlerSimple(servicePath+m.name, func(ctx context.Context, req *request[Req]) (*Res, error) {
+		if req.Store != self {
+			return nil, fmt.Errorf("this is store %s, not %s", self, req.Store)
+		}
+		res, err := handle(ctx, req.Body)
+		return &res, err
+	}, callOptions))
+}
+
+// result is the outcome of a call to one node.
+type result[Res any] struct {
+	node Node
+	res  Res
+	err  error
+}
+
+// callAll makes the call to all nodes at once. For p's own node, it calls local.
+func (m method[Req, Res]) callAll(
+	ctx context.Context, p *Participant, nodes []Node, req Req, local func(context.Context, Req) (Res, error),
+) []result[Res] {
+	return shard.All(ctx, nodes, func(ctx context.Context, n Node) (r result[Res]) {
+		ctx, cancel := context.WithTimeout(ctx, m.timeout)
+		defer cancel()
+		if r.node = n; n.Store == p.cfg.Self.Store {
+			r.res, r.err = local(ctx, req)
+			return r
+		}
+		client := connect.NewClient[request[Req], Res](p.cfg.Client(), "https://"+n.Addr+servicePath+m.name, callOptions)
+		res, err := client.CallUnary(ctx, connect.NewRequest(&request[Req]{n.Store, req}))
+		if r.err = err; err == nil {
+			r.res = *res.Msg
+		}
+		return r
+	})
+}
+
+// Handler returns the path and handler of the service that other nodes call.
+func (p *Participant) Handler() (string, http.Handler) {
+	mux := http.NewServeMux()
+	reportCall.mount(mux, p.cfg.Self.Store, p.report)
+	fenceCall.mount(mux, p.cfg.Self.Store, p.fence)
+	findHomeCall.mount(mux, p.cfg.Self.Store, p.findHome)
+	return servicePath, mux
+}
+
+// collect returns the reports of the nodes that respond, and the other nodes.
+func (p *Participant) collect(ctx context.Context, nodes []Node) (reports []Report, missing []Node) {
+	for _, r := range reportCall.callAll(ctx, p, nodes, struct{}{}, p.report) {
+		if r.err == nil {
+			reports = append(reports, r.res)
+		} else {
+			p.cfg.Logger.Debug("a node did not report for the failover", "node", r.node.Name, "error", r.err)
+			missing = append(missing, r.node)
+		}
+	}
+	return reports, missing
+}
+
+// findHome describes one of the other region's nodes that this node reaches and that still works. It returns "" if there is none.
+func (p *Participant) findHome(ctx context.Context, others []Node) (string, error) {
+	reports, _ := p.collect(ctx, others)
+	for _, r := range reports {
+		switch {
+		case r.Health.Led > 0:
+			return fmt.Sprintf("%s reaches %s, which leads shards", p.cfg.Self.Name, r.Node.Name), nil
+		case r.Health.HasQuorum:
+			return fmt.Sprintf("%s reaches %s, which has a working control plane", p.cfg.Self.Name, r.Node.Name), nil
+		case r.Running != nil:
+			return fmt.Sprintf("%s reaches %s, which is failing over to %s", p.cfg.Self.Name, r.Node.Name, r.Running.To), nil
+		}
+	}
+	return "", nil
+}

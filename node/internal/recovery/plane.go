@@ -1,0 +1,126 @@
+package recovery
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/node/internal/consumers"
+	"github.com/carillon-scheduler/carillon/node/internal/datadir"
+	"github.com/carillon-scheduler/carillon/node/internal/identity"
+)
+
+// Plane is a new control plane in a data directory. It has one member, which no other node can reach until the node starts on it.
+type Plane struct {
+	*control.Etcd
+	server *control.Server
+	dir    *datadir.Dir
+	logger *slog.Logger
+}
+
+// StartPlane starts an empty control plane in a directory that has none. fatal reports a failure of the disk and does not return.
+func StartPlane(ctx context.Context, dir *datadir.Dir, node string, fatal func(error), logger *slog.Logger) (*Plane, error) {
+	ident := dir.Ident()
+	server, err := control.StartServer(ctx, control.ServerConfig{
+		Dir: dir.EtcdDir(), Name: control.MemberName(node, ident.StoreUUID), Token: ident.ClusterID, OnFatal: fatal, Logger: logger,
+	})
+	if err != nil {
+		return nil, err
+	}
+	plane, err := control.NewEtcd(control.EtcdConfig{Server: server, Logger: logger})
+	if err != nil {
+		server.Close()
+		return nil, err
+	}
+	return &Plane{plane, server, dir, logger}, nil
+}
+
+// Close stops the member. Its writes are durable.
+func (p *Plane) Close() { p.server.Close() }
+
+// AwaitShards stores the map, and the registry of the nodes that bring its shards.
+func (p *Plane) AwaitShards(ctx context.Context, slots *shard.Map, registry control.Registry) error {
+	ident := p.dir.Ident()
+	m := &control.Map{ClusterID: ident.ClusterID, Version: slots.Version(), Slots: slots.Slots(), Splits: slots.Splits()}
+	for _, id := range slots.Shards() {
+		m.Shards = append(m.Shards, control.Shard{ID: id})
+	}
+	if _, err := p.RestoreMap(ctx, m, ident.StoreUUID); err != nil {
+		return err
+	}
+	return control.AwaitShards(ctx, p, registry)
+}
+
+// Remains is what survives of an earlier control plane.
+type Remains struct {
+	Records *Records
+	// Time is when the records were read.
+	Time time.Time
+	// Carry moves the consumers' checkpoints to the recovered event logs.
+	Carry Carry
+	// Archive, unless it is zero, is the archive in which the cluster begins a new history.
+	Archive control.ArchiveTarget
+}
+
+// Restore completes a control plane that has its map, and returns how many consumers have expired because their unread events are
+// lost. Of a setting that the control plane already has, the newer version wins. The first start creates a new signing key.
+func (p *Plane) Restore(ctx context.Context, r Remains) (expired int, err error) {
+	if err := p.finishLastSplit(ctx, r.Time); err != nil {
+		return 0, err
+	}
+	if _, err := p.RestoreSettings(ctx, r.Records.decoded); err != nil {
+		return 0, err
+	}
+	if expired, err = p.restoreConsumers(ctx, r); err != nil {
+		return 0, err
+	}
+	if auto := r.Records.AutoSplit; auto != (control.AutoSplitRecord{}) {
+		if err := p.PutAutoSplit(ctx, auto); err != nil {
+			return 0, err
+		}
+	}
+	if r.Archive.Archive != "" {
+		if err := control.PutArchiveTarget(ctx, p, control.ArchiveTarget{Archive: r.Archive.Archive, Location: r.Archive.Location}); err != nil {
+			return 0, err
+		}
+	}
+	return expired, identity.Restore(ctx, p, p.dir, r.Records.Access)
+}
+
+// finishLastSplit records that the map's last split has no parent left to retire.
+func (p *Plane) finishLastSplit(ctx context.Context, at time.Time) error {
+	last, _, err := p.GetSplit(ctx)
+	if err != nil || !last.IsRunning() {
+		return err
+	}
+	last.Phase, last.CopiedPercent = backend.SplitDone, 100
+	last.StartedMS, last.EndedMS = at.UnixMilli(), at.UnixMilli()
+	return p.PutSplit(ctx, last)
+}
+
+func (p *Plane) restoreConsumers(ctx context.Context, r Remains) (int, error) {
+	var expired []string
+	for _, name := range slices.Sorted(maps.Keys(r.Records.Consumers)) {
+		value, hasGap, err := consumers.Restore(r.Records.Consumers[name], r.Carry)
+		if err == nil {
+			_, err = p.PutRecord(ctx, control.Record{Key: control.ConsumerRecords + name, Value: value})
+		}
+		if err != nil {
+			return 0, fmt.Errorf("event consumer %q: %w", name, err)
+		}
+		if hasGap {
+			expired = append(expired, name)
+		}
+	}
+	if len(expired) > 0 {
+		p.logger.Warn("event consumers had unread events, which the new cluster does not have; "+
+			"each stops until you run 'carillon events consumers reset NAME --oldest'", "consumers", expired)
+	}
+	return len(expired), nil
+}

@@ -2173,7 +2173,7 @@ type ShardVerification struct {
 	Index uint64 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
 	// Human-readable descriptions of differences and missing results. Invariant violations are listed per replica.
 	Problems []string `protobuf:"bytes,4,rep,name=problems,proto3" json:"problems,omitempty"`
-	// The results of the voting replicas, ordered by node name.
+	// The results of the voting replicas and of the standbys that responded, ordered by node name.
 	Replicas []*ReplicaVerification `protobuf:"bytes,5,rep,name=replicas,proto3" json:"replicas,omitempty"`
 	// The first 20 violations of the rules that span shards, "settings" and "permits". These are checked only if the
 	// replicas agree and have no violations.

@@ -51,10 +51,10 @@ type RegionServiceClient interface {
 	// GetRegions returns the regions, the standbys' lag and the running switchover. A node that cannot reach the control plane
 	// responds from its copy.
 	GetRegions(context.Context, *connect.Request[v1.GetRegionsRequest]) (*connect.Response[v1.GetRegionsResponse], error)
-	// SetRegions names the home and the standby region. Call it before adding the standby region's nodes.
+	// SetRegions names the home and the standby region. Votes that are outside the home move there, as in a switchover.
 	//
-	// It fails with failed_precondition if a node has no region or runs a release without regions, if a vote is outside the home,
-	// or during a switchover. A refusal changes nothing.
+	// It fails with failed_precondition if a node has no region or runs a release without regions, if votes are outside the home
+	// and it has fewer than three running nodes, or during a switchover. A refusal changes nothing.
 	SetRegions(context.Context, *connect.Request[v1.SetRegionsRequest]) (*connect.Response[v1.SetRegionsResponse], error)
 	// SwitchOver starts to move the home to a region without losing a write or a lease, and returns without waiting; follow it with
 	// GetRegions. Naming the other region reverses a running switchover. Naming the home, or the running one's target, changes nothing.
@@ -141,10 +141,10 @@ type RegionServiceHandler interface {
 	// GetRegions returns the regions, the standbys' lag and the running switchover. A node that cannot reach the control plane
 	// responds from its copy.
 	GetRegions(context.Context, *connect.Request[v1.GetRegionsRequest]) (*connect.Response[v1.GetRegionsResponse], error)
-	// SetRegions names the home and the standby region. Call it before adding the standby region's nodes.
+	// SetRegions names the home and the standby region. Votes that are outside the home move there, as in a switchover.
 	//
-	// It fails with failed_precondition if a node has no region or runs a release without regions, if a vote is outside the home,
-	// or during a switchover. A refusal changes nothing.
+	// It fails with failed_precondition if a node has no region or runs a release without regions, if votes are outside the home
+	// and it has fewer than three running nodes, or during a switchover. A refusal changes nothing.
 	SetRegions(context.Context, *connect.Request[v1.SetRegionsRequest]) (*connect.Response[v1.SetRegionsResponse], error)
 	// SwitchOver starts to move the home to a region without losing a write or a lease, and returns without waiting; follow it with
 	// GetRegions. Naming the other region reverses a running switchover. Naming the home, or the running one's target, changes nothing.

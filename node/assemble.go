@@ -220,7 +220,7 @@ func (n *Node) assembleRouting(s *services) {
 	s.gossip = cluster.NewGossip(n.peers, n.logger)
 	s.maps = cluster.NewMaps(n.local, s.gossip, n.logger, n.terminator.StorageFailed)
 	s.leaders = cluster.NewLeaders(n.local, s.gossip)
-	s.isolation = cluster.NewIsolation(n.peers, s.leaders, n.member.LocalMembers, n.member.Registered, n.logger)
+	s.isolation = cluster.NewIsolation(n.peers, s.leaders, n.member.LocalMembers, n.identity.store.IsOpen, n.logger)
 	s.placement = cluster.NewPlacement(n.local, n.peers, s.plane, n.logger, n.terminator.StorageFailed)
 	s.gateway = gateway.New(gateway.Config{
 		Local: n.local, Peers: n.peers, Leaders: s.leaders, Placement: s.placement, Gossip: s.gossip, Logger: n.logger,

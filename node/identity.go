@@ -10,6 +10,7 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/identity"
+	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	"github.com/carillon-scheduler/carillon/rpc"
 )
 
@@ -108,6 +109,18 @@ func (n *Node) assembleIdentity(s *services, options *rpc.Options) {
 	for _, provider := range parts.providers {
 		s.loops = append(s.loops, namedLoop{"OIDC keys", provider.Run})
 	}
+	if !parts.store.IsOpen() {
+		s.loops = append(s.loops, namedLoop{"current access records", n.finishOpeningIdentity})
+	}
+}
+
+// finishOpeningIdentity replaces the copied access records of a node that started without the home. The node is isolated until then,
+// so that it forwards no call with a token that has been revoked since the copy.
+func (n *Node) finishOpeningIdentity(ctx context.Context) error {
+	if err := loop.Until(ctx, n.member.Registered); err != nil {
+		return err
+	}
+	return n.identity.store.FinishOpening(ctx)
 }
 
 // rollbackSafe keeps lease tokens unsigned while the node can still be rolled back to the first release, which rejects signed ones.

@@ -12,7 +12,7 @@ import (
 // assembleStandby creates the parts that follow the regions, copy the control plane and report the standbys' lag.
 func (n *Node) assembleStandby(s *services, options *rpc.Options) {
 	local, region := n.local, n.cfg.locality().Region
-	tracker := standby.NewTracker(local.Host, local.Map, local.Clock.Now, n.controlCopy)
+	tracker := standby.NewTracker(local.Host, local.Map, local.Clock, n.controlCopy)
 	local.CoveredMS = tracker.CoveredMS
 	copier := standby.NewCopier(standby.CopierConfig{
 		Engine: local.Engine, Saved: n.controlCopy, NowMS: local.Clock.Now, Covered: tracker.Covered,

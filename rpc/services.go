@@ -103,7 +103,7 @@ func newServices(b Backend, opts Options) *services {
 		reconciler:  &reconciliation.Service{Shards: b, Clock: b, Calendar: opts.Calendar},
 		repairs:     &repairs.Service{Repairer: opts.Repairer},
 		splits:      &splits.Service{Splitter: opts.Splitter},
-		regions:     &regions.Service{Reporter: opts.Regions, Operator: opts.RegionOperator, Failover: opts.Failover},
+		regions:     &regions.Service{Reporter: opts.Regions, Operator: opts.RegionOperator, Failover: opts.Failover, RequireLevel: level.RequireLevel},
 	}
 }
 

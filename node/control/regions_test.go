@@ -73,7 +73,10 @@ func TestPlaceWithRegions(t *testing.T) {
 		{"unfinished standby changes delay no voter", atHome, "a b c~ d x-", strings.Repeat("Abd>abd/x ", 9) + "Abc/x", "10:abd/x"},
 		{"voters are balanced at home", atHome, "a b c d x", "Abc/X Abc/X", "1:adc/x"},
 		{"an unreachable standby is waited for", atHome, "a b c x- y", "Abc/x", ""},
-		{"a lost standby is replaced", atHome, "a b c x-- y", "Abc/x", "1:abc/y"},
+		{"a lost standby gets a successor", atHome, "a b c x-- y", "Abc/x", "1:abc/xy"},
+		{"and is kept until that has caught up", atHome, "a b c x-- y", "Abc/xy Abc/xY", "2:abc/y"},
+		{"the first store to return from a partition replaces no other", atHome, "a b c x+ y-- z--", "Abc/x Abc/y Abc/z", ""},
+		{"a standby that returns outlasts its empty successor", atHome, "a b c x y", "Abc/xy Abc/Xy Abc/Y", "2:abc/x"},
 		{"it stays if there is no other store", atHome, "a b c x--", "Abc/x", ""},
 		{"unless it is gone", atHome, "a b c x!", "Abc/x", "1:abc/"},
 		{"a standby's node returns with a new store", atHome, "a b c x- y'", "Abc/x", "1:abc/y"},
@@ -169,6 +172,8 @@ func TestAdvanceRegions(t *testing.T) {
 		{"a node is lost", preparing, "a b c x y z--", "Abc/XYZ", "a b c", "eu 1 preparing 0/1 region us needs 3 running nodes"},
 		{"the commit", preparing, "a b c x y z", "Abc/XYZ", "a b c", "us 2 moving-shards 0/1 "},
 		{"shards count once published", movingToUS, "a b c x y z", "Xyz/abc Xyz>abc/abc abc/XYZ", "a b c", "us 2 moving-shards 1/3 shard 3 has no leader"},
+		{"a reversal is offered", movingToUS, "a b c x y z-", "Abc/XYz", "a b c",
+			"us 2 moving-shards 0/1 shard 1 is waiting for node node-z, which is unreachable; start it, or reverse the switchover"},
 		{"all shards have moved", movingToUS, "a b c x y z", "Xyz/abc", "a b c", "us 2 moving-control-plane 0/3 "},
 		{"a member is left", movingVotes, "a b c x y z", "Xyz/abc", "a x y z", "us 2 moving-control-plane 2/3 "},
 		{"a voter is down", movingVotes, "a b- c x y z", "Xyz/abc", "a b x", "us 2 moving-control-plane 1/3 node node-b has a vote"},
@@ -190,6 +195,15 @@ func TestAdvanceRegions(t *testing.T) {
 	equal(t, changed, false)
 	r, _ := AdvanceRegions(v, nil, keepFormerVoters.Milliseconds()+1)
 	equal(t, r.SwitchedMS, 0)
+}
+
+func TestAReversalIsNotOfferedIfTheOldHomeHasTooFewNodes(t *testing.T) {
+	for _, stores := range []string{"a b c-- x y z-", "a b c-- x y z--"} {
+		r, _ := AdvanceRegions(regionView(movingToUS, stores, "Abc/XYz"), nil, 5)
+		if message := r.Switchover.Message; message == "" || strings.Contains(message, "reverse") {
+			t.Errorf("%s: the message is %q", stores, message)
+		}
+	}
 }
 
 func TestARescueMakesTheSurvivorsRegionTheHome(t *testing.T) {

@@ -9,7 +9,8 @@ import (
 // a switchover, which needs no rule of its own: once the home has changed, every voter is outside it, and repair swaps each with a
 // standby that is inside.
 //
-// A standby that is to leave is removed only after another has caught up, because it may be its region's only copy.
+// A standby that is to leave is removed only after another has caught up, because it may be its region's only copy. That includes
+// one on a lost store, which may only be cut off.
 
 // outside reports whether a registered store is outside the home.
 func (p *placer) outside(store string) bool {
@@ -109,8 +110,12 @@ func (p *placer) lasting(replicas []Replica) []Replica {
 // addMissingStandbys counts the voters in the standby region too, because they are about to be demoted.
 func (p *placer) addMissingStandbys(s *Shard) {
 	least, _ := p.v.Regions.standbyRange()
+	candidates := p.usableStandby
+	if slices.ContainsFunc(s.Standbys, func(r Replica) bool { return p.lost(r.Store) }) {
+		candidates = p.stable(candidates) // after a partition, the first store to return would otherwise replace all the others
+	}
 	for range least - len(p.lasting(s.all())) {
-		if to, ok := p.bestStandbyStore(p.usableStandby, *s); ok {
+		if to, ok := p.bestStandbyStore(candidates, *s); ok {
 			p.addStandby(s, s.newReplica(to))
 		} else if r, ok := p.restorableStandby(*s); ok {
 			p.addStandby(s, r)
@@ -144,7 +149,7 @@ func (p *placer) removeSurplusStandbys(s *Shard) {
 	}
 	caughtUp := func(r Replica) bool { return p.caughtUp(*s, r) }
 	for _, r := range slices.Clone(s.Standbys) {
-		if p.outside(r.Store) && !slices.Contains(lasting, r) && (p.lost(r.Store) || slices.ContainsFunc(lasting, caughtUp)) {
+		if p.outside(r.Store) && !slices.Contains(lasting, r) && slices.ContainsFunc(lasting, caughtUp) {
 			p.removeStandby(s, r)
 		}
 	}

@@ -100,7 +100,7 @@ func (p *placer) shardObstacle(s Shard) string {
 	}
 	for _, r := range s.all() {
 		if store := p.stores[r.Store]; store.Locality.Region == p.v.Regions.Switchover.To && !store.Live && !p.lost(r.Store) {
-			return fmt.Sprintf("shard %d is waiting for node %s, which is unreachable; start it, or reverse the switchover", s.ID, store.Name)
+			return fmt.Sprintf("shard %d is waiting for node %s, which is unreachable; start it%s", s.ID, store.Name, p.reversalAdvice())
 		}
 	}
 	return p.nodeShortage()
@@ -110,9 +110,17 @@ func (p *placer) shardObstacle(s Shard) string {
 func (p *placer) nodeShortage() string {
 	to := p.v.Regions.Switchover.To
 	if n := p.v.RunningNodes(to); n < MaxReplicas {
-		return fmt.Sprintf("region %s needs %d running nodes that are not draining, and has %d; add one, or reverse the switchover", to, MaxReplicas, n)
+		return fmt.Sprintf("region %s needs %d running nodes that are not draining, and has %d; add one%s", to, MaxReplicas, n, p.reversalAdvice())
 	}
 	return ""
+}
+
+// reversalAdvice offers a reversal if one could finish. After the commit, the old home needs enough nodes to take all votes back.
+func (p *placer) reversalAdvice() string {
+	if r := p.v.Regions; r.phase() != SwitchoverPreparing && p.v.RunningNodes(r.Standby) < MaxReplicas {
+		return ""
+	}
+	return ", or reverse the switchover"
 }
 
 // controlProgress counts the home's votes. The last counts only once no member is left outside.

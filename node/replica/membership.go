@@ -205,6 +205,12 @@ func (r *replica) asWanted() bool {
 	return len(d.missing)+len(d.missingStandbys)+d.finalChanges()+len(r.conf.GetVotersOutgoing()) == 0
 }
 
+// hasWantedVoters reports whether the applied configuration has exactly the desired voters.
+func (r *replica) hasWantedVoters() bool {
+	w, voters := r.members.wanted, r.conf.GetVoters()
+	return len(voters) == len(w.Replicas) && !slices.ContainsFunc(voters, func(id uint64) bool { return !w.hasVoter(id) })
+}
+
 // arrived reports whether the applied configuration is the desired one and the log has recorded its generation. That
 // record stops a later leader with an outdated Want from returning to an older membership, whose replicas may be
 // destroyed once Changed has been emitted.
@@ -229,13 +235,14 @@ func (c *Core) advanceMembership(r *replica) {
 		return
 	}
 	switch d := r.compare(); {
+	case len(d.missingStandbys) > 0 && r.hasWantedVoters():
+		// This waits neither for suspects nor for the removal of other learners, so a home that has lost a node can still be left.
+		c.change(r, addLearner(d.missingStandbys[0]))
 	case c.waitsForSuspects(r, d):
 	case r.asWanted():
 		c.change(r, addVoter(r.id)) // already a voter, so only the generation changes
 	case len(d.missing) > 0:
 		c.change(r, addLearner(d.missing[0]))
-	case d.finalChanges() == 0:
-		c.change(r, addLearner(d.missingStandbys[0]))
 	case !r.allCaughtUp(d.promoted):
 	case !m.wanted.hasVoter(r.id) && c.handOver(r):
 	default:
@@ -284,12 +291,8 @@ func (r *replica) compare() (d difference) {
 }
 
 // waitsForSuspects reports whether the next change must wait because a voter that is to remain one is suspected. The end of a
-// switchover needs only a majority of them, because until then commits may depend on both regions. Adding a standby never
-// waits, so that a home that has lost a node can still be left.
+// switchover needs only a majority of them, because until then commits may depend on both regions.
 func (c *Core) waitsForSuspects(r *replica, d difference) bool {
-	if len(d.missingStandbys) > 0 && len(d.missing)+d.finalChanges() == 0 {
-		return false
-	}
 	suspects := 0
 	for _, id := range r.conf.GetVoters() {
 		if r.members.wanted.hasVoter(id) && c.suspects[r.stores[id]] {

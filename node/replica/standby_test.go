@@ -128,6 +128,16 @@ func TestAHomeThatHasLostAVoterCanBeLeft(t *testing.T) {
 	c.wantConf(t, c.plane.shards[1].actual.conf, []uint64{4, 5, 6}, []uint64{1, 2, 3})
 }
 
+func TestAStandbyIsReplacedWhileAVoterIsDown(t *testing.T) {
+	c := regionCluster(t, 2, nil)
+	c.desire(1, []uint64{1, 2, 3}, []uint64{4})
+	c.runUntil(t, c.isPublished)
+	leader := c.leader(1).core.byID[1]
+	c.stop(int(leader.id)%3 + 1)
+	c.desire(1, []uint64{1, 2, 3}, []uint64{7})
+	c.runUntil(t, func() bool { return slices.Contains(leader.conf.GetLearners(), 7) })
+}
+
 func TestDeadStandbysBlockNothing(t *testing.T) {
 	c := regionCluster(t, 2, nil)
 	c.desire(1, []uint64{1, 2, 3}, []uint64{4, 5})

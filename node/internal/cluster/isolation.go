@@ -23,12 +23,12 @@ const (
 
 // Isolation notices when this node is cut off from the cluster, so that the API can reject calls instead of letting them time out.
 type Isolation struct {
-	peers      *Peers
-	leaders    *Leaders
-	members    func() []control.Member
-	registered func() bool
-	logger     *slog.Logger
-	period     atomic.Pointer[connectedPeriod]
+	peers   *Peers
+	leaders *Leaders
+	members func() []control.Member
+	joined  func() bool
+	logger  *slog.Logger
+	period  atomic.Pointer[connectedPeriod]
 }
 
 type connectedPeriod struct {
@@ -36,11 +36,11 @@ type connectedPeriod struct {
 	end context.CancelFunc
 }
 
-// NewIsolation returns an Isolation that starts as connected if the node has registered. members returns the control plane's members if
-// this node is one.
-func NewIsolation(peers *Peers, leaders *Leaders, members func() []control.Member, registered func() bool, logger *slog.Logger) *Isolation {
-	i := &Isolation{peers: peers, leaders: leaders, members: members, registered: registered, logger: logger}
-	if i.beginPeriod(); !registered() {
+// NewIsolation returns an Isolation that starts as connected if joined returns true, which means that the node has registered and has
+// the current access records. members returns the control plane's members if this node is one.
+func NewIsolation(peers *Peers, leaders *Leaders, members func() []control.Member, joined func() bool, logger *slog.Logger) *Isolation {
+	i := &Isolation{peers: peers, leaders: leaders, members: members, joined: joined, logger: logger}
+	if i.beginPeriod(); !joined() {
 		i.period.Load().end()
 	}
 	return i
@@ -81,7 +81,7 @@ func (i *Isolation) Run(ctx context.Context) error {
 
 // isolated ignores the standbys. The home does not need them, and they are of no use to each other.
 func (i *Isolation) isolated() bool {
-	return !i.registered() || isIsolated(i.peers.HomeStatus(), i.leaders.current, i.members)
+	return !i.joined() || isIsolated(i.peers.HomeStatus(), i.leaders.current, i.members)
 }
 
 // isIsolated reports whether a node reaches neither a majority of the nodes nor anything that could serve a call. In a cluster of

@@ -33,23 +33,36 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	for lastKnown, began := s.savedMode, time.Now(); ; {
+	return s, s.FinishOpening(ctx)
+}
+
+// FinishOpening does the work of Open for a Store from OpenCopy, once the node has registered. Run may be running.
+func (s *Store) FinishOpening(ctx context.Context) error {
+	s.mu.Lock()
+	lastKnown := s.savedMode
+	s.mu.Unlock()
+	for began := time.Now(); ; {
 		err := s.settle(ctx, lastKnown, time.Since(began) > foundersTimeout)
 		switch {
 		case err == nil:
-			return s, s.checkMode()
+			err = s.checkMode()
+			s.isOpen.Store(err == nil)
+			return err
 		case errors.Is(err, errAwaitingFounders):
-			cfg.WaitFor("the other founding nodes, because one of them may have --admin-token-file")
+			s.cfg.WaitFor("the other founding nodes, because one of them may have --admin-token-file")
 		case errors.Is(err, control.ErrUnavailable):
-			cfg.WaitFor("the control plane's access records")
+			s.cfg.WaitFor("the control plane's access records")
 		default:
-			return nil, err
+			return err
 		}
 		if err := loop.Sleep(ctx, openEvery); err != nil {
-			return nil, err
+			return err
 		}
 	}
 }
+
+// IsOpen reports whether Open or FinishOpening has succeeded. Until then the records may be those of an old copy.
+func (s *Store) IsOpen() bool { return s.isOpen.Load() }
 
 // OpenCopy is Open for a node that cannot reach the control plane. It uses a copy of the records until Run has read the current ones.
 func OpenCopy(cfg Config, copied map[string][]byte) (*Store, error) {

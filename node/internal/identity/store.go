@@ -70,6 +70,7 @@ type Config struct {
 type Store struct {
 	cfg     Config
 	current atomic.Pointer[view]
+	isOpen  atomic.Bool
 	// hasOldNode is set while a node runs a binary that cannot verify signed tokens.
 	hasOldNode atomic.Bool
 	// changing is a semaphore that keeps this node's changes from conflicting with each other.

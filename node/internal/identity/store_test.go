@@ -132,6 +132,28 @@ func accepts(s *Store, name string) bool {
 	return err == nil && principal.Name == "token:"+name
 }
 
+func TestAStoreFromACopyIsOpenOnlyOnceItHasTheCurrentRecords(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		home := c.open(t, 0)
+		createToken(t, home, newToken("old"))
+		copied := home.current.Load().records.Values
+		must(t, home.RevokeToken(t.Context(), "old"))
+
+		c.SetUnavailable(true)
+		s, err := OpenCopy(c.configs[0], copied)
+		must(t, err)
+		runUntilCleanup(t, s.FinishOpening)
+		if time.Sleep(time.Minute); s.IsOpen() || !accepts(s, "old") {
+			t.Errorf("without the control plane: open %t, accepts the copied token %t", s.IsOpen(), accepts(s, "old"))
+		}
+		c.SetUnavailable(false)
+		if time.Sleep(time.Second); !s.IsOpen() || accepts(s, "old") {
+			t.Errorf("with the control plane: open %t, accepts the revoked token %t", s.IsOpen(), accepts(s, "old"))
+		}
+	})
+}
+
 func TestARevocationReachesThreeNodesWithinFiveSecondsEvenIfTheirWatchesStall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)

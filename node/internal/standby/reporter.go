@@ -18,6 +18,9 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
+// maxAheadMS is how far a covered time may be ahead of this node's clock. Beyond that, one of the clocks is wrong and the lag is unknown.
+const maxAheadMS = 2000
+
 // Reporter implements backend.RegionReporter. Nodes broadcast their covered times instead of their lags, so the lag of a standby
 // that has become unreachable keeps growing on the other nodes. The fields must be set before its first use.
 type Reporter struct {
@@ -139,7 +142,11 @@ func (r *Reporter) standbys(region string, shards []uint32) (list []*carillonv1.
 	for _, id := range slices.Sorted(slices.Values(shards)) {
 		standby, newestMS := &carillonv1.Standby{Shard: id}, int64(-1)
 		for _, report := range reports {
-			if ms, ok := report.covered[id]; ok && ms > newestMS {
+			ms, ok := report.covered[id]
+			if ms > nowMS+maxAheadMS {
+				ms = 0
+			}
+			if ok && ms > newestMS {
 				standby.Node, newestMS = report.node, ms
 			}
 		}

@@ -144,11 +144,38 @@ func (d *distantReplicas) Read(ctx context.Context, _ uint32, _ bool) error {
 	return nil
 }
 
+type testClock struct{ isWrong atomic.Bool }
+
+func (*testClock) Now() int64      { return nowMS() }
+func (c *testClock) MayFire() bool { return !c.isWrong.Load() }
+
+func TestTimesFromAWrongClockAreNotReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		clock, saved := &testClock{}, &Copy{Times: Times{CoveredMS: map[uint32]int64{1: nowMS() + 60_000}}}
+		tracker := NewTracker(&distantReplicas{}, shard.NewLiveMap(shard.EvenMap(1, 1, 2)), clock, saved)
+		if ms := tracker.CoveredMS(1); ms != 0 {
+			t.Errorf("the saved time %d is in the future, and was kept", ms)
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		var running sync.WaitGroup
+		defer running.Wait()
+		defer cancel()
+		running.Go(func() { _ = tracker.Run(ctx, func() {}) })
+		tracker.SetActive(true)
+		for _, isWrong := range []bool{false, true, false} {
+			clock.isWrong.Store(isWrong)
+			if time.Sleep(time.Second); (tracker.CoveredMS(1) == 0) != isWrong {
+				t.Errorf("the covered time is %d (clock wrong: %t)", tracker.CoveredMS(1), isWrong)
+			}
+		}
+	})
+}
+
 func TestLagIncludesTheRoundTripAndGrowsInAPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		replicas := &distantReplicas{}
 		saved := &Copy{Times: Times{CoveredMS: map[uint32]int64{1: 5, 2: 5}}}
-		tracker := NewTracker(replicas, shard.NewLiveMap(shard.EvenMap(1, 1, 2)), nowMS, saved)
+		tracker := NewTracker(replicas, shard.NewLiveMap(shard.EvenMap(1, 1, 2)), &testClock{}, saved)
 		ctx, cancel := context.WithCancel(t.Context())
 		var running sync.WaitGroup
 		defer running.Wait()
@@ -195,7 +222,7 @@ func TestAHomeNodeReportsTheMostRecentStandbyOfEachShard(t *testing.T) {
 	}
 	r.Copier.Learn(control.Regions{Home: "eu", Standby: "us", Epoch: 1, Revision: 1})
 	for from, covered := range map[string]map[uint32]int64{
-		"us1": {1: 9000, 2: 7000, 3: 0}, "us2": {1: 9500}, "us3": {4: 9999}, "eu2": {4: 9999},
+		"us1": {1: 9000, 2: 7000, 3: 0}, "us2": {1: 9500, 2: 70_000}, "us3": {4: 9999}, "eu2": {4: 9999},
 	} {
 		if err := r.Receive(from, encodeCovered(covered)); err != nil {
 			t.Fatal(err)

@@ -22,13 +22,22 @@ type Replicas interface {
 	Read(ctx context.Context, shard uint32, stale bool) error
 }
 
+// Clock is the part of the node's clock that a Tracker uses.
+type Clock interface {
+	Now() int64
+	// MayFire reports whether the time is trusted.
+	MayFire() bool
+}
+
 // Tracker measures how far this node's replicas are behind. It notes the time and then makes a linearizable read. When that
 // returns, the replica has every write that was acknowledged before the noted time, and is said to be covered up to it. Unlike the
 // age of a stale read, this includes the time in transit, so a failover can report it as the possible loss.
+//
+// A clock that is ahead would overstate the times, so the Tracker forgets them while the clock is not trusted.
 type Tracker struct {
 	replicas Replicas
 	shards   *shard.LiveMap
-	nowMS    func() int64
+	clock    Clock
 	wake     loop.Signal
 
 	mu       sync.Mutex
@@ -39,12 +48,13 @@ type Tracker struct {
 }
 
 // NewTracker returns an inactive Tracker that starts with the covered times in saved, which may be nil.
-func NewTracker(replicas Replicas, shards *shard.LiveMap, nowMS func() int64, saved *Copy) *Tracker {
+func NewTracker(replicas Replicas, shards *shard.LiveMap, clock Clock, saved *Copy) *Tracker {
 	t := &Tracker{
-		replicas: replicas, shards: shards, nowMS: nowMS, wake: loop.NewSignal(), covered: map[uint32]int64{}, reading: map[uint32]bool{},
+		replicas: replicas, shards: shards, clock: clock, wake: loop.NewSignal(), covered: map[uint32]int64{}, reading: map[uint32]bool{},
 	}
 	if saved != nil {
 		maps.Copy(t.covered, saved.CoveredMS)
+		maps.DeleteFunc(t.covered, func(_ uint32, ms int64) bool { return ms > clock.Now() }) // the clock has been set back since
 	}
 	return t
 }
@@ -114,6 +124,10 @@ func (t *Tracker) beginRound() (due []uint32) {
 	all := slices.DeleteFunc(t.replicas.Status(), func(s replica.Status) bool { return !s.HasRows() })
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if !t.clock.MayFire() {
+		clear(t.covered)
+		return nil
+	}
 	for _, s := range all {
 		if !t.reading[s.Shard] {
 			t.reading[s.Shard], due = true, append(due, s.Shard)
@@ -123,12 +137,12 @@ func (t *Tracker) beginRound() (due []uint32) {
 }
 
 func (t *Tracker) measure(ctx context.Context, shard uint32) {
-	notedMS := t.nowMS()
+	notedMS := t.clock.Now()
 	err := t.replicas.Read(ctx, shard, false)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.reading, shard)
-	if err == nil {
+	if err == nil && t.clock.MayFire() {
 		t.covered[shard] = notedMS
 	}
 }

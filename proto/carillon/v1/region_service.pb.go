@@ -431,8 +431,11 @@ type FailOverRequest struct {
 	OldHomeStopped bool `protobuf:"varint,3,opt,name=old_home_stopped,json=oldHomeStopped,proto3" json:"old_home_stopped,omitempty"`
 	// Recreate the shards that have no copy in the region, without their jobs.
 	AcceptLostShards bool `protobuf:"varint,4,opt,name=accept_lost_shards,json=acceptLostShards,proto3" json:"accept_lost_shards,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The plan_id of a dry run that was reviewed. If it is set, a failover begins only if it has that plan's nodes and lost
+	// shards. It is required to give up a node of a failover that has begun.
+	PlanId        string `protobuf:"bytes,5,opt,name=plan_id,json=planId,proto3" json:"plan_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *FailOverRequest) Reset() {
@@ -491,6 +494,13 @@ func (x *FailOverRequest) GetAcceptLostShards() bool {
 		return x.AcceptLostShards
 	}
 	return false
+}
+
+func (x *FailOverRequest) GetPlanId() string {
+	if x != nil {
+		return x.PlanId
+	}
+	return ""
 }
 
 // FailOverResponse is the result of FailOver.
@@ -840,7 +850,9 @@ type Failover struct {
 	// The time of the surviving settings, access records and consumer checkpoints. Later changes, such as revocations, are lost.
 	ControlTime *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=control_time,json=controlTime,proto3" json:"control_time,omitempty"`
 	// What the failover is waiting for, if that needs attention.
-	Message       string `protobuf:"bytes,10,opt,name=message,proto3" json:"message,omitempty"`
+	Message string `protobuf:"bytes,10,opt,name=message,proto3" json:"message,omitempty"`
+	// Identifies the nodes that take part and the shards that are lost; see FailOverRequest.plan_id.
+	PlanId        string `protobuf:"bytes,11,opt,name=plan_id,json=planId,proto3" json:"plan_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -945,6 +957,13 @@ func (x *Failover) GetMessage() string {
 	return ""
 }
 
+func (x *Failover) GetPlanId() string {
+	if x != nil {
+		return x.PlanId
+	}
+	return ""
+}
+
 // ShardLoss is what a failover may lose of one shard.
 type ShardLoss struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1034,12 +1053,13 @@ const file_carillon_v1_region_service_proto_rawDesc = "" +
 	"\x11SwitchOverRequest\x12\x0e\n" +
 	"\x02to\x18\x01 \x01(\tR\x02to\"D\n" +
 	"\x12SwitchOverResponse\x12.\n" +
-	"\aregions\x18\x01 \x01(\v2\x14.carillon.v1.RegionsR\aregions\"\x92\x01\n" +
+	"\aregions\x18\x01 \x01(\v2\x14.carillon.v1.RegionsR\aregions\"\xab\x01\n" +
 	"\x0fFailOverRequest\x12\x0e\n" +
 	"\x02to\x18\x01 \x01(\tR\x02to\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12(\n" +
 	"\x10old_home_stopped\x18\x03 \x01(\bR\x0eoldHomeStopped\x12,\n" +
-	"\x12accept_lost_shards\x18\x04 \x01(\bR\x10acceptLostShards\"E\n" +
+	"\x12accept_lost_shards\x18\x04 \x01(\bR\x10acceptLostShards\x12\x17\n" +
+	"\aplan_id\x18\x05 \x01(\tR\x06planId\"E\n" +
 	"\x10FailOverResponse\x121\n" +
 	"\bfailover\x18\x01 \x01(\v2\x15.carillon.v1.FailoverR\bfailover\"\x8d\x03\n" +
 	"\aRegions\x12\x12\n" +
@@ -1073,7 +1093,7 @@ const file_carillon_v1_region_service_proto_rawDesc = "" +
 	"\x11PHASE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fPHASE_PREPARING\x10\x01\x12\x17\n" +
 	"\x13PHASE_MOVING_SHARDS\x10\x02\x12\x1e\n" +
-	"\x1aPHASE_MOVING_CONTROL_PLANE\x10\x03\"\x83\x04\n" +
+	"\x1aPHASE_MOVING_CONTROL_PLANE\x10\x03\"\x9c\x04\n" +
 	"\bFailover\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\tR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12\x14\n" +
@@ -1085,7 +1105,8 @@ const file_carillon_v1_region_service_proto_rawDesc = "" +
 	"\x0erecovery_point\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\rrecoveryPoint\x12=\n" +
 	"\fcontrol_time\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\vcontrolTime\x12\x18\n" +
 	"\amessage\x18\n" +
-	" \x01(\tR\amessage\"\x7f\n" +
+	" \x01(\tR\amessage\x12\x17\n" +
+	"\aplan_id\x18\v \x01(\tR\x06planId\"\x7f\n" +
 	"\x05Phase\x12\x15\n" +
 	"\x11PHASE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rPHASE_PLANNED\x10\x01\x12\x11\n" +

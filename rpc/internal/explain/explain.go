@@ -95,10 +95,10 @@ func (in *Input) quarantine() []finding {
 	case in.Quarantine == nil || !in.hasWorkAhead() && !slices.ContainsFunc(in.Pending, isLeased):
 		return nil
 	case in.Quarantine.Mode != storagev1.ReleaseMode_RELEASE_MODE_UNSPECIFIED:
-		return []finding{blocker(v1.Reason_REASON_QUARANTINE, "The cluster was restored from a backup, and its release from quarantine has not finished.").
+		return []finding{blocker(v1.Reason_REASON_QUARANTINE, "The cluster was restored or has failed over, and its release from quarantine has not finished.").
 			fix("Follow the release", "carillon backup status")}
 	}
-	return []finding{blocker(v1.Reason_REASON_QUARANTINE, "The cluster was restored from a backup, and runs nothing until it is released from quarantine.").
+	return []finding{blocker(v1.Reason_REASON_QUARANTINE, "The cluster was restored or has failed over, and runs nothing until it is released from quarantine.").
 		fix("Preview the release, and repeat it with --yes instead of --dry-run once the old cluster is stopped", "carillon backup release --dry-run")}
 }
 

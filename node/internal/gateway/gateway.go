@@ -132,6 +132,12 @@ func (gw *Gateway) view(ctx context.Context, id uint32, stale bool, fn func(fsm.
 		} else {
 			readers = gw.ReadersOf(id)
 		}
+		// Each probe of a lost home would cost the read a timeout.
+		if gw.Peers.IsOutsideHome(gw.Local.Store) && len(readers) > 0 {
+			if readers = slices.DeleteFunc(readers, gw.Router.Suspects); len(readers) == 0 {
+				return &shard.Unavailable{Reason: fmt.Sprintf("no node that could serve shard %d is reachable", id), RetryAfter: handoverWait}
+			}
+		}
 		err := gw.Router.View(ctx, id, stale, readers, func(r fsm.Reader) error { return shard.Decode(id, r, fn) })
 		gw.Local.CorruptRows.Observe(id, err)
 		return err

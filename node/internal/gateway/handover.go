@@ -44,7 +44,7 @@ func (h *handovers) shouldRepeat(shardID uint32, err error, repeated bool) bool 
 		return false
 	}
 	o, now := h.outages[shardID], time.Now()
-	if now.Sub(o.last) > outageMemory {
+	if !repeated && now.Sub(o.last) > outageMemory { // a slow attempt does not begin a new outage
 		o.first = now
 	}
 	if h.outages == nil {

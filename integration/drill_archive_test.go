@@ -144,12 +144,18 @@ func TestDrillAllDisksAreLost(t *testing.T) {
 	r.outputs(shown[1].text, "released")
 	t.Logf("the last %v were lost, and the cluster was released and verified after %v", destroyed.Sub(point), time.Since(destroyed))
 
+	old.checkRecovery(f, point)
+	f.nodes[0].awaitRecoveryPoint(time.Now()) // The restored cluster continues in the same archive.
+}
+
+// checkRecovery runs the pending work of a recovered cluster. Every job that the ledger has before the recovery point must succeed, and
+// none that was completed before it may run again.
+func (l *workLedger) checkRecovery(f *fleet, point time.Time) {
+	t := f.t
+	t.Helper()
 	restored := newWorkLedger()
 	stopWorkers := restored.load(f, 0)
-	f.nodes[0].awaitStatus("all restored work has run", func(c *carillonv1.GetClusterResponse) bool {
-		b := c.GetBacklog()
-		return whole(c) && b.GetJobs() > 0 && b.GetWaiting()+b.GetReady()+b.GetLeased()+b.GetRetrying() == 0
-	})
+	f.nodes[0].awaitStatus("all restored work has run", func(c *carillonv1.GetClusterResponse) bool { return whole(c) && hasRunEverything(c) })
 	states := map[string]carillonv1.ExecutionState{}
 	for e, err := range f.failoverClient().ListExecutions(t.Context(), &carillonv1.ListExecutionsRequest{PageSize: 1000}) {
 		requireOK(t, err)
@@ -158,26 +164,25 @@ func TestDrillAllDisksAreLost(t *testing.T) {
 	stopWorkers()
 
 	kept, finished := 0, 0
-	for job, at := range old.created {
+	for job, at := range l.created {
 		if at.Before(point) {
 			if kept++; states[job] != succeededState {
 				t.Errorf("job %s was acknowledged %v before the recovery point, and its execution is %v", job, point.Sub(at), states[job])
 			}
 		}
 	}
-	for job, at := range old.completed {
+	for job, at := range l.completed {
 		if _, again := restored.delivered[job]; at.Before(point) {
 			if finished++; again {
 				t.Errorf("job %s was completed %v before the recovery point, and ran again", job, point.Sub(at))
 			}
 		}
 	}
-	t.Logf("before the recovery point, %d jobs were created and %d completed; %d ran after the restore", kept, finished, len(restored.delivered))
+	t.Logf("before the recovery point, %d jobs were created and %d completed; %d ran after the recovery", kept, finished, len(restored.delivered))
 	if finished == 0 || len(restored.fencing) == 0 {
 		t.Fatal("the drill needs both finished and pending jobs at the recovery point")
 	}
-	if before, after := slices.Max(old.fencing), slices.Min(restored.fencing); after <= before {
+	if before, after := slices.Max(l.fencing), slices.Min(restored.fencing); after <= before {
 		t.Errorf("fencing number %d was issued after %d", after, before)
 	}
-	f.nodes[0].awaitRecoveryPoint(time.Now()) // The restored cluster continues in the same archive.
 }

@@ -160,10 +160,13 @@ func missingSeries(all seriesSet, rules []promRule, queries []dashboardQuery) (m
 func TestAClusterExportsEveryMetricOfTheRulesAndTheDashboard(t *testing.T) {
 	parallel(t)
 	rules, queries := promRules(t), dashboardQueries(t)
-	f := startFleet(t, 3, "--shards", "1", "--archive-to", t.TempDir(), "--locality", "region=eu")
+	archive := t.TempDir()
+	f := startFleet(t, 3, "--shards", "1", "--archive-to", archive, "--locality", "region=eu")
 	s := f.nodes[0]
 	s.awaitStatus("the shard has three voters", whole)
 	s.setRegions("eu", "us")
+	standby := startServer(t, "", "--name", "n4", "--join", s.addr, "--cluster-secret-file", f.secret, "--archive-to", archive, "--locality", "region=us")
+	standby.awaitStandbys(time.Now())
 	r := newReader(t, s)
 	r.types(`carillon jobs create --id nightly-report --cron '30 2 * * *' --label carillon/expect-success=26h
 		carillon events consumers create archive --all-tenants

@@ -30,8 +30,8 @@ func Command(dial connection.Dialer) *cmd.Command {
 				Examples: `# Keep the votes in eu, and a standby of each shard in us.
 					carillon region set --home eu --standby us`,
 				Flags: []flags.Flag{
-					flags.String("home", "`REGION` whose nodes vote and lead").Required(),
-					flags.String("standby", "`REGION` that keeps a standby of each shard, or none to remove the standbys").Required(),
+					flags.String("home", "`REGION` whose nodes vote and lead").Required().Sets("home"),
+					flags.String("standby", "`REGION` that keeps a standby of each shard, or none to remove the standbys").Required().Sets("standby"),
 				},
 				Action: cmd.Remote(set),
 			},

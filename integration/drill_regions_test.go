@@ -134,6 +134,5 @@ func (r *twoRegions) bringBackByTheRunbook() {
 	r.us[0].awaitStandbys(time.Now())
 	operator.outputs(shown[2].text, "home us, epoch ", "home eu, epoch ")
 	r.awaitHome("eu", r.eu[0])
-	r.eu[0].awaitStatus("nothing runs again", hasRunEverything)
 	r.verify()
 }

@@ -45,6 +45,8 @@ func (n *failoverNode) FailOver(_ context.Context, req *carillonv1.FailOverReque
 	switch {
 	case req.To != n.region:
 		return nil, connect.NewError(connect.CodeFailedPrecondition, errors.New("this node is in "+n.region))
+	case !req.DryRun && req.PlanId != n.planID():
+		return nil, connect.NewError(connect.CodeFailedPrecondition, errors.New("the plan has changed"))
 	case n.restarting:
 		n.restarting = false
 		return nil, connect.NewError(connect.CodeUnavailable, errors.New("restarting"))
@@ -53,9 +55,17 @@ func (n *failoverNode) FailOver(_ context.Context, req *carillonv1.FailOverReque
 	}
 	point := timestamppb.New(time.Date(2027, 1, 10, 9, 0, 0, 0, time.UTC))
 	return &carillonv1.Failover{
-		From: "eu", To: "us", Epoch: 2, Phase: n.phase, Nodes: []string{"n4"}, AbandonedNodes: []string{"n1", "n2"},
+		From: "eu", To: "us", Epoch: 2, Phase: n.phase, PlanId: n.planID(), Nodes: []string{"n4"}, AbandonedNodes: []string{"n1", "n2"},
 		RecoveryPoint: point, ControlTime: point, Shards: []*carillonv1.ShardLoss{{Shard: 1, Node: "n4", LastIndex: 7, RecoveryPoint: point}, {Shard: 2}},
 	}, nil
+}
+
+// planID differs once the failover runs, as it does when a confirmed replacement was not needed.
+func (n *failoverNode) planID() string {
+	if n.phase == carillonv1.Failover_PHASE_PLANNED {
+		return "planned"
+	}
+	return "running"
 }
 
 func (n *failoverNode) serve(t *testing.T) string {
@@ -82,7 +92,7 @@ func TestFailoverShowsTheLossAndNeedsConfirmation(t *testing.T) {
 		"wrong name":    {"--to us", "yes\n", planned, planned, exit.Failed, "nothing was changed"},
 		"right name":    {"--to us", "us\n", planned, done, exit.OK, plan + "|new home (us): |fencing|promoting|backup release"},
 		"script":        {"--to us --yes -o json", "", planned, done, exit.OK, plan},
-		"resumed":       {"--to us", "", rebuilding, done, exit.OK, "The home is now us"},
+		"resumed":       {"--to us", "", rebuilding, done, exit.OK, "The home is now us|recreated empty  shards 2 (all|for the other shards"},
 		"no node in it": {"--to ap --yes", "", planned, planned, exit.Precondition, "this node is in eu|this node is in us"},
 	} {
 		t.Run(name, func(t *testing.T) {

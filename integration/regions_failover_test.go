@@ -14,6 +14,7 @@ import (
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/carillon-scheduler/carillon/internal/failoverepoch"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -124,6 +125,9 @@ func TestAFailoverOutlivesCrashesAndShutsOutTheOldHome(t *testing.T) {
 	}
 	operator.hasJobs("later-", 30)
 	r.awaitHome("us", r.us[0])
+	if _, _, header := r.us[0].sendAs(adminToken, "GET /v1/cluster/regions", ""); failoverepoch.Read(header).Number != outcome.Epoch {
+		t.Errorf("responses carry the failover %q", header.Get(failoverepoch.Header))
+	}
 
 	killAll(r.us) // their --join names only dead nodes
 	launchAll(r.us)
@@ -305,6 +309,7 @@ func TestAFailoverDuringASplitCanGiveUpALostParticipant(t *testing.T) {
 	if outcome.Epoch != 3 || !slices.Contains(outcome.AbandonedNodes, r.name(lost)) || len(outcome.Shards) < 3 {
 		t.Fatalf("the outcome is %v", outcome)
 	}
+	wantSurvivorsKept(t, chosen, r.name(lost), outcome)
 	first, isLost := shard.EvenMap(1, 1, 2, 3), map[uint32]bool{}
 	for _, s := range outcome.Shards {
 		isLost[s.Shard] = s.Node == ""
@@ -321,6 +326,70 @@ func TestAFailoverDuringASplitCanGiveUpALostParticipant(t *testing.T) {
 		}
 	}
 	operator.wantWorking()
+}
+
+// wantSurvivorsKept checks that a replacement has a copy of each shard that the replaced plan had assigned to a node other than lost.
+func wantSurvivorsKept(t *testing.T, chosen []*carillonv1.ShardLoss, lost string, outcome *carillonv1.Failover) {
+	t.Helper()
+	for _, before := range chosen {
+		isKept := slices.ContainsFunc(outcome.Shards, func(s *carillonv1.ShardLoss) bool { return s.Shard == before.Shard && s.Node != "" })
+		if before.Node != lost && before.Node != "" && !isKept {
+			t.Errorf("shard %d was on %s, but the outcome is %v", before.Shard, before.Node, outcome)
+		}
+	}
+}
+
+func TestAFailoverCanGiveUpANodeAfterTheCommit(t *testing.T) {
+	if testtier.Size(true, false) {
+		t.Skip("runs with CARILLON_CASES=full")
+	}
+	parallel(t)
+	for _, role := range []string{"builder", "participant"} {
+		t.Run(role, func(t *testing.T) {
+			r := newTwoRegions(t, 3, "--shards", "3")
+			r.haltAfter("rebuilt")
+			r.start()
+			r.eu[0].createLater("later-", 30)
+			r.us[0].awaitStandbys(time.Now())
+			r.destroy(r.eu...)
+			r.us[0].awaitParticipants("us")
+			r.failOverUntil(r.us[0], "rebuilt", 1)
+			hasRebuilt := func(s *server) bool { return strings.Contains(s.log.String(), "failover: rebuilt") }
+			builder, others := r.us[slices.IndexFunc(r.us, hasRebuilt)], slices.DeleteFunc(slices.Clone(r.us), hasRebuilt)
+			builder.kill()
+			r.haltAfter("") // the others still halt, after the builder's commit and before their own
+			builder.launch()
+			var progress *carillonv1.Failover
+			await(t, "the builder has committed, and tells the others from lost nodes", func() bool {
+				res, _ := try(builder.regionService().FailOver, &carillonv1.FailOverRequest{To: "us", OldHomeStopped: true})
+				progress = res.GetFailover()
+				return strings.Contains(progress.GetMessage(), "is running but has not finished") && hasRebuilt(others[0]) && hasRebuilt(others[1])
+			})
+			killAll(others)
+			lost, operator := builder, recoveryCLI{server: others[1]}
+			if role == "participant" {
+				lost, operator, others = others[0], recoveryCLI{server: builder}, others[1:]
+			}
+			r.destroy(lost)
+			launchAll(others)
+			await(t, "the failover waits for the lost node", func() bool {
+				res, _ := try(operator.regionService().FailOver, &carillonv1.FailOverRequest{To: "us", OldHomeStopped: true})
+				return strings.Contains(res.GetFailover().GetMessage(), "waiting for "+r.name(lost)+";")
+			})
+			outcome := operator.failOver("us", "--accept-lost-shards")
+			if outcome.Epoch != 3 || len(outcome.Nodes) != 2 {
+				t.Fatalf("the outcome is %v", outcome)
+			}
+			wantSurvivorsKept(t, progress.Shards, r.name(lost), outcome)
+			for i := range 30 {
+				id := "later-" + strconv.Itoa(i)
+				if progress.Shards[shard.EvenMap(1, 1, 2, 3).ShardOf("default", id)-1].Node != r.name(lost) {
+					operator.awaitJob(id)
+				}
+			}
+			operator.wantWorking()
+		})
+	}
 }
 
 func TestAFailoverDuringASwitchoverKeepsEitherRegion(t *testing.T) {

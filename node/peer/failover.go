@@ -50,6 +50,16 @@ func failoverOf(certificate *x509.Certificate) Failover {
 // whether this node opened the connection. It is called on any goroutine and must not block.
 type MismatchFunc func(theirs Failover, dialed bool)
 
+// MismatchError is the failure of a handshake with a running store whose failover differs from this node's.
+type MismatchError struct {
+	Store       string
+	Theirs, Own Failover
+}
+
+func (e *MismatchError) Error() string {
+	return fmt.Sprintf("the peer belongs to another history: it has had %s, and this node %s", e.Theirs, e.Own)
+}
+
 // requireSameFailover returns the check that follows the verification of a peer's certificate.
 func (c *Credentials) requireSameFailover(dialed bool) func(tls.ConnectionState) error {
 	return func(state tls.ConnectionState) error {
@@ -58,6 +68,6 @@ func (c *Credentials) requireSameFailover(dialed bool) func(tls.ConnectionState)
 			return nil
 		}
 		c.onMismatch(theirs, dialed)
-		return fmt.Errorf("the peer belongs to another history: it has had %s, and this node %s", theirs, c.failover)
+		return &MismatchError{Store: state.PeerCertificates[0].Subject.CommonName, Theirs: theirs, Own: c.failover}
 	}
 }

@@ -77,7 +77,7 @@ func failOver(ctx context.Context, c *cmd.Call, dial connection.Dialer) error {
 			return err
 		}
 	}
-	req.DryRun = false
+	req.DryRun, req.PlanId = false, plan.GetPlanId()
 	done, err := completeFailover(ctx, c, node, req)
 	if err != nil {
 		return err
@@ -112,6 +112,8 @@ func completeFailover(ctx context.Context, c *cmd.Call, node *client.Client, req
 		step, cancel := context.WithTimeout(ctx, stepTimeout)
 		res, err := node.FailOver(step, req)
 		cancel()
+		// A confirmed replacement that was not needed must not begin later, when a node restarts.
+		req.PlanId = cmp.Or(res.GetFailover().GetPlanId(), req.PlanId)
 		switch f := res.GetFailover(); {
 		case f.GetPhase() == carillonv1.Failover_PHASE_DONE:
 			return f, nil

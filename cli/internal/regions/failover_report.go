@@ -45,9 +45,18 @@ func warnOfOldHome(notices output.Notices, f *carillonv1.Failover) error {
 }
 
 func failoverRows(f *carillonv1.Failover) [][]string {
-	point, control := "-", "-"
+	var lost []string
+	for _, s := range f.GetShards() {
+		if s.Node == "" {
+			lost = append(lost, fmt.Sprint(s.Shard))
+		}
+	}
+	point, control, recreated, scope := "-", "-", "-", ""
+	if len(lost) > 0 {
+		recreated, scope = "shards "+strings.Join(lost, ", ")+" (all their jobs are lost)", " for the other shards"
+	}
 	if f.GetRecoveryPoint() != nil {
-		point = cell.Time(f.RecoveryPoint) + " (later writes may be lost)"
+		point = cell.Time(f.RecoveryPoint) + scope + " (later writes may be lost)"
 	}
 	if f.GetControlTime() != nil {
 		control = cell.Time(f.ControlTime) + " (later changes to settings, tokens and consumers are lost)"
@@ -56,6 +65,7 @@ func failoverRows(f *carillonv1.Failover) [][]string {
 		{"failover", fmt.Sprintf("from %s to %s, epoch %d: %s", cell.OrDash(f.GetFrom()), f.GetTo(), f.GetEpoch(), statename.Of(f.GetPhase()))},
 		{"nodes", cell.OrDash(strings.Join(f.GetNodes(), ", "))},
 		{"abandoned nodes", cell.OrDash(strings.Join(f.GetAbandonedNodes(), ", "))},
+		{"recreated empty", recreated},
 		{"recovery point", point},
 		{"control records", control},
 		{"message", cell.OrDash(f.GetMessage())},

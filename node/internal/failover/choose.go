@@ -24,7 +24,8 @@ type Choice struct {
 	// Store has the chosen replica, and is empty if the shard is lost. Source is the shard of that replica: Shard or an ancestor.
 	Store  string `json:"store,omitempty"`
 	Source uint32 `json:"source,omitempty"`
-	// Index, PointMS and History are those of the Replica.
+	// Term, Index, PointMS and History are those of the Replica.
+	Term    uint64 `json:"term,omitempty"`
 	Index   uint64 `json:"index,omitempty"`
 	PointMS int64  `json:"point_ms,omitempty"`
 	History uint64 `json:"history,omitempty"`
@@ -57,7 +58,7 @@ func (p *Plan) pointMS() (earliest int64) {
 // slots survive. Otherwise both are derived from the parent, because an event log that forks from a more recent parent than its sibling
 // has could not be read.
 func Choose(reports []Report) (*Plan, error) {
-	c := chooser{best: bestReplicas(reports), load: map[string]int{}}
+	c := chooser{load: map[string]int{}}
 	for _, r := range reports {
 		if r.Map == nil {
 			continue
@@ -73,7 +74,8 @@ func Choose(reports []Report) (*Plan, error) {
 	if c.m == nil {
 		return nil, errors.New("no node of the region has the shard map")
 	}
-	c.addSealedSplits()
+	c.addSealedSplits(bestReplicas(reports, func(Replica) bool { return true }))
+	c.best = bestReplicas(reports, c.isUsable)
 	for _, id := range c.m.First().Shards() {
 		c.assign(id)
 	}
@@ -88,13 +90,14 @@ type candidate struct {
 	stores []string
 }
 
-// bestReplicas compares replicas as a raft election does. One that an earlier attempt has promoted beats those that it was preferred to.
-func bestReplicas(reports []Report) map[uint32]candidate {
+// bestReplicas compares the eligible replicas as a raft election does.
+func bestReplicas(reports []Report, isEligible func(Replica) bool) map[uint32]candidate {
 	best := map[uint32]candidate{}
 	for _, report := range reports {
 		for _, r := range report.Replicas {
 			b, ok := best[r.Shard]
-			switch order := cmp.Or(cmp.Compare(r.RecoveredMS, b.RecoveredMS), cmp.Compare(r.Term, b.Term), cmp.Compare(r.Index, b.Index)); {
+			switch order := cmp.Or(cmp.Compare(r.Term, b.Term), cmp.Compare(r.Index, b.Index)); {
+			case !isEligible(r):
 			case !ok || order > 0:
 				best[r.Shard] = candidate{r, []string{report.Node.Store}}
 			case order == 0:
@@ -115,9 +118,9 @@ type chooser struct {
 }
 
 // addSealedSplits extends the map. It ignores a split that does not fit, whose seal cannot have been committed.
-func (c *chooser) addSealedSplits() {
+func (c *chooser) addSealedSplits(best map[uint32]candidate) {
 	var births, seals []shard.Split
-	for _, b := range c.best {
+	for _, b := range best {
 		births, seals = append(births, b.Birth), append(seals, b.Seal)
 	}
 	// A child proves its split, whereas a seal may be the uncommitted end of a log. Of two such seals, the later one has the higher heir.
@@ -131,10 +134,17 @@ func (c *chooser) addSealedSplits() {
 	}
 }
 
-// has reports whether a replica of the shard can supply all its slots. A shard cannot be split during a quarantine.
+// isUsable reports whether a replica can supply all its slots. A shard cannot be split during a quarantine, which derived ones are in.
+func (c *chooser) isUsable(r Replica) bool {
+	if r.Derived != nil {
+		return slices.Equal(r.Derived, slices.Sorted(slices.Values(c.m.Descendants(r.Shard))))
+	}
+	return !r.InQuarantine || !c.m.IsRetired(r.Shard)
+}
+
 func (c *chooser) has(id uint32) bool {
-	b, ok := c.best[id]
-	return ok && !(b.InQuarantine && c.m.IsRetired(id))
+	_, ok := c.best[id]
+	return ok
 }
 
 func (c *chooser) childrenSurvive(id uint32) bool {
@@ -151,7 +161,7 @@ func (c *chooser) assign(id uint32) {
 		b := c.best[id]
 		store := slices.MinFunc(b.stores, func(x, y string) int { return cmp.Or(cmp.Compare(c.load[x], c.load[y]), cmp.Compare(x, y)) })
 		for _, shard := range c.m.Descendants(id) {
-			c.plan.Shards = append(c.plan.Shards, Choice{shard, store, id, b.Index, b.PointMS, b.History})
+			c.plan.Shards = append(c.plan.Shards, Choice{shard, store, id, b.Term, b.Index, b.PointMS, b.History})
 			c.load[store]++
 		}
 		c.plan.Fork = c.plan.Fork.Later(b.Fork)

@@ -49,6 +49,8 @@ func (r Replica) with(change func(*Replica)) Replica {
 func sealedBy(s shard.Split) func(*Replica) { return func(r *Replica) { r.Seal = s } }
 func bornOf(s shard.Split) func(*Replica)   { return func(r *Replica) { r.Birth = s } }
 
+func inQuarantine(r *Replica) { r.InQuarantine = true }
+
 func TestChoose(t *testing.T) {
 	before, once, twice := mapAfter(), mapAfter(firstSplit), mapAfter(firstSplit, secondSplit)
 	cancelled := shard.Split{Parent: 2, Heir: 3, Other: 4, Pivot: 3000, Version: 2}
@@ -71,9 +73,12 @@ func TestChoose(t *testing.T) {
 			},
 			"1=a/1@99 2=b/2@30",
 		},
-		"an earlier attempt's choice stands": {
-			[]Report{holding("a", before, at(1, 6, 90)), holding("b", before, at(1, 6, 20).with(func(r *Replica) { r.RecoveredMS = 5 }), at(2, 6, 30))},
-			"1=b/1@20 2=b/2@30",
+		"a returning node's newer replica beats a promoted one": {
+			[]Report{holding("a", before, at(1, 6, 90)), holding("b", before, at(1, 6, 20).with(inQuarantine), at(2, 6, 30))}, "1=a/1@90 2=b/2@30",
+		},
+		"an older parent is split if the newer one is in quarantine": {
+			[]Report{holding("a", once, at(1, 6, 10)), holding("b", before, at(1, 6, 20).with(inQuarantine), at(2, 6, 30))},
+			"2=b/2@30 3=a/1@10 4=a/1@10",
 		},
 		"both children survive on different nodes": {
 			[]Report{holding("a", once, at(1, 6, 20), at(3, 7, 40)), holding("b", once, at(2, 6, 30), at(4, 7, 50))}, "2=b/2@30 3=a/3@40 4=b/4@50",
@@ -106,7 +111,7 @@ func TestChoose(t *testing.T) {
 			"2=a/2@30 3=b/3@40 4=b/4@50",
 		},
 		"a parent in quarantine cannot be split": {
-			[]Report{holding("a", once, at(1, 6, 20).with(func(r *Replica) { r.InQuarantine = true }), at(2, 6, 30), at(4, 7, 50))},
+			[]Report{holding("a", once, at(1, 6, 20).with(inQuarantine), at(2, 6, 30), at(4, 7, 50))},
 			"2=a/2@30 3=lost 4=a/4@50",
 		},
 	} {

@@ -3,9 +3,10 @@ package failover
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"slices"
-	"sync/atomic"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -24,9 +25,6 @@ const obstacleWait = 5 * time.Second
 // Operator implements backend.FailoverOperator for the node of its Participant.
 type Operator struct {
 	Participant *Participant
-	// offered has the stores of the replacement that the last dry run has shown. Only the next call may begin it, so a caller that
-	// merely polls never gives up a participant.
-	offered atomic.Pointer[[]string]
 }
 
 // FailOver plans, begins or continues a failover.
@@ -43,29 +41,32 @@ func (o *Operator) FailOver(ctx context.Context, req *carillonv1.FailOverRequest
 	if current == nil {
 		return o.begin(ctx, s, req)
 	}
-	if offered := o.offered.Swap(nil); req.AcceptLostShards && s.isStuck() {
-		if !req.DryRun && offered != nil && slices.Equal(*offered, storesOf(s.reached())) {
-			return o.begin(ctx, s, req)
-		}
+	if req.AcceptLostShards && s.isStuck() {
 		if req.DryRun {
 			return o.offerReplacement(ctx, s, req)
+		}
+		// Only a caller that has seen the replacement can name it, so one that merely polls never gives up a participant.
+		if a, _, err := s.newAttempt(); err == nil && a.planID() == req.PlanId {
+			return o.begin(ctx, s, req)
 		}
 	}
 	if s.running() == nil || req.DryRun {
 		return s.progress(), nil
 	}
-	// The old home may have returned since the attempt was interrupted.
+	// The old home may have returned since the attempt was last requested.
 	isIdle := func(r Report) bool {
 		return current.includes(r.Node.Store) && !(r.Running.isOf(&current.Attempt) && r.IsRequested)
 	}
 	if slices.ContainsFunc(s.reports, isIdle) {
-		if err := o.requireLostHome(ctx, s, "stop it to complete the failover, or empty the directories of the fenced nodes to keep it"); err != nil {
+		if err := p.requireLostHome(ctx, s, remedyOnceFenced); err != nil {
 			return nil, err
 		}
 		fenceCall.callAll(context.WithoutCancel(ctx), p, current.Nodes, current.Attempt, p.fence) // the next survey shows the outcome
 	}
 	return s.progress(), nil
 }
+
+const remedyOnceFenced = "stop it to complete the failover, or empty the directories of the fenced nodes to keep it"
 
 func refuse(format string, args ...any) error {
 	return gateway.Refuse(fsm.FailedPrecondition, "", format, args...)
@@ -98,28 +99,28 @@ func (o *Operator) offerReplacement(ctx context.Context, s survey, req *carillon
 			return s.progress(), nil
 		}
 	}
-	plan, err := o.begin(ctx, s, req)
-	if err == nil {
-		o.offered.Store(new(storesOf(s.reached())))
-	}
-	return plan, err
+	return o.begin(ctx, s, req)
 }
 
 // begin checks that a new attempt is allowed and, unless this is a dry run, fences its nodes.
 func (o *Operator) begin(ctx context.Context, s survey, req *carillonv1.FailOverRequest) (*carillonv1.Failover, error) {
 	p := o.Participant
-	if err := o.requireLostHome(ctx, s, "nothing was changed; use 'carillon region switchover', or stop the old home's nodes first"); err != nil {
+	if err := p.requireLostHome(ctx, s, "nothing was changed; use 'carillon region switchover', or stop the old home's nodes first"); err != nil {
 		return nil, err
 	}
-	a := s.newAttempt(p.cfg.Dir.Ident().ClusterID, backend.Actor(ctx), req.AcceptLostShards)
-	plan, err := Choose(s.reports)
+	a, plan, err := s.newAttempt()
 	if err != nil {
 		return nil, refuse("%v", err)
 	}
+	if req.PlanId != "" && req.PlanId != a.planID() {
+		return nil, refuse("the plan has changed since the dry run: nodes %v would take part, and shards %v would be lost; "+
+			"nothing was changed; repeat the command to review the new plan", namesOf(a.Nodes), a.Lost)
+	}
+	a.ID, a.ClusterID, a.Actor = strings.ToLower(rand.Text()), p.cfg.Dir.Ident().ClusterID, backend.Actor(ctx)
 	res := describeAttempt(&a, plan, carillonv1.Failover_PHASE_PLANNED)
-	if lost := plan.lost(); len(lost) > 0 && !req.AcceptLostShards {
+	if len(a.Lost) > 0 && !req.AcceptLostShards {
 		res.Message = fmt.Sprintf("shards %v have no copy on the reachable nodes of %s; start its other nodes, "+
-			"or pass --accept-lost-shards to recreate those shards without their jobs", lost, a.To)
+			"or pass --accept-lost-shards to recreate those shards without their jobs", a.Lost, a.To)
 		if req.OldHomeStopped { // a dry run without it only asks what would be lost
 			return nil, refuse("%s; nothing was changed", res.Message)
 		}
@@ -138,14 +139,13 @@ func (o *Operator) begin(ctx context.Context, s survey, req *carillonv1.FailOver
 }
 
 // requireLostHome refuses, with the remedy, if any node of the region finds that the cluster or the other region still works.
-func (o *Operator) requireLostHome(ctx context.Context, s survey, remedy string) error {
-	p := o.Participant
+func (p *Participant) requireLostHome(ctx context.Context, s survey, remedy string) error {
 	for _, r := range s.reports {
 		if r.Health.isComplete() {
 			return refuse("a working home is reachable: %s has the control plane and a leader for every shard; %s", r.Node.Name, remedy)
 		}
 	}
-	for _, found := range findHomeCall.callAll(ctx, p, s.reached(), s.nodes(false), p.findHome) {
+	for _, found := range findHomeCall.callAll(ctx, p, s.reached(), s.oldHome(), p.findHome) {
 		if found.err != nil {
 			return &shard.Unavailable{Reason: fmt.Sprintf("node %s has stopped responding: %v", found.node.Name, found.err), RetryAfter: time.Second}
 		}
@@ -156,10 +156,11 @@ func (o *Operator) requireLostHome(ctx context.Context, s survey, remedy string)
 	return ctx.Err()
 }
 
-// isStuck reports whether there is an incomplete attempt with an obstacle.
+// isStuck reports whether there is an incomplete attempt with an obstacle, which the reachable nodes may replace.
 func (s survey) isStuck() bool {
 	current := cmp.Or(s.running(), s.finished())
-	return current != nil && s.phase() != carillonv1.Failover_PHASE_DONE && s.obstacle(&current.Attempt) != ""
+	return current != nil && s.phase() != carillonv1.Failover_PHASE_DONE && s.obstacle(&current.Attempt) != "" &&
+		len(current.namesAmong(s.apart)) == 0
 }
 
 // phase returns that of the running attempt, or else of the finished one.
@@ -191,7 +192,7 @@ func (s survey) progress() *carillonv1.Failover {
 func describeAttempt(a *Attempt, plan *Plan, phase carillonv1.Failover_Phase) *carillonv1.Failover {
 	res := &carillonv1.Failover{
 		From: a.From, To: a.To, Epoch: a.Epoch, Phase: phase, Nodes: namesOf(a.Nodes), AbandonedNodes: a.Abandoned,
-		RecoveryPoint: timestamp(plan.pointMS()), ControlTime: timestamp(a.ControlMS),
+		RecoveryPoint: timestamp(plan.pointMS()), ControlTime: timestamp(a.ControlMS), PlanId: a.planID(),
 	}
 	for _, c := range plan.Shards {
 		res.Shards = append(res.Shards, &carillonv1.ShardLoss{

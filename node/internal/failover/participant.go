@@ -5,15 +5,18 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"net/http"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 	"github.com/carillon-scheduler/carillon/node/peer"
 )
+
+// requestLifetime is how long an operator's call lets an attempt advance. A command that is still running then renews the request.
+const requestLifetime = 10 * time.Second
 
 // Config is what a Participant needs. All fields are required.
 type Config struct {
@@ -43,9 +46,9 @@ type Participant struct {
 	mu sync.Mutex
 	// running is the unfinished attempt, or nil. The other fields belong to it.
 	running *Record
-	// isRequested is set by the operator's call. It is not stored: after a crash the old home may be in use again, so nothing may
-	// complete the failover unasked.
-	isRequested bool
+	// requested is the time of the operator's last call. It expires and is not stored: after an interruption the old home may be in use
+	// again, so nothing may complete the failover unasked.
+	requested time.Time
 	// isCommitted is set once a peer has finished the attempt, and isFinished once this node has.
 	isCommitted, isFinished bool
 	problem                 string
@@ -82,21 +85,22 @@ func (p *Participant) record() *Record {
 // report reads the record before the store, so that the replicas are at least as far as the reported stage.
 func (p *Participant) report(ctx context.Context, _ struct{}) (r Report, err error) {
 	p.mu.Lock()
-	r = Report{Node: p.cfg.Self, Running: p.running, Last: p.last, IsRequested: p.isRequested, Problem: p.problem}
+	r = Report{Node: p.cfg.Self, Running: p.running, Last: p.last, IsRequested: time.Since(p.requested) < requestLifetime, Problem: p.problem}
 	p.mu.Unlock()
-	if r.Inventory, err = p.cfg.Inventory(ctx); err != nil || r.Running == nil || len(r.Running.PointsMS) == 0 {
+	if r.Inventory, err = p.cfg.Inventory(ctx); err != nil || r.Running == nil {
 		return r, err
 	}
-	earliest := slices.Min(slices.Collect(maps.Values(r.Running.PointsMS)))
 	r.Replicas = slices.Clone(r.Replicas)
 	for i, replica := range r.Replicas {
-		noted, ok := r.Running.PointsMS[replica.Shard]
-		if !ok { // an earlier attempt has derived it
-			noted = earliest
+		if noted, ok := r.Running.PointsMS[replica.Shard]; ok {
+			r.Replicas[i].PointMS = min(replica.PointMS, noted)
 		}
-		r.Replicas[i].PointMS = min(replica.PointMS, noted)
 	}
-	return r, nil
+	if part := r.Running.partOf(p.cfg.Self.Store); part != nil {
+		r.Map = part.Map
+		r.Replicas, err = originals(r.Replicas, part)
+	}
+	return r, err
 }
 
 // fence durably makes this node a participant of an attempt, and stops its replication. It may be repeated.
@@ -106,7 +110,7 @@ func (p *Participant) fence(_ context.Context, a Attempt) (none struct{}, err er
 	next := &Record{Attempt: a, Stage: Fenced}
 	switch before := p.running; {
 	case before.isOf(&a):
-		p.isRequested = true
+		p.requested = time.Now()
 		return none, nil
 	case p.isFinished || a.Epoch <= p.Last().Epoch:
 		return none, errors.New("it has finished another failover")
@@ -115,7 +119,7 @@ func (p *Participant) fence(_ context.Context, a Attempt) (none struct{}, err er
 	case before != nil && (a.Epoch <= before.Epoch || !slices.Contains(a.Replaces, before.ID)):
 		return none, fmt.Errorf("it takes part in a competing failover, which %s has begun", before.Actor)
 	case before != nil:
-		next.PointsMS = before.PointsMS
+		next.PointsMS, next.Earlier = before.PointsMS, before.partOf(p.cfg.Self.Store)
 	}
 	if err := p.cfg.Dir.SaveFailover(next.encode()); err != nil {
 		return none, err
@@ -123,7 +127,7 @@ func (p *Participant) fence(_ context.Context, a Attempt) (none struct{}, err er
 	if p.running == nil {
 		p.cfg.Reopen(func() error { return nil })
 	}
-	p.running, p.isRequested, p.isCommitted, p.problem = next, true, false, ""
+	p.running, p.requested, p.isCommitted, p.problem = next, time.Now(), false, ""
 	p.cfg.Logger.Warn("this node is fenced for a failover, and stops replicating", "to", a.To, "epoch", a.Epoch, "failover", a.ID)
 	return none, nil
 }

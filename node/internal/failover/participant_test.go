@@ -53,7 +53,7 @@ func TestAFencedNodeRefusesCompetingAttempts(t *testing.T) {
 	n := newTestNode(t)
 	ok(t, n.join(2, "first"))
 	n.open()
-	if !n.IsFenced() || n.isRequested {
+	if !n.IsFenced() || !n.requested.IsZero() {
 		t.Fatal("after a crash, the node must be fenced and wait for the command")
 	}
 	if n.join(2, "second") == nil || n.join(3, "second") == nil || n.join(2, "second", "first") == nil {

@@ -3,6 +3,7 @@ package failover
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/node/peer"
 )
 
 // The calls between nodes use the Connect protocol with JSON, because their messages are the records that the data directory stores.
@@ -92,22 +94,26 @@ func (p *Participant) Handler() (string, http.Handler) {
 	return servicePath, mux
 }
 
-// collect returns the reports of the nodes that respond, and the other nodes.
-func (p *Participant) collect(ctx context.Context, nodes []Node) (reports []Report, missing []Node) {
+// collect returns the reports of the nodes that respond, and the other nodes. apart are those of them whose handshake has shown
+// another failover.
+func (p *Participant) collect(ctx context.Context, nodes []Node) (reports []Report, missing, apart []Node) {
 	for _, r := range reportCall.callAll(ctx, p, nodes, struct{}{}, p.report) {
 		if r.err == nil {
 			reports = append(reports, r.res)
-		} else {
-			p.cfg.Logger.Debug("a node did not report for the failover", "node", r.node.Name, "error", r.err)
-			missing = append(missing, r.node)
+			continue
+		}
+		p.cfg.Logger.Debug("a node did not report for the failover", "node", r.node.Name, "error", r.err)
+		missing = append(missing, r.node)
+		if mismatch, ok := errors.AsType[*peer.MismatchError](r.err); ok && mismatch.Store == r.node.Store {
+			apart = append(apart, r.node)
 		}
 	}
-	return reports, missing
+	return reports, missing, apart
 }
 
 // findHome describes one of the other region's nodes that this node reaches and that still works. It returns "" if there is none.
 func (p *Participant) findHome(ctx context.Context, others []Node) (string, error) {
-	reports, _ := p.collect(ctx, others)
+	reports, _, _ := p.collect(ctx, others)
 	for _, r := range reports {
 		switch {
 		case r.Health.Led > 0:

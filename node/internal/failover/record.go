@@ -10,6 +10,8 @@
 package failover
 
 import (
+	"crypto/sha256"
+	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -37,12 +39,26 @@ type Attempt struct {
 	Builder   Node   `json:"builder,omitzero"`
 	ControlMS int64  `json:"control_ms,omitempty"`
 	// Abandoned names the other nodes of both regions.
-	Abandoned  []string `json:"abandoned,omitempty"`
-	AcceptLost bool     `json:"accept_lost,omitempty"`
+	Abandoned []string `json:"abandoned,omitempty"`
+	// OldHome has the nodes of the other region, which must not be working at the commit.
+	OldHome []Node `json:"old_home,omitempty"`
+	// Lost has the shards whose loss the operator has accepted.
+	Lost []uint32 `json:"lost,omitempty"`
 	// Actor is the caller that began it.
 	Actor string `json:"actor,omitempty"`
 	// Replaces has the ids of the unfinished attempts that the operator has given up for this one.
 	Replaces []string `json:"replaces,omitempty"`
+}
+
+// planID identifies what an operator confirms. It covers the epoch, so that the id of an attempt never matches its replacement.
+func (a *Attempt) planID() string {
+	sum := sha256.Sum256(fmt.Append(nil, a.Epoch, storesOf(a.Nodes), a.Lost))
+	return hex.EncodeToString(sum[:8])
+}
+
+// namesAmong returns the names of the participants among nodes.
+func (a *Attempt) namesAmong(nodes []Node) []string {
+	return namesOf(slices.DeleteFunc(slices.Clone(nodes), func(n Node) bool { return !a.includes(n.Store) }))
 }
 
 func (a *Attempt) includes(store string) bool {
@@ -76,6 +92,8 @@ type Record struct {
 	PointsMS map[uint32]int64 `json:"points_ms"`
 	// Plan is the builder's decision, once this node knows it.
 	Plan *Plan `json:"plan,omitempty"`
+	// Earlier is this node's part in the plans of the attempts that this one has replaced, or nil.
+	Earlier *Plan `json:"earlier,omitempty"`
 }
 
 // certified returns what the certificate of a node says once it has finished the attempt. It is zero for a nil Record.

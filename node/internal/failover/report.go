@@ -1,6 +1,9 @@
 package failover
 
 import (
+	"maps"
+	"time"
+
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/split"
@@ -20,7 +23,7 @@ type Report struct {
 	// Running is the node's unfinished attempt, and Last its last finished one. Either may be nil.
 	Running *Record `json:"running,omitempty"`
 	Last    *Record `json:"last,omitempty"`
-	// IsRequested reports whether the operator has asked for Running since the node last opened.
+	// IsRequested reports whether the operator has asked for Running recently, and since the node last opened.
 	IsRequested bool `json:"requested,omitempty"`
 	// Problem says why the node's last step failed.
 	Problem string `json:"problem,omitempty"`
@@ -60,10 +63,10 @@ type Replica struct {
 	Term  uint64 `json:"term"`
 	Index uint64 `json:"index"`
 	// PointMS is its recovery point: it has every write that was acknowledged before that time.
-	PointMS int64 `json:"point_ms"`
-	// RecoveredMS is when its last quarantine began, and InQuarantine is whether that continues.
-	RecoveredMS  int64 `json:"recovered_ms,omitempty"`
+	PointMS      int64 `json:"point_ms"`
 	InQuarantine bool  `json:"quarantine,omitempty"`
+	// Derived has the shards into which an uncommitted attempt has divided the replica, in order.
+	Derived []uint32 `json:"derived,omitempty"`
 	// Birth is the split that created the shard, and Seal the one that has ended it.
 	Birth   shard.Split   `json:"birth,omitzero"`
 	Seal    shard.Split   `json:"seal,omitzero"`
@@ -85,6 +88,8 @@ func ReadInventory(source store.Source, coveredMS map[uint32]int64) (inv Invento
 	if saved == nil {
 		saved = &standby.Copy{}
 	}
+	nowMS := time.Now().UnixMilli()
+	maps.DeleteFunc(saved.CoveredMS, func(_ uint32, ms int64) bool { return ms > nowMS }) // the clock has been set back since
 	inv = Inventory{Regions: saved.Regions, Stores: saved.Stores, ControlMS: saved.TimeMS, Revision: saved.Revision}
 	if saved.Map != nil && (m == nil || saved.Map.Version > m.Version()) {
 		if m, err = saved.Map.ShardMap(); err != nil {
@@ -108,7 +113,7 @@ func ReadInventory(source store.Source, coveredMS map[uint32]int64) (inv Invento
 func describe(tail replica.LogTail, meta *storagev1.Meta, coveredMS int64) Replica {
 	r := Replica{
 		Shard: tail.Shard, Term: tail.Term, Index: tail.Index, History: meta.History, Fork: recovery.ForkOf(meta),
-		RecoveredMS: fsm.LatestQuarantine(meta).GetRestoredMs(), InQuarantine: meta.Quarantine != nil,
+		InQuarantine: meta.Quarantine != nil,
 		// A committed entry follows everything that was acknowledged before it was stamped.
 		PointMS: meta.ClockMs,
 	}

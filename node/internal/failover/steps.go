@@ -65,8 +65,9 @@ func (p *Participant) step(ctx context.Context, engine store.Engine, r Record) (
 	case r.Stage == Detached:
 		r.Stage = Promoted
 		return false, p.saveAfter(ctx, promote(ctx, engine, r.Plan, r.shardsOf(p.cfg.Self.Store), r.ControlMS), r, "promoted")
-	case !p.mayFinish(ctx, &r.Attempt):
-		return false, nil
+	}
+	if ok, err := p.mayFinish(ctx, &r.Attempt); !ok {
+		return false, err
 	}
 	if err := rebuild(ctx, p.cfg, engine, &r); err != nil {
 		return false, err
@@ -101,7 +102,7 @@ var errLostShards = errors.New("a replica has disappeared since the survey; repe
 // learnPlan returns the builder's plan, or nil while there is none. The builder makes it once all reports are final.
 func (p *Participant) learnPlan(ctx context.Context, a *Attempt) (*Plan, error) {
 	if a.Builder.Store != p.cfg.Self.Store {
-		if reports, _ := p.collect(ctx, []Node{a.Builder}); len(reports) == 1 && reports[0].Running.isOf(a) {
+		if reports, _, _ := p.collect(ctx, []Node{a.Builder}); len(reports) == 1 && reports[0].Running.isOf(a) {
 			return reports[0].Running.Plan, nil
 		}
 		return nil, nil
@@ -111,34 +112,32 @@ func (p *Participant) learnPlan(ctx context.Context, a *Attempt) (*Plan, error) 
 		return nil, nil
 	}
 	plan, err := Choose(reports)
-	if err == nil && len(plan.lost()) > 0 && !a.AcceptLost {
+	if err == nil && slices.ContainsFunc(plan.lost(), func(id uint32) bool { return !slices.Contains(a.Lost, id) }) {
 		return nil, errLostShards
 	}
 	return plan, err
 }
 
 // mayFinish reports whether this node may leave the old history. The builder goes first, which commits the attempt.
-func (p *Participant) mayFinish(ctx context.Context, a *Attempt) bool {
+func (p *Participant) mayFinish(ctx context.Context, a *Attempt) (bool, error) {
 	if a.Builder.Store == p.cfg.Self.Store {
-		_, ok := p.allReached(ctx, a, Promoted)
-		return ok
+		reports, ok := p.allReached(ctx, a, Promoted)
+		if !ok {
+			return false, nil
+		}
+		err := p.requireLostHome(ctx, survey{region: p.cfg.Region, reports: reports}, remedyOnceFenced)
+		return err == nil, err
 	}
 	p.collect(ctx, a.Nodes) // the handshake with a node that has finished calls PeerDiffers
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.isCommitted && p.running.isOf(a)
+	return p.isCommitted && p.running.isOf(a), nil
 }
 
-// allReached reports whether the operator has asked for the attempt, and all its participants have reached a stage.
+// allReached reports whether all participants have reached a stage, and the operator is still asking each of them for the attempt.
 func (p *Participant) allReached(ctx context.Context, a *Attempt, stage Stage) ([]Report, bool) {
-	p.mu.Lock()
-	isRequested := p.isRequested
-	p.mu.Unlock()
-	if !isRequested {
-		return nil, false
-	}
-	reports, _ := p.collect(ctx, a.Nodes)
-	isBehind := func(r Report) bool { return !r.Running.isOf(a) || r.Running.Stage < stage }
+	reports, _, _ := p.collect(ctx, a.Nodes)
+	isBehind := func(r Report) bool { return !r.Running.isOf(a) || r.Running.Stage < stage || !r.IsRequested }
 	return reports, len(reports) == len(a.Nodes) && !slices.ContainsFunc(reports, isBehind)
 }
 

@@ -3,7 +3,6 @@ package failover
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"slices"
 	"strings"
 
@@ -16,6 +15,8 @@ type survey struct {
 	// reports begins with that of the called node. missing are the region's other nodes.
 	reports []Report
 	missing []Node
+	// apart are those of the missing nodes that are running, but on the other side of a commit.
+	apart []Node
 }
 
 // survey collects the reports of all nodes that this node, or one that it reaches, knows to be in its region.
@@ -27,7 +28,8 @@ func (p *Participant) survey(ctx context.Context) (survey, error) {
 		if len(nodes) == 0 {
 			break
 		}
-		reports, missing := p.collect(ctx, nodes)
+		reports, missing, apart := p.collect(ctx, nodes)
+		s.apart = append(s.apart, apart...)
 		s.reports, s.missing, asked = append(s.reports, reports...), append(s.missing, missing...), append(asked, storesOf(nodes)...)
 	}
 	// A node with an older copy may have asked stores that have been removed since.
@@ -101,6 +103,17 @@ func (s survey) nodes(inside bool) (nodes []Node) {
 	return nodes
 }
 
+// oldHome returns the nodes outside the region. A rebuild marks them as gone before the commit, so the attempt remembers them.
+func (s survey) oldHome() []Node {
+	nodes := s.nodes(false)
+	for _, n := range cmp.Or(s.running(), &Record{}).OldHome {
+		if !slices.Contains(nodes, n) {
+			nodes = append(nodes, n)
+		}
+	}
+	return nodes
+}
+
 // reached returns the nodes that have reported, ordered by store.
 func (s survey) reached() (nodes []Node) {
 	for _, r := range s.reports {
@@ -110,13 +123,17 @@ func (s survey) reached() (nodes []Node) {
 	return nodes
 }
 
-// newAttempt returns an attempt among the nodes that have reported. It replaces every attempt that they take part in.
-func (s survey) newAttempt(clusterID, actor string, acceptLost bool) Attempt {
+// newAttempt returns an attempt among the nodes that have reported, and its expected plan. It replaces every attempt that they take
+// part in. The caller sets its ID, ClusterID and Actor.
+func (s survey) newAttempt() (Attempt, *Plan, error) {
+	plan, err := Choose(s.reports)
+	if err != nil {
+		return Attempt{}, nil, err
+	}
 	regions, builder := s.regions(), s.newestCopy()
 	a := Attempt{
-		Failover: control.Failover{Epoch: regions.Epoch + 1, ID: strings.ToLower(rand.Text())}, ClusterID: clusterID, From: regions.Home, To: s.region,
+		Failover: control.Failover{Epoch: regions.Epoch + 1}, From: regions.Home, To: s.region, OldHome: s.oldHome(), Lost: plan.lost(),
 		Nodes: s.reached(), Builder: builder.Node, ControlMS: builder.ControlMS, Abandoned: namesOf(append(s.nodes(false), s.missing...)),
-		AcceptLost: acceptLost, Actor: actor,
 	}
 	if a.From == a.To {
 		a.From = regions.Standby
@@ -131,13 +148,17 @@ func (s survey) newAttempt(clusterID, actor string, acceptLost bool) Attempt {
 		a.Abandoned = slices.Compact(slices.Sorted(slices.Values(slices.Concat(a.Abandoned, earlier.Abandoned))))
 		a.Abandoned = slices.DeleteFunc(a.Abandoned, func(name string) bool { return slices.Contains(namesOf(a.Nodes), name) })
 	}
-	return a
+	return a, plan, nil
 }
 
 // obstacle explains why an attempt cannot advance as it is, or returns "".
 func (s survey) obstacle(a *Attempt) string {
-	if missing := slices.DeleteFunc(slices.Clone(s.missing), func(n Node) bool { return !a.includes(n.Store) }); len(missing) > 0 {
-		return "waiting for " + strings.Join(namesOf(missing), ", ") +
+	apart := a.namesAmong(s.apart) // if this node has not finished, they have
+	if len(apart) > 0 && !s.own().Running.isOf(a) {
+		return apart[0] + " is running but has not finished; if that lasts, see its log"
+	}
+	if missing := a.namesAmong(s.missing); len(missing) > 0 && len(apart) == 0 {
+		return "waiting for " + strings.Join(missing, ", ") +
 			"; to give up a node that is lost, interrupt the command and repeat it with --accept-lost-shards"
 	}
 	for _, r := range s.reports {

@@ -101,12 +101,13 @@ func (b zapBridge) Write(entry zapcore.Entry, fields []zapcore.Field) error {
 func (b zapBridge) Sync() error { return nil }
 
 // expectedWarnings are etcd warnings that are suppressed. They result from our deliberate configuration, from a first
-// start (the storage version is written only once the member has a term), or from a learner that retries its promotion
-// until it succeeds.
+// start (the storage version is written only once the member has a term), from a learner that retries its promotion
+// until it succeeds, or from the removal of a member, whose data the node discards by itself.
 var expectedWarnings = map[string]bool{
 	"Failed to detect schema version":                                                      true,
 	"failed to update storage version":                                                     true,
 	"rejecting promote learner: learner is not ready":                                      true,
+	"data-dir used by this member must be removed":                                         true,
 	"failed to promote a member":                                                           true,
 	"simple token is not cryptographically signed":                                         true,
 	"Running http and grpc server on single port. This is not recommended for production.": true,

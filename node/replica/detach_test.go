@@ -37,6 +37,10 @@ func TestADetachedLearnerAppliesItsUncommittedEntriesAndBecomesTheOnlyVoter(t *t
 		}
 		check(Detach(engine, 1))
 	}
+	b = engine.NewBatch()
+	b.Set(tombstoneKey(3), encodeTombstone(5))
+	_, err = engine.Commit(b, false)
+	check(err)
 	check(KeepOnly(engine, func(shard uint32) bool { return shard == 1 }))
 	all, err := LoadAll(engine)
 	check(err)
@@ -46,4 +50,5 @@ func TestADetachedLearnerAppliesItsUncommittedEntriesAndBecomesTheOnlyVoter(t *t
 	if meta := fsm.ReadMeta(store.NewReader(engine, 1)); meta.ClockMs != 1234 {
 		t.Errorf("the entry was not applied: %v", meta)
 	}
+	check(CreateLearner(engine, 3, ReplayedID+1, 2)) // the new group's ids are below those that the store has removed
 }

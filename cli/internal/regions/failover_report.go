@@ -27,7 +27,7 @@ func printOutcome(print *output.Printer, f *carillonv1.Failover) error {
 	}
 	return output.Lines(print.Err, []string{
 		"",
-		fmt.Sprintf("The home is now %s. No job fires until the cluster is released from quarantine. Next:", f.To),
+		fmt.Sprintf("The home is now %s. Unless the cluster has been released from quarantine since, no job fires or is accepted. Next:", f.To),
 		"  1. Give producers and workers the addresses of the new home.",
 		"  2. Repeat any change to settings, tokens or bindings that was made after the time of the control records.",
 		"  3. Review 'carillon backup status', and run 'carillon backup release'.",

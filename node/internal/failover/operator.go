@@ -142,7 +142,7 @@ func (o *Operator) begin(ctx context.Context, s survey, req *carillonv1.FailOver
 func (p *Participant) requireLostHome(ctx context.Context, s survey, remedy string) error {
 	for _, r := range s.reports {
 		if r.Health.isComplete() {
-			return refuse("a working home is reachable: %s has the control plane and a leader for every shard; %s", r.Node.Name, remedy)
+			return refuse("a working home is reachable: %s is in contact with the control plane and a leader of every shard; %s", r.Node.Name, remedy)
 		}
 	}
 	for _, found := range findHomeCall.callAll(ctx, p, s.reached(), s.oldHome(), p.findHome) {

@@ -113,6 +113,8 @@ func withRegions(v control.View, members []control.Member, home, standby string,
 		return r, nil
 	case r.Switchover != nil:
 		return r, precondition("a switchover to %s is running; follow it with 'carillon region status', and try again when it has ended", r.Switchover.To)
+	case r.Standby == home && len(homeNodes) > 0:
+		return r, precondition("the home is %s; to move it, run 'carillon region switchover --to %s'", r.Home, home)
 	case r.IsSet() && r.Home != home && len(homeNodes) > 0:
 		return r, precondition("the home is %s; to move it, make %s the standby region and run 'carillon region switchover --to %[2]s'", r.Home, home)
 	}

@@ -34,7 +34,11 @@ func BeginHistory(s State, floor uint64) {
 // It may be repeated, and changes nothing if it returns an error, such as [ErrCountersAhead].
 // No Machine may be open on s.
 func BeginQuarantine(s State, backupMS int64, nowMicros uint64) error {
-	return partition.Amend(s, backupMS, nowMicros)
+	if err := partition.Amend(s, backupMS, nowMicros); err != nil {
+		return err
+	}
+	permits.Revoke(s)
+	return nil
 }
 
 // ErrCountersAhead means that a shard has issued fencing or incarnation numbers that are

@@ -6,13 +6,12 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
-	"github.com/carillon-scheduler/carillon/fsm/internal/permits"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// Amend implements fsm.BeginQuarantine. It reads and writes only the meta row and the permits.
+// Amend makes the changes of fsm.BeginQuarantine to the meta row.
 func Amend(s rows.State, backupMS int64, nowMicros uint64) error {
 	m := rows.ReadMeta(s)
 	if m.Level > bound.MaxLevel {
@@ -29,7 +28,6 @@ func Amend(s rows.State, backupMS int64, nowMicros uint64) error {
 	m.Split, m.CancelledHeir, m.LeaderStore = nil, 0, ""
 	markRestored(m, lastRunMS(m, backupMS), nowMicros)
 	s.Set(keys.Meta(), rows.MustEncode(m.MarshalVT()))
-	permits.Revoke(s)
 	return nil
 }
 

@@ -148,6 +148,13 @@ func mustInsist[Res any](t *testing.T, call func(context.Context) (*Res, error))
 func TestAThirdZoneEndsTheZoneAlarm(t *testing.T) {
 	parallel(t)
 	f := newFleet(t, 3, "--shards", "2")
+	t.Cleanup(func() {
+		for _, s := range f.nodes {
+			if t.Failed() && s.log != nil {
+				t.Logf("the log of %s ends with:\n%s", f.name(s), s.seen())
+			}
+		}
+	})
 	f.launchInZones("aab")
 	f.nodes[0].awaitStatus("the alarm names the zone", func(c *carillonv1.GetClusterResponse) bool {
 		return strings.Contains(zoneAlarms(c), "losing region=test,zone=a would stop the control plane") &&

@@ -64,7 +64,10 @@ type Plan struct {
 // voter outside the home is replaced, by a standby if the home has one.
 //
 // A frozen shard is left alone too. Its split is cancelled if one of its stores is lost or drained.
+//
+// A shard without replicas is waiting for the node that brings its rows (see Registry), and must never get empty ones.
 func Place(v View) Plan {
+	v.Wanted = slices.DeleteFunc(slices.Clone(v.Wanted), func(s Shard) bool { return len(s.Replicas) == 0 })
 	p := newPlacer(v)
 	var plan Plan
 	for _, s := range v.Stores {

@@ -87,7 +87,7 @@ func (s *server) awaitStored(text string) {
 
 // The cases share a cluster, because six processes are slow to start.
 func TestAFailoverOutlivesCrashesAndShutsOutTheOldHome(t *testing.T) {
-	parallel(t)
+	testtier.Slow(t)
 	r, adminToken := newTwoRegions(t, 3, "--shards", "3", "--admin-token-file", writeKeyFile(t, 1)), strings.Repeat("1", 64)
 	for _, s := range r.nodes {
 		s.http.Transport = withToken{s.http.Transport, adminToken}
@@ -278,7 +278,7 @@ func (c recoveryCLI) wantWorking() {
 }
 
 func TestAFailoverDuringASplitCanGiveUpALostParticipant(t *testing.T) {
-	parallel(t)
+	testtier.Slow(t)
 	r := newTwoRegions(t, 3, "--shards", "3")
 	r.haltAfter("promoted")
 	r.start()
@@ -343,7 +343,7 @@ func TestAFailoverCanGiveUpANodeAfterTheCommit(t *testing.T) {
 	if testtier.Size(true, false) {
 		t.Skip("runs with CARILLON_CASES=full")
 	}
-	parallel(t)
+	testtier.Slow(t)
 	for _, role := range []string{"builder", "participant"} {
 		t.Run(role, func(t *testing.T) {
 			r := newTwoRegions(t, 3, "--shards", "3")
@@ -393,7 +393,7 @@ func TestAFailoverCanGiveUpANodeAfterTheCommit(t *testing.T) {
 }
 
 func TestAFailoverDuringASwitchoverKeepsEitherRegion(t *testing.T) {
-	parallel(t)
+	testtier.Slow(t)
 	for _, to := range testtier.Size([]string{"eu"}, []string{"eu", "us"}) {
 		t.Run(to, func(t *testing.T) {
 			r := startTwoRegions(t, "--shards", "2")

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/staleness"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -58,7 +59,7 @@ func (s *server) awaitResponse(token, request string, want int) {
 }
 
 func TestStandbysRestartWithoutTheHomeAndReturnToIt(t *testing.T) {
-	parallel(t)
+	testtier.Slow(t)
 	admin, adminFile := rand.Text(), filepath.Join(t.TempDir(), "admin")
 	requireOK(t, os.WriteFile(adminFile, []byte(admin), 0o600))
 	r := newTwoRegions(t, 2, "--shards", "2", "--admin-token-file", adminFile)

@@ -244,7 +244,8 @@ func TestAnOutageBeyondTheHoldLeavesAGapUntilTheNextBase(t *testing.T) {
 	n.advance(time.Minute)
 	n.createLargeJobs("during")
 	n.advance(time.Minute)
-	if message := n.awaitBehindAlarm(true); !strings.Contains(message, "is 2m0s old: node n1: "+dir.path) {
+	// The alarm is due after the first minute, and may not have seen the second yet.
+	if message := n.awaitBehindAlarm(true); !strings.Contains(message, "m0s old: node n1: "+dir.path) {
 		t.Errorf("the alarm says %q", message)
 	}
 	n.awaitArchive("a shard without a base", func(s *backend.ArchiveStatus) bool { return slices.Equal(s.AwaitingBase, []uint32{1}) })

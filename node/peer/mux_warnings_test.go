@@ -32,7 +32,8 @@ func handshakeWarning(t *testing.T, config *tls.Config, stall func(client, serve
 	if err != nil {
 		t.Fatal(err)
 	}
-	m.tls = testCredentials(t, "one", "a").serverConfig(protoHTTP1)
+	m.cfg.TLS = testCredentials(t, "one", "a")
+	m.tls = m.cfg.TLS.serverConfig(protoHTTP1)
 	identified := make(chan struct{})
 	go func() {
 		defer close(identified)

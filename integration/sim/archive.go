@@ -9,7 +9,7 @@ import (
 // archiveEvery is the interval between a node's rounds.
 const archiveEvery = 300 * millisecond
 
-// archiver stands in for a node's archiver, so that the replicas' holds run as in production. The archive itself is only the index
+// archiver simulates a node's archiver, so that the replicas' holds run as in production. The archive itself is only the index
 // through which each shard is archived. Every start of the node makes a new one, which knows no index.
 type archiver struct {
 	n     *node

@@ -310,7 +310,7 @@ func TestAnArchiveNeedsAnEmptyLocationThatStays(t *testing.T) {
 	wantError(t, err, fs.ErrNotExist, historyMarker)
 }
 
-// failingRemovals is a location that removes only so many files.
+// failingRemovals is a location that fails after a given number of removals.
 type failingRemovals struct {
 	objstore.Location
 	left atomic.Int32

@@ -46,7 +46,7 @@ func failoverOf(certificate *x509.Certificate) Failover {
 	return Failover{}
 }
 
-// MismatchFunc is told of a peer whose failover differs from this node's. The cluster's authority has signed it. dialed reports
+// MismatchFunc is called for a peer whose failover differs from this node's. The cluster's authority has signed it. dialed reports
 // whether this node opened the connection. It is called on any goroutine and must not block.
 type MismatchFunc func(theirs Failover, dialed bool)
 

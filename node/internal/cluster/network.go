@@ -43,7 +43,7 @@ type NetworkConfig struct {
 	// Store and Boot identify this start of this node.
 	Store string
 	Boot  uint64
-	// Failover is the node's last one, or zero. OnMismatch is told of the peers that are refused for having another.
+	// Failover is the node's last one, or zero. OnMismatch is called for the peers that are refused for having another.
 	Failover   peer.Failover
 	OnMismatch peer.MismatchFunc
 	// SnapshotRateBytes limits outgoing snapshots to this many bytes per second.

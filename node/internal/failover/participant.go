@@ -175,7 +175,7 @@ func (p *Participant) PeerDiffers(theirs peer.Failover, dialed bool) {
 	case theirs == running:
 		p.isCommitted = true
 	case p.running == nil && p.cfg.IsNew():
-		if dialed { // only the nodes that it was told to contact decide its cluster
+		if dialed { // only the nodes that it dials decide its cluster
 			p.cfg.Reopen(func() error { return p.adopt(theirs) })
 		}
 	case theirs.ClusterID == p.cfg.Dir.Ident().ClusterID && theirs.Epoch >= running.Epoch:

@@ -81,6 +81,7 @@ const (
 	FireAheadLevel      = bound.FireAheadLevel
 	ZeroDelayLevel      = bound.ZeroDelayLevel
 	AttemptLogLevel     = bound.AttemptLogLevel
+	WorkflowLevel       = bound.WorkflowLevel
 )
 
 // Limits and durations that hold on every shard. Each is explained beside its value.
@@ -144,6 +145,9 @@ const (
 	KindMonitor     = keys.KindMonitor
 	KindPhase       = keys.KindPhase
 	KindAttemptLog  = keys.KindAttemptLog
+	KindSequence    = keys.KindSequence
+	KindRun         = keys.KindRun
+	KindStep        = keys.KindStep
 	KindLog         = keys.KindLog
 	KindHardState   = keys.KindHardState
 	KindConfState   = keys.KindConfState
@@ -161,6 +165,7 @@ const (
 	TimerExpand        = keys.TimerExpand
 	TimerPauseEnd      = keys.TimerPauseEnd
 	TimerResume        = keys.TimerResume
+	TimerWake          = keys.TimerWake
 )
 
 // Decoded forms of a token bucket's rate, a tenant's quota usage and a timer.

@@ -23,6 +23,13 @@
 // which continues at step 2, or a verdict, and its timer moves to the next occurrence (recurring).
 // The transitions of one entry are appended to the event log as one record (events).
 //
+// # Sequences and workflows
+//
+// At step 2, a job that is behind another in its sequence is held as blocked (sequences), and the
+// execution of a job with steps is held as a running workflow run (runs). The end of a job or a step
+// only requests a wake. Wakes run after the entry's commands, or from a timer if the entry is full,
+// and admit the next job or create the executions of the next steps (workflows).
+//
 // # Splits
 //
 // After BeginSplit, each replica divides the shard's rows between two new shards with a [SplitCopy]
@@ -36,11 +43,11 @@
 // calls. An alias is documented where it is defined, with its fields and methods, as in
 // "go doc ./fsm/internal/result Effects". Imports run down this list:
 //
-//	commands    admin quarantine bulk deadletters jobs recurring executions
-//	state       tasks events jobstore permits usage txn
+//	commands    admin quarantine bulk deadletters jobs recurring workflows executions
+//	state       tasks events jobstore runs sequences permits usage txn
 //	readers     query split check partition
 //	rules       settings search filters spec series result
-//	format      rows keys bound
+//	format      rows keys jsonscan bound
 //
 // Only the first two layers change a running shard. The fields of a job are declared in
 // internal/spec/fields.go.
@@ -72,8 +79,8 @@
 //     row.
 //   - An incarnation distinguishes jobs that had the same id at different times.
 //   - An execution is live from when it fires until it ends. A held execution is
-//     ready but set aside by a pause. A parked job is a recurring job stopped by the
-//     pause of its queue, its tenant or a rule.
+//     set aside by a pause, by its sequence or while its steps run. A parked job is a
+//     recurring job stopped by the pause of its queue, its tenant or a rule.
 //   - A stream is the ready executions with the same queue, priority, tenant and
 //     fairness key, in order of scheduled time.
 //   - A hint is the key of an execution's row, looked up by the leader and checked by

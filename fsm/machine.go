@@ -6,6 +6,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/executions"
 	"github.com/carillon-scheduler/carillon/fsm/internal/quarantine"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
+	"github.com/carillon-scheduler/carillon/fsm/internal/tasks"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -38,18 +39,28 @@ func (m *Machine) Apply(s State, index uint64, e *storagev1.Entry) ([]Result, Ef
 	}
 	m.tx.Meta.ClockMs = max(m.tx.Meta.ClockMs, m.tx.Stamp)
 	m.events.BeginEntry()
+	work := 0
 	for i := first; i < len(results); i++ {
 		c := e.Commands[i]
 		m.tx.Work = 0
 		m.events.Attribute(c.RequestId, c.TraceId, c.Actor)
 		results[i] = m.run(c, index, len(results) == 1)
-		if moves != nil {
-			m.tasks.FollowMoves(moves, m.executions.CancelIfMatched)
-		}
+		m.followMoves(moves)
 		results[i].Leases = m.starter.TakeLeases()
+		work += m.tx.Work
 	}
+	m.events.Attribute("", "", "")
+	m.waker.RunPending(max(work, m.events.Len())) // completions count no work, but each has an event
+	m.followMoves(moves)
 	m.finish(index)
 	return results, m.tx.End()
+}
+
+// followMoves shows the latest changes to the tasks that cancel executions. moves is nil if there are none.
+func (m *Machine) followMoves(moves *tasks.MoveLog) {
+	if moves != nil {
+		m.tasks.FollowMoves(moves, m.executions.CancelIfMatched)
+	}
 }
 
 // applySealed refuses the commands of a shard that has been split. It accepts only a new leader,
@@ -199,6 +210,8 @@ func (m *Machine) fire(t *txn.DueTimer, d *executions.Matcher) {
 		m.settingsWriter.FirePauseEnd(t)
 	case TimerResume:
 		m.updater.FireResume(t)
+	case TimerWake:
+		m.waker.Fire(t)
 	}
 }
 
@@ -224,6 +237,8 @@ func (m *Machine) verify(c *storagev1.Verify) Result {
 
 // finish writes the rows that are written once per entry. Their order is part of the hash chain.
 func (m *Machine) finish(index uint64) {
+	m.waker.DeferPending()
+	m.runs.Save()
 	m.starter.SaveLeaseTimer()
 	m.permits.Save()
 	m.events.Save(index)

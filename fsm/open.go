@@ -11,10 +11,13 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/permits"
 	"github.com/carillon-scheduler/carillon/fsm/internal/quarantine"
 	"github.com/carillon-scheduler/carillon/fsm/internal/recurring"
+	"github.com/carillon-scheduler/carillon/fsm/internal/runs"
+	"github.com/carillon-scheduler/carillon/fsm/internal/sequences"
 	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
 	"github.com/carillon-scheduler/carillon/fsm/internal/tasks"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
 	"github.com/carillon-scheduler/carillon/fsm/internal/usage"
+	"github.com/carillon-scheduler/carillon/fsm/internal/workflows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -50,6 +53,8 @@ type Machine struct {
 	settingsWriter *admin.SettingsWriter
 	quarantine     *quarantine.Releaser
 	repairer       *admin.Repairer
+	runs           *runs.Table
+	waker          *workflows.Waker
 }
 
 // Open loads a shard's state machine from its rows. A shard without rows is a new one.
@@ -81,23 +86,31 @@ func newMachine(tx *txn.Tx) *Machine {
 	m.monitors = &jobstore.Monitors{Tx: tx}
 	records := &jobstore.Records{Tx: tx, Expiry: m.expiry}
 	payloads := &jobstore.Payloads{Tx: tx, Expiry: m.expiry, Settings: m.settings}
-	m.status = &jobstore.Status{Tx: tx, Timers: m.timers, Settings: m.settings}
+	wakes := &txn.Wakes{Tx: tx, Timers: m.timers}
+	members := &sequences.Index{Tx: tx, Wakes: wakes}
+	m.runs = &runs.Table{Tx: tx, Expiry: m.expiry, Wakes: wakes}
+	m.status = &jobstore.Status{Tx: tx, Timers: m.timers, Settings: m.settings, Runs: m.runs}
 	m.events = &events.Log{Tx: tx, Monitors: m.monitors}
 	m.tasks = &tasks.Registry{Tx: tx, Expiry: m.expiry}
 	logs := &executions.Logs{Tx: tx, Expiry: m.expiry}
 	onEnded := func(e *storagev1.Execution) { m.scheduler.ExecutionEnded(e) } // the one call to a later part
 	m.executions = &executions.Store{
 		Tx: tx, Timers: m.timers, Expiry: m.expiry, Settings: m.settings, Permits: m.permits, Events: m.events, Tasks: m.tasks,
-		Logs: logs, OnEnded: onEnded,
+		Logs: logs, Sequences: members, Runs: m.runs, OnEnded: onEnded,
 	}
 	m.starter = &executions.Starter{
 		Tx: tx, Timers: m.timers, Settings: m.settings, Permits: m.permits, Records: records, Status: m.status, Events: m.events,
-		Tasks: m.tasks, Executions: m.executions,
+		Tasks: m.tasks, Executions: m.executions, Sequences: members, Runs: m.runs,
 	}
 	m.attempts = &executions.Tracker{
 		Tx: tx, Timers: m.timers, Monitors: m.monitors, Status: m.status, Events: m.events, Executions: m.executions,
-		Starter: m.starter, Logs: logs,
+		Starter: m.starter, Logs: logs, Runs: m.runs,
 	}
+	engine := &workflows.Engine{
+		Tx: tx, Runs: m.runs, Monitors: m.monitors, Status: m.status, Events: m.events, Tasks: m.tasks, Executions: m.executions,
+		Starter: m.starter,
+	}
+	m.waker = &workflows.Waker{Tx: tx, Wakes: wakes, Sequences: members, Runs: m.runs, Executions: m.executions, Starter: m.starter, Engine: engine}
 	m.backfills = &recurring.Backfills{
 		Tx: tx, Settings: m.settings, Status: m.status, Events: m.events, Tasks: m.tasks, Starter: m.starter,
 	}
@@ -117,7 +130,7 @@ func newMachine(tx *txn.Tx) *Machine {
 	uniqueKeys := &jobs.UniqueKeys{Tx: tx, Records: records, Status: m.status}
 	m.creator = &jobs.Creator{
 		Tx: tx, Settings: m.settings, Records: records, Payloads: payloads, Events: m.events, Tasks: m.tasks,
-		Executions: m.executions, Scheduler: m.scheduler, Updater: m.updater, UniqueKeys: uniqueKeys,
+		Executions: m.executions, Scheduler: m.scheduler, Updater: m.updater, UniqueKeys: uniqueKeys, Sequences: members,
 	}
 	m.triggers = &jobs.Triggers{Tx: tx, Settings: m.settings, Records: records, Status: m.status, Starter: m.starter}
 	m.remover = &jobs.Remover{
@@ -126,15 +139,15 @@ func newMachine(tx *txn.Tx) *Machine {
 	}
 	m.deadLetters = &deadletters.Queue{
 		Tx: tx, Settings: m.settings, Records: records, Payloads: payloads, Status: m.status, Events: m.events,
-		Executions: m.executions, Logs: logs, Starter: m.starter, UniqueKeys: uniqueKeys, Remover: m.remover,
+		Executions: m.executions, Sequences: members, Starter: m.starter, UniqueKeys: uniqueKeys, Remover: m.remover,
 	}
 	m.bulk = &bulk.Runner{
 		Tx: tx, Settings: m.settings, Meter: m.meter, Status: m.status, Events: m.events, Tasks: m.tasks, Executions: m.executions,
-		Backfills: m.backfills, Releaser: releaser, Remover: m.remover, DeadLetters: m.deadLetters,
+		Backfills: m.backfills, Releaser: releaser, Remover: m.remover, DeadLetters: m.deadLetters, Runs: m.runs,
 	}
 	m.sweeper = &admin.Sweeper{
 		Tx: tx, Expiry: m.expiry, Permits: m.permits, Payloads: payloads, Status: m.status, Events: m.events,
-		Executions: m.executions, Logs: logs, UniqueKeys: uniqueKeys, Remover: m.remover, DeadLetters: m.deadLetters,
+		Executions: m.executions, Logs: logs, UniqueKeys: uniqueKeys, Remover: m.remover, DeadLetters: m.deadLetters, Runs: m.runs,
 	}
 	m.settingsWriter = &admin.SettingsWriter{
 		Tx: tx, Timers: m.timers, Settings: m.settings, Meter: m.meter, Permits: m.permits, Events: m.events, Tasks: m.tasks,

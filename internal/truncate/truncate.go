@@ -57,6 +57,7 @@ func End(body []byte) []byte {
 }
 
 // IsMarked reports whether Middle, Brief or End has shortened a result. The size must agree with the mark, so a result may quote one.
+// The state machine calls it, so a change to what it recognizes needs a new level.
 func IsMarked(result []byte) bool {
 	return originalSize(result) > 0 || len(result) > MaxResult-utf8.UTFMax && bytes.HasSuffix(result, endMark)
 }

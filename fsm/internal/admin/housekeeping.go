@@ -13,6 +13,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/permits"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/runs"
 	"github.com/carillon-scheduler/carillon/fsm/internal/search"
 	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
@@ -32,6 +33,7 @@ type Sweeper struct {
 	UniqueKeys  *jobs.UniqueKeys
 	Remover     *jobs.Remover
 	DeadLetters *deadletters.Queue
+	Runs        *runs.Table
 }
 
 // Sweep removes up to limit rows whose retention has ended at the entry's stamp.
@@ -85,6 +87,8 @@ func (sw *Sweeper) expire(key []byte) {
 		sw.Payloads.SweepBlob(append([]byte{keys.KindBlob}, ref...))
 	case keys.ExpireLog:
 		sw.sweepLog(at, append([]byte{keys.KindAttemptLog}, ref...))
+	case keys.ExpireRun:
+		sw.Runs.Sweep(at, append([]byte{keys.KindRun}, ref...), func(step *storagev1.Execution) { sw.Logs.ExpireAt(step, sw.Tx.Stamp) })
 	case keys.ExpireDead:
 		row := append([]byte{keys.KindDead}, ref...)
 		id, ok := keys.ParseExecution(row, keys.KindDead)

@@ -70,3 +70,6 @@ const AuditLevel = 2
 // ShortRetentionLevel is the first level at which a retention below an hour is not
 // rounded up to the hour.
 const ShortRetentionLevel = 2
+
+// WorkflowLevel is the level from which a job can be in a sequence or have steps.
+const WorkflowLevel = 3

@@ -156,3 +156,18 @@ const (
 	// MaxLogBatch is how many heartbeats or completions with log lines count as a full command.
 	MaxLogBatch = 125
 )
+
+const (
+	// MaxSteps and MaxWorkflowBytes limit the number and the encoded size of a job's steps.
+	MaxSteps         = 100
+	MaxWorkflowBytes = 256 << 10
+	MaxStepNameBytes = 64
+	// MaxStepInputBytes limits a payload that is composed of the results of other steps.
+	MaxStepInputBytes = MaxResultBytes
+	// MaxRunItems limits the items of all steps of a run that have for_each.
+	MaxRunItems = 100_000
+	// A run's row lists its live items, so MaxRunParallelism limits the parallelism of all its steps together.
+	DefaultParallelism = 100
+	MaxParallelism     = 1000
+	MaxRunParallelism  = MaxSteps * DefaultParallelism
+)

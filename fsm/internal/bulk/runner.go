@@ -18,6 +18,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/recurring"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/runs"
 	"github.com/carillon-scheduler/carillon/fsm/internal/search"
 	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
 	"github.com/carillon-scheduler/carillon/fsm/internal/tasks"
@@ -39,6 +40,7 @@ type Runner struct {
 	Releaser    *jobs.Releaser
 	Remover     *jobs.Remover
 	DeadLetters *deadletters.Queue
+	Runs        *runs.Table
 }
 
 // Start starts a bulk operation. Repeating the request returns the existing task.
@@ -148,6 +150,7 @@ func (rn *Runner) stepDeleteTenant(t *storagev1.Task, limit int) {
 			logs := keys.TenantPrefix(keys.KindAttemptLog, tenant)
 			s.DeleteRange(logs, keys.PrefixEnd(logs))
 		}
+		rn.Runs.RemoveTenant(s, tenant)
 		t.Cursor, t.Finished = nil, true
 		return
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/sequences"
 	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
@@ -29,7 +30,7 @@ type Queue struct {
 	Status     *jobstore.Status
 	Events     *events.Log
 	Executions *executions.Store
-	Logs       *executions.Logs
+	Sequences  *sequences.Index
 	Starter    *executions.Starter
 	UniqueKeys *jobs.UniqueKeys
 	Remover    *jobs.Remover
@@ -51,7 +52,7 @@ func (dl *Queue) Requeue(c *storagev1.RequeueDead) result.Result {
 	differ := func(rec *storagev1.IdempotencyRecord) []string { return filters.ChangeDifference(change, rec.Order) }
 	// If the request conflicts for any of the ids, change none of them.
 	for _, s := range c.ExecutionIds {
-		if id, err := keys.ParseExecutionID(s); err == nil {
+		if id, err := dl.Tx.ParseExecutionID(s); err == nil {
 			rec := dl.Records.Get(keys.MethodRequeue, id.Tenant, id.JobID, recordName(c.RequestId, &id))
 			if rec != nil && len(differ(rec)) > 0 {
 				dl.Tx.Meta.ConflictsTotal++
@@ -60,7 +61,7 @@ func (dl *Queue) Requeue(c *storagev1.RequeueDead) result.Result {
 		}
 	}
 	q := requeuer{Queue: dl, order: c.Order}
-	return eachDead(c.ExecutionIds, func(id *keys.Identity) result.Item {
+	return dl.eachDead(c.ExecutionIds, func(id *keys.Identity) result.Item {
 		return dl.once(keys.MethodRequeue, c.RequestId, id, change, q.requeue)
 	})
 }
@@ -70,7 +71,7 @@ func (dl *Queue) Purge(c *storagev1.PurgeDead) result.Result {
 	if !bound.IsName(c.RequestId) {
 		return result.Result{Refusal: result.Invalid("request_id", "malformed")}
 	}
-	return eachDead(c.ExecutionIds, func(id *keys.Identity) result.Item {
+	return dl.eachDead(c.ExecutionIds, func(id *keys.Identity) result.Item {
 		return dl.once(keys.MethodPurge, c.RequestId, id, nil,
 			func(key []byte, e *storagev1.Execution) result.Item { return dl.Remove(key, e, c.Order) })
 	})
@@ -104,6 +105,9 @@ func (dl *Queue) once(
 }
 
 func (dl *Queue) withDead(id *keys.Identity, do func(key []byte, e *storagev1.Execution) result.Item) result.Item {
+	if id.IsStep() {
+		return result.Item{Refusal: result.Refuse(result.FailedPrecondition, "a workflow step is not a dead letter itself; use the id of its run")}
+	}
 	key := keys.OfExecution(keys.KindDead, id)
 	value, ok := dl.Tx.Get(key)
 	if !ok {
@@ -116,8 +120,7 @@ func (dl *Queue) withDead(id *keys.Identity, do func(key []byte, e *storagev1.Ex
 // is being deleted. A one-shot job is removed with it, unless a triggered execution of
 // the job may be live or is a dead letter.
 func (dl *Queue) Remove(key []byte, e *storagev1.Execution, order *storagev1.DeadLetterOrder) result.Item {
-	dl.Executions.DropDead(key, e)
-	dl.Logs.ExpireAt(e, dl.Tx.Stamp)
+	dl.Executions.Purge(key, e)
 	dl.notePurge(e, true)
 	dl.emitOrder(storagev1.EventType_EVENT_TYPE_PURGED, e, order)
 	if dl.Status.JobOf(e) == nil {
@@ -246,13 +249,13 @@ func recordName(requestID string, id *keys.Identity) string {
 	return requestID + "\x00" + id.String() // no name has a zero byte: no two requests share a record
 }
 
-func eachDead(ids []string, do func(*keys.Identity) result.Item) result.Result {
+func (dl *Queue) eachDead(ids []string, do func(*keys.Identity) result.Item) result.Result {
 	if len(ids) > bound.MaxBatch {
 		return result.Result{Refusal: result.Invalid("execution_ids", "more than %d", bound.MaxBatch)}
 	}
 	items := make([]result.Item, len(ids))
 	for i, s := range ids {
-		id, err := keys.ParseExecutionID(s)
+		id, err := dl.Tx.ParseExecutionID(s)
 		if err != nil {
 			items[i].Refusal = result.Invalid("execution_ids", "malformed")
 			continue

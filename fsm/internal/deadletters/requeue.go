@@ -9,6 +9,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -34,12 +35,13 @@ func (q *requeuer) requeue(key []byte, e *storagev1.Execution) result.Item {
 		return result.Item{State: e.State, Refusal: result.Refuse(result.FailedPrecondition, "its job was deleted")}
 	}
 	queue := cmp.Or(q.order.GetQueue(), e.Template.GetQueue())
-	if r := q.Settings.DrainRefusal(queue); r != nil {
+	if r := cmp.Or(q.Settings.DrainRefusal(queue), q.Settings.StepDrainRefusal(e.Template), q.changeRefusal(e, queue)); r != nil {
 		return result.Item{State: e.State, Refusal: r}
 	}
 	if r := q.UniqueKeys.Retake(e, j, queue); r != nil {
 		return result.Item{State: e.State, Refusal: r}
 	}
+	q.Sequences.Rejoin(e)
 	q.Executions.DropDead(key, e)
 	if e.OneShot && j.SupersededBy != "" { // the operator wants it to run all the same
 		j.SupersededBy = ""
@@ -67,6 +69,17 @@ func (q *requeuer) requeue(key []byte, e *storagev1.Execution) result.Item {
 	q.emitOrder(storagev1.EventType_EVENT_TYPE_REQUEUED, e, q.order).Changed = changed
 	q.Starter.Admit(e, nil)
 	return result.Item{State: e.State}
+}
+
+// changeRefusal refuses the changes that a job in a sequence or a workflow run cannot take.
+func (q *requeuer) changeRefusal(e *storagev1.Execution, queue string) *result.Refusal {
+	switch moves := queue != e.Template.GetQueue(); {
+	case moves && e.Template.GetSequence() != nil:
+		return spec.SequenceRefusal("to_queue", "moved to another queue")
+	case rows.IsRun(e) && (moves || q.order.GetHasPayload() || q.order.GetHasContentType()):
+		return result.Refuse(result.FailedPrecondition, "a workflow run resumes with its original definition, so its queue and payload cannot be changed")
+	}
+	return nil
 }
 
 // change applies the order's changes to e and records them in its requeue history.

@@ -49,6 +49,9 @@ func (l *Log) CurrentOrigin() *storagev1.Origin { return l.origin.CloneVT() }
 // NoteLeftWaiting records that a one-shot job's waiting execution was removed, or written again.
 func (l *Log) NoteLeftWaiting(left bool) { l.leftWaiting = left }
 
+// Len returns the number of events that the entry has so far.
+func (l *Log) Len() int { return len(l.buffer.list) }
+
 // Save writes the record of the entry with this log index, if it has events.
 func (l *Log) Save(index uint64) {
 	if record := l.buffer.record(index, l.Tx.Meta); record != nil {

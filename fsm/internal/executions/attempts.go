@@ -12,6 +12,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/runs"
 	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -32,6 +33,7 @@ type Tracker struct {
 	Executions *Store
 	Starter    *Starter
 	Logs       *Logs
+	Runs       *runs.Table
 }
 
 // leased returns the execution that is leased under a fencing number; nil when no lease with it is valid.
@@ -50,7 +52,7 @@ func (tr *Tracker) leased(fencing uint64, id *keys.Identity) *storagev1.Executio
 // Heartbeat renews a lease. It changes only the row's deadline; the lease-end timer
 // reschedules itself when it fires.
 func (tr *Tracker) Heartbeat(h *storagev1.Heartbeat) result.Item {
-	id, err := keys.ParseExecutionID(h.ExecutionId)
+	id, err := tr.Tx.ParseExecutionID(h.ExecutionId)
 	switch {
 	case err != nil:
 		return result.Item{Refusal: result.Invalid("execution_id", "malformed")}
@@ -63,7 +65,7 @@ func (tr *Tracker) Heartbeat(h *storagev1.Heartbeat) result.Item {
 	if e == nil {
 		return tr.heartbeatStale(h, &id)
 	}
-	if tr.Status.Superseded(e) || tr.Status.OutlivedJob(e) {
+	if tr.Status.Superseded(e) || tr.Status.OutlivedJob(e) || tr.Runs.HasStopped(e) {
 		tr.Executions.Cancel(keys.Leased(h.Fencing), e, "")
 	}
 	if h.ExtendMs != 0 {

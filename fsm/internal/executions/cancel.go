@@ -30,7 +30,12 @@ func (s *Store) Cancel(key []byte, e *storagev1.Execution, reason string) storag
 	case keys.KindReady:
 		s.DropReady(bytes.Clone(key), false)
 	case keys.KindHeld:
-		s.DropHeld(key)
+		// A deleted tenant's runs lose their rows, so they cannot wait for their steps.
+		if e.State == storagev1.ExecutionState_EXECUTION_STATE_RUNNING && !s.Settings.TenantGone(e.Tenant) {
+			s.stopRun(key, e, reason)
+			return e.State
+		}
+		s.DropHeld(key, e)
 	case keys.KindTimer:
 		if t, _ := keys.ParseTimer(key); t.Kind == keys.TimerOneShot {
 			s.DropWaiting(key)
@@ -48,9 +53,19 @@ func (s *Store) Cancel(key []byte, e *storagev1.Execution, reason string) storag
 	return storagev1.ExecutionState_EXECUTION_STATE_CANCELLED
 }
 
+// stopRun begins to cancel a workflow run, which ends when its last step has.
+func (s *Store) stopRun(key []byte, e *storagev1.Execution, reason string) {
+	if !e.CancelRequested {
+		e.CancelRequested, e.Error = true, reason
+		s.Tx.Set(bytes.Clone(key), rows.EncodeNamed(e))
+		s.Events.Emit(storagev1.EventType_EVENT_TYPE_CANCEL_REQUESTED, e)
+		s.Runs.Stop(e)
+	}
+}
+
 // CancelExecution cancels the execution at the command's hint.
 func (s *Store) CancelExecution(c *storagev1.CancelExecution) result.Result {
-	id, err := keys.ParseExecutionID(c.ExecutionId)
+	id, err := s.Tx.ParseExecutionID(c.ExecutionId)
 	if err != nil {
 		return result.Result{Refusal: result.Invalid("execution_id", "malformed")}
 	}
@@ -59,10 +74,8 @@ func (s *Store) CancelExecution(c *storagev1.CancelExecution) result.Result {
 		return result.Result{Refusal: result.Refuse(result.Moved, "the execution changed state after it was looked up")}
 	}
 	state := s.Cancel(c.Hint, e, bound.Clip(c.Reason))
-	item := result.Item{State: state, CancelRequested: state == storagev1.ExecutionState_EXECUTION_STATE_LEASED}
-	switch state {
-	case storagev1.ExecutionState_EXECUTION_STATE_CANCELLED, storagev1.ExecutionState_EXECUTION_STATE_LEASED:
-	default:
+	item := result.Item{State: state, CancelRequested: e.CancelRequested}
+	if state != storagev1.ExecutionState_EXECUTION_STATE_CANCELLED && !item.CancelRequested {
 		item.Refusal = result.Refuse(result.FailedPrecondition, "the execution has ended")
 	}
 	return result.Result{Items: []result.Item{item}}
@@ -117,7 +130,8 @@ func (s *Store) CancelIfMatched(key []byte) {
 	}
 }
 
-// FireStartDeadline expires an execution that is ready or held and has never started.
+// FireStartDeadline expires an execution that is ready or held and has never started,
+// or a workflow run of which no step has.
 // The timers of executions that did start stay in the index until they fire, because
 // removing them would cost every execution an extra write.
 func (s *Store) FireStartDeadline(t *txn.DueTimer) {
@@ -132,8 +146,8 @@ func (s *Store) FireStartDeadline(t *txn.DueTimer) {
 	}
 	held := keys.OfExecution(keys.KindHeld, &t.ID)
 	if value, ok := s.Tx.Get(held); ok {
-		if e := rows.DecodeNamed(held, value, &t.ID); e.FirstStartedMs == 0 {
-			s.DropHeld(held)
+		if e := rows.DecodeNamed(held, value, &t.ID); e.FirstStartedMs == 0 || s.Runs.IsUndelivered(e) {
+			s.DropHeld(held, e)
 			s.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_EXPIRED)
 		}
 	}

@@ -22,7 +22,7 @@ const errorResultSize = "result is more than 262144 bytes: the attempt has faile
 // token. Repeating the same report gives the same result. A report with an invalid
 // token is recorded but not applied.
 func (tr *Tracker) Complete(c *storagev1.Completion) result.Item {
-	id, err := keys.ParseExecutionID(c.ExecutionId)
+	id, err := tr.Tx.ParseExecutionID(c.ExecutionId)
 	if err != nil {
 		return result.Item{Refusal: result.Invalid("execution_id", "malformed")}
 	}

@@ -54,7 +54,7 @@ func (s *Starter) FireRetry(t *txn.DueTimer, d *Matcher) {
 // unchanged, but its idempotency key is still recorded, because the execution may be
 // backing off again by the time the request is repeated.
 func (s *Starter) RetryNow(c *storagev1.RetryExecution) result.Result {
-	id, err := keys.ParseExecutionID(c.ExecutionId)
+	id, err := s.Tx.ParseExecutionID(c.ExecutionId)
 	switch {
 	case err != nil:
 		return result.Result{Refusal: result.Invalid("execution_id", "malformed")}
@@ -97,7 +97,14 @@ func retryRefusal(e *storagev1.Execution) *result.Refusal {
 	case storagev1.ExecutionState_EXECUTION_STATE_WAITING:
 		return result.Refuse(result.FailedPrecondition,
 			"the execution has not run yet; to run it now, reschedule its job with 'carillon jobs update --in 0s'")
+	case storagev1.ExecutionState_EXECUTION_STATE_BLOCKED:
+		return result.Refuse(result.FailedPrecondition, "the execution waits for an earlier job of its sequence; see 'carillon jobs explain'")
+	case storagev1.ExecutionState_EXECUTION_STATE_RUNNING:
+		return result.Refuse(result.FailedPrecondition, "the execution is a workflow run; retry one of those that 'carillon executions steps' lists")
 	case storagev1.ExecutionState_EXECUTION_STATE_DEAD:
+		if rows.IsStep(e) {
+			return result.Refuse(result.FailedPrecondition, "the step has failed; when its run has finished, resume that with 'carillon dead-letters requeue'")
+		}
 		return result.Refuse(result.FailedPrecondition, "the execution is a dead letter; run it again with 'carillon dead-letters requeue'")
 	default:
 		return result.Refuse(result.FailedPrecondition, "the execution has ended; run its job again with 'carillon jobs trigger'")

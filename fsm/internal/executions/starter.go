@@ -10,6 +10,8 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/permits"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/runs"
+	"github.com/carillon-scheduler/carillon/fsm/internal/sequences"
 	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
 	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
 	"github.com/carillon-scheduler/carillon/fsm/internal/tasks"
@@ -28,6 +30,8 @@ type Starter struct {
 	Events     *events.Log
 	Tasks      *tasks.Registry
 	Executions *Store
+	Sequences  *sequences.Index
+	Runs       *runs.Table
 
 	// leases are those granted by the current command.
 	leases []*storagev1.Execution
@@ -37,10 +41,10 @@ type Starter struct {
 }
 
 // Admit handles an execution that could run now. Unless mayStart cancels, holds or
-// expires it, it is leased to a waiting claim or becomes ready.
+// expires it, or it has to wait for others, it is leased to a waiting claim or becomes ready.
 func (s *Starter) Admit(e *storagev1.Execution, d *Matcher) {
 	s.Tasks.MarkIfNew(e)
-	if !s.mayStart(e) {
+	if !s.mayStart(e) || s.waitForOthers(e) {
 		return
 	}
 	if w := s.match(d, e); w != nil {
@@ -51,15 +55,34 @@ func (s *Starter) Admit(e *storagev1.Execution, d *Matcher) {
 	s.Executions.putReady(e)
 }
 
+// waitForOthers stores e as blocked if it is behind another job of its sequence, or as running if it is a workflow run. It
+// reports whether it did either.
+func (s *Starter) waitForOthers(e *storagev1.Execution) bool {
+	switch {
+	case s.Sequences.Block(e):
+		e.WasBlocked = true
+		s.Executions.armStartDeadline(e)
+		s.Executions.putHeld(e, storagev1.ExecutionState_EXECUTION_STATE_BLOCKED, storagev1.EventType_EVENT_TYPE_BLOCKED)
+	case rows.IsRun(e):
+		s.Executions.armStartDeadline(e)
+		s.Runs.Begin(e)
+		e.FirstStartedMs = cmp.Or(e.FirstStartedMs, s.Tx.Meta.ClockMs)
+		s.Executions.putHeld(e, storagev1.ExecutionState_EXECUTION_STATE_RUNNING, storagev1.EventType_EVENT_TYPE_RUNNING)
+	default:
+		return false
+	}
+	return true
+}
+
 // mayStart reports whether e may be leased. If not, it has stored e as cancelled (a
-// task matches it, its job is deleted, or a later occurrence or job replaces it), held (paused),
+// task matches it, its job is deleted, its run has stopped, or a later occurrence or job replaces it), held (paused),
 // expired (past its start deadline) or dead (too late to retry). The caller has dropped e's old row.
 // An execution that may start has the retry policy of that attempt.
 func (s *Starter) mayStart(e *storagev1.Execution) bool {
 	switch stop := s.Status.StopOf(e); {
 	case s.Executions.CancelByTask(e):
 		return false
-	case stop == storagev1.JobState_JOB_STATE_DELETED:
+	case stop == storagev1.JobState_JOB_STATE_DELETED, s.Runs.HasStopped(e):
 		s.Executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
 		return false
 	case s.Status.Successor(e) != "":
@@ -68,7 +91,7 @@ func (s *Starter) mayStart(e *storagev1.Execution) bool {
 		return false
 	case stop == storagev1.JobState_JOB_STATE_PAUSED || s.Status.PausedByRule(e):
 		s.Executions.armStartDeadline(e)
-		s.Executions.putHeld(e)
+		s.Executions.putHeld(e, storagev1.ExecutionState_EXECUTION_STATE_READY, storagev1.EventType_EVENT_TYPE_HELD)
 		return false
 	}
 	if s.Status.Superseded(e) {
@@ -154,7 +177,8 @@ func (s *Starter) lease(e *storagev1.Execution, claimID, worker string, leaseMS 
 	start := result.Activity{Kind: result.OtherAttemptStarted}
 	if e.FirstStartedMs == 0 {
 		e.FirstStartedMs = e.LeasedMs
-		if e.Kind != storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL { // backfills are late by design
+		s.Runs.NoteDelivered(e)
+		if !rows.IsLateByDesign(e) {
 			start = result.Activity{Kind: result.FirstAttemptStarted, MS: e.LeasedMs - e.NominalMs - e.OffsetMs}
 			s.Tx.Effects.LatenessMS = append(s.Tx.Effects.LatenessMS, start.MS)
 		}

@@ -21,8 +21,9 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/permits"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/runs"
+	"github.com/carillon-scheduler/carillon/fsm/internal/sequences"
 	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
-	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
 	"github.com/carillon-scheduler/carillon/fsm/internal/tasks"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -30,14 +31,16 @@ import (
 
 // Store moves executions from one state to another.
 type Store struct {
-	Tx       *txn.Tx
-	Timers   *txn.Timers
-	Expiry   *txn.Expiry
-	Settings *settings.Cache
-	Permits  *permits.Limiter
-	Events   *events.Log
-	Tasks    *tasks.Registry
-	Logs     *Logs
+	Tx        *txn.Tx
+	Timers    *txn.Timers
+	Expiry    *txn.Expiry
+	Settings  *settings.Cache
+	Permits   *permits.Limiter
+	Events    *events.Log
+	Tasks     *tasks.Registry
+	Logs      *Logs
+	Sequences *sequences.Index
+	Runs      *runs.Table
 
 	// OnEnded is called after a tracked execution has ended. See the package comment.
 	OnEnded func(*storagev1.Execution)
@@ -65,14 +68,14 @@ func (s *Store) putReady(e *storagev1.Execution) {
 	s.Tx.Set(key, value)
 	s.Tx.Meta.Ready++
 	s.Events.Emit(storagev1.EventType_EVENT_TYPE_READY, e)
+	if rows.IsStep(e) { // unlike other executions, a cancelled step can be requeued
+		s.announceAgain(e, key, value)
+		return
+	}
 	s.announceReady(e, key, value)
 }
 
 // moveReady rewrites the ready row at oldKey under e's current key.
-//
-// The dispatcher applies an entry's additions before its removals, so a key that the
-// entry removes and then writes again must appear in neither. Its size estimate is then
-// out of date, which the dispatcher tolerates by releasing leases that do not fit.
 func (s *Store) moveReady(oldKey []byte, e *storagev1.Execution) {
 	key, value := keys.Ready(e), rows.MustEncode(e.MarshalVT())
 	s.Tx.Set(key, value)
@@ -81,6 +84,15 @@ func (s *Store) moveReady(oldKey []byte, e *storagev1.Execution) {
 	}
 	s.Tx.Delete(oldKey)
 	s.Tx.Effects.Unready = append(s.Tx.Effects.Unready, oldKey)
+	s.announceAgain(e, key, value)
+}
+
+// announceAgain is announceReady for a key that the entry may have removed.
+//
+// The dispatcher applies an entry's additions before its removals, so a key that the
+// entry removes and then writes again must appear in neither. Its size estimate is then
+// out of date, which the dispatcher tolerates by releasing leases that do not fit.
+func (s *Store) announceAgain(e *storagev1.Execution, key, value []byte) {
 	if i := slices.IndexFunc(s.Tx.Effects.Unready, func(k []byte) bool { return bytes.Equal(k, key) }); i >= 0 {
 		s.Tx.Effects.Unready = slices.Delete(s.Tx.Effects.Unready, i, i+1)
 		return
@@ -106,19 +118,21 @@ func (s *Store) DropReady(key []byte, picked bool) {
 	}
 }
 
-// putHeld sets e aside until its job is resumed, and no rule pauses it any more.
-func (s *Store) putHeld(e *storagev1.Execution) {
-	e.State = storagev1.ExecutionState_EXECUTION_STATE_READY
-	e.ReadyMs = s.Tx.Meta.ClockMs
+// putHeld sets e aside, where the dispatcher does not see it. The state says what it waits for: READY for the end of a pause,
+// BLOCKED for an earlier job of its sequence, and RUNNING for its own steps.
+func (s *Store) putHeld(e *storagev1.Execution, state storagev1.ExecutionState, event storagev1.EventType) {
+	e.State, e.ReadyMs = state, s.Tx.Meta.ClockMs
 	id := keys.IdentityOf(e)
 	s.Tx.Set(keys.OfExecution(keys.KindHeld, &id), rows.EncodeNamed(e))
-	s.Tx.Meta.Held++
-	s.Events.Emit(storagev1.EventType_EVENT_TYPE_HELD, e)
+	*rows.HeldGauge(s.Tx.Meta, state)++
+	s.Events.Emit(event, e)
 }
 
-func (s *Store) DropHeld(key []byte) {
+// DropHeld removes the held row of e.
+func (s *Store) DropHeld(key []byte, e *storagev1.Execution) {
 	s.Tx.Delete(key)
-	s.Tx.Meta.Held--
+	*rows.HeldGauge(s.Tx.Meta, e.State)--
+	e.CancelRequested = false
 }
 
 // putRetrying lets e wait until an instant; event is RETRYING or SNOOZED.
@@ -151,50 +165,6 @@ func (s *Store) DropLease(e *storagev1.Execution) {
 	e.Fencing, e.Worker, e.ClaimId = 0, "", ""
 	e.LeasedMs, e.LeaseLengthMs, e.DeadlineMs = 0, 0, 0
 	e.CancelRequested = false
-}
-
-// PutDead sets e aside as a dead letter.
-func (s *Store) PutDead(e *storagev1.Execution) {
-	e.State = storagev1.ExecutionState_EXECUTION_STATE_DEAD
-	e.FinishedMs = s.Tx.Meta.ClockMs
-	e.ExpiresMs = e.FinishedMs + s.Settings.DeadRetention(e)
-	id := keys.IdentityOf(e)
-	key := keys.OfExecution(keys.KindDead, &id)
-	s.Tx.Set(key, rows.EncodeNamed(e))
-	s.Expiry.Put(e.ExpiresMs, keys.ExpireDead, key[1:])
-	s.Tx.Meta.Dead++
-	s.Tx.Meta.DeadTotal++
-	s.Report(e, result.Activity{Kind: result.DeadLettered})
-	event := storagev1.EventType_EVENT_TYPE_DEAD
-	if spec.DeadReason(e) == storagev1.DeadReason_DEAD_REASON_POISONED {
-		s.Tx.Meta.PoisonedTotal++
-		event = storagev1.EventType_EVENT_TYPE_POISONED
-	}
-	s.Events.Emit(event, e)
-	if e.Tracked {
-		s.OnEnded(e)
-	}
-}
-
-func (s *Store) DropDead(key []byte, e *storagev1.Execution) {
-	s.Tx.Delete(key)
-	s.Tx.Delete(keys.Expiry(e.ExpiresMs, keys.ExpireDead, key[1:]))
-	s.Tx.Meta.Dead--
-	e.ExpiresMs = 0
-}
-
-// PutEnded writes e's history row. state must be succeeded, cancelled, expired or
-// skipped.
-func (s *Store) PutEnded(e *storagev1.Execution, state storagev1.ExecutionState) {
-	e.State = state
-	e.FinishedMs = s.Tx.Meta.ClockMs
-	id, bucket := keys.IdentityOf(e), s.HistoryBucket(e)
-	s.Tx.Set(keys.Ended(bucket, &id, keys.KindChar(e.Kind)), rows.EncodeNamed(e))
-	s.Logs.ExpireAt(e, keys.BucketEnd(bucket))
-	s.Events.Emit(endedEvent(state), e)
-	if e.Tracked {
-		s.OnEnded(e)
-	}
 }
 
 // HistoryBucket returns the history bucket for e if it ends now.
@@ -244,17 +214,4 @@ func (s *Store) Report(e *storagev1.Execution, activity result.Activity) {
 func leaseRef(e *storagev1.Execution) result.LeaseRef {
 	return result.LeaseRef{Fencing: e.Fencing, ExecutionID: keys.ExecutionID(e), ClaimID: e.ClaimId, Queue: e.Template.GetQueue(),
 		Tenant: e.Tenant, FairnessKey: e.Template.GetFairnessKey(), Worker: e.Worker}
-}
-
-func endedEvent(state storagev1.ExecutionState) storagev1.EventType {
-	switch state {
-	case storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED:
-		return storagev1.EventType_EVENT_TYPE_SUCCEEDED
-	case storagev1.ExecutionState_EXECUTION_STATE_EXPIRED:
-		return storagev1.EventType_EVENT_TYPE_EXPIRED
-	case storagev1.ExecutionState_EXECUTION_STATE_SKIPPED:
-		return storagev1.EventType_EVENT_TYPE_SKIPPED
-	default:
-		return storagev1.EventType_EVENT_TYPE_CANCELLED
-	}
 }

@@ -4,6 +4,7 @@ package jobs
 
 import (
 	"bytes"
+	"cmp"
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
@@ -15,6 +16,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/search"
+	"github.com/carillon-scheduler/carillon/fsm/internal/sequences"
 	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
 	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
@@ -35,6 +37,7 @@ type Creator struct {
 	Scheduler  *recurring.Scheduler
 	Updater    *Updater
 	UniqueKeys *UniqueKeys
+	Sequences  *sequences.Index
 
 	// Scratch space. Rows are encoded from these and never refer to them.
 	job       storagev1.Job
@@ -51,10 +54,14 @@ func (cr *Creator) Create(c *storagev1.CreateJobs) result.Result {
 	}
 	items := make([]result.Item, len(c.Items))
 	cr.Tx.Effects.Timers = slices.Grow(cr.Tx.Effects.Timers, len(items))
+	refused := refusedSequences{}
 	for i, item := range c.Items {
-		if IsKeyed(item) && cr.Tx.HasJobFeatures() {
+		switch {
+		case item.Template.GetSequence() != nil:
+			items[i] = cr.createInSequence(item, refused)
+		case IsKeyed(item) && cr.Tx.HasJobFeatures():
 			items[i] = cr.createKeyed(item)
-		} else {
+		default:
 			items[i] = cr.createJob(item)
 		}
 	}
@@ -94,7 +101,7 @@ func (cr *Creator) createJob(c *storagev1.CreateJob) result.Item {
 	if cr.Settings.TenantGone(c.Tenant) {
 		return result.Item{Refusal: result.Refuse(result.FailedPrecondition, "tenant %q is deleted", c.Tenant)}
 	}
-	if r := cr.Settings.NewWorkRefusal(c.OverQuota, c.Template.GetQueue()); r != nil {
+	if r := cmp.Or(cr.Settings.NewWorkRefusal(c.OverQuota, c.Template.GetQueue()), cr.dependencyRefusal(c)); r != nil {
 		return result.Item{Refusal: r}
 	}
 	schedule, r := spec.ResolveSchedule(c.Schedule, nil, cr.Tx.Stamp)
@@ -138,6 +145,7 @@ func (cr *Creator) placeNewJob(j *storagev1.Job, c *storagev1.CreateJob) *result
 		rows.SetStream(j, t)
 		if c.Paused {
 			j.Template = t
+			cr.Sequences.Join(search.PausedOneShot(keys.JobRef{Tenant: c.Tenant, JobID: c.JobId}, j))
 			return nil
 		}
 		e := &cr.execution
@@ -146,6 +154,7 @@ func (cr *Creator) placeNewJob(j *storagev1.Job, c *storagev1.CreateJob) *result
 		e.Kind, e.NominalMs, e.OneShot = storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, j.Schedule.AtMs, true
 		e.Template = t
 		cr.Executions.PutWaiting(e)
+		cr.Sequences.Join(e)
 		return nil
 	}
 	spec.DefineRecurring(j, c)

@@ -37,7 +37,7 @@ func (cr *Creator) createKeyed(c *storagev1.CreateJob) result.Item {
 	if r := validKeyed(c); r != nil {
 		return result.Item{Refusal: r}
 	}
-	tag := tagOfPrefix(c.JobId)
+	tag := keys.LeadingTag(c.JobId)
 	if rec := cr.Records.Get(keys.MethodKeyedCreate, c.Tenant, tag, c.IdempotencyKey); rec != nil {
 		return cr.repeatKeyed(c, rec)
 	}
@@ -149,20 +149,12 @@ func validKeyed(c *storagev1.CreateJob) *result.Refusal {
 		return result.Invalid("debounce_key", "malformed")
 	case !bound.IsName(c.IdempotencyKey):
 		return result.Invalid("idempotency_key", "malformed")
-	case len(c.JobId) > bound.MaxNameBytes-maxKeyedSuffixBytes || tagOfPrefix(c.JobId) == "":
+	case len(c.JobId) > bound.MaxNameBytes-maxKeyedSuffixBytes || keys.LeadingTag(c.JobId) == "":
 		return result.Invalid("job_id", "malformed")
 	case c.Schedule != nil && series.Recurs(c.Schedule), c.Paused:
 		return result.Invalid("schedule", "a job with a unique or debounce key must be an active one-shot job")
 	}
 	return spec.ValidCreate(c)
-}
-
-// tagOfPrefix returns the {tag} that a key's prefix starts with, or "" if it has none.
-func tagOfPrefix(prefix string) string {
-	if end := strings.IndexByte(prefix, '}'); end > 1 && prefix[0] == '{' {
-		return prefix[:end+1]
-	}
-	return ""
 }
 
 func keyedReceipt(jobID string, j *storagev1.Job, outcome storagev1.CreateOutcome) result.Item {

@@ -74,10 +74,17 @@ func (rl *Releaser) Step(t *storagev1.Task, limit int) {
 func (rl *Releaser) releaseHeldRow(row rows.Row) bool {
 	id := keys.MustIdentity(row.Key)
 	e := rows.DecodeNamed(row.Key, row.Value, &id)
+	if rows.AwaitsOthers(e.State) { // the end of a pause does not concern it
+		isDeleted := rl.Status.OutlivedJob(e)
+		if isDeleted {
+			rl.Executions.Cancel(row.Key, e, "")
+		}
+		return isDeleted
+	}
 	if rl.Status.MustHold(e) {
 		return false
 	}
-	rl.Executions.DropHeld(row.Key)
+	rl.Executions.DropHeld(row.Key, e)
 	rl.Starter.Admit(e, nil)
 	return true
 }
@@ -106,7 +113,7 @@ func (rl *Releaser) releaseParkedRow(row rows.Row) bool {
 // them if the job is deleted. It handles up to limit now and returns a task for the
 // rest, or nil.
 func (rl *Releaser) ReleaseHeld(tenant, jobID string, j *storagev1.Job, limit int) *storagev1.Task {
-	if rl.Tx.Meta.Held == 0 {
+	if rows.HeldRows(rl.Tx.Meta) == 0 {
 		return nil
 	}
 	t := &storagev1.Task{

@@ -100,6 +100,9 @@ func (rm *Remover) Remove(tenant, jobID string, j *storagev1.Job, mark bool) {
 	if waiting != nil {
 		rm.Executions.PutEnded(waiting, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
 	}
+	if j.Sequence != nil {
+		rm.Executions.ReleasePosition(keys.OneShotIdentity(tenant, jobID, j))
+	}
 	rm.Verdicts.CloseDeleted(tenant, jobID, j)
 	rm.Scheduler.Disarm(tenant, jobID, j)
 	rm.Status.DropPause(tenant, jobID, j)

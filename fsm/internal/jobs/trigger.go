@@ -1,6 +1,8 @@
 package jobs
 
 import (
+	"cmp"
+
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/executions"
 	"github.com/carillon-scheduler/carillon/fsm/internal/jobstore"
@@ -48,12 +50,15 @@ func (tr *Triggers) Trigger(c *storagev1.TriggerJob) result.Result {
 	if tr.Settings.TenantGone(c.Tenant) {
 		return result.Result{Refusal: result.Refuse(result.FailedPrecondition, "tenant %q is deleted", c.Tenant)}
 	}
+	if j.Sequence != nil {
+		return result.Result{Refusal: spec.SequenceRefusal("id", "triggered")}
+	}
 	t := tr.template(c, j)
 	if t == nil {
 		return result.Result{Refusal: result.Refuse(result.FailedPrecondition,
 			"the one-shot job is in progress; it can be triggered only before it fires or after it ends")}
 	}
-	if r := tr.Settings.NewWorkRefusal(c.OverQuota, t.Queue); r != nil {
+	if r := cmp.Or(tr.Settings.NewWorkRefusal(c.OverQuota, t.Queue), tr.Settings.StepDrainRefusal(t)); r != nil {
 		return result.Result{Refusal: r}
 	}
 	if r := strictTriggerRefusal(j); r != nil {

@@ -89,7 +89,7 @@ func (u *UniqueKeys) Retake(e *storagev1.Execution, j *storagev1.Job, queue stri
 	if j.UniqueKey == "" || !e.OneShot || u.Tx.Meta.Level < bound.RecoveryLevel {
 		return nil
 	}
-	prefix := idhash.KeyPrefix(tagOfPrefix(e.JobId), queue, j.UniqueKey, "")
+	prefix := idhash.KeyPrefix(keys.LeadingTag(e.JobId), queue, j.UniqueKey, "")
 	key := &storagev1.CreateJob{Tenant: e.Tenant, JobId: prefix, UniqueKey: j.UniqueKey, Template: &storagev1.Template{Queue: queue}}
 	switch otherID, other, r := u.holder(key); {
 	case r != nil:

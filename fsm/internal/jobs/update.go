@@ -183,6 +183,9 @@ func (u *update) check() *result.Refusal {
 		return spec.DueRefusal()
 	}
 	if u.has("queue") && c.Template.GetQueue() != u.template().GetQueue() {
+		if j.Sequence != nil {
+			return spec.SequenceRefusal("queue", "moved to another queue")
+		}
 		if r := u.Settings.DrainRefusal(c.Template.GetQueue()); r != nil {
 			return r
 		}

@@ -27,7 +27,7 @@ func (u *update) moveOldExecutions(oldQueue string) {
 	moved := 0
 	for _, key := range u.keysInQueue(oldQueue) {
 		e := rows.ExecutionAt(u.Tx, key)
-		if !rows.IsUnstarted(e) || e.Incarnation != u.j.Incarnation || e.Template.GetQueue() != oldQueue {
+		if !rows.IsUnstarted(e) || rows.IsStep(e) || e.Incarnation != u.j.Incarnation || e.Template.GetQueue() != oldQueue {
 			continue
 		}
 		t := e.Template.CloneVT()

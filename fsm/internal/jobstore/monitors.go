@@ -52,9 +52,9 @@ func (ms *Monitors) JobChanged(tenant, jobID string, j *storagev1.Job, isSwept b
 }
 
 // RecordSuccess updates the monitor row of e's job, if it has one. A triggered run counts, because that is how an operator makes
-// up for a failure. A backfill does not, because it says nothing about the present.
+// up for a failure. A backfill does not, because it says nothing about the present, and neither does a single step.
 func (ms *Monitors) RecordSuccess(e *storagev1.Execution) {
-	if !ms.names[keys.JobRef{Tenant: e.Tenant, JobID: e.JobId}] || e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL {
+	if !ms.names[keys.JobRef{Tenant: e.Tenant, JobID: e.JobId}] || e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL || rows.IsStep(e) {
 		return
 	}
 	key := keys.Monitor(e.Tenant, e.JobId)

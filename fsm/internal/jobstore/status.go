@@ -8,6 +8,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/runs"
 	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -19,6 +20,7 @@ type Status struct {
 	Tx       *txn.Tx
 	Timers   *txn.Timers
 	Settings *settings.Cache
+	Runs     *runs.Table
 
 	stops map[keys.JobRef]rows.Stop
 	// current is the open job, if any.
@@ -178,9 +180,9 @@ func (st *Status) Successor(e *storagev1.Execution) string {
 }
 
 // MustEnd reports whether e must end instead of being retried, because its job was
-// deleted, or a later occurrence or job replaces it.
+// deleted, its workflow run has stopped, or a later occurrence or job replaces it.
 func (st *Status) MustEnd(e *storagev1.Execution) bool {
-	return st.StopOf(e) == storagev1.JobState_JOB_STATE_DELETED || st.Superseded(e) || st.Successor(e) != ""
+	return st.StopOf(e) == storagev1.JobState_JOB_STATE_DELETED || st.Superseded(e) || st.Successor(e) != "" || st.Runs.HasStopped(e)
 }
 
 // openJob is the job that the current command is modifying. Changes caused by its

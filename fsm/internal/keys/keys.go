@@ -34,6 +34,9 @@ const (
 	KindMonitor     = 'o'
 	KindPhase       = 'c'
 	KindAttemptLog  = 'i'
+	KindSequence    = 'f'
+	KindRun         = 'v'
+	KindStep        = 'y'
 
 	// These kinds belong to package node/replica, for its log, HardState, ConfState,
 	// applied index and truncated state.
@@ -49,6 +52,7 @@ const (
 	CharSchedule = 's'
 	CharTrigger  = 't'
 	CharBackfill = 'b'
+	CharStep     = 'w'
 	CharRange    = 'v'
 	CharLate     = 'z'
 )
@@ -89,6 +93,7 @@ const (
 	ExpireBucket  = 'n'
 	ExpireAudit   = 'u'
 	ExpireLog     = 'i'
+	ExpireRun     = 'v'
 )
 
 // AppendName appends a name and its terminator.
@@ -183,7 +188,7 @@ func Leased(fencing uint64) []byte {
 	return binary.BigEndian.AppendUint64(append(make([]byte, 0, 9), KindLeased), fencing)
 }
 
-// OfExecution returns the key of a held, retrying or dead execution.
+// OfExecution returns the key of a held, retrying or dead execution, or of a step that has ended.
 func OfExecution(kind byte, id *Identity) []byte {
 	return AppendIdentity(append(make([]byte, 0, 1+id.size()), kind), id, KindChar(id.Kind))
 }
@@ -262,6 +267,8 @@ func KindChar(k storagev1.ExecutionKind) byte {
 		return CharTrigger
 	case storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL:
 		return CharBackfill
+	case storagev1.ExecutionKind_EXECUTION_KIND_STEP:
+		return CharStep
 	default:
 		return CharSchedule
 	}
@@ -275,6 +282,8 @@ func CharKind(c byte) (storagev1.ExecutionKind, bool) {
 		return storagev1.ExecutionKind_EXECUTION_KIND_TRIGGER, true
 	case CharBackfill:
 		return storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL, true
+	case CharStep:
+		return storagev1.ExecutionKind_EXECUTION_KIND_STEP, true
 	default:
 		return storagev1.ExecutionKind_EXECUTION_KIND_UNSPECIFIED, false
 	}

@@ -176,7 +176,7 @@ func IdentityIn(key []byte) (id Identity, ok bool) {
 	switch key[0] {
 	case KindReady:
 		id, _, _, _, ok = ParseReady(key)
-	case KindHeld, KindDead, KindRetrying:
+	case KindHeld, KindDead, KindRetrying, KindStep:
 		id, ok = ParseExecution(key, key[0])
 	case KindEnded:
 		ref, parsed := ParseEnded(key)
@@ -198,11 +198,11 @@ func ParsePermits(key []byte) (of storagev1.LimitOf, name string, ok bool) {
 }
 
 // JobIn returns the job that a key names. For the receipt of a create with a unique or
-// debounce key, the id is the job's tag, which has the same slot.
+// debounce key, and for a sequence, the id is the job's tag, which has the same slot.
 func JobIn(key []byte) (job JobRef, ok bool) {
 	k := Read(key, key[0])
 	switch key[0] {
-	case KindJob, KindBlob, KindHeld, KindRetrying, KindDead, KindStop, KindParked, KindMonitor, KindAttemptLog:
+	case KindJob, KindBlob, KindHeld, KindRetrying, KindDead, KindStop, KindParked, KindMonitor, KindAttemptLog, KindSequence, KindRun, KindStep:
 	case KindPhase:
 		k.Time()
 	case KindIdempotency:

@@ -23,6 +23,9 @@ const (
 	TimerPauseEnd TimerKind = 7
 	// TimerResume resumes a paused job: ref = tenant and job, no value.
 	TimerResume TimerKind = 8
+	// TimerWake continues a workflow run or unblocks the head of a sequence, if the entry that made that necessary was full:
+	// ref = RunIdentity or the head's identity, no value.
+	TimerWake TimerKind = 9
 )
 
 // Timer is the parsed key of a timer row.
@@ -44,7 +47,7 @@ func ParseTimer(key []byte) (t Timer, ok bool) {
 	switch t.Kind {
 	case TimerLeaseEnd:
 		t.First = k.U64()
-	case TimerRetry, TimerStartDeadline:
+	case TimerRetry, TimerStartDeadline, TimerWake:
 		var char byte
 		t.ID, char = k.ident()
 		if _, known := CharKind(char); !known {

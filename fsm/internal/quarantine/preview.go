@@ -38,7 +38,7 @@ type ReleasePreview struct {
 func (p *ReleasePreview) Add(r rows.Reader) {
 	meta := rows.ReadMeta(r)
 	p.Total.Ready += meta.Ready
-	p.Total.Held += meta.Held
+	p.Total.Held += rows.HeldRows(meta)
 	p.Total.Leased += meta.Leased
 	p.scanKind(r, keys.KindReady, func(key, value []byte) { p.queueOf(key, value).Ready++ })
 	p.scanKind(r, keys.KindHeld, func(key, value []byte) { p.queueOf(key, value).Held++ })

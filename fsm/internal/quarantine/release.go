@@ -241,8 +241,12 @@ func (r *releaseStep) releaseExecution(key []byte, e *storagev1.Execution) {
 		return
 	case key[0] == keys.KindReady:
 		r.Executions.DropReady(key, false)
+	case e.CancelRequested: // a workflow run
+		r.Executions.DropHeld(key, e)
+		r.Executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
+		return
 	case key[0] == keys.KindHeld:
-		r.Executions.DropHeld(key)
+		r.Executions.DropHeld(key, e)
 	case e.State == storagev1.ExecutionState_EXECUTION_STATE_WAITING:
 		r.Executions.DropWaiting(key)
 		r.Tx.Meta.FiredTotal++
@@ -313,7 +317,9 @@ func (r *releaseStep) end(e *storagev1.Execution) {
 		r.Timers.Drop(keys.ExecutionTimer(at, keys.TimerStartDeadline, &id))
 		e.Template.StartDeadlineMs = 0
 	}
-	r.Tx.Meta.RestoredDeadTotal++
+	if !rows.IsStep(e) {
+		r.Tx.Meta.RestoredDeadTotal++
+	}
 	r.Executions.PutDead(e)
 }
 

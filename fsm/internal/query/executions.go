@@ -20,7 +20,7 @@ func Find(r rows.Reader, executionID string) (e *storagev1.Execution, key []byte
 		return nil, nil, false
 	}
 	e, key = search.NewFinder(r, 0).Find(&id)
-	return e, key, e != nil
+	return withBlocker(r, e), key, e != nil
 }
 
 func FindAll(r rows.Reader, executionIDs []string, fn func(i int, e *storagev1.Execution, key []byte)) {
@@ -85,11 +85,13 @@ func FindOneShot(r rows.Reader, tenant, jobID string) (found OneShot, ok bool) {
 		return found, true
 	}
 	found.Execution, _ = search.NewFinder(r, 0).Find(&found.ID)
+	found.Execution = withBlocker(r, found.Execution)
 	return found, true
 }
 
 func ReadCancellation(r rows.Reader, e *storagev1.Execution) {
-	if e == nil || e.State == storagev1.ExecutionState_EXECUTION_STATE_LEASED || e.State >= storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED {
+	if e == nil || e.CancelRequested || e.State == storagev1.ExecutionState_EXECUTION_STATE_LEASED ||
+		e.State >= storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED {
 		return
 	}
 	value, marked := r.Get(keys.Stop(e.Tenant, e.JobId))

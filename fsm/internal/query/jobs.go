@@ -64,6 +64,7 @@ func ViewOf(f *search.Finder, tenant, jobID string, j *storagev1.Job, whole bool
 			if whole {
 				id := keys.OneShotIdentity(tenant, jobID, j)
 				v.Execution, v.ExecutionKey = f.Find(&id)
+				v.Execution = withBlocker(f.Rows, v.Execution)
 			}
 		}
 	}

@@ -194,7 +194,7 @@ func ReadHistory(r rows.Reader, tenant, jobID string, cursor []byte, limit int) 
 		switch {
 		case v != nil:
 			h.Verdicts = append(h.Verdicts, v)
-		case !MatchesExecution(&w.filter, e):
+		case !MatchesExecution(&w.filter, e), rows.IsStep(e) && !late:
 			return false
 		case late:
 			h.Late = append(h.Late, e)
@@ -257,7 +257,8 @@ func (w *walk) spans() []keys.Span {
 	if wants(storagev1.ExecutionState_EXECUTION_STATE_DEAD) {
 		spans = append(spans, keys.PrefixSpan(keys.RowsPrefix(keys.KindDead, f.Tenant, f.JobID)))
 	}
-	if wants(storagev1.ExecutionState_EXECUTION_STATE_READY) {
+	if wants(storagev1.ExecutionState_EXECUTION_STATE_READY, storagev1.ExecutionState_EXECUTION_STATE_BLOCKED,
+		storagev1.ExecutionState_EXECUTION_STATE_RUNNING) {
 		spans = append(spans, keys.PrefixSpan(keys.RowsPrefix(keys.KindHeld, f.Tenant, f.JobID)))
 	}
 	if wants(storagev1.ExecutionState_EXECUTION_STATE_LEASED) {
@@ -265,6 +266,12 @@ func (w *walk) spans() []keys.Span {
 	}
 	if wants(storagev1.ExecutionState_EXECUTION_STATE_READY) {
 		spans = append(spans, search.ReadySpans(w.Rows, f.Tenant, f.Queue)...)
+	}
+	if f.Kind == storagev1.ExecutionKind_EXECUTION_KIND_STEP {
+		if f.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED || f.State >= storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED {
+			spans = append(spans, keys.PrefixSpan(keys.RowsPrefix(keys.KindStep, f.Tenant, f.JobID)))
+		}
+		return spans
 	}
 	if wants(storagev1.ExecutionState_EXECUTION_STATE_WAITING) {
 		spans = append(spans, w.waitingSpans()...)
@@ -326,9 +333,9 @@ func (w *walk) decode(key, value []byte) (e *storagev1.Execution, v *storagev1.R
 			return nil, v, false
 		}
 		return rows.DecodeNamed(key, value, &ref.ID), nil, ref.Char == keys.CharLate
-	case keys.KindHeld, keys.KindDead:
+	case keys.KindHeld, keys.KindDead, keys.KindStep:
 		id := keys.MustIdentity(key)
-		return rows.DecodeNamed(key, value, &id), nil, false
+		return withBlocker(w.Rows, rows.DecodeNamed(key, value, &id)), nil, false
 	default:
 		return rows.DecodeExecution(key, value), nil, false
 	}

@@ -10,7 +10,7 @@ import (
 type ActivityKind uint8
 
 const (
-	// FirstAttemptStarted is the first start of an execution that was not backfilled. MS is its lateness.
+	// FirstAttemptStarted is the first start of an execution that is not late by design. MS is its lateness.
 	FirstAttemptStarted ActivityKind = iota
 	// OtherAttemptStarted is any other start.
 	OtherAttemptStarted

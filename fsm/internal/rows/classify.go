@@ -10,7 +10,7 @@ import (
 // Usage is the amount of a tenant's quota that a set of rows uses.
 type Usage struct {
 	// PendingJobs counts jobs that will fire: waiting one-shot jobs and recurring
-	// jobs, including paused ones.
+	// jobs, including paused ones. It also counts blocked jobs and unfinished workflow runs.
 	PendingJobs int64
 	// ReadyExecutions wait for a worker, or for the end of a pause.
 	ReadyExecutions int64
@@ -35,7 +35,8 @@ func UsageOf(row *storagev1.Usage) Usage {
 func TenantOf(key, value []byte) []byte {
 	skip := 1
 	switch key[0] {
-	case keys.KindJob, keys.KindBlob, keys.KindHeld, keys.KindParked, keys.KindRetrying, keys.KindDead, keys.KindStop, keys.KindAttemptLog:
+	case keys.KindJob, keys.KindBlob, keys.KindHeld, keys.KindParked, keys.KindRetrying, keys.KindDead, keys.KindStop, keys.KindAttemptLog,
+		keys.KindSequence, keys.KindRun, keys.KindStep:
 	case keys.KindIdempotency:
 		skip = 2
 	case keys.KindPhase:
@@ -66,6 +67,8 @@ func TenantOf(key, value []byte) []byte {
 func UsageOfRow(key, value []byte) Usage {
 	u := Usage{StoredBytes: int64(len(key) + len(value))}
 	switch {
+	case key[0] == keys.KindHeld && AwaitsOthers(StateIn(value)):
+		u.PendingJobs = 1
 	case key[0] == keys.KindReady, key[0] == keys.KindHeld:
 		u.ReadyExecutions = 1
 	case key[0] == keys.KindJob && isPending(value), key[0] == keys.KindTimer && keys.TimerKindOf(key) == keys.TimerOneShot:
@@ -97,6 +100,7 @@ func MeasureUsage(r Reader, tenants map[string]*storagev1.Usage, keepGoing func(
 	for _, kind := range [...]byte{
 		keys.KindJob, keys.KindBlob, keys.KindTimer, keys.KindReady, keys.KindLeased, keys.KindHeld, keys.KindRetrying, keys.KindDead,
 		keys.KindEnded, keys.KindStop, keys.KindIdempotency, keys.KindParked, keys.KindPhase, keys.KindAttemptLog,
+		keys.KindSequence, keys.KindRun, keys.KindStep,
 	} {
 		ScanKind(r, kind, func(key, value []byte) bool {
 			if owner := TenantOf(key, value); tenants[string(owner)] != nil {
@@ -154,10 +158,11 @@ type Gauge struct {
 	Value *uint64
 }
 
-func GaugesOf(m *storagev1.Meta) [8]Gauge {
+func GaugesOf(m *storagev1.Meta) [11]Gauge {
 	return [...]Gauge{
 		{"jobs", &m.Jobs}, {"waiting", &m.Waiting}, {"ready", &m.Ready}, {"leased", &m.Leased},
 		{"retrying", &m.Retrying}, {"held", &m.Held}, {"dead", &m.Dead}, {"parked", &m.Parked},
+		{"blocked", &m.Blocked}, {"running", &m.Running}, {"stalled_sequences", &m.StalledSequences},
 	}
 }
 
@@ -188,7 +193,12 @@ func GaugeOf(m *storagev1.Meta, key, value []byte) *uint64 {
 	case keys.KindRetrying:
 		return &m.Retrying
 	case keys.KindHeld:
-		return &m.Held
+		return HeldGauge(m, StateIn(value))
+	case keys.KindSequence:
+		ref, _ := keys.ParseSequence(key)
+		if dead, _ := FieldVarint(value, memberDead); dead != 0 && ref.IsHead() {
+			return &m.StalledSequences
+		}
 	case keys.KindDead:
 		return &m.Dead
 	case keys.KindParked:
@@ -196,3 +206,18 @@ func GaugeOf(m *storagev1.Meta, key, value []byte) *uint64 {
 	}
 	return nil
 }
+
+// HeldGauge returns the gauge of m that counts the held rows in a state.
+func HeldGauge(m *storagev1.Meta, state storagev1.ExecutionState) *uint64 {
+	switch state {
+	case storagev1.ExecutionState_EXECUTION_STATE_BLOCKED:
+		return &m.Blocked
+	case storagev1.ExecutionState_EXECUTION_STATE_RUNNING:
+		return &m.Running
+	default:
+		return &m.Held
+	}
+}
+
+// HeldRows returns the number of held rows in all states.
+func HeldRows(m *storagev1.Meta) uint64 { return m.Held + m.Blocked + m.Running }

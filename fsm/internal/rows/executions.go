@@ -91,9 +91,10 @@ func StartDeadline(e *storagev1.Execution) (atMS int64, ok bool) {
 	return e.NominalMs + e.OffsetMs + limit, limit > 0 && e.FirstStartedMs == 0
 }
 
-// IsUnstarted reports whether e is ready or held and has never been leased.
+// IsUnstarted reports whether e is ready, held or blocked, and has never been leased.
 func IsUnstarted(e *storagev1.Execution) bool {
-	return e.GetState() == storagev1.ExecutionState_EXECUTION_STATE_READY && e.FirstStartedMs == 0
+	state := e.GetState()
+	return (state == storagev1.ExecutionState_EXECUTION_STATE_READY || state == storagev1.ExecutionState_EXECUTION_STATE_BLOCKED) && e.FirstStartedMs == 0
 }
 
 // ExecutionIn decodes the execution that a row holds. It returns nil for other rows and

@@ -28,7 +28,7 @@ func DecodeTimer(key, value []byte) (TimerRef, error) {
 	case keys.TimerRecurring:
 		queue, _ := ParseRecurringTimer(value)
 		ref.Queue = string(queue)
-	case keys.TimerLeaseEnd, keys.TimerStartDeadline, keys.TimerExpand, keys.TimerPauseEnd, keys.TimerResume:
+	case keys.TimerLeaseEnd, keys.TimerStartDeadline, keys.TimerExpand, keys.TimerPauseEnd, keys.TimerResume, keys.TimerWake:
 	}
 	return ref, nil
 }
@@ -81,6 +81,8 @@ const (
 	executionTenant   protowire.Number = 1
 	ExecutionJobID    protowire.Number = 2
 	executionTemplate protowire.Number = 8
+	executionState    protowire.Number = 9
+	memberDead        protowire.Number = 5
 	ExecutionReadyMS  protowire.Number = 12
 	templateQueue     protowire.Number = 1
 	templatePriority  protowire.Number = 2
@@ -163,6 +165,12 @@ func QueueIn(key, value []byte) []byte {
 		panic(keys.Corrupt(key))
 	}
 	return queue
+}
+
+// StateIn returns the state of the execution in a row, without decoding the rest. It is unspecified for a malformed row.
+func StateIn(value []byte) storagev1.ExecutionState {
+	state, _ := FieldVarint(value, executionState)
+	return storagev1.ExecutionState(state)
 }
 
 // IsOneShotRow reports whether a job's row is that of a one-shot job, without decoding it. It is false for a malformed row.

@@ -101,6 +101,9 @@ func (f *Finder) Retrying(id *keys.Identity) (*storagev1.Execution, []byte) {
 }
 
 func (f *Finder) Ended(id *keys.Identity) (*storagev1.Execution, []byte) {
+	if id.IsStep() {
+		return f.At(keys.OfExecution(keys.KindStep, id), id)
+	}
 	for _, bucket := range f.LiveBuckets() {
 		if e, key := f.At(keys.Ended(bucket, id, keys.KindChar(id.Kind)), id); e != nil {
 			return e, key
@@ -111,6 +114,10 @@ func (f *Finder) Ended(id *keys.Identity) (*storagev1.Execution, []byte) {
 
 // RecentlyEnded is Ended for an execution that is likely to be in one of the latest buckets.
 func (f *Finder) RecentlyEnded(id *keys.Identity) *storagev1.Execution {
+	if id.IsStep() {
+		e, _ := f.Ended(id)
+		return e
+	}
 	for _, bucket := range slices.Backward(f.LiveBuckets()) {
 		if e, _ := f.At(keys.Ended(bucket, id, keys.KindChar(id.Kind)), id); e != nil {
 			return e
@@ -142,9 +149,16 @@ func (f *Finder) LiveBuckets() []uint32 {
 }
 
 // ownStream searches the job's current stream. only means that id cannot be ready in
-// any other, since a one-shot job's stream is fixed once it has fired.
+// any other, since the stream of a step, or of a one-shot job that has fired, is fixed.
 func (f *Finder) ownStream(id *keys.Identity) (e *storagev1.Execution, key []byte, only bool) {
 	f.Spend()
+	if id.IsStep() {
+		run := rows.ReadRun(f.Rows, id)
+		if p, _ := rows.ProgressOf(run, id); p != nil {
+			e, key = f.InStream(id, p.Queue, p.Priority, run.FairnessKey)
+			return e, key, true
+		}
+	}
 	j := rows.ReadJob(f.Rows, id.Tenant, id.JobID)
 	if j == nil || j.Incarnation != id.Incarnation {
 		return nil, nil, false

@@ -170,6 +170,16 @@ func (c *Cache) DeadRetention(e *storagev1.Execution) int64 {
 // retries of accepted requests first, because those are not new work.
 func (c *Cache) DrainRefusal(queue string) *result.Refusal { return DrainRefusal(c.Queues[queue]) }
 
+// StepDrainRefusal is DrainRefusal for the queues of a workflow's steps.
+func (c *Cache) StepDrainRefusal(t *storagev1.Template) *result.Refusal {
+	for _, step := range t.GetSteps() {
+		if r := c.DrainRefusal(step.Queue); r != nil {
+			return result.Refuse(r.Code, "step %q: %s", step.Name, r.Message)
+		}
+	}
+	return nil
+}
+
 // NewWorkRefusal returns a refusal if the tenant is over its quota or the queue is draining,
 // or nil if new work is accepted.
 func (c *Cache) NewWorkRefusal(overQuota, queue string) *result.Refusal {

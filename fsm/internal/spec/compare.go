@@ -114,7 +114,7 @@ func TemplateDifference(want, have *storagev1.Template, payload []byte) (fields 
 			fields = append(fields, f.name)
 		}
 	}
-	return fields
+	return append(fields, sequenceDifference(want.GetSequence(), have.GetSequence())...)
 }
 
 // sameField reports whether a field of an update has its value in j. It ignores the payload.

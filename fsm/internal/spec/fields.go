@@ -58,6 +58,7 @@ var templateFields = []templateField{
 	scalarField("start_deadline", 1, func(t *storagev1.Template) *int64 { return &t.StartDeadlineMs }),
 	scalarField("attempt_timeout", bound.JobFeaturesLevel, func(t *storagev1.Template) *int64 { return &t.AttemptTimeoutMs }),
 	scalarField("retention", 1, func(t *storagev1.Template) *int64 { return &t.RetentionMs }),
+	fieldOf("steps", bound.WorkflowLevel, sameSteps, func(t *storagev1.Template) *[]*storagev1.Step { return &t.Steps }),
 }
 
 func validTemplate(t *storagev1.Template) *result.Refusal {
@@ -81,7 +82,7 @@ func validTemplate(t *storagev1.Template) *result.Refusal {
 	case !bound.IsDuration(t.RetentionMs):
 		return result.Invalid("retention", "out of range")
 	}
-	return ValidRetry(t.Retry)
+	return cmp.Or(ValidRetry(t.Retry), ValidSteps(t.Steps))
 }
 
 // ValidRetry refuses the retry policy of a job or a queue if it is out of range.
@@ -155,6 +156,7 @@ var jobFields = []jobField{
 // DefineJob gives j a resolved schedule, and the settings of c that every job has.
 func DefineJob(j *storagev1.Job, c *storagev1.CreateJob, schedule *storagev1.Schedule) {
 	j.Schedule, j.CatchUp, j.CatchUpWindowMs, j.Labels = schedule, c.CatchUp, c.CatchUpWindowMs, c.Labels
+	j.Sequence = c.Template.GetSequence()
 }
 
 // DefineRecurring gives j the settings of c that only recurring jobs have.

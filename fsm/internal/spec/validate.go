@@ -1,6 +1,7 @@
 package spec
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
@@ -32,7 +33,7 @@ func ValidCreate(c *storagev1.CreateJob) *result.Refusal {
 	if c.Template == nil {
 		return result.Invalid("template", "missing")
 	}
-	return validTemplate(c.Template)
+	return cmp.Or(validTemplate(c.Template), validSequence(c))
 }
 
 func ValidJobName(tenant, jobID string) *result.Refusal {
@@ -210,10 +211,12 @@ func DueRefusal() *result.Refusal {
 	}
 }
 
-// PutRefusal checks a put's version conditions against j, which is nil if the job does
+// PutRefusal checks a put's conditions against j, which is nil if the job does
 // not exist.
 func PutRefusal(c *storagev1.PutJob, j *storagev1.Job) *result.Refusal {
 	switch {
+	case j.GetSequence() != nil || c.Job.GetTemplate().GetSequence() != nil:
+		return SequenceRefusal("sequence_key", "created or replaced by a put")
 	case j != nil && (c.MustNotExist || c.ExpectedVersion != 0 && c.ExpectedVersion != j.Version):
 		return VersionRefusal(j)
 	case j == nil && c.ExpectedVersion != 0:

@@ -199,5 +199,5 @@ func (x *Expiry) Sweep(limit int, expire func(key []byte)) (removed int, more bo
 		x.tx.Delete(row.Key)
 		expire(row.Key)
 	}
-	return len(rows), next != nil
+	return len(rows), bytes.Compare(x.from, end) < 0
 }

@@ -6,6 +6,7 @@ package txn
 
 import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -53,4 +54,13 @@ func (tx *Tx) HasSplits() bool { return tx.Meta.Level >= bound.SplitLevel }
 // Put encodes a message and stores it at key.
 func (tx *Tx) Put(key []byte, m interface{ MarshalVT() ([]byte, error) }) {
 	tx.Set(key, rows.MustEncode(m.MarshalVT()))
+}
+
+// ParseExecutionID is keys.ParseExecutionID for commands. Below WorkflowLevel it rejects the id of a step, as older binaries do.
+func (tx *Tx) ParseExecutionID(s string) (keys.Identity, error) {
+	id, err := keys.ParseExecutionID(s)
+	if id.IsStep() && tx.Meta.Level < bound.WorkflowLevel {
+		return keys.Identity{}, keys.ErrExecutionID
+	}
+	return id, err
 }

@@ -1225,8 +1225,14 @@ type Backlog struct {
 	Held uint64 `protobuf:"varint,7,opt,name=held,proto3" json:"held,omitempty"`
 	// When the oldest ready execution became ready. Unset if none is ready.
 	OldestWaitingTime *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=oldest_waiting_time,json=oldestWaitingTime,proto3" json:"oldest_waiting_time,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// Executions that are due but wait for an earlier job of their sequence.
+	Blocked uint64 `protobuf:"varint,9,opt,name=blocked,proto3" json:"blocked,omitempty"`
+	// Workflow runs that have started and not finished.
+	RunningWorkflows uint64 `protobuf:"varint,10,opt,name=running_workflows,json=runningWorkflows,proto3" json:"running_workflows,omitempty"`
+	// Sequences whose first job is a dead letter.
+	StalledSequences uint64 `protobuf:"varint,11,opt,name=stalled_sequences,json=stalledSequences,proto3" json:"stalled_sequences,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Backlog) Reset() {
@@ -1313,6 +1319,27 @@ func (x *Backlog) GetOldestWaitingTime() *timestamppb.Timestamp {
 		return x.OldestWaitingTime
 	}
 	return nil
+}
+
+func (x *Backlog) GetBlocked() uint64 {
+	if x != nil {
+		return x.Blocked
+	}
+	return 0
+}
+
+func (x *Backlog) GetRunningWorkflows() uint64 {
+	if x != nil {
+		return x.RunningWorkflows
+	}
+	return 0
+}
+
+func (x *Backlog) GetStalledSequences() uint64 {
+	if x != nil {
+		return x.StalledSequences
+	}
+	return 0
 }
 
 // Alarm is a condition that needs an operator's attention. It clears automatically when the condition ends.
@@ -2835,7 +2862,7 @@ const file_carillon_v1_cluster_service_proto_rawDesc = "" +
 	"\x03lag\x18\x03 \x01(\x04R\x03lag\x12\x1a\n" +
 	"\bsnapshot\x18\x04 \x01(\bR\bsnapshot\x12\x16\n" +
 	"\x06active\x18\x05 \x01(\bR\x06active\x12\x18\n" +
-	"\astandby\x18\x06 \x01(\bR\astandby\"\xf5\x01\n" +
+	"\astandby\x18\x06 \x01(\bR\astandby\"\xe9\x02\n" +
 	"\aBacklog\x12\x12\n" +
 	"\x04jobs\x18\x01 \x01(\x04R\x04jobs\x12\x18\n" +
 	"\awaiting\x18\x02 \x01(\x04R\awaiting\x12\x14\n" +
@@ -2844,7 +2871,11 @@ const file_carillon_v1_cluster_service_proto_rawDesc = "" +
 	"\bretrying\x18\x05 \x01(\x04R\bretrying\x12\x12\n" +
 	"\x04dead\x18\x06 \x01(\x04R\x04dead\x12\x12\n" +
 	"\x04held\x18\a \x01(\x04R\x04held\x12J\n" +
-	"\x13oldest_waiting_time\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x11oldestWaitingTime\"\xa0\x01\n" +
+	"\x13oldest_waiting_time\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x11oldestWaitingTime\x12\x18\n" +
+	"\ablocked\x18\t \x01(\x04R\ablocked\x12+\n" +
+	"\x11running_workflows\x18\n" +
+	" \x01(\x04R\x10runningWorkflows\x12+\n" +
+	"\x11stalled_sequences\x18\v \x01(\x04R\x10stalledSequences\"\xa0\x01\n" +
 	"\x05Alarm\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x12\n" +

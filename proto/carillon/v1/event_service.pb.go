@@ -58,6 +58,12 @@ const (
 	EventType_EVENT_TYPE_TIMED_OUT        EventType = 37
 	EventType_EVENT_TYPE_PAUSE_BEGAN      EventType = 40
 	EventType_EVENT_TYPE_PAUSE_ENDED      EventType = 41
+	// A due execution waits for an earlier job of its sequence.
+	EventType_EVENT_TYPE_BLOCKED EventType = 42
+	// A workflow run has started, or has resumed after a requeue.
+	EventType_EVENT_TYPE_RUNNING EventType = 43
+	// An execution of a workflow step has failed permanently. Only its run becomes a dead letter.
+	EventType_EVENT_TYPE_STEP_FAILED EventType = 44
 )
 
 // Enum value maps for EventType.
@@ -93,6 +99,9 @@ var (
 		37: "EVENT_TYPE_TIMED_OUT",
 		40: "EVENT_TYPE_PAUSE_BEGAN",
 		41: "EVENT_TYPE_PAUSE_ENDED",
+		42: "EVENT_TYPE_BLOCKED",
+		43: "EVENT_TYPE_RUNNING",
+		44: "EVENT_TYPE_STEP_FAILED",
 	}
 	EventType_value = map[string]int32{
 		"EVENT_TYPE_UNSPECIFIED":      0,
@@ -125,6 +134,9 @@ var (
 		"EVENT_TYPE_TIMED_OUT":        37,
 		"EVENT_TYPE_PAUSE_BEGAN":      40,
 		"EVENT_TYPE_PAUSE_ENDED":      41,
+		"EVENT_TYPE_BLOCKED":          42,
+		"EVENT_TYPE_RUNNING":          43,
+		"EVENT_TYPE_STEP_FAILED":      44,
 	}
 )
 
@@ -202,7 +214,9 @@ type Event struct {
 	Subject string `protobuf:"bytes,21,opt,name=subject,proto3" json:"subject,omitempty"`
 	// The job's state after the event. It is set on every event that changes it. For a one-shot job that includes the first
 	// event of its scheduled execution, which exhausts it.
-	JobState      JobState `protobuf:"varint,22,opt,name=job_state,json=jobState,proto3,enum=carillon.v1.JobState" json:"job_state,omitempty"`
+	JobState JobState `protobuf:"varint,22,opt,name=job_state,json=jobState,proto3,enum=carillon.v1.JobState" json:"job_state,omitempty"`
+	// The name of the workflow step, if the event concerns one of its executions.
+	Step          string `protobuf:"bytes,23,opt,name=step,proto3" json:"step,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -389,6 +403,13 @@ func (x *Event) GetJobState() JobState {
 		return x.JobState
 	}
 	return JobState_JOB_STATE_UNSPECIFIED
+}
+
+func (x *Event) GetStep() string {
+	if x != nil {
+		return x.Step
+	}
+	return ""
 }
 
 // EventFilter selects the events that match all of its fields. An empty field matches everything.
@@ -1377,7 +1398,7 @@ var File_carillon_v1_event_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_event_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1fcarillon/v1/event_service.proto\x12\vcarillon.v1\x1a carillon/v1/access_service.proto\x1a\x15carillon/v1/job.proto\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf0\x05\n" +
+	"\x1fcarillon/v1/event_service.proto\x12\vcarillon.v1\x1a carillon/v1/access_service.proto\x1a\x15carillon/v1/job.proto\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x84\x06\n" +
 	"\x05Event\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12*\n" +
 	"\x04type\x18\x02 \x01(\x0e2\x16.carillon.v1.EventTypeR\x04type\x12%\n" +
@@ -1403,7 +1424,8 @@ const file_carillon_v1_event_service_proto_rawDesc = "" +
 	"\rskipped_count\x18\x13 \x01(\x04R\fskippedCount\x12\x16\n" +
 	"\x06reason\x18\x14 \x01(\tR\x06reason\x12\x18\n" +
 	"\asubject\x18\x15 \x01(\tR\asubject\x122\n" +
-	"\tjob_state\x18\x16 \x01(\x0e2\x15.carillon.v1.JobStateR\bjobState\"\x80\x01\n" +
+	"\tjob_state\x18\x16 \x01(\x0e2\x15.carillon.v1.JobStateR\bjobState\x12\x12\n" +
+	"\x04step\x18\x17 \x01(\tR\x04step\"\x80\x01\n" +
 	"\vEventFilter\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x15\n" +
@@ -1463,7 +1485,7 @@ const file_carillon_v1_event_service_proto_rawDesc = "" +
 	"\x1bCommitEventConsumerResponse\x126\n" +
 	"\bconsumer\x18\x01 \x01(\v2\x1a.carillon.v1.EventConsumerR\bconsumer\"T\n" +
 	"\x1aResetEventConsumerResponse\x126\n" +
-	"\bconsumer\x18\x01 \x01(\v2\x1a.carillon.v1.EventConsumerR\bconsumer*\x95\x06\n" +
+	"\bconsumer\x18\x01 \x01(\v2\x1a.carillon.v1.EventConsumerR\bconsumer*\xf9\x06\n" +
 	"\tEventType\x12\x1a\n" +
 	"\x16EVENT_TYPE_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16EVENT_TYPE_JOB_CREATED\x10\x01\x12\x1a\n" +
@@ -1494,7 +1516,10 @@ const file_carillon_v1_event_service_proto_rawDesc = "" +
 	"\x13EVENT_TYPE_POISONED\x10$\x12\x18\n" +
 	"\x14EVENT_TYPE_TIMED_OUT\x10%\x12\x1a\n" +
 	"\x16EVENT_TYPE_PAUSE_BEGAN\x10(\x12\x1a\n" +
-	"\x16EVENT_TYPE_PAUSE_ENDED\x10)2\xcc\t\n" +
+	"\x16EVENT_TYPE_PAUSE_ENDED\x10)\x12\x1e\n" +
+	"\x12EVENT_TYPE_BLOCKED\x10*\x1a\x06ڙ*\x02\b\x03\x12\x1e\n" +
+	"\x12EVENT_TYPE_RUNNING\x10+\x1a\x06ڙ*\x02\b\x03\x12\"\n" +
+	"\x16EVENT_TYPE_STEP_FAILED\x10,\x1a\x06ڙ*\x02\b\x032\xcc\t\n" +
 	"\fEventService\x12\x90\x01\n" +
 	"\n" +
 	"ReadEvents\x12\x1e.carillon.v1.ReadEventsRequest\x1a\x1f.carillon.v1.ReadEventsResponse\"Aڙ*+\b\x02\x10\x02\x1a\rfilter.tenant\"\ffilter.queue*\x06eventsP\x01\x82\xd3\xe4\x93\x02\f\x12\n" +

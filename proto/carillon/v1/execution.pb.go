@@ -35,6 +35,8 @@ const (
 	ExecutionKind_EXECUTION_KIND_TRIGGER ExecutionKind = 2
 	// A backfill of past occurrences.
 	ExecutionKind_EXECUTION_KIND_BACKFILL ExecutionKind = 3
+	// A workflow run, for one of its steps or for one item of a step with for_each.
+	ExecutionKind_EXECUTION_KIND_STEP ExecutionKind = 4
 )
 
 // Enum value maps for ExecutionKind.
@@ -44,12 +46,14 @@ var (
 		1: "EXECUTION_KIND_SCHEDULE",
 		2: "EXECUTION_KIND_TRIGGER",
 		3: "EXECUTION_KIND_BACKFILL",
+		4: "EXECUTION_KIND_STEP",
 	}
 	ExecutionKind_value = map[string]int32{
 		"EXECUTION_KIND_UNSPECIFIED": 0,
 		"EXECUTION_KIND_SCHEDULE":    1,
 		"EXECUTION_KIND_TRIGGER":     2,
 		"EXECUTION_KIND_BACKFILL":    3,
+		"EXECUTION_KIND_STEP":        4,
 	}
 )
 
@@ -82,7 +86,7 @@ func (ExecutionKind) EnumDescriptor() ([]byte, []int) {
 
 // ExecutionState is the stage of an execution's lifecycle. The normal path is WAITING, READY, LEASED, SUCCEEDED. After
 // a failed attempt, an execution goes to RETRYING and then READY again. The other final states are DEAD, CANCELLED,
-// EXPIRED and SKIPPED.
+// EXPIRED and SKIPPED. Clients rely on the final states being those from SUCCEEDED up, so other states may be negative.
 type ExecutionState int32
 
 const (
@@ -98,7 +102,8 @@ const (
 	ExecutionState_EXECUTION_STATE_RETRYING ExecutionState = 4
 	// Final: a worker completed it successfully.
 	ExecutionState_EXECUTION_STATE_SUCCEEDED ExecutionState = 5
-	// A dead letter: it ran out of attempts or failed with a non-retryable error. Final unless it is requeued.
+	// A dead letter: it ran out of attempts or failed with a non-retryable error. Final unless it is requeued. A
+	// workflow step in this state is not a dead letter itself; its run becomes one.
 	ExecutionState_EXECUTION_STATE_DEAD ExecutionState = 6
 	// Final: cancelled by a caller, or its job was deleted.
 	ExecutionState_EXECUTION_STATE_CANCELLED ExecutionState = 7
@@ -106,21 +111,27 @@ const (
 	ExecutionState_EXECUTION_STATE_EXPIRED ExecutionState = 8
 	// Final: skipped by the job's catch-up policy, or by the release of a restored cluster.
 	ExecutionState_EXECUTION_STATE_SKIPPED ExecutionState = 9
+	// Due, but waiting for an earlier job of its sequence; see blocked_by.
+	ExecutionState_EXECUTION_STATE_BLOCKED ExecutionState = -1
+	// A workflow run whose steps have not all finished. It is never leased.
+	ExecutionState_EXECUTION_STATE_RUNNING ExecutionState = -2
 )
 
 // Enum value maps for ExecutionState.
 var (
 	ExecutionState_name = map[int32]string{
-		0: "EXECUTION_STATE_UNSPECIFIED",
-		1: "EXECUTION_STATE_WAITING",
-		2: "EXECUTION_STATE_READY",
-		3: "EXECUTION_STATE_LEASED",
-		4: "EXECUTION_STATE_RETRYING",
-		5: "EXECUTION_STATE_SUCCEEDED",
-		6: "EXECUTION_STATE_DEAD",
-		7: "EXECUTION_STATE_CANCELLED",
-		8: "EXECUTION_STATE_EXPIRED",
-		9: "EXECUTION_STATE_SKIPPED",
+		0:  "EXECUTION_STATE_UNSPECIFIED",
+		1:  "EXECUTION_STATE_WAITING",
+		2:  "EXECUTION_STATE_READY",
+		3:  "EXECUTION_STATE_LEASED",
+		4:  "EXECUTION_STATE_RETRYING",
+		5:  "EXECUTION_STATE_SUCCEEDED",
+		6:  "EXECUTION_STATE_DEAD",
+		7:  "EXECUTION_STATE_CANCELLED",
+		8:  "EXECUTION_STATE_EXPIRED",
+		9:  "EXECUTION_STATE_SKIPPED",
+		-1: "EXECUTION_STATE_BLOCKED",
+		-2: "EXECUTION_STATE_RUNNING",
 	}
 	ExecutionState_value = map[string]int32{
 		"EXECUTION_STATE_UNSPECIFIED": 0,
@@ -133,6 +144,8 @@ var (
 		"EXECUTION_STATE_CANCELLED":   7,
 		"EXECUTION_STATE_EXPIRED":     8,
 		"EXECUTION_STATE_SKIPPED":     9,
+		"EXECUTION_STATE_BLOCKED":     -1,
+		"EXECUTION_STATE_RUNNING":     -2,
 	}
 )
 
@@ -661,7 +674,19 @@ type Execution struct {
 	// If the execution was cancelled in favour of a newer job with the same debounce key, that job's id.
 	ReplacedBy string `protobuf:"bytes,37,opt,name=replaced_by,json=replacedBy,proto3" json:"replaced_by,omitempty"`
 	// Whether an attempt has stored log lines; see GetExecutionLogs.
-	HasLogs       bool `protobuf:"varint,40,opt,name=has_logs,json=hasLogs,proto3" json:"has_logs,omitempty"`
+	HasLogs bool `protobuf:"varint,40,opt,name=has_logs,json=hasLogs,proto3" json:"has_logs,omitempty"`
+	// The job's sequence key, if it has one.
+	SequenceKey string `protobuf:"bytes,41,opt,name=sequence_key,json=sequenceKey,proto3" json:"sequence_key,omitempty"`
+	// The id of the first job of the sequence. Set while BLOCKED.
+	BlockedBy string `protobuf:"bytes,42,opt,name=blocked_by,json=blockedBy,proto3" json:"blocked_by,omitempty"`
+	// The number of steps, if the execution is a workflow run; see ListSteps.
+	StepCount uint32 `protobuf:"varint,43,opt,name=step_count,json=stepCount,proto3" json:"step_count,omitempty"`
+	// For the kind STEP, the id of the run.
+	RunId string `protobuf:"bytes,44,opt,name=run_id,json=runId,proto3" json:"run_id,omitempty"`
+	// For the kind STEP, the name of the step.
+	Step string `protobuf:"bytes,45,opt,name=step,proto3" json:"step,omitempty"`
+	// For a step with for_each, the index of the item, from 0.
+	Item          *uint32 `protobuf:"varint,46,opt,name=item,proto3,oneof" json:"item,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -960,6 +985,48 @@ func (x *Execution) GetHasLogs() bool {
 		return x.HasLogs
 	}
 	return false
+}
+
+func (x *Execution) GetSequenceKey() string {
+	if x != nil {
+		return x.SequenceKey
+	}
+	return ""
+}
+
+func (x *Execution) GetBlockedBy() string {
+	if x != nil {
+		return x.BlockedBy
+	}
+	return ""
+}
+
+func (x *Execution) GetStepCount() uint32 {
+	if x != nil {
+		return x.StepCount
+	}
+	return 0
+}
+
+func (x *Execution) GetRunId() string {
+	if x != nil {
+		return x.RunId
+	}
+	return ""
+}
+
+func (x *Execution) GetStep() string {
+	if x != nil {
+		return x.Step
+	}
+	return ""
+}
+
+func (x *Execution) GetItem() uint32 {
+	if x != nil && x.Item != nil {
+		return *x.Item
+	}
+	return 0
 }
 
 // LogLine is one line of an attempt's log. A worker sends lines with heartbeats and with the completion, oldest first, and
@@ -1495,7 +1562,7 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"\bend_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\aendTime\x12.\n" +
 	"\aoutcome\x18\x06 \x01(\x0e2\x14.carillon.v1.OutcomeR\aoutcome\x12\x14\n" +
 	"\x05error\x18\a \x01(\tR\x05error\x125\n" +
-	"\blateness\x18\b \x01(\v2\x19.google.protobuf.DurationR\blateness\"\x99\f\n" +
+	"\blateness\x18\b \x01(\v2\x19.google.protobuf.DurationR\blateness\"\xc7\r\n" +
 	"\tExecution\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12\x16\n" +
@@ -1542,11 +1609,20 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"\x10attempt_deadline\x18$ \x01(\v2\x1a.google.protobuf.TimestampR\x0fattemptDeadline\x12\x1f\n" +
 	"\vreplaced_by\x18% \x01(\tR\n" +
 	"replacedBy\x12\x19\n" +
-	"\bhas_logs\x18( \x01(\bR\ahasLogsB\x0f\n" +
+	"\bhas_logs\x18( \x01(\bR\ahasLogs\x12!\n" +
+	"\fsequence_key\x18) \x01(\tR\vsequenceKey\x12\x1d\n" +
+	"\n" +
+	"blocked_by\x18* \x01(\tR\tblockedBy\x12\x1d\n" +
+	"\n" +
+	"step_count\x18+ \x01(\rR\tstepCount\x12\x15\n" +
+	"\x06run_id\x18, \x01(\tR\x05runId\x12\x12\n" +
+	"\x04step\x18- \x01(\tR\x04step\x12\x17\n" +
+	"\x04item\x18. \x01(\rH\x04R\x04item\x88\x01\x01B\x0f\n" +
 	"\r_payload_textB\x0f\n" +
 	"\r_payload_jsonB\x0e\n" +
 	"\f_result_textB\x0e\n" +
-	"\f_result_json\"\xaa\x02\n" +
+	"\f_result_jsonB\a\n" +
+	"\x05_item\"\xaa\x02\n" +
 	"\aLogLine\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12+\n" +
@@ -1596,12 +1672,13 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"createTime\x12;\n" +
 	"\vupdate_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"updateTime\x12\x1c\n" +
-	"\tcancelled\x18\a \x01(\bR\tcancelled*\x85\x01\n" +
+	"\tcancelled\x18\a \x01(\bR\tcancelled*\xa6\x01\n" +
 	"\rExecutionKind\x12\x1e\n" +
 	"\x1aEXECUTION_KIND_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17EXECUTION_KIND_SCHEDULE\x10\x01\x12\x1a\n" +
 	"\x16EXECUTION_KIND_TRIGGER\x10\x02\x12\x1b\n" +
-	"\x17EXECUTION_KIND_BACKFILL\x10\x03*\xb5\x02\n" +
+	"\x17EXECUTION_KIND_BACKFILL\x10\x03\x12\x1f\n" +
+	"\x13EXECUTION_KIND_STEP\x10\x04\x1a\x06ڙ*\x02\b\x03*\x91\x03\n" +
 	"\x0eExecutionState\x12\x1f\n" +
 	"\x1bEXECUTION_STATE_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17EXECUTION_STATE_WAITING\x10\x01\x12\x19\n" +
@@ -1612,7 +1689,9 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"\x14EXECUTION_STATE_DEAD\x10\x06\x12\x1d\n" +
 	"\x19EXECUTION_STATE_CANCELLED\x10\a\x12\x1b\n" +
 	"\x17EXECUTION_STATE_EXPIRED\x10\b\x12\x1b\n" +
-	"\x17EXECUTION_STATE_SKIPPED\x10\t*}\n" +
+	"\x17EXECUTION_STATE_SKIPPED\x10\t\x12,\n" +
+	"\x17EXECUTION_STATE_BLOCKED\x10\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01\x1a\x06ڙ*\x02\b\x03\x12,\n" +
+	"\x17EXECUTION_STATE_RUNNING\x10\xfe\xff\xff\xff\xff\xff\xff\xff\xff\x01\x1a\x06ڙ*\x02\b\x03*}\n" +
 	"\n" +
 	"DeadReason\x12\x1b\n" +
 	"\x17DEAD_REASON_UNSPECIFIED\x10\x00\x12\x16\n" +

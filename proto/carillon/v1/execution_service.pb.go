@@ -366,6 +366,189 @@ func (x *GetExecutionLogsResponse) GetRedacted() bool {
 	return false
 }
 
+// ListStepsRequest selects a workflow run, and executions of its steps.
+type ListStepsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The id of the run, or of an execution of one of its steps.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// Only executions of the step with this name.
+	Step string `protobuf:"bytes,2,opt,name=step,proto3" json:"step,omitempty"`
+	// Only executions that failed permanently or were cancelled.
+	FailedOnly bool `protobuf:"varint,3,opt,name=failed_only,json=failedOnly,proto3" json:"failed_only,omitempty"`
+	// The maximum number of executions to return, up to 1,000. Default: 100.
+	PageSize int32 `protobuf:"varint,4,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	// The next_page_token of the previous page, or empty for the first page. The other fields must not change between pages.
+	PageToken string `protobuf:"bytes,5,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	// The form in which to return results. Default: bytes.
+	PayloadFormat PayloadFormat `protobuf:"varint,6,opt,name=payload_format,json=payloadFormat,proto3,enum=carillon.v1.PayloadFormat" json:"payload_format,omitempty"`
+	// Allow a stale read from the nearest replica, which may be lagging or partitioned. By default, reads are up to date.
+	Stale bool `protobuf:"varint,7,opt,name=stale,proto3" json:"stale,omitempty"`
+	// Allow a stale read only from a replica that is at most this old, from 1 ms to 24 hours. An older replica does an
+	// up-to-date read instead. It implies stale. The response header Carillon-Staleness-Ms has the age of a stale read.
+	MaxStaleness  *durationpb.Duration `protobuf:"bytes,8,opt,name=max_staleness,json=maxStaleness,proto3" json:"max_staleness,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListStepsRequest) Reset() {
+	*x = ListStepsRequest{}
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListStepsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListStepsRequest) ProtoMessage() {}
+
+func (x *ListStepsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListStepsRequest.ProtoReflect.Descriptor instead.
+func (*ListStepsRequest) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *ListStepsRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *ListStepsRequest) GetStep() string {
+	if x != nil {
+		return x.Step
+	}
+	return ""
+}
+
+func (x *ListStepsRequest) GetFailedOnly() bool {
+	if x != nil {
+		return x.FailedOnly
+	}
+	return false
+}
+
+func (x *ListStepsRequest) GetPageSize() int32 {
+	if x != nil {
+		return x.PageSize
+	}
+	return 0
+}
+
+func (x *ListStepsRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
+func (x *ListStepsRequest) GetPayloadFormat() PayloadFormat {
+	if x != nil {
+		return x.PayloadFormat
+	}
+	return PayloadFormat_PAYLOAD_FORMAT_UNSPECIFIED
+}
+
+func (x *ListStepsRequest) GetStale() bool {
+	if x != nil {
+		return x.Stale
+	}
+	return false
+}
+
+func (x *ListStepsRequest) GetMaxStaleness() *durationpb.Duration {
+	if x != nil {
+		return x.MaxStaleness
+	}
+	return nil
+}
+
+// ListStepsResponse is a workflow run with one page of executions.
+type ListStepsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The run, without its result.
+	Run *Execution `protobuf:"bytes,1,opt,name=run,proto3" json:"run,omitempty"`
+	// All steps, in the order of the definition, on every page.
+	Steps []*StepStatus `protobuf:"bytes,2,rep,name=steps,proto3" json:"steps,omitempty"`
+	// Executions with their results, ordered by step and item.
+	Executions []*Execution `protobuf:"bytes,3,rep,name=executions,proto3" json:"executions,omitempty"`
+	// The token for the next page, or empty on the last page. A page may be short or even empty without being the last.
+	NextPageToken string `protobuf:"bytes,4,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListStepsResponse) Reset() {
+	*x = ListStepsResponse{}
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListStepsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListStepsResponse) ProtoMessage() {}
+
+func (x *ListStepsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListStepsResponse.ProtoReflect.Descriptor instead.
+func (*ListStepsResponse) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ListStepsResponse) GetRun() *Execution {
+	if x != nil {
+		return x.Run
+	}
+	return nil
+}
+
+func (x *ListStepsResponse) GetSteps() []*StepStatus {
+	if x != nil {
+		return x.Steps
+	}
+	return nil
+}
+
+func (x *ListStepsResponse) GetExecutions() []*Execution {
+	if x != nil {
+		return x.Executions
+	}
+	return nil
+}
+
+func (x *ListStepsResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
+}
+
 // ListExecutionsRequest filters the executions of one tenant; empty fields match all.
 type ListExecutionsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -377,7 +560,7 @@ type ListExecutionsRequest struct {
 	Queue string `protobuf:"bytes,4,opt,name=queue,proto3" json:"queue,omitempty"`
 	// Only executions in this state.
 	State ExecutionState `protobuf:"varint,5,opt,name=state,proto3,enum=carillon.v1.ExecutionState" json:"state,omitempty"`
-	// Only executions of this kind.
+	// Only executions of this kind. Finished workflow steps are listed only if it is STEP.
 	Kind ExecutionKind `protobuf:"varint,6,opt,name=kind,proto3,enum=carillon.v1.ExecutionKind" json:"kind,omitempty"`
 	// The maximum number of items to return, up to 1,000. Default: 100.
 	PageSize int32 `protobuf:"varint,7,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
@@ -418,7 +601,7 @@ type ListExecutionsRequest struct {
 
 func (x *ListExecutionsRequest) Reset() {
 	*x = ListExecutionsRequest{}
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[4]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -430,7 +613,7 @@ func (x *ListExecutionsRequest) String() string {
 func (*ListExecutionsRequest) ProtoMessage() {}
 
 func (x *ListExecutionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[4]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -443,7 +626,7 @@ func (x *ListExecutionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListExecutionsRequest.ProtoReflect.Descriptor instead.
 func (*ListExecutionsRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{4}
+	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ListExecutionsRequest) GetTenant() string {
@@ -604,7 +787,7 @@ type ListExecutionsResponse struct {
 
 func (x *ListExecutionsResponse) Reset() {
 	*x = ListExecutionsResponse{}
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[5]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -616,7 +799,7 @@ func (x *ListExecutionsResponse) String() string {
 func (*ListExecutionsResponse) ProtoMessage() {}
 
 func (x *ListExecutionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[5]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -629,7 +812,7 @@ func (x *ListExecutionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListExecutionsResponse.ProtoReflect.Descriptor instead.
 func (*ListExecutionsResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{5}
+	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ListExecutionsResponse) GetExecutions() []*Execution {
@@ -673,7 +856,7 @@ type CancelExecutionRequest struct {
 
 func (x *CancelExecutionRequest) Reset() {
 	*x = CancelExecutionRequest{}
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[6]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -685,7 +868,7 @@ func (x *CancelExecutionRequest) String() string {
 func (*CancelExecutionRequest) ProtoMessage() {}
 
 func (x *CancelExecutionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[6]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -698,7 +881,7 @@ func (x *CancelExecutionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelExecutionRequest.ProtoReflect.Descriptor instead.
 func (*CancelExecutionRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{6}
+	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *CancelExecutionRequest) GetId() string {
@@ -726,7 +909,7 @@ type CancelExecutionResponse struct {
 
 func (x *CancelExecutionResponse) Reset() {
 	*x = CancelExecutionResponse{}
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[7]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -738,7 +921,7 @@ func (x *CancelExecutionResponse) String() string {
 func (*CancelExecutionResponse) ProtoMessage() {}
 
 func (x *CancelExecutionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[7]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -751,7 +934,7 @@ func (x *CancelExecutionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelExecutionResponse.ProtoReflect.Descriptor instead.
 func (*CancelExecutionResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{7}
+	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *CancelExecutionResponse) GetExecution() *Execution {
@@ -782,7 +965,7 @@ type DeadLetterFilter struct {
 
 func (x *DeadLetterFilter) Reset() {
 	*x = DeadLetterFilter{}
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[8]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -794,7 +977,7 @@ func (x *DeadLetterFilter) String() string {
 func (*DeadLetterFilter) ProtoMessage() {}
 
 func (x *DeadLetterFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[8]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -807,7 +990,7 @@ func (x *DeadLetterFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterFilter.ProtoReflect.Descriptor instead.
 func (*DeadLetterFilter) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{8}
+	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *DeadLetterFilter) GetTenant() string {
@@ -866,7 +1049,7 @@ type DeadLetterGroupFilter struct {
 
 func (x *DeadLetterGroupFilter) Reset() {
 	*x = DeadLetterGroupFilter{}
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[9]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -878,7 +1061,7 @@ func (x *DeadLetterGroupFilter) String() string {
 func (*DeadLetterGroupFilter) ProtoMessage() {}
 
 func (x *DeadLetterGroupFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[9]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -891,7 +1074,7 @@ func (x *DeadLetterGroupFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterGroupFilter.ProtoReflect.Descriptor instead.
 func (*DeadLetterGroupFilter) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{9}
+	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *DeadLetterGroupFilter) GetId() string {
@@ -941,7 +1124,7 @@ type RequeueDeadLettersRequest struct {
 
 func (x *RequeueDeadLettersRequest) Reset() {
 	*x = RequeueDeadLettersRequest{}
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[10]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -953,7 +1136,7 @@ func (x *RequeueDeadLettersRequest) String() string {
 func (*RequeueDeadLettersRequest) ProtoMessage() {}
 
 func (x *RequeueDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[10]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -966,7 +1149,7 @@ func (x *RequeueDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequeueDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*RequeueDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{10}
+	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RequeueDeadLettersRequest) GetExecutionIds() []string {
@@ -1053,7 +1236,7 @@ type RequeueDeadLettersResponse struct {
 
 func (x *RequeueDeadLettersResponse) Reset() {
 	*x = RequeueDeadLettersResponse{}
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[11]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1065,7 +1248,7 @@ func (x *RequeueDeadLettersResponse) String() string {
 func (*RequeueDeadLettersResponse) ProtoMessage() {}
 
 func (x *RequeueDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[11]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1078,7 +1261,7 @@ func (x *RequeueDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequeueDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*RequeueDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{11}
+	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RequeueDeadLettersResponse) GetTask() *Task {
@@ -1114,7 +1297,7 @@ type PurgeDeadLettersRequest struct {
 
 func (x *PurgeDeadLettersRequest) Reset() {
 	*x = PurgeDeadLettersRequest{}
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[12]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1126,7 +1309,7 @@ func (x *PurgeDeadLettersRequest) String() string {
 func (*PurgeDeadLettersRequest) ProtoMessage() {}
 
 func (x *PurgeDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[12]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1139,7 +1322,7 @@ func (x *PurgeDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*PurgeDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{12}
+	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *PurgeDeadLettersRequest) GetExecutionIds() []string {
@@ -1188,7 +1371,7 @@ type PurgeDeadLettersResponse struct {
 
 func (x *PurgeDeadLettersResponse) Reset() {
 	*x = PurgeDeadLettersResponse{}
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[13]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1200,7 +1383,7 @@ func (x *PurgeDeadLettersResponse) String() string {
 func (*PurgeDeadLettersResponse) ProtoMessage() {}
 
 func (x *PurgeDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[13]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1213,7 +1396,7 @@ func (x *PurgeDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*PurgeDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{13}
+	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *PurgeDeadLettersResponse) GetTask() *Task {
@@ -1227,7 +1410,7 @@ var File_carillon_v1_execution_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\n" +
-	"#carillon/v1/execution_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xbb\x02\n" +
+	"#carillon/v1/execution_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x19carillon/v1/options.proto\x1a\x1acarillon/v1/workflow.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xbb\x02\n" +
 	"\x13GetExecutionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05stale\x18\x02 \x01(\bR\x05stale\x12M\n" +
@@ -1252,7 +1435,25 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\x06tenant\x18\x05 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05queue\x18\x06 \x01(\tR\x05queue\x12)\n" +
 	"\x10attempts_omitted\x18\a \x01(\bR\x0fattemptsOmitted\x12\x1a\n" +
-	"\bredacted\x18\b \x01(\bR\bredacted\"\x97\a\n" +
+	"\bredacted\x18\b \x01(\bR\bredacted\"\xac\x02\n" +
+	"\x10ListStepsRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04step\x18\x02 \x01(\tR\x04step\x12\x1f\n" +
+	"\vfailed_only\x18\x03 \x01(\bR\n" +
+	"failedOnly\x12\x1b\n" +
+	"\tpage_size\x18\x04 \x01(\x05R\bpageSize\x12\x1d\n" +
+	"\n" +
+	"page_token\x18\x05 \x01(\tR\tpageToken\x12A\n" +
+	"\x0epayload_format\x18\x06 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\x12\x14\n" +
+	"\x05stale\x18\a \x01(\bR\x05stale\x12>\n" +
+	"\rmax_staleness\x18\b \x01(\v2\x19.google.protobuf.DurationR\fmaxStaleness\"\xcc\x01\n" +
+	"\x11ListStepsResponse\x12(\n" +
+	"\x03run\x18\x01 \x01(\v2\x16.carillon.v1.ExecutionR\x03run\x12-\n" +
+	"\x05steps\x18\x02 \x03(\v2\x17.carillon.v1.StepStatusR\x05steps\x126\n" +
+	"\n" +
+	"executions\x18\x03 \x03(\v2\x16.carillon.v1.ExecutionR\n" +
+	"executions\x12&\n" +
+	"\x0fnext_page_token\x18\x04 \x01(\tR\rnextPageToken\"\x97\a\n" +
 	"\x15ListExecutionsRequest\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x03 \x01(\tR\x05jobId\x12\x14\n" +
@@ -1333,10 +1534,11 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\frequested_by\x18\x04 \x01(\tR\vrequestedBy\x12@\n" +
 	"\x05group\x18\x05 \x01(\v2\".carillon.v1.DeadLetterGroupFilterB\x06ڙ*\x02\b\x02R\x05group\"A\n" +
 	"\x18PurgeDeadLettersResponse\x12%\n" +
-	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task2\xa0\a\n" +
+	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task2\x9b\b\n" +
 	"\x10ExecutionService\x12\x85\x01\n" +
 	"\fGetExecution\x12 .carillon.v1.GetExecutionRequest\x1a!.carillon.v1.GetExecutionResponse\"0ڙ*\x06\b\x02\x10\fP\x01\x82\xd3\xe4\x93\x02 b\texecution\x12\x13/v1/executions/{id}\x12\x8d\x01\n" +
-	"\x10GetExecutionLogs\x12$.carillon.v1.GetExecutionLogsRequest\x1a%.carillon.v1.GetExecutionLogsResponse\",ڙ*\b\b\x02\x10\f8\x03P\x01\x82\xd3\xe4\x93\x02\x1a\x12\x18/v1/executions/{id}/logs\x12\x98\x01\n" +
+	"\x10GetExecutionLogs\x12$.carillon.v1.GetExecutionLogsRequest\x1a%.carillon.v1.GetExecutionLogsResponse\",ڙ*\b\b\x02\x10\f8\x03P\x01\x82\xd3\xe4\x93\x02\x1a\x12\x18/v1/executions/{id}/logs\x12y\n" +
+	"\tListSteps\x12\x1d.carillon.v1.ListStepsRequest\x1a\x1e.carillon.v1.ListStepsResponse\"-ڙ*\b\b\x02\x10\f8\x03P\x01\x82\xd3\xe4\x93\x02\x1b\x12\x19/v1/executions/{id}/steps\x12\x98\x01\n" +
 	"\x0eListExecutions\x12\".carillon.v1.ListExecutionsRequest\x1a#.carillon.v1.ListExecutionsResponse\"=ڙ*#\b\x02\x10\x03\x1a\x06tenant\"\x05queue*\n" +
 	"executions0\x04P\x01\x82\xd3\xe4\x93\x02\x10\x12\x0e/v1/executions\x12\x9a\x01\n" +
 	"\x0fCancelExecution\x12#.carillon.v1.CancelExecutionRequest\x1a$.carillon.v1.CancelExecutionResponse\"<ڙ*\b\b\x03\x10\f0\x01P\x01\x82\xd3\xe4\x93\x02*:\x01*b\texecution\"\x1a/v1/executions/{id}/cancel\x12\xa0\x01\n" +
@@ -1357,80 +1559,90 @@ func file_carillon_v1_execution_service_proto_rawDescGZIP() []byte {
 	return file_carillon_v1_execution_service_proto_rawDescData
 }
 
-var file_carillon_v1_execution_service_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_carillon_v1_execution_service_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_carillon_v1_execution_service_proto_goTypes = []any{
 	(*GetExecutionRequest)(nil),        // 0: carillon.v1.GetExecutionRequest
 	(*GetExecutionResponse)(nil),       // 1: carillon.v1.GetExecutionResponse
 	(*GetExecutionLogsRequest)(nil),    // 2: carillon.v1.GetExecutionLogsRequest
 	(*GetExecutionLogsResponse)(nil),   // 3: carillon.v1.GetExecutionLogsResponse
-	(*ListExecutionsRequest)(nil),      // 4: carillon.v1.ListExecutionsRequest
-	(*ListExecutionsResponse)(nil),     // 5: carillon.v1.ListExecutionsResponse
-	(*CancelExecutionRequest)(nil),     // 6: carillon.v1.CancelExecutionRequest
-	(*CancelExecutionResponse)(nil),    // 7: carillon.v1.CancelExecutionResponse
-	(*DeadLetterFilter)(nil),           // 8: carillon.v1.DeadLetterFilter
-	(*DeadLetterGroupFilter)(nil),      // 9: carillon.v1.DeadLetterGroupFilter
-	(*RequeueDeadLettersRequest)(nil),  // 10: carillon.v1.RequeueDeadLettersRequest
-	(*RequeueDeadLettersResponse)(nil), // 11: carillon.v1.RequeueDeadLettersResponse
-	(*PurgeDeadLettersRequest)(nil),    // 12: carillon.v1.PurgeDeadLettersRequest
-	(*PurgeDeadLettersResponse)(nil),   // 13: carillon.v1.PurgeDeadLettersResponse
-	(*durationpb.Duration)(nil),        // 14: google.protobuf.Duration
-	(PayloadFormat)(0),                 // 15: carillon.v1.PayloadFormat
-	(*Execution)(nil),                  // 16: carillon.v1.Execution
-	(*LogLine)(nil),                    // 17: carillon.v1.LogLine
-	(ExecutionState)(0),                // 18: carillon.v1.ExecutionState
-	(ExecutionKind)(0),                 // 19: carillon.v1.ExecutionKind
-	(DeadReason)(0),                    // 20: carillon.v1.DeadReason
-	(*timestamppb.Timestamp)(nil),      // 21: google.protobuf.Timestamp
-	(*Task)(nil),                       // 22: carillon.v1.Task
-	(*Warning)(nil),                    // 23: carillon.v1.Warning
+	(*ListStepsRequest)(nil),           // 4: carillon.v1.ListStepsRequest
+	(*ListStepsResponse)(nil),          // 5: carillon.v1.ListStepsResponse
+	(*ListExecutionsRequest)(nil),      // 6: carillon.v1.ListExecutionsRequest
+	(*ListExecutionsResponse)(nil),     // 7: carillon.v1.ListExecutionsResponse
+	(*CancelExecutionRequest)(nil),     // 8: carillon.v1.CancelExecutionRequest
+	(*CancelExecutionResponse)(nil),    // 9: carillon.v1.CancelExecutionResponse
+	(*DeadLetterFilter)(nil),           // 10: carillon.v1.DeadLetterFilter
+	(*DeadLetterGroupFilter)(nil),      // 11: carillon.v1.DeadLetterGroupFilter
+	(*RequeueDeadLettersRequest)(nil),  // 12: carillon.v1.RequeueDeadLettersRequest
+	(*RequeueDeadLettersResponse)(nil), // 13: carillon.v1.RequeueDeadLettersResponse
+	(*PurgeDeadLettersRequest)(nil),    // 14: carillon.v1.PurgeDeadLettersRequest
+	(*PurgeDeadLettersResponse)(nil),   // 15: carillon.v1.PurgeDeadLettersResponse
+	(*durationpb.Duration)(nil),        // 16: google.protobuf.Duration
+	(PayloadFormat)(0),                 // 17: carillon.v1.PayloadFormat
+	(*Execution)(nil),                  // 18: carillon.v1.Execution
+	(*LogLine)(nil),                    // 19: carillon.v1.LogLine
+	(ExecutionState)(0),                // 20: carillon.v1.ExecutionState
+	(*StepStatus)(nil),                 // 21: carillon.v1.StepStatus
+	(ExecutionKind)(0),                 // 22: carillon.v1.ExecutionKind
+	(DeadReason)(0),                    // 23: carillon.v1.DeadReason
+	(*timestamppb.Timestamp)(nil),      // 24: google.protobuf.Timestamp
+	(*Task)(nil),                       // 25: carillon.v1.Task
+	(*Warning)(nil),                    // 26: carillon.v1.Warning
 }
 var file_carillon_v1_execution_service_proto_depIdxs = []int32{
-	14, // 0: carillon.v1.GetExecutionRequest.max_staleness:type_name -> google.protobuf.Duration
-	14, // 1: carillon.v1.GetExecutionRequest.wait:type_name -> google.protobuf.Duration
-	15, // 2: carillon.v1.GetExecutionRequest.payload_format:type_name -> carillon.v1.PayloadFormat
-	16, // 3: carillon.v1.GetExecutionResponse.execution:type_name -> carillon.v1.Execution
-	14, // 4: carillon.v1.GetExecutionLogsRequest.max_staleness:type_name -> google.protobuf.Duration
-	17, // 5: carillon.v1.GetExecutionLogsResponse.lines:type_name -> carillon.v1.LogLine
-	18, // 6: carillon.v1.GetExecutionLogsResponse.state:type_name -> carillon.v1.ExecutionState
-	18, // 7: carillon.v1.ListExecutionsRequest.state:type_name -> carillon.v1.ExecutionState
-	19, // 8: carillon.v1.ListExecutionsRequest.kind:type_name -> carillon.v1.ExecutionKind
-	14, // 9: carillon.v1.ListExecutionsRequest.max_staleness:type_name -> google.protobuf.Duration
-	20, // 10: carillon.v1.ListExecutionsRequest.dead_reason:type_name -> carillon.v1.DeadReason
-	21, // 11: carillon.v1.ListExecutionsRequest.dead_before:type_name -> google.protobuf.Timestamp
-	15, // 12: carillon.v1.ListExecutionsRequest.payload_format:type_name -> carillon.v1.PayloadFormat
-	21, // 13: carillon.v1.ListExecutionsRequest.finished_since:type_name -> google.protobuf.Timestamp
-	21, // 14: carillon.v1.ListExecutionsRequest.finished_before:type_name -> google.protobuf.Timestamp
-	16, // 15: carillon.v1.ListExecutionsResponse.executions:type_name -> carillon.v1.Execution
-	21, // 16: carillon.v1.ListExecutionsResponse.known_from:type_name -> google.protobuf.Timestamp
-	21, // 17: carillon.v1.ListExecutionsResponse.searched_to:type_name -> google.protobuf.Timestamp
-	16, // 18: carillon.v1.CancelExecutionResponse.execution:type_name -> carillon.v1.Execution
-	21, // 19: carillon.v1.DeadLetterFilter.dead_before:type_name -> google.protobuf.Timestamp
-	20, // 20: carillon.v1.DeadLetterFilter.reason:type_name -> carillon.v1.DeadReason
-	8,  // 21: carillon.v1.DeadLetterGroupFilter.filter:type_name -> carillon.v1.DeadLetterFilter
-	8,  // 22: carillon.v1.RequeueDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
-	9,  // 23: carillon.v1.RequeueDeadLettersRequest.group:type_name -> carillon.v1.DeadLetterGroupFilter
-	22, // 24: carillon.v1.RequeueDeadLettersResponse.task:type_name -> carillon.v1.Task
-	23, // 25: carillon.v1.RequeueDeadLettersResponse.warnings:type_name -> carillon.v1.Warning
-	8,  // 26: carillon.v1.PurgeDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
-	9,  // 27: carillon.v1.PurgeDeadLettersRequest.group:type_name -> carillon.v1.DeadLetterGroupFilter
-	22, // 28: carillon.v1.PurgeDeadLettersResponse.task:type_name -> carillon.v1.Task
-	0,  // 29: carillon.v1.ExecutionService.GetExecution:input_type -> carillon.v1.GetExecutionRequest
-	2,  // 30: carillon.v1.ExecutionService.GetExecutionLogs:input_type -> carillon.v1.GetExecutionLogsRequest
-	4,  // 31: carillon.v1.ExecutionService.ListExecutions:input_type -> carillon.v1.ListExecutionsRequest
-	6,  // 32: carillon.v1.ExecutionService.CancelExecution:input_type -> carillon.v1.CancelExecutionRequest
-	10, // 33: carillon.v1.ExecutionService.RequeueDeadLetters:input_type -> carillon.v1.RequeueDeadLettersRequest
-	12, // 34: carillon.v1.ExecutionService.PurgeDeadLetters:input_type -> carillon.v1.PurgeDeadLettersRequest
-	1,  // 35: carillon.v1.ExecutionService.GetExecution:output_type -> carillon.v1.GetExecutionResponse
-	3,  // 36: carillon.v1.ExecutionService.GetExecutionLogs:output_type -> carillon.v1.GetExecutionLogsResponse
-	5,  // 37: carillon.v1.ExecutionService.ListExecutions:output_type -> carillon.v1.ListExecutionsResponse
-	7,  // 38: carillon.v1.ExecutionService.CancelExecution:output_type -> carillon.v1.CancelExecutionResponse
-	11, // 39: carillon.v1.ExecutionService.RequeueDeadLetters:output_type -> carillon.v1.RequeueDeadLettersResponse
-	13, // 40: carillon.v1.ExecutionService.PurgeDeadLetters:output_type -> carillon.v1.PurgeDeadLettersResponse
-	35, // [35:41] is the sub-list for method output_type
-	29, // [29:35] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	16, // 0: carillon.v1.GetExecutionRequest.max_staleness:type_name -> google.protobuf.Duration
+	16, // 1: carillon.v1.GetExecutionRequest.wait:type_name -> google.protobuf.Duration
+	17, // 2: carillon.v1.GetExecutionRequest.payload_format:type_name -> carillon.v1.PayloadFormat
+	18, // 3: carillon.v1.GetExecutionResponse.execution:type_name -> carillon.v1.Execution
+	16, // 4: carillon.v1.GetExecutionLogsRequest.max_staleness:type_name -> google.protobuf.Duration
+	19, // 5: carillon.v1.GetExecutionLogsResponse.lines:type_name -> carillon.v1.LogLine
+	20, // 6: carillon.v1.GetExecutionLogsResponse.state:type_name -> carillon.v1.ExecutionState
+	17, // 7: carillon.v1.ListStepsRequest.payload_format:type_name -> carillon.v1.PayloadFormat
+	16, // 8: carillon.v1.ListStepsRequest.max_staleness:type_name -> google.protobuf.Duration
+	18, // 9: carillon.v1.ListStepsResponse.run:type_name -> carillon.v1.Execution
+	21, // 10: carillon.v1.ListStepsResponse.steps:type_name -> carillon.v1.StepStatus
+	18, // 11: carillon.v1.ListStepsResponse.executions:type_name -> carillon.v1.Execution
+	20, // 12: carillon.v1.ListExecutionsRequest.state:type_name -> carillon.v1.ExecutionState
+	22, // 13: carillon.v1.ListExecutionsRequest.kind:type_name -> carillon.v1.ExecutionKind
+	16, // 14: carillon.v1.ListExecutionsRequest.max_staleness:type_name -> google.protobuf.Duration
+	23, // 15: carillon.v1.ListExecutionsRequest.dead_reason:type_name -> carillon.v1.DeadReason
+	24, // 16: carillon.v1.ListExecutionsRequest.dead_before:type_name -> google.protobuf.Timestamp
+	17, // 17: carillon.v1.ListExecutionsRequest.payload_format:type_name -> carillon.v1.PayloadFormat
+	24, // 18: carillon.v1.ListExecutionsRequest.finished_since:type_name -> google.protobuf.Timestamp
+	24, // 19: carillon.v1.ListExecutionsRequest.finished_before:type_name -> google.protobuf.Timestamp
+	18, // 20: carillon.v1.ListExecutionsResponse.executions:type_name -> carillon.v1.Execution
+	24, // 21: carillon.v1.ListExecutionsResponse.known_from:type_name -> google.protobuf.Timestamp
+	24, // 22: carillon.v1.ListExecutionsResponse.searched_to:type_name -> google.protobuf.Timestamp
+	18, // 23: carillon.v1.CancelExecutionResponse.execution:type_name -> carillon.v1.Execution
+	24, // 24: carillon.v1.DeadLetterFilter.dead_before:type_name -> google.protobuf.Timestamp
+	23, // 25: carillon.v1.DeadLetterFilter.reason:type_name -> carillon.v1.DeadReason
+	10, // 26: carillon.v1.DeadLetterGroupFilter.filter:type_name -> carillon.v1.DeadLetterFilter
+	10, // 27: carillon.v1.RequeueDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
+	11, // 28: carillon.v1.RequeueDeadLettersRequest.group:type_name -> carillon.v1.DeadLetterGroupFilter
+	25, // 29: carillon.v1.RequeueDeadLettersResponse.task:type_name -> carillon.v1.Task
+	26, // 30: carillon.v1.RequeueDeadLettersResponse.warnings:type_name -> carillon.v1.Warning
+	10, // 31: carillon.v1.PurgeDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
+	11, // 32: carillon.v1.PurgeDeadLettersRequest.group:type_name -> carillon.v1.DeadLetterGroupFilter
+	25, // 33: carillon.v1.PurgeDeadLettersResponse.task:type_name -> carillon.v1.Task
+	0,  // 34: carillon.v1.ExecutionService.GetExecution:input_type -> carillon.v1.GetExecutionRequest
+	2,  // 35: carillon.v1.ExecutionService.GetExecutionLogs:input_type -> carillon.v1.GetExecutionLogsRequest
+	4,  // 36: carillon.v1.ExecutionService.ListSteps:input_type -> carillon.v1.ListStepsRequest
+	6,  // 37: carillon.v1.ExecutionService.ListExecutions:input_type -> carillon.v1.ListExecutionsRequest
+	8,  // 38: carillon.v1.ExecutionService.CancelExecution:input_type -> carillon.v1.CancelExecutionRequest
+	12, // 39: carillon.v1.ExecutionService.RequeueDeadLetters:input_type -> carillon.v1.RequeueDeadLettersRequest
+	14, // 40: carillon.v1.ExecutionService.PurgeDeadLetters:input_type -> carillon.v1.PurgeDeadLettersRequest
+	1,  // 41: carillon.v1.ExecutionService.GetExecution:output_type -> carillon.v1.GetExecutionResponse
+	3,  // 42: carillon.v1.ExecutionService.GetExecutionLogs:output_type -> carillon.v1.GetExecutionLogsResponse
+	5,  // 43: carillon.v1.ExecutionService.ListSteps:output_type -> carillon.v1.ListStepsResponse
+	7,  // 44: carillon.v1.ExecutionService.ListExecutions:output_type -> carillon.v1.ListExecutionsResponse
+	9,  // 45: carillon.v1.ExecutionService.CancelExecution:output_type -> carillon.v1.CancelExecutionResponse
+	13, // 46: carillon.v1.ExecutionService.RequeueDeadLetters:output_type -> carillon.v1.RequeueDeadLettersResponse
+	15, // 47: carillon.v1.ExecutionService.PurgeDeadLetters:output_type -> carillon.v1.PurgeDeadLettersResponse
+	41, // [41:48] is the sub-list for method output_type
+	34, // [34:41] is the sub-list for method input_type
+	34, // [34:34] is the sub-list for extension type_name
+	34, // [34:34] is the sub-list for extension extendee
+	0,  // [0:34] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_execution_service_proto_init() }
@@ -1441,14 +1653,15 @@ func file_carillon_v1_execution_service_proto_init() {
 	file_carillon_v1_errors_proto_init()
 	file_carillon_v1_execution_proto_init()
 	file_carillon_v1_options_proto_init()
-	file_carillon_v1_execution_service_proto_msgTypes[10].OneofWrappers = []any{}
+	file_carillon_v1_workflow_proto_init()
+	file_carillon_v1_execution_service_proto_msgTypes[12].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_v1_execution_service_proto_rawDesc), len(file_carillon_v1_execution_service_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   14,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

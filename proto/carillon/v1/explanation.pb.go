@@ -84,6 +84,10 @@ const (
 	Reason_REASON_EXHAUSTED Reason = 27
 	// The job was deleted.
 	Reason_REASON_DELETED Reason = 28
+	// The job waits for an earlier job of its sequence.
+	Reason_REASON_SEQUENCE Reason = 29
+	// A workflow run waits for its steps.
+	Reason_REASON_WORKFLOW Reason = 30
 )
 
 // Enum value maps for Reason.
@@ -118,6 +122,8 @@ var (
 		26: "REASON_SUCCEEDED",
 		27: "REASON_EXHAUSTED",
 		28: "REASON_DELETED",
+		29: "REASON_SEQUENCE",
+		30: "REASON_WORKFLOW",
 	}
 	Reason_value = map[string]int32{
 		"REASON_UNSPECIFIED":       0,
@@ -149,6 +155,8 @@ var (
 		"REASON_SUCCEEDED":         26,
 		"REASON_EXHAUSTED":         27,
 		"REASON_DELETED":           28,
+		"REASON_SEQUENCE":          29,
+		"REASON_WORKFLOW":          30,
 	}
 )
 
@@ -303,7 +311,7 @@ const file_carillon_v1_explanation_proto_rawDesc = "" +
 	"\acommand\x18\x05 \x01(\tR\acommand\x12\x18\n" +
 	"\asubject\x18\x06 \x01(\tR\asubject\x12!\n" +
 	"\fexecution_id\x18\a \x01(\tR\vexecutionId\x120\n" +
-	"\x05until\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x05until*\x93\x05\n" +
+	"\x05until\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x05until*\xbd\x05\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10REASON_NO_LEADER\x10\x01\x12\x15\n" +
@@ -334,7 +342,9 @@ const file_carillon_v1_explanation_proto_rawDesc = "" +
 	"\x0eREASON_NOT_DUE\x10\x19\x12\x14\n" +
 	"\x10REASON_SUCCEEDED\x10\x1a\x12\x14\n" +
 	"\x10REASON_EXHAUSTED\x10\x1b\x12\x12\n" +
-	"\x0eREASON_DELETED\x10\x1cBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"\x0eREASON_DELETED\x10\x1c\x12\x13\n" +
+	"\x0fREASON_SEQUENCE\x10\x1d\x12\x13\n" +
+	"\x0fREASON_WORKFLOW\x10\x1eBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_explanation_proto_rawDescOnce sync.Once

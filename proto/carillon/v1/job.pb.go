@@ -383,6 +383,116 @@ func (JobState) EnumDescriptor() ([]byte, []int) {
 	return file_carillon_v1_job_proto_rawDescGZIP(), []int{5}
 }
 
+// SequenceOnFailure says what a sequence does when its first job becomes a dead letter.
+type SequenceOnFailure int32
+
+const (
+	// The default, SEQUENCE_ON_FAILURE_BLOCK.
+	SequenceOnFailure_SEQUENCE_ON_FAILURE_UNSPECIFIED SequenceOnFailure = 0
+	// Wait until the dead letter is requeued and finishes, is purged, or its job is deleted. It does not expire meanwhile.
+	SequenceOnFailure_SEQUENCE_ON_FAILURE_BLOCK SequenceOnFailure = 1
+	// Run the next job. If the dead letter is requeued, it goes to the end of the sequence.
+	SequenceOnFailure_SEQUENCE_ON_FAILURE_CONTINUE SequenceOnFailure = 2
+)
+
+// Enum value maps for SequenceOnFailure.
+var (
+	SequenceOnFailure_name = map[int32]string{
+		0: "SEQUENCE_ON_FAILURE_UNSPECIFIED",
+		1: "SEQUENCE_ON_FAILURE_BLOCK",
+		2: "SEQUENCE_ON_FAILURE_CONTINUE",
+	}
+	SequenceOnFailure_value = map[string]int32{
+		"SEQUENCE_ON_FAILURE_UNSPECIFIED": 0,
+		"SEQUENCE_ON_FAILURE_BLOCK":       1,
+		"SEQUENCE_ON_FAILURE_CONTINUE":    2,
+	}
+)
+
+func (x SequenceOnFailure) Enum() *SequenceOnFailure {
+	p := new(SequenceOnFailure)
+	*p = x
+	return p
+}
+
+func (x SequenceOnFailure) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (SequenceOnFailure) Descriptor() protoreflect.EnumDescriptor {
+	return file_carillon_v1_job_proto_enumTypes[6].Descriptor()
+}
+
+func (SequenceOnFailure) Type() protoreflect.EnumType {
+	return &file_carillon_v1_job_proto_enumTypes[6]
+}
+
+func (x SequenceOnFailure) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use SequenceOnFailure.Descriptor instead.
+func (SequenceOnFailure) EnumDescriptor() ([]byte, []int) {
+	return file_carillon_v1_job_proto_rawDescGZIP(), []int{6}
+}
+
+// StepCondition says when a step runs, once the steps in its after list have finished.
+type StepCondition int32
+
+const (
+	// The default, STEP_CONDITION_SUCCEEDED.
+	StepCondition_STEP_CONDITION_UNSPECIFIED StepCondition = 0
+	// If all of them succeeded.
+	StepCondition_STEP_CONDITION_SUCCEEDED StepCondition = 1
+	// If any ancestor failed.
+	StepCondition_STEP_CONDITION_FAILED StepCondition = 2
+	// In any case, unless the run was cancelled.
+	StepCondition_STEP_CONDITION_ALWAYS StepCondition = 3
+)
+
+// Enum value maps for StepCondition.
+var (
+	StepCondition_name = map[int32]string{
+		0: "STEP_CONDITION_UNSPECIFIED",
+		1: "STEP_CONDITION_SUCCEEDED",
+		2: "STEP_CONDITION_FAILED",
+		3: "STEP_CONDITION_ALWAYS",
+	}
+	StepCondition_value = map[string]int32{
+		"STEP_CONDITION_UNSPECIFIED": 0,
+		"STEP_CONDITION_SUCCEEDED":   1,
+		"STEP_CONDITION_FAILED":      2,
+		"STEP_CONDITION_ALWAYS":      3,
+	}
+)
+
+func (x StepCondition) Enum() *StepCondition {
+	p := new(StepCondition)
+	*p = x
+	return p
+}
+
+func (x StepCondition) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (StepCondition) Descriptor() protoreflect.EnumDescriptor {
+	return file_carillon_v1_job_proto_enumTypes[7].Descriptor()
+}
+
+func (StepCondition) Type() protoreflect.EnumType {
+	return &file_carillon_v1_job_proto_enumTypes[7]
+}
+
+func (x StepCondition) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use StepCondition.Descriptor instead.
+func (StepCondition) EnumDescriptor() ([]byte, []int) {
+	return file_carillon_v1_job_proto_rawDescGZIP(), []int{7}
+}
+
 // CreateOutcome is what a create with a unique or debounce key did. A retry gets the outcome of its first try.
 type CreateOutcome int32
 
@@ -424,11 +534,11 @@ func (x CreateOutcome) String() string {
 }
 
 func (CreateOutcome) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_v1_job_proto_enumTypes[6].Descriptor()
+	return file_carillon_v1_job_proto_enumTypes[8].Descriptor()
 }
 
 func (CreateOutcome) Type() protoreflect.EnumType {
-	return &file_carillon_v1_job_proto_enumTypes[6]
+	return &file_carillon_v1_job_proto_enumTypes[8]
 }
 
 func (x CreateOutcome) Number() protoreflect.EnumNumber {
@@ -437,7 +547,7 @@ func (x CreateOutcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use CreateOutcome.Descriptor instead.
 func (CreateOutcome) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_v1_job_proto_rawDescGZIP(), []int{6}
+	return file_carillon_v1_job_proto_rawDescGZIP(), []int{8}
 }
 
 // Schedule defines when a job fires. Exactly one of at, delay, every and cron must be set. No time may be more than 100
@@ -1059,8 +1169,17 @@ type JobSpec struct {
 	// With debounce_key: cancel the retries of the key's previous job, so that it cannot run after this one. An attempt that is
 	// running may finish.
 	SupersedeRetries bool `protobuf:"varint,68,opt,name=supersede_retries,json=supersedeRetries,proto3" json:"supersede_retries,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Jobs of one tenant and queue with the same key run one at a time, in the order in which they were accepted. At most 128
+	// bytes. Only for creating a one-shot job without tag_id or a unique or debounce key. The job's id then begins with a {tag}
+	// in which the key is readable, and an idempotency key is scoped to this key.
+	SequenceKey string `protobuf:"bytes,70,opt,name=sequence_key,json=sequenceKey,proto3" json:"sequence_key,omitempty"`
+	// With sequence_key: what the later jobs do if this one becomes a dead letter. Default: they wait.
+	SequenceOnFailure SequenceOnFailure `protobuf:"varint,71,opt,name=sequence_on_failure,json=sequenceOnFailure,proto3,enum=carillon.v1.SequenceOnFailure" json:"sequence_on_failure,omitempty"`
+	// The steps of a workflow: at most 100, of 256 KiB in all. Each execution of the job is then a run, and workers receive
+	// its steps.
+	Steps         []*Step `protobuf:"bytes,72,rep,name=steps,proto3" json:"steps,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *JobSpec) Reset() {
@@ -1296,6 +1415,212 @@ func (x *JobSpec) GetSupersedeRetries() bool {
 	return false
 }
 
+func (x *JobSpec) GetSequenceKey() string {
+	if x != nil {
+		return x.SequenceKey
+	}
+	return ""
+}
+
+func (x *JobSpec) GetSequenceOnFailure() SequenceOnFailure {
+	if x != nil {
+		return x.SequenceOnFailure
+	}
+	return SequenceOnFailure_SEQUENCE_ON_FAILURE_UNSPECIFIED
+}
+
+func (x *JobSpec) GetSteps() []*Step {
+	if x != nil {
+		return x.Steps
+	}
+	return nil
+}
+
+// Step is one step of a workflow. Workers receive it as an ordinary lease with the header "carillon-step". At most one of
+// payload, payload_from and for_each may be set; by default, the step gets the job's payload.
+type Step struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name, unique in the workflow: 1 to 64 characters of [A-Za-z0-9_-]. Required.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The steps that must finish first. These, and the ones that they wait for in turn, are the step's ancestors.
+	After []string `protobuf:"bytes,2,rep,name=after,proto3" json:"after,omitempty"`
+	// The condition under which the step runs. If it is not met, the step is skipped.
+	When StepCondition `protobuf:"varint,3,opt,name=when,proto3,enum=carillon.v1.StepCondition" json:"when,omitempty"`
+	// Ancestors whose results become the payload, of at most 256 KiB. One result is passed unchanged. Several must be JSON, and
+	// are passed as an object keyed by name. The result of a failed or skipped step is null.
+	PayloadFrom []string `protobuf:"bytes,4,rep,name=payload_from,json=payloadFrom,proto3" json:"payload_from,omitempty"`
+	// An ancestor whose result is a JSON array, or an integer N that stands for 0 to N-1. The step runs once per element, with
+	// that as its payload and its index in the header "carillon-item". It fails if any item does, and otherwise its result is
+	// {"count":N}. A run can have 100,000 such items.
+	ForEach string `protobuf:"bytes,5,opt,name=for_each,json=forEach,proto3" json:"for_each,omitempty"`
+	// With for_each: how many items may be unfinished at once, at most 1,000, and 10,000 over all steps. Default: 100.
+	Parallelism uint32 `protobuf:"varint,6,opt,name=parallelism,proto3" json:"parallelism,omitempty"`
+	// The queue. Default: the job's.
+	Queue string `protobuf:"bytes,7,opt,name=queue,proto3" json:"queue,omitempty"`
+	// The priority, from 0 (lowest) to 9 (highest). Default: the job's.
+	Priority *uint32 `protobuf:"varint,8,opt,name=priority,proto3,oneof" json:"priority,omitempty"`
+	// The step's own payload.
+	Payload []byte `protobuf:"bytes,9,opt,name=payload,proto3,oneof" json:"payload,omitempty"`
+	// An alternative to payload: UTF-8 text.
+	PayloadText *string `protobuf:"bytes,10,opt,name=payload_text,json=payloadText,proto3,oneof" json:"payload_text,omitempty"`
+	// An alternative to payload: JSON text; in REST and in files, the JSON value itself.
+	PayloadJson *string `protobuf:"bytes,11,opt,name=payload_json,json=payloadJson,proto3,oneof" json:"payload_json,omitempty"`
+	// Media type of the payload. Default: the job's for the job's payload, and application/json for JSON that the server composes.
+	ContentType string `protobuf:"bytes,12,opt,name=content_type,json=contentType,proto3" json:"content_type,omitempty"`
+	// Headers, which are added to the job's and replace those with the same key.
+	Headers map[string]string `protobuf:"bytes,13,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The retry policy, which replaces the job's as a whole. Default: the job's.
+	Retry *RetryPolicy `protobuf:"bytes,14,opt,name=retry,proto3" json:"retry,omitempty"`
+	// The lease duration. Default: the job's.
+	Lease *durationpb.Duration `protobuf:"bytes,15,opt,name=lease,proto3" json:"lease,omitempty"`
+	// The time limit for one attempt. Default: the job's.
+	AttemptTimeout *durationpb.Duration `protobuf:"bytes,16,opt,name=attempt_timeout,json=attemptTimeout,proto3" json:"attempt_timeout,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *Step) Reset() {
+	*x = Step{}
+	mi := &file_carillon_v1_job_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Step) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Step) ProtoMessage() {}
+
+func (x *Step) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_job_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Step.ProtoReflect.Descriptor instead.
+func (*Step) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_job_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *Step) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Step) GetAfter() []string {
+	if x != nil {
+		return x.After
+	}
+	return nil
+}
+
+func (x *Step) GetWhen() StepCondition {
+	if x != nil {
+		return x.When
+	}
+	return StepCondition_STEP_CONDITION_UNSPECIFIED
+}
+
+func (x *Step) GetPayloadFrom() []string {
+	if x != nil {
+		return x.PayloadFrom
+	}
+	return nil
+}
+
+func (x *Step) GetForEach() string {
+	if x != nil {
+		return x.ForEach
+	}
+	return ""
+}
+
+func (x *Step) GetParallelism() uint32 {
+	if x != nil {
+		return x.Parallelism
+	}
+	return 0
+}
+
+func (x *Step) GetQueue() string {
+	if x != nil {
+		return x.Queue
+	}
+	return ""
+}
+
+func (x *Step) GetPriority() uint32 {
+	if x != nil && x.Priority != nil {
+		return *x.Priority
+	}
+	return 0
+}
+
+func (x *Step) GetPayload() []byte {
+	if x != nil {
+		return x.Payload
+	}
+	return nil
+}
+
+func (x *Step) GetPayloadText() string {
+	if x != nil && x.PayloadText != nil {
+		return *x.PayloadText
+	}
+	return ""
+}
+
+func (x *Step) GetPayloadJson() string {
+	if x != nil && x.PayloadJson != nil {
+		return *x.PayloadJson
+	}
+	return ""
+}
+
+func (x *Step) GetContentType() string {
+	if x != nil {
+		return x.ContentType
+	}
+	return ""
+}
+
+func (x *Step) GetHeaders() map[string]string {
+	if x != nil {
+		return x.Headers
+	}
+	return nil
+}
+
+func (x *Step) GetRetry() *RetryPolicy {
+	if x != nil {
+		return x.Retry
+	}
+	return nil
+}
+
+func (x *Step) GetLease() *durationpb.Duration {
+	if x != nil {
+		return x.Lease
+	}
+	return nil
+}
+
+func (x *Step) GetAttemptTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.AttemptTimeout
+	}
+	return nil
+}
+
 // Job is a stored job. Its first fields have the same names and numbers as those of JobSpec, with defaults filled in.
 type Job struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1409,14 +1734,20 @@ type Job struct {
 	StrictOverlap bool `protobuf:"varint,65,opt,name=strict_overlap,json=strictOverlap,proto3" json:"strict_overlap,omitempty"`
 	// The fields of retry that the job sets itself. Send this, not retry, to write the job back without detaching it from
 	// its queue's policy. Present whenever retry is, except from servers before API revision 3.
-	OwnRetry      *RetryPolicy `protobuf:"bytes,69,opt,name=own_retry,json=ownRetry,proto3" json:"own_retry,omitempty"`
+	OwnRetry *RetryPolicy `protobuf:"bytes,69,opt,name=own_retry,json=ownRetry,proto3" json:"own_retry,omitempty"`
+	// The sequence key that the job was created with.
+	SequenceKey string `protobuf:"bytes,70,opt,name=sequence_key,json=sequenceKey,proto3" json:"sequence_key,omitempty"`
+	// With sequence_key: what the later jobs do if this one becomes a dead letter.
+	SequenceOnFailure SequenceOnFailure `protobuf:"varint,71,opt,name=sequence_on_failure,json=sequenceOnFailure,proto3,enum=carillon.v1.SequenceOnFailure" json:"sequence_on_failure,omitempty"`
+	// The steps of a workflow, as they were given.
+	Steps         []*Step `protobuf:"bytes,72,rep,name=steps,proto3" json:"steps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_carillon_v1_job_proto_msgTypes[6]
+	mi := &file_carillon_v1_job_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1428,7 +1759,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_job_proto_msgTypes[6]
+	mi := &file_carillon_v1_job_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1441,7 +1772,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_job_proto_rawDescGZIP(), []int{6}
+	return file_carillon_v1_job_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Job) GetId() string {
@@ -1773,6 +2104,27 @@ func (x *Job) GetOwnRetry() *RetryPolicy {
 	return nil
 }
 
+func (x *Job) GetSequenceKey() string {
+	if x != nil {
+		return x.SequenceKey
+	}
+	return ""
+}
+
+func (x *Job) GetSequenceOnFailure() SequenceOnFailure {
+	if x != nil {
+		return x.SequenceOnFailure
+	}
+	return SequenceOnFailure_SEQUENCE_ON_FAILURE_UNSPECIFIED
+}
+
+func (x *Job) GetSteps() []*Step {
+	if x != nil {
+		return x.Steps
+	}
+	return nil
+}
+
 // LastRun is the most recent scheduled occurrence that became an execution. Triggers and backfills do not count.
 type LastRun struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1804,7 +2156,7 @@ type LastRun struct {
 
 func (x *LastRun) Reset() {
 	*x = LastRun{}
-	mi := &file_carillon_v1_job_proto_msgTypes[7]
+	mi := &file_carillon_v1_job_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1816,7 +2168,7 @@ func (x *LastRun) String() string {
 func (*LastRun) ProtoMessage() {}
 
 func (x *LastRun) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_job_proto_msgTypes[7]
+	mi := &file_carillon_v1_job_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1829,7 +2181,7 @@ func (x *LastRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastRun.ProtoReflect.Descriptor instead.
 func (*LastRun) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_job_proto_rawDescGZIP(), []int{7}
+	return file_carillon_v1_job_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *LastRun) GetTime() *timestamppb.Timestamp {
@@ -1922,7 +2274,7 @@ type FireTime struct {
 
 func (x *FireTime) Reset() {
 	*x = FireTime{}
-	mi := &file_carillon_v1_job_proto_msgTypes[8]
+	mi := &file_carillon_v1_job_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1934,7 +2286,7 @@ func (x *FireTime) String() string {
 func (*FireTime) ProtoMessage() {}
 
 func (x *FireTime) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_job_proto_msgTypes[8]
+	mi := &file_carillon_v1_job_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1947,7 +2299,7 @@ func (x *FireTime) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FireTime.ProtoReflect.Descriptor instead.
 func (*FireTime) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_job_proto_rawDescGZIP(), []int{8}
+	return file_carillon_v1_job_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *FireTime) GetTime() *timestamppb.Timestamp {
@@ -2018,13 +2370,16 @@ type JobPatch struct {
 	PayloadJson *string `protobuf:"bytes,62,opt,name=payload_json,json=payloadJson,proto3,oneof" json:"payload_json,omitempty"`
 	// Whether overlap also covers triggers and earlier jobs with the same id.
 	StrictOverlap *bool `protobuf:"varint,65,opt,name=strict_overlap,json=strictOverlap,proto3,oneof" json:"strict_overlap,omitempty"`
+	// The new steps, which replace all existing ones. Runs that have started keep theirs. To remove them, name the field in
+	// update_mask and leave it empty.
+	Steps         []*Step `protobuf:"bytes,72,rep,name=steps,proto3" json:"steps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *JobPatch) Reset() {
 	*x = JobPatch{}
-	mi := &file_carillon_v1_job_proto_msgTypes[9]
+	mi := &file_carillon_v1_job_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2036,7 +2391,7 @@ func (x *JobPatch) String() string {
 func (*JobPatch) ProtoMessage() {}
 
 func (x *JobPatch) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_job_proto_msgTypes[9]
+	mi := &file_carillon_v1_job_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2049,7 +2404,7 @@ func (x *JobPatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobPatch.ProtoReflect.Descriptor instead.
 func (*JobPatch) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_job_proto_rawDescGZIP(), []int{9}
+	return file_carillon_v1_job_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *JobPatch) GetQueue() string {
@@ -2220,6 +2575,13 @@ func (x *JobPatch) GetStrictOverlap() bool {
 	return false
 }
 
+func (x *JobPatch) GetSteps() []*Step {
+	if x != nil {
+		return x.Steps
+	}
+	return nil
+}
+
 // JobReceipt is the result of creating a job. Every retry gets the same receipt, even if the job has changed since.
 type JobReceipt struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2248,7 +2610,7 @@ type JobReceipt struct {
 
 func (x *JobReceipt) Reset() {
 	*x = JobReceipt{}
-	mi := &file_carillon_v1_job_proto_msgTypes[10]
+	mi := &file_carillon_v1_job_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2260,7 +2622,7 @@ func (x *JobReceipt) String() string {
 func (*JobReceipt) ProtoMessage() {}
 
 func (x *JobReceipt) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_job_proto_msgTypes[10]
+	mi := &file_carillon_v1_job_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2273,7 +2635,7 @@ func (x *JobReceipt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobReceipt.ProtoReflect.Descriptor instead.
 func (*JobReceipt) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_job_proto_rawDescGZIP(), []int{10}
+	return file_carillon_v1_job_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *JobReceipt) GetId() string {
@@ -2353,7 +2715,7 @@ type Rate struct {
 
 func (x *Rate) Reset() {
 	*x = Rate{}
-	mi := &file_carillon_v1_job_proto_msgTypes[11]
+	mi := &file_carillon_v1_job_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2365,7 +2727,7 @@ func (x *Rate) String() string {
 func (*Rate) ProtoMessage() {}
 
 func (x *Rate) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_job_proto_msgTypes[11]
+	mi := &file_carillon_v1_job_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2378,7 +2740,7 @@ func (x *Rate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rate.ProtoReflect.Descriptor instead.
 func (*Rate) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_job_proto_rawDescGZIP(), []int{11}
+	return file_carillon_v1_job_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Rate) GetStarts() uint32 {
@@ -2441,7 +2803,7 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"maxElapsed\x129\n" +
 	"\x12strict_max_elapsed\x18\b \x01(\bB\x06ڙ*\x02\b\x03H\x01R\x10strictMaxElapsed\x88\x01\x01B\x15\n" +
 	"\x13_jitter_thousandthsB\x15\n" +
-	"\x13_strict_max_elapsed\"\xea\v\n" +
+	"\x13_strict_max_elapsed\"\x9e\r\n" +
 	"\aJobSpec\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
@@ -2474,7 +2836,10 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\x0estrict_overlap\x18A \x01(\bB\x06ڙ*\x02\b\x02R\rstrictOverlap\x12\x1d\n" +
 	"\x06tag_id\x18B \x01(\bB\x06ڙ*\x02\b\x02R\x05tagId\x12M\n" +
 	"\x11debounce_max_wait\x18C \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x03R\x0fdebounceMaxWait\x123\n" +
-	"\x11supersede_retries\x18D \x01(\bB\x06ڙ*\x02\b\x03R\x10supersedeRetries\x1a9\n" +
+	"\x11supersede_retries\x18D \x01(\bB\x06ڙ*\x02\b\x03R\x10supersedeRetries\x12)\n" +
+	"\fsequence_key\x18F \x01(\tB\x06ڙ*\x02\b\x03R\vsequenceKey\x12V\n" +
+	"\x13sequence_on_failure\x18G \x01(\x0e2\x1e.carillon.v1.SequenceOnFailureB\x06ڙ*\x02\b\x03R\x11sequenceOnFailure\x12/\n" +
+	"\x05steps\x18H \x03(\v2\x11.carillon.v1.StepB\x06ڙ*\x02\b\x03R\x05steps\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
@@ -2483,7 +2848,33 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\v\n" +
 	"\t_priorityB\x0f\n" +
 	"\r_payload_textB\x0f\n" +
-	"\r_payload_json\"\xcc\x11\n" +
+	"\r_payload_json\"\xdf\x05\n" +
+	"\x04Step\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05after\x18\x02 \x03(\tR\x05after\x12.\n" +
+	"\x04when\x18\x03 \x01(\x0e2\x1a.carillon.v1.StepConditionR\x04when\x12!\n" +
+	"\fpayload_from\x18\x04 \x03(\tR\vpayloadFrom\x12\x19\n" +
+	"\bfor_each\x18\x05 \x01(\tR\aforEach\x12 \n" +
+	"\vparallelism\x18\x06 \x01(\rR\vparallelism\x12\x14\n" +
+	"\x05queue\x18\a \x01(\tR\x05queue\x12\x1f\n" +
+	"\bpriority\x18\b \x01(\rH\x00R\bpriority\x88\x01\x01\x12\x1d\n" +
+	"\apayload\x18\t \x01(\fH\x01R\apayload\x88\x01\x01\x12&\n" +
+	"\fpayload_text\x18\n" +
+	" \x01(\tH\x02R\vpayloadText\x88\x01\x01\x12&\n" +
+	"\fpayload_json\x18\v \x01(\tH\x03R\vpayloadJson\x88\x01\x01\x12!\n" +
+	"\fcontent_type\x18\f \x01(\tR\vcontentType\x128\n" +
+	"\aheaders\x18\r \x03(\v2\x1e.carillon.v1.Step.HeadersEntryR\aheaders\x12.\n" +
+	"\x05retry\x18\x0e \x01(\v2\x18.carillon.v1.RetryPolicyR\x05retry\x12/\n" +
+	"\x05lease\x18\x0f \x01(\v2\x19.google.protobuf.DurationR\x05lease\x12B\n" +
+	"\x0fattempt_timeout\x18\x10 \x01(\v2\x19.google.protobuf.DurationR\x0eattemptTimeout\x1a:\n" +
+	"\fHeadersEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\v\n" +
+	"\t_priorityB\n" +
+	"\n" +
+	"\b_payloadB\x0f\n" +
+	"\r_payload_textB\x0f\n" +
+	"\r_payload_json\"\xe8\x12\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
@@ -2540,7 +2931,10 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"unique_key\x18? \x01(\tR\tuniqueKey\x12!\n" +
 	"\fdebounce_key\x18@ \x01(\tR\vdebounceKey\x12%\n" +
 	"\x0estrict_overlap\x18A \x01(\bR\rstrictOverlap\x125\n" +
-	"\town_retry\x18E \x01(\v2\x18.carillon.v1.RetryPolicyR\bownRetry\x1a9\n" +
+	"\town_retry\x18E \x01(\v2\x18.carillon.v1.RetryPolicyR\bownRetry\x12!\n" +
+	"\fsequence_key\x18F \x01(\tR\vsequenceKey\x12N\n" +
+	"\x13sequence_on_failure\x18G \x01(\x0e2\x1e.carillon.v1.SequenceOnFailureR\x11sequenceOnFailure\x12'\n" +
+	"\x05steps\x18H \x03(\v2\x11.carillon.v1.StepR\x05steps\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
@@ -2567,7 +2961,7 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\rremoved_state\x18\v \x01(\x0e2\x1b.carillon.v1.ExecutionStateR\fremovedState\"P\n" +
 	"\bFireTime\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x14\n" +
-	"\x05local\x18\x02 \x01(\tR\x05local\"\x9c\f\n" +
+	"\x05local\x18\x02 \x01(\tR\x05local\"\xcd\f\n" +
 	"\bJobPatch\x12\x19\n" +
 	"\x05queue\x18\x01 \x01(\tH\x00R\x05queue\x88\x01\x01\x121\n" +
 	"\bschedule\x18\x02 \x01(\v2\x15.carillon.v1.ScheduleR\bschedule\x124\n" +
@@ -2595,7 +2989,8 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\x0fattempt_timeout\x18< \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x02R\x0eattemptTimeout\x12.\n" +
 	"\fpayload_text\x18= \x01(\tB\x06ڙ*\x02\b\x02H\fR\vpayloadText\x88\x01\x01\x12.\n" +
 	"\fpayload_json\x18> \x01(\tB\x06ڙ*\x02\b\x02H\rR\vpayloadJson\x88\x01\x01\x122\n" +
-	"\x0estrict_overlap\x18A \x01(\bB\x06ڙ*\x02\b\x02H\x0eR\rstrictOverlap\x88\x01\x01\x1a9\n" +
+	"\x0estrict_overlap\x18A \x01(\bB\x06ڙ*\x02\b\x02H\x0eR\rstrictOverlap\x88\x01\x01\x12/\n" +
+	"\x05steps\x18H \x03(\v2\x11.carillon.v1.StepB\x06ڙ*\x02\b\x03R\x05steps\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
@@ -2666,7 +3061,16 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\x10JOB_STATE_ACTIVE\x10\x01\x12\x14\n" +
 	"\x10JOB_STATE_PAUSED\x10\x02\x12\x17\n" +
 	"\x13JOB_STATE_EXHAUSTED\x10\x03\x12\x15\n" +
-	"\x11JOB_STATE_DELETED\x10\x04*\x83\x01\n" +
+	"\x11JOB_STATE_DELETED\x10\x04*y\n" +
+	"\x11SequenceOnFailure\x12#\n" +
+	"\x1fSEQUENCE_ON_FAILURE_UNSPECIFIED\x10\x00\x12\x1d\n" +
+	"\x19SEQUENCE_ON_FAILURE_BLOCK\x10\x01\x12 \n" +
+	"\x1cSEQUENCE_ON_FAILURE_CONTINUE\x10\x02*\x83\x01\n" +
+	"\rStepCondition\x12\x1e\n" +
+	"\x1aSTEP_CONDITION_UNSPECIFIED\x10\x00\x12\x1c\n" +
+	"\x18STEP_CONDITION_SUCCEEDED\x10\x01\x12\x19\n" +
+	"\x15STEP_CONDITION_FAILED\x10\x02\x12\x19\n" +
+	"\x15STEP_CONDITION_ALWAYS\x10\x03*\x83\x01\n" +
 	"\rCreateOutcome\x12\x1e\n" +
 	"\x1aCREATE_OUTCOME_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16CREATE_OUTCOME_CREATED\x10\x01\x12\x19\n" +
@@ -2685,8 +3089,8 @@ func file_carillon_v1_job_proto_rawDescGZIP() []byte {
 	return file_carillon_v1_job_proto_rawDescData
 }
 
-var file_carillon_v1_job_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_carillon_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_carillon_v1_job_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
+var file_carillon_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_carillon_v1_job_proto_goTypes = []any{
 	(CronDialect)(0),              // 0: carillon.v1.CronDialect
 	(Gap)(0),                      // 1: carillon.v1.Gap
@@ -2694,115 +3098,129 @@ var file_carillon_v1_job_proto_goTypes = []any{
 	(Overlap)(0),                  // 3: carillon.v1.Overlap
 	(CatchUp)(0),                  // 4: carillon.v1.CatchUp
 	(JobState)(0),                 // 5: carillon.v1.JobState
-	(CreateOutcome)(0),            // 6: carillon.v1.CreateOutcome
-	(*Schedule)(nil),              // 7: carillon.v1.Schedule
-	(*Every)(nil),                 // 8: carillon.v1.Every
-	(*Cron)(nil),                  // 9: carillon.v1.Cron
-	(*Exclusions)(nil),            // 10: carillon.v1.Exclusions
-	(*RetryPolicy)(nil),           // 11: carillon.v1.RetryPolicy
-	(*JobSpec)(nil),               // 12: carillon.v1.JobSpec
-	(*Job)(nil),                   // 13: carillon.v1.Job
-	(*LastRun)(nil),               // 14: carillon.v1.LastRun
-	(*FireTime)(nil),              // 15: carillon.v1.FireTime
-	(*JobPatch)(nil),              // 16: carillon.v1.JobPatch
-	(*JobReceipt)(nil),            // 17: carillon.v1.JobReceipt
-	(*Rate)(nil),                  // 18: carillon.v1.Rate
-	nil,                           // 19: carillon.v1.JobSpec.LabelsEntry
-	nil,                           // 20: carillon.v1.JobSpec.HeadersEntry
-	nil,                           // 21: carillon.v1.Job.LabelsEntry
-	nil,                           // 22: carillon.v1.Job.HeadersEntry
-	nil,                           // 23: carillon.v1.JobPatch.LabelsEntry
-	nil,                           // 24: carillon.v1.JobPatch.HeadersEntry
-	(*timestamppb.Timestamp)(nil), // 25: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 26: google.protobuf.Duration
-	(*Warning)(nil),               // 27: carillon.v1.Warning
-	(ExecutionState)(0),           // 28: carillon.v1.ExecutionState
-	(Verdict)(0),                  // 29: carillon.v1.Verdict
+	(SequenceOnFailure)(0),        // 6: carillon.v1.SequenceOnFailure
+	(StepCondition)(0),            // 7: carillon.v1.StepCondition
+	(CreateOutcome)(0),            // 8: carillon.v1.CreateOutcome
+	(*Schedule)(nil),              // 9: carillon.v1.Schedule
+	(*Every)(nil),                 // 10: carillon.v1.Every
+	(*Cron)(nil),                  // 11: carillon.v1.Cron
+	(*Exclusions)(nil),            // 12: carillon.v1.Exclusions
+	(*RetryPolicy)(nil),           // 13: carillon.v1.RetryPolicy
+	(*JobSpec)(nil),               // 14: carillon.v1.JobSpec
+	(*Step)(nil),                  // 15: carillon.v1.Step
+	(*Job)(nil),                   // 16: carillon.v1.Job
+	(*LastRun)(nil),               // 17: carillon.v1.LastRun
+	(*FireTime)(nil),              // 18: carillon.v1.FireTime
+	(*JobPatch)(nil),              // 19: carillon.v1.JobPatch
+	(*JobReceipt)(nil),            // 20: carillon.v1.JobReceipt
+	(*Rate)(nil),                  // 21: carillon.v1.Rate
+	nil,                           // 22: carillon.v1.JobSpec.LabelsEntry
+	nil,                           // 23: carillon.v1.JobSpec.HeadersEntry
+	nil,                           // 24: carillon.v1.Step.HeadersEntry
+	nil,                           // 25: carillon.v1.Job.LabelsEntry
+	nil,                           // 26: carillon.v1.Job.HeadersEntry
+	nil,                           // 27: carillon.v1.JobPatch.LabelsEntry
+	nil,                           // 28: carillon.v1.JobPatch.HeadersEntry
+	(*timestamppb.Timestamp)(nil), // 29: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 30: google.protobuf.Duration
+	(*Warning)(nil),               // 31: carillon.v1.Warning
+	(ExecutionState)(0),           // 32: carillon.v1.ExecutionState
+	(Verdict)(0),                  // 33: carillon.v1.Verdict
 }
 var file_carillon_v1_job_proto_depIdxs = []int32{
-	25, // 0: carillon.v1.Schedule.at:type_name -> google.protobuf.Timestamp
-	26, // 1: carillon.v1.Schedule.delay:type_name -> google.protobuf.Duration
-	8,  // 2: carillon.v1.Schedule.every:type_name -> carillon.v1.Every
-	9,  // 3: carillon.v1.Schedule.cron:type_name -> carillon.v1.Cron
-	26, // 4: carillon.v1.Schedule.spread:type_name -> google.protobuf.Duration
-	26, // 5: carillon.v1.Every.interval:type_name -> google.protobuf.Duration
-	25, // 6: carillon.v1.Every.anchor:type_name -> google.protobuf.Timestamp
-	25, // 7: carillon.v1.Every.start:type_name -> google.protobuf.Timestamp
-	25, // 8: carillon.v1.Every.end:type_name -> google.protobuf.Timestamp
+	29, // 0: carillon.v1.Schedule.at:type_name -> google.protobuf.Timestamp
+	30, // 1: carillon.v1.Schedule.delay:type_name -> google.protobuf.Duration
+	10, // 2: carillon.v1.Schedule.every:type_name -> carillon.v1.Every
+	11, // 3: carillon.v1.Schedule.cron:type_name -> carillon.v1.Cron
+	30, // 4: carillon.v1.Schedule.spread:type_name -> google.protobuf.Duration
+	30, // 5: carillon.v1.Every.interval:type_name -> google.protobuf.Duration
+	29, // 6: carillon.v1.Every.anchor:type_name -> google.protobuf.Timestamp
+	29, // 7: carillon.v1.Every.start:type_name -> google.protobuf.Timestamp
+	29, // 8: carillon.v1.Every.end:type_name -> google.protobuf.Timestamp
 	1,  // 9: carillon.v1.Cron.gap:type_name -> carillon.v1.Gap
 	2,  // 10: carillon.v1.Cron.repeat:type_name -> carillon.v1.Repeat
-	10, // 11: carillon.v1.Cron.exclude:type_name -> carillon.v1.Exclusions
-	25, // 12: carillon.v1.Cron.start:type_name -> google.protobuf.Timestamp
-	25, // 13: carillon.v1.Cron.end:type_name -> google.protobuf.Timestamp
+	12, // 11: carillon.v1.Cron.exclude:type_name -> carillon.v1.Exclusions
+	29, // 12: carillon.v1.Cron.start:type_name -> google.protobuf.Timestamp
+	29, // 13: carillon.v1.Cron.end:type_name -> google.protobuf.Timestamp
 	0,  // 14: carillon.v1.Cron.dialect:type_name -> carillon.v1.CronDialect
-	26, // 15: carillon.v1.RetryPolicy.first_delay:type_name -> google.protobuf.Duration
-	26, // 16: carillon.v1.RetryPolicy.max_delay:type_name -> google.protobuf.Duration
-	26, // 17: carillon.v1.RetryPolicy.max_elapsed:type_name -> google.protobuf.Duration
-	7,  // 18: carillon.v1.JobSpec.schedule:type_name -> carillon.v1.Schedule
+	30, // 15: carillon.v1.RetryPolicy.first_delay:type_name -> google.protobuf.Duration
+	30, // 16: carillon.v1.RetryPolicy.max_delay:type_name -> google.protobuf.Duration
+	30, // 17: carillon.v1.RetryPolicy.max_elapsed:type_name -> google.protobuf.Duration
+	9,  // 18: carillon.v1.JobSpec.schedule:type_name -> carillon.v1.Schedule
 	4,  // 19: carillon.v1.JobSpec.catch_up:type_name -> carillon.v1.CatchUp
-	26, // 20: carillon.v1.JobSpec.catch_up_window:type_name -> google.protobuf.Duration
-	19, // 21: carillon.v1.JobSpec.labels:type_name -> carillon.v1.JobSpec.LabelsEntry
-	20, // 22: carillon.v1.JobSpec.headers:type_name -> carillon.v1.JobSpec.HeadersEntry
-	11, // 23: carillon.v1.JobSpec.retry:type_name -> carillon.v1.RetryPolicy
-	26, // 24: carillon.v1.JobSpec.lease:type_name -> google.protobuf.Duration
-	26, // 25: carillon.v1.JobSpec.start_deadline:type_name -> google.protobuf.Duration
-	26, // 26: carillon.v1.JobSpec.retention:type_name -> google.protobuf.Duration
+	30, // 20: carillon.v1.JobSpec.catch_up_window:type_name -> google.protobuf.Duration
+	22, // 21: carillon.v1.JobSpec.labels:type_name -> carillon.v1.JobSpec.LabelsEntry
+	23, // 22: carillon.v1.JobSpec.headers:type_name -> carillon.v1.JobSpec.HeadersEntry
+	13, // 23: carillon.v1.JobSpec.retry:type_name -> carillon.v1.RetryPolicy
+	30, // 24: carillon.v1.JobSpec.lease:type_name -> google.protobuf.Duration
+	30, // 25: carillon.v1.JobSpec.start_deadline:type_name -> google.protobuf.Duration
+	30, // 26: carillon.v1.JobSpec.retention:type_name -> google.protobuf.Duration
 	3,  // 27: carillon.v1.JobSpec.overlap:type_name -> carillon.v1.Overlap
-	26, // 28: carillon.v1.JobSpec.attempt_timeout:type_name -> google.protobuf.Duration
-	26, // 29: carillon.v1.JobSpec.debounce_max_wait:type_name -> google.protobuf.Duration
-	7,  // 30: carillon.v1.Job.schedule:type_name -> carillon.v1.Schedule
-	4,  // 31: carillon.v1.Job.catch_up:type_name -> carillon.v1.CatchUp
-	26, // 32: carillon.v1.Job.catch_up_window:type_name -> google.protobuf.Duration
-	21, // 33: carillon.v1.Job.labels:type_name -> carillon.v1.Job.LabelsEntry
-	22, // 34: carillon.v1.Job.headers:type_name -> carillon.v1.Job.HeadersEntry
-	11, // 35: carillon.v1.Job.retry:type_name -> carillon.v1.RetryPolicy
-	26, // 36: carillon.v1.Job.lease:type_name -> google.protobuf.Duration
-	26, // 37: carillon.v1.Job.start_deadline:type_name -> google.protobuf.Duration
-	26, // 38: carillon.v1.Job.retention:type_name -> google.protobuf.Duration
-	3,  // 39: carillon.v1.Job.overlap:type_name -> carillon.v1.Overlap
-	5,  // 40: carillon.v1.Job.state:type_name -> carillon.v1.JobState
-	25, // 41: carillon.v1.Job.create_time:type_name -> google.protobuf.Timestamp
-	25, // 42: carillon.v1.Job.update_time:type_name -> google.protobuf.Timestamp
-	25, // 43: carillon.v1.Job.next_time:type_name -> google.protobuf.Timestamp
-	15, // 44: carillon.v1.Job.next_times:type_name -> carillon.v1.FireTime
-	25, // 45: carillon.v1.Job.pause_until:type_name -> google.protobuf.Timestamp
-	4,  // 46: carillon.v1.Job.resume_rule:type_name -> carillon.v1.CatchUp
-	14, // 47: carillon.v1.Job.last_run:type_name -> carillon.v1.LastRun
-	27, // 48: carillon.v1.Job.warnings:type_name -> carillon.v1.Warning
-	25, // 49: carillon.v1.Job.last_success_time:type_name -> google.protobuf.Timestamp
-	25, // 50: carillon.v1.Job.last_failure_time:type_name -> google.protobuf.Timestamp
-	26, // 51: carillon.v1.Job.attempt_timeout:type_name -> google.protobuf.Duration
-	11, // 52: carillon.v1.Job.own_retry:type_name -> carillon.v1.RetryPolicy
-	25, // 53: carillon.v1.LastRun.time:type_name -> google.protobuf.Timestamp
-	28, // 54: carillon.v1.LastRun.state:type_name -> carillon.v1.ExecutionState
-	29, // 55: carillon.v1.LastRun.verdict:type_name -> carillon.v1.Verdict
-	25, // 56: carillon.v1.LastRun.start_time:type_name -> google.protobuf.Timestamp
-	25, // 57: carillon.v1.LastRun.finish_time:type_name -> google.protobuf.Timestamp
-	25, // 58: carillon.v1.LastRun.removed_time:type_name -> google.protobuf.Timestamp
-	28, // 59: carillon.v1.LastRun.removed_state:type_name -> carillon.v1.ExecutionState
-	25, // 60: carillon.v1.FireTime.time:type_name -> google.protobuf.Timestamp
-	7,  // 61: carillon.v1.JobPatch.schedule:type_name -> carillon.v1.Schedule
-	4,  // 62: carillon.v1.JobPatch.catch_up:type_name -> carillon.v1.CatchUp
-	26, // 63: carillon.v1.JobPatch.catch_up_window:type_name -> google.protobuf.Duration
-	23, // 64: carillon.v1.JobPatch.labels:type_name -> carillon.v1.JobPatch.LabelsEntry
-	24, // 65: carillon.v1.JobPatch.headers:type_name -> carillon.v1.JobPatch.HeadersEntry
-	11, // 66: carillon.v1.JobPatch.retry:type_name -> carillon.v1.RetryPolicy
-	26, // 67: carillon.v1.JobPatch.lease:type_name -> google.protobuf.Duration
-	26, // 68: carillon.v1.JobPatch.start_deadline:type_name -> google.protobuf.Duration
-	26, // 69: carillon.v1.JobPatch.retention:type_name -> google.protobuf.Duration
-	3,  // 70: carillon.v1.JobPatch.overlap:type_name -> carillon.v1.Overlap
-	5,  // 71: carillon.v1.JobPatch.state:type_name -> carillon.v1.JobState
-	26, // 72: carillon.v1.JobPatch.attempt_timeout:type_name -> google.protobuf.Duration
-	25, // 73: carillon.v1.JobReceipt.create_time:type_name -> google.protobuf.Timestamp
-	25, // 74: carillon.v1.JobReceipt.next_time:type_name -> google.protobuf.Timestamp
-	15, // 75: carillon.v1.JobReceipt.next_times:type_name -> carillon.v1.FireTime
-	6,  // 76: carillon.v1.JobReceipt.outcome:type_name -> carillon.v1.CreateOutcome
-	26, // 77: carillon.v1.Rate.per:type_name -> google.protobuf.Duration
-	78, // [78:78] is the sub-list for method output_type
-	78, // [78:78] is the sub-list for method input_type
-	78, // [78:78] is the sub-list for extension type_name
-	78, // [78:78] is the sub-list for extension extendee
-	0,  // [0:78] is the sub-list for field type_name
+	30, // 28: carillon.v1.JobSpec.attempt_timeout:type_name -> google.protobuf.Duration
+	30, // 29: carillon.v1.JobSpec.debounce_max_wait:type_name -> google.protobuf.Duration
+	6,  // 30: carillon.v1.JobSpec.sequence_on_failure:type_name -> carillon.v1.SequenceOnFailure
+	15, // 31: carillon.v1.JobSpec.steps:type_name -> carillon.v1.Step
+	7,  // 32: carillon.v1.Step.when:type_name -> carillon.v1.StepCondition
+	24, // 33: carillon.v1.Step.headers:type_name -> carillon.v1.Step.HeadersEntry
+	13, // 34: carillon.v1.Step.retry:type_name -> carillon.v1.RetryPolicy
+	30, // 35: carillon.v1.Step.lease:type_name -> google.protobuf.Duration
+	30, // 36: carillon.v1.Step.attempt_timeout:type_name -> google.protobuf.Duration
+	9,  // 37: carillon.v1.Job.schedule:type_name -> carillon.v1.Schedule
+	4,  // 38: carillon.v1.Job.catch_up:type_name -> carillon.v1.CatchUp
+	30, // 39: carillon.v1.Job.catch_up_window:type_name -> google.protobuf.Duration
+	25, // 40: carillon.v1.Job.labels:type_name -> carillon.v1.Job.LabelsEntry
+	26, // 41: carillon.v1.Job.headers:type_name -> carillon.v1.Job.HeadersEntry
+	13, // 42: carillon.v1.Job.retry:type_name -> carillon.v1.RetryPolicy
+	30, // 43: carillon.v1.Job.lease:type_name -> google.protobuf.Duration
+	30, // 44: carillon.v1.Job.start_deadline:type_name -> google.protobuf.Duration
+	30, // 45: carillon.v1.Job.retention:type_name -> google.protobuf.Duration
+	3,  // 46: carillon.v1.Job.overlap:type_name -> carillon.v1.Overlap
+	5,  // 47: carillon.v1.Job.state:type_name -> carillon.v1.JobState
+	29, // 48: carillon.v1.Job.create_time:type_name -> google.protobuf.Timestamp
+	29, // 49: carillon.v1.Job.update_time:type_name -> google.protobuf.Timestamp
+	29, // 50: carillon.v1.Job.next_time:type_name -> google.protobuf.Timestamp
+	18, // 51: carillon.v1.Job.next_times:type_name -> carillon.v1.FireTime
+	29, // 52: carillon.v1.Job.pause_until:type_name -> google.protobuf.Timestamp
+	4,  // 53: carillon.v1.Job.resume_rule:type_name -> carillon.v1.CatchUp
+	17, // 54: carillon.v1.Job.last_run:type_name -> carillon.v1.LastRun
+	31, // 55: carillon.v1.Job.warnings:type_name -> carillon.v1.Warning
+	29, // 56: carillon.v1.Job.last_success_time:type_name -> google.protobuf.Timestamp
+	29, // 57: carillon.v1.Job.last_failure_time:type_name -> google.protobuf.Timestamp
+	30, // 58: carillon.v1.Job.attempt_timeout:type_name -> google.protobuf.Duration
+	13, // 59: carillon.v1.Job.own_retry:type_name -> carillon.v1.RetryPolicy
+	6,  // 60: carillon.v1.Job.sequence_on_failure:type_name -> carillon.v1.SequenceOnFailure
+	15, // 61: carillon.v1.Job.steps:type_name -> carillon.v1.Step
+	29, // 62: carillon.v1.LastRun.time:type_name -> google.protobuf.Timestamp
+	32, // 63: carillon.v1.LastRun.state:type_name -> carillon.v1.ExecutionState
+	33, // 64: carillon.v1.LastRun.verdict:type_name -> carillon.v1.Verdict
+	29, // 65: carillon.v1.LastRun.start_time:type_name -> google.protobuf.Timestamp
+	29, // 66: carillon.v1.LastRun.finish_time:type_name -> google.protobuf.Timestamp
+	29, // 67: carillon.v1.LastRun.removed_time:type_name -> google.protobuf.Timestamp
+	32, // 68: carillon.v1.LastRun.removed_state:type_name -> carillon.v1.ExecutionState
+	29, // 69: carillon.v1.FireTime.time:type_name -> google.protobuf.Timestamp
+	9,  // 70: carillon.v1.JobPatch.schedule:type_name -> carillon.v1.Schedule
+	4,  // 71: carillon.v1.JobPatch.catch_up:type_name -> carillon.v1.CatchUp
+	30, // 72: carillon.v1.JobPatch.catch_up_window:type_name -> google.protobuf.Duration
+	27, // 73: carillon.v1.JobPatch.labels:type_name -> carillon.v1.JobPatch.LabelsEntry
+	28, // 74: carillon.v1.JobPatch.headers:type_name -> carillon.v1.JobPatch.HeadersEntry
+	13, // 75: carillon.v1.JobPatch.retry:type_name -> carillon.v1.RetryPolicy
+	30, // 76: carillon.v1.JobPatch.lease:type_name -> google.protobuf.Duration
+	30, // 77: carillon.v1.JobPatch.start_deadline:type_name -> google.protobuf.Duration
+	30, // 78: carillon.v1.JobPatch.retention:type_name -> google.protobuf.Duration
+	3,  // 79: carillon.v1.JobPatch.overlap:type_name -> carillon.v1.Overlap
+	5,  // 80: carillon.v1.JobPatch.state:type_name -> carillon.v1.JobState
+	30, // 81: carillon.v1.JobPatch.attempt_timeout:type_name -> google.protobuf.Duration
+	15, // 82: carillon.v1.JobPatch.steps:type_name -> carillon.v1.Step
+	29, // 83: carillon.v1.JobReceipt.create_time:type_name -> google.protobuf.Timestamp
+	29, // 84: carillon.v1.JobReceipt.next_time:type_name -> google.protobuf.Timestamp
+	18, // 85: carillon.v1.JobReceipt.next_times:type_name -> carillon.v1.FireTime
+	8,  // 86: carillon.v1.JobReceipt.outcome:type_name -> carillon.v1.CreateOutcome
+	30, // 87: carillon.v1.Rate.per:type_name -> google.protobuf.Duration
+	88, // [88:88] is the sub-list for method output_type
+	88, // [88:88] is the sub-list for method input_type
+	88, // [88:88] is the sub-list for extension type_name
+	88, // [88:88] is the sub-list for extension extendee
+	0,  // [0:88] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_job_proto_init() }
@@ -2823,14 +3241,15 @@ func file_carillon_v1_job_proto_init() {
 	file_carillon_v1_job_proto_msgTypes[4].OneofWrappers = []any{}
 	file_carillon_v1_job_proto_msgTypes[5].OneofWrappers = []any{}
 	file_carillon_v1_job_proto_msgTypes[6].OneofWrappers = []any{}
-	file_carillon_v1_job_proto_msgTypes[9].OneofWrappers = []any{}
+	file_carillon_v1_job_proto_msgTypes[7].OneofWrappers = []any{}
+	file_carillon_v1_job_proto_msgTypes[10].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_v1_job_proto_rawDesc), len(file_carillon_v1_job_proto_rawDesc)),
-			NumEnums:      7,
-			NumMessages:   18,
+			NumEnums:      9,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -485,8 +485,8 @@ func (x *QueueBacklog) GetCountTime() *timestamppb.Timestamp {
 // leases and paused executions are examined, and at least 10,000 per shard.
 type QueueLeft struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// One-shot jobs and retries that are not due yet, and paused executions. It excludes one-shot jobs that are
-	// themselves paused, and occurrences queued by an overlap policy.
+	// One-shot jobs and retries that are not due yet, paused and blocked executions, and unfinished workflow runs. It
+	// excludes one-shot jobs that are themselves paused, and occurrences queued by an overlap policy.
 	Waiting uint64 `protobuf:"varint,1,opt,name=waiting,proto3" json:"waiting,omitempty"`
 	// Executions that are leased to workers.
 	Running uint64 `protobuf:"varint,2,opt,name=running,proto3" json:"running,omitempty"`

@@ -297,7 +297,7 @@ type DueWork struct {
 	Queue string `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
 	// Executions that were waiting for a worker.
 	Ready uint64 `protobuf:"varint,2,opt,name=ready,proto3" json:"ready,omitempty"`
-	// Executions that were ready but set aside by a pause.
+	// Executions that were ready but set aside by a pause or blocked in a sequence, and unfinished workflow runs.
 	Held uint64 `protobuf:"varint,3,opt,name=held,proto3" json:"held,omitempty"`
 	// Executions that were running.
 	Leased uint64 `protobuf:"varint,4,opt,name=leased,proto3" json:"leased,omitempty"`

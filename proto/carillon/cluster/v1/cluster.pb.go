@@ -3072,9 +3072,12 @@ type ShardStatus struct {
 	Progress      []*ReplicaProgress `protobuf:"bytes,22,rep,name=progress,proto3" json:"progress,omitempty"`
 	LearnerStores []string           `protobuf:"bytes,23,rep,name=learner_stores,json=learnerStores,proto3" json:"learner_stores,omitempty"`
 	// Set on the leader if count_tenants was requested and the jobs were counted.
-	Tenants       *ShardTenants `protobuf:"bytes,24,opt,name=tenants,proto3" json:"tenants,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Tenants          *ShardTenants `protobuf:"bytes,24,opt,name=tenants,proto3" json:"tenants,omitempty"`
+	Blocked          uint64        `protobuf:"varint,25,opt,name=blocked,proto3" json:"blocked,omitempty"`
+	RunningWorkflows uint64        `protobuf:"varint,26,opt,name=running_workflows,json=runningWorkflows,proto3" json:"running_workflows,omitempty"`
+	StalledSequences uint64        `protobuf:"varint,27,opt,name=stalled_sequences,json=stalledSequences,proto3" json:"stalled_sequences,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *ShardStatus) Reset() {
@@ -3273,6 +3276,27 @@ func (x *ShardStatus) GetTenants() *ShardTenants {
 		return x.Tenants
 	}
 	return nil
+}
+
+func (x *ShardStatus) GetBlocked() uint64 {
+	if x != nil {
+		return x.Blocked
+	}
+	return 0
+}
+
+func (x *ShardStatus) GetRunningWorkflows() uint64 {
+	if x != nil {
+		return x.RunningWorkflows
+	}
+	return 0
+}
+
+func (x *ShardStatus) GetStalledSequences() uint64 {
+	if x != nil {
+		return x.StalledSequences
+	}
+	return 0
 }
 
 // ShardTenants lists the tenants with the most jobs in a shard, excluding deleted jobs.
@@ -4365,7 +4389,7 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"controller\x12#\n" +
 	"\rclock_virtual\x18\x0f \x01(\bR\fclockVirtual\x12!\n" +
 	"\fzone_version\x18\x14 \x01(\tR\vzoneVersion\x12&\n" +
-	"\x0fzone_data_stale\x18\x15 \x01(\bR\rzoneDataStale\"\xf4\x05\n" +
+	"\x0fzone_data_stale\x18\x15 \x01(\bR\rzoneDataStale\"\xe8\x06\n" +
 	"\vShardStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12!\n" +
 	"\fleader_store\x18\x02 \x01(\tR\vleaderStore\x12%\n" +
@@ -4395,7 +4419,10 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\bclock_ms\x18\x15 \x01(\x03R\aclockMs\x12@\n" +
 	"\bprogress\x18\x16 \x03(\v2$.carillon.cluster.v1.ReplicaProgressR\bprogress\x12%\n" +
 	"\x0elearner_stores\x18\x17 \x03(\tR\rlearnerStores\x12;\n" +
-	"\atenants\x18\x18 \x01(\v2!.carillon.cluster.v1.ShardTenantsR\atenants\"Y\n" +
+	"\atenants\x18\x18 \x01(\v2!.carillon.cluster.v1.ShardTenantsR\atenants\x12\x18\n" +
+	"\ablocked\x18\x19 \x01(\x04R\ablocked\x12+\n" +
+	"\x11running_workflows\x18\x1a \x01(\x04R\x10runningWorkflows\x12+\n" +
+	"\x11stalled_sequences\x18\x1b \x01(\x04R\x10stalledSequences\"Y\n" +
 	"\fShardTenants\x125\n" +
 	"\x05loads\x18\x01 \x03(\v2\x1f.carillon.cluster.v1.TenantLoadR\x05loads\x12\x12\n" +
 	"\x04more\x18\x02 \x01(\bR\x04more\"L\n" +

@@ -1533,8 +1533,11 @@ type CreateJob struct {
 	// Level 3. From this time on, the request can only get the receipt of an earlier try. 0 means never. It is not part of the
 	// request's hash.
 	CreateBeforeMs int64 `protobuf:"varint,67,opt,name=create_before_ms,json=createBeforeMs,proto3" json:"create_before_ms,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Level 3. An earlier job of the same request and sequence was not accepted, so this one can only get the receipt of an
+	// earlier try. It is not part of the request's hash.
+	AfterRefusal  bool `protobuf:"varint,68,opt,name=after_refusal,json=afterRefusal,proto3" json:"after_refusal,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CreateJob) Reset() {
@@ -1728,6 +1731,13 @@ func (x *CreateJob) GetCreateBeforeMs() int64 {
 	return 0
 }
 
+func (x *CreateJob) GetAfterRefusal() bool {
+	if x != nil {
+		return x.AfterRefusal
+	}
+	return false
+}
+
 // UpdateJob changes the named fields; pausing and resuming are updates of state.
 type UpdateJob struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -1740,7 +1750,7 @@ type UpdateJob struct {
 	ExpectedVersion uint64 `protobuf:"varint,5,opt,name=expected_version,json=expectedVersion,proto3" json:"expected_version,omitempty"`
 	// schedule, catch_up, catch_up_window, catch_up_per_minute, overlap, pause_after_failures, labels, queue, priority, fairness_key, payload (with content_type and
 	// payload_ref), headers, retry, lease, start_deadline, retention, state, pause_reason, pause. Level 2 adds
-	// attempt_timeout and strict_overlap.
+	// attempt_timeout and strict_overlap, and level 3 adds steps.
 	Fields             []string    `protobuf:"bytes,6,rep,name=fields,proto3" json:"fields,omitempty"`
 	Schedule           *Schedule   `protobuf:"bytes,7,opt,name=schedule,proto3" json:"schedule,omitempty"`
 	CatchUp            CatchUp     `protobuf:"varint,8,opt,name=catch_up,json=catchUp,proto3,enum=carillon.storage.v1.CatchUp" json:"catch_up,omitempty"`
@@ -3582,7 +3592,7 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\x05level\x18\x01 \x01(\rR\x05level\"B\n" +
 	"\n" +
 	"CreateJobs\x124\n" +
-	"\x05items\x18\x01 \x03(\v2\x1e.carillon.storage.v1.CreateJobR\x05items\"\xc6\a\n" +
+	"\x05items\x18\x01 \x03(\v2\x1e.carillon.storage.v1.CreateJobR\x05items\"\xeb\a\n" +
 	"\tCreateJob\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12\x12\n" +
@@ -3609,7 +3619,8 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\x0fidempotency_key\x18@ \x01(\tR\x0eidempotencyKey\x12/\n" +
 	"\x14debounce_max_wait_ms\x18A \x01(\x03R\x11debounceMaxWaitMs\x12+\n" +
 	"\x11supersede_retries\x18B \x01(\bR\x10supersedeRetries\x12(\n" +
-	"\x10create_before_ms\x18C \x01(\x03R\x0ecreateBeforeMs\"\xf7\x06\n" +
+	"\x10create_before_ms\x18C \x01(\x03R\x0ecreateBeforeMs\x12#\n" +
+	"\rafter_refusal\x18D \x01(\bR\fafterRefusal\"\xf7\x06\n" +
 	"\tUpdateJob\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12'\n" +

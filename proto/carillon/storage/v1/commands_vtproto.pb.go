@@ -471,6 +471,7 @@ func (m *CreateJob) CloneVT() *CreateJob {
 	r.DebounceMaxWaitMs = m.DebounceMaxWaitMs
 	r.SupersedeRetries = m.SupersedeRetries
 	r.CreateBeforeMs = m.CreateBeforeMs
+	r.AfterRefusal = m.AfterRefusal
 	if rhs := m.Hash; rhs != nil {
 		tmpBytes := make([]byte, len(rhs))
 		copy(tmpBytes, rhs)
@@ -2475,6 +2476,18 @@ func (m *CreateJob) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.AfterRefusal {
+		i--
+		if m.AfterRefusal {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x4
+		i--
+		dAtA[i] = 0xa0
 	}
 	if m.CreateBeforeMs != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.CreateBeforeMs))
@@ -4812,6 +4825,9 @@ func (m *CreateJob) SizeVT() (n int) {
 	}
 	if m.CreateBeforeMs != 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(m.CreateBeforeMs))
+	}
+	if m.AfterRefusal {
+		n += 3
 	}
 	n += len(m.unknownFields)
 	return n
@@ -9705,6 +9721,26 @@ func (m *CreateJob) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
+		case 68:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field AfterRefusal", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.AfterRefusal = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -18260,6 +18296,26 @@ func (m *CreateJob) UnmarshalVTUnsafe(dAtA []byte) error {
 					break
 				}
 			}
+		case 68:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field AfterRefusal", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.AfterRefusal = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

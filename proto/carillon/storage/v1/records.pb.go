@@ -27,6 +27,59 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type StepCondition int32
+
+const (
+	// The same as SUCCEEDED.
+	StepCondition_STEP_CONDITION_UNSPECIFIED StepCondition = 0
+	StepCondition_STEP_CONDITION_SUCCEEDED   StepCondition = 1
+	StepCondition_STEP_CONDITION_FAILED      StepCondition = 2
+	StepCondition_STEP_CONDITION_ALWAYS      StepCondition = 3
+)
+
+// Enum value maps for StepCondition.
+var (
+	StepCondition_name = map[int32]string{
+		0: "STEP_CONDITION_UNSPECIFIED",
+		1: "STEP_CONDITION_SUCCEEDED",
+		2: "STEP_CONDITION_FAILED",
+		3: "STEP_CONDITION_ALWAYS",
+	}
+	StepCondition_value = map[string]int32{
+		"STEP_CONDITION_UNSPECIFIED": 0,
+		"STEP_CONDITION_SUCCEEDED":   1,
+		"STEP_CONDITION_FAILED":      2,
+		"STEP_CONDITION_ALWAYS":      3,
+	}
+)
+
+func (x StepCondition) Enum() *StepCondition {
+	p := new(StepCondition)
+	*p = x
+	return p
+}
+
+func (x StepCondition) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (StepCondition) Descriptor() protoreflect.EnumDescriptor {
+	return file_carillon_storage_v1_records_proto_enumTypes[0].Descriptor()
+}
+
+func (StepCondition) Type() protoreflect.EnumType {
+	return &file_carillon_storage_v1_records_proto_enumTypes[0]
+}
+
+func (x StepCondition) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use StepCondition.Descriptor instead.
+func (StepCondition) EnumDescriptor() ([]byte, []int) {
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{0}
+}
+
 type JobState int32
 
 const (
@@ -69,11 +122,11 @@ func (x JobState) String() string {
 }
 
 func (JobState) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_storage_v1_records_proto_enumTypes[0].Descriptor()
+	return file_carillon_storage_v1_records_proto_enumTypes[1].Descriptor()
 }
 
 func (JobState) Type() protoreflect.EnumType {
-	return &file_carillon_storage_v1_records_proto_enumTypes[0]
+	return &file_carillon_storage_v1_records_proto_enumTypes[1]
 }
 
 func (x JobState) Number() protoreflect.EnumNumber {
@@ -82,7 +135,7 @@ func (x JobState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use JobState.Descriptor instead.
 func (JobState) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{0}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{1}
 }
 
 type CatchUp int32
@@ -121,11 +174,11 @@ func (x CatchUp) String() string {
 }
 
 func (CatchUp) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_storage_v1_records_proto_enumTypes[1].Descriptor()
+	return file_carillon_storage_v1_records_proto_enumTypes[2].Descriptor()
 }
 
 func (CatchUp) Type() protoreflect.EnumType {
-	return &file_carillon_storage_v1_records_proto_enumTypes[1]
+	return &file_carillon_storage_v1_records_proto_enumTypes[2]
 }
 
 func (x CatchUp) Number() protoreflect.EnumNumber {
@@ -134,7 +187,7 @@ func (x CatchUp) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use CatchUp.Descriptor instead.
 func (CatchUp) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{1}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{2}
 }
 
 // CreateOutcome is what a create with a unique or debounce key did.
@@ -174,11 +227,11 @@ func (x CreateOutcome) String() string {
 }
 
 func (CreateOutcome) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_storage_v1_records_proto_enumTypes[2].Descriptor()
+	return file_carillon_storage_v1_records_proto_enumTypes[3].Descriptor()
 }
 
 func (CreateOutcome) Type() protoreflect.EnumType {
-	return &file_carillon_storage_v1_records_proto_enumTypes[2]
+	return &file_carillon_storage_v1_records_proto_enumTypes[3]
 }
 
 func (x CreateOutcome) Number() protoreflect.EnumNumber {
@@ -187,7 +240,7 @@ func (x CreateOutcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use CreateOutcome.Descriptor instead.
 func (CreateOutcome) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{2}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{3}
 }
 
 type PutOutcome int32
@@ -226,11 +279,11 @@ func (x PutOutcome) String() string {
 }
 
 func (PutOutcome) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_storage_v1_records_proto_enumTypes[3].Descriptor()
+	return file_carillon_storage_v1_records_proto_enumTypes[4].Descriptor()
 }
 
 func (PutOutcome) Type() protoreflect.EnumType {
-	return &file_carillon_storage_v1_records_proto_enumTypes[3]
+	return &file_carillon_storage_v1_records_proto_enumTypes[4]
 }
 
 func (x PutOutcome) Number() protoreflect.EnumNumber {
@@ -239,7 +292,7 @@ func (x PutOutcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use PutOutcome.Descriptor instead.
 func (PutOutcome) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{3}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{4}
 }
 
 type Overlap int32
@@ -284,11 +337,11 @@ func (x Overlap) String() string {
 }
 
 func (Overlap) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_storage_v1_records_proto_enumTypes[4].Descriptor()
+	return file_carillon_storage_v1_records_proto_enumTypes[5].Descriptor()
 }
 
 func (Overlap) Type() protoreflect.EnumType {
-	return &file_carillon_storage_v1_records_proto_enumTypes[4]
+	return &file_carillon_storage_v1_records_proto_enumTypes[5]
 }
 
 func (x Overlap) Number() protoreflect.EnumNumber {
@@ -297,7 +350,7 @@ func (x Overlap) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Overlap.Descriptor instead.
 func (Overlap) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{4}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{5}
 }
 
 type ExecutionKind int32
@@ -307,6 +360,8 @@ const (
 	ExecutionKind_EXECUTION_KIND_SCHEDULE    ExecutionKind = 1
 	ExecutionKind_EXECUTION_KIND_TRIGGER     ExecutionKind = 2
 	ExecutionKind_EXECUTION_KIND_BACKFILL    ExecutionKind = 3
+	// Level 3. One item of a workflow run's step.
+	ExecutionKind_EXECUTION_KIND_STEP ExecutionKind = 4
 )
 
 // Enum value maps for ExecutionKind.
@@ -316,12 +371,14 @@ var (
 		1: "EXECUTION_KIND_SCHEDULE",
 		2: "EXECUTION_KIND_TRIGGER",
 		3: "EXECUTION_KIND_BACKFILL",
+		4: "EXECUTION_KIND_STEP",
 	}
 	ExecutionKind_value = map[string]int32{
 		"EXECUTION_KIND_UNSPECIFIED": 0,
 		"EXECUTION_KIND_SCHEDULE":    1,
 		"EXECUTION_KIND_TRIGGER":     2,
 		"EXECUTION_KIND_BACKFILL":    3,
+		"EXECUTION_KIND_STEP":        4,
 	}
 )
 
@@ -336,11 +393,11 @@ func (x ExecutionKind) String() string {
 }
 
 func (ExecutionKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_storage_v1_records_proto_enumTypes[5].Descriptor()
+	return file_carillon_storage_v1_records_proto_enumTypes[6].Descriptor()
 }
 
 func (ExecutionKind) Type() protoreflect.EnumType {
-	return &file_carillon_storage_v1_records_proto_enumTypes[5]
+	return &file_carillon_storage_v1_records_proto_enumTypes[6]
 }
 
 func (x ExecutionKind) Number() protoreflect.EnumNumber {
@@ -349,7 +406,7 @@ func (x ExecutionKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ExecutionKind.Descriptor instead.
 func (ExecutionKind) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{5}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{6}
 }
 
 type ExecutionState int32
@@ -368,21 +425,26 @@ const (
 	// Its start deadline passed.
 	ExecutionState_EXECUTION_STATE_EXPIRED ExecutionState = 8
 	ExecutionState_EXECUTION_STATE_SKIPPED ExecutionState = 9
+	// Level 3. Both are stored in held rows. The numbers are those of carillon.v1.ExecutionState.
+	ExecutionState_EXECUTION_STATE_BLOCKED ExecutionState = -1
+	ExecutionState_EXECUTION_STATE_RUNNING ExecutionState = -2
 )
 
 // Enum value maps for ExecutionState.
 var (
 	ExecutionState_name = map[int32]string{
-		0: "EXECUTION_STATE_UNSPECIFIED",
-		1: "EXECUTION_STATE_WAITING",
-		2: "EXECUTION_STATE_READY",
-		3: "EXECUTION_STATE_LEASED",
-		4: "EXECUTION_STATE_RETRYING",
-		5: "EXECUTION_STATE_SUCCEEDED",
-		6: "EXECUTION_STATE_DEAD",
-		7: "EXECUTION_STATE_CANCELLED",
-		8: "EXECUTION_STATE_EXPIRED",
-		9: "EXECUTION_STATE_SKIPPED",
+		0:  "EXECUTION_STATE_UNSPECIFIED",
+		1:  "EXECUTION_STATE_WAITING",
+		2:  "EXECUTION_STATE_READY",
+		3:  "EXECUTION_STATE_LEASED",
+		4:  "EXECUTION_STATE_RETRYING",
+		5:  "EXECUTION_STATE_SUCCEEDED",
+		6:  "EXECUTION_STATE_DEAD",
+		7:  "EXECUTION_STATE_CANCELLED",
+		8:  "EXECUTION_STATE_EXPIRED",
+		9:  "EXECUTION_STATE_SKIPPED",
+		-1: "EXECUTION_STATE_BLOCKED",
+		-2: "EXECUTION_STATE_RUNNING",
 	}
 	ExecutionState_value = map[string]int32{
 		"EXECUTION_STATE_UNSPECIFIED": 0,
@@ -395,6 +457,8 @@ var (
 		"EXECUTION_STATE_CANCELLED":   7,
 		"EXECUTION_STATE_EXPIRED":     8,
 		"EXECUTION_STATE_SKIPPED":     9,
+		"EXECUTION_STATE_BLOCKED":     -1,
+		"EXECUTION_STATE_RUNNING":     -2,
 	}
 )
 
@@ -409,11 +473,11 @@ func (x ExecutionState) String() string {
 }
 
 func (ExecutionState) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_storage_v1_records_proto_enumTypes[6].Descriptor()
+	return file_carillon_storage_v1_records_proto_enumTypes[7].Descriptor()
 }
 
 func (ExecutionState) Type() protoreflect.EnumType {
-	return &file_carillon_storage_v1_records_proto_enumTypes[6]
+	return &file_carillon_storage_v1_records_proto_enumTypes[7]
 }
 
 func (x ExecutionState) Number() protoreflect.EnumNumber {
@@ -422,7 +486,7 @@ func (x ExecutionState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ExecutionState.Descriptor instead.
 func (ExecutionState) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{6}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{7}
 }
 
 type Outcome int32
@@ -485,11 +549,11 @@ func (x Outcome) String() string {
 }
 
 func (Outcome) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_storage_v1_records_proto_enumTypes[7].Descriptor()
+	return file_carillon_storage_v1_records_proto_enumTypes[8].Descriptor()
 }
 
 func (Outcome) Type() protoreflect.EnumType {
-	return &file_carillon_storage_v1_records_proto_enumTypes[7]
+	return &file_carillon_storage_v1_records_proto_enumTypes[8]
 }
 
 func (x Outcome) Number() protoreflect.EnumNumber {
@@ -498,7 +562,7 @@ func (x Outcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Outcome.Descriptor instead.
 func (Outcome) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{7}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{8}
 }
 
 // ReleaseMode says what a release does with work that may already have run. See carillon.v1.ReleaseMode.
@@ -538,11 +602,11 @@ func (x ReleaseMode) String() string {
 }
 
 func (ReleaseMode) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_storage_v1_records_proto_enumTypes[8].Descriptor()
+	return file_carillon_storage_v1_records_proto_enumTypes[9].Descriptor()
 }
 
 func (ReleaseMode) Type() protoreflect.EnumType {
-	return &file_carillon_storage_v1_records_proto_enumTypes[8]
+	return &file_carillon_storage_v1_records_proto_enumTypes[9]
 }
 
 func (x ReleaseMode) Number() protoreflect.EnumNumber {
@@ -551,7 +615,7 @@ func (x ReleaseMode) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ReleaseMode.Descriptor instead.
 func (ReleaseMode) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{8}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{9}
 }
 
 type TaskKind int32
@@ -604,11 +668,11 @@ func (x TaskKind) String() string {
 }
 
 func (TaskKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_storage_v1_records_proto_enumTypes[9].Descriptor()
+	return file_carillon_storage_v1_records_proto_enumTypes[10].Descriptor()
 }
 
 func (TaskKind) Type() protoreflect.EnumType {
-	return &file_carillon_storage_v1_records_proto_enumTypes[9]
+	return &file_carillon_storage_v1_records_proto_enumTypes[10]
 }
 
 func (x TaskKind) Number() protoreflect.EnumNumber {
@@ -617,7 +681,7 @@ func (x TaskKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TaskKind.Descriptor instead.
 func (TaskKind) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{9}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{10}
 }
 
 // DeadReason is why an execution is a dead letter. It is not stored but derived from the execution's row.
@@ -660,11 +724,11 @@ func (x DeadReason) String() string {
 }
 
 func (DeadReason) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_storage_v1_records_proto_enumTypes[10].Descriptor()
+	return file_carillon_storage_v1_records_proto_enumTypes[11].Descriptor()
 }
 
 func (DeadReason) Type() protoreflect.EnumType {
-	return &file_carillon_storage_v1_records_proto_enumTypes[10]
+	return &file_carillon_storage_v1_records_proto_enumTypes[11]
 }
 
 func (x DeadReason) Number() protoreflect.EnumNumber {
@@ -673,7 +737,7 @@ func (x DeadReason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DeadReason.Descriptor instead.
 func (DeadReason) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{10}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{11}
 }
 
 type EventType int32
@@ -715,6 +779,10 @@ const (
 	// The queue, tenant or rule pause named by subject has begun or ended in this shard.
 	EventType_EVENT_TYPE_PAUSE_BEGAN EventType = 40
 	EventType_EVENT_TYPE_PAUSE_ENDED EventType = 41
+	// Level 3. STEP_FAILED replaces DEAD and POISONED for a step, which is never a dead letter.
+	EventType_EVENT_TYPE_BLOCKED     EventType = 42
+	EventType_EVENT_TYPE_RUNNING     EventType = 43
+	EventType_EVENT_TYPE_STEP_FAILED EventType = 44
 )
 
 // Enum value maps for EventType.
@@ -750,6 +818,9 @@ var (
 		37: "EVENT_TYPE_TIMED_OUT",
 		40: "EVENT_TYPE_PAUSE_BEGAN",
 		41: "EVENT_TYPE_PAUSE_ENDED",
+		42: "EVENT_TYPE_BLOCKED",
+		43: "EVENT_TYPE_RUNNING",
+		44: "EVENT_TYPE_STEP_FAILED",
 	}
 	EventType_value = map[string]int32{
 		"EVENT_TYPE_UNSPECIFIED":      0,
@@ -782,6 +853,9 @@ var (
 		"EVENT_TYPE_TIMED_OUT":        37,
 		"EVENT_TYPE_PAUSE_BEGAN":      40,
 		"EVENT_TYPE_PAUSE_ENDED":      41,
+		"EVENT_TYPE_BLOCKED":          42,
+		"EVENT_TYPE_RUNNING":          43,
+		"EVENT_TYPE_STEP_FAILED":      44,
 	}
 )
 
@@ -796,11 +870,11 @@ func (x EventType) String() string {
 }
 
 func (EventType) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_storage_v1_records_proto_enumTypes[11].Descriptor()
+	return file_carillon_storage_v1_records_proto_enumTypes[12].Descriptor()
 }
 
 func (EventType) Type() protoreflect.EnumType {
-	return &file_carillon_storage_v1_records_proto_enumTypes[11]
+	return &file_carillon_storage_v1_records_proto_enumTypes[12]
 }
 
 func (x EventType) Number() protoreflect.EnumNumber {
@@ -809,7 +883,7 @@ func (x EventType) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EventType.Descriptor instead.
 func (EventType) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{11}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{12}
 }
 
 // KeyValue is one label or header; lists of them are sorted by key.
@@ -1380,8 +1454,12 @@ type Template struct {
 	BlobSize    uint64 `protobuf:"varint,13,opt,name=blob_size,json=blobSize,proto3" json:"blob_size,omitempty"`
 	// Level 2. The time limit for one attempt. 0 selects the queue's.
 	AttemptTimeoutMs int64 `protobuf:"varint,14,opt,name=attempt_timeout_ms,json=attemptTimeoutMs,proto3" json:"attempt_timeout_ms,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Level 3. Set for a one-shot job in a sequence.
+	Sequence *Sequence `protobuf:"bytes,15,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	// Level 3. If there are steps, the execution is a workflow run.
+	Steps         []*Step `protobuf:"bytes,16,rep,name=steps,proto3" json:"steps,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Template) Reset() {
@@ -1512,6 +1590,239 @@ func (x *Template) GetAttemptTimeoutMs() int64 {
 	return 0
 }
 
+func (x *Template) GetSequence() *Sequence {
+	if x != nil {
+		return x.Sequence
+	}
+	return nil
+}
+
+func (x *Template) GetSteps() []*Step {
+	if x != nil {
+		return x.Steps
+	}
+	return nil
+}
+
+// Sequence makes a job wait for the earlier ones with the same tenant, {tag}, queue and key.
+type Sequence struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Key   string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	// The sequence advances if this job becomes a dead letter.
+	ContinueOnFailure bool `protobuf:"varint,2,opt,name=continue_on_failure,json=continueOnFailure,proto3" json:"continue_on_failure,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *Sequence) Reset() {
+	*x = Sequence{}
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Sequence) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Sequence) ProtoMessage() {}
+
+func (x *Sequence) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Sequence.ProtoReflect.Descriptor instead.
+func (*Sequence) Descriptor() ([]byte, []int) {
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *Sequence) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *Sequence) GetContinueOnFailure() bool {
+	if x != nil {
+		return x.ContinueOnFailure
+	}
+	return false
+}
+
+// Step defines one step of a workflow. carillon.v1.Step describes the fields. Unset ones follow the run's template.
+type Step struct {
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Name             string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	After            []string               `protobuf:"bytes,2,rep,name=after,proto3" json:"after,omitempty"`
+	When             StepCondition          `protobuf:"varint,3,opt,name=when,proto3,enum=carillon.storage.v1.StepCondition" json:"when,omitempty"`
+	PayloadFrom      []string               `protobuf:"bytes,4,rep,name=payload_from,json=payloadFrom,proto3" json:"payload_from,omitempty"`
+	ForEach          string                 `protobuf:"bytes,5,opt,name=for_each,json=forEach,proto3" json:"for_each,omitempty"`
+	Parallelism      uint32                 `protobuf:"varint,6,opt,name=parallelism,proto3" json:"parallelism,omitempty"`
+	Queue            string                 `protobuf:"bytes,7,opt,name=queue,proto3" json:"queue,omitempty"`
+	HasPriority      bool                   `protobuf:"varint,8,opt,name=has_priority,json=hasPriority,proto3" json:"has_priority,omitempty"`
+	Priority         uint32                 `protobuf:"varint,9,opt,name=priority,proto3" json:"priority,omitempty"`
+	HasPayload       bool                   `protobuf:"varint,10,opt,name=has_payload,json=hasPayload,proto3" json:"has_payload,omitempty"`
+	Payload          []byte                 `protobuf:"bytes,11,opt,name=payload,proto3" json:"payload,omitempty"`
+	ContentType      string                 `protobuf:"bytes,12,opt,name=content_type,json=contentType,proto3" json:"content_type,omitempty"`
+	Headers          []*KeyValue            `protobuf:"bytes,13,rep,name=headers,proto3" json:"headers,omitempty"`
+	Retry            *RetryPolicy           `protobuf:"bytes,14,opt,name=retry,proto3" json:"retry,omitempty"`
+	LeaseMs          int64                  `protobuf:"varint,15,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`
+	AttemptTimeoutMs int64                  `protobuf:"varint,16,opt,name=attempt_timeout_ms,json=attemptTimeoutMs,proto3" json:"attempt_timeout_ms,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *Step) Reset() {
+	*x = Step{}
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Step) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Step) ProtoMessage() {}
+
+func (x *Step) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Step.ProtoReflect.Descriptor instead.
+func (*Step) Descriptor() ([]byte, []int) {
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *Step) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Step) GetAfter() []string {
+	if x != nil {
+		return x.After
+	}
+	return nil
+}
+
+func (x *Step) GetWhen() StepCondition {
+	if x != nil {
+		return x.When
+	}
+	return StepCondition_STEP_CONDITION_UNSPECIFIED
+}
+
+func (x *Step) GetPayloadFrom() []string {
+	if x != nil {
+		return x.PayloadFrom
+	}
+	return nil
+}
+
+func (x *Step) GetForEach() string {
+	if x != nil {
+		return x.ForEach
+	}
+	return ""
+}
+
+func (x *Step) GetParallelism() uint32 {
+	if x != nil {
+		return x.Parallelism
+	}
+	return 0
+}
+
+func (x *Step) GetQueue() string {
+	if x != nil {
+		return x.Queue
+	}
+	return ""
+}
+
+func (x *Step) GetHasPriority() bool {
+	if x != nil {
+		return x.HasPriority
+	}
+	return false
+}
+
+func (x *Step) GetPriority() uint32 {
+	if x != nil {
+		return x.Priority
+	}
+	return 0
+}
+
+func (x *Step) GetHasPayload() bool {
+	if x != nil {
+		return x.HasPayload
+	}
+	return false
+}
+
+func (x *Step) GetPayload() []byte {
+	if x != nil {
+		return x.Payload
+	}
+	return nil
+}
+
+func (x *Step) GetContentType() string {
+	if x != nil {
+		return x.ContentType
+	}
+	return ""
+}
+
+func (x *Step) GetHeaders() []*KeyValue {
+	if x != nil {
+		return x.Headers
+	}
+	return nil
+}
+
+func (x *Step) GetRetry() *RetryPolicy {
+	if x != nil {
+		return x.Retry
+	}
+	return nil
+}
+
+func (x *Step) GetLeaseMs() int64 {
+	if x != nil {
+		return x.LeaseMs
+	}
+	return 0
+}
+
+func (x *Step) GetAttemptTimeoutMs() int64 {
+	if x != nil {
+		return x.AttemptTimeoutMs
+	}
+	return 0
+}
+
 // Job is a job's row. A recurring or paused job keeps its template here. A one-shot job's template is in its
 // execution's row for the whole life of that execution.
 type Job struct {
@@ -1603,14 +1914,16 @@ type Job struct {
 	// Level 3. What a recurring job remembers of the scheduled executions that retention or a purge has removed.
 	RemovedRuns *RemovedRuns `protobuf:"bytes,75,opt,name=removed_runs,json=removedRuns,proto3" json:"removed_runs,omitempty"`
 	// Level 3. The retry policy of the job's queue. Set only in the results of commands and reads, never in a job's row.
-	QueueRetry    *RetryPolicy `protobuf:"bytes,76,opt,name=queue_retry,json=queueRetry,proto3" json:"queue_retry,omitempty"`
+	QueueRetry *RetryPolicy `protobuf:"bytes,76,opt,name=queue_retry,json=queueRetry,proto3" json:"queue_retry,omitempty"`
+	// Level 3. A copy of the template's, which never changes.
+	Sequence      *Sequence `protobuf:"bytes,77,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[7]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1622,7 +1935,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[7]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1635,7 +1948,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{7}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Job) GetVersion() uint64 {
@@ -1974,6 +2287,13 @@ func (x *Job) GetQueueRetry() *RetryPolicy {
 	return nil
 }
 
+func (x *Job) GetSequence() *Sequence {
+	if x != nil {
+		return x.Sequence
+	}
+	return nil
+}
+
 // RemovedRuns holds the nominal times of a job's latest removed execution, success and dead letter. Each is 0 if there is none.
 type RemovedRuns struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1987,7 +2307,7 @@ type RemovedRuns struct {
 
 func (x *RemovedRuns) Reset() {
 	*x = RemovedRuns{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[8]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1999,7 +2319,7 @@ func (x *RemovedRuns) String() string {
 func (*RemovedRuns) ProtoMessage() {}
 
 func (x *RemovedRuns) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[8]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2012,7 +2332,7 @@ func (x *RemovedRuns) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovedRuns.ProtoReflect.Descriptor instead.
 func (*RemovedRuns) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{8}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RemovedRuns) GetLastMs() int64 {
@@ -2058,7 +2378,7 @@ type ZoneChange struct {
 
 func (x *ZoneChange) Reset() {
 	*x = ZoneChange{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[9]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2070,7 +2390,7 @@ func (x *ZoneChange) String() string {
 func (*ZoneChange) ProtoMessage() {}
 
 func (x *ZoneChange) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[9]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2083,7 +2403,7 @@ func (x *ZoneChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ZoneChange.ProtoReflect.Descriptor instead.
 func (*ZoneChange) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{9}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ZoneChange) GetFromVersion() string {
@@ -2139,7 +2459,7 @@ type Pause struct {
 
 func (x *Pause) Reset() {
 	*x = Pause{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[10]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2151,7 +2471,7 @@ func (x *Pause) String() string {
 func (*Pause) ProtoMessage() {}
 
 func (x *Pause) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[10]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2164,7 +2484,7 @@ func (x *Pause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pause.ProtoReflect.Descriptor instead.
 func (*Pause) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{10}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Pause) GetBy() string {
@@ -2215,7 +2535,7 @@ type Attempt struct {
 
 func (x *Attempt) Reset() {
 	*x = Attempt{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[11]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2227,7 +2547,7 @@ func (x *Attempt) String() string {
 func (*Attempt) ProtoMessage() {}
 
 func (x *Attempt) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[11]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2240,7 +2560,7 @@ func (x *Attempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attempt.ProtoReflect.Descriptor instead.
 func (*Attempt) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{11}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Attempt) GetNumber() uint32 {
@@ -2372,14 +2692,23 @@ type Execution struct {
 	// Level 3. Set while leased, if attempt_deadline_ms does not limit the lease because the worker will report the timeout.
 	WorkerEnforcesTimeout bool `protobuf:"varint,58,opt,name=worker_enforces_timeout,json=workerEnforcesTimeout,proto3" json:"worker_enforces_timeout,omitempty"`
 	// Level 3. The retry policy of the latest attempt, if its queue made that differ from the template's.
-	Retry         *RetryPolicy `protobuf:"bytes,59,opt,name=retry,proto3" json:"retry,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Retry *RetryPolicy `protobuf:"bytes,59,opt,name=retry,proto3" json:"retry,omitempty"`
+	// Level 3. The position in its sequence, if a requeue has moved it. Otherwise that is its incarnation.
+	SequencePosition uint64 `protobuf:"varint,60,opt,name=sequence_position,json=sequencePosition,proto3" json:"sequence_position,omitempty"`
+	// Level 3. Set once it has waited for another job of its sequence, which does not count as lateness.
+	WasBlocked bool `protobuf:"varint,61,opt,name=was_blocked,json=wasBlocked,proto3" json:"was_blocked,omitempty"`
+	// Level 3. The head of a blocked execution's sequence. Set only in the results of reads.
+	BlockedBy string `protobuf:"bytes,62,opt,name=blocked_by,json=blockedBy,proto3" json:"blocked_by,omitempty"`
+	// Level 3. For a step, the kind and the discriminator of its run.
+	RunKind          ExecutionKind `protobuf:"varint,63,opt,name=run_kind,json=runKind,proto3,enum=carillon.storage.v1.ExecutionKind" json:"run_kind,omitempty"`
+	RunDiscriminator string        `protobuf:"bytes,64,opt,name=run_discriminator,json=runDiscriminator,proto3" json:"run_discriminator,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Execution) Reset() {
 	*x = Execution{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[12]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2391,7 +2720,7 @@ func (x *Execution) String() string {
 func (*Execution) ProtoMessage() {}
 
 func (x *Execution) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[12]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2404,7 +2733,7 @@ func (x *Execution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Execution.ProtoReflect.Descriptor instead.
 func (*Execution) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{12}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Execution) GetTenant() string {
@@ -2701,6 +3030,41 @@ func (x *Execution) GetRetry() *RetryPolicy {
 	return nil
 }
 
+func (x *Execution) GetSequencePosition() uint64 {
+	if x != nil {
+		return x.SequencePosition
+	}
+	return 0
+}
+
+func (x *Execution) GetWasBlocked() bool {
+	if x != nil {
+		return x.WasBlocked
+	}
+	return false
+}
+
+func (x *Execution) GetBlockedBy() string {
+	if x != nil {
+		return x.BlockedBy
+	}
+	return ""
+}
+
+func (x *Execution) GetRunKind() ExecutionKind {
+	if x != nil {
+		return x.RunKind
+	}
+	return ExecutionKind_EXECUTION_KIND_UNSPECIFIED
+}
+
+func (x *Execution) GetRunDiscriminator() string {
+	if x != nil {
+		return x.RunDiscriminator
+	}
+	return ""
+}
+
 // LogIndex lists the logs of an execution's attempts. Their pages follow its row. Level 3.
 type LogIndex struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2716,7 +3080,7 @@ type LogIndex struct {
 
 func (x *LogIndex) Reset() {
 	*x = LogIndex{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[13]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2728,7 +3092,7 @@ func (x *LogIndex) String() string {
 func (*LogIndex) ProtoMessage() {}
 
 func (x *LogIndex) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[13]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2741,7 +3105,7 @@ func (x *LogIndex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogIndex.ProtoReflect.Descriptor instead.
 func (*LogIndex) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{13}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *LogIndex) GetAttempts() []*AttemptLog {
@@ -2780,7 +3144,7 @@ type AttemptLog struct {
 
 func (x *AttemptLog) Reset() {
 	*x = AttemptLog{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[14]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2792,7 +3156,7 @@ func (x *AttemptLog) String() string {
 func (*AttemptLog) ProtoMessage() {}
 
 func (x *AttemptLog) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[14]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2805,7 +3169,7 @@ func (x *AttemptLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttemptLog.ProtoReflect.Descriptor instead.
 func (*AttemptLog) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{14}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *AttemptLog) GetFencing() uint64 {
@@ -2846,7 +3210,7 @@ type LogPage struct {
 
 func (x *LogPage) Reset() {
 	*x = LogPage{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[15]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2858,7 +3222,7 @@ func (x *LogPage) String() string {
 func (*LogPage) ProtoMessage() {}
 
 func (x *LogPage) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[15]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2871,7 +3235,7 @@ func (x *LogPage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogPage.ProtoReflect.Descriptor instead.
 func (*LogPage) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{15}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *LogPage) GetLines() []*LogLine {
@@ -2895,7 +3259,7 @@ type LogLine struct {
 
 func (x *LogLine) Reset() {
 	*x = LogLine{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[16]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2907,7 +3271,7 @@ func (x *LogLine) String() string {
 func (*LogLine) ProtoMessage() {}
 
 func (x *LogLine) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[16]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2920,7 +3284,7 @@ func (x *LogLine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogLine.ProtoReflect.Descriptor instead.
 func (*LogLine) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{16}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *LogLine) GetNumber() uint64 {
@@ -2977,7 +3341,7 @@ type Requeue struct {
 
 func (x *Requeue) Reset() {
 	*x = Requeue{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[17]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2989,7 +3353,7 @@ func (x *Requeue) String() string {
 func (*Requeue) ProtoMessage() {}
 
 func (x *Requeue) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[17]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3002,7 +3366,7 @@ func (x *Requeue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Requeue.ProtoReflect.Descriptor instead.
 func (*Requeue) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{17}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Requeue) GetAtMs() int64 {
@@ -3081,7 +3445,7 @@ type DeadLetterOrder struct {
 
 func (x *DeadLetterOrder) Reset() {
 	*x = DeadLetterOrder{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[18]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3093,7 +3457,7 @@ func (x *DeadLetterOrder) String() string {
 func (*DeadLetterOrder) ProtoMessage() {}
 
 func (x *DeadLetterOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[18]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3106,7 +3470,7 @@ func (x *DeadLetterOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterOrder.ProtoReflect.Descriptor instead.
 func (*DeadLetterOrder) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{18}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *DeadLetterOrder) GetBy() string {
@@ -3181,7 +3545,7 @@ type RangeVerdict struct {
 
 func (x *RangeVerdict) Reset() {
 	*x = RangeVerdict{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[19]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3193,7 +3557,7 @@ func (x *RangeVerdict) String() string {
 func (*RangeVerdict) ProtoMessage() {}
 
 func (x *RangeVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[19]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3206,7 +3570,7 @@ func (x *RangeVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeVerdict.ProtoReflect.Descriptor instead.
 func (*RangeVerdict) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{19}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *RangeVerdict) GetFromMs() int64 {
@@ -3275,7 +3639,7 @@ type IdempotencyRecord struct {
 
 func (x *IdempotencyRecord) Reset() {
 	*x = IdempotencyRecord{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[20]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3287,7 +3651,7 @@ func (x *IdempotencyRecord) String() string {
 func (*IdempotencyRecord) ProtoMessage() {}
 
 func (x *IdempotencyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[20]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3300,7 +3664,7 @@ func (x *IdempotencyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdempotencyRecord.ProtoReflect.Descriptor instead.
 func (*IdempotencyRecord) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{20}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *IdempotencyRecord) GetHash() []byte {
@@ -3492,14 +3856,18 @@ type Meta struct {
 	EventForkOffset uint64 `protobuf:"varint,84,opt,name=event_fork_offset,json=eventForkOffset,proto3" json:"event_fork_offset,omitempty"`
 	ForkFencing     uint64 `protobuf:"varint,85,opt,name=fork_fencing,json=forkFencing,proto3" json:"fork_fencing,omitempty"`
 	// Level 3. The shard that began this shard's event log. 0 in a shard that no split created.
-	EventLog      uint32 `protobuf:"varint,86,opt,name=event_log,json=eventLog,proto3" json:"event_log,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	EventLog uint32 `protobuf:"varint,86,opt,name=event_log,json=eventLog,proto3" json:"event_log,omitempty"`
+	// Level 3. Gauges: executions in the states BLOCKED and RUNNING, which held omits, and sequences whose head is a dead letter.
+	Blocked          uint64 `protobuf:"varint,90,opt,name=blocked,proto3" json:"blocked,omitempty"`
+	Running          uint64 `protobuf:"varint,91,opt,name=running,proto3" json:"running,omitempty"`
+	StalledSequences uint64 `protobuf:"varint,92,opt,name=stalled_sequences,json=stalledSequences,proto3" json:"stalled_sequences,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Meta) Reset() {
 	*x = Meta{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[21]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3511,7 +3879,7 @@ func (x *Meta) String() string {
 func (*Meta) ProtoMessage() {}
 
 func (x *Meta) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[21]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3524,7 +3892,7 @@ func (x *Meta) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Meta.ProtoReflect.Descriptor instead.
 func (*Meta) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{21}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Meta) GetLevel() uint32 {
@@ -3891,6 +4259,27 @@ func (x *Meta) GetEventLog() uint32 {
 	return 0
 }
 
+func (x *Meta) GetBlocked() uint64 {
+	if x != nil {
+		return x.Blocked
+	}
+	return 0
+}
+
+func (x *Meta) GetRunning() uint64 {
+	if x != nil {
+		return x.Running
+	}
+	return 0
+}
+
+func (x *Meta) GetStalledSequences() uint64 {
+	if x != nil {
+		return x.StalledSequences
+	}
+	return 0
+}
+
 // Quarantine stops a restored shard from firing, leasing and accepting work.
 type Quarantine struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3913,7 +4302,7 @@ type Quarantine struct {
 
 func (x *Quarantine) Reset() {
 	*x = Quarantine{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[22]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3925,7 +4314,7 @@ func (x *Quarantine) String() string {
 func (*Quarantine) ProtoMessage() {}
 
 func (x *Quarantine) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[22]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3938,7 +4327,7 @@ func (x *Quarantine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quarantine.ProtoReflect.Descriptor instead.
 func (*Quarantine) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{22}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Quarantine) GetBackupMs() int64 {
@@ -4038,7 +4427,7 @@ type QueueSettings struct {
 
 func (x *QueueSettings) Reset() {
 	*x = QueueSettings{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[23]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4050,7 +4439,7 @@ func (x *QueueSettings) String() string {
 func (*QueueSettings) ProtoMessage() {}
 
 func (x *QueueSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[23]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4063,7 +4452,7 @@ func (x *QueueSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueSettings.ProtoReflect.Descriptor instead.
 func (*QueueSettings) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{23}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *QueueSettings) GetName() string {
@@ -4199,7 +4588,7 @@ type PriorityShares struct {
 
 func (x *PriorityShares) Reset() {
 	*x = PriorityShares{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[24]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4211,7 +4600,7 @@ func (x *PriorityShares) String() string {
 func (*PriorityShares) ProtoMessage() {}
 
 func (x *PriorityShares) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[24]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4224,7 +4613,7 @@ func (x *PriorityShares) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PriorityShares.ProtoReflect.Descriptor instead.
 func (*PriorityShares) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{24}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *PriorityShares) GetWeights() []uint32 {
@@ -4275,7 +4664,7 @@ type TenantSettings struct {
 
 func (x *TenantSettings) Reset() {
 	*x = TenantSettings{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[25]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4287,7 +4676,7 @@ func (x *TenantSettings) String() string {
 func (*TenantSettings) ProtoMessage() {}
 
 func (x *TenantSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[25]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4300,7 +4689,7 @@ func (x *TenantSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantSettings.ProtoReflect.Descriptor instead.
 func (*TenantSettings) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{25}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *TenantSettings) GetName() string {
@@ -4413,7 +4802,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[26]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4425,7 +4814,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[26]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4438,7 +4827,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{26}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Quota) GetMaxPendingJobs() uint64 {
@@ -4479,7 +4868,7 @@ type Usage struct {
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[27]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4491,7 +4880,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[27]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4504,7 +4893,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{27}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Usage) GetEra() uint64 {
@@ -4560,7 +4949,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[28]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4572,7 +4961,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[28]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4585,7 +4974,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{28}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Limits) GetEra() uint64 {
@@ -4634,7 +5023,7 @@ type Rate struct {
 
 func (x *Rate) Reset() {
 	*x = Rate{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[29]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4646,7 +5035,7 @@ func (x *Rate) String() string {
 func (*Rate) ProtoMessage() {}
 
 func (x *Rate) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[29]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4659,7 +5048,7 @@ func (x *Rate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rate.ProtoReflect.Descriptor instead.
 func (*Rate) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{29}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Rate) GetStarts() uint32 {
@@ -4693,7 +5082,7 @@ type Permits struct {
 
 func (x *Permits) Reset() {
 	*x = Permits{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[30]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4705,7 +5094,7 @@ func (x *Permits) String() string {
 func (*Permits) ProtoMessage() {}
 
 func (x *Permits) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[30]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4718,7 +5107,7 @@ func (x *Permits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Permits.ProtoReflect.Descriptor instead.
 func (*Permits) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{30}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Permits) GetEra() uint64 {
@@ -4768,7 +5157,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[31]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4780,7 +5169,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[31]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4793,7 +5182,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{31}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Bucket) GetAtMs() int64 {
@@ -4827,7 +5216,7 @@ type Grants struct {
 
 func (x *Grants) Reset() {
 	*x = Grants{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[32]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4839,7 +5228,7 @@ func (x *Grants) String() string {
 func (*Grants) ProtoMessage() {}
 
 func (x *Grants) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[32]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4852,7 +5241,7 @@ func (x *Grants) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grants.ProtoReflect.Descriptor instead.
 func (*Grants) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{32}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Grants) GetEra() uint64 {
@@ -4924,7 +5313,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[33]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4936,7 +5325,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[33]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4949,7 +5338,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{33}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Grant) GetShard() uint32 {
@@ -5083,7 +5472,7 @@ type PauseRule struct {
 
 func (x *PauseRule) Reset() {
 	*x = PauseRule{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[34]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5095,7 +5484,7 @@ func (x *PauseRule) String() string {
 func (*PauseRule) ProtoMessage() {}
 
 func (x *PauseRule) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[34]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5108,7 +5497,7 @@ func (x *PauseRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseRule.ProtoReflect.Descriptor instead.
 func (*PauseRule) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{34}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *PauseRule) GetId() string {
@@ -5186,7 +5575,7 @@ type LabelSelector struct {
 
 func (x *LabelSelector) Reset() {
 	*x = LabelSelector{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5198,7 +5587,7 @@ func (x *LabelSelector) String() string {
 func (*LabelSelector) ProtoMessage() {}
 
 func (x *LabelSelector) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5211,7 +5600,7 @@ func (x *LabelSelector) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LabelSelector.ProtoReflect.Descriptor instead.
 func (*LabelSelector) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{35}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *LabelSelector) GetKey() string {
@@ -5273,7 +5662,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[36]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5285,7 +5674,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[36]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5298,7 +5687,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{36}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Task) GetId() string {
@@ -5453,7 +5842,7 @@ type Origin struct {
 
 func (x *Origin) Reset() {
 	*x = Origin{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[37]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5465,7 +5854,7 @@ func (x *Origin) String() string {
 func (*Origin) ProtoMessage() {}
 
 func (x *Origin) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[37]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5478,7 +5867,7 @@ func (x *Origin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Origin.ProtoReflect.Descriptor instead.
 func (*Origin) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{37}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Origin) GetRequestId() string {
@@ -5513,7 +5902,7 @@ type SlotIncarnation struct {
 
 func (x *SlotIncarnation) Reset() {
 	*x = SlotIncarnation{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[38]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5525,7 +5914,7 @@ func (x *SlotIncarnation) String() string {
 func (*SlotIncarnation) ProtoMessage() {}
 
 func (x *SlotIncarnation) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[38]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5538,7 +5927,7 @@ func (x *SlotIncarnation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotIncarnation.ProtoReflect.Descriptor instead.
 func (*SlotIncarnation) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{38}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *SlotIncarnation) GetFirstSlot() uint32 {
@@ -5581,7 +5970,7 @@ type Backfill struct {
 
 func (x *Backfill) Reset() {
 	*x = Backfill{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[39]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5593,7 +5982,7 @@ func (x *Backfill) String() string {
 func (*Backfill) ProtoMessage() {}
 
 func (x *Backfill) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[39]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5606,7 +5995,7 @@ func (x *Backfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backfill.ProtoReflect.Descriptor instead.
 func (*Backfill) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{39}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Backfill) GetId() string {
@@ -5730,7 +6119,7 @@ type Filter struct {
 
 func (x *Filter) Reset() {
 	*x = Filter{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[40]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5742,7 +6131,7 @@ func (x *Filter) String() string {
 func (*Filter) ProtoMessage() {}
 
 func (x *Filter) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[40]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5755,7 +6144,7 @@ func (x *Filter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filter.ProtoReflect.Descriptor instead.
 func (*Filter) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{40}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Filter) GetTenant() string {
@@ -5859,7 +6248,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[41]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5871,7 +6260,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[41]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5884,7 +6273,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{41}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Event) GetType() EventType {
@@ -6056,7 +6445,7 @@ type EventRecord struct {
 
 func (x *EventRecord) Reset() {
 	*x = EventRecord{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[42]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6068,7 +6457,7 @@ func (x *EventRecord) String() string {
 func (*EventRecord) ProtoMessage() {}
 
 func (x *EventRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[42]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6081,7 +6470,7 @@ func (x *EventRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventRecord.ProtoReflect.Descriptor instead.
 func (*EventRecord) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{42}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *EventRecord) GetSchema() uint32 {
@@ -6146,7 +6535,7 @@ type AuditRecord struct {
 
 func (x *AuditRecord) Reset() {
 	*x = AuditRecord{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[43]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6158,7 +6547,7 @@ func (x *AuditRecord) String() string {
 func (*AuditRecord) ProtoMessage() {}
 
 func (x *AuditRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[43]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6171,7 +6560,7 @@ func (x *AuditRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRecord.ProtoReflect.Descriptor instead.
 func (*AuditRecord) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{43}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *AuditRecord) GetId() []byte {
@@ -6316,7 +6705,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\bmax_lost\x18\x06 \x01(\rR\amaxLost\x12$\n" +
 	"\x0emax_elapsed_ms\x18\a \x01(\x03R\fmaxElapsedMs\x12,\n" +
 	"\x12strict_max_elapsed\x18\b \x01(\bR\x10strictMaxElapsed\x12\x16\n" +
-	"\x06pinned\x18\t \x01(\rR\x06pinned\"\x86\x04\n" +
+	"\x06pinned\x18\t \x01(\rR\x06pinned\"\xf2\x04\n" +
 	"\bTemplate\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x1a\n" +
 	"\bpriority\x18\x02 \x01(\rR\bpriority\x12!\n" +
@@ -6333,7 +6722,31 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\fretention_ms\x18\v \x01(\x03R\vretentionMs\x12!\n" +
 	"\fblob_version\x18\f \x01(\x04R\vblobVersion\x12\x1b\n" +
 	"\tblob_size\x18\r \x01(\x04R\bblobSize\x12,\n" +
-	"\x12attempt_timeout_ms\x18\x0e \x01(\x03R\x10attemptTimeoutMs\"\xca\x0e\n" +
+	"\x12attempt_timeout_ms\x18\x0e \x01(\x03R\x10attemptTimeoutMs\x129\n" +
+	"\bsequence\x18\x0f \x01(\v2\x1d.carillon.storage.v1.SequenceR\bsequence\x12/\n" +
+	"\x05steps\x18\x10 \x03(\v2\x19.carillon.storage.v1.StepR\x05steps\"L\n" +
+	"\bSequence\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
+	"\x13continue_on_failure\x18\x02 \x01(\bR\x11continueOnFailure\"\xb5\x04\n" +
+	"\x04Step\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05after\x18\x02 \x03(\tR\x05after\x126\n" +
+	"\x04when\x18\x03 \x01(\x0e2\".carillon.storage.v1.StepConditionR\x04when\x12!\n" +
+	"\fpayload_from\x18\x04 \x03(\tR\vpayloadFrom\x12\x19\n" +
+	"\bfor_each\x18\x05 \x01(\tR\aforEach\x12 \n" +
+	"\vparallelism\x18\x06 \x01(\rR\vparallelism\x12\x14\n" +
+	"\x05queue\x18\a \x01(\tR\x05queue\x12!\n" +
+	"\fhas_priority\x18\b \x01(\bR\vhasPriority\x12\x1a\n" +
+	"\bpriority\x18\t \x01(\rR\bpriority\x12\x1f\n" +
+	"\vhas_payload\x18\n" +
+	" \x01(\bR\n" +
+	"hasPayload\x12\x18\n" +
+	"\apayload\x18\v \x01(\fR\apayload\x12!\n" +
+	"\fcontent_type\x18\f \x01(\tR\vcontentType\x127\n" +
+	"\aheaders\x18\r \x03(\v2\x1d.carillon.storage.v1.KeyValueR\aheaders\x126\n" +
+	"\x05retry\x18\x0e \x01(\v2 .carillon.storage.v1.RetryPolicyR\x05retry\x12\x19\n" +
+	"\blease_ms\x18\x0f \x01(\x03R\aleaseMs\x12,\n" +
+	"\x12attempt_timeout_ms\x18\x10 \x01(\x03R\x10attemptTimeoutMs\"\x85\x0f\n" +
 	"\x03Job\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x123\n" +
@@ -6393,7 +6806,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\fhandler_hash\x18J \x01(\x06R\vhandlerHash\x12C\n" +
 	"\fremoved_runs\x18K \x01(\v2 .carillon.storage.v1.RemovedRunsR\vremovedRuns\x12A\n" +
 	"\vqueue_retry\x18L \x01(\v2 .carillon.storage.v1.RetryPolicyR\n" +
-	"queueRetry\"\xa8\x01\n" +
+	"queueRetry\x129\n" +
+	"\bsequence\x18M \x01(\v2\x1d.carillon.storage.v1.SequenceR\bsequence\"\xa8\x01\n" +
 	"\vRemovedRuns\x12\x17\n" +
 	"\alast_ms\x18\x01 \x01(\x03R\x06lastMs\x12B\n" +
 	"\n" +
@@ -6426,7 +6840,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\aoutcome\x18\x06 \x01(\x0e2\x1c.carillon.storage.v1.OutcomeR\aoutcome\x12\x14\n" +
 	"\x05error\x18\a \x01(\tR\x05error\x12\x16\n" +
 	"\x06digest\x18\b \x01(\x06R\x06digest\x129\n" +
-	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\"\xe1\v\n" +
+	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\"\xba\r\n" +
 	"\tExecution\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12 \n" +
@@ -6477,7 +6891,14 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"replacedBy\x12\x19\n" +
 	"\bhas_logs\x182 \x01(\bR\ahasLogs\x126\n" +
 	"\x17worker_enforces_timeout\x18: \x01(\bR\x15workerEnforcesTimeout\x126\n" +
-	"\x05retry\x18; \x01(\v2 .carillon.storage.v1.RetryPolicyR\x05retry\"\x91\x01\n" +
+	"\x05retry\x18; \x01(\v2 .carillon.storage.v1.RetryPolicyR\x05retry\x12+\n" +
+	"\x11sequence_position\x18< \x01(\x04R\x10sequencePosition\x12\x1f\n" +
+	"\vwas_blocked\x18= \x01(\bR\n" +
+	"wasBlocked\x12\x1d\n" +
+	"\n" +
+	"blocked_by\x18> \x01(\tR\tblockedBy\x12=\n" +
+	"\brun_kind\x18? \x01(\x0e2\".carillon.storage.v1.ExecutionKindR\arunKind\x12+\n" +
+	"\x11run_discriminator\x18@ \x01(\tR\x10runDiscriminator\"\x91\x01\n" +
 	"\bLogIndex\x12;\n" +
 	"\battempts\x18\x01 \x03(\v2\x1f.carillon.storage.v1.AttemptLogR\battempts\x12)\n" +
 	"\x10attempts_omitted\x18\x02 \x01(\bR\x0fattemptsOmitted\x12\x1d\n" +
@@ -6546,7 +6967,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\n" +
 	"created_ms\x18\x10 \x01(\x03R\tcreatedMs\x12\x19\n" +
 	"\bfirst_ms\x18\x11 \x01(\x03R\afirstMs\x12<\n" +
-	"\texecution\x18\x12 \x01(\v2\x1e.carillon.storage.v1.ExecutionR\texecution\"\xbd\x0e\n" +
+	"\texecution\x18\x12 \x01(\v2\x1e.carillon.storage.v1.ExecutionR\texecution\"\x9e\x0f\n" +
 	"\x04Meta\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x1f\n" +
 	"\vleader_term\x18\x02 \x01(\x04R\n" +
@@ -6612,7 +7033,10 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x05birth\x18S \x01(\v2\x1a.carillon.storage.v1.SplitR\x05birth\x12*\n" +
 	"\x11event_fork_offset\x18T \x01(\x04R\x0feventForkOffset\x12!\n" +
 	"\ffork_fencing\x18U \x01(\x04R\vforkFencing\x12\x1b\n" +
-	"\tevent_log\x18V \x01(\rR\beventLog\"\xc1\x02\n" +
+	"\tevent_log\x18V \x01(\rR\beventLog\x12\x18\n" +
+	"\ablocked\x18Z \x01(\x04R\ablocked\x12\x18\n" +
+	"\arunning\x18[ \x01(\x04R\arunning\x12+\n" +
+	"\x11stalled_sequences\x18\\ \x01(\x04R\x10stalledSequences\"\xc1\x02\n" +
 	"\n" +
 	"Quarantine\x12\x1b\n" +
 	"\tbackup_ms\x18\x01 \x01(\x03R\bbackupMs\x12\x1f\n" +
@@ -6856,7 +7280,12 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x04node\x18\v \x01(\tR\x04node\x12\x14\n" +
 	"\x05count\x18\f \x01(\x04R\x05count\x12\x1d\n" +
 	"\n" +
-	"expires_ms\x18\r \x01(\x03R\texpiresMs*\x81\x01\n" +
+	"expires_ms\x18\r \x01(\x03R\texpiresMs*\x83\x01\n" +
+	"\rStepCondition\x12\x1e\n" +
+	"\x1aSTEP_CONDITION_UNSPECIFIED\x10\x00\x12\x1c\n" +
+	"\x18STEP_CONDITION_SUCCEEDED\x10\x01\x12\x19\n" +
+	"\x15STEP_CONDITION_FAILED\x10\x02\x12\x19\n" +
+	"\x15STEP_CONDITION_ALWAYS\x10\x03*\x81\x01\n" +
 	"\bJobState\x12\x19\n" +
 	"\x15JOB_STATE_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10JOB_STATE_ACTIVE\x10\x01\x12\x14\n" +
@@ -6885,12 +7314,13 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\fOVERLAP_SKIP\x10\x02\x12\x15\n" +
 	"\x11OVERLAP_QUEUE_ONE\x10\x03\x12\x15\n" +
 	"\x11OVERLAP_QUEUE_ALL\x10\x04\x12\x1a\n" +
-	"\x16OVERLAP_CANCEL_RUNNING\x10\x05*\x85\x01\n" +
+	"\x16OVERLAP_CANCEL_RUNNING\x10\x05*\x9e\x01\n" +
 	"\rExecutionKind\x12\x1e\n" +
 	"\x1aEXECUTION_KIND_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17EXECUTION_KIND_SCHEDULE\x10\x01\x12\x1a\n" +
 	"\x16EXECUTION_KIND_TRIGGER\x10\x02\x12\x1b\n" +
-	"\x17EXECUTION_KIND_BACKFILL\x10\x03*\xb5\x02\n" +
+	"\x17EXECUTION_KIND_BACKFILL\x10\x03\x12\x17\n" +
+	"\x13EXECUTION_KIND_STEP\x10\x04*\x81\x03\n" +
 	"\x0eExecutionState\x12\x1f\n" +
 	"\x1bEXECUTION_STATE_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17EXECUTION_STATE_WAITING\x10\x01\x12\x19\n" +
@@ -6901,7 +7331,9 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x14EXECUTION_STATE_DEAD\x10\x06\x12\x1d\n" +
 	"\x19EXECUTION_STATE_CANCELLED\x10\a\x12\x1b\n" +
 	"\x17EXECUTION_STATE_EXPIRED\x10\b\x12\x1b\n" +
-	"\x17EXECUTION_STATE_SKIPPED\x10\t*\xe4\x01\n" +
+	"\x17EXECUTION_STATE_SKIPPED\x10\t\x12$\n" +
+	"\x17EXECUTION_STATE_BLOCKED\x10\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01\x12$\n" +
+	"\x17EXECUTION_STATE_RUNNING\x10\xfe\xff\xff\xff\xff\xff\xff\xff\xff\x01*\xe4\x01\n" +
 	"\aOutcome\x12\x17\n" +
 	"\x13OUTCOME_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11OUTCOME_SUCCEEDED\x10\x01\x12\x12\n" +
@@ -6933,7 +7365,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x17DEAD_REASON_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12DEAD_REASON_FAILED\x10\x01\x12\x18\n" +
 	"\x14DEAD_REASON_POISONED\x10\x02\x12\x18\n" +
-	"\x14DEAD_REASON_RESTORED\x10\x03*\x95\x06\n" +
+	"\x14DEAD_REASON_RESTORED\x10\x03*\xe1\x06\n" +
 	"\tEventType\x12\x1a\n" +
 	"\x16EVENT_TYPE_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16EVENT_TYPE_JOB_CREATED\x10\x01\x12\x1a\n" +
@@ -6964,7 +7396,10 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x13EVENT_TYPE_POISONED\x10$\x12\x18\n" +
 	"\x14EVENT_TYPE_TIMED_OUT\x10%\x12\x1a\n" +
 	"\x16EVENT_TYPE_PAUSE_BEGAN\x10(\x12\x1a\n" +
-	"\x16EVENT_TYPE_PAUSE_ENDED\x10)BLZJgithub.com/carillon-scheduler/carillon/proto/carillon/storage/v1;storagev1b\x06proto3"
+	"\x16EVENT_TYPE_PAUSE_ENDED\x10)\x12\x16\n" +
+	"\x12EVENT_TYPE_BLOCKED\x10*\x12\x16\n" +
+	"\x12EVENT_TYPE_RUNNING\x10+\x12\x1a\n" +
+	"\x16EVENT_TYPE_STEP_FAILED\x10,BLZJgithub.com/carillon-scheduler/carillon/proto/carillon/storage/v1;storagev1b\x06proto3"
 
 var (
 	file_carillon_storage_v1_records_proto_rawDescOnce sync.Once
@@ -6978,143 +7413,153 @@ func file_carillon_storage_v1_records_proto_rawDescGZIP() []byte {
 	return file_carillon_storage_v1_records_proto_rawDescData
 }
 
-var file_carillon_storage_v1_records_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
-var file_carillon_storage_v1_records_proto_msgTypes = make([]protoimpl.MessageInfo, 44)
+var file_carillon_storage_v1_records_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
+var file_carillon_storage_v1_records_proto_msgTypes = make([]protoimpl.MessageInfo, 46)
 var file_carillon_storage_v1_records_proto_goTypes = []any{
-	(JobState)(0),             // 0: carillon.storage.v1.JobState
-	(CatchUp)(0),              // 1: carillon.storage.v1.CatchUp
-	(CreateOutcome)(0),        // 2: carillon.storage.v1.CreateOutcome
-	(PutOutcome)(0),           // 3: carillon.storage.v1.PutOutcome
-	(Overlap)(0),              // 4: carillon.storage.v1.Overlap
-	(ExecutionKind)(0),        // 5: carillon.storage.v1.ExecutionKind
-	(ExecutionState)(0),       // 6: carillon.storage.v1.ExecutionState
-	(Outcome)(0),              // 7: carillon.storage.v1.Outcome
-	(ReleaseMode)(0),          // 8: carillon.storage.v1.ReleaseMode
-	(TaskKind)(0),             // 9: carillon.storage.v1.TaskKind
-	(DeadReason)(0),           // 10: carillon.storage.v1.DeadReason
-	(EventType)(0),            // 11: carillon.storage.v1.EventType
-	(*KeyValue)(nil),          // 12: carillon.storage.v1.KeyValue
-	(*Every)(nil),             // 13: carillon.storage.v1.Every
-	(*Cron)(nil),              // 14: carillon.storage.v1.Cron
-	(*Horizon)(nil),           // 15: carillon.storage.v1.Horizon
-	(*Schedule)(nil),          // 16: carillon.storage.v1.Schedule
-	(*RetryPolicy)(nil),       // 17: carillon.storage.v1.RetryPolicy
-	(*Template)(nil),          // 18: carillon.storage.v1.Template
-	(*Job)(nil),               // 19: carillon.storage.v1.Job
-	(*RemovedRuns)(nil),       // 20: carillon.storage.v1.RemovedRuns
-	(*ZoneChange)(nil),        // 21: carillon.storage.v1.ZoneChange
-	(*Pause)(nil),             // 22: carillon.storage.v1.Pause
-	(*Attempt)(nil),           // 23: carillon.storage.v1.Attempt
-	(*Execution)(nil),         // 24: carillon.storage.v1.Execution
-	(*LogIndex)(nil),          // 25: carillon.storage.v1.LogIndex
-	(*AttemptLog)(nil),        // 26: carillon.storage.v1.AttemptLog
-	(*LogPage)(nil),           // 27: carillon.storage.v1.LogPage
-	(*LogLine)(nil),           // 28: carillon.storage.v1.LogLine
-	(*Requeue)(nil),           // 29: carillon.storage.v1.Requeue
-	(*DeadLetterOrder)(nil),   // 30: carillon.storage.v1.DeadLetterOrder
-	(*RangeVerdict)(nil),      // 31: carillon.storage.v1.RangeVerdict
-	(*IdempotencyRecord)(nil), // 32: carillon.storage.v1.IdempotencyRecord
-	(*Meta)(nil),              // 33: carillon.storage.v1.Meta
-	(*Quarantine)(nil),        // 34: carillon.storage.v1.Quarantine
-	(*QueueSettings)(nil),     // 35: carillon.storage.v1.QueueSettings
-	(*PriorityShares)(nil),    // 36: carillon.storage.v1.PriorityShares
-	(*TenantSettings)(nil),    // 37: carillon.storage.v1.TenantSettings
-	(*Quota)(nil),             // 38: carillon.storage.v1.Quota
-	(*Usage)(nil),             // 39: carillon.storage.v1.Usage
-	(*Limits)(nil),            // 40: carillon.storage.v1.Limits
-	(*Rate)(nil),              // 41: carillon.storage.v1.Rate
-	(*Permits)(nil),           // 42: carillon.storage.v1.Permits
-	(*Bucket)(nil),            // 43: carillon.storage.v1.Bucket
-	(*Grants)(nil),            // 44: carillon.storage.v1.Grants
-	(*Grant)(nil),             // 45: carillon.storage.v1.Grant
-	(*PauseRule)(nil),         // 46: carillon.storage.v1.PauseRule
-	(*LabelSelector)(nil),     // 47: carillon.storage.v1.LabelSelector
-	(*Task)(nil),              // 48: carillon.storage.v1.Task
-	(*Origin)(nil),            // 49: carillon.storage.v1.Origin
-	(*SlotIncarnation)(nil),   // 50: carillon.storage.v1.SlotIncarnation
-	(*Backfill)(nil),          // 51: carillon.storage.v1.Backfill
-	(*Filter)(nil),            // 52: carillon.storage.v1.Filter
-	(*Event)(nil),             // 53: carillon.storage.v1.Event
-	(*EventRecord)(nil),       // 54: carillon.storage.v1.EventRecord
-	(*AuditRecord)(nil),       // 55: carillon.storage.v1.AuditRecord
-	(*Split)(nil),             // 56: carillon.storage.v1.Split
-	(*Seal)(nil),              // 57: carillon.storage.v1.Seal
+	(StepCondition)(0),        // 0: carillon.storage.v1.StepCondition
+	(JobState)(0),             // 1: carillon.storage.v1.JobState
+	(CatchUp)(0),              // 2: carillon.storage.v1.CatchUp
+	(CreateOutcome)(0),        // 3: carillon.storage.v1.CreateOutcome
+	(PutOutcome)(0),           // 4: carillon.storage.v1.PutOutcome
+	(Overlap)(0),              // 5: carillon.storage.v1.Overlap
+	(ExecutionKind)(0),        // 6: carillon.storage.v1.ExecutionKind
+	(ExecutionState)(0),       // 7: carillon.storage.v1.ExecutionState
+	(Outcome)(0),              // 8: carillon.storage.v1.Outcome
+	(ReleaseMode)(0),          // 9: carillon.storage.v1.ReleaseMode
+	(TaskKind)(0),             // 10: carillon.storage.v1.TaskKind
+	(DeadReason)(0),           // 11: carillon.storage.v1.DeadReason
+	(EventType)(0),            // 12: carillon.storage.v1.EventType
+	(*KeyValue)(nil),          // 13: carillon.storage.v1.KeyValue
+	(*Every)(nil),             // 14: carillon.storage.v1.Every
+	(*Cron)(nil),              // 15: carillon.storage.v1.Cron
+	(*Horizon)(nil),           // 16: carillon.storage.v1.Horizon
+	(*Schedule)(nil),          // 17: carillon.storage.v1.Schedule
+	(*RetryPolicy)(nil),       // 18: carillon.storage.v1.RetryPolicy
+	(*Template)(nil),          // 19: carillon.storage.v1.Template
+	(*Sequence)(nil),          // 20: carillon.storage.v1.Sequence
+	(*Step)(nil),              // 21: carillon.storage.v1.Step
+	(*Job)(nil),               // 22: carillon.storage.v1.Job
+	(*RemovedRuns)(nil),       // 23: carillon.storage.v1.RemovedRuns
+	(*ZoneChange)(nil),        // 24: carillon.storage.v1.ZoneChange
+	(*Pause)(nil),             // 25: carillon.storage.v1.Pause
+	(*Attempt)(nil),           // 26: carillon.storage.v1.Attempt
+	(*Execution)(nil),         // 27: carillon.storage.v1.Execution
+	(*LogIndex)(nil),          // 28: carillon.storage.v1.LogIndex
+	(*AttemptLog)(nil),        // 29: carillon.storage.v1.AttemptLog
+	(*LogPage)(nil),           // 30: carillon.storage.v1.LogPage
+	(*LogLine)(nil),           // 31: carillon.storage.v1.LogLine
+	(*Requeue)(nil),           // 32: carillon.storage.v1.Requeue
+	(*DeadLetterOrder)(nil),   // 33: carillon.storage.v1.DeadLetterOrder
+	(*RangeVerdict)(nil),      // 34: carillon.storage.v1.RangeVerdict
+	(*IdempotencyRecord)(nil), // 35: carillon.storage.v1.IdempotencyRecord
+	(*Meta)(nil),              // 36: carillon.storage.v1.Meta
+	(*Quarantine)(nil),        // 37: carillon.storage.v1.Quarantine
+	(*QueueSettings)(nil),     // 38: carillon.storage.v1.QueueSettings
+	(*PriorityShares)(nil),    // 39: carillon.storage.v1.PriorityShares
+	(*TenantSettings)(nil),    // 40: carillon.storage.v1.TenantSettings
+	(*Quota)(nil),             // 41: carillon.storage.v1.Quota
+	(*Usage)(nil),             // 42: carillon.storage.v1.Usage
+	(*Limits)(nil),            // 43: carillon.storage.v1.Limits
+	(*Rate)(nil),              // 44: carillon.storage.v1.Rate
+	(*Permits)(nil),           // 45: carillon.storage.v1.Permits
+	(*Bucket)(nil),            // 46: carillon.storage.v1.Bucket
+	(*Grants)(nil),            // 47: carillon.storage.v1.Grants
+	(*Grant)(nil),             // 48: carillon.storage.v1.Grant
+	(*PauseRule)(nil),         // 49: carillon.storage.v1.PauseRule
+	(*LabelSelector)(nil),     // 50: carillon.storage.v1.LabelSelector
+	(*Task)(nil),              // 51: carillon.storage.v1.Task
+	(*Origin)(nil),            // 52: carillon.storage.v1.Origin
+	(*SlotIncarnation)(nil),   // 53: carillon.storage.v1.SlotIncarnation
+	(*Backfill)(nil),          // 54: carillon.storage.v1.Backfill
+	(*Filter)(nil),            // 55: carillon.storage.v1.Filter
+	(*Event)(nil),             // 56: carillon.storage.v1.Event
+	(*EventRecord)(nil),       // 57: carillon.storage.v1.EventRecord
+	(*AuditRecord)(nil),       // 58: carillon.storage.v1.AuditRecord
+	(*Split)(nil),             // 59: carillon.storage.v1.Split
+	(*Seal)(nil),              // 60: carillon.storage.v1.Seal
 }
 var file_carillon_storage_v1_records_proto_depIdxs = []int32{
-	31, // 0: carillon.storage.v1.Horizon.skipped:type_name -> carillon.storage.v1.RangeVerdict
-	13, // 1: carillon.storage.v1.Schedule.every:type_name -> carillon.storage.v1.Every
-	14, // 2: carillon.storage.v1.Schedule.cron:type_name -> carillon.storage.v1.Cron
-	12, // 3: carillon.storage.v1.Template.headers:type_name -> carillon.storage.v1.KeyValue
-	17, // 4: carillon.storage.v1.Template.retry:type_name -> carillon.storage.v1.RetryPolicy
-	0,  // 5: carillon.storage.v1.Job.state:type_name -> carillon.storage.v1.JobState
-	16, // 6: carillon.storage.v1.Job.schedule:type_name -> carillon.storage.v1.Schedule
-	1,  // 7: carillon.storage.v1.Job.catch_up:type_name -> carillon.storage.v1.CatchUp
-	12, // 8: carillon.storage.v1.Job.labels:type_name -> carillon.storage.v1.KeyValue
-	18, // 9: carillon.storage.v1.Job.template:type_name -> carillon.storage.v1.Template
-	4,  // 10: carillon.storage.v1.Job.overlap:type_name -> carillon.storage.v1.Overlap
-	15, // 11: carillon.storage.v1.Job.horizon:type_name -> carillon.storage.v1.Horizon
-	21, // 12: carillon.storage.v1.Job.zone_change:type_name -> carillon.storage.v1.ZoneChange
-	22, // 13: carillon.storage.v1.Job.pause:type_name -> carillon.storage.v1.Pause
-	1,  // 14: carillon.storage.v1.Job.held_rule:type_name -> carillon.storage.v1.CatchUp
-	20, // 15: carillon.storage.v1.Job.removed_runs:type_name -> carillon.storage.v1.RemovedRuns
-	17, // 16: carillon.storage.v1.Job.queue_retry:type_name -> carillon.storage.v1.RetryPolicy
-	6,  // 17: carillon.storage.v1.RemovedRuns.last_state:type_name -> carillon.storage.v1.ExecutionState
-	1,  // 18: carillon.storage.v1.Pause.resume:type_name -> carillon.storage.v1.CatchUp
-	7,  // 19: carillon.storage.v1.Attempt.outcome:type_name -> carillon.storage.v1.Outcome
-	6,  // 20: carillon.storage.v1.Attempt.state:type_name -> carillon.storage.v1.ExecutionState
-	5,  // 21: carillon.storage.v1.Execution.kind:type_name -> carillon.storage.v1.ExecutionKind
-	18, // 22: carillon.storage.v1.Execution.template:type_name -> carillon.storage.v1.Template
-	6,  // 23: carillon.storage.v1.Execution.state:type_name -> carillon.storage.v1.ExecutionState
-	23, // 24: carillon.storage.v1.Execution.attempts:type_name -> carillon.storage.v1.Attempt
-	29, // 25: carillon.storage.v1.Execution.requeues:type_name -> carillon.storage.v1.Requeue
-	17, // 26: carillon.storage.v1.Execution.retry:type_name -> carillon.storage.v1.RetryPolicy
-	26, // 27: carillon.storage.v1.LogIndex.attempts:type_name -> carillon.storage.v1.AttemptLog
-	28, // 28: carillon.storage.v1.LogPage.lines:type_name -> carillon.storage.v1.LogLine
-	19, // 29: carillon.storage.v1.IdempotencyRecord.job:type_name -> carillon.storage.v1.Job
-	3,  // 30: carillon.storage.v1.IdempotencyRecord.put:type_name -> carillon.storage.v1.PutOutcome
-	30, // 31: carillon.storage.v1.IdempotencyRecord.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	2,  // 32: carillon.storage.v1.IdempotencyRecord.create:type_name -> carillon.storage.v1.CreateOutcome
-	24, // 33: carillon.storage.v1.IdempotencyRecord.execution:type_name -> carillon.storage.v1.Execution
-	34, // 34: carillon.storage.v1.Meta.quarantine:type_name -> carillon.storage.v1.Quarantine
-	34, // 35: carillon.storage.v1.Meta.released:type_name -> carillon.storage.v1.Quarantine
-	56, // 36: carillon.storage.v1.Meta.split:type_name -> carillon.storage.v1.Split
-	57, // 37: carillon.storage.v1.Meta.seal:type_name -> carillon.storage.v1.Seal
-	56, // 38: carillon.storage.v1.Meta.birth:type_name -> carillon.storage.v1.Split
-	8,  // 39: carillon.storage.v1.Quarantine.mode:type_name -> carillon.storage.v1.ReleaseMode
-	12, // 40: carillon.storage.v1.QueueSettings.labels:type_name -> carillon.storage.v1.KeyValue
-	22, // 41: carillon.storage.v1.QueueSettings.pause:type_name -> carillon.storage.v1.Pause
-	36, // 42: carillon.storage.v1.QueueSettings.shares:type_name -> carillon.storage.v1.PriorityShares
-	40, // 43: carillon.storage.v1.QueueSettings.limits:type_name -> carillon.storage.v1.Limits
-	17, // 44: carillon.storage.v1.QueueSettings.retry:type_name -> carillon.storage.v1.RetryPolicy
-	12, // 45: carillon.storage.v1.TenantSettings.labels:type_name -> carillon.storage.v1.KeyValue
-	22, // 46: carillon.storage.v1.TenantSettings.pause:type_name -> carillon.storage.v1.Pause
-	40, // 47: carillon.storage.v1.TenantSettings.limits:type_name -> carillon.storage.v1.Limits
-	38, // 48: carillon.storage.v1.TenantSettings.quota:type_name -> carillon.storage.v1.Quota
-	41, // 49: carillon.storage.v1.Limits.rate:type_name -> carillon.storage.v1.Rate
-	41, // 50: carillon.storage.v1.Limits.key_rate:type_name -> carillon.storage.v1.Rate
-	43, // 51: carillon.storage.v1.Permits.bucket:type_name -> carillon.storage.v1.Bucket
-	45, // 52: carillon.storage.v1.Grants.shards:type_name -> carillon.storage.v1.Grant
-	47, // 53: carillon.storage.v1.PauseRule.labels:type_name -> carillon.storage.v1.LabelSelector
-	22, // 54: carillon.storage.v1.PauseRule.pause:type_name -> carillon.storage.v1.Pause
-	9,  // 55: carillon.storage.v1.Task.kind:type_name -> carillon.storage.v1.TaskKind
-	52, // 56: carillon.storage.v1.Task.filter:type_name -> carillon.storage.v1.Filter
-	1,  // 57: carillon.storage.v1.Task.resume:type_name -> carillon.storage.v1.CatchUp
-	51, // 58: carillon.storage.v1.Task.backfill:type_name -> carillon.storage.v1.Backfill
-	30, // 59: carillon.storage.v1.Task.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	50, // 60: carillon.storage.v1.Task.slot_incarnations:type_name -> carillon.storage.v1.SlotIncarnation
-	49, // 61: carillon.storage.v1.Task.origin:type_name -> carillon.storage.v1.Origin
-	16, // 62: carillon.storage.v1.Backfill.schedule:type_name -> carillon.storage.v1.Schedule
-	47, // 63: carillon.storage.v1.Filter.labels:type_name -> carillon.storage.v1.LabelSelector
-	10, // 64: carillon.storage.v1.Filter.reason:type_name -> carillon.storage.v1.DeadReason
-	11, // 65: carillon.storage.v1.Event.type:type_name -> carillon.storage.v1.EventType
-	5,  // 66: carillon.storage.v1.Event.kind:type_name -> carillon.storage.v1.ExecutionKind
-	0,  // 67: carillon.storage.v1.Event.job_state:type_name -> carillon.storage.v1.JobState
-	53, // 68: carillon.storage.v1.EventRecord.events:type_name -> carillon.storage.v1.Event
-	69, // [69:69] is the sub-list for method output_type
-	69, // [69:69] is the sub-list for method input_type
-	69, // [69:69] is the sub-list for extension type_name
-	69, // [69:69] is the sub-list for extension extendee
-	0,  // [0:69] is the sub-list for field type_name
+	34, // 0: carillon.storage.v1.Horizon.skipped:type_name -> carillon.storage.v1.RangeVerdict
+	14, // 1: carillon.storage.v1.Schedule.every:type_name -> carillon.storage.v1.Every
+	15, // 2: carillon.storage.v1.Schedule.cron:type_name -> carillon.storage.v1.Cron
+	13, // 3: carillon.storage.v1.Template.headers:type_name -> carillon.storage.v1.KeyValue
+	18, // 4: carillon.storage.v1.Template.retry:type_name -> carillon.storage.v1.RetryPolicy
+	20, // 5: carillon.storage.v1.Template.sequence:type_name -> carillon.storage.v1.Sequence
+	21, // 6: carillon.storage.v1.Template.steps:type_name -> carillon.storage.v1.Step
+	0,  // 7: carillon.storage.v1.Step.when:type_name -> carillon.storage.v1.StepCondition
+	13, // 8: carillon.storage.v1.Step.headers:type_name -> carillon.storage.v1.KeyValue
+	18, // 9: carillon.storage.v1.Step.retry:type_name -> carillon.storage.v1.RetryPolicy
+	1,  // 10: carillon.storage.v1.Job.state:type_name -> carillon.storage.v1.JobState
+	17, // 11: carillon.storage.v1.Job.schedule:type_name -> carillon.storage.v1.Schedule
+	2,  // 12: carillon.storage.v1.Job.catch_up:type_name -> carillon.storage.v1.CatchUp
+	13, // 13: carillon.storage.v1.Job.labels:type_name -> carillon.storage.v1.KeyValue
+	19, // 14: carillon.storage.v1.Job.template:type_name -> carillon.storage.v1.Template
+	5,  // 15: carillon.storage.v1.Job.overlap:type_name -> carillon.storage.v1.Overlap
+	16, // 16: carillon.storage.v1.Job.horizon:type_name -> carillon.storage.v1.Horizon
+	24, // 17: carillon.storage.v1.Job.zone_change:type_name -> carillon.storage.v1.ZoneChange
+	25, // 18: carillon.storage.v1.Job.pause:type_name -> carillon.storage.v1.Pause
+	2,  // 19: carillon.storage.v1.Job.held_rule:type_name -> carillon.storage.v1.CatchUp
+	23, // 20: carillon.storage.v1.Job.removed_runs:type_name -> carillon.storage.v1.RemovedRuns
+	18, // 21: carillon.storage.v1.Job.queue_retry:type_name -> carillon.storage.v1.RetryPolicy
+	20, // 22: carillon.storage.v1.Job.sequence:type_name -> carillon.storage.v1.Sequence
+	7,  // 23: carillon.storage.v1.RemovedRuns.last_state:type_name -> carillon.storage.v1.ExecutionState
+	2,  // 24: carillon.storage.v1.Pause.resume:type_name -> carillon.storage.v1.CatchUp
+	8,  // 25: carillon.storage.v1.Attempt.outcome:type_name -> carillon.storage.v1.Outcome
+	7,  // 26: carillon.storage.v1.Attempt.state:type_name -> carillon.storage.v1.ExecutionState
+	6,  // 27: carillon.storage.v1.Execution.kind:type_name -> carillon.storage.v1.ExecutionKind
+	19, // 28: carillon.storage.v1.Execution.template:type_name -> carillon.storage.v1.Template
+	7,  // 29: carillon.storage.v1.Execution.state:type_name -> carillon.storage.v1.ExecutionState
+	26, // 30: carillon.storage.v1.Execution.attempts:type_name -> carillon.storage.v1.Attempt
+	32, // 31: carillon.storage.v1.Execution.requeues:type_name -> carillon.storage.v1.Requeue
+	18, // 32: carillon.storage.v1.Execution.retry:type_name -> carillon.storage.v1.RetryPolicy
+	6,  // 33: carillon.storage.v1.Execution.run_kind:type_name -> carillon.storage.v1.ExecutionKind
+	29, // 34: carillon.storage.v1.LogIndex.attempts:type_name -> carillon.storage.v1.AttemptLog
+	31, // 35: carillon.storage.v1.LogPage.lines:type_name -> carillon.storage.v1.LogLine
+	22, // 36: carillon.storage.v1.IdempotencyRecord.job:type_name -> carillon.storage.v1.Job
+	4,  // 37: carillon.storage.v1.IdempotencyRecord.put:type_name -> carillon.storage.v1.PutOutcome
+	33, // 38: carillon.storage.v1.IdempotencyRecord.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	3,  // 39: carillon.storage.v1.IdempotencyRecord.create:type_name -> carillon.storage.v1.CreateOutcome
+	27, // 40: carillon.storage.v1.IdempotencyRecord.execution:type_name -> carillon.storage.v1.Execution
+	37, // 41: carillon.storage.v1.Meta.quarantine:type_name -> carillon.storage.v1.Quarantine
+	37, // 42: carillon.storage.v1.Meta.released:type_name -> carillon.storage.v1.Quarantine
+	59, // 43: carillon.storage.v1.Meta.split:type_name -> carillon.storage.v1.Split
+	60, // 44: carillon.storage.v1.Meta.seal:type_name -> carillon.storage.v1.Seal
+	59, // 45: carillon.storage.v1.Meta.birth:type_name -> carillon.storage.v1.Split
+	9,  // 46: carillon.storage.v1.Quarantine.mode:type_name -> carillon.storage.v1.ReleaseMode
+	13, // 47: carillon.storage.v1.QueueSettings.labels:type_name -> carillon.storage.v1.KeyValue
+	25, // 48: carillon.storage.v1.QueueSettings.pause:type_name -> carillon.storage.v1.Pause
+	39, // 49: carillon.storage.v1.QueueSettings.shares:type_name -> carillon.storage.v1.PriorityShares
+	43, // 50: carillon.storage.v1.QueueSettings.limits:type_name -> carillon.storage.v1.Limits
+	18, // 51: carillon.storage.v1.QueueSettings.retry:type_name -> carillon.storage.v1.RetryPolicy
+	13, // 52: carillon.storage.v1.TenantSettings.labels:type_name -> carillon.storage.v1.KeyValue
+	25, // 53: carillon.storage.v1.TenantSettings.pause:type_name -> carillon.storage.v1.Pause
+	43, // 54: carillon.storage.v1.TenantSettings.limits:type_name -> carillon.storage.v1.Limits
+	41, // 55: carillon.storage.v1.TenantSettings.quota:type_name -> carillon.storage.v1.Quota
+	44, // 56: carillon.storage.v1.Limits.rate:type_name -> carillon.storage.v1.Rate
+	44, // 57: carillon.storage.v1.Limits.key_rate:type_name -> carillon.storage.v1.Rate
+	46, // 58: carillon.storage.v1.Permits.bucket:type_name -> carillon.storage.v1.Bucket
+	48, // 59: carillon.storage.v1.Grants.shards:type_name -> carillon.storage.v1.Grant
+	50, // 60: carillon.storage.v1.PauseRule.labels:type_name -> carillon.storage.v1.LabelSelector
+	25, // 61: carillon.storage.v1.PauseRule.pause:type_name -> carillon.storage.v1.Pause
+	10, // 62: carillon.storage.v1.Task.kind:type_name -> carillon.storage.v1.TaskKind
+	55, // 63: carillon.storage.v1.Task.filter:type_name -> carillon.storage.v1.Filter
+	2,  // 64: carillon.storage.v1.Task.resume:type_name -> carillon.storage.v1.CatchUp
+	54, // 65: carillon.storage.v1.Task.backfill:type_name -> carillon.storage.v1.Backfill
+	33, // 66: carillon.storage.v1.Task.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	53, // 67: carillon.storage.v1.Task.slot_incarnations:type_name -> carillon.storage.v1.SlotIncarnation
+	52, // 68: carillon.storage.v1.Task.origin:type_name -> carillon.storage.v1.Origin
+	17, // 69: carillon.storage.v1.Backfill.schedule:type_name -> carillon.storage.v1.Schedule
+	50, // 70: carillon.storage.v1.Filter.labels:type_name -> carillon.storage.v1.LabelSelector
+	11, // 71: carillon.storage.v1.Filter.reason:type_name -> carillon.storage.v1.DeadReason
+	12, // 72: carillon.storage.v1.Event.type:type_name -> carillon.storage.v1.EventType
+	6,  // 73: carillon.storage.v1.Event.kind:type_name -> carillon.storage.v1.ExecutionKind
+	1,  // 74: carillon.storage.v1.Event.job_state:type_name -> carillon.storage.v1.JobState
+	56, // 75: carillon.storage.v1.EventRecord.events:type_name -> carillon.storage.v1.Event
+	76, // [76:76] is the sub-list for method output_type
+	76, // [76:76] is the sub-list for method input_type
+	76, // [76:76] is the sub-list for extension type_name
+	76, // [76:76] is the sub-list for extension extendee
+	0,  // [0:76] is the sub-list for field type_name
 }
 
 func init() { file_carillon_storage_v1_records_proto_init() }
@@ -7128,8 +7573,8 @@ func file_carillon_storage_v1_records_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_storage_v1_records_proto_rawDesc), len(file_carillon_storage_v1_records_proto_rawDesc)),
-			NumEnums:      12,
-			NumMessages:   44,
+			NumEnums:      13,
+			NumMessages:   46,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

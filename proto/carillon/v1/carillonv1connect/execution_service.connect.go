@@ -39,6 +39,9 @@ const (
 	// ExecutionServiceGetExecutionLogsProcedure is the fully-qualified name of the ExecutionService's
 	// GetExecutionLogs RPC.
 	ExecutionServiceGetExecutionLogsProcedure = "/carillon.v1.ExecutionService/GetExecutionLogs"
+	// ExecutionServiceListStepsProcedure is the fully-qualified name of the ExecutionService's
+	// ListSteps RPC.
+	ExecutionServiceListStepsProcedure = "/carillon.v1.ExecutionService/ListSteps"
 	// ExecutionServiceListExecutionsProcedure is the fully-qualified name of the ExecutionService's
 	// ListExecutions RPC.
 	ExecutionServiceListExecutionsProcedure = "/carillon.v1.ExecutionService/ListExecutions"
@@ -64,6 +67,11 @@ type ExecutionServiceClient interface {
 	//
 	//	GET /v1/executions/ID/logs?attempt=2&tail=20
 	GetExecutionLogs(context.Context, *connect.Request[v1.GetExecutionLogsRequest]) (*connect.Response[v1.GetExecutionLogsResponse], error)
+	// ListSteps returns the progress of each step of a workflow run, and pages through the executions of its steps. It fails with
+	// not_found like GetExecution, or with failed_precondition if the execution is not part of a workflow. For example, in REST:
+	//
+	//	GET /v1/executions/ID/steps?step=charge&failedOnly=true
+	ListSteps(context.Context, *connect.Request[v1.ListStepsRequest]) (*connect.Response[v1.ListStepsResponse], error)
 	// ListExecutions returns a tenant's executions in pages, without their results. The order is unspecified unless
 	// newest_first is set. To list dead letters, filter by the state DEAD. The pages are not a snapshot: an execution that
 	// changes state between two pages may appear twice or not at all.
@@ -114,6 +122,12 @@ func NewExecutionServiceClient(httpClient connect.HTTPClient, baseURL string, op
 			connect.WithSchema(executionServiceMethods.ByName("GetExecutionLogs")),
 			connect.WithClientOptions(opts...),
 		),
+		listSteps: connect.NewClient[v1.ListStepsRequest, v1.ListStepsResponse](
+			httpClient,
+			baseURL+ExecutionServiceListStepsProcedure,
+			connect.WithSchema(executionServiceMethods.ByName("ListSteps")),
+			connect.WithClientOptions(opts...),
+		),
 		listExecutions: connect.NewClient[v1.ListExecutionsRequest, v1.ListExecutionsResponse](
 			httpClient,
 			baseURL+ExecutionServiceListExecutionsProcedure,
@@ -145,6 +159,7 @@ func NewExecutionServiceClient(httpClient connect.HTTPClient, baseURL string, op
 type executionServiceClient struct {
 	getExecution       *connect.Client[v1.GetExecutionRequest, v1.GetExecutionResponse]
 	getExecutionLogs   *connect.Client[v1.GetExecutionLogsRequest, v1.GetExecutionLogsResponse]
+	listSteps          *connect.Client[v1.ListStepsRequest, v1.ListStepsResponse]
 	listExecutions     *connect.Client[v1.ListExecutionsRequest, v1.ListExecutionsResponse]
 	cancelExecution    *connect.Client[v1.CancelExecutionRequest, v1.CancelExecutionResponse]
 	requeueDeadLetters *connect.Client[v1.RequeueDeadLettersRequest, v1.RequeueDeadLettersResponse]
@@ -159,6 +174,11 @@ func (c *executionServiceClient) GetExecution(ctx context.Context, req *connect.
 // GetExecutionLogs calls carillon.v1.ExecutionService.GetExecutionLogs.
 func (c *executionServiceClient) GetExecutionLogs(ctx context.Context, req *connect.Request[v1.GetExecutionLogsRequest]) (*connect.Response[v1.GetExecutionLogsResponse], error) {
 	return c.getExecutionLogs.CallUnary(ctx, req)
+}
+
+// ListSteps calls carillon.v1.ExecutionService.ListSteps.
+func (c *executionServiceClient) ListSteps(ctx context.Context, req *connect.Request[v1.ListStepsRequest]) (*connect.Response[v1.ListStepsResponse], error) {
+	return c.listSteps.CallUnary(ctx, req)
 }
 
 // ListExecutions calls carillon.v1.ExecutionService.ListExecutions.
@@ -192,6 +212,11 @@ type ExecutionServiceHandler interface {
 	//
 	//	GET /v1/executions/ID/logs?attempt=2&tail=20
 	GetExecutionLogs(context.Context, *connect.Request[v1.GetExecutionLogsRequest]) (*connect.Response[v1.GetExecutionLogsResponse], error)
+	// ListSteps returns the progress of each step of a workflow run, and pages through the executions of its steps. It fails with
+	// not_found like GetExecution, or with failed_precondition if the execution is not part of a workflow. For example, in REST:
+	//
+	//	GET /v1/executions/ID/steps?step=charge&failedOnly=true
+	ListSteps(context.Context, *connect.Request[v1.ListStepsRequest]) (*connect.Response[v1.ListStepsResponse], error)
 	// ListExecutions returns a tenant's executions in pages, without their results. The order is unspecified unless
 	// newest_first is set. To list dead letters, filter by the state DEAD. The pages are not a snapshot: an execution that
 	// changes state between two pages may appear twice or not at all.
@@ -238,6 +263,12 @@ func NewExecutionServiceHandler(svc ExecutionServiceHandler, opts ...connect.Han
 		connect.WithSchema(executionServiceMethods.ByName("GetExecutionLogs")),
 		connect.WithHandlerOptions(opts...),
 	)
+	executionServiceListStepsHandler := connect.NewUnaryHandler(
+		ExecutionServiceListStepsProcedure,
+		svc.ListSteps,
+		connect.WithSchema(executionServiceMethods.ByName("ListSteps")),
+		connect.WithHandlerOptions(opts...),
+	)
 	executionServiceListExecutionsHandler := connect.NewUnaryHandler(
 		ExecutionServiceListExecutionsProcedure,
 		svc.ListExecutions,
@@ -268,6 +299,8 @@ func NewExecutionServiceHandler(svc ExecutionServiceHandler, opts ...connect.Han
 			executionServiceGetExecutionHandler.ServeHTTP(w, r)
 		case ExecutionServiceGetExecutionLogsProcedure:
 			executionServiceGetExecutionLogsHandler.ServeHTTP(w, r)
+		case ExecutionServiceListStepsProcedure:
+			executionServiceListStepsHandler.ServeHTTP(w, r)
 		case ExecutionServiceListExecutionsProcedure:
 			executionServiceListExecutionsHandler.ServeHTTP(w, r)
 		case ExecutionServiceCancelExecutionProcedure:
@@ -291,6 +324,10 @@ func (UnimplementedExecutionServiceHandler) GetExecution(context.Context, *conne
 
 func (UnimplementedExecutionServiceHandler) GetExecutionLogs(context.Context, *connect.Request[v1.GetExecutionLogsRequest]) (*connect.Response[v1.GetExecutionLogsResponse], error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ExecutionService.GetExecutionLogs is not implemented"))
+}
+
+func (UnimplementedExecutionServiceHandler) ListSteps(context.Context, *connect.Request[v1.ListStepsRequest]) (*connect.Response[v1.ListStepsResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ExecutionService.ListSteps is not implemented"))
 }
 
 func (UnimplementedExecutionServiceHandler) ListExecutions(context.Context, *connect.Request[v1.ListExecutionsRequest]) (*connect.Response[v1.ListExecutionsResponse], error) {

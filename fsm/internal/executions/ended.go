@@ -1,0 +1,105 @@
+package executions
+
+import (
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/result"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// PutDead sets e aside as a dead letter. A step is stored with its run instead.
+func (s *Store) PutDead(e *storagev1.Execution) {
+	if rows.IsStep(e) {
+		s.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_DEAD)
+		return
+	}
+	e.State = storagev1.ExecutionState_EXECUTION_STATE_DEAD
+	e.FinishedMs = s.Tx.Meta.ClockMs
+	e.ExpiresMs = e.FinishedMs + s.Settings.DeadRetention(e)
+	s.Sequences.Fail(e)
+	s.Runs.Stop(e)
+	s.writeDead(e)
+	s.Tx.Meta.DeadTotal++
+	s.Report(e, result.Activity{Kind: result.DeadLettered})
+	event := storagev1.EventType_EVENT_TYPE_DEAD
+	if spec.DeadReason(e) == storagev1.DeadReason_DEAD_REASON_POISONED {
+		s.Tx.Meta.PoisonedTotal++
+		event = storagev1.EventType_EVENT_TYPE_POISONED
+	}
+	s.Events.Emit(event, e)
+	if e.Tracked {
+		s.OnEnded(e)
+	}
+}
+
+func (s *Store) writeDead(e *storagev1.Execution) {
+	id := keys.IdentityOf(e)
+	key := keys.OfExecution(keys.KindDead, &id)
+	s.Tx.Set(key, rows.EncodeNamed(e))
+	s.Expiry.Put(e.ExpiresMs, keys.ExpireDead, key[1:])
+	s.Tx.Meta.Dead++
+}
+
+func (s *Store) DropDead(key []byte, e *storagev1.Execution) {
+	s.Tx.Delete(key)
+	s.Tx.Delete(keys.Expiry(e.ExpiresMs, keys.ExpireDead, key[1:]))
+	s.Tx.Meta.Dead--
+	e.ExpiresMs = 0
+}
+
+// Purge removes a dead letter permanently, with its logs, its steps and its place in a sequence.
+func (s *Store) Purge(key []byte, e *storagev1.Execution) {
+	if rows.HoldsPosition(e) {
+		s.Sequences.Leave(e)
+	}
+	s.DropDead(key, e)
+	s.Logs.ExpireAt(e, s.Tx.Stamp)
+	s.Runs.ExpireAt(e, s.Tx.Stamp)
+}
+
+// ReleasePosition takes the dead letter of a deleted job out of its sequence, if there is one. It then expires like any other.
+func (s *Store) ReleasePosition(id keys.Identity) {
+	key := keys.OfExecution(keys.KindDead, &id)
+	if e := rows.ExecutionAt(s.Tx, key); rows.HoldsPosition(e) {
+		s.Sequences.Leave(e)
+		s.DropDead(key, e)
+		e.ExpiresMs = s.Tx.Meta.ClockMs + s.Settings.DeadRetention(e)
+		s.writeDead(e)
+	}
+}
+
+// PutEnded writes e's history row, or stores a step with its run. state must be succeeded, cancelled, expired or skipped, or
+// dead for a step.
+func (s *Store) PutEnded(e *storagev1.Execution, state storagev1.ExecutionState) {
+	e.State = state
+	e.FinishedMs = s.Tx.Meta.ClockMs
+	if !rows.IsStep(e) {
+		id, bucket := keys.IdentityOf(e), s.HistoryBucket(e)
+		s.Tx.Set(keys.Ended(bucket, &id, keys.KindChar(e.Kind)), rows.EncodeNamed(e))
+		s.Logs.ExpireAt(e, keys.BucketEnd(bucket))
+		s.Runs.ExpireAt(e, keys.BucketEnd(bucket))
+		s.Sequences.Leave(e)
+	} else if !s.Runs.PutStep(e) {
+		s.Logs.ExpireAt(e, s.Tx.Stamp)
+	}
+	s.Events.Emit(endedEvent(state), e)
+	if e.Tracked {
+		s.OnEnded(e)
+	}
+}
+
+func endedEvent(state storagev1.ExecutionState) storagev1.EventType {
+	switch state {
+	case storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED:
+		return storagev1.EventType_EVENT_TYPE_SUCCEEDED
+	case storagev1.ExecutionState_EXECUTION_STATE_EXPIRED:
+		return storagev1.EventType_EVENT_TYPE_EXPIRED
+	case storagev1.ExecutionState_EXECUTION_STATE_SKIPPED:
+		return storagev1.EventType_EVENT_TYPE_SKIPPED
+	case storagev1.ExecutionState_EXECUTION_STATE_DEAD:
+		return storagev1.EventType_EVENT_TYPE_STEP_FAILED
+	default:
+		return storagev1.EventType_EVENT_TYPE_CANCELLED
+	}
+}

@@ -1,0 +1,96 @@
+package rows
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// AwaitsOthers reports whether a held execution in this state waits for its sequence or its steps, and not for the end of a pause.
+func AwaitsOthers(state storagev1.ExecutionState) bool {
+	return state == storagev1.ExecutionState_EXECUTION_STATE_BLOCKED || state == storagev1.ExecutionState_EXECUTION_STATE_RUNNING
+}
+
+// IsLateByDesign reports whether e was never meant to start at its nominal time.
+func IsLateByDesign(e *storagev1.Execution) bool {
+	return e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL || IsStep(e) || e.WasBlocked
+}
+
+// NeverExpires is the expiry time of a dead letter that keeps its position in a sequence. It is later than any other.
+const NeverExpires = bound.MaxInstantMS + bound.MaxDurationMS + 1
+
+// HoldsPosition reports whether e, which may be nil, is a dead letter that is still in its sequence.
+func HoldsPosition(e *storagev1.Execution) bool { return e.GetExpiresMs() == NeverExpires }
+
+// Position returns e's position in its sequence. Positions are incarnation numbers, which keep growing after splits and restores.
+func Position(e *storagev1.Execution) uint64 { return cmp.Or(e.SequencePosition, e.Incarnation) }
+
+// ReadHead returns the first member of e's sequence, or nil if that is empty.
+func ReadHead(r Reader, e *storagev1.Execution) *storagev1.SequenceMember {
+	return Get[storagev1.SequenceMember](r, keys.SequenceOf(e.Tenant, e.JobId, e.Template).Key())
+}
+
+// IsRun reports whether e is a workflow run.
+func IsRun(e *storagev1.Execution) bool { return len(e.GetTemplate().GetSteps()) > 0 }
+
+// IsStep reports whether e is the execution of a workflow step.
+func IsStep(e *storagev1.Execution) bool {
+	return e.GetKind() == storagev1.ExecutionKind_EXECUTION_KIND_STEP
+}
+
+// ReadRun returns the progress of the run that id names or is a step of, or nil.
+func ReadRun(r Reader, id *keys.Identity) *storagev1.Run {
+	return Get[storagev1.Run](r, keys.Run(keys.RunIdentity(*id)))
+}
+
+// OwnerOf returns the identity of a run's execution. id is that of one of its steps, or its keys.RunIdentity.
+func OwnerOf(run *storagev1.Run, id keys.Identity) keys.Identity {
+	id.Kind, id.Discriminator = run.Kind, run.Discriminator
+	return id
+}
+
+// ProgressOf returns the step and the item that an execution belongs to. p is nil if run is, or if the execution is of an earlier
+// generation.
+func ProgressOf(run *storagev1.Run, id *keys.Identity) (p *storagev1.StepProgress, item uint32) {
+	ref := keys.ParseStep(id.Discriminator)
+	for _, p := range run.GetSteps() {
+		if p.Name == ref.Name && p.Generation == ref.Generation {
+			return p, ref.Item
+		}
+	}
+	return nil, 0
+}
+
+// StartedItems returns how many of a step's items have an execution.
+func StartedItems(p *storagev1.StepProgress) uint32 {
+	return uint32(len(p.Live)) + p.Succeeded + p.Failed
+}
+
+// IsStepFinished reports whether a step has succeeded, failed or been skipped.
+func IsStepFinished(p *storagev1.StepProgress) bool {
+	return p.State > storagev1.StepState_STEP_STATE_RUNNING
+}
+
+// HasLiveItems reports whether any execution of a run's steps has not ended.
+func HasLiveItems(run *storagev1.Run) bool {
+	return slices.ContainsFunc(run.Steps, func(p *storagev1.StepProgress) bool { return len(p.Live) > 0 })
+}
+
+// ScanEndedItems calls fn for the rows of a step's ended items in [from, to) until it returns false. It returns the index of
+// the item that fn refused, or to.
+func ScanEndedItems(r Reader, run keys.Identity, p *storagev1.StepProgress, from, to uint32, fn func(key, value []byte) bool) uint32 {
+	next := to
+	if from < to {
+		r.Scan(keys.EndedItem(run, p, from), keys.PrefixEnd(keys.EndedItem(run, p, to-1)), func(key, value []byte) bool {
+			isTaken := fn(key, value)
+			if !isTaken {
+				next = keys.ParseStep(keys.MustIdentity(key).Discriminator).Item
+			}
+			return isTaken
+		})
+	}
+	return next
+}

@@ -1,0 +1,47 @@
+package txn
+
+import (
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+)
+
+// workBytes is how much data counts as one unit of Tx.Work in Charge, so that MaxBatch units are about 1 MiB.
+const workBytes = 1 << 10
+
+// Charge counts the handling of one row of the given size as work.
+func (tx *Tx) Charge(size int) { tx.Work += 1 + size/workBytes }
+
+// Wakes queues the workflow runs and the heads of sequences that may be able to continue. It is empty between entries.
+type Wakes struct {
+	Tx     *Tx
+	Timers *Timers
+
+	queue    []keys.Identity
+	isQueued map[keys.Identity]bool
+}
+
+// Request queues a keys.RunIdentity or the identity of a head, unless it is queued already.
+func (w *Wakes) Request(id keys.Identity) {
+	if w.isQueued == nil {
+		w.isQueued = map[keys.Identity]bool{}
+	}
+	if !w.isQueued[id] {
+		w.queue, w.isQueued[id] = append(w.queue, id), true
+	}
+}
+
+// Next removes and returns the oldest request.
+func (w *Wakes) Next() (id keys.Identity, ok bool) {
+	if len(w.queue) == 0 {
+		w.queue = nil
+		return id, false
+	}
+	id, w.queue = w.queue[0], w.queue[1:]
+	delete(w.isQueued, id)
+	return id, true
+}
+
+// SetTimer leaves a wake to a later entry, and returns the time of its timer, which is already due.
+func (w *Wakes) SetTimer(id keys.Identity) (atMS int64) {
+	w.Timers.Put(w.Tx.Stamp, keys.ExecutionTimer(w.Tx.Stamp, keys.TimerWake, &id), []byte{}, keys.TimerWake, "")
+	return w.Tx.Stamp
+}

@@ -1,0 +1,49 @@
+package fsm
+
+import (
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/query"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// The limits of workflows. See package [bound].
+const (
+	MaxSteps         = bound.MaxSteps
+	MaxWorkflowBytes = bound.MaxWorkflowBytes
+	MaxRunItems      = bound.MaxRunItems
+	MaxParallelism   = bound.MaxParallelism
+)
+
+// The arguments and results of the functions that read workflow runs.
+type (
+	RunView    = query.RunView
+	ItemFilter = query.ItemFilter
+	StepRef    = keys.StepRef
+)
+
+// ValidSteps refuses a workflow that has a cycle, names an unknown step or exceeds a limit, as Apply would. The refusal's field is a
+// path such as "steps[2].after", and its message names the step.
+func ValidSteps(steps []*storagev1.Step) *Refusal { return spec.ValidSteps(steps) }
+
+// ParseStep reads the discriminator of an execution or an event of the kind STEP.
+func ParseStep(discriminator string) StepRef { return keys.ParseStep(discriminator) }
+
+// RunID returns the id of the run that a step's execution belongs to.
+func RunID(step *storagev1.Execution) string { return query.RunID(step) }
+
+// IsLateByDesign reports whether e is a backfill or a step, or has waited in a sequence. Such a delay is not lateness.
+func IsLateByDesign(e *storagev1.Execution) bool { return rows.IsLateByDesign(e) }
+
+// HoldsPosition reports whether e is a dead letter that the later jobs of its sequence wait for. It does not expire.
+func HoldsPosition(e *storagev1.Execution) bool { return rows.HoldsPosition(e) }
+
+// ReadRun returns the workflow run that e is, or is a step of. It returns nil if there is none, or if its rows have expired.
+func ReadRun(r Reader, e *storagev1.Execution) *RunView { return query.ReadRun(r, e) }
+
+// ListItems returns up to limit executions of a run's steps, ordered by step and item. next is nil after the last page.
+func ListItems(r Reader, run *RunView, filter ItemFilter, cursor []byte, limit int) (found []*storagev1.Execution, next []byte) {
+	return query.ListItems(r, run, filter, cursor, limit)
+}

@@ -55,7 +55,7 @@ func OldestReady(r Reader, queue string, streams int) (sinceMS int64, ok bool) {
 	return query.OldestReady(r, queue, streams)
 }
 
-// DecodeReady reads a ready row's key. ReadyMS and LeaseBytes come from the value and are left 0.
+// DecodeReady reads a ready row's key. The fields that come from the value are left 0.
 func DecodeReady(key []byte) (ReadyRef, error) { return query.DecodeReady(key) }
 
 // ScanTimers calls fn for the timers in [fromMS, toMS) in their order, until it returns false.
@@ -74,8 +74,8 @@ func ScanReady(r Reader, start, end []byte, fn func(ReadyRef) bool) {
 
 // HasExecutionElsewhere reports whether a job that matches filter has a live execution in a
 // queue that isElsewhere selects. That happens when a job is moved after an execution has
-// started, or a dead letter is requeued to another queue. isElsewhere must be false for
-// filter.Queue, the queue of the jobs.
+// started, a dead letter is requeued to another queue, or a workflow has a step there.
+// isElsewhere must be false for filter.Queue, the queue of the jobs.
 //
 // If one of the jobs may have moved, the search reads the leases and then the tenant's
 // backlog in the selected queues. It gives up, and returns false, after 100,000 rows.
@@ -137,14 +137,14 @@ func HasRunningPredecessor(r Reader, tenant, jobID string) bool {
 }
 
 // HasOtherLiveExecution reports whether a bounded search finds a live execution of a job
-// other than the one with the given id.
+// other than the one with the given id. Workflow steps do not count.
 func HasOtherLiveExecution(r Reader, tenant, jobID, executionID string) bool {
 	return query.HasOtherLiveExecution(r, tenant, jobID, executionID)
 }
 
 // LeftBehind returns pending executions of a recurring job that are not in the job's
 // queue. If any blocks the next occurrence, the first does. The search is bounded, so there
-// may be more.
+// may be more. A workflow run stands for its steps.
 func LeftBehind(r Reader, tenant, jobID string) (left []*storagev1.Execution) {
 	return query.LeftBehind(r, tenant, jobID)
 }

@@ -159,7 +159,7 @@ func TestScans(t *testing.T) {
 			t.Fatalf("no row at %q", ref.Key)
 		}
 		e := rows.DecodeExecution(ref.Key, value)
-		want := ReadyRef{Key: ref.Key, Queue: e.Template.Queue, Priority: e.Template.Priority, Tenant: e.Tenant, FairnessKey: e.Template.FairnessKey, NominalMS: e.NominalMs, ReadyMS: e.ReadyMs, LeaseBytes: ref.LeaseBytes}
+		want := ReadyRef{Key: ref.Key, Queue: e.Template.Queue, Priority: e.Template.Priority, Tenant: e.Tenant, FairnessKey: e.Template.FairnessKey, NominalMS: e.NominalMs, UnblockedMS: rows.UnblockedMS(e), ReadyMS: e.ReadyMs, LeaseBytes: ref.LeaseBytes}
 		if ref.LeaseBytes < LeaseBytes(e) {
 			t.Fatalf("the row's bound is %d bytes, the execution's %d", ref.LeaseBytes, LeaseBytes(e))
 		}

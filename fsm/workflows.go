@@ -40,6 +40,18 @@ func IsLateByDesign(e *storagev1.Execution) bool { return rows.IsLateByDesign(e)
 // HoldsPosition reports whether e is a dead letter that the later jobs of its sequence wait for. It does not expire.
 func HoldsPosition(e *storagev1.Execution) bool { return rows.HoldsPosition(e) }
 
+// RowUnblockedMS returns the ReadyRef.UnblockedMS of a ready row.
+func RowUnblockedMS(value []byte) int64 { return rows.UnblockedIn(value) }
+
+// FindHead returns the first job of e's sequence. Only Deleted is set if that job is gone, or its id has been reused.
+func FindHead(r Reader, e *storagev1.Execution) OneShot { return query.FindHead(r, e) }
+
+// WaitingSteps returns the earliest ready, retrying and paused step that a workflow run has in each queue. complete is false if
+// the search ended early, after 64 MiB.
+func WaitingSteps(r Reader, run *storagev1.Execution) (steps []*storagev1.Execution, complete bool) {
+	return query.WaitingSteps(r, run)
+}
+
 // ReadRun returns the workflow run that e is, or is a step of. It returns nil if there is none, or if its rows have expired.
 func ReadRun(r Reader, e *storagev1.Execution) *RunView { return query.ReadRun(r, e) }
 

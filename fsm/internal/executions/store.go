@@ -105,7 +105,7 @@ func (s *Store) announceReady(e *storagev1.Execution, key, value []byte) {
 	t := e.Template
 	s.Tx.Effects.Ready = append(s.Tx.Effects.Ready, result.ReadyRef{
 		Key: key, Queue: t.GetQueue(), Priority: t.GetPriority(), Tenant: e.Tenant, FairnessKey: t.GetFairnessKey(),
-		NominalMS: e.NominalMs, ReadyMS: e.ReadyMs, LeaseBytes: rows.LeaseBytes(key, value),
+		NominalMS: e.NominalMs, ReadyMS: e.ReadyMs, LeaseBytes: rows.LeaseBytes(key, value), UnblockedMS: rows.UnblockedMS(e),
 	})
 }
 

@@ -72,8 +72,8 @@ func retryingRow(r rows.Reader, key, value []byte) []byte {
 
 // QueueLeft counts a queue's remaining work other than ready executions.
 type QueueLeft struct {
-	// Waiting counts one-shot jobs and retries that are not yet due, and executions
-	// held by a pause.
+	// Waiting counts one-shot jobs and retries that are not yet due, paused and blocked
+	// executions, and the workflow runs that are in the queue or have an unfinished step there.
 	Waiting uint64
 	Running uint64
 	// Recurring are the recurring jobs that will fire.
@@ -105,6 +105,13 @@ func CountLeft(r rows.Reader, left map[string]*QueueLeft, enough func(rows int) 
 			queue := rows.QueueIn(key, value)
 			if l := left[string(queue)]; l != nil {
 				count(l)
+			}
+			if kind == keys.KindHeld && rows.StateIn(value) == storagev1.ExecutionState_EXECUTION_STATE_RUNNING {
+				for _, other := range queuesAhead(r, keys.MustIdentity(key)) {
+					if l := left[other]; l != nil && other != string(queue) {
+						count(l)
+					}
+				}
 			}
 			return true
 		})

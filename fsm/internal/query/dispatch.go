@@ -62,7 +62,7 @@ func ScanReady(r rows.Reader, start, end []byte, fn func(result.ReadyRef) bool) 
 		if err != nil || !ok {
 			panic(keys.Corrupt(key))
 		}
-		ref.ReadyMS, ref.LeaseBytes = int64(readyMS), rows.LeaseBytes(key, value)
+		ref.ReadyMS, ref.LeaseBytes, ref.UnblockedMS = int64(readyMS), rows.LeaseBytes(key, value), rows.UnblockedIn(value)
 		return fn(ref)
 	})
 }

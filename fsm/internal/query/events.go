@@ -140,7 +140,8 @@ func Changes(r rows.Reader, fromOffset uint64, maxBytes int, fn func(id keys.Ide
 func endsExecution(t storagev1.EventType) bool {
 	switch t {
 	case storagev1.EventType_EVENT_TYPE_SUCCEEDED, storagev1.EventType_EVENT_TYPE_DEAD, storagev1.EventType_EVENT_TYPE_POISONED,
-		storagev1.EventType_EVENT_TYPE_CANCELLED, storagev1.EventType_EVENT_TYPE_EXPIRED, storagev1.EventType_EVENT_TYPE_SKIPPED:
+		storagev1.EventType_EVENT_TYPE_CANCELLED, storagev1.EventType_EVENT_TYPE_EXPIRED, storagev1.EventType_EVENT_TYPE_SKIPPED,
+		storagev1.EventType_EVENT_TYPE_STEP_FAILED:
 		return true
 	default:
 		return false

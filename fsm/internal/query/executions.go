@@ -33,7 +33,7 @@ func FindAll(r rows.Reader, executionIDs []string, fn func(i int, e *storagev1.E
 			continue
 		}
 		e, key := f.Find(&id)
-		fn(i, e, key)
+		fn(i, withBlocker(r, e), key)
 	}
 }
 
@@ -91,7 +91,7 @@ func FindOneShot(r rows.Reader, tenant, jobID string) (found OneShot, ok bool) {
 
 func ReadCancellation(r rows.Reader, e *storagev1.Execution) {
 	if e == nil || e.CancelRequested || e.State == storagev1.ExecutionState_EXECUTION_STATE_LEASED ||
-		e.State >= storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED {
+		e.State == storagev1.ExecutionState_EXECUTION_STATE_RUNNING || e.State >= storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED {
 		return
 	}
 	value, marked := r.Get(keys.Stop(e.Tenant, e.JobId))
@@ -118,7 +118,7 @@ func HasRunningPredecessor(r rows.Reader, tenant, jobID string) bool {
 }
 
 func HasOtherLiveExecution(r rows.Reader, tenant, jobID, executionID string) bool {
-	rowKeys, _ := search.NewFinder(r, bound.MaxFindRows).Live(tenant, jobID, 2)
+	rowKeys, _ := liveRuns(r, tenant, jobID, 2, bound.MaxFindRows)
 	return slices.ContainsFunc(rowKeys, func(key []byte) bool {
 		e := rows.ExecutionAt(r, key)
 		return e != nil && keys.ExecutionID(e) != executionID
@@ -131,13 +131,12 @@ func LeftBehind(r rows.Reader, tenant, jobID string) (left []*storagev1.Executio
 		return nil
 	}
 	add := func(e *storagev1.Execution) {
-		if e != nil && e.Incarnation == j.Incarnation && e.State != storagev1.ExecutionState_EXECUTION_STATE_LEASED &&
-			e.Template.GetQueue() != j.Template.Queue &&
+		if e != nil && e.Incarnation == j.Incarnation && e.Template.GetQueue() != j.Template.Queue && needsItsQueue(r, e) &&
 			!slices.ContainsFunc(left, func(seen *storagev1.Execution) bool { return keys.IdentityOf(seen) == keys.IdentityOf(e) }) {
 			left = append(left, e)
 		}
 	}
-	rowKeys, complete := LiveExecutionKeys(r, tenant, jobID, bound.MaxBatch)
+	rowKeys, complete := liveRuns(r, tenant, jobID, bound.MaxBatch, bound.MaxHintRows)
 	for _, key := range rowKeys {
 		e := rows.ExecutionAt(r, key)
 		add(e)
@@ -153,6 +152,14 @@ func LeftBehind(r rows.Reader, tenant, jobID string) (left []*storagev1.Executio
 	return left
 }
 
+// needsItsQueue reports whether an unfinished execution, or one of its steps, depends on the workers of its queue.
+func needsItsQueue(r rows.Reader, e *storagev1.Execution) bool {
+	if e.State == storagev1.ExecutionState_EXECUTION_STATE_RUNNING {
+		return slices.Contains(queuesAhead(r, keys.IdentityOf(e)), e.Template.GetQueue())
+	}
+	return e.State != storagev1.ExecutionState_EXECUTION_STATE_LEASED
+}
+
 func RetryResult(r rows.Reader, id keys.Identity, idempotencyKey string) *storagev1.Execution {
 	e := rows.Get[storagev1.IdempotencyRecord](r, keys.Record(keys.MethodRetryNow, id.Tenant, id.JobID, idempotencyKey)).GetExecution()
 	if e == nil || keys.IdentityOf(e) != id {
@@ -162,18 +169,13 @@ func RetryResult(r rows.Reader, id keys.Identity, idempotencyKey string) *storag
 }
 
 func HasExecutionElsewhere(r rows.Reader, filter *storagev1.Filter, isElsewhere func(queue string) bool) bool {
-	if !anyMayHaveMoved(r, filter) {
+	if !mayHaveSteps(r, filter) && !anyMayHaveMoved(r, filter) {
 		return false
 	}
 	s := &elsewhereSearch{Finder: search.NewFinder(r, bound.MaxHintRows), filter: filter, isElsewhere: isElsewhere}
 	s.scan([]byte{keys.KindLeased})
-	for _, kind := range [...]byte{keys.KindHeld, keys.KindRetrying} {
-		if filter.JobId != "" {
-			s.scan(keys.OfJob(kind, filter.Tenant, filter.JobId))
-		} else {
-			s.scan(append(keys.TenantPrefix(kind, filter.Tenant), filter.IdPrefix...))
-		}
-	}
+	s.scan(filterPrefix(keys.KindHeld, filter))
+	s.scan(filterPrefix(keys.KindRetrying, filter))
 	s.Streams(filter.Tenant, func(queue, _ string, _ uint32, prefix []byte) bool {
 		if isElsewhere(queue) {
 			s.scan(prefix)
@@ -181,6 +183,21 @@ func HasExecutionElsewhere(r rows.Reader, filter *storagev1.Filter, isElsewhere 
 		return !s.found
 	})
 	return s.found
+}
+
+// filterPrefix starts the keys of a kind that can belong to the jobs of a filter.
+func filterPrefix(kind byte, filter *storagev1.Filter) []byte {
+	if filter.JobId != "" {
+		return keys.OfJob(kind, filter.Tenant, filter.JobId)
+	}
+	return append(keys.TenantPrefix(kind, filter.Tenant), filter.IdPrefix...)
+}
+
+// mayHaveSteps is false if no job that matches filter has a workflow run, whose steps can be in any queue.
+func mayHaveSteps(r rows.Reader, filter *storagev1.Filter) bool {
+	prefix := filterPrefix(keys.KindRun, filter)
+	key, _ := rows.First(r, prefix, keys.PrefixEnd(prefix))
+	return key != nil
 }
 
 // anyMayHaveMoved is false if the rows of the jobs that match filter rule out an execution

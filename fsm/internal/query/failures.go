@@ -49,6 +49,8 @@ type FailureQuery struct {
 	MaxEvents, MaxBytes int
 	// Types, unless it is empty, selects the events of these types instead of failures.
 	Types EventTypes
+	// Steps makes Types select only the events of workflow steps, which it otherwise leaves out.
+	Steps bool
 }
 
 // EventTypes is a set of event types, in which type t is the bit 1<<t.
@@ -222,7 +224,8 @@ func appendEventsOfTypes(events []FailureEvent, q *FailureQuery, at EventPositio
 		}
 		ev := decodeEvent(key, encoded)
 		isRange := t == storagev1.EventType_EVENT_TYPE_SKIPPED && ev.Kind == storagev1.ExecutionKind_EXECUTION_KIND_UNSPECIFIED
-		if ev.Tenant == q.Tenant && (q.JobID == "" || ev.JobId == q.JobID) && !isRange {
+		isStep := ev.Kind == storagev1.ExecutionKind_EXECUTION_KIND_STEP
+		if ev.Tenant == q.Tenant && (q.JobID == "" || ev.JobId == q.JobID) && !isRange && isStep == q.Steps {
 			events = append(events, FailureEvent{Position: at, ID: eventIdentity(ev), Fencing: ev.Fencing, eventType: t, number: ev.Attempt})
 		}
 	})
@@ -240,7 +243,7 @@ func stateAfterFailure(t storagev1.EventType) storagev1.ExecutionState {
 	switch t {
 	case storagev1.EventType_EVENT_TYPE_RETRYING:
 		return storagev1.ExecutionState_EXECUTION_STATE_RETRYING
-	case storagev1.EventType_EVENT_TYPE_DEAD:
+	case storagev1.EventType_EVENT_TYPE_DEAD, storagev1.EventType_EVENT_TYPE_STEP_FAILED:
 		return storagev1.ExecutionState_EXECUTION_STATE_DEAD
 	case storagev1.EventType_EVENT_TYPE_READY, storagev1.EventType_EVENT_TYPE_HELD:
 		return storagev1.ExecutionState_EXECUTION_STATE_READY
@@ -271,7 +274,7 @@ func (f *FailureEvent) Attempt(e *storagev1.Execution) *storagev1.Attempt {
 		return implied(storagev1.Outcome_OUTCOME_LOST)
 	case t == storagev1.EventType_EVENT_TYPE_TIMED_OUT:
 		return implied(storagev1.Outcome_OUTCOME_TIMED_OUT)
-	case stored == nil && (t == storagev1.EventType_EVENT_TYPE_RETRYING || t == storagev1.EventType_EVENT_TYPE_DEAD):
+	case stored == nil && (t == storagev1.EventType_EVENT_TYPE_RETRYING || stateAfterFailure(t) == storagev1.ExecutionState_EXECUTION_STATE_DEAD):
 		return implied(storagev1.Outcome_OUTCOME_FAILED)
 	case stored == nil, stored.EndedMs != f.Position.AtMS, stored.State != stateAfterFailure(t):
 		return nil

@@ -40,9 +40,9 @@ func ListJobs(r rows.Reader, filter JobFilter, cursor []byte, limit, budget int)
 	}
 	// The finder has no budget, so that each job is looked up completely or not at
 	// all.
-	f := search.NewFinder(r, 0)
+	f, size := search.NewFinder(r, 0), 0
 	r.Scan(start, keys.PrefixEnd(prefix), func(key, value []byte) bool {
-		if f.Spend(); len(jobs) == limit || f.Spent > max(budget, 1) {
+		if f.Spend(); len(jobs) == limit || size >= bound.MaxPageBytes || f.Spent > max(budget, 1) {
 			next = bytes.Clone(key)
 			return false
 		}
@@ -54,7 +54,7 @@ func ListJobs(r rows.Reader, filter JobFilter, cursor []byte, limit, budget int)
 			return true
 		}
 		if v := ViewOf(f, job.Tenant, job.JobID, rows.WholeJob(r, key, j), filter.Queue != ""); filter.matches(&v) {
-			jobs = append(jobs, v)
+			jobs, size = append(jobs, v), size+v.Job.SizeVT() // the steps of a workflow can be large
 		}
 		return true
 	})

@@ -86,6 +86,8 @@ type occurrenceLister struct {
 	limit  int
 	// seeks limits the seeks in the backlog of ready executions.
 	seeks int
+	// withSteps includes the steps of workflows, although they are not occurrences.
+	withSteps bool
 
 	// fromMS is the start time, from the query or the cursor.
 	fromMS int64
@@ -154,7 +156,8 @@ func (c *occurrenceLister) add(order []byte, o Occurrence) {
 }
 
 func (c *occurrenceLister) addExecution(e *storagev1.Execution) {
-	if e.Incarnation != c.j.Incarnation || !c.q.AllKinds && e.Kind != storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE {
+	if e.Incarnation != c.j.Incarnation || !c.q.AllKinds && e.Kind != storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE ||
+		rows.IsStep(e) && !c.withSteps {
 		return
 	}
 	c.bytes += e.SizeVT()
@@ -306,6 +309,10 @@ func (c *occurrenceLister) stream(prefix []byte, most int) {
 		c.Rows.Scan(keys.AppendName(keys.AppendTime(bytes.Clone(prefix), atMS), c.q.JobID), end, func(key, value []byte) bool {
 			id := keys.MustIdentity(key)
 			if id.JobID == c.q.JobID && id.NominalMS == atMS {
+				if id.IsStep() && id.Incarnation == c.j.Incarnation && (!c.withSteps || len(c.items)-had > c.limit) {
+					next = atMS + 1 // steps sort after the job's other executions for this time
+					return false
+				}
 				c.addExecution(rows.DecodeExecution(key, bytes.Clone(value)))
 				return true
 			}

@@ -38,6 +38,8 @@ type StoredOutcome struct {
 	Held, Started bool
 	// DueMS is when the execution became ready, or when its timer or its lease expires.
 	DueMS int64
+	// Follows means that a blocked execution is behind another job. Otherwise it waits to be woken.
+	Follows bool
 }
 
 // JobRow is a job's row or tombstone, with its name.
@@ -91,6 +93,8 @@ type OutcomeReader struct {
 	meta *storagev1.Meta
 	// live holds the loaded executions of each job in time order. It is nil until needed.
 	live map[keys.JobIncarnation][]StoredOutcome
+	// stepLeases holds the lease that ends first in each workflow run, by its keys.RunIdentity.
+	stepLeases map[string]StoredOutcome
 	// unloadedReady is the key of the first ready row that is not in live, or nil.
 	unloadedReady []byte
 }
@@ -164,11 +168,13 @@ func (o *OutcomeReader) load() {
 	if o.live != nil {
 		return
 	}
-	o.live = map[keys.JobIncarnation][]StoredOutcome{}
+	o.live, o.stepLeases = map[keys.JobIncarnation][]StoredOutcome{}, map[string]StoredOutcome{}
 	add := func(key, value []byte) bool {
 		if e := rows.DecodeExecution(key, value); e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE {
 			job := keys.JobIncarnation{Tenant: strings.Clone(e.Tenant), JobID: strings.Clone(e.JobId), Incarnation: e.Incarnation}
 			o.live[job] = append(o.live[job], o.summary(key[0], e))
+		} else if rows.IsStep(e) && key[0] == keys.KindLeased {
+			o.addStepLease(e)
 		}
 		return true
 	}
@@ -195,8 +201,14 @@ func (o *OutcomeReader) summary(kind byte, e *storagev1.Execution) StoredOutcome
 	}
 	out.Queue, out.Held, out.Started = strings.Clone(e.Template.GetQueue()), kind == keys.KindHeld, e.FirstStartedMs != 0
 	out.DueMS = max(e.ReadyMs, e.NominalMs)
-	if kind == keys.KindLeased {
+	switch {
+	case kind == keys.KindLeased:
 		out.DueMS = max(e.DeadlineMs, o.meta.LeaderSinceMs+e.LeaseLengthMs)
+	case e.State == storagev1.ExecutionState_EXECUTION_STATE_BLOCKED:
+		head := rows.ReadHead(o.f.Rows, e)
+		out.DueMS, out.Follows = max(out.DueMS, head.GetWakeMs()), head != nil && head.Position != rows.Position(e)
+	case e.State == storagev1.ExecutionState_EXECUTION_STATE_RUNNING:
+		out.DueMS = max(out.DueMS, rows.ReadRun(o.f.Rows, new(keys.IdentityOf(e))).GetWakeMs())
 	}
 	return out
 }

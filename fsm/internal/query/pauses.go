@@ -60,9 +60,10 @@ func PreviewResume(
 }
 
 func (p *ResumePreview) held(r rows.Reader, tenant, jobID string) {
-	rows.ScanPrefix(r, keys.OfJob(keys.KindHeld, tenant, jobID), func(_, _ []byte) bool {
-		p.More = p.Held == maxPreviewHeld
-		if !p.More {
+	f := search.NewFinder(r, maxHistoryRows)
+	rows.ScanPrefix(r, keys.OfJob(keys.KindHeld, tenant, jobID), func(_, value []byte) bool {
+		p.More = p.Held == maxPreviewHeld || !f.Spend()
+		if !p.More && !rows.AwaitsOthers(rows.StateIn(value)) {
 			p.Held++
 		}
 		return !p.More
@@ -74,7 +75,7 @@ func (p *ResumePreview) held(r rows.Reader, tenant, jobID string) {
 func (p *ResumePreview) ready(r rows.Reader, tenant, jobID string, j *storagev1.Job) {
 	c := &occurrenceLister{
 		Finder: search.NewFinder(r, 0), q: OccurrenceQuery{Tenant: tenant, JobID: jobID, AllKinds: true}, j: j, limit: maxPreviewHeld,
-		seeks: maxHistoryRows,
+		seeks: maxHistoryRows, withSteps: true,
 	}
 	c.ready()
 	p.Held += uint64(min(len(c.items), maxPreviewHeld))

@@ -18,7 +18,7 @@ const maxCurrentRuns = 100
 
 // CurrentRuns are the executions and skipped occurrences that describe a job's present state.
 type CurrentRuns struct {
-	// Pending has, for each state and queue, the unfinished execution that is first in line.
+	// Pending has, for each state and queue, the unfinished execution that is first in line. It has no workflow steps.
 	Pending []*storagev1.Execution
 	// More means that the search for them stopped early.
 	More bool
@@ -33,7 +33,7 @@ func ReadCurrentRuns(r rows.Reader, view *JobView, nowMS int64) (runs CurrentRun
 	last, _ := LastRun(r, view)
 	found := []*storagev1.Execution{cmp.Or(last, view.Execution)}
 	if !series.IsOneShot(j) || j.Triggered {
-		live, complete := search.NewFinder(r, bound.MaxFindRows).Live(view.Tenant, view.JobID, maxCurrentRuns)
+		live, complete := liveRuns(r, view.Tenant, view.JobID, maxCurrentRuns, bound.MaxFindRows)
 		for _, key := range live {
 			found = append(found, rows.ExecutionAt(r, key))
 		}

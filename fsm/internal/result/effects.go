@@ -82,6 +82,8 @@ type ReadyRef struct {
 	ReadyMS     int64
 	// LeaseBytes is rows.LeaseBytes of the row.
 	LeaseBytes int
+	// UnblockedMS is rows.UnblockedMS of the execution.
+	UnblockedMS int64
 }
 
 // LeaseRef names a lease.

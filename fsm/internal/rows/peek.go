@@ -82,6 +82,8 @@ const (
 	ExecutionJobID    protowire.Number = 2
 	executionTemplate protowire.Number = 8
 	executionState    protowire.Number = 9
+	executionKind     protowire.Number = 4
+	executionBlocked  protowire.Number = 61
 	memberDead        protowire.Number = 5
 	ExecutionReadyMS  protowire.Number = 12
 	templateQueue     protowire.Number = 1
@@ -171,6 +173,16 @@ func QueueIn(key, value []byte) []byte {
 func StateIn(value []byte) storagev1.ExecutionState {
 	state, _ := FieldVarint(value, executionState)
 	return storagev1.ExecutionState(state)
+}
+
+// UnblockedIn is UnblockedMS for an encoded execution.
+func UnblockedIn(value []byte) int64 {
+	kind, _ := FieldVarint(value, executionKind)
+	if wasBlocked, _ := FieldVarint(value, executionBlocked); wasBlocked == 0 && kind != uint64(storagev1.ExecutionKind_EXECUTION_KIND_STEP) {
+		return 0
+	}
+	readyMS, _ := FieldVarint(value, ExecutionReadyMS)
+	return int64(readyMS)
 }
 
 // IsOneShotRow reports whether a job's row is that of a one-shot job, without decoding it. It is false for a malformed row.

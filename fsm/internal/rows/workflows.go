@@ -19,6 +19,15 @@ func IsLateByDesign(e *storagev1.Execution) bool {
 	return e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL || IsStep(e) || e.WasBlocked
 }
 
+// UnblockedMS returns when e became ready, if it is a step or has waited in a sequence, and otherwise 0. The nominal time of such an
+// execution does not say how long it has waited for a worker.
+func UnblockedMS(e *storagev1.Execution) int64 {
+	if IsStep(e) || e.WasBlocked {
+		return e.ReadyMs
+	}
+	return 0
+}
+
 // NeverExpires is the expiry time of a dead letter that keeps its position in a sequence. It is later than any other.
 const NeverExpires = bound.MaxInstantMS + bound.MaxDurationMS + 1
 

@@ -24,6 +24,8 @@ type Finder struct {
 	// needs the leases then puts them in byIdentity. Otherwise each lookup scans them.
 	IndexesLeases bool
 	byIdentity    map[keys.Identity]leasedRow
+	// SkipsSteps makes Live leave out the steps of workflows.
+	SkipsSteps bool
 	// streamReads counts the reads made by ready, which bound.MaxStreamReads limits.
 	streamReads int
 }
@@ -262,7 +264,10 @@ func (f *Finder) leases(fn func(key []byte, e *storagev1.Execution) bool) {
 // backlog may use up the budget and running executions must be found to be cancelled.
 // complete is false if limit or the budget ended the search.
 func (f *Finder) Live(tenant, jobID string, limit int) (rowKeys [][]byte, complete bool) {
-	add := func(key []byte) bool {
+	add := func(key []byte, id keys.Identity) bool {
+		if f.SkipsSteps && id.IsStep() {
+			return !f.Exceeded()
+		}
 		if len(rowKeys) >= limit || f.Exceeded() {
 			complete = false
 			return false
@@ -271,22 +276,26 @@ func (f *Finder) Live(tenant, jobID string, limit int) (rowKeys [][]byte, comple
 		return true
 	}
 	complete = true
-	rows.ScanPrefix(f.Rows, keys.OfJob(keys.KindHeld, tenant, jobID), func(key, _ []byte) bool { f.Spend(); return add(bytes.Clone(key)) })
+	rows.ScanPrefix(f.Rows, keys.OfJob(keys.KindHeld, tenant, jobID), func(key, _ []byte) bool {
+		id, _ := keys.IdentityIn(key)
+		f.Spend()
+		return add(bytes.Clone(key), id)
+	})
 	rows.ScanPrefix(f.Rows, keys.OfJob(keys.KindRetrying, tenant, jobID), func(key, value []byte) bool {
 		id := keys.MustIdentity(key)
 		f.Spend()
-		return add(keys.ExecutionTimer(rows.RetryTime(key, value), keys.TimerRetry, &id))
+		return add(keys.ExecutionTimer(rows.RetryTime(key, value), keys.TimerRetry, &id), id)
 	})
 	if complete {
 		f.leases(func(key []byte, e *storagev1.Execution) bool {
-			return e.Tenant != tenant || e.JobId != jobID || add(key)
+			return e.Tenant != tenant || e.JobId != jobID || add(key, keys.IdentityOf(e))
 		})
 	}
 	if complete {
 		f.Streams(tenant, func(_, _ string, _ uint32, prefix []byte) bool {
 			rows.ScanPrefix(f.Rows, prefix, func(key, _ []byte) bool {
 				id, _, _, _, ok := keys.ParseReady(key)
-				return f.Spend() && (!ok || id.JobID != jobID || add(bytes.Clone(key)))
+				return f.Spend() && (!ok || id.JobID != jobID || add(bytes.Clone(key), id))
 			})
 			return complete && !f.Exceeded()
 		})

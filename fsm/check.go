@@ -46,6 +46,12 @@ const (
 	// RulePoisoned requires that an execution that reached its limit of consecutive
 	// lost leases is a dead letter.
 	RulePoisoned = check.RulePoisoned
+	// RuleSequence requires that the rows of a sequence match its unfinished jobs, that only its
+	// head has started, and that a blocked head is about to be woken.
+	RuleSequence = check.RuleSequence
+	// RuleWorkflow requires that the progress of a run matches its execution and those of its
+	// steps, and that an unfinished run has something to wait for.
+	RuleWorkflow = check.RuleWorkflow
 	// RuleSlot requires that every job is in the shard that owns its slot. [CheckSlots]
 	// checks this.
 	RuleSlot = check.RuleSlot
@@ -70,6 +76,7 @@ const (
 //   - the names of marked jobs that await housekeeping, of jobs whose held executions
 //     a task is releasing, of jobs with an overlap policy and live executions, and of
 //     removed jobs that left a payload;
+//   - the progress of up to 64 workflow runs;
 //   - at most 32 MiB of identity hashes, and a page of keys for each hour of history.
 func Check(r Reader, report func(Violation)) { check.Shard(r, report) }
 

@@ -157,7 +157,7 @@ func newMachine(tx *txn.Tx) *Machine {
 		Verdicts: verdicts, Scheduler: m.scheduler,
 	}
 	m.repairer = &admin.Repairer{
-		Tx: tx, Timers: m.timers, Expiry: m.expiry, Meter: m.meter, Status: m.status, Tasks: m.tasks, Scheduler: m.scheduler,
+		Tx: tx, Timers: m.timers, Expiry: m.expiry, Meter: m.meter, Status: m.status, Tasks: m.tasks, Scheduler: m.scheduler, Runs: m.runs,
 	}
 	return m
 }

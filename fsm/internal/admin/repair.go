@@ -10,6 +10,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/recurring"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/runs"
 	"github.com/carillon-scheduler/carillon/fsm/internal/tasks"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
 	"github.com/carillon-scheduler/carillon/fsm/internal/usage"
@@ -25,6 +26,7 @@ type Repairer struct {
 	Status    *jobstore.Status
 	Tasks     *tasks.Registry
 	Scheduler *recurring.Scheduler
+	Runs      *runs.Table
 }
 
 // Repair corrects counters, and fixes each named row that still needs it.
@@ -32,6 +34,7 @@ func (rp *Repairer) Repair(c *storagev1.Repair) result.Result {
 	if r := rp.validate(c); r != nil {
 		return result.Result{Refusal: r}
 	}
+	rp.Runs.Save() // fixes read and write the rows of runs directly
 	changed := rp.correctCounters(c.Recount)
 	items := make([]result.Item, len(c.Rows))
 	for i, named := range c.Rows {

@@ -31,6 +31,8 @@ const (
 	RuleSlot         = "slot"
 	RuleSettings     = "settings"
 	RulePermits      = "permits"
+	RuleSequence     = "sequence"
+	RuleWorkflow     = "workflow"
 )
 
 // Violation is an inconsistency that Shard found.
@@ -94,6 +96,10 @@ type checker struct {
 	// orphanBlobs are payloads whose job is not there, one for each.
 	orphanBlobs map[keys.JobRef][]byte
 
+	// runs caches the progress of runs, by keys.RunIdentity.
+	runs       map[keys.Identity]*storagev1.Run
+	references references
+
 	screen screen
 	// endedBuckets are the key prefixes of the buckets of ended executions.
 	endedBuckets [][]byte
@@ -111,7 +117,7 @@ type leaseRange struct {
 func newChecker(r rows.Reader, report func(Violation)) *checker {
 	return &checker{
 		r: r, sink: report, meta: &storagev1.Meta{Level: 1}, stops: map[keys.JobRef]rows.Stop{},
-		settings: settings.NewCache(), liveLogs: map[uint64]struct{}{},
+		settings: settings.NewCache(), liveLogs: map[uint64]struct{}{}, runs: map[keys.Identity]*storagev1.Run{},
 		swept: map[keys.JobRef]bool{}, resuming: map[keys.JobRef]bool{}, replaced: map[uint64]struct{}{},
 		purged: map[uint64]struct{}{}, buckets: map[string]bool{}, orphanBlobs: map[keys.JobRef][]byte{}, blocking: map[keys.JobRef]int{},
 	}
@@ -135,7 +141,7 @@ func (c *checker) run(maxHashes int) {
 		{keys.KindLeased, c.leasedRow()}, {keys.KindHeld, c.heldRow},
 		{keys.KindRetrying, c.retryingRow}, {keys.KindDead, c.deadRow}, {keys.KindEnded, c.endedRow}, {keys.KindBlob, c.blobRow},
 		{keys.KindIdempotency, c.recordRow}, {keys.KindAudit, c.auditRow}, {keys.KindMonitor, c.monitorRow}, {keys.KindPhase, c.phaseRow},
-		{keys.KindAttemptLog, c.logRow},
+		{keys.KindAttemptLog, c.logRow}, {keys.KindSequence, c.memberRow()}, {keys.KindRun, c.runRow}, {keys.KindStep, c.stepRow()},
 	} {
 		c.each(kind.kind, kind.check)
 		if kind.kind == keys.KindSettings {
@@ -145,6 +151,7 @@ func (c *checker) run(maxHashes int) {
 	c.checkOrphanBlobs()
 	c.events()
 	c.jobsAndIdentities()
+	c.danglingReferences()
 	c.unknownKinds()
 	c.checkUsage()
 	c.counters()
@@ -191,7 +198,7 @@ func (c *checker) unknownKinds() {
 		string(keys.KindStop) +
 		string(keys.KindIdempotency) + string(keys.KindEvent) + string(keys.KindExpiry) + string(keys.KindSettings) + string(keys.KindTask) +
 		string(keys.KindParked) + string(keys.KindPermit) + string(keys.KindAudit) + string(keys.KindMonitor) + string(keys.KindPhase) +
-		string(keys.KindAttemptLog)
+		string(keys.KindAttemptLog) + string(keys.KindSequence) + string(keys.KindRun) + string(keys.KindStep)
 	for kind := keys.StateStart[0]; kind < keys.StateEnd[0]; kind++ {
 		if strings.IndexByte(known, kind) < 0 {
 			c.each(kind, func(key, _ []byte) { c.fail(RuleRow, key, "the row is of an unknown kind") })

@@ -80,7 +80,9 @@ type diagnosis struct {
 	actions       map[storagev1.RowAction]uint64
 	// recountsParked is set if a fix adds or removes a parked row.
 	recountsParked bool
-	movedRetries   map[keys.Identity]bool
+	// recountsStalled is set if a fix may change the head of a sequence.
+	recountsStalled bool
+	movedRetries    map[keys.Identity]bool
 
 	listed map[lossKey]bool
 	// jobsLost is set if any loss concerns the rows of jobs.
@@ -108,6 +110,11 @@ func (d *diagnosis) recount() {
 	each(keys.KindJob, func(_, value []byte) {
 		if state, ok := rows.JobStateIn(value); ok && state != storagev1.JobState_JOB_STATE_DELETED {
 			c.Jobs++
+		}
+	})
+	each(keys.KindSequence, func(key, value []byte) {
+		if gauge := rows.GaugeOf(c, key, value); gauge != nil {
+			*gauge++
 		}
 	})
 	each(keys.KindTimer, d.countTimer)
@@ -192,6 +199,7 @@ func (d *diagnosis) name(v Violation, f Fix) {
 		d.recountsParked = d.recountsParked || j.GetParked()
 	}
 	d.recountsParked = d.recountsParked || v.Key[0] == keys.KindParked
+	d.recountsStalled = d.recountsStalled || v.Rule == RuleSequence
 }
 
 func isTimerRemoval(action storagev1.RowAction) bool {
@@ -224,6 +232,7 @@ func (d *diagnosis) listCounters() {
 		c := &storagev1.CounterCorrection{Name: g.Name, Stored: int64(*g.Value), Counted: int64(*rows.GaugeNamed(&d.counted, g.Name))}
 		switch {
 		case c.Stored == c.Counted, g.Value == &d.meta.Retrying && recountsRetrying, g.Value == &d.meta.Parked && d.recountsParked:
+		case g.Value == &d.meta.StalledSequences && d.recountsStalled:
 		case c.Stored > c.Counted && d.jobsLost:
 			d.result.Withheld = append(d.result.Withheld, c)
 		default:

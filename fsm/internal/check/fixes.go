@@ -59,7 +59,7 @@ func PlanFix(r rows.Reader, meta *storagev1.Meta, releases []*storagev1.Task, na
 	case named.Action != storagev1.RowAction_ROW_ACTION_DISCARD:
 		return d.fix(named.Rule, key, value)
 	case isDiscardable(key) && xxhash.Sum64(value) == named.ValueHash:
-		return removal(named.Action, key)
+		return discard(key)
 	}
 	return Fix{}
 }
@@ -103,6 +103,10 @@ func (d deriver) fix(rule string, key, value []byte) Fix {
 		return d.numbersFix(key, value)
 	case RuleOccurrence:
 		return d.duplicateFix(key, value)
+	case RuleSequence:
+		return d.sequenceFix(key, value)
+	case RuleWorkflow:
+		return d.idleRunFix(key, value)
 	case RuleRow:
 		return d.rowFix(key, value)
 	default:
@@ -131,6 +135,9 @@ func (d deriver) has(key []byte) bool {
 func (d deriver) expiryFix(key, value []byte) Fix {
 	if key[0] == keys.KindAttemptLog {
 		return d.logFix(key, value)
+	}
+	if key[0] == keys.KindStep {
+		return d.abandonedStepFix(key, value)
 	}
 	if key[0] != keys.KindExpiry {
 		if at, what, ok := expiryOfRow(key, value); ok {
@@ -168,6 +175,9 @@ func expiryOfRow(key, value []byte) (atMS int64, what byte, ok bool) {
 	case keys.KindDead:
 		e := rows.ExecutionIn(key, value)
 		return e.GetExpiresMs(), keys.ExpireDead, e != nil
+	case keys.KindRun:
+		_, run := decodeRun(key, value)
+		return run.GetExpiresMs(), keys.ExpireRun, run.GetExpiresMs() != 0
 	case keys.KindAudit:
 		rec := &storagev1.AuditRecord{}
 		ok = rec.UnmarshalVT(value) == nil
@@ -295,7 +305,7 @@ func (d deriver) numbersFix(key, value []byte) Fix {
 
 func numbersIn(key, value []byte) (incarnation, fencing uint64) {
 	if e := rows.ExecutionIn(key, value); e != nil {
-		return e.Incarnation, e.Fencing
+		return max(e.Incarnation, e.SequencePosition), e.Fencing
 	}
 	if ref, ok := keys.ParseEnded(key); ok {
 		return ref.ID.Incarnation, ref.Fencing

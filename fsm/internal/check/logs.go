@@ -24,6 +24,7 @@ func (c *checker) logRow(key, value []byte) {
 		}
 	case index.ExpiresMs != 0:
 		c.requireExpiry(key, index.ExpiresMs, keys.ExpireLog)
+	case id.IsStep() && c.has(keys.OfExecution(keys.KindStep, &id)): // it expires with its run
 	default:
 		if _, isLive := c.liveLogs[keys.IdentityHash(&id)]; !isLive && !c.has(keys.OfExecution(keys.KindDead, &id)) {
 			c.fail(RuleRow, key, "the log of execution %s never expires, but that is neither unfinished nor a dead letter", id)

@@ -103,6 +103,15 @@ func ownerOfRow(key, value []byte) keys.Identity {
 		if tenant, jobID := k.Name(), k.Name(); !k.Bad {
 			return keys.Identity{Tenant: tenant, JobID: jobID}
 		}
+	case keys.KindSequence:
+		ref, _ := keys.ParseSequence(key)
+		return keys.Identity{Tenant: ref.Tenant, JobID: decodeMember(key, value).GetJobId()}
+	case keys.KindRun:
+		id, run := decodeRun(key, value)
+		if run != nil {
+			return rows.OwnerOf(run, id)
+		}
+		return keys.Identity{Tenant: id.Tenant, JobID: id.JobID}
 	case keys.KindPhase:
 		if job, ok := keys.JobIn(key); ok {
 			return keys.Identity{Tenant: job.Tenant, JobID: job.JobID}
@@ -166,16 +175,17 @@ func remedyFor(v Violation, id *keys.Identity, j *storagev1.Job) storagev1.Remed
 	kind := v.Key[0]
 	hasJob := j != nil && j.State != storagev1.JobState_JOB_STATE_DELETED && (id.Incarnation == 0 || id.Incarnation == j.Incarnation)
 	isUnfinished := id.Incarnation != 0 && (kind == keys.KindTimer || kind == keys.KindReady || kind == keys.KindHeld || kind == keys.KindLeased)
+	isDependency := v.Rule == RuleSequence || v.Rule == RuleWorkflow
 	switch {
-	case v.Rule == RuleRow && !(kind == keys.KindJob && hasJob):
+	case v.Rule == RuleRow && !(kind == keys.KindJob && hasJob), kind == keys.KindSequence, kind == keys.KindRun, kind == keys.KindStep:
 		return storagev1.Remedy_REMEDY_DISCARD_ROW
 	case v.Rule == RuleMarker && hasJob:
 		return storagev1.Remedy_REMEDY_PAUSE_AND_RESUME_JOB
-	case v.Rule == RulePayload && kind == keys.KindDead:
+	case (v.Rule == RulePayload || isDependency) && kind == keys.KindDead:
 		return storagev1.Remedy_REMEDY_PURGE_DEAD_LETTER
 	case kind == keys.KindTimer && keys.TimerKindOf(v.Key) == keys.TimerRetry && v.Rule == RuleTimer:
 		return storagev1.Remedy_REMEDY_DISCARD_ROW // a copy that is not indexed cannot be cancelled
-	case isUnfinished && (!hasJob || v.Rule == RulePoisoned || v.Rule == RuleTimer && keys.TimerKindOf(v.Key) == keys.TimerOneShot):
+	case isUnfinished && (!hasJob || isDependency || v.Rule == RulePoisoned || v.Rule == RuleTimer && keys.TimerKindOf(v.Key) == keys.TimerOneShot):
 		return storagev1.Remedy_REMEDY_CANCEL_EXECUTION
 	case hasJob:
 		return storagev1.Remedy_REMEDY_DELETE_JOB

@@ -158,7 +158,7 @@ func (c *checker) expiryRow(key, value []byte) {
 		c.buckets[string(row(keys.KindPermit))] = true
 	case keys.ExpireBlob:
 		c.replaced[xxhash.Sum64(ref)] = struct{}{}
-	case keys.ExpireLog: // the log may have gone with its tenant
+	case keys.ExpireLog, keys.ExpireRun: // the row may have gone with its tenant
 	case keys.ExpireRecord:
 		rec := &storagev1.IdempotencyRecord{}
 		c.requireRow(key, row(keys.KindIdempotency), at, rec.UnmarshalVT, func() int64 { return rec.RecordedMs + bound.RecordKeptMS })
@@ -245,6 +245,7 @@ func (c *checker) timerRow(key, value []byte) {
 		if id, _, _, _, ok := keys.ParseReady(value); !ok || id != t.ID {
 			c.fail(RuleRow, key, "the start deadline timer's value is not its execution's ready key")
 		}
+	case keys.TimerWake: // one that is out of date does nothing
 	case keys.TimerLeaseEnd:
 		last, ok := rows.DecodeU64(value)
 		if !ok || last < t.First {
@@ -264,6 +265,8 @@ func (c *checker) waitingRow(key, value []byte, t *keys.Timer) {
 	}
 	c.counted.Waiting++
 	c.note(key, e)
+	c.inSequence(key, e)
+	c.inWorkflow(key, e)
 	if id := keys.IdentityOf(e); !e.OneShot {
 		c.screen.mark(keys.IdentityHash(&id))
 	}
@@ -343,19 +346,29 @@ func (c *checker) leasedRow() func(key, value []byte) {
 }
 
 func (c *checker) heldRow(key, value []byte) {
-	c.counted.Held++
+	state := rows.StateIn(value)
+	if !rows.AwaitsOthers(state) {
+		state = storagev1.ExecutionState_EXECUTION_STATE_READY
+	}
+	*rows.HeldGauge(&c.counted, state)++
 	id, ok := keys.ParseExecution(key, keys.KindHeld)
 	if !ok {
 		c.fail(RuleRow, key, "the row cannot be decoded")
 		return
 	}
-	e := c.decode(key, value, &id, storagev1.ExecutionState_EXECUTION_STATE_READY)
+	e := c.decode(key, value, &id, state)
 	if e == nil {
 		return
 	}
 	c.note(key, e)
 	c.live(key, e)
 	c.startDeadline(key, e)
+	if isBlocked(e) && !needsMember(key, e) || isRunning(e) && !rows.IsRun(e) {
+		c.fail(RuleRow, key, "the execution is in the state %s, but has nothing to wait for", e.State)
+	}
+	if rows.AwaitsOthers(state) {
+		return
+	}
 	j := c.job(e.Tenant, e.JobId)
 	isHeld := c.stops[keys.JobRef{Tenant: e.Tenant, JobID: e.JobId}].Paused || j != nil && c.settings.PausedByRule(e.Tenant, j.Labels)
 	isReleased := c.resuming[keys.JobRef{Tenant: e.Tenant, JobID: e.JobId}] || c.releases(e.Tenant)
@@ -367,7 +380,7 @@ func (c *checker) heldRow(key, value []byte) {
 // startDeadline checks that an execution that has not started will expire at its start
 // deadline.
 func (c *checker) startDeadline(key []byte, e *storagev1.Execution) {
-	at, ok := rows.StartDeadline(e)
+	at, ok := startDeadlineOf(c.r, e)
 	if !ok {
 		return
 	}
@@ -392,6 +405,8 @@ func (c *checker) deadRow(key, value []byte) {
 	c.note(key, e)
 	c.numbers(key, e.Incarnation, 0)
 	c.requireExpiry(key, e.ExpiresMs, keys.ExpireDead)
+	c.inSequence(key, e)
+	c.inWorkflow(key, e)
 	c.payloadOf(key, e)
 }
 
@@ -449,7 +464,7 @@ func (c *checker) decode(key, value []byte, id *keys.Identity, state storagev1.E
 		ended = true
 	default:
 	}
-	if e.State != state && !(ended && key[0] == keys.KindEnded) {
+	if e.State != state && !(ended && (key[0] == keys.KindEnded || key[0] == keys.KindStep)) {
 		c.fail(RuleRow, key, "the execution's state %s is not valid for this kind of row", e.State)
 	}
 	if e.AttemptDeadlineMs != 0 && key[0] != keys.KindLeased {
@@ -464,6 +479,8 @@ func (c *checker) live(key []byte, e *storagev1.Execution) {
 	if !c.isSummed(key, e) {
 		c.checkJobOf(key, e)
 	}
+	c.inSequence(key, e)
+	c.inWorkflow(key, e)
 	if e.HasLogs {
 		c.liveLogs[keys.IdentityHash(new(keys.IdentityOf(e)))] = struct{}{}
 	}

@@ -34,9 +34,13 @@ func (d deriver) timerFix(key, value []byte) Fix {
 		if id, ok := keys.ParseExecution(key, keys.KindRetrying); ok && d.indexedRetry(&id) == nil {
 			return removal(storagev1.RowAction_ROW_ACTION_REMOVE_RETRY_INDEX, key)
 		}
+	case keys.KindRun:
+		if id, run := decodeRun(key, value); run.GetWakeMs() != 0 {
+			return d.ensureTimer(actionSchedule, wakeTimer(run.WakeMs, id), []byte{})
+		}
 	case keys.KindReady, keys.KindHeld:
 		if e := rows.ExecutionIn(key, value); e != nil {
-			if at, ok := rows.StartDeadline(e); ok {
+			if at, ok := startDeadlineOf(d.r, e); ok {
 				id := keys.IdentityOf(e)
 				return d.ensureTimer(storagev1.RowAction_ROW_ACTION_DEADLINE_TIMER, keys.ExecutionTimer(at, keys.TimerStartDeadline, &id),
 					keys.Ready(e))
@@ -132,7 +136,7 @@ func (d deriver) timerRowFix(key, value []byte) Fix {
 		}
 	case keys.TimerRetry:
 		f = d.retryFix(key, value, &t)
-	case keys.TimerOneShot, keys.TimerLeaseEnd, keys.TimerStartDeadline:
+	case keys.TimerOneShot, keys.TimerLeaseEnd, keys.TimerStartDeadline, keys.TimerWake:
 	}
 	if f.Needed() || t.AtMS >= d.meta.LowWaterMs {
 		return f

@@ -51,6 +51,8 @@ type Field struct {
 	section Section
 	// fact, if it has a name, lists the field on the job's page. Its value is shown if the job has none.
 	fact Fact
+	// isImmutable marks a field that only a new job can set.
+	isImmutable bool
 }
 
 // Section is the title of a folded part of the form.
@@ -104,7 +106,7 @@ const (
 )
 
 var fields = []Field{
-	{Name: "id", path: "id", Label: "Job ID", Control: Line, Placeholder: "generated", Hint: "Letters, digits and . _ : @ + - { }"},
+	{Name: "id", path: "id", isImmutable: true, Label: "Job ID", Control: Line, Placeholder: "generated", Hint: "Letters, digits and . _ : @ + - { }"},
 	{Name: "queue", path: "queue", Label: "Queue", Control: Line, Placeholder: "default"},
 
 	{Name: "kind", Label: "Run", Control: Radio, Options: []Option{{Cron, "On a cron schedule"}, {Every, "At an interval"}, {Once, "Once"}}},
@@ -173,6 +175,19 @@ var fields = []Field{
 	{
 		Name: "payload_ref", path: "payload_ref", section: Other, Label: "Payload reference", Control: Line,
 		Hint: "Instead of a payload: a URL or object name for the worker to fetch.",
+	},
+
+	{
+		Name: "steps", path: "steps", Label: "Steps", Control: Lines,
+		Hint: `A JSON array, such as [{"name": "list"}, {"name": "charge", "after": ["list"], "forEach": "list"}].`,
+	},
+	{
+		Name: "sequence_key", path: "sequence_key", Kinds: onlyOnce, isImmutable: true, Label: "Sequence key", Control: Line,
+		Hint: "Jobs of one queue with the same key run one at a time, in the order in which they were created.",
+	},
+	{
+		Name: "sequence_on_failure", path: "sequence_on_failure", Kinds: onlyOnce, isImmutable: true,
+		Label: "If this job becomes a dead letter", Control: Select, Options: []Option{{"", "Later jobs wait"}, {"continue", "Later jobs continue"}},
 	},
 
 	{

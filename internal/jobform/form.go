@@ -117,6 +117,8 @@ type Input struct {
 	Value, Error string
 	// IsEdited is set if the user has changed the field, or filled it in for a new job.
 	IsEdited bool
+	// IsReadOnly is for the page to set, if this job or this user does not allow a change.
+	IsReadOnly bool
 }
 
 // Input returns the named field with its text and error.
@@ -174,6 +176,8 @@ func (f *Form) RejectPath(path, description string) bool {
 		}
 		subject := field.Label
 		switch first, _, _ := strings.Cut(description, " "); {
+		case isElement && field.Name == "steps":
+			subject, description = "", stepViolation(element, description)
 		case first == "the" || path == "schedule.cron.lines" && first == "cannot": // a whole sentence
 			subject, description = "", strings.ToUpper(description[:1])+description[1:]
 		case isElement && (field.Name == "labels" || field.Name == "headers"):

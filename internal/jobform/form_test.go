@@ -56,7 +56,7 @@ func submit(f *Form, edits ...string) *Form {
 }
 
 func TestEverySettingSurvivesTheForm(t *testing.T) {
-	for _, text := range []string{cronJob, everyJob, onceJob} {
+	for _, text := range []string{cronJob, everyJob, onceJob, workflowJob} {
 		form := submit(Open(decode(t, &carillonv1.Job{}, text), "Asia/Tokyo"))
 		if spec, ok := form.Spec(); !ok || !proto.Equal(spec, decode(t, &carillonv1.JobSpec{}, text)) {
 			t.Errorf("%s became %v, with the errors %v", text, spec, form.errors)
@@ -138,6 +138,11 @@ func TestMistakesAreReportedBesideTheirField(t *testing.T) {
 		{"Line 2 is not key=value", "labels", "a=b\nc"},
 		{"Line 2 repeats", "headers", "a=b\n\"a\" = c"},
 		{"line 2", "payload", "{\n,}", "payload_format", formatJSON},
+		{"line 2", "steps", "[\n{name: a}]"},
+		{"a JSON array", "steps", `{"name": "a"}`},
+		{`Step 2: unknown field "afer"`, "steps", `[{}, {"afer": []}]`},
+		{"Step 1: lease", "steps", `[{"lease": "soon"}]`},
+		{"Step 1:", "steps", `[null]`},
 		{"not base64", "payload", "hello!"},
 		{"from 1 to 10", "factor", "NaN"},
 		{"too large", "priority", "4294967296"},

@@ -43,11 +43,15 @@ func parsePayload(text, format string) ([]byte, error) {
 	case formatJSON:
 		var syntax *json.SyntaxError
 		if errors.As(json.Unmarshal([]byte(text), new(json.RawMessage)), &syntax) {
-			line := 1 + strings.Count(text[:max(syntax.Offset-1, 0)], "\n")
-			return nil, fmt.Errorf("this is not valid JSON (line %d: %v); correct it, or choose the payload format Text", line, syntax)
+			return nil, fmt.Errorf("this is not valid JSON (line %d: %v); correct it, or choose the payload format Text", lineOf(syntax, text), syntax)
 		}
 	default:
 		return nil, errors.New("choose a payload format")
 	}
 	return []byte(text), nil
+}
+
+// lineOf returns the number of the line of text that has a syntax error.
+func lineOf(syntax *json.SyntaxError, text string) int {
+	return 1 + strings.Count(text[:max(syntax.Offset-1, 0)], "\n")
 }

@@ -38,7 +38,7 @@ func (f *Form) Update() (patch *carillonv1.JobPatch, mask []string, ok bool) {
 	}
 	for i := range fields {
 		switch field := &fields[i]; {
-		case field.path == "", field.Name == "id", !field.appliesTo(kind), !f.affected(field.Name):
+		case field.path == "", field.isImmutable, !field.appliesTo(kind), !f.affected(field.Name):
 		case field.isSetting():
 			f.parseInto(patch.ProtoReflect(), field)
 			mask = append(mask, field.path)

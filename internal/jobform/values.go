@@ -39,6 +39,8 @@ func show(message protoreflect.Message, path, zone string, formatDuration func(t
 		return show(value.Message(), rest, zone, formatDuration)
 	case field.IsMap():
 		return showPairs(value.Map())
+	case field.Name() == "steps":
+		return showSteps(value.List())
 	case field.IsList():
 		lines := make([]string, value.List().Len())
 		for i := range lines {
@@ -96,6 +98,8 @@ func parse(message protoreflect.Message, field protoreflect.FieldDescriptor, tex
 	switch {
 	case field.IsMap():
 		return parsePairs(message.Mutable(field).Map(), text)
+	case field.Name() == "steps":
+		return parseSteps(message.Mutable(field).List(), text)
 	case field.IsList():
 		for line := range strings.Lines(text) {
 			if line = strings.TrimSpace(line); line != "" {

@@ -32,12 +32,13 @@ func isUnavailable[R interface{ GetError() *carillonv1.ItemError }](result R) bo
 	return result.GetError() != nil && newItemError(result.GetError()).shouldFailOver()
 }
 
-// splitter sends a batch in as many requests as a proxy's size limit requires.
+// splitter sends a batch in as many requests as a proxy's size limit requires, one at
+// a time and in order.
 type splitter[Result any] struct {
 	// send makes one call for a range of the items.
 	send func(from, to int) ([]Result, error)
 	// rejected builds the result of an item that is too large by itself.
-	rejected func(*carillonv1.ItemError) Result
+	rejected func(index int, failed *carillonv1.ItemError) Result
 }
 
 // results returns one result for each item in the range. If any part fails the whole
@@ -50,7 +51,7 @@ func (s splitter[Result]) results(from, to int) ([]Result, error) {
 	case !errors.Is(err, transport.ErrTooLarge) || from == to:
 		return results, err
 	case to-from == 1:
-		return []Result{s.rejected(&carillonv1.ItemError{Code: connect.CodeInvalidArgument.String(), Message: newError(err).Message})}, nil
+		return []Result{s.rejected(from, &carillonv1.ItemError{Code: connect.CodeInvalidArgument.String(), Message: newError(err).Message})}, nil
 	}
 	middle := (from + to) / 2
 	if results, err = s.results(from, middle); err != nil {
@@ -70,6 +71,7 @@ func createItems(
 	ctx context.Context, c *Client, p policy, requestID string, items []*carillonv1.CreateJobRequest,
 ) ([]*carillonv1.BatchCreateJobsResult, error) {
 	isKeyless := func(item *carillonv1.CreateJobRequest) bool { return item.GetIdempotencyKey() == "" }
+	sequences := failedSequences{}
 	return splitter[*carillonv1.BatchCreateJobsResult]{
 		send: func(from, to int) ([]*carillonv1.BatchCreateJobsResult, error) {
 			// The server identifies a keyless item by its index. Empty items, which it
@@ -79,6 +81,7 @@ func createItems(
 				padding = slices.Repeat([]*carillonv1.CreateJobRequest{{}}, from)
 			}
 			req := &carillonv1.BatchCreateJobsRequest{Items: append(padding, items[from:to]...), RequestId: requestID, WithDetails: true}
+			withheld := sequences.withhold(req.Items[len(padding):])
 			res, err := unary(ctx, c, p, c.jobs.BatchCreateJobs, req)
 			if err == nil {
 				c.orderedKeys.Store(res.GetAcceptsOrderedKeys())
@@ -86,12 +89,27 @@ func createItems(
 				failed.ofCreate() // the caller accounts for earlier tries
 			}
 			results := res.GetResults()
-			return results[min(len(padding), len(results)):], err
+			if results = results[min(len(padding), len(results)):]; len(results) != to-from {
+				return results, err
+			}
+			for _, i := range withheld {
+				results[i] = refusedItem(earlierItemFailed())
+			}
+			for i, result := range results {
+				sequences.record(items[from+i], result)
+			}
+			return results, err
 		},
-		rejected: func(failed *carillonv1.ItemError) *carillonv1.BatchCreateJobsResult {
-			return &carillonv1.BatchCreateJobsResult{Result: &carillonv1.BatchCreateJobsResult_Error{Error: failed}}
+		rejected: func(index int, failed *carillonv1.ItemError) *carillonv1.BatchCreateJobsResult {
+			result := refusedItem(failed)
+			sequences.record(items[index], result)
+			return result
 		},
 	}.results(0, len(items))
+}
+
+func refusedItem(failed *carillonv1.ItemError) *carillonv1.BatchCreateJobsResult {
+	return &carillonv1.BatchCreateJobsResult{Result: &carillonv1.BatchCreateJobsResult_Error{Error: failed}}
 }
 
 func heartbeatItems(ctx context.Context, c *Client, worker string, items []*carillonv1.HeartbeatItem) ([]*carillonv1.HeartbeatResult, error) {
@@ -100,7 +118,7 @@ func heartbeatItems(ctx context.Context, c *Client, worker string, items []*cari
 			res, err := unary(ctx, c, standard, c.workers.Heartbeat, &carillonv1.HeartbeatRequest{Worker: worker, Items: items[from:to]})
 			return res.GetResults(), err
 		},
-		rejected: func(failed *carillonv1.ItemError) *carillonv1.HeartbeatResult {
+		rejected: func(_ int, failed *carillonv1.ItemError) *carillonv1.HeartbeatResult {
 			return &carillonv1.HeartbeatResult{Error: failed}
 		},
 	}.results(0, len(items))
@@ -112,7 +130,7 @@ func completeItems(ctx context.Context, c *Client, worker string, items []*caril
 			res, err := unary(ctx, c, standard, c.workers.Complete, &carillonv1.CompleteRequest{Worker: worker, Items: items[from:to]})
 			return res.GetResults(), err
 		},
-		rejected: func(failed *carillonv1.ItemError) *carillonv1.CompleteResult {
+		rejected: func(_ int, failed *carillonv1.ItemError) *carillonv1.CompleteResult {
 			return &carillonv1.CompleteResult{Result: &carillonv1.CompleteResult_Error{Error: failed}}
 		},
 	}.results(0, len(items))

@@ -84,6 +84,12 @@ func (c *Client) CreateJob(
 			return got.receipt, earlier.correctCall(got.err)
 		}
 		failed := earlier.correct(got.refused)
+		if errors.Is(failed, ErrEarlierItemFailed) {
+			// That item was another caller's. Alone, this one gets a decision of its own.
+			earlier.seen = !failed.CreatedNothing()
+			receipt, err := c.createOne(ctx, merged, req)
+			return receipt, earlier.correctCall(err)
+		}
 		earlier.record(failed)
 		if !failed.retryable(true) {
 			return nil, failed
@@ -261,6 +267,9 @@ type CreateResult struct {
 // in place, so that the same req can safely be sent again. Items that fail
 // individually with [ErrOverloaded] or [ErrUnavailable] are not retried; that is up to
 // the caller.
+//
+// Items with the same sequence key are created in order. After one of them fails, the
+// later ones fail with [ErrEarlierItemFailed].
 func (c *Client) BatchCreateJobs(ctx context.Context, req *carillonv1.BatchCreateJobsRequest) ([]CreateResult, error) {
 	items := make([]*carillonv1.CreateJobRequest, len(req.GetItems()))
 	for i, item := range req.GetItems() {

@@ -150,6 +150,9 @@ func (e *Error) Is(target error) bool {
 	if target == ErrCreateDeadline {
 		return e.Code == connect.CodeFailedPrecondition && len(e.Violations) > 0 && e.Violations[0].Field == "create_before"
 	}
+	if target == ErrEarlierItemFailed {
+		return e.ofItem && e.Code == connect.CodeFailedPrecondition && len(e.Violations) > 0 && strings.HasSuffix(e.Violations[0].Field, "sequence_key")
+	}
 	return target == kinds[e.Code] || e.kind != nil && errors.Is(e.kind, target)
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/client/internal/capture"
+	"github.com/carillon-scheduler/carillon/internal/jobheader"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -68,6 +70,11 @@ type Execution struct {
 	// AttemptTimeout is the time limit for this attempt, counted from ReceivedTime, or 0
 	// if there is none. The handler's context has the corresponding deadline.
 	AttemptTimeout time.Duration
+	// Step is the name of the workflow step, or empty if the execution is not one.
+	Step string
+	// Item is the index of the item, from 0, if the step has [Step.ForEach]. Otherwise it
+	// is nil.
+	Item *uint32
 
 	// id, queue and attempt are the library's own copies: a handler may change the exported ones.
 	id, queue string
@@ -119,10 +126,16 @@ func newExecution(l *carillonv1.Lease, now time.Time) *Execution {
 	if e.AttemptTimeout = l.GetAttemptTimeout().AsDuration(); e.AttemptTimeout > 0 {
 		e.attemptDeadline = now.Add(e.AttemptTimeout)
 	}
+	if e.Kind == carillonv1.ExecutionKind_EXECUTION_KIND_STEP {
+		e.Step = e.Headers[jobheader.Step]
+		if item, err := strconv.ParseUint(e.Headers[jobheader.Item], 10, 32); err == nil {
+			e.Item = new(uint32(item))
+		}
+	}
 	return e
 }
 
-// KindName returns what created the execution: "schedule", "trigger" or "backfill".
+// KindName returns what created the execution: "schedule", "trigger", "backfill" or "step".
 func (e *Execution) KindName() string {
 	return strings.ToLower(strings.TrimPrefix(e.Kind.String(), "EXECUTION_KIND_"))
 }

@@ -115,6 +115,9 @@ const HandlerHeader = jobheader.Handler
 // handler named by the job's [HandlerHeader] header, or the one registered under "" if
 // the job has no such header.
 //
+// A workflow step without that header goes to the handler registered under the step's
+// name or, if there is none, under "". Steps inherit their job's headers.
+//
 // An unknown name is an ordinary, retryable failure, so that the job survives a
 // rolling deployment in which only some workers have the new handler. The map must not
 // be modified after the call.
@@ -122,6 +125,13 @@ func Mux(handlers map[string]Handler) Handler {
 	return func(ctx context.Context, e *Execution) ([]byte, error) {
 		name := e.Headers[HandlerHeader]
 		h := handlers[name]
+		if name == "" && e.Step != "" {
+			if ofStep := handlers[e.Step]; ofStep != nil {
+				h = ofStep
+			} else if h == nil {
+				return nil, fmt.Errorf("no handler is named %q (the name of the workflow step)", e.Step)
+			}
+		}
 		if h == nil {
 			return nil, fmt.Errorf("no handler is named %q (the job's header %q)", name, HandlerHeader)
 		}

@@ -95,6 +95,17 @@ type Job struct {
 	// CreateBefore is a deadline for the create, on the server's clock; see
 	// [WithCreateBefore]. The zero time means none.
 	CreateBefore time.Time
+	// SequenceKey makes the one-shot jobs of a tenant and queue that share it run one at
+	// a time, in the order in which they were accepted. Concurrent calls of Create have
+	// no defined order. The job's id begins with a {tag} in which the key is readable;
+	// the receipt has the whole id.
+	SequenceKey string
+	// SequenceOnFailure says what the later jobs do if this one becomes a dead letter:
+	// [SequenceBlock], the default, or [SequenceContinue].
+	SequenceOnFailure carillonv1.SequenceOnFailure
+	// Steps makes the job a workflow. Each of its executions is then a run, and workers
+	// receive the run's steps. See docs/guides/workflows.md.
+	Steps []Step
 }
 
 // Request converts the job to an item for [Client.BatchCreateJobs].
@@ -117,6 +128,7 @@ func (j Job) Spec() *JobSpec {
 		AttemptTimeout: duration(j.AttemptTimeout), UniqueKey: j.UniqueKey, DebounceKey: j.DebounceKey,
 		StrictOverlap: j.StrictOverlap, TagId: j.TagID,
 		DebounceMaxWait: duration(j.DebounceMaxWait), SupersedeRetries: j.SupersedeRetries,
+		SequenceKey: j.SequenceKey, SequenceOnFailure: j.SequenceOnFailure, Steps: stepSpecs(j.Steps),
 	}
 }
 

@@ -33,7 +33,9 @@ type Kind[A, R any] struct {
 //
 // It takes everything but the payload and the content type from options. A unique or
 // debounce key gets the prefix "NAME:", so that kinds which share a queue cannot
-// displace each other's jobs. Errors match [ErrInvalid].
+// displace each other's jobs. A sequence key gets none, so that one sequence can have
+// several kinds. With Steps, the job gets no [HandlerHeader], because they are routed by
+// their names. Errors match [ErrInvalid].
 func (k Kind[A, R]) Job(arg A, options Job) (Job, error) {
 	switch {
 	case k.Name == "":
@@ -49,7 +51,9 @@ func (k Kind[A, R]) Job(arg A, options Job) (Job, error) {
 	job.Queue = cmp.Or(job.Queue, k.Queue)
 	job.Headers = map[string]string{}
 	maps.Copy(job.Headers, options.Headers)
-	job.Headers[HandlerHeader] = k.Name
+	if len(job.Steps) == 0 { // steps would inherit the header
+		job.Headers[HandlerHeader] = k.Name
+	}
 	for _, key := range []*string{&job.UniqueKey, &job.DebounceKey} {
 		if *key != "" {
 			*key = k.Name + ":" + *key

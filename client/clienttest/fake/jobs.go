@@ -105,6 +105,9 @@ func itemError(err error) *carillonv1.ItemError {
 
 func (s *Server) create(req *carillonv1.CreateJobRequest) (*carillonv1.JobReceipt, error) {
 	spec := proto.CloneOf(req.GetJob())
+	if err := checkSupported(spec); err != nil {
+		return nil, err
+	}
 	if spec.GetSchedule().GetWhen() == nil {
 		return nil, invalid("job.schedule", "must be set")
 	}
@@ -140,6 +143,14 @@ func (s *Server) create(req *carillonv1.CreateJobRequest) (*carillonv1.JobReceip
 		return nil, err
 	}
 	return s.accept(key, spec, cronSchedule), nil
+}
+
+// checkSupported refuses the jobs that the fake would otherwise run as plain ones.
+func checkSupported(spec *carillonv1.JobSpec) error {
+	if spec.GetSequenceKey() != "" || spec.GetSequenceOnFailure() != 0 || len(spec.GetSteps()) > 0 {
+		return Fail(connect.CodeUnimplemented, "the fake server does not support sequence_key, sequence_on_failure or steps; use clienttest.Start")
+	}
+	return nil
 }
 
 func invalid(field, description string) error {
@@ -349,6 +360,9 @@ func (s *Server) change(tenant, id string, expected uint64, f func(*job)) (*cari
 func (s jobService) UpdateJob(
 	_ context.Context, req *connect.Request[carillonv1.UpdateJobRequest],
 ) (*connect.Response[carillonv1.UpdateJobResponse], error) {
+	if err := checkSupported(&carillonv1.JobSpec{Steps: req.Msg.GetJob().GetSteps()}); err != nil {
+		return nil, err
+	}
 	r := req.Msg
 	j, err := s.change(r.GetTenant(), r.GetId(), r.GetExpectedVersion(), func(j *job) {
 		patch(j.ProtoReflect(), r.GetJob().ProtoReflect(), r.GetUpdateMask().GetPaths())

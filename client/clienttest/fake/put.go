@@ -19,6 +19,9 @@ func (s jobService) PutJob(
 ) (*connect.Response[carillonv1.PutJobResponse], error) {
 	r := req.Msg
 	spec := proto.CloneOf(r.GetJob())
+	if err := checkSupported(spec); err != nil {
+		return nil, err
+	}
 	if spec.GetSchedule().GetWhen() == nil {
 		return nil, invalid("job.schedule", "must be set")
 	}

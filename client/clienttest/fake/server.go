@@ -2,7 +2,8 @@
 // It serves the public API in process or over HTTP, can inject failures and lost
 // responses, and can simulate a cluster of several nodes. It persists nothing,
 // validates little and does not define how a real server behaves. To test a program
-// that uses Carillon, use package clienttest, which runs a real server.
+// that uses Carillon, use package clienttest, which runs a real server. The fake refuses
+// sequences and workflows.
 //
 // The fake reads the time package's clock and starts no goroutines, so it works under
 // testing/synctest.

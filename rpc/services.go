@@ -124,6 +124,7 @@ func (s *services) methods(opts Options) []*transport.Method {
 		transport.Unary(s.executions.GetExecution), transport.Unary(s.executions.ListExecutions), transport.Unary(s.executions.CancelExecution),
 		transport.Unary(s.executions.RequeueDeadLetters), transport.Unary(s.executions.PurgeDeadLetters),
 		transport.Unary(s.executions.GetExecutionLogs),
+		transport.Unary(s.executions.ListSteps),
 
 		transport.Unary(s.backlog.RetryExecution), transport.Unary(s.backlog.CancelExecutions), transport.Unary(s.backlog.DeleteJobs),
 		transport.Unary(s.backlog.GroupDeadLetters),

@@ -136,14 +136,14 @@ func Execution(e *storagev1.Execution, id string, withResult bool) *carillonv1.E
 		Error: e.Error, Priority: e.Template.GetPriority(), CancelRequested: e.CancelRequested, JobVersion: e.JobVersion,
 		Incarnation: e.Incarnation, MaxAttempts: fsm.RetryOf(e).GetMaxAttempts(), Progress: e.Progress,
 		Discriminator: e.Discriminator, DeadReason: carillonv1.DeadReason(fsm.DeadReason(e)), HasLogs: e.HasLogs,
-		ReplacedBy: e.ReplacedBy,
+		ReplacedBy: e.ReplacedBy, SequenceKey: e.Template.GetSequence().GetKey(), BlockedBy: e.BlockedBy,
 	}
-	due := e.NominalMs + e.OffsetMs
+	addWorkflow(out, e)
 	for _, a := range e.Attempts {
-		out.Attempts = append(out.Attempts, attemptOf(a, due))
+		out.Attempts = append(out.Attempts, attemptOf(e, a))
 	}
 	if e.FirstStartedMs != 0 {
-		out.Lateness = Duration(max(0, e.FirstStartedMs-due))
+		out.Lateness = Lateness(e, e.FirstStartedMs)
 	}
 	for _, r := range e.Requeues {
 		out.Requeues = append(out.Requeues, requeueOf(r))
@@ -154,7 +154,7 @@ func Execution(e *storagev1.Execution, id string, withResult bool) *carillonv1.E
 	}
 	switch e.State {
 	case storagev1.ExecutionState_EXECUTION_STATE_WAITING:
-		out.NextTime = Time(due)
+		out.NextTime = Time(e.NominalMs + e.OffsetMs)
 	case storagev1.ExecutionState_EXECUTION_STATE_RETRYING:
 		out.NextTime = OptionalTime(e.ReadyMs)
 	case storagev1.ExecutionState_EXECUTION_STATE_LEASED:
@@ -163,18 +163,27 @@ func Execution(e *storagev1.Execution, id string, withResult bool) *carillonv1.E
 		// The running attempt has no record yet: it is written when it ends.
 		out.Attempts = append(out.Attempts, &carillonv1.Attempt{
 			Number: e.Attempt, FencingNumber: e.Fencing, Worker: e.Worker, StartTime: OptionalTime(e.LeasedMs),
-			Lateness: Duration(max(0, e.LeasedMs-due)),
+			Lateness: Lateness(e, e.LeasedMs),
 		})
 		out.AttemptsTotal++
 	}
 	return out
 }
 
-func attemptOf(a *storagev1.Attempt, dueMS int64) *carillonv1.Attempt {
+// Lateness returns how long after its due time e started. It is nil for a step and for a job that has waited in its sequence,
+// which were not meant to start then.
+func Lateness(e *storagev1.Execution, startedMS int64) *durationpb.Duration {
+	if e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_STEP || e.WasBlocked {
+		return nil
+	}
+	return Duration(max(0, startedMS-e.NominalMs-e.OffsetMs))
+}
+
+func attemptOf(e *storagev1.Execution, a *storagev1.Attempt) *carillonv1.Attempt {
 	return &carillonv1.Attempt{
 		Number: a.Number, FencingNumber: a.Fencing, Worker: a.Worker, StartTime: OptionalTime(a.StartedMs),
 		EndTime: OptionalTime(a.EndedMs), Outcome: carillonv1.Outcome(a.Outcome), Error: a.Error,
-		Lateness: Duration(max(0, a.StartedMs-dueMS)),
+		Lateness: Lateness(e, a.StartedMs),
 	}
 }
 

@@ -16,6 +16,8 @@ func TestEnumsAgree(t *testing.T) {
 		"outcome":  {storagev1.Outcome_name, carillonv1.Outcome_name},
 		"catch-up": {storagev1.CatchUp_name, carillonv1.CatchUp_name},
 		"overlap":  {storagev1.Overlap_name, carillonv1.Overlap_name},
+		"when":     {storagev1.StepCondition_name, carillonv1.StepCondition_name},
+		"step":     {storagev1.StepState_name, carillonv1.StepState_name},
 	} {
 		if fmt.Sprint(pair[0]) != fmt.Sprint(pair[1]) {
 			t.Errorf("%s: records have %v, the API has %v", name, pair[0], pair[1])

@@ -75,6 +75,11 @@ func (c *Caller) HidesConflict(create *storagev1.CreateJob, refusal *fsm.Refusal
 	return refusal.Code == fsm.AlreadyExists && !c.MayRead(create.Tenant, access.All)
 }
 
+// AuthorizeRead checks the queue of an execution, for a handler whose errors would reveal something about it.
+func (c *Caller) AuthorizeRead(e *storagev1.Execution) error {
+	return c.requireRead(e.Tenant, e.Template.GetQueue())
+}
+
 // MayReadEvent reports whether the caller may see ev. An event without a tenant or queue needs a grant for all of them.
 func (c *Caller) MayReadEvent(ev *storagev1.Event) bool {
 	return c.MayRead(cmp.Or(ev.Tenant, access.All), cmp.Or(ev.Queue, access.All))

@@ -42,6 +42,8 @@ func (f *filter) response(res proto.Message) error {
 		return c.requireRead(res.Execution.Tenant, res.Execution.Queue)
 	case *carillonv1.GetExecutionLogsResponse:
 		return f.logs(res)
+	case *carillonv1.ListStepsResponse:
+		return f.steps(res)
 	case *carillonv1.WaitJobResponse:
 		if e := res.Execution; e != nil {
 			f.execution(e)
@@ -185,6 +187,11 @@ func (f *filter) job(j *carillonv1.Job) bool {
 	if f.hides(j.Tenant, queue, len(j.Payload)+len(j.PayloadRef)+len(j.Headers) > 0) {
 		j.Payload, j.PayloadRef, j.Headers, j.Redacted = nil, "", nil, true
 	}
+	for _, s := range j.Steps {
+		if j.Redacted || f.hides(j.Tenant, cmp.Or(s.Queue, queue), len(s.Payload)+len(s.Headers) > 0) {
+			s.Payload, s.Headers, j.Redacted = nil, nil, true
+		}
+	}
 	if last := j.LastRun; last.GetExecutionId() != "" {
 		if isVisible, _ := f.run(last.ExecutionId, &last.Error); !isVisible {
 			j.LastRun = nil
@@ -207,6 +214,22 @@ func (f *filter) execution(e *carillonv1.Execution) bool {
 		}
 	}
 	return true
+}
+
+// steps shows the progress of every step to whoever may read the run. A step's executions and error belong to its own queue.
+func (f *filter) steps(res *carillonv1.ListStepsResponse) error {
+	run := res.Run
+	f.execution(run)
+	res.Executions = Keep(res.Executions, f.execution)
+	for _, s := range res.Steps {
+		if !f.caller.MayRead(run.Tenant, s.Queue) {
+			s.ExecutionId = ""
+		}
+		if f.hides(run.Tenant, s.Queue, s.Error != "") {
+			s.Error = ""
+		}
+	}
+	return f.caller.requireRead(run.Tenant, run.Queue)
 }
 
 // logs denies the call to a caller who may not read payloads, since nothing else would be left of the response.

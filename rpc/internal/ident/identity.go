@@ -116,8 +116,8 @@ func HashUpdate(u *storagev1.UpdateJob) []byte {
 // maxPlainTagBytes is the longest key that a {tag} shows as it is.
 const maxPlainTagBytes = 32
 
-// TagOf returns the {tag} for a fairness, unique or debounce key. A short key that can be part of an id is its own tag, so that
-// it matches ids that were tagged by hand. The result must never change between versions.
+// TagOf returns the {tag} for a fairness, unique, debounce or sequence key. A short key that can be part of an id is its own tag, so
+// that it matches ids that were tagged by hand. The result must never change between versions.
 func TagOf(key string) string {
 	if len(key) > maxPlainTagBytes || !validate.IsName(key) || strings.ContainsAny(key, "{}") {
 		key = idhash.Derive("job-tag", key)
@@ -131,8 +131,8 @@ func HasTag(id string) bool {
 	return strings.IndexByte(rest, '}') > 0
 }
 
-// WithTag begins id with the tag of a fairness key, unless it already begins with it.
-func WithTag(id, fairnessKey string) string {
-	tag := TagOf(fairnessKey)
+// WithTag begins id with the tag of a key, unless it already begins with it.
+func WithTag(id, key string) string {
+	tag := TagOf(key)
 	return tag + strings.TrimPrefix(id, tag)
 }

@@ -78,8 +78,13 @@ func formatPayloads(res any, format carillonv1.PayloadFormat) {
 		}
 	case *carillonv1.GetJobResponse:
 		res.Job.Payload, res.Job.PayloadText, res.Job.PayloadJson = formsOf(res.Job.Payload, format)
-	case *carillonv1.ListExecutionsResponse:
-		for _, e := range res.Executions {
+		for _, s := range res.Job.Steps {
+			s.Payload, s.PayloadText, s.PayloadJson = formsOf(s.Payload, format)
+		}
+	case interface {
+		GetExecutions() []*carillonv1.Execution
+	}:
+		for _, e := range res.GetExecutions() {
 			execution(e)
 		}
 	case interface{ GetExecution() *carillonv1.Execution }:

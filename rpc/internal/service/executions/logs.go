@@ -2,7 +2,6 @@ package executions
 
 import (
 	"context"
-	"slices"
 
 	"github.com/carillon-scheduler/carillon/internal/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -60,8 +59,5 @@ func showLines(attempts []query.AttemptLines, tail uint32) (shown []*carillonv1.
 // hasFinished reports whether e is in a final state or, unless attempt is 0, is past the attempt with that number.
 func hasFinished(e *storagev1.Execution, attempt uint32) bool {
 	isLeased := e.State == storagev1.ExecutionState_EXECUTION_STATE_LEASED
-	isPending := slices.Contains([]storagev1.ExecutionState{
-		storagev1.ExecutionState_EXECUTION_STATE_WAITING, storagev1.ExecutionState_EXECUTION_STATE_READY, storagev1.ExecutionState_EXECUTION_STATE_RETRYING,
-	}, e.State)
-	return !isLeased && !isPending || attempt != 0 && (attempt < e.Attempt || attempt == e.Attempt && isPending)
+	return e.State >= storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED || attempt != 0 && (attempt < e.Attempt || attempt == e.Attempt && !isLeased)
 }

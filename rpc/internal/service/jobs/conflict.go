@@ -68,9 +68,15 @@ func templateDifference(want, have *storagev1.Template, payload []byte) (fields 
 	a, b := want.ProtoReflect(), have.ProtoReflect()
 	all := a.Descriptor().Fields()
 	for i := range all.Len() {
-		if field := all.Get(i); !a.Get(field).Equal(b.Get(field)) {
+		if field := all.Get(i); field.Name() != "sequence" && !a.Get(field).Equal(b.Get(field)) {
 			fields = append(fields, publicName(field))
 		}
+	}
+	if want.Sequence.GetKey() != have.Sequence.GetKey() {
+		fields = append(fields, "sequence_key")
+	}
+	if want.Sequence.GetContinueOnFailure() != have.Sequence.GetContinueOnFailure() {
+		fields = append(fields, "sequence_on_failure")
 	}
 	return fields
 }

@@ -279,7 +279,8 @@ func (s *Service) createOf(
 }
 
 // identify sets the hashes and the job id of a create: the given id, one derived from the idempotency key, one derived from the
-// batch's request id and the item's index, or else a new one. With tagID, the id begins with the fairness key's tag.
+// batch's request id and the item's index, or else a new one. The id begins with the tag of the sequence key or, with tagID, of the
+// fairness key.
 func identify(create *storagev1.CreateJob, key, requestID string, index int, tagID bool) {
 	keyHash := uint64(0)
 	switch {
@@ -295,7 +296,9 @@ func identify(create *storagev1.CreateJob, key, requestID string, index int, tag
 	default:
 		create.JobId = jobid.New()
 	}
-	if tagID {
+	if sequence := create.Template.GetSequence(); sequence != nil {
+		create.JobId = ident.WithTag(create.JobId, sequence.Key)
+	} else if tagID {
 		create.JobId = ident.WithTag(create.JobId, create.Template.FairnessKey)
 	}
 	timetable.SetOffset(create.Schedule, create.JobId)
@@ -317,7 +320,11 @@ const quotaTimeout = time.Second
 func estimateStoredBytes(c *storagev1.CreateJob) int64 {
 	const rest = 100
 	t := c.Template
-	return int64(c.SizeVT() + 2*(len(c.Tenant)+len(c.JobId)) + len(t.GetQueue()) + len(t.GetFairnessKey()) + rest)
+	size := c.SizeVT() + 2*(len(c.Tenant)+len(c.JobId)) + len(t.GetQueue()) + len(t.GetFairnessKey()) + rest
+	if key := t.GetSequence().GetKey(); key != "" { // its row in the sequence, and the key's copy in the job's row
+		size += len(c.Tenant) + 2*len(c.JobId) + len(t.Queue) + 2*len(key) + rest
+	}
+	return int64(size)
 }
 
 // takeQuota reserves tenant quota for a job that may be new. The returned function ends the reservation.

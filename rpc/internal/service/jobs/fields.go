@@ -16,7 +16,7 @@ import (
 )
 
 // storeJobFields validates a job's settings and returns their stored form, with defaults filled in. It leaves the id, tenant, queue,
-// schedule and payload to the caller.
+// schedule, payload and steps to the caller.
 //
 // A new setting needs a line here and one in jobOfRow. Updates, masks, resets and conflicts find it by its name, which must be the
 // same in JobSpec, JobPatch and the stored messages, except that a stored duration ends in _ms. Request hashes cover the result, so a
@@ -60,7 +60,8 @@ func jobOfRow(ref validate.JobRef, j *storagev1.Job) *carillonv1.Job {
 		PausedBy: j.GetPause().GetBy(), PauseUntil: convert.OptionalTime(j.GetPause().GetUntilMs()),
 		ResumeRule: carillonv1.CatchUp(j.GetPause().GetResume()), Parked: j.Parked,
 		AttemptTimeout: convert.OptionalDuration(t.GetAttemptTimeoutMs()), StrictOverlap: j.StrictOverlap,
-		UniqueKey: j.UniqueKey, DebounceKey: j.DebounceKey,
+		UniqueKey: j.UniqueKey, DebounceKey: j.DebounceKey, Steps: convert.Steps(t.GetSteps()),
+		SequenceKey: j.Sequence.GetKey(), SequenceOnFailure: convert.SequenceOnFailure(j.Sequence),
 	}
 	switch {
 	case t != nil:
@@ -181,6 +182,10 @@ func parseHeaders(v *validate.Violations, headers map[string]string) []*storagev
 // requireLevelForJob fails unless the cluster has the features that a job's definition uses, if any.
 func (s *Service) requireLevelForJob(ctx context.Context, c *storagev1.CreateJob) error {
 	switch { // the highest level first
+	case len(c.Template.GetSteps()) > 0:
+		return s.Level.RequireLevel(ctx, fsm.WorkflowLevel, "steps")
+	case c.Template.GetSequence() != nil:
+		return s.Level.RequireLevel(ctx, fsm.WorkflowLevel, "sequence_key")
 	case c.Template.GetRetry().GetStrictMaxElapsed():
 		return s.Level.RequireLevel(ctx, fsm.StrictElapsedLevel, "retry.strict_max_elapsed")
 	case c.DebounceMaxWaitMs != 0:
@@ -203,6 +208,9 @@ func (s *Service) requireLevelForJob(ctx context.Context, c *storagev1.CreateJob
 
 // requireLevelForUpdate fails unless the cluster has the features that an update uses, if any.
 func (s *Service) requireLevelForUpdate(ctx context.Context, u *storagev1.UpdateJob) error {
+	if slices.Contains(u.Fields, "steps") {
+		return s.Level.RequireLevel(ctx, fsm.WorkflowLevel, "steps")
+	}
 	for _, field := range [...]string{"attempt_timeout", "strict_overlap"} {
 		if slices.Contains(u.Fields, field) {
 			if err := s.Level.Require(ctx, field); err != nil {

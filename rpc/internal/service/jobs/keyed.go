@@ -28,6 +28,7 @@ func parseCreateOptions(v *validate.Violations, c *storagev1.CreateJob, spec *ca
 	c.UniqueKey, c.DebounceKey = spec.UniqueKey, spec.DebounceKey
 	c.DebounceMaxWaitMs = v.Duration("job.debounce_max_wait", spec.DebounceMaxWait, 0, limits.MinDebounceWait, limits.MaxDebounceWait)
 	c.SupersedeRetries = spec.SupersedeRetries
+	c.Template.Sequence = parseSequence(v, spec)
 	checkDebounceOptions(v, spec)
 	switch {
 	case c.UniqueKey != "" && c.DebounceKey != "":
@@ -39,8 +40,15 @@ func parseCreateOptions(v *validate.Violations, c *storagev1.CreateJob, spec *ca
 	case !spec.TagId:
 	case spec.FairnessKey == "":
 		v.Add("job.tag_id", "needs a fairness_key from which to derive the tag")
-	case len(spec.Id) <= limits.MaxIDBytes && len(ident.WithTag(spec.Id, spec.FairnessKey)) > limits.MaxIDBytes:
-		v.Add("job.id", "has %d characters with its tag; at most %d are allowed", len(ident.WithTag(spec.Id, spec.FairnessKey)), limits.MaxIDBytes)
+	default:
+		checkTaggedID(v, spec.Id, spec.FairnessKey)
+	}
+}
+
+// checkTaggedID rejects an id that the tag of a key makes too long.
+func checkTaggedID(v *validate.Violations, id, key string) {
+	if n := len(ident.WithTag(id, key)); len(id) <= limits.MaxIDBytes && n > limits.MaxIDBytes {
+		v.Add("job.id", "has %d characters with its tag; at most %d are allowed", n, limits.MaxIDBytes)
 	}
 }
 
@@ -55,6 +63,9 @@ func checkDebounceOptions(v *validate.Violations, spec *carillonv1.JobSpec) {
 	}
 }
 
+const keyDeterminesTag = "cannot be combined with tag_id, because the key determines the tag; for exact per-key limits, " +
+	"use the same value for the key and for fairness_key"
+
 // checkJobKey checks a unique or debounce key, and what it is combined with.
 func checkJobKey(v *validate.Violations, field, key string, spec *carillonv1.JobSpec) {
 	v.Text(field, key, limits.MaxKeyBytes)
@@ -65,8 +76,7 @@ func checkJobKey(v *validate.Violations, field, key string, spec *carillonv1.Job
 		v.Add(field, "is for one-shot jobs only; to have a recurring job only once, give it an id instead")
 	}
 	if spec.TagId {
-		v.Add(field, "cannot be combined with tag_id, because the key determines the tag; for exact per-key limits, "+
-			"use the same value for the key and for fairness_key")
+		v.Add(field, keyDeterminesTag)
 	}
 }
 
@@ -80,6 +90,10 @@ func refuseCreateOptions(v *validate.Violations, spec *carillonv1.JobSpec) {
 		v.Add("job.debounce_key", onlyCreate+"remove it, or create the job without an id")
 	}
 	checkDebounceOptions(v, spec)
+	if spec.GetSequenceKey() != "" {
+		v.Add("job.sequence_key", onlyCreate+"remove it, or create the job instead")
+	}
+	checkSequenceOnFailure(v, spec)
 	if spec.GetTagId() {
 		v.Add("job.tag_id", onlyCreate+"begin the id with a {tag} instead")
 	}
@@ -144,6 +158,8 @@ func createChunks(s propose.Client, creates []*storagev1.CreateJob) []*propose.C
 		switch {
 		case c == nil:
 			return propose.ChunkKey{}, 0, false
+		case c.Template.Sequence != nil:
+			return propose.ChunkKey{Shard: m.ShardOf(c.Tenant, c.JobId), Ordered: true}, max(c.SizeVT(), fsm.LeastJobBytes), true
 		case fsm.IsKeyed(c):
 			return ofKey[validate.JobRef{Tenant: c.Tenant, ID: c.JobId}], max(c.SizeVT(), propose.MaxChunkBytes/fsm.MaxKeyedBatch), true
 		}

@@ -23,6 +23,8 @@ func (s *Service) warnIfKeyLimitInexact(ctx context.Context, c *storagev1.Create
 	isTagged, remedy := ident.HasTag(c.JobId), "create the jobs with tag_id (--tag-id), or begin their ids with the same {tag}"
 	if fsm.IsKeyed(c) {
 		isTagged, remedy = cmp.Or(c.UniqueKey, c.DebounceKey) == fairnessKey, "use the fairness key as the unique or debounce key"
+	} else if sequence := c.Template.Sequence; sequence != nil {
+		isTagged, remedy = sequence.Key == fairnessKey, "use the fairness key as the sequence key"
 	}
 	if !isTagged && s.HasKeyLimits(queue) && guard.CallerOf(ctx).MayRead(c.Tenant, queue) {
 		call.WarnOfState(ctx, "untagged_job", "queue %q limits each fairness key, but the limit applies per shard and this job's id has no "+

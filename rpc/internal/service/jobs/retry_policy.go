@@ -18,11 +18,8 @@ func (s *Service) completeRetry(ctx context.Context, job validate.JobRef, t *sto
 		return nil
 	}
 	validate.RaiseDefaultMaxDelay(policy, requested)
-	var pinned uint32
-	for field := range requested.ProtoReflect().Range {
-		pinned |= 1 << (field.Number() - 1)
-	}
-	if pinned &^= fsm.OwnRetryFields(policy); pinned == 0 {
+	pinned := fieldsToPin(policy, requested)
+	if pinned == 0 {
 		return nil
 	}
 	// Below the level, no queue has a policy, and the request must succeed as it always has.
@@ -31,6 +28,15 @@ func (s *Service) completeRetry(ctx context.Context, job validate.JobRef, t *sto
 		policy.Pinned = pinned
 	}
 	return err
+}
+
+// fieldsToPin returns the fields of a policy that the request set to their defaults.
+func fieldsToPin(policy *storagev1.RetryPolicy, requested *carillonv1.RetryPolicy) uint32 {
+	var given uint32
+	for field := range requested.ProtoReflect().Range {
+		given |= 1 << (field.Number() - 1)
+	}
+	return given &^ fsm.OwnRetryFields(policy)
 }
 
 // warnIfStrictUnused warns of a strict policy for which neither the job nor its queue has a time limit. An empty queue stands for

@@ -32,7 +32,7 @@ func (s *Service) jobDefinition(v *validate.Violations, spec *carillonv1.JobSpec
 		return nil
 	}
 	v.OptionalName("job.id", spec.Id)
-	if (spec.Id == "." || spec.Id == "..") && !spec.TagId {
+	if (spec.Id == "." || spec.Id == "..") && !spec.TagId && spec.SequenceKey == "" {
 		v.Warn("dot_id", "the id %q is a special path segment in URLs, so browsers and most HTTP clients cannot address the job over "+
 			"REST; use another id, or manage the job with the CLI or a client library", spec.Id)
 	}
@@ -45,6 +45,8 @@ func (s *Service) jobDefinition(v *validate.Violations, spec *carillonv1.JobSpec
 	c.Template.Queue, c.Template.Payload = cmp.Or(spec.Queue, limits.DefaultName), payload
 	warnOfMonitoredOneShot(v, c)
 	s.payload(v, payload, spec.ContentType, spec.PayloadRef)
+	c.Template.Steps = s.parseSteps(v, spec.Steps)
+	checkWorkflow(v, c.Template)
 	return c
 }
 

@@ -1,0 +1,63 @@
+package query
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// Steps is a workflow run with a page of the executions of its steps.
+type Steps struct {
+	Run        *fsm.RunView
+	Executions []*storagev1.Execution
+}
+
+// ListSteps lists the executions of the run that id names, or is a step of. Whether the execution is part of a workflow and which
+// steps that has is revealed only if mayRead, which is given the run or else the execution itself, returns nil.
+func ListSteps(
+	ctx context.Context, s shard.Source, id fsm.Identity, f fsm.ItemFilter, p Paging, mayRead func(*storagev1.Execution) error,
+) (page Steps, next string, err error) {
+	list := shard.ListOf("steps", id.String(), f.Step, strconv.FormatBool(f.FailedOnly))
+	var subject *storagev1.Execution
+	page, next, err = pageOfJob(ctx, s, jobOf(id), list, p, func(r fsm.Reader, from []byte) (Steps, []byte, error) {
+		found, err := findExecution(r, id, false)
+		if err != nil {
+			return Steps{}, nil, err
+		}
+		run := fsm.ReadRun(r, found.Row)
+		if subject = found.Row; run == nil {
+			return Steps{}, nil, nil
+		}
+		subject = run.Execution
+		executions, next := fsm.ListItems(r, run, f, from, p.Limit)
+		for _, e := range executions {
+			fsm.ReadNextRetry(r, e)
+		}
+		return Steps{run, executions}, next, nil
+	})
+	if err == nil {
+		err = cmp.Or(mayRead(subject), stepsRefusal(subject, page.Run, f.Step))
+	}
+	return page, next, err
+}
+
+// stepsRefusal returns why the steps of e cannot be listed, or nil.
+func stepsRefusal(e *storagev1.Execution, run *fsm.RunView, step string) error {
+	switch {
+	case e.Kind != storagev1.ExecutionKind_EXECUTION_KIND_STEP && len(e.Template.GetSteps()) == 0:
+		return refuse(fsm.FailedPrecondition, "execution %q is not part of a workflow", fsm.ExecutionID(e))
+	case run == nil:
+		return refuse(fsm.NotFound, "the workflow run of execution %q is no longer stored", fsm.ExecutionID(e))
+	case step != "" && !slices.ContainsFunc(run.Steps, func(p *storagev1.StepProgress) bool { return p.Name == step }):
+		return &shard.Refused{Refusal: &fsm.Refusal{
+			Code: fsm.InvalidArgument, Field: "step", Message: fmt.Sprintf("is %q, which is not a step of this run", step),
+		}}
+	}
+	return nil
+}

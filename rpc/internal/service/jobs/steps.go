@@ -1,0 +1,83 @@
+package jobs
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/jobheader"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+)
+
+// parseSteps validates a workflow's steps and returns their stored form.
+func (s *Service) parseSteps(v *validate.Violations, steps []*carillonv1.Step) (stored []*storagev1.Step) {
+	faults := len(v.List)
+	for i, step := range steps[:min(len(steps), fsm.MaxSteps+1)] { // one too many is enough to be refused
+		var own validate.Violations
+		stored = append(stored, s.parseStep(&own, step))
+		for _, fault := range own.List {
+			v.Add(fmt.Sprintf("job.steps[%d]%s", i, strings.TrimPrefix(fault.Field, "job")), "of step %.80q %s", step.Name, fault.Description)
+		}
+		v.Warnings = append(v.Warnings, own.Warnings...)
+	}
+	if r := fsm.ValidSteps(stored); r != nil && len(v.List) == faults {
+		v.Add("job."+r.Field, "is invalid: %s", r.Message)
+	}
+	return stored
+}
+
+// parseStep checks the settings that a step shares with a job, and reports them under the paths of the job's fields. Unset ones stay
+// unset, because they follow the job.
+func (s *Service) parseStep(v *validate.Violations, step *carillonv1.Step) *storagev1.Step {
+	out := &storagev1.Step{
+		Name: step.Name, After: step.After, PayloadFrom: step.PayloadFrom, ForEach: step.ForEach, Parallelism: step.Parallelism,
+		Queue: step.Queue, ContentType: step.ContentType, Headers: parseHeaders(v, step.Headers),
+		HasPayload:       step.Payload != nil || step.PayloadText != nil || step.PayloadJson != nil,
+		Payload:          v.Data("job.payload", step.Payload, step.PayloadText, step.PayloadJson),
+		LeaseMs:          v.Duration("job.lease", step.Lease, 0, limits.MinLease, limits.MaxLease),
+		AttemptTimeoutMs: v.Duration("job.attempt_timeout", step.AttemptTimeout, 0, limits.MinAttemptTimeout, limits.MaxAttemptTimeout),
+	}
+	v.OptionalName("job.queue", step.Queue)
+	s.payload(v, out.Payload, step.ContentType, "")
+	refuseStepHeaders(v, out.Headers)
+	if step.When != carillonv1.StepCondition_STEP_CONDITION_SUCCEEDED { // the default has one stored form
+		out.When = storagev1.StepCondition(step.When)
+	}
+	if step.Priority != nil {
+		out.HasPriority, out.Priority = true, parsePriority(v, step.Priority)
+	}
+	if step.Retry != nil {
+		// Unlike a job's policy, this one is complete before it is hashed, because no earlier release has stored such a hash.
+		out.Retry = v.Retry("job.retry", step.Retry)
+		validate.RaiseDefaultMaxDelay(out.Retry, step.Retry)
+		out.Retry.Pinned = fieldsToPin(out.Retry, step.Retry)
+	}
+	return out
+}
+
+// checkWorkflow checks the job's own fields against its steps, if it has any.
+func checkWorkflow(v *validate.Violations, t *storagev1.Template) {
+	if len(t.Steps) == 0 {
+		return
+	}
+	refuseStepHeaders(v, t.Headers)
+	size := len(t.Payload)
+	for _, step := range t.Steps {
+		size += step.SizeVT()
+	}
+	if size > limits.LargestMaxPayloadBytes { // the definition must fit into one command
+		v.Add("job.payload", "has %d bytes together with the steps; at most %d are allowed", size, limits.LargestMaxPayloadBytes)
+	}
+}
+
+// refuseStepHeaders rejects the headers that the server adds to the executions of steps.
+func refuseStepHeaders(v *validate.Violations, headers []*storagev1.KeyValue) {
+	for _, h := range headers {
+		if h.Key == jobheader.Step || h.Key == jobheader.Item {
+			v.Add("job.headers", "has key %q, which the server sets in a workflow; remove it", h.Key)
+		}
+	}
+}

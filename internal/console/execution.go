@@ -16,6 +16,7 @@ type executionView struct {
 	*v1.Execution
 	Status                 badge
 	Origin, RunTime, Delay string
+	StepLabel              string
 	// Explanations say what keeps a pending execution from starting.
 	Explanations []explanation
 	// AttemptRows are newest first. OmittedAttempts counts those that the server no longer keeps.
@@ -23,6 +24,8 @@ type executionView struct {
 	OmittedAttempts uint64
 	LastError       errorText
 	Logs            logsView
+	// Graph is set for a workflow run, which has no attempts or logs of its own.
+	Graph *stepGraph
 
 	Protection                               protection
 	PayloadValue, ProgressValue, ResultValue storedValue
@@ -59,6 +62,9 @@ func (r *request) requestedExecution(withPayload bool) (*v1.Execution, error) {
 	return res.Execution, nil
 }
 
+func isRun(e *v1.Execution) bool  { return e.StepCount > 0 }
+func isStep(e *v1.Execution) bool { return e.Kind == v1.ExecutionKind_EXECUTION_KIND_STEP }
+
 func executionPage(r *request) error {
 	e, err := r.requestedExecution(r.in.Header.Get(refreshHeader) == "") // the payload is not in a live part of the page
 	if err != nil {
@@ -68,21 +74,25 @@ func executionPage(r *request) error {
 	canWrite := r.can(access.Write, e.Tenant, e.Queue)
 	page := executionView{
 		Execution: e, Status: executionOutcome(e), Origin: cmp.Or(originOf(e.Kind), "Schedule"), RunTime: formatElapsed(e.StartTime, e.FinishTime),
+		StepLabel:       stepLabel(e),
 		Delay:           formatRoughDuration(e.Lateness.AsDuration()),
 		OmittedAttempts: e.AttemptsTotal - min(e.AttemptsTotal, uint64(len(e.Attempts))),
 		Protection:      r.protectionOf(e.Redacted, e.Tenant, e.Queue),
 		PayloadValue:    newStoredValue("Payload", e.Payload, download("payload")),
 		ProgressValue:   newOutputValue("Progress", e.Progress, download("progress")),
 		ResultValue:     newOutputValue("Result", e.Result, download("result")),
-		IsUnfinished:    e.State <= v1.ExecutionState_EXECUTION_STATE_RETRYING,
+		IsUnfinished:    e.State < v1.ExecutionState_EXECUTION_STATE_SUCCEEDED,
 		IsBackfill:      e.Kind == v1.ExecutionKind_EXECUTION_KIND_BACKFILL,
 		HasSucceeded:    e.State == v1.ExecutionState_EXECUTION_STATE_SUCCEEDED,
 		CanRetry:        canWrite && e.State == v1.ExecutionState_EXECUTION_STATE_RETRYING,
-		CanRequeue:      r.can(access.Operate, e.Tenant, e.Queue) && e.State == v1.ExecutionState_EXECUTION_STATE_DEAD,
+		CanRequeue:      r.can(access.Operate, e.Tenant, e.Queue) && e.State == v1.ExecutionState_EXECUTION_STATE_DEAD && !isStep(e),
 	}
 	page.CanCancel, page.CanStopBackfill = canWrite && page.IsUnfinished && !e.CancelRequested, canWrite && page.IsUnfinished && page.IsBackfill
 	if page.IsUnfinished && e.State != v1.ExecutionState_EXECUTION_STATE_LEASED {
 		page.Explanations = r.explain(e.JobId, e.Id)
+	}
+	if isRun(e) {
+		page.Graph = loadStepGraph(r, e.Id)
 	}
 	if e.State == v1.ExecutionState_EXECUTION_STATE_CANCELLED || e.CancelRequested {
 		page.LastError = errorText{ID: "cancel-reason", Text: e.Error, protection: page.Protection}
@@ -118,9 +128,10 @@ func cancelExecution(r *request) error {
 		}
 		return r.confirm(confirmation{
 			Title: "Cancel this execution?", Button: "Cancel the execution", IsDestructive: true,
-			Text: []string{"It gets no further attempt. If it is running, its worker is asked to stop. The job's other runs are not affected."},
+			Text: []string{cancelEffect(e) + " The job's other runs are not affected."},
 			Facts: withValues([]fact{
-				{"Job", e.JobId}, {"Scheduled for", r.formatTime(e.NominalTime.AsTime())}, {"State", executionOutcome(e).Label}, {"Reason", r.value("reason")},
+				{"Job", e.JobId}, {"Step", stepLabel(e)}, {"Scheduled for", r.formatTime(e.NominalTime.AsTime())},
+				{"State", executionOutcome(e).Label}, {"Reason", r.value("reason")},
 			}),
 		})
 	}
@@ -128,10 +139,24 @@ func cancelExecution(r *request) error {
 	if err != nil {
 		return err
 	}
-	if res.Execution.State == v1.ExecutionState_EXECUTION_STATE_LEASED {
+	switch res.Execution.State {
+	case v1.ExecutionState_EXECUTION_STATE_RUNNING:
+		return r.done(r.executionAddress(), "The run ends when its running steps have stopped.")
+	case v1.ExecutionState_EXECUTION_STATE_LEASED:
 		return r.done(r.executionAddress(), "The worker is asked to stop.")
 	}
 	return r.done(r.executionAddress(), "The execution was cancelled.")
+}
+
+func cancelEffect(e *v1.Execution) string {
+	const effect = "It gets no further attempt. If it is running, its worker is asked to stop."
+	switch {
+	case isRun(e):
+		return "No further step starts, and the workers of running steps are asked to stop."
+	case isStep(e):
+		return effect + " Its step fails, so its workflow run becomes a dead letter."
+	}
+	return effect
 }
 
 func requeueExecution(r *request) error {
@@ -143,6 +168,9 @@ func requeueExecution(r *request) error {
 	}
 	if res.Task.DoneCount == 0 {
 		return r.done(r.executionAddress(), "Nothing was requeued: the execution is no longer a dead letter, or its job was deleted.")
+	}
+	if r.value("run") == "true" {
+		return r.done(r.executionAddress(), "The run was requeued, and resumes from its failed steps.")
 	}
 	return r.done(r.executionAddress(), "The execution was requeued with its full number of attempts.")
 }

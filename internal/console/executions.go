@@ -41,6 +41,8 @@ var emptyExecutionLists = map[v1.ExecutionState]string{
 	v1.ExecutionState_EXECUTION_STATE_READY:       "Nothing is waiting for a worker.",
 	v1.ExecutionState_EXECUTION_STATE_LEASED:      "No worker is running anything right now.",
 	v1.ExecutionState_EXECUTION_STATE_RETRYING:    "Nothing is waiting for another attempt.",
+	v1.ExecutionState_EXECUTION_STATE_BLOCKED:     "Nothing is waiting for an earlier job of its sequence.",
+	v1.ExecutionState_EXECUTION_STATE_RUNNING:     "No workflow run is in progress.",
 	v1.ExecutionState_EXECUTION_STATE_SUCCEEDED:   "Successful executions appear here until their retention period ends.",
 	v1.ExecutionState_EXECUTION_STATE_DEAD:        "Nothing has run out of attempts or failed permanently.",
 	v1.ExecutionState_EXECUTION_STATE_CANCELLED:   "Executions that were cancelled, or whose job was deleted, appear here.",
@@ -74,7 +76,8 @@ func (l *executionList) readExecutions(r *request, state v1.ExecutionState) erro
 	}
 	var kindErr, deadErr, periodErr error
 	req.Kind, kindErr = enumFilter[v1.ExecutionKind](l.filter(r, listFilter{
-		Name: "kind", Label: "Started by", Options: []fact{{"Anything", ""}, {"Schedule", "schedule"}, {"Run now", "trigger"}, {"Backfill", "backfill"}},
+		Name: "kind", Label: "Started by",
+		Options: []fact{{"Anything", ""}, {"Schedule", "schedule"}, {"Run now", "trigger"}, {"Backfill", "backfill"}, {"Workflow run", "step"}},
 	}), "kind")
 	if l.IsDead {
 		deadErr = l.filterDeadLetters(r, req)
@@ -100,7 +103,7 @@ func (l *executionList) readExecutions(r *request, state v1.ExecutionState) erro
 	// What has yet to run is listed in the order in which it will, and the rest with the latest first.
 	order := -1
 	if state == v1.ExecutionState_EXECUTION_STATE_WAITING || state == v1.ExecutionState_EXECUTION_STATE_READY ||
-		state == v1.ExecutionState_EXECUTION_STATE_RETRYING {
+		state == v1.ExecutionState_EXECUTION_STATE_RETRYING || state == v1.ExecutionState_EXECUTION_STATE_BLOCKED {
 		order = 1
 	}
 	slices.SortStableFunc(l.Executions, func(a, b executionRow) int { return order * compareTimes(a.EventTime, b.EventTime) })
@@ -162,11 +165,11 @@ func (l *executionList) readFailures(r *request) (err error) {
 func newExecutionRow(e *v1.Execution) executionRow {
 	row := executionRow{Execution: e, Event: "Ended", EventTime: e.FinishTime}
 	switch e.State {
-	case v1.ExecutionState_EXECUTION_STATE_WAITING, v1.ExecutionState_EXECUTION_STATE_READY:
+	case v1.ExecutionState_EXECUTION_STATE_WAITING, v1.ExecutionState_EXECUTION_STATE_READY, v1.ExecutionState_EXECUTION_STATE_BLOCKED:
 		row.Event, row.EventTime = "Due", cmp.Or(e.NextTime, e.NominalTime)
 	case v1.ExecutionState_EXECUTION_STATE_RETRYING:
 		row.Event, row.EventTime = "Retry", e.NextTime
-	case v1.ExecutionState_EXECUTION_STATE_LEASED:
+	case v1.ExecutionState_EXECUTION_STATE_LEASED, v1.ExecutionState_EXECUTION_STATE_RUNNING:
 		row.Event, row.EventTime = "Started", e.StartTime
 		if n := len(e.Attempts); n > 0 {
 			row.EventTime = e.Attempts[n-1].StartTime
@@ -177,6 +180,8 @@ func newExecutionRow(e *v1.Execution) executionRow {
 		row.Origin = "run now"
 	case v1.ExecutionKind_EXECUTION_KIND_BACKFILL:
 		row.Origin = "backfill"
+	case v1.ExecutionKind_EXECUTION_KIND_STEP:
+		row.Origin = "step " + stepLabel(e)
 	}
 	return row
 }

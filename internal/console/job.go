@@ -26,6 +26,10 @@ type jobView struct {
 	IsRecurring, IsPaused, IsDeleted, CanWrite bool
 	CanPause                                   bool
 
+	DefinedSteps []definedStep
+	// ContinuesOnFailure is set if the later jobs of its sequence do not wait for its dead letter.
+	ContinuesOnFailure bool
+
 	Timeline *timeline
 	Settings *jobSettings
 	Changes  *jobChanges
@@ -49,6 +53,7 @@ func jobPage(r *request) error {
 		Job: job, Status: jobStatus(job), JobZone: zone.Name(), IsRecurring: isRecurring(job),
 		IsPaused: job.State == v1.JobState_JOB_STATE_PAUSED, IsDeleted: job.State == v1.JobState_JOB_STATE_DELETED,
 		CanPause: job.State == v1.JobState_JOB_STATE_ACTIVE, LastStatus: stateOutcome(job.LastRun.GetState()),
+		DefinedSteps: definedSteps(job), ContinuesOnFailure: job.SequenceOnFailure == v1.SequenceOnFailure_SEQUENCE_ON_FAILURE_CONTINUE,
 	}
 	if !page.IsDeleted {
 		page.InWords, page.CanWrite = describeSchedule(job.Schedule), r.can(access.Write, r.tenant, job.Queue)

@@ -53,9 +53,13 @@ func renderBackfill(r *request, job *v1.Job, p *problem) error {
 		return badInput("only a recurring job can be backfilled; use Run now to run this job again")
 	}
 	active := map[string]bool{}
-	for _, state := range []v1.ExecutionState{
+	states := []v1.ExecutionState{
 		v1.ExecutionState_EXECUTION_STATE_LEASED, v1.ExecutionState_EXECUTION_STATE_READY, v1.ExecutionState_EXECUTION_STATE_RETRYING,
-	} {
+	}
+	if len(job.Steps) > 0 {
+		states = append(states, v1.ExecutionState_EXECUTION_STATE_RUNNING)
+	}
+	for _, state := range states {
 		res, err := callRedacted(r, r.api.Executions.ListExecutions, &v1.ListExecutionsRequest{
 			Tenant: r.tenant, JobId: job.Id, Kind: v1.ExecutionKind_EXECUTION_KIND_BACKFILL, State: state,
 		})

@@ -23,12 +23,15 @@ type editedJob struct {
 	version, incarnation, runs uint64
 	// IsRedacted is set if the visitor may not read the payload and headers, and HasFired for a one-shot job that fell due.
 	IsRedacted, HasFired bool
+	// hasHiddenSteps is set for a workflow whose steps the form shows without their payloads and headers.
+	isInSequence, hasHiddenSteps bool
 }
 
 func editedJobOf(job *v1.Job) editedJob {
 	return editedJob{
 		ID: job.Id, version: job.Version, incarnation: job.Incarnation, runs: job.Runs, IsRedacted: job.Redacted,
-		HasFired: job.Schedule.GetAt() != nil && job.State == v1.JobState_JOB_STATE_EXHAUSTED,
+		HasFired:     job.Schedule.GetAt() != nil && job.State == v1.JobState_JOB_STATE_EXHAUSTED,
+		isInSequence: job.SequenceKey != "", hasHiddenSteps: job.Redacted && len(job.Steps) > 0,
 	}
 }
 
@@ -41,6 +44,7 @@ func submittedJob(r *request) editedJob {
 	return editedJob{
 		ID: r.value("job"), version: number("version"), incarnation: number("incarnation"), runs: number("runs"),
 		IsRedacted: r.value("redacted") == "true", HasFired: r.value("fired") == "true",
+		isInSequence: r.value("in_sequence") == "true", hasHiddenSteps: r.value("hidden_steps") == "true",
 	}
 }
 
@@ -48,6 +52,7 @@ func (j editedJob) params() map[string]string {
 	return map[string]string{
 		"job": j.ID, "version": fmt.Sprint(j.version), "incarnation": fmt.Sprint(j.incarnation), "runs": fmt.Sprint(j.runs),
 		"redacted": fmt.Sprint(j.IsRedacted), "fired": fmt.Sprint(j.HasFired),
+		"in_sequence": fmt.Sprint(j.isInSequence), "hidden_steps": fmt.Sprint(j.hasHiddenSteps),
 	}
 }
 
@@ -82,6 +87,10 @@ func (e *jobEditor) Inputs(names ...string) (inputs []jobform.Input) {
 		case e.Job.IsRedacted && (name == "payload" || name == "payload_ref" || name == "headers"):
 			in.Placeholder = "hidden"
 			in.Hint = "You may not read this. Leave it empty to keep what is stored; what you enter replaces it."
+		case name == "steps" && e.Job.hasHiddenSteps:
+			in.IsReadOnly, in.Hint = true, "You may not read the payloads and headers of these steps. They cannot be edited here, because that would remove them."
+		case name == "queue" && e.Job.isInSequence:
+			in.IsReadOnly, in.Hint = true, "A job in a sequence cannot move to another queue."
 		case name == "kind" && e.Job.ID != "": // a one-shot job cannot become a recurring one, or the reverse
 			in.Options = slices.DeleteFunc(slices.Clone(in.Options), func(o jobform.Option) bool {
 				return (o.Value == jobform.Once) != (in.Value == jobform.Once)

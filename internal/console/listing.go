@@ -67,10 +67,11 @@ func (l *listing) addTab(r *request, label, state string, isCurrent bool) {
 	l.Tabs = append(l.Tabs, menuItem{Label: label, Address: r.here("state", state), IsCurrent: isCurrent})
 }
 
-// addStateTabs adds a tab for all states and one for each, in the order of their numbers. That of state is current if isShown.
+// addStateTabs adds a tab for all states and one for each, in the order of their declaration. That of state is current if isShown.
 func (l *listing) addStateTabs(r *request, state protoreflect.Enum, isShown bool) {
+	values := state.Descriptor().Values()
 	for i, tab := range enumOptions("All", state) {
-		l.addTab(r, tab.Name, tab.Value, isShown && i == int(state.Number()))
+		l.addTab(r, tab.Name, tab.Value, isShown && values.Get(i).Number() == state.Number())
 	}
 }
 

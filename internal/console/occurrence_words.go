@@ -16,6 +16,8 @@ var executionStateReasons = map[v1.ExecutionState]string{
 	v1.ExecutionState_EXECUTION_STATE_READY:     "It is due, and has not started yet.",
 	v1.ExecutionState_EXECUTION_STATE_LEASED:    "A worker is running it.",
 	v1.ExecutionState_EXECUTION_STATE_RETRYING:  "An attempt did not succeed, and the next one is not due yet.",
+	v1.ExecutionState_EXECUTION_STATE_BLOCKED:   "It is due, and waits for an earlier job of its sequence.",
+	v1.ExecutionState_EXECUTION_STATE_RUNNING:   "Its steps have not all finished.",
 	v1.ExecutionState_EXECUTION_STATE_DEAD:      "It failed, and will not be tried again unless it is requeued.",
 	v1.ExecutionState_EXECUTION_STATE_CANCELLED: "It was cancelled by a user, by the overlap policy, or because the job was deleted.",
 	v1.ExecutionState_EXECUTION_STATE_EXPIRED:   "No worker started it before the job's start deadline.",
@@ -81,10 +83,18 @@ func executionOutcome(e *v1.Execution) badge {
 	switch {
 	case e.State == v1.ExecutionState_EXECUTION_STATE_LEASED && e.CancelRequested:
 		return badge{out.Label + ", cancel requested", "warn", "Its worker learns that it was cancelled with its next heartbeat, and there will be no further attempt."}
+	case e.State == v1.ExecutionState_EXECUTION_STATE_RUNNING && e.CancelRequested:
+		return badge{out.Label + ", cancel requested", "warn", "No further step starts. The run ends when its running steps have stopped."}
+	case e.State == v1.ExecutionState_EXECUTION_STATE_DEAD && isStep(e):
+		out.Reason = "It failed, and will not be tried again unless its run is requeued."
+	case e.State == v1.ExecutionState_EXECUTION_STATE_CANCELLED && isStep(e):
+		out.Reason = "It was cancelled by a user, or because its run was stopped."
 	case e.DeadReason == v1.DeadReason_DEAD_REASON_POISONED:
 		out.Reason = "Several workers in a row stopped responding while they ran it, so it may be crashing them. It runs again only if it is requeued."
 	case e.DeadReason == v1.DeadReason_DEAD_REASON_RESTORED:
 		out.Reason = skipReason("restored") + " It runs again only if it is requeued."
+	case e.State == v1.ExecutionState_EXECUTION_STATE_DEAD && isRun(e):
+		out.Reason = "A step failed. A requeue retries the failed steps and items, and then the steps after them."
 	}
 	return out
 }
@@ -98,6 +108,14 @@ var attemptReasons = map[v1.Outcome]string{
 	v1.Outcome_OUTCOME_TIMED_OUT:    "It was still running at the end of the attempt timeout.",
 }
 
+// stepLabel names the step and the item that an execution belongs to, if any.
+func stepLabel(e *v1.Execution) string {
+	if e.Item == nil {
+		return e.Step
+	}
+	return fmt.Sprintf("%s, item %d", e.Step, *e.Item)
+}
+
 // originOf names what created an execution, and is empty for the schedule.
 func originOf(kind v1.ExecutionKind) string {
 	switch kind {
@@ -105,6 +123,8 @@ func originOf(kind v1.ExecutionKind) string {
 		return "Manual run"
 	case v1.ExecutionKind_EXECUTION_KIND_BACKFILL:
 		return "Backfill"
+	case v1.ExecutionKind_EXECUTION_KIND_STEP:
+		return "Workflow run"
 	}
 	return ""
 }

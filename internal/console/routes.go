@@ -41,6 +41,7 @@ func init() {
 		"execution-retry":     {action: retryExecution, section: "executions"},
 		"execution-cancel":    {action: cancelExecution, section: "executions"},
 		"execution-requeue":   {action: requeueExecution, section: "executions"},
+		"step-items":          {page: stepItemsPage, section: "executions"},
 		"download":            {page: downloadValue},
 
 		"queues":        {page: queuesPage},

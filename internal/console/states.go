@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/carillon-scheduler/carillon/internal/statename"
+	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // badge is the data of the part "state". Tone is the class that colors it, and Reason explains it on the pages that have room.
@@ -19,6 +20,7 @@ var tones = map[string]string{
 	"running": "violet", "draining": "violet", "poisoned": "violet", "access": "violet",
 	"paused": "warn", "retrying": "warn", "expired": "warn", "late": "warn", "restored": "warn", "purge": "warn", "recovery": "warn",
 	"dead": "bad", "failed": "bad", "failed-final": "bad", "lost": "bad", "timed-out": "bad", "denial": "bad",
+	"blocked": "warn", "step-failed": "bad",
 }
 
 var wordSeparators = strings.NewReplacer("-", " ", ",", ", ", ":", ": ")
@@ -44,8 +46,12 @@ func (b badge) because(reason string) badge {
 func enumOptions(all string, e protoreflect.Enum) []fact {
 	options, values := []fact{{all, ""}}, e.Descriptor().Values()
 	for i := 1; i < values.Len(); i++ {
-		word := statename.Of(e.Type().New(values.Get(i).Number()))
-		options = append(options, fact{labelOf(word), word})
+		value := e.Type().New(values.Get(i).Number())
+		option := fact{badgeOf(value).Label, statename.Of(value)}
+		if value == v1.ExecutionState_EXECUTION_STATE_RUNNING { // as a filter, the word "running" selects leased executions
+			option = fact{"Running workflows", string(values.Get(i).Name())}
+		}
+		options = append(options, option)
 	}
 	return options
 }

@@ -1,0 +1,240 @@
+package fsm
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/internal/truncate"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// startBilling creates a workflow that lists, charges two items at a time, reports, and alerts after a failure.
+func startBilling(t *testing.T, change func(*storagev1.CreateJob)) orderingShard {
+	r := newOrderingShard(t)
+	r.createJob("billing", &storagev1.Schedule{}, func(c *storagev1.CreateJob) {
+		c.Template.Steps = []*storagev1.Step{
+			{Name: "list"},
+			{Name: "charge", After: []string{"list"}, ForEach: "list", Parallelism: 2},
+			{Name: "report", After: []string{"charge"}, PayloadFrom: []string{"charge"}, Queue: "mail"},
+			{Name: "alert", After: []string{"report"}, When: storagev1.StepCondition_STEP_CONDITION_FAILED},
+		}
+		if change != nil {
+			change(c)
+		}
+	})
+	return r
+}
+
+// listItems runs the first step with the given result, and returns the id of its run.
+func (r orderingShard) listItems(items string) (runID string) {
+	r.t.Helper()
+	list := r.expectLeases("list")[0]
+	r.succeedWith(list, items)
+	return RunID(list)
+}
+
+// Case W3.
+func TestAnEmptyFanOutSucceedsWithACountOfZero(t *testing.T) {
+	for _, items := range []string{"[]\n", "0"} {
+		r := startBilling(t, nil)
+		run := r.listItems(items)
+		r.succeedWith(r.expectLeases(`report {"count":0}`)[0], "sent")
+		if e := r.expectState(run, "succeeded"); string(e.Result) != "sent" {
+			t.Errorf("the run returned %q", e.Result)
+		}
+	}
+}
+
+// Case W4.
+func TestARequeuedRunRepeatsOnlyTheFailedItemWithItsOriginalDefinition(t *testing.T) {
+	r := startBilling(t, func(c *storagev1.CreateJob) { c.Schedule = everyMinute() })
+	r.now += bound.MinuteMS
+	run := r.listItems(`["a", {"b": [1,2]} ,3]`)
+	items := r.expectLeases(`charge "a"`, `charge {"b": [1,2]}`)
+	r.succeedWith(items[0], "")
+	r.report(items[1], "final", 0)
+	r.runInOrder("charge 3", "alert")
+	if e := r.expectState(run, "dead"); e.Error != "step charge failed for 1 of 3 items: item 1" || r.m.Meta().Dead != 1 {
+		t.Errorf("%d dead letters; the run has the error %q", r.m.Meta().Dead, e.Error)
+	}
+	r.must(&storagev1.Command{UpdateJob: &storagev1.UpdateJob{
+		Tenant: "t", JobId: "billing", Fields: []string{"steps"}, Template: &storagev1.Template{Steps: []*storagev1.Step{{Name: "new"}}},
+	}})
+	r.expectRefusal(&storagev1.Command{RequeueDead: &storagev1.RequeueDead{ExecutionIds: []string{ExecutionID(items[1])}}}, "id of its run")
+	r.expectRefusal(&storagev1.Command{RequeueDead: &storagev1.RequeueDead{
+		ExecutionIds: []string{run}, Order: &storagev1.DeadLetterOrder{HasPayload: true},
+	}}, "original definition")
+
+	r.requeueByID(run)
+	again := r.expectLeases(`charge {"b": [1,2]}`)[0]
+	if ExecutionID(again) != ExecutionID(items[1]) || again.Attempt != 2 {
+		t.Errorf("the item ran again as attempt %d of %s", again.Attempt, ExecutionID(again))
+	}
+	r.succeedWith(again, "")
+	r.runInOrder(`report {"count":3}`)
+	r.expectState(run, "succeeded")
+	r.now += bound.MinuteMS
+	r.runInOrder("new")
+}
+
+// Case W5.
+func TestOverlapSkipsAnOccurrenceBetweenSteps(t *testing.T) {
+	r := startBilling(t, func(c *storagev1.CreateJob) { c.Schedule, c.Overlap = everyMinute(), storagev1.Overlap_OVERLAP_SKIP })
+	r.now += bound.MinuteMS
+	r.listItems("1")
+	r.now += bound.MinuteMS
+	r.runInOrder("charge 0", `report {"count":1}`)
+	r.expectOutcomes("billing", "60 succeeded, 120-120 skipped_overlap x1, 180-180 waiting x1")
+}
+
+// Case W6.
+func TestACancelledRunStartsNothingMoreAndLeavesNoRows(t *testing.T) {
+	r := startBilling(t, func(c *storagev1.CreateJob) { c.Template.Steps[1].Parallelism, c.Template.Retry.MaxAttempts = 3, 5 })
+	run := r.listItems("100")
+	items := r.expectLeases("charge 0", "charge 1", "charge 2")
+	r.beatWithLogs(items[0], logLines(1, 3, 10))
+	r.succeedWith(items[0], "")
+	r.report(items[1], "failed", 1000)
+	if item := r.cancelByID(run); !item.CancelRequested {
+		t.Errorf("the cancellation returned %+v", item)
+	}
+	r.expectState(ExecutionID(items[1]), "cancelled")
+	r.expectLeases()
+	r.expectState(run, "running")
+	if r.beatWithLogs(items[2], nil); !r.expectState(ExecutionID(items[2]), "leased").CancelRequested {
+		t.Error("the worker was not asked to stop")
+	}
+	r.report(items[2], "failed", 0)
+	r.expectState(run, "cancelled")
+	r.expectLeases()
+	r.expectNoRowsAfter(5*bound.DayMS, KindRun, KindStep, KindHeld, KindEnded, KindAttemptLog, KindExpiry)
+}
+
+// The bounds of case W2. Package integration runs it across a failover and a split.
+func TestEntriesStayBoundedInAWideRun(t *testing.T) {
+	const steps, items = 3, MaxParallelism
+	r := startBilling(t, func(c *storagev1.CreateJob) {
+		c.Template.Steps = c.Template.Steps[:1]
+		for i := range steps {
+			c.Template.Steps = append(c.Template.Steps, &storagev1.Step{Name: fmt.Sprint(i), After: []string{"list"}, ForEach: "list", Parallelism: items})
+		}
+	})
+	run := r.listItems(fmt.Sprint(items))
+	for i, outcome := range []storagev1.Outcome{storagev1.Outcome_OUTCOME_FAILED_FINAL, storagev1.Outcome_OUTCOME_SUCCEEDED} {
+		if i > 0 {
+			r.requeueByID(run)
+		}
+		total := 0
+		for leases := r.leaseAll(); len(leases) > 0; leases = r.leaseAll() {
+			total += len(r.must(completeAll(leases, outcome)).Items)
+		}
+		if total != steps*items {
+			t.Fatalf("%d items ran", total)
+		}
+	}
+	r.expectState(run, "succeeded")
+	rows.Each(r.s, []byte{KindEvent}, func(record *storagev1.EventRecord) {
+		changed := map[string]bool{}
+		for _, ev := range record.Events {
+			changed[ev.Discriminator] = true
+		}
+		if len(changed) > MaxBatch {
+			t.Errorf("entry %d changed %d executions", record.Index, len(changed))
+		}
+	})
+	before := len(r.s.keys)
+	if r.housekeepAfter(5 * bound.DayMS); before-len(r.s.keys) > MaxBatch+2 { // the job and the run's history
+		t.Errorf("one entry removed %d rows", before-len(r.s.keys))
+	}
+	r.expectNoRowsAfter(0, KindRun, KindStep)
+}
+
+func TestInvalidItemsFailTheStep(t *testing.T) {
+	for items, want := range map[string]string{
+		"a b c": "is neither a JSON array", `{"a":1}`: "is neither a JSON array", "": "is neither a JSON array",
+		fmt.Sprint(MaxRunItems + 1):                                "would give the run more than 100000 items",
+		string(truncate.Middle([]byte("[1"), []byte("2]"), 1<<20)): "was truncated",
+	} {
+		r := startBilling(t, nil)
+		run := r.listItems(items)
+		r.runInOrder("alert")
+		if e := r.expectState(run, "dead"); !strings.HasPrefix(e.Error, "step charge failed: the result of step list "+want) {
+			t.Errorf("%q gives the error %q", items, e.Error)
+		}
+	}
+	r := startBilling(t, nil)
+	r.listItems(fmt.Sprint(MaxRunItems))
+	r.expectLeases("charge 0", "charge 1")
+}
+
+func TestSeveralResultsArePassedAsOneObjectOfLimitedSize(t *testing.T) {
+	longest := strings.Repeat("1", bound.MaxStepInputBytes-len(`{"a":,"b":null}`))
+	for output, wantError := range map[string]string{longest + "\n": "", longest + "1": "makes the input larger", "text": "step a is not JSON"} {
+		r := startBilling(t, func(c *storagev1.CreateJob) {
+			both := []string{"a", "b"}
+			c.Template.Steps = []*storagev1.Step{
+				{Name: "join", After: both, PayloadFrom: both, When: storagev1.StepCondition_STEP_CONDITION_ALWAYS}, {Name: "a"}, {Name: "b"},
+			}
+		})
+		roots := r.expectLeases("a", "b")
+		r.report(roots[1], "final", 0)
+		if r.succeedWith(roots[0], output); wantError == "" {
+			r.runInOrder(`join {"a":` + longest + `,"b":null}`)
+		} else if e := r.expectState(RunID(roots[0]), "dead"); !strings.Contains(e.Error, wantError) {
+			t.Errorf("got the error %q, want %q", e.Error, wantError)
+		}
+	}
+}
+
+func TestAStepInheritsALargePayload(t *testing.T) {
+	payload := strings.Repeat("x", bound.InlinePayloadBytes+1)
+	startBilling(t, func(c *storagev1.CreateJob) { c.Template.Payload = []byte(payload) }).expectLeases("list " + payload)
+}
+
+func TestARunExpiresUnlessAStepStartsBeforeItsDeadline(t *testing.T) {
+	withDeadline := func(c *storagev1.CreateJob) { c.Template.StartDeadlineMs = 1000 }
+	r := startBilling(t, withDeadline)
+	r.fireAfter(0, 0)
+	r.now += 1000
+	r.expectLeases()
+	r.expectState(r.executionOf("billing"), "expired")
+
+	r = startBilling(t, withDeadline)
+	r.listItems("1")
+	r.now += 1000
+	r.runInOrder("charge 0", `report {"count":1}`)
+}
+
+func TestARestoredRunIsOneDeadLetterThatResumes(t *testing.T) {
+	r := startBilling(t, nil)
+	run := r.listItems("4")
+	r.succeedWith(r.expectLeases("charge 0", "charge 1")[0], "")
+	r.restore(1000)
+	r.release(storagev1.ReleaseMode_RELEASE_MODE_DEAD_LETTERS, r.now, 1)
+	if r.expectLeases(); len(r.restoredDeadLetters()) != 1 {
+		t.Fatalf("dead letters: %v", r.restoredDeadLetters())
+	}
+	r.requeueByID(run)
+	r.must(completeAll(r.expectLeases("charge 1", "charge 2"), storagev1.Outcome_OUTCOME_SUCCEEDED))
+	r.runInOrder("charge 3", `report {"count":4}`)
+	r.expectState(run, "succeeded")
+}
+
+// A replica with an older binary cannot parse such an id, and so writes nothing for it.
+func TestTheIdOfAStepIsMalformedBelowItsLevel(t *testing.T) {
+	const id = "t~j~1~w~1~hash.list.0"
+	s := newMemState()
+	results, _ := Open(1, s).Apply(s, 1, &storagev1.Entry{Term: 1, StampMs: epochMS, Commands: []*storagev1.Command{
+		{LeaderStart: &storagev1.LeaderStart{Term: 1}}, raiseTo(WorkflowLevel - 1),
+		{Heartbeats: &storagev1.Heartbeats{Items: []*storagev1.Heartbeat{{ExecutionId: id, Fencing: 1}}}},
+		{PurgeDead: &storagev1.PurgeDead{ExecutionIds: []string{id}, RequestId: "r"}},
+	}})
+	for _, res := range results[2:] {
+		if refusal := res.Items[0].Refusal; refusal.Code != InvalidArgument {
+			t.Errorf("got %+v", refusal)
+		}
+	}
+}

@@ -3,6 +3,8 @@ package dispatch
 import (
 	"slices"
 	"time"
+
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // maxPiggybacked bounds the commands that wait for the next entries.
@@ -25,7 +27,7 @@ func (p *piggybacked) take() (proposals []Proposal) {
 // Piggyback proposes commands that are not urgent, such as the completions of an idle worker. If timers will fire within
 // a tick, or a job to run now has arrived within Config.Tick, the commands wait for at most a tick for the next entries, and
 // share their messages and syncs. Otherwise they are proposed at once. They never wait in a shard where they could free the permit of
-// a limit.
+// a limit, or if a workflow or a sequence is waiting for them.
 func (d *Dispatcher) Piggyback(proposals []Proposal) {
 	if !d.holdForTick(proposals, d.host.Now()) {
 		d.host.ProposeAll(proposals)
@@ -43,7 +45,7 @@ func (d *Dispatcher) holdForTick(proposals []Proposal, nowMS int64) bool {
 	}
 	isUrgent := func(one Proposal) bool {
 		sh := d.shards.byID[one.Shard]
-		return sh == nil || !sh.ready || sh.runsLimitedWork()
+		return sh == nil || !sh.ready || sh.runsLimitedWork() || slices.ContainsFunc(one.Command.GetCompletions().GetItems(), sh.isAwaited)
 	}
 	now := d.cfg.Clock()
 	commitsSoon := now.Sub(p.expectedAt) < d.cfg.Tick || slices.ContainsFunc(d.shards.led, firesSoon)
@@ -58,6 +60,9 @@ func (d *Dispatcher) holdForTick(proposals []Proposal, nowMS int64) bool {
 	p.proposals = append(p.proposals, proposals...)
 	return true
 }
+
+// isAwaited reports whether a completion can start other work. The caller must hold the lock.
+func (sh *shard) isAwaited(c *storagev1.Completion) bool { return sh.awaited[c.Fencing] }
 
 // runsLimitedWork reports whether the shard has a lease in a queue with limits. The caller must hold the lock.
 func (sh *shard) runsLimitedWork() bool {

@@ -49,6 +49,8 @@ type shard struct {
 	// shared is the set of claims whose leases have been handed to more than one call.
 	shared map[string]struct{}
 	leases int
+	// awaited holds the fencing numbers of the leases whose end can start other work: those of steps and of jobs in sequences.
+	awaited map[uint64]bool
 	// loadingLeases holds the leases that end while the takeover is reading leases. It is nil afterwards.
 	loadingLeases map[uint64]struct{}
 
@@ -89,7 +91,7 @@ func newShard(id uint32, term uint64, nowMS, horizonMS int64) *shard {
 			repeats: repeats{extra: map[wheelEntry]int{}},
 		},
 		queues: map[string]*shardQueue{}, claims: map[string][]uint64{}, shared: map[string]struct{}{},
-		loadingLeases: map[uint64]struct{}{}, limits: newLimits(), expected: map[string]int{},
+		loadingLeases: map[uint64]struct{}{}, limits: newLimits(), expected: map[string]int{}, awaited: map[uint64]bool{},
 	}
 }
 
@@ -109,6 +111,9 @@ func (sh *shard) addLease(e *storagev1.Execution) {
 	}
 	sh.claims[e.ClaimId] = slices.Insert(list, at, e.Fencing)
 	sh.leases++
+	if e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_STEP || e.Template.GetSequence() != nil {
+		sh.awaited[e.Fencing] = true
+	}
 	sh.countRunning(e.Template.GetQueue(), e.Tenant, e.Template.GetFairnessKey(), 1)
 }
 
@@ -124,6 +129,7 @@ func (sh *shard) endLease(ref *fsm.LeaseRef) {
 		return
 	}
 	sh.leases--
+	delete(sh.awaited, fencing)
 	sh.countRunning(ref.Queue, ref.Tenant, ref.FairnessKey, -1)
 	if len(list) == 1 {
 		delete(sh.claims, claimID)

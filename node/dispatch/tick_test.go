@@ -178,3 +178,22 @@ func TestACompletionIsProposedAtOnceIfItCannotShareATick(t *testing.T) {
 		})
 	}
 }
+
+func TestACompletionThatOtherWorkWaitsForIsProposedAtOnce(t *testing.T) {
+	for name, template := range map[string]*storagev1.Template{
+		"sequence": {Queue: "q", Sequence: &storagev1.Sequence{Key: "s"}},
+		"workflow": {Queue: "q", Steps: []*storagev1.Step{{Name: "first"}}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			ticking(t, []time.Duration{10 * time.Millisecond}, func(t *testing.T, w *world, _ *storagev1.Execution) {
+				w.do(0, &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.WorkflowLevel}})
+				w.do(0, &storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{
+					{Tenant: "t", JobId: "{s}a", Hash: []byte{1}, Schedule: &storagev1.Schedule{}, Template: template},
+				}}})
+				if took := <-w.piggyback(w.poll("next", 1, time.Minute)[0]); took != 0 {
+					t.Errorf("the completion took %v", took)
+				}
+			})
+		})
+	}
+}

@@ -9,7 +9,7 @@ from support import HANG, binary, eventually, run, write_guide
 
 def test_the_examples_run(python, server, tmp_path, cleanup):
     write_guide(tmp_path)
-    assert {path.name for path in tmp_path.glob("*.py")} == {"tasks.py", "produce.py", "serve.py", "bank.py", "export.py", "test_tasks.py"}
+    assert {path.stem for path in tmp_path.glob("*.py")} == {"tasks", "produce", "serve", "bank", "billing", "export", "test_tasks"}
 
     def output_of(*args):
         process = python(*args, stdout=subprocess.PIPE)
@@ -25,6 +25,9 @@ def test_the_examples_run(python, server, tmp_path, cleanup):
     assert output_of("-c", "import export; print(export.export.enqueue(3).result())") == "3\n"
     worker.terminate()
     assert "export took" in worker.communicate(timeout=HANG)[0]
+    worker = python("-m", "carillon", "worker", "billing:app")
+    assert output_of("billing.py") == "charged 2 accounts\nlist_accounts succeeded\ncharge succeeded\nreport succeeded\n"
+    worker.terminate()
     assert output_of("serve.py") == "ada@example.com\n"
     assert "1 passed" in output_of("-m", "pytest", "-p", "carillon.testing", "test_tasks.py")
 

@@ -28,3 +28,9 @@ async def use() -> None:
     await send.options(priority=9).enqueue_async(to=1)  # type: ignore[arg-type]
     add.options(countdown=1)  # type: ignore[call-arg]
     add.job(1, 2).schedule("sum", every=60, overlap="never")  # type: ignore[arg-type]
+    add.options(sequence_key="k", sequence_on_failure="skip")  # type: ignore[arg-type]
+    run = app.workflow(first := add.step(), send.step(for_each=first)).enqueue().workflow_run()
+    assert_type(run.steps(), list[carillon.StepStatus])
+    assert_type(carillon.current().item, int | None)
+    send.step(after=add)  # type: ignore[arg-type]
+    send.step(when="never")  # type: ignore[arg-type]

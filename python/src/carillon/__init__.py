@@ -19,6 +19,8 @@ from .errors import BatchError, CarillonError, JobFailed, ResultTruncated
 from .execution import Execution, Interrupted, NonRetryable, RetryAfter, Snooze, current
 from .options import Options, Recurrence, Retry
 from .outbox import once
+from .runs import StepExecution, StepStatus, WorkflowRun
+from .steps import Step, StepOptions
 from .worker import Worker
 
 __all__ = [
@@ -39,8 +41,13 @@ __all__ = [
     "Retry",
     "RetryAfter",
     "Snooze",
+    "Step",
+    "StepExecution",
+    "StepOptions",
+    "StepStatus",
     "Task",
     "Worker",
+    "WorkflowRun",
     "current",
     "once",
     "outbox",

@@ -106,11 +106,13 @@ class Attempt:
         if not self._task:  # An ordinary failure, so that the job survives a rolling deployment.
             if not self._kind:
                 raise LookupError(f"the job names no task, because it has no header {HANDLER_HEADER!r}")
-            raise LookupError(f"no task is named {self._kind!r} (the job's header {HANDLER_HEADER!r})")
+            source = f"the job's header {HANDLER_HEADER!r}" if self.execution.headers.get(HANDLER_HEADER) else "the step's name"
+            raise LookupError(f"no task is named {self._kind!r} ({source})")
         if self._has_payload_ref:  # The empty payload would call the task with its default arguments.
             raise NonRetryable(f"task {self._kind} needs its arguments as JSON, not as a payload reference")
+        decode = self._task._signature.decode_step if self.execution.step else self._task._signature.decode
         try:
-            arguments = self._task._signature.decode(base64.b64decode(self._payload))
+            arguments = decode(base64.b64decode(self._payload))
         except TypeError as error:
             raise NonRetryable(str(error)) from None
         self.execution.raise_if_cancelled()

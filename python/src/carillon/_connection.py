@@ -159,17 +159,23 @@ def _delay(tries: int, failure: CarillonError, deadline: float) -> float:
     return min(delay, latest) if latest >= max(failure.retry_after or 0, 0.02) else delay
 
 
-async def send_batch(items: list[Message], send: Callable[[list[Message]], Awaitable[Message]]) -> list[Message | CarillonError]:
+async def send_batch(
+    items: list[Message],
+    send: Callable[[list[Message]], Awaitable[Message]],
+    send_half: Callable[[list[Message]], Awaitable[list[Message | CarillonError]]] | None = None,
+) -> list[Message | CarillonError]:
     """Returns a result or an error for each item.
 
     A request that is too large for a proxy, or that one item makes invalid, is split until only the items at fault fail.
+    The halves are sent one after the other, through send_half if it is given.
     """
     try:
         results = (await send(items)).get("results", [])
     except CarillonError as error:
         if len(items) > 1 and (isinstance(error, TooLarge) or error.message.startswith(("unmarshal", "items["))):
             middle = len(items) // 2
-            halves = await send_batch(items[:middle], send) + await send_batch(items[middle:], send)
+            send_half = send_half or (lambda half: send_batch(half, send))
+            halves = await send_half(items[:middle]) + await send_half(items[middle:])
             return halves if error.not_applied else [mark_ambiguous(result) for result in halves]
         return [error] * len(items)
     if len(results) != len(items):

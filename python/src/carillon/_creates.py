@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import time
 
-from ._connection import Connection, backoff, mark_ambiguous, send_batch
+from ._connection import Connection, backoff, mark_ambiguous
+from ._sequences import SequenceId, failed_sequences, send_in_order, to_retry
 from ._wire import Message, batches, new_job_id, new_key
 from .errors import CarillonError
 from .options import revision_needed
@@ -23,15 +24,22 @@ def create_request(spec: Message, idempotency_key: str | None) -> Message:
 async def create_many(connection: Connection, requests: list[Message]) -> list[Message | CarillonError]:
     """Returns a receipt or an error for each request. The client's timeout applies to each batch, and an outage ends the work."""
     results: list[Message | CarillonError] = []
-    for batch in batches(requests, lambda request: len(request["job"]["payload"]) + 512, _MAX_BATCH_BYTES):
-        results += await _create_batch(connection, batch)
+    failed: set[SequenceId] = set()
+    for batch in batches(requests, _size, _MAX_BATCH_BYTES):
+        results += await _create_batch(connection, batch, failed)
+        failed |= failed_sequences(batch, results[-len(batch) :])
         if isinstance(last := results[-1], CarillonError) and last.retryable:
             unsent = CarillonError(last.code, f"not sent, because an earlier job failed: {last.message}", not_applied=True)
             return results + [unsent] * (len(requests) - len(results))
     return results
 
 
-async def _create_batch(connection: Connection, requests: list[Message]) -> list[Message | CarillonError]:
+def _size(request: Message) -> int:
+    job = request["job"]
+    return sum(len(part.get("payload", "")) + 512 for part in (job, *job.get("steps", ())))
+
+
+async def _create_batch(connection: Connection, requests: list[Message], failed: set[SequenceId]) -> list[Message | CarillonError]:
     deadline = time.monotonic() + connection.timeout
     ambiguous = False
 
@@ -48,13 +56,15 @@ async def _create_batch(connection: Connection, requests: list[Message]) -> list
     pending, tries = list(range(len(requests))), 0
     while pending:
         tries += 1
-        for index, result in zip(pending, await send_batch([requests[index] for index in pending], send), strict=True):
+        for index, result in zip(pending, await send_in_order([requests[index] for index in pending], send, failed), strict=True):
             results[index] = mark_ambiguous(result) if ambiguous else result
-        failures = {index: result for index in pending if isinstance(result := results[index], CarillonError) and result.retryable}
+        failures = {index: result for index in pending if isinstance(result := results[index], CarillonError)}
         for failure in failures.values():
-            record(failure)
-        if pending := list(failures):
-            slowest = max(failures.values(), key=lambda failure: failure.retry_after or 0)
+            if failure.retryable:
+                record(failure)
+        causes = to_retry(requests, failures)
+        if pending := list(causes):
+            slowest = max(causes.values(), key=lambda failure: failure.retry_after or 0)
             delay = backoff(tries, slowest.retry_after)
             if time.monotonic() + delay >= deadline or not connection.budget.allows(slowest):
                 break

@@ -220,5 +220,27 @@ class Signature:
         except (TypeError, RecursionError) as error:
             raise self._unfit(error) from None
 
-    def _unfit(self, error: Exception) -> TypeError:
+    def decode_step(self, payload: bytes) -> dict[str, Any]:
+        """Is like decode for a workflow step, whose payload is any JSON value. The signature decides how it is passed, never the data.
+
+        A task without parameters ignores it, and a sole parameter receives all of it, unless that is keyword-only.
+        """
+        if not self._signature.parameters:
+            return {}
+        first, *others = self._signature.parameters.values()
+        if others or first.kind is not first.POSITIONAL_OR_KEYWORD:
+            return self.decode(payload)
+        if not payload and first.default is not first.empty:
+            return {}
+        value = None
+        try:
+            value = parse(payload, "the payload")
+            return {first.name: convert(value, self.hint(first.name), first.name)}
+        except (TypeError, RecursionError) as error:
+            if isinstance(value, dict) and first.name in value:
+                advice = f"a step's sole parameter receives the whole payload, unless it is declared as (*, {first.name})"
+                raise self._unfit(f"{error}; {advice}") from None
+            raise self._unfit(error) from None
+
+    def _unfit(self, error: Exception | str) -> TypeError:
         return TypeError(f"the arguments do not fit task {self._name}: {error}")

@@ -18,6 +18,8 @@ Message = dict[str, Any]
 Duration = float | timedelta
 
 HANDLER_HEADER = "handler"
+STEP_HEADER = "carillon-step"
+ITEM_HEADER = "carillon-item"
 MAX_RESULT = 256 << 10
 
 _TRUNCATION_MARK = re.compile(rb"\n\[carillon: (output|response) truncated, [^]\n]+\]\n")

@@ -15,6 +15,7 @@ from ._wire import Message
 from .client import Client, JobHandle
 from .execution import Execution
 from .options import Options, Recurrence, job_spec, merge_options
+from .steps import Step, StepOptions, make_step
 
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
@@ -27,7 +28,7 @@ Returned = TypeVar("Returned")
 
 @dataclass(frozen=True)
 class Job(Generic[R_co]):
-    """A call of a task that can be enqueued, scheduled, or written to an outbox."""
+    """A call of a task, or a workflow, that can be enqueued, scheduled, or written to an outbox."""
 
     app: App = field(repr=False)
     spec: Message
@@ -92,6 +93,13 @@ class Task(Generic[P, R, Returned]):
     async def enqueue_async(self, /, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]:
         return await self.job(*args, **kwargs).enqueue_async()
 
+    def step(self, name: str | None = None, **options: Unpack[StepOptions]) -> Step:
+        """Returns a workflow step that runs the task, by default with the task's name, queue, priority, headers and attempt settings.
+
+        A sole parameter receives the step's whole payload. Several parameters, or keyword-only ones, receive the members of an object.
+        """
+        return make_step(self.name if name is None else name, self.name, {**self._options, "queue": self.queue}, options)
+
 
 class _Decorator(Protocol):
     @overload
@@ -149,6 +157,18 @@ class App:
         merged = merge_options(self._defaults, options)
         spec = job_spec(kind, _values.encode(argument, f"the argument of {kind}"), merged)
         return Job(self, spec, merged.get("idempotency_key"), Any)
+
+    def step(self, name: str, **options: Unpack[StepOptions]) -> Step:
+        """Returns a workflow step whose handler has the same name, in another program or language. Its defaults are the workflow's."""
+        return make_step(name, None, {}, options)
+
+    def workflow(self, *steps: Step, payload: object = None, **options: Unpack[Options]) -> Job[Any]:
+        """Prepares a job that consists of steps. Its result is that of the last listed step that succeeded."""
+        if not steps or not all(isinstance(step, Step) for step in steps):
+            raise TypeError("a workflow takes one or more steps, such as task.step() returns, as separate arguments")
+        merged = merge_options(self._defaults, options)
+        spec = job_spec(None, b"" if payload is None else _values.encode(payload, "the payload of the workflow"), merged)
+        return Job(self, {**spec, "steps": [step.spec for step in steps]}, merged.get("idempotency_key"), Any)
 
     def enqueue_many(self, jobs: Iterable[Job[R]]) -> list[JobHandle[R]]:
         """Enqueues any number of jobs in batches. If some fail, it raises BatchError, which has the outcome of each."""

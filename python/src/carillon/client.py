@@ -3,20 +3,21 @@
 from __future__ import annotations
 
 import asyncio
-import base64
 import math
 import os
 import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
-from . import _background, _values
+from . import _background
 from ._connection import Connection
 from ._creates import create_many, create_request
+from ._results import result_of, state_of
 from ._settings import ClientOptions, Settings
-from ._wire import Duration, Message, duration, is_truncated, new_key, seconds
-from .errors import BatchError, CarillonError, JobFailed, ResultTruncated
+from ._wire import Duration, Message, duration, new_key, seconds
+from .errors import BatchError, CarillonError, JobFailed
 from .options import Recurrence, recurring_spec, revision_needed
+from .runs import WorkflowRun
 
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
@@ -58,7 +59,10 @@ class AsyncClient:
         return JobHandle(self, receipt, job.result_type)
 
     async def enqueue_many(self, jobs: Iterable[Job[R]]) -> list[JobHandle[R]]:
-        """Enqueues any number of jobs in batches. If some fail, it raises BatchError, which has the outcome of each."""
+        """Enqueues any number of jobs in batches. If some fail, it raises BatchError, which has the outcome of each.
+
+        The jobs of a sequence are created in order. After one has failed, the later ones of its sequence fail too.
+        """
         jobs = list(jobs)
         requests = [create_request(job.spec, job.idempotency_key) for job in jobs]
         receipts = await self._run(lambda connection: create_many(connection, requests))
@@ -83,6 +87,10 @@ class AsyncClient:
     def handle(self, id: str, *, tenant: str | None = None) -> JobHandle[Any]:
         """Returns the handle of a job that was enqueued earlier."""
         return JobHandle(self, {"id": id, "tenant": tenant}, Any)
+
+    def workflow_run(self, execution_id: str) -> WorkflowRun:
+        """Returns the workflow run with this execution id. The id of one of its steps, such as current().id, works too."""
+        return WorkflowRun(self, execution_id)
 
     async def call(self, method: str, request: Message, *, idempotent: bool = False) -> Message:
         """Makes any call of the API in its canonical JSON, as in call("JobService/GetJob", {"id": "report"}).
@@ -131,6 +139,9 @@ class Client:
     def handle(self, id: str, *, tenant: str | None = None) -> JobHandle[Any]:
         return self.aio.handle(id, tenant=tenant)
 
+    def workflow_run(self, execution_id: str) -> WorkflowRun:
+        return self.aio.workflow_run(execution_id)
+
     def call(self, method: str, request: Message, *, idempotent: bool = False) -> Message:
         return _background.run(self.aio.call(method, request, idempotent=idempotent))
 
@@ -160,11 +171,30 @@ class JobHandle(Generic[R_co]):
         return self._result_of(await self._wait(timeout))
 
     def state(self) -> str:
-        """Returns "waiting", "ready", "leased" (running), "retrying", "succeeded", "dead", "cancelled", "expired" or "skipped"."""
+        """Returns "waiting", "ready", "leased" (at a worker), "retrying", "succeeded", "dead", "cancelled", "expired" or "skipped".
+
+        A job in a sequence can also be "blocked", and a workflow "running". Neither state is final.
+        """
         return _background.run(self.state_async())
 
     async def state_async(self) -> str:
-        return _state_of(await self._execution())
+        return state_of(await self._execution())
+
+    def blocked_by(self) -> str | None:
+        """Returns the id of the first job of the sequence, if this job is blocked."""
+        return _background.run(self.blocked_by_async())
+
+    async def blocked_by_async(self) -> str | None:
+        return (await self._execution()).get("blockedBy") or None
+
+    def workflow_run(self) -> WorkflowRun:
+        """Returns the run of a workflow, from which to read its steps."""
+        return _background.run(self.workflow_run_async())
+
+    async def workflow_run_async(self) -> WorkflowRun:
+        if not (execution := await self._execution()):
+            raise CarillonError("failed_precondition", f"job {self.id} has no run yet, because it is paused")
+        return self._client.workflow_run(execution["id"])
 
     def cancel(self) -> None:
         """Cancels the job, unless it has ended. If it is running, its worker is asked to stop it."""
@@ -215,18 +245,7 @@ class JobHandle(Generic[R_co]):
     def _result_of(self, execution: Message | None) -> R_co:
         if execution is None:
             raise TimeoutError(f"job {self.id} has not finished")
-        if (state := _state_of(execution)) != "succeeded":
+        if (state := state_of(execution)) != "succeeded":
             raise JobFailed(self.id, state, execution.get("error", ""))
-        if execution.get("redacted"):
-            raise CarillonError(
-                "permission_denied", f"job {self.id} has succeeded, but reading its result needs the grant to read payloads"
-            )
-        data, name = base64.b64decode(execution.get("result", "")), f"the result of job {self.id}"
-        if is_truncated(data):
-            raise ResultTruncated(f"{name} was truncated, because it exceeded 256 KiB or a proxy's limit")
-        result: R_co = _values.convert(_values.parse(data, name), self._result_type, name)
+        result: R_co = result_of(execution, self._result_type, f"job {self.id}")
         return result
-
-
-def _state_of(execution: Message) -> str:
-    return str(execution.get("state", "waiting")).removeprefix("EXECUTION_STATE_").lower()

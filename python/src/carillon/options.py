@@ -9,6 +9,8 @@ from typing import Any, Literal, TypedDict, get_args, get_type_hints
 
 from ._wire import HANDLER_HEADER, Duration, Message, duration, timestamp, to_base64
 
+SequenceOnFailure = Literal["block", "continue"]
+
 
 @dataclass(frozen=True, kw_only=True)
 class Retry:
@@ -51,6 +53,10 @@ class Options(TypedDict, total=False):
     debounce_key: str | None
     """Enqueueing replaces the job of this task with this key, if that has not started."""
     debounce_max_wait: Duration | None
+    sequence_key: str | None
+    """Jobs of one tenant and queue with this key run one at a time, in the order in which they were enqueued, whatever their tasks."""
+    sequence_on_failure: SequenceOnFailure | None
+    """Whether the later jobs of the sequence wait if this one becomes a dead letter. Default: "block"."""
     fairness_key: str | None
     labels: Mapping[str, str] | None
     headers: Mapping[str, str] | None
@@ -76,7 +82,7 @@ _DURATIONS = {"first_delay", "max_delay", "max_elapsed", "attempt_timeout", "sta
 
 def merge_options(base: Options, overrides: Options) -> Options:
     """Returns base with overrides applied. Labels and headers are combined."""
-    _reject_unknown(overrides, Options)
+    reject_unknown(overrides, Options)
     merged: Options = {**base, **overrides}
     if labels := overrides.get("labels"):
         merged["labels"] = {**(base.get("labels") or {}), **labels}
@@ -89,16 +95,23 @@ def merge_options(base: Options, overrides: Options) -> Options:
     return merged
 
 
-def _reject_unknown(given: Mapping[str, Any], known: type) -> None:
+def reject_unknown(given: Mapping[str, Any], known: type) -> None:
     for name in given:
         if name not in known.__annotations__:
             raise TypeError(f"unknown option {name!r}; the options are {', '.join(known.__annotations__)}")
 
 
-def job_spec(kind: str, payload: bytes, options: Options) -> Message:
-    """Returns the JobSpec of a one-shot job."""
+def enum_value(name: str, value: object, literal: object, prefix: str = "") -> str:
+    """Returns the API's name for an option's value, which must be one of a Literal's. The prefix defaults to the option's name."""
+    if value not in (allowed := get_args(literal)):
+        raise ValueError(f"{name} must be one of {', '.join(map(repr, allowed))}, but is {value!r}")
+    return f"{prefix or name}_{value}".upper()
+
+
+def job_spec(kind: str | None, payload: bytes, options: Options) -> Message:
+    """Returns the JobSpec of a one-shot job. A workflow has no kind, because its steps would inherit the header."""
     given: dict[str, Any] = {name: value for name, value in options.items() if value is not None}
-    for name in ("id", "idempotency_key", "unique_key", "debounce_key", "queue", "tenant"):
+    for name in ("id", "idempotency_key", "unique_key", "debounce_key", "sequence_key", "queue", "tenant"):
         if given.get(name) == "":
             raise ValueError(f"{name} is empty; pass None to leave it unset")
     given.pop("idempotency_key", None)
@@ -108,14 +121,16 @@ def job_spec(kind: str, payload: bytes, options: Options) -> Message:
         given["schedule"] = {"at": timestamp("at", given.pop("at"))}
     if "delay" in given:
         given["schedule"] = {"delay": duration("delay", given.pop("delay"))}
-    if "retry" in given:
-        given["retry"] = _retry_policy(given["retry"])
+    if "sequence_on_failure" in given:
+        given["sequence_on_failure"] = enum_value("sequence_on_failure", given["sequence_on_failure"], SequenceOnFailure)
     if "labels" in given:
         given["labels"] = dict(given["labels"])
-    for name in given.keys() & {"unique_key", "debounce_key"}:
-        given[name] = f"{kind}:{given[name]}"
-    given["headers"] = {**given.get("headers", {}), HANDLER_HEADER: kind}
-    return {**_message(given), "payload": to_base64(payload), "contentType": "application/json"}
+    given["headers"] = dict(given.get("headers", {}))
+    if kind is not None:
+        given["headers"][HANDLER_HEADER] = kind
+        for name in given.keys() & {"unique_key", "debounce_key"}:
+            given[name] = f"{kind}:{given[name]}"
+    return {**to_message(given), "payload": to_base64(payload), "contentType": "application/json"}
 
 
 def _retry_policy(retry: Retry) -> Message:
@@ -124,10 +139,13 @@ def _retry_policy(retry: Retry) -> Message:
     given = {name: value for name, value in vars(retry).items() if value is not None}
     for name in given.keys() & {"factor", "jitter"}:
         given[name + "_thousandths"] = round(given.pop(name) * 1000)
-    return _message(given)
+    return to_message(given)
 
 
-def _message(fields: dict[str, Any]) -> Message:
+def to_message(fields: dict[str, Any]) -> Message:
+    """Returns fields with the API's names, durations and retry policy."""
+    if "retry" in fields:
+        fields = {**fields, "retry": _retry_policy(fields["retry"])}
     return {_camel_case(name): duration(name, value) if name in _DURATIONS else value for name, value in fields.items()}
 
 
@@ -137,7 +155,7 @@ def _camel_case(name: str) -> str:
 
 def recurring_spec(spec: Message, recurrence: Recurrence) -> Message:
     """Returns spec with a recurring schedule."""
-    _reject_unknown(recurrence, Recurrence)
+    reject_unknown(recurrence, Recurrence)
     if ("cron" in recurrence) == ("every" in recurrence):
         raise ValueError("a schedule needs either cron or every")
     if "schedule" in spec:
@@ -152,18 +170,21 @@ def recurring_spec(spec: Message, recurrence: Recurrence) -> Message:
         schedule = {"every": {**when, "interval": duration("every", recurrence["every"])}}
     if "spread" in recurrence:
         schedule["spread"] = duration("spread", recurrence["spread"])
-    for name in ("overlap", "catch_up"):
-        allowed = get_args(get_type_hints(Recurrence)[name])
-        if name in recurrence and recurrence[name] not in allowed:
-            raise ValueError(f"{name} must be one of {', '.join(map(repr, allowed))}, but is {recurrence[name]!r}")
-    policies = {_camel_case(name): f"{name}_{recurrence[name]}".upper() for name in ("overlap", "catch_up") if name in recurrence}
+    hints = get_type_hints(Recurrence)
+    policies = {
+        _camel_case(name): enum_value(name, recurrence[name], hints[name]) for name in ("overlap", "catch_up") if name in recurrence
+    }
     return {**spec, **policies, "schedule": schedule}
+
+
+_REVISION_3 = {_camel_case(name): name for name in ("debounce_max_wait", "sequence_key", "sequence_on_failure", "steps")}
 
 
 def revision_needed(spec: Message) -> tuple[int, str]:
     """Returns the lowest API revision that understands all of spec, and the option that needs it."""
-    if "debounceMaxWait" in spec:
-        return 3, "debounce_max_wait"
+    for field, name in _REVISION_3.items():
+        if field in spec:
+            return 3, name
     for name in ("unique_key", "debounce_key", "attempt_timeout", "max_elapsed"):
         if _camel_case(name) in spec or _camel_case(name) in spec.get("retry", ()):
             return 2, name

@@ -40,7 +40,7 @@ class Connection(Protocol):
 def enqueue(connection: Connection, job: Job[Any], *, sequence_key: str | None = None) -> None:
     """Adds a job to the connection's transaction. After the commit, `carillon outbox run` enqueues it.
 
-    Jobs with the same sequence_key are enqueued in the order of their rows.
+    Rows with the same sequence_key are enqueued in order. It defaults to the job's own sequence key, which also makes them run in order.
     """
     if not isinstance(job, Job):
         raise TypeError(f"the outbox needs a job, such as task.job(...) returns, not {type(job).__name__}")
@@ -51,6 +51,12 @@ def enqueue(connection: Connection, job: Job[Any], *, sequence_key: str | None =
         raise ValueError(f"the job has {len(text)} bytes of JSON, and the limit is 4 MiB")
     if job.idempotency_key is not None and not re.fullmatch("[ -~]{1,128}", job.idempotency_key):
         raise ValueError("idempotency_key must have 1 to 128 printable ASCII characters")
+    if (own_key := job.spec.get("sequenceKey")) is not None:
+        if not _is_key(own_key, 128):
+            raise ValueError("the job's sequence_key must be a string of 1 to 128 bytes of UTF-8 without NUL characters")
+        if sequence_key not in (None, own_key):
+            raise ValueError(f"sequence_key differs from the job's own, {own_key!r}; leave it out")
+        sequence_key = own_key
     if sequence_key is not None and not _is_key(sequence_key, 255):
         raise ValueError("sequence_key must be a string of 1 to 255 bytes of UTF-8 without NUL characters")
     with _cursor(connection) as cursor:

@@ -1,0 +1,98 @@
+"""Reads the progress of a workflow run."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterator
+from typing import TYPE_CHECKING, Any, Literal
+
+from . import _background
+from ._results import result_of, state_of
+from ._wire import Message
+
+if TYPE_CHECKING:
+    from .client import AsyncClient
+
+StepState = Literal["pending", "running", "succeeded", "failed", "skipped", "cancelled"]
+
+
+class StepStatus:
+    """A snapshot of one step's progress. A step without for_each has one item."""
+
+    def __init__(self, status: Message) -> None:
+        self.name: str = status["name"]
+        self.state: StepState = status["state"].removeprefix("STEP_STATE_").lower()
+        self.items: int = status.get("items", 0)
+        """0 until the step starts."""
+        self.active: int = status.get("active", 0)
+        self.succeeded: int = status.get("succeeded", 0)
+        self.failed: int = status.get("failed", 0)
+        self.error: str = status.get("error", "")
+        """Why the input was invalid, or the start of the first failed item's error."""
+
+    def __repr__(self) -> str:
+        return f"<StepStatus {self.name} {self.state} {self.succeeded}/{self.items}>"
+
+
+class StepExecution:
+    """A snapshot of the execution of a step, or of one of its items."""
+
+    def __init__(self, execution: Message) -> None:
+        self.id: str = execution["id"]
+        self.step: str = execution["step"]
+        self.item: int | None = execution.get("item")
+        """The index of the item, if the step has for_each."""
+        self.state = state_of(execution)
+        """As JobHandle.state returns it. After a permanent failure it is "dead"."""
+        self.error: str = execution.get("error", "")
+        self._execution = execution
+
+    def __repr__(self) -> str:
+        return f"<StepExecution {self._name()} {self.state}>"
+
+    def result(self) -> Any:
+        """Returns the JSON result, without waiting. Raises ValueError unless the state is "succeeded", or ResultTruncated."""
+        if self.state != "succeeded":
+            raise ValueError(f"step {self._name()} has no result, because it is {self.state}")
+        return result_of(self._execution, Any, f"step {self._name()}")
+
+    def _name(self) -> str:
+        return self.step if self.item is None else f"{self.step}[{self.item}]"
+
+
+class WorkflowRun:
+    """One run of a workflow. Get it from JobHandle.workflow_run or Client.workflow_run."""
+
+    def __init__(self, client: AsyncClient, id: str) -> None:
+        self.id = id
+        self._client = client
+
+    def __repr__(self) -> str:
+        return f"<WorkflowRun {self.id}>"
+
+    def steps(self) -> list[StepStatus]:
+        """Returns the progress of all steps, in the order of the definition."""
+        return _background.run(self.steps_async())
+
+    async def steps_async(self) -> list[StepStatus]:
+        return [StepStatus(status) for status in (await self._page({"pageSize": 1})).get("steps", [])]
+
+    def executions(self, step: str | None = None, *, failed_only: bool = False) -> Iterator[StepExecution]:
+        """Iterates over the executions of one step or of all, ordered by step and item. It fetches a page at a time."""
+        token: str | None = ""
+        while token is not None:
+            executions, token = _background.run(self._executions(step, failed_only, token))
+            yield from executions
+
+    async def executions_async(self, step: str | None = None, *, failed_only: bool = False) -> AsyncIterator[StepExecution]:
+        token: str | None = ""
+        while token is not None:
+            executions, token = await self._executions(step, failed_only, token)
+            for execution in executions:
+                yield execution
+
+    async def _executions(self, step: str | None, failed_only: bool, token: str) -> tuple[list[StepExecution], str | None]:
+        page = await self._page({"step": step, "failedOnly": failed_only, "pageToken": token})
+        return [StepExecution(execution) for execution in page.get("executions", [])], page.get("nextPageToken") or None
+
+    async def _page(self, request: Message) -> Message:
+        return await self._client.call("ExecutionService/ListSteps", {"id": self.id, **request}, idempotent=True)

@@ -1,0 +1,127 @@
+import asyncio
+from dataclasses import dataclass
+from datetime import timedelta
+
+import pytest
+from support import HANG, Reply, eventually
+
+import carillon
+
+
+@dataclass
+class Account:
+    name: str
+
+
+def test_the_signature_decides_how_a_step_receives_its_payload(app, work):
+    @app.task
+    def accounts() -> list[Account]:
+        return [Account("ada"), Account("grace")]
+
+    @app.task
+    async def charge(account: Account) -> list:
+        return [carillon.current().step, carillon.current().item, account.name]
+
+    @app.task
+    def total(*, count: int) -> int:
+        return count
+
+    @app.task
+    def echo(value):
+        return value
+
+    @app.task
+    def join(total: int, echo: dict) -> list:
+        return [total, echo, carillon.current().item]
+
+    each = charge.step("each", for_each="accounts")
+    steps = app.step("accounts"), each, total.step(payload_from=each), app.step("echo"), join.step(payload_from=["total", "echo"])
+    job = app.workflow(*steps, payload={"value": 1}).enqueue()
+    eventually(lambda: job.state() == "running")
+    with pytest.raises(TimeoutError):
+        job.result(0)
+    work(app)
+    assert job.result(HANG) == [2, {"value": 1}, None]
+    assert [item.result() for item in job.workflow_run().executions("each")] == [["each", 0, "ada"], ["each", 1, "grace"]]
+
+
+def test_the_steps_and_items_of_a_failed_run_are_listed(app, work):
+    @app.task
+    def check(number: int = 105) -> int:
+        if number == 0:
+            raise carillon.NonRetryable("not zero")
+        return number
+
+    @app.task
+    def alert() -> list[str]:
+        return [item.error for item in app.client.workflow_run(carillon.current().id).executions(failed_only=True)]
+
+    each = check.step("each", for_each="check", parallelism=50)
+    job = app.workflow(check.step(), each, app.step("report", after=each), alert.step(after="report", when="failed")).enqueue()
+    work(app)
+    with pytest.raises(carillon.JobFailed, match="not zero"):
+        job.result(HANG)
+    run = job.workflow_run()
+    progress = [(step.name, step.state, step.succeeded, step.failed) for step in run.steps()]
+    assert progress == [("check", "succeeded", 1, 0), ("each", "failed", 104, 1), ("report", "skipped", 0, 0), ("alert", "succeeded", 1, 0)]
+    assert next(run.executions("alert")).result() == ["not zero"]
+    with pytest.raises(ValueError, match=r"each\[0\] has no result, because it is dead"):
+        next(run.executions("each")).result()
+
+    async def indexes():
+        return [execution.item async for execution in run.executions_async("each")]
+
+    assert asyncio.run(indexes()) == [execution.item for execution in run.executions("each")] == list(range(105))
+
+
+def test_a_step_that_fits_no_task_says_why(app, work):
+    @app.task
+    def report(count: int) -> None:
+        pass
+
+    job = app.workflow(report.step(payload={"count": 1}), app.step("unknown", retry=carillon.Retry(max_attempts=1))).enqueue()
+    work(app)
+    with pytest.raises(carillon.JobFailed):
+        job.result(HANG)
+    unfit, unknown = job.workflow_run().executions()
+    assert "declared as (*, count)" in unfit.error
+    assert "no task is named 'unknown' (the step's name)" in unknown.error
+
+
+def test_a_recurring_workflow_runs_each_step_with_its_tasks_options(carillon_server):
+    app, seen = carillon.App(carillon_server.address), []
+
+    @app.task(queue="mail", retry=carillon.Retry(max_attempts=7), labels={"only": "for-jobs"})
+    def send(to: str | None) -> None:
+        seen.append((to, carillon.current().queue, carillon.current().max_attempts))
+
+    carillon_server.work(app)
+    app.workflow(send.step(), send.step("again", after="send", payload=None), payload="ada").schedule("nightly", cron="0 2 * * *")
+    carillon_server.advance(timedelta(days=2))
+    assert seen == [("ada", "mail", 7), (None, "mail", 7)] * 2
+
+
+def test_a_run_that_is_not_due_has_pending_steps(app):
+    job = app.workflow(app.step("only"), delay=3600).enqueue()
+    assert [step.state for step in job.workflow_run().steps()] == ["pending"]
+
+
+def test_mistakes_are_refused(app):
+    for message, mistake in {
+        "one or more steps": lambda: app.workflow([app.step("a")]),
+        "expected a step": lambda: app.step("a", for_each=["b"]),
+        "unknown option 'delay'": lambda: app.step("a", delay=1),
+        "when must be one of": lambda: app.step("a", when="never"),
+        "sequence_on_failure must be one of": lambda: app.job("a", sequence_on_failure="skip"),
+        "sequence_key is empty": lambda: app.job("a", sequence_key=""),
+        'step "a" names the unknown step "b"': app.workflow(app.step("a", after="b")).enqueue,
+    }.items():
+        with pytest.raises((TypeError, ValueError, carillon.CarillonError), match=message):
+            mistake()
+
+
+def test_an_old_server_is_sent_neither_steps_nor_sequence_keys(make_app, proxy):
+    app, proxy.intercept = make_app(proxy.address), lambda call: Reply(200, {"apiRevision": 2})
+    for option, job in {"steps": app.workflow(app.step("a")), "sequence_key": app.job("a", sequence_key="k")}.items():
+        with pytest.raises(carillon.CarillonError, match=f"too old to support {option}"):
+            job.enqueue()

@@ -6,6 +6,7 @@ import type { ItemError } from "./gen/carillon/v1/errors_pb.js";
 import { ExchangeResponseSchema } from "./gen/carillon/v1/exchange_service_pb.js";
 import * as jobs from "./gen/carillon/v1/job_service_pb.js";
 import * as workers from "./gen/carillon/v1/worker_service_pb.js";
+import { FailedSequences } from "./sequence.js";
 
 type BatchRequest = jobs.BatchCreateJobsRequest | workers.HeartbeatRequest | workers.CompleteRequest;
 type BatchResponse = jobs.BatchCreateJobsResponse | workers.HeartbeatResponse | workers.CompleteResponse;
@@ -13,6 +14,8 @@ type BatchResponse = jobs.BatchCreateJobsResponse | workers.HeartbeatResponse | 
 const methods = [jobs.JobService.method.batchCreateJobs, workers.WorkerService.method.heartbeat, workers.WorkerService.method.complete];
 
 const isBatch = (request: Message): request is BatchRequest => methods.some(({ input }) => isMessage(request, input));
+
+const emptyItem = () => create(jobs.CreateJobRequestSchema);
 
 function resultsOf(response: Message): BatchResponse["results"][number][] {
   if (isMessage(response, ExchangeResponseSchema)) {
@@ -33,7 +36,8 @@ export function itemErrors(response: Message): ItemError[] {
 
 /**
  * Sends a request. If it is a batch that a proxy refuses as too large, it is sent in parts, and an item that is too large by itself
- * gets the error as its result. If a part fails in another way, the whole call does.
+ * gets the error as its result. If a part fails in another way, the whole call does. Parts are sent one at a time, without the
+ * jobs of sequences that failed in an earlier part.
  */
 export function sendSplitting<I extends DescMessage, O extends DescMessage>(
   method: DescMethodUnary<I, O>,
@@ -44,13 +48,20 @@ export function sendSplitting<I extends DescMessage, O extends DescMessage>(
   if (!isBatch(batch) || batch.items.length === 0) {
     return send(request);
   }
+  const sequences = new FailedSequences();
   const sendRange = async (from: number, to: number): Promise<UnaryResponse<I, O>> => {
     const items = batch.items.slice(from, to);
+    const withheld = items.map((item) => sequences.has(item));
+    const response = await sendOrSplit(from, items, withheld);
+    sequences.record(items, withheld, response.message);
+    return response;
+  };
+  const sendOrSplit = async (from: number, items: Message[], withheld: boolean[]): Promise<UnaryResponse<I, O>> => {
     // The server identifies a keyless job by its index. Empty items, which it rejects one by one, keep that index the same.
     const keyless = items.some((item) => "idempotencyKey" in item && !item.idempotencyKey);
-    const padding = Array.from({ length: keyless ? from : 0 }, () => create(jobs.CreateJobRequestSchema));
+    const padding = Array.from({ length: keyless ? from : 0 }, emptyItem);
     try {
-      const response = await send({ ...request, items: [...padding, ...items] });
+      const response = await send({ ...request, items: [...padding, ...items.map((item, i) => (withheld[i] ? emptyItem() : item))] });
       resultsOf(response.message).splice(0, padding.length);
       return response;
     } catch (thrown) {
@@ -62,6 +73,7 @@ export function sendSplitting<I extends DescMessage, O extends DescMessage>(
         return rejection(method, items[0]!, failed.message);
       }
     }
+    const to = from + items.length;
     const middle = (from + to) >> 1;
     const response = await sendRange(from, middle);
     resultsOf(response.message).push(...resultsOf((await sendRange(middle, to)).message));

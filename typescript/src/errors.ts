@@ -95,8 +95,9 @@ export class CarillonError extends Error {
   static fromItem(item: ItemError): CarillonError {
     const code = codes.get(item.code);
     const message = code === undefined ? `${item.code}: ${item.message}` : item.message;
+    const namesViolation = code === Code.InvalidArgument || code === Code.FailedPrecondition;
     return newError(message, code ?? Code.Unknown, {
-      violations: code === Code.InvalidArgument && item.field ? [{ field: item.field, description: item.message }] : [],
+      violations: namesViolation && item.field ? [{ field: item.field, description: item.message }] : [],
       fields: code === Code.AlreadyExists && item.field ? [item.field] : [],
       retryAfterMs: item.retryAfter && durationMs(item.retryAfter),
       notApplied: item.retryAfter !== undefined && !ambiguousItems.has(item),

@@ -1,5 +1,5 @@
 import { durationMs, timestampDate } from "@bufbuild/protobuf/wkt";
-import type { ExecutionKind } from "./gen/carillon/v1/execution_pb.js";
+import { ExecutionKind } from "./gen/carillon/v1/execution_pb.js";
 import type { Lease } from "./gen/carillon/v1/worker_service_pb.js";
 import { AttemptLog } from "./logs.js";
 
@@ -84,6 +84,10 @@ export class Execution {
   readonly headers: Readonly<Record<string, string>>;
   readonly priority: number;
   readonly kind: ExecutionKind;
+  /** The name of the workflow step, if the execution is one. */
+  readonly step: string | undefined;
+  /** The index of the item, from 0, if the step has `forEach`. */
+  readonly item: number | undefined;
   readonly jobVersion: bigint;
   /** What the previous attempt reported last; empty: nothing. */
   readonly progress: Uint8Array;
@@ -118,6 +122,10 @@ export class Execution {
     this.headers = lease.headers;
     this.priority = lease.priority;
     this.kind = lease.kind;
+    const isStep = lease.kind === ExecutionKind.STEP; // Another job may have copied a step's headers.
+    const item = lease.headers["carillon-item"];
+    this.step = isStep ? lease.headers["carillon-step"] : undefined;
+    this.item = isStep && item ? Number(item) : undefined;
     this.jobVersion = lease.jobVersion;
     this.progress = lease.progress;
     this.token = lease.leaseToken;

@@ -10,6 +10,7 @@ export type { Middleware } from "./middleware.js";
 export { handlerHeader, route, type Route } from "./route.js";
 export { after, at, cron, every } from "./schedule.js";
 export { stalenessMs } from "./staleness.js";
+export type { StepOptions, TypedStep } from "./step.js";
 export { durationFromMs } from "./time.js";
 export { resultOf, ResultTruncated } from "./result.js";
 export type { WaitOptions } from "./wait.js";

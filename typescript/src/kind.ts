@@ -10,6 +10,7 @@ import { decodeJson, encodeJson, encodeResult } from "./json.js";
 import { errorText } from "./outcome.js";
 import { isProtobuf, resultOf } from "./result.js";
 import { handlerHeader, type Route } from "./route.js";
+import { makeStep, type StepOptions, type TypedStep } from "./step.js";
 import type { WaitOptions } from "./wait.js";
 
 type PayloadField = "payload" | "payloadText" | "payloadJson" | "payloadRef" | "contentType";
@@ -65,6 +66,8 @@ export class JobFailed extends Error {
  *     const handler = route(add.handle(({ a, b }) => a + b));
  *
  * Arguments and results travel as JSON. A missing argument is sent, and an empty payload is read, as `{}`.
+ *
+ * A kind with `steps` is a workflow. It has no handler of its own, and its result is that of the last listed step that succeeded.
  */
 export class Kind<Args = void, Result = void> {
   /** The value of the jobs' `handler` header. */
@@ -84,20 +87,31 @@ export class Kind<Args = void, Result = void> {
 
   /**
    * Returns a job without sending it, for the outbox, a batch or `putJob`. Its unique or debounce key is prefixed with the kind's name
-   * and a colon. Throws a TypeError if the argument cannot be encoded or the validator rejects it.
+   * and a colon, but its sequence key is not. Throws a TypeError if the argument cannot be encoded or the validator rejects it.
    */
   job(args: Args, options: JobOptions = {}): JobSpec {
     const given = Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined));
     const fields: JobOptions = { ...this.#defaults, ...given };
+    const routing: JobOptions["headers"] = fields.steps?.length ? {} : { [handlerHeader]: this.name }; // Steps would inherit the header.
     return create(JobSpecSchema, {
       ...fields,
       payload: this.#encode(args),
       contentType: "application/json",
       labels: { ...this.#defaults.labels, ...options.labels },
-      headers: { ...this.#defaults.headers, ...options.headers, [handlerHeader]: this.name },
+      headers: { ...this.#defaults.headers, ...options.headers, ...routing },
       uniqueKey: fields.uniqueKey && `${this.name}:${fields.uniqueKey}`,
       debounceKey: fields.debounceKey && `${this.name}:${fields.debounceKey}`,
     });
+  }
+
+  /** Returns a workflow step that runs this kind, by default with its name, queue, priority, headers and attempt settings. */
+  step(options: StepOptions<Args> & { forEach: string | object }): TypedStep<{ count: number }>;
+  step(options?: StepOptions<Args>): TypedStep<Result>;
+  step({ args, ...options }: StepOptions<Args> = {}): TypedStep<unknown> {
+    if (this.#defaults.steps?.length) {
+      throw new TypeError(`kind "${this.name}" is a workflow, so it cannot be a step`);
+    }
+    return makeStep<Args>(this.name, this.#defaults, options, args === undefined ? undefined : this.#encode(args));
   }
 
   /** Creates a job. It runs at once unless the options have a `schedule`. */

@@ -11,7 +11,8 @@ export interface Route {
 
 /**
  * Returns a handler that passes each job to the route for its kind. An unknown kind is an ordinary, retryable failure, so that the
- * job survives a rolling deployment in which only some workers know it.
+ * job survives a rolling deployment in which only some workers know it. The kind of a workflow step without a `handler` header is
+ * the step's name, or `""` if that has no route.
  */
 export function route(...routes: Route[]): Handler {
   const handlers = new Map<string, Handler>();
@@ -25,10 +26,12 @@ export function route(...routes: Route[]): Handler {
     handlers.set(kind, handler);
   }
   return (execution, signal) => {
-    const kind = execution.headers[handlerHeader] ?? "";
-    const handler = handlers.get(kind);
+    const header = execution.headers[handlerHeader];
+    const kind = header || (execution.step ?? "");
+    const handler = handlers.get(kind) ?? (header ? undefined : handlers.get(""));
     if (handler === undefined) {
-      throw new Error(`no handler is named "${kind}" (the job's header "${handlerHeader}")`);
+      const source = !header && execution.step ? "the step's name" : `the job's header "${handlerHeader}"`;
+      throw new Error(`no handler is named "${kind}" (${source})`);
     }
     return handler(execution, signal);
   };

@@ -1,6 +1,6 @@
 /** The rows of `carillon_outbox`. The server makes most checks of a job, and the relay parks a row that fails them. */
 import { create, toJsonString, type MessageInitShape } from "@bufbuild/protobuf";
-import { JobSpecSchema } from "./gen/carillon/v1/job_pb.js";
+import { JobSpecSchema, StepSchema, type JobSpec, type Step } from "./gen/carillon/v1/job_pb.js";
 
 /** A job, as a kind's `job` method returns it or as `createJob` takes it. */
 export type Job = MessageInitShape<typeof JobSpecSchema>;
@@ -9,7 +9,10 @@ export type Job = MessageInitShape<typeof JobSpecSchema>;
 export interface OutboxOptions {
   /** Rows with the same key create one job. At most 128 printable ASCII characters. */
   idempotencyKey?: string;
-  /** Rows with the same key become jobs in the order of their insertion. 1 to 255 bytes. The jobs may still run concurrently. */
+  /**
+   * Rows with the same key become jobs in the order of their insertion. 1 to 255 bytes. It defaults to the job's own `sequenceKey`,
+   * without which the jobs may still run concurrently.
+   */
   sequenceKey?: string;
 }
 
@@ -27,8 +30,7 @@ export function checkTransaction(isOutside: boolean): void {
 
 /** Returns the values for {@link insertJob}. It finds common mistakes while the producer can still roll back. */
 export function outboxRow(job: Job, { idempotencyKey = "", sequenceKey }: OutboxOptions = {}): (string | null)[] {
-  // REST has the JSON value itself where the message has its text.
-  const { payloadJson, ...spec } = create(JobSpecSchema, job);
+  const spec = create(JobSpecSchema, job);
   for (const field of ["id", "tenant", "queue"] as const) {
     if (!/^[A-Za-z0-9._:@+{}-]{0,128}$/.test(spec[field])) {
       throw new RangeError(`${field}: want at most 128 letters, digits and ._:@+{}-, is ${JSON.stringify(spec[field].slice(0, 140))}`);
@@ -40,16 +42,38 @@ export function outboxRow(job: Job, { idempotencyKey = "", sequenceKey }: Outbox
   if (sequenceKey !== undefined && !isKey(sequenceKey, 255)) {
     throw new RangeError("sequenceKey: want 1 to 255 bytes of UTF-8 without NUL characters");
   }
-  const fields = [toJsonString(JobSpecSchema, spec).slice(1, -1), payloadJson === undefined ? "" : payloadField(payloadJson)];
-  const text = `{${fields.filter((field) => field !== "").join(",")}}`;
+  if (spec.sequenceKey !== "" && !isKey(spec.sequenceKey, 128)) {
+    throw new RangeError("job.sequenceKey: want at most 128 bytes of UTF-8 without NUL characters");
+  }
+  if (spec.sequenceKey !== "" && sequenceKey !== undefined && sequenceKey !== spec.sequenceKey) {
+    throw new RangeError(`sequenceKey: differs from the job's own, ${JSON.stringify(spec.sequenceKey)}; leave it out`);
+  }
+  const text = jobJson(spec);
   if (Buffer.byteLength(text) > maxJobBytes) {
     throw new RangeError(`job: want at most ${maxJobBytes} bytes of JSON, is ${Buffer.byteLength(text)}`);
   }
-  return [text, idempotencyKey || null, sequenceKey ?? null];
+  return [text, idempotencyKey || null, sequenceKey ?? (spec.sequenceKey || null)];
+}
+
+/** Returns a job in the form of REST, which has the JSON value itself where the message has its text. */
+function jobJson({ payloadJson, steps, ...spec }: JobSpec): string {
+  const stepsField = steps.length === 0 ? "" : `"steps":[${steps.map(stepJson).join(",")}]`;
+  return withFields(toJsonString(JobSpecSchema, { ...spec, steps: [] }), payloadField(payloadJson), stepsField);
+}
+
+function stepJson({ payloadJson, ...step }: Step): string {
+  return withFields(toJsonString(StepSchema, step), payloadField(payloadJson));
+}
+
+function withFields(object: string, ...fields: string[]): string {
+  return `{${[object.slice(1, -1), ...fields].filter((field) => field !== "").join(",")}}`;
 }
 
 /** Keeps the text as it is, because decoding it would round large numbers. */
-function payloadField(json: string): string {
+function payloadField(json: string | undefined): string {
+  if (json === undefined) {
+    return "";
+  }
   try {
     JSON.parse(json);
   } catch (cause) {

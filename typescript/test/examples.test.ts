@@ -30,6 +30,12 @@ test("the consumer reports a dead letter, and ends by SIGINT", async () => {
   await worker.ended;
 });
 
+test("the workflow runs all its steps", async () => {
+  const billing = run("billing");
+  assert.deepEqual(await billing.ended, [0, null]);
+  assert.deepEqual(billing.output.trim().split("\n").sort(), ["charged 2 accounts", "item 0 is ada", "item 1 is grace"]);
+});
+
 test("the example of a test passes", async () => {
   const example = runExample("mail.test", { NODE_TEST_CONTEXT: undefined });
   assert.deepEqual(await example.ended, [0, null], example.output);

@@ -39,6 +39,25 @@ def step(name: str, text: str, repeat: int, gate: str, ignore_interruption: bool
     return {"language": "python", "attempt": execution.attempt, "text": text * repeat}
 
 
+class Account(TypedDict):
+    name: str
+    gate: str
+    card: str
+
+
+@app.task
+def charge(account: Account) -> None:
+    """The fan-out step of workflow_test.go."""
+    execution = carillon.current()
+    report("started", account["name"], attempt=execution.attempt)
+    while account["gate"] and not os.path.exists(account["gate"]):
+        execution.cancelled.wait(0.025)
+        execution.raise_if_cancelled()
+    if account["card"] and not os.path.exists(account["card"]):
+        raise carillon.NonRetryable(f"item {execution.item} has no card")
+    report("returned", account["name"], attempt=execution.attempt)
+
+
 class Worker(carillon.Worker):
     def stop(self) -> None:
         super().stop()

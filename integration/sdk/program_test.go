@@ -64,6 +64,7 @@ func workUntilSignal(c *client.Client, config client.WorkerConfig) error {
 	config.Hurry = hurry
 	handlers := map[string]client.Handler{}
 	stepKind.Register(handlers, runStep)
+	handlers["list"] = client.Handle(listAccounts)
 	return client.NewWorker(c, config, client.Mux(handlers)).Run(ctx)
 }
 

@@ -364,7 +364,7 @@ func unfitPayload(s scene) {
 // the job has the default lease of 30 seconds, which leaves the worker 20 to move to another node.
 func TestIsolatedNode(t *testing.T) {
 	t.Parallel()
-	nodes := startCluster(t)
+	nodes, _ := startCluster(t)
 	eachLanguage(t, func(t *testing.T, lang language) {
 		s, finish := scene{observer: observe(t, nodes...), lang: lang}, newGate(t)
 		long := step{Name: "long-" + lang.name, Gate: string(finish)}

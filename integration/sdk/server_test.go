@@ -23,27 +23,39 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
+// server is the process of a node.
+type server struct {
+	cmd    *exec.Cmd
+	exited chan struct{}
+}
+
+func (s server) kill(t *testing.T) {
+	check(t, s.cmd.Process.Kill())
+	<-s.exited
+}
+
 // startNode starts a single node with a virtual clock, and returns its address.
 func startNode(t *testing.T) string {
 	address := freeAddress(t)
-	awaitReady(t, address, serve(t, address, "--virtual-clock", "2026-01-01T00:00:00Z"))
+	awaitReady(t, address, serve(t, address, "--virtual-clock", "2026-01-01T00:00:00Z").exited)
 	return address
 }
 
-// startCluster starts three nodes with a real clock, and returns their addresses.
-func startCluster(t *testing.T) []string {
+// startCluster starts three nodes with a real clock, and returns their addresses, and their processes by node name.
+func startCluster(t *testing.T) ([]string, map[string]server) {
 	secret := filepath.Join(t.TempDir(), "secret")
 	check(t, os.WriteFile(secret, []byte("a secret of the tests of this package"), 0o600))
 	addresses := []string{freeAddress(t), freeAddress(t), freeAddress(t)}
 	peers := fmt.Sprintf("n0=%s,n1=%s,n2=%s", addresses[0], addresses[1], addresses[2])
-	exited := make([]chan struct{}, len(addresses))
+	servers := map[string]server{}
 	for i, address := range addresses {
-		exited[i] = serve(t, address, "--name", fmt.Sprint("n", i), "--peers", peers, "--cluster-secret-file", secret)
+		name := fmt.Sprint("n", i)
+		servers[name] = serve(t, address, "--name", name, "--peers", peers, "--cluster-secret-file", secret)
 	}
 	for i, address := range addresses {
-		awaitReady(t, address, exited[i])
+		awaitReady(t, address, servers[fmt.Sprint("n", i)].exited)
 	}
-	return addresses
+	return addresses, servers
 }
 
 func freeAddress(t *testing.T) string {
@@ -52,9 +64,10 @@ func freeAddress(t *testing.T) string {
 	return address
 }
 
-func serve(t *testing.T, address string, args ...string) chan struct{} {
+func serve(t *testing.T, address string, args ...string) server {
 	args = append([]string{"serve", "--listen", address, "--data", t.TempDir(), "--shards", "2"}, args...)
-	return startCommand(t, exec.Command(testbinary.Path(t), args...))
+	cmd := exec.Command(testbinary.Path(t), args...)
+	return server{cmd, startCommand(t, cmd)}
 }
 
 func awaitReady(t *testing.T, address string, exited <-chan struct{}) {

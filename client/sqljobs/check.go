@@ -67,6 +67,19 @@ func checkIdempotencyKey(key string) error {
 	return nil
 }
 
+// checkSequence checks a job's own sequence key. rowKey is the argument of EnqueueInSequence, or empty.
+func checkSequence(job client.Job, rowKey string) error {
+	switch {
+	case job.SequenceKey == "":
+		return nil
+	case rowKey != "" && rowKey != job.SequenceKey:
+		return errors.New("the job's sequence_key differs from the key of EnqueueInSequence; use Enqueue, which orders rows by the job's key")
+	case job.UniqueKey != "" || job.DebounceKey != "" || job.TagID || job.Schedule.GetEvery() != nil || job.Schedule.GetCron() != nil:
+		return errors.New("sequence_key is only for one-shot jobs without unique_key, debounce_key or tag_id")
+	}
+	return cmp.Or(checkSize("sequence_key", len(job.SequenceKey), maxKeyBytes), checkSequenceKey(job.SequenceKey))
+}
+
 func checkSequenceKey(key string) error {
 	if key == "" || !utf8.ValidString(key) || strings.ContainsRune(key, 0) {
 		return errors.New("sequence_key must be valid UTF-8 without NUL characters, and not empty")

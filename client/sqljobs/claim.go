@@ -44,6 +44,8 @@ type outcome struct {
 	delay  time.Duration
 	// clearsDeadline is set if the job is known not to have been created.
 	clearsDeadline bool
+	// sequenceKey is stored in the row, unless it is empty.
+	sequenceKey string
 }
 
 // isLocked is the condition for rows that the claim has locked. Checking their state again could make the planner scan all pending rows.
@@ -205,7 +207,11 @@ func (t table) settle(ctx context.Context, c *claim) (relayed int64, err error) 
 				if o.clearsDeadline {
 					update += ", create_before = NULL"
 				}
-				_, err = t.change(ctx, tx, update, ids, isOurs, string(o.state), o.reason)
+				args := []any{string(o.state), o.reason}
+				if o.sequenceKey != "" {
+					update, args = update+", sequence_key = ?", append(args, o.sequenceKey)
+				}
+				_, err = t.change(ctx, tx, update, ids, isOurs, args...)
 			}
 			if err != nil {
 				return err

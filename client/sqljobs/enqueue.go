@@ -1,6 +1,7 @@
 package sqljobs
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"fmt"
@@ -21,6 +22,8 @@ const (
 // Enqueue inserts a job into the outbox as part of tx. If tx commits, a [Relay] creates the job; a delay in its schedule counts from
 // then. The job's idempotency key and the trace context of ctx are stored with it.
 //
+// Jobs with the same SequenceKey are created in the order of their rows, and therefore run in that order.
+//
 // A job with a malformed name or key, or a size or number that no server accepts, fails with [client.ErrInvalid] and leaves tx
 // usable. The server makes the remaining checks, and the relay parks a row that fails them.
 func (j *Jobs) Enqueue(ctx context.Context, tx Execer, job client.Job) error {
@@ -34,7 +37,7 @@ func (j *Jobs) EnqueueBatch(ctx context.Context, tx Execer, jobs []client.Job) e
 
 // EnqueueInSequence is like [Jobs.EnqueueBatch], but each job is created only after those that were inserted earlier with the same
 // key, which is 1 to 255 bytes of UTF-8. A parked row blocks the rest of its sequence. Only creation is ordered: the jobs may
-// still run concurrently.
+// still run concurrently. To run them in order, set their SequenceKey instead. A job that has one must have the same key.
 //
 // To order the jobs of concurrent transactions, lock a common row, such as the account's, before calling it.
 func (j *Jobs) EnqueueInSequence(ctx context.Context, tx Execer, key string, jobs ...client.Job) error {
@@ -48,7 +51,7 @@ func (j *Jobs) enqueue(ctx context.Context, tx Execer, sequenceKey string, jobs 
 	texts := make([]string, len(jobs))
 	for i, job := range jobs {
 		var err error
-		if texts[i], err = encodeJob(ctx, job); err != nil && len(jobs) == 1 {
+		if texts[i], err = encodeJob(ctx, job, sequenceKey); err != nil && len(jobs) == 1 {
 			return fmt.Errorf("enqueue: %w: %w", client.ErrInvalid, err)
 		} else if err != nil {
 			return fmt.Errorf("enqueue jobs[%d]: %w: %w", i, client.ErrInvalid, err)
@@ -58,7 +61,7 @@ func (j *Jobs) enqueue(ctx context.Context, tx Execer, sequenceKey string, jobs 
 		var args []any
 		rows := 0
 		for size := 0; next < len(jobs) && rows < maxBatchRows && size+len(texts[next]) <= maxBatchBytes; next++ {
-			args = append(args, texts[next], nullIfEmpty(jobs[next].IdempotencyKey), nullIfEmpty(sequenceKey))
+			args = append(args, texts[next], nullIfEmpty(jobs[next].IdempotencyKey), nullIfEmpty(cmp.Or(sequenceKey, jobs[next].SequenceKey)))
 			rows, size = rows+1, size+len(texts[next])
 		}
 		insert := "INSERT INTO carillon_outbox (job, idempotency_key, sequence_key) VALUES (?, ?, ?)" + strings.Repeat(", (?, ?, ?)", rows-1)
@@ -70,8 +73,8 @@ func (j *Jobs) enqueue(ctx context.Context, tx Execer, sequenceKey string, jobs 
 }
 
 // encodeJob checks a job and returns the value of its job column.
-func encodeJob(ctx context.Context, job client.Job) (string, error) {
-	if err := checkJob(job); err != nil {
+func encodeJob(ctx context.Context, job client.Job, sequenceKey string) (string, error) {
+	if err := cmp.Or(checkJob(job), checkSequence(job, sequenceKey)); err != nil {
 		return "", err
 	}
 	text, err := protojson.Marshal(jobtrace.With(ctx, job.Spec()))

@@ -64,6 +64,8 @@ func TestEnqueueAgreesWithTheServerAtEachLimit(t *testing.T) {
 			"interval":        {{Schedule: client.Every(time.Second)}, {Schedule: client.Every(time.Millisecond)}},
 			"unique_key":      {{UniqueKey: "a"}, {UniqueKey: "a", ID: "b"}},
 			"debounce_key":    {{DebounceKey: "a"}, {DebounceKey: "a", UniqueKey: "b"}},
+			"sequence_key":    {{SequenceKey: text(128)}, {SequenceKey: text(129)}},
+			"one-shot":        {{SequenceKey: "a"}, {SequenceKey: "a", Schedule: client.Every(time.Hour)}},
 			"UTF-8":           {{PayloadRef: "é"}, {PayloadRef: "\xff"}},
 		} {
 			for i, want := range []error{nil, client.ErrInvalid} {
@@ -85,6 +87,7 @@ func TestAnInvalidJobInsertsNothingAndLeavesTheTransactionUsable(t *testing.T) {
 			"payload has 1048577":   f.jobs.Enqueue(ctx, tx, client.Job{Payload: make([]byte, 1<<20+1)}),
 			"job has":               f.jobs.Enqueue(ctx, tx, client.Job{PayloadRef: strings.Repeat("x", 4<<20)}),
 			"create_before":         f.jobs.Enqueue(ctx, tx, client.Job{CreateBefore: time.Now()}),
+			"sequence_key differs":  f.jobs.EnqueueInSequence(ctx, tx, "a", client.Job{SequenceKey: "b"}),
 			"sequence_key has 256":  f.jobs.EnqueueInSequence(ctx, tx, strings.Repeat("x", 256), client.Job{}),
 			"sequence_key must be ": f.jobs.EnqueueInSequence(ctx, tx, "", client.Job{}),
 		} {

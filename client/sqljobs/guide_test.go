@@ -45,7 +45,7 @@ func TestTheGuidesExamplesInvoiceEachOrderOnce(t *testing.T) {
 	guide, guideErr := os.ReadFile("../../docs/guides/transactions.md")
 	source, sourceErr := os.ReadFile("guide_test.go")
 	blocks := regexp.MustCompile("(?ms)^```(go|sql)\n(.*?)^```$").FindAllStringSubmatch(string(guide), -1)
-	if len(blocks) != 3 || sourceErr != nil {
+	if len(blocks) != 4 || sourceErr != nil {
 		t.Fatalf("the guide has %d blocks of Go or SQL: %v, %v", len(blocks), guideErr, sourceErr)
 	}
 	// The examples use numbered placeholders, which MySQL lacks.

@@ -41,10 +41,17 @@ type outage struct {
 func send(ctx context.Context, c *client.Client, rows []*claimedRow) *outage {
 	var valid []*claimedRow
 	var items []*carillonv1.CreateJobRequest
+	blocked := map[string]bool{}
 	for _, r := range rows {
-		if item, err := r.request(); err != nil {
+		item, err := r.request()
+		switch key := item.GetJob().GetSequenceKey(); {
+		case err != nil:
 			r.outcome = outcome{state: Parked, reason: reasonOf(err), clearsDeadline: r.ownsDeadline}
-		} else {
+		case key != "" && key != r.sequenceKey:
+			r.outcome, blocked[key] = r.unordered(key), true
+		case blocked[key]:
+			r.outcome = r.postponed(errors.New("another row of its sequence was parked"))
+		default:
 			valid, items = append(valid, r), append(items, item)
 		}
 	}

@@ -56,3 +56,21 @@ func (t table) wake(ctx context.Context, heads []int64) error {
 		return err
 	})
 }
+
+// unordered returns the outcome of a row whose job has a sequence key that its column lacks. Claims order rows only by the column,
+// so another relay may be sending a later row at this moment. The row is parked for a person to decide. An empty column is filled
+// in, which stops the rest of the sequence and lets a retry send the rows in order.
+func (r *claimedRow) unordered(key string) outcome {
+	o := outcome{state: Parked, clearsDeadline: r.ownsDeadline}
+	switch err := checkSequenceKey(key); {
+	case err != nil:
+		o.reason = reasonOf(err)
+	case r.sequenceKey != "":
+		o.reason = "the column sequence_key differs from the job's sequenceKey, so the job could run out of order; make them equal and retry"
+	default:
+		o.sequenceKey = key
+		o.reason = "the row was inserted without the job's sequenceKey in the column sequence_key, so later rows may have overtaken it; " +
+			"the column is now set, so retry the row, and correct the INSERT"
+	}
+	return o
+}

@@ -100,6 +100,16 @@ c
 	}
 }
 
+func TestEnvironmentNamesTheStepAndItem(t *testing.T) {
+	for want, e := range map[string]*client.Execution{
+		"unset unset\n": {}, "list unset\n": {Step: "list"}, "charge 0\n": {Step: "charge", Item: new(uint32(0))},
+	} {
+		if got, err := run(t, "echo ${CARILLON_STEP-unset} ${CARILLON_ITEM-unset}", e, nil); err != nil || string(got) != want {
+			t.Errorf("got %q, %v; want %q", got, err, want)
+		}
+	}
+}
+
 func TestExitCodesDecide(t *testing.T) {
 	tests := []struct {
 		script, want string

@@ -36,6 +36,12 @@ func environment(base []string, e *client.Execution, address string) []string {
 	if e.AttemptTimeout > 0 {
 		set("ATTEMPT_DEADLINE", e.ReceivedTime.Add(e.AttemptTimeout).UTC().Format(time.RFC3339Nano))
 	}
+	if e.Step != "" {
+		set("STEP", e.Step)
+	}
+	if e.Item != nil {
+		set("ITEM", strconv.FormatUint(uint64(*e.Item), 10))
+	}
 	set("HEADERS", headersJSON(e.Headers))
 	for name, value := range headerVariables(e.Headers) {
 		set("HEADER_"+name, value)

@@ -88,7 +88,7 @@ func TestRequestHasPayloadAndMetadata(t *testing.T) {
 		ID: "acme~j~1~s~5", JobID: "j", Tenant: "acme", Queue: "mail", Attempt: 2, MaxAttempts: 5, FencingNumber: 1 << 63,
 		NominalTime: time.Date(2026, 1, 31, 9, 0, 0, 0, time.UTC), ContentType: "text/plain", Payload: payload, PayloadRef: "s3://ä",
 		Headers:  map[string]string{"Trace": "t\r\nInjected: 1", "not a token": "x", "traceparent": trace, "tracestate": "a=b"},
-		Priority: 9, Kind: carillonv1.ExecutionKind_EXECUTION_KIND_BACKFILL, JobVersion: 7,
+		Priority: 9, Kind: carillonv1.ExecutionKind_EXECUTION_KIND_BACKFILL, JobVersion: 7, Step: "charge", Item: new(uint32(0)),
 	})
 	if err != nil || string(result) != "re\x00sult" || !bytes.Equal(body, payload) {
 		t.Errorf("result %q, %v; body %q", result, err, body)
@@ -99,7 +99,7 @@ func TestRequestHasPayloadAndMetadata(t *testing.T) {
 		"Carillon-Queue": "mail", "Carillon-Kind": "backfill", "Carillon-Priority": "9", "Carillon-Attempt": "2",
 		"Carillon-Max-Attempts": "5", "Carillon-Nominal-Time": "2026-01-31T09:00:00Z", "Carillon-Fencing": "9223372036854775808",
 		"Carillon-Payload-Ref": "=?utf-8?q?s3://=C3=A4?=", "Carillon-Header-Trace": "=?utf-8?q?t=0D=0AInjected:_1?=", "Injected": "",
-		"Traceparent": trace, "Tracestate": "a=b", "Carillon-Header-Traceparent": trace,
+		"Traceparent": trace, "Tracestate": "a=b", "Carillon-Header-Traceparent": trace, "Carillon-Step": "charge", "Carillon-Item": "0",
 	} {
 		if got.Get(name) != want {
 			t.Errorf("%s is %q, want %q", name, got.Get(name), want)

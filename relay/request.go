@@ -67,6 +67,12 @@ func setHeaders(h http.Header, e *client.Execution) {
 	number("Max-Attempts", uint64(e.MaxAttempts))
 	set("Nominal-Time", e.NominalTime.UTC().Format(time.RFC3339Nano))
 	number("Fencing", e.FencingNumber)
+	if e.Step != "" {
+		set("Step", e.Step)
+	}
+	if e.Item != nil {
+		number("Item", uint64(*e.Item))
+	}
 	if e.PayloadRef != "" {
 		set("Payload-Ref", e.PayloadRef)
 	}

@@ -18,7 +18,7 @@ func TestDemoEndsByItselfAndLeavesNothing(t *testing.T) {
 	if code != 0 || errs.Len() > 0 {
 		t.Fatalf("exit %d: %s\n%s", code, errs.String(), out.String())
 	}
-	for _, want := range []string{"greeting", "heartbeat", "simulated failure on attempt 2; moved to dead letters", "History of flaky"} {
+	for _, want := range []string{"greeting", "heartbeat", "simulated failure on attempt 2; moved to dead letters", "History of flaky", "charged 3 customers"} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("%q is missing in\n%s", want, out.String())
 		}

@@ -35,10 +35,10 @@ func compareMessage(a, b protoreflect.Message, path string) (changes []Change) {
 		case a.Has(field) == b.Has(field) && va.Equal(vb):
 		case field.IsMap():
 			changes = append(changes, compareMap(va.Map(), vb.Map(), at)...)
+		case at == fieldSteps:
+			changes = append(changes, compareSteps(a.Interface().(*carillonv1.JobSpec).GetSteps(), b.Interface().(*carillonv1.JobSpec).GetSteps())...)
 		case field.IsList():
-			changes = append(changes, compareList(field, va.List(), vb.List(), at)...)
-		case field.Kind() == protoreflect.BytesKind:
-			changes = append(changes, Change{at, showBytes(va.Bytes()), showBytes(vb.Bytes())})
+			changes = append(changes, compareList(showList(field, va.List()), showList(field, vb.List()), at)...)
 		case field.Kind() == protoreflect.MessageKind && !isScalar(field.Message()):
 			inner := compareMessage(va.Message(), vb.Message(), at)
 			if len(inner) == 0 { // one has it empty, the other not at all
@@ -50,6 +50,26 @@ func compareMessage(a, b protoreflect.Message, path string) (changes []Change) {
 		}
 	}
 	return changes
+}
+
+// compareSteps matches steps by name. It reports a change in the list of names, and then the fields of new and changed steps.
+func compareSteps(old, new []*carillonv1.Step) (changes []Change) {
+	var oldNames, newNames []string
+	for _, s := range old {
+		oldNames = append(oldNames, s.GetName())
+	}
+	for _, s := range new {
+		newNames = append(newNames, s.GetName())
+		was := &carillonv1.Step{Name: s.GetName()}
+		if i := slices.Index(oldNames, s.GetName()); i >= 0 {
+			was = old[i]
+		}
+		changes = append(changes, compareMessage(was.ProtoReflect(), s.ProtoReflect(), join(fieldSteps, s.GetName()))...)
+	}
+	if slices.Equal(oldNames, newNames) {
+		return changes
+	}
+	return append(compareList(oldNames, newNames, fieldSteps), changes...)
 }
 
 // isScalar reports whether a message is written as a single string.
@@ -68,6 +88,9 @@ func shown(m protoreflect.Message, field protoreflect.FieldDescriptor) string {
 func showValue(field protoreflect.FieldDescriptor, v protoreflect.Value) string {
 	if field.Kind() == protoreflect.MessageKind && !isScalar(field.Message()) {
 		return "{}"
+	}
+	if field.Kind() == protoreflect.BytesKind {
+		return orQuotes(showBytes(v.Bytes()))
 	}
 	return orQuotes(encodeValue(field, v).text)
 }
@@ -108,8 +131,7 @@ func compareMap(a, b protoreflect.Map, path string) (changes []Change) {
 func orQuotes(s string) string { return cmp.Or(s, `""`) }
 
 // compareList reports the elements that were removed from and added to a list. If only the order differs, it reports that.
-func compareList(field protoreflect.FieldDescriptor, a, b protoreflect.List, path string) (changes []Change) {
-	olds, news := showList(field, a), showList(field, b)
+func compareList(olds, news []string, path string) (changes []Change) {
 	gone := slices.DeleteFunc(slices.Clone(olds), func(s string) bool { return slices.Contains(news, s) })
 	added := slices.DeleteFunc(slices.Clone(news), func(s string) bool { return slices.Contains(olds, s) })
 	if len(gone) == 0 && len(added) == 0 {

@@ -60,33 +60,50 @@ func (d *decoder) job(n *node) Job {
 		d.fault(n.line, "", "has %s where a job is expected; a job is an object such as {id: report, schedule: …}", n)
 		return job
 	}
-	rest, payloads := *n, 0
-	rest.keys, rest.items = nil, nil
-	for i, k := range n.keys {
-		value := n.items[i]
-		switch k.name {
-		case fieldPayload, fieldPayloadText, fieldPayloadJSON, fieldPayloadFile:
-			if payloads++; payloads == 2 {
-				d.fault(k.line, k.name, "is a second payload; a job can have only one")
-			} else if payloads > 2 {
-				continue // each could wait for a file
-			}
-		}
-		switch k.name {
+	others, payload := d.takePayload(n, "", "job")
+	job.Spec.Payload = payload
+	rest := &node{kind: mapping, line: n.line}
+	for i, k := range others.keys {
+		switch value := others.items[i]; k.name {
 		case fieldVersion:
 			if v, ok := d.unsigned(value, fieldVersion, 64); ok {
 				job.Version = v
 			}
-		case fieldPayloadText, fieldPayloadJSON, fieldPayloadFile:
-			job.Spec.Payload = d.payload(k.name, value)
+		case fieldSteps:
+			job.Spec.Steps = d.steps(value)
 		default:
 			rest.keys, rest.items = append(rest.keys, k), append(rest.items, value)
 		}
 	}
 	d.twice(n, "")
-	d.message(&rest, job.Spec.ProtoReflect(), "")
+	d.message(rest, job.Spec.ProtoReflect(), "")
 	d.check(job.Spec, n)
 	return job
+}
+
+// takePayload decodes the payload of a job or step, and returns its other fields. A payload in base64 is among those.
+func (d *decoder) takePayload(n *node, path, owner string) (rest *node, payload []byte) {
+	rest = &node{kind: mapping, line: n.line}
+	payloads := 0
+	for i, k := range n.keys {
+		switch k.name {
+		case fieldPayload, fieldPayloadText, fieldPayloadJSON, fieldPayloadFile:
+			if payloads++; payloads == 2 {
+				d.fault(k.line, join(path, k.name), "is a second payload; a %s can have only one", owner)
+			} else if payloads > 2 {
+				continue // each could wait for a file
+			}
+		}
+		switch k.name {
+		case fieldPayloadText, fieldPayloadJSON, fieldPayloadFile:
+			if payload = d.payload(k.name, n.items[i], join(path, k.name)); payload == nil {
+				payload = []byte{} // a step's empty payload replaces the job's
+			}
+		default:
+			rest.keys, rest.items = append(rest.keys, k), append(rest.items, n.items[i])
+		}
+	}
+	return rest, payload
 }
 
 // check reports required fields that are missing and fields that are not allowed in a file.
@@ -94,7 +111,7 @@ func (d *decoder) check(spec *carillonv1.JobSpec, n *node) {
 	if !d.forImport {
 		d.checkForApply(spec, n)
 	}
-	for _, name := range []string{"tenant", "queue"} { // a template's unset variable must not select the default one
+	for _, name := range []string{"tenant", "queue", "sequenceKey"} { // a template's unset variable must not select the default one
 		if value := n.get(name); value != nil && value.kind == text && value.text == "" {
 			d.fault(value.line, name, "is empty; give it a value, or leave it out")
 		}
@@ -357,20 +374,20 @@ func (d *decoder) base64(n *node, path string) ([]byte, bool) {
 }
 
 // payload decodes the payload fields other than base64.
-func (d *decoder) payload(name string, n *node) []byte {
+func (d *decoder) payload(name string, n *node, path string) []byte {
 	if name == fieldPayloadJSON {
 		if n.bytes+n.values > maxPayload {
-			d.fault(n.line, name, "is longer than %d bytes, which no server accepts; store it elsewhere and use payloadRef", maxPayload)
+			d.fault(n.line, path, "is longer than %d bytes, which no server accepts; store it elsewhere and use payloadRef", maxPayload)
 			return nil
 		}
 		b, err := compactJSON(n)
 		if err != nil {
-			d.fault(err.line, name, "%s", err.text)
+			d.fault(err.line, path, "%s", err.text)
 		}
 		return b
 	}
 	if n.kind != text && n.kind != plain {
-		d.fault(n.line, name, "is %s; it must be a string%s", n, quoted(n))
+		d.fault(n.line, path, "is %s; it must be a string%s", n, quoted(n))
 		return nil
 	}
 	if name == fieldPayloadText {
@@ -378,7 +395,7 @@ func (d *decoder) payload(name string, n *node) []byte {
 	}
 	b, err := d.readFile(n.text)
 	if err != nil {
-		d.fault(n.line, name, "%s", err)
+		d.fault(n.line, path, "%s", err)
 	}
 	return b
 }

@@ -5,8 +5,8 @@
 // such as 90s or 7d, and a payload is text, JSON, base64 or a path to a file.
 //
 // Decoding is strict: an unknown field or invalid value is reported as a Fault with its file, line and field. The package never
-// calls a server, so it leaves semantic checks, such as whether a schedule ever fires, to the server. Files are read one
-// document at a time, within the limits in limits.go.
+// calls a server, so it leaves semantic checks, such as whether a schedule ever fires, to the server. It does check
+// the graph of a workflow's steps. Files are read one document at a time, within the limits in limits.go.
 //
 // The package keeps no state between calls, so its functions are safe for concurrent use. A Writer is not.
 package manifest

@@ -13,26 +13,38 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
-
-	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // encode converts a job to a node that decodes to the same job.
 func encode(job Job) *node {
 	n := encodeMessage(job.Spec.ProtoReflect())
-	for i, k := range n.keys {
-		switch k.name {
-		case fieldPayload:
-			n.keys[i].name, n.items[i] = encodePayload(job.Spec)
-		case fieldPayloadJSON:
-			body := []byte(job.Spec.GetPayloadJson())
-			n.keys[i].name, n.items[i] = encodePayload(&carillonv1.JobSpec{Payload: body, ContentType: "application/json"})
-		}
+	rewritePayload(n, job.Spec)
+	for i, step := range job.Spec.GetSteps() {
+		rewritePayload(n.get(fieldSteps).items[i], step)
 	}
 	if job.Version != 0 {
 		n.add(fieldVersion, &node{kind: number, text: fmt.Sprint(job.Version)})
 	}
 	return n
+}
+
+// payloadOwner is a job or a step.
+type payloadOwner interface {
+	GetPayload() []byte
+	GetPayloadJson() string
+	GetContentType() string
+}
+
+// rewritePayload gives the payload in n, which encodes owner, its most readable form.
+func rewritePayload(n *node, owner payloadOwner) {
+	for i, k := range n.keys {
+		switch k.name {
+		case fieldPayload:
+			n.keys[i].name, n.items[i] = encodePayload(owner.GetPayload(), owner.GetContentType())
+		case fieldPayloadJSON:
+			n.keys[i].name, n.items[i] = encodePayload([]byte(owner.GetPayloadJson()), "application/json")
+		}
+	}
 }
 
 func encodeMessage(m protoreflect.Message) *node {
@@ -101,9 +113,8 @@ func encodeValue(field protoreflect.FieldDescriptor, v protoreflect.Value) *node
 }
 
 // encodePayload writes a payload in a human-readable form if that form preserves every byte.
-func encodePayload(spec *carillonv1.JobSpec) (name string, n *node) {
-	body := spec.GetPayload()
-	if kind := spec.GetContentType(); kind == "application/json" || strings.HasSuffix(kind, "+json") {
+func encodePayload(body []byte, contentType string) (name string, n *node) {
+	if contentType == "application/json" || strings.HasSuffix(contentType, "+json") {
 		if n := payloadAsJSON(body); n != nil {
 			return fieldPayloadJSON, n
 		}
@@ -120,8 +131,8 @@ func payloadAsJSON(body []byte) (n *node) {
 	if err := parseJSON(newSource(bytes.NewReader(body), newBudget(defaultLimits)), keep, nil); err != nil || n == nil {
 		return nil
 	}
-	// In a file the payload is nested in a job, and every value is indented on a line or two of its own.
-	const jobDepth = 3
+	// In a file the payload is nested in a job or its step, and every value is indented on a line or two of its own.
+	const jobDepth = 5
 	indented := n.values * 4 * int64(n.height+jobDepth+1)
 	if n.height+jobDepth > maxDepth || indented > defaultLimits.unitBytes/2 {
 		return nil

@@ -51,7 +51,8 @@ func read(ctx context.Context, paths []string, options Options, l limits) ([]Job
 	options.RefuseEmpty = options.RefuseEmpty && len(files) > 1
 	r := &reading{options: options, budget: newBudget(l), payloads: map[string][]byte{}}
 	for _, f := range files {
-		if err := r.file(ctx, f.name); err != nil {
+		d := r.decoder(ctx, f.name)
+		if err := r.file(ctx, d, func(n *node) error { return r.job(d, n) }); err != nil {
 			return nil, err
 		}
 		if r.budget.exhausted() || len(r.faults) >= maxFaults {
@@ -102,18 +103,21 @@ type reading struct {
 	faults   Faults
 }
 
-// file reads the jobs of one file.
-func (r *reading) file(ctx context.Context, path string) error {
-	in, err := input.Opener{Stdin: r.options.Stdin, Idle: r.options.IdleTimeout}.Open(ctx, path)
+func (r *reading) decoder(ctx context.Context, path string) *decoder {
+	return &decoder{file: path, readFile: func(name string) ([]byte, error) { return r.payload(ctx, path, name) }}
+}
+
+// file calls each with the jobs of d's file, and collects d's faults.
+func (r *reading) file(ctx context.Context, d *decoder, each func(*node) error) error {
+	in, err := input.Opener{Stdin: r.options.Stdin, Idle: r.options.IdleTimeout}.Open(ctx, d.file)
 	if err != nil {
 		return fmt.Errorf("read file: %w", err)
 	}
 	defer in.Close()
-	d := &decoder{file: path, readFile: func(name string) ([]byte, error) { return r.payload(ctx, path, name) }}
 	if in.Size > r.budget.left.bytes {
 		err = r.budget.spendBytes(int(in.Size))
 	} else {
-		err = r.parse(in, d, func(n *node) error { return r.job(d, n) })
+		err = r.parse(in, d, each)
 	}
 	var syntax *syntaxError
 	switch {
@@ -122,7 +126,7 @@ func (r *reading) file(ctx context.Context, path string) error {
 	case errors.As(err, &syntax):
 		d.fault(syntax.line, "", "%s", syntax.text)
 	case err != nil && err != errStop:
-		return fmt.Errorf("read %s: %w", path, err)
+		return fmt.Errorf("read %s: %w", d.file, err)
 	}
 	slices.SortStableFunc(d.faults, func(a, b Fault) int { return a.Line - b.Line })
 	r.faults = append(r.faults, d.faults...)

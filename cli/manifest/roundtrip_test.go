@@ -140,6 +140,9 @@ func TestEveryFieldComesBack(t *testing.T) {
 		// A file's payload is always read as bytes, and the fields that only creation uses are never written.
 		spec.PayloadText, spec.PayloadJson, spec.UniqueKey, spec.DebounceKey, spec.TagId = nil, nil, "", "", false
 		spec.DebounceMaxWait, spec.SupersedeRetries = nil, false
+		step := spec.Steps[0] // the graph must be valid
+		step.Name, step.After, step.PayloadFrom, step.ForEach, step.PayloadText, step.PayloadJson = "b", []string{"a"}, []string{"a"}, "a", nil, nil
+		spec.Steps[1] = &carillonv1.Step{Name: "a", Payload: []byte{}}
 		job := Job{Spec: spec, Version: 7}
 		if chosen.Name() != "delay" {
 			comesBack(t, job)

@@ -33,7 +33,8 @@ func Command() *cmd.Command {
 	return &cmd.Command{
 		Name: "dead-letters", Usage: "Manage executions that failed permanently",
 		Description: "An execution becomes a dead letter when it fails permanently or runs out of attempts. Use 'carillon executions\n" +
-			"get ID' to see its attempts, and 'carillon dead-letters export' to see its payload.",
+			"get ID' to see its attempts, and 'carillon dead-letters export' to see its payload.\n\n" +
+			"A workflow run with failed steps is one dead letter; 'carillon executions steps ID --failed' lists them.",
 		Examples: `# Review the mail queue's dead letters, then retry them.
 			carillon dead-letters list --queue mail
 			carillon dead-letters requeue --queue mail`,
@@ -64,7 +65,9 @@ func Command() *cmd.Command {
 			},
 			{
 				Name: "requeue", Usage: "Retry dead letters with a fresh set of attempts", ArgsUsage: "[ID...]",
-				Description: "Select the dead letters by ID, with filter flags, or with --all.",
+				Description: "Select the dead letters by ID, with filter flags, or with --all.\n\n" +
+					"A workflow run resumes from its failed steps and items, and cannot get another queue or payload. A job in a\n" +
+					"sequence cannot get another queue.",
 				Examples: `# Retry a job's dead letters in another queue.
 					carillon dead-letters requeue --job report --to-queue slow`,
 				Flags: append(selection,
@@ -185,7 +188,8 @@ func requeueDeadLetters(ctx context.Context, c *cmd.Call) error {
 	if task.GetDoneCount() == 0 && task.GetSeenCount() > 0 {
 		// The task does not distinguish between no matches and matches that were all rejected.
 		err = c.Print.Notef("No dead letter of tenant %s was requeued. If 'carillon dead-letters list' shows some with this filter, "+
-			"their queue is draining (undrain it, or give --to-queue), their job was deleted, or another job has their unique key.", c.Tenant)
+			"their queue is draining (undrain it, or give --to-queue), their job was deleted, or another job has their unique key. "+
+			"Workflow runs and jobs in a sequence cannot be moved, and runs cannot get another payload.", c.Tenant)
 	}
 	return err
 }

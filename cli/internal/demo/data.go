@@ -94,8 +94,10 @@ func exampleSchedules() []client.Job {
 	index.Overlap = carillonv1.Overlap_OVERLAP_SKIP
 	jittered := client.Cron("UTC", "*/15 * * * *")
 	jittered.Spread = durationpb.New(5 * time.Minute)
+	renewals := exampleJob("renewals", "reports", "payments", client.Every(time.Minute), exampleTask{Items: 12})
+	renewals.Steps, renewals.Overlap = billingSteps(), carillonv1.Overlap_OVERLAP_SKIP
 	jobs := []client.Job{
-		index,
+		index, renewals,
 		exampleJob("health-check", "maintenance", "platform", client.Every(5*time.Second), exampleTask{}),
 		exampleJob("exchange-rates", "billing", "payments", client.Every(20*time.Second),
 			exampleTask{Error: "rates provider: 429 Too Many Requests", Failures: 1}),

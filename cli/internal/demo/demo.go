@@ -27,13 +27,13 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// demoTimeout bounds the part of the demo that runs jobs, which takes about seven seconds.
+// demoTimeout bounds each part of the demo that runs jobs. Together they take about seven seconds.
 const demoTimeout = 20 * time.Second
 
 // Command returns the demo command, whose suggestions call the program by the given name.
 func Command(program string) *cmd.Command {
 	return &cmd.Command{
-		Name: "demo", Usage: "Run a short demo with a server, jobs, a worker, retries and a dead letter",
+		Name: "demo", Usage: "Run a short demo with a server, jobs, a worker, retries, a dead letter and a workflow",
 		Description: "Starts a real server in a temporary directory, runs a few jobs, and cleans up. It finishes within 30 seconds.\n" +
 			"With --keep it then stays up until Ctrl-C, with example tenants, queues, jobs and workers to explore in the web console.",
 		Examples: `# See Carillon at work without any setup.
@@ -83,7 +83,11 @@ func runDemo(ctx context.Context, c *cli.Context, program string) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, api.Close()) }()
-	if err := (&demonstration{api: api, out: c.App.Writer}).run(ctx); err != nil {
+	d := &demonstration{api: api, out: c.App.Writer}
+	if err = d.run(ctx); err == nil {
+		err = d.workflow(ctx)
+	}
+	if err != nil {
 		if ctx.Err() != nil {
 			return err
 		}
@@ -212,17 +216,17 @@ func (d *demonstration) received(e *client.Execution, err error) {
 }
 
 func (d *demonstration) deadLetters(ctx context.Context) error {
-	rows := [][]string{{"  JOB", "ATTEMPTS", "ERROR"}}
+	rows := [][]string{{"JOB", "ATTEMPTS", "ERROR"}}
 	for e, err := range d.api.ListExecutions(ctx, &carillonv1.ListExecutionsRequest{
 		State: carillonv1.ExecutionState_EXECUTION_STATE_DEAD, PageSize: 10,
 	}) {
 		if err != nil {
 			return fmt.Errorf("list dead letters: %w", err)
 		}
-		rows = append(rows, []string{"  " + e.GetJobId(), fmt.Sprint(e.GetAttempt()), cell.FirstLine(e.GetError())})
+		rows = append(rows, []string{e.GetJobId(), fmt.Sprint(e.GetAttempt()), cell.FirstLine(e.GetError())})
 	}
 	fmt.Fprintln(d.out, "\nDead letters")
-	return (&output.Printer{Out: d.out}).Table(rows)
+	return d.table(rows)
 }
 
 func (d *demonstration) history(ctx context.Context, id string) error {
@@ -231,13 +235,17 @@ func (d *demonstration) history(ctx context.Context, id string) error {
 		if err != nil {
 			return fmt.Errorf("read history: %w", err)
 		}
-		rows := executions.HistoryRows(page)
-		for i := range rows {
-			rows[i][0] = "  " + rows[i][0]
-		}
-		if err := (&output.Printer{Out: d.out}).Table(rows); err != nil {
+		if err := d.table(executions.HistoryRows(page)); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// table prints an indented table.
+func (d *demonstration) table(rows [][]string) error {
+	for i := range rows {
+		rows[i][0] = "  " + rows[i][0]
+	}
+	return (&output.Printer{Out: d.out}).Table(rows)
 }

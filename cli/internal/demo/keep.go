@@ -86,6 +86,8 @@ type exampleTask struct {
 	// Error is the message of the first Failures attempts. If Failures is 0, the error is permanent.
 	Error    string `json:"simulatedError,omitempty"`
 	Failures uint32 `json:"simulatedFailures,omitempty"`
+	// Items makes the result a list of that many tasks, for the next step of a workflow.
+	Items uint8 `json:"items,omitempty"`
 }
 
 type exampleResult struct {
@@ -114,6 +116,12 @@ func runExample(ctx context.Context, e *client.Execution) ([]byte, error) {
 		return nil, client.NonRetryable(errors.New(task.Error))
 	case task.Error != "" && e.Attempt <= task.Failures:
 		return nil, errors.New(task.Error)
+	case task.Items > 0:
+		items := make([]exampleTask, task.Items)
+		for n := range items {
+			items[n] = exampleTask{Customer: exampleCustomer(n), Seconds: 3}
+		}
+		return json.Marshal(items)
 	}
 	return json.Marshal(exampleResult{Records: 1 + rand.N(1+200*task.Seconds)})
 }

@@ -4,12 +4,15 @@ package executions
 
 import (
 	"context"
+	"errors"
+	"iter"
 	"slices"
+	"strings"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
-	"github.com/carillon-scheduler/carillon/internal/statename"
+	"github.com/carillon-scheduler/carillon/client"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -36,9 +39,9 @@ func Command() *cmd.Command {
 				Flags: []flags.Flag{
 					flags.String("job", "List only executions of the job with this `ID`"),
 					flags.String("queue", "List only executions in this `QUEUE`"),
-					flags.String("state", "List only executions in this `STATE`: waiting, ready, running, retrying, succeeded, "+
-						"dead, cancelled, expired or skipped"),
-					flags.String("kind", "List only executions of this `KIND`: schedule, trigger or backfill").Sets("kind"),
+					flags.String("state", "List only executions in this `STATE`: waiting, blocked, ready, running (leased, or a workflow run), "+
+						"retrying, succeeded, dead, cancelled, expired or skipped"),
+					flags.String("kind", "List only executions of this `KIND`: schedule, trigger, backfill or step; finished steps are listed only with step").Sets("kind"),
 					flags.Labels("List only executions whose job has this label: `KEY=VALUE`, or KEY for any value; repeatable"),
 					flags.String("handler", "List only executions whose header 'handler' has this `NAME`").Sets("handler"),
 					flags.Time("since", "List only executions that finished from this `TIME` on: a duration ago such as 1h, or an instant").
@@ -49,6 +52,7 @@ func Command() *cmd.Command {
 				},
 				Action: cmd.Read(listExecutions),
 			},
+			stepsCommand(),
 			logsCommand(),
 			cancelCommand(),
 			retryCommand(),
@@ -104,7 +108,7 @@ func List(
 ) error {
 	req.Tenant, req.JobId, req.Queue = c.Tenant, c.String("job"), c.String("queue")
 	req.PageSize = c.PageSize()
-	stateName, stateOf := "STATE", func(e *carillonv1.Execution) string { return statename.Of(e.GetState()) }
+	stateName, stateOf := "STATE", stateText
 	if req.GetState() == carillonv1.ExecutionState_EXECUTION_STATE_DEAD {
 		stateName, stateOf = "WHY", deadReason
 	}
@@ -113,7 +117,11 @@ func List(
 	if req.GetNewestFirst() || req.GetFinishedSince() != nil || req.GetFinishedBefore() != nil {
 		header[slices.Index(header, "NOMINAL")], timeOf = "FINISHED", (*carillonv1.Execution).GetFinishTime
 	}
-	return cmd.List(c, name, c.Client.ListExecutions(ctx, req), header,
+	all := c.Client.ListExecutions(ctx, req)
+	if strings.EqualFold(c.String("state"), "running") {
+		all = listRunning(ctx, c.Client, req)
+	}
+	return cmd.List(c, name, all, header,
 		func(e *carillonv1.Execution) []string {
 			return []string{
 				e.GetId(), e.GetQueue(), stateOf(e), cell.Time(timeOf(e)),
@@ -121,4 +129,23 @@ func List(
 				cell.Error(e.GetError(), e.GetRedacted()),
 			}
 		})
+}
+
+// listRunning lists the two states that are shown as running: leased executions, and then workflow runs. It changes req.
+func listRunning(ctx context.Context, api *client.Client, req *carillonv1.ListExecutionsRequest) iter.Seq2[*carillonv1.Execution, error] {
+	return func(yield func(*carillonv1.Execution, error) bool) {
+		req.State = carillonv1.ExecutionState_EXECUTION_STATE_LEASED
+		for e, err := range api.ListExecutions(ctx, req) {
+			if !yield(e, err) || err != nil {
+				return
+			}
+		}
+		req.State = carillonv1.ExecutionState_EXECUTION_STATE_RUNNING
+		for e, err := range api.ListExecutions(ctx, req) {
+			// A server that is too old for this state has no runs.
+			if errors.Is(err, client.ErrFailedPrecondition) || !yield(e, err) {
+				return
+			}
+		}
+	}
 }

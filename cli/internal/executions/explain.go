@@ -60,7 +60,8 @@ func PrintBlockers(c *cmd.Call, w io.Writer, req *carillonv1.ExplainJobRequest) 
 func printBlockersOf(c *cmd.Call, w io.Writer, e *carillonv1.Execution) error {
 	switch e.GetState() {
 	case carillonv1.ExecutionState_EXECUTION_STATE_WAITING, carillonv1.ExecutionState_EXECUTION_STATE_READY,
-		carillonv1.ExecutionState_EXECUTION_STATE_RETRYING:
+		carillonv1.ExecutionState_EXECUTION_STATE_RETRYING, carillonv1.ExecutionState_EXECUTION_STATE_BLOCKED,
+		carillonv1.ExecutionState_EXECUTION_STATE_RUNNING:
 		return PrintBlockers(c, w, &carillonv1.ExplainJobRequest{Tenant: e.GetTenant(), Id: e.GetJobId(), ExecutionId: e.GetId()})
 	}
 	return nil

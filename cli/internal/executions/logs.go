@@ -8,6 +8,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
+	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/internal/attemptlog"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -40,6 +41,14 @@ func showLogs(ctx context.Context, c *cmd.Call) (err error) {
 	}
 	if req.Tail, err = flags.ReadUint32(c.Context, "tail"); err != nil {
 		return err
+	}
+	e, err := c.Client.GetExecution(ctx, &carillonv1.GetExecutionRequest{Id: req.Id, Stale: c.Stale, MaxStaleness: c.MaxStaleness})
+	if err != nil {
+		return err
+	}
+	if isRun(e) {
+		return fmt.Errorf("%w: a workflow run has no logs, but the executions of its steps do; list their IDs with: %s",
+			client.ErrFailedPrecondition, output.Suggest("executions steps", req.Id))
 	}
 	p := logPrinter{Printer: c.Print, withTimes: c.Bool("timestamps"), namesAttempts: req.Attempt == 0}
 	if c.Bool("follow") {

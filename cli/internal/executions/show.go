@@ -22,7 +22,7 @@ func Show(c *cmd.Call, e *carillonv1.Execution) error {
 		return err
 	}
 	if len(e.GetAttempts()) == 0 {
-		return nil
+		return showResult(c.Print.Out, e.GetResult()) // a workflow run has one
 	}
 	rows := append([][]string{nil, {"ATTEMPT", "STARTED", "LATE", "ENDED", "OUTCOME", "WORKER", "ERROR"}}, attemptRows(e)...)
 	if err := c.Print.Table(rows); err != nil {
@@ -43,8 +43,19 @@ func showResult(w io.Writer, result []byte) error {
 	return output.Block(w, "Result:", text)
 }
 
+// stateText formats e's state, with the job that blocks it, if any.
+func stateText(e *carillonv1.Execution) string {
+	if e.GetBlockedBy() != "" {
+		return statename.Of(e.GetState()) + " by " + e.GetBlockedBy()
+	}
+	return statename.Of(e.GetState())
+}
+
 // attemptOf formats the number of e's attempt with the maximum, unless the two cannot be compared: requeues and snoozes allow more attempts.
 func attemptOf(e *carillonv1.Execution, separator string) string {
+	if isRun(e) {
+		return "-" // only its steps have attempts
+	}
 	if e.GetRequeuesTotal() > 0 || e.GetAttempt() > e.GetMaxAttempts() {
 		return fmt.Sprint(e.GetAttempt())
 	}
@@ -112,9 +123,10 @@ func executionRows(e *carillonv1.Execution) [][]string {
 		{"id", e.GetId()}, {"job", e.GetJobId()}, {"tenant", e.GetTenant()}, {"queue", e.GetQueue()},
 		{"kind", statename.Of(e.GetKind())}, {"state", statename.Of(e.GetState())},
 		{"nominal", cell.Time(e.GetNominalTime())},
-		{"attempt", attemptOf(e, " of ")},
 	}
 	rows = append(rows, cell.PresentRows([][]string{
+		{"attempt", attemptOf(e, " of ")}, {"sequence key", e.GetSequenceKey()}, {"blocked by", e.GetBlockedBy()},
+		{"run", e.GetRunId()}, {"step", e.GetStep()}, {"item", itemText(e)},
 		{"why", deadReason(e)}, {"next", cell.Time(e.GetNextTime())}, {"started", cell.Time(e.GetStartTime())}, {"late", cell.Duration(e.GetLateness())},
 		{"finished", cell.Time(e.GetFinishTime())}, {"worker", e.GetWorker()}, {"lease ends", cell.Time(e.GetDeadline())},
 		{"times out", cell.Time(e.GetAttemptDeadline())}, {"replaced by", e.GetReplacedBy()},
@@ -122,6 +134,9 @@ func executionRows(e *carillonv1.Execution) [][]string {
 	})...)
 	if e.GetRedacted() {
 		rows = append(rows, cell.HiddenRow("payload, progress, result and error text"))
+	}
+	if isRun(e) {
+		rows = append(rows, []string{"steps", output.Suggest("executions steps", e.GetId())})
 	}
 	if e.GetHasLogs() {
 		rows = append(rows, []string{"logs", output.Suggest("executions logs", e.GetId())})
@@ -157,7 +172,12 @@ func HistoryRows(h *carillonv1.GetJobHistoryResponse) [][]string {
 		head := append(clock.Cells(e.GetNominalTime(), e.GetNominalLocal()), statename.Of(e.GetKind()),
 			statename.Of(e.GetState()))
 		if len(e.GetAttempts()) == 0 {
-			rows = append(rows, append(head, "-", "-", "-", "-", "-", "-", cell.Error(e.GetError(), e.GetRedacted())))
+			started, ended := "-", "-"
+			if isRun(e) {
+				started, ended = cell.TimeOnDay(e.GetNominalTime(), e.GetStartTime()), cell.TimeOnDay(e.GetNominalTime(), e.GetFinishTime())
+			}
+			rows = append(rows, append(head, "-", started, "-", ended, "-", "-", cell.Error(e.GetError(), e.GetRedacted())))
+			head = make([]string, len(head))
 		}
 		for _, life := range attemptRows(e) {
 			rows = append(rows, append(head, life...))

@@ -13,7 +13,6 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -77,7 +76,7 @@ func Wait(
 		limit = durationpb.New(time.Until(deadline))
 	}
 	e, err := wait(ctx, limit)
-	state := statename.Of(e.GetState())
+	state := stateText(e)
 	switch {
 	case errors.Is(err, client.ErrNotFinished):
 		if e == nil {

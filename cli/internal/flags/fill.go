@@ -7,6 +7,8 @@ import (
 	"github.com/urfave/cli/v2"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // Reader returns the value of a flag that is set, as the Go type of its field. A nil value leaves the field unset.
@@ -91,6 +93,10 @@ func store(m protoreflect.Message, path []protoreflect.FieldDescriptor, value an
 	case []uint32:
 		for _, n := range value {
 			m.Mutable(field).List().Append(protoreflect.ValueOf(n))
+		}
+	case []*carillonv1.Step:
+		for _, step := range value {
+			m.Mutable(field).List().Append(protoreflect.ValueOf(step.ProtoReflect()))
 		}
 	case proto.Message:
 		m.Set(field, protoreflect.ValueOf(value.ProtoReflect()))

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -156,7 +157,9 @@ func readEnumNumber(c *cli.Context, name string, of protoreflect.EnumDescriptor)
 	}
 	var known []string
 	for i := 1; i < of.Values().Len(); i++ {
-		known = append(known, statename.Of(enum.New(of.Values().Get(i).Number())))
+		if word := statename.Of(enum.New(of.Values().Get(i).Number())); !slices.Contains(known, word) {
+			known = append(known, word)
+		}
 	}
 	return 0, exit.Usagef(c, "--%s: unknown value %q; valid values are %s", name, text, strings.Join(known, ", "))
 }

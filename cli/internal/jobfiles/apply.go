@@ -30,7 +30,7 @@ func ApplyCommand() *cmd.Command {
 		Description: "Reads job definitions from YAML or JSON files, in the format that 'carillon jobs export' writes. Directories\n" +
 			"are read recursively, and - is standard input. Jobs that already match the files are left untouched, so the\n" +
 			"command is idempotent. A job is updated only if nobody has changed it since apply read it. If any file has an\n" +
-			"error, nothing is changed.",
+			"error, nothing is changed. Jobs with a sequenceKey are created in file order, and never updated.",
 		Examples: `# Preview the changes, then apply them.
 			carillon apply -f jobs.yaml --dry-run
 			carillon apply -f jobs.yaml
@@ -217,13 +217,16 @@ type step struct {
 	done bool
 	// err is the reason why the step failed, if it did.
 	err error
+	// A creation in a sequence waits for previous, if any, and closes ended when its own result is recorded.
+	previous *step
+	ended    chan struct{}
 }
 
 func (s *step) id() string {
 	if s.job.Spec == nil {
 		return s.current.GetId()
 	}
-	return s.job.Spec.GetId()
+	return storedID(s.job.Spec)
 }
 
 func (s *step) tenant() string {

@@ -53,7 +53,9 @@ func compare(ctx context.Context, api *client.Client, jobs []manifest.Job, bar o
 	for _, job := range jobs {
 		plan.steps = append(plan.steps, &step{job: job})
 	}
-	return plan, each(ctx, plan.steps, bar, func(ctx context.Context, s *step) error { return s.decide(ctx, api) })
+	err := each(ctx, plan.steps, bar, func(ctx context.Context, s *step) error { return s.decide(ctx, api) })
+	plan.orderSequences()
+	return plan, err
 }
 
 // each calls do concurrently for the steps and stops at the first error or when ctx ends. It advances bar.
@@ -78,6 +80,9 @@ func each(ctx context.Context, steps []*step, bar output.Progress, do func(conte
 
 // decide chooses the step's action. It has the server validate the file's job, and compares the result with the stored job.
 func (s *step) decide(ctx context.Context, api *client.Client) error {
+	if s.job.Spec.GetSequenceKey() != "" {
+		return s.decideInSequence(ctx, api)
+	}
 	if s.job.Spec.GetSchedule() == nil {
 		if err := s.keepTime(ctx, api); err != nil || s.err != nil {
 			return err
@@ -116,11 +121,17 @@ func (s *step) decide(ctx context.Context, api *client.Client) error {
 	} else if s.changes, err = s.compareRedacted(ctx, api, specOf(s.current), planned.GetOutcome()); err != nil {
 		return err
 	}
+	s.chooseAction(planned.GetJob())
+	return nil
+}
+
+// chooseAction sets the action or the error, once the current job and the changes are known.
+func (s *step) chooseAction(planned *carillonv1.Job) {
 	version := s.job.Version
 	switch {
 	case s.current == nil && version != 0:
 		s.err = fmt.Errorf("%w: the file expects version %d, but the job does not exist", client.ErrVersionConflict, version)
-	case s.current == nil && isPast(planned.GetJob()):
+	case s.current == nil && isPast(planned):
 		s.action, s.changes = actionPast, nil
 	case s.current == nil:
 		s.action, s.changes = actionCreate, nil
@@ -131,7 +142,6 @@ func (s *step) decide(ctx context.Context, api *client.Client) error {
 	default:
 		s.action = actionUpdate
 	}
-	return nil
 }
 
 // keepTime handles a job without a schedule, which runs once when it is created. If the job exists, it keeps the time that it got
@@ -156,8 +166,8 @@ func isPast(job *carillonv1.Job) bool {
 	return once && job.GetNextTime() == nil
 }
 
-// SpecIn extracts the definition of a job. It relies on Job and JobSpec using the same field numbers. The keys with which a job
-// was created are not part of its definition.
+// SpecIn extracts the definition of a job. It relies on Job and JobSpec using the same field numbers. A unique or debounce key
+// is not part of its definition.
 func SpecIn(job *carillonv1.Job) *carillonv1.JobSpec {
 	spec := new(carillonv1.JobSpec)
 	from, to := job.ProtoReflect(), spec.ProtoReflect()
@@ -240,7 +250,7 @@ func pruned(ctx context.Context, c *cmd.Call, jobs []manifest.Job) (deletions []
 	kept := make(map[string]bool, len(jobs))
 	for _, job := range jobs {
 		if job.Spec.GetTenant() == c.Tenant {
-			kept[job.Spec.GetId()] = true
+			kept[storedID(job.Spec)] = true
 		}
 	}
 	for job, err := range c.Client.ListJobs(ctx, &carillonv1.ListJobsRequest{
@@ -268,9 +278,16 @@ func isHistory(job *carillonv1.Job) bool {
 	return once && job.GetState() == carillonv1.JobState_JOB_STATE_EXHAUSTED
 }
 
+const protectedFields = "payload, payloadRef or headers"
+
 // withProtectedFields sets the fields of spec that the server redacts to those of from, and returns spec.
 func withProtectedFields(spec, from *carillonv1.JobSpec) *carillonv1.JobSpec {
 	spec.Payload, spec.PayloadRef, spec.Headers = from.GetPayload(), from.GetPayloadRef(), from.GetHeaders()
+	for _, step := range spec.Steps {
+		if i := slices.IndexFunc(from.GetSteps(), func(s *carillonv1.Step) bool { return s.GetName() == step.GetName() }); i >= 0 {
+			step.Payload, step.Headers = from.Steps[i].Payload, from.Steps[i].Headers
+		}
+	}
 	return spec
 }
 
@@ -281,8 +298,8 @@ func (s *step) compareRedacted(
 ) ([]manifest.Change, error) {
 	visible := withProtectedFields(current, s.planned)
 	changes := manifest.Compare(visible, s.planned)
-	change := manifest.Change{Field: "payload, payloadRef or headers", Old: cell.Hidden}
-	if len(s.planned.GetPayload())+len(s.planned.GetPayloadRef())+len(s.planned.GetHeaders()) > 0 {
+	change := manifest.Change{Field: protectedFields, Old: cell.Hidden}
+	if len(s.planned.GetPayload())+len(s.planned.GetPayloadRef())+len(s.planned.GetHeaders())+len(s.planned.GetSteps()) > 0 {
 		change.New = "(as in the file)"
 	}
 	if len(changes) > 0 {

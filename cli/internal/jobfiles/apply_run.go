@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/input"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
+	"github.com/carillon-scheduler/carillon/cli/manifest"
 	"github.com/carillon-scheduler/carillon/client"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -70,6 +72,9 @@ func (s *step) take(ctx context.Context, api *client.Client) error {
 	var err error
 	switch s.action {
 	case actionCreate:
+		if s.job.Spec.GetSequenceKey() != "" {
+			return s.createInSequence(ctx, api)
+		}
 		_, err = api.PutJob(ctx, &carillonv1.PutJobRequest{Id: s.id(), Job: s.job.Spec, MustNotExist: true})
 	case actionUpdate:
 		_, err = api.PutJob(ctx, &carillonv1.PutJobRequest{
@@ -83,6 +88,11 @@ func (s *step) take(ctx context.Context, api *client.Client) error {
 			err = nil // another client has deleted it
 		}
 	}
+	return s.record(ctx, err)
+}
+
+// record stores the result of the step's request. It returns an error only if the whole apply should stop.
+func (s *step) record(ctx context.Context, err error) error {
 	if err == nil {
 		s.done = true
 		return nil
@@ -144,15 +154,17 @@ func printStep(c *cmd.Call, s *step) error {
 	case actionPast:
 		text += ": not created because its time has passed"
 	case actionUpdate:
-		var fields []string
-		for _, change := range s.changes {
-			if n := len(fields); n == 0 || fields[n-1] != change.Field {
-				fields = append(fields, change.Field)
-			}
-		}
-		text += ": " + strings.Join(fields, ", ")
+		text += ": " + changedFields(s.changes)
 	}
 	return output.Linef(c.Print.Out, "%s", text)
+}
+
+func changedFields(changes []manifest.Change) string {
+	var fields []string
+	for _, change := range changes {
+		fields = append(fields, change.Field)
+	}
+	return strings.Join(slices.Compact(fields), ", ")
 }
 
 func (p *plan) failed() (n int) {

@@ -19,7 +19,7 @@ type summary struct {
 	Deleted   int `json:"deleted"`
 	Past      int `json:"past,omitempty"`
 	Failed    int `json:"failed,omitempty"`
-	// NotTried counts the steps that remained when the apply stopped.
+	// NotTried counts the steps that remained when the apply stopped, or that follow a failure in their sequence.
 	NotTried int `json:"notTried,omitempty"`
 }
 

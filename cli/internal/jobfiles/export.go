@@ -116,13 +116,13 @@ func eachToExport(ctx context.Context, c *cmd.Call, do func(id string) error) (e
 		ForExport: true,
 	}) {
 		if err == nil && !isHistory(job) {
-			err = ids.add(job.GetId())
+			err = ids.add(exportKey(job))
 		}
 		if err != nil {
 			return err
 		}
 	}
-	return ids.each(do)
+	return ids.each(func(key string) error { return do(idInExportKey(key)) })
 }
 
 // export fetches and writes the given jobs. Each needs its own request because listings omit payloads. A job that was deleted

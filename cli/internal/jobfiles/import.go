@@ -20,6 +20,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/input"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/cli/internal/poll"
+	"github.com/carillon-scheduler/carillon/cli/manifest"
 	"github.com/carillon-scheduler/carillon/client"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -71,12 +72,17 @@ type importer struct {
 	created, existing, bad int
 	// existingWithoutID counts the existing jobs that were recognized by a derived idempotency key.
 	existingWithoutID int
+	// firstBad has the first bad line of each sequence that has one.
+	firstBad map[sequenceID]position
 }
 
-// importLine is a parsed line and its line number.
+// position is a job's line number, and an ordinal that also orders the jobs on one line.
+type position struct{ number, ordinal int }
+
+// importLine is a parsed job and its position.
 type importLine struct {
-	number int
-	item   *carillonv1.CreateJobRequest
+	position
+	item *carillonv1.CreateJobRequest
 }
 
 var errTooManyBad = errors.New("too many bad lines")
@@ -89,6 +95,7 @@ func importJobs(ctx context.Context, c *cmd.Call) error {
 	}
 	defer in.Close()
 	im := &importer{call: c, file: file, name: c.String("name"), limit: c.Int("max-errors"), warnOnce: c.Print.WarningHandler()}
+	im.firstBad = map[sequenceID]position{}
 	if im.name == "" {
 		im.name = filepath.Base(file)
 	}
@@ -107,10 +114,11 @@ func (im *importer) run(ctx context.Context, in io.Reader) error {
 	sending, ctx := errgroup.WithContext(ctx)
 	sending.SetLimit(importInFlight)
 	var batch []importLine
+	var order batchOrder
 	size := 0
 	flush := func() {
 		if full := batch; len(full) > 0 {
-			sending.Go(func() error { return im.send(ctx, full) })
+			sending.Go(order.inOrder(ctx, full, func() error { return im.send(ctx, full) }))
 		}
 		batch, size = nil, 0
 	}
@@ -171,6 +179,10 @@ func (im *importer) isStored(ctx context.Context, job *carillonv1.JobSpec) bool 
 	if job.GetId() == "" {
 		return false
 	}
+	if job.GetSequenceKey() != "" {
+		s := &step{job: manifest.Job{Spec: job}}
+		return s.planInSequence(ctx, im.call.Client) == nil && s.action == actionUnchanged
+	}
 	res, err := im.call.Client.PutJob(ctx, &carillonv1.PutJobRequest{Id: job.GetId(), Job: job, ValidateOnly: true})
 	return err == nil && res.GetOutcome() == carillonv1.PutOutcome_PUT_OUTCOME_UNCHANGED
 }
@@ -226,6 +238,10 @@ func isTemporary(err error) bool {
 func (im *importer) sendOnce(
 	ctx context.Context, batch []importLine,
 ) (left []importLine, wait time.Duration, last error) {
+	batch, err := im.rejectFollowers(batch)
+	if err != nil || len(batch) == 0 {
+		return nil, 0, err
+	}
 	req := &carillonv1.BatchCreateJobsRequest{Items: make([]*carillonv1.CreateJobRequest, len(batch))}
 	for i, line := range batch {
 		req.Items[i] = line.item
@@ -241,13 +257,15 @@ func (im *importer) sendOnce(
 			im.accept(batch[i], result.Existed)
 		case errors.Is(result.Err, client.ErrAlreadyExists) && im.isJobFile && im.isStored(ctx, batch[i].item.GetJob()):
 			im.accept(batch[i], true)
+		case errors.Is(result.Err, client.ErrEarlierItemFailed) && i > 0:
+			left = append(left, batch[i]) // the next round sends it after that item, or rejects it
 		case isTemporary(result.Err):
 			left, last = append(left, batch[i]), result.Err
 			if errors.As(result.Err, &failed) {
 				wait = max(wait, failed.RetryAfter)
 			}
 		default:
-			if err := im.reject(batch[i].number, result.Err); err != nil {
+			if err := im.rejectJob(batch[i].position, batch[i].item.GetJob(), result.Err); err != nil {
 				return nil, 0, err
 			}
 		}

@@ -53,8 +53,8 @@ func (im *importer) readLines(ctx context.Context, lines *bufio.Reader, add func
 			if im.isOtherTenant(spec.GetTenant()) {
 				im.warn("other_tenant", fmt.Sprintf("lines that name the tenant %q are imported into it, and not into --tenant", spec.GetTenant()))
 			}
-			add(importLine{number, im.request(spec, number, line)}, len(line))
-		} else if err := im.reject(number, err); err != nil {
+			add(importLine{position{number, number}, im.request(spec, number, line)}, len(line))
+		} else if err := im.rejectJob(position{number, number}, sequenceFields(line), err); err != nil {
 			return err
 		}
 	}
@@ -67,16 +67,16 @@ func (im *importer) readJobFile(ctx context.Context, in io.Reader, add func(impo
 	options := manifest.Options{IdleTimeout: im.call.Duration("input-timeout")}
 	err := manifest.Scan(ctx, im.file, in, options, func(job manifest.Job, faults manifest.Faults) error {
 		if ordinal++; len(faults) > 0 {
-			return im.reject(faults[0].Line, faultsError(faults))
+			return im.rejectJob(position{faults[0].Line, ordinal}, job.Spec, faultsError(faults))
 		}
 		if tenant := job.Spec.GetTenant(); im.isOtherTenant(tenant) {
 			return im.reject(job.Line, fmt.Errorf("tenant is %q, but --tenant is %q; remove one of them", tenant, im.call.Tenant))
 		}
 		definition, err := proto.MarshalOptions{Deterministic: true}.Marshal(job.Spec)
 		if err != nil {
-			return im.reject(job.Line, err)
+			return im.rejectJob(position{job.Line, ordinal}, job.Spec, err)
 		}
-		add(importLine{job.Line, im.request(job.Spec, ordinal, definition)}, len(definition))
+		add(importLine{position{job.Line, ordinal}, im.request(job.Spec, ordinal, definition)}, len(definition))
 		return ctx.Err()
 	})
 	if ctx.Err() != nil {

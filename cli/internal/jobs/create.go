@@ -32,6 +32,8 @@ func createCommand() *cmd.Command {
 			carillon jobs create --unique-key sync-42
 			# Rebuild an index 30 seconds after the last of a burst of edits, and at least every five minutes.
 			carillon jobs create --debounce-key index-42 --in 30s --debounce-max-wait 5m --supersede-retries
+			# Run an account's jobs one at a time, in the order of their creation.
+			carillon jobs create --queue ledger --sequence-key account-42 --payload debit
 			# Enqueue a job and wait for its result.
 			carillon jobs create --queue sums --payload-json '{"numbers": [1, 2]}' --wait`,
 		Flags: slices.Concat([]flags.Flag{
@@ -45,6 +47,10 @@ func createCommand() *cmd.Command {
 				Sets("debounce_max_wait"),
 			flags.Bool("supersede-retries", "Cancel the retries of the previous job with the same --debounce-key, so that it cannot run after this one").
 				Sets("supersede_retries"),
+			flags.String("sequence-key", "Run the queue's one-shot jobs with this `KEY` one at a time, in order. The key is readable in the job ID").
+				Sets("sequence_key"),
+			flags.String("sequence-on-failure", "`POLICY` for the later jobs of the sequence if this one becomes a dead letter: block or continue (default: block)").
+				Sets("sequence_on_failure"),
 			flags.Bool("tag-id", "Begin the ID with a {tag} for --fairness-key, which makes the queue's per-key limits exact. The key is readable in the job ID").
 				Sets("tag_id"),
 		}, createWaitFlags(), schedules.Flags(), jobFields),
@@ -59,7 +65,10 @@ func createJob(ctx context.Context, c *cmd.Call) error {
 	}
 	spec.Id, spec.Tenant = c.String("id"), c.Tenant
 	spec.UniqueKey, spec.DebounceKey, spec.TagId = c.String("unique-key"), c.String("debounce-key"), c.Bool("tag-id")
-	spec.SupersedeRetries = c.Bool("supersede-retries")
+	spec.SupersedeRetries, spec.SequenceKey = c.Bool("supersede-retries"), c.String("sequence-key")
+	if spec.SequenceOnFailure, err = flags.ReadEnum[carillonv1.SequenceOnFailure](c.Context, "sequence-on-failure"); err != nil {
+		return err
+	}
 	if spec.DebounceMaxWait, err = flags.ReadDuration(c.Context, "debounce-max-wait"); err != nil {
 		return err
 	}

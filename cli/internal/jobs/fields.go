@@ -42,6 +42,8 @@ var jobFields = slices.Concat([]flags.Flag{
 		In(work).Sets("payload", "payload_json").ReadWith(readPayloadField),
 	flags.String("payload-file", "Read the payload from `FILE`, or - for standard input").In(work).Sets("payload").ReadWith(readPayloadField),
 	flags.String("payload-ref", "`REFERENCE` to a payload that is stored elsewhere, such as a URL").In(work).AllowEmpty().Sets("payload_ref"),
+	flags.String("steps-file", "Make the job a workflow with the list of steps in this YAML or JSON `FILE`, or - for standard input").
+		In(work).Sets("steps").ReadWith(readSteps),
 	flags.String("content-type", "Media `TYPE` of the payload").In(work).AllowEmpty().Sets("content_type"),
 	flags.Strings("header", "Header to pass to the worker, as `KEY=VALUE` or 'Name: value'; repeatable").
 		In(work).Sets("headers").ReadWith(flags.ReadHeaders),
@@ -86,8 +88,10 @@ func jobRows(j *carillonv1.Job) [][]string {
 		{"priority", shownIf(j.Priority != nil, j.GetPriority())},
 		{"unique key", j.GetUniqueKey()},
 		{"debounce key", j.GetDebounceKey()},
+		{"sequence key", j.GetSequenceKey()},
+		{"sequence on failure", cell.EnumOrDash(j.GetSequenceOnFailure())},
 		{"fairness key", j.GetFairnessKey()},
-	}, redacted, [][]string{
+	}, stepRows(j.GetSteps()), redacted, [][]string{
 		{"payload", cell.Data(j.GetPayload())},
 		{"payload ref", j.GetPayloadRef()},
 		{"content type", j.GetContentType()},

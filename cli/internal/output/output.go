@@ -150,6 +150,15 @@ func (l *JSONList) End(trailer string) error {
 	return err
 }
 
+// EndWith ends the list, and ends the document with the fields of m, which must have some.
+func (l *JSONList) EndWith(m proto.Message) error {
+	body, err := marshal(m, "")
+	if err != nil {
+		return err
+	}
+	return l.End("," + strings.TrimSuffix(strings.TrimPrefix(string(body), "{"), "\n}"))
+}
+
 func (l *JSONList) openingOr(separator string) string {
 	if l.begun {
 		return separator

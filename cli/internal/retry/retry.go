@@ -3,6 +3,7 @@ package retry
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -48,7 +49,10 @@ func Text(r *carillonv1.RetryPolicy) string {
 	if r == nil {
 		return ""
 	}
-	text := fmt.Sprintf("%d attempts", r.GetMaxAttempts())
+	text := ""
+	if r.GetMaxAttempts() > 0 { // a step's policy has only the fields that it sets
+		text = fmt.Sprintf("%d attempts", r.GetMaxAttempts())
+	}
 	if r.GetFirstDelay() != nil {
 		text += ", first after " + cell.Duration(r.GetFirstDelay())
 	}
@@ -64,7 +68,7 @@ func Text(r *carillonv1.RetryPolicy) string {
 			text += " (strict)"
 		}
 	}
-	return text
+	return strings.TrimPrefix(text, ", ")
 }
 
 // Merge returns a copy of base with the settings of given. base may be nil.

@@ -344,3 +344,17 @@ func TestARestoreForgetsSplitsAndItsQuarantineRefusesThem(t *testing.T) {
 	b.expectCode(FailedPrecondition, beginSplit(firstSplit()))
 	b.expectCode(OK, cancelSplit(firstSplit()))
 }
+
+func TestASequenceThatResumesDuringASplitIsNotCountedAsStalled(t *testing.T) {
+	r := newOrderingShard(t)
+	r.createJob("{s}a", &storagev1.Schedule{}, func(c *storagev1.CreateJob) { c.Template.Sequence = &storagev1.Sequence{Key: "k"} })
+	r.report(r.expectLeases("{s}a")[0], "failed", 0)
+	r.entry(beginSplit(splitInto(1, 2, 1)))
+	r.requeueByID(r.executionOf("{s}a"))
+	f := newFollower()
+	for _, step := range r.steps() {
+		f.apply(f.prepare(step))
+		f.copier.step(t, f.memState, MaxBatch)
+	}
+	f.copier.verify(t, f.memState)
+}

@@ -176,8 +176,8 @@ func (m *mirror) Delete(key []byte) {
 	m.State.Delete(key)
 }
 
-// DeleteRange leaves the gauges alone. Apply removes only events, history and payloads by range, and
-// no gauge counts those.
+// DeleteRange leaves the gauges alone. Apply removes only events, history, payloads, logs and the
+// rows of runs by range, and no gauge counts those.
 func (m *mirror) DeleteRange(start, end []byte) {
 	if m.isCopied(start) {
 		m.to.Heir.DeleteRange(start, end)
@@ -190,7 +190,8 @@ func (m *mirror) DeleteRange(start, end []byte) {
 
 // uncount removes the row that is stored at key from the gauges. It reads only rows that may count.
 func (m *mirror) uncount(owners side, key []byte) {
-	if owners != other || rows.GaugeOf(&m.copy.counted, key, nil) == nil {
+	// The row of a sequence is the only one that counts with some values but not with an empty one.
+	if owners != other || key[0] != keys.KindSequence && rows.GaugeOf(&m.copy.counted, key, nil) == nil {
 		return
 	}
 	if value, ok := m.Get(key); ok {

@@ -125,7 +125,7 @@ func newMachine(tx *txn.Tx) *Machine {
 	}
 	m.updater = &jobs.Updater{
 		Tx: tx, Timers: m.timers, Settings: m.settings, Records: records, Payloads: payloads, Status: m.status, Events: m.events,
-		Tasks: m.tasks, Executions: m.executions, Verdicts: verdicts, Scheduler: m.scheduler, Releaser: releaser,
+		Tasks: m.tasks, Executions: m.executions, Starter: m.starter, Verdicts: verdicts, Scheduler: m.scheduler, Releaser: releaser,
 	}
 	uniqueKeys := &jobs.UniqueKeys{Tx: tx, Records: records, Status: m.status}
 	m.creator = &jobs.Creator{

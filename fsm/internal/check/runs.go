@@ -93,6 +93,8 @@ func (c *checker) inWorkflow(key []byte, e *storagev1.Execution) {
 	case !rows.IsRun(e):
 	case spec.ValidSteps(e.Template.Steps) != nil:
 		c.fail(RuleRow, key, "the run's steps are not a valid workflow")
+	case key[0] == keys.KindReady:
+		c.fail(RuleWorkflow, key, "the run is in a queue, where only its steps belong")
 	case e.FirstStartedMs != 0 || isRunning(e):
 		c.startedRun(key, e)
 	}

@@ -31,6 +31,7 @@ type Updater struct {
 	Events     *events.Log
 	Tasks      *tasks.Registry
 	Executions *executions.Store
+	Starter    *executions.Starter
 	Verdicts   *recurring.Verdicts
 	Scheduler  *recurring.Scheduler
 	Releaser   *Releaser
@@ -81,6 +82,7 @@ func (up *Updater) Update(c *storagev1.UpdateJob) result.Result {
 	u.run()
 	up.Status.Close()
 	up.Tx.PutJob(key, j)
+	u.startIfWorkflow()
 	response := u.response()
 	response.QueueRetry = up.Settings.Retry(response.Template, up.Tx.Meta.Level)
 	up.Records.Put(keys.MethodUpdate, c.Tenant, c.JobId, c.IdempotencyKey, &storagev1.IdempotencyRecord{

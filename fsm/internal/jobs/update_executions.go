@@ -17,6 +17,15 @@ import (
 // never started. A one-shot job's execution takes every changed setting. The executions
 // of a recurring job follow it to a new queue and keep their other settings.
 
+// startIfWorkflow takes a ready execution out of its queue if the update has given it steps, because
+// a run must never be leased.
+func (u *update) startIfWorkflow() {
+	if rows.IsRun(u.due) && u.dueKey[0] == keys.KindReady {
+		u.Executions.DropReady(keys.Ready(u.due), false)
+		u.Starter.Admit(u.due, nil)
+	}
+}
+
 // moveOldExecutions moves a recurring job's unstarted executions from its old queue to
 // its current one. Executions in other queues stay, because the caller may have no
 // access to those.

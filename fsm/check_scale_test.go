@@ -83,6 +83,9 @@ func TestCheckFindsEveryDuplicate(t *testing.T) {
 	for _, seed := range seeds(t, 4) {
 		s := recordLog(seed, 150).s
 		check.EachExecution(s, func(key, value []byte, id *Identity) {
+			if id.IsStep() {
+				return // it has no place in the history
+			}
 			e := &storagev1.Execution{}
 			rows.MustDecode(key, value, e.UnmarshalVT)
 			rows.SetNames(e, id)

@@ -109,7 +109,7 @@ func again(kind byte) func(*memState) bool {
 	return func(s *memState) bool {
 		return firstRow(s, kind, func(key, _ []byte) bool {
 			e := rows.ExecutionAt(s, key)
-			if e == nil || e.State == storagev1.ExecutionState_EXECUTION_STATE_WAITING {
+			if e == nil || rows.IsStep(e) || e.State == storagev1.ExecutionState_EXECUTION_STATE_WAITING {
 				return false
 			}
 			e.State = storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED
@@ -266,11 +266,25 @@ var plantings = []planting{
 		})
 	}},
 	{"poisoned and not set aside", RulePoisoned, changed(KindReady, func(e *storagev1.Execution) bool {
-		e.Template.Retry.MaxLost, e.BudgetBase = 1, 0
+		e.Template.Retry.MaxLost, e.BudgetBase, e.Retry = 1, 0, nil
 		e.AttemptsTotal++
 		e.Attempts = append(e.Attempts, &storagev1.Attempt{Number: 1, Outcome: storagev1.Outcome_OUTCOME_LOST})
 		return true
 	})},
+	{"a sequence without its head", RuleSequence, without(KindSequence, anyRow)},
+	{"a member that is wrongly dead or alive", RuleSequence, changed(KindSequence, func(m *storagev1.SequenceMember) bool { m.Dead = !m.Dead; return true })},
+	{"a follower that is ready", RuleSequence, func(s *memState) bool {
+		return without(KindHeld, func(key, value []byte) bool {
+			e := rows.ExecutionIn(key, value)
+			if e.State != storagev1.ExecutionState_EXECUTION_STATE_BLOCKED || rows.ReadHead(s, e).JobId == e.JobId {
+				return false
+			}
+			e.State = storagev1.ExecutionState_EXECUTION_STATE_READY
+			return added(ReadyKey(e), rows.MustEncode(e.MarshalVT()))(s)
+		})(s)
+	}},
+	{"a run that counts a success too many", RuleWorkflow, changed(KindRun, func(r *storagev1.Run) bool { r.Steps[0].Succeeded++; return r.ExpiresMs == 0 })},
+	{"a run that lacks a step", RuleWorkflow, changed(KindRun, func(r *storagev1.Run) bool { r.Steps = r.Steps[1:]; return !r.Stopped })},
 	{"a job that is gone", RuleJob, func(s *memState) bool {
 		return firstRow(s, KindReady, func(key, _ []byte) bool {
 			e := rows.ExecutionAt(s, key)

@@ -114,7 +114,7 @@ func (sh repairShard) resolve(t *testing.T) {
 func TestEveryViolationIsRepairedOrComesWithAdviceThatResolvesIt(t *testing.T) {
 	testtier.Slow(t)
 	damages := slices.Clone(plantings)
-	for _, kind := range []byte{KindJob, KindBlob, KindReady, KindLeased, KindHeld, KindDead, KindStop} {
+	for _, kind := range []byte{KindJob, KindBlob, KindReady, KindLeased, KindHeld, KindDead, KindStop, KindRun, KindStep} {
 		damages = append(damages, planting{name: fmt.Sprintf("row of kind %c lost", kind), plant: without(kind, anyRow)})
 	}
 	for _, p := range damages {

@@ -55,6 +55,11 @@ func TestEventsDescribeTheirJobAndCallerAtLevel2(t *testing.T) {
 	}
 }
 
+// isSuccessOfRun recognizes a workflow run by its lack of attempts.
+func isSuccessOfRun(e *storagev1.Event) bool {
+	return e.Type == storagev1.EventType_EVENT_TYPE_SUCCEEDED && e.Attempt == 0
+}
+
 // missingEventField returns the name of a field of level 2 that e should have and does not.
 func missingEventField(e *storagev1.Event) string {
 	is := func(types ...storagev1.EventType) bool { return slices.Contains(types, e.Type) }
@@ -63,6 +68,7 @@ func missingEventField(e *storagev1.Event) string {
 		return "actor"
 	case e.Queue == "" && e.JobId != "" && !is(storagev1.EventType_EVENT_TYPE_JOB_SWEPT, storagev1.EventType_EVENT_TYPE_LATE_ATTEMPT):
 		return "queue"
+	case isSuccessOfRun(e):
 	case e.Worker == "" && is(storagev1.EventType_EVENT_TYPE_LEASED, storagev1.EventType_EVENT_TYPE_SUCCEEDED, storagev1.EventType_EVENT_TYPE_LOST):
 		return "worker"
 	case e.Reason == "" && is(storagev1.EventType_EVENT_TYPE_DEAD, storagev1.EventType_EVENT_TYPE_POISONED, storagev1.EventType_EVENT_TYPE_SKIPPED):

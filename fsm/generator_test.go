@@ -64,7 +64,12 @@ func (r *recorder) entry(cmds ...*storagev1.Command) {
 	}
 }
 
-func (r *recorder) job() string { return fmt.Sprintf("job-%d", r.rng.IntN(30)) }
+func (r *recorder) job() string {
+	if r.hasWorkflows() && r.oneIn(8) {
+		return r.sequenceJob()
+	}
+	return fmt.Sprintf("job-%d", r.rng.IntN(30))
+}
 
 func (r *recorder) tenant() string { return []string{"t", "t-1"}[r.rng.IntN(2)] }
 
@@ -98,6 +103,9 @@ var commandDraws = []struct {
 	{5, JobFeaturesLevel, (*recorder).updateFeatures},
 	{1, AuditLevel, (*recorder).audit},
 	{2, SplitLevel, (*recorder).split},
+	{5, WorkflowLevel, (*recorder).createInSequence},
+	{16, WorkflowLevel, (*recorder).workOnDependents},
+	{5, WorkflowLevel, (*recorder).operateOnDependent},
 }
 
 // command draws a command that a node could propose at the shard's level.
@@ -120,11 +128,14 @@ func (r *recorder) command() *storagev1.Command {
 	if r.m.Meta().Level >= JobFeaturesLevel {
 		r.addJobFeatures(cmd)
 	}
+	if r.hasWorkflows() {
+		r.addWorkflows(cmd)
+	}
 	r.addLogs(cmd)
 	return cmd
 }
 
-// play appends about n entries of random commands, with an occasional stall or change of leader.
+// play appends about n entries of random commands, with an occasional stall, full entry or change of leader.
 func (r *recorder) play(n int) {
 	for end := len(r.log) + n; len(r.log) < end; {
 		cmds := make([]*storagev1.Command, 1+r.rng.IntN(3))
@@ -137,6 +148,9 @@ func (r *recorder) play(n int) {
 		}
 		if r.entry(cmds...); r.oneIn(50) {
 			r.entry(r.leader())
+		}
+		if r.hasWorkflows() && r.oneIn(50) {
+			r.fullEntry(r.advance(), r.workOnDependents(), r.operateOnDependent())
 		}
 	}
 }

@@ -73,7 +73,7 @@ func TestExactlyTheLabelledRecurringJobsHaveTheirLastSuccessRecorded(t *testing.
 				for _, ev := range r.Events {
 					name := JobRef{Tenant: ev.Tenant, JobID: ev.JobId}
 					if w := want[name]; ev.Type == storagev1.EventType_EVENT_TYPE_SUCCEEDED && ev.Incarnation == w.Incarnation &&
-						ev.Kind != storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL {
+						ev.Kind != storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL && ev.Kind != storagev1.ExecutionKind_EXECUTION_KIND_STEP {
 						w.LastSuccessMS, successes = r.AtMs, successes+1
 						want[name] = w
 					}
@@ -133,7 +133,16 @@ func TestActivitiesAgreeWithTheShardsTotals(t *testing.T) {
 	r.play(400)
 	var got Totals
 	for i, e := range r.log {
+		offset := m.Meta().EventOffset
 		_, effects := m.Apply(s, uint64(i+1), e)
+		Events(s, offset, func(_ uint64, record *storagev1.EventRecord) bool {
+			for _, ev := range record.Events {
+				if isSuccessOfRun(ev) {
+					got.Succeeded++
+				}
+			}
+			return true
+		})
 		for _, a := range effects.Activities {
 			switch {
 			case a.Tenant == "" || a.Queue == "":

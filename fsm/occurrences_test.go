@@ -60,7 +60,7 @@ func showOccurrence(o *Occurrence) string {
 // pages of any size, and ranges of time cut out what they should.
 func TestOccurrencesAreWhole(t *testing.T) {
 	seen := 0
-	for seed := range uint64(6) {
+	for seed := range uint64(8) {
 		r := recordLog(seed, 300)
 		for n := range 30 {
 			for _, tenant := range []string{"t", "t-1"} {
@@ -133,7 +133,7 @@ func (r *recorder) decidedOf(j *storagev1.Job, q *OccurrenceQuery) []string {
 			list = append(list, Occurrence{FromMS: v.FromMs, ToMS: v.ToMs, Count: v.Count, Why: v.Why, RecordedMS: v.RecordedMs})
 		}
 		e := rows.ExecutionAt(r.s, []byte(k))
-		if e == nil || e.Tenant != q.Tenant || e.JobId != q.JobID || e.Incarnation != j.Incarnation ||
+		if e == nil || rows.IsStep(e) || e.Tenant != q.Tenant || e.JobId != q.JobID || e.Incarnation != j.Incarnation ||
 			!q.AllKinds && e.Kind != storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE {
 			continue
 		}

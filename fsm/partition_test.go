@@ -159,7 +159,7 @@ func (c *testCluster) contents(t *testing.T) map[string]string {
 					j.LiveMs[i] = max(j.LiveMs[i], -1)
 				}
 				all[string(key)] += string(rows.MustEncode(j.MarshalVT()))
-			case strings.IndexByte("brhdxapkq", key[0]) >= 0, bytes.HasPrefix(key, []byte("wbackfill~")), bytes.HasPrefix(key, []byte("wresume~")),
+			case strings.IndexByte("brhdxapkqfvy", key[0]) >= 0, bytes.HasPrefix(key, []byte("wbackfill~")), bytes.HasPrefix(key, []byte("wresume~")),
 				key[0] == KindTimer && kind != TimerLeaseEnd && kind != TimerPauseEnd:
 				all[string(key)] += "=" + string(value)
 			}
@@ -175,7 +175,7 @@ func (c *testCluster) totals() map[string]uint64 {
 	for _, r := range c.shards {
 		m := r.m.Meta()
 		m.ProtoReflect().Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
-			if name := string(f.Name()); strings.HasSuffix(name, "_total") || strings.Contains(" jobs waiting ready leased retrying dead held parked ", " "+name+" ") {
+			if name := string(f.Name()); strings.HasSuffix(name, "_total") || rows.GaugeNamed(m, name) != nil {
 				sums[name] += v.Uint()
 			}
 			return true
@@ -393,7 +393,7 @@ func TestPartitionRefusesRowsThatItCannotPlace(t *testing.T) {
 	}{
 		{JobKey("t", foreign), nil, "belongs to shard 2"},
 		{[]byte("jno-terminator"), nil, "corrupt row"},
-		{[]byte("yunknown\x00kind\x00"), nil, "corrupt row"},
+		{[]byte("zunknown\x00kind\x00"), nil, "corrupt row"},
 		{LeasedKey(1), []byte{0xff}, "corrupt row"},
 		{QueueKey("q"), nil, "corrupt row"},
 		{MetaKey(), rows.MustEncode((&storagev1.Meta{Level: MaxLevel + 1}).MarshalVT()), "needs level"},

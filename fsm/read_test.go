@@ -56,7 +56,8 @@ func TestPages(t *testing.T) {
 		{State: storagev1.ExecutionState_EXECUTION_STATE_READY}, {State: storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED, Tenant: "t"},
 		{State: storagev1.ExecutionState_EXECUTION_STATE_DEAD}, {Kind: storagev1.ExecutionKind_EXECUTION_KIND_TRIGGER},
 		{State: storagev1.ExecutionState_EXECUTION_STATE_RETRYING}, {State: storagev1.ExecutionState_EXECUTION_STATE_LEASED},
-		{State: storagev1.ExecutionState_EXECUTION_STATE_WAITING, Tenant: "t"},
+		{State: storagev1.ExecutionState_EXECUTION_STATE_WAITING, Tenant: "t"}, {Kind: storagev1.ExecutionKind_EXECUTION_KIND_STEP},
+		{State: storagev1.ExecutionState_EXECUTION_STATE_BLOCKED}, {State: storagev1.ExecutionState_EXECUTION_STATE_RUNNING},
 	} {
 		want := r.matching(f)
 		got := executionIDs(pages(t, func(c []byte) ([]*storagev1.Execution, []byte) { return ListExecutions(r.s, f, c, 2, 3) }))
@@ -71,6 +72,9 @@ func TestPages(t *testing.T) {
 func (r *recorder) matching(f ExecutionFilter) []string {
 	var ids []string
 	for _, k := range r.s.keys {
+		if k[0] == KindStep && f.Kind != storagev1.ExecutionKind_EXECUTION_KIND_STEP {
+			continue // steps that have ended are listed only on request
+		}
 		if e := rows.ExecutionAt(r.s, []byte(k)); e != nil && query.MatchesExecution(&f, e) {
 			ids = append(ids, ExecutionID(e))
 		}

@@ -136,7 +136,7 @@ func rowsWhere(s *memState, keep func(key, value []byte) bool) map[string]string
 // isAuthoritative selects the rows that cannot be derived. A retry's timer is left out, because a repair may move it.
 func isAuthoritative(key, _ []byte) bool {
 	switch key[0] {
-	case KindJob, KindPhase, KindBlob, KindReady, KindLeased, KindHeld, KindDead, KindEnded, KindIdempotency, KindSettings, KindAudit:
+	case KindJob, KindPhase, KindBlob, KindReady, KindLeased, KindHeld, KindDead, KindEnded, KindIdempotency, KindSettings, KindAudit, KindStep:
 		return true
 	default:
 		return key[0] == KindTimer && keys.TimerKindOf(key) == TimerOneShot

@@ -17,7 +17,8 @@ import (
 type derivedDamage struct {
 	name  string
 	plant func(*memState) bool
-	// stopsWhenDue means that the shard cannot run for long with this damage, because a wrong timer would fire.
+	// stopsWhenDue means that the shard cannot run for long with this damage, because a wrong timer would fire or jobs would
+	// start out of order.
 	stopsWhenDue bool
 }
 
@@ -110,6 +111,9 @@ var derivedDamages = []derivedDamage{
 	{name: "expiry of logs missing", plant: everywhere(without(KindExpiry, expiryOf(keys.ExpireLog)))},
 	{name: "expiry of a dead letter at the wrong time", plant: expiryMoved(keys.ExpireDead)},
 	{name: "expiry of no row", plant: added(keys.Expiry(bound.MaxInstantMS, keys.ExpireTask, TaskKey("none")[1:]), nil)},
+	{name: "expiry of runs missing", plant: everywhere(without(KindExpiry, expiryOf(keys.ExpireRun)))},
+	{name: "wake timers missing", plant: everywhere(without(KindTimer, timerOf(TimerWake)))},
+	{name: "rows of sequences missing", plant: everywhere(without(KindSequence, anyRow)), stopsWhenDue: true},
 	{name: "pause marker of no job", plant: added(StopKey("t", "nobody"), rows.Stop{Paused: true}.Encode())},
 }
 

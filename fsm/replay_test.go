@@ -82,6 +82,10 @@ func (r *replay) event(t failer, s *memState, e *storagev1.Event) {
 		delete(r.jobs, job)
 	case storagev1.EventType_EVENT_TYPE_READY, storagev1.EventType_EVENT_TYPE_HELD:
 		r.executions[id] = "ready"
+	case storagev1.EventType_EVENT_TYPE_BLOCKED:
+		r.executions[id] = "blocked"
+	case storagev1.EventType_EVENT_TYPE_RUNNING:
+		r.executions[id] = "running"
 	case storagev1.EventType_EVENT_TYPE_LEASED:
 		r.executions[id] = "leased"
 	case storagev1.EventType_EVENT_TYPE_RETRYING, storagev1.EventType_EVENT_TYPE_SNOOZED:
@@ -89,7 +93,7 @@ func (r *replay) event(t failer, s *memState, e *storagev1.Event) {
 	case storagev1.EventType_EVENT_TYPE_DEAD, storagev1.EventType_EVENT_TYPE_POISONED:
 		r.executions[id] = "dead"
 	case storagev1.EventType_EVENT_TYPE_SUCCEEDED, storagev1.EventType_EVENT_TYPE_CANCELLED,
-		storagev1.EventType_EVENT_TYPE_EXPIRED, storagev1.EventType_EVENT_TYPE_PURGED:
+		storagev1.EventType_EVENT_TYPE_EXPIRED, storagev1.EventType_EVENT_TYPE_PURGED, storagev1.EventType_EVENT_TYPE_STEP_FAILED:
 		delete(r.executions, id)
 	case storagev1.EventType_EVENT_TYPE_SKIPPED:
 		if e.ToMs != 0 {

@@ -1,0 +1,146 @@
+package fsm
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// stepResults are what steps return: lists of items, numbers of items, and results that are neither.
+var stepResults = []string{`[1,"two",{"n":[3]}]`, ` [ [], null ] `, `[]`, `2`, `5`, `3`, `0`, `100001`, `{"n":1}`, `[1,`, "\xff", ``}
+
+func (r *recorder) hasWorkflows() bool { return r.m.Meta().Level >= WorkflowLevel }
+
+// sequenceJob draws the id of a job that may be in a sequence.
+func (r *recorder) sequenceJob() string {
+	return fmt.Sprintf("{s%d}job-%d", r.rng.IntN(2), r.rng.IntN(12))
+}
+
+// createInSequence draws a batch of jobs, of which most are in the same few sequences.
+func (r *recorder) createInSequence() *storagev1.Command {
+	batch, tenant := &storagev1.CreateJobs{}, r.tenant()
+	for range 3 {
+		c := r.create()
+		c.Template.Queue = "q0"
+		c.Template.Sequence = &storagev1.Sequence{Key: pick(r, "a", "a", "a", "b"), ContinueOnFailure: r.oneIn(2)}
+		batch.Items = append(batch.Items, &storagev1.CreateJob{
+			Tenant: tenant, JobId: r.sequenceJob(), Hash: c.Hash, Labels: c.Labels, Template: c.Template, CatchUp: c.CatchUp, Paused: c.Paused,
+			Schedule: &storagev1.Schedule{DelayMs: r.rng.Int64N(10_000)}, AfterRefusal: r.oneIn(30),
+		})
+	}
+	return &storagev1.Command{CreateJobs: batch}
+}
+
+// workflow draws valid steps, in any order.
+func (r *recorder) workflow() []*storagev1.Step {
+	steps := make([]*storagev1.Step, 1+r.rng.IntN(4))
+	for i := range steps {
+		s := &storagev1.Step{Name: fmt.Sprint("s", i), Queue: pick(r, "", "", "q0", "q1")}
+		if r.oneIn(4) {
+			s.HasPriority, s.Priority, s.LeaseMs, s.AttemptTimeoutMs = true, r.rng.Uint32N(10), 20_000, 30_000
+			s.Retry, s.Headers = &storagev1.RetryPolicy{MaxAttempts: 1}, []*storagev1.KeyValue{{Key: "h", Value: "step"}}
+		}
+		if steps[i] = s; i > 0 && !r.oneIn(5) {
+			r.addParents(s, pick(r, steps[:i]...), pick(r, steps[:i]...))
+		} else if r.oneIn(2) {
+			s.HasPayload, s.Payload, s.ContentType = true, []byte("own"), "text/plain"
+		}
+	}
+	r.rng.Shuffle(len(steps), func(i, k int) { steps[i], steps[k] = steps[k], steps[i] })
+	return steps
+}
+
+func (r *recorder) addParents(s, first, second *storagev1.Step) {
+	s.After, s.When = slices.Compact([]string{first.Name, second.Name}), storagev1.StepCondition(r.rng.IntN(4))
+	if first.ForEach == "" && !r.oneIn(3) {
+		s.ForEach, s.Parallelism = first.Name, r.rng.Uint32N(3)
+	} else if !r.oneIn(3) {
+		s.PayloadFrom = s.After
+	}
+}
+
+// addWorkflows gives steps to some of the jobs that a command defines, and results to the steps that it completes.
+func (r *recorder) addWorkflows(cmd *storagev1.Command) {
+	for _, c := range definitionsOf(cmd) {
+		if r.oneIn(5) {
+			c.Template.Steps = r.workflow()
+		}
+	}
+	if u := cmd.UpdateJob; u.GetTemplate() != nil && r.oneIn(3) {
+		u.Fields, u.Template.Steps = append(u.Fields, "steps"), pick(r, nil, r.workflow())
+	}
+	for _, c := range cmd.GetCompletions().GetItems() {
+		if id, _ := ParseExecutionID(c.ExecutionId); id.IsStep() {
+			c.Result = []byte(pick(r, stepResults...))
+		}
+	}
+}
+
+// dependents draws up to limit of the runs, steps and jobs in sequences that are stored in a kind of row.
+func (r *recorder) dependents(kind byte, limit int) (found []*storagev1.Execution) {
+	rows.ScanKind(r.s, kind, func(key, value []byte) bool {
+		if e := rows.ExecutionIn(key, value); rows.IsRun(e) || rows.IsStep(e) || e.GetTemplate().GetSequence() != nil {
+			found = append(found, e)
+		}
+		return true
+	})
+	r.rng.Shuffle(len(found), func(i, k int) { found[i], found[k] = found[k], found[i] })
+	return found[:min(len(found), limit)]
+}
+
+// workOnDependents is a worker that serves only steps and sequences, and usually succeeds. Without it, few runs would get past
+// their first step.
+func (r *recorder) workOnDependents() *storagev1.Command {
+	done := &storagev1.Completions{}
+	for _, e := range r.dependents(KindLeased, 6) {
+		c := &storagev1.Completion{ExecutionId: ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED, Worker: "w3"}
+		if r.oneIn(4) {
+			c.Outcome, c.Error = pick(r, storagev1.Outcome_OUTCOME_FAILED, storagev1.Outcome_OUTCOME_FAILED_FINAL), "error"
+		}
+		done.Items = append(done.Items, c)
+	}
+	if len(done.Items) > 0 {
+		return &storagev1.Command{Completions: done}
+	}
+	claim := &storagev1.Claim{ClaimId: fmt.Sprint("c", r.n), Worker: "w3", LeaseMs: bound.MinuteMS}
+	for _, e := range r.dependents(KindReady, 6) {
+		claim.Picks = append(claim.Picks, ReadyKey(e))
+	}
+	return &storagev1.Command{Claim: claim}
+}
+
+// operateOnDependent requeues, cancels, deletes, pauses or resumes a run, a step or a job in a sequence.
+func (r *recorder) operateOnDependent() *storagev1.Command {
+	kind := pick[byte](r, KindDead, KindDead, KindHeld, KindHeld, KindReady, KindLeased)
+	found := r.dependents(kind, 1)
+	if len(found) == 0 {
+		return r.advance()
+	}
+	e, id := found[0], ExecutionID(found[0])
+	switch choice := r.rng.IntN(5); {
+	case choice == 0:
+		hints, _ := LiveExecutionKeys(r.s, e.Tenant, e.JobId, 1+r.rng.IntN(5))
+		return &storagev1.Command{DeleteJob: &storagev1.DeleteJob{Tenant: e.Tenant, JobId: e.JobId, Hints: hints}}
+	case choice == 1:
+		return &storagev1.Command{UpdateJob: &storagev1.UpdateJob{
+			Tenant: e.Tenant, JobId: e.JobId, Fields: []string{"state", "pause"}, State: storagev1.JobState_JOB_STATE_PAUSED,
+			Pause: &storagev1.Pause{UntilMs: r.now + bound.MinuteMS},
+		}}
+	case kind == KindDead:
+		return &storagev1.Command{RequeueDead: &storagev1.RequeueDead{ExecutionIds: []string{id}}}
+	default:
+		_, hint, _ := Find(r.s, id)
+		return &storagev1.Command{CancelExecution: &storagev1.CancelExecution{ExecutionId: id, Hint: hint}}
+	}
+}
+
+// fullEntry applies commands in an entry that has no capacity for wakes, which get timers instead. It fills the entry with the
+// events of stale heartbeats, and then trims those, because they would slow down every later check.
+func (r *recorder) fullEntry(cmds ...*storagev1.Command) {
+	stale := slices.Repeat([]*storagev1.Heartbeat{{ExecutionId: "t~gone~1~s~1", Fencing: 1}}, MaxBatch)
+	r.entry(append(cmds, &storagev1.Command{Heartbeats: &storagev1.Heartbeats{Items: stale}})...)
+	r.entry(&storagev1.Command{Housekeep: &storagev1.Housekeep{Limit: 1, TrimEventsBelow: r.m.Meta().EventOffset}})
+}

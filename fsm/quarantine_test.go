@@ -182,7 +182,7 @@ func TestReleasedRandomShardsNeverRunThePast(t *testing.T) {
 			r.release(mode, untilMS, 1+uint32(seed%5))
 
 			meta, due := r.m.Meta(), preview.Total
-			if meta.Ready+meta.Held+meta.Leased != 0 || meta.Retrying != before.Retrying-due.Retrying || meta.AutoPausedTotal != before.AutoPausedTotal {
+			if meta.Ready+rows.HeldRows(meta)+meta.Leased != 0 || meta.Retrying != before.Retrying-due.Retrying || meta.AutoPausedTotal != before.AutoPausedTotal {
 				t.Fatalf("after the release: %v", meta)
 			}
 			if q := meta.Released; q.Executions > due.Ready+due.Held+due.Leased+due.Retrying+due.OneShotJobs ||

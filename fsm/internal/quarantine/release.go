@@ -305,7 +305,9 @@ func (r *releaseStep) end(e *storagev1.Execution) {
 		r.Executions.PutEnded(e, state)
 		return
 	}
-	r.q.Executions++
+	if !rows.IsStep(e) { // its run is counted
+		r.q.Executions++
+	}
 	e.Restored, e.Error, e.BudgetStartedMs = true, errorRestored, 0
 	if state == storagev1.ExecutionState_EXECUTION_STATE_SKIPPED {
 		r.skip(e)

@@ -116,7 +116,7 @@ func TestRepairDerivesWhatIsWrongOnAllReplicasButNeverChoosesAmongThree(t *testi
 	s := f.nodes[1]
 	s.create(&carillonv1.JobSpec{Id: "hourly", Schedule: every(time.Hour, soon(time.Hour))})
 	f.restartDamaged(f.nodes, func(_ int, s storedShard) { s.miscountJobs(7); s.loseTimer("hourly") })
-	steps := []string{"restore the timers of recurring jobs (rows: 1)", "correct the jobs counter by -7"}
+	steps := []string{"restore the timers of recurring jobs and workflows, or the order of sequences (rows: 1)", "correct the jobs counter by -7"}
 	s.repair("", 1, steps...)
 	s.repair("--apply", 0, steps...)
 	s.wantClean(1, 3)

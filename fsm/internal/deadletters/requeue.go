@@ -38,6 +38,9 @@ func (q *requeuer) requeue(key []byte, e *storagev1.Execution) result.Item {
 	if r := cmp.Or(q.Settings.DrainRefusal(queue), q.Settings.StepDrainRefusal(e.Template), q.changeRefusal(e, queue)); r != nil {
 		return result.Item{State: e.State, Refusal: r}
 	}
+	if q.Executions.Runs.IsLost(e) {
+		return result.Item{State: e.State, Refusal: result.Refuse(result.FailedPrecondition, "the run's progress is lost; see 'carillon cluster repair'")}
+	}
 	if r := q.UniqueKeys.Retake(e, j, queue); r != nil {
 		return result.Item{State: e.State, Refusal: r}
 	}

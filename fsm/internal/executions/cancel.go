@@ -30,8 +30,8 @@ func (s *Store) Cancel(key []byte, e *storagev1.Execution, reason string) storag
 	case keys.KindReady:
 		s.DropReady(bytes.Clone(key), false)
 	case keys.KindHeld:
-		// A deleted tenant's runs lose their rows, so they cannot wait for their steps.
-		if e.State == storagev1.ExecutionState_EXECUTION_STATE_RUNNING && !s.Settings.TenantGone(e.Tenant) {
+		// A run needs its progress to wait for its steps, and those of a deleted tenant are about to lose it.
+		if e.State == storagev1.ExecutionState_EXECUTION_STATE_RUNNING && !s.Settings.TenantGone(e.Tenant) && !s.Runs.IsLost(e) {
 			s.stopRun(key, e, reason)
 			return e.State
 		}

@@ -68,6 +68,15 @@ func (t *Table) own(e *storagev1.Execution) *Run {
 	return t.Get(keys.IdentityOf(e))
 }
 
+// IsLost reports whether e is a run that has begun, but whose progress is missing or does not fit its definition. Only damage causes that.
+func (t *Table) IsLost(e *storagev1.Execution) bool {
+	if !rows.IsRun(e) || e.FirstStartedMs == 0 {
+		return false
+	}
+	run := t.own(e)
+	return run == nil || len(run.Steps) != len(e.Template.Steps)
+}
+
 // MarkChanged makes Save write run.
 func (t *Table) MarkChanged(run *Run) {
 	if !run.isChanged {
@@ -102,7 +111,7 @@ func (t *Table) Defer(id keys.Identity) {
 // Begin starts the run e, or resumes it after a requeue.
 func (t *Table) Begin(e *storagev1.Execution) {
 	run := t.own(e)
-	if run != nil && e.FirstStartedMs != 0 {
+	if e.FirstStartedMs != 0 && !t.IsLost(e) {
 		resume(run.Run, e.Template)
 	} else {
 		run = t.keep(keys.RunIdentity(keys.IdentityOf(e)), &storagev1.Run{

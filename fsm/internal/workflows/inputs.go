@@ -15,27 +15,31 @@ import (
 
 const missingResult = "null"
 
-// resultOf returns the result of a finished step.
-func (ps *pass) resultOf(name string) []byte {
+// resultOf returns the result of a finished step. ok is false if damage has removed its row.
+func (ps *pass) resultOf(name string) (result []byte, ok bool) {
 	p := ps.run.Steps[ps.graph.Index[name]]
 	switch {
 	case p.State != storagev1.StepState_STEP_STATE_SUCCEEDED:
-		return []byte(missingResult)
+		return []byte(missingResult), true
 	case p.FansOut:
-		return fmt.Appendf(nil, `{"count":%d}`, p.Items)
+		return fmt.Appendf(nil, `{"count":%d}`, p.Items), true
 	}
-	key := keys.EndedItem(ps.run.ID, p, 0)
-	e := rows.ExecutionAt(ps.Tx, key)
+	e := rows.ExecutionAt(ps.Tx, keys.EndedItem(ps.run.ID, p, 0))
 	if e == nil {
-		panic(keys.Corrupt(key))
+		return nil, false
 	}
 	ps.Tx.Charge(len(e.Result))
-	return e.Result
+	return e.Result, true
 }
+
+func lostResultError(name string) error { return fmt.Errorf("the result of step %s is lost", name) }
 
 // wholeResultOf is resultOf for the input of another step.
 func (ps *pass) wholeResultOf(name string) ([]byte, error) {
-	result := ps.resultOf(name)
+	result, ok := ps.resultOf(name)
+	if !ok {
+		return nil, lostResultError(name)
+	}
 	if truncate.IsMarked(result) {
 		return nil, fmt.Errorf("the result of step %s was truncated", name)
 	}

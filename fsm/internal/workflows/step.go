@@ -73,7 +73,13 @@ func (s step) advanceItems() {
 			continue
 		}
 		if array == nil {
-			array = s.resultOf(s.definition.ForEach)
+			array, _ = s.resultOf(s.definition.ForEach)
+		}
+		if int(p.Offset) >= len(array) { // its row is lost or damaged
+			if p.Error = lostResultError(s.definition.ForEach).Error(); len(p.Live) == 0 {
+				s.finish(storagev1.StepState_STEP_STATE_FAILED)
+			}
+			return
 		}
 		element, next := jsonscan.Element(array, int(p.Offset))
 		p.Offset = uint32(next)

@@ -22,7 +22,7 @@ var rowActions = map[storagev1.RowAction]string{
 	storagev1.RowAction_ROW_ACTION_REMOVE_RETRY_INDEX: "remove retry index entries that have no execution",
 	storagev1.RowAction_ROW_ACTION_REMOVE_EXPIRY:      "remove housekeeping entries that match no row",
 	storagev1.RowAction_ROW_ACTION_REMOVE_DUPLICATE:   "remove duplicate history of deleted jobs",
-	storagev1.RowAction_ROW_ACTION_JOB_TIMER:          "restore the timers of recurring jobs",
+	storagev1.RowAction_ROW_ACTION_JOB_TIMER:          "restore the timers of recurring jobs and workflows, or the order of sequences",
 	storagev1.RowAction_ROW_ACTION_PAUSE_TIMER:        "restore the timers that end pauses",
 	storagev1.RowAction_ROW_ACTION_RETRY_TIMER:        "restore the time and index entry of retries",
 	storagev1.RowAction_ROW_ACTION_LEASE_TIMER:        "restore the timers that end leases",

@@ -16,3 +16,16 @@ func TestAReadyJobThatIsGivenStepsBecomesARun(t *testing.T) {
 	r.runInOrder("only")
 	r.expectState(r.executionOf("job"), "succeeded")
 }
+
+func TestATaskThatDeletesARunningWorkflowStopsItsWorkers(t *testing.T) {
+	r := newOrderingShard(t)
+	r.createJob("job", &storagev1.Schedule{}, withFanOut)
+	step := r.expectLeases("list")[0]
+	r.runTask(storagev1.TaskKind_TASK_KIND_DELETE_JOBS, &storagev1.Filter{Tenant: "t"})
+	if !r.expectState(ExecutionID(step), "leased").CancelRequested {
+		t.Error("the task has finished, but the worker was not asked to stop")
+	}
+	r.createJob("job", &storagev1.Schedule{}, func(c *storagev1.CreateJob) { c.Hash = []byte("another") })
+	r.report(step, "failed", 0)
+	r.expectState(RunID(step), "cancelled")
+}

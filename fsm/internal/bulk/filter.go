@@ -216,7 +216,10 @@ func (d jobDeleter) onlyExecution(tenant, jobID string, j *storagev1.Job) (*stor
 		return f.InStream(id, j.Queue, j.Priority, j.FairnessKey)
 	}
 	for _, lookup := range [...]func(*keys.Identity) (*storagev1.Execution, []byte){f.Waiting, ready, f.Retrying, f.Held, f.Dead, f.Ended} {
-		if e, key := lookup(&id); e != nil {
+		switch e, key := lookup(&id); {
+		case e.GetState() == storagev1.ExecutionState_EXECUTION_STATE_RUNNING: // a workflow run, whose steps need the marker
+			return nil, nil
+		case e != nil:
 			return e, key
 		}
 	}

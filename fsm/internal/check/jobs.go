@@ -7,6 +7,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/search"
 	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -202,6 +203,11 @@ func (c *checker) checkJobOf(key []byte, e *storagev1.Execution) {
 // Deleting a tenant writes no stop markers. If the tenant is created again while a lease
 // lasts, only the lease's own cancellation request shows that it was stopped.
 func (c *checker) mayOutliveJob(key []byte, e *storagev1.Execution) bool {
+	if rows.IsStep(e) {
+		if run := c.cachedRun(keys.RunIdentity(keys.IdentityOf(e))); run == nil || run.Stopped {
+			return true
+		}
+	}
 	return key[0] == keys.KindLeased && e.CancelRequested || c.stopped(e.Tenant, e.JobId, e.Incarnation)
 }
 

@@ -75,11 +75,27 @@ func (g *stopGate) do(ctx context.Context, request func(context.Context) error) 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(g.stopping, cancel)()
-	err := request(ctx)
+	err := failIfRemoved(ctx, request)
 	if err != nil && g.closed() {
 		return rpctypes.ErrGRPCStopped
 	}
 	return err
+}
+
+// removedMemberPanic is the message with which etcd panics when a request asks whether a removed member is a learner, as Status does.
+// A member keeps serving for up to a second after it has applied its own removal. This panic changes nothing and leaves no lock held.
+const removedMemberPanic = "failed to find local ID in cluster members"
+
+// failIfRemoved runs request, and turns removedMemberPanic into ErrGRPCStopped. Checking the membership first would race with the removal.
+func failIfRemoved(ctx context.Context, request func(context.Context) error) (err error) {
+	defer func() {
+		if cause := recover(); cause == removedMemberPanic {
+			err = rpctypes.ErrGRPCStopped
+		} else if cause != nil {
+			panic(cause)
+		}
+	}()
+	return request(ctx)
 }
 
 // gated is stopGate.do for a unary call.
@@ -92,13 +108,14 @@ func gated[In, Out any](ctx context.Context, g *stopGate, call func(context.Cont
 }
 
 // interceptors pass all calls of a gRPC server through the gate. Wrapping its ServeHTTP would not be enough, because that returns
-// without waiting for the handler of a cancelled call.
+// without waiting for the handler of a cancelled call. They run before etcd's chained interceptors, which can also raise
+// removedMemberPanic.
 func (g *stopGate) interceptors() []grpc.ServerOption {
 	return []grpc.ServerOption{
-		grpc.ChainUnaryInterceptor(func(ctx context.Context, in any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+		grpc.UnaryInterceptor(func(ctx context.Context, in any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 			return gated(ctx, g, next, in)
 		}),
-		grpc.ChainStreamInterceptor(func(service any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, next grpc.StreamHandler) error {
+		grpc.StreamInterceptor(func(service any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 			return g.do(stream.Context(), func(ctx context.Context) error { return next(service, gatedStream{stream, ctx}) })
 		}),
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httptrace"
@@ -16,6 +17,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/api/v3/version"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
@@ -96,6 +98,32 @@ func TestAMemberThatStopsItselfEndsAndRefusesCallsAtItsSocket(t *testing.T) {
 	wantError(t, err, rpctypes.ErrGRPCStopped)
 	_, err = watch.Recv()
 	wantError(t, err, rpctypes.ErrGRPCStopped)
+}
+
+// A metrics scrape or another node can request the status between a member's removal and its stop.
+func TestARemovedMemberRefusesItsStatusInsteadOfEndingTheProcess(t *testing.T) {
+	t.Parallel()
+	n := newNode(t, "n1", "11111111")
+	cfg := n.config("")
+	cfg.OnFatal = func(err error) { panic(fmt.Sprint("the node would exit: ", err)) }
+	server, err := StartServer(t.Context(), cfg)
+	must(t, err)
+	n.server = server
+	n.serve(server.PeerHandler())
+	remote, err := OpenRemote(RemoteConfig{Endpoints: []string{n.url()}, TLS: testTLS(), Logger: slog.New(slog.DiscardHandler)})
+	must(t, err)
+	defer remote.Close()
+
+	// Applying the removal directly keeps the member running.
+	cluster, err := serverField[*membership.RaftCluster](server.etcd.Server, "cluster")
+	must(t, err)
+	cluster.RemoveMember(server.etcd.Server.MemberID(), membership.ApplyBoth)
+
+	_, err = server.Client().Status(t.Context(), "")
+	wantError(t, err, rpctypes.ErrStopped)
+	_, err = pb.NewMaintenanceClient(remote.client.ActiveConnection()).Status(t.Context(), &pb.StatusRequest{})
+	wantError(t, err, rpctypes.ErrGRPCStopped)
+	wantError(t, server.whyStopped(t.Context()), ErrRemoved)
 }
 
 // pausedBody is an empty request body that calls a function in the middle of the request.

@@ -43,6 +43,9 @@ func fatalHook(fatal func(error)) []zap.Option {
 type onFatal func(error)
 
 func (f onFatal) OnWrite(entry *zapcore.CheckedEntry, fields []zapcore.Field) {
+	if entry.Message == removedMemberPanic {
+		panic(removedMemberPanic) // the stopGate fails only the request
+	}
 	if strings.HasPrefix(entry.Message, "tocommit(") { // raft has no error value for this
 		f(ErrMemberBehind)
 		return
@@ -111,4 +114,6 @@ var expectedWarnings = map[string]bool{
 	"failed to promote a member":                                                           true,
 	"simple token is not cryptographically signed":                                         true,
 	"Running http and grpc server on single port. This is not recommended for production.": true,
+
+	removedMemberPanic: true,
 }

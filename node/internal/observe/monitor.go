@@ -20,6 +20,8 @@ import (
 const (
 	// controlEvery is how often the control plane is checked.
 	controlEvery = 10 * time.Second
+	// controlRecheck is the pause before a failed check is repeated. It outlasts a node's switch from its own etcd member to the others.
+	controlRecheck = 2 * time.Second
 	// mapLagChecks is how many checks may find a split unpublished without an alarm. It allows for a change of the controller.
 	mapLagChecks = 6
 )
@@ -207,23 +209,28 @@ func (mo *Monitor) WatchControlPlane(ctx context.Context) error {
 	}
 }
 
-// checkControlPlane reads the slot map, which requires a quorum, and also the control plane's own alarms. A control plane
+// probeControlPlane reads the slot map, which requires a quorum, and also the control plane's own alarms. A control plane
 // whose disk is full still serves reads and renews leases, but rejects all other changes.
+func (mo *Monitor) probeControlPlane(ctx context.Context) (m *control.Map, problems []string, err error) {
+	m, err = mo.Plane.Map(ctx)
+	if err != nil && !errors.Is(err, control.ErrNoMap) {
+		return nil, []string{err.Error()}, err
+	}
+	return m, mo.Plane.Health(ctx).Alarms, err
+}
+
+// checkControlPlane reports a problem only if a second probe fails too, because requests fail briefly whenever a vote moves.
 func (mo *Monitor) checkControlPlane(ctx context.Context) {
-	m, err := mo.Plane.Map(ctx)
-	lost := errors.Is(err, control.ErrNoMap)
-	var problems []string
-	if err != nil && !lost {
-		problems = []string{err.Error()}
-	} else {
-		problems = mo.Plane.Health(ctx).Alarms
+	m, problems, err := mo.probeControlPlane(ctx)
+	if len(problems) > 0 && loop.Sleep(ctx, controlRecheck) == nil {
+		m, problems, err = mo.probeControlPlane(ctx)
 	}
 	if ctx.Err() != nil {
 		return
 	}
 	mo.Alarms.Set("control-plane", len(problems) > 0, alarm.Join(problems))
 	switch {
-	case lost:
+	case errors.Is(err, control.ErrNoMap):
 		mo.Alarms.Set("slot-map", true, "the control plane has lost the slot map; the node continues with its own copy")
 	case err == nil:
 		problem := mo.maps.check(m, mo.Local.Map.Current())

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/backend"
@@ -132,7 +133,9 @@ func TestASplitThatStaysUnpublishedRaisesAnAlarm(t *testing.T) {
 }
 
 // A fault of the control plane raises an alarm for as long as it lasts, whether it shows in Health or as an error.
-func TestControlPlaneFaultsRaiseAlarms(t *testing.T) {
+func TestControlPlaneFaultsRaiseAlarms(t *testing.T) { synctest.Test(t, controlPlaneFaultsRaiseAlarms) }
+
+func controlPlaneFaultsRaiseAlarms(t *testing.T) {
 	mo, plane := newControlMonitor(t)
 	slots := mo.Local.Map.Current()
 	for _, c := range []struct {
@@ -162,4 +165,27 @@ func TestControlPlaneFaultsRaiseAlarms(t *testing.T) {
 	if all := mo.Alarms.List(); len(all) != 1 || all[0].Name != "slot-map" {
 		t.Errorf("alarms are %v", all)
 	}
+}
+
+// switchingPlane is unavailable until a time, like that of a node whose etcd member has just been removed.
+type switchingPlane struct {
+	control.Plane
+	until time.Time
+}
+
+func (p switchingPlane) Map(ctx context.Context) (*control.Map, error) {
+	if time.Now().Before(p.until) {
+		return nil, control.ErrUnavailable
+	}
+	return p.Plane.Map(ctx)
+}
+
+func TestGivingUpAVoteRaisesNoAlarm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		mo, plane := newControlMonitor(t)
+		mo.Plane = switchingPlane{plane, time.Now().Add(time.Second)}
+		if mo.checkControlPlane(t.Context()); len(mo.Alarms.List()) > 0 {
+			t.Errorf("alarms are %v", mo.Alarms.List())
+		}
+	})
 }

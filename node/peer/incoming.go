@@ -41,7 +41,7 @@ func (t *Transport) isEnded() bool {
 // acceptHello exchanges hellos and registers the connection. It replies before it rejects a hello, so that the dialer can
 // report which store it has reached.
 func (t *Transport) acceptHello(conn net.Conn) (*incoming, error) {
-	if err := conn.SetDeadline(time.Now().Add(dialTimeout)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(t.cfg.dialTimeout())); err != nil {
 		return nil, err
 	}
 	theirs, err := readHello(conn)

@@ -96,9 +96,11 @@ const (
 
 // Dial timeouts and settings of the HTTP client.
 const (
-	// dialTimeout covers the dial, TLS handshake and hello of a ProtoFrames connection. They take three round trips, each of up to
-	// 300 ms between regions.
-	dialTimeout = 1500 * time.Millisecond
+	// dialTimeout covers the dial, TLS handshake and hello of a ProtoFrames connection.
+	dialTimeout = time.Second
+	// regionsDialTimeout replaces it in a cluster with regions, where each of the three round trips can take 300 ms. It also applies
+	// within a region, because a node of the other one may relay the connection.
+	regionsDialTimeout = 1500 * time.Millisecond
 	// callTimeout covers the dial and TLS handshake of a snapshot transfer or an HTTP request.
 	callTimeout = 2 * time.Second
 	// An HTTP/2 connection that has received nothing for pingAfter is pinged, and is closed if there is no reply within

@@ -123,7 +123,7 @@ func (l *link) connect() (conn net.Conn, addr string, err error) {
 	l.t.mu.Lock()
 	addr = l.addr
 	l.t.mu.Unlock()
-	ctx, cancel := context.WithTimeout(l.ctx, l.t.cfg.TLS.network.scale(addr, dialTimeout))
+	ctx, cancel := context.WithTimeout(l.ctx, l.t.cfg.TLS.network.scale(addr, l.t.cfg.dialTimeout()))
 	defer cancel()
 	dialed, err := l.t.cfg.dial(ctx, addr)
 	if err != nil {

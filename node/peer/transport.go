@@ -50,6 +50,8 @@ type Config struct {
 	OnSuspect, OnAlive func(store string)
 	// Health is called for every heartbeat that is sent or received, on any goroutine.
 	Health func() Health
+	// HasRegions reports whether the cluster spans regions, which allows more time to connect. It is called on any goroutine.
+	HasRegions func() bool
 	// Now returns the current time, which is used only to measure durations. The default is time.Now.
 	Now func() time.Time
 
@@ -57,13 +59,23 @@ type Config struct {
 	dial func(ctx context.Context, addr string) (net.Conn, error)
 }
 
+func (c *Config) dialTimeout() time.Duration {
+	if c.HasRegions() {
+		return regionsDialTimeout
+	}
+	return dialTimeout
+}
+
 func (c *Config) validate() error {
+	if c.HasRegions == nil {
+		c.HasRegions = func() bool { return false }
+	}
 	if c.Now == nil {
 		c.Now = time.Now
 	}
 	if c.dial == nil {
 		c.dial = func(ctx context.Context, addr string) (net.Conn, error) {
-			return c.TLS.dial(ctx, addr, ProtoFrames, dialTimeout)
+			return c.TLS.dial(ctx, addr, ProtoFrames, c.dialTimeout())
 		}
 	}
 	if c.OnFrame == nil {

@@ -2,12 +2,14 @@ package peer
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"log/slog"
 	"net"
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/node/replica"
@@ -160,7 +162,7 @@ func TestHangingPeerIsTriedAgain(t *testing.T) {
 		f.mu.Lock()
 		f.silent["addr-b"] = false
 		// Each takes dialTimeout and half to all of redialMax.
-		if n := f.dials - before; n < 24 || n > 36 {
+		if n := f.dials - before; n < 30 || n > 45 {
 			t.Errorf("%d tries in a minute", n)
 		}
 		f.mu.Unlock()
@@ -486,4 +488,26 @@ func TestConfigIsValidated(t *testing.T) {
 		t.Error("a mux without a port")
 	}
 	var _ func(replica.Frame) = (*Transport)(nil).Send
+}
+
+func TestOnlyAClusterWithRegionsWaitsLongerForAConnection(t *testing.T) {
+	for hasRegions, want := range map[bool]time.Duration{false: time.Second, true: 1500 * time.Millisecond} {
+		synctest.Test(t, func(t *testing.T) {
+			transport, err := New(Config{
+				Store: "a", Boot: 1, Logger: slog.New(slog.DiscardHandler), TLS: &Credentials{network: directNetwork{}},
+				Health: func() Health { return Health{} }, HasRegions: func() bool { return hasRegions },
+				dial: func(ctx context.Context, _ string) (net.Conn, error) {
+					<-ctx.Done()
+					return nil, ctx.Err()
+				},
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+			began := time.Now()
+			if _, _, err := (&link{t: transport, ctx: t.Context()}).connect(); err == nil || time.Since(began) != want {
+				t.Errorf("with regions %v: got %v after %v, want a timeout after %v", hasRegions, err, time.Since(began), want)
+			}
+		})
+	}
 }

@@ -118,7 +118,7 @@ func OpenNetwork(cfg NetworkConfig) (_ *Network, err error) {
 		return nil, err
 	}
 	nw.Transport, err = peer.New(peer.Config{
-		Store: cfg.Store, Boot: cfg.Boot, TLS: nw.creds, Logger: cfg.Logger, Health: nw.health,
+		Store: cfg.Store, Boot: cfg.Boot, TLS: nw.creds, Logger: cfg.Logger, Health: nw.health, HasRegions: cfg.Peers.hasRegions,
 		OnFrame: nw.receiveFrame, OnMessage: nw.receiveMessage, Announce: cfg.Disk.Announcement,
 		OnSuspect: func(store string) { nw.suspect(store, true) },
 		OnAlive:   func(store string) { nw.suspect(store, false) },

@@ -28,6 +28,12 @@ func (ps *Peers) regionOf(store string) (control.Regions, string) {
 	return ps.regions, ps.stores[store].Locality.Region
 }
 
+func (ps *Peers) hasRegions() bool {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	return ps.regions.IsSet()
+}
+
 // IsFar reports whether the cluster has regions and a store is in another one than this node.
 func (ps *Peers) IsFar(store string) bool {
 	_, own := ps.regionOf(ps.self)

@@ -79,6 +79,7 @@ var allowedCallers = map[protoreflect.Name][2]string{
 
 	"GetExecution":       {`{"id":"DEAD"}`, asViewer},
 	"GetExecutionLogs":   {`{"id":"DEAD"}`, ""}, // also needs permission to read payloads
+	"ListSteps":          {`{"id":"DEAD"}`, asViewer},
 	"ListExecutions":     {`{"tenant":"acme"}`, asViewer},
 	"CancelExecution":    {`{"id":"DEAD"}`, asProducer},
 	"RequeueDeadLetters": {`{"filter":{"tenant":"acme","jobId":"none"}}`, asOperator},

@@ -21,6 +21,7 @@ import (
 // notSettings are the fields of JobSpec that identify a job, are options of a create, or are another form of its payload.
 var notSettings = []string{
 	"id", "tenant", "unique_key", "debounce_key", "debounce_max_wait", "supersede_retries", "tag_id", "payload_text", "payload_json",
+	"sequence_key", "sequence_on_failure",
 }
 
 // samples holds a valid JSON value other than the default for each type, and for each field that needs one of its own.
@@ -30,6 +31,10 @@ var samples = map[string]string{
 	"schedule": `{"spread": "60s", "maxFiresPerDay": 50, "every": {"interval": "7200s", "anchor": "2020-01-01T00:00:00Z"}}`,
 	"retry": `{"maxAttempts": 7, "firstDelay": "2s", "factorThousandths": 3000, "maxDelay": "60s", "jitterThousandths": 7, "maxLost": 2,
 		"maxElapsed": "7200s", "strictMaxElapsed": true}`,
+	"steps": `[{"name": "a", "queue": "q", "priority": 0, "payload": "AP8=", "contentType": "a/b", "headers": {"a": "b"},
+			"retry": {"maxAttempts": 5}, "lease": "60s", "attemptTimeout": "60s"},
+		{"name": "b", "after": ["a"], "forEach": "a", "parallelism": 7, "retry": {}},
+		{"name": "c", "after": ["b"], "payloadFrom": ["a", "b"], "when": "STEP_CONDITION_ALWAYS"}, {"name": "d", "payload": ""}]`,
 }
 
 // The fields come from the descriptor, so a new one fails here until every layer carries it.

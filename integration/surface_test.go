@@ -25,7 +25,7 @@ var commands = map[protoreflect.Name]string{
 	"BackfillJob": "jobs backfill", "CancelBackfill": "jobs cancel-backfill",
 	"PreviewSchedule": "schedule preview", "PreviewResume": "jobs resume", "ListZoneChanges": "schedule zone-changes",
 	"GetExecution": "executions get", "ListExecutions": "executions list", "CancelExecution": "executions cancel",
-	"GetExecutionLogs":   "executions logs",
+	"GetExecutionLogs": "executions logs", "ListSteps": "executions steps",
 	"RequeueDeadLetters": "dead-letters requeue", "PurgeDeadLetters": "dead-letters purge",
 	"CreateQueue": "queues create", "GetQueue": "queues get", "ListQueues": "queues list", "UpdateQueue": "queues update",
 	"DeleteQueue":  "queues delete",

@@ -41,7 +41,7 @@ func TestANewClustersFirstCallsWaitForItsLevel(t *testing.T) {
 	})
 }
 
-func TestDeadlinesAndQueueRetryPoliciesNeedLevel3(t *testing.T) {
+func TestDeadlinesQueueRetryPoliciesSequencesAndWorkflowsNeedLevel3(t *testing.T) {
 	g := newGuardedScene(t)
 	sh := g.b.restartAtLevel1()
 	sh.apply(g.b.now, &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.JobFeaturesLevel}})
@@ -53,6 +53,11 @@ func TestDeadlinesAndQueueRetryPoliciesNeedLevel3(t *testing.T) {
 	calls := [][2]string{
 		{"POST /v1/jobs?createBefore=2030-01-01T00:00:00Z", `{}`},
 		{"POST /v1/queues", `{"name":"r","retry":{"maxAttempts":20}}`},
+		{"POST /v1/jobs", `{"sequenceKey":"k"}`},
+		{"POST /v1/jobs", `{"steps":[{"name":"a"}]}`},
+		{"PUT /v1/jobs/b?validateOnly=true", `{"steps":[{"name":"a"}]}`},
+		{"PATCH /v1/jobs/a", `{"steps":[{"name":"a"}]}`},
+		{"PATCH /v1/jobs/a?updateMask=steps", `{}`},
 		{"PATCH /v1/queues/q", `{"retry":{"maxAttempts":20}}`},
 	}
 	for _, c := range calls {

@@ -423,7 +423,19 @@ func limitEdges() map[string][]edge {
 			func(j spec, d *durationpb.Duration) { j.Id, j.DebounceKey, j.DebounceMaxWait = "", "k", d }),
 		"max_elapsed": spanEdges("job.retry.max_elapsed", time.Second, limits.Year,
 			func(j spec, d *durationpb.Duration) { j.Retry = &carillonv1.RetryPolicy{MaxElapsed: d} }),
-		"job_key":   {jobEdge("job.unique_key", chars(128), chars(129), func(j spec, s string) { j.UniqueKey = s })},
+		"job_key": {
+			jobEdge("job.unique_key", chars(128), chars(129), func(j spec, s string) { j.UniqueKey = s }),
+			jobEdge("job.sequence_key", chars(128), chars(129), func(j spec, s string) { j.SequenceKey = s }),
+			jobEdge("job.id", chars(125), chars(126), func(j spec, s string) { j.Id, j.SequenceKey = s, "k" }),
+		},
+		"steps":     stepEdges(),
+		"step_name": {stepEdge(".name", 64, func(s *carillonv1.Step, n int) { s.Name = chars(n) })},
+		"parallelism": {
+			jobEdge("job.steps[1].parallelism", 1000, 1001, func(j spec, n uint32) { j.Steps = fanOuts(1, n) }),
+			jobEdge("job.steps[10].parallelism", 999, 1000, func(j spec, n uint32) { j.Steps = fanOuts(10, n) }),
+		},
+		// Tested in workflows_test.go.
+		"step_input": nil, "step_pages": nil,
 		"retention": spanEdges("job.retention", time.Minute, limits.Year, func(j spec, d *durationpb.Duration) { j.Retention = d }),
 		"shares": {
 			callEdge("queue.priority_shares.weights", (*testServer).CreateQueue, sharing(&carillonv1.PriorityShares{Weights: weights(1000)}),

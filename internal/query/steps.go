@@ -28,7 +28,11 @@ func ListSteps(
 	page, next, err = pageOfJob(ctx, s, jobOf(id), list, p, func(r fsm.Reader, from []byte) (Steps, []byte, error) {
 		found, err := findExecution(r, id, false)
 		if err != nil {
-			return Steps{}, nil, err
+			// A paused one-shot job has no execution row, but its steps are pending all the same.
+			job, _ := fsm.FindOneShot(r, id.Tenant, id.JobID)
+			if found.Row = job.Execution; found.Row == nil || job.ID != id {
+				return Steps{}, nil, err
+			}
 		}
 		run := fsm.ReadRun(r, found.Row)
 		if subject = found.Row; run == nil {
@@ -60,4 +64,27 @@ func stepsRefusal(e *storagev1.Execution, run *fsm.RunView, step string) error {
 		}}
 	}
 	return nil
+}
+
+// CheckRuns calls check for each workflow run that matches a filter, one at a time, and returns the first error. It reads all of the
+// job's or tenant's executions in the filter's state, which must be RUNNING or DEAD.
+func CheckRuns(ctx context.Context, s shard.Source, f fsm.ExecutionFilter, labels []fsm.LabelFilter, check func(*storagev1.Execution) error) error {
+	var failure error // kept apart from the errors of reading a shard
+	read := shard.Reading(s, false, func(_ uint32, r fsm.Reader) (struct{}, error) {
+		more := f.State != storagev1.ExecutionState_EXECUTION_STATE_RUNNING || fsm.ReadMeta(r).GetRunning() > 0
+		for from := []byte(nil); more && failure == nil && ctx.Err() == nil; more = from != nil {
+			var page []*storagev1.Execution
+			page, from = fsm.ListExecutionsByLabel(r, f, labels, from, fsm.MaxBatch, maxRowsPerPage)
+			for _, e := range page {
+				if failure == nil && len(e.Template.GetSteps()) > 0 {
+					failure = check(e)
+				}
+			}
+		}
+		return struct{}{}, ctx.Err()
+	})
+	_, err := shard.WithMap(s, func(m *shard.Map) ([]struct{}, error) {
+		return shard.Gather(ctx, shardsFor(m, f.Tenant, f.JobID), 1, read)
+	})
+	return cmp.Or(failure, err)
 }

@@ -28,6 +28,8 @@ const NotableLag = 1000
 
 // Of returns the word for a value of any API enum, such as "timed-out" for OUTCOME_TIMED_OUT. [userinput.ParseEnum] accepts it. An
 // attempt without an outcome is running, and a value from a newer server is shown as its number.
+//
+// A leased execution and a workflow run are both running. As a filter, that word keeps selecting the first.
 func Of(e protoreflect.Enum) string {
 	if e == v1.ExecutionState_EXECUTION_STATE_LEASED || e == v1.Outcome_OUTCOME_UNSPECIFIED {
 		return "running"

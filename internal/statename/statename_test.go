@@ -14,7 +14,8 @@ import (
 func TestFiltersAcceptEveryWordAndTheAPIName(t *testing.T) {
 	for enum, want := range map[protoreflect.Enum]string{
 		v1.JobState(0):       "active paused exhausted deleted",
-		v1.ExecutionState(0): "waiting ready running retrying succeeded dead cancelled expired skipped",
+		v1.ExecutionState(0): "waiting ready running retrying succeeded dead cancelled expired skipped blocked running",
+		v1.StepState(0):      "pending running succeeded failed skipped cancelled",
 		v1.DeadReason(0):     "failed poisoned restored",
 		v1.Outcome(0):        "succeeded failed failed-final snoozed released lost cancelled late timed-out",
 		v1.Verdict(0):        "fired late skipped coalesced queued waiting expired cancelled",
@@ -24,7 +25,11 @@ func TestFiltersAcceptEveryWordAndTheAPIName(t *testing.T) {
 			value := values.Get(i)
 			word := Of(enum.Type().New(value.Number()))
 			words = append(words, word)
-			for _, text := range []string{word, userinput.ShortName(value)} {
+			texts := []string{string(value.Name()), word, userinput.ShortName(value)}
+			if value.Name() == "EXECUTION_STATE_RUNNING" { // its word selects leased executions, as in earlier releases
+				texts = texts[:1]
+			}
+			for _, text := range texts {
 				if parsed, _ := userinput.ParseEnum(text, enum.Descriptor()); parsed != value {
 					t.Errorf("%q does not select %s", text, value.Name())
 				}

@@ -143,7 +143,7 @@ func Execution(e *storagev1.Execution, id string, withResult bool) *carillonv1.E
 		out.Attempts = append(out.Attempts, attemptOf(e, a))
 	}
 	if e.FirstStartedMs != 0 {
-		out.Lateness = Lateness(e, e.FirstStartedMs)
+		out.Lateness = lateness(e, e.FirstStartedMs)
 	}
 	for _, r := range e.Requeues {
 		out.Requeues = append(out.Requeues, requeueOf(r))
@@ -163,16 +163,16 @@ func Execution(e *storagev1.Execution, id string, withResult bool) *carillonv1.E
 		// The running attempt has no record yet: it is written when it ends.
 		out.Attempts = append(out.Attempts, &carillonv1.Attempt{
 			Number: e.Attempt, FencingNumber: e.Fencing, Worker: e.Worker, StartTime: OptionalTime(e.LeasedMs),
-			Lateness: Lateness(e, e.LeasedMs),
+			Lateness: lateness(e, e.LeasedMs),
 		})
 		out.AttemptsTotal++
 	}
 	return out
 }
 
-// Lateness returns how long after its due time e started. It is nil for a step and for a job that has waited in its sequence,
+// lateness returns how long after its due time e started. It is nil for a step and for a job that has waited in its sequence,
 // which were not meant to start then.
-func Lateness(e *storagev1.Execution, startedMS int64) *durationpb.Duration {
+func lateness(e *storagev1.Execution, startedMS int64) *durationpb.Duration {
 	if e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_STEP || e.WasBlocked {
 		return nil
 	}
@@ -183,7 +183,7 @@ func attemptOf(e *storagev1.Execution, a *storagev1.Attempt) *carillonv1.Attempt
 	return &carillonv1.Attempt{
 		Number: a.Number, FencingNumber: a.Fencing, Worker: a.Worker, StartTime: OptionalTime(a.StartedMs),
 		EndTime: OptionalTime(a.EndedMs), Outcome: carillonv1.Outcome(a.Outcome), Error: a.Error,
-		Lateness: Lateness(e, a.StartedMs),
+		Lateness: lateness(e, a.StartedMs),
 	}
 }
 

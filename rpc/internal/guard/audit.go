@@ -54,6 +54,11 @@ func (c *Caller) beginAudit(ctx context.Context, r Rule) (finish func(outcome st
 // isRoutine reports whether a change to jobs is anonymous, or needs only the producer grants of p.
 func isRoutine(p *access.Principal, s *scope) bool {
 	isPrivileged := func(at tenantQueue) bool { return p != nil && !p.AllowsAsProducer(access.Write, at.tenant, at.queue) }
+	for at := range s.stepQueues {
+		if isPrivileged(at) {
+			return false
+		}
+	}
 	if len(s.changed) == 0 {
 		return !isPrivileged(tenantQueue{s.tenant, s.queue})
 	}

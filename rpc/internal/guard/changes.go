@@ -17,6 +17,9 @@ import (
 // still has executions. Cancelling, holding or releasing an execution through its job needs the same grant as cancelling it directly.
 
 func inspectUpdateJob(s *scope, r *v1.UpdateJobRequest) error {
+	if err := cmp.Or(needStoredSteps(s), needSteps(s, access.Write, s.tenant, r.Job.GetSteps())); err != nil {
+		return err
+	}
 	fields := updatedFields(r.UpdateMask, r.Job)
 	if queue := named(r.Job.GetQueue(), anyName); queue != anyName {
 		if err := s.need(access.Write, namedOrDefault(r.Tenant), queue); err != nil {
@@ -32,7 +35,7 @@ func inspectUpdateJob(s *scope, r *v1.UpdateJobRequest) error {
 }
 
 func inspectPutJob(s *scope, r *v1.PutJobRequest) error {
-	if err := s.putJob(cmp.Or(r.Tenant, r.Job.GetTenant()), r.Id, r.Job.GetQueue()); err != nil {
+	if err := s.putJob(cmp.Or(r.Tenant, r.Job.GetTenant()), r.Id, r.Job); err != nil {
 		return err
 	}
 	s.changed = []tenantQueue{{s.tenant, s.queue}, {s.tenant, cmp.Or(r.Job.GetQueue(), limits.DefaultName)}}
@@ -42,16 +45,20 @@ func inspectPutJob(s *scope, r *v1.PutJobRequest) error {
 	return nil
 }
 
-func inspectDeleteJobs(s *scope, r *v1.DeleteJobsRequest) error {
+func inspectFilterTask(s *scope, r filterRequest) error {
 	if s.principal.Allows(access.Write, s.tenant, access.All) {
 		return nil
 	}
 	var v validate.Violations
-	filter := v.TaskFilter(r.Filter)
+	filter := v.TaskFilter(r.GetFilter())
 	if err := v.Err(); err != nil {
 		return err
 	}
-	return searchExecutionQueues(s, filter)
+	err := needRunningSteps(s, filter)
+	if _, deletesJobs := r.(*v1.DeleteJobsRequest); deletesJobs && err == nil {
+		err = searchExecutionQueues(s, filter)
+	}
+	return err
 }
 
 // needExecutionQueues checks the queues of the unfinished executions of the job that s has read.
@@ -59,6 +66,9 @@ func needExecutionQueues(s *scope) error {
 	j := s.stored
 	if j == nil || j.State == storagev1.JobState_JOB_STATE_DELETED || s.principal.Allows(access.Write, s.tenant, access.All) {
 		return nil
+	}
+	if err := needRunningSteps(s, &storagev1.Filter{Tenant: s.tenant, JobId: s.name}); err != nil {
+		return err
 	}
 	if j.Schedule.GetAtMs() != 0 && !j.Triggered { // its only execution is in its own queue
 		return nil

@@ -184,11 +184,13 @@ func (f *filter) job(j *carillonv1.Job) bool {
 	if !f.caller.MayRead(j.Tenant, queue) {
 		return false
 	}
-	if f.hides(j.Tenant, queue, len(j.Payload)+len(j.PayloadRef)+len(j.Headers) > 0) {
+	hasContent := func(s *carillonv1.Step) bool { return s.Payload != nil || len(s.Headers) > 0 }
+	isHidden := f.hides(j.Tenant, queue, len(j.Payload)+len(j.PayloadRef)+len(j.Headers) > 0 || slices.ContainsFunc(j.Steps, hasContent))
+	if isHidden {
 		j.Payload, j.PayloadRef, j.Headers, j.Redacted = nil, "", nil, true
 	}
 	for _, s := range j.Steps {
-		if j.Redacted || f.hides(j.Tenant, cmp.Or(s.Queue, queue), len(s.Payload)+len(s.Headers) > 0) {
+		if isHidden || hasContent(s) && cmp.Or(s.Queue, queue) != queue && f.hides(j.Tenant, s.Queue, true) {
 			s.Payload, s.Headers, j.Redacted = nil, nil, true
 		}
 	}
@@ -223,9 +225,8 @@ func (f *filter) steps(res *carillonv1.ListStepsResponse) error {
 	res.Executions = Keep(res.Executions, f.execution)
 	for _, s := range res.Steps {
 		if !f.caller.MayRead(run.Tenant, s.Queue) {
-			s.ExecutionId = ""
-		}
-		if f.hides(run.Tenant, s.Queue, s.Error != "") {
+			s.ExecutionId, s.Error = "", ""
+		} else if f.hides(run.Tenant, s.Queue, s.Error != "") {
 			s.Error = ""
 		}
 	}

@@ -152,7 +152,7 @@ func (c *Caller) AdmitItem(ctx context.Context, job *carillonv1.JobSpec) error {
 	if job == nil {
 		return apierror.InvalidField("job", "is required")
 	}
-	return c.authorizeAndCharge(ctx, func(s *scope) error { return s.newJob(job.GetTenant(), job.GetQueue()) })
+	return c.authorizeAndCharge(ctx, func(s *scope) error { return s.newJob(job.GetTenant(), job) })
 }
 
 // authorizeAndCharge charges the tenant only after the check, so that nobody can use up another tenant's rate.

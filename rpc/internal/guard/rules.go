@@ -122,7 +122,7 @@ var scopeChecks = map[v1.CallFacts_Scope]scopeCheck{
 	}),
 	v1.CallFacts_SCOPE_QUEUE: checkOf(func(s *scope, d demand, _ any) error { return s.need(d.permission, anyName, named(d.queue, allNames)) }),
 	v1.CallFacts_SCOPE_NEW_JOB: checkOf(func(s *scope, _ demand, r *v1.CreateJobRequest) error {
-		return s.newJob(r.Job.GetTenant(), r.Job.GetQueue())
+		return s.newJob(r.Job.GetTenant(), r.Job)
 	}),
 	v1.CallFacts_SCOPE_JOB:          checkOf(func(s *scope, d demand, r jobRequest) error { return s.job(d.permission, r.GetTenant(), r.GetId()) }),
 	v1.CallFacts_SCOPE_REPLACED_JOB: checkOf(func(s *scope, _ demand, r *v1.PutJobRequest) error { return inspectPutJob(s, r) }),
@@ -173,8 +173,12 @@ func checkFurtherGrants(s *scope, req proto.Message) (err error) {
 	switch r := req.(type) {
 	case *v1.UpdateJobRequest:
 		return inspectUpdateJob(s, r)
-	case *v1.DeleteJobsRequest:
-		return inspectDeleteJobs(s, r)
+	case *v1.PutJobRequest, *v1.TriggerJobRequest, *v1.BackfillJobRequest, *v1.ResumeJobRequest:
+		return needStoredSteps(s)
+	case validate.DeadLetterSelection:
+		return needDeadSteps(s, r)
+	case filterRequest:
+		return inspectFilterTask(s, r)
 	case *v1.ExportShardRequest:
 		return s.need(access.ReadPayloads, allNames, allNames) // rows cannot be redacted
 	case *v1.ListJobsRequest:

@@ -41,6 +41,8 @@ type scope struct {
 	stored *storagev1.Job
 	// changed lists where the call changes existing jobs, unless tenant and queue say it all.
 	changed []tenantQueue
+	// stepQueues holds where the steps of the workflows that the call affects run.
+	stepQueues map[tenantQueue]bool
 }
 
 type tenantQueue struct{ tenant, queue string }
@@ -123,8 +125,11 @@ func (s *scope) inTenant(p access.Permission, kind, tenant, queue string) error 
 }
 
 // newJob checks the creation of a job.
-func (s *scope) newJob(tenant, queue string) error {
-	return s.inTenant(access.Write, "job", tenant, cmp.Or(queue, limits.DefaultName))
+func (s *scope) newJob(tenant string, job *carillonv1.JobSpec) error {
+	if err := s.inTenant(access.Write, "job", tenant, cmp.Or(job.GetQueue(), limits.DefaultName)); err != nil {
+		return err
+	}
+	return needSteps(s, access.Write, s.tenant, job.GetSteps())
 }
 
 // job checks a call about an existing job. A change to a missing or deleted job passes, because it may be the retry of a delete.
@@ -142,13 +147,13 @@ func (s *scope) job(p access.Permission, tenant, id string) error {
 }
 
 // putJob checks a call that creates a job in a queue, or replaces one that may be in another.
-func (s *scope) putJob(tenant, id, queue string) error {
-	if err := s.newJob(tenant, queue); err != nil {
+func (s *scope) putJob(tenant, id string, job *carillonv1.JobSpec) error {
+	if err := s.newJob(tenant, job); err != nil {
 		return err
 	}
 	found, err := s.findJob(access.Write, tenant, id)
 	if err != nil || found == nil || found.State == storagev1.JobState_JOB_STATE_DELETED {
-		s.queue = cmp.Or(queue, limits.DefaultName)
+		s.queue = cmp.Or(job.GetQueue(), limits.DefaultName)
 		return err
 	}
 	return s.needStored(access.Write, s.tenant, s.queue)
@@ -206,16 +211,19 @@ func (s *scope) executions(p access.Permission, field string, ids []string) (ten
 			toRead = append(toRead, identity)
 		}
 	}
-	queues := make([]string, len(toRead))
+	queues, steps := make([]string, len(toRead)), make([][]*storagev1.Step, len(toRead))
 	_, err = query.FindExecutions(s.ctx, s.guard.state, toRead, func(i int, e *storagev1.Execution, _ []byte) {
 		if e != nil {
 			queues[i] = cmp.Or(strings.Clone(e.Template.GetQueue()), access.All)
+			for _, step := range e.Template.GetSteps() { // without keeping the whole row in memory
+				steps[i] = append(steps[i], &storagev1.Step{Name: strings.Clone(step.Name), Queue: strings.Clone(step.Queue)})
+			}
 		}
 	})
 	for i, queue := range queues {
 		if err == nil && queue != "" {
 			s.queue = queue
-			err = s.needStored(p, toRead[i].Tenant, queue)
+			err = cmp.Or(s.needStored(p, toRead[i].Tenant, queue), needSteps(s, p, toRead[i].Tenant, steps[i]))
 		}
 	}
 	if err != nil {

@@ -134,6 +134,9 @@ const (
 	MaxWindow         = Year
 )
 
+// MaxPageStepBytes limits the workflow steps on a page of jobs, well below the 4 MiB that gRPC clients accept by default.
+const MaxPageStepBytes = 2 << 20
+
 // MaxMaskPaths is the most nested paths in an update mask. It is enough to remove and add every label and header.
 const MaxMaskPaths = 300
 

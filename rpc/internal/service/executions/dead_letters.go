@@ -102,8 +102,8 @@ func (s *Service) deadLetters(
 	})
 	task := propose.TaskOf(progress)
 	task.Id = id
-	warnNotRequeued(ctx, progress.Refused, "each conflicts with an unfinished job that has its unique key, belongs to a deleted job "+
-		"or is in a draining queue; requeue one by its id to see which")
+	warnNotRequeued(ctx, progress.Refused, "each conflicts with an unfinished job that has its unique key, belongs to a deleted job, "+
+		"is in a draining queue, or is part of a sequence or workflow and cannot take the change; requeue one by its id to see which")
 	if !shard.NothingDone(err) {
 		s.logDeadLetterRequest(kind, order, task, slog.Group("filter", "tenant", selected.Tenant, "queue", selected.Queue, "job", selected.JobId,
 			"before_ms", selected.BeforeMs, "by_error_text", selected.ErrorContains != "" || group != nil, "reason", selected.Reason.String()))

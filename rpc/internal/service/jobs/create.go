@@ -129,7 +129,7 @@ func (s *Service) finishBatch(
 	caller, duplicates := guard.CallerOf(ctx), map[int]validate.JobRef{}
 	var lastErr error
 	var lastItem *carillonv1.ItemError
-	s.proposeCreates(ctx, creates, func(i int, item fsm.Item, err error) {
+	s.proposeCreates(ctx, creates, newSequenceOrder(req.Items, creates), func(i int, item fsm.Item, err error) {
 		if err == nil && item.Refusal != nil {
 			refusal := item.Refusal
 			if onlyIdentityDiffers(refusal) || caller.HidesConflict(creates[i], refusal) {
@@ -163,13 +163,15 @@ func (s *Service) finishBatch(
 //
 // Finished proposals can free reserved quota, because retries create nothing and the size of new jobs is overestimated.
 // Items that were rejected for quota are therefore proposed again, and done is called for them again, as long as each round
-// creates a job.
-func (s *Service) proposeCreates(ctx context.Context, creates []*storagev1.CreateJob, done func(i int, item fsm.Item, err error)) {
-	// left holds the creates still to propose. refused marks those that were rejected for quota.
+// creates a job. The later items of their sequences go with them.
+func (s *Service) proposeCreates(ctx context.Context, creates []*storagev1.CreateJob, order sequenceOrder, done func(i int, item fsm.Item, err error)) {
+	// left holds the creates still to propose. refused marks those that a later round may get accepted.
 	left, refused := slices.Clone(creates), make([]bool, len(creates))
 	release := make([]func(made bool), len(left))
 	for i, c := range left {
-		if c != nil {
+		if order.followsFailure(i) {
+			release[i] = func(bool) {} // it can create nothing
+		} else if c != nil {
 			release[i] = s.takeQuota(ctx, c, 0)
 		}
 	}
@@ -182,16 +184,17 @@ func (s *Service) proposeCreates(ctx context.Context, creates []*storagev1.Creat
 			cmd := call.NewCommand(ctx)
 			items := make([]*storagev1.CreateJob, len(c.Items))
 			for k, i := range c.Items {
-				items[k] = left[i]
+				items[k], left[i].AfterRefusal = left[i], order.followsFailure(i)
 			}
 			cmd.CreateJobs = &storagev1.CreateJobs{Items: items}
 			return cmd
 		}, func(i int, item fsm.Item, err error) {
 			release[i](mayHaveCreated(item, err))
 			made = made || err == nil && mayHaveCreated(item, nil)
-			left[i] = nil
-			refused[i] = err == nil && item.Refusal != nil && item.Refusal.Code == fsm.ResourceExhausted && !backend.IsDiskReserve(item.Refusal)
-			if c := creates[i]; c.DebounceKey != "" && err == nil && item.Refusal == nil {
+			left[i], refused[i] = nil, err == nil && mayPassWithQuota(item.Refusal)
+			if c := creates[i]; err != nil || item.Refusal != nil {
+				order.fail(i)
+			} else if c.DebounceKey != "" {
 				debounced[validate.JobRef{Tenant: c.Tenant, ID: c.JobId}] = i
 			}
 			done(i, item, err)
@@ -203,17 +206,23 @@ func (s *Service) proposeCreates(ctx context.Context, creates []*storagev1.Creat
 		isOpen = false
 		isFull := map[string]bool{}
 		for i, c := range creates {
-			if !refused[i] || isFull[c.Tenant] || i < debounced[validate.JobRef{Tenant: c.Tenant, ID: c.JobId}] {
+			if !refused[i] || isFull[c.Tenant] || order.followsFailure(i) || i < debounced[validate.JobRef{Tenant: c.Tenant, ID: c.JobId}] {
 				continue
 			}
 			release[i] = s.takeQuota(ctx, c, timeout)
 			if timeout = 0; c.OverQuota == "" {
 				left[i], isOpen = c, true
+				order.retry(i)
 			} else {
 				isFull[c.Tenant] = true
 			}
 		}
 	}
+}
+
+// mayPassWithQuota reports whether r refuses a create for its tenant's quota, or only because of an earlier item of its sequence.
+func mayPassWithQuota(r *fsm.Refusal) bool {
+	return r != nil && (r.Code == fsm.ResourceExhausted && !backend.IsDiskReserve(r) || r.Code == fsm.FailedPrecondition && r.Field == "sequence_key")
 }
 
 // batchItem builds the command for one item of a batch. Once the batch has run for timetable.BatchHorizonMS, it omits the horizon and

@@ -63,6 +63,8 @@ func finishedWarning(id string, f fsm.FinishedJob) call.Warning {
 		what, remedy = "was created by an earlier request and no longer exists", "use a new idempotency key"
 	case f.Job.UniqueKey != "" || f.Job.DebounceKey != "":
 		remedy = "use a new idempotency key"
+	case f.Job.Sequence != nil:
+		remedy = "use a new id or idempotency key, or delete the job first"
 	case f.Job.Schedule.GetAtMs() != 0:
 		remedy += "; for a name that is free again after each run, use unique_key (--unique-key) instead of an id"
 	}

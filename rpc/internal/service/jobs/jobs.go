@@ -95,6 +95,9 @@ func (s *Service) applyUpdate(ctx context.Context, u *jobUpdate) (job *carillonv
 	if err := s.requireLevelForUpdate(ctx, update); err != nil {
 		return nil, err
 	}
+	if err := s.checkUpdatedWorkflow(ctx, update, u.key); err != nil {
+		return nil, err
+	}
 	err = s.withPayload(ctx, update, func(update *storagev1.UpdateJob) (err error) {
 		job, err = s.proposeUpdate(ctx, u.ref, update, "update", u.key)
 		return err

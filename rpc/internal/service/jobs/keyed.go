@@ -10,7 +10,6 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/ident"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
-	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
 )
@@ -131,38 +130,4 @@ func keyWarning(item *fsm.Item) (w call.Warning, ok bool) {
 			"retried after the new job; set supersede_retries (--supersede-retries) to cancel such retries", []any{item.RetryingJobID}), true
 	}
 	return w, false
-}
-
-// createChunks groups the non-nil creates into chunks. Items that share a unique or debounce key are applied in the order of the
-// batch, so that the last debounce wins: they are kept together whatever their priorities, in chunks that are proposed one at a
-// time.
-func createChunks(s propose.Client, creates []*storagev1.CreateJob) []*propose.Chunk {
-	m := s.Current()
-	var ofKey map[validate.JobRef]propose.ChunkKey
-	for _, c := range creates {
-		if c == nil || !fsm.IsKeyed(c) {
-			continue
-		}
-		if ofKey == nil {
-			ofKey = map[validate.JobRef]propose.ChunkKey{}
-		}
-		ref := validate.JobRef{Tenant: c.Tenant, ID: c.JobId}
-		to, isRepeated := ofKey[ref]
-		if to.Ordered = isRepeated; !isRepeated {
-			to.Shard, to.Priority = m.ShardOf(c.Tenant, c.JobId), c.Template.GetPriority()
-		}
-		ofKey[ref] = to
-	}
-	return propose.Chunks(len(creates), func(i int) (propose.ChunkKey, int, bool) {
-		c := creates[i]
-		switch {
-		case c == nil:
-			return propose.ChunkKey{}, 0, false
-		case c.Template.Sequence != nil:
-			return propose.ChunkKey{Shard: m.ShardOf(c.Tenant, c.JobId), Ordered: true}, max(c.SizeVT(), fsm.LeastJobBytes), true
-		case fsm.IsKeyed(c):
-			return ofKey[validate.JobRef{Tenant: c.Tenant, ID: c.JobId}], max(c.SizeVT(), propose.MaxChunkBytes/fsm.MaxKeyedBatch), true
-		}
-		return propose.ChunkKey{Shard: m.ShardOf(c.Tenant, c.JobId), Priority: c.Template.GetPriority()}, max(c.SizeVT(), fsm.LeastJobBytes), true
-	})
 }

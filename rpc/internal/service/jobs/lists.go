@@ -24,10 +24,35 @@ func (s *Service) ListJobs(ctx context.Context, req *carillonv1.ListJobsRequest)
 		return nil, err
 	}
 	paging := query.Paging{Token: req.PageToken, Limit: limit, Stale: req.Stale}
+	list := s.listJobs
 	if req.NewestFirst {
-		return s.listNewestJobs(ctx, filter, req.WithLastRun, paging)
+		list = s.listNewestJobs
 	}
-	jobs, next, err := query.ListJobs(ctx, s.Shards, filter, req.WithLastRun, paging, s.showJob)
+	// There is no token for the middle of a page, so one that is too large is read again with a lower limit.
+	for c, earlier := call.From(ctx), len(call.From(ctx).Warnings); ; c.Warnings = c.Warnings[:earlier] {
+		res, err := list(ctx, filter, req.WithLastRun, paging)
+		if paging.Limit = jobsThatFit(res.GetJobs()); paging.Limit == len(res.GetJobs()) {
+			return res, err
+		}
+	}
+}
+
+// jobsThatFit returns how many of the first jobs have at most limits.MaxPageStepBytes of steps, which one job cannot exceed.
+func jobsThatFit(jobs []*carillonv1.Job) int {
+	size := 0
+	for i, job := range jobs {
+		for _, step := range job.Steps {
+			size += step.SizeVT()
+		}
+		if size > limits.MaxPageStepBytes {
+			return i
+		}
+	}
+	return len(jobs)
+}
+
+func (s *Service) listJobs(ctx context.Context, filter fsm.JobFilter, withLastRun bool, paging query.Paging) (*carillonv1.ListJobsResponse, error) {
+	jobs, next, err := query.ListJobs(ctx, s.Shards, filter, withLastRun, paging, s.showJob)
 	if err != nil {
 		return nil, err
 	}

@@ -23,7 +23,6 @@ func (s *Service) patch(v *validate.Violations, p *carillonv1.JobPatch, fields [
 		s.patchField(v, u, p, field)
 	}
 	s.payload(v, u.Template.Payload, u.Template.ContentType, u.Template.PayloadRef)
-	checkWorkflow(v, u.Template)
 	if u.CatchUp != 0 && u.CatchUp != storagev1.CatchUp_CATCH_UP_ALL && p.GetCatchUpPerMinute() != 0 {
 		v.Add("job.catch_up_per_minute", "can only be used with CATCH_UP_ALL")
 	}

@@ -1,11 +1,14 @@
 package jobs
 
 import (
+	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/jobheader"
+	"github.com/carillon-scheduler/carillon/internal/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
@@ -73,11 +76,44 @@ func checkWorkflow(v *validate.Violations, t *storagev1.Template) {
 	}
 }
 
-// refuseStepHeaders rejects the headers that the server adds to the executions of steps.
-func refuseStepHeaders(v *validate.Violations, headers []*storagev1.KeyValue) {
-	for _, h := range headers {
-		if h.Key == jobheader.Step || h.Key == jobheader.Item {
-			v.Add("job.headers", "has key %q, which the server sets in a workflow; remove it", h.Key)
+// checkUpdatedWorkflow is checkWorkflow for the job that an update would produce. It reads the job only if the check could fail.
+func (s *Service) checkUpdatedWorkflow(ctx context.Context, u *storagev1.UpdateJob, key string) error {
+	t := u.Template
+	if len(t.Steps) == 0 && !slices.ContainsFunc(t.Headers, isStepHeader) && len(t.Payload)+fsm.MaxWorkflowBytes <= limits.LargestMaxPayloadBytes {
+		return nil
+	}
+	merged, err := query.OfJob(ctx, s.Shards, fsm.JobRef{Tenant: u.Tenant, JobID: u.JobId}, false, func(r fsm.Reader) (*storagev1.Template, error) {
+		if fsm.RecordedUpdate(r, u.Tenant, u.JobId, recordKeyOf("update", key), u.Hash) != nil {
+			return &storagev1.Template{}, nil // a retry gets its original result, whatever the job has become
 		}
+		view, _ := fsm.GetJob(r, u.Tenant, u.JobId)
+		return &storagev1.Template{Steps: view.Job.GetTemplate().GetSteps(), Headers: view.Job.GetTemplate().GetHeaders(), Payload: view.Payload}, nil
+	})
+	if err != nil {
+		return err
+	}
+	for _, field := range u.Fields {
+		switch field {
+		case "steps":
+			merged.Steps = t.Steps
+		case "headers":
+			merged.Headers = t.Headers
+		case "payload", "payload_ref":
+			merged.Payload = t.Payload
+		}
+	}
+	var v validate.Violations
+	checkWorkflow(&v, merged)
+	return v.Err()
+}
+
+// isStepHeader reports whether the server adds a header with this key to the executions of steps.
+func isStepHeader(h *storagev1.KeyValue) bool {
+	return h.Key == jobheader.Step || h.Key == jobheader.Item
+}
+
+func refuseStepHeaders(v *validate.Violations, headers []*storagev1.KeyValue) {
+	if i := slices.IndexFunc(headers, isStepHeader); i >= 0 {
+		v.Add("job.headers", "has key %q, which the server sets in a workflow; remove it", headers[i].Key)
 	}
 }

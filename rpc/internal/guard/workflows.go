@@ -1,0 +1,98 @@
+package guard
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"strings"
+
+	"connectrpc.com/connect"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/query"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+)
+
+// A workflow reaches into the queues of its steps. Defining, changing or starting one needs a grant for each of them, and so does
+// stopping a run that has started. A step without a queue is covered by the check of its job.
+
+// step is a workflow step, in a request or stored.
+type step interface {
+	GetName() string
+	GetQueue() string
+}
+
+// needSteps checks the queues of steps. The error may name one, because whoever may read a job can see its steps.
+func needSteps[S step](s *scope, p access.Permission, tenant string, steps []S) error {
+	for _, step := range steps[:min(len(steps), fsm.MaxSteps)] { // the handler rejects a longer list, and an invalid name
+		switch queue := step.GetQueue(); {
+		case !validate.IsName(queue):
+		case !s.principal.Allows(p, tenant, queue):
+			return denied(s.principal, p, fmt.Sprintf(" for tenant %q and queue %q, which step %.80q runs in", tenant, queue, step.GetName()))
+		case s.stepQueues == nil:
+			s.stepQueues = map[tenantQueue]bool{{tenant, queue}: true}
+		default:
+			s.stepQueues[tenantQueue{tenant, queue}] = true
+		}
+	}
+	return nil
+}
+
+// needStoredSteps checks the steps of the job that s has read.
+func needStoredSteps(s *scope) error {
+	if s.stored.GetState() == storagev1.JobState_JOB_STATE_DELETED {
+		return nil
+	}
+	return needSteps(s, access.Write, s.tenant, s.stored.GetTemplate().GetSteps())
+}
+
+// needRunningSteps checks the steps of the matching runs that have started and not finished. These keep the definition that they
+// started with, so the job's own does not decide.
+func needRunningSteps(s *scope, f *storagev1.Filter) error {
+	var labels []fsm.LabelFilter
+	for _, l := range f.Labels {
+		labels = append(labels, fsm.LabelFilter{Key: l.Key, Value: l.Value, AnyValue: l.AnyValue})
+	}
+	running := fsm.ExecutionFilter{Tenant: f.Tenant, JobID: f.JobId, Queue: f.Queue, State: storagev1.ExecutionState_EXECUTION_STATE_RUNNING}
+	return query.CheckRuns(s.ctx, s.guard.state, running, labels, func(e *storagev1.Execution) error {
+		if !strings.HasPrefix(e.JobId, f.IdPrefix) {
+			return nil
+		}
+		return needRunSteps(s, access.Write, e)
+	})
+}
+
+// needDeadSteps checks the steps of the runs that a requeue or a purge selects by a filter. The search has no limit, because other dead
+// letters must not be able to hide a run from it, and the task reads the same rows.
+func needDeadSteps(s *scope, req validate.DeadLetterSelection) error {
+	f := validate.DeadLetterFilter(req)
+	tenant := cmp.Or(f.GetTenant(), limits.DefaultName)
+	if f == nil || s.principal.Allows(access.Operate, tenant, access.All) {
+		return nil
+	}
+	var v validate.Violations
+	v.OptionalName("filter.job_id", f.JobId)
+	dead := fsm.ExecutionFilter{
+		Tenant: tenant, JobID: f.JobId, Queue: f.Queue, State: storagev1.ExecutionState_EXECUTION_STATE_DEAD,
+		Reason: storagev1.DeadReason(f.Reason), ErrorContains: f.ErrorContains, DeadGroup: req.GetGroup().GetId(),
+		DeadBeforeMS: v.TimeBound("filter.dead_before", f.DeadBefore, 0),
+	}
+	if err := v.Err(); err != nil {
+		return err
+	}
+	return query.CheckRuns(s.ctx, s.guard.state, dead, nil, func(e *storagev1.Execution) error { return needRunSteps(s, access.Operate, e) })
+}
+
+// needRunSteps checks a run that a search has found. The error names it, so that the caller can narrow the filter.
+func needRunSteps(s *scope, p access.Permission, e *storagev1.Execution) error {
+	if err := s.needStored(p, e.Tenant, e.Template.Queue); err != nil {
+		return err
+	}
+	if denial, ok := errors.AsType[*connect.Error](needSteps(s, p, e.Tenant, e.Template.Steps)); ok {
+		return connect.NewError(denial.Code(), fmt.Errorf("%s, because the call would affect the workflow run %s", denial.Message(), fsm.ExecutionID(e)))
+	}
+	return nil
+}

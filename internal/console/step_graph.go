@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/carillon-scheduler/carillon/internal/access"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -16,8 +17,7 @@ type stepGraph struct {
 	// Failed repeats the nodes of the steps that have failures, which may be far down the graph.
 	Nodes, Failed []stepNode
 	// Edges are SVG paths.
-	Edges      []string
-	IsRedacted bool
+	Edges []string
 }
 
 type stepNode struct {
@@ -27,6 +27,8 @@ type stepNode struct {
 	// Address leads to the step's execution or its items, and Shortcut to its logs or its failed items. Both may be empty.
 	Address  string
 	Shortcut menuItem
+	// IsRedacted is set if the API may have left out the error, which it decides by the step's queue and does not report.
+	IsRedacted bool
 }
 
 func loadStepGraph(r *request, runID string) *stepGraph {
@@ -38,7 +40,6 @@ func loadStepGraph(r *request, runID string) *stepGraph {
 	left := layout.laneOffset(layout.lanes)
 	g := &stepGraph{
 		Width: left + nodeWidth, Height: (len(layout.rows)-1)*rowHeight + nodeHeight, Left: left, NodeWidth: nodeWidth, NodeHeight: nodeHeight,
-		IsRedacted: res.Run.GetRedacted(),
 	}
 	for row, step := range layout.rows {
 		node := newStepNode(r, runID, step)
@@ -57,11 +58,12 @@ func loadStepGraph(r *request, runID string) *stepGraph {
 func newStepNode(r *request, runID string, step *v1.StepStatus) stepNode {
 	details := []string{describeItems(step), formatElapsed(step.StartTime, step.FinishTime), describeWait(step.When, step.After), "queue " + step.Queue}
 	node := stepNode{StepStatus: step, Details: strings.Join(slices.DeleteFunc(details, func(s string) bool { return s == "" }), " · ")}
+	node.IsRedacted = step.Error == "" && (r.caller.withholdsAudited || !r.can(access.ReadPayloads, r.tenant, step.Queue))
 	switch {
 	case step.ExecutionId != "":
 		node.Address = r.link("execution", "id", step.ExecutionId)
 		node.Shortcut = menuItem{Label: "Logs", Address: node.Address + "#logs"}
-	case step.ForEach != "" && step.Items > 0:
+	case step.ForEach != "" && step.Items > 0 && r.can(access.Read, r.tenant, step.Queue):
 		node.Address = r.link("step-items", "id", runID, "step", step.Name)
 		node.Shortcut = menuItem{Label: "Items", Address: node.Address}
 		if step.Failed > 0 {

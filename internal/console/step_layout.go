@@ -15,7 +15,7 @@ const (
 	// An edge enters a node's left side at entryY, and leaves it at exitY. One to the next row is straight, at straightX.
 	entryY, exitY, straightX = 16, 36, 20
 	// Lanes move closer together if they would take more than maxLanesWidth. laneMargin is the space for arrowheads and corners.
-	laneGap, maxLanesWidth, laneMargin = 14, 300, 8
+	laneGap, maxLanesWidth, laneMargin = 14, 200, 8
 )
 
 // stepLayout places a workflow's steps like the commits in a version control graph: one per row, with the edges in vertical lanes to

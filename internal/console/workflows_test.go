@@ -68,10 +68,20 @@ func TestARunShowsItsStepsInsteadOfAttempts(t *testing.T) {
 
 	steps.Run.State = v1.ExecutionState_EXECUTION_STATE_RUNNING
 	api.expect(t, "execution?id=run", "data-live", "execution-cancel", "!execution-requeue")
-	steps.Run.CancelRequested, steps.Run.Redacted, steps.Steps[1].Error = true, true, ""
-	api.expect(t, "execution?id=run", "cancel requested", "Messages are hidden", "!execution-cancel")
+	steps.Run.CancelRequested = true
+	api.expect(t, "execution?id=run", "cancel requested", "!execution-cancel")
 	api["ListSteps"] = nil
 	api.expect(t, "execution?id=run", "Run for", "The cluster is not responding", "!<svg")
+}
+
+func TestAStepInAForbiddenQueueShowsOnlyItsProgress(t *testing.T) {
+	steps := failedRun()
+	steps.Run.Queue, steps.Steps[1].Queue, steps.Steps[1].Error = "billing", "cards", ""
+	who := &v1.WhoAmIResponse{Mode: v1.AuthMode_AUTH_MODE_ENFORCE, Grants: []*v1.Grant{
+		{Role: v1.Role_ROLE_VIEWER, Tenants: []string{"acme"}, Queues: []string{"billing"}, ReadPayloads: true},
+	}}
+	api := cannedAPI{"WhoAmI": who, "GetExecution": &v1.GetExecutionResponse{Execution: steps.Run}, "ListSteps": steps}
+	api.expect(t, "execution?id=run", "999 of 1,000", "Messages are hidden", "!step-items", "!execution-requeue")
 }
 
 func TestAFailedStepLeadsToItsRunAndCannotBeRequeued(t *testing.T) {

@@ -2,11 +2,11 @@ package jobform
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"regexp"
-	"strconv"
 	"strings"
 	"unicode/utf8"
 
@@ -77,12 +77,11 @@ func parseStep(step protoreflect.Message, data []byte) error {
 	return nil
 }
 
-// stepViolation words a violation that the API reported for a step. element is the end of its path, such as "2].queue".
+// stepViolation words a violation of the API, whose description names the step. element is the end of its path, such as "2].queue".
 func stepViolation(element, description string) string {
-	if rest, namesStep := strings.CutPrefix(description, "step "); namesStep {
+	if rest, isSentence := strings.CutPrefix(description, "is invalid: step "); isSentence {
 		return "Step " + rest
 	}
-	index, field, _ := strings.Cut(element, "]")
-	i, _ := strconv.Atoi(index) // the API wrote it
-	return fmt.Sprintf("Step %d: %s", i+1, strings.TrimLeft(field+" "+description, ". "))
+	_, field, _ := strings.Cut(element, "].")
+	return "The " + cmp.Or(field, "definition") + " " + description
 }

@@ -44,9 +44,12 @@ func TestTextPayloadsOfStepsKeepEveryByte(t *testing.T) {
 }
 
 func TestAViolationNamesItsStep(t *testing.T) {
-	for description, want := range map[string]string{`step "b" is in a cycle`: `Step "b" is in a cycle`, "is too long": "Step 2: after is too long"} {
+	for description, want := range map[string]string{
+		`is invalid: step "b" has an invalid queue`: `Step "b" has an invalid queue`,
+		`of step "b" is too long`:                   `The queue of step "b" is too long`,
+	} {
 		form := New("", "UTC")
-		if !form.RejectPath("job.steps[1].after", description) || form.errors["steps"] != want {
+		if !form.RejectPath("job.steps[1].queue", description) || form.errors["steps"] != want {
 			t.Errorf("the errors are %q, want %q", form.errors, want)
 		}
 	}

@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"cmp"
 	"strings"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -30,23 +31,60 @@ func (c *jobCheck) checkExecutions(atMS int64, executions []fsm.StoredOutcome) {
 		c.report.gap(gapUnexpected, c.row, single(atMS), id(), "the schedule does not name this time")
 		return
 	}
-	e := executions[0]
-	problem := stuckDetail(e)
+	status := c.statusOf(executions[0])
+	if executions[0].State == storagev1.ExecutionState_EXECUTION_STATE_RUNNING && !status.isHidden {
+		status = c.statusOfRun(atMS, status)
+	}
 	switch {
-	case problem == "" || e.DueMS > c.query.NowMS:
-		c.report.ok(1)
-	case !c.query.Access.MayRead(c.row.Tenant, e.Queue):
+	case status.problem != "":
+		c.report.gap(gapStuck, c.row, single(atMS), id(), status.problem)
+	case status.isHidden:
 		c.report.unknown(unknownNotPermitted, c.row.JobRef, 1, atMS)
+	case status.wait != waitNone:
+		c.report.waiting(status.wait, 1)
 	default:
-		switch reason := c.waitOf(e); {
-		case reason != waitNone:
-			c.report.waiting(reason, 1)
-		case c.isStuck(e):
-			c.report.gap(gapStuck, c.row, single(atMS), id(), problem)
-		default:
-			c.report.ok(1)
+		c.report.ok(1)
+	}
+}
+
+// executionStatus says why an execution makes no progress. It is zero if it does, or has finished.
+type executionStatus struct {
+	// problem is set if it is stuck.
+	problem string
+	// isHidden means that the caller may not read its queue.
+	isHidden bool
+	wait     carillonv1.ReconcileWaitReason
+}
+
+func (c *jobCheck) statusOf(e fsm.StoredOutcome) (status executionStatus) {
+	switch problem := stuckDetail(e); {
+	case problem == "" || e.DueMS > c.query.NowMS:
+	case !c.query.Access.MayRead(c.row.Tenant, e.Queue):
+		status.isHidden = true
+	default:
+		if status.wait = c.waitOf(e); status.wait == waitNone && c.isStuck(e) {
+			status.problem = problem
 		}
 	}
+	return status
+}
+
+// statusOfRun judges a workflow run by its unfinished steps, because the run itself may take any time. Without any, it returns own.
+func (c *jobCheck) statusOfRun(atMS int64, own executionStatus) (status executionStatus) {
+	before := c.outcomes.Reads()
+	steps := c.outcomes.Steps(c.row.Execution(atMS))
+	c.work += c.outcomes.Reads() - before
+	if len(steps) == 0 {
+		return own
+	}
+	for _, step := range steps {
+		one := c.statusOf(step)
+		if one.problem != "" {
+			return executionStatus{problem: "a step in queue " + step.Queue + ": " + one.problem}
+		}
+		status.isHidden, status.wait = status.isHidden || one.isHidden, cmp.Or(status.wait, one.wait)
+	}
+	return status
 }
 
 func describeDuplicate(executions []fsm.StoredOutcome, isSkipped bool) string {
@@ -69,6 +107,10 @@ func stuckDetail(e fsm.StoredOutcome) string {
 		return "the lease has expired, but has not been ended"
 	case storagev1.ExecutionState_EXECUTION_STATE_RETRYING:
 		return "the retry is due, but has not become ready"
+	case storagev1.ExecutionState_EXECUTION_STATE_BLOCKED:
+		return "still blocked, although no job is ahead of it in its sequence"
+	case storagev1.ExecutionState_EXECUTION_STATE_RUNNING:
+		return "the workflow has not ended, although no step is in progress"
 	case storagev1.ExecutionState_EXECUTION_STATE_READY:
 		if e.Held {
 			return "still set aside, although no pause applies"
@@ -90,7 +132,7 @@ func (c *jobCheck) waitOf(e fsm.StoredOutcome) carillonv1.ReconcileWaitReason {
 		return waitNone
 	case c.settings.isPaused(c.row, e.Queue):
 		return waitPaused
-	case e.State == storagev1.ExecutionState_EXECUTION_STATE_WAITING && len(c.job.LiveMs) > 0:
+	case e.State == storagev1.ExecutionState_EXECUTION_STATE_WAITING && len(c.job.LiveMs) > 0, e.Follows:
 		return waitOverlap
 	}
 	return waitNone

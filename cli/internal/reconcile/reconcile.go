@@ -192,7 +192,7 @@ func explain[Reason comparable](texts map[Reason]string, reason Reason) string {
 var waitReasons = map[carillonv1.ReconcileWaitReason]string{
 	carillonv1.ReconcileWaitReason_RECONCILE_WAIT_REASON_PAUSED:     "paused",
 	carillonv1.ReconcileWaitReason_RECONCILE_WAIT_REASON_QUARANTINE: "in quarantine after a restore",
-	carillonv1.ReconcileWaitReason_RECONCILE_WAIT_REASON_OVERLAP:    "queued behind an earlier run",
+	carillonv1.ReconcileWaitReason_RECONCILE_WAIT_REASON_OVERLAP:    "queued behind an earlier run or in a sequence",
 	carillonv1.ReconcileWaitReason_RECONCILE_WAIT_REASON_CATCH_UP:   "catching up at a limited rate",
 }
 

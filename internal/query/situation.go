@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"slices"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -32,7 +33,12 @@ type Situation struct {
 	Queue string
 	// OfExecution means that CurrentRuns holds only the execution that was asked about.
 	OfExecution bool
+	// CurrentRuns.Pending is extended by the fsm.WaitingSteps of its workflow runs.
 	fsm.CurrentRuns
+	// Steps has the progress of each workflow run in CurrentRuns.
+	Steps map[*storagev1.Execution][]*storagev1.StepProgress
+	// Head is the job that the job's execution is blocked by, if any.
+	Head fsm.OneShot
 
 	// Quarantine and Tenant may be nil, as may the values of Queues, which has an entry for each queue in use.
 	Quarantine *storagev1.Quarantine
@@ -85,6 +91,7 @@ func situationOf(r fsm.Reader, job fsm.JobRef, executionID string, nowMS int64) 
 			s.CurrentRuns = fsm.ReadCurrentRuns(r, &view, nowMS)
 		}
 	}
+	s.readDependencies(r)
 	s.readSettings(r, nowMS)
 	return s, nil
 }
@@ -98,6 +105,23 @@ func (s *Situation) narrowTo(e *storagev1.Execution) {
 		s.Finished = append(s.Finished, e)
 	} else {
 		s.Pending = append(s.Pending, e)
+	}
+}
+
+// readDependencies reads the heads and the steps that the executions depend on.
+func (s *Situation) readDependencies(r fsm.Reader) {
+	s.Steps = map[*storagev1.Execution][]*storagev1.StepProgress{}
+	for _, e := range slices.Concat(s.Pending, s.Finished) {
+		if e.BlockedBy != "" {
+			s.Head = fsm.FindHead(r, e)
+		}
+		if run := fsm.ReadRun(r, e); run != nil {
+			s.Steps[run.Execution] = run.Steps
+		}
+		if e.State == storagev1.ExecutionState_EXECUTION_STATE_RUNNING && !e.CancelRequested {
+			steps, complete := fsm.WaitingSteps(r, e)
+			s.Pending, s.More = append(s.Pending, steps...), s.More || !complete
+		}
 	}
 }
 

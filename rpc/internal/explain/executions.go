@@ -1,6 +1,7 @@
 package explain
 
 import (
+	"fmt"
 	"strings"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -19,6 +20,8 @@ func runName(e *storagev1.Execution) string {
 		return "The manual run of " + timeText(e.NominalMs)
 	case storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL:
 		return "The backfill run for " + timeText(e.NominalMs)
+	case storagev1.ExecutionKind_EXECUTION_KIND_STEP:
+		return stepName(e)
 	}
 	return "The run for " + timeText(e.NominalMs)
 }
@@ -33,12 +36,19 @@ func timerOf(e *storagev1.Execution) int64 {
 
 // isDue reports whether e is ready, or will be in a moment.
 func (in *Input) isDue(e *storagev1.Execution) bool {
+	if isBlocked(e) || isRunningWorkflow(e) {
+		return false
+	}
 	late := in.NowMS - timerOf(e)
 	return e.State == storagev1.ExecutionState_EXECUTION_STATE_READY || !isLeased(e) && late >= -1 && late < overdueMS
 }
 
 func (in *Input) pending(e *storagev1.Execution) (found []finding) {
 	switch atMS := timerOf(e); {
+	case isBlocked(e):
+		found = append(found, in.blocked(e))
+	case isRunningWorkflow(e):
+		found = append(found, in.workflow(e))
 	case isLeased(e) && in.Quarantine == nil:
 		found = append(found, running(e))
 	case !isLeased(e) && !in.isDue(e) && atMS > in.NowMS:
@@ -52,7 +62,11 @@ func (in *Input) pending(e *storagev1.Execution) (found []finding) {
 	retry := fsm.RetryOf(e)
 	if endMS := e.BudgetStartedMs + retry.GetMaxElapsedMs(); retry.GetStrictMaxElapsed() && e.BudgetStartedMs != 0 && endMS < in.NowMS &&
 		!isLeased(e) && len(found) > 0 {
-		found[0].Message += " The time limit for its attempts ended at " + timeText(endMS) + ", so it will become a dead letter instead of starting."
+		outcome := "become a dead letter"
+		if isStep(e) {
+			outcome = "fail"
+		}
+		found[0].Message += " The time limit for its attempts ended at " + timeText(endMS) + ", so it will " + outcome + " instead of starting."
 	}
 	for _, f := range found {
 		f.of(e)
@@ -93,8 +107,7 @@ func (in *Input) finished(e *storagev1.Execution) finding {
 	case storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED:
 		return note(v1.Reason_REASON_SUCCEEDED, "%s succeeded at %s.", runName(e), timeText(e.FinishedMs)).of(e)
 	case storagev1.ExecutionState_EXECUTION_STATE_DEAD:
-		f = note(v1.Reason_REASON_DEAD_LETTER, "%s is a dead letter: %s.", runName(e), deadCause(e)).
-			fix("Requeue it", command("dead-letters requeue", fsm.ExecutionID(e)))
+		f = in.dead(e)
 	case storagev1.ExecutionState_EXECUTION_STATE_EXPIRED:
 		f = note(v1.Reason_REASON_EXPIRED, "%s expired at %s, because it had not started by the job's start deadline.", runName(e), timeText(e.FinishedMs))
 	case storagev1.ExecutionState_EXECUTION_STATE_CANCELLED:
@@ -111,15 +124,32 @@ func (in *Input) finished(e *storagev1.Execution) finding {
 		f = note(skips[why].reason, "%s was skipped: %s.", runName(e), skips[why].cause)
 	}
 	switch {
+	case isStep(e):
+		f.listSteps(fsm.RunID(e))
 	case in.Job == nil:
 		f.fix("", "") // nothing can run without the job
-	case f.Command == "":
+	case f.Command == "" && in.Job.Sequence == nil: // a job in a sequence cannot be triggered
 		in.runNow(f)
 	}
 	return f.of(e)
 }
 
 func (in *Input) runNow(f finding) finding { return f.fix("Run the job now", in.jobCommand("trigger")) }
+
+func (in *Input) dead(e *storagev1.Execution) finding {
+	cause, remedy := deadCause(e), "Requeue it"
+	if isStep(e) {
+		return note(v1.Reason_REASON_WORKFLOW, "%s is not retried unless its run is requeued: %s.", runName(e), cause)
+	}
+	if failed := stepsIn(in.Steps[e], storagev1.StepState_STEP_STATE_FAILED); failed != "" && !e.Restored {
+		cause, remedy = "it failed in "+failed, "Requeue it, which resumes from the failed steps"
+	}
+	f := note(v1.Reason_REASON_DEAD_LETTER, "%s is a dead letter: %s.", runName(e), cause)
+	if fsm.HoldsPosition(e) {
+		f.Message += fmt.Sprintf(" Later jobs of sequence %q wait until it is requeued and finishes, or is purged.", e.Template.GetSequence().GetKey())
+	}
+	return f.fix(remedy, command("dead-letters requeue", fsm.ExecutionID(e)))
+}
 
 func deadCause(e *storagev1.Execution) string {
 	switch fsm.DeadReason(e) {

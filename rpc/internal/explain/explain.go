@@ -160,8 +160,11 @@ func (f finding) until(atMS int64) finding {
 
 // rank puts what blocks work first, and otherwise follows the order of the reasons.
 func (f finding) rank() v1.Reason {
-	if f.Blocking {
+	switch {
+	case f.Blocking:
 		return 0
+	case f.Reason == v1.Reason_REASON_SEQUENCE, f.Reason == v1.Reason_REASON_WORKFLOW: // they describe the present
+		return v1.Reason_REASON_RUNNING
 	}
 	return f.Reason
 }

@@ -42,7 +42,7 @@ func (in *Input) pauses() (found []finding) {
 // queuesAhead returns the queues in which the job's work will have to start. Names may repeat.
 func (in *Input) queuesAhead() (names []string) {
 	for _, e := range in.Pending {
-		if !isLeased(e) {
+		if !isLeased(e) && !isRunningWorkflow(e) { // only its steps start in a queue
 			names = append(names, e.Template.GetQueue())
 		}
 	}

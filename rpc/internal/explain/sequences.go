@@ -1,0 +1,48 @@
+package explain
+
+import (
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shellword"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+func isBlocked(e *storagev1.Execution) bool {
+	return e.State == storagev1.ExecutionState_EXECUTION_STATE_BLOCKED
+}
+
+// blocked explains an execution by the head of its sequence. That is in the same tenant and queue, so the caller may read it.
+func (in *Input) blocked(e *storagev1.Execution) finding {
+	key := e.Template.GetSequence().GetKey()
+	if e.BlockedBy == "" {
+		return note(v1.Reason_REASON_SEQUENCE, "The job has just become the first of sequence %q, and is about to be unblocked.", key)
+	}
+	f := blocker(v1.Reason_REASON_SEQUENCE, "The job waits for job %s, the first of sequence %q, which %s.", e.BlockedBy, key, headState(in.Head))
+	switch head := in.Head.Execution; {
+	case in.Head.Deleted:
+		return f
+	case fsm.HoldsPosition(head):
+		return f.fix("Requeue that job, or give purge instead of requeue to continue without it", command("dead-letters requeue", fsm.ExecutionID(head)))
+	}
+	return f.fix("Look at that job", command("jobs explain --tenant "+shellword.Quote(e.Tenant), e.BlockedBy))
+}
+
+func headState(head fsm.OneShot) string {
+	switch {
+	case head.Deleted:
+		return "was deleted but has not ended yet"
+	case head.Paused:
+		return "is paused"
+	}
+	switch e := head.Execution; e.GetState() {
+	case storagev1.ExecutionState_EXECUTION_STATE_WAITING:
+		return "is not due until " + timeText(e.NominalMs)
+	case storagev1.ExecutionState_EXECUTION_STATE_LEASED, storagev1.ExecutionState_EXECUTION_STATE_RUNNING:
+		return "is running"
+	case storagev1.ExecutionState_EXECUTION_STATE_RETRYING:
+		return "is waiting for its next attempt at " + timeText(e.ReadyMs)
+	case storagev1.ExecutionState_EXECUTION_STATE_DEAD:
+		return "is a dead letter"
+	}
+	return "is due and waiting to start"
+}

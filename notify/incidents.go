@@ -39,8 +39,11 @@ var eventTypes = []carillonv1.EventType{
 }
 
 // kindOf returns the problem that an event reports, or "". Runs that were skipped on
-// purpose, as during a pause, are no problem.
+// purpose, as during a pause, are no problem. A workflow's run reports for its steps.
 func kindOf(e *client.Event) Kind {
+	if e.GetStep() != "" {
+		return ""
+	}
 	switch e.GetType() {
 	case carillonv1.EventType_EVENT_TYPE_DEAD, carillonv1.EventType_EVENT_TYPE_POISONED:
 		return Failed
@@ -147,7 +150,7 @@ func (s *incidents) add(events []*client.Event, audiences map[jobKey]*audience, 
 	for _, e := range events {
 		kind, to := kindOf(e), audiences[keyOf(e)]
 		isProblem := kind != "" && to != nil
-		isSuccess := e.GetType() == carillonv1.EventType_EVENT_TYPE_SUCCEEDED && affected[keyOf(e)]
+		isSuccess := e.GetType() == carillonv1.EventType_EVENT_TYPE_SUCCEEDED && e.GetStep() == "" && affected[keyOf(e)]
 		if !isProblem && !isSuccess || slices.Contains(s.Seen, e.GetId()) {
 			continue
 		}

@@ -49,7 +49,7 @@ type Message struct {
 	Since        time.Time
 	// Time is when the problem occurred, and Scheduled when the run was due.
 	Time, Scheduled time.Time
-	// ExecutionID is empty if the run was skipped, and Attempt is 0 unless it failed.
+	// ExecutionID is empty if the run was skipped, and Attempt is 0 unless it failed. A workflow run has no attempts.
 	ExecutionID string
 	Attempt     uint32
 	// Error is the first line of the attempt's error, or the reason why the run did not start.
@@ -58,6 +58,11 @@ type Message struct {
 	Log string
 	// URL is the console's page for the execution, or else for the job.
 	URL string
+}
+
+// isAboutFailure reports whether Error and Log are the output of a worker.
+func (m *Message) isAboutFailure() bool {
+	return m.Attempt != 0 || m.ExecutionID != "" && (m.Kind == Failed || m.RecoveredFrom == Failed)
 }
 
 // Subject returns a summary in one line. Its only variable parts are numbers and ids.
@@ -109,7 +114,7 @@ func (m *Message) fields() []field {
 		fields = append(fields, field{"Total", fmt.Sprintf("%d runs since %s", m.Total, timeText(m.Since))})
 	}
 	run, why := "Scheduled", "Error"
-	if m.Attempt == 0 {
+	if !m.isAboutFailure() {
 		why = "Reason"
 	}
 	if m.Kind == Recovered {

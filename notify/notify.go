@@ -286,7 +286,7 @@ func (n *Notifier) deliverNext(ctx context.Context) (wasDue bool, err error) {
 	if n.config.Sharing != nil && n.outage != nil && time.Since(n.lastDelivery) < outageInterval {
 		return true, n.outage
 	}
-	if m.Attempt != 0 && !n.mayShowOutput(in) {
+	if m.isAboutFailure() && !n.mayShowOutput(in) {
 		m.Error = "(hidden, because these jobs have different recipients)"
 	} else if err := n.addOutput(ctx, m); err != nil {
 		return true, fmt.Errorf("get execution %s: %w", m.ExecutionID, err)
@@ -328,7 +328,7 @@ func (n *Notifier) send(ctx context.Context, m *Message) error {
 
 // addOutput fills in the error and the log of the attempt that m is about.
 func (n *Notifier) addOutput(ctx context.Context, m *Message) error {
-	if m.Attempt == 0 {
+	if !m.isAboutFailure() {
 		return nil
 	}
 	e, err := n.client.GetExecution(ctx, &carillonv1.GetExecutionRequest{Id: m.ExecutionID})
@@ -344,6 +344,7 @@ func (n *Notifier) addOutput(ctx context.Context, m *Message) error {
 	}
 	text := e.GetError()
 	if e.GetState() != carillonv1.ExecutionState_EXECUTION_STATE_DEAD { // it was requeued
+		text = cmp.Or(text, "(the execution has been requeued)")
 		for _, attempt := range e.GetAttempts() {
 			if attempt.GetNumber() == m.Attempt {
 				text = attempt.GetError()
@@ -352,10 +353,31 @@ func (n *Notifier) addOutput(ctx context.Context, m *Message) error {
 	}
 	// Without a stored log, the rest of a program's error has the end of its output.
 	m.Error, m.Log, _ = strings.Cut(printable(text), "\n")
+	if e.GetStepCount() > 0 {
+		return n.addStepLog(ctx, m)
+	}
+	return n.addLog(ctx, m, e, m.Attempt)
+}
+
+// addStepLog fills in the log of the first failed step of a workflow run, if the notifier may read it.
+func (n *Notifier) addStepLog(ctx context.Context, m *Message) error {
+	page, err := n.client.ListStepsPage(ctx, &carillonv1.ListStepsRequest{Id: m.ExecutionID, FailedOnly: true, PageSize: 1})
+	if failed := page.GetExecutions(); len(failed) > 0 && !failed[0].GetRedacted() {
+		_, m.Log, _ = strings.Cut(printable(failed[0].GetError()), "\n") // the run's error has only its start
+		err = n.addLog(ctx, m, failed[0], failed[0].GetAttempt())
+	}
+	if errors.Is(err, client.ErrNotFound) || errors.Is(err, client.ErrPermissionDenied) {
+		return nil
+	}
+	return err
+}
+
+// addLog replaces m's log with the end of an attempt's stored log, if there is one.
+func (n *Notifier) addLog(ctx context.Context, m *Message, e *carillonv1.Execution, attempt uint32) error {
 	if !e.GetHasLogs() {
 		return nil
 	}
-	logs, err := n.client.GetExecutionLogs(ctx, &carillonv1.GetExecutionLogsRequest{Id: m.ExecutionID, Attempt: m.Attempt, Tail: maxLogLines})
+	logs, err := n.client.GetExecutionLogs(ctx, &carillonv1.GetExecutionLogsRequest{Id: e.GetId(), Attempt: attempt, Tail: maxLogLines})
 	if err != nil && !errors.Is(err, client.ErrNotFound) {
 		return err
 	}

@@ -20,6 +20,11 @@ type Subject struct {
 	Execution fsm.Identity
 }
 
+// includes reports whether the end of one of the job's executions matters. That of a workflow step matters only if it is named.
+func (s Subject) includes(id fsm.Identity) bool {
+	return s.Execution == id || s.Execution == fsm.Identity{} && !id.IsStep()
+}
+
 // Wait limits a call of Await.
 type Wait struct {
 	Timeout time.Duration

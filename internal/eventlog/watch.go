@@ -277,7 +277,7 @@ func (w *watch) wakeJob(id fsm.Identity, ended bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for waiter := range w.waiters[fsm.JobRef{Tenant: id.Tenant, JobID: id.JobID}] {
-		if !ended || cmp.Or(waiter.subject.Execution, id) == id {
+		if !ended || waiter.subject.includes(id) {
 			waiter.wake(nil)
 		}
 	}

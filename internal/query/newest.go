@@ -15,10 +15,12 @@ import (
 // maxNewestPage limits a page, because its rows are in memory together with their results.
 const maxNewestPage = 100
 
+const deadEvents = 1<<storagev1.EventType_EVENT_TYPE_DEAD | 1<<storagev1.EventType_EVENT_TYPE_POISONED | 1<<storagev1.EventType_EVENT_TYPE_STEP_FAILED
+
 // endingEvents are the events with which an execution reaches each final state.
 var endingEvents = map[storagev1.ExecutionState]fsm.EventTypes{
 	storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED: 1 << storagev1.EventType_EVENT_TYPE_SUCCEEDED,
-	storagev1.ExecutionState_EXECUTION_STATE_DEAD:      1<<storagev1.EventType_EVENT_TYPE_DEAD | 1<<storagev1.EventType_EVENT_TYPE_POISONED,
+	storagev1.ExecutionState_EXECUTION_STATE_DEAD:      deadEvents,
 	storagev1.ExecutionState_EXECUTION_STATE_CANCELLED: 1 << storagev1.EventType_EVENT_TYPE_CANCELLED,
 	storagev1.ExecutionState_EXECUTION_STATE_EXPIRED:   1 << storagev1.EventType_EVENT_TYPE_EXPIRED,
 	storagev1.ExecutionState_EXECUTION_STATE_SKIPPED:   1 << storagev1.EventType_EVENT_TYPE_SKIPPED,
@@ -29,7 +31,7 @@ var endingEvents = map[storagev1.ExecutionState]fsm.EventTypes{
 func ListFinishedExecutions(
 	ctx context.Context, s shard.Source, f fsm.ExecutionFilter, labels []fsm.LabelFilter, withPayloads bool, p Paging,
 ) (page Recent[Execution], next string, err error) {
-	q := fsm.FailureQuery{Tenant: f.Tenant, JobID: f.JobID, SinceMS: f.FinishedSinceMS}
+	q := fsm.FailureQuery{Tenant: f.Tenant, JobID: f.JobID, SinceMS: f.FinishedSinceMS, Steps: f.Kind == storagev1.ExecutionKind_EXECUTION_KIND_STEP}
 	for state, types := range endingEvents {
 		if f.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED || f.State == state {
 			q.Types |= types

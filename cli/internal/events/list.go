@@ -105,6 +105,7 @@ func eventRow(e *client.Event) []string {
 			details = append(details, fmt.Sprintf("%s=%v", name, value))
 		}
 	}
+	add("step", e.GetStep(), e.GetStep() != "")
 	add("attempt", e.GetAttempt(), e.GetAttempt() > 0)
 	add("worker", e.GetWorker(), e.GetWorker() != "")
 	add("count", e.GetSkippedCount(), e.GetSkippedCount() > 0)

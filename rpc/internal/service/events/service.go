@@ -147,5 +147,8 @@ func eventOf(ev *eventlog.Event) *carillonv1.Event {
 			Tenant: ev.Tenant, JobID: ev.JobId, Incarnation: ev.Incarnation, Kind: ev.Kind, NominalMS: ev.NominalMs, Discriminator: ev.Discriminator,
 		}.String()
 	}
+	if ev.Kind == storagev1.ExecutionKind_EXECUTION_KIND_STEP {
+		out.Step = fsm.ParseStep(ev.Discriminator).Name
+	}
 	return out
 }

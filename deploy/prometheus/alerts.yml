@@ -80,6 +80,14 @@ groups:
         annotations:
           summary: "Queue {{ $labels.queue }} of tenant {{ $labels.tenant }} has new dead letters."
           runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#dead-letters-are-growing"
+      # Only leaders raise the alarm, whereas a replica that is cut off keeps reporting carillon_sequences_stalled.
+      - alert: CarillonSequenceStalled
+        expr: max by (job) (carillon_alarm_raised{alarm="sequence-stalled"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A sequence runs nothing until its dead letter is requeued or purged."
+          runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#sequence-stalled"
       # Jobs opt in with the label carillon/expect-success. Paused jobs count too, because repeated failures can pause a job.
       - alert: CarillonJobNotSucceeding
         expr: max by (job, tenant, queue, job_id) (carillon_job_success_deadline_timestamp_seconds) < time()
@@ -270,7 +278,7 @@ groups:
           runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#a-node-is-overloaded"
       # Every alarm that has no alert of its own.
       - alert: CarillonAlarm
-        expr: max by (job, alarm) (carillon_alarm_raised{alarm!~"archive-behind|clock|clock-offset|corrupt-row|disk|disk-forecast|disk-reserve|split-blocked|split-failed|standby-behind|store-lag|verify"}) == 1
+        expr: max by (job, alarm) (carillon_alarm_raised{alarm!~"archive-behind|clock|clock-offset|corrupt-row|disk|disk-forecast|disk-reserve|sequence-stalled|split-blocked|split-failed|standby-behind|store-lag|verify"}) == 1
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -454,6 +454,23 @@ tests:
               summary: The alarm two-voters is raised; see carillon cluster status.
               runbook_url: https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#two-voters
 
+  - name: a sequence stays stalled while its shard changes leaders, and is then requeued
+    interval: 1m
+    input_series:
+      - {series: 'carillon_alarm_raised{job="carillon", instance="n1", alarm="sequence-stalled"}', values: 0x4 1x2 0x12}
+      - {series: 'carillon_alarm_raised{job="carillon", instance="n2", alarm="sequence-stalled"}', values: 0x7 1x7 0x4}
+    alert_rule_test:
+      - {eval_time: 8m, alertname: CarillonSequenceStalled, exp_alerts: []}
+      - eval_time: 11m
+        alertname: CarillonSequenceStalled
+        exp_alerts:
+          - exp_labels: {severity: warning, job: carillon}
+            exp_annotations:
+              summary: A sequence runs nothing until its dead letter is requeued or purged.
+              runbook_url: https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#sequence-stalled
+      - {eval_time: 15m, alertname: CarillonAlarm, exp_alerts: []}
+      - {eval_time: 18m, alertname: CarillonSequenceStalled, exp_alerts: []}
+
   - name: an outbox falls behind, parks a row and loses its database
     interval: 1m
     input_series:

@@ -115,6 +115,8 @@ type ShardStatus struct {
 	LastVerifiedMS int64
 	// Members lists all replicas as the leader sees them. It is empty if no leader has reported.
 	Members []ReplicaStatus
+	// These are the gauges of sequences and workflows; see carillonv1.Backlog.
+	Blocked, RunningWorkflows, StalledSequences uint64
 }
 
 // ReplicaStatus is one replica of a shard as its leader sees it.

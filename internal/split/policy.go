@@ -30,7 +30,7 @@ type Size struct{ Jobs, Bytes uint64 }
 
 // PendingJobs returns Size.Jobs. Meta.Jobs would include the finished jobs that are still retained.
 func PendingJobs(m *storagev1.Meta) uint64 {
-	return m.Waiting + m.Ready + m.Leased + m.Retrying + m.Held
+	return m.Waiting + m.Ready + m.Leased + m.Retrying + m.Held + m.Blocked + m.Running
 }
 
 // Due is a split that the policy calls for. It is zero if there is none.

@@ -133,7 +133,7 @@ func (sq *shardQueue) blocksDelay(oldMS int64) bool {
 	for _, lvl := range sq.levels {
 		if lvl != nil {
 			depth += lvl.depth
-			isOld = isOld || len(lvl.offers) == 0 || lvl.offers.first().oldest().nominal <= oldMS
+			isOld = isOld || len(lvl.offers) == 0 || lvl.offers.first().oldest().dueMS() <= oldMS
 		}
 	}
 	return isOld && depth > congestedDepth

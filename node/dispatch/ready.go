@@ -100,7 +100,12 @@ type item struct {
 	nominal int64
 	// leaseBytes is an upper bound on the size of its lease.
 	leaseBytes int
+	// unblockedMS is fsm.ReadyRef.UnblockedMS.
+	unblockedMS int64
 }
+
+// dueMS returns the time from which the item's age counts. The order of items depends only on their nominal times.
+func (i *item) dueMS() int64 { return max(i.nominal, i.unblockedMS) }
 
 // entry is an item together with its tenant and flow. The flow is identified by the first prefix bytes of the key.
 type entry struct {
@@ -112,7 +117,7 @@ type entry struct {
 func (e *entry) flow() []byte { return e.key[:e.prefix] }
 
 func entryOf(ref *fsm.ReadyRef) entry {
-	return entry{item{ref.Key, ref.NominalMS, ref.LeaseBytes}, flowLen(ref), ref.Tenant}
+	return entry{item{ref.Key, ref.NominalMS, ref.LeaseBytes, ref.UnblockedMS}, flowLen(ref), ref.Tenant}
 }
 
 // missed buffers up to missedLimit executions that became ready during a load.

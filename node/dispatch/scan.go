@@ -256,7 +256,7 @@ func (s *levelScan) take(r *run, key, value []byte) bool {
 		return false
 	}
 	s.left--
-	r.keys = append(r.keys, item{bytes.Clone(key), nominalOf(key, len(r.prefix)), fsm.RowLeaseBytes(key, value)})
+	r.keys = append(r.keys, item{bytes.Clone(key), nominalOf(key, len(r.prefix)), fsm.RowLeaseBytes(key, value), fsm.RowUnblockedMS(value)})
 	return true
 }
 

@@ -27,7 +27,8 @@ type QueueStats struct {
 	// Ready is the number of ready executions and deferred timers. After a takeover with a deep backlog it may be too low, until the whole
 	// backlog fits in memory.
 	Ready int64
-	// OldestNominalMS is the nominal time of the oldest ready execution in memory, or 0 if there is none.
+	// OldestNominalMS is the nominal time of the oldest ready execution in memory, or 0 if there is none. A workflow step, or a
+	// job that has waited in a sequence, counts from when it became ready.
 	OldestNominalMS int64
 	// Due is the number of timers that are due but have not fired.
 	Due int
@@ -112,7 +113,7 @@ func (sq *shardQueue) addTo(s QueueStats) QueueStats {
 	return s
 }
 
-// oldest is the earliest nominal time of the keys in memory, 0 if there are none. The caller must hold the lock.
+// oldest is the earliest item.dueMS of the keys in memory, 0 if there are none. The caller must hold the lock.
 func (sq *shardQueue) oldest() (ms int64) {
 	for _, lvl := range sq.levels {
 		if lvl == nil {
@@ -120,8 +121,10 @@ func (sq *shardQueue) oldest() (ms int64) {
 		}
 		for _, t := range lvl.offers {
 			for _, f := range t.offers {
-				if nominal := f.items[0].nominal; ms == 0 || nominal < ms {
-					ms = nominal
+				// Only steps and unblocked jobs can have an older item behind them, so this usually reads one.
+				for i := 0; i < len(f.items) && (ms == 0 || f.items[i].nominal < ms); i++ {
+					due := f.items[i].dueMS()
+					ms = min(cmp.Or(ms, due), due)
 				}
 			}
 		}
@@ -129,7 +132,7 @@ func (sq *shardQueue) oldest() (ms int64) {
 	return ms
 }
 
-// OldestWaiting returns, by shard, the nominal time of the oldest ready execution in memory; shards without one are left
+// OldestWaiting returns, by shard, the earliest QueueStats.OldestNominalMS; shards without a ready execution in memory are left
 // out.
 func (d *Dispatcher) OldestWaiting() map[uint32]int64 {
 	d.mu.Lock()

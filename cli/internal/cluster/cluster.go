@@ -114,6 +114,8 @@ func clusterRows(res *carillonv1.GetClusterResponse) [][]string {
 		{"jobs", fmt.Sprint(b.GetJobs())}, {"waiting", fmt.Sprint(b.GetWaiting())}, {"ready", fmt.Sprint(b.GetReady())},
 		{"running", fmt.Sprint(b.GetLeased())}, {"retrying", fmt.Sprint(b.GetRetrying())},
 		{"held", fmt.Sprint(b.GetHeld())}, {"dead", fmt.Sprint(b.GetDead())},
+		{"blocked", fmt.Sprint(b.GetBlocked())}, {"sequences", fmt.Sprint(b.GetStalledSequences(), " stalled")},
+		{"workflows", fmt.Sprint(b.GetRunningWorkflows(), " running")},
 		{"oldest ready", cell.Time(b.GetOldestWaitingTime())},
 	}
 }

@@ -15,7 +15,7 @@ var (
 func collectEvents(out chan<- prometheus.Metric, t fsm.Totals) {
 	counter(out, "carillon_jobs_accepted_total", "Jobs accepted.", float64(t.Accepted))
 	counter(out, "carillon_jobs_auto_paused_total", "Jobs paused after consecutive failures.", float64(t.AutoPaused))
-	counter(out, "carillon_fired_total", "Occurrences that became executions.", float64(t.Fired))
+	counter(out, "carillon_fired_total", "Occurrences and workflow steps that became executions.", float64(t.Fired))
 	counter(out, "carillon_late_total", "Missed occurrences that became executions under the catch-up policy.", float64(t.Late))
 	counter(out, "carillon_claimed_total", "Leases granted.", float64(t.Claimed))
 	counter(out, "carillon_leases_lost_total", "Leases that expired without a report from their worker.", float64(t.Lost))

@@ -15,7 +15,7 @@ var alarmNames = []string{
 	"foreign-peer", "isolated", "link-cut", "node-silent", "not-found", "quarantine", "restore-incomplete",
 	"slot-map", "store-lag", "tls-certificate", "two-voters", "verify",
 	"verify-incomplete", "verify-overdue", "zone-majority", "oidc-issuer", "token-expiry", "split-failed", "split-blocked",
-	"archive-behind", "standby-behind",
+	"archive-behind", "standby-behind", "sequence-stalled",
 }
 
 var descAlarm = prometheus.NewDesc("carillon_alarm_raised", "1 while the named alarm is raised on this node.", []string{"alarm"}, nil)

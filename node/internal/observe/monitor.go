@@ -61,13 +61,14 @@ const (
 	expanderAlarm = 30 * time.Second
 )
 
-// Run raises and clears the alarms about the expander, peers and replicas until ctx ends.
+// Run raises and clears the alarms about the expander, sequences, peers and replicas until ctx ends.
 func (mo *Monitor) Run(ctx context.Context) error {
 	var lag lagWatch
 	var expander expanderWatch
 	for loop.NextTick(ctx, alarmsEvery) {
 		stuck := expander.check(mo.Expander.Stats(), time.Now())
 		mo.Alarms.Set("expander", stuck != "", stuck)
+		mo.watchSequences()
 		if !mo.Clustered {
 			continue
 		}

@@ -181,6 +181,7 @@ func members(from []backend.ReplicaStatus, nameOfStore map[string]string) (list 
 func backlogOf(s *backend.ShardStatus) *carillonv1.Backlog {
 	return &carillonv1.Backlog{
 		Jobs: s.Jobs, Waiting: s.Waiting, Ready: s.Ready, Leased: s.Leased, Retrying: s.Retrying, Dead: s.Dead, Held: s.Held,
+		Blocked: s.Blocked, RunningWorkflows: s.RunningWorkflows, StalledSequences: s.StalledSequences,
 		OldestWaitingTime: convert.OptionalTime(s.OldestWaitingMS),
 	}
 }
@@ -194,6 +195,9 @@ func addBacklog(sum, b *carillonv1.Backlog) {
 	sum.Retrying += b.Retrying
 	sum.Dead += b.Dead
 	sum.Held += b.Held
+	sum.Blocked += b.Blocked
+	sum.RunningWorkflows += b.RunningWorkflows
+	sum.StalledSequences += b.StalledSequences
 	if t := b.OldestWaitingTime; t != nil && (sum.OldestWaitingTime == nil || t.AsTime().Before(sum.OldestWaitingTime.AsTime())) {
 		sum.OldestWaitingTime = t
 	}

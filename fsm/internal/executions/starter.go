@@ -110,6 +110,31 @@ func (s *Starter) mayStart(e *storagev1.Execution) bool {
 	return true
 }
 
+// expireLateRun reports whether e is a step of a run that has missed its start deadline. If so, it cancels e and expires the run.
+// A claim can arrive before the deadline's timer fires, for example after an outage.
+func (s *Starter) expireLateRun(e *storagev1.Execution) bool {
+	if !rows.IsStep(e) {
+		return false
+	}
+	run := s.Runs.Get(keys.IdentityOf(e))
+	if run == nil || run.Delivered {
+		return false
+	}
+	id := rows.OwnerOf(run.Run, run.ID)
+	key := keys.OfExecution(keys.KindHeld, &id)
+	owner := rows.ExecutionAt(s.Tx, key)
+	if owner.GetTemplate().GetStartDeadlineMs() == 0 {
+		return false
+	}
+	if deadline, _ := rows.StartDeadline(owner); s.Tx.Stamp < deadline {
+		return false
+	}
+	s.Executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
+	s.Executions.DropHeld(key, owner)
+	s.Executions.PutEnded(owner, storagev1.ExecutionState_EXECUTION_STATE_EXPIRED)
+	return true
+}
+
 // isTooLate reports whether e's retry policy forbids starting an attempt now.
 func (s *Starter) isTooLate(e *storagev1.Execution) bool {
 	return spec.RetryOf(e).GetStrictMaxElapsed() && s.Tx.Meta.Level >= bound.StrictElapsedLevel && spec.TooLateToRetry(e, s.Tx.Stamp)
@@ -150,7 +175,7 @@ func (s *Starter) Claim(c *storagev1.Claim) result.Result {
 			continue
 		}
 		s.Executions.DropReady(key, true)
-		if s.mayStart(e) {
+		if s.mayStart(e) && !s.expireLateRun(e) {
 			s.Permits.Charge(e)
 			s.lease(e, c.ClaimId, c.Worker, c.LeaseMs)
 		}

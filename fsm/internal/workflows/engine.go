@@ -173,6 +173,6 @@ func (ps *pass) cancelItem(p *storagev1.StepProgress, id keys.Identity) {
 		e, key = f.Held(&id)
 	}
 	if ps.Tx.Charge(e.SizeVT()); e != nil {
-		ps.Executions.Cancel(key, e, "")
+		ps.Executions.Cancel(key, e, ps.Tasks.CountCancelled(e).GetReason()) // a task that has not reached it yet still counts it
 	}
 }

@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 
@@ -12,7 +11,7 @@ import (
 
 // executionView is what the model predicts about an execution.
 type executionView struct {
-	state, payload           string
+	state, payload, result   string
 	attempt                  uint32
 	fencing                  uint64
 	deadline, limit, retryAt int64
@@ -21,19 +20,24 @@ type executionView struct {
 }
 
 func (e *modelExecution) view() executionView {
-	v := executionView{state: e.state, payload: e.payload, attempt: e.attempt, reason: e.reason}
+	v := executionView{state: e.state, payload: e.payload, result: e.result, attempt: e.attempt, reason: e.reason}
 	switch e.state {
 	case "leased":
 		v.fencing, v.deadline, v.limit, v.cancel = e.lease.fencing, e.lease.deadline, e.lease.limit, e.cancel
 	case "retrying":
 		v.retryAt = e.readyAt
+	case "running":
+		v.cancel = e.cancel
+	case "failed":
+		v.state = "dead"
 	}
 	return v
 }
 
-func viewOfRow(e *storagev1.Execution) executionView {
+func (m *modelTest) viewOfRow(e *storagev1.Execution) executionView {
+	payload, _ := Payload(m.s, e.Tenant, e.JobId, e.Incarnation, e.Template)
 	v := executionView{
-		state: state(e.State), payload: string(e.Template.GetPayload()), attempt: e.Attempt, fencing: e.Fencing, deadline: e.DeadlineMs,
+		state: state(e.State), payload: string(payload), result: string(e.Result), attempt: e.Attempt, fencing: e.Fencing, deadline: e.DeadlineMs,
 		limit: e.AttemptDeadlineMs, cancel: e.CancelRequested, reason: DeadReason(e),
 	}
 	if v.state == "retrying" {
@@ -48,7 +52,9 @@ func (m *modelTest) check(*rapid.T) {
 		return
 	}
 	m.checked = m.index
+	m.settle()
 	m.checkExecutions()
+	m.checkSequences()
 	for _, j := range m.jobsIn("active", "paused", "exhausted", "deleted") {
 		m.checkJob(j)
 		m.checkVerdicts(j)
@@ -65,21 +71,36 @@ func (m *modelTest) checkExecutions() {
 	rows = slices.DeleteFunc(rows, func(e *storagev1.Execution) bool { return e.State == storagev1.ExecutionState_EXECUTION_STATE_WAITING })
 	listed := make(map[Identity]executionView, len(rows))
 	for _, row := range rows {
-		listed[IdentityOf(row)] = viewOfRow(row)
+		listed[IdentityOf(row)] = m.viewOfRow(row)
 	}
-	stored := m.executionsIn(storedStates...)
+	// Steps that have ended are listed only with their runs.
+	stored := slices.DeleteFunc(m.executionsIn(storedStates...), func(e *modelExecution) bool { return e.run != nil && !e.isLive() })
 	for _, e := range stored {
 		got, want := listed[e.id], e.view()
-		if got.payload = want.payload; got != want { // a list leaves payloads out
+		if got.payload, got.result = want.payload, want.result; got != want { // a list leaves these out
 			m.t.Fatalf("execution %s is listed as %+v, but the model has %+v", showIdent(e.id), got, want)
 		}
+		delete(listed, e.id)
 		if e.found != want {
-			row, _, _ := Find(m.s, e.id.String())
-			e.found = viewOfRow(cmp.Or(row, &storagev1.Execution{}))
+			e.found = m.viewOfRow(m.find(e))
 			expectEqual(m, showIdent(e.id), e.found, want)
 		}
+		if e.progress != nil {
+			m.checkRun(e)
+		}
+	}
+	if len(listed) > 0 {
+		m.t.Fatalf("executions beyond the model's: %+v", listed)
 	}
 	expectEqual(m, "executions", len(rows), len(stored))
+}
+
+func (m *modelTest) find(e *modelExecution) *storagev1.Execution {
+	row, _, ok := Find(m.s, e.id.String())
+	if !ok {
+		m.t.Fatalf("execution %s is not found, but the model has %+v", showIdent(e.id), e.view())
+	}
+	return row
 }
 
 func (m *modelTest) checkJob(j *modelJob) {
@@ -136,6 +157,7 @@ func (m *modelTest) checkCounts() {
 	expectEqual(m, "level", meta.Level, m.level)
 	expectEqual(m, "jobs", int(meta.Jobs), len(m.existingJobs()))
 	expectEqual(m, "timeouts", meta.TimedOutTotal, m.timeouts)
+	expectEqual(m, "running workflows", int(meta.Running), len(m.executionsIn("running")))
 	metered := false
 	ScanUsage(m.s, func(u UsageRef) {
 		metered = true

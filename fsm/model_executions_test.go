@@ -8,8 +8,9 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// storedStates are the states of executions that have a row. The model's only other state is "purged".
-var storedStates = []string{"ready", "leased", "retrying", "succeeded", "dead", "cancelled", "skipped"}
+// storedStates are the states of executions that have a row. The model's only other state is "purged". A step is "failed"
+// instead of "dead", because it is not a dead letter.
+var storedStates = []string{"ready", "leased", "retrying", "succeeded", "dead", "cancelled", "skipped", "expired", "blocked", "running", "failed"}
 
 type modelExecution struct {
 	modelSettings
@@ -29,26 +30,41 @@ type modelExecution struct {
 	reason storagev1.DeadReason
 	// found is what Find last returned. It is called again when the prediction changes.
 	found executionView
+
+	// run is set for a step, and progress for a run that has started.
+	run      *modelExecution
+	progress []*modelStep
+	result   string
 }
 
 func (e *modelExecution) isLive() bool {
-	return e.state == "ready" || e.state == "leased" || e.state == "retrying"
+	return e.state == "ready" || e.state == "leased" || e.state == "retrying" || e.state == "blocked" || e.state == "running"
 }
 
-func (e *modelExecution) isUnstarted() bool { return e.state == "ready" && !e.hasStarted }
+func (e *modelExecution) isUnstarted() bool {
+	return e.state == "ready" && !e.hasStarted && e.progress == nil
+}
 
 func (e *modelExecution) isHeld() bool { return e.job.state == "paused" }
 
 // stop cancels an execution, or asks its worker to stop.
 func (e *modelExecution) stop() {
-	if e.state == "leased" {
+	if e.state == "leased" || e.state == "running" {
 		e.cancel = true
 	} else if e.isLive() {
 		e.state = "cancelled"
 	}
 }
 
-func (e *modelExecution) die(reason storagev1.DeadReason) { e.state, e.reason = "dead", reason }
+func (e *modelExecution) die(reason storagev1.DeadReason) {
+	if e.state, e.reason = "dead", reason; e.run != nil {
+		e.state = "failed"
+	}
+}
+
+func (e *modelExecution) revive() {
+	e.state, e.base, e.firstStart, e.lost, e.reason, e.cancel, e.startDeadline = "ready", e.attempt, 0, 0, 0, false, 0
+}
 
 func (m *modelTest) executionsIn(states ...string) []*modelExecution {
 	return slices.DeleteFunc(slices.Clone(m.executions), func(e *modelExecution) bool { return !slices.Contains(states, e.state) })
@@ -88,7 +104,7 @@ func (m *modelTest) cancel(e *modelExecution) {
 }
 
 func (m *modelTest) retryNow(e *modelExecution) {
-	key, want := fmt.Sprint("k", m.next()), okIf(e.isLive())
+	key, want := fmt.Sprint("k", m.next()), okIf(e.isLive() && e.state != "blocked" && e.state != "running")
 	send := func() {
 		m.expect(want, &storagev1.Command{RetryExecution: &storagev1.RetryExecution{ExecutionId: e.id.String(), Hint: m.hint(e), IdempotencyKey: key}})
 	}
@@ -120,7 +136,10 @@ func (m *modelTest) requeued(e *modelExecution) bool {
 		}
 		m.revived[key] = e.job
 	}
-	e.state, e.base, e.firstStart, e.lost, e.reason = "ready", e.attempt, 0, 0, 0
+	if e.job.sequence != nil {
+		m.rejoin(e.job)
+	}
+	e.revive()
 	return true
 }
 

@@ -16,7 +16,9 @@ type modelSettings struct {
 	maxAttempts, maxLost uint32
 	timeout, maxElapsed  int64
 	// followsQueue means that maxAttempts is the built-in default, and not pinned.
-	followsQueue bool
+	followsQueue  bool
+	startDeadline int64
+	steps         []*storagev1.Step
 }
 
 func (m *modelTest) drawSettings() modelSettings {
@@ -27,6 +29,9 @@ func (m *modelTest) drawSettings() modelSettings {
 	if m.oneIn(3) {
 		s.maxAttempts, s.followsQueue = 5, m.level < QueueRetryLevel || !m.oneIn(3)
 	}
+	if m.hasWorkflows && m.oneIn(2) {
+		s.steps = m.drawSteps()
+	}
 	return s
 }
 
@@ -36,7 +41,7 @@ func (s modelSettings) template() *storagev1.Template {
 		pinned = 1
 	}
 	return &storagev1.Template{
-		Queue: "q", Payload: []byte(s.payload), LeaseMs: modelLeaseMS, AttemptTimeoutMs: s.timeout,
+		Queue: "q", Payload: []byte(s.payload), LeaseMs: modelLeaseMS, AttemptTimeoutMs: s.timeout, StartDeadlineMs: s.startDeadline, Steps: s.steps,
 		Retry: &storagev1.RetryPolicy{
 			MaxAttempts: s.maxAttempts, MaxLost: s.maxLost, MaxElapsedMs: s.maxElapsed, FirstDelayMs: modelBackoffMS, FactorThousandths: 2000,
 			Pinned: pinned,
@@ -53,6 +58,10 @@ type modelJob struct {
 	uniqueKey string
 	catchUp   storagev1.CatchUp
 	triggered bool
+
+	// sequence is nil unless the job is in one. continues means that it leaves when it becomes a dead letter.
+	sequence  *modelSequence
+	continues bool
 
 	// A one-shot job is waiting until it fires.
 	oneShot, waiting bool
@@ -220,6 +229,9 @@ func (m *modelTest) redefine(j *modelJob) {
 	changed := *j
 	changed.modelSettings = m.drawSettings()
 	cmd := &storagev1.Command{PutJob: &storagev1.PutJob{Job: changed.definition()}}
+	if m.queueAttempts == 0 && changed.maxAttempts == j.maxAttempts && changed.maxLost == j.maxLost && changed.maxElapsed == j.maxElapsed {
+		changed.followsQueue = j.followsQueue // while the queue has no policy, a pin alone is no change
+	}
 	if j.oneShot && !j.waiting {
 		e := m.execution(j.ownExecution())
 		if m.level < JobFeaturesLevel || !e.isUnstarted() {
@@ -298,7 +310,7 @@ func (m *modelTest) endWait(j *modelJob) *modelExecution {
 func (m *modelTest) trigger(j *modelJob) {
 	key := fmt.Sprint("k", m.next())
 	cmd := &storagev1.Command{TriggerJob: &storagev1.TriggerJob{Tenant: "t", JobId: j.id, Discriminator: key, Hash: []byte{1}}}
-	if e := m.execution(j.ownExecution()); e != nil && (e.isLive() || e.state == "purged") {
+	if e := m.execution(j.ownExecution()); j.sequence != nil || e != nil && (e.isLive() || e.state == "purged") {
 		m.expect(FailedPrecondition, cmd)
 		return
 	}

@@ -57,7 +57,12 @@ func (m *modelTest) granted(leases []*storagev1.Execution, candidates []*modelEx
 		if !slices.Contains(candidates, e) || e.state != "ready" {
 			m.t.Fatalf("leased %s, which the model has as %+v", ExecutionID(got), e)
 		}
-		m.fencing++
+		if m.fencing++; m.hasWorkflows {
+			m.fencing = max(m.fencing, got.Fencing) // the large payloads of steps take numbers too
+		}
+		if e.run != nil {
+			e.run.hasStarted = true
+		}
 		l := &modelLease{execution: e, fencing: m.fencing, start: m.now, length: modelLeaseMS, deadline: m.now + modelLeaseMS}
 		if timeout := cmp.Or(e.timeout, m.queueTimeout); timeout > 0 {
 			l.limit, l.deadline = m.now+timeout, min(l.deadline, m.now+timeout)
@@ -70,7 +75,7 @@ func (m *modelTest) granted(leases []*storagev1.Execution, candidates []*modelEx
 		}
 		expectEqual(m, "maximum attempts", RetryOf(got).MaxAttempts, l.maxAttempts)
 		e.state, e.lease, e.hasStarted, e.firstStart = "leased", l, true, cmp.Or(e.firstStart, m.now)
-		expectEqual(m, "lease", viewOfRow(got), e.view())
+		expectEqual(m, "lease", m.viewOfRow(got), e.view())
 	}
 }
 
@@ -85,7 +90,7 @@ func (m *modelTest) claimAtMost(n int, picks []*modelExecution) {
 	c := &storagev1.Claim{ClaimId: "c", Worker: "w"}
 	var candidates []*modelExecution
 	for _, e := range picks {
-		if c.Picks = append(c.Picks, m.hint(e)); e.state == "ready" && !e.isHeld() {
+		if c.Picks = append(c.Picks, m.hint(e)); e.state == "ready" && !e.isHeld() && !m.expireIfLate(e) {
 			candidates = append(candidates, e)
 		}
 	}
@@ -99,6 +104,7 @@ func (m *modelTest) heartbeat(e *modelExecution) {
 	if extend < l.length && m.leaderSince > l.start {
 		extend = 0 // whether this would shorten the time that a new leader has added depends on the lease's timer
 	}
+	e.cancel = e.cancel || e.run != nil && e.run.isStopped()
 	l.length = cmp.Or(extend, l.length)
 	l.deadline = max(l.deadline, m.now+l.length)
 	enforces := m.intN(4) == 0
@@ -167,14 +173,19 @@ func reportCommand(c *storagev1.Completion) *storagev1.Command {
 	return &storagev1.Command{Completions: &storagev1.Completions{Items: []*storagev1.Completion{c}}}
 }
 
-func (m *modelTest) complete(e *modelExecution) {
-	l, c := e.lease, m.drawReport(e.lease)
+func (m *modelTest) complete(e *modelExecution) { m.report(e, m.drawReport(e.lease)) }
+
+func (m *modelTest) report(e *modelExecution, c *storagev1.Completion) {
+	if e.run != nil && c.Outcome == storagev1.Outcome_OUTCOME_SUCCEEDED {
+		c.Result = []byte(m.drawResult())
+	}
+	l := e.lease
 	l.report, l.code, e.lost = c, okIf(!e.cancel || c.Outcome != storagev1.Outcome_OUTCOME_SUCCEEDED), 0
 	switch {
 	case e.cancel:
 		e.state = "cancelled"
 	case c.Outcome == storagev1.Outcome_OUTCOME_SUCCEEDED:
-		e.state = "succeeded"
+		e.state, e.result = "succeeded", string(c.Result)
 	case c.Outcome == storagev1.Outcome_OUTCOME_FAILED_FINAL:
 		e.die(storagev1.DeadReason_DEAD_REASON_FAILED)
 	case c.Outcome == storagev1.Outcome_OUTCOME_RELEASED:
@@ -189,9 +200,12 @@ func (m *modelTest) complete(e *modelExecution) {
 		}
 		m.retry(e, e.backoff())
 	}
+	if e.run != nil && e.run.isStopped() {
+		e.stop()
+	}
 	sent := c.CloneVT() // l.report stays without lines, since a retry may have others
 	sent.Logs = m.nextLines(l)
-	expectEqual(m, "state after the report", state(m.expect(l.code, reportCommand(sent)).Items[0].State), e.state)
+	expectEqual(m, "state after the report", state(m.expect(l.code, reportCommand(sent)).Items[0].State), e.view().state)
 }
 
 // lateReport reports with a token that is not valid, which never changes the execution.

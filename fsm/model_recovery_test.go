@@ -34,6 +34,7 @@ func (m *modelTest) restore() {
 	m.restart()
 	m.leader()
 	m.countUsage()
+	m.quarantined = true
 	choose(m, m.putAudit, m.filterTask, m.filterTask, m.changeTenant, m.onJob(m.pause, "active"), m.onJob(m.delete, "active"), m.onExecution(m.cancel, "ready", "leased"))()
 	m.check(m.t)
 
@@ -49,10 +50,13 @@ func (m *modelTest) restore() {
 	if mode != asRun {
 		expectEqual(m, "skipped occurrences", m.m.Meta().Released.Occurrences, m.releaseJobs(untilMS))
 	}
-	for _, e := range m.executionsIn("ready", "leased", "retrying") {
+	for _, e := range m.executionsIn("ready", "leased", "retrying", "blocked", "running") {
 		if e.state != "retrying" || e.readyAt <= untilMS {
 			e.release(mode)
 		}
+	}
+	if m.quarantined = false; m.hasWorkflows {
+		m.advance() // runs the wakes that the quarantine has deferred
 	}
 }
 

@@ -47,6 +47,10 @@ func (m *modelTest) advance() {
 	for _, j := range m.jobsIn("active") {
 		m.fire(j)
 	}
+	for _, e := range m.executions {
+		m.expireIfLate(e)
+	}
+	m.settle()
 	// A waiting worker gets only executions that become ready now.
 	fired := slices.DeleteFunc(m.executionsIn("ready"), func(e *modelExecution) bool { return e.isHeld() || slices.Contains(wasReady, e) })
 	wanted, granted := m.intN(4), 0
@@ -62,6 +66,8 @@ func (m *modelTest) advance() {
 		m.granted(r.Leases, fired)
 		more, granted = r.MoreDue || ahead != nil, granted+len(r.Leases)
 	}
+	// Those that a wake makes ready may have to wait for the next claim.
+	fired = slices.DeleteFunc(fired, func(e *modelExecution) bool { return e.state == "ready" && (e.run != nil || e.job.sequence != nil) })
 	expectEqual(m, "leases", granted, min(wanted, len(fired)))
 }
 

@@ -62,6 +62,7 @@ type modelTest struct {
 	n uint64
 
 	shard, level         uint32
+	quarantined          bool
 	splitting            *storagev1.Split
 	now, leaderSince     int64
 	incarnation, fencing uint64
@@ -79,6 +80,11 @@ type modelTest struct {
 	timeouts      uint64
 	metered       bool
 	audit         map[byte]modelAudit
+
+	// hasWorkflows lets jobs have steps, and reached counts the situations that TestModelOfWorkflows requires.
+	hasWorkflows bool
+	reached      map[string]int
+	sequences    [3]modelSequence
 }
 
 func newModelTest(t *rapid.T, used coverage) *modelTest {

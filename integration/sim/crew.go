@@ -55,6 +55,9 @@ func (w *crew) start() {
 	}
 	w.c.after(w.c.between(second, 5*second), w.verify)
 	w.c.after(w.c.between(second, 2*second), w.operate)
+	if w.c.cfg.Workflows {
+		w.c.after(second, w.operateWorkflows)
+	}
 	if w.c.cfg.Damage {
 		w.damageShard()
 		for _, shard := range w.c.shardIDs() {

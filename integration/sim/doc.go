@@ -30,6 +30,11 @@
 // switchovers that an operator starts and reverses, and the regions are sometimes partitioned (regions.go). The control plane's own
 // votes do not move, and any node may be the controller.
 //
+// # Sequences and workflows
+//
+// With Config.Workflows, an operator creates sequences and workflows, and requeues their dead letters (workflows.go). Their checks
+// follow the events (sequence_checks.go, workflow_checks.go).
+//
 // # Checks
 //
 // Throughout the run it checks the replication invariants (checks.go), follower reads and replica verification (reads.go), the

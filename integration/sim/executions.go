@@ -69,14 +69,19 @@ func (in *entry) event(ev *storagev1.Event) {
 	in.changed(ev)
 	in.taskEvent(ev)
 	in.trackJob(ev)
+	in.sequenceEvent(ev)
+	in.workflowEvent(ev)
 	switch ev.Type {
 	case storagev1.EventType_EVENT_TYPE_REQUEUED, storagev1.EventType_EVENT_TYPE_PURGED:
-		in.leftDeadLetters(ev)
+		if !isStep(ev.Kind) {
+			in.leftDeadLetters(ev)
+		}
 		return
 	case storagev1.EventType_EVENT_TYPE_READY, storagev1.EventType_EVENT_TYPE_HELD, storagev1.EventType_EVENT_TYPE_LEASED,
 		storagev1.EventType_EVENT_TYPE_RETRYING, storagev1.EventType_EVENT_TYPE_SNOOZED,
 		storagev1.EventType_EVENT_TYPE_RELEASED, storagev1.EventType_EVENT_TYPE_LOST, storagev1.EventType_EVENT_TYPE_TIMED_OUT,
-		storagev1.EventType_EVENT_TYPE_CANCEL_REQUESTED:
+		storagev1.EventType_EVENT_TYPE_CANCEL_REQUESTED, storagev1.EventType_EVENT_TYPE_BLOCKED, storagev1.EventType_EVENT_TYPE_RUNNING,
+		storagev1.EventType_EVENT_TYPE_STEP_FAILED:
 	case storagev1.EventType_EVENT_TYPE_SUCCEEDED, storagev1.EventType_EVENT_TYPE_DEAD, storagev1.EventType_EVENT_TYPE_POISONED,
 		storagev1.EventType_EVENT_TYPE_CANCELLED, storagev1.EventType_EVENT_TYPE_EXPIRED, storagev1.EventType_EVENT_TYPE_SKIPPED:
 		if ev.Count > 0 {
@@ -125,6 +130,8 @@ func (in *entry) transition(id fsm.Identity, x *execution, ev *storagev1.Event) 
 		if x.token != 0 {
 			in.completed(id, x) // the worker asked for an immediate retry
 		}
+	case storagev1.EventType_EVENT_TYPE_BLOCKED, storagev1.EventType_EVENT_TYPE_RUNNING:
+		in.due(id, x)
 	case storagev1.EventType_EVENT_TYPE_LEASED:
 		in.due(id, x)
 		if x.token != 0 {

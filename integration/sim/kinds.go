@@ -109,6 +109,17 @@ const (
 	SwitchoverReversed
 	RegionsCut
 	ParentKept
+	FollowerStarted
+	RequeuedInPosition
+	RequeuedAtTail
+	SequenceCrossedSplit
+	RunSucceeded
+	RunCancelled
+	RunCrossedSplit
+	RunCrossedElection
+	ParallelismReached
+	ItemRetried
+	ItemKept
 	allKinds
 )
 
@@ -146,5 +157,8 @@ func (k Kind) String() string {
 		"parents removed before their children started", "batches applied outside the loop",
 		"exchanges", "entries archived", "holds dropped",
 		"switchovers", "switchovers reversed", "partitions between the regions", "parents kept by standbys",
+		"blocked jobs started", "requeues that kept their position", "requeues at the end of a sequence", "jobs blocked across a split",
+		"workflow runs succeeded", "workflow runs cancelled", "runs finished after a split", "runs finished under another leader",
+		"fan-outs at their parallelism", "items retried by a requeue", "successful items kept by a requeue",
 	}[k]
 }

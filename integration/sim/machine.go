@@ -74,6 +74,12 @@ func (f *Faults) alter(s fsm.State, e *storagev1.Entry) *storagev1.Entry {
 				item.IdempotencyKey = ""
 			}
 		}
+		for _, item := range cmd.GetCreateJobs().GetItems() {
+			f.alterTemplate(item.Template)
+		}
+		if f.RequeueRepeatsItems && cmd.RequeueDead != nil {
+			forgetSuccesses(s)
+		}
 		if l := cmd.GetPutQueue().GetLimits(); l != nil && f.PermitsOutliveLimits {
 			l.Era = 1
 		}
@@ -82,6 +88,39 @@ func (f *Faults) alter(s fsm.State, e *storagev1.Entry) *storagev1.Entry {
 		}
 	}
 	return e
+}
+
+func (f *Faults) alterTemplate(t *storagev1.Template) {
+	if f.SequenceIgnored {
+		t.Sequence = nil
+	}
+	if f.LastStepLost && len(t.Steps) > 0 {
+		t.Steps = t.Steps[:len(t.Steps)-1]
+	}
+	for _, step := range t.Steps {
+		if f.StepOrderIgnored && len(step.After) > 1 {
+			step.After, step.PayloadFrom = step.After[:1], nil
+		}
+		if f.ParallelismIgnored {
+			step.Parallelism = 0
+		}
+	}
+}
+
+// forgetSuccesses marks the ended items of all fan-outs as failed.
+func forgetSuccesses(s fsm.State) {
+	var keys, values [][]byte
+	s.Scan([]byte{fsm.KindStep}, []byte{fsm.KindStep + 1}, func(key, value []byte) bool {
+		if e := new(storagev1.Execution); bytes.Contains(key, []byte(".charge.")) && e.UnmarshalVT(value) == nil {
+			e.State = storagev1.ExecutionState_EXECUTION_STATE_DEAD
+			value, _ = e.MarshalVT() // it has just been decoded
+			keys, values = append(keys, bytes.Clone(key)), append(values, value)
+		}
+		return true
+	})
+	for i, key := range keys {
+		s.Set(key, values[i])
+	}
 }
 
 // hideRows plants the faults that make a command overlook one kind of row. It leaves entries with several commands alone, so that

@@ -22,6 +22,11 @@ type model struct {
 	limits   modelLimits
 	// entries counts the applied entries of all shards. Unlike a log index, it keeps growing across a restore.
 	entries int
+	// sequences and runs are not kept by shard, so their checks also hold between the children of a split.
+	sequences sequences
+	runs      map[fsm.Identity]*workflowRun
+	// resumable lists the runs and the heads of sequences that have become dead letters, until the operator takes them.
+	resumable []fsm.Identity
 }
 
 type acceptedJob struct {
@@ -92,6 +97,7 @@ type lease struct {
 
 func newModel(c *cluster) model {
 	m := model{c: c, shards: map[uint32]*shardModel{}, limits: modelLimits{paces: map[paceName]*pace{}}}
+	m.sequences, m.runs = newSequences(), map[fsm.Identity]*workflowRun{}
 	for _, shard := range c.shardIDs() {
 		m.shards[shard] = &shardModel{
 			jobs: map[string]*jobModel{}, series: map[string]*series{}, executions: map[fsm.Identity]*execution{}, leases: map[uint64]*lease{},
@@ -200,6 +206,7 @@ func (in *entry) beforeEvents(cmd *storagev1.Command, r fsm.Result) {
 	in.s.putQueue(cmd.PutQueue)
 	in.audited(cmd.PutAudit)
 	in.noteKeyed(cmd.CreateJobs, r)
+	in.c.model.sequences.note(cmd.CreateJobs, r)
 	in.granted(r.Leases)
 	in.schedules(cmd, in.stampMS, r)
 	for k, h := range cmd.GetHeartbeats().GetItems() {

@@ -55,9 +55,18 @@ var plantedSplitFaults = []plantedFault{
 	{"SealedParentReads", Faults{Replica: replica.Faults{SealedParentReads: true}}, "read of shard", 18},
 }
 
+// plantedWorkflowFaults need runs with sequences and workflows.
+var plantedWorkflowFaults = []plantedFault{
+	{"SequenceIgnored", Faults{SequenceIgnored: true}, "O1: ", 1},
+	{"StepOrderIgnored", Faults{StepOrderIgnored: true}, "F1: ", 1},
+	{"ParallelismIgnored", Faults{ParallelismIgnored: true}, "F2: ", 1},
+	{"RequeueRepeatsItems", Faults{RequeueRepeatsItems: true}, "F3: ", 1},
+	{"LastStepLost", Faults{LastStepLost: true}, "F4: ", 1},
+}
+
 func TestPlantedFaultsAreCaught(t *testing.T) {
 	testtier.Slow(t)
-	for _, fault := range slices.Concat(plantedFaults, plantedSplitFaults) {
+	for _, fault := range slices.Concat(plantedFaults, plantedSplitFaults, plantedWorkflowFaults) {
 		t.Run(fault.name, fault.requireCaught)
 	}
 }
@@ -68,7 +77,7 @@ func (p plantedFault) requireCaught(t *testing.T) {
 	for seed := p.firstSeed; seed < p.firstSeed+seeds; seed++ {
 		cfg := Config{
 			Seed: seed, Steps: 10_000, Faults: p.faults, SmallLimits: true, Rollbacks: p.faults.RollbackUnchecked, Restore: p.faults.ReleaseSkipsReady,
-			NoRelays: true, Splits: slices.Contains(plantedSplitFaults, p),
+			NoRelays: true, Splits: slices.Contains(plantedSplitFaults, p), Workflows: slices.Contains(plantedWorkflowFaults, p),
 		}
 		first, err := Run(cfg)
 		if err == nil {

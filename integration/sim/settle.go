@@ -172,7 +172,7 @@ func (c *cluster) left() string {
 			return fmt.Sprintf("shard %d is not led", shard)
 		}
 		meta := fsm.ReadMeta(n.rows(shard))
-		if alive := meta.Waiting + meta.Ready + meta.Leased + meta.Retrying + meta.Held + meta.Parked; alive > 0 {
+		if alive := meta.Waiting + meta.Ready + meta.Leased + meta.Retrying + meta.Held + meta.Parked + meta.Blocked + meta.Running; alive > 0 {
 			return fmt.Sprintf("shard %d: %d executions are alive: %v", shard, alive, meta)
 		}
 		for _, t := range fsm.Tasks(n.rows(shard)) {

@@ -64,7 +64,9 @@ type Config struct {
 	Archive bool
 	// Regions runs six nodes in two regions, between which an operator switches over. It excludes Restore.
 	Regions bool
-	Faults  Faults
+	// Workflows adds sequences and workflows to the workload, once every shard is at their level.
+	Workflows bool
+	Faults    Faults
 	// Log receives a line for each notable event. It may be nil.
 	Log io.Writer
 }
@@ -104,6 +106,16 @@ type Faults struct {
 	StandbysVote bool
 	// SwitchoverEndsEarly ends a switchover when the new voters are desired, instead of when they are published.
 	SwitchoverEndsEarly bool
+	// SequenceIgnored creates the jobs of a sequence as ordinary jobs.
+	SequenceIgnored bool
+	// LastStepLost makes a run end without its last step.
+	LastStepLost bool
+	// StepOrderIgnored makes a step wait only for the first step that it comes after.
+	StepOrderIgnored bool
+	// ParallelismIgnored starts all items of a step at once.
+	ParallelismIgnored bool
+	// RequeueRepeatsItems makes a requeue take successful items for failed ones.
+	RequeueRepeatsItems bool
 }
 
 // Report summarizes a run.

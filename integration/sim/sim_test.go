@@ -47,6 +47,7 @@ func configOf(seed uint64) Config {
 	if cfg.Regions = seed > fixedSeeds && oneIn(4); cfg.Regions { // so has regions_test.go
 		cfg.Steps = regionSteps * *steps
 	}
+	cfg.Workflows = seed > fixedSeeds && oneIn(2) // and workflows_test.go
 	if *verbose {
 		cfg.Log = os.Stdout
 	}
@@ -112,6 +113,7 @@ func requireCoverage(t *testing.T, total *Report) {
 	scripted := []Kind{CopyRejected, ChildrenDerived, SealMissed, FiredAhead}             // too rare for a few seeds; see split_test.go and deferral_test.go
 	scripted = append(scripted, EntryArchived, HoldDropped)                               // see archive_test.go
 	scripted = append(scripted, SwitchedOver, SwitchoverReversed, RegionsCut, ParentKept) // see regions_test.go
+	scripted = append(scripted, workflowKinds...)                                         // see workflows_test.go
 	for k := range allKinds {
 		if total.Count(k) == 0 && !slices.Contains(scripted, k) {
 			t.Errorf("no seed had any %s", k)
@@ -148,7 +150,7 @@ func TestRepeatable(t *testing.T) {
 	for seed := range uint64(5) {
 		cfg := Config{Seed: 100 + seed, Steps: 4000, SmallLimits: true, Damage: true, Restore: seed%2 == 0, StartLevel: uint32(seed / 2)}
 		if seed == 4 {
-			cfg = Config{Seed: 104, Steps: 8000, SmallLimits: true, Splits: true}
+			cfg = Config{Seed: 104, Steps: 8000, SmallLimits: true, Splits: true, Workflows: true}
 		}
 		a, errA := Run(cfg)
 		b, errB := Run(cfg)

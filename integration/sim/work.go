@@ -145,6 +145,9 @@ func (w *crew) work(shard uint32, e *storagev1.Execution) {
 	case n == 18:
 		done.Outcome = storagev1.Outcome_OUTCOME_RELEASED
 	}
+	if isStep(e.Kind) && done.Outcome == storagev1.Outcome_OUTCOME_SUCCEEDED {
+		done.Result = stepResult(e)
+	}
 	takes := c.between(millisecond, 600*millisecond)
 	beats := true
 	if c.chance(4) {

@@ -1,0 +1,37 @@
+package sim
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/carillon-scheduler/carillon/internal/testtier"
+)
+
+var workflowKinds = []Kind{
+	FollowerStarted, RequeuedInPosition, RequeuedAtTail, SequenceCrossedSplit,
+	RunSucceeded, RunCancelled, RunCrossedSplit, RunCrossedElection, ParallelismReached, ItemRetried, ItemKept,
+}
+
+func TestSequencesAndWorkflowsSurviveFaults(t *testing.T) {
+	testtier.Slow(t)
+	var total Report
+	for _, cfg := range []Config{
+		{Seed: 1, Splits: true},
+		{Seed: 2, Splits: true, SmallLimits: true},
+		{Seed: 3, Restore: true},
+		{Seed: 4, Damage: true, SmallLimits: true},
+		{Seed: 5, StartLevel: 2, Standstills: true},
+	} {
+		cfg.Workflows, cfg.Steps, cfg.Log = true, 15_000, configOf(cfg.Seed).Log
+		r, err := Run(cfg)
+		if err != nil {
+			t.Errorf("seed %d: %v", cfg.Seed, err)
+		}
+		total.add(r)
+	}
+	for _, k := range slices.Concat(workflowKinds, []Kind{CrashedBeforeSync, Cut, LeaseLost, Restored}) {
+		if t.Logf("%s: %d", k, total.Count(k)); total.Count(k) == 0 {
+			t.Errorf("no seed had any %s", k)
+		}
+	}
+}

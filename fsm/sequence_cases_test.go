@@ -106,3 +106,13 @@ func TestChangesThatWouldBreakASequenceAreRefused(t *testing.T) {
 		r.expectRefusal(cmd, "a job in a sequence cannot be")
 	}
 }
+
+func TestNoJobOfASequenceStartsWhileATaskDeletesIt(t *testing.T) {
+	r := startSequence(t, nil)
+	r.report(r.expectLeases("{s}a")[0], "final", 0)
+	r.must(&storagev1.Command{StartTask: &storagev1.StartTask{Id: "d", Kind: storagev1.TaskKind_TASK_KIND_DELETE_JOBS, Filter: &storagev1.Filter{Tenant: "t"}}})
+	for !r.must(&storagev1.Command{StepTask: &storagev1.StepTask{Id: "d", Limit: 1}}).Task.Finished {
+		r.expectLeases()
+	}
+	r.expectNoRowsAfter(0, KindSequence, KindHeld)
+}

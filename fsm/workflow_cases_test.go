@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/query"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/internal/truncate"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -237,4 +238,76 @@ func TestTheIdOfAStepIsMalformedBelowItsLevel(t *testing.T) {
 			t.Errorf("got %+v", refusal)
 		}
 	}
+}
+
+func TestStepsHaveTheSameIdsAfterARestoreAsInTheOldCluster(t *testing.T) {
+	old, r := startBilling(t, nil), startBilling(t, nil)
+	run := old.listItems("1")
+	r.expectLeases("list")
+	r.restore(1000)
+	r.release(storagev1.ReleaseMode_RELEASE_MODE_DEAD_LETTERS, r.now, 1)
+	r.requeueByID(run)
+	r.listItems("1")
+	if got, want := ExecutionID(r.expectLeases("charge 0")[0]), ExecutionID(old.expectLeases("charge 0")[0]); got != want {
+		t.Errorf("the item is %s, but was %s", got, want)
+	}
+}
+
+func TestAnAdvanceStartsOnlyAFewLargeWorkflows(t *testing.T) {
+	const jobs = 20
+	r := newOrderingShard(t)
+	for i := range jobs {
+		r.createJob(fmt.Sprint(i), &storagev1.Schedule{}, func(c *storagev1.CreateJob) {
+			c.Template.Steps = []*storagev1.Step{{Name: "large", HasPayload: true, Payload: make([]byte, 250<<10)}}
+		})
+	}
+	if res := r.must(&storagev1.Command{Advance: &storagev1.Advance{}}); res.Fired != 4 || !res.MoreDue {
+		t.Errorf("one entry started %d runs", res.Fired)
+	}
+	if n := len(r.leaseAll()); n != jobs {
+		t.Errorf("%d runs started in all", n)
+	}
+}
+
+func TestAnOverlapPolicyCanBeAddedDuringAFanOutAndCancelsATriggeredRun(t *testing.T) {
+	r := startBilling(t, func(c *storagev1.CreateJob) {
+		c.Schedule, c.Template.Steps[1].Parallelism = everyMinute(), 2*bound.MaxAdoptedExecutions
+	})
+	r.must(&storagev1.Command{TriggerJob: &storagev1.TriggerJob{Tenant: "t", JobId: "billing", Discriminator: "now"}})
+	run := r.listItems("1000")
+	r.must(&storagev1.Command{UpdateJob: &storagev1.UpdateJob{
+		Tenant: "t", JobId: "billing", Fields: []string{"overlap", "strict_overlap"}, Overlap: storagev1.Overlap_OVERLAP_CANCEL_RUNNING, StrictOverlap: true,
+	}})
+	r.now += bound.MinuteMS
+	r.expectLeases("list")
+	r.expectState(run, "cancelled")
+}
+
+func TestADrainingQueueCountsFutureStepsAndRefusesNewOnes(t *testing.T) {
+	for want, schedule := range map[QueueLeft]*storagev1.Schedule{{Waiting: 1}: {DelayMs: 1000}, {Recurring: 1}: everyMinute()} {
+		r := startBilling(t, func(c *storagev1.CreateJob) { c.Schedule = schedule })
+		r.must(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "mail", Version: 1, Draining: true}})
+		var got QueueLeft
+		if query.CountLeft(r.s, map[string]*QueueLeft{"mail": &got}, func(int) bool { return false }); got != want {
+			t.Errorf("the queue has %+v left, want %+v", got, want)
+		}
+		r.expectRefusal(&storagev1.Command{UpdateJob: &storagev1.UpdateJob{
+			Tenant: "t", JobId: "billing", Fields: []string{"steps"}, Template: &storagev1.Template{Steps: []*storagev1.Step{{Name: "new", Queue: "mail"}}},
+		}}, `step "new"`)
+	}
+}
+
+func TestADebounceThatSupersedesRetriesCancelsARunningWorkflow(t *testing.T) {
+	r := newOrderingShard(t)
+	var runIDs []string
+	for range 2 {
+		r.createJob("{k}", &storagev1.Schedule{}, func(c *storagev1.CreateJob) {
+			c.DebounceKey, c.SupersedeRetries, c.Template.Retry.MaxAttempts, c.Template.Steps = "k", true, 2, []*storagev1.Step{{Name: "index"}}
+		})
+		step := r.expectLeases("index")[0]
+		r.report(step, "failed", 1000)
+		runIDs = append(runIDs, RunID(step))
+	}
+	r.expectState(runIDs[0], "cancelled")
+	r.expectState(runIDs[1], "running")
 }

@@ -337,8 +337,8 @@ func (ld *loader) loadLeases(sh *shard) error {
 			return false
 		}
 		leases = append(leases, &storagev1.Execution{
-			ClaimId: e.ClaimId, Fencing: e.Fencing, Tenant: e.Tenant,
-			Template: &storagev1.Template{Queue: e.Template.GetQueue(), FairnessKey: e.Template.GetFairnessKey()},
+			ClaimId: e.ClaimId, Fencing: e.Fencing, Tenant: e.Tenant, Kind: e.Kind,
+			Template: &storagev1.Template{Queue: e.Template.GetQueue(), FairnessKey: e.Template.GetFairnessKey(), Sequence: e.Template.GetSequence()},
 		})
 		return true
 	})

@@ -71,6 +71,7 @@ func (s *Starter) waitForOthers(e *storagev1.Execution) bool {
 	default:
 		return false
 	}
+	s.Tx.ChargeBytes(e.SizeVT())
 	return true
 }
 
@@ -83,6 +84,9 @@ func (s *Starter) mayStart(e *storagev1.Execution) bool {
 	case s.Executions.CancelByTask(e):
 		return false
 	case stop == storagev1.JobState_JOB_STATE_DELETED, s.Runs.HasStopped(e):
+		s.Executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
+		return false
+	case e.Template.GetSequence() != nil && s.Tasks.IsDeleting(e): // the task may have deleted the jobs before it
 		s.Executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
 		return false
 	case s.Status.Successor(e) != "":

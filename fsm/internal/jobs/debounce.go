@@ -126,8 +126,6 @@ func (cr *Creator) replaceByNewJob(c *storagev1.CreateJob, old *storagev1.Job, r
 func (cr *Creator) succeedStarted(c *storagev1.CreateJob, oldID string, run *search.OneShotRun, item *result.Item) {
 	isRunning := run.Execution == nil
 	switch supersedes := cr.supersedes(c); {
-	case supersedes && run.Execution.GetState() == storagev1.ExecutionState_EXECUTION_STATE_RUNNING:
-		// A workflow run may finish, as a running attempt may.
 	case supersedes && isRunning:
 		key := keys.Job(c.Tenant, oldID)
 		old := rows.JobAt(cr.Tx, key)

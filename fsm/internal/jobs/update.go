@@ -192,6 +192,11 @@ func (u *update) check() *result.Refusal {
 			return r
 		}
 	}
+	if u.has("steps") {
+		if r := u.Settings.StepDrainRefusal(c.Template); r != nil {
+			return r
+		}
+	}
 	if r := spec.ValidForJob(c.Fields, j); r != nil {
 		return r
 	}

@@ -94,6 +94,14 @@ func (u *update) overlapAfter() (policy storagev1.Overlap, strict bool) {
 	return policy, strict
 }
 
+// overlapFinder searches for the executions that can block an occurrence. Steps can do so only if they are a deleted job's.
+func (u *update) overlapFinder() *search.Finder {
+	f := search.NewFinder(u.Tx, bound.MaxFindRows)
+	_, strict := u.overlapAfter()
+	f.SkipsSteps = !strict || u.Status.Marker(u.c.Tenant, u.c.JobId).DeletedTo == 0
+	return f
+}
+
 // checkOverlap refuses a new overlap policy if the job has too many live executions to
 // track.
 func (u *update) checkOverlap() *result.Refusal {
@@ -105,7 +113,7 @@ func (u *update) checkOverlap() *result.Refusal {
 	if !u.adopts {
 		return nil
 	}
-	f := search.NewFinder(u.Tx, bound.MaxFindRows)
+	f := u.overlapFinder()
 	_, complete := f.Live(u.c.Tenant, u.c.JobId, bound.MaxAdoptedExecutions)
 	if f.Exceeded() {
 		return &result.Refusal{
@@ -131,7 +139,7 @@ func (u *update) setOverlap() {
 	j.Overlap, j.StrictOverlap = u.overlapAfter()
 	if u.adopts {
 		// This includes executions that the old schedule has just created.
-		live, _ := search.NewFinder(u.Tx, bound.MaxFindRows).Live(u.c.Tenant, u.c.JobId, bound.MaxAdoptedExecutions+3*bound.MaxOccurrences)
+		live, _ := u.overlapFinder().Live(u.c.Tenant, u.c.JobId, bound.MaxAdoptedExecutions+3*bound.MaxOccurrences)
 		u.Scheduler.TrackLive(j, live)
 	}
 	if j.Overlap == storagev1.Overlap_OVERLAP_SKIP {

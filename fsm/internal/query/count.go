@@ -97,39 +97,42 @@ func CountLeft(r rows.Reader, left map[string]*QueueLeft, enough func(rows int) 
 		read++
 		return !more
 	}
-	countExecutions := func(kind byte, count func(*QueueLeft)) {
-		rows.ScanKind(r, kind, func(key, value []byte) bool {
-			if !spend() {
-				return false
-			}
-			queue := rows.QueueIn(key, value)
-			if l := left[string(queue)]; l != nil {
+	// add counts a row in its own queue and in those of its steps.
+	add := func(queue string, key, value []byte, count func(*QueueLeft)) {
+		if l := left[queue]; l != nil {
+			count(l)
+		}
+		var others []string
+		if key[0] == keys.KindHeld && rows.StateIn(value) == storagev1.ExecutionState_EXECUTION_STATE_RUNNING {
+			others = queuesAhead(r, keys.MustIdentity(key))
+		} else {
+			others = rows.StepQueues(r, key, value)
+		}
+		for _, other := range others {
+			if l := left[other]; l != nil && other != queue {
 				count(l)
 			}
-			if kind == keys.KindHeld && rows.StateIn(value) == storagev1.ExecutionState_EXECUTION_STATE_RUNNING {
-				for _, other := range queuesAhead(r, keys.MustIdentity(key)) {
-					if l := left[other]; l != nil && other != string(queue) {
-						count(l)
-					}
-				}
+		}
+	}
+	countExecutions := func(kind byte, count func(*QueueLeft)) {
+		rows.ScanKind(r, kind, func(key, value []byte) bool {
+			if spend() {
+				add(string(rows.QueueIn(key, value)), key, value, count)
 			}
-			return true
+			return !more
 		})
 	}
+	waiting := func(l *QueueLeft) { l.Waiting++ }
 	countExecutions(keys.KindLeased, func(l *QueueLeft) { l.Running++ })
-	countExecutions(keys.KindHeld, func(l *QueueLeft) { l.Waiting++ })
+	countExecutions(keys.KindHeld, waiting)
 	r.Scan(keys.TimerStart(rows.ReadMeta(r).GetLowWaterMs()), []byte{keys.KindTimer + 1}, func(key, value []byte) bool {
 		if !spend() {
 			return false
 		}
-		t := rows.MustTimerRef(key, value)
-		l := left[t.Queue]
-		switch {
-		case l == nil:
-		case t.Kind == keys.TimerRecurring:
-			l.Recurring++
-		default:
-			l.Waiting++
+		if t := rows.MustTimerRef(key, value); t.Kind == keys.TimerRecurring {
+			add(t.Queue, key, value, func(l *QueueLeft) { l.Recurring++ })
+		} else {
+			add(t.Queue, key, value, waiting)
 		}
 		return true
 	})

@@ -2,6 +2,7 @@ package recurring
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
@@ -63,7 +64,7 @@ func (bf *Backfills) Start(c *storagev1.StartBackfill) result.Result {
 	case j.Schedule.Cron != nil && c.ExpectedVersion != j.Version:
 		return result.Result{Refusal: result.Refuse(result.Moved, "the job is at version %d", j.Version)}
 	}
-	if r := bf.Settings.NewWorkRefusal(c.OverQuota, j.Template.GetQueue()); r != nil {
+	if r := cmp.Or(bf.Settings.NewWorkRefusal(c.OverQuota, j.Template.GetQueue()), bf.Settings.StepDrainRefusal(j.Template)); r != nil {
 		return result.Result{Refusal: r}
 	}
 	if e := j.Schedule.Every; e != nil {

@@ -90,6 +90,7 @@ const (
 	templatePriority  protowire.Number = 2
 	templateFairness  protowire.Number = 3
 	templateBlobSize  protowire.Number = 13
+	templateSteps     protowire.Number = 16
 	JobSchedule       protowire.Number = 7
 	jobTemplate       protowire.Number = 11
 	JobZoneChange     protowire.Number = 32

@@ -103,3 +103,24 @@ func ScanEndedItems(r Reader, run keys.Identity, p *storagev1.StepProgress, from
 	}
 	return next
 }
+
+// StepQueues returns the queues that are named by the steps of the workflow in a held row, or of the one that a timer starts.
+func StepQueues(r Reader, key, value []byte) (queues []string) {
+	var template []byte
+	if t, _ := keys.ParseTimer(key); t.Kind == keys.TimerRecurring {
+		template, _ = FieldBytes(jobRowOfTimer(r, &t, value), jobTemplate)
+	} else if t.Kind == keys.TimerOneShot || key[0] == keys.KindHeld {
+		template, _ = FieldBytes(value, executionTemplate)
+	}
+	if first, _ := FieldBytes(template, templateSteps); first == nil {
+		return nil
+	}
+	t := &storagev1.Template{}
+	MustDecode(key, template, t.UnmarshalVT)
+	for _, step := range t.Steps {
+		if !slices.Contains(queues, step.Queue) {
+			queues = append(queues, step.Queue)
+		}
+	}
+	return queues
+}

@@ -134,6 +134,8 @@ func resume(run *storagev1.Run, definition *storagev1.Template) {
 	for i, p := range run.Steps {
 		p.CancelFrom = 0
 		switch hadInvalidInput := failed.Has(i) && p.Failed == 0; {
+		case p.State == storagev1.StepState_STEP_STATE_PENDING:
+			// The run was restored. The old cluster may have run this step, so workers must see the same ids.
 		case graph.Ancestors[i].Overlaps(failed), hadInvalidInput:
 			run.Steps[i], pending[i].Generation = pending[i], p.Generation+1
 		case failed.Has(i):

@@ -104,10 +104,24 @@ func (reg *Registry) Untrack(id string) {
 
 // IsTargeted reports whether an unfinished task cancels or deletes a one-shot job.
 func (reg *Registry) IsTargeted(tenant, jobID string, j *storagev1.Job) bool {
-	targets := func(t *storagev1.Task) bool {
-		f := t.Filter
-		return !t.DryRun && filters.CoversJob(t, tenant, jobID, j.Incarnation) && (f.Queue == "" || f.Queue == j.Queue) &&
-			filters.MatchesAll(f.Labels, j.Labels)
+	return reg.deletesJob(tenant, jobID, j) || slices.ContainsFunc(reg.cancels, func(t *cancelTask) bool { return targets(t.Task, tenant, jobID, j) })
+}
+
+// IsDeleting reports whether an unfinished task deletes the one-shot job of e.
+func (reg *Registry) IsDeleting(e *storagev1.Execution) bool {
+	if len(reg.deletes) == 0 {
+		return false
 	}
-	return slices.ContainsFunc(reg.deletes, targets) || slices.ContainsFunc(reg.cancels, func(t *cancelTask) bool { return targets(t.Task) })
+	j := rows.ReadJob(reg.Tx, e.Tenant, e.JobId)
+	return j != nil && reg.deletesJob(e.Tenant, e.JobId, j)
+}
+
+func (reg *Registry) deletesJob(tenant, jobID string, j *storagev1.Job) bool {
+	return slices.ContainsFunc(reg.deletes, func(t *storagev1.Task) bool { return targets(t, tenant, jobID, j) })
+}
+
+func targets(t *storagev1.Task, tenant, jobID string, j *storagev1.Job) bool {
+	f := t.Filter
+	return !t.DryRun && filters.CoversJob(t, tenant, jobID, j.Incarnation) && (f.Queue == "" || f.Queue == j.Queue) &&
+		filters.MatchesAll(f.Labels, j.Labels)
 }

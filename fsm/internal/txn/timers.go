@@ -57,11 +57,15 @@ func (x *Timers) Drop(key []byte) {
 	x.dropped[string(key)] = true
 }
 
-func (x *Timers) due(end []byte, limit int) []DueTimer {
-	var due []DueTimer
+// maxDueBytes limits the timers that one advance reads from bound.WorkflowLevel on, because a row can hold a whole workflow.
+const maxDueBytes = 4 << 20
+
+// due returns the first timers before end and how many of them may fire, which is at most limit. It includes one more if there is one.
+func (x *Timers) due(end []byte, limit int) (due []DueTimer, firing int) {
 	if bytes.Compare(x.from, end) >= 0 {
-		return nil
+		return nil, 0
 	}
+	size := 0
 	x.tx.Scan(x.from, end, func(key, value []byte) bool {
 		if due == nil {
 			due = make([]DueTimer, 0, 16)
@@ -74,16 +78,19 @@ func (x *Timers) due(end []byte, limit int) []DueTimer {
 			panic(keys.Corrupt(t.Key))
 		}
 		due = append(due, t)
-		return len(due) < limit
+		if size += len(row); size >= maxDueBytes && x.tx.Meta.Level >= bound.WorkflowLevel {
+			limit = min(limit, len(due))
+		}
+		return len(due) <= limit
 	})
-	return due
+	return due, min(limit, len(due))
 }
 
 // Advance calls fire for the timers that are due at the entry's stamp, oldest first. It stops
 // after limit timers or MaxBatch executions. fire must remove the timer's row.
 func (x *Timers) Advance(limit int, fire func(*DueTimer)) result.Result {
 	end := keys.TimerStart(x.tx.Stamp + 1)
-	due := x.due(end, limit+1)
+	due, firing := x.due(end, limit)
 	x.advancing = true
 	// Assume that all due timers will fire. Any that remain or are added lower the
 	// mark again.
@@ -91,7 +98,7 @@ func (x *Timers) Advance(limit int, fire func(*DueTimer)) result.Result {
 		x.from, x.tx.Meta.LowWaterMs = end, x.tx.Stamp+1
 	}
 	fired := 0
-	for fired < min(limit, len(due)) && x.tx.Work < bound.MaxBatch {
+	for fired < firing && x.tx.Work < bound.MaxBatch {
 		if t := &due[fired]; !x.dropped[string(t.Key)] {
 			fire(t)
 		}

@@ -8,7 +8,10 @@ import (
 const workBytes = 1 << 10
 
 // Charge counts the handling of one row of the given size as work.
-func (tx *Tx) Charge(size int) { tx.Work += 1 + size/workBytes }
+func (tx *Tx) Charge(size int) { tx.ChargeBytes(workBytes + size) }
+
+// ChargeBytes is Charge for a row that has already been counted as a small one.
+func (tx *Tx) ChargeBytes(size int) { tx.Work += size / workBytes }
 
 // Wakes queues the workflow runs and the heads of sequences that may be able to continue. It is empty between entries.
 type Wakes struct {

@@ -77,7 +77,7 @@ def test_a_shed_job_is_retried_together_with_its_followers(make_app, proxy, work
         if call.size > limit:
             return Reply(413)
         if call.method == "BatchCreateJobs" and shed:
-            follower = {"error": {"code": "failed_precondition", "field": "job.sequence_key"}}
+            follower = {"error": {"code": "failed_precondition", "field": "sequence_key"}}
             return Reply(200, {"results": [shed.pop()] + [follower] * (len(call.body["items"]) - 1)})
         return call.forward()
 

@@ -3,7 +3,7 @@ import { create, isMessage, type Message } from "@bufbuild/protobuf";
 import { ItemErrorSchema } from "./gen/carillon/v1/errors_pb.js";
 import { BatchCreateJobsResponseSchema, CreateJobRequestSchema } from "./gen/carillon/v1/job_service_pb.js";
 
-const refusal = { code: "failed_precondition", field: "job.sequence_key", message: "not sent, because an earlier job of its sequence failed" };
+const refusal = { code: "failed_precondition", field: "sequence_key", message: "not sent, because an earlier job of its sequence failed" };
 
 /** The sequences in which an item of one batch has failed. */
 export class FailedSequences {

@@ -52,7 +52,7 @@ for (const [tenant, limit, fault, requestId] of [
     const errors = results.map(({ result }) => (result.case === "error" ? result.value : undefined));
     const refused = "failed_precondition";
     assert.deepEqual(errors.map((error) => error?.code ?? "ok"), ["ok", "invalid_argument", refused, "ok", "ok", "ok", refused, refused]);
-    assert.equal(CarillonError.fromItem(errors[2]!).violations[0]?.field, "job.sequence_key");
+    assert.equal(CarillonError.fromItem(errors[2]!).violations[0]?.field, "sequence_key");
     assert.equal((await client.jobs.listJobs({ tenant })).jobs.length, 4);
   });
 }

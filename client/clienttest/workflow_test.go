@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest"
@@ -36,6 +37,7 @@ func TestStepsAreRoutedByHeaderThenNameThenDefault(t *testing.T) {
 		{Name: "alert", After: []string{"report"}, When: client.WhenFailed},
 		{Name: "tidy", After: []string{"alert"}, When: client.WhenAlways, Payload: []byte{}},
 	}})
+	srv.Advance(time.Second)
 	run, err := srv.Client().WaitJob(t.Context(), &carillonv1.WaitJobRequest{Id: receipt.ID})
 	if err != nil {
 		t.Fatal(err)

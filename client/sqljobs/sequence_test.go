@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/sqljobs"
@@ -18,6 +19,7 @@ func (f *fixture) expectRuns(want ...string) {
 		runs <- string(e.Payload)
 		return nil, nil
 	})
+	f.server().Advance(time.Second)
 	f.await("all jobs have run", func() bool { return len(runs) == len(want) })
 	var got []string
 	for range want {
@@ -59,6 +61,7 @@ func TestARowWithoutItsSequenceColumnIsParkedAndRetriedInOrder(t *testing.T) {
 		}
 		_, err := f.outbox.Retry(f.Context(), parked[1].ID, parked[0].ID)
 		f.must(err)
+		f.awaitRows(1, sqljobs.Parked)
 		f.expectRuns("first", "second", "third")
 	})
 }

@@ -181,7 +181,7 @@ func TestResponsesThatContradictTheDocumentAreFound(t *testing.T) {
 
 func TestEveryOperationRespondsAsDocumented(t *testing.T) {
 	c := newChecker(t)
-	for _, calls := range []func(*checker){callSettings, callJobs, callWorkers, callViews, callEvents, callOperations, callBadly, callDeletes, callAccess} {
+	for _, calls := range []func(*checker){callSettings, callJobs, callWorkers, callWorkflows, callViews, callEvents, callOperations, callBadly, callDeletes, callAccess} {
 		calls(c)
 	}
 	for path, item := range c.doc.Paths.Map() {
@@ -252,6 +252,15 @@ func callWorkers(c *checker) {
 	c.ok("POST "+execution+"/complete", `{`+token+`, "failed": {"error": "timeout", "retryAfter": "600s"}}`)
 	c.ok("POST "+execution+"/retry", "")
 	c.ok("POST "+execution+"/cancel", `{"reason": "obsolete"}`)
+}
+
+func callWorkflows(c *checker) {
+	c.ok("POST /v1/jobs", `{"queue": "flows", "sequenceKey": "k", "sequenceOnFailure": "SEQUENCE_ON_FAILURE_CONTINUE"}`)
+	c.ok("POST /v1/jobs", `{"id": "flow", "queue": "flows", "schedule": {"delay": "3600s"},
+		"steps": [{"name": "a", "payloadJson": {"n": 1}}, {"name": "b", "after": ["a"], "forEach": "a", "when": "STEP_CONDITION_ALWAYS"}]}`)
+	c.ok("GET /v1/jobs/flow?payloadFormat=PAYLOAD_FORMAT_JSON", "")
+	run := decode[struct{ ExecutionID string }](c.t, c.ok("POST /v1/jobs/flow/trigger", ""))
+	c.ok("GET /v1/executions/"+url.PathEscape(run.ExecutionID)+"/steps?step=a", "")
 }
 
 func callViews(c *checker) {

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -70,6 +71,40 @@ func (c coverage) requireValues(t *testing.T, enums ...protoreflect.Enum) {
 			if name := values.Get(i).Name(); !c[name] {
 				t.Errorf("%s never took effect", name)
 			}
+		}
+	}
+}
+
+// addWorkflows notes the situations that the sequences and runs of a shard are in, and those that they are not in.
+func (c coverage) addWorkflows(s *memState) {
+	note := func(name protoreflect.Name, isSeen bool) { c[name] = c[name] || isSeen }
+	note("a stalled sequence", ReadMeta(s).StalledSequences > 0)
+	rows.ScanKind(s, KindSequence, func(key, _ []byte) bool {
+		m := rows.Get[storagev1.SequenceMember](s, key)
+		note("a deferred wake of a sequence", m.WakeMs != 0)
+		note("a job that rejoined its sequence", m.Position != m.Incarnation)
+		return true
+	})
+	rows.ScanKind(s, KindRun, func(key, _ []byte) bool {
+		run := rows.Get[storagev1.Run](s, key)
+		note("a deferred wake of a run", run.WakeMs != 0)
+		note("a stopped run with live items", run.Stopped && rows.HasLiveItems(run))
+		for _, p := range run.Steps {
+			note("a fan-out over an array", p.Succeeded > 1 && p.Offset > 0)
+			note("a fan-out over integers", p.Succeeded > 1 && p.Offset == 0)
+			note("a step with invalid input", p.State == storagev1.StepState_STEP_STATE_FAILED && p.Failed == 0)
+			note("a step that succeeded after a requeue", p.Generation > 0 && p.Succeeded > 0)
+		}
+		return true
+	})
+}
+
+// requireWorkflows fails the test for each situation that addWorkflows has looked for in vain.
+func (c coverage) requireWorkflows(t *testing.T) {
+	t.Helper()
+	for name, isSeen := range c {
+		if !isSeen {
+			t.Errorf("the logs never had %s", name)
 		}
 	}
 }

@@ -21,6 +21,15 @@ func (r *recorder) history(t *testing.T, mode storagev1.ReleaseMode, n int) {
 		incidents[i]()
 		r.play(n)
 	}
+	r.cancelNewBackfill()
+}
+
+// cancelNewBackfill starts a backfill and cancels it. A random cancellation seldom names one that exists.
+func (r *recorder) cancelNewBackfill() {
+	if b := r.backfill().StartBackfill; b != nil {
+		r.entry(&storagev1.Command{StartBackfill: b},
+			&storagev1.Command{CancelBackfill: &storagev1.CancelBackfill{Tenant: b.Tenant, JobId: b.JobId, Id: b.Id}})
+	}
 }
 
 // seal ends the shard's life with a split, after which a few more commands arrive.

@@ -121,7 +121,9 @@ func (r *recorder) expand() *storagev1.Command {
 			c.Horizon.NextMs = next[pass:]
 			c.Horizon.Skipped = slices.DeleteFunc(c.Horizon.Skipped, func(v *storagev1.RangeVerdict) bool { return v.ToMs <= c.PassedToMs })
 		}
-		x.Items = append(x.Items, c)
+		if end := j.Schedule.Cron.EndMs; end == 0 || c.FromMs < end { // an evaluator finds nothing after the end
+			x.Items = append(x.Items, c)
+		}
 		return len(x.Items) < 8
 	})
 	return &storagev1.Command{Expand: x}

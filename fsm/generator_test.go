@@ -152,6 +152,9 @@ func (r *recorder) play(n int) {
 		if r.hasWorkflows() && r.oneIn(50) {
 			r.fullEntry(r.advance(), r.workOnDependents(), r.operateOnDependent())
 		}
+		if r.hasWorkflows() && r.oneIn(50) {
+			r.driveRun()
+		}
 	}
 }
 

@@ -144,3 +144,27 @@ func (r *recorder) fullEntry(cmds ...*storagev1.Command) {
 	r.entry(append(cmds, &storagev1.Command{Heartbeats: &storagev1.Heartbeats{Items: stale}})...)
 	r.entry(&storagev1.Command{Housekeep: &storagev1.Housekeep{Limit: 1, TrimEventsBelow: r.m.Meta().EventOffset}})
 }
+
+// driveRun creates a workflow with a fan-out and serves it promptly, with a requeue if it fails. Random traffic alone seldom takes a
+// run that far. It stops after a random number of entries, and leaves the rest to that traffic.
+func (r *recorder) driveRun() {
+	r.n++
+	c := &storagev1.CreateJob{Tenant: r.tenant(), JobId: r.job(), Hash: rows.EncodeU64(uint64(r.n)), Schedule: &storagev1.Schedule{}}
+	c.Template = &storagev1.Template{Queue: "steps", Retry: &storagev1.RetryPolicy{MaxAttempts: 1}}
+	withFanOut(c)
+	r.entry(&storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{c}}}, &storagev1.Command{Advance: &storagev1.Advance{}})
+	for range 4 + r.rng.IntN(16) {
+		cmd := r.workOnDependents()
+		for _, done := range cmd.GetCompletions().GetItems() {
+			done.Result = []byte(pick(r, `["a","b","c"]`, `3`))
+		}
+		switch run, _ := FindOneShot(r.s, c.Tenant, c.JobId); run.Execution.GetState() {
+		case storagev1.ExecutionState_EXECUTION_STATE_DEAD:
+			r.entry(&storagev1.Command{RequeueDead: &storagev1.RequeueDead{ExecutionIds: []string{run.ID.String()}}})
+		case storagev1.ExecutionState_EXECUTION_STATE_RUNNING:
+			r.entry(cmd)
+		default:
+			return
+		}
+	}
+}

@@ -60,7 +60,7 @@ func showOccurrence(o *Occurrence) string {
 // pages of any size, and ranges of time cut out what they should.
 func TestOccurrencesAreWhole(t *testing.T) {
 	seen := 0
-	for seed := range uint64(8) {
+	for seed := range uint64(12) {
 		r := recordLog(seed, 300)
 		for n := range 30 {
 			for _, tenant := range []string{"t", "t-1"} {

@@ -47,6 +47,7 @@ func TestRandomLogs(t *testing.T) {
 	}
 	used.requireCommands(t, MaxLevel)
 	used.requireValues(t, storagev1.TaskKind(0), storagev1.ReleaseMode(0))
+	used.requireWorkflows(t)
 	if occurrences == 0 || timeouts == 0 {
 		t.Errorf("the logs have %d occurrences of recurring jobs and %d timeouts", occurrences, timeouts)
 	}
@@ -84,6 +85,7 @@ func checkLog(t *testing.T, r *recorder, used coverage) {
 		if f.copier.isDone() && i%8 == 0 {
 			f.copier.verify(t, f.memState)
 		}
+		used.addWorkflows(f.memState)
 		oneRuns(t, f.memState)
 		stopped.check(t, f.m, f.memState, results)
 		if events.compare(t, f.memState); t.Failed() {

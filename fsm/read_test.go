@@ -101,7 +101,7 @@ func executionIDs(list []*storagev1.Execution) []string {
 
 // TestHistoryPages: the pages of a job's history hold each item once.
 func TestHistoryPages(t *testing.T) {
-	r := recordLog(6, 400)
+	r := recordLog(6, 600)
 	items := 0
 	for i := range 30 {
 		job := fmt.Sprintf("job-%d", i)

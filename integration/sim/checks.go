@@ -290,8 +290,14 @@ func (k *checks) loaded(n *node, s *replica.ReplicaState) {
 	}
 }
 
-// acknowledged checks R5: when a command is acknowledged, its entry is synced on a majority of the configuration in force,
-// which is the one from before or after the current loop iteration.
+// formerConf is a replaced configuration, and the commit index that was reached under it.
+type formerConf struct {
+	conf      replica.Conf
+	committed uint64
+}
+
+// acknowledged checks R5: when a command is acknowledged, its entry is synced on a majority of the configuration that committed it.
+// That is the one from before or after the current loop iteration, unless the entry was still waiting to be applied at a change.
 func (k *checks) acknowledged(n *node, shard uint32, cmd *storagev1.Command, result fsm.Result, err error) {
 	if err != nil || isSealed(result) { // a sealed shard refuses commands without an entry
 		return
@@ -326,6 +332,9 @@ func (k *checks) acknowledged(n *node, shard uint32, cmd *storagev1.Command, res
 		return err == nil && holds
 	}
 	before := n.before[shard]
+	if former := n.former[shard]; index <= former.committed {
+		before = former.conf
+	}
 	if !quorum(r.Conf, durable) && (len(before.Voters) == 0 || !quorum(before, durable)) {
 		n.c.fail("R5: entry %d of shard %d was acknowledged while not durable on a majority of %+v", index, shard, r.Conf)
 	}

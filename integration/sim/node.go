@@ -53,6 +53,8 @@ type node struct {
 	// turnDue is set while a loop iteration is scheduled. waits holds the iterations waiting for a sync, oldest first.
 	turnDue bool
 	waits   []replica.Turn
+	// former holds each replica's previous configuration.
+	former map[uint32]formerConf
 	// before holds the replicas' configurations from before the last loop iteration, and placed the log index of each of an
 	// iteration's commands.
 	before map[uint32]replica.Conf
@@ -184,7 +186,7 @@ func (n *node) start() {
 	n.core, n.turnDue, n.waits = core, false, nil
 	n.syncDelay, n.pausedUntil, n.frozenAt = 2*millisecond, 0, 0
 	n.awake()
-	n.before, n.placed = map[uint32]replica.Conf{}, map[*storagev1.Command]uint64{}
+	n.former, n.before, n.placed = map[uint32]formerConf{}, map[uint32]replica.Conf{}, map[*storagev1.Command]uint64{}
 	n.evaluator = n.c.evaluator()
 	n.heard, n.leaderships = map[string]int64{}, map[uint32]*leadership{}
 	n.permits = &asker{n: n}
@@ -287,6 +289,11 @@ func (n *node) turn() {
 	if err != nil {
 		n.stopped(err)
 		return
+	}
+	for _, shard := range n.c.everyShard {
+		if at, ok := n.core.Inspect(shard); ok && !sameConf(n.before[shard], at.Conf) {
+			n.former[shard] = formerConf{n.before[shard], at.Commit}
+		}
 	}
 	if n.c.cfg.Archive {
 		n.archiver.afterTurn()

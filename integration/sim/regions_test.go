@@ -187,3 +187,11 @@ func TestAStandbyFollowsASplitWithoutASnapshot(t *testing.T) {
 		s.awaitPhase(backend.SplitDone)
 	})
 }
+
+// With this seed, the home commits an entry just before a switchover adds the other region's votes, and applies it just after.
+func TestAnEntryIsDurableInTheConfigurationThatCommittedIt(t *testing.T) {
+	testtier.Slow(t)
+	if _, err := Run(configOf(1004)); err != nil {
+		t.Fatal(err)
+	}
+}

@@ -111,3 +111,9 @@ func TestStepsOutsideTheGrantsAreNotExplained(t *testing.T) {
 		t.Errorf("an operator of mail gets %s", body)
 	}
 }
+
+func TestARunWithInvalidInputNeedsANewRunInsteadOfARequeue(t *testing.T) {
+	s := newScene(t, 1)
+	s.startFanOut(-1)
+	shows(t, s.explained("flow", ""), "neither a JSON array", "jobs trigger")
+}

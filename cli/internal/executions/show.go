@@ -2,6 +2,7 @@ package executions
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -21,8 +22,11 @@ func Show(c *cmd.Call, e *carillonv1.Execution) error {
 	if err := c.Print.Message(e, executionRows(e)); err != nil || c.Print.JSON {
 		return err
 	}
+	if isRun(e) {
+		return errors.Join(showRunError(c.Print.Out, e), showResult(c.Print.Out, e.GetResult()))
+	}
 	if len(e.GetAttempts()) == 0 {
-		return showResult(c.Print.Out, e.GetResult()) // a workflow run has one
+		return nil
 	}
 	rows := append([][]string{nil, {"ATTEMPT", "STARTED", "LATE", "ENDED", "OUTCOME", "WORKER", "ERROR"}}, attemptRows(e)...)
 	if err := c.Print.Table(rows); err != nil {
@@ -32,6 +36,14 @@ func Show(c *cmd.Call, e *carillonv1.Execution) error {
 		return err
 	}
 	return showResult(c.Print.Out, e.GetResult())
+}
+
+// showRunError prints the error of a workflow run in full if it does not fit in a table cell. The cause comes last in it.
+func showRunError(w io.Writer, run *carillonv1.Execution) error {
+	if text := run.GetError(); text != "" && cell.FirstLine(text) != text {
+		return output.Block(w, "Error:", text)
+	}
+	return nil
 }
 
 // showResult prints a text result in full if it did not fit in its table cell.

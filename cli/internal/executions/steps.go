@@ -60,12 +60,16 @@ func listSteps(ctx context.Context, c *cmd.Call) error {
 	if err := c.Print.Table(slices.Concat(run, StepRows(first), [][]string{nil})); err != nil {
 		return err
 	}
-	return cmd.List(c, "executions", all, []string{"STEP", "ITEM", "STATE", "ATTEMPT", "ID", "RESULT", "ERROR"}, func(e *carillonv1.Execution) []string {
+	err = cmd.List(c, "executions", all, []string{"STEP", "ITEM", "STATE", "ATTEMPT", "ID", "RESULT", "ERROR"}, func(e *carillonv1.Execution) []string {
 		return []string{
 			e.GetStep(), itemText(e), stateText(e), attemptOf(e, "/"), e.GetId(),
 			cell.OrDash(cell.Data(e.GetResult())), cell.Error(e.GetError(), e.GetRedacted()),
 		}
 	})
+	if err != nil {
+		return err
+	}
+	return showRunError(c.Print.Out, first.GetRun())
 }
 
 // printStepsJSON prints all pages as one response. It streams the executions, because a run may have 100,000.

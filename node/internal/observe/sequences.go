@@ -22,6 +22,6 @@ func (mo *Monitor) watchSequences() {
 			return // a partial count must not clear the alarm
 		}
 	}
-	mo.Alarms.Set("sequence-stalled", stalled > 0, fmt.Sprintf("sequences that wait for a dead letter to be requeued or purged: %d; "+
-		"find them with `carillon dead-letters list`, and the jobs behind them with `carillon executions list --state blocked`", stalled))
+	mo.Alarms.Set("sequence-stalled", stalled > 0, fmt.Sprintf("sequences stopped by a dead letter: %d; requeue or purge those dead letters; "+
+		"find them with 'carillon dead-letters list', and the jobs behind them with 'carillon executions list --state blocked'", stalled))
 }

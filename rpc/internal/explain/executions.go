@@ -148,7 +148,25 @@ func (in *Input) dead(e *storagev1.Execution) finding {
 	if fsm.HoldsPosition(e) {
 		f.Message += fmt.Sprintf(" Later jobs of sequence %q wait until it is requeued and finishes, or is purged.", e.Template.GetSequence().GetKey())
 	}
+	if p := stepWithInvalidInput(in.Steps[e]); p != nil { // its error names only steps and limits, so any reader may see it
+		f.Message += fmt.Sprintf(" Step %s could not start, because %s. A requeue keeps successful results, so correct the worker and start a new run.",
+			p.Name, p.Error)
+		return f
+	}
 	return f.fix(remedy, command("dead-letters requeue", fsm.ExecutionID(e)))
+}
+
+// stepWithInvalidInput returns a step that failed without running, unless an execution failed too, which a requeue would repeat.
+func stepWithInvalidInput(steps []*storagev1.StepProgress) (found *storagev1.StepProgress) {
+	for _, p := range steps {
+		if p.Failed > 0 {
+			return nil
+		}
+		if p.State == storagev1.StepState_STEP_STATE_FAILED && found == nil {
+			found = p
+		}
+	}
+	return found
 }
 
 func deadCause(e *storagev1.Execution) string {

@@ -22,7 +22,7 @@ func (in *Input) blocked(e *storagev1.Execution) finding {
 	case in.Head.Deleted:
 		return f
 	case fsm.HoldsPosition(head):
-		return f.fix("Requeue that job, or give purge instead of requeue to continue without it", command("dead-letters requeue", fsm.ExecutionID(head)))
+		return f.fix("Purge that dead letter to continue without it, or requeue it", command("dead-letters requeue", fsm.ExecutionID(head)))
 	}
 	return f.fix("Look at that job", command("jobs explain --tenant "+shellword.Quote(e.Tenant), e.BlockedBy))
 }

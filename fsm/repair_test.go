@@ -285,7 +285,7 @@ func TestRepairIsRefusedAtLevel1(t *testing.T) {
 
 func TestRepairRefusesOversizedAndMalformedCommandsWhole(t *testing.T) {
 	sh := damagedShards(t, 1, without(KindTimer, timerOf(TimerRecurring)))[0]
-	row, before, gauges := Diagnose(sh.s).Rows[0], sh.s.hash(), rows.GaugesOf(sh.m.Meta())
+	row, before, gauges := Diagnose(sh.s).Rows[0], sh.s.hash(), len(rows.GaugesOf(sh.m.Meta()))
 	rows := func(n int) []*storagev1.RepairRow { return slices.Repeat([]*storagev1.RepairRow{row}, n) }
 	usage := func(n int) *storagev1.Recount {
 		return &storagev1.Recount{Usage: slices.Repeat([]*storagev1.UsageCorrection{{Tenant: "nobody"}}, n)}
@@ -302,7 +302,7 @@ func TestRepairRefusesOversizedAndMalformedCommandsWhole(t *testing.T) {
 		{"rows", &storagev1.Repair{Rows: append(rows(1), &storagev1.RepairRow{Key: []byte("A")})}},
 		{"recount.usage", &storagev1.Repair{Rows: rows(1), Recount: usage(MaxRepairRows + 1)}},
 		{"recount.counters", &storagev1.Repair{Rows: rows(1), Recount: counters(1, "fencing")}},
-		{"recount.counters", &storagev1.Repair{Rows: rows(1), Recount: counters(len(gauges)+1, "jobs")}},
+		{"recount.counters", &storagev1.Repair{Rows: rows(1), Recount: counters(gauges+1, "jobs")}},
 	} {
 		if r := sh.do(&storagev1.Command{Repair: c.repair}).Refusal; r == nil || r.Field != c.field || sh.s.hash() != before {
 			t.Fatalf("refusal %v, want one of %s and no change", r, c.field)

@@ -30,8 +30,8 @@ var importBans = []struct{ from, to, except string }{
 
 // importLimits name all that some packages may import directly from a part of the module.
 var importLimits = []struct{ from, within, only string }{
-	{"fsm/...", "...", "fsm/... internal/{idhash,jobheader} proto/carillon/storage/v1"},
-	{"wheel cron internal/{idhash,jobheader} node/clock", "...", ""},
+	{"fsm/...", "...", "fsm/... internal/{idhash,jobheader,truncate} proto/carillon/storage/v1"},
+	{"wheel cron internal/{idhash,jobheader,truncate} node/clock", "...", ""},
 	{"store", "...", "fsm"},
 	{"cli/... client/clienttest", serverPackages + " internal/{backend,shard,query,eventlog}", "node"},
 }

@@ -71,11 +71,18 @@ func TestApplyCreatesASequenceOnceAndInFileOrder(t *testing.T) {
 
 func TestImportStopsASequenceAtItsFirstBadLine(t *testing.T) {
 	s, file := startReal(t), countdown(2010, "account")
-	for _, mistake := range []string{`"lease":"1ms",`, `"unknown":1,`} { // the server finds the first, and the command the second
+	for _, mistake := range []string{`"lease":"1ms",`, `"unknown":1,`, `,`} { // the server finds the first, and the command the others
 		bad := strings.Replace(file, `"n0013",`, `"n0013",`+mistake, 1)
 		s.prints(bad, "jobs import - --timeout 1m", exit.Failed, `bad +13\n`, "line 2010: skipped, because it follows the bad line 1998")
 		s.expectCountdown(1997)
 	}
 	s.prints(file, "jobs import - --timeout 1m", exit.OK, `created +13\n`)
 	s.expectCountdown(2010)
+}
+
+func TestApplyTellsSequencesApartAndNoticesAnUpdate(t *testing.T) {
+	s, file := startReal(t), countdown(1, "a")+countdown(1, "b")
+	s.prints(file, "apply -f -", exit.OK, "2 created")
+	s.must("jobs", "update", "{a}n0001", "--priority", "7")
+	s.prints(file, "apply -f -", exit.Conflict, "differs in priority;")
 }

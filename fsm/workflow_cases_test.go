@@ -224,16 +224,20 @@ func TestARestoredRunIsOneDeadLetterThatResumes(t *testing.T) {
 	r.expectState(run, "succeeded")
 }
 
-// A replica with an older binary cannot parse such an id, and so writes nothing for it.
-func TestTheIdOfAStepIsMalformedBelowItsLevel(t *testing.T) {
+// A replica with an older binary knows neither, and so writes nothing for them.
+func TestStepIdsAndNewGaugesAreRefusedBelowTheirLevel(t *testing.T) {
 	const id = "t~j~1~w~1~hash.list.0"
 	s := newMemState()
 	results, _ := Open(1, s).Apply(s, 1, &storagev1.Entry{Term: 1, StampMs: epochMS, Commands: []*storagev1.Command{
 		{LeaderStart: &storagev1.LeaderStart{Term: 1}}, raiseTo(WorkflowLevel - 1),
 		{Heartbeats: &storagev1.Heartbeats{Items: []*storagev1.Heartbeat{{ExecutionId: id, Fencing: 1}}}},
 		{PurgeDead: &storagev1.PurgeDead{ExecutionIds: []string{id}, RequestId: "r"}},
+		{Repair: &storagev1.Repair{Recount: &storagev1.Recount{Counters: []*storagev1.CounterCorrection{{Name: "blocked", Counted: 1}}}}},
 	}})
-	for _, res := range results[2:] {
+	if results[4].Refusal == nil {
+		t.Error("the gauge was repaired")
+	}
+	for _, res := range results[2:4] {
 		if refusal := res.Items[0].Refusal; refusal.Code != InvalidArgument {
 			t.Errorf("got %+v", refusal)
 		}
@@ -291,9 +295,14 @@ func TestADrainingQueueCountsFutureStepsAndRefusesNewOnes(t *testing.T) {
 		if query.CountLeft(r.s, map[string]*QueueLeft{"mail": &got}, func(int) bool { return false }); got != want {
 			t.Errorf("the queue has %+v left, want %+v", got, want)
 		}
-		r.expectRefusal(&storagev1.Command{UpdateJob: &storagev1.UpdateJob{
-			Tenant: "t", JobId: "billing", Fields: []string{"steps"}, Template: &storagev1.Template{Steps: []*storagev1.Step{{Name: "new", Queue: "mail"}}},
-		}}, `step "new"`)
+		moveTo := func(queue string) *storagev1.Command {
+			return &storagev1.Command{UpdateJob: &storagev1.UpdateJob{
+				Tenant: "t", JobId: "billing", Fields: []string{"steps"}, Template: &storagev1.Template{Steps: []*storagev1.Step{{Name: "new", Queue: queue}}},
+			}}
+		}
+		r.must(moveTo("mail"))
+		r.must(moveTo("other"))
+		r.expectRefusal(moveTo("mail"), `step "new"`)
 	}
 }
 

@@ -78,10 +78,10 @@ func read(ctx context.Context, paths []string, options Options, l limits) ([]Job
 
 // twice reports jobs that are defined more than once.
 func twice(jobs []Job) (faults Faults) {
-	type name struct{ tenant, id string }
+	type name struct{ tenant, sequenceKey, id string } // the key becomes a part of the stored id
 	first := make(map[name]Job, len(jobs))
 	for _, job := range jobs {
-		at := name{job.Spec.GetTenant(), job.Spec.GetId()}
+		at := name{job.Spec.GetTenant(), job.Spec.GetSequenceKey(), job.Spec.GetId()}
 		if other, ok := first[at]; ok && at.id != "" {
 			faults = append(faults, Fault{
 				File: job.File, Line: job.Line, Field: "id",

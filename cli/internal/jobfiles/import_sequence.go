@@ -42,10 +42,15 @@ func (o *batchOrder) inOrder(ctx context.Context, batch []importLine, send func(
 	}
 }
 
-// rejectJob reports a bad line, and ends the import of its job's sequence there.
+// rejectJob reports a bad line, and ends the import of its job's sequence there. If job is nil, the line could be in any
+// sequence, so it ends all of them; firstBad has that under the zero sequenceID.
 func (im *importer) rejectJob(at position, job *carillonv1.JobSpec, err error) error {
-	if id := sequenceOf(job); id.key != "" {
+	var id sequenceID
+	if job != nil {
+		id = sequenceOf(job)
 		id.tenant = cmp.Or(id.tenant, im.call.Tenant)
+	}
+	if job == nil || id.key != "" {
 		im.mu.Lock()
 		if first, ok := im.firstBad[id]; !ok || at.ordinal < first.ordinal {
 			im.firstBad[id] = at
@@ -59,24 +64,37 @@ func (im *importer) rejectJob(at position, job *carillonv1.JobSpec, err error) e
 func (im *importer) rejectFollowers(batch []importLine) ([]importLine, error) {
 	kept := make([]importLine, 0, len(batch))
 	for _, line := range batch {
-		im.mu.Lock()
-		first, ok := im.firstBad[sequenceOf(line.item.GetJob())]
-		im.mu.Unlock()
-		if !ok || line.ordinal < first.ordinal {
+		if reason := im.reasonToSkip(line); reason == nil {
 			kept = append(kept, line)
-		} else if err := im.reject(line.number, fmt.Errorf("skipped, because it follows the bad line %d in its sequence", first.number)); err != nil {
+		} else if err := im.reject(line.number, reason); err != nil {
 			return nil, err
 		}
 	}
 	return kept, nil
 }
 
-// sequenceFields returns the fields that identify the sequence of an invalid line, as far as they can be read.
+// reasonToSkip returns an error if a line could overtake a bad one.
+func (im *importer) reasonToSkip(line importLine) error {
+	id := sequenceOf(line.item.GetJob())
+	im.mu.Lock()
+	defer im.mu.Unlock()
+	if first, ok := im.firstBad[id]; ok && first.ordinal < line.ordinal {
+		return fmt.Errorf("skipped, because it follows the bad line %d in its sequence", first.number)
+	}
+	if first, ok := im.firstBad[sequenceID{}]; ok && first.ordinal < line.ordinal && id.key != "" {
+		return fmt.Errorf("skipped, because it follows the bad line %d, whose sequence cannot be read", first.number)
+	}
+	return nil
+}
+
+// sequenceFields returns the fields that identify the sequence of an invalid line, or nil if they cannot be read.
 func sequenceFields(line []byte) *carillonv1.JobSpec {
 	var job struct {
 		Tenant, Queue, SequenceKey string
 		SnakeCaseKey               string `json:"sequence_key"`
 	}
-	_ = json.Unmarshal(line, &job) // the caller reports why the line is invalid
+	if json.Unmarshal(line, &job) != nil {
+		return nil // the caller reports why the line is invalid
+	}
 	return &carillonv1.JobSpec{Tenant: job.Tenant, Queue: job.Queue, SequenceKey: cmp.Or(job.SequenceKey, job.SnakeCaseKey)}
 }

@@ -72,7 +72,7 @@ func (s *step) planInSequence(ctx context.Context, api *client.Client) error {
 	if s.current, err = api.GetJob(ctx, &carillonv1.GetJobRequest{Id: s.id(), Tenant: s.tenant()}); err != nil && !errors.Is(err, client.ErrNotFound) {
 		return err
 	}
-	if isRepeat {
+	if isRepeat && s.current.GetVersion() <= 1 { // a repeat says nothing about later updates
 		s.action = actionUnchanged
 		return nil
 	}

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"bytes"
+	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/check"
@@ -48,13 +49,14 @@ func (rp *Repairer) Repair(c *storagev1.Repair) result.Result {
 }
 
 func (rp *Repairer) validate(c *storagev1.Repair) *result.Refusal {
+	gauges := rows.GaugesAtLevel(rp.Tx.Meta)
 	switch {
 	case len(c.Rows) > bound.MaxRepairRows:
 		return result.Invalid("rows", "more than %d", bound.MaxRepairRows)
 	case len(c.Recount.GetUsage()) > bound.MaxRepairRows:
 		return result.Invalid("recount.usage", "more than %d", bound.MaxRepairRows)
-	case len(c.Recount.GetCounters()) > len(rows.GaugesOf(rp.Tx.Meta)):
-		return result.Invalid("recount.counters", "more than %d", len(rows.GaugesOf(rp.Tx.Meta)))
+	case len(c.Recount.GetCounters()) > len(gauges):
+		return result.Invalid("recount.counters", "more than %d", len(gauges))
 	case c.Recount != nil && c.Recount.Repairs != rp.Tx.Meta.Repairs:
 		return result.Refuse(result.Moved, "the shard has been repaired since its rows were counted")
 	}
@@ -64,7 +66,7 @@ func (rp *Repairer) validate(c *storagev1.Repair) *result.Refusal {
 		}
 	}
 	for _, counter := range c.Recount.GetCounters() {
-		if rows.GaugeNamed(rp.Tx.Meta, counter.Name) == nil {
+		if !slices.ContainsFunc(gauges, func(g rows.Gauge) bool { return g.Name == counter.Name }) {
 			return result.Invalid("recount.counters", "there is no counter %q", counter.Name)
 		}
 	}

@@ -193,7 +193,7 @@ func (u *update) check() *result.Refusal {
 		}
 	}
 	if u.has("steps") {
-		if r := u.Settings.StepDrainRefusal(c.Template); r != nil {
+		if r := u.Settings.StepDrainRefusal(&storagev1.Template{Steps: u.stepsInNewQueues()}); r != nil {
 			return r
 		}
 	}
@@ -230,6 +230,13 @@ func (u *update) check() *result.Refusal {
 		return result.Invalid("schedule", "has no future occurrences")
 	}
 	return nil
+}
+
+// stepsInNewQueues returns the update's steps whose queues no step of the job has yet.
+func (u *update) stepsInNewQueues() []*storagev1.Step {
+	return slices.DeleteFunc(slices.Clone(u.c.Template.Steps), func(step *storagev1.Step) bool {
+		return slices.ContainsFunc(u.template().GetSteps(), func(old *storagev1.Step) bool { return old.Queue == step.Queue })
+	})
 }
 
 func (u *update) run() {

@@ -3,6 +3,7 @@ package rows
 import (
 	"bytes"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -164,6 +165,16 @@ func GaugesOf(m *storagev1.Meta) [11]Gauge {
 		{"retrying", &m.Retrying}, {"held", &m.Held}, {"dead", &m.Dead}, {"parked", &m.Parked},
 		{"blocked", &m.Blocked}, {"running", &m.Running}, {"stalled_sequences", &m.StalledSequences},
 	}
+}
+
+// GaugesAtLevel returns the gauges that all replicas know at m's level.
+func GaugesAtLevel(m *storagev1.Meta) []Gauge {
+	const beforeWorkflows = 8
+	gauges := GaugesOf(m)
+	if m.Level < bound.WorkflowLevel {
+		return gauges[:beforeWorkflows]
+	}
+	return gauges[:]
 }
 
 func GaugeNamed(m *storagev1.Meta, name string) *uint64 {

@@ -11,6 +11,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/check"
 	"github.com/carillon-scheduler/carillon/fsm/internal/filters"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/query"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -156,10 +157,13 @@ var plantings = []planting{
 		slices.Reverse(next)
 		return len(next) > 1
 	})},
-	{"a horizon by older zone data than is promised", RuleOccurrence, changed(KindMeta, func(m *storagev1.Meta) bool {
-		m.ZoneVersion = "9999z"
-		return true
-	})},
+	{"a horizon by older zone data than is promised", RuleOccurrence, func(s *memState) bool {
+		older, _ := query.OlderHorizons(s, "9999z", keys.FirstJob(), 1, len(s.keys))
+		return len(older) > 0 && changed(KindMeta, func(m *storagev1.Meta) bool {
+			m.ZoneVersion = "9999z"
+			return true
+		})(s)
+	}},
 	{"a retry without its timer", RuleTimer, without(KindTimer, timerOf(TimerRetry))},
 	{"a retry at another time", RuleTimer, timerMoved(TimerRetry)},
 	{"a retry that is not indexed", RuleTimer, without(KindRetrying, anyRow)},

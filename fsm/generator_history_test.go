@@ -22,6 +22,9 @@ func (r *recorder) history(t *testing.T, mode storagev1.ReleaseMode, n int) {
 		r.play(n)
 	}
 	r.cancelNewBackfill()
+	if r.hasWorkflows() {
+		r.deferSequenceWake()
+	}
 }
 
 // cancelNewBackfill starts a backfill and cancels it. A random cancellation seldom names one that exists.

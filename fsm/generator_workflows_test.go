@@ -168,3 +168,18 @@ func (r *recorder) driveRun() {
 		}
 	}
 }
+
+// deferSequenceWake ends the head of a new sequence in a full entry, which random traffic seldom does.
+func (r *recorder) deferSequenceWake() {
+	const tenant, head = "ordered", "{late}head"
+	create := &storagev1.CreateJobs{}
+	for i, id := range []string{head, "{late}next"} {
+		create.Items = append(create.Items, &storagev1.CreateJob{
+			Tenant: tenant, JobId: id, Hash: rows.EncodeU64(1), Schedule: &storagev1.Schedule{}, Paused: i == 0,
+			Template: &storagev1.Template{Queue: "steps", Sequence: &storagev1.Sequence{Key: "late"}},
+		})
+	}
+	r.entry(&storagev1.Command{CreateJobs: create}, &storagev1.Command{Advance: &storagev1.Advance{}})
+	r.fullEntry(&storagev1.Command{DeleteJob: &storagev1.DeleteJob{Tenant: tenant, JobId: head}})
+	r.entry(&storagev1.Command{Advance: &storagev1.Advance{}})
+}

@@ -140,6 +140,7 @@ func (m *modelTest) resumeRun(run *modelExecution) {
 	descendants := slices.DeleteFunc(slices.Clone(run.progress), func(s *modelStep) bool { return !s.hasFailedAncestor() })
 	for _, s := range run.progress {
 		switch {
+		case s.state == "pending": // after a restore, it keeps the ids that it had in the old cluster
 		case slices.Contains(descendants, s), s.state == "failed" && len(s.items) == 0:
 			for _, e := range s.items {
 				m.reached["new generation"]++

@@ -22,6 +22,12 @@ func TestEveryTemplateFieldIsComparedAndUpdated(t *testing.T) {
 		if len(differing) != 1 {
 			t.Fatalf("a change of %s is reported as %q; it needs one entry in templateFields", f.Name(), differing)
 		}
+		if f.Name() == "sequence" {
+			if IsTemplateField(differing[0]) {
+				t.Error("an update can change a job's sequence")
+			}
+			continue
+		}
 		UpdateTemplate(have, &storagev1.UpdateJob{Template: want, Fields: []string{UpdatedAs(differing[0])}})
 		if !have.ProtoReflect().Get(f).Equal(want.ProtoReflect().Get(f)) {
 			t.Errorf("an update of %s gives %v, want %v", f.Name(), have, want)

@@ -123,9 +123,9 @@ export class Execution {
     this.priority = lease.priority;
     this.kind = lease.kind;
     const isStep = lease.kind === ExecutionKind.STEP; // Another job may have copied a step's headers.
-    const item = lease.headers["carillon-item"];
+    const item = isStep ? lease.headers["carillon-item"] : undefined;
     this.step = isStep ? lease.headers["carillon-step"] : undefined;
-    this.item = isStep && item ? Number(item) : undefined;
+    this.item = item ? Number(item) : undefined;
     this.jobVersion = lease.jobVersion;
     this.progress = lease.progress;
     this.token = lease.leaseToken;

@@ -69,15 +69,30 @@ func (f *fleet) killRescues(s *server, rng *rand.Rand) {
 		return err == nil
 	}
 	for range 4 {
-		cmd := exec.Command(binary(f.t), "cluster", "rescue", "--data", s.dir, "--yes")
+		cmd, output := exec.CommandContext(f.t.Context(), binary(f.t), "cluster", "rescue", "--data", s.dir, "--yes"), &logTail{}
+		cmd.Stdout, cmd.Stderr = output, output
 		if err := cmd.Start(); err != nil {
 			f.t.Fatal(err)
 		}
-		await(f.t, "it begins", begun)
+		exited := make(chan error, 1)
+		go func() { exited <- cmd.Wait() }()
+		// The marker can exist for less time than await leaves between two checks.
+		for timeout := time.After(hangTimeout); !begun(); {
+			select {
+			case err := <-exited:
+				if err != nil {
+					f.t.Fatalf("the rescue failed: %v\n%s", err, output)
+				}
+				return
+			case <-timeout:
+				f.t.Fatalf("the rescue did not begin\n%s", output)
+			case <-time.After(time.Millisecond):
+			}
+		}
 		after := time.Duration(rng.IntN(200)) * time.Millisecond
 		time.Sleep(after)
 		_ = cmd.Process.Kill() // it may have ended
-		_ = cmd.Wait()         // with what it was killed by
+		<-exited
 		f.t.Logf("killed %v after it began to change something; half is done: %v", after, begun())
 		if !begun() {
 			return // it was done: there is nothing to kill any more

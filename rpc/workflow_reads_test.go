@@ -158,9 +158,15 @@ func TestAPageOfLargeWorkflowsIsBounded(t *testing.T) {
 	for range jobs {
 		s.create(&carillonv1.JobSpec{Schedule: in(time.Hour), Steps: []*carillonv1.Step{{Name: "a", Payload: make([]byte, 200<<10)}}})
 	}
-	first := must(s.ListJobs(t.Context(), &carillonv1.ListJobsRequest{}))
-	rest := must(s.ListJobs(t.Context(), &carillonv1.ListJobsRequest{PageToken: first.NextPageToken}))
-	if len(first.Jobs) == jobs || len(first.Jobs)+len(rest.Jobs) != jobs {
-		t.Errorf("the pages have %d and %d jobs", len(first.Jobs), len(rest.Jobs))
+	listed := 0
+	for token, more := "", true; more; more = token != "" {
+		page := must(s.ListJobs(t.Context(), &carillonv1.ListJobsRequest{PageToken: token}))
+		if len(page.Jobs) > 10 { // 2 MiB of steps
+			t.Errorf("a page has %d jobs", len(page.Jobs))
+		}
+		listed, token = listed+len(page.Jobs), page.NextPageToken
+	}
+	if listed != jobs {
+		t.Errorf("the pages have %d jobs in all", listed)
 	}
 }

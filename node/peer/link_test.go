@@ -30,6 +30,7 @@ func TestALinkIsCancelledWhileItGreets(t *testing.T) {
 		conn := &breaking{closed: make(chan struct{})}
 		l := newLink(&Transport{cfg: Config{
 			Store: "a", Boot: 1, TLS: &Credentials{network: directNetwork{}}, dial: func(context.Context, string) (net.Conn, error) { return conn, nil },
+			HasRegions: func() bool { return false },
 		}}, "b", "b's address")
 		conn.cancel = l.cancel
 		failed := make(chan error, 1)

@@ -92,6 +92,7 @@ func work(t *testing.T, c *client.Client, config client.WorkerConfig, h client.H
 func until(t *testing.T, s *fake.Server, id string, state carillonv1.ExecutionState) *carillonv1.Execution {
 	t.Helper()
 	for began := time.Now(); time.Since(began) < time.Hour; time.Sleep(max(10*time.Millisecond, time.Since(began)/200)) {
+		synctest.Wait() // or the server could be ahead of a worker that has yet to read its response
 		if e := s.Execution(id); e.GetState() == state {
 			return e
 		}

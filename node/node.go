@@ -9,7 +9,9 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"runtime/pprof"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -167,19 +169,23 @@ func (n *Node) run(ctx context.Context) error {
 	default:
 		stopServing()
 	}
-	leaving := new(errgroup.Group)
-	leaving.Go(func() error {
-		<-serving.Done() // not later: connections take a second to close, and jobs that fall due here would wait for that
-		n.handOver()
-		return nil
-	})
-	err = errors.Join(err, front.Wait(), leaving.Wait())
+	<-serving.Done()
+	defer time.AfterFunc(2*n.cfg.ShutdownTimeout, n.reportStuckStop).Stop()
+	n.handOver() // not later: connections take a second to close, and jobs that fall due here would wait for that
+	err = errors.Join(err, front.Wait())
 	n.flushArchive(lastFlushTimeout)
 	err = errors.Join(err, n.work.Stop())
 	n.member.StopEtcd() // the streams of other members would otherwise never end
 	err = errors.Join(err, n.links.Stop())
 	n.logger.Info("stopped")
 	return err
+}
+
+// reportStuckStop logs the stacks that show which part of the node has ignored the request to stop.
+func (n *Node) reportStuckStop() {
+	var stacks strings.Builder
+	_ = pprof.Lookup("goroutine").WriteTo(&stacks, 1) // a Builder does not fail
+	n.logger.Error("the node has not stopped in time; it is safe to kill it", "goroutines", stacks.String())
 }
 
 // handOver transfers the leaderships to other nodes before this one stops. It gives up when none is left, as when all stop together.

@@ -241,6 +241,27 @@ func TestAWatchThatBreaksMissesNothing(t *testing.T) {
 	until(t, told, LeaderRecord{Shard: 1})
 }
 
+// stuckWatcher cancels its caller, and never closes the watch. The real client can do that while it reconnects to lost members.
+type stuckWatcher struct {
+	clientv3.Watcher
+	cancel context.CancelFunc
+}
+
+func (s stuckWatcher) Watch(context.Context, string, ...clientv3.OpOption) clientv3.WatchChan {
+	s.cancel()
+	return nil
+}
+
+func TestACancelledWatchEndsEvenIfTheClientIsStuck(t *testing.T) {
+	t.Parallel()
+	server := startServer(t, ServerConfig{Dir: t.TempDir()})
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	server.Client().Watcher = stuckWatcher{server.Client().Watcher, cancel}
+	f := &follower{p: openEtcd(t, server), prefix: keyLeaders}
+	wantError(t, f.once(ctx), context.Canceled)
+}
+
 func TestACompactedWatchIsAnError(t *testing.T) {
 	for _, response := range []clientv3.WatchResponse{{CompactRevision: 7, Canceled: true}, {Canceled: true}} {
 		if response.Err() == nil {

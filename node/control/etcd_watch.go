@@ -77,6 +77,8 @@ func (f *follower) once(ctx context.Context) error {
 				f.notify(event)
 			}
 			timeout.Reset(watchTimeout)
+		case <-ctx.Done(): // the client may not close the channel while no member is reachable
+			return ctx.Err()
 		case <-timeout.C:
 			return errors.New("watch timed out without a progress notification")
 		}

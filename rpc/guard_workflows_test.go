@@ -49,6 +49,14 @@ func TestAChangeToAWorkflowNeedsTheQueuesOfItsSteps(t *testing.T) {
 	}
 }
 
+func TestDeletingAMovedWorkflowByItsNewQueueNeedsTheQueuesOfItsRun(t *testing.T) {
+	g := newGuardedScene(t)
+	g.startWorkflowInTwoQueues("")
+	g.as("admin", "PATCH /v1/jobs/a?tenant=acme&updateMask=steps,queue", `{"queue":"mail2"}`, 200)
+	const byNewQueue = `{"filter":{"tenant":"acme","queue":"mail2"}}`
+	shows(t, g.as("operator", "POST /v1/jobs:delete", byNewQueue, 403), `step \"charge\"`)
+}
+
 func TestAFinishedOneShotWorkflowCannotBeTriggeredIntoAForbiddenQueue(t *testing.T) {
 	g := newGuardedScene(t)
 	g.as("admin", "POST /v1/jobs", `{"id":"a","tenant":"acme","queue":"mail","steps":[{"name":"charge","queue":"billing"}]}`, 200)

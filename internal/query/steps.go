@@ -68,7 +68,8 @@ func stepsRefusal(e *storagev1.Execution, run *fsm.RunView, step string) error {
 
 // CheckRuns calls check for each workflow run that matches a filter, one at a time, and returns the first error. It reads all of the
 // job's or tenant's executions in the filter's state, which must be RUNNING or DEAD.
-func CheckRuns(ctx context.Context, s shard.Source, f fsm.ExecutionFilter, labels []fsm.LabelFilter, check func(*storagev1.Execution) error) error {
+func CheckRuns(ctx context.Context, s shard.Source, f fsm.ExecutionFilter, labels []fsm.LabelFilter,
+	check func(fsm.Reader, *storagev1.Execution) error) error {
 	var failure error // kept apart from the errors of reading a shard
 	read := shard.Reading(s, false, func(_ uint32, r fsm.Reader) (struct{}, error) {
 		more := f.State != storagev1.ExecutionState_EXECUTION_STATE_RUNNING || fsm.ReadMeta(r).GetRunning() > 0
@@ -77,7 +78,7 @@ func CheckRuns(ctx context.Context, s shard.Source, f fsm.ExecutionFilter, label
 			page, from = fsm.ListExecutionsByLabel(r, f, labels, from, fsm.MaxBatch, maxRowsPerPage)
 			for _, e := range page {
 				if failure == nil && len(e.Template.GetSteps()) > 0 {
-					failure = check(e)
+					failure = check(r, e)
 				}
 			}
 		}

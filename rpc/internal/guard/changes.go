@@ -54,8 +54,9 @@ func inspectFilterTask(s *scope, r filterRequest) error {
 	if err := v.Err(); err != nil {
 		return err
 	}
-	err := needRunningSteps(s, filter)
-	if _, deletesJobs := r.(*v1.DeleteJobsRequest); deletesJobs && err == nil {
+	_, deletesJobs := r.(*v1.DeleteJobsRequest)
+	err := needRunningSteps(s, filter, deletesJobs)
+	if deletesJobs && err == nil {
 		err = searchExecutionQueues(s, filter)
 	}
 	return err
@@ -67,7 +68,7 @@ func needExecutionQueues(s *scope) error {
 	if j == nil || j.State == storagev1.JobState_JOB_STATE_DELETED || s.principal.Allows(access.Write, s.tenant, access.All) {
 		return nil
 	}
-	if err := needRunningSteps(s, &storagev1.Filter{Tenant: s.tenant, JobId: s.name}); err != nil {
+	if err := needRunningSteps(s, &storagev1.Filter{Tenant: s.tenant, JobId: s.name}, true); err != nil {
 		return err
 	}
 	if j.Schedule.GetAtMs() != 0 && !j.Triggered { // its only execution is in its own queue

@@ -50,15 +50,20 @@ func needStoredSteps(s *scope) error {
 }
 
 // needRunningSteps checks the steps of the matching runs that have started and not finished. These keep the definition that they
-// started with, so the job's own does not decide.
-func needRunningSteps(s *scope, f *storagev1.Filter) error {
+// started with, so the job's own does not decide. If the filter selects jobs, it includes the runs that they have left in other queues.
+func needRunningSteps(s *scope, f *storagev1.Filter, selectsJobs bool) error {
 	var labels []fsm.LabelFilter
 	for _, l := range f.Labels {
 		labels = append(labels, fsm.LabelFilter{Key: l.Key, Value: l.Value, AnyValue: l.AnyValue})
 	}
-	running := fsm.ExecutionFilter{Tenant: f.Tenant, JobID: f.JobId, Queue: f.Queue, State: storagev1.ExecutionState_EXECUTION_STATE_RUNNING}
-	return query.CheckRuns(s.ctx, s.guard.state, running, labels, func(e *storagev1.Execution) error {
-		if !strings.HasPrefix(e.JobId, f.IdPrefix) {
+	running := fsm.ExecutionFilter{Tenant: f.Tenant, JobID: f.JobId, State: storagev1.ExecutionState_EXECUTION_STATE_RUNNING}
+	return query.CheckRuns(s.ctx, s.guard.state, running, labels, func(r fsm.Reader, e *storagev1.Execution) error {
+		isInQueue := f.Queue == "" || e.Template.Queue == f.Queue
+		if !isInQueue && selectsJobs {
+			j := fsm.ReadJob(r, e.Tenant, e.JobId)
+			isInQueue = j.GetIncarnation() == e.Incarnation && cmp.Or(j.Template.GetQueue(), j.Queue) == f.Queue
+		}
+		if !isInQueue || !strings.HasPrefix(e.JobId, f.IdPrefix) {
 			return nil
 		}
 		return needRunSteps(s, access.Write, e)
@@ -83,7 +88,9 @@ func needDeadSteps(s *scope, req validate.DeadLetterSelection) error {
 	if err := v.Err(); err != nil {
 		return err
 	}
-	return query.CheckRuns(s.ctx, s.guard.state, dead, nil, func(e *storagev1.Execution) error { return needRunSteps(s, access.Operate, e) })
+	return query.CheckRuns(s.ctx, s.guard.state, dead, nil, func(_ fsm.Reader, e *storagev1.Execution) error {
+		return needRunSteps(s, access.Operate, e)
+	})
 }
 
 // needRunSteps checks a run that a search has found. The error names it, so that the caller can narrow the filter.

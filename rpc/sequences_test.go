@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/idhash"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	"github.com/carillon-scheduler/carillon/rpc/internal/ident"
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 )
 
@@ -137,9 +137,9 @@ func TestAnItemOverTheQuotaIsNotOvertakenInItsSequence(t *testing.T) {
 func TestAJobInASequenceHasTheTagOfItsKey(t *testing.T) {
 	s := newScene(t, 4)
 	for _, key := range []string{"k", "not {a} name"} {
-		for _, id := range []string{"", "a", "{other}a", ident.TagOf(key) + "b"} {
+		for _, id := range []string{"", "a", "{other}a", idhash.TagOf(key) + "b"} {
 			got := s.create(&carillonv1.JobSpec{Id: id, SequenceKey: key}).Id
-			if tag := ident.TagOf(key); !strings.HasPrefix(got, tag) || strings.Count(got, tag) != 1 || s.job(got).SequenceKey != key {
+			if tag := idhash.TagOf(key); !strings.HasPrefix(got, tag) || strings.Count(got, tag) != 1 || s.job(got).SequenceKey != key {
 				t.Errorf("with the key %q, the id %q became %q", key, id, got)
 			}
 		}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/input"
+	"github.com/carillon-scheduler/carillon/internal/idhash"
 	"github.com/carillon-scheduler/carillon/internal/usertext"
 )
 
@@ -78,14 +79,17 @@ func read(ctx context.Context, paths []string, options Options, l limits) ([]Job
 
 // twice reports jobs that are defined more than once.
 func twice(jobs []Job) (faults Faults) {
-	type name struct{ tenant, sequenceKey, id string } // the key becomes a part of the stored id
+	type name struct{ tenant, storedID string }
 	first := make(map[name]Job, len(jobs))
 	for _, job := range jobs {
-		at := name{job.Spec.GetTenant(), job.Spec.GetSequenceKey(), job.Spec.GetId()}
-		if other, ok := first[at]; ok && at.id != "" {
+		at := name{job.Spec.GetTenant(), job.Spec.GetId()}
+		if key := job.Spec.GetSequenceKey(); key != "" {
+			at.storedID = idhash.WithTag(at.storedID, key)
+		}
+		if other, ok := first[at]; ok && job.Spec.GetId() != "" {
 			faults = append(faults, Fault{
 				File: job.File, Line: job.Line, Field: "id",
-				Text: fmt.Sprintf("%q is already defined at %s:%d", at.id, other.File, other.Line),
+				Text: fmt.Sprintf("%q is already defined at %s:%d", job.Spec.GetId(), other.File, other.Line),
 			})
 			continue
 		}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"strings"
 	"time"
 
@@ -28,23 +27,12 @@ func sequenceOf(job *carillonv1.JobSpec) sequenceID {
 	return sequenceID{job.GetTenant(), cmp.Or(job.GetQueue(), "default"), job.GetSequenceKey()}
 }
 
-var plainTag = regexp.MustCompile(`^[A-Za-z0-9._:@+-]{1,32}$`)
-
-// sequenceTag returns the {tag} with which the server begins the ids in a sequence. The rule is the same in all versions.
-func sequenceTag(key string) string {
-	if !plainTag.MatchString(key) {
-		key = idhash.Derive("job-tag", key)
-	}
-	return "{" + key + "}"
-}
-
 // storedID returns the id that a job from a file has on the server.
 func storedID(job *carillonv1.JobSpec) string {
 	if job.GetSequenceKey() == "" {
 		return job.GetId()
 	}
-	tag := sequenceTag(job.GetSequenceKey())
-	return tag + strings.TrimPrefix(job.GetId(), tag)
+	return idhash.WithTag(job.GetId(), job.GetSequenceKey())
 }
 
 // decideInSequence is decide for a job with a sequence key.
@@ -94,7 +82,7 @@ func (s *step) planInSequence(ctx context.Context, api *client.Client) error {
 // withDefaults returns the file's job as the server would store it. It validates a put of the same job outside any sequence.
 func (s *step) withDefaults(ctx context.Context, api *client.Client) (*carillonv1.Job, error) {
 	plain := proto.CloneOf(s.job.Spec)
-	plain.Id, plain.SequenceKey, plain.SequenceOnFailure = sequenceTag(plain.SequenceKey)+jobid.New(), "", 0
+	plain.Id, plain.SequenceKey, plain.SequenceOnFailure = idhash.TagOf(plain.SequenceKey)+jobid.New(), "", 0
 	plain.Schedule = cmp.Or(plain.Schedule, s.current.GetSchedule()) // as in keepTime
 	res, err := api.PutJob(ctx, &carillonv1.PutJobRequest{Id: plain.Id, Job: plain, ValidateOnly: true})
 	if err != nil {
@@ -133,7 +121,7 @@ func exportKey(job *carillonv1.Job) string {
 	if job.GetSequenceKey() == "" {
 		return job.GetId()
 	}
-	return fmt.Sprintf("%s %020d %s", sequenceTag(job.GetSequenceKey()), job.GetIncarnation(), job.GetId())
+	return fmt.Sprintf("%s %020d %s", idhash.TagOf(job.GetSequenceKey()), job.GetIncarnation(), job.GetId())
 }
 
 func idInExportKey(key string) string { return key[strings.LastIndexByte(key, ' ')+1:] }

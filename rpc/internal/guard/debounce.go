@@ -10,8 +10,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/idhash"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	"github.com/carillon-scheduler/carillon/rpc/internal/ident"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
 
@@ -34,7 +34,7 @@ func noteDebounces(s *scope, creates ...*v1.CreateJobRequest) {
 			continue
 		}
 		if s.changed = append(s.changed, tenantQueue{tenant, queue}); len(keys) < maxListedDebounces {
-			keys = append(keys, tenant+"/"+queue+"/"+ident.TagOf(job.DebounceKey))
+			keys = append(keys, tenant+"/"+queue+"/"+idhash.TagOf(job.DebounceKey))
 		}
 	}
 	if s.skipAudit = len(s.changed) == 0; !s.skipAudit {

@@ -113,26 +113,8 @@ func HashUpdate(u *storagev1.UpdateJob) []byte {
 	return HashOf("update", body)
 }
 
-// maxPlainTagBytes is the longest key that a {tag} shows as it is.
-const maxPlainTagBytes = 32
-
-// TagOf returns the {tag} for a fairness, unique, debounce or sequence key. A short key that can be part of an id is its own tag, so
-// that it matches ids that were tagged by hand. The result must never change between versions.
-func TagOf(key string) string {
-	if len(key) > maxPlainTagBytes || !validate.IsName(key) || strings.ContainsAny(key, "{}") {
-		key = idhash.Derive("job-tag", key)
-	}
-	return "{" + key + "}"
-}
-
 // HasTag reports whether a {tag} selects the id's shard, by the rule of fsm.Slot.
 func HasTag(id string) bool {
 	_, rest, _ := strings.Cut(id, "{")
 	return strings.IndexByte(rest, '}') > 0
-}
-
-// WithTag begins id with the tag of a key, unless it already begins with it.
-func WithTag(id, key string) string {
-	tag := TagOf(key)
-	return tag + strings.TrimPrefix(id, tag)
 }

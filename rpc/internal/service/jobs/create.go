@@ -9,6 +9,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/idhash"
 	"github.com/carillon-scheduler/carillon/internal/jobid"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -306,9 +307,9 @@ func identify(create *storagev1.CreateJob, key, requestID string, index int, tag
 		create.JobId = jobid.New()
 	}
 	if sequence := create.Template.GetSequence(); sequence != nil {
-		create.JobId = ident.WithTag(create.JobId, sequence.Key)
+		create.JobId = idhash.WithTag(create.JobId, sequence.Key)
 	} else if tagID {
-		create.JobId = ident.WithTag(create.JobId, create.Template.FairnessKey)
+		create.JobId = idhash.WithTag(create.JobId, create.Template.FairnessKey)
 	}
 	timetable.SetOffset(create.Schedule, create.JobId)
 	create.Hash = ident.HashCreate(create)

@@ -19,7 +19,7 @@ import (
 // keyPrefix returns the start of the ids of all jobs with c's unique or debounce key in c's queue. The result must never change
 // between versions, or the key's pending job would not be found.
 func keyPrefix(c *storagev1.CreateJob) string {
-	return idhash.KeyPrefix(ident.TagOf(cmp.Or(c.UniqueKey, c.DebounceKey)), c.Template.Queue, c.UniqueKey, c.DebounceKey)
+	return idhash.KeyPrefix(idhash.TagOf(cmp.Or(c.UniqueKey, c.DebounceKey)), c.Template.Queue, c.UniqueKey, c.DebounceKey)
 }
 
 // parseCreateOptions checks the fields that only a create may have, and copies the keys to c.
@@ -46,7 +46,7 @@ func parseCreateOptions(v *validate.Violations, c *storagev1.CreateJob, spec *ca
 
 // checkTaggedID rejects an id that the tag of a key makes too long.
 func checkTaggedID(v *validate.Violations, id, key string) {
-	if n := len(ident.WithTag(id, key)); len(id) <= limits.MaxIDBytes && n > limits.MaxIDBytes {
+	if n := len(idhash.WithTag(id, key)); len(id) <= limits.MaxIDBytes && n > limits.MaxIDBytes {
 		v.Add("job.id", "has %d characters with its tag; at most %d are allowed", n, limits.MaxIDBytes)
 	}
 }

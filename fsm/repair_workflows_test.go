@@ -78,6 +78,19 @@ func TestNoSequenceOrRunHangsAfterAnyOfItsRowsIsLost(t *testing.T) {
 	}
 }
 
+func TestARunWithADamagedGraphStallsAndCanBeCancelled(t *testing.T) {
+	r := newInterruptedShard(t)
+	id := r.executionOf("run")
+	run, key, _ := Find(r.s, id)
+	run.Template.Steps[0].After = []string{"report"}
+	r.s.Set(key, rows.EncodeNamed(run))
+	sh := repairShard{r.recorder}
+	sh.finishWork()
+	r.expectState(id, "running")
+	sh.do(&storagev1.Command{CancelExecution: &storagev1.CancelExecution{ExecutionId: id, Hint: key}})
+	r.expectState(id, "cancelled")
+}
+
 func TestStepsFailIfTheResultThatTheyReadIsLost(t *testing.T) {
 	r := newInterruptedShard(t)
 	without(KindStep, func(key, _ []byte) bool { return bytes.Contains(key, []byte(".list.")) })(r.s)

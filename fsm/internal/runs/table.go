@@ -74,7 +74,7 @@ func (t *Table) IsLost(e *storagev1.Execution) bool {
 		return false
 	}
 	run := t.own(e)
-	return run == nil || len(run.Steps) != len(e.Template.Steps)
+	return run == nil || len(run.Steps) != len(e.Template.Steps) || spec.GraphOf(e.Template.Steps) == nil
 }
 
 // MarkChanged makes Save write run.

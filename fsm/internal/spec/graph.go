@@ -46,12 +46,12 @@ type Graph struct {
 	ordered StepSet
 }
 
-// GraphOf returns the graph of steps that ValidSteps has accepted.
+// GraphOf returns the graph of stored steps, or nil if damage has made them invalid. Verification reports that.
 func GraphOf(steps []*storagev1.Step) *Graph {
-	g, r := newGraph(steps)
-	if r != nil {
-		panic("invalid stored workflow: " + r.Message)
+	if len(steps) > bound.MaxSteps {
+		return nil
 	}
+	g, _ := newGraph(steps)
 	return g
 }
 

@@ -85,7 +85,9 @@ func (ps *pass) mayContinue() bool {
 // advanceSteps visits each step after its ancestors, and ends the run if all have finished.
 func (ps *pass) advanceSteps() {
 	steps := ps.execution.Template.Steps
-	ps.graph = spec.GraphOf(steps)
+	if ps.graph = spec.GraphOf(steps); ps.graph == nil {
+		return
+	}
 	var failed, unfinished spec.StepSet
 	for _, i := range ps.graph.Order {
 		s := step{ps, steps[i], ps.run.Steps[i]}

@@ -38,7 +38,7 @@ const (
 	RowAction_ROW_ACTION_REMOVE_EXPIRY RowAction = 4
 	// Remove one of two history rows of the same execution of a deleted job.
 	RowAction_ROW_ACTION_REMOVE_DUPLICATE RowAction = 5
-	// Write a recurring job's timer or parked row.
+	// Write a recurring job's timer or parked row, or from level 3 a wake timer or the rows of a sequence.
 	RowAction_ROW_ACTION_JOB_TIMER RowAction = 6
 	// Write the timer that ends a pause.
 	RowAction_ROW_ACTION_PAUSE_TIMER RowAction = 7

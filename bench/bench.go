@@ -45,6 +45,8 @@ type Config struct {
 	GoWorker bool
 	// Outage delays the workers of due or recurring until this long after the first job is due. The result says how long they took to catch up.
 	Outage time.Duration
+	// Skew distributes jobs over the tenants by Zipf's law instead of evenly.
+	Skew bool
 	// Keys is the number of fairness keys over which each tenant's jobs are randomly distributed. Zero means no keys.
 	Keys int
 	// Dir is where scale keeps its store and its progress. A run with the same settings continues where the last one stopped. The
@@ -125,6 +127,9 @@ func (c *Config) Validate() error {
 	}
 	if c.GoWorker && !slices.Contains(goWorkloads, c.Workload) {
 		return fmt.Errorf("go-worker: applies only to %s", strings.Join(goWorkloads, ", "))
+	}
+	if c.Skew && c.Workload != "due" {
+		return errors.New("skew: applies only to due")
 	}
 	if c.Outage != 0 && c.Workload != "due" && c.Workload != recurringWorkload {
 		return errors.New("outage: applies only to due and recurring")
@@ -317,6 +322,9 @@ func settings(c *Config) map[string]string {
 	}
 	if c.GoWorker {
 		s["go-worker"] = "true"
+	}
+	if c.Skew {
+		s["skew"] = "true"
 	}
 	if c.Outage != 0 {
 		s["outage"] = c.Outage.String()

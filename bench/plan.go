@@ -3,6 +3,7 @@ package bench
 import (
 	"encoding/binary"
 	"fmt"
+	"math"
 	"strconv"
 	"time"
 
@@ -34,6 +35,8 @@ type plan struct {
 	recurs *recurrence
 	// rivals makes tenants and priorities compete in one queue. See fair.go.
 	rivals bool
+	// skew makes a tenant's share of the jobs fall with its number, from 15 % for the first.
+	skew bool
 	// fairnessKeys is the number of fairness keys, or 0 if jobs have none.
 	fairnessKeys int
 	// retention is how long the jobs' history is kept, or 0 for the server's default.
@@ -130,6 +133,10 @@ func (p *plan) item(lease *carillonv1.Lease) (item int, why string) {
 func (p *plan) tenant(i int) string {
 	if p.rivals {
 		return tenantName(rivalOf(i))
+	}
+	if p.skew {
+		fraction := float64(mix(uint64(i))>>32) / (1 << 32)
+		return tenantName(int(math.Pow(tenants+1, fraction)) - 1)
 	}
 	return tenantName(i % tenants)
 }

@@ -59,6 +59,7 @@ type session struct {
 	goWorker bool
 	// outage is how long after the first due time the workers start.
 	outage time.Duration
+	skew   bool
 	// shards is 0 for the server's default.
 	shards int
 	// hashedIDs and progress belong to the scale workload.
@@ -146,7 +147,7 @@ func (s *session) startFleet(ctx context.Context, c *Config) (err error) {
 func newSession(c Config, w *workload) *session {
 	s := &session{log: c.Log, waits: defaultWaits, n: w.n, keys: c.Keys, rate: w.rate, span: w.span,
 		interval: cmp.Or(c.Interval, w.interval, recurringInterval), cron: c.Cron, goWorker: c.GoWorker, claimMax: claimMax,
-		outage: c.Outage, shards: c.Shards, hashedIDs: c.HashedIDs}
+		outage: c.Outage, skew: c.Skew, shards: c.Shards, hashedIDs: c.HashedIDs}
 	if c.waits != nil {
 		s.waits = *c.waits
 	}
@@ -218,7 +219,7 @@ func (s *session) usage(ctx context.Context) (usage, error) {
 // plan makes a plan of n jobs of this session.
 func (s *session) plan(n int, due func(int) int64) *plan {
 	p := newPlan(s.seed(), n, s.queuePrefix, due)
-	p.fairnessKeys = s.keys
+	p.fairnessKeys, p.skew = s.keys, s.skew
 	return p
 }
 

@@ -230,6 +230,7 @@ func TestConfigNamesTheWrongField(t *testing.T) {
 		{Config{Workload: "soak", Rate: 5}, "rate: cannot be set for soak"},
 		{Config{Workload: "fair", Keys: -1}, "keys: -1"},
 		{Config{Workload: "peak", Outage: time.Second}, "outage: applies only to due"},
+		{Config{Workload: "peak", Skew: true}, "skew: applies only to due"},
 		{Config{Workload: "due", Outage: maxOutage + 1}, "outage: "},
 		{Config{Workload: "peak", GoWorker: true}, "go-worker: applies only to due"},
 	} {

@@ -79,6 +79,7 @@ const (
 	CreateBeforeLevel   = bound.CreateBeforeLevel
 	QueueRetryLevel     = bound.QueueRetryLevel
 	FireAheadLevel      = bound.FireAheadLevel
+	BypassLevel         = bound.BypassLevel
 	ZeroDelayLevel      = bound.ZeroDelayLevel
 	AttemptLogLevel     = bound.AttemptLogLevel
 	WorkflowLevel       = bound.WorkflowLevel

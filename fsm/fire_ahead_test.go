@@ -49,3 +49,28 @@ func TestAnAdvanceFiresNoMoreNamedTimersThanItsLimit(t *testing.T) {
 		t.Errorf("got %+v", r)
 	}
 }
+
+func TestAnAdvanceDoesNotLeaseTheJobsOfBackloggedFlows(t *testing.T) {
+	for level, want := range map[uint32]string{BypassLevel - 1: "abcde", BypassLevel: "bd"} {
+		s := newAuditShard(t, level)
+		for i, flow := range []TimerFlow{
+			{Tenant: "t", FairnessKey: "k"}, {Tenant: "t", FairnessKey: "k2"}, {Tenant: "t", Priority: 9}, {Tenant: "u"}, {Tenant: "u", Priority: 9},
+		} {
+			c := createWithID(string(rune('a' + i)))
+			job := c.CreateJobs.Items[0]
+			job.Tenant, job.Template.Priority, job.Template.FairnessKey = flow.Tenant, flow.Priority, flow.FairnessKey
+			s.do(c)
+		}
+		s.nowMS += 1000
+		leased := ""
+		for _, e := range s.do(&storagev1.Command{Advance: &storagev1.Advance{
+			Demand:     []*storagev1.Demand{{ClaimId: "c", Worker: "w", Queues: []string{"q"}, Max: 5}},
+			Backlogged: [][]byte{ReadyPriorityPrefix("q", 9), ReadyStreamPrefix("q", 0, "t", "k")},
+		}}).Leases {
+			leased += e.JobId
+		}
+		if ready := int(s.m.Meta().Ready); leased != want || ready != 5-len(want) {
+			t.Errorf("level %d: %q were leased, and %d are ready", level, leased, ready)
+		}
+	}
+}

@@ -183,7 +183,7 @@ func (m *Machine) advance(c *storagev1.Advance) Result {
 	if r := executions.ValidDemand(c.Demand); r != nil {
 		return Result{Refusal: r}
 	}
-	d := executions.NewMatcher(c.Demand)
+	d := executions.NewMatcher(c, m.tx.Meta.Level)
 	limit, fire := bound.StepLimit(c.Limit), func(t *txn.DueTimer) { m.fire(t, d) }
 	if len(c.Timers) > 0 && m.tx.Meta.Level >= bound.FireAheadLevel {
 		return m.timers.FireAhead(c.Timers, limit, fire)
@@ -221,6 +221,9 @@ func (m *Machine) raiseLevel(c *storagev1.RaiseLevel) Result {
 	}
 	if !m.tx.HasJobFeatures() && c.Level >= JobFeaturesLevel && m.tx.Meta.DeadTotal > m.tx.Meta.Dead {
 		m.tx.Meta.PurgedToMs = m.tx.Meta.ClockMs // level 1 does not record purges in jobs
+	}
+	if c.Level > m.tx.Meta.Level {
+		m.tx.Effects.SettingsChanged = true
 	}
 	m.tx.Meta.Level = max(m.tx.Meta.Level, c.Level)
 	return Result{}

@@ -34,3 +34,21 @@ func TestASmallTenantIsOnTimeBesideDeferredJobs(t *testing.T) {
 		})
 	}
 }
+
+// One tenant's backlog is ready before the workers arrive, so that another tenant's jobs bypass it. A leader crashes meanwhile.
+func TestASmallTenantBypassesAReadyBacklog(t *testing.T) {
+	testtier.Slow(t)
+	playOn(t, 3, Config{Seed: 1, Quiet: true, Saturated: true}, func(s *script) {
+		const large, small = 8000, 200
+		first := s.trueMS() + 5000
+		s.createMany(large, func(_ int, item *storagev1.CreateJob) { item.Schedule.AtMs = first - 40_000 })
+		s.createMany(small, func(i int, item *storagev1.CreateJob) {
+			item.Tenant, item.Schedule.AtMs = "small", first+int64(i*2000/small)
+		})
+		s.until("the small tenant's first job is due", func() bool { return s.trueMS() > first })
+		g := s.gang(30/len(s.shardIDs()), storagev1.Outcome_OUTCOME_SUCCEEDED)
+		s.until("jobs bypass the backlog", func() bool { return s.report.Count(BacklogBypassed) > 10 })
+		s.crashLeader(s.shardIDs()[0])
+		s.until("nearly all jobs have started", func() bool { return len(g.got) > large+small-100 }) // the crash may keep some leases
+	})
+}

@@ -281,6 +281,9 @@ func (h host) ProposeAll(all []dispatch.Proposal) {
 			if len(p.Command.GetAdvance().GetTimers()) > 0 && r.Fired > 0 {
 				d.n.c.count(FiredAhead)
 			}
+			if len(p.Command.GetAdvance().GetBacklogged()) > 0 && len(r.Leases) > 0 {
+				d.n.c.count(BacklogBypassed)
+			}
 			p.Done(r, err)
 			d.look()
 		})

@@ -120,6 +120,7 @@ const (
 	ParallelismReached
 	ItemRetried
 	ItemKept
+	BacklogBypassed
 	allKinds
 )
 
@@ -160,5 +161,6 @@ func (k Kind) String() string {
 		"blocked jobs started", "requeues that kept their position", "requeues at the end of a sequence", "jobs blocked across a split",
 		"workflow runs succeeded", "workflow runs cancelled", "runs finished after a split", "runs finished under another leader",
 		"fan-outs at their parallelism", "items retried by a requeue", "successful items kept by a requeue",
+		"advances that bypassed a backlog",
 	}[k]
 }

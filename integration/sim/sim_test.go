@@ -110,10 +110,10 @@ func requireCoverage(t *testing.T, total *Report) {
 			t.Errorf("no shard accepted the command %s: make a simulated client or leader issue it", field.Name())
 		}
 	}
-	scripted := []Kind{CopyRejected, ChildrenDerived, SealMissed, FiredAhead}             // too rare for a few seeds; see split_test.go and deferral_test.go
-	scripted = append(scripted, EntryArchived, HoldDropped)                               // see archive_test.go
-	scripted = append(scripted, SwitchedOver, SwitchoverReversed, RegionsCut, ParentKept) // see regions_test.go
-	scripted = append(scripted, workflowKinds...)                                         // see workflows_test.go
+	scripted := []Kind{CopyRejected, ChildrenDerived, SealMissed, FiredAhead, BacklogBypassed} // too rare for a few seeds; see split_test.go and deferral_test.go
+	scripted = append(scripted, EntryArchived, HoldDropped)                                    // see archive_test.go
+	scripted = append(scripted, SwitchedOver, SwitchoverReversed, RegionsCut, ParentKept)      // see regions_test.go
+	scripted = append(scripted, workflowKinds...)                                              // see workflows_test.go
 	for k := range allKinds {
 		if total.Count(k) == 0 && !slices.Contains(scripted, k) {
 			t.Errorf("no seed had any %s", k)

@@ -11,12 +11,12 @@ import (
 // Firing must outpace workers that take whole rounds, or later timers would wait for the entire backlog.
 const firedPerLease = 4
 
-// advances plans an advance for each shard with due timers. The longest-waiting shards go first, because there may not
-// be enough polls for all.
-func (pl *plan) advances() {
+// advances plans an advance for each shard with due timers that does, or does not, bypass its backlog. The longest-waiting shards go first,
+// because there may not be enough polls for all.
+func (pl *plan) advances(bypassing bool) {
 	var due []*shard
 	for _, sh := range pl.d.shards.led {
-		if sh.ready && (sh.timers.total > 0 || sh.timers.moreDue) {
+		if sh.ready && sh.bypass.isPlanned == bypassing && (sh.timers.total > 0 || sh.timers.moreDue) {
 			due = append(due, sh)
 		}
 	}
@@ -34,11 +34,11 @@ func (pl *plan) advances() {
 func (pl *plan) advance(sh *shard) {
 	t := &sh.timers
 	// An advance joins even a full round. Otherwise the claims of a backlog could delay lease expiries and new work indefinitely.
-	if hasRound := sh.round != nil && sh.round.plan == pl.number; !hasRound && !pl.canOpen(sh) {
+	if hasRound := sh.round != nil && sh.round.plan == pl.number; !hasRound && !pl.canOpen(sh) || hasRound && sh.round.advance != nil {
 		return
 	}
 	limit := roundLimit
-	adv := &advance{nowMS: pl.nowMS, before: t.total, shareOf: map[*poll]int{}}
+	adv := &advance{nowMS: pl.nowMS, before: t.total, shareOf: map[*poll]int{}, bypasses: sh.bypass.isPlanned}
 	waiting := 0
 	for _, c := range t.due {
 		if !sh.handsOver(c.queue) {
@@ -79,8 +79,17 @@ func (pl *plan) advance(sh *shard) {
 		adv.widen(sh)
 	}
 	adv.limit = limit
+	if !adv.bypasses && limit >= min(t.total, roundLimit) {
+		sh.bypass.noteOrdinaryAdvance(pl.now)
+	}
+	pl.addAdvance(sh, adv)
+}
+
+// addAdvance adds an advance to the shard's round, and reserves its leases.
+func (pl *plan) addAdvance(sh *shard, adv *advance) {
 	r := cmp.Or(pl.open(sh), sh.round)
 	r.advance = adv
+	r.rows += min(adv.total, bypassLimit(roundLimit)) // claims that are planned later get the rest of the round
 	adv.promise()
 	r.commands++
 	for _, s := range adv.shares {
@@ -102,9 +111,14 @@ func (d *Dispatcher) extraAdvanceDone(r *round, result fsm.Result, err error) {
 
 // handsOver reports whether q's due executions may be leased directly, without becoming ready first. The caller must hold the lock.
 func (sh *shard) handsOver(q *queue) bool {
-	if sq := sh.queues[q.name]; sq != nil && (sq.paused || !sq.empty()) {
+	if sq := sh.queues[q.name]; sq != nil && (sq.paused || !sq.empty() && !sh.bypass.covers(q)) {
 		return false
 	}
+	return sh.mayLeaseDirectly(q)
+}
+
+// mayLeaseDirectly reports whether q has neither a pause nor a limit. The caller must hold the lock.
+func (sh *shard) mayLeaseDirectly(q *queue) bool {
 	return !sh.settings.pausedQueues[q.name] && sh.limitsOf(queueLimit(q.name)) == nil
 }
 
@@ -131,11 +145,15 @@ func (a *advance) demand(c dueCount, limit int) (left int) {
 		if s == nil {
 			break
 		}
-		n := min(left, limit, p.remaining()-s.n, p.capacity(s.leaseBytes)-s.n)
+		capacity := min(p.remaining(), p.capacity(s.leaseBytes))
+		if a.bypasses && len(c.queue.offers) > 0 {
+			capacity = bypassLimit(capacity)
+		}
+		n := min(left, limit, capacity-s.n)
 		if n <= 0 {
 			continue
 		}
-		if len(s.queues) == 0 || s.queues[len(s.queues)-1] != c.queue.name {
+		if !slices.Contains(s.queues, c.queue.name) {
 			s.queues = append(s.queues, c.queue.name)
 		}
 		s.n += n

@@ -39,6 +39,8 @@ const (
 
 	// congestedGraces is the longest that a queue stays congested after its last lease, in multiples of Config.Grace.
 	congestedGraces = 5
+	// congestionSlackGraces is how long a deferral or a bypass outlasts the congestion of a queue, which is intermittent if workers have several.
+	congestionSlackGraces = 20
 	// maxLagGraces is the age, in multiples of Config.Grace, at which a due timer fires even if no poll takes it.
 	// busyLagGraces replaces it on a busy node.
 	maxLagGraces  = 10

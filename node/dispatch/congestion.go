@@ -17,7 +17,7 @@ import (
 // later timers; its bound is busyLagGraces.
 //
 // Timers also wait behind ready executions that are within the bound, such as those that a new leader made ready before its workers
-// arrived. That backlog then drains, and the shard returns to direct leases. For longer backlogs, see deferral.go.
+// arrived. That backlog then drains, and the shard returns to direct leases. For longer backlogs, see bypass.go and deferral.go.
 
 // SetBusy sets whether the node's bottleneck is CPU, rather than its disk or its peers. The value holds until the next
 // call.
@@ -55,11 +55,17 @@ func countByQueue(leases []*storagev1.Execution) map[string]int {
 
 // congestion returns how much longer the shard should fire only the timers that polls take, or a non-positive duration
 // if it should fire all of them. Timers fire in order, so this requires that every queue with due timers is congested
-// and that none has a backlog that needs fair ordering.
+// and that none has a backlog that needs fair ordering, unless the plan bypasses it.
 func (pl *plan) congestion(sh *shard) time.Duration {
 	t := &sh.timers
 	if len(t.due) == 0 {
 		return 0
+	}
+	if sh.bypass.isPlanned {
+		if slices.ContainsFunc(t.due, func(c dueCount) bool { return !sh.bypass.covers(c.queue) && c.queue.waitList.Len() > 0 }) {
+			return 0 // a quiet queue has an idle worker
+		}
+		return pl.bypassWait(t.oldestMS)
 	}
 	d, lag := pl.d, time.Duration(pl.nowMS-t.oldestMS)*time.Millisecond
 	bound := maxLagGraces * d.cfg.Grace
@@ -71,10 +77,10 @@ func (pl *plan) congestion(sh *shard) time.Duration {
 		q := c.queue
 		until := q.congestedUntil
 		if sh.deferral.isActive() {
-			if !sh.deferral.queues[q.name] {
+			if !sh.deferral.flows.queues[q.name] {
 				continue // the sweep finds its timers
 			}
-			until = until.Add(deferralSlackGraces * d.cfg.Grace)
+			until = until.Add(congestionSlackGraces * d.cfg.Grace)
 		}
 		if rest = min(rest, until.Sub(pl.now)); rest <= 0 {
 			return 0
@@ -123,18 +129,28 @@ func (sq *shardQueue) awaitsLoader() bool {
 	return sq != nil && !sq.paused && !slices.ContainsFunc(sq.levels[:], func(lvl *priorityLevel) bool { return lvl != nil && lvl.items > 0 })
 }
 
-// blocksDelay reports whether the ready executions, if any, are too many and too old for due timers to wait behind them. It looks
-// only at the next pick of each level. The caller must hold the lock.
+// blocksDelay reports whether the ready executions, if any, are too many and too old for due timers to wait behind them. The caller
+// must hold the lock.
 func (sq *shardQueue) blocksDelay(oldMS int64) bool {
 	if sq == nil {
 		return false
 	}
-	depth, isOld := int64(0), false
+	depth := int64(0)
 	for _, lvl := range sq.levels {
 		if lvl != nil {
 			depth += lvl.depth
-			isOld = isOld || len(lvl.offers) == 0 || lvl.offers.first().oldest().dueMS() <= oldMS
 		}
 	}
-	return isOld && depth > congestedDepth
+	return depth > congestedDepth && slices.ContainsFunc(sq.levels[:], func(lvl *priorityLevel) bool { return lvl != nil && lvl.isOld(oldMS) })
+}
+
+// isOld reports whether the level offers nothing, or an execution from oldMS or earlier. That is rarely its next pick, because small
+// flows go first.
+func (lvl *priorityLevel) isOld(oldMS int64) bool {
+	return len(lvl.offers) == 0 || slices.ContainsFunc(lvl.offers, func(t *tenantFlows) bool { return t.isOld(oldMS) })
+}
+
+// isOld reports whether the tenant offers an execution from oldMS or earlier.
+func (t *tenantFlows) isOld(oldMS int64) bool {
+	return slices.ContainsFunc(t.offers, func(f *flow) bool { return f.oldest().dueMS() <= oldMS })
 }

@@ -1,15 +1,14 @@
 package dispatch
 
 import (
-	"math"
+	"slices"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // A backlog that has become ready keeps a saturated node on the expensive path (see congestion.go), because every later job must queue
-// behind it. But if the backlog consists of flows of one priority and of similar size, fair order is close to the order of due times,
+// behind it. But among the largest flows, if they are of similar size, fair order is close to the order of due times,
 // and their timers can wait in the index instead. The ready executions then drain, and the shard catches up with direct leases.
 //
 //	              oldest timer                       sweptMS   now
@@ -17,31 +16,22 @@ import (
 //	drain first   | are leased directly, oldest first  |         |
 //
 // The loader first surveys the next timers to choose the flows. It then sweeps the timers that have fallen due, and the planner fires
-// those of other kinds and flows ahead of the deferred ones. The bounds of congestion apply to the position of the sweep, so a
-// deferral delays nothing else for longer than congestion does.
+// those of other kinds and flows ahead of the deferred ones, with direct leases too. The bounds of congestion apply to the position of
+// the sweep, so a deferral delays nothing else for longer than congestion does.
 
 const (
 	// maxDeferral is the age at which a deferred timer fires anyway. It leaves time to fire a large burst before it counts as missed.
 	maxDeferral = fsm.MissedAfterMS * time.Millisecond / 2
-	// deferredSpread is how many times as large as another a flow may be when both are deferred. The deferral ends at twice that.
-	deferredSpread = 4
-	// othersShare is the inverse of the largest share of other timers. Their executions go first, whatever their fair share is.
-	othersShare = 8
 	// sweepGraces is how far the sweep stays behind the clock, in multiples of Config.Grace. New timers land in front of it.
 	sweepGraces = 5
-	// deferralSlackGraces is how long a deferral outlasts the congestion of its queues, which comes and goes as they take turns.
-	deferralSlackGraces = 20
 	// retryDeferralGraces is the pause after a deferral was refused or abandoned, in multiples of Config.Grace.
 	retryDeferralGraces = 30
 )
 
 // deferral is a shard's attempt to catch up. Guarded by Dispatcher.mu.
 type deferral struct {
-	// flows counts the timers seen of each deferred flow, and others all remaining timers.
-	flows  map[fsm.TimerFlow]int
-	others int
-	// queues holds the queues of flows.
-	queues map[string]bool
+	// flows is nil until the survey.
+	flows *deferredFlows
 	// isSurveyed means that the survey has found the flows fit to be deferred.
 	isSurveyed bool
 	// The sweep continues at the key from. All timers before sweptMS are deferred or have fired, except for those in ahead.
@@ -64,6 +54,7 @@ type deferral struct {
 type aheadTimer struct {
 	key   []byte
 	queue string
+	flow  fsm.TimerFlow
 }
 
 // isActive reports whether timers are being deferred. df may be nil.
@@ -76,9 +67,8 @@ func (pl *plan) defers(sh *shard) (sweptMS int64, ok bool) {
 	age := time.Duration(pl.nowMS-sh.timers.oldestMS) * time.Millisecond
 	switch {
 	case age >= maxDeferral:
-		sh.abandonDeferral(&d.cfg)
 		return 0, false
-	case sh.deferral == nil && (!d.busy || d.cfg.ClockStands || pl.now.Before(sh.retryDeferralAt)):
+	case sh.deferral == nil && (!d.busy || d.cfg.ClockStands || sh.settings.level < fsm.FireAheadLevel || pl.now.Before(sh.retryDeferralAt)):
 		return 0, false
 	case sh.deferral == nil:
 		oldestMS := sh.timers.oldestMS
@@ -94,29 +84,51 @@ func (pl *plan) defers(sh *shard) (sweptMS int64, ok bool) {
 	return max(df.sweptMS, sh.timers.oldestMS), df.isActive()
 }
 
-// fireAhead plans to fire the timers that the sweep has found. It also drops a deferral that is no longer used.
+// fireAhead plans to fire the timers that the sweep has found. It also drops a deferral that is too old or no longer used.
 func (pl *plan) fireAhead(sh *shard) {
 	df := sh.deferral
 	switch {
 	case df == nil:
 	case pl.d.stopped || pl.now.Sub(df.wantedAt) > maxLagGraces*pl.d.cfg.Grace:
 		sh.endDeferral(pl.now)
-	case len(df.ahead) > 0:
-		if r := pl.open(sh); r != nil {
-			n := min(len(df.ahead), roundLimit/4) // leave most of the round to claims
-			r.ahead, df.ahead = df.ahead[:n:n], df.ahead[n:]
-			r.commands++
-		}
+	case pl.nowMS-sh.timers.oldestMS >= maxDeferral.Milliseconds():
+		sh.abandonDeferral(&pl.d.cfg)
+	case len(df.ahead) > 0 && pl.canOpen(sh):
+		pl.advanceAhead(sh, df)
 	}
 }
 
-// fireAheadCommand returns the command that fires the given timers.
-func fireAheadCommand(timers []aheadTimer) *storagev1.Command {
-	advance := &storagev1.Advance{Limit: uint32(len(timers))}
-	for _, t := range timers {
-		advance.Timers = append(advance.Timers, t.key)
+// advanceAhead plans an advance that names its timers. Their jobs bypass the backlog unless their own flow has ready executions, and
+// briefly wait for a poll to do so.
+func (pl *plan) advanceAhead(sh *shard, df *deferral) {
+	adv := &advance{nowMS: pl.nowMS, shareOf: map[*poll]int{}, bypasses: true}
+	wait, since := pl.bypassWait(df.sweptMS), pl.now.Add(-congestionSlackGraces*pl.d.cfg.Grace)
+	for _, t := range df.ahead[:min(len(df.ahead), roundLimit)] {
+		q, sq := pl.d.queues.byName[t.flow.Queue], sh.queues[t.flow.Queue]
+		isCongested := q != nil && q.congestedUntil.After(since)
+		isDirect := q != nil && sh.mayLeaseDirectly(q) && len(sh.releases) == 0 &&
+			(sq == nil || sq.empty() || isCongested && !df.flows.hasReady(sq, t.flow, pl.nowMS))
+		if isDirect && adv.demand(dueCount{q, 1}, 1) > 0 && isCongested && wait > 0 {
+			pl.wakeAfter(wait)
+			break
+		}
+		adv.limit++
 	}
-	return &storagev1.Command{Advance: advance}
+	if adv.limit > 0 {
+		adv.ahead, df.ahead = df.ahead[:adv.limit:adv.limit], df.ahead[adv.limit:]
+		df.wantedAt = pl.now
+		pl.addAdvance(sh, adv)
+	}
+}
+
+// keepUnfired returns the advance's named timers that it has dealt with. If it ran out of capacity, the deferral gets the others back.
+// The caller must hold the lock.
+func (sh *shard) keepUnfired(adv *advance, result *fsm.Result) []aheadTimer {
+	if !result.MoreDue || !sh.deferral.isActive() {
+		return adv.ahead
+	}
+	sh.deferral.ahead = slices.Concat(adv.ahead[result.Fired:], sh.deferral.ahead) // those that are gone will be ignored
+	return adv.ahead[:result.Fired]
 }
 
 // removeAhead updates the due counts after some of the named timers have fired. The caller must hold the lock.
@@ -129,20 +141,6 @@ func (ti *timerIndex) removeAhead(t *timers, named []aheadTimer, fired int) {
 	t.other, t.total = t.other-other, t.total-other
 	t.moreDue = true // in case the counts were wrong
 	ti.removeDue(t, max(0, fired-byQueue[""]), byQueue)
-}
-
-// aheadDone handles the result of firing timers ahead of the deferred ones.
-func (d *Dispatcher) aheadDone(r *round, result fsm.Result, err error) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	sh := r.shard
-	d.counts.Fired += uint64(result.Fired)
-	if d.refused(r, &result, err) || result.MoreDue {
-		sh.abandonDeferral(&d.cfg)
-	} else if !sh.dropped {
-		d.timers.removeAhead(&sh.timers, r.ahead, result.Fired)
-	}
-	d.finishOne(r)
 }
 
 // noteNewTimers ends the deferral if the sweep has already passed a new timer. The caller must hold the lock.
@@ -170,48 +168,14 @@ func (sh *shard) endDeferral(now time.Time) {
 	sh.deferral = nil
 }
 
-// chooseFlows returns the largest of the counted flows and those that resemble it.
-func (sh *shard) chooseFlows(counts map[fsm.TimerFlow]int) map[fsm.TimerFlow]int {
-	var largest, priority int
-	for f, n := range counts {
-		if p := int(f.Priority); n > largest || n == largest && p > priority {
-			largest, priority = n, p
-		}
-	}
-	chosen := map[fsm.TimerFlow]int{}
-	for f, n := range counts {
-		if int(f.Priority) == priority && n*deferredSpread >= largest && sh.mayDefer(f) {
-			chosen[f] = n
-		}
-	}
-	return chosen
-}
-
-// mayDefer reports whether no key or setting orders, limits or measures the flow's ready executions. The caller must hold the lock.
-func (sh *shard) mayDefer(f fsm.TimerFlow) bool {
-	s := &sh.settings
-	return !f.HasFairnessKey && s.weights[f.Tenant] == 0 && !s.pausedTenants[f.Tenant] && !s.pausedQueues[f.Queue] && !s.shedding[f.Queue] &&
-		sh.limitsOf(queueLimit(f.Queue)) == nil && sh.limitsOf(tenantLimit(f.Tenant)) == nil
-}
-
-// isFair reports whether the order of due times is still close to fair order. The caller must hold the lock.
+// isFair reports whether the deferral may continue. The caller must hold the lock.
 func (df *deferral) isFair(sh *shard, cfg *Config, nowMS int64) bool {
-	boundMS := busyLagGraces * cfg.Grace.Milliseconds()
-	smallest, largest, total, isBehind := math.MaxInt, 0, df.others, false
-	for f, n := range df.flows {
-		sq := sh.queues[f.Queue]
-		if sq.blocksDelay(nowMS) && sq.flow(rankOf(f.Priority), f.Tenant, "") == nil {
-			if isBehind = true; !df.isSurveyed && sq.blocksDelay(nowMS-boundMS) {
-				return false
-			}
-		}
-		if !sh.mayDefer(f) {
-			return false
-		}
-		smallest, largest, total = min(smallest, n), max(largest, n), total+n
+	boundMS, since := busyLagGraces*cfg.Grace.Milliseconds(), cfg.Clock().Add(-congestionSlackGraces*cfg.Grace)
+	if !df.flows.areSimilar(sh) || !df.isSurveyed && df.flows.waitForOthers(sh, nowMS-maxLagGraces*cfg.Grace.Milliseconds(), nowMS-boundMS, since) {
+		return false
 	}
-	if !isBehind {
+	if !df.flows.waitForOthers(sh, nowMS, nowMS, since) {
 		df.evenMS = nowMS
 	}
-	return len(df.flows) > 0 && largest <= 2*deferredSpread*smallest && df.others*othersShare <= total && nowMS-df.evenMS < boundMS
+	return nowMS-df.evenMS < boundMS
 }

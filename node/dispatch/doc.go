@@ -44,6 +44,8 @@
 // A node plans just before it cuts log entries, and puts each round at the end of its entry. Every entry can therefore have a round,
 // which shares its commit with completions and creates and can lease the jobs just created; see expect.go.
 //
+// A saturated node leases as many executions directly as fairness allows; see congestion.go, deferral.go and bypass.go.
+//
 // Before a round is proposed, the leases that it may grant are reserved in each poll, and the reservation is cancelled
 // when the result arrives. A poll thus never gets more leases than it requested.
 //

@@ -159,7 +159,7 @@ func (ld *loader) loadSettings(sh *shard) error {
 	rows := ld.host.Rows(sh.id)
 	loaded := settings{
 		pausedQueues: map[string]bool{}, pausedTenants: map[string]bool{}, shares: map[string]Shares{}, weights: map[string]uint32{},
-		limits: map[limitName]*storagev1.Limits{}, shedding: map[string]bool{},
+		limits: map[limitName]*storagev1.Limits{}, shedding: map[string]bool{}, level: storedMeta(rows).GetLevel(),
 	}
 	var err error
 	scanSettings(rows, fsm.QueueKey(""), func(value []byte) {

@@ -3,6 +3,7 @@ package dispatch_test
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"sync"
 	"testing"
 	"time"
@@ -27,6 +28,8 @@ type overload struct {
 	// congestedLeases is scaled down for the large worker, like its claims.
 	congestedLeases int
 	recurs          bool
+	// shape, if set, changes each job.
+	shape func(*job, *rand.Rand)
 }
 
 var overloads = map[string]overload{
@@ -39,15 +42,18 @@ var overloads = map[string]overload{
 // modelledNode runs a dispatcher, a shard and workers on one goroutine and a virtual clock.
 type modelledNode struct {
 	*world
-	clock   time.Time
-	request dispatch.PollRequest
-	waiters []*dispatch.Waiter
+	began, clock time.Time
+	request      dispatch.PollRequest
+	waiters      []*dispatch.Waiter
 	// polls counts the claims made, and started the leases. lateness is that of the latest lease.
 	polls, started int
 	lateness       time.Duration
 	// The maps hold the lateness of each job's and tenant's latest lease. Workers never report on the job abandons.
 	latenessByID, latenessByTenant map[string]time.Duration
 	abandons                       string
+	startedByTenant                map[string]int
+	// latest has the latest first attempt of each flow.
+	latest map[fsm.TimerFlow]*storagev1.Execution
 }
 
 // start returns a node that has a burst of jobs due now, and a steady rate of jobs after it, and any other jobs.
@@ -56,7 +62,9 @@ func (o overload) start(t *testing.T, burst, perSecond, seconds int, others ...j
 		clock: time.Unix(1_700_000_000, 0), waiters: make([]*dispatch.Waiter, o.claims),
 		request:      dispatch.PollRequest{Worker: "w", Max: o.each, Wait: time.Hour},
 		latenessByID: map[string]time.Duration{}, latenessByTenant: map[string]time.Duration{},
+		startedByTenant: map[string]int{}, latest: map[fsm.TimerFlow]*storagev1.Execution{},
 	}
+	n.began = n.clock
 	now := func() time.Time { return n.clock }
 	n.world = newWorld(t, 1, dispatch.Config{Clock: now, CongestedLeases: o.congestedLeases}, now)
 	n.d.SetBusy(true)
@@ -64,10 +72,14 @@ func (o overload) start(t *testing.T, burst, perSecond, seconds int, others ...j
 		n.request.Queues = append(n.request.Queues, fmt.Sprint("q", i))
 	}
 	jobs := numbered(burst+perSecond*seconds, job{recurs: o.recurs})
+	rng := rand.New(rand.NewPCG(1, 1))
 	for i := range jobs {
 		jobs[i].queue, jobs[i].tenant = n.request.Queues[i%o.queues], fmt.Sprint("t", i/o.queues%o.tenants)
+		if o.shape != nil {
+			o.shape(&jobs[i], rng)
+		}
 		if i >= burst {
-			jobs[i].in = time.Duration(i-burst) * time.Second / time.Duration(perSecond)
+			jobs[i].in += time.Duration(i-burst) * time.Second / time.Duration(perSecond)
 		}
 	}
 	n.lead(n.shards[0])
@@ -138,6 +150,8 @@ func (n *modelledNode) succeed(leases []*storagev1.Execution) {
 	done := &storagev1.Completions{}
 	for _, e := range leases {
 		n.started++
+		n.startedByTenant[e.Tenant]++
+		n.checkOrder(e)
 		n.lateness = n.clock.Sub(time.UnixMilli(e.NominalMs))
 		n.latenessByID[e.JobId], n.latenessByTenant[e.Tenant] = n.lateness, n.lateness
 		if e.JobId != n.abandons {
@@ -147,6 +161,18 @@ func (n *modelledNode) succeed(leases []*storagev1.Execution) {
 		}
 	}
 	n.Propose(0, &storagev1.Command{Completions: done}, func(fsm.Result, error) {})
+}
+
+// checkOrder fails if a flow's leases were not granted in the order of their scheduled times.
+func (n *modelledNode) checkOrder(e *storagev1.Execution) {
+	if e.Attempt > 1 {
+		return
+	}
+	flow := fsm.TimerFlow{Queue: e.Template.Queue, Tenant: e.Tenant, Priority: e.Template.Priority, FairnessKey: e.Template.FairnessKey}
+	if other := n.latest[flow]; other != nil && other.NominalMs != e.NominalMs && (other.NominalMs < e.NominalMs) != (other.Fencing < e.Fencing) {
+		n.t.Fatalf("jobs %s and %s of %v started out of order", other.JobId, e.JobId, flow)
+	}
+	n.latest[flow] = e
 }
 
 // failOver replaces the leader after an outage. The new one makes the overdue jobs ready before any worker finds it.

@@ -66,8 +66,9 @@ func (d *Dispatcher) plan(now time.Time, next map[uint32][]*storagev1.Command) (
 		pl.checkShard(sh)
 	}
 	if !d.stopped {
+		pl.advances(true)
 		pl.claims()
-		pl.advances()
+		pl.advances(false)
 		pl.hints()
 	}
 	proposals := pl.takePiggybacked(len(next)+len(pl.rounds) > 0)
@@ -115,6 +116,7 @@ func (pl *plan) checkShard(sh *shard) {
 	}
 	pl.wakeAtMS(d.timers.tickOf(t.next))
 	pl.fireAhead(sh)
+	pl.chooseBypass(sh)
 	if len(sh.releases) > 0 {
 		if r := pl.open(sh); r != nil {
 			n := min(len(sh.releases), roundLimit)

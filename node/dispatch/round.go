@@ -19,8 +19,6 @@ type round struct {
 	releases       []*storagev1.Completion
 	claims         []*claim
 	advance        *advance
-	// ahead lists the timers to fire ahead of deferred ones.
-	ahead []aheadTimer
 }
 
 // claim holds the ready executions that a round tries to lease to one poll.
@@ -36,6 +34,10 @@ type advance struct {
 	limit int
 	// extra is the number of further commands, which each fire up to roundLimit timers and lease nothing.
 	extra int
+	// bypasses means that it is planned before the claims, and goes past ready executions or deferred timers; see bypass.go.
+	bypasses bool
+	// ahead, unless it is empty, lists the timers to fire instead of the oldest ones, which are deferred.
+	ahead []aheadTimer
 	nowMS int64
 	// before is the number of timers that were counted as due when the advance was planned.
 	before int
@@ -83,8 +85,8 @@ func (r *round) each(lvl *priorityLevel, fn func(*taken)) {
 	}
 }
 
-// proposals builds the commands of a round. Claims precede the advance, so that ready executions go before newly fired
-// ones. The caller must hold the lock.
+// proposals builds the commands of a round. Claims precede the advance, so that a flow's ready executions go before its newly
+// fired ones. The caller must hold the lock.
 func (d *Dispatcher) proposals(r *round) (list []Proposal) {
 	add := func(cmd *storagev1.Command, done func(fsm.Result, error)) {
 		list = append(list, Proposal{r.shard.id, cmd, done})
@@ -105,6 +107,12 @@ func (d *Dispatcher) proposals(r *round) (list []Proposal) {
 	}
 	if r.advance != nil {
 		cmd := &storagev1.Advance{Limit: uint32(r.advance.limit)}
+		for _, t := range r.advance.ahead {
+			cmd.Timers = append(cmd.Timers, t.key)
+		}
+		if r.advance.bypasses {
+			cmd.Backlogged = r.advance.backlogged(r.shard)
+		}
 		for i := range r.advance.shares {
 			s := &r.advance.shares[i]
 			if s.n == 0 {
@@ -120,9 +128,6 @@ func (d *Dispatcher) proposals(r *round) (list []Proposal) {
 			add(&storagev1.Command{Advance: &storagev1.Advance{Limit: roundLimit}},
 				func(result fsm.Result, err error) { d.extraAdvanceDone(r, result, err) })
 		}
-	}
-	if len(r.ahead) > 0 {
-		add(fireAheadCommand(r.ahead), func(result fsm.Result, err error) { d.aheadDone(r, result, err) })
 	}
 	r.pending = len(list)
 	return list
@@ -226,14 +231,12 @@ func (d *Dispatcher) advanceDone(r *round, result fsm.Result, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	sh := r.shard
-	if !d.refused(r, &result, err) {
-		d.counts.Fired += uint64(result.Fired)
-		if !sh.dropped {
-			d.timers.advanced(sh, &result, r.advance.before, r.began)
-			for _, e := range result.Leases {
-				sh.addLease(e)
-			}
-		}
+	isRefused := d.refused(r, &result, err)
+	if len(r.advance.ahead) > 0 && isRefused {
+		sh.abandonDeferral(&d.cfg)
+	}
+	if !isRefused {
+		d.noteAdvance(r, &result)
 	}
 	d.interest.endPromises(r.advance)
 	d.finishOne(r)
@@ -247,6 +250,29 @@ func (d *Dispatcher) advanceDone(r *round, result fsm.Result, err error) {
 		leases := d.releaseExcess(s.poll, byClaim[s.poll.req.ClaimID])
 		d.noteDelay(r, leases)
 		d.polls.credit(s.poll, s.n, s.n*s.leaseBytes, leases)
+	}
+}
+
+// noteAdvance records what the round's advance has fired and leased. The caller must hold the lock.
+func (d *Dispatcher) noteAdvance(r *round, result *fsm.Result) {
+	sh, adv := r.shard, r.advance
+	d.counts.Fired += uint64(result.Fired)
+	if adv.bypasses {
+		d.counts.Bypassed += uint64(len(result.Leases))
+	}
+	if sh.dropped {
+		return
+	}
+	for _, e := range result.Leases {
+		sh.addLease(e)
+	}
+	if len(adv.ahead) > 0 {
+		d.timers.removeAhead(&sh.timers, sh.keepUnfired(adv, result), result.Fired)
+		return
+	}
+	d.timers.advanced(sh, result, adv.before, r.began)
+	if adv.bypasses {
+		sh.bypass.count(&d.cfg, result)
 	}
 }
 

@@ -34,6 +34,7 @@ type shard struct {
 	// deferral is nil unless the shard is trying to catch up, which it does not before retryDeferralAt.
 	deferral        *deferral
 	retryDeferralAt time.Time
+	bypass          bypass
 	// expected counts, by queue, the due timers that the next entry to be applied should write; see expect.go.
 	expected map[string]int
 
@@ -73,6 +74,8 @@ type shard struct {
 // settings holds a shard's stored settings for queues and tenants: pauses, limits, and the shares and weights that
 // differ from the default.
 type settings struct {
+	// level is the shard's state machine level.
+	level                       uint32
 	pausedQueues, pausedTenants map[string]bool
 	// shedding holds the queues that reject new work by the age of their ready executions.
 	shedding map[string]bool

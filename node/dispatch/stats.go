@@ -18,6 +18,8 @@ type Counters struct {
 	Congested uint64
 	// Deferrals counts the times that a shard began to catch up by deferring timers.
 	Deferrals uint64
+	// Bypassed counts the executions that a saturated node leased directly while other flows had a backlog.
+	Bypassed uint64
 	// Hints counts the queue names sent to other nodes in hints.
 	Hints uint64
 }
@@ -90,7 +92,7 @@ func (sh *shard) addDeferredTo(queues map[string]QueueStats) {
 		return
 	}
 	for _, c := range sh.timers.due {
-		if !sh.deferral.queues[c.queue.name] {
+		if !sh.deferral.flows.queues[c.queue.name] {
 			continue
 		}
 		s := queues[c.queue.name]

@@ -15,12 +15,14 @@ const sweepRows = 32 << 10
 type timerScan struct {
 	counts map[fsm.TimerFlow]int
 	total  int
+	// largestKey is the highest count of a flow that has a fairness key.
+	largestKey int
 	// resume is the key after the last timer if the range had more than sweepRows.
 	resume []byte
 }
 
-// scanFlows counts the timers from a key up to a time, and calls other for those that are not jobs of the given flows.
-func scanFlows(rows Rows, from []byte, untilMS int64, flows map[fsm.TimerFlow]int, other func(key, value []byte)) (s timerScan, err error) {
+// scanFlows counts the timers from a key up to a time, and calls each for every one.
+func scanFlows(rows Rows, from []byte, untilMS int64, each func(f fsm.TimerFlow, key, value []byte)) (s timerScan, err error) {
 	s.counts = map[fsm.TimerFlow]int{}
 	visit := func(key, value []byte) bool {
 		var f fsm.TimerFlow
@@ -30,9 +32,10 @@ func scanFlows(rows Rows, from []byte, untilMS int64, flows map[fsm.TimerFlow]in
 		if f.Queue != "" {
 			s.counts[f]++
 		}
-		if flows[f] == 0 {
-			other(key, value)
+		if f.FairnessKey != "" {
+			s.largestKey = max(s.largestKey, s.counts[f])
 		}
+		each(f, key, value)
 		if s.total++; s.total == sweepRows {
 			s.resume = append(bytes.Clone(key), 0)
 		}
@@ -77,21 +80,15 @@ func (ld *loader) loadDeferral(sh *shard) error {
 
 // survey chooses the flows to defer. It also counts timers that are not due yet, because the overdue ones may all have fired.
 func (ld *loader) survey(sh *shard, df *deferral) error {
-	rows := ld.host.Rows(sh.id)
-	if storedMeta(rows).GetLevel() < fsm.FireAheadLevel {
-		return rows.Err()
-	}
-	s, err := scanFlows(rows, df.from, ld.host.Now()+busyLagGraces*ld.cfg.Grace.Milliseconds(), nil, func(_, _ []byte) {})
+	untilMS := ld.host.Now() + busyLagGraces*ld.cfg.Grace.Milliseconds()
+	s, err := scanFlows(ld.host.Rows(sh.id), df.from, untilMS, func(fsm.TimerFlow, []byte, []byte) {})
 	if err != nil {
 		return err
 	}
+	pooled := s.poolIf(s.largestKey <= rareKeyTimers)
 	ld.mu.Lock()
 	defer ld.mu.Unlock()
-	df.flows, df.others, df.queues = sh.chooseFlows(s.counts), s.total, map[string]bool{}
-	for f, n := range df.flows {
-		df.queues[f.Queue] = true
-		df.others -= n
-	}
+	df.flows = sh.chooseFlows(pooled)
 	return nil
 }
 
@@ -103,21 +100,20 @@ func (ld *loader) sweep(sh *shard, df *deferral) error {
 	df.scannedMS = untilMS // before the scan, so that noteNewTimers sees the timers that it misses
 	ld.mu.Unlock()
 	var ahead []aheadTimer
-	s, err := scanFlows(ld.host.Rows(sh.id), df.from, untilMS, df.flows, func(key, value []byte) {
-		ref, _ := fsm.DecodeTimer(key, value) // the state machine reports a corrupt row
-		ahead = append(ahead, aheadTimer{bytes.Clone(key), ref.Queue})
+	s, err := scanFlows(ld.host.Rows(sh.id), df.from, untilMS, func(f fsm.TimerFlow, key, value []byte) {
+		if !df.flows.contains(f) {
+			ref, _ := fsm.DecodeTimer(key, value) // the state machine reports a corrupt row
+			ahead = append(ahead, aheadTimer{bytes.Clone(key), ref.Queue, f})
+		}
 	})
 	if err != nil {
 		return err
 	}
+	pooled := s.poolIf(df.flows.isPooled())
 	ld.mu.Lock()
 	defer ld.mu.Unlock()
-	for f, n := range s.counts {
-		if df.flows[f] > 0 {
-			df.flows[f] += n
-		}
-	}
-	df.ahead, df.others = ahead, df.others+len(ahead)
+	df.flows.add(sh, pooled)
+	df.ahead = append(df.ahead, ahead...)
 	if s.resume != nil {
 		df.from, df.sweptMS = s.resume, nominalOf(s.resume, 1)
 	} else {

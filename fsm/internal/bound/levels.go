@@ -34,6 +34,9 @@ const PhaseLevel = 3
 // FireAheadLevel is the level from which an advance can name the timers to fire.
 const FireAheadLevel = 3
 
+// BypassLevel is the level from which an advance can exclude backlogged flows from direct leases.
+const BypassLevel = 3
+
 // KeyOptionsLevel is the level from which a debounce can have a maximum wait and supersede retries,
 // a replaced execution names its replacement, and a job with a unique key records its handler.
 const KeyOptionsLevel = 3

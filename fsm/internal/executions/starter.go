@@ -256,7 +256,7 @@ func (s *Starter) SaveLeaseTimer() {
 }
 
 // match returns the first waiting claim that can take e and reduces its demand by one.
-// It returns nil if there is none, if e's queue or tenant is paused, or if limits
+// It returns nil if there is none, if e's queue or tenant is paused, if its flow has a backlog, or if limits
 // apply, which only a Claim command checks.
 func (s *Starter) match(d *Matcher, e *storagev1.Execution) *pollDemand {
 	if d == nil {
@@ -268,56 +268,9 @@ func (s *Starter) match(d *Matcher, e *storagev1.Execution) *pollDemand {
 		demands = demands[1:]
 		d.byQueue[queue] = demands
 	}
-	if len(demands) == 0 || s.Settings.Paused(e) || s.Permits.Applies(e) {
+	if len(demands) == 0 || s.Settings.Paused(e) || s.Permits.Applies(e) || d.isBacklogged(e) {
 		return nil
 	}
 	demands[0].left--
 	return demands[0]
-}
-
-// Matcher assigns executions that become ready to waiting claims, in order.
-type Matcher struct {
-	byQueue map[string][]*pollDemand
-}
-
-type pollDemand struct {
-	*storagev1.Demand
-	left uint32
-}
-
-func ValidDemand(demand []*storagev1.Demand) *result.Refusal {
-	if len(demand) > bound.MaxBatch {
-		return result.Invalid("demand", "more than %d", bound.MaxBatch)
-	}
-	for _, d := range demand {
-		if r := validLease(d.ClaimId, d.LeaseMs); r != nil {
-			return r
-		}
-	}
-	return nil
-}
-
-func validLease(claimID string, leaseMS int64) *result.Refusal {
-	if claimID == "" || len(claimID) > bound.MaxNameBytes {
-		return result.Invalid("claim_id", "malformed")
-	}
-	if leaseMS < 0 || leaseMS > bound.MaxLeaseMS {
-		return result.Invalid("lease", "out of range")
-	}
-	return nil
-}
-
-// NewMatcher returns nil, which matches nothing, if no claim is waiting.
-func NewMatcher(demand []*storagev1.Demand) *Matcher {
-	if len(demand) == 0 {
-		return nil
-	}
-	m := &Matcher{byQueue: make(map[string][]*pollDemand, len(demand))}
-	for _, d := range demand {
-		w := &pollDemand{Demand: d, left: d.Max}
-		for _, queue := range d.Queues {
-			m.byQueue[queue] = append(m.byQueue[queue], w)
-		}
-	}
-	return m
 }

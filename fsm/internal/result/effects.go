@@ -48,7 +48,7 @@ type Effects struct {
 	Expand []keys.JobRef
 	// ExpandPhasesMS has the phase under which each job of Expand is stored.
 	ExpandPhasesMS []int64
-	// SettingsChanged says that a queue's or tenant's settings were replaced, or that a pause of one is over.
+	// SettingsChanged says that a queue's or tenant's settings were replaced, that a pause of one is over, or that the level rose.
 	SettingsChanged bool
 	// Permits are the shard's shares of limits that changed or were used. KeyBuckets
 	// are the same for fairness keys.

@@ -35,9 +35,9 @@ func DecodeTimer(key, value []byte) (TimerRef, error) {
 
 // TimerFlow describes where the execution of a job's timer will wait if it becomes ready.
 type TimerFlow struct {
-	Queue, Tenant  string
-	Priority       uint32
-	HasFairnessKey bool
+	Queue, Tenant string
+	Priority      uint32
+	FairnessKey   string
 }
 
 // ReadTimerFlow implements fsm.ReadTimerFlow.
@@ -61,7 +61,7 @@ func ReadTimerFlow(r Reader, key, value []byte) (f TimerFlow, err error) {
 	if !ok || !okQueue || !okPriority || !okKey {
 		return f, fmt.Errorf("decode timer %q: %w", key, errValue)
 	}
-	return TimerFlow{Queue: string(queue), Tenant: t.ID.Tenant, Priority: uint32(priority), HasFairnessKey: len(fairnessKey) > 0}, nil
+	return TimerFlow{Queue: string(queue), Tenant: t.ID.Tenant, Priority: uint32(priority), FairnessKey: string(fairnessKey)}, nil
 }
 
 // jobRowOfTimer returns the row from which a recurring timer fires, or nil if its job is gone.

@@ -194,6 +194,8 @@ func (c *Collector) collectDispatcher(out chan<- prometheus.Metric) {
 	counter(out, "carillon_dispatched_total", "Leases granted to polls.", float64(s.LeasesGranted))
 	counter(out, "carillon_dispatch_deferrals_total", "Times that a shard began to catch up with a backlog by leasing it in order of due time.",
 		float64(s.Deferrals))
+	counter(out, "carillon_dispatch_bypassed_total", "Executions that a saturated node leased directly, past the backlog of other tenants or keys.",
+		float64(s.Bypassed))
 	counter(out, "carillon_dispatch_congested_total",
 		"Times that an overloaded node fired only as many of a shard's jobs as waiting claims could take, in due-time order instead of fair order.", float64(s.Congested))
 	collectQueues(out, s.Queues, c.Local.Clock.Now())

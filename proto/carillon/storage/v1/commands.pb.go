@@ -2196,7 +2196,10 @@ type Advance struct {
 	Limit  uint32                 `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"`
 	Demand []*Demand              `protobuf:"bytes,2,rep,name=demand,proto3" json:"demand,omitempty"`
 	// Level 3. If not empty, the command fires the timers with these keys instead, and ignores those that are gone or not due.
-	Timers        [][]byte `protobuf:"bytes,3,rep,name=timers,proto3" json:"timers,omitempty"`
+	Timers [][]byte `protobuf:"bytes,3,rep,name=timers,proto3" json:"timers,omitempty"`
+	// Level 3. An execution whose ready key would have one of these prefixes becomes ready instead of meeting the demand. They are sorted,
+	// and none is a prefix of another.
+	Backlogged    [][]byte `protobuf:"bytes,4,rep,name=backlogged,proto3" json:"backlogged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2248,6 +2251,13 @@ func (x *Advance) GetDemand() []*Demand {
 func (x *Advance) GetTimers() [][]byte {
 	if x != nil {
 		return x.Timers
+	}
+	return nil
+}
+
+func (x *Advance) GetBacklogged() [][]byte {
+	if x != nil {
+		return x.Backlogged
 	}
 	return nil
 }
@@ -3663,11 +3673,14 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\rdiscriminator\x18\x03 \x01(\tR\rdiscriminator\x12\x12\n" +
 	"\x04hash\x18\x04 \x01(\fR\x04hash\x12\x1d\n" +
 	"\n" +
-	"over_quota\x18< \x01(\tR\toverQuota\"l\n" +
+	"over_quota\x18< \x01(\tR\toverQuota\"\x8c\x01\n" +
 	"\aAdvance\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\rR\x05limit\x123\n" +
 	"\x06demand\x18\x02 \x03(\v2\x1b.carillon.storage.v1.DemandR\x06demand\x12\x16\n" +
-	"\x06timers\x18\x03 \x03(\fR\x06timers\"\x80\x01\n" +
+	"\x06timers\x18\x03 \x03(\fR\x06timers\x12\x1e\n" +
+	"\n" +
+	"backlogged\x18\x04 \x03(\fR\n" +
+	"backlogged\"\x80\x01\n" +
 	"\x06Demand\x12\x19\n" +
 	"\bclaim_id\x18\x01 \x01(\tR\aclaimId\x12\x16\n" +
 	"\x06worker\x18\x02 \x01(\tR\x06worker\x12\x16\n" +

@@ -651,6 +651,15 @@ func (m *Advance) CloneVT() *Advance {
 		}
 		r.Timers = tmpContainer
 	}
+	if rhs := m.Backlogged; rhs != nil {
+		tmpContainer := make([][]byte, len(rhs))
+		for k, v := range rhs {
+			tmpBytes := make([]byte, len(v))
+			copy(tmpBytes, v)
+			tmpContainer[k] = tmpBytes
+		}
+		r.Backlogged = tmpContainer
+	}
 	if len(m.unknownFields) > 0 {
 		r.unknownFields = make([]byte, len(m.unknownFields))
 		copy(r.unknownFields, m.unknownFields)
@@ -3110,6 +3119,15 @@ func (m *Advance) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if len(m.Backlogged) > 0 {
+		for iNdEx := len(m.Backlogged) - 1; iNdEx >= 0; iNdEx-- {
+			i -= len(m.Backlogged[iNdEx])
+			copy(dAtA[i:], m.Backlogged[iNdEx])
+			i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.Backlogged[iNdEx])))
+			i--
+			dAtA[i] = 0x22
+		}
+	}
 	if len(m.Timers) > 0 {
 		for iNdEx := len(m.Timers) - 1; iNdEx >= 0; iNdEx-- {
 			i -= len(m.Timers[iNdEx])
@@ -5028,6 +5046,12 @@ func (m *Advance) SizeVT() (n int) {
 	}
 	if len(m.Timers) > 0 {
 		for _, b := range m.Timers {
+			l = len(b)
+			n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
+		}
+	}
+	if len(m.Backlogged) > 0 {
+		for _, b := range m.Backlogged {
 			l = len(b)
 			n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 		}
@@ -11108,6 +11132,38 @@ func (m *Advance) UnmarshalVT(dAtA []byte) error {
 			}
 			m.Timers = append(m.Timers, make([]byte, postIndex-iNdEx))
 			copy(m.Timers[len(m.Timers)-1], dAtA[iNdEx:postIndex])
+			iNdEx = postIndex
+		case 4:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Backlogged", wireType)
+			}
+			var byteLen int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				byteLen |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			if byteLen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + byteLen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			m.Backlogged = append(m.Backlogged, make([]byte, postIndex-iNdEx))
+			copy(m.Backlogged[len(m.Backlogged)-1], dAtA[iNdEx:postIndex])
 			iNdEx = postIndex
 		default:
 			iNdEx = preIndex
@@ -19721,6 +19777,37 @@ func (m *Advance) UnmarshalVTUnsafe(dAtA []byte) error {
 				return io.ErrUnexpectedEOF
 			}
 			m.Timers = append(m.Timers, dAtA[iNdEx:postIndex])
+			iNdEx = postIndex
+		case 4:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Backlogged", wireType)
+			}
+			var byteLen int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				byteLen |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			if byteLen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + byteLen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			m.Backlogged = append(m.Backlogged, dAtA[iNdEx:postIndex])
 			iNdEx = postIndex
 		default:
 			iNdEx = preIndex

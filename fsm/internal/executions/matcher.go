@@ -1,0 +1,73 @@
+package executions
+
+import (
+	"bytes"
+	"slices"
+
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/result"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// Matcher assigns executions that become ready to waiting claims, in order.
+type Matcher struct {
+	byQueue    map[string][]*pollDemand
+	backlogged [][]byte
+}
+
+type pollDemand struct {
+	*storagev1.Demand
+	left uint32
+}
+
+func ValidDemand(demand []*storagev1.Demand) *result.Refusal {
+	if len(demand) > bound.MaxBatch {
+		return result.Invalid("demand", "more than %d", bound.MaxBatch)
+	}
+	for _, d := range demand {
+		if r := validLease(d.ClaimId, d.LeaseMs); r != nil {
+			return r
+		}
+	}
+	return nil
+}
+
+func validLease(claimID string, leaseMS int64) *result.Refusal {
+	if claimID == "" || len(claimID) > bound.MaxNameBytes {
+		return result.Invalid("claim_id", "malformed")
+	}
+	if leaseMS < 0 || leaseMS > bound.MaxLeaseMS {
+		return result.Invalid("lease", "out of range")
+	}
+	return nil
+}
+
+// NewMatcher returns nil, which matches nothing, if no claim is waiting.
+func NewMatcher(c *storagev1.Advance, level uint32) *Matcher {
+	if len(c.Demand) == 0 {
+		return nil
+	}
+	m := &Matcher{byQueue: make(map[string][]*pollDemand, len(c.Demand))}
+	if level >= bound.BypassLevel {
+		m.backlogged = c.Backlogged
+	}
+	for _, d := range c.Demand {
+		w := &pollDemand{Demand: d, left: d.Max}
+		for _, queue := range d.Queues {
+			m.byQueue[queue] = append(m.byQueue[queue], w)
+		}
+	}
+	return m
+}
+
+// isBacklogged reports whether e must queue behind ready executions.
+func (m *Matcher) isBacklogged(e *storagev1.Execution) bool {
+	if len(m.backlogged) == 0 {
+		return false
+	}
+	t := e.Template
+	flow := keys.ReadyStreamPrefix(t.GetQueue(), t.GetPriority(), e.Tenant, t.GetFairnessKey())
+	at, found := slices.BinarySearchFunc(m.backlogged, flow, bytes.Compare)
+	return found || at > 0 && bytes.HasPrefix(flow, m.backlogged[at-1])
+}

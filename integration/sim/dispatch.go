@@ -162,6 +162,9 @@ func (d *dispatcher) poll(ctx context.Context, req dispatch.PollRequest) ([]*sto
 		return nil, err
 	}
 	leases, waiter, err := d.real.Begin(req)
+	if errors.Is(err, dispatch.ErrClaimInUse) { // two tries of a claim have requested different shares here
+		return nil, err
+	}
 	d.n.exitOn(err)
 	if d.look(); waiter == nil {
 		return leases, nil

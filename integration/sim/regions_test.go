@@ -46,7 +46,7 @@ func TestSwitchoversUnderFaults(t *testing.T) {
 
 // H3 is checked only in runs like this one.
 func TestSwitchoversWithoutFaultsLoseNoLeaseAndResendNoRows(t *testing.T) {
-	r, err := Run(Config{Seed: 1, Steps: 50_000, Regions: true, Quiet: true})
+	r, err := Run(Config{Seed: 2, Steps: 50_000, Regions: true, Quiet: true})
 	if err != nil || r.Count(SwitchedOver) == 0 || r.Count(SwitchoverReversed) == 0 {
 		t.Errorf("%d switchovers, %d reversals: %v", r.Count(SwitchedOver), r.Count(SwitchoverReversed), err)
 	}

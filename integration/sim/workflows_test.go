@@ -21,6 +21,7 @@ func TestSequencesAndWorkflowsSurviveFaults(t *testing.T) {
 		{Seed: 3, Restore: true},
 		{Seed: 4, Damage: true, SmallLimits: true},
 		{Seed: 5, StartLevel: 2, Standstills: true},
+		{Seed: 12},
 	} {
 		cfg.Workflows, cfg.Steps, cfg.Log = true, 15_000, configOf(cfg.Seed).Log
 		r, err := Run(cfg)

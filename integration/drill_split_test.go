@@ -15,10 +15,10 @@ import (
 // Three nodes with one shard split to four shards under load, and no call fails. Under make drills, the cluster holds a million pending
 // jobs, and goes on to five nodes and eight shards while a node is killed during each further split. Automatic splits then take it to ten.
 func TestDrillOneShardSplitsUnderLoad(t *testing.T) {
-	parallel(t)
-	isFull, pending := drillLength(t) > 0, 2000
-	if isFull {
-		pending = 1_000_000
+	isFull, pending := drillLength(t) > 0, 1_000_000
+	if !isFull { // the full drill allows no failed call, so it must not share the machine with other drills
+		parallel(t)
+		pending = 2000
 	}
 	f := startFleet(t, 3, "--shards", "1")
 	f.nodes[0].awaitStatus("three voters everywhere", whole)

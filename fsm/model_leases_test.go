@@ -90,12 +90,12 @@ func (m *modelTest) claimAtMost(n int, picks []*modelExecution) {
 	c := &storagev1.Claim{ClaimId: "c", Worker: "w"}
 	var candidates []*modelExecution
 	for _, e := range picks {
-		if c.Picks = append(c.Picks, m.hint(e)); e.state == "ready" && !e.isHeld() && !m.expireIfLate(e) {
+		if c.Picks = append(c.Picks, m.hint(e)); len(candidates) < n && e.state == "ready" && !e.isHeld() && !m.expireIfLate(e) {
 			candidates = append(candidates, e)
 		}
 	}
 	leases := m.must(&storagev1.Command{Claim: c}).Leases
-	expectEqual(m, "leases", len(leases), min(n, len(candidates)))
+	expectEqual(m, "leases", len(leases), len(candidates))
 	m.granted(leases, candidates)
 }
 

@@ -60,7 +60,7 @@ func expiryMoved(what byte) func(*memState) bool {
 
 var derivedDamages = []derivedDamage{
 	{name: "every counter too high", plant: metaChanged(func(m *storagev1.Meta) {
-		for i, g := range rows.GaugesOf(m) {
+		for i, g := range rows.GaugesAtLevel(m) {
 			*g.Value += uint64(i) + 1
 		}
 	})},

@@ -108,6 +108,7 @@ test-kubernetes: test-binary $(RELEASE_SOURCE) ## Try the Helm chart against a K
 test-race: test-binary ## Run the tests of concurrent packages under the race detector (needs a C compiler)
 	$(RACE_TEST) -p 3 $(RACE)
 	$(RACE_TEST) -run Concurrent ./cron
+	$(GO_TEST) ./node/dispatch
 	$(WITH_CGO) $(GO_TEST) -short $(ALSO_WITHOUT_RACE)
 
 integration: test-binary ## Run the integration tests, the simulation and the compatibility tests

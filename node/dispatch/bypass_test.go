@@ -1,3 +1,7 @@
+//go:build !race
+
+// These tests run on one goroutine, and would take minutes under the race detector. make test-race runs them without it.
+
 package dispatch_test
 
 import (

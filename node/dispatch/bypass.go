@@ -11,7 +11,7 @@ import (
 // Fair queueing concentrates a backlog in the flows that exceed their share. The jobs of all other flows are claimed as soon as they are
 // ready, so a saturated node gains nothing from making them ready first. They bypass the backlog instead: the advance is planned before the
 // claims, names the backlogged flows, and leases the executions of the others directly. That keeps the order within every flow, and works
-// however old the backlog is. If most flows are backlogged, it takes a deferral; see deferral.go.
+// however old the backlog is. If most flows are backlogged, only a deferral helps; see deferral.go.
 //
 // Direct leases are not charged to a fair share. Each period of bypassing therefore ends with an ordinary advance, which queues its
 // executions behind the backlog. A flow can bypass the backlog again only when fair queueing has emptied it.

@@ -68,7 +68,8 @@ func (t *Table) own(e *storagev1.Execution) *Run {
 	return t.Get(keys.IdentityOf(e))
 }
 
-// IsLost reports whether e is a run that has begun, but whose progress is missing or does not fit its definition. Only damage causes that.
+// IsLost reports whether e is a run that has begun, but has an invalid graph, or progress that is missing or does not fit its
+// definition. Only damage causes that.
 func (t *Table) IsLost(e *storagev1.Execution) bool {
 	if !rows.IsRun(e) || e.FirstStartedMs == 0 {
 		return false

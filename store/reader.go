@@ -37,8 +37,12 @@ func NewReader(source Source, shard uint32) *Reader {
 // Together calls fn and makes its reads share iterators, because opening one costs
 // several times as much as moving it. Each read sees the rows at some time since fn
 // began, not necessarily later than the previous read. Iterators pin memtables and
-// files, so fn must not block for long.
+// files, so fn must not block for long. Calls may be nested.
 func (r *Reader) Together(fn func()) {
+	if r.together {
+		fn()
+		return
+	}
 	r.together = true
 	defer func() {
 		for _, it := range [...]Iterator{r.finder, r.spare} {

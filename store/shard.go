@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"iter"
+	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 )
@@ -68,10 +69,10 @@ func (s *Shard) Get(key []byte) (value []byte, ok bool) {
 
 // NoteMissing checks now for rows that probably do not exist, so that a later Get need
 // not read the engine. Rows that do exist are read again, and rows written in the
-// meantime are still found.
+// meantime are still found. It reads in key order, in which each seek can continue from the last.
 func (s *Shard) NoteMissing(keys iter.Seq[[]byte]) {
 	s.Together(func() {
-		for key := range keys {
+		for _, key := range slices.SortedFunc(keys, bytes.Compare) {
 			if s.Holds(key) {
 				continue
 			}

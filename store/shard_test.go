@@ -473,7 +473,9 @@ func compareShardsWithMaps(t *rapid.T, engine store.Engine) {
 		},
 		"noteMissing": func(t *rapid.T) {
 			shard, _ := draw()
-			shard.NoteMissing(slices.Values([][]byte{[]byte(key.Draw(t, "key"))}))
+			shard.Together(func() { // as on a follower
+				shard.NoteMissing(slices.Values([][]byte{[]byte(key.Draw(t, "key")), []byte(key.Draw(t, "other"))}))
+			})
 		},
 		"keep": func(t *rapid.T) {
 			shard, _ := draw()

@@ -3,6 +3,7 @@ package replica
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/store"
@@ -109,6 +110,9 @@ func (a *Apply) applyEntry(e *raftpb.Entry) error {
 	entry, err := decodeEntry(mine, e)
 	if err != nil {
 		return err
+	}
+	if (mine == nil || !mine.idsChecked) && slices.ContainsFunc(entry.Commands, createsManyJobs) {
+		r.rows.NoteMissing(newJobKeys(entry))
 	}
 	results, effects := a.applyCounting(e.GetIndex(), e.GetTerm(), entry)
 	if len(results) != len(entry.Commands) {

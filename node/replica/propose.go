@@ -117,6 +117,13 @@ func (c *Core) CheckNewIDs() bool {
 
 func createsJobs(cmd *storagev1.Command) bool { return cmd.CreateJobs != nil }
 
+// sortedCheckJobs is the number of new jobs from which it pays to check their ids in key order before applying them.
+const sortedCheckJobs = 32
+
+func createsManyJobs(cmd *storagev1.Command) bool {
+	return len(cmd.GetCreateJobs().GetItems()) >= sortedCheckJobs
+}
+
 func newJobKeys(e *storagev1.Entry) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		for _, cmd := range e.Commands {

@@ -110,6 +110,7 @@ func (m *Machine) run(c *storagev1.Command, index uint64, isAlone bool) Result {
 	case c.Claim != nil:
 		return m.starter.Claim(c.Claim)
 	case c.Completions != nil:
+		m.tx.ExpectEndedAttempts(len(c.Completions.Items))
 		return result.EachItem(c.Completions.Items, m.attempts.Complete)
 	case c.Heartbeats != nil:
 		return result.EachItem(c.Heartbeats.Items, m.attempts.Heartbeat)

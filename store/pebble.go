@@ -230,7 +230,12 @@ func (p *Pebble) DiskBytes(start, end []byte) (uint64, error) {
 	return n, nil
 }
 
-func (p *Pebble) NewBatch() Batch { return &pebbleBatch{batch: p.db.NewBatch()} }
+// reusedBatchBytes is the size of the largest buffer that is kept for another batch. A follower's batches exceed Pebble's default.
+const reusedBatchBytes = 8 << 20
+
+func (p *Pebble) NewBatch() Batch {
+	return &pebbleBatch{batch: p.db.NewBatch(pebble.WithMaxRetainedSizeBytes(reusedBatchBytes))}
+}
 
 func (p *Pebble) Commit(b Batch, sync bool) (wait func() error, err error) {
 	if err := p.enter(); err != nil {

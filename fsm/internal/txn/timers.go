@@ -2,6 +2,7 @@ package txn
 
 import (
 	"bytes"
+	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
@@ -60,6 +61,9 @@ func (x *Timers) Drop(key []byte) {
 // maxDueBytes limits the timers that one advance reads from bound.WorkflowLevel on, because a row can hold a whole workflow.
 const maxDueBytes = 4 << 20
 
+// fewDue is the number of timers for which an advance allocates at first.
+const fewDue = 16
+
 // due returns the first timers before end and how many of them may fire, which is at most limit. It includes one more if there is one.
 func (x *Timers) due(end []byte, limit int) (due []DueTimer, firing int) {
 	if bytes.Compare(x.from, end) >= 0 {
@@ -67,8 +71,11 @@ func (x *Timers) due(end []byte, limit int) (due []DueTimer, firing int) {
 	}
 	size := 0
 	x.tx.Scan(x.from, end, func(key, value []byte) bool {
-		if due == nil {
-			due = make([]DueTimer, 0, 16)
+		switch len(due) {
+		case 0:
+			due = make([]DueTimer, 0, fewDue)
+		case fewDue: // the leader has counted the due timers, so the limit is a good estimate
+			due = slices.Grow(due, min(limit, bound.MaxBatch)+1-fewDue)
 		}
 		n := len(key)
 		row := append(append(make([]byte, 0, n+len(value)), key...), value...)

@@ -5,6 +5,8 @@
 package txn
 
 import (
+	"slices"
+
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
@@ -43,6 +45,11 @@ func (tx *Tx) End() result.Effects {
 	effects := tx.Effects
 	*tx = Tx{Shard: tx.Shard, Meta: tx.Meta}
 	return effects
+}
+
+// ExpectEndedAttempts allocates the effects of n attempts at once.
+func (tx *Tx) ExpectEndedAttempts(n int) {
+	tx.Effects.Ended, tx.Effects.Activities = slices.Grow(tx.Effects.Ended, n), slices.Grow(tx.Effects.Activities, n)
 }
 
 // HasJobFeatures reports whether the shard has reached JobFeaturesLevel.

@@ -156,6 +156,9 @@ func (c *Core) Propose(p Proposal) {
 
 // enqueue adds a proposal to its lane, and reports whether there was capacity for it.
 func (c *Core) enqueue(r *replica, p Proposal) bool {
+	if p.isPlannedClaim() {
+		return r.queue.push(p, 0, math.MaxInt, math.MaxInt, c.nowMS)
+	}
 	maxDelay, capacity := c.cfg.maxDelay(p.Command), c.cfg.StoreQueueBytes-c.queuedBytes
 	if maxDelay > 0 {
 		capacity -= c.cfg.StoreQueueBytes / reservedDivisor

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -333,6 +334,23 @@ func TestThreeHostsServeOneShard(t *testing.T) {
 			}
 		}
 	})
+}
+
+// If a claim were refused, the smaller advance of the same round could lease later jobs of its flow.
+func TestAPlannedClaimIsNotRefusedForOverload(t *testing.T) {
+	for _, isPlanned := range []bool{false, true} {
+		claim := Proposal{Shard: 1, Command: &storagev1.Command{Claim: &storagev1.Claim{}}, Encoded: []byte{0}, Last: isPlanned}
+		mail := newMailbox()
+		mail.bytes = maxMailBytes
+		if refused, _ := mail.propose(claim); (len(refused) == 0) != isPlanned {
+			t.Errorf("planned: %t: a full mailbox refused %d claims", isPlanned, len(refused))
+		}
+		core := newSolo(t, nil).established().core
+		core.queuedBytes = core.cfg.StoreQueueBytes
+		if isQueued := core.enqueue(core.byID[1], claim); isQueued != isPlanned {
+			t.Errorf("planned: %t: a full queue accepted the claim: %t", isPlanned, isQueued)
+		}
+	}
 }
 
 // Requests do not pile up behind a stalled loop. Once the mailbox is full, callers are rejected immediately.

@@ -42,7 +42,7 @@ func (m *mailbox) propose(ps ...Proposal) (overloaded []Proposal, ok bool) {
 		return nil, false
 	}
 	for _, p := range ps {
-		if m.bytes+len(p.Encoded) > maxMailBytes {
+		if m.bytes+len(p.Encoded) > maxMailBytes && !p.isPlannedClaim() {
 			overloaded = append(overloaded, p)
 			m.shed++
 			continue

@@ -16,6 +16,10 @@ type Planner interface {
 	PlanWanted() <-chan struct{}
 }
 
+// isPlannedClaim reports whether p is a claim from the Planner. It is queued beyond every limit, or a smaller command that follows it could
+// lease later jobs first. The planner bounds its claims to one entry's worth for each shard.
+func (p Proposal) isPlannedClaim() bool { return p.Last && p.Command.GetClaim() != nil }
+
 // NextEntries returns, by shard, the queued commands that the next turn would propose. isBusy means that the store serves shards and
 // all of them have an entry in flight, so that a command loses nothing by being proposed later.
 func (c *Core) NextEntries() (next map[uint32][]*storagev1.Command, isBusy bool) {

@@ -146,8 +146,8 @@ func (a *advance) demand(c dueCount, limit int) (left int) {
 			break
 		}
 		capacity := min(p.remaining(), p.capacity(s.leaseBytes))
-		if a.bypasses && len(c.queue.offers) > 0 {
-			capacity = bypassLimit(capacity)
+		if a.bypasses {
+			capacity = p.bypassCapacity(capacity)
 		}
 		n := min(left, limit, capacity-s.n)
 		if n <= 0 {

@@ -32,6 +32,14 @@ const (
 // is not empty if all the timers turn out to belong to backlogged flows.
 func bypassLimit(capacity int) int { return capacity - (capacity+7)/8 }
 
+// bypassCapacity returns how much of a poll's capacity an advance may reserve. The limit applies to all shards and queues together.
+func (p *poll) bypassCapacity(capacity int) int {
+	if !slices.ContainsFunc(p.queues, func(q *queue) bool { return len(q.offers) > 0 }) {
+		return capacity
+	}
+	return min(bypassLimit(capacity), p.remaining()-(p.req.Max-bypassLimit(p.req.Max)))
+}
+
 // bypass is a shard's current period of bypassing its backlog. Guarded by Dispatcher.mu.
 type bypass struct {
 	// isPlanned means that the current plan bypasses the backlogs of the queues that were congested after congestedSince.
@@ -47,7 +55,7 @@ type bypass struct {
 
 // covers reports whether the current plan bypasses q's backlog.
 func (b *bypass) covers(q *queue) bool {
-	return b.isPlanned && q.congestedUntil.After(b.congestedSince)
+	return b.isPlanned && !q.shares.Strict && q.congestedUntil.After(b.congestedSince)
 }
 
 // chooseBypass decides whether this plan's advance bypasses the shard's backlog.
@@ -56,7 +64,7 @@ func (pl *plan) chooseBypass(sh *shard) {
 	b.isPlanned, b.congestedSince = false, pl.now.Add(-congestionSlackGraces*d.cfg.Grace)
 	hasBacklog := func(c dueCount) bool {
 		isCongested := c.queue.congestedUntil.Sub(pl.now) > d.cfg.Grace // not just for a moment after one large claim
-		return isCongested && sh.queues[c.queue.name].blocksDelay(pl.nowMS) && sh.mayLeaseDirectly(c.queue)
+		return isCongested && !c.queue.shares.Strict && sh.queues[c.queue.name].blocksDelay(pl.nowMS) && sh.mayLeaseDirectly(c.queue)
 	}
 	switch {
 	case !d.busy || d.stopped || d.cfg.ClockStands || sh.settings.level < fsm.BypassLevel:

@@ -11,7 +11,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // zipf returns one of n names, the first of which is the most frequent.
@@ -40,10 +42,15 @@ func dominantTenant(percent int) func(*job, *rand.Rand) {
 func TestUnequalAndKeyedFlowsCatchUpAfterALongOutage(t *testing.T) {
 	testtier.Slow(t)
 	for name, shape := range map[string]func(*job, *rand.Rand){
-		"skewed tenants":    skewTenants,
-		"skewed keys":       func(j *job, rng *rand.Rand) { j.fairness = zipf(rng, 100_000) },
-		"equal keys":        func(j *job, rng *rand.Rand) { j.fairness = fmt.Sprint(rng.IntN(20)) },
-		"rare keys":         func(j *job, rng *rand.Rand) { j.fairness = fmt.Sprint(rng.IntN(100_000)) },
+		"skewed tenants": skewTenants,
+		"skewed keys":    func(j *job, rng *rand.Rand) { j.fairness = zipf(rng, 100_000) },
+		"equal keys":     func(j *job, rng *rand.Rand) { j.fairness = fmt.Sprint(rng.IntN(20)) },
+		"rare keys":      func(j *job, rng *rand.Rand) { j.fairness = fmt.Sprint(rng.IntN(100_000)) },
+		"rare keys, and a small tenant with one key": func(j *job, rng *rand.Rand) {
+			if j.fairness = fmt.Sprint(rng.IntN(100_000)); rng.IntN(20) == 0 {
+				j.tenant, j.fairness = "small", "only"
+			}
+		},
 		"priorities":        func(j *job, rng *rand.Rand) { j.priority = 1 + rng.Uint32N(9) },
 		"three priorities":  func(j *job, rng *rand.Rand) { j.priority = []uint32{2, 5, 5, 5, 8}[rng.IntN(5)] },
 		"a tenant has 50 %": dominantTenant(50),
@@ -82,12 +89,13 @@ func TestOneTenantsBurstIsWorkedOffBesideSkewedTenants(t *testing.T) {
 }
 
 // behindOldBacklog returns a node with the ready executions of the tenant "large", which are too old to defer. The steady jobs begin now.
-func behindOldBacklog(t *testing.T, backlog, rate, seconds int, shape func(*job, *rand.Rand), more ...job) *modelledNode {
+func behindOldBacklog(t *testing.T, shards, backlog, rate, seconds int, shape func(*job, *rand.Rand), more ...job) *modelledNode {
 	const setup = 15 * time.Second
 	o := largeWorker(func(j *job, rng *rand.Rand) {
 		j.in = setup
 		shape(j, rng)
 	})
+	o.shards = shards
 	for i := range more {
 		more[i].in += setup
 	}
@@ -101,7 +109,7 @@ func TestAnOldBacklogShrinksWhileSteadyJobsBypassIt(t *testing.T) {
 	testtier.Slow(t)
 	t.Parallel()
 	capacity := largeWorker(nil).start(t, 1500, 0, 0).work(1500)
-	n := behindOldBacklog(t, 7*capacity, capacity*4/5, 40, skewTenants)
+	n := behindOldBacklog(t, 1, 7*capacity, capacity*4/5, 40, skewTenants)
 	n.work(30 * capacity)
 	if s := n.d.Stats(); int(s.Queues["q0"].Ready)+s.Queues["q0"].Due > 5*capacity || s.Deferrals > 0 {
 		t.Errorf("after %d deferrals, the queue has %+v, from a backlog of %d", s.Deferrals, s.Queues["q0"], 7*capacity)
@@ -119,7 +127,7 @@ func TestBypassingABacklogLeavesItMostOfItsFairShare(t *testing.T) {
 			for i := range surge {
 				surge[i].in, surge[i].fairness = 2*time.Second+time.Duration(i)*time.Second/time.Duration(capacity*3/4), fmt.Sprint(i%keys)
 			}
-			n := behindOldBacklog(t, 20*capacity, capacity/6, 30, func(*job, *rand.Rand) {}, surge...)
+			n := behindOldBacklog(t, 1, 20*capacity, capacity/6, 30, func(*job, *rand.Rand) {}, surge...)
 			n.work(7 * capacity)
 			total, large := n.started, n.startedByTenant["large"]
 			n.work(total + 8*capacity)
@@ -150,5 +158,45 @@ func TestATenantIsNotDeferredForALargerOneWithManyKeys(t *testing.T) {
 	}).afterOutage(t, 80, 20)
 	if n.work(rate * 6); n.latenessByTenant["t0"] > 1500*time.Millisecond {
 		t.Errorf("the smaller tenant is %v late", n.latenessByTenant["t0"])
+	}
+}
+
+// surgeAt returns more jobs than the node can run, for three seconds from the given time.
+func surgeAt(at time.Duration, like job) []job {
+	const perSecond = 1500
+	jobs := numbered(3*perSecond, like)
+	for i := range jobs {
+		jobs[i].in = at + time.Duration(i)*time.Second/perSecond
+	}
+	return jobs
+}
+
+// lowestShare returns the lowest percentage that the tenant "large" gets of 400 consecutive leases in the next five seconds.
+func (n *modelledNode) lowestShare() int {
+	lowest := 100
+	for end := n.clock.Add(5 * time.Second); n.clock.Before(end); {
+		total, large := n.started, n.startedByTenant["large"]
+		n.work(total + 400)
+		lowest = min(lowest, 100*(n.startedByTenant["large"]-large)/(n.started-total))
+	}
+	return lowest
+}
+
+func TestABacklogKeepsAnEighthOfEachClaimAcrossShards(t *testing.T) {
+	testtier.Slow(t)
+	n := behindOldBacklog(t, 4, 12_000, 100, 6, func(*job, *rand.Rand) {}, surgeAt(2*time.Second, job{id: "surge", tenant: "t0", queue: "q0"})...)
+	if percent := n.lowestShare(); percent < 6 || n.d.Stats().Bypassed == 0 { // two tenants may share the eighth
+		t.Errorf("the backlog's share fell to %d %%, and %d leases bypassed it", percent, n.d.Stats().Bypassed)
+	}
+}
+
+func TestALowerStrictPriorityDoesNotBypassABacklog(t *testing.T) {
+	testtier.Slow(t)
+	jobs := numbered(12_000, job{id: "urgent", tenant: "large", queue: "q0", priority: 9, in: -45 * time.Second})
+	n := behindOldBacklog(t, 1, 0, 0, 0, nil, append(jobs, surgeAt(2*time.Second, job{id: "surge", tenant: "t0", queue: "q0"})...)...)
+	strict := &storagev1.QueueSettings{Name: "q0", Version: 1, Shares: &storagev1.PriorityShares{Strict: true, FloorPercent: 2}}
+	n.Propose(0, &storagev1.Command{PutQueue: strict}, func(fsm.Result, error) {})
+	if percent := n.lowestShare(); percent < 95 {
+		t.Errorf("the share of the higher priority fell to %d %%", percent)
 	}
 }

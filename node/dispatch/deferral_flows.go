@@ -15,9 +15,11 @@ const (
 	// At most one timer in unfairShare may fire ahead when fair queueing might have made it wait.
 	unfairShare = 8
 	// A fairness key is rare if a survey finds at most rareKeyTimers of its timers, which is too few to compare sizes. If all keys are
-	// rare, each tenant's keys count as one flow with the key pooledKeys, until a sweep finds twice as many timers of one key.
-	rareKeyTimers = 32
-	pooledKeys    = "\x00"
+	// rare, each tenant's keys count as one flow with the key pooledKeys, until one key has twice as many timers in a sweep, or more than
+	// minFrequentTimers and one in unfairShare.
+	rareKeyTimers     = 32
+	minFrequentTimers = 8
+	pooledKeys        = "\x00"
 )
 
 // deferredFlows is the set of flows that a deferral applies to, with the counts that show whether that is still fair.
@@ -48,6 +50,7 @@ func (sh *shard) chooseFlows(s pooledScan) *deferredFlows {
 			largest, chosen.priority = size, f.Priority
 		}
 	}
+	byTenant, largestTenant := map[fsm.TimerFlow]int{}, 0.0
 	for f, n := range s.counts {
 		size := flowSize(f, n)
 		isSimilar := size*deferredSpread >= largest
@@ -56,7 +59,16 @@ func (sh *shard) chooseFlows(s pooledScan) *deferredFlows {
 			isSimilar = !hasOwnShares && size*prioritySpread >= largest && size <= largest
 		}
 		if isSimilar && sh.mayDefer(f) {
-			chosen.timers[f], chosen.queues[f.Queue], chosen.tenants[withoutKey(f)] = 0, true, true
+			chosen.timers[f] = 0
+			byTenant[withoutKey(f)] += n
+			largestTenant = max(largestTenant, flowSize(f, byTenant[withoutKey(f)]))
+		}
+	}
+	for f := range chosen.timers { // fair queueing compares tenants before their keys
+		if flowSize(f, byTenant[withoutKey(f)])*deferredSpread < largestTenant {
+			delete(chosen.timers, f)
+		} else {
+			chosen.queues[f.Queue], chosen.tenants[withoutKey(f)] = true, true
 		}
 	}
 	chosen.add(sh, s)
@@ -85,10 +97,24 @@ func (fs *deferredFlows) contains(f fsm.TimerFlow) bool {
 	return ok
 }
 
+// largestKey returns the most timers that one fairness key of the flows has in a scan.
+func (fs *deferredFlows) largestKey(s timerScan) (most int) {
+	for f, n := range s.counts {
+		if f.FairnessKey != "" && n > most && fs.contains(f) {
+			most = n
+		}
+	}
+	return most
+}
+
+// outgrowsPool reports whether a pooled key is frequent in a sweep.
+func (fs *deferredFlows) outgrowsPool(s timerScan) bool {
+	return fs.isPooled() && fs.largestKey(s) > min(2*rareKeyTimers, max(minFrequentTimers, s.total/unfairShare))
+}
+
 // add counts the timers of a scan. The caller must hold the lock.
 func (fs *deferredFlows) add(sh *shard, s pooledScan) {
 	fs.total, fs.unfair = fs.total+s.total, fs.unfair+s.total
-	fs.hasFrequentKey = fs.isPooled() && s.largestKey > 2*rareKeyTimers
 	// Fair queueing serves a flow at once if it is smaller than a deferred one. After a burst, a scan has no deferred timers to compare
 	// with, so a quarter of the scan counts as small too.
 	small := flowSize(fsm.TimerFlow{Priority: fs.priority}, s.total/deferredSpread)

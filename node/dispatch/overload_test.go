@@ -28,6 +28,8 @@ type overload struct {
 	// congestedLeases is scaled down for the large worker, like its claims.
 	congestedLeases int
 	recurs          bool
+	// shards is 1 by default.
+	shards int
 	// shape, if set, changes each job.
 	shape func(*job, *rand.Rand)
 }
@@ -39,7 +41,7 @@ var overloads = map[string]overload{
 	"fleet, many classes":        {claims: 30, each: 5, tenants: 100, queues: 8},
 }
 
-// modelledNode runs a dispatcher, a shard and workers on one goroutine and a virtual clock.
+// modelledNode runs a dispatcher, its shards and workers on one goroutine and a virtual clock.
 type modelledNode struct {
 	*world
 	began, clock time.Time
@@ -53,7 +55,12 @@ type modelledNode struct {
 	abandons                       string
 	startedByTenant                map[string]int
 	// latest has the latest first attempt of each flow.
-	latest map[fsm.TimerFlow]*storagev1.Execution
+	latest map[shardFlow]*storagev1.Execution
+}
+
+type shardFlow struct {
+	shard uint32
+	flow  fsm.TimerFlow
 }
 
 // start returns a node that has a burst of jobs due now, and a steady rate of jobs after it, and any other jobs.
@@ -62,11 +69,11 @@ func (o overload) start(t *testing.T, burst, perSecond, seconds int, others ...j
 		clock: time.Unix(1_700_000_000, 0), waiters: make([]*dispatch.Waiter, o.claims),
 		request:      dispatch.PollRequest{Worker: "w", Max: o.each, Wait: time.Hour},
 		latenessByID: map[string]time.Duration{}, latenessByTenant: map[string]time.Duration{},
-		startedByTenant: map[string]int{}, latest: map[fsm.TimerFlow]*storagev1.Execution{},
+		startedByTenant: map[string]int{}, latest: map[shardFlow]*storagev1.Execution{},
 	}
 	n.began = n.clock
 	now := func() time.Time { return n.clock }
-	n.world = newWorld(t, 1, dispatch.Config{Clock: now, CongestedLeases: o.congestedLeases}, now)
+	n.world = newWorld(t, max(1, o.shards), dispatch.Config{Clock: now, CongestedLeases: o.congestedLeases}, now)
 	n.d.SetBusy(true)
 	for i := range o.queues {
 		n.request.Queues = append(n.request.Queues, fmt.Sprint("q", i))
@@ -82,7 +89,9 @@ func (o overload) start(t *testing.T, burst, perSecond, seconds int, others ...j
 			jobs[i].in += time.Duration(i-burst) * time.Second / time.Duration(perSecond)
 		}
 	}
-	n.lead(n.shards[0])
+	for _, sh := range n.shards {
+		n.lead(sh)
+	}
 	n.load()
 	n.createNow(append(jobs, others...)...)
 	return n
@@ -105,16 +114,26 @@ func (n *modelledNode) load() {
 	}
 }
 
-// step plans and applies one entry, which also pays for the given number of calls.
+// step plans and applies one entry for each shard, and also pays for the given number of calls.
 func (n *modelledNode) step(calls int) {
 	n.load()
 	n.d.Plan()
-	sh, entry := n.shards[0], n.mailbox
-	before := sh.rows.Counters().KeyWrites
+	entries := make([][]proposed, len(n.shards))
+	for _, p := range n.mailbox {
+		entries[p.shard] = append(entries[p.shard], p)
+	}
 	n.mailbox = nil
-	report := n.apply(sh, entry)
-	n.clock = n.clock.Add(turnTime + time.Duration(sh.rows.Counters().KeyWrites-before)*keyWriteTime + time.Duration(calls)*callTime)
-	report()
+	cost := turnTime + time.Duration(calls)*callTime
+	var reports []func()
+	for i, sh := range n.shards {
+		before := sh.rows.Counters().KeyWrites
+		reports = append(reports, n.apply(sh, entries[i]))
+		cost += time.Duration(sh.rows.Counters().KeyWrites-before) * keyWriteTime
+	}
+	n.clock = n.clock.Add(cost)
+	for _, report := range reports {
+		report()
+	}
 }
 
 // work runs the workers until total jobs have started, and returns the rate per second.
@@ -147,7 +166,7 @@ func (n *modelledNode) work(total int) int {
 }
 
 func (n *modelledNode) succeed(leases []*storagev1.Execution) {
-	done := &storagev1.Completions{}
+	byShard := make([]storagev1.Completions, len(n.shards))
 	for _, e := range leases {
 		n.started++
 		n.startedByTenant[e.Tenant]++
@@ -155,12 +174,15 @@ func (n *modelledNode) succeed(leases []*storagev1.Execution) {
 		n.lateness = n.clock.Sub(time.UnixMilli(e.NominalMs))
 		n.latenessByID[e.JobId], n.latenessByTenant[e.Tenant] = n.lateness, n.lateness
 		if e.JobId != n.abandons {
+			done := &byShard[n.ShardOf(e.Tenant, e.JobId)]
 			done.Items = append(done.Items, &storagev1.Completion{
 				ExecutionId: fsm.ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED,
 			})
 		}
 	}
-	n.Propose(0, &storagev1.Command{Completions: done}, func(fsm.Result, error) {})
+	for i := range byShard {
+		n.Propose(uint32(i), &storagev1.Command{Completions: &byShard[i]}, func(fsm.Result, error) {})
+	}
 }
 
 // checkOrder fails if a flow's leases were not granted in the order of their scheduled times.
@@ -168,7 +190,10 @@ func (n *modelledNode) checkOrder(e *storagev1.Execution) {
 	if e.Attempt > 1 {
 		return
 	}
-	flow := fsm.TimerFlow{Queue: e.Template.Queue, Tenant: e.Tenant, Priority: e.Template.Priority, FairnessKey: e.Template.FairnessKey}
+	flow := shardFlow{
+		n.ShardOf(e.Tenant, e.JobId),
+		fsm.TimerFlow{Queue: e.Template.Queue, Tenant: e.Tenant, Priority: e.Template.Priority, FairnessKey: e.Template.FairnessKey},
+	}
 	if other := n.latest[flow]; other != nil && other.NominalMs != e.NominalMs && (other.NominalMs < e.NominalMs) != (other.Fencing < e.Fencing) {
 		n.t.Fatalf("jobs %s and %s of %v started out of order", other.JobId, e.JobId, flow)
 	}

@@ -15,8 +15,6 @@ const sweepRows = 32 << 10
 type timerScan struct {
 	counts map[fsm.TimerFlow]int
 	total  int
-	// largestKey is the highest count of a flow that has a fairness key.
-	largestKey int
 	// resume is the key after the last timer if the range had more than sweepRows.
 	resume []byte
 }
@@ -31,9 +29,6 @@ func scanFlows(rows Rows, from []byte, untilMS int64, each func(f fsm.TimerFlow,
 		}
 		if f.Queue != "" {
 			s.counts[f]++
-		}
-		if f.FairnessKey != "" {
-			s.largestKey = max(s.largestKey, s.counts[f])
 		}
 		each(f, key, value)
 		if s.total++; s.total == sweepRows {
@@ -85,10 +80,12 @@ func (ld *loader) survey(sh *shard, df *deferral) error {
 	if err != nil {
 		return err
 	}
-	pooled := s.poolIf(s.largestKey <= rareKeyTimers)
+	pooled := s.poolIf(true)
 	ld.mu.Lock()
 	defer ld.mu.Unlock()
-	df.flows = sh.chooseFlows(pooled)
+	if df.flows = sh.chooseFlows(pooled); df.flows.largestKey(s) > rareKeyTimers {
+		df.flows = sh.chooseFlows(s.poolIf(false))
+	}
 	return nil
 }
 
@@ -109,10 +106,11 @@ func (ld *loader) sweep(sh *shard, df *deferral) error {
 	if err != nil {
 		return err
 	}
-	pooled := s.poolIf(df.flows.isPooled())
+	pooled, hasFrequentKey := s.poolIf(df.flows.isPooled()), df.flows.outgrowsPool(s)
 	ld.mu.Lock()
 	defer ld.mu.Unlock()
 	df.flows.add(sh, pooled)
+	df.flows.hasFrequentKey = hasFrequentKey
 	df.ahead = append(df.ahead, ahead...)
 	if s.resume != nil {
 		df.from, df.sweptMS = s.resume, nominalOf(s.resume, 1)

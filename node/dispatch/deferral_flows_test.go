@@ -1,0 +1,50 @@
+package dispatch
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+)
+
+func flowOfKey(tenant, key string) fsm.TimerFlow {
+	return fsm.TimerFlow{Queue: "q", Tenant: tenant, FairnessKey: key}
+}
+
+// scanOfKeys returns a scan with equal keys of the tenant "large", and n timers of another flow.
+func scanOfKeys(keys, each int, other fsm.TimerFlow, n int) timerScan {
+	s := timerScan{counts: map[fsm.TimerFlow]int{other: n}, total: keys*each + n}
+	for i := range keys {
+		s.counts[flowOfKey("large", fmt.Sprint(i))] = each
+	}
+	return s
+}
+
+func TestATenantIsNotDeferredWithTheKeysOfALargerOne(t *testing.T) {
+	small := flowOfKey("small", "")
+	for keys, want := range map[int]bool{deferredSpread: true, deferredSpread + 1: false} {
+		flows := new(shard).chooseFlows(scanOfKeys(keys, 100, small, 100).poolIf(false))
+		if flows.contains(small) != want || !flows.contains(flowOfKey("large", "0")) {
+			t.Errorf("with %d keys, the deferred flows are %v", keys, flows.timers)
+		}
+	}
+}
+
+func TestOnlyADeferredKeyCanOutgrowItsPool(t *testing.T) {
+	frequent, undeferred := flowOfKey("large", "frequent"), flowOfKey("small", "only")
+	flows := new(shard).chooseFlows(scanOfKeys(1000, 1, undeferred, 100).poolIf(true))
+	for name, c := range map[string]struct {
+		sweep timerScan
+		want  bool
+	}{
+		"most of a short sweep":  {scanOfKeys(10, 1, frequent, 40), true},
+		"little of a long sweep": {scanOfKeys(1000, 1, frequent, 40), false},
+		"too few to judge":       {scanOfKeys(1, 1, frequent, minFrequentTimers), false},
+		"many in a long sweep":   {scanOfKeys(1000, 1, frequent, 2*rareKeyTimers+1), true},
+		"not deferred":           {scanOfKeys(10, 1, undeferred, 100), false},
+	} {
+		if got := flows.outgrowsPool(c.sweep); got != c.want {
+			t.Errorf("%s: got %t", name, got)
+		}
+	}
+}

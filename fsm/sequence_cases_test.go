@@ -116,3 +116,15 @@ func TestNoJobOfASequenceStartsWhileATaskDeletesIt(t *testing.T) {
 	}
 	r.expectNoRowsAfter(0, KindSequence, KindHeld)
 }
+
+func TestADeleteTaskSparesAJobThatGotItsLabelAfterTheTaskPassedIt(t *testing.T) {
+	r := startSequence(t, nil)
+	r.must(&storagev1.Command{StartTask: &storagev1.StartTask{
+		Id: "d", Kind: deleteKind, Filter: &storagev1.Filter{Tenant: "t", Labels: []*storagev1.LabelSelector{{Key: "old", AnyValue: true}}},
+	}})
+	r.must(&storagev1.Command{StepTask: &storagev1.StepTask{Id: "d", Limit: 2}})
+	r.must(&storagev1.Command{UpdateJob: &storagev1.UpdateJob{
+		Tenant: "t", JobId: "{s}b", Fields: []string{"labels"}, Labels: []*storagev1.KeyValue{{Key: "old"}},
+	}})
+	r.runInOrder("{s}a", "{s}b", "{s}c")
+}

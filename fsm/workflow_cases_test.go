@@ -287,6 +287,22 @@ func TestAnOverlapPolicyCanBeAddedDuringAFanOutAndCancelsATriggeredRun(t *testin
 	r.expectState(run, "cancelled")
 }
 
+func TestAnOverlapPolicyCancelsAllRunsThatWereTriggeredTogether(t *testing.T) {
+	r := startBilling(t, func(c *storagev1.CreateJob) { c.Schedule = everyMinute() })
+	var runs []string
+	for _, name := range []string{"a", "b"} {
+		runs = append(runs, r.must(&storagev1.Command{TriggerJob: &storagev1.TriggerJob{Tenant: "t", JobId: "billing", Discriminator: name}}).ExecutionID)
+	}
+	r.must(&storagev1.Command{UpdateJob: &storagev1.UpdateJob{
+		Tenant: "t", JobId: "billing", Fields: []string{"overlap", "strict_overlap"}, Overlap: storagev1.Overlap_OVERLAP_CANCEL_RUNNING, StrictOverlap: true,
+	}})
+	r.now += bound.MinuteMS
+	r.leaseAll()
+	for _, run := range runs {
+		r.expectState(run, "cancelled")
+	}
+}
+
 func TestADrainingQueueCountsFutureStepsAndRefusesNewOnes(t *testing.T) {
 	for want, schedule := range map[QueueLeft]*storagev1.Schedule{{Waiting: 1}: {DelayMs: 1000}, {Recurring: 1}: everyMinute()} {
 		r := startBilling(t, func(c *storagev1.CreateJob) { c.Schedule = schedule })

@@ -66,25 +66,26 @@ func (s *Scheduler) cancelLive(tenant, jobID string, j *storagev1.Job) {
 			t := j.Template
 			e, key = f.InStream(&id, t.GetQueue(), t.GetPriority(), t.GetFairnessKey())
 		}
-		if e == nil && j.Triggered && s.Tx.Meta.Running > 0 {
-			e, key = s.triggeredRun(id)
-		}
 		if e != nil {
 			s.Executions.Cancel(key, e, "")
+		}
+		if j.Triggered && s.Tx.Meta.Running > 0 {
+			s.cancelTriggeredRuns(id)
 		}
 	}
 }
 
-// triggeredRun returns the running workflow that was triggered at the nominal time of id and blocks its job, or nil. No worker
+// cancelTriggeredRuns cancels the running workflows that were triggered at the nominal time of id and block their job. No worker
 // reports on a run itself, so it must be found to be cancelled.
-func (s *Scheduler) triggeredRun(id keys.Identity) (*storagev1.Execution, []byte) {
+func (s *Scheduler) cancelTriggeredRuns(id keys.Identity) {
 	id.Kind = storagev1.ExecutionKind_EXECUTION_KIND_TRIGGER
 	start := keys.OfExecution(keys.KindHeld, &id)
-	key, _ := rows.First(s.Tx, start, keys.PrefixEnd(start[:len(start)-1])) // with any discriminator
-	if e := rows.ExecutionAt(s.Tx, key); e.GetBlocks() && e.State == storagev1.ExecutionState_EXECUTION_STATE_RUNNING {
-		return e, key
+	held, _ := rows.Page(s.Tx, start, keys.PrefixEnd(start[:len(start)-1]), bound.MaxAdoptedExecutions) // with any discriminator
+	for _, row := range held {
+		if e := rows.ExecutionAt(s.Tx, row.Key); e.GetBlocks() && e.State == storagev1.ExecutionState_EXECUTION_STATE_RUNNING {
+			s.Executions.Cancel(row.Key, e, "")
+		}
 	}
-	return nil, nil
 }
 
 // ExecutionEnded updates e's job after the tracked execution e has ended.

@@ -3,6 +3,7 @@
 package tasks
 
 import (
+	"bytes"
 	"cmp"
 	"slices"
 
@@ -113,7 +114,15 @@ func (reg *Registry) IsDeleting(e *storagev1.Execution) bool {
 		return false
 	}
 	j := rows.ReadJob(reg.Tx, e.Tenant, e.JobId)
-	return j != nil && reg.deletesJob(e.Tenant, e.JobId, j)
+	return j != nil && slices.ContainsFunc(reg.deletes, func(t *storagev1.Task) bool {
+		return targets(t, e.Tenant, e.JobId, j) && reg.willVisit(t.Id, keys.Job(e.Tenant, e.JobId))
+	})
+}
+
+// willVisit reports whether a task has yet to reach a job's row. A job can get a matching label after the task has passed it.
+func (reg *Registry) willVisit(taskID string, jobKey []byte) bool {
+	cursor := rows.ReadTask(reg.Tx, taskID).GetCursor()
+	return len(cursor) > 0 && cursor[0] == keys.KindJob && bytes.Compare(jobKey, cursor) >= 0
 }
 
 func (reg *Registry) deletesJob(tenant, jobID string, j *storagev1.Job) bool {

@@ -159,7 +159,7 @@ func (s survey) obstacle(a *Attempt) string {
 	}
 	if missing := a.namesAmong(s.missing); len(missing) > 0 && len(apart) == 0 {
 		return "waiting for " + strings.Join(missing, ", ") +
-			"; to give up a node that is lost, interrupt the command and repeat it with --accept-lost-shards"
+			"; nodes restart during a failover, but if one does not return, interrupt the command and repeat it with --accept-lost-shards"
 	}
 	for _, r := range s.reports {
 		switch {

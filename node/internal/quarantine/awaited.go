@@ -36,7 +36,7 @@ func (a *Awaited) Problem(ctx context.Context) string {
 	problem := ""
 	if nodes := registry.Awaited(); len(nodes) > 0 && strings.HasPrefix(registry.Origin, control.FailoverOrigin) {
 		problem = "the failover is waiting for " + alarm.Join(nodes) +
-			"; start each, or give it up with 'carillon region failover --accept-lost-shards'"
+			"; nodes restart during a failover, but if one does not return, start it or give it up with 'carillon region failover --accept-lost-shards'"
 	} else if len(nodes) > 0 {
 		problem = "the restore is waiting for the shards of " + alarm.Join(nodes) +
 			"; on each, run 'carillon backup restore --plan' and start the node"

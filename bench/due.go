@@ -9,8 +9,8 @@ import (
 const (
 	// duePace makes the workers of a heavy load claim in batches. The delay is included in the measured lateness.
 	duePace = 10 * time.Millisecond
-	// foresight is the safety factor on the creation time that is estimated from the warm-up.
-	foresight = 1.5
+	// foresight is the safety factor on the creation time that is estimated from the warm-up, which is too short to include compactions.
+	foresight = 2
 	// workersAhead is how long before the first due time the workers start claiming.
 	workersAhead = time.Second
 	// maxOutage bounds Config.Outage.

@@ -96,8 +96,8 @@ func (f *fleet) startSplit(c *client.Client, shard uint32) {
 
 // pollLong is poll for what takes as long as copying a shard, which under make drills can exceed the usual timeout.
 func pollLong(t *testing.T, done func() bool) bool {
-	for end := time.Now().Add(drillLength(t)); !poll(done); {
-		if time.Now().After(end) {
+	for end := time.Now().Add(10 * time.Minute); !poll(done); {
+		if drillLength(t) == 0 || time.Now().After(end) {
 			return false
 		}
 	}

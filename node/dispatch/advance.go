@@ -147,7 +147,7 @@ func (a *advance) demand(c dueCount, limit int) (left int) {
 		}
 		capacity := min(p.remaining(), p.capacity(s.leaseBytes))
 		if a.bypasses {
-			capacity = p.bypassCapacity(capacity)
+			capacity = p.bypassCapacity(capacity, s.leaseBytes)
 		}
 		n := min(left, limit, capacity-s.n)
 		if n <= 0 {

@@ -33,11 +33,15 @@ const (
 func bypassLimit(capacity int) int { return capacity - (capacity+7)/8 }
 
 // bypassCapacity returns how much of a poll's capacity an advance may reserve. The limit applies to all shards and queues together.
-func (p *poll) bypassCapacity(capacity int) int {
+func (p *poll) bypassCapacity(capacity, leaseBytes int) int {
 	if !slices.ContainsFunc(p.queues, func(q *queue) bool { return len(q.offers) > 0 }) {
 		return capacity
 	}
-	return min(bypassLimit(capacity), p.remaining()-(p.req.Max-bypassLimit(p.req.Max)))
+	whole := p.req.Max
+	if p.req.MaxBytes > 0 {
+		whole = min(whole, max(1, p.req.MaxBytes/max(1, leaseBytes)))
+	}
+	return capacity - (whole - bypassLimit(whole))
 }
 
 // bypass is a shard's current period of bypassing its backlog. Guarded by Dispatcher.mu.

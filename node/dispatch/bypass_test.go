@@ -184,9 +184,12 @@ func (n *modelledNode) lowestShare() int {
 
 func TestABacklogKeepsAnEighthOfEachClaimAcrossShards(t *testing.T) {
 	testtier.Slow(t)
-	n := behindOldBacklog(t, 4, 12_000, 100, 6, func(*job, *rand.Rand) {}, surgeAt(2*time.Second, job{id: "surge", tenant: "t0", queue: "q0"})...)
-	if percent := n.lowestShare(); percent < 6 || n.d.Stats().Bypassed == 0 { // two tenants may share the eighth
-		t.Errorf("the backlog's share fell to %d %%, and %d leases bypassed it", percent, n.d.Stats().Bypassed)
+	for name, limit := range map[string]struct{ leases, bytes int }{"by count": {100, 0}, "by size": {1000, 64 << 10}} {
+		n := behindOldBacklog(t, 4, 12_000, 100, 6, func(*job, *rand.Rand) {}, surgeAt(2*time.Second, job{id: "surge", tenant: "t0", queue: "q0"})...)
+		n.request.Max, n.request.MaxBytes = limit.leases, limit.bytes
+		if percent := n.lowestShare(); percent < 6 || n.d.Stats().Bypassed == 0 { // two tenants may share the eighth
+			t.Errorf("limited %s: the backlog's share fell to %d %%, and %d leases bypassed it", name, percent, n.d.Stats().Bypassed)
+		}
 	}
 }
 

@@ -14,9 +14,9 @@ const (
 	prioritySpread = 2
 	// At most one timer in unfairShare may fire ahead when fair queueing might have made it wait.
 	unfairShare = 8
-	// A fairness key is rare if a survey finds at most rareKeyTimers of its timers, which is too few to compare sizes. If all keys are
-	// rare, each tenant's keys count as one flow with the key pooledKeys, until one key has twice as many timers in a sweep, or more than
-	// minFrequentTimers and one in unfairShare.
+	// A fairness key is rare if a survey finds at most rareKeyTimers of its timers, which is too few to compare sizes. If all keys of the
+	// deferred flows are rare, each tenant's keys count as one flow with the key pooledKeys. That ends when a key has twice as many timers
+	// in a sweep, or more than minFrequentTimers and one in unfairShare.
 	rareKeyTimers     = 32
 	minFrequentTimers = 8
 	pooledKeys        = "\x00"
@@ -50,7 +50,7 @@ func (sh *shard) chooseFlows(s pooledScan) *deferredFlows {
 			largest, chosen.priority = size, f.Priority
 		}
 	}
-	byTenant, largestTenant := map[fsm.TimerFlow]int{}, 0.0
+	byTenant, largestTenant := s.byTenant(), map[uint32]int{}
 	for f, n := range s.counts {
 		size := flowSize(f, n)
 		isSimilar := size*deferredSpread >= largest
@@ -60,12 +60,11 @@ func (sh *shard) chooseFlows(s pooledScan) *deferredFlows {
 		}
 		if isSimilar && sh.mayDefer(f) {
 			chosen.timers[f] = 0
-			byTenant[withoutKey(f)] += n
-			largestTenant = max(largestTenant, flowSize(f, byTenant[withoutKey(f)]))
+			largestTenant[f.Priority] = max(largestTenant[f.Priority], byTenant[withoutKey(f)])
 		}
 	}
-	for f := range chosen.timers { // fair queueing compares tenants before their keys
-		if flowSize(f, byTenant[withoutKey(f)])*deferredSpread < largestTenant {
+	for f := range chosen.timers { // fair queueing compares the tenants of a priority before their keys
+		if byTenant[withoutKey(f)]*deferredSpread < largestTenant[f.Priority] {
 			delete(chosen.timers, f)
 		} else {
 			chosen.queues[f.Queue], chosen.tenants[withoutKey(f)] = true, true
@@ -118,9 +117,9 @@ func (fs *deferredFlows) add(sh *shard, s pooledScan) {
 	// Fair queueing serves a flow at once if it is smaller than a deferred one. After a burst, a scan has no deferred timers to compare
 	// with, so a quarter of the scan counts as small too.
 	small := flowSize(fsm.TimerFlow{Priority: fs.priority}, s.total/deferredSpread)
-	byTenant := map[fsm.TimerFlow]int{}
+	byTenant := s.byTenant()
 	for f, n := range s.counts {
-		if byTenant[withoutKey(f)] += n; fs.contains(f) {
+		if fs.contains(f) {
 			fs.timers[f] += n
 			fs.unfair, small = fs.unfair-n, max(small, flowSize(f, n))
 		}
@@ -133,7 +132,19 @@ func (fs *deferredFlows) add(sh *shard, s pooledScan) {
 		if !fs.contains(f) && f.Priority >= fs.priority && size <= small && sh.mayDefer(f) {
 			fs.unfair -= n
 		}
+		if shares := sh.settings.shares[f.Queue]; shares.Strict && f.Priority < fs.priority && fs.queues[f.Queue] {
+			fs.unfair += n * max(0, int(shares.FloorEvery)-unfairShare) / unfairShare // it may pass only within its floor
+		}
 	}
+}
+
+// byTenant returns the counts of the flows without their fairness keys.
+func (s timerScan) byTenant() map[fsm.TimerFlow]int {
+	counts := map[fsm.TimerFlow]int{}
+	for f, n := range s.counts {
+		counts[withoutKey(f)] += n
+	}
+	return counts
 }
 
 func withoutKey(f fsm.TimerFlow) fsm.TimerFlow {

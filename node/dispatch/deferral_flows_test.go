@@ -48,3 +48,22 @@ func TestOnlyADeferredKeyCanOutgrowItsPool(t *testing.T) {
 		}
 	}
 }
+
+func TestATenantsSizeIncludesItsKeysThatAreNotDeferred(t *testing.T) {
+	small, largest := flowOfKey("small", ""), flowOfKey("large", "largest")
+	s := scanOfKeys(100, 200, small, 1000)
+	s.counts[largest], s.total = 1000, s.total+1000
+	if flows := new(shard).chooseFlows(s.poolIf(false)); flows.contains(small) || !flows.contains(largest) {
+		t.Errorf("the deferred flows are %v", flows.timers)
+	}
+}
+
+func TestALowerStrictPriorityPassesDeferredJobsOnlyWithinItsFloor(t *testing.T) {
+	sh := &shard{settings: settings{shares: map[string]Shares{"q": {Strict: true, FloorEvery: 50}}}}
+	for lower, want := range map[int]bool{20: true, 21: false} {
+		s := scanOfKeys(1, lower, fsm.TimerFlow{Queue: "q", Tenant: "large", Priority: 9}, 1000-lower)
+		if got := sh.chooseFlows(s.poolIf(false)).areSimilar(sh); got != want {
+			t.Errorf("with %d of 1,000 timers at the lower priority, the deferral continues: %t", lower, got)
+		}
+	}
+}

@@ -16,8 +16,8 @@ type Planner interface {
 	PlanWanted() <-chan struct{}
 }
 
-// isPlannedClaim reports whether p is a claim from the Planner. It is queued beyond every limit, or a smaller command that follows it could
-// lease later jobs first. The planner bounds its claims to one entry's worth for each shard.
+// isPlannedClaim reports whether p is a claim from the Planner. It is never refused for overload, because a smaller command that follows it
+// could then lease later jobs first. The planner bounds its claims to one entry's worth for each shard.
 func (p Proposal) isPlannedClaim() bool { return p.Last && p.Command.GetClaim() != nil }
 
 // NextEntries returns, by shard, the queued commands that the next turn would propose. isBusy means that the store serves shards and

@@ -47,6 +47,7 @@ type Proposal struct {
 	// the entry may then be applied before it is durable. It becomes durable with the store's next sync.
 	Relaxed bool
 	// Last puts a command that is not sheddable behind the other commands of its entry, so that it sees their changes.
+	// Such a Claim is exempt from the limits of the mailbox and the queues, so the caller must bound those that it proposes.
 	Last bool
 	// Done is called exactly once with the outcome.
 	Done func(fsm.Result, error)

@@ -76,7 +76,7 @@ func (s *Scheduler) cancelLive(tenant, jobID string, j *storagev1.Job) {
 }
 
 // cancelTriggeredRuns cancels the running workflows that were triggered at the nominal time of id and block their job. No worker
-// reports on a run itself, so it must be found to be cancelled.
+// reports on a run itself, so it must be found to be cancelled. Several can block only if they were adopted, which bounds the search.
 func (s *Scheduler) cancelTriggeredRuns(id keys.Identity) {
 	id.Kind = storagev1.ExecutionKind_EXECUTION_KIND_TRIGGER
 	start := keys.OfExecution(keys.KindHeld, &id)

@@ -210,6 +210,9 @@ func (c *cluster) misplaced(leader *node, shard uint32) string {
 			}
 		}
 		at, _ := n.core.Inspect(shard)
+		if at.Applying { // its rows may be ahead of its applied index
+			return fmt.Sprintf("shard %d on %s is applying entries", shard, n)
+		}
 		if at.ReplicaID != id || id != 0 && (at.Applied != lead.Applied || at.LogLast != lead.LogLast || at.Installing) {
 			return fmt.Sprintf("shard %d on %s: replica %d at %d, wanted %d at %d", shard, n, at.ReplicaID, at.Applied, id, lead.Applied)
 		}

@@ -86,6 +86,13 @@ func TestSim(t *testing.T) {
 	}
 }
 
+// With this seed, the leader has written the rows of the last entry, but not yet reported that, when no work is left.
+func TestARunDoesNotEndDuringAnApply(t *testing.T) {
+	if _, err := Run(configOf(513846539205)); err != nil {
+		t.Error(err)
+	}
+}
+
 // explore runs consecutive seeds until SIM_FOR has passed.
 func explore(t *testing.T, run func(seed uint64)) {
 	length, err := time.ParseDuration(os.Getenv("SIM_FOR"))

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -168,7 +169,8 @@ func TestNothingStartsInQuarantine(t *testing.T) {
 
 // After a release, no command except a requeue or a new request may start work that was due before its time.
 func TestReleasedRandomShardsNeverRunThePast(t *testing.T) {
-	for _, seed := range seeds(t, 10) {
+	const stepCancelledAtOnce, stepCancelledLater = 14976144989844801799, 4482661580660425623
+	for _, seed := range append(seeds(t, 10), stepCancelledAtOnce, stepCancelledLater) {
 		mode := []storagev1.ReleaseMode{asDeadLetters, asSkip}[seed%2]
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			r := newRestorable(t, seed, 250)
@@ -179,11 +181,17 @@ func TestReleasedRandomShardsNeverRunThePast(t *testing.T) {
 			before, untilMS := r.m.Meta().CloneVT(), r.now
 			preview := ReleasePreview{UntilMS: untilMS, MaxRows: 1000, MaxQueues: 10}
 			preview.Add(r.s)
+			laterRetries := r.laterRetries(untilMS)
 			r.release(mode, untilMS, 1+uint32(seed%5))
 
 			meta, due := r.m.Meta(), preview.Total
-			if meta.Ready+rows.HeldRows(meta)+meta.Leased != 0 || meta.Retrying != before.Retrying-due.Retrying || meta.AutoPausedTotal != before.AutoPausedTotal {
+			if meta.Ready+rows.HeldRows(meta)+meta.Leased != 0 || meta.AutoPausedTotal != before.AutoPausedTotal {
 				t.Fatalf("after the release: %v", meta)
+			}
+			// The release ends every run, whose retrying steps are cancelled by its last entry or by a later one.
+			if later := laterRetries.others + laterRetries.steps; meta.Retrying < laterRetries.others || meta.Retrying > later ||
+				due.Retrying != before.Retrying-later {
+				t.Fatalf("of %d retries, %d were previewed and %d remain; due later: %+v", before.Retrying, due.Retrying, meta.Retrying, laterRetries)
 			}
 			if q := meta.Released; q.Executions > due.Ready+due.Held+due.Leased+due.Retrying+due.OneShotJobs ||
 				q.RecurringJobs > due.RecurringJobs || q.StoppedTasks != preview.Tasks || meta.FiredTotal-before.FiredTotal != due.OneShotJobs {
@@ -198,11 +206,26 @@ func TestReleasedRandomShardsNeverRunThePast(t *testing.T) {
 	}
 }
 
+// laterRetries counts the retries that are due after untilMS.
+func (r restoredShard) laterRetries(untilMS int64) (n struct{ steps, others uint64 }) {
+	rows.ScanPrefix(r.s, []byte{KindRetrying}, func(key, value []byte) bool {
+		switch id := keys.MustIdentity(key); {
+		case rows.RetryTime(key, value) <= untilMS:
+		case id.IsStep():
+			n.steps++
+		default:
+			n.others++
+		}
+		return true
+	})
+	return n
+}
+
 func (r restoredShard) expectNothingStartsUpTo(untilMS int64) {
 	isDueLater := map[Identity]bool{}
 	retrying, _ := ListExecutions(r.s, ExecutionFilter{State: storagev1.ExecutionState_EXECUTION_STATE_RETRYING}, nil, 1<<20, 1<<20)
 	for _, e := range retrying {
-		isDueLater[IdentityOf(e)] = e.ReadyMs > untilMS
+		isDueLater[IdentityOf(e)] = e.ReadyMs > untilMS && !rows.IsStep(e)
 	}
 	for range 200 {
 		r.now += 1 + r.rng.Int64N(3000)

@@ -19,6 +19,7 @@ func (r *recorder) advance() *storagev1.Command {
 	}
 	if r.m.Meta().Level >= FireAheadLevel && r.oneIn(4) {
 		adv.Timers = timerKeys(r.s, func(keys.Timer) bool { return r.oneIn(2) })
+		adv.Defers = adv.Limit%2 == 0
 	}
 	if r.m.Meta().Level >= BypassLevel && adv.Limit%4 == 1 {
 		adv.Backlogged = [][]byte{ReadyQueuePrefix("q1")}

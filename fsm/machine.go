@@ -37,7 +37,7 @@ func (m *Machine) Apply(s State, index uint64, e *storagev1.Entry) ([]Result, Ef
 		}
 		return results, m.tx.End()
 	}
-	m.tx.Meta.ClockMs = max(m.tx.Meta.ClockMs, m.tx.Stamp)
+	m.tx.AdvanceClock()
 	m.events.BeginEntry()
 	work := 0
 	for i := first; i < len(results); i++ {
@@ -186,7 +186,10 @@ func (m *Machine) advance(c *storagev1.Advance) Result {
 	}
 	d := executions.NewMatcher(c, m.tx.Meta.Level)
 	limit, fire := bound.StepLimit(c.Limit), func(t *txn.DueTimer) { m.fire(t, d) }
-	if len(c.Timers) > 0 && m.tx.Meta.Level >= bound.FireAheadLevel {
+	if (len(c.Timers) > 0 || c.Defers) && m.tx.Meta.Level >= bound.FireAheadLevel {
+		if c.Defers {
+			m.tx.BeginDeferral()
+		}
 		return m.timers.FireAhead(c.Timers, limit, fire)
 	}
 	return m.timers.Advance(limit, fire)

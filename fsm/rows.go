@@ -50,6 +50,13 @@ func ReadTimerFlow(r Reader, key, value []byte) (TimerFlow, error) {
 	return rows.ReadTimerFlow(r, key, value)
 }
 
+// IsDeferring reports whether a shard's due timers are a backlog that waits for workers. meta may be nil.
+func IsDeferring(meta *storagev1.Meta, nowMS int64) bool { return rows.IsDeferring(meta, nowMS) }
+
+// MissedClockMS returns the time against which a shard decides at nowMS whether an occurrence was missed. It is nowMS unless the shard is
+// deferring timers.
+func MissedClockMS(meta *storagev1.Meta, nowMS int64) int64 { return rows.MissedClockMS(meta, nowMS) }
+
 // MergeAudit adds to rec what another version of the same record knows. The first outcome
 // is final, and the count only grows.
 func MergeAudit(rec, other *storagev1.AuditRecord) { rows.MergeAudit(rec, other) }

@@ -1,6 +1,7 @@
 package expand
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -78,7 +79,8 @@ func (e *Evaluator) Evaluate(rows fsm.Reader, jobs []job, nowMS int64, outOfTime
 
 func (e *Evaluator) evaluate(rows fsm.Reader, jobs []job, nowMS int64, outOfTime func() bool) *Batch {
 	b := &Batch{needsMore: map[fsm.JobRef]bool{}}
-	bytes := 0
+	bytes, missedClockMS := 0, nowMS
+	metaErr := shard.CatchCorrupt(func() { missedClockMS = fsm.MissedClockMS(fsm.ReadMeta(rows), nowMS) })
 	for i, j := range jobs {
 		if i > 0 && (bytes > maxBatchBytes || outOfTime()) {
 			b.deferred = jobs[i:]
@@ -86,8 +88,8 @@ func (e *Evaluator) evaluate(rows fsm.Reader, jobs []job, nowMS int64, outOfTime
 		}
 		var row *storagev1.Job
 		var item *storagev1.ExpandJob
-		err := shard.CatchCorrupt(func() { row = fsm.ReadJobWithPhase(rows, j.ref, j.phaseMS) })
-		x := expansion{Evaluator: e, job: row, nowMS: nowMS, outOfTime: outOfTime}
+		err := cmp.Or(metaErr, shard.CatchCorrupt(func() { row = fsm.ReadJobWithPhase(rows, j.ref, j.phaseMS) }))
+		x := expansion{Evaluator: e, job: row, nowMS: nowMS, missedClockMS: missedClockMS, outOfTime: outOfTime}
 		if err == nil {
 			item, err = x.run()
 		}
@@ -118,6 +120,8 @@ type expansion struct {
 	job       *storagev1.Job
 	nowMS     int64
 	outOfTime func() bool
+	// missedClockMS is fsm.MissedClockMS at nowMS.
+	missedClockMS int64
 	// more is set if this expansion is incomplete and the job needs another one immediately.
 	more bool
 	// resumeMS is the time after which the evaluator's own fire times apply, following a handover from other time zone
@@ -191,7 +195,7 @@ type missedRange struct {
 // policy's cutoff. It returns none if nothing after from was missed, because the state machine decides about stored times
 // itself.
 func (x *expansion) skipMissed(known []int64, from int64) (missedRange, error) {
-	until, keepFrom := fsm.PassOver(x.job, x.nowMS)
+	until, keepFrom := fsm.PassOver(x.job, x.missedClockMS)
 	if until <= from {
 		return missedRange{}, nil
 	}

@@ -64,6 +64,19 @@ func TestOutage(t *testing.T) {
 	}
 }
 
+func TestDeferredOccurrencesBeyondTheHorizonAreNotSkipped(t *testing.T) {
+	w := newWorld(t, start)
+	w.create("j", minutely, func(item *storagev1.CreateJob) { item.CatchUp = storagev1.CatchUp_CATCH_UP_NONE })
+	const end = "2026-03-28T13:00:00Z"
+	for ; w.now < instant(t, end); w.now += 30_000 {
+		w.apply(&storagev1.Command{Advance: &storagev1.Advance{Defers: true}})
+	}
+	w.runTo(end)
+	if got := w.ranges("j"); got != "fired 60" {
+		t.Error(got)
+	}
+}
+
 // An outage of more instants than one step counts takes several, whose ranges follow on each other.
 func TestLongOutage(t *testing.T) {
 	secondly := &storagev1.Cron{Lines: []string{"* * * * * *"}}

@@ -31,7 +31,7 @@ const SplitLevel = 3
 // an advance fires MaxBatch of them, and cron jobs request their expansions at different times.
 const PhaseLevel = 3
 
-// FireAheadLevel is the level from which an advance can name the timers to fire.
+// FireAheadLevel is the level from which an advance can name the timers to fire, and defer the others.
 const FireAheadLevel = 3
 
 // BypassLevel is the level from which an advance can exclude backlogged flows from direct leases.

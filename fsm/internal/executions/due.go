@@ -15,11 +15,17 @@ func (s *Starter) FireOneShot(t *txn.DueTimer, d *Matcher) {
 	s.Tx.Work++
 	s.Executions.DropWaiting(t.Key)
 	e := t.Execution()
-	if late := s.Tx.Stamp - e.NominalMs; late > bound.MissedAfterMS && s.skipMissed(e) {
+	nowMS := s.Tx.MissedClockMS()
+	if e.Late { // in a waiting row, this means that a deferral does not apply; see Tx.IsMissedDespiteDeferral
+		nowMS, e.Late = s.Tx.Stamp, false
+	}
+	isMissed := nowMS-e.NominalMs > bound.MissedAfterMS
+	if isMissed && s.skipMissed(e, nowMS) {
 		return
 	}
 	s.Tx.Meta.FiredTotal++
-	if e.Late = s.Tx.Stamp-e.NominalMs > bound.MissedAfterMS; e.Late {
+	if isMissed {
+		e.Late = true
 		s.Tx.Meta.LateTotal++
 	}
 	s.Admit(e, d)
@@ -27,13 +33,13 @@ func (s *Starter) FireOneShot(t *txn.DueTimer, d *Matcher) {
 
 // skipMissed skips a missed one-shot job if its catch-up policy requires that, and
 // reports whether it did.
-func (s *Starter) skipMissed(e *storagev1.Execution) bool {
+func (s *Starter) skipMissed(e *storagev1.Execution, nowMS int64) bool {
 	key := keys.Job(e.Tenant, e.JobId)
 	j := rows.JobAt(s.Tx, key)
 	if j == nil || j.Incarnation != e.Incarnation {
 		panic(keys.Corrupt(key))
 	}
-	if !series.SkipsMissed(j, e.NominalMs, s.Tx.Stamp) {
+	if !series.SkipsMissed(j, e.NominalMs, nowMS) {
 		return false
 	}
 	j.State = storagev1.JobState_JOB_STATE_EXHAUSTED

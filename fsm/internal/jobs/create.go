@@ -153,6 +153,7 @@ func (cr *Creator) placeNewJob(j *storagev1.Job, c *storagev1.CreateJob) *result
 		e.Tenant, e.JobId, e.Incarnation, e.JobVersion = c.Tenant, c.JobId, j.Incarnation, j.Version
 		e.Kind, e.NominalMs, e.OneShot = storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, j.Schedule.AtMs, true
 		e.Template = t
+		e.Late = cr.Tx.IsMissedDespiteDeferral(e.NominalMs)
 		cr.Executions.PutWaiting(e)
 		cr.Sequences.Join(e)
 		return nil

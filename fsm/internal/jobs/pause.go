@@ -75,6 +75,7 @@ func (u *update) resume() {
 	case j.Template != nil:
 		e := search.PausedOneShot(keys.JobRef{Tenant: tenant, JobID: jobID}, j)
 		j.Template = nil
+		e.Late = u.Tx.IsMissedDespiteDeferral(e.NominalMs)
 		u.Executions.PutWaiting(e)
 		u.waiting = e
 	}

@@ -332,6 +332,9 @@ func (u *update) reschedule(paused bool, oldQueue string) {
 	switch {
 	case u.waiting != nil:
 		u.Executions.DropWaiting(u.waitingKey)
+		if u.waiting.NominalMs != j.Schedule.AtMs {
+			u.waiting.Late = u.Tx.IsMissedDespiteDeferral(j.Schedule.AtMs)
+		}
 		u.waiting.NominalMs, u.waiting.JobVersion = j.Schedule.AtMs, j.Version
 		u.Executions.PutWaiting(u.waiting)
 		u.waitingKey = keys.JobTimer(j.Schedule.AtMs, keys.TimerOneShot, tenant, jobID)

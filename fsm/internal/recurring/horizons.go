@@ -90,7 +90,7 @@ func (hs *Horizons) mayPass(c *storagev1.ExpandJob, j *storagev1.Job, replaces b
 	if c.PassedCount == 0 {
 		return nil
 	}
-	missedTo := series.MissedTo(j, hs.Tx.Stamp)
+	missedTo := series.MissedTo(j, hs.Tx.MissedClockMS())
 	rule := series.MissedRule(j)
 	next := c.Horizon.NextMs
 	switch {

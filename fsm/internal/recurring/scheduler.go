@@ -52,8 +52,11 @@ func (s *Scheduler) Fire(t *txn.DueTimer, d *executions.Matcher) {
 		s.Tx.PutProgress(key, j)
 		return
 	}
-	if s.Tx.Stamp-t.AtMS > bound.MissedAfterMS {
+	if s.Tx.MissedClockMS()-t.AtMS > bound.MissedAfterMS {
 		j.WindowFromMs = 0 // Catching up was interrupted by another outage, so start a new window.
+		if s.Tx.Meta.Deferral != nil {
+			j.WindowFromMs = series.WindowFrom(j, s.Tx.MissedClockMS())
+		}
 	}
 	s.Status.Open(t.ID.Tenant, t.ID.JobID, j)
 	runs := j.Runs
@@ -72,7 +75,7 @@ func (s *Scheduler) Fire(t *txn.DueTimer, d *executions.Matcher) {
 // watermark accordingly. If paced is true, it starts only one missed occurrence and
 // returns when the next may start.
 func (s *Scheduler) DecideDue(tenant, jobID string, j *storagev1.Job, d *executions.Matcher, paced bool) (notBefore int64) {
-	missedTo, dueTo := series.MissedTo(j, s.Tx.Stamp), s.Tx.Stamp-series.Offset(j)
+	missedTo, dueTo := series.MissedTo(j, s.Tx.MissedClockMS()), s.Tx.Stamp-series.Offset(j)
 	if j.HeldRule != storagev1.CatchUp_CATCH_UP_UNSPECIFIED {
 		dueTo = min(dueTo, missedTo) // The pause's policy ends there; the next firing uses the job's.
 	}
@@ -184,7 +187,7 @@ func (s *Scheduler) Rearm(tenant, jobID string, j *storagev1.Job, notBefore int6
 	}
 	next, ok := series.Next(j, j.WatermarkMs)
 	switch {
-	case ok && !series.Undecided(j, next, series.MissedTo(j, s.Tx.Stamp)):
+	case ok && !series.Undecided(j, next, series.MissedTo(j, s.Tx.MissedClockMS())):
 		s.Arm(tenant, jobID, j, next, notBefore)
 		if series.ExceedsHorizon(j) && len(j.Horizon.GetNextMs()) <= s.refillThreshold(j) {
 			s.requestHorizon(tenant, jobID, j)
@@ -217,6 +220,7 @@ func (s *Scheduler) requestHorizon(tenant, jobID string, j *storagev1.Job) {
 
 // awaitHorizon makes j wait for the leader's expander. It does not fire until then.
 func (s *Scheduler) awaitHorizon(tenant, jobID string, j *storagev1.Job) {
+	s.Tx.KeepDeferral()
 	s.setExpandTimer(tenant, jobID, j, s.Tx.Stamp+expandRetryMS)
 }
 

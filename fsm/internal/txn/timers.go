@@ -115,6 +115,7 @@ func (x *Timers) Advance(limit int, fire func(*DueTimer)) result.Result {
 	if fired < len(due) {
 		x.lower(due[fired].AtMS, due[fired].Key)
 	}
+	x.tx.followOldestTimer()
 	if bytes.Compare(x.from, end) < 0 {
 		return result.Result{Fired: fired, MoreDue: true, NextDueMS: x.tx.Meta.LowWaterMs}
 	}

@@ -2199,7 +2199,10 @@ type Advance struct {
 	Timers [][]byte `protobuf:"bytes,3,rep,name=timers,proto3" json:"timers,omitempty"`
 	// Level 3. An execution whose ready key would have one of these prefixes becomes ready instead of meeting the demand. They are sorted,
 	// and none is a prefix of another.
-	Backlogged    [][]byte `protobuf:"bytes,4,rep,name=backlogged,proto3" json:"backlogged,omitempty"`
+	Backlogged [][]byte `protobuf:"bytes,4,rep,name=backlogged,proto3" json:"backlogged,omitempty"`
+	// Level 3. The leader is deferring the due timers, so that no more of them become missed until the shard has caught up. The command
+	// fires only those in timers, which may be empty.
+	Defers        bool `protobuf:"varint,5,opt,name=defers,proto3" json:"defers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2260,6 +2263,13 @@ func (x *Advance) GetBacklogged() [][]byte {
 		return x.Backlogged
 	}
 	return nil
+}
+
+func (x *Advance) GetDefers() bool {
+	if x != nil {
+		return x.Defers
+	}
+	return false
 }
 
 // Demand is a waiting poll's request for up to max executions from these queues.
@@ -3673,14 +3683,15 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\rdiscriminator\x18\x03 \x01(\tR\rdiscriminator\x12\x12\n" +
 	"\x04hash\x18\x04 \x01(\fR\x04hash\x12\x1d\n" +
 	"\n" +
-	"over_quota\x18< \x01(\tR\toverQuota\"\x8c\x01\n" +
+	"over_quota\x18< \x01(\tR\toverQuota\"\xa4\x01\n" +
 	"\aAdvance\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\rR\x05limit\x123\n" +
 	"\x06demand\x18\x02 \x03(\v2\x1b.carillon.storage.v1.DemandR\x06demand\x12\x16\n" +
 	"\x06timers\x18\x03 \x03(\fR\x06timers\x12\x1e\n" +
 	"\n" +
 	"backlogged\x18\x04 \x03(\fR\n" +
-	"backlogged\"\x80\x01\n" +
+	"backlogged\x12\x16\n" +
+	"\x06defers\x18\x05 \x01(\bR\x06defers\"\x80\x01\n" +
 	"\x06Demand\x12\x19\n" +
 	"\bclaim_id\x18\x01 \x01(\tR\aclaimId\x12\x16\n" +
 	"\x06worker\x18\x02 \x01(\tR\x06worker\x12\x16\n" +

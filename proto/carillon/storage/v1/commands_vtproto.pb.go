@@ -635,6 +635,7 @@ func (m *Advance) CloneVT() *Advance {
 	}
 	r := new(Advance)
 	r.Limit = m.Limit
+	r.Defers = m.Defers
 	if rhs := m.Demand; rhs != nil {
 		tmpContainer := make([]*Demand, len(rhs))
 		for k, v := range rhs {
@@ -3119,6 +3120,16 @@ func (m *Advance) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Defers {
+		i--
+		if m.Defers {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x28
+	}
 	if len(m.Backlogged) > 0 {
 		for iNdEx := len(m.Backlogged) - 1; iNdEx >= 0; iNdEx-- {
 			i -= len(m.Backlogged[iNdEx])
@@ -5055,6 +5066,9 @@ func (m *Advance) SizeVT() (n int) {
 			l = len(b)
 			n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 		}
+	}
+	if m.Defers {
+		n += 2
 	}
 	n += len(m.unknownFields)
 	return n
@@ -11165,6 +11179,26 @@ func (m *Advance) UnmarshalVT(dAtA []byte) error {
 			m.Backlogged = append(m.Backlogged, make([]byte, postIndex-iNdEx))
 			copy(m.Backlogged[len(m.Backlogged)-1], dAtA[iNdEx:postIndex])
 			iNdEx = postIndex
+		case 5:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Defers", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.Defers = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -19809,6 +19843,26 @@ func (m *Advance) UnmarshalVTUnsafe(dAtA []byte) error {
 			}
 			m.Backlogged = append(m.Backlogged, dAtA[iNdEx:postIndex])
 			iNdEx = postIndex
+		case 5:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Defers", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.Defers = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -3861,8 +3861,10 @@ type Meta struct {
 	Blocked          uint64 `protobuf:"varint,90,opt,name=blocked,proto3" json:"blocked,omitempty"`
 	Running          uint64 `protobuf:"varint,91,opt,name=running,proto3" json:"running,omitempty"`
 	StalledSequences uint64 `protobuf:"varint,92,opt,name=stalled_sequences,json=stalledSequences,proto3" json:"stalled_sequences,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Level 3. Set while due timers wait for workers.
+	Deferral      *Deferral `protobuf:"bytes,93,opt,name=deferral,proto3" json:"deferral,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Meta) Reset() {
@@ -4280,6 +4282,77 @@ func (x *Meta) GetStalledSequences() uint64 {
 	return 0
 }
 
+func (x *Meta) GetDeferral() *Deferral {
+	if x != nil {
+		return x.Deferral
+	}
+	return nil
+}
+
+// Deferral keeps the due timers of a saturated shard from counting as missed.
+type Deferral struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The time that replaces the entry's timestamp in deciding what was missed.
+	ClockMs int64 `protobuf:"varint,1,opt,name=clock_ms,json=clockMs,proto3" json:"clock_ms,omitempty"`
+	// The timestamp of the latest Advance.
+	AdvancedMs int64 `protobuf:"varint,2,opt,name=advanced_ms,json=advancedMs,proto3" json:"advanced_ms,omitempty"`
+	// Before this time, clock_ms does not change and the deferral does not end, because a job is waiting for its horizon.
+	KeepUntilMs   int64 `protobuf:"varint,3,opt,name=keep_until_ms,json=keepUntilMs,proto3" json:"keep_until_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Deferral) Reset() {
+	*x = Deferral{}
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Deferral) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Deferral) ProtoMessage() {}
+
+func (x *Deferral) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Deferral.ProtoReflect.Descriptor instead.
+func (*Deferral) Descriptor() ([]byte, []int) {
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *Deferral) GetClockMs() int64 {
+	if x != nil {
+		return x.ClockMs
+	}
+	return 0
+}
+
+func (x *Deferral) GetAdvancedMs() int64 {
+	if x != nil {
+		return x.AdvancedMs
+	}
+	return 0
+}
+
+func (x *Deferral) GetKeepUntilMs() int64 {
+	if x != nil {
+		return x.KeepUntilMs
+	}
+	return 0
+}
+
 // Quarantine stops a restored shard from firing, leasing and accepting work.
 type Quarantine struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4302,7 +4375,7 @@ type Quarantine struct {
 
 func (x *Quarantine) Reset() {
 	*x = Quarantine{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[24]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4314,7 +4387,7 @@ func (x *Quarantine) String() string {
 func (*Quarantine) ProtoMessage() {}
 
 func (x *Quarantine) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[24]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4327,7 +4400,7 @@ func (x *Quarantine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quarantine.ProtoReflect.Descriptor instead.
 func (*Quarantine) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{24}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Quarantine) GetBackupMs() int64 {
@@ -4427,7 +4500,7 @@ type QueueSettings struct {
 
 func (x *QueueSettings) Reset() {
 	*x = QueueSettings{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[25]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4439,7 +4512,7 @@ func (x *QueueSettings) String() string {
 func (*QueueSettings) ProtoMessage() {}
 
 func (x *QueueSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[25]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4452,7 +4525,7 @@ func (x *QueueSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueSettings.ProtoReflect.Descriptor instead.
 func (*QueueSettings) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{25}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *QueueSettings) GetName() string {
@@ -4588,7 +4661,7 @@ type PriorityShares struct {
 
 func (x *PriorityShares) Reset() {
 	*x = PriorityShares{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[26]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4600,7 +4673,7 @@ func (x *PriorityShares) String() string {
 func (*PriorityShares) ProtoMessage() {}
 
 func (x *PriorityShares) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[26]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4613,7 +4686,7 @@ func (x *PriorityShares) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PriorityShares.ProtoReflect.Descriptor instead.
 func (*PriorityShares) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{26}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *PriorityShares) GetWeights() []uint32 {
@@ -4664,7 +4737,7 @@ type TenantSettings struct {
 
 func (x *TenantSettings) Reset() {
 	*x = TenantSettings{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[27]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4676,7 +4749,7 @@ func (x *TenantSettings) String() string {
 func (*TenantSettings) ProtoMessage() {}
 
 func (x *TenantSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[27]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4689,7 +4762,7 @@ func (x *TenantSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantSettings.ProtoReflect.Descriptor instead.
 func (*TenantSettings) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{27}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *TenantSettings) GetName() string {
@@ -4802,7 +4875,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[28]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4814,7 +4887,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[28]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4827,7 +4900,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{28}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Quota) GetMaxPendingJobs() uint64 {
@@ -4868,7 +4941,7 @@ type Usage struct {
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[29]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4880,7 +4953,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[29]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4893,7 +4966,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{29}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Usage) GetEra() uint64 {
@@ -4949,7 +5022,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[30]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4961,7 +5034,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[30]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4974,7 +5047,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{30}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Limits) GetEra() uint64 {
@@ -5023,7 +5096,7 @@ type Rate struct {
 
 func (x *Rate) Reset() {
 	*x = Rate{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[31]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5035,7 +5108,7 @@ func (x *Rate) String() string {
 func (*Rate) ProtoMessage() {}
 
 func (x *Rate) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[31]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5048,7 +5121,7 @@ func (x *Rate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rate.ProtoReflect.Descriptor instead.
 func (*Rate) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{31}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Rate) GetStarts() uint32 {
@@ -5082,7 +5155,7 @@ type Permits struct {
 
 func (x *Permits) Reset() {
 	*x = Permits{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[32]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5094,7 +5167,7 @@ func (x *Permits) String() string {
 func (*Permits) ProtoMessage() {}
 
 func (x *Permits) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[32]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5107,7 +5180,7 @@ func (x *Permits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Permits.ProtoReflect.Descriptor instead.
 func (*Permits) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{32}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Permits) GetEra() uint64 {
@@ -5157,7 +5230,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[33]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5169,7 +5242,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[33]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5182,7 +5255,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{33}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Bucket) GetAtMs() int64 {
@@ -5216,7 +5289,7 @@ type Grants struct {
 
 func (x *Grants) Reset() {
 	*x = Grants{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[34]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5228,7 +5301,7 @@ func (x *Grants) String() string {
 func (*Grants) ProtoMessage() {}
 
 func (x *Grants) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[34]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5241,7 +5314,7 @@ func (x *Grants) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grants.ProtoReflect.Descriptor instead.
 func (*Grants) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{34}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Grants) GetEra() uint64 {
@@ -5313,7 +5386,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5325,7 +5398,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5338,7 +5411,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{35}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Grant) GetShard() uint32 {
@@ -5472,7 +5545,7 @@ type PauseRule struct {
 
 func (x *PauseRule) Reset() {
 	*x = PauseRule{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[36]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5484,7 +5557,7 @@ func (x *PauseRule) String() string {
 func (*PauseRule) ProtoMessage() {}
 
 func (x *PauseRule) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[36]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5497,7 +5570,7 @@ func (x *PauseRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseRule.ProtoReflect.Descriptor instead.
 func (*PauseRule) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{36}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *PauseRule) GetId() string {
@@ -5575,7 +5648,7 @@ type LabelSelector struct {
 
 func (x *LabelSelector) Reset() {
 	*x = LabelSelector{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[37]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5587,7 +5660,7 @@ func (x *LabelSelector) String() string {
 func (*LabelSelector) ProtoMessage() {}
 
 func (x *LabelSelector) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[37]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5600,7 +5673,7 @@ func (x *LabelSelector) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LabelSelector.ProtoReflect.Descriptor instead.
 func (*LabelSelector) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{37}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *LabelSelector) GetKey() string {
@@ -5662,7 +5735,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[38]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5674,7 +5747,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[38]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5687,7 +5760,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{38}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Task) GetId() string {
@@ -5842,7 +5915,7 @@ type Origin struct {
 
 func (x *Origin) Reset() {
 	*x = Origin{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[39]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5854,7 +5927,7 @@ func (x *Origin) String() string {
 func (*Origin) ProtoMessage() {}
 
 func (x *Origin) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[39]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5867,7 +5940,7 @@ func (x *Origin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Origin.ProtoReflect.Descriptor instead.
 func (*Origin) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{39}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Origin) GetRequestId() string {
@@ -5902,7 +5975,7 @@ type SlotIncarnation struct {
 
 func (x *SlotIncarnation) Reset() {
 	*x = SlotIncarnation{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[40]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5914,7 +5987,7 @@ func (x *SlotIncarnation) String() string {
 func (*SlotIncarnation) ProtoMessage() {}
 
 func (x *SlotIncarnation) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[40]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5927,7 +6000,7 @@ func (x *SlotIncarnation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotIncarnation.ProtoReflect.Descriptor instead.
 func (*SlotIncarnation) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{40}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SlotIncarnation) GetFirstSlot() uint32 {
@@ -5970,7 +6043,7 @@ type Backfill struct {
 
 func (x *Backfill) Reset() {
 	*x = Backfill{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[41]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5982,7 +6055,7 @@ func (x *Backfill) String() string {
 func (*Backfill) ProtoMessage() {}
 
 func (x *Backfill) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[41]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5995,7 +6068,7 @@ func (x *Backfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backfill.ProtoReflect.Descriptor instead.
 func (*Backfill) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{41}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Backfill) GetId() string {
@@ -6119,7 +6192,7 @@ type Filter struct {
 
 func (x *Filter) Reset() {
 	*x = Filter{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[42]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6131,7 +6204,7 @@ func (x *Filter) String() string {
 func (*Filter) ProtoMessage() {}
 
 func (x *Filter) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[42]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6144,7 +6217,7 @@ func (x *Filter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filter.ProtoReflect.Descriptor instead.
 func (*Filter) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{42}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Filter) GetTenant() string {
@@ -6248,7 +6321,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[43]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6260,7 +6333,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[43]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6273,7 +6346,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{43}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Event) GetType() EventType {
@@ -6445,7 +6518,7 @@ type EventRecord struct {
 
 func (x *EventRecord) Reset() {
 	*x = EventRecord{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[44]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6457,7 +6530,7 @@ func (x *EventRecord) String() string {
 func (*EventRecord) ProtoMessage() {}
 
 func (x *EventRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[44]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6470,7 +6543,7 @@ func (x *EventRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventRecord.ProtoReflect.Descriptor instead.
 func (*EventRecord) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{44}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *EventRecord) GetSchema() uint32 {
@@ -6535,7 +6608,7 @@ type AuditRecord struct {
 
 func (x *AuditRecord) Reset() {
 	*x = AuditRecord{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[45]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6547,7 +6620,7 @@ func (x *AuditRecord) String() string {
 func (*AuditRecord) ProtoMessage() {}
 
 func (x *AuditRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[45]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6560,7 +6633,7 @@ func (x *AuditRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRecord.ProtoReflect.Descriptor instead.
 func (*AuditRecord) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{45}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *AuditRecord) GetId() []byte {
@@ -6967,7 +7040,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\n" +
 	"created_ms\x18\x10 \x01(\x03R\tcreatedMs\x12\x19\n" +
 	"\bfirst_ms\x18\x11 \x01(\x03R\afirstMs\x12<\n" +
-	"\texecution\x18\x12 \x01(\v2\x1e.carillon.storage.v1.ExecutionR\texecution\"\x9e\x0f\n" +
+	"\texecution\x18\x12 \x01(\v2\x1e.carillon.storage.v1.ExecutionR\texecution\"\xd9\x0f\n" +
 	"\x04Meta\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x1f\n" +
 	"\vleader_term\x18\x02 \x01(\x04R\n" +
@@ -7036,7 +7109,13 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\tevent_log\x18V \x01(\rR\beventLog\x12\x18\n" +
 	"\ablocked\x18Z \x01(\x04R\ablocked\x12\x18\n" +
 	"\arunning\x18[ \x01(\x04R\arunning\x12+\n" +
-	"\x11stalled_sequences\x18\\ \x01(\x04R\x10stalledSequences\"\xc1\x02\n" +
+	"\x11stalled_sequences\x18\\ \x01(\x04R\x10stalledSequences\x129\n" +
+	"\bdeferral\x18] \x01(\v2\x1d.carillon.storage.v1.DeferralR\bdeferral\"j\n" +
+	"\bDeferral\x12\x19\n" +
+	"\bclock_ms\x18\x01 \x01(\x03R\aclockMs\x12\x1f\n" +
+	"\vadvanced_ms\x18\x02 \x01(\x03R\n" +
+	"advancedMs\x12\"\n" +
+	"\rkeep_until_ms\x18\x03 \x01(\x03R\vkeepUntilMs\"\xc1\x02\n" +
 	"\n" +
 	"Quarantine\x12\x1b\n" +
 	"\tbackup_ms\x18\x01 \x01(\x03R\bbackupMs\x12\x1f\n" +
@@ -7414,7 +7493,7 @@ func file_carillon_storage_v1_records_proto_rawDescGZIP() []byte {
 }
 
 var file_carillon_storage_v1_records_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_carillon_storage_v1_records_proto_msgTypes = make([]protoimpl.MessageInfo, 46)
+var file_carillon_storage_v1_records_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
 var file_carillon_storage_v1_records_proto_goTypes = []any{
 	(StepCondition)(0),        // 0: carillon.storage.v1.StepCondition
 	(JobState)(0),             // 1: carillon.storage.v1.JobState
@@ -7453,30 +7532,31 @@ var file_carillon_storage_v1_records_proto_goTypes = []any{
 	(*RangeVerdict)(nil),      // 34: carillon.storage.v1.RangeVerdict
 	(*IdempotencyRecord)(nil), // 35: carillon.storage.v1.IdempotencyRecord
 	(*Meta)(nil),              // 36: carillon.storage.v1.Meta
-	(*Quarantine)(nil),        // 37: carillon.storage.v1.Quarantine
-	(*QueueSettings)(nil),     // 38: carillon.storage.v1.QueueSettings
-	(*PriorityShares)(nil),    // 39: carillon.storage.v1.PriorityShares
-	(*TenantSettings)(nil),    // 40: carillon.storage.v1.TenantSettings
-	(*Quota)(nil),             // 41: carillon.storage.v1.Quota
-	(*Usage)(nil),             // 42: carillon.storage.v1.Usage
-	(*Limits)(nil),            // 43: carillon.storage.v1.Limits
-	(*Rate)(nil),              // 44: carillon.storage.v1.Rate
-	(*Permits)(nil),           // 45: carillon.storage.v1.Permits
-	(*Bucket)(nil),            // 46: carillon.storage.v1.Bucket
-	(*Grants)(nil),            // 47: carillon.storage.v1.Grants
-	(*Grant)(nil),             // 48: carillon.storage.v1.Grant
-	(*PauseRule)(nil),         // 49: carillon.storage.v1.PauseRule
-	(*LabelSelector)(nil),     // 50: carillon.storage.v1.LabelSelector
-	(*Task)(nil),              // 51: carillon.storage.v1.Task
-	(*Origin)(nil),            // 52: carillon.storage.v1.Origin
-	(*SlotIncarnation)(nil),   // 53: carillon.storage.v1.SlotIncarnation
-	(*Backfill)(nil),          // 54: carillon.storage.v1.Backfill
-	(*Filter)(nil),            // 55: carillon.storage.v1.Filter
-	(*Event)(nil),             // 56: carillon.storage.v1.Event
-	(*EventRecord)(nil),       // 57: carillon.storage.v1.EventRecord
-	(*AuditRecord)(nil),       // 58: carillon.storage.v1.AuditRecord
-	(*Split)(nil),             // 59: carillon.storage.v1.Split
-	(*Seal)(nil),              // 60: carillon.storage.v1.Seal
+	(*Deferral)(nil),          // 37: carillon.storage.v1.Deferral
+	(*Quarantine)(nil),        // 38: carillon.storage.v1.Quarantine
+	(*QueueSettings)(nil),     // 39: carillon.storage.v1.QueueSettings
+	(*PriorityShares)(nil),    // 40: carillon.storage.v1.PriorityShares
+	(*TenantSettings)(nil),    // 41: carillon.storage.v1.TenantSettings
+	(*Quota)(nil),             // 42: carillon.storage.v1.Quota
+	(*Usage)(nil),             // 43: carillon.storage.v1.Usage
+	(*Limits)(nil),            // 44: carillon.storage.v1.Limits
+	(*Rate)(nil),              // 45: carillon.storage.v1.Rate
+	(*Permits)(nil),           // 46: carillon.storage.v1.Permits
+	(*Bucket)(nil),            // 47: carillon.storage.v1.Bucket
+	(*Grants)(nil),            // 48: carillon.storage.v1.Grants
+	(*Grant)(nil),             // 49: carillon.storage.v1.Grant
+	(*PauseRule)(nil),         // 50: carillon.storage.v1.PauseRule
+	(*LabelSelector)(nil),     // 51: carillon.storage.v1.LabelSelector
+	(*Task)(nil),              // 52: carillon.storage.v1.Task
+	(*Origin)(nil),            // 53: carillon.storage.v1.Origin
+	(*SlotIncarnation)(nil),   // 54: carillon.storage.v1.SlotIncarnation
+	(*Backfill)(nil),          // 55: carillon.storage.v1.Backfill
+	(*Filter)(nil),            // 56: carillon.storage.v1.Filter
+	(*Event)(nil),             // 57: carillon.storage.v1.Event
+	(*EventRecord)(nil),       // 58: carillon.storage.v1.EventRecord
+	(*AuditRecord)(nil),       // 59: carillon.storage.v1.AuditRecord
+	(*Split)(nil),             // 60: carillon.storage.v1.Split
+	(*Seal)(nil),              // 61: carillon.storage.v1.Seal
 }
 var file_carillon_storage_v1_records_proto_depIdxs = []int32{
 	34, // 0: carillon.storage.v1.Horizon.skipped:type_name -> carillon.storage.v1.RangeVerdict
@@ -7520,46 +7600,47 @@ var file_carillon_storage_v1_records_proto_depIdxs = []int32{
 	33, // 38: carillon.storage.v1.IdempotencyRecord.order:type_name -> carillon.storage.v1.DeadLetterOrder
 	3,  // 39: carillon.storage.v1.IdempotencyRecord.create:type_name -> carillon.storage.v1.CreateOutcome
 	27, // 40: carillon.storage.v1.IdempotencyRecord.execution:type_name -> carillon.storage.v1.Execution
-	37, // 41: carillon.storage.v1.Meta.quarantine:type_name -> carillon.storage.v1.Quarantine
-	37, // 42: carillon.storage.v1.Meta.released:type_name -> carillon.storage.v1.Quarantine
-	59, // 43: carillon.storage.v1.Meta.split:type_name -> carillon.storage.v1.Split
-	60, // 44: carillon.storage.v1.Meta.seal:type_name -> carillon.storage.v1.Seal
-	59, // 45: carillon.storage.v1.Meta.birth:type_name -> carillon.storage.v1.Split
-	9,  // 46: carillon.storage.v1.Quarantine.mode:type_name -> carillon.storage.v1.ReleaseMode
-	13, // 47: carillon.storage.v1.QueueSettings.labels:type_name -> carillon.storage.v1.KeyValue
-	25, // 48: carillon.storage.v1.QueueSettings.pause:type_name -> carillon.storage.v1.Pause
-	39, // 49: carillon.storage.v1.QueueSettings.shares:type_name -> carillon.storage.v1.PriorityShares
-	43, // 50: carillon.storage.v1.QueueSettings.limits:type_name -> carillon.storage.v1.Limits
-	18, // 51: carillon.storage.v1.QueueSettings.retry:type_name -> carillon.storage.v1.RetryPolicy
-	13, // 52: carillon.storage.v1.TenantSettings.labels:type_name -> carillon.storage.v1.KeyValue
-	25, // 53: carillon.storage.v1.TenantSettings.pause:type_name -> carillon.storage.v1.Pause
-	43, // 54: carillon.storage.v1.TenantSettings.limits:type_name -> carillon.storage.v1.Limits
-	41, // 55: carillon.storage.v1.TenantSettings.quota:type_name -> carillon.storage.v1.Quota
-	44, // 56: carillon.storage.v1.Limits.rate:type_name -> carillon.storage.v1.Rate
-	44, // 57: carillon.storage.v1.Limits.key_rate:type_name -> carillon.storage.v1.Rate
-	46, // 58: carillon.storage.v1.Permits.bucket:type_name -> carillon.storage.v1.Bucket
-	48, // 59: carillon.storage.v1.Grants.shards:type_name -> carillon.storage.v1.Grant
-	50, // 60: carillon.storage.v1.PauseRule.labels:type_name -> carillon.storage.v1.LabelSelector
-	25, // 61: carillon.storage.v1.PauseRule.pause:type_name -> carillon.storage.v1.Pause
-	10, // 62: carillon.storage.v1.Task.kind:type_name -> carillon.storage.v1.TaskKind
-	55, // 63: carillon.storage.v1.Task.filter:type_name -> carillon.storage.v1.Filter
-	2,  // 64: carillon.storage.v1.Task.resume:type_name -> carillon.storage.v1.CatchUp
-	54, // 65: carillon.storage.v1.Task.backfill:type_name -> carillon.storage.v1.Backfill
-	33, // 66: carillon.storage.v1.Task.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	53, // 67: carillon.storage.v1.Task.slot_incarnations:type_name -> carillon.storage.v1.SlotIncarnation
-	52, // 68: carillon.storage.v1.Task.origin:type_name -> carillon.storage.v1.Origin
-	17, // 69: carillon.storage.v1.Backfill.schedule:type_name -> carillon.storage.v1.Schedule
-	50, // 70: carillon.storage.v1.Filter.labels:type_name -> carillon.storage.v1.LabelSelector
-	11, // 71: carillon.storage.v1.Filter.reason:type_name -> carillon.storage.v1.DeadReason
-	12, // 72: carillon.storage.v1.Event.type:type_name -> carillon.storage.v1.EventType
-	6,  // 73: carillon.storage.v1.Event.kind:type_name -> carillon.storage.v1.ExecutionKind
-	1,  // 74: carillon.storage.v1.Event.job_state:type_name -> carillon.storage.v1.JobState
-	56, // 75: carillon.storage.v1.EventRecord.events:type_name -> carillon.storage.v1.Event
-	76, // [76:76] is the sub-list for method output_type
-	76, // [76:76] is the sub-list for method input_type
-	76, // [76:76] is the sub-list for extension type_name
-	76, // [76:76] is the sub-list for extension extendee
-	0,  // [0:76] is the sub-list for field type_name
+	38, // 41: carillon.storage.v1.Meta.quarantine:type_name -> carillon.storage.v1.Quarantine
+	38, // 42: carillon.storage.v1.Meta.released:type_name -> carillon.storage.v1.Quarantine
+	60, // 43: carillon.storage.v1.Meta.split:type_name -> carillon.storage.v1.Split
+	61, // 44: carillon.storage.v1.Meta.seal:type_name -> carillon.storage.v1.Seal
+	60, // 45: carillon.storage.v1.Meta.birth:type_name -> carillon.storage.v1.Split
+	37, // 46: carillon.storage.v1.Meta.deferral:type_name -> carillon.storage.v1.Deferral
+	9,  // 47: carillon.storage.v1.Quarantine.mode:type_name -> carillon.storage.v1.ReleaseMode
+	13, // 48: carillon.storage.v1.QueueSettings.labels:type_name -> carillon.storage.v1.KeyValue
+	25, // 49: carillon.storage.v1.QueueSettings.pause:type_name -> carillon.storage.v1.Pause
+	40, // 50: carillon.storage.v1.QueueSettings.shares:type_name -> carillon.storage.v1.PriorityShares
+	44, // 51: carillon.storage.v1.QueueSettings.limits:type_name -> carillon.storage.v1.Limits
+	18, // 52: carillon.storage.v1.QueueSettings.retry:type_name -> carillon.storage.v1.RetryPolicy
+	13, // 53: carillon.storage.v1.TenantSettings.labels:type_name -> carillon.storage.v1.KeyValue
+	25, // 54: carillon.storage.v1.TenantSettings.pause:type_name -> carillon.storage.v1.Pause
+	44, // 55: carillon.storage.v1.TenantSettings.limits:type_name -> carillon.storage.v1.Limits
+	42, // 56: carillon.storage.v1.TenantSettings.quota:type_name -> carillon.storage.v1.Quota
+	45, // 57: carillon.storage.v1.Limits.rate:type_name -> carillon.storage.v1.Rate
+	45, // 58: carillon.storage.v1.Limits.key_rate:type_name -> carillon.storage.v1.Rate
+	47, // 59: carillon.storage.v1.Permits.bucket:type_name -> carillon.storage.v1.Bucket
+	49, // 60: carillon.storage.v1.Grants.shards:type_name -> carillon.storage.v1.Grant
+	51, // 61: carillon.storage.v1.PauseRule.labels:type_name -> carillon.storage.v1.LabelSelector
+	25, // 62: carillon.storage.v1.PauseRule.pause:type_name -> carillon.storage.v1.Pause
+	10, // 63: carillon.storage.v1.Task.kind:type_name -> carillon.storage.v1.TaskKind
+	56, // 64: carillon.storage.v1.Task.filter:type_name -> carillon.storage.v1.Filter
+	2,  // 65: carillon.storage.v1.Task.resume:type_name -> carillon.storage.v1.CatchUp
+	55, // 66: carillon.storage.v1.Task.backfill:type_name -> carillon.storage.v1.Backfill
+	33, // 67: carillon.storage.v1.Task.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	54, // 68: carillon.storage.v1.Task.slot_incarnations:type_name -> carillon.storage.v1.SlotIncarnation
+	53, // 69: carillon.storage.v1.Task.origin:type_name -> carillon.storage.v1.Origin
+	17, // 70: carillon.storage.v1.Backfill.schedule:type_name -> carillon.storage.v1.Schedule
+	51, // 71: carillon.storage.v1.Filter.labels:type_name -> carillon.storage.v1.LabelSelector
+	11, // 72: carillon.storage.v1.Filter.reason:type_name -> carillon.storage.v1.DeadReason
+	12, // 73: carillon.storage.v1.Event.type:type_name -> carillon.storage.v1.EventType
+	6,  // 74: carillon.storage.v1.Event.kind:type_name -> carillon.storage.v1.ExecutionKind
+	1,  // 75: carillon.storage.v1.Event.job_state:type_name -> carillon.storage.v1.JobState
+	57, // 76: carillon.storage.v1.EventRecord.events:type_name -> carillon.storage.v1.Event
+	77, // [77:77] is the sub-list for method output_type
+	77, // [77:77] is the sub-list for method input_type
+	77, // [77:77] is the sub-list for extension type_name
+	77, // [77:77] is the sub-list for extension extendee
+	0,  // [0:77] is the sub-list for field type_name
 }
 
 func init() { file_carillon_storage_v1_records_proto_init() }
@@ -7574,7 +7655,7 @@ func file_carillon_storage_v1_records_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_storage_v1_records_proto_rawDesc), len(file_carillon_storage_v1_records_proto_rawDesc)),
 			NumEnums:      13,
-			NumMessages:   46,
+			NumMessages:   47,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

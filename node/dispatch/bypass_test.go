@@ -88,7 +88,7 @@ func TestOneTenantsBurstIsWorkedOffBesideSkewedTenants(t *testing.T) {
 	n.catchUp(capacity*4/5, seconds)
 }
 
-// behindOldBacklog returns a node with the ready executions of the tenant "large", which are too old to defer. The steady jobs begin now.
+// behindOldBacklog returns a node with the ready executions of the tenant "large", which has no timers to defer. The steady jobs begin now.
 func behindOldBacklog(t *testing.T, shards, backlog, rate, seconds int, shape func(*job, *rand.Rand), more ...job) *modelledNode {
 	const setup = 15 * time.Second
 	o := largeWorker(func(j *job, rng *rand.Rand) {
@@ -201,5 +201,18 @@ func TestALowerStrictPriorityDoesNotBypassABacklog(t *testing.T) {
 	n.Propose(0, &storagev1.Command{PutQueue: strict}, func(fsm.Result, error) {})
 	if percent := n.lowestShare(); percent < 95 {
 		t.Errorf("the share of the higher priority fell to %d %%", percent)
+	}
+}
+
+func TestATenantWithOneKeyKeepsItsShareBesideOneWithThousands(t *testing.T) {
+	testtier.Slow(t)
+	keyed := numbered(8000, job{id: "keyed", tenant: "t0", queue: "q0", in: -20 * time.Second})
+	for i := range keyed {
+		keyed[i].fairness = fmt.Sprint(i)
+	}
+	n := behindOldBacklog(t, 1, 8000, 0, 0, nil, keyed...)
+	n.work(400)
+	if percent := n.lowestShare(); percent < 45 {
+		t.Errorf("its share fell to %d %%", percent)
 	}
 }

@@ -86,7 +86,7 @@ func (ix *readyIndex) updateFlow(lvl *priorityLevel, f *flow) {
 		ix.removeFlow(lvl, f)
 	} else {
 		f.tenant.offers.update(f, len(f.items) == 0 || ix.limiter.throttlesFlow(lvl, f))
-		lvl.setLow(&f.low, f.more && len(f.items) <= ix.budget.flowLimit()/2 && !ix.budget.hasKeysForQuota(f))
+		lvl.setLow(&f.low, f.more && len(f.items) <= ix.budget.keyLimit(f)/2 && !ix.budget.hasKeysForQuota(f))
 	}
 	ix.updateTenant(lvl, f.tenant)
 }

@@ -56,6 +56,15 @@ func (mb *memoryBudget) flowLimit() int {
 	return limit
 }
 
+// keyLimit is flowLimit for one flow. While memory lasts, one that is being served may instead have its tenant's part of a sixteenth of the
+// budget. A tenant with one flow would otherwise run out of keys in every round beside one with thousands. The caller must hold the lock.
+func (mb *memoryBudget) keyLimit(f *flow) int {
+	if f.taken == 0 || mb.crowded() {
+		return mb.flowLimit()
+	}
+	return max(mb.flowLimit(), min(maxFlowKeys, mb.cfg.MaxReady/16/max(1, mb.tenants*f.tenant.flows)))
+}
+
 // pool is the budget for tenants, whose owners are levels, or for flows, whose owners are tenants.
 type pool struct{ size, used, owners int }
 

@@ -238,7 +238,7 @@ func (ix *readyIndex) insert(lvl *priorityLevel, e entry) {
 	f.items = slices.Insert(f.items, at, e.item)
 	lvl.sq.largest = max(lvl.sq.largest, e.leaseBytes)
 	ix.countKeys(lvl, 1)
-	if len(f.items) > ix.budget.flowLimit() || ix.budget.crowded() {
+	if len(f.items) > ix.budget.keyLimit(f) || ix.budget.crowded() {
 		ix.evict(lvl, f, len(f.items)-1)
 	}
 	ix.updateFlow(lvl, f)

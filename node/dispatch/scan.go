@@ -42,7 +42,7 @@ type levelScan struct {
 	// capacity is the memory that each phase may use. left and reads are the remaining memory and the rows read in the
 	// current phase.
 	capacity, left, reads int
-	// flowCapacity bounds the flows of a newly found tenant, and keyCapacity the keys of a flow.
+	// flowCapacity bounds the flows of a newly found tenant, and keyCapacity the keys of a newly found flow.
 	flowCapacity, keyCapacity int
 	err                       error
 }
@@ -122,7 +122,8 @@ func (ld *loader) beginScan(lvl *priorityLevel) (*levelScan, bool) {
 	for _, one := range lvl.flows {
 		one.changed = false
 		if one.low {
-			s.refills = append(s.refills, run{prefix: []byte(one.prefix), from: one.from, items: len(one.items), capacity: max(1, s.keyCapacity-len(one.items))})
+			capacity := max(1, ld.budget.keyLimit(one)-len(one.items))
+			s.refills = append(s.refills, run{prefix: []byte(one.prefix), from: one.from, items: len(one.items), capacity: capacity})
 		}
 	}
 	return s, true

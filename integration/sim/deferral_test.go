@@ -52,3 +52,29 @@ func TestASmallTenantBypassesAReadyBacklog(t *testing.T) {
 		s.until("nearly all jobs have started", func() bool { return len(g.got) > large+small-100 }) // the crash may keep some leases
 	})
 }
+
+// The jobs would be skipped if they counted as missed. A leader crashes when they are over a minute late.
+func TestDeferredJobsAreNotMissedAcrossAFailover(t *testing.T) {
+	testtier.Slow(t)
+	playOn(t, 3, Config{Seed: 1, Quiet: true, Saturated: true}, func(s *script) {
+		const jobs = 20_000
+		g := s.gang(30/len(s.shardIDs()), storagev1.Outcome_OUTCOME_SUCCEEDED)
+		first := s.trueMS() + 10_000
+		s.createMany(jobs/2, func(_ int, item *storagev1.CreateJob) { item.Schedule.AtMs = first })
+		s.until("jobs are deferred", func() bool { return s.trueMS() > first+1000 })
+		oldMS := s.trueMS() - 57_000
+		s.createMany(jobs/2, func(_ int, item *storagev1.CreateJob) {
+			item.JobId, item.Schedule.AtMs, item.CatchUp = "old"+item.JobId, oldMS, storagev1.CatchUp_CATCH_UP_NONE
+		})
+		s.until("they are a minute late", func() bool { return s.trueMS() > oldMS+60_500 })
+		deferred := int64(0)
+		for _, n := range s.nodes {
+			deferred += n.dispatcher.real.Deferred()[s.shardIDs()[0]]
+		}
+		if int(deferred) <= jobs/2/len(s.shardIDs()) {
+			s.t.Fatalf("only %d jobs are deferred, after %d leases", deferred, len(g.got))
+		}
+		s.crashLeader(s.shardIDs()[0])
+		s.until("nearly all jobs have started", func() bool { return len(g.got) > jobs-100 }) // the crash may keep some leases
+	})
+}

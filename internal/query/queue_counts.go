@@ -42,7 +42,7 @@ type QueueCounts struct {
 
 // queuePart is one shard's part of QueueCounts.
 type queuePart struct {
-	ready []readyCount
+	ready, deferred []readyCount
 	// moreReady means that queues after the last one in ready were not counted.
 	moreReady bool
 	states    [fsm.CountedStates]*shardCount
@@ -52,6 +52,7 @@ type queuePart struct {
 
 func (c *QueueCounts) add(p queuePart) {
 	c.ready.add(p.ready)
+	c.ready.add(p.deferred)
 	if n := len(p.ready); p.moreReady && (c.Until == "" || p.ready[n-1].name < c.Until) {
 		c.Until = p.ready[n-1].name
 	}
@@ -114,6 +115,7 @@ func (c *QueueCounter) count(
 	if mode.Exact {
 		limits = exactCount
 	}
+	maxDeferred := readyLimitsFor(len(s.Shards()), mode.Exact).queue
 	read := shard.Reading(s, mode.Stale, func(id uint32, r fsm.Reader) (queuePart, error) {
 		p, age, meta := queuePart{toCache: map[countKey]*shardCount{}}, staleness.Of(r), fsm.ReadMeta(r)
 		r = interruptibleReader{r, ctx.Err}
@@ -129,6 +131,7 @@ func (c *QueueCounter) count(
 			}
 		}
 		p.ready, p.moreReady = readReady(r)
+		p.deferred = countDeferred(r, meta, nowMS, maxDeferred)
 		return p, ctx.Err()
 	})
 	return shard.WithMap(s, func(m *shard.Map) (*QueueCounts, error) {

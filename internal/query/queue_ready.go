@@ -5,6 +5,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/shard"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -84,6 +85,25 @@ func countReady(r fsm.Reader, name string, most readyLimits) []readyCount {
 		return nil
 	}
 	return []readyCount{found}
+}
+
+// countDeferred counts up to limit due jobs that a saturated shard keeps as timers until a worker takes them.
+func countDeferred(r fsm.Reader, meta *storagev1.Meta, nowMS int64, limit int) (queues []readyCount) {
+	if !fsm.IsDeferring(meta, nowMS) {
+		return nil
+	}
+	sums, read := readySums{}, 0
+	fsm.ScanTimers(r, meta.LowWaterMs, max(meta.LowWaterMs, nowMS+1), func(t fsm.TimerRef) bool {
+		if read++; read <= limit && t.Queue != "" {
+			sums.add([]readyCount{{name: t.Queue, ready: 1, oldestMS: t.AtMS}})
+		}
+		return read <= limit
+	})
+	for name, sum := range sums {
+		sum.name, sum.more = name, read > limit
+		queues = append(queues, sum)
+	}
+	return queues
 }
 
 // readySums holds the ready executions of several shards by queue.

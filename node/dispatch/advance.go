@@ -54,7 +54,7 @@ func (pl *plan) advance(sh *shard) {
 	}
 	if rest := pl.congestion(sh); rest > 0 && adv.total < t.total-t.other {
 		pl.wakeAfter(rest)
-		if limit = adv.total; limit == 0 {
+		if limit = max(adv.total, sh.deferral.takeCredit()); limit == 0 {
 			return
 		}
 		pl.d.counts.Congested++
@@ -105,6 +105,7 @@ func (d *Dispatcher) extraAdvanceDone(r *round, result fsm.Result, err error) {
 	d.counts.Fired += uint64(result.Fired)
 	if t := &r.shard.timers; !d.refused(r, &result, err) && t.moreDue {
 		d.timers.removeDue(t, result.Fired, nil)
+		d.timers.noteOldest(t, &result)
 	}
 	d.finishOne(r)
 }

@@ -95,6 +95,9 @@ func (pl *plan) congestion(sh *shard) time.Duration {
 			isBlocked = isBlocked || sq.blocksDelay(pl.nowMS-bound.Milliseconds())
 		}
 	}
+	if rest == math.MaxInt64 { // the counts are approximate, and have none left for a deferred queue
+		return 0
+	}
 	isOverdue := lag > maxLagGraces*d.cfg.Grace
 	if isBlocked || isOverdue {
 		if sweptMS, ok := pl.defers(sh); ok {

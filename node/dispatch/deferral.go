@@ -1,6 +1,7 @@
 package dispatch
 
 import (
+	"math"
 	"slices"
 	"time"
 
@@ -17,37 +18,63 @@ import (
 //
 // The loader first surveys the next timers to choose the flows. It then sweeps the timers that have fallen due, and the planner fires
 // those of other kinds and flows ahead of the deferred ones, with direct leases too. The bounds of congestion apply to the position of
-// the sweep, so a deferral delays nothing else for longer than congestion does.
+// the sweep, so other timers wait no longer than under congestion, except while the sweep has to read the backlog again.
+//
+// A deferral can hold millions of timers, so it does not end at once. It drains: its timers become ready, while the sweep goes on. The
+// state machine knows of it, so that its jobs do not count as missed and the next leader continues it.
 
 const (
-	// maxDeferral is the age at which a deferred timer fires anyway. It leaves time to fire a large burst before it counts as missed.
-	maxDeferral = fsm.MissedAfterMS * time.Millisecond / 2
 	// sweepGraces is how far the sweep stays behind the clock, in multiples of Config.Grace. New timers land in front of it.
 	sweepGraces = 5
 	// retryDeferralGraces is the pause after a deferral was refused or abandoned, in multiples of Config.Grace.
 	retryDeferralGraces = 30
+	// recordGraces is how often a deferral is recorded in the state machine, which forgets it whenever the shard has briefly caught up.
+	recordGraces = 50
+	// maxAheadRounds is how many consecutive rounds may fire timers ahead before the deferred ones get a round.
+	maxAheadRounds = 7
+	// maxRevisits bounds deferral.revisits.
+	maxRevisits = 4096
 )
 
 // deferral is a shard's attempt to catch up. Guarded by Dispatcher.mu.
 type deferral struct {
 	// flows is nil until the survey.
 	flows *deferredFlows
-	// isSurveyed means that the survey has found the flows fit to be deferred.
-	isSurveyed bool
+	// isSweeping means that the sweep has begun, and isInherited that the previous leader was deferring timers.
+	isSweeping, isInherited bool
+	// isDraining means that the timers must not wait any longer. leastAge is the lowest age that the oldest has had since then.
+	isDraining bool
+	leastAge   time.Duration
 	// The sweep continues at the key from. All timers before sweptMS are deferred or have fired, except for those in ahead.
 	from    []byte
 	sweptMS int64
 	ahead   []aheadTimer
 	// scannedMS is the end of the latest scan, even if that is still running.
 	scannedMS int64
+	// revisits holds the times before scannedMS for which timers have been written since the latest scan began.
+	// If there are too many, the sweep returns to rewindMS, which is otherwise math.MaxInt64.
+	revisits map[int64]bool
+	rewindMS int64
+	// aheadRounds counts the consecutive rounds that have fired timers ahead.
+	aheadRounds int
 	// loading means that the loader has the deferral, and nextLoad is when it is due to get it again.
 	loading  bool
 	nextLoad time.Time
 	// evenMS is the last time at which no flow had to wait for a backlog of ready executions in which it had none. Flows run out of
 	// them at slightly different times, so that is allowed within the bound of congestion.
 	evenMS int64
-	// wantedAt is when the planner last had a use for the deferral.
-	wantedAt time.Time
+	// isSharing means that the flows may wait longer than that, for a smaller backlog, and get a share of the leases meanwhile. credit
+	// is the number of timers that must fire for that.
+	isSharing bool
+	credit    float64
+	// wantedAt is when the planner last had a use for the deferral, and recordedAt when it last recorded it in the state machine.
+	wantedAt, recordedAt time.Time
+}
+
+func newDeferral(oldestMS int64) *deferral {
+	return &deferral{
+		from: timerKey(oldestMS), sweptMS: oldestMS, scannedMS: oldestMS, evenMS: oldestMS, revisits: map[int64]bool{}, rewindMS: math.MaxInt64,
+	}
 }
 
 // aheadTimer is a timer that fires ahead of the deferred ones. queue is empty if it starts no execution.
@@ -57,56 +84,70 @@ type aheadTimer struct {
 	flow  fsm.TimerFlow
 }
 
-// isActive reports whether timers are being deferred. df may be nil.
-func (df *deferral) isActive() bool { return df != nil && df.isSurveyed }
+// isActive reports whether timers are being deferred or drained. df may be nil.
+func (df *deferral) isActive() bool { return df != nil && df.isSweeping }
 
 // defers starts or continues a deferral in a congested shard that has a backlog. If timers may wait, it returns the time from which the
 // others may not have fired yet.
 func (pl *plan) defers(sh *shard) (sweptMS int64, ok bool) {
 	d := pl.d
-	age := time.Duration(pl.nowMS-sh.timers.oldestMS) * time.Millisecond
-	switch {
-	case age >= maxDeferral:
-		return 0, false
-	case sh.deferral == nil && (!d.busy || d.cfg.ClockStands || sh.settings.level < fsm.FireAheadLevel || pl.now.Before(sh.retryDeferralAt)):
-		return 0, false
-	case sh.deferral == nil:
-		oldestMS := sh.timers.oldestMS
-		sh.deferral = &deferral{from: timerKey(oldestMS), sweptMS: oldestMS, scannedMS: oldestMS, evenMS: oldestMS}
+	if sh.deferral == nil {
+		if !d.busy || d.cfg.ClockStands || sh.settings.level < fsm.FireAheadLevel || pl.now.Before(sh.retryDeferralAt) {
+			return 0, false
+		}
+		sh.deferral = newDeferral(sh.timers.oldestMS)
+		pl.requestSweep(sh, sh.deferral)
 	}
 	df := sh.deferral
 	df.wantedAt = pl.now
-	if !df.loading && len(df.ahead) == 0 && !pl.now.Before(df.nextLoad) {
-		df.loading = true
-		d.loader.pending.sweeps = append(d.loader.pending.sweeps, sh)
-		signal(d.wakeLoader)
-	}
-	return max(df.sweptMS, sh.timers.oldestMS), df.isActive()
+	return max(df.sweptMS, sh.timers.oldestMS), df.isActive() && !df.isDraining
 }
 
-// fireAhead plans to fire the timers that the sweep has found. It also drops a deferral that is too old or no longer used.
-func (pl *plan) fireAhead(sh *shard) {
-	df := sh.deferral
+// requestSweep passes the deferral to the loader if its next step is due.
+func (pl *plan) requestSweep(sh *shard, df *deferral) {
+	if !df.loading && len(df.ahead) == 0 && !pl.now.Before(df.nextLoad) {
+		df.loading = true
+		pl.d.loader.pending.sweeps = append(pl.d.loader.pending.sweeps, sh)
+		signal(pl.d.wakeLoader)
+	}
+}
+
+// continueDeferral keeps the sweep going, and plans to fire the timers that it has found. It drops a deferral that has drained.
+func (pl *plan) continueDeferral(sh *shard) {
+	df, grace := sh.deferral, pl.d.cfg.Grace
+	if df == nil {
+		return
+	}
+	age := sh.timers.age(pl.nowMS)
+	if !df.isDraining || age < df.leastAge {
+		df.leastAge = age
+	}
+	isUnused := df.isDraining || pl.now.Sub(df.wantedAt) > maxLagGraces*grace
+	isDeep := (df.isActive() || df.isInherited) && age > busyLagGraces*grace
+	if pl.d.stopped || isUnused && !isDeep {
+		pl.endDeferral(sh, df)
+		return
+	}
+	pl.requestSweep(sh, df)
 	switch {
-	case df == nil:
-	case pl.d.stopped || pl.now.Sub(df.wantedAt) > maxLagGraces*pl.d.cfg.Grace:
-		sh.endDeferral(pl.now)
-	case pl.nowMS-sh.timers.oldestMS >= maxDeferral.Milliseconds():
-		sh.abandonDeferral(&pl.d.cfg)
-	case len(df.ahead) > 0 && pl.canOpen(sh):
+	case !df.isActive() || !pl.canOpen(sh):
+	case df.aheadRounds < maxAheadRounds && (len(df.ahead) > 0 || pl.now.Sub(df.recordedAt) >= recordGraces*grace):
 		pl.advanceAhead(sh, df)
+	case df.aheadRounds > 0:
+		df.aheadRounds = 0
+		pl.wakeAfter(0) // in case the deferred timers do not use the round
 	}
 }
 
 // advanceAhead plans an advance that names its timers. Their jobs bypass the backlog unless their own flow has ready executions, and
 // briefly wait for a poll to do so.
 func (pl *plan) advanceAhead(sh *shard, df *deferral) {
-	adv := &advance{nowMS: pl.nowMS, shareOf: map[*poll]int{}, bypasses: true}
+	adv := &advance{nowMS: pl.nowMS, shareOf: map[*poll]int{}, bypasses: true, defers: true}
 	wait, since := pl.bypassWait(df.sweptMS), pl.now.Add(-congestionSlackGraces*pl.d.cfg.Grace)
 	for _, t := range df.ahead[:min(len(df.ahead), roundLimit)] {
 		q, sq := pl.d.queues.byName[t.flow.Queue], sh.queues[t.flow.Queue]
 		isCongested := q != nil && q.congestedUntil.After(since)
-		isDirect := q != nil && sh.mayLeaseDirectly(q) && len(sh.releases) == 0 &&
+		isDirect := q != nil && !df.isDraining && sh.mayLeaseDirectly(q) && len(sh.releases) == 0 &&
 			(sq == nil || sq.empty() || isCongested && !df.flows.hasReady(sq, t.flow, pl.nowMS))
 		if isDirect && adv.demand(dueCount{q, 1}, 1) > 0 && isCongested && wait > 0 {
 			pl.wakeAfter(wait)
@@ -114,11 +155,16 @@ func (pl *plan) advanceAhead(sh *shard, df *deferral) {
 		}
 		adv.limit++
 	}
-	if adv.limit > 0 {
-		adv.ahead, df.ahead = df.ahead[:adv.limit:adv.limit], df.ahead[adv.limit:]
-		df.wantedAt = pl.now
-		pl.addAdvance(sh, adv)
+	if adv.limit == 0 && len(df.ahead) > 0 {
+		return
 	}
+	if df.isDraining { // the named timers may need every round
+		adv.extra = (firedPerLease - 1) * adv.limit / roundLimit
+	}
+	adv.ahead, df.ahead = df.ahead[:adv.limit:adv.limit], df.ahead[adv.limit:]
+	df.wantedAt, df.recordedAt = pl.now, pl.now
+	df.aheadRounds++
+	pl.addAdvance(sh, adv)
 }
 
 // keepUnfired returns the advance's named timers that it has dealt with. If it ran out of capacity, the deferral gets the others back.
@@ -143,39 +189,26 @@ func (ti *timerIndex) removeAhead(t *timers, named []aheadTimer, fired int) {
 	ti.removeDue(t, max(0, fired-byQueue[""]), byQueue)
 }
 
-// noteNewTimers ends the deferral if the sweep has already passed a new timer. The caller must hold the lock.
-func (sh *shard) noteNewTimers(cfg *Config, timers []fsm.TimerRef) {
-	for i := 0; i < len(timers) && sh.deferral != nil; i++ {
-		if timers[i].AtMS < sh.deferral.scannedMS {
-			sh.abandonDeferral(cfg)
+// noteNewTimers makes the sweep return to the new timers that it has passed. df may be nil. The caller must hold the lock.
+func (df *deferral) noteNewTimers(timers []fsm.TimerRef) {
+	for i := 0; i < len(timers) && df != nil; i++ {
+		switch atMS := timers[i].AtMS; {
+		case atMS >= df.scannedMS:
+		case len(df.revisits) < maxRevisits:
+			df.revisits[atMS] = true
+		case !df.revisits[atMS]:
+			df.rewindMS = min(df.rewindMS, atMS)
 		}
 	}
 }
 
-// abandonDeferral lets all due timers fire. The caller must hold the lock.
-func (sh *shard) abandonDeferral(cfg *Config) {
-	if sh.deferral != nil {
-		sh.endDeferral(cfg.Clock())
-		sh.retryDeferralAt = cfg.Clock().Add(retryDeferralGraces * cfg.Grace)
-	}
-}
-
 // endDeferral drops the deferral. Its timers were a backlog so far, so their wait does not count as firing lag.
-func (sh *shard) endDeferral(now time.Time) {
-	if sh.deferral.isActive() {
-		sh.timers.since = now
+func (pl *plan) endDeferral(sh *shard, df *deferral) {
+	if df.isActive() {
+		sh.timers.since = pl.now
+	}
+	if df.isDraining {
+		sh.retryDeferralAt = pl.now.Add(retryDeferralGraces * pl.d.cfg.Grace)
 	}
 	sh.deferral = nil
-}
-
-// isFair reports whether the deferral may continue. The caller must hold the lock.
-func (df *deferral) isFair(sh *shard, cfg *Config, nowMS int64) bool {
-	boundMS, since := busyLagGraces*cfg.Grace.Milliseconds(), cfg.Clock().Add(-congestionSlackGraces*cfg.Grace)
-	if !df.flows.areSimilar(sh) || !df.isSurveyed && df.flows.waitForOthers(sh, nowMS-maxLagGraces*cfg.Grace.Milliseconds(), nowMS-boundMS, since) {
-		return false
-	}
-	if !df.flows.waitForOthers(sh, nowMS, nowMS, since) {
-		df.evenMS = nowMS
-	}
-	return nowMS-df.evenMS < boundMS
 }

@@ -1,8 +1,8 @@
 package dispatch
 
 import (
+	"maps"
 	"math"
-	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 )
@@ -12,6 +12,13 @@ const (
 	deferredSpread = 4
 	// prioritySpread replaces deferredSpread in the choice of a flow with another priority.
 	prioritySpread = 2
+	// equalSpread replaces deferredSpread in the choice of flows for a long deferral, which ends at maxEqualSpread.
+	equalSpread    = 1.25
+	maxEqualSpread = 2
+	// countNoise is how much the square roots of equal flows' counts may differ by chance. Their standard deviation is 0.5.
+	countNoise = 3
+	// countWindow is the number of timers at which all counts are halved, so that they follow a change of the load.
+	countWindow = 8 * sweepRows
 	// At most one timer in unfairShare may fire ahead when fair queueing might have made it wait.
 	unfairShare = 8
 	// A fairness key is rare if a survey finds at most rareKeyTimers of its timers, which is too few to compare sizes. If all keys of the
@@ -37,10 +44,10 @@ type deferredFlows struct {
 	hasFrequentKey bool
 }
 
-// chooseFlows returns, of the large flows in a survey, the one that is furthest above its fair share and those that resemble it. The
-// caller must hold the lock.
+// chooseFlows returns, of the large flows in a survey, the one that is furthest above its fair share and those that resemble it. Their
+// counts are those of the survey. The caller must hold the lock.
 func (sh *shard) chooseFlows(s pooledScan) *deferredFlows {
-	chosen := &deferredFlows{timers: map[fsm.TimerFlow]int{}, queues: map[string]bool{}, tenants: map[fsm.TimerFlow]bool{}, pools: s.pools}
+	chosen := &deferredFlows{timers: map[fsm.TimerFlow]int{}, pools: s.pools}
 	most, largest := 0, 0.0
 	for _, n := range s.counts {
 		most = max(most, n)
@@ -59,19 +66,60 @@ func (sh *shard) chooseFlows(s pooledScan) *deferredFlows {
 			isSimilar = !hasOwnShares && size*prioritySpread >= largest && size <= largest
 		}
 		if isSimilar && sh.mayDefer(f) {
-			chosen.timers[f] = 0
+			chosen.timers[f] = n
 			largestTenant[f.Priority] = max(largestTenant[f.Priority], byTenant[withoutKey(f)])
 		}
 	}
-	for f := range chosen.timers { // fair queueing compares the tenants of a priority before their keys
-		if byTenant[withoutKey(f)]*deferredSpread < largestTenant[f.Priority] {
-			delete(chosen.timers, f)
-		} else {
-			chosen.queues[f.Queue], chosen.tenants[withoutKey(f)] = true, true
+	chosen.keep(func(f fsm.TimerFlow) bool { // fair queueing compares the tenants of a priority before their keys
+		return byTenant[withoutKey(f)]*deferredSpread >= largestTenant[f.Priority]
+	})
+	return chosen
+}
+
+// keep removes the flows that isKept rejects.
+func (fs *deferredFlows) keep(isKept func(fsm.TimerFlow) bool) {
+	maps.DeleteFunc(fs.timers, func(f fsm.TimerFlow, _ int) bool { return !isKept(f) })
+	fs.queues, fs.tenants = map[string]bool{}, map[fsm.TimerFlow]bool{}
+	for f := range fs.timers {
+		fs.queues[f.Queue], fs.tenants[withoutKey(f)] = true, true
+	}
+}
+
+// keepBacklogged keeps the flows that have ready executions from before oldMS. The caller must hold the lock.
+func (fs *deferredFlows) keepBacklogged(sh *shard, oldMS int64) {
+	fs.keep(func(f fsm.TimerFlow) bool { return fs.hasReady(sh.queues[f.Queue], f, oldMS) })
+}
+
+// keepLargest keeps the flows that are about as large as the largest.
+func (fs *deferredFlows) keepLargest() {
+	for small := fs.smallerBy(equalSpread); len(small) > 0; small = fs.smallerBy(equalSpread) {
+		fs.keep(func(f fsm.TimerFlow) bool { return !small[f] })
+	}
+}
+
+// areAboutEqual reports whether the order of due times gives each flow about its fair share, however long the backlog lasts.
+func (fs *deferredFlows) areAboutEqual() bool { return len(fs.smallerBy(maxEqualSpread)) == 0 }
+
+// smallerBy returns flows that another exceeds by more than spread. Like fair queueing, it compares queues and priorities first, then
+// tenants, and then fairness keys, and it stops at the first difference.
+func (fs *deferredFlows) smallerBy(spread float64) map[fsm.TimerFlow]bool {
+	small := map[fsm.TimerFlow]bool{}
+	for _, classOf := range []func(fsm.TimerFlow) fsm.TimerFlow{withoutTenant, withoutKey, func(f fsm.TimerFlow) fsm.TimerFlow { return f }} {
+		counts, largest := map[fsm.TimerFlow]int{}, 0.0
+		for f, n := range fs.timers {
+			counts[classOf(f)] += n
+			largest = max(largest, flowSize(f, counts[classOf(f)]))
+		}
+		for f := range fs.timers {
+			if root := math.Sqrt(float64(counts[classOf(f)])) + countNoise; flowSize(f, int(root*root))*spread < largest {
+				small[f] = true
+			}
+		}
+		if len(small) > 0 {
+			break
 		}
 	}
-	chosen.add(sh, s)
-	return chosen
+	return small
 }
 
 // flowSize divides a number of timers by the default weight of their priority. Fair queueing empties flows of one size at the same time.
@@ -111,17 +159,32 @@ func (fs *deferredFlows) outgrowsPool(s timerScan) bool {
 	return fs.isPooled() && fs.largestKey(s) > min(2*rareKeyTimers, max(minFrequentTimers, s.total/unfairShare))
 }
 
-// add counts the timers of a scan. The caller must hold the lock.
+// add counts the timers of a sweep. The caller must hold the lock.
 func (fs *deferredFlows) add(sh *shard, s pooledScan) {
+	if fs.total >= countWindow {
+		fs.total, fs.unfair = fs.total/2, fs.unfair/2
+		for f, n := range fs.timers {
+			fs.timers[f] = (n + 1) / 2
+		}
+	}
+	for f, n := range s.counts {
+		if fs.contains(f) {
+			fs.timers[f] += n
+		}
+	}
+	fs.countUnfair(sh, s)
+}
+
+// countUnfair adds a scan to total and unfair. The caller must hold the lock.
+func (fs *deferredFlows) countUnfair(sh *shard, s pooledScan) {
 	fs.total, fs.unfair = fs.total+s.total, fs.unfair+s.total
-	// Fair queueing serves a flow at once if it is smaller than a deferred one. After a burst, a scan has no deferred timers to compare
+	// Fair queueing serves a flow at once if it is hardly larger than a deferred one. After a burst, a scan has no deferred timers to compare
 	// with, so a quarter of the scan counts as small too.
 	small := flowSize(fsm.TimerFlow{Priority: fs.priority}, s.total/deferredSpread)
 	byTenant := s.byTenant()
 	for f, n := range s.counts {
 		if fs.contains(f) {
-			fs.timers[f] += n
-			fs.unfair, small = fs.unfair-n, max(small, flowSize(f, n))
+			fs.unfair, small = fs.unfair-n, max(small, flowSize(f, n)*equalSpread)
 		}
 	}
 	for f, n := range s.counts {
@@ -152,6 +215,10 @@ func withoutKey(f fsm.TimerFlow) fsm.TimerFlow {
 	return f
 }
 
+func withoutTenant(f fsm.TimerFlow) fsm.TimerFlow {
+	return fsm.TimerFlow{Queue: f.Queue, Priority: f.Priority}
+}
+
 // areSimilar reports whether deferring the flows is still close to fair order. The caller must hold the lock.
 func (fs *deferredFlows) areSimilar(sh *shard) bool {
 	smallest, largest := math.Inf(1), 0.0
@@ -164,20 +231,14 @@ func (fs *deferredFlows) areSimilar(sh *shard) bool {
 	return len(fs.timers) > 0 && largest <= 2*deferredSpread*smallest && !fs.hasFrequentKey && fs.unfair*unfairShare <= fs.total
 }
 
-// waitForOthers reports whether a flow has no ready executions from before ownMS, and would wait behind a backlog from before oldMS.
-// One in another queue counts if that has been congested since the given time, because it may have the same workers.
-// The caller must hold the lock.
-func (fs *deferredFlows) waitForOthers(sh *shard, ownMS, oldMS int64, congestedSince time.Time) bool {
-	isBlocked := false
-	for name, sq := range sh.queues {
-		isBlocked = isBlocked || (fs.queues[name] || sq.queue.congestedUntil.After(congestedSince)) && sq.blocksDelay(oldMS)
-	}
+// allHaveReady reports whether every flow has ready executions from before oldMS. The caller must hold the lock.
+func (fs *deferredFlows) allHaveReady(sh *shard, oldMS int64) bool {
 	for f := range fs.timers {
-		if isBlocked && !fs.hasReady(sh.queues[f.Queue], f, ownMS) {
-			return true
+		if !fs.hasReady(sh.queues[f.Queue], f, oldMS) {
+			return false
 		}
 	}
-	return false
+	return true
 }
 
 // hasReady reports whether a flow has ready executions from before oldMS. A pool must have them for a quarter of its keys. sq may
@@ -193,26 +254,4 @@ func (fs *deferredFlows) hasReady(sq *shardQueue, f fsm.TimerFlow, oldMS int64) 
 	}
 	t := sq.levels[rank].tenants[f.Tenant]
 	return t != nil && (t.unloaded.some || t.flows*deferredSpread >= fs.pools[f] && t.isOld(oldMS))
-}
-
-// pooledScan is a timerScan in which fairness keys may have been pooled. pools then has the number of keys in each pool.
-type pooledScan struct {
-	timerScan
-	pools map[fsm.TimerFlow]int
-}
-
-// poolIf merges the fairness keys of each tenant if isPooled is set.
-func (s timerScan) poolIf(isPooled bool) pooledScan {
-	p := pooledScan{timerScan: s}
-	if isPooled {
-		p.counts, p.pools = map[fsm.TimerFlow]int{}, map[fsm.TimerFlow]int{}
-		for f, n := range s.counts {
-			if f.FairnessKey != "" {
-				f.FairnessKey = pooledKeys
-				p.pools[f]++
-			}
-			p.counts[f] += n
-		}
-	}
-	return p
 }

@@ -62,8 +62,31 @@ func TestALowerStrictPriorityPassesDeferredJobsOnlyWithinItsFloor(t *testing.T) 
 	sh := &shard{settings: settings{shares: map[string]Shares{"q": {Strict: true, FloorEvery: 50}}}}
 	for lower, want := range map[int]bool{20: true, 21: false} {
 		s := scanOfKeys(1, lower, fsm.TimerFlow{Queue: "q", Tenant: "large", Priority: 9}, 1000-lower)
-		if got := sh.chooseFlows(s.poolIf(false)).areSimilar(sh); got != want {
+		flows := sh.chooseFlows(s.poolIf(false))
+		flows.countUnfair(sh, s.poolIf(false))
+		if got := flows.areSimilar(sh); got != want {
 			t.Errorf("with %d of 1,000 timers at the lower priority, the deferral continues: %t", lower, got)
+		}
+	}
+}
+
+func TestOnlyFlowsOfAboutEqualSizeAreDeferredForLong(t *testing.T) {
+	tenant, queue := flowOfKey("other", ""), fsm.TimerFlow{Queue: "other", Tenant: "large"}
+	for name, c := range map[string]struct {
+		keys, each int
+		other      fsm.TimerFlow
+		timers     int
+		want       bool
+	}{
+		"a fifth smaller":          {1, 10_000, tenant, 8000, true},
+		"a third smaller":          {1, 10_000, tenant, 6700, false},
+		"too few timers to judge":  {1, 50, tenant, 25, true},
+		"a tenant with fewer keys": {2, 10_000, tenant, 10_000, false},
+		"a queue with fewer keys":  {2, 10_000, queue, 10_000, false},
+	} {
+		flows := new(shard).chooseFlows(scanOfKeys(c.keys, c.each, c.other, c.timers).poolIf(false))
+		if flows.keepLargest(); flows.contains(c.other) != c.want || !flows.contains(flowOfKey("large", "0")) {
+			t.Errorf("%s: the deferred flows are %v", name, flows.timers)
 		}
 	}
 }

@@ -94,16 +94,16 @@ func TestAFlowWaitsBehindAYoungBacklogOnlyWithinTheBoundOfCongestion(t *testing.
 	}
 }
 
-func TestDeferredJobsFireBeforeTheyCountAsMissed(t *testing.T) {
+func TestDeferredJobsDoNotCountAsMissed(t *testing.T) {
 	testtier.Slow(t)
 	o := overloads["large worker, one class"]
 	for _, o.recurs = range []bool{false, true} {
 		n := o.start(t, 30_000, 0, 0)
 		n.request.Max = 50
-		for began := n.clock; n.clock.Sub(began) < fsm.MissedAfterMS*time.Millisecond; n.clock = n.clock.Add(200 * time.Millisecond) {
+		for began := n.clock; n.clock.Sub(began) < fsm.MissedAfterMS*time.Millisecond+5*time.Second; n.clock = n.clock.Add(200 * time.Millisecond) {
 			n.work(n.started + 1)
 		}
-		if s, missed := n.d.Stats(), n.shards[0].machine.Meta().LateTotal; s.Deferrals == 0 || s.Queues["q0"].Due > 0 || missed > 0 {
+		if s, missed := n.d.Stats(), n.shards[0].machine.Meta().LateTotal; s.Deferrals == 0 || s.Queues["q0"].Due == 0 || missed > 0 {
 			t.Errorf("recurring: %t: %d deferrals, %d timers are due, and %d were missed", o.recurs, s.Deferrals, s.Queues["q0"].Due, missed)
 		}
 	}
@@ -120,7 +120,7 @@ func TestRecurringJobsCatchUpAfterALongOutage(t *testing.T) {
 	}
 }
 
-func TestAJobThatIsCreatedInThePastEndsADeferral(t *testing.T) {
+func TestAJobThatIsCreatedInThePastFiresAheadOfDeferredJobs(t *testing.T) {
 	testtier.Slow(t)
 	n, rate := overloads["large worker, one class"].afterOutage(t, 80, 25)
 	n.work(rate * 6)
@@ -129,7 +129,7 @@ func TestAJobThatIsCreatedInThePastEndsADeferral(t *testing.T) {
 		t.Errorf("the deferral counts as a firing lag of %v", behind)
 	}
 	n.work(rate * 8)
-	if _, ok := n.latenessByID["past"]; !ok || n.d.Stats().Deferrals == 0 {
+	if _, ok := n.latenessByID["past"]; !ok || n.d.Stats().Deferrals != 1 || n.d.Stats().Queues["q0"].Due < 3*rate {
 		t.Errorf("started: %t, after %d deferrals", ok, n.d.Stats().Deferrals)
 	}
 }

@@ -182,7 +182,7 @@ func (d *Dispatcher) Applied(id uint32, effects *fsm.Effects) {
 	}
 	timers := d.timers.settleExpected(sh, effects.Timers, nowMS)
 	d.timers.noteShort(timers, nowMS)
-	sh.noteNewTimers(&d.cfg, effects.Timers)
+	sh.deferral.noteNewTimers(effects.Timers)
 	wake := d.timers.addTimers(sh, timers)
 	if slices.ContainsFunc(timers, func(t fsm.TimerRef) bool { return t.AtMS <= immediateMS }) {
 		d.timers.ticker.hurry(immediateMS)

@@ -15,8 +15,8 @@ func (d *Dispatcher) Behind(limit time.Duration) map[uint32]time.Duration {
 			continue
 		}
 		age := now.Sub(sh.timers.since)
-		if sh.deferral.isActive() {
-			age = min(age, time.Duration(d.timers.plannedMS-sh.deferral.sweptMS)*time.Millisecond)
+		if df, nowMS := sh.deferral, d.timers.plannedMS; df.isActive() {
+			age = min(age, max(time.Duration(nowMS-df.sweptMS)*time.Millisecond, df.addedAge(sh.timers.age(nowMS))))
 		}
 		if age > limit {
 			if behind == nil {
@@ -26,4 +26,12 @@ func (d *Dispatcher) Behind(limit time.Duration) map[uint32]time.Duration {
 		}
 	}
 	return behind
+}
+
+// addedAge returns how much further behind a shard has fallen although its deferral is draining.
+func (df *deferral) addedAge(age time.Duration) time.Duration {
+	if !df.isDraining {
+		return 0
+	}
+	return age - df.leastAge
 }

@@ -51,6 +51,8 @@ type pendingLoads struct {
 	censuses  []*shard
 	// run counts the level loads since the last timer load.
 	run int
+	// isSweeping means that the latest load is a sweep. Sweeps alternate with other loads, because a deep backlog takes many.
+	isSweeping bool
 	// loadingSettings is set from when a settings load leaves its list until the settings take effect.
 	loadingSettings bool
 }
@@ -81,6 +83,8 @@ func (ld *loader) nextLoad() func(context.Context) error {
 	ld.mu.Lock()
 	defer ld.mu.Unlock()
 	j := &ld.pending
+	wasSweep := j.isSweeping
+	j.isSweeping = false
 	switch {
 	case len(j.takeovers) > 0:
 		sh := shift(&j.takeovers)
@@ -89,8 +93,9 @@ func (ld *loader) nextLoad() func(context.Context) error {
 		sh := shift(&j.settings)
 		j.loadingSettings = true
 		return func(context.Context) error { return ld.loadSettings(sh) }
-	case len(j.sweeps) > 0:
+	case len(j.sweeps) > 0 && (!wasSweep || len(j.timers) == 0 && (len(ld.ready.toLoad) == 0 || ld.budget.full())):
 		sh := shift(&j.sweeps)
+		j.isSweeping = true
 		return func(context.Context) error { return ld.loadDeferral(sh) }
 	case len(j.timers) > 0 && (j.run >= longRun || len(ld.ready.toLoad) == 0 || ld.budget.full()):
 		j.run = 0
@@ -122,7 +127,7 @@ func (ld *loader) loadShard(ctx context.Context, sh *shard) error {
 	if ld.isDropped(sh) {
 		return nil
 	}
-	for _, load := range []func(*shard) error{ld.loadSettings, ld.loadLeases, ld.loadTimers, ld.discover, ld.stepCensus} {
+	for _, load := range []func(*shard) error{ld.loadSettings, ld.loadLeases, ld.loadTimers, ld.discover, ld.stepCensus, ld.inheritDeferral} {
 		if err := load(sh); err != nil {
 			return err
 		}

@@ -30,6 +30,8 @@ type overload struct {
 	recurs          bool
 	// shards is 1 by default.
 	shards int
+	// slowdown multiplies the costs, so that a long backlog takes fewer jobs. It is 1 by default.
+	slowdown int
 	// shape, if set, changes each job.
 	shape func(*job, *rand.Rand)
 }
@@ -45,6 +47,7 @@ var overloads = map[string]overload{
 type modelledNode struct {
 	*world
 	began, clock time.Time
+	slowdown     int
 	request      dispatch.PollRequest
 	waiters      []*dispatch.Waiter
 	// polls counts the claims made, and started the leases. lateness is that of the latest lease.
@@ -71,7 +74,7 @@ func (o overload) start(t *testing.T, burst, perSecond, seconds int, others ...j
 		latenessByID: map[string]time.Duration{}, latenessByTenant: map[string]time.Duration{},
 		startedByTenant: map[string]int{}, latest: map[shardFlow]*storagev1.Execution{},
 	}
-	n.began = n.clock
+	n.began, n.slowdown = n.clock, max(1, o.slowdown)
 	now := func() time.Time { return n.clock }
 	n.world = newWorld(t, max(1, o.shards), dispatch.Config{Clock: now, CongestedLeases: o.congestedLeases}, now)
 	n.d.SetBusy(true)
@@ -130,7 +133,7 @@ func (n *modelledNode) step(calls int) {
 		reports = append(reports, n.apply(sh, entries[i]))
 		cost += time.Duration(sh.rows.Counters().KeyWrites-before) * keyWriteTime
 	}
-	n.clock = n.clock.Add(cost)
+	n.clock = n.clock.Add(cost * time.Duration(n.slowdown))
 	for _, report := range reports {
 		report()
 	}

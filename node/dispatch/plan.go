@@ -68,6 +68,7 @@ func (d *Dispatcher) plan(now time.Time, next map[uint32][]*storagev1.Command) (
 	if !d.stopped {
 		pl.advances(true)
 		pl.claims()
+		pl.creditDeferrals()
 		pl.advances(false)
 		pl.hints()
 	}
@@ -115,7 +116,7 @@ func (pl *plan) checkShard(sh *shard) {
 		pl.wakeAtMS(t.reloadAt)
 	}
 	pl.wakeAtMS(d.timers.tickOf(t.next))
-	pl.fireAhead(sh)
+	pl.continueDeferral(sh)
 	pl.chooseBypass(sh)
 	if len(sh.releases) > 0 {
 		if r := pl.open(sh); r != nil {

@@ -1,6 +1,7 @@
 package dispatch
 
 import (
+	"slices"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -36,9 +37,10 @@ type advance struct {
 	extra int
 	// bypasses means that it is planned before the claims, and goes past ready executions or deferred timers; see bypass.go.
 	bypasses bool
-	// ahead, unless it is empty, lists the timers to fire instead of the oldest ones, which are deferred.
-	ahead []aheadTimer
-	nowMS int64
+	// defers means that the oldest timers are deferred, and that it fires those in ahead instead.
+	defers bool
+	ahead  []aheadTimer
+	nowMS  int64
 	// before is the number of timers that were counted as due when the advance was planned.
 	before int
 	// shares holds what each poll may receive, and shareOf maps a poll to its index there. total is the sum of the
@@ -106,7 +108,7 @@ func (d *Dispatcher) proposals(r *round) (list []Proposal) {
 		}}, func(result fsm.Result, err error) { d.claimDone(r, c, result, err) })
 	}
 	if r.advance != nil {
-		cmd := &storagev1.Advance{Limit: uint32(r.advance.limit)}
+		cmd := &storagev1.Advance{Limit: uint32(r.advance.limit), Defers: r.advance.defers}
 		for _, t := range r.advance.ahead {
 			cmd.Timers = append(cmd.Timers, t.key)
 		}
@@ -231,12 +233,10 @@ func (d *Dispatcher) advanceDone(r *round, result fsm.Result, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	sh := r.shard
-	isRefused := d.refused(r, &result, err)
-	if len(r.advance.ahead) > 0 && isRefused {
-		sh.abandonDeferral(&d.cfg)
-	}
-	if !isRefused {
+	if !d.refused(r, &result, err) {
 		d.noteAdvance(r, &result)
+	} else if df := sh.deferral; df.isActive() {
+		df.ahead = slices.Concat(r.advance.ahead, df.ahead)
 	}
 	d.interest.endPromises(r.advance)
 	d.finishOne(r)
@@ -266,7 +266,7 @@ func (d *Dispatcher) noteAdvance(r *round, result *fsm.Result) {
 	for _, e := range result.Leases {
 		sh.addLease(e)
 	}
-	if len(adv.ahead) > 0 {
+	if adv.defers {
 		d.timers.removeAhead(&sh.timers, sh.keepUnfired(adv, result), result.Fired)
 		return
 	}

@@ -86,20 +86,37 @@ func (d *Dispatcher) Stats() Stats {
 	return s
 }
 
-// addDeferredTo counts the due timers of a shard that defers them as ready. The caller must hold the lock.
-func (sh *shard) addDeferredTo(queues map[string]QueueStats) {
-	if !sh.deferral.isActive() {
-		return
-	}
+// deferred returns the due counts of the queues whose timers the shard defers. The caller must hold the lock.
+func (sh *shard) deferred() (counts []dueCount) {
 	for _, c := range sh.timers.due {
-		if !sh.deferral.flows.queues[c.queue.name] {
-			continue
+		if sh.deferral.isActive() && sh.deferral.flows.queues[c.queue.name] {
+			counts = append(counts, c)
 		}
+	}
+	return counts
+}
+
+// addDeferredTo counts the deferred timers as ready. The caller must hold the lock.
+func (sh *shard) addDeferredTo(queues map[string]QueueStats) {
+	for _, c := range sh.deferred() {
 		s := queues[c.queue.name]
 		s.Ready += int64(c.n)
 		s.OldestNominalMS = min(cmp.Or(s.OldestNominalMS, sh.timers.oldestMS), sh.timers.oldestMS)
 		queues[c.queue.name] = s
 	}
+}
+
+// Deferred returns, by shard, about how many jobs wait for a worker as deferred timers instead of ready executions.
+func (d *Dispatcher) Deferred() map[uint32]int64 {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	byShard := map[uint32]int64{}
+	for _, sh := range d.shards.led {
+		for _, c := range sh.deferred() {
+			byShard[sh.id] += int64(c.n)
+		}
+	}
+	return byShard
 }
 
 // addTo returns s with this shardQueue's statistics added. The caller must hold the lock.
@@ -134,13 +151,15 @@ func (sq *shardQueue) oldest() (ms int64) {
 	return ms
 }
 
-// OldestWaiting returns, by shard, the earliest QueueStats.OldestNominalMS; shards without a ready execution in memory are left
-// out.
+// OldestWaiting returns, by shard, the earliest QueueStats.OldestNominalMS; shards without one are left out.
 func (d *Dispatcher) OldestWaiting() map[uint32]int64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	oldest := map[uint32]int64{}
 	for _, sh := range d.shards.led {
+		if len(sh.deferred()) > 0 {
+			oldest[sh.id] = sh.timers.oldestMS
+		}
 		for _, sq := range sh.queues {
 			if ms := sq.oldest(); ms != 0 && (oldest[sh.id] == 0 || ms < oldest[sh.id]) {
 				oldest[sh.id] = ms

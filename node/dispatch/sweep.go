@@ -4,6 +4,9 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
+	"maps"
+	"math"
+	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 )
@@ -19,6 +22,12 @@ type timerScan struct {
 	resume []byte
 }
 
+func (s *timerScan) count(f fsm.TimerFlow) {
+	if s.total++; f.Queue != "" {
+		s.counts[f]++
+	}
+}
+
 // scanFlows counts the timers from a key up to a time, and calls each for every one.
 func scanFlows(rows Rows, from []byte, untilMS int64, each func(f fsm.TimerFlow, key, value []byte)) (s timerScan, err error) {
 	s.counts = map[fsm.TimerFlow]int{}
@@ -27,17 +36,52 @@ func scanFlows(rows Rows, from []byte, untilMS int64, each func(f fsm.TimerFlow,
 		if f, err = fsm.ReadTimerFlow(rows, key, value); err != nil {
 			return false
 		}
-		if f.Queue != "" {
-			s.counts[f]++
-		}
 		each(f, key, value)
-		if s.total++; s.total == sweepRows {
+		if s.count(f); s.total == sweepRows {
 			s.resume = append(bytes.Clone(key), 0)
 		}
 		return s.resume == nil
 	}
 	rows.Together(func() { rows.Scan(from, timerKey(untilMS), visit) })
 	return s, cmp.Or(err, rows.Err())
+}
+
+// pooledScan is a timerScan in which fairness keys may have been pooled. pools then has the number of keys in each pool.
+type pooledScan struct {
+	timerScan
+	pools map[fsm.TimerFlow]int
+}
+
+// poolIf merges the fairness keys of each tenant if isPooled is set.
+func (s timerScan) poolIf(isPooled bool) pooledScan {
+	p := pooledScan{timerScan: s}
+	if isPooled {
+		p.counts, p.pools = map[fsm.TimerFlow]int{}, map[fsm.TimerFlow]int{}
+		for f, n := range s.counts {
+			if f.FairnessKey != "" {
+				f.FairnessKey = pooledKeys
+				p.pools[f]++
+			}
+			p.counts[f] += n
+		}
+	}
+	return p
+}
+
+// inheritDeferral continues the previous leader's deferral. Its flows are not stored, so the sweep starts again at the oldest timer.
+func (ld *loader) inheritDeferral(sh *shard) error {
+	rows, nowMS := ld.host.Rows(sh.id), ld.host.Now()
+	meta := storedMeta(rows)
+	if err := rows.Err(); err != nil {
+		return fmt.Errorf("read the meta row of shard %d: %w", sh.id, err)
+	}
+	if fsm.IsDeferring(meta, nowMS) && !ld.cfg.ClockStands {
+		ld.mu.Lock()
+		defer ld.mu.Unlock()
+		sh.deferral = newDeferral(meta.LowWaterMs)
+		sh.deferral.isInherited, sh.deferral.evenMS = true, nowMS
+	}
+	return nil
 }
 
 // loadDeferral does the next step of a shard's deferral; see deferral.go.
@@ -61,12 +105,9 @@ func (ld *loader) loadDeferral(sh *shard) error {
 	ld.mu.Lock()
 	defer ld.mu.Unlock()
 	df.loading = false
-	switch {
-	case sh.deferral != df:
-	case !df.isFair(sh, ld.cfg, nowMS):
-		sh.abandonDeferral(ld.cfg)
-	case !df.isActive():
-		df.isSurveyed = true
+	df.isDraining = df.isDraining || sh.deferral != df || !ld.checkFairness(sh, df, nowMS)
+	if !df.isActive() && (!df.isDraining || df.isInherited) {
+		df.isSweeping = true
 		ld.counts.Deferrals++
 	}
 	signal(ld.wakePlanner)
@@ -75,7 +116,8 @@ func (ld *loader) loadDeferral(sh *shard) error {
 
 // survey chooses the flows to defer. It also counts timers that are not due yet, because the overdue ones may all have fired.
 func (ld *loader) survey(sh *shard, df *deferral) error {
-	untilMS := ld.host.Now() + busyLagGraces*ld.cfg.Grace.Milliseconds()
+	nowMS := ld.host.Now()
+	untilMS := nowMS + busyLagGraces*ld.cfg.Grace.Milliseconds()
 	s, err := scanFlows(ld.host.Rows(sh.id), df.from, untilMS, func(fsm.TimerFlow, []byte, []byte) {})
 	if err != nil {
 		return err
@@ -84,8 +126,11 @@ func (ld *loader) survey(sh *shard, df *deferral) error {
 	ld.mu.Lock()
 	defer ld.mu.Unlock()
 	if df.flows = sh.chooseFlows(pooled); df.flows.largestKey(s) > rareKeyTimers {
-		df.flows = sh.chooseFlows(s.poolIf(false))
+		pooled = s.poolIf(false)
+		df.flows = sh.chooseFlows(pooled)
 	}
+	ld.narrowIfOld(sh, df, nowMS)
+	df.flows.countUnfair(sh, pooled)
 	return nil
 }
 
@@ -95,16 +140,33 @@ func (ld *loader) sweep(sh *shard, df *deferral) error {
 	ld.mu.Lock()
 	untilMS = max(untilMS, df.scannedMS)
 	df.scannedMS = untilMS // before the scan, so that noteNewTimers sees the timers that it misses
+	revisits := slices.Sorted(maps.Keys(df.revisits))
+	clear(df.revisits)
+	ld.rewind(sh, df, df.rewindMS)
+	df.rewindMS = math.MaxInt64
 	ld.mu.Unlock()
 	var ahead []aheadTimer
-	s, err := scanFlows(ld.host.Rows(sh.id), df.from, untilMS, func(f fsm.TimerFlow, key, value []byte) {
+	collect := func(f fsm.TimerFlow, key, value []byte) {
 		if !df.flows.contains(f) {
 			ref, _ := fsm.DecodeTimer(key, value) // the state machine reports a corrupt row
 			ahead = append(ahead, aheadTimer{bytes.Clone(key), ref.Queue, f})
 		}
-	})
+	}
+	rows := ld.host.Rows(sh.id)
+	restMS, err := revisit(rows, revisits, df.from, collect)
 	if err != nil {
 		return err
+	}
+	ld.mu.Lock()
+	ld.rewind(sh, df, restMS)
+	ld.mu.Unlock()
+	revisited := ahead
+	s, err := scanFlows(rows, df.from, untilMS, collect)
+	if err != nil {
+		return err
+	}
+	for _, t := range revisited {
+		s.count(t.flow)
 	}
 	pooled, hasFrequentKey := s.poolIf(df.flows.isPooled()), df.flows.outgrowsPool(s)
 	ld.mu.Lock()
@@ -118,4 +180,31 @@ func (ld *loader) sweep(sh *shard, df *deferral) error {
 		df.from, df.sweptMS, df.nextLoad = timerKey(untilMS), untilMS, ld.cfg.Clock().Add(2*ld.cfg.Grace)
 	}
 	return nil
+}
+
+// revisit calls each for the timers at those of the sorted times that begin before the key end. If it gives up, after sweepRows timers,
+// it returns the time that it has not finished, and otherwise math.MaxInt64.
+func revisit(rows Rows, timesMS []int64, end []byte, each func(f fsm.TimerFlow, key, value []byte)) (restMS int64, err error) {
+	read := 0
+	for _, atMS := range timesMS {
+		if bytes.Compare(timerKey(atMS), end) >= 0 {
+			break
+		}
+		s, err := scanFlows(rows, timerKey(atMS), atMS+1, each)
+		if read += s.total; err != nil || read >= sweepRows {
+			return atMS, err
+		}
+	}
+	return math.MaxInt64, nil
+}
+
+// rewind moves the sweep back to a time if it has passed that. The caller must hold the lock.
+func (ld *loader) rewind(sh *shard, df *deferral, atMS int64) {
+	if bytes.Compare(timerKey(atMS), df.from) >= 0 {
+		return
+	}
+	if df.sweptMS > ld.gracesBefore(df.scannedMS, maxLagGraces) { // the sweep was on time, so the firing lag begins now
+		sh.timers.since = ld.cfg.Clock()
+	}
+	df.from, df.sweptMS = timerKey(atMS), atMS
 }

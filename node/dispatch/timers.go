@@ -224,10 +224,31 @@ func (ti *timerIndex) needsTimers(sh *shard, nowMS int64) bool {
 		return false
 	}
 	if t.cut {
-		// Due and repeated timers use no memory. Their bound only limits how far the loader reads ahead.
-		return t.wheel.Len() <= ti.timerLimit()/4 && t.total+t.repeats.total <= ti.cfg.MaxTimers/len(ti.shards.led)
+		// Due and repeated timers use no memory. Their bound only limits how far the loader reads ahead. Deferred timers are a backlog,
+		// which is counted in full.
+		ahead := t.repeats.total
+		if !sh.deferral.isActive() {
+			ahead += t.total
+		}
+		return t.wheel.Len() <= ti.timerLimit()/4 && ahead <= ti.cfg.MaxTimers/len(ti.shards.led)
 	}
 	return nowMS >= t.reloadAt
+}
+
+// age returns how long the oldest due timer has been due, or 0 if there is none.
+func (t *timers) age(nowMS int64) time.Duration {
+	if t.total == 0 && !t.moreDue {
+		return 0
+	}
+	return time.Duration(nowMS-t.oldestMS) * time.Millisecond
+}
+
+// noteOldest corrects oldestMS after an advance that fired the oldest timers. The caller must hold the lock.
+func (ti *timerIndex) noteOldest(t *timers, result *fsm.Result) {
+	t.oldestMS = ti.ticker.dueMS
+	if result.MoreDue {
+		t.oldestMS = result.NextDueMS
+	}
 }
 
 // advanced updates the due counts with the result of an advance. proposed is when it was planned, and before is the
@@ -238,10 +259,7 @@ func (ti *timerIndex) advanced(sh *shard, result *fsm.Result, before int, propos
 	if result.Fired >= before {
 		t.since = proposed
 	}
-	t.oldestMS = ti.ticker.dueMS
-	if result.MoreDue {
-		t.oldestMS = result.NextDueMS
-	}
+	ti.noteOldest(t, result)
 	switch {
 	case result.MoreDue && (result.NextDueMS <= ti.ticker.dueMS || result.NextDueMS < t.next):
 		t.moreDue, t.recheck = true, false

@@ -173,7 +173,7 @@ func (st *Status) NodeStatus(ctx context.Context, req *clusterv1.NodeStatusReque
 	for _, a := range st.Alarms.List() {
 		res.Alarms = append(res.Alarms, &clusterv1.Alarm{Name: a.Name, Message: a.Message, SinceMs: a.SinceMS})
 	}
-	oldest := st.Local.Dispatcher.OldestWaiting()
+	oldest, deferred := st.Local.Dispatcher.OldestWaiting(), st.Local.Dispatcher.Deferred()
 	progress, err := st.Local.Host.Progress(ctx)
 	if err != nil {
 		return nil, err
@@ -186,6 +186,7 @@ func (st *Status) NodeStatus(ctx context.Context, req *clusterv1.NodeStatusReque
 		}
 		one.Progress = st.replicaProgress(s, progress[s.Shard])
 		one.OldestWaitingMs = oldest[s.Shard]
+		one.Ready += uint64(deferred[s.Shard])
 		res.Shards = append(res.Shards, one)
 		if s.Leader && s.Established {
 			led = append(led, one)

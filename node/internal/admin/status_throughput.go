@@ -54,6 +54,9 @@ func (st *Status) sampleBacklog() {
 			unattributed += max(0, int64(fsm.ReadMeta(store.NewReader(st.Local.Engine, shard)).GetReady())-c.Ready)
 		}
 	}
+	for _, n := range st.Local.Dispatcher.Deferred() {
+		unattributed += n
+	}
 	slices.SortFunc(backlogs, func(a, b throughput.Backlog) int { return cmp.Compare(b.Ready, a.Ready) })
 	st.History.SetBacklog(st.Local.Clock.Now(), backlogs, unattributed)
 }

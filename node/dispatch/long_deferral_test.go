@@ -1,0 +1,169 @@
+//go:build !race
+
+package dispatch_test
+
+import (
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// deepOutage is long enough for the jobs that are deferred after it to be over a minute late.
+const deepOutage = 100 * time.Second
+
+// afterDeepOutage returns a slow node at 80 % of its capacity whose steady jobs have had no worker for deepOutage, and their rate.
+func (o overload) afterDeepOutage(t *testing.T, seconds int, more ...job) (n *modelledNode, rate int) {
+	o.slowdown, o.each, o.congestedLeases = 3, 40, 15
+	rate = o.start(t, 600, 0, 0).work(600) * 4 / 5
+	n = o.start(t, 0, rate, seconds, more...)
+	n.idle(deepOutage)
+	return n, rate
+}
+
+func twoTenants(percent int) func(*job, *rand.Rand) {
+	return func(j *job, rng *rand.Rand) {
+		if rng.IntN(100) >= percent {
+			j.tenant = "t1"
+		}
+	}
+}
+
+func TestANodeAtFourFifthsOfItsCapacityCatchesUpWithADeepBacklog(t *testing.T) {
+	testtier.Slow(t)
+	recurring, sharded := largeWorker(nil), largeWorker(nil)
+	recurring.recurs, sharded.shards = true, 4
+	cases := map[string]overload{"recurring": recurring, "four shards": sharded, "skewed tenants": largeWorker(skewTenants)}
+	maps.Copy(cases, testtier.Size(nil, map[string]overload{
+		"one class":    largeWorker(nil),
+		"many classes": overloads["large worker, many classes"],
+		"54 and 46 %":  largeWorker(twoTenants(54)),
+		"65 and 35 %":  largeWorker(twoTenants(65)),
+		"equal keys":   largeWorker(func(j *job, rng *rand.Rand) { j.fairness = fmt.Sprint(rng.IntN(20)) }),
+		"rare keys":    largeWorker(func(j *job, rng *rand.Rand) { j.fairness = fmt.Sprint(rng.IntN(100_000)) }),
+		"priorities":   largeWorker(func(j *job, rng *rand.Rand) { j.priority = []uint32{2, 5, 5, 5, 8}[rng.IntN(5)] }),
+	}))
+	for name, o := range cases {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			const seconds = 700
+			n, rate := o.afterDeepOutage(t, seconds)
+			n.catchUp(rate, seconds)
+			n.expectNoneMissed()
+		})
+	}
+}
+
+func (n *modelledNode) expectNoneMissed() {
+	for _, sh := range n.shards {
+		if missed := sh.machine.Meta().LateTotal; missed > 0 {
+			n.t.Errorf("%d jobs of shard %d count as missed", missed, sh.id)
+		}
+	}
+}
+
+// workUntil runs the workers until the given time after the start.
+func (n *modelledNode) workUntil(at time.Duration) {
+	for n.clock.Sub(n.began) < at {
+		n.work(n.started + 1)
+	}
+}
+
+func TestADeepDeferralHidesNoOtherJobWhenItIsInterrupted(t *testing.T) {
+	testtier.Slow(t)
+	const at = 2 * deepOutage
+	for name, c := range map[string]struct {
+		interrupt func(*modelledNode)
+		continues bool
+	}{
+		"a failover":             {func(n *modelledNode) { n.failOver(time.Second) }, true},
+		"workers stop for a bit": {func(n *modelledNode) { n.idle(5 * time.Second) }, true},
+		"the tenant gets a weight": {func(n *modelledNode) {
+			n.Propose(0, &storagev1.Command{PutTenant: &storagev1.TenantSettings{Name: "t0", Version: 1, Weight: 2}}, func(fsm.Result, error) {})
+		}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			n, rate := largeWorker(nil).afterDeepOutage(t, 300, job{id: "probe", tenant: "small", queue: "q0", in: at + 6*time.Second})
+			n.workUntil(at)
+			if age := n.clock.Sub(time.UnixMilli(n.d.OldestWaiting()[0])); age < time.Minute || age > deepOutage || int(n.d.Deferred()[0]) < 60*rate {
+				t.Fatalf("%v jobs are deferred, for up to %v", n.d.Deferred(), age)
+			}
+			c.interrupt(n)
+			n.workUntil(at + 80*time.Second)
+			if late, ok := n.latenessByID["probe"]; !ok || late > 8*time.Second {
+				t.Errorf("the other tenant's job started: %t, %v late", ok, late)
+			}
+			if isDeferred := int(n.d.Deferred()[0]) > 30*rate; isDeferred != c.continues {
+				t.Errorf("%v jobs are deferred", n.d.Deferred())
+			}
+			n.expectNoneMissed()
+		})
+	}
+}
+
+func TestASmallerTenantIsOnTimeInALastingOverload(t *testing.T) {
+	testtier.Slow(t)
+	t.Parallel()
+	o := largeWorker(twoTenants(78))
+	o.slowdown, o.each, o.congestedLeases = 3, 40, 15
+	n := o.start(t, 0, o.start(t, 600, 0, 0).work(600)*13/10, 400)
+	if n.workUntil(390 * time.Second); n.latenessByTenant["t1"] > 2*time.Second || n.latenessByTenant["t0"] < time.Minute {
+		t.Errorf("the tenants are late by %v", n.latenessByTenant)
+	}
+	n.expectNoneMissed()
+}
+
+func TestDeferredFlowsKeepAShareWhileASmallerBacklogDrains(t *testing.T) {
+	testtier.Slow(t)
+	t.Parallel()
+	n, _ := largeWorker(twoTenants(62)).afterDeepOutage(t, 400)
+	for at := deepOutage + 10*time.Second; at < 390*time.Second; at += 3 * time.Second {
+		total, large := n.started, n.startedByTenant["t0"]
+		n.workUntil(at)
+		if percent := 100 * (n.startedByTenant["t0"] - large) / (n.started - total); percent < 15 || n.d.Stats().Deferrals != 1 {
+			t.Fatalf("at %v, after %d deferrals, the larger tenant gets %d %% of the leases", at, n.d.Stats().Deferrals, percent)
+		}
+	}
+}
+
+func TestAJobInThePastIsFoundAmongTooManyToReadOneByOne(t *testing.T) {
+	testtier.Slow(t)
+	for name, c := range map[string]struct {
+		jobs  int
+		apart time.Duration
+	}{"many times": {5000, time.Millisecond}, "one time": {33_000, 0}} {
+		n, _ := largeWorker(nil).afterDeepOutage(t, 250)
+		n.workUntil(2 * deepOutage)
+		jobs := numbered(c.jobs, job{id: "past", tenant: "t0", queue: "q0"})
+		for i := range jobs {
+			jobs[i].in = time.Duration(i)*c.apart - 20*time.Second
+		}
+		n.createNow(append(jobs, job{id: "probe", tenant: "small", queue: "q0", in: -10 * time.Second})...)
+		n.workUntil(2*deepOutage + 10*time.Second)
+		if _, ok := n.latenessByID["probe"]; !ok {
+			t.Errorf("%s: the job has not started", name)
+		}
+	}
+}
+
+func TestTheLargestFlowIsNotStarvedWhenSmallOnesFillTheNode(t *testing.T) {
+	testtier.Slow(t)
+	t.Parallel()
+	surge := numbered(40_000, job{id: "surge", queue: "q0"})
+	for i := range surge {
+		surge[i].tenant, surge[i].in = fmt.Sprint("small", i%5), 2*deepOutage+time.Duration(i)*2*time.Millisecond
+	}
+	n, _ := largeWorker(nil).afterDeepOutage(t, 300, surge...)
+	n.workUntil(2*deepOutage + 10*time.Second)
+	total, large := n.started, n.startedByTenant["t0"]
+	n.workUntil(2*deepOutage + 70*time.Second)
+	if percent := 100 * (n.startedByTenant["t0"] - large) / (n.started - total); percent < 10 {
+		t.Errorf("the largest of six tenants gets %d %% of the leases", percent)
+	}
+}

@@ -35,7 +35,8 @@ type QueueCounts struct {
 	ready   readySums
 	byQueue map[string][fsm.CountedStates]uint64
 	// more is set for a state if some shard stopped counting it early.
-	more [fsm.CountedStates]bool
+	more         [fsm.CountedStates]bool
+	moreDeferred bool
 	// oldestMS is when the oldest of the counts was taken.
 	oldestMS int64
 }
@@ -45,7 +46,9 @@ type queuePart struct {
 	ready, deferred []readyCount
 	// moreReady means that queues after the last one in ready were not counted.
 	moreReady bool
-	states    [fsm.CountedStates]*shardCount
+	// moreDeferred means that any queue may have more deferred jobs.
+	moreDeferred bool
+	states       [fsm.CountedStates]*shardCount
 	// toCache holds the expensive counts that are new.
 	toCache map[countKey]*shardCount
 }
@@ -53,6 +56,7 @@ type queuePart struct {
 func (c *QueueCounts) add(p queuePart) {
 	c.ready.add(p.ready)
 	c.ready.add(p.deferred)
+	c.moreDeferred = c.moreDeferred || p.moreDeferred
 	if n := len(p.ready); p.moreReady && (c.Until == "" || p.ready[n-1].name < c.Until) {
 		c.Until = p.ready[n-1].name
 	}
@@ -75,12 +79,13 @@ func (c *QueueCounts) InUse(allStates bool) []string {
 	return names
 }
 
-// Incomplete reports whether some running, retrying or dead executions were not counted.
-func (c *QueueCounts) Incomplete() bool { return c.more != [fsm.CountedStates]bool{} }
+// Incomplete reports whether some deferred, running, retrying or dead executions were not counted.
+func (c *QueueCounts) Incomplete() bool { return c.moreDeferred || c.more != [fsm.CountedStates]bool{} }
 
 // Backlog returns the counts of one queue.
 func (c *QueueCounts) Backlog(queue string) *carillonv1.QueueBacklog {
 	b, n := c.ready.backlog(queue), c.byQueue[queue]
+	b.ReadyIsMore = b.ReadyIsMore || c.moreDeferred
 	b.Running, b.RunningIsMore = n[fsm.CountedRunning], c.more[fsm.CountedRunning]
 	b.Retrying, b.RetryingIsMore = n[fsm.CountedRetrying], c.more[fsm.CountedRetrying]
 	b.Dead, b.DeadIsMore = n[fsm.CountedDead], c.more[fsm.CountedDead]
@@ -131,7 +136,7 @@ func (c *QueueCounter) count(
 			}
 		}
 		p.ready, p.moreReady = readReady(r)
-		p.deferred = countDeferred(r, meta, nowMS, maxDeferred)
+		p.deferred, p.moreDeferred = countDeferred(r, meta, nowMS, maxDeferred)
 		return p, ctx.Err()
 	})
 	return shard.WithMap(s, func(m *shard.Map) (*QueueCounts, error) {

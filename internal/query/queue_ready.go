@@ -88,9 +88,9 @@ func countReady(r fsm.Reader, name string, most readyLimits) []readyCount {
 }
 
 // countDeferred counts up to limit due jobs that a saturated shard keeps as timers until a worker takes them.
-func countDeferred(r fsm.Reader, meta *storagev1.Meta, nowMS int64, limit int) (queues []readyCount) {
+func countDeferred(r fsm.Reader, meta *storagev1.Meta, nowMS int64, limit int) (queues []readyCount, more bool) {
 	if !fsm.IsDeferring(meta, nowMS) {
-		return nil
+		return nil, false
 	}
 	sums, read := readySums{}, 0
 	fsm.ScanTimers(r, meta.LowWaterMs, max(meta.LowWaterMs, nowMS+1), func(t fsm.TimerRef) bool {
@@ -100,10 +100,10 @@ func countDeferred(r fsm.Reader, meta *storagev1.Meta, nowMS int64, limit int) (
 		return read <= limit
 	})
 	for name, sum := range sums {
-		sum.name, sum.more = name, read > limit
+		sum.name = name
 		queues = append(queues, sum)
 	}
-	return queues
+	return queues, read > limit
 }
 
 // readySums holds the ready executions of several shards by queue.

@@ -18,9 +18,9 @@ import (
 //
 // The loader first surveys the next timers to choose the flows. It then sweeps the timers that have fallen due, and the planner fires
 // those of other kinds and flows ahead of the deferred ones, with direct leases too. The bounds of congestion apply to the position of
-// the sweep, so other timers wait no longer than under congestion, except while the sweep has to read the backlog again.
+// the sweep, so other timers wait no longer than under congestion, except while the sweep reads the backlog again.
 //
-// A deferral can hold millions of timers, so it does not end at once. It drains: its timers become ready, while the sweep goes on. The
+// A deferral can hold millions of timers, so it does not end at once. It is flushed: its timers become ready, while the sweep goes on. The
 // state machine knows of it, so that its jobs do not count as missed and the next leader continues it.
 
 const (
@@ -28,6 +28,8 @@ const (
 	sweepGraces = 5
 	// retryDeferralGraces is the pause after a deferral was refused or abandoned, in multiples of Config.Grace.
 	retryDeferralGraces = 30
+	// maxArrivalsGraces is how long after that pause shard.arrivals is kept. A bypass may come first.
+	maxArrivalsGraces = 2 * bypassGraces
 	// recordGraces is how often a deferral is recorded in the state machine, which forgets it whenever the shard has briefly caught up.
 	recordGraces = 50
 	// maxAheadRounds is how many consecutive rounds may fire timers ahead before the deferred ones get a round.
@@ -42,9 +44,13 @@ type deferral struct {
 	flows *deferredFlows
 	// isSweeping means that the sweep has begun, and isInherited that the previous leader was deferring timers.
 	isSweeping, isInherited bool
-	// isDraining means that the timers must not wait any longer. leastAge is the lowest age that the oldest has had since then.
-	isDraining bool
+	// isLong means that the backlog has been older than oldBacklogGraces.
+	isLong bool
+	// isFlushing means that the timers must not wait any longer. leastAge is the lowest age that the oldest has had since then, at leastAgeMS.
+	isFlushing bool
 	leastAge   time.Duration
+	leastAgeMS int64
+	period     sharePeriod
 	// The sweep continues at the key from. All timers before sweptMS are deferred or have fired, except for those in ahead.
 	from    []byte
 	sweptMS int64
@@ -74,6 +80,7 @@ type deferral struct {
 func newDeferral(oldestMS int64) *deferral {
 	return &deferral{
 		from: timerKey(oldestMS), sweptMS: oldestMS, scannedMS: oldestMS, evenMS: oldestMS, revisits: map[int64]bool{}, rewindMS: math.MaxInt64,
+		period: sharePeriod{ahead: map[fsm.TimerFlow]int{}},
 	}
 }
 
@@ -84,7 +91,7 @@ type aheadTimer struct {
 	flow  fsm.TimerFlow
 }
 
-// isActive reports whether timers are being deferred or drained. df may be nil.
+// isActive reports whether timers are being deferred or flushed. df may be nil.
 func (df *deferral) isActive() bool { return df != nil && df.isSweeping }
 
 // defers starts or continues a deferral in a congested shard that has a backlog. If timers may wait, it returns the time from which the
@@ -100,7 +107,7 @@ func (pl *plan) defers(sh *shard) (sweptMS int64, ok bool) {
 	}
 	df := sh.deferral
 	df.wantedAt = pl.now
-	return max(df.sweptMS, sh.timers.oldestMS), df.isActive() && !df.isDraining
+	return max(df.sweptMS, sh.timers.oldestMS), df.isActive() && !df.isFlushing
 }
 
 // requestSweep passes the deferral to the loader if its next step is due.
@@ -112,17 +119,20 @@ func (pl *plan) requestSweep(sh *shard, df *deferral) {
 	}
 }
 
-// continueDeferral keeps the sweep going, and plans to fire the timers that it has found. It drops a deferral that has drained.
+// continueDeferral keeps the sweep going, and plans to fire the timers that it has found. It drops a deferral that has been flushed.
 func (pl *plan) continueDeferral(sh *shard) {
 	df, grace := sh.deferral, pl.d.cfg.Grace
 	if df == nil {
+		if sh.arrivals != nil && pl.now.Sub(sh.retryDeferralAt) > maxArrivalsGraces*grace {
+			sh.arrivals = nil
+		}
 		return
 	}
 	age := sh.timers.age(pl.nowMS)
-	if !df.isDraining || age < df.leastAge {
-		df.leastAge = age
+	if !df.isFlushing || age < df.leastAge {
+		df.leastAge, df.leastAgeMS = age, pl.nowMS
 	}
-	isUnused := df.isDraining || pl.now.Sub(df.wantedAt) > maxLagGraces*grace
+	isUnused := df.isFlushing || pl.now.Sub(df.wantedAt) > maxLagGraces*grace
 	isDeep := (df.isActive() || df.isInherited) && age > busyLagGraces*grace
 	if pl.d.stopped || isUnused && !isDeep {
 		pl.endDeferral(sh, df)
@@ -147,7 +157,7 @@ func (pl *plan) advanceAhead(sh *shard, df *deferral) {
 	for _, t := range df.ahead[:min(len(df.ahead), roundLimit)] {
 		q, sq := pl.d.queues.byName[t.flow.Queue], sh.queues[t.flow.Queue]
 		isCongested := q != nil && q.congestedUntil.After(since)
-		isDirect := q != nil && !df.isDraining && sh.mayLeaseDirectly(q) && len(sh.releases) == 0 &&
+		isDirect := q != nil && !df.isFlushing && sh.mayLeaseDirectly(q) && len(sh.releases) == 0 &&
 			(sq == nil || sq.empty() || isCongested && !df.flows.hasReady(sq, t.flow, pl.nowMS))
 		if isDirect && adv.demand(dueCount{q, 1}, 1) > 0 && isCongested && wait > 0 {
 			pl.wakeAfter(wait)
@@ -158,7 +168,7 @@ func (pl *plan) advanceAhead(sh *shard, df *deferral) {
 	if adv.limit == 0 && len(df.ahead) > 0 {
 		return
 	}
-	if df.isDraining { // the named timers may need every round
+	if df.isFlushing { // the named timers may need every round
 		adv.extra = (firedPerLease - 1) * adv.limit / roundLimit
 	}
 	adv.ahead, df.ahead = df.ahead[:adv.limit:adv.limit], df.ahead[adv.limit:]
@@ -207,8 +217,9 @@ func (pl *plan) endDeferral(sh *shard, df *deferral) {
 	if df.isActive() {
 		sh.timers.since = pl.now
 	}
-	if df.isDraining {
+	if df.isFlushing {
 		sh.retryDeferralAt = pl.now.Add(retryDeferralGraces * pl.d.cfg.Grace)
+		sh.arrivals = &timerScan{counts: map[fsm.TimerFlow]int{}}
 	}
 	sh.deferral = nil
 }

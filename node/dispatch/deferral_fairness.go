@@ -1,6 +1,10 @@
 package dispatch
 
-import "time"
+import (
+	"time"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+)
 
 const (
 	// longDeferralGraces is the age, in multiples of Config.Grace, from which only flows of about equal size stay deferred. A deferral
@@ -9,6 +13,8 @@ const (
 	oldBacklogGraces   = 150
 	// sharingDivisor is the inverse of the share of the leases that deferred flows get while a smaller backlog drains.
 	sharingDivisor = 4
+	// sharePeriodGraces is the length of a sharePeriod.
+	sharePeriodGraces = 100
 )
 
 // readyBacklog describes the ready executions that are claimed before deferred timers fire.
@@ -51,13 +57,26 @@ func (ld *loader) narrowIfOld(sh *shard, df *deferral, nowMS int64) {
 	if hasOldBacklog && !df.isInherited {
 		fs.keepBacklogged(sh, oldMS)
 	}
-	if hasOldBacklog || df.sweptMS <= oldMS {
+	if df.isLong = hasOldBacklog || df.sweptMS <= oldMS; df.isLong {
 		fs.keepLargest()
+	}
+}
+
+// narrow stops deferring flows that the sweep has shown to be too small for a long deferral. Their timers then fire ahead, which delays
+// all others, so it does that only while they are few. The caller must hold the lock.
+func (ld *loader) narrow(sh *shard, df *deferral, nowMS int64) {
+	age := sh.timers.age(nowMS)
+	df.isLong = df.isLong || age >= oldBacklogGraces*ld.cfg.Grace
+	if df.isLong && df.isActive() && age < longDeferralGraces*ld.cfg.Grace && !df.flows.areAboutEqual() {
+		df.flows.keepLargest()
+		df.rewindMS = min(df.rewindMS, nowMS-age.Milliseconds())
+		ld.rewind(sh, df)
 	}
 }
 
 // checkFairness reports whether a deferral may begin or continue, and updates isSharing. The caller must hold the lock.
 func (ld *loader) checkFairness(sh *shard, df *deferral, nowMS int64) bool {
+	ld.narrow(sh, df, nowMS)
 	fs, boundMS := df.flows, ld.gracesBefore(nowMS, busyLagGraces)
 	if !fs.areSimilar(sh) || sh.timers.age(nowMS) >= longDeferralGraces*ld.cfg.Grace && !fs.areAboutEqual() {
 		return false
@@ -77,7 +96,48 @@ func (ld *loader) checkFairness(sh *shard, df *deferral, nowMS int64) bool {
 	if !isWaiting || df.isSharing || backlog.depth == 0 {
 		df.evenMS = nowMS
 	}
+	if p := df.period; !isWaiting || p.beganMS <= ld.gracesBefore(nowMS, sharePeriodGraces) {
+		df.period = sharePeriod{beganMS: nowMS, ready: backlog.depth, due: due, ahead: map[fsm.TimerFlow]int{}}
+		if isWaiting && backlog.depth >= p.ready && due >= p.due && p.wasUnfair(fs) {
+			return false
+		}
+	}
 	return df.evenMS > boundMS
+}
+
+// sharePeriod compares the deferred flows with those that fire ahead. These may get more while the node is catching up, but not in a
+// lasting overload.
+type sharePeriod struct {
+	// ready and due are the node's backlogs at beganMS.
+	beganMS, ready int64
+	due            int
+	// fired counts the deferred timers that have fired. ahead counts the others by flow, or by tenant if that has no deferred flow.
+	fired int
+	ahead map[fsm.TimerFlow]int
+}
+
+func (p *sharePeriod) countAhead(fs *deferredFlows, timers []aheadTimer) {
+	for _, t := range timers {
+		if tenant := withoutKey(t.flow); fs.tenants[tenant] {
+			p.ahead[t.flow]++
+		} else if t.flow.Queue != "" {
+			p.ahead[tenant]++
+		}
+	}
+}
+
+// wasUnfair reports whether a tenant or key has fired clearly more timers than the average deferred one.
+func (p *sharePeriod) wasUnfair(fs *deferredFlows) bool {
+	for f, n := range p.ahead {
+		rivals := len(fs.tenants)
+		if fs.tenants[withoutKey(f)] {
+			rivals = len(fs.timers)
+		}
+		if n > rareKeyTimers && flowSize(f, n*rivals) > equalSpread*flowSize(fsm.TimerFlow{Priority: fs.priority}, p.fired) {
+			return true
+		}
+	}
+	return false
 }
 
 // creditDeferrals gives the deferrals that are sharing their share of the plan's claims.

@@ -12,9 +12,9 @@ const (
 	deferredSpread = 4
 	// prioritySpread replaces deferredSpread in the choice of a flow with another priority.
 	prioritySpread = 2
-	// equalSpread replaces deferredSpread in the choice of flows for a long deferral, which ends at maxEqualSpread.
+	// equalSpread replaces deferredSpread in the choice of flows for a long deferral, which may then differ by up to maxEqualSpread.
 	equalSpread    = 1.25
-	maxEqualSpread = 2
+	maxEqualSpread = 1.4
 	// countNoise is how much the square roots of equal flows' counts may differ by chance. Their standard deviation is 0.5.
 	countNoise = 3
 	// countWindow is the number of timers at which all counts are halved, so that they follow a change of the load.
@@ -65,7 +65,7 @@ func (sh *shard) chooseFlows(s pooledScan) *deferredFlows {
 			_, hasOwnShares := sh.settings.shares[f.Queue]
 			isSimilar = !hasOwnShares && size*prioritySpread >= largest && size <= largest
 		}
-		if isSimilar && sh.mayDefer(f) {
+		if isSimilar && (sh.mayDefer(f) || sh.deferral != nil && sh.deferral.isInherited) { // inherited timers must be flushed in any case
 			chosen.timers[f] = n
 			largestTenant[f.Priority] = max(largestTenant[f.Priority], byTenant[withoutKey(f)])
 		}
@@ -131,7 +131,7 @@ func flowSize(f fsm.TimerFlow, timers int) float64 {
 func (sh *shard) mayDefer(f fsm.TimerFlow) bool {
 	s := &sh.settings
 	return s.weights[f.Tenant] == 0 && !s.pausedTenants[f.Tenant] && !s.pausedQueues[f.Queue] && !s.shedding[f.Queue] &&
-		sh.limitsOf(queueLimit(f.Queue)) == nil && sh.limitsOf(tenantLimit(f.Tenant)) == nil
+		!s.readyQuotas[f.Tenant] && sh.limitsOf(queueLimit(f.Queue)) == nil && sh.limitsOf(tenantLimit(f.Tenant)) == nil
 }
 
 func (fs *deferredFlows) isPooled() bool { return len(fs.pools) > 0 }

@@ -190,6 +190,7 @@ func (d *Dispatcher) Applied(id uint32, effects *fsm.Effects) {
 	}
 	for _, ref := range effects.Ready {
 		d.ready.readyAdded(sh, ref)
+		sh.countArrival(&ref)
 	}
 	for _, key := range effects.Unready {
 		d.ready.readyRemoved(sh, key)

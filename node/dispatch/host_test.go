@@ -341,8 +341,8 @@ type job struct {
 	recurs bool
 }
 
-// create accepts jobs: those of one shard in one command.
-func (h *host) create(jobs ...job) {
+// createItems returns the items that create the jobs, by shard.
+func (h *host) createItems(jobs []job) map[uint32][]*storagev1.CreateJob {
 	byShard := map[uint32][]*storagev1.CreateJob{}
 	now := h.now()
 	for _, j := range jobs {
@@ -367,6 +367,12 @@ func (h *host) create(jobs ...job) {
 			},
 		})
 	}
+	return byShard
+}
+
+// create accepts jobs: those of one shard in one command.
+func (h *host) create(jobs ...job) {
+	byShard := h.createItems(jobs)
 	for shard, items := range byShard {
 		for len(items) > 0 {
 			n := min(len(items), 1000)

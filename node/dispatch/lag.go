@@ -16,7 +16,7 @@ func (d *Dispatcher) Behind(limit time.Duration) map[uint32]time.Duration {
 		}
 		age := now.Sub(sh.timers.since)
 		if df, nowMS := sh.deferral, d.timers.plannedMS; df.isActive() {
-			age = min(age, max(time.Duration(nowMS-df.sweptMS)*time.Millisecond, df.addedAge(sh.timers.age(nowMS))))
+			age = min(age, max(time.Duration(nowMS-df.sweptMS)*time.Millisecond, df.addedAge(sh.timers.age(nowMS), nowMS)))
 		}
 		if age > limit {
 			if behind == nil {
@@ -28,10 +28,10 @@ func (d *Dispatcher) Behind(limit time.Duration) map[uint32]time.Duration {
 	return behind
 }
 
-// addedAge returns how much further behind a shard has fallen although its deferral is draining.
-func (df *deferral) addedAge(age time.Duration) time.Duration {
-	if !df.isDraining {
+// addedAge returns how much further behind a shard has fallen although its deferral is being flushed.
+func (df *deferral) addedAge(age time.Duration, nowMS int64) time.Duration {
+	if !df.isFlushing {
 		return 0
 	}
-	return age - df.leastAge
+	return min(age-df.leastAge, time.Duration(nowMS-df.leastAgeMS)*time.Millisecond) // a job created in the past adds none
 }

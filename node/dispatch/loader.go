@@ -164,7 +164,8 @@ func (ld *loader) loadSettings(sh *shard) error {
 	rows := ld.host.Rows(sh.id)
 	loaded := settings{
 		pausedQueues: map[string]bool{}, pausedTenants: map[string]bool{}, shares: map[string]Shares{}, weights: map[string]uint32{},
-		limits: map[limitName]*storagev1.Limits{}, shedding: map[string]bool{}, level: storedMeta(rows).GetLevel(),
+		limits: map[limitName]*storagev1.Limits{}, shedding: map[string]bool{}, readyQuotas: map[string]bool{},
+		level: storedMeta(rows).GetLevel(),
 	}
 	var err error
 	scanSettings(rows, fsm.QueueKey(""), func(value []byte) {
@@ -194,6 +195,9 @@ func (ld *loader) loadSettings(sh *shard) error {
 		}
 		if fsm.TenantPaused(&s) {
 			loaded.pausedTenants[s.Name] = true
+		}
+		if s.Quota.GetMaxReadyExecutions() > 0 && !s.Deleted {
+			loaded.readyQuotas[s.Name] = true
 		}
 		if s.Weight > 1 && !s.Deleted {
 			loaded.weights[s.Name] = s.Weight

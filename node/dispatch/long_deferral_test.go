@@ -38,20 +38,28 @@ func TestANodeAtFourFifthsOfItsCapacityCatchesUpWithADeepBacklog(t *testing.T) {
 	testtier.Slow(t)
 	recurring, sharded := largeWorker(nil), largeWorker(nil)
 	recurring.recurs, sharded.shards = true, 4
-	cases := map[string]overload{"recurring": recurring, "four shards": sharded, "skewed tenants": largeWorker(skewTenants)}
+	live := func(o overload) overload {
+		o.isLive = true
+		return o
+	}
+	cases := map[string]overload{
+		"live, many classes": live(overloads["large worker, many classes"]), "recurring": recurring, "four shards": sharded, "skewed tenants": largeWorker(skewTenants),
+	}
 	maps.Copy(cases, testtier.Size(nil, map[string]overload{
-		"one class":    largeWorker(nil),
-		"many classes": overloads["large worker, many classes"],
-		"54 and 46 %":  largeWorker(twoTenants(54)),
-		"65 and 35 %":  largeWorker(twoTenants(65)),
-		"equal keys":   largeWorker(func(j *job, rng *rand.Rand) { j.fairness = fmt.Sprint(rng.IntN(20)) }),
-		"rare keys":    largeWorker(func(j *job, rng *rand.Rand) { j.fairness = fmt.Sprint(rng.IntN(100_000)) }),
-		"priorities":   largeWorker(func(j *job, rng *rand.Rand) { j.priority = []uint32{2, 5, 5, 5, 8}[rng.IntN(5)] }),
+		"live, one class": live(largeWorker(nil)),
+		"live, skewed":    live(largeWorker(skewTenants)),
+		"one class":       largeWorker(nil),
+		"many classes":    overloads["large worker, many classes"],
+		"54 and 46 %":     largeWorker(twoTenants(54)),
+		"65 and 35 %":     largeWorker(twoTenants(65)),
+		"equal keys":      largeWorker(func(j *job, rng *rand.Rand) { j.fairness = fmt.Sprint(rng.IntN(20)) }),
+		"rare keys":       largeWorker(func(j *job, rng *rand.Rand) { j.fairness = fmt.Sprint(rng.IntN(100_000)) }),
+		"priorities":      largeWorker(func(j *job, rng *rand.Rand) { j.priority = []uint32{2, 5, 5, 5, 8}[rng.IntN(5)] }),
 	}))
 	for name, o := range cases {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			const seconds = 700
+			const seconds = 800
 			n, rate := o.afterDeepOutage(t, seconds)
 			n.catchUp(rate, seconds)
 			n.expectNoneMissed()
@@ -77,14 +85,21 @@ func (n *modelledNode) workUntil(at time.Duration) {
 func TestADeepDeferralHidesNoOtherJobWhenItIsInterrupted(t *testing.T) {
 	testtier.Slow(t)
 	const at = 2 * deepOutage
+	setQuota := func(n *modelledNode) {
+		tenant := &storagev1.TenantSettings{Name: "t0", Version: 1, Quota: &storagev1.Quota{MaxReadyExecutions: 1000}}
+		n.Propose(0, &storagev1.Command{PutTenant: tenant}, func(fsm.Result, error) {})
+		n.step(0)
+	}
 	for name, c := range map[string]struct {
 		interrupt func(*modelledNode)
 		continues bool
 	}{
-		"a failover":             {func(n *modelledNode) { n.failOver(time.Second) }, true},
-		"workers stop for a bit": {func(n *modelledNode) { n.idle(5 * time.Second) }, true},
-		"the tenant gets a weight": {func(n *modelledNode) {
-			n.Propose(0, &storagev1.Command{PutTenant: &storagev1.TenantSettings{Name: "t0", Version: 1, Weight: 2}}, func(fsm.Result, error) {})
+		"a failover":              {func(n *modelledNode) { n.failOver(time.Second) }, true},
+		"workers stop for a bit":  {func(n *modelledNode) { n.idle(5 * time.Second) }, true},
+		"the tenant gets a quota": {setQuota, false},
+		"a quota and a failover": {func(n *modelledNode) {
+			setQuota(n)
+			n.failOver(0)
 		}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -107,16 +122,41 @@ func TestADeepDeferralHidesNoOtherJobWhenItIsInterrupted(t *testing.T) {
 	}
 }
 
-func TestASmallerTenantIsOnTimeInALastingOverload(t *testing.T) {
+func TestTenantsGetTheirSharesInALastingOverload(t *testing.T) {
+	testtier.Slow(t)
+	// All figures are percentages: the load of the node's capacity, and the larger tenant's part of the jobs and of the leases.
+	for name, c := range map[string]struct{ load, jobs, minLeases, maxLeases int }{
+		"one exceeds its share": {130, 78, 60, 73},
+		"both do":               {170, 60, 45, 55},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			o := largeWorker(twoTenants(c.jobs))
+			o.slowdown, o.each, o.congestedLeases = 3, 40, 15
+			n := o.start(t, 0, o.start(t, 600, 0, 0).work(600)*c.load/100, 400)
+			n.workUntil(390 * time.Second)
+			if percent := 100 * n.startedByTenant["t0"] / n.started; percent < c.minLeases || percent > c.maxLeases || n.d.Stats().Deferrals == 0 {
+				t.Errorf("after %d deferrals, the larger tenant has got %d %% of the leases", n.d.Stats().Deferrals, percent)
+			}
+			n.expectNoneMissed()
+		})
+	}
+}
+
+func TestATenantThatFiresAheadDoesNotKeepMoreThanItsShare(t *testing.T) {
 	testtier.Slow(t)
 	t.Parallel()
-	o := largeWorker(twoTenants(78))
-	o.slowdown, o.each, o.congestedLeases = 3, 40, 15
-	n := o.start(t, 0, o.start(t, 600, 0, 0).work(600)*13/10, 400)
-	if n.workUntil(390 * time.Second); n.latenessByTenant["t1"] > 2*time.Second || n.latenessByTenant["t0"] < time.Minute {
-		t.Errorf("the tenants are late by %v", n.latenessByTenant)
+	steady := numbered(30_000, job{id: "steady", tenant: "t1", queue: "q0"})
+	for i := range steady {
+		steady[i].in = 2*deepOutage + time.Duration(i)*4500*time.Microsecond // two thirds of the capacity
 	}
-	n.expectNoneMissed()
+	n, _ := largeWorker(nil).afterDeepOutage(t, 340, steady...)
+	n.workUntil(2*deepOutage + 40*time.Second)
+	total, deferred := n.started, n.startedByTenant["t0"]
+	n.workUntil(2*deepOutage + 130*time.Second)
+	if percent := 100 * (n.startedByTenant["t0"] - deferred) / (n.started - total); percent < 45 {
+		t.Errorf("the deferred tenant gets %d %% of the leases", percent)
+	}
 }
 
 func TestDeferredFlowsKeepAShareWhileASmallerBacklogDrains(t *testing.T) {

@@ -32,6 +32,8 @@ type overload struct {
 	shards int
 	// slowdown multiplies the costs, so that a long backlog takes fewer jobs. It is 1 by default.
 	slowdown int
+	// isLive creates each steady job only when it is due, at no cost.
+	isLive bool
 	// shape, if set, changes each job.
 	shape func(*job, *rand.Rand)
 }
@@ -50,6 +52,8 @@ type modelledNode struct {
 	slowdown     int
 	request      dispatch.PollRequest
 	waiters      []*dispatch.Waiter
+	// upcoming holds the jobs that are not created yet.
+	upcoming []job
 	// polls counts the claims made, and started the leases. lateness is that of the latest lease.
 	polls, started int
 	lateness       time.Duration
@@ -96,6 +100,9 @@ func (o overload) start(t *testing.T, burst, perSecond, seconds int, others ...j
 		n.lead(sh)
 	}
 	n.load()
+	if o.isLive {
+		jobs, n.upcoming = jobs[:burst:burst], jobs[burst:]
+	}
 	n.createNow(append(jobs, others...)...)
 	return n
 }
@@ -109,6 +116,20 @@ func (n *modelledNode) createNow(jobs ...job) {
 	n.run(ctx)
 }
 
+func (n *modelledNode) createDue() {
+	var due []job
+	for ; len(n.upcoming) > 0 && n.upcoming[0].in <= n.clock.Sub(n.began) && len(due) < fsm.MaxBatch; n.upcoming = n.upcoming[1:] {
+		due = append(due, n.upcoming[0])
+		due[len(due)-1].in = 0
+	}
+	byShard := n.createItems(due)
+	for _, sh := range n.shards {
+		if items := byShard[sh.id]; len(items) > 0 {
+			n.apply(sh, []proposed{{sh.id, &storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: items}}, func(fsm.Result, error) {}}})()
+		}
+	}
+}
+
 func (n *modelledNode) load() {
 	for more, err := true, error(nil); more; {
 		if more, err = n.d.Load(n.t.Context()); err != nil {
@@ -120,6 +141,7 @@ func (n *modelledNode) load() {
 // step plans and applies one entry for each shard, and also pays for the given number of calls.
 func (n *modelledNode) step(calls int) {
 	n.load()
+	n.createDue()
 	n.d.Plan()
 	entries := make([][]proposed, len(n.shards))
 	for _, p := range n.mailbox {

@@ -271,6 +271,9 @@ func (d *Dispatcher) noteAdvance(r *round, result *fsm.Result) {
 		return
 	}
 	d.timers.advanced(sh, result, adv.before, r.began)
+	if sh.deferral != nil {
+		sh.deferral.period.fired += result.Fired
+	}
 	if adv.bypasses {
 		sh.bypass.count(&d.cfg, result)
 	}

@@ -34,7 +34,10 @@ type shard struct {
 	// deferral is nil unless the shard is trying to catch up, which it does not before retryDeferralAt.
 	deferral        *deferral
 	retryDeferralAt time.Time
-	bypass          bypass
+	// arrivals counts the executions that have become ready since a recent attempt, and is otherwise nil. Jobs that are created when they are
+	// due leave no timers for a survey to count.
+	arrivals *timerScan
+	bypass   bypass
 	// expected counts, by queue, the due timers that the next entry to be applied should write; see expect.go.
 	expected map[string]int
 
@@ -79,8 +82,10 @@ type settings struct {
 	pausedQueues, pausedTenants map[string]bool
 	// shedding holds the queues that reject new work by the age of their ready executions.
 	shedding map[string]bool
-	shares   map[string]Shares
-	weights  map[string]uint32
+	// readyQuotas holds the tenants with a quota on their ready executions.
+	readyQuotas map[string]bool
+	shares      map[string]Shares
+	weights     map[string]uint32
 	// limits holds the current limits of queues and tenants.
 	limits map[limitName]*storagev1.Limits
 }

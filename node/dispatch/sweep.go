@@ -105,8 +105,8 @@ func (ld *loader) loadDeferral(sh *shard) error {
 	ld.mu.Lock()
 	defer ld.mu.Unlock()
 	df.loading = false
-	df.isDraining = df.isDraining || sh.deferral != df || !ld.checkFairness(sh, df, nowMS)
-	if !df.isActive() && (!df.isDraining || df.isInherited) {
+	df.isFlushing = df.isFlushing || sh.deferral != df || !ld.checkFairness(sh, df, nowMS)
+	if !df.isActive() && (!df.isFlushing || df.isInherited) {
 		df.isSweeping = true
 		ld.counts.Deferrals++
 	}
@@ -114,14 +114,35 @@ func (ld *loader) loadDeferral(sh *shard) error {
 	return nil
 }
 
-// survey chooses the flows to defer. It also counts timers that are not due yet, because the overdue ones may all have fired.
+// countArrival counts an execution that has become ready, for the next survey. The caller must hold the lock.
+func (sh *shard) countArrival(ref *fsm.ReadyRef) {
+	if s := sh.arrivals; s != nil && s.total < sweepRows {
+		s.count(fsm.TimerFlow{Queue: ref.Queue, Tenant: ref.Tenant, Priority: ref.Priority, FairnessKey: ref.FairnessKey})
+	}
+}
+
+// survey chooses the flows to defer. The overdue timers may all have fired, so it also counts those that are not due yet, or else the recent
+// arrivals.
 func (ld *loader) survey(sh *shard, df *deferral) error {
 	nowMS := ld.host.Now()
 	untilMS := nowMS + busyLagGraces*ld.cfg.Grace.Milliseconds()
-	s, err := scanFlows(ld.host.Rows(sh.id), df.from, untilMS, func(fsm.TimerFlow, []byte, []byte) {})
+	lastMS := nowMS
+	s, err := scanFlows(ld.host.Rows(sh.id), df.from, untilMS, func(f fsm.TimerFlow, key, _ []byte) {
+		if f.Queue != "" {
+			lastMS = max(lastMS, nominalOf(key, 1))
+		}
+	})
 	if err != nil {
 		return err
 	}
+	ld.mu.Lock()
+	if sh.arrivals == nil { // the timers of less than a second say too little, so wait for the next attempt
+		df.isFlushing = s.resume == nil && df.sweptMS > ld.gracesBefore(lastMS, maxLagGraces)
+	} else if sh.arrivals.total > s.total {
+		s = *sh.arrivals
+	}
+	sh.arrivals = nil
+	ld.mu.Unlock()
 	pooled := s.poolIf(true)
 	ld.mu.Lock()
 	defer ld.mu.Unlock()
@@ -142,8 +163,6 @@ func (ld *loader) sweep(sh *shard, df *deferral) error {
 	df.scannedMS = untilMS // before the scan, so that noteNewTimers sees the timers that it misses
 	revisits := slices.Sorted(maps.Keys(df.revisits))
 	clear(df.revisits)
-	ld.rewind(sh, df, df.rewindMS)
-	df.rewindMS = math.MaxInt64
 	ld.mu.Unlock()
 	var ahead []aheadTimer
 	collect := func(f fsm.TimerFlow, key, value []byte) {
@@ -157,9 +176,6 @@ func (ld *loader) sweep(sh *shard, df *deferral) error {
 	if err != nil {
 		return err
 	}
-	ld.mu.Lock()
-	ld.rewind(sh, df, restMS)
-	ld.mu.Unlock()
 	revisited := ahead
 	s, err := scanFlows(rows, df.from, untilMS, collect)
 	if err != nil {
@@ -173,11 +189,15 @@ func (ld *loader) sweep(sh *shard, df *deferral) error {
 	defer ld.mu.Unlock()
 	df.flows.add(sh, pooled)
 	df.flows.hasFrequentKey = hasFrequentKey
-	df.ahead = append(df.ahead, ahead...)
+	df.ahead, df.rewindMS = append(df.ahead, ahead...), min(df.rewindMS, restMS)
+	if !df.isFlushing {
+		df.period.countAhead(df.flows, ahead)
+	}
 	if s.resume != nil {
 		df.from, df.sweptMS = s.resume, nominalOf(s.resume, 1)
 	} else {
 		df.from, df.sweptMS, df.nextLoad = timerKey(untilMS), untilMS, ld.cfg.Clock().Add(2*ld.cfg.Grace)
+		ld.rewind(sh, df) // only now, so that the sweep always reaches the present
 	}
 	return nil
 }
@@ -198,13 +218,11 @@ func revisit(rows Rows, timesMS []int64, end []byte, each func(f fsm.TimerFlow, 
 	return math.MaxInt64, nil
 }
 
-// rewind moves the sweep back to a time if it has passed that. The caller must hold the lock.
-func (ld *loader) rewind(sh *shard, df *deferral, atMS int64) {
-	if bytes.Compare(timerKey(atMS), df.from) >= 0 {
-		return
+// rewind moves the sweep back to df.rewindMS, if that is set. The caller must hold the lock.
+func (ld *loader) rewind(sh *shard, df *deferral) {
+	if df.rewindMS <= df.sweptMS {
+		df.from, df.sweptMS = timerKey(df.rewindMS), df.rewindMS
+		sh.timers.since = ld.cfg.Clock() // the firing lag begins now
 	}
-	if df.sweptMS > ld.gracesBefore(df.scannedMS, maxLagGraces) { // the sweep was on time, so the firing lag begins now
-		sh.timers.since = ld.cfg.Clock()
-	}
-	df.from, df.sweptMS = timerKey(atMS), atMS
+	df.rewindMS = math.MaxInt64
 }

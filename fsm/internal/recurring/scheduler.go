@@ -220,7 +220,7 @@ func (s *Scheduler) requestHorizon(tenant, jobID string, j *storagev1.Job) {
 
 // awaitHorizon makes j wait for the leader's expander. It does not fire until then.
 func (s *Scheduler) awaitHorizon(tenant, jobID string, j *storagev1.Job) {
-	s.Tx.KeepDeferral()
+	s.Tx.KeepDeferral(j.WatermarkMs)
 	s.setExpandTimer(tenant, jobID, j, s.Tx.Stamp+expandRetryMS)
 }
 

@@ -10,8 +10,12 @@ import (
 // and must not count as missed. So the clock that decides what was missed stops, and moves on only with the oldest
 // timer. It runs normally again when the shard has caught up, or has had an outage.
 
-// caughtUpMS is the age of the oldest timer below which a shard has caught up.
-const caughtUpMS = 1000
+const (
+	// caughtUpMS is the age of the oldest timer below which a shard has caught up.
+	caughtUpMS = 1000
+	// keepMS is how long the clock waits for a job's horizon. It is bounded because a schedule may be impossible to evaluate.
+	keepMS = 5 * bound.MinuteMS
+)
 
 // MissedClockMS returns the time against which the entry decides whether an occurrence was missed.
 func (tx *Tx) MissedClockMS() int64 { return rows.MissedClockMS(tx.Meta, tx.Stamp) }
@@ -32,10 +36,10 @@ func (tx *Tx) BeginDeferral() {
 	tx.Meta.Deferral.AdvancedMs = tx.Stamp
 }
 
-// KeepDeferral keeps a stopped clock as it is for a minute, for a job that may have overdue occurrences but no timer for them yet.
-func (tx *Tx) KeepDeferral() {
-	if df := tx.Meta.Deferral; df != nil {
-		df.KeepUntilMs = tx.Stamp + bound.MinuteMS
+// KeepDeferral keeps a stopped clock as it is, for a job that has no timer yet for its occurrences after watermarkMS, if they may be overdue.
+func (tx *Tx) KeepDeferral(watermarkMS int64) {
+	if df := tx.Meta.Deferral; df != nil && tx.Stamp-watermarkMS > bound.MissedAfterMS/2 {
+		df.KeepUntilMs = tx.Stamp + keepMS
 	}
 }
 

@@ -40,8 +40,9 @@ const (
 
 // deferral is a shard's attempt to catch up. Guarded by Dispatcher.mu.
 type deferral struct {
-	// flows is nil until the survey.
-	flows *deferredFlows
+	// flows is nil until the survey, at surveyedMS.
+	flows      *deferredFlows
+	surveyedMS int64
 	// isSweeping means that the sweep has begun, and isInherited that the previous leader was deferring timers.
 	isSweeping, isInherited bool
 	// isLong means that the backlog has been older than oldBacklogGraces.
@@ -219,7 +220,7 @@ func (pl *plan) endDeferral(sh *shard, df *deferral) {
 	}
 	if df.isFlushing {
 		sh.retryDeferralAt = pl.now.Add(retryDeferralGraces * pl.d.cfg.Grace)
-		sh.arrivals = &timerScan{counts: map[fsm.TimerFlow]int{}}
+		sh.arrivals = &arrivals{timerScan: timerScan{counts: map[fsm.TimerFlow]int{}}}
 	}
 	sh.deferral = nil
 }

@@ -13,6 +13,8 @@ const (
 	oldBacklogGraces   = 150
 	// sharingDivisor is the inverse of the share of the leases that deferred flows get while a smaller backlog drains.
 	sharingDivisor = 4
+	// maxNarrowedTimers is the most timers with which a deferral drops flows instead of being flushed.
+	maxNarrowedTimers = 4 * sweepRows
 	// sharePeriodGraces is the length of a sharePeriod.
 	sharePeriodGraces = 100
 )
@@ -67,7 +69,7 @@ func (ld *loader) narrowIfOld(sh *shard, df *deferral, nowMS int64) {
 func (ld *loader) narrow(sh *shard, df *deferral, nowMS int64) {
 	age := sh.timers.age(nowMS)
 	df.isLong = df.isLong || age >= oldBacklogGraces*ld.cfg.Grace
-	if df.isLong && df.isActive() && age < longDeferralGraces*ld.cfg.Grace && !df.flows.areAboutEqual() {
+	if df.isLong && df.isActive() && sh.timers.total <= maxNarrowedTimers && age < longDeferralGraces*ld.cfg.Grace && !df.flows.areAboutEqual() {
 		df.flows.keepLargest()
 		df.rewindMS = min(df.rewindMS, nowMS-age.Milliseconds())
 		ld.rewind(sh, df)
@@ -89,8 +91,8 @@ func (ld *loader) checkFairness(sh *shard, df *deferral, nowMS int64) bool {
 	for _, led := range ld.shards.led {
 		due += led.timers.total
 	}
-	// Sharing makes some of the flows' jobs ready, which must not end it.
-	isWaiting := df.isSharing || !fs.allHaveReady(sh, nowMS)
+	// Sharing makes some of the flows' jobs ready, which must not end it. Nor must newer executions, such as triggered runs.
+	isWaiting := df.isSharing || !fs.allHaveReady(sh, max(df.surveyedMS, sh.timers.oldestMS))
 	isLate := sh.timers.age(nowMS) > busyLagGraces*ld.cfg.Grace
 	df.isSharing = isWaiting && isLate && backlog.depth <= int64(due) && !backlog.hasLowerPriority && fs.areAboutEqual()
 	if !isWaiting || df.isSharing || backlog.depth == 0 {

@@ -182,6 +182,7 @@ func (d *Dispatcher) Applied(id uint32, effects *fsm.Effects) {
 	}
 	timers := d.timers.settleExpected(sh, effects.Timers, nowMS)
 	d.timers.noteShort(timers, nowMS)
+	sh.arrivals.add(effects)
 	sh.deferral.noteNewTimers(effects.Timers)
 	wake := d.timers.addTimers(sh, timers)
 	if slices.ContainsFunc(timers, func(t fsm.TimerRef) bool { return t.AtMS <= immediateMS }) {
@@ -190,7 +191,6 @@ func (d *Dispatcher) Applied(id uint32, effects *fsm.Effects) {
 	}
 	for _, ref := range effects.Ready {
 		d.ready.readyAdded(sh, ref)
-		sh.countArrival(&ref)
 	}
 	for _, key := range effects.Unready {
 		d.ready.readyRemoved(sh, key)

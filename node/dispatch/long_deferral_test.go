@@ -207,3 +207,28 @@ func TestTheLargestFlowIsNotStarvedWhenSmallOnesFillTheNode(t *testing.T) {
 		t.Errorf("the largest of six tenants gets %d %% of the leases", percent)
 	}
 }
+
+func TestTriggeredRunsDoNotStarveTheDeferredJobsOfTheirFlow(t *testing.T) {
+	testtier.Slow(t)
+	t.Parallel()
+	n, _ := largeWorker(nil).afterDeepOutage(t, 300, job{id: "triggered", tenant: "t0", queue: "q0", in: time.Hour, recurs: true})
+	n.workUntil(deepOutage + 30*time.Second)
+	var jobsBefore int
+	for runs := 0; n.clock.Sub(n.began) < 290*time.Second; n.work(n.started + 1) {
+		for ready := n.shards[0].machine.Meta().Ready; ready < 500; ready++ {
+			runs++
+			trigger := &storagev1.TriggerJob{Tenant: "t0", JobId: "triggered", Discriminator: fmt.Sprint(runs), Hash: []byte{1}}
+			n.Propose(0, &storagev1.Command{TriggerJob: trigger}, func(r fsm.Result, _ error) {
+				if r.Refusal != nil {
+					t.Fatal(r.Refusal)
+				}
+			})
+		}
+		if n.clock.Sub(n.began) < 230*time.Second {
+			jobsBefore = len(n.latenessByID)
+		}
+	}
+	if jobs := len(n.latenessByID) - jobsBefore; jobs < 1000 {
+		t.Errorf("%d scheduled jobs started in the last minute", jobs)
+	}
+}

@@ -212,7 +212,7 @@ func (n *modelledNode) succeed(leases []*storagev1.Execution) {
 
 // checkOrder fails if a flow's leases were not granted in the order of their scheduled times.
 func (n *modelledNode) checkOrder(e *storagev1.Execution) {
-	if e.Attempt > 1 {
+	if e.Attempt > 1 || e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_TRIGGER {
 		return
 	}
 	flow := shardFlow{

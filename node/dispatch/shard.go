@@ -34,9 +34,8 @@ type shard struct {
 	// deferral is nil unless the shard is trying to catch up, which it does not before retryDeferralAt.
 	deferral        *deferral
 	retryDeferralAt time.Time
-	// arrivals counts the executions that have become ready since a recent attempt, and is otherwise nil. Jobs that are created when they are
-	// due leave no timers for a survey to count.
-	arrivals *timerScan
+	// arrivals is nil except after a recent attempt.
+	arrivals *arrivals
 	bypass   bypass
 	// expected counts, by queue, the due timers that the next entry to be applied should write; see expect.go.
 	expected map[string]int

@@ -114,47 +114,6 @@ func (ld *loader) loadDeferral(sh *shard) error {
 	return nil
 }
 
-// countArrival counts an execution that has become ready, for the next survey. The caller must hold the lock.
-func (sh *shard) countArrival(ref *fsm.ReadyRef) {
-	if s := sh.arrivals; s != nil && s.total < sweepRows {
-		s.count(fsm.TimerFlow{Queue: ref.Queue, Tenant: ref.Tenant, Priority: ref.Priority, FairnessKey: ref.FairnessKey})
-	}
-}
-
-// survey chooses the flows to defer. The overdue timers may all have fired, so it also counts those that are not due yet, or else the recent
-// arrivals.
-func (ld *loader) survey(sh *shard, df *deferral) error {
-	nowMS := ld.host.Now()
-	untilMS := nowMS + busyLagGraces*ld.cfg.Grace.Milliseconds()
-	lastMS := nowMS
-	s, err := scanFlows(ld.host.Rows(sh.id), df.from, untilMS, func(f fsm.TimerFlow, key, _ []byte) {
-		if f.Queue != "" {
-			lastMS = max(lastMS, nominalOf(key, 1))
-		}
-	})
-	if err != nil {
-		return err
-	}
-	ld.mu.Lock()
-	if sh.arrivals == nil { // the timers of less than a second say too little, so wait for the next attempt
-		df.isFlushing = s.resume == nil && df.sweptMS > ld.gracesBefore(lastMS, maxLagGraces)
-	} else if sh.arrivals.total > s.total {
-		s = *sh.arrivals
-	}
-	sh.arrivals = nil
-	ld.mu.Unlock()
-	pooled := s.poolIf(true)
-	ld.mu.Lock()
-	defer ld.mu.Unlock()
-	if df.flows = sh.chooseFlows(pooled); df.flows.largestKey(s) > rareKeyTimers {
-		pooled = s.poolIf(false)
-		df.flows = sh.chooseFlows(pooled)
-	}
-	ld.narrowIfOld(sh, df, nowMS)
-	df.flows.countUnfair(sh, pooled)
-	return nil
-}
-
 // sweep finds the due timers that must fire ahead of the deferred ones.
 func (ld *loader) sweep(sh *shard, df *deferral) error {
 	untilMS := ld.host.Now() - sweepGraces*ld.cfg.Grace.Milliseconds()
@@ -176,6 +135,11 @@ func (ld *loader) sweep(sh *shard, df *deferral) error {
 	if err != nil {
 		return err
 	}
+	ld.mu.Lock()
+	if df.rewindMS = min(df.rewindMS, restMS); df.sweptMS > ld.gracesBefore(untilMS, maxLagGraces) {
+		ld.rewind(sh, df) // a sweep that is behind must reach the present first
+	}
+	ld.mu.Unlock()
 	revisited := ahead
 	s, err := scanFlows(rows, df.from, untilMS, collect)
 	if err != nil {
@@ -189,7 +153,7 @@ func (ld *loader) sweep(sh *shard, df *deferral) error {
 	defer ld.mu.Unlock()
 	df.flows.add(sh, pooled)
 	df.flows.hasFrequentKey = hasFrequentKey
-	df.ahead, df.rewindMS = append(df.ahead, ahead...), min(df.rewindMS, restMS)
+	df.ahead = append(df.ahead, ahead...)
 	if !df.isFlushing {
 		df.period.countAhead(df.flows, ahead)
 	}
@@ -197,7 +161,7 @@ func (ld *loader) sweep(sh *shard, df *deferral) error {
 		df.from, df.sweptMS = s.resume, nominalOf(s.resume, 1)
 	} else {
 		df.from, df.sweptMS, df.nextLoad = timerKey(untilMS), untilMS, ld.cfg.Clock().Add(2*ld.cfg.Grace)
-		ld.rewind(sh, df) // only now, so that the sweep always reaches the present
+		ld.rewind(sh, df)
 	}
 	return nil
 }

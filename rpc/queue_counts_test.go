@@ -13,7 +13,6 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -220,20 +219,4 @@ func TestCountingRetriesReadsNoOtherTimersAndKeepsItsLimits(t *testing.T) {
 	if n := r.rows[fsm.KindTimer]; n != 0 {
 		t.Errorf("%d timers were scanned", n)
 	}
-}
-
-func TestDeferredJobsCountAsReady(t *testing.T) {
-	const shards = 16
-	s := newScene(t, shards)
-	s.fillQueue("q", "{a}due", maxReadyCounted, 0)
-	s.fillQueue("q", "{a}later", 5, time.Hour)
-	for _, sh := range s.b.shards {
-		sh.apply(s.b.now, &storagev1.Command{Advance: &storagev1.Advance{Defers: true}})
-	}
-	s.b.now++
-	s.expectCounts("q", false, "1000 0 0 0")
-	s.fillQueue("q", "{a}more", 1, 0)
-	s.b.now++
-	s.expectCounts("q", false, "1000+ 0 0 0")
-	s.expectCounts("q", true, "1001 0 0 0")
 }

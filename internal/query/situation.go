@@ -40,6 +40,8 @@ type Situation struct {
 	// Head is the job that the job's execution is blocked by, if any.
 	Head fsm.OneShot
 
+	// IsDeferring means that the due jobs of the shard are a backlog; see fsm.IsDeferring.
+	IsDeferring bool
 	// Quarantine and Tenant may be nil, as may the values of Queues, which has an entry for each queue in use.
 	Quarantine *storagev1.Quarantine
 	Tenant     *storagev1.TenantSettings
@@ -126,7 +128,8 @@ func (s *Situation) readDependencies(r fsm.Reader) {
 }
 
 func (s *Situation) readSettings(r fsm.Reader, nowMS int64) {
-	s.Quarantine, s.Tenant = fsm.ReadMeta(r).GetQuarantine(), fsm.ReadTenant(r, s.Ref.Tenant)
+	meta := fsm.ReadMeta(r)
+	s.IsDeferring, s.Quarantine, s.Tenant = fsm.IsDeferring(meta, nowMS), meta.GetQuarantine(), fsm.ReadTenant(r, s.Ref.Tenant)
 	s.Queues, s.Keys = map[string]*storagev1.QueueSettings{s.Queue: fsm.ReadQueue(r, s.Queue)}, map[*storagev1.Execution]KeyUsage{}
 	running := map[fairnessKey]uint32{}
 	for _, e := range s.Pending {

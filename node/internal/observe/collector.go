@@ -35,7 +35,7 @@ type Collector struct {
 var metaGauges = []metaGauge{
 	gaugeOf("carillon_jobs", "Jobs that exist.", (*storagev1.Meta).GetJobs),
 	gaugeOf("carillon_executions_waiting", "One-shot jobs that are not due yet.", (*storagev1.Meta).GetWaiting),
-	gaugeOf("carillon_executions_ready", "Executions waiting for a worker.", (*storagev1.Meta).GetReady),
+	gaugeOf("carillon_executions_ready", "Executions waiting for a worker, excluding deferred jobs.", (*storagev1.Meta).GetReady),
 	gaugeOf("carillon_executions_leased", "Executions leased to workers.", (*storagev1.Meta).GetLeased),
 	gaugeOf("carillon_executions_retrying", "Executions waiting for their next attempt.", (*storagev1.Meta).GetRetrying),
 	gaugeOf("carillon_executions_held", "Executions that are ready but whose job is paused.", (*storagev1.Meta).GetHeld),
@@ -56,7 +56,7 @@ func gaugeOf(name, help string, value func(*storagev1.Meta) uint64) metaGauge {
 }
 
 var (
-	descQueueReady  = prometheus.NewDesc("carillon_queue_ready", "Ready executions by queue. Queues beyond the 500 longest are summed as ~other.", []string{"queue"}, nil)
+	descQueueReady  = prometheus.NewDesc("carillon_queue_ready", "Ready executions and deferred jobs by queue. Queues beyond the 500 longest are summed as ~other.", []string{"queue"}, nil)
 	descQueueOldest = prometheus.NewDesc("carillon_queue_oldest_waiting_seconds", "Age of the oldest ready execution by queue.", []string{"queue"}, nil)
 )
 

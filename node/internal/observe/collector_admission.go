@@ -20,7 +20,7 @@ var (
 )
 
 func collectAdmission(out chan<- prometheus.Metric, s admission.Stats, tenants []*clusterv1.MeteredTenant) {
-	gauge(out, "carillon_firing_lag_seconds", "How far firing is behind in the shards that this node leads; 0 below one second.", s.FiringLag.Seconds())
+	gauge(out, "carillon_firing_lag_seconds", "How far firing is behind in the shards that this node leads, excluding deferred jobs; 0 below one second.", s.FiringLag.Seconds())
 	out <- prometheus.MustNewConstMetric(descAdmissionRefused, prometheus.CounterValue, float64(s.RejectedByLag), "lag")
 	out <- prometheus.MustNewConstMetric(descAdmissionRefused, prometheus.CounterValue, float64(s.RejectedByAge), "age")
 	out <- prometheus.MustNewConstMetric(descAdmissionRefused, prometheus.CounterValue, float64(s.RejectedByDisk), "disk")

@@ -57,7 +57,7 @@ func (in *Input) pending(e *storagev1.Execution) (found []finding) {
 	case in.isDue(e):
 		found = in.capacity(e)
 	default:
-		found = append(found, overdue(atMS))
+		found = append(found, in.overdue(atMS))
 	}
 	retry := fsm.RetryOf(e)
 	if endMS := e.BudgetStartedMs + retry.GetMaxElapsedMs(); retry.GetStrictMaxElapsed() && e.BudgetStartedMs != 0 && endMS < in.NowMS &&
@@ -95,7 +95,12 @@ func (in *Input) notReady(e *storagev1.Execution) finding {
 	return f.fix("Retry it now", command("executions retry", fsm.ExecutionID(e)))
 }
 
-func overdue(dueMS int64) finding {
+func (in *Input) overdue(dueMS int64) finding {
+	if in.IsDeferring {
+		return blocker(v1.Reason_REASON_OVERDUE, "The job has been due since %s, and is deferred while a busy server works off older jobs. "+
+			"This wait does not make it count as missed.", timeText(dueMS)).
+			fix("See the size and age of the backlog", "carillon cluster status")
+	}
 	return blocker(v1.Reason_REASON_OVERDUE, "The job has been due since %s, but its shard has not processed it yet. "+
 		"The cluster may be overloaded or catching up, or may not trust its clock.", timeText(dueMS)).
 		fix("Check the cluster's alarms", "carillon cluster status")

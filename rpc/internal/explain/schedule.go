@@ -45,7 +45,7 @@ func (in *Input) schedule() []finding {
 	case j.NextMs == 0:
 		return []finding{note(v1.Reason_REASON_NOT_DUE, "The job's next time is being computed.")}
 	case in.NowMS-dueMS >= overdueMS:
-		return []finding{overdue(dueMS)}
+		return []finding{in.overdue(dueMS)}
 	case dueMS > j.NextMs+j.Schedule.OffsetMs:
 		return []finding{blocker(v1.Reason_REASON_CATCHING_UP, "The job is making up for missed runs at its catch-up rate, and has reached %s.", timeText(j.NextMs)).
 			until(dueMS).fix("Catch up as fast as possible", in.jobCommand(fmt.Sprint("update --catch-up-per-minute ", limits.MaxCatchUpPerMinute)))}

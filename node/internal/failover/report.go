@@ -1,6 +1,7 @@
 package failover
 
 import (
+	"errors"
 	"maps"
 	"time"
 
@@ -76,7 +77,15 @@ type Replica struct {
 
 // ReadInventory describes a store, or a snapshot of a running one. coveredMS has covered times that are newer than the saved ones,
 // and may be nil.
-func ReadInventory(source store.Source, coveredMS map[uint32]int64) (inv Inventory, err error) {
+func ReadInventory(source store.Source, coveredMS map[uint32]int64) (Inventory, error) {
+	inv, err := readInventory(source, coveredMS)
+	if errors.Is(err, store.ErrReplaced) { // replicas receive their copies while the operator waits for a failover to finish
+		return inv, &shard.Unavailable{Reason: "the node is installing a copy of a shard", RetryAfter: time.Second}
+	}
+	return inv, err
+}
+
+func readInventory(source store.Source, coveredMS map[uint32]int64) (inv Inventory, err error) {
 	saved, err := standby.Load(source)
 	if err != nil {
 		return inv, err

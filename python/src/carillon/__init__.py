@@ -15,7 +15,7 @@ keep working after a fork.
 from . import outbox
 from .app import App, Job, Task
 from .client import AsyncClient, Client, JobHandle
-from .errors import BatchError, CarillonError, JobFailed, ResultTruncated
+from .errors import BatchError, CarillonError, JobFailed, ResultTruncated, ResultUnavailable, WorkerStuck
 from .execution import Execution, Interrupted, NonRetryable, RetryAfter, Snooze, current
 from .options import Options, Recurrence, Retry
 from .outbox import once
@@ -38,6 +38,7 @@ __all__ = [
     "Options",
     "Recurrence",
     "ResultTruncated",
+    "ResultUnavailable",
     "Retry",
     "RetryAfter",
     "Snooze",
@@ -47,6 +48,7 @@ __all__ = [
     "StepStatus",
     "Task",
     "Worker",
+    "WorkerStuck",
     "WorkflowRun",
     "current",
     "once",

@@ -6,8 +6,8 @@ import base64
 from typing import Any
 
 from . import _values
-from ._wire import Message, is_truncated
-from .errors import CarillonError, ResultTruncated
+from ._wire import Message, is_truncated, unavailable_reason
+from .errors import CarillonError, ResultTruncated, ResultUnavailable
 
 
 def state_of(execution: Message) -> str:
@@ -21,4 +21,6 @@ def result_of(execution: Message, hint: Any, owner: str) -> Any:
     data, name = base64.b64decode(execution.get("result", "")), f"the result of {owner}"
     if is_truncated(data):
         raise ResultTruncated(f"{name} was truncated, because it exceeded 256 KiB or a proxy's limit")
+    if (reason := unavailable_reason(data)) is not None:
+        raise ResultUnavailable(f"{owner} has succeeded, but its result is unavailable: {reason}")
     return _values.convert(_values.parse(data, name), hint, name)

@@ -25,6 +25,10 @@ _LISTS = (list, collections.abc.Sequence, collections.abc.MutableSequence, colle
 _DICTS = (dict, collections.abc.Mapping, collections.abc.MutableMapping)
 
 
+class UnknownArgument(TypeError):
+    """A payload has something that a newer version of the task could know."""
+
+
 def encode(value: object, name: str) -> bytes:
     """Returns a value as JSON, or raises TypeError. The name is for error messages."""
     try:
@@ -214,8 +218,10 @@ class Signature:
                 arguments = {}
             if not isinstance(arguments, dict):
                 raise TypeError(f"the payload must be a JSON object, but is {reprlib.repr(arguments)}")
-            self._signature.bind(**arguments)
             named = self._signature.parameters
+            if not self._variadic and (unknown := arguments.keys() - named.keys()):
+                raise UnknownArgument(f"got an unexpected keyword argument {min(unknown)!r}")
+            self._signature.bind(**arguments)
             return {key: convert(value, self.hint(key if key in named else self._variadic), key) for key, value in arguments.items()}
         except (TypeError, RecursionError) as error:
             raise self._unfit(error) from None
@@ -242,5 +248,10 @@ class Signature:
                 raise self._unfit(f"{error}; {advice}") from None
             raise self._unfit(error) from None
 
+    def encode_result(self, value: object) -> bytes:
+        """Returns what the task returned as JSON, or raises TypeError."""
+        return encode(value, f"the result of task {self._name}")
+
     def _unfit(self, error: Exception | str) -> TypeError:
-        return TypeError(f"the arguments do not fit task {self._name}: {error}")
+        kind = UnknownArgument if isinstance(error, UnknownArgument) else TypeError
+        return kind(f"the arguments do not fit task {self._name}: {error}")

@@ -23,6 +23,7 @@ ITEM_HEADER = "carillon-item"
 MAX_RESULT = 256 << 10
 
 _TRUNCATION_MARK = re.compile(rb"\n\[carillon: (output|response) truncated, [^]\n]+\]\n")
+_UNAVAILABLE_MARK = b"[carillon: result unavailable: "
 _ID_DIGITS = string.digits + string.ascii_uppercase + string.ascii_lowercase
 
 
@@ -90,6 +91,15 @@ def _keep_ends(result: bytes, kept: int, total: int) -> bytes:
 def is_truncated(result: bytes) -> bool:
     """Reports whether a JSON result was truncated. Valid JSON cannot contain the mark."""
     return _TRUNCATION_MARK.search(result) is not None
+
+
+def unavailable_result(reason: str) -> bytes:
+    """Returns the line that all workers store in place of a result that they cannot encode. It is not valid JSON."""
+    return _UNAVAILABLE_MARK + first_bytes(clean_text(" ".join(reason.split())), 500) + b"]"
+
+
+def unavailable_reason(result: bytes) -> str | None:
+    return result[len(_UNAVAILABLE_MARK) : -1].decode(errors="replace") if result.startswith(_UNAVAILABLE_MARK) else None
 
 
 def new_key() -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import copy
 import functools
 from collections.abc import Callable, Coroutine, Iterable, Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, overload
 
@@ -112,7 +112,7 @@ class App:
     """A set of tasks, and the client that enqueues them.
 
     defaults has the options of all its jobs. Each function in middleware takes the execution and returns a context manager, in which a
-    worker runs the attempt; the first is the outermost. The other arguments are those of Client.
+    worker runs the attempt; it may be async, and the first is the outermost. The other arguments are those of Client.
     """
 
     def __init__(
@@ -120,7 +120,7 @@ class App:
         addresses: str | Sequence[str] | None = None,
         *,
         defaults: Options | None = None,
-        middleware: Iterable[Callable[[Execution], AbstractContextManager[object]]] = (),
+        middleware: Iterable[Callable[[Execution], AbstractContextManager[object] | AbstractAsyncContextManager[object]]] = (),
         **options: Unpack[ClientOptions],
     ) -> None:
         self.middleware = list(middleware)

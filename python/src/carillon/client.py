@@ -9,7 +9,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
-from . import _background
+from . import _background, _waiting
 from ._connection import Connection
 from ._creates import create_many, create_request
 from ._results import result_of, state_of
@@ -163,12 +163,14 @@ class JobHandle(Generic[R_co]):
     def result(self, timeout: Duration | None = None) -> R_co:
         """Waits through retries and failovers until the job has ended, and returns its result.
 
-        Raises JobFailed if it did not succeed, ResultTruncated, or TimeoutError. A timeout does not cancel the job.
+        Raises JobFailed if it did not succeed, ResultTruncated, ResultUnavailable, or TimeoutError. A timeout does not cancel the job.
         """
-        return self._result_of(_background.run(self._wait(timeout)))
+        with _waiting.observer.get()():
+            return self._result_of(_background.run(self._wait(timeout)))
 
     async def result_async(self, timeout: Duration | None = None) -> R_co:
-        return self._result_of(await self._wait(timeout))
+        with _waiting.observer.get()():
+            return self._result_of(await self._wait(timeout))
 
     def state(self) -> str:
         """Returns "waiting", "ready", "leased" (at a worker), "retrying", "succeeded", "dead", "cancelled", "expired" or "skipped".

@@ -1,4 +1,4 @@
-"""The exceptions that clients raise."""
+"""The exceptions that clients and workers raise."""
 
 from __future__ import annotations
 
@@ -58,3 +58,11 @@ class JobFailed(Exception):
 
 class ResultTruncated(Exception):
     """A job has succeeded, but its result exceeded 256 KiB or a proxy's limit, and was stored only in part."""
+
+
+class ResultUnavailable(Exception):
+    """A job has succeeded, but its worker could not encode what it returned."""
+
+
+class WorkerStuck(Exception):
+    """A worker has ended, because too many of its tasks cannot be stopped."""

@@ -1,6 +1,10 @@
 module github.com/carillon-scheduler/carillon
 
-go 1.26.8
+// Programs that import the client inherit the go line, so it is the lowest that the dependencies allow.
+go 1.26.0
+
+// Releases are built with this version or a later one. Importers are not affected.
+toolchain go1.26.8
 
 require (
 	connectrpc.com/connect v1.21.1

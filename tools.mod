@@ -1,6 +1,8 @@
 module github.com/carillon-scheduler/carillon
 
-go 1.26.8
+go 1.26.7
+
+toolchain go1.26.8
 
 tool (
 	connectrpc.com/connect/cmd/protoc-gen-connect-go

@@ -120,6 +120,16 @@ export class PermissionDeniedError extends CarillonError {
   }
 }
 
+/** Marks a failure, as the error or one of its causes, in which a job names a kind or an argument that only newer code may know. */
+export class NeedsNewerWorker extends Error {
+  readonly kind: string;
+
+  constructor(kind: string, message: string, options?: ErrorOptions) {
+    super(message, options);
+    this.kind = kind;
+  }
+}
+
 /** Returns an error of the most specific class for its code. */
 function newError(message: string, code: Code, details: Details): CarillonError {
   switch (code) {

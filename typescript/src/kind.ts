@@ -2,13 +2,14 @@
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { timestampFromDate } from "@bufbuild/protobuf/wkt";
 import type { Carillon } from "./client.js";
+import { NeedsNewerWorker } from "./errors.js";
 import { NonRetryable, type Execution } from "./execution.js";
 import { ExecutionState, type Execution as StoredExecution } from "./gen/carillon/v1/execution_pb.js";
 import { JobSpecSchema, type JobSpec } from "./gen/carillon/v1/job_pb.js";
 import type { CreateJobResponse } from "./gen/carillon/v1/job_service_pb.js";
-import { decodeJson, encodeJson, encodeResult } from "./json.js";
+import { decodeJson, encodeJson } from "./json.js";
 import { errorText } from "./outcome.js";
-import { isProtobuf, resultOf } from "./result.js";
+import { isProtobuf, resultOf, resultWaits, unavailable } from "./result.js";
 import { handlerHeader, type Route } from "./route.js";
 import { makeStep, type StepOptions, type TypedStep } from "./step.js";
 import type { WaitOptions } from "./wait.js";
@@ -123,9 +124,9 @@ export class Kind<Args = void, Result = void> {
     return { id, receipt, result: (wait) => this.result(carillon, id, { ...wait, tenant }) };
   }
 
-  /** Waits until a one-shot job has ended, and returns its result. Throws {@link JobFailed} or `ResultTruncated` if there is none. */
+  /** Waits until a one-shot job has ended, and returns its result. Throws {@link JobFailed}, `ResultTruncated` or `ResultUnavailable`. */
   async result(carillon: Carillon, id: string, options: Omit<WaitOptions, "payloadFormat"> = {}): Promise<Result> {
-    const execution = await carillon.waitForJob(id, options);
+    const execution = await resultWaits.around(() => carillon.waitForJob(id, options));
     if (execution.state !== ExecutionState.SUCCEEDED) {
       throw new JobFailed(execution);
     }
@@ -141,7 +142,7 @@ export class Kind<Args = void, Result = void> {
   handle(run: (args: Args, execution: Execution, signal: AbortSignal) => Promise<Result> | Result): Route {
     return {
       kind: this.name,
-      handler: async (execution, signal) => encodeResult(await run(this.#argsOf(execution), execution, signal)),
+      handler: async (execution, signal) => this.#encodeResult(await run(this.#argsOf(execution), execution, signal)),
     };
   }
 
@@ -155,6 +156,15 @@ export class Kind<Args = void, Result = void> {
     }
   }
 
+  /** The work is done, so a result that cannot be encoded must not fail the job. */
+  #encodeResult(result: Result): Uint8Array {
+    try {
+      return encodeJson(result);
+    } catch (error) {
+      return unavailable(errorText(error));
+    }
+  }
+
   #decode(payload: Uint8Array): Args {
     return this.#parse(payload.length === 0 ? {} : decodeJson(payload));
   }
@@ -165,8 +175,19 @@ export class Kind<Args = void, Result = void> {
         throw new TypeError(`want JSON, not ${payloadRef ? "a payload reference" : contentType}`);
       }
       return this.#decode(payload);
-    } catch (cause) {
+    } catch (error) {
+      const cause = hasOnlyUnknownKeys(error) ? new NeedsNewerWorker(this.name, errorText(error), { cause: error }) : error;
       throw new NonRetryable(`invalid payload for kind "${this.name}": ${errorText(cause)}`, { cause });
     }
   }
+}
+
+/** Reports whether a validator refused nothing but properties that it does not know, as the strict objects of Zod and Valibot do. */
+function hasOnlyUnknownKeys(error: unknown): boolean {
+  const issues = (error as { issues?: (Record<string, unknown> | null)[] } | null)?.issues;
+  return (
+    Array.isArray(issues) &&
+    issues.length > 0 &&
+    issues.every((issue) => issue?.code === "unrecognized_keys" || (issue?.type === "strict_object" && issue.expected === "never"))
+  );
 }

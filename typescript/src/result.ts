@@ -1,4 +1,4 @@
-// Oversized results. The marks are the same as those of the Go SDK, `carillon work` and `carillon relay`.
+// Oversized and unencodable results. The marks are the same as those of the Go SDK, `carillon work` and `carillon relay`.
 import type { Execution } from "./gen/carillon/v1/execution_pb.js";
 
 /** The limit for a result. */
@@ -9,15 +9,22 @@ const keptPerEnd = maxResultBytes / 2 - 64;
 const briefPerEnd = 1 << 10;
 const middleMark = /\n\[carillon: output truncated, (\d+) of (\d+) bytes omitted\]\n/g;
 const endMark = `\n[carillon: response truncated, it has more than ${maxResultBytes} bytes]\n`;
+const unavailablePrefix = "[carillon: result unavailable: ";
+const maxReasonBytes = 500;
 
 /** Thrown by {@link resultOf} if the work succeeded, but its result exceeded 256 KiB or a proxy's limit. */
 export class ResultTruncated extends Error {
   override name = "ResultTruncated";
 }
 
+/** Thrown by {@link resultOf} if the work succeeded, but the handler returned a value that could not be encoded. */
+export class ResultUnavailable extends Error {
+  override name = "ResultUnavailable";
+}
+
 /**
  * Returns an execution's result, in whichever payload format it was requested. Call it before decoding a result: it throws
- * {@link ResultTruncated} if a part is missing.
+ * {@link ResultTruncated} if a part is missing, and {@link ResultUnavailable} if the worker could not encode it.
  */
 export function resultOf(execution: Execution): Uint8Array {
   const text = execution.resultText ?? execution.resultJson;
@@ -25,8 +32,31 @@ export function resultOf(execution: Execution): Uint8Array {
   if (isMarked(result)) {
     throw new ResultTruncated(`execution ${execution.id}: the result was truncated, because it exceeded ${maxResultBytes} bytes or a proxy's limit`);
   }
+  const reason = unavailableReason(result);
+  if (reason !== undefined) {
+    throw new ResultUnavailable(`execution ${execution.id} succeeded, but its result is unavailable: ${reason}`);
+  }
   return result;
 }
+
+/** Returns the mark that replaces a result which cannot be encoded. */
+export function unavailable(reason: string): Uint8Array {
+  const line = new TextEncoder().encode(reason.replace(/\s+/g, " ")).subarray(0, maxReasonBytes);
+  // Decoding as a stream drops a character that was cut in two.
+  return new TextEncoder().encode(`${unavailablePrefix}${new TextDecoder().decode(line, { stream: true })}]`);
+}
+
+/** Returns the reason if a result is the mark that {@link unavailable} makes. */
+export function unavailableReason(result: Uint8Array): string | undefined {
+  if (result[0] !== unavailablePrefix.charCodeAt(0) || result.length > unavailablePrefix.length + maxReasonBytes + 1) {
+    return undefined;
+  }
+  const text = new TextDecoder().decode(result);
+  return text.startsWith(unavailablePrefix) && text.endsWith("]") && !text.includes("\n") ? text.slice(unavailablePrefix.length, -1) : undefined;
+}
+
+/** Wraps every wait for a job's result. Workers on Node.js replace `around` to find out which handlers are waiting. */
+export const resultWaits = { around: <T>(wait: () => Promise<T>): Promise<T> => wait() };
 
 function isMarked(result: Uint8Array): boolean {
   return originalSize(result) > 0 || (result.length > maxResultBytes - 4 && new TextDecoder().decode(result).endsWith(endMark));

@@ -86,7 +86,7 @@ test("a kind without a retry policy follows its queue's", async (t) => {
   assert.equal((await client.waitForJob(job.id)).attempts.length, 2);
 });
 
-test("a payload that does not fit, or a result that cannot be encoded, fails without a retry", async (t) => {
+test("a payload that does not fit fails without a retry", async (t) => {
   const divide = new Kind<Pair, number>("divide", { parse: parsePair });
   t.after(server.work({ queues: ["unfit"], logger: quiet }, route(divide.handle(({ a, b }) => a / b))));
   const cases = [
@@ -95,7 +95,6 @@ test("a payload that does not fit, or a result that cannot be encoded, fails wit
     [{ payload: new Uint8Array([0x22, 0xff, 0x22]) }, /invalid payload for kind "divide": .*utf-8/],
     [{ payload: bytes("{}"), contentType: "application/protobuf" }, /want JSON, not application\/protobuf/],
     [{ payloadRef: "bucket/object" }, /want JSON, not a payload reference/],
-    [{ payload: bytes('{"a":1}') }, /cannot encode the result: JSON cannot represent Infinity/],
   ] as const;
   for (const [fields, message] of cases) {
     const { id } = await client.jobs.createJob({ job: { queue: "unfit", headers: { handler: "divide" }, ...fields } });
@@ -106,6 +105,28 @@ test("a payload that does not fit, or a result that cannot be encoded, fails wit
       assert.deepEqual([error.execution.state, error.execution.attempts.length], [ExecutionState.DEAD, 1]);
       return true;
     });
+  }
+});
+
+test("a result that cannot be encoded succeeds, and is reported as unavailable", async (t) => {
+  const loop: unknown[] = [];
+  loop.push(loop);
+  const cases = [
+    [Infinity, /JSON cannot represent Infinity/],
+    [{ id: 1n }, /BigInt/],
+    [loop, /circular/],
+    [{ toJSON: () => assert.fail("x".repeat(501)) }, /: x{500}$/],
+    [{ toJSON: () => assert.fail("€".repeat(167)) }, /: €{166}$/],
+  ] as const;
+  const pick = new Kind<number, unknown>("pick", { queue: "unencodable" });
+  t.after(server.work({ queues: ["unencodable"], logger: quiet }, route(pick.handle((i) => cases[i]![0]))));
+  for (const [i, [, message]] of cases.entries()) {
+    const job = await pick.enqueue(client, i);
+    await server.advance(1);
+    await assert.rejects(job.result(), { name: "ResultUnavailable", message });
+    const { state, result } = await client.waitForJob(job.id);
+    assert.equal(state, ExecutionState.SUCCEEDED);
+    assert.match(new TextDecoder().decode(result), /^\[carillon: result unavailable: .+\]$/);
   }
 });
 

@@ -25,6 +25,8 @@ type server struct {
 	admin *sql.DB
 	// stop ends the process and waits for it.
 	stop func()
+	// start starts it again, with the same files and port.
+	start func() error
 }
 
 // servers has every *server as a key.
@@ -92,6 +94,7 @@ func (s *server) run(program string, args ...string) error {
 
 // serve starts the server and waits until it accepts connections to its built-in database.
 func (s *server) serve(builtIn string, stopSignal os.Signal, program string, args ...string) (err error) {
+	s.start = func() error { return s.serve(builtIn, stopSignal, program, args...) }
 	if s.admin, _, err = dburl.Open(s.url + builtIn); err != nil {
 		return err
 	}
@@ -107,11 +110,11 @@ func (s *server) serve(builtIn string, stopSignal os.Signal, program string, arg
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }()
-	s.stop = func() {
+	s.stop = sync.OnceFunc(func() {
 		_ = s.admin.Close()
 		_ = cmd.Process.Signal(stopSignal)
 		<-ended
-	}
+	})
 	for deadline := time.Now().Add(startTimeout); ; time.Sleep(50 * time.Millisecond) {
 		if err = s.admin.Ping(); err == nil {
 			return nil

@@ -49,6 +49,23 @@ func New(t testing.TB, kind string) (db *sql.DB, url string) {
 	return db, url
 }
 
+// Restart crashes the PostgreSQL or MySQL server, calls whileDown, and returns when the server accepts connections again at the same
+// address. No parallel test may use that server.
+func Restart(t testing.TB, kind string, whileDown func()) {
+	t.Helper()
+	s, err := starters[kind]()
+	if err != nil {
+		t.Fatalf("start %s: %v", kind, err)
+	}
+	s.stop()
+	defer func() { // later tests need the server even if whileDown fails this one
+		if err := s.start(); err != nil {
+			t.Fatalf("restart %s: %v", kind, err)
+		}
+	}()
+	whileDown()
+}
+
 func create(t testing.TB, kind string) (url string, err error) {
 	if kind == dburl.SQLite {
 		name := filepath.Join(t.TempDir(), "test.db")

@@ -66,7 +66,7 @@ def work(cleanup: ExitStack) -> Callable[..., carillon.Worker]:
     """Starts a worker in a thread."""
 
     def start(app: carillon.App, **options) -> carillon.Worker:
-        worker = carillon.Worker(app, **{"grace": 0, **options})
+        worker = carillon.Worker(app, **{"grace": 0, "wait_for_upgrade": 0, **options})
         thread = threading.Thread(target=worker.run)
         thread.start()
         cleanup.callback(thread.join)

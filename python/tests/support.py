@@ -57,6 +57,22 @@ def outcomes_of(client: carillon.Client, job: carillon.JobHandle[Any]) -> list[s
     return [attempt.get("outcome", "").removeprefix("ATTEMPT_OUTCOME_").removeprefix("OUTCOME_").lower() for attempt in attempts]
 
 
+def logs_of(app, job, **filters):
+    request = {"id": execution_of(app.client, job)["id"], **filters}
+    return app.client.call("ExecutionService/GetExecutionLogs", request).get("lines", [])
+
+
+def lease_process_of(worker: subprocess.Popen) -> int:
+    return int(eventually(lambda: Path(f"/proc/{worker.pid}/task/{worker.pid}/children").read_text().split())[0])
+
+
+def has_exited(pid: int) -> bool:
+    try:
+        return ") Z " in Path(f"/proc/{pid}/stat").read_text()
+    except OSError:
+        return True
+
+
 def jobs_in(client: carillon.Client, queue: str) -> list[dict[str, Any]]:
     jobs, request = [], {"queue": queue, "pageSize": 1000}
     while True:

@@ -1,15 +1,13 @@
 """Runs the examples of docs/guides/python.md."""
 
-import sqlite3
 import subprocess
-from contextlib import closing
 
-from support import HANG, binary, eventually, run, write_guide
+from support import HANG, write_guide
 
 
-def test_the_examples_run(python, server, tmp_path, cleanup):
+def test_the_examples_run(python, tmp_path):
     write_guide(tmp_path)
-    assert {path.stem for path in tmp_path.glob("*.py")} == {"tasks", "produce", "serve", "bank", "billing", "export", "test_tasks"}
+    assert {path.stem for path in tmp_path.glob("*.py")} == {"tasks", "produce", "serve", "billing", "export", "test_tasks"}
 
     def output_of(*args):
         process = python(*args, stdout=subprocess.PIPE)
@@ -17,7 +15,7 @@ def test_the_examples_run(python, server, tmp_path, cleanup):
         assert process.returncode == 0, output
         return output
 
-    worker = python("-m", "carillon", "worker", "tasks:app")
+    worker = python("-m", "carillon", "worker", "tasks:app", "--processes=2")
     assert output_of("produce.py") == "3\n7\n"
     worker.terminate()
     assert worker.wait(HANG) == 0
@@ -30,13 +28,3 @@ def test_the_examples_run(python, server, tmp_path, cleanup):
     worker.terminate()
     assert output_of("serve.py") == "ada@example.com\n"
     assert "1 passed" in output_of("-m", "pytest", "-p", "carillon.testing", "test_tasks.py")
-
-    database = cleanup.enter_context(closing(sqlite3.connect(tmp_path / "bank.db", timeout=HANG)))
-    database.executescript(run(binary(), "outbox", "schema", "--database", "sqlite"))
-    database.executescript("CREATE TABLE orders (account, cents); CREATE TABLE accounts AS SELECT 'ada' AS name, 1000 AS cents")
-    output_of("-c", "import bank; bank.order('ada', 300)")
-    (tmp_path / "db.url").write_text("sqlite:bank.db")
-    relay = subprocess.Popen([binary(), "outbox", "run", "--addr", server.address, "--database-url-file", "db.url"], cwd=tmp_path)
-    cleanup.callback(cleanup.enter_context(relay).kill)
-    python("-m", "carillon", "worker", "bank:app")
-    eventually(lambda: database.execute("SELECT cents FROM accounts").fetchall() == [(700,)])

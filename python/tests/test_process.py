@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 
 import pytest
-from support import HANG, eventually, execution_of, outcomes_of
+from support import HANG, eventually, execution_of, has_exited, lease_process_of, outcomes_of
 
 import carillon
 
@@ -50,17 +50,6 @@ def start_worker(python, tmp_path, queue):
     (tmp_path / "tasks.py").write_text(TASKS)
     yield lambda *flags, **options: python("-m", "carillon", "worker", "tasks:app", "--queue", queue, *flags, **options)
     (tmp_path / "end").touch()
-
-
-def lease_process_of(worker: subprocess.Popen) -> int:
-    return int(eventually(lambda: Path(f"/proc/{worker.pid}/task/{worker.pid}/children").read_text().split())[0])
-
-
-def has_exited(pid: int) -> bool:
-    try:
-        return ") Z " in Path(f"/proc/{pid}/stat").read_text()
-    except OSError:
-        return True
 
 
 def test_leases_survive_a_task_that_holds_the_gil(app, start_worker, tmp_path):
@@ -116,11 +105,27 @@ def test_a_shutdown_finishes_what_it_can_and_releases_the_rest(app, start_worker
     assert stuck.state() == "ready"
 
 
+@pytest.mark.parametrize("disposition", [signal.SIG_DFL, signal.SIG_IGN], ids=["default", "nohup"])
+def test_sighup_stops_gracefully_unless_it_is_ignored(app, start_worker, tmp_path, cleanup, disposition):
+    cleanup.callback(signal.signal, signal.SIGHUP, signal.signal(signal.SIGHUP, disposition))
+    worker = start_worker()
+    job = app.job("wait_for", {"name": "end"}).enqueue()
+    eventually((tmp_path / "waits for end").exists)
+    os.killpg(worker.pid, signal.SIGHUP)
+    (tmp_path / "end").touch()
+    job.result(HANG)
+    if disposition == signal.SIG_IGN:
+        app.job("wait_for", {"name": "end"}).enqueue().result(HANG)
+        worker.terminate()
+    assert worker.wait(HANG) == 0
+
+
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
         (["missing:app"], "cannot find the module missing"),
         (["tasks.py"], "is not the name of a module"),
+        (["tasks", "--processes", "--max-memory-per-process=500"], "at least 1 MiB"),
         (["tasks:time"], "has no carillon.App named time"),
         (["tasks", "--queue", "a b"], "cannot claim jobs: invalid_argument"),
     ],

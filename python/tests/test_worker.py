@@ -1,22 +1,18 @@
 import asyncio
 import base64
 import contextlib
+import contextvars
 import logging
 import sys
 import threading
 import time
 
 import pytest
-from support import HANG, Reply, eventually, execution_of, jobs_in, outcomes_of
+from support import HANG, Reply, eventually, execution_of, jobs_in, logs_of, outcomes_of
 
 import carillon
 
 ONE_ATTEMPT = carillon.Retry(max_attempts=1)
-
-
-def logs_of(app, job):
-    request = {"id": execution_of(app.client, job)["id"]}
-    return app.client.call("ExecutionService/GetExecutionLogs", request).get("lines", [])
 
 
 def test_sync_and_async_tasks_share_the_slots(app, work):
@@ -45,10 +41,10 @@ def test_sync_and_async_tasks_share_the_slots(app, work):
     assert max(most) == 4
 
 
-def test_bad_payloads_and_results_are_dead_letters_and_the_worker_continues(app, work, queue):
+def test_bad_payloads_are_dead_letters_and_the_worker_continues(app, work, queue):
     @app.task
     def add(a: int, b: int = 0) -> int:
-        return {1: object(), 2: float("inf")}.get(a, a + b)
+        return a + b
 
     work(app)
     for payload, message in [
@@ -60,8 +56,6 @@ def test_bad_payloads_and_results_are_dead_letters_and_the_worker_continues(app,
         (b"", "missing a required argument: 'a'"),
         (b'{"a": 0, "c": 0}', "unexpected keyword argument 'c'"),
         (b'{"a": "two"}', "a must be int, but is 'two'"),
-        (b'{"a": 1}', "cannot write the result of task add as JSON"),
-        (b'{"a": 2}', "cannot write the result of task add as JSON"),
     ]:
         spec = {"queue": queue, "headers": {"handler": "add"}, "payload": base64.b64encode(payload).decode()}
         job = app.client.handle(app.client.call("JobService/CreateJob", {"job": spec})["id"])
@@ -264,6 +258,68 @@ def test_middleware_surrounds_plain_and_async_tasks(make_app, work):
     assert events == ["plain", "plain", "NonRetryable", "awaited", "awaited", "NonRetryable"]
 
 
+def test_async_middleware_surrounds_plain_and_async_tasks(make_app, work):
+    user, loops = contextvars.ContextVar("user"), set()
+
+    @contextlib.asynccontextmanager
+    async def sign_in(execution):
+        loops.add(asyncio.get_running_loop())
+        if "refuse" in execution.headers:
+            raise carillon.NonRetryable("refused")
+        token = user.set("ada")
+        try:
+            yield
+        except KeyError:
+            await asyncio.sleep(0)
+        except SystemExit:
+            raise carillon.NonRetryable("translated") from None
+        finally:
+            user.reset(token)
+
+    app = make_app(middleware=[sign_in, contextlib.nullcontext])
+
+    @app.task(retry=ONE_ATTEMPT)
+    def plain(error: int | None = None) -> str | None:
+        if error is not None:
+            raise [KeyError, SystemExit, OSError][error]
+        return user.get()
+
+    @app.task(retry=ONE_ATTEMPT)
+    async def awaited(error: int | None = None) -> str | None:
+        return plain(error)
+
+    work(app)
+    for task in (plain, awaited):
+        assert [task.enqueue(error).result(HANG) for error in (None, 0)] == ["ada", None]
+        for job, message in [
+            (task.job(1), "translated"),
+            (task.job(2), "OSError"),
+            (task.options(headers={"refuse": "1"}).job(), "refused"),
+        ]:
+            with pytest.raises(carillon.JobFailed, match=message):
+                job.enqueue().result(HANG)
+    assert len(loops) == 1
+
+
+def test_a_result_that_is_not_json_still_succeeds(app, work, caplog):
+    circular = []
+    circular.append(circular)
+    results = [object(), float("inf"), circular, (n for n in [1])]
+    task = app.task(name="returns")(lambda index: results[index])
+
+    @app.task
+    def generator():
+        yield
+
+    work(app)
+    for index in range(len(results)):
+        with pytest.raises(carillon.ResultUnavailable):
+            task.enqueue(index).result(HANG)
+    assert caplog.text.count("its result is unavailable") == len(results)
+    with pytest.raises(carillon.JobFailed, match="has not run"):
+        generator.enqueue().result(HANG)
+
+
 def test_a_retry_resumes_from_the_last_checkpoint(app, work):
     finish, largest = threading.Event(), "x" * ((16 << 10) - len('""'))
 
@@ -351,7 +407,31 @@ def test_an_embedded_worker_uses_the_callers_loop_and_stops_when_cancelled(app):
     asyncio.run(main())
 
 
-@pytest.mark.parametrize("options", [{"concurrency": 0}, {"concurrency": 100_001}, {"lease": 0.9}, {"queues": []}, {"grace": -1}])
+@pytest.mark.parametrize(
+    ("name", "valid", "invalid"),
+    [
+        ("processes", [1, 1024, "auto"], [0, 1025, True, "all"]),
+        ("concurrency", [2], [10]),
+        ("max_tasks_per_process", [1, 10**9], [0, 10**9 + 1]),
+        ("max_memory_per_process", [1 << 20, "1MiB", "1.5 GB"], [(1 << 20) - 1, "1MB", "much", "5 parsecs"]),
+        ("max_prefetch", [0, 1000], [-1, 1001]),
+        ("max_stuck", [-1, 1, 2], [-2, 0, 3]),
+        ("stuck_after", [0.001], [0]),
+        ("wait_for_upgrade", [0, 7 * 86400], [-1, 7 * 86400 + 1]),
+    ],
+)
+def test_the_limits_of_a_worker_with_two_processes(app, name, valid, invalid):
+    app.task(sys.getrecursionlimit)
+    for value in valid:
+        carillon.Worker(app, **{"processes": 2, name: value})
+    for value in invalid:
+        with pytest.raises(ValueError, match=name):
+            carillon.Worker(app, **{"processes": 2, name: value})
+
+
+@pytest.mark.parametrize(
+    "options", [{"concurrency": 0}, {"concurrency": 100_001}, {"lease": 0.9}, {"queues": []}, {"grace": -1}, {"max_prefetch": 1}]
+)
 def test_an_invalid_setting_is_named(app, options):
     app.task(sys.getrecursionlimit)
     with pytest.raises(ValueError, match=next(iter(options))):

@@ -9,13 +9,18 @@ import contextvars
 import ctypes
 import inspect
 import logging
+import sys
 import threading
 import traceback
+import types
 from collections.abc import Callable, Iterator
+from concurrent.futures import Future
+from dataclasses import dataclass
 from typing import Any
 
-from . import _values
-from ._wire import HANDLER_HEADER, MAX_RESULT, Message, duration, to_base64, truncate_result
+from . import _middleware, _values, _waiting
+from ._abandonable import Abandonable
+from ._wire import HANDLER_HEADER, MAX_RESULT, Message, duration, to_base64, truncate_result, unavailable_result
 from .app import App
 from .execution import Execution, Interrupted, NonRetryable, Reason, RetryAfter, Snooze, running
 
@@ -24,38 +29,89 @@ log = logging.getLogger("carillon.worker")
 _FORCE_DELAY = 1.0
 """The seconds that a thread has to react to its timeout before Interrupted is raised in it."""
 
+active: contextvars.ContextVar[Attempt] = contextvars.ContextVar("carillon.attempt")
+
+
+class NeedsUpgrade(NonRetryable):
+    """The job has an argument that only a newer version of its task could know."""
+
+
+@dataclass(frozen=True)
+class Host:
+    """What attempts need from the process in which they run. They call its functions from any thread."""
+
+    worker: str
+    app: App
+    loop: asyncio.AbstractEventLoop
+    wait_for_upgrade: float
+    send: Callable[[tuple[Any, ...]], None]
+    """Sends a message to the lease process."""
+    finish: Callable[[int, Message], None]
+    """Is called once for each attempt, with its number and the outcome of a CompleteItem."""
+
 
 class Attempt:
-    """start and interrupt are called on the event loop. finish is called once, with the outcome of a CompleteItem, from any thread."""
+    """interrupt, abandon and stack are called on the event loop."""
 
-    def __init__(self, app: App, lease: Message, finish: Callable[[Message], None], send_checkpoint: Callable[[str], None]) -> None:
-        self.execution = Execution(lease, send_checkpoint)
+    def __init__(self, host: Host, number: int, lease: Message) -> None:
+        self.execution = Execution(lease, lambda data: host.send(("checkpoint", number, data)))
+        self.thread_calls: set[Future[Any]] = set()
+        """The unfinished calls that an async task has passed to threads."""
+        self.has_returned = self.is_stuck = False
+        self.host = host
+        self._number = number
         self._kind = self.execution.kind
-        self._middleware = app.middleware
-        self._task = app.tasks.get(self._kind)
+        self._task = host.app.tasks.get(self._kind)
         self._payload = lease.get("payload", "")
         self._has_payload_ref = bool(lease.get("payloadRef"))
-        self._finish = finish
-        self._coroutine: asyncio.Task[None] | None = None
-        self._awaiting = False
+        self._coroutine: Abandonable | None = None
+        self._thread: int | None = None
         self._thread_lock = threading.Lock()
-        self._thread_id: int | None = None  # Set while the task's own code runs in a thread.
+        self._thread_id: int | None = None  # Set while the task's own code runs in the thread.
 
     def start(self, context: contextvars.Context, run_in_thread: Callable[[Callable[[], None]], None]) -> None:
         context.run(running.set, self.execution)
+        context.run(active.set, self)
+        context.run(_waiting.observer.set, self._waiting_for_result)
         if self._task and inspect.iscoroutinefunction(self._task.function):
-            self._coroutine = context.run(asyncio.create_task, self._run_async())
+            self._coroutine = Abandonable(self._run_async())
+            self.host.loop.call_soon_threadsafe(self._coroutine.start, context=context)
         else:
             run_in_thread(lambda: context.run(self._run_sync))
+
+    def send(self, kind: str, *details: object) -> None:
+        self.host.send((kind, self._number, *details))
 
     def interrupt(self, reason: Reason) -> None:
         if not self.execution.cancelled.is_set():
             self.execution.reason = reason
             self.execution.cancelled.set()
-            if self._coroutine and self._awaiting:
+            if self._coroutine:
                 self._coroutine.cancel()
         if reason == "timeout" and not self._coroutine:
-            asyncio.get_running_loop().call_later(_FORCE_DELAY, self._force)
+            self.host.loop.call_later(_FORCE_DELAY, self._force)
+
+    def abandon(self) -> None:
+        """Keeps a stuck task from delaying the end of the event loop."""
+        if self._coroutine:
+            self._coroutine.abandon()
+
+    def stack(self) -> str:
+        """Describes where the task is."""
+        if self._coroutine:
+            frames = self._coroutine.frames()
+        else:
+            frame = sys._current_frames().get(self._thread or 0)
+            frames = list(traceback.walk_stack(frame))[::-1] if frame else []
+        return "Stack (most recent call last):\n" + "".join(traceback.StackSummary.extract(frames[-50:]).format()) if frames else ""
+
+    @contextlib.contextmanager
+    def _waiting_for_result(self) -> Iterator[None]:
+        self.send("waiting", 1)
+        try:
+            yield
+        finally:
+            self.send("waiting", -1)
 
     def _force(self) -> None:
         """Raises Interrupted in the task's thread, as soon as that runs Python code."""
@@ -69,11 +125,14 @@ class Attempt:
             self._thread_id = thread_id
 
     def _run_sync(self) -> None:
+        self._thread = threading.get_ident()
         try:
             result = None  # Middleware may suppress an exception.
-            with self._in_middleware():
+            with contextlib.ExitStack() as stack:
+                for middleware in self.host.app.middleware:
+                    _middleware.enter(stack, middleware(self.execution), self.host.loop)
                 try:
-                    self._set_thread(threading.get_ident())
+                    self._set_thread(self._thread)
                     result = self._call()
                     if inspect.iscoroutine(result):  # an async function behind a plain decorator
                         result = asyncio.run(result)
@@ -85,22 +144,22 @@ class Attempt:
         self._finish(outcome)
 
     async def _run_async(self) -> None:
-        self._awaiting = True  # Cancelling a coroutine before it has started would skip all of this.
         try:
             result = None
-            with self._in_middleware():
+            async with contextlib.AsyncExitStack() as stack:
+                for middleware in self.host.app.middleware:
+                    await _middleware.enter_async(stack, middleware(self.execution))
                 result = await self._call()
             outcome = self._success(result)
         except BaseException as error:
             outcome = self._failure(error)
+        while self.thread_calls and self.execution.reason == "timeout":  # Otherwise each retry could leave another thread behind.
+            await asyncio.sleep(0.05)
         self._finish(outcome)
 
-    @contextlib.contextmanager
-    def _in_middleware(self) -> Iterator[None]:
-        with contextlib.ExitStack() as stack:
-            for middleware in self._middleware:
-                stack.enter_context(middleware(self.execution))
-            yield
+    def _finish(self, outcome: Message) -> None:
+        self.has_returned = True
+        self.host.finish(self._number, outcome)
 
     def _call(self) -> Any:
         if not self._task:  # An ordinary failure, so that the job survives a rolling deployment.
@@ -113,25 +172,35 @@ class Attempt:
         decode = self._task._signature.decode_step if self.execution.step else self._task._signature.decode
         try:
             arguments = decode(base64.b64decode(self._payload))
+        except _values.UnknownArgument as error:
+            raise NeedsUpgrade(str(error)) from None
         except TypeError as error:
             raise NonRetryable(str(error)) from None
         self.execution.raise_if_cancelled()
         return self._task.function(**arguments)
 
     def _success(self, result: object) -> Message:
+        if self._task and isinstance(result, types.GeneratorType | types.AsyncGeneratorType):
+            function = inspect.unwrap(self._task.function)
+            if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+                raise NonRetryable(f"task {self._kind} has not run, because it is a generator function")
         try:
-            data = _values.encode(result, f"the result of task {self._kind}")
-        except TypeError as error:
-            raise NonRetryable(str(error)) from None
+            data = self._task._signature.encode_result(result) if self._task else b"null"
+        except TypeError as error:  # The work is done, and must not run again.
+            _warn("job %s has succeeded, but its result is unavailable: %s", self.execution.job_id, error)
+            data = unavailable_result(str(error))
         if len(data) > MAX_RESULT:
-            log.warning("the result of task %s was truncated, because its %d bytes exceed 256 KiB", self._kind, len(data))
+            _warn("the result of task %s was truncated, because its %d bytes exceed 256 KiB", self._kind, len(data))
         return {"succeeded": {"result": to_base64(truncate_result(data))}}
 
     def _failure(self, error: BaseException) -> Message:
         if isinstance(error, Snooze):
             return {"snoozed": error._message}
         if isinstance(error, Interrupted | asyncio.CancelledError) and self.execution.reason:
-            return {"failed": {"error": "" if self.execution.reason == "timeout" else f"interrupted: {self.execution.reason}"}}
+            if self.execution.reason != "timeout":
+                return {"failed": {"error": f"interrupted: {self.execution.reason}"}}
+            self._log_failure("timed out", error)
+            return {"failed": {"error": ""}}
         text = "".join(traceback.format_exception_only(error)).strip()
         failed: Message = {"error": text}
         if isinstance(error, NonRetryable | RetryAfter):
@@ -140,7 +209,18 @@ class Attempt:
             failed["nonRetryable"] = True
         if isinstance(error, RetryAfter):
             failed["retryAfter"] = duration("delay", error.delay)
-        with contextlib.suppress(Exception):  # A broken log handler must not cost the outcome.
-            task = f"task {self._kind}" if self._kind else "the worker"
-            log.warning("%s failed in attempt %d of job %s", task, self.execution.attempt, self.execution.job_id, exc_info=error)
+        is_too_old = isinstance(error, NeedsUpgrade) or (self._kind and not self._task)
+        if is_too_old and self.host.wait_for_upgrade:  # The lease process logs this, at a limited rate.
+            failed["waitForUpgrade"] = duration("wait_for_upgrade", self.host.wait_for_upgrade)
+        else:
+            self._log_failure("failed", error)
         return {"failed": failed}
+
+    def _log_failure(self, verb: str, error: BaseException) -> None:
+        task = f"task {self._kind}" if self._kind else "the worker"
+        _warn("%s %s in attempt %d of job %s", task, verb, self.execution.attempt, self.execution.job_id, error=error)
+
+
+def _warn(text: str, *arguments: object, error: BaseException | None = None) -> None:
+    with contextlib.suppress(Exception):  # A broken log handler must not cost the outcome.
+        log.warning(text, *arguments, exc_info=error)

@@ -12,7 +12,8 @@ from datetime import datetime
 from typing import Any, Literal
 
 from . import _values
-from ._wire import HANDLER_HEADER, ITEM_HEADER, STEP_HEADER, Duration, Message, duration, parse_timestamp, seconds, timestamp, to_base64
+from ._granted import step_name, task_name
+from ._wire import ITEM_HEADER, Duration, Message, duration, parse_timestamp, seconds, timestamp, to_base64
 
 Reason = Literal["cancelled", "timeout", "lease_lost", "shutdown"]
 
@@ -62,13 +63,12 @@ class Execution:
         self.fencing = int(lease.get("fencingNumber", 0))
         """Increases with each lease of the execution, so a data store can reject writes from an earlier one."""
         self.headers: dict[str, str] = lease.get("headers", {})
-        is_step = lease.get("kind") == "EXECUTION_KIND_STEP"  # Another job may have copied a step's headers.
-        self.step = self.headers.get(STEP_HEADER) if is_step else None
+        self.step = step_name(lease)
         """The name of the workflow step, if the execution is one."""
         item = self.headers.get(ITEM_HEADER, "")
-        self.item = int(item) if is_step and re.fullmatch("[0-9]{1,10}", item) else None
+        self.item = int(item) if self.step is not None and re.fullmatch("[0-9]{1,10}", item) else None
         """The index of the item, from 0, if the step has for_each."""
-        self.kind = self.headers.get(HANDLER_HEADER) or self.step or ""
+        self.kind = task_name(lease)
         """The name of the task: the header "handler", or else the name of the step."""
         self.nominal_time: datetime = parse_timestamp(lease["nominalTime"])
         """The time for which the execution was scheduled."""

@@ -60,7 +60,7 @@ class Server:
     def work(self, app: App, **options: Any) -> Worker:
         """Connects an app and starts a worker for it in this process, so that tasks see the test's mocks. The options are Worker's."""
         self.connect(app)
-        defaults: dict[str, Any] = {"name": f"test-{len(self._workers) + 1}", "grace": 0}
+        defaults: dict[str, Any] = {"name": f"test-{len(self._workers) + 1}", "grace": 0, "wait_for_upgrade": 0}
         worker = Worker(app, **(defaults | options))
         run = self._cleanup.enter_context(ThreadPoolExecutor(1)).submit(worker.run)
         self._cleanup.callback(worker.stop)

@@ -1,43 +1,53 @@
-"""The worker, which runs tasks in threads and on an event loop. Package _leases talks to the server for it, from a child process."""
+"""The worker, which runs tasks in threads and on an event loop.
+
+Package _leases talks to the server for it, from a child process. That also supervises the task processes, which can run the tasks instead.
+"""
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import contextvars
+import dataclasses
 import logging
 import math
 import os
-import queue
+import pickle
 import re
-import signal
 import socket
+import subprocess
 import threading
-import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Any
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Literal
 
-from ._attempt import Attempt
-from ._leases.channel import Config, LeaseProcess
+from . import _loading, _logs, _resources, _signals, _threads
+from ._attempt import Attempt, Host
+from ._leases.channel import Config, LeaseProcess, PoolConfig
 from ._wire import Duration, Message, duration, seconds
 from .app import App
-from .execution import Execution, running
 
 log = logging.getLogger("carillon.worker")
 
-_SAME_SIGNAL = 0.2
-"""Signals within this many seconds count as one, because a wrapper may forward what the whole process group has received."""
+_MAX_PROCESSES = 1024
 
 
 class Worker:
     """Claims an app's jobs and runs their tasks. It runs once.
 
     queues: by default, those of the app's tasks. A mapping gives each queue a weight from 1 to 1,000.
-    concurrency: how many tasks run at once.
+    concurrency: how many tasks run at once without processes. Default: 10.
+    processes: runs tasks in this many supervised processes, one at a time in each; "auto" is one per usable core. Each process imports
+        the modules that declare the app and its tasks.
+    max_tasks_per_process: replaces a process after this many tasks.
+    max_memory_per_process: replaces a process whose resident memory exceeds this after a task. In bytes, or such as "500MiB".
+    max_prefetch: how many claimed jobs may wait for a process while tasks are short. Default: 250.
     lease: how long the worker may go without a heartbeat before it loses a job. Default: each job's own lease.
     grace: how long running tasks may continue after a stop. They are then interrupted, and their jobs released.
     name: identifies the worker in histories. Default: the host name and process id.
     capture_logs: whether to store what tasks log with their attempts.
+    stuck_after: when a task that is still running counts as stuck. Default: 10 seconds after its timeout, and 5 minutes after a
+        cancellation or a lost lease.
+    max_stuck: at this many stuck tasks, the worker shuts down and raises WorkerStuck. Default and maximum: all its slots. -1: never.
+    wait_for_upgrade: how long a job with an unknown task or argument waits for a newer worker, up to 7 days.
     """
 
     def __init__(
@@ -45,11 +55,18 @@ class Worker:
         app: App,
         queues: Sequence[str] | Mapping[str, int] | None = None,
         *,
-        concurrency: int = 10,
+        concurrency: int | None = None,
+        processes: int | Literal["auto"] | None = None,
+        max_tasks_per_process: int | None = None,
+        max_memory_per_process: int | str | None = None,
+        max_prefetch: int | None = None,
         lease: Duration | None = None,
         grace: Duration = 20,
         name: str | None = None,
         capture_logs: bool = False,
+        stuck_after: Duration | None = None,
+        max_stuck: int | None = None,
+        wait_for_upgrade: Duration = 3600,
     ) -> None:
         if isinstance(queues, str):
             queues = [queues]
@@ -58,8 +75,14 @@ class Worker:
         self.queues = sorted({task.queue for task in app.tasks.values()}) if queues is None else list(queues)
         if not 1 <= len(self.queues) <= 64:
             raise ValueError(f"a worker needs 1 to 64 queues, but has {len(self.queues)}")
-        if not isinstance(concurrency, int) or not 1 <= concurrency <= 100_000:
-            raise ValueError(f"concurrency must be 1 to 100,000, but is {concurrency!r}")
+        slots = _slots(concurrency, processes)
+        if processes is None and (max_tasks_per_process, max_memory_per_process, max_prefetch) != (None, None, None):
+            raise ValueError("max_tasks_per_process, max_memory_per_process and max_prefetch need processes")
+        if stuck_after is not None and not seconds("stuck_after", stuck_after):
+            raise ValueError("stuck_after must be positive")
+        self._wait_for_upgrade = seconds("wait_for_upgrade", wait_for_upgrade)
+        if self._wait_for_upgrade > 7 * 24 * 3600:
+            raise ValueError(f"wait_for_upgrade must be at most 7 days, but is {wait_for_upgrade}")
         if lease is not None and not 1 <= seconds("lease", lease) <= 24 * 3600:
             raise ValueError(f"lease must be 1 second to 24 hours, but is {lease}")
         self.name = name or f"{re.sub(r'[^A-Za-z0-9.-]', '-', socket.gethostname())[:100]}-{os.getpid()}"
@@ -72,22 +95,42 @@ class Worker:
         }
         self._app = app
         self._capture_logs = capture_logs
-        self._leases = LeaseProcess(Config(app.client.aio._settings, claim, concurrency, seconds("grace", grace)))
+        self._config = Config(
+            app.client.aio._settings,
+            claim,
+            slots,
+            seconds("grace", grace),
+            stuck_after=None if stuck_after is None else seconds("stuck_after", stuck_after),
+            max_stuck=math.inf if max_stuck == -1 else slots if max_stuck is None else _count("max_stuck", max_stuck, 1, slots),
+            pool=None if processes is None else _pool(max_tasks_per_process, max_memory_per_process, max_prefetch, capture_logs),
+        )
+        self._load: Callable[[], App] | None = None  # Set by a command that knows how task processes can load the app.
+        self._leases = LeaseProcess()
         self._attempts: dict[int, Attempt] = {}  # By the numbers that the lease process gives them.
-        self._numbers: dict[Execution, int] = {}
-        self._threads = _Threads()
+        self._threads = _threads.Threads()
         self._has_run = False
 
     def run(self) -> None:
-        """Works until stop is called or, in the main thread, until SIGTERM or SIGINT. A second signal ends the grace period.
+        """Works until stop is called or, in the main thread, until SIGTERM, SIGINT or SIGHUP. A second signal ends the grace period.
 
-        It outlasts outages, and raises CarillonError only if the server rejects its claims permanently.
+        It outlasts outages. It raises CarillonError if the server rejects its claims permanently, WorkerStuck at max_stuck, and
+        RuntimeError if its processes cannot start.
         """
-        with self._stopping_on_signals():
-            asyncio.run(self.run_async())
+
+        async def main() -> None:
+            executor = _threads.Executor(self._config.concurrency + 32)
+            asyncio.get_running_loop().set_default_executor(executor)
+            try:
+                await self.run_async()
+            finally:
+                executor.has_stuck_calls = bool(self._stuck())
+
+        with _signals.on_stop_signals(self.stop):
+            asyncio.run(main())
 
     async def run_async(self) -> None:
         """Is like run, but async tasks use the caller's event loop and signals are left alone. Cancelling it calls stop."""
+        _loading.refuse_nested_worker()
         if self._has_run:
             raise RuntimeError("a worker runs only once; create another")
         self._has_run = True
@@ -104,102 +147,87 @@ class Worker:
         self._leases.stop()
 
     async def _serve(self) -> None:
-        capture = _LogCapture(self._store_line)
-        if self._capture_logs:
+        config = self._final_config()
+        host = Host(self.name, self._app, asyncio.get_running_loop(), self._wait_for_upgrade, self._leases.send_paced, self._finish)
+        capture = _logs.Capture(host)
+        if self._capture_logs and not config.pool:
             logging.root.addHandler(capture)
-        log.info("worker %s is serving the queues %s", self.name, ", ".join(self.queues))
+        processes = f" with {config.concurrency} processes" if config.pool else ""
+        log.info("worker %s is serving the queues %s%s", self.name, ", ".join(self.queues), processes)
         try:
-            await self._leases.run(self._receive)
+            await self._leases.run(config, lambda message: self._receive(host, message))
         finally:
+            if stuck := self._stuck():
+                _threads.limit_exit(stuck)
+            for attempt in stuck:
+                attempt.abandon()
             for attempt in list(self._attempts.values()):
                 attempt.interrupt("lease_lost")
             self._threads.close()
             logging.root.removeHandler(capture)
 
-    def _receive(self, message: tuple[Any, ...]) -> None:
+    def _stuck(self) -> list[Attempt]:
+        return [attempt for attempt in list(self._attempts.values()) if attempt.is_stuck]
+
+    def _final_config(self) -> Config:
+        """Adds what is known only when the worker runs."""
+        if not self._config.pool:
+            return dataclasses.replace(self._config, may_kill_worker=threading.current_thread() is threading.main_thread())
+        setup = pickle.dumps(
+            (self.name, _loading.Loader(self._app, self._load), _logs.levels(), self._capture_logs, self._wait_for_upgrade)
+        )
+        return dataclasses.replace(self._config, pool=dataclasses.replace(self._config.pool, setup=setup))
+
+    def _receive(self, host: Host, message: tuple[Any, ...]) -> None:
         match message:
             case ("start", number, lease):
-                self._start(number, lease)
+                started = self._attempts[number] = Attempt(host, number, lease)
+                self.attempts_started += 1
+                started.start(contextvars.copy_context(), lambda work: self._threads.run(work, len(self._attempts)))
             case ("interrupt", number, reason):
                 if attempt := self._attempts.get(number):
                     attempt.interrupt(reason)
+            case ("stuck", number, text):
+                self._leases.send(("alive",))
+                if attempt := self._attempts.get(number):
+                    attempt.is_stuck = True
+                    text += "\n" + attempt.stack()
+                log.warning("%s", text.strip())
+            case ("started", total):
+                self.attempts_started = total
             case ("log", level, text):
                 log.log(level, "%s", text)
+            case ("record", fields, was_handled):
+                _logs.replay(fields, was_handled)
 
-    def _start(self, number: int, lease: Message) -> None:
-        def finish(outcome: Message) -> None:
-            del self._numbers[self._attempts.pop(number).execution]
-            self._leases.send(("finish", number, outcome))
-
-        def send_checkpoint(data: str) -> None:
-            self._leases.send_paced(("checkpoint", number, data))
-
-        attempt = self._attempts[number] = Attempt(self._app, lease, finish, send_checkpoint)
-        self._numbers[attempt.execution] = number
-        self.attempts_started += 1
-        attempt.start(contextvars.copy_context(), lambda work: self._threads.run(work, len(self._attempts)))
-
-    def _store_line(self, record: logging.LogRecord, formatter: logging.Handler) -> None:
-        if (execution := running.get(None)) and (number := self._numbers.get(execution)) is not None:
-            self._leases.send_paced(("line", number, record.created, record.levelno, formatter.format(record)))
-
-    @contextlib.contextmanager
-    def _stopping_on_signals(self) -> Iterator[None]:
-        pid, last_stop = os.getpid(), -math.inf
-
-        def handle(number: int, frame: object) -> None:
-            nonlocal last_stop
-            if os.getpid() != pid:  # A process that a task has forked inherits this handler, and must still be able to be terminated.
-                signal.signal(number, signal.SIG_DFL)
-                signal.raise_signal(number)
-            elif time.monotonic() - last_stop >= _SAME_SIGNAL:
-                last_stop = time.monotonic()
-                self.stop()
-
-        is_main = threading.current_thread() is threading.main_thread()
-        previous = {number: signal.signal(number, handle) for number in (signal.SIGINT, signal.SIGTERM) if is_main}
-        try:
-            yield
-        finally:
-            for number, handler in previous.items():
-                signal.signal(number, handler)
+    def _finish(self, number: int, outcome: Message) -> None:
+        del self._attempts[number]
+        self._leases.send(("finish", number, outcome))
 
 
-class _Threads:
-    """A pool of daemon threads. Those of ThreadPoolExecutor would keep the process alive for a task that never returns."""
-
-    def __init__(self) -> None:
-        self._work: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
-        self._count = 0
-
-    def run(self, work: Callable[[], None], threads_needed: int) -> None:
-        self._work.put(work)
-        if self._count < threads_needed:
-            self._count += 1
-            threading.Thread(target=self._serve, name=f"carillon-task-{self._count}", daemon=True).start()
-
-    def close(self) -> None:
-        for _ in range(self._count):
-            self._work.put(None)
-
-    def _serve(self) -> None:
-        while work := self._work.get():
-            work()
+def _count(name: str, value: object, least: int, most: int) -> int:
+    if not isinstance(value, int) or not least <= value <= most:
+        raise ValueError(f"{name} must be {least} to {most:,}, but is {value!r}")
+    return value
 
 
-class _LogCapture(logging.Handler):
-    """A handler for the root logger."""
+def _slots(concurrency: int | None, processes: int | str | None) -> int:
+    if processes is None:
+        return 10 if concurrency is None else _count("concurrency", concurrency, 1, 100_000)
+    if concurrency not in (None, processes):
+        raise ValueError("concurrency cannot be combined with processes, because each process runs one task at a time")
+    if processes == "auto":
+        return min(_resources.usable_cores(), _MAX_PROCESSES)
+    if isinstance(processes, bool | str):
+        raise ValueError(f'processes must be a number or "auto", but is {processes!r}')
+    return _count("processes", processes, 1, _MAX_PROCESSES)
 
-    def __init__(self, store: Callable[[logging.LogRecord, logging.Handler], None]) -> None:
-        super().__init__()
-        self._store = store
 
-    def handle(self, record: logging.LogRecord) -> bool:
-        try:
-            self._store(record, self)
-        except Exception:
-            self.handleError(record)
-        # An application without handlers expects its warnings on standard error, which the presence of this one would prevent.
-        if logging.root.handlers == [self] and logging.lastResort and record.levelno >= logging.lastResort.level:
-            logging.lastResort.handle(record)
-        return True
+def _pool(max_tasks: int | None, max_memory: int | str | None, max_prefetch: int | None, capture_logs: bool) -> PoolConfig:
+    return PoolConfig(
+        max_tasks=math.inf if max_tasks is None else _count("max_tasks_per_process", max_tasks, 1, 10**9),
+        max_memory=math.inf if max_memory is None else _resources.memory_limit("max_memory_per_process", max_memory),
+        max_prefetch=250 if max_prefetch is None else _count("max_prefetch", max_prefetch, 0, 1000),
+        capture_logs=capture_logs,
+        interpreter_flags=subprocess._args_from_interpreter_flags(),  # type: ignore[attr-defined]  # such as -O, as in multiprocessing
+    )

@@ -4,9 +4,16 @@ A task can hold the GIL for minutes, in a regular expression for example, and th
 therefore need their own process. So do claims, or a lease that arrives meanwhile would expire unread. The child imports none of the
 application's code, runs on one event loop, and exits when its parent is gone.
 
-The two exchange tuples, in which a number identifies an attempt:
+It also supervises the task processes, if the worker has any, so their jobs do not pass through the worker.
 
-    to the worker:    ("start", number, lease), ("interrupt", number, reason), ("log", level, text), ("exit", error or None)
-    from the worker:  ("config", Config), ("line", number, time, level, text), ("checkpoint", number, base64),
-                      ("finish", number, outcome), ("stop",)
+The processes exchange tuples, in which a number identifies an attempt:
+
+    from an attempt:      ("line", number, time, level, text), ("checkpoint", number, base64), ("waiting", number, 1 or -1)
+    to the worker:        ("start", number, lease), ("interrupt", number, reason), ("stuck", number, text), ("started", total),
+                          ("log", level, text), ("record", fields, was handled), ("exit", error or None)
+    from the worker:      ("config", Config), ("finish", number, outcome), ("alive",) after "stuck", ("stop",)
+    to a task process:    ("setup", bytes, whether to measure memory), ("start", number, lease)
+    from a task process:  ("ready", memory), ("failed", why), ("finish", outcome, memory), ("record", fields, was handled)
+
+Within the lease process, a runner also reports ("timeout", number) and ("fatal", error).
 """

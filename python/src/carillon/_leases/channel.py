@@ -34,6 +34,22 @@ _CLOSE = ("close",)
 _MAX_QUEUED = 1000
 
 
+class StartFailed(RuntimeError):
+    """A task process cannot load the app."""
+
+
+@dataclass(frozen=True)
+class PoolConfig:
+    max_tasks: float
+    max_memory: float
+    """In bytes. Like max_tasks, it may be infinite."""
+    max_prefetch: int
+    capture_logs: bool
+    interpreter_flags: list[str]
+    setup: bytes = b""
+    """What a task process needs to load the app. The lease process does not unpickle it."""
+
+
 @dataclass(frozen=True)
 class Config:
     settings: Settings
@@ -41,6 +57,11 @@ class Config:
     """The fields that all claims share."""
     concurrency: int
     grace: float
+    stuck_after: float | None
+    max_stuck: float
+    pool: PoolConfig | None
+    may_kill_worker: bool = False
+    """Whether tasks run on the program's main thread, so that the program is useless while one of them blocks it."""
 
 
 def frame(messages: list[tuple[Any, ...]]) -> bytes:
@@ -48,23 +69,37 @@ def frame(messages: list[tuple[Any, ...]]) -> bytes:
     return len(data).to_bytes(8, "big") + data
 
 
+class Decoder:
+    """Splits a stream of frames into messages."""
+
+    def __init__(self) -> None:
+        self._buffer = bytearray()
+
+    def feed(self, data: bytes) -> list[tuple[Any, ...]]:
+        self._buffer += data
+        messages = []
+        while len(self._buffer) >= (end := 8 + int.from_bytes(self._buffer[:8], "big")):
+            messages += pickle.loads(self._buffer[8:end])
+            del self._buffer[:end]
+        return messages
+
+
 async def receive(reader: asyncio.StreamReader) -> AsyncIterator[tuple[Any, ...]]:
     """Yields messages until the other process closes its end."""
-    with contextlib.suppress(asyncio.IncompleteReadError, ConnectionError):
-        while True:
-            size = int.from_bytes(await reader.readexactly(8), "big")
-            for message in pickle.loads(await reader.readexactly(size)):
+    decoder = Decoder()
+    with contextlib.suppress(ConnectionError):
+        while data := await reader.read(1 << 18):
+            for message in decoder.feed(data):
                 yield message
 
 
 class LeaseProcess:
     """Starts the lease process and talks to it. send and stop never block, and are safe in any thread and in signal handlers."""
 
-    def __init__(self, config: Config) -> None:
+    def __init__(self) -> None:
         self._outgoing: queue.SimpleQueue[tuple[Any, ...]] = queue.SimpleQueue()
         self._is_stopping = False
         self._writer_pid: int | None = None  # Set while a thread of that process writes the messages.
-        self.send(("config", config))
 
     def send(self, message: tuple[Any, ...]) -> None:
         self._outgoing.put(message)
@@ -80,14 +115,15 @@ class LeaseProcess:
         self._is_stopping = True
         self.send(("stop",))
 
-    async def run(self, handle: Callable[[tuple[Any, ...]], None]) -> None:
+    async def run(self, config: Config, handle: Callable[[tuple[Any, ...]], None]) -> None:
         """Passes on the process's messages until it has ended, and raises its error, if any."""
         incoming, output = socket.socketpair()
         with output:
             command = [sys.executable, "-c", _PROGRAM, str(output.fileno()), str(os.getpid()), *map(str, sys.path)]
-            process = subprocess.Popen(command, stdin=subprocess.PIPE, pass_fds=[output.fileno()])
+            # In its own session it outlives a SIGKILL for the worker's group, and can kill the task processes.
+            process = subprocess.Popen(command, stdin=subprocess.PIPE, pass_fds=[output.fileno()], start_new_session=bool(config.pool))
         self._writer_pid = os.getpid()
-        threading.Thread(target=self._write, args=[process.stdin], name="carillon-leases", daemon=True).start()
+        threading.Thread(target=self._write, args=[process.stdin, config], name="carillon-leases", daemon=True).start()
         reader, writer = await asyncio.open_connection(sock=incoming)
         try:
             async for message in receive(reader):
@@ -102,17 +138,16 @@ class LeaseProcess:
             writer.close()
             process.kill()
             process.wait()
-        if not (self._is_stopping and -process.returncode in (signal.SIGINT, signal.SIGTERM)):  # signalled before it could ignore that
+        if not (self._is_stopping and -process.returncode in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)):  # before it ignored them
             raise RuntimeError(f"the worker's lease process ended unexpectedly, with status {process.returncode}")
 
-    def _write(self, pipe: IO[bytes]) -> None:
+    def _write(self, pipe: IO[bytes], config: Config) -> None:
         with contextlib.suppress(OSError), pipe:  # run reports the end of the process.
-            while True:
+            messages: list[tuple[Any, ...]] = [("config", config)]
+            while _CLOSE not in messages:
+                pipe.write(frame(messages))
+                pipe.flush()
                 messages = [self._outgoing.get()]
                 while not self._outgoing.empty() and len(messages) < 1000:
                     messages.append(self._outgoing.get())
-                if _CLOSE in messages:
-                    break
-                pipe.write(frame(messages))
-                pipe.flush()
         self._writer_pid = None

@@ -37,7 +37,7 @@ class Claims:
         self._exchanges_resume = self._failure_logged = -math.inf
         self._has_tried = False
 
-    async def claim(self, count: int) -> tuple[Message, bool]:
+    async def claim(self, count: int, *, wait: bool) -> tuple[Message, bool]:
         """Returns a ClaimResponse, and whether the claim was repeated. It raises CarillonError only if no retry can succeed."""
         request = self._unanswered = {**self._config.claim, "claimId": new_key(), "maxExecutions": min(count, 1000), "firstTry": True}
         began = time.monotonic()
@@ -45,7 +45,7 @@ class Claims:
         round_trip = time.monotonic() - began
         if response is None:
             self.stop_exchanging()
-            response = await self._poll(request)
+            response = await self._poll(request, wait)
         self._unanswered = None
         if response.get("suggestExchange") and time.monotonic() >= self._exchanges_resume:
             self.linger = min(max(round_trip, 0.001), 0.02)
@@ -88,14 +88,14 @@ class Claims:
         request["firstTry"] = "claim" in response
         return response.get("claim")
 
-    async def _poll(self, request: Message) -> Message:
+    async def _poll(self, request: Message, wait: bool) -> Message:
         def failed(error: CarillonError) -> None:
             request["firstTry"] = False
             if time.monotonic() - self._failure_logged >= _FAILURE_LOG_INTERVAL:
                 self._failure_logged = time.monotonic()
                 log.warning("claim failed, retrying until it is accepted: %s", error)
 
-        request["wait"] = _WAIT
+        request["wait"] = _WAIT if wait else "0s"
         tries = 4
         while True:
             is_first, self._has_tried = not self._has_tried, True

@@ -7,8 +7,10 @@ import logging
 import math
 import time
 from collections import deque
+from collections.abc import Callable
 from datetime import datetime, timezone
 
+from .._granted import task_name
 from .._wire import Message, clean_text, first_bytes, parse_duration, timestamp
 from ..execution import Reason
 
@@ -75,13 +77,19 @@ class Lease:
         now = time.monotonic()
         self.number = number
         self.id: str = granted["executionId"]
+        self.job_id: str = granted["jobId"]
+        self.kind = task_name(granted)
         self.reference = {"executionId": self.id, "leaseToken": granted["leaseToken"]}
         self.length = max(1.0, parse_duration(granted.get("leaseLength", "1s")))
         self.interval = self.length / 3
         self.renewed = now
         self.next_heartbeat = now + self.interval
-        self.attempt_deadline = now + parse_duration(granted["attemptTimeout"]) if "attemptTimeout" in granted else math.inf
-        self.timer: asyncio.TimerHandle | None = None
+        self.timeout = parse_duration(granted["attemptTimeout"]) if "attemptTimeout" in granted else math.inf
+        self.attempt_deadline = now + self.timeout
+        self.enforces_timeout = False
+        self.awaited_results = 0
+        """For how many results of other jobs the task is waiting."""
+        self._timer: asyncio.TimerHandle | None = None
         self.reason: Reason | None = None
         """Why the task was first asked to stop."""
         self.log = Log()
@@ -89,6 +97,25 @@ class Lease:
         self.checkpoint: str | None = None
         """The last checkpoint, in base64, until the server has stored or rejected it."""
         self.next_checkpoint = -math.inf
+
+    def __str__(self) -> str:
+        return f"task {self.kind} of job {self.job_id}"
+
+    def set_timer(self, delay: float, action: Callable[..., None], *arguments: object) -> None:
+        """Replaces the lease's one timer. The delay may be infinite."""
+        self.cancel_timer()
+        if delay < math.inf:
+            self._timer = asyncio.get_running_loop().call_later(delay, action, *arguments)
+
+    def cancel_timer(self) -> None:
+        if self._timer:
+            self._timer.cancel()
+            self._timer = None
+
+    def enforce_timeout(self) -> None:
+        """Keeps the lease beyond the timeout, until the task is dead. The server must know in time, but short tasks need no heartbeat."""
+        self.enforces_timeout = self.timeout < math.inf
+        self.next_heartbeat = min(self.next_heartbeat, self.renewed + self.timeout / 4)
 
     def why_ended(self) -> Reason:
         """A lease that was renewed up to the attempt's deadline cannot have expired, so the server has seen the timeout first."""

@@ -16,13 +16,17 @@ from typing import Any
 
 from .._connection import Connection
 from .._wire import Message
-from ..errors import CarillonError
+from ..errors import CarillonError, WorkerStuck
 from ..execution import Reason
-from .channel import Config, frame, receive
+from .channel import Config, receive
 from .claims import Claims
 from .heartbeats import Heartbeats
-from .lease import Lease
+from .lease import Lease, failure
+from .parent import Parent
+from .pool import Pool
 from .reporter import Reporter
+from .runner import InWorker, Runner
+from .stalls import DeadlockWarning, StuckTasks, UpgradeWarning
 from .tasks import Tasks
 
 log = logging.getLogger("carillon.worker")
@@ -33,48 +37,15 @@ _DRAIN_TIMEOUT = 10.0
 """For at least how many seconds a stopping worker retries its last outcomes."""
 _CHECKPOINT_WAIT = 5.0
 """For at most how many seconds an outcome waits for its attempt's last checkpoint to be stored."""
+_ORPHAN_TIMEOUT = 3.0
+"""For how many seconds the jobs of a pool are handed back after the worker has been killed."""
+_CHECK_INTERVAL = 0.2
 _MAX_UNREPORTED = 1000
 """Claims pause while this many outcomes are waiting for the server."""
 
 
-class _Parent(logging.Handler):
-    """The worker's process. As a log handler, it passes records on to the application's logging."""
-
-    def __init__(self, pid: int, writer: asyncio.StreamWriter) -> None:
-        super().__init__()
-        self._pid = pid
-        self._writer = writer
-        self._outgoing: list[tuple[Any, ...]] = []
-
-    def send(self, *message: Any) -> None:
-        if not self._outgoing:
-            asyncio.get_running_loop().call_soon(self._write)
-        self._outgoing.append(message)
-
-    def _write(self) -> None:
-        self._writer.write(frame(self._outgoing))
-        self._outgoing = []
-
-    def emit(self, record: logging.LogRecord) -> None:
-        self.send("log", record.levelno, record.getMessage())
-
-    async def watch(self) -> None:
-        """Exits when the parent is gone. The end of the input does not suffice, because processes that tasks fork keep that open."""
-        while os.getppid() == self._pid:
-            await asyncio.sleep(0.2)
-        os._exit(0)
-
-    def is_suspended(self) -> bool:
-        """Reports whether the parent was stopped by a signal, in which case its leases should expire. Only Linux reveals that."""
-        try:
-            with open(f"/proc/{self._pid}/stat", "rb") as stat:
-                return stat.read().rpartition(b") ")[2].startswith(b"T")
-        except OSError:
-            return False
-
-
 class _Manager:
-    def __init__(self, config: Config, parent: _Parent, tasks: Tasks) -> None:
+    def __init__(self, config: Config, parent: Parent, tasks: Tasks) -> None:
         connection = Connection(config.settings)
         self._config = config
         self._parent = parent
@@ -82,11 +53,19 @@ class _Manager:
         self._reporter = Reporter(connection, config.claim["worker"], tasks, self._settled)
         self._heartbeats = Heartbeats(connection, config.claim["worker"], tasks, self._interrupt, parent.is_suspended)
         self._claims = Claims(connection, config, self._reporter)
+        self._runner: Runner = (
+            Pool(config.concurrency, config.pool, self._handle, self._notify)
+            if config.pool
+            else InWorker(config.concurrency, parent.send, self._handle)
+        )
+        self._stuck = StuckTasks(config.stuck_after)
+        self._upgrades = UpgradeWarning()
+        self._has_backlog = False
         self._numbers = itertools.count()
-        self._running: dict[int, Lease] = {}
+        self._running: dict[int, Lease] = {}  # including the prefetched
         self._unreported: set[Lease] = set()
         self._stops = 0
-        self._error: CarillonError | None = None
+        self._error: Exception | None = None
         self._waiters: dict[asyncio.Future[None], Callable[[], object]] = {}
 
     async def run(self, messages: AsyncIterator[tuple[Any, ...]]) -> None:
@@ -94,40 +73,103 @@ class _Manager:
         self._tasks.start(self._heartbeats.renew_forever())
         self._tasks.start(self._heartbeats.send_logs_forever())
         self._tasks.start(self._heartbeats.send_checkpoints_forever(self._notify))
+        self._tasks.start(self._watch())
         claiming = self._tasks.start(self._fill_slots())
         await self._wait_until(lambda: self._stops or self._error)
         claiming.cancel()
         await asyncio.wait([claiming])
         await self._shut_down()
+        await self._runner.wait_closed()
+        if self._parent.is_gone():
+            os._exit(0)
         self._parent.send("exit", self._error)
+        if isinstance(self._error, WorkerStuck):
+            await self._parent.enforce_exit(self._error, self._config.may_kill_worker)
 
     async def _receive(self, messages: AsyncIterator[tuple[Any, ...]]) -> None:
         async for message in messages:
-            match message:
-                case ("finish", number, outcome) if number in self._running:
-                    self._finish(self._running[number], outcome)
-                case ("line", number, created, level, text) if number in self._running:
-                    self._running[number].log.add(created, level, text)
-                case ("checkpoint", number, data) if number in self._running:
-                    self._running[number].checkpoint = data
-                case ("stop",):
-                    self._stops += 1
-                    self._notify()
+            self._handle(message)
+        await self._exit_as_orphan()
+
+    def _handle(self, message: tuple[Any, ...]) -> None:
+        match message:
+            case ("finish", number, outcome) if number in self._running:
+                self._finish(self._running[number], outcome)
+            case ("line", number, created, level, text) if number in self._running:
+                self._running[number].log.add(created, level, text)
+            case ("checkpoint", number, data) if number in self._running:
+                self._running[number].checkpoint = data
+            case ("waiting", number, change) if number in self._running:
+                self._running[number].awaited_results += change
+            case ("timeout", number):
+                self._interrupt(self._running[number], "timeout")
+            case ("record" | "started", *_):
+                self._parent.send(*message)
+            case ("alive",):
+                self._parent.responded()
+            case ("fatal", error):
+                self._fail(error)
+            case ("stop",):
+                self._stops += 1
+                self._notify()
+
+    def _fail(self, error: Exception) -> None:
+        self._error = self._error or error
+        self._notify()
+
+    async def _watch(self) -> None:
+        deadlock = DeadlockWarning(self._config.concurrency)
+        while not self._parent.is_gone():
+            deadlock.check(self._running.values(), time.monotonic())
+            if not self._parent.is_suspended():
+                self._check_stuck()
+            await asyncio.sleep(_CHECK_INTERVAL)
+        await self._exit_as_orphan()
+
+    def _check_stuck(self) -> None:
+        for lease in self._stuck.check(time.monotonic()):
+            self._parent.report_stuck(lease)
+            self._notify()
+        is_blocked = self._parent.check_blocked() and bool(self._stuck.leases)
+        if (self._config.concurrency if is_blocked else len(self._stuck.leases)) >= self._config.max_stuck:
+            tasks = ", ".join(sorted({lease.kind for lease in self._stuck.leases}))
+            advice = "" if self._config.pool else "; run tasks in processes, which can be killed"
+            self._fail(
+                WorkerStuck(f"the worker has ended, because {len(self._stuck.leases)} of its tasks cannot be stopped ({tasks}){advice}")
+            )
+
+    async def _exit_as_orphan(self) -> None:
+        """A pool first shuts down without a grace period, so that prefetched jobs do not lose an attempt."""
+        if self._config.pool:
+            self._runner.drain()
+            for lease in list(self._running.values()):
+                self._interrupt(lease, "lease_lost")
+            self._runner.kill()
+            self._stops = 2
+            self._notify()
+            await asyncio.sleep(_ORPHAN_TIMEOUT)
         os._exit(0)
+
+    def _demand(self) -> int:
+        """Returns how many jobs to claim now. Prefetched jobs are replenished when half of them have started."""
+        ahead = self._runner.prefetch() if self._has_backlog else 0
+        count = self._runner.slots() + ahead - len(self._running)
+        return min(count, 1000) if count > ahead // 2 and len(self._unreported) < _MAX_UNREPORTED else 0
 
     async def _fill_slots(self) -> None:
         while True:
-            await self._wait_until(lambda: len(self._running) < self._config.concurrency and len(self._unreported) < _MAX_UNREPORTED)
-            if self._claims.linger:
+            await self._wait_until(self._demand)
+            if self._claims.linger and self._runner.lingers:
                 await self._wait_until(lambda: not self._running, self._claims.linger)
             while self._parent.is_suspended():  # Every further lease would expire, and bring its job closer to being a dead letter.
                 await asyncio.sleep(0.2)
-            try:
-                response, was_repeated = await self._claims.claim(self._config.concurrency - len(self._running))
+            if not (count := self._demand()):
+                continue
+            try:  # Only free slots wait for jobs, because those that arrive later may be slow.
+                response, was_repeated = await self._claims.claim(count, wait=len(self._running) + count <= self._runner.slots())
             except CarillonError as error:
-                self._error = error
-                self._notify()
-                return
+                return self._fail(error)
+            self._has_backlog = len(response.get("leases", ())) == count
             for granted in response.get("leases", ()):
                 self._start(granted, was_repeated)
             if response.get("heartbeatNow"):
@@ -137,26 +179,25 @@ class _Manager:
         lease = Lease(next(self._numbers), granted)
         if was_repeated:  # The lease may date from the claim's first try.
             lease.next_heartbeat = -math.inf
-        if lease.attempt_deadline < math.inf:
-            lease.timer = asyncio.get_running_loop().call_later(
-                lease.attempt_deadline - time.monotonic(), self._interrupt, lease, "timeout"
-            )
         self._running[lease.number] = lease
         self._heartbeats.leases.add(lease)
-        self._parent.send("start", lease.number, granted)
+        self._runner.start(lease, granted)
 
     def _interrupt(self, lease: Lease, reason: Reason) -> None:
         if lease.number in self._running and (lease.reason is None or reason == "timeout"):
             lease.reason = lease.reason or reason
-            self._parent.send("interrupt", lease.number, reason)
+            self._stuck.interrupted(lease, reason, time.monotonic() + self._runner.stop_time)
+            self._runner.interrupt(lease, reason)
 
     def _finish(self, lease: Lease, outcome: Message) -> None:
         """Reports even an attempt whose lease is lost. The server rejects that, but records it and stores its log."""
         self._running.pop(lease.number, None)
-        if lease.timer:
-            lease.timer.cancel()
+        self._stuck.returned(lease)
+        lease.cancel_timer()
         self._unreported.add(lease)
         item = lease.completion(outcome)
+        if "waitForUpgrade" in item.get("failed", ()):
+            self._upgrades.report(lease, item["failed"]["error"], time.monotonic())
         if lease.checkpoint and lease in self._heartbeats.leases:
             self._tasks.start(self._report_after_checkpoint(lease, item))
         else:
@@ -174,15 +215,21 @@ class _Manager:
         self._notify()
 
     async def _shut_down(self) -> None:
+        def stoppable() -> int:
+            return len(self._running) - len(self._stuck.leases)
+
         self._claims.stop_exchanging()
+        self._runner.drain()
         recovery = self._tasks.start(self._release_interrupted_claim())
-        if self._running:
-            log.info("stopping: %d running tasks have %g seconds to finish", len(self._running), self._config.grace)
+        if stoppable():
+            log.info("stopping: %d running tasks have %g seconds to finish", stoppable(), self._config.grace)
         grace_end = time.monotonic() + self._config.grace
-        await self._wait_until(lambda: not self._running or self._stops > 1, self._config.grace)
+        await self._wait_until(lambda: not stoppable() or self._stops > 1, self._config.grace)
         for lease in self._running.values():
             self._interrupt(lease, "shutdown")
-        await self._wait_until(lambda: not self._running, _INTERRUPT_WAIT)
+        await self._wait_until(lambda: not stoppable(), _INTERRUPT_WAIT)
+        for lease in list(self._stuck.leases):
+            self._finish(lease, failure("the task cannot be stopped"))
         for lease in list(self._running.values()):
             log.warning("releasing %s, although its task has not returned", lease.id)
             self._finish(lease, {"released": {}})
@@ -217,10 +264,9 @@ async def _serve(output: int, parent_pid: int) -> None:
     reader = asyncio.StreamReader()
     await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), sys.stdin.buffer)
     _, writer = await asyncio.open_connection(sock=socket.socket(fileno=output))
-    parent, tasks, messages = _Parent(parent_pid, writer), Tasks(), receive(reader)
+    parent, tasks, messages = Parent(parent_pid, writer), Tasks(), receive(reader)
     logging.getLogger("carillon").addHandler(parent)
     logging.getLogger("carillon").setLevel(logging.INFO)
-    tasks.start(parent.watch())
     with contextlib.suppress(StopAsyncIteration):
         _, config = await anext(messages)
         tasks.start(_Manager(config, parent, tasks).run(messages))

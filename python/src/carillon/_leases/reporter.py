@@ -116,7 +116,10 @@ class Reporter:
 def _prepare_retry(completion: Completion, error: CarillonError) -> bool:
     """Reports whether to try again. An outcome that is rejected as invalid becomes a failure, so that the execution is not left leased."""
     lease, item = completion.lease, completion.item
-    if error.code == "invalid_argument" and "logs" in item:
+    if error.code == "invalid_argument" and not isinstance(error, TooLarge) and "waitForUpgrade" in item.get("failed", ()):
+        log.warning("%s fails after all, because the server is too old to let it wait", lease)
+        del item["failed"]["waitForUpgrade"]
+    elif error.code == "invalid_argument" and "logs" in item:
         log.warning("the outcome of %s was rejected, sending it without its log lines: %s", lease.id, error)
         del item["logs"]
     elif isinstance(error, TooLarge) and "succeeded" in item and not completion.is_shortened:  # The work is done, and must not run again.

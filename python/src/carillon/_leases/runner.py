@@ -1,0 +1,69 @@
+"""Where the attempts of a lease process run."""
+
+from __future__ import annotations
+
+import abc
+from collections.abc import Callable
+from typing import Any
+
+from .._wire import Message
+from ..execution import Reason
+from .lease import Lease
+
+
+class Runner(abc.ABC):
+    """Reports to handle, with the messages that the package describes. The defaults are those of a runner without processes."""
+
+    stop_time = 0.0
+    """The seconds after an interruption within which the runner stops a task by itself."""
+    lingers = True
+    """Whether free slots briefly wait for the others, to share a claim."""
+
+    def __init__(self, handle: Callable[[tuple[Any, ...]], None]) -> None:
+        self._handle = handle
+
+    @abc.abstractmethod
+    def slots(self) -> int:
+        """Returns how many tasks can run at present."""
+
+    @abc.abstractmethod
+    def start(self, lease: Lease, granted: Message) -> None: ...
+
+    @abc.abstractmethod
+    def interrupt(self, lease: Lease, reason: Reason) -> None: ...
+
+    def prefetch(self) -> int:
+        """Returns how many further jobs it could start soon."""
+        return 0
+
+    def drain(self) -> None:
+        """Releases the jobs that have not started, and lets each process exit after its task."""
+        return
+
+    async def wait_closed(self) -> None:
+        return
+
+    def kill(self) -> None:
+        return
+
+    def _start_timeout(self, lease: Lease) -> None:
+        lease.set_timer(lease.timeout, self._handle, ("timeout", lease.number))
+
+
+class InWorker(Runner):
+    """Runs attempts in the worker's threads and on its event loop."""
+
+    def __init__(self, concurrency: int, send: Callable[..., None], handle: Callable[[tuple[Any, ...]], None]) -> None:
+        super().__init__(handle)
+        self._concurrency = concurrency
+        self._send = send
+
+    def slots(self) -> int:
+        return self._concurrency
+
+    def start(self, lease: Lease, granted: Message) -> None:
+        self._start_timeout(lease)
+        self._send("start", lease.number, granted)
+
+    def interrupt(self, lease: Lease, reason: Reason) -> None:
+        self._send("interrupt", lease.number, reason)

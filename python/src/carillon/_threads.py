@@ -1,0 +1,74 @@
+"""The threads of a worker without task processes. None of them can be killed, so a stuck one must not keep the process alive."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import queue
+import sys
+import threading
+import time
+from collections.abc import Callable
+from concurrent.futures import Future, ThreadPoolExecutor
+from typing import Any, TypeVar
+
+from ._attempt import Attempt, active
+
+T = TypeVar("T")
+
+_EXIT_TIMEOUT = 5.0
+
+
+class Threads:
+    """A pool of daemon threads. Those of ThreadPoolExecutor would keep the process alive for a task that never returns."""
+
+    def __init__(self) -> None:
+        self._work: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
+        self._count = 0
+
+    def run(self, work: Callable[[], None], threads_needed: int) -> None:
+        self._work.put(work)
+        if self._count < threads_needed:
+            self._count += 1
+            threading.Thread(target=self._serve, name=f"carillon-task-{self._count}", daemon=True).start()
+
+    def close(self) -> None:
+        for _ in range(self._count):
+            self._work.put(None)
+
+    def _serve(self) -> None:
+        while work := self._work.get():
+            work()
+
+
+class Executor(ThreadPoolExecutor):
+    """The default executor of a worker's own event loop. It links calls of asyncio.to_thread, which may hang too, to their attempts."""
+
+    has_stuck_calls = False
+
+    def submit(self, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
+        call = super().submit(function, *args, **kwargs)
+        if attempt := active.get(None):
+            attempt.thread_calls.add(call)
+            call.add_done_callback(attempt.thread_calls.discard)
+        return call
+
+    def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
+        super().shutdown(wait and not self.has_stuck_calls, cancel_futures=cancel_futures)
+
+
+def limit_exit(stuck: list[Attempt]) -> None:
+    """Once the program has ended, limits how long the interpreter waits for threads that the stuck attempts have started."""
+    exiting = threading.Event()
+
+    def watch() -> None:
+        exiting.wait()
+        time.sleep(_EXIT_TIMEOUT)
+        if not all(attempt.has_returned for attempt in stuck):
+            with contextlib.suppress(Exception):
+                sys.stdout.flush()
+            os._exit(1)
+
+    threading.Thread(target=watch, name="carillon-exit", daemon=True).start()
+    # The functions of the atexit module run only after that wait.
+    threading._register_atexit(exiting.set)  # type: ignore[attr-defined]

@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"fmt"
+	"runtime"
 	"strings"
 
 	"google.golang.org/protobuf/encoding/protojson"
@@ -21,6 +23,8 @@ const (
 
 // Enqueue inserts a job into the outbox as part of tx. If tx commits, a [Relay] creates the job; a delay in its schedule counts from
 // then. The job's idempotency key and the trace context of ctx are stored with it.
+//
+// If tx is a pool or a connection, the row commits by itself. That logs a warning, or fails with [Jobs.Strict].
 //
 // Jobs with the same SequenceKey are created in the order of their rows, and therefore run in that order.
 //
@@ -57,6 +61,9 @@ func (j *Jobs) enqueue(ctx context.Context, tx Execer, sequenceKey string, jobs 
 			return fmt.Errorf("enqueue jobs[%d]: %w: %w", i, client.ErrInvalid, err)
 		}
 	}
+	if err := j.checkTransaction(ctx, tx); err != nil {
+		return err
+	}
 	for next := 0; next < len(jobs); {
 		var args []any
 		rows := 0
@@ -70,6 +77,36 @@ func (j *Jobs) enqueue(ctx context.Context, tx Execer, sequenceKey string, jobs 
 		}
 	}
 	return nil
+}
+
+// checkTransaction refuses a pool or a connection, or warns once for each place in the program that passes one.
+func (j *Jobs) checkTransaction(ctx context.Context, tx Execer) error {
+	if isTransaction(tx) {
+		return nil
+	}
+	const problem = "outside a transaction, the job commits separately from your data; pass a transaction instead of a pool or connection"
+	if j.isStrict {
+		return fmt.Errorf("enqueue: %w: %s", client.ErrInvalid, problem)
+	}
+	var stack [5]uintptr // deep enough to reach the caller of package pgxjobs
+	runtime.Callers(1, stack[:])
+	if _, hasWarned := j.warned.LoadOrStore(stack, nil); !hasWarned {
+		client.Logger(ctx).Warn("enqueue: " + problem)
+	}
+	return nil
+}
+
+// isTransaction recognizes pools and connections by their methods, which wrappers inherit. It trusts unknown types.
+func isTransaction(tx Execer) bool {
+	switch tx := tx.(type) {
+	case interface{ InTransaction() bool }:
+		return tx.InTransaction()
+	case driver.Tx:
+		return true
+	case poolOrConn, interface{ PingContext(context.Context) error }:
+		return false
+	}
+	return true
 }
 
 // encodeJob checks a job and returns the value of its job column.

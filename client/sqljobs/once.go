@@ -18,6 +18,9 @@ import (
 // If f returns an error or panics, the transaction is rolled back and the next attempt calls f again. A result larger than
 // [client.MaxResult] is rolled back with a non-retryable error. The function's effects outside the transaction may be repeated.
 //
+// An execution has one record in each database, so a second call after a successful one does not call its function. It logs a warning,
+// or fails with [Jobs.Strict]. Use [Jobs.OnceKey] for several effects.
+//
 // The function must not end the transaction itself. On PostgreSQL and SQLite, statements after a rollback commit by themselves, so
 // the error is then non-retryable.
 func (j *Jobs) Once(ctx context.Context, db *sql.DB, e *client.Execution, f func(*sql.Tx) ([]byte, error)) ([]byte, error) {
@@ -33,8 +36,9 @@ func (j *Jobs) OnceKey(ctx context.Context, db *sql.DB, e *client.Execution, key
 // runOnce turns MySQL's autocommit off meanwhile. A deadlock ends the transaction there, and if f ignored the error, each of its later
 // statements would otherwise commit by itself.
 func (j *Jobs) runOnce(ctx context.Context, db *sql.DB, r once.Record, f func(*sql.Tx) ([]byte, error)) ([]byte, error) {
+	records := once.Table[*sql.Tx]{Driver: sqlDriver{db}, SQL: j.sql, IsStrict: j.isStrict}
 	if j.sql != dialect.MySQL {
-		return once.Run(ctx, sqlDriver{db}, j.sql, r, f)
+		return records.Run(ctx, r, f)
 	}
 	conn, err := db.Conn(ctx)
 	if err != nil {
@@ -51,7 +55,8 @@ func (j *Jobs) runOnce(ctx context.Context, db *sql.DB, r once.Record, f func(*s
 			return nil, fmt.Errorf("once: turn autocommit off: %w", err)
 		}
 	}
-	return once.Run(ctx, sqlDriver{conn}, j.sql, r, f)
+	records.Driver, records.IsAutocommitOff = sqlDriver{conn}, true
+	return records.Run(ctx, r, f)
 }
 
 // restoreAutocommit turns autocommit on, or else discards the connection. After a cancellation, database/sql may not have rolled back
@@ -96,23 +101,29 @@ type sqlDriver struct{ db poolOrConn }
 
 type poolOrConn interface {
 	BeginTx(ctx context.Context, options *sql.TxOptions) (*sql.Tx, error)
-	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
 }
 
-func (d sqlDriver) Begin(ctx context.Context) (*sql.Tx, error) { return d.db.BeginTx(ctx, nil) }
-func (sqlDriver) Commit(_ context.Context, tx *sql.Tx) error   { return tx.Commit() }
-func (sqlDriver) Rollback(_ context.Context, tx *sql.Tx)       { _ = tx.Rollback() }
+func (d sqlDriver) Transact(ctx context.Context, f func(*sql.Tx) error) error {
+	return transact(ctx, d.db, nil, f)
+}
 
-func (sqlDriver) Exec(ctx context.Context, tx *sql.Tx, query string, args ...any) (int64, error) {
+func (sqlDriver) Exec(ctx context.Context, tx *sql.Tx, query string, args []any) (int64, error) {
 	return affected(tx.ExecContext(ctx, query, args...))
 }
 
-func (sqlDriver) Count(ctx context.Context, tx *sql.Tx, query string, args ...any) (n int64, err error) {
-	err = tx.QueryRowContext(ctx, query, args...).Scan(&n)
-	return n, err
+func (sqlDriver) QueryRow(ctx context.Context, tx *sql.Tx, query string, args []any, dest ...any) error {
+	return tx.QueryRowContext(ctx, query, args...).Scan(dest...)
 }
 
-func (d sqlDriver) QueryBytes(ctx context.Context, query string, args ...any) (value []byte, err error) {
-	err = d.db.QueryRowContext(ctx, query, args...).Scan(&value)
-	return value, err
+// transact calls f in a transaction, which it commits unless f fails.
+func transact(ctx context.Context, db poolOrConn, options *sql.TxOptions, f func(*sql.Tx) error) error {
+	tx, err := db.BeginTx(ctx, options)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = tx.Rollback() }()
+	if err := f(tx); err != nil {
+		return err
+	}
+	return tx.Commit()
 }

@@ -4,8 +4,9 @@
 // "carillon outbox run", moves committed rows to the server. In a handler, [Jobs.Once] commits database changes once, however often
 // the execution is delivered.
 //
-// The package uses database/sql and imports no driver; package pgxjobs is its counterpart for pgx. With SQLite, set a busy timeout
-// on the connections. Everything here is safe for concurrent use. See docs/guides/transactions.md.
+// The package uses database/sql and imports no driver; package pgxjobs is its counterpart for pgx, and an [Adapter] connects any
+// other library. With SQLite, set a busy timeout on the connections. Everything here is safe for concurrent use.
+// See docs/guides/transactions.md.
 package sqljobs
 
 import (
@@ -13,6 +14,7 @@ import (
 	"database/sql"
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/carillon-scheduler/carillon/client/sqljobs/internal/dialect"
 )
@@ -38,14 +40,27 @@ type Execer interface {
 }
 
 // Jobs works with the tables carillon_outbox and carillon_once in one kind of database. It holds no connection.
-type Jobs struct{ sql *dialect.SQL }
+type Jobs struct {
+	sql      *dialect.SQL
+	isStrict bool
+	// warned has the call stacks that have enqueued outside a transaction.
+	warned *sync.Map
+}
 
 // New returns the Jobs for a kind of database. It panics if d is not valid.
 func New(d Dialect) *Jobs {
 	if !d.IsValid() {
 		panic(fmt.Sprintf("sqljobs: unknown dialect %q", d))
 	}
-	return &Jobs{dialects[d]}
+	return &Jobs{sql: dialects[d], warned: new(sync.Map)}
+}
+
+// Strict returns a copy of j that refuses two mistakes about which j only warns. Enqueueing on a pool or a connection, instead of a
+// transaction, fails with client.ErrInvalid. A second [Jobs.Once] in one attempt fails with a non-retryable error.
+func (j *Jobs) Strict() *Jobs {
+	strict := *j
+	strict.isStrict = true
+	return &strict
 }
 
 // Schema returns the statements that create both tables and their indexes, unless they exist.

@@ -32,6 +32,9 @@ type DB interface {
 	QueryRow(ctx context.Context, query string, args ...any) pgx.Row
 }
 
+// NewStore returns the strict form of this package's functions: it refuses a second Once in one attempt, about which [Once] only warns.
+func NewStore(db DB) *sqljobs.Store[pgx.Tx] { return sqljobs.NewStore(sqljobs.PostgreSQL, adapter{db}) }
+
 // CreateTables creates both tables, unless they exist.
 func CreateTables(ctx context.Context, db Execer) error {
 	return postgres.CreateTables(ctx, execer{db})
@@ -54,12 +57,12 @@ func EnqueueInSequence(ctx context.Context, tx Execer, key string, jobs ...clien
 
 // Once calls f in a transaction that commits at most once for the execution; see [sqljobs.Jobs.Once].
 func Once(ctx context.Context, db DB, e *client.Execution, f func(pgx.Tx) ([]byte, error)) ([]byte, error) {
-	return once.Run(ctx, pgxDriver{db}, dialect.PostgreSQL, once.OfExecution(e), f)
+	return records(db).Run(ctx, once.OfExecution(e), f)
 }
 
 // OnceKey calls f in a transaction that commits at most once for a business key; see [sqljobs.Jobs.OnceKey].
 func OnceKey(ctx context.Context, db DB, e *client.Execution, key string, f func(pgx.Tx) ([]byte, error)) ([]byte, error) {
-	return once.Run(ctx, pgxDriver{db}, dialect.PostgreSQL, once.OfKey(e, key), f)
+	return records(db).Run(ctx, once.OfKey(e, key), f)
 }
 
 // PruneOnce deletes the records of Once and OnceKey that are older than age; see [sqljobs.Jobs.PruneOnce].
@@ -75,28 +78,40 @@ func (e execer) ExecContext(ctx context.Context, query string, args ...any) (sql
 	return driver.RowsAffected(tag.RowsAffected()), err
 }
 
-// pgxDriver implements once.Driver.
-type pgxDriver struct{ db DB }
-
-func (d pgxDriver) Begin(ctx context.Context) (pgx.Tx, error) {
-	return d.db.BeginTx(ctx, pgx.TxOptions{})
+// InTransaction tells package sqljobs whether to warn.
+func (e execer) InTransaction() bool {
+	const idle = 'I'
+	switch db := e.pgx.(type) {
+	case pgx.Tx:
+		return true
+	case interface{ PgConn() *pgconn.PgConn }:
+		return db.PgConn().TxStatus() != idle
+	case interface{ Conn() *pgx.Conn }: // acquired from a pool
+		return db.Conn().PgConn().TxStatus() != idle
+	case DB:
+		return false
+	}
+	return true
 }
-func (pgxDriver) Commit(ctx context.Context, tx pgx.Tx) error { return tx.Commit(ctx) }
 
-// Rollback ignores failures, after which pgx closes the connection.
-func (pgxDriver) Rollback(ctx context.Context, tx pgx.Tx) { _ = tx.Rollback(ctx) }
+func records(db DB) once.Table[pgx.Tx] {
+	return once.Table[pgx.Tx]{Driver: adapter{db}, SQL: dialect.PostgreSQL}
+}
 
-func (pgxDriver) Exec(ctx context.Context, tx pgx.Tx, query string, args ...any) (int64, error) {
+// adapter implements sqljobs.Adapter.
+type adapter struct{ db DB }
+
+func (a adapter) Transact(ctx context.Context, f func(pgx.Tx) error) error {
+	return pgx.BeginTxFunc(ctx, a.db, pgx.TxOptions{}, f)
+}
+
+func (adapter) InTransaction(pgx.Tx) bool { return true }
+
+func (adapter) Exec(ctx context.Context, tx pgx.Tx, query string, args []any) (int64, error) {
 	tag, err := tx.Exec(ctx, query, args...)
 	return tag.RowsAffected(), err
 }
 
-func (pgxDriver) Count(ctx context.Context, tx pgx.Tx, query string, args ...any) (n int64, err error) {
-	err = tx.QueryRow(ctx, query, args...).Scan(&n)
-	return n, err
-}
-
-func (d pgxDriver) QueryBytes(ctx context.Context, query string, args ...any) (value []byte, err error) {
-	err = d.db.QueryRow(ctx, query, args...).Scan(&value)
-	return value, err
+func (adapter) QueryRow(ctx context.Context, tx pgx.Tx, query string, args []any, dest ...any) error {
+	return tx.QueryRow(ctx, query, args...).Scan(dest...)
 }

@@ -30,6 +30,8 @@ type SQL struct {
 
 	// InsertOnce takes an id and a fencing number, and affects no row if the id exists.
 	InsertOnce string
+	// OnceIdentity is an expression that distinguishes a record from those with the same id in other databases.
+	OnceIdentity string
 	// PruneOnce takes an age in milliseconds, and deletes a bounded number of older records.
 	PruneOnce string
 
@@ -88,6 +90,7 @@ var PostgreSQL = &SQL{
 	Isolation: sql.LevelReadCommitted, Prelude: "SET LOCAL enable_sort = off", LockRows: "FOR UPDATE SKIP LOCKED",
 	DueRows: "carillon_outbox", Update: "UPDATE carillon_outbox", Delete: "DELETE FROM carillon_outbox",
 	InsertOnce: insertOnce, PruneOnce: pruneOnce(postgresNow), numberedParameters: true,
+	OnceIdentity: "concat_ws(' ', created_at, current_database(), tableoid, xmin)",
 }
 
 // MySQL is the dialect of MySQL. It names its indexes because InnoDB locks every row that it scans: a scan of a small table would
@@ -116,11 +119,12 @@ var MySQL = &SQL{
 ) ENGINE = InnoDB`},
 	Now: mysqlNow, JobSize: "LENGTH(job)",
 	Isolation: sql.LevelReadCommitted, LockRows: "FOR UPDATE SKIP LOCKED",
-	DueRows:    "carillon_outbox FORCE INDEX (carillon_outbox_due)",
-	Update:     "UPDATE carillon_outbox FORCE INDEX (PRIMARY)",
-	Delete:     "DELETE carillon_outbox FROM carillon_outbox FORCE INDEX (PRIMARY)",
-	InsertOnce: "INSERT IGNORE INTO carillon_once (id, fencing, result) VALUES (?, ?, '" + Unfinished + "')",
-	PruneOnce:  "DELETE FROM carillon_once WHERE created_at < " + mysqlNow + " - ? ORDER BY created_at LIMIT 1000",
+	DueRows:      "carillon_outbox FORCE INDEX (carillon_outbox_due)",
+	Update:       "UPDATE carillon_outbox FORCE INDEX (PRIMARY)",
+	Delete:       "DELETE carillon_outbox FROM carillon_outbox FORCE INDEX (PRIMARY)",
+	InsertOnce:   "INSERT IGNORE INTO carillon_once (id, fencing, result) VALUES (?, ?, '" + Unfinished + "')",
+	PruneOnce:    "DELETE FROM carillon_once WHERE created_at < " + mysqlNow + " - ? ORDER BY created_at LIMIT 1000",
+	OnceIdentity: "CONCAT_WS(' ', created_at, DATABASE(), @@hostname, @@port)",
 }
 
 // SQLite is the dialect of SQLite. A transaction that begins with a write waits for the write lock, as BEGIN IMMEDIATE does, which
@@ -148,6 +152,7 @@ var SQLite = &SQL{
 	Prelude: "DELETE FROM carillon_outbox WHERE id IS NULL",
 	DueRows: "carillon_outbox", Update: "UPDATE carillon_outbox", Delete: "DELETE FROM carillon_outbox",
 	InsertOnce: insertOnce, PruneOnce: pruneOnce(sqliteNow),
+	OnceIdentity: "created_at || (SELECT file FROM pragma_database_list WHERE name = 'main')",
 }
 
 func pruneOnce(now string) string {

@@ -1,5 +1,5 @@
 // Package once commits a function's database changes at most once for an id. Packages sqljobs and pgxjobs adapt it to their drivers.
-// It keeps no state outside the database.
+// It is safe for concurrent use.
 package once
 
 import (
@@ -22,31 +22,41 @@ const (
 	updateResult = "UPDATE carillon_once SET result = ? WHERE id = ? AND result = '" + dialect.Unfinished + "'"
 	// countUnfinished returns 0 in the same case.
 	countUnfinished = "SELECT COUNT(*) FROM carillon_once WHERE id = ? AND result = '" + dialect.Unfinished + "'"
+	// mysqlDeadlock is in the text of the error with which MySQL rolls a transaction back. This package imports no driver.
+	mysqlDeadlock = "Error 1213"
 )
 
-// Driver is a database whose transactions have the type Tx.
+// Driver is the part of sqljobs.Adapter that this package needs.
 type Driver[Tx any] interface {
-	Begin(ctx context.Context) (Tx, error)
-	Exec(ctx context.Context, tx Tx, query string, args ...any) (affected int64, err error)
-	Count(ctx context.Context, tx Tx, query string, args ...any) (int64, error)
-	Commit(ctx context.Context, tx Tx) error
-	// Rollback does nothing to a transaction that has ended.
-	Rollback(ctx context.Context, tx Tx)
-	// QueryBytes reads one value, after the transaction has ended.
-	QueryBytes(ctx context.Context, query string, args ...any) ([]byte, error)
+	Transact(ctx context.Context, f func(Tx) error) error
+	Exec(ctx context.Context, tx Tx, query string, args []any) (affected int64, err error)
+	QueryRow(ctx context.Context, tx Tx, query string, args []any, dest ...any) error
 }
 
-// Record identifies an effect. The fencing number is stored only as a record of which delivery committed.
+// Table is carillon_once in a database whose transactions have the type Tx.
+type Table[Tx any] struct {
+	Driver Driver[Tx]
+	SQL    *dialect.SQL
+	// IsStrict makes a repeated call without a key an error instead of a warning.
+	IsStrict bool
+	// IsAutocommitOff means that statements after a rollback do not commit by themselves.
+	IsAutocommitOff bool
+}
+
+// Record identifies an effect. The fencing number records which delivery committed.
 type Record struct {
 	id      string
 	fencing uint64
+	calls   *calls
 }
 
 // OfExecution identifies the effect of an execution.
-func OfExecution(e *client.Execution) Record { return Record{e.ID, e.FencingNumber} }
+func OfExecution(e *client.Execution) Record { return Record{e.ID, e.FencingNumber, callsOf(e)} }
 
-// OfKey identifies an effect by a business key.
-func OfKey(e *client.Execution, key string) Record { return Record{keyPrefix + key, e.FencingNumber} }
+// OfKey identifies an effect by a business key. Repeating a key is deliberate, so earlier calls are not considered.
+func OfKey(e *client.Execution, key string) Record {
+	return Record{keyPrefix + key, e.FencingNumber, new(calls)}
+}
 
 func (r Record) validate() error {
 	key := strings.TrimPrefix(r.id, keyPrefix)
@@ -61,49 +71,69 @@ func (r Record) validate() error {
 	return nil
 }
 
+// errRecordExists rolls back a transaction that has nothing to do.
+var errRecordExists = errors.New("once: the record exists")
+
 // Run calls f in a transaction that also stores the record and f's result. If the record exists, it returns the stored result instead.
 //
 // The record is inserted first, so a concurrent delivery waits on its primary key until this transaction ends.
-func Run[Tx any](ctx context.Context, db Driver[Tx], d *dialect.SQL, r Record, f func(Tx) ([]byte, error)) ([]byte, error) {
+func (t Table[Tx]) Run(ctx context.Context, r Record, f func(Tx) ([]byte, error)) (result []byte, err error) {
 	if err := r.validate(); err != nil {
 		return nil, client.NonRetryable(err)
 	}
-	tx, err := db.Begin(ctx)
-	if err != nil {
+	var hasBegun bool
+	var failure error
+	err = t.Driver.Transact(ctx, func(tx Tx) error {
+		hasBegun = true
+		if failure = t.insert(ctx, tx, r); failure != nil {
+			return failure
+		}
+		if result, failure = t.apply(ctx, tx, r, f); failure == nil {
+			r.calls.hasCommitted.Store(true)
+		}
+		return failure
+	})
+	switch {
+	case failure == errRecordExists:
+		return t.replay(ctx, r)
+	case failure != nil:
+		return nil, failure
+	case !hasBegun:
 		return nil, fmt.Errorf("once: begin transaction: %w", err)
-	}
-	defer db.Rollback(ctx, tx)
-	inserted, err := db.Exec(ctx, tx, d.Bind(d.InsertOnce), r.id, int64(r.fencing))
-	if err != nil {
-		return nil, fmt.Errorf("once: insert into carillon_once: %w", err)
-	}
-	if inserted == 0 {
-		db.Rollback(ctx, tx) // its snapshot may be older than the other delivery's commit
-		return storedResult(ctx, db, d, r)
-	}
-	result, err := apply(ctx, db, tx, d, r, f)
-	if err != nil {
-		return nil, err
-	}
-	if err := db.Commit(ctx, tx); err != nil {
+	case err != nil:
+		r.calls.hasCommitted.Store(false)
 		return nil, fmt.Errorf("once: commit: %w", err)
 	}
 	return result, nil
 }
 
+func (t Table[Tx]) insert(ctx context.Context, tx Tx, r Record) error {
+	switch inserted, err := t.Driver.Exec(ctx, tx, t.SQL.Bind(t.SQL.InsertOnce), []any{r.id, int64(r.fencing)}); {
+	case err != nil:
+		return fmt.Errorf("once: insert into carillon_once: %w", err)
+	case inserted == 0:
+		return errRecordExists
+	}
+	return nil
+}
+
 // apply calls f and stores its result in the record.
 //
-// Except on MySQL, where autocommit is off, each statement after a rollback commits by itself. A retry would repeat those statements,
-// so any failure is non-retryable once the record is gone.
-func apply[Tx any](ctx context.Context, db Driver[Tx], tx Tx, d *dialect.SQL, r Record, f func(Tx) ([]byte, error)) (result []byte, err error) {
+// Unless autocommit is off, each statement after a rollback commits by itself. A retry would repeat those statements, so any failure
+// is non-retryable once the record is gone.
+func (t Table[Tx]) apply(ctx context.Context, tx Tx, r Record, f func(Tx) ([]byte, error)) (result []byte, err error) {
 	isStored := false
 	defer func() {
-		if isStored || d == dialect.MySQL {
+		if isStored || t.IsAutocommitOff {
 			return
 		}
 		// The query fails if PostgreSQL has aborted the transaction, which then commits nothing.
-		if n, countErr := db.Count(ctx, tx, d.Bind(countUnfinished), r.id); countErr != nil || n > 0 {
+		var n int64
+		if t.Driver.QueryRow(ctx, tx, t.SQL.Bind(countUnfinished), []any{r.id}, &n) != nil || n > 0 {
 			return
+		}
+		if t.SQL == dialect.MySQL && err != nil && strings.Contains(err.Error(), mysqlDeadlock) {
+			return // the function stopped at the rollback
 		}
 		if p := recover(); p != nil {
 			err = fmt.Errorf("panic: %v", p)
@@ -121,7 +151,7 @@ func apply[Tx any](ctx context.Context, db Driver[Tx], tx Tx, d *dialect.SQL, r 
 	case string(result) == dialect.Unfinished:
 		return nil, client.NonRetryable(fmt.Errorf("once: rolled back, because the result %s is reserved", result))
 	}
-	switch updated, err := db.Exec(ctx, tx, d.Bind(updateResult), result, r.id); {
+	switch updated, err := t.Driver.Exec(ctx, tx, t.SQL.Bind(updateResult), []any{result, r.id}); {
 	case err != nil:
 		return nil, fmt.Errorf("once: store the result: %w", err)
 	case updated != 1:
@@ -131,14 +161,25 @@ func apply[Tx any](ctx context.Context, db Driver[Tx], tx Tx, d *dialect.SQL, r 
 	return result, nil
 }
 
-func storedResult[Tx any](ctx context.Context, db Driver[Tx], d *dialect.SQL, r Record) ([]byte, error) {
-	result, err := db.QueryBytes(ctx, d.Bind("SELECT result FROM carillon_once WHERE id = ?"), r.id)
+// replay returns the stored result. It uses a new transaction, whose snapshot includes the other delivery's commit.
+func (t Table[Tx]) replay(ctx context.Context, r Record) (result []byte, err error) {
+	var fencing int64
+	var identity string
+	query := t.SQL.Bind("SELECT result, fencing, " + t.SQL.OnceIdentity + " FROM carillon_once WHERE id = ?")
+	err = t.Driver.Transact(ctx, func(tx Tx) error {
+		return t.Driver.QueryRow(ctx, tx, query, []any{r.id}, &result, &fencing, &identity)
+	})
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("once: read the stored result: %w", err)
 	case string(result) == dialect.Unfinished:
 		return nil, client.NonRetryable(fmt.Errorf(
 			"once: the function committed by itself and did not finish; check its changes and the row %q of carillon_once", r.id))
+	case r.calls.noteReplay(identity, uint64(fencing) == r.fencing):
+		if t.IsStrict {
+			return nil, client.NonRetryable(errRepeated)
+		}
+		client.Logger(ctx).Warn(errRepeated.Error())
 	}
 	return result, nil
 }

@@ -1,0 +1,49 @@
+package once
+
+import (
+	"errors"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"weak"
+
+	"github.com/carillon-scheduler/carillon/client"
+)
+
+var errRepeated = errors.New("once: a second Once without a key in the same attempt does not call its function; " +
+	"make all changes in one call, or give each its own key with OnceKey")
+
+// calls remembers the successful calls of one attempt, to distinguish a second call from a redelivery or a call on another database.
+type calls struct {
+	// hasCommitted is set before a commit, so that a concurrent call sees it. It is cleared if the commit fails, because the record
+	// may exist nevertheless, and a retry may then read it.
+	hasCommitted atomic.Bool
+	// replayed has the identities of the records whose stored results were returned.
+	replayed sync.Map
+}
+
+// noteReplay records that a stored result is returned, and reports whether an earlier call has succeeded with the same record.
+func (c *calls) noteReplay(identity string, isFromThisDelivery bool) (isRepeated bool) {
+	_, wasReplayed := c.replayed.LoadOrStore(identity, nil)
+	return wasReplayed || isFromThisDelivery && c.hasCommitted.Load()
+}
+
+// attempt includes the fields that a test changes when it reuses an Execution for another delivery.
+type attempt struct {
+	execution weak.Pointer[client.Execution]
+	id        string
+	number    uint32
+	fencing   uint64
+}
+
+// attempts maps each attempt to its *calls, until its Execution is garbage collected.
+var attempts sync.Map
+
+func callsOf(e *client.Execution) *calls {
+	key := attempt{weak.Make(e), e.ID, e.Attempt, e.FencingNumber}
+	c, exists := attempts.LoadOrStore(key, new(calls))
+	if !exists {
+		runtime.AddCleanup(e, func(key attempt) { attempts.Delete(key) }, key)
+	}
+	return c.(*calls)
+}

@@ -2,22 +2,27 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import shutil
 import signal
 import sqlite3
 import subprocess
 import tempfile
+import uuid
 from collections.abc import Callable
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlsplit
 
 import psycopg
 import pymysql
+import pytest
 from support import binary, eventually, free_port, run
 
+KINDS = ("sqlite", "postgresql", "mysql")
 NOBODY = 65534
 
 
@@ -34,32 +39,56 @@ class Database:
             connection.commit()
             return rows
 
+    def django_settings(self) -> dict[str, Any]:
+        url = urlsplit(self.url)
+        if url.scheme == "sqlite":
+            return {"ENGINE": "django.db.backends.sqlite3", "NAME": url.path, "OPTIONS": {"timeout": 60}}
+        engine = "django.db.backends." + url.scheme.replace("postgres", "postgresql")
+        return {"ENGINE": engine, "NAME": url.path[1:], "USER": url.username, "HOST": url.hostname, "PORT": url.port}
 
-def start(kind: str, cleanup: ExitStack) -> Database:
-    """Returns a database with Carillon's tables."""
-    directory = Path(cleanup.enter_context(tempfile.TemporaryDirectory()))
-    schema = run(binary(), "outbox", "schema", "--database", kind)
+
+def create(kind: str, config: pytest.Config, *, tables: bool = True) -> Database:
+    """Returns a new database, by default with Carillon's tables. The tests of one run share its server."""
+    directory, port = _server(kind, config)
+    name = f"test_{uuid.uuid4().hex}"
     if kind == "sqlite":
-        database = Database(f"sqlite:{directory}/db", lambda **options: sqlite3.connect(directory / "db", timeout=60, **options))
-        with closing(database.connect()) as connection:
-            connection.executescript(schema)
-        return database
-    port = free_port()
+        database = Database(f"sqlite:{directory / name}", functools.partial(sqlite3.connect, directory / name, timeout=60))
+    else:
+        with _connect(kind, port, None, autocommit=True) as connection:
+            connection.cursor().execute(f"CREATE DATABASE {name}")
+        prefix = "postgres://postgres" if kind == "postgresql" else "mysql://root"
+        database = Database(f"{prefix}@127.0.0.1:{port}/{name}", functools.partial(_connect, kind, port, name))
+    for statement in schema(kind) if tables else ():
+        database.query(statement)
+    return database
+
+
+@functools.cache
+def schema(kind: str) -> list[str]:
+    return [statement.strip() for statement in run(binary(), "outbox", "schema", "--database", kind).split(";")[:-1]]
+
+
+def _connect(kind: str, port: int, name: str | None, **options: Any) -> Any:
     if kind == "postgresql":
-        url = f"postgres://postgres@127.0.0.1:{port}/postgres"
+        return psycopg.connect(host="127.0.0.1", port=port, user="postgres", dbname=name, **options)
+    return pymysql.connect(host="127.0.0.1", port=port, user="root", database=name, ssl_disabled=True, **options)
+
+
+@functools.cache
+def _server(kind: str, config: pytest.Config) -> tuple[Path, int]:
+    cleanup = ExitStack()
+    config.add_cleanup(cleanup.close)
+    directory, port = Path(cleanup.enter_context(tempfile.TemporaryDirectory())), free_port()
+    connect = functools.partial(_connect, kind, port, None)
+    if kind == "postgresql":
         initialize = ["initdb", "--pgdata=data", "--username=postgres", "--auth=trust", "--encoding=UTF8", "--no-locale", "--no-sync"]
         serve = ["postgres", "-D", "data", "-h", "127.0.0.1", "-p", str(port), "-k", ""]
-        _serve(directory, initialize, serve, signal.SIGQUIT, lambda: psycopg.connect(url), cleanup)
-        database = Database(url, lambda **options: psycopg.connect(url, **options))
-        database.query(schema)
-        return database
-    mysqld = ["mysqld", "--no-defaults", f"--datadir={directory}/data", "--skip-log-bin", "--performance-schema=OFF"]
-    serve = [*mysqld, "--bind-address=127.0.0.1", f"--port={port}", "--socket=mysql.sock", "--mysqlx=OFF"]
-    root = {"host": "127.0.0.1", "port": port, "user": "root", "ssl_disabled": True}
-    _serve(directory, [*mysqld, "--initialize-insecure"], serve, signal.SIGKILL, lambda: pymysql.connect(**root), cleanup)
-    with pymysql.connect(**root, client_flag=pymysql.constants.CLIENT.MULTI_STATEMENTS) as connection, connection.cursor() as cursor:
-        cursor.execute(f"CREATE DATABASE app; USE app; {schema}")
-    return Database(f"mysql://root@127.0.0.1:{port}/app", lambda **options: pymysql.connect(**root, database="app", **options))
+        _serve(directory, initialize, serve, signal.SIGQUIT, connect, cleanup)
+    elif kind == "mysql":
+        mysqld = ["mysqld", "--no-defaults", f"--datadir={directory}/data", "--skip-log-bin", "--performance-schema=OFF"]
+        serve = [*mysqld, "--bind-address=127.0.0.1", f"--port={port}", "--socket=mysql.sock", "--mysqlx=OFF"]
+        _serve(directory, [*mysqld, "--initialize-insecure"], serve, signal.SIGKILL, connect, cleanup)
+    return directory, port
 
 
 def _serve(directory: Path, initialize: list[str], serve: list[str], stop: int, connect: Callable[[], Any], cleanup: ExitStack) -> None:

@@ -3,7 +3,7 @@ import subprocess
 import threading
 import uuid
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing
+from contextlib import closing
 from decimal import Decimal
 
 import databases
@@ -18,10 +18,9 @@ from carillon import outbox
 
 @pytest.fixture(scope="module", params=["sqlite", "postgresql", "mysql"])
 def database(request):
-    with ExitStack() as cleanup:
-        database = databases.start(request.param, cleanup)
-        database.query("CREATE TABLE effects (name VARCHAR(64))")
-        yield database
+    database = databases.create(request.param, request.config)
+    database.query("CREATE TABLE effects (name VARCHAR(64))")
+    return database
 
 
 @pytest.fixture
@@ -239,3 +238,18 @@ def test_pruning_deletes_only_old_records(database, connection):
         outbox.prune_once(connection, 0)
     assert [outbox.prune_once(connection, days * day) for days in (3, 1)] == [0, 1001]
     assert database.query("SELECT fencing FROM carillon_once") == [(2,)]
+
+
+def test_a_second_call_without_a_key_warns_unless_it_is_strict(database, connection, delivery, caplog):
+    assert carillon.once(connection, effect("debit", 1)) == 1
+    assert not caplog.text
+    assert carillon.once(connection, effect("credit", 2)) == 1
+    assert "once was called again without a key" in caplog.text
+    with pytest.raises(carillon.NonRetryable, match="once was called again without a key"):
+        carillon.once(connection, effect("credit"), strict=True)
+    assert effects(database) == ["debit"]
+
+
+def test_stop_iteration_reaches_the_caller(connection, delivery):
+    with pytest.raises(StopIteration):
+        carillon.once(connection, effect("raised", StopIteration()))

@@ -1,0 +1,47 @@
+"""Adapters for database libraries, used by the module outbox. An adapter serves one call. A library is imported only when it is passed."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from . import dbapi
+from .async_drivers import Asyncpg, AsyncPsycopg
+from .base import Adapter, AsyncAdapter, packages_of
+from .bridge import Inline
+
+
+def for_blocking(connection: object) -> AsyncAdapter:
+    """Returns an adapter whose coroutines never suspend."""
+    adapter = _adapt(connection)
+    if isinstance(adapter, AsyncAdapter):
+        raise TypeError(f"{type(connection).__name__} is an async connection; use enqueue_async, once_async or prune_once_async")
+    return Inline(adapter)
+
+
+def for_async(connection: object) -> AsyncAdapter:
+    adapter = _adapt(connection)
+    if isinstance(adapter, Adapter):
+        raise TypeError(
+            f"{type(connection).__name__} is a blocking connection; call enqueue, once or prune_once in a thread, "
+            "with asyncio.to_thread or Django's sync_to_async"
+        )
+    return adapter
+
+
+def _adapt(connection: Any) -> Adapter | AsyncAdapter:
+    if isinstance(connection, Adapter | AsyncAdapter):
+        return connection
+    packages = packages_of(connection)
+    if "django" in packages and hasattr(connection, "in_atomic_block"):
+        from .django import Django
+
+        return Django(connection)
+    if "sqlalchemy" in packages and not hasattr(connection, "cursor"):  # Its raw connections are those of DB-API.
+        from .sqlalchemy import adapt
+
+        return adapt(connection)
+    if "asyncpg" in packages and hasattr(connection, "fetchrow"):
+        return Asyncpg(connection)
+    if "psycopg" in packages and hasattr(connection, "__aenter__") and hasattr(connection, "cursor"):
+        return AsyncPsycopg(connection)
+    return dbapi.adapt(connection)

@@ -1,0 +1,289 @@
+"""The outbox and once with every database library. test_outbox.py has the rules that do not depend on the library."""
+
+import asyncio
+import contextvars
+import functools
+import inspect
+import sys
+import threading
+import uuid
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AsyncExitStack, closing, suppress
+
+import databases
+import libraries as lib
+import psycopg
+import pytest
+from support import HANG, SOURCE, run
+
+import carillon
+from carillon import outbox
+
+ALCHEMY = (lib.Connection, lib.Session, lib.ScopedSession, lib.AsyncConnection, lib.AsyncSession)
+ALL = (lib.Django, *ALCHEMY, lib.Psycopg, lib.Psycopg2, lib.AsyncPsycopg, lib.Asyncpg, lib.PooledAsyncpg, lib.Custom)
+KINDS = {lib.Django: databases.KINDS, lib.Connection: databases.KINDS, lib.Session: databases.KINDS, lib.Custom: ["sqlite"]}
+JOB = carillon.App().job("a", "'%s :name $1 🔔")
+
+
+def all_except(*excluded):
+    return [library for library in ALL if library not in excluded]
+
+
+@functools.cache
+def shared_database(kind, config, number=0):
+    database = databases.create(kind, config)
+    database.query("CREATE TABLE effects (name VARCHAR(64))")
+    return database
+
+
+def deliver(id=None, attempt=1):
+    lease = {"executionId": id or uuid.uuid4().hex, "jobId": "j", "tenant": "t", "queue": "q", "attempt": attempt, "maxAttempts": 9}
+    carillon.execution.running.set(carillon.Execution({**lease, "fencingNumber": attempt, "nominalTime": "2026-01-01T00:00:00Z"}))
+
+
+def redeliver():
+    deliver(carillon.current().id, carillon.current().attempt + 1)
+
+
+def connected(library, database, body, autocommit=False):
+    async def main():
+        async with AsyncExitStack() as stack:
+            db = library()
+            db.database = database
+            await db.open(database, stack, autocommit)
+            return await body(db)
+
+    return contextvars.copy_context().run(library.run, main())
+
+
+def scenario(*libraries, autocommit=False):
+    """Runs a coroutine as a task's first attempt, with each library on each of its databases. Its later parameters are fixtures."""
+
+    def decorate(function):
+        @pytest.mark.parametrize(("library", "kind"), [(each, kind) for each in libraries for kind in KINDS.get(each, ["postgresql"])])
+        def test(library, kind, request):
+            database = shared_database(kind, request.config)
+            for table in ("effects", "carillon_outbox", "carillon_once"):
+                database.query(f"DELETE FROM {table}")
+            fixtures = [request.getfixturevalue(name) for name in list(inspect.signature(function).parameters)[1:]]
+
+            async def body(db):
+                deliver()
+                await function(db, *fixtures)
+
+            connected(library, database, body, autocommit)
+
+        return test
+
+    return decorate
+
+
+def effects(db):
+    return sorted(name for (name,) in db.database.query("SELECT name FROM effects"))
+
+
+def outbox_size(db):
+    return len(db.database.query("SELECT id FROM carillon_outbox"))
+
+
+@scenario(*ALL)
+async def test_a_job_commits_and_rolls_back_with_the_transaction(db, caplog):
+    with suppress(OSError):
+        async with db.block():
+            await db.enqueue(JOB)
+            raise OSError
+    async with db.block():
+        await db.enqueue(JOB, sequence_key="€")
+        assert outbox_size(db) == 0
+    assert outbox_size(db) == 1 and not caplog.text
+
+
+@scenario(*all_except(lib.Django, lib.Psycopg2), autocommit=True)
+async def test_a_job_outside_a_transaction_is_refused(db):
+    with pytest.raises(RuntimeError, match="needs a transaction"):
+        await db.enqueue(JOB)
+    assert outbox_size(db) == 0
+
+
+@scenario(lib.Django, lib.Psycopg2, autocommit=True)
+async def test_a_job_outside_a_transaction_warns_where_it_was_always_accepted(db, caplog):
+    async with db.block():
+        await db.enqueue(JOB, strict=True)
+    with pytest.raises(RuntimeError, match="needs a transaction"):
+        await db.enqueue(JOB, strict=True)
+    await db.enqueue(JOB)
+    assert outbox_size(db) == 2 and caplog.text.count("needs a transaction") == 1
+
+
+@scenario(*ALL)
+async def test_an_effect_commits_once_until_it_is_pruned(db):
+    with pytest.raises(OSError):
+        await db.once(db.effect("failed", OSError()))
+    assert await db.once(db.effect("first")) == "first"
+    assert await db.prune(3600) == 0
+    redeliver()
+    assert await db.once(db.effect("second")) == "first"
+    assert effects(db) == ["first"]
+    db.database.query("UPDATE carillon_once SET created_at = 0")
+    assert await db.prune(3600) == 1
+    assert not db.database.query("SELECT id FROM carillon_once")
+
+
+@scenario(*all_except(lib.Psycopg))
+async def test_a_second_call_needs_a_key(db):
+    for _ in range(2):
+        await db.once(db.effect("debit"))
+        with pytest.raises(carillon.NonRetryable, match="without a key"):
+            await db.once(db.effect("credit"))
+        await db.once(db.effect("fee"), key="fee")
+        redeliver()
+    assert effects(db) == ["debit", "fee"]
+
+
+@scenario(lib.Session)
+async def test_each_database_may_have_a_call_without_a_key(db, kind, pytestconfig):
+    other = shared_database(kind, pytestconfig, 1)
+    for _ in range(2):
+        await db.once(db.effect("same"))
+        with closing(other.connect()) as connection:
+            carillon.once(connection, lambda cursor: "same", strict=True)
+        for database in (db.database, other):
+            database.query("UPDATE carillon_once SET created_at = 1")
+        redeliver()
+
+
+@scenario(*all_except(lib.Psycopg2))
+async def test_once_joins_a_transaction_block(db):
+    with suppress(OSError):
+        async with db.block():
+            await db.once(db.effect("rolled back with the block"))
+            raise OSError
+    async with db.block():
+        await db.once(db.effect("before"), key="before")
+        with pytest.raises(OSError):
+            await db.once(db.effect("failed", OSError()))
+        await db.once(db.effect("joined"))
+        assert effects(db) == []
+    redeliver()
+    async with db.block():
+        assert await db.once(db.effect("again")) == "joined"
+        await db.enqueue(JOB)
+    assert effects(db) == ["before", "joined"] and outbox_size(db) == 1
+
+
+@scenario(*ALCHEMY, lib.Psycopg2, lib.AsyncPsycopg)
+async def test_once_refuses_a_transaction_that_may_never_commit(db):
+    await db.enqueue(JOB)
+    with pytest.raises(RuntimeError, match="has one open"):
+        await db.once(db.effect("lost"))
+    assert outbox_size(db) == 0
+
+
+@scenario(lib.Connection)
+async def test_a_session_follows_the_transaction_of_its_connection(db):
+    def apply():
+        with lib.orm.Session(db.target) as session:
+            carillon.once(session, lambda session: session.add(lib.MappedEffect(name="joined")))
+
+    db.target.begin()
+    with pytest.raises(RuntimeError, match="has one open"):
+        apply()
+    db.target.rollback()
+    with db.target.begin():
+        apply()
+    assert effects(db) == ["joined"]
+
+
+@scenario(*ALCHEMY, autocommit=True)
+async def test_once_refuses_an_engine_without_transactions(db):
+    with pytest.raises(RuntimeError, match="AUTOCOMMIT"):
+        await db.once(db.effect("unprotected"))
+
+
+@scenario(lib.Django)
+async def test_django_cannot_drop_the_effect_silently(db):
+    async def abandon(cursor):
+        db.target.set_rollback(True)
+
+    with pytest.raises(lib.transaction.TransactionManagementError):
+        await db.once(abandon)
+    db.target.set_autocommit(False)
+    with pytest.raises(RuntimeError, match="autocommit mode"):
+        await db.once(db.effect("lost"))
+
+
+@scenario(lib.AsyncPsycopg)
+async def test_a_rollback_that_psycopg_swallows_is_a_failure(db):
+    with pytest.raises(RuntimeError, match="rolled back"):
+        await db.once(db.effect("lost", psycopg.Rollback()))
+
+
+@scenario(*ALL)
+async def test_changes_after_a_rollback_are_discarded_or_not_retried(db):
+    async def recover(handle):
+        await db.sql(handle, "ROLLBACK")
+        await db.add(handle, "unrecorded")
+
+    with pytest.raises(Exception, match="rolled back while") as raised:
+        await db.once(recover)
+    assert raised.type is carillon.NonRetryable or effects(db) == []
+
+
+@scenario(*ALL)
+async def test_racing_deliveries_apply_one_effect(db):
+    id, together = carillon.current().id, threading.Barrier(3)
+
+    async def race(attempt, own):
+        deliver(id, attempt)
+        together.wait(HANG)
+        return await own.once(own.effect(str(attempt)))
+
+    with ThreadPoolExecutor(3) as pool:
+        results = list(pool.map(lambda attempt: connected(type(db), db.database, functools.partial(race, attempt)), (1, 2, 3)))
+    assert results == effects(db) * 3
+
+
+@scenario(lib.Session)
+async def test_a_record_that_is_newer_than_the_snapshot_is_read(db):
+    async with db.block():
+        db.target.execute(lib.sqlalchemy.text("SELECT id FROM carillon_once")).all()
+        with closing(db.database.connect()) as other:
+            carillon.once(other, lambda cursor: "winner", key="k")
+        assert await db.once(db.effect("loser"), key="k") == "winner"
+
+
+@scenario(lib.AsyncSession, lib.AsyncConnection, lib.AsyncPsycopg, lib.Asyncpg)
+async def test_cancellation_rolls_back(db):
+    async def cancelled(handle):
+        await db.add(handle, "cancelled")
+        asyncio.current_task().cancel()
+        await asyncio.Event().wait()
+
+    with pytest.raises(asyncio.CancelledError):
+        await asyncio.create_task(db.once(cancelled))
+    await db.once(db.effect("retried"))
+    assert effects(db) == ["retried"]
+
+
+@scenario(lib.PooledAsyncpg)
+async def test_a_pool_serves_once_but_not_the_outbox(db):
+    db.target = db.pool
+    results = await asyncio.gather(db.once(db.effect("a")), db.once(db.effect("b")), return_exceptions=True)
+    assert {type(result) for result in results} == {str, carillon.NonRetryable} and len(effects(db)) == 1
+    with pytest.raises(RuntimeError, match="needs a transaction"):
+        await db.enqueue(JOB)
+
+
+@scenario(lib.AsyncSession)
+async def test_the_wrong_kind_of_connection_is_explained(db):
+    with pytest.raises(TypeError, match="use enqueue_async"):
+        outbox.enqueue(db.target, JOB)
+    with pytest.raises(TypeError, match="is a blocking connection"):
+        await outbox.enqueue_async(db.target.sync_session, JOB)
+    with pytest.raises(TypeError, match="not AsyncEngine"):
+        await outbox.enqueue_async(db.target.bind, JOB)
+
+
+def test_no_library_is_imported_unless_it_is_used():
+    modules = run(sys.executable, "-B", "-c", "import carillon, sys; print(*sys.modules)", cwd=SOURCE).split()
+    assert not {"django", "sqlalchemy", "psycopg", "psycopg2", "asyncpg", "pymysql"} & set(modules)

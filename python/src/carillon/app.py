@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, ov
 
 from . import _values
 from ._settings import ClientOptions
+from ._signature import Signature
 from ._wire import Message
 from .client import Client, JobHandle
 from .execution import Execution
@@ -61,7 +62,7 @@ class Task(Generic[P, R, Returned]):
         self.app = app
         self.name = name
         self.function = function
-        self._signature = _values.Signature(name, function)
+        self._signature = Signature(name, function)
         self._options = options
 
     def __repr__(self) -> str:
@@ -82,7 +83,7 @@ class Task(Generic[P, R, Returned]):
         return changed
 
     def job(self, /, *args: P.args, **kwargs: P.kwargs) -> Job[R]:
-        """Prepares a call without enqueueing it. Raises TypeError if the arguments do not fit the task, or are not JSON."""
+        """Prepares a call without enqueueing it. Raises TypeError if the arguments do not fit the task, or would arrive changed."""
         spec = job_spec(self.name, self._signature.encode(args, kwargs), self._options)
         return Job(self.app, spec, self._options.get("idempotency_key"), self._signature.hint("return"))
 
@@ -98,6 +99,8 @@ class Task(Generic[P, R, Returned]):
 
         A sole parameter receives the step's whole payload. Several parameters, or keyword-only ones, receive the members of an object.
         """
+        if "payload" in options:
+            self._signature.check_step(options["payload"])
         return make_step(self.name if name is None else name, self.name, {**self._options, "queue": self.queue}, options)
 
 

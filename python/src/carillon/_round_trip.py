@@ -1,0 +1,212 @@
+"""Compares a value with what its receiver will decode, so that none changes silently."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import enum
+import logging
+import typing
+from collections.abc import Iterable, Iterator
+from datetime import datetime, timedelta
+from decimal import Decimal
+from typing import Any, NamedTuple
+
+from ._hints import field_hints, is_model, is_union, origin_of, resolve
+from ._values import SCALARS, convert, encode, parse, union_members
+
+log = logging.getLogger("carillon")
+
+_MAX_WARNINGS = 1000
+_warned: set[tuple[str, str]] = set()
+
+UNION_ADVICE = "members of its union have the same JSON form; declare one type, or give each class a Literal field that tells them apart"
+_UNDECLARED_ADVICE = "annotate it with a type that its module has at run time, not only under TYPE_CHECKING"
+
+
+class _Severity(enum.IntEnum):
+    CONVERTED = 0
+    """It becomes the declared type, as a tuple does for list[int]."""
+    UNDECLARED = 1
+    """No annotation can restore it. Programs may rely on its JSON form."""
+    CHANGED = 2
+
+
+class _Difference(NamedTuple):
+    severity: _Severity
+    path: str
+    sent: Any
+    received: Any
+    advice: str = "declare its exact type, or pass a value that JSON preserves"
+
+    def summary(self) -> str:
+        """Names only types, because values may be secret."""
+        sent, received = type(self.sent).__name__, type(self.received).__name__
+        change = "would arrive with another value" if sent == received else f"is {sent}, but would arrive as {received}"
+        return f"{change}: {self.advice}"
+
+
+def check(sent: Any, received: Any, hint: Any, path: str, owner: str, *, allow_json_form: bool = False) -> None:
+    """Raises TypeError if a value would change, and warns if it only lacks an annotation."""
+    difference = _compare(sent, received, hint, path)
+    if not difference or difference.severity is _Severity.CONVERTED:
+        return
+    is_json_form = type(difference.received) in (*SCALARS, list, dict) and type(difference.received) is not type(difference.sent)
+    message = f"{difference.path} {difference.summary()}"
+    if difference.severity is _Severity.CHANGED and not (allow_json_form and is_json_form):
+        raise TypeError(message)
+    warn_once(owner, path, message)
+
+
+def encode_result(value: object, hint: Any, owner: str) -> bytes:
+    """Returns a result as JSON. Raises TypeError if it is not JSON, or would be read as another value.
+
+    The work is done by now, so this refuses less than an enqueue does: another reader may need only the JSON form.
+    """
+    name = f"the result of {owner}"
+    data = encode(value, name)
+    if value is None or (type(value) in SCALARS and (hint is Any or hint is type(value))):
+        return data
+    try:
+        received = convert(parse(data, name), hint, name)
+    except Exception:  # A reader that uses the annotation gets this error.
+        return data
+    with contextlib.suppress(RecursionError):
+        check(value, received, hint, "the result", owner, allow_json_form=True)
+    return data
+
+
+def warn_once(owner: str, path: str, message: str) -> None:
+    if (owner, path) not in _warned:
+        if len(_warned) >= _MAX_WARNINGS:
+            _warned.clear()
+        _warned.add((owner, path))
+        log.warning("%s: %s", owner, message)
+
+
+def readings(plain: Any, union: Any) -> Iterator[tuple[Any, Any]]:
+    """Yields each member of a union that accepts a JSON value, with the value that it makes. A receiver uses the first."""
+    for member in union_members(plain, union):
+        try:
+            value = convert(plain, member, "")
+        except Exception:  # A constructor may raise anything for another class's data.
+            continue
+        yield member, value
+
+
+def _worst(differences: Iterable[_Difference | None]) -> _Difference | None:
+    return max(filter(None, differences), key=lambda difference: difference.severity, default=None)
+
+
+def _compare(sent: Any, received: Any, hint: Any, path: str) -> _Difference | None:
+    if type(sent) is type(received) and type(sent) in SCALARS and sent == received:
+        return None
+    if is_union(hint := resolve(hint)):
+        return _compare_union(sent, received, hint, path)
+    return _worst([_compare_types(sent, received, hint, path), *_compare_contents(sent, received, hint, path)])
+
+
+def _compare_union(sent: Any, received: Any, hint: Any, path: str) -> _Difference | None:
+    members = [member for member in typing.get_args(hint) if member is not type(None)]
+    if len(members) == 1:
+        return _compare(sent, received, members[0], path)
+    candidates = readings(_json_form(sent), hint)
+    chosen, _ = next(candidates, (Any, None))
+    if (difference := _compare(sent, received, chosen, path)) and resolve(chosen) is not Any:
+        for member, value in candidates:
+            if (type(value) is type(sent) is not type(received)) or not _compare(sent, value, member, path):
+                return difference._replace(severity=_Severity.CHANGED, advice=UNION_ADVICE)
+    return difference
+
+
+def _compare_types(sent: Any, received: Any, hint: Any, path: str) -> _Difference | None:
+    if type(sent) is type(received):
+        return None
+    if hint is Any:
+        needs_annotation = isinstance(sent, timedelta) or is_model(type(sent))  # No release has sent these in their JSON form.
+        return _Difference(_Severity.CHANGED if needs_annotation else _Severity.UNDECLARED, path, sent, received, _UNDECLARED_ADVICE)
+    other_class = all(
+        isinstance(value, enum.Enum) or dataclasses.is_dataclass(value) or is_model(type(value)) for value in (sent, received)
+    )
+    rounded = isinstance(sent, int) and isinstance(received, float) and sent != received
+    return _Difference(_Severity.CHANGED if other_class or rounded else _Severity.CONVERTED, path, sent, received)
+
+
+def _compare_contents(sent: Any, received: Any, hint: Any, path: str) -> Iterator[_Difference | None]:
+    if is_model(type(sent)):
+        if type(sent) is type(received):
+            yield from _compare_models(sent, received, path)
+    elif dataclasses.is_dataclass(sent) or dataclasses.is_dataclass(received):
+        yield from _compare_fields(sent, received, hint, path)
+    elif isinstance(sent, dict) and isinstance(received, dict):
+        yield from _compare_dicts(sent, received, hint, path)
+    elif all(isinstance(value, list | tuple | set | frozenset) for value in (sent, received)):
+        yield from _compare_items(sent, received, hint, path)
+    elif type(sent) is type(received) and not _equal(sent, received):
+        yield _Difference(_Severity.CHANGED, path, sent, received)
+
+
+def _compare_models(sent: Any, received: Any, path: str) -> Iterator[_Difference]:
+    """A model has already converted its fields, so any difference is a change."""
+    for name in (*type(sent).model_fields, "model_extra"):
+        if difference := _compare(getattr(sent, name, None), getattr(received, name, None), Any, f"{path}.{name}"):
+            yield difference._replace(severity=_Severity.CHANGED, advice=f"{type(sent).__name__} does not restore it from its own JSON")
+
+
+def _compare_fields(sent: Any, received: Any, hint: Any, path: str) -> Iterator[_Difference | None]:
+    """One of the two may be a dict."""
+    hints, before, after = field_hints(hint), _fields(sent), _fields(received)
+    for name, value in before.items():
+        if name in after:
+            yield _compare(value, after[name], hints.get(name, Any), f"{path}.{name}")
+    for field in dataclasses.fields(sent) if type(sent) is type(received) else ():
+        values = getattr(sent, field.name, None), getattr(received, field.name, None)
+        if not field.init and field.compare and not _equal(*values):
+            yield _Difference(_Severity.UNDECLARED, f"{path}.{field.name}", *values, "a field with init=False is not sent")
+
+
+def _fields(value: Any) -> dict[str, Any]:
+    if dataclasses.is_dataclass(value):
+        return {field.name: getattr(value, field.name) for field in dataclasses.fields(value) if field.init}
+    return value if isinstance(value, dict) else {}
+
+
+def _compare_dicts(sent: dict[Any, Any], received: dict[Any, Any], hint: Any, path: str) -> Iterator[_Difference | None]:
+    if len(sent) != len(received):
+        yield _Difference(_Severity.CHANGED, path, sent, received, "its keys must also differ as JSON strings")
+        return
+    fields = field_hints(hint) if hasattr(origin_of(hint), "__required_keys__") else {}
+    key_hint, item_hint = (not fields and typing.get_args(hint)) or (Any, Any)
+    for key, new_key in zip(sent, received, strict=True):
+        difference = _compare(key, new_key, key_hint, f"a key of {path}")
+        if difference and type(key) in typing.get_args(resolve(key_hint)):  # Every key is a string, even for int | str.
+            difference = difference._replace(severity=_Severity.CHANGED, advice=UNION_ADVICE)
+        yield difference
+        yield _compare(sent[key], received[new_key], fields.get(key, item_hint), f"{path}[{key!r}]")
+
+
+def _compare_items(sent: Any, received: Any, hint: Any, path: str) -> Iterator[_Difference | None]:
+    hints = typing.get_args(hint) or (Any, ...)
+    by_position = origin_of(hint) is tuple and hints[-1] is not ...
+    items = sorted(sent, key=repr) if isinstance(sent, set | frozenset) else sent
+    if isinstance(received, set | frozenset):  # It has no order by which to pair the items.
+        equals = {item: item for item in received} if isinstance(sent, set | frozenset) else {}
+        received = [equals[item] if equals and item in equals else convert(_json_form(item), hints[0], path) for item in items]
+    if len(items) != len(received):
+        yield _Difference(_Severity.CHANGED, path, sent, received)
+        return
+    for index, item in enumerate(items):
+        yield _compare(item, received[index], hints[index if by_position else 0], f"{path}[{index}]")
+
+
+def _equal(sent: Any, received: Any) -> bool:
+    if isinstance(sent, datetime | Decimal) and str(sent) == str(received):  # NaN and times in a repeated hour equal no copy.
+        return True
+    try:
+        return bool(sent == received)
+    except (ValueError, TypeError):  # such as an array
+        return False
+
+
+def _json_form(value: Any) -> Any:
+    return parse(encode(value, "a value"), "a value")

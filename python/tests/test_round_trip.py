@@ -1,0 +1,260 @@
+"""Has no `from __future__ import annotations`, so that it tests each Python version's own evaluation of them."""
+
+import base64
+import enum
+import json
+import sys
+import uuid
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from datetime import date, datetime, timedelta
+from decimal import Decimal
+from typing import Any, Generic, Literal, TypedDict, TypeVar
+from uuid import UUID
+from zoneinfo import ZoneInfo
+
+import pydantic
+import pytest
+
+import carillon
+from carillon import _results, _values, _wire
+
+T = TypeVar("T")
+ID = UUID(int=1)
+DAY = date(2026, 1, 1)
+
+
+@dataclass(frozen=True)
+class Charge:
+    cents: int
+
+
+@dataclass(frozen=True)
+class Refund:
+    cents: int
+
+
+class Tip(Charge):
+    pass
+
+
+@dataclass
+class Credit:
+    cents: int
+    kind: Literal["credit"] = "credit"
+
+
+@dataclass
+class Debit:
+    cents: int
+    kind: Literal["debit"] = "debit"
+
+
+@dataclass
+class Box(Generic[T]):
+    item: T
+
+
+@dataclass
+class Doubled:
+    cents: int
+
+    def __post_init__(self):
+        self.cents *= 2
+
+
+@dataclass
+class Stamped:
+    id: UUID = field(init=False, default_factory=uuid.uuid4)
+
+
+class Entry(TypedDict):
+    event: Charge | Refund
+
+
+Color = enum.Enum("Color", {"RED": "red"}, type=str)
+Alarm = enum.Enum("Alarm", {"RED": "red"})
+
+
+class Invoice(pydantic.BaseModel, strict=True, extra="forbid"):
+    due: date = pydantic.Field(alias="dueOn")
+    terms: timedelta = timedelta(days=30)
+    ids: set[UUID] = {ID}
+    note: Any = None
+
+
+class Reminder(Invoice):
+    pass
+
+
+class Login(pydantic.BaseModel):
+    password: pydantic.SecretStr
+
+
+def task_for(hint):
+    def function(x: hint) -> hint: ...
+
+    return carillon.App().task(name=uuid.uuid4().hex)(function)
+
+
+def deliver(task, *args):
+    return task._signature.decode(base64.b64decode(task.job(*args).spec["payload"]))
+
+
+@pytest.mark.parametrize(
+    ("hint", "value"),
+    [
+        (Charge | Refund, Charge(5)),
+        (list[Credit | Debit], [Debit(5), Credit(5)]),
+        (UUID | str, str(ID)),
+        (int | UUID, ID),
+        (date | datetime, datetime(2026, 1, 1)),
+        (Box[list[Decimal]], Box([Decimal("0.10")])),
+        (frozenset[tuple[int, date]], frozenset({(1, DAY)})),
+        (dict[int, Color], {1: Color.RED}),
+        (Decimal, Decimal("NaN")),
+        (list[timedelta], [timedelta.min, timedelta.max, timedelta(0), timedelta(seconds=100), -timedelta.resolution]),
+        (list[Invoice] | None, [Invoice(dueOn=DAY)]),
+        (pydantic.RootModel[list[date]], pydantic.RootModel[list[date]]([DAY])),
+    ],
+)
+def test_a_declared_value_arrives_unchanged(hint, value, caplog):
+    task = task_for(hint)
+    assert repr(deliver(task, value)["x"]) == repr(value)
+    assert repr(_results.result_of({"result": _wire.to_base64(task._signature.encode_result(value))}, hint, "job")) == repr(value)
+    assert not caplog.text
+
+
+@pytest.mark.parametrize(
+    ("hint", "value", "text"),
+    [
+        (float | Decimal, 1, "1"),
+        (str | Sequence[int], (1, 2), "[1,2]"),
+        (set[int], [1, 1], "[1,1]"),
+        (str, Color.RED, '"red"'),
+        (str | None, ID, f'"{ID}"'),
+        (UUID, str(ID), f'"{ID}"'),
+        (Charge, {"cents": 5}, '{"cents":5}'),
+        (dict[str, int], Charge(5), '{"cents":5}'),
+        (datetime, datetime(2026, 10, 25, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Berlin")), '"2026-10-25T02:30:00+01:00"'),
+        (timedelta, timedelta(seconds=90.5), '"PT90.5S"'),
+    ],
+)
+def test_a_value_that_becomes_the_declared_type_keeps_its_bytes(hint, value, text, caplog):
+    assert base64.b64decode(task_for(hint).job(value).spec["payload"]).decode() == f'{{"x":{text}}}'
+    assert not caplog.text
+
+
+@pytest.mark.parametrize(
+    ("hint", "value", "message"),
+    [
+        (Charge | Refund, Refund(5), "x is Refund, but would arrive as Charge: members of its union"),
+        (dict[str, list[Charge | Refund]], {"a": [Refund(5)]}, "x['a'][0] is Refund"),
+        (set[Charge | Refund], {Charge(5), Refund(5)}, "is Refund"),
+        (Box[Charge | Refund], Box(Refund(5)), "x.item is Refund"),
+        (Entry, {"event": Refund(5)}, "x['event'] is Refund"),
+        (Charge, Refund(5), "x is Refund"),
+        (Charge | None, Tip(5), "x is Tip"),
+        (Charge | dict, Charge(5), "would arrive as dict"),
+        (Charge | dict[str, int], {"cents": 5}, "x is dict"),
+        (str | UUID, ID, "x is UUID, but would arrive as str"),
+        (list[str] | list[UUID], [ID], "x[0] is UUID"),
+        (str | Color, Color.RED, "x is Color"),
+        (Color | Alarm, Alarm.RED, "x is Alarm"),
+        (datetime | date, DAY, "x is date"),
+        (dict[int | str, int], {1: 1}, "a key of x is int"),
+        (dict, {1: 1, "1": 2}, "keys must also differ"),
+        (float, 2**53 + 1, "x is int"),
+        (Doubled, Doubled(1), "x.cents would arrive with another value"),
+        (Invoice, Reminder(dueOn=DAY), "x is Reminder"),
+        (Invoice, Invoice(dueOn=DAY, note=ID), "x.note is UUID"),
+        (Login, Login(password="secret"), "x.password would arrive with another value"),
+        (Any, Invoice(dueOn=DAY), "annotate it"),
+        (Any, [ID, timedelta(1)], "x[1] is timedelta"),
+    ],
+)
+def test_a_value_that_would_change_is_refused(hint, value, message):
+    task = task_for(hint)
+    for send in (task.job, lambda value: task.step(payload=value)):
+        with pytest.raises(TypeError) as raised:
+            send(value)
+        assert message in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    ("hint", "value", "message"),
+    [
+        (Any, (1, 2), "x is tuple, but would arrive as list"),
+        ("OnlyForTypeCheckers", Decimal(1), "x is Decimal, but would arrive as str"),
+        (dict[str, Any] | str, {"id": ID}, "x['id'] is UUID"),
+        (dict, {1: 2}, "a key of x is int"),
+        (Box, Box(DAY), "x.item is date"),
+        (Stamped, Stamped(), "init=False"),
+    ],
+)
+def test_an_undeclared_value_is_sent_with_one_warning(hint, value, message, caplog):
+    task = task_for(hint)
+    assert task.job(value) == task.job(value)
+    assert caplog.text.count(message) == 1
+
+
+def test_a_name_for_type_checkers_affects_only_its_own_annotation(caplog):
+    names = {"date": date, "dataclass": dataclass, "__name__": __name__}
+    missing = "Missing" if sys.version_info >= (3, 14) else "'Missing'"
+    exec(f"@dataclass\nclass Line:\n a: {missing}\n b: date\ndef pay(a: {missing}, line: Line) -> list[{missing}]: ...", names)
+    line = names["Line"](1, DAY)
+    assert deliver(carillon.App().task(names["pay"]), Decimal(1), line) == {"a": "1", "line": line}
+    assert "TYPE_CHECKING" in caplog.text
+
+
+def test_a_type_alias_is_followed():
+    from typing_extensions import TypeAliasType
+
+    events = TypeAliasType("Events", list[T], type_params=(T,))[TypeAliasType("Event", Charge | Refund)]
+    assert deliver(task_for(events), [Charge(5)]) == {"x": [Charge(5)]}
+    with pytest.raises(TypeError, match="is Refund"):
+        task_for(events).job([Refund(5)])
+
+
+def test_a_result_is_refused_only_if_it_would_be_read_as_another_value(caplog):
+    with pytest.raises(TypeError, match="the result is Refund"):
+        task_for(Charge | Refund)._signature.encode_result(Refund(5))
+    assert task_for(int)._signature.encode_result("a") == b'"a"'
+    assert task_for(str | date)._signature.encode_result(DAY) == b'"2026-01-01"'
+    assert "the result is date" in caplog.text
+
+
+def test_a_step_warns_of_a_payload_that_fits_several_classes(caplog):
+    task_for(Credit | Debit)._signature.decode_step(b'{"cents":5,"kind":"debit"}')
+    assert not caplog.text
+    task_for(Charge | Refund)._signature.decode_step(b'{"cents":5}')
+    assert "x is read as Charge" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("hint", "arguments", "unknown"),
+    [
+        (int, {"renamed": 1}, True),
+        (list[Charge], {"x": [{"cents": 1, "new": 1}]}, True),
+        (Color | int, {"x": "blue"}, True),
+        (dict[Color, int], {"x": {"blue": 1}}, True),
+        (Credit | Debit, {"x": {"cents": 1, "kind": "new"}}, True),
+        (Invoice, {"x": {"dueOn": "2026-01-01", "new": 1}}, True),
+        (int, {}, False),
+        (Color, {"x": 1}, False),
+        (int | str, {"x": []}, False),
+        (Credit | Debit, {"x": {"kind": "debit", "cents": "1"}}, False),
+        (Invoice, {"x": {"dueOn": []}}, False),
+        (timedelta, {"x": "PT"}, False),
+    ],
+)
+def test_what_a_newer_task_could_know_is_distinct_from_a_wrong_type(hint, arguments, unknown):
+    with pytest.raises(TypeError) as raised:
+        task_for(hint)._signature.decode(json.dumps(arguments).encode())
+    assert isinstance(raised.value, _values.UnknownArgument) == unknown
+
+
+def test_the_reason_for_an_unavailable_result_is_one_line_of_500_bytes():
+    assert _wire.unavailable_result("a\n" + "é" * 250).decode() == f"[carillon: result unavailable: a {'é' * 249}]"
+    with pytest.raises(carillon.ResultUnavailable, match=r"unavailable: why$"):
+        _results.result_of({"result": _wire.to_base64(_wire.unavailable_result("why"))}, Any, "job")

@@ -12,6 +12,8 @@ import threading
 from collections.abc import Coroutine
 from typing import Any, TypeVar
 
+from . import _gevent
+
 T = TypeVar("T")
 
 _lock = threading.Lock()
@@ -29,15 +31,23 @@ if hasattr(os, "register_at_fork"):
 
 
 def _loop() -> asyncio.AbstractEventLoop:
-    with _lock:
-        if os.getpid() not in _loops:
-            loop = _loops[os.getpid()] = asyncio.new_event_loop()
-            threading.Thread(target=loop.run_forever, name="carillon-client", daemon=True).start()
-        return _loops[os.getpid()]
+    if os.getpid() not in _loops:
+        with _lock:
+            if os.getpid() not in _loops:
+                _loops[os.getpid()] = _gevent.start_loop() if _gevent.is_active() else _start_loop()
+    return _loops[os.getpid()]
+
+
+def _start_loop() -> asyncio.AbstractEventLoop:
+    loop = asyncio.new_event_loop()
+    threading.Thread(target=loop.run_forever, name="carillon-client", daemon=True).start()
+    return loop
 
 
 def run(call: Coroutine[Any, Any, T]) -> T:
     """Runs a coroutine on the loop, and blocks until it has ended."""
+    if _gevent.is_active():
+        return _gevent.run(call, _loop())
     future = asyncio.run_coroutine_threadsafe(call, _loop())
     try:
         return future.result()

@@ -4,21 +4,27 @@ from __future__ import annotations
 
 import asyncio
 import time
+from datetime import datetime
 
 from ._connection import Connection, backoff, mark_ambiguous
 from ._sequences import SequenceId, failed_sequences, send_in_order, to_retry
-from ._wire import Message, batches, new_job_id, new_key
+from ._wire import Message, batches, new_job_id, new_key, timestamp
 from .errors import CarillonError
 from .options import revision_needed
 
 _MAX_BATCH_BYTES = 4 << 20
 
 
-def create_request(spec: Message, idempotency_key: str | None) -> Message:
+def create_request(spec: Message, idempotency_key: str | None, create_before: datetime | None) -> Message:
     """Returns a CreateJobRequest that is safe to repeat."""
     if idempotency_key is None and not spec.keys() & {"id", "uniqueKey", "debounceKey"}:
         spec = {**spec, "id": new_job_id()}
-    return {"job": spec, "idempotencyKey": idempotency_key or new_key()}
+    deadline = {"createBefore": timestamp("create_before", create_before)} if create_before else {}
+    return {"job": spec, "idempotencyKey": idempotency_key or new_key(), **deadline}
+
+
+def request_revision(request: Message) -> tuple[int, str]:
+    return (3, "create_before") if "createBefore" in request else revision_needed(request["job"])
 
 
 async def create_many(connection: Connection, requests: list[Message]) -> list[Message | CarillonError]:
@@ -48,7 +54,7 @@ async def _create_batch(connection: Connection, requests: list[Message], failed:
         ambiguous = ambiguous or not error.not_applied
 
     async def send(items: list[Message]) -> Message:
-        revision = max(revision_needed(item["job"]) for item in items)
+        revision = max(map(request_revision, items))
         timeout = deadline - time.monotonic()
         return await connection.call("JobService/BatchCreateJobs", {"items": items}, timeout=timeout, revision=revision, on_retry=record)
 

@@ -10,12 +10,12 @@ import math
 import re
 import ssl
 import time
-import urllib.request
 from typing import Any, NamedTuple
 
 import httpx
 
-from ._settings import Settings, is_loopback
+from ._proxy import proxy_for
+from ._settings import Settings
 from ._wire import Message, parse_duration
 from .errors import CarillonError
 
@@ -104,7 +104,7 @@ class Node:
         self._tls = settings.tls_context() if url.startswith("https:") else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         # The bare transport neither follows redirects, which would carry the token along, nor logs every request.
         self._transport = httpx.AsyncHTTPTransport(
-            verify=self._tls, proxy=_proxy_for(url), limits=httpx.Limits(max_connections=None, max_keepalive_connections=32)
+            verify=self._tls, proxy=proxy_for(url), limits=httpx.Limits(max_connections=None, max_keepalive_connections=32)
         )
 
     async def close(self) -> None:
@@ -202,14 +202,6 @@ def item_error(item: Message) -> CarillonError:
     """Converts the error of one item of a batch."""
     hint = parse_duration(item["retryAfter"]) if "retryAfter" in item else None
     return CarillonError(item.get("code", "unknown"), item.get("message", ""), not_applied=hint is not None, retry_after=hint)
-
-
-def _proxy_for(url: str) -> str | None:
-    scheme, _, rest = url.partition("://")
-    if is_loopback(url) or urllib.request.proxy_bypass(rest.partition("/")[0]):
-        return None
-    proxy = urllib.request.getproxies().get(scheme)
-    return f"http://{proxy}" if proxy and "://" not in proxy else proxy
 
 
 def _interpret(response: httpx.Response, url: str, request_bytes: int) -> Response:

@@ -7,6 +7,7 @@ import functools
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from dataclasses import dataclass, field
+from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, overload
 
 from . import _values
@@ -36,6 +37,7 @@ class Job(Generic[R_co]):
     """The API's JobSpec."""
     idempotency_key: str | None
     result_type: Any = field(repr=False)
+    create_before: datetime | None = field(default=None, repr=False)
 
     def enqueue(self) -> JobHandle[R_co]:
         return self.app.client.enqueue(self)
@@ -85,7 +87,7 @@ class Task(Generic[P, R, Returned]):
     def job(self, /, *args: P.args, **kwargs: P.kwargs) -> Job[R]:
         """Prepares a call without enqueueing it. Raises TypeError if the arguments do not fit the task, or would arrive changed."""
         spec = job_spec(self.name, self._signature.encode(args, kwargs), self._options)
-        return Job(self.app, spec, self._options.get("idempotency_key"), self._signature.hint("return"))
+        return Job(self.app, spec, self._options.get("idempotency_key"), self._signature.hint("return"), self._options.get("create_before"))
 
     def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]:
         """Enqueues a call, and returns when it is stored durably."""
@@ -159,7 +161,7 @@ class App:
         """Prepares a job whose handler is in another program or language."""
         merged = merge_options(self._defaults, options)
         spec = job_spec(kind, _values.encode(argument, f"the argument of {kind}"), merged)
-        return Job(self, spec, merged.get("idempotency_key"), Any)
+        return Job(self, spec, merged.get("idempotency_key"), Any, merged.get("create_before"))
 
     def step(self, name: str, **options: Unpack[StepOptions]) -> Step:
         """Returns a workflow step whose handler has the same name, in another program or language. Its defaults are the workflow's."""
@@ -171,7 +173,7 @@ class App:
             raise TypeError("a workflow takes one or more steps, such as task.step() returns, as separate arguments")
         merged = merge_options(self._defaults, options)
         spec = job_spec(None, b"" if payload is None else _values.encode(payload, "the payload of the workflow"), merged)
-        return Job(self, {**spec, "steps": [step.spec for step in steps]}, merged.get("idempotency_key"), Any)
+        return Job(self, {**spec, "steps": [step.spec for step in steps]}, merged.get("idempotency_key"), Any, merged.get("create_before"))
 
     def enqueue_many(self, jobs: Iterable[Job[R]]) -> list[JobHandle[R]]:
         """Enqueues any number of jobs in batches. If some fail, it raises BatchError, which has the outcome of each."""

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from . import _background, _waiting
 from ._connection import Connection
-from ._creates import create_many, create_request
+from ._creates import create_many, create_request, request_revision
 from ._results import result_of, state_of
 from ._settings import ClientOptions, Settings
 from ._wire import Duration, Message, duration, new_key, seconds
@@ -54,8 +54,8 @@ class AsyncClient:
 
     async def enqueue(self, job: Job[R]) -> JobHandle[R]:
         """Returns when the job is stored durably."""
-        request, revision = create_request(job.spec, job.idempotency_key), revision_needed(job.spec)
-        receipt = await self._run(lambda connection: connection.call("JobService/CreateJob", request, revision=revision))
+        request = create_request(job.spec, job.idempotency_key, job.create_before)
+        receipt = await self._run(lambda connection: connection.call("JobService/CreateJob", request, revision=request_revision(request)))
         return JobHandle(self, receipt, job.result_type)
 
     async def enqueue_many(self, jobs: Iterable[Job[R]]) -> list[JobHandle[R]]:
@@ -64,7 +64,7 @@ class AsyncClient:
         The jobs of a sequence are created in order. After one has failed, the later ones of its sequence fail too.
         """
         jobs = list(jobs)
-        requests = [create_request(job.spec, job.idempotency_key) for job in jobs]
+        requests = [create_request(job.spec, job.idempotency_key, job.create_before) for job in jobs]
         receipts = await self._run(lambda connection: create_many(connection, requests))
         results: list[JobHandle[Any] | CarillonError] = [
             receipt if isinstance(receipt, CarillonError) else JobHandle(self, receipt, job.result_type)
@@ -77,8 +77,9 @@ class AsyncClient:
 
     async def schedule(self, id: str, job: Job[Any], **recurrence: Unpack[Recurrence]) -> None:
         """Creates or updates the recurring job with this id. Repeating it changes nothing, so a program can call it at every start."""
-        request = {"id": id, "job": recurring_spec(job.spec, recurrence), "idempotencyKey": new_key()}
-        await self._run(lambda connection: connection.call("JobService/PutJob", request, revision=revision_needed(job.spec)))
+        spec = recurring_spec(job.spec, recurrence)
+        request = {"id": id, "job": spec, "idempotencyKey": new_key()}
+        await self._run(lambda connection: connection.call("JobService/PutJob", request, revision=revision_needed(spec)))
 
     async def delete(self, id: str, *, tenant: str | None = None) -> None:
         """Deletes a job, cancels its pending runs and asks workers to stop its running ones."""

@@ -9,6 +9,7 @@ from typing import Any, Literal, TypedDict, get_args, get_type_hints
 
 from ._wire import HANDLER_HEADER, Duration, Message, duration, timestamp, to_base64
 
+CatchUp = Literal["none", "latest", "all"]
 SequenceOnFailure = Literal["block", "continue"]
 
 
@@ -28,6 +29,8 @@ class Retry:
     """The time limit for all attempts together."""
     max_lost: int | None = None
     """After how many consecutive lost leases, as from crashed workers, the job becomes a dead letter."""
+    strict_max_elapsed: bool | None = None
+    """Start no attempt after max_elapsed, even one that was snoozed or had to wait for a worker."""
 
 
 class Options(TypedDict, total=False):
@@ -38,6 +41,8 @@ class Options(TypedDict, total=False):
     id: str | None
     idempotency_key: str | None
     """Makes an enqueue safe to repeat, even from another process."""
+    create_before: datetime | None
+    """From this time on the server's clock, a repeated enqueue still returns its job, but none is created. Not for the outbox."""
     delay: Duration | None
     at: datetime | None
     priority: int | None
@@ -53,11 +58,18 @@ class Options(TypedDict, total=False):
     debounce_key: str | None
     """Enqueueing replaces the job of this task with this key, if that has not started."""
     debounce_max_wait: Duration | None
+    supersede_retries: bool | None
+    """With debounce_key, cancel the retries of the key's previous job, so that it cannot run after this one."""
     sequence_key: str | None
     """Jobs of one tenant and queue with this key run one at a time, in the order in which they were enqueued, whatever their tasks."""
     sequence_on_failure: SequenceOnFailure | None
     """Whether the later jobs of the sequence wait if this one becomes a dead letter. Default: "block"."""
     fairness_key: str | None
+    tag_id: bool | None
+    """Begin the id with a tag derived from fairness_key, which makes a queue's per-key limits exact."""
+    catch_up: CatchUp | None
+    """Whether the job still runs after its time was missed, as in an outage."""
+    catch_up_window: Duration | None
     labels: Mapping[str, str] | None
     headers: Mapping[str, str] | None
 
@@ -74,10 +86,31 @@ class Recurrence(TypedDict, total=False):
     spread: Duration
     """Jitter: the longest time by which runs are delayed."""
     overlap: Literal["allow", "skip", "queue_one", "queue_all", "cancel_running"]
-    catch_up: Literal["none", "latest", "all"]
+    strict_overlap: bool
+    """Whether overlap also covers triggered runs, and those of a deleted job with the same id."""
+    catch_up: CatchUp
+    catch_up_window: Duration
+    catch_up_per_minute: int
+    pause_after_failures: int
+    max_runs: int
+    max_fires_per_day: int
+    """Refuse the schedule if it would fire more often."""
+    anchor: datetime
+    """A time to which the runs of every are aligned."""
+    gap: Literal["shift", "skip"]
+    """What cron does when daylight saving time skips a time."""
+    repeat: Literal["first", "last", "both"]
+    """What cron does when daylight saving time repeats a time."""
+    dialect: Literal["standard", "quartz", "eventbridge"]
+    exclude_dates: str | Sequence[str]
+    """Dates on which cron does not fire, such as "2030-12-24" or "2030-12-24..2031-01-06"."""
+    exclude_weekdays: str
+    exclude_cron: str | Sequence[str]
 
 
 _DURATIONS = {"first_delay", "max_delay", "max_elapsed", "attempt_timeout", "start_deadline", "lease", "retention", "debounce_max_wait"}
+_DURATIONS |= {"catch_up_window", "spread"}
+_CRON_ONLY = ("zone", "gap", "repeat", "dialect", "exclude_dates", "exclude_weekdays", "exclude_cron")
 
 
 def merge_options(base: Options, overrides: Options) -> Options:
@@ -115,6 +148,8 @@ def job_spec(kind: str | None, payload: bytes, options: Options) -> Message:
         if given.get(name) == "":
             raise ValueError(f"{name} is empty; pass None to leave it unset")
     given.pop("idempotency_key", None)
+    if "create_before" in given:
+        timestamp("create_before", given.pop("create_before"))
     if "at" in given and "delay" in given:
         raise ValueError("at and delay cannot be combined")
     if "at" in given:
@@ -123,6 +158,8 @@ def job_spec(kind: str | None, payload: bytes, options: Options) -> Message:
         given["schedule"] = {"delay": duration("delay", given.pop("delay"))}
     if "sequence_on_failure" in given:
         given["sequence_on_failure"] = enum_value("sequence_on_failure", given["sequence_on_failure"], SequenceOnFailure)
+    if "catch_up" in given:
+        given["catch_up"] = enum_value("catch_up", given["catch_up"], CatchUp)
     if "labels" in given:
         given["labels"] = dict(given["labels"])
     given["headers"] = dict(given.get("headers", {}))
@@ -160,32 +197,51 @@ def recurring_spec(spec: Message, recurrence: Recurrence) -> Message:
         raise ValueError("a schedule needs either cron or every")
     if "schedule" in spec:
         raise ValueError("a recurring job cannot have the options delay and at; use start")
-    when: Message = {name: timestamp(name, recurrence[name]) for name in ("start", "end") if name in recurrence}
-    if "cron" in recurrence:
-        lines = recurrence["cron"]
-        schedule: Message = {"cron": {**when, "lines": [lines] if isinstance(lines, str) else list(lines), "zone": recurrence.get("zone")}}
-    elif "zone" in recurrence:
-        raise ValueError("zone applies only to cron, because an interval is elapsed time")
-    else:
-        schedule = {"every": {**when, "interval": duration("every", recurrence["every"])}}
-    if "spread" in recurrence:
-        schedule["spread"] = duration("spread", recurrence["spread"])
+    given: dict[str, Any] = dict(recurrence)
     hints = get_type_hints(Recurrence)
-    policies = {
-        _camel_case(name): enum_value(name, recurrence[name], hints[name]) for name in ("overlap", "catch_up") if name in recurrence
-    }
-    return {**spec, **policies, "schedule": schedule}
+    for name in given.keys() & {"overlap", "catch_up", "gap", "repeat", "dialect"}:
+        given[name] = enum_value(name, given[name], hints[name], "cron_dialect" if name == "dialect" else "")
+    for name in given.keys() & {"start", "end", "anchor"}:
+        given[name] = timestamp(name, given[name])
+    for name in given.keys() & {"cron", "exclude_dates", "exclude_cron"}:
+        given[name] = [given[name]] if isinstance(given[name], str) else list(given[name])
+    schedule = _take(given, "spread", "max_fires_per_day")
+    schedule |= {"cron": _take_cron(given)} if "cron" in given else {"every": _take_every(given)}
+    return {**spec, **to_message(given), "schedule": schedule}
 
 
-_REVISION_3 = {_camel_case(name): name for name in ("debounce_max_wait", "sequence_key", "sequence_on_failure", "steps")}
+def _take(given: dict[str, Any], *names: str) -> Message:
+    """Moves options into a message."""
+    return to_message({name: given.pop(name) for name in names if name in given})
+
+
+def _take_cron(given: dict[str, Any]) -> Message:
+    if "anchor" in given:
+        raise ValueError("anchor applies only to every")
+    cron = {"lines": given.pop("cron"), **_take(given, "start", "end", "max_runs", "zone", "gap", "repeat", "dialect")}
+    for name, field in (("exclude_dates", "dates"), ("exclude_weekdays", "weekdays"), ("exclude_cron", "lines")):
+        if name in given:
+            cron.setdefault("exclude", {})[field] = given.pop(name)
+    return cron
+
+
+def _take_every(given: dict[str, Any]) -> Message:
+    for name in given.keys() & _CRON_ONLY:
+        raise ValueError(f"{name} applies only to cron, because an interval is elapsed time")
+    return {"interval": duration("every", given.pop("every")), **_take(given, "start", "end", "max_runs", "anchor")}
+
+
+_REVISIONS = {
+    _camel_case(name): (revision, name)
+    for revision, names in (
+        (3, ("debounce_max_wait", "sequence_key", "sequence_on_failure", "steps", "supersede_retries", "strict_max_elapsed")),
+        (2, ("unique_key", "debounce_key", "attempt_timeout", "max_elapsed", "strict_overlap", "tag_id", "dialect")),
+    )
+    for name in names
+}
 
 
 def revision_needed(spec: Message) -> tuple[int, str]:
     """Returns the lowest API revision that understands all of spec, and the option that needs it."""
-    for field, name in _REVISION_3.items():
-        if field in spec:
-            return 3, name
-    for name in ("unique_key", "debounce_key", "attempt_timeout", "max_elapsed"):
-        if _camel_case(name) in spec or _camel_case(name) in spec.get("retry", ()):
-            return 2, name
-    return 1, ""
+    fields = {*spec, *spec.get("retry", ()), *spec.get("schedule", {}).get("cron", ())}
+    return next((needed for field, needed in _REVISIONS.items() if field in fields), (1, ""))

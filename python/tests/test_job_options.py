@@ -1,0 +1,73 @@
+import re
+from datetime import datetime, timedelta, timezone
+
+import pytest
+from support import ROOT
+
+from carillon import BatchError, CarillonError, Retry
+from carillon.options import revision_needed
+
+SOON = datetime.now(timezone.utc) + timedelta(days=1)
+OTHER_PAYLOADS = {"payloadText", "payloadJson", "payloadRef"}
+"""A task's payload is always its arguments."""
+
+
+def proto_fields(message, path=()):
+    """Yields the path and the API revision of each field of a message, and of the messages in it."""
+    source = (ROOT / "proto/carillon/v1/job.proto").read_text()
+    body = re.search(rf"^message {re.escape(message)} {{(.*?)^}}", source, re.DOTALL | re.MULTILINE)
+    for kind, name, options in re.findall(r"(\S+) (\w+) = \d+([^;]*);", re.sub("//.*", "", body[1]) if body else ""):
+        field = (*path, re.sub("_(.)", lambda match: match[1].upper(), name))
+        if field[-1] not in OTHER_PAYLOADS:
+            yield field, int(since[1]) if (since := re.search(r"revision\D+(\d+)", options)) else 1
+            yield from proto_fields(kind, field)
+
+
+def has(message, path):
+    if isinstance(message, list) and path:
+        return any(has(item, path) for item in message)
+    return not path or (path[0] in message and has(message[path[0]], path[1:]))
+
+
+def test_every_field_of_a_job_has_an_option_that_the_server_accepts(make_app, proxy, queue):
+    app = make_app(proxy.address)
+    retry = Retry(max_attempts=2, first_delay=1, factor=2, max_delay=5, jitter=0, max_lost=2, max_elapsed=60, strict_max_elapsed=True)
+    attempts = dict(queue=queue, priority=1, retry=retry, lease=5, attempt_timeout=5, headers={"a": "b"})
+    app.job("a", tenant="default", labels={"a": "b"}, start_deadline=60, retention=3600, unique_key="k", **attempts).enqueue()
+    app.job("a", delay=5, debounce_key="k", debounce_max_wait=60, supersede_retries=True).enqueue()
+    app.job("a", sequence_key="k", sequence_on_failure="continue").enqueue()
+    assert app.job("a", at=SOON, fairness_key="k", tag_id=True, catch_up="all", catch_up_window=600).enqueue().id.startswith("{")
+    first = app.step("a", payload=1, **attempts)
+    app.workflow(first, app.step("b", for_each=first, parallelism=2), app.step("c", payload_from=first, when="always")).enqueue()
+    bounds = dict(start=SOON, end=SOON + timedelta(days=30), max_runs=3, spread=5, max_fires_per_day=100)
+    policies = dict(overlap="skip", strict_overlap=True, catch_up="all", catch_up_window=600, catch_up_per_minute=5, pause_after_failures=2)
+    app.job("a").schedule(queue, every=3600, anchor=SOON, **bounds, **policies)
+    exclusions = dict(exclude_dates="2030-12-24", exclude_weekdays="SUN", exclude_cron="* * 1 * *")
+    app.job("a").schedule(queue, cron="0 2 * * *", zone="UTC", gap="skip", repeat="last", dialect="standard", **bounds, **exclusions)
+
+    sent, fields = [call.body["job"] for call in proxy.calls if "job" in call.body], dict(proto_fields("JobSpec"))
+    assert ("schedule", "cron", "exclude", "dates") in fields
+    assert [path for path in fields if not has(sent, path)] == []
+
+
+def test_no_field_is_sent_to_a_server_that_would_ignore_it():
+    for path, revision in proto_fields("JobSpec"):
+        spec = {}
+        for name in reversed(path):
+            spec = {name: spec}
+        assert revision_needed(spec)[0] >= revision, path
+
+
+def test_no_job_is_created_after_create_before(app):
+    app.job("a", create_before=SOON).enqueue()
+    late = app.task(lambda: None).options(create_before=SOON - timedelta(days=2)).job()
+    with pytest.raises(CarillonError, match="failed_precondition"):
+        late.enqueue()
+    with pytest.raises(BatchError, match="failed_precondition"):
+        app.enqueue_many([late])
+
+
+@pytest.mark.parametrize("recurrence", [{"every": 60, "gap": "skip"}, {"cron": "@daily", "anchor": SOON}])
+def test_an_option_of_the_other_kind_of_schedule_is_refused(app, recurrence):
+    with pytest.raises(ValueError, match="applies only to"):
+        app.job("a").schedule("a", **recurrence)

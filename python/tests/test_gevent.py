@@ -25,6 +25,7 @@ app = carillon.App(ADDRESS, defaults={"queue": QUEUE})
 job = app.job("a").enqueue()
 call_command("migrate", verbosity=0)
 connections.close_all()
+connections["default"].inc_thread_sharing()  # If Django is loaded before the patch, all greenlets get this connection.
 
 def view(request, action):
     if action == "wait":

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import copy
 import functools
-from collections.abc import Callable, Coroutine, Iterable, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from dataclasses import dataclass, field
 from datetime import datetime
@@ -174,6 +174,13 @@ class App:
         merged = merge_options(self._defaults, options)
         spec = job_spec(None, b"" if payload is None else _values.encode(payload, "the payload of the workflow"), merged)
         return Job(self, {**spec, "steps": [step.spec for step in steps]}, merged.get("idempotency_key"), Any, merged.get("create_before"))
+
+    def sync_schedules(self, name: str, schedules: Mapping[str, tuple[Job[Any], Recurrence]], *, version: int) -> bool:
+        """Declares all of a set's recurring jobs in the app's tenant, as AsyncClient.sync_schedules describes."""
+        return self.client.sync_schedules(name, schedules, version=version, tenant=self._defaults.get("tenant"))
+
+    async def sync_schedules_async(self, name: str, schedules: Mapping[str, tuple[Job[Any], Recurrence]], *, version: int) -> bool:
+        return await self.client.aio.sync_schedules(name, schedules, version=version, tenant=self._defaults.get("tenant"))
 
     def enqueue_many(self, jobs: Iterable[Job[R]]) -> list[JobHandle[R]]:
         """Enqueues any number of jobs in batches. If some fail, it raises BatchError, which has the outcome of each."""

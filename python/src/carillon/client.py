@@ -6,13 +6,14 @@ import asyncio
 import math
 import os
 import time
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from . import _background, _waiting
 from ._connection import Connection
 from ._creates import create_many, create_request, request_revision
 from ._results import result_of, state_of
+from ._schedule_sets import ScheduleSync
 from ._settings import ClientOptions, Settings
 from ._wire import Duration, Message, duration, new_key, seconds
 from .errors import BatchError, CarillonError, JobFailed
@@ -81,6 +82,24 @@ class AsyncClient:
         request = {"id": id, "job": spec, "idempotencyKey": new_key()}
         await self._run(lambda connection: connection.call("JobService/PutJob", request, revision=revision_needed(spec)))
 
+    async def sync_schedules(
+        self, name: str, schedules: Mapping[str, tuple[Job[Any], Recurrence]], *, version: int, tenant: str | None = None
+    ) -> bool:
+        """Creates or updates a set's recurring jobs, which are keyed by id, and deletes those that it no longer declares.
+
+        version must grow with each deploy. If a higher one has been synced, this changes nothing, warns and returns False.
+        Nothing changes if a job is invalid or belongs to another set. After any other error, call it again to finish.
+        """
+        specs = {}
+        for id, entry in schedules.items():
+            if not (isinstance(entry, tuple) and len(entry) == 2 and hasattr(entry[0], "spec") and isinstance(entry[1], Mapping)):
+                raise TypeError(f"schedule {id} must be a pair such as (task.job(), {{'cron': '@daily'}})")
+            try:
+                specs[id] = recurring_spec(entry[0].spec, entry[1])
+            except (TypeError, ValueError) as error:
+                raise type(error)(f"schedule {id}: {error}") from None
+        return await self._run(lambda connection: ScheduleSync(connection, name, specs, version, tenant).run())
+
     async def delete(self, id: str, *, tenant: str | None = None) -> None:
         """Deletes a job, cancels its pending runs and asks workers to stop its running ones."""
         await self.call("JobService/DeleteJob", {"id": id, "tenant": tenant, "idempotencyKey": new_key()}, idempotent=True)
@@ -133,6 +152,11 @@ class Client:
 
     def schedule(self, id: str, job: Job[Any], **recurrence: Unpack[Recurrence]) -> None:
         _background.run(self.aio.schedule(id, job, **recurrence))
+
+    def sync_schedules(
+        self, name: str, schedules: Mapping[str, tuple[Job[Any], Recurrence]], *, version: int, tenant: str | None = None
+    ) -> bool:
+        return _background.run(self.aio.sync_schedules(name, schedules, version=version, tenant=tenant))
 
     def delete(self, id: str, *, tenant: str | None = None) -> None:
         _background.run(self.aio.delete(id, tenant=tenant))

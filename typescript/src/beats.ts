@@ -23,9 +23,11 @@ export class Beats {
   readonly #worker: Worker;
   /** Ends calls that are under way. */
   readonly #work: AbortSignal;
+  readonly #interrupt: (e: Execution, reason: Interrupted) => void;
   /** When the next beat of each is due, on the clock of performance.now. */
   readonly #next = new Map<Execution, number>();
   #timer: ReturnType<typeof setTimeout> | undefined;
+  #timerAt = Infinity;
   /** When the next call goes that is made for new progress, or went: one for all that have some. */
   #progress = 0;
   /** Those whose last beat had no answer, because a node or their shard is away. */
@@ -34,20 +36,22 @@ export class Beats {
   #unflushed: Execution[] = [];
   #flushed: Promise<CarillonError | undefined> = Promise.resolve(undefined);
 
-  constructor(worker: Worker, work: AbortSignal) {
+  constructor(worker: Worker, work: AbortSignal, interrupt: (e: Execution, reason: Interrupted) => void) {
+    this.#interrupt = interrupt;
     this.#worker = worker;
     this.#work = work;
+    work.addEventListener("abort", () => clearTimeout(this.#timer));
   }
 
   add(e: Execution): void {
-    this.#next.set(e, performance.now() + interval(e));
-    this.#arm();
+    const at = performance.now() + interval(e) - e.guard.ageMs;
+    this.#next.set(e, at);
+    this.#arm(at);
   }
 
   remove(e: Execution): void {
     this.#next.delete(e);
     this.#silent.delete(e);
-    this.#arm();
   }
 
   /** Makes the beats of some that it holds due now, or of all. */
@@ -60,7 +64,7 @@ export class Beats {
   expedite(e: Execution, at: number): void {
     if (at < (this.#next.get(e) ?? -Infinity)) {
       this.#next.set(e, at);
-      this.#arm();
+      this.#arm(at);
     }
   }
 
@@ -92,19 +96,24 @@ export class Beats {
     return this.#flushed;
   }
 
-  #arm(): void {
-    clearTimeout(this.#timer);
-    if (this.#next.size > 0) {
-      this.#timer = setTimeout(() => this.#beatDue(), Math.max(0, Math.min(...this.#next.values()) - performance.now()));
+  /** Makes the timer fire by a time. It is never postponed, so that a short job costs no timer. */
+  #arm(at = Math.min(...this.#next.values())): void {
+    if (at < this.#timerAt && !this.#work.aborted) {
+      clearTimeout(this.#timer);
+      this.#timerAt = at;
+      this.#timer = setTimeout(() => this.#beatDue(), Math.max(0, at - performance.now()));
     }
   }
 
   #beatDue(): void {
+    this.#timerAt = Infinity;
     const now = performance.now();
     const due: Execution[] = [];
     for (const [e, at] of this.#next) {
-      // A little early, to go along with others.
-      if (at - now <= interval(e) / 8 && due.length < maxBeats) {
+      if (e.guard.isSettled) {
+        this.remove(e);
+      } else if (at - now <= interval(e) / 8 && due.length < maxBeats) {
+        // A little early, to go along with others.
         due.push(e);
         this.#next.set(e, now + interval(e));
       }
@@ -197,14 +206,14 @@ export class Beats {
     }
     if (result.status === HeartbeatStatus.LOST) {
       this.remove(e);
-      e.control.abort(new Interrupted("lost"));
+      this.#interrupt(e, new Interrupted("lost"));
       return;
     }
     if (e.news === news) {
       e.news = undefined;
     }
     if (result.status === HeartbeatStatus.CANCEL_REQUESTED) {
-      e.control.abort(new Interrupted("cancelled"));
+      this.#interrupt(e, new Interrupted("cancelled"));
     }
   }
 }

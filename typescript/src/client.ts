@@ -22,6 +22,7 @@ import { ScheduleService } from "./gen/carillon/v1/schedule_service_pb.js";
 import { SplitService } from "./gen/carillon/v1/split_service_pb.js";
 import { TenantService } from "./gen/carillon/v1/tenant_service_pb.js";
 import { WorkerService } from "./gen/carillon/v1/worker_service_pb.js";
+import type { BlockingLimits, Logger, Platform } from "./platform.js";
 import { RetryingTransport } from "./retry.js";
 import { waitForJob, type WaitOptions } from "./wait.js";
 import { warningLogger, type WarningHandler } from "./warnings.js";
@@ -62,6 +63,8 @@ export class Carillon {
   readonly repairs: Client<typeof RepairService>;
   readonly splits: Client<typeof SplitService>;
   readonly regions: Client<typeof RegionService>;
+  /** @internal Is set by `connect` of `/node`. */
+  openPlatform?: (limits: BlockingLimits, logger: Logger) => Promise<Platform>;
   readonly #close: () => void;
 
   /** Takes a transport per node, and what closes them. See `connect` of `/node` and `/web`. */

@@ -1,5 +1,6 @@
 import { Code, ConnectError } from "@connectrpc/connect";
 import { durationMs } from "@bufbuild/protobuf/wkt";
+import { brand } from "./brand.js";
 import {
   FieldViolationSchema,
   IdempotencyConflictSchema,
@@ -122,6 +123,10 @@ export class PermissionDeniedError extends CarillonError {
 
 /** Marks a failure, as the error or one of its causes, in which a job names a kind or an argument that only newer code may know. */
 export class NeedsNewerWorker extends Error {
+  static {
+    brand(this, "NeedsNewerWorker");
+  }
+
   readonly kind: string;
 
   constructor(kind: string, message: string, options?: ErrorOptions) {

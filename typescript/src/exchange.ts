@@ -1,4 +1,4 @@
-import { createContextValues } from "@connectrpc/connect";
+import type { ContextValues } from "@connectrpc/connect";
 import type { Carillon } from "./client.js";
 import { CarillonError, mayRepeat } from "./errors.js";
 import type { ClaimResponse, CompleteItem, CompleteResult } from "./gen/carillon/v1/worker_service_pb.js";
@@ -31,7 +31,8 @@ export function settleAll(batch: Completion[], results: CompleteResult[]): void 
   });
 }
 
-function sizeOf({ outcome, logs }: CompleteItem): number {
+/** Estimates the size of an item in a request. */
+export function sizeOf({ outcome, logs }: CompleteItem): number {
   const outcomeBytes = outcome.case === "succeeded" ? outcome.value.result.length : outcome.case === "failed" ? outcome.value.error.length : 0;
   return itemBytes + outcomeBytes + sizeOfLines(logs);
 }
@@ -87,10 +88,14 @@ export class Exchanger {
   }
 
   /** Sends the completions with a claim. If there is no response, the caller must repeat the claim. */
-  async send(claim: Parameters<Carillon["workers"]["claim"]>[0], signal: AbortSignal): Promise<ClaimResponse | undefined> {
+  async send(
+    claim: Parameters<Carillon["workers"]["claim"]>[0],
+    signal: AbortSignal,
+    context: ContextValues,
+  ): Promise<ClaimResponse | undefined> {
     const batch = this.#take();
     const began = performance.now();
-    const contextValues = createContextValues().set(retryingKey, (failed) => {
+    const contextValues = context.set(retryingKey, (failed) => {
       throw failed;
     });
     try {

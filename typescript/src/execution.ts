@@ -1,7 +1,10 @@
 import { durationMs, timestampDate } from "@bufbuild/protobuf/wkt";
+import { brand } from "./brand.js";
 import { ExecutionKind } from "./gen/carillon/v1/execution_pb.js";
 import type { Lease } from "./gen/carillon/v1/worker_service_pb.js";
 import { AttemptLog } from "./logs.js";
+import { unguarded, type GuardedLease } from "./platform.js";
+import type { Countdown } from "./timeout.js";
 
 /** What setProgress takes at most, in bytes. */
 const maxProgress = 16 << 10;
@@ -103,11 +106,18 @@ export class Execution {
   /** @internal When one last set out with progress, on the clock of performance.now. */ lastCarried = 0;
   /** @internal Is set by enforceTimeout. */ enforcesTimeout = false;
   /** @internal Requests a heartbeat by a time on the clock of performance.now. */ beatBy: (at: number) => void = () => {};
-  /** When the attempt times out, on the same clock. */
+  /** @internal */ guard: GuardedLease = unguarded;
+  /** @internal The worker's logger. */ logger: Pick<Console, "warn"> = console;
+  /** @internal Is aborted when the worker's run has ended. */ runEnded: AbortSignal | undefined;
+  /** @internal Runs out at the attempt timeout. */ timeout: Countdown | undefined;
+  /** @internal Whether the handler runs in a child that is killed if it does not end. */ isKillable = false;
+  /** When the attempt times out, on the clock of performance.now. */
   readonly #timeoutAt: number | undefined;
+  readonly #lease: Lease;
 
   /** Made of what a claim brings; a test of a handler may make one, too. */
   constructor(lease: Lease) {
+    this.#lease = lease;
     this.id = lease.executionId;
     this.jobId = lease.jobId;
     this.tenant = lease.tenant;
@@ -131,6 +141,16 @@ export class Execution {
     this.token = lease.leaseToken;
     this.leaseMs = Math.max(1000, lease.leaseLength ? durationMs(lease.leaseLength) : 0);
     this.#timeoutAt = lease.attemptTimeout && performance.now() + durationMs(lease.attemptTimeout);
+  }
+
+  /** @internal */
+  get lease(): Lease {
+    return this.#lease;
+  }
+
+  /** @internal Identifies the attempt in the worker's log. */
+  get logFields() {
+    return { execution: this.id, attempt: this.attempt, job: this.jobId, task: this.headers.handler || (this.step ?? "") };
   }
 
   /** The payload as text. */
@@ -170,9 +190,12 @@ export class Execution {
   enforceTimeout(): void {
     if (this.#timeoutAt !== undefined) {
       this.enforcesTimeout = true;
+      this.guard.enforceTimeout();
       // The server must know before the timeout, but short attempts need no heartbeat.
       const now = performance.now();
       this.beatBy(now + (this.#timeoutAt - now) / 4);
     }
   }
 }
+
+Object.entries({ NonRetryable, RetryAfter, Snooze, Release, Interrupted, TimedOut, Execution }).forEach(([name, type]) => brand(type, name));

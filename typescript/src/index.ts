@@ -12,7 +12,7 @@ export { after, at, cron, every } from "./schedule.js";
 export { stalenessMs } from "./staleness.js";
 export type { StepOptions, TypedStep } from "./step.js";
 export { durationFromMs } from "./time.js";
-export { resultOf, ResultTruncated } from "./result.js";
+export { resultOf, ResultTruncated, ResultUnavailable } from "./result.js";
 export type { WaitOptions } from "./wait.js";
 export type { ServerWarning, WarningHandler } from "./warnings.js";
 export { Worker, type Handler, type WorkerConfig } from "./worker.js";

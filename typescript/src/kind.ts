@@ -9,7 +9,7 @@ import { JobSpecSchema, type JobSpec } from "./gen/carillon/v1/job_pb.js";
 import type { CreateJobResponse } from "./gen/carillon/v1/job_service_pb.js";
 import { decodeJson, encodeJson } from "./json.js";
 import { errorText } from "./outcome.js";
-import { isProtobuf, resultOf, resultWaits, unavailable } from "./result.js";
+import { isProtobuf, resultOf, unavailable } from "./result.js";
 import { handlerHeader, type Route } from "./route.js";
 import { makeStep, type StepOptions, type TypedStep } from "./step.js";
 import type { WaitOptions } from "./wait.js";
@@ -126,7 +126,7 @@ export class Kind<Args = void, Result = void> {
 
   /** Waits until a one-shot job has ended, and returns its result. Throws {@link JobFailed}, `ResultTruncated` or `ResultUnavailable`. */
   async result(carillon: Carillon, id: string, options: Omit<WaitOptions, "payloadFormat"> = {}): Promise<Result> {
-    const execution = await resultWaits.around(() => carillon.waitForJob(id, options));
+    const execution = await carillon.waitForJob(id, options);
     if (execution.state !== ExecutionState.SUCCEEDED) {
       throw new JobFailed(execution);
     }

@@ -34,19 +34,19 @@ export class AttemptLog {
   #last = 0n;
 
   debug(message: string, fields?: Record<string, unknown>): void {
-    this.#write(LogLevel.DEBUG, message, fields);
+    this.write(LogLevel.DEBUG, message, fields);
   }
 
   info(message: string, fields?: Record<string, unknown>): void {
-    this.#write(LogLevel.INFO, message, fields);
+    this.write(LogLevel.INFO, message, fields);
   }
 
   warn(message: string, fields?: Record<string, unknown>): void {
-    this.#write(LogLevel.WARN, message, fields);
+    this.write(LogLevel.WARN, message, fields);
   }
 
   error(message: string, fields?: Record<string, unknown>): void {
-    this.#write(LogLevel.ERROR, message, fields);
+    this.write(LogLevel.ERROR, message, fields);
   }
 
   /** @internal The size of the unsent lines. */
@@ -75,7 +75,8 @@ export class AttemptLog {
     return lines;
   }
 
-  #write(level: LogLevel, message: string, fields: Record<string, unknown> | undefined): void {
+  /** @internal */
+  write(level: LogLevel, message: string, fields?: Record<string, unknown>): void {
     if (this.onLines === undefined) {
       return;
     }

@@ -5,7 +5,8 @@ import * as tls from "node:tls";
 import type { Transport } from "@connectrpc/connect";
 import type { Http2SessionManager } from "@connectrpc/connect-node";
 import { CarillonError, Code, isIsolated } from "./errors.js";
-import { hostAndPort, newAgent, proxyFor } from "./proxy.js";
+import { newAgent } from "./proxy-agent.js";
+import { hostAndPort } from "./proxy.js";
 
 /** How long a server has to show which version it speaks. */
 const diagnosisMs = 3000;
@@ -14,6 +15,7 @@ const unusedHandshakeMs = 3000;
 
 interface Config {
   url: URL;
+  proxy: string | undefined;
   secureContext: tls.SecureContext | undefined;
   /** The connection of `http2`. */
   session: Http2SessionManager;
@@ -36,7 +38,7 @@ export class NegotiatingTransport implements Transport {
   #handshakeTimer: ReturnType<typeof setTimeout> | undefined;
 
   constructor(config: Config) {
-    const proxy = proxyFor(config.url);
+    const { proxy } = config;
     this.#config = config;
     this.#agent = newAgent(config.url, proxy);
     this.#http1 = config.makeHttp1({ agent: this.#agent, secureContext: config.secureContext });

@@ -1,21 +1,27 @@
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { CompleteItemSchema, type CompleteItem } from "./gen/carillon/v1/worker_service_pb.js";
+import { NeedsNewerWorker } from "./errors.js";
 import { NonRetryable, Release, RetryAfter, Snooze, type Execution } from "./execution.js";
-import { truncated } from "./result.js";
+import { truncated, unavailable } from "./result.js";
 import { durationFromMs } from "./time.js";
 
 /** What the server keeps of an error, in bytes. */
 const maxErrorBytes = 4096;
 const weekMs = 7 * 24 * 3600 * 1000;
 
-/** The end of an attempt that succeeded. Throws if the result is none, which only the compiler rules out. */
-export function succeeded(e: Execution, result: Uint8Array | string | void): CompleteItem {
+/** The end of an attempt that succeeded. */
+export function succeeded(e: Execution, result: unknown): CompleteItem {
+  return item(e, { case: "succeeded", value: { result: resultBytes(e, result) } });
+}
+
+/** Returns what is stored of a handler's result. The work is done, so a value of the wrong type must not fail the job. */
+export function resultBytes(e: Execution, result: unknown): Uint8Array {
   if (result != null && typeof result !== "string" && !(result instanceof Uint8Array)) {
-    throw new NonRetryable(`a handler returns a string, a Uint8Array or nothing, not ${typeof result}: see JSON.stringify`);
+    return unavailable(`a handler returns a string, a Uint8Array or nothing, not ${typeof result}: see JSON.stringify`);
   }
   const bytes = typeof result === "string" ? new TextEncoder().encode(result) : new Uint8Array(result ?? []); // a copy: it is sent later
-  return item(e, { case: "succeeded", value: { result: truncated(bytes, e.contentType) } });
+  return truncated(bytes, e.contentType);
 }
 
 /** The end of an attempt whose outcome the server refuses. */
@@ -57,9 +63,13 @@ export function released(lease: { executionId: string; leaseToken: string }): Co
 }
 
 /** What follows from what the handler has thrown. What cannot be read, such as a date that is none, is a failure. */
-export function thrown(e: Execution, error: unknown, stopping: boolean): CompleteItem {
+export function thrown(e: Execution, error: unknown, stopping: boolean, waitForUpgradeMs = 0): CompleteItem {
   try {
-    return read(e, error, stopping);
+    const end = read(e, error, stopping);
+    if (end.outcome.case === "failed" && waitForUpgradeMs > 0 && causes(error).some((one) => one instanceof NeedsNewerWorker)) {
+      end.outcome.value.waitForUpgrade = durationFromMs(waitForUpgradeMs);
+    }
+    return end;
   } catch (unreadable) {
     return read(e, new Error(`what the handler has thrown cannot be read: ${errorText(unreadable)}`), stopping);
   }
@@ -102,7 +112,7 @@ export function causes(error: unknown): unknown[] {
 }
 
 /** What an error says by itself; empty: nothing. */
-function messageOf(error: unknown): string {
+export function messageOf(error: unknown): string {
   const message = (error as { message?: unknown } | null | undefined)?.message;
   return (typeof message === "string" && message) || (error instanceof Error ? "" : String(error));
 }

@@ -1,11 +1,6 @@
 /** Forward proxies, for Node.js. The variables mean the same as for the Go client and the CLI. */
-import * as http from "node:http";
-import * as https from "node:https";
 import { BlockList, isIP } from "node:net";
-import { HttpProxyAgent } from "http-proxy-agent";
-import { HttpsProxyAgent } from "https-proxy-agent";
 import { isLoopback } from "./auth.js";
-import { proxySafeWaitMs } from "./time.js";
 
 const variable = (name: string) => process.env[name] || process.env[name.toLowerCase()] || "";
 
@@ -40,15 +35,10 @@ function exempts(entry: string, url: URL): boolean {
     }
     return range.check(host, family);
   }
+  const [, address = entry, only = port] = /^\[(.*)\]:(\d+)$/.exec(entry) ?? [];
+  if (isIP(address) === 6) {
+    return Number(only) === port && exempts(`${address}/128`, url); // One address has many spellings.
+  }
   const suffix = entry.replace(/^(\*?\.)?/, ".");
   return entry === "*" || (entry !== "" && [host, `${url.hostname}:${port}`].some((name) => name === entry || name.endsWith(suffix)));
-}
-
-/** Returns a pool of HTTP/1.1 connections to a URL's server. */
-export function newAgent(url: URL, proxy: string | undefined): http.Agent {
-  const options = { keepAlive: true, timeout: proxySafeWaitMs };
-  if (url.protocol === "https:") {
-    return proxy ? new HttpsProxyAgent(proxy, options) : new https.Agent(options);
-  }
-  return proxy ? new HttpProxyAgent(proxy, options) : new http.Agent(options);
 }

@@ -55,9 +55,6 @@ export function unavailableReason(result: Uint8Array): string | undefined {
   return text.startsWith(unavailablePrefix) && text.endsWith("]") && !text.includes("\n") ? text.slice(unavailablePrefix.length, -1) : undefined;
 }
 
-/** Wraps every wait for a job's result. Workers on Node.js replace `around` to find out which handlers are waiting. */
-export const resultWaits = { around: <T>(wait: () => Promise<T>): Promise<T> => wait() };
-
 function isMarked(result: Uint8Array): boolean {
   return originalSize(result) > 0 || (result.length > maxResultBytes - 4 && new TextDecoder().decode(result).endsWith(endMark));
 }

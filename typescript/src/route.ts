@@ -1,3 +1,4 @@
+import { NeedsNewerWorker } from "./errors.js";
 import type { Handler } from "./worker.js";
 
 /** The job header that names a job's kind. */
@@ -10,8 +11,8 @@ export interface Route {
 }
 
 /**
- * Returns a handler that passes each job to the route for its kind. An unknown kind is an ordinary, retryable failure, so that the
- * job survives a rolling deployment in which only some workers know it. The kind of a workflow step without a `handler` header is
+ * Returns a handler that passes each job to the route for its kind. A job of an unknown kind waits for a newer worker, so that
+ * it survives a rolling deployment in which only some workers know it. The kind of a workflow step without a `handler` header is
  * the step's name, or `""` if that has no route.
  */
 export function route(...routes: Route[]): Handler {
@@ -31,7 +32,8 @@ export function route(...routes: Route[]): Handler {
     const handler = handlers.get(kind) ?? (header ? undefined : handlers.get(""));
     if (handler === undefined) {
       const source = !header && execution.step ? "the step's name" : `the job's header "${handlerHeader}"`;
-      throw new Error(`no handler is named "${kind}" (${source})`);
+      const message = `no handler is named "${kind}" (${source})`;
+      throw kind === "" ? new Error(message) : new NeedsNewerWorker(kind, message);
     }
     return handler(execution, signal);
   };

@@ -1,14 +1,19 @@
+import { durationMs } from "@bufbuild/protobuf/wkt";
 import { Beats, interval } from "./beats.js";
 import { CarillonError, Code, isFinal, isRefused, mayRepeat, isTooLarge } from "./errors.js";
 import { Exchanger, settleAll, type Completion } from "./exchange.js";
 import { Execution, Interrupted, TimedOut } from "./execution.js";
 import type { ClaimResponse, CompleteItem, Lease } from "./gen/carillon/v1/worker_service_pb.js";
 import { LogSender } from "./log-sender.js";
+import { OutcomeLog } from "./outcome-log.js";
 import { abandoned, refused, released, reportsTimeout, succeeded, thrown, timedOut } from "./outcome.js";
+import type { Platform } from "./platform.js";
+import { ResultWaits } from "./result-waits.js";
 import { brief } from "./result.js";
-import { newKey } from "./retry.js";
+import { newKey, retryingKey } from "./retry.js";
+import { HandlersStuck, StuckHandlers } from "./stuck.js";
 import { backoff, proxySafeWaitMs, sleep } from "./time.js";
-import { armAttemptTimeout } from "./timeout.js";
+import { Countdown } from "./timeout.js";
 import type { Worker } from "./worker.js";
 
 /** How long a busy worker lets places come together, so that it does not claim them one by one. */
@@ -25,12 +30,18 @@ const maxCompletions = 1000;
 /** One run of a worker. */
 export class Run {
   readonly #worker: Worker;
+  readonly #platform: Platform;
+  /** Ends the claims, on request or because of stuck handlers. */
+  readonly #stopping = new AbortController();
   /** Outlives the order to stop: heartbeats and completions go on under it until everything is settled. */
   readonly #work = new AbortController();
   readonly #beats: Beats;
   readonly #exchanger: Exchanger;
   readonly #logs: LogSender;
-  /** Those whose handlers run, and all that is not settled yet. */
+  readonly #outcomes: OutcomeLog;
+  readonly #stuck: StuckHandlers;
+  readonly #waits: ResultWaits;
+  /** Those whose handlers run, and the reports in progress. */
   readonly #handling = new Set<Execution>();
   readonly #unsettled = new Set<Promise<void>>();
   /** The waits for last checkpoints, which end with #work. */
@@ -42,26 +53,48 @@ export class Run {
   #completions: Completion[] = [];
   #completing = false;
 
-  constructor(worker: Worker) {
+  constructor(worker: Worker, platform: Platform) {
+    const { config } = worker;
     this.#worker = worker;
-    this.#beats = new Beats(worker, this.#work.signal);
+    this.#platform = platform;
+    this.#outcomes = new OutcomeLog(config.logger);
+    this.#waits = new ResultWaits(config.concurrency, config.logger);
+    this.#stuck = new StuckHandlers(config, () => {
+      if (this.#stuck.reachedLimit) {
+        this.#stopping.abort();
+      }
+      this.#freed();
+    });
+    this.#beats = new Beats(worker, this.#work.signal, (e, reason) => this.#interrupt(e, reason));
     this.#logs = new LogSender(worker, this.#work.signal);
     this.#exchanger = new Exchanger(worker.carillon, (completion) => this.#complete(completion));
     this.#work.signal.addEventListener("abort", () => this.#flushing.forEach((wait) => wait.abort()));
   }
 
   async run(stop: AbortSignal, hurry?: AbortSignal): Promise<void> {
-    const wake = () => this.#freed();
+    const wake = () => {
+      this.#stopping.abort();
+      this.#freed();
+    };
+    if (stop.aborted) {
+      return;
+    }
     stop.addEventListener("abort", wake);
     if (this.#worker.config.captureLogs) {
       this.#logs.warnIfUnsupported();
     }
     try {
-      await this.#claims(stop);
+      await this.#worker.prepare?.(stop, this.#work.signal);
+      await this.#claims(this.#stopping.signal);
     } finally {
       stop.removeEventListener("abort", wake);
       this.#exchanger.follow(false);
       await this.#stop(hurry);
+    }
+    if (this.#stuck.reachedLimit || this.#stuck.count > 0) {
+      const error = new HandlersStuck(this.#stuck.count || this.#worker.config.maxStuck);
+      this.#worker.config.logger.error(error.message);
+      throw error;
     }
   }
 
@@ -80,25 +113,30 @@ export class Run {
       try {
         let answer: ClaimResponse | undefined;
         if (this.#exchanger.hasCompletions) {
-          answer = await this.#exchanger.send(this.#worker.claimRequest(claim.id, !repeated, claim.n), stop);
+          answer = await this.#exchanger.send(this.#worker.claimRequest(claim.id, !repeated, claim.n), stop, this.#platform.claimContext());
           repeated ||= answer === undefined;
         }
         if (answer === undefined) {
           this.#exchanger.follow(false);
-          answer = await this.#worker.claim(claim.id, !repeated, claim.n, waitMs, stop, (failed) => {
+          const context = this.#platform.claimContext().set(retryingKey, (failed) => {
             repeated = true;
             this.#sayUnanswered(failed);
           });
+          answer = await this.#worker.claim(claim.id, !repeated, claim.n, waitMs, stop, context);
         }
         this.#exchanger.follow(answer.suggestExchange);
         this.#sayAnswered();
         claim = undefined;
         failures = 0;
-        const started = answer.leases.map((lease) => this.#start(lease));
+        const claimed = answer.leases.map((lease) => this.#accept(lease));
         if (answer.heartbeatNow) {
           this.#beats.hurry();
         } else if (repeated) {
-          this.#beats.hurry(started); // Their leases may be as old as the first try.
+          this.#beats.hurry(claimed); // Their leases may be as old as the first try.
+        }
+        for (const e of claimed) {
+          this.#start(e);
+          await this.#platform.pause();
         }
       } catch (error) {
         if (stop.aborted) {
@@ -151,27 +189,48 @@ export class Run {
       return;
     }
     try {
-      const { leases } = await this.#worker.claim(claim.id, false, claim.n, 0, AbortSignal.timeout(drainMs), this.#sayUnanswered);
-      leases.forEach((lease) => this.#track(this.#settle(released(lease))));
+      const context = this.#platform.claimContext().set(retryingKey, this.#sayUnanswered);
+      const { leases } = await this.#worker.claim(claim.id, false, claim.n, 0, AbortSignal.timeout(drainMs), context);
+      leases.forEach((lease) => this.#start(this.#accept(lease)));
     } catch (error) {
       this.#worker.config.logger.warn("last claim not settled", { error });
     }
   }
 
-  #start(lease: Lease): Execution {
+  #accept(lease: Lease): Execution {
     const e = new Execution(lease);
-    this.#handling.add(e);
+    e.guard = this.#platform.adopt(lease);
+    e.logger = this.#worker.config.logger;
+    e.runEnded = this.#work.signal;
     this.#beats.add(e);
     e.hasNews = () => this.#beats.soon(e);
     e.beatBy = (at) => this.#beats.expedite(e, at);
     if (this.#worker.config.captureLogs) {
       e.log.onLines = () => this.#logs.enqueue(e);
     }
-    if (this.#shutdown) {
-      e.control.abort(new Interrupted("shutdown"));
-    }
-    this.#track(this.#execute(e).finally(armAttemptTimeout(e, lease)));
     return e;
+  }
+
+  /** Calls the handler, or releases an execution that should no longer start. Other handlers may have kept it waiting. */
+  #start(e: Execution): void {
+    if (!e.guard.start() || this.#stopping.signal.aborted || e.control.signal.aborted) {
+      e.guard.yielded();
+      this.#track(this.#report(e, released(e.lease)));
+      return;
+    }
+    if (e.lease.attemptTimeout) {
+      e.timeout = new Countdown(durationMs(e.lease.attemptTimeout) - e.guard.ageMs, () => this.#interrupt(e, new TimedOut()));
+    }
+    this.#handling.add(e);
+    void this.#handle(e).then((item) => this.#finish(e, item));
+    e.guard.yielded();
+  }
+
+  #interrupt(e: Execution, reason: Interrupted): void {
+    if (this.#handling.has(e)) {
+      this.#stuck.interrupted(e, reason);
+    }
+    e.control.abort(reason);
   }
 
   #track(promise: Promise<void>): void {
@@ -179,26 +238,31 @@ export class Run {
     void promise.finally(() => this.#unsettled.delete(promise));
   }
 
-  /** Runs the handler and settles the execution. The heartbeats go on until that is done. */
-  async #execute(e: Execution): Promise<void> {
-    const item = await this.#handle(e);
-    const logs = e.log.close();
+  /** Frees the slot of a handler that has ended. */
+  #finish(e: Execution, item: CompleteItem | undefined): void {
+    e.timeout?.stop();
     this.#handling.delete(e);
+    this.#stuck.remove(e);
+    this.#waits.remove(e);
     this.#freed();
-    if (item?.outcome.case === "failed") {
-      const { error, nonRetryable } = item.outcome.value;
-      this.#worker.config.logger.warn("attempt failed", { execution: e.id, attempt: e.attempt, error, nonRetryable });
-    }
-    if (item !== undefined) {
+    this.#track(this.#report(e, item));
+  }
+
+  /** Settles an execution. The heartbeats go on until that is done. */
+  async #report(e: Execution, item: CompleteItem | undefined): Promise<void> {
+    const logs = e.log.close();
+    if (item !== undefined && !e.guard.isSettled) {
       item.logs = logs;
+      e.guard.finished(item, e.news);
       // Without an await, the outcome is queued before the claim for this slot is sent.
       if (e.news !== undefined) {
         await this.#tellProgress(e, item.outcome.case === "succeeded");
       }
-      await this.#settle(item, e.contentType);
-    } else if (logs.length > 0) {
-      await this.#settle({ ...abandoned(e, e.control.signal.reason as Interrupted), logs });
+      await this.#settle(e, item);
+    } else if (item === undefined && logs.length > 0) {
+      await this.#settle(e, { ...abandoned(e, e.control.signal.reason as Interrupted), logs });
     }
+    e.guard.settled();
     this.#beats.remove(e);
   }
 
@@ -225,23 +289,29 @@ export class Run {
 
   /** Calls the handler and says how the attempt ended; of a lost one there is nothing to say. */
   async #handle(e: Execution): Promise<CompleteItem | undefined> {
+    const { handler, config } = this.#worker;
+    const { signal } = e.control;
+    const observer = (change: number) => this.#handling.has(e) && this.#waits.change(e, change);
+    let item: CompleteItem;
     try {
-      return succeeded(e, await this.#worker.handler(e, e.control.signal));
+      item = succeeded(e, await this.#platform.observe(observer, () => handler(e, signal)));
     } catch (error) {
-      if (e.control.signal.reason instanceof TimedOut) {
-        return timedOut(e, error);
-      }
-      const why = e.control.signal.aborted ? (e.control.signal.reason as Interrupted).why : undefined;
-      if (why === "lost") {
-        this.#worker.config.logger.warn("execution abandoned", { execution: e.id, attempt: e.attempt, error });
+      const why = (signal.reason as Interrupted | undefined)?.why;
+      const isTimeout = signal.reason instanceof TimedOut;
+      if (why === "lost" && !isTimeout) {
+        config.logger.warn("execution abandoned", { execution: e.id, attempt: e.attempt, error });
         return undefined;
       }
-      return thrown(e, error, why === "shutdown");
+      item = isTimeout ? timedOut(e, error) : thrown(e, error, why === "shutdown", config.waitForUpgradeMs);
+      this.#outcomes.record(e, item, error);
+      return item;
     }
+    this.#outcomes.record(e, item);
+    return item;
   }
 
   /** Tells the server how an attempt ended, until it is answered or the run's work ends. */
-  async #settle(item: CompleteItem, contentType = ""): Promise<void> {
+  async #settle(e: Execution, item: CompleteItem): Promise<void> {
     const { logger } = this.#worker.config;
     const execution = item.executionId;
     let shortened = false;
@@ -251,7 +321,7 @@ export class Run {
       const failed = await new Promise<CarillonError | undefined>((settled) =>
         tries === 1 ? this.#exchanger.add({ item, settled }) : this.#complete({ item, settled }),
       );
-      if (failed === undefined) {
+      if (failed === undefined || e.guard.isSettled) {
         return;
       }
       if (this.#work.signal.aborted) {
@@ -268,7 +338,7 @@ export class Run {
       } else if (isTooLarge(failed) && item.outcome.case === "succeeded" && item.outcome.value.result.length > 0 && !shortened) {
         // The work is done, and must not run again.
         logger.warn("completion refused as too large, sending it with a truncated result", { execution, error: failed });
-        item.outcome.value.result = brief(item.outcome.value.result, contentType);
+        item.outcome.value.result = brief(item.outcome.value.result, e.contentType);
         shortened = true;
       } else if (isRefused(failed) && !replaced) {
         // A snooze that is too long, say, must not leave the attempt hanging.
@@ -328,7 +398,8 @@ export class Run {
     const graceOver = new Promise<void>((resolve) => (over = resolve));
     const interrupt = () => {
       this.#shutdown = true;
-      this.#handling.forEach((e) => e.control.abort(new Interrupted("shutdown")));
+      this.#handling.forEach((e) => this.#interrupt(e, new Interrupted("shutdown")));
+      this.#freed();
       over();
     };
     const grace = setTimeout(interrupt, this.#worker.config.graceMs);
@@ -336,13 +407,15 @@ export class Run {
     if (hurry?.aborted) {
       interrupt();
     }
-    while (this.#handling.size > 0) {
+    const leavesStuck = () => this.#stuck.reachedLimit || (this.#shutdown && this.#worker.config.maxStuck > 0);
+    while (this.#handling.size > (leavesStuck() ? this.#stuck.count : 0)) {
       await new Promise<void>((resolve) => (this.#freed = resolve));
     }
     const drain = setTimeout(() => void graceOver.then(() => this.#work.abort()), drainMs);
     while (this.#unsettled.size > 0) {
       await Promise.all(this.#unsettled); // The last claim may bring more.
     }
+    this.#handling.forEach((e) => e.timeout?.stop());
     clearTimeout(drain);
     clearTimeout(grace);
     hurry?.removeEventListener("abort", interrupt);

@@ -99,10 +99,13 @@ export class TestServer {
     return new Date((await this.#clock()).nowMs);
   }
 
-  /** Starts a worker that `advance` waits for. It runs until the server stops or the returned function is called. Its default grace is 0. */
+  /**
+   * Starts a worker that `advance` waits for. It runs until the server stops or the returned function is called. Its `graceMs` and
+   * `waitForUpgradeMs` default to 0.
+   */
   work(config: WorkerConfig, handler: Handler): () => Promise<void> {
     const stopping = new AbortController();
-    const ended = new Worker(this.client, { graceMs: 0, ...config }, handler).run(stopping.signal);
+    const ended = new Worker(this.client, { graceMs: 0, waitForUpgradeMs: 0, ...config }, handler).run(stopping.signal);
     const worker: Registered = {
       queues: [...config.queues],
       stop: () => {

@@ -1,19 +1,46 @@
-import { durationMs } from "@bufbuild/protobuf/wkt";
-import { TimedOut, type Execution } from "./execution.js";
-import type { Lease } from "./gen/carillon/v1/worker_service_pb.js";
-
 /** The longest delay that `setTimeout` accepts, about 25 days. */
-const maxTimerMs = 2 ** 31 - 1;
+export const maxTimerMs = 2 ** 31 - 1;
 
-/** Aborts the handler's signal when the lease's attempt timeout has passed. The returned function stops the timer. */
-export function armAttemptTimeout(execution: Execution, lease: Lease): () => void {
-  let timer: ReturnType<typeof setTimeout> | undefined;
-  const arm = (leftMs: number): void => {
-    const end = (): void => (leftMs > maxTimerMs ? arm(leftMs - maxTimerMs) : execution.control.abort(new TimedOut()));
-    timer = setTimeout(end, Math.min(leftMs, maxTimerMs));
-  };
-  if (lease.attemptTimeout) {
-    arm(durationMs(lease.attemptTimeout));
+/** A timer of any length that can be paused. */
+export class Countdown {
+  readonly #expire: () => void;
+  #leftMs: number;
+  #since = 0;
+  #timer: ReturnType<typeof setTimeout> | undefined;
+
+  constructor(ms: number, expire: () => void) {
+    this.#leftMs = ms;
+    this.#expire = expire;
+    this.resume();
   }
-  return () => clearTimeout(timer);
+
+  pause(): void {
+    if (this.#timer !== undefined) {
+      clearTimeout(this.#timer);
+      this.#timer = undefined;
+      this.#leftMs -= performance.now() - this.#since;
+    }
+  }
+
+  resume(): void {
+    if (this.#timer === undefined && this.#leftMs < Infinity) {
+      this.#since = performance.now();
+      this.#timer = setTimeout(() => this.#fire(), Math.max(0, Math.min(Math.ceil(this.#leftMs), maxTimerMs)));
+    }
+  }
+
+  stop(): void {
+    this.pause();
+    this.#leftMs = Infinity;
+  }
+
+  #fire(): void {
+    if (this.#leftMs > maxTimerMs) {
+      this.pause();
+      this.resume();
+    } else {
+      this.stop();
+      this.#expire();
+    }
+  }
 }

@@ -12,6 +12,11 @@ export interface TlsOptions {
   key?: string | Buffer;
 }
 
+/** Returns settings that survive a copy to another thread, where a Buffer would arrive as a plain array of bytes. */
+export function asText({ ca, cert, key }: TlsOptions): TlsOptions {
+  return { ca: ca?.toString(), cert: cert?.toString(), key: key?.toString() };
+}
+
 /** Returns the options for HTTP/2 sessions. Throws if the settings are invalid, which would otherwise show only in failed calls. */
 export function sessionOptions(tls: TlsOptions | undefined): SecureClientSessionOptions | undefined {
   if (!tls) {

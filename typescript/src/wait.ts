@@ -1,6 +1,7 @@
 import type { Client } from "@connectrpc/connect";
 import type { ActivityService } from "./gen/carillon/v1/activity_service_pb.js";
 import type { Execution, PayloadFormat } from "./gen/carillon/v1/execution_pb.js";
+import { currentWaitObserver } from "./result-waits.js";
 import { durationFromMs } from "./time.js";
 
 /** Options for waiting for a job. */
@@ -20,10 +21,16 @@ const pollMs = 30_000;
 export async function waitForJob(activity: Client<typeof ActivityService>, id: string, options: WaitOptions): Promise<Execution> {
   const { tenant, payloadFormat, signal } = options;
   const request = { id, tenant, payloadFormat, wait: durationFromMs(pollMs) };
-  for (;;) {
-    const { finished, execution } = await activity.waitJob(request, { signal, timeoutMs: 0 });
-    if (finished && execution) {
-      return execution;
+  const observer = currentWaitObserver();
+  observer?.(1);
+  try {
+    for (;;) {
+      const { finished, execution } = await activity.waitJob(request, { signal, timeoutMs: 0 });
+      if (finished && execution) {
+        return execution;
+      }
     }
+  } finally {
+    observer?.(-1);
   }
 }

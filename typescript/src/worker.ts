@@ -1,11 +1,12 @@
-import { createContextValues } from "@connectrpc/connect";
+import type { ContextValues } from "@connectrpc/connect";
 import type { Carillon } from "./client.js";
-import type { CarillonError } from "./errors.js";
 import type { Execution } from "./execution.js";
 import { wrapped, type Middleware } from "./middleware.js";
-import { retryingKey, tryMs } from "./retry.js";
+import { portablePlatform } from "./platform.js";
+import { tryMs } from "./retry.js";
 import { Run } from "./run.js";
 import { durationFromMs } from "./time.js";
+import { maxTimerMs } from "./timeout.js";
 
 /**
  * Runs one execution. The signal is aborted when the lease is lost, the execution is cancelled or the worker has stopped for
@@ -16,8 +17,8 @@ import { durationFromMs } from "./time.js";
  */
 export type Handler = (execution: Execution, signal: AbortSignal) => Promise<Result> | Result;
 
-/** A timer that is set for longer ends at once. */
-const maxTimerMs = 2 ** 31 - 1;
+/** @internal What some handlers need to do before the first claim. `ended` is aborted when the run has ended. */
+export const preparations = new WeakMap<Handler, (stop: AbortSignal, ended: AbortSignal) => Promise<void>>();
 
 type Result = Uint8Array | string | void;
 
@@ -54,13 +55,31 @@ export interface WorkerConfig {
   captureLogs?: boolean;
   /** Wraps the handler, for example for logging or tracing. The first is the outermost. */
   middleware?: Middleware[];
+  /**
+   * How long the leases of jobs without an attempt timeout are kept while the event loop is blocked without a break, 1 s to 24 days.
+   * Other jobs keep theirs until their timeout. It needs a client from `connect` of `/node`. Default: 10 minutes.
+   */
+  maxBlockedMs?: number;
+  /**
+   * How long a handler may run on before it is logged as stuck, 1 ms to 24 days. Default: 10 s after its attempt timeout, and
+   * 5 minutes after a cancellation or a lost lease.
+   */
+  stuckAfterMs?: number;
+  /** The number of stuck handlers at which the worker stops with an error, or -1 for never. Default, and at most: the concurrency. */
+  maxStuck?: number;
+  /**
+   * How long a job of an unknown kind waits for a newer worker without using attempts, at most 7 days. 0 makes it an ordinary failure.
+   * Default: 1 hour.
+   */
+  waitForUpgradeMs?: number;
 }
 
 /** Claims executions and runs them. */
 export class Worker {
   /** @internal */ readonly carillon: Carillon;
   /** @internal */ readonly handler: Handler;
-  /** @internal */ readonly config: Required<Omit<WorkerConfig, "leaseMs">> & Pick<WorkerConfig, "leaseMs">;
+  /** @internal */ readonly config: Required<Omit<WorkerConfig, "leaseMs" | "stuckAfterMs">> & WorkerConfig;
+  /** @internal */ readonly prepare: ReturnType<typeof preparations.get>;
 
   /** Throws a RangeError that names the field if the configuration is beyond a limit, or of the wrong kind. */
   constructor(carillon: Carillon, config: WorkerConfig, handler: Handler) {
@@ -81,10 +100,14 @@ export class Worker {
       logger: console,
       captureLogs: false,
       middleware: [],
+      maxBlockedMs: 600_000,
+      maxStuck: config.concurrency ?? 10,
+      waitForUpgradeMs: 3_600_000,
       ...Object.fromEntries(Object.entries(config).filter(([, value]) => value !== undefined)),
       queues: [...config.queues],
     };
     this.handler = wrapped(handler, this.config.middleware);
+    this.prepare = preparations.get(handler);
     within("queues.length", this.config.queues.length, 1, 64);
     for (const [queue, weight] of Object.entries(this.config.weights)) {
       if (!this.config.queues.includes(queue)) {
@@ -96,6 +119,12 @@ export class Worker {
     whole("claimBytes", this.config.claimBytes, 0, 32 << 20);
     within("waitMs", this.config.waitMs, 0, 60_000);
     within("graceMs", this.config.graceMs, 0, maxTimerMs);
+    within("maxBlockedMs", this.config.maxBlockedMs, 1000, maxTimerMs);
+    within("stuckAfterMs", this.config.stuckAfterMs ?? 1, 1, maxTimerMs);
+    within("waitForUpgradeMs", this.config.waitForUpgradeMs, 0, 7 * 24 * 3_600_000);
+    if (this.config.maxStuck !== -1) {
+      whole("maxStuck", this.config.maxStuck, 1, this.config.concurrency);
+    }
     if (this.config.leaseMs !== undefined) {
       within("leaseMs", this.config.leaseMs, 1000, 24 * 3600 * 1000);
     }
@@ -105,9 +134,19 @@ export class Worker {
    * Claims and runs executions until `stop` is aborted, or until the server refuses the claims for good, which it rejects
    * with. Then it claims no more, lets handlers go on for the grace, aborts their signals, waits for them, and gives back
    * uncounted what they did not finish. `hurry` ends what is left of the grace.
+   *
+   * It also stops when `maxStuck` handlers are stuck. It does not wait for those, and rejects: the process should then exit.
    */
-  run(stop: AbortSignal, hurry?: AbortSignal): Promise<void> {
-    return new Run(this).run(stop, hurry);
+  async run(stop: AbortSignal, hurry?: AbortSignal): Promise<void> {
+    const { logger } = this.config;
+    const platform =
+      (await this.carillon.openPlatform?.(this.config, logger)) ??
+      portablePlatform(logger, "its client has a custom or web transport; use connect from /node");
+    try {
+      await new Run(this, platform).run(stop, hurry);
+    } finally {
+      platform.close();
+    }
   }
 
   /** @internal A claim that does not wait. */
@@ -117,22 +156,22 @@ export class Worker {
     return { worker, queues, weights, claimId, firstTry, maxExecutions, maxBytes, lease };
   }
 
-  /** @internal One claim, repeated under its id until it is answered, for a while; told is what failed before a retry. */
+  /** @internal One claim, repeated under its id until it is answered, for a while. */
   async claim(
     claimId: string,
     firstTry: boolean,
     maxExecutions: number,
     waitMs: number,
     signal: AbortSignal,
-    told: (failed: CarillonError) => void,
+    contextValues: ContextValues,
   ) {
     const request = { ...this.claimRequest(claimId, firstTry, maxExecutions), wait: durationFromMs(waitMs) };
-    const contextValues = createContextValues().set(retryingKey, told);
     return this.carillon.workers.claim(request, { signal, timeoutMs: waitMs + 3 * tryMs, contextValues });
   }
 }
 
-function whole(field: string, value: number, least: number, most: number): void {
+/** @internal */
+export function whole(field: string, value: number, least: number, most: number): void {
   within(field, value, least, most);
   if (!Number.isInteger(value)) {
     throw new RangeError(`${field}: want a whole number, is ${value}`);

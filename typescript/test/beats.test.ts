@@ -139,10 +139,10 @@ test("a beat without an answer is soon followed by another", async (t) => {
 
 for (const outcome of ["succeeded", "failed"]) {
   test(`a completion that a proxy refuses with 413 is sent again without its log: ${outcome}`, async (t) => {
-    const sent: [string | undefined, number][] = [];
+    const sent: [string | undefined, boolean][] = [];
     const limited: Methods["complete"] = ({ items: [item] }) => {
       const end = item!.outcome;
-      sent.push([end.case === "failed" ? end.value.error : end.case, item!.logs.length]);
+      sent.push([end.case === "failed" ? end.value.error : end.case, item!.logs.length > 0]);
       if (item!.logs.length > 0) {
         throw new ConnectError("HTTP 413", Code.Unknown);
       }
@@ -153,6 +153,6 @@ for (const outcome of ["succeeded", "failed"]) {
       if (outcome === "failed") throw new Error(outcome);
     };
     await workUntil(t, { claim: claims([lease("e", hourMs)]), complete: limited }, handler, () => sent.length >= 2, "it is sent again");
-    assert.deepEqual(sent, [[outcome, 1], [outcome, 0]]);
+    assert.deepEqual(sent, [[outcome, true], [outcome, false]]);
   });
 }

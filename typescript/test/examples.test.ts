@@ -18,6 +18,14 @@ test("a producer gets the result of a worker, which ends by SIGTERM", async (t) 
   assert.match(worker.output, /^send-mail took \d+ ms\n$/);
 });
 
+test("a worker with child processes runs the job too", async (t) => {
+  const worker = run("isolated");
+  t.after(() => worker.child.kill());
+  assert.deepEqual(await run("producer").ended, [0, null]);
+  worker.child.kill("SIGTERM");
+  assert.deepEqual(await worker.ended, [0, null]);
+});
+
 test("the consumer reports a dead letter, and ends by SIGINT", async () => {
   const consumer = run("consumer");
   const worker = run("worker");
@@ -43,11 +51,12 @@ test("the example of a test passes", async () => {
 });
 
 test("the guide shows the examples as they are, and the README shows lines of them", async () => {
-  const guide = await readFile("../docs/guides/typescript-client.md", "utf8");
+  const pages = (await readdir("../docs/guides")).filter((name) => name.startsWith("typescript-"));
+  const guide = (await Promise.all(pages.map((name) => readFile(`../docs/guides/${name}`, "utf8")))).join();
   const lines = new Set<string>();
   for (const name of await readdir("examples")) {
     const example = await readFile(`examples/${name}`, "utf8");
-    assert.ok(guide.includes(example), `docs/guides/typescript-client.md has examples/${name}`);
+    assert.ok(guide.includes(example), `a guide has examples/${name}`);
     example.split("\n").forEach((line) => lines.add(line));
   }
   const [, code = "no example"] = /```ts\n(.*?)```/s.exec(await readFile("README.md", "utf8")) ?? [];

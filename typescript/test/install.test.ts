@@ -6,7 +6,9 @@ import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { test } from "node:test";
 import { promisify } from "node:util";
-import { binary } from "./server.js";
+import { build } from "esbuild";
+import { Queue } from "./queue.js";
+import { binary, startVirtualServer } from "./server.js";
 
 const run = promisify(execFile);
 
@@ -24,6 +26,15 @@ const job = await double.enqueue(server.client, 21);
 await server.advance(1);
 console.log(await job.result());
 await server.stop();
+`;
+
+/** A worker for Queue.spawn, whose tasks are in the same bundle, or with a mode in another. */
+const worker = `
+import { connect, isolate, work } from "@carillon-scheduler/client/node";
+import handler from "./unruly.js";
+
+const { address, mode, ...config } = JSON.parse(process.argv[2]);
+work(connect(address), config, mode ? isolate(process.argv[1].replace(/worker(?=\\.\\w+$)/, "unruly"), { mode }) : handler);
 `;
 
 test("the package is packed and installed without Go or make, and runs a job outside the checkout", async (t) => {
@@ -50,4 +61,34 @@ test("the package is packed and installed without Go or make, and runs a job out
   assert.equal((await run("node", ["main.js"], { cwd: app, env })).stdout, "42\n");
   assert.ok((await readdir(join(app, "node_modules/@carillon-scheduler/client"))).includes("LICENSE"));
   assert.deepEqual((await readdir(join(app, "node_modules"))).filter((name) => /pg|sql/.test(name)), [], "no driver is installed");
+
+  const server = await startVirtualServer();
+  const runsJobs = (name: string, program: string, env = {}) =>
+    t.test(name, async (t) => {
+      const [blocking, isolated] = [new Queue(t, server), new Queue(t, server)];
+      const id = await blocking.add("block");
+      blocking.spawn({}, env, program);
+      await blocking.blocked();
+      await blocking.expectRenewals(id);
+      blocking.unblock();
+      await blocking.reaches(id, "SUCCEEDED");
+      isolated.spawn({ mode: "process" }, env, program);
+      assert.equal((await isolated.reaches(await isolated.add("fatal", { retry: { maxAttempts: 2 } }), "DEAD")).error, "outer: inner");
+    });
+  await writeFile(join(app, "worker.ts"), worker);
+  await cp("test/unruly.ts", join(app, "unruly.ts"));
+
+  const bundling = { absWorkingDir: app, bundle: true, minify: true, outdir: join(dir, "bundles") };
+  for (const [format, extension] of [["esm", ".mjs"], ["cjs", ".cjs"]] as const) {
+    await build({ ...bundling, entryPoints: ["worker.ts", "unruly.ts"], platform: "node", format, outExtension: { ".js": extension } });
+    await runsJobs(`as a bundle in the format ${format}`, join(bundling.outdir, `worker${extension}`));
+  }
+  // This fails if the entry point imports a module of Node.js.
+  await build({ ...bundling, entryPoints: ["@carillon-scheduler/client/web"], platform: "browser" });
+
+  await writeFile(join(app, "package.json"), '{"private": true}');
+  const flags = ["--strict", "--module", "commonjs", "--target", "es2022", "--typeRoots", resolve("node_modules/@types"), "--types", "node"];
+  await run(resolve("node_modules/.bin/tsc"), [...flags, "worker.ts"], { cwd: app });
+  const likeOlderVersions = ["--no-experimental-require-module"].filter((flag) => process.allowedNodeEnvironmentFlags.has(flag));
+  await runsJobs("compiled to CommonJS", join(app, "worker.js"), { NODE_OPTIONS: likeOlderVersions.join() });
 });

@@ -267,7 +267,6 @@ test("a handler's mistake fails its attempt and no other", async () => {
     "a-delay-too-long": [() => Promise.reject(new Snooze(200 * 365 * 24 * 3_600_000)), /^outcome refused: .*snoozed\.delay/],
     "a-date-that-is-none": [() => Promise.reject(new Snooze(new Date("soon"))), /^what the handler has thrown cannot be read: /],
     "an-error-without-text": [() => Promise.reject(Object.create(null)), /^what the handler has thrown cannot be read: /],
-    "an-object": [() => ({ done: true }), /^a handler returns a string, a Uint8Array or nothing, not object/],
   };
   const handler = ((e: Execution) => mistakes[e.jobId]![0]()) as Handler;
   await working(carillon, { queues: ["mistakes"] }, handler, async () => {

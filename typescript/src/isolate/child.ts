@@ -1,0 +1,142 @@
+import { Release, type Execution } from "../execution.js";
+import { errorText } from "../outcome.js";
+import { currentWaitObserver, type WaitObserver } from "../result-waits.js";
+import { packError, unpackError, type Done, type FromChild } from "./protocol.js";
+import type { Spawn, Spawned } from "./spawn.js";
+
+/** How long a child has to end its job, or to exit, before it is killed. */
+const killAfterMs = 1000;
+/** How long a child may take to load its module. */
+const loadMs = 60_000;
+
+/** The worker's handle on one process or thread. */
+export class Child {
+  /** Rejects if the module cannot be loaded. */
+  readonly loaded: Promise<void>;
+  jobs = 0;
+  memoryBytes = 0;
+  readonly #url: string;
+  readonly #spawned: Spawned;
+  #state: "alive" | "ending" | "ended" = "alive";
+  /** Receives the response to the request in progress, or the reason why the child has ended. */
+  #respond: ((end: Done | Error) => void) | undefined;
+  #job: { e: Execution; observer: WaitObserver | undefined } | undefined;
+  #logger: Pick<Console, "warn"> = console;
+  #crash: Error | undefined;
+  #killTimer: ReturnType<typeof setTimeout> | undefined;
+
+  constructor(spawn: Spawn, url: string) {
+    this.#url = url;
+    this.#spawned = spawn((message) => this.#receive(message), (error) => this.#exited(error));
+    this.loaded = this.#load();
+  }
+
+  get isAlive(): boolean {
+    return this.#state === "alive";
+  }
+
+  /** Runs a job. If the signal is aborted, it settles only when the handler has ended or the child is dead. */
+  async run(e: Execution, signal: AbortSignal, measuresMemory: boolean): Promise<Uint8Array | undefined> {
+    const abort = () => {
+      this.#spawned.send({ carillon: "abort", reason: packError(signal.reason) });
+      this.#killIn(killAfterMs);
+    };
+    // Cloning a view would copy its whole buffer, which has the payloads of the other jobs too.
+    const lease = { ...e.lease, headers: { ...e.headers }, payload: new Uint8Array(e.payload), progress: new Uint8Array(e.progress) };
+    this.jobs++;
+    this.#job = { e, observer: currentWaitObserver() };
+    this.#logger = e.logger;
+    this.#spawned.send({ carillon: "run", lease, capturesLogs: e.log.onLines !== undefined, measuresMemory });
+    e.isKillable = true;
+    signal.addEventListener("abort", abort);
+    try {
+      return await this.#response();
+    } finally {
+      signal.removeEventListener("abort", abort);
+      e.isKillable = false;
+      this.#job = undefined;
+    }
+  }
+
+  /** Ends a child that has no job. */
+  retire(): void {
+    if (this.isAlive) {
+      this.#state = "ending";
+      this.#spawned.send({ carillon: "exit" });
+      this.#killIn(killAfterMs);
+    }
+  }
+
+  async #load(): Promise<void> {
+    this.#killIn(loadMs, new Error(`it took more than ${loadMs / 1000} s`));
+    try {
+      await this.#response();
+    } catch (cause) {
+      this.retire();
+      // A process cannot ignore the signal that stops the whole service until it has started.
+      const type = (cause as { wasStopped?: boolean }).wasStopped ? Release : Error;
+      throw new type(`isolate: cannot load ${this.#url}: ${errorText(cause)}`, { cause });
+    }
+  }
+
+  async #response(): Promise<Uint8Array | undefined> {
+    this.#spawned.setBusy(true);
+    const end = await new Promise<Done | Error>((resolve) => (this.#respond = resolve));
+    this.#respond = undefined;
+    if (this.isAlive) {
+      clearTimeout(this.#killTimer);
+      this.#spawned.setBusy(false);
+    }
+    if (!("carillon" in end)) {
+      throw end;
+    }
+    this.memoryBytes = end.memoryBytes ?? 0;
+    if (end.error) {
+      throw unpackError(end.error);
+    }
+    return end.result;
+  }
+
+  #killIn(ms: number, why?: Error): void {
+    clearTimeout(this.#killTimer);
+    this.#killTimer = setTimeout(() => {
+      this.#state = "ending";
+      this.#crash ??= why;
+      this.#spawned.kill();
+      // One that survives this, such as a thread in a system call, counts as stuck.
+      this.#killTimer = setTimeout(() => this.#job && (this.#job.e.isKillable = false), killAfterMs);
+    }, ms);
+  }
+
+  /** Handles a message. Others than these come from the application's own use of the channel. */
+  #receive(message: FromChild | null): unknown {
+    switch (message?.carillon) {
+      case "started":
+        return this.#spawned.send({ carillon: "load", url: this.#url, parentPid: process.pid });
+      case "done":
+        return this.#respond?.(message);
+      case "crashed":
+        this.#state = "ending";
+        return (this.#crash = unpackError(message.error));
+      case "log":
+        return this.#job?.e.log.write(message.level, message.text);
+      case "warn":
+        return this.#logger.warn(message.text);
+      case "progress":
+        return this.#job?.e.setProgress(message.progress);
+      case "wait":
+        return this.#job?.observer?.(message.change);
+    }
+  }
+
+  #exited(error: Error): void {
+    error.cause ??= this.#crash;
+    if (this.#respond) {
+      this.#respond(error);
+    } else if (this.isAlive || this.#crash) {
+      this.#logger.warn("an isolated handler has crashed between jobs", { error });
+    }
+    this.#state = "ended";
+    clearTimeout(this.#killTimer);
+  }
+}

@@ -1,0 +1,90 @@
+/** The program of a process or thread that runs an isolated handler, one job at a time. */
+import { format } from "node:util";
+import { parentPort, Worker } from "node:worker_threads";
+import type { Load } from "../bootstrap.js";
+import { Execution } from "../execution.js";
+import { resultBytes } from "../outcome.js";
+import { observeWaits } from "../wait-context.js";
+import type { Handler } from "../worker.js";
+import { childKey, packError, unpackError, type Done, type FromChild, type ToChild } from "./protocol.js";
+
+declare const load: Load;
+
+/** Kills the process and its subprocesses once the worker is gone. It is a thread, because the handler may block the event loop. */
+const orphanWatch = (parentPid: number) => `setInterval(() => process.ppid === ${parentPid} || process.kill(-process.pid, "SIGKILL"), 250)`;
+
+let handler: Handler;
+let current: Execution | undefined;
+
+function send(message: FromChild): void {
+  if (parentPort) {
+    parentPort.postMessage(message);
+  } else {
+    process.send!(message, () => {}); // It fails only if the worker is gone.
+  }
+}
+
+async function loadHandler(url: string, parentPid: number): Promise<undefined> {
+  if (!parentPort && process.platform !== "win32") {
+    // It keeps the process alive until it has killed the subprocesses.
+    new Worker(orphanWatch(parentPid), { eval: true, execArgv: [], env: {} });
+  }
+  const exported = ((await load(url)) as { default?: { default?: unknown } }).default;
+  const found = typeof exported === "function" ? exported : exported?.default; // The latter was compiled to CommonJS.
+  if (typeof found !== "function") {
+    throw new TypeError("its default export must be a handler, such as route(...)");
+  }
+  handler = found as Handler;
+}
+
+async function run({ lease, capturesLogs }: ToChild & { carillon: "run" }): Promise<Uint8Array> {
+  const e = (current = new Execution(lease));
+  // What a handler leaves running must not write to the next job.
+  const forward = (message: FromChild) => current === e && send(message);
+  e.hasNews = () => forward({ carillon: "progress", progress: e.news! });
+  e.logger = { warn: (...args: unknown[]) => send({ carillon: "warn", text: format(...args) }) };
+  if (capturesLogs) {
+    e.log.onLines = () => {
+      for (const { number, level, text } of e.log.unsent()) {
+        forward({ carillon: "log", level, text });
+        e.log.acknowledge(number);
+      }
+    };
+  }
+  try {
+    return resultBytes(e, await observeWaits((change) => forward({ carillon: "wait", change }), () => handler(e, e.control.signal)));
+  } finally {
+    current = undefined;
+  }
+}
+
+function memoryBytes(): number {
+  const { rss, heapUsed, external } = process.memoryUsage();
+  return parentPort ? heapUsed + external : rss;
+}
+
+async function respond(work: Promise<Uint8Array | undefined>, measuresMemory: boolean): Promise<void> {
+  const end: Partial<Done> = await work.then((result) => ({ result }), (error) => ({ error: packError(error) }));
+  // A rejection that the handler left unhandled crashes the child first, and so does not fail the next job.
+  setImmediate(() => send({ carillon: "done", ...end, memoryBytes: measuresMemory ? memoryBytes() : 0 }));
+}
+
+(parentPort ?? process).on("message", (message: ToChild) => {
+  switch (message.carillon) {
+    case "load":
+      return void respond(loadHandler(message.url, message.parentPid), false);
+    case "run":
+      return void respond(run(message), message.measuresMemory);
+    case "abort":
+      return current?.control.abort(unpackError(message.reason));
+    case "exit":
+      process.exit();
+  }
+});
+process.on("uncaughtExceptionMonitor", (error) => {
+  if (!parentPort && process.listenerCount("uncaughtException") === 0) {
+    send({ carillon: "crashed", error: packError(error) });
+  }
+});
+Object.assign(globalThis, { [childKey]: true });
+send({ carillon: "started" });

@@ -1,0 +1,99 @@
+import { fromBinary } from "@bufbuild/protobuf";
+import { durationMs } from "@bufbuild/protobuf/wkt";
+import { Execution } from "../execution.js";
+import { ExchangeResponseSchema } from "../gen/carillon/v1/exchange_service_pb.js";
+import { ClaimResponseSchema, type CompleteItem, type Lease } from "../gen/carillon/v1/worker_service_pb.js";
+import { released } from "../outcome.js";
+import { advance, Stage, stageAt, type Claim, type Response } from "./protocol.js";
+
+/** The lease thread's record of a lease. Times are on the shared clock. */
+export class TrackedLease {
+  readonly ids: { executionId: string; leaseToken: string };
+  readonly logFields: object;
+  readonly leaseMs: number;
+  readonly receivedAt: number;
+  /** Infinity if the attempt has no timeout. */
+  readonly timeoutMs: number;
+  enforcesTimeout = false;
+  /** The outcome and the last checkpoint of a handler that has ended, until the server has responded to them. */
+  item: CompleteItem | undefined;
+  progress: Uint8Array | undefined;
+  /** When the thread last sent a heartbeat that succeeded. */
+  renewedAt: number;
+  /** When the thread learned of a cancellation, and of the loss of the lease. */
+  cancelledAt = Infinity;
+  lostAt = Infinity;
+  readonly #stages: Uint8Array;
+  readonly #index: number;
+
+  constructor(lease: Lease, receivedAt: number, stages: Uint8Array, index: number) {
+    const { logFields, leaseMs } = new Execution(lease);
+    this.ids = { executionId: lease.executionId, leaseToken: lease.leaseToken };
+    this.logFields = logFields;
+    this.leaseMs = leaseMs;
+    this.receivedAt = this.renewedAt = receivedAt;
+    this.timeoutMs = lease.attemptTimeout ? durationMs(lease.attemptTimeout) : Infinity;
+    this.#stages = stages;
+    this.#index = index;
+  }
+
+  get stage(): Stage {
+    return stageAt(this.#stages, this.#index);
+  }
+
+  /** When the thread stops renewing the lease, if the event loop stays blocked. `limitAt` is when `maxBlockedMs` will have passed. */
+  keptUntil(limitAt: number): number {
+    const timeoutAt = this.receivedAt + this.timeoutMs;
+    if (timeoutAt === Infinity) {
+      return limitAt;
+    }
+    return this.outlastsTimeout ? Math.max(timeoutAt, limitAt) : timeoutAt;
+  }
+
+  /** Whether the server should wait for a report after the timeout. Only a running handler can time out. */
+  get outlastsTimeout(): boolean {
+    return this.enforcesTimeout || this.stage >= Stage.Finished;
+  }
+
+  /** Decides to give the lease back uncounted, if it is still at a stage. */
+  releaseIf(stage: Stage): void {
+    if (advance(this.#stages, this.#index, stage, Stage.Releasing)) {
+      this.item = released(this.ids);
+    }
+  }
+
+  settled(): void {
+    Atomics.store(this.#stages, this.#index, Stage.Settled);
+  }
+}
+
+/** The response to a claim, which is decoded only when it is needed. */
+export class Batch {
+  readonly run: number;
+  readonly #stages: Uint8Array;
+  readonly #response: Response;
+  readonly #isExchange: boolean;
+  #leases: TrackedLease[] | undefined;
+
+  constructor({ run, stages }: Claim, url: string, response: Response) {
+    this.run = run;
+    this.#stages = stages;
+    this.#response = response;
+    this.#isExchange = url.includes("ExchangeService/");
+  }
+
+  get isSettled(): boolean {
+    return this.#stages.every((_, index) => stageAt(this.#stages, index) === Stage.Settled);
+  }
+
+  get leases(): TrackedLease[] {
+    return (this.#leases ??= this.#decode().map((lease, i) => new TrackedLease(lease, this.#response.receivedAt, this.#stages, i)));
+  }
+
+  #decode(): Lease[] {
+    const { body } = this.#response;
+    this.#response.body = new Uint8Array(); // The payloads may be large.
+    const claim = this.#isExchange ? fromBinary(ExchangeResponseSchema, body).claim : fromBinary(ClaimResponseSchema, body);
+    return claim?.leases.slice(0, this.#stages.length) ?? [];
+  }
+}

@@ -1,0 +1,111 @@
+import { nextTick } from "node:process";
+import { setImmediate } from "node:timers/promises";
+import { createContextKey, createContextValues, type ContextValues } from "@connectrpc/connect";
+import type { CompleteItem, Lease } from "../gen/carillon/v1/worker_service_pb.js";
+import { unguarded, type GuardedLease, type Platform } from "../platform.js";
+import { observeWaits } from "../wait-context.js";
+import { advance, sharedNow, Stage, stageAt, type Claim, type Response } from "./protocol.js";
+import type { LeaseThread } from "./thread.js";
+
+/** Marks a call as a claim of a run. */
+export const guardKey = createContextKey<LeaseGuard | undefined>(undefined);
+
+/** How long handlers are started in a row before timers, signals and I/O are served. */
+const sliceMs = 10;
+
+/** Connects one run of a worker to the lease thread. A run makes one claim at a time. */
+export class LeaseGuard implements Platform {
+  readonly observe = observeWaits;
+  readonly #thread: LeaseThread;
+  readonly #run: number;
+  /** The leases of the latest response that the run has not adopted, by token. */
+  readonly #offered = new Map<string, GuardedLease>();
+  #sliceBegan = 0;
+
+  constructor(thread: LeaseThread, run: number) {
+    this.#thread = thread;
+    this.#run = run;
+  }
+
+  claimContext(): ContextValues {
+    return createContextValues().set(guardKey, this);
+  }
+
+  /** Begins a try of a claim. Leases that never reached the run, for example because an interceptor threw, are left to expire. */
+  newClaim(maxExecutions: number): Claim {
+    this.#offered.forEach((lease) => lease.settled());
+    this.#offered.clear();
+    return { run: this.#run, stages: new Uint8Array(new SharedArrayBuffer(maxExecutions)) };
+  }
+
+  offer({ stages }: Claim, { id, receivedAt }: Response, leases: Lease[]): void {
+    const batch = { thread: this.#thread, call: id, stages, receivedAt };
+    stages.fill(Stage.Settled, leases.length);
+    leases.slice(0, stages.length).forEach((lease, index) => this.#offered.set(lease.leaseToken, new SharedLease(batch, index)));
+    this.#sliceBegan = performance.now();
+  }
+
+  adopt({ leaseToken }: Lease): GuardedLease {
+    const lease = this.#offered.get(leaseToken);
+    this.#offered.delete(leaseToken);
+    return lease ?? unguarded;
+  }
+
+  pause(): Promise<void> {
+    if (performance.now() - this.#sliceBegan < sliceMs) {
+      return new Promise((resolve) => nextTick(resolve)); // From a microtask, this waits for all other microtasks.
+    }
+    // Only the second immediate is certain to follow a poll for I/O.
+    return setImmediate().then(() => setImmediate()).then(() => void (this.#sliceBegan = performance.now()));
+  }
+
+  close(): void {
+    this.#thread.close(this.#run);
+  }
+}
+
+interface Batch {
+  thread: LeaseThread;
+  call: number;
+  stages: Uint8Array;
+  receivedAt: number;
+}
+
+class SharedLease implements GuardedLease {
+  readonly #batch: Batch;
+  readonly #index: number;
+
+  constructor(batch: Batch, index: number) {
+    this.#batch = batch;
+    this.#index = index;
+  }
+
+  get ageMs(): number {
+    return sharedNow() - this.#batch.receivedAt;
+  }
+
+  get isSettled(): boolean {
+    return stageAt(this.#batch.stages, this.#index) === Stage.Settled;
+  }
+
+  start(): boolean {
+    return advance(this.#batch.stages, this.#index, Stage.Waiting, Stage.Calling);
+  }
+
+  yielded(): void {
+    advance(this.#batch.stages, this.#index, Stage.Calling, Stage.Running);
+  }
+
+  enforceTimeout(): void {
+    this.#batch.thread.note({ call: this.#batch.call, index: this.#index, enforcesTimeout: true });
+  }
+
+  finished(item: CompleteItem, progress: Uint8Array | undefined): void {
+    this.#batch.thread.note({ call: this.#batch.call, index: this.#index, item, progress });
+    advance(this.#batch.stages, this.#index, Stage.Running, Stage.Finished);
+  }
+
+  settled(): void {
+    Atomics.store(this.#batch.stages, this.#index, Stage.Settled);
+  }
+}

@@ -1,0 +1,102 @@
+/**
+ * What the application's thread and the lease thread share.
+ *
+ * While a client has a running worker, the lease thread makes its network calls. Timeouts and pings therefore measure the server, and
+ * the thread sees each lease as it arrives. Interceptors, retries and regular heartbeats stay with the application. The thread acts on
+ * its own only when the application's event loop has stalled, and does not even decode the leases of short jobs.
+ */
+import { ConnectError, type Code } from "@connectrpc/connect";
+import type { CompleteItem } from "../gen/carillon/v1/worker_service_pb.js";
+import type { BlockingLimits } from "../platform.js";
+
+/** The stage of a lease, in shared memory. Both threads may leave Waiting, so that takes a compare-and-swap. */
+export enum Stage {
+  Waiting,
+  /** The handler has been called and has not reached its first `await`. If the loop is blocked, this handler is the cause. */
+  Calling,
+  Running,
+  Finished,
+  Releasing,
+  Settled,
+}
+
+export const stageAt = (stages: Uint8Array, index: number): Stage => Atomics.load(stages, index);
+
+/** Changes a stage if it is still `from`, and reports whether it was. */
+export function advance(stages: Uint8Array, index: number, from: Stage, to: Stage): boolean {
+  const was: Stage = Atomics.compareExchange(stages, index, from, to);
+  return was === from;
+}
+
+/** Milliseconds on a monotonic clock that all threads share. */
+export const sharedNow = () => Number(process.hrtime.bigint() / 1000n) / 1000;
+
+export type HeaderList = [string, string][];
+
+/** A claim in flight. Its stages are in the order of the leases in the response. */
+export interface Claim {
+  run: number;
+  stages: Uint8Array;
+}
+
+export interface Call {
+  type: "call";
+  id: number;
+  node: number;
+  url: string;
+  header: HeaderList;
+  body: Uint8Array;
+  timeoutMs: number | undefined;
+  claim: Claim | undefined;
+}
+
+/** A fact about a lease, which is identified by the id of its call and its index in the response. */
+export interface Note {
+  call: number;
+  index: number;
+  enforcesTimeout?: true;
+  item?: CompleteItem;
+  progress?: Uint8Array;
+}
+
+export type Request =
+  | Call
+  | { type: "abort"; id: number }
+  | { type: "open"; run: number; limits: BlockingLimits }
+  | { type: "close"; run: number }
+  | { type: "disconnect" }
+  | { type: "pong" };
+
+export interface Response {
+  type: "response";
+  id: number;
+  header: HeaderList;
+  trailer: HeaderList;
+  body: Uint8Array;
+  receivedAt: number;
+}
+
+export type Reply = Response | { type: "failure"; id: number; error: PackedError } | { type: "ping" };
+
+interface PackedError {
+  message: string;
+  code: Code;
+  metadata: HeaderList;
+  details: ConnectError["details"];
+  /** The codes of system errors show whether a request was sent, and a structured clone would drop them. */
+  causes: { message: string; code: unknown }[];
+}
+
+export function packError(thrown: unknown): PackedError {
+  const { rawMessage, code, metadata, details, cause } = ConnectError.from(thrown);
+  const causes = [];
+  for (let e = cause; e instanceof Error && causes.length < 8; e = e.cause) {
+    causes.push({ message: e.message, code: (e as { code?: unknown }).code });
+  }
+  return { message: rawMessage, code, metadata: [...metadata], details, causes };
+}
+
+export function unpackError({ message, code, metadata, details, causes }: PackedError): ConnectError {
+  const cause = causes.reduceRight<unknown>((cause, e) => Object.assign(new Error(e.message, { cause }), { code: e.code }), undefined);
+  return Object.assign(new ConnectError(message, code, metadata, undefined, cause), { details });
+}

@@ -1,0 +1,70 @@
+import type { Execution } from "./execution.js";
+import type { CompleteItem } from "./gen/carillon/v1/worker_service_pb.js";
+import { causes } from "./outcome.js";
+import type { Logger } from "./platform.js";
+import { unavailableReason } from "./result.js";
+
+/** The warning about a kind that needs a newer worker is not repeated for this long. */
+const intervalMs = 60_000;
+/** Bounds the kinds that are warned about in one interval. */
+const maxKinds = 1000;
+const maxStackChars = 16 << 10;
+
+/** Logs the outcomes that need attention, in the worker's log and in the attempt's. */
+export class OutcomeLog {
+  readonly #logger: Logger;
+  /** When each kind was warned about, oldest first. */
+  readonly #warned = new Map<string, number>();
+
+  constructor(logger: Logger) {
+    this.#logger = logger;
+  }
+
+  record(e: Execution, { outcome }: CompleteItem, thrown?: unknown): void {
+    if (outcome.case === "succeeded") {
+      const reason = unavailableReason(outcome.value.result);
+      if (reason !== undefined) {
+        this.#logger.warn("result unavailable: the job succeeds, but its result cannot be encoded", { ...e.logFields, reason });
+      }
+    } else if (outcome.case === "failed" && outcome.value.waitForUpgrade) {
+      this.#warnOfUpgrade(e, outcome.value.error);
+    } else if (outcome.case === "failed") {
+      const { error, nonRetryable } = outcome.value;
+      const stack = stackOf(thrown);
+      this.#logger.warn("attempt failed", { ...e.logFields, error, nonRetryable, ...(stack && { stack }) });
+      if (stack) {
+        e.log.error(stack);
+      }
+    }
+  }
+
+  #warnOfUpgrade(e: Execution, error: string): void {
+    const now = performance.now();
+    for (const [kind, at] of this.#warned) {
+      if (now - at < intervalMs) {
+        break;
+      }
+      this.#warned.delete(kind);
+    }
+    const fields = e.logFields;
+    if (!this.#warned.has(fields.task) && this.#warned.size < maxKinds) {
+      this.#warned.set(fields.task, now);
+      this.#logger.warn("the job waits for a newer worker", { ...fields, error });
+    }
+  }
+}
+
+/** Returns the stack traces of an error and its causes. */
+function stackOf(error: unknown): string {
+  try {
+    const stacks = causes(error).map((one) => (one as { stack?: unknown } | null)?.stack);
+    return stacks.filter((stack) => typeof stack === "string").map(shortened).join("\ncaused by: ");
+  } catch {
+    return ""; // A getter has thrown.
+  }
+}
+
+/** Keeps both ends, because the frames follow the message, which may be huge. */
+function shortened(stack: string): string {
+  return stack.length > maxStackChars ? `${stack.slice(0, maxStackChars / 2)}\n...\n${stack.slice(-maxStackChars / 2)}` : stack;
+}

@@ -1,0 +1,69 @@
+/** What a worker needs from Node.js. The client carries it, so that the worker's modules also load in a browser. */
+import { createContextValues, type ContextValues } from "@connectrpc/connect";
+import type { CompleteItem, Lease } from "./gen/carillon/v1/worker_service_pb.js";
+import type { WaitObserver } from "./result-waits.js";
+
+export type Logger = Pick<Console, "info" | "warn" | "error">;
+
+/** The options of a worker that apply while its event loop is blocked. */
+export interface BlockingLimits {
+  name: string;
+  graceMs: number;
+  maxBlockedMs: number;
+  maxStuck: number;
+  stuckAfterMs?: number;
+}
+
+/** Serves one run of a worker. */
+export interface Platform {
+  /** Returns the context for a claim, whose leases are then kept while the event loop is blocked. */
+  claimContext(): ContextValues;
+  /** Takes charge of a lease of the latest claim. */
+  adopt(lease: Lease): GuardedLease;
+  /** Lets the handler that was just started get as far as it can, before the next one might block the event loop. */
+  pause(): Promise<void> | undefined;
+  /** Calls a handler, and reports its waits for the results of other jobs. */
+  observe<T>(observer: WaitObserver, handler: () => T): T;
+  close(): void;
+}
+
+/** Reports the stages of an attempt to whatever keeps its lease. */
+export interface GuardedLease {
+  /** How long ago the lease arrived. */
+  readonly ageMs: number;
+  /** Whether the server needs no more reports. */
+  readonly isSettled: boolean;
+  /** Reports whether the handler may be called. It may not if the lease is being released. */
+  start(): boolean;
+  /** The call of the handler has returned, usually with a promise. */
+  yielded(): void;
+  enforceTimeout(): void;
+  finished(item: CompleteItem, progress: Uint8Array | undefined): void;
+  settled(): void;
+}
+
+/** A lease that depends on the event loop. */
+export const unguarded: GuardedLease = {
+  ageMs: 0,
+  isSettled: false,
+  start: () => true,
+  yielded() {},
+  enforceTimeout() {},
+  finished() {},
+  settled() {},
+};
+
+export const unguardedWarning = "a handler that blocks the event loop can make this worker lose its leases";
+
+/** Returns the platform for a client without a lease thread. Outside a browser, it warns at the first job. */
+export function portablePlatform(logger: Logger, reason: string): Platform {
+  let mustWarn = Boolean(globalThis.process?.versions?.node);
+  const adopt = () => {
+    if (mustWarn) {
+      mustWarn = false;
+      logger.warn(`${unguardedWarning}, because ${reason}`);
+    }
+    return unguarded;
+  };
+  return { claimContext: createContextValues, adopt, pause: () => undefined, observe: (_, handler) => handler(), close() {} };
+}

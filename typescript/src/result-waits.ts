@@ -1,0 +1,45 @@
+/** Detects a worker whose handlers all wait for jobs that it has no slot left to run. */
+
+/** Receives 1 when a handler begins to wait for a job's result, and -1 when that wait ends. */
+export type WaitObserver = (change: 1 | -1) => void;
+
+/** Where an AsyncLocalStorage with the calling handler's observer is kept. It is global, so that all copies of the library share it. */
+export const observersKey = Symbol.for("carillon.waitObservers");
+
+export function currentWaitObserver(): WaitObserver | undefined {
+  return (globalThis as { [observersKey]?: { getStore(): WaitObserver | undefined } })[observersKey]?.getStore();
+}
+
+const warnAfterMs = 5000;
+const warning =
+  "every slot is waiting for the result of another job, which this worker therefore cannot run; " +
+  "give those jobs their own queue and worker, or use a workflow";
+
+/** Counts the waits of running handlers, and warns once each time that all slots have waited for a while. */
+export class ResultWaits {
+  readonly #slots: number;
+  readonly #logger: Pick<Console, "warn">;
+  readonly #waits = new Map<object, number>();
+  #timer: ReturnType<typeof setTimeout> | undefined;
+
+  constructor(slots: number, logger: Pick<Console, "warn">) {
+    this.#slots = slots;
+    this.#logger = logger;
+  }
+
+  change(execution: object, change: number): void {
+    const count = (this.#waits.get(execution) ?? 0) + change;
+    if (count <= 0) {
+      this.remove(execution);
+    } else if (this.#waits.set(execution, count).size === this.#slots) {
+      this.#timer ??= setTimeout(() => this.#logger.warn(warning, { concurrency: this.#slots }), warnAfterMs);
+    }
+  }
+
+  remove(execution: object): void {
+    if (this.#waits.delete(execution)) {
+      clearTimeout(this.#timer);
+      this.#timer = undefined;
+    }
+  }
+}

@@ -1,0 +1,57 @@
+// Handlers that misbehave, for workers in other processes and for isolate.
+import { execFileSync, spawn } from "node:child_process";
+import { once } from "node:events";
+import { existsSync, writeFileSync } from "node:fs";
+import { readFile } from "node:fs/promises";
+import { setTimeout as sleep } from "node:timers/promises";
+import { threadId } from "node:worker_threads";
+import { connect, Kind, NonRetryable, RetryAfter, route, Snooze, TimedOut, type Execution } from "@carillon-scheduler/client/node";
+
+const leaked: Buffer[] = [];
+const identity = () => `${process.pid}/${threadId}`;
+
+/** Creates GATE.reached, and blocks the event loop until GATE exists. */
+function block(gate: string, text = String(process.pid)): void {
+  writeFileSync(`${gate}.reached`, text);
+  while (!existsSync(gate)) {
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20);
+  }
+}
+
+const handlers: Record<string, (argument: string, e: Execution, signal: AbortSignal) => unknown> = {
+  identity,
+  block: (gate) => block(gate),
+  blockWithSubprocess: (gate) => block(gate, String(spawn("sleep", ["600"]).pid)),
+  async blockOnRequest(gate) {
+    while (!existsSync(`${gate}.requested`)) {
+      await sleep(20);
+    }
+    block(gate);
+  },
+  hang: () => sleep(3_600_000),
+  readPipe: (path) => (execFileSync("mkfifo", [path]), readFile(path)),
+  async obey(_, __, signal) {
+    await once(signal, "abort");
+    throw new Error(`obeyed: ${signal.reason instanceof TimedOut}`);
+  },
+  exit: () => process.exit(3),
+  kill: () => process.kill(process.pid, "SIGKILL"),
+  uncaught: () => void Promise.reject(new Error("nobody catches this")),
+  leak: () => (leaked.push(Buffer.alloc(200 << 20, 1)), identity()),
+  fatal: () => Promise.reject(new Error("outer", { cause: new NonRetryable("inner") })),
+  snooze: () => Promise.reject(new Snooze(new Date("2030-01-01"))),
+  bigint: () => 1n,
+  resume(_, e) {
+    if (e.attempt === 1) {
+      e.log.info("first half", { n: 1 });
+      e.setProgress("half");
+      throw new RetryAfter(0, "second half");
+    }
+    return new TextDecoder().decode(e.progress);
+  },
+  async awaitChild(address, { queue }, signal) {
+    return (await new Kind("identity", { queue }).enqueue(connect(address))).result({ signal });
+  },
+};
+
+export default route(...Object.entries(handlers).map(([name, run]) => new Kind<string, unknown>(name).handle(run)));

@@ -32,6 +32,9 @@ var releasedRowKinds = map[int][]string{1: {
 }, 2: {
 	"u", "gu", "o", // audit record and its expiry, success monitor
 	"qk", "qn", // idempotency records: create with a key, early retry
+}, 3: {
+	"c", "f", "qc", // recurring job in firing order, member of a sequence, receipt of a job whose id was reused
+	"i", "gi", "v", "y", "gv", // attempt log, workflow run, ended step, and their expiry; t9 exists only after a full log entry
 }}
 
 // releasedControlKeys are the prefixes of a single node's keys in etcd, by level. See node/control.
@@ -41,6 +44,7 @@ var releasedControlKeys = map[int][]string{
 		"/access/mode", "/access/signing-key", "/access/token/", "/access/binding/", "/access-revision",
 		"/records/consumers/", "/records/verifications/", "/records/backup",
 	},
+	3: {"/split", "/split/auto", "/records/archive"},
 }
 
 func upToLevel(byLevel map[int][]string, level int) (all []string) {
@@ -66,7 +70,7 @@ func rowKind(key []byte) string {
 	return kind
 }
 
-func TestFixtureHasEveryKindOfRow(t *testing.T) { forEachRelease(t, expectEveryKindOfRow) }
+func TestFixtureHasEveryKindOfRow(t *testing.T) { forEachRelease(t, 1, expectEveryKindOfRow) }
 
 func expectEveryKindOfRow(t *testing.T, f *fixture) {
 	found := map[string]bool{}
@@ -92,7 +96,9 @@ func expectEveryKindOfRow(t *testing.T, f *fixture) {
 	}
 }
 
-func TestFixtureHasEveryKindOfControlPlaneKey(t *testing.T) { forEachRelease(t, expectEveryControlKey) }
+func TestFixtureHasEveryKindOfControlPlaneKey(t *testing.T) {
+	forEachRelease(t, 1, expectEveryControlKey)
+}
 
 func expectEveryControlKey(t *testing.T, f *fixture) {
 	path := filepath.Join(unpackFixture(t, f, stoppedArchive), "etcd", "member", "snap", "db")

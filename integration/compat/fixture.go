@@ -9,7 +9,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 )
 
-// The files of a fixture. All archives hold the same state. The first release had neither encryption nor backups.
+// The files of a fixture. All archives hold the same state. The first release had neither encryption nor backups, and the
+// second had no continuous archive.
 const (
 	// killedArchive is the data directory after kill -9. Its newest state is only in the write-ahead logs.
 	killedArchive = "data-killed.zip"
@@ -19,6 +20,8 @@ const (
 	encryptedArchive = "data-encrypted.zip"
 	// restoredArchive is the directory that the release restored from backupArchive. It is in quarantine.
 	restoredArchive = "data-restored.zip"
+	// continuousArchive is what the node of killedArchive had archived since its first start.
+	continuousArchive = "archive.zip"
 
 	backupArchive          = "backup.zip"
 	encryptedBackupArchive = "backup-encrypted.zip"
@@ -41,6 +44,9 @@ type report struct {
 	Level int `json:"level"`
 	// Token authenticates all calls. It is empty if the release had no authentication.
 	Token string `json:"token"`
+	// ArchiveKey is the age identity that decrypts continuousArchive, and ArchiveHistory is the id of its only history.
+	ArchiveKey     string `json:"archiveKey"`
+	ArchiveHistory string `json:"archiveHistory"`
 	// Requests are the reads and retries, by name, that observe makes besides those that all releases have. They are stored
 	// here so that a later release can add its own.
 	Requests map[string]request `json:"requests"`

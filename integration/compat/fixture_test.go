@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/jobid"
 	"github.com/carillon-scheduler/carillon/internal/testbinary"
 )
 
@@ -27,34 +28,33 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// forEachRelease runs a subtest for the fixture of each release.
-func forEachRelease(t *testing.T, test func(*testing.T, *fixture)) {
+// forEachRelease runs a subtest for the fixture of each release that has at least a level.
+func forEachRelease(t *testing.T, fromLevel int, test func(*testing.T, *fixture)) {
 	t.Parallel()
 	dirs, err := releaseDirs("testdata")
 	must(t, err)
 	for _, dir := range dirs {
-		t.Run(filepath.Base(dir), func(t *testing.T) {
-			t.Parallel()
-			f, err := newFixture(dir)
-			must(t, err)
-			text, err := os.ReadFile(f.path(reportFile))
-			must(t, err)
-			f.Level = 1 // The first release's report has no level.
-			must(t, json.Unmarshal(text, &f.report))
-			test(t, f)
-		})
+		f, err := newFixture(dir)
+		must(t, err)
+		text, err := os.ReadFile(f.path(reportFile))
+		must(t, err)
+		f.Level = 1 // The first release's report has no level.
+		must(t, json.Unmarshal(text, &f.report))
+		if f.Level >= fromLevel {
+			t.Run(filepath.Base(dir), func(t *testing.T) {
+				t.Parallel()
+				test(t, f)
+			})
+		}
 	}
 }
 
-// withCurrentBinary is forEachRelease for tests that start servers. It leaves out the releases below a level.
+// withCurrentBinary is forEachRelease for tests that start servers.
 func withCurrentBinary(t *testing.T, fromLevel int, test func(*testing.T, *fixture)) {
 	if testing.Short() {
 		t.Skip("starts server processes")
 	}
-	forEachRelease(t, func(t *testing.T, f *fixture) {
-		if f.Level < fromLevel {
-			t.Skip("the release did not have this feature")
-		}
+	forEachRelease(t, fromLevel, func(t *testing.T, f *fixture) {
 		f.binary = testbinary.Path(t)
 		test(t, f)
 	})
@@ -84,17 +84,34 @@ func expectWhole(t *testing.T, f *fixture, archive string, raise bool, flags ...
 
 	want, levelFlag := f.Level, keepLevel
 	if raise {
-		want, levelFlag = fsm.MaxLevel, "--raise-level-after=1s"
+		want, levelFlag = fsm.MaxLevel, raiseLevel
 	}
 	must(t, f.serve(t.Context(), dir, fixtureEnd, syscall.SIGTERM, func(s *server) {
-		s.await(fmt.Sprint("the level is ", want), func() bool { return level(s) == want })
+		awaitLevel(s, want)
+		s.await("ordered keys are accepted only from their level", func() bool { return acceptsOrderedKeys(s) == (want >= jobid.KeyLevel) })
 		expectObservations(s, &f.report)
 		expectDeliveries(s, f.Deliveries, runPendingWork(s, f.OpenLeases))
 	}, append(flags, levelFlag)...))
 }
 
+// acceptsOrderedKeys sends a batch whose only item is invalid. It reads the raw response, because earlier schemas lack the field.
+func acceptsOrderedKeys(s *server) bool {
+	status, body, err := s.send(http.MethodPost, "/carillon.v1.JobService/BatchCreateJobs", `{"items": [{}], "withDetails": true}`)
+	var response struct{ AcceptsOrderedKeys bool }
+	if status != http.StatusOK || json.Unmarshal(body, &response) != nil {
+		s.fail("BatchCreateJobs: status %d, error %v: %s", status, err, body)
+	}
+	return response.AcceptsOrderedKeys
+}
+
 // keepLevel keeps a server from raising its level in the middle of a slow test.
 const keepLevel = "--raise-level-after=24h"
+
+const raiseLevel = "--raise-level-after=1s"
+
+func awaitLevel(s *server, want int) {
+	s.await(fmt.Sprint("the level is ", want), func() bool { return level(s) == want })
+}
 
 func TestStoppedDirectoryOpensWholeAndRisesToTheNewestLevel(t *testing.T) {
 	withCurrentBinary(t, 1, func(t *testing.T, f *fixture) { expectWhole(t, f, stoppedArchive, true) })

@@ -18,6 +18,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"slices"
 )
 
 // testdataDir holds one directory for each release. It is relative to the root of the repository.
@@ -40,7 +41,11 @@ var surfaces = []surface{
 	listSurface("REST routes", "routes.txt", listRoutes),
 	listSurface("command line", "cli.txt", listCommandLine),
 	listSurface("TypeScript exports", "typescript.txt", listTypeScript),
+	{"Python API", "python.txt", recordPython, comparePython},
 }
+
+// releasesWithout lists, by baseline, the releases that did not have a surface. Any other missing baseline is an error.
+var releasesWithout = map[string][]string{"python.txt": {"1dfba2b", "b177a15"}}
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
@@ -113,6 +118,9 @@ func checkReleases(ctx context.Context, t *tree, surfaces []surface, testdata st
 func check(ctx context.Context, t *tree, surfaces []surface, baselines string, out io.Writer) error {
 	var errs []error
 	for _, s := range surfaces {
+		if slices.Contains(releasesWithout[s.file], filepath.Base(baselines)) {
+			continue
+		}
 		changes, err := s.compare(ctx, t, filepath.Join(baselines, s.file))
 		if err != nil {
 			errs = append(errs, fmt.Errorf("check %s: %w", s.name, err))

@@ -17,7 +17,10 @@ const (
 
 var (
 	fixtureTenants = []string{"default", "acme", "dormant", "closed"}
-	fixtureQueues  = []string{"mail", "reports", "limited", "frozen", "failures", "running", "history", "audited", "keyed", "timed", "bulk"}
+	fixtureQueues  = []string{
+		"mail", "reports", "limited", "frozen", "failures", "running", "history", "audited", "keyed", "timed", "bulk",
+		"logged", "ordered", "steps",
+	}
 )
 
 // A request is one call in JSON.

@@ -7,13 +7,16 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
+
+	"filippo.io/age"
 )
 
 // A recorder has a released binary write a fixture.
 type recorder struct {
 	*fixture
-	scratch string
-	keyFlag string
+	scratch    string
+	keyFlag    string
+	continuous *continuousBackup
 }
 
 // recordFixture builds the tree's binary, has it write every kind of state, and saves the archives and the report in dir.
@@ -28,7 +31,15 @@ func recordFixture(ctx context.Context, t *tree, dir string) (err error) {
 	if r.keyFlag, err = writeKey(t.scratch); err != nil {
 		return err
 	}
-	for _, step := range []func(context.Context) error{r.recordKilled, r.recordStopped, r.recordEncrypted, r.recordRestored} {
+	identity, err := age.GenerateX25519Identity()
+	if err != nil {
+		return err
+	}
+	r.ArchiveKey = identity.String()
+	if r.continuous, err = r.continuousBackup(r.workDir(continuousArchive), t.scratch); err != nil {
+		return err
+	}
+	for _, step := range []func(context.Context) error{r.recordKilled, r.recordStopped, r.recordEncrypted, r.recordRestored, r.recordContinuous} {
 		if err := step(ctx); err != nil {
 			return err
 		}
@@ -50,9 +61,10 @@ func (r *recorder) recordKilled(ctx context.Context) error {
 	dir := r.workDir(killedArchive)
 	r.Requests = map[string]request{}
 	err := r.serve(ctx, dir, fixtureStart, syscall.SIGTERM, func(s *server) {
+		awaitArchived(s) // The first bases are empty, so a verification replays every command.
 		populateAccess(s, &r.report)
 		populateBeforeOutage(s)
-	}, "--shards", "2")
+	}, append(r.continuous.serveFlags, "--shards", "2")...)
 	if err != nil {
 		return err
 	}
@@ -62,12 +74,18 @@ func (r *recorder) recordKilled(ctx context.Context) error {
 		populateBulkTasks(s, &r.report)
 		populateRecurringFeatures(s)
 		populateConsumers(s, &r.report)
-		r.OpenLeases = populateAfterOutage(s)
+		populateLogs(s, &r.report)
+		populateSequences(s, &r.report)
+		populateWorkflows(s, &r.report)
+		populateReusedID(s, &r.report)
+		populateSplit(s, &r.report)
+		r.OpenLeases = append(r.OpenLeases, populateAfterOutage(s)...)
 		observeWhenSettled(s, r.Requests)
 		r.backUp(s, backupArchive)
 		r.backUp(s, encryptedBackupArchive, r.keyFlag)
 		r.Level, r.Observations = level(s), observeWhenSettled(s, r.Requests)
-	})
+		r.ArchiveHistory = awaitArchived(s)
+	}, r.continuous.serveFlags...)
 	if err != nil {
 		return err
 	}
@@ -120,6 +138,17 @@ func (r *recorder) recordRestored(ctx context.Context) error {
 		return err
 	}
 	return r.serve(ctx, dir, fixtureEnd, syscall.SIGTERM, func(s *server) { r.RestoredDeliveries = runRestoredWork(s, &r.report) })
+}
+
+// recordContinuous saves the continuous archive, and checks that the release restores the same state from it as from a backup.
+func (r *recorder) recordContinuous(ctx context.Context) error {
+	dir := filepath.Join(r.scratch, "replayed")
+	if err := errors.Join(r.save(continuousArchive), r.continuous.restore(ctx, "latest", dir)); err != nil {
+		return err
+	}
+	return r.serve(ctx, dir, fixtureEnd, syscall.SIGTERM, func(s *server) {
+		expectDeliveries(s, r.RestoredDeliveries, runRestoredWork(s, &r.report))
+	})
 }
 
 // observeWhenSettled waits for background tasks and counts: it observes until the result has not changed for 10 rounds.

@@ -4,6 +4,7 @@ package main
 
 import (
 	"bytes"
+	"maps"
 	"os"
 	"path/filepath"
 	"testing"
@@ -132,7 +133,9 @@ func TestToolsLetRoutesOnlyGrow(t *testing.T) {
 
 func TestToolsRejectAMissingOrEmptyBaseline(t *testing.T) {
 	t.Parallel()
-	source := newTree(t, protoTree(t))
+	contents := protoTree(t)
+	maps.Copy(contents, releasedPython)
+	source := newTree(t, contents)
 	missing, empty := t.TempDir(), t.TempDir()
 	for _, s := range surfaces {
 		if err := os.WriteFile(filepath.Join(empty, s.file), nil, 0o644); err != nil {

@@ -56,11 +56,13 @@ def connected(library, database, body, autocommit=False):
     return contextvars.copy_context().run(library.run, main())
 
 
-def scenario(*libraries, autocommit=False):
+def scenario(*libraries, autocommit=False, kinds=databases.KINDS):
     """Runs a coroutine as a task's first attempt, with each library on each of its databases. Its later parameters are fixtures."""
 
     def decorate(function):
-        @pytest.mark.parametrize(("library", "kind"), [(each, kind) for each in libraries for kind in KINDS.get(each, ["postgresql"])])
+        @pytest.mark.parametrize(
+            ("library", "kind"), [(each, kind) for each in libraries for kind in KINDS.get(each, ["postgresql"]) if kind in kinds]
+        )
         def test(library, kind, request):
             database = shared_database(kind, request.config)
             for table in ("effects", "carillon_outbox", "carillon_once"):
@@ -154,6 +156,10 @@ async def test_each_database_may_have_a_call_without_a_key(db, kind, pytestconfi
 
 @scenario(*all_except(lib.Psycopg2))
 async def test_once_joins_a_transaction_block(db):
+    if isinstance(db, lib.Psycopg):
+        db.target.autocommit = True
+    elif isinstance(db, lib.AsyncPsycopg):
+        await db.target.set_autocommit(True)
     with suppress(OSError):
         async with db.block():
             await db.once(db.effect("rolled back with the block"))
@@ -177,6 +183,14 @@ async def test_once_refuses_a_transaction_that_may_never_commit(db):
     with pytest.raises(RuntimeError, match="has one open"):
         await db.once(db.effect("lost"))
     assert outbox_size(db) == 0
+
+
+@scenario(lib.Psycopg, lib.AsyncPsycopg)
+async def test_once_refuses_a_block_that_is_only_a_savepoint(db):
+    await db.sql(db.target, "SELECT 1")
+    async with db.block():
+        with pytest.raises(RuntimeError, match="has one open"):
+            await db.once(db.effect("lost"))
 
 
 @scenario(lib.Connection)
@@ -227,6 +241,31 @@ async def test_changes_after_a_rollback_are_discarded_or_not_retried(db):
     with pytest.raises(Exception, match="rolled back while") as raised:
         await db.once(recover)
     assert raised.type is carillon.NonRetryable or effects(db) == []
+
+
+@scenario(*ALL)
+async def test_a_database_error_stays_retryable(db):
+    with pytest.raises(Exception, match="missing") as raised:
+        await db.once(lambda handle: db.sql(handle, "DELETE FROM missing"))
+    assert raised.type is not carillon.NonRetryable
+    assert await db.once(db.effect("retried")) == "retried"
+
+
+@scenario(lib.Session, lib.AsyncSession)
+async def test_a_failed_flush_stays_retryable_and_spares_the_block(db):
+    async with db.block():
+        with pytest.raises(lib.sqlalchemy.exc.SQLAlchemyError):
+            await db.once(lambda session: db.add(session, lib.sqlalchemy.func.missing()))
+        await db.once(db.effect("retried"))
+    assert effects(db) == ["retried"]
+
+
+@scenario(*ALL, kinds=("postgresql", "mysql"))
+async def test_a_lost_connection_stays_retryable(db, kind):
+    statement = {"postgresql": "SELECT pg_terminate_backend(pg_backend_pid())", "mysql": "KILL CONNECTION_ID()"}[kind]
+    with pytest.raises(Exception, match=r"terminat|closed|interrupted|Lost|released") as raised:
+        await db.once(lambda handle: db.sql(handle, statement))
+    assert raised.type is not carillon.NonRetryable and not db.database.query("SELECT id FROM carillon_once")
 
 
 @scenario(*ALL)

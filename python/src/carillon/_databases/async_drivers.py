@@ -33,7 +33,7 @@ class AsyncPsycopg(AsyncAdapter):
     @asynccontextmanager
     async def transaction(self) -> AsyncIterator[Any]:
         if psycopg_in_transaction(self._connection) and not psycopg_in_block(self._connection):
-            raise cannot_join("async with connection.transaction()")
+            raise cannot_join("`async with connection.transaction()` in autocommit mode")
         async with self._connection.transaction(), self._connection.cursor() as cursor:
             yield cursor
 

@@ -41,8 +41,11 @@ def psycopg_in_transaction(connection: Any) -> bool:
 
 
 def psycopg_in_block(connection: Any) -> bool:
-    """Reports whether the caller is inside `with connection.transaction()`. If psycopg renames its counter, once refuses to join."""
-    return bool(getattr(connection, "_num_transactions", 0))
+    """Reports whether the caller is inside `with connection.transaction()`, which will commit.
+
+    Outside autocommit mode, such a block may be only a savepoint in a transaction that an earlier query has begun.
+    """
+    return bool(connection.autocommit and getattr(connection, "_num_transactions", 0))
 
 
 class CursorAdapter(Adapter):

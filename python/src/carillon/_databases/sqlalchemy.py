@@ -69,7 +69,7 @@ class _Blocking(Adapter):
         if root is None and isinstance(self._bind, Connection):  # A session does not commit the transaction of its connection.
             root = self._bind.get_transaction()
         if root is not None and getattr(root, "_trans_subject", None) is None:  # If SQLAlchemy renames this, once refuses to join.
-            raise cannot_join("with session.begin()" if isinstance(self._target, Session) else "with connection.begin()")
+            raise cannot_join("`with session.begin()`" if isinstance(self._target, Session) else "`with connection.begin()`")
         return root is not None
 
     def _pooled_connection(self) -> Any:

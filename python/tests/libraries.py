@@ -20,7 +20,7 @@ from carillon import outbox
 from carillon._databases.bridge import run_inline
 
 pymysql.install_as_MySQLdb()
-settings.configure(LOGGING_CONFIG=None)
+settings.configure(LOGGING_CONFIG=None, INSTALLED_APPS=["carillon.django", "django_app"])
 django.setup()
 
 

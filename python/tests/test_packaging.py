@@ -14,6 +14,7 @@ import carillon
 
 package = pathlib.Path(carillon.__file__).parent
 assert package.is_relative_to(sys.prefix) and (package / "py.typed").exists()
+assert len(list(package.glob("django/migrations/0001_*.sql"))) == 3
 assert importlib.metadata.distribution("carillon-scheduler").entry_points["carillon.testing"].group == "pytest11"
 
 app = carillon.App()

@@ -1,0 +1,29 @@
+"""Keeps a dropped Django connection from failing later jobs, in any worker whose application has loaded Django."""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+from concurrent.futures import Future
+
+_pending: Future[None] | None = None
+
+
+def check_at_next_use() -> None:
+    """Makes Django test this thread's open connections before their next query, and reconnect if necessary."""
+    connections = getattr(sys.modules.get("django.db"), "connections", None)
+    if connections is None or not sys.modules["django.conf"].settings.configured or sys.modules["django"].VERSION < (4, 1):
+        return
+    for connection in connections.all(initialized_only=True):
+        if not connection.in_atomic_block:
+            connection.health_check_enabled, connection.health_check_done = True, False
+
+
+def check_shared_thread_at_next_use() -> None:
+    """Does the same in the thread that runs the queries of async tasks, ahead of their next call. It does not wait."""
+    global _pending
+    if "django.db" in sys.modules and (_pending is None or _pending.done()):
+        from asgiref.sync import SyncToAsync
+
+        with contextlib.suppress(RuntimeError):  # The main thread has ended, and the executor with it.
+            _pending = SyncToAsync.single_thread_executor.submit(check_at_next_use)

@@ -1,0 +1,37 @@
+from __future__ import annotations
+
+import os
+import shutil
+from argparse import ArgumentParser
+from typing import Any
+
+from django.core.exceptions import ImproperlyConfigured
+from django.core.management.base import BaseCommand, CommandError
+from django.db import connections
+
+from ..._backend import backend_named
+from ..._config import config_of
+from ..._relay import client_environment, database_url
+
+
+class Command(BaseCommand):
+    help = "Sends the tasks that were enqueued in transactions, by running `carillon outbox run` with this project's settings."
+
+    def add_arguments(self, parser: ArgumentParser) -> None:
+        parser.add_argument("--backend", default="default", help="the alias in TASKS (default: default)")
+        parser.add_argument("--database", choices=tuple(connections), help="the alias in DATABASES (default: the backend's first)")
+        parser.add_argument("flags", nargs="*", metavar="FLAG", help="flags of `carillon outbox run`, after --")
+
+    def handle(self, *args: str, **options: Any) -> None:
+        name = os.environ.get("CARILLON_BINARY") or "carillon"
+        if not (binary := shutil.which(name)):
+            raise CommandError(f"cannot find the program {name}; put carillon on PATH, or set CARILLON_BINARY to its path")
+        try:
+            backend = backend_named(options["backend"])
+            connection = connections[options["database"] or next(iter(config_of(backend.alias).databases), "default")]
+            environment = client_environment(backend.app.client.aio._settings)
+            environment["CARILLON_DATABASE_URL"] = database_url(connection.vendor, connection.settings_dict)
+        except ImproperlyConfigured as error:
+            raise CommandError(str(error)) from None
+        connections.close_all()
+        os.execve(binary, [binary, "outbox", "run", *options["flags"]], environment)

@@ -1,0 +1,83 @@
+"""The tasks of test_django.py."""
+
+import os
+import threading
+
+from asgiref.sync import sync_to_async
+from django.db import connection, transaction
+from django.tasks import task
+from django.tasks.signals import task_finished, task_started
+
+import carillon.django
+
+app = carillon.App(defaults={"queue": os.environ.get("TEST_QUEUE"), "retry": carillon.Retry(max_attempts=1)})
+together = threading.Barrier(2)
+
+
+class Declined(Exception):
+    pass
+
+
+@task
+def echo(first, /, *more, **named):
+    return [first, more, named]
+
+
+@task(takes_context=True)
+@carillon.django.options(retry=carillon.Retry(max_attempts=3, first_delay=0.01))
+def pay(context, name):
+    carillon.once(connection, lambda cursor: cursor.execute("INSERT INTO effects VALUES (%s)", [name]) and None)
+    if context.attempt < 3:
+        raise (Declined, KeyError)[context.attempt - 1](name)
+    return context.task_result.id
+
+
+@task
+async def refuse():
+    raise carillon.NonRetryable("no")
+
+
+@task
+def unencodable():
+    return object()
+
+
+@app.task
+def plain_session_id():
+    with connection.cursor() as cursor:
+        return cursor.execute("SELECT pg_backend_pid()").fetchone()[0]
+
+
+@app.task
+async def plain_session_id_async():
+    return await sync_to_async(plain_session_id.function)()
+
+
+@task
+def session_id():
+    return plain_session_id()
+
+
+@task
+async def meet():
+    await sync_to_async(together.wait)(60)
+    return await plain_session_id_async()
+
+
+@carillon.django.options(attempt_timeout=1)
+@task
+async def hang():
+    await sync_to_async(threading.Event().wait)()
+
+
+@task
+def abandon_transaction():
+    transaction.atomic().__enter__()
+
+
+def broken_receiver(task_result, **details):
+    raise OSError(f"signal {task_result.id} {task_result.status}")
+
+
+task_started.connect(broken_receiver)
+task_finished.connect(broken_receiver)

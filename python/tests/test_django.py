@@ -1,0 +1,277 @@
+"""The Django app. This process is the web application; workers and relays are started through Django's command line."""
+
+import asyncio
+import io
+import sys
+from contextlib import suppress
+from datetime import datetime, timedelta, timezone
+from pathlib import Path
+
+import databases
+import libraries  # noqa: F401 (It configures Django.)
+import pytest
+from django.core import checks
+from django.core.exceptions import ImproperlyConfigured
+from django.core.management import call_command
+from django.db import connections, transaction
+from django.tasks import default_task_backend
+from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
+from django.tasks.signals import task_enqueued
+from django.test import override_settings
+from django_app import tasks
+from support import HANG, eventually, execution_of, jobs_in
+
+import carillon.django
+from carillon.django._relay import database_url
+
+on_every_database = pytest.mark.parametrize("kind", databases.KINDS)
+on_postgresql = pytest.mark.parametrize("kind", ["postgresql"])
+in_threads_and_processes = pytest.mark.parametrize("mode", ["--concurrency=1", "--processes=1"])
+
+
+def backend(queues=(), **options):
+    return {"default": {"BACKEND": "carillon.django.TaskBackend", "QUEUES": queues, "OPTIONS": options}}
+
+
+class Project:
+    def __init__(self, database, queue, directory, python):
+        self.database, self.queue, self._directory, self._python = database, queue, directory, python
+
+    def start(self, *args, max_age=None):
+        settings = {
+            "INSTALLED_APPS": ["carillon.django", "django_app"],
+            "DATABASES": {"default": {**self.database.django_settings(), "CONN_MAX_AGE": max_age}},
+            "TASKS": backend(app="django_app.tasks.app"),
+        }
+        prelude = f"import pymysql, sys; pymysql.install_as_MySQLdb(); sys.path.append({str(Path(__file__).parent)!r})"
+        if not (path := self._directory / "settings.py").exists():
+            path.write_text(f"{prelude}\nglobals().update({settings!r})")
+        with open(self._directory / "log", "a") as log:
+            return self._python("-m", *args, stderr=log)
+
+    def work(self, *flags, **settings):
+        return self.start("django", "carillon_worker", "--queue", self.queue, *flags, **settings)
+
+    def log(self):
+        return (self._directory / "log").read_text()
+
+    def enqueue(self, task, *args, **kwargs):
+        return task.using(queue_name=self.queue).enqueue(*args, **kwargs)
+
+    def run(self, task, *args, **kwargs):
+        return finished(self.enqueue(task, *args, **kwargs))
+
+    def is_connected(self, session):
+        return self.database.query(f"SELECT 1 FROM pg_stat_activity WHERE pid = {session}")
+
+    def drop(self, session):
+        assert self.database.query(f"SELECT pg_terminate_backend({session})") == [(True,)]
+        eventually(lambda: not self.is_connected(session))
+
+
+def finished(result):
+    eventually(lambda: result.refresh() or result.is_finished)
+    return result
+
+
+def connect(alias, database, cleanup):
+    connections.settings[alias] = connections.configure_settings({"default": database.django_settings()})["default"]
+    connections[alias] = connections.create_connection(alias)
+    cleanup.callback(connections[alias].close)
+
+
+@pytest.fixture
+def kind():
+    return "sqlite"
+
+
+@pytest.fixture
+def project(kind, pytestconfig, server, queue, tmp_path, python, cleanup, monkeypatch):
+    monkeypatch.setenv("DJANGO_SETTINGS_MODULE", "settings")
+    monkeypatch.setenv("TEST_QUEUE", queue)
+    database = databases.create(kind, pytestconfig, tables=False)
+    database.query("CREATE TABLE effects (name VARCHAR(64))")
+    connect("default", database, cleanup)
+    cleanup.enter_context(override_settings(TASKS=backend(addresses=server.address, defaults={"retry": carillon.Retry(max_attempts=1)})))
+    cleanup.enter_context(default_task_backend.app.client)
+    call_command("migrate", verbosity=0)
+    (tmp_path / "log").touch()
+    project = Project(database, queue, tmp_path, python)
+    yield project
+    print(project.log())
+
+
+@on_every_database
+def test_the_migration_is_the_schema_and_keeps_existing_tables(project, kind):
+    sql = call_command("sqlmigrate", "carillon", "0001", stdout=io.StringIO())
+    assert [part[part.index("CREATE") :] for part in sql.split(";") if "CREATE" in part] == databases.schema(kind)
+    with transaction.atomic():
+        project.enqueue(tasks.echo, 1)
+    call_command("migrate", "carillon", "zero", verbosity=0)
+    call_command("migrate", verbosity=0)
+    assert len(project.database.query("SELECT id FROM carillon_outbox")) == 1
+
+
+@on_every_database
+def test_a_task_commits_with_atomic_and_takes_effect_once(project, app):
+    with transaction.atomic():
+        with suppress(OSError), transaction.atomic():
+            lost = project.enqueue(tasks.pay, "rolled back")
+            raise OSError
+        result = project.enqueue(tasks.pay, "committed")
+    assert tasks.pay.get_result(result.id) == result and not jobs_in(app.client, project.queue)
+    with pytest.raises(TaskResultDoesNotExist):
+        lost.refresh()
+
+    project.start("django", "carillon_relay", "--", "--poll-interval=20ms")
+    project.work()
+    assert finished(result).return_value == result.id
+    assert result.attempts == 3 and [error.exception_class for error in result.errors] == [tasks.Declined, KeyError]
+    assert result.enqueued_at < result.started_at < result.last_attempted_at <= result.finished_at
+    assert project.database.query("SELECT name FROM effects") == [("committed",)]
+    assert [project.log().count(f"OSError: signal {result.id} {status}") for status in ("RUNNING", "FAILED", "SUCCESSFUL")] == [3, 2, 1]
+
+
+@in_threads_and_processes
+def test_results_report_each_outcome(project, app, mode):
+    worker = project.work(mode, "--name=w")
+    result = finished(asyncio.run(tasks.echo.using(queue_name=project.queue).aenqueue(1, "🔔", first=None)))
+    assert (result.return_value, result.worker_ids) == ([1, ["🔔"], {"first": None}], ["w"])
+    result = project.run(tasks.refuse)
+    assert (result.status, result.errors[0].exception_class, result.errors[0].traceback) == ("FAILED", carillon.NonRetryable, "no\n")
+    result = project.run(tasks.unencodable)
+    assert result.status == "SUCCESSFUL"
+    with pytest.raises(carillon.ResultUnavailable):
+        _ = result.return_value
+    assert carillon.django.job(tasks.echo, [1], queue=project.queue, unique_key=project.queue).enqueue().result(HANG) == [1, [], {}]
+    for payload, message in (({}, "missing"), ({"*": 1}, "must be a list")):
+        job = app.job(tasks.echo.module_path, payload).enqueue()
+        assert message in finished(tasks.echo.get_result(job.id)).errors[0].traceback
+    worker.terminate()
+    assert worker.wait(HANG) == 0
+
+
+def test_priority_and_run_after_reach_the_job(project, app, cleanup):
+    sent, later = [], datetime(2099, 1, 1, tzinfo=timezone.utc)
+    task_enqueued.connect(receiver := lambda task_result, **details: sent.append(task_result))
+    cleanup.callback(task_enqueued.disconnect, receiver)
+    for level, priorities in enumerate([[-100], [-99, -50], [-49, -20], [-19, -5], [-4, -1], [0], [1, 4], [5, 19], [20, 49], [50, 100]]):
+        for priority in priorities:
+            result = project.enqueue(tasks.echo.using(priority=priority, run_after=later), 1, b=2)
+            job = app.client.call("JobService/GetJob", {"id": result.id})["job"]
+            assert (job["priority"], job["schedule"]["at"]) == (level, "2099-01-01T00:00:00Z")
+            assert tasks.echo.get_result(result.id) == result == sent.pop()
+    app.client.handle(result.id).cancel()
+    assert "cancelled" in finished(result).errors[0].traceback
+    with override_settings(USE_TZ=False):
+        result = project.enqueue(tasks.echo.using(run_after=datetime.now() + timedelta(days=1)), 1)
+        assert tasks.echo.get_result(result.id).task.run_after == result.task.run_after
+
+
+@on_postgresql
+@in_threads_and_processes
+def test_a_persistent_connection_is_replaced_when_it_is_unusable(project, app, mode):
+    project.work(mode)
+    session = project.run(tasks.session_id).return_value
+    assert app.job("plain_session_id").enqueue().result(HANG) == session
+    project.drop(session)
+    assert project.run(tasks.session_id).return_value != session
+    project.run(tasks.abandon_transaction)
+    project.run(tasks.pay, "after")
+    assert project.database.query("SELECT name FROM effects") == [("after",)]
+
+
+@on_postgresql
+def test_connections_are_closed_and_async_tasks_share_none(project):
+    project.work(max_age=0)
+    sessions = {finished(result).return_value for result in [project.enqueue(task) for task in (tasks.meet, tasks.meet, tasks.session_id)]}
+    assert len(sessions) == 3
+    eventually(lambda: not any(map(project.is_connected, sessions)))
+
+
+def test_a_worker_whose_async_task_hangs_in_a_query_can_exit(project):
+    worker = project.work("--concurrency=1", "--stuck-after=1")
+    project.enqueue(tasks.hang)
+    assert worker.wait(HANG) == 1 and "cannot be stopped" in project.log()
+
+
+def test_unknown_tasks_and_arguments_wait_and_nothing_is_imported(project, app, tmp_path, monkeypatch):
+    (tmp_path / "unlisted.py").write_text(f"open({str(tmp_path / 'imported')!r}, 'w')")
+    monkeypatch.syspath_prepend(tmp_path)
+    project.work()
+    for name, payload in ((tasks.session_id.module_path, {"new": 1}), (tasks.refuse.module_path, {"*": [1]}), ("unlisted.task", {})):
+        job = app.job(name, payload, retry=carillon.Retry(max_attempts=1)).enqueue()
+        eventually(lambda job=job: any("endTime" in attempt for attempt in execution_of(app.client, job).get("attempts", ())))
+        assert job.state() != "dead"
+    eventually(lambda: project.log().count("waits for a newer worker") == 3)
+    with pytest.raises(TaskResultDoesNotExist, match="not a Django task"):
+        default_task_backend.get_result(job.id)
+    assert not (tmp_path / "imported").exists() and "unlisted" not in sys.modules
+
+
+def test_a_missing_relay_and_parked_rows_are_reported(project):
+    with transaction.atomic():
+        result = project.enqueue(tasks.echo, "x" * (257 << 10))
+    assert checks.run_checks(databases=["default"]) == []
+    project.database.query("UPDATE carillon_outbox SET created_at = created_at - 30001")
+    assert "carillon_relay" in checks.run_checks(databases=["default"])[0].msg
+    project.work()
+    eventually(lambda: "check that a relay is running" in project.log())
+    project.start("django", "carillon_relay")
+    assert "parked" in finished(result).errors[0].traceback
+    assert "could not send" in checks.run_checks(databases=["default"])[0].msg
+
+
+def test_a_transaction_on_another_database_needs_its_outbox(project, pytestconfig, cleanup):
+    connect("other", other := databases.create("sqlite", pytestconfig), cleanup)
+    with transaction.atomic("other"):
+        with pytest.raises(ImproperlyConfigured, match="database 'other'"):
+            project.enqueue(tasks.echo, 1)
+        with override_settings(TASKS=backend(addresses=default_task_backend.options["addresses"], databases=["default", "other"])):
+            project.enqueue(tasks.echo, 1).refresh()
+    assert len(other.query("SELECT id FROM carillon_outbox")) == 1
+
+
+def test_mistakes_are_refused(project):
+    for args, message in (((), "do not fit"), (({1: 2},), "must be strings"), ((object(),), "Unsupported"), ((float("nan"),), "JSON")):
+        with pytest.raises(TypeError, match=message):
+            project.enqueue(tasks.echo, *args)
+    with pytest.raises(InvalidTask, match="queue_name"):
+        tasks.echo.using(queue_name="a b")
+    with pytest.raises(TypeError, match="use queue_name"):
+        carillon.django.options(queue="a")
+    for id in ("", "a b", "x" * 129, 1, "missing"):
+        with pytest.raises(TaskResultDoesNotExist):
+            tasks.echo.get_result(id)
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ({"tokn": "t"}, "unknown option 'tokn'"),
+        ({"defaults": {"retry": 3}}, "carillon.Retry"),
+        ({"databases": ["missing"]}, "aliases from DATABASES"),
+        ({"app": "django_app.tasks.echo"}, "path of a carillon.App"),
+        ({"app": "django_app.tasks.app", "timeout": 1}, "cannot be combined"),
+    ],
+)
+def test_system_checks_report_invalid_settings(project, options, message):
+    with override_settings(TASKS=backend(**options), INSTALLED_APPS=[]):
+        missing, invalid = checks.run_checks()
+    assert missing.id == "carillon.E001" and message in invalid.msg
+
+
+def test_database_settings_become_the_url_of_the_relay():
+    settings = {
+        "NAME": "a b",
+        "USER": "u",
+        "PASSWORD": "p@/",
+        "HOST": "/run/db",
+        "PORT": "",
+        "OPTIONS": {"sslmode": "require", "pool": True},
+    }
+    assert database_url("postgresql", settings) == "postgres://u:p%40%2F@/a%20b?host=%2Frun%2Fdb&sslmode=require"
+    settings |= {"HOST": "::1", "OPTIONS": {"ssl_mode": "VERIFY_IDENTITY"}}
+    assert database_url("mysql", settings) == "mysql://u:p%40%2F@[::1]:3306/a%20b?tls=true"
+    with pytest.raises(ImproperlyConfigured, match="option ssl"):
+        database_url("mysql", {**settings, "OPTIONS": {"ssl": {"ca": "ca.pem"}}})

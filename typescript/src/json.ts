@@ -1,6 +1,6 @@
 /** The JSON encoding of typed arguments and results. */
-import { NonRetryable } from "./execution.js";
-import { errorText } from "./outcome.js";
+
+const utf8 = new TextDecoder("utf-8", { fatal: true });
 
 /** Encodes a value, and undefined as no bytes. It throws for the values that `JSON.stringify` would silently empty. */
 export function encodeJson(value: unknown): Uint8Array {
@@ -18,14 +18,78 @@ export function encodeJson(value: unknown): Uint8Array {
 
 /** Decodes a value, and no bytes as undefined. */
 export function decodeJson(bytes: Uint8Array): unknown {
-  return bytes.length === 0 ? undefined : JSON.parse(new TextDecoder("utf-8", { fatal: true }).decode(bytes));
+  return bytes.length === 0 ? undefined : JSON.parse(utf8.decode(bytes));
 }
 
-/** Encodes a handler's result. Another attempt would fail in the same way, so a failure is final. */
-export function encodeResult(result: unknown): Uint8Array {
-  try {
-    return encodeJson(result);
-  } catch (cause) {
-    throw new NonRetryable(`cannot encode the result: ${errorText(cause)}`, { cause });
+/**
+ * Describes the first part of a value that JSON does not preserve, and that a validator has not restored in `arrived`. What a validator
+ * does to plain data, such as adding defaults or dropping properties, is intended. `sent` must be a value that can be encoded.
+ */
+export function findChange(sent: unknown, arrived: unknown, path: string): string | undefined {
+  const changed = () => `${path} is ${describe(sent)}, but arrives as ${describe(arrived)}`;
+  if (typeof sent === "function" || typeof sent === "symbol" || typeof sent === "bigint") {
+    return typeof arrived === typeof sent ? undefined : changed();
   }
+  if (!isObject(sent) || arrived === undefined) {
+    return undefined;
+  }
+  const hasOwnForm = typeof sent.toJSON === "function";
+  if (hasOwnForm || !isPlain(sent)) {
+    if (!isObject(arrived) || Object.getPrototypeOf(arrived) !== Object.getPrototypeOf(sent) || typeof arrived.toJSON !== typeof sent.toJSON) {
+      return changed();
+    }
+    if (hasOwnForm) {
+      return JSON.stringify(sent) === JSON.stringify(arrived) ? undefined : `${changed()} with another value`;
+    }
+  }
+  if (isObject(arrived)) {
+    for (const key of Array.isArray(sent) ? sent.keys() : Object.keys(sent)) {
+      const isElement = typeof key === "number";
+      if (isElement && sent[key] === undefined && arrived[key] === null) {
+        return `${path}[${key}] is undefined, but arrives as null`;
+      }
+      const change = findChange(sent[key], arrived[key], isElement ? `${path}[${key}]` : `${path}.${key}`);
+      if (change !== undefined) {
+        return change;
+      }
+    }
+  }
+  return undefined;
+}
+
+function isObject(value: unknown): value is Record<string, unknown> {
+  return typeof value === "object" && value !== null;
+}
+
+/** Also accepts the objects of another realm, such as a test runner's sandbox. */
+function isPlain(value: object): boolean {
+  const prototype: unknown = Object.getPrototypeOf(value);
+  return Array.isArray(value) || prototype === null || Object.getPrototypeOf(prototype) === null;
+}
+
+function describe(value: unknown): string {
+  if (!isObject(value)) {
+    return value === undefined || value === null ? String(value) : `a ${typeof value}`;
+  }
+  if (!isPlain(value)) {
+    return `an instance of ${value.constructor?.name || "a class"}`;
+  }
+  return typeof value.toJSON === "function" ? "an object with toJSON" : Array.isArray(value) ? "an array" : "a plain object";
+}
+
+/** Describes the first number in valid JSON that is too large for JavaScript, such as a 64-bit id from another language. */
+export function findRounding(json: Uint8Array): string | undefined {
+  const text = utf8.decode(json);
+  if (!/\d{16}|\de\+?\d{3}/i.test(text)) {
+    return undefined;
+  }
+  let isInString = false;
+  for (const [token] of text.matchAll(/\\.|"|-?\d[\d.e+-]*/gi)) {
+    if (token === '"') {
+      isInString = !isInString;
+    } else if (!isInString && (/^-?\d{16,}$/.test(token) ? String(Number(token)) !== token : !Number.isFinite(Number(token)))) {
+      return `the number ${token.slice(0, 40)} arrives as ${Number(token)}`;
+    }
+  }
+  return undefined;
 }

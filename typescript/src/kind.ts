@@ -7,11 +7,12 @@ import { NonRetryable, type Execution } from "./execution.js";
 import { ExecutionState, type Execution as StoredExecution } from "./gen/carillon/v1/execution_pb.js";
 import { JobSpecSchema, type JobSpec } from "./gen/carillon/v1/job_pb.js";
 import type { CreateJobResponse } from "./gen/carillon/v1/job_service_pb.js";
-import { decodeJson, encodeJson } from "./json.js";
+import { decodeJson, encodeJson, findChange, findRounding } from "./json.js";
 import { errorText } from "./outcome.js";
 import { isProtobuf, resultOf, unavailable } from "./result.js";
 import { handlerHeader, type Route } from "./route.js";
 import { makeStep, type StepOptions, type TypedStep } from "./step.js";
+import { warnOfUsage } from "./usage.js";
 import type { WaitOptions } from "./wait.js";
 
 type PayloadField = "payload" | "payloadText" | "payloadJson" | "payloadRef" | "contentType";
@@ -23,9 +24,17 @@ export type JobOptions = Omit<MessageInitShape<typeof JobSpecSchema>, PayloadFie
 export interface KindOptions<Args> extends Omit<JobOptions, "id"> {
   /**
    * Checks a decoded payload, and returns the handler's argument or throws. The `parse` function of a schema library fits. It runs when
-   * a job is made and again before the handler. Without it, any JSON is accepted.
+   * a job is made and again before the handler. Without it, any JSON is accepted. It also restores what JSON does not preserve, such as
+   * a Date, which travels as a string.
    */
   parse?: (value: unknown) => Args;
+  /** Refuses an argument or result that would arrive changed, instead of logging a warning. Default: false. */
+  strict?: boolean;
+}
+
+interface ResultOptions<Result> {
+  /** Is like `parse`, for the result. It runs after the handler, and again when the result is read. */
+  parseResult?: (value: unknown) => Result;
 }
 
 /** Options of {@link Kind.enqueue}. */
@@ -75,15 +84,19 @@ export class Kind<Args = void, Result = void> {
   readonly name: string;
   readonly #defaults: JobOptions;
   readonly #parse: (value: unknown) => Args;
+  readonly #parseResult: (value: unknown) => Result;
+  readonly #strict: boolean;
 
-  constructor(name: string, options: KindOptions<Args> = {}) {
+  constructor(name: string, options: KindOptions<Args> & ResultOptions<Result> = {}) {
     if (typeof name !== "string" || name === "") {
       throw new RangeError("a kind needs a name");
     }
-    const { parse = (value) => value as Args, ...defaults } = options;
+    const { parse = (value) => value as Args, parseResult = (value) => value as Result, strict = false, ...defaults } = options;
     this.name = name;
     this.#defaults = defaults;
     this.#parse = parse;
+    this.#parseResult = parseResult;
+    this.#strict = strict;
   }
 
   /**
@@ -131,10 +144,17 @@ export class Kind<Args = void, Result = void> {
       throw new JobFailed(execution);
     }
     const result = resultOf(execution);
+    let value: unknown;
     try {
-      return decodeJson(result) as Result;
+      value = decodeJson(result);
     } catch (cause) {
       throw new TypeError(`the result of job ${id} is not JSON: ${errorText(cause)}`, { cause });
+    }
+    try {
+      this.#check(findRounding(result), "return it as a string", console);
+      return this.#parseResult(value);
+    } catch (cause) {
+      throw new TypeError(`invalid result of job ${id}: ${errorText(cause)}`, { cause });
     }
   }
 
@@ -142,14 +162,15 @@ export class Kind<Args = void, Result = void> {
   handle(run: (args: Args, execution: Execution, signal: AbortSignal) => Promise<Result> | Result): Route {
     return {
       kind: this.name,
-      handler: async (execution, signal) => this.#encodeResult(await run(this.#argsOf(execution), execution, signal)),
+      handler: async (execution, signal) => this.#encodeResult(await run(this.#argsOf(execution), execution, signal), execution),
     };
   }
 
   #encode(args: Args): Uint8Array {
     try {
       const payload = encodeJson(args === undefined ? {} : args);
-      this.#decode(payload); // The validator must see what the worker will.
+      const arrived = this.#decode(payload); // The validator must see what the worker will.
+      this.#check(findChange(args, arrived, "args"), "send plain JSON, or restore the value in parse", console);
       return payload;
     } catch (cause) {
       throw new TypeError(`invalid argument for kind "${this.name}": ${errorText(cause)}`, { cause });
@@ -157,24 +178,40 @@ export class Kind<Args = void, Result = void> {
   }
 
   /** The work is done, so a result that cannot be encoded must not fail the job. */
-  #encodeResult(result: Result): Uint8Array {
+  #encodeResult(result: Result, { logger }: Execution): Uint8Array {
     try {
-      return encodeJson(result);
+      const bytes = encodeJson(result);
+      const arrived = this.#parseResult(decodeJson(bytes));
+      this.#check(findChange(result, arrived, "result"), "return plain JSON, or restore the value in parseResult", logger);
+      return bytes;
     } catch (error) {
       return unavailable(errorText(error));
     }
+  }
+
+  /** Reports a value that changes in transit, if there is one. */
+  #check(change: string | undefined, remedy: string, logger: Pick<Console, "warn">): void {
+    if (change === undefined) {
+      return;
+    }
+    if (this.#strict) {
+      throw new TypeError(`${change}; ${remedy}`);
+    }
+    warnOfUsage(logger, `kind "${this.name}": ${change}; ${remedy}`);
   }
 
   #decode(payload: Uint8Array): Args {
     return this.#parse(payload.length === 0 ? {} : decodeJson(payload));
   }
 
-  #argsOf({ payload, payloadRef, contentType }: Execution): Args {
+  #argsOf({ payload, payloadRef, contentType, logger }: Execution): Args {
     try {
       if (payloadRef !== "" || isProtobuf(contentType)) {
         throw new TypeError(`want JSON, not ${payloadRef ? "a payload reference" : contentType}`);
       }
-      return this.#decode(payload);
+      const args = this.#decode(payload);
+      this.#check(findRounding(payload), "send it as a string", logger);
+      return args;
     } catch (error) {
       const cause = hasOnlyUnknownKeys(error) ? new NeedsNewerWorker(this.name, errorText(error), { cause: error }) : error;
       throw new NonRetryable(`invalid payload for kind "${this.name}": ${errorText(cause)}`, { cause });

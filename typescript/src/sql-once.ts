@@ -3,9 +3,13 @@
  * until that transaction ends. It then runs the function, and stores the result in the record.
  */
 import { NonRetryable, type Execution } from "./execution.js";
-import { decodeJson, encodeResult } from "./json.js";
+import { decodeJson, encodeJson, findChange, findRounding } from "./json.js";
+import { causes, errorText } from "./outcome.js";
 import { maxResultBytes } from "./result.js";
+import type { Dialect, SqlAdapter, Values } from "./sql-adapter.js";
+import { fragments, inDialect } from "./sql-dialects.js";
 import { isKey } from "./sql-outbox.js";
+import { warnOfUsage } from "./usage.js";
 
 /** Options of `once`. */
 export interface OnceOptions {
@@ -14,38 +18,247 @@ export interface OnceOptions {
    * and is shared by all tenants and queues. Default: once for each execution.
    */
   key?: string;
+  /**
+   * An attempt's second call without a key finds the record of the first, so its function never runs. With `strict` that is a
+   * non-retryable error, and otherwise a warning. Default: true for an ORM or an adapter, and false for a plain driver.
+   */
+  strict?: boolean;
 }
 
 const maxIdBytes = 512;
 /** Separates business keys from execution ids, which contain no slash. */
 const keyPrefix = "key/";
-
 /** A record's result while its function runs. Other transactions see it only if the function commits by itself. */
 const unfinished = "[carillon: unfinished]";
-
-export const insertRecord = `INSERT INTO carillon_once (id, fencing, result) VALUES (?, ?, '${unfinished}')`;
-export const selectResult = "SELECT result FROM carillon_once WHERE id = ?";
 /** It matches no row if the transaction was rolled back meanwhile, as MySQL does after a deadlock whose error the function ignores. */
-export const updateResult = `UPDATE carillon_once SET result = ? WHERE id = ? AND fencing = ? AND result = '${unfinished}'`;
-/** It finds no row in the same case. */
-export const selectUnfinished = `SELECT 1 FROM carillon_once WHERE id = ? AND fencing = ? AND result = '${unfinished}'`;
+const isRunning = `id = ? AND fencing = ? AND result = '${unfinished}'`;
+/** MySQL's error number for a duplicate key. */
+const duplicateEntry = 1062;
 
-/** The id and the fencing number of a record. */
-export type OnceRecord = [id: string, fencing: string];
+/** How a result is stored. Every delivery decodes it, so that the first returns the same as later ones. */
+export interface Format {
+  encode(result: unknown, execution: Execution): Uint8Array;
+  decode(bytes: Uint8Array, execution: Execution): unknown;
+}
 
-export function recordOf({ id, fencingNumber }: Execution, { key }: OnceOptions = {}): OnceRecord {
-  const [name, value, prefix] = key === undefined ? ["the execution's id", id, ""] : ["the key", key, keyPrefix];
-  if (!isKey(value, maxIdBytes - prefix.length)) {
-    throw new NonRetryable(`once: ${name} must be 1 to ${maxIdBytes - prefix.length} bytes of UTF-8 without NUL characters`);
+export const asBytes: Format = {
+  encode(result) {
+    if (!(result instanceof Uint8Array)) {
+      throw new NonRetryable(`once: rolled back, because onceBytes needs a Uint8Array as the result, not ${typeof result}`);
+    }
+    return result;
+  },
+  decode: (bytes) => bytes,
+};
+
+export const asJson: Format = {
+  encode(result, execution) {
+    try {
+      const bytes = encodeJson(result);
+      warnOfChange(execution, findChange(result, decodeJson(bytes), "result"));
+      return bytes;
+    } catch (cause) {
+      throw new NonRetryable(`cannot encode the result: ${errorText(cause)}`, { cause });
+    }
+  },
+  decode(bytes, execution) {
+    try {
+      const result = decodeJson(bytes);
+      warnOfChange(execution, findRounding(bytes));
+      return result;
+    } catch (cause) {
+      throw new NonRetryable("once: the stored result is not JSON; read it with onceBytes", { cause });
+    }
+  },
+};
+
+function warnOfChange(execution: Execution, change: string | undefined): void {
+  if (change !== undefined) {
+    warnOfUsage(execution.logger, `once: ${change}; return plain JSON or nothing`);
   }
-  return [prefix + value, String(fencingNumber)];
+}
+
+/** An attempt's calls without a key: those that have inserted a record and not failed, and the fingerprints of the records read. */
+const histories = new WeakMap<Execution, { writers: Set<OnceCall>; replayed: Set<string> }>();
+
+/** Code that uses `yield` in place of `await`, so that it also runs on the synchronous drivers of SQLite. */
+type Steps<Result> = Generator<unknown, Result, unknown>;
+type Query = (sql: string, values: Values) => unknown;
+
+interface StoredRecord {
+  /** SQLite returns the unfinished mark as a string. */
+  result: ArrayLike<number> | string | null;
+  fingerprint: unknown;
+  /** Whether this delivery inserted it. */
+  own: unknown;
+}
+
+/** One call of `once`. */
+export class OnceCall {
+  readonly #record: [id: string, fencing: string];
+  readonly #history = { writers: new Set<OnceCall>(), replayed: new Set<string>() };
+  /** The fingerprint that this call has added to the history. */
+  #replayed = "";
+
+  constructor(
+    private readonly dialect: Dialect,
+    private readonly format: Format,
+    private readonly execution: Execution,
+    private readonly options: OnceOptions,
+  ) {
+    const { key } = options;
+    const [name, value, prefix] = key === undefined ? ["the execution's id", execution.id, ""] : ["the key", key, keyPrefix];
+    if (!isKey(value, maxIdBytes - prefix.length)) {
+      throw new NonRetryable(`once: ${name} must be 1 to ${maxIdBytes - prefix.length} bytes of UTF-8 without NUL characters`);
+    }
+    this.#record = [prefix + value, String(execution.fencingNumber)];
+    if (key === undefined) {
+      this.#history = histories.get(execution) ?? this.#history;
+      histories.set(execution, this.#history);
+    }
+  }
+
+  async run(adapter: SqlAdapter, effect: (tx: unknown) => unknown): Promise<unknown> {
+    let outcome: Promise<unknown> | undefined;
+    try {
+      await adapter
+        .runTransaction(async (tx, inner) => {
+          const query: Query = (sql, values) => inner.runStatement(...inDialect(this.dialect, sql, values));
+          await (outcome = awaitSteps(this.#steps(query, () => effect(tx))));
+        })
+        // The body's error takes precedence: Drizzle replaces it if ROLLBACK fails, and Knex reports success after tx.rollback().
+        .finally(() => outcome);
+    } catch (error) {
+      this.#forget();
+      throw error;
+    }
+    if (outcome === undefined) {
+      throw new TypeError("once: the adapter's runTransaction returned without calling its body");
+    }
+    return outcome;
+  }
+
+  runSync(transaction: (body: (tx: unknown) => unknown) => unknown, query: Query, effect: (tx: unknown) => unknown): unknown {
+    let failure: { error: unknown } | undefined;
+    try {
+      return transaction((tx) => {
+        try {
+          return runSteps(this.#steps(query, () => effect(tx)));
+        } catch (error) {
+          failure = { error };
+          throw error;
+        }
+      });
+    } catch (error) {
+      this.#forget();
+      throw failure ? failure.error : error;
+    }
+  }
+
+  /** Lets the handler repeat a call that has failed, even if only the response to its commit was lost. */
+  #forget(): void {
+    this.#history.writers.delete(this);
+    this.#history.replayed.delete(this.#replayed);
+  }
+
+  *#steps(query: Query, effect: () => unknown): Steps<unknown> {
+    const bytes = (yield* this.#insert(query)) ? yield* this.#apply(query, effect) : yield* this.#replay(query);
+    return this.format.decode(bytes, this.execution);
+  }
+
+  /** Returns false if the record exists. */
+  *#insert(query: Query): Steps<boolean> {
+    const { onConflict } = fragments[this.dialect];
+    try {
+      const count = yield query(`INSERT INTO carillon_once (id, fencing, result) VALUES (?, ?, '${unfinished}') ${onConflict}`, this.#record);
+      if (count !== 0 && count !== 1) {
+        throw new TypeError("once: the driver or adapter did not return the number of changed rows");
+      }
+      return count === 1;
+    } catch (error) {
+      if (causes(error).some((cause) => (cause as { errno?: unknown } | null)?.errno === duplicateEntry || /Duplicate entry/.test(String(cause)))) {
+        return false;
+      }
+      throw error;
+    }
+  }
+
+  /** Calls the function and stores its result in the record. */
+  *#apply(query: Query, effect: () => unknown): Steps<Uint8Array> {
+    this.#history.writers.add(this);
+    try {
+      const result = this.format.encode(yield effect(), this.execution);
+      if ((yield query(`UPDATE carillon_once SET result = ? WHERE ${isRunning}`, [storable(result), ...this.#record])) !== 1) {
+        throw new Error("once: the transaction ended while the function was running");
+      }
+      return result;
+    } catch (error) {
+      throw (yield* this.#autocommitsAfterRollback(query)) ? failureAfterRollback(error) : error;
+    }
+  }
+
+  *#autocommitsAfterRollback(query: Query): Steps<boolean> {
+    const sql = `SELECT COUNT(*) = 0 AND ${fragments[this.dialect].autocommits} AS unsafe FROM carillon_once WHERE ${isRunning}`;
+    try {
+      const [row] = (yield query(sql, this.#record)) as { unsafe: unknown }[];
+      return Number(row?.unsafe) === 1;
+    } catch {
+      return false; // The connection is lost, or PostgreSQL or the ORM has aborted the transaction, which then commits nothing.
+    }
+  }
+
+  /** Returns the result of an earlier call. */
+  *#replay(query: Query): Steps<Uint8Array> {
+    const { fingerprint, readLatest } = fragments[this.dialect];
+    const [id, fencing] = this.#record;
+    const sql = `SELECT result, fencing = ? AS own, ${fingerprint} AS fingerprint FROM carillon_once WHERE id = ? ${readLatest}`;
+    const [row] = (yield query(sql, [fencing, id])) as (StoredRecord | undefined)[];
+    if (row === undefined) {
+      throw new Error("once: the record was deleted before its result could be read");
+    }
+    this.#checkRepetition(row);
+    const result = typeof row.result === "string" ? new TextEncoder().encode(row.result) : new Uint8Array(row.result ?? []);
+    if (Buffer.from(unfinished).equals(result)) {
+      throw new NonRetryable("once: the function committed by itself and did not finish; check its changes and its row of carillon_once");
+    }
+    return result;
+  }
+
+  /** Compares records rather than pools, because a handler may use two databases, or one through two pools. */
+  #checkRepetition({ own, fingerprint }: StoredRecord): void {
+    const { writers, replayed } = this.#history;
+    if (!(Number(own) === 1 && writers.size > 0) && !replayed.has(String(fingerprint))) {
+      replayed.add((this.#replayed = String(fingerprint)));
+      return;
+    }
+    const message = "once: a second call without a key in the same attempt does not run its function; combine the calls, or give each a key";
+    if (this.options.strict) {
+      throw new NonRetryable(message);
+    }
+    (this.execution.logger ?? console).warn(message, { execution: this.execution.id });
+  }
+}
+
+async function awaitSteps<Result>(steps: Steps<Result>): Promise<Result> {
+  let step = steps.next();
+  while (!step.done) {
+    step = await Promise.resolve(step.value).then((value) => steps.next(value), (error) => steps.throw(error));
+  }
+  return step.value;
+}
+
+function runSteps<Result>(steps: Steps<Result>): Result {
+  let step = steps.next();
+  while (!step.done) {
+    // A query of Drizzle that is returned without run() has not been executed.
+    const isPending = typeof (step.value as { then?: unknown } | null | undefined)?.then === "function";
+    step = isPending ? steps.throw(new NonRetryable("once: with SQLite, the function must be synchronous")) : steps.next(step.value);
+  }
+  return step.value;
 }
 
 /** Checks a result before it is stored. */
-export function storable(result: Uint8Array): Buffer {
-  if (!(result instanceof Uint8Array)) {
-    throw new NonRetryable(`once: rolled back, because onceBytes needs a Uint8Array as the result, not ${typeof result}`);
-  }
+function storable(result: Uint8Array): Buffer {
   if (result.length > maxResultBytes) {
     throw new NonRetryable(`once: rolled back, because the result has ${result.length} bytes; at most ${maxResultBytes} are allowed`);
   }
@@ -55,111 +268,18 @@ export function storable(result: Uint8Array): Buffer {
   return Buffer.from(result);
 }
 
-/** Checks the number of rows that {@link updateResult} changed. */
-export function checkStored(rows: number): void {
-  if (rows !== 1) {
-    throw new Error("once: the transaction ended while the function was running");
-  }
-}
-
 /** Wraps a failure after a rollback, on a connection where later statements commit by themselves. A retry would repeat them. */
-export function failureAfterRollback(error: unknown): NonRetryable {
+function failureAfterRollback(error: unknown): NonRetryable {
   const reason = "once: not retried, because the function's changes after a rollback may have been committed; check them";
   // It has no `cause`, because a Snooze there would take precedence.
   return new NonRetryable(error instanceof Error ? `${reason}: ${error.message}` : reason);
 }
 
-/** Returns the result in the row that {@link selectResult} found. */
-export function storedResult(row: unknown): Uint8Array {
-  if (row === undefined) {
-    throw new Error("once: the record was deleted before its result could be read");
-  }
-  // SQLite returns the text that insertRecord wrote as a string.
-  const stored = (row as { result: ArrayLike<number> | string | null }).result ?? [];
-  const result = typeof stored === "string" ? new TextEncoder().encode(stored) : new Uint8Array(stored);
-  if (Buffer.from(unfinished).equals(result)) {
-    throw new NonRetryable("once: the function committed by itself and did not finish; check its changes and its row of carillon_once");
-  }
-  return result;
-}
-
-/** Returns the clauses that select a batch of old records. `now` is SQL for the database's time in milliseconds. */
-export function oldRecords(now: string, ageMs: number): string {
-  if (!Number.isSafeInteger(ageMs) || ageMs < 1) {
-    throw new RangeError(`pruneOnce: want an age of a whole number of milliseconds, 1 or more, is ${ageMs}`);
-  }
-  return `FROM carillon_once WHERE created_at < ${now} - ${ageMs} ORDER BY created_at LIMIT 1000`;
-}
-
 /** Deletes batches until one is empty, and returns the number of records. */
-export async function deleteAll(deleteBatch: () => Promise<number> | number): Promise<number> {
+export async function deleteAll(deleteBatch: () => unknown): Promise<number> {
   let total = 0;
-  for (let count; (count = await deleteBatch()) > 0; ) {
+  for (let count; (count = Number(await deleteBatch())) > 0; ) {
     total += count;
   }
   return total;
-}
-
-/** Decodes a result. Every delivery passes it through JSON, so that the first returns the same as later ones. */
-export function decodeResult<Result>(bytes: Uint8Array): Result {
-  try {
-    return decodeJson(bytes) as Result;
-  } catch (cause) {
-    throw new NonRetryable("once: the stored result is not JSON; read it with onceBytes", { cause });
-  }
-}
-
-/** A connection that was taken from a pool. */
-export interface Session<Tx> {
-  /** What the user's function receives. */
-  tx: Tx;
-  /** Whether statements commit by themselves once the transaction has ended. */
-  autocommits: boolean;
-  /** Runs a statement with `?` placeholders. */
-  run(sql: string, values?: (string | Uint8Array)[]): Promise<{ rows: unknown[]; changed: number }>;
-  /** Runs {@link insertRecord}, and returns false if the id exists. */
-  insert(record: OnceRecord): Promise<boolean>;
-  /** Returns the connection to its pool, or discards it if it is broken. */
-  release(isBroken: boolean): Promise<void> | void;
-}
-
-/** Runs the protocol, and releases the session. */
-export async function runOnce<Tx>(session: Session<Tx>, record: OnceRecord, run: (tx: Tx) => Promise<Uint8Array> | Uint8Array): Promise<Uint8Array> {
-  let isBroken = false;
-  try {
-    await session.run("BEGIN");
-    if (!(await session.insert(record))) {
-      await session.run("ROLLBACK"); // Its snapshot may be older than the other delivery's commit.
-      await session.run("BEGIN");
-      const { rows } = await session.run(selectResult, [record[0]]);
-      await session.run("COMMIT");
-      return storedResult(rows[0]);
-    }
-    const result = await apply(session, record, run);
-    await session.run("COMMIT");
-    return result;
-  } catch (error) {
-    await session.run("ROLLBACK").catch(() => (isBroken = true));
-    throw error;
-  } finally {
-    await session.release(isBroken);
-  }
-}
-
-/** Calls the function and stores its result in the record. */
-async function apply<Tx>(session: Session<Tx>, record: OnceRecord, run: (tx: Tx) => Promise<Uint8Array> | Uint8Array): Promise<Uint8Array> {
-  try {
-    const result = await run(session.tx);
-    checkStored((await session.run(updateResult, [storable(result), ...record])).changed);
-    return result;
-  } catch (error) {
-    // The query fails if PostgreSQL has aborted the transaction, which then commits nothing.
-    const found = session.autocommits ? await session.run(selectUnfinished, record).catch(() => undefined) : undefined;
-    throw found?.rows.length === 0 ? failureAfterRollback(error) : error;
-  }
-}
-
-/** Runs the protocol for a function whose result is JSON. */
-export async function runOnceJson<Tx, Result>(session: Session<Tx>, record: OnceRecord, run: (tx: Tx) => Promise<Result> | Result): Promise<Result> {
-  return decodeResult(await runOnce(session, record, async (tx) => encodeResult(await run(tx))));
 }

@@ -24,7 +24,7 @@ export const insertJob = "INSERT INTO carillon_outbox (job, idempotency_key, seq
 /** Refuses a job that would commit by itself. */
 export function checkTransaction(isOutside: boolean): void {
   if (isOutside) {
-    throw new Error("enqueue: want the connection that has begun the transaction, not a pool or an idle connection");
+    throw new Error("enqueue: want the connection that has begun the transaction, not a pool or an idle connection; with an ORM, pass its transaction");
   }
 }
 

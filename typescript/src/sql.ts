@@ -1,5 +1,5 @@
 /**
- * Enqueues jobs in the application's own transaction, and commits a handler's changes once. It is for Node.js, and imports no driver.
+ * Enqueues jobs in the application's own transaction, and commits a handler's changes once. It is for Node.js, and imports no driver or ORM.
  * `carillon outbox schema` prints the tables, and `carillon outbox run` turns committed rows into jobs.
  *
  * `enqueue` inserts a job into the outbox as part of the connection's transaction. A delay counts from when the relay creates the job.
@@ -12,8 +12,10 @@
  * `pruneOnce` deletes old records of `once` in small batches. A delivery after its record was deleted takes effect again, so the age must
  * exceed all retries, the retention of dead letters, and the age of any backup that may be restored.
  */
-export { mysql, type MySqlConnection, type MySqlPool } from "./sql-mysql.js";
+export type { SqlAdapter } from "./sql-adapter.js";
+export type { MySqlConnection, MySqlPool, PgClient, PgPool, SqliteDatabase } from "./sql-drivers.js";
+export { mysql } from "./sql-mysql.js";
 export type { OnceOptions } from "./sql-once.js";
 export type { Job, OutboxOptions } from "./sql-outbox.js";
-export { postgresql, type PgClient, type PgPool } from "./sql-postgresql.js";
-export { sqlite, type SqliteDatabase } from "./sql-sqlite.js";
+export { postgresql } from "./sql-postgresql.js";
+export { sqlite } from "./sql-sqlite.js";

@@ -94,7 +94,7 @@ export async function startMySQL(t: TestContext, address: string) {
   const pool = createPool(url);
   site.defer(() => pool.end());
   await site.relay(url, address);
-  return pool;
+  return { pool, url };
 }
 
 /** Creates a SQLite database, and starts a relay to the server at an address. */

@@ -1,20 +1,24 @@
 // The outbox and once, on real databases and with the real relay.
 import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
 import { test, type TestContext } from "node:test";
+import { promisify } from "node:util";
 import { create } from "@bufbuild/protobuf";
 import { after, Code, Execution, Kind, NonRetryable, route } from "@carillon-scheduler/client";
-import { mysql, postgresql, sqlite, type Job, type OnceOptions, type OutboxOptions } from "@carillon-scheduler/client/sql";
+import { mysql, postgresql, sqlite, type Job, type OnceOptions, type OutboxOptions, type SqlAdapter } from "@carillon-scheduler/client/sql";
 import { LeaseSchema } from "@carillon-scheduler/client/v1";
+import { drizzle } from "drizzle-orm/node-postgres";
+import { build } from "esbuild";
+import type { Knex } from "knex";
 import type { RowDataPacket } from "mysql2/promise";
+import pg from "pg";
 import { startMySQL, startPostgreSQL, startSqlite } from "./databases.js";
 import { runExample } from "./examples.js";
+import { mysqlOrms, postgresqlOrms, sqliteOrms, type Exec, type Functions, type Orm } from "./orms.js";
 import { eventually, quiet, startServer } from "./server.js";
 
 const server = await startServer();
 const { client } = server;
-
-/** Runs a statement in the transaction of once. */
-type Exec = (sql: string) => unknown;
 
 /** What the tests need of every database. */
 interface Database {
@@ -31,12 +35,18 @@ interface Database {
 
 let fencingNumber = 0n;
 const delivery = (executionId: string) => new Execution(create(LeaseSchema, { executionId, fencingNumber: ++fencingNumber }));
+const later = <T>(call: () => T) => Promise.resolve().then(call);
+/** Continues after a step, at once if that was synchronous. */
+const andThen = <T>(step: unknown, next: () => T) => (step instanceof Promise ? step.then(next) : next());
+const repeated = { name: "NonRetryable", message: /a second call without a key/ };
 const first = (row: unknown) => Number(Object.values(row as object)[0]);
 const effect = (name: string) => `INSERT INTO effects VALUES ('${name}')`;
 const effects = (db: Database, name: string) => db.number(`SELECT COUNT(*) FROM effects WHERE name = '${name}'`);
 
 async function testEveryDatabase(t: TestContext, queue: string, db: Database): Promise<void> {
-  await db.exec("CREATE TABLE effects (name VARCHAR(64))");
+  for (const sql of ["CREATE TABLE IF NOT EXISTS effects (name VARCHAR(64))", "DELETE FROM effects", "DELETE FROM carillon_once"]) {
+    await db.exec(sql);
+  }
   const relayed = () => eventually(async () => (await db.number("SELECT COUNT(*) FROM carillon_outbox")) === 0, () => "the outbox is empty");
 
   await t.test("a committed job takes effect once although it is retried, and a rolled-back one is never created", async (t) => {
@@ -110,6 +120,27 @@ async function testEveryDatabase(t: TestContext, queue: string, db: Database): P
     assert.equal(await effects(db, "partial"), 1);
   });
 
+  await t.test("a second call without a key warns, or fails if it is strict, also after a replay", async (t) => {
+    const warn = t.mock.method(console, "warn", () => {});
+    for (const execution of [delivery("twice"), delivery("twice")]) {
+      warn.mock.resetCalls();
+      await db.once(execution, effect("debit"), () => "debit", { strict: true });
+      await assert.rejects(db.once(execution, effect("credit"), () => "credit", { strict: true }), repeated);
+      assert.equal(await db.once(execution, effect("credit"), () => "credit", { strict: false }), "debit");
+      assert.match(String(warn.mock.calls[0]?.arguments[0]), repeated.message);
+    }
+    assert.deepEqual([await effects(db, "debit"), await effects(db, "credit")], [1, 0]);
+  });
+
+  await t.test("a strict call may follow a failed one, and calls with keys may repeat", async () => {
+    const execution = delivery("again");
+    await assert.rejects(db.once(execution, effect("again"), () => assert.fail("declined"), { strict: true }), /declined/);
+    for (const key of ["it's \\ ?", undefined, "it's \\ ?"]) {
+      await db.once(execution, effect("again"), () => {}, { key, strict: true });
+    }
+    assert.equal(await effects(db, "again"), 2);
+  });
+
   await t.test("pruning deletes only old records", async () => {
     const dayMs = 86_400_000;
     const count = () => db.number("SELECT COUNT(*) FROM carillon_once");
@@ -159,11 +190,80 @@ async function testServer(t: TestContext, db: Database, countWaiting: string, ki
     assert.deepEqual(await race("takeover", () => assert.fail()), ["failed", "second", 1]);
   });
 
+  await t.test("of two concurrent strict calls without a key, one fails", async () => {
+    for (const execution of [delivery("together"), delivery("together")]) {
+      const calls = [1, 2].map(() => db.once(execution, effect("together"), () => {}, { strict: true }));
+      await assert.rejects(Promise.all(calls), repeated);
+      await Promise.any(calls);
+    }
+  });
+
   await t.test("a lost connection is a retryable failure", async () => {
     const lose = (exec: Exec) => Promise.allSettled([exec(killConnection)]).then(() => "lost");
     await assert.rejects(db.once(delivery("lost"), effect("lost"), lose), (error) => !(error instanceof NonRetryable));
     assert.deepEqual([await db.once(delivery("lost"), effect("lost"), () => "retried"), await effects(db, "lost")], ["retried", 1]);
   });
+}
+
+/** Runs the tests of every database, and then the given ones, through each ORM. The plain driver observes the effects. */
+async function testOrms(t: TestContext, plain: Database, functions: Functions, orms: Orm[], more: (t: TestContext, db: Database) => Promise<void>) {
+  const api = functions as typeof postgresql;
+  for (const [i, orm] of orms.entries()) {
+    const [queue, handle] = [`${t.name}-${i}`, orm.db as SqlAdapter];
+    const db: Database = {
+      ...plain,
+      async enqueue(job, end, options) {
+        const finish = () => assert.equal(end, "COMMIT");
+        const ended = later(() => orm.transaction((tx) => andThen(api.enqueue(tx as SqlAdapter, job, options), finish)));
+        await (end === "COMMIT" ? ended : assert.rejects(ended, assert.AssertionError));
+      },
+      once: async (e, sql, then, options) => await orm.once(e, (exec) => andThen(exec(sql), () => then(exec)), options),
+      onceBytes: async (e, result) => api.onceBytes(handle, e, () => result),
+      pruneOnce: (ageMs) => api.pruneOnce(handle, ageMs),
+    };
+    await t.test(orm.name, async (t) => {
+      t.after(() => orm.close());
+      await testEveryDatabase(t, queue, db);
+      await more(t, db);
+      await testOrm(t, db, api, orm);
+    });
+  }
+}
+
+async function testOrm(t: TestContext, db: Database, api: typeof postgresql, orm: Orm): Promise<void> {
+  await t.test("enqueueing outside a transaction, or after its end, is refused", async () => {
+    await assert.rejects(later(() => api.enqueue(orm.db as SqlAdapter, {})), /pass its transaction/);
+    const [ended] = (await orm.transaction((tx) => [tx])) as [SqlAdapter];
+    await assert.rejects(later(() => api.enqueue(ended, {})), /transaction/i);
+  });
+
+  await t.test("once is strict by default, and leaves its connection in autocommit mode", async () => {
+    const execution = delivery("default");
+    await orm.once(execution, () => {});
+    await assert.rejects(later(() => orm.once(execution, () => {})), repeated);
+    await Promise.all([1, 2, 3].map(() => orm.exec(effect("alone"))));
+    assert.equal(await effects(db, "alone"), 3);
+  });
+
+  await t.test("once is a part of the application's transaction", async () => {
+    const once = (tx: object, exec: Exec, end = () => {}) => api.once(tx as SqlAdapter, delivery("joined"), () => andThen(exec(effect("joined")), end));
+    const decline = () => assert.fail("declined");
+    await assert.rejects(later(() => orm.transaction((tx, exec) => andThen(once(tx, exec), decline))), /declined/);
+    await orm.transaction((tx, exec) => {
+      const failing = () => once(tx, exec, decline);
+      return orm.name.startsWith("synchronous") ? assert.throws(failing, /declined/) : assert.rejects(failing, /declined/);
+    });
+    assert.equal(await effects(db, "joined"), 0);
+    await orm.transaction(once);
+    await orm.transaction(once);
+    assert.equal(await effects(db, "joined"), 1);
+  });
+
+  if (orm.name === "Knex") {
+    await t.test("a function that calls rollback does not succeed", async () => {
+      await assert.rejects(api.once(orm.db as Knex, delivery("rollback"), async (tx) => void (await tx.rollback())), /already complete/);
+    });
+  }
 }
 
 test("PostgreSQL", async (t) => {
@@ -183,8 +283,69 @@ test("PostgreSQL", async (t) => {
     pruneOnce: (ageMs) => postgresql.pruneOnce(pool, ageMs),
   };
   await testEveryDatabase(t, "postgresql", db);
-  await testAutocommit(t, db);
-  await testServer(t, db, "SELECT COUNT(*) FROM pg_locks WHERE NOT granted", "SELECT pg_terminate_backend(pg_backend_pid())");
+  async function testPostgreSQL(t: TestContext, db: Database) {
+    await testAutocommit(t, db);
+    await testServer(t, db, "SELECT COUNT(*) FROM pg_locks WHERE NOT granted", "SELECT pg_terminate_backend(pg_backend_pid())");
+  }
+  await testPostgreSQL(t, db);
+  await testOrms(t, db, postgresql, postgresqlOrms(url), testPostgreSQL);
+
+  await t.test("Drizzle's pool survives the loss of an idle connection, of a busy one, and of one before BEGIN", async (t) => {
+    const small = new pg.Pool({ connectionString: url, max: 1, application_name: "small" });
+    t.after(() => small.end());
+    const once = (run = async () => {}) => postgresql.once(drizzle(small), delivery(`small-${fencingNumber}`), run);
+    const kill = "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE application_name = 'small'";
+    await once();
+    await pool.query(kill);
+    await eventually(() => small.totalCount === 0, () => "the idle connection is dropped");
+    await assert.rejects(once(async () => void (await pool.query(kill))), /connection/i);
+    small.once("acquire", (client: pg.PoolClient) => void client.query(kill).catch(() => {}));
+    await assert.rejects(once(), /begin/);
+    await once();
+  });
+
+  await t.test("calls without a key may use two databases, but not one through two pools", async (t) => {
+    await pool.query("CREATE SCHEMA other; CREATE TABLE other.carillon_once (LIKE carillon_once INCLUDING ALL)");
+    const [same, other] = [new pg.Pool({ connectionString: url }), new pg.Pool({ connectionString: url, options: "-c search_path=other" })];
+    t.after(() => Promise.all([same.end(), other.end()]));
+    for (const execution of [delivery("two"), delivery("two")]) {
+      const once = (on: pg.Pool, result: number) => postgresql.once(on, execution, () => result, { strict: true });
+      assert.deepEqual(await Promise.all([once(pool, 1), once(other, 2)]), [1, 2]);
+      await assert.rejects(once(same, 3), repeated);
+    }
+  });
+
+  await t.test("a plain driver warns of a second call, of a changed result, and of an idle client that has no status", async (t) => {
+    const warn = t.mock.method(console, "warn", () => {});
+    const execution = delivery("lenient");
+    await postgresql.once(pool, execution, async (tx) => {
+      await postgresql.enqueue({ query: (sql, values) => tx.query(sql, values) }, {});
+      return new Date();
+    });
+    await postgresql.once(pool, execution, () => {});
+    const idle = await pool.connect();
+    await postgresql.enqueue({ query: (sql, values) => idle.query(sql, values) }, {}).finally(() => idle.release());
+    assert.match(warn.mock.calls.map((call) => String(call.arguments[0])).join("\n"), /^.*Date.*\n.*a second call.*\n.*outside a transaction.*$/);
+  });
+
+  await t.test("an unsuitable database, or overlapping calls in one transaction, are refused", async () => {
+    const execution = delivery("unsuitable");
+    await assert.rejects(postgresql.once(drizzle(new pg.Client(url)), execution, () => {}), /needs a pool/);
+    await assert.rejects(mysql.once(drizzle(pool), execution, () => {}), /is for postgresql, but was passed to a function of mysql/);
+    await assert.rejects(postgresql.enqueue(undefined as never, {}), /Drizzle, Kysely or Knex, or an SqlAdapter/);
+    await drizzle(pool).transaction(async (tx) => {
+      const [one, two] = ["one", "two"].map((key) => postgresql.once(tx, execution, () => {}, { key }));
+      await Promise.all([one, assert.rejects(two!, /await each call/)]);
+    });
+  });
+
+  await t.test("the ORMs are recognized in a minified bundle", async () => {
+    const outfile = "dist/test/orm-program.min.cjs";
+    const external = ["better-sqlite3", "mariadb", "mysql", "oracledb", "pg-query-stream", "sqlite3", "tedious"]; // Knex's other drivers
+    await build({ entryPoints: ["dist/test/orm-program.js"], outfile, bundle: true, minify: true, platform: "node", external });
+    assert.equal((await promisify(execFile)(process.execPath, [outfile, url])).stdout, "bundled,bundled,bundled\n");
+    await eventually(async () => (await client.jobs.listJobs({ queue: "bundled" })).jobs.length === 3, () => "the jobs are relayed");
+  });
 
   await t.test("enqueueing outside a transaction is refused", async () => {
     await assert.rejects(postgresql.enqueue(pool, {}), /not a pool/);
@@ -201,7 +362,7 @@ test("PostgreSQL", async (t) => {
 });
 
 test("MySQL", async (t) => {
-  const pool = await startMySQL(t, server.address);
+  const { pool, url } = await startMySQL(t, server.address);
   const db: Database = {
     number: async (sql) => first((await pool.query<RowDataPacket[]>(sql))[0][0]),
     exec: (sql) => pool.query(sql),
@@ -218,24 +379,27 @@ test("MySQL", async (t) => {
   };
   await testEveryDatabase(t, "mysql", db);
   const countWaiting = "SELECT COUNT(*) FROM information_schema.processlist WHERE info LIKE 'INSERT INTO carillon_once%'";
-  await testServer(t, db, countWaiting, "KILL CONNECTION_ID()");
+  async function testMySQL(t: TestContext, db: Database) {
+    await testServer(t, db, countWaiting, "KILL CONNECTION_ID()");
+    await t.test("changes after a rollback, as by a deadlock, are not committed", async () => {
+      const attempt = db.once(delivery("deadlocked"), "ROLLBACK", (exec) => exec(effect("unrecorded")));
+      await assert.rejects(attempt, { name: "Error", message: /the transaction ended/ });
+      assert.deepEqual([await effects(db, "unrecorded"), await db.number("SELECT @@autocommit")], [0, 1]);
+    });
+  }
+  await testMySQL(t, db);
+  await pool.query("SET GLOBAL sql_mode = CONCAT(@@sql_mode, ',NO_BACKSLASH_ESCAPES')"); // It breaks the ORMs' escaping.
+  await testOrms(t, db, mysql, mysqlOrms(url), testMySQL);
 
   await t.test("enqueueing outside a transaction is refused", async () => {
     await assert.rejects(mysql.enqueue(pool, {}), /not a pool/);
     const idle = await pool.getConnection();
     await assert.rejects(mysql.enqueue(idle, {}), /idle connection/).finally(() => idle.release());
   });
-
-  await t.test("changes after a rollback, as by a deadlock, are not committed", async () => {
-    const attempt = db.once(delivery("deadlocked"), "ROLLBACK", (exec) => exec(effect("unrecorded")));
-    await assert.rejects(attempt, /the transaction ended/);
-    assert.deepEqual([await effects(db, "unrecorded"), await db.number("SELECT @@autocommit")], [0, 1]);
-  });
 });
 
 test("SQLite", async (t) => {
   const file = await startSqlite(t, server.address);
-  const later = <T>(call: () => T) => Promise.resolve().then(call);
   const db: Database = {
     number: (sql) => later(() => first(file.prepare(sql).get())),
     exec: (sql) => later(() => file.exec(sql)),
@@ -251,6 +415,8 @@ test("SQLite", async (t) => {
   };
   await testEveryDatabase(t, "sqlite", db);
   await testAutocommit(t, db);
+  const main = file.prepare("SELECT file FROM pragma_database_list").get() as { file: string };
+  await testOrms(t, db, sqlite, sqliteOrms(main.file), testAutocommit);
 
   await t.test("an asynchronous function is refused", async () => {
     await assert.rejects(later(() => sqlite.once(file, delivery("async"), async (tx) => tx.exec(await later(() => effect("async"))))), /must be synchronous/);

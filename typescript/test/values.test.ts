@@ -1,0 +1,107 @@
+// An argument or result arrives as declared, or its kind warns or refuses it.
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { runInNewContext } from "node:vm";
+import { Kind, route } from "@carillon-scheduler/client";
+import { quiet, startVirtualServer } from "./server.js";
+
+const server = await startVirtualServer();
+const { client } = server;
+const text = (bytes: Uint8Array) => new TextDecoder().decode(bytes);
+const toDate = (value: unknown) => new Date(value as string);
+
+class Charge {
+  constructor(readonly cents: number) {}
+}
+class Refund extends Charge {}
+
+test("an argument that would change keeps its bytes and warns once, and a strict kind refuses it", (t) => {
+  const warn = t.mock.method(console, "warn", () => {});
+  const cases = [
+    [{ at: new Date(0) }, /args.at is an instance of Date, but arrives as a string/],
+    [new Date(NaN), /Date, but arrives as null/],
+    [{ list: [1, undefined] }, /args.list\[1\] is undefined, but arrives as null/],
+    [new Array(1), /args\[0\] is undefined/],
+    [[new Refund(5)], /Refund, but arrives as a plain object/],
+    [Buffer.from("a"), /Buffer/],
+    [new Uint8Array(1), /Uint8Array/],
+    [new Error("a"), /instance of Error/],
+    [/a/, /RegExp/],
+    [{ run() {} }, /args.run is a function, but arrives as undefined/],
+    [{ tag: Symbol() }, /a symbol/],
+    [{ toJSON: () => ({}) }, /an object with toJSON/],
+  ] as const;
+  for (const [value, message] of cases) {
+    warn.mock.resetCalls();
+    const lenient = new Kind<unknown>("lenient");
+    lenient.job(value);
+    assert.equal(text(lenient.job(value).payload), JSON.stringify(value));
+    assert.equal(warn.mock.callCount(), 1);
+    assert.match(String(warn.mock.calls[0]!.arguments[0]), message);
+    const strict = new Kind<unknown>("strict", { strict: true });
+    assert.throws(() => strict.job(value), message);
+    assert.throws(() => strict.step({ args: value }), message);
+  }
+});
+
+test("a bigint is noticed in a program that has given it a JSON form", (t) => {
+  Reflect.set(BigInt.prototype, "toJSON", () => "1");
+  t.after(() => Reflect.deleteProperty(BigInt.prototype, "toJSON"));
+  assert.throws(() => new Kind<bigint>("id", { strict: true }).job(1n), /a bigint, but arrives as a string/);
+});
+
+test("a strict kind accepts plain data, whatever its validator makes of it", () => {
+  for (const value of [undefined, null, 2 ** 60, { optional: undefined }, Object.create(null), runInNewContext("({ a: [{}] })"), { toJSON: 1 }]) {
+    new Kind<unknown>("plain", { strict: true }).job(value);
+    new Kind<unknown>("defaults", { strict: true, parse: () => ({ optional: null, added: 1 }) }).job(value);
+  }
+});
+
+test("a validator must restore the same class and value", () => {
+  const pay = new Kind("pay", { strict: true, parse: (value) => new Charge((value as Charge).cents) });
+  pay.job(new Charge(5));
+  assert.throws(() => pay.job(new Refund(5)), /an instance of Refund, but arrives as an instance of Charge/);
+  assert.throws(() => new Kind("date", { strict: true, parse: toDate }).job(new Date(NaN)), /with another value/);
+});
+
+test("with validators, a Date arrives as a Date in both directions", async (t) => {
+  const next = new Kind("next", { queue: "dates", strict: true, parse: toDate, parseResult: toDate });
+  t.after(server.work({ queues: ["dates"] }, route(next.handle((at) => new Date(at.getTime() + 1)))));
+  const job = await next.enqueue(client, new Date(5));
+  await server.advance(1);
+  assert.equal((await job.result()).getTime(), 6);
+});
+
+test("a result that would change warns, and is unavailable with a strict kind", async (t) => {
+  const warnings: string[] = [];
+  const kinds = [false, true].map((strict) => new Kind<void, Date>(`now-${strict}`, { queue: "results", strict }));
+  const logger = { ...quiet, warn: (message: string) => warnings.push(message) };
+  t.after(server.work({ queues: ["results"], logger }, route(...kinds.map((kind) => kind.handle(() => new Date(0))))));
+  const [lenient, strict] = await Promise.all(kinds.map((kind) => kind.enqueue(client)));
+  await server.advance(1);
+  assert.equal(await lenient!.result(), "1970-01-01T00:00:00.000Z");
+  assert.match(warnings.join(), /kind "now-false": result is an instance of Date/);
+  await assert.rejects(strict!.result(), { name: "ResultUnavailable", message: /restore the value in parseResult/ });
+});
+
+test("a number from another language that would be rounded warns, and a strict kind refuses it", async (t) => {
+  const warn = t.mock.method(console, "warn", () => {});
+  const [lenient, strict] = [new Kind<unknown>("lenient"), new Kind<unknown>("strict", { strict: true })];
+  const handler = route(lenient.handle(() => {}), strict.handle(() => {}), { kind: "echo", handler: ({ payload }) => payload });
+  t.after(server.work({ queues: ["numbers"], logger: console }, handler));
+  async function run(handler: string, payloadText: string) {
+    const { id } = await client.jobs.createJob({ job: { queue: "numbers", headers: { handler }, payloadText } });
+    await server.advance(1);
+    return id;
+  }
+  await strict.result(client, await run("strict", '[9007199254740992, 0.12345678901234567, 1e308, "\\"9007199254740993"]'));
+  for (const number of ["9007199254740993", "-9223372036854775807", "1e309"]) {
+    const [json, message] = [`["\\\\", ${number}]`, new RegExp(`the number ${number} arrives as`)];
+    await assert.rejects(strict.result(client, await run("strict", json)), { name: "JobFailed", message });
+    await assert.rejects(strict.result(client, await run("echo", json)), { name: "TypeError", message });
+    warn.mock.resetCalls();
+    await lenient.result(client, await run("lenient", json));
+    await lenient.result(client, await run("echo", json));
+    assert.equal(warn.mock.calls.filter((call) => message.test(String(call.arguments[0]))).length, 2);
+  }
+});

@@ -4,6 +4,8 @@ import threading
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from dataclasses import make_dataclass
+from datetime import datetime, timezone
 from decimal import Decimal
 
 import databases
@@ -204,6 +206,8 @@ def test_mistakes_are_refused_before_the_insert(connection, app):
         for name in ("a b", "x" * 129):
             with pytest.raises(ValueError, match=f"{field} must have"):
                 outbox.enqueue(connection, app.job("a", **{field: name}))
+    with pytest.raises(ValueError, match="the relay sets it"):
+        outbox.enqueue(connection, app.job("a", idempotency_key="k", create_before=datetime.now(timezone.utc)))
     with pytest.raises(ValueError, match="4 MiB"):
         outbox.enqueue(connection, app.job("a", "x" * (3 << 20)))
     with pytest.raises(TypeError, match=r"connection, not \w*Cursor"):
@@ -253,3 +257,14 @@ def test_a_second_call_without_a_key_warns_unless_it_is_strict(database, connect
 def test_stop_iteration_reaches_the_caller(connection, delivery):
     with pytest.raises(StopIteration):
         carillon.once(connection, effect("raised", StopIteration()))
+
+
+def test_a_result_that_would_be_read_as_another_type_commits_nothing(database, connection, delivery):
+    Charge, Refund = (make_dataclass(name, [("cents", int)]) for name in ("Charge", "Refund"))
+
+    def refund(cursor) -> Charge | Refund:
+        return effect("refund", Refund(500))(cursor)
+
+    with pytest.raises(carillon.NonRetryable, match="Refund"):
+        carillon.once(connection, refund)
+    assert effects(database) == []

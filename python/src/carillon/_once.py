@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from . import _values
+from . import _round_trip, _values
 from ._databases.base import AsyncAdapter
 from ._wire import MAX_RESULT, Duration, seconds
 from .execution import Execution, NonRetryable, current
@@ -73,7 +73,7 @@ class Once:
         if key is not None and not is_key(key, _MAX_KEY_BYTES):
             raise NonRetryable(f"the key of once must be a string of 1 to {_MAX_KEY_BYTES} bytes of UTF-8 without NUL characters")
         self._adapter = adapter
-        self._function = function
+        self._hint = _values.hints_of(function).get("return", Any)
         self._marker = self._execution.id if key is None else f"key/{key}"
         self._history = _histories.setdefault(self._execution, _History()) if key is None else _History()
         self._strict = adapter._strict_once if strict is None else strict
@@ -106,8 +106,8 @@ class Once:
     async def _apply(self, call: Callable[[Any], Awaitable[object]], handle: object) -> Any:
         autocommits = self._adapter._autocommits_after_rollback()
         try:
-            data = _encode_result(await call(handle))
-            result = _decode_result(data, self._function)
+            data = _encode_result(await call(handle), self._hint)
+            result = _decode_result(data, self._hint)
             sql = "UPDATE carillon_once SET result = %s WHERE id = %s AND result = %s"
             if await self._adapter.execute(sql, (data, self._marker, _UNFINISHED)) != 1:
                 raise RuntimeError(_ROLLED_BACK)  # Committing now would apply the function's later changes without a record.
@@ -141,7 +141,7 @@ class Once:
             if self._strict:
                 raise NonRetryable(problem)
             log.warning("%s (job %s; strict=True makes this an error)", problem, self._execution.job_id)
-        result = _decode_result(stored, self._function)
+        result = _decode_result(stored, self._hint)
         self._history.replayed.append(identity)
         return result
 
@@ -169,17 +169,17 @@ def is_key(key: object, max_bytes: int) -> bool:
     return isinstance(key, str) and not re.search(r"[\0\ud800-\udfff]", key) and 1 <= len(key.encode()) <= max_bytes
 
 
-def _decode_result(data: bytes, function: Callable[[Any], Any]) -> Any:
+def _decode_result(data: bytes, hint: Any) -> Any:
     name = "the result of once"
     try:
-        return _values.convert(_values.parse(data, name), _values.hints_of(function).get("return", Any), name)
+        return _values.convert(_values.parse(data, name), hint, name)
     except TypeError as error:
         raise NonRetryable(str(error)) from None
 
 
-def _encode_result(result: object) -> bytes:
+def _encode_result(result: object, hint: Any) -> bytes:
     try:
-        data = _values.encode(result, "the result of once")
+        data = _round_trip.encode_result(result, hint, "once")
     except TypeError as error:
         raise NonRetryable(str(error)) from None
     if len(data) > MAX_RESULT:

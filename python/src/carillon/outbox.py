@@ -102,6 +102,8 @@ def _row(job: Job[Any], sequence_key: str | None) -> tuple[str | None, ...]:
     """Validates a job, and returns the values of its row."""
     if not isinstance(job, Job):
         raise TypeError(f"the outbox needs a job, such as task.job(...) returns, not {type(job).__name__}")
+    if job.create_before is not None:
+        raise ValueError("create_before cannot be used, because the relay sets it")
     for field in ("id", "tenant", "queue"):
         if not isinstance(name := job.spec.get(field, ""), str) or not re.fullmatch("[A-Za-z0-9._:@+{}-]{0,128}", name):
             raise ValueError(f"{field} must have at most 128 letters, digits and ._:@+{{}}-, but is {name!r:.140}")

@@ -55,6 +55,12 @@ def wait_for(name: str) -> None:
 
 
 @app.task
+def wait_if_marked() -> None:
+    if os.path.exists(carillon.current().job_id):
+        wait_for("end")
+
+
+@app.task
 def crash(how: str) -> None:
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     if how == "segfault":

@@ -137,6 +137,11 @@ class Proxy(ThreadingHTTPServer):
 
         self.intercept = intercept
 
+    def reject_field(self, name: str) -> None:
+        """Behaves like a server that is too old to know a field."""
+        rejection = Reply(400, {"code": "invalid_argument", "message": f"unmarshal: unknown field {name}"})
+        self.intercept = lambda call: rejection if name in str(call.body) else call.forward()
+
     def limit_size(self, limit: int) -> None:
         self.intercept = lambda call: Reply(413) if call.size > limit else call.forward()
 

@@ -30,6 +30,13 @@ def start_pool(python, tmp_path, queue, cleanup):
 
 
 @pytest.fixture
+def work_behind_proxy(work, proxy, tmp_path, monkeypatch, queue):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(pool_tasks.app, "client", carillon.Client(proxy.address))
+    return lambda **options: work(pool_tasks.app, queues=queue, processes=1, **options)
+
+
+@pytest.fixture
 def pids(tmp_path):
     """Waits until a task has recorded process ids under a name."""
     return lambda name: eventually((tmp_path / name).exists) and [int(pid) for pid in (tmp_path / name).read_text().split()]
@@ -68,12 +75,10 @@ def test_cancellation_ends_tasks_with_their_subprocesses(app, start_pool, pids, 
     assert (tmp_path / "cancelled").exists()
 
 
-def test_a_lost_lease_kills_the_task(app, proxy, work, pids, tmp_path, monkeypatch, queue):
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(pool_tasks.app, "client", carillon.Client(proxy.address))
+def test_a_lost_lease_kills_the_task(app, proxy, work_behind_proxy, pids):
     job = app.job("hang", lease=1, retry=ONE_ATTEMPT).enqueue()
     proxy.intercept = lambda call: Reply(503) if call.method == "Heartbeat" else call.forward()
-    work(pool_tasks.app, queues=queue, processes=1)
+    work_behind_proxy()
     eventually(lambda: pids("hangs") and job.state() == "dead")
     proxy.intercept = lambda call: call.forward()
     eventually(lambda: all(map(has_exited, pids("hangs"))))
@@ -104,19 +109,37 @@ def test_tasks_enqueue_with_the_client_of_the_worker(make_app, work, monkeypatch
     eventually(lambda: worker.attempts_started == 2)
 
 
-@pytest.mark.parametrize("max_prefetch", [0, 20])
-def test_prefetched_jobs_do_not_stay_behind_a_slow_task(app, start_pool, pids, max_prefetch):
-    app.enqueue_many([app.job("pid")] * 60)
-    app.job("wait_for", {"name": "end"}).enqueue()
-    later = app.enqueue_many([app.job("pid")] * 40)
-    start_pool("1", f"--max-prefetch={max_prefetch}")
+def test_prefetched_jobs_do_not_stay_behind_a_slow_task(app, proxy, work_behind_proxy, pids, tmp_path):
+    claims, behind = [], []
+
+    def make_one_slow(call):
+        reply = call.forward()
+        claims.append(call.body.get("claim", call.body).get("maxExecutions", 0))
+        ids = [lease["jobId"] for lease in reply.body.get("claim", reply.body).get("leases", ())]
+        if len(ids) > 1 and len(claims) > 10 and not behind:
+            (tmp_path / ids[0]).touch()
+            behind.extend(map(app.client.handle, ids[1:]))
+        return reply
+
+    app.enqueue_many([app.job("wait_if_marked", retry=ONE_ATTEMPT)] * 100)
+    proxy.intercept = make_one_slow
+    work_behind_proxy(max_prefetch=3)
     pids("waits for end")
+    eventually(lambda: {job.state() for job in behind} == {"ready"})
+    (tmp_path / "end").touch()
+    for job in behind:
+        job.result(HANG)
+    assert max(claims) <= 1 + 3
 
-    def released():
-        return sum("released" in outcomes_of(app.client, job) for job in later)
 
-    eventually(lambda: (released() or not max_prefetch) and "leased" not in {job.state() for job in later})
-    assert max_prefetch or not released()
+def test_leases_are_renewed_at_a_server_without_worker_timeouts(app, proxy, work_behind_proxy, tmp_path):
+    proxy.reject_field("workerEnforcesTimeout")
+    work_behind_proxy(lease=3)
+    job = app.job("wait_for", {"name": "end"}, attempt_timeout=3600).enqueue()
+    eventually(lambda: len(proxy.bodies("Heartbeat")) >= 2)
+    assert ["workerEnforcesTimeout" in body["items"][0] for body in proxy.bodies("Heartbeat")[:2]] == [True, False]
+    (tmp_path / "end").touch()
+    job.result(HANG)
 
 
 def test_a_signal_for_every_process_stops_gracefully(app, start_pool, pids, log, tmp_path):

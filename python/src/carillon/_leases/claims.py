@@ -18,6 +18,10 @@ from .reporter import Reporter
 log = logging.getLogger("carillon.worker")
 
 _WAIT = "30s"
+_HOLD = 0.05
+"""How many seconds an outcome waits for an exchange."""
+_PREFETCH_HOLD = 0.25
+"""The same while jobs are prefetched, which makes exchanges less frequent."""
 _RECOVERY_TIMEOUT = 5.0
 _FAILURE_LOG_INTERVAL = 60.0
 _DENIALS = ("unauthenticated", "permission_denied")
@@ -37,7 +41,7 @@ class Claims:
         self._exchanges_resume = self._failure_logged = -math.inf
         self._has_tried = False
 
-    async def claim(self, count: int, *, wait: bool) -> tuple[Message, bool]:
+    async def claim(self, count: int, *, prefetches: bool) -> tuple[Message, bool]:
         """Returns a ClaimResponse, and whether the claim was repeated. It raises CarillonError only if no retry can succeed."""
         request = self._unanswered = {**self._config.claim, "claimId": new_key(), "maxExecutions": min(count, 1000), "firstTry": True}
         began = time.monotonic()
@@ -45,18 +49,18 @@ class Claims:
         round_trip = time.monotonic() - began
         if response is None:
             self.stop_exchanging()
-            response = await self._poll(request, wait)
+            response = await self._poll(request, "0s" if prefetches else _WAIT)  # Jobs that arrive later may be slow.
         self._unanswered = None
         if response.get("suggestExchange") and time.monotonic() >= self._exchanges_resume:
             self.linger = min(max(round_trip, 0.001), 0.02)
-            self._reporter.hold(True)
+            self._reporter.hold(_PREFETCH_HOLD if prefetches else _HOLD)
         else:
             self.stop_exchanging()
         return response, not request["firstTry"]
 
     def stop_exchanging(self) -> None:
         self.linger = 0
-        self._reporter.hold(False)
+        self._reporter.hold(0)
 
     async def recover(self) -> list[Message]:
         """Repeats the claim that a shutdown has interrupted, and returns the leases that the server may have granted for it."""
@@ -88,14 +92,14 @@ class Claims:
         request["firstTry"] = "claim" in response
         return response.get("claim")
 
-    async def _poll(self, request: Message, wait: bool) -> Message:
+    async def _poll(self, request: Message, wait: str) -> Message:
         def failed(error: CarillonError) -> None:
             request["firstTry"] = False
             if time.monotonic() - self._failure_logged >= _FAILURE_LOG_INTERVAL:
                 self._failure_logged = time.monotonic()
                 log.warning("claim failed, retrying until it is accepted: %s", error)
 
-        request["wait"] = _WAIT if wait else "0s"
+        request["wait"] = wait
         tries = 4
         while True:
             is_first, self._has_tried = not self._has_tried, True

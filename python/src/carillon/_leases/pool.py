@@ -18,7 +18,7 @@ from .slot import EXIT_TIMEOUT, KILL_DELAY, Slot, State
 
 _MAX_WAIT = 1.0
 """After this many seconds without a process, or after a tenth of its timeout, a job is released for other workers."""
-_WINDOW_SHARE = 0.25
+_WINDOW_SHARE = 0.4
 """The part of that time for which jobs are prefetched."""
 
 

@@ -165,8 +165,8 @@ class _Manager:
                 await asyncio.sleep(0.2)
             if not (count := self._demand()):
                 continue
-            try:  # Only free slots wait for jobs, because those that arrive later may be slow.
-                response, was_repeated = await self._claims.claim(count, wait=len(self._running) + count <= self._runner.slots())
+            try:
+                response, was_repeated = await self._claims.claim(count, prefetches=len(self._running) + count > self._runner.slots())
             except CarillonError as error:
                 return self._fail(error)
             self._has_backlog = len(response.get("leases", ())) == count

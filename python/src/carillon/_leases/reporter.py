@@ -18,8 +18,6 @@ from .tasks import Tasks
 log = logging.getLogger("carillon.worker")
 
 _LINGER = 0.002
-_HOLD = 0.05
-"""How many seconds an outcome waits for an exchange."""
 _MAX_IN_FLIGHT = 4
 _MAX_BATCH_BYTES = 4 << 20
 _MAX_EXCHANGE_BYTES = 256 << 10
@@ -47,7 +45,7 @@ class Reporter:
         self._worker = worker
         self._tasks = tasks
         self._settled = settled
-        self._is_holding = False
+        self._hold = 0.0
         self._fresh: list[Completion] = []
         # Retries are kept apart, so that no exchange waits for a shard that is known to be unavailable.
         self._retries: list[Completion] = []
@@ -58,10 +56,10 @@ class Reporter:
         self._fresh.append(Completion(lease, item))
         self._schedule()
 
-    def hold(self, is_holding: bool) -> None:
-        """Starts or stops keeping outcomes for the next exchange."""
-        if is_holding != self._is_holding:
-            self._is_holding = is_holding
+    def hold(self, seconds: float) -> None:
+        """Sets how long outcomes wait for the next exchange."""
+        if seconds != self._hold:
+            self._hold = seconds
             self._reschedule()
 
     def take(self) -> list[Completion]:
@@ -93,7 +91,7 @@ class Reporter:
 
     def _schedule(self) -> None:
         if (self._fresh or self._retries) and not self._timer and self._in_flight < _MAX_IN_FLIGHT:
-            self._timer = asyncio.get_running_loop().call_later(_HOLD if self._is_holding else _LINGER, self._flush)
+            self._timer = asyncio.get_running_loop().call_later(self._hold or _LINGER, self._flush)
 
     def _flush(self) -> None:
         self._timer = None

@@ -2,12 +2,13 @@ from __future__ import annotations
 
 import enum
 from dataclasses import dataclass
-from datetime import date, datetime, timezone
+from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Literal, NewType, TypedDict
 from uuid import UUID
 
 import pytest
+from support import HANG
 
 import carillon
 from carillon import _values, _wire
@@ -139,3 +140,18 @@ def test_a_result_is_truncated_only_beyond_the_limit():
 def test_an_unknown_policy_is_refused_with_the_allowed_ones(app, option, allowed):
     with pytest.raises(ValueError, match=f"{option} must be one of .*{allowed}.*, but is 'x'"):
         app.job("a").schedule("a", every=60, **{option: "x"})
+
+
+def test_values_cross_a_real_worker(app, work):
+    @app.task
+    def extend(term: timedelta) -> timedelta:
+        return 2 * term
+
+    @app.task
+    def today() -> datetime | date:
+        return NOON.date()
+
+    work(app)
+    assert extend.enqueue(timedelta(days=1)).result(HANG) == timedelta(days=2)
+    with pytest.raises(carillon.ResultUnavailable, match="is date, but would arrive as datetime"):
+        today.enqueue().result(HANG)

@@ -18,7 +18,7 @@ from .client import AsyncClient, Client, JobHandle
 from .errors import BatchError, CarillonError, JobFailed, ResultTruncated, ResultUnavailable, WorkerStuck
 from .execution import Execution, Interrupted, NonRetryable, RetryAfter, Snooze, current
 from .options import Options, Recurrence, Retry
-from .outbox import once
+from .outbox import once, once_async
 from .runs import StepExecution, StepStatus, WorkflowRun
 from .steps import Step, StepOptions
 from .worker import Worker
@@ -52,5 +52,6 @@ __all__ = [
     "WorkflowRun",
     "current",
     "once",
+    "once_async",
     "outbox",
 ]

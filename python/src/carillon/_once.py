@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from . import _round_trip, _values
+from . import _hints, _round_trip, _values
 from ._databases.base import AsyncAdapter
 from ._wire import MAX_RESULT, Duration, seconds
 from .execution import Execution, NonRetryable, current
@@ -73,7 +73,7 @@ class Once:
         if key is not None and not is_key(key, _MAX_KEY_BYTES):
             raise NonRetryable(f"the key of once must be a string of 1 to {_MAX_KEY_BYTES} bytes of UTF-8 without NUL characters")
         self._adapter = adapter
-        self._hint = _values.hints_of(function).get("return", Any)
+        self._hint = _hints.hints_of(function).get("return", Any)
         self._marker = self._execution.id if key is None else f"key/{key}"
         self._history = _histories.setdefault(self._execution, _History()) if key is None else _History()
         self._strict = adapter._strict_once if strict is None else strict

@@ -16,7 +16,6 @@ from typing import Any, NoReturn
 from uuid import UUID
 
 from ._hints import field_hints, is_model, is_union, resolve
-from ._hints import hints_of as hints_of
 from ._wire import parse_timestamp
 
 SCALARS = (str, int, float, bool, type(None))

@@ -20,7 +20,7 @@ class Order(Base):
 
 
 class Invoice(Base):
-    """No constraint prevents a second invoice for an order. carillon.once_async does."""
+    """No constraint prevents a second invoice for an order. carillon.outbox.once_async does."""
 
     __tablename__ = "invoices"
 

@@ -12,4 +12,4 @@ async def create_invoice(order_id: str, cents: int) -> None:
         session.add(Invoice(order_id=order_id, cents=cents))
 
     async with Session.begin() as session:
-        await carillon.once_async(session, insert, strict=True)
+        await carillon.outbox.once_async(session, insert, strict=True)

@@ -29,6 +29,9 @@ func (r *recorder) addOptions(cmd *storagev1.Command) {
 		if c.Outcome == storagev1.Outcome_OUTCOME_FAILED || c.Outcome == storagev1.Outcome_OUTCOME_SNOOZED {
 			c.UntilMs, c.RetryAfterMs, c.HasRetryAfter = 0, r.rng.Int64N(3)*bound.MinuteMS, true
 		}
+		if r.m.Meta().Level >= bound.UpgradeWaitLevel {
+			c.WaitForUpgradeMs = int64(c.Fencing%2) * bound.MinuteMS
+		}
 	}
 	for _, h := range cmd.GetHeartbeats().GetItems() {
 		h.ExtendMs = bound.MinuteMS

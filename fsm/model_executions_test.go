@@ -22,6 +22,8 @@ type modelExecution struct {
 	firstStart    int64
 	hasStarted    bool
 	readyAt       int64
+	// outdatedSince is when the wait for a newer worker began.
+	outdatedSince int64
 	// lease is the latest lease.
 	lease  *modelLease
 	cancel bool
@@ -64,6 +66,7 @@ func (e *modelExecution) die(reason storagev1.DeadReason) {
 
 func (e *modelExecution) revive() {
 	e.state, e.base, e.firstStart, e.lost, e.reason, e.cancel, e.startDeadline = "ready", e.attempt, 0, 0, 0, false, 0
+	e.outdatedSince = 0
 }
 
 func (m *modelTest) executionsIn(states ...string) []*modelExecution {

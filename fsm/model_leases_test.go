@@ -165,8 +165,23 @@ func (m *modelTest) drawReport(l *modelLease) *storagev1.Completion {
 		c.RetryAfterMs, c.HasRetryAfter = 20_000, true
 	case storagev1.Outcome_OUTCOME_FAILED:
 		c.Error = choose(m, "error", executions.ErrorTimedOut)
+		if c.Error == "error" && l.fencing%2 == 0 {
+			c.WaitForUpgradeMs = 20_000
+		}
 	}
 	return c
+}
+
+// upgradeDelay returns a positive delay if a report makes e wait for a newer worker.
+func (m *modelTest) upgradeDelay(e *modelExecution, c *storagev1.Completion) int64 {
+	if c.WaitForUpgradeMs == 0 || m.level < bound.UpgradeWaitLevel {
+		if c.Outcome != storagev1.Outcome_OUTCOME_RELEASED {
+			e.outdatedSince = 0
+		}
+		return 0
+	}
+	e.outdatedSince = cmp.Or(e.outdatedSince, m.now)
+	return min(max((m.now-e.outdatedSince)/4, 1000), e.outdatedSince+c.WaitForUpgradeMs-m.now)
 }
 
 func reportCommand(c *storagev1.Completion) *storagev1.Command {
@@ -181,16 +196,19 @@ func (m *modelTest) report(e *modelExecution, c *storagev1.Completion) {
 	}
 	l := e.lease
 	l.report, l.code, e.lost = c, okIf(!e.cancel || c.Outcome != storagev1.Outcome_OUTCOME_SUCCEEDED), 0
-	switch {
+	switch delay := m.upgradeDelay(e, c); {
 	case e.cancel:
 		e.state = "cancelled"
 	case c.Outcome == storagev1.Outcome_OUTCOME_SUCCEEDED:
 		e.state, e.result = "succeeded", string(c.Result)
 	case c.Outcome == storagev1.Outcome_OUTCOME_FAILED_FINAL:
 		e.die(storagev1.DeadReason_DEAD_REASON_FAILED)
-	case c.Outcome == storagev1.Outcome_OUTCOME_RELEASED:
+	case c.Outcome == storagev1.Outcome_OUTCOME_RELEASED, delay > 0:
 		if e.state, e.attempt = "ready", e.attempt-1; e.attempt == e.base && e.firstStart == l.start {
 			e.firstStart = 0
+		}
+		if delay > 0 {
+			e.state, e.readyAt = "retrying", m.now+delay
 		}
 	case c.Outcome == storagev1.Outcome_OUTCOME_SNOOZED:
 		e.state, e.readyAt, e.base = "retrying", m.now+c.RetryAfterMs, e.base+1

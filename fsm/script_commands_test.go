@@ -372,7 +372,7 @@ func buildComplete(sc *script, a args) *storagev1.Command {
 	fencing, id := sc.lease(a)
 	c := &storagev1.Completion{
 		ExecutionId: id, Fencing: fencing, Outcome: outcomes[a.str("outcome", "succeeded")], Result: []byte(a.str("result", "")),
-		Error: a.str("error", ""), UntilMs: a.instant("until"), Worker: a.str("worker", "w"),
+		Error: a.str("error", ""), UntilMs: a.instant("until"), Worker: a.str("worker", "w"), WaitForUpgradeMs: a.dur("wait-for-upgrade", 0),
 	}
 	if a.has("retry-after") {
 		c.RetryAfterMs, c.HasRetryAfter = a.dur("retry-after", 0), true

@@ -158,6 +158,7 @@ func TestInvalidItemsFailTheStep(t *testing.T) {
 		"a b c": "is neither a JSON array", `{"a":1}`: "is neither a JSON array", "": "is neither a JSON array",
 		fmt.Sprint(MaxRunItems + 1):                                "would give the run more than 100000 items",
 		string(truncate.Middle([]byte("[1"), []byte("2]"), 1<<20)): "was truncated",
+		string(truncate.Unavailable("not JSON")):                   "could not be encoded",
 	} {
 		r := startBilling(t, nil)
 		run := r.listItems(items)

@@ -212,6 +212,12 @@ func heartbeatOf(progress int, extend time.Duration) *carillonv1.HeartbeatExecut
 	}
 }
 
+func outdatedOf(wait time.Duration) *carillonv1.CompleteExecutionRequest {
+	req := failedOf(0)
+	req.GetFailed().WaitForUpgrade = durationpb.New(wait)
+	return req
+}
+
 func failedOf(after time.Duration) *carillonv1.CompleteExecutionRequest {
 	return &carillonv1.CompleteExecutionRequest{
 		Id: someExecution, LeaseToken: someToken,
@@ -406,6 +412,10 @@ func limitEdges() map[string][]edge {
 			func(j spec, d *durationpb.Duration) { j.Retry = &carillonv1.RetryPolicy{MaxDelay: d} }),
 		"jitter": {jobEdge("job.retry.jitter_thousandths", 1000, 1001,
 			func(j spec, n uint32) { j.Retry = &carillonv1.RetryPolicy{JitterThousandths: ptr(n)} })},
+		"wait_for_upgrade": {
+			callEdge("failed.wait_for_upgrade", (*testServer).CompleteExecution, outdatedOf(7*24*time.Hour), outdatedOf(7*24*time.Hour+time.Millisecond)),
+			callEdge("failed.wait_for_upgrade", (*testServer).CompleteExecution, outdatedOf(0), outdatedOf(-time.Second)),
+		},
 		"retry_after": {
 			callEdge("failed.retry_after", (*testServer).CompleteExecution, failedOf(7*24*time.Hour), failedOf(7*24*time.Hour+time.Millisecond)),
 			callEdge("failed.retry_after", (*testServer).CompleteExecution, failedOf(0), failedOf(-time.Second)),

@@ -164,6 +164,10 @@ func (in *entry) transition(id fsm.Identity, x *execution, ev *storagev1.Event) 
 	default:
 		if x.token != 0 {
 			in.completed(id, x)
+		} else if ev.Type == storagev1.EventType_EVENT_TYPE_SNOOZED { // after RELEASED
+			if in.c.count(waitedForUpgrade); in.s.level < 4 {
+				in.c.fail("shard %d: %s waits for a newer worker at level %d", in.shard, id, in.s.level)
+			}
 		}
 		if ev.Type != storagev1.EventType_EVENT_TYPE_RETRYING && ev.Type != storagev1.EventType_EVENT_TYPE_SNOOZED {
 			x.ended, x.endedIn = ev.Type, in.number

@@ -121,6 +121,7 @@ const (
 	ItemRetried
 	ItemKept
 	BacklogBypassed
+	waitedForUpgrade
 	allKinds
 )
 

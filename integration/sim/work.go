@@ -144,6 +144,8 @@ func (w *crew) work(shard uint32, e *storagev1.Execution) {
 		done.Outcome, done.UntilMs = storagev1.Outcome_OUTCOME_SNOOZED, c.trueMS()+c.between(100, 1000)
 	case n == 18:
 		done.Outcome = storagev1.Outcome_OUTCOME_RELEASED
+	default:
+		done.Outcome, done.Error, done.WaitForUpgradeMs = storagev1.Outcome_OUTCOME_FAILED, "unknown handler", 1500
 	}
 	if isStep(e.Kind) && done.Outcome == storagev1.Outcome_OUTCOME_SUCCEEDED {
 		done.Result = stepResult(e)

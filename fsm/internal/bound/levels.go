@@ -10,10 +10,10 @@ const JobFeaturesLevel = 2
 // version of Apply's behaviour, starting at 1. A shard's level is raised only when all
 // its replicas support the new one.
 //
-// Level 2 adds the audit log and the features listed at [JobFeaturesLevel]. Levels 1 and
-// 2 are released and never change. Level 3 is open: it takes every change of behaviour
+// Level 2 adds the audit log and the features listed at [JobFeaturesLevel]. Levels 1 to
+// 3 are released and never change. Level 4 is open: it takes every change of behaviour
 // until the next release.
-const MaxLevel = 3
+const MaxLevel = 4
 
 // RecoveryLevel is the level from which:
 //
@@ -76,3 +76,9 @@ const ShortRetentionLevel = 2
 
 // WorkflowLevel is the level from which a job can be in a sequence or have steps.
 const WorkflowLevel = 3
+
+// UpgradeWaitLevel is the level from which an execution can wait for a newer worker.
+const UpgradeWaitLevel = 4
+
+// UnavailableResultLevel is the level from which a step fails if its input is a result that the worker could not encode.
+const UnavailableResultLevel = 4

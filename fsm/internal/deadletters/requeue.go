@@ -50,7 +50,7 @@ func (q *requeuer) requeue(key []byte, e *storagev1.Execution) result.Item {
 		j.SupersededBy = ""
 		q.Tx.PutJob(jobKey, j)
 	}
-	e.BudgetBase = e.Attempt
+	e.BudgetBase, e.UpgradeWaitStartedMs = e.Attempt, 0
 	e.FinishedMs, e.Error = 0, ""
 	// A requeued execution neither blocks the schedule nor counts towards
 	// pause_after_failures.

@@ -55,9 +55,12 @@ func (tr *Tracker) Complete(c *storagev1.Completion) result.Item {
 // settle applies a valid completion and returns the execution's new state.
 func (tr *Tracker) settle(e *storagev1.Execution, c *storagev1.Completion, digest uint64) storagev1.ExecutionState {
 	outcome, message := c.Outcome, bound.Clip(c.Error)
+	upgradeDelayMS := tr.trackUpgradeWait(e, c)
 	switch {
 	case refuseResult(c) != nil:
 		outcome, message = storagev1.Outcome_OUTCOME_FAILED, errorResultSize
+	case upgradeDelayMS > 0:
+		outcome, e.Error = storagev1.Outcome_OUTCOME_RELEASED, message
 	case tr.reportsTimeout(e, c):
 		outcome, message = storagev1.Outcome_OUTCOME_TIMED_OUT, timeoutError(e, message)
 		tr.countTimeout(e)
@@ -80,7 +83,7 @@ func (tr *Tracker) settle(e *storagev1.Execution, c *storagev1.Completion, diges
 		if e.Attempt == e.BudgetBase && e.BudgetStartedMs == at.StartedMs {
 			e.BudgetStartedMs = 0
 		}
-		tr.Readmit(e, at, nil)
+		tr.waitUntil(e, at, tr.Tx.Stamp+upgradeDelayMS, storagev1.EventType_EVENT_TYPE_SNOOZED)
 	case storagev1.Outcome_OUTCOME_SNOOZED:
 		// A snooze uses an attempt number but does not count towards max_attempts, and
 		// max_elapsed does not limit it.

@@ -43,6 +43,9 @@ func (ps *pass) wholeResultOf(name string) ([]byte, error) {
 	if truncate.IsMarked(result) {
 		return nil, fmt.Errorf("the result of step %s was truncated", name)
 	}
+	if _, ok := truncate.WhyUnavailable(result); ok && ps.Tx.Meta.Level >= bound.UnavailableResultLevel {
+		return nil, fmt.Errorf("the result of step %s could not be encoded", name)
+	}
 	return result, nil
 }
 

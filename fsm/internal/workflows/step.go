@@ -139,7 +139,7 @@ func (s step) retryItems() {
 		e := rows.ExecutionAt(s.Tx, key)
 		s.Tx.Delete(key)
 		e.State = storagev1.ExecutionState_EXECUTION_STATE_DEAD // even if it was cancelled, so that older tasks treat it as requeued
-		e.BudgetBase, e.BudgetStartedMs, e.FinishedMs, e.Error, e.Restored = e.Attempt, 0, 0, "", false
+		e.BudgetBase, e.BudgetStartedMs, e.UpgradeWaitStartedMs, e.FinishedMs, e.Error, e.Restored = e.Attempt, 0, 0, 0, "", false
 		s.Events.Emit(storagev1.EventType_EVENT_TYPE_REQUEUED, e)
 		s.admit(keys.ParseStep(e.Discriminator).Item, e)
 	}

@@ -1036,9 +1036,13 @@ type Failed struct {
 	// Do not retry: make the execution a dead letter immediately.
 	NonRetryable bool `protobuf:"varint,2,opt,name=non_retryable,json=nonRetryable,proto3" json:"non_retryable,omitempty"`
 	// The delay before the next attempt, at most 7 days. Default: the retry policy's backoff.
-	RetryAfter    *durationpb.Duration `protobuf:"bytes,3,opt,name=retry_after,json=retryAfter,proto3" json:"retry_after,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	RetryAfter *durationpb.Duration `protobuf:"bytes,3,opt,name=retry_after,json=retryAfter,proto3" json:"retry_after,omitempty"`
+	// Declares that this worker is too old for the job, for example because it lacks the handler. The execution is then offered
+	// again every 1 to 30 s without using an attempt, until this long after the first such report. After that, the report is an
+	// ordinary failure. At most 7 days. Ignored below level 4.
+	WaitForUpgrade *durationpb.Duration `protobuf:"bytes,4,opt,name=wait_for_upgrade,json=waitForUpgrade,proto3" json:"wait_for_upgrade,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Failed) Reset() {
@@ -1088,6 +1092,13 @@ func (x *Failed) GetNonRetryable() bool {
 func (x *Failed) GetRetryAfter() *durationpb.Duration {
 	if x != nil {
 		return x.RetryAfter
+	}
+	return nil
+}
+
+func (x *Failed) GetWaitForUpgrade() *durationpb.Duration {
+	if x != nil {
+		return x.WaitForUpgrade
 	}
 	return nil
 }
@@ -1834,12 +1845,13 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\vresult_json\x18\x03 \x01(\tB\x06ڙ*\x02\b\x02H\x01R\n" +
 	"resultJson\x88\x01\x01B\x0e\n" +
 	"\f_result_textB\x0e\n" +
-	"\f_result_json\"\x7f\n" +
+	"\f_result_json\"\xce\x01\n" +
 	"\x06Failed\x12\x14\n" +
 	"\x05error\x18\x01 \x01(\tR\x05error\x12#\n" +
 	"\rnon_retryable\x18\x02 \x01(\bR\fnonRetryable\x12:\n" +
 	"\vretry_after\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\n" +
-	"retryAfter\"l\n" +
+	"retryAfter\x12M\n" +
+	"\x10wait_for_upgrade\x18\x04 \x01(\v2\x19.google.protobuf.DurationB\bڙ*\x04\b\x04\x10\x01R\x0ewaitForUpgrade\"l\n" +
 	"\aSnoozed\x120\n" +
 	"\x05until\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12/\n" +
 	"\x05delay\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05delay\"\n" +
@@ -1960,38 +1972,39 @@ var file_carillon_v1_worker_service_proto_depIdxs = []int32{
 	0,  // 21: carillon.v1.HeartbeatExecutionResponse.status:type_name -> carillon.v1.HeartbeatStatus
 	24, // 22: carillon.v1.HeartbeatExecutionResponse.deadline:type_name -> google.protobuf.Timestamp
 	22, // 23: carillon.v1.Failed.retry_after:type_name -> google.protobuf.Duration
-	24, // 24: carillon.v1.Snoozed.until:type_name -> google.protobuf.Timestamp
-	22, // 25: carillon.v1.Snoozed.delay:type_name -> google.protobuf.Duration
-	15, // 26: carillon.v1.CompleteRequest.items:type_name -> carillon.v1.CompleteItem
-	10, // 27: carillon.v1.CompleteItem.succeeded:type_name -> carillon.v1.Succeeded
-	11, // 28: carillon.v1.CompleteItem.failed:type_name -> carillon.v1.Failed
-	12, // 29: carillon.v1.CompleteItem.snoozed:type_name -> carillon.v1.Snoozed
-	13, // 30: carillon.v1.CompleteItem.released:type_name -> carillon.v1.Released
-	26, // 31: carillon.v1.CompleteItem.logs:type_name -> carillon.v1.LogLine
-	17, // 32: carillon.v1.CompleteResponse.results:type_name -> carillon.v1.CompleteResult
-	28, // 33: carillon.v1.CompleteResult.state:type_name -> carillon.v1.ExecutionState
-	27, // 34: carillon.v1.CompleteResult.error:type_name -> carillon.v1.ItemError
-	10, // 35: carillon.v1.CompleteExecutionRequest.succeeded:type_name -> carillon.v1.Succeeded
-	11, // 36: carillon.v1.CompleteExecutionRequest.failed:type_name -> carillon.v1.Failed
-	12, // 37: carillon.v1.CompleteExecutionRequest.snoozed:type_name -> carillon.v1.Snoozed
-	13, // 38: carillon.v1.CompleteExecutionRequest.released:type_name -> carillon.v1.Released
-	26, // 39: carillon.v1.CompleteExecutionRequest.logs:type_name -> carillon.v1.LogLine
-	28, // 40: carillon.v1.CompleteExecutionResponse.state:type_name -> carillon.v1.ExecutionState
-	1,  // 41: carillon.v1.WorkerService.Claim:input_type -> carillon.v1.ClaimRequest
-	4,  // 42: carillon.v1.WorkerService.Heartbeat:input_type -> carillon.v1.HeartbeatRequest
-	14, // 43: carillon.v1.WorkerService.Complete:input_type -> carillon.v1.CompleteRequest
-	8,  // 44: carillon.v1.WorkerService.HeartbeatExecution:input_type -> carillon.v1.HeartbeatExecutionRequest
-	18, // 45: carillon.v1.WorkerService.CompleteExecution:input_type -> carillon.v1.CompleteExecutionRequest
-	2,  // 46: carillon.v1.WorkerService.Claim:output_type -> carillon.v1.ClaimResponse
-	6,  // 47: carillon.v1.WorkerService.Heartbeat:output_type -> carillon.v1.HeartbeatResponse
-	16, // 48: carillon.v1.WorkerService.Complete:output_type -> carillon.v1.CompleteResponse
-	9,  // 49: carillon.v1.WorkerService.HeartbeatExecution:output_type -> carillon.v1.HeartbeatExecutionResponse
-	19, // 50: carillon.v1.WorkerService.CompleteExecution:output_type -> carillon.v1.CompleteExecutionResponse
-	46, // [46:51] is the sub-list for method output_type
-	41, // [41:46] is the sub-list for method input_type
-	41, // [41:41] is the sub-list for extension type_name
-	41, // [41:41] is the sub-list for extension extendee
-	0,  // [0:41] is the sub-list for field type_name
+	22, // 24: carillon.v1.Failed.wait_for_upgrade:type_name -> google.protobuf.Duration
+	24, // 25: carillon.v1.Snoozed.until:type_name -> google.protobuf.Timestamp
+	22, // 26: carillon.v1.Snoozed.delay:type_name -> google.protobuf.Duration
+	15, // 27: carillon.v1.CompleteRequest.items:type_name -> carillon.v1.CompleteItem
+	10, // 28: carillon.v1.CompleteItem.succeeded:type_name -> carillon.v1.Succeeded
+	11, // 29: carillon.v1.CompleteItem.failed:type_name -> carillon.v1.Failed
+	12, // 30: carillon.v1.CompleteItem.snoozed:type_name -> carillon.v1.Snoozed
+	13, // 31: carillon.v1.CompleteItem.released:type_name -> carillon.v1.Released
+	26, // 32: carillon.v1.CompleteItem.logs:type_name -> carillon.v1.LogLine
+	17, // 33: carillon.v1.CompleteResponse.results:type_name -> carillon.v1.CompleteResult
+	28, // 34: carillon.v1.CompleteResult.state:type_name -> carillon.v1.ExecutionState
+	27, // 35: carillon.v1.CompleteResult.error:type_name -> carillon.v1.ItemError
+	10, // 36: carillon.v1.CompleteExecutionRequest.succeeded:type_name -> carillon.v1.Succeeded
+	11, // 37: carillon.v1.CompleteExecutionRequest.failed:type_name -> carillon.v1.Failed
+	12, // 38: carillon.v1.CompleteExecutionRequest.snoozed:type_name -> carillon.v1.Snoozed
+	13, // 39: carillon.v1.CompleteExecutionRequest.released:type_name -> carillon.v1.Released
+	26, // 40: carillon.v1.CompleteExecutionRequest.logs:type_name -> carillon.v1.LogLine
+	28, // 41: carillon.v1.CompleteExecutionResponse.state:type_name -> carillon.v1.ExecutionState
+	1,  // 42: carillon.v1.WorkerService.Claim:input_type -> carillon.v1.ClaimRequest
+	4,  // 43: carillon.v1.WorkerService.Heartbeat:input_type -> carillon.v1.HeartbeatRequest
+	14, // 44: carillon.v1.WorkerService.Complete:input_type -> carillon.v1.CompleteRequest
+	8,  // 45: carillon.v1.WorkerService.HeartbeatExecution:input_type -> carillon.v1.HeartbeatExecutionRequest
+	18, // 46: carillon.v1.WorkerService.CompleteExecution:input_type -> carillon.v1.CompleteExecutionRequest
+	2,  // 47: carillon.v1.WorkerService.Claim:output_type -> carillon.v1.ClaimResponse
+	6,  // 48: carillon.v1.WorkerService.Heartbeat:output_type -> carillon.v1.HeartbeatResponse
+	16, // 49: carillon.v1.WorkerService.Complete:output_type -> carillon.v1.CompleteResponse
+	9,  // 50: carillon.v1.WorkerService.HeartbeatExecution:output_type -> carillon.v1.HeartbeatExecutionResponse
+	19, // 51: carillon.v1.WorkerService.CompleteExecution:output_type -> carillon.v1.CompleteExecutionResponse
+	47, // [47:52] is the sub-list for method output_type
+	42, // [42:47] is the sub-list for method input_type
+	42, // [42:42] is the sub-list for extension type_name
+	42, // [42:42] is the sub-list for extension extendee
+	0,  // [0:42] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_worker_service_proto_init() }

@@ -55,7 +55,9 @@ func (in *Input) pending(e *storagev1.Execution) (found []finding) {
 		found = append(found, in.notReady(e).until(atMS))
 	case in.Quarantine != nil:
 	case in.isDue(e):
-		found = in.capacity(e)
+		if found = in.capacity(e); waitsForUpgrade(e) {
+			found = append(found, outdatedWorker(e))
+		}
 	default:
 		found = append(found, in.overdue(atMS))
 	}
@@ -88,11 +90,26 @@ func (in *Input) notReady(e *storagev1.Execution) finding {
 		return note(v1.Reason_REASON_NOT_DUE, "The job is not due until %s.", timeText(e.NominalMs)).
 			fix("Reschedule it for now", in.jobCommand("update --in 0s"))
 	}
+	if waitsForUpgrade(e) {
+		return outdatedWorker(e)
+	}
 	f := blocker(v1.Reason_REASON_BACKOFF, "%s is backing off after attempt %d, until %s.", runName(e), e.Attempt, timeText(e.ReadyMs))
 	if n := len(e.Attempts); n > 0 && e.Attempts[n-1].Outcome == storagev1.Outcome_OUTCOME_SNOOZED {
 		f = blocker(v1.Reason_REASON_BACKOFF, "%s was snoozed by its worker until %s.", runName(e), timeText(e.ReadyMs))
 	}
 	return f.fix("Retry it now", command("executions retry", fsm.ExecutionID(e)))
+}
+
+func waitsForUpgrade(e *storagev1.Execution) bool {
+	n := len(e.Attempts)
+	return e.UpgradeWaitStartedMs != 0 && n > 0 && e.Attempts[n-1].Outcome == storagev1.Outcome_OUTCOME_RELEASED && e.Attempts[n-1].Error != ""
+}
+
+// outdatedWorker leaves out the worker's error, which only callers who may read payloads can see.
+func outdatedWorker(e *storagev1.Execution) finding {
+	return blocker(v1.Reason_REASON_OUTDATED_WORKER, "%s has been waiting for a newer worker since %s, because worker %s does not know "+
+		"its handler or one of its arguments. This uses no attempts.", runName(e), timeText(e.UpgradeWaitStartedMs), e.Attempts[len(e.Attempts)-1].Worker).
+		fix("See what the worker lacks", command("executions get", fsm.ExecutionID(e)))
 }
 
 func (in *Input) overdue(dueMS int64) finding {

@@ -73,6 +73,7 @@ var Table = []Limit{
 	{"max_elapsed", "`retry.max_elapsed`", "1 s to 1 year", "no limit", refused},
 	{"jitter", "`retry.jitter_thousandths`", "0 to 1,000", "100", refused},
 	{"retry_after", "`failed.retry_after`", "0 to 7 days", "the retry policy's backoff", refused},
+	{"wait_for_upgrade", "`failed.wait_for_upgrade`", "0 to 7 days", "no wait", refused},
 	{"lease", "`lease`, `extend`", "1 s to 24 h", "job: 30 s; claim: each job's own lease; heartbeat: the duration originally granted", refused},
 	{"attempt_timeout", "`attempt_timeout` of a job or queue", "1 s to 30 days", "the queue's, or no limit", refused},
 	{"start_deadline", "`start_deadline`", "more than 0, at most 1 year", "never", refused},

@@ -2623,9 +2623,12 @@ type Completion struct {
 	RetryAfterMs  int64 `protobuf:"varint,9,opt,name=retry_after_ms,json=retryAfterMs,proto3" json:"retry_after_ms,omitempty"`
 	HasRetryAfter bool  `protobuf:"varint,10,opt,name=has_retry_after,json=hasRetryAfter,proto3" json:"has_retry_after,omitempty"`
 	// Level 3; ignored below it. A retry may have other lines, so they are not part of the digest.
-	Logs          []*LogLine `protobuf:"bytes,11,rep,name=logs,proto3" json:"logs,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Logs []*LogLine `protobuf:"bytes,11,rep,name=logs,proto3" json:"logs,omitempty"`
+	// Level 4; ignored below it. For a failure, how long the execution may wait for a newer worker instead. It is not part of the digest,
+	// because a node of an earlier release drops it.
+	WaitForUpgradeMs int64 `protobuf:"varint,12,opt,name=wait_for_upgrade_ms,json=waitForUpgradeMs,proto3" json:"wait_for_upgrade_ms,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Completion) Reset() {
@@ -2733,6 +2736,13 @@ func (x *Completion) GetLogs() []*LogLine {
 		return x.Logs
 	}
 	return nil
+}
+
+func (x *Completion) GetWaitForUpgradeMs() int64 {
+	if x != nil {
+		return x.WaitForUpgradeMs
+	}
+	return 0
 }
 
 // CancelExecution ends a waiting, ready or retrying execution, or asks the holder of a leased one to stop.
@@ -3716,7 +3726,7 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\x17worker_enforces_timeout\x18\n" +
 	" \x01(\bR\x15workerEnforcesTimeout\"D\n" +
 	"\vCompletions\x125\n" +
-	"\x05items\x18\x01 \x03(\v2\x1f.carillon.storage.v1.CompletionR\x05items\"\xf6\x02\n" +
+	"\x05items\x18\x01 \x03(\v2\x1f.carillon.storage.v1.CompletionR\x05items\"\xa5\x03\n" +
 	"\n" +
 	"Completion\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x18\n" +
@@ -3730,7 +3740,8 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\x0eretry_after_ms\x18\t \x01(\x03R\fretryAfterMs\x12&\n" +
 	"\x0fhas_retry_after\x18\n" +
 	" \x01(\bR\rhasRetryAfter\x120\n" +
-	"\x04logs\x18\v \x03(\v2\x1c.carillon.storage.v1.LogLineR\x04logs\"`\n" +
+	"\x04logs\x18\v \x03(\v2\x1c.carillon.storage.v1.LogLineR\x04logs\x12-\n" +
+	"\x13wait_for_upgrade_ms\x18\f \x01(\x03R\x10waitForUpgradeMs\"`\n" +
 	"\x0fCancelExecution\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x12\n" +
 	"\x04hint\x18\x02 \x01(\fR\x04hint\x12\x16\n" +

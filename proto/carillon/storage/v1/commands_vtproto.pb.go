@@ -817,6 +817,7 @@ func (m *Completion) CloneVT() *Completion {
 	r.Worker = m.Worker
 	r.RetryAfterMs = m.RetryAfterMs
 	r.HasRetryAfter = m.HasRetryAfter
+	r.WaitForUpgradeMs = m.WaitForUpgradeMs
 	if rhs := m.Result; rhs != nil {
 		tmpBytes := make([]byte, len(rhs))
 		copy(tmpBytes, rhs)
@@ -3504,6 +3505,11 @@ func (m *Completion) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.WaitForUpgradeMs != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.WaitForUpgradeMs))
+		i--
+		dAtA[i] = 0x60
+	}
 	if len(m.Logs) > 0 {
 		for iNdEx := len(m.Logs) - 1; iNdEx >= 0; iNdEx-- {
 			size, err := m.Logs[iNdEx].MarshalToSizedBufferVT(dAtA[:i])
@@ -5245,6 +5251,9 @@ func (m *Completion) SizeVT() (n int) {
 			l = e.SizeVT()
 			n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 		}
+	}
+	if m.WaitForUpgradeMs != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.WaitForUpgradeMs))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -12294,6 +12303,25 @@ func (m *Completion) UnmarshalVT(dAtA []byte) error {
 				return err
 			}
 			iNdEx = postIndex
+		case 12:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field WaitForUpgradeMs", wireType)
+			}
+			m.WaitForUpgradeMs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.WaitForUpgradeMs |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -20984,6 +21012,25 @@ func (m *Completion) UnmarshalVTUnsafe(dAtA []byte) error {
 				return err
 			}
 			iNdEx = postIndex
+		case 12:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field WaitForUpgradeMs", wireType)
+			}
+			m.WaitForUpgradeMs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.WaitForUpgradeMs |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -2702,8 +2702,11 @@ type Execution struct {
 	// Level 3. For a step, the kind and the discriminator of its run.
 	RunKind          ExecutionKind `protobuf:"varint,63,opt,name=run_kind,json=runKind,proto3,enum=carillon.storage.v1.ExecutionKind" json:"run_kind,omitempty"`
 	RunDiscriminator string        `protobuf:"bytes,64,opt,name=run_discriminator,json=runDiscriminator,proto3" json:"run_discriminator,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Level 4. When a worker first reported that it is too old for the execution. A requeue clears it, and so does a report from a worker
+	// that is not too old.
+	UpgradeWaitStartedMs int64 `protobuf:"varint,65,opt,name=upgrade_wait_started_ms,json=upgradeWaitStartedMs,proto3" json:"upgrade_wait_started_ms,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *Execution) Reset() {
@@ -3063,6 +3066,13 @@ func (x *Execution) GetRunDiscriminator() string {
 		return x.RunDiscriminator
 	}
 	return ""
+}
+
+func (x *Execution) GetUpgradeWaitStartedMs() int64 {
+	if x != nil {
+		return x.UpgradeWaitStartedMs
+	}
+	return 0
 }
 
 // LogIndex lists the logs of an execution's attempts. Their pages follow its row. Level 3.
@@ -6913,7 +6923,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\aoutcome\x18\x06 \x01(\x0e2\x1c.carillon.storage.v1.OutcomeR\aoutcome\x12\x14\n" +
 	"\x05error\x18\a \x01(\tR\x05error\x12\x16\n" +
 	"\x06digest\x18\b \x01(\x06R\x06digest\x129\n" +
-	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\"\xba\r\n" +
+	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\"\xf1\r\n" +
 	"\tExecution\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12 \n" +
@@ -6971,7 +6981,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\n" +
 	"blocked_by\x18> \x01(\tR\tblockedBy\x12=\n" +
 	"\brun_kind\x18? \x01(\x0e2\".carillon.storage.v1.ExecutionKindR\arunKind\x12+\n" +
-	"\x11run_discriminator\x18@ \x01(\tR\x10runDiscriminator\"\x91\x01\n" +
+	"\x11run_discriminator\x18@ \x01(\tR\x10runDiscriminator\x125\n" +
+	"\x17upgrade_wait_started_ms\x18A \x01(\x03R\x14upgradeWaitStartedMs\"\x91\x01\n" +
 	"\bLogIndex\x12;\n" +
 	"\battempts\x18\x01 \x03(\v2\x1f.carillon.storage.v1.AttemptLogR\battempts\x12)\n" +
 	"\x10attempts_omitted\x18\x02 \x01(\bR\x0fattemptsOmitted\x12\x1d\n" +

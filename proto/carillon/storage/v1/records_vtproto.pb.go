@@ -518,6 +518,7 @@ func (m *Execution) CloneVT() *Execution {
 	r.BlockedBy = m.BlockedBy
 	r.RunKind = m.RunKind
 	r.RunDiscriminator = m.RunDiscriminator
+	r.UpgradeWaitStartedMs = m.UpgradeWaitStartedMs
 	if rhs := m.Progress; rhs != nil {
 		tmpBytes := make([]byte, len(rhs))
 		copy(tmpBytes, rhs)
@@ -3024,6 +3025,13 @@ func (m *Execution) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.UpgradeWaitStartedMs != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.UpgradeWaitStartedMs))
+		i--
+		dAtA[i] = 0x4
+		i--
+		dAtA[i] = 0x88
 	}
 	if len(m.RunDiscriminator) > 0 {
 		i -= len(m.RunDiscriminator)
@@ -7387,6 +7395,9 @@ func (m *Execution) SizeVT() (n int) {
 	l = len(m.RunDiscriminator)
 	if l > 0 {
 		n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
+	}
+	if m.UpgradeWaitStartedMs != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.UpgradeWaitStartedMs))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -14263,6 +14274,25 @@ func (m *Execution) UnmarshalVT(dAtA []byte) error {
 			}
 			m.RunDiscriminator = string(dAtA[iNdEx:postIndex])
 			iNdEx = postIndex
+		case 65:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field UpgradeWaitStartedMs", wireType)
+			}
+			m.UpgradeWaitStartedMs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.UpgradeWaitStartedMs |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -28762,6 +28792,25 @@ func (m *Execution) UnmarshalVTUnsafe(dAtA []byte) error {
 			}
 			m.RunDiscriminator = stringValue
 			iNdEx = postIndex
+		case 65:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field UpgradeWaitStartedMs", wireType)
+			}
+			m.UpgradeWaitStartedMs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.UpgradeWaitStartedMs |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

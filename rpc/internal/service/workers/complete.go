@@ -113,6 +113,7 @@ func (c *completion) read(s *Service, caller *guard.Caller, idField, executionID
 		if after := v.Duration("failed.retry_after", failed.RetryAfter, 0, 0, limits.MaxRetryDelay); failed.RetryAfter != nil {
 			c.cmd.RetryAfterMs, c.cmd.HasRetryAfter = after, true
 		}
+		c.cmd.WaitForUpgradeMs = v.Duration("failed.wait_for_upgrade", failed.WaitForUpgrade, 0, 0, limits.MaxRetryDelay)
 	case r.GetSnoozed() != nil:
 		c.snoozed(&v, r.GetSnoozed(), nowMS)
 	case r.GetReleased() != nil:

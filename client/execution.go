@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -76,9 +77,9 @@ type Execution struct {
 	// is nil.
 	Item *uint32
 
-	// id, queue and attempt are the library's own copies: a handler may change the exported ones.
-	id, queue string
-	attempt   uint32
+	// These are the library's own copies: a handler may change the exported fields.
+	id, jobID, queue, handlerName string
+	attempt                       uint32
 
 	token string
 	lease time.Duration
@@ -120,7 +121,7 @@ func newExecution(l *carillonv1.Lease, now time.Time) *Execution {
 		Payload: l.GetPayload(), ContentType: l.GetContentType(), PayloadRef: l.GetPayloadRef(),
 		Headers: l.GetHeaders(), Priority: l.GetPriority(), Kind: l.GetKind(), JobVersion: l.GetJobVersion(),
 		Progress: l.GetProgress(), Backoff: l.GetBackoff().AsDuration(),
-		id: l.GetExecutionId(), queue: l.GetQueue(), attempt: l.GetAttempt(),
+		id: l.GetExecutionId(), jobID: l.GetJobId(), queue: l.GetQueue(), attempt: l.GetAttempt(),
 		token: l.GetLeaseToken(), lease: lease, deadline: now.Add(lease),
 	}
 	if e.AttemptTimeout = l.GetAttemptTimeout().AsDuration(); e.AttemptTimeout > 0 {
@@ -132,6 +133,7 @@ func newExecution(l *carillonv1.Lease, now time.Time) *Execution {
 			e.Item = new(uint32(item))
 		}
 	}
+	e.handlerName = cmp.Or(e.Headers[HandlerHeader], e.Step)
 	return e
 }
 

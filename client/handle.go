@@ -11,7 +11,9 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/carillon-scheduler/carillon/client/internal/jsoncheck"
 	"github.com/carillon-scheduler/carillon/internal/jobheader"
+	"github.com/carillon-scheduler/carillon/internal/truncate"
 )
 
 // Handle adapts a function with a typed payload and result to a [Handler]. Both types
@@ -32,15 +34,19 @@ import (
 //     empty payload.
 //   - Any other type uses encoding/json.
 //
-// A payload that cannot be decoded, or a result that cannot be encoded, is a
-// [NonRetryable] error, because another attempt would fail in the same way. If f is
+// A payload that cannot be decoded is a [NonRetryable] error, because another attempt
+// would fail in the same way; see also [WorkerConfig.StrictPayloads]. If the result cannot
+// be encoded, the job still succeeds, and reading it gives [ErrResultUnavailable]. If f is
 // nil, Handle returns a nil Handler, which [Worker.Validate] rejects.
 func Handle[T, R any](f func(ctx context.Context, e *Execution, payload T) (R, error)) Handler {
 	if f == nil {
 		return nil
 	}
 	return func(ctx context.Context, e *Execution) ([]byte, error) {
-		payload, err := decodePayload[T](e)
+		payload, unknown, err := decodePayload[T](e)
+		if unknown != nil && e.Step == "" { // a step often needs only a part of its workflow's payload
+			err = checkUnknownField(ctx, unknown)
+		}
 		if err != nil {
 			return nil, NonRetryable(fmt.Errorf("decode payload as %s: %w", reflect.TypeFor[T](), err))
 		}
@@ -50,23 +56,25 @@ func Handle[T, R any](f func(ctx context.Context, e *Execution, payload T) (R, e
 		}
 		encoded, err := encodeResult(e, result)
 		if err != nil {
-			return nil, NonRetryable(fmt.Errorf("encode result of %s: %w", reflect.TypeFor[R](), err))
+			Logger(ctx).Warn("the job succeeded, but its result is unavailable", "error", err)
+			return truncate.Unavailable(fmt.Sprintf("encode result of %s: %v", reflect.TypeFor[R](), err)), nil
 		}
 		return encoded, nil
 	}
 }
 
-func decodePayload[T any](e *Execution) (payload T, err error) {
+// decodePayload returns in unknown the first JSON field that it has ignored.
+func decodePayload[T any](e *Execution) (payload T, unknown, err error) {
 	switch p := any(&payload).(type) {
 	case *[]byte:
 		*p = e.Payload
-		return payload, nil
+		return payload, nil, nil
 	case *struct{}:
 		if len(e.Payload) == 0 {
-			return payload, nil
+			return payload, nil, nil
 		}
 	case *proto.Message:
-		return payload, fmt.Errorf("the payload type must be a concrete message type, not proto.Message")
+		return payload, nil, fmt.Errorf("the payload type must be a concrete message type, not proto.Message")
 	}
 	if message, ok := any(payload).(proto.Message); ok {
 		message = message.ProtoReflect().New().Interface()
@@ -75,12 +83,12 @@ func decodePayload[T any](e *Execution) (payload T, err error) {
 		} else {
 			err = protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(e.Payload, message)
 		}
-		return message.(T), err
+		return message.(T), nil, err
 	}
 	if isProtobuf(e.ContentType) {
-		return payload, fmt.Errorf("content type is %s", e.ContentType)
+		return payload, nil, fmt.Errorf("content type is %s", e.ContentType)
 	}
-	return payload, json.Unmarshal(e.Payload, &payload)
+	return jsoncheck.Unmarshal[T](e.Payload)
 }
 
 func encodeResult(e *Execution, result any) ([]byte, error) {
@@ -118,9 +126,9 @@ const HandlerHeader = jobheader.Handler
 // A workflow step without that header goes to the handler registered under the step's
 // name or, if there is none, under "". Steps inherit their job's headers.
 //
-// An unknown name is an ordinary, retryable failure, so that the job survives a
-// rolling deployment in which only some workers have the new handler. The map must not
-// be modified after the call.
+// A job with an unknown name waits for [WorkerConfig.WaitForUpgrade], so that it survives
+// a rolling deployment, and then fails under its retry policy. The map must not be
+// modified after the call.
 func Mux(handlers map[string]Handler) Handler {
 	return func(ctx context.Context, e *Execution) ([]byte, error) {
 		name := e.Headers[HandlerHeader]
@@ -129,11 +137,15 @@ func Mux(handlers map[string]Handler) Handler {
 			if ofStep := handlers[e.Step]; ofStep != nil {
 				h = ofStep
 			} else if h == nil {
-				return nil, fmt.Errorf("no handler is named %q (the name of the workflow step)", e.Step)
+				return nil, &outdated{fmt.Errorf("no handler is named %q (the name of the workflow step)", e.Step)}
 			}
 		}
 		if h == nil {
-			return nil, fmt.Errorf("no handler is named %q (the job's header %q)", name, HandlerHeader)
+			err := fmt.Errorf("no handler is named %q (the job's header %q)", name, HandlerHeader)
+			if name != "" {
+				err = &outdated{err}
+			}
+			return nil, err
 		}
 		return h(ctx, e)
 	}

@@ -99,8 +99,9 @@ func TestHandlersErrorIsTheAttempts(t *testing.T) {
 		t.Errorf("result %q, error %v", result, err)
 	}
 	h = client.Handle(func(context.Context, *client.Execution, mail) (chan int, error) { return make(chan int), nil })
-	if _, err := h(t.Context(), &client.Execution{Payload: []byte("{}")}); err == nil || !strings.HasPrefix(err.Error(), "encode result of chan int: ") {
-		t.Errorf("a result that is no JSON: %v", err)
+	marker, err := h(t.Context(), &client.Execution{Payload: []byte("{}")})
+	if _, read := client.ResultOf(&carillonv1.Execution{Result: marker}); err != nil || !errors.Is(read, client.ErrResultUnavailable) {
+		t.Errorf("a result that is not JSON: the handler returned %v, and reading it %v", err, read)
 	}
 }
 

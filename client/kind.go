@@ -5,12 +5,16 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"log/slog"
 	"maps"
 	"reflect"
+	"time"
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/carillon-scheduler/carillon/client/internal/jsoncheck"
+	"github.com/carillon-scheduler/carillon/client/internal/throttle"
 	"github.com/carillon-scheduler/carillon/internal/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -35,7 +39,8 @@ type Kind[A, R any] struct {
 // debounce key gets the prefix "NAME:", so that kinds which share a queue cannot
 // displace each other's jobs. A sequence key gets none, so that one sequence can have
 // several kinds. With Steps, the job gets no [HandlerHeader], because they are routed by
-// their names. Errors match [ErrInvalid].
+// their names. Errors match [ErrInvalid]. It warns through [slog.Default] if JSON would change
+// the argument, as it does a struct in a field of type any.
 func (k Kind[A, R]) Job(arg A, options Job) (Job, error) {
 	switch {
 	case k.Name == "":
@@ -47,6 +52,11 @@ func (k Kind[A, R]) Job(arg A, options Job) (Job, error) {
 	var err error
 	if job.Payload, job.ContentType, err = encodeArgument(arg); err != nil {
 		return Job{}, fmt.Errorf("%w: encode the argument of %q: %w", ErrInvalid, k.Name, err)
+	}
+	if _, isMessage := any(arg).(proto.Message); !isMessage {
+		if change := jsoncheck.Change(arg); change != nil && argumentWarnings.Allow(k.Name, time.Hour) {
+			slog.Warn("a job's argument will not arrive unchanged", "kind", k.Name, "change", change)
+		}
 	}
 	job.Queue = cmp.Or(job.Queue, k.Queue)
 	job.Headers = map[string]string{}
@@ -61,6 +71,8 @@ func (k Kind[A, R]) Job(arg A, options Job) (Job, error) {
 	}
 	return job, nil
 }
+
+var argumentWarnings throttle.Keys
 
 // encodeArgument is the inverse of decodePayload.
 func encodeArgument[A any](arg A) (payload []byte, contentType string, err error) {
@@ -103,8 +115,8 @@ func (k Kind[A, R]) Register(handlers map[string]Handler, f func(ctx context.Con
 // result. If a newer job with the same debounce key replaces it, Wait returns the result
 // of that one.
 //
-// The error is a [*JobError] if the job did not succeed, and [ErrResultTruncated] if
-// its result was too large.
+// The error is a [*JobError] if the job did not succeed, and otherwise one of
+// [ResultOf].
 func (k Kind[A, R]) Wait(ctx context.Context, c *Client, receipt Receipt) (result R, err error) {
 	e, err := c.WaitJob(ctx, &carillonv1.WaitJobRequest{Id: receipt.ID, Tenant: receipt.Tenant})
 	if err == nil && receipt.Incarnation != 0 && e.GetIncarnation() != receipt.Incarnation {
@@ -137,7 +149,7 @@ func (k Kind[A, R]) Result(e *carillonv1.Execution) (result R, err error) {
 	if err != nil || len(encoded) == 0 {
 		return result, err
 	}
-	if result, err = decodePayload[R](&Execution{Payload: encoded}); err != nil {
+	if result, _, err = decodePayload[R](&Execution{Payload: encoded}); err != nil {
 		return result, fmt.Errorf("decode the result of execution %s as %s: %w", e.GetId(), reflect.TypeFor[R](), err)
 	}
 	return result, nil

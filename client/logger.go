@@ -16,11 +16,11 @@ import (
 // With [WorkerConfig.CaptureLogs], its records are also stored in the attempt's log:
 // all from [slog.LevelInfo] up, and lower ones if the worker's logger prints them.
 func Logger(ctx context.Context) *slog.Logger {
-	e, ok := ctx.Value(loggerKey{}).(executionLogger)
+	e, ok := ctx.Value(scopeKey{}).(handlerScope)
 	if !ok {
 		return slog.Default()
 	}
-	logger := e.logger.With("execution", e.execution.id, "attempt", e.execution.attempt)
+	logger := e.run.log.With("execution", e.execution.id, "attempt", e.execution.attempt)
 	if log := e.execution.log; log != nil {
 		return slog.New(capture.NewHandler(logger.Handler(), func(context.Context) *capture.Log { return log }))
 	}
@@ -48,17 +48,17 @@ func LogWriter(ctx context.Context, stream carillonv1.LogStream) io.WriteCloser 
 
 // logOf returns the log of the attempt that ctx belongs to, or nil if none is captured.
 func logOf(ctx context.Context) *capture.Log {
-	if e, ok := ctx.Value(loggerKey{}).(executionLogger); ok {
+	if e, ok := ctx.Value(scopeKey{}).(handlerScope); ok {
 		return e.execution.log
 	}
 	return nil
 }
 
-type loggerKey struct{}
+type scopeKey struct{}
 
-// executionLogger lets Logger build the logger on demand, because most executions log
-// nothing.
-type executionLogger struct {
-	logger    *slog.Logger
+// handlerScope is what a handler's context belongs to. Logger builds its logger from it on
+// demand, because most executions log nothing.
+type handlerScope struct {
+	run       *run
 	execution *Execution
 }

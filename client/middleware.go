@@ -38,8 +38,9 @@ func recovering(next Handler) Handler {
 // panicked logs the panic value p and returns it as an error with a stack trace. It
 // must be called from a deferred function.
 func panicked(ctx context.Context, p any) error {
-	Logger(ctx).Error("handler panicked", "panic", p)
-	return fmt.Errorf("panic: %v\n%s", p, panicStack())
+	stack := panicStack()
+	Logger(ctx).Error("handler panicked", "panic", p, "stack", stack)
+	return fmt.Errorf("panic: %v\n%s", p, stack)
 }
 
 // panicStack returns the top of the stack, starting at the function that panicked.

@@ -25,8 +25,13 @@ var ErrNotFinished = errors.New("not finished")
 // exceeded [MaxResult] or the request size limit of a proxy in front of the server.
 var ErrResultTruncated = errors.New("the result was truncated")
 
+// ErrResultUnavailable is returned by [ResultOf] if the work succeeded, but the worker
+// could not encode its result.
+var ErrResultUnavailable = errors.New("the result is unavailable")
+
 // ResultOf returns an execution's result, in whichever payload format it was requested.
-// Call it before decoding a result: it fails with [ErrResultTruncated] if a part is missing.
+// Call it before decoding a result: it fails with [ErrResultTruncated] if a part is missing,
+// and with [ErrResultUnavailable] if the worker could not encode it.
 func ResultOf(e *carillonv1.Execution) ([]byte, error) {
 	result := e.GetResult()
 	if text := e.GetResultText() + e.GetResultJson(); text != "" {
@@ -34,6 +39,9 @@ func ResultOf(e *carillonv1.Execution) ([]byte, error) {
 	}
 	if truncate.IsMarked(result) {
 		return nil, fmt.Errorf("execution %s: %w, because it exceeded %d bytes or a proxy's limit", e.GetId(), ErrResultTruncated, MaxResult)
+	}
+	if reason, ok := truncate.WhyUnavailable(result); ok {
+		return nil, fmt.Errorf("execution %s: %w: %s", e.GetId(), ErrResultUnavailable, reason)
 	}
 	return result, nil
 }
@@ -126,6 +134,7 @@ type resultPoll func(ctx context.Context, p policy, wait *durationpb.Duration) (
 // poll. Only those calls are retried, so that the client's timeout measures an outage
 // and not the time spent waiting.
 func (c *Client) awaitResult(ctx context.Context, limit *durationpb.Duration, poll resultPoll) (*carillonv1.Execution, error) {
+	defer trackResultWait(ctx)()
 	began := time.Now()
 	left := func() time.Duration {
 		if limit == nil {

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,7 +32,7 @@ import (
 // out, or the worker's shutdown grace period ends; [context.Cause] returns
 // [ErrLeaseLost], [ErrCancelled], [ErrAttemptTimeout] or [ErrShutdown]. The handler must
 // then return promptly: the worker waits for it, and keeps renewing a lease that it still
-// has.
+// has. See [WorkerConfig.MaxStuck] for handlers that do not.
 type Handler func(ctx context.Context, e *Execution) (result []byte, err error)
 
 // WorkerConfig configures a [Worker]. Only Queues is required.
@@ -98,6 +99,21 @@ type WorkerConfig struct {
 	// normally arrive within a second. Logging never blocks or fails an attempt: of a long
 	// log, the first 16 KiB and the last 48 KiB are kept.
 	CaptureLogs bool
+	// StuckAfter is how long a handler may continue after its context has ended before it
+	// is logged and counted as stuck. Default: 10 seconds after an attempt timeout, and
+	// otherwise, or with [Execution.EnforceTimeout], 5 minutes.
+	StuckAfter time.Duration
+	// MaxStuck is the number of stuck handlers at which Run shuts down and returns
+	// [ErrWorkerStuck]. Default and maximum: Concurrency. A negative value means never.
+	MaxStuck int
+	// WaitForUpgrade is how long a job waits for a newer worker, without using attempts,
+	// if [Mux] lacks its handler. At most 7 days. Default: one hour. A negative value
+	// fails the attempt at once.
+	WaitForUpgrade time.Duration
+	// StrictPayloads makes a job wait likewise if its JSON payload has a field that the
+	// type of a [Handle] function lacks, and then makes it a dead letter. Otherwise the field
+	// is ignored with a warning. Workflow steps and protobuf messages are exempt.
+	StrictPayloads bool
 }
 
 // Worker claims executions from queues and runs a [Handler] for each. It renews their
@@ -131,6 +147,8 @@ func NewWorker(c *Client, config WorkerConfig, handler Handler) *Worker {
 	if config.Grace == 0 {
 		config.Grace = 20 * time.Second
 	}
+	config.MaxStuck = min(cmp.Or(config.MaxStuck, config.Concurrency), config.Concurrency)
+	config.WaitForUpgrade = cmp.Or(config.WaitForUpgrade, time.Hour)
 	if config.Logger == nil {
 		config.Logger = c.options.workerLogger
 	}
@@ -171,6 +189,10 @@ func (c WorkerConfig) validate(handler Handler) *Error {
 		return invalid("lease", "want 1 s to 24 h, is %s", c.Lease)
 	case c.Wait < 0 || c.Wait > time.Minute:
 		return invalid("wait", "want at most 60 s, is %s", c.Wait)
+	case c.StuckAfter < 0:
+		return invalid("stuck after", "must not be negative, is %s", c.StuckAfter)
+	case c.WaitForUpgrade > 7*24*time.Hour:
+		return invalid("wait for upgrade", "want at most 7 days, is %s", c.WaitForUpgrade)
 	case slices.ContainsFunc(c.Middleware, func(m Middleware) bool { return m == nil }):
 		return invalid("middleware", "one of them is nil")
 	}
@@ -220,18 +242,28 @@ func defaultName() string {
 // for them to return. Unfinished executions are released without counting an attempt.
 //
 // Run returns nil if ctx was cancelled, even if work was left unfinished. Otherwise it
-// returns the server's error, or the error of [Worker.Validate]. Run may be called
-// again, and concurrently.
+// returns the server's error, [ErrWorkerStuck], or the error of [Worker.Validate]. Run
+// may be called again, and concurrently.
 func (w *Worker) Run(ctx context.Context) error {
 	if err := w.Validate(); err != nil {
 		return fmt.Errorf("run worker: %w", err)
 	}
-	r := newRun(ctx, w)
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	r := newRun(ctx, w, stop)
 	r.background.Go(r.beats)
 	if w.config.CaptureLogs {
 		r.background.Go(func() { r.logs.run(r.work) })
 	}
 	err := r.claims(ctx)
+	for _, d := range r.runQueue.clear() {
+		r.giveBack(d)
+	}
+	if cause := context.Cause(ctx); errors.Is(cause, ErrWorkerStuck) {
+		err = cause
+		r.log.Error("the worker is stopping", "error", err)
+		close(r.stuck.abandon)
+	}
 	r.stop()
 	return err
 }

@@ -12,13 +12,14 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client/internal/capture"
 	"github.com/carillon-scheduler/carillon/client/internal/merge"
+	"github.com/carillon-scheduler/carillon/client/internal/throttle"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // run is the state of one call of Worker.Run. The caller's goroutine runs the claim
 // loop, one background goroutine schedules heartbeats, and each execution gets a
 // goroutine that calls the handler and then queues the outcome. stop waits for all of
-// them.
+// them, except for handlers that were abandoned as stuck.
 type run struct {
 	worker       *Worker
 	log          *slog.Logger
@@ -44,12 +45,16 @@ type run struct {
 	exchanger exchanger
 	flushes   *merge.Merger[*flush]
 	logs      *logSender
+	stuck     stuckHandlers
+	waits     resultWaits
+	// These limit the warnings about jobs from a newer version of the application, by handler.
+	upgradeWarnings, fieldWarnings throttle.Keys
 	// handlers counts executions until their handler returns, and executions until
 	// their completion is done. background counts all other goroutines.
 	handlers, executions, background sync.WaitGroup
 }
 
-func newRun(ctx context.Context, w *Worker) *run {
+func newRun(ctx context.Context, w *Worker, stop context.CancelCauseFunc) *run {
 	r := &run{worker: w, log: w.config.Logger.With("worker", w.config.Name), activeLeases: newActiveLeases()}
 	r.slots = newSlots(w.config.Concurrency, w.config.Prefetch, w.config.ClaimBatch)
 	r.runQueue = newRunQueue(w.config.Concurrency)
@@ -60,6 +65,8 @@ func newRun(ctx context.Context, w *Worker) *run {
 	r.exchanger = exchanger{client: w.client, reporter: r.reporter}
 	r.logs = newLogSender(w, r.log)
 	r.flushes = merge.New(r.sendFlushes, flushLimits)
+	r.stuck = stuckHandlers{after: w.config.StuckAfter, limit: w.config.MaxStuck, stopWorker: stop, abandon: make(chan struct{})}
+	r.waits = resultWaits{slots: w.config.Concurrency, log: r.log, calls: map[*Execution]int{}}
 	return r
 }
 
@@ -108,7 +115,7 @@ func (r *run) deliver(e *Execution) *delivery {
 	if r.worker.config.CaptureLogs {
 		e.log = capture.NewLog(func() { r.logs.enqueue(e) })
 	}
-	ctx = context.WithValue(traceOf(ctx, e), loggerKey{}, executionLogger{r.log, e})
+	ctx = context.WithValue(traceOf(ctx, e), scopeKey{}, handlerScope{r, e})
 	d := &delivery{ctx: ctx, execution: e}
 	if !e.attemptDeadline.IsZero() {
 		r.limitAttempt(d)
@@ -120,7 +127,8 @@ func (r *run) deliver(e *Execution) *delivery {
 func (r *run) begin(d *delivery) {
 	r.metrics().waits(d.execution, -1)
 	r.metrics().began(d.execution)
-	r.executions.Go(func() { r.execute(d.ctx, d.execution) })
+	r.executions.Add(1)
+	go r.execute(d.ctx, d.execution)
 }
 
 // giveBack releases an execution whose handler never started. No attempt is counted,
@@ -159,8 +167,24 @@ var errNotReturned = errors.New("the handler ended its goroutine instead of retu
 // done.
 func (r *run) execute(ctx context.Context, e *Execution) {
 	var end *outcome
-	began := time.Now()
-	defer func() { r.ended(ctx, e, began, end) }() // deferred so that it also runs after runtime.Goexit
+	began, returned := time.Now(), make(chan struct{})
+	finish := func(end *outcome) {
+		r.ended(ctx, e, began, end)
+		r.executions.Done()
+	}
+	// After an interruption, another goroutine finishes the execution, because the handler may never return.
+	stopWatching := context.AfterFunc(ctx, func() {
+		if r.stuck.watch(ctx, e, returned) {
+			finish(outcomeOf(ctx, e, nil, errAbandoned))
+		} else {
+			finish(end)
+		}
+	})
+	defer func() { // deferred so that it also runs after runtime.Goexit
+		if close(returned); stopWatching() {
+			finish(end)
+		}
+	}()
 	end = r.handle(ctx, e)
 }
 
@@ -212,7 +236,9 @@ func (r *run) ended(ctx context.Context, e *Execution, began time.Time, end *out
 		return
 	}
 	r.metrics().endedOne(e, took, end.name)
-	if end.item.GetFailed() != nil && !r.worker.config.QuietFailures {
+	if end.isOutdated && r.worker.config.WaitForUpgrade > 0 {
+		r.waitForUpgrade(ctx, e, end.item.GetFailed())
+	} else if end.item.GetFailed() != nil && !r.worker.config.QuietFailures {
 		first, _, _ := strings.Cut(end.text, "\n")
 		Logger(ctx).Warn("attempt failed", "error", first, "non_retryable", end.item.GetFailed().GetNonRetryable())
 	}
@@ -231,6 +257,8 @@ type outcome struct {
 	// name is the outcome label in metrics, and text is the handler's error message.
 	name, text string
 	item       *carillonv1.CompleteItem
+	// isOutdated is set for a failure that a newer worker may not have.
+	isOutdated bool
 }
 
 func (o *outcome) succeeded() bool { return o.item.GetSucceeded() != nil }
@@ -267,6 +295,7 @@ func outcomeOf(ctx context.Context, e *Execution, result []byte, err error) *out
 		}
 		end.name, end.item.Outcome = "failed", failure(failed)
 	}
+	end.isOutdated = end.item.GetFailed() != nil && errors.As(err, new(*outdated))
 	return end
 }
 
@@ -298,11 +327,8 @@ func releaseOf(id, token string) *carillonv1.CompleteItem {
 	return &carillonv1.CompleteItem{ExecutionId: id, LeaseToken: token, Outcome: &carillonv1.CompleteItem_Released{Released: &carillonv1.Released{}}}
 }
 
-// stop performs the graceful shutdown described at Worker.Run.
+// stop performs the graceful shutdown described at Worker.Run. The run queue is empty.
 func (r *run) stop() {
-	for _, d := range r.runQueue.clear() {
-		r.giveBack(d)
-	}
 	grace := time.AfterFunc(max(0, r.worker.config.Grace), func() { r.endHandling(ErrShutdown) })
 	r.background.Go(r.hurry)
 	r.handlers.Wait()

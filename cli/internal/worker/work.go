@@ -95,7 +95,8 @@ func WorkCommand(dial connection.Dialer) *cmd.Command {
 				return exit.Usagef(c, "--%s", err)
 			}
 			captures := c.Bool("capture-logs") || c.Bool("no-result") && !c.IsSet("capture-logs")
-			return runUntilSignals(c, dial, server, client.WorkerConfig{Logger: logger, CaptureLogs: captures}, runner.Handle)
+			config := client.WorkerConfig{Logger: logger, CaptureLogs: captures, StuckAfter: c.Duration("kill-after") + time.Minute}
+			return runUntilSignals(c, dial, server, config, runner.Handle)
 		}),
 	}
 }

@@ -1,0 +1,49 @@
+package jsoncheck
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+)
+
+type order struct {
+	At      time.Time
+	Cents   int64
+	Raw     []byte
+	Note    *string
+	Extra   map[string]any
+	Payment fmt.Stringer
+	Skipped any `json:"-"`
+}
+
+func TestChangeNamesWhatWouldNotArrive(t *testing.T) {
+	for want, value := range map[string]order{
+		"<nil>":                        {At: time.Now(), Cents: 1 << 60, Raw: []byte{0xff}, Extra: map[string]any{"a": []any{1 << 53, nil, "é"}}, Skipped: order{}},
+		"Note: the invalid UTF-8":      {Note: new("\xff")},
+		"Extra: an integer above 2^53": {Extra: map[string]any{"id": []int64{1<<53 + 1}}},
+		"Extra: a time.Time":           {Extra: map[string]any{"at": time.Now()}},
+		"Extra: a jsoncheck.order":     {Extra: map[string]any{"other": &order{}}},
+		"Payment: the interface":       {Payment: time.Second},
+	} {
+		if got := fmt.Sprint(Change(value)); !strings.HasPrefix(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+func TestUnmarshalSeparatesUnknownFieldsFromErrors(t *testing.T) {
+	for text, want := range map[string]struct{ isUnknown, isError bool }{
+		`{"Cents":5}`:           {},
+		"{\"Cents\":5}\n":       {},
+		`{"New":1,"Cents":5}`:   {isUnknown: true},
+		`{"New":1,"Cents":"5"}`: {isError: true},
+		`{"Cents":5} 6`:         {isError: true},
+		``:                      {isError: true},
+	} {
+		got, unknown, err := Unmarshal[order]([]byte(text))
+		if (unknown != nil) != want.isUnknown || (err != nil) != want.isError || err == nil && got.Cents != 5 {
+			t.Errorf("%q: %d cents, unknown %v, error %v", text, got.Cents, unknown, err)
+		}
+	}
+}

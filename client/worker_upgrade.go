@@ -1,0 +1,39 @@
+package client
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// outdated marks a failure that a newer version of the worker may not have.
+type outdated struct{ error }
+
+func (e *outdated) Unwrap() error { return e.error }
+
+// waitForUpgrade asks the server to keep an execution for a newer worker instead of applying its failure.
+func (r *run) waitForUpgrade(ctx context.Context, e *Execution, failed *carillonv1.Failed) {
+	wait := r.worker.config.WaitForUpgrade
+	failed.WaitForUpgrade = durationpb.New(wait)
+	if r.upgradeWarnings.Allow(e.handlerName, time.Minute) {
+		Logger(ctx).Warn("the job waits for a newer worker", "job", e.jobID, "error", failed.Error, "limit", wait)
+	}
+}
+
+// checkUnknownField decides about a payload with a field that the handler's type lacks.
+// It returns nil if the handler may run without it.
+func checkUnknownField(ctx context.Context, unknown error) error {
+	scope, ok := ctx.Value(scopeKey{}).(handlerScope)
+	switch {
+	case !ok:
+	case scope.run.worker.config.StrictPayloads:
+		return &outdated{unknown}
+	case scope.run.fieldWarnings.Allow(scope.execution.handlerName, time.Hour):
+		Logger(ctx).Warn("the handler ignores a field of its payload: set StrictPayloads to leave such jobs to a newer worker",
+			"handler", scope.execution.handlerName, "error", unknown)
+	}
+	return nil
+}

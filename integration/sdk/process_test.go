@@ -20,7 +20,8 @@ import (
 
 // An SDK's program takes the servers from CARILLON_ADDR, prints one event per line, and has three commands:
 //
-//	work QUEUE CONCURRENCY GRACE_SECONDS   run jobs of the kind "step", and the steps in workflow_test.go, until SIGTERM
+//	work QUEUE CONCURRENCY GRACE_SECONDS   run the kinds "step" and "faulty", and the steps in workflow_test.go, until SIGTERM;
+//	                                       a further argument turns on log capture
 //	enqueue QUEUE                          enqueue the steps on standard input one by one, then wait for their results
 //	enqueue-batch QUEUE                    the same, with one call
 
@@ -69,6 +70,7 @@ type process struct {
 	t      *testing.T
 	cmd    *exec.Cmd
 	exited chan struct{}
+	stderr func() string
 
 	mu      sync.Mutex
 	partial []byte
@@ -86,19 +88,26 @@ func (l language) start(t *testing.T, address string, steps []step, args ...stri
 	p := &process{t: t, cmd: exec.Command(l.command[0], slices.Concat(l.command[1:], args)...)}
 	p.cmd.Env = append(os.Environ(), "CARILLON_ADDR="+address, "CARILLON_TOKEN=", "PYTHONPATH=../../python/src")
 	p.cmd.Stdin, p.cmd.Stdout = bytes.NewReader(input), p
-	p.exited = startCommand(t, p.cmd)
+	p.exited, p.stderr = startCommand(t, p.cmd)
 	return p
 }
 
 // startCommand runs a command in a process group of its own until the test ends, and logs its standard error if the test fails. The
 // returned channel is closed when the command has exited.
-func startCommand(t *testing.T, cmd *exec.Cmd) chan struct{} {
+func startCommand(t *testing.T, cmd *exec.Cmd) (exited chan struct{}, stderr func() string) {
 	t.Helper()
-	var stderr bytes.Buffer
-	cmd.Stderr, cmd.WaitDelay = &stderr, hangTimeout
+	log, err := os.Create(filepath.Join(t.TempDir(), "stderr"))
+	check(t, err)
+	defer log.Close()
+	stderr = func() string {
+		text, err := os.ReadFile(log.Name())
+		check(t, err)
+		return string(text)
+	}
+	cmd.Stderr, cmd.WaitDelay = log, hangTimeout
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	check(t, cmd.Start())
-	exited := make(chan struct{})
+	exited = make(chan struct{})
 	go func() {
 		defer close(exited)
 		_ = cmd.Wait() // cmd.ProcessState has the outcome
@@ -108,10 +117,10 @@ func startCommand(t *testing.T, cmd *exec.Cmd) chan struct{} {
 			_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
 		}
 		if <-exited; t.Failed() {
-			t.Logf("%s:\n%s", cmd, &stderr)
+			t.Logf("%s:\n%s", cmd, stderr())
 		}
 	})
-	return exited
+	return exited, stderr
 }
 
 func isClosed(c <-chan struct{}) bool {
@@ -173,6 +182,14 @@ func (p *process) awaitMatch(name, what string, matches func(event) bool) (found
 		return false
 	})
 	return found
+}
+
+// awaitLog waits until the program's standard error has each of the texts.
+func (p *process) awaitLog(texts ...string) {
+	p.t.Helper()
+	for _, text := range texts {
+		await(p.t, fmt.Sprintf("the program logs %q", text), func() bool { return strings.Contains(p.stderr(), text) })
+	}
 }
 
 func (p *process) terminate() { check(p.t, p.cmd.Process.Signal(syscall.SIGTERM)) }

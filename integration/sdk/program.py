@@ -1,7 +1,9 @@
 """The Python SDK's program for the scenarios. process_test.go describes its interface."""
 
+import ctypes
 import json
 import os
+import socket
 import sys
 import threading
 from collections.abc import Callable
@@ -37,6 +39,29 @@ def step(name: str, text: str, repeat: int, gate: str, ignore_interruption: bool
             execution.raise_if_cancelled()
     report("returned", name, attempt=execution.attempt)
     return {"language": "python", "attempt": execution.attempt, "text": text * repeat}
+
+
+@app.task
+def faulty(name: str, action: str, target: str) -> object:
+    report("started", name, attempt=carillon.current().attempt)
+    match action:
+        case "block":
+            while not os.path.exists(target):
+                ctypes.PyDLL(None).usleep(200_000)  # holds the GIL
+        case "hang":
+            reader, _writer = socket.socketpair()
+            reader.recv(1)
+        case "unencodable":
+            return object()
+        case "throw":
+            explode()
+        case "wait":
+            return app.client.handle(target).result()
+    return None
+
+
+def explode() -> None:
+    raise RuntimeError("broken")
 
 
 class Account(TypedDict):
@@ -79,8 +104,8 @@ def produce(queue: str, enqueue: Callable[[list[carillon.Job[StepResult]]], list
 
 if __name__ == "__main__":
     match sys.argv[1:]:
-        case ["work", queue, concurrency, grace]:
-            Worker(app, [queue], concurrency=int(concurrency), grace=float(grace)).run()
+        case ["work", queue, concurrency, grace, *capture_logs]:
+            Worker(app, [queue], concurrency=int(concurrency), grace=float(grace), capture_logs=bool(capture_logs)).run()
         case ["enqueue", queue]:
             produce(queue, lambda jobs: [job.enqueue() for job in jobs])
         case ["enqueue-batch", queue]:

@@ -37,7 +37,7 @@ func goProgram(args []string) error {
 		if err != nil {
 			return err
 		}
-		return workUntilSignal(c, client.WorkerConfig{Queues: []string{queue}, Concurrency: concurrency, Grace: grace})
+		return workUntilSignal(c, client.WorkerConfig{Queues: []string{queue}, Concurrency: concurrency, Grace: grace, CaptureLogs: len(args) > 4})
 	case "enqueue":
 		return produceSteps(c, queue, enqueueEach)
 	case "enqueue-batch":
@@ -64,6 +64,7 @@ func workUntilSignal(c *client.Client, config client.WorkerConfig) error {
 	config.Hurry = hurry
 	handlers := map[string]client.Handler{}
 	stepKind.Register(handlers, runStep)
+	handlers["faulty"] = client.Handle(func(ctx context.Context, e *client.Execution, f faulty) (any, error) { return runFaulty(ctx, c, e, f) })
 	handlers["list"] = client.Handle(listAccounts)
 	return client.NewWorker(c, config, client.Mux(handlers)).Run(ctx)
 }
@@ -83,6 +84,23 @@ func runStep(ctx context.Context, e *client.Execution, s step) (stepResult, erro
 	report(event{Type: "returned", Name: s.Name, Attempt: e.Attempt})
 	return stepResult{"go", e.Attempt, strings.Repeat(s.Text, s.Repeat)}, nil
 }
+
+func runFaulty(ctx context.Context, c *client.Client, e *client.Execution, f faulty) (any, error) {
+	report(event{Type: "started", Name: f.Name, Attempt: e.Attempt})
+	switch f.Action {
+	case "block":
+		return nil, passGate(context.Background(), f.Target)
+	case "hang":
+		select {}
+	case "unencodable":
+		return make(chan int), nil
+	case "throw":
+		explode()
+	}
+	return stepKind.Wait(ctx, c, client.Receipt{ID: f.Target})
+}
+
+func explode() { panic("broken") }
 
 func passGate(ctx context.Context, path string) error {
 	for path != "" {

@@ -48,6 +48,11 @@ var scenarios = []struct {
 	{"unknown kind", unknownKind},
 	{"payload that does not fit", unfitPayload},
 	{"failover epoch", failoverEpoch},
+	{"handlers that block the runtime", blockedRuntime},
+	{"handlers that cannot be stopped", stuckHandlers},
+	{"result that is not JSON", unencodableResult},
+	{"stack trace of a failure", stackTrace},
+	{"every slot waits for another job", everySlotWaits},
 }
 
 func TestScenarios(t *testing.T) {
@@ -327,19 +332,6 @@ func attemptTimeout(s scene) {
 	s.awaitEnd("slow", "DEAD after 1 TIMED_OUT")
 	s.expectWorkerContinues(worker)
 	worker.expectCalls("slow", "started 1, interrupted 1 timeout")
-}
-
-// unknownKind expects a retry, because another worker may know the kind.
-func unknownKind(s scene) {
-	s.createKind(client.Job{ID: "new", Queue: queue, Payload: []byte(`{"name": "new"}`)}, "not-deployed-yet")
-	worker := s.startWorker(1)
-	await(s.t, "the attempt fails", func() bool { return s.execution("new").GetError() != "" })
-	s.expectRecord("new", "RETRYING after 1 FAILED")
-	if text := s.execution("new").GetError(); !strings.Contains(text, "not-deployed-yet") {
-		s.t.Errorf("the error does not name the kind: %s", text)
-	}
-	s.expectWorkerContinues(worker)
-	worker.expectCalls("new", "")
 }
 
 // unfitPayload expects dead letters, because another attempt would fail in the same way.

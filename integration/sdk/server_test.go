@@ -67,7 +67,8 @@ func freeAddress(t *testing.T) string {
 func serve(t *testing.T, address string, args ...string) server {
 	args = append([]string{"serve", "--listen", address, "--data", t.TempDir(), "--shards", "2"}, args...)
 	cmd := exec.Command(testbinary.Path(t), args...)
-	return server{cmd, startCommand(t, cmd)}
+	exited, _ := startCommand(t, cmd)
+	return server{cmd, exited}
 }
 
 func awaitReady(t *testing.T, address string, exited <-chan struct{}) {

@@ -28,7 +28,7 @@ function parseStep(value: unknown): Step {
   return value as Step;
 }
 
-const [command, queue = "", concurrency, graceSeconds] = process.argv.slice(2);
+const [command, queue = "", concurrency, graceSeconds, captureLogs] = process.argv.slice(2);
 const carillon = connect();
 const stepKind = new Kind<Step, StepResult>("step", { queue, parse: parseStep });
 
@@ -50,6 +50,35 @@ async function runStep(step: Step, { attempt }: Execution, signal: AbortSignal):
   }
   report("returned", step.name, { attempt });
   return { language: "typescript", attempt, text: step.text.repeat(step.repeat) };
+}
+
+interface Faulty {
+  name: string;
+  action: "block" | "hang" | "unencodable" | "throw" | "wait";
+  target: string;
+}
+
+async function runFaulty({ name, action, target }: Faulty, { attempt }: Execution): Promise<unknown> {
+  report("started", name, { attempt });
+  switch (action) {
+    case "block":
+      while (!existsSync(target)) {
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 25);
+      }
+      return null;
+    case "hang":
+      return sleep(24 * 3600_000);
+    case "unencodable":
+      return 1n;
+    case "throw":
+      return explode();
+    case "wait":
+      return stepKind.result(carillon, target);
+  }
+}
+
+function explode(): never {
+  throw new Error("broken");
 }
 
 async function enqueueEach(steps: Step[]): Promise<string[]> {
@@ -90,7 +119,8 @@ if (command === "work") {
   const logger = new console.Console(process.stderr);
   const config = { queues: [queue], concurrency: Number(concurrency), graceMs: Number(graceSeconds) * 1000, logger };
   process.once("SIGTERM", () => report("stopping", ""));
-  await work(carillon, config, route(stepKind.handle(runStep)));
+  const handler = route(stepKind.handle(runStep), new Kind<Faulty, unknown>("faulty").handle(runFaulty));
+  await work(carillon, { ...config, captureLogs: captureLogs !== undefined }, handler);
 } else {
   await produce(command === "enqueue-batch" ? enqueueBatch : enqueueEach);
 }

@@ -189,6 +189,14 @@ def test_connections_are_closed_and_async_tasks_share_none(project):
     eventually(lambda: not any(map(project.is_connected, sessions)))
 
 
+@on_postgresql
+def test_the_plain_worker_reconnects_too(project, app, tmp_path):
+    (tmp_path / "plain.py").write_text("import django; django.setup(); from django_app.tasks import app")
+    project.start("carillon", "worker", "plain:app", "--concurrency=1")
+    for name in ("plain_session_id", "plain_session_id_async") * 2:
+        project.drop(app.job(name, retry=carillon.Retry(max_attempts=1)).enqueue().result(HANG))
+
+
 def test_a_worker_whose_async_task_hangs_in_a_query_can_exit(project):
     worker = project.work("--concurrency=1", "--stuck-after=1")
     project.enqueue(tasks.hang)

@@ -18,7 +18,7 @@ from concurrent.futures import Future
 from dataclasses import dataclass
 from typing import Any
 
-from . import _middleware, _values, _waiting
+from . import _django_connections, _middleware, _values, _waiting
 from ._abandonable import Abandonable
 from ._wire import HANDLER_HEADER, MAX_RESULT, Message, duration, to_base64, truncate_result, unavailable_result
 from .app import App
@@ -128,6 +128,7 @@ class Attempt:
         self._thread = threading.get_ident()
         try:
             result = None  # Middleware may suppress an exception.
+            _django_connections.check_at_next_use()
             with contextlib.ExitStack() as stack:
                 for middleware in self.host.app.middleware:
                     _middleware.enter(stack, middleware(self.execution), self.host.loop)
@@ -146,6 +147,7 @@ class Attempt:
     async def _run_async(self) -> None:
         try:
             result = None
+            _django_connections.check_shared_thread_at_next_use()
             async with contextlib.AsyncExitStack() as stack:
                 for middleware in self.host.app.middleware:
                     await _middleware.enter_async(stack, middleware(self.execution))

@@ -21,7 +21,6 @@ from django.utils import timezone
 from django.utils.json import normalize_json
 
 from .._attempt import NeedsUpgrade, active
-from .._django_connections import check_at_next_use
 from .._middleware import Manager
 from .._values import UnknownArgument
 from ..app import App
@@ -59,7 +58,6 @@ def default_queues(backend: TaskBackend) -> list[str]:
 def _recycled_connections() -> Iterator[None]:
     """Treats a job as Django treats a request."""
     _recycle()
-    check_at_next_use()
     try:
         yield
     finally:

@@ -9,6 +9,7 @@ export { AttemptLog } from "./logs.js";
 export type { Middleware } from "./middleware.js";
 export { handlerHeader, route, type Route } from "./route.js";
 export { after, at, cron, every } from "./schedule.js";
+export { syncSchedules, type SyncOptions } from "./schedule-set.js";
 export { stalenessMs } from "./staleness.js";
 export type { StepOptions, TypedStep } from "./step.js";
 export { durationFromMs } from "./time.js";

@@ -1,8 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Carillon, Code, cron, every, Kind } from "@carillon-scheduler/client";
+import { Carillon, Code, cron, every, Kind, syncSchedules } from "@carillon-scheduler/client";
 import { createConnectTransport } from "@connectrpc/connect-node";
-import { syncSchedules } from "../src/schedule-set.js";
 import { startVirtualServer } from "./server.js";
 
 const server = await startVirtualServer();

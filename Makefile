@@ -32,11 +32,11 @@ FIRST = ./integration ./integration/sim
 
 # The last release, which the working tree must stay compatible with (docs/reference/compatibility.md), and a copy of its source.
 # The dot hides the copy from the tests that walk the source tree.
-RELEASE        = b177a15
+RELEASE        = 84efe05
 RELEASE_SOURCE = bin/.release-$(RELEASE)
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build build-cgo release check-install demo cluster secure-cluster test-binary test-short test check-release test-databases test-s3 test-nginx test-alerts test-deploy test-kubernetes test-race integration sim drills drill-partitions cases fuzz bench scale soak lint lint-python test-python test-sdks fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts test-console clean
+.PHONY: help setup build build-cgo release check-install demo cluster secure-cluster test-binary test-short test check-release test-databases test-s3 test-nginx test-alerts test-deploy test-kubernetes test-race integration sim drills drill-partitions cases fuzz bench scale soak lint lint-python test-python test-python-versions test-sdks fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts test-console clean
 
 help: ## Print this help
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -156,8 +156,10 @@ lint: ## Run gofmt, go vet, staticcheck and buf lint
 	$(TOOL) buf lint
 
 lint-python: ## Run ruff and mypy on the Python SDK and its program for test-sdks
-	cd python && ruff check --no-cache --config pyproject.toml . ../integration/sdk
-	cd python && ruff format --no-cache --config pyproject.toml --diff . ../integration/sdk
+	cd python && ruff check --no-cache --config pyproject.toml . ../integration/sdk ../integration/compat
+	cd python && ruff format --no-cache --config pyproject.toml --diff . ../integration/sdk ../integration/compat
+	ruff check --no-cache examples/django examples/fastapi
+	ruff format --no-cache --diff examples/django examples/fastapi
 	cd python && mypy --cache-dir /dev/null
 
 fmt: ## Format the Go and proto files
@@ -179,8 +181,12 @@ check-compat: test-binary ## Check that the public interfaces are compatible wit
 compat-baselines: $(RELEASE_SOURCE) ## Record the baselines for check-compat from the last release (needs the git history)
 	$(GO) run ./integration/compat record $(RELEASE) $(RELEASE_SOURCE)
 
-compat-data: $(RELEASE_SOURCE) ## Record data directories and backups of the last release for the tests (needs the git history)
+compat-data: $(RELEASE_SOURCE) ## Record the data, backups, archive and tables of the last release (needs the git history, PostgreSQL and MySQL)
 	$(GO) run ./integration/compat record-data $(RELEASE) $(RELEASE_SOURCE)
+	cp client/sqljobs/released_test.go $(RELEASE_SOURCE)/client/sqljobs
+	cd $(RELEASE_SOURCE) && for tags in '' databases; do \
+	  $(GO_TEST) -tags "$$tags" -run '^TestReleasedTables' ./client/sqljobs -record-tables '$(CURDIR)/integration/compat/testdata/$(RELEASE)' || exit 1; \
+	done
 
 upgrade-test: test-binary $(RELEASE_SOURCE) ## Test a rolling upgrade from the last release under load (needs the git history)
 	cd $(RELEASE_SOURCE) && $(GO) build -buildvcs=false -o carillon .
@@ -204,8 +210,21 @@ build-ts: typescript/node_modules ## Generate and build the TypeScript client (n
 test-ts: build build-ts ## Test the TypeScript client against a real server (needs Node.js 20.10, nginx, PostgreSQL and MySQL)
 	cd typescript && npm run --silent test
 
+examples/node/node_modules: examples/node/package.json examples/node/package-lock.json | build-ts
+	cd examples/node && npm ci --ignore-scripts
+	touch $@
+
+.PHONY: build-example-node
+build-example-node: build-ts examples/node/node_modules ## Type-check, build and lint the Node example
+	cd examples/node && npm run --silent build && npm run --silent lint
+
 test-python: test-binary ## Test the Python SDK against a real server, PostgreSQL and MySQL (see python/README.md)
 	cd python && CARILLON_BINARY='$(TEST_BINARY)' python3 -m pytest -q
+
+test-python-versions: test-binary ## Test Python's arguments on the oldest and newest versions (needs .ci/install-tools)
+	cd python && for version in 3.10 3.14; do \
+	  CARILLON_BINARY='$(TEST_BINARY)' ../bin/.python$$version/bin/python3 -m pytest -q tests/test_arguments.py tests/test_round_trip.py || exit; \
+	done
 
 # The scenarios mostly wait, so more of them than there are cores run at once.
 test-sdks: test-binary build-ts ## Run the same worker scenarios against the Go, TypeScript and Python SDKs (needs Linux, Node.js and httpx)

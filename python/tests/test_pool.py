@@ -109,6 +109,13 @@ def test_tasks_enqueue_with_the_client_of_the_worker(make_app, work, monkeypatch
     eventually(lambda: worker.attempts_started == 2)
 
 
+def test_an_app_may_patch_the_standard_library_with_gevent(app, start_pool, tmp_path):
+    tasks = tmp_path / "tasks.py"
+    tasks.write_text("from gevent import monkey; monkey.patch_all()\n" + tasks.read_text())
+    start_pool("2")
+    assert app.job("delegate").enqueue().result(HANG) == ["delegate", 3]
+
+
 def test_prefetched_jobs_do_not_stay_behind_a_slow_task(app, proxy, work_behind_proxy, pids, tmp_path):
     claims, behind = [], []
 

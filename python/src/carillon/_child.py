@@ -58,6 +58,9 @@ class _Child:
         except BaseException as error:
             self._send(("failed", str(error) if isinstance(error, StartFailed) else traceback.format_exc().strip()))
             os._exit(1)
+        # If the app has let gevent patch the standard library, the originals would block the event loop too.
+        self._work, self._sending = socket.socket(fileno=self._work.detach()), threading.RLock()
+        self._work.setblocking(True)
         for name, level in log_levels.items():
             logging.getLogger(name).setLevel(level)
         if not logging.root.handlers:  # Importing the app has not configured logging.

@@ -38,14 +38,13 @@ def _on_loop(manager: AbstractAsyncContextManager[object], loop: asyncio.Abstrac
     Exceptions travel as values, because futures and tasks give CancelledError and SystemExit a meaning of their own.
     """
     entered: Future[contextvars.Context | BaseException] = Future()
-    ended: Future[BaseException | None] = Future()
-    ended.set_running_or_notify_cancel()  # The middleware cannot cancel a thread.
+    ended: asyncio.Queue[BaseException | None] = asyncio.Queue()
 
     async def surround() -> BaseException | None:
         try:
             async with manager:
                 entered.set_result(contextvars.copy_context())
-                if (error := await asyncio.wrap_future(ended)) is not None:
+                if (error := await ended.get()) is not None:
                     raise error
         except BaseException as raised:
             if not entered.done():
@@ -60,9 +59,9 @@ def _on_loop(manager: AbstractAsyncContextManager[object], loop: asyncio.Abstrac
     try:
         yield
     except BaseException as error:
-        ended.set_result(error)
+        loop.call_soon_threadsafe(ended.put_nowait, error)
     else:
-        ended.set_result(None)
+        loop.call_soon_threadsafe(ended.put_nowait, None)
     for token in tokens:
         token.var.reset(token)
     if (failure := left.result()) is not None:

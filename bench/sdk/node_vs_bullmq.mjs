@@ -15,19 +15,19 @@ import { join } from "node:path";
 import { connect, Kind, route, Worker } from "../../typescript/dist/src/node.js";
 import { serve } from "../../typescript/dist/src/server-process.js";
 
-const [jobs = 20_000, rounds = 3] = process.argv.slice(2, 4).map(Number);
+const [jobs = 20_000, rounds = 1] = process.argv.slice(2, 4).map(Number);
 const batches = Array.from({ length: jobs / 1000 }, () => Array.from({ length: 1000 }, (_, n) => ({ n })));
 
 /** Each starts a server with a backlog, and passes `measure` a function that starts a worker and returns one that stops it. */
 const systems = {
-  async carillon(dir, concurrency) {
+  async carillon(dir, concurrency, prefetch) {
     const server = await serve(process.env.CARILLON_BINARY ?? "carillon", dir, ["--listen", "127.0.0.1:0"]);
     const [client, kind, stop] = [connect(server.address), new Kind("empty"), new AbortController()];
     for (const batch of batches) {
       await client.jobs.batchCreateJobs({ items: batch.map((args) => ({ job: kind.job(args) })) });
     }
     await measure((handler) => {
-      const ended = new Worker(client, { queues: ["default"], concurrency }, route(kind.handle(handler))).run(stop.signal);
+      const ended = new Worker(client, { queues: ["default"], concurrency, prefetch }, route(kind.handle(handler))).run(stop.signal);
       return () => (stop.abort(), ended);
     });
   },
@@ -68,23 +68,27 @@ async function measure(start) {
 }
 
 /** Measures in a new process, so that neither library affects the other. */
-function trial(system, concurrency) {
+function trial(system, concurrency, prefetch = 0) {
   const dir = mkdtempSync(join(tmpdir(), "carillon-bench-"));
   try {
-    return JSON.parse(execFileSync(process.execPath, [process.argv[1], jobs, rounds, system, dir, concurrency]));
+    return JSON.parse(execFileSync(process.execPath, [process.argv[1], jobs, rounds, system, dir, concurrency, prefetch]));
   } finally {
     rmSync(dir, { recursive: true, maxRetries: 5 });
   }
 }
 
-const [system, dir, concurrency] = process.argv.slice(4);
+const [system, dir, concurrency, prefetch] = process.argv.slice(4);
 if (system) {
-  await systems[system](dir, Number(concurrency));
+  await systems[system](dir, Number(concurrency), Number(prefetch));
   process.exit();
 }
+const variants = { BullMQ: ["bullmq"], Carillon: ["carillon"], "Carillon, prefetch 150": ["carillon", 150] };
 for (const concurrency of [10, 100]) {
-  const pairs = Array.from({ length: rounds }, () => [trial("carillon", concurrency), trial("bullmq", concurrency)]);
-  const [ours, theirs] = [0, 1].map((i) => pairs.map((pair) => pair[i]).sort((a, b) => a.rate - b.rate)[rounds >> 1]);
-  const show = ({ rate, cpu }) => `${rate.toFixed()} jobs/s (${cpu.toFixed()} µs of worker CPU each)`;
-  console.log(`concurrency ${concurrency}: Carillon ${show(ours)}, BullMQ ${show(theirs)}, ratio ${(ours.rate / theirs.rate).toFixed(2)}`);
+  const all = Array.from({ length: rounds }, () => Object.values(variants).map(([system, prefetch]) => trial(system, concurrency, prefetch)));
+  const median = (i) => all.map((round) => round[i]).sort((a, b) => a.rate - b.rate)[rounds >> 1];
+  Object.keys(variants).forEach((name, i) => {
+    const { rate, cpu } = median(i);
+    const ratio = (rate / median(0).rate).toFixed(2);
+    console.log(`concurrency ${concurrency}, ${name}: ${rate.toFixed()} jobs/s, ratio ${ratio}, ${cpu.toFixed()} µs of worker CPU per job`);
+  });
 }

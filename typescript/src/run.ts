@@ -25,7 +25,7 @@ const successFlushMs = 1000;
 /** How long other outcomes wait for it, unless the heartbeat interval is longer. */
 const flushMs = 30_000;
 /** Bounds one call, in items. */
-const maxCompletions = 1000;
+const maxItems = 1000;
 
 /** One run of a worker. */
 export class Run {
@@ -41,6 +41,9 @@ export class Run {
   readonly #outcomes: OutcomeLog;
   readonly #stuck: StuckHandlers;
   readonly #waits: ResultWaits;
+  /** The claimed executions that have not started, and the loop that starts them while slots are free. */
+  readonly #waiting = new Set<Execution>();
+  #starting: Promise<void> | undefined;
   /** Those whose handlers run, and the reports in progress. */
   readonly #handling = new Set<Execution>();
   readonly #unsettled = new Set<Promise<void>>();
@@ -89,6 +92,8 @@ export class Run {
     } finally {
       stop.removeEventListener("abort", wake);
       this.#exchanger.follow(false);
+      this.#stopping.abort();
+      this.#waiting.forEach((e) => this.#start(e));
       await this.#stop(hurry);
     }
     if (this.#stuck.reachedLimit || this.#stuck.count > 0) {
@@ -134,10 +139,8 @@ export class Run {
         } else if (repeated) {
           this.#beats.hurry(claimed); // Their leases may be as old as the first try.
         }
-        for (const e of claimed) {
-          this.#start(e);
-          await this.#platform.pause();
-        }
+        claimed.forEach((e) => this.#waiting.add(e));
+        await this.#fillSlots();
       } catch (error) {
         if (stop.aborted) {
           this.#track(this.#reclaim(claim)); // The grace begins now.
@@ -167,20 +170,21 @@ export class Run {
     }
   }
 
-  /** Waits until a handler may be started, then briefly for the running ones to end, and says how many may. */
+  /** Waits until an execution may be claimed, then briefly for more capacity, and says how many may. */
   async #places(stop: AbortSignal): Promise<number> {
-    const { concurrency } = this.#worker.config;
-    const waitMs = Math.max(this.#handling.size >= concurrency ? lingerMs : 0, this.#exchanger.lingerMs);
-    while (this.#handling.size >= concurrency && !stop.aborted) {
+    const { concurrency, prefetch } = this.#worker.config;
+    const free = () => concurrency + prefetch - this.#handling.size - this.#waiting.size;
+    const waitMs = Math.max(free() <= 0 ? lingerMs : 0, this.#exchanger.lingerMs);
+    while (free() <= 0 && !stop.aborted) {
       await new Promise<void>((resolve) => (this.#freed = resolve));
     }
-    const isReady = () => this.#handling.size === 0 || stop.aborted;
+    const isReady = () => free() >= concurrency + prefetch / 2 || stop.aborted;
     if (waitMs > 0 && !isReady()) {
       const ready = new AbortController();
       this.#freed = () => isReady() && ready.abort();
       await sleep(waitMs, ready.signal);
     }
-    return concurrency - this.#handling.size;
+    return Math.min(free(), maxItems);
   }
 
   /** Asks for what the claim that the stop interrupted may have been granted, to give it back at once. */
@@ -211,11 +215,27 @@ export class Run {
     return e;
   }
 
+  /** Starts waiting executions in order, until none is left or no slot is free. */
+  #fillSlots(): Promise<void> {
+    return (this.#starting ??= Promise.resolve().then(async () => {
+      for (const e of this.#waiting) {
+        if (this.#handling.size >= this.#worker.config.concurrency) {
+          break;
+        }
+        this.#start(e);
+        await this.#platform.pause();
+      }
+      this.#starting = undefined;
+    }));
+  }
+
   /** Calls the handler, or releases an execution that should no longer start. Other handlers may have kept it waiting. */
   #start(e: Execution): void {
+    this.#waiting.delete(e);
     if (!e.guard.start() || this.#stopping.signal.aborted || e.control.signal.aborted) {
       e.guard.yielded();
       this.#track(this.#report(e, released(e.lease)));
+      this.#freed();
       return;
     }
     if (e.lease.attemptTimeout) {
@@ -231,6 +251,9 @@ export class Run {
       this.#stuck.interrupted(e, reason);
     }
     e.control.abort(reason);
+    if (this.#waiting.has(e)) {
+      this.#start(e);
+    }
   }
 
   #track(promise: Promise<void>): void {
@@ -246,6 +269,9 @@ export class Run {
     this.#waits.remove(e);
     this.#freed();
     this.#track(this.#report(e, item));
+    if (this.#waiting.size > 0) {
+      void this.#fillSlots();
+    }
   }
 
   /** Settles an execution. The heartbeats go on until that is done. */
@@ -367,7 +393,7 @@ export class Run {
   async #sendCompletions(): Promise<void> {
     await Promise.resolve(); // Others of this moment come along.
     while (this.#completions.length > 0) {
-      await this.#sendBatch(this.#completions.splice(0, maxCompletions));
+      await this.#sendBatch(this.#completions.splice(0, maxItems));
     }
     this.#completing = false;
   }

@@ -36,6 +36,12 @@ export interface WorkerConfig {
   /** How many handlers run at once, 1 to 1,000. Default: 10. */
   concurrency?: number;
   /**
+   * How many executions to claim beyond the concurrency, up to 1,000. It helps when handlers are much faster than a round trip. They are
+   * leased while they wait, so a crash costs them an attempt. They are released if the worker stops, or after a tenth of their attempt
+   * timeout. It needs a client from `connect` of `/node`. Default: 0.
+   */
+  prefetch?: number;
+  /**
    * Limit on the total size of the executions that one call brings, at most 32 MiB. A call always brings at least one if any is
    * ready. Default, or 0: the server's, 3 MiB.
    */
@@ -94,6 +100,7 @@ export class Worker {
       name: "typescript",
       weights: {},
       concurrency: 10,
+      prefetch: 0,
       claimBytes: 0,
       waitMs: 30_000,
       graceMs: 20_000,
@@ -116,6 +123,10 @@ export class Worker {
       whole(`weights.${queue}`, weight, 1, 1000);
     }
     whole("concurrency", this.config.concurrency, 1, 1000);
+    whole("prefetch", this.config.prefetch, 0, 1000);
+    if (this.config.prefetch > 0 && !carillon.openPlatform) {
+      throw new RangeError("prefetch: want a client from connect of /node");
+    }
     whole("claimBytes", this.config.claimBytes, 0, 32 << 20);
     within("waitMs", this.config.waitMs, 0, 60_000);
     within("graceMs", this.config.graceMs, 0, maxTimerMs);

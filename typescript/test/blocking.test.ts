@@ -10,6 +10,7 @@ import { pipeline } from "node:stream";
 import { test, type TestContext } from "node:test";
 import type { Interceptor } from "@connectrpc/connect";
 import { connect, durationFromMs } from "@carillon-scheduler/client/node";
+import { Outcome } from "@carillon-scheduler/client/v1";
 import * as web from "@carillon-scheduler/client/web";
 import { Queue } from "./queue.js";
 import { binary, eventually, freePort, startVirtualServer } from "./server.js";
@@ -140,6 +141,22 @@ test("a handler that blocks for ever ends the process, and the other jobs lose n
   assert.notEqual((await q.spawn({ stuckAfterMs: 1, graceMs: 0 }).ended)[0], 0);
   assert.match(q.log, /cannot be stopped.*"task":"block"/);
   await q.reaches(innocent, "READY");
+});
+
+test("prefetched jobs wait for a slot, unless they are cancelled, might time out or the worker stops", async (t) => {
+  const q = new Queue(t, server);
+  const [first, second, cancelled] = [await q.add("obey"), await q.add("obey"), await q.add("identity")];
+  const [timed, last] = [await q.add("identity", { attemptTimeout: durationFromMs(5000) }), await q.add("identity")];
+  const worker = q.spawn({ concurrency: 1, prefetch: 1000, graceMs: 600_000 });
+  await eventually(async () => (await q.get(timed)).attempts[0]?.outcome === Outcome.RELEASED, () => "it is released");
+  await q.expectRenewals(second, last);
+  for (const id of [cancelled, first]) {
+    await server.client.executions.cancelExecution({ id });
+    await q.reaches(id, "CANCELLED");
+  }
+  process.kill(worker.pid, "SIGTERM");
+  await q.reaches(last, "READY");
+  await q.expectRenewals(second);
 });
 
 test("a worker with another transport warns", async (t) => {

@@ -101,7 +101,13 @@ for (const kind of ["hang", "readPipe"]) {
 }
 
 test("the options have limits", () => {
-  const limits = { maxBlockedMs: [1000, 2 ** 31 - 1], stuckAfterMs: [1, 2 ** 31 - 1], maxStuck: [1, 10], waitForUpgradeMs: [0, 604_800_000] } as const;
+  const limits = {
+    maxBlockedMs: [1000, 2 ** 31 - 1],
+    maxStuck: [1, 10],
+    prefetch: [0, 1000],
+    stuckAfterMs: [1, 2 ** 31 - 1],
+    waitForUpgradeMs: [0, 604_800_000],
+  } as const;
   for (const [option, [least, most]] of Object.entries(limits)) {
     const make = (value: number) => new Worker(server.client, { queues: ["q"], [option]: value }, () => {});
     [least, most].forEach(make);

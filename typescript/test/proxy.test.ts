@@ -15,6 +15,7 @@ import { Code, Worker } from "@carillon-scheduler/client";
 import * as node from "@carillon-scheduler/client/node";
 import { ExecutionState } from "@carillon-scheduler/client/v1";
 import * as web from "@carillon-scheduler/client/web";
+import { proxyFor } from "../src/proxy.js";
 import { binary, eventually, freePort, startServer } from "./server.js";
 
 const remote = "jobs.carillon.test";
@@ -107,6 +108,24 @@ test("calls follow the proxy variables", async (t) => {
     const carillon = node.connect(address, { tls });
     await carillon.cluster.getClock({}).finally(() => carillon.close());
     assert.equal(proxied, want, `${variable} for ${address}, except ${exempt}`);
+  }
+});
+
+test("a proxy's refusal of a tunnel fails the call with its status", async (t) => {
+  const proxy = createServer().on("connect", (_, socket) => socket.end("HTTP/1.1 407 Who are you\r\n\r\n"));
+  await once(proxy.listen(0, "127.0.0.1"), "listening");
+  const { env } = process;
+  t.after(() => ((process.env = env), proxy.close()));
+  process.env = { HTTPS_PROXY: `127.0.0.1:${(proxy.address() as AddressInfo).port}` };
+  await assert.rejects(node.connect(`https://${remote}`).cluster.getClock({}), /HTTP 407/);
+});
+
+test("NO_PROXY matches any spelling of an IPv6 address", (t) => {
+  const { env } = process;
+  t.after(() => (process.env = env));
+  for (const [entry, isExempt] of Object.entries({ "fd00:0::1": true, "[fd00:0::1]:7070": true, "[fd00::1]:1": false, "fd00::2": false })) {
+    process.env = { HTTP_PROXY: "127.0.0.1:1", NO_PROXY: entry };
+    assert.equal(proxyFor(new URL("http://[fd00::1]:7070")) === undefined, isExempt, entry);
   }
 });
 

@@ -1,10 +1,11 @@
-import { fromBinary } from "@bufbuild/protobuf";
+import { create, fromBinary } from "@bufbuild/protobuf";
 import { durationMs } from "@bufbuild/protobuf/wkt";
 import { Execution } from "../execution.js";
 import { ExchangeResponseSchema } from "../gen/carillon/v1/exchange_service_pb.js";
-import { ClaimResponseSchema, type CompleteItem, type Lease } from "../gen/carillon/v1/worker_service_pb.js";
+import { ClaimResponseSchema, CompleteItemSchema, type CompleteItem, type Lease } from "../gen/carillon/v1/worker_service_pb.js";
 import { released } from "../outcome.js";
-import { advance, Stage, stageAt, type Claim, type Response } from "./protocol.js";
+import type { Claim, Response } from "./protocol.js";
+import { LeaseTable, Stage } from "./table.js";
 
 /** The lease thread's record of a lease. Times are on the shared clock. */
 export class TrackedLease {
@@ -23,22 +24,22 @@ export class TrackedLease {
   /** When the thread learned of a cancellation, and of the loss of the lease. */
   cancelledAt = Infinity;
   lostAt = Infinity;
-  readonly #stages: Uint8Array;
+  readonly #table: LeaseTable;
   readonly #index: number;
 
-  constructor(lease: Lease, receivedAt: number, stages: Uint8Array, index: number) {
+  constructor(lease: Lease, receivedAt: number, table: LeaseTable, index: number) {
     const { logFields, leaseMs } = new Execution(lease);
     this.ids = { executionId: lease.executionId, leaseToken: lease.leaseToken };
     this.logFields = logFields;
     this.leaseMs = leaseMs;
     this.receivedAt = this.renewedAt = receivedAt;
     this.timeoutMs = lease.attemptTimeout ? durationMs(lease.attemptTimeout) : Infinity;
-    this.#stages = stages;
+    this.#table = table;
     this.#index = index;
   }
 
   get stage(): Stage {
-    return stageAt(this.#stages, this.#index);
+    return this.#table.stage(this.#index);
   }
 
   /** When the thread stops renewing the lease, if the event loop stays blocked. `limitAt` is when `maxBlockedMs` will have passed. */
@@ -55,45 +56,62 @@ export class TrackedLease {
     return this.enforcesTimeout || this.stage >= Stage.Finished;
   }
 
+  /** Reports whether there is an outcome to deliver, which is then in `item`. */
+  collect(): boolean {
+    const result = this.#table.takeResult(this.#index);
+    if (result) {
+      this.item = create(CompleteItemSchema, { ...this.ids, outcome: { case: "succeeded", value: { result } } });
+    }
+    return this.item !== undefined;
+  }
+
   /** Decides to give the lease back uncounted, if it is still at a stage. */
   releaseIf(stage: Stage): void {
-    if (advance(this.#stages, this.#index, stage, Stage.Releasing)) {
+    if (this.#table.advance(this.#index, stage, Stage.Releasing)) {
       this.item = released(this.ids);
     }
   }
 
   settled(): void {
-    Atomics.store(this.#stages, this.#index, Stage.Settled);
+    this.#table.settle(this.#index);
   }
 }
 
 /** The response to a claim, which is decoded only when it is needed. */
 export class Batch {
   readonly run: number;
-  readonly #stages: Uint8Array;
+  readonly #table: LeaseTable;
   readonly #response: Response;
   readonly #isExchange: boolean;
   #leases: TrackedLease[] | undefined;
 
-  constructor({ run, stages }: Claim, url: string, response: Response) {
+  constructor({ run, memory }: Claim, url: string, response: Response) {
     this.run = run;
-    this.#stages = stages;
+    this.#table = new LeaseTable(memory);
     this.#response = response;
     this.#isExchange = url.includes("ExchangeService/");
   }
 
+  get receivedAt(): number {
+    return this.#response.receivedAt;
+  }
+
   get isSettled(): boolean {
-    return this.#stages.every((_, index) => stageAt(this.#stages, index) === Stage.Settled);
+    return this.#table.isSettled;
   }
 
   get leases(): TrackedLease[] {
-    return (this.#leases ??= this.#decode().map((lease, i) => new TrackedLease(lease, this.#response.receivedAt, this.#stages, i)));
+    return (this.#leases ??= this.#decode().map((lease, i) => new TrackedLease(lease, this.#response.receivedAt, this.#table, i)));
   }
 
   #decode(): Lease[] {
     const { body } = this.#response;
     this.#response.body = new Uint8Array(); // The payloads may be large.
-    const claim = this.#isExchange ? fromBinary(ExchangeResponseSchema, body).claim : fromBinary(ClaimResponseSchema, body);
-    return claim?.leases.slice(0, this.#stages.length) ?? [];
+    try {
+      const claim = this.#isExchange ? fromBinary(ExchangeResponseSchema, body).claim : fromBinary(ClaimResponseSchema, body);
+      return claim?.leases.slice(0, this.#table.size) ?? [];
+    } catch {
+      return []; // The application's thread reports a malformed response.
+    }
   }
 }

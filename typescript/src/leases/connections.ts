@@ -6,7 +6,6 @@ import type { ClaimRequest, ClaimResponse } from "../gen/carillon/v1/worker_serv
 import type { NegotiatingTransport } from "../negotiate.js";
 import { portablePlatform, type BlockingLimits, type Logger, type Platform } from "../platform.js";
 import { guardKey, LeaseGuard } from "./guard.js";
-import { Stage } from "./protocol.js";
 import { LeaseThread } from "./thread.js";
 
 /** A client's connections. Calls go through a lease thread while the client has a running worker, and otherwise directly. */
@@ -93,15 +92,16 @@ function claimIn<T>(message: Message): Partial<T> {
 async function sendThrough(thread: LeaseThread, node: number, request: UnaryRequest, timeoutMs: number | undefined): Promise<UnaryResponse> {
   const { service, method, url } = request;
   const guard = request.contextValues.get(guardKey);
-  const claim = guard?.newClaim(claimIn<ClaimRequest>(request.message).maxExecutions ?? 0);
+  const table = guard?.newClaim(claimIn<ClaimRequest>(request.message).maxExecutions ?? 0);
+  const claim = guard && { run: guard.run, memory: table!.memory };
   try {
     const body = toBinary(method.input, request.message);
     const response = await thread.call({ node, url, header: [...request.header], body, timeoutMs, claim }, request.signal);
     const message = fromBinary(method.output, response.body);
-    guard?.offer(claim!, response, claimIn<ClaimResponse>(message).leases ?? []);
+    guard?.offer(table!, response, claimIn<ClaimResponse>(message).leases ?? []);
     return { stream: false, service, method, message, header: new Headers(response.header), trailer: new Headers(response.trailer) };
   } catch (error) {
-    claim?.stages.fill(Stage.Settled);
+    table?.settle(0, table.size);
     throw ConnectError.from(error, Code.Internal);
   }
 }

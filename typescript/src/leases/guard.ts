@@ -4,7 +4,8 @@ import { createContextKey, createContextValues, type ContextValues } from "@conn
 import type { CompleteItem, Lease } from "../gen/carillon/v1/worker_service_pb.js";
 import { unguarded, type GuardedLease, type Platform } from "../platform.js";
 import { observeWaits } from "../wait-context.js";
-import { advance, sharedNow, Stage, stageAt, type Claim, type Response } from "./protocol.js";
+import { sharedNow, type Response } from "./protocol.js";
+import { LeaseTable, Stage } from "./table.js";
 import type { LeaseThread } from "./thread.js";
 
 /** Marks a call as a claim of a run. */
@@ -16,15 +17,15 @@ const sliceMs = 10;
 /** Connects one run of a worker to the lease thread. A run makes one claim at a time. */
 export class LeaseGuard implements Platform {
   readonly observe = observeWaits;
+  readonly run: number;
   readonly #thread: LeaseThread;
-  readonly #run: number;
   /** The leases of the latest response that the run has not adopted, by token. */
   readonly #offered = new Map<string, GuardedLease>();
   #sliceBegan = 0;
 
   constructor(thread: LeaseThread, run: number) {
     this.#thread = thread;
-    this.#run = run;
+    this.run = run;
   }
 
   claimContext(): ContextValues {
@@ -32,16 +33,16 @@ export class LeaseGuard implements Platform {
   }
 
   /** Begins a try of a claim. Leases that never reached the run, for example because an interceptor threw, are left to expire. */
-  newClaim(maxExecutions: number): Claim {
+  newClaim(maxExecutions: number): LeaseTable {
     this.#offered.forEach((lease) => lease.settled());
     this.#offered.clear();
-    return { run: this.#run, stages: new Uint8Array(new SharedArrayBuffer(maxExecutions)) };
+    return LeaseTable.allocate(maxExecutions);
   }
 
-  offer({ stages }: Claim, { id, receivedAt }: Response, leases: Lease[]): void {
-    const batch = { thread: this.#thread, call: id, stages, receivedAt };
-    stages.fill(Stage.Settled, leases.length);
-    leases.slice(0, stages.length).forEach((lease, index) => this.#offered.set(lease.leaseToken, new SharedLease(batch, index)));
+  offer(table: LeaseTable, { id, receivedAt }: Response, leases: Lease[]): void {
+    const batch = { thread: this.#thread, call: id, table, receivedAt };
+    table.settle(leases.length, table.size);
+    leases.slice(0, table.size).forEach((lease, index) => this.#offered.set(lease.leaseToken, new SharedLease(batch, index)));
     this.#sliceBegan = performance.now();
   }
 
@@ -60,14 +61,14 @@ export class LeaseGuard implements Platform {
   }
 
   close(): void {
-    this.#thread.close(this.#run);
+    this.#thread.close(this.run);
   }
 }
 
 interface Batch {
   thread: LeaseThread;
   call: number;
-  stages: Uint8Array;
+  table: LeaseTable;
   receivedAt: number;
 }
 
@@ -85,15 +86,15 @@ class SharedLease implements GuardedLease {
   }
 
   get isSettled(): boolean {
-    return stageAt(this.#batch.stages, this.#index) === Stage.Settled;
+    return this.#batch.table.stage(this.#index) === Stage.Settled;
   }
 
   start(): boolean {
-    return advance(this.#batch.stages, this.#index, Stage.Waiting, Stage.Calling);
+    return this.#batch.table.advance(this.#index, Stage.Waiting, Stage.Calling);
   }
 
   yielded(): void {
-    advance(this.#batch.stages, this.#index, Stage.Calling, Stage.Running);
+    this.#batch.table.advance(this.#index, Stage.Calling, Stage.Running);
   }
 
   enforceTimeout(): void {
@@ -101,11 +102,15 @@ class SharedLease implements GuardedLease {
   }
 
   finished(item: CompleteItem, progress: Uint8Array | undefined): void {
-    this.#batch.thread.note({ call: this.#batch.call, index: this.#index, item, progress });
-    advance(this.#batch.stages, this.#index, Stage.Running, Stage.Finished);
+    const { thread, call, table } = this.#batch;
+    const { outcome, logs } = item;
+    if (outcome.case !== "succeeded" || logs.length > 0 || progress || !table.putResult(this.#index, outcome.value.result)) {
+      thread.note({ call, index: this.#index, item, progress });
+    }
+    table.advance(this.#index, Stage.Running, Stage.Finished);
   }
 
   settled(): void {
-    Atomics.store(this.#batch.stages, this.#index, Stage.Settled);
+    this.#batch.table.settle(this.#index);
   }
 }

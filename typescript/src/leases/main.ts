@@ -6,8 +6,9 @@ import type { Endpoints } from "../endpoint.js";
 import { sleep } from "../time.js";
 import { Batch, type TrackedLease } from "./batch.js";
 import { Network } from "./network.js";
-import { sharedNow, Stage, type Call, type Note, type Reply, type Request } from "./protocol.js";
+import { sharedNow, type Call, type Note, type Reply, type Request } from "./protocol.js";
 import { Renewer } from "./renewer.js";
+import { Stage } from "./table.js";
 import { report, Watchdog } from "./watchdog.js";
 
 declare const load: Load;
@@ -77,8 +78,9 @@ function check(): void {
   checkedAt = now;
   batches.forEach((batch, id) => (batch.isSettled || !runs.has(batch.run)) && batches.delete(id));
   readNotes();
+  const lasting = [...batches.values()].filter((batch) => now - batch.receivedAt >= checkMs);
   for (const [run, { renewer, watchdog }] of runs) {
-    const leases = [...batches.values()].flatMap((batch) => (batch.run === run ? batch.leases : [])).filter((l) => l.stage !== Stage.Settled);
+    const leases = lasting.flatMap((batch) => (batch.run === run ? batch.leases : [])).filter((l) => l.stage !== Stage.Settled);
     // A breakpoint looks like a blocked loop.
     if (watchdog.check(leases, now, pingedAt) && !settings.isDebugged && !isExiting) {
       void exit(leases);

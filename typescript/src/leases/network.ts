@@ -6,6 +6,7 @@ import { withFailoverEpoch } from "../epoch.js";
 import { WorkerService } from "../gen/carillon/v1/worker_service_pb.js";
 import type { NegotiatingTransport } from "../negotiate.js";
 import { RetryingTransport } from "../retry.js";
+import { post } from "./post.js";
 import { packError, sharedNow, type Call, type HeaderList, type Reply } from "./protocol.js";
 
 const urlKey = createContextKey("");
@@ -17,12 +18,14 @@ const opaque: DescMethodUnary = { ...WorkerService.method.claim, input: EmptySch
 export class Network {
   /** For the thread's own calls, with failover. Interceptors cannot run here, so it repeats what they did to the worker's last call. */
   readonly workers: Client<typeof WorkerService>;
+  readonly #endpoints: Endpoints;
   readonly #nodes: NegotiatingTransport[];
   readonly #baseUrls: string[];
   readonly #calls = new Map<number, AbortController>();
   #header: HeaderList = [];
 
   constructor(endpoints: Endpoints) {
+    this.#endpoints = endpoints;
     this.#nodes = transportsTo(endpoints, [setUrl]);
     this.#baseUrls = endpoints.nodes.map((node) => node.baseUrl);
     const own = this.#nodes.map((node, i): Transport => ({
@@ -38,7 +41,8 @@ export class Network {
   }
 
   /** Makes a call for the application. */
-  async relay({ id, node, url, header, body, timeoutMs }: Call): Promise<Reply> {
+  async relay(request: Call): Promise<Reply> {
+    const { id, node, url, header } = request;
     const baseUrl = /^(.*)\/carillon\.v1\.(Worker|Exchange)Service\//.exec(url)?.[1];
     if (baseUrl) {
       this.#header = header;
@@ -47,14 +51,24 @@ export class Network {
     const call = new AbortController();
     this.#calls.set(id, call);
     try {
-      const values = createContextValues().set(urlKey, url);
-      const got = await this.#nodes[node]!.unary(opaque, call.signal, timeoutMs, header, fromBinary(EmptySchema, body), values);
-      return { type: "response", id, header: [...got.header], trailer: [...got.trailer], body: toBinary(opaque.output, got.message), receivedAt: sharedNow() };
+      return { type: "response", id, ...(await this.#send(request, call.signal)), receivedAt: sharedNow() };
     } catch (error) {
       return { type: "failure", id, error: packError(error) };
     } finally {
       this.#calls.delete(id);
     }
+  }
+
+  async #send(call: Call, signal: AbortSignal) {
+    const { url, header, body, timeoutMs, claim } = call;
+    const { protocol, readMaxBytes } = this.#endpoints;
+    const node = this.#nodes[call.node]!;
+    const session = node.provenSession;
+    if (session && claim && protocol === "connect" && url.startsWith(`${session.authority}/`) && url.endsWith("/Exchange")) {
+      return post(session, call, readMaxBytes, signal);
+    }
+    const response = await node.unary(opaque, signal, timeoutMs, header, fromBinary(EmptySchema, body), createContextValues().set(urlKey, url));
+    return { header: [...response.header], trailer: [...response.trailer], body: toBinary(opaque.output, response.message) };
   }
 
   abort(id: number): void {

@@ -3,40 +3,21 @@
  *
  * While a client has a running worker, the lease thread makes its network calls. Timeouts and pings therefore measure the server, and
  * the thread sees each lease as it arrives. Interceptors, retries and regular heartbeats stay with the application. The thread acts on
- * its own only when the application's event loop has stalled, and does not even decode the leases of short jobs.
+ * its own only when the application's event loop has stalled, and does not even decode the leases of most short jobs.
  */
 import { ConnectError, type Code } from "@connectrpc/connect";
 import type { CompleteItem } from "../gen/carillon/v1/worker_service_pb.js";
 import type { BlockingLimits } from "../platform.js";
-
-/** The stage of a lease, in shared memory. Both threads may leave Waiting, so that takes a compare-and-swap. */
-export enum Stage {
-  Waiting,
-  /** The handler has been called and has not reached its first `await`. If the loop is blocked, this handler is the cause. */
-  Calling,
-  Running,
-  Finished,
-  Releasing,
-  Settled,
-}
-
-export const stageAt = (stages: Uint8Array, index: number): Stage => Atomics.load(stages, index);
-
-/** Changes a stage if it is still `from`, and reports whether it was. */
-export function advance(stages: Uint8Array, index: number, from: Stage, to: Stage): boolean {
-  const was: Stage = Atomics.compareExchange(stages, index, from, to);
-  return was === from;
-}
 
 /** Milliseconds on a monotonic clock that all threads share. */
 export const sharedNow = () => Number(process.hrtime.bigint() / 1000n) / 1000;
 
 export type HeaderList = [string, string][];
 
-/** A claim in flight. Its stages are in the order of the leases in the response. */
+/** A claim in flight, with the memory of its LeaseTable. */
 export interface Claim {
   run: number;
-  stages: Uint8Array;
+  memory: SharedArrayBuffer;
 }
 
 export interface Call {

@@ -6,7 +6,8 @@ import type { BlockingLimits } from "../platform.js";
 import { tryMs } from "../retry.js";
 import { sleep } from "../time.js";
 import type { TrackedLease } from "./batch.js";
-import { sharedNow, Stage } from "./protocol.js";
+import { sharedNow } from "./protocol.js";
+import { Stage } from "./table.js";
 import { report } from "./watchdog.js";
 
 /** Keeps a request with outcomes within the limits of common proxies. */
@@ -44,7 +45,7 @@ export class Renewer {
     if (due.length > 0) {
       void this.#renew(due, now);
     }
-    const ended = leases.filter((lease) => lease.item && (stalledAt === now || lease.stage === Stage.Releasing));
+    const ended = leases.filter((lease) => (stalledAt === now || lease.stage === Stage.Releasing) && lease.collect());
     if (ended.length > 0 && !this.#isDelivering) {
       void this.#deliver(ended);
     }

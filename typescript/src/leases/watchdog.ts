@@ -2,7 +2,7 @@ import { writeSync } from "node:fs";
 import type { BlockingLimits } from "../platform.js";
 import { stuckAfterLossMs, stuckAfterTimeoutMs } from "../stuck.js";
 import type { TrackedLease } from "./batch.js";
-import { Stage } from "./protocol.js";
+import { Stage } from "./table.js";
 
 /** How long the event loop is blocked before that is reported. */
 const warnAfterMs = 30_000;

@@ -35,7 +35,7 @@ for (const [place, handler] of handlers) {
 
   test(`an unknown kind in ${place} waits for a newer worker, with one warning`, async (t) => {
     const q = new Queue(t, server);
-    void q.work(handler, { concurrency: 1, waitForUpgradeMs: 60_000 });
+    void q.work(handler, { concurrency: 1, leaseMs: 600_000, waitForUpgradeMs: 60_000 });
     const id = await q.add("new");
     await q.reaches(id, "RETRYING");
     await q.advance(61_000);

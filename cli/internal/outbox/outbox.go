@@ -81,7 +81,11 @@ func openDatabase(c *cli.Context) (*sql.DB, *sqljobs.Jobs, error) {
 	case url == "":
 		return nil, nil, exit.Usagef(c, "--database-url-file is missing, and $%s is not set", urlVariable)
 	}
-	db, kind, err := dburl.Open(strings.TrimSpace(url))
+	url, err := extractURL(url)
+	if err != nil {
+		return nil, nil, exit.Usagef(c, "%s", err)
+	}
+	db, kind, err := dburl.Open(url)
 	if err != nil {
 		return nil, nil, exit.Usagef(c, "%s", err)
 	}

@@ -17,6 +17,7 @@ const (
 	maxKeyBytes     = 128
 	maxPayloadBytes = 1 << 20
 	maxPairs        = 64
+	maxSteps        = 100
 	maxPriority     = 9
 	maxAttempts     = 1000
 )
@@ -38,6 +39,8 @@ func checkJob(job client.Job) error {
 		return fmt.Errorf("retry.max_attempts is %d; at most %d is allowed", job.Retry.GetMaxAttempts(), maxAttempts)
 	case len(job.Labels) > maxPairs || len(job.Headers) > maxPairs:
 		return fmt.Errorf("labels and headers may each have at most %d entries", maxPairs)
+	case len(job.Steps) > maxSteps:
+		return errTooManySteps
 	case job.UniqueKey != "" && job.DebounceKey != "":
 		return errors.New("unique_key and debounce_key cannot be used together")
 	case isKeyed && (job.ID != "" || job.Schedule.GetEvery() != nil || job.Schedule.GetCron() != nil):

@@ -17,8 +17,9 @@ type claim struct {
 	// token is stored in the rows. A relay that was too slow finds another there, and changes nothing.
 	token int64
 	rows  []*claimedRow
-	// sequences has the keys of the claimed rows, and of those that were found to be waiting.
-	sequences []string
+	// sequences has the claimed rows that belong to a sequence, and those that were found to be waiting.
+	sequences []member
+	encoding  encoding
 	// isFull means that the search stopped at a limit, so more rows are probably due.
 	isFull bool
 }
@@ -58,6 +59,7 @@ type claimOptions struct {
 	createBefore time.Time
 	// onlyRetries skips new rows, whose next_try of 0 otherwise puts them first.
 	onlyRetries bool
+	encoding    encoding
 }
 
 // due returns the end of a query for due rows. There is no cursor over ids, because transactions commit out of order.
@@ -69,29 +71,30 @@ func (t table) due(onlyRetries bool, limit int) string {
 	return fmt.Sprintf(" FROM %s WHERE %s ORDER BY next_try, id LIMIT %d ", t.sql.DueRows, condition, limit)
 }
 
-// hasDueRows is the only query that an idle relay repeats. It takes no lock.
+// hasDueRows is the only query that an idle relay repeats. It takes no lock. It fails on a standby, which may never get new rows.
 func (t table) hasDueRows(ctx context.Context) (bool, error) {
-	ids, err := t.queryIDs(ctx, t.db, "SELECT id"+t.due(false, 1))
-	return len(ids) > 0, err
+	var id sql.NullInt64
+	err := t.queryPrimary(ctx, "(SELECT id"+t.due(false, 1)+")", &id)
+	return id.Valid, err
 }
 
 // claim takes a batch of due rows. Their keys and deadlines are committed when it returns, so every later try sends the same ones.
 func (t table) claim(ctx context.Context, o claimOptions) (*claim, error) {
-	c := &claim{token: rand.Int64()}
+	c := &claim{token: rand.Int64(), encoding: o.encoding}
 	return c, t.transact(ctx, func(tx *sql.Tx) error {
 		if err := t.lockDueRows(ctx, tx, c, o.onlyRetries); err != nil {
-			return err
-		}
-		if err := t.setAsideFollowers(ctx, tx, c); err != nil {
 			return err
 		}
 		if c.limitSize(); len(c.rows) == 0 {
 			return nil
 		}
-		if err := t.markClaimed(ctx, tx, c, o); err != nil {
+		if err := t.readJobs(ctx, tx, c); err != nil {
 			return err
 		}
-		return t.readJobs(ctx, tx, c)
+		if err := t.setAsideFollowers(ctx, tx, c); err != nil {
+			return err
+		}
+		return t.markClaimed(ctx, tx, c, o)
 	})
 }
 
@@ -112,23 +115,21 @@ func (t table) lockDueRows(ctx context.Context, tx *sql.Tx, c *claim, onlyRetrie
 func (t table) setAsideFollowers(ctx context.Context, tx *sql.Tx, c *claim) error {
 	for _, r := range c.rows {
 		if r.sequenceKey != "" {
-			c.sequences = append(c.sequences, r.sequenceKey)
+			c.sequences = append(c.sequences, member{r.id, sequence{r.sequenceKey, scopeOf(r.job)}})
 		}
 	}
-	heads, err := t.heads(ctx, tx, c.sequences)
+	heads, err := t.headsBefore(ctx, tx, c.sequences)
 	if err != nil {
 		return err
 	}
-	var followers []int64
-	c.rows = slices.DeleteFunc(c.rows, func(r *claimedRow) bool {
-		isFollower := r.sequenceKey != "" && !slices.Contains(heads, r.id)
-		if isFollower {
-			followers = append(followers, r.id)
+	followers := map[int64]scope{}
+	for _, m := range c.sequences {
+		if m.scope.isKnown() && heads.block(m) { // any other row is about to be parked
+			followers[m.id] = m.scope
 		}
-		return isFollower
-	})
-	_, err = t.change(ctx, tx, t.sql.Update+" SET state = 'waiting', claim = NULL", followers, isLocked)
-	return err
+	}
+	c.rows = slices.DeleteFunc(c.rows, func(r *claimedRow) bool { return followers[r.id].isKnown() })
+	return t.markWaiting(ctx, tx, followers)
 }
 
 // limitSize leaves the rows beyond maxBatchBytes for the next claim. Rows that are too large to be read do not count.
@@ -195,7 +196,8 @@ func (c *claim) ids() []int64 {
 func (t table) settle(ctx context.Context, c *claim) (relayed int64, err error) {
 	groups := map[outcome][]int64{}
 	for _, r := range c.rows {
-		groups[r.outcome] = append(groups[r.outcome], r.id)
+		o := c.encoding.storable(r.outcome)
+		groups[o] = append(groups[o], r.id)
 	}
 	isOurs := fmt.Sprint("claim = ", c.token)
 	err = t.transact(ctx, func(tx *sql.Tx) (err error) {

@@ -26,7 +26,7 @@ const (
 //
 // If tx is a pool or a connection, the row commits by itself. That logs a warning, or fails with [Jobs.Strict].
 //
-// Jobs with the same SequenceKey are created in the order of their rows, and therefore run in that order.
+// Jobs with the same tenant, queue and SequenceKey are created in the order of their rows, and therefore run in that order.
 //
 // A job with a malformed name or key, or a size or number that no server accepts, fails with [client.ErrInvalid] and leaves tx
 // usable. The server makes the remaining checks, and the relay parks a row that fails them.
@@ -40,8 +40,8 @@ func (j *Jobs) EnqueueBatch(ctx context.Context, tx Execer, jobs []client.Job) e
 }
 
 // EnqueueInSequence is like [Jobs.EnqueueBatch], but each job is created only after those that were inserted earlier with the same
-// key, which is 1 to 255 bytes of UTF-8. A parked row blocks the rest of its sequence. Only creation is ordered: the jobs may
-// still run concurrently. To run them in order, set their SequenceKey instead. A job that has one must have the same key.
+// tenant, queue and key, which is 1 to 255 bytes of UTF-8. A parked row blocks the rest of its sequence. Only creation is ordered: the
+// jobs may still run concurrently. To run them in order, set their SequenceKey instead. A job that has one must have the same key.
 //
 // To order the jobs of concurrent transactions, lock a common row, such as the account's, before calling it.
 func (j *Jobs) EnqueueInSequence(ctx context.Context, tx Execer, key string, jobs ...client.Job) error {

@@ -6,6 +6,7 @@ import (
 	"database/sql"
 	"fmt"
 	"io"
+	"log"
 	"log/slog"
 	"net/http"
 	"slices"
@@ -33,9 +34,29 @@ type fixture struct {
 	*testing.T
 	dialect sqljobs.Dialect
 	db      *sql.DB
-	jobs    *sqljobs.Jobs
-	outbox  *sqljobs.Outbox
-	server  func() *clienttest.Server
+	url     string
+	// log has the output of relays and of the default logger.
+	log    syncedLog
+	jobs   *sqljobs.Jobs
+	outbox *sqljobs.Outbox
+	server func() *clienttest.Server
+}
+
+type syncedLog struct {
+	mu   sync.Mutex
+	text bytes.Buffer
+}
+
+func (l *syncedLog) Write(p []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.Write(p)
+}
+
+func (l *syncedLog) count(words string) int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return bytes.Count(l.text.Bytes(), []byte(words))
 }
 
 func onEachDatabase(t *testing.T, test func(*fixture)) { onDatabases(t, dialects, test) }
@@ -48,7 +69,9 @@ func onDatabases(t *testing.T, applicable []sqljobs.Dialect, test func(*fixture)
 		}
 		t.Run(string(dialect), func(t *testing.T) {
 			f := &fixture{T: t, dialect: dialect, jobs: sqljobs.New(dialect)}
-			f.db, _ = testdb.New(t, string(dialect))
+			f.db, f.url = testdb.New(t, string(dialect))
+			defer log.SetOutput(log.Writer())
+			log.SetOutput(&f.log)
 			f.server = sync.OnceValue(func() *clienttest.Server { return clienttest.Start(t) })
 			f.must(f.jobs.CreateTables(t.Context(), f.db))
 			var err error
@@ -165,7 +188,7 @@ func (f *fixture) expectJobs(want ...string) {
 
 // relay starts a relay. Calling stop, or the end of the test, stops it and waits for it.
 func (f *fixture) relay(options ...client.Option) (r *sqljobs.Relay, stop func()) {
-	config := sqljobs.RelayConfig{PollInterval: 10 * time.Millisecond, Logger: slog.New(slog.NewTextHandler(f.Output(), nil))}
+	config := sqljobs.RelayConfig{PollInterval: 10 * time.Millisecond, Logger: slog.New(slog.NewTextHandler(io.MultiWriter(f.Output(), &f.log), nil))}
 	r = f.jobs.NewRelay(f.db, f.server().NewClient(options...), config)
 	ctx, cancel := context.WithCancel(f.Context())
 	ended := make(chan error, 1)

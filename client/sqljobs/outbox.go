@@ -49,7 +49,10 @@ type Row struct {
 }
 
 // Outbox lets an operator inspect the outbox and resolve its parked rows.
-type Outbox struct{ table table }
+type Outbox struct {
+	table    table
+	encoding encoding
+}
 
 // Outbox returns the outbox in db, or an error if it cannot be read.
 func (j *Jobs) Outbox(ctx context.Context, db *sql.DB) (*Outbox, error) {
@@ -57,7 +60,11 @@ func (j *Jobs) Outbox(ctx context.Context, db *sql.DB) (*Outbox, error) {
 	if err := t.check(ctx); err != nil {
 		return nil, err
 	}
-	return &Outbox{t}, nil
+	e, err := t.readEncoding(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("read the database's encoding: %w", err)
+	}
+	return &Outbox{t, e}, nil
 }
 
 // List returns up to limit rows in the order of their ids, or all if limit is 0. An empty state selects every state.
@@ -79,6 +86,9 @@ func (o *Outbox) List(ctx context.Context, state State, limit int) (list []Row, 
 		list = append(list, r)
 		return err
 	})
+	for i := 0; i < len(list) && err == nil; i++ {
+		err = o.table.decode(ctx, o.encoding, &list[i].Job, &list[i].SequenceKey, &list[i].IdempotencyKey)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("list the outbox: %w", err)
 	}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -65,6 +66,8 @@ type Relay struct {
 	client  *client.Client
 	config  RelayConfig
 	relayed prometheus.Counter
+	// encoding is read when Run starts.
+	encoding atomic.Pointer[encoding]
 }
 
 // NewRelay returns a relay from the outbox in db to the cluster of c. The caller closes both after [Relay.Run] has returned.
@@ -79,7 +82,7 @@ func (j *Jobs) NewRelay(db *sql.DB, c *client.Client, config RelayConfig) *Relay
 // Run relays rows until ctx is cancelled. It then finishes its current batches and returns nil.
 //
 // It fails at the start if it cannot read the outbox, if its credentials are refused, or if the cluster is below state machine level 3.
-// It waits for a server that is unavailable, and logs and outlasts every later failure.
+// It waits for a server that is unavailable and a database that is read-only, and logs and outlasts every later failure.
 func (r *Relay) Run(ctx context.Context) error {
 	if err := r.start(ctx); err != nil && ctx.Err() == nil {
 		return err
@@ -129,9 +132,7 @@ func (r *Relay) start(ctx context.Context) (err error) {
 	case r.config.ClaimTimeout < time.Second:
 		return fmt.Errorf("the claim timeout must be at least 1s, is %s", r.config.ClaimTimeout)
 	}
-	checkCtx, cancel := context.WithTimeout(ctx, stepTimeout)
-	defer cancel()
-	if err := r.table.check(checkCtx); err != nil {
+	if err := r.awaitDatabase(ctx); err != nil {
 		return err
 	}
 	r.persist(ctx, "waiting for the server", func(ctx context.Context) error {
@@ -151,6 +152,25 @@ func (r *Relay) start(ctx context.Context) (err error) {
 	return err
 }
 
+// awaitDatabase waits while the database is a standby or is starting, and then checks it.
+func (r *Relay) awaitDatabase(ctx context.Context) (err error) {
+	r.persist(ctx, "waiting for the database", func(ctx context.Context) error {
+		const cannotConnectNow = "57P03"
+		if err = r.table.queryPrimary(ctx, "1", new(int)); errors.Is(err, errReadOnly) || sqlState(err) == cannotConnectNow {
+			return err
+		}
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("connect to the database: %w", err)
+	}
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	e, err := r.table.readEncoding(ctx)
+	r.encoding.Store(&e)
+	return cmp.Or(r.table.check(ctx), err)
+}
+
 // relayBatch claims, sends and settles one batch. It returns nil if no row was due or ctx has ended. After an outage, it returns only
 // when the server takes creates again, so that the rows that have not been sent stay without a deadline.
 func (r *Relay) relayBatch(ctx context.Context, onlyRetries bool) *claim {
@@ -164,6 +184,9 @@ func (r *Relay) relayBatch(ctx context.Context, onlyRetries bool) *claim {
 	}
 	sendCtx, stopSending := withGrace(ctx, r.config.ClaimTimeout/2)
 	defer stopSending()
+	if !r.persist(sendCtx, "cannot decode rows", func(ctx context.Context) error { return r.table.decodeClaim(ctx, c) }) {
+		return c // the claim expires
+	}
 	failure := send(sendCtx, r.client, c.rows)
 	r.settle(ctx, c)
 	if failure != nil && ctx.Err() == nil {
@@ -187,7 +210,7 @@ func (r *Relay) claim(ctx context.Context, onlyRetries bool) (*claim, error) {
 	}
 	ctx, cancel := withGrace(ctx, stepTimeout) // a commit that is interrupted could leave the rows claimed
 	defer cancel()
-	c, err := r.table.claim(ctx, claimOptions{r.config.ClaimTimeout, clock.GetTime().AsTime().Add(sendWindow), onlyRetries})
+	c, err := r.table.claim(ctx, claimOptions{r.config.ClaimTimeout, clock.GetTime().AsTime().Add(sendWindow), onlyRetries, *r.encoding.Load()})
 	if err != nil || len(c.rows)+len(c.sequences) == 0 {
 		return nil, err
 	}

@@ -497,3 +497,17 @@ func TestMetricsReportLagAndParkedAndRelayedRows(t *testing.T) {
 		}
 	})
 }
+
+func TestRowsOfEmptyStepsAreParkedWithoutBeingSent(t *testing.T) {
+	onEachDatabase(t, func(f *fixture) {
+		for range 4 {
+			f.insert(`{"steps":[{}` + strings.Repeat(",{}", 1_300_000) + `]}`)
+		}
+		f.enqueue(named("valid"))
+		f.relay()
+		if reason := f.awaitRows(4, sqljobs.Parked)[0].Error; reason != "steps may have at most 100 entries" {
+			f.Errorf("the reason is %q", reason)
+		}
+		f.expectJobs("valid")
+	})
+}

@@ -1,23 +1,17 @@
 package sqljobs
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"strings"
 	"time"
-	"unicode/utf8"
 
-	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/internal/jobid"
 	"github.com/carillon-scheduler/carillon/internal/truncate"
-	"github.com/carillon-scheduler/carillon/internal/userinput"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -41,15 +35,15 @@ type outage struct {
 func send(ctx context.Context, c *client.Client, rows []*claimedRow) *outage {
 	var valid []*claimedRow
 	var items []*carillonv1.CreateJobRequest
-	blocked := map[string]bool{}
+	blocked := map[sequence]bool{}
 	for _, r := range rows {
 		item, err := r.request()
 		switch key := item.GetJob().GetSequenceKey(); {
 		case err != nil:
 			r.outcome = outcome{state: Parked, reason: reasonOf(err), clearsDeadline: r.ownsDeadline}
 		case key != "" && key != r.sequenceKey:
-			r.outcome, blocked[key] = r.unordered(key), true
-		case blocked[key]:
+			r.outcome, blocked[sequence{key, scopeOf(r.job)}] = r.unordered(key), true
+		case len(blocked) > 0 && blocked[sequence{key, scopeOf(r.job)}]:
 			r.outcome = r.postponed(errors.New("another row of its sequence was parked"))
 		default:
 			valid, items = append(valid, r), append(items, item)
@@ -64,29 +58,14 @@ func send(ctx context.Context, c *client.Client, rows []*claimedRow) *outage {
 	return nil
 }
 
-// request decodes a row as the REST API decodes a job.
+// request checks and decodes a row.
 func (r *claimedRow) request() (*carillonv1.CreateJobRequest, error) {
 	if err := cmp.Or(checkSize("job", r.size, maxBatchBytes), checkIdempotencyKey(r.key)); err != nil {
 		return nil, err
 	}
-	if !utf8.Valid(r.job) {
-		return nil, errors.New("job is not valid UTF-8")
-	}
-	if err := json.Unmarshal(r.job, new(json.RawMessage)); err != nil {
-		return nil, fmt.Errorf("job is not valid JSON: %w", err)
-	}
-	if bytes.TrimSpace(r.job)[0] != '{' {
-		return nil, errors.New("job must be a JSON object")
-	}
-	job := new(client.JobSpec)
-	document, invalid := userinput.Canonical(r.job, job.ProtoReflect().Descriptor())
-	if invalid != nil {
-		return nil, fmt.Errorf("job is malformed: %w", invalid)
-	}
-	if err := protojson.Unmarshal(document.JSON, job); err != nil {
-		// protojson randomizes the kind of space in its messages.
-		text := strings.TrimPrefix(strings.ReplaceAll(document.Relocate(err.Error()), "\u00a0", " "), "proto: ")
-		return nil, fmt.Errorf("job is malformed: %s", text)
+	job, err := decodeJob(r.job)
+	if err != nil {
+		return nil, err
 	}
 	return &carillonv1.CreateJobRequest{Job: job, IdempotencyKey: r.key, CreateBefore: timestamppb.New(time.UnixMilli(r.createBefore))}, nil
 }

@@ -3,6 +3,8 @@ package sqljobs
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -37,22 +39,58 @@ func (t table) check(ctx context.Context) error {
 	return nil
 }
 
-// transact calls f in a transaction, which it commits unless f fails.
-func (t table) transact(ctx context.Context, f func(*sql.Tx) error) error {
-	tx, err := t.db.BeginTx(ctx, &sql.TxOptions{Isolation: t.sql.Isolation})
+var errReadOnly = errors.New("the database is read-only, as a standby is; reconnecting until its address leads to the primary")
+
+// withConn calls f with a connection, which it closes if f fails. After a failover, the pool would otherwise keep its healthy
+// connections to a standby. SQLite's database may exist only in the connection, so it is reopened only if it is read-only.
+func (t table) withConn(ctx context.Context, f func(*sql.Conn) error) error {
+	conn, err := t.db.Conn(ctx)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = tx.Rollback() }()
-	if t.sql.Prelude != "" {
-		if _, err := tx.ExecContext(ctx, t.sql.Prelude); err != nil {
+	defer conn.Close()
+	if err = f(conn); err != nil && (t.sql != dialect.SQLite || strings.Contains(err.Error(), "readonly")) {
+		_ = conn.Raw(func(any) error { return driver.ErrBadConn })
+	}
+	return err
+}
+
+// queryPrimary evaluates an expression, and fails with errReadOnly on a server that takes no writes.
+func (t table) queryPrimary(ctx context.Context, expression string, dest any) error {
+	return t.withConn(ctx, func(conn *sql.Conn) error {
+		var isReadOnly bool
+		err := conn.QueryRowContext(ctx, "SELECT "+t.sql.IsReadOnly+", "+expression).Scan(&isReadOnly, dest)
+		if !isReadOnly {
 			return err
 		}
+		if t.sql == dialect.PostgreSQL { // a pool below database/sql, such as pgxpool, would keep the session
+			_, _ = conn.ExecContext(ctx, "SELECT pg_terminate_backend(pg_backend_pid())")
+		}
+		return errReadOnly
+	})
+}
+
+// sqlState returns the code of an error from PostgreSQL, or "".
+func sqlState(err error) string {
+	var coded interface{ SQLState() string }
+	if errors.As(err, &coded) {
+		return coded.SQLState()
 	}
-	if err := f(tx); err != nil {
-		return err
-	}
-	return tx.Commit()
+	return ""
+}
+
+// transact calls f in a transaction, which it commits unless f fails.
+func (t table) transact(ctx context.Context, f func(*sql.Tx) error) error {
+	return t.withConn(ctx, func(conn *sql.Conn) error {
+		return transact(ctx, conn, &sql.TxOptions{Isolation: t.sql.Isolation}, func(tx *sql.Tx) error {
+			if t.sql.Prelude != "" {
+				if _, err := tx.ExecContext(ctx, t.sql.Prelude); err != nil {
+					return err
+				}
+			}
+			return f(tx)
+		})
+	})
 }
 
 // query calls scan for each row of a query's result.

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"crypto/rand"
 	"database/sql"
 
 	"github.com/carillon-scheduler/carillon/client"
@@ -17,7 +16,7 @@ type order struct {
 var jobs = sqljobs.New(sqljobs.PostgreSQL).Strict() // or MySQL, SQLite
 
 func placeOrder(ctx context.Context, db *sql.DB, o order) error {
-	job, err := invoice.Job(o, client.Job{Retry: retry, IdempotencyKey: rand.Text()})
+	job, err := invoice.Job(o, client.Job{Retry: retry})
 	if err != nil {
 		return err
 	}

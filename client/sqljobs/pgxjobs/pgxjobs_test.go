@@ -4,6 +4,8 @@ package pgxjobs_test
 
 import (
 	"errors"
+	"log"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -48,6 +50,24 @@ func count(t *testing.T, pool *pgxpool.Pool, table string) (n int) {
 	return n
 }
 
+// relayAll runs a relay on relayPool until the outbox is empty.
+func relayAll(t *testing.T, relayPool, pool *pgxpool.Pool, server *clienttest.Server) {
+	relay := sqljobs.New(sqljobs.PostgreSQL).NewRelay(stdlib.OpenDBFromPool(relayPool), server.Client(), sqljobs.RelayConfig{})
+	var running sync.WaitGroup
+	t.Cleanup(running.Wait)
+	running.Go(func() {
+		if err := relay.Run(t.Context()); err != nil {
+			t.Error(err)
+		}
+	})
+	for deadline := time.Now().Add(time.Minute); count(t, pool, "carillon_outbox") > 0; {
+		if time.Now().After(deadline) {
+			t.Fatal("the rows were not relayed")
+		}
+		time.Sleep(10 * time.Millisecond)
+	}
+}
+
 func TestOnlyCommittedJobsAreRelayed(t *testing.T) {
 	ctx, pool, server, rollback := t.Context(), newPool(t), clienttest.Start(t), errors.New("roll back")
 	for _, outcome := range []error{rollback, nil} {
@@ -61,17 +81,7 @@ func TestOnlyCommittedJobsAreRelayed(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	relay := sqljobs.New(sqljobs.PostgreSQL).NewRelay(stdlib.OpenDBFromPool(pool), server.Client(), sqljobs.RelayConfig{})
-	var running sync.WaitGroup
-	t.Cleanup(running.Wait)
-	running.Go(func() {
-		if err := relay.Run(ctx); err != nil {
-			t.Error(err)
-		}
-	})
-	for deadline := time.Now().Add(time.Minute); count(t, pool, "carillon_outbox") > 0 && time.Now().Before(deadline); {
-		time.Sleep(10 * time.Millisecond)
-	}
+	relayAll(t, pool, pool, server)
 	jobs := 0
 	for _, err := range server.Client().ListJobs(ctx, &carillonv1.ListJobsRequest{}) {
 		must(t, err)
@@ -115,4 +125,49 @@ func TestEffectsCommitOnceUntilTheyArePruned(t *testing.T) {
 	if n, err := pgxjobs.PruneOnce(ctx, pool, 100*24*time.Hour); n != 1 || err != nil {
 		t.Errorf("pruned %d records: %v", n, err)
 	}
+}
+
+func TestEnqueueWarnsOnlyOutsideATransaction(t *testing.T) {
+	ctx, pool := t.Context(), newPool(t)
+	var logged strings.Builder
+	defer log.SetOutput(log.Writer())
+	log.SetOutput(&logged)
+	conn, err := pool.Acquire(ctx)
+	must(t, err)
+	defer conn.Release()
+	must(t, pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
+		return errors.Join(pgxjobs.Enqueue(ctx, tx, client.Job{}), pgxjobs.Enqueue(ctx, conn, client.Job{}), pgxjobs.Enqueue(ctx, conn.Conn(), client.Job{}))
+	}))
+	if logged.Len() > 0 {
+		t.Errorf("inside a transaction: %s", &logged)
+	}
+	pgxjobs.ForgetWarnings()
+	must(t, pgxjobs.Enqueue(ctx, pool, client.Job{}))
+	must(t, pgxjobs.Enqueue(ctx, conn, client.Job{}))
+	must(t, pgxjobs.Enqueue(ctx, conn.Conn(), client.Job{}))
+	if strings.Count(logged.String(), "outside a transaction") != 3 || count(t, pool, "carillon_outbox") != 6 {
+		t.Errorf("there are %d rows, and the log is: %s", count(t, pool, "carillon_outbox"), &logged)
+	}
+}
+
+func TestAStoreRefusesASecondOnce(t *testing.T) {
+	ctx, pool, e := t.Context(), newPool(t), &client.Execution{ID: "execution"}
+	store := pgxjobs.NewStore(pool)
+	enqueue := func(tx pgx.Tx) ([]byte, error) { return nil, store.Enqueue(ctx, tx, client.Job{}) }
+	_, err := store.Once(ctx, e, enqueue)
+	must(t, err)
+	if _, err := store.Once(ctx, e, enqueue); err == nil || count(t, pool, "carillon_outbox") != 1 {
+		t.Errorf("the second call returned %v, and there are %d rows", err, count(t, pool, "carillon_outbox"))
+	}
+}
+
+func TestARelayReplacesThePoolsReadOnlySessions(t *testing.T) {
+	ctx, pool := t.Context(), newPool(t)
+	must(t, pgxjobs.Enqueue(ctx, pool, client.Job{}))
+	stale, err := pgxpool.NewWithConfig(ctx, pool.Config())
+	must(t, err)
+	t.Cleanup(stale.Close)
+	_, err = stale.Exec(ctx, "SET default_transaction_read_only = on")
+	must(t, err)
+	relayAll(t, stale, pool, clienttest.Start(t))
 }

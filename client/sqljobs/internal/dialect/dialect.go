@@ -20,6 +20,8 @@ type SQL struct {
 	Schema []string
 	// Now is an expression for the database's time, and JobSize one for the length of the job column in bytes.
 	Now, JobSize string
+	// IsReadOnly is true on a standby.
+	IsReadOnly string
 
 	// Isolation is the level of the relay's transactions. At a stricter one, MySQL's gap locks would block producers.
 	Isolation sql.IsolationLevel
@@ -86,7 +88,7 @@ var PostgreSQL = &SQL{
   result     BYTEA,
   created_at BIGINT NOT NULL DEFAULT ` + postgresNow + `
 )`, onceIndex},
-	Now: postgresNow, JobSize: "octet_length(job)",
+	Now: postgresNow, JobSize: "octet_length(job)", IsReadOnly: "current_setting('transaction_read_only') = 'on'",
 	Isolation: sql.LevelReadCommitted, Prelude: "SET LOCAL enable_sort = off", LockRows: "FOR UPDATE SKIP LOCKED",
 	DueRows: "carillon_outbox", Update: "UPDATE carillon_outbox", Delete: "DELETE FROM carillon_outbox",
 	InsertOnce: insertOnce, PruneOnce: pruneOnce(postgresNow), numberedParameters: true,
@@ -117,7 +119,7 @@ var MySQL = &SQL{
   created_at BIGINT NOT NULL DEFAULT (` + mysqlNow + `),
   INDEX carillon_once_age (created_at)
 ) ENGINE = InnoDB`},
-	Now: mysqlNow, JobSize: "LENGTH(job)",
+	Now: mysqlNow, JobSize: "LENGTH(job)", IsReadOnly: "(@@read_only OR @@innodb_read_only)",
 	Isolation: sql.LevelReadCommitted, LockRows: "FOR UPDATE SKIP LOCKED",
 	DueRows:      "carillon_outbox FORCE INDEX (carillon_outbox_due)",
 	Update:       "UPDATE carillon_outbox FORCE INDEX (PRIMARY)",
@@ -148,7 +150,7 @@ var SQLite = &SQL{
   result     BLOB,
   created_at INTEGER NOT NULL DEFAULT (` + sqliteNow + `)
 )`, onceIndex},
-	Now: sqliteNow, JobSize: "length(CAST(job AS BLOB))",
+	Now: sqliteNow, JobSize: "length(CAST(job AS BLOB))", IsReadOnly: "FALSE",
 	Prelude: "DELETE FROM carillon_outbox WHERE id IS NULL",
 	DueRows: "carillon_outbox", Update: "UPDATE carillon_outbox", Delete: "DELETE FROM carillon_outbox",
 	InsertOnce: insertOnce, PruneOnce: pruneOnce(sqliteNow),

@@ -142,6 +142,20 @@ test("an unknown kind is retried until a worker knows it", async (t) => {
   assert.equal((await client.waitForJob(job.id)).attempts[0]!.error, `no handler is named "constructor" (the job's header "handler")`);
 });
 
+test("a job waits for a newer worker only if its validator refuses nothing but unknown keys", async (t) => {
+  const [zod, valibot, wrongType] = [{ code: "unrecognized_keys" }, { type: "strict_object", expected: "never" }, { code: "invalid_type" }];
+  const parse = (issues: unknown) => assert.fail(Object.assign(new Error("refused"), { issues }));
+  const newer = new Kind<object[]>("grown", { queue: "grown" });
+  const stopOlder = server.work({ queues: ["grown"], logger: quiet, waitForUpgradeMs: 3_600_000 }, route(new Kind("grown", { parse }).handle(() => {})));
+  const jobs = await Promise.all([[zod], [valibot], [zod, wrongType]].map((issues) => newer.enqueue(client, issues)));
+  await server.advance(1);
+  await stopOlder();
+  t.after(server.work({ queues: ["grown"] }, route(newer.handle(() => {}))));
+  await server.advance(600_000);
+  const outcomes = await Promise.allSettled(jobs.map((job) => job.result()));
+  assert.deepEqual(outcomes.map(({ status }) => status), ["fulfilled", "fulfilled", "rejected"]);
+});
+
 test("an oversized result succeeds, and is reported as truncated", async (t) => {
   const long = new Kind<number, string>("long", { queue: "long" });
   t.after(server.work({ queues: ["long"] }, route(long.handle((bytes) => "x".repeat(bytes - 2)))));

@@ -71,5 +71,5 @@ function replay(status: number): Duplex {
   const connection = new Duplex({ read() {}, write: (_chunk, _encoding, written) => written() });
   connection.push(`HTTP/1.1 ${status} Refused\r\nContent-Length: 0\r\nConnection: close\r\n\r\n`);
   connection.push(null);
-  return Object.assign(connection, { setTimeout: () => connection });
+  return Object.assign(connection, { readyState: "open", setTimeout: () => connection });
 }

@@ -80,8 +80,8 @@ test("calls follow the proxy variables", async (t) => {
   const { lookup } = dns;
   t.mock.method(dns, "lookup", (_: string, options: dns.LookupOptions, done: () => void) => lookup("127.0.0.1", options, done));
   let proxied: boolean;
-  const proxy = createServer((_, response) => {
-    proxied = true;
+  const proxy = createServer(({ url = "" }, response) => {
+    proxied = url.startsWith("http://");
     response.setHeader("Content-Type", "application/proto").end();
   });
   proxy.on("connect", (_, socket) => {

@@ -85,6 +85,10 @@ check-release: ## Run the long tests: fresh seeds, drills, full-size cases and t
 test-databases: ## Test the outbox and Once on PostgreSQL and MySQL (needs initdb, postgres and mysqld)
 	$(GO_TEST) -tags databases ./client/sqljobs/...
 
+.PHONY: test-examples
+test-examples: test-binary build-example-node ## Run the four examples against PostgreSQL (needs Node.js and the Python examples' requirements)
+	$(GO_TEST) -tags examples ./integration/examples
+
 test-s3: test-binary ## Test backups against a local MinIO server (needs minio)
 	$(GO_TEST) -tags s3 -run '^TestS3$$' ./cli
 	CARILLON_TEST_ARCHIVE=s3 $(GO_TEST) -run '^TestArchive' ./integration
@@ -151,7 +155,7 @@ soak: build ## Run recurring jobs for an hour while their history expires every 
 	./carillon bench soak
 
 # These tags only add test files.
-TEST_TAGS = compat,upgrade,s3,deploy,netns,nginx,kubernetes,databases,sdks,applications
+TEST_TAGS = compat,upgrade,s3,deploy,netns,nginx,kubernetes,databases,sdks,applications,examples
 lint: ## Run gofmt, go vet, staticcheck and buf lint
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { echo 'gofmt needed:'; gofmt -l $$(git ls-files '*.go'); exit 1; }
 	$(FAST_GO) vet -tags $(TEST_TAGS) ./...
@@ -241,4 +245,4 @@ test-console: build integration/console/node_modules ## Lint the console's scrip
 	cd integration/console && npm run --silent lint && npm run --silent test
 
 clean: ## Remove all build output
-	rm -rf carillon bin dist typescript/LICENSE typescript/*.tgz typescript/dist typescript/src/gen typescript/node_modules integration/console/node_modules integration/console/results
+	rm -rf carillon bin dist typescript/LICENSE typescript/*.tgz typescript/dist typescript/src/gen typescript/node_modules integration/console/node_modules integration/console/results examples/node/node_modules examples/node/dist

@@ -185,11 +185,24 @@ async def test_once_refuses_a_transaction_that_may_never_commit(db):
     assert outbox_size(db) == 0
 
 
+@scenario(lib.Session, lib.AsyncSession)
+async def test_a_session_that_has_only_read_gets_advice_that_works(db):
+    await db.sql(db.target, "SELECT 1")
+    with pytest.raises(RuntimeError, match=r"even a read.*inside `with session.begin\(\)`"):
+        await db.once(db.effect("refused"))
+    if ending := db.target.rollback():
+        await ending
+    async with db.block():
+        await db.sql(db.target, "SELECT 1")
+        await db.once(db.effect("joined"))
+    assert effects(db) == ["joined"]
+
+
 @scenario(lib.Psycopg, lib.AsyncPsycopg)
 async def test_once_refuses_a_block_that_is_only_a_savepoint(db):
     await db.sql(db.target, "SELECT 1")
     async with db.block():
-        with pytest.raises(RuntimeError, match="has one open"):
+        with pytest.raises(RuntimeError, match=r"has one open.*in autocommit mode"):
             await db.once(db.effect("lost"))
 
 

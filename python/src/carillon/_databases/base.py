@@ -73,7 +73,8 @@ def values_of(row: Any) -> Sequence[Any] | None:
 
 def cannot_join(block: str = "") -> RuntimeError:
     """Returns the error for an open transaction, in which an effect would be lost unless the application remembers to commit."""
-    advice = f", or begin it with {block}" if block else ""
+    advice = f", or put them and once inside {block}" if block else ""
     return RuntimeError(
-        f"once needs a transaction that is sure to commit, but the connection has one open; commit or roll back first{advice}"
+        "once needs a transaction that is sure to commit, but the connection has one open, which even a read can begin; "
+        f"commit or roll back first, or move the earlier queries into the function of once{advice}"
     )

@@ -140,6 +140,7 @@ class _SQLite(_Driver):
 
 class _Psycopg(_Driver):
     dialect = "postgresql"
+    _joinable_block = "`with connection.transaction()` in autocommit mode"
 
     def autocommits(self) -> bool:
         return self._unwrapped.autocommit and not self._in_transaction()
@@ -152,7 +153,7 @@ class _Psycopg(_Driver):
 
     def _begin_statement(self) -> str | None:
         if self._in_transaction():
-            raise cannot_join()
+            raise cannot_join(self._joinable_block)
         return "BEGIN" if self._unwrapped.autocommit else None
 
     @contextmanager
@@ -163,6 +164,7 @@ class _Psycopg(_Driver):
 
 
 class _Psycopg2(_Psycopg):
+    _joinable_block = ""
     _strict_once = True
     _strict_enqueue = False
 

@@ -6,10 +6,11 @@ import json
 import sys
 import uuid
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import date, datetime, timedelta
 from decimal import Decimal
 from typing import Any, Generic, Literal, TypedDict, TypeVar
+from unittest.mock import ANY
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
@@ -91,6 +92,23 @@ class Login(pydantic.BaseModel):
     password: pydantic.SecretStr
 
 
+class Tax(pydantic.BaseModel, use_enum_values=True):
+    """pydantic converts none of these defaults."""
+
+    rate: float = 0
+    bands: list[float] = [1]
+    color: Color = Color.RED
+
+
+class Basket(pydantic.BaseModel):
+    taxes: dict[str, Tax] = pydantic.Field({}, alias="Taxes")
+    charge: Charge | None = pydantic.Field(None, validation_alias=pydantic.AliasChoices("fee", pydantic.AliasPath("fees", 0)))
+
+
+class Open(pydantic.BaseModel, extra="allow"):
+    pass
+
+
 def task_for(hint):
     def function(x: hint) -> hint: ...
 
@@ -135,6 +153,8 @@ def test_a_declared_value_arrives_unchanged(hint, value, caplog):
         (str | None, ID, f'"{ID}"'),
         (UUID, str(ID), f'"{ID}"'),
         (Charge, {"cents": 5}, '{"cents":5}'),
+        (Doubled, {"cents": 5}, '{"cents":5}'),
+        (Tax, Tax(), '{"rate":0.0,"bands":[1.0],"color":"red"}'),
         (dict[str, int], Charge(5), '{"cents":5}'),
         (datetime, datetime(2026, 10, 25, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Berlin")), '"2026-10-25T02:30:00+01:00"'),
         (timedelta, timedelta(seconds=90.5), '"PT90.5S"'),
@@ -154,15 +174,14 @@ def test_a_value_that_becomes_the_declared_type_keeps_its_bytes(hint, value, tex
         (Box[Charge | Refund], Box(Refund(5)), "x.item is Refund"),
         (Entry, {"event": Refund(5)}, "x['event'] is Refund"),
         (Charge, Refund(5), "x is Refund"),
-        (Charge | None, Tip(5), "x is Tip"),
-        (Charge | dict, Charge(5), "would arrive as dict"),
+        (Charge | Tip, Tip(5), "x is Tip"),
+        (Refund | Charge, Tip(5), "would arrive as Refund"),
+        (tuple[str | UUID, Charge | Refund], (ID, Refund(5)), "x[1] is Refund"),
+        (Invoice | dict, Invoice(dueOn=DAY), "would arrive as dict"),
+        (str | timedelta, timedelta(1), "x is timedelta"),
         (Charge | dict[str, int], {"cents": 5}, "x is dict"),
-        (str | UUID, ID, "x is UUID, but would arrive as str"),
-        (list[str] | list[UUID], [ID], "x[0] is UUID"),
-        (str | Color, Color.RED, "x is Color"),
         (Color | Alarm, Alarm.RED, "x is Alarm"),
         (datetime | date, DAY, "x is date"),
-        (dict[int | str, int], {1: 1}, "a key of x is int"),
         (dict, {1: 1, "1": 2}, "keys must also differ"),
         (float, 2**53 + 1, "x is int"),
         (Doubled, Doubled(1), "x.cents would arrive with another value"),
@@ -190,11 +209,19 @@ def test_a_value_that_would_change_is_refused(hint, value, message):
         (dict, {1: 2}, "a key of x is int"),
         (Box, Box(DAY), "x.item is date"),
         (Stamped, Stamped(), "init=False"),
+        (str | UUID, ID, "x is UUID, but would arrive as str"),
+        (list[str] | list[UUID], [ID], "x[0] is UUID"),
+        (str | Color, Color.RED, "x is Color"),
+        (list[int] | tuple[int, ...], (1,), "x is tuple"),
+        (Charge | dict, Charge(5), "would arrive as dict"),
+        (dict[int | str, int], {1: 1}, "a key of x is int"),
+        (Charge | None, Tip(5), "x is Tip, but would arrive as Charge"),
+        (Charge | Refund, Tip(5), "x is Tip, but would arrive as Charge"),
     ],
 )
-def test_an_undeclared_value_is_sent_with_one_warning(hint, value, message, caplog):
+def test_a_value_that_arrives_in_its_json_form_or_as_its_base_class_warns_once(hint, value, message, caplog):
     task = task_for(hint)
-    assert task.job(value) == task.job(value)
+    assert task.job(value) == task.job(value) == replace(task.app.job(task.name, {"x": value}), result_type=ANY)
     assert caplog.text.count(message) == 1
 
 
@@ -222,6 +249,38 @@ def test_a_result_is_refused_only_if_it_would_be_read_as_another_value(caplog):
     assert task_for(int)._signature.encode_result("a") == b'"a"'
     assert task_for(str | date)._signature.encode_result(DAY) == b'"2026-01-01"'
     assert "the result is date" in caplog.text
+
+
+def test_no_error_of_a_result_fails_the_finished_task():
+    class Incomparable:
+        def __eq__(self, other):
+            raise RuntimeError
+
+    stamped, box = Stamped(), Box(1)
+    stamped.id = Incomparable()
+    assert task_for(Stamped)._signature.encode_result(stamped) == b"{}"
+    del box.item
+    with pytest.raises(TypeError, match="AttributeError"):
+        task_for(Box)._signature.encode_result(box)
+
+
+@pytest.mark.parametrize(
+    ("hint", "value", "ignored"),
+    [
+        (Tax | None, {"rate": 1, "new": 1}, "x.new"),
+        (list[Basket], [{"Taxes": {"a": {"new": 1}}}], "x[0].Taxes['a'].new"),
+        (Box[pydantic.RootModel[list[Tax]]], {"item": [{"new": 1}]}, "x.item[0].new"),
+        (Basket, {"fee": {"cents": 1, "new": 1}}, "x.fee.new"),
+        (Basket, {"Taxes": {"a": {"rate": 1}}, "fees": [{"cents": 1}]}, None),
+        (Open, {"new": 1}, None),
+    ],
+)
+def test_a_field_that_a_model_ignores_is_logged_once(hint, value, ignored, caplog):
+    for decode, payload in ((task_for(hint)._signature.decode, {"x": value}), (task_for(hint)._signature.decode_step, value)):
+        caplog.clear()
+        for _ in range(2):
+            decode(json.dumps(payload).encode())
+        assert [f"{ignored} is ignored" in message for message in caplog.messages] == ([True] if ignored else [])
 
 
 def test_a_step_warns_of_a_payload_that_fits_several_classes(caplog):

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 
 from ._hints import field_hints, is_model, is_union, origin_of, resolve
 from ._values import SCALARS, convert, encode, parse, union_members
+from ._wire import MAX_RESULT
 
 log = logging.getLogger("carillon")
 
@@ -27,8 +28,8 @@ _UNDECLARED_ADVICE = "annotate it with a type that its module has at run time, n
 class _Severity(enum.IntEnum):
     CONVERTED = 0
     """It becomes the declared type, as a tuple does for list[int]."""
-    UNDECLARED = 1
-    """No annotation can restore it. Programs may rely on its JSON form."""
+    SIMPLIFIED = 1
+    """It arrives in its JSON form, or as its declared base class. Programs may rely on that."""
     CHANGED = 2
 
 
@@ -39,6 +40,15 @@ class _Difference(NamedTuple):
     received: Any
     advice: str = "declare its exact type, or pass a value that JSON preserves"
 
+    def is_json_form(self) -> bool:
+        return type(self.received) in (*SCALARS, list, dict) and type(self.received) is not type(self.sent)
+
+    def in_union(self) -> _Difference:
+        """Returns the difference for a value that another member of its union would have preserved."""
+        if self.is_json_form() and not _must_be_restored(self.sent):
+            return self._replace(severity=max(self.severity, _Severity.SIMPLIFIED), advice="its union allows both; declare one type")
+        return self._replace(severity=_Severity.CHANGED, advice=UNION_ADVICE)
+
     def summary(self) -> str:
         """Names only types, because values may be secret."""
         sent, received = type(self.sent).__name__, type(self.received).__name__
@@ -47,13 +57,12 @@ class _Difference(NamedTuple):
 
 
 def check(sent: Any, received: Any, hint: Any, path: str, owner: str, *, allow_json_form: bool = False) -> None:
-    """Raises TypeError if a value would change, and warns if it only lacks an annotation."""
+    """Raises TypeError if a value would change, and warns if it would only be simplified."""
     difference = _compare(sent, received, hint, path)
     if not difference or difference.severity is _Severity.CONVERTED:
         return
-    is_json_form = type(difference.received) in (*SCALARS, list, dict) and type(difference.received) is not type(difference.sent)
     message = f"{difference.path} {difference.summary()}"
-    if difference.severity is _Severity.CHANGED and not (allow_json_form and is_json_form):
+    if difference.severity is _Severity.CHANGED and not (allow_json_form and difference.is_json_form()):
         raise TypeError(message)
     warn_once(owner, path, message)
 
@@ -64,8 +73,13 @@ def encode_result(value: object, hint: Any, owner: str) -> bytes:
     The work is done by now, so this refuses less than an enqueue does: another reader may need only the JSON form.
     """
     name = f"the result of {owner}"
-    data = encode(value, name)
-    if value is None or (type(value) in SCALARS and (hint is Any or hint is type(value))):
+    try:
+        data = encode(value, name)
+    except TypeError:
+        raise
+    except Exception as error:  # Reading a value can run its code, as with an ORM's lazy attributes.
+        raise TypeError(f"cannot write {name} as JSON: {error!r}") from error
+    if value is None or len(data) > MAX_RESULT or (type(value) in SCALARS and (hint is Any or hint is type(value))):
         return data
     try:
         received = convert(parse(data, name), hint, name)
@@ -115,16 +129,22 @@ def _compare_union(sent: Any, received: Any, hint: Any, path: str) -> _Differenc
     if (difference := _compare(sent, received, chosen, path)) and resolve(chosen) is not Any:
         for member, value in candidates:
             if (type(value) is type(sent) is not type(received)) or not _compare(sent, value, member, path):
-                return difference._replace(severity=_Severity.CHANGED, advice=UNION_ADVICE)
+                return difference.in_union()
     return difference
+
+
+def _must_be_restored(value: Any) -> bool:
+    """No release has sent these in their JSON form, so no program relies on it."""
+    return isinstance(value, timedelta) or is_model(type(value))
 
 
 def _compare_types(sent: Any, received: Any, hint: Any, path: str) -> _Difference | None:
     if type(sent) is type(received):
         return None
     if hint is Any:
-        needs_annotation = isinstance(sent, timedelta) or is_model(type(sent))  # No release has sent these in their JSON form.
-        return _Difference(_Severity.CHANGED if needs_annotation else _Severity.UNDECLARED, path, sent, received, _UNDECLARED_ADVICE)
+        return _Difference(_Severity.CHANGED if _must_be_restored(sent) else _Severity.SIMPLIFIED, path, sent, received, _UNDECLARED_ADVICE)
+    if dataclasses.is_dataclass(received) and isinstance(sent, type(received)):
+        return _Difference(_Severity.SIMPLIFIED, path, sent, received)
     other_class = all(
         isinstance(value, enum.Enum) or dataclasses.is_dataclass(value) or is_model(type(value)) for value in (sent, received)
     )
@@ -147,9 +167,12 @@ def _compare_contents(sent: Any, received: Any, hint: Any, path: str) -> Iterato
 
 
 def _compare_models(sent: Any, received: Any, path: str) -> Iterator[_Difference]:
-    """A model has already converted its fields, so any difference is a change."""
+    """A model has already converted its fields, except for defaults such as 0 for a float, so any other difference is a change."""
     for name in (*type(sent).model_fields, "model_extra"):
-        if difference := _compare(getattr(sent, name, None), getattr(received, name, None), Any, f"{path}.{name}"):
+        before, after = getattr(sent, name, None), getattr(received, name, None)
+        difference = _compare(before, after, Any, f"{path}.{name}")
+        is_default = name != "model_extra" and name not in sent.model_fields_set
+        if difference and not ((is_default or type(difference.sent) is int) and _equal(before, after)):
             yield difference._replace(severity=_Severity.CHANGED, advice=f"{type(sent).__name__} does not restore it from its own JSON")
 
 
@@ -158,11 +181,14 @@ def _compare_fields(sent: Any, received: Any, hint: Any, path: str) -> Iterator[
     hints, before, after = field_hints(hint), _fields(sent), _fields(received)
     for name, value in before.items():
         if name in after:
-            yield _compare(value, after[name], hints.get(name, Any), f"{path}.{name}")
+            field_hint = hints.get(name, Any)
+            # A dict has not been through __post_init__, whose changes are part of becoming the declared type.
+            arrived = convert(_json_form(value), field_hint, path) if isinstance(sent, dict) else after[name]
+            yield _compare(value, arrived, field_hint, f"{path}.{name}")
     for field in dataclasses.fields(sent) if type(sent) is type(received) else ():
         values = getattr(sent, field.name, None), getattr(received, field.name, None)
         if not field.init and field.compare and not _equal(*values):
-            yield _Difference(_Severity.UNDECLARED, f"{path}.{field.name}", *values, "a field with init=False is not sent")
+            yield _Difference(_Severity.SIMPLIFIED, f"{path}.{field.name}", *values, "a field with init=False is not sent")
 
 
 def _fields(value: Any) -> dict[str, Any]:
@@ -180,7 +206,7 @@ def _compare_dicts(sent: dict[Any, Any], received: dict[Any, Any], hint: Any, pa
     for key, new_key in zip(sent, received, strict=True):
         difference = _compare(key, new_key, key_hint, f"a key of {path}")
         if difference and type(key) in typing.get_args(resolve(key_hint)):  # Every key is a string, even for int | str.
-            difference = difference._replace(severity=_Severity.CHANGED, advice=UNION_ADVICE)
+            difference = difference.in_union()
         yield difference
         yield _compare(sent[key], received[new_key], fields.get(key, item_hint), f"{path}[{key!r}]")
 
@@ -204,7 +230,7 @@ def _equal(sent: Any, received: Any) -> bool:
         return True
     try:
         return bool(sent == received)
-    except (ValueError, TypeError):  # such as an array
+    except Exception:  # such as an array or a tensor
         return False
 
 

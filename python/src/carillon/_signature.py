@@ -6,7 +6,7 @@ import reprlib
 from collections.abc import Callable
 from typing import Any
 
-from . import _round_trip
+from . import _ignored_fields, _round_trip
 from ._hints import hints_of, is_union, resolve, signature_of
 from ._values import SCALARS, UnknownArgument, convert, encode, parse
 
@@ -63,6 +63,11 @@ class Signature:
     def _argument_hint(self, key: str) -> Any:
         return self.hint(key if key in self._signature.parameters else self._variadic)
 
+    def _convert(self, key: str, plain: Any) -> Any:
+        value = convert(plain, self._argument_hint(key), key)
+        _ignored_fields.warn(plain, value, key, f"task {self._name}")
+        return value
+
     def _sole_parameter(self) -> str | None:
         parameters = list(self._signature.parameters.values())
         return parameters[0].name if len(parameters) == 1 and parameters[0].kind is parameters[0].POSITIONAL_OR_KEYWORD else None
@@ -79,7 +84,7 @@ class Signature:
             if not self._variadic and (unknown := arguments.keys() - named.keys()):
                 raise UnknownArgument(f"got an unexpected keyword argument {min(unknown)!r}")
             self._signature.bind(**arguments)
-            return {key: convert(value, self._argument_hint(key), key) for key, value in arguments.items()}
+            return {key: self._convert(key, value) for key, value in arguments.items()}
         except (TypeError, RecursionError) as error:
             raise self._unfit(error) from None
 
@@ -108,7 +113,7 @@ class Signature:
         value = None
         try:
             value = parse(payload, "the payload")
-            return {first.name: convert(value, self.hint(first.name), first.name)}
+            return {first.name: self._convert(first.name, value)}
         except (TypeError, RecursionError) as error:
             if isinstance(value, dict) and first.name in value:
                 advice = f"a step's sole parameter receives the whole payload, unless it is declared as (*, {first.name})"

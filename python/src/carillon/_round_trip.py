@@ -45,7 +45,8 @@ class _Difference(NamedTuple):
 
     def in_union(self) -> _Difference:
         """Returns the difference for a value that another member of its union would have preserved."""
-        if self.is_json_form() and not _must_be_restored(self.sent):
+        keeps_items = _are_arrays(self.sent, self.received) and len(self.sent) == len(self.received)
+        if keeps_items or (self.is_json_form() and not _must_be_restored(self.sent)):
             return self._replace(severity=max(self.severity, _Severity.SIMPLIFIED), advice="its union allows both; declare one type")
         return self._replace(severity=_Severity.CHANGED, advice=UNION_ADVICE)
 
@@ -133,6 +134,10 @@ def _compare_union(sent: Any, received: Any, hint: Any, path: str) -> _Differenc
     return difference
 
 
+def _are_arrays(*values: Any) -> bool:
+    return all(isinstance(value, list | tuple | set | frozenset) for value in values)
+
+
 def _must_be_restored(value: Any) -> bool:
     """No release has sent these in their JSON form, so no program relies on it."""
     return isinstance(value, timedelta) or is_model(type(value))
@@ -160,7 +165,7 @@ def _compare_contents(sent: Any, received: Any, hint: Any, path: str) -> Iterato
         yield from _compare_fields(sent, received, hint, path)
     elif isinstance(sent, dict) and isinstance(received, dict):
         yield from _compare_dicts(sent, received, hint, path)
-    elif all(isinstance(value, list | tuple | set | frozenset) for value in (sent, received)):
+    elif _are_arrays(sent, received):
         yield from _compare_items(sent, received, hint, path)
     elif type(sent) is type(received) and not _equal(sent, received):
         yield _Difference(_Severity.CHANGED, path, sent, received)

@@ -16,7 +16,7 @@ import (
 // featureJobs is the number of jobs of each kind in a round. There are several so that they land on leaders of both versions.
 const featureJobs = 8
 
-// A featureUser uses the features of level 2 in rounds. Each round has its own queue, and begins at one stage of an upgrade and ends
+// A featureUser uses the features of levels 2 and 3 in rounds. Each round has its own queue, and begins at one stage of an upgrade and ends
 // at the next.
 type featureUser struct {
 	t      *testing.T
@@ -25,6 +25,8 @@ type featureUser struct {
 	round  int
 	// hung are the executions whose worker never reports.
 	hung []string
+	// running has the leases of the first job of each sequence, and of the first step of each workflow.
+	running []*carillonv1.Lease
 }
 
 // useJobFeatures begins the first round.
@@ -48,11 +50,13 @@ func (u *featureUser) endRound() {
 	u.createKeyed(carillonv1.CreateOutcome_CREATE_OUTCOME_EXISTS, carillonv1.CreateOutcome_CREATE_OUTCOME_REPLACED)
 	u.retryTimedOut()
 	u.removeByFilter()
+	u.finishOrdered()
 	u.round++
 }
 
 func (u *featureUser) beginRound() {
 	u.createKeyed(carillonv1.CreateOutcome_CREATE_OUTCOME_CREATED, carillonv1.CreateOutcome_CREATE_OUTCOME_CREATED)
+	u.startOrdered()
 	u.hung = nil
 	for range featureJobs {
 		_, err := u.client.Create(u.t.Context(), client.Job{
@@ -61,6 +65,69 @@ func (u *featureUser) beginRound() {
 		})
 		u.check(err)
 		u.hung = append(u.hung, u.fleet.nodes[0].claimOne("hung", u.queue()).GetExecutionId())
+	}
+}
+
+const orderedQueue = "ordered"
+
+// startOrdered creates sequences and workflows of two parts, and leaves each first part running with a line in its log.
+func (u *featureUser) startOrdered() {
+	for i := range featureJobs {
+		key := fmt.Sprint("sequence-", i)
+		for _, job := range []client.Job{
+			{SequenceKey: key, Payload: []byte("first")},
+			{SequenceKey: key, Payload: []byte("second")},
+			{Steps: []client.Step{{Name: "a", Payload: []byte("first")}, {Name: "b", After: []string{"a"}, PayloadFrom: []string{"a"}}}},
+		} {
+			job.Queue = orderedQueue
+			_, err := u.client.Create(u.t.Context(), job)
+			u.check(err)
+		}
+	}
+	u.running = nil
+	for range 2 * featureJobs {
+		lease := u.claimOrdered("first")
+		call(u.t, u.fleet.nodes[0].workers().HeartbeatExecution, &carillonv1.HeartbeatExecutionRequest{
+			Id: lease.ExecutionId, LeaseToken: lease.LeaseToken, Logs: []*carillonv1.LogLine{{Number: 1, Text: "started"}},
+		})
+		u.running = append(u.running, lease)
+	}
+}
+
+func (u *featureUser) finishOrdered() {
+	s := u.fleet.nodes[0]
+	s.nothing(orderedQueue)
+	for _, lease := range u.running {
+		s.complete(succeeded(lease, "w", "second"), succeededState)
+		s.complete(succeeded(u.claimOrdered("second"), "w", ""), succeededState)
+		logs, err := u.client.GetExecutionLogs(u.t.Context(), &carillonv1.GetExecutionLogsRequest{Id: lease.ExecutionId})
+		u.check(err)
+		if len(logs.Lines) != 1 || logs.Lines[0].Text != "started" {
+			u.t.Errorf("the log of %s is %v", lease.ExecutionId, logs.Lines)
+		}
+	}
+}
+
+func (u *featureUser) claimOrdered(payload string) *carillonv1.Lease {
+	lease := u.fleet.nodes[0].claimForAnHour("w", orderedQueue)
+	if string(lease.Payload) != payload {
+		u.t.Errorf("%s has the payload %q, want %q", lease.ExecutionId, lease.Payload, payload)
+	}
+	return lease
+}
+
+// failForUpgrade fails last attempts with wait_for_upgrade, which every replica must ignore below level 4.
+func (u *featureUser) failForUpgrade(wantWait bool) {
+	for i := range featureJobs {
+		s, queue := u.fleet.nodes[i%len(u.fleet.nodes)], fmt.Sprint("unknown-task-", i)
+		_, err := u.client.Create(u.t.Context(), client.Job{Queue: queue, Retry: &client.RetryPolicy{MaxAttempts: 1}})
+		u.check(err)
+		report := failed(s.claimForAnHour("w", queue), "w", "unknown task")
+		report.GetFailed().WaitForUpgrade = durationpb.New(time.Hour)
+		state := call(u.t, s.workers().CompleteExecution, report).GetState()
+		if waits := state != carillonv1.ExecutionState_EXECUTION_STATE_DEAD; waits != wantWait {
+			u.t.Errorf("round %d: %s is %v after a failure with wait_for_upgrade", u.round, report.Id, state)
+		}
 	}
 }
 

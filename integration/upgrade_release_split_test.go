@@ -3,7 +3,6 @@
 package integration
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -12,24 +11,27 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/carillon-scheduler/carillon/client"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// requireSplitRefused checks that an upgraded node refuses to split while another node runs the release.
-func (s *server) requireSplitRefused() {
-	s.t.Helper()
-	c := (&fleet{t: s.t, nodes: []*server{s}}).failoverClient()
-	_, err := c.SplitShard(s.t.Context(), &carillonv1.SplitShardRequest{Shard: 1})
-	if !errors.Is(err, client.ErrFailedPrecondition) || !strings.Contains(err.Error(), "upgrade") {
-		s.t.Fatalf("a split during the upgrade: %v", err)
-	}
+// splitDuring splits a shard, calls work until that is done, and returns one of the children.
+func (f *fleet) splitDuring(shard uint32, work func()) (child uint32) {
+	c := f.failoverClient()
+	f.startSplit(c, shard)
+	var split *carillonv1.Split
+	await(f.t, fmt.Sprintf("shard %d is split", shard), func() bool {
+		work()
+		res, _ := c.GetSplit(f.t.Context(), &carillonv1.GetSplitRequest{})
+		split = res.GetSplit()
+		return split.GetShard() == shard && split.GetPhase() == carillonv1.SplitPhase_SPLIT_PHASE_DONE
+	})
+	return split.Children[1].Shard
 }
 
 // splitUnderReleasedClients splits shard 1 and then one of its children, while the released binary creates jobs, runs them and
 // follows their events.
 func (f *fleet) splitUnderReleasedClients(released string) {
-	s, c := f.nodes[0], f.failoverClient()
+	s := f.nodes[0]
 	command := func(args ...string) *exec.Cmd {
 		cmd := exec.Command(released, args...)
 		cmd.Env = append(os.Environ(), "CARILLON_ADDR="+s.addr, "CARILLON_TENANT=default")
@@ -48,20 +50,14 @@ func (f *fleet) splitUnderReleasedClients(released string) {
 
 	var created []string
 	create := func() {
-		id := fmt.Sprintf("released-%04d", len(created))
-		run("jobs", "create", "--id", id, "--queue", "released", "--in", "500ms")
-		created = append(created, id)
+		for range 8 {
+			id := fmt.Sprintf("released-%04d", len(created))
+			run("jobs", "create", "--id", id, "--queue", "released", "--in", "500ms")
+			created = append(created, id)
+		}
 	}
-	for _, shard := range []uint32{1, 6} {
-		f.startSplit(c, shard)
-		await(f.t, fmt.Sprintf("shard %d is split", shard), func() bool {
-			for range 8 {
-				create()
-			}
-			res, err := c.GetSplit(f.t.Context(), &carillonv1.GetSplitRequest{})
-			return err == nil && res.Split.GetPhase() == carillonv1.SplitPhase_SPLIT_PHASE_DONE
-		})
-	}
+	child := f.splitDuring(1, create)
+	f.splitDuring(child, create)
 
 	namesAll := func(out string) bool {
 		return !slices.ContainsFunc(created, func(id string) bool { return !strings.Contains(out, id) })

@@ -22,13 +22,15 @@ const releasedBinaryEnv = "CARILLON_RELEASED_BINARY"
 
 // Three nodes of the last release are upgraded one at a time while recurring jobs fire and a client submits one-shot jobs.
 // Every acknowledged job and every occurrence must complete exactly once, and the replicas must agree at every stage. The
-// features of level 2 are in use throughout. Two splits follow, with the released binary as a client.
+// released features, including splits and the archive, are in use throughout. Two splits follow, with the released binary as a client.
 func TestRollingUpgradeFromTheReleaseLosesNothing(t *testing.T) {
 	released := os.Getenv(releasedBinaryEnv)
 	if released == "" {
 		t.Fatalf("%s is not set: run make upgrade-test", releasedBinaryEnv)
 	}
 	f := newFleet(t, 3, "--shards", "4", "--raise-level-after", "2s")
+	site := newArchiveSite(t)
+	site.attach(f.nodes...)
 	for _, s := range f.nodes {
 		s.binary = released
 		s.launch()
@@ -51,9 +53,6 @@ func TestRollingUpgradeFromTheReleaseLosesNothing(t *testing.T) {
 		s.binary = ""
 		s.start()
 		d.awaitWhole(s)
-		if i < len(f.nodes)-1 {
-			s.requireSplitRefused()
-		}
 		// An upgraded node must also lead replicas of the release, not only follow them.
 		await(t, f.name(s)+" leads a shard", func() bool {
 			shard := s.status().GetShards()[i]
@@ -61,6 +60,10 @@ func TestRollingUpgradeFromTheReleaseLosesNothing(t *testing.T) {
 			_, _ = try(s.cluster().TransferLeader, &carillonv1.TransferLeaderRequest{Shards: []uint32{shard.GetId()}, To: f.name(s)})
 			return shard.GetEstablished() && shard.GetLeader() == f.name(s)
 		})
+		if i < len(f.nodes)-1 {
+			f.splitDuring(uint32(4-i), func() {})
+			features.failForUpgrade(false)
+		}
 		load.awaitMore()
 		features.endRound()
 		features.beginRound()
@@ -68,6 +71,7 @@ func TestRollingUpgradeFromTheReleaseLosesNothing(t *testing.T) {
 		t.Logf("%s is upgraded; %d jobs acknowledged so far", f.name(s), load.acknowledged.Load())
 	}
 	await(t, "every shard is at the newest level", func() bool { return f.levels() == fmt.Sprint(fsm.MaxLevel) })
+	features.failForUpgrade(true)
 	f.splitUnderReleasedClients(released)
 	features.endRound()
 	load.awaitMore()
@@ -81,6 +85,8 @@ func TestRollingUpgradeFromTheReleaseLosesNothing(t *testing.T) {
 		}
 		f.once(id)
 	}
+	f.nodes[0].awaitRecoveryPoint(time.Now())
+	recoveryCLI{server: f.nodes[0]}.must(site.command("verify")...)
 	t.Logf("checked %d acknowledged jobs, from level %s to %d", acknowledged, releasedLevel, fsm.MaxLevel)
 }
 

@@ -62,14 +62,11 @@ func TestARollingUpgrade(t *testing.T) {
 	if got := f.levels(); got != current {
 		t.Errorf("one node is behind, and shards are at levels %s", got)
 	}
-	if f.nodes[0].acceptsOrderedKeys() {
-		t.Error("clients may use ordered keys, although one node would derive other ids from them")
-	}
+	await(t, "clients may use ordered keys, which both versions know", f.nodes[0].acceptsOrderedKeys)
 	upgrade(f.nodes[1], previous) // it goes back
 	upgrade(f.nodes[1], next)
 	upgrade(f.nodes[2], next)
 	await(t, "every shard is at level "+higher, func() bool { return f.levels() == higher })
-	await(t, "clients may use ordered keys", f.nodes[0].acceptsOrderedKeys)
 	d.awaitFiring("three nodes are upgraded one after the other")
 
 	f.refusesToJoin(fmt.Sprintf("n%d", len(f.nodes)+1), "older than the cluster's")

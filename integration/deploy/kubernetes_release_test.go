@@ -8,6 +8,7 @@ import (
 	"crypto/sha256"
 	"crypto/tls"
 	"fmt"
+	"io"
 	"net/http"
 	"os"
 	"os/exec"
@@ -18,6 +19,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/testbinary"
 )
 
@@ -141,6 +143,20 @@ func (in *installation) awaitPods(n int) {
 		s := set.Status
 		return s.ObservedGeneration == set.Metadata.Generation && s.Replicas == n && s.UpdatedReplicas == n && s.AvailableReplicas == n &&
 			len(*in.endpoints.Load()) == n
+	})
+}
+
+// awaitNewestLevel waits until the shards of the first pod are at this version's state machine level.
+func (in *installation) awaitNewestLevel() {
+	in.t.Helper()
+	client := &http.Client{Transport: &http.Transport{TLSClientConfig: in.tls.Clone(), DisableKeepAlives: true}, Timeout: timeout}
+	req := must(http.NewRequest(http.MethodGet, "https://"+podIP("carillon-0")+port+"/metrics", nil))
+	req.Header.Set("Authorization", "Bearer "+string(must(os.ReadFile(in.dir+"/admin-token"))))
+	eventually(in.t, "the level has risen", func() bool {
+		res, err := client.Do(req)
+		check(in.t, err)
+		defer res.Body.Close()
+		return strings.Contains(string(must(io.ReadAll(res.Body))), fmt.Sprintf("\ncarillon_level %d\n", fsm.MaxLevel))
 	})
 }
 

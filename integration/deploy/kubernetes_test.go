@@ -184,15 +184,17 @@ func jobsBackUpRestoreAndRescue(t *testing.T, in *installation) {
 func theReleasedChartUpgradesAndStartsCold(_ *testing.T, in *installation) {
 	const asOwner = " --kube-as-user=owner" // who has no rights outside the namespace
 	in.run("kubectl create rolebinding owner --clusterrole=admin --user=owner")
-	in.run("helm install carillon RELEASED" + smallValues + ",image.tag=released")
+	in.run("helm install carillon RELEASED" + smallValues + ",image.tag=released,config.raise-level-after=1s")
 	in.awaitPods(3)
 	in.run("carillon jobs create --in 24h --id old")
+	in.run("carillon cluster split 1")
 	bringBack := takeDown(in, "carillon-0")
 	in.refuses(upgrade+asOwner, "carillon-0 is not ready")
 	bringBack()
 	in.awaitPods(3)
 	in.run(upgrade + asOwner + " --set image.tag=local")
 	in.awaitPods(3)
+	in.awaitNewestLevel()
 
 	stillRunning := in.keepRunning("carillon-0", "carillon-1", "carillon-2")
 	in.run(upgrade + " --set safeguards=policy")

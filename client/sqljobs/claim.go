@@ -47,6 +47,8 @@ type outcome struct {
 	clearsDeadline bool
 	// sequenceKey is stored in the row, unless it is empty.
 	sequenceKey string
+	// tag replaces the delay of a parked row that belongs to a sequence.
+	tag int64
 }
 
 // isLocked is the condition for rows that the claim has locked. Checking their state again could make the planner scan all pending rows.
@@ -197,6 +199,9 @@ func (t table) settle(ctx context.Context, c *claim) (relayed int64, err error) 
 	groups := map[outcome][]int64{}
 	for _, r := range c.rows {
 		o := c.encoding.storable(r.outcome)
+		if o.state == Parked && r.sequenceKey != "" && r.size <= maxBatchBytes {
+			o.tag = c.sequences[slices.IndexFunc(c.sequences, func(m member) bool { return m.id == r.id })].scope.tag()
+		}
 		groups[o] = append(groups[o], r.id)
 	}
 	isOurs := fmt.Sprint("claim = ", c.token)
@@ -205,7 +210,11 @@ func (t table) settle(ctx context.Context, c *claim) (relayed int64, err error) 
 			if o.state == "" {
 				relayed, err = t.change(ctx, tx, t.sql.Delete, ids, isOurs)
 			} else {
-				update := fmt.Sprintf("%s SET claim = NULL, state = ?, error = ?, next_try = %s + %d", t.sql.Update, t.sql.Now, o.delay.Milliseconds())
+				nextTry := fmt.Sprint(t.sql.Now, " + ", o.delay.Milliseconds())
+				if o.tag != 0 {
+					nextTry = fmt.Sprint(o.tag)
+				}
+				update := t.sql.Update + " SET claim = NULL, state = ?, error = ?, next_try = " + nextTry
 				if o.clearsDeadline {
 					update += ", create_before = NULL"
 				}

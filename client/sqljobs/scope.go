@@ -53,7 +53,7 @@ func (s scope) isKnown() bool { return s.tenant != 0 && s.queue != 0 }
 // blockers returns the scopes of the earlier rows for which a row of s must wait.
 func (s scope) blockers() []scope { return []scope{s, {tenant: s.tenant}, {queue: s.queue}, {}} }
 
-// tag returns the negative number that a waiting row stores in next_try. Relays share it, so its form must not change.
+// tag returns the negative number that a waiting or parked row stores in next_try. Relays share it, so its form must not change.
 func (s scope) tag() int64 { return ^(s.tenant<<hashBits | s.queue) }
 
 func scopeOfTag(tag int64) scope { return scope{^tag >> hashBits, ^tag & (1<<hashBits - 1)} }

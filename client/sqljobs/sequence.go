@@ -19,7 +19,7 @@ import (
 // sequence identifies the rows that are sent in order.
 //
 // Producers store only the key in a column, and the scope is inside the job, which SQL cannot parse if it is malformed. A waiting
-// row therefore keeps its scope's tag in next_try, so that a backlog's jobs are not read again. Usually all rows with a key have
+// or parked row therefore keeps its scope's tag in next_try, so that its job is not read again. Usually all rows with a key have
 // one scope, and the first of them decides everything with one index lookup.
 type sequence struct {
 	key   string
@@ -51,8 +51,8 @@ func (h heads) block(m member) bool {
 }
 
 const (
-	isTagged = "state = 'waiting' AND next_try < 0"
-	// tagOrID groups the waiting rows of a scope, and leaves every other row by itself.
+	isTagged = "state <> 'pending' AND next_try < 0"
+	// tagOrID groups the tagged rows of a scope, and leaves every other row by itself.
 	tagOrID = "CASE WHEN " + isTagged + " THEN next_try ELSE id END"
 )
 
@@ -78,7 +78,7 @@ func (t table) firstIDs(ctx context.Context, q querier, keys []any) ([]int64, er
 	return t.queryIDs(ctx, q, strings.Join(queries, " UNION ALL "), keys...)
 }
 
-// members returns the rows that meet a condition, but only the first of each sequence's waiting rows.
+// members returns the rows that meet a condition, but only the first of each sequence's tagged rows.
 func (t table) members(ctx context.Context, q querier, condition string, args ...any) (members []member, err error) {
 	var untagged []int64
 	query := "SELECT MIN(id), sequence_key, " + tagOrID + " FROM carillon_outbox WHERE sequence_key IS NOT NULL AND " + condition + " GROUP BY 2, 3"
@@ -100,16 +100,20 @@ func (t table) members(ctx context.Context, q querier, condition string, args ..
 	return append(members, others...), err
 }
 
-// readMembers finds the sequences of rows from their jobs, of which it holds one at a time.
+// readMembers finds the sequences of rows from their tags or else their jobs, of which it holds one at a time.
 func (t table) readMembers(ctx context.Context, q querier, ids []int64) (members []member, err error) {
-	query := fmt.Sprintf("SELECT id, COALESCE(sequence_key, ''), CASE WHEN %s <= %d THEN job ELSE SUBSTR(job, 1, %d) END FROM carillon_outbox WHERE ",
-		t.sql.JobSize, maxBatchBytes, maxListedJob)
+	query := fmt.Sprintf(`SELECT id, COALESCE(sequence_key, ''), %s,
+		CASE WHEN %s THEN NULL WHEN %s <= %d THEN job ELSE SUBSTR(job, 1, %d) END FROM carillon_outbox WHERE `,
+		tagOrID, isTagged, t.sql.JobSize, maxBatchBytes, maxListedJob)
 	for chunk := range slices.Chunk(ids, maxBatchRows) {
 		err := t.query(ctx, q, query+idIn(chunk), nil, func(rows *sql.Rows) error {
 			var m member
 			var job []byte
-			err := rows.Scan(&m.id, &m.key, &job)
-			m.scope = scopeOf(job)
+			var tag int64
+			err := rows.Scan(&m.id, &m.key, &tag, &job)
+			if m.scope = scopeOfTag(tag); tag == m.id {
+				m.scope = scopeOf(job)
+			}
 			members = append(members, m)
 			return err
 		})
@@ -187,7 +191,7 @@ func (t table) sweepSequences(ctx context.Context) error {
 
 // wakeHeads wakes the heads among the waiting rows that meet a condition.
 func (t table) wakeHeads(ctx context.Context, condition string, args ...any) error {
-	candidates, err := t.members(ctx, t.db, isTagged+" AND "+condition, args...)
+	candidates, err := t.members(ctx, t.db, "state = 'waiting' AND next_try < 0 AND "+condition, args...)
 	if err != nil {
 		return err
 	}

@@ -127,6 +127,9 @@ func (u *featureUser) failForUpgrade(wantWait bool) {
 		state := call(u.t, s.workers().CompleteExecution, report).GetState()
 		if waits := state != carillonv1.ExecutionState_EXECUTION_STATE_DEAD; waits != wantWait {
 			u.t.Errorf("round %d: %s is %v after a failure with wait_for_upgrade", u.round, report.Id, state)
+		} else if waits { // The drill ends only when nothing is left to run.
+			_, err := u.client.CancelExecutions(u.t.Context(), &carillonv1.CancelExecutionsRequest{Filter: &carillonv1.JobFilter{Queue: queue}})
+			u.check(err)
 		}
 	}
 }

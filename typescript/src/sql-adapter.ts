@@ -31,7 +31,7 @@ export function isSelect(sql: string): boolean {
 
 /** Converts a driver's response to the result of `runStatement`. It knows pg, Postgres.js, PGlite, mysql2 and libSQL. */
 export function rowsOrCount(dialect: Dialect, sql: string, response: unknown): unknown[] | number {
-  const result = (dialect === "mysql" && Array.isArray(response) ? response[0] : response) as Record<string, unknown>;
+  const result = ((dialect === "mysql" && Array.isArray(response) ? response[0] : response) ?? {}) as Record<string, unknown>;
   return isSelect(sql) ? ((result.rows ?? result) as unknown[]) : Number(result.rowCount ?? result.affectedRows ?? result.rowsAffected ?? result.count);
 }
 

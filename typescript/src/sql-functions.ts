@@ -1,5 +1,6 @@
 /** The asynchronous outbox and `once` of every database. ORMs are recognized and typed by their shape, so that none is imported. */
-import type { Execution } from "./execution.js";
+import { AsyncLocalStorage } from "node:async_hooks";
+import { NonRetryable, type Execution } from "./execution.js";
 import type { Dialect, SqlAdapter } from "./sql-adapter.js";
 import { inDialect, pruneStatement } from "./sql-dialects.js";
 import { drizzleAdapter, isDrizzle } from "./sql-drizzle.js";
@@ -48,6 +49,19 @@ function ormAdapter(db: object, dialect: Dialect): SqlAdapter | undefined {
   return undefined;
 }
 
+/** The calls of `once` from whose functions the current code was reached. */
+const enclosing = new AsyncLocalStorage<{ db: object; execution: Execution; key: string | undefined; isOpen: boolean }[]>();
+
+/** Makes a call of `once`, unless it would wait for ever for the record that an enclosing call has locked. */
+async function unlessNested(db: object, execution: Execution, key: string | undefined, once: () => Promise<unknown>): Promise<unknown> {
+  const outer = enclosing.getStore()?.filter((call) => call.isOpen) ?? [];
+  if (outer.some((call) => call.db === db && call.execution === execution && call.key === key)) {
+    throw new NonRetryable("once: a call inside the function of another needs its own key, or they wait for each other; use the outer transaction");
+  }
+  const call = { db, execution, key, isOpen: true };
+  return enclosing.run([...outer, call], once).finally(() => (call.isOpen = false));
+}
+
 /** Returns a database's functions. `driverAdapter` adapts the objects of its plain driver. */
 export function functionsFor(dialect: Dialect, driverAdapter: (db: object) => SqlAdapter | undefined) {
   function adapt(db: object): { adapter: SqlAdapter; isOrm: boolean } {
@@ -62,7 +76,8 @@ export function functionsFor(dialect: Dialect, driverAdapter: (db: object) => Sq
 
   const onceAs = (format: Format) => async (db: object, execution: Execution, run: (tx: unknown) => unknown, options?: OnceOptions) => {
     const { adapter, isOrm } = adapt(db);
-    return new OnceCall(dialect, format, execution, { ...options, strict: options?.strict ?? isOrm }).run(adapter, run);
+    const call = new OnceCall(dialect, format, execution, { ...options, strict: options?.strict ?? isOrm });
+    return unlessNested(db, execution, options?.key, () => call.run(adapter, run));
   };
 
   return {

@@ -34,10 +34,17 @@ function mysqlAdapter(db: object): SqlAdapter | undefined {
   if (!("query" in db || "getConnection" in db)) {
     return undefined;
   }
+  if (typeof Reflect.get(db, "promise") === "function") {
+    throw new TypeError("this connection or pool of mysql2 takes callbacks; pass the result of its promise()");
+  }
   return {
     inTransaction: () => !("getConnection" in db) && isInMySqlTransaction(db as MySqlConnection),
     runStatement: mysqlStatements(db as MySqlConnection),
-    runTransaction: (body) =>
-      withMySqlConnection(db as MySqlPool<PooledConnection>, (tx) => beginAndCommit(mysqlStatements(tx), (adapter) => body(tx, adapter))),
+    runTransaction(body) {
+      if (!("getConnection" in db)) {
+        throw new TypeError("once: want a pool of mysql2/promise, not a single connection; wrap any other library in an SqlAdapter");
+      }
+      return withMySqlConnection(db as MySqlPool<PooledConnection>, (tx) => beginAndCommit(mysqlStatements(tx), (adapter) => body(tx, adapter)));
+    },
   };
 }

@@ -46,7 +46,12 @@ function pgAdapter(db: object): SqlAdapter | undefined {
       return client.getTransactionStatus?.() !== "I";
     },
     runStatement: pgStatements(client),
-    runTransaction: (body) => withPgClient(db as PgPool<PooledClient>, (tx) => beginAndCommit(pgStatements(tx), (adapter) => body(tx, adapter))),
+    runTransaction(body) {
+      if (!("connect" in db) || "connectionParameters" in db) {
+        throw new TypeError("once: want a pool of pg, not a single connection; wrap any other library in an SqlAdapter");
+      }
+      return withPgClient(db as PgPool<PooledClient>, (tx) => beginAndCommit(pgStatements(tx), (adapter) => body(tx, adapter)));
+    },
   };
 }
 

@@ -331,12 +331,32 @@ test("PostgreSQL", async (t) => {
   await t.test("an unsuitable database, or overlapping calls in one transaction, are refused", async () => {
     const execution = delivery("unsuitable");
     await assert.rejects(postgresql.once(drizzle(new pg.Client(url)), execution, () => {}), /needs a pool/);
+    await assert.rejects(postgresql.once(new pg.Client(url) as never, execution, () => {}), /want a pool of pg/);
     await assert.rejects(mysql.once(drizzle(pool), execution, () => {}), /is for postgresql, but was passed to a function of mysql/);
     await assert.rejects(postgresql.enqueue(undefined as never, {}), /Drizzle, Kysely or Knex, or an SqlAdapter/);
     await drizzle(pool).transaction(async (tx) => {
       const [one, two] = ["one", "two"].map((key) => postgresql.once(tx, execution, () => {}, { key }));
       await Promise.all([one, assert.rejects(two!, /await each call/)]);
     });
+  });
+
+  await t.test("a call that would wait for its enclosing call is refused", async () => {
+    for (const [i, on] of [pool, drizzle(pool)].entries()) {
+      const execution = delivery(`nested-${i}`);
+      const once = (key: string | undefined, run: () => unknown) => postgresql.once(on as pg.Pool, execution, run, { key });
+      for (const key of [undefined, `outer-${i}`]) {
+        await assert.rejects(once(key, () => once(key, () => 1)), { name: "NonRetryable", message: /needs its own key/ });
+        assert.equal(await once(key, () => once(`inner-${i}`, () => 2)), 2);
+      }
+    }
+  });
+
+  await t.test("enqueue needs no response from a wrapper around the connection", async () => {
+    await postgresql.once(pool, delivery("wrapped"), async (tx) => {
+      const query = async (sql: string, values: unknown[]) => void (await tx.query(sql, values));
+      await postgresql.enqueue({ query } as never, { queue: "wrapped" });
+    });
+    await eventually(async () => (await client.jobs.listJobs({ queue: "wrapped" })).jobs.length === 1, () => "the job is relayed");
   });
 
   await t.test("the ORMs are recognized in a minified bundle", async () => {
@@ -395,6 +415,12 @@ test("MySQL", async (t) => {
     await assert.rejects(mysql.enqueue(pool, {}), /not a pool/);
     const idle = await pool.getConnection();
     await assert.rejects(mysql.enqueue(idle, {}), /idle connection/).finally(() => idle.release());
+  });
+
+  await t.test("once refuses a single connection, and a pool that takes callbacks", async () => {
+    const single = await pool.getConnection();
+    await assert.rejects(mysql.once(single as never, delivery("single"), () => {}), /want a pool/).finally(() => single.release());
+    await assert.rejects(mysql.once(pool.pool as never, delivery("callbacks"), () => {}), /its promise\(\)/);
   });
 });
 

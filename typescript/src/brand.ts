@@ -1,14 +1,16 @@
 /**
- * Makes `instanceof` recognize a class's instances from other copies of this library. An isolated handler always meets two copies,
+ * Makes `instanceof` recognize these classes' instances from other copies of this library. An isolated handler always meets two copies,
  * and so may a program that both imports and requires the package.
  */
-export function brand(type: { prototype: object }, name: string): void {
-  const mark = Symbol.for(`carillon.${name}`);
-  Object.defineProperty(type.prototype, mark, { value: true });
-  Object.defineProperty(type, Symbol.hasInstance, {
-    value(this: unknown, value: unknown) {
-      // Subclasses inherit this method.
-      return this === type ? mark in Object(value) : Function.prototype[Symbol.hasInstance].call(this, value);
-    },
-  });
+export function brand(types: Record<string, { prototype: object }>): void {
+  for (const [name, type] of Object.entries(types)) {
+    const mark = Symbol.for(`carillon.${name}`);
+    Object.defineProperty(type.prototype, mark, { value: true });
+    Object.defineProperty(type, Symbol.hasInstance, {
+      value(this: unknown, value: unknown) {
+        // Subclasses inherit this method.
+        return this === type ? mark in Object(value) : Function.prototype[Symbol.hasInstance].call(this, value);
+      },
+    });
+  }
 }

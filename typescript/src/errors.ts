@@ -123,10 +123,6 @@ export class PermissionDeniedError extends CarillonError {
 
 /** Marks a failure, as the error or one of its causes, in which a job names a kind or an argument that only newer code may know. */
 export class NeedsNewerWorker extends Error {
-  static {
-    brand(this, "NeedsNewerWorker");
-  }
-
   readonly kind: string;
 
   constructor(kind: string, message: string, options?: ErrorOptions) {
@@ -134,6 +130,8 @@ export class NeedsNewerWorker extends Error {
     this.kind = kind;
   }
 }
+
+brand({ CarillonError, UnauthenticatedError, PermissionDeniedError, NeedsNewerWorker });
 
 /** Returns an error of the most specific class for its code. */
 function newError(message: string, code: Code, details: Details): CarillonError {

@@ -198,4 +198,4 @@ export class Execution {
   }
 }
 
-Object.entries({ NonRetryable, RetryAfter, Snooze, Release, Interrupted, TimedOut, Execution }).forEach(([name, type]) => brand(type, name));
+brand({ NonRetryable, RetryAfter, Snooze, Release, Interrupted, TimedOut, Execution });

@@ -1,6 +1,7 @@
 /** Typed jobs. The conventions on the wire are those of the Go and Python clients, so that each can run the others' jobs. */
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { timestampFromDate } from "@bufbuild/protobuf/wkt";
+import { brand } from "./brand.js";
 import type { Carillon } from "./client.js";
 import { NeedsNewerWorker } from "./errors.js";
 import { NonRetryable, type Execution } from "./execution.js";
@@ -67,6 +68,8 @@ export class JobFailed extends Error {
     this.execution = execution;
   }
 }
+
+brand({ JobFailed });
 
 /**
  * A kind of job, with the types of its argument and its result. Producers and workers share one declaration:

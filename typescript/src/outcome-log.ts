@@ -1,6 +1,6 @@
 import type { Execution } from "./execution.js";
 import type { CompleteItem } from "./gen/carillon/v1/worker_service_pb.js";
-import { causes } from "./outcome.js";
+import { causes, traceOf } from "./outcome.js";
 import type { Logger } from "./platform.js";
 import { unavailableReason } from "./result.js";
 
@@ -57,8 +57,7 @@ export class OutcomeLog {
 /** Returns the stack traces of an error and its causes. */
 function stackOf(error: unknown): string {
   try {
-    const stacks = causes(error).map((one) => (one as { stack?: unknown } | null)?.stack);
-    return stacks.filter((stack) => typeof stack === "string").map(shortened).join("\ncaused by: ");
+    return causes(error).map(traceOf).filter(Boolean).map(shortened).join("\ncaused by: ");
   } catch {
     return ""; // A getter has thrown.
   }

@@ -111,6 +111,12 @@ export function causes(error: unknown): unknown[] {
   return all;
 }
 
+/** Returns an error's stack trace. That of an AggregateError, as from `Promise.any`, says little without those of its first members. */
+export function traceOf(error: unknown): string {
+  const all = [error, ...(error instanceof AggregateError ? (error.errors as unknown[]).slice(0, 10) : [])];
+  return all.map((one) => (one as { stack?: unknown } | null)?.stack).filter((stack) => typeof stack === "string").join("\nincluding: ");
+}
+
 /** What an error says by itself; empty: nothing. */
 export function messageOf(error: unknown): string {
   const message = (error as { message?: unknown } | null | undefined)?.message;

@@ -1,4 +1,5 @@
 // Oversized and unencodable results. The marks are the same as those of the Go SDK, `carillon work` and `carillon relay`.
+import { brand } from "./brand.js";
 import type { Execution } from "./gen/carillon/v1/execution_pb.js";
 
 /** The limit for a result. */
@@ -21,6 +22,8 @@ export class ResultTruncated extends Error {
 export class ResultUnavailable extends Error {
   override name = "ResultUnavailable";
 }
+
+brand({ ResultTruncated, ResultUnavailable });
 
 /**
  * Returns an execution's result, in whichever payload format it was requested. Call it before decoding a result: it throws

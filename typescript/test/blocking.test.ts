@@ -66,6 +66,16 @@ test("an unstarted job is released before it can time out", async (t) => {
   assert.equal((await q.reaches(innocent, "SUCCEEDED")).attempt, 1);
 });
 
+test("a module that NODE_OPTIONS preloads does not run in the lease thread", async (t) => {
+  const q = new Queue(t, server);
+  const preload = join(q.dir, "preload.cjs");
+  writeFileSync(preload, 'process.chdir(".")'); // It throws in a thread.
+  const id = await q.add("block");
+  q.spawn({}, { NODE_OPTIONS: `--tls-min-v1.3 --require "${preload}"` });
+  await q.blocked();
+  await q.expectRenewals(id);
+});
+
 test("heartbeats fail over during the block", async (t) => {
   const sockets: net.Socket[] = [];
   const node = net.createServer((socket) => sockets.push(pipeline(socket, net.connect(serverPort, "127.0.0.1"), socket, () => {})));

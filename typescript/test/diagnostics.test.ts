@@ -19,6 +19,8 @@ for (const [place, handler] of handlers) {
     void q.work(handler, { captureLogs: true });
     assert.equal((await q.reaches(await q.add("fatal", { retry }), "DEAD")).error, "outer: inner");
     assert.match(q.log, /at fatal .*unruly\.js[^]*caused by: /);
+    await q.reaches(await q.add("any"), "DEAD");
+    assert.match(q.log, /including: Error: no mirror responds/);
 
     const snoozed = await q.add("snooze");
     await eventually(async () => (await q.get(snoozed)).attempts[0]?.outcome === Outcome.SNOOZED, () => "it is snoozed");

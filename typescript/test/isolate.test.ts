@@ -22,6 +22,12 @@ for (const mode of ["process", "thread"] as const) {
     assert.deepEqual(children.map((child) => children.indexOf(child)), [0, 0, 2, 3]);
   });
 
+  test(`a module in a ${mode} sees the worker's arguments, and nothing of how it was started`, async (t) => {
+    const q = new Queue(t, server);
+    q.spawn({ mode });
+    assert.deepEqual(JSON.parse(await run(q, "environment")), { globals: [], hasScript: true, args: 1, flags: [] });
+  });
+
   test(`a ${mode} that crashes fails only its own job`, async (t) => {
     const q = new Queue(t, server);
     void q.work(isolate(unruly, { mode }));

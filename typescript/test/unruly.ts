@@ -40,6 +40,13 @@ const handlers: Record<string, (argument: string, e: Execution, signal: AbortSig
   leak: () => (leaked.push(Buffer.alloc(200 << 20, 1)), identity()),
   fatal: () => Promise.reject(new Error("outer", { cause: new NonRetryable("inner") })),
   snooze: () => Promise.reject(new Snooze(new Date("2030-01-01"))),
+  any: () => Promise.any([Promise.reject(new Error("no mirror responds"))]),
+  environment: () => ({
+    globals: ["__dirname", "__filename", "exports", "module", "require"].filter((name) => name in globalThis),
+    hasScript: existsSync(process.argv[1]!),
+    args: process.argv.length - 2,
+    flags: process.execArgv,
+  }),
   bigint: () => 1n,
   resume(_, e) {
     if (e.attempt === 1) {

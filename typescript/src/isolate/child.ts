@@ -112,7 +112,7 @@ export class Child {
   #receive(message: FromChild | null): unknown {
     switch (message?.carillon) {
       case "started":
-        return this.#spawned.send({ carillon: "load", url: this.#url, parentPid: process.pid });
+        return this.#spawned.send({ carillon: "load", url: this.#url, parentPid: process.pid, args: process.argv.slice(2) });
       case "done":
         return this.#respond?.(message);
       case "crashed":

@@ -24,11 +24,21 @@ function send(message: FromChild): void {
   }
 }
 
-async function loadHandler(url: string, parentPid: number): Promise<undefined> {
+/** Removes the traces of `--eval`, which mislead modules that look for their directory, read arguments or start Node.js themselves. */
+function hideBootstrap(args: string[]): void {
+  ["__dirname", "__filename", "exports", "module", "require"].forEach((name) => Reflect.deleteProperty(globalThis, name));
+  process.argv.splice(1, Infinity, process.execPath, ...args); // No module may take itself for the main one.
+  if (!parentPort) {
+    process.execArgv.splice(-2);
+  }
+}
+
+async function loadHandler({ url, parentPid, args }: ToChild & { carillon: "load" }): Promise<undefined> {
   if (!parentPort && process.platform !== "win32") {
     // It keeps the process alive until it has killed the subprocesses.
     new Worker(orphanWatch(parentPid), { eval: true, execArgv: [], env: {} });
   }
+  hideBootstrap(args);
   const exported = ((await load(url)) as { default?: { default?: unknown } }).default;
   const found = typeof exported === "function" ? exported : exported?.default; // The latter was compiled to CommonJS.
   if (typeof found !== "function") {
@@ -72,7 +82,7 @@ async function respond(work: Promise<Uint8Array | undefined>, measuresMemory: bo
 (parentPort ?? process).on("message", (message: ToChild) => {
   switch (message.carillon) {
     case "load":
-      return void respond(loadHandler(message.url, message.parentPid), false);
+      return void respond(loadHandler(message), false);
     case "run":
       return void respond(run(message), message.measuresMemory);
     case "abort":

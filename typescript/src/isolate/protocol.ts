@@ -3,13 +3,13 @@ import { NeedsNewerWorker } from "../errors.js";
 import { Interrupted, NonRetryable, Release, RetryAfter, Snooze, TimedOut } from "../execution.js";
 import type { LogLevel } from "../gen/carillon/v1/execution_pb.js";
 import type { Lease } from "../gen/carillon/v1/worker_service_pb.js";
-import { causes, messageOf } from "../outcome.js";
+import { causes, messageOf, traceOf } from "../outcome.js";
 
 /** A global that is set in children. A module that started children of its own would do so without end. */
 export const childKey = Symbol.for("carillon.isolated");
 
 export type ToChild =
-  | { carillon: "load"; url: string; parentPid: number }
+  | { carillon: "load"; url: string; parentPid: number; args: string[] }
   | { carillon: "run"; lease: Lease; capturesLogs: boolean; measuresMemory: boolean }
   | { carillon: "abort"; reason: PackedError[] }
   | { carillon: "exit" };
@@ -49,7 +49,7 @@ export function packError(thrown: unknown): PackedError[] {
     return chain.map((error) => ({
       type: classes.findIndex((type) => error instanceof type),
       message: messageOf(error),
-      stack: error instanceof Error ? String(error.stack) : undefined,
+      stack: traceOf(error) || undefined,
       fields: error instanceof Error ? Object.fromEntries(Object.entries({ ...error, name: error.name }).filter(isSimple)) : {},
     }));
   } catch {

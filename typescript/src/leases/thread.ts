@@ -7,6 +7,8 @@ import { program } from "../gen/leases-program.js";
 import { unguardedWarning, type BlockingLimits, type Logger } from "../platform.js";
 import { unpackError, type Call, type Note, type Reply, type Request, type Response } from "./protocol.js";
 
+const networkFlags = (flags: string[] = []) => flags.filter((flag) => /^--(tls-m(in|ax)-|no-network-family|use-system-ca|network-family.*=)/.test(flag));
+
 /** The application's handle on a lease thread. The thread ends when it has neither runs nor calls. */
 export class LeaseThread {
   /** Resolves when the thread takes calls, or has failed. */
@@ -28,7 +30,8 @@ export class LeaseThread {
       workerData: { program, endpoints, notes, isDebugged, dnsOrder: getDefaultResultOrder() },
       transferList: [notes],
       // The application's loaders and preloaded modules have no business there.
-      execArgv: process.execArgv.filter((flag) => /^--(tls-m(in|ax)-|no-network-family)/.test(flag)),
+      execArgv: networkFlags(process.execArgv),
+      env: { ...process.env, NODE_OPTIONS: networkFlags(process.env.NODE_OPTIONS?.split(" ")).join(" ") },
     });
     this.#worker.on("message", (reply: Reply) => this.#receive(reply)).on("error", (error) => this.#fail(error));
     this.started = new Promise((resolve) => this.#worker.once("message", resolve).once("exit", () => resolve()));

@@ -32,6 +32,9 @@ const tooLarge = "a proxy refused the request as too large (HTTP 413); raise its
 const proxyTimeout =
   "a proxy stopped waiting for the server (HTTP 504); if the call needs longer, raise the proxy's timeout, such as nginx's proxy_read_timeout";
 
+const unknownIssuer = /^UNABLE_TO_(VERIFY_LEAF_SIGNATURE|GET_ISSUER_CERT)|SELF_SIGNED_CERT/;
+const trustAdvice = "; pass the cluster's CA certificate to connect as tls.ca (this client does not read CARILLON_TLS_CA)";
+
 /** The errors of batch items that an earlier try of the same call may have applied. */
 export const ambiguousItems = new WeakSet<ItemError>();
 
@@ -80,7 +83,7 @@ export class CarillonError extends Error {
         return new CarillonError(proxyTimeout, Code.Unavailable, { answered: true, cause: thrown });
     }
     const hint = error.findDetails(RetryHintSchema)[0];
-    return newError(error.rawMessage, error.code, {
+    return newError(error.rawMessage + (hasSystemCode(error, unknownIssuer) ? trustAdvice : ""), error.code, {
       violations: error.findDetails(FieldViolationSchema).map(({ field, description }) => ({ field, description })),
       fields: error.findDetails(IdempotencyConflictSchema)[0]?.fields,
       currentVersion: error.findDetails(VersionConflictSchema)[0]?.currentVersion,
@@ -154,8 +157,12 @@ const codes = new Map(
 
 /** Reports whether no connection was made, as far as the platform tells: Node.js does, browsers do not. */
 function neverSent(error: unknown): boolean {
+  return hasSystemCode(error, /^(ECONNREFUSED|ENOTFOUND|EAI_AGAIN)$/);
+}
+
+function hasSystemCode(error: unknown, pattern: RegExp): boolean {
   for (let e = error, depth = 0; e instanceof Error && depth < 8; e = e.cause, depth++) {
-    if (["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN"].includes((e as { code?: unknown }).code as string)) {
+    if (pattern.test(String((e as { code?: unknown }).code))) {
       return true;
     }
   }

@@ -58,7 +58,7 @@ export const asJson: Format = {
       warnOfChange(execution, findChange(result, decodeJson(bytes), "result"));
       return bytes;
     } catch (cause) {
-      throw new NonRetryable(`cannot encode the result: ${errorText(cause)}`, { cause });
+      throw new NonRetryable(`cannot encode the result: ${errorText(cause)}; once has rolled back, so return plain JSON or nothing from its function`, { cause });
     }
   },
   decode(bytes, execution) {

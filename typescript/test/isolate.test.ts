@@ -49,6 +49,7 @@ for (const mode of ["process", "thread"] as const) {
     await server.client.executions.cancelExecution({ id });
     await q.reaches(id, "CANCELLED");
     assert.equal((await q.reaches(await q.add("block", { attemptTimeout }), "DEAD")).attempts.at(-1)!.outcome, Outcome.TIMED_OUT);
+    assert.match(q.log, /caused by: Error: the worker ended it.*timed out/);
     assert.match((await q.reaches(await q.add("obey", { attemptTimeout }), "DEAD")).error, /obeyed: true/);
     assert.doesNotMatch(q.log, /cannot be stopped/);
   });

@@ -113,7 +113,7 @@ test("a client certificate identifies the caller", async () => {
 
 test("a server that cannot be verified is not called", async (t) => {
   const client = connect({ tls: {}, token: adminToken, interceptors: [deadlineAfterTwoTries(t)] });
-  await assert.rejects(client.access.whoAmI({}), /certificate/);
+  await assert.rejects(client.access.whoAmI({}), /certificate.*tls\.ca/);
 });
 
 test("the token function is called for each request", async () => {

@@ -351,6 +351,11 @@ test("PostgreSQL", async (t) => {
     }
   });
 
+  await t.test("a result that is not JSON is rolled back, and the error says so", async () => {
+    await assert.rejects(db.once(delivery("bigint"), effect("bigint"), () => 1n), /BigInt; once has rolled back/);
+    assert.equal(await effects(db, "bigint"), 0);
+  });
+
   await t.test("enqueue needs no response from a wrapper around the connection", async () => {
     await postgresql.once(pool, delivery("wrapped"), async (tx) => {
       const query = async (sql: string, values: unknown[]) => void (await tx.query(sql, values));

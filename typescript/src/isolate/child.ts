@@ -39,7 +39,7 @@ export class Child {
   async run(e: Execution, signal: AbortSignal, measuresMemory: boolean): Promise<Uint8Array | undefined> {
     const abort = () => {
       this.#spawned.send({ carillon: "abort", reason: packError(signal.reason) });
-      this.#killIn(killAfterMs);
+      this.#killIn(killAfterMs, new Error(`the worker ended it, because it ignored its signal (${errorText(signal.reason)})`));
     };
     // Cloning a view would copy its whole buffer, which has the payloads of the other jobs too.
     const lease = { ...e.lease, headers: { ...e.headers }, payload: new Uint8Array(e.payload), progress: new Uint8Array(e.progress) };
@@ -131,6 +131,7 @@ export class Child {
 
   #exited(error: Error): void {
     error.cause ??= this.#crash;
+    error.stack = String(error); // Its frames are the worker's, not the handler's.
     if (this.#respond) {
       this.#respond(error);
     } else if (this.isAlive || this.#crash) {

@@ -73,6 +73,7 @@ class Attempt:
         context.run(running.set, self.execution)
         context.run(active.set, self)
         context.run(_waiting.observer.set, self._waiting_for_result)
+        _django_connections.check_shared_thread_at_next_use()  # A plain task can reach it too, through asyncio.run.
         if self._task and inspect.iscoroutinefunction(self._task.function):
             self._coroutine = Abandonable(self._run_async())
             self.host.loop.call_soon_threadsafe(self._coroutine.start, context=context)
@@ -147,7 +148,6 @@ class Attempt:
     async def _run_async(self) -> None:
         try:
             result = None
-            _django_connections.check_shared_thread_at_next_use()
             async with contextlib.AsyncExitStack() as stack:
                 for middleware in self.host.app.middleware:
                     await _middleware.enter_async(stack, middleware(self.execution))

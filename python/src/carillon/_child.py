@@ -20,7 +20,7 @@ import threading
 import traceback
 from typing import Any
 
-from . import _logs
+from . import _logs, _threads
 from ._attempt import Attempt, Host
 from ._leases.channel import Decoder, StartFailed, frame, receive
 from ._resources import resident_bytes
@@ -74,6 +74,7 @@ class _Child:
     def _run_loop(self, loop: asyncio.AbstractEventLoop) -> None:
         try:
             asyncio.set_event_loop(loop)
+            loop.set_default_executor(_threads.Executor())
             loop.run_until_complete(self._receive_interruptions())
         except BaseException:  # A task has stopped the loop.
             traceback.print_exc()

@@ -22,8 +22,7 @@ def check_at_next_use() -> None:
 def check_shared_thread_at_next_use() -> None:
     """Does the same in the thread that runs the queries of async tasks, ahead of their next call. It does not wait."""
     global _pending
-    if "django.db" in sys.modules and (_pending is None or _pending.done()):
-        from asgiref.sync import SyncToAsync
-
+    executor = getattr(getattr(sys.modules.get("asgiref.sync"), "SyncToAsync", None), "single_thread_executor", None)
+    if executor and getattr(executor, "_threads", True) and (_pending is None or _pending.done()):
         with contextlib.suppress(RuntimeError):  # The main thread has ended, and the executor with it.
-            _pending = SyncToAsync.single_thread_executor.submit(check_at_next_use)
+            _pending = executor.submit(check_at_next_use)

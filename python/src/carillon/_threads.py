@@ -1,4 +1,4 @@
-"""The threads of a worker without task processes. None of them can be killed, so a stuck one must not keep the process alive."""
+"""The threads in which tasks run. None of them can be killed, so a stuck one must not keep the process alive."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, TypeVar
 
+from . import _django_connections
 from ._attempt import Attempt, active
 
 T = TypeVar("T")
@@ -47,7 +48,11 @@ class Executor(ThreadPoolExecutor):
     has_stuck_calls = False
 
     def submit(self, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
-        call = super().submit(function, *args, **kwargs)
+        def run() -> T:
+            _django_connections.check_at_next_use()
+            return function(*args, **kwargs)
+
+        call = super().submit(run)
         if attempt := active.get(None):
             attempt.thread_calls.add(call)
             call.add_done_callback(attempt.thread_calls.discard)

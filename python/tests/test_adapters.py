@@ -336,6 +336,12 @@ async def test_the_wrong_kind_of_connection_is_explained(db):
         await outbox.enqueue_async(db.target.bind, JOB)
 
 
+@scenario(lib.Custom)
+async def test_an_async_function_needs_once_async(db):
+    with pytest.raises(carillon.NonRetryable, match="use once_async"):
+        outbox.once(db.target, db.effect("never"))
+
+
 def test_no_library_is_imported_unless_it_is_used():
     modules = run(sys.executable, "-B", "-c", "import carillon, sys; print(*sys.modules)", cwd=SOURCE).split()
     assert not {"django", "sqlalchemy", "psycopg", "psycopg2", "asyncpg", "pymysql"} & set(modules)

@@ -39,6 +39,7 @@ class Project:
 
     def start(self, *args, max_age=None):
         settings = {
+            "DEBUG": True,
             "INSTALLED_APPS": ["carillon.django", "django_app"],
             "DATABASES": {"default": {**self.database.django_settings(), "CONN_MAX_AGE": max_age}},
             "TASKS": backend(app="django_app.tasks.app"),
@@ -47,7 +48,7 @@ class Project:
         if not (path := self._directory / "settings.py").exists():
             path.write_text(f"{prelude}\nglobals().update({settings!r})")
         with open(self._directory / "log", "a") as log:
-            return self._python("-m", *args, stderr=log)
+            return self._python("-m", *args, stdout=log, stderr=log)
 
     def work(self, *flags, **settings):
         return self.start("django", "carillon_worker", "--queue", self.queue, *flags, **settings)
@@ -149,6 +150,7 @@ def test_results_report_each_outcome(project, app, mode):
         assert message in finished(tasks.echo.get_result(job.id)).errors[0].traceback
     worker.terminate()
     assert worker.wait(HANG) == 0
+    assert project.log().count("unencodable state=SUCCESSFUL") == 1
 
 
 def test_priority_and_run_after_reach_the_job(project, app, cleanup):
@@ -190,10 +192,11 @@ def test_connections_are_closed_and_async_tasks_share_none(project):
 
 
 @on_postgresql
-def test_the_plain_worker_reconnects_too(project, app, tmp_path):
+@in_threads_and_processes
+def test_the_plain_worker_reconnects_too(project, app, tmp_path, mode):
     (tmp_path / "plain.py").write_text("import django; django.setup(); from django_app.tasks import app")
-    project.start("carillon", "worker", "plain:app", "--concurrency=1")
-    for name in ("plain_session_id", "plain_session_id_async") * 2:
+    project.start("carillon", "worker", "plain:app", mode)
+    for name in ("plain_session_id", "plain_session_id_async", "session_id_in_thread", "session_id_on_own_loop") * 2:
         project.drop(app.job(name, retry=carillon.Retry(max_attempts=1)).enqueue().result(HANG))
 
 
@@ -227,7 +230,30 @@ def test_a_missing_relay_and_parked_rows_are_reported(project):
     eventually(lambda: "check that a relay is running" in project.log())
     project.start("django", "carillon_relay")
     assert "parked" in finished(result).errors[0].traceback
-    assert "could not send" in checks.run_checks(databases=["default"])[0].msg
+    assert "carillon_relay --database default list" in checks.run_checks(databases=["default"])[0].msg
+    for arguments in (["--database", "default", "list"], ["discard", "1"]):
+        assert project.start("django", "carillon_relay", *arguments).wait(HANG) == 0
+    assert not project.database.query("SELECT id FROM carillon_outbox")
+
+
+def test_a_relay_without_tables_names_migrate(project):
+    project.database.query("DROP TABLE carillon_outbox")
+    project.start("django", "carillon_relay")
+    eventually(lambda: "manage.py migrate" in project.log())
+
+
+def test_once_works_with_the_immediate_backend(project):
+    with override_settings(TASKS={"default": {"BACKEND": "django.tasks.backends.immediate.ImmediateBackend"}}), transaction.atomic():
+        assert tasks.count_down.enqueue(1).status == "SUCCESSFUL"
+    assert project.database.query("SELECT name FROM effects") == [("0",), ("1",)]
+    with pytest.raises(RuntimeError, match=r"once works only.*immediate backend"):
+        tasks.count_down.call(0)
+
+
+def test_the_app_of_the_backend_declares_schedules_on_a_test_server(project, carillon_server):
+    carillon_server.connect(app := default_task_backend.app)
+    assert app.sync_schedules("shop", {"report": (carillon.django.job(tasks.echo, [1]), {"cron": "0 6 * * *"})}, version=1)
+    assert carillon_server.client.call("JobService/GetJob", {"id": "report"})["job"]["headers"]["handler"] == tasks.echo.module_path
 
 
 def test_a_transaction_on_another_database_needs_its_outbox(project, pytestconfig, cleanup):

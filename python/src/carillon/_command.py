@@ -45,8 +45,8 @@ _OPTIONS: dict[str, tuple[dict[str, Any], str]] = {
 """The flags that are named after an option of Worker, with their settings and help."""
 
 
-def add_worker_flags(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("-q", "--queue", action="append", help="a queue to serve; repeatable (default: the queues of all tasks)")
+def add_worker_flags(parser: argparse.ArgumentParser, default_queues: str = "the queues of all tasks") -> None:
+    parser.add_argument("-q", "--queue", action="append", help=f"a queue to serve; repeatable (default: {default_queues})")
     parser.add_argument("-c", "--concurrency", type=int, metavar="N", help="how many tasks run at once without --processes (default: 10)")
     for option, (settings, text) in _OPTIONS.items():
         parser.add_argument("--" + option.replace("_", "-"), help=text, **settings)

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 from . import _hints, _round_trip, _values
 from ._databases.base import AsyncAdapter
 from ._wire import MAX_RESULT, Duration, seconds
-from .execution import Execution, NonRetryable, current
+from .execution import Execution, NonRetryable, running
 
 log = logging.getLogger("carillon.outbox")
 
@@ -69,7 +69,10 @@ class Once:
     """One call of once. The function is only read for its return annotation."""
 
     def __init__(self, adapter: AsyncAdapter, function: Callable[[Any], Any], key: str | None, strict: bool | None) -> None:
-        self._execution = current()
+        if (execution := running.get(None)) is None:
+            advice = "in a test, enqueue it with the fixture carillon_server or Django's immediate backend"
+            raise RuntimeError(f"no task is running here: once works only in a task that was enqueued; {advice}")
+        self._execution = execution
         if key is not None and not is_key(key, _MAX_KEY_BYTES):
             raise NonRetryable(f"the key of once must be a string of 1 to {_MAX_KEY_BYTES} bytes of UTF-8 without NUL characters")
         self._adapter = adapter

@@ -18,6 +18,7 @@ from ._databases.bridge import run_inline
 from ._once import Once, is_key, log, prune
 from ._wire import Duration
 from .app import Job
+from .execution import NonRetryable
 
 __all__ = ["Adapter", "AsyncAdapter", "Connection", "enqueue", "enqueue_async", "once", "once_async", "prune_once", "prune_once_async"]
 
@@ -61,7 +62,10 @@ def once(connection: object, function: Callable[[Any], R], *, key: str | None = 
     """
 
     async def call(handle: object) -> object:
-        return function(handle)
+        if inspect.iscoroutine(result := function(handle)):
+            result.close()
+            raise NonRetryable("once cannot run an async function; use once_async with an async connection, or a plain function")
+        return result
 
     return cast(R, run_inline(Once(for_blocking(connection), function, key, strict).run(call)))
 

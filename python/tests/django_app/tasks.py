@@ -1,5 +1,6 @@
 """The tasks of test_django.py."""
 
+import asyncio
 import os
 import threading
 
@@ -33,6 +34,13 @@ def pay(context, name):
 
 
 @task
+def count_down(number):
+    if number:
+        count_down.enqueue(number - 1)
+    carillon.once(connection, lambda cursor: cursor.execute("INSERT INTO effects VALUES (%s)", [str(number)]) and None)
+
+
+@task
 async def refuse():
     raise carillon.NonRetryable("no")
 
@@ -51,6 +59,16 @@ def plain_session_id():
 @app.task
 async def plain_session_id_async():
     return await sync_to_async(plain_session_id.function)()
+
+
+@app.task
+async def session_id_in_thread():
+    return await asyncio.to_thread(plain_session_id.function)
+
+
+@app.task
+def session_id_on_own_loop():
+    return asyncio.run(plain_session_id_async())
 
 
 @task
@@ -79,5 +97,5 @@ def broken_receiver(task_result, **details):
     raise OSError(f"signal {task_result.id} {task_result.status}")
 
 
-task_started.connect(broken_receiver)
-task_finished.connect(broken_receiver)
+task_started.connect(broken_receiver, carillon.django.TaskBackend)
+task_finished.connect(broken_receiver, carillon.django.TaskBackend)

@@ -35,7 +35,7 @@ def _problems(alias: str) -> Iterator[str]:
     if (age := ages.get("pending", 0)) > _OVERDUE_SECONDS:
         yield f"a task has been in {name} for {age:.0f} s; check that a relay is running (manage.py carillon_relay)"
     if ages.keys() & {"parked", "ambiguous"}:
-        yield f"{name} has tasks that the relay could not send; see `carillon outbox list`"
+        yield f"{name} has tasks that the relay could not send; see `manage.py carillon_relay --database {alias} list`"
 
 
 @checks.register(checks.Tags.database)

@@ -87,7 +87,7 @@ def restore(backend: str, id: str, declared: Task, queue: str, headers: Mapping[
 def from_job(backend: str, job: Message) -> TaskResult:
     """Takes the API's Job or JobSpec."""
     if job.get("redacted"):
-        raise CarillonError("permission_denied", f"reading job {job['id']} needs the grant to read payloads")
+        raise CarillonError("permission_denied", f"reading job {job['id']} needs a token with --read-payloads")
     headers = job.get("headers", {})
     if (task := discover().get(name := headers.get(HANDLER_HEADER, ""))) is None:
         raise TaskResultDoesNotExist(f"job {job['id']} names {name!r}, which is not a Django task that this process has imported")

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import copy
 import inspect
+import logging
 import traceback
 from collections.abc import Callable, Iterator
 from typing import Any
@@ -14,6 +15,7 @@ import django
 from asgiref.sync import ThreadSensitiveContext, async_to_sync, sync_to_async
 from django import db
 from django.apps import apps
+from django.conf import settings
 from django.tasks import Task, TaskContext, TaskResult, TaskResultStatus
 from django.tasks.base import TaskError
 from django.tasks.signals import task_finished, task_started
@@ -35,6 +37,7 @@ def load(alias: str) -> App:
     """Is called in the worker, and again in each task process."""
     if not apps.ready:
         django.setup()
+    _remove_default_console()
     backend, tasks = backend_named(alias), discover()
     app = copy.copy(backend.app)
 
@@ -47,6 +50,13 @@ def load(alias: str) -> App:
         app.task(name=name, queue=task.queue_name)(_handler(backend, task))
     db.connections.close_all()  # those that imports and system checks have opened
     return app
+
+
+def _remove_default_console() -> None:
+    """With DEBUG, Django's default handler would repeat each line that the worker's root handler prints."""
+    if settings.LOGGING_CONFIG and not settings.LOGGING:
+        logger = logging.getLogger("django")
+        logger.handlers = [handler for handler in logger.handlers if handler.name != "console"]
 
 
 def default_queues(backend: TaskBackend) -> list[str]:

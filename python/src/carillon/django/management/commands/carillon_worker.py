@@ -19,7 +19,7 @@ class Command(BaseCommand):
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         parser.add_argument("--backend", default="default", help="the alias in TASKS (default: default)")
-        add_worker_flags(parser)
+        add_worker_flags(parser, default_queues="all of the backend's queues")
 
     def handle(self, *args: str, **options: Any) -> None:
         alias = options["backend"]

@@ -21,7 +21,8 @@ def connect() -> None:
 
 
 def _begin(sender: type, task_result: TaskResult, **details: object) -> None:
-    if not issubclass(sender, ImmediateBackend) or active.get(None):  # In a worker, once must use the id that a retry will have.
+    is_in_worker = active.get(None) is not None  # There, once must use the id that a retry will have.
+    if is_in_worker or not issubclass(sender, ImmediateBackend):
         return
     lease = {
         "executionId": task_result.id,

@@ -5,8 +5,9 @@ import { brand } from "./brand.js";
 import type { Carillon } from "./client.js";
 import { NeedsNewerWorker } from "./errors.js";
 import { NonRetryable, type Execution } from "./execution.js";
+import { checkFields } from "./fields.js";
 import { ExecutionState, type Execution as StoredExecution } from "./gen/carillon/v1/execution_pb.js";
-import { JobSpecSchema, type JobSpec } from "./gen/carillon/v1/job_pb.js";
+import { JobSpecSchema, StepSchema, type JobSpec } from "./gen/carillon/v1/job_pb.js";
 import type { CreateJobResponse } from "./gen/carillon/v1/job_service_pb.js";
 import { decodeJson, encodeJson, findChange, findRounding } from "./json.js";
 import { errorText } from "./outcome.js";
@@ -29,7 +30,7 @@ export interface KindOptions<Args> extends Omit<JobOptions, "id"> {
    * a Date, which travels as a string.
    */
   parse?: (value: unknown) => Args;
-  /** Refuses an argument or result that would arrive changed, instead of logging a warning. Default: false. */
+  /** Refuses an unknown option, and an argument or result that would arrive changed, instead of logging a warning. Default: false. */
   strict?: boolean;
 }
 
@@ -109,6 +110,7 @@ export class Kind<Args = void, Result = void> {
   job(args: Args, options: JobOptions = {}): JobSpec {
     const given = Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined));
     const fields: JobOptions = { ...this.#defaults, ...given };
+    checkFields(JobSpecSchema, fields, `kind "${this.name}"`, this.#strict);
     const routing: JobOptions["headers"] = fields.steps?.length ? {} : { [handlerHeader]: this.name }; // Steps would inherit the header.
     return create(JobSpecSchema, {
       ...fields,
@@ -128,6 +130,8 @@ export class Kind<Args = void, Result = void> {
     if (this.#defaults.steps?.length) {
       throw new TypeError(`kind "${this.name}" is a workflow, so it cannot be a step`);
     }
+    checkFields(JobSpecSchema, this.#defaults, `kind "${this.name}"`, this.#strict);
+    checkFields(StepSchema, options, `a step of kind "${this.name}"`, this.#strict);
     return makeStep<Args>(this.name, this.#defaults, options, args === undefined ? undefined : this.#encode(args));
   }
 

@@ -2,6 +2,7 @@
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import type { Carillon } from "./client.js";
 import { CarillonError, Code } from "./errors.js";
+import { checkFields } from "./fields.js";
 import { JobSpecSchema, type Job, type JobSpec } from "./gen/carillon/v1/job_pb.js";
 import { every } from "./schedule.js";
 import type { WarningHandler } from "./warnings.js";
@@ -35,7 +36,7 @@ export async function syncSchedules(
   jobs: Record<string, MessageInitShape<typeof JobSpecSchema>>,
   options: SyncOptions,
 ): Promise<boolean> {
-  if (!name || !Number.isSafeInteger(options.version) || options.version < 1) {
+  if (!name || !Number.isSafeInteger(options?.version) || options.version < 1) {
     throw new RangeError("a schedule set needs a name, and a version that is an integer from 1 to 2^53-1");
   }
   // A Map or a promise would look like an empty set, and delete every job.
@@ -44,6 +45,7 @@ export async function syncSchedules(
   }
   const specs = new Map<string, JobSpec>();
   for (const [id, job] of Object.entries(jobs)) {
+    checkFields(JobSpecSchema, job, `job "${id}"`, true);
     const spec = create(JobSpecSchema, job);
     if (id.startsWith(markerPrefix)) {
       throw new RangeError(`the id "${id}" must not begin with ${markerPrefix}`);

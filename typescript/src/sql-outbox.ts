@@ -1,5 +1,6 @@
 /** The rows of `carillon_outbox`. The server makes most checks of a job, and the relay parks a row that fails them. */
 import { create, toJsonString, type MessageInitShape } from "@bufbuild/protobuf";
+import { checkFields } from "./fields.js";
 import { JobSpecSchema, StepSchema, type JobSpec, type Step } from "./gen/carillon/v1/job_pb.js";
 
 /** A job, as a kind's `job` method returns it or as `createJob` takes it. */
@@ -30,6 +31,7 @@ export function checkTransaction(isOutside: boolean): void {
 
 /** Returns the values for {@link insertJob}. It finds common mistakes while the producer can still roll back. */
 export function outboxRow(job: Job, { idempotencyKey = "", sequenceKey }: OutboxOptions = {}): (string | null)[] {
+  checkFields(JobSpecSchema, job, "enqueue");
   const spec = create(JobSpecSchema, job);
   for (const field of ["id", "tenant", "queue"] as const) {
     if (!/^[A-Za-z0-9._:@+{}-]{0,128}$/.test(spec[field])) {

@@ -130,7 +130,7 @@ func (s *services) methods(opts Options) []*transport.Method {
 		transport.Unary(s.backlog.GroupDeadLetters),
 
 		transport.Unary(s.queues.CreateQueue), transport.Unary(s.queues.GetQueue), transport.Unary(s.queues.ListQueues),
-		transport.Unary(s.queues.UpdateQueue), transport.Unary(s.queues.DeleteQueue),
+		transport.Unary(s.queues.UpdateQueue), transport.Unary(s.queues.DeleteQueue), transport.Unary(s.queues.GetQueueDemand),
 
 		transport.Unary(s.tenants.CreateTenant), transport.Unary(s.tenants.GetTenant), transport.Unary(s.tenants.ListTenants),
 		transport.Unary(s.tenants.UpdateTenant), transport.Unary(s.tenants.DeleteTenant),

@@ -21,7 +21,7 @@ func needsNoFilter(res proto.Message) bool {
 	// The call's rule needs a grant for the tenants and queues that the response describes.
 	case *v1.PreviewResumeResponse, *v1.ListZoneChangesResponse, *v1.GetUpcomingLoadResponse, *v1.GetThroughputResponse,
 		*v1.CreateQueueResponse, *v1.UpdateQueueResponse, *v1.DeleteQueueResponse, *v1.CreatePauseRuleResponse,
-		*v1.DeletePauseRuleResponse:
+		*v1.DeletePauseRuleResponse, *v1.GetQueueDemandResponse:
 	// The call's rule needs a grant for the whole cluster.
 	case *v1.CreateTenantResponse, *v1.UpdateTenantResponse, *v1.DeleteTenantResponse, *v1.GetClusterResponse,
 		*v1.TransferLeaderResponse, *v1.DrainNodeResponse, *v1.UndrainNodeResponse, *v1.RemoveNodeResponse, *v1.ReplaceStoreResponse,

@@ -69,10 +69,14 @@ type Queue struct {
 	// The rate limit on starting attempts, including retries, cluster-wide. Default: no limit.
 	StartRate *Rate `protobuf:"bytes,31,opt,name=start_rate,json=startRate,proto3" json:"start_rate,omitempty"`
 	// The concurrency limit and rate limit for each fairness key of each tenant. Executions without a key are exempt.
-	// These limits are enforced per shard. To make one exact, put the same {tag} in the ids of all jobs with that key,
-	// which places them, and all of their load, in one shard.
+	// These limits are enforced per shard. Set exact_key_limits to make them hold cluster-wide.
 	KeyConcurrency uint32 `protobuf:"varint,32,opt,name=key_concurrency,json=keyConcurrency,proto3" json:"key_concurrency,omitempty"`
 	KeyStartRate   *Rate  `protobuf:"bytes,33,opt,name=key_start_rate,json=keyStartRate,proto3" json:"key_start_rate,omitempty"`
+	// Whether to keep the jobs of each fairness key, and all of their load, in one shard, so that the limits per key hold
+	// cluster-wide and through splits. Generated job ids then begin with the key's {tag}, as with tag_id. A job whose own
+	// id, or whose unique, debounce or sequence key, selects another tag fails with invalid_argument on the field
+	// fairness_key. Jobs that are already in the queue stay in their shards.
+	ExactKeyLimits bool `protobuf:"varint,34,opt,name=exact_key_limits,json=exactKeyLimits,proto3" json:"exact_key_limits,omitempty"`
 	// The threshold for load shedding, 1 s to 30 days. Once an execution in the queue has been ready for this long, new
 	// jobs of priority 0 are rejected with resource_exhausted and a retry hint. Each higher priority is rejected a
 	// further tenth of this duration later. It applies to CreateJob, BatchCreateJobs and a PutJob that creates. The
@@ -248,6 +252,13 @@ func (x *Queue) GetKeyStartRate() *Rate {
 		return x.KeyStartRate
 	}
 	return nil
+}
+
+func (x *Queue) GetExactKeyLimits() bool {
+	if x != nil {
+		return x.ExactKeyLimits
+	}
+	return false
 }
 
 func (x *Queue) GetShedAfter() *durationpb.Duration {
@@ -588,6 +599,8 @@ type QueuePatch struct {
 	// The new concurrency limit and rate limit for each fairness key.
 	KeyConcurrency *uint32 `protobuf:"varint,32,opt,name=key_concurrency,json=keyConcurrency,proto3,oneof" json:"key_concurrency,omitempty"`
 	KeyStartRate   *Rate   `protobuf:"bytes,33,opt,name=key_start_rate,json=keyStartRate,proto3" json:"key_start_rate,omitempty"`
+	// Whether to keep the new jobs of each fairness key in one shard.
+	ExactKeyLimits *bool `protobuf:"varint,34,opt,name=exact_key_limits,json=exactKeyLimits,proto3,oneof" json:"exact_key_limits,omitempty"`
 	// The new load shedding threshold. To remove it, name it in update_mask and leave it unset.
 	ShedAfter *durationpb.Duration `protobuf:"bytes,41,opt,name=shed_after,json=shedAfter,proto3" json:"shed_after,omitempty"`
 	// The new default attempt timeout. To remove it, name it in update_mask and leave it unset.
@@ -725,6 +738,13 @@ func (x *QueuePatch) GetKeyStartRate() *Rate {
 		return x.KeyStartRate
 	}
 	return nil
+}
+
+func (x *QueuePatch) GetExactKeyLimits() bool {
+	if x != nil && x.ExactKeyLimits != nil {
+		return *x.ExactKeyLimits
+	}
+	return false
 }
 
 func (x *QueuePatch) GetShedAfter() *durationpb.Duration {
@@ -1390,7 +1410,7 @@ var File_carillon_v1_queue_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_queue_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1fcarillon/v1/queue_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x15carillon/v1/job.proto\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xfc\b\n" +
+	"\x1fcarillon/v1/queue_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x15carillon/v1/job.proto\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xae\t\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
@@ -1416,7 +1436,8 @@ const file_carillon_v1_queue_service_proto_rawDesc = "" +
 	"\n" +
 	"start_rate\x18\x1f \x01(\v2\x11.carillon.v1.RateR\tstartRate\x12'\n" +
 	"\x0fkey_concurrency\x18  \x01(\rR\x0ekeyConcurrency\x127\n" +
-	"\x0ekey_start_rate\x18! \x01(\v2\x11.carillon.v1.RateR\fkeyStartRate\x128\n" +
+	"\x0ekey_start_rate\x18! \x01(\v2\x11.carillon.v1.RateR\fkeyStartRate\x120\n" +
+	"\x10exact_key_limits\x18\" \x01(\bB\x06ڙ*\x02\b\x04R\x0eexactKeyLimits\x128\n" +
 	"\n" +
 	"shed_after\x18) \x01(\v2\x19.google.protobuf.DurationR\tshedAfter\x12J\n" +
 	"\x0fattempt_timeout\x18* \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x02R\x0eattemptTimeout\x126\n" +
@@ -1448,7 +1469,7 @@ const file_carillon_v1_queue_service_proto_rawDesc = "" +
 	"\awaiting\x18\x01 \x01(\x04R\awaiting\x12\x18\n" +
 	"\arunning\x18\x02 \x01(\x04R\arunning\x12%\n" +
 	"\x0erecurring_jobs\x18\x03 \x01(\x04R\rrecurringJobs\x12\x12\n" +
-	"\x04more\x18\x04 \x01(\bR\x04more\"\xaf\b\n" +
+	"\x04more\x18\x04 \x01(\bR\x04more\"\xfb\b\n" +
 	"\n" +
 	"QueuePatch\x12\x1b\n" +
 	"\x06paused\x18\x01 \x01(\bH\x00R\x06paused\x88\x01\x01\x12&\n" +
@@ -1467,7 +1488,8 @@ const file_carillon_v1_queue_service_proto_rawDesc = "" +
 	"\n" +
 	"start_rate\x18\x1f \x01(\v2\x11.carillon.v1.RateR\tstartRate\x12,\n" +
 	"\x0fkey_concurrency\x18  \x01(\rH\x06R\x0ekeyConcurrency\x88\x01\x01\x127\n" +
-	"\x0ekey_start_rate\x18! \x01(\v2\x11.carillon.v1.RateR\fkeyStartRate\x128\n" +
+	"\x0ekey_start_rate\x18! \x01(\v2\x11.carillon.v1.RateR\fkeyStartRate\x125\n" +
+	"\x10exact_key_limits\x18\" \x01(\bB\x06ڙ*\x02\b\x04H\aR\x0eexactKeyLimits\x88\x01\x01\x128\n" +
 	"\n" +
 	"shed_after\x18) \x01(\v2\x19.google.protobuf.DurationR\tshedAfter\x12J\n" +
 	"\x0fattempt_timeout\x18* \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x02R\x0eattemptTimeout\x126\n" +
@@ -1482,7 +1504,8 @@ const file_carillon_v1_queue_service_proto_rawDesc = "" +
 	"\f_resume_ruleB\v\n" +
 	"\t_drainingB\x0e\n" +
 	"\f_concurrencyB\x12\n" +
-	"\x10_key_concurrency\">\n" +
+	"\x10_key_concurrencyB\x13\n" +
+	"\x11_exact_key_limits\">\n" +
 	"\x12CreateQueueRequest\x12(\n" +
 	"\x05queue\x18\x01 \x01(\v2\x12.carillon.v1.QueueR\x05queue\"\x98\x01\n" +
 	"\x13CreateQueueResponse\x12(\n" +

@@ -1535,7 +1535,13 @@ type CreateJob struct {
 	CreateBeforeMs int64 `protobuf:"varint,67,opt,name=create_before_ms,json=createBeforeMs,proto3" json:"create_before_ms,omitempty"`
 	// Level 3. An earlier job of the same request and sequence was not accepted, so this one can only get the receipt of an
 	// earlier try. It is not part of the request's hash.
-	AfterRefusal  bool `protobuf:"varint,68,opt,name=after_refusal,json=afterRefusal,proto3" json:"after_refusal,omitempty"`
+	AfterRefusal bool `protobuf:"varint,68,opt,name=after_refusal,json=afterRefusal,proto3" json:"after_refusal,omitempty"`
+	// Level 4. The id is generated, and has the {tag} of the fairness key only if a queue has exact_key_limits. The request
+	// thus has two possible ids. It is not part of the request's hash.
+	AutoTag bool `protobuf:"varint,69,opt,name=auto_tag,json=autoTag,proto3" json:"auto_tag,omitempty"`
+	// Level 4. With auto_tag, the tag generation at which the shard of the other id had no receipt, or 0 on the first
+	// proposal. It is not part of the request's hash.
+	TagGeneration uint64 `protobuf:"varint,70,opt,name=tag_generation,json=tagGeneration,proto3" json:"tag_generation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1736,6 +1742,20 @@ func (x *CreateJob) GetAfterRefusal() bool {
 		return x.AfterRefusal
 	}
 	return false
+}
+
+func (x *CreateJob) GetAutoTag() bool {
+	if x != nil {
+		return x.AutoTag
+	}
+	return false
+}
+
+func (x *CreateJob) GetTagGeneration() uint64 {
+	if x != nil {
+		return x.TagGeneration
+	}
+	return 0
 }
 
 // UpdateJob changes the named fields; pausing and resuming are updates of state.
@@ -3622,7 +3642,7 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\x05level\x18\x01 \x01(\rR\x05level\"B\n" +
 	"\n" +
 	"CreateJobs\x124\n" +
-	"\x05items\x18\x01 \x03(\v2\x1e.carillon.storage.v1.CreateJobR\x05items\"\xeb\a\n" +
+	"\x05items\x18\x01 \x03(\v2\x1e.carillon.storage.v1.CreateJobR\x05items\"\xad\b\n" +
 	"\tCreateJob\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12\x12\n" +
@@ -3650,7 +3670,9 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\x14debounce_max_wait_ms\x18A \x01(\x03R\x11debounceMaxWaitMs\x12+\n" +
 	"\x11supersede_retries\x18B \x01(\bR\x10supersedeRetries\x12(\n" +
 	"\x10create_before_ms\x18C \x01(\x03R\x0ecreateBeforeMs\x12#\n" +
-	"\rafter_refusal\x18D \x01(\bR\fafterRefusal\"\xf7\x06\n" +
+	"\rafter_refusal\x18D \x01(\bR\fafterRefusal\x12\x19\n" +
+	"\bauto_tag\x18E \x01(\bR\aautoTag\x12%\n" +
+	"\x0etag_generation\x18F \x01(\x04R\rtagGeneration\"\xf7\x06\n" +
 	"\tUpdateJob\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12'\n" +

@@ -472,6 +472,8 @@ func (m *CreateJob) CloneVT() *CreateJob {
 	r.SupersedeRetries = m.SupersedeRetries
 	r.CreateBeforeMs = m.CreateBeforeMs
 	r.AfterRefusal = m.AfterRefusal
+	r.AutoTag = m.AutoTag
+	r.TagGeneration = m.TagGeneration
 	if rhs := m.Hash; rhs != nil {
 		tmpBytes := make([]byte, len(rhs))
 		copy(tmpBytes, rhs)
@@ -2487,6 +2489,25 @@ func (m *CreateJob) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.TagGeneration != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.TagGeneration))
+		i--
+		dAtA[i] = 0x4
+		i--
+		dAtA[i] = 0xb0
+	}
+	if m.AutoTag {
+		i--
+		if m.AutoTag {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x4
+		i--
+		dAtA[i] = 0xa8
 	}
 	if m.AfterRefusal {
 		i--
@@ -4863,6 +4884,12 @@ func (m *CreateJob) SizeVT() (n int) {
 	}
 	if m.AfterRefusal {
 		n += 3
+	}
+	if m.AutoTag {
+		n += 3
+	}
+	if m.TagGeneration != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.TagGeneration))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -9788,6 +9815,45 @@ func (m *CreateJob) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.AfterRefusal = bool(v != 0)
+		case 69:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field AutoTag", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.AutoTag = bool(v != 0)
+		case 70:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field TagGeneration", wireType)
+			}
+			m.TagGeneration = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.TagGeneration |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -18434,6 +18500,45 @@ func (m *CreateJob) UnmarshalVTUnsafe(dAtA []byte) error {
 				}
 			}
 			m.AfterRefusal = bool(v != 0)
+		case 69:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field AutoTag", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.AutoTag = bool(v != 0)
+		case 70:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field TagGeneration", wireType)
+			}
+			m.TagGeneration = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.TagGeneration |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

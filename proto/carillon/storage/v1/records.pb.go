@@ -4503,9 +4503,13 @@ type QueueSettings struct {
 	// Level 2. The attempt timeout of jobs that have none of their own. 0 means no limit.
 	AttemptTimeoutMs int64 `protobuf:"varint,42,opt,name=attempt_timeout_ms,json=attemptTimeoutMs,proto3" json:"attempt_timeout_ms,omitempty"`
 	// Level 3. Replaces the built-in defaults in the retry policies of jobs. All its own defaults are filled in.
-	Retry         *RetryPolicy `protobuf:"bytes,43,opt,name=retry,proto3" json:"retry,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Retry *RetryPolicy `protobuf:"bytes,43,opt,name=retry,proto3" json:"retry,omitempty"`
+	// Level 4. A job with a fairness key can enter the queue only if its id has that key's {tag}.
+	ExactKeyLimits bool `protobuf:"varint,44,opt,name=exact_key_limits,json=exactKeyLimits,proto3" json:"exact_key_limits,omitempty"`
+	// Level 4. How often exact_key_limits has changed. The control plane counts it, also across deletions.
+	ExactKeyChanges uint64 `protobuf:"varint,45,opt,name=exact_key_changes,json=exactKeyChanges,proto3" json:"exact_key_changes,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *QueueSettings) Reset() {
@@ -4655,6 +4659,20 @@ func (x *QueueSettings) GetRetry() *RetryPolicy {
 		return x.Retry
 	}
 	return nil
+}
+
+func (x *QueueSettings) GetExactKeyLimits() bool {
+	if x != nil {
+		return x.ExactKeyLimits
+	}
+	return false
+}
+
+func (x *QueueSettings) GetExactKeyChanges() uint64 {
+	if x != nil {
+		return x.ExactKeyChanges
+	}
+	return 0
 }
 
 // PriorityShares defines how a queue's dispatches are divided among its priorities.
@@ -7140,7 +7158,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"executions\x12%\n" +
 	"\x0erecurring_jobs\x18\a \x01(\x04R\rrecurringJobs\x12 \n" +
 	"\voccurrences\x18\b \x01(\x04R\voccurrences\x12#\n" +
-	"\rstopped_tasks\x18\t \x01(\x04R\fstoppedTasks\"\xa0\x05\n" +
+	"\rstopped_tasks\x18\t \x01(\x04R\fstoppedTasks\"\xf6\x05\n" +
 	"\rQueueSettings\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
@@ -7161,7 +7179,9 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x06limits\x18\x1e \x01(\v2\x1b.carillon.storage.v1.LimitsR\x06limits\x12\"\n" +
 	"\rshed_after_ms\x18) \x01(\x03R\vshedAfterMs\x12,\n" +
 	"\x12attempt_timeout_ms\x18* \x01(\x03R\x10attemptTimeoutMs\x126\n" +
-	"\x05retry\x18+ \x01(\v2 .carillon.storage.v1.RetryPolicyR\x05retry\"g\n" +
+	"\x05retry\x18+ \x01(\v2 .carillon.storage.v1.RetryPolicyR\x05retry\x12(\n" +
+	"\x10exact_key_limits\x18, \x01(\bR\x0eexactKeyLimits\x12*\n" +
+	"\x11exact_key_changes\x18- \x01(\x04R\x0fexactKeyChanges\"g\n" +
 	"\x0ePriorityShares\x12\x18\n" +
 	"\aweights\x18\x01 \x03(\rR\aweights\x12\x16\n" +
 	"\x06strict\x18\x02 \x01(\bR\x06strict\x12#\n" +

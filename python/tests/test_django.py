@@ -151,6 +151,7 @@ def test_results_report_each_outcome(project, app, mode):
     worker.terminate()
     assert worker.wait(HANG) == 0
     assert project.log().count("unencodable state=SUCCESSFUL") == 1
+    assert project.log().count(", in refuse\n") == 2  # its own traceback, and the context of the broken receiver's
 
 
 def test_priority_and_run_after_reach_the_job(project, app, cleanup):

@@ -42,7 +42,13 @@ async def block_loop():
 def hold_gil():
     ctypes.PyDLL(None).sleep(600)
 
-carillon.Worker(app, sys.argv[1], concurrency=2, stuck_after=0.2, grace=3600).run()
+async def main():
+    await asyncio.to_thread(int)  # creates asyncio's own executor
+    await worker.run_async()
+
+app.task(name="shared_loop")(receive_in_thread.function)
+worker = carillon.Worker(app, sys.argv[1], concurrency=2, stuck_after=0.2, grace=3600)
+asyncio.run(main()) if sys.argv[1].endswith("shared_loop") else worker.run()
 """
 
 
@@ -55,6 +61,7 @@ def test_a_worker_exits_when_its_slots_are_stuck(app, python, queue):
         "receive": (1, " in receive"),
         "ignore_cancellation": (1, " in ignore_cancellation"),
         "receive_in_thread": (1, "WorkerStuck"),
+        "shared_loop": (1, "WorkerStuck"),
         "block_loop": (-signal.SIGKILL, "the whole worker is blocked"),
         "hold_gil": (-signal.SIGKILL, "the whole worker is blocked"),
     }
@@ -142,7 +149,7 @@ def test_unknown_tasks_and_arguments_wait_for_a_newer_worker(carillon_server, ca
     assert [job.result(0) for job in jobs] == ["Dr Ada", "new"]
 
 
-def test_a_server_that_cannot_wait_gets_the_plain_failure(make_app, proxy, work):
+def test_a_server_that_cannot_wait_gets_the_plain_failure(make_app, proxy, work, caplog):
     app = make_app(proxy.address)
     app.task(name="old")(lambda: None)
     proxy.reject_field("waitForUpgrade")
@@ -151,6 +158,9 @@ def test_a_server_that_cannot_wait_gets_the_plain_failure(make_app, proxy, work)
     with pytest.raises(carillon.JobFailed, match="'added'"):
         job.result(HANG)
     assert outcomes_of(app.client, job) == ["failed_final"]
+    with pytest.raises(carillon.JobFailed):
+        app.job("new", retry=carillon.Retry(max_attempts=2, first_delay=0.01)).enqueue().result(HANG)
+    assert "task new failed in attempt 2" in caplog.text
 
 
 def test_the_wait_is_logged_once_a_minute_for_a_bounded_number_of_tasks(caplog):

@@ -57,6 +57,8 @@ class Attempt:
         self.execution = Execution(lease, lambda data: host.send(("checkpoint", number, data)))
         self.thread_calls: set[Future[Any]] = set()
         """The unfinished calls that an async task has passed to threads."""
+        self.logged_error: BaseException | None = None
+        """An exception whose traceback a framework has logged."""
         self.has_returned = self.is_stuck = False
         self.host = host
         self._number = number
@@ -161,6 +163,7 @@ class Attempt:
 
     def _finish(self, outcome: Message) -> None:
         self.has_returned = True
+        self.logged_error = None  # Its traceback would keep the task's variables alive.
         self.host.finish(self._number, outcome)
 
     def _call(self) -> Any:
@@ -214,13 +217,15 @@ class Attempt:
         is_too_old = isinstance(error, NeedsUpgrade) or (self._kind and not self._task)
         if is_too_old and self.host.wait_for_upgrade:  # The lease process logs this, at a limited rate.
             failed["waitForUpgrade"] = duration("wait_for_upgrade", self.host.wait_for_upgrade)
-        else:
+        # Waiting uses no attempt, so a later one suggests that the server fails the job instead.
+        if "waitForUpgrade" not in failed or self.execution.attempt > 1:
             self._log_failure("failed", error)
         return {"failed": failed}
 
     def _log_failure(self, verb: str, error: BaseException) -> None:
         task = f"task {self._kind}" if self._kind else "the worker"
-        _warn("%s %s in attempt %d of job %s", task, verb, self.execution.attempt, self.execution.job_id, error=error)
+        unlogged = None if error is self.logged_error else error
+        _warn("%s %s in attempt %d of job %s", task, verb, self.execution.attempt, self.execution.job_id, error=unlogged)
 
 
 def _warn(text: str, *arguments: object, error: BaseException | None = None) -> None:

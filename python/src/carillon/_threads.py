@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import os
 import queue
@@ -43,7 +44,7 @@ class Threads:
 
 
 class Executor(ThreadPoolExecutor):
-    """The default executor of a worker's own event loop. It links calls of asyncio.to_thread, which may hang too, to their attempts."""
+    """The default executor of a worker's event loop. It links calls of asyncio.to_thread, which may hang too, to their attempts."""
 
     has_stuck_calls = False
 
@@ -60,6 +61,15 @@ class Executor(ThreadPoolExecutor):
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
         super().shutdown(wait and not self.has_stuck_calls, cancel_futures=cancel_futures)
+
+
+def install_executor(threads: int, owns_loop: bool) -> Executor | None:
+    """Returns the running loop's Executor. It replaces asyncio's own, but never one that the application may have chosen."""
+    loop = asyncio.get_running_loop()
+    current = getattr(loop, "_default_executor", "hidden, as in uvloop")
+    if owns_loop or current is None or getattr(current, "_thread_name_prefix", "") == "asyncio":
+        loop.set_default_executor(current := Executor(threads))
+    return current if isinstance(current, Executor) else None
 
 
 def limit_exit(stuck: list[Attempt]) -> None:

@@ -116,25 +116,19 @@ class Worker:
         It outlasts outages. It raises CarillonError if the server rejects its claims permanently, WorkerStuck at max_stuck, and
         RuntimeError if its processes cannot start.
         """
-
-        async def main() -> None:
-            executor = _threads.Executor(self._config.concurrency + 32)
-            asyncio.get_running_loop().set_default_executor(executor)
-            try:
-                await self.run_async()
-            finally:
-                executor.has_stuck_calls = bool(self._stuck())
-
         with _signals.on_stop_signals(self.stop):
-            asyncio.run(main())
+            asyncio.run(self._run(owns_loop=True))
 
     async def run_async(self) -> None:
         """Is like run, but async tasks use the caller's event loop and signals are left alone. Cancelling it calls stop."""
+        await self._run(owns_loop=False)
+
+    async def _run(self, *, owns_loop: bool) -> None:
         _loading.refuse_nested_worker()
         if self._has_run:
             raise RuntimeError("a worker runs only once; create another")
         self._has_run = True
-        serving = asyncio.create_task(self._serve())
+        serving = asyncio.create_task(self._serve(_threads.install_executor(self._config.concurrency + 32, owns_loop)))
         try:
             await asyncio.shield(serving)
         except asyncio.CancelledError:
@@ -146,7 +140,7 @@ class Worker:
         """Begins a graceful shutdown and returns. A second call ends the grace period. It is safe in any thread and in signal handlers."""
         self._leases.stop()
 
-    async def _serve(self) -> None:
+    async def _serve(self, executor: _threads.Executor | None) -> None:
         config = self._final_config()
         host = Host(self.name, self._app, asyncio.get_running_loop(), self._wait_for_upgrade, self._leases.send_paced, self._finish)
         capture = _logs.Capture(host)
@@ -159,6 +153,8 @@ class Worker:
         finally:
             if stuck := self._stuck():
                 _threads.limit_exit(stuck)
+                if executor:
+                    executor.has_stuck_calls = True
             for attempt in stuck:
                 attempt.abandon()
             for attempt in list(self._attempts.values()):

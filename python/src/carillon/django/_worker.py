@@ -177,4 +177,12 @@ def _recording(result: TaskResult) -> Iterator[None]:
         path = f"{type(error).__module__}.{type(error).__qualname__}"
         result.errors.append(TaskError(exception_class_path=path, traceback="".join(traceback.format_exception(error))))
         update(result, status=TaskResultStatus.FAILED, finished_at=timezone.now())
+        if _django_logs_failures():
+            active.get().logged_error = error
         raise
+
+
+def _django_logs_failures() -> bool:
+    """Reports whether the traceback that Django logs at task_finished reaches the worker's log and the attempt's."""
+    logger = logging.getLogger("django.tasks")
+    return bool(logging.root.handlers) and logger.isEnabledFor(logging.ERROR) and logger.propagate and logging.getLogger("django").propagate

@@ -163,8 +163,8 @@ lint: ## Run gofmt, go vet, staticcheck and buf lint
 	$(TOOL) buf lint
 
 lint-python: ## Run ruff and mypy on the Python SDK and its program for test-sdks
-	cd python && ruff check --no-cache --config pyproject.toml . ../integration/sdk ../integration/compat
-	cd python && ruff format --no-cache --config pyproject.toml --diff . ../integration/sdk ../integration/compat
+	cd python && ruff check --no-cache --config pyproject.toml . ../integration/sdk ../integration/compat ../bench/sdk
+	cd python && ruff format --no-cache --config pyproject.toml --diff . ../integration/sdk ../integration/compat ../bench/sdk
 	ruff check --no-cache examples/django examples/fastapi
 	ruff format --no-cache --diff examples/django examples/fastapi
 	cd python && mypy --cache-dir /dev/null
@@ -215,6 +215,7 @@ build-ts: typescript/node_modules ## Generate and build the TypeScript client (n
 	cd typescript && npm run --silent generate && npm run --silent build
 
 test-ts: build build-ts ## Test the TypeScript client against a real server (needs Node.js 20.10, nginx, PostgreSQL and MySQL)
+	typescript/node_modules/.bin/eslint --max-warnings 0 --config typescript/eslint.config.js bench/sdk
 	cd typescript && npm run --silent test
 
 examples/node/node_modules: examples/node/package.json examples/node/package-lock.json | build-ts

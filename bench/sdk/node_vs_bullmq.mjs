@@ -5,6 +5,7 @@
 //   NODE_PATH=/tmp/bullmq/node_modules CARILLON_BINARY=./carillon node bench/sdk/node_vs_bullmq.mjs [JOBS] [ROUNDS]
 //
 // redis-server must be on PATH. The data goes to TMPDIR, which should be on a real disk.
+/* global AbortController, console, performance, process */
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";

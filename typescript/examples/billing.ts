@@ -1,5 +1,5 @@
 // billing.ts: runs a workflow that lists accounts, charges each one and reports.
-import { connect, Kind, route, Worker } from "@carillon-scheduler/client/node";
+import { connectFromEnv, Kind, route, Worker } from "@carillon-scheduler/client/node";
 
 const list = new Kind<void, string[]>("list");
 const charge = new Kind<string>("charge");
@@ -14,7 +14,7 @@ const handler = route(
   charge.handle((account, execution) => console.log(`item ${execution.item} is ${account}`)),
   report.handle(({ count }) => `charged ${count} accounts`),
 );
-const carillon = connect();
+const carillon = connectFromEnv();
 const stop = new AbortController();
 const working = new Worker(carillon, { queues: ["billing"] }, handler).run(stop.signal);
 const job = await billing.enqueue(carillon);

@@ -1,8 +1,8 @@
 // Reports dead letters until Ctrl-C. After a restart it continues from its checkpoint.
-import { connect, Consumer } from "@carillon-scheduler/client/node";
+import { connectFromEnv, Consumer } from "@carillon-scheduler/client/node";
 import { EventType } from "@carillon-scheduler/client/v1";
 
-const carillon = connect();
+const carillon = connectFromEnv();
 const stop = new AbortController();
 process.once("SIGINT", () => stop.abort());
 

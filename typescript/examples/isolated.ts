@@ -1,5 +1,5 @@
 // isolated.ts: runs the handlers of tasks.ts in up to four child processes.
-import { connect, isolate, work } from "@carillon-scheduler/client/node";
+import { connectFromEnv, isolate, work } from "@carillon-scheduler/client/node";
 
 const handler = isolate(new URL("./tasks.js", import.meta.url), { maxMemoryBytes: 500e6 });
-await work(connect(), { queues: ["mail"], concurrency: 4 }, handler);
+await work(connectFromEnv(), { queues: ["mail"], concurrency: 4 }, handler);

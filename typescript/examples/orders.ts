@@ -1,4 +1,4 @@
-import { connect, durationFromMs, Kind, route, work } from "@carillon-scheduler/client/node";
+import { connectFromEnv, durationFromMs, Kind, route, work } from "@carillon-scheduler/client/node";
 import { postgresql } from "@carillon-scheduler/client/sql";
 import pg from "pg";
 
@@ -26,7 +26,7 @@ const handler = reserve.handle(({ item }, execution) =>
     await tx.query("UPDATE stock SET count = count - 1 WHERE item = $1", [item]);
   }, { strict: true }),
 );
-const carillon = connect();
+const carillon = connectFromEnv();
 await work(carillon, { queues: ["orders"] }, route(handler));
 carillon.close();
 await pool.end();

@@ -1,5 +1,5 @@
 // worker.ts: runs jobs until Ctrl-C.
-import { connect, route, work, type Middleware } from "@carillon-scheduler/client/node";
+import { connectFromEnv, route, work, type Middleware } from "@carillon-scheduler/client/node";
 import { sendMail } from "./mail.js";
 
 const handler = route(sendMail.handle(({ to }) => `sent to ${to}`));
@@ -9,6 +9,6 @@ const timing: Middleware = (next) => (execution, signal) => {
   return next(execution, signal).finally(() => console.log(`${execution.headers.handler} took ${Date.now() - began} ms`));
 };
 
-const carillon = connect();
+const carillon = connectFromEnv();
 await work(carillon, { queues: ["mail"], concurrency: 20, middleware: [timing] }, handler);
 carillon.close();

@@ -47,7 +47,7 @@ export function isLoopback(hostname: string): boolean {
 }
 
 /** Returns the token without surrounding white space. Its errors do not quote the token. */
-function parseToken(text: unknown): string {
+export function parseToken(text: unknown): string {
   if (typeof text !== "string") {
     throw new TypeError(`the token must be a string, is ${typeof text}; read a token file with the encoding "utf8"`);
   }

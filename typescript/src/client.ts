@@ -63,8 +63,8 @@ export class Carillon {
   readonly repairs: Client<typeof RepairService>;
   readonly splits: Client<typeof SplitService>;
   readonly regions: Client<typeof RegionService>;
-  /** @internal Is set by `connect` of `/node`. */
-  openPlatform?: (limits: BlockingLimits, logger: Logger) => Promise<Platform>;
+  /** @internal Is set by `connect` of `/node`. It is not enumerable, because a client's keys are its services. */
+  declare readonly openPlatform?: (limits: BlockingLimits, logger: Logger) => Promise<Platform>;
   readonly #close: () => void;
 
   /** Takes a transport per node, and what closes them. See `connect` of `/node` and `/web`. */

@@ -23,7 +23,7 @@ export function decodeJson(bytes: Uint8Array): unknown {
 
 /**
  * Describes the first part of a value that JSON does not preserve, and that a validator has not restored in `arrived`. What a validator
- * does to plain data, such as adding defaults or dropping properties, is intended. `sent` must be a value that can be encoded.
+ * does to plain data, such as adding defaults, is intended. `sent` must be a value that can be encoded.
  */
 export function findChange(sent: unknown, arrived: unknown, path: string): string | undefined {
   const changed = () => `${path} is ${describe(sent)}, but arrives as ${describe(arrived)}`;
@@ -57,12 +57,12 @@ export function findChange(sent: unknown, arrived: unknown, path: string): strin
   return undefined;
 }
 
-function isObject(value: unknown): value is Record<string, unknown> {
+export function isObject(value: unknown): value is Record<string, unknown> {
   return typeof value === "object" && value !== null;
 }
 
 /** Also accepts the objects of another realm, such as a test runner's sandbox. */
-function isPlain(value: object): boolean {
+export function isPlain(value: object): boolean {
   const prototype: unknown = Object.getPrototypeOf(value);
   return Array.isArray(value) || prototype === null || Object.getPrototypeOf(prototype) === null;
 }

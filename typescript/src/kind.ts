@@ -9,6 +9,7 @@ import { checkFields } from "./fields.js";
 import { ExecutionState, type Execution as StoredExecution } from "./gen/carillon/v1/execution_pb.js";
 import { JobSpecSchema, StepSchema, type JobSpec } from "./gen/carillon/v1/job_pb.js";
 import type { CreateJobResponse } from "./gen/carillon/v1/job_service_pb.js";
+import { findIgnored } from "./ignored.js";
 import { decodeJson, encodeJson, findChange, findRounding } from "./json.js";
 import { errorText } from "./outcome.js";
 import { isProtobuf, resultOf, unavailable } from "./result.js";
@@ -30,7 +31,10 @@ export interface KindOptions<Args> extends Omit<JobOptions, "id"> {
    * a Date, which travels as a string.
    */
   parse?: (value: unknown) => Args;
-  /** Refuses an unknown option, and an argument or result that would arrive changed, instead of logging a warning. Default: false. */
+  /**
+   * Refuses an unknown option, and an argument or result that would arrive changed, instead of logging a warning. A job with a property
+   * that `parse` ignores waits for a newer worker. Default: false.
+   */
   strict?: boolean;
 }
 
@@ -89,6 +93,7 @@ export class Kind<Args = void, Result = void> {
   readonly #defaults: JobOptions;
   readonly #parse: (value: unknown) => Args;
   readonly #parseResult: (value: unknown) => Result;
+  readonly #hasParse: boolean;
   readonly #strict: boolean;
 
   constructor(name: string, options: KindOptions<Args> & ResultOptions<Result> = {}) {
@@ -100,6 +105,7 @@ export class Kind<Args = void, Result = void> {
     this.#defaults = defaults;
     this.#parse = parse;
     this.#parseResult = parseResult;
+    this.#hasParse = options.parse !== undefined;
     this.#strict = strict;
   }
 
@@ -178,6 +184,7 @@ export class Kind<Args = void, Result = void> {
       const payload = encodeJson(args === undefined ? {} : args);
       const arrived = this.#decode(payload); // The validator must see what the worker will.
       this.#check(findChange(args, arrived, "args"), "send plain JSON, or restore the value in parse", console);
+      this.#check(this.#findIgnored(payload, arrived), "declare it, or leave it out", console);
       return payload;
     } catch (cause) {
       throw new TypeError(`invalid argument for kind "${this.name}": ${errorText(cause)}`, { cause });
@@ -211,13 +218,22 @@ export class Kind<Args = void, Result = void> {
     return this.#parse(payload.length === 0 ? {} : decodeJson(payload));
   }
 
-  #argsOf({ payload, payloadRef, contentType, logger }: Execution): Args {
+  #findIgnored(payload: Uint8Array, args: Args): string | undefined {
+    return this.#hasParse ? findIgnored(decodeJson(payload), args, this.#parse) : undefined;
+  }
+
+  #argsOf({ payload, payloadRef, contentType, logger, step }: Execution): Args {
     try {
       if (payloadRef !== "" || isProtobuf(contentType)) {
         throw new TypeError(`want JSON, not ${payloadRef ? "a payload reference" : contentType}`);
       }
       const args = this.#decode(payload);
       this.#check(findRounding(payload), "send it as a string", logger);
+      const ignored = step ? undefined : this.#findIgnored(payload, args); // A step may need only a part of its workflow's payload.
+      if (ignored && this.#strict) {
+        throw new NeedsNewerWorker(this.name, ignored);
+      }
+      this.#check(ignored, "with strict, the job would wait for a newer worker", logger);
       return args;
     } catch (error) {
       const cause = hasOnlyUnknownKeys(error) ? new NeedsNewerWorker(this.name, errorText(error), { cause: error }) : error;

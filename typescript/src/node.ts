@@ -2,11 +2,13 @@
 import { hostname } from "node:os";
 import { interceptorsFor } from "./auth.js";
 import { Carillon, parseAddresses, readMaxBytes, type ConnectOptions } from "./client.js";
+import { securityFromEnv } from "./environment.js";
 import { exitSoon } from "./exit.js";
 import { Connections } from "./leases/connections.js";
 import { proxyFor } from "./proxy.js";
 import { HandlersStuck } from "./stuck.js";
 import { asText, type TlsOptions } from "./tls.js";
+import { warnOfUsage } from "./usage.js";
 import { Worker, type Handler, type WorkerConfig } from "./worker.js";
 
 export * from "./index.js";
@@ -25,14 +27,25 @@ export interface NodeOptions extends ConnectOptions {
  * Empty: the environment's `CARILLON_ADDR`, else `127.0.0.1:7070`. It does not connect. Throws if an address is malformed, or the protocol unknown.
  */
 export function connect(addresses = "", options: NodeOptions = {}): Carillon {
+  const { CARILLON_TLS_CA, CARILLON_TOKEN, CARILLON_TOKEN_FILE } = process.env;
+  if (!addresses && !options.tls && !options.token && (CARILLON_TLS_CA || CARILLON_TOKEN || CARILLON_TOKEN_FILE)) {
+    warnOfUsage(console, "connect ignores CARILLON_TLS_CA, CARILLON_TOKEN and CARILLON_TOKEN_FILE; use connectFromEnv to read them");
+  }
   const urls = parseAddresses(addresses || process.env.CARILLON_ADDR || "127.0.0.1:7070", options.tls ? "https" : "http");
   const interceptors = interceptorsFor(urls, options);
   const nodes = urls.map((baseUrl) => ({ baseUrl, proxy: proxyFor(new URL(baseUrl)) }));
   const tls = options.tls && asText(options.tls);
   const connections = new Connections({ nodes, protocol: options.protocol ?? "connect", tls, readMaxBytes }, interceptors);
   const carillon = new Carillon(connections.transports, () => connections.close(), options.onWarning);
-  carillon.openPlatform = (limits, logger) => connections.openPlatform(limits, logger);
-  return carillon;
+  return Object.defineProperty(carillon, "openPlatform", { value: connections.openPlatform.bind(connections) });
+}
+
+/**
+ * Is like {@link connect}, with the command line's variables: `CARILLON_ADDR`, `CARILLON_TOKEN` or `CARILLON_TOKEN_FILE`, `CARILLON_TLS_CA`,
+ * `CARILLON_TLS_CLIENT_CERT`, `CARILLON_TLS_CLIENT_KEY` and `CARILLON_ALLOW_PLAINTEXT_TOKEN`. Options take precedence.
+ */
+export function connectFromEnv(options: NodeOptions = {}): Carillon {
+  return connect("", { ...options, ...securityFromEnv(options) });
 }
 
 /** The number of calls of `work` in progress. */

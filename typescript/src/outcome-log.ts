@@ -26,10 +26,14 @@ export class OutcomeLog {
       if (reason !== undefined) {
         this.#logger.warn("result unavailable: the job succeeds, but its result cannot be encoded", { ...e.logFields, reason });
       }
-    } else if (outcome.case === "failed" && outcome.value.waitForUpgrade) {
-      this.#warnOfUpgrade(e, outcome.value.error);
     } else if (outcome.case === "failed") {
-      const { error, nonRetryable } = outcome.value;
+      const { error, nonRetryable, waitForUpgrade } = outcome.value;
+      if (waitForUpgrade) {
+        this.#warnOfUpgrade(e, error);
+        if (e.attempt <= 1) {
+          return; // Waiting uses no attempt, so a later one suggests that the server fails the job instead.
+        }
+      }
       const stack = stackOf(thrown);
       this.#logger.warn("attempt failed", { ...e.logFields, error, nonRetryable, ...(stack && { stack }) });
       if (stack) {

@@ -118,16 +118,24 @@ test("heartbeats use the client's proxy, certificates and token", async (t) => {
 });
 
 test("a block that outlasts a call's timeout does not fail the call", async (t) => {
+  const [set, cleared] = [t.mock.method(globalThis, "setTimeout").mock, t.mock.method(globalThis, "clearTimeout").mock];
+  // After a block of any length, the call's timers on this thread fire before its response is read.
   const blockAfterSending: Interceptor = (next) => (request) => {
     const response = next(request);
     if (request.method.name === "ListQueues") {
-      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5100);
+      assert.notEqual(set.callCount(), 0);
+      const pending = set.calls.filter(({ result }) => !cleared.calls.some((call) => call.arguments[0] === result));
+      pending.forEach(({ arguments: [fire] }) => fire());
+      assert.ok(!request.signal.aborted);
     }
     return response;
   };
   const client = connect(server.address, { interceptors: [blockAfterSending] });
   const q = new Queue(t, { address: server.address, client });
-  void q.work(async () => void (await client.queues.listQueues({}, { timeoutMs: 5000 })));
+  void q.work(async () => {
+    set.resetCalls();
+    await client.queues.listQueues({}, { timeoutMs: 600_000 });
+  });
   t.after(() => client.close());
   await q.reaches(await q.add("any"), "SUCCEEDED");
 });

@@ -46,6 +46,15 @@ for (const [place, handler] of handlers) {
   });
 }
 
+test("an unknown kind is logged as a failure once it uses attempts", async (t) => {
+  const q = new Queue(t, server);
+  void q.work(unruly, { leaseMs: 86_400_000, waitForUpgradeMs: 1000 });
+  const id = await q.add("new", { retry });
+  await q.reaches(id, "RETRYING");
+  assert.doesNotMatch(q.log, /attempt failed/);
+  await eventually(async () => (await q.advance(5000), /attempt failed[^}]*attempt: 2/.test(q.log)), () => q.log);
+});
+
 test("a plain handler that returns an object succeeds without a result", async (t) => {
   const q = new Queue(t, server);
   void q.work((() => ({ done: true })) as unknown as Handler);

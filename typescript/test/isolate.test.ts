@@ -1,8 +1,9 @@
 import assert from "node:assert/strict";
 import { existsSync, readFileSync } from "node:fs";
-import { test } from "node:test";
+import { test, type TestContext } from "node:test";
 import { durationFromMs, isolate } from "@carillon-scheduler/client/node";
 import { Outcome } from "@carillon-scheduler/client/v1";
+import { timing } from "../src/isolate/child.js";
 import { Queue } from "./queue.js";
 import { eventually, startVirtualServer } from "./server.js";
 
@@ -13,6 +14,12 @@ const attemptTimeout = durationFromMs(1000);
 const run = async (q: Queue, kind: string) => Buffer.from((await q.reaches(await q.add(kind), "SUCCEEDED")).result).toString();
 const dies = (pid: number) =>
   eventually(() => !existsSync(`/proc/${pid}`) || /\) Z /.test(readFileSync(`/proc/${pid}/stat`, "utf8")), () => `process ${pid} has ended`);
+
+function extend(t: TestContext, limit: keyof typeof timing): void {
+  const before = timing[limit];
+  timing[limit] = 120_000;
+  t.after(() => void (timing[limit] = before));
+}
 
 for (const mode of ["process", "thread"] as const) {
   test(`a ${mode} is reused until it reaches a limit`, async (t) => {
@@ -42,6 +49,7 @@ for (const mode of ["process", "thread"] as const) {
   });
 
   test(`a ${mode} is killed after a cancellation or a timeout, and is not stuck`, async (t) => {
+    extend(t, "exitMs");
     const q = new Queue(t, server);
     void q.work(isolate(unruly, { mode }), { concurrency: 1, leaseMs: 1000, stuckAfterMs: 1 });
     const id = await q.add("block");
@@ -50,8 +58,14 @@ for (const mode of ["process", "thread"] as const) {
     await q.reaches(id, "CANCELLED");
     assert.equal((await q.reaches(await q.add("block", { attemptTimeout }), "DEAD")).attempts.at(-1)!.outcome, Outcome.TIMED_OUT);
     assert.match(q.log, /caused by: Error: the worker ended it.*timed out/);
-    assert.match((await q.reaches(await q.add("obey", { attemptTimeout }), "DEAD")).error, /obeyed: true/);
     assert.doesNotMatch(q.log, /cannot be stopped/);
+  });
+
+  test(`a ${mode} that obeys its signal reports its own error`, async (t) => {
+    extend(t, "killAfterMs");
+    const q = new Queue(t, server);
+    void q.work(isolate(unruly, { mode }), { concurrency: 1, leaseMs: 600_000 });
+    assert.match((await q.reaches(await q.add("obey", { attemptTimeout }), "DEAD")).error, /obeyed: true/);
   });
 }
 

@@ -34,8 +34,8 @@ export class Queue {
   }
 
   /** Creates a job with one attempt, and returns the id of its execution. */
-  async add(kind: string, options: JobOptions = {}, argument = this.gate): Promise<string> {
-    const job = await new Kind<string>(kind, { queue: this.name, retry: { maxAttempts: 1 } }).enqueue(this.#client, argument, options);
+  async add(kind: string, options: JobOptions = {}, argument: unknown = this.gate): Promise<string> {
+    const job = await new Kind<unknown>(kind, { queue: this.name, retry: { maxAttempts: 1 } }).enqueue(this.#client, argument, options);
     await this.advance(1);
     return (await this.#client.executions.listExecutions({ jobId: job.id })).executions[0]!.id;
   }

@@ -69,6 +69,36 @@ function recorder(): [Interceptor, (string | null)[]] {
   return [(next) => (request) => next(request).finally(() => seen.push(request.header.get("Authorization"))), seen];
 }
 
+test("connectFromEnv reads the command line's variables, and connect warns that it does not", async (t) => {
+  const original = process.env;
+  t.after(() => void (process.env = original));
+  function fromEnv(env: NodeJS.ProcessEnv, options?: node.NodeOptions) {
+    process.env = { CARILLON_ADDR: address, CARILLON_TLS_CA: file("ca.pem"), ...env };
+    const client = node.connectFromEnv(options);
+    clients.push(client);
+    return () => client.jobs.listJobs({});
+  }
+  await fromEnv({ CARILLON_TOKEN: adminToken, CARILLON_TOKEN_FILE: "" })();
+  await fromEnv({ CARILLON_TOKEN: "wrong" }, { token: adminToken })();
+  const certificate = { CARILLON_TLS_CLIENT_CERT: file("client-billing.pem"), CARILLON_TLS_CLIENT_KEY: file("client-billing-key.pem") };
+  await assert.rejects(fromEnv(certificate), PermissionDeniedError);
+
+  await writeFile(file("rotated"), "wrong");
+  const list = fromEnv({ CARILLON_TOKEN_FILE: file("rotated") });
+  await assert.rejects(list, UnauthenticatedError);
+  for (const content of [`${adminToken}\n`, ""]) {
+    await writeFile(file("rotated"), content);
+    await list();
+  }
+
+  assert.throws(() => fromEnv({ CARILLON_TOKEN_FILE: adminToken }), { message: "cannot read the file that CARILLON_TOKEN_FILE names: ENOENT" });
+  assert.throws(() => fromEnv({ CARILLON_TOKEN: "a", CARILLON_TOKEN_FILE: "b" }), /cannot be combined/);
+  assert.throws(() => fromEnv({ CARILLON_TLS_CA: file("rotated") }), /CARILLON_TLS_CA must name a PEM file/);
+  const warn = t.mock.method(console, "warn", () => {});
+  node.connect().close();
+  assert.match(String(warn.mock.calls[0]?.arguments[0]), /use connectFromEnv/);
+});
+
 test("a producer and a worker use TLS and their own tokens", async () => {
   const producer = connect({ token: `${await createToken("producer", Role.PRODUCER, "mail")}\r\n` });
   const secret = await createToken("worker", Role.WORKER, "mail");

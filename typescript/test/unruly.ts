@@ -31,7 +31,9 @@ const handlers: Record<string, (argument: string, e: Execution, signal: AbortSig
   hang: () => sleep(3_600_000),
   readPipe: (path) => (execFileSync("mkfifo", [path]), readFile(path)),
   async obey(_, __, signal) {
-    await once(signal, "abort");
+    if (!signal.aborted) {
+      await once(signal, "abort");
+    }
     throw new Error(`obeyed: ${signal.reason instanceof TimedOut}`);
   },
   exit: () => process.exit(3),

@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { runInNewContext } from "node:vm";
 import { Kind, route } from "@carillon-scheduler/client";
+import { Queue } from "./queue.js";
 import { quiet, startVirtualServer } from "./server.js";
 
 const server = await startVirtualServer();
@@ -53,7 +54,7 @@ test("a bigint is noticed in a program that has given it a JSON form", (t) => {
 test("a strict kind accepts plain data, whatever its validator makes of it", () => {
   for (const value of [undefined, null, 2 ** 60, { optional: undefined }, Object.create(null), runInNewContext("({ a: [{}] })"), { toJSON: 1 }]) {
     new Kind<unknown>("plain", { strict: true }).job(value);
-    new Kind<unknown>("defaults", { strict: true, parse: () => ({ optional: null, added: 1 }) }).job(value);
+    new Kind<unknown>("defaults", { strict: true, parse: (given) => ({ given, optional: null, added: 1 }) }).job(value);
   }
 });
 
@@ -104,4 +105,19 @@ test("a number from another language that would be rounded warns, and a strict k
     await lenient.result(client, await run("echo", json));
     assert.equal(warn.mock.calls.filter((call) => message.test(String(call.arguments[0]))).length, 2);
   }
+});
+
+test("a property that the validator ignores warns, and with a strict kind waits for a newer worker", async (t) => {
+  const parse = (value: unknown) => (value as Charge[]).map(({ cents }) => ({ amount: cents }));
+  const [lenient, strict] = [new Kind<unknown>("lenient", { parse }), new Kind<unknown>("strict", { parse, strict: true })];
+  const [known, newer] = [[{ cents: 5 }], [{ cents: 5, currency: "EUR" }]];
+  assert.throws(() => strict.job(newer), /args\[0\].currency is ignored by parse/);
+
+  const q = new Queue(t, server);
+  void q.work(route(lenient.handle(() => {}), strict.handle(() => {})));
+  await q.reaches(await q.add("strict", {}, known), "SUCCEEDED");
+  await q.reaches(await q.add("lenient", {}, newer), "SUCCEEDED");
+  assert.match(q.log, /kind "lenient": args\[0\].currency is ignored/);
+  await q.reaches(await q.add("strict", {}, newer), "RETRYING");
+  assert.match(q.log, /waits for a newer worker/);
 });

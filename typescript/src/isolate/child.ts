@@ -4,8 +4,13 @@ import { currentWaitObserver, type WaitObserver } from "../result-waits.js";
 import { packError, unpackError, type Done, type FromChild } from "./protocol.js";
 import type { Spawn, Spawned } from "./spawn.js";
 
-/** How long a child has to end its job, or to exit, before it is killed. */
-const killAfterMs = 1000;
+/** Tests extend these, so that they do not depend on the machine's speed. */
+export const timing = {
+  /** How long a child has to end its job, or to exit, before it is killed. */
+  killAfterMs: 1000,
+  /** How long a killed child may take to end. */
+  exitMs: 1000,
+};
 /** How long a child may take to load its module. */
 const loadMs = 60_000;
 
@@ -39,7 +44,7 @@ export class Child {
   async run(e: Execution, signal: AbortSignal, measuresMemory: boolean): Promise<Uint8Array | undefined> {
     const abort = () => {
       this.#spawned.send({ carillon: "abort", reason: packError(signal.reason) });
-      this.#killIn(killAfterMs, new Error(`the worker ended it, because it ignored its signal (${errorText(signal.reason)})`));
+      this.#killIn(timing.killAfterMs, new Error(`the worker ended it, because it ignored its signal (${errorText(signal.reason)})`));
     };
     // Cloning a view would copy its whole buffer, which has the payloads of the other jobs too.
     const lease = { ...e.lease, headers: { ...e.headers }, payload: new Uint8Array(e.payload), progress: new Uint8Array(e.progress) };
@@ -63,7 +68,7 @@ export class Child {
     if (this.isAlive) {
       this.#state = "ending";
       this.#spawned.send({ carillon: "exit" });
-      this.#killIn(killAfterMs);
+      this.#killIn(timing.killAfterMs);
     }
   }
 
@@ -104,7 +109,7 @@ export class Child {
       this.#crash ??= why;
       this.#spawned.kill();
       // One that survives this, such as a thread in a system call, counts as stuck.
-      this.#killTimer = setTimeout(() => this.#job && (this.#job.e.isKillable = false), killAfterMs);
+      this.#killTimer = setTimeout(() => this.#job && (this.#job.e.isKillable = false), timing.exitMs);
     }, ms);
   }
 

@@ -181,7 +181,11 @@ func (m *modelTest) upgradeDelay(e *modelExecution, c *storagev1.Completion) int
 		return 0
 	}
 	e.outdatedSince = cmp.Or(e.outdatedSince, m.now)
-	return min(max((m.now-e.outdatedSince)/4, 1000), e.outdatedSince+c.WaitForUpgradeMs-m.now)
+	end := e.outdatedSince + c.WaitForUpgradeMs
+	if e.startDeadline > 0 && e.attempt == 1 {
+		end = min(end, e.id.NominalMS+e.startDeadline)
+	}
+	return min(max((m.now-e.outdatedSince)/4, 1000), end-m.now)
 }
 
 func reportCommand(c *storagev1.Completion) *storagev1.Command {

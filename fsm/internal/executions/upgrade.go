@@ -4,6 +4,7 @@ import (
 	"cmp"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -26,5 +27,9 @@ func (tr *Tracker) trackUpgradeWait(e *storagev1.Execution, c *storagev1.Complet
 	}
 	e.UpgradeWaitStartedMs = cmp.Or(e.UpgradeWaitStartedMs, tr.Tx.Stamp)
 	waited := max(tr.Tx.Stamp-e.UpgradeWaitStartedMs, 0)
-	return min(max(waited/4, minUpgradeDelayMS), maxUpgradeDelayMS, max(c.WaitForUpgradeMs-waited, 0))
+	left := c.WaitForUpgradeMs - waited
+	if deadline, _ := rows.StartDeadline(e); e.Template.GetStartDeadlineMs() > 0 && e.Attempt == 1 {
+		left = min(left, deadline-tr.Tx.Stamp) // no handler has begun yet
+	}
+	return min(max(waited/4, minUpgradeDelayMS), maxUpgradeDelayMS, max(left, 0))
 }

@@ -248,9 +248,13 @@ func (w *Worker) Run(ctx context.Context) error {
 	if err := w.Validate(); err != nil {
 		return fmt.Errorf("run worker: %w", err)
 	}
-	ctx, stop := context.WithCancelCause(ctx)
-	defer stop(nil)
-	r := newRun(ctx, w, stop)
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	// The limit of stuck handlers can also be reached during the shutdown, so it has a context of its own.
+	stuck, reportStuck := context.WithCancelCause(context.Background())
+	defer reportStuck(nil)
+	context.AfterFunc(stuck, stop)
+	r := newRun(ctx, w, reportStuck)
 	r.background.Go(r.beats)
 	if w.config.CaptureLogs {
 		r.background.Go(func() { r.logs.run(r.work) })
@@ -259,13 +263,13 @@ func (w *Worker) Run(ctx context.Context) error {
 	for _, d := range r.runQueue.clear() {
 		r.giveBack(d)
 	}
-	if cause := context.Cause(ctx); errors.Is(cause, ErrWorkerStuck) {
-		err = cause
-		r.log.Error("the worker is stopping", "error", err)
+	unwatch := context.AfterFunc(stuck, func() {
+		r.log.Error("the worker is stopping", "error", context.Cause(stuck))
 		close(r.stuck.abandon)
-	}
+	})
+	defer unwatch()
 	r.stop()
-	return err
+	return cmp.Or(err, context.Cause(stuck))
 }
 
 // claims is the claim loop: it claims executions whenever slots are free. If a

@@ -235,10 +235,14 @@ func (r *run) ended(ctx context.Context, e *Execution, began time.Time, end *out
 		}
 		return
 	}
-	r.metrics().endedOne(e, took, end.name)
 	if end.isOutdated && r.worker.config.WaitForUpgrade > 0 {
 		r.waitForUpgrade(ctx, e, end.item.GetFailed())
-	} else if end.item.GetFailed() != nil && !r.worker.config.QuietFailures {
+		if e.attempt == 1 { // waiting uses no attempts, so a later one suggests that the server applies the failures
+			end.name = "released"
+		}
+	}
+	r.metrics().endedOne(e, took, end.name)
+	if end.item.GetFailed() != nil && end.name != "released" && !r.worker.config.QuietFailures {
 		first, _, _ := strings.Cut(end.text, "\n")
 		Logger(ctx).Warn("attempt failed", "error", first, "non_retryable", end.item.GetFailed().GetNonRetryable())
 	}

@@ -73,3 +73,21 @@ func TestAWorkerEndsAtItsLimitOfStuckHandlers(t *testing.T) {
 		})
 	}
 }
+
+func TestAHandlerThatGetsStuckDuringTheShutdownEndsTheWorker(t *testing.T) {
+	in(t, func(t *testing.T, _ *fake.Server, c *client.Client) {
+		logger, _ := countingLogger()
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		create(t, c, client.Job{ID: "hung"})
+		config := client.WorkerConfig{Queues: []string{"default"}, Concurrency: 1, Logger: logger}
+		err := client.NewWorker(c, config, func(context.Context, *client.Execution) ([]byte, error) {
+			stop()
+			<-t.Context().Done()
+			return nil, nil
+		}).Run(ctx)
+		if !errors.Is(err, client.ErrWorkerStuck) {
+			t.Errorf("got %v, want ErrWorkerStuck", err)
+		}
+	})
+}

@@ -49,6 +49,12 @@ func change(v reflect.Value, isUntyped bool, depth int) (err error) {
 	case isOpaque:
 	case isUntyped && (v.CanInt() && (v.Int() > maxExact || v.Int() < -maxExact) || v.CanUint() && v.Uint() > maxExact):
 		return errors.New("an integer above 2^53 in an interface is rounded")
+	case isUntyped && t == reflect.TypeFor[json.Number]():
+		return errors.New("a json.Number in an interface arrives as a float64")
+	case isUntyped && kind == reflect.Map && t.Key().Kind() != reflect.String:
+		return fmt.Errorf("a %s in an interface arrives with string keys", t)
+	case kind == reflect.Struct && !hasEncodedField(t) && !v.IsZero():
+		return fmt.Errorf("a %s has no exported fields, and arrives empty", t)
 	case kind == reflect.String && !utf8.ValidString(v.String()):
 		return errors.New("the invalid UTF-8 in a string is replaced")
 	case kind == reflect.Interface && t.NumMethod() > 0 && !v.IsNil():
@@ -65,7 +71,7 @@ func change(v reflect.Value, isUntyped bool, depth int) (err error) {
 		}
 	case kind == reflect.Struct:
 		for i := range t.NumField() {
-			if f := t.Field(i); (f.IsExported() || f.Anonymous) && f.Tag.Get("json") != "-" {
+			if f := t.Field(i); isEncoded(f) && f.Tag.Get("json") != "-" {
 				if err := change(v.Field(i), false, depth+1); err != nil {
 					return fmt.Errorf("%s: %w", f.Name, err)
 				}
@@ -79,4 +85,15 @@ func encodesItself(t reflect.Type) bool {
 	p := reflect.PointerTo(t)
 	return p.Implements(reflect.TypeFor[json.Marshaler]()) || p.Implements(reflect.TypeFor[json.Unmarshaler]()) ||
 		p.Implements(reflect.TypeFor[encoding.TextMarshaler]())
+}
+
+func isEncoded(f reflect.StructField) bool { return f.IsExported() || f.Anonymous }
+
+func hasEncodedField(t reflect.Type) bool {
+	for i := range t.NumField() {
+		if isEncoded(t.Field(i)) {
+			return true
+		}
+	}
+	return false
 }

@@ -1,6 +1,7 @@
 package jsoncheck
 
 import (
+	"encoding/json"
 	"fmt"
 	"strings"
 	"testing"
@@ -14,6 +15,7 @@ type order struct {
 	Note    *string
 	Extra   map[string]any
 	Payment fmt.Stringer
+	Hidden  struct{ id int }
 	Skipped any `json:"-"`
 }
 
@@ -24,6 +26,9 @@ func TestChangeNamesWhatWouldNotArrive(t *testing.T) {
 		"Extra: an integer above 2^53": {Extra: map[string]any{"id": []int64{1<<53 + 1}}},
 		"Extra: a time.Time":           {Extra: map[string]any{"at": time.Now()}},
 		"Extra: a jsoncheck.order":     {Extra: map[string]any{"other": &order{}}},
+		"Extra: a json.Number":         {Extra: map[string]any{"id": json.Number("9007199254740993")}},
+		"Extra: a map[int]bool":        {Extra: map[string]any{"set": map[int]bool{1: true}}},
+		"Hidden: a struct":             {Hidden: struct{ id int }{1}},
 		"Payment: the interface":       {Payment: time.Second},
 	} {
 		if got := fmt.Sprint(Change(value)); !strings.HasPrefix(got, want) {

@@ -49,7 +49,7 @@ var dependencyOwners = map[string]string{
 	"go.opentelemetry.io/...":                 "{client,rpc}/... cli/internal/otlp internal/spans node node/internal/cluster node/route",
 	"github.com/{coreos/go-oidc,go-jose}/...": "node/internal/identity",
 	"github.com/{minio/minio-go,aws}/...":     "internal/{objstore,testminio}",
-	"filippo.io/age/...":                      "internal/archive",
+	"filippo.io/age/...":                      "internal/archive integration/compat",
 	"github.com/jackc/...":                    "internal/dburl client/sqljobs/pgxjobs examples/go",
 	"github.com/go-sql-driver/...":            "internal/dburl",
 	"modernc.org/...":                         "internal/dburl",

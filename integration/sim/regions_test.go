@@ -24,12 +24,18 @@ func regionsConfig(seed uint64) Config {
 
 func TestSwitchoversUnderFaults(t *testing.T) {
 	testtier.Slow(t)
-	seeds := []uint64{2, 3, 6}
+	// Any change to the product alters what a seed does, so the later seeds run only while a required event is missing.
+	const always = 3
+	seeds := []uint64{2, 3, 6, 1, 4, 5, 7, 8, 9, 10}
+	required := []Kind{SwitchedOver, SwitchoverReversed, RegionsCut, SplitFinished}
 	if *oneSeed != 0 {
 		seeds = []uint64{*oneSeed}
 	}
 	var total Report
-	for _, seed := range seeds {
+	for i, seed := range seeds {
+		if i >= always && !slices.ContainsFunc(required, func(k Kind) bool { return total.Count(k) == 0 }) {
+			break
+		}
 		r, err := Run(regionsConfig(seed))
 		if err != nil {
 			t.Errorf("seed %d: %v", seed, err)
@@ -37,7 +43,7 @@ func TestSwitchoversUnderFaults(t *testing.T) {
 		t.Logf("seed %d: %d steps, %d ms, %d switchovers, %d splits", seed, r.Steps, r.VirtualMS, r.Count(SwitchedOver), r.Count(SplitFinished))
 		total.add(r)
 	}
-	for _, k := range []Kind{SwitchedOver, SwitchoverReversed, RegionsCut, SplitFinished} {
+	for _, k := range required {
 		if t.Logf("%s: %d", k, total.Count(k)); total.Count(k) == 0 && len(seeds) > 1 {
 			t.Errorf("no seed had any %s", k)
 		}

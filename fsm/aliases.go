@@ -73,6 +73,8 @@ const (
 	MaxLevel            = bound.MaxLevel
 	AuditLevel          = bound.AuditLevel
 	ShortRetentionLevel = bound.ShortRetentionLevel
+	// ExactKeyLimitsLevel is the level from which a queue can keep each fairness key in one shard.
+	ExactKeyLimitsLevel = bound.ExactKeyLimitsLevel
 	SplitLevel          = bound.SplitLevel
 	KeyOptionsLevel     = bound.KeyOptionsLevel
 	StrictElapsedLevel  = bound.StrictElapsedLevel

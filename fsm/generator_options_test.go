@@ -42,6 +42,9 @@ func (r *recorder) addOptions(cmd *storagev1.Command) {
 	switch {
 	case cmd.CreateJobs != nil:
 		cmd.CreateJobs.Items[0].KeyHash = version
+		if c := cmd.CreateJobs.Items[0]; r.m.Meta().Level >= ExactKeyLimitsLevel && version != 0 && !IsKeyed(c) {
+			c.AutoTag, c.TagGeneration = true, 2*(version-1)
+		}
 	case cmd.PutJob != nil:
 		cmd.PutJob.ExpectedVersion = version
 	case cmd.UpdateJob != nil:
@@ -65,6 +68,9 @@ func (r *recorder) addOptions(cmd *storagev1.Command) {
 		q := cmd.PutQueue
 		q.RetentionMs, q.Draining, q.Deleted = 2*bound.HourMS, r.oneIn(6), r.oneIn(10)
 		q.Limits = &storagev1.Limits{Era: q.Version, Concurrency: r.rng.Uint32N(6), Rate: r.rate(), KeyConcurrency: r.rng.Uint32N(3), KeyRate: r.rate()}
+		if r.m.Meta().Level >= ExactKeyLimitsLevel {
+			q.ExactKeyLimits, q.ExactKeyChanges = q.Version%2 == 1, q.Version
+		}
 	case cmd.PutTenant != nil:
 		t := cmd.PutTenant
 		t.RetentionMs, t.Limits = 3*bound.HourMS, &storagev1.Limits{Era: t.Version, Rate: r.rate()}

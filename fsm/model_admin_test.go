@@ -102,6 +102,28 @@ func (m *modelTest) limit() {
 	m.putQueue(&storagev1.QueueSettings{})
 }
 
+// exactKeys gives the queue exact_key_limits for a moment. From their level on, only a job with its key's tag is accepted.
+func (m *modelTest) exactKeys() {
+	changes := m.next()
+	m.putQueue(&storagev1.QueueSettings{ExactKeyLimits: true, ExactKeyChanges: changes})
+	j := m.drawJob(fmt.Sprint("e", changes), true)
+	c := j.definition()
+	if c.Template.FairnessKey, c.AutoTag = "f", m.oneIn(2); m.level >= ExactKeyLimitsLevel {
+		if c.AutoTag {
+			c.TagGeneration = m.expect(Aborted, createCommand(c)).Items[0].Refusal.Version
+			expectEqual(m, "tag generation", c.TagGeneration, 2*changes*uint64(1+len(j.steps))+1)
+		} else {
+			m.expect(InvalidArgument, createCommand(c))
+		}
+		j.id = "{f}" + j.id
+		c.JobId = j.id
+	}
+	m.register(j)
+	expectEqual(m, "incarnation", m.must(createCommand(c)).Items[0].Incarnation, j.inc)
+	m.delete(j) // the model's order of claims has no fairness keys
+	m.putQueue(&storagev1.QueueSettings{})
+}
+
 // split begins, cancels or seals a split. The run continues in the heir, so a split that would take a job away from it is cancelled.
 func (m *modelTest) split() {
 	s := m.splitting

@@ -113,7 +113,7 @@ func (m *modelTest) step(*rapid.T) {
 	add(2, m.restart, m.repeat, m.onJob(m.pause, "active"), m.onJob(m.reschedule, "active", "paused"),
 		m.onJob(m.delete, "active", "paused", "exhausted"), m.onExecution(m.cancel, storedStates...))
 	add(1, m.onExecution(m.purge, "dead"), m.onJob(m.backfill, "active", "paused"), m.deadLetterTask, m.pauseBySettings, m.limit,
-		m.maintain, m.changeTenant)
+		m.maintain, m.changeTenant, m.exactKeys)
 	if m.level < MaxLevel {
 		add(3, m.raiseLevel)
 	}

@@ -70,6 +70,25 @@ func TestQueueConcurrency(t *testing.T) {
 	}
 }
 
+func TestExactKeyLimitsHoldAcrossNodesAndSplits(t *testing.T) {
+	parallel(t)
+	f := startDefaultFleet(t, 3, "--shards", "2")
+	s := f.nodes[0]
+	s.cli("queues", "create", "exact", "--key-concurrency", "2", "--exact-key-limits")
+	for i, node := range f.nodes {
+		if i > 0 {
+			f.splitWhenHealthy(uint32(i))
+		}
+		node.createMany(12, func(i int) *carillonv1.JobSpec {
+			return &carillonv1.JobSpec{Queue: "exact", FairnessKey: fmt.Sprint("customer ", i%3)}
+		})
+	}
+	runLimited(t, "exact", 36, 6, s.addr)
+	if most, _ := s.leased("exact"); most != 6 {
+		t.Errorf("at most %d leased at once; three keys have a limit of 2 each", most)
+	}
+}
+
 // By the server's own records, no second has more starts than 1.1 times the rate limit. That the rate is also used is checked
 // on a virtual clock, by TestSharesHoldUnderLimits in node/dispatch and TestCaseRateIsKeptAndUsed in the simulation.
 func TestQueueStartRate(t *testing.T) {

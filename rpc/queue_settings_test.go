@@ -88,7 +88,7 @@ func TestSettingALimitPerKeyWarnsEvenWithOneShard(t *testing.T) {
 			{"PATCH /v1/queues/c", `{"keyConcurrency": 0}`, false},
 		} {
 			body := g.as("", c.call, c.body, http.StatusOK)
-			if warns := strings.Contains(body, "key_limit_per_shard") && strings.Contains(body, "--tag-id"); warns != c.setsLimit {
+			if warns := strings.Contains(body, "key_limit_per_shard") && strings.Contains(body, "--exact-key-limits"); warns != c.setsLimit {
 				t.Errorf("%d shards, %s %s: %s", shards, c.call, c.body, body)
 			}
 		}

@@ -69,6 +69,18 @@ test("a queue without settings is paused and resumed, and an old form changes no
   expect((await settings()).paused).toBeFalsy();
 });
 
+test("exact key limits are switched on and off", async ({ page, open, api, queue }) => {
+  const exact = page.getByLabel("Exact key limits");
+  for (const isOn of [true, false]) {
+    await open("queue-limits", { name: queue });
+    await expect(exact).toBeChecked({ checked: !isOn });
+    await exact.setChecked(isOn);
+    await page.getByRole("button", { name: "Save the limits" }).click();
+    await expect(page.getByText("The limits are saved.")).toBeVisible();
+    expect(Boolean((await api("QueueService/GetQueue", { name: queue })).queue.exactKeyLimits)).toBe(isOn);
+  }
+});
+
 test("limits are set, corrected and removed without overwriting another change", async ({ page, open, api, queue, checkPage }) => {
   const settings = async () => (await api("QueueService/GetQueue", { name: queue })).queue;
   const concurrency = page.getByLabel("Concurrency", { exact: true });

@@ -38,6 +38,8 @@ type crew struct {
 	lastBackfill *storagev1.StartBackfill
 	// waiting counts the requests without a response, and pausing those of them that pause or resume.
 	waiting, pausing int
+	// exactChanges counts the changes to the setting of exactQueue.
+	exactChanges uint64
 }
 
 type job struct {
@@ -83,6 +85,7 @@ func (w *crew) produce(i int) {
 	switch c.rng.IntN(15) {
 	case 12:
 		w.limit(next)
+		w.raceExactKeys()
 	case 13, 14:
 		w.burst(next)
 	case 6, 7, 8:

@@ -23,8 +23,10 @@ const (
 var queueLimits = []limitField{
 	{Name: "concurrency", Label: "Concurrency", Help: "How many executions may run at once, across the cluster."},
 	{Name: "start_rate", Label: "Rate", Help: "How often attempts may start, including retries. For example 100/s or 5/10 min."},
-	{Name: "key_concurrency", Label: "Concurrency per fairness key", Help: "Applies in each shard. It is exact if the key's job IDs share a {tag}."},
-	{Name: "key_start_rate", Label: "Rate per fairness key", Help: "Applies in each shard. Executions without a key are exempt."},
+	{Name: "key_concurrency", Label: "Concurrency per fairness key", Help: "Applies in each shard, unless key limits are exact."},
+	{Name: "key_start_rate", Label: "Rate per fairness key", Help: "Applies in the same way. Executions without a key are exempt."},
+	{Name: "exact_key_limits", Label: "Exact key limits", Default: "No", IsSwitch: true,
+		Help: "Keeps the new jobs of each fairness key in one shard, and refuses those whose own IDs lack the key's {tag}. Existing jobs do not move."},
 }
 
 // queueRow is a queue with what is known about its workers.
@@ -65,6 +67,9 @@ func (q queueRow) Limits() string {
 		if text := queueLimits[i].text(q.Queue); text != "" {
 			set = append(set, text+unit)
 		}
+	}
+	if q.ExactKeyLimits {
+		set = append(set, "exact key limits")
 	}
 	return strings.Join(set, ", ")
 }

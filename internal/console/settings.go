@@ -118,12 +118,14 @@ type pauseControls struct {
 	Settings proto.Message
 }
 
-// limitField is a numeric setting in the form "limits". Name is that of the API's field.
+// limitField is a setting in the form "limits". Name is that of the API's field.
 type limitField struct {
 	Name, Label, Help string
 	// Default says what an empty field means. If it is empty itself, that is "No limit".
 	Default string
 	IsSize  bool
+	// IsSwitch makes the field a checkbox.
+	IsSwitch bool
 	// Value is what the field holds, and Error what is wrong with it.
 	Value, Error string
 }
@@ -136,6 +138,8 @@ func (f limitField) text(settings proto.Message) string {
 		return ""
 	case field.Message() != nil:
 		return formatRate(value.Message().Interface().(*v1.Rate))
+	case f.IsSwitch:
+		return "Yes"
 	case f.IsSize:
 		return formatExactSize(value.Uint())
 	}
@@ -156,6 +160,8 @@ func (f limitField) parse(settings proto.Message, text string) error {
 			return err
 		}
 		value = protoreflect.ValueOfMessage(rate.ProtoReflect())
+	case f.IsSwitch:
+		value = protoreflect.ValueOfBool(text == "Yes")
 	case f.IsSize:
 		size, err := userinput.ParseSize(text)
 		if err != nil {

@@ -2,12 +2,13 @@
 // call it, and the TypeScript client has the same format. It is safe for concurrent use.
 //
 // An id begins with the time, so a tenant's new jobs are adjacent in the store. Writing them, and checking that their ids are
-// unused, then touches a few recent tables. Only speed depends on that order, so a wrong clock is harmless.
+// unused, then touches a few recent tables. Only speed depends on that order, so a wrong clock matters only to IsGenerated.
 package jobid
 
 import (
 	"crypto/rand"
 	"encoding/binary"
+	"strings"
 	"sync/atomic"
 	"time"
 )
@@ -44,6 +45,15 @@ func Format(unixMicros int64, random uint64) string {
 	putDigits(id[timeDigits:], random)
 	return string(id[:])
 }
+
+// IsGenerated reports whether New could have returned id between the start of 2025 and a day after now. That range excludes nearly
+// all other ids of the same length. It only grows, so a retry is recognized if the first try was.
+func IsGenerated(id string, now time.Time) bool {
+	earliest, latest := time.Date(2025, time.January, 1, 0, 0, 0, 0, time.UTC), now.Add(24*time.Hour)
+	return isWellFormed(id) && id >= Format(earliest.UnixMicro(), 0) && id < Format(latest.UnixMicro(), 0)
+}
+
+func isWellFormed(id string) bool { return len(id) == Len && strings.TrimLeft(id, digits) == "" }
 
 func putDigits(dst []byte, n uint64) {
 	for i := len(dst) - 1; i >= 0; i-- {

@@ -4,6 +4,7 @@ import (
 	"math"
 	"testing"
 	"testing/synctest"
+	"time"
 )
 
 func TestFormatPutsTheTimeFirstAndKeepsAllRandomBits(t *testing.T) {
@@ -23,4 +24,17 @@ func TestIDsAscendEvenIfTheClockStepsBackAndStops(t *testing.T) {
 			last = id
 		}
 	})
+}
+
+func TestOnlyIDsWithAPlausibleTimeCountAsGenerated(t *testing.T) {
+	now := time.Date(2030, time.January, 1, 0, 0, 0, 0, time.UTC)
+	first, end := now.AddDate(-5, 0, 0).UnixMicro(), now.AddDate(0, 0, 1).UnixMicro()
+	for id, want := range map[string]bool{
+		Format(first-1, 1): false, Format(first, 0): true, Format(end-1, 1): true, Format(end, 0): false,
+		Format(end-1, 1) + "0": false, Format(end-1, 1)[:Len-1] + "-": false,
+	} {
+		if IsGenerated(id, now) != want {
+			t.Errorf("%s: want %t", id, want)
+		}
+	}
 }

@@ -15,5 +15,5 @@ func NewKey() string { return keyPrefix + New() }
 // FromKey returns the id in an ordered key, and false for any other key. Its result must never change between versions.
 func FromKey(key string) (id string, ok bool) {
 	id, ok = strings.CutPrefix(key, keyPrefix)
-	return id, ok && len(id) == Len && !strings.ContainsFunc(id, func(r rune) bool { return !strings.ContainsRune(digits, r) })
+	return id, ok && isWellFormed(id)
 }

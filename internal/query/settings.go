@@ -6,6 +6,7 @@ import (
 	"errors"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -34,12 +35,11 @@ func HasLevel(ctx context.Context, s shard.Source, level uint32) (bool, error) {
 	})
 }
 
-// HasKeyLimits reports whether a queue limits each fairness key. Every shard has a copy of the settings, so it makes one stale read.
+// HasKeyLimits reports whether a queue limits each fairness key per shard. Every shard has a copy of the settings, so it makes one stale read.
 func HasKeyLimits(ctx context.Context, s shard.Source, queue string) (bool, error) {
 	return shard.WithMap(s, func(m *shard.Map) (bool, error) {
 		return shard.Read(ctx, s, m.Shards()[0], true, func(r fsm.Reader) (bool, error) {
-			limits := fsm.ReadQueue(r, queue).GetLimits()
-			return limits.GetKeyConcurrency() != 0 || limits.GetKeyRate().GetStarts() != 0, nil
+			return backend.LimitsKeysPerShard(fsm.ReadQueue(r, queue)), nil
 		})
 	})
 }

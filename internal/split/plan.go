@@ -191,7 +191,8 @@ func (c *Cluster) loosenedLimits() string {
 		return ""
 	}
 	return fmt.Sprintf("limits per fairness key hold in each shard separately, so after the split a key can get up to %d times its limit "+
-		"unless the ids of its jobs share a {tag} (queues: %s); split with loosen_key_limits (--loosen-key-limits) to accept that",
+		"unless the ids of its jobs share a {tag} (queues: %s); give those queues exact_key_limits (--exact-key-limits), or "+
+		"split with loosen_key_limits (--loosen-key-limits) to accept that",
 		len(c.Map.Shards())+1, c.keyLimitedNames())
 }
 

@@ -64,7 +64,8 @@ func (p *Policy) Next(c *Cluster, auto control.AutoSplitRecord, sizes map[uint32
 	case due.Shard == 0 || due.Obstacle != "":
 	case len(c.KeyLimited) > 0 && !auto.LoosenKeyLimits:
 		due.NeedsConsent, due.Obstacle = true, fmt.Sprintf("that would loosen the limits per fairness key for jobs without a {tag} "+
-			"(queues: %s); accept that with 'carillon cluster auto-split on --loosen-key-limits'", c.keyLimitedNames())
+			"(queues: %s); give those queues --exact-key-limits, or accept that with "+
+			"'carillon cluster auto-split on --loosen-key-limits'", c.keyLimitedNames())
 	case c.NowMS < resumeMS:
 		due.Obstacle = fmt.Sprintf("automatic splits are paused until %s after a %s split; resume them with 'carillon cluster auto-split on'",
 			time.UnixMilli(resumeMS).UTC().Format(time.RFC3339), c.Record.Phase)

@@ -26,6 +26,11 @@ func successor(stored Setting, ok bool, s Setting, expected uint64) (Setting, er
 	}
 	next := s.clone()
 	next.setVersion(last + 1)
+	if q := next.Queue; q != nil {
+		if q.ExactKeyChanges = stored.Queue.GetExactKeyChanges(); q.ExactKeyLimits != stored.Queue.GetExactKeyLimits() {
+			q.ExactKeyChanges++
+		}
+	}
 	return next, nil
 }
 

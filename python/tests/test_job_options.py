@@ -71,3 +71,8 @@ def test_no_job_is_created_after_create_before(app):
 def test_an_option_of_the_other_kind_of_schedule_is_refused(app, recurrence):
     with pytest.raises(ValueError, match="applies only to"):
         app.job("a").schedule("a", **recurrence)
+
+
+def test_a_queue_with_exact_key_limits_tags_the_ids_that_the_sdk_generates(app, queue):
+    app.client.call("QueueService/CreateQueue", {"queue": {"name": queue, "exactKeyLimits": True}})
+    assert app.job("a", queue=queue, fairness_key="k").enqueue().id.startswith("{k}")

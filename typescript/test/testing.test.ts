@@ -94,3 +94,9 @@ test("a server that cannot start says why", async () => {
   await assert.rejects(startServer({ binary: "./no-such-program" }), /put carillon on PATH or set CARILLON_BINARY/);
   await assert.rejects(startServer({ flags: ["--no-such-flag"] }), /exited with 2:\n.*no-such-flag/);
 });
+
+test("a queue with exact key limits tags the ids that the SDK generates, whatever the virtual time", async () => {
+  await client.queues.createQueue({ queue: { name: "exact", exactKeyLimits: true } });
+  const { id } = await client.jobs.createJob({ job: { queue: "exact", fairnessKey: "k" } });
+  assert.match(id, /^\{k\}/);
+});

@@ -19,7 +19,7 @@ import (
 )
 
 // keyScope says in the help where the limit of a fairness key applies.
-const keyScope = " and shard; exact if the key's job IDs share a {tag}"
+const keyScope = " and shard; cluster-wide with --exact-key-limits"
 
 // queueFields are the flags for the fields that Queue and QueuePatch share.
 var queueFields = slices.Concat([]flags.Flag{
@@ -38,6 +38,7 @@ var queueFields = slices.Concat([]flags.Flag{
 	settings.RateFlag,
 	flags.Int64("key-concurrency", "Run at most `N` executions at once per fairness key"+keyScope+"; 0 means no limit").Sets("key_concurrency"),
 	flags.String("key-rate", "Limit execution starts to this `RATE` per fairness key"+keyScope).Sets("key_start_rate").ReadWith(settings.ReadRate),
+	flags.Bool("exact-key-limits", "Keep the new jobs of each fairness key in one shard, so that its limits hold cluster-wide").Sets("exact_key_limits"),
 }, retry.Flags("retry policy, for the settings that a job omits:"))
 
 func showQueue(c *cmd.Call, q *carillonv1.Queue, pending []uint32) error {
@@ -51,12 +52,15 @@ func showQueue(c *cmd.Call, q *carillonv1.Queue, pending []uint32) error {
 			rows = append(rows, []string{"left", leftText(q.GetBacklog())})
 		}
 	}
+	if q.GetExactKeyLimits() {
+		rows = append(rows, []string{"exact key limits", "yes"})
+	}
 	return c.Print.Change(q, slices.Concat(rows, countRows(q.GetBacklog()), [][]string{
 		{"retention", cell.Duration(q.GetRetention())}, {"dead retention", cell.Duration(q.GetDeadRetention())},
 		{"priority shares", sharesText(q.GetPriorityShares())},
 		{"concurrency", concurrencyText(q.GetConcurrency())}, {"start rate", settings.RateText(q.GetStartRate())},
-		{"concurrency of a key", perShard(concurrencyText(q.GetKeyConcurrency()), q.GetKeyConcurrency() > 0)},
-		{"start rate of a key", perShard(settings.RateText(q.GetKeyStartRate()), q.GetKeyStartRate() != nil)},
+		{"concurrency of a key", withKeyScope(q, concurrencyText(q.GetKeyConcurrency()), q.GetKeyConcurrency() > 0)},
+		{"start rate of a key", withKeyScope(q, settings.RateText(q.GetKeyStartRate()), q.GetKeyStartRate() != nil)},
 		{"shed after", cell.Duration(q.GetShedAfter())}, {"attempt timeout", cell.Duration(q.GetAttemptTimeout())},
 		{"retry", cell.OrDash(retry.Text(q.GetRetry()))},
 		{"labels", cell.OrDash(cell.Pairs(q.GetLabels()))}, {"version", fmt.Sprint(q.GetVersion())},
@@ -93,10 +97,13 @@ func concurrencyText(n uint32) string {
 	return fmt.Sprint(n)
 }
 
-// perShard appends the scope of a fairness key's limit to text if the limit is set.
-func perShard(text string, set bool) string {
+// withKeyScope appends the scope of a fairness key's limit to text if the limit is set.
+func withKeyScope(q *carillonv1.Queue, text string, set bool) string {
 	if !set {
 		return text
+	}
+	if q.GetExactKeyLimits() {
+		return text + " cluster-wide"
 	}
 	return text + " per shard; cluster-wide if the key's job ids share a {tag}"
 }
@@ -115,6 +122,9 @@ func queueLimitsText(q *carillonv1.Queue) string {
 	}
 	if r := q.GetKeyStartRate(); r != nil {
 		set = append(set, "key-rate="+settings.RateText(r))
+	}
+	if q.GetExactKeyLimits() {
+		set = append(set, "exact-key-limits")
 	}
 	return cell.OrDash(strings.Join(set, ","))
 }

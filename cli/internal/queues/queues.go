@@ -173,7 +173,7 @@ func updateQueue(ctx context.Context, c *cmd.Call) error {
 	patch := &carillonv1.QueuePatch{}
 	mask, err := settings.ReadPatch(c.Context, patch, queueFields,
 		"retention", "dead_retention", "labels", "priority_shares", "concurrency", "start_rate", "key_concurrency",
-		"key_start_rate", "shed_after", "attempt_timeout", "retry")
+		"key_start_rate", "shed_after", "attempt_timeout", "retry", "exact_key_limits")
 	if err != nil {
 		return err
 	}

@@ -82,3 +82,6 @@ const UpgradeWaitLevel = 4
 
 // UnavailableResultLevel is the level from which a step fails if its input is a result that the worker could not encode.
 const UnavailableResultLevel = 4
+
+// ExactKeyLimitsLevel is the level from which a queue can keep each fairness key in one shard.
+const ExactKeyLimitsLevel = 4

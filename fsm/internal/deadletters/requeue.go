@@ -74,7 +74,7 @@ func (q *requeuer) requeue(key []byte, e *storagev1.Execution) result.Item {
 	return result.Item{State: e.State}
 }
 
-// changeRefusal refuses the changes that a job in a sequence or a workflow run cannot take.
+// changeRefusal refuses the changes that a job in a sequence or a workflow run cannot take, or the new queue does not accept.
 func (q *requeuer) changeRefusal(e *storagev1.Execution, queue string) *result.Refusal {
 	switch moves := queue != e.Template.GetQueue(); {
 	case moves && e.Template.GetSequence() != nil:
@@ -82,7 +82,7 @@ func (q *requeuer) changeRefusal(e *storagev1.Execution, queue string) *result.R
 	case rows.IsRun(e) && (moves || q.order.GetHasPayload() || q.order.GetHasContentType()):
 		return result.Refuse(result.FailedPrecondition, "a workflow run resumes with its original definition, so its queue and payload cannot be changed")
 	}
-	return nil
+	return q.Settings.ExactKeys(q.Tx.Meta.Level).MoveRefusal(e, queue)
 }
 
 // change applies the order's changes to e and records them in its requeue history.

@@ -95,7 +95,9 @@ func (cr *Creator) createJob(c *storagev1.CreateJob) result.Item {
 		}
 		// A different request with the id of a deleted job creates a new job.
 	}
-	if r := cr.deadlineRefusal(c); r != nil {
+	// A redirect precedes every refusal, because the other id may have a receipt.
+	exact := cr.Settings.ExactKeys(cr.Tx.Meta.Level)
+	if r := cmp.Or(exact.Redirect(c), cr.deadlineRefusal(c), exact.CreateRefusal(c)); r != nil {
 		return result.Item{Refusal: r}
 	}
 	if cr.Settings.TenantGone(c.Tenant) {

@@ -1,6 +1,7 @@
 package jobs
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
@@ -197,7 +198,7 @@ func (u *update) check() *result.Refusal {
 			return r
 		}
 	}
-	if r := spec.ValidForJob(c.Fields, j); r != nil {
+	if r := cmp.Or(spec.ValidForJob(c.Fields, j), u.checkExactKeys()); r != nil {
 		return r
 	}
 	if r := u.checkOverlap(); r != nil || !u.has("schedule") {
@@ -230,6 +231,16 @@ func (u *update) check() *result.Refusal {
 		return result.Invalid("schedule", "has no future occurrences")
 	}
 	return nil
+}
+
+func (u *update) checkExactKeys() *result.Refusal {
+	if !u.has("queue") && !u.has("fairness_key") && !u.has("steps") {
+		return nil
+	}
+	old := u.template()
+	t := &storagev1.Template{Queue: old.GetQueue(), FairnessKey: old.GetFairnessKey(), Steps: old.GetSteps()}
+	spec.UpdateTemplate(t, u.c)
+	return u.Settings.ExactKeys(u.Tx.Meta.Level).ChangeRefusal(u.c.JobId, old, t)
 }
 
 // stepsInNewQueues returns the update's steps whose queues no step of the job has yet.

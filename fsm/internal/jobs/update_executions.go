@@ -39,6 +39,9 @@ func (u *update) moveOldExecutions(oldQueue string) {
 		if !rows.IsUnstarted(e) || rows.IsStep(e) || e.Incarnation != u.j.Incarnation || e.Template.GetQueue() != oldQueue {
 			continue
 		}
+		if u.Settings.ExactKeys(u.Tx.Meta.Level).MoveRefusal(e, u.j.Template.Queue) != nil {
+			continue // it has an earlier fairness key of the job
+		}
 		t := e.Template.CloneVT()
 		t.Queue = u.j.Template.Queue
 		u.Executions.ReplaceTemplate(key, e, t)

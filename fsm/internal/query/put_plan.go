@@ -39,6 +39,9 @@ func PlanPut(r rows.Reader, c *storagev1.PutJob, nowMS int64) result.Result {
 	if res.Job = planned; res.Put == storagev1.PutOutcome_PUT_OUTCOME_UNCHANGED {
 		return res
 	}
+	if r := exactKeysRefusal(settings.ReadExactKeys(r, level), want, j); r != nil {
+		return result.Result{Refusal: r}
+	}
 	if j == nil && want.OverQuota != "" {
 		return result.Result{Refusal: settings.QuotaRefusal(want.OverQuota)}
 	}
@@ -71,6 +74,13 @@ func PlanPut(r rows.Reader, c *storagev1.PutJob, nowMS int64) result.Result {
 		planned.State = storagev1.JobState_JOB_STATE_ACTIVE
 	}
 	return res
+}
+
+func exactKeysRefusal(exact settings.ExactKeys, want *storagev1.CreateJob, j *storagev1.Job) *result.Refusal {
+	if j == nil {
+		return exact.CreateRefusal(want)
+	}
+	return exact.ChangeRefusal(want.JobId, j.Template, want.Template)
 }
 
 // planOver returns the outcome that a put would have on an existing job.

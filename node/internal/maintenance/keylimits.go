@@ -3,6 +3,7 @@ package maintenance
 import (
 	"sync"
 
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -18,7 +19,7 @@ type keyLimit struct {
 	isSet   bool
 }
 
-// Has reports whether a queue limits the concurrency or start rate of each fairness key.
+// Has reports whether a queue limits the concurrency or start rate of each fairness key, without exact_key_limits.
 func (k *KeyLimits) Has(queue string) bool {
 	k.mu.RLock()
 	defer k.mu.RUnlock()
@@ -35,5 +36,5 @@ func (k *KeyLimits) update(q *storagev1.QueueSettings) {
 	if k.queues == nil {
 		k.queues = map[string]keyLimit{}
 	}
-	k.queues[q.Name] = keyLimit{q.Version, !q.Deleted && (q.Limits.GetKeyConcurrency() != 0 || q.Limits.GetKeyRate().GetStarts() != 0)}
+	k.queues[q.Name] = keyLimit{q.Version, backend.LimitsKeysPerShard(q)}
 }

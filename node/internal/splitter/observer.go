@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/split"
 	"github.com/carillon-scheduler/carillon/node/control"
@@ -62,7 +63,7 @@ func (o *Observer) complete(ctx context.Context, c *split.Cluster, parent uint32
 	}
 	queues, err := o.Plane.ListSettings(ctx, control.Queue)
 	for _, q := range queues {
-		if limits := q.Queue.GetLimits(); !q.Deleted() && (limits.GetKeyConcurrency() != 0 || limits.GetKeyRate().GetStarts() != 0) {
+		if backend.LimitsKeysPerShard(q.Queue) {
 			c.KeyLimited = append(c.KeyLimited, q.Name())
 		}
 	}

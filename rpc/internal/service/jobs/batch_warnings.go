@@ -23,6 +23,14 @@ func (w *itemWarnings) take(i int, c *call.Call) {
 	c.Warnings = c.Warnings[:0]
 }
 
+// drop removes the warnings of an item that is validated again.
+func (w *itemWarnings) drop(i int) {
+	for _, warning := range w.of[i] {
+		w.perCode[warning.Code]--
+	}
+	delete(w.of, i)
+}
+
 func (w *itemWarnings) add(i int, warning call.Warning) {
 	if w.of == nil {
 		w.of, w.perCode = map[int][]call.Warning{}, map[string]int{}

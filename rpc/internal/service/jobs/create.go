@@ -25,34 +25,22 @@ import (
 )
 
 func (s *Service) CreateJob(ctx context.Context, req *carillonv1.CreateJobRequest) (*carillonv1.CreateJobResponse, error) {
-	create, err := s.createWithHorizon(ctx, req)
+	create, item, err := s.proposeCreate(ctx, req, redirects{})
 	if err != nil {
 		return nil, err
 	}
-	if err := s.admitJob(create); err != nil {
-		return nil, err
-	}
-	done := s.takeQuota(ctx, create, quotaTimeout)
-	cmd := call.NewCommand(ctx)
-	cmd.CreateJobs = &storagev1.CreateJobs{Items: []*storagev1.CreateJob{create}}
-	items, err := s.Shards.ProposeItems(ctx, s.Shards.ShardOf(create.Tenant, create.JobId), cmd, 1)
-	if err != nil {
-		done(mayHaveCreated(fsm.Item{}, err))
-		return nil, err
-	}
-	done(mayHaveCreated(items[0], nil))
-	if refusal := items[0].Refusal; refusal != nil {
+	if refusal := item.Refusal; refusal != nil {
 		return nil, s.createConflict(ctx, create, refusal)
 	}
-	times := timetable.FirstTimes(s.Eval.Calendar, create.Schedule, items[0].CreatedMS, items[0].FirstMS)
-	if items[0].FirstMS == 0 && len(times.Next) > 0 {
-		items[0].FirstMS = times.Next[0].Time.AsTime().UnixMilli()
+	times := timetable.FirstTimes(s.Eval.Calendar, create.Schedule, item.CreatedMS, item.FirstMS)
+	if item.FirstMS == 0 && len(times.Next) > 0 {
+		item.FirstMS = times.Next[0].Time.AsTime().UnixMilli()
 	}
-	r := ReceiptOf(create, &items[0])
-	if items[0].Duplicate {
+	r := ReceiptOf(create, &item)
+	if item.Duplicate {
 		s.warnIfFinished(ctx, validate.JobRef{Tenant: r.Tenant, ID: r.Id})
 	}
-	if w, ok := keyWarning(&items[0]); ok {
+	if w, ok := keyWarning(&item); ok {
 		call.From(ctx).Warnings = append(call.From(ctx).Warnings, w)
 	}
 	s.warnOfOverlap(ctx, create)
@@ -62,16 +50,45 @@ func (s *Service) CreateJob(ctx context.Context, req *carillonv1.CreateJobReques
 	}, nil
 }
 
+// proposeCreate proposes a single create and follows its redirects. It returns the last command and its result.
+func (s *Service) proposeCreate(ctx context.Context, req *carillonv1.CreateJobRequest, via redirects) (*storagev1.CreateJob, fsm.Item, error) {
+	warnings := call.From(ctx).Warnings
+	create, err := s.createWithHorizon(ctx, req, via)
+	if err == nil {
+		err = s.admitJob(create)
+	}
+	if err != nil {
+		return nil, fsm.Item{}, err
+	}
+	done := s.takeQuota(ctx, create, quotaTimeout)
+	cmd := call.NewCommand(ctx)
+	cmd.CreateJobs = &storagev1.CreateJobs{Items: []*storagev1.CreateJob{create}}
+	items, err := s.Shards.ProposeItems(ctx, s.Shards.ShardOf(create.Tenant, create.JobId), cmd, 1)
+	if err != nil {
+		done(mayHaveCreated(fsm.Item{}, err))
+		return nil, fsm.Item{}, err
+	}
+	done(mayHaveCreated(items[0], nil))
+	if !isRedirect(create, items[0].Refusal) {
+		return create, items[0], nil
+	}
+	if err := via.follow(items[0].Refusal); err != nil {
+		return nil, fsm.Item{}, err
+	}
+	call.From(ctx).Warnings = warnings // the request is validated again
+	return s.proposeCreate(ctx, req, via)
+}
+
 // createWithHorizon builds the command for a single create, including the horizon: the precomputed next times of a cron
 // schedule.
-func (s *Service) createWithHorizon(ctx context.Context, req *carillonv1.CreateJobRequest) (*storagev1.CreateJob, error) {
+func (s *Service) createWithHorizon(ctx context.Context, req *carillonv1.CreateJobRequest, via redirects) (*storagev1.CreateJob, error) {
 	done, err := s.Eval.Slots.TakeFor(ctx, req.GetJob().GetSchedule())
 	if err != nil {
 		return nil, err
 	}
 	defer done()
 	now := s.Clock.NowMS()
-	create, err := s.createOf(ctx, req, now, "", 0)
+	create, err := s.createOf(ctx, req, now, "", 0, via)
 	if err != nil {
 		return nil, err
 	}
@@ -101,7 +118,7 @@ func (s *Service) BatchCreateJobs(ctx context.Context, req *carillonv1.BatchCrea
 			return nil, err
 		}
 		if err = caller.AdmitItem(ctx, item.GetJob()); err == nil {
-			creates[i], firsts[i], err = s.batchItem(ctx, item, now, req.RequestId, i)
+			creates[i], firsts[i], err = s.batchItem(ctx, item, now, req.RequestId, i, redirects{})
 			warnings.take(i, call.From(ctx))
 		}
 		if err == nil {
@@ -130,7 +147,7 @@ func (s *Service) finishBatch(
 	caller, duplicates := guard.CallerOf(ctx), map[int]validate.JobRef{}
 	var lastErr error
 	var lastItem *carillonv1.ItemError
-	s.proposeCreates(ctx, creates, newSequenceOrder(req.Items, creates), func(i int, item fsm.Item, err error) {
+	finish := func(i int, item fsm.Item, err error) {
 		if err == nil && item.Refusal != nil {
 			refusal := item.Refusal
 			if onlyIdentityDiffers(refusal) || caller.HidesConflict(creates[i], refusal) {
@@ -156,7 +173,13 @@ func (s *Service) finishBatch(
 		if item.Duplicate && len(duplicates) < MaxFinishedChecks {
 			duplicates[i] = validate.JobRef{Tenant: receipt.Tenant, ID: receipt.Id}
 		}
-	})
+	}
+	s.proposeWithRedirects(ctx, creates, newSequenceOrder(req.Items, creates), func(i int, via redirects) (err error) {
+		creates[i], firsts[i], err = s.batchItem(ctx, req.Items[i], nowMS, req.RequestId, i, via)
+		warnings.drop(i)
+		warnings.take(i, call.From(ctx))
+		return err
+	}, finish)
 	return duplicates
 }
 
@@ -229,14 +252,14 @@ func mayPassWithQuota(r *fsm.Refusal) bool {
 // batchItem builds the command for one item of a batch. Once the batch has run for timetable.BatchHorizonMS, it omits the horizon and
 // returns only the first occurrence after nowMS.
 func (s *Service) batchItem(
-	ctx context.Context, req *carillonv1.CreateJobRequest, nowMS int64, requestID string, index int,
+	ctx context.Context, req *carillonv1.CreateJobRequest, nowMS int64, requestID string, index int, via redirects,
 ) (c *storagev1.CreateJob, firstMS int64, err error) {
 	done, err := s.Eval.Slots.TakeFor(ctx, req.GetJob().GetSchedule())
 	if err != nil {
 		return nil, 0, err
 	}
 	defer done()
-	if c, err = s.createOf(ctx, req, nowMS, requestID, index); err != nil {
+	if c, err = s.createOf(ctx, req, nowMS, requestID, index, via); err != nil {
 		return nil, 0, err
 	}
 	if c.Schedule.GetCron() != nil && s.Clock.NowMS() > nowMS+timetable.BatchHorizonMS {
@@ -248,7 +271,7 @@ func (s *Service) batchItem(
 
 // createOf validates a create and determines its identity. The caller adds the horizon, which is not part of the request hash.
 func (s *Service) createOf(
-	ctx context.Context, req *carillonv1.CreateJobRequest, nowMS int64, requestID string, index int,
+	ctx context.Context, req *carillonv1.CreateJobRequest, nowMS int64, requestID string, index int, via redirects,
 ) (*storagev1.CreateJob, error) {
 	var v validate.Violations
 	create := s.jobDefinition(&v, req.GetJob(), nowMS)
@@ -272,9 +295,9 @@ func (s *Service) createOf(
 	if fsm.IsKeyed(create) {
 		identifyKeyed(create, key, requestID, index)
 	} else {
-		identify(create, key, requestID, index, req.Job.TagId)
+		identify(create, key, requestID, index, req.Job.TagId || via.isTagged())
 	}
-	create.CreateBeforeMs = deadlineMS // not part of the hash
+	create.CreateBeforeMs, create.AutoTag, create.TagGeneration = deadlineMS, mayAutoTag(req), via.generation // not part of the hash
 	ref := validate.JobRef{Tenant: create.Tenant, ID: create.JobId}
 	s.warnIfStrictUnused(ctx, ref, create.Template.GetQueue(), create.Template.GetRetry())
 	if err := s.completeRetry(ctx, ref, create.Template, req.Job.Retry); err != nil {

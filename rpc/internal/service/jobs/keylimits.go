@@ -20,7 +20,7 @@ func (s *Service) warnIfKeyLimitInexact(ctx context.Context, c *storagev1.Create
 	if fairnessKey == "" {
 		return
 	}
-	isTagged, remedy := ident.HasTag(c.JobId), "create the jobs with tag_id (--tag-id), or begin their ids with the same {tag}"
+	isTagged, remedy := ident.HasTag(c.JobId), "give the queue exact_key_limits (--exact-key-limits), or create the jobs with tag_id (--tag-id)"
 	if fsm.IsKeyed(c) {
 		isTagged, remedy = cmp.Or(c.UniqueKey, c.DebounceKey) == fairnessKey, "use the fairness key as the unique or debounce key"
 	} else if sequence := c.Template.Sequence; sequence != nil {

@@ -44,7 +44,7 @@ func (s *Service) CreateQueue(ctx context.Context, req *carillonv1.CreateQueueRe
 	if err := s.requireLevel(ctx, wanted); err != nil {
 		return nil, err
 	}
-	if req.Queue.KeyConcurrency > 0 || wanted.Limits.GetKeyRate() != nil {
+	if backend.LimitsKeysPerShard(wanted) {
 		s.warnOfKeyLimit(ctx)
 	}
 	created, err := s.Store.PutQueue(ctx, wanted, 0)
@@ -62,6 +62,9 @@ func (s *Service) CreateQueue(ctx context.Context, req *carillonv1.CreateQueueRe
 	}
 	if err != nil {
 		return nil, err
+	}
+	if created.ExactKeyLimits {
+		s.warnOfEarlierJobs(ctx, created.Name)
 	}
 	return &carillonv1.CreateQueueResponse{Queue: s.queueOf(created), PendingShards: pending}, nil
 }
@@ -191,6 +194,7 @@ func (s *Service) UpdateQueue(ctx context.Context, req *carillonv1.UpdateQueueRe
 		DeadRetention: patch.DeadRetention, Labels: patch.Labels, PriorityShares: patch.PriorityShares,
 		Concurrency: patch.GetConcurrency(), StartRate: patch.StartRate, KeyConcurrency: patch.GetKeyConcurrency(), KeyStartRate: patch.KeyStartRate,
 		Draining: patch.GetDraining(), ShedAfter: patch.ShedAfter, AttemptTimeout: patch.AttemptTimeout, Retry: patch.Retry,
+		ExactKeyLimits: patch.GetExactKeyLimits(),
 	}, s.Clock.NowMS())
 	if err := v.Finish(ctx); err != nil {
 		return nil, err
@@ -199,22 +203,27 @@ func (s *Service) UpdateQueue(ctx context.Context, req *carillonv1.UpdateQueueRe
 	if err := s.requireLevel(ctx, patchedQueue(&storagev1.QueueSettings{}, fields, values, nowMS)); err != nil {
 		return nil, err
 	}
+	wasExact := false
 	change := func(q *storagev1.QueueSettings) *storagev1.QueueSettings {
+		wasExact = q.ExactKeyLimits
 		return patchedQueue(q, fields, values, nowMS)
 	}
 	stops := values.Paused && slices.Contains(fields, "paused") || values.Draining && slices.Contains(fields, "draining")
 	if stops && req.ExpectedVersion == 0 {
 		s.warnIfUnused(ctx, req.Name)
 	}
-	if slices.Contains(fields, "key_concurrency") && values.Limits.GetKeyConcurrency() > 0 ||
-		slices.Contains(fields, "key_start_rate") && values.Limits.GetKeyRate() != nil {
-		s.warnOfKeyLimit(ctx)
-	}
+	setsKeyLimit := slices.Contains(fields, "key_concurrency") && values.Limits.GetKeyConcurrency() > 0 ||
+		slices.Contains(fields, "key_start_rate") && values.Limits.GetKeyRate() != nil
 	get := settings.GetForUpdate(s.Store.Queue, &storagev1.QueueSettings{Name: req.Name}, req.ExpectedVersion, stops)
 	wanted, err := settings.Replace(ctx, req.Name, req.ExpectedVersion, get, s.Store.PutQueue, change)
 	pending, err := settings.Lagging(err)
 	if err != nil {
 		return nil, err
+	}
+	if wanted.ExactKeyLimits && !wasExact {
+		s.warnOfEarlierJobs(ctx, req.Name)
+	} else if (setsKeyLimit || wasExact) && backend.LimitsKeysPerShard(wanted) {
+		s.warnOfKeyLimit(ctx)
 	}
 	return &carillonv1.UpdateQueueResponse{Queue: s.queueOf(wanted), PendingShards: pending}, nil
 }
@@ -246,6 +255,8 @@ func patchedQueue(q *storagev1.QueueSettings, fields []string, values *storagev1
 			limits.KeyConcurrency = values.Limits.GetKeyConcurrency()
 		case "key_start_rate":
 			limits.KeyRate = values.Limits.GetKeyRate()
+		case "exact_key_limits":
+			q.ExactKeyLimits = values.ExactKeyLimits
 		case "shed_after":
 			q.ShedAfterMs = values.ShedAfterMs
 		case "attempt_timeout":
@@ -275,6 +286,8 @@ func (s *Service) DeleteQueue(ctx context.Context, req *carillonv1.DeleteQueueRe
 // requireLevel refuses settings that some shard cannot apply yet.
 func (s *Service) requireLevel(ctx context.Context, q *storagev1.QueueSettings) error {
 	switch { // the highest level first
+	case q.ExactKeyLimits:
+		return s.Level.RequireLevel(ctx, fsm.ExactKeyLimitsLevel, "exact_key_limits")
 	case q.Retry != nil:
 		return s.Level.RequireLevel(ctx, fsm.QueueRetryLevel, "a queue's retry policy")
 	case q.AttemptTimeoutMs != 0:
@@ -321,6 +334,7 @@ func parseQueue(v *validate.Violations, q *carillonv1.Queue, nowMS int64) *stora
 		ShedAfterMs:      v.Duration("queue.shed_after", q.ShedAfter, 0, limits.MinShedAfter, limits.MaxShedAfter),
 		AttemptTimeoutMs: v.Duration("queue.attempt_timeout", q.AttemptTimeout, 0, limits.MinAttemptTimeout, limits.MaxAttemptTimeout),
 		Retry:            parseRetry(v, q.Retry),
+		ExactKeyLimits:   q.ExactKeyLimits,
 	}
 }
 
@@ -328,7 +342,7 @@ func sameQueue(a, b *storagev1.QueueSettings) bool {
 	return a.Name == b.Name && a.Paused == b.Paused && a.PauseReason == b.PauseReason && settings.SamePause(a.Pause, b.Pause) && a.RetentionMs == b.RetentionMs &&
 		a.DeadRetentionMs == b.DeadRetentionMs && settings.SamePairs(a.Labels, b.Labels) && proto.Equal(a.Shares, b.Shares) &&
 		a.Draining == b.Draining && a.ShedAfterMs == b.ShedAfterMs && a.AttemptTimeoutMs == b.AttemptTimeoutMs && settings.SameLimits(a.Limits, b.Limits) &&
-		proto.Equal(a.Retry, b.Retry)
+		proto.Equal(a.Retry, b.Retry) && a.ExactKeyLimits == b.ExactKeyLimits
 }
 
 func (s *Service) queueOf(q *storagev1.QueueSettings) *carillonv1.Queue {
@@ -340,7 +354,7 @@ func (s *Service) queueOf(q *storagev1.QueueSettings) *carillonv1.Queue {
 		Concurrency: q.Limits.GetConcurrency(), StartRate: settings.RateOf(q.Limits.GetRate()),
 		KeyConcurrency: q.Limits.GetKeyConcurrency(), KeyStartRate: settings.RateOf(q.Limits.GetKeyRate()),
 		Draining: q.Draining, ShedAfter: convert.OptionalDuration(q.ShedAfterMs), AttemptTimeout: convert.OptionalDuration(q.AttemptTimeoutMs),
-		Retry: convert.Retry(q.Retry),
+		Retry: convert.Retry(q.Retry), ExactKeyLimits: q.ExactKeyLimits,
 	}
 	if p.Paused {
 		out.PausedBy, out.PauseUntil = p.Pause.GetBy(), convert.OptionalTime(p.Pause.GetUntilMs())

@@ -1,0 +1,113 @@
+package rpc
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"time"
+
+	"connectrpc.com/connect"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// switchExactKeys applies the nth change to the setting of queue q in one shard. Odd changes turn it on.
+func (b *fakeBackend) switchExactKeys(shard uint32, n uint64) {
+	b.shard(shard).apply(b.NowMS(), &storagev1.Command{
+		PutQueue: &storagev1.QueueSettings{Name: "q", Version: n, ExactKeyChanges: n, ExactKeyLimits: n%2 == 1},
+	})
+}
+
+func createWithFairnessKey(idempotencyKey string) *carillonv1.CreateJobRequest {
+	return &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Queue: "q", FairnessKey: "k"}, IdempotencyKey: idempotencyKey}
+}
+
+// interleavingBackend calls a function before each proposal.
+type interleavingBackend struct {
+	*fakeBackend
+	before func()
+}
+
+func (b *interleavingBackend) Do(ctx context.Context, id uint32, cmd *storagev1.Command) (fsm.Result, error) {
+	b.before()
+	return b.fakeBackend.Do(ctx, id, cmd)
+}
+
+func (b *interleavingBackend) DoAll(ctx context.Context, cmds []shard.Command) []shard.Outcome {
+	b.before()
+	return b.fakeBackend.DoAll(ctx, cmds)
+}
+
+// Between any two proposals of a try, the setting may change in some shards, and another try may run.
+func TestACreateHasOneResultWhileExactKeyLimitsChange(t *testing.T) {
+	b := &interleavingBackend{fakeBackend: newFakeBackend(2)}
+	s, rng := withHandlers(must(assemble(b, Options{}))), rand.New(rand.NewPCG(1, 2))
+	changes, isTagged := uint64(1), map[bool]int{}
+	for i := range 1000 {
+		req, ids, tries := createWithFairnessKey(fmt.Sprint(i)), map[string]bool{}, 0
+		try := func() {
+			if tries++; rng.IntN(2) == 0 {
+				res := must(s.BatchCreateJobs(t.Context(), &carillonv1.BatchCreateJobsRequest{Items: []*carillonv1.CreateJobRequest{req}}))
+				if r := res.Results[0]; r.GetError().GetCode() != "unavailable" {
+					ids[r.GetReceipt().GetId()] = true
+				}
+			} else if res, err := s.CreateJob(t.Context(), req); err == nil {
+				ids[res.Id] = true
+			} else {
+				wantCode(t, err, connect.CodeUnavailable)
+			}
+		}
+		b.before = func() {
+			for rng.IntN(2) == 0 {
+				changes += rng.Uint64N(2)
+				b.switchExactKeys(1+rng.Uint32N(2), changes)
+			}
+			if tries < 5 && rng.IntN(3) == 0 {
+				try()
+			}
+		}
+		for tries < 3 || len(ids) == 0 {
+			try()
+		}
+		if len(ids) != 1 || ids[""] {
+			t.Fatalf("create %d got the ids %v", i, ids)
+		}
+		for id := range ids {
+			isTagged[strings.HasPrefix(id, "{k}")]++
+		}
+	}
+	if len(isTagged) != 2 {
+		t.Errorf("the jobs by whether they are tagged: %v", isTagged)
+	}
+}
+
+func TestATaggedJobsReceiptOutlastsItsDeadlineAndADrain(t *testing.T) {
+	s, req := newScene(t, 4), createWithFairnessKey("a")
+	must(s.CreateQueue(t.Context(), &carillonv1.CreateQueueRequest{Queue: &carillonv1.Queue{Name: "q", ExactKeyLimits: true}}))
+	req.CreateBefore = timestamppb.New(time.UnixMilli(startMS + 1000))
+	first := must(s.CreateJob(t.Context(), req)).Id
+	s.b.pass(2000)
+	must(s.UpdateQueue(t.Context(), &carillonv1.UpdateQueueRequest{Name: "q", Queue: &carillonv1.QueuePatch{Draining: new(true)}}))
+	if again := must(s.CreateJob(t.Context(), req)).Id; again != first || !strings.HasPrefix(first, "{k}") {
+		t.Errorf("the tries got %s and %s", first, again)
+	}
+}
+
+func TestExactKeyLimitsWaitForTheUpgrade(t *testing.T) {
+	s := newScene(t, 1)
+	old := s.b.shard(1)
+	old.state = memoryState{}
+	old.machine = fsm.Open(1, old.state)
+	old.apply(startMS, &storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: 1, Store: "store"}})
+	old.apply(startMS, &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.ExactKeyLimitsLevel - 1}})
+	_, err := s.CreateQueue(t.Context(), &carillonv1.CreateQueueRequest{Queue: &carillonv1.Queue{Name: "q", ExactKeyLimits: true}})
+	wantCode(t, err, connect.CodeFailedPrecondition)
+	_, err = s.UpdateQueue(t.Context(), &carillonv1.UpdateQueueRequest{Name: "q", Queue: &carillonv1.QueuePatch{ExactKeyLimits: new(true)}})
+	wantCode(t, err, connect.CodeFailedPrecondition)
+}

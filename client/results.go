@@ -65,6 +65,9 @@ const (
 	// timeout of common proxies. maxPollWait is the most that a server allows.
 	resultPollWait = 30 * time.Second
 	maxPollWait    = time.Minute
+	// firstPollWait lets a quick job finish within one call. It is short because until
+	// that call returns, there is no execution to return with an error.
+	firstPollWait = 250 * time.Millisecond
 )
 
 // WaitJob waits until a one-shot job has ended and returns its execution, with the
@@ -130,9 +133,8 @@ type resultPoll func(ctx context.Context, p policy, wait *durationpb.Duration) (
 
 // awaitResult polls until the execution has ended, ctx has, or limit has passed.
 //
-// It starts with a call that does not wait, and makes another after each failed long
-// poll. Only those calls are retried, so that the client's timeout measures an outage
-// and not the time spent waiting.
+// Each failed long poll is followed by a call that does not wait. Only those calls are
+// retried, so that the client's timeout measures an outage and not the time spent waiting.
 func (c *Client) awaitResult(ctx context.Context, limit *durationpb.Duration, poll resultPoll) (*carillonv1.Execution, error) {
 	defer trackResultWait(ctx)()
 	began := time.Now()
@@ -142,7 +144,7 @@ func (c *Client) awaitResult(ctx context.Context, limit *durationpb.Duration, po
 		}
 		return max(limit.AsDuration(), 0) - time.Since(began)
 	}
-	last, err := poll(ctx, standard, durationpb.New(0))
+	last, err := c.firstPoll(ctx, left(), poll)
 	for failures := 0; err == nil && !hasEnded(last); {
 		wait := min(left(), resultPollWait)
 		if wait <= 0 {
@@ -171,6 +173,19 @@ func (c *Client) awaitResult(ctx context.Context, limit *durationpb.Duration, po
 		}
 	}
 	return last, err
+}
+
+// firstPoll returns the execution within the client's timeout, after waiting briefly for its end.
+func (c *Client) firstPoll(ctx context.Context, limit time.Duration, poll resultPoll) (*carillonv1.Execution, error) {
+	ctx, cancel := c.bounded(ctx)
+	defer cancel()
+	if deadline, ok := ctx.Deadline(); limit > 0 && (!ok || time.Until(deadline) > 4*firstPollWait) {
+		e, err := pollOnce(ctx, min(limit, firstPollWait), poll)
+		if failed := new(Error); ctx.Err() != nil || !errors.As(err, &failed) || !failed.retryable(true) {
+			return e, err
+		}
+	}
+	return poll(ctx, standard, durationpb.New(0))
 }
 
 // pollOnce makes a long poll without retries.

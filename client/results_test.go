@@ -97,6 +97,16 @@ func wantSucceeded(t *testing.T, e *carillonv1.Execution, err error) {
 	}
 }
 
+func TestWaitingForAQuickJobTakesOneCall(t *testing.T) {
+	withSlowJob(t, func(t *testing.T, job *slowJob, c *client.Client) {
+		job.endsAt = time.Now().Add(100 * time.Millisecond)
+		e, err := c.WaitJob(t.Context(), &carillonv1.WaitJobRequest{Id: "a"})
+		if wantSucceeded(t, e, err); job.calls != 1 {
+			t.Errorf("%d calls", job.calls)
+		}
+	})
+}
+
 func TestWaitingOutlastsTheDefaultTimeoutAndAFailover(t *testing.T) {
 	withSlowJob(t, func(t *testing.T, job *slowJob, c *client.Client) {
 		job.refuse = func(host string, _ time.Duration) error {

@@ -295,16 +295,41 @@ func TestWaitersShareOneReaderThatStopsWithThem(t *testing.T) {
 	})
 }
 
+func TestAQuickResultIsSeenEarlyAndWithoutASecondQuorumRead(t *testing.T) {
+	inWaitScene(t, func(t *testing.T, s *waitScene) {
+		s.create(&carillonv1.JobSpec{Id: "slow", Schedule: in(time.Hour)})
+		s.wantWaiting(s.waitForJob("slow"))
+		lease := s.claimOne(&carillonv1.JobSpec{Id: "a"})
+		early, began := s.waitForJob("a"), time.Now()
+		must(s.finish(lease, &carillonv1.Succeeded{}))
+		s.watched.noQuorum.Store(true)
+		s.wantEnd(early, carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED)
+		if took := time.Since(began); took > watchInterval/10 {
+			t.Errorf("the result was seen after %v", took)
+		}
+		s.wantWaiting(s.waitForJob("a")) // a call's first read needs a quorum
+	})
+}
+
+func TestARunningExecutionIsFoundHoweverManyStartedAfterIt(t *testing.T) {
+	s := newScene(t, 1)
+	for _, lease := range s.startInQueue("q", "a", 140) {
+		if e := s.execution(lease.ExecutionId); e.JobId != lease.JobId {
+			t.Errorf("found %s instead of %s", e.JobId, lease.JobId)
+		}
+	}
+}
+
 func TestAWaitSurvivesAnElection(t *testing.T) {
 	inWaitScene(t, func(_ *testing.T, s *waitScene) {
 		lease := s.claimOne(&carillonv1.JobSpec{Id: "a"})
 		early := s.waitForJob("a")
-		must(s.finish(lease, &carillonv1.Succeeded{}))
 		s.watched.noQuorum.Store(true)
 		late := s.waitForJob("a")
 		time.Sleep(2 * time.Second)
 		s.wantWaiting(early, late)
 		s.watched.noQuorum.Store(false)
+		must(s.finish(lease, &carillonv1.Succeeded{}))
 		time.Sleep(rereadDelay)
 		s.wantEnd(early, carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED)
 		s.wantEnd(late, carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/internal/staleness"
 )
 
 // rereadDelay is the pause before a waiter reads its state again after finding the shard unavailable.
@@ -44,18 +45,37 @@ func (r *Reader) Await(ctx context.Context, subject Subject, wait Wait, check fu
 		if wait.Timeout == 0 {
 			return shard.Read(ctx, r.shards, id, wait.Stale, check)
 		}
+		confirmed := uint64(noOffset)
 		return false, r.awaitIn(waiting, id, subject, wait, func() (done bool, offset uint64, err error) {
 			if ctx.Err() != nil {
 				return false, 0, ctx.Err()
+			}
+			if confirmed != noOffset && !wait.Stale && waiting.Err() == nil && r.isDoneAfter(ctx, id, confirmed, check) {
+				return true, 0, nil
 			}
 			done, err = shard.Read(ctx, r.shards, id, wait.Stale, func(rows fsm.Reader) (bool, error) {
 				offset = readHead(rows).end
 				return check(rows)
 			})
+			if err == nil {
+				confirmed = offset
+			}
 			return done, offset, err
 		})
 	})
 	return err
+}
+
+// isDoneAfter tries to end a wait without a quorum. Rows that are newer than an earlier linearizable read of the same call were
+// current at some time during the call, so a result from them is linearizable too.
+func (r *Reader) isDoneAfter(ctx context.Context, id uint32, confirmed uint64, check func(fsm.Reader) (bool, error)) bool {
+	done, err := shard.Read(staleness.Untracked(ctx), r.shards, id, true, func(rows fsm.Reader) (bool, error) {
+		if readHead(rows).end <= confirmed {
+			return false, nil
+		}
+		return check(rows)
+	})
+	return done && err == nil
 }
 
 // awaitIn is Await within one shard. read also returns the offset of the first event that the rows did not reflect.

@@ -86,3 +86,13 @@ func TestAWaitLeavesNothingBehindHoweverItEnds(t *testing.T) {
 		})
 	}
 }
+
+func TestAReplicaThatIsNotAheadOfTheFirstReadCannotEndAWait(t *testing.T) {
+	s := &quietShards{LiveMap: shard.NewLiveMap(shard.EvenMap(1, 1))}
+	s.damaged.Store(true) // the log ends at offset 1
+	for confirmed, want := range []bool{true, false, false} {
+		if got := NewReader(s, "id").isDoneAfter(t.Context(), 1, uint64(confirmed), func(fsm.Reader) (bool, error) { return true, nil }); got != want {
+			t.Errorf("after a read at offset %d: done is %t", confirmed, got)
+		}
+	}
+}

@@ -19,7 +19,7 @@ func Find(r rows.Reader, executionID string) (e *storagev1.Execution, key []byte
 	if err != nil {
 		return nil, nil, false
 	}
-	e, key = search.NewFinder(r, 0).Find(&id)
+	e, key = search.FindRecent(r, &id)
 	return withBlocker(r, e), key, e != nil
 }
 
@@ -84,7 +84,7 @@ func FindOneShot(r rows.Reader, tenant, jobID string) (found OneShot, ok bool) {
 		}
 		return found, true
 	}
-	found.Execution, _ = search.NewFinder(r, 0).Find(&found.ID)
+	found.Execution, _ = search.FindRecent(r, &found.ID)
 	found.Execution = withBlocker(r, found.Execution)
 	return found, true
 }

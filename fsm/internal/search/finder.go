@@ -49,6 +49,10 @@ func (f *Finder) Exceeded() bool { return f.budget > 0 && f.Spent > f.budget }
 // Find tries the cheapest locations first. The backlog of ready executions comes last,
 // because it can be by far the largest.
 func (f *Finder) Find(id *keys.Identity) (*storagev1.Execution, []byte) {
+	return f.find(id, f.leased)
+}
+
+func (f *Finder) find(id *keys.Identity, leased func(*keys.Identity) (*storagev1.Execution, []byte)) (*storagev1.Execution, []byte) {
 	for _, lookup := range [...]func(*keys.Identity) (*storagev1.Execution, []byte){
 		f.Waiting, f.Held, f.Retrying, f.Dead, f.Ended,
 	} {
@@ -60,7 +64,7 @@ func (f *Finder) Find(id *keys.Identity) (*storagev1.Execution, []byte) {
 	if e != nil {
 		return e, key
 	}
-	if e, key = f.leased(id); e != nil || only {
+	if e, key = leased(id); e != nil || only {
 		return e, key
 	}
 	return f.ready(id)

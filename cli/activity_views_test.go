@@ -68,6 +68,16 @@ func TestQueueCommandsShowCountsWithoutSettings(t *testing.T) {
 	}
 }
 
+func TestQueuesDemandCountsOnlyTheHeadOfASequence(t *testing.T) {
+	s := startReal(t)
+	s.expectLines("queues demand mail -o json", ` "demand": 0,`)
+	for range 3 {
+		s.must(words("jobs create --in 0s --queue mail --sequence-key order")...)
+	}
+	s.Advance(time.Second)
+	s.expectLines("queues demand mail", "demand 1", "running 0", "startable 1")
+}
+
 func TestACappedCountIsExplained(t *testing.T) {
 	s := startReal(t)
 	var lines strings.Builder

@@ -54,6 +54,7 @@ type Client struct {
 	exchanges  carillonv1connect.ExchangeServiceClient
 	executions carillonv1connect.ExecutionServiceClient
 	queues     carillonv1connect.QueueServiceClient
+	scaling    carillonv1connect.ScalingServiceClient
 	tenants    carillonv1connect.TenantServiceClient
 	pauses     carillonv1connect.PauseServiceClient
 	cluster    carillonv1connect.ClusterServiceClient
@@ -191,6 +192,7 @@ func (c *Client) connect(doer connect.HTTPClient) {
 	c.exchanges = carillonv1connect.NewExchangeServiceClient(doer, base, opts)
 	c.executions = carillonv1connect.NewExecutionServiceClient(doer, base, opts)
 	c.queues = carillonv1connect.NewQueueServiceClient(doer, base, opts)
+	c.scaling = carillonv1connect.NewScalingServiceClient(doer, base, opts)
 	c.tenants = carillonv1connect.NewTenantServiceClient(doer, base, opts)
 	c.pauses = carillonv1connect.NewPauseServiceClient(doer, base, opts)
 	c.cluster = carillonv1connect.NewClusterServiceClient(doer, base, opts)

@@ -25,6 +25,14 @@ func (c *Client) GetQueue(ctx context.Context, req *carillonv1.GetQueueRequest) 
 	return res.GetQueue(), err
 }
 
+// GetQueueDemand counts a queue's executions that are running or could start now, given
+// its pauses and limits. Scale workers by it. It is 0 for an idle or unknown queue.
+func (c *Client) GetQueueDemand(
+	ctx context.Context, req *carillonv1.GetQueueDemandRequest,
+) (*carillonv1.GetQueueDemandResponse, error) {
+	return unary(ctx, c, standard, c.scaling.GetQueueDemand, req)
+}
+
 // counting returns the policy of a call that counts executions. Counting all of them
 // reads as many rows as verification.
 func counting(all bool) policy {

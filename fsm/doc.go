@@ -43,13 +43,14 @@
 // calls. An alias is documented where it is defined, with its fields and methods, as in
 // "go doc ./fsm/internal/result Effects". Imports run down this list:
 //
+//	reports     demand
 //	commands    admin quarantine bulk deadletters jobs recurring workflows executions
 //	state       tasks events jobstore runs sequences permits usage txn
 //	readers     query split check partition
 //	rules       settings search filters spec series result
 //	format      rows keys jsonscan bound
 //
-// Only the first two layers change a running shard. The fields of a job are declared in
+// Only commands and state change a running shard. The fields of a job are declared in
 // internal/spec/fields.go.
 //
 // # Determinism

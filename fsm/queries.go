@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"github.com/carillon-scheduler/carillon/fsm/internal/demand"
 	"github.com/carillon-scheduler/carillon/fsm/internal/query"
 	"github.com/carillon-scheduler/carillon/fsm/internal/search"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -18,6 +19,16 @@ func CountByQueue(r Reader, meta *storagev1.Meta, state CountedState, limits Cou
 // until enough returns true for the number of rows seen.
 func CountLeft(r Reader, left map[string]*QueueLeft, enough func(rows int) bool) {
 	query.CountLeft(r, left, enough)
+}
+
+// Demand counts a queue's executions that are running or could start.
+type Demand = demand.Demand
+
+// CountDemand returns a shard's demand in one queue or, if the name is empty, in up to
+// maxQueues queues. It examines at most maxRows ready executions of a queue. more means
+// that it left out leases, due timers or queues.
+func CountDemand(r Reader, queue string, nowMS int64, maxRows, maxQueues int) (byQueue map[string]*Demand, more bool) {
+	return demand.Count(r, queue, nowMS, maxRows, maxQueues)
 }
 
 // CountTenants counts jobs by tenant, in name order from cursor. It reads at most

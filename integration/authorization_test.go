@@ -104,6 +104,8 @@ var allowedCallers = map[protoreflect.Name][2]string{
 	"UpdateQueue": {`{"name":"acme.idle","queue":{"concurrency":5}}`, asOperator},
 	"DeleteQueue": {`{"name":"acme.none"}`, asOperator},
 
+	"GetQueueDemand": {`{"name":"acme.idle"}`, asOperator},
+
 	"CreateTenant": {`{"tenant":{"name":"acme"}}`, asOperator},
 	"GetTenant":    {`{"name":"acme"}`, asViewer},
 	"ListTenants":  {`{}`, asViewer + andStranger},

@@ -28,7 +28,7 @@ var commands = map[protoreflect.Name]string{
 	"GetExecutionLogs": "executions logs", "ListSteps": "executions steps",
 	"RequeueDeadLetters": "dead-letters requeue", "PurgeDeadLetters": "dead-letters purge",
 	"CreateQueue": "queues create", "GetQueue": "queues get", "ListQueues": "queues list", "UpdateQueue": "queues update",
-	"DeleteQueue":  "queues delete",
+	"DeleteQueue": "queues delete", "GetQueueDemand": "queues demand",
 	"CreateTenant": "tenants create", "GetTenant": "tenants get", "ListTenants": "tenants list",
 	"UpdateTenant": "tenants update", "DeleteTenant": "tenants delete",
 	"CreatePauseRule": "pause create", "GetPauseRule": "pause get", "ListPauseRules": "pause list", "DeletePauseRule": "pause delete",

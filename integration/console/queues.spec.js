@@ -23,6 +23,7 @@ test("a queue warns while work waits without a worker, and lists the worker that
     await expect(figure(page, name)).toHaveText(count);
   }
   await expect(page.getByText("no worker is serving this queue")).toHaveCount(0);
+  await expect(page.getByText("demand for 3 slots")).toBeVisible();
   await expect(page.getByRole("rowheader", { name: "mailer" })).toBeVisible();
   await checkPage("queue");
 

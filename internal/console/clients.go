@@ -25,6 +25,7 @@ type clients struct {
 	Jobs       api.JobServiceClient
 	Pauses     api.PauseServiceClient
 	Queues     api.QueueServiceClient
+	Scaling    api.ScalingServiceClient
 	Schedules  api.ScheduleServiceClient
 	Tenants    api.TenantServiceClient
 }
@@ -43,6 +44,7 @@ func newClients(handler http.Handler) *clients {
 		Jobs:       api.NewJobServiceClient(t, base, uncompressed),
 		Pauses:     api.NewPauseServiceClient(t, base, uncompressed),
 		Queues:     api.NewQueueServiceClient(t, base, uncompressed),
+		Scaling:    api.NewScalingServiceClient(t, base, uncompressed),
 		Schedules:  api.NewScheduleServiceClient(t, base, uncompressed),
 		Tenants:    api.NewTenantServiceClient(t, base, uncompressed),
 	}

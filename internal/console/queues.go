@@ -141,6 +141,8 @@ type queueView struct {
 	Settings   []fact
 	Throughput throughput
 	CanOperate bool
+	// Demand is nil if it could not be read.
+	Demand *v1.GetQueueDemandResponse
 	// IsUnused means that neither settings nor executions were found.
 	IsUnused bool
 }
@@ -154,11 +156,15 @@ func queuePage(r *request) error {
 	} else if err != nil {
 		return err
 	}
+	var demand *v1.GetQueueDemandResponse
+	if q.Backlog != nil {
+		demand, _ = call(r, r.api.Scaling.GetQueueDemand, &v1.GetQueueDemandRequest{Name: name}) // the page is useful without it
+	}
 	workers := listWorkers(r, name)
 	return r.render("queue", "Queue "+name, queueView{
 		Queue: newQueueRow(q, workers), Pause: pauseControls{"queue", q}, Workers: workers, Settings: queueSettings(q),
 		Throughput: throughputCharts(r, "", name), CanOperate: r.can(access.Operate, access.All, name),
-		IsUnused: isUnused && len(workers.Workers) == 0,
+		IsUnused: isUnused && len(workers.Workers) == 0, Demand: demand,
 	})
 }
 

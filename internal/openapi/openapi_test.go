@@ -269,7 +269,7 @@ func callViews(c *checker) {
 		"jobs?withLastRun=true", "jobs?pageSize=1&state=JOB_STATE_ACTIVE", "jobs/report?payloadFormat=PAYLOAD_FORMAT_JSON", "jobs/report?stale=true",
 		"jobs/poll?payloadFormat=PAYLOAD_FORMAT_JSON", "jobs/poll/history", "jobs/report/occurrences?" + period, "schedules/zone-changes",
 		"executions", "executions?state=EXECUTION_STATE_DEAD&payloads=true", "dead-letters/groups", "workers", "upcoming", "upcoming/load",
-		"failures", "throughput", "reconciliation?" + period, "queues?allStates=true",
+		"failures", "throughput", "reconciliation?" + period, "queues?allStates=true", "queues/mail/demand",
 	} {
 		c.ok("GET /v1/"+path, "")
 	}

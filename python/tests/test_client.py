@@ -70,6 +70,12 @@ def test_an_ambiguous_try_is_remembered_and_not_repeated_unless_that_is_safe(mak
     assert len(proxy.calls) == 1
 
 
+def test_queue_demand_counts_due_jobs(app, queue):
+    assert app.client.queue_demand(queue) == 0
+    app.job("a").enqueue()
+    eventually(lambda: app.client.queue_demand(queue) == 1)
+
+
 def test_a_broken_wait_does_not_use_up_the_timeout(make_app, proxy, server):
     app = make_app(proxy.address)
     job = app.job("a").enqueue()

@@ -18,6 +18,7 @@ import { ReconcileService } from "./gen/carillon/v1/reconcile_service_pb.js";
 import { RegionService } from "./gen/carillon/v1/region_service_pb.js";
 import { RepairService } from "./gen/carillon/v1/repair_service_pb.js";
 import { RestoreService } from "./gen/carillon/v1/restore_service_pb.js";
+import { ScalingService } from "./gen/carillon/v1/scaling_service_pb.js";
 import { ScheduleService } from "./gen/carillon/v1/schedule_service_pb.js";
 import { SplitService } from "./gen/carillon/v1/split_service_pb.js";
 import { TenantService } from "./gen/carillon/v1/tenant_service_pb.js";
@@ -49,6 +50,7 @@ export class Carillon {
   readonly exchanges: Client<typeof ExchangeService>;
   readonly executions: Client<typeof ExecutionService>;
   readonly queues: Client<typeof QueueService>;
+  readonly scaling: Client<typeof ScalingService>;
   readonly tenants: Client<typeof TenantService>;
   readonly pauses: Client<typeof PauseService>;
   readonly cluster: Client<typeof ClusterService>;
@@ -76,6 +78,7 @@ export class Carillon {
     this.exchanges = createClient(ExchangeService, transport);
     this.executions = createClient(ExecutionService, transport);
     this.queues = createClient(QueueService, transport);
+    this.scaling = createClient(ScalingService, transport);
     this.tenants = createClient(TenantService, transport);
     this.pauses = createClient(PauseService, transport);
     this.cluster = createClient(ClusterService, transport);

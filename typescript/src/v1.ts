@@ -22,6 +22,7 @@ export * from "./gen/carillon/v1/reconcile_service_pb.js";
 export * from "./gen/carillon/v1/region_service_pb.js";
 export * from "./gen/carillon/v1/repair_service_pb.js";
 export * from "./gen/carillon/v1/restore_service_pb.js";
+export * from "./gen/carillon/v1/scaling_service_pb.js";
 export * from "./gen/carillon/v1/schedule_service_pb.js";
 export * from "./gen/carillon/v1/split_service_pb.js";
 export * from "./gen/carillon/v1/tenant_service_pb.js";

@@ -57,6 +57,13 @@ func Command() *cmd.Command {
 				Action: cmd.Read(listQueues),
 			},
 			{
+				Name: "demand", Usage: "Show how many worker slots a queue could use now", ArgsUsage: "NAME",
+				Description: "Counts the executions that are running or could start, given pauses and limits. Scale workers by this figure.",
+				Examples: `# Show the demand of the mail queue.
+					carillon queues demand mail`,
+				Action: cmd.Remote(showDemand),
+			},
+			{
 				Name: "update", Usage: "Update selected settings of a queue", ArgsUsage: "NAME",
 				Description: "Retry flags that you omit keep their values, unless you also give --clear retry. A new retry policy applies to\n" +
 					"existing jobs from their next attempt.",

@@ -112,6 +112,10 @@ class AsyncClient:
         """Returns the workflow run with this execution id. The id of one of its steps, such as current().id, works too."""
         return WorkflowRun(self, execution_id)
 
+    async def queue_demand(self, queue: str) -> int:
+        """Counts a queue's executions that are running or could start now, given its pauses and limits. Scale workers by it."""
+        return int((await self.call("ScalingService/GetQueueDemand", {"name": queue}, idempotent=True))["demand"])
+
     async def call(self, method: str, request: Message, *, idempotent: bool = False) -> Message:
         """Makes any call of the API in its canonical JSON, as in call("JobService/GetJob", {"id": "report"}).
 
@@ -166,6 +170,9 @@ class Client:
 
     def workflow_run(self, execution_id: str) -> WorkflowRun:
         return self.aio.workflow_run(execution_id)
+
+    def queue_demand(self, queue: str) -> int:
+        return _background.run(self.aio.queue_demand(queue))
 
     def call(self, method: str, request: Message, *, idempotent: bool = False) -> Message:
         return _background.run(self.aio.call(method, request, idempotent=idempotent))

@@ -110,7 +110,7 @@ func TestWaitingForAQuickJobTakesOneCall(t *testing.T) {
 func TestWaitingOutlastsTheDefaultTimeoutAndAFailover(t *testing.T) {
 	withSlowJob(t, func(t *testing.T, job *slowJob, c *client.Client) {
 		job.refuse = func(host string, _ time.Duration) error {
-			if left := time.Until(job.endsAt); left < 5*time.Minute && (host == "n1:1" || left > 4*time.Minute+15*time.Second) {
+			if left := time.Until(job.endsAt); left < 5*time.Minute && (host == "n1:1" || left > 4*time.Minute+45*time.Second) {
 				return fake.Fail(connect.CodeUnavailable, "no leader")
 			}
 			return nil

@@ -487,6 +487,8 @@ func limitEdges() map[string][]edge {
 		"batch_bytes": nil, "inflight_bytes": nil, "refused_bytes": nil, "turns": nil, "parts": nil, "apply_file": nil,
 		// Tested with the calls that they apply to, in package fsm and in package roster.
 		"waiters": nil, "mask_paths": nil, "cancel_tasks": nil, "listed_workers": nil, "explained_runs": nil, "view_pages": nil, "dead_groups": nil,
+		// Tested in queue_demand_test.go.
+		"queue_demand": nil,
 		// Tested in activity_throughput_test.go and package throughput.
 		"throughput_window": nil, "throughput_sources": nil,
 		"identity_share": nil, "queue_search": nil, // see guard_pools_test.go and package fsm

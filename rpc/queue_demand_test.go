@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/internal/query"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -60,6 +61,9 @@ func TestDemandCountsRunningAndDueWork(t *testing.T) {
 
 	_, err := s.GetQueueDemand(t.Context(), &carillonv1.GetQueueDemandRequest{})
 	wantCode(t, err, connect.CodeInvalidArgument)
+	s.b.failView = &shard.Unavailable{Reason: "no leader"}
+	_, err = s.GetQueueDemand(t.Context(), &carillonv1.GetQueueDemandRequest{Name: "q"})
+	wantCode(t, err, connect.CodeUnavailable)
 }
 
 func TestDemandAppliesAQueuesLimitsOnceForAllShards(t *testing.T) {

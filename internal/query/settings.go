@@ -6,7 +6,6 @@ import (
 	"errors"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -39,7 +38,13 @@ func HasLevel(ctx context.Context, s shard.Source, level uint32) (bool, error) {
 func HasKeyLimits(ctx context.Context, s shard.Source, queue string) (bool, error) {
 	return shard.WithMap(s, func(m *shard.Map) (bool, error) {
 		return shard.Read(ctx, s, m.Shards()[0], true, func(r fsm.Reader) (bool, error) {
-			return backend.LimitsKeysPerShard(fsm.ReadQueue(r, queue)), nil
+			return LimitsKeysPerShard(fsm.ReadQueue(r, queue)), nil
 		})
 	})
+}
+
+// LimitsKeysPerShard reports whether a queue has limits per fairness key that get looser with every shard. q may be nil.
+func LimitsKeysPerShard(q *storagev1.QueueSettings) bool {
+	limits := q.GetLimits()
+	return !q.GetDeleted() && !q.GetExactKeyLimits() && (limits.GetKeyConcurrency() != 0 || limits.GetKeyRate().GetStarts() != 0)
 }

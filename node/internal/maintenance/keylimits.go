@@ -3,7 +3,7 @@ package maintenance
 import (
 	"sync"
 
-	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -36,5 +36,5 @@ func (k *KeyLimits) update(q *storagev1.QueueSettings) {
 	if k.queues == nil {
 		k.queues = map[string]keyLimit{}
 	}
-	k.queues[q.Name] = keyLimit{q.Version, backend.LimitsKeysPerShard(q)}
+	k.queues[q.Name] = keyLimit{q.Version, query.LimitsKeysPerShard(q)}
 }

@@ -5,7 +5,7 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/query"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/split"
 	"github.com/carillon-scheduler/carillon/node/control"
@@ -63,7 +63,7 @@ func (o *Observer) complete(ctx context.Context, c *split.Cluster, parent uint32
 	}
 	queues, err := o.Plane.ListSettings(ctx, control.Queue)
 	for _, q := range queues {
-		if backend.LimitsKeysPerShard(q.Queue) {
+		if query.LimitsKeysPerShard(q.Queue) {
 			c.KeyLimited = append(c.KeyLimited, q.Name())
 		}
 	}

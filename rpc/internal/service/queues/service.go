@@ -44,7 +44,7 @@ func (s *Service) CreateQueue(ctx context.Context, req *carillonv1.CreateQueueRe
 	if err := s.requireLevel(ctx, wanted); err != nil {
 		return nil, err
 	}
-	if backend.LimitsKeysPerShard(wanted) {
+	if query.LimitsKeysPerShard(wanted) {
 		s.warnOfKeyLimit(ctx)
 	}
 	created, err := s.Store.PutQueue(ctx, wanted, 0)
@@ -222,7 +222,7 @@ func (s *Service) UpdateQueue(ctx context.Context, req *carillonv1.UpdateQueueRe
 	}
 	if wanted.ExactKeyLimits && !wasExact {
 		s.warnOfEarlierJobs(ctx, req.Name)
-	} else if (setsKeyLimit || wasExact) && backend.LimitsKeysPerShard(wanted) {
+	} else if (setsKeyLimit || wasExact) && query.LimitsKeysPerShard(wanted) {
 		s.warnOfKeyLimit(ctx)
 	}
 	return &carillonv1.UpdateQueueResponse{Queue: s.queueOf(wanted), PendingShards: pending}, nil

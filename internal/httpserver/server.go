@@ -99,15 +99,15 @@ func (g *handlerGroup) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		panic(http.ErrAbortHandler)
 	}
 	defer g.running.Done()
-	growStack(0)
+	GrowStack(0)
 	g.next.ServeHTTP(w, r)
 }
 
-// growStack enlarges the goroutine's stack to the 16 KiB that a call needs. Each HTTP/2 request starts on a new, small stack, and
+// GrowStack enlarges the goroutine's stack to the 16 KiB that a call needs. Each HTTP/2 request starts on a new, small stack, and
 // growing it here copies a few frames once instead of dozens several times. The index keeps the array from being optimized away.
 //
 //go:noinline
-func growStack(index int) byte {
+func GrowStack(index int) byte {
 	var frame [8 << 10]byte
 	frame[index] = 1
 	return frame[0]

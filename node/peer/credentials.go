@@ -25,6 +25,7 @@ const (
 	ProtoFrames = "carillon-frames/1"
 	ProtoBulk   = "carillon-bulk/1"
 	ProtoRelay  = "carillon-relay/1"
+	ProtoCalls  = "carillon-calls/1"
 
 	protoHTTP2 = "h2"
 	protoHTTP1 = "http/1.1"

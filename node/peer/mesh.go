@@ -2,6 +2,7 @@ package peer
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"log/slog"
 	"net"
@@ -62,6 +63,31 @@ func (m *Mesh) Credentials() *Credentials { return m.creds }
 func (m *Mesh) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return m.connect(ctx, addr, permanent)
 }
+
+// DialCalls opens a ProtoCalls connection to the node at addr. It fails if the node is reached through others, because the connection
+// would have to be closed, with calls in flight, when the link heals.
+func (m *Mesh) DialCalls(ctx context.Context, addr string) (net.Conn, error) {
+	if len(m.Relays(addr)) > 0 {
+		return nil, errRerouted
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	conn, err := m.Dial(ctx, addr)
+	if err != nil {
+		return nil, err
+	}
+	// A node of an earlier release would warn of a wrong secret if it knew none of the protocols.
+	secured, err := m.creds.handshake(ctx, conn, addr, ProtoCalls, protoHTTP1)
+	if err != nil {
+		return nil, err
+	}
+	return abortingConn{secured}, nil
+}
+
+// abortingConn closes without waiting for a peer that has stopped reading.
+type abortingConn struct{ *tls.Conn }
+
+func (c abortingConn) Close() error { return c.NetConn().Close() }
 
 // Relays returns the addresses of the nodes through which addr is reached, or nil if it is reached directly. The caller must not
 // modify the slice.

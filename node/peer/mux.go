@@ -85,7 +85,7 @@ func NewMux(cfg MuxConfig) (*Mux, error) {
 	}, nil
 }
 
-// Handle registers the handler for proto (ProtoFrames, ProtoBulk or ProtoRelay). It must be called before Run. The handler runs on a
+// Handle registers the handler for a protocol such as ProtoFrames. It must be called before Run. The handler runs on a
 // separate goroutine for each connection. The Mux closes the connection when the handler returns, and also at shutdown to
 // make it return.
 func (m *Mux) Handle(proto string, handler func(net.Conn)) { m.handlers[proto] = handler }
@@ -102,11 +102,11 @@ func (m *Mux) Cluster() net.Listener { return m.cluster }
 // accepted from them. It may be called once.
 func (m *Mux) Run(ctx context.Context) error {
 	if m.cfg.TLS != nil {
-		protos := []string{protoHTTP2, protoHTTP1}
+		var protos []string
 		for proto := range m.handlers {
 			protos = append(protos, proto)
 		}
-		m.tls = m.cfg.TLS.serverConfig(protos...)
+		m.tls = m.cfg.TLS.serverConfig(append(protos, protoHTTP2, protoHTTP1)...) // HTTP is last because DialCalls offers it too
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error {

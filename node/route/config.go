@@ -10,6 +10,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
+	"github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1/clusterv1connect"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -46,7 +47,7 @@ func proposeLocally(ctx context.Context, local Local, cmds []shard.Command, canW
 	})
 }
 
-// Config configures a Router. Scheme, IsStandby, Logger and Env are optional.
+// Config configures a Router. Scheme, WrapClient, IsStandby, Logger and Env are optional.
 type Config struct {
 	// Self is this node's store uuid.
 	Self  string
@@ -57,6 +58,8 @@ type Config struct {
 	HTTP *http.Client
 	// Scheme is the URL scheme. Default: "https". Tests use "http".
 	Scheme string
+	// WrapClient may replace the HTTP client for the node at addr with one that has a cheaper way to make some calls.
+	WrapClient func(addr string, overHTTP clusterv1connect.NodeServiceClient) clusterv1connect.NodeServiceClient
 	// Leader returns the store that this node believes leads the shard, or "" if it knows of none. It must be cheap.
 	Leader func(shard uint32) (store string)
 	// IsStandby reports whether a store cannot lead, so that its loss brings no election. It must not call the Router.

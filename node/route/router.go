@@ -212,6 +212,9 @@ func (r *Router) peer(store string) (*peer, error) {
 		return nil, &shard.Unavailable{Reason: fmt.Sprintf("the address of store %s is not known", store), RetryAfter: retryAfter}
 	}
 	p = newPeer(store, addr, r.cfg.Env, &r.counters)
+	if r.cfg.WrapClient != nil {
+		p.client = r.cfg.WrapClient(addr, p.client)
+	}
 	r.peers[store] = p
 	return p, nil
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/internal/httpserver"
 	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/node/internal/calls"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	"github.com/carillon-scheduler/carillon/node/peer"
@@ -91,6 +92,7 @@ type Network struct {
 	mux       *peer.Mux
 	callsPath string
 	calls     http.Handler
+	forwarded calls.Server
 	// mounted maps the paths of further services to their handlers.
 	mounted sync.Map
 	// etcd is nil until this node's member of the control plane has started, and services until Serve.
@@ -135,10 +137,12 @@ func OpenNetwork(cfg NetworkConfig) (_ *Network, err error) {
 			nw.Snapshots.receive(conn)
 		}
 	})
-	nw.callsPath, nw.calls = route.NewHandler(route.HandlerConfig{
+	handler := route.HandlerConfig{
 		Self: cfg.Store, Local: nw.local, Member: cfg.Member, Logger: cfg.Logger, Relayer: nw.relayer, Tracer: cfg.Tracer,
 		Suspects: func(store string) bool { return nw.serving() && nw.services.Load().Router.Suspects(store) },
-	})
+	}
+	nw.callsPath, nw.calls = route.NewHandler(handler)
+	nw.forwarded = calls.Server{Service: route.NewService(handler), Logger: cfg.Logger}
 	if nw.files, err = nw.creds.OpenFiles(); err != nil {
 		return nil, err
 	}
@@ -192,13 +196,22 @@ func (nw *Network) Close() error { return nw.files.Close() }
 // Start runs the network. Outgoing connections run in the group work. The port runs in the group links, which the node stops
 // last, so that peers still get responses while it transfers its leaderships.
 func (nw *Network) Start(work, links *loop.Group) {
+	working, stopWorking := context.WithCancel(context.Background())
+	nw.mux.Handle(peer.ProtoCalls, func(conn net.Conn) { nw.forwarded.Serve(working, conn) })
 	links.Start("port", nw.mux.Run)
+	links.Start("calls to other nodes", func(ctx context.Context) error {
+		nw.cfg.Peers.Calls.Run(ctx, nw.Mesh.DialCalls)
+		return nil
+	})
 	links.Start("paths to other nodes", nw.Mesh.Run)
 	links.Start("calls from other nodes", func(ctx context.Context) error {
 		defer nw.cfg.Peers.Client.CloseIdleConnections()
 		return httpserver.Serve(ctx, httpserver.New(nw, nw.cfg.Logger), nw.mux.Cluster(), callGrace)
 	})
-	work.Start("connections to other nodes", nw.Transport.Run)
+	work.Start("connections to other nodes", func(ctx context.Context) error {
+		defer stopWorking()
+		return nw.Transport.Run(ctx)
+	})
 }
 
 // Serve passes the traffic of peers to services from now on.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/internal/lineage"
 	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/node/internal/calls"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	"github.com/carillon-scheduler/carillon/node/peer"
 	"github.com/carillon-scheduler/carillon/node/route"
@@ -50,6 +51,8 @@ func (noTransport) RoundTrip(*http.Request) (*http.Response, error) {
 // Peers is the directory of the other nodes in the cluster: their stores, names and addresses, and whether they are reachable.
 // Placement keeps it up to date. For a single node it is empty. It is safe for concurrent use once OpenNetwork has returned.
 type Peers struct {
+	// Calls carries forwarded commands and polls while the Network runs.
+	Calls calls.Pool
 	// Client makes calls to other nodes. OpenNetwork replaces it, transport and relays.
 	Client    *http.Client
 	transport transport

@@ -63,7 +63,7 @@ func New(cfg Config) *Gateway {
 	gw, local := &Gateway{Config: cfg, splits: regroup.New(cfg.Local.Map, systemClock{})}, cfg.Local
 	gw.Router = route.New(route.Config{
 		Self: local.Store, Local: local, Dial: cfg.Peers.Addr, HTTP: cfg.Peers.Client, Leader: cfg.Leaders.Of, Logger: cfg.Logger,
-		IsStandby: cfg.Peers.IsStandby,
+		IsStandby: cfg.Peers.IsStandby, WrapClient: cfg.Peers.Calls.Client,
 	})
 	gw.Poller = route.NewPoller(gw.Router, route.PollerConfig{
 		Leaders: cfg.Leaders.Stores, Stores: cfg.Peers.HomeOthers, Map: func() shard.Sharding { return local.Map.Current() },

@@ -175,7 +175,7 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 	n.assembleSplits(s, &options)
 	n.assembleRegionOperator(s, &options)
 	if n.cfg.clustered() {
-		options.Leader = s.leaders.Hint
+		options.Leader, options.LeadingStore = s.leaders.Hint, s.leaders.LeadingStore
 		options.Connected, s.loops = s.isolation.Connected, append(s.loops, namedLoop{"isolation", s.isolation.Run})
 	}
 	options.Forming, options.HasKeyLimits = s.levels.Forming, s.settings.KeyLimits.Has

@@ -37,7 +37,7 @@ func assemble(b Backend, opts Options) (*assembly, error) {
 	a := &assembly{services: newServices(b, opts), guard: guard.New(opts.Authenticator, opts.Limiter, opts.Audit, b, opts.Logger), inflight: &capacity.Budget{}}
 	a.server, err = transport.NewServer(transport.Config{
 		Guard: a.guard, Memory: a.inflight, Logger: opts.Logger, Metrics: opts.Metrics, Tracer: spans.Tracer(opts.TracerProvider),
-		Ready: opts.Ready, Connected: opts.Connected, Leader: opts.Leader,
+		Ready: opts.Ready, Connected: opts.Connected, Leader: opts.Leader, LeadingStore: opts.LeadingStore,
 		Failover: func() failoverepoch.Epoch {
 			return failoverepoch.Epoch{ClusterID: opts.ClusterID, Number: opts.FailoverEpoch()}
 		},

@@ -76,6 +76,8 @@ type Options struct {
 	Connected func() context.Context
 	// Leader says which node leads most shards, so that clients can move there. It must be cheap, and is nil for a single node.
 	Leader func() leaderhint.Hint
+	// LeadingStore returns this node's store if it leads a shard, and otherwise "". It must be cheap, and is nil for a single node.
+	LeadingStore func() string
 	// ClusterID identifies the cluster in event cursors, so that the cursor of another cluster is rejected.
 	ClusterID string
 	// Consumers stores event consumers, Backups exports the cluster's data, Repairer repairs it, and Splitter splits shards. The calls
@@ -146,6 +148,9 @@ func (opts Options) withDefaults(b Backend) (Options, error) {
 	}
 	if opts.Connected == nil {
 		opts.Connected = context.Background
+	}
+	if opts.LeadingStore == nil {
+		opts.LeadingStore = func() string { return "" }
 	}
 	if opts.Leader == nil {
 		opts.Leader = func() leaderhint.Hint { return "" }

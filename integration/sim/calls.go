@@ -65,6 +65,9 @@ func (cl *nodeClient) Propose(
 func (cl *nodeClient) Poll(
 	ctx context.Context, req *connect.Request[clusterv1.PollRequest],
 ) (*connect.Response[clusterv1.PollResponse], error) {
+	if req.Msg.WaitMs > 0 {
+		cl.from.c.count(waitedAtHome)
+	}
 	if req.Msg.Relay {
 		cl.from.c.count(PollRelayed)
 	}

@@ -122,6 +122,7 @@ const (
 	ItemKept
 	BacklogBypassed
 	waitedForUpgrade
+	waitedAtHome
 	allKinds
 )
 
@@ -162,6 +163,6 @@ func (k Kind) String() string {
 		"blocked jobs started", "requeues that kept their position", "requeues at the end of a sequence", "jobs blocked across a split",
 		"workflow runs succeeded", "workflow runs cancelled", "runs finished after a split", "runs finished under another leader",
 		"fan-outs at their parallelism", "items retried by a requeue", "successful items kept by a requeue",
-		"advances that bypassed a backlog",
+		"advances that bypassed a backlog", "waits for a newer worker", "claims that waited at another node",
 	}[k]
 }

@@ -56,7 +56,7 @@ func newRouting(n *node) *routing {
 	r.poller = route.NewPoller(r.router, route.PollerConfig{
 		Leaders: r.leaders, Stores: r.otherStores, Map: func() shard.Sharding { return n.shards.Current() }, Faults: c.cfg.Faults.Route,
 		Interested: func() { n.when(always, r.broadcastInterest, nil) },
-		MinShare:   1, // the simulated workers claim at most five executions
+		MinShare:   1 + int(c.cfg.Seed%2), // the simulated workers claim at most five executions
 	})
 	r.service = route.NewService(route.HandlerConfig{
 		Self: n.store, Suspects: r.router.Suspects, Env: env{n}, Logger: c.logger,

@@ -14,10 +14,13 @@ const mapEvery = 2 * second
 // mapKey is the store-level row that holds a node's map.
 var mapKey = store.AppendKey(nil, 0, []byte{'M'})
 
-// firstMap returns the map of a new cluster. Only splits use the control plane's map, with its ranges of slots. Other runs
+// firstMap returns the map of a new cluster. Only splits and wide runs use the control plane's map, with its ranges of slots. Other runs
 // alternate the slots between two shards, on which their pinned seeds depend.
 func firstMap(cfg Config) *shard.Map {
 	ids := []uint32{1, 2}
+	if cfg.isWide {
+		return shard.EvenMap(1, 1, 2, 3, 4, 5, 6, 7, 8, wideNodes)
+	}
 	if cfg.Splits {
 		return shard.EvenMap(1, ids[:1+cfg.Seed/4%2]...)
 	}

@@ -35,6 +35,9 @@ const (
 	clockLimit = 200 * millisecond
 )
 
+// wideNodes is the number of nodes, and of shards, in a wide run.
+const wideNodes = 9
+
 // Config describes a run.
 type Config struct {
 	Seed uint64
@@ -66,7 +69,9 @@ type Config struct {
 	Regions bool
 	// Workflows adds sequences and workflows to the workload, once every shard is at their level.
 	Workflows bool
-	Faults    Faults
+	// isWide runs nine nodes with nine shards. It excludes Splits and Regions.
+	isWide bool
+	Faults Faults
 	// Log receives a line for each notable event. It may be nil.
 	Log io.Writer
 }
@@ -241,7 +246,7 @@ func newCluster(cfg Config) *cluster {
 	c.plane, c.everyShard = newPlane(c.layout), c.shardIDs()
 	c.trace.Reset()
 	c.model = newModel(c)
-	c.crew = crew{c: c, paused: map[string]bool{}}
+	c.crew = crew{c: c, paused: map[string]bool{}, homes: map[string]string{}}
 	return c
 }
 
@@ -249,6 +254,8 @@ func (c *cluster) play() error {
 	nodes := 3 + int(c.cfg.Seed%3)
 	if c.cfg.Regions {
 		nodes = regionNodes
+	} else if c.cfg.isWide {
+		nodes = wideNodes
 	}
 	if err := c.form(nodes); err != nil {
 		return err
@@ -336,7 +343,7 @@ func (c *cluster) logf(format string, args ...any) {
 	}
 }
 
-// form creates and starts a cluster of count nodes. The shards are initially placed on the first three.
+// form creates and starts a cluster of count nodes. The shards are initially placed on the first three, unless the run is wide.
 func (c *cluster) form(count int) error { return c.formWith(count, "n", store.OpenMemory()) }
 
 // formWith is form for nodes whose names have a prefix, and shards that start with the rows on a disk.
@@ -347,6 +354,9 @@ func (c *cluster) formWith(count int, prefix string, disk *store.Memory) error {
 	}
 	c.peers = slices.Clone(c.nodes)
 	first := c.nodes[:min(count, 3)]
+	if c.cfg.isWide {
+		first = c.nodes
+	}
 	seed := control.Seed{ClusterID: clusterID, Shards: len(c.shardIDs())}
 	for _, n := range first {
 		seed.Stores = append(seed.Stores, n.store)

@@ -47,7 +47,10 @@ func configOf(seed uint64) Config {
 	if cfg.Regions = seed > fixedSeeds && oneIn(4); cfg.Regions { // so has regions_test.go
 		cfg.Steps = regionSteps * *steps
 	}
-	cfg.Workflows = seed > fixedSeeds && oneIn(2) // and workflows_test.go
+	cfg.Workflows = seed > fixedSeeds && oneIn(2)                                              // and workflows_test.go
+	if cfg.isWide = seed > fixedSeeds && !cfg.Splits && !cfg.Regions && oneIn(2); cfg.isWide { // and homes_test.go
+		cfg.Steps *= wideSteps
+	}
 	if *verbose {
 		cfg.Log = os.Stdout
 	}

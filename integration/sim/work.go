@@ -57,10 +57,14 @@ func (w *crew) completeAndClaim(j job, done *storagev1.Completion) {
 	w.claimAt(claimAttempt{n, 0, polled}, w.newClaim(done.Worker), true, w.workAll)
 }
 
-// claim sends a claim to the poller of a random node. Like the real client, it retries under the same id until it has a
-// response, which it passes to got.
+// claim sends a claim to the poller of a random node or, half of the time, of its worker's home. Like the real client, it retries under
+// the same id until it has a response, which it passes to got.
 func (w *crew) claim(k claim, firstTry bool, got func([]*storagev1.Execution)) {
-	w.claimAt(claimAttempt{w.c.anyNode(), time.Second, make(chan struct{})}, k, firstTry, got)
+	n := w.c.byStore(w.homes[k.worker])
+	if n == nil || !firstTry || w.c.rng.IntN(2) == 0 {
+		n = w.c.anyNode()
+	}
+	w.claimAt(claimAttempt{n, time.Second, make(chan struct{})}, k, firstTry, got)
 }
 
 // claimAttempt says where a claim is sent and how long it waits. polled is closed when the node's poll has returned.
@@ -97,6 +101,7 @@ func (w *crew) claimAt(at claimAttempt, k claim, firstTry bool, got func([]*stor
 		defer func() { c.after(c.between(100, 2*millisecond), respond) }()
 		leases, err := n.routing.poller.Poll(ctx, backend.PollRequest{
 			ClaimID: k.id, Worker: k.worker, Queues: k.queues, Max: k.max, Wait: at.wait, FirstTry: firstTry,
+			InExchange: at.wait == 0, OnHome: func(store string) { w.homes[k.worker] = store },
 		})
 		close(at.polled)
 		// A third of a lease is the least that a node waits for a shard before it gives up.

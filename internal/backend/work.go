@@ -67,6 +67,10 @@ type PollRequest struct {
 	Wait    time.Duration
 	// FirstTry reports that the client has never sent this ClaimID to any node before.
 	FirstTry bool
+	// InExchange reports that the claim arrived together with completions.
+	InExchange bool
+	// OnHome, if not nil, may be called before Poll returns, with the store that would serve the worker's next claim without forwarding it.
+	OnHome func(store string)
 }
 
 // TaskProgress is the progress of a bulk operation, summed over the shards.

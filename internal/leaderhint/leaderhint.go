@@ -1,11 +1,15 @@
-// Package leaderhint defines the response header with which a node reports whether it leads most of the shards. Clients use it to
+// Package leaderhint defines the response headers with which a node reports who leads the shards. Clients use them to
 // choose the node that serves their calls without forwarding.
 //
-// The header names no address. A client may know a node by another address than its peers do, and must send its credentials only
+// The headers name no address. A client may know a node by another address than its peers do, and must send its credentials only
 // to the addresses that it was given.
 package leaderhint
 
-import "net/http"
+import (
+	"hash/fnv"
+	"net/http"
+	"strconv"
+)
 
 // Header is the name of the header.
 const Header = "Carillon-Leader"
@@ -27,5 +31,18 @@ func Read(h http.Header) Hint { return Hint(h.Get(Header)) }
 func Write(h http.Header, hint Hint) {
 	if hint != "" {
 		h.Set(Header, string(hint))
+	}
+}
+
+// HomeHeader holds an opaque name of a node that leads shards. In the response to a claim, it is the node that the worker should call
+// next. In that to a health check, it is the responding node.
+const HomeHeader = "Carillon-Home"
+
+// WriteHome adds the name of a store's node to a response's headers, unless store is empty.
+func WriteHome(h http.Header, store string) {
+	if store != "" {
+		name := fnv.New64a() // health checks need no credentials, so they do not reveal the store's id
+		name.Write([]byte(store))
+		h.Set(HomeHeader, strconv.FormatUint(name.Sum64(), 36))
 	}
 }

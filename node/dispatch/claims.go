@@ -162,6 +162,7 @@ func (pl *plan) slice(p *poll) *slice {
 				s.sq, next = sq, t
 			}
 		}
+		s.sq = s.shardWithEntry()
 		if s.sq = s.shardOfNextKey(0); !s.waitsForBusyShard() {
 			return s
 		}
@@ -267,6 +268,21 @@ func (s *slice) shardOfNextKey(epochs uint64) *shardQueue {
 		}
 	}
 	return where
+}
+
+// shardWithEntry returns a shard that is about to get a log entry anyway, such as that of the worker's completions, if its work is nearly
+// as urgent as that of the slice's shard. Otherwise it returns the latter.
+func (s *slice) shardWithEntry() *shardQueue {
+	if s.pl.hasEntry(s.sq.shard) {
+		return s.sq
+	}
+	own := s.sq.levels[s.rank].offers.first()
+	for _, sq := range s.sq.queue.offers {
+		if s.rival(sq) && s.pl.canOpen(sq.shard) && s.pl.hasEntry(sq.shard) && !own.behind(sq.levels[s.rank].offers.first(), 0, olderMS) {
+			return sq
+		}
+	}
+	return s.sq
 }
 
 // rival reports whether sq is in another shard and offers work at the slice's level.

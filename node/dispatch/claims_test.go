@@ -209,3 +209,16 @@ func timersOfManyQueues(n int) []fsm.TimerRef {
 	}
 	return refs
 }
+
+func TestAClaimJoinsAnEntryUnlessAnotherShardHasMuchOlderWork(t *testing.T) {
+	for lead, want := range map[int64]uint32{olderMS: 1, olderMS + 1: 0} {
+		d := loaded(t, 2)
+		d.becomeReady(t, 0, "q", 1)
+		d.becomeReady(t, 1, "q", 1+lead)
+		d.arrive(t, "c", 1, "q")
+		proposals, _ := d.plan(time.Now(), map[uint32][]*storagev1.Command{1: {{Completions: &storagev1.Completions{}}}})
+		if len(proposals) != 1 || proposals[0].Shard != want {
+			t.Errorf("shard 0 is %d ms older: proposed %v, want a claim in shard %d", lead, proposals, want)
+		}
+	}
+}

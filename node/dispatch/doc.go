@@ -53,7 +53,7 @@
 //
 // A poll can also be filled from shards that other nodes lead. Each node broadcasts the queues for which its polls are
 // waiting, and the receivers pass that list to SetInterest. When such a queue has work that no local poll takes,
-// Config.Hint notifies the interested nodes, and they respond with a non-blocking poll. Hints are repeated, because a
+// Config.Hint notifies the interested nodes in turn, and they respond with a non-blocking poll. Hints are repeated, because a
 // hint or the resulting poll may be lost. Due timers wait briefly for a remote poll, as they do for a local one.
 // Interest and hints affect only when polls arrive, never which executions they get.
 //

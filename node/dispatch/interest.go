@@ -13,7 +13,7 @@ const (
 	MaxInterest = 10_000
 	maxPeers    = 64
 
-	// hintEvery is the minimum interval between hints to one node about one queue.
+	// hintEvery is the minimum interval between hints about one queue.
 	hintEvery = 5 * time.Millisecond
 	// hintAgain is the interval at which a hint is repeated when nothing has changed, in case the hint or the resulting
 	// poll was lost.
@@ -252,22 +252,12 @@ func (pl *plan) hints() {
 			continue
 		}
 		kept = append(kept, q)
-		for _, in := range q.interests {
-			every := hintAgain
-			if in.hasNew {
-				every = hintEvery
-			}
-			if rest := every - pl.now.Sub(in.hintedAt); rest > 0 {
-				pl.wakeAfter(rest)
-				continue
-			}
-			in.hasNew, in.hintedAt = false, pl.now
-			pl.wakeAfter(hintAgain)
-			i, ok := at[in.peer]
+		if to := pl.nextToHint(q); to != nil {
+			i, ok := at[to]
 			if !ok {
 				i = len(o.hints)
-				at[in.peer] = i
-				o.hints = append(o.hints, hint{node: in.peer.name})
+				at[to] = i
+				o.hints = append(o.hints, hint{node: to.name})
 			}
 			o.hints[i].queues = append(o.hints[i].queues, q.name)
 		}
@@ -276,6 +266,25 @@ func (pl *plan) hints() {
 	o.hintPending = kept
 	// Queues are added to hintPending in map order, and the simulation must be deterministic.
 	slices.SortFunc(o.hints, func(a, b hint) int { return cmp.Compare(a.node, b.node) })
+}
+
+// nextToHint returns the node that gets a hint about q now, if any. The nodes take turns, or each would send a poll for every job.
+func (pl *plan) nextToHint(q *queue) *peer {
+	if rest := hintEvery - pl.now.Sub(q.hintedAt); rest > 0 {
+		pl.wakeAfter(rest)
+		return nil
+	}
+	for i, in := range q.interests {
+		if rest := hintAgain - pl.now.Sub(in.hintedAt); rest > 0 && !in.hasNew {
+			pl.wakeAfter(rest)
+			continue
+		}
+		in.hasNew, in.hintedAt, q.hintedAt = false, pl.now, pl.now
+		q.interests = append(slices.Delete(q.interests, i, i+1), in)
+		pl.wakeAfter(hintEvery)
+		return in.peer
+	}
+	return nil
 }
 
 // notify invokes the callbacks that the last plan scheduled. It does not hold the lock while they run.

@@ -148,3 +148,24 @@ func TestAPollWhoseWaitIsOverWaitsForWhatIsUnderWay(t *testing.T) {
 		}
 	})
 }
+
+func TestInterestedNodesGetTheirHintsInTurn(t *testing.T) {
+	var o told
+	inWorld(t, 1, o.config(), func(t *testing.T, w *world) {
+		nodes := []string{"a", "b", "c"}
+		for _, node := range nodes {
+			w.d.SetInterest(node, []string{"q"})
+		}
+		w.create(job{id: "x"})
+		time.Sleep(50 * time.Millisecond)
+		hints := o.take()
+		if len(hints) != len(nodes) {
+			t.Fatalf("hints: %v", hints)
+		}
+		for i, h := range hints {
+			if after := h.at.Sub(hints[0].at); h.node != nodes[i] || after != time.Duration(i)*5*time.Millisecond {
+				t.Errorf("hint %d went to %s after %s", i, h.node, after)
+			}
+		}
+	})
+}

@@ -3,6 +3,7 @@ package dispatch
 import (
 	"context"
 	"math"
+	"slices"
 	"time"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -34,6 +35,8 @@ type plan struct {
 	number uint64
 	nowMS  int64
 	now    time.Time
+	// next holds the commands that are queued for the next entry of each shard.
+	next   map[uint32][]*storagev1.Command
 	rounds []*round
 	// sleep is how long the planner may sleep afterwards, unless it is woken.
 	sleep time.Duration
@@ -46,7 +49,7 @@ func (d *Dispatcher) plan(now time.Time, next map[uint32][]*storagev1.Command) (
 	defer d.mu.Unlock()
 	d.counts.Plans++
 	d.timers.plannedMS = nowMS
-	pl := &plan{d: d, number: d.counts.Plans, nowMS: nowMS, now: now, sleep: math.MaxInt64}
+	pl := &plan{d: d, number: d.counts.Plans, nowMS: nowMS, now: now, next: next, sleep: math.MaxInt64}
 	pl.interest()
 	if !mayFire {
 		pl.wakeAfter(guardRecheck)
@@ -141,6 +144,12 @@ func (pl *plan) canOpen(sh *shard) bool {
 		return false
 	}
 	return true
+}
+
+// hasEntry reports whether a shard gets a log entry whatever the plan does.
+func (pl *plan) hasEntry(sh *shard) bool {
+	return len(pl.next[sh.id]) > 0 ||
+		slices.ContainsFunc(pl.d.piggybacked.proposals, func(p Proposal) bool { return p.Shard == sh.id })
 }
 
 // open returns the shard's round in this plan, creating it if necessary. It returns nil if the shard cannot have one.

@@ -45,6 +45,8 @@ type queue struct {
 	// interests lists the peers' interests in the queue. hintPending means that the queue is in outbox.hintPending.
 	interests   []*interest
 	hintPending bool
+	// hintedAt is when a peer last got a hint about the queue.
+	hintedAt time.Time
 	// hot means that the queue is in queueTable.hot.
 	hot bool
 	// dormant means that the queue was evicted because it has no workers. It is not loaded until one arrives.

@@ -24,7 +24,7 @@ func TestALeaseFromTwoLeadersIsReturnedOnce(t *testing.T) {
 	first := &storagev1.Execution{Tenant: "t", JobId: "a", Fencing: 1, Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE}
 	second := &storagev1.Execution{Tenant: "t", JobId: "b", Fencing: 2, Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE}
 	call := &pollCall{
-		p:   &Poller{local: successor{leases: []*storagev1.Execution{first.CloneVT(), second}}},
+		p:   &Poller{cfg: PollerConfig{Leaders: func() []string { return nil }}, local: successor{leases: []*storagev1.Execution{first.CloneVT(), second}}},
 		ctx: t.Context(), req: &backend.PollRequest{Max: 5}, got: []*storagev1.Execution{first},
 	}
 	if err := call.askLocal(call.lacks(), 0, nil); err != nil || len(call.got) != 2 {

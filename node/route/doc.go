@@ -14,8 +14,10 @@
 //
 // # Claims
 //
-// Poller asks one leader at a time for the leases that a claim still lacks. If a leader leaves most of a large claim unfilled, the
-// others are asked together, each for a share. If none has work, the claim waits at the local dispatcher. The node broadcasts the
+// Poller asks one leader at a time for leases, starting with the worker's home; see package homes. If a leader leaves most of a large
+// claim unfilled, the others are asked together, each for a share.
+//
+// If none has work, the claim may wait briefly at the home, and then waits at the local dispatcher. The node broadcasts the
 // queues of claims that may wait (Poller.Interest), and a leader that gets work in one of them replies with a hint (Poller.Hinted),
 // which wakes one claim to fetch it. Interest and hints may be lost, so waiting claims also poll the other leaders every few seconds.
 //

@@ -150,7 +150,6 @@ func TestLeasesAreFoundThatMovedBetweenTwoCalls(t *testing.T) {
 			c.lead(2, "c")
 			b.restoreAfterThis()
 		}
-		a.poller.cursor.Store(1) // the next poll asks c, then a, then b
 		got, err := a.poller.Poll(t.Context(), poll("c1", 5, time.Minute))
 		if ids := strings.Join(jobs(got), " "); err != nil || ids != "2:b:1 2:b:2 2:b:3" {
 			t.Errorf("%s, %v", ids, err)

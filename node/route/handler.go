@@ -283,6 +283,9 @@ func (s *server) Poll(
 		leases = leases[:fit]
 	}
 	releaseIfUndelivered(ctx, local.Release, leases)
+	if poller, ok := s.relayer().(*Poller); ok && poller != nil {
+		poller.adopt(req, len(leases))
+	}
 	return connect.NewResponse(&clusterv1.PollResponse{Executions: leases, More: local.Offers(req.Queues), InDoubt: inDoubt}), nil
 }
 

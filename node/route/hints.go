@@ -227,6 +227,13 @@ func (h *hints) want(queues []string) (hinted bool) {
 	return hinted && !grown
 }
 
+// isAwaited reports whether each of the queues has a waiting poll.
+func (h *hints) isAwaited(queues []string) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return !slices.ContainsFunc(queues, func(name string) bool { return h.queues[name] == nil || h.queues[name].waiters.Len() == 0 })
+}
+
 // enter registers a waiting poll.
 func (h *hints) enter(queues []string) *waiter {
 	queues = slices.Compact(slices.Sorted(slices.Values(queues)))

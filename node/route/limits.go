@@ -44,6 +44,10 @@ const (
 	maxEarlyEnds = 3
 	// defaultMinShare is the default of PollerConfig.MinShare. Smaller shares would often leave work behind and need another poll.
 	defaultMinShare = 32
+	// remoteWait is how long a claim waits at another node, where hints cannot interrupt it. maxRemoteWaits bounds such claims, so that
+	// they leave slots for other calls.
+	remoteWait     = 100 * time.Millisecond
+	maxRemoteWaits = maxCallsPerPeer / 4
 	// recheckAfter is how often the other leaders are polled without a hint, once for all waiting polls of a queue. A hint
 	// may have been lost, or its sender may have been unreachable at the time.
 	recheckAfter = 5 * time.Second

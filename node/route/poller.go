@@ -12,6 +12,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/homes"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 
@@ -33,7 +34,7 @@ type PollerConfig struct {
 	ShardOf func(tenant, jobID string) uint32
 	// Interested is called when Interest has gained a queue, so that the leaders can be notified at once. It must not block.
 	Interested func()
-	// MinShare is the smallest number of leases per leader for which a poll asks several leaders at once. The default is 32.
+	// MinShare is the smallest number of leases per leader for which a poll that has some asks further leaders. The default is 32.
 	MinShare int
 	// Faults is set only by the simulation.
 	Faults Faults
@@ -69,8 +70,11 @@ type Poller struct {
 	hints    *hints
 	claims   claims
 	releases releases
-	// cursor rotates the leader with which polls start.
-	cursor atomic.Uint64
+	homes    homes.Table
+	// remoteWaits counts the polls that wait at other nodes.
+	remoteWaits atomic.Int64
+	// relays rotates the node through which a suspected leader is called.
+	relays atomic.Uint64
 	// recheckAfter equals the constant of that name, except in tests.
 	recheckAfter time.Duration
 }
@@ -110,11 +114,11 @@ func (p *Poller) Poll(ctx context.Context, req backend.PollRequest) ([]*storagev
 	if p.cutOff() {
 		return nil, errCutOff
 	}
-	f := &pollCall{p: p, ctx: ctx, req: &req, until: p.env.Now().Add(req.Wait), cursor: p.cursor.Add(1)}
+	f := &pollCall{p: p, ctx: ctx, req: &req, until: p.env.Now().Add(req.Wait)}
 	if err := f.recoverEarlier(); err != nil || len(f.got) > 0 {
 		return f.got, pollError(err)
 	}
-	err := f.fill()
+	err := f.fillFromHome()
 	if f.ambiguous != nil {
 		err = f.resolveAmbiguous()
 	}
@@ -186,13 +190,12 @@ func (p *Poller) reachable(store string) (*peer, error) {
 
 // pollCall is the state of one call of Poll. It belongs to the calling goroutine.
 type pollCall struct {
-	p     *Poller
-	ctx   context.Context
-	req   *backend.PollRequest
-	until time.Time
-	got   []*storagev1.Execution
-	// cursor selects the shard whose leader is polled first.
-	cursor uint64
+	p         *Poller
+	ctx       context.Context
+	req       *backend.PollRequest
+	until     time.Time
+	got       []*storagev1.Execution
+	itinerary itinerary
 	// isShare means that this call fetches a share for another call, which already has leases.
 	isShare bool
 	// asked lists the other leaders that this call has polled.
@@ -206,7 +209,12 @@ func (f *pollCall) lacks() int {
 	if f.ambiguous != nil || f.req.MaxBytes > 0 && f.gotBytes() >= f.req.MaxBytes {
 		return 0
 	}
-	return f.req.Max - len(f.got)
+	// Leases should not wait for another leader's commit for the sake of a few more, if the worker is about to claim again anyway.
+	rest := f.req.Max - len(f.got)
+	if len(f.got) > 0 && rest < f.p.cfg.MinShare && (f.req.Wait > 0 || f.req.InExchange) {
+		return 0
+	}
+	return rest
 }
 
 func (f *pollCall) gotBytes() (n int) {
@@ -242,13 +250,13 @@ func (p *Poller) alone() bool {
 
 // others returns the other leaders in polling order.
 func (f *pollCall) others() []string {
-	return f.rotated(func(store string) bool { return store != f.p.self })
+	return f.itinerary.order(f.p.cfg.Leaders(), func(store string) bool { return store != f.p.self })
 }
 
 // known returns, in polling order, the stores believed to have work in the queues, and this store if it leads a shard.
 func (f *pollCall) known() []string {
 	known := f.p.hints.known(f.req.Queues)
-	list := f.rotated(func(store string) bool { return store == f.p.self || slices.Contains(known, store) })
+	list := f.itinerary.order(f.p.cfg.Leaders(), func(store string) bool { return store == f.p.self || slices.Contains(known, store) })
 	for _, store := range known { // A store that has just become leader may not be in Leaders yet.
 		if !slices.Contains(list, store) {
 			list = append(list, store)
@@ -257,22 +265,9 @@ func (f *pollCall) known() []string {
 	return list
 }
 
-// rotated returns the distinct leaders for which ok is true, starting with the leader of the shard that the cursor selects.
-// A store that leads twice as many shards has twice as much work, and comes first twice as often.
-func (f *pollCall) rotated(ok func(store string) bool) (list []string) {
-	leaders := f.p.cfg.Leaders()
-	first := int(f.cursor % uint64(max(1, len(leaders))))
-	for i := range leaders {
-		if store := leaders[(first+i)%len(leaders)]; ok(store) && !slices.Contains(list, store) {
-			list = append(list, store)
-		}
-	}
-	return list
-}
-
 // fill collects the available leases, or waits for the first. The leaders believed to have work, including this node, are
-// polled in rotation, so that a backlog here does not starve theirs. For the same reason, all leaders are periodically
-// assumed to have work. The rest are polled too, unless their hints can be relied on.
+// polled in the worker's order. All leaders are periodically assumed to have work, so that a backlog here does not starve
+// theirs. The rest are polled too, unless their hints can be relied on.
 func (f *pollCall) fill() error {
 	if f.p.alone() {
 		if f.req.Wait <= 0 || len(f.p.cfg.Stores()) == 0 {
@@ -301,6 +296,9 @@ func (f *pollCall) fill() error {
 	if f.done() || f.req.Wait <= 0 {
 		return nil
 	}
+	if err := f.waitAtHome(); err != nil || f.done() {
+		return err
+	}
 	return f.wait()
 }
 
@@ -322,13 +320,23 @@ func (f *pollCall) ask(store string) error {
 	if store == f.p.self {
 		return f.askLocal(lacks, 0, nil)
 	}
+	return f.askRemote(store, 0)
+}
+
+// askRemote is ask for another node, where the poll may wait.
+func (f *pollCall) askRemote(store string, wait time.Duration) error {
 	if err := f.ctx.Err(); err != nil {
 		return err
 	}
 	f.asked = append(f.asked, store)
 	f.p.hints.visit(store, f.req.Queues)
-	res, err := f.p.askPeer(f.ctx, store, f.remainder(lacks))
+	req := f.remainder(f.lacks())
+	req.Wait = wait
+	res, err := f.p.askPeer(f.ctx, store, req, f.itinerary.positionOf(f.p.cfg.Leaders(), store))
 	f.p.hints.empty(store, without(f.req.Queues, res.GetMore()))
+	if err != nil && wait > 0 && errors.Is(context.Cause(f.ctx), context.Canceled) {
+		return f.ctx.Err() // the worker has left, and the leader releases what it cannot deliver
+	}
 	if err != nil {
 		f.p.log.Debug("cannot poll a leader", slog.String("store", store), slog.Any("error", err))
 		var unavailable *shard.Unavailable
@@ -344,6 +352,7 @@ func (f *pollCall) ask(store string) error {
 	if res.InDoubt {
 		f.ambiguous = errInDoubt
 	}
+	f.noteGrant(store, len(res.Executions))
 	f.collect(res.Executions)
 	return nil
 }
@@ -370,6 +379,7 @@ func (f *pollCall) askLocal(lacks int, wait time.Duration, hurry <-chan struct{}
 	if errors.Is(err, dispatch.ErrClaimInUse) && f.isContinued() {
 		return nil // Another call of the claim is waiting here, and this one already has leases to return.
 	}
+	f.noteGrant(f.p.self, len(leases))
 	f.collect(leases)
 	if errors.Is(err, dispatch.ErrInDoubt) {
 		f.ambiguous = errInDoubt
@@ -408,12 +418,10 @@ func (f *pollCall) wait() error {
 		case !woken && err != nil:
 			return err
 		case woken:
-			f.cursor = f.p.cursor.Add(1)
 			early, err = 0, f.askKnown(nil)
 		case f.p.env.Now().Sub(began) < min(left, recheck):
 			early++
 		case f.until.Sub(f.p.env.Now()) > 0 && f.p.hints.recheckDue(f.req.Queues, f.p.env.Now(), recheck):
-			f.cursor = f.p.cursor.Add(1)
 			early, err = 0, f.askAll(f.others())
 		}
 		if err != nil || f.done() {
@@ -462,10 +470,9 @@ func without(names, others []string) (list []string) {
 	return list
 }
 
-// askPeer polls another leader without waiting, through a third node if the leader is suspected. The call continues when the
-// caller leaves, so that its leases become known and can be released. If the response is lost, the call is repeated once,
-// which returns the same leases.
-func (p *Poller) askPeer(ctx context.Context, store string, req dispatch.PollRequest) (*clusterv1.PollResponse, error) {
+// askPeer polls another leader, through a third node if the leader is suspected. If the response is lost, the call is repeated
+// once, which returns the same leases.
+func (p *Poller) askPeer(ctx context.Context, store string, req dispatch.PollRequest, position int) (*clusterv1.PollResponse, error) {
 	via := p.via(store)
 	peer, err := p.reachable(via)
 	if err != nil {
@@ -476,15 +483,18 @@ func (p *Poller) askPeer(ctx context.Context, store string, req dispatch.PollReq
 		p.router.counters.relayed.Add(1)
 	}
 	p.claims.remember(req.ClaimID, p.env.Now())
-	ctx = context.WithoutCancel(ctx)
+	ctx, cancel := p.pollContext(ctx, req.Wait)
+	defer cancel()
 	msg := &clusterv1.PollRequest{
 		Store: store, From: p.self, ClaimId: req.ClaimID, Worker: req.Worker, Queues: req.Queues, Weights: req.Weights, Max: uint32(req.Max),
 		MaxBytes: uint32(req.MaxBytes), Continued: req.Continued, CanWait: req.CanWait, LeaseMs: req.LeaseMS, Relay: via != store,
+		WaitMs: req.Wait.Milliseconds(), Position: uint32(position),
 	}
 	res, err := call(ctx, peer, peer.client.Poll, msg)
 	var unavailable *shard.Unavailable
 	if errors.As(err, &unavailable) && unavailable.Ambiguous {
 		ambiguous := unavailable
+		msg.WaitMs = 0
 		if res, err = call(ctx, peer, peer.client.Poll, msg); err != nil {
 			return nil, ambiguous
 		}

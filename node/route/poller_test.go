@@ -18,6 +18,7 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/homes"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
@@ -52,7 +53,7 @@ func TestAPollTakesFromOneLeaderAfterTheOtherWhatItLacks(t *testing.T) {
 		a.work.add(1, "q", 2)
 		b.work.add(2, "q", 3)
 		c.work.add(3, "q", 10)
-		got, err := a.poller.Poll(t.Context(), poll("c1", 7, time.Minute))
+		got, err := a.poller.Poll(t.Context(), poll("c1", 7, 0))
 		if err != nil || len(got) != 7 {
 			t.Fatalf("%v, %v", jobs(got), err)
 		}
@@ -678,7 +679,7 @@ func TestNodesGiveAsManyTurnsAsTheyLeadShards(t *testing.T) {
 			n.work.addQuietly(uint32(i+1), "q", 1000)
 		}
 		got := map[string]int{}
-		for i := range 80 {
+		for i := range 8 * homes.MaxClaims {
 			a.poller.hints.visit("c", []string{"q"})
 			leases, err := a.poller.Poll(t.Context(), poll(fmt.Sprint("c", i), 1, time.Second))
 			if err != nil || len(leases) != 1 {
@@ -686,8 +687,8 @@ func TestNodesGiveAsManyTurnsAsTheyLeadShards(t *testing.T) {
 			}
 			got[strings.Split(leases[0].JobId, ":")[1]]++
 		}
-		if got["a"] < 28 || got["a"] > 32 || got["b"] < 18 || got["b"] > 22 {
-			t.Errorf("of 80 turns %v", got)
+		if got["a"] != 3*homes.MaxClaims || got["b"] != 2*homes.MaxClaims {
+			t.Errorf("claims in one circuit: %v", got)
 		}
 	})
 }
@@ -725,7 +726,7 @@ func TestAPollThatFindsLocalWorkRegistersInterest(t *testing.T) {
 		}
 		a.work.add(1, "q", 1)
 		b.work.add(2, "q", 2)
-		if got, err := a.poller.Poll(t.Context(), poll("c2", 10, time.Minute)); err != nil || len(got) != 3 {
+		if got, err := a.poller.Poll(t.Context(), poll("c2", 100, time.Minute)); err != nil || len(got) != 3 {
 			t.Errorf("the next poll got %v, %v; want the work of both nodes", jobs(got), err)
 		}
 	})

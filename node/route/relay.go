@@ -36,7 +36,7 @@ func (p *Poller) via(store string) string {
 	if len(reachable) == 0 {
 		return store
 	}
-	return reachable[int(p.cursor.Load()%uint64(len(reachable)))]
+	return reachable[int(p.relays.Add(1)%uint64(len(reachable)))]
 }
 
 // Relay implements Relayer. It never relays through a further node.

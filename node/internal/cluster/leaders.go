@@ -3,6 +3,7 @@ package cluster
 import (
 	"encoding/binary"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -157,6 +158,14 @@ func (l *Leaders) Stores() []string {
 func (l *Leaders) Hint() leaderhint.Hint {
 	_, hint := l.cached()
 	return hint
+}
+
+// LeadingStore returns this node's store if it leads a shard, and otherwise "".
+func (l *Leaders) LeadingStore() string {
+	if slices.Contains(l.Stores(), l.local.Store) {
+		return l.local.Store
+	}
+	return ""
 }
 
 func hintFor(self string, leaders []string, shards int) leaderhint.Hint {

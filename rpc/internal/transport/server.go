@@ -49,6 +49,8 @@ type Config struct {
 	Connected func() context.Context
 	// Leader says which node leads most shards.
 	Leader func() leaderhint.Hint
+	// LeadingStore returns this node's store if it leads a shard.
+	LeadingStore func() string
 	// Failover identifies the cluster and its last failover.
 	Failover func() failoverepoch.Epoch
 	// RequireLevel fails, naming the call, unless every shard has reached the level.
@@ -100,7 +102,8 @@ func AllowOrigins(origins []string, h http.Handler) http.Handler {
 		AllowedHeaders: append(connectcors.AllowedHeaders(),
 			"Authorization", "X-Request-Id", "Traceparent", "Tracestate", "Idempotency-Key", guard.RedactHeader, failoverepoch.Header),
 		ExposedHeaders: append(connectcors.ExposedHeaders(),
-			"X-Request-Id", "Retry-After", warning.Header, staleness.Header, isolatedHeader, leaderhint.Header, failoverepoch.Header),
+			"X-Request-Id", "Retry-After", warning.Header, staleness.Header, isolatedHeader, failoverepoch.Header,
+			leaderhint.Header, leaderhint.HomeHeader),
 		MaxAge: 7200,
 	}).Handler(h)
 }
@@ -133,6 +136,7 @@ func (s *Server) route(c *exchange, r *http.Request) {
 	if superseded == nil && strings.HasPrefix(r.URL.Path, "/"+grpchealth.HealthV1ServiceName+"/") {
 		markIfIsolated(s.cfg.Connected(), c.Header())
 		leaderhint.Write(c.Header(), s.cfg.Leader())
+		leaderhint.WriteHome(c.Header(), s.cfg.LeadingStore())
 		s.serveOther(c, r)
 		return
 	}

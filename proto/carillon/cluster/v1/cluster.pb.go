@@ -1401,7 +1401,9 @@ type PollRequest struct {
 	// The claim already has leases from another leader, so not even the first lease may exceed max_bytes.
 	Continued bool `protobuf:"varint,12,opt,name=continued,proto3" json:"continued,omitempty"`
 	// The claim will wait for work, so timers need not fire ahead of their tick.
-	CanWait       bool `protobuf:"varint,13,opt,name=can_wait,json=canWait,proto3" json:"can_wait,omitempty"`
+	CanWait bool `protobuf:"varint,13,opt,name=can_wait,json=canWait,proto3" json:"can_wait,omitempty"`
+	// The worker's position in the list of shards, from which it continues if it connects to the target.
+	Position      uint32 `protobuf:"varint,14,opt,name=position,proto3" json:"position,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1525,6 +1527,13 @@ func (x *PollRequest) GetCanWait() bool {
 		return x.CanWait
 	}
 	return false
+}
+
+func (x *PollRequest) GetPosition() uint32 {
+	if x != nil {
+		return x.Position
+	}
+	return 0
 }
 
 // PollResponse has the leases: at most max.
@@ -4244,7 +4253,7 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x14\n" +
 	"\x05shard\x18\x03 \x01(\rR\x05shard\x12\x12\n" +
 	"\x04term\x18\x04 \x01(\x04R\x04term\x12!\n" +
-	"\fleader_store\x18\x05 \x01(\tR\vleaderStore\"\xb9\x03\n" +
+	"\fleader_store\x18\x05 \x01(\tR\vleaderStore\"\xd5\x03\n" +
 	"\vPollRequest\x12\x14\n" +
 	"\x05store\x18\x01 \x01(\tR\x05store\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x19\n" +
@@ -4259,7 +4268,8 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	" \x03(\v2-.carillon.cluster.v1.PollRequest.WeightsEntryR\aweights\x12\x1b\n" +
 	"\tmax_bytes\x18\v \x01(\rR\bmaxBytes\x12\x1c\n" +
 	"\tcontinued\x18\f \x01(\bR\tcontinued\x12\x19\n" +
-	"\bcan_wait\x18\r \x01(\bR\acanWait\x1a:\n" +
+	"\bcan_wait\x18\r \x01(\bR\acanWait\x12\x1a\n" +
+	"\bposition\x18\x0e \x01(\rR\bposition\x1a:\n" +
 	"\fWeightsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"}\n" +

@@ -88,7 +88,7 @@ func parseExchange(req *carillonv1.ExchangeRequest) (backend.PollRequest, error)
 	}
 	var v validate.Violations
 	poll := parseClaim(&v, req.Claim)
-	if poll.Wait > 0 {
+	if poll.InExchange = true; poll.Wait > 0 {
 		v.Add("wait", "must be 0 in an exchange; call Claim to wait for work")
 	}
 	for _, violation := range v.List {

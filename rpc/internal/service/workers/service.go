@@ -16,6 +16,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/leaderhint"
 	"github.com/carillon-scheduler/carillon/internal/query"
 	"github.com/carillon-scheduler/carillon/internal/roster"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -51,11 +52,14 @@ type claim struct {
 
 	granted []*storagev1.Execution
 	err     error
+	// home is the store that the worker should call next, or empty.
+	home string
 }
 
 func newClaim(ctx context.Context, poll backend.PollRequest) *claim {
 	c := &claim{id: poll.ClaimID, poll: poll}
 	c.poll.ClaimID = guard.CallerOf(ctx).Owned(c.id)
+	c.poll.OnHome = func(store string) { c.home = store }
 	return c
 }
 
@@ -73,6 +77,7 @@ func (s *Service) Claim(ctx context.Context, req *carillonv1.ClaimRequest) (*car
 func (s *Service) deliver(ctx context.Context, c *claim) (*carillonv1.ClaimResponse, error) {
 	caller, res := guard.CallerOf(ctx), &carillonv1.ClaimResponse{ClaimId: c.id}
 	poll, granted, err := &c.poll, c.granted, c.err
+	leaderhint.WriteHome(call.From(ctx).Header, c.home)
 	if errors.Is(err, backend.ErrHeartbeatNow) {
 		res.HeartbeatNow = true
 		return res, nil

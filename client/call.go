@@ -17,7 +17,6 @@ import (
 	"github.com/carillon-scheduler/carillon/client/internal/failover"
 	"github.com/carillon-scheduler/carillon/client/internal/transport"
 	"github.com/carillon-scheduler/carillon/internal/callspec"
-	"github.com/carillon-scheduler/carillon/internal/leaderhint"
 	"github.com/carillon-scheduler/carillon/internal/paging"
 	"github.com/carillon-scheduler/carillon/internal/warning"
 )
@@ -77,7 +76,7 @@ func unary[Req, Res any](ctx context.Context, c *Client, p policy, call method[R
 	// it is interrupted only a limited number of times.
 	interruptions := len(c.endpoints.URLs) - 1
 	for tries := 1; ; tries++ {
-		if c.endpoints.ProbeIsDue(time.Now()) && !c.leader.AtLeader() {
+		if c.endpoints.ProbeIsDue(time.Now()) && !c.leader.AtLeader() && !c.spreader.AtChoice() {
 			c.spawn(c.prober.ReturnToPrimary)
 		}
 		if poll, ok := message.(interface{ GetWait() *durationpb.Duration }); ok && poll.GetWait().AsDuration() > 0 {
@@ -91,10 +90,7 @@ func unary[Req, Res any](ctx context.Context, c *Client, p policy, call method[R
 			}
 			res, err := try(transport.WithEndpoint(ctx, c.endpoints.URLs[at]), p.try, send, req)
 			if err == nil {
-				c.leader.Observe(at, leaderhint.Read(res.Header()))
-				if isIsolated(res.Header()) || hasUnavailableItem(res.Msg) {
-					c.monitors[at].Suspect()
-				}
+				c.follow(ctx, at, res.Header(), res.Msg)
 				if p.prefersMajority && isIsolated(res.Header()) {
 					res = cmp.Or(askMajority(ctx, c, at, call, req), res)
 				}
@@ -108,6 +104,7 @@ func unary[Req, Res any](ctx context.Context, c *Client, p policy, call method[R
 		failed = earlier.correct(failed)
 		earlier.record(failed)
 		if !errors.Is(ctx.Err(), context.Canceled) {
+			failover.SetHome(ctx, "")
 			c.reroute(at, failed)
 		}
 		if errors.Is(failed, failover.ErrAbandoned) {
@@ -178,6 +175,7 @@ func (c *Client) reroute(at uint32, failed *Error) {
 		c.revisions[at].Forget()
 		if !failed.fromServer || failed.isolated {
 			c.endpoints.Avoid(at, time.Now())
+			c.directory.Forget(at)
 		}
 		c.endpoints.Leave(at, time.Now())
 	}

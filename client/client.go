@@ -40,6 +40,8 @@ type Client struct {
 	endpoints *failover.Endpoints
 	prober    failover.Prober
 	leader    *failover.LeaderFinder
+	spreader  *failover.Spreader
+	directory *failover.Directory
 	// monitors and revisions have one element per endpoint.
 	monitors  []*failover.Monitor
 	revisions []*failover.Revision
@@ -88,6 +90,7 @@ type options struct {
 	timeout   time.Duration
 	logger    *slog.Logger
 	merge     bool
+	spread    bool
 	// workerLogger is the default logger of workers. Unlike logger, it does not
 	// discard by default, because worker failures should be visible without setup.
 	workerLogger *slog.Logger
@@ -134,15 +137,20 @@ func WithLogger(l *slog.Logger) Option { return func(o *options) { o.logger = l 
 // concurrent creates are batched.
 func WithoutMerging() Option { return func(o *options) { o.merge = false } }
 
+// WithoutSpreading keeps the client and its workers at the first address while no node
+// leads most shards. That node then forwards their calls.
+func WithoutSpreading() Option { return func(o *options) { o.spread = false } }
+
 // New returns a client for the nodes at address, a comma-separated list of "host:port"
 // pairs or URLs. An empty address means [DefaultAddress]. The client starts with the first
 // address, moves to that of the node that leads most shards, and fails over to the next
-// one when a node is unavailable or stops responding.
+// one when a node is unavailable or stops responding. If no node leads most shards, it moves
+// to a random one that leads some, and each worker calls the node that has its jobs.
 // An address without a scheme uses http, or https with [WithTLS].
 //
 // New does not connect. It returns an error if an address or option is invalid.
 func New(address string, opts ...Option) (*Client, error) {
-	o := options{timeout: DefaultTimeout, merge: true}
+	o := options{timeout: DefaultTimeout, merge: true, spread: true}
 	for _, opt := range opts {
 		opt(&o)
 	}
@@ -210,8 +218,9 @@ func (c *Client) connect(doer connect.HTTPClient) {
 	c.regions = carillonv1connect.NewRegionServiceClient(doer, base, opts)
 
 	c.checkHealth = connect.NewClient[emptypb.Empty, wrapperspb.Int32Value](doer, base+healthProcedure, opts).CallUnary
-	c.prober = failover.Prober{Endpoints: c.endpoints, Check: c.check, Probe: c.probe, Hint: c.fetchHint}
+	c.prober = failover.Prober{Endpoints: c.endpoints, Check: c.check, Probe: c.probe, Role: c.fetchRole}
 	c.leader = failover.NewLeaderFinder(c.prober, c.spawn)
+	c.spreader, c.directory = failover.NewSpreader(c.prober, c.spawn), failover.NewDirectory(c.prober, c.spawn)
 	for i := range uint32(len(c.endpoints.URLs)) {
 		c.monitors = append(c.monitors, failover.NewMonitor(i, c.prober, c.spawn))
 		c.revisions = append(c.revisions, failover.NewRevision(func(ctx context.Context) (uint32, error) { return c.fetchRevision(ctx, i) }))

@@ -33,13 +33,36 @@ func (c *Client) check(ctx context.Context, index uint32) failover.Health {
 	return healthOf(res, err)
 }
 
-// fetchHint asks a node's health service who leads.
-func (c *Client) fetchHint(ctx context.Context, index uint32) leaderhint.Hint {
+// fetchRole asks a node's health service who leads.
+func (c *Client) fetchRole(ctx context.Context, index uint32) failover.Role {
 	res, err := try(transport.WithEndpoint(ctx, c.endpoints.URLs[index]), probeTimeout, c.checkHealth, &emptypb.Empty{})
 	if err != nil {
-		return ""
+		return failover.Role{}
 	}
-	return leaderhint.Read(res.Header())
+	role := failover.Role{Hint: leaderhint.Read(res.Header())}
+	if res.Msg.GetValue() != notServing && !isIsolated(res.Header()) {
+		role.Home = res.Header().Get(leaderhint.HomeHeader)
+	}
+	return role
+}
+
+// follow acts on what a successful response from an endpoint says about the leaders and the node's health.
+func (c *Client) follow(ctx context.Context, at uint32, header http.Header, res any) {
+	hint := leaderhint.Read(header)
+	c.leader.Observe(at, hint)
+	if isIsolated(header) || hasUnavailableItem(res) {
+		c.monitors[at].Suspect()
+		failover.SetHome(ctx, "")
+		return
+	}
+	if !c.options.spread {
+		return
+	}
+	c.spreader.Observe(hint)
+	switch res.(type) {
+	case *carillonv1.ClaimResponse, *carillonv1.ExchangeResponse:
+		failover.SetHome(ctx, header.Get(leaderhint.HomeHeader))
+	}
 }
 
 // probe examines a node before the client moves to it. It also calls the API, because a

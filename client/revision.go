@@ -43,10 +43,10 @@ func notSent(err error) *Error {
 	return failed
 }
 
-// route returns the endpoint for a try: the one in use or, if that is too old for req,
-// another that is not. With an error, it returns the one in use.
+// route returns the endpoint for a try: the worker's home or the one in use or, if that is too
+// old for req, another that is not. With an error, it returns the former.
 func (c *Client) route(ctx context.Context, facts *callspec.Call, req proto.Message, tries int) (uint32, *Error) {
-	at := c.endpoints.Current()
+	at := c.directory.Route(ctx)
 	need := facts.Needs(req, c.revisions[at].Known())
 	if need.Revision == 0 {
 		return at, nil

@@ -291,7 +291,7 @@ func (r *run) claims(ctx context.Context) error {
 			n = min(free, r.worker.config.ClaimBatch)
 		}
 		req := r.worker.claimRequest(id, failures == 0, n)
-		res, err := r.exchangeOrClaim(ctx, req)
+		res, err := r.exchangeOrClaim(r.atHome(ctx), req)
 		switch {
 		case err == nil:
 			r.logClaimRecovery()

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/client/internal/capture"
+	"github.com/carillon-scheduler/carillon/client/internal/failover"
 	"github.com/carillon-scheduler/carillon/client/internal/merge"
 	"github.com/carillon-scheduler/carillon/client/internal/throttle"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -47,6 +48,8 @@ type run struct {
 	logs      *logSender
 	stuck     stuckHandlers
 	waits     resultWaits
+	// atHome marks the contexts of the calls that go to the worker's home.
+	atHome func(context.Context) context.Context
 	// These limit the warnings about jobs from a newer version of the application, by handler.
 	upgradeWarnings, fieldWarnings throttle.Keys
 	// handlers counts executions until their handler returns, and executions until
@@ -61,7 +64,8 @@ func newRun(ctx context.Context, w *Worker, stop context.CancelCauseFunc) *run {
 	r.handler = wrapped(w.handler, w.config.Middleware)
 	r.work, r.endWork = context.WithCancel(context.WithoutCancel(ctx))
 	r.handling, r.endHandling = context.WithCancelCause(context.WithValue(r.work, stoppingKey{}, ctx.Done()))
-	r.reporter = newReporter(r.work, w, r.log)
+	r.atHome = failover.NewHome()
+	r.reporter = newReporter(r.atHome(r.work), w, r.log)
 	r.exchanger = exchanger{client: w.client, reporter: r.reporter}
 	r.logs = newLogSender(w, r.log)
 	r.flushes = merge.New(r.sendFlushes, flushLimits)

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -195,6 +196,12 @@ func (dial Dialer) NewClient(c *cli.Context, n Settings, opts ...client.Option) 
 	}
 	if n.PlaintextToken {
 		opts = append(opts, client.WithPlaintextToken())
+	}
+	switch spread, err := strconv.ParseBool(cmp.Or(os.Getenv("CARILLON_SPREAD"), "true")); {
+	case err != nil:
+		return nil, exit.Usagef(c, "CARILLON_SPREAD must be true or false")
+	case !spread:
+		opts = append(opts, client.WithoutSpreading())
 	}
 	api, err := dial(n.Addr, opts...)
 	switch {

@@ -8,14 +8,8 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/leaderhint"
 )
 
-const (
-	// The delay between searches doubles from minSearchDelay to maxProbeDelay. Searches recur if the leader has no address in the
-	// list, if it keeps failing calls, or if the addresses are load balancers. The delay is reset when no search was needed for
-	// MinProbeDelay after its end.
-	minSearchDelay = time.Second
-	// maxSearchWait is for how long a search holds up long polls.
-	maxSearchWait = 250 * time.Millisecond
-)
+// maxSearchWait is for how long a search holds up long polls.
+const maxSearchWait = 250 * time.Millisecond
 
 // LeaderFinder moves the client to the node that leads most shards, which serves calls without forwarding them. When the node in
 // use reports that another one leads, it searches the other addresses in the background.
@@ -31,9 +25,8 @@ type LeaderFinder struct {
 	hint     leaderhint.Hint
 	hintFrom int
 	// searching is closed when the running search ends or has taken maxSearchWait. It is nil if there is none.
-	searching  <-chan struct{}
-	nextSearch time.Time
-	delay      time.Duration
+	searching <-chan struct{}
+	pacing    pacing
 }
 
 // NewLeaderFinder returns a LeaderFinder that runs its searches with spawn.
@@ -80,7 +73,7 @@ func (f *LeaderFinder) Await(ctx context.Context) {
 
 // start begins a search unless one is running or it is too early. The caller must hold f.mu.
 func (f *LeaderFinder) start(from uint32) {
-	if len(f.prober.Endpoints.URLs) == 1 || f.searching != nil || time.Now().Before(f.nextSearch) {
+	if len(f.prober.Endpoints.URLs) == 1 || f.searching != nil || time.Now().Before(f.pacing.next) {
 		return
 	}
 	waiting, release := context.WithTimeout(context.Background(), maxSearchWait)
@@ -88,7 +81,7 @@ func (f *LeaderFinder) start(from uint32) {
 	reported := f.hint == leaderhint.Other
 	f.spawn(func(ctx context.Context) {
 		defer release()
-		confirmed := f.prober.Hint(ctx, from) == leaderhint.Other
+		confirmed := f.prober.Role(ctx, from).Hint == leaderhint.Other
 		if reported || confirmed { // a proxy may pass calls on, but not health checks
 			f.backOff(time.Now())
 		}
@@ -104,10 +97,7 @@ func (f *LeaderFinder) start(from uint32) {
 func (f *LeaderFinder) backOff(now time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.delay = min(2*f.delay, maxProbeDelay); now.Sub(f.nextSearch) > MinProbeDelay {
-		f.delay = minSearchDelay
-	}
-	f.nextSearch = now.Add(f.delay)
+	f.pacing.backOff(now)
 }
 
 // search moves to the first other endpoint that says that it leads and is healthy.
@@ -121,7 +111,7 @@ func (f *LeaderFinder) search(ctx context.Context, from uint32) {
 			continue
 		}
 		probes.Go(func() {
-			if f.prober.Hint(ctx, other) == leaderhint.Self && f.prober.Probe(ctx, other) == Healthy {
+			if f.prober.Role(ctx, other).Hint == leaderhint.Self && f.prober.Probe(ctx, other) == Healthy {
 				endpoints.move(from, other, time.Now())
 				f.Observe(other, leaderhint.Self)
 				found()

@@ -28,8 +28,15 @@ type Prober struct {
 	Endpoints *Endpoints
 	// Check is cheap enough to be repeated. Probe examines a node before the client moves to it.
 	Check, Probe func(ctx context.Context, index uint32) Health
-	// Hint asks a node who leads, at the cost of a Check.
-	Hint func(ctx context.Context, index uint32) leaderhint.Hint
+	// Role asks a node who leads, at the cost of a Check.
+	Role func(ctx context.Context, index uint32) Role
+}
+
+// Role is what a node says about the leaders. It is zero if the node does not respond.
+type Role struct {
+	Hint leaderhint.Hint
+	// Home is the node's own name, if it is healthy and leads a shard.
+	Home string
 }
 
 // best probes the nodes other than from, and returns the healthiest. Among equals it

@@ -37,6 +37,8 @@ export interface ConnectOptions extends TokenOptions {
   interceptors?: Interceptor[];
   /** Receives the server's warnings. Default: `console.warn`, for each code at most once a minute. */
   onWarning?: WarningHandler;
+  /** Whether calls spread over the nodes that lead shards when none leads most. Otherwise they prefer the first address. Default: true. */
+  spread?: boolean;
 }
 
 /**
@@ -70,8 +72,8 @@ export class Carillon {
   readonly #close: () => void;
 
   /** Takes a transport per node, and what closes them. See `connect` of `/node` and `/web`. */
-  constructor(nodes: Transport[], close: () => void = () => {}, onWarning: WarningHandler = warningLogger()) {
-    const transport = new RetryingTransport(withFailoverEpoch(nodes), onWarning);
+  constructor(nodes: Transport[], close: () => void = () => {}, onWarning: WarningHandler = warningLogger(), spread = true) {
+    const transport = new RetryingTransport(withFailoverEpoch(nodes), onWarning, { spread });
     this.jobs = createClient(JobService, transport);
     this.schedules = createClient(ScheduleService, transport);
     this.workers = createClient(WorkerService, transport);

@@ -1,12 +1,6 @@
 import { Health, type Nodes } from "./nodes.js";
+import { Pacing } from "./pacing.js";
 
-/**
- * The delay between searches doubles from minDelayMs to maxDelayMs. Searches recur if the leader has no address in the list, if it
- * keeps failing calls, or if the addresses are load balancers. The delay is reset when no search was needed for resetMs after its end.
- */
-const minDelayMs = 1000;
-const maxDelayMs = 300_000;
-const resetMs = 30_000;
 /** For how long a search holds up long polls. */
 const maxWaitMs = 250;
 
@@ -20,8 +14,7 @@ export class LeaderFinder {
   readonly #nodes: Nodes;
   /** Resolves when the running search ends or has taken maxWaitMs. */
   #searching: Promise<void> | undefined;
-  #nextSearch = -Infinity;
-  #delayMs = 0;
+  readonly #pacing = new Pacing();
 
   constructor(nodes: Nodes) {
     this.#nodes = nodes;
@@ -50,7 +43,7 @@ export class LeaderFinder {
   }
 
   #start(from: number): void {
-    if (this.#nodes.transports.length > 1 && performance.now() >= this.#nextSearch) {
+    if (this.#nodes.transports.length > 1 && this.#pacing.isDue) {
       this.#searching ??= new Promise((resolve) => {
         const timer = setTimeout(resolve, maxWaitMs);
         void this.#search(from).then(() => {
@@ -66,18 +59,16 @@ export class LeaderFinder {
   async #search(from: number): Promise<void> {
     const nodes = this.#nodes;
     const reported = nodes.hint === "other"; // A proxy may pass calls on, but not health checks.
-    const confirmed = (await nodes.fetchHint(from)) === "other";
+    const confirmed = (await nodes.fetchRole(from)).hint === "other";
     if (reported || confirmed) {
-      const now = performance.now();
-      this.#delayMs = now - this.#nextSearch > resetMs ? minDelayMs : Math.min(2 * this.#delayMs, maxDelayMs);
-      this.#nextSearch = now + this.#delayMs;
+      this.#pacing.backOff();
     }
     if (!confirmed) {
       return;
     }
     await Promise.all(
       nodes.alternatives(from).map(async (node) => {
-        if ((await nodes.fetchHint(node)) === "self" && (await nodes.probe(node)) === Health.Healthy) {
+        if ((await nodes.fetchRole(node)).hint === "self" && (await nodes.probe(node)) === Health.Healthy) {
           nodes.move(from, node);
           this.observe(node, "self");
         }

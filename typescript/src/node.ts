@@ -36,7 +36,7 @@ export function connect(addresses = "", options: NodeOptions = {}): Carillon {
   const nodes = urls.map((baseUrl) => ({ baseUrl, proxy: proxyFor(new URL(baseUrl)) }));
   const tls = options.tls && asText(options.tls);
   const connections = new Connections({ nodes, protocol: options.protocol ?? "connect", tls, readMaxBytes }, interceptors);
-  const carillon = new Carillon(connections.transports, () => connections.close(), options.onWarning);
+  const carillon = new Carillon(connections.transports, () => connections.close(), options.onWarning, options.spread);
   return Object.defineProperty(carillon, "openPlatform", { value: connections.openPlatform.bind(connections) });
 }
 

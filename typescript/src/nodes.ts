@@ -37,11 +37,25 @@ export function leaderHint(header: Headers): string {
   return header.get("Carillon-Leader") ?? "";
 }
 
+/** Returns the opaque name of a node that leads shards, or "". A claim names the worker's home, and a health check its own node. */
+export function homeName(header: Headers): string {
+  return header.get("Carillon-Home") ?? "";
+}
+
+function healthOf({ header, message }: UnaryResponse): Health {
+  if (isIsolated(header)) {
+    return Health.Isolated;
+  }
+  return "value" in message && message.value === notServing ? Health.Degraded : Health.Healthy;
+}
+
 /** Chooses which of a cluster's nodes receives calls. */
 export class Nodes {
   readonly transports: Transport[];
   /** The latest {@link leaderHint} of the node in use, or undefined if it has not been asked. */
   hint: string | undefined;
+  /** Whether the node in use was chosen to spread the clients. */
+  isChosen = false;
   readonly #avoidUntil: number[];
   readonly #probes = new Set<AbortController>();
   #current = 0;
@@ -54,7 +68,7 @@ export class Nodes {
 
   /** Returns the node in use. Unless that leads, the client goes back to the first, or a rolling restart would gather all on one. */
   current(): number {
-    if (this.#current !== 0 && this.hint !== "self" && performance.now() >= this.#returnAt) {
+    if (this.#current !== 0 && this.hint !== "self" && !this.isChosen && performance.now() >= this.#returnAt) {
       this.#returnAt = performance.now() + returnMs;
       void this.probe(0).then((health) => health === Health.Healthy && this.move(this.#current, 0));
     }
@@ -75,10 +89,11 @@ export class Nodes {
   }
 
   /** Switches to another node, if `from` is still in use. */
-  move(from: number, to: number): void {
+  move(from: number, to: number, isChosen = false): void {
     if (this.#current === from) {
       this.#current = to;
       this.hint = undefined;
+      this.isChosen = isChosen;
       if (from === 0) {
         this.#returnAt = performance.now() + returnMs;
       }
@@ -103,14 +118,22 @@ export class Nodes {
     return this.#healthBy(healthCheck, node);
   }
 
-  /** Asks a node's health service who leads. */
-  fetchHint(node: number): Promise<string> {
-    return this.#call(healthCheck, node).then(({ header }) => leaderHint(header), () => "");
+  /** Asks a node's health service who leads. `home` is the node's own name, if it is healthy and leads a shard. */
+  fetchRole(node: number): Promise<{ hint: string; home: string }> {
+    return this.#call(healthCheck, node).then(
+      (response) => ({ hint: leaderHint(response.header), home: healthOf(response) === Health.Healthy ? homeName(response.header) : "" }),
+      () => ({ hint: "", home: "" }),
+    );
+  }
+
+  /** Reports whether a node was recently lost. */
+  avoids(node: number): boolean {
+    return this.#avoidUntil[node]! > performance.now();
   }
 
   /** Returns the other nodes, except those that were recently lost. */
   alternatives(node: number): number[] {
-    return this.#after(node).filter((i) => this.#avoidUntil[i]! <= performance.now());
+    return this.#after(node).filter((i) => !this.avoids(i));
   }
 
   endProbes(): void {
@@ -128,11 +151,7 @@ export class Nodes {
 
   async #healthBy(method: DescMethodUnary<DescMessage, DescMessage>, node: number): Promise<Health> {
     try {
-      const { header, message } = await this.#call(method, node);
-      if (isIsolated(header)) {
-        return Health.Isolated;
-      }
-      return "value" in message && message.value === notServing ? Health.Degraded : Health.Healthy;
+      return healthOf(await this.#call(method, node));
     } catch (thrown) {
       if (isIsolated(thrown)) {
         return Health.Isolated;

@@ -23,8 +23,9 @@ import { isSafeToRetry, needOf, withRetryKey } from "./facts.js";
 import { withJobIdentities } from "./identity.js";
 import { LeaderFinder } from "./leader.js";
 import { Abandoned, Monitor } from "./monitor.js";
-import { leaderHint, Nodes } from "./nodes.js";
+import { homeName, leaderHint, Nodes } from "./nodes.js";
 import { Revisions } from "./revision.js";
+import { Directory, homeKey, Spreader } from "./spread.js";
 import { backoff, firstDelayMs, sleep } from "./time.js";
 import { readWarnings, type WarningHandler } from "./warnings.js";
 
@@ -61,6 +62,9 @@ const lengthyMs = 120_000;
 export class RetryingTransport implements Transport {
   readonly #nodes: Nodes;
   readonly #leader: LeaderFinder;
+  readonly #spreads: boolean;
+  readonly #spreader: Spreader;
+  readonly #directory: Directory;
   readonly #monitors: Monitor[];
   readonly #revisions: Revisions;
   readonly #onWarning: WarningHandler;
@@ -68,12 +72,15 @@ export class RetryingTransport implements Transport {
   /** Calls that are under way. */
   readonly #calls = new Set<AbortController>();
 
-  constructor(nodes: Transport[], onWarning: WarningHandler) {
+  constructor(nodes: Transport[], onWarning: WarningHandler, { spread = true } = {}) {
     if (nodes.length === 0) {
       throw new TypeError("no address is given");
     }
     this.#nodes = new Nodes(nodes);
     this.#leader = new LeaderFinder(this.#nodes);
+    this.#spreads = spread && nodes.length > 1;
+    this.#spreader = new Spreader(this.#nodes);
+    this.#directory = new Directory(this.#nodes);
     this.#monitors = nodes.map((_, index) => new Monitor(this.#nodes, index));
     this.#revisions = new Revisions(nodes);
     this.#onWarning = onWarning;
@@ -82,6 +89,7 @@ export class RetryingTransport implements Transport {
   /** Ends the calls that are under way. */
   drop(): void {
     this.#monitors.forEach((monitor) => monitor.stop());
+    this.#spreader.stop();
     this.#nodes.endProbes();
     this.#calls.forEach((call) => call.abort(new CarillonError("the client was closed", Code.Canceled)));
   }
@@ -142,13 +150,14 @@ export class RetryingTransport implements Transport {
     // On a slow link the call itself can make each node in turn fail its health check, so interruptions are limited.
     let interruptions = call.identified && !lengthy ? transports.length - 1 : 0;
     const need = needOf(method, call.message);
+    const home = contextValues?.get(homeKey) ?? { name: "" };
     this.#budget.called();
     for (let tries = 1; ; tries++) {
       const search = call.isLongPoll ? this.#leader.pending() : undefined;
       if (search) {
         await search;
       }
-      let node = this.#nodes.current();
+      let node = this.#directory.find(home.name) ?? this.#nodes.current();
       let isSent = false;
       try {
         if (!this.#revisions.meets(node, need)) {
@@ -162,13 +171,11 @@ export class RetryingTransport implements Transport {
         const sent = call.message as MessageInitShape<I>;
         const send = (signal: AbortSignal) => transports[node]!.unary(method, signal, Math.ceil(limit), header, sent, contextValues);
         const response = await (interruptions > 0 ? monitor.watch(signal, send) : send(signal));
-        this.#leader.observe(node, leaderHint(response.header));
-        if (isIsolated(response.header) || hasUnavailableItem(response.message)) {
-          monitor.suspect();
-        }
+        this.#follow(node, response, home);
         return response;
       } catch (thrown) {
         signal.throwIfAborted();
+        home.name = "";
         const failed = CarillonError.from(thrown);
         Object.assign(failed, { notApplied: failed.notApplied || !isSent });
         if (failed.code === Code.Internal && !failed.answered) {
@@ -178,6 +185,7 @@ export class RetryingTransport implements Transport {
         if (other) {
           this.#revisions.forget(node);
           this.#nodes.leave(node, failed);
+          this.#directory.forgetIfLost(node);
         }
         if (failed instanceof Abandoned) {
           interruptions--;
@@ -205,6 +213,21 @@ export class RetryingTransport implements Transport {
         if (!(await sleep(delay, signal))) {
           throw failed;
         }
+      }
+    }
+  }
+
+  /** Acts on what a response says about the leaders and the node's health. */
+  #follow(node: number, { method, header, message }: UnaryResponse, home: { name: string }): void {
+    const hint = leaderHint(header);
+    this.#leader.observe(node, hint);
+    if (isIsolated(header) || hasUnavailableItem(message)) {
+      this.#monitors[node]!.suspect();
+      home.name = "";
+    } else if (this.#spreads) {
+      this.#spreader.observe(hint);
+      if (method.name === "Claim" || method.name === "Exchange") {
+        home.name = homeName(header);
       }
     }
   }

@@ -1,4 +1,5 @@
 import { durationMs } from "@bufbuild/protobuf/wkt";
+import { createContextValues, type ContextValues } from "@connectrpc/connect";
 import { Beats, interval } from "./beats.js";
 import { CarillonError, Code, isFinal, isRefused, mayRepeat, isTooLarge } from "./errors.js";
 import { Exchanger, settleAll, type Completion } from "./exchange.js";
@@ -11,6 +12,7 @@ import type { Platform } from "./platform.js";
 import { ResultWaits } from "./result-waits.js";
 import { brief } from "./result.js";
 import { newKey, retryingKey } from "./retry.js";
+import { homeKey } from "./spread.js";
 import { HandlersStuck, StuckHandlers } from "./stuck.js";
 import { backoff, proxySafeWaitMs, sleep } from "./time.js";
 import { Countdown } from "./timeout.js";
@@ -35,6 +37,7 @@ export class Run {
   readonly #stopping = new AbortController();
   /** Outlives the order to stop: heartbeats and completions go on under it until everything is settled. */
   readonly #work = new AbortController();
+  readonly #home = { name: "" };
   readonly #beats: Beats;
   readonly #exchanger: Exchanger;
   readonly #logs: LogSender;
@@ -118,12 +121,12 @@ export class Run {
       try {
         let answer: ClaimResponse | undefined;
         if (this.#exchanger.hasCompletions) {
-          answer = await this.#exchanger.send(this.#worker.claimRequest(claim.id, !repeated, claim.n), stop, this.#platform.claimContext());
+          answer = await this.#exchanger.send(this.#worker.claimRequest(claim.id, !repeated, claim.n), stop, this.#claimContext());
           repeated ||= answer === undefined;
         }
         if (answer === undefined) {
           this.#exchanger.follow(false);
-          const context = this.#platform.claimContext().set(retryingKey, (failed) => {
+          const context = this.#claimContext().set(retryingKey, (failed) => {
             repeated = true;
             this.#sayUnanswered(failed);
           });
@@ -153,6 +156,10 @@ export class Run {
         await sleep(backoff(++failures + 4), stop);
       }
     }
+  }
+
+  #claimContext(): ContextValues {
+    return this.#platform.claimContext().set(homeKey, this.#home);
   }
 
   /** Tells at once that a claim failed, but not again until one was answered. */
@@ -193,7 +200,7 @@ export class Run {
       return;
     }
     try {
-      const context = this.#platform.claimContext().set(retryingKey, this.#sayUnanswered);
+      const context = this.#claimContext().set(retryingKey, this.#sayUnanswered);
       const { leases } = await this.#worker.claim(claim.id, false, claim.n, 0, AbortSignal.timeout(drainMs), context);
       leases.forEach((lease) => this.#start(this.#accept(lease)));
     } catch (error) {
@@ -402,7 +409,7 @@ export class Run {
     const { carillon, config } = this.#worker;
     const items = batch.map((completion) => completion.item);
     try {
-      const options = { signal: this.#work.signal, timeoutMs: 20_000 };
+      const options = { signal: this.#work.signal, timeoutMs: 20_000, contextValues: createContextValues().set(homeKey, this.#home) };
       const answer = await carillon.workers.complete({ worker: config.name, items }, options);
       settleAll(batch, answer.results);
     } catch (error) {

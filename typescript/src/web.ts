@@ -25,5 +25,6 @@ export function connect(addresses: string, options: WebOptions = {}): Carillon {
     urls.map((baseUrl) => make({ baseUrl, fetch, interceptors, useBinaryFormat: true })),
     undefined,
     options.onWarning,
+    options.spread,
   );
 }

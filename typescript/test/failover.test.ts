@@ -28,7 +28,7 @@ const failingItems: Node = (method) => {
 /** An isolated node of a release without the header. Its health check reports NOT_SERVING. */
 const oldIsolated: Node = (method, header) => (method === "Check" ? { value: 2 } : failingItems(method, header));
 
-function cluster(t: TestContext, first: Node, others: Node): Carillon {
+function cluster(t: TestContext, first: Node, others: Node, spread = true): Carillon {
   useVirtualClock(t);
   const transport = (node: Node): Transport => ({
     stream: () => assert.fail("the API has no streams"),
@@ -42,7 +42,7 @@ function cluster(t: TestContext, first: Node, others: Node): Carillon {
       return { stream: false, service: method.parent, method, header, trailer: new Headers(), message };
     },
   });
-  const carillon = new Carillon([first, others, others].map(transport));
+  const carillon = new Carillon([first, others, others].map(transport), undefined, undefined, spread);
   t.after(() => carillon.close());
   return carillon;
 }
@@ -142,6 +142,66 @@ test("searches become rare behind a proxy that refuses health checks", async (t)
   }
   assert.equal(checks, 5);
 });
+
+/** A node of a cluster with several leaders. It has a name if it leads shards, and its claims return one job and name a home. */
+const sharing = (name: string, served: string[], home = () => ""): Node => async (method, header) => {
+  header.set("Carillon-Leader", "none");
+  header.set("Carillon-Home", method === "Check" ? name : method === "Claim" ? home() : "");
+  served.push(method);
+  await sleep(method === "Claim" ? 100 : 0);
+  return { leases: [{ executionId: "e", leaseToken: "t", leaseLength: durationFromMs(9000) }], results: [{}] };
+};
+
+for (const [name, spread, want] of [["b", true, 2], ["b", false, 10], ["", true, 10]] as const) {
+  test(`the first address gets ${want} of 10 calls if another is named "${name}" and spread is ${spread}`, async (t) => {
+    const first: string[] = [];
+    const carillon = cluster(t, sharing("", first), sharing(name, []), spread);
+    for (let i = 0; i < 10; i++) {
+      await carillon.jobs.getJob({});
+      await sleep(5000);
+    }
+    assert.equal(first.filter((method) => method === "GetJob").length, want);
+  });
+}
+
+test("closing a client ends its search for a node", async (t) => {
+  let checks = 0;
+  const node: Node = (method, header) => (method === "Check" ? (checks++, silent()) : sharing("", [])(method, header));
+  const carillon = cluster(t, node, node);
+  await sleep(1000);
+  await carillon.jobs.getJob({});
+  carillon.close();
+  await sleep(3000);
+  assert.equal(checks, 1);
+});
+
+const homeless = sharing("b", []);
+for (const [name, fault] of Object.entries<Node>({ silent, isolated, oldIsolated, homeless })) {
+  test(`only a worker goes to its home, and it leaves within three seconds: ${name}`, async (t) => {
+    const first: string[] = [];
+    const second: string[] = [];
+    let home = sharing("b", second, () => "b");
+    const withoutHint = (node: Node): Node => (method, header) => Promise.resolve(node(method, header)).finally(() => header.delete("Carillon-Leader"));
+    const carillon = cluster(t, withoutHint(sharing("a", first, () => "b")), withoutHint((method, header) => home(method, header)));
+    const stop = new AbortController();
+    const config = { queues: ["q"], concurrency: 1, logger: { info() {}, warn() {}, error() {} } };
+    const running = new Worker(carillon, config, () => {}).run(stop.signal);
+    try {
+      await sleep(1000);
+      first.length = 0;
+      await carillon.jobs.getJob({});
+      await sleep(1000);
+      assert.deepEqual([...first], ["GetJob"]);
+      assert.ok(second.includes("Claim") && second.includes("Complete"));
+      home = fault;
+      await sleep(3000);
+      assert.ok(first.includes("Claim"));
+    } finally {
+      stop.abort();
+      await running;
+    }
+  });
+}
 
 test("an isolated node is used if there is no other", async (t) => {
   const carillon = cluster(t, isolated, silent);

@@ -25,6 +25,7 @@ _LAST_TRY_MARGIN = 0.5
 _WARNING_INTERVAL = 60.0
 _MAX_IN_FLIGHT = 32
 """Limits calls other than long polls, because httpx slows down with the number of its connections."""
+_CLAIMS = ("WorkerService/Claim", "ExchangeService/Exchange")
 
 
 def backoff(tries: int, hint: float | None = None) -> float:
@@ -53,13 +54,15 @@ class _RetryBudget:
 
 
 class Connection:
-    """Makes calls to a cluster."""
+    """Makes calls to a cluster. If it belongs to one worker, claims and completions go to the node that the last claim named."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: Settings, *, for_worker: bool = False) -> None:
         self.timeout = settings.timeout
         self.budget = _RetryBudget()
         epoch = FailoverEpoch()
-        self._failover = Failover([Node(url, settings, epoch) for url in settings.urls])
+        self._failover = Failover([Node(url, settings, epoch) for url in settings.urls], spread=settings.spread)
+        self._home = ""
+        self._home_methods = (*_CLAIMS, "WorkerService/Complete") if for_worker else ()
         self._in_flight = asyncio.Semaphore(_MAX_IN_FLIGHT)
         self._warned: dict[str, float] = {}
 
@@ -91,13 +94,14 @@ class Connection:
         while True:
             tries += 1
             async with contextlib.nullcontext() if wait else self._in_flight:
-                node = await self._failover.choose(long_poll=wait > 0)
+                node = await self._failover.choose(long_poll=wait > 0, home=self._home if method in self._home_methods else "")
                 try:
                     limit = min(wait + TRY_TIMEOUT, deadline - time.monotonic())
                     node = await self._route(node, revision, limit)
                     return await self._try(node, method, request, limit, interruptions > 0)
                 except CarillonError as error:
                     failure = error
+            self._set_home(method, "")
             ambiguous = ambiguous or not failure.not_applied
             failure.not_applied = not ambiguous  # The server's word is about one try, but the caller needs to know about all.
             if suggests_failover(failure):
@@ -120,8 +124,16 @@ class Connection:
         self._failover.watch(node)
         response = await node.post(f"carillon.v1.{method}", request, timeout, may_abandon=may_abandon)
         self._failover.succeeded(node, response)
+        if response.is_suspect:
+            self._set_home(method, "")
+        elif method in _CLAIMS:
+            self._set_home(method, response.home)
         self._log_warnings(response)
         return response.message
+
+    def _set_home(self, method: str, name: str) -> None:
+        if method in self._home_methods:
+            self._home = name
 
     async def _route(self, node: Node, revision: tuple[int, str], timeout: float) -> Node:
         """Returns node or, if that is too old for a request, another. An old server could ignore an option and create a different job."""

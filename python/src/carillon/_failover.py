@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+import random
 import time
 from collections.abc import Callable, Coroutine
 from typing import Any
@@ -20,18 +21,38 @@ _MAX_SEARCH_DELAY = 300.0
 _SEARCH_WAIT = 0.25
 
 
-class Failover:
-    """Leaves nodes that fail, and moves to the leader, which serves calls without forwarding them."""
+class _Pacing:
+    """Spaces the searches for a node, which recur if its address is missing."""
 
-    def __init__(self, nodes: list[Node]) -> None:
+    def __init__(self) -> None:
+        self._next, self._delay = -math.inf, 0.0
+
+    def is_due(self) -> bool:
+        return time.monotonic() >= self._next
+
+    def back_off(self) -> None:
+        now = time.monotonic()
+        self._delay = 1 if now - self._next > _RETURN_INTERVAL else min(2 * self._delay, _MAX_SEARCH_DELAY)
+        self._next = now + self._delay
+
+
+class Failover:
+    """Leaves nodes that fail, and moves to a leader, which serves calls without forwarding them."""
+
+    def __init__(self, nodes: list[Node], *, spread: bool) -> None:
         self.nodes = nodes
         self.current = nodes[0]
         self._leader_hint: str | None = None
         """What the current node said last, or None if it has not been asked."""
         self._avoid_until = dict.fromkeys(nodes, -math.inf)
         self._suspected: set[Node] = set()
-        self._return_time = self._search_time = -math.inf
-        self._search_delay = 0.0
+        self._return_time = -math.inf
+        self._spreads = spread
+        self._preference = random.SystemRandom().sample(nodes, len(nodes))  # Programs may all seed the shared generator alike.
+        self._is_chosen = False
+        """Whether the current node was chosen to spread the clients."""
+        self._names: dict[Node, str] = {}
+        self._leader_pacing, self._spread_pacing, self._name_pacing = _Pacing(), _Pacing(), _Pacing()
         self._activities: dict[object, asyncio.Task[None]] = {}
 
     async def close(self) -> None:
@@ -47,17 +68,28 @@ class Failover:
         index = self.nodes.index(node)
         return self.nodes[index + 1 :] + self.nodes[:index]
 
-    async def choose(self, *, long_poll: bool) -> Node:
+    async def choose(self, *, long_poll: bool, home: str) -> Node:
         """Returns the node for a request. A long poll briefly waits for a search, or it would stay at a follower for its whole wait."""
         if long_poll and self._leader_hint is None:
             self._leader_hint = ""
             self._start("search", self._find_leader)
         if long_poll and "search" in self._activities:
             await asyncio.wait([self._activities["search"]], timeout=_SEARCH_WAIT)
-        if self.current is not self.nodes[0] and self._leader_hint != "self" and time.monotonic() >= self._return_time:
+        stays = self.current is self.nodes[0] or self._leader_hint == "self" or self._is_chosen
+        if not stays and time.monotonic() >= self._return_time:
             self._return_time = time.monotonic() + _RETURN_INTERVAL
             self._start("return", self._return_to_first)
-        return self.current
+        return self._find_home(home) if home and self._spreads else self.current
+
+    def _find_home(self, name: str) -> Node:
+        """Returns the node with a name if it is known and usable, and otherwise the current node."""
+        node = next((node for node, known in self._names.items() if known == name), None)
+        if node is None and self._name_pacing.is_due():
+            self._start("names", self._fetch_names)
+        return node if node and not self._avoids(node) else self.current
+
+    def _avoids(self, node: Node) -> bool:
+        return self._avoid_until[node] > time.monotonic()
 
     def watch(self, node: Node) -> None:
         """Checks a node's health while it has requests, because a long poll at a frozen node looks like one that waits for work."""
@@ -65,12 +97,15 @@ class Failover:
 
     def succeeded(self, node: Node, response: Response) -> None:
         node.last_success = time.monotonic()
-        if response.isolated or any(item.get("error", {}).get("code") == "unavailable" for item in response.message.get("results", ())):
+        if response.is_suspect:
             self._suspected.add(node)
             self.watch(node)
+        elif self._spreads and response.leader == "none" and self._spread_pacing.is_due():
+            if not (self._is_chosen and self.current is self._preference[0]):
+                self._start("spread", self._spread)
         if node is self.current and response.leader:
             self._leader_hint = response.leader
-            if response.leader == "other" and time.monotonic() >= self._search_time:
+            if response.leader == "other" and self._leader_pacing.is_due():
                 self._start("search", self._find_leader)
 
     def failed(self, node: Node, error: CarillonError) -> None:
@@ -79,12 +114,13 @@ class Failover:
         now = time.monotonic()
         if isinstance(error, Unreachable):
             self._avoid_until[node] = now + _AVOID
+            self._names.pop(node, None)
         candidates = [*self.others(node), node]
         self._move(node, next((other for other in candidates if self._avoid_until[other] <= now), candidates[0]))
 
-    def _move(self, source: Node, target: Node) -> None:
+    def _move(self, source: Node, target: Node, *, is_chosen: bool = False) -> None:
         if self.current is source:
-            self.current, self._leader_hint = target, None
+            self.current, self._leader_hint, self._is_chosen = target, None, is_chosen
             if source is self.nodes[0]:
                 self._return_time = time.monotonic() + _RETURN_INTERVAL
 
@@ -104,7 +140,7 @@ class Failover:
         await asyncio.sleep(_FIRST_CHECK)
         while node.requests or node in self._suspected:
             began = time.monotonic()
-            health, _ = await node.check()
+            health = (await node.check()).health
             if health is Health.UNREACHABLE and node.last_success > began:  # merely busy
                 health = Health.HEALTHY
             if node in self._suspected:
@@ -128,19 +164,35 @@ class Failover:
         if await self.nodes[0].probe() is Health.HEALTHY:
             self._move(self.current, self.nodes[0])
 
+    async def _fetch_names(self) -> None:
+        async def fetch(node: Node) -> None:
+            self._names[node] = (await node.check()).name
+
+        self._name_pacing.back_off()
+        await asyncio.gather(*map(fetch, self.nodes))
+
+    async def _spread(self) -> None:
+        """Moves to a node that leads shards. The order of preference is fixed, so clients spread again after a rolling restart."""
+        self._spread_pacing.back_off()
+        source = self.current
+        for node in self._preference:
+            if not self._avoids(node):
+                status = await node.check()
+                if status.leader == "none" and status.name and await node.probe() is Health.HEALTHY:
+                    self._move(source, node, is_chosen=True)
+                    return
+
     async def _find_leader(self) -> None:
         """It never interrupts a request: a node releases the leases of a cancelled claim, while its retry might deliver them."""
         node, reported = self.current, self._leader_hint
-        _, hint = await node.check()
-        if "other" in (hint, reported):  # Searches recur if the leader's address is missing, so they back off.
-            now = time.monotonic()
-            self._search_delay = 1 if now - self._search_time > _RETURN_INTERVAL else min(2 * self._search_delay, _MAX_SEARCH_DELAY)
-            self._search_time = now + self._search_delay
+        hint = (await node.check()).leader
+        if "other" in (hint, reported):
+            self._leader_pacing.back_off()
 
         async def consider(other: Node) -> None:
-            if (await other.check())[1] == "self" and await other.probe() is Health.HEALTHY and self.current is node:
+            if (await other.check()).leader == "self" and await other.probe() is Health.HEALTHY and self.current is node:
                 self._move(node, other)
                 self._leader_hint = "self"
 
         if hint == "other":
-            await asyncio.gather(*(consider(other) for other in self.others(node) if self._avoid_until[other] <= time.monotonic()))
+            await asyncio.gather(*(consider(other) for other in self.others(node) if not self._avoids(other)))

@@ -67,9 +67,26 @@ class Response(NamedTuple):
         return bool(self.headers.get("Carillon-Isolated") == "true")
 
     @property
+    def is_suspect(self) -> bool:
+        """Whether the node may be unable to serve, although the request succeeded."""
+        return self.isolated or any(item.get("error", {}).get("code") == "unavailable" for item in self.message.get("results", ()))
+
+    @property
     def leader(self) -> str:
         """Which node leads most shards: "self", "other", "none", or "" if the response does not say."""
         return str(self.headers.get("Carillon-Leader", ""))
+
+    @property
+    def home(self) -> str:
+        """The opaque name of a node that leads shards, or "". A claim names the worker's home, and a health check its own node."""
+        return str(self.headers.get("Carillon-Home", ""))
+
+
+class Status(NamedTuple):
+    health: Health
+    leader: str = ""
+    name: str = ""
+    """Empty unless the node is healthy and leads a shard."""
 
 
 class FailoverEpoch:
@@ -165,21 +182,23 @@ class Node:
         with contextlib.suppress(ValueError):  # The files may be half replaced.
             self._settings.load_certificate(self._tls)
 
-    async def check(self, procedure: str = _HEALTH_CHECK) -> tuple[Health, str]:
-        """Returns the node's health and its leader hint. The health service is not rate limited, so idle workers can call it often."""
+    async def check(self, procedure: str = _HEALTH_CHECK) -> Status:
+        """Returns the node's health and role. The health service is not rate limited, so idle workers can call it often."""
         try:
             response = await self.post(procedure, {}, _PROBE_TIMEOUT)
         except Isolated:
-            return Health.ISOLATED, ""
+            return Status(Health.ISOLATED)
         except CarillonError as error:
-            return Health.UNREACHABLE if suggests_failover(error) else Health.HEALTHY, ""
+            return Status(Health.UNREACHABLE if suggests_failover(error) else Health.HEALTHY)
         if response.isolated:
-            return Health.ISOLATED, ""
-        return Health.DEGRADED if "NOT_SERVING" in str(response.message.get("status")) else Health.HEALTHY, response.leader
+            return Status(Health.ISOLATED)
+        if "NOT_SERVING" in str(response.message.get("status")):
+            return Status(Health.DEGRADED, response.leader)
+        return Status(Health.HEALTHY, response.leader, response.home)
 
     async def probe(self) -> Health:
         """Examines the node before the client moves to it. It also calls the API, because a proxy may not pass health checks on."""
-        return min(health for health, _ in await asyncio.gather(self.check(), self.check(GET_CLOCK)))
+        return min(status.health for status in await asyncio.gather(self.check(), self.check(GET_CLOCK)))
 
     async def revision(self, needed: int, timeout: float) -> int:
         """Returns the node's API revision, which is fetched unless it is known to suffice."""

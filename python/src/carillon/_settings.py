@@ -17,7 +17,7 @@ _MAX_TOKEN_FILE_BYTES = 64 << 10
 
 
 class ClientOptions(TypedDict, total=False):
-    """All but timeout default to the environment variables of the command line: CARILLON_TOKEN, CARILLON_TLS_CA and so on."""
+    """All but timeout and spread default to the environment variables of the command line: CARILLON_TOKEN, CARILLON_TLS_CA and so on."""
 
     token: str | None
     token_file: str | os.PathLike[str] | None
@@ -30,6 +30,8 @@ class ClientOptions(TypedDict, total=False):
     """Send the token without TLS even to addresses other than loopback."""
     timeout: Duration
     """The time limit of a call, including its retries. Default: 30 seconds."""
+    spread: bool
+    """Spread calls over the nodes that lead shards when none leads most, instead of preferring the first address. Default: True."""
 
 
 class Settings:
@@ -41,6 +43,9 @@ class Settings:
         self.timeout = seconds("timeout", options.get("timeout", 30))
         if self.timeout == 0:
             raise ValueError("timeout must be positive")
+        self.spread = options.get("spread", True)
+        if not isinstance(self.spread, bool):
+            raise TypeError(f"spread must be True or False, not {self.spread!r}")
         self._ca = _path(options.get("tls_ca", _environment("tls_ca")))
         self._cert = _path(options.get("tls_client_cert", _environment("tls_client_cert")))
         self._key = _path(options.get("tls_client_key", _environment("tls_client_key")))

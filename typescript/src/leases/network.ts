@@ -37,7 +37,7 @@ export class Network {
         return node.unary(method, signal, timeoutMs, header, input, createContextValues().set(urlKey, url));
       },
     }));
-    this.workers = createClient(WorkerService, new RetryingTransport(withFailoverEpoch(own), () => {}));
+    this.workers = createClient(WorkerService, new RetryingTransport(withFailoverEpoch(own), () => {}, { spread: false }));
   }
 
   /** Makes a call for the application. */

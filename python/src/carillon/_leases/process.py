@@ -46,7 +46,7 @@ _MAX_UNREPORTED = 1000
 
 class _Manager:
     def __init__(self, config: Config, parent: Parent, tasks: Tasks) -> None:
-        connection = Connection(config.settings)
+        connection = Connection(config.settings, for_worker=True)
         self._config = config
         self._parent = parent
         self._tasks = tasks

@@ -267,6 +267,21 @@ def test_a_transaction_on_another_database_needs_its_outbox(project, pytestconfi
     assert len(other.query("SELECT id FROM carillon_outbox")) == 1
 
 
+@pytest.mark.parametrize("options", [{"sequence_key": "a" * 32}, {"sequence_key": "a" * 33}, {"fairness_key": "a/b", "tag_id": True}])
+def test_the_result_of_a_tagged_task_is_found(project, server, options):
+    with override_settings(TASKS=backend(addresses=server.address, defaults=options)), default_task_backend.app.client:
+        result = project.enqueue(tasks.echo, 1)
+        assert result.id.startswith("{")
+        assert tasks.echo.get_result(result.id).args == [1]
+
+
+def test_a_queue_with_exact_key_limits_does_not_rename_a_task(project, server, app):
+    app.client.call("QueueService/CreateQueue", {"queue": {"name": project.queue, "exactKeyLimits": True}})
+    settings = backend(addresses=server.address, defaults={"fairness_key": "k"})
+    with override_settings(TASKS=settings), default_task_backend.app.client, pytest.raises(carillon.CarillonError, match="{k}"):
+        project.enqueue(tasks.echo, 1)
+
+
 def test_mistakes_are_refused(project):
     for args, message in (((), "do not fit"), (({1: 2},), "must be strings"), ((object(),), "Unsupported"), ((float("nan"),), "JSON")):
         with pytest.raises(TypeError, match=message):

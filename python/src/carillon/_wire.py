@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import hashlib
 import math
 import re
 import secrets
@@ -109,6 +110,14 @@ def new_key() -> str:
 def new_job_id() -> str:
     """Returns an id that begins with the time, because the server stores ascending ids more cheaply."""
     return _base62(time.time_ns() // 1000, 9) + _base62(secrets.randbits(64), 11)
+
+
+def tag_of(key: str) -> str:
+    """Returns the tag with which the server begins the ids of a sequence key or a fairness key."""
+    if not re.fullmatch("[A-Za-z0-9._:@+-]{1,32}", key):
+        digest = hashlib.sha256(b"".join(len(part).to_bytes(8, "big") + part for part in (b"carillon/job-tag/1", key.encode()))).digest()
+        key = "".join(_base62(int.from_bytes(half, "big"), 8)[::-1] for half in (digest[:8], digest[8:16]))
+    return "{" + key + "}"
 
 
 def _base62(number: int, width: int) -> str:

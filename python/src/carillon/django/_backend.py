@@ -18,13 +18,12 @@ from django.tasks.signals import task_enqueued
 from django.utils import timezone
 
 from .. import outbox
-from .._wire import new_job_id
 from ..app import App, Job
 from ..errors import CarillonError
 from ..options import Options
 from . import _backlog, _registry, _results
 from ._config import config_of
-from ._jobs import ENQUEUED_HEADER, make_job
+from ._jobs import ENQUEUED_HEADER, make_job, new_result_id
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -52,7 +51,7 @@ class TaskBackend(BaseTaskBackend):
 
     def enqueue(self, task: Task, args: Sequence[Any], kwargs: Mapping[str, Any]) -> TaskResult:
         self.validate_task(task)
-        id, now = new_job_id(), timezone.now()
+        id, now = new_result_id(self.app, task), timezone.now()
         identity: Options = {"id": id, "idempotency_key": id, "headers": {ENQUEUED_HEADER: now.astimezone().isoformat()}}
         job = make_job(self.app, task, args, kwargs, identity)
         if connection := self._transaction():

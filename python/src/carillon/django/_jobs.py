@@ -16,6 +16,7 @@ from django.utils.json import normalize_json
 
 from .._hints import signature_of
 from .._values import UnknownArgument
+from .._wire import new_job_id, tag_of
 from ..app import App, Job
 from ..options import Options, job_spec, merge_options
 
@@ -70,6 +71,13 @@ def check_arguments(task: Task, args: Sequence[Any], kwargs: Mapping[str, Any]) 
             bind(*context, *args, **kwargs)
         except TypeError as error:
             raise kind(f"the arguments do not fit task {task.module_path}: {error}") from None
+
+
+def new_result_id(app: App, task: Task) -> str:
+    """Returns a job id that the server will not change. A result needs its id before the outbox has delivered the job."""
+    merged = merge_options(app._defaults, getattr(task.func, "_carillon_options", Options()))
+    key = merged.get("sequence_key") or (merged.get("tag_id") and merged.get("fairness_key"))
+    return (tag_of(key) if key else "") + new_job_id()
 
 
 def make_job(app: App, task: Task, args: Sequence[Any], kwargs: Mapping[str, Any], overrides: Options) -> Job[Any]:

@@ -48,12 +48,13 @@ func isRedirect(c *storagev1.CreateJob, r *fsm.Refusal) bool {
 
 // mayAutoTag reports whether a job has a fairness key, and an id that its producer will take from the response. The SDKs
 // generate such an id themselves, and send it with an idempotency key. They use the machine's clock even if the server's is virtual.
+// A producer that uses the id as the key, as the Django backend does, has already handed it out.
 func mayAutoTag(req *carillonv1.CreateJobRequest) bool {
 	job := req.Job
 	if job.FairnessKey == "" || job.TagId || job.SequenceKey != "" || job.UniqueKey != "" || job.DebounceKey != "" {
 		return false
 	}
-	return job.Id == "" || req.IdempotencyKey != "" && jobid.IsGenerated(job.Id, time.Now())
+	return job.Id == "" || req.IdempotencyKey != "" && req.IdempotencyKey != job.Id && jobid.IsGenerated(job.Id, time.Now())
 }
 
 // proposeWithRedirects is proposeCreates, but proposes redirected items again once rebuild has replaced them in creates. They have

@@ -209,3 +209,23 @@ func TestTruncatedAndOversizedFramesAreRejected(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestACancelledPollReceivesTheLeasesThatWereOnTheirWay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		near, far := net.Pipe()
+		l := newLink(t.Context())
+		go l.run(near)
+		synctest.Wait()
+		ctx, leave := context.WithCancel(t.Context())
+		go func() {
+			request, _ := readFrame(far)
+			leave()
+			if f, _ := readFrame(far); f.kind == kindCancel {
+				_, _ = far.Write(frame{kindResponse, request.id, 0, []byte("leases")}.appendTo(nil))
+			}
+		}()
+		if f, err := l.call(ctx, frame{kind: kindPoll}); err != nil || string(f.body) != "leases" {
+			t.Errorf("got %q, %v", f.body, err)
+		}
+	})
+}

@@ -6,7 +6,11 @@ import (
 	"fmt"
 	"net"
 	"sync"
+	"time"
 )
+
+// cancelGrace is how long a cancelled poll waits for its response.
+const cancelGrace = 100 * time.Millisecond
 
 // errNotSent means that a link takes no calls: it is not connected yet, or has been retired.
 var errNotSent = errors.New("the connection takes no calls")
@@ -82,6 +86,14 @@ func (l *link) call(ctx context.Context, request frame) (frame, error) {
 		return f, nil
 	case <-ctx.Done():
 		err = ctx.Err()
+		l.out.send(frame{kind: kindCancel, id: request.id})
+		if request.kind == kindPoll && errors.Is(err, context.Canceled) {
+			select { // Leases may be on their way, which only the caller can release now.
+			case f := <-response:
+				return f, nil
+			case <-time.After(cancelGrace):
+			}
+		}
 	case <-l.alive.Done():
 		err = fmt.Errorf("the connection broke: %w", context.Cause(l.alive))
 	}
@@ -93,7 +105,6 @@ func (l *link) call(ctx context.Context, request frame) (frame, error) {
 
 // abandon gives up a call. If it has timed out and nothing has arrived since it began, the connection may be dead, and is retired.
 func (l *link) abandon(id uint32, receivedBefore uint64, hasTimedOut bool) {
-	l.out.send(frame{kind: kindCancel, id: id})
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.pending, id)

@@ -62,6 +62,7 @@ func (s Server) respond(awaited context.Context, request frame, out *outbox) {
 	switch failed, _ := errors.AsType[*connect.Error](err); {
 	case awaited.Err() != nil:
 		undelivered()
+		out.send(frame{kindResponse, request.id, uint32(connect.CodeCanceled), nil})
 	case failed != nil:
 		out.send(frame{kindResponse, request.id, uint32(failed.Code()), []byte(failed.Message())})
 	case err != nil:

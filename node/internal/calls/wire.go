@@ -34,7 +34,7 @@ const (
 	kindPoll    kind = 2
 	// In a response, the argument is 0, or else a Connect code whose message is the body.
 	kindResponse kind = 3
-	// kindCancel says that the caller no longer waits for a response.
+	// kindCancel says that the caller has left. The call still gets a response.
 	kindCancel kind = 4
 	// kindStopping asks the caller to begin no more calls.
 	kindStopping kind = 5

@@ -61,7 +61,7 @@ func (c *Client) follow(ctx context.Context, at uint32, header http.Header, res 
 	c.spreader.Observe(hint)
 	switch res.(type) {
 	case *carillonv1.ClaimResponse, *carillonv1.ExchangeResponse:
-		failover.SetHome(ctx, header.Get(leaderhint.HomeHeader))
+		c.directory.Follow(ctx, header.Get(leaderhint.HomeHeader))
 	}
 }
 

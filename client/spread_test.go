@@ -11,11 +11,13 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/leaderhint"
 )
 
-// spreadNodes is a cluster in which every host but "follower" leads shards, and every claim names the same home.
+// spreadNodes is a cluster in which every host but "follower" leads shards, and claims name a fixed home.
 type spreadNodes struct {
 	*pair
 	hint leaderhint.Hint
 	home string
+	// onward, if set, is the home that the home itself names.
+	onward string
 }
 
 func (n spreadNodes) Do(req *http.Request) (*http.Response, error) {
@@ -26,7 +28,9 @@ func (n spreadNodes) Do(req *http.Request) (*http.Response, error) {
 				leaderhint.WriteHome(h, host)
 			}
 		case "Claim", "Exchange":
-			leaderhint.WriteHome(h, n.home)
+			if leaderhint.WriteHome(h, n.home); host == n.home {
+				leaderhint.WriteHome(h, n.onward)
+			}
 		}
 	}}.Do(req)
 }
@@ -62,7 +66,7 @@ func TestAWorkerClaimsAtItsHomeOnlyIfItMayAndHasTheAddress(t *testing.T) {
 	}{"known": {"a", nil, true}, "unknown": {"elsewhere", nil, false}, "opted out": {"a", []Option{WithoutSpreading()}, false}} {
 		synctest.Test(t, func(t *testing.T) {
 			p := newPair()
-			client := clientOf(t, "b,a", append(c.options, WithTransport(spreadNodes{pair: p, home: c.home}))...)
+			client := clientOf(t, "b,a", append(c.options, WithTransport(spreadNodes{pair: p, home: c.home, onward: "elsewhere"}))...)
 			handlers(t, client, WorkerConfig{Wait: time.Second})
 			time.Sleep(10 * time.Second)
 			if (p.count("a Claim") > 0) != c.follows || (p.count("b Claim") <= 2) != c.follows || client.endpoints.Current() != 0 {

@@ -67,13 +67,12 @@ def test_a_client_moves_to_a_node_that_leads_shards_and_stays(connect, proxy, se
     [
         None,
         Reply(200, {}),
-        Reply(200, {}, {"Carillon-Home": "unknown"}),
         Reply(200, {}, {"Carillon-Home": "b", "Carillon-Isolated": "true"}),
         Reply(200, {"results": [{"error": {"code": "unavailable"}}]}, {"Carillon-Home": "b"}),
     ],
 )
 def test_claims_go_to_their_home_until_it_is_dropped(connect, proxy, second, reply):
-    proxy.intercept, second.intercept = node("a", home="b"), node("b", home="b")
+    proxy.intercept, second.intercept = node("a", home="b"), node("b", home="a node without an address")
     call = connect()
     assert [call(method) for method in ("Claim", "Claim", "Claim", "ListJobs")] == [[proxy], [proxy], [second], [proxy]]
     second.intercept = lambda call: reply

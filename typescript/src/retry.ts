@@ -226,8 +226,10 @@ export class RetryingTransport implements Transport {
       home.name = "";
     } else if (this.#spreads) {
       this.#spreader.observe(hint);
-      if (method.name === "Claim" || method.name === "Exchange") {
-        home.name = homeName(header);
+      const name = homeName(header);
+      // If the home is out of reach, the worker stays at this node, which knows how long it has been there.
+      if ((method.name === "Claim" || method.name === "Exchange") && (!name || this.#directory.find(name) !== undefined)) {
+        home.name = name;
       }
     }
   }

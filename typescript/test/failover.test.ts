@@ -180,7 +180,7 @@ for (const [name, fault] of Object.entries<Node>({ silent, isolated, oldIsolated
   test(`only a worker goes to its home, and it leaves within three seconds: ${name}`, async (t) => {
     const first: string[] = [];
     const second: string[] = [];
-    let home = sharing("b", second, () => "b");
+    let home = sharing("b", second, () => "a node without an address");
     const withoutHint = (node: Node): Node => (method, header) => Promise.resolve(node(method, header)).finally(() => header.delete("Carillon-Leader"));
     const carillon = cluster(t, withoutHint(sharing("a", first, () => "b")), withoutHint((method, header) => home(method, header)));
     const stop = new AbortController();

@@ -25,6 +25,9 @@ func NewDirectory(p Prober, spawn func(func(context.Context))) *Directory {
 
 // find returns the endpoint of a node. If that is unknown, it asks all endpoints for their names in the background.
 func (d *Directory) find(name string) (index uint32, ok bool) {
+	if name == "" {
+		return 0, false
+	}
 	d.mu.Lock()
 	at := slices.Index(d.names, name)
 	d.mu.Unlock()
@@ -51,12 +54,18 @@ func (d *Directory) set(index uint32, name string) {
 // Forget keeps workers from an endpoint that has failed, until it has given its name again.
 func (d *Directory) Forget(index uint32) { d.set(index, "") }
 
-// Route returns the endpoint of the Home in ctx, if there is one and it is usable, and otherwise the endpoint in use.
+// Follow moves the worker that ctx belongs to, to the home that a response has named. If that is out of reach, the worker stays at the
+// node that named it, which is the one that knows how long it has been there.
+func (d *Directory) Follow(ctx context.Context, name string) {
+	if _, ok := d.find(name); ok || name == "" {
+		SetHome(ctx, name)
+	}
+}
+
+// Route returns the endpoint of the home in ctx, if there is one and it is usable, and otherwise the endpoint in use.
 func (d *Directory) Route(ctx context.Context) uint32 {
-	if name := homeIn(ctx); name != "" {
-		if index, ok := d.find(name); ok {
-			return index
-		}
+	if index, ok := d.find(homeIn(ctx)); ok {
+		return index
 	}
 	return d.prober.Endpoints.Current()
 }

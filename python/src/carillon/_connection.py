@@ -132,7 +132,8 @@ class Connection:
         return response.message
 
     def _set_home(self, method: str, name: str) -> None:
-        if method in self._home_methods:
+        """If the home is out of reach, the worker stays at the node that named it, which knows how long it has been there."""
+        if method in self._home_methods and (not name or self._failover.find_home(name)):
             self._home = name
 
     async def _route(self, node: Node, revision: tuple[int, str], timeout: float) -> Node:

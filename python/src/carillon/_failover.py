@@ -79,14 +79,16 @@ class Failover:
         if not stays and time.monotonic() >= self._return_time:
             self._return_time = time.monotonic() + _RETURN_INTERVAL
             self._start("return", self._return_to_first)
-        return self._find_home(home) if home and self._spreads else self.current
+        return self.find_home(home) or self.current
 
-    def _find_home(self, name: str) -> Node:
-        """Returns the node with a name if it is known and usable, and otherwise the current node."""
+    def find_home(self, name: str) -> Node | None:
+        """Returns the node with a name if it is known and usable."""
+        if not name or not self._spreads:
+            return None
         node = next((node for node, known in self._names.items() if known == name), None)
         if node is None and self._name_pacing.is_due():
             self._start("names", self._fetch_names)
-        return node if node and not self._avoids(node) else self.current
+        return node if node and not self._avoids(node) else None
 
     def _avoids(self, node: Node) -> bool:
         return self._avoid_until[node] > time.monotonic()

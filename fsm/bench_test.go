@@ -73,7 +73,7 @@ func benchLife(b *testing.B, phase string) {
 		}
 		apply("create", create)
 		now += 5
-		leases := apply("fire", demand(batch)).Leases
+		leases := apply("fire", demandFor(batch)).Leases
 		if len(leases) != batch {
 			b.Fatalf("%d leases", len(leases))
 		}

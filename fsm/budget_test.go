@@ -88,7 +88,7 @@ func completeAll(leases []*storagev1.Execution, outcome storagev1.Outcome) *stor
 	return &storagev1.Command{Completions: c}
 }
 
-func demand(n uint32) *storagev1.Command {
+func demandFor(n uint32) *storagev1.Command {
 	return &storagev1.Command{Advance: &storagev1.Advance{Demand: []*storagev1.Demand{{ClaimId: "c", Worker: "w", Queues: []string{"queue"}, Max: n}}}}
 }
 
@@ -101,7 +101,7 @@ func TestKeyBudget(t *testing.T) {
 	b.spends("create: 2 a job, and the existence check", map[string]int{"+j": n, "+t": n, "miss j": n, "+m": 1, "+e": 1})
 
 	b.now += 1000
-	leases := b.apply(demand(n)).Leases
+	leases := b.apply(demandFor(n)).Leases
 	b.spends("fire and claim, a worker waiting: 2", map[string]int{"-t": n, "+l": n, "+t": 1, "+m": 1, "+e": 1})
 
 	b.apply(completeAll(leases, storagev1.Outcome_OUTCOME_SUCCEEDED))
@@ -129,7 +129,7 @@ func TestKeyBudget(t *testing.T) {
 	b.spends("fail, to be retried: 3", map[string]int{"get l": n, "-l": n, "+t": n, "+a": n, "+m": 1, "+e": 1})
 
 	b.now += 1000
-	b.apply(demand(n))
+	b.apply(demandFor(n))
 	b.spends("retry, a worker waiting: 3", map[string]int{"-t": n, "-a": n, "+l": n, "+t": 1, "+m": 1, "+e": 1})
 }
 
@@ -143,7 +143,7 @@ func TestKeyBudgetOfAMeteredTenant(t *testing.T) {
 	b.apply(createMany(0, n, epochMS+1000))
 	b.spends("create", map[string]int{"+j": n, "+t": n, "miss j": 2 * n, "miss t": n, "+n": 1, "+m": 1, "+e": 1})
 	b.now += 1000
-	leases := b.apply(demand(n)).Leases
+	leases := b.apply(demandFor(n)).Leases
 	b.spends("fire and claim", map[string]int{"-t": n, "get t": n, "+l": n, "miss l": n, "+t": 1, "+n": 1, "+m": 1, "+e": 1})
 	b.apply(completeAll(leases, storagev1.Outcome_OUTCOME_SUCCEEDED))
 	b.spends("complete", map[string]int{"get l": 2 * n, "-l": n, "+x": n, "miss x": n, "+n": 1, "+m": 1, "+e": 1})
@@ -155,7 +155,7 @@ func TestKeyBudgetOfAMeteredTenant(t *testing.T) {
 	b.apply(others)
 	b.spends("another's create", map[string]int{"+j": n, "+t": n, "miss j": n, "+m": 1, "+e": 1})
 	b.now += 1000
-	leases = b.apply(demand(n)).Leases
+	leases = b.apply(demandFor(n)).Leases
 	b.spends("another's fire and claim", map[string]int{"-t": n, "+l": n, "+t": 1, "+m": 1, "+e": 1})
 	b.apply(completeAll(leases, storagev1.Outcome_OUTCOME_SUCCEEDED))
 	b.spends("another's completion", map[string]int{"get l": 2 * n, "-l": n, "+x": n, "+m": 1, "+e": 1})
@@ -172,7 +172,7 @@ func TestEntriesAreBounded(t *testing.T) {
 	total := 0
 	var all []*storagev1.Execution
 	for more := true; more; {
-		r := b.apply(demand(MaxBatch))
+		r := b.apply(demandFor(MaxBatch))
 		if r.Fired > MaxBatch {
 			t.Fatalf("%d timers in one entry", r.Fired)
 		}
@@ -205,7 +205,7 @@ func TestLeasesOfOneEntryAreCut(t *testing.T) {
 		b.apply(createMany(i*MaxBatch, MaxBatch, epochMS+1000))
 	}
 	b.now += 1000
-	e := &storagev1.Entry{Term: 1, StampMs: b.now, Commands: []*storagev1.Command{demand(MaxBatch), demand(MaxBatch), demand(MaxBatch)}}
+	e := &storagev1.Entry{Term: 1, StampMs: b.now, Commands: []*storagev1.Command{demandFor(MaxBatch), demandFor(MaxBatch), demandFor(MaxBatch)}}
 	b.index++
 	b.m.Apply(b.s, b.index, e)
 	if b.m.Meta().Leased != 3*MaxBatch {
@@ -227,7 +227,7 @@ func TestAttemptsKept(t *testing.T) {
 	c := createMany(0, 1, epochMS)
 	c.CreateJobs.Items[0].Template.Retry = &storagev1.RetryPolicy{MaxAttempts: 1000}
 	b.apply(c)
-	leases := b.apply(demand(1)).Leases
+	leases := b.apply(demandFor(1)).Leases
 	for range 100 {
 		b.apply(completeAll(leases, storagev1.Outcome_OUTCOME_FAILED))
 		claim := &storagev1.Claim{ClaimId: "c", Worker: "w", Picks: [][]byte{ReadyKey(leases[0])}}
@@ -281,7 +281,7 @@ func TestRecordedErrors(t *testing.T) {
 		item.Template.Retry.MaxAttempts = 1
 	}
 	b.apply(c)
-	leases := b.apply(demand(2)).Leases
+	leases := b.apply(demandFor(2)).Leases
 	large := completeAll(leases[:1], storagev1.Outcome_OUTCOME_SUCCEEDED)
 	large.Completions.Items[0].Result = make([]byte, MaxResultBytes+1)
 	b.index++
@@ -301,7 +301,7 @@ func TestRecordedErrors(t *testing.T) {
 func TestStaleHeartbeats(t *testing.T) {
 	b := newBudget(t)
 	b.apply(createMany(0, 1, epochMS))
-	e := b.apply(demand(1)).Leases[0]
+	e := b.apply(demandFor(1)).Leases[0]
 	b.apply(completeAll([]*storagev1.Execution{e}, storagev1.Outcome_OUTCOME_SUCCEEDED))
 	b.s.resetCounts()
 	beat := func(fencing uint64) {

@@ -36,7 +36,7 @@ func jitteredShard(t *testing.T, level uint32, n int, overlap storagev1.Overlap)
 // nextMinute leases the occurrences of the next minute.
 func (b *budget) nextMinute() []*storagev1.Execution {
 	b.now += bound.MinuteMS
-	return b.apply(demand(MaxBatch)).Leases
+	return b.apply(demandFor(MaxBatch)).Leases
 }
 
 func (b *budget) succeed(leases []*storagev1.Execution) {
@@ -97,7 +97,7 @@ func TestCronJobsCreatedTogetherRequestExpansionsInDifferentMinutes(t *testing.T
 	for minute := 1; minute <= 12; minute++ {
 		b.now += bound.MinuteMS
 		b.index++
-		_, effects := b.m.Apply(b.s, b.index, &storagev1.Entry{Term: 1, StampMs: b.now, Commands: []*storagev1.Command{demand(0)}})
+		_, effects := b.m.Apply(b.s, b.index, &storagev1.Entry{Term: 1, StampMs: b.now, Commands: []*storagev1.Command{demandFor(0)}})
 		// Nothing is expanded here, so earlier requests are repeated.
 		if len(effects.Expand) != 2*minute {
 			t.Errorf("minute %d: %d requests, want %d", minute, len(effects.Expand), 2*minute)

@@ -42,7 +42,7 @@ var dependencyOwners = map[string]string{
 	"go.etcd.io/etcd/{client/v3,server}/...":  "node/control",
 	"go.etcd.io/raft/...":                     "node/{replica,control}",
 	"github.com/cockroachdb/pebble/...":       "store",
-	"connectrpc.com/...":                      "{rpc,client,cli,proto}/... bench internal/console node/route node/internal/{export,failover,repair,splitter} integration/sim",
+	"connectrpc.com/...":                      "{rpc,client,cli,proto}/... bench internal/console node/route node/internal/{calls,export,failover,repair,splitter} integration/sim",
 	"github.com/urfave/cli/...":               "cli cli/internal/...",
 	"go.yaml.in/yaml/...":                     "cli/manifest cli/internal/{convert,configfile}",
 	"github.com/prometheus/...":               "node node/internal/... relay cli/internal/worker client client/sqljobs",

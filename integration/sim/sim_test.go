@@ -2,6 +2,7 @@ package sim
 
 import (
 	"flag"
+	"fmt"
 	"math/rand/v2"
 	"os"
 	"runtime/debug"
@@ -23,6 +24,9 @@ var (
 
 // The fixed list is the seeds from 1 to fixedSeeds. Those up to seedsWithoutSplits never split a shard, and most later ones do.
 const fixedSeeds, seedsWithoutSplits = 109, 100
+
+// Any change to the product alters what a seed does, so up to spareSeeds more run while a rare event is missing.
+const spareSeeds = 30
 
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(400) // A run allocates much and keeps little.
@@ -80,7 +84,12 @@ func TestSim(t *testing.T) {
 		for seed := range uint64(fixedSeeds) {
 			run(seed + 1)
 		}
-		requireCoverage(t, &total)
+		for seed := uint64(fixedSeeds + 1); seed <= fixedSeeds+spareSeeds && len(uncovered(&total)) > 0; seed++ {
+			run(seed)
+		}
+		for _, problem := range uncovered(&total) {
+			t.Error(problem)
+		}
 	}
 	t.Logf("%d seeds, %d steps, %d s of virtual time", seeds, total.Steps, total.VirtualMS/1000)
 	t.Logf("slowest recovery: every shard served after %d ms, all work finished after %d ms", total.LedMS, total.EndedMS)
@@ -112,12 +121,12 @@ func explore(t *testing.T, run func(seed uint64)) {
 	}
 }
 
-// requireCoverage fails unless every type of command was accepted, and every kind of fault and reaction occurred.
-func requireCoverage(t *testing.T, total *Report) {
+// uncovered describes the types of command that were never accepted, and the kinds of fault and reaction that never occurred.
+func uncovered(total *Report) (problems []string) {
 	fields := (&storagev1.Command{}).ProtoReflect().Descriptor().Fields()
 	for i := range fields.Len() {
 		if field := fields.Get(i); field.Message() != nil && total.commands[field.Number()] == 0 {
-			t.Errorf("no shard accepted the command %s: make a simulated client or leader issue it", field.Name())
+			problems = append(problems, fmt.Sprintf("no shard accepted the command %s: make a simulated client or leader issue it", field.Name()))
 		}
 	}
 	scripted := []Kind{CopyRejected, ChildrenDerived, SealMissed, FiredAhead, BacklogBypassed} // too rare for a few seeds; see split_test.go and deferral_test.go
@@ -126,9 +135,10 @@ func requireCoverage(t *testing.T, total *Report) {
 	scripted = append(scripted, workflowKinds...)                                              // see workflows_test.go
 	for k := range allKinds {
 		if total.Count(k) == 0 && !slices.Contains(scripted, k) {
-			t.Errorf("no seed had any %s", k)
+			problems = append(problems, fmt.Sprintf("no seed had any %s", k))
 		}
 	}
+	return problems
 }
 
 // add sums up.

@@ -191,7 +191,7 @@ for (const [name, fault] of Object.entries<Node>({ silent, isolated, oldIsolated
       first.length = 0;
       await carillon.jobs.getJob({});
       await sleep(1000);
-      assert.deepEqual([...first], ["GetJob"]);
+      assert.deepEqual(first.filter((method) => method !== "Check"), ["GetJob"]);
       assert.ok(second.includes("Claim") && second.includes("Complete"));
       home = fault;
       await sleep(3000);

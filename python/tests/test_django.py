@@ -278,7 +278,7 @@ def test_the_result_of_a_tagged_task_is_found(project, server, options):
 def test_a_queue_with_exact_key_limits_does_not_rename_a_task(project, server, app):
     app.client.call("QueueService/CreateQueue", {"queue": {"name": project.queue, "exactKeyLimits": True}})
     settings = backend(addresses=server.address, defaults={"fairness_key": "k"})
-    with override_settings(TASKS=settings), default_task_backend.app.client, pytest.raises(carillon.CarillonError, match="{k}"):
+    with override_settings(TASKS=settings), default_task_backend.app.client, pytest.raises(carillon.CarillonError, match=r"\{k}"):
         project.enqueue(tasks.echo, 1)
 
 

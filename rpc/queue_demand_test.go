@@ -123,3 +123,32 @@ func TestACappedDemandIsIncompleteAndNotZero(t *testing.T) {
 	must(s.CreatePauseRule(t.Context(), &carillonv1.CreatePauseRuleRequest{Rule: &carillonv1.PauseRule{Id: "r", Label: []string{"team"}}}))
 	s.expectDemand(0, 1, true)
 }
+
+func TestAnotherQueuesLeasesDoNotHideAQueuesDemand(t *testing.T) {
+	const maxLeases = 5 * maxReadyCounted
+	s := newScene(t, 16)
+	expect := func(queue string, demand uint32, incomplete bool) {
+		t.Helper()
+		got := must(s.GetQueueDemand(t.Context(), &carillonv1.GetQueueDemandRequest{Name: queue}))
+		if got.GetDemand() != demand || got.Incomplete != incomplete {
+			t.Errorf("queue %s: got %v, want %d, incomplete: %t", queue, got, demand, incomplete)
+		}
+	}
+	s.startInQueue("large", "{t}a", maxLeases)
+	s.startInQueue("small", "{t}b", 3)
+	expect("large", maxLeases, false)
+	s.startInQueue("large", "{t}c", 1)
+	expect("large", maxLeases, true)
+	expect("small", 3, false)
+	expect("idle", 0, false)
+}
+
+func TestDemandCountsDueTimersUpToItsLimit(t *testing.T) {
+	s := newScene(t, 16)
+	s.fillQueue("q", "{t}a", maxReadyCounted, time.Minute)
+	s.fillQueue("q", "{t}b", 1, 3*time.Minute)
+	for _, incomplete := range []bool{false, true} {
+		s.b.now += 2 * time.Minute.Milliseconds() // without firing the timers
+		s.expectDemand(0, maxReadyCounted, incomplete)
+	}
+}

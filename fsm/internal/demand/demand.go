@@ -18,7 +18,7 @@ const (
 	demandWindowMS = 1000
 	// lookupRows is the cost of a seek or a single read, in scanned rows. For a shard on another node, each is a round trip.
 	lookupRows = 8
-	// A count reads up to sharedBudgets times one queue's budget in leases, and as much in the ready rows of all queues.
+	// A count covers up to sharedBudgets times one queue's budget in leases, and as much in the ready rows of all queues.
 	sharedBudgets = 5
 	unlimited     = math.MaxInt32
 )
@@ -239,13 +239,18 @@ func (c *demandCounter) add(q *queueDemand, id *keys.Identity, fairnessKey strin
 	return isFull
 }
 
-func (c *demandCounter) countLeases(total uint64, limit int) {
-	left := min(total, uint64(limit))
-	if c.more = c.more || left < total; left == 0 {
+// countLeases counts up to limit of the shard's leases. Those of other queues do not use up the limit, or a busy queue could appear
+// idle and lose its workers. The workers' slots bound their number.
+func (c *demandCounter) countLeases(left uint64, limit int) {
+	if left == 0 {
 		return
 	}
 	rows.ScanKind(c.r, keys.KindLeased, func(key, value []byte) bool {
 		if q := c.queue(string(rows.QueueIn(key, value))); q != nil {
+			if limit--; limit < 0 {
+				c.more = true
+				return false
+			}
 			if q.Running++; q.limitsKeys() {
 				e := rows.DecodeExecution(key, value)
 				q.runningByKey[tenantKey{e.Tenant, e.Template.GetFairnessKey()}]++
@@ -306,6 +311,7 @@ func (c *demandCounter) countReady(q *queueDemand, budget int) {
 }
 
 // countTimers counts the jobs and retries that are due but have not fired, which is how a saturated shard keeps its backlog.
+// Other queues' timers may use up the budget. But only a queue with busy workers stays in the timers, and its leases are counted.
 func (c *demandCounter) countTimers(fromMS int64, budget int) {
 	c.budget = budget
 	c.r.Scan(keys.TimerStart(fromMS), keys.TimerStart(max(fromMS, c.nowMS+1)), func(key, value []byte) bool {

@@ -99,6 +99,26 @@ func TestATaggedJobsReceiptOutlastsItsDeadlineAndADrain(t *testing.T) {
 	}
 }
 
+func TestAnIdempotencyKeyWithAnotherFairnessKeyConflictsInAnExactQueue(t *testing.T) {
+	s := newScene(t, 4)
+	s.setQueue(&carillonv1.Queue{ExactKeyLimits: true})
+	first := must(s.CreateJob(t.Context(), createWithFairnessKey("a"))).Id
+	for _, isExact := range []bool{true, false} {
+		must(s.UpdateQueue(t.Context(), &carillonv1.UpdateQueueRequest{Name: "q", Queue: &carillonv1.QueuePatch{ExactKeyLimits: &isExact}}))
+		for _, fairnessKey := range []string{"other", ""} {
+			req := createWithFairnessKey("a")
+			req.Job.FairnessKey = fairnessKey
+			_, err := s.CreateJob(t.Context(), req)
+			if wantCode(t, err, connect.CodeAlreadyExists); !strings.Contains(err.Error(), "fairness_key") {
+				t.Errorf("the error does not name the difference: %v", err)
+			}
+		}
+		if again := must(s.CreateJob(t.Context(), createWithFairnessKey("a"))).Id; again != first {
+			t.Errorf("the tries got %s and %s", first, again)
+		}
+	}
+}
+
 func TestExactKeyLimitsWaitForTheUpgrade(t *testing.T) {
 	s := newScene(t, 1)
 	old := s.b.shard(1)

@@ -97,7 +97,7 @@ func (cr *Creator) createJob(c *storagev1.CreateJob) result.Item {
 	}
 	// A redirect precedes every refusal, because the other id may have a receipt.
 	exact := cr.Settings.ExactKeys(cr.Tx.Meta.Level)
-	if r := cmp.Or(exact.Redirect(c), cr.deadlineRefusal(c), exact.CreateRefusal(c)); r != nil {
+	if r := cmp.Or(cr.redirect(exact, c), cr.deadlineRefusal(c), exact.CreateRefusal(c)); r != nil {
 		return result.Item{Refusal: r}
 	}
 	if cr.Settings.TenantGone(c.Tenant) {

@@ -72,6 +72,8 @@ const (
 	MethodKeyHolder = 'h'
 	// Level 3. The receipt of a deleted job whose id was reused.
 	MethodCreate = 'c'
+	// Level 4. The fairness key of a create that was redirected to a tagged id.
+	MethodRedirect = 'f'
 )
 
 // Subkinds of permit rows.

@@ -47,6 +47,11 @@ func (x ExactKeys) Redirect(c *storagev1.CreateJob) *result.Refusal {
 	return &result.Refusal{Code: result.Aborted, Version: generation, Message: "the job may belong under its other id"}
 }
 
+// EverApplied reports whether one of t's queues has or had exact_key_limits.
+func (x ExactKeys) EverApplied(t *storagev1.Template) bool {
+	return x.level >= bound.ExactKeyLimitsLevel && x.generation(t) > 0
+}
+
 // generation grows whenever exact_key_limits changes in one of t's queues. It is odd if one of them has the setting, and 0 if none
 // ever had.
 func (x ExactKeys) generation(t *storagev1.Template) (g uint64) {

@@ -40,6 +40,8 @@ const (
 	ControlRecordKind_CONTROL_RECORD_KIND_EVENT_CONSUMER ControlRecordKind = 5
 	// The settings of automatic splits.
 	ControlRecordKind_CONTROL_RECORD_KIND_AUTO_SPLIT ControlRecordKind = 6
+	// A setting of the whole cluster, such as its regions. The record's name says which.
+	ControlRecordKind_CONTROL_RECORD_KIND_CLUSTER_SETTING ControlRecordKind = 7
 )
 
 // Enum value maps for ControlRecordKind.
@@ -52,15 +54,17 @@ var (
 		4: "CONTROL_RECORD_KIND_ACCESS",
 		5: "CONTROL_RECORD_KIND_EVENT_CONSUMER",
 		6: "CONTROL_RECORD_KIND_AUTO_SPLIT",
+		7: "CONTROL_RECORD_KIND_CLUSTER_SETTING",
 	}
 	ControlRecordKind_value = map[string]int32{
-		"CONTROL_RECORD_KIND_UNSPECIFIED":    0,
-		"CONTROL_RECORD_KIND_QUEUE":          1,
-		"CONTROL_RECORD_KIND_TENANT":         2,
-		"CONTROL_RECORD_KIND_PAUSE_RULE":     3,
-		"CONTROL_RECORD_KIND_ACCESS":         4,
-		"CONTROL_RECORD_KIND_EVENT_CONSUMER": 5,
-		"CONTROL_RECORD_KIND_AUTO_SPLIT":     6,
+		"CONTROL_RECORD_KIND_UNSPECIFIED":     0,
+		"CONTROL_RECORD_KIND_QUEUE":           1,
+		"CONTROL_RECORD_KIND_TENANT":          2,
+		"CONTROL_RECORD_KIND_PAUSE_RULE":      3,
+		"CONTROL_RECORD_KIND_ACCESS":          4,
+		"CONTROL_RECORD_KIND_EVENT_CONSUMER":  5,
+		"CONTROL_RECORD_KIND_AUTO_SPLIT":      6,
+		"CONTROL_RECORD_KIND_CLUSTER_SETTING": 7,
 	}
 )
 
@@ -721,7 +725,7 @@ const file_carillon_v1_backup_service_proto_rawDesc = "" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"E\n" +
 	"\x13RecordBackupRequest\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\"\x16\n" +
-	"\x14RecordBackupResponse*\x87\x02\n" +
+	"\x14RecordBackupResponse*\xb0\x02\n" +
 	"\x11ControlRecordKind\x12#\n" +
 	"\x1fCONTROL_RECORD_KIND_UNSPECIFIED\x10\x00\x12\x1d\n" +
 	"\x19CONTROL_RECORD_KIND_QUEUE\x10\x01\x12\x1e\n" +
@@ -729,7 +733,8 @@ const file_carillon_v1_backup_service_proto_rawDesc = "" +
 	"\x1eCONTROL_RECORD_KIND_PAUSE_RULE\x10\x03\x12\x1e\n" +
 	"\x1aCONTROL_RECORD_KIND_ACCESS\x10\x04\x12&\n" +
 	"\"CONTROL_RECORD_KIND_EVENT_CONSUMER\x10\x05\x12\"\n" +
-	"\x1eCONTROL_RECORD_KIND_AUTO_SPLIT\x10\x062\xea\x04\n" +
+	"\x1eCONTROL_RECORD_KIND_AUTO_SPLIT\x10\x06\x12'\n" +
+	"#CONTROL_RECORD_KIND_CLUSTER_SETTING\x10\a2\xea\x04\n" +
 	"\rBackupService\x12\x89\x01\n" +
 	"\x0fGetBackupLayout\x12#.carillon.v1.GetBackupLayoutRequest\x1a$.carillon.v1.GetBackupLayoutResponse\"+ڙ*\x0e\b\x06\x10\x06*\x06backupP\x01\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/backup/layout\x12\x8f\x01\n" +
 	"\vExportShard\x12\x1f.carillon.v1.ExportShardRequest\x1a .carillon.v1.ExportShardResponse\"=ڙ*\x17\b\x06\x10\x06*\rshard/{shard}0\x04P\x01\x82\xd3\xe4\x93\x02\x1c:\x01*\"\x17/v1/backup/shard/export\x12\xac\x01\n" +

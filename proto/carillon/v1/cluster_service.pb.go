@@ -425,7 +425,10 @@ type ArchiveStatus struct {
 	// The shards whose recent changes cannot be restored until their next base has been uploaded, in ascending order.
 	ShardsAwaitingBase []uint32 `protobuf:"varint,5,rep,packed,name=shards_awaiting_base,json=shardsAwaitingBase,proto3" json:"shards_awaiting_base,omitempty"`
 	// Why archiving fails, with the name of the node. Empty if it works.
-	Problem       string `protobuf:"bytes,6,opt,name=problem,proto3" json:"problem,omitempty"`
+	Problem string `protobuf:"bytes,6,opt,name=problem,proto3" json:"problem,omitempty"`
+	// After a change of the archive's key, what still needs an earlier key and when that key can be discarded, for people.
+	// Empty if the current key restores everything.
+	KeyChange     string `protobuf:"bytes,7,opt,name=key_change,json=keyChange,proto3" json:"key_change,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -498,6 +501,13 @@ func (x *ArchiveStatus) GetShardsAwaitingBase() []uint32 {
 func (x *ArchiveStatus) GetProblem() string {
 	if x != nil {
 		return x.Problem
+	}
+	return ""
+}
+
+func (x *ArchiveStatus) GetKeyChange() string {
+	if x != nil {
+		return x.KeyChange
 	}
 	return ""
 }
@@ -2791,14 +2801,16 @@ const file_carillon_v1_cluster_service_proto_rawDesc = "" +
 	"\n" +
 	"auto_split\x18\f \x01(\v2\x16.carillon.v1.AutoSplitR\tautoSplit\x124\n" +
 	"\aarchive\x18\r \x01(\v2\x1a.carillon.v1.ArchiveStatusR\aarchive\x12.\n" +
-	"\aregions\x18\x0e \x01(\v2\x14.carillon.v1.RegionsR\aregions\"\xfa\x01\n" +
+	"\aregions\x18\x0e \x01(\v2\x14.carillon.v1.RegionsR\aregions\"\x99\x02\n" +
 	"\rArchiveStatus\x12\x1a\n" +
 	"\blocation\x18\x01 \x01(\tR\blocation\x12\x18\n" +
 	"\ahistory\x18\x02 \x01(\tR\ahistory\x12A\n" +
 	"\x0erecovery_point\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\rrecoveryPoint\x12$\n" +
 	"\x0eheld_log_bytes\x18\x04 \x01(\x04R\fheldLogBytes\x120\n" +
 	"\x14shards_awaiting_base\x18\x05 \x03(\rR\x12shardsAwaitingBase\x12\x18\n" +
-	"\aproblem\x18\x06 \x01(\tR\aproblem\"\x8f\x01\n" +
+	"\aproblem\x18\x06 \x01(\tR\aproblem\x12\x1d\n" +
+	"\n" +
+	"key_change\x18\a \x01(\tR\tkeyChange\"\x8f\x01\n" +
 	"\bHotSpots\x12.\n" +
 	"\atenants\x18\x01 \x03(\v2\x14.carillon.v1.HotSpotR\atenants\x129\n" +
 	"\rfairness_keys\x18\x02 \x03(\v2\x14.carillon.v1.HotSpotR\ffairnessKeys\x12\x18\n" +

@@ -852,9 +852,12 @@ type Failover struct {
 	// What the failover is waiting for, if that needs attention.
 	Message string `protobuf:"bytes,10,opt,name=message,proto3" json:"message,omitempty"`
 	// Identifies the nodes that take part and the shards that are lost; see FailOverRequest.plan_id.
-	PlanId        string `protobuf:"bytes,11,opt,name=plan_id,json=planId,proto3" json:"plan_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	PlanId string `protobuf:"bytes,11,opt,name=plan_id,json=planId,proto3" json:"plan_id,omitempty"`
+	// In a dry run, the newest time that the continuous archive can restore. If it is after recovery_point, a restore
+	// loses less than the failover. Unset if the cluster has no archive, or it could not be read.
+	ArchiveRecoveryPoint *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=archive_recovery_point,json=archiveRecoveryPoint,proto3" json:"archive_recovery_point,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *Failover) Reset() {
@@ -962,6 +965,13 @@ func (x *Failover) GetPlanId() string {
 		return x.PlanId
 	}
 	return ""
+}
+
+func (x *Failover) GetArchiveRecoveryPoint() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ArchiveRecoveryPoint
+	}
+	return nil
 }
 
 // ShardLoss is what a failover may lose of one shard.
@@ -1093,7 +1103,7 @@ const file_carillon_v1_region_service_proto_rawDesc = "" +
 	"\x11PHASE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fPHASE_PREPARING\x10\x01\x12\x17\n" +
 	"\x13PHASE_MOVING_SHARDS\x10\x02\x12\x1e\n" +
-	"\x1aPHASE_MOVING_CONTROL_PLANE\x10\x03\"\x9c\x04\n" +
+	"\x1aPHASE_MOVING_CONTROL_PLANE\x10\x03\"\xee\x04\n" +
 	"\bFailover\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\tR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12\x14\n" +
@@ -1106,7 +1116,8 @@ const file_carillon_v1_region_service_proto_rawDesc = "" +
 	"\fcontrol_time\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\vcontrolTime\x12\x18\n" +
 	"\amessage\x18\n" +
 	" \x01(\tR\amessage\x12\x17\n" +
-	"\aplan_id\x18\v \x01(\tR\x06planId\"\x7f\n" +
+	"\aplan_id\x18\v \x01(\tR\x06planId\x12P\n" +
+	"\x16archive_recovery_point\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\x14archiveRecoveryPoint\"\x7f\n" +
 	"\x05Phase\x12\x15\n" +
 	"\x11PHASE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rPHASE_PLANNED\x10\x01\x12\x11\n" +
@@ -1179,20 +1190,21 @@ var file_carillon_v1_region_service_proto_depIdxs = []int32{
 	14, // 12: carillon.v1.Failover.shards:type_name -> carillon.v1.ShardLoss
 	16, // 13: carillon.v1.Failover.recovery_point:type_name -> google.protobuf.Timestamp
 	16, // 14: carillon.v1.Failover.control_time:type_name -> google.protobuf.Timestamp
-	16, // 15: carillon.v1.ShardLoss.recovery_point:type_name -> google.protobuf.Timestamp
-	2,  // 16: carillon.v1.RegionService.GetRegions:input_type -> carillon.v1.GetRegionsRequest
-	4,  // 17: carillon.v1.RegionService.SetRegions:input_type -> carillon.v1.SetRegionsRequest
-	6,  // 18: carillon.v1.RegionService.SwitchOver:input_type -> carillon.v1.SwitchOverRequest
-	8,  // 19: carillon.v1.RegionService.FailOver:input_type -> carillon.v1.FailOverRequest
-	3,  // 20: carillon.v1.RegionService.GetRegions:output_type -> carillon.v1.GetRegionsResponse
-	5,  // 21: carillon.v1.RegionService.SetRegions:output_type -> carillon.v1.SetRegionsResponse
-	7,  // 22: carillon.v1.RegionService.SwitchOver:output_type -> carillon.v1.SwitchOverResponse
-	9,  // 23: carillon.v1.RegionService.FailOver:output_type -> carillon.v1.FailOverResponse
-	20, // [20:24] is the sub-list for method output_type
-	16, // [16:20] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	16, // 15: carillon.v1.Failover.archive_recovery_point:type_name -> google.protobuf.Timestamp
+	16, // 16: carillon.v1.ShardLoss.recovery_point:type_name -> google.protobuf.Timestamp
+	2,  // 17: carillon.v1.RegionService.GetRegions:input_type -> carillon.v1.GetRegionsRequest
+	4,  // 18: carillon.v1.RegionService.SetRegions:input_type -> carillon.v1.SetRegionsRequest
+	6,  // 19: carillon.v1.RegionService.SwitchOver:input_type -> carillon.v1.SwitchOverRequest
+	8,  // 20: carillon.v1.RegionService.FailOver:input_type -> carillon.v1.FailOverRequest
+	3,  // 21: carillon.v1.RegionService.GetRegions:output_type -> carillon.v1.GetRegionsResponse
+	5,  // 22: carillon.v1.RegionService.SetRegions:output_type -> carillon.v1.SetRegionsResponse
+	7,  // 23: carillon.v1.RegionService.SwitchOver:output_type -> carillon.v1.SwitchOverResponse
+	9,  // 24: carillon.v1.RegionService.FailOver:output_type -> carillon.v1.FailOverResponse
+	21, // [21:25] is the sub-list for method output_type
+	17, // [17:21] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_region_service_proto_init() }

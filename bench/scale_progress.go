@@ -8,6 +8,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/atomicfile"
 )
 
 const (
@@ -94,13 +96,9 @@ func (p *scaleProgress) begin(dir string) error {
 
 // save replaces the progress file atomically.
 func (p *scaleProgress) save(dir string) error {
-	path := filepath.Join(dir, progressFile)
-	f, err := os.Create(path + ".new")
+	content, err := json.Marshal(p)
 	if err == nil {
-		err = errors.Join(json.NewEncoder(f).Encode(p), f.Sync(), f.Close())
-	}
-	if err == nil {
-		err = os.Rename(f.Name(), path)
+		err = atomicfile.Write(filepath.Join(dir, progressFile), append(content, '\n'), 0o666)
 	}
 	if err != nil {
 		return fmt.Errorf("save progress: %w", err)

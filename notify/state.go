@@ -12,6 +12,8 @@ import (
 	"path/filepath"
 	"sync"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/atomicfile"
 )
 
 // store keeps a Notifier's incidents. It is for one goroutine at a time.
@@ -66,19 +68,12 @@ func openState(dir, consumer string, state any) (stateFile, error) {
 
 // save replaces the file atomically and durably.
 func (f stateFile) save(state any) error {
-	dir := filepath.Dir(string(f))
-	temp, err := os.OpenFile(string(f)+".tmp", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	content, err := json.Marshal(state)
+	if err == nil {
+		err = atomicfile.Write(string(f), append(content, '\n'), 0o600)
+	}
 	if err != nil {
 		return fmt.Errorf("save state: %w", err)
-	}
-	if err := errors.Join(json.NewEncoder(temp).Encode(state), temp.Sync(), temp.Close()); err != nil {
-		return fmt.Errorf("save state: %w", err)
-	}
-	if err := os.Rename(temp.Name(), string(f)); err != nil {
-		return fmt.Errorf("save state: %w", err)
-	}
-	if d, err := os.Open(dir); err == nil {
-		_ = errors.Join(d.Sync(), d.Close()) // not every platform can sync a directory
 	}
 	return nil
 }

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"regexp"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/atomicfile"
 )
 
 // DefaultLifetime is how long a server or client certificate is valid unless its user chooses otherwise.
@@ -126,24 +128,11 @@ func (d Directory) save(base string, pair Pair, names []string) (Issued, error) 
 	issued := Issued{Names: names, Expires: parsed.Leaf.NotAfter}
 	issued.CAFile, _ = d.paths("ca")
 	issued.CertFile, issued.KeyFile = d.paths(base)
-	if err := replaceFile(issued.KeyFile, pair.Key, 0o600); err != nil {
-		return Issued{}, err
+	if err := atomicfile.Write(issued.KeyFile, pair.Key, 0o600); err != nil {
+		return Issued{}, fmt.Errorf("write %s: %w", issued.KeyFile, err)
 	}
-	return issued, replaceFile(issued.CertFile, pair.Cert, 0o644)
-}
-
-// replaceFile replaces path atomically, so that a running server never reads half of it.
-func replaceFile(path string, content []byte, mode os.FileMode) error {
-	f, err := os.CreateTemp(filepath.Dir(path), ".new-")
-	if err != nil {
-		return fmt.Errorf("write %s: %w", path, err)
+	if err := atomicfile.Write(issued.CertFile, pair.Cert, 0o644); err != nil {
+		return Issued{}, fmt.Errorf("write %s: %w", issued.CertFile, err)
 	}
-	_, err = f.Write(content)
-	if err = errors.Join(err, f.Chmod(mode), f.Sync(), f.Close()); err == nil {
-		err = os.Rename(f.Name(), path)
-	}
-	if err != nil {
-		return fmt.Errorf("write %s: %w", path, errors.Join(err, os.Remove(f.Name())))
-	}
-	return nil
+	return issued, os.Chmod(issued.CertFile, 0o644) // a certificate is public, whatever the umask
 }

@@ -2,14 +2,14 @@ package objstore
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"io"
 	"io/fs"
 	"os"
 	"path"
 	"path/filepath"
-	"runtime"
+
+	"github.com/carillon-scheduler/carillon/internal/atomicfile"
 )
 
 // Directory is a Location in the file system. Only the owner can read what it creates.
@@ -32,34 +32,48 @@ func (d Directory) isEmpty() (bool, error) {
 		return false, err
 	}
 	defer dir.Close()
-	names, err := dir.Readdirnames(2)
-	if errors.Is(err, io.EOF) {
-		return true, nil
+	for {
+		names, err := dir.Readdirnames(1)
+		if errors.Is(err, io.EOF) {
+			return true, nil
+		} else if err != nil || !IsIgnored(names[0]) {
+			return false, err
+		}
 	}
-	// The root of a new volume has lost+found.
-	return len(names) == 1 && names[0] == "lost+found", err
 }
+
+// IsIgnored reports whether a name does not count as content: it is that of an unfinished file, or the lost+found of a new volume.
+func IsIgnored(name string) bool { return name == "lost+found" || atomicfile.IsUniqueName(name) }
 
 // Create implements Location.
 func (d Directory) Create(ctx context.Context, name string, content []byte) error {
-	if err := createFile(ctx, d.path(name), writing(content)); err != nil {
-		return err
-	}
-	return doAlways(ctx, func() error { return syncDir(filepath.Dir(d.path(name))) })
+	return store(ctx, d.path(name), writing(content), (*atomicfile.File).CommitNew)
 }
 
 // Put implements Location.
 func (d Directory) Put(ctx context.Context, name string, write func(io.Writer) error) error {
-	temporary := d.path(name + "." + rand.Text()[:8] + TemporarySuffix)
-	if err := createFile(ctx, temporary, write); err != nil {
+	return store(ctx, d.path(name), write, (*atomicfile.File).Commit)
+}
+
+// store calls write in the caller's goroutine, which therefore never outlives what it reads from.
+func store(ctx context.Context, path string, write func(io.Writer) error, commit func(*atomicfile.File) error) error {
+	file, err := call(ctx, func() (*atomicfile.File, error) {
+		if err := atomicfile.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+			return nil, err
+		}
+		return atomicfile.Begin(path, atomicfile.UniqueName(path), 0o600)
+	})
+	if err != nil {
 		return err
 	}
-	return doAlways(ctx, func() error {
-		if err := os.Rename(temporary, d.path(name)); err != nil {
-			return errors.Join(err, os.Remove(temporary))
-		}
-		return syncDir(filepath.Dir(temporary))
-	})
+	if err = write(&fileWriter{transfer{ctx: ctx}, file}); err == nil {
+		err = do(ctx, file.Sync) // if this slow step is abandoned, the file must not appear later
+	}
+	if err != nil {
+		_ = doAlways(ctx, file.Discard) // the first error is the cause, and a leftover file is never read
+		return err
+	}
+	return doAlways(ctx, func() error { return commit(file) })
 }
 
 // Open implements Location.
@@ -122,52 +136,4 @@ func (d Directory) remove(name string) error {
 		folder = path.Dir(folder)
 	}
 	return nil
-}
-
-// createFile writes and syncs a file that must not exist yet, and removes it again if that fails. It calls write in the caller's
-// goroutine, which therefore never outlives what it reads from.
-func createFile(ctx context.Context, path string, write func(io.Writer) error) error {
-	file, err := call(ctx, func() (*os.File, error) {
-		if err := makeDurableDir(filepath.Dir(path)); err != nil {
-			return nil, err
-		}
-		return os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	})
-	if err != nil {
-		return err
-	}
-	if err = write(&fileWriter{transfer{ctx: ctx}, file}); err == nil {
-		err = do(ctx, func() error { return errors.Join(file.Sync(), file.Close()) })
-	}
-	if err != nil {
-		// The first error is the cause, and a leftover file is never read.
-		_ = doAlways(ctx, func() error { return errors.Join(file.Close(), os.Remove(path)) })
-	}
-	return err
-}
-
-// makeDurableDir creates a directory and its missing parents so that they survive a power failure.
-func makeDurableDir(path string) error {
-	parent := filepath.Dir(path)
-	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) || parent == path {
-		return err
-	}
-	if err := makeDurableDir(parent); err != nil {
-		return err
-	}
-	if err := os.Mkdir(path, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
-		return err
-	}
-	return syncDir(parent)
-}
-
-func syncDir(path string) error {
-	if runtime.GOOS == "windows" { // it cannot sync directories
-		return nil
-	}
-	dir, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
 }

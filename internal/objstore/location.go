@@ -12,10 +12,12 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/atomicfile"
 )
 
 // TemporarySuffix ends the name of a file that Put has not finished. A killed process leaves such files in a directory.
-const TemporarySuffix = ".tmp"
+const TemporarySuffix = atomicfile.Suffix
 
 const cleanupTimeout = 30 * time.Second
 
@@ -27,7 +29,7 @@ type Location interface {
 	// String returns the location as it was given.
 	String() string
 
-	// IsEmpty reports whether the location has no files or does not exist.
+	// IsEmpty reports whether the location has no finished files or does not exist.
 	IsEmpty(ctx context.Context) (bool, error)
 	// Create stores a file that must not exist yet. Of several concurrent calls, all but one fail with fs.ErrExist.
 	Create(ctx context.Context, name string, content []byte) error

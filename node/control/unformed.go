@@ -12,6 +12,8 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/fileutil"
 	"go.etcd.io/etcd/server/v3/storage/wal"
 	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
+
+	"github.com/carillon-scheduler/carillon/internal/atomicfile"
 )
 
 // discardUnformed removes the files of a first start that was interrupted before the cluster's membership was
@@ -53,7 +55,7 @@ func SetAside(dir string) error {
 	if err := os.RemoveAll(aside); err != nil {
 		return fmt.Errorf("set removed member aside: %w", err)
 	}
-	if err := os.Rename(filepath.Join(dir, "member"), aside); err != nil {
+	if err := atomicfile.Rename(filepath.Join(dir, "member"), aside); err != nil {
 		return fmt.Errorf("set removed member aside: %w", err)
 	}
 	return nil

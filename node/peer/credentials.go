@@ -7,13 +7,13 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
-	"errors"
 	"fmt"
 	"math/big"
-	"os"
 	"path/filepath"
 	"slices"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/atomicfile"
 )
 
 // ServerName is the DNS name in every node's certificate. A node's identity does not depend on its host name or address.
@@ -209,10 +209,9 @@ func (c *Credentials) clientConfig(protos ...string) *tls.Config {
 
 // WriteTLSFiles writes the CA certificates, the node's certificate and its key to CAFile, CertFile and KeyFile in dir,
 // readable only by their owner. Whoever can read them can act as a node; see OpenFiles. Each file is replaced atomically.
-// The files are not synced, because every start generates a new key.
 func (c *Credentials) WriteTLSFiles(dir string) error {
 	for name, content := range c.pemFiles() {
-		if err := replaceFile(filepath.Join(dir, name), content); err != nil {
+		if err := atomicfile.Write(filepath.Join(dir, name), content, 0o600); err != nil {
 			return fmt.Errorf("write node certificate: %w", err)
 		}
 	}
@@ -233,26 +232,4 @@ func (c *Credentials) pemFiles() map[string][]byte {
 		add(CAFile, "CERTIFICATE", root.Raw)
 	}
 	return files
-}
-
-// temporarySuffix marks a file that replaceFile has not finished.
-const temporarySuffix = ".tmp"
-
-// replaceFile atomically replaces path with a file that only its owner can read.
-func replaceFile(path string, content []byte) error {
-	const ownerOnly = 0o600
-	temporary := path + temporarySuffix
-	f, err := os.OpenFile(temporary, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, ownerOnly)
-	if err != nil {
-		return err
-	}
-	// A temporary file left by a crash keeps its old mode when it is reopened.
-	err = f.Chmod(ownerOnly)
-	if err == nil {
-		_, err = f.Write(content)
-	}
-	if err = errors.Join(err, f.Close()); err != nil {
-		return err
-	}
-	return os.Rename(temporary, path)
 }

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+
+	"github.com/carillon-scheduler/carillon/internal/atomicfile"
 )
 
 // Files are a node's credentials as PEM files, for etcd, which accepts them in no other form and reads them again for every
@@ -54,11 +56,11 @@ func RemoveTLSFiles(dir string) error {
 		_, err := os.Lstat(filepath.Join(dir, name))
 		return !errors.Is(err, os.ErrNotExist)
 	}
-	if !exists(KeyFile) && !exists(KeyFile+temporarySuffix) {
+	if !exists(KeyFile) && !exists(KeyFile+atomicfile.Suffix) {
 		return nil
 	}
 	for _, name := range []string{CAFile, CertFile, KeyFile} {
-		for _, suffix := range []string{"", temporarySuffix} {
+		for _, suffix := range []string{"", atomicfile.Suffix} {
 			if err := os.Remove(filepath.Join(dir, name+suffix)); err != nil && !errors.Is(err, os.ErrNotExist) {
 				return fmt.Errorf("remove the node certificate of an earlier release: %w", err)
 			}

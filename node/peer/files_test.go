@@ -32,7 +32,7 @@ func TestFilesAreReadableUntilClosed(t *testing.T) {
 
 func TestRemoveTLSFilesLeavesTheOperatorsFiles(t *testing.T) {
 	dir := t.TempDir()
-	err := errors.Join(testCredentials(t, "one", "s1").WriteTLSFiles(dir), os.WriteFile(filepath.Join(dir, KeyFile+temporarySuffix), nil, 0o600),
+	err := errors.Join(testCredentials(t, "one", "s1").WriteTLSFiles(dir), os.WriteFile(filepath.Join(dir, KeyFile+".tmp"), nil, 0o600),
 		os.WriteFile(filepath.Join(dir, "server.pem"), nil, 0o600), RemoveTLSFiles(dir))
 	if left, _ := os.ReadDir(dir); err != nil || len(left) != 1 || left[0].Name() != "server.pem" {
 		t.Errorf("left %v, error %v", left, err)

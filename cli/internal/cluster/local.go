@@ -23,6 +23,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
+	"github.com/carillon-scheduler/carillon/internal/atomicfile"
 )
 
 const (
@@ -116,17 +117,9 @@ func (l *local) run(ctx context.Context, nodes, port int, level string) error {
 
 // makeSecret writes 64 random hexadecimal digits to path unless the file already exists.
 func makeSecret(path string) error {
-	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if errors.Is(err, os.ErrExist) {
-		return nil
-	}
-	if err != nil {
-		return fmt.Errorf("create secret: %w", err)
-	}
 	var b [32]byte
 	_, _ = rand.Read(b[:]) // it never fails, and fills b
-	_, err = file.WriteString(hex.EncodeToString(b[:]) + "\n")
-	if err := errors.Join(err, file.Close()); err != nil {
+	if err := atomicfile.Create(path, []byte(hex.EncodeToString(b[:])+"\n"), 0o600); err != nil && !errors.Is(err, os.ErrExist) {
 		return fmt.Errorf("create secret: %w", err)
 	}
 	return nil

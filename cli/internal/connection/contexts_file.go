@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"maps"
 	"os"
@@ -16,6 +17,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/poll"
 	"github.com/carillon-scheduler/carillon/cli/internal/spelling"
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/atomicfile"
 	"github.com/carillon-scheduler/carillon/internal/usertext"
 )
 
@@ -101,21 +103,18 @@ func ChangeContexts(ctx context.Context, change func(*Contexts) error) error {
 	if err != nil {
 		return fmt.Errorf("save contexts: %w", err)
 	}
-	if err = errors.Join(writeChanged(lock, path, change), lock.Close()); err == nil {
-		err = os.Rename(lock.Name(), path)
+	if err := writeChanged(lock, path, change); err != nil {
+		return errors.Join(err, lock.Discard())
 	}
-	if err != nil {
-		return errors.Join(err, os.Remove(lock.Name()))
-	}
-	return nil
+	return lock.Commit()
 }
 
-func lockContexts(ctx context.Context, path string) (*os.File, error) {
+func lockContexts(ctx context.Context, path string) (*atomicfile.File, error) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return nil, err
 	}
 	for began := time.Now(); ; {
-		lock, err := os.OpenFile(path+".lock", os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+		lock, err := atomicfile.Begin(path, path+".lock", 0o600)
 		switch {
 		case !errors.Is(err, fs.ErrExist):
 			return lock, err
@@ -128,7 +127,7 @@ func lockContexts(ctx context.Context, path string) (*os.File, error) {
 }
 
 // writeChanged reads the contexts at path, changes them and writes them to out.
-func writeChanged(out *os.File, path string, change func(*Contexts) error) error {
+func writeChanged(out io.Writer, path string, change func(*Contexts) error) error {
 	f, err := readContexts(path)
 	if err != nil {
 		return err
@@ -149,7 +148,7 @@ func writeChanged(out *os.File, path string, change func(*Contexts) error) error
 	if _, err := out.Write(text); err != nil {
 		return fmt.Errorf("save contexts: %w", err)
 	}
-	return out.Sync()
+	return nil
 }
 
 // Find returns a context, or an error that wraps client.ErrNotFound.

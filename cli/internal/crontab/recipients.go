@@ -9,6 +9,8 @@ import (
 	"os"
 	"slices"
 	"sync"
+
+	"github.com/carillon-scheduler/carillon/internal/atomicfile"
 )
 
 // maxRemovedLines is the number of removed lines whose MAILTO is remembered.
@@ -86,12 +88,9 @@ func (r *recipients) update(t *table) {
 
 // save replaces the file atomically.
 func (r *recipients) save() error {
-	temp, err := os.OpenFile(r.path+".tmp", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	content, err := json.Marshal(r.lines)
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(json.NewEncoder(temp).Encode(r.lines), temp.Sync(), temp.Close()); err != nil {
-		return err
-	}
-	return os.Rename(temp.Name(), r.path)
+	return atomicfile.Write(r.path, append(content, '\n'), 0o600)
 }

@@ -10,20 +10,19 @@ import (
 	"os"
 	"os/user"
 	"path/filepath"
-	"runtime"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/atomicfile"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // Records that are not replicated yet are saved in the data directory, in files whose names start with savedPrefix. A file holds a
 // PutAudit message followed by its CRC-32.
 const (
-	savedPrefix     = "AUDIT-"
-	temporarySuffix = ".tmp"
+	savedPrefix = "AUDIT-"
 	// maxSavedBytes is more than a full queue needs.
 	maxSavedBytes = 64 << 20
 )
@@ -54,32 +53,14 @@ func save(dir string, records []*storagev1.AuditRecord) error {
 		return err
 	}
 	path := filepath.Join(dir, savedPrefix+rand.Text())
-	file, err := os.OpenFile(path+temporarySuffix, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = file.Write(binary.BigEndian.AppendUint32(content, crc32.ChecksumIEEE(content)))
-	if err = errors.Join(err, file.Sync(), file.Close()); err == nil {
-		err = os.Rename(file.Name(), path)
-	}
-	if err != nil {
-		return errors.Join(err, os.Remove(file.Name()))
-	}
-	if runtime.GOOS == "windows" { // it cannot sync directories
-		return nil
-	}
-	parent, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(parent.Sync(), parent.Close())
+	return atomicfile.Write(path, binary.BigEndian.AppendUint32(content, crc32.ChecksumIEEE(content)), 0o600)
 }
 
 // savedFiles returns the paths of the completed files in dir.
 func savedFiles(dir string) (paths []string, err error) {
 	entries, err := os.ReadDir(dir)
 	for _, e := range entries {
-		if name := e.Name(); e.Type().IsRegular() && strings.HasPrefix(name, savedPrefix) && !strings.HasSuffix(name, temporarySuffix) {
+		if name := e.Name(); e.Type().IsRegular() && strings.HasPrefix(name, savedPrefix) && !strings.HasSuffix(name, atomicfile.Suffix) {
 			paths = append(paths, filepath.Join(dir, name))
 		}
 	}

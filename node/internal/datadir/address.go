@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"os"
+
+	"github.com/carillon-scheduler/carillon/internal/atomicfile"
 )
 
 const addressFile = "address"
@@ -13,12 +15,7 @@ func (d *Dir) WriteAddress(address string) error {
 	if d.inMemory {
 		return nil
 	}
-	path := d.file(addressFile)
-	err := os.WriteFile(path+".tmp", []byte(address+"\n"), 0o644)
-	if err == nil {
-		err = os.Rename(path+".tmp", path)
-	}
-	if err != nil {
+	if err := atomicfile.Write(d.file(addressFile), []byte(address+"\n"), 0o644); err != nil {
 		return fmt.Errorf("write address file: %w", err)
 	}
 	return nil

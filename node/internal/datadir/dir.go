@@ -9,13 +9,13 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strconv"
 	"strings"
 	"sync"
 
 	"go.etcd.io/etcd/client/pkg/v3/fileutil"
 
+	"github.com/carillon-scheduler/carillon/internal/atomicfile"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/peer"
 )
@@ -172,7 +172,7 @@ func (d *Dir) createAndLock() error {
 		return err
 	}
 	// The directory's entry in its parent must survive a crash too.
-	if err := syncDir(filepath.Dir(filepath.Clean(d.path))); err != nil {
+	if err := atomicfile.SyncDir(filepath.Dir(filepath.Clean(d.path))); err != nil {
 		return err
 	}
 	return d.takeLock()
@@ -284,7 +284,7 @@ func (d *Dir) EndRescue() error {
 	if err := os.Remove(d.file(rescueFile)); err != nil {
 		return err
 	}
-	return syncDir(d.path)
+	return atomicfile.SyncDir(d.path)
 }
 
 // RescueBegun reports whether a rescue has been started and not finished.
@@ -398,31 +398,8 @@ func (d *Dir) writeFile(name string, content []byte) error {
 	if d.inMemory {
 		return nil
 	}
-	temporary := d.file(name + ".tmp")
-	file, err := os.OpenFile(temporary, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = file.Write(content)
-	if err == nil {
-		err = file.Sync()
-	}
-	if err := errors.Join(err, file.Close()); err != nil {
+	if err := atomicfile.Write(d.file(name), content, 0o600); err != nil {
 		return fmt.Errorf("write %s: %w", name, err)
 	}
-	if err := os.Rename(temporary, d.file(name)); err != nil {
-		return err
-	}
-	return syncDir(d.path)
-}
-
-func syncDir(path string) error {
-	if runtime.GOOS == "windows" { // it cannot sync directories
-		return nil
-	}
-	dir, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return nil
 }

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+
+	"github.com/carillon-scheduler/carillon/internal/atomicfile"
 )
 
 // A node's part in a failover is recorded in failoverFile. Renaming that to lastFailoverFile ends it, and atomically makes it the
@@ -36,10 +38,7 @@ func (d *Dir) SaveFailover(record []byte) error { return d.writeFile(failoverFil
 
 // EndFailover durably makes the unfinished failover the last finished one.
 func (d *Dir) EndFailover() error {
-	if err := os.Rename(d.file(failoverFile), d.file(lastFailoverFile)); err != nil {
-		return err
-	}
-	return syncDir(d.path)
+	return atomicfile.Rename(d.file(failoverFile), d.file(lastFailoverFile))
 }
 
 // AdoptFailover durably records the last failover of the cluster that a new store is about to join.
@@ -50,5 +49,5 @@ func (d *Dir) DiscardControlPlane() error {
 	if err := os.RemoveAll(d.EtcdDir()); err != nil {
 		return err
 	}
-	return syncDir(d.path)
+	return atomicfile.SyncDir(d.path)
 }

@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/carillon-scheduler/carillon/internal/atomicfile"
 )
 
 // The RESTORE file is the first thing that a restore writes and the last that it removes. It also stays after a failed restore has
@@ -88,7 +90,7 @@ func (d *Dir) restoredFiles() (names []string, err error) {
 	}
 	begun := isFile(d.file(restoreFile))
 	for _, entry := range entries {
-		switch name := strings.TrimSuffix(entry.Name(), ".tmp"); {
+		switch name := strings.TrimSuffix(entry.Name(), atomicfile.Suffix); {
 		case name == lockFile, name == restoreFile, name == "lost+found":
 		case begun && isWrittenByRestore(name):
 			names = append(names, entry.Name())
@@ -134,7 +136,7 @@ func (d *Dir) EndRestore() error {
 	if err := os.Remove(d.file(restoreFile)); err != nil {
 		return err
 	}
-	return syncDir(d.path)
+	return atomicfile.SyncDir(d.path)
 }
 
 func (d *Dir) refuseUnfinishedRestore() error {

@@ -32,6 +32,9 @@ const (
 // ErrNoArchive is the error for a location without a continuous archive.
 var ErrNoArchive = errors.New("there is no continuous archive")
 
+// errUnfinishedMarker follows a crash of an earlier release, or one on a file system without hard links.
+var errUnfinishedMarker = fmt.Errorf("%w: the creation of %s was interrupted", ErrNoArchive, continuousMarker)
+
 var historyID = regexp.MustCompile(`^\d{8}T\d{6}Z-[a-z2-7]{4}$`)
 
 // Continuous is an archive that the nodes of a cluster add to while they run.
@@ -51,6 +54,10 @@ func OpenContinuous(ctx context.Context, location objstore.Location, keys Keys) 
 	err := readDocument(ctx, location, continuousMarker, &marker)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
 		err = fmt.Errorf("%w: %s is missing", ErrNoArchive, continuousMarker)
+	} else if errors.Is(err, ErrDamaged) {
+		if ok, _ := isUnfinished(ctx, location, "", continuousMarker); ok { // in doubt, it is damage
+			err = errUnfinishedMarker
+		}
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", location, err)
@@ -69,14 +76,21 @@ func HistoryAt(ctx context.Context, location objstore.Location) string {
 
 // InitContinuous opens an archive, and first creates it if the location is empty.
 func InitContinuous(ctx context.Context, location objstore.Location, keys Keys) (*Continuous, error) {
+	marker := encodeDocument(continuousDocument{strings.ToLower(rand.Text())})
 	empty, err := location.IsEmpty(ctx)
 	if empty {
-		err = location.Create(ctx, continuousMarker, encodeDocument(continuousDocument{strings.ToLower(rand.Text())}))
+		err = location.Create(ctx, continuousMarker, marker)
 	}
 	if err != nil && !errors.Is(err, fs.ErrExist) {
 		return nil, fmt.Errorf("%s: %w", location, err)
 	}
 	archive, err := OpenContinuous(ctx, location, keys)
+	if errors.Is(err, errUnfinishedMarker) {
+		if err := objstore.WriteFile(ctx, location, continuousMarker, marker); err != nil {
+			return nil, fmt.Errorf("%s: %w", location, err)
+		}
+		return OpenContinuous(ctx, location, keys)
+	}
 	if errors.Is(err, ErrNoArchive) {
 		return nil, fmt.Errorf("%s: %w, and it is not a continuous archive; choose a new directory or prefix", location, ErrNotEmpty)
 	}
@@ -112,7 +126,11 @@ type History struct {
 func (c *Continuous) BeginHistory(ctx context.Context, info HistoryInfo) (*History, error) {
 	info.ID = time.UnixMilli(info.StartMS).UTC().Format("20060102T150405Z") + "-" + randomSuffix()
 	h := &History{info, c}
-	return h, h.writeDocument(ctx, historyMarker, historyDocument{h.originOf(historyMarker), info})
+	if err := h.writeDocument(ctx, historyMarker, historyDocument{h.originOf(historyMarker), info}); err != nil {
+		_ = c.location.Remove(ctx, h.path(historyMarker)) // this removes the folder, which readers ignore if it stays
+		return nil, err
+	}
+	return h, nil
 }
 
 // History opens a history. The error matches fs.ErrNotExist if there is none with that id.
@@ -145,7 +163,7 @@ func (c *Continuous) Histories(ctx context.Context) (histories []*History, probl
 		return nil, nil, err
 	}
 	for _, object := range objects {
-		if object.Name == continuousMarker || object.Name == "lost+found" {
+		if object.Name == continuousMarker || objstore.IsIgnored(object.Name) {
 			continue
 		}
 		if !object.IsFolder || !historyID.MatchString(object.Name) {
@@ -155,7 +173,11 @@ func (c *Continuous) Histories(ctx context.Context) (histories []*History, probl
 		name := path.Join(object.Name, historyMarker)
 		h, err := c.History(ctx, object.Name)
 		if problem, ok := problemOf(name, err); ok {
-			problems = append(problems, problem)
+			if isLeftover, err := (&History{HistoryInfo{ID: object.Name}, c}).isLeftover(ctx); err != nil {
+				return nil, nil, err
+			} else if !isLeftover {
+				problems = append(problems, problem)
+			}
 		} else if err != nil {
 			return nil, nil, err
 		} else {

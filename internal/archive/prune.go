@@ -19,6 +19,9 @@ const (
 	maxPauseMS = 30 * 60_000
 )
 
+// neverMS is the horizon of a history that is being deleted.
+var neverMS = time.Date(9999, time.January, 1, 0, 0, 0, 0, time.UTC).UnixMilli()
+
 // horizon says what has been pruned. It is stored before any file is removed, and catalogs ignore what it excludes, so a crash while
 // pruning leaves no listed time that cannot be restored.
 type horizon struct {
@@ -260,8 +263,7 @@ func (h *History) lastWriteMS(ctx context.Context) (int64, error) {
 
 // remove deletes a whole history. A horizon in the far future first excludes all of it, and the two markers go last.
 func (h *History) remove(ctx context.Context) error {
-	never := time.Date(9999, time.January, 1, 0, 0, 0, 0, time.UTC).UnixMilli()
-	if err := h.writeDocument(ctx, horizonName, horizon{origin: h.originOf(horizonName), FromMS: never, LogFromMS: never}); err != nil {
+	if err := h.writeDocument(ctx, horizonName, horizon{origin: h.originOf(horizonName), FromMS: neverMS, LogFromMS: neverMS}); err != nil {
 		return err
 	}
 	for _, folder := range []string{basesFolder, summariesFolder, logFolder} {

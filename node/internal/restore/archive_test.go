@@ -266,6 +266,9 @@ func TestTheHistoryIsChosenUnlessThatIsAmbiguous(t *testing.T) {
 	wantError(t, err, "the archive ends at")
 	wantError(t, err, "the archive begins at")
 
+	must(t, os.Mkdir(filepath.Join(first.dir, "20000101T000000Z-full"), 0o700)) // the disk was full when this history began
+	wantHistory(latest, "", second)
+
 	empty, err := first.archive.BeginHistory(t.Context(), archive.HistoryInfo{StartMS: second.nowMS + 10_000})
 	must(t, err)
 	wantHistory(latest, "", second)

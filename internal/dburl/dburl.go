@@ -26,14 +26,19 @@ const (
 
 // Open returns the database at a URL, and its kind. It does not connect yet.
 func Open(text string) (db *sql.DB, kind string, err error) {
+	return OpenRenewable(text, func() (string, error) { return text, nil })
+}
+
+// OpenRenewable is Open for a URL whose user and password may change. After a failed connection it calls reread, perhaps concurrently.
+func OpenRenewable(text string, reread func() (string, error)) (db *sql.DB, kind string, err error) {
 	scheme, rest, _ := strings.Cut(text, ":")
 	scheme, _, _ = strings.Cut(strings.ToLower(scheme), "+") // SQLAlchemy appends the driver
 	switch scheme {
 	case "postgres", "postgresql", "postgis", "pgsql", "psql":
-		db, err = openPostgreSQL(rest)
+		db, err = openRenewing(rest, reread, postgresConnector)
 		return db, PostgreSQL, err
 	case "mysql", "mysql2", "mysqlgis", "mysql-connector":
-		db, err = openMySQL(rest)
+		db, err = openRenewing(rest, reread, mysqlConnector)
 		return db, MySQL, err
 	case "sqlite", "sqlite3", "spatialite", "file":
 		db, err = openSQLite(rest)

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"crypto/tls"
 	"crypto/x509"
-	"database/sql"
+	"database/sql/driver"
 	"errors"
 	"fmt"
 	"maps"
@@ -23,7 +23,7 @@ var ignoredForMySQL = strings.Fields(`allowpublickeyretrieval auth_plugin binary
 	datestrings decimalnumbers enablekeepalive encoding init_command local_infile multiplestatements program_name read_timeout
 	servertimezone supportbignumbers timezone use_pure use_unicode useunicode waitforconnections write_timeout`)
 
-func openMySQL(rest string) (*sql.DB, error) {
+func mysqlConnector(rest string) (driver.Connector, error) {
 	u, host, err := parse(rest)
 	if err != nil {
 		return nil, err
@@ -57,7 +57,7 @@ func openMySQL(rest string) (*sql.DB, error) {
 	if err != nil {
 		return nil, invalid(err)
 	}
-	return sql.OpenDB(connector), nil
+	return connector, nil
 }
 
 func applyMySQLTransport(config *mysql.Config) (err error) {

@@ -3,7 +3,6 @@ package dburl
 import (
 	"cmp"
 	"context"
-	"database/sql"
 	"database/sql/driver"
 	"errors"
 	"net"
@@ -16,14 +15,14 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 )
 
-func openPostgreSQL(rest string) (*sql.DB, error) {
+func postgresConnector(rest string) (driver.Connector, error) {
 	config, err := postgresConfig(rest)
 	if err != nil {
 		return nil, err
 	}
 	writable := *config
 	config.ValidateConnect, writable.ValidateConnect = nil, requireWritable
-	return sql.OpenDB(preferWritable{stdlib.GetConnector(writable), stdlib.GetConnector(*config)}), nil
+	return preferWritable{stdlib.GetConnector(writable), stdlib.GetConnector(*config)}, nil
 }
 
 func postgresConfig(rest string) (*pgx.ConnConfig, error) {

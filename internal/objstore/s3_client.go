@@ -34,11 +34,12 @@ type S3Options struct {
 	// UseRole takes credentials from the role of the instance, container or pod. Without it, a metadata service is contacted only
 	// if the profile names one.
 	UseRole bool
-	// Warn, if set, is called when a request has failed and will be repeated.
+	// Warn, if set, is called when a request has failed and will be repeated, or when renewed credentials are unusable.
 	Warn func(format string, args ...any)
 }
 
 func newS3Client(options S3Options) (minio.Core, error) {
+	digest := digestAWSFiles()
 	settings, err := loadAWSSettings(options)
 	if err != nil {
 		return minio.Core{}, err
@@ -52,7 +53,7 @@ func newS3Client(options S3Options) (minio.Core, error) {
 	if err != nil {
 		return minio.Core{}, err
 	}
-	provider, err := settings.credentials(options.UseRole)
+	provider, err := settings.credentials(options, digest)
 	if err != nil {
 		return minio.Core{}, err
 	}

@@ -99,18 +99,27 @@ func (s awsSettings) endpoint() string {
 }
 
 // credentials returns the first source in the order of the AWS CLI, but does not fall back to a metadata service.
-func (s awsSettings) credentials(useRole bool) (credentials.Provider, error) {
-	if useRole {
+// digest is that of the files before s was loaded.
+func (s awsSettings) credentials(options S3Options, digest string) (credentials.Provider, error) {
+	if options.UseRole {
 		return s.role(), nil
 	}
-	if chain, ok := s.config.Credentials.(aws.CredentialProviderSource); ok {
-		// The first source is a profile if that names a metadata service as its credential_source.
-		if first := cmp.Or(chain.ProviderSources()...); first != aws.CredentialSourceIMDS && first != aws.CredentialSourceHTTP {
-			return cachedCredentials{s.config.Credentials}, nil
-		}
+	if s.hasCredentials() {
+		return cachedCredentials{&renewingCredentials{options: options, digest: digest, current: s.config.Credentials}}, nil
 	}
 	return nil, errors.New("no S3 credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, configure a profile in ~/.aws, " +
 		"or give --s3-use-role for the role of this instance or container")
+}
+
+// hasCredentials reports whether the SDK has found a source other than its fallback to a metadata service.
+func (s awsSettings) hasCredentials() bool {
+	chain, ok := s.config.Credentials.(aws.CredentialProviderSource)
+	if !ok {
+		return false
+	}
+	// The first source is a profile if that names a metadata service as its credential_source.
+	first := cmp.Or(chain.ProviderSources()...)
+	return first != aws.CredentialSourceIMDS && first != aws.CredentialSourceHTTP
 }
 
 // role returns the role of the pod, container or instance even if there is an access key, which the SDK's chain would prefer.

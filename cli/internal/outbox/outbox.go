@@ -85,9 +85,22 @@ func openDatabase(c *cli.Context) (*sql.DB, *sqljobs.Jobs, error) {
 	if err != nil {
 		return nil, nil, exit.Usagef(c, "%s", err)
 	}
-	db, kind, err := dburl.Open(url)
+	file := c.String(urlFileFlag.Name)
+	db, kind, err := dburl.OpenRenewable(url, func() (string, error) { return rereadURL(file, url) })
 	if err != nil {
 		return nil, nil, exit.Usagef(c, "%s", err)
 	}
 	return db, sqljobs.New(sqljobs.Dialect(kind)), nil
+}
+
+// rereadURL returns the URL that a file has now, or first if that came from a pipe or a variable.
+func rereadURL(file, first string) (string, error) {
+	if !connection.IsRegularFile(file) {
+		return first, nil
+	}
+	content, err := usertext.ReadFile(file, maxURLBytes)
+	if err != nil {
+		return "", err
+	}
+	return extractURL(string(content))
 }

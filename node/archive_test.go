@@ -293,6 +293,26 @@ func TestBasesAreRenewedAndPrunedByTheNodesClock(t *testing.T) {
 	dir.wantUnbroken(n.awaitRecoveryPoint())
 }
 
+func TestPruningThatKeepsFailingRaisesAnAlarm(t *testing.T) {
+	configs, dir := archiveConfigs(t, 1, 1)
+	configs[0].Archive.Retention, configs[0].VirtualClock = time.Hour, time.Date(2026, time.March, 8, 0, 0, 0, 0, time.UTC)
+	n := startSplitNodes(t, configs...)[0]
+	n.awaitRecoveryPoint()
+	awaitAlarm := func(want bool) {
+		n.awaitArchive(fmt.Sprint("the alarm to be ", want), func(*backend.ArchiveStatus) bool {
+			n.advance(time.Hour)
+			n.awaitRecoveryPoint()
+			return slices.ContainsFunc(n.alarms.List(), func(a backend.Alarm) bool { return a.Name == "archive-pruning" }) == want
+		})
+	}
+	obstacle := filepath.Join(dir.path, dir.histories()[0].ID, "bases", "20000101T000000.000Z-obstacle.zst")
+	noError(t, os.MkdirAll(filepath.Join(obstacle, "content"), 0o700))
+	awaitAlarm(true)
+	n.awaitProblem("obstacle")
+	noError(t, os.RemoveAll(obstacle))
+	awaitAlarm(false)
+}
+
 func TestAParentRetiresOnlyAfterItsSealIsArchived(t *testing.T) {
 	configs, dir := archiveConfigs(t, 1, 1)
 	n := startSplitNodes(t, configs...)[0]

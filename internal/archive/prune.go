@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"path"
@@ -17,6 +18,8 @@ const (
 	summaryDelayMS = 5 * 60_000
 	// maxPauseMS is the longest time between two segments that counts towards the retention.
 	maxPauseMS = 30 * 60_000
+	// maxFailedSummaries is the number of failed writes after which a call of Prune tries no further summaries.
+	maxFailedSummaries = 3
 )
 
 // neverMS is the horizon of a history that is being deleted.
@@ -70,30 +73,41 @@ type Policy struct {
 // restorable time. Once this history can be restored, it also removes the histories that it has succeeded, after their retention.
 // Only one process should call it at a time, and the catalog is out of date afterwards.
 func (c *Catalog) Prune(ctx context.Context, p Policy) error {
-	h, nowMS, retentionMS := c.History, p.NowMS, p.Retention.Milliseconds()
-	if len(c.times) > 0 {
-		cutoffMS := nowMS - retentionMS
-		if !p.IsVirtual {
-			cutoffMS = c.cutoff(nowMS, retentionMS)
-		}
-		if err := c.prune(ctx, cutoffMS, retentionMS); err != nil {
-			return err
-		}
-		if !p.IsVirtual {
-			if err := h.removeOlderHistories(ctx, cutoffMS, retentionMS); err != nil {
-				return err
-			}
-		}
+	err := c.applyRetention(ctx, p)
+	// Without summaries, each catalog of an archive that cannot be pruned would read more segments than the last.
+	return cmp.Or(err, c.summarize(ctx, p.NowMS))
+}
+
+func (c *Catalog) applyRetention(ctx context.Context, p Policy) error {
+	if len(c.times) == 0 {
+		return nil
 	}
-	for _, hr := range c.hours {
+	retentionMS := p.Retention.Milliseconds()
+	if p.IsVirtual {
+		return c.prune(ctx, p.NowMS-retentionMS, retentionMS)
+	}
+	cutoffMS := c.cutoff(p.NowMS, retentionMS)
+	if err := c.prune(ctx, cutoffMS, retentionMS); err != nil {
+		return err
+	}
+	return c.History.removeOlderHistories(ctx, cutoffMS, retentionMS)
+}
+
+// summarize begins with the newest hour, so that outdated summaries which cannot be replaced do not keep new ones from being stored.
+func (c *Catalog) summarize(ctx context.Context, nowMS int64) error {
+	var errs []error
+	for _, hr := range slices.Backward(c.hours) {
 		// An hour with a problem is read again by each catalog, which thereby reports it.
-		if !hr.hasSummaryFile && len(hr.problems) == 0 && hr.startMS >= c.horizon.LogFromMS && hr.startMS+hourMS+summaryDelayMS <= nowMS {
-			if err := h.writeDocument(ctx, summaryName(hr.name), hr.summary); err != nil {
-				return err
+		if hr.hasSummaryFile || len(hr.problems) > 0 || hr.startMS < c.horizon.LogFromMS || hr.startMS+hourMS+summaryDelayMS > nowMS {
+			continue
+		}
+		if err := c.History.writeDocument(ctx, summaryName(hr.name), hr.summary); err != nil {
+			if errs = append(errs, err); len(errs) == maxFailedSummaries {
+				break
 			}
 		}
 	}
-	return nil
+	return cmp.Or(errs...)
 }
 
 // cutoff returns the beginning of the retention. Long pauses between segments do not count, so that neither a clock that has jumped
@@ -125,19 +139,21 @@ func (c *Catalog) prune(ctx context.Context, cutoffMS, retentionMS int64) error 
 			fromMS = min(i.ToMS, cutoffMS)
 		}
 	}
-	if fromMS > c.horizon.FromMS {
+	z := c.horizon
+	if fromMS > z.FromMS {
 		plan, err := c.Plan(fromMS)
 		if err != nil {
 			return err
 		}
-		c.horizon = c.horizonFor(plan)
+		z = c.horizonFor(plan)
 	}
-	if c.horizon.RetentionMS != retentionMS { // a new horizon has none
-		c.horizon.origin, c.horizon.RetentionMS = c.History.originOf(horizonName), retentionMS
-		if err := c.History.writeDocument(ctx, horizonName, c.horizon); err != nil {
+	if z.RetentionMS != retentionMS { // a new horizon has none
+		z.origin, z.RetentionMS = c.History.originOf(horizonName), retentionMS
+		if err := c.History.writeDocument(ctx, horizonName, z); err != nil {
 			return err
 		}
 	}
+	c.horizon = z
 	return c.removePruned(ctx)
 }
 

@@ -1,8 +1,14 @@
 package archive
 
 import (
+	"context"
+	"io"
+	"io/fs"
+	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/objstore"
 )
 
 func TestOnlyAHistoryThatHasEndedIsRemovedAfterItsOwnRetention(t *testing.T) {
@@ -55,6 +61,45 @@ func TestABaseThatTakesLongerThanTheRetentionIsKept(t *testing.T) {
 		must(t, m.prune(time.Hour))
 		if bases := m.catalog().Bases; bases[len(bases)-1].Name != slow.Name {
 			t.Errorf("the base of shard %d is not among %v", id, bases)
+		}
+	}
+}
+
+// lockedLocation neither replaces nor removes files. It counts the reads of segments.
+type lockedLocation struct {
+	objstore.Location
+	reads atomic.Int32
+}
+
+func (l *lockedLocation) Put(ctx context.Context, name string, write func(io.Writer) error) error {
+	if exists(ctx, l.Location, name) {
+		return fs.ErrPermission
+	}
+	return l.Location.Put(ctx, name, write)
+}
+
+func (l *lockedLocation) Remove(context.Context, string) error { return fs.ErrPermission }
+
+func (l *lockedLocation) OpenRange(ctx context.Context, name string, offset, length int64) (io.ReadCloser, error) {
+	l.reads.Add(1)
+	return l.Location.OpenRange(ctx, name, offset, length)
+}
+
+func TestALockedArchiveIsNotReadAgainAndAgain(t *testing.T) {
+	m := newModelCluster(t, Keys{})
+	locked := &lockedLocation{Location: m.dir}
+	m.history.archive.location = locked
+	m.run(1)
+	must(t, m.prune(time.Hour))
+	for range 3 {
+		m.run(9)
+		m.takeBases(1, 2)
+		m.run(4)
+		wantError(t, m.prune(time.Hour), fs.ErrPermission, horizonName)
+		locked.reads.Store(0)
+		m.wantTimes(Interval{m.rounds[0], m.nowMS})
+		if n := locked.reads.Load(); n > 4 {
+			t.Errorf("%d of %d segments were read again, want only those of the last 65 minutes", n, len(m.segments))
 		}
 	}
 }

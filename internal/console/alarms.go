@@ -66,6 +66,8 @@ var alarmGuides = map[string]alarmGuide{
 		"The shard serves as before. Fix the cause and run `carillon cluster split SHARD` again, or add `--cancel` to dismiss the alarm."},
 	"split-blocked": {"An automatic split cannot start",
 		"The shard keeps serving. Remove the obstacle that the message names, or keep the shards as they are with `carillon cluster auto-split off`."},
+	"archive-pruning": {"Old backup files cannot be deleted",
+		"Jobs are not affected, but the archive keeps growing. Allow the nodes to replace and delete its files."},
 	archiveAlarm: {"The continuous backup is behind",
 		"Jobs are not affected, but changes after the recovery point have no backup. Fix the cause that the message names; the nodes then catch up."},
 	standbyAlarm: {"The standby region is behind",

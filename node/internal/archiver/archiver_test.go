@@ -177,3 +177,22 @@ func TestAnOutageIsLoggedOnce(t *testing.T) {
 		t.Errorf("%d failures were counted, and the log is:\n%s", f.count.Load(), &log)
 	}
 }
+
+func TestFailedPruningIsRetriedLessAndLessOften(t *testing.T) {
+	var s pruneSchedule
+	var attempts, alarms []int64
+	for minute := range int64(250) {
+		if now := time.Unix(minute*60, 0); s.isDue(now.UnixMilli(), now) {
+			var err error
+			if attempts = append(attempts, minute); minute < 180 {
+				err = errors.New("locked")
+			}
+			if s.record(err, now.UnixMilli(), now) {
+				alarms = append(alarms, minute)
+			}
+		}
+	}
+	if want := []int64{0, 1, 3, 7, 15, 31, 63, 123, 183, 243}; !slices.Equal(attempts, want) || !slices.Equal(alarms, want[1:8]) {
+		t.Errorf("there were attempts in the minutes %v, and alarms in %v", attempts, alarms)
+	}
+}

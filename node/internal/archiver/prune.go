@@ -12,7 +12,8 @@ import (
 )
 
 const (
-	// pruneEvery is measured by the node's clock, and pruneRetry in real time.
+	pruningAlarm = "archive-pruning"
+	// pruneEvery is measured by the node's clock. pruneRetry is in real time, and doubles after each failure.
 	pruneEvery = time.Hour
 	pruneRetry = time.Minute
 )
@@ -22,9 +23,30 @@ var errLostRecoveryPoint = errors.New("the recovery point could not be restored,
 // pruner looks for lost files and applies the retention while this node is the controller.
 type pruner struct {
 	*shared
-	// dueMS is the time of the first round after which the history is pruned again, and retryAt follows a failure.
-	dueMS   int64
+	schedule pruneSchedule
+}
+
+// pruneSchedule bounds how often the archive is listed. The zero value is due at once.
+type pruneSchedule struct {
+	dueMS int64
+	// backOff is 0 unless the last attempt has failed.
+	backOff time.Duration
 	retryAt time.Time
+}
+
+func (s *pruneSchedule) isDue(nowMS int64, now time.Time) bool {
+	return nowMS >= s.dueMS || s.backOff > 0 && !now.Before(s.retryAt)
+}
+
+// record notes the outcome of an attempt, and reports whether both it and the one before have failed.
+func (s *pruneSchedule) record(err error, nowMS int64, now time.Time) (keepsFailing bool) {
+	previous := s.backOff
+	*s = pruneSchedule{dueMS: nowMS + pruneEvery.Milliseconds()}
+	if err != nil {
+		s.backOff = min(max(2*previous, pruneRetry), pruneEvery)
+		s.retryAt = now.Add(s.backOff)
+	}
+	return err != nil && previous > 0
 }
 
 // run goes by the time of the last successful round, whose clock was trusted. It begins once there is a recovery point.
@@ -35,16 +57,17 @@ func (p *pruner) run(ctx context.Context) {
 		case !p.IsController():
 			p.failures.set(checking, nil)
 			p.failures.set(pruning, nil)
-		case h == nil || nowMS == 0 || nowMS < p.dueMS || time.Now().Before(p.retryAt):
+			p.Alarms.Set(pruningAlarm, false, "")
+			p.schedule = pruneSchedule{}
+		case h == nil || nowMS == 0 || !p.schedule.isDue(nowMS, time.Now()):
 		case p.ledger.recoveryPoint(p.Local.Map.Shards()) != 0:
 			err := p.prune(ctx, h, nowMS)
 			if errors.Is(err, fs.ErrNotExist) && h.CheckPresent(ctx) != nil {
 				continue // the rounds report an unmounted volume, and the next one that succeeds wakes this loop
 			} else if err != nil {
-				err, p.retryAt = fmt.Errorf("prune %s: %w", p.location, err), time.Now().Add(pruneRetry)
-			} else {
-				p.dueMS = nowMS + pruneEvery.Milliseconds()
+				err = fmt.Errorf("prune %s: %w", p.location, err)
 			}
+			p.Alarms.Set(pruningAlarm, p.schedule.record(err, nowMS, time.Now()), fmt.Sprint("the archive keeps growing: ", err))
 			p.failures.note(ctx, pruning, err)
 		}
 	}

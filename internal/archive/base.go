@@ -17,7 +17,7 @@ const (
 
 // Base describes a snapshot of all replicated rows of a shard, including its events.
 type Base struct {
-	// Name identifies the base within its history. WriteBase sets it, and also Rows, Encryption and File.
+	// Name identifies the base within its history. WriteBase sets it, and also Rows, Encryption, Key and File.
 	Name  string `json:"name"`
 	Shard uint32 `json:"shard"`
 	// ShardHistory is the history in the shard's meta row.
@@ -37,6 +37,7 @@ type Base struct {
 
 	Rows       uint64     `json:"rows"`
 	Encryption Encryption `json:"encryption"`
+	Key        KeyID      `json:"key,omitempty"`
 	File       File       `json:"file"`
 }
 
@@ -53,7 +54,7 @@ func (h *History) WriteBase(ctx context.Context, base Base, scan func(add func(k
 		return Base{}, err
 	}
 	base.Name = fmt.Sprintf("%s-shard-%d", timedName(base.CoveredMS), base.Shard)
-	base.Rows, base.Encryption = 0, h.archive.keys.kind()
+	base.Rows, base.Encryption, base.Key = 0, h.archive.keys.kind(), h.archive.keys.ID()
 	var row []byte
 	var err error
 	base.File, err = newEncoder(h.archive.keys).put(ctx, h.archive.location, h.baseFile(base), h.baseHeader(base), func(to io.Writer) error {

@@ -72,6 +72,8 @@ type summary struct {
 	NamedSnapshots []string `json:"namedSnapshots"`
 	NamedSegments  []string `json:"namedSegments"`
 	NamedBases     []string `json:"namedBases"`
+	// Keys is nil in the summaries of releases that did not record keys.
+	Keys map[KeyID]keyUse `json:"keys"`
 }
 
 // hour is one folder of segments.
@@ -112,6 +114,7 @@ func (h *History) loadHour(ctx context.Context, hr *hour, thorough bool) (err er
 	case isProblem && thorough && !errors.Is(err, fs.ErrNotExist):
 		hr.problems = append(hr.problems, problem)
 	}
+	hr.Keys = map[KeyID]keyUse{}
 	b := summaryBuilder{hour: hr, snapshots: map[string]bool{}, segments: map[string]bool{}, bases: map[string]bool{}}
 	problems, err := h.readIndexes(ctx, hr, b.add)
 	hr.problems = append(hr.problems, problems...)
@@ -193,15 +196,23 @@ func (b *summaryBuilder) add(index *segmentIndex) error {
 		b.Runs = append(b.Runs, s.run())
 		b.bases[s.Base] = true
 	}
+	b.addKeyUse(index)
 	if len(b.Runs) > 2*b.merged+1024 { // an hour has a million sections if there are many shards
-		b.Runs = mergeRuns(b.Runs)
-		b.merged = len(b.Runs)
+		b.merge()
 	}
 	return nil
 }
 
-func (b *summaryBuilder) finish() {
+func (b *summaryBuilder) merge() {
 	b.Runs = mergeRuns(b.Runs)
+	b.merged = len(b.Runs)
+	for key, use := range b.Keys {
+		b.Keys[key] = keyUse{mergeRuns(use.Runs), use.Snapshot}
+	}
+}
+
+func (b *summaryBuilder) finish() {
+	b.merge()
 	slices.Sort(b.Snapshots)
 	for _, own := range b.Snapshots {
 		delete(b.snapshots, own)

@@ -111,6 +111,7 @@ type controlNote struct {
 type segmentIndex struct {
 	origin
 	Encryption Encryption `json:"encryption"`
+	Key        KeyID      `json:"key,omitempty"`
 	// Previous is the writer's previous segment, which reveals its loss.
 	Previous  string          `json:"previous,omitempty"`
 	Sections  []storedSection `json:"sections,omitempty"`

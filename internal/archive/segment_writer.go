@@ -45,7 +45,7 @@ func (w *SegmentWriter) Begin(timeMS int64) {
 	name := segmentName(timeMS)
 	w.timeMS, w.data, w.newControl = timeMS, bytes.Buffer{}, w.control
 	w.newControl.digest = ""
-	w.index = segmentIndex{origin: w.history.originOf(name), Encryption: w.encoder.keys.kind(), Previous: w.previous, name: name}
+	w.index = segmentIndex{origin: w.history.originOf(name), Encryption: w.encoder.keys.kind(), Key: w.encoder.keys.ID(), Previous: w.previous, name: name}
 }
 
 // Size returns how many bytes the segment holds in memory. The caller bounds it.

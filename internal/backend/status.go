@@ -37,6 +37,8 @@ type ArchiveStatus struct {
 	HeldLogBytes uint64
 	// AwaitingBase lists the shards whose recent changes cannot be restored until their next base, in ascending order.
 	AwaitingBase []uint32
+	// KeyChange says what still needs an earlier key. It is empty if the current key restores everything.
+	KeyChange string
 	// Problem says why archiving fails, and on which node. It is empty if archiving works.
 	Problem string
 }

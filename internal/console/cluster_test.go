@@ -92,6 +92,7 @@ func TestTheClusterPageShowsTheRecoveryPoint(t *testing.T) {
 	for res, texts := range map[*v1.GetClusterResponse][]string{
 		{Archive: working}: {`"good"> <dt>Recovery point</dt> <dd><time`, "s3://b/p"},
 		{Archive: working, Alarms: []*v1.Alarm{{Name: archiveAlarm}}}: {`"bad"> <dt>Recovery point`},
+		{Archive: &v1.ArchiveStatus{KeyChange: "keep <it>"}}:          {"Archive key:", "keep &lt;it&gt;"},
 		{Archive: failing}: {`"warn"> <dt>Recovery point</dt> <dd>None yet`, "/&lt;b&gt;", "n2: &lt;i&gt;denied", "a base of 2 shards"},
 	} {
 		page := clusterPageFor(t, res)

@@ -365,7 +365,9 @@ func archiveRows(res *carillonv1.GetClusterResponse) [][]string {
 	if n := len(a.GetShardsAwaitingBase()); n > 0 {
 		text += "; awaiting a base of " + shardCount(n)
 	}
-	return cell.PresentRows([][]string{{"recovery point", text}, {"archive problem", cell.OrDash(a.GetProblem())}})
+	return cell.PresentRows([][]string{
+		{"recovery point", text}, {"archive problem", cell.OrDash(a.GetProblem())}, {"archive key", cell.OrDash(a.GetKeyChange())},
+	})
 }
 
 // zoneDataRows is the line of `cluster status` about time zone data. There is none if the server does not report versions.

@@ -122,6 +122,7 @@ func TestStatusShowsTheRecoveryPoint(t *testing.T) {
 		"": nil,
 		"recovery point  2026-01-01T00:00:56Z (4s ago) in s3://b/p\n": {Location: "s3://b/p", RecoveryPoint: ago(4 * time.Second)},
 		"recovery point  2026-01-01T00:01:02Z (0s ago) in /a\n":       {Location: "/a", RecoveryPoint: ago(-2 * time.Second)},
+		"recovery point  none yet in /a\narchive key     keep it\n":   {Location: "/a", KeyChange: "keep it"},
 		"recovery point   none yet in /a; awaiting a base of 2 shards\narchive problem  n2: denied\n": {
 			Location: "/a", ShardsAwaitingBase: []uint32{1, 4}, Problem: "n2: denied",
 		},

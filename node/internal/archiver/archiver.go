@@ -5,7 +5,7 @@
 //
 //	logWriter      each round, uploads one segment with the new entries of the shards led here; on the controller, also the control records
 //	baseUploader   uploads snapshots of the shards led here, one at a time
-//	pruner         on the controller, looks for lost files and removes what the retention no longer needs
+//	pruner         on the controller, looks for lost files and earlier keys, and removes what the retention no longer needs
 //	monitor        passes the archived indexes to the replicas' holds, and raises the alarm; it never waits for the archive
 //
 // They share a ledger of what the archive is known to have. Nodes broadcast their ledgers, so a new leader continues where the last
@@ -70,6 +70,8 @@ type shared struct {
 	failures failures
 	// history is the one that this node writes to, or nil until it has found the cluster's history at its location.
 	history atomic.Pointer[archive.History]
+	// key is never nil.
+	key atomic.Pointer[keyState]
 	// roundMS is the time of the last round if that succeeded, and otherwise 0.
 	roundMS atomic.Int64
 	// uploading is the shard whose base this node is uploading, and uploaded the last one whose base it has finished.
@@ -90,6 +92,7 @@ type Archiver struct {
 func New(cfg Config) (_ *Archiver, err error) {
 	s := &shared{Config: cfg, wakeLog: loop.NewSignal(), wakeBases: loop.NewSignal(), wakePruner: loop.NewSignal()}
 	s.failures.logger = cfg.Logger
+	s.key.Store(&keyState{id: cfg.Keys.ID()})
 	s.location, err = cfg.OpenLocation(func(format string, args ...any) { s.failures.set(writingLog, fmt.Errorf(format, args...)) })
 	if err != nil {
 		return nil, err
@@ -106,7 +109,7 @@ func New(cfg Config) (_ *Archiver, err error) {
 // Run archives until ctx ends. It never fails, because a failing archive must not stop jobs.
 func (a *Archiver) Run(ctx context.Context) error {
 	var all sync.WaitGroup
-	for _, run := range []func(context.Context){a.log.run, newBaseUploader(a.shared).run, (&pruner{shared: a.shared}).run, a.monitor.run} {
+	for _, run := range []func(context.Context){a.log.run, newBaseUploader(a.shared).run, newPruner(a.shared).run, a.monitor.run} {
 		all.Go(func() { run(ctx) })
 	}
 	all.Wait()

@@ -31,6 +31,9 @@ var errNotServing = errors.New("the shard cannot be read on this node")
 type baseUploader struct {
 	*shared
 	retries map[uint32]retry
+	// replaced has the last base of each shard that this node has replaced for a new key. If this node's clock is behind, the names
+	// alone do not show that.
+	replaced map[uint32]string
 }
 
 // retry delays the next base of a shard whose last one has failed.
@@ -41,7 +44,7 @@ type retry struct {
 }
 
 func newBaseUploader(s *shared) *baseUploader {
-	return &baseUploader{shared: s, retries: map[uint32]retry{}}
+	return &baseUploader{shared: s, retries: map[uint32]retry{}, replaced: map[uint32]string{}}
 }
 
 func (u *baseUploader) run(ctx context.Context) {
@@ -65,8 +68,10 @@ func (u *baseUploader) run(ctx context.Context) {
 // next returns the shard that needs a base most: one that cannot be restored, or else the one with the oldest base.
 func (u *baseUploader) next() (id uint32, ok bool) {
 	known, nowMS := u.ledger.about(u.led()).shards, u.Local.Clock.Now()
-	maps.DeleteFunc(known, func(_ uint32, p progress) bool {
-		return p.last == 0 || !p.awaitsBase() && p.base.name != "" && nowMS-p.base.fromMS < u.BaseEvery.Milliseconds()
+	pending := u.keyChange().pending
+	maps.DeleteFunc(known, func(id uint32, p progress) bool {
+		needsNewKey := p.base.name <= pending[id] && u.replaced[id] != pending[id]
+		return p.last == 0 || !needsNewKey && !p.awaitsBase() && p.base.name != "" && nowMS-p.base.fromMS < u.BaseEvery.Milliseconds()
 	})
 	for _, r := range u.reports.valid() {
 		delete(known, r.uploading)
@@ -102,7 +107,7 @@ func (u *baseUploader) attempt(ctx context.Context, h *archive.History, id uint3
 	u.announce()
 	defer u.announce()
 	defer u.uploading.Store(0)
-	began := time.Now()
+	began, replaces := time.Now(), u.keyChange().pending[id]
 	base, err := u.upload(ctx, h, id)
 	if err != nil {
 		backOff := u.Every
@@ -114,6 +119,7 @@ func (u *baseUploader) attempt(ctx context.Context, h *archive.History, id uint3
 		return
 	}
 	u.endRetries(id)
+	u.replaced[id] = replaces
 	u.uploadedBytes.Add(uint64(base.File.Size))
 	u.ledger.learn(knowledge{history: h.ID, shards: map[uint32]progress{id: progressOfBase(base)}})
 	u.uploaded.Store(id)

@@ -160,6 +160,7 @@ func (m *monitor) status() *backend.ArchiveStatus {
 	known := m.ledger.about(shards)
 	status := &backend.ArchiveStatus{
 		Location: m.location.String(), History: known.history, RecoveryPointMS: m.ledger.recoveryPoint(shards), HeldLogBytes: m.heldBytes(),
+		KeyChange: m.keyChange().message,
 	}
 	for id, p := range known.shards {
 		if p.awaitsBase() {

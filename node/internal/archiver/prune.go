@@ -1,6 +1,7 @@
 package archiver
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,7 +25,10 @@ var errLostRecoveryPoint = errors.New("the recovery point could not be restored,
 type pruner struct {
 	*shared
 	schedule pruneSchedule
+	watcher  keyWatcher
 }
+
+func newPruner(s *shared) *pruner { return &pruner{shared: s, watcher: keyWatcher{shared: s}} }
 
 // pruneSchedule bounds how often the archive is listed. The zero value is due at once.
 type pruneSchedule struct {
@@ -53,12 +57,16 @@ func (s *pruneSchedule) record(err error, nowMS int64, now time.Time) (keepsFail
 func (p *pruner) run(ctx context.Context) {
 	for p.wakePruner.Wait(ctx) {
 		h, nowMS := p.history.Load(), p.roundMS.Load()
+		if p.watcher.hasProgressed() {
+			p.schedule.dueMS = 0
+		}
 		switch {
 		case !p.IsController():
 			p.failures.set(checking, nil)
 			p.failures.set(pruning, nil)
 			p.Alarms.Set(pruningAlarm, false, "")
 			p.schedule = pruneSchedule{}
+			p.watcher.publish(archive.KeyChange{}, nil)
 		case h == nil || nowMS == 0 || !p.schedule.isDue(nowMS, time.Now()):
 		case p.ledger.recoveryPoint(p.Local.Map.Shards()) != 0:
 			err := p.prune(ctx, h, nowMS)
@@ -77,6 +85,7 @@ func (p *pruner) run(ctx context.Context) {
 // advancing.
 func (p *pruner) prune(ctx context.Context, h *archive.History, nowMS int64) error {
 	recoveryMS := p.ledger.recoveryPoint(p.Local.Map.Shards())
+	before := p.ledger.about(p.Local.Map.Shards()).shards
 	c, err := h.Catalog(ctx)
 	if err == nil {
 		err = h.CheckPresent(ctx) // an unmounted volume has lost nothing
@@ -93,7 +102,9 @@ func (p *pruner) prune(ctx context.Context, h *archive.History, nowMS int64) err
 		return nil
 	}
 	p.failures.set(checking, describeProblems(slices.DeleteFunc(slices.Clone(c.Problems), func(p archive.Problem) bool { return p.Kind == archive.Foreign })))
-	return c.Prune(ctx, archive.Policy{NowMS: nowMS, Retention: p.Retention, IsVirtual: p.IsClockVirtual})
+	change, err := c.KeyChange(ctx) // after an error, it lacks only earlier histories
+	p.watcher.publish(change, before)
+	return cmp.Or(c.Prune(ctx, archive.Policy{NowMS: nowMS, Retention: p.Retention, IsVirtual: p.IsClockVirtual}), err)
 }
 
 // describeProblems returns nil if there are none.

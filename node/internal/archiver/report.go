@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/archive"
 	"github.com/carillon-scheduler/carillon/internal/truncate"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 )
@@ -31,6 +32,7 @@ type report struct {
 	// lacking has the shards that the node leads without having the entries that the archive needs next.
 	lacking []uint32
 	problem string
+	key     keyState
 }
 
 // reportTimeout returns how long a report is valid if its node sends one in each period.
@@ -56,6 +58,7 @@ func (s *shared) ownReport() report {
 		shards = append(shards, split.Parent)
 	}
 	r := report{knowledge: s.ledger.about(shards), period: s.reportPeriod(), isAttached: s.history.Load() != nil, uploading: s.uploading.Load()}
+	r.key = *s.key.Load()
 	for _, status := range statuses {
 		if last := r.shards[status.Shard].last; status.Established && last != 0 && last+1 < status.LogFirst {
 			r.lacking = append(r.lacking, status.Shard)
@@ -150,6 +153,13 @@ func (r report) encode() []byte {
 		text(p.base.name)
 		numbers(p.base.index, uint64(p.base.fromMS), p.seal.index, uint64(p.seal.timeMS), uint64(p.seal.heir), uint64(p.seal.other))
 	}
+	text(string(r.key.id))
+	text(r.key.message)
+	numbers(uint64(len(r.key.pending)))
+	for id, base := range r.key.pending {
+		numbers(uint64(id))
+		text(base)
+	}
 	return b
 }
 
@@ -167,6 +177,13 @@ func decodeReport(payload []byte) (r report, err error) {
 		r.shards[id] = progress{
 			in.number(), run{in.number(), in.number(), in.time(), in.time()},
 			baseRef{in.text(), in.number(), in.time()}, sealRef{in.number(), in.time(), in.shard(), in.shard()},
+		}
+	}
+	if len(in.rest) > 0 { // the first release ends here
+		r.key = keyState{id: archive.KeyID(in.text()), message: in.text(), pending: map[uint32]string{}}
+		for n := in.number(); n > 0 && in.err == nil; n-- {
+			id := in.shard()
+			r.key.pending[id] = in.text()
 		}
 	}
 	return r, in.err

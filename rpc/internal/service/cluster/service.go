@@ -104,7 +104,7 @@ func (s *Service) GetCluster(ctx context.Context, req *carillonv1.GetClusterRequ
 	if a := status.Archive; a != nil {
 		res.Archive = &carillonv1.ArchiveStatus{
 			Location: a.Location, History: a.History, RecoveryPoint: convert.OptionalTime(a.RecoveryPointMS),
-			HeldLogBytes: a.HeldLogBytes, ShardsAwaitingBase: a.AwaitingBase, Problem: a.Problem,
+			HeldLogBytes: a.HeldLogBytes, ShardsAwaitingBase: a.AwaitingBase, Problem: a.Problem, KeyChange: a.KeyChange,
 		}
 	}
 	for _, a := range status.Alarms {

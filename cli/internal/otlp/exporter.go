@@ -16,29 +16,45 @@ import (
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	"golang.org/x/net/http/httpproxy"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+
+	"github.com/carillon-scheduler/carillon/cli/internal/connection"
 )
 
 // newExporter returns an exporter that follows the proxy variables. The default of both kinds is http.ProxyFromEnvironment, which does
 // not see HTTPS_PROXY in a clustered node; see package control.
 func newExporter(ctx context.Context, protocol string) (sdktrace.SpanExporter, error) {
 	proxyFor := httpproxy.FromEnvironment().ProxyFunc()
+	forHTTP := []otlptracehttp.Option{otlptracehttp.WithProxy(func(r *http.Request) (*url.URL, error) { return proxyFor(r.URL) })}
+	var forGRPC []otlptracegrpc.Option
+	files := connection.Settings{
+		CA: exporterSetting("CERTIFICATE").value, ClientCert: exporterSetting("CLIENT_CERTIFICATE").value, ClientKey: exporterSetting("CLIENT_KEY").value,
+	}
+	if connection.IsRegularFile(files.ClientCert) { // the SDK would not notice its renewal
+		config, err := files.TLSConfig()
+		if err != nil {
+			return nil, err
+		}
+		forHTTP = append(forHTTP, otlptracehttp.WithTLSClientConfig(config))
+		forGRPC = append(forGRPC, otlptracegrpc.WithTLSCredentials(credentials.NewTLS(config)))
+	}
 	if protocol == protocolHTTP {
-		return otlptracehttp.New(ctx, otlptracehttp.WithProxy(func(r *http.Request) (*url.URL, error) { return proxyFor(r.URL) }))
+		return otlptracehttp.New(ctx, forHTTP...)
 	}
 	collector, err := url.Parse(exporterSetting("ENDPOINT").value)
 	if err != nil || collector.Host == "" { // the default, which is this machine
-		return otlptracegrpc.New(ctx)
+		return otlptracegrpc.New(ctx, forGRPC...)
 	}
 	// gRPC uses HTTPS_PROXY and port 443 with or without TLS.
 	address := net.JoinHostPort(collector.Hostname(), cmp.Or(collector.Port(), "443"))
 	proxy, err := proxyFor(&url.URL{Scheme: "https", Host: address})
 	if err != nil || proxy == nil {
-		return otlptracegrpc.New(ctx)
+		return otlptracegrpc.New(ctx, forGRPC...)
 	}
 	// With passthrough, the proxy resolves the collector's name.
-	return otlptracegrpc.New(ctx, otlptracegrpc.WithEndpoint("passthrough:///"+address), otlptracegrpc.WithDialOption(
+	return otlptracegrpc.New(ctx, append(forGRPC, otlptracegrpc.WithEndpoint("passthrough:///"+address), otlptracegrpc.WithDialOption(
 		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) { return dialThrough(ctx, proxy, address) }),
-	))
+	))...)
 }
 
 // dialThrough opens a tunnel to address with a CONNECT request. gRPC has no option that names a proxy.

@@ -12,6 +12,7 @@ import (
 
 	"go.etcd.io/etcd/server/v3/etcdserver"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
+	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 )
 
@@ -99,29 +100,38 @@ func serverField[T any](server *etcdserver.EtcdServer, path string) (value T, er
 }
 
 // streamGate delays etcd's raft streams until redirectDials has run. etcd starts them before it returns the server, and a stream
-// keeps its first connection for as long as that lasts. The one call that a stream makes before it dials is to the logger.
+// keeps its first connection for as long as that lasts. The one call that a stream makes before it dials is to the logger, which
+// TestEveryRaftStreamWaitsAtTheGateBeforeItDials checks.
 type streamGate struct {
 	zapcore.Core
-	open <-chan struct{}
+	wait func()
 }
 
 // streamGateTimeout lets a start that fails stop its streams.
 const streamGateTimeout = 10 * time.Second
+
+// gateStreams returns the option for etcd's logger that delays its streams until open is closed.
+func gateStreams(open <-chan struct{}) zap.Option {
+	wait := func() {
+		select {
+		case <-open:
+		case <-time.After(streamGateTimeout):
+		}
+	}
+	return zap.WrapCore(func(core zapcore.Core) zapcore.Core { return streamGate{core, wait} })
+}
 
 func (g streamGate) Enabled(level zapcore.Level) bool {
 	return level == zapcore.InfoLevel || g.Core.Enabled(level)
 }
 
 func (g streamGate) With(fields []zapcore.Field) zapcore.Core {
-	return streamGate{g.Core.With(fields), g.open}
+	return streamGate{g.Core.With(fields), g.wait}
 }
 
 func (g streamGate) Check(entry zapcore.Entry, checked *zapcore.CheckedEntry) *zapcore.CheckedEntry {
 	if entry.Message == "started stream reader with remote peer" {
-		select {
-		case <-g.open:
-		case <-time.After(streamGateTimeout):
-		}
+		g.wait()
 	}
 	return g.Core.Check(entry, checked)
 }

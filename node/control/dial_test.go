@@ -2,14 +2,54 @@ package control
 
 import (
 	"context"
+	"log/slog"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"sync"
 	"testing"
 
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v2stats"
+	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
 )
+
+func TestEveryRaftStreamWaitsAtTheGateBeforeItDials(t *testing.T) {
+	const streamsPerPeer = 2
+	waiting, dialed, open := make(chan struct{}, streamsPerPeer), make(chan struct{}), make(chan struct{})
+	noteDial := sync.OnceFunc(func() { close(dialed) })
+	peer := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		if strings.HasPrefix(r.URL.Path, rafthttp.RaftStreamPrefix) {
+			noteDial()
+		}
+	}))
+	defer peer.Close()
+	logger := newZapLogger(slog.New(slog.DiscardHandler), zap.WrapCore(func(core zapcore.Core) zapcore.Core {
+		return streamGate{core, func() {
+			waiting <- struct{}{}
+			<-open
+		}}
+	}))
+	transport := &rafthttp.Transport{Logger: logger, ID: 1, LeaderStats: v2stats.NewLeaderStats(logger, "1")}
+	must(t, transport.Start())
+	defer transport.Stop()
+	transport.AddPeer(2, []string{peer.URL})
+	for range streamsPerPeer {
+		select {
+		case <-waiting:
+		case <-dialed:
+		}
+	}
+	select {
+	case <-dialed:
+		t.Error("a stream has dialed while the gate was closed; etcd no longer logs the message that streamGate expects first")
+	default:
+	}
+	close(open)
+	<-dialed
+}
 
 func TestMembersConnectOnlyThroughDial(t *testing.T) {
 	var dialed sync.Map

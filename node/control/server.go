@@ -23,7 +23,6 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
-	"go.uber.org/zap/zapcore"
 )
 
 // DefaultQuotaBytes bounds etcd's database, which normally stays below 20 MB. A Server reclaims space before it is reached.
@@ -183,7 +182,7 @@ func OpenServer(ctx context.Context, cfg ServerConfig) (*Server, error) {
 		return nil, fmt.Errorf("start etcd in %s: %w", cfg.Dir, err)
 	}
 	streamsMayDial := make(chan struct{})
-	etcdConfig, err := cfg.embedded(zap.WrapCore(func(core zapcore.Core) zapcore.Core { return streamGate{core, streamsMayDial} }))
+	etcdConfig, err := cfg.embedded(gateStreams(streamsMayDial))
 	if err != nil {
 		return nil, err
 	}

@@ -15,7 +15,7 @@ import (
 )
 
 // zapBridge is a zap core that writes to slog. etcd's info messages are useful only for debugging etcd, so they are
-// logged at debug level. Warnings and errors keep their levels.
+// logged at debug level. Warnings and errors keep their levels, except for expectedWarnings.
 type zapBridge struct {
 	log    *slog.Logger
 	fields []zapcore.Field
@@ -30,6 +30,9 @@ func newZapLogger(log *slog.Logger, options ...zap.Option) *zap.Logger {
 
 // ErrMemberBehind is passed to ServerConfig.OnFatal when the leader shows that this member's log has lost entries.
 var ErrMemberBehind = errors.New("the control plane's log lacks entries that this node has acknowledged")
+
+// memberBehindPanic begins the message with which raft panics in the case of ErrMemberBehind.
+const memberBehindPanic = "tocommit("
 
 // fatalHook makes etcd call fatal instead of exiting or panicking.
 func fatalHook(fatal func(error)) []zap.Option {
@@ -46,7 +49,7 @@ func (f onFatal) OnWrite(entry *zapcore.CheckedEntry, fields []zapcore.Field) {
 	if entry.Message == removedMemberPanic {
 		panic(removedMemberPanic) // the stopGate fails only the request
 	}
-	if strings.HasPrefix(entry.Message, "tocommit(") { // raft has no error value for this
+	if strings.HasPrefix(entry.Message, memberBehindPanic) { // raft has no error value for this
 		f(ErrMemberBehind)
 		return
 	}
@@ -57,6 +60,14 @@ func (f onFatal) OnWrite(entry *zapcore.CheckedEntry, fields []zapcore.Field) {
 		}
 	}
 	f(fmt.Errorf("etcd: %s", entry.Message))
+}
+
+// levelOf returns the level at which an entry is logged.
+func levelOf(entry zapcore.Entry) zapcore.Level {
+	if expectedWarnings[entry.Message] {
+		return zapcore.DebugLevel
+	}
+	return entry.Level
 }
 
 func slogLevel(level zapcore.Level) slog.Level {
@@ -79,7 +90,7 @@ func (b zapBridge) With(fields []zapcore.Field) zapcore.Core {
 }
 
 func (b zapBridge) Check(entry zapcore.Entry, checked *zapcore.CheckedEntry) *zapcore.CheckedEntry {
-	if !b.Enabled(entry.Level) || expectedWarnings[entry.Message] {
+	if !b.Enabled(levelOf(entry)) {
 		return checked
 	}
 	return checked.AddCore(entry, b)
@@ -97,13 +108,13 @@ func (b zapBridge) Write(entry zapcore.Entry, fields []zapcore.Field) error {
 	for _, key := range slices.Sorted(maps.Keys(encoder.Fields)) {
 		attrs = append(attrs, slog.Any(key, encoder.Fields[key]))
 	}
-	b.log.LogAttrs(context.Background(), slogLevel(entry.Level), entry.Message, attrs...)
+	b.log.LogAttrs(context.Background(), slogLevel(levelOf(entry)), entry.Message, attrs...)
 	return nil
 }
 
 func (b zapBridge) Sync() error { return nil }
 
-// expectedWarnings are etcd warnings that are suppressed. They result from our deliberate configuration, from a first
+// expectedWarnings are etcd warnings that become debug messages. They result from our deliberate configuration, from a first
 // start (the storage version is written only once the member has a term), from a learner that retries its promotion
 // until it succeeds, or from the removal of a member, whose data the node discards by itself.
 var expectedWarnings = map[string]bool{
@@ -116,4 +127,19 @@ var expectedWarnings = map[string]bool{
 	"Running http and grpc server on single port. This is not recommended for production.": true,
 
 	removedMemberPanic: true,
+
+	// OpenServer returns the same error. A node that joins at the same time as another retries it.
+	"bootstrap failed": true,
+	// The peer that made the request gets the error, unless it has stopped waiting.
+	"unexpected v2 response error": true,
+	// etcd has repeated a read while its streams were opening, and received both responses.
+	"ignored out-of-date read index response; local node read indexes queueing up and waiting to be in sync with leader": true,
+	// A peer has been admitted but has not started its member yet, or the new cluster has not decided its version. An unreachable
+	// peer has a warning of its own.
+	"failed to unmarshal cluster response":             true,
+	"failed to unmarshal response":                     true,
+	"failed to convert response":                       true,
+	"failed to get version":                            true,
+	"failed to get downgrade enabled status":           true,
+	"failed to parse cluster version of remote member": true,
 }

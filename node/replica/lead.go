@@ -41,6 +41,8 @@ type leadership struct {
 	// established is true once the leader serves requests.
 	established   bool
 	announcements announcements
+	// stalls are the slow commits of this leadership.
+	stalls recentStalls
 }
 
 // noteSoftState reacts to a change of raft's role or leader.

@@ -118,7 +118,7 @@ func (h *Host) syncDone(done synced) error {
 	return nil
 }
 
-// now reads the clock and checks whether the loop has stalled since the previous reading.
+// now reads the clock and checks whether the loop or a write has stalled since the previous reading.
 func (h *Host) now() int64 {
 	nowMS := h.cfg.Now()
 	if !h.cfg.Standstills {
@@ -127,6 +127,7 @@ func (h *Host) now() int64 {
 	if stalledMS := h.core.Awake(nowMS); stalledMS > 0 {
 		h.cfg.Logger.Warn("the node stalled or its clock jumped forward; no lease expires because of this", "for", time.Duration(stalledMS)*time.Millisecond)
 	}
+	h.core.noteSlowWrites(nowMS, h.SyncAge())
 	return nowMS
 }
 

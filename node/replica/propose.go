@@ -48,7 +48,7 @@ func (c *Core) proposeNext(r *replica, stampMS int64) {
 	f := &inflightEntry{term: r.lead.term, proposals: batch}
 	f.entry = &storagev1.Entry{
 		Term: f.term, StampMs: stampMS, Commands: make([]*storagev1.Command, len(batch)), Everywhere: r.matched(),
-		ResumedMs: c.stalls.resumedMS(),
+		ResumedMs: max(c.stalls.resumedMS(), r.lead.stalls.resumedMS()),
 	}
 	data := appendEntryHead(make([]byte, 0, cut.bytes()+len(batch)*4+32), f.term, stampMS)
 	f.relaxed = r.onlyVoter() && len(r.conf.Learners) == 0

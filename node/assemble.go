@@ -54,6 +54,7 @@ type services struct {
 	maps       *cluster.Maps
 	leaders    *cluster.Leaders
 	isolation  *cluster.Isolation
+	stalls     *cluster.StalledDisks
 	placement  *cluster.Placement
 	transfers  *cluster.Transfers
 	controller *control.Controller
@@ -221,11 +222,15 @@ func (n *Node) assembleRouting(s *services) {
 	s.maps = cluster.NewMaps(n.local, s.gossip, n.logger, n.terminator.StorageFailed)
 	s.leaders = cluster.NewLeaders(n.local, s.gossip)
 	s.isolation = cluster.NewIsolation(n.peers, s.leaders, n.member.LocalMembers, n.identity.store.IsOpen, n.logger)
+	s.stalls = cluster.NewStalledDisks(s.gossip)
 	s.placement = cluster.NewPlacement(n.local, n.peers, s.plane, n.logger, n.terminator.StorageFailed)
 	s.gateway = gateway.New(gateway.Config{
 		Local: n.local, Peers: n.peers, Leaders: s.leaders, Placement: s.placement, Gossip: s.gossip, Logger: n.logger,
+		DiskStalled: s.stalls.PrefersPeers,
 	})
-	s.transfers = &cluster.Transfers{Local: n.local, Peers: n.peers, Placement: s.placement, Router: s.gateway.Router, Logger: n.logger}
+	s.transfers = &cluster.Transfers{
+		Local: n.local, Peers: n.peers, Placement: s.placement, Router: s.gateway.Router, StalledDisks: s.stalls, Logger: n.logger,
+	}
 	s.controller = control.NewController(control.ControllerConfig{
 		Plane: s.plane, Members: n.member.Members, Transfer: s.transfers.MoveForBalance, Logger: n.logger, PackLeaders: n.cfg.PackLeaders,
 		Locality: n.cfg.locality(), CaughtUp: region.NewProgress(s.nodeStatus).CaughtUp,

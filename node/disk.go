@@ -1,10 +1,12 @@
 package node
 
 import (
+	"context"
 	"fmt"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/node/internal/diskspace"
+	"github.com/carillon-scheduler/carillon/node/internal/diskstall"
 	"github.com/carillon-scheduler/carillon/node/internal/observe"
 	"github.com/carillon-scheduler/carillon/store"
 )
@@ -37,5 +39,18 @@ func (n *Node) assembleDiskWatcher(s *services) {
 	s.disk = watcher.Status
 	reclaimer := &diskspace.Reclaimer{Status: watcher.Status, Reclaim: n.local.Engine.Reclaim, Logger: n.logger}
 	s.loops = append(s.loops, namedLoop{"disk space", watcher.Run}, namedLoop{"reclaim disk space", reclaimer.Run})
-	s.collectors = append(s.collectors, &observe.DiskCollector{Watcher: watcher})
+	s.collectors = append(s.collectors, &observe.DiskCollector{Watcher: watcher, Stalls: n.assembleStallDetector(s)})
+}
+
+// assembleStallDetector reports the stalls of the data directory's disk to the alarms and the cluster.
+func (n *Node) assembleStallDetector(s *services) *diskstall.Detector {
+	probe := n.dir.Probe()
+	detector := &diskstall.Detector{
+		Dir: n.cfg.DataDir, Probe: probe.Write, SyncAge: n.local.Host.SyncAge, Changed: s.stalls.SetOwn, Alarms: s.alarms, Logger: n.logger,
+	}
+	s.loops = append(s.loops, namedLoop{"disk stalls", func(ctx context.Context) error {
+		defer probe.Close()
+		return detector.Run(ctx)
+	}})
+	return detector
 }

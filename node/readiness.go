@@ -8,7 +8,7 @@ import (
 // assembleReadiness creates the checks behind /readyz.
 func (n *Node) assembleReadiness(s *services) {
 	s.readiness = &observe.Readiness{
-		Local: n.local, Leaders: s.leaders, Admission: s.admission, Isolated: s.isolation.Active,
+		Local: n.local, Leaders: s.leaders, Admission: s.admission, Isolated: s.isolation.Active, DiskStalled: s.stalls.PrefersPeers,
 		// Without this wait, the first events of a new cluster would be written at level 1, without their queue and actor.
 		Forming: s.levels.Forming,
 		ReachesLeader: func(shard uint32) bool {

@@ -181,6 +181,14 @@ groups:
         annotations:
           summary: "New work is rejected because the data volume of {{ $labels.instance }} is below its reserve."
           runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#disk-reserve"
+      # One stall raises the alarm for about 30 s, so this needs several.
+      - alert: CarillonDiskStalled
+        expr: max without (alarm) (carillon_alarm_raised{alarm="disk-stalled"}) == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Writes to the data volume of {{ $labels.instance }} keep stalling."
+          runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#disk-stalled"
       - alert: CarillonClockNotTrusted
         expr: carillon_clock_held == 1
         for: 2m
@@ -278,7 +286,7 @@ groups:
           runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#a-node-is-overloaded"
       # Every alarm that has no alert of its own.
       - alert: CarillonAlarm
-        expr: max by (job, alarm) (carillon_alarm_raised{alarm!~"archive-behind|clock|clock-offset|corrupt-row|disk|disk-forecast|disk-reserve|sequence-stalled|split-blocked|split-failed|standby-behind|store-lag|verify"}) == 1
+        expr: max by (job, alarm) (carillon_alarm_raised{alarm!~"archive-behind|clock|clock-offset|corrupt-row|disk|disk-forecast|disk-reserve|disk-stalled|sequence-stalled|split-blocked|split-failed|standby-behind|store-lag|verify"}) == 1
         for: 5m
         labels: {severity: warning}
         annotations:

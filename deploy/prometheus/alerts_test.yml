@@ -303,6 +303,22 @@ tests:
       - {eval_time: 38m, alertname: CarillonSheddingLoad, exp_alerts: []}
       - {eval_time: 41m, alertname: CarillonDiskBelowReserve, exp_alerts: []}
 
+  - name: a disk stalls once, and later keeps stalling
+    interval: 1m
+    input_series:
+      - {series: 'carillon_alarm_raised{job="carillon", instance="n1", alarm="disk-stalled"}', values: 0 1 0x2 1x9 0x5}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: CarillonDiskStalled, exp_alerts: []}
+      - eval_time: 8m
+        alertname: CarillonDiskStalled
+        exp_alerts:
+          - exp_labels: {severity: critical, job: carillon, instance: n1}
+            exp_annotations:
+              summary: Writes to the data volume of n1 keep stalling.
+              runbook_url: https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#disk-stalled
+      - {eval_time: 14m, alertname: CarillonAlarm, exp_alerts: []}
+      - {eval_time: 16m, alertname: CarillonDiskStalled, exp_alerts: []}
+
   - name: a clock drifts until it is no longer trusted
     interval: 1m
     input_series:

@@ -38,6 +38,8 @@ var alarmGuides = map[string]alarmGuide{
 		"If the lag on the Cluster page is shrinking, wait. Otherwise check that node's disk, CPU and network, or drain it."},
 	"disk": {"A disk is nearly full",
 		"Free space or enlarge the volume. To store less, shorten the retention of queues, or purge dead letters."},
+	"disk-stalled": {"A disk stalls",
+		"Clients use the other nodes, if one is healthy. Check the kernel's log, the volume's I/O limits, and snapshots that freeze it."},
 	"disk-forecast": {"A disk is filling up",
 		"New work will be rejected when it reaches its reserve. Enlarge the volume or add nodes. " +
 			"A shorter retention helps only with executions that finish afterwards."},

@@ -42,6 +42,8 @@ const (
 	KindArchive Kind = 9
 	// KindCovered says how recent the replicas of a node outside the home region are.
 	KindCovered Kind = 10
+	// KindDiskStalled has no payload, and is repeated while the sender's disk stalls.
+	KindDiskStalled Kind = 11
 )
 
 // Topic is a piece of this node's state that its peers need. Messages can be lost, so the whole state is sent again every Period.

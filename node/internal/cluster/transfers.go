@@ -23,6 +23,8 @@ type Transfers struct {
 	Placement *Placement
 	Router    *route.Router
 	Logger    *slog.Logger
+	// StalledDisks receive no leaderships from balancing.
+	StalledDisks *StalledDisks
 }
 
 // yieldEvery is how often a node whose clock is not trusted checks whether it still leads a shard.
@@ -122,8 +124,11 @@ func (tr *Transfers) Move(ctx context.Context, from string, handovers []*cluster
 const moveTimeout = 2 * time.Second
 
 // MoveForBalance transfers a leadership to balance the load. It refuses a target that could not fire jobs, because it is
-// suspected to be down or does not trust its clock.
+// suspected to be down, does not trust its clock or has a disk that stalls.
 func (tr *Transfers) MoveForBalance(ctx context.Context, t control.Transfer) error {
+	if tr.StalledDisks.Has(t.To) {
+		return fmt.Errorf("hand over shard %d: the disk of store %s stalls", t.Shard, t.To)
+	}
 	for _, p := range tr.Peers.Status() {
 		if p.Store == t.To && (p.Suspect || p.Clock.Known && !p.Clock.OK) {
 			return fmt.Errorf("hand over shard %d: store %s is suspected to be down or does not trust its clock", t.Shard, t.To)

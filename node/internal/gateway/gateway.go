@@ -36,6 +36,8 @@ type Config struct {
 	Placement *cluster.Placement
 	Gossip    *cluster.Gossip
 	Logger    *slog.Logger
+	// DiskStalled is cluster.StalledDisks.PrefersPeers.
+	DiskStalled func() bool
 }
 
 // Gateway sends commands, reads and polls to the shards that they concern, on this node or on another. It also exchanges the
@@ -125,7 +127,9 @@ func (gw *Gateway) View(ctx context.Context, shard uint32, stale bool, fn func(f
 
 func (gw *Gateway) view(ctx context.Context, id uint32, stale bool, fn func(fsm.Reader) error) error {
 	s, _ := gw.Local.Host.StatusOf(id)
-	if !slices.Contains(s.Conf.Voters, s.ReplicaID) && !(stale && s.HasRows() && !s.Installing && gw.Peers.IsOutsideHome(gw.Local.Store)) {
+	// A follower cannot catch up with its leader while its disk stalls.
+	wouldHang := !stale && gw.DiskStalled() && gw.Leaders.Of(id) != gw.Local.Store
+	if wouldHang || !slices.Contains(s.Conf.Voters, s.ReplicaID) && !(stale && s.HasRows() && !s.Installing && gw.Peers.IsOutsideHome(gw.Local.Store)) {
 		var readers []string
 		if stale {
 			readers = gw.nearFirst(gw.holdersOf(id))

@@ -6,16 +6,22 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/carillon-scheduler/carillon/node/internal/diskspace"
+	"github.com/carillon-scheduler/carillon/node/internal/diskstall"
 )
 
 // DiskCollector reports the last sample of the data directory's file system. It is safe for concurrent use.
-type DiskCollector struct{ Watcher *diskspace.Watcher }
+type DiskCollector struct {
+	Watcher *diskspace.Watcher
+	Stalls  *diskstall.Detector
+}
 
-// Describe sends nothing, which makes this an unchecked collector. A file system of unknown size has none of the series.
+// Describe sends nothing, which makes this an unchecked collector. A file system of unknown size has no series about space.
 func (*DiskCollector) Describe(chan<- *prometheus.Desc) {}
 
 // Collect sends the current values.
 func (c *DiskCollector) Collect(out chan<- prometheus.Metric) {
+	counter(out, "carillon_disk_stalled_seconds_total", "Time during which a write to the data directory had been pending for a second or more.",
+		c.Stalls.StalledTime().Seconds())
 	s := c.Watcher.Status()
 	if s.Total == 0 {
 		return

@@ -22,6 +22,8 @@ type Readiness struct {
 	ReachesLeader func(shard uint32) bool
 	// Isolated reports whether the node is cut off from its cluster.
 	Isolated func() bool
+	// DiskStalled is cluster.StalledDisks.PrefersPeers.
+	DiskStalled func() bool
 	// CatchingUp is cluster.CatchUp.Pending.
 	CatchingUp func() (reasons []string, serving bool)
 }
@@ -40,7 +42,7 @@ func (r *Readiness) Reasons() []string {
 	if err := r.Local.Dispatcher.Ready(); err != nil {
 		reasons = append(reasons, err.Error())
 	}
-	return append(reasons, r.clockReasons()...)
+	return append(reasons, r.machineReasons()...)
 }
 
 // AnyShardReasons returns the reasons why this node can serve no shard at all. It ignores the trouble of single shards, which is the
@@ -52,7 +54,7 @@ func (r *Readiness) AnyShardReasons() []string {
 	if pending, serving := r.CatchingUp(); !serving {
 		return pending
 	}
-	return append(r.startReasons(), r.clockReasons()...)
+	return append(r.startReasons(), r.machineReasons()...)
 }
 
 func (r *Readiness) startReasons() []string {
@@ -65,11 +67,14 @@ func (r *Readiness) startReasons() []string {
 	return nil
 }
 
-func (r *Readiness) clockReasons() []string {
-	if r.Local.Clock.MayFire() {
-		return nil
+func (r *Readiness) machineReasons() (reasons []string) {
+	if !r.Local.Clock.MayFire() {
+		reasons = append(reasons, "the clock is not trusted: "+r.Local.Clock.State().String())
 	}
-	return []string{"the clock is not trusted: " + r.Local.Clock.State().String()}
+	if r.DiskStalled() {
+		reasons = append(reasons, "this node's disk stalls; use another node")
+	}
+	return reasons
 }
 
 // Err returns the Reasons as one error, or nil if the node is ready.

@@ -126,6 +126,8 @@ var expectedWarnings = map[string]bool{
 	"simple token is not cryptographically signed":                                         true,
 	"Running http and grpc server on single port. This is not recommended for production.": true,
 
+	"Failed to detect storage schema version. Please wait till wal snapshot before upgrading cluster.": true,
+
 	removedMemberPanic: true,
 
 	// OpenServer returns the same error. A node that joins at the same time as another retries it.

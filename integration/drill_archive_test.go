@@ -94,7 +94,8 @@ func (l *workLedger) load(f *fleet, producers int) (stop func()) {
 // before the recovery point, and none that was completed before it runs again. Only the long drill uses the default interval.
 func TestDrillAllDisksAreLost(t *testing.T) {
 	parallel(t)
-	site, f := newArchiveSite(t), newFleet(t, 3, "--shards", "4")
+	dataKey := writeKeyFile(t, 1)
+	site, f := newArchiveSite(t), newFleet(t, 3, "--shards", "4", "--encryption-key-file", dataKey)
 	site.attach(f.nodes...)
 	for _, s := range f.nodes {
 		if drillLength(t) > 0 {
@@ -136,7 +137,7 @@ func TestDrillAllDisksAreLost(t *testing.T) {
 
 	point := site.requireUnbroken(reported, reported)
 	r := newReader(t, f.nodes[0])
-	r.ports = []string{"s3://backups/prod", site.location, "archive.key", site.keyFile, "data-n1", f.nodes[0].dir}
+	r.ports = []string{"s3://backups/prod", site.location, "archive.key", site.keyFile, "data.key", dataKey, "data-n1", f.nodes[0].dir}
 	shown := fences(t, runbook, "All disks are lost", 2)
 	r.outputs(shown[0].text, archive.FormatTime(point.UnixMilli()))
 	requireOK(t, os.WriteFile(f.secret, []byte("the secret of the restored cluster"), 0o600))

@@ -14,7 +14,7 @@ import (
 
 // Archive configures the continuous backup; see docs/operations/backup.md. Zero durations and sizes select the defaults.
 type Archive struct {
-	// To is a directory or s3://BUCKET/PREFIX, and must be the same on every node. If it is empty, the other fields are ignored.
+	// To is a directory or s3://BUCKET/PREFIX, and must be the same on every node. If it is empty, only Off has an effect.
 	To string
 	// Recipients are the age public keys to which the archive is encrypted. An encrypted data directory needs at least one.
 	Recipients []string
@@ -28,6 +28,8 @@ type Archive struct {
 	// credentials from the role of the instance, container or pod.
 	S3Endpoint, S3Region, S3Profile string
 	S3UseRole                       bool
+	// Off ends the continuous backup. Without it, a cluster that has archived raises an alarm on every node that lacks To.
+	Off bool
 }
 
 func (a Archive) withDefaults() Archive {
@@ -72,6 +74,8 @@ func (c *Config) validateArchive() error {
 	switch {
 	case a.To == "":
 		return nil
+	case a.Off:
+		return errors.New("archive-off: cannot be combined with archive-to; remove one of them")
 	case c.InMemory:
 		return errors.New("archive-to: an in-memory node cannot be archived")
 	case a.Retention < time.Hour || a.Retention > 3660*24*time.Hour:

@@ -31,7 +31,7 @@ func (n *Node) prepareFailover() (err error) {
 		Client: func() *http.Client { return n.peers.Client }, Inventory: n.inventory, IsNew: n.hasNewStore, Reopen: n.reopen,
 		Fatal: n.terminator.StorageFailed, Logger: n.logger,
 	})
-	n.failover.operator = &failover.Operator{Participant: n.failover.participant}
+	n.failover.operator = &failover.Operator{Participant: n.failover.participant, ArchivePointMS: n.cfg.Archive.latestMS}
 	return err
 }
 
@@ -100,7 +100,7 @@ func (n *Node) offerFailover(ctx context.Context) (stop func(), err error) {
 	}
 	handler, err := rpc.NewFailoverHandler(rpc.Options{
 		Logger: n.logger, CORSOrigins: n.cfg.CORSOrigins, Failover: n.failover.operator, Limiter: limiter,
-		Authenticator: &identity.Authenticator{Store: records, Admin: &n.identity.admin, Providers: n.identity.providers},
+		Authenticator: &identity.Authenticator{Store: records, Admin: n.identity.admin, Providers: n.identity.providers},
 	}, n.web.Starting())
 	if err != nil {
 		return nil, err

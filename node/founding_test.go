@@ -19,7 +19,7 @@ func interruptStart(t *testing.T, dir string) (founding bool) {
 	t.Helper()
 	cfg := DefaultConfig()
 	cfg.DataDir, cfg.Listen, cfg.Shards, cfg.Logger = dir, "127.0.0.1:0", 4, slog.New(slog.DiscardHandler)
-	n, err := newNode(cfg)
+	n, err := newNode(cfg, newSecretFiles(cfg))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -19,20 +19,19 @@ const signingKeyPurpose = "signing key wrapping"
 
 // identityParts hold what the node needs to identify callers.
 type identityParts struct {
-	admin     identity.AdminToken
+	admin     *identity.AdminToken
 	providers identity.Providers
 	signIn    access.SignInProvider
 	store     *identity.Store
 }
 
 // loadIdentityFiles reads the credential files, before anything is opened.
-func (n *Node) loadIdentityFiles() error {
+func (n *Node) loadIdentityFiles() (err error) {
 	security := &n.cfg.Security
-	if security.AdminTokenFile != "" {
-		if err := n.identity.admin.Load(security.AdminTokenFile); err != nil {
-			return err
-		}
-	} else if n.cfg.mustEnforce() && n.isNewSingleNode() {
+	if n.identity.admin, err = n.secrets.admin(); err != nil {
+		return err
+	}
+	if security.AdminTokenFile == "" && n.cfg.mustEnforce() && n.isNewSingleNode() {
 		return identity.ErrNeedsAdminToken
 	}
 	n.identity.signIn = access.NoSignIn{}
@@ -96,7 +95,7 @@ func (n *Node) wrappingKeys() (current, former [][]byte, err error) {
 // assembleIdentity connects the API to the access records.
 func (n *Node) assembleIdentity(s *services, options *rpc.Options) {
 	parts := &n.identity
-	authenticator := &identity.Authenticator{Store: parts.store, Admin: &parts.admin, Providers: parts.providers}
+	authenticator := &identity.Authenticator{Store: parts.store, Admin: parts.admin, Providers: parts.providers}
 	options.Access = authenticator // unlike the store alone, it knows the issuers
 	options.Authenticator = rollbackSafe{Authenticator: authenticator, raised: s.levels.Raised}
 	s.authenticator = options.Authenticator

@@ -121,7 +121,7 @@ func TestAuthenticationSurvivesARestartWithoutTheFlagAndALostControlPlane(t *tes
 }
 
 func TestANewReachableNodeWithoutAnAdminTokenIsRefusedBeforeItIsFormed(t *testing.T) {
-	n := &Node{cfg: DefaultConfig()}
+	n := &Node{cfg: DefaultConfig(), secrets: newSecretFiles(DefaultConfig())}
 	n.cfg.Listen, n.cfg.DataDir = "0.0.0.0:7070", filepath.Join(t.TempDir(), "data")
 	if err := n.loadIdentityFiles(); !errors.Is(err, identity.ErrNeedsAdminToken) {
 		t.Fatal(err)

@@ -21,7 +21,7 @@ func TestARunningNodeUsesANewlyPublishedMap(t *testing.T) {
 	cfg := DefaultConfig()
 	cfg.DataDir, cfg.Listen, cfg.Shards, cfg.Logger = t.TempDir(), "127.0.0.1:0", 2, slog.New(slog.DiscardHandler)
 	cfg.Ready = func(r *Running) { ready <- r }
-	n, err := newNode(cfg)
+	n, err := newNode(cfg, newSecretFiles(cfg))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -49,6 +49,7 @@ type Node struct {
 	peerCalls
 
 	cfg        Config
+	secrets    secretFiles
 	logger     *slog.Logger
 	started    time.Time
 	zones      *observe.TimeZones
@@ -89,15 +90,16 @@ type Node struct {
 
 // Run runs a node until ctx ends, and then stops it gracefully. A failover closes the node and opens it again on the way.
 func Run(ctx context.Context, cfg Config) error {
+	secrets := newSecretFiles(cfg)
 	for {
-		if reopen, err := runOnce(ctx, cfg); err != nil || !reopen || ctx.Err() != nil {
+		if reopen, err := runOnce(ctx, cfg, secrets); err != nil || !reopen || ctx.Err() != nil {
 			return err
 		}
 	}
 }
 
-func runOnce(ctx context.Context, cfg Config) (reopen bool, err error) {
-	n, err := newNode(cfg)
+func runOnce(ctx context.Context, cfg Config, secrets secretFiles) (reopen bool, err error) {
+	n, err := newNode(cfg, secrets)
 	if err != nil {
 		return false, err
 	}
@@ -121,7 +123,7 @@ func (reopenRequest) Error() string { return "the node is reopening" }
 func (n *Node) reopen(stopped func() error) { n.requestReopen(reopenRequest(stopped)) }
 
 // newNode validates cfg and returns a node that has opened nothing yet.
-func newNode(cfg Config) (*Node, error) {
+func newNode(cfg Config, secrets secretFiles) (*Node, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
@@ -131,7 +133,7 @@ func newNode(cfg Config) (*Node, error) {
 	}
 	reopening, requestReopen := context.WithCancelCause(context.Background())
 	return &Node{
-		reopening: reopening, requestReopen: requestReopen,
+		reopening: reopening, requestReopen: requestReopen, secrets: secrets,
 		cfg: cfg, logger: cfg.Logger, started: time.Now(), zones: zones, work: loop.NewGroup(), links: loop.NewGroup(),
 		terminator: &datadir.Terminator{Logger: cfg.Logger, Exit: cfg.exit(), Remedy: cfg.remedy()},
 		local:      &hosted.Shards{}, live: new(atomic.Pointer[services]),

@@ -87,7 +87,7 @@ func startSplitNodes(t *testing.T, configs ...Config) (nodes []*splitNode) {
 	ready := make(chan error, 2*len(configs))
 	for _, cfg := range configs {
 		cfg.Ready = func(*Running) { ready <- nil }
-		n, err := newNode(cfg)
+		n, err := newNode(cfg, newSecretFiles(cfg))
 		noError(t, err)
 		noError(t, n.bind())
 		ctx, cancel := context.WithCancel(t.Context())

@@ -58,10 +58,14 @@ func (n *Node) bind() (err error) {
 		n.web.Limit(n.web.Listener(), connections)
 		return nil
 	}
+	secrets, err := n.secrets.cluster()
+	if err != nil {
+		return err
+	}
 	served, waiting := web.SplitConnections(connections)
 	n.network, err = cluster.OpenNetwork(cluster.NetworkConfig{
 		Listener: n.web.Listener(), MaxWaiting: waiting, PublicTLS: n.tls.enabled(), SnapshotRateBytes: n.cfg.snapshotRateBytes(),
-		SecretFile: n.cfg.ClusterSecretFile, AdditionalSecretFile: n.cfg.AdditionalSecretFile, Store: n.local.Store, Boot: n.dir.Ident().Boots,
+		Secrets: secrets, Store: n.local.Store, Boot: n.dir.Ident().Boots,
 		Local: n.local, Peers: n.peers, Member: n.peerCalls, Disk: n.disk, Logger: n.logger, Tracer: spans.Tracer(n.cfg.TracerProvider),
 		Failover: n.failover.participant.Last(), OnMismatch: n.failover.participant.PeerDiffers,
 	})

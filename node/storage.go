@@ -12,7 +12,7 @@ func (n *Node) openDir() (err error) {
 		n.dir, n.lineage = datadir.InMemory(n.cfg.Name), lineage.New()
 		return nil
 	}
-	keyFile, err := datadir.LoadKeyFile(n.cfg.Security.EncryptionKeyFile)
+	keyFile, err := n.secrets.keys()
 	if err != nil {
 		return err
 	}

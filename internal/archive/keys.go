@@ -18,7 +18,7 @@ const (
 	// scryptWorkFactor is low because the passphrase is a random 256-bit key, which needs no stretching.
 	scryptWorkFactor = 10
 
-	newKeyHint = "create one with: openssl rand -hex 32"
+	newKeyHint = "an existing backup needs its original key; only for a new one, use: openssl rand -hex 32"
 )
 
 // ErrPublicKey is the error for a line of a key file that cannot decrypt.

@@ -138,7 +138,7 @@ func explainPlan(print output.Notices, file string, plan restoreplan.Plan) error
 	lines := []string{
 		"", "Next steps:",
 		"  1. Copy the plan to each machine, and restore its part. Add the S3 flags that you used here,",
-		"     and --encryption-key-file if the archive is encrypted.",
+		"     and --encryption-key-file if the archive is encrypted. To keep encryption at rest, add --data-encryption-key-file.",
 	}
 	for _, n := range plan.Nodes {
 		if len(n.Shards) == 0 {
@@ -202,7 +202,7 @@ func restorePart(c *cli.Context, print *output.Printer) error {
 		{"control records", archive.FormatTime(point.ControlTime.UnixMilli())},
 		{"shards", shardList(own.Shards)}, {"jobs", fmt.Sprint(report.Jobs)}, {"duration", cell.Rounded(took)},
 	}
-	if err := print.Report(report, rows); err != nil {
+	if err := print.Report(report, append(rows, report.protectionRows()...)); err != nil {
 		return err
 	}
 	return explainPart(print.Notices, plan, report)
@@ -253,7 +253,7 @@ func explainPart(print output.Notices, plan restoreplan.Plan, r restoredPart) er
 		"", "Next steps:",
 		"  1. Stop every node of the old cluster.",
 		"  2. Start this node with a new cluster secret: " + start,
-		"     If the old cluster had security flags, such as --admin-token-file, add them too.",
+		"     If the old cluster had security flags, such as --admin-token-file, add them too." + r.protectionSteps(),
 		"  3. See which nodes are awaited, and then what fell due since the recovery point: carillon backup status",
 		"  4. End the quarantine, so that jobs fire again: carillon backup release",
 	})

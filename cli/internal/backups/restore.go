@@ -188,7 +188,24 @@ func (r restoredBackup) table() [][]string {
 	if !r.ControlTime.IsZero() {
 		rows = append(rows, []string{"control records", cell.Time(timestamppb.New(r.ControlTime))})
 	}
-	return rows
+	return append(rows, r.protectionRows()...)
+}
+
+func (r restoredBackup) protectionRows() [][]string {
+	return cell.PresentRows([][]string{
+		{"home region", cell.OrDash(r.HomeRegion)}, {"standby region", cell.OrDash(r.StandbyRegion)}, {"archive", cell.OrDash(r.ArchiveTo)},
+	})
+}
+
+// protectionSteps returns the lines of the next steps about the flags that keep the regions and the archive.
+func (r restoredBackup) protectionSteps() (lines string) {
+	if r.HomeRegion != "" {
+		lines += "\n     Keep --locality region=" + output.Escape(r.HomeRegion) + " on the first node. Another region becomes the home, and with none the regions are dropped."
+	}
+	if r.ArchiveTo != "" {
+		lines += "\n     The alarm archive-behind stays raised until the nodes have --archive-to or --archive-off."
+	}
+	return lines
 }
 
 // warnOfLostChanges says what the new cluster lacks.
@@ -217,10 +234,10 @@ Next steps, to replace the old cluster:
   1. Stop every node of the old cluster.
   2. Start this node: %s
      For a cluster, add --peers and a new --cluster-secret-file, and start the other nodes with empty directories.
-     If the old cluster had security flags, such as --admin-token-file, add them too.
+     If the old cluster had security flags, such as --admin-token-file, add them too.%s
   3. See what fell due since the recovery point: carillon backup status
   4. End the quarantine, so that jobs fire again: carillon backup release
-`, start)
+`, start, r.protectionSteps())
 	if err == nil && r.ExpiredConsumers > 0 {
 		_, err = fmt.Fprintln(print.Err, "  5. Reset the event consumers that are named above: carillon events consumers reset NAME --oldest")
 	}

@@ -67,9 +67,24 @@ func failoverRows(f *carillonv1.Failover) [][]string {
 		{"abandoned nodes", cell.OrDash(strings.Join(f.GetAbandonedNodes(), ", "))},
 		{"recreated empty", recreated},
 		{"recovery point", point},
+		{"archive's recovery point", archivePoint(f, len(lost) > 0)},
 		{"control records", control},
 		{"message", cell.OrDash(f.GetMessage())},
 	})
+}
+
+// archivePoint compares a restore of the archive with the failover.
+func archivePoint(f *carillonv1.Failover, losesShards bool) string {
+	switch point := f.GetArchiveRecoveryPoint(); {
+	case point == nil:
+		return "-"
+	case losesShards:
+		return cell.Time(point) + " (for all shards; consider 'carillon backup restore' instead)"
+	case point.AsTime().After(f.RecoveryPoint.AsTime()):
+		return cell.Time(point) + " (newer; 'carillon backup restore' may lose less, but takes longer)"
+	default:
+		return cell.Time(point) + " (not newer than the standby)"
+	}
 }
 
 func lossRows(f *carillonv1.Failover) [][]string {

@@ -15,6 +15,7 @@ func archiveFlags(d node.Archive) []flags.Flag {
 	const group = "continuous backup:"
 	return []flags.Flag{
 		flags.String("archive-to", "Back up continuously to this `LOCATION`, a directory or s3://BUCKET/PREFIX; the same on every node").In(group),
+		flags.Bool("archive-off", "End the continuous backup, and the alarm about a missing --archive-to").In(group),
 		flags.Strings("archive-recipient", "Encrypt the archive to this age public `KEY`; repeatable").In(group),
 		flags.Duration("archive-retention", "`DURATION` for which the archive can restore any moment").Default(d.Retention).In(group),
 		flags.Duration("archive-every", "`INTERVAL` between uploads of the log, from 100ms to 30s").Default(d.Every).In(group),
@@ -34,14 +35,14 @@ func archiveConfig(c *cli.Context) (node.Archive, error) {
 		To: c.String("archive-to"), Recipients: slices.DeleteFunc(c.StringSlice("archive-recipient"), func(key string) bool { return key == "" }),
 		Retention: c.Duration("archive-retention"), Every: c.Duration("archive-every"), BaseEvery: c.Duration("archive-base-every"),
 		LogBytes: c.Int64("archive-log-bytes"), S3Endpoint: c.String("archive-s3-endpoint"), S3Region: c.String("archive-s3-region"),
-		S3Profile: c.String("archive-s3-profile"), S3UseRole: c.Bool("archive-s3-use-role"),
+		S3Profile: c.String("archive-s3-profile"), S3UseRole: c.Bool("archive-s3-use-role"), Off: c.Bool("archive-off"),
 	}
 	if name := firstArchiveSetting(c); a.To == "" && name != "" {
 		return a, exit.Usagef(c, "--%s needs --archive-to, without which nothing is backed up; give a location, or remove the setting", name)
 	}
 	if a.Retention == 0 || a.Every == 0 || a.BaseEvery == 0 || a.LogBytes == 0 { // a Config would take 0 for the default
 		return a, exit.Usagef(c, "--archive-retention, --archive-every, --archive-base-every and --archive-log-bytes cannot be 0; "+
-			"to turn the archive off, leave out --archive-to")
+			"to turn the archive off, replace the archive's settings with --archive-off")
 	}
 	return a, nil
 }
@@ -53,7 +54,7 @@ func firstArchiveSetting(c *cli.Context) string {
 		if list, ok := value.(cli.StringSlice); ok {
 			value = strings.Join(list.Value(), "")
 		}
-		if c.IsSet(f.Name) && value != "" && value != false {
+		if f.Name != "archive-off" && c.IsSet(f.Name) && value != "" && value != false {
 			return f.Name
 		}
 	}

@@ -45,7 +45,7 @@ type Status struct {
 	ZoneDataStale func(nowMS int64) bool
 	// LastVerified returns when each shard was last verified completely.
 	LastVerified func() map[uint32]int64
-	// Archive describes the continuous backup. It is nil if the node has none.
+	// Archive describes the continuous backup. It is nil, or returns nil, if there is none.
 	Archive func() *backend.ArchiveStatus
 	// Locality is this node's. Only a single node needs it, because a cluster's come from the control plane.
 	Locality control.Locality

@@ -38,9 +38,8 @@ type NetworkConfig struct {
 	MaxWaiting int
 	// PublicTLS says that the server on Public accepts TLS.
 	PublicTLS bool
-	// SecretFile has the secret that this node's certificate comes from. AdditionalSecretFile is optional, and has another one
-	// that is accepted from peers.
-	SecretFile, AdditionalSecretFile string
+	// Secrets has the secret that this node's certificate comes from, and optionally a second one that is accepted from peers.
+	Secrets []peer.Secret
 	// Store and Boot identify this start of this node.
 	Store string
 	Boot  uint64
@@ -86,7 +85,6 @@ type Network struct {
 	Snapshots *Snapshots
 
 	cfg       NetworkConfig
-	secrets   []peer.Secret
 	creds     *peer.Credentials
 	files     *peer.Files
 	mux       *peer.Mux
@@ -107,7 +105,7 @@ type Network struct {
 // The caller must call Close.
 func OpenNetwork(cfg NetworkConfig) (_ *Network, err error) {
 	nw := &Network{cfg: cfg, started: time.Now()}
-	if err := nw.loadCredentials(); err != nil {
+	if err := nw.makeCredentials(); err != nil {
 		return nil, err
 	}
 	nw.Mesh = peer.NewMesh(nw.creds, cfg.Logger)
@@ -149,30 +147,19 @@ func OpenNetwork(cfg NetworkConfig) (_ *Network, err error) {
 	return nw, nil
 }
 
-// loadCredentials reads the secrets and makes this start's certificate.
-func (nw *Network) loadCredentials() error {
-	secret, err := peer.LoadSecret(nw.cfg.SecretFile)
-	if err != nil {
-		return err
+// makeCredentials makes this start's certificate.
+func (nw *Network) makeCredentials() (err error) {
+	nw.creds, err = peer.NewCredentialsAfter(nw.cfg.Secrets[0], nw.cfg.Store, nw.cfg.Failover, nw.cfg.OnMismatch)
+	if err == nil && len(nw.cfg.Secrets) > 1 {
+		nw.creds, err = nw.creds.Accepting(nw.cfg.Secrets[1])
 	}
-	nw.secrets = []peer.Secret{secret}
-	nw.creds, err = peer.NewCredentialsAfter(secret, nw.cfg.Store, nw.cfg.Failover, nw.cfg.OnMismatch)
-	if err != nil || nw.cfg.AdditionalSecretFile == "" {
-		return err
-	}
-	additional, err := peer.LoadSecret(nw.cfg.AdditionalSecretFile)
-	if err != nil {
-		return fmt.Errorf("additional-cluster-secret-file: %w", err)
-	}
-	nw.secrets = append(nw.secrets, additional)
-	nw.creds, err = nw.creds.Accepting(additional)
 	return err
 }
 
 // DeriveKeys derives a key for purpose from each secret that this node accepts, its own first.
 func (nw *Network) DeriveKeys(purpose string) ([][]byte, error) {
 	var keys [][]byte
-	for _, secret := range nw.secrets {
+	for _, secret := range nw.cfg.Secrets {
 		key, err := secret.DeriveKey(purpose)
 		if err != nil {
 			return nil, fmt.Errorf("derive a key from the cluster secret: %w", err)

@@ -237,7 +237,7 @@ func TestKeyFilesAreReadAsEditorsSaveThem(t *testing.T) {
 
 func TestABadKeyFileIsRefusedWithoutQuotingIt(t *testing.T) {
 	for content, want := range map[string]string{
-		"":                          "holds no key",
+		"":                          "holds no key (check the file, or the program that supplies it)",
 		"# only a comment\n":        "holds no key",
 		oldKey[2:]:                  "line 1 is not a key of 64 hexadecimal digits",
 		oldKey + "00":               "line 1 is not a key",

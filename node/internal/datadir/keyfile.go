@@ -26,7 +26,8 @@ const (
 	// keyReadTimeout bounds the wait for a key that comes through a pipe.
 	keyReadTimeout = 30 * time.Second
 
-	newKeyHint = "create one with: openssl rand -hex 32"
+	// badKeyHint must not suggest a new key, which could overwrite the only one that unlocks the data.
+	badKeyHint = "check the file, or the program that supplies it"
 )
 
 // KeyFile holds the keys of --encryption-key-file. The first one wraps the data key from now on. The others are earlier keys,
@@ -104,12 +105,12 @@ func parseKeys(content []byte) (keys []secretKey, err error) {
 		}
 		key, err := hex.DecodeString(line)
 		if err != nil || len(key) != keyBytes {
-			return nil, fmt.Errorf("line %d is not a key of %d hexadecimal digits (%s)", i+1, 2*keyBytes, newKeyHint)
+			return nil, fmt.Errorf("line %d is not a key of %d hexadecimal digits (%s)", i+1, 2*keyBytes, badKeyHint)
 		}
 		keys = append(keys, secretKey{(*[keyBytes]byte)(key)})
 	}
 	if len(keys) == 0 {
-		return nil, fmt.Errorf("it holds no key (%s)", newKeyHint)
+		return nil, fmt.Errorf("it holds no key (%s)", badKeyHint)
 	}
 	return keys, nil
 }

@@ -132,7 +132,7 @@ func TestControlRecordsArePagedAndLeaveOutTheSigningKey(t *testing.T) {
 	if want := "1:a 1:b | 1:c 4:mode 4:token/a 5:a |"; strings.Join(got, " ") != want {
 		t.Errorf("the pages are %v, want %s", got, want)
 	}
-	for _, token := range []string{"x", "0/a", "7/a"} {
+	for _, token := range []string{"x", "0/a", "99/a"} {
 		var refused *shard.Refused
 		if _, err := c.ControlPage(t.Context(), token); !errors.As(err, &refused) || refused.Refusal.Code != fsm.InvalidArgument {
 			t.Errorf("token %q: %v", token, err)

@@ -25,6 +25,8 @@ const obstacleWait = 5 * time.Second
 // Operator implements backend.FailoverOperator for the node of its Participant.
 type Operator struct {
 	Participant *Participant
+	// ArchivePointMS returns the newest time that the continuous archive can restore. Errors: ErrNoArchive.
+	ArchivePointMS func(context.Context) (int64, error)
 }
 
 // FailOver plans, begins or continues a failover.
@@ -126,6 +128,7 @@ func (o *Operator) begin(ctx context.Context, s survey, req *carillonv1.FailOver
 		}
 	}
 	if req.DryRun {
+		o.compareWithArchive(ctx, s.own().Inventory, res)
 		return res, nil
 	}
 	// Of two simultaneous attempts, the first node accepts one. The other then changes nothing, and its caller continues the winner.

@@ -24,7 +24,8 @@ type testRegion struct {
 	own Inventory
 	b   Report
 	// failures has the errors of the nodes that cannot be reached.
-	failures map[string]error
+	failures       map[string]error
+	archivePointMS func(context.Context) (int64, error)
 }
 
 var errDown = errors.New("connection refused")
@@ -32,6 +33,7 @@ var errDown = errors.New("connection refused")
 func newTestRegion(t *testing.T) *testRegion {
 	r := &testRegion{testNode: newTestNode(t), b: holding("b", mapAfter(), at(2, 6, 30)), failures: map[string]error{"home": errDown}}
 	r.b.Node.Addr = "b"
+	r.archivePointMS = func(context.Context) (int64, error) { return 0, ErrNoArchive }
 	r.own = holding("a", mapAfter(), at(1, 6, 20)).Inventory
 	r.own.Regions, r.own.Revision = control.Regions{Home: "eu", Standby: "us", Epoch: 1}, 1
 	for name, region := range map[string]string{"a": "us", "b": "us", "home": "eu"} {
@@ -66,7 +68,7 @@ func (r *testRegion) RoundTrip(req *http.Request) (*http.Response, error) {
 }
 
 func (r *testRegion) call(isDryRun bool, planID string) (*carillonv1.Failover, error) {
-	return (&Operator{r.Participant}).FailOver(r.t.Context(), &carillonv1.FailOverRequest{
+	return (&Operator{r.Participant, r.archivePointMS}).FailOver(r.t.Context(), &carillonv1.FailOverRequest{
 		To: "us", OldHomeStopped: true, AcceptLostShards: true, DryRun: isDryRun, PlanId: planID,
 	})
 }
@@ -227,4 +229,18 @@ func TestASavedCoveredTimeInTheFutureIsIgnored(t *testing.T) {
 	if got := inventory.Replicas; got[0].PointMS != past || got[1].PointMS != 1000 {
 		t.Errorf("got %+v", got)
 	}
+}
+
+func TestAnArchiveThatHangsDoesNotPreventAPlan(t *testing.T) {
+	inTestRegion(t, func(t *testing.T, r *testRegion) {
+		if plan := r.must(true, ""); plan.Message != "" {
+			t.Errorf("without an archive, the plan is %v", plan)
+		}
+		r.archivePointMS = func(ctx context.Context) (int64, error) { <-ctx.Done(); return 0, ctx.Err() }
+		began := time.Now()
+		plan := r.must(true, "")
+		if took := time.Since(began); took != archiveTimeout || !strings.HasPrefix(plan.Message, "the archive's recovery point is unknown") {
+			t.Errorf("after %v, the plan is %v", took, plan)
+		}
+	})
 }

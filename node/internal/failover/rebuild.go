@@ -106,11 +106,8 @@ func buildControlPlane(ctx context.Context, cfg Config, r *Record, m *shard.Map,
 	if err := plane.RestoreGone(ctx, saved.Stores); err != nil {
 		return err
 	}
-	if err := control.PutRegions(ctx, plane, r.regions()); err != nil {
-		return err
-	}
 	_, err = plane.Restore(ctx, recovery.Remains{
-		Records: records, Time: time.UnixMilli(saved.TimeMS), Archive: saved.Archive,
+		Records: records, Time: time.UnixMilli(saved.TimeMS), Archive: saved.Archive, Regions: r.regions(),
 		Carry: recovery.CarryToRegistry(m, r.ClusterID, histories, r.ClusterID, registry.History),
 	})
 	return err

@@ -37,6 +37,8 @@ type Inventory struct {
 	Stores    []control.StoreRecord `json:"stores"`
 	ControlMS int64                 `json:"control_ms"`
 	Revision  int64                 `json:"revision"`
+	// ArchiveTo is where that copy says that the cluster archives, or "".
+	ArchiveTo string `json:"archive_to,omitempty"`
 	// Map is the encoded shard map, or nil.
 	Map      []byte    `json:"map"`
 	Replicas []Replica `json:"replicas"`
@@ -100,6 +102,7 @@ func readInventory(source store.Source, coveredMS map[uint32]int64) (inv Invento
 	nowMS := time.Now().UnixMilli()
 	maps.DeleteFunc(saved.CoveredMS, func(_ uint32, ms int64) bool { return ms > nowMS }) // the clock has been set back since
 	inv = Inventory{Regions: saved.Regions, Stores: saved.Stores, ControlMS: saved.TimeMS, Revision: saved.Revision}
+	inv.ArchiveTo = recovery.ArchivingOf(saved.Records, saved.Archive)
 	if saved.Map != nil && (m == nil || saved.Map.Version > m.Version()) {
 		if m, err = saved.Map.ShardMap(); err != nil {
 			return inv, err

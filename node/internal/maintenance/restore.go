@@ -45,7 +45,8 @@ func RestoreControlPlane(ctx context.Context, controlPlane control.Plane, local 
 	}
 	if restored {
 		logger.Warn("the control plane's data was missing and is rebuilt from the shards",
-			"not_recovered", "changes to settings that had reached no shard, and the records of nodes that were removed")
+			"not_recovered", "changes to settings that had reached no shard, the records of nodes that were removed, the regions, "+
+				"and the reminder to archive")
 	}
 	shards := current.Shards()
 	if splits := current.Splits(); len(splits) > 0 { // the last children may not have all their rows yet

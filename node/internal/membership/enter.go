@@ -84,6 +84,9 @@ func (m *Member) enterCluster(ctx context.Context) error {
 	if err := whileUnavailable(ctx, m.register); err != nil {
 		return err
 	}
+	if err := whileUnavailable(ctx, m.resumeRegions); err != nil {
+		return err
+	}
 	m.registered.Store(true)
 	m.startSession()
 	if m.deps.Local.Map != nil {

@@ -6,7 +6,13 @@ import (
 
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
+	"github.com/carillon-scheduler/carillon/node/internal/recovery"
 )
+
+// resumeRegions puts the regions of a restored backup into force.
+func (m *Member) resumeRegions(ctx context.Context) error {
+	return recovery.ResumeRegions(ctx, m.etcdPlane, m.cfg.Locality.Region, m.logger)
+}
 
 // followRegions keeps m.regions up to date until ctx ends.
 func (m *Member) followRegions(ctx context.Context) error {

@@ -66,61 +66,78 @@ type Remains struct {
 	Carry Carry
 	// Archive, unless it is zero, is the archive in which the cluster begins a new history.
 	Archive control.ArchiveTarget
+	// Regions, if set, replace those of the records and are in force at once.
+	Regions control.Regions
+}
+
+// restoration is one call of Restore.
+type restoration struct {
+	Remains
+	plane *Plane
+	// expired names the consumers whose unread events are lost.
+	expired []string
 }
 
 // Restore completes a control plane that has its map, and returns how many consumers have expired because their unread events are
 // lost. Of a setting that the control plane already has, the newer version wins. The first start creates a new signing key.
-func (p *Plane) Restore(ctx context.Context, r Remains) (expired int, err error) {
-	if err := p.finishLastSplit(ctx, r.Time); err != nil {
-		return 0, err
-	}
-	if _, err := p.RestoreSettings(ctx, r.Records.decoded); err != nil {
-		return 0, err
-	}
-	if expired, err = p.restoreConsumers(ctx, r); err != nil {
-		return 0, err
-	}
-	if auto := r.Records.AutoSplit; auto != (control.AutoSplitRecord{}) {
-		if err := p.PutAutoSplit(ctx, auto); err != nil {
+func (p *Plane) Restore(ctx context.Context, remains Remains) (expired int, err error) {
+	r := &restoration{Remains: remains, plane: p}
+	for _, k := range kinds {
+		if k.write == nil {
+			continue
+		}
+		if err := k.write(r, ctx); err != nil {
 			return 0, err
 		}
 	}
-	if r.Archive.Archive != "" {
-		if err := control.PutArchiveTarget(ctx, p, control.ArchiveTarget{Archive: r.Archive.Archive, Location: r.Archive.Location}); err != nil {
-			return 0, err
-		}
+	return len(r.expired), nil
+}
+
+func (r *restoration) writeAutoSplit(ctx context.Context) error {
+	if r.Records.AutoSplit == (control.AutoSplitRecord{}) {
+		return nil
 	}
-	return expired, identity.Restore(ctx, p, p.dir, r.Records.Access)
+	return r.plane.PutAutoSplit(ctx, r.Records.AutoSplit)
+}
+
+func (r *restoration) writeArchiveTarget(ctx context.Context) error {
+	if r.Archive.Archive == "" {
+		return nil
+	}
+	return control.PutArchiveTarget(ctx, r.plane, control.ArchiveTarget{Archive: r.Archive.Archive, Location: r.Archive.Location})
+}
+
+func (r *restoration) writeAccess(ctx context.Context) error {
+	return identity.Restore(ctx, r.plane, r.plane.dir, r.Records.Access)
 }
 
 // finishLastSplit records that the map's last split has no parent left to retire.
-func (p *Plane) finishLastSplit(ctx context.Context, at time.Time) error {
-	last, _, err := p.GetSplit(ctx)
+func (r *restoration) finishLastSplit(ctx context.Context) error {
+	last, _, err := r.plane.GetSplit(ctx)
 	if err != nil || !last.IsRunning() {
 		return err
 	}
 	last.Phase, last.CopiedPercent = backend.SplitDone, 100
-	last.StartedMS, last.EndedMS = at.UnixMilli(), at.UnixMilli()
-	return p.PutSplit(ctx, last)
+	last.StartedMS, last.EndedMS = r.Time.UnixMilli(), r.Time.UnixMilli()
+	return r.plane.PutSplit(ctx, last)
 }
 
-func (p *Plane) restoreConsumers(ctx context.Context, r Remains) (int, error) {
-	var expired []string
+func (r *restoration) writeConsumers(ctx context.Context) error {
 	for _, name := range slices.Sorted(maps.Keys(r.Records.Consumers)) {
 		value, hasGap, err := consumers.Restore(r.Records.Consumers[name], r.Carry)
 		if err == nil {
-			_, err = p.PutRecord(ctx, control.Record{Key: control.ConsumerRecords + name, Value: value})
+			_, err = r.plane.PutRecord(ctx, control.Record{Key: control.ConsumerRecords + name, Value: value})
 		}
 		if err != nil {
-			return 0, fmt.Errorf("event consumer %q: %w", name, err)
+			return fmt.Errorf("event consumer %q: %w", name, err)
 		}
 		if hasGap {
-			expired = append(expired, name)
+			r.expired = append(r.expired, name)
 		}
 	}
-	if len(expired) > 0 {
-		p.logger.Warn("event consumers had unread events, which the new cluster does not have; "+
-			"each stops until you run 'carillon events consumers reset NAME --oldest'", "consumers", expired)
+	if len(r.expired) > 0 {
+		r.plane.logger.Warn("event consumers had unread events, which the new cluster does not have; "+
+			"each stops until you run 'carillon events consumers reset NAME --oldest'", "consumers", r.expired)
 	}
-	return len(expired), nil
+	return nil
 }

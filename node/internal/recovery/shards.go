@@ -1,7 +1,8 @@
 // Package recovery has the steps that a restore, a rescue and a failover share. They turn replicas that may have lost the end of their
-// log into the shards of a new history, and build the control plane that such shards register with.
+// log into the shards of a new history, and build the control plane that such shards register with. It also has the list of
+// the kinds of control records, from which backups read, and the records in which a running cluster remembers its protections.
 //
-// The store must not be running. Every step may be repeated after a crash, and different shards may be handled concurrently.
+// The store must not be running during a step. Every step may be repeated after a crash, and different shards may be handled concurrently.
 package recovery
 
 import (

@@ -1,6 +1,7 @@
 package restore
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 
@@ -17,12 +18,27 @@ func CheckControl(records []*carillonv1.ControlRecord) error {
 	return err
 }
 
-func readControlRecords(ctx context.Context, source Source) (*recovery.Records, error) {
+// readRecords sets r.records to those of the new cluster, and warns of the protections that it loses.
+func (r *restorer) readRecords(ctx context.Context) (err error) {
 	var records []*carillonv1.ControlRecord
-	if err := source.ReadControl(ctx, func(r *carillonv1.ControlRecord) error { records = append(records, r); return nil }); err != nil {
-		return nil, err
+	if err := r.source.ReadControl(ctx, func(c *carillonv1.ControlRecord) error { records = append(records, c); return nil }); err != nil {
+		return err
 	}
-	return recovery.DecodeRecords(records)
+	if r.records, err = recovery.DecodeRecords(records); err != nil {
+		return err
+	}
+	settings, encrypts := &r.records.Cluster, r.EncryptionKeyFile != ""
+	if !settings.AreKnown {
+		r.Logger.Warn("this backup is too old to record the cluster's protections; if it had regions, run 'carillon region set' before you " +
+			"start the standby nodes; encryption at rest needs --data-encryption-key-file, and a continuous backup needs 'serve --archive-to'")
+	}
+	if settings.Encrypted && !encrypts {
+		r.Logger.Warn("the old cluster was encrypted at rest, but this restore writes plaintext, which 'serve --encryption-key-file' refuses; " +
+			"to keep the encryption, interrupt it and add --data-encryption-key-file, or run 'carillon encryption enable' afterwards")
+	}
+	settings.AreKnown, settings.Encrypted = true, encrypts
+	settings.ArchiveTo = cmp.Or(settings.ArchiveTo, r.source.archiveTarget().Location)
+	return nil
 }
 
 // writeControlPlane creates the control plane of a cluster whose shards are all on this store.

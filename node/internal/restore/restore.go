@@ -62,6 +62,11 @@ type Result struct {
 	AutoSplit bool `json:"autoSplit"`
 	// ControlTime is the time of an archive's control records, and zero for a full backup.
 	ControlTime time.Time `json:"controlTime,omitzero"`
+	// HomeRegion and StandbyRegion are those of the old cluster, if it had any. They take effect when the node starts with peers.
+	HomeRegion    string `json:"homeRegion,omitempty"`
+	StandbyRegion string `json:"standbyRegion,omitempty"`
+	// ArchiveTo is the location of the old cluster's continuous backup, if it had one.
+	ArchiveTo string `json:"archiveTo,omitempty"`
 }
 
 // Source is what a restore reads: a Point, or the result of Full or Part.
@@ -95,11 +100,16 @@ func Run(ctx context.Context, source Source, options Options) (_ Result, err err
 		return Result{}, err
 	}
 	keys.WarnIfUnsafe(r.DataDir, r.Logger)
+	// The warnings precede the first write. An error waits until the directory is marked, so that no node starts on it.
+	unreadable := r.readRecords(ctx)
 	if r.dir, err = source.begin(r); err != nil {
 		return Result{}, err
 	}
 	defer func() { err = errors.Join(err, r.dir.Close()) }()
-	if err = errors.Join(r.write(ctx, keys), r.closeDatabases()); err == nil {
+	if err = unreadable; err == nil {
+		err = errors.Join(r.write(ctx, keys), r.closeDatabases())
+	}
+	if err == nil {
 		err = r.dir.EndRestore()
 	} else {
 		err = errors.Join(err, source.abandon(r.dir))
@@ -129,15 +139,13 @@ type restorer struct {
 
 // write fills the directory.
 func (r *restorer) write(ctx context.Context, keys datadir.KeyFile) (err error) {
-	if r.records, err = readControlRecords(ctx, r.source); err != nil {
-		return err
-	}
 	if r.encryption, err = r.dir.Unlock(keys); err != nil {
 		return err
 	}
 	r.result = Result{
 		ClusterID: r.dir.Ident().ClusterID, AuthMode: r.records.Mode.String(), EventConsumers: len(r.records.Consumers),
-		Encrypted: r.encryption.Enabled(),
+		Encrypted: r.encryption.Enabled(), ArchiveTo: r.records.Cluster.ArchiveTo,
+		HomeRegion: r.records.Cluster.Regions.Home, StandbyRegion: r.records.Cluster.Regions.Standby,
 	}
 	if err := datadir.CheckFreeSpace(r.DataDir); err != nil {
 		return err

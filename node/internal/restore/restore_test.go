@@ -121,3 +121,38 @@ func TestClockMustNotBeBehindTheBackup(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// earlyLog keeps what is logged before a directory exists.
+type earlyLog struct{ dir, text string }
+
+func (l *earlyLog) Write(line []byte) (int, error) {
+	if _, err := os.Stat(l.dir); err != nil {
+		l.text += string(line)
+	}
+	return len(line), nil
+}
+
+func TestLostProtectionsAreAnnouncedBeforeAnythingIsWritten(t *testing.T) {
+	key := filepath.Join(t.TempDir(), "key")
+	if err := os.WriteFile(key, []byte(strings.Repeat("1", 64)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	encrypted := &carillonv1.ControlRecord{
+		Kind: carillonv1.ControlRecordKind_CONTROL_RECORD_KIND_CLUSTER_SETTING, Name: "encryption", Value: []byte(`{"at_rest":true}`),
+	}
+	for _, c := range []struct {
+		record    *carillonv1.ControlRecord
+		key, want string
+	}{{nil, "", "too old to record"}, {encrypted, "", "writes plaintext"}, {encrypted, key, ""}} {
+		log := &earlyLog{dir: filepath.Join(t.TempDir(), "data")}
+		options := optionsFor(log.dir)
+		options.EncryptionKeyFile, options.Logger = c.key, slog.New(slog.NewTextHandler(log, nil))
+		_, err := Run(t.Context(), Full(oneShard{record: c.record}), options)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !strings.Contains(log.text, c.want) || c.want == "" && log.text != "" {
+			t.Errorf("the log is %q, want %q", log.text, c.want)
+		}
+	}
+}

@@ -26,7 +26,7 @@ type Demand = demand.Demand
 
 // CountDemand returns a shard's demand in one queue or, if the name is empty, in up to
 // maxQueues queues. It examines at most maxRows ready executions of a queue. more means
-// that it left out leases, due timers or queues.
+// that it left out due timers or queues.
 func CountDemand(r Reader, queue string, nowMS int64, maxRows, maxQueues int) (byQueue map[string]*Demand, more bool) {
 	return demand.Count(r, queue, nowMS, maxRows, maxQueues)
 }

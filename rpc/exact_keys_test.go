@@ -99,17 +99,21 @@ func TestATaggedJobsReceiptOutlastsItsDeadlineAndADrain(t *testing.T) {
 	}
 }
 
-func TestAnIdempotencyKeyWithAnotherFairnessKeyConflictsInAnExactQueue(t *testing.T) {
-	s := newScene(t, 4)
-	s.setQueue(&carillonv1.Queue{ExactKeyLimits: true})
+func TestAnIdempotencyKeyOfAnExactQueueCannotCreateASecondJob(t *testing.T) {
+	s := newScene(t, 2)
+	switchAll := func(n uint64) {
+		s.b.switchExactKeys(1, n)
+		s.b.switchExactKeys(2, n)
+	}
+	switchAll(1)
 	first := must(s.CreateJob(t.Context(), createWithFairnessKey("a"))).Id
-	for _, isExact := range []bool{true, false} {
-		must(s.UpdateQueue(t.Context(), &carillonv1.UpdateQueueRequest{Name: "q", Queue: &carillonv1.QueuePatch{ExactKeyLimits: &isExact}}))
-		for _, fairnessKey := range []string{"other", ""} {
-			req := createWithFairnessKey("a")
-			req.Job.FairnessKey = fairnessKey
-			_, err := s.CreateJob(t.Context(), req)
-			if wantCode(t, err, connect.CodeAlreadyExists); !strings.Contains(err.Error(), "fairness_key") {
+	for _, changes := range []uint64{1, 2} {
+		switchAll(changes)
+		for job, field := range map[*carillonv1.JobSpec]string{
+			{Queue: "q", FairnessKey: "other"}: "fairness_key", {Queue: "q"}: "fairness_key", {Queue: "other", FairnessKey: "k"}: "queue",
+		} {
+			_, err := s.CreateJob(t.Context(), &carillonv1.CreateJobRequest{Job: job, IdempotencyKey: "a"})
+			if wantCode(t, err, connect.CodeAlreadyExists); !strings.Contains(fmt.Sprint(conflictFields(t, err)), field) {
 				t.Errorf("the error does not name the difference: %v", err)
 			}
 		}

@@ -125,22 +125,11 @@ func TestACappedDemandIsIncompleteAndNotZero(t *testing.T) {
 }
 
 func TestAnotherQueuesLeasesDoNotHideAQueuesDemand(t *testing.T) {
-	const maxLeases = 5 * maxReadyCounted
 	s := newScene(t, 16)
-	expect := func(queue string, demand uint32, incomplete bool) {
-		t.Helper()
-		got := must(s.GetQueueDemand(t.Context(), &carillonv1.GetQueueDemandRequest{Name: queue}))
-		if got.GetDemand() != demand || got.Incomplete != incomplete {
-			t.Errorf("queue %s: got %v, want %d, incomplete: %t", queue, got, demand, incomplete)
-		}
-	}
-	s.startInQueue("large", "{t}a", maxLeases)
-	s.startInQueue("small", "{t}b", 3)
-	expect("large", maxLeases, false)
-	s.startInQueue("large", "{t}c", 1)
-	expect("large", maxLeases, true)
-	expect("small", 3, false)
-	expect("idle", 0, false)
+	s.startInQueue("other", "{t}a", 5*maxReadyCounted+1)
+	s.expectDemand(0, 0, false)
+	s.startInQueue("q", "{t}b", 3)
+	s.expectDemand(3, 0, false)
 }
 
 func TestDemandCountsDueTimersUpToItsLimit(t *testing.T) {

@@ -22,7 +22,8 @@ from django_app import tasks
 from support import HANG, eventually, execution_of, jobs_in
 
 import carillon.django
-from carillon.django._relay import database_url
+from carillon._settings import Settings
+from carillon.django._relay import client_environment, database_url
 
 on_every_database = pytest.mark.parametrize("kind", databases.KINDS)
 on_postgresql = pytest.mark.parametrize("kind", ["postgresql"])
@@ -325,3 +326,10 @@ def test_database_settings_become_the_url_of_the_relay():
     assert database_url("mysql", settings) == "mysql://u:p%40%2F@[::1]:3306/a%20b?tls=true"
     with pytest.raises(ImproperlyConfigured, match="option ssl"):
         database_url("mysql", {**settings, "OPTIONS": {"ssl": {"ca": "ca.pem"}}})
+
+
+def test_the_settings_or_the_environment_turn_off_the_relays_spreading(monkeypatch):
+    assert client_environment(Settings("localhost:1", {"spread": False}))["CARILLON_SPREAD"] == "false"
+    assert "CARILLON_SPREAD" not in client_environment(Settings("localhost:1", {}))
+    monkeypatch.setenv("CARILLON_SPREAD", "false")
+    assert client_environment(Settings("localhost:1", {}))["CARILLON_SPREAD"] == "false"

@@ -18,7 +18,7 @@ const (
 	demandWindowMS = 1000
 	// lookupRows is the cost of a seek or a single read, in scanned rows. For a shard on another node, each is a round trip.
 	lookupRows = 8
-	// A count covers up to sharedBudgets times one queue's budget in leases, and as much in the ready rows of all queues.
+	// A count reads up to sharedBudgets times one queue's budget in the ready rows of all queues.
 	sharedBudgets = 5
 	unlimited     = math.MaxInt32
 )
@@ -71,7 +71,7 @@ func Count(r rows.Reader, queue string, nowMS int64, maxRows, maxQueues int) (by
 		c.queue(queue)
 	}
 	meta := rows.ReadMeta(r)
-	c.countLeases(meta.GetLeased(), sharedBudgets*maxRows)
+	c.countLeases(meta.GetLeased())
 	if meta.GetQuarantine() == nil {
 		c.loadPauses(maxRows)
 		if meta.GetReady() > 0 {
@@ -239,18 +239,14 @@ func (c *demandCounter) add(q *queueDemand, id *keys.Identity, fairnessKey strin
 	return isFull
 }
 
-// countLeases counts up to limit of the shard's leases. Those of other queues do not use up the limit, or a busy queue could appear
-// idle and lose its workers. The workers' slots bound their number.
-func (c *demandCounter) countLeases(left uint64, limit int) {
+// countLeases reads all of the shard's leases, whose number the workers' slots bound. With a budget, other queues could use it up,
+// and a busy queue would appear idle and lose its workers.
+func (c *demandCounter) countLeases(left uint64) {
 	if left == 0 {
 		return
 	}
 	rows.ScanKind(c.r, keys.KindLeased, func(key, value []byte) bool {
 		if q := c.queue(string(rows.QueueIn(key, value))); q != nil {
-			if limit--; limit < 0 {
-				c.more = true
-				return false
-			}
 			if q.Running++; q.limitsKeys() {
 				e := rows.DecodeExecution(key, value)
 				q.runningByKey[tenantKey{e.Tenant, e.Template.GetFairnessKey()}]++

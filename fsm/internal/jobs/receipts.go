@@ -54,8 +54,7 @@ func (cr *Creator) displacedReceipt(c *storagev1.CreateJob) (item result.Item, o
 		return item, false
 	}
 	if !bytes.Equal(rec.Hash, c.Hash) {
-		cr.Tx.Meta.ConflictsTotal++
-		return result.Item{Refusal: result.Conflict([]string{"idempotency_key"}, "the idempotency key was already used by a different request")}, true
+		return result.Item{Refusal: cr.keyConflict("idempotency_key")}, true
 	}
 	cr.Tx.Meta.DuplicatesTotal++
 	return result.Item{Incarnation: rec.Incarnation, CreatedMS: rec.CreatedMs, FirstMS: rec.FirstMs, Duplicate: true}, true

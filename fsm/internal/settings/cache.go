@@ -30,6 +30,8 @@ type Cache struct {
 	Queues  map[string]*storagev1.QueueSettings
 	Tenants map[string]*storagev1.TenantSettings
 	Rules   map[string]*storagev1.PauseRule
+	// ExactQueues counts the queues that have or had exact_key_limits.
+	ExactQueues int
 	// holding are the pause rules that are in effect.
 	holding []*storagev1.PauseRule
 }
@@ -90,7 +92,13 @@ func (c *Cache) Get(of byte, name string) Row {
 func (c *Cache) Put(name string, s Row) {
 	switch {
 	case s.Queue != nil:
-		c.Queues[name] = s.Queue
+		hadExactKeys := c.Queues[name].GetExactKeyChanges() > 0
+		if c.Queues[name] = s.Queue; hadExactKeys {
+			c.ExactQueues--
+		}
+		if s.Queue.ExactKeyChanges > 0 {
+			c.ExactQueues++
+		}
 	case s.Tenant != nil:
 		c.Tenants[name] = s.Tenant
 	default:

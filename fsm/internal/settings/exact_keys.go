@@ -74,10 +74,11 @@ func (x ExactKeys) CreateRefusal(c *storagev1.CreateJob) *result.Refusal {
 		return nil
 	case c.UniqueKey != "" || c.DebounceKey != "" || c.Template.Sequence != nil:
 		return result.Invalid("fairness_key", "must equal the job's unique, debounce or sequence key, because that key selects the shard and "+
-			"queue %q has exact_key_limits; make them equal, remove one, or use another queue", queue)
+			"queue %q has exact_key_limits; that key is %q, so make them equal, remove one, or use another queue",
+			queue, cmp.Or(c.UniqueKey, c.DebounceKey, c.Template.Sequence.GetKey()))
 	default:
 		return result.Invalid("fairness_key", "needs a job id that begins with %s, because queue %q has exact_key_limits; "+
-			"add that tag, or create the job without an id or with tag_id (--tag-id)", idhash.TagOf(c.Template.FairnessKey), queue)
+			"add that tag to the id; CreateJob also adds it if you omit the id or set tag_id (--tag-id)", idhash.TagOf(c.Template.FairnessKey), queue)
 	}
 }
 

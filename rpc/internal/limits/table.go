@@ -108,7 +108,7 @@ var Table = []Limit{
 	{"mask_paths", "nested paths in `update_mask`", "at most 300", "", refused},
 	{"cancel_tasks", "unfinished CancelExecutions tasks, including dry runs", "at most 16 per tenant", "", "`resource_exhausted`"},
 	{"listed_workers", "ListWorkers", "25,000 names per node, counting each worker and each of its queues; 80,000 leases divided among the shards, at least 5,000 each", "", "further workers and leases are left out, and `incomplete` is set"},
-	{"queue_demand", "GetQueueDemand", "16,000 ready executions and as many due timers, divided among the shards, at least 1,000 each; fewer under pause rules and slow rates; five times as many of the queue's leases", "", "`incomplete` is set"},
+	{"queue_demand", "GetQueueDemand", "16,000 ready executions and as many due timers, divided among the shards, at least 1,000 each; fewer under pause rules and slow rates; all leases", "", "`incomplete` is set"},
 	{"explained_runs", "ExplainJob", "100 unfinished executions of the job, searched for in 10,000 rows; the latest scheduled one is always found; 10,000 leases to count those of a fairness key", "", "`incomplete` is set"},
 	{"throughput_window", "GetThroughput's `window`", "1 minute to 24 hours", "15 minutes", refused},
 	{"throughput_sources", "GetThroughput", "256 combinations of tenant and queue per node and step", "", "the others count only in the unfiltered total; a filtered response has `incomplete` set"},

@@ -23,7 +23,7 @@ def client_environment(client: Settings) -> dict[str, str]:
         "TLS_CA": client._ca,
         "TLS_CLIENT_CERT": client._cert,
         "TLS_CLIENT_KEY": client._key,
-        "SPREAD": None if client.spread else "false",
+        "SPREAD": os.environ.get("CARILLON_SPREAD") if client.spread else "false",
         "ALLOW_PLAINTEXT_TOKEN": "true" if client._token else None,  # The client has refused these addresses unless it is allowed.
     }
     merged = {**os.environ, **{f"CARILLON_{name}": value for name, value in values.items()}}

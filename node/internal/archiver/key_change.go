@@ -2,12 +2,13 @@ package archiver
 
 import (
 	"fmt"
-	"github.com/carillon-scheduler/carillon/internal/archive"
-	"github.com/carillon-scheduler/carillon/node/internal/alarm"
 	"maps"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/archive"
+	"github.com/carillon-scheduler/carillon/node/internal/alarm"
 )
 
 // pruningSlack is how long the status may mention a file after its retention: the log is pruned in whole hours, once an hour, and

@@ -277,8 +277,8 @@ func callViews(c *checker) {
 
 func callEvents(c *checker) {
 	page := decode[struct{ Cursor string }](c.t, c.ok("GET /v1/events?start.oldest=true", ""))
-	c.ok("POST /v1/event-consumers", `{"name": "mailer", "start": {"oldest": true}}`)
-	c.ok("POST /v1/event-consumers/mailer/commit", fmt.Sprintf(`{"cursor": %q, "expectedVersion": "1"}`, page.Cursor))
+	created := decode[struct{ Consumer struct{ Version string } }](c.t, c.ok("POST /v1/event-consumers", `{"name": "mailer", "start": {"oldest": true}}`))
+	c.ok("POST /v1/event-consumers/mailer/commit", fmt.Sprintf(`{"cursor": %q, "expectedVersion": %q}`, page.Cursor, created.Consumer.Version))
 	c.ok("POST /v1/event-consumers/mailer/reset", `{"start": {"oldest": true}}`)
 	c.ok("GET /v1/event-consumers", "")
 	c.ok("GET /v1/event-consumers/mailer", "")

@@ -44,12 +44,16 @@ test("the attempt timeout aborts the handler's signal and ends the attempt", asy
   const job = { queue: "hung", attemptTimeout: durationFromMs(1000), retry: { maxAttempts: 1 } };
   const { id } = await carillon.jobs.createJob({ job });
   let reason: unknown;
+  const handler = new EventTarget();
+  const aborted = once(handler, "aborted");
   const hang: Handler = async (_, signal) => {
     await once(signal, "abort");
     reason = signal.reason;
+    handler.dispatchEvent(new Event("aborted"));
     signal.throwIfAborted();
   };
-  const execution = await withWorker("hung", hang, () => carillon.waitForJob(id));
+  // The server's timer may fire before the worker's, so the job's end alone must not stop the worker.
+  const execution = await withWorker("hung", hang, () => aborted.then(() => carillon.waitForJob(id)));
   assert.ok(reason instanceof TimedOut, String(reason));
   assert.deepEqual([execution.state, execution.attempts[0]?.outcome], [ExecutionState.DEAD, Outcome.TIMED_OUT]);
 });

@@ -70,6 +70,7 @@ type Client struct {
 	restores   carillonv1connect.RestoreServiceClient
 	reconciler carillonv1connect.ReconcileServiceClient
 	repairs    carillonv1connect.RepairServiceClient
+	undeletes  carillonv1connect.UndeleteServiceClient
 	splits     carillonv1connect.SplitServiceClient
 	regions    carillonv1connect.RegionServiceClient
 
@@ -214,6 +215,7 @@ func (c *Client) connect(doer connect.HTTPClient) {
 	c.restores = carillonv1connect.NewRestoreServiceClient(doer, base, opts)
 	c.reconciler = carillonv1connect.NewReconcileServiceClient(doer, base, opts)
 	c.repairs = carillonv1connect.NewRepairServiceClient(doer, base, opts)
+	c.undeletes = carillonv1connect.NewUndeleteServiceClient(doer, base, opts)
 	c.splits = carillonv1connect.NewSplitServiceClient(doer, base, opts)
 	c.regions = carillonv1connect.NewRegionServiceClient(doer, base, opts)
 

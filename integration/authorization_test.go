@@ -154,6 +154,7 @@ var allowedCallers = map[protoreflect.Name][2]string{
 	"ReleaseQuarantine":    {`{"oldClusterStopped":true}`, asAdmin},
 	"Reconcile":            {`{"tenant":"acme","from":"2026-01-01T00:00:00Z"}`, asViewer},
 	"PlanRepair":           {`{}`, asOperator},
+	"UndeleteJobs":         {`{"tenant":"default"}`, asAdmin},
 	"ApplyRepair":          {`{"shard":1}`, asAdmin},
 	"SplitShard":           {`{"shard":1,"dryRun":true}`, asAdmin},
 	"CancelSplit":          {`{"shard":1}`, asOperator},

@@ -49,7 +49,7 @@ var commands = map[protoreflect.Name]string{
 	"DeleteEventConsumer": "events consumers delete",
 	"GetBackupLayout":     "backup create", "ExportShard": "backup create", "ExportControlRecords": "backup create", "RecordBackup": "backup create",
 	"GetQuarantine": "backup status", "ReleaseQuarantine": "backup release",
-	"Reconcile": "reconcile", "PlanRepair": "cluster repair", "ApplyRepair": "cluster repair",
+	"Reconcile": "reconcile", "PlanRepair": "cluster repair", "ApplyRepair": "cluster repair", "UndeleteJobs": "backup undelete",
 	"SplitShard": "cluster split", "CancelSplit": "cluster split", "GetSplit": "cluster split",
 	"GetAutoSplit": "cluster auto-split", "UpdateAutoSplit": "cluster auto-split",
 	"GetRegions": "region status", "SetRegions": "region set", "SwitchOver": "region switchover", "FailOver": "region failover",

@@ -26,6 +26,7 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/schedules"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/splits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/tenants"
+	"github.com/carillon-scheduler/carillon/rpc/internal/service/undeletes"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/workers"
 	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
 	"github.com/carillon-scheduler/carillon/rpc/internal/transport"
@@ -51,6 +52,7 @@ type services struct {
 	audit       *audit.Service
 	backups     *backups.Service
 	restores    *restores.Service
+	undeletes   *undeletes.Service
 	reconciler  *reconciliation.Service
 	repairs     *repairs.Service
 	splits      *splits.Service
@@ -100,6 +102,7 @@ func newServices(b Backend, opts Options) *services {
 		audit:       &audit.Service{Reader: opts.AuditReader},
 		backups:     &backups.Service{Source: opts.Backups, Shards: b},
 		restores:    &restores.Service{Shards: shards, Clock: b, Log: log, AwaitedNodes: opts.AwaitedNodes},
+		undeletes:   &undeletes.Service{Shards: shards, Clock: b},
 		reconciler:  &reconciliation.Service{Shards: b, Clock: b, Calendar: opts.Calendar},
 		repairs:     &repairs.Service{Repairer: opts.Repairer},
 		splits:      &splits.Service{Splitter: opts.Splitter},
@@ -146,6 +149,8 @@ func (s *services) methods(opts Options) []*transport.Method {
 		transport.Unary(s.activity.WaitJob), transport.Unary(s.activity.ListFailures), transport.Unary(s.activity.ExplainJob),
 
 		transport.Unary(s.restores.GetQuarantine), transport.Unary(s.restores.ReleaseQuarantine),
+
+		transport.Unary(s.undeletes.UndeleteJobs),
 
 		transport.Unary(s.reconciler.Reconcile),
 

@@ -22,6 +22,7 @@ import { ScalingService } from "./gen/carillon/v1/scaling_service_pb.js";
 import { ScheduleService } from "./gen/carillon/v1/schedule_service_pb.js";
 import { SplitService } from "./gen/carillon/v1/split_service_pb.js";
 import { TenantService } from "./gen/carillon/v1/tenant_service_pb.js";
+import { UndeleteService } from "./gen/carillon/v1/undelete_service_pb.js";
 import { WorkerService } from "./gen/carillon/v1/worker_service_pb.js";
 import type { BlockingLimits, Logger, Platform } from "./platform.js";
 import { RetryingTransport } from "./retry.js";
@@ -65,6 +66,7 @@ export class Carillon {
   readonly restores: Client<typeof RestoreService>;
   readonly reconcile: Client<typeof ReconcileService>;
   readonly repairs: Client<typeof RepairService>;
+  readonly undeletes: Client<typeof UndeleteService>;
   readonly splits: Client<typeof SplitService>;
   readonly regions: Client<typeof RegionService>;
   /** @internal Is set by `connect` of `/node`. It is not enumerable, because a client's keys are its services. */
@@ -93,6 +95,7 @@ export class Carillon {
     this.restores = createClient(RestoreService, transport);
     this.reconcile = createClient(ReconcileService, transport);
     this.repairs = createClient(RepairService, transport);
+    this.undeletes = createClient(UndeleteService, transport);
     this.splits = createClient(SplitService, transport);
     this.regions = createClient(RegionService, transport);
     this.#close = () => {

@@ -27,5 +27,6 @@ export * from "./gen/carillon/v1/schedule_service_pb.js";
 export * from "./gen/carillon/v1/split_service_pb.js";
 export * from "./gen/carillon/v1/tenant_service_pb.js";
 export * from "./gen/carillon/v1/throughput_pb.js";
+export * from "./gen/carillon/v1/undelete_service_pb.js";
 export * from "./gen/carillon/v1/worker_service_pb.js";
 export * from "./gen/carillon/v1/workflow_pb.js";

@@ -105,6 +105,8 @@ type Item struct {
 	// result of SetPermits: the most that this shard may now use.
 	Grants *storagev1.Grants
 	Taken  *storagev1.PermitsTaken
+	// Undeleted is the result of UndeleteJobs.
+	Undeleted *storagev1.UndeleteResult
 }
 
 // Refuse makes a refusal.

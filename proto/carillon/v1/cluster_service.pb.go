@@ -24,6 +24,124 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// FailureScope is the part of a cluster that a failure destroys.
+type FailureScope int32
+
+const (
+	// Never returned.
+	FailureScope_FAILURE_SCOPE_UNSPECIFIED FailureScope = 0
+	// Any one node.
+	FailureScope_FAILURE_SCOPE_NODE FailureScope = 1
+	// Any one availability zone.
+	FailureScope_FAILURE_SCOPE_ZONE FailureScope = 2
+	// Any one region.
+	FailureScope_FAILURE_SCOPE_REGION FailureScope = 3
+	// The disks of all nodes.
+	FailureScope_FAILURE_SCOPE_ALL_DISKS FailureScope = 4
+)
+
+// Enum value maps for FailureScope.
+var (
+	FailureScope_name = map[int32]string{
+		0: "FAILURE_SCOPE_UNSPECIFIED",
+		1: "FAILURE_SCOPE_NODE",
+		2: "FAILURE_SCOPE_ZONE",
+		3: "FAILURE_SCOPE_REGION",
+		4: "FAILURE_SCOPE_ALL_DISKS",
+	}
+	FailureScope_value = map[string]int32{
+		"FAILURE_SCOPE_UNSPECIFIED": 0,
+		"FAILURE_SCOPE_NODE":        1,
+		"FAILURE_SCOPE_ZONE":        2,
+		"FAILURE_SCOPE_REGION":      3,
+		"FAILURE_SCOPE_ALL_DISKS":   4,
+	}
+)
+
+func (x FailureScope) Enum() *FailureScope {
+	p := new(FailureScope)
+	*p = x
+	return p
+}
+
+func (x FailureScope) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (FailureScope) Descriptor() protoreflect.EnumDescriptor {
+	return file_carillon_v1_cluster_service_proto_enumTypes[0].Descriptor()
+}
+
+func (FailureScope) Type() protoreflect.EnumType {
+	return &file_carillon_v1_cluster_service_proto_enumTypes[0]
+}
+
+func (x FailureScope) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use FailureScope.Descriptor instead.
+func (FailureScope) EnumDescriptor() ([]byte, []int) {
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{0}
+}
+
+// ConnectorState is what a connector is doing on one node.
+type ConnectorState int32
+
+const (
+	// Never returned.
+	ConnectorState_CONNECTOR_STATE_UNSPECIFIED ConnectorState = 0
+	// It delivers messages.
+	ConnectorState_CONNECTOR_STATE_RUNNING ConnectorState = 1
+	// It waits for its node to be ready, or to take over from another node.
+	ConnectorState_CONNECTOR_STATE_WAITING ConnectorState = 2
+	// It cannot deliver messages, and keeps trying.
+	ConnectorState_CONNECTOR_STATE_FAILING ConnectorState = 3
+)
+
+// Enum value maps for ConnectorState.
+var (
+	ConnectorState_name = map[int32]string{
+		0: "CONNECTOR_STATE_UNSPECIFIED",
+		1: "CONNECTOR_STATE_RUNNING",
+		2: "CONNECTOR_STATE_WAITING",
+		3: "CONNECTOR_STATE_FAILING",
+	}
+	ConnectorState_value = map[string]int32{
+		"CONNECTOR_STATE_UNSPECIFIED": 0,
+		"CONNECTOR_STATE_RUNNING":     1,
+		"CONNECTOR_STATE_WAITING":     2,
+		"CONNECTOR_STATE_FAILING":     3,
+	}
+)
+
+func (x ConnectorState) Enum() *ConnectorState {
+	p := new(ConnectorState)
+	*p = x
+	return p
+}
+
+func (x ConnectorState) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ConnectorState) Descriptor() protoreflect.EnumDescriptor {
+	return file_carillon_v1_cluster_service_proto_enumTypes[1].Descriptor()
+}
+
+func (ConnectorState) Type() protoreflect.EnumType {
+	return &file_carillon_v1_cluster_service_proto_enumTypes[1]
+}
+
+func (x ConnectorState) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ConnectorState.Descriptor instead.
+func (ConnectorState) EnumDescriptor() ([]byte, []int) {
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{1}
+}
+
 // StoreState is the desired state of a store.
 type StoreState int32
 
@@ -65,11 +183,11 @@ func (x StoreState) String() string {
 }
 
 func (StoreState) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_v1_cluster_service_proto_enumTypes[0].Descriptor()
+	return file_carillon_v1_cluster_service_proto_enumTypes[2].Descriptor()
 }
 
 func (StoreState) Type() protoreflect.EnumType {
-	return &file_carillon_v1_cluster_service_proto_enumTypes[0]
+	return &file_carillon_v1_cluster_service_proto_enumTypes[2]
 }
 
 func (x StoreState) Number() protoreflect.EnumNumber {
@@ -78,7 +196,7 @@ func (x StoreState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use StoreState.Descriptor instead.
 func (StoreState) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{0}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{2}
 }
 
 // ControlRole is a node's role in the control plane (etcd).
@@ -118,11 +236,11 @@ func (x ControlRole) String() string {
 }
 
 func (ControlRole) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_v1_cluster_service_proto_enumTypes[1].Descriptor()
+	return file_carillon_v1_cluster_service_proto_enumTypes[3].Descriptor()
 }
 
 func (ControlRole) Type() protoreflect.EnumType {
-	return &file_carillon_v1_cluster_service_proto_enumTypes[1]
+	return &file_carillon_v1_cluster_service_proto_enumTypes[3]
 }
 
 func (x ControlRole) Number() protoreflect.EnumNumber {
@@ -131,7 +249,7 @@ func (x ControlRole) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlRole.Descriptor instead.
 func (ControlRole) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{1}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{3}
 }
 
 // VerifyResult is how a verification ended.
@@ -175,11 +293,11 @@ func (x VerifyResult) String() string {
 }
 
 func (VerifyResult) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_v1_cluster_service_proto_enumTypes[2].Descriptor()
+	return file_carillon_v1_cluster_service_proto_enumTypes[4].Descriptor()
 }
 
 func (VerifyResult) Type() protoreflect.EnumType {
-	return &file_carillon_v1_cluster_service_proto_enumTypes[2]
+	return &file_carillon_v1_cluster_service_proto_enumTypes[4]
 }
 
 func (x VerifyResult) Number() protoreflect.EnumNumber {
@@ -188,7 +306,7 @@ func (x VerifyResult) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use VerifyResult.Descriptor instead.
 func (VerifyResult) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{2}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{4}
 }
 
 // GetClusterRequest selects optional statistics.
@@ -278,7 +396,11 @@ type GetClusterResponse struct {
 	// The continuous backup. Unset if no node archives.
 	Archive *ArchiveStatus `protobuf:"bytes,13,opt,name=archive,proto3" json:"archive,omitempty"`
 	// The home and standby regions, as the responding node last saw them. Unset if the cluster has none.
-	Regions       *Regions `protobuf:"bytes,14,opt,name=regions,proto3" json:"regions,omitempty"`
+	Regions *Regions `protobuf:"bytes,14,opt,name=regions,proto3" json:"regions,omitempty"`
+	// Whether the cluster would survive each kind of failure now, in the order of FailureScope.
+	Survival []*Survival `protobuf:"bytes,15,rep,name=survival,proto3" json:"survival,omitempty"`
+	// The connectors of the nodes that responded, ordered by kind, name and node.
+	Connectors    []*Connector `protobuf:"bytes,16,rep,name=connectors,proto3" json:"connectors,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -411,6 +533,193 @@ func (x *GetClusterResponse) GetRegions() *Regions {
 	return nil
 }
 
+func (x *GetClusterResponse) GetSurvival() []*Survival {
+	if x != nil {
+		return x.Survival
+	}
+	return nil
+}
+
+func (x *GetClusterResponse) GetConnectors() []*Connector {
+	if x != nil {
+		return x.Connectors
+	}
+	return nil
+}
+
+// Survival says whether the cluster would survive one kind of failure in its current state.
+type Survival struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// What is lost.
+	Scope FailureScope `protobuf:"varint,1,opt,name=scope,proto3,enum=carillon.v1.FailureScope" json:"scope,omitempty"`
+	// Whether the jobs would survive it. The detail says if that needs an operator or loses the most recent changes.
+	Survives bool `protobuf:"varint,2,opt,name=survives,proto3" json:"survives,omitempty"`
+	// What would happen and why, for people.
+	Detail string `protobuf:"bytes,3,opt,name=detail,proto3" json:"detail,omitempty"`
+	// What closes the gap, for people. Empty if survives is set.
+	Remedy string `protobuf:"bytes,4,opt,name=remedy,proto3" json:"remedy,omitempty"`
+	// The command that the remedy refers to, with placeholders in capital letters. Empty if survives is set.
+	Command       string `protobuf:"bytes,5,opt,name=command,proto3" json:"command,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Survival) Reset() {
+	*x = Survival{}
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Survival) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Survival) ProtoMessage() {}
+
+func (x *Survival) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Survival.ProtoReflect.Descriptor instead.
+func (*Survival) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Survival) GetScope() FailureScope {
+	if x != nil {
+		return x.Scope
+	}
+	return FailureScope_FAILURE_SCOPE_UNSPECIFIED
+}
+
+func (x *Survival) GetSurvives() bool {
+	if x != nil {
+		return x.Survives
+	}
+	return false
+}
+
+func (x *Survival) GetDetail() string {
+	if x != nil {
+		return x.Detail
+	}
+	return ""
+}
+
+func (x *Survival) GetRemedy() string {
+	if x != nil {
+		return x.Remedy
+	}
+	return ""
+}
+
+func (x *Survival) GetCommand() string {
+	if x != nil {
+		return x.Command
+	}
+	return ""
+}
+
+// Connector is a webhook relay, notifier or outbox relay that a node runs because its configuration file lists it.
+type Connector struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One of "relay", "notification" and "outbox".
+	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	// Its name in the configuration file.
+	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// The name of the node.
+	Node string `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`
+	// What it is doing on that node.
+	State ConnectorState `protobuf:"varint,4,opt,name=state,proto3,enum=carillon.v1.ConnectorState" json:"state,omitempty"`
+	// Why it fails, for people. Empty unless the state is FAILING.
+	Problem string `protobuf:"bytes,5,opt,name=problem,proto3" json:"problem,omitempty"`
+	// When it entered the state.
+	Since         *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=since,proto3" json:"since,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Connector) Reset() {
+	*x = Connector{}
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Connector) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Connector) ProtoMessage() {}
+
+func (x *Connector) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Connector.ProtoReflect.Descriptor instead.
+func (*Connector) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Connector) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *Connector) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Connector) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *Connector) GetState() ConnectorState {
+	if x != nil {
+		return x.State
+	}
+	return ConnectorState_CONNECTOR_STATE_UNSPECIFIED
+}
+
+func (x *Connector) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+func (x *Connector) GetSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
 // ArchiveStatus describes the continuous backup.
 type ArchiveStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -435,7 +744,7 @@ type ArchiveStatus struct {
 
 func (x *ArchiveStatus) Reset() {
 	*x = ArchiveStatus{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[2]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -447,7 +756,7 @@ func (x *ArchiveStatus) String() string {
 func (*ArchiveStatus) ProtoMessage() {}
 
 func (x *ArchiveStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[2]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -460,7 +769,7 @@ func (x *ArchiveStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArchiveStatus.ProtoReflect.Descriptor instead.
 func (*ArchiveStatus) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{2}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ArchiveStatus) GetLocation() string {
@@ -528,7 +837,7 @@ type HotSpots struct {
 
 func (x *HotSpots) Reset() {
 	*x = HotSpots{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[3]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -540,7 +849,7 @@ func (x *HotSpots) String() string {
 func (*HotSpots) ProtoMessage() {}
 
 func (x *HotSpots) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[3]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -553,7 +862,7 @@ func (x *HotSpots) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotSpots.ProtoReflect.Descriptor instead.
 func (*HotSpots) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{3}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *HotSpots) GetTenants() []*HotSpot {
@@ -597,7 +906,7 @@ type HotSpot struct {
 
 func (x *HotSpot) Reset() {
 	*x = HotSpot{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[4]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -609,7 +918,7 @@ func (x *HotSpot) String() string {
 func (*HotSpot) ProtoMessage() {}
 
 func (x *HotSpot) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[4]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -622,7 +931,7 @@ func (x *HotSpot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotSpot.ProtoReflect.Descriptor instead.
 func (*HotSpot) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{4}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *HotSpot) GetTenant() string {
@@ -675,7 +984,7 @@ type TenantLoad struct {
 
 func (x *TenantLoad) Reset() {
 	*x = TenantLoad{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[5]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -687,7 +996,7 @@ func (x *TenantLoad) String() string {
 func (*TenantLoad) ProtoMessage() {}
 
 func (x *TenantLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[5]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -700,7 +1009,7 @@ func (x *TenantLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantLoad.ProtoReflect.Descriptor instead.
 func (*TenantLoad) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{5}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *TenantLoad) GetTenant() string {
@@ -772,7 +1081,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[6]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -784,7 +1093,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[6]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -797,7 +1106,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{6}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Node) GetName() string {
@@ -946,7 +1255,7 @@ type Locality struct {
 
 func (x *Locality) Reset() {
 	*x = Locality{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[7]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -958,7 +1267,7 @@ func (x *Locality) String() string {
 func (*Locality) ProtoMessage() {}
 
 func (x *Locality) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[7]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -971,7 +1280,7 @@ func (x *Locality) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Locality.ProtoReflect.Descriptor instead.
 func (*Locality) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{7}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Locality) GetRegion() string {
@@ -1020,7 +1329,7 @@ type Shard struct {
 
 func (x *Shard) Reset() {
 	*x = Shard{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[8]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1032,7 +1341,7 @@ func (x *Shard) String() string {
 func (*Shard) ProtoMessage() {}
 
 func (x *Shard) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[8]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1045,7 +1354,7 @@ func (x *Shard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Shard.ProtoReflect.Descriptor instead.
 func (*Shard) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{8}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Shard) GetId() uint32 {
@@ -1146,7 +1455,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[9]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1158,7 +1467,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[9]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1171,7 +1480,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{9}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Replica) GetNode() string {
@@ -1247,7 +1556,7 @@ type Backlog struct {
 
 func (x *Backlog) Reset() {
 	*x = Backlog{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[10]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1259,7 +1568,7 @@ func (x *Backlog) String() string {
 func (*Backlog) ProtoMessage() {}
 
 func (x *Backlog) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[10]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1272,7 +1581,7 @@ func (x *Backlog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backlog.ProtoReflect.Descriptor instead.
 func (*Backlog) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{10}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Backlog) GetJobs() uint64 {
@@ -1371,7 +1680,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[11]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1383,7 +1692,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[11]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1396,7 +1705,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{11}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Alarm) GetName() string {
@@ -1449,7 +1758,7 @@ type TransferLeaderRequest struct {
 
 func (x *TransferLeaderRequest) Reset() {
 	*x = TransferLeaderRequest{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[12]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1461,7 +1770,7 @@ func (x *TransferLeaderRequest) String() string {
 func (*TransferLeaderRequest) ProtoMessage() {}
 
 func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[12]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1474,7 +1783,7 @@ func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeaderRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{12}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *TransferLeaderRequest) GetShards() []uint32 {
@@ -1508,7 +1817,7 @@ type TransferLeaderResponse struct {
 
 func (x *TransferLeaderResponse) Reset() {
 	*x = TransferLeaderResponse{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[13]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1520,7 +1829,7 @@ func (x *TransferLeaderResponse) String() string {
 func (*TransferLeaderResponse) ProtoMessage() {}
 
 func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[13]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1533,7 +1842,7 @@ func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeaderResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{13}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *TransferLeaderResponse) GetTransfers() []*LeaderTransfer {
@@ -1562,7 +1871,7 @@ type LeaderTransfer struct {
 
 func (x *LeaderTransfer) Reset() {
 	*x = LeaderTransfer{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[14]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1574,7 +1883,7 @@ func (x *LeaderTransfer) String() string {
 func (*LeaderTransfer) ProtoMessage() {}
 
 func (x *LeaderTransfer) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[14]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1587,7 +1896,7 @@ func (x *LeaderTransfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderTransfer.ProtoReflect.Descriptor instead.
 func (*LeaderTransfer) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{14}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *LeaderTransfer) GetShard() uint32 {
@@ -1636,7 +1945,7 @@ type DrainNodeRequest struct {
 
 func (x *DrainNodeRequest) Reset() {
 	*x = DrainNodeRequest{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[15]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1648,7 +1957,7 @@ func (x *DrainNodeRequest) String() string {
 func (*DrainNodeRequest) ProtoMessage() {}
 
 func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[15]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1661,7 +1970,7 @@ func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*DrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{15}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DrainNodeRequest) GetNode() string {
@@ -1682,7 +1991,7 @@ type UndrainNodeRequest struct {
 
 func (x *UndrainNodeRequest) Reset() {
 	*x = UndrainNodeRequest{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[16]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1694,7 +2003,7 @@ func (x *UndrainNodeRequest) String() string {
 func (*UndrainNodeRequest) ProtoMessage() {}
 
 func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[16]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1707,7 +2016,7 @@ func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*UndrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{16}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *UndrainNodeRequest) GetNode() string {
@@ -1728,7 +2037,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[17]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1740,7 +2049,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[17]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1753,7 +2062,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{17}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RemoveNodeRequest) GetNode() string {
@@ -1774,7 +2083,7 @@ type ReplaceStoreRequest struct {
 
 func (x *ReplaceStoreRequest) Reset() {
 	*x = ReplaceStoreRequest{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[18]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1786,7 +2095,7 @@ func (x *ReplaceStoreRequest) String() string {
 func (*ReplaceStoreRequest) ProtoMessage() {}
 
 func (x *ReplaceStoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[18]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1799,7 +2108,7 @@ func (x *ReplaceStoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceStoreRequest.ProtoReflect.Descriptor instead.
 func (*ReplaceStoreRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{18}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ReplaceStoreRequest) GetNode() string {
@@ -1819,7 +2128,7 @@ type DrainNodeResponse struct {
 
 func (x *DrainNodeResponse) Reset() {
 	*x = DrainNodeResponse{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[19]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1831,7 +2140,7 @@ func (x *DrainNodeResponse) String() string {
 func (*DrainNodeResponse) ProtoMessage() {}
 
 func (x *DrainNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[19]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1844,7 +2153,7 @@ func (x *DrainNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeResponse.ProtoReflect.Descriptor instead.
 func (*DrainNodeResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{19}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *DrainNodeResponse) GetChange() *NodeChange {
@@ -1864,7 +2173,7 @@ type UndrainNodeResponse struct {
 
 func (x *UndrainNodeResponse) Reset() {
 	*x = UndrainNodeResponse{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[20]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1876,7 +2185,7 @@ func (x *UndrainNodeResponse) String() string {
 func (*UndrainNodeResponse) ProtoMessage() {}
 
 func (x *UndrainNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[20]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1889,7 +2198,7 @@ func (x *UndrainNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndrainNodeResponse.ProtoReflect.Descriptor instead.
 func (*UndrainNodeResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{20}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *UndrainNodeResponse) GetChange() *NodeChange {
@@ -1909,7 +2218,7 @@ type RemoveNodeResponse struct {
 
 func (x *RemoveNodeResponse) Reset() {
 	*x = RemoveNodeResponse{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[21]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1921,7 +2230,7 @@ func (x *RemoveNodeResponse) String() string {
 func (*RemoveNodeResponse) ProtoMessage() {}
 
 func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[21]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1934,7 +2243,7 @@ func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveNodeResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{21}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RemoveNodeResponse) GetChange() *NodeChange {
@@ -1954,7 +2263,7 @@ type ReplaceStoreResponse struct {
 
 func (x *ReplaceStoreResponse) Reset() {
 	*x = ReplaceStoreResponse{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[22]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1966,7 +2275,7 @@ func (x *ReplaceStoreResponse) String() string {
 func (*ReplaceStoreResponse) ProtoMessage() {}
 
 func (x *ReplaceStoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[22]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1979,7 +2288,7 @@ func (x *ReplaceStoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceStoreResponse.ProtoReflect.Descriptor instead.
 func (*ReplaceStoreResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{22}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ReplaceStoreResponse) GetChange() *NodeChange {
@@ -2014,7 +2323,7 @@ type NodeChange struct {
 
 func (x *NodeChange) Reset() {
 	*x = NodeChange{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[23]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2026,7 +2335,7 @@ func (x *NodeChange) String() string {
 func (*NodeChange) ProtoMessage() {}
 
 func (x *NodeChange) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[23]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2039,7 +2348,7 @@ func (x *NodeChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeChange.ProtoReflect.Descriptor instead.
 func (*NodeChange) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{23}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *NodeChange) GetNode() string {
@@ -2109,7 +2418,7 @@ type VerifyClusterRequest struct {
 
 func (x *VerifyClusterRequest) Reset() {
 	*x = VerifyClusterRequest{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[24]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2121,7 +2430,7 @@ func (x *VerifyClusterRequest) String() string {
 func (*VerifyClusterRequest) ProtoMessage() {}
 
 func (x *VerifyClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[24]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2134,7 +2443,7 @@ func (x *VerifyClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyClusterRequest.ProtoReflect.Descriptor instead.
 func (*VerifyClusterRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{24}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *VerifyClusterRequest) GetShards() []uint32 {
@@ -2157,7 +2466,7 @@ type VerifyClusterResponse struct {
 
 func (x *VerifyClusterResponse) Reset() {
 	*x = VerifyClusterResponse{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[25]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2169,7 +2478,7 @@ func (x *VerifyClusterResponse) String() string {
 func (*VerifyClusterResponse) ProtoMessage() {}
 
 func (x *VerifyClusterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[25]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2182,7 +2491,7 @@ func (x *VerifyClusterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyClusterResponse.ProtoReflect.Descriptor instead.
 func (*VerifyClusterResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{25}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *VerifyClusterResponse) GetResult() VerifyResult {
@@ -2221,7 +2530,7 @@ type ShardVerification struct {
 
 func (x *ShardVerification) Reset() {
 	*x = ShardVerification{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[26]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2233,7 +2542,7 @@ func (x *ShardVerification) String() string {
 func (*ShardVerification) ProtoMessage() {}
 
 func (x *ShardVerification) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[26]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2246,7 +2555,7 @@ func (x *ShardVerification) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardVerification.ProtoReflect.Descriptor instead.
 func (*ShardVerification) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{26}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ShardVerification) GetShard() uint32 {
@@ -2314,7 +2623,7 @@ type ReplicaVerification struct {
 
 func (x *ReplicaVerification) Reset() {
 	*x = ReplicaVerification{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[27]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2326,7 +2635,7 @@ func (x *ReplicaVerification) String() string {
 func (*ReplicaVerification) ProtoMessage() {}
 
 func (x *ReplicaVerification) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[27]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2339,7 +2648,7 @@ func (x *ReplicaVerification) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaVerification.ProtoReflect.Descriptor instead.
 func (*ReplicaVerification) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{27}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ReplicaVerification) GetNode() string {
@@ -2406,7 +2715,7 @@ type Violation struct {
 
 func (x *Violation) Reset() {
 	*x = Violation{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[28]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2418,7 +2727,7 @@ func (x *Violation) String() string {
 func (*Violation) ProtoMessage() {}
 
 func (x *Violation) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[28]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2431,7 +2740,7 @@ func (x *Violation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Violation.ProtoReflect.Descriptor instead.
 func (*Violation) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{28}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Violation) GetRule() string {
@@ -2464,7 +2773,7 @@ type GetClockRequest struct {
 
 func (x *GetClockRequest) Reset() {
 	*x = GetClockRequest{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[29]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2476,7 +2785,7 @@ func (x *GetClockRequest) String() string {
 func (*GetClockRequest) ProtoMessage() {}
 
 func (x *GetClockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[29]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2489,7 +2798,7 @@ func (x *GetClockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetClockRequest.ProtoReflect.Descriptor instead.
 func (*GetClockRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{29}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{31}
 }
 
 // GetClockResponse is the clock.
@@ -2505,7 +2814,7 @@ type GetClockResponse struct {
 
 func (x *GetClockResponse) Reset() {
 	*x = GetClockResponse{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[30]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2517,7 +2826,7 @@ func (x *GetClockResponse) String() string {
 func (*GetClockResponse) ProtoMessage() {}
 
 func (x *GetClockResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[30]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2530,7 +2839,7 @@ func (x *GetClockResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetClockResponse.ProtoReflect.Descriptor instead.
 func (*GetClockResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{30}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *GetClockResponse) GetClock() *Clock {
@@ -2564,7 +2873,7 @@ type Clock struct {
 
 func (x *Clock) Reset() {
 	*x = Clock{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[31]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2576,7 +2885,7 @@ func (x *Clock) String() string {
 func (*Clock) ProtoMessage() {}
 
 func (x *Clock) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[31]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2589,7 +2898,7 @@ func (x *Clock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Clock.ProtoReflect.Descriptor instead.
 func (*Clock) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{31}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Clock) GetTime() *timestamppb.Timestamp {
@@ -2629,7 +2938,7 @@ type AdvanceClockRequest struct {
 
 func (x *AdvanceClockRequest) Reset() {
 	*x = AdvanceClockRequest{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[32]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2641,7 +2950,7 @@ func (x *AdvanceClockRequest) String() string {
 func (*AdvanceClockRequest) ProtoMessage() {}
 
 func (x *AdvanceClockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[32]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2654,7 +2963,7 @@ func (x *AdvanceClockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceClockRequest.ProtoReflect.Descriptor instead.
 func (*AdvanceClockRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{32}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *AdvanceClockRequest) GetGoal() isAdvanceClockRequest_Goal {
@@ -2718,7 +3027,7 @@ type AdvanceClockResponse struct {
 
 func (x *AdvanceClockResponse) Reset() {
 	*x = AdvanceClockResponse{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[33]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2730,7 +3039,7 @@ func (x *AdvanceClockResponse) String() string {
 func (*AdvanceClockResponse) ProtoMessage() {}
 
 func (x *AdvanceClockResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[33]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2743,7 +3052,7 @@ func (x *AdvanceClockResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceClockResponse.ProtoReflect.Descriptor instead.
 func (*AdvanceClockResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{33}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *AdvanceClockResponse) GetClock() *Clock {
@@ -2782,7 +3091,7 @@ const file_carillon_v1_cluster_service_proto_rawDesc = "" +
 	"\x11GetClusterRequest\x12\x1f\n" +
 	"\vtop_tenants\x18\x01 \x01(\rR\n" +
 	"topTenants\x12\x17\n" +
-	"\atop_hot\x18\x02 \x01(\rR\x06topHot\"\x83\x05\n" +
+	"\atop_hot\x18\x02 \x01(\rR\x06topHot\"\xee\x05\n" +
 	"\x12GetClusterResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12'\n" +
@@ -2801,7 +3110,24 @@ const file_carillon_v1_cluster_service_proto_rawDesc = "" +
 	"\n" +
 	"auto_split\x18\f \x01(\v2\x16.carillon.v1.AutoSplitR\tautoSplit\x124\n" +
 	"\aarchive\x18\r \x01(\v2\x1a.carillon.v1.ArchiveStatusR\aarchive\x12.\n" +
-	"\aregions\x18\x0e \x01(\v2\x14.carillon.v1.RegionsR\aregions\"\x99\x02\n" +
+	"\aregions\x18\x0e \x01(\v2\x14.carillon.v1.RegionsR\aregions\x121\n" +
+	"\bsurvival\x18\x0f \x03(\v2\x15.carillon.v1.SurvivalR\bsurvival\x126\n" +
+	"\n" +
+	"connectors\x18\x10 \x03(\v2\x16.carillon.v1.ConnectorR\n" +
+	"connectors\"\xa1\x01\n" +
+	"\bSurvival\x12/\n" +
+	"\x05scope\x18\x01 \x01(\x0e2\x19.carillon.v1.FailureScopeR\x05scope\x12\x1a\n" +
+	"\bsurvives\x18\x02 \x01(\bR\bsurvives\x12\x16\n" +
+	"\x06detail\x18\x03 \x01(\tR\x06detail\x12\x16\n" +
+	"\x06remedy\x18\x04 \x01(\tR\x06remedy\x12\x18\n" +
+	"\acommand\x18\x05 \x01(\tR\acommand\"\xc6\x01\n" +
+	"\tConnector\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
+	"\x04node\x18\x03 \x01(\tR\x04node\x121\n" +
+	"\x05state\x18\x04 \x01(\x0e2\x1b.carillon.v1.ConnectorStateR\x05state\x12\x18\n" +
+	"\aproblem\x18\x05 \x01(\tR\aproblem\x120\n" +
+	"\x05since\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\"\x99\x02\n" +
 	"\rArchiveStatus\x12\x1a\n" +
 	"\blocation\x18\x01 \x01(\tR\blocation\x12\x18\n" +
 	"\ahistory\x18\x02 \x01(\tR\ahistory\x12A\n" +
@@ -2976,7 +3302,18 @@ const file_carillon_v1_cluster_service_proto_rawDesc = "" +
 	"\x05clock\x18\x01 \x01(\v2\x12.carillon.v1.ClockR\x05clock\x12.\n" +
 	"\x04goal\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04goal\x12\x12\n" +
 	"\x04done\x18\x03 \x01(\bR\x04done\x12\x14\n" +
-	"\x05fired\x18\x04 \x01(\x04R\x05fired*m\n" +
+	"\x05fired\x18\x04 \x01(\x04R\x05fired*\x94\x01\n" +
+	"\fFailureScope\x12\x1d\n" +
+	"\x19FAILURE_SCOPE_UNSPECIFIED\x10\x00\x12\x16\n" +
+	"\x12FAILURE_SCOPE_NODE\x10\x01\x12\x16\n" +
+	"\x12FAILURE_SCOPE_ZONE\x10\x02\x12\x18\n" +
+	"\x14FAILURE_SCOPE_REGION\x10\x03\x12\x1b\n" +
+	"\x17FAILURE_SCOPE_ALL_DISKS\x10\x04*\x88\x01\n" +
+	"\x0eConnectorState\x12\x1f\n" +
+	"\x1bCONNECTOR_STATE_UNSPECIFIED\x10\x00\x12\x1b\n" +
+	"\x17CONNECTOR_STATE_RUNNING\x10\x01\x12\x1b\n" +
+	"\x17CONNECTOR_STATE_WAITING\x10\x02\x12\x1b\n" +
+	"\x17CONNECTOR_STATE_FAILING\x10\x03*m\n" +
 	"\n" +
 	"StoreState\x12\x1b\n" +
 	"\x17STORE_STATE_UNSPECIFIED\x10\x00\x12\x12\n" +
@@ -3017,122 +3354,131 @@ func file_carillon_v1_cluster_service_proto_rawDescGZIP() []byte {
 	return file_carillon_v1_cluster_service_proto_rawDescData
 }
 
-var file_carillon_v1_cluster_service_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_carillon_v1_cluster_service_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
+var file_carillon_v1_cluster_service_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
+var file_carillon_v1_cluster_service_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
 var file_carillon_v1_cluster_service_proto_goTypes = []any{
-	(StoreState)(0),                // 0: carillon.v1.StoreState
-	(ControlRole)(0),               // 1: carillon.v1.ControlRole
-	(VerifyResult)(0),              // 2: carillon.v1.VerifyResult
-	(*GetClusterRequest)(nil),      // 3: carillon.v1.GetClusterRequest
-	(*GetClusterResponse)(nil),     // 4: carillon.v1.GetClusterResponse
-	(*ArchiveStatus)(nil),          // 5: carillon.v1.ArchiveStatus
-	(*HotSpots)(nil),               // 6: carillon.v1.HotSpots
-	(*HotSpot)(nil),                // 7: carillon.v1.HotSpot
-	(*TenantLoad)(nil),             // 8: carillon.v1.TenantLoad
-	(*Node)(nil),                   // 9: carillon.v1.Node
-	(*Locality)(nil),               // 10: carillon.v1.Locality
-	(*Shard)(nil),                  // 11: carillon.v1.Shard
-	(*Replica)(nil),                // 12: carillon.v1.Replica
-	(*Backlog)(nil),                // 13: carillon.v1.Backlog
-	(*Alarm)(nil),                  // 14: carillon.v1.Alarm
-	(*TransferLeaderRequest)(nil),  // 15: carillon.v1.TransferLeaderRequest
-	(*TransferLeaderResponse)(nil), // 16: carillon.v1.TransferLeaderResponse
-	(*LeaderTransfer)(nil),         // 17: carillon.v1.LeaderTransfer
-	(*DrainNodeRequest)(nil),       // 18: carillon.v1.DrainNodeRequest
-	(*UndrainNodeRequest)(nil),     // 19: carillon.v1.UndrainNodeRequest
-	(*RemoveNodeRequest)(nil),      // 20: carillon.v1.RemoveNodeRequest
-	(*ReplaceStoreRequest)(nil),    // 21: carillon.v1.ReplaceStoreRequest
-	(*DrainNodeResponse)(nil),      // 22: carillon.v1.DrainNodeResponse
-	(*UndrainNodeResponse)(nil),    // 23: carillon.v1.UndrainNodeResponse
-	(*RemoveNodeResponse)(nil),     // 24: carillon.v1.RemoveNodeResponse
-	(*ReplaceStoreResponse)(nil),   // 25: carillon.v1.ReplaceStoreResponse
-	(*NodeChange)(nil),             // 26: carillon.v1.NodeChange
-	(*VerifyClusterRequest)(nil),   // 27: carillon.v1.VerifyClusterRequest
-	(*VerifyClusterResponse)(nil),  // 28: carillon.v1.VerifyClusterResponse
-	(*ShardVerification)(nil),      // 29: carillon.v1.ShardVerification
-	(*ReplicaVerification)(nil),    // 30: carillon.v1.ReplicaVerification
-	(*Violation)(nil),              // 31: carillon.v1.Violation
-	(*GetClockRequest)(nil),        // 32: carillon.v1.GetClockRequest
-	(*GetClockResponse)(nil),       // 33: carillon.v1.GetClockResponse
-	(*Clock)(nil),                  // 34: carillon.v1.Clock
-	(*AdvanceClockRequest)(nil),    // 35: carillon.v1.AdvanceClockRequest
-	(*AdvanceClockResponse)(nil),   // 36: carillon.v1.AdvanceClockResponse
-	(*timestamppb.Timestamp)(nil),  // 37: google.protobuf.Timestamp
-	(*Split)(nil),                  // 38: carillon.v1.Split
-	(*AutoSplit)(nil),              // 39: carillon.v1.AutoSplit
-	(*Regions)(nil),                // 40: carillon.v1.Regions
-	(*durationpb.Duration)(nil),    // 41: google.protobuf.Duration
-	(*SlotRange)(nil),              // 42: carillon.v1.SlotRange
+	(FailureScope)(0),              // 0: carillon.v1.FailureScope
+	(ConnectorState)(0),            // 1: carillon.v1.ConnectorState
+	(StoreState)(0),                // 2: carillon.v1.StoreState
+	(ControlRole)(0),               // 3: carillon.v1.ControlRole
+	(VerifyResult)(0),              // 4: carillon.v1.VerifyResult
+	(*GetClusterRequest)(nil),      // 5: carillon.v1.GetClusterRequest
+	(*GetClusterResponse)(nil),     // 6: carillon.v1.GetClusterResponse
+	(*Survival)(nil),               // 7: carillon.v1.Survival
+	(*Connector)(nil),              // 8: carillon.v1.Connector
+	(*ArchiveStatus)(nil),          // 9: carillon.v1.ArchiveStatus
+	(*HotSpots)(nil),               // 10: carillon.v1.HotSpots
+	(*HotSpot)(nil),                // 11: carillon.v1.HotSpot
+	(*TenantLoad)(nil),             // 12: carillon.v1.TenantLoad
+	(*Node)(nil),                   // 13: carillon.v1.Node
+	(*Locality)(nil),               // 14: carillon.v1.Locality
+	(*Shard)(nil),                  // 15: carillon.v1.Shard
+	(*Replica)(nil),                // 16: carillon.v1.Replica
+	(*Backlog)(nil),                // 17: carillon.v1.Backlog
+	(*Alarm)(nil),                  // 18: carillon.v1.Alarm
+	(*TransferLeaderRequest)(nil),  // 19: carillon.v1.TransferLeaderRequest
+	(*TransferLeaderResponse)(nil), // 20: carillon.v1.TransferLeaderResponse
+	(*LeaderTransfer)(nil),         // 21: carillon.v1.LeaderTransfer
+	(*DrainNodeRequest)(nil),       // 22: carillon.v1.DrainNodeRequest
+	(*UndrainNodeRequest)(nil),     // 23: carillon.v1.UndrainNodeRequest
+	(*RemoveNodeRequest)(nil),      // 24: carillon.v1.RemoveNodeRequest
+	(*ReplaceStoreRequest)(nil),    // 25: carillon.v1.ReplaceStoreRequest
+	(*DrainNodeResponse)(nil),      // 26: carillon.v1.DrainNodeResponse
+	(*UndrainNodeResponse)(nil),    // 27: carillon.v1.UndrainNodeResponse
+	(*RemoveNodeResponse)(nil),     // 28: carillon.v1.RemoveNodeResponse
+	(*ReplaceStoreResponse)(nil),   // 29: carillon.v1.ReplaceStoreResponse
+	(*NodeChange)(nil),             // 30: carillon.v1.NodeChange
+	(*VerifyClusterRequest)(nil),   // 31: carillon.v1.VerifyClusterRequest
+	(*VerifyClusterResponse)(nil),  // 32: carillon.v1.VerifyClusterResponse
+	(*ShardVerification)(nil),      // 33: carillon.v1.ShardVerification
+	(*ReplicaVerification)(nil),    // 34: carillon.v1.ReplicaVerification
+	(*Violation)(nil),              // 35: carillon.v1.Violation
+	(*GetClockRequest)(nil),        // 36: carillon.v1.GetClockRequest
+	(*GetClockResponse)(nil),       // 37: carillon.v1.GetClockResponse
+	(*Clock)(nil),                  // 38: carillon.v1.Clock
+	(*AdvanceClockRequest)(nil),    // 39: carillon.v1.AdvanceClockRequest
+	(*AdvanceClockResponse)(nil),   // 40: carillon.v1.AdvanceClockResponse
+	(*timestamppb.Timestamp)(nil),  // 41: google.protobuf.Timestamp
+	(*Split)(nil),                  // 42: carillon.v1.Split
+	(*AutoSplit)(nil),              // 43: carillon.v1.AutoSplit
+	(*Regions)(nil),                // 44: carillon.v1.Regions
+	(*durationpb.Duration)(nil),    // 45: google.protobuf.Duration
+	(*SlotRange)(nil),              // 46: carillon.v1.SlotRange
 }
 var file_carillon_v1_cluster_service_proto_depIdxs = []int32{
-	9,  // 0: carillon.v1.GetClusterResponse.nodes:type_name -> carillon.v1.Node
-	11, // 1: carillon.v1.GetClusterResponse.shards:type_name -> carillon.v1.Shard
-	13, // 2: carillon.v1.GetClusterResponse.backlog:type_name -> carillon.v1.Backlog
-	14, // 3: carillon.v1.GetClusterResponse.alarms:type_name -> carillon.v1.Alarm
-	37, // 4: carillon.v1.GetClusterResponse.time:type_name -> google.protobuf.Timestamp
-	8,  // 5: carillon.v1.GetClusterResponse.tenants:type_name -> carillon.v1.TenantLoad
-	6,  // 6: carillon.v1.GetClusterResponse.hot:type_name -> carillon.v1.HotSpots
-	38, // 7: carillon.v1.GetClusterResponse.split:type_name -> carillon.v1.Split
-	39, // 8: carillon.v1.GetClusterResponse.auto_split:type_name -> carillon.v1.AutoSplit
-	5,  // 9: carillon.v1.GetClusterResponse.archive:type_name -> carillon.v1.ArchiveStatus
-	40, // 10: carillon.v1.GetClusterResponse.regions:type_name -> carillon.v1.Regions
-	37, // 11: carillon.v1.ArchiveStatus.recovery_point:type_name -> google.protobuf.Timestamp
-	7,  // 12: carillon.v1.HotSpots.tenants:type_name -> carillon.v1.HotSpot
-	7,  // 13: carillon.v1.HotSpots.fairness_keys:type_name -> carillon.v1.HotSpot
-	37, // 14: carillon.v1.Node.start_time:type_name -> google.protobuf.Timestamp
-	0,  // 15: carillon.v1.Node.state:type_name -> carillon.v1.StoreState
-	37, // 16: carillon.v1.Node.silent_since:type_name -> google.protobuf.Timestamp
-	1,  // 17: carillon.v1.Node.control_role:type_name -> carillon.v1.ControlRole
-	41, // 18: carillon.v1.Node.clock_offset:type_name -> google.protobuf.Duration
-	10, // 19: carillon.v1.Node.locality:type_name -> carillon.v1.Locality
-	13, // 20: carillon.v1.Shard.backlog:type_name -> carillon.v1.Backlog
-	12, // 21: carillon.v1.Shard.members:type_name -> carillon.v1.Replica
-	37, // 22: carillon.v1.Shard.last_verified:type_name -> google.protobuf.Timestamp
-	42, // 23: carillon.v1.Shard.slots:type_name -> carillon.v1.SlotRange
-	37, // 24: carillon.v1.Backlog.oldest_waiting_time:type_name -> google.protobuf.Timestamp
-	37, // 25: carillon.v1.Alarm.since:type_name -> google.protobuf.Timestamp
-	17, // 26: carillon.v1.TransferLeaderResponse.transfers:type_name -> carillon.v1.LeaderTransfer
-	26, // 27: carillon.v1.DrainNodeResponse.change:type_name -> carillon.v1.NodeChange
-	26, // 28: carillon.v1.UndrainNodeResponse.change:type_name -> carillon.v1.NodeChange
-	26, // 29: carillon.v1.RemoveNodeResponse.change:type_name -> carillon.v1.NodeChange
-	26, // 30: carillon.v1.ReplaceStoreResponse.change:type_name -> carillon.v1.NodeChange
-	0,  // 31: carillon.v1.NodeChange.state:type_name -> carillon.v1.StoreState
-	2,  // 32: carillon.v1.VerifyClusterResponse.result:type_name -> carillon.v1.VerifyResult
-	29, // 33: carillon.v1.VerifyClusterResponse.shards:type_name -> carillon.v1.ShardVerification
-	2,  // 34: carillon.v1.ShardVerification.result:type_name -> carillon.v1.VerifyResult
-	30, // 35: carillon.v1.ShardVerification.replicas:type_name -> carillon.v1.ReplicaVerification
-	31, // 36: carillon.v1.ShardVerification.cluster_violations:type_name -> carillon.v1.Violation
-	31, // 37: carillon.v1.ReplicaVerification.violations:type_name -> carillon.v1.Violation
-	34, // 38: carillon.v1.GetClockResponse.clock:type_name -> carillon.v1.Clock
-	37, // 39: carillon.v1.Clock.time:type_name -> google.protobuf.Timestamp
-	37, // 40: carillon.v1.Clock.next_due_time:type_name -> google.protobuf.Timestamp
-	41, // 41: carillon.v1.AdvanceClockRequest.by:type_name -> google.protobuf.Duration
-	37, // 42: carillon.v1.AdvanceClockRequest.to:type_name -> google.protobuf.Timestamp
-	34, // 43: carillon.v1.AdvanceClockResponse.clock:type_name -> carillon.v1.Clock
-	37, // 44: carillon.v1.AdvanceClockResponse.goal:type_name -> google.protobuf.Timestamp
-	3,  // 45: carillon.v1.ClusterService.GetCluster:input_type -> carillon.v1.GetClusterRequest
-	15, // 46: carillon.v1.ClusterService.TransferLeader:input_type -> carillon.v1.TransferLeaderRequest
-	18, // 47: carillon.v1.ClusterService.DrainNode:input_type -> carillon.v1.DrainNodeRequest
-	19, // 48: carillon.v1.ClusterService.UndrainNode:input_type -> carillon.v1.UndrainNodeRequest
-	20, // 49: carillon.v1.ClusterService.RemoveNode:input_type -> carillon.v1.RemoveNodeRequest
-	21, // 50: carillon.v1.ClusterService.ReplaceStore:input_type -> carillon.v1.ReplaceStoreRequest
-	27, // 51: carillon.v1.ClusterService.VerifyCluster:input_type -> carillon.v1.VerifyClusterRequest
-	32, // 52: carillon.v1.ClusterService.GetClock:input_type -> carillon.v1.GetClockRequest
-	35, // 53: carillon.v1.ClusterService.AdvanceClock:input_type -> carillon.v1.AdvanceClockRequest
-	4,  // 54: carillon.v1.ClusterService.GetCluster:output_type -> carillon.v1.GetClusterResponse
-	16, // 55: carillon.v1.ClusterService.TransferLeader:output_type -> carillon.v1.TransferLeaderResponse
-	22, // 56: carillon.v1.ClusterService.DrainNode:output_type -> carillon.v1.DrainNodeResponse
-	23, // 57: carillon.v1.ClusterService.UndrainNode:output_type -> carillon.v1.UndrainNodeResponse
-	24, // 58: carillon.v1.ClusterService.RemoveNode:output_type -> carillon.v1.RemoveNodeResponse
-	25, // 59: carillon.v1.ClusterService.ReplaceStore:output_type -> carillon.v1.ReplaceStoreResponse
-	28, // 60: carillon.v1.ClusterService.VerifyCluster:output_type -> carillon.v1.VerifyClusterResponse
-	33, // 61: carillon.v1.ClusterService.GetClock:output_type -> carillon.v1.GetClockResponse
-	36, // 62: carillon.v1.ClusterService.AdvanceClock:output_type -> carillon.v1.AdvanceClockResponse
-	54, // [54:63] is the sub-list for method output_type
-	45, // [45:54] is the sub-list for method input_type
-	45, // [45:45] is the sub-list for extension type_name
-	45, // [45:45] is the sub-list for extension extendee
-	0,  // [0:45] is the sub-list for field type_name
+	13, // 0: carillon.v1.GetClusterResponse.nodes:type_name -> carillon.v1.Node
+	15, // 1: carillon.v1.GetClusterResponse.shards:type_name -> carillon.v1.Shard
+	17, // 2: carillon.v1.GetClusterResponse.backlog:type_name -> carillon.v1.Backlog
+	18, // 3: carillon.v1.GetClusterResponse.alarms:type_name -> carillon.v1.Alarm
+	41, // 4: carillon.v1.GetClusterResponse.time:type_name -> google.protobuf.Timestamp
+	12, // 5: carillon.v1.GetClusterResponse.tenants:type_name -> carillon.v1.TenantLoad
+	10, // 6: carillon.v1.GetClusterResponse.hot:type_name -> carillon.v1.HotSpots
+	42, // 7: carillon.v1.GetClusterResponse.split:type_name -> carillon.v1.Split
+	43, // 8: carillon.v1.GetClusterResponse.auto_split:type_name -> carillon.v1.AutoSplit
+	9,  // 9: carillon.v1.GetClusterResponse.archive:type_name -> carillon.v1.ArchiveStatus
+	44, // 10: carillon.v1.GetClusterResponse.regions:type_name -> carillon.v1.Regions
+	7,  // 11: carillon.v1.GetClusterResponse.survival:type_name -> carillon.v1.Survival
+	8,  // 12: carillon.v1.GetClusterResponse.connectors:type_name -> carillon.v1.Connector
+	0,  // 13: carillon.v1.Survival.scope:type_name -> carillon.v1.FailureScope
+	1,  // 14: carillon.v1.Connector.state:type_name -> carillon.v1.ConnectorState
+	41, // 15: carillon.v1.Connector.since:type_name -> google.protobuf.Timestamp
+	41, // 16: carillon.v1.ArchiveStatus.recovery_point:type_name -> google.protobuf.Timestamp
+	11, // 17: carillon.v1.HotSpots.tenants:type_name -> carillon.v1.HotSpot
+	11, // 18: carillon.v1.HotSpots.fairness_keys:type_name -> carillon.v1.HotSpot
+	41, // 19: carillon.v1.Node.start_time:type_name -> google.protobuf.Timestamp
+	2,  // 20: carillon.v1.Node.state:type_name -> carillon.v1.StoreState
+	41, // 21: carillon.v1.Node.silent_since:type_name -> google.protobuf.Timestamp
+	3,  // 22: carillon.v1.Node.control_role:type_name -> carillon.v1.ControlRole
+	45, // 23: carillon.v1.Node.clock_offset:type_name -> google.protobuf.Duration
+	14, // 24: carillon.v1.Node.locality:type_name -> carillon.v1.Locality
+	17, // 25: carillon.v1.Shard.backlog:type_name -> carillon.v1.Backlog
+	16, // 26: carillon.v1.Shard.members:type_name -> carillon.v1.Replica
+	41, // 27: carillon.v1.Shard.last_verified:type_name -> google.protobuf.Timestamp
+	46, // 28: carillon.v1.Shard.slots:type_name -> carillon.v1.SlotRange
+	41, // 29: carillon.v1.Backlog.oldest_waiting_time:type_name -> google.protobuf.Timestamp
+	41, // 30: carillon.v1.Alarm.since:type_name -> google.protobuf.Timestamp
+	21, // 31: carillon.v1.TransferLeaderResponse.transfers:type_name -> carillon.v1.LeaderTransfer
+	30, // 32: carillon.v1.DrainNodeResponse.change:type_name -> carillon.v1.NodeChange
+	30, // 33: carillon.v1.UndrainNodeResponse.change:type_name -> carillon.v1.NodeChange
+	30, // 34: carillon.v1.RemoveNodeResponse.change:type_name -> carillon.v1.NodeChange
+	30, // 35: carillon.v1.ReplaceStoreResponse.change:type_name -> carillon.v1.NodeChange
+	2,  // 36: carillon.v1.NodeChange.state:type_name -> carillon.v1.StoreState
+	4,  // 37: carillon.v1.VerifyClusterResponse.result:type_name -> carillon.v1.VerifyResult
+	33, // 38: carillon.v1.VerifyClusterResponse.shards:type_name -> carillon.v1.ShardVerification
+	4,  // 39: carillon.v1.ShardVerification.result:type_name -> carillon.v1.VerifyResult
+	34, // 40: carillon.v1.ShardVerification.replicas:type_name -> carillon.v1.ReplicaVerification
+	35, // 41: carillon.v1.ShardVerification.cluster_violations:type_name -> carillon.v1.Violation
+	35, // 42: carillon.v1.ReplicaVerification.violations:type_name -> carillon.v1.Violation
+	38, // 43: carillon.v1.GetClockResponse.clock:type_name -> carillon.v1.Clock
+	41, // 44: carillon.v1.Clock.time:type_name -> google.protobuf.Timestamp
+	41, // 45: carillon.v1.Clock.next_due_time:type_name -> google.protobuf.Timestamp
+	45, // 46: carillon.v1.AdvanceClockRequest.by:type_name -> google.protobuf.Duration
+	41, // 47: carillon.v1.AdvanceClockRequest.to:type_name -> google.protobuf.Timestamp
+	38, // 48: carillon.v1.AdvanceClockResponse.clock:type_name -> carillon.v1.Clock
+	41, // 49: carillon.v1.AdvanceClockResponse.goal:type_name -> google.protobuf.Timestamp
+	5,  // 50: carillon.v1.ClusterService.GetCluster:input_type -> carillon.v1.GetClusterRequest
+	19, // 51: carillon.v1.ClusterService.TransferLeader:input_type -> carillon.v1.TransferLeaderRequest
+	22, // 52: carillon.v1.ClusterService.DrainNode:input_type -> carillon.v1.DrainNodeRequest
+	23, // 53: carillon.v1.ClusterService.UndrainNode:input_type -> carillon.v1.UndrainNodeRequest
+	24, // 54: carillon.v1.ClusterService.RemoveNode:input_type -> carillon.v1.RemoveNodeRequest
+	25, // 55: carillon.v1.ClusterService.ReplaceStore:input_type -> carillon.v1.ReplaceStoreRequest
+	31, // 56: carillon.v1.ClusterService.VerifyCluster:input_type -> carillon.v1.VerifyClusterRequest
+	36, // 57: carillon.v1.ClusterService.GetClock:input_type -> carillon.v1.GetClockRequest
+	39, // 58: carillon.v1.ClusterService.AdvanceClock:input_type -> carillon.v1.AdvanceClockRequest
+	6,  // 59: carillon.v1.ClusterService.GetCluster:output_type -> carillon.v1.GetClusterResponse
+	20, // 60: carillon.v1.ClusterService.TransferLeader:output_type -> carillon.v1.TransferLeaderResponse
+	26, // 61: carillon.v1.ClusterService.DrainNode:output_type -> carillon.v1.DrainNodeResponse
+	27, // 62: carillon.v1.ClusterService.UndrainNode:output_type -> carillon.v1.UndrainNodeResponse
+	28, // 63: carillon.v1.ClusterService.RemoveNode:output_type -> carillon.v1.RemoveNodeResponse
+	29, // 64: carillon.v1.ClusterService.ReplaceStore:output_type -> carillon.v1.ReplaceStoreResponse
+	32, // 65: carillon.v1.ClusterService.VerifyCluster:output_type -> carillon.v1.VerifyClusterResponse
+	37, // 66: carillon.v1.ClusterService.GetClock:output_type -> carillon.v1.GetClockResponse
+	40, // 67: carillon.v1.ClusterService.AdvanceClock:output_type -> carillon.v1.AdvanceClockResponse
+	59, // [59:68] is the sub-list for method output_type
+	50, // [50:59] is the sub-list for method input_type
+	50, // [50:50] is the sub-list for extension type_name
+	50, // [50:50] is the sub-list for extension extendee
+	0,  // [0:50] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_cluster_service_proto_init() }
@@ -3143,8 +3489,8 @@ func file_carillon_v1_cluster_service_proto_init() {
 	file_carillon_v1_options_proto_init()
 	file_carillon_v1_region_service_proto_init()
 	file_carillon_v1_split_service_proto_init()
-	file_carillon_v1_cluster_service_proto_msgTypes[11].OneofWrappers = []any{}
-	file_carillon_v1_cluster_service_proto_msgTypes[32].OneofWrappers = []any{
+	file_carillon_v1_cluster_service_proto_msgTypes[13].OneofWrappers = []any{}
+	file_carillon_v1_cluster_service_proto_msgTypes[34].OneofWrappers = []any{
 		(*AdvanceClockRequest_By)(nil),
 		(*AdvanceClockRequest_To)(nil),
 	}
@@ -3153,8 +3499,8 @@ func file_carillon_v1_cluster_service_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_v1_cluster_service_proto_rawDesc), len(file_carillon_v1_cluster_service_proto_rawDesc)),
-			NumEnums:      3,
-			NumMessages:   34,
+			NumEnums:      5,
+			NumMessages:   36,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1709,7 +1709,7 @@ type Job struct {
 	// The most recent run, if there was one. Set only by GetJob, and by ListJobs with with_last_run.
 	LastRun *LastRun `protobuf:"bytes,46,opt,name=last_run,json=lastRun,proto3" json:"last_run,omitempty"`
 	// Whether payload, payload_ref, headers and the last run's error were left out because the caller may not read
-	// payloads.
+	// payloads, or because a stale read could not be recorded in the audit log.
 	Redacted bool `protobuf:"varint,47,opt,name=redacted,proto3" json:"redacted,omitempty"`
 	// Warnings about the request; see Warning.
 	Warnings []*Warning `protobuf:"bytes,48,rep,name=warnings,proto3" json:"warnings,omitempty"`

@@ -10,6 +10,7 @@ import (
 	_ "google.golang.org/genproto/googleapis/api/annotations"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
@@ -493,8 +494,10 @@ type UpdateAutoSplitRequest struct {
 	MaxBytes *uint64 `protobuf:"varint,3,opt,name=max_bytes,json=maxBytes,proto3,oneof" json:"max_bytes,omitempty"`
 	// Accept that automatic splits loosen the limits per fairness key of all queues, including limits that are set later.
 	LoosenKeyLimits *bool `protobuf:"varint,4,opt,name=loosen_key_limits,json=loosenKeyLimits,proto3,oneof" json:"loosen_key_limits,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// How long an added node must have been up before shards are split for it. From 1 second to 30 days.
+	NewNodeDelay  *durationpb.Duration `protobuf:"bytes,5,opt,name=new_node_delay,json=newNodeDelay,proto3" json:"new_node_delay,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *UpdateAutoSplitRequest) Reset() {
@@ -553,6 +556,13 @@ func (x *UpdateAutoSplitRequest) GetLoosenKeyLimits() bool {
 		return *x.LoosenKeyLimits
 	}
 	return false
+}
+
+func (x *UpdateAutoSplitRequest) GetNewNodeDelay() *durationpb.Duration {
+	if x != nil {
+		return x.NewNodeDelay
+	}
+	return nil
 }
 
 // UpdateAutoSplitResponse is the result of UpdateAutoSplit.
@@ -616,7 +626,10 @@ type AutoSplit struct {
 	// Why a due split has not started and what to do about it, for people. Empty if no split is waiting.
 	Waiting string `protobuf:"bytes,5,opt,name=waiting,proto3" json:"waiting,omitempty"`
 	// Whether that split needs an operator. The alarm split-blocked is then raised.
-	Blocked       bool `protobuf:"varint,6,opt,name=blocked,proto3" json:"blocked,omitempty"`
+	Blocked bool `protobuf:"varint,6,opt,name=blocked,proto3" json:"blocked,omitempty"`
+	// How long an added node must have been up before shards are split for it. Meanwhile, waiting announces the splits.
+	// Default: 1 hour.
+	NewNodeDelay  *durationpb.Duration `protobuf:"bytes,7,opt,name=new_node_delay,json=newNodeDelay,proto3" json:"new_node_delay,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -691,6 +704,13 @@ func (x *AutoSplit) GetBlocked() bool {
 		return x.Blocked
 	}
 	return false
+}
+
+func (x *AutoSplit) GetNewNodeDelay() *durationpb.Duration {
+	if x != nil {
+		return x.NewNodeDelay
+	}
+	return nil
 }
 
 // Split is the division of one shard into two children.
@@ -943,7 +963,7 @@ var File_carillon_v1_split_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_split_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1fcarillon/v1/split_service.proto\x12\vcarillon.v1\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"n\n" +
+	"\x1fcarillon/v1/split_service.proto\x12\vcarillon.v1\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"n\n" +
 	"\x11SplitShardRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12*\n" +
@@ -961,12 +981,13 @@ const file_carillon_v1_split_service_proto_rawDesc = "" +
 	"\x13GetAutoSplitRequest\"M\n" +
 	"\x14GetAutoSplitResponse\x125\n" +
 	"\n" +
-	"auto_split\x18\x01 \x01(\v2\x16.carillon.v1.AutoSplitR\tautoSplit\"\xe7\x01\n" +
+	"auto_split\x18\x01 \x01(\v2\x16.carillon.v1.AutoSplitR\tautoSplit\"\xb0\x02\n" +
 	"\x16UpdateAutoSplitRequest\x12\x1d\n" +
 	"\aenabled\x18\x01 \x01(\bH\x00R\aenabled\x88\x01\x01\x12\x1e\n" +
 	"\bmax_jobs\x18\x02 \x01(\x04H\x01R\amaxJobs\x88\x01\x01\x12 \n" +
 	"\tmax_bytes\x18\x03 \x01(\x04H\x02R\bmaxBytes\x88\x01\x01\x12/\n" +
-	"\x11loosen_key_limits\x18\x04 \x01(\bH\x03R\x0floosenKeyLimits\x88\x01\x01B\n" +
+	"\x11loosen_key_limits\x18\x04 \x01(\bH\x03R\x0floosenKeyLimits\x88\x01\x01\x12G\n" +
+	"\x0enew_node_delay\x18\x05 \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x04R\fnewNodeDelayB\n" +
 	"\n" +
 	"\b_enabledB\v\n" +
 	"\t_max_jobsB\f\n" +
@@ -975,14 +996,15 @@ const file_carillon_v1_split_service_proto_rawDesc = "" +
 	"\x12_loosen_key_limits\"P\n" +
 	"\x17UpdateAutoSplitResponse\x125\n" +
 	"\n" +
-	"auto_split\x18\x01 \x01(\v2\x16.carillon.v1.AutoSplitR\tautoSplit\"\xbd\x01\n" +
+	"auto_split\x18\x01 \x01(\v2\x16.carillon.v1.AutoSplitR\tautoSplit\"\xfe\x01\n" +
 	"\tAutoSplit\x12\x18\n" +
 	"\aenabled\x18\x01 \x01(\bR\aenabled\x12\x19\n" +
 	"\bmax_jobs\x18\x02 \x01(\x04R\amaxJobs\x12\x1b\n" +
 	"\tmax_bytes\x18\x03 \x01(\x04R\bmaxBytes\x12*\n" +
 	"\x11loosen_key_limits\x18\x04 \x01(\bR\x0floosenKeyLimits\x12\x18\n" +
 	"\awaiting\x18\x05 \x01(\tR\awaiting\x12\x18\n" +
-	"\ablocked\x18\x06 \x01(\bR\ablocked\"\xbd\x03\n" +
+	"\ablocked\x18\x06 \x01(\bR\ablocked\x12?\n" +
+	"\x0enew_node_delay\x18\a \x01(\v2\x19.google.protobuf.DurationR\fnewNodeDelay\"\xbd\x03\n" +
 	"\x05Split\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x123\n" +
 	"\bchildren\x18\x02 \x03(\v2\x17.carillon.v1.SplitChildR\bchildren\x12\x1f\n" +
@@ -1056,34 +1078,37 @@ var file_carillon_v1_split_service_proto_goTypes = []any{
 	(*Split)(nil),                   // 12: carillon.v1.Split
 	(*SplitChild)(nil),              // 13: carillon.v1.SplitChild
 	(*SlotRange)(nil),               // 14: carillon.v1.SlotRange
-	(*timestamppb.Timestamp)(nil),   // 15: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),     // 15: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),   // 16: google.protobuf.Timestamp
 }
 var file_carillon_v1_split_service_proto_depIdxs = []int32{
 	12, // 0: carillon.v1.SplitShardResponse.split:type_name -> carillon.v1.Split
 	12, // 1: carillon.v1.CancelSplitResponse.split:type_name -> carillon.v1.Split
 	12, // 2: carillon.v1.GetSplitResponse.split:type_name -> carillon.v1.Split
 	11, // 3: carillon.v1.GetAutoSplitResponse.auto_split:type_name -> carillon.v1.AutoSplit
-	11, // 4: carillon.v1.UpdateAutoSplitResponse.auto_split:type_name -> carillon.v1.AutoSplit
-	13, // 5: carillon.v1.Split.children:type_name -> carillon.v1.SplitChild
-	0,  // 6: carillon.v1.Split.phase:type_name -> carillon.v1.SplitPhase
-	15, // 7: carillon.v1.Split.start_time:type_name -> google.protobuf.Timestamp
-	15, // 8: carillon.v1.Split.end_time:type_name -> google.protobuf.Timestamp
-	14, // 9: carillon.v1.SplitChild.slots:type_name -> carillon.v1.SlotRange
-	1,  // 10: carillon.v1.SplitService.SplitShard:input_type -> carillon.v1.SplitShardRequest
-	3,  // 11: carillon.v1.SplitService.CancelSplit:input_type -> carillon.v1.CancelSplitRequest
-	5,  // 12: carillon.v1.SplitService.GetSplit:input_type -> carillon.v1.GetSplitRequest
-	7,  // 13: carillon.v1.SplitService.GetAutoSplit:input_type -> carillon.v1.GetAutoSplitRequest
-	9,  // 14: carillon.v1.SplitService.UpdateAutoSplit:input_type -> carillon.v1.UpdateAutoSplitRequest
-	2,  // 15: carillon.v1.SplitService.SplitShard:output_type -> carillon.v1.SplitShardResponse
-	4,  // 16: carillon.v1.SplitService.CancelSplit:output_type -> carillon.v1.CancelSplitResponse
-	6,  // 17: carillon.v1.SplitService.GetSplit:output_type -> carillon.v1.GetSplitResponse
-	8,  // 18: carillon.v1.SplitService.GetAutoSplit:output_type -> carillon.v1.GetAutoSplitResponse
-	10, // 19: carillon.v1.SplitService.UpdateAutoSplit:output_type -> carillon.v1.UpdateAutoSplitResponse
-	15, // [15:20] is the sub-list for method output_type
-	10, // [10:15] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	15, // 4: carillon.v1.UpdateAutoSplitRequest.new_node_delay:type_name -> google.protobuf.Duration
+	11, // 5: carillon.v1.UpdateAutoSplitResponse.auto_split:type_name -> carillon.v1.AutoSplit
+	15, // 6: carillon.v1.AutoSplit.new_node_delay:type_name -> google.protobuf.Duration
+	13, // 7: carillon.v1.Split.children:type_name -> carillon.v1.SplitChild
+	0,  // 8: carillon.v1.Split.phase:type_name -> carillon.v1.SplitPhase
+	16, // 9: carillon.v1.Split.start_time:type_name -> google.protobuf.Timestamp
+	16, // 10: carillon.v1.Split.end_time:type_name -> google.protobuf.Timestamp
+	14, // 11: carillon.v1.SplitChild.slots:type_name -> carillon.v1.SlotRange
+	1,  // 12: carillon.v1.SplitService.SplitShard:input_type -> carillon.v1.SplitShardRequest
+	3,  // 13: carillon.v1.SplitService.CancelSplit:input_type -> carillon.v1.CancelSplitRequest
+	5,  // 14: carillon.v1.SplitService.GetSplit:input_type -> carillon.v1.GetSplitRequest
+	7,  // 15: carillon.v1.SplitService.GetAutoSplit:input_type -> carillon.v1.GetAutoSplitRequest
+	9,  // 16: carillon.v1.SplitService.UpdateAutoSplit:input_type -> carillon.v1.UpdateAutoSplitRequest
+	2,  // 17: carillon.v1.SplitService.SplitShard:output_type -> carillon.v1.SplitShardResponse
+	4,  // 18: carillon.v1.SplitService.CancelSplit:output_type -> carillon.v1.CancelSplitResponse
+	6,  // 19: carillon.v1.SplitService.GetSplit:output_type -> carillon.v1.GetSplitResponse
+	8,  // 20: carillon.v1.SplitService.GetAutoSplit:output_type -> carillon.v1.GetAutoSplitResponse
+	10, // 21: carillon.v1.SplitService.UpdateAutoSplit:output_type -> carillon.v1.UpdateAutoSplitResponse
+	17, // [17:22] is the sub-list for method output_type
+	12, // [12:17] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_split_service_proto_init() }

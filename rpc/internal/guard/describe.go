@@ -64,6 +64,8 @@ func describeRequest(s *scope, req proto.Message) {
 		s.detail = describeStart(r.Start)
 	case *v1.ApplyRepairRequest:
 		s.detail = fmt.Sprintf("discard_rows=%d", len(r.DiscardRows))
+	case *v1.UndeleteJobsRequest:
+		s.detail, s.skipAudit = fmt.Sprintf("jobs=%d", len(r.Jobs)), r.DryRun
 	case *v1.SplitShardRequest:
 		s.detail, s.skipAudit = fmt.Sprintf("loosen_key_limits=%t", r.LoosenKeyLimits), r.DryRun
 	case *v1.SetRegionsRequest:

@@ -29,6 +29,7 @@ func needsNoFilter(res proto.Message) bool {
 		*v1.ListTokensResponse, *v1.RevokeTokenResponse, *v1.PutBindingResponse, *v1.ListBindingsResponse, *v1.DeleteBindingResponse,
 		*v1.ListAuditRecordsResponse, *v1.GetBackupLayoutResponse, *v1.ExportShardResponse, *v1.ExportControlRecordsResponse,
 		*v1.RecordBackupResponse, *v1.GetQuarantineResponse, *v1.ReleaseQuarantineResponse, *v1.PlanRepairResponse,
+		*v1.UndeleteJobsResponse,
 		*v1.ApplyRepairResponse, *v1.SplitShardResponse, *v1.CancelSplitResponse, *v1.GetSplitResponse, *v1.GetAutoSplitResponse,
 		*v1.UpdateAutoSplitResponse, *v1.GetRegionsResponse, *v1.SetRegionsResponse, *v1.SwitchOverResponse, *v1.FailOverResponse:
 	default:

@@ -1082,6 +1082,7 @@ type Item struct {
 	Version         uint64                 `protobuf:"varint,24,opt,name=version,proto3" json:"version,omitempty"`
 	HasOtherHandler bool                   `protobuf:"varint,25,opt,name=has_other_handler,json=hasOtherHandler,proto3" json:"has_other_handler,omitempty"`
 	RetryingJobId   string                 `protobuf:"bytes,26,opt,name=retrying_job_id,json=retryingJobId,proto3" json:"retrying_job_id,omitempty"`
+	Undeleted       *v1.UndeleteResult     `protobuf:"bytes,27,opt,name=undeleted,proto3" json:"undeleted,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1219,6 +1220,13 @@ func (x *Item) GetRetryingJobId() string {
 		return x.RetryingJobId
 	}
 	return ""
+}
+
+func (x *Item) GetUndeleted() *v1.UndeleteResult {
+	if x != nil {
+		return x.Undeleted
+	}
+	return nil
 }
 
 // Refusal is a rejection by the state machine: fsm.Refusal.
@@ -2532,7 +2540,8 @@ type NodeStatusResponse struct {
 	// Set if list_workers was requested. A node of the first release never sets it.
 	Workers *Workers `protobuf:"bytes,6,opt,name=workers,proto3" json:"workers,omitempty"`
 	// Set if throughput was requested. A node of the first release never sets it.
-	Throughput    *Throughput `protobuf:"bytes,10,opt,name=throughput,proto3" json:"throughput,omitempty"`
+	Throughput    *Throughput        `protobuf:"bytes,10,opt,name=throughput,proto3" json:"throughput,omitempty"`
+	Connectors    []*ConnectorStatus `protobuf:"bytes,11,rep,name=connectors,proto3" json:"connectors,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2616,6 +2625,91 @@ func (x *NodeStatusResponse) GetThroughput() *Throughput {
 	return nil
 }
 
+func (x *NodeStatusResponse) GetConnectors() []*ConnectorStatus {
+	if x != nil {
+		return x.Connectors
+	}
+	return nil
+}
+
+// ConnectorStatus describes a connector on the responding node, like carillon.v1.Connector.
+type ConnectorStatus struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Kind  string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	Name  string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// A value of carillon.v1.ConnectorState.
+	State         int32  `protobuf:"varint,3,opt,name=state,proto3" json:"state,omitempty"`
+	Problem       string `protobuf:"bytes,4,opt,name=problem,proto3" json:"problem,omitempty"`
+	SinceMs       int64  `protobuf:"varint,5,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConnectorStatus) Reset() {
+	*x = ConnectorStatus{}
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConnectorStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConnectorStatus) ProtoMessage() {}
+
+func (x *ConnectorStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConnectorStatus.ProtoReflect.Descriptor instead.
+func (*ConnectorStatus) Descriptor() ([]byte, []int) {
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *ConnectorStatus) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *ConnectorStatus) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ConnectorStatus) GetState() int32 {
+	if x != nil {
+		return x.State
+	}
+	return 0
+}
+
+func (x *ConnectorStatus) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+func (x *ConnectorStatus) GetSinceMs() int64 {
+	if x != nil {
+		return x.SinceMs
+	}
+	return 0
+}
+
 // Workers lists the workers that have recently called a node.
 type Workers struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -2628,7 +2722,7 @@ type Workers struct {
 
 func (x *Workers) Reset() {
 	*x = Workers{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[30]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2640,7 +2734,7 @@ func (x *Workers) String() string {
 func (*Workers) ProtoMessage() {}
 
 func (x *Workers) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[30]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2653,7 +2747,7 @@ func (x *Workers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Workers.ProtoReflect.Descriptor instead.
 func (*Workers) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{30}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Workers) GetContacts() []*WorkerContact {
@@ -2683,7 +2777,7 @@ type WorkerContact struct {
 
 func (x *WorkerContact) Reset() {
 	*x = WorkerContact{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[31]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2695,7 +2789,7 @@ func (x *WorkerContact) String() string {
 func (*WorkerContact) ProtoMessage() {}
 
 func (x *WorkerContact) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[31]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2708,7 +2802,7 @@ func (x *WorkerContact) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerContact.ProtoReflect.Descriptor instead.
 func (*WorkerContact) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{31}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *WorkerContact) GetName() string {
@@ -2751,7 +2845,7 @@ type Loads struct {
 
 func (x *Loads) Reset() {
 	*x = Loads{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[32]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2763,7 +2857,7 @@ func (x *Loads) String() string {
 func (*Loads) ProtoMessage() {}
 
 func (x *Loads) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[32]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2776,7 +2870,7 @@ func (x *Loads) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Loads.ProtoReflect.Descriptor instead.
 func (*Loads) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{32}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Loads) GetParties() []*PartyLoad {
@@ -2808,7 +2902,7 @@ type PartyLoad struct {
 
 func (x *PartyLoad) Reset() {
 	*x = PartyLoad{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[33]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2820,7 +2914,7 @@ func (x *PartyLoad) String() string {
 func (*PartyLoad) ProtoMessage() {}
 
 func (x *PartyLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[33]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2833,7 +2927,7 @@ func (x *PartyLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartyLoad.ProtoReflect.Descriptor instead.
 func (*PartyLoad) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{33}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *PartyLoad) GetTenant() string {
@@ -2905,7 +2999,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[34]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2917,7 +3011,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[34]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2930,7 +3024,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{34}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *NodeStatus) GetId() uint64 {
@@ -3091,7 +3185,7 @@ type ShardStatus struct {
 
 func (x *ShardStatus) Reset() {
 	*x = ShardStatus{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[35]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3103,7 +3197,7 @@ func (x *ShardStatus) String() string {
 func (*ShardStatus) ProtoMessage() {}
 
 func (x *ShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[35]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3116,7 +3210,7 @@ func (x *ShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardStatus.ProtoReflect.Descriptor instead.
 func (*ShardStatus) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{35}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ShardStatus) GetId() uint32 {
@@ -3320,7 +3414,7 @@ type ShardTenants struct {
 
 func (x *ShardTenants) Reset() {
 	*x = ShardTenants{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[36]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3332,7 +3426,7 @@ func (x *ShardTenants) String() string {
 func (*ShardTenants) ProtoMessage() {}
 
 func (x *ShardTenants) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[36]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3345,7 +3439,7 @@ func (x *ShardTenants) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardTenants.ProtoReflect.Descriptor instead.
 func (*ShardTenants) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{36}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ShardTenants) GetLoads() []*TenantLoad {
@@ -3375,7 +3469,7 @@ type TenantLoad struct {
 
 func (x *TenantLoad) Reset() {
 	*x = TenantLoad{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[37]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3387,7 +3481,7 @@ func (x *TenantLoad) String() string {
 func (*TenantLoad) ProtoMessage() {}
 
 func (x *TenantLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[37]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3400,7 +3494,7 @@ func (x *TenantLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantLoad.ProtoReflect.Descriptor instead.
 func (*TenantLoad) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{37}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *TenantLoad) GetTenant() string {
@@ -3434,7 +3528,7 @@ type MeteredTenants struct {
 
 func (x *MeteredTenants) Reset() {
 	*x = MeteredTenants{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[38]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3446,7 +3540,7 @@ func (x *MeteredTenants) String() string {
 func (*MeteredTenants) ProtoMessage() {}
 
 func (x *MeteredTenants) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[38]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3459,7 +3553,7 @@ func (x *MeteredTenants) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeteredTenants.ProtoReflect.Descriptor instead.
 func (*MeteredTenants) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{38}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *MeteredTenants) GetTenants() []*MeteredTenant {
@@ -3484,7 +3578,7 @@ type MeteredTenant struct {
 
 func (x *MeteredTenant) Reset() {
 	*x = MeteredTenant{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[39]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3496,7 +3590,7 @@ func (x *MeteredTenant) String() string {
 func (*MeteredTenant) ProtoMessage() {}
 
 func (x *MeteredTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[39]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3509,7 +3603,7 @@ func (x *MeteredTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeteredTenant.ProtoReflect.Descriptor instead.
 func (*MeteredTenant) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{39}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *MeteredTenant) GetTenant() string {
@@ -3560,7 +3654,7 @@ type ReplicaProgress struct {
 
 func (x *ReplicaProgress) Reset() {
 	*x = ReplicaProgress{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[40]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3572,7 +3666,7 @@ func (x *ReplicaProgress) String() string {
 func (*ReplicaProgress) ProtoMessage() {}
 
 func (x *ReplicaProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[40]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3585,7 +3679,7 @@ func (x *ReplicaProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaProgress.ProtoReflect.Descriptor instead.
 func (*ReplicaProgress) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{40}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ReplicaProgress) GetStore() string {
@@ -3649,7 +3743,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[41]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3661,7 +3755,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[41]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3674,7 +3768,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{41}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Alarm) GetName() string {
@@ -3716,7 +3810,7 @@ type PeerStatus struct {
 
 func (x *PeerStatus) Reset() {
 	*x = PeerStatus{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[42]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3728,7 +3822,7 @@ func (x *PeerStatus) String() string {
 func (*PeerStatus) ProtoMessage() {}
 
 func (x *PeerStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[42]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3741,7 +3835,7 @@ func (x *PeerStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerStatus.ProtoReflect.Descriptor instead.
 func (*PeerStatus) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{42}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *PeerStatus) GetStore() string {
@@ -3808,7 +3902,7 @@ type VerificationRequest struct {
 
 func (x *VerificationRequest) Reset() {
 	*x = VerificationRequest{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[43]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3820,7 +3914,7 @@ func (x *VerificationRequest) String() string {
 func (*VerificationRequest) ProtoMessage() {}
 
 func (x *VerificationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[43]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3833,7 +3927,7 @@ func (x *VerificationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerificationRequest.ProtoReflect.Descriptor instead.
 func (*VerificationRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{43}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *VerificationRequest) GetStore() string {
@@ -3886,7 +3980,7 @@ type VerificationResponse struct {
 
 func (x *VerificationResponse) Reset() {
 	*x = VerificationResponse{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[44]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3898,7 +3992,7 @@ func (x *VerificationResponse) String() string {
 func (*VerificationResponse) ProtoMessage() {}
 
 func (x *VerificationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[44]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3911,7 +4005,7 @@ func (x *VerificationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerificationResponse.ProtoReflect.Descriptor instead.
 func (*VerificationResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{44}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *VerificationResponse) GetState() VerificationState {
@@ -3999,7 +4093,7 @@ type VerificationRecord struct {
 
 func (x *VerificationRecord) Reset() {
 	*x = VerificationRecord{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[45]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4011,7 +4105,7 @@ func (x *VerificationRecord) String() string {
 func (*VerificationRecord) ProtoMessage() {}
 
 func (x *VerificationRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[45]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4024,7 +4118,7 @@ func (x *VerificationRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerificationRecord.ProtoReflect.Descriptor instead.
 func (*VerificationRecord) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{45}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *VerificationRecord) GetCreatedMs() int64 {
@@ -4095,7 +4189,7 @@ type Violation struct {
 
 func (x *Violation) Reset() {
 	*x = Violation{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[46]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4107,7 +4201,7 @@ func (x *Violation) String() string {
 func (*Violation) ProtoMessage() {}
 
 func (x *Violation) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[46]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4120,7 +4214,7 @@ func (x *Violation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Violation.ProtoReflect.Descriptor instead.
 func (*Violation) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{46}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Violation) GetRule() string {
@@ -4148,7 +4242,7 @@ var File_carillon_cluster_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"!carillon/cluster/v1/cluster.proto\x12\x13carillon.cluster.v1\x1a$carillon/cluster/v1/throughput.proto\x1a\"carillon/storage/v1/commands.proto\x1a!carillon/storage/v1/records.proto\"z\n" +
+	"!carillon/cluster/v1/cluster.proto\x12\x13carillon.cluster.v1\x1a$carillon/cluster/v1/throughput.proto\x1a\"carillon/storage/v1/commands.proto\x1a!carillon/storage/v1/records.proto\x1a\"carillon/storage/v1/undelete.proto\"z\n" +
 	"\fProbeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
@@ -4223,7 +4317,7 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\x04more\x18\n" +
 	" \x01(\bR\x04more\x121\n" +
 	"\x03put\x18\v \x01(\x0e2\x1f.carillon.storage.v1.PutOutcomeR\x03put\x12\x1e\n" +
-	"\vnext_due_ms\x18\f \x01(\x03R\tnextDueMs\"\xee\x04\n" +
+	"\vnext_due_ms\x18\f \x01(\x03R\tnextDueMs\"\xb1\x05\n" +
 	"\x04Item\x126\n" +
 	"\arefusal\x18\x01 \x01(\v2\x1c.carillon.cluster.v1.RefusalR\arefusal\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x1d\n" +
@@ -4241,7 +4335,8 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\x06create\x18\x17 \x01(\x0e2\".carillon.storage.v1.CreateOutcomeR\x06create\x12\x18\n" +
 	"\aversion\x18\x18 \x01(\x04R\aversion\x12*\n" +
 	"\x11has_other_handler\x18\x19 \x01(\bR\x0fhasOtherHandler\x12&\n" +
-	"\x0fretrying_job_id\x18\x1a \x01(\tR\rretryingJobId\"\xa1\x01\n" +
+	"\x0fretrying_job_id\x18\x1a \x01(\tR\rretryingJobId\x12A\n" +
+	"\tundeleted\x18\x1b \x01(\v2#.carillon.storage.v1.UndeleteResultR\tundeleted\"\xa1\x01\n" +
 	"\aRefusal\x124\n" +
 	"\x04code\x18\x01 \x01(\x0e2 .carillon.cluster.v1.RefusalCodeR\x04code\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x14\n" +
@@ -4345,7 +4440,7 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"throughput\x18\n" +
 	" \x01(\v2$.carillon.cluster.v1.ThroughputQueryR\n" +
-	"throughput\"\x99\x03\n" +
+	"throughput\"\xdf\x03\n" +
 	"\x12NodeStatusResponse\x123\n" +
 	"\x04node\x18\x01 \x01(\v2\x1f.carillon.cluster.v1.NodeStatusR\x04node\x128\n" +
 	"\x06shards\x18\x02 \x03(\v2 .carillon.cluster.v1.ShardStatusR\x06shards\x122\n" +
@@ -4356,7 +4451,16 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"throughput\x18\n" +
 	" \x01(\v2\x1f.carillon.cluster.v1.ThroughputR\n" +
-	"throughput\"i\n" +
+	"throughput\x12D\n" +
+	"\n" +
+	"connectors\x18\v \x03(\v2$.carillon.cluster.v1.ConnectorStatusR\n" +
+	"connectors\"\x84\x01\n" +
+	"\x0fConnectorStatus\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
+	"\x05state\x18\x03 \x01(\x05R\x05state\x12\x18\n" +
+	"\aproblem\x18\x04 \x01(\tR\aproblem\x12\x19\n" +
+	"\bsince_ms\x18\x05 \x01(\x03R\asinceMs\"i\n" +
 	"\aWorkers\x12>\n" +
 	"\bcontacts\x18\x01 \x03(\v2\".carillon.cluster.v1.WorkerContactR\bcontacts\x12\x1e\n" +
 	"\n" +
@@ -4555,7 +4659,7 @@ func file_carillon_cluster_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_carillon_cluster_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_carillon_cluster_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 48)
+var file_carillon_cluster_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 49)
 var file_carillon_cluster_v1_cluster_proto_goTypes = []any{
 	(RefusalCode)(0),             // 0: carillon.cluster.v1.RefusalCode
 	(FailureKind)(0),             // 1: carillon.cluster.v1.FailureKind
@@ -4590,112 +4694,116 @@ var file_carillon_cluster_v1_cluster_proto_goTypes = []any{
 	(*TransferResponse)(nil),     // 30: carillon.cluster.v1.TransferResponse
 	(*NodeStatusRequest)(nil),    // 31: carillon.cluster.v1.NodeStatusRequest
 	(*NodeStatusResponse)(nil),   // 32: carillon.cluster.v1.NodeStatusResponse
-	(*Workers)(nil),              // 33: carillon.cluster.v1.Workers
-	(*WorkerContact)(nil),        // 34: carillon.cluster.v1.WorkerContact
-	(*Loads)(nil),                // 35: carillon.cluster.v1.Loads
-	(*PartyLoad)(nil),            // 36: carillon.cluster.v1.PartyLoad
-	(*NodeStatus)(nil),           // 37: carillon.cluster.v1.NodeStatus
-	(*ShardStatus)(nil),          // 38: carillon.cluster.v1.ShardStatus
-	(*ShardTenants)(nil),         // 39: carillon.cluster.v1.ShardTenants
-	(*TenantLoad)(nil),           // 40: carillon.cluster.v1.TenantLoad
-	(*MeteredTenants)(nil),       // 41: carillon.cluster.v1.MeteredTenants
-	(*MeteredTenant)(nil),        // 42: carillon.cluster.v1.MeteredTenant
-	(*ReplicaProgress)(nil),      // 43: carillon.cluster.v1.ReplicaProgress
-	(*Alarm)(nil),                // 44: carillon.cluster.v1.Alarm
-	(*PeerStatus)(nil),           // 45: carillon.cluster.v1.PeerStatus
-	(*VerificationRequest)(nil),  // 46: carillon.cluster.v1.VerificationRequest
-	(*VerificationResponse)(nil), // 47: carillon.cluster.v1.VerificationResponse
-	(*VerificationRecord)(nil),   // 48: carillon.cluster.v1.VerificationRecord
-	(*Violation)(nil),            // 49: carillon.cluster.v1.Violation
-	nil,                          // 50: carillon.cluster.v1.PollRequest.WeightsEntry
-	(*v1.Command)(nil),           // 51: carillon.storage.v1.Command
-	(*v1.Job)(nil),               // 52: carillon.storage.v1.Job
-	(*v1.Execution)(nil),         // 53: carillon.storage.v1.Execution
-	(*v1.Task)(nil),              // 54: carillon.storage.v1.Task
-	(v1.PutOutcome)(0),           // 55: carillon.storage.v1.PutOutcome
-	(v1.ExecutionState)(0),       // 56: carillon.storage.v1.ExecutionState
-	(*v1.Grants)(nil),            // 57: carillon.storage.v1.Grants
-	(*v1.PermitsTaken)(nil),      // 58: carillon.storage.v1.PermitsTaken
-	(v1.CreateOutcome)(0),        // 59: carillon.storage.v1.CreateOutcome
-	(v1.ExecutionKind)(0),        // 60: carillon.storage.v1.ExecutionKind
-	(*ThroughputQuery)(nil),      // 61: carillon.cluster.v1.ThroughputQuery
-	(*Throughput)(nil),           // 62: carillon.cluster.v1.Throughput
-	(*v1.Quota)(nil),             // 63: carillon.storage.v1.Quota
-	(*v1.Usage)(nil),             // 64: carillon.storage.v1.Usage
+	(*ConnectorStatus)(nil),      // 33: carillon.cluster.v1.ConnectorStatus
+	(*Workers)(nil),              // 34: carillon.cluster.v1.Workers
+	(*WorkerContact)(nil),        // 35: carillon.cluster.v1.WorkerContact
+	(*Loads)(nil),                // 36: carillon.cluster.v1.Loads
+	(*PartyLoad)(nil),            // 37: carillon.cluster.v1.PartyLoad
+	(*NodeStatus)(nil),           // 38: carillon.cluster.v1.NodeStatus
+	(*ShardStatus)(nil),          // 39: carillon.cluster.v1.ShardStatus
+	(*ShardTenants)(nil),         // 40: carillon.cluster.v1.ShardTenants
+	(*TenantLoad)(nil),           // 41: carillon.cluster.v1.TenantLoad
+	(*MeteredTenants)(nil),       // 42: carillon.cluster.v1.MeteredTenants
+	(*MeteredTenant)(nil),        // 43: carillon.cluster.v1.MeteredTenant
+	(*ReplicaProgress)(nil),      // 44: carillon.cluster.v1.ReplicaProgress
+	(*Alarm)(nil),                // 45: carillon.cluster.v1.Alarm
+	(*PeerStatus)(nil),           // 46: carillon.cluster.v1.PeerStatus
+	(*VerificationRequest)(nil),  // 47: carillon.cluster.v1.VerificationRequest
+	(*VerificationResponse)(nil), // 48: carillon.cluster.v1.VerificationResponse
+	(*VerificationRecord)(nil),   // 49: carillon.cluster.v1.VerificationRecord
+	(*Violation)(nil),            // 50: carillon.cluster.v1.Violation
+	nil,                          // 51: carillon.cluster.v1.PollRequest.WeightsEntry
+	(*v1.Command)(nil),           // 52: carillon.storage.v1.Command
+	(*v1.Job)(nil),               // 53: carillon.storage.v1.Job
+	(*v1.Execution)(nil),         // 54: carillon.storage.v1.Execution
+	(*v1.Task)(nil),              // 55: carillon.storage.v1.Task
+	(v1.PutOutcome)(0),           // 56: carillon.storage.v1.PutOutcome
+	(v1.ExecutionState)(0),       // 57: carillon.storage.v1.ExecutionState
+	(*v1.Grants)(nil),            // 58: carillon.storage.v1.Grants
+	(*v1.PermitsTaken)(nil),      // 59: carillon.storage.v1.PermitsTaken
+	(v1.CreateOutcome)(0),        // 60: carillon.storage.v1.CreateOutcome
+	(*v1.UndeleteResult)(nil),    // 61: carillon.storage.v1.UndeleteResult
+	(v1.ExecutionKind)(0),        // 62: carillon.storage.v1.ExecutionKind
+	(*ThroughputQuery)(nil),      // 63: carillon.cluster.v1.ThroughputQuery
+	(*Throughput)(nil),           // 64: carillon.cluster.v1.Throughput
+	(*v1.Quota)(nil),             // 65: carillon.storage.v1.Quota
+	(*v1.Usage)(nil),             // 66: carillon.storage.v1.Usage
 }
 var file_carillon_cluster_v1_cluster_proto_depIdxs = []int32{
 	5,  // 0: carillon.cluster.v1.ProbeResponse.members:type_name -> carillon.cluster.v1.Member
 	5,  // 1: carillon.cluster.v1.JoinResponse.members:type_name -> carillon.cluster.v1.Member
 	9,  // 2: carillon.cluster.v1.ProposeRequest.commands:type_name -> carillon.cluster.v1.ShardCommand
-	51, // 3: carillon.cluster.v1.ShardCommand.command:type_name -> carillon.storage.v1.Command
+	52, // 3: carillon.cluster.v1.ShardCommand.command:type_name -> carillon.storage.v1.Command
 	11, // 4: carillon.cluster.v1.ProposeResponse.outcomes:type_name -> carillon.cluster.v1.Outcome
 	12, // 5: carillon.cluster.v1.Outcome.result:type_name -> carillon.cluster.v1.Result
 	15, // 6: carillon.cluster.v1.Outcome.failure:type_name -> carillon.cluster.v1.Failure
 	14, // 7: carillon.cluster.v1.Result.refusal:type_name -> carillon.cluster.v1.Refusal
-	52, // 8: carillon.cluster.v1.Result.job:type_name -> carillon.storage.v1.Job
+	53, // 8: carillon.cluster.v1.Result.job:type_name -> carillon.storage.v1.Job
 	13, // 9: carillon.cluster.v1.Result.items:type_name -> carillon.cluster.v1.Item
-	53, // 10: carillon.cluster.v1.Result.leases:type_name -> carillon.storage.v1.Execution
-	54, // 11: carillon.cluster.v1.Result.task:type_name -> carillon.storage.v1.Task
-	55, // 12: carillon.cluster.v1.Result.put:type_name -> carillon.storage.v1.PutOutcome
+	54, // 10: carillon.cluster.v1.Result.leases:type_name -> carillon.storage.v1.Execution
+	55, // 11: carillon.cluster.v1.Result.task:type_name -> carillon.storage.v1.Task
+	56, // 12: carillon.cluster.v1.Result.put:type_name -> carillon.storage.v1.PutOutcome
 	14, // 13: carillon.cluster.v1.Item.refusal:type_name -> carillon.cluster.v1.Refusal
-	56, // 14: carillon.cluster.v1.Item.state:type_name -> carillon.storage.v1.ExecutionState
-	57, // 15: carillon.cluster.v1.Item.grants:type_name -> carillon.storage.v1.Grants
-	58, // 16: carillon.cluster.v1.Item.taken:type_name -> carillon.storage.v1.PermitsTaken
-	59, // 17: carillon.cluster.v1.Item.create:type_name -> carillon.storage.v1.CreateOutcome
-	0,  // 18: carillon.cluster.v1.Refusal.code:type_name -> carillon.cluster.v1.RefusalCode
-	1,  // 19: carillon.cluster.v1.Failure.kind:type_name -> carillon.cluster.v1.FailureKind
-	50, // 20: carillon.cluster.v1.PollRequest.weights:type_name -> carillon.cluster.v1.PollRequest.WeightsEntry
-	53, // 21: carillon.cluster.v1.PollResponse.executions:type_name -> carillon.storage.v1.Execution
-	53, // 22: carillon.cluster.v1.HeldResponse.executions:type_name -> carillon.storage.v1.Execution
-	21, // 23: carillon.cluster.v1.ReleaseRequest.leases:type_name -> carillon.cluster.v1.LeaseRef
-	60, // 24: carillon.cluster.v1.LeaseRef.kind:type_name -> carillon.storage.v1.ExecutionKind
-	24, // 25: carillon.cluster.v1.RowsRequest.open:type_name -> carillon.cluster.v1.RowsOpen
-	25, // 26: carillon.cluster.v1.RowsRequest.scan:type_name -> carillon.cluster.v1.RowsScan
-	27, // 27: carillon.cluster.v1.RowsResponse.rows:type_name -> carillon.cluster.v1.Row
-	29, // 28: carillon.cluster.v1.TransferRequest.handovers:type_name -> carillon.cluster.v1.Handover
-	61, // 29: carillon.cluster.v1.NodeStatusRequest.throughput:type_name -> carillon.cluster.v1.ThroughputQuery
-	37, // 30: carillon.cluster.v1.NodeStatusResponse.node:type_name -> carillon.cluster.v1.NodeStatus
-	38, // 31: carillon.cluster.v1.NodeStatusResponse.shards:type_name -> carillon.cluster.v1.ShardStatus
-	44, // 32: carillon.cluster.v1.NodeStatusResponse.alarms:type_name -> carillon.cluster.v1.Alarm
-	45, // 33: carillon.cluster.v1.NodeStatusResponse.peers:type_name -> carillon.cluster.v1.PeerStatus
-	35, // 34: carillon.cluster.v1.NodeStatusResponse.loads:type_name -> carillon.cluster.v1.Loads
-	33, // 35: carillon.cluster.v1.NodeStatusResponse.workers:type_name -> carillon.cluster.v1.Workers
-	62, // 36: carillon.cluster.v1.NodeStatusResponse.throughput:type_name -> carillon.cluster.v1.Throughput
-	34, // 37: carillon.cluster.v1.Workers.contacts:type_name -> carillon.cluster.v1.WorkerContact
-	36, // 38: carillon.cluster.v1.Loads.parties:type_name -> carillon.cluster.v1.PartyLoad
-	43, // 39: carillon.cluster.v1.ShardStatus.progress:type_name -> carillon.cluster.v1.ReplicaProgress
-	39, // 40: carillon.cluster.v1.ShardStatus.tenants:type_name -> carillon.cluster.v1.ShardTenants
-	40, // 41: carillon.cluster.v1.ShardTenants.loads:type_name -> carillon.cluster.v1.TenantLoad
-	42, // 42: carillon.cluster.v1.MeteredTenants.tenants:type_name -> carillon.cluster.v1.MeteredTenant
-	63, // 43: carillon.cluster.v1.MeteredTenant.quota:type_name -> carillon.storage.v1.Quota
-	64, // 44: carillon.cluster.v1.MeteredTenant.usage:type_name -> carillon.storage.v1.Usage
-	2,  // 45: carillon.cluster.v1.VerificationResponse.state:type_name -> carillon.cluster.v1.VerificationState
-	49, // 46: carillon.cluster.v1.VerificationResponse.violations:type_name -> carillon.cluster.v1.Violation
-	3,  // 47: carillon.cluster.v1.NodeService.Probe:input_type -> carillon.cluster.v1.ProbeRequest
-	6,  // 48: carillon.cluster.v1.NodeService.Join:input_type -> carillon.cluster.v1.JoinRequest
-	8,  // 49: carillon.cluster.v1.NodeService.Propose:input_type -> carillon.cluster.v1.ProposeRequest
-	16, // 50: carillon.cluster.v1.NodeService.Poll:input_type -> carillon.cluster.v1.PollRequest
-	18, // 51: carillon.cluster.v1.NodeService.Held:input_type -> carillon.cluster.v1.HeldRequest
-	20, // 52: carillon.cluster.v1.NodeService.Release:input_type -> carillon.cluster.v1.ReleaseRequest
-	23, // 53: carillon.cluster.v1.NodeService.Rows:input_type -> carillon.cluster.v1.RowsRequest
-	28, // 54: carillon.cluster.v1.NodeService.Transfer:input_type -> carillon.cluster.v1.TransferRequest
-	46, // 55: carillon.cluster.v1.NodeService.Verification:input_type -> carillon.cluster.v1.VerificationRequest
-	31, // 56: carillon.cluster.v1.NodeService.NodeStatus:input_type -> carillon.cluster.v1.NodeStatusRequest
-	4,  // 57: carillon.cluster.v1.NodeService.Probe:output_type -> carillon.cluster.v1.ProbeResponse
-	7,  // 58: carillon.cluster.v1.NodeService.Join:output_type -> carillon.cluster.v1.JoinResponse
-	10, // 59: carillon.cluster.v1.NodeService.Propose:output_type -> carillon.cluster.v1.ProposeResponse
-	17, // 60: carillon.cluster.v1.NodeService.Poll:output_type -> carillon.cluster.v1.PollResponse
-	19, // 61: carillon.cluster.v1.NodeService.Held:output_type -> carillon.cluster.v1.HeldResponse
-	22, // 62: carillon.cluster.v1.NodeService.Release:output_type -> carillon.cluster.v1.ReleaseResponse
-	26, // 63: carillon.cluster.v1.NodeService.Rows:output_type -> carillon.cluster.v1.RowsResponse
-	30, // 64: carillon.cluster.v1.NodeService.Transfer:output_type -> carillon.cluster.v1.TransferResponse
-	47, // 65: carillon.cluster.v1.NodeService.Verification:output_type -> carillon.cluster.v1.VerificationResponse
-	32, // 66: carillon.cluster.v1.NodeService.NodeStatus:output_type -> carillon.cluster.v1.NodeStatusResponse
-	57, // [57:67] is the sub-list for method output_type
-	47, // [47:57] is the sub-list for method input_type
-	47, // [47:47] is the sub-list for extension type_name
-	47, // [47:47] is the sub-list for extension extendee
-	0,  // [0:47] is the sub-list for field type_name
+	57, // 14: carillon.cluster.v1.Item.state:type_name -> carillon.storage.v1.ExecutionState
+	58, // 15: carillon.cluster.v1.Item.grants:type_name -> carillon.storage.v1.Grants
+	59, // 16: carillon.cluster.v1.Item.taken:type_name -> carillon.storage.v1.PermitsTaken
+	60, // 17: carillon.cluster.v1.Item.create:type_name -> carillon.storage.v1.CreateOutcome
+	61, // 18: carillon.cluster.v1.Item.undeleted:type_name -> carillon.storage.v1.UndeleteResult
+	0,  // 19: carillon.cluster.v1.Refusal.code:type_name -> carillon.cluster.v1.RefusalCode
+	1,  // 20: carillon.cluster.v1.Failure.kind:type_name -> carillon.cluster.v1.FailureKind
+	51, // 21: carillon.cluster.v1.PollRequest.weights:type_name -> carillon.cluster.v1.PollRequest.WeightsEntry
+	54, // 22: carillon.cluster.v1.PollResponse.executions:type_name -> carillon.storage.v1.Execution
+	54, // 23: carillon.cluster.v1.HeldResponse.executions:type_name -> carillon.storage.v1.Execution
+	21, // 24: carillon.cluster.v1.ReleaseRequest.leases:type_name -> carillon.cluster.v1.LeaseRef
+	62, // 25: carillon.cluster.v1.LeaseRef.kind:type_name -> carillon.storage.v1.ExecutionKind
+	24, // 26: carillon.cluster.v1.RowsRequest.open:type_name -> carillon.cluster.v1.RowsOpen
+	25, // 27: carillon.cluster.v1.RowsRequest.scan:type_name -> carillon.cluster.v1.RowsScan
+	27, // 28: carillon.cluster.v1.RowsResponse.rows:type_name -> carillon.cluster.v1.Row
+	29, // 29: carillon.cluster.v1.TransferRequest.handovers:type_name -> carillon.cluster.v1.Handover
+	63, // 30: carillon.cluster.v1.NodeStatusRequest.throughput:type_name -> carillon.cluster.v1.ThroughputQuery
+	38, // 31: carillon.cluster.v1.NodeStatusResponse.node:type_name -> carillon.cluster.v1.NodeStatus
+	39, // 32: carillon.cluster.v1.NodeStatusResponse.shards:type_name -> carillon.cluster.v1.ShardStatus
+	45, // 33: carillon.cluster.v1.NodeStatusResponse.alarms:type_name -> carillon.cluster.v1.Alarm
+	46, // 34: carillon.cluster.v1.NodeStatusResponse.peers:type_name -> carillon.cluster.v1.PeerStatus
+	36, // 35: carillon.cluster.v1.NodeStatusResponse.loads:type_name -> carillon.cluster.v1.Loads
+	34, // 36: carillon.cluster.v1.NodeStatusResponse.workers:type_name -> carillon.cluster.v1.Workers
+	64, // 37: carillon.cluster.v1.NodeStatusResponse.throughput:type_name -> carillon.cluster.v1.Throughput
+	33, // 38: carillon.cluster.v1.NodeStatusResponse.connectors:type_name -> carillon.cluster.v1.ConnectorStatus
+	35, // 39: carillon.cluster.v1.Workers.contacts:type_name -> carillon.cluster.v1.WorkerContact
+	37, // 40: carillon.cluster.v1.Loads.parties:type_name -> carillon.cluster.v1.PartyLoad
+	44, // 41: carillon.cluster.v1.ShardStatus.progress:type_name -> carillon.cluster.v1.ReplicaProgress
+	40, // 42: carillon.cluster.v1.ShardStatus.tenants:type_name -> carillon.cluster.v1.ShardTenants
+	41, // 43: carillon.cluster.v1.ShardTenants.loads:type_name -> carillon.cluster.v1.TenantLoad
+	43, // 44: carillon.cluster.v1.MeteredTenants.tenants:type_name -> carillon.cluster.v1.MeteredTenant
+	65, // 45: carillon.cluster.v1.MeteredTenant.quota:type_name -> carillon.storage.v1.Quota
+	66, // 46: carillon.cluster.v1.MeteredTenant.usage:type_name -> carillon.storage.v1.Usage
+	2,  // 47: carillon.cluster.v1.VerificationResponse.state:type_name -> carillon.cluster.v1.VerificationState
+	50, // 48: carillon.cluster.v1.VerificationResponse.violations:type_name -> carillon.cluster.v1.Violation
+	3,  // 49: carillon.cluster.v1.NodeService.Probe:input_type -> carillon.cluster.v1.ProbeRequest
+	6,  // 50: carillon.cluster.v1.NodeService.Join:input_type -> carillon.cluster.v1.JoinRequest
+	8,  // 51: carillon.cluster.v1.NodeService.Propose:input_type -> carillon.cluster.v1.ProposeRequest
+	16, // 52: carillon.cluster.v1.NodeService.Poll:input_type -> carillon.cluster.v1.PollRequest
+	18, // 53: carillon.cluster.v1.NodeService.Held:input_type -> carillon.cluster.v1.HeldRequest
+	20, // 54: carillon.cluster.v1.NodeService.Release:input_type -> carillon.cluster.v1.ReleaseRequest
+	23, // 55: carillon.cluster.v1.NodeService.Rows:input_type -> carillon.cluster.v1.RowsRequest
+	28, // 56: carillon.cluster.v1.NodeService.Transfer:input_type -> carillon.cluster.v1.TransferRequest
+	47, // 57: carillon.cluster.v1.NodeService.Verification:input_type -> carillon.cluster.v1.VerificationRequest
+	31, // 58: carillon.cluster.v1.NodeService.NodeStatus:input_type -> carillon.cluster.v1.NodeStatusRequest
+	4,  // 59: carillon.cluster.v1.NodeService.Probe:output_type -> carillon.cluster.v1.ProbeResponse
+	7,  // 60: carillon.cluster.v1.NodeService.Join:output_type -> carillon.cluster.v1.JoinResponse
+	10, // 61: carillon.cluster.v1.NodeService.Propose:output_type -> carillon.cluster.v1.ProposeResponse
+	17, // 62: carillon.cluster.v1.NodeService.Poll:output_type -> carillon.cluster.v1.PollResponse
+	19, // 63: carillon.cluster.v1.NodeService.Held:output_type -> carillon.cluster.v1.HeldResponse
+	22, // 64: carillon.cluster.v1.NodeService.Release:output_type -> carillon.cluster.v1.ReleaseResponse
+	26, // 65: carillon.cluster.v1.NodeService.Rows:output_type -> carillon.cluster.v1.RowsResponse
+	30, // 66: carillon.cluster.v1.NodeService.Transfer:output_type -> carillon.cluster.v1.TransferResponse
+	48, // 67: carillon.cluster.v1.NodeService.Verification:output_type -> carillon.cluster.v1.VerificationResponse
+	32, // 68: carillon.cluster.v1.NodeService.NodeStatus:output_type -> carillon.cluster.v1.NodeStatusResponse
+	59, // [59:69] is the sub-list for method output_type
+	49, // [49:59] is the sub-list for method input_type
+	49, // [49:49] is the sub-list for extension type_name
+	49, // [49:49] is the sub-list for extension extendee
+	0,  // [0:49] is the sub-list for field type_name
 }
 
 func init() { file_carillon_cluster_v1_cluster_proto_init() }
@@ -4716,7 +4824,7 @@ func file_carillon_cluster_v1_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_cluster_v1_cluster_proto_rawDesc), len(file_carillon_cluster_v1_cluster_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   48,
+			NumMessages:   49,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

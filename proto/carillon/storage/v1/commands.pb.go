@@ -199,9 +199,11 @@ type Command struct {
 	// Level 2. The identity of the authenticated caller, which is copied into the command's events.
 	Actor string `protobuf:"bytes,74,opt,name=actor,proto3" json:"actor,omitempty"`
 	// Level 3.
-	BeginSplit    *BeginSplit  `protobuf:"bytes,80,opt,name=begin_split,json=beginSplit,proto3" json:"begin_split,omitempty"`
-	CancelSplit   *CancelSplit `protobuf:"bytes,81,opt,name=cancel_split,json=cancelSplit,proto3" json:"cancel_split,omitempty"`
-	SealSplit     *SealSplit   `protobuf:"bytes,82,opt,name=seal_split,json=sealSplit,proto3" json:"seal_split,omitempty"`
+	BeginSplit  *BeginSplit  `protobuf:"bytes,80,opt,name=begin_split,json=beginSplit,proto3" json:"begin_split,omitempty"`
+	CancelSplit *CancelSplit `protobuf:"bytes,81,opt,name=cancel_split,json=cancelSplit,proto3" json:"cancel_split,omitempty"`
+	SealSplit   *SealSplit   `protobuf:"bytes,82,opt,name=seal_split,json=sealSplit,proto3" json:"seal_split,omitempty"`
+	// Level 4.
+	UndeleteJobs  *UndeleteJobs `protobuf:"bytes,90,opt,name=undelete_jobs,json=undeleteJobs,proto3" json:"undelete_jobs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -498,6 +500,13 @@ func (x *Command) GetCancelSplit() *CancelSplit {
 func (x *Command) GetSealSplit() *SealSplit {
 	if x != nil {
 		return x.SealSplit
+	}
+	return nil
+}
+
+func (x *Command) GetUndeleteJobs() *UndeleteJobs {
+	if x != nil {
+		return x.UndeleteJobs
 	}
 	return nil
 }
@@ -3499,7 +3508,7 @@ var File_carillon_storage_v1_commands_proto protoreflect.FileDescriptor
 
 const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\n" +
-	"\"carillon/storage/v1/commands.proto\x12\x13carillon.storage.v1\x1a$carillon/storage/v1/quarantine.proto\x1a!carillon/storage/v1/records.proto\x1a carillon/storage/v1/repair.proto\x1a\x1fcarillon/storage/v1/split.proto\"\xaf\x01\n" +
+	"\"carillon/storage/v1/commands.proto\x12\x13carillon.storage.v1\x1a$carillon/storage/v1/quarantine.proto\x1a!carillon/storage/v1/records.proto\x1a carillon/storage/v1/repair.proto\x1a\x1fcarillon/storage/v1/split.proto\x1a\"carillon/storage/v1/undelete.proto\"\xaf\x01\n" +
 	"\x05Entry\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x19\n" +
 	"\bstamp_ms\x18\x02 \x01(\x03R\astampMs\x128\n" +
@@ -3508,7 +3517,7 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"everywhere\x18\x04 \x01(\x04R\n" +
 	"everywhere\x12\x1d\n" +
 	"\n" +
-	"resumed_ms\x18\x05 \x01(\x03R\tresumedMs\"\xd4\x12\n" +
+	"resumed_ms\x18\x05 \x01(\x03R\tresumedMs\"\x9c\x13\n" +
 	"\aCommand\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\tR\trequestId\x12\x19\n" +
@@ -3564,7 +3573,8 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"beginSplit\x12C\n" +
 	"\fcancel_split\x18Q \x01(\v2 .carillon.storage.v1.CancelSplitR\vcancelSplit\x12=\n" +
 	"\n" +
-	"seal_split\x18R \x01(\v2\x1e.carillon.storage.v1.SealSplitR\tsealSplit\"F\n" +
+	"seal_split\x18R \x01(\v2\x1e.carillon.storage.v1.SealSplitR\tsealSplit\x12F\n" +
+	"\rundelete_jobs\x18Z \x01(\v2!.carillon.storage.v1.UndeleteJobsR\fundeleteJobs\"F\n" +
 	"\bPutAudit\x12:\n" +
 	"\arecords\x18\x01 \x03(\v2 .carillon.storage.v1.AuditRecordR\arecords\"D\n" +
 	"\n" +
@@ -3890,21 +3900,22 @@ var file_carillon_storage_v1_commands_proto_goTypes = []any{
 	(*BeginSplit)(nil),        // 45: carillon.storage.v1.BeginSplit
 	(*CancelSplit)(nil),       // 46: carillon.storage.v1.CancelSplit
 	(*SealSplit)(nil),         // 47: carillon.storage.v1.SealSplit
-	(*AuditRecord)(nil),       // 48: carillon.storage.v1.AuditRecord
-	(*Horizon)(nil),           // 49: carillon.storage.v1.Horizon
-	(*Schedule)(nil),          // 50: carillon.storage.v1.Schedule
-	(CatchUp)(0),              // 51: carillon.storage.v1.CatchUp
-	(*KeyValue)(nil),          // 52: carillon.storage.v1.KeyValue
-	(*Template)(nil),          // 53: carillon.storage.v1.Template
-	(Overlap)(0),              // 54: carillon.storage.v1.Overlap
-	(JobState)(0),             // 55: carillon.storage.v1.JobState
-	(*Pause)(nil),             // 56: carillon.storage.v1.Pause
-	(*LogLine)(nil),           // 57: carillon.storage.v1.LogLine
-	(Outcome)(0),              // 58: carillon.storage.v1.Outcome
-	(*DeadLetterOrder)(nil),   // 59: carillon.storage.v1.DeadLetterOrder
-	(TaskKind)(0),             // 60: carillon.storage.v1.TaskKind
-	(*Filter)(nil),            // 61: carillon.storage.v1.Filter
-	(*Origin)(nil),            // 62: carillon.storage.v1.Origin
+	(*UndeleteJobs)(nil),      // 48: carillon.storage.v1.UndeleteJobs
+	(*AuditRecord)(nil),       // 49: carillon.storage.v1.AuditRecord
+	(*Horizon)(nil),           // 50: carillon.storage.v1.Horizon
+	(*Schedule)(nil),          // 51: carillon.storage.v1.Schedule
+	(CatchUp)(0),              // 52: carillon.storage.v1.CatchUp
+	(*KeyValue)(nil),          // 53: carillon.storage.v1.KeyValue
+	(*Template)(nil),          // 54: carillon.storage.v1.Template
+	(Overlap)(0),              // 55: carillon.storage.v1.Overlap
+	(JobState)(0),             // 56: carillon.storage.v1.JobState
+	(*Pause)(nil),             // 57: carillon.storage.v1.Pause
+	(*LogLine)(nil),           // 58: carillon.storage.v1.LogLine
+	(Outcome)(0),              // 59: carillon.storage.v1.Outcome
+	(*DeadLetterOrder)(nil),   // 60: carillon.storage.v1.DeadLetterOrder
+	(TaskKind)(0),             // 61: carillon.storage.v1.TaskKind
+	(*Filter)(nil),            // 62: carillon.storage.v1.Filter
+	(*Origin)(nil),            // 63: carillon.storage.v1.Origin
 }
 var file_carillon_storage_v1_commands_proto_depIdxs = []int32{
 	2,  // 0: carillon.storage.v1.Entry.commands:type_name -> carillon.storage.v1.Command
@@ -3943,49 +3954,50 @@ var file_carillon_storage_v1_commands_proto_depIdxs = []int32{
 	45, // 33: carillon.storage.v1.Command.begin_split:type_name -> carillon.storage.v1.BeginSplit
 	46, // 34: carillon.storage.v1.Command.cancel_split:type_name -> carillon.storage.v1.CancelSplit
 	47, // 35: carillon.storage.v1.Command.seal_split:type_name -> carillon.storage.v1.SealSplit
-	48, // 36: carillon.storage.v1.PutAudit.records:type_name -> carillon.storage.v1.AuditRecord
-	5,  // 37: carillon.storage.v1.CountUsage.items:type_name -> carillon.storage.v1.UsageBefore
-	7,  // 38: carillon.storage.v1.SetPermits.items:type_name -> carillon.storage.v1.PermitItem
-	0,  // 39: carillon.storage.v1.PermitItem.of:type_name -> carillon.storage.v1.LimitOf
-	9,  // 40: carillon.storage.v1.AskPermits.items:type_name -> carillon.storage.v1.AskItem
-	0,  // 41: carillon.storage.v1.AskItem.of:type_name -> carillon.storage.v1.LimitOf
-	10, // 42: carillon.storage.v1.AskItem.wants:type_name -> carillon.storage.v1.Want
-	11, // 43: carillon.storage.v1.AskItem.taken:type_name -> carillon.storage.v1.PermitsTaken
-	13, // 44: carillon.storage.v1.Expand.items:type_name -> carillon.storage.v1.ExpandJob
-	49, // 45: carillon.storage.v1.ExpandJob.horizon:type_name -> carillon.storage.v1.Horizon
-	18, // 46: carillon.storage.v1.CreateJobs.items:type_name -> carillon.storage.v1.CreateJob
-	50, // 47: carillon.storage.v1.CreateJob.schedule:type_name -> carillon.storage.v1.Schedule
-	51, // 48: carillon.storage.v1.CreateJob.catch_up:type_name -> carillon.storage.v1.CatchUp
-	52, // 49: carillon.storage.v1.CreateJob.labels:type_name -> carillon.storage.v1.KeyValue
-	53, // 50: carillon.storage.v1.CreateJob.template:type_name -> carillon.storage.v1.Template
-	54, // 51: carillon.storage.v1.CreateJob.overlap:type_name -> carillon.storage.v1.Overlap
-	49, // 52: carillon.storage.v1.CreateJob.horizon:type_name -> carillon.storage.v1.Horizon
-	50, // 53: carillon.storage.v1.UpdateJob.schedule:type_name -> carillon.storage.v1.Schedule
-	51, // 54: carillon.storage.v1.UpdateJob.catch_up:type_name -> carillon.storage.v1.CatchUp
-	52, // 55: carillon.storage.v1.UpdateJob.labels:type_name -> carillon.storage.v1.KeyValue
-	53, // 56: carillon.storage.v1.UpdateJob.template:type_name -> carillon.storage.v1.Template
-	55, // 57: carillon.storage.v1.UpdateJob.state:type_name -> carillon.storage.v1.JobState
-	54, // 58: carillon.storage.v1.UpdateJob.overlap:type_name -> carillon.storage.v1.Overlap
-	49, // 59: carillon.storage.v1.UpdateJob.horizon:type_name -> carillon.storage.v1.Horizon
-	56, // 60: carillon.storage.v1.UpdateJob.pause:type_name -> carillon.storage.v1.Pause
-	18, // 61: carillon.storage.v1.PutJob.job:type_name -> carillon.storage.v1.CreateJob
-	24, // 62: carillon.storage.v1.Advance.demand:type_name -> carillon.storage.v1.Demand
-	27, // 63: carillon.storage.v1.Heartbeats.items:type_name -> carillon.storage.v1.Heartbeat
-	57, // 64: carillon.storage.v1.Heartbeat.logs:type_name -> carillon.storage.v1.LogLine
-	29, // 65: carillon.storage.v1.Completions.items:type_name -> carillon.storage.v1.Completion
-	58, // 66: carillon.storage.v1.Completion.outcome:type_name -> carillon.storage.v1.Outcome
-	57, // 67: carillon.storage.v1.Completion.logs:type_name -> carillon.storage.v1.LogLine
-	59, // 68: carillon.storage.v1.RequeueDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	59, // 69: carillon.storage.v1.PurgeDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	60, // 70: carillon.storage.v1.StartTask.kind:type_name -> carillon.storage.v1.TaskKind
-	61, // 71: carillon.storage.v1.StartTask.filter:type_name -> carillon.storage.v1.Filter
-	59, // 72: carillon.storage.v1.StartTask.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	62, // 73: carillon.storage.v1.StartTask.origin:type_name -> carillon.storage.v1.Origin
-	74, // [74:74] is the sub-list for method output_type
-	74, // [74:74] is the sub-list for method input_type
-	74, // [74:74] is the sub-list for extension type_name
-	74, // [74:74] is the sub-list for extension extendee
-	0,  // [0:74] is the sub-list for field type_name
+	48, // 36: carillon.storage.v1.Command.undelete_jobs:type_name -> carillon.storage.v1.UndeleteJobs
+	49, // 37: carillon.storage.v1.PutAudit.records:type_name -> carillon.storage.v1.AuditRecord
+	5,  // 38: carillon.storage.v1.CountUsage.items:type_name -> carillon.storage.v1.UsageBefore
+	7,  // 39: carillon.storage.v1.SetPermits.items:type_name -> carillon.storage.v1.PermitItem
+	0,  // 40: carillon.storage.v1.PermitItem.of:type_name -> carillon.storage.v1.LimitOf
+	9,  // 41: carillon.storage.v1.AskPermits.items:type_name -> carillon.storage.v1.AskItem
+	0,  // 42: carillon.storage.v1.AskItem.of:type_name -> carillon.storage.v1.LimitOf
+	10, // 43: carillon.storage.v1.AskItem.wants:type_name -> carillon.storage.v1.Want
+	11, // 44: carillon.storage.v1.AskItem.taken:type_name -> carillon.storage.v1.PermitsTaken
+	13, // 45: carillon.storage.v1.Expand.items:type_name -> carillon.storage.v1.ExpandJob
+	50, // 46: carillon.storage.v1.ExpandJob.horizon:type_name -> carillon.storage.v1.Horizon
+	18, // 47: carillon.storage.v1.CreateJobs.items:type_name -> carillon.storage.v1.CreateJob
+	51, // 48: carillon.storage.v1.CreateJob.schedule:type_name -> carillon.storage.v1.Schedule
+	52, // 49: carillon.storage.v1.CreateJob.catch_up:type_name -> carillon.storage.v1.CatchUp
+	53, // 50: carillon.storage.v1.CreateJob.labels:type_name -> carillon.storage.v1.KeyValue
+	54, // 51: carillon.storage.v1.CreateJob.template:type_name -> carillon.storage.v1.Template
+	55, // 52: carillon.storage.v1.CreateJob.overlap:type_name -> carillon.storage.v1.Overlap
+	50, // 53: carillon.storage.v1.CreateJob.horizon:type_name -> carillon.storage.v1.Horizon
+	51, // 54: carillon.storage.v1.UpdateJob.schedule:type_name -> carillon.storage.v1.Schedule
+	52, // 55: carillon.storage.v1.UpdateJob.catch_up:type_name -> carillon.storage.v1.CatchUp
+	53, // 56: carillon.storage.v1.UpdateJob.labels:type_name -> carillon.storage.v1.KeyValue
+	54, // 57: carillon.storage.v1.UpdateJob.template:type_name -> carillon.storage.v1.Template
+	56, // 58: carillon.storage.v1.UpdateJob.state:type_name -> carillon.storage.v1.JobState
+	55, // 59: carillon.storage.v1.UpdateJob.overlap:type_name -> carillon.storage.v1.Overlap
+	50, // 60: carillon.storage.v1.UpdateJob.horizon:type_name -> carillon.storage.v1.Horizon
+	57, // 61: carillon.storage.v1.UpdateJob.pause:type_name -> carillon.storage.v1.Pause
+	18, // 62: carillon.storage.v1.PutJob.job:type_name -> carillon.storage.v1.CreateJob
+	24, // 63: carillon.storage.v1.Advance.demand:type_name -> carillon.storage.v1.Demand
+	27, // 64: carillon.storage.v1.Heartbeats.items:type_name -> carillon.storage.v1.Heartbeat
+	58, // 65: carillon.storage.v1.Heartbeat.logs:type_name -> carillon.storage.v1.LogLine
+	29, // 66: carillon.storage.v1.Completions.items:type_name -> carillon.storage.v1.Completion
+	59, // 67: carillon.storage.v1.Completion.outcome:type_name -> carillon.storage.v1.Outcome
+	58, // 68: carillon.storage.v1.Completion.logs:type_name -> carillon.storage.v1.LogLine
+	60, // 69: carillon.storage.v1.RequeueDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	60, // 70: carillon.storage.v1.PurgeDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	61, // 71: carillon.storage.v1.StartTask.kind:type_name -> carillon.storage.v1.TaskKind
+	62, // 72: carillon.storage.v1.StartTask.filter:type_name -> carillon.storage.v1.Filter
+	60, // 73: carillon.storage.v1.StartTask.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	63, // 74: carillon.storage.v1.StartTask.origin:type_name -> carillon.storage.v1.Origin
+	75, // [75:75] is the sub-list for method output_type
+	75, // [75:75] is the sub-list for method input_type
+	75, // [75:75] is the sub-list for extension type_name
+	75, // [75:75] is the sub-list for extension extendee
+	0,  // [0:75] is the sub-list for field type_name
 }
 
 func init() { file_carillon_storage_v1_commands_proto_init() }
@@ -3997,6 +4009,7 @@ func file_carillon_storage_v1_commands_proto_init() {
 	file_carillon_storage_v1_records_proto_init()
 	file_carillon_storage_v1_repair_proto_init()
 	file_carillon_storage_v1_split_proto_init()
+	file_carillon_storage_v1_undelete_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

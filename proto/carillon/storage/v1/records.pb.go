@@ -1916,7 +1916,11 @@ type Job struct {
 	// Level 3. The retry policy of the job's queue. Set only in the results of commands and reads, never in a job's row.
 	QueueRetry *RetryPolicy `protobuf:"bytes,76,opt,name=queue_retry,json=queueRetry,proto3" json:"queue_retry,omitempty"`
 	// Level 3. A copy of the template's, which never changes.
-	Sequence      *Sequence `protobuf:"bytes,77,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	Sequence *Sequence `protobuf:"bytes,77,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	// Level 4. Set in the tombstone of a one-shot job that was removed with its history or its dead letter, and not by a delete.
+	Expired bool `protobuf:"varint,78,opt,name=expired,proto3" json:"expired,omitempty"`
+	// Level 4. Set while further parts of an undeleted job are expected.
+	Undeletion    *Undeletion `protobuf:"bytes,79,opt,name=undeletion,proto3" json:"undeletion,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2294,6 +2298,83 @@ func (x *Job) GetSequence() *Sequence {
 	return nil
 }
 
+func (x *Job) GetExpired() bool {
+	if x != nil {
+		return x.Expired
+	}
+	return false
+}
+
+func (x *Job) GetUndeletion() *Undeletion {
+	if x != nil {
+		return x.Undeletion
+	}
+	return nil
+}
+
+// Undeletion is what a shard knew about a job's deletion when it restored the job.
+type Undeletion struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// When the job was deleted, or 0 if it had no tombstone.
+	DeletedMs  int64 `protobuf:"varint,1,opt,name=deleted_ms,json=deletedMs,proto3" json:"deleted_ms,omitempty"`
+	RestoredMs int64 `protobuf:"varint,2,opt,name=restored_ms,json=restoredMs,proto3" json:"restored_ms,omitempty"`
+	// The job was paused from the backup until its deletion.
+	StayedPaused  bool `protobuf:"varint,3,opt,name=stayed_paused,json=stayedPaused,proto3" json:"stayed_paused,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Undeletion) Reset() {
+	*x = Undeletion{}
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Undeletion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Undeletion) ProtoMessage() {}
+
+func (x *Undeletion) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Undeletion.ProtoReflect.Descriptor instead.
+func (*Undeletion) Descriptor() ([]byte, []int) {
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *Undeletion) GetDeletedMs() int64 {
+	if x != nil {
+		return x.DeletedMs
+	}
+	return 0
+}
+
+func (x *Undeletion) GetRestoredMs() int64 {
+	if x != nil {
+		return x.RestoredMs
+	}
+	return 0
+}
+
+func (x *Undeletion) GetStayedPaused() bool {
+	if x != nil {
+		return x.StayedPaused
+	}
+	return false
+}
+
 // RemovedRuns holds the nominal times of a job's latest removed execution, success and dead letter. Each is 0 if there is none.
 type RemovedRuns struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2307,7 +2388,7 @@ type RemovedRuns struct {
 
 func (x *RemovedRuns) Reset() {
 	*x = RemovedRuns{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[10]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2319,7 +2400,7 @@ func (x *RemovedRuns) String() string {
 func (*RemovedRuns) ProtoMessage() {}
 
 func (x *RemovedRuns) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[10]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2332,7 +2413,7 @@ func (x *RemovedRuns) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovedRuns.ProtoReflect.Descriptor instead.
 func (*RemovedRuns) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{10}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RemovedRuns) GetLastMs() int64 {
@@ -2378,7 +2459,7 @@ type ZoneChange struct {
 
 func (x *ZoneChange) Reset() {
 	*x = ZoneChange{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[11]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2390,7 +2471,7 @@ func (x *ZoneChange) String() string {
 func (*ZoneChange) ProtoMessage() {}
 
 func (x *ZoneChange) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[11]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2403,7 +2484,7 @@ func (x *ZoneChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ZoneChange.ProtoReflect.Descriptor instead.
 func (*ZoneChange) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{11}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ZoneChange) GetFromVersion() string {
@@ -2459,7 +2540,7 @@ type Pause struct {
 
 func (x *Pause) Reset() {
 	*x = Pause{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[12]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2471,7 +2552,7 @@ func (x *Pause) String() string {
 func (*Pause) ProtoMessage() {}
 
 func (x *Pause) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[12]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2484,7 +2565,7 @@ func (x *Pause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pause.ProtoReflect.Descriptor instead.
 func (*Pause) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{12}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Pause) GetBy() string {
@@ -2535,7 +2616,7 @@ type Attempt struct {
 
 func (x *Attempt) Reset() {
 	*x = Attempt{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[13]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2547,7 +2628,7 @@ func (x *Attempt) String() string {
 func (*Attempt) ProtoMessage() {}
 
 func (x *Attempt) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[13]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2560,7 +2641,7 @@ func (x *Attempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attempt.ProtoReflect.Descriptor instead.
 func (*Attempt) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{13}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Attempt) GetNumber() uint32 {
@@ -2711,7 +2792,7 @@ type Execution struct {
 
 func (x *Execution) Reset() {
 	*x = Execution{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[14]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2723,7 +2804,7 @@ func (x *Execution) String() string {
 func (*Execution) ProtoMessage() {}
 
 func (x *Execution) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[14]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2736,7 +2817,7 @@ func (x *Execution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Execution.ProtoReflect.Descriptor instead.
 func (*Execution) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{14}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Execution) GetTenant() string {
@@ -3090,7 +3171,7 @@ type LogIndex struct {
 
 func (x *LogIndex) Reset() {
 	*x = LogIndex{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[15]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3102,7 +3183,7 @@ func (x *LogIndex) String() string {
 func (*LogIndex) ProtoMessage() {}
 
 func (x *LogIndex) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[15]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3115,7 +3196,7 @@ func (x *LogIndex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogIndex.ProtoReflect.Descriptor instead.
 func (*LogIndex) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{15}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *LogIndex) GetAttempts() []*AttemptLog {
@@ -3154,7 +3235,7 @@ type AttemptLog struct {
 
 func (x *AttemptLog) Reset() {
 	*x = AttemptLog{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[16]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3166,7 +3247,7 @@ func (x *AttemptLog) String() string {
 func (*AttemptLog) ProtoMessage() {}
 
 func (x *AttemptLog) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[16]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3179,7 +3260,7 @@ func (x *AttemptLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttemptLog.ProtoReflect.Descriptor instead.
 func (*AttemptLog) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{16}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *AttemptLog) GetFencing() uint64 {
@@ -3220,7 +3301,7 @@ type LogPage struct {
 
 func (x *LogPage) Reset() {
 	*x = LogPage{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[17]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3232,7 +3313,7 @@ func (x *LogPage) String() string {
 func (*LogPage) ProtoMessage() {}
 
 func (x *LogPage) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[17]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3245,7 +3326,7 @@ func (x *LogPage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogPage.ProtoReflect.Descriptor instead.
 func (*LogPage) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{17}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *LogPage) GetLines() []*LogLine {
@@ -3269,7 +3350,7 @@ type LogLine struct {
 
 func (x *LogLine) Reset() {
 	*x = LogLine{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[18]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3281,7 +3362,7 @@ func (x *LogLine) String() string {
 func (*LogLine) ProtoMessage() {}
 
 func (x *LogLine) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[18]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3294,7 +3375,7 @@ func (x *LogLine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogLine.ProtoReflect.Descriptor instead.
 func (*LogLine) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{18}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *LogLine) GetNumber() uint64 {
@@ -3351,7 +3432,7 @@ type Requeue struct {
 
 func (x *Requeue) Reset() {
 	*x = Requeue{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[19]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3363,7 +3444,7 @@ func (x *Requeue) String() string {
 func (*Requeue) ProtoMessage() {}
 
 func (x *Requeue) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[19]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3376,7 +3457,7 @@ func (x *Requeue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Requeue.ProtoReflect.Descriptor instead.
 func (*Requeue) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{19}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Requeue) GetAtMs() int64 {
@@ -3455,7 +3536,7 @@ type DeadLetterOrder struct {
 
 func (x *DeadLetterOrder) Reset() {
 	*x = DeadLetterOrder{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[20]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3467,7 +3548,7 @@ func (x *DeadLetterOrder) String() string {
 func (*DeadLetterOrder) ProtoMessage() {}
 
 func (x *DeadLetterOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[20]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3480,7 +3561,7 @@ func (x *DeadLetterOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterOrder.ProtoReflect.Descriptor instead.
 func (*DeadLetterOrder) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{20}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *DeadLetterOrder) GetBy() string {
@@ -3555,7 +3636,7 @@ type RangeVerdict struct {
 
 func (x *RangeVerdict) Reset() {
 	*x = RangeVerdict{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[21]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3567,7 +3648,7 @@ func (x *RangeVerdict) String() string {
 func (*RangeVerdict) ProtoMessage() {}
 
 func (x *RangeVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[21]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3580,7 +3661,7 @@ func (x *RangeVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeVerdict.ProtoReflect.Descriptor instead.
 func (*RangeVerdict) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{21}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *RangeVerdict) GetFromMs() int64 {
@@ -3649,7 +3730,7 @@ type IdempotencyRecord struct {
 
 func (x *IdempotencyRecord) Reset() {
 	*x = IdempotencyRecord{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[22]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3661,7 +3742,7 @@ func (x *IdempotencyRecord) String() string {
 func (*IdempotencyRecord) ProtoMessage() {}
 
 func (x *IdempotencyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[22]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3674,7 +3755,7 @@ func (x *IdempotencyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdempotencyRecord.ProtoReflect.Descriptor instead.
 func (*IdempotencyRecord) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{22}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *IdempotencyRecord) GetHash() []byte {
@@ -3879,7 +3960,7 @@ type Meta struct {
 
 func (x *Meta) Reset() {
 	*x = Meta{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[23]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3891,7 +3972,7 @@ func (x *Meta) String() string {
 func (*Meta) ProtoMessage() {}
 
 func (x *Meta) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[23]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3904,7 +3985,7 @@ func (x *Meta) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Meta.ProtoReflect.Descriptor instead.
 func (*Meta) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{23}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Meta) GetLevel() uint32 {
@@ -4314,7 +4395,7 @@ type Deferral struct {
 
 func (x *Deferral) Reset() {
 	*x = Deferral{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[24]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4326,7 +4407,7 @@ func (x *Deferral) String() string {
 func (*Deferral) ProtoMessage() {}
 
 func (x *Deferral) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[24]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4339,7 +4420,7 @@ func (x *Deferral) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deferral.ProtoReflect.Descriptor instead.
 func (*Deferral) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{24}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Deferral) GetClockMs() int64 {
@@ -4385,7 +4466,7 @@ type Quarantine struct {
 
 func (x *Quarantine) Reset() {
 	*x = Quarantine{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[25]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4397,7 +4478,7 @@ func (x *Quarantine) String() string {
 func (*Quarantine) ProtoMessage() {}
 
 func (x *Quarantine) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[25]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4410,7 +4491,7 @@ func (x *Quarantine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quarantine.ProtoReflect.Descriptor instead.
 func (*Quarantine) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{25}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Quarantine) GetBackupMs() int64 {
@@ -4514,7 +4595,7 @@ type QueueSettings struct {
 
 func (x *QueueSettings) Reset() {
 	*x = QueueSettings{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[26]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4526,7 +4607,7 @@ func (x *QueueSettings) String() string {
 func (*QueueSettings) ProtoMessage() {}
 
 func (x *QueueSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[26]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4539,7 +4620,7 @@ func (x *QueueSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueSettings.ProtoReflect.Descriptor instead.
 func (*QueueSettings) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{26}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *QueueSettings) GetName() string {
@@ -4689,7 +4770,7 @@ type PriorityShares struct {
 
 func (x *PriorityShares) Reset() {
 	*x = PriorityShares{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[27]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4701,7 +4782,7 @@ func (x *PriorityShares) String() string {
 func (*PriorityShares) ProtoMessage() {}
 
 func (x *PriorityShares) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[27]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4714,7 +4795,7 @@ func (x *PriorityShares) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PriorityShares.ProtoReflect.Descriptor instead.
 func (*PriorityShares) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{27}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *PriorityShares) GetWeights() []uint32 {
@@ -4765,7 +4846,7 @@ type TenantSettings struct {
 
 func (x *TenantSettings) Reset() {
 	*x = TenantSettings{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[28]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4777,7 +4858,7 @@ func (x *TenantSettings) String() string {
 func (*TenantSettings) ProtoMessage() {}
 
 func (x *TenantSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[28]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4790,7 +4871,7 @@ func (x *TenantSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantSettings.ProtoReflect.Descriptor instead.
 func (*TenantSettings) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{28}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *TenantSettings) GetName() string {
@@ -4903,7 +4984,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[29]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4915,7 +4996,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[29]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4928,7 +5009,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{29}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Quota) GetMaxPendingJobs() uint64 {
@@ -4969,7 +5050,7 @@ type Usage struct {
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[30]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4981,7 +5062,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[30]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4994,7 +5075,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{30}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Usage) GetEra() uint64 {
@@ -5050,7 +5131,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[31]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5062,7 +5143,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[31]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5075,7 +5156,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{31}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Limits) GetEra() uint64 {
@@ -5124,7 +5205,7 @@ type Rate struct {
 
 func (x *Rate) Reset() {
 	*x = Rate{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[32]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5136,7 +5217,7 @@ func (x *Rate) String() string {
 func (*Rate) ProtoMessage() {}
 
 func (x *Rate) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[32]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5149,7 +5230,7 @@ func (x *Rate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rate.ProtoReflect.Descriptor instead.
 func (*Rate) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{32}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Rate) GetStarts() uint32 {
@@ -5183,7 +5264,7 @@ type Permits struct {
 
 func (x *Permits) Reset() {
 	*x = Permits{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[33]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5195,7 +5276,7 @@ func (x *Permits) String() string {
 func (*Permits) ProtoMessage() {}
 
 func (x *Permits) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[33]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5208,7 +5289,7 @@ func (x *Permits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Permits.ProtoReflect.Descriptor instead.
 func (*Permits) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{33}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Permits) GetEra() uint64 {
@@ -5258,7 +5339,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[34]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5270,7 +5351,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[34]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5283,7 +5364,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{34}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Bucket) GetAtMs() int64 {
@@ -5317,7 +5398,7 @@ type Grants struct {
 
 func (x *Grants) Reset() {
 	*x = Grants{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5329,7 +5410,7 @@ func (x *Grants) String() string {
 func (*Grants) ProtoMessage() {}
 
 func (x *Grants) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5342,7 +5423,7 @@ func (x *Grants) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grants.ProtoReflect.Descriptor instead.
 func (*Grants) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{35}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Grants) GetEra() uint64 {
@@ -5414,7 +5495,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[36]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5426,7 +5507,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[36]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5439,7 +5520,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{36}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Grant) GetShard() uint32 {
@@ -5573,7 +5654,7 @@ type PauseRule struct {
 
 func (x *PauseRule) Reset() {
 	*x = PauseRule{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[37]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5585,7 +5666,7 @@ func (x *PauseRule) String() string {
 func (*PauseRule) ProtoMessage() {}
 
 func (x *PauseRule) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[37]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5598,7 +5679,7 @@ func (x *PauseRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseRule.ProtoReflect.Descriptor instead.
 func (*PauseRule) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{37}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *PauseRule) GetId() string {
@@ -5676,7 +5757,7 @@ type LabelSelector struct {
 
 func (x *LabelSelector) Reset() {
 	*x = LabelSelector{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[38]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5688,7 +5769,7 @@ func (x *LabelSelector) String() string {
 func (*LabelSelector) ProtoMessage() {}
 
 func (x *LabelSelector) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[38]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5701,7 +5782,7 @@ func (x *LabelSelector) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LabelSelector.ProtoReflect.Descriptor instead.
 func (*LabelSelector) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{38}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *LabelSelector) GetKey() string {
@@ -5763,7 +5844,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[39]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5775,7 +5856,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[39]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5788,7 +5869,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{39}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Task) GetId() string {
@@ -5943,7 +6024,7 @@ type Origin struct {
 
 func (x *Origin) Reset() {
 	*x = Origin{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[40]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5955,7 +6036,7 @@ func (x *Origin) String() string {
 func (*Origin) ProtoMessage() {}
 
 func (x *Origin) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[40]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5968,7 +6049,7 @@ func (x *Origin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Origin.ProtoReflect.Descriptor instead.
 func (*Origin) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{40}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Origin) GetRequestId() string {
@@ -6003,7 +6084,7 @@ type SlotIncarnation struct {
 
 func (x *SlotIncarnation) Reset() {
 	*x = SlotIncarnation{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[41]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6015,7 +6096,7 @@ func (x *SlotIncarnation) String() string {
 func (*SlotIncarnation) ProtoMessage() {}
 
 func (x *SlotIncarnation) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[41]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6028,7 +6109,7 @@ func (x *SlotIncarnation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotIncarnation.ProtoReflect.Descriptor instead.
 func (*SlotIncarnation) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{41}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *SlotIncarnation) GetFirstSlot() uint32 {
@@ -6071,7 +6152,7 @@ type Backfill struct {
 
 func (x *Backfill) Reset() {
 	*x = Backfill{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[42]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6083,7 +6164,7 @@ func (x *Backfill) String() string {
 func (*Backfill) ProtoMessage() {}
 
 func (x *Backfill) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[42]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6096,7 +6177,7 @@ func (x *Backfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backfill.ProtoReflect.Descriptor instead.
 func (*Backfill) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{42}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Backfill) GetId() string {
@@ -6220,7 +6301,7 @@ type Filter struct {
 
 func (x *Filter) Reset() {
 	*x = Filter{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[43]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6232,7 +6313,7 @@ func (x *Filter) String() string {
 func (*Filter) ProtoMessage() {}
 
 func (x *Filter) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[43]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6245,7 +6326,7 @@ func (x *Filter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filter.ProtoReflect.Descriptor instead.
 func (*Filter) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{43}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Filter) GetTenant() string {
@@ -6349,7 +6430,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[44]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6361,7 +6442,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[44]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6374,7 +6455,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{44}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Event) GetType() EventType {
@@ -6546,7 +6627,7 @@ type EventRecord struct {
 
 func (x *EventRecord) Reset() {
 	*x = EventRecord{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[45]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6558,7 +6639,7 @@ func (x *EventRecord) String() string {
 func (*EventRecord) ProtoMessage() {}
 
 func (x *EventRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[45]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6571,7 +6652,7 @@ func (x *EventRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventRecord.ProtoReflect.Descriptor instead.
 func (*EventRecord) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{45}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *EventRecord) GetSchema() uint32 {
@@ -6636,7 +6717,7 @@ type AuditRecord struct {
 
 func (x *AuditRecord) Reset() {
 	*x = AuditRecord{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[46]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6648,7 +6729,7 @@ func (x *AuditRecord) String() string {
 func (*AuditRecord) ProtoMessage() {}
 
 func (x *AuditRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[46]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6661,7 +6742,7 @@ func (x *AuditRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRecord.ProtoReflect.Descriptor instead.
 func (*AuditRecord) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{46}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *AuditRecord) GetId() []byte {
@@ -6847,7 +6928,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\aheaders\x18\r \x03(\v2\x1d.carillon.storage.v1.KeyValueR\aheaders\x126\n" +
 	"\x05retry\x18\x0e \x01(\v2 .carillon.storage.v1.RetryPolicyR\x05retry\x12\x19\n" +
 	"\blease_ms\x18\x0f \x01(\x03R\aleaseMs\x12,\n" +
-	"\x12attempt_timeout_ms\x18\x10 \x01(\x03R\x10attemptTimeoutMs\"\x85\x0f\n" +
+	"\x12attempt_timeout_ms\x18\x10 \x01(\x03R\x10attemptTimeoutMs\"\xe0\x0f\n" +
 	"\x03Job\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x123\n" +
@@ -6908,7 +6989,18 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\fremoved_runs\x18K \x01(\v2 .carillon.storage.v1.RemovedRunsR\vremovedRuns\x12A\n" +
 	"\vqueue_retry\x18L \x01(\v2 .carillon.storage.v1.RetryPolicyR\n" +
 	"queueRetry\x129\n" +
-	"\bsequence\x18M \x01(\v2\x1d.carillon.storage.v1.SequenceR\bsequence\"\xa8\x01\n" +
+	"\bsequence\x18M \x01(\v2\x1d.carillon.storage.v1.SequenceR\bsequence\x12\x18\n" +
+	"\aexpired\x18N \x01(\bR\aexpired\x12?\n" +
+	"\n" +
+	"undeletion\x18O \x01(\v2\x1f.carillon.storage.v1.UndeletionR\n" +
+	"undeletion\"q\n" +
+	"\n" +
+	"Undeletion\x12\x1d\n" +
+	"\n" +
+	"deleted_ms\x18\x01 \x01(\x03R\tdeletedMs\x12\x1f\n" +
+	"\vrestored_ms\x18\x02 \x01(\x03R\n" +
+	"restoredMs\x12#\n" +
+	"\rstayed_paused\x18\x03 \x01(\bR\fstayedPaused\"\xa8\x01\n" +
 	"\vRemovedRuns\x12\x17\n" +
 	"\alast_ms\x18\x01 \x01(\x03R\x06lastMs\x12B\n" +
 	"\n" +
@@ -7524,7 +7616,7 @@ func file_carillon_storage_v1_records_proto_rawDescGZIP() []byte {
 }
 
 var file_carillon_storage_v1_records_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_carillon_storage_v1_records_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
+var file_carillon_storage_v1_records_proto_msgTypes = make([]protoimpl.MessageInfo, 48)
 var file_carillon_storage_v1_records_proto_goTypes = []any{
 	(StepCondition)(0),        // 0: carillon.storage.v1.StepCondition
 	(JobState)(0),             // 1: carillon.storage.v1.JobState
@@ -7549,48 +7641,49 @@ var file_carillon_storage_v1_records_proto_goTypes = []any{
 	(*Sequence)(nil),          // 20: carillon.storage.v1.Sequence
 	(*Step)(nil),              // 21: carillon.storage.v1.Step
 	(*Job)(nil),               // 22: carillon.storage.v1.Job
-	(*RemovedRuns)(nil),       // 23: carillon.storage.v1.RemovedRuns
-	(*ZoneChange)(nil),        // 24: carillon.storage.v1.ZoneChange
-	(*Pause)(nil),             // 25: carillon.storage.v1.Pause
-	(*Attempt)(nil),           // 26: carillon.storage.v1.Attempt
-	(*Execution)(nil),         // 27: carillon.storage.v1.Execution
-	(*LogIndex)(nil),          // 28: carillon.storage.v1.LogIndex
-	(*AttemptLog)(nil),        // 29: carillon.storage.v1.AttemptLog
-	(*LogPage)(nil),           // 30: carillon.storage.v1.LogPage
-	(*LogLine)(nil),           // 31: carillon.storage.v1.LogLine
-	(*Requeue)(nil),           // 32: carillon.storage.v1.Requeue
-	(*DeadLetterOrder)(nil),   // 33: carillon.storage.v1.DeadLetterOrder
-	(*RangeVerdict)(nil),      // 34: carillon.storage.v1.RangeVerdict
-	(*IdempotencyRecord)(nil), // 35: carillon.storage.v1.IdempotencyRecord
-	(*Meta)(nil),              // 36: carillon.storage.v1.Meta
-	(*Deferral)(nil),          // 37: carillon.storage.v1.Deferral
-	(*Quarantine)(nil),        // 38: carillon.storage.v1.Quarantine
-	(*QueueSettings)(nil),     // 39: carillon.storage.v1.QueueSettings
-	(*PriorityShares)(nil),    // 40: carillon.storage.v1.PriorityShares
-	(*TenantSettings)(nil),    // 41: carillon.storage.v1.TenantSettings
-	(*Quota)(nil),             // 42: carillon.storage.v1.Quota
-	(*Usage)(nil),             // 43: carillon.storage.v1.Usage
-	(*Limits)(nil),            // 44: carillon.storage.v1.Limits
-	(*Rate)(nil),              // 45: carillon.storage.v1.Rate
-	(*Permits)(nil),           // 46: carillon.storage.v1.Permits
-	(*Bucket)(nil),            // 47: carillon.storage.v1.Bucket
-	(*Grants)(nil),            // 48: carillon.storage.v1.Grants
-	(*Grant)(nil),             // 49: carillon.storage.v1.Grant
-	(*PauseRule)(nil),         // 50: carillon.storage.v1.PauseRule
-	(*LabelSelector)(nil),     // 51: carillon.storage.v1.LabelSelector
-	(*Task)(nil),              // 52: carillon.storage.v1.Task
-	(*Origin)(nil),            // 53: carillon.storage.v1.Origin
-	(*SlotIncarnation)(nil),   // 54: carillon.storage.v1.SlotIncarnation
-	(*Backfill)(nil),          // 55: carillon.storage.v1.Backfill
-	(*Filter)(nil),            // 56: carillon.storage.v1.Filter
-	(*Event)(nil),             // 57: carillon.storage.v1.Event
-	(*EventRecord)(nil),       // 58: carillon.storage.v1.EventRecord
-	(*AuditRecord)(nil),       // 59: carillon.storage.v1.AuditRecord
-	(*Split)(nil),             // 60: carillon.storage.v1.Split
-	(*Seal)(nil),              // 61: carillon.storage.v1.Seal
+	(*Undeletion)(nil),        // 23: carillon.storage.v1.Undeletion
+	(*RemovedRuns)(nil),       // 24: carillon.storage.v1.RemovedRuns
+	(*ZoneChange)(nil),        // 25: carillon.storage.v1.ZoneChange
+	(*Pause)(nil),             // 26: carillon.storage.v1.Pause
+	(*Attempt)(nil),           // 27: carillon.storage.v1.Attempt
+	(*Execution)(nil),         // 28: carillon.storage.v1.Execution
+	(*LogIndex)(nil),          // 29: carillon.storage.v1.LogIndex
+	(*AttemptLog)(nil),        // 30: carillon.storage.v1.AttemptLog
+	(*LogPage)(nil),           // 31: carillon.storage.v1.LogPage
+	(*LogLine)(nil),           // 32: carillon.storage.v1.LogLine
+	(*Requeue)(nil),           // 33: carillon.storage.v1.Requeue
+	(*DeadLetterOrder)(nil),   // 34: carillon.storage.v1.DeadLetterOrder
+	(*RangeVerdict)(nil),      // 35: carillon.storage.v1.RangeVerdict
+	(*IdempotencyRecord)(nil), // 36: carillon.storage.v1.IdempotencyRecord
+	(*Meta)(nil),              // 37: carillon.storage.v1.Meta
+	(*Deferral)(nil),          // 38: carillon.storage.v1.Deferral
+	(*Quarantine)(nil),        // 39: carillon.storage.v1.Quarantine
+	(*QueueSettings)(nil),     // 40: carillon.storage.v1.QueueSettings
+	(*PriorityShares)(nil),    // 41: carillon.storage.v1.PriorityShares
+	(*TenantSettings)(nil),    // 42: carillon.storage.v1.TenantSettings
+	(*Quota)(nil),             // 43: carillon.storage.v1.Quota
+	(*Usage)(nil),             // 44: carillon.storage.v1.Usage
+	(*Limits)(nil),            // 45: carillon.storage.v1.Limits
+	(*Rate)(nil),              // 46: carillon.storage.v1.Rate
+	(*Permits)(nil),           // 47: carillon.storage.v1.Permits
+	(*Bucket)(nil),            // 48: carillon.storage.v1.Bucket
+	(*Grants)(nil),            // 49: carillon.storage.v1.Grants
+	(*Grant)(nil),             // 50: carillon.storage.v1.Grant
+	(*PauseRule)(nil),         // 51: carillon.storage.v1.PauseRule
+	(*LabelSelector)(nil),     // 52: carillon.storage.v1.LabelSelector
+	(*Task)(nil),              // 53: carillon.storage.v1.Task
+	(*Origin)(nil),            // 54: carillon.storage.v1.Origin
+	(*SlotIncarnation)(nil),   // 55: carillon.storage.v1.SlotIncarnation
+	(*Backfill)(nil),          // 56: carillon.storage.v1.Backfill
+	(*Filter)(nil),            // 57: carillon.storage.v1.Filter
+	(*Event)(nil),             // 58: carillon.storage.v1.Event
+	(*EventRecord)(nil),       // 59: carillon.storage.v1.EventRecord
+	(*AuditRecord)(nil),       // 60: carillon.storage.v1.AuditRecord
+	(*Split)(nil),             // 61: carillon.storage.v1.Split
+	(*Seal)(nil),              // 62: carillon.storage.v1.Seal
 }
 var file_carillon_storage_v1_records_proto_depIdxs = []int32{
-	34, // 0: carillon.storage.v1.Horizon.skipped:type_name -> carillon.storage.v1.RangeVerdict
+	35, // 0: carillon.storage.v1.Horizon.skipped:type_name -> carillon.storage.v1.RangeVerdict
 	14, // 1: carillon.storage.v1.Schedule.every:type_name -> carillon.storage.v1.Every
 	15, // 2: carillon.storage.v1.Schedule.cron:type_name -> carillon.storage.v1.Cron
 	13, // 3: carillon.storage.v1.Template.headers:type_name -> carillon.storage.v1.KeyValue
@@ -7607,71 +7700,72 @@ var file_carillon_storage_v1_records_proto_depIdxs = []int32{
 	19, // 14: carillon.storage.v1.Job.template:type_name -> carillon.storage.v1.Template
 	5,  // 15: carillon.storage.v1.Job.overlap:type_name -> carillon.storage.v1.Overlap
 	16, // 16: carillon.storage.v1.Job.horizon:type_name -> carillon.storage.v1.Horizon
-	24, // 17: carillon.storage.v1.Job.zone_change:type_name -> carillon.storage.v1.ZoneChange
-	25, // 18: carillon.storage.v1.Job.pause:type_name -> carillon.storage.v1.Pause
+	25, // 17: carillon.storage.v1.Job.zone_change:type_name -> carillon.storage.v1.ZoneChange
+	26, // 18: carillon.storage.v1.Job.pause:type_name -> carillon.storage.v1.Pause
 	2,  // 19: carillon.storage.v1.Job.held_rule:type_name -> carillon.storage.v1.CatchUp
-	23, // 20: carillon.storage.v1.Job.removed_runs:type_name -> carillon.storage.v1.RemovedRuns
+	24, // 20: carillon.storage.v1.Job.removed_runs:type_name -> carillon.storage.v1.RemovedRuns
 	18, // 21: carillon.storage.v1.Job.queue_retry:type_name -> carillon.storage.v1.RetryPolicy
 	20, // 22: carillon.storage.v1.Job.sequence:type_name -> carillon.storage.v1.Sequence
-	7,  // 23: carillon.storage.v1.RemovedRuns.last_state:type_name -> carillon.storage.v1.ExecutionState
-	2,  // 24: carillon.storage.v1.Pause.resume:type_name -> carillon.storage.v1.CatchUp
-	8,  // 25: carillon.storage.v1.Attempt.outcome:type_name -> carillon.storage.v1.Outcome
-	7,  // 26: carillon.storage.v1.Attempt.state:type_name -> carillon.storage.v1.ExecutionState
-	6,  // 27: carillon.storage.v1.Execution.kind:type_name -> carillon.storage.v1.ExecutionKind
-	19, // 28: carillon.storage.v1.Execution.template:type_name -> carillon.storage.v1.Template
-	7,  // 29: carillon.storage.v1.Execution.state:type_name -> carillon.storage.v1.ExecutionState
-	26, // 30: carillon.storage.v1.Execution.attempts:type_name -> carillon.storage.v1.Attempt
-	32, // 31: carillon.storage.v1.Execution.requeues:type_name -> carillon.storage.v1.Requeue
-	18, // 32: carillon.storage.v1.Execution.retry:type_name -> carillon.storage.v1.RetryPolicy
-	6,  // 33: carillon.storage.v1.Execution.run_kind:type_name -> carillon.storage.v1.ExecutionKind
-	29, // 34: carillon.storage.v1.LogIndex.attempts:type_name -> carillon.storage.v1.AttemptLog
-	31, // 35: carillon.storage.v1.LogPage.lines:type_name -> carillon.storage.v1.LogLine
-	22, // 36: carillon.storage.v1.IdempotencyRecord.job:type_name -> carillon.storage.v1.Job
-	4,  // 37: carillon.storage.v1.IdempotencyRecord.put:type_name -> carillon.storage.v1.PutOutcome
-	33, // 38: carillon.storage.v1.IdempotencyRecord.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	3,  // 39: carillon.storage.v1.IdempotencyRecord.create:type_name -> carillon.storage.v1.CreateOutcome
-	27, // 40: carillon.storage.v1.IdempotencyRecord.execution:type_name -> carillon.storage.v1.Execution
-	38, // 41: carillon.storage.v1.Meta.quarantine:type_name -> carillon.storage.v1.Quarantine
-	38, // 42: carillon.storage.v1.Meta.released:type_name -> carillon.storage.v1.Quarantine
-	60, // 43: carillon.storage.v1.Meta.split:type_name -> carillon.storage.v1.Split
-	61, // 44: carillon.storage.v1.Meta.seal:type_name -> carillon.storage.v1.Seal
-	60, // 45: carillon.storage.v1.Meta.birth:type_name -> carillon.storage.v1.Split
-	37, // 46: carillon.storage.v1.Meta.deferral:type_name -> carillon.storage.v1.Deferral
-	9,  // 47: carillon.storage.v1.Quarantine.mode:type_name -> carillon.storage.v1.ReleaseMode
-	13, // 48: carillon.storage.v1.QueueSettings.labels:type_name -> carillon.storage.v1.KeyValue
-	25, // 49: carillon.storage.v1.QueueSettings.pause:type_name -> carillon.storage.v1.Pause
-	40, // 50: carillon.storage.v1.QueueSettings.shares:type_name -> carillon.storage.v1.PriorityShares
-	44, // 51: carillon.storage.v1.QueueSettings.limits:type_name -> carillon.storage.v1.Limits
-	18, // 52: carillon.storage.v1.QueueSettings.retry:type_name -> carillon.storage.v1.RetryPolicy
-	13, // 53: carillon.storage.v1.TenantSettings.labels:type_name -> carillon.storage.v1.KeyValue
-	25, // 54: carillon.storage.v1.TenantSettings.pause:type_name -> carillon.storage.v1.Pause
-	44, // 55: carillon.storage.v1.TenantSettings.limits:type_name -> carillon.storage.v1.Limits
-	42, // 56: carillon.storage.v1.TenantSettings.quota:type_name -> carillon.storage.v1.Quota
-	45, // 57: carillon.storage.v1.Limits.rate:type_name -> carillon.storage.v1.Rate
-	45, // 58: carillon.storage.v1.Limits.key_rate:type_name -> carillon.storage.v1.Rate
-	47, // 59: carillon.storage.v1.Permits.bucket:type_name -> carillon.storage.v1.Bucket
-	49, // 60: carillon.storage.v1.Grants.shards:type_name -> carillon.storage.v1.Grant
-	51, // 61: carillon.storage.v1.PauseRule.labels:type_name -> carillon.storage.v1.LabelSelector
-	25, // 62: carillon.storage.v1.PauseRule.pause:type_name -> carillon.storage.v1.Pause
-	10, // 63: carillon.storage.v1.Task.kind:type_name -> carillon.storage.v1.TaskKind
-	56, // 64: carillon.storage.v1.Task.filter:type_name -> carillon.storage.v1.Filter
-	2,  // 65: carillon.storage.v1.Task.resume:type_name -> carillon.storage.v1.CatchUp
-	55, // 66: carillon.storage.v1.Task.backfill:type_name -> carillon.storage.v1.Backfill
-	33, // 67: carillon.storage.v1.Task.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	54, // 68: carillon.storage.v1.Task.slot_incarnations:type_name -> carillon.storage.v1.SlotIncarnation
-	53, // 69: carillon.storage.v1.Task.origin:type_name -> carillon.storage.v1.Origin
-	17, // 70: carillon.storage.v1.Backfill.schedule:type_name -> carillon.storage.v1.Schedule
-	51, // 71: carillon.storage.v1.Filter.labels:type_name -> carillon.storage.v1.LabelSelector
-	11, // 72: carillon.storage.v1.Filter.reason:type_name -> carillon.storage.v1.DeadReason
-	12, // 73: carillon.storage.v1.Event.type:type_name -> carillon.storage.v1.EventType
-	6,  // 74: carillon.storage.v1.Event.kind:type_name -> carillon.storage.v1.ExecutionKind
-	1,  // 75: carillon.storage.v1.Event.job_state:type_name -> carillon.storage.v1.JobState
-	57, // 76: carillon.storage.v1.EventRecord.events:type_name -> carillon.storage.v1.Event
-	77, // [77:77] is the sub-list for method output_type
-	77, // [77:77] is the sub-list for method input_type
-	77, // [77:77] is the sub-list for extension type_name
-	77, // [77:77] is the sub-list for extension extendee
-	0,  // [0:77] is the sub-list for field type_name
+	23, // 23: carillon.storage.v1.Job.undeletion:type_name -> carillon.storage.v1.Undeletion
+	7,  // 24: carillon.storage.v1.RemovedRuns.last_state:type_name -> carillon.storage.v1.ExecutionState
+	2,  // 25: carillon.storage.v1.Pause.resume:type_name -> carillon.storage.v1.CatchUp
+	8,  // 26: carillon.storage.v1.Attempt.outcome:type_name -> carillon.storage.v1.Outcome
+	7,  // 27: carillon.storage.v1.Attempt.state:type_name -> carillon.storage.v1.ExecutionState
+	6,  // 28: carillon.storage.v1.Execution.kind:type_name -> carillon.storage.v1.ExecutionKind
+	19, // 29: carillon.storage.v1.Execution.template:type_name -> carillon.storage.v1.Template
+	7,  // 30: carillon.storage.v1.Execution.state:type_name -> carillon.storage.v1.ExecutionState
+	27, // 31: carillon.storage.v1.Execution.attempts:type_name -> carillon.storage.v1.Attempt
+	33, // 32: carillon.storage.v1.Execution.requeues:type_name -> carillon.storage.v1.Requeue
+	18, // 33: carillon.storage.v1.Execution.retry:type_name -> carillon.storage.v1.RetryPolicy
+	6,  // 34: carillon.storage.v1.Execution.run_kind:type_name -> carillon.storage.v1.ExecutionKind
+	30, // 35: carillon.storage.v1.LogIndex.attempts:type_name -> carillon.storage.v1.AttemptLog
+	32, // 36: carillon.storage.v1.LogPage.lines:type_name -> carillon.storage.v1.LogLine
+	22, // 37: carillon.storage.v1.IdempotencyRecord.job:type_name -> carillon.storage.v1.Job
+	4,  // 38: carillon.storage.v1.IdempotencyRecord.put:type_name -> carillon.storage.v1.PutOutcome
+	34, // 39: carillon.storage.v1.IdempotencyRecord.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	3,  // 40: carillon.storage.v1.IdempotencyRecord.create:type_name -> carillon.storage.v1.CreateOutcome
+	28, // 41: carillon.storage.v1.IdempotencyRecord.execution:type_name -> carillon.storage.v1.Execution
+	39, // 42: carillon.storage.v1.Meta.quarantine:type_name -> carillon.storage.v1.Quarantine
+	39, // 43: carillon.storage.v1.Meta.released:type_name -> carillon.storage.v1.Quarantine
+	61, // 44: carillon.storage.v1.Meta.split:type_name -> carillon.storage.v1.Split
+	62, // 45: carillon.storage.v1.Meta.seal:type_name -> carillon.storage.v1.Seal
+	61, // 46: carillon.storage.v1.Meta.birth:type_name -> carillon.storage.v1.Split
+	38, // 47: carillon.storage.v1.Meta.deferral:type_name -> carillon.storage.v1.Deferral
+	9,  // 48: carillon.storage.v1.Quarantine.mode:type_name -> carillon.storage.v1.ReleaseMode
+	13, // 49: carillon.storage.v1.QueueSettings.labels:type_name -> carillon.storage.v1.KeyValue
+	26, // 50: carillon.storage.v1.QueueSettings.pause:type_name -> carillon.storage.v1.Pause
+	41, // 51: carillon.storage.v1.QueueSettings.shares:type_name -> carillon.storage.v1.PriorityShares
+	45, // 52: carillon.storage.v1.QueueSettings.limits:type_name -> carillon.storage.v1.Limits
+	18, // 53: carillon.storage.v1.QueueSettings.retry:type_name -> carillon.storage.v1.RetryPolicy
+	13, // 54: carillon.storage.v1.TenantSettings.labels:type_name -> carillon.storage.v1.KeyValue
+	26, // 55: carillon.storage.v1.TenantSettings.pause:type_name -> carillon.storage.v1.Pause
+	45, // 56: carillon.storage.v1.TenantSettings.limits:type_name -> carillon.storage.v1.Limits
+	43, // 57: carillon.storage.v1.TenantSettings.quota:type_name -> carillon.storage.v1.Quota
+	46, // 58: carillon.storage.v1.Limits.rate:type_name -> carillon.storage.v1.Rate
+	46, // 59: carillon.storage.v1.Limits.key_rate:type_name -> carillon.storage.v1.Rate
+	48, // 60: carillon.storage.v1.Permits.bucket:type_name -> carillon.storage.v1.Bucket
+	50, // 61: carillon.storage.v1.Grants.shards:type_name -> carillon.storage.v1.Grant
+	52, // 62: carillon.storage.v1.PauseRule.labels:type_name -> carillon.storage.v1.LabelSelector
+	26, // 63: carillon.storage.v1.PauseRule.pause:type_name -> carillon.storage.v1.Pause
+	10, // 64: carillon.storage.v1.Task.kind:type_name -> carillon.storage.v1.TaskKind
+	57, // 65: carillon.storage.v1.Task.filter:type_name -> carillon.storage.v1.Filter
+	2,  // 66: carillon.storage.v1.Task.resume:type_name -> carillon.storage.v1.CatchUp
+	56, // 67: carillon.storage.v1.Task.backfill:type_name -> carillon.storage.v1.Backfill
+	34, // 68: carillon.storage.v1.Task.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	55, // 69: carillon.storage.v1.Task.slot_incarnations:type_name -> carillon.storage.v1.SlotIncarnation
+	54, // 70: carillon.storage.v1.Task.origin:type_name -> carillon.storage.v1.Origin
+	17, // 71: carillon.storage.v1.Backfill.schedule:type_name -> carillon.storage.v1.Schedule
+	52, // 72: carillon.storage.v1.Filter.labels:type_name -> carillon.storage.v1.LabelSelector
+	11, // 73: carillon.storage.v1.Filter.reason:type_name -> carillon.storage.v1.DeadReason
+	12, // 74: carillon.storage.v1.Event.type:type_name -> carillon.storage.v1.EventType
+	6,  // 75: carillon.storage.v1.Event.kind:type_name -> carillon.storage.v1.ExecutionKind
+	1,  // 76: carillon.storage.v1.Event.job_state:type_name -> carillon.storage.v1.JobState
+	58, // 77: carillon.storage.v1.EventRecord.events:type_name -> carillon.storage.v1.Event
+	78, // [78:78] is the sub-list for method output_type
+	78, // [78:78] is the sub-list for method input_type
+	78, // [78:78] is the sub-list for extension type_name
+	78, // [78:78] is the sub-list for extension extendee
+	0,  // [0:78] is the sub-list for field type_name
 }
 
 func init() { file_carillon_storage_v1_records_proto_init() }
@@ -7686,7 +7780,7 @@ func file_carillon_storage_v1_records_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_storage_v1_records_proto_rawDesc), len(file_carillon_storage_v1_records_proto_rawDesc)),
 			NumEnums:      13,
-			NumMessages:   47,
+			NumMessages:   48,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -36,7 +36,7 @@ RELEASE        = 84efe05
 RELEASE_SOURCE = bin/.release-$(RELEASE)
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build build-cgo release check-install demo cluster secure-cluster test-binary test-short test check-release test-databases test-s3 test-nginx test-alerts test-deploy test-kubernetes test-race integration sim drills drill-partitions drill-applications cases fuzz bench scale soak lint lint-python test-python test-python-versions test-sdks fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts test-console clean
+.PHONY: help setup build build-cgo release check-install demo cluster secure-cluster test-binary test-short test check-release test-databases test-s3 test-nginx test-alerts test-deploy test-kubernetes test-race integration sim drills drill-disks drill-partitions drill-applications cases fuzz bench scale soak lint lint-python test-python test-python-versions test-sdks fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts test-console clean
 
 help: ## Print this help
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  %-20s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -123,8 +123,11 @@ sim: ## Simulate clusters with injected faults and with lasting partitions, each
 	SIM_FOR=$(SIM_FOR) $(GO) test -count=1 -timeout 24h -v -run 'TestSim$$|TestPartialPartitions$$' ./integration/sim $(SIM_ARGS)
 
 DRILL_FOR ?= 10m
-drills: test-binary drill-partitions drill-applications ## Run the partition and application drills, then the crash and failover drills with fresh seeds, repeating their rounds for DRILL_FOR (10m; needs PostgreSQL)
+drills: test-binary drill-disks drill-partitions drill-applications ## Run the disk, partition and application drills, then the crash and failover drills with fresh seeds, repeating their rounds for DRILL_FOR (10m; needs PostgreSQL)
 	CARILLON_DRILL=$(DRILL_FOR) $(GO_TEST) -timeout 3h -v -run 'Crash|Drill' ./integration
+
+drill-disks: test-binary ## Cut the power of, fill and stall disks on loop devices (needs Linux and mkfs.ext4; skipped without root)
+	$(GO_TEST) -tags disks -v -run '^TestDisks' ./integration
 
 drill-partitions: test-binary build-ts ## Cut links between nodes in network namespaces (needs Linux user namespaces, iproute2 and Node.js)
 	$(GO_TEST) -tags netns -v -run '^TestPartitions' ./integration
@@ -155,7 +158,7 @@ soak: build ## Run recurring jobs for an hour while their history expires every 
 	./carillon bench soak
 
 # These tags only add test files.
-TEST_TAGS = compat,upgrade,s3,deploy,netns,nginx,kubernetes,databases,sdks,applications,examples
+TEST_TAGS = compat,upgrade,s3,deploy,netns,disks,nginx,kubernetes,databases,sdks,applications,examples
 lint: ## Run gofmt, go vet, staticcheck and buf lint
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { echo 'gofmt needed:'; gofmt -l $$(git ls-files '*.go'); exit 1; }
 	$(FAST_GO) vet -tags $(TEST_TAGS) ./...

@@ -51,7 +51,10 @@ type auditedJob struct {
 	events string
 }
 
-func (f *fleet) startAuditedLoad() *auditedLoad {
+func (f *fleet) startAuditedLoad() *auditedLoad { return f.startPacedLoad(20 * time.Millisecond) }
+
+// startPacedLoad starts a load whose producer pauses after each batch.
+func (f *fleet) startPacedLoad(pause time.Duration) *auditedLoad {
 	l := &auditedLoad{t: f.t, jobs: map[string]*auditedJob{}, eventIDs: map[string]bool{}}
 	l.api.Store(f.anywhere())
 	config := client.ConsumerConfig{Name: "ledger", Filter: &carillonv1.EventFilter{Tenant: "default"}, Start: &carillonv1.EventStart{Oldest: true}}
@@ -66,7 +69,7 @@ func (f *fleet) startAuditedLoad() *auditedLoad {
 	}
 	l.stopProducer = l.repeat(func(ctx context.Context) {
 		l.create("load")
-		pauseCtx(ctx, 20*time.Millisecond)
+		pauseCtx(ctx, pause)
 	})
 	l.awaitMore()
 	return l

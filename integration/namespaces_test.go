@@ -5,30 +5,17 @@ package integration
 import (
 	"fmt"
 	"net"
-	"os"
 	"os/exec"
 	"strings"
 	"syscall"
 	"testing"
 )
 
-const routerEnv = "CARILLON_TEST_IS_ROUTER"
-
-// inRouterNamespace reports whether the test runs in a user and network namespace of its own. If not, it runs the test again in one.
+// inRouterNamespace is inOwnNamespaces for a user and a network namespace.
 func inRouterNamespace(t *testing.T) bool {
-	if os.Getenv(routerEnv) != "" {
-		return true
-	}
-	for _, program := range []string{"unshare", "nsenter", "ip"} {
-		requireProgram(t, program)
-	}
-	cmd := exec.Command("unshare", "--user", "--map-root-user", "--net", os.Args[0], "-test.v", "-test.run", "^"+t.Name()+"$")
-	cmd.Env = append(os.Environ(), routerEnv+"=1", "CARILLON_TEST_BINARY="+binary(t))
-	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = os.Stdout, os.Stderr, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if err := cmd.Run(); err != nil {
-		t.Fatal(err)
-	}
-	return false
+	requireProgram(t, "nsenter")
+	requireProgram(t, "ip")
+	return inOwnNamespaces(t, "--user", "--map-root-user", "--net")
 }
 
 // router gives each node of a fleet a network namespace, and forwards their packets in the test's namespace. The test and its workers

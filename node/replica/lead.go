@@ -42,7 +42,8 @@ type leadership struct {
 	established   bool
 	announcements announcements
 	// stalls are the slow commits of this leadership.
-	stalls recentStalls
+	stalls  recentStalls
+	commits slowWrites
 }
 
 // noteSoftState reacts to a change of raft's role or leader.

@@ -13,13 +13,17 @@ import (
 //
 // A stalled disk has the same effect while the loop keeps running: heartbeats wait, and a lease reaches its worker long
 // after its entry was stamped. A slow sync therefore counts as a stall of the store. A slow commit, which may be the
-// fault of the followers' disks, counts as a stall of its shard.
+// fault of the followers' disks, counts as a stall of its shard. Slow writes can follow each other without a
+// pause, so they count only for a limited time; see slowWrites.
 
 const (
 	// awakeEvery is the longest interval at which a running loop samples the clock.
 	awakeEvery = 500 * time.Millisecond
 	// minStallMS is the shortest gap between two samples, or wait for a write, that counts as a stall.
 	minStallMS = 1000
+	// A series of slow writes counts for maxSeriesMS, and ends after seriesGapMS without one.
+	maxSeriesMS = 10 * 60_000
+	seriesGapMS = 2 * 60_000
 )
 
 // Awake passes the current time to stall detection. Call it before each turn and at least twice a second, or never. It
@@ -28,7 +32,7 @@ func (c *Core) Awake(nowMS int64) (stalledMS int64) { return c.stalls.sample(now
 
 // noteSlowWrites records the pending sync and commits as stalls that have lasted until nowMS.
 func (c *Core) noteSlowWrites(nowMS int64, syncAge time.Duration) {
-	c.stalls.record(nowMS, syncAge.Milliseconds())
+	c.stalls.record(nowMS, c.stalls.syncs.counted(nowMS, syncAge.Milliseconds()))
 	for _, r := range c.all {
 		if r.lead == nil {
 			continue
@@ -37,14 +41,34 @@ func (c *Core) noteSlowWrites(nowMS int64, syncAge time.Duration) {
 		if r.inflight != nil {
 			pendingMS = nowMS - r.inflight.entry.StampMs
 		}
-		r.lead.stalls.record(nowMS, pendingMS)
+		r.lead.stalls.record(nowMS, r.lead.commits.counted(nowMS, pendingMS))
 	}
+}
+
+// slowWrites is the current series of slow writes. When that has lasted for maxSeriesMS, it is the disk's usual speed,
+// and leases must be able to expire again. A wait of twice the length is unusual, and begins a new series. That cannot
+// go on forever, because a node exits if a sync takes too long.
+type slowWrites struct{ firstMS, lastMS, firstWaitMS int64 }
+
+// counted notes a write that has been pending for waitedMS. It returns that time if it extends leases, and otherwise 0.
+func (w *slowWrites) counted(nowMS, waitedMS int64) int64 {
+	if waitedMS < minStallMS {
+		return 0
+	}
+	if nowMS-w.lastMS >= seriesGapMS || waitedMS >= 2*w.firstWaitMS {
+		w.firstMS, w.firstWaitMS = nowMS, waitedMS
+	}
+	if w.lastMS = nowMS; nowMS-w.firstMS >= maxSeriesMS {
+		return 0
+	}
+	return waitedMS
 }
 
 // stallDetector detects that the loop has stalled. The zero value is ready to use.
 type stallDetector struct {
 	// awakeMS is the time of the last sample, or 0 if there was none.
 	awakeMS int64
+	syncs   slowWrites
 	recentStalls
 }
 

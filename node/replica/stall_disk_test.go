@@ -134,6 +134,40 @@ func TestALeaseThatCommitsDuringADiskStallGetsItsFullDuration(t *testing.T) {
 	}
 }
 
+func TestRepeatedDiskStallsDoNotKeepADeadWorkersLeaseForever(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rig := startLeaseRig(t, 30*time.Second, []uint64{1})
+		rig.expectLeases("before the stalls", 1)
+		for began := time.Now(); time.Since(began) < 11*time.Minute; time.Sleep(time.Second) {
+			rig.disks[rig.leader].freeze(10 * time.Second)
+			rig.do(raiseToMaxLevel()) // any synced write
+			if time.Since(began) < 10*time.Minute {
+				rig.expectLeases(time.Since(began).String(), 0)
+			}
+		}
+		rig.expectLeases("after the limit", 1)
+	})
+}
+
+func TestASeriesOfSlowWritesCountsForALimitedTime(t *testing.T) {
+	var series slowWrites
+	for nowMS := int64(0); nowMS < maxSeriesMS; nowMS += 1000 {
+		series.counted(nowMS, 1000)
+	}
+	for what, c := range map[string]struct{ atMS, waitedMS, want int64 }{
+		"its last moment":      {maxSeriesMS - 1, 1000, 1000},
+		"its limit":            {maxSeriesMS, 1999, 0},
+		"a wait twice as long": {maxSeriesMS, 2000, 2000},
+		"too short a gap":      {series.lastMS + seriesGapMS - 1, 1000, 0},
+		"a new series":         {series.lastMS + seriesGapMS, 1000, 1000},
+	} {
+		w := series
+		if got := w.counted(c.atMS, c.waitedMS); got != c.want {
+			t.Errorf("%s: %d ms count, want %d", what, got, c.want)
+		}
+	}
+}
+
 // A worker sends the heartbeats of all its leases in one call, which may be waiting for another shard.
 func TestAPendingSyncExtendsTheLeasesOfEveryShard(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

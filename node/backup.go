@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/carillon-scheduler/carillon/internal/split"
+	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/export"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	"github.com/carillon-scheduler/carillon/node/internal/recovery"
@@ -26,7 +27,6 @@ func (n *Node) assembleBackup(s *services, options *rpc.Options) {
 	}
 	options.Backups = source
 	s.writeOnce("record of encryption", func(ctx context.Context) error {
-		_ = loop.Until(ctx, func() bool { return !s.levels.Forming() }) // so that a new cluster's first backups have it
 		for !s.levels.Reached(recovery.ClusterSettingsLevel) {
 			if err := loop.Sleep(ctx, time.Second); err != nil {
 				return err
@@ -38,6 +38,22 @@ func (n *Node) assembleBackup(s *services, options *rpc.Options) {
 	s.collectors = append(s.collectors, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "carillon_backup_last_success_timestamp_seconds", Help: "Recovery point of the cluster's newest complete backup, or 0 if there is none.",
 	}, func() float64 { return float64(source.LastMS()) / 1000 }))
+}
+
+// foundingRecordTimeout limits how long recordNewCluster delays a start.
+const foundingRecordTimeout = 5 * time.Second
+
+// recordNewCluster writes the record of encryption before a founding node's services run. Without it, the first backup or round of
+// archiving would look like that of an earlier release. A new cluster has no upgrade to roll back, so this need not wait for its shards.
+func (n *Node) recordNewCluster(ctx context.Context, s *services) {
+	if !s.levels.Forming() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, foundingRecordTimeout)
+	defer cancel()
+	if stores, err := s.plane.Stores(ctx); err == nil && control.CommonLevel(stores) >= recovery.ClusterSettingsLevel {
+		_ = recovery.NoteEncryption(ctx, s.records, n.keys.Enabled()) // assembleBackup's loop repeats it
+	}
 }
 
 // writeOnce repeats a write to the control plane in the background until it succeeds. An outage there has its own alarm.

@@ -11,11 +11,12 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node/internal/export"
+	"github.com/carillon-scheduler/carillon/node/internal/recovery"
 )
 
-// interruptStart starts a node in dir and stops it just before its replicas would run. It reports whether the node was founding a
-// cluster.
-func interruptStart(t *testing.T, dir string) (founding bool) {
+// interruptStart starts a node in dir and stops it just before its replicas would run. It calls inspect at that point.
+func interruptStart(t *testing.T, dir string, inspect func(*services)) {
 	t.Helper()
 	cfg := DefaultConfig()
 	cfg.DataDir, cfg.Listen, cfg.Shards, cfg.Logger = dir, "127.0.0.1:0", 4, slog.New(slog.DiscardHandler)
@@ -27,15 +28,27 @@ func interruptStart(t *testing.T, dir string) (founding bool) {
 		t.Fatal(err)
 	}
 	s, err := n.open(t.Context())
+	if err == nil {
+		inspect(s)
+	}
 	if err := errors.Join(err, n.work.Stop(), n.close()); err != nil {
 		t.Fatal(err)
 	}
-	return s.levels.Forming()
+}
+
+func TestANewClusterRecordsItsProtectionsBeforeItCanBeBackedUp(t *testing.T) {
+	interruptStart(t, t.TempDir(), func(s *services) {
+		records, readErr := (&export.Control{Plane: s.plane.(recovery.Reader)}).Records(t.Context())
+		decoded, err := recovery.DecodeRecords(records)
+		if err := errors.Join(readErr, err); err != nil || !decoded.Cluster.AreKnown {
+			t.Errorf("a restore would call these records too old: %v, %v", records, err)
+		}
+	})
 }
 
 func TestAnInterruptedFirstStartIsNotMistakenForAnUpgrade(t *testing.T) {
 	dir := t.TempDir()
-	interruptStart(t, dir)
+	interruptStart(t, dir, func(*services) {})
 	n := runNode(t, dir, func(c *Config) { c.RaiseLevelAfter = time.Hour })
 	res, err := http.Get("http://" + n.addr + "/metrics")
 	if err != nil {
@@ -49,7 +62,9 @@ func TestAnInterruptedFirstStartIsNotMistakenForAnUpgrade(t *testing.T) {
 		t.Errorf("the new cluster is ready, but not at level %d", fsm.MaxLevel)
 	}
 	n.stop()
-	if interruptStart(t, dir) {
-		t.Error("the cluster still counts as new, so an upgrade would not wait for --raise-level-after")
-	}
+	interruptStart(t, dir, func(s *services) {
+		if s.levels.Forming() {
+			t.Error("the cluster still counts as new, so an upgrade would not wait for --raise-level-after")
+		}
+	})
 }

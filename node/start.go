@@ -156,6 +156,7 @@ func (n *Node) open(ctx context.Context) (*services, error) {
 	if err != nil {
 		return nil, err
 	}
+	n.recordNewCluster(ctx, s)
 	n.tls.observe(s)
 	return s, nil
 }

@@ -87,7 +87,8 @@ func get[T any](ctx context.Context, p control.RecordReader, key string) (value 
 	return value, r.Revision, nil
 }
 
-// NoteEncryption records whether a node's data directory is encrypted. The cluster must have reached ClusterSettingsLevel.
+// NoteEncryption records whether a node's data directory is encrypted. The cluster must have reached ClusterSettingsLevel,
+// or be forming at it.
 func NoteEncryption(ctx context.Context, p control.RecordPlane, isEncrypted bool) error {
 	return update(ctx, p, encryptionRecord, func(e *encryption) { e.AtRest = e.AtRest || isEncrypted })
 }

@@ -1,7 +1,9 @@
 package rpc
 
 import (
+	"bytes"
 	"context"
+	"encoding/binary"
 	"fmt"
 	"strings"
 	"testing"
@@ -82,7 +84,7 @@ func TestAReusedTokenNameDoesNotInheritLeases(t *testing.T) {
 	}
 }
 
-// crowdedBackend shows readers more leases of another tenant than a search may read, and counts the scans of them.
+// crowdedBackend shows readers more leases of another tenant than one page of a search has, and counts the scans of them.
 type crowdedBackend struct {
 	*fakeBackend
 	scans int
@@ -104,10 +106,26 @@ func (r crowdedReader) Scan(start, end []byte, fn func(key, value []byte) bool) 
 	}
 	*r.scans++
 	value := must((&storagev1.Execution{Tenant: "other", Template: &storagev1.Template{Queue: "q"}}).MarshalVT())
-	for range 100_001 {
-		if !fn(start, value) {
+	for i := range uint32(100_001) {
+		key := binary.BigEndian.AppendUint32(fsm.LeasedKey(0), i) // before the real leases
+		if bytes.Compare(key, start) >= 0 && !fn(key, value) {
 			return
 		}
+	}
+	r.Reader.Scan(start, end, fn)
+}
+
+func TestALargeBacklogDoesNotHideAnExecutionInAnotherQueue(t *testing.T) {
+	for _, state := range []string{"running", "retrying", "ready"} {
+		g := newGuardedScene(t)
+		if complete := g.moveWhileRunning(); state != "running" {
+			complete(`"failed":{}`)
+		}
+		if state == "ready" {
+			g.b.pass(5_000)
+		}
+		g.handler = withHandlers(must(assemble(&crowdedBackend{fakeBackend: g.b}, Options{Logger: testLogger(t), Authenticator: g})))
+		g.as("operator", "DELETE /v1/jobs/a?tenant=acme", "", 403)
 	}
 }
 

@@ -491,8 +491,8 @@ func limitEdges() map[string][]edge {
 		"queue_demand": nil,
 		// Tested in activity_throughput_test.go and package throughput.
 		"throughput_window": nil, "throughput_sources": nil,
-		"identity_share": nil, "queue_search": nil, // see guard_pools_test.go and package fsm
-		"load_horizon": nil, "load_work": nil, // see load_test.go
+		"identity_share": nil,                   // see guard_pools_test.go
+		"load_horizon":   nil, "load_work": nil, // see load_test.go
 		// Tested in disk_reserve_test.go, and in packages node and diskspace.
 		"disk_reserve": nil,
 		// Tested in gzip_test.go and package httpserver.

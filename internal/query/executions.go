@@ -105,13 +105,17 @@ func Payloads(ctx context.Context, s shard.Source, executions []*storagev1.Execu
 // errFound ends a search of the shards early.
 var errFound = errors.New("found")
 
-// HasExecutionElsewhere is fsm.HasExecutionElsewhere for all shards that can hold the jobs of a filter. It stops at the first match.
+// HasExecutionElsewhere is fsm.HasExecutionElsewhere for all shards that can hold the jobs of a filter, without its limit on rows: the
+// search continues in pages until the first match, the last row or the end of ctx.
 func HasExecutionElsewhere(ctx context.Context, s shard.Source, f *storagev1.Filter, isElsewhere func(queue string) bool) (bool, error) {
-	read := shard.Reading(s, false, func(_ uint32, r fsm.Reader) (_ struct{}, err error) {
-		if fsm.HasExecutionElsewhere(r, f, isElsewhere) {
-			err = errFound
+	read := shard.Reading(s, false, func(_ uint32, r fsm.Reader) (struct{}, error) {
+		pages := &livePages{Reader: r}
+		for more := true; more && ctx.Err() == nil; more = pages.advance() {
+			if fsm.HasExecutionElsewhere(pages, f, isElsewhere) {
+				return struct{}{}, errFound
+			}
 		}
-		return struct{}{}, err
+		return struct{}{}, ctx.Err()
 	})
 	_, err := shard.WithMap(s, func(m *shard.Map) ([]struct{}, error) {
 		return shard.Gather(ctx, shardsFor(m, f.Tenant, f.JobId), 1, read)

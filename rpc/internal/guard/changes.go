@@ -79,7 +79,7 @@ func needExecutionQueues(s *scope) error {
 }
 
 // searchExecutionQueues denies a call if a job that matches filter has an unfinished execution in a queue that the caller may not
-// change. A search that reaches its limit allows the call: a backlog in other queues must not take away access to one's own jobs.
+// change.
 func searchExecutionQueues(s *scope, filter *storagev1.Filter) error {
 	isElsewhere := func(queue string) bool { return !s.principal.Allows(access.Write, s.tenant, queue) }
 	found, err := query.HasExecutionElsewhere(s.ctx, s.guard.state, filter, isElsewhere)

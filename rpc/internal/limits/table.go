@@ -103,7 +103,6 @@ var Table = []Limit{
 	{"staleness", "`max_staleness`", "1 ms to 24 h", "no limit with `stale`, and otherwise an up-to-date read", refused},
 	{"waiters", "calls that wait for a result", "at most 10,000 per node", "", "`resource_exhausted` with a retry hint"},
 	{"identity_share", "one identity, while authentication is enforced", "another waiting call only while it has fewer than remain free, so at most half of a node's: 500 for events, 5,000 for results, 10,000 claims and 2,048 for the audit log. The same rule gives the operator of some tenants at most 500 pause rules. 192 MiB of `inflight_bytes`", "", "`resource_exhausted` with a retry hint; `unavailable` for the audit log; `failed_precondition` for pause rules"},
-	{"queue_search", "the search for a job's executions in queues outside the caller's grants", "100,000 unfinished executions per shard", "", "the grant for the job's own queue is enough; running executions are searched first"},
 	{"disk_reserve", "new jobs, triggers and backfills", "while every node that stores the job's shard has its [disk reserve](../operations/running.md#disk-space) free; `--disk-reserve-bytes` is 0 to 16 TiB", "2 % of the volume, from 1 to 8 GiB, but at most a tenth of it", "`resource_exhausted` with a retry hint"},
 	{"mask_paths", "nested paths in `update_mask`", "at most 300", "", refused},
 	{"cancel_tasks", "unfinished CancelExecutions tasks, including dry runs", "at most 16 per tenant", "", "`resource_exhausted`"},

@@ -49,6 +49,8 @@ func (s *Security) validateOIDC() error {
 		return errors.New("oidc-issuer: is required with --oidc-audience, --oidc-ca, --oidc-jwks, --oidc-token-file and --oidc-client-id")
 	case s.OIDCClientID == "" && (s.OIDCClientSecretFile != "" || len(s.OIDCScopes) > 0):
 		return errors.New("oidc-client-id: is required with --oidc-client-secret-file and --oidc-scope")
+	case s.OIDCClientID == "" && len(s.OIDCParams) > 0:
+		return errors.New("oidc-client-id: is required with --oidc-param")
 	case s.OIDCClientID != "" && s.ConsoleURL == "":
 		return errors.New("console-url: is required with --oidc-client-id, because the provider sends the browser back to it")
 	}
@@ -73,7 +75,7 @@ func (s *Security) issuers() (all []identity.IssuerConfig) {
 		}
 		all = append(all, identity.IssuerConfig{
 			URL: s.OIDCIssuer, Audience: s.OIDCAudience, JWKS: s.OIDCJWKS, CAFile: s.OIDCCAFile, TokenFile: s.OIDCTokenFile,
-			ClientID: s.OIDCClientID, ClientSecretFile: s.OIDCClientSecretFile, Scopes: scopes,
+			ClientID: s.OIDCClientID, ClientSecretFile: s.OIDCClientSecretFile, Scopes: scopes, Params: s.OIDCParams,
 		})
 	}
 	for _, e := range s.OIDCExtraIssuers {

@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"fmt"
 	"net"
+	"time"
 
+	"github.com/carillon-scheduler/carillon/node/internal/identity"
 	"github.com/carillon-scheduler/carillon/node/internal/ratelimit"
 )
 
@@ -17,6 +19,9 @@ type Security struct {
 	TLSClientCAFile string
 	// AdminTokenFile holds a bearer token with every permission. A new cluster that is started with it enforces authentication.
 	AdminTokenFile string
+	// MaxAccessStaleness is how long a node that is cut off from the control plane keeps accepting tokens and bindings, which may have
+	// been revoked. The admin token and the calls of a failover are exempt. Zero means no limit.
+	MaxAccessStaleness time.Duration
 	// OIDCIssuer is the URL of an OpenID Connect provider whose JWTs identify callers, if they were issued for OIDCAudience.
 	OIDCIssuer, OIDCAudience string
 	// OIDCCAFile is a PEM file with the authorities that the provider's certificate is verified against, instead of the system's.
@@ -27,6 +32,8 @@ type Security struct {
 	OIDCClientID, OIDCClientSecretFile string
 	// OIDCScopes are requested at sign-in, in addition to openid. The default is profile and email.
 	OIDCScopes []string
+	// OIDCParams are added to the authorization request of a sign-in. Each has the form NAME=VALUE.
+	OIDCParams []string
 	// OIDCExtraIssuers are trusted besides OIDCIssuer.
 	OIDCExtraIssuers []ExtraIssuer
 	// ConsoleURL is the address at which browsers reach the console. Its host name is allowed, and so are forms from its origin.
@@ -50,6 +57,8 @@ func (c *Config) validateSecurity(host string) error {
 		return fmt.Errorf("tls-cert: is required with --tls-key")
 	case s.TLSCertFile == "" && s.TLSClientCAFile != "":
 		return fmt.Errorf("tls-client-ca: needs --tls-cert and --tls-key")
+	case s.MaxAccessStaleness != 0 && s.MaxAccessStaleness < identity.MinStalenessLimit:
+		return fmt.Errorf("max-access-staleness: must be at least %v, or 0 for no limit; is %v", identity.MinStalenessLimit, s.MaxAccessStaleness)
 	case s.EncryptionKeyFile != "" && c.InMemory:
 		return fmt.Errorf("encryption-key-file: an in-memory node stores nothing")
 	case c.AdditionalSecretFile != "" && c.ClusterSecretFile == "":

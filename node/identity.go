@@ -65,7 +65,7 @@ func (n *Node) openIdentity(ctx context.Context, plane control.Plane) (err error
 	}
 	cfg := identity.Config{
 		Plane: records, ModeFile: n.dir, StoreUUID: n.local.Store, HasAdminToken: n.cfg.Security.AdminTokenFile != "",
-		MustEnforce: n.cfg.mustEnforce(), WaitFor: n.web.WaitFor, Logger: n.logger,
+		MustEnforce: n.cfg.mustEnforce(), MaxStaleness: n.cfg.Security.MaxAccessStaleness, WaitFor: n.web.WaitFor, Logger: n.logger,
 	}
 	if cfg.WrappingKeys, cfg.FormerKeys, err = n.wrappingKeys(); err != nil {
 		return fmt.Errorf("derive the keys that protect the signing key: %w", err)

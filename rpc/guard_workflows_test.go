@@ -111,3 +111,33 @@ func TestAWorkflowStepIsProtectedByItsOwnQueue(t *testing.T) {
 		g.as("billing", "GET /v1/executions/"+path, "", 403)
 	}
 }
+
+func TestADebounceNeedsTheQueuesOfTheWorkflowThatItReplacesOrCancels(t *testing.T) {
+	const key = `{"tenant":"acme","queue":"mail","debounceKey":"k"`
+	const later, steps = `,"schedule":{"delay":"60s"}`, `,"steps":[{"name":"list"},{"name":"charge","after":["list"],"queue":"billing"}]}`
+	const plain, superseding = key + later + `}`, key + later + `,"supersedeRetries":true}`
+	for _, state := range []string{"waiting", "running", "running before a successor", "finished"} {
+		t.Run(state, func(t *testing.T) {
+			g, create := newGuardedScene(t), superseding
+			g.callers["both"] = []access.Grant{grant(access.Producer, "acme", "mail"), grant(access.Producer, "acme", "billing")}
+			if g.as("both", "POST /v1/jobs", key+later+steps, 200); state != "waiting" {
+				g.b.pass(60_000)
+				g.runNext("mail", `"succeeded":{}`)
+			}
+			switch state {
+			case "waiting":
+				create = plain
+			case "running before a successor":
+				g.as("producer", "POST /v1/jobs", plain, 200) // leaves the run alone
+			case "finished":
+				g.runNext("billing", `"succeeded":{}`)
+				g.as("producer", "POST /v1/jobs", create, 200)
+				return
+			}
+			shows(t, g.as("producer", "POST /v1/jobs", create, 403), `step \"charge\"`, "debounce key")
+			batch := `{"items":[{"job":` + create + `},{"job":{"tenant":"acme","queue":"mail","debounceKey":"other"}}]}`
+			shows(t, g.as("producer", "POST /carillon.v1.JobService/BatchCreateJobs", batch, 200), `step \"charge\"`, "receipt")
+			g.as("both", "POST /v1/jobs", create, 200)
+		})
+	}
+}

@@ -189,6 +189,13 @@ groups:
         annotations:
           summary: "Writes to the data volume of {{ $labels.instance }} keep stalling."
           runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#disk-stalled"
+      - alert: CarillonAccessStale
+        expr: max without (alarm) (carillon_alarm_raised{alarm="access-stale"}) == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Revocations of tokens and bindings do not reach {{ $labels.instance }}."
+          runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#access-stale"
       - alert: CarillonClockNotTrusted
         expr: carillon_clock_held == 1
         for: 2m
@@ -286,7 +293,7 @@ groups:
           runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#a-node-is-overloaded"
       # Every alarm that has no alert of its own.
       - alert: CarillonAlarm
-        expr: max by (job, alarm) (carillon_alarm_raised{alarm!~"archive-behind|clock|clock-offset|corrupt-row|disk|disk-forecast|disk-reserve|disk-stalled|sequence-stalled|split-blocked|split-failed|standby-behind|store-lag|verify"}) == 1
+        expr: max by (job, alarm) (carillon_alarm_raised{alarm!~"access-stale|archive-behind|clock|clock-offset|corrupt-row|disk|disk-forecast|disk-reserve|disk-stalled|sequence-stalled|split-blocked|split-failed|standby-behind|store-lag|verify"}) == 1
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -157,6 +157,8 @@ type Principal struct {
 	Grants []Grant
 	// Hints tell the caller why bindings that nearly match it do not apply.
 	Hints []string
+	// Unconfirmed is set if the grants come from access records that are older than the node allows. It is sent to the caller.
+	Unconfirmed error
 }
 
 // Allows reports whether one of the grants gives the permission for both the tenant and the queue. Either may be All or Any, so

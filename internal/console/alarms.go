@@ -84,6 +84,7 @@ var alarmGuides = map[string]alarmGuide{
 		"Replace the files that the message names. Do not restart the node while they are unusable."},
 	"oidc-issuer": {"The keys of an identity provider cannot be fetched",
 		"Known keys keep working until the node restarts. Check the provider, the network and the node's OIDC settings."},
+	"access-stale": {"A node may have missed revocations", "Restore its connection to the control plane, or stop it if a revocation is urgent."},
 	"token-expiry": {"An API token is about to expire", "Create a new token, give it to the caller, and revoke the old one."},
 	"denials": {"A caller is being denied repeatedly",
 		"Look for an expired token or a missing grant in the audit log. If the calls are not expected, revoke the token or block the address."},

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"sync"
+	"sync/atomic"
 
 	"connectrpc.com/connect"
 
@@ -53,6 +54,9 @@ func newClients(handler http.Handler) *clients {
 // call makes an API call as the visitor: call(r, r.api.Jobs.GetJob, &v1.GetJobRequest{Id: id}).
 func call[Req, Res any](r *request, method func(context.Context, *connect.Request[Req]) (*connect.Response[Res], error), req *Req) (*Res, error) {
 	res, err := method(r.ctx, connect.NewRequest(req))
+	if retry, ok := r.staleRetry(req, err); ok {
+		res, err = method(r.ctx, connect.NewRequest(retry.(*Req)))
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -81,6 +85,9 @@ type caller struct {
 	// withholdsAudited is set for a live refresh, so that a page that is left open does not fill the audit log. The API then redacts
 	// what it could return only with a payload-read record. Templates mark such places with data-withheld.
 	withholdsAudited bool
+	// isStale is set once a call has been repeated as a stale read, and isUnaudited once a response has been redacted because the
+	// audit log is unavailable.
+	isStale, isUnaudited atomic.Bool
 
 	mu       sync.Mutex
 	warnings []string
@@ -128,6 +135,9 @@ func (t inProcess) Do(out *http.Request) (*http.Response, error) {
 	defer c.mu.Unlock()
 	for _, w := range warning.Read(res.header) {
 		c.warnings = append(c.warnings, w.Message)
+		if w.Code == warning.PayloadWithheld {
+			c.isUnaudited.Store(true)
+		}
 	}
 	return &http.Response{
 		StatusCode: res.status, Header: res.header, Body: io.NopCloser(&res.body), ContentLength: int64(res.body.Len()),

@@ -61,6 +61,7 @@ type console struct {
 	// A request takes one of requests only once its form has arrived, so that slow uploads do not keep pages waiting.
 	requests, largeForms slots
 	exchanges            slots
+	renewals             renewals
 }
 
 // slots is a semaphore.
@@ -83,7 +84,7 @@ func New(cfg Config) http.Handler {
 	c := &console{
 		cfg: cfg, api: newClients(cfg.API), cookies: newCookies(cfg.ClusterID),
 		origins: http.NewCrossOriginProtection(), requests: make(slots, maxRequests), largeForms: make(slots, maxLargeForms),
-		exchanges: make(slots, maxExchanges),
+		exchanges: make(slots, maxExchanges), renewals: renewals{bySecret: map[string]*renewal{}},
 	}
 	if cfg.URL.Origin != "" {
 		_ = c.origins.AddTrustedOrigin(cfg.URL.Origin) // ParsePublicURL has checked it

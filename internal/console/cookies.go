@@ -39,12 +39,18 @@ const (
 )
 
 // cookies reads and writes the console's cookies. Its fields are their names.
-type cookies struct{ session, formToken, notices, attemptPrefix string }
+type cookies struct {
+	session, renewal                  longCookie
+	formToken, notices, attemptPrefix string
+}
 
 func newCookies(clusterID string) cookies {
 	hash := sha256.Sum256([]byte(clusterID))
 	name := func(purpose string) string { return fmt.Sprintf("carillon_%s_%x", purpose, hash[:4]) }
-	return cookies{session: name("session"), formToken: name("form"), notices: name("notices"), attemptPrefix: name("oidc") + "_"}
+	return cookies{
+		session: longCookie(name("session")), renewal: longCookie(name("renewal")),
+		formToken: name("form"), notices: name("notices"), attemptPrefix: name("oidc") + "_",
+	}
 }
 
 // setCookie sets a cookie, or deletes it if value is empty. Without a Path attribute a browser uses the directory of the address that
@@ -78,30 +84,30 @@ func cookiesWithPrefix(r *http.Request, prefix string) (names []string) {
 	return names
 }
 
-// sessionPart returns the name of one of a session's cookies. An ID token with many groups needs several.
-func (c cookies) sessionPart(i int) string {
+// longCookie is the name of a value that may need several cookies, as an ID token with many groups does.
+type longCookie string
+
+func (c longCookie) part(i int) string {
 	if i == 0 {
-		return c.session
+		return string(c)
 	}
-	return fmt.Sprintf("%s_%d", c.session, i)
+	return fmt.Sprintf("%s_%d", c, i)
 }
 
-// setSession stores a sealed token, or deletes the session if that is empty. The API checks the token again on each call, so revoking
-// it ends the session.
-func (c cookies) setSession(w http.ResponseWriter, r *http.Request, sealed string, lifetime time.Duration) {
-	for i := 0; i < maxSessionParts && (sealed != "" || cookieValue(r, c.sessionPart(i)) != ""); i++ {
-		n := min(len(sealed), maxCookieBytes)
-		setCookie(w, r, c.sessionPart(i), sealed[:n], lifetime)
-		sealed = sealed[n:]
+// set stores a value, or deletes the cookies if that is empty.
+func (c longCookie) set(w http.ResponseWriter, r *http.Request, value string, lifetime time.Duration) {
+	for i := 0; i < maxSessionParts && (value != "" || cookieValue(r, c.part(i)) != ""); i++ {
+		n := min(len(value), maxCookieBytes)
+		setCookie(w, r, c.part(i), value[:n], lifetime)
+		value = value[n:]
 	}
 }
 
-// sealedSession returns what setSession has stored.
-func (c cookies) sealedSession(r *http.Request) (sealed string) {
-	for i := 0; i < maxSessionParts && len(sealed) == i*maxCookieBytes; i++ {
-		sealed += cookieValue(r, c.sessionPart(i))
+func (c longCookie) get(r *http.Request) (value string) {
+	for i := 0; i < maxSessionParts && len(value) == i*maxCookieBytes; i++ {
+		value += cookieValue(r, c.part(i))
 	}
-	return sealed
+	return value
 }
 
 // seal returns a secret and its expiry as the value of a cookie, encrypted and authenticated with a key that every node can derive.

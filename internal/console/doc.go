@@ -1,7 +1,8 @@
 // Package console serves the web console. Package node mounts it in front of the API.
 //
 // The console is a client of the public API. It calls the API's handler in process with the visitor's credentials, so it can
-// neither show nor do anything that the API would refuse. It keeps no state between requests, and is safe for concurrent use.
+// neither show nor do anything that the API would refuse. Between requests it keeps only the latest renewals of sessions.
+// It is safe for concurrent use.
 //
 // All pages are in one directory, /console/NAME, and take their arguments from the query string. Links are therefore relative
 // without further work, which lets the console run under any path prefix.

@@ -14,6 +14,8 @@ type logsView struct {
 	Attempts []attemptLog
 	// IsWithheld is set if a live refresh left the lines out; see caller.withholdsAudited.
 	IsWithheld, AttemptsOmitted bool
+	// Missing says why the logs could not be read for a page from stale reads.
+	Missing string
 }
 
 // attemptLog is the log of one delivery.
@@ -36,6 +38,9 @@ func logsOf(r *request, e *v1.Execution, p protection) (logsView, error) {
 		return logsView{}, nil
 	}
 	res, err := call(r, r.api.Executions.GetExecutionLogs, &v1.GetExecutionLogsRequest{Id: e.Id})
+	if err != nil && r.caller.isStale.Load() {
+		return logsView{Missing: missingNotice("The log", err)}, nil
+	}
 	if err != nil {
 		return logsView{}, err
 	}

@@ -42,7 +42,7 @@ func (r *request) render(name, title string, data any) error {
 func (r *request) renderStatus(status int, name, title string, data any) error {
 	v := r.newView(title, data)
 	if r.in.Header.Get(refreshHeader) == "" {
-		v.Notices = r.console.cookies.takeNotices(r.w, r.in)
+		v.Notices = append(r.console.cookies.takeNotices(r.w, r.in), r.staleNotices()...)
 	}
 	return r.execute(status, name, "layout", v)
 }

@@ -8,6 +8,8 @@ type route struct {
 	section string
 	// isPublic marks the routes that work without signing in.
 	isPublic bool
+	// allowsStale marks the pages that an isolated node builds from its own replicas. Editors and downloads must not be among them.
+	allowsStale bool
 }
 
 var routes map[string]route
@@ -22,26 +24,26 @@ func init() {
 		"oidc-start":    {page: oidcPage(startOIDC), isPublic: true},
 		"oidc-callback": {page: oidcPage(finishOIDC), isPublic: true},
 
-		"jobs":        {page: jobsPage},
-		"recurring":   {page: jobsPage},
+		"jobs":        {page: jobsPage, allowsStale: true},
+		"recurring":   {page: jobsPage, allowsStale: true},
 		"job-edit":    {page: jobEditPage, action: saveJob, section: "jobs"},
 		"job-preview": {action: previewJobSchedule},
-		"executions":  {page: executionsPage},
+		"executions":  {page: executionsPage, allowsStale: true},
 		"upcoming":    {page: upcomingPage},
-		"search":      {page: searchPage},
+		"search":      {page: searchPage, allowsStale: true},
 
-		"job":                 {page: jobPage, section: "jobs"},
+		"job":                 {page: jobPage, section: "jobs", allowsStale: true},
 		"job-run":             {action: runJobNow, section: "jobs"},
 		"job-pause":           {action: pauseJob, section: "jobs"},
 		"job-resume":          {page: resumeJobPage, action: resumeJob, section: "jobs"},
 		"job-delete":          {action: deleteJob, section: "jobs"},
 		"job-backfill":        {page: backfillPage, action: startBackfill, section: "jobs"},
 		"job-backfill-cancel": {action: cancelBackfill, section: "jobs"},
-		"execution":           {page: executionPage, section: "executions"},
+		"execution":           {page: executionPage, section: "executions", allowsStale: true},
 		"execution-retry":     {action: retryExecution, section: "executions"},
 		"execution-cancel":    {action: cancelExecution, section: "executions"},
 		"execution-requeue":   {action: requeueExecution, section: "executions"},
-		"step-items":          {page: stepItemsPage, section: "executions"},
+		"step-items":          {page: stepItemsPage, section: "executions", allowsStale: true},
 		"download":            {page: downloadValue},
 
 		"queues":        {page: queuesPage},

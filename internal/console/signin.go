@@ -23,9 +23,11 @@ var errNoSessions = &problem{
 // identify finds out who the visitor is and what it may do. An Authorization header, which an authenticating proxy may have added,
 // takes precedence over the session cookie, and both over a client certificate.
 func (r *request) identify() error {
+	var renewalErr error
 	r.caller.authorization = r.in.Header["Authorization"]
 	if len(r.caller.authorization) == 0 || !strings.HasPrefix(strings.ToLower(r.caller.authorization[0]), "bearer ") {
-		token := unseal(r.console.cfg.Access.SigningKey(), sessionPurpose, r.console.cookies.sealedSession(r.in), time.Now())
+		var token string
+		token, renewalErr = r.sessionToken()
 		if r.hasSession = token != ""; r.hasSession {
 			r.caller.authorization = []string{"Bearer " + token}
 		}
@@ -33,7 +35,7 @@ func (r *request) identify() error {
 	hasCertificate := r.in.TLS != nil && len(r.in.TLS.VerifiedChains) > 0
 	if len(r.caller.authorization) == 0 && !hasCertificate && r.console.cfg.Access.Mode() == access.Enforce {
 		// Asking the API would count every first visit as a denial.
-		return connect.NewError(connect.CodeUnauthenticated, access.ErrNoCredentials)
+		return withoutSession(renewalErr)
 	}
 	who, err := call(r, r.api.Access.WhoAmI, &v1.WhoAmIRequest{})
 	if err != nil {
@@ -42,6 +44,19 @@ func (r *request) identify() error {
 	r.principal = principalOf(who)
 	r.caller.takeWarnings() // they are about the visitor's bindings, and would be repeated after every action
 	return nil
+}
+
+// withoutSession returns the error for a visitor who has no session, given why it was not renewed, if that was tried.
+func withoutSession(renewalErr error) error {
+	switch {
+	case renewalErr == nil:
+		return connect.NewError(connect.CodeUnauthenticated, access.ErrNoCredentials)
+	case errors.Is(renewalErr, access.ErrUnverifiable): // a redirect would lose a submitted form
+		p := providerProblem(renewalErr)
+		p.Title, p.Hint = "Your session cannot be renewed now", "Reload this page in a moment, or use a token at "+Path+"sign-in."
+		return p
+	}
+	return connect.NewError(connect.CodeUnauthenticated, errors.New(messageOf(renewalErr)))
 }
 
 // principalOf returns the permissions that the API applies to a caller. The console uses them only to hide what would be refused.
@@ -72,7 +87,7 @@ type signInForm struct {
 // askToSignIn responds to a request whose credentials are missing or were rejected with cause.
 func (r *request) askToSignIn(cause error) {
 	if r.hasSession {
-		r.console.cookies.setSession(r.w, r.in, "", 0)
+		r.endSession()
 	}
 	if !errors.Is(cause, access.ErrNoCredentials) {
 		r.console.cookies.setNotices(r.w, r.in, []notice{{Text: "Please sign in: " + messageOf(cause) + ".", IsWarning: true}})
@@ -102,21 +117,28 @@ func (r *request) renderSignIn(status int, form signInForm) error {
 // signIn exchanges a pasted token for a session.
 func signIn(r *request) error {
 	token := strings.TrimSpace(strings.TrimPrefix(strings.TrimSpace(r.in.PostForm.Get("token")), "Bearer "))
-	if p := problemOf(r.startSession(token, sessionLifetime)); p != nil {
+	if p := problemOf(r.startSession(access.Session{Token: token, Expires: time.Now().Add(sessionLifetime)})); p != nil {
 		return r.renderSignIn(p.Status, signInForm{Error: p.Message})
 	}
 	return nil
 }
 
-// startSession checks a token, stores it in the browser and opens the page that the visitor wanted.
-func (r *request) startSession(token string, lifetime time.Duration) error {
+func checkTokenSize(token string) error {
 	switch {
 	case token == "":
 		return badInput("enter a token")
 	case len(token) > maxTokenBytes:
 		return badInput("the token has %d bytes, and a session can hold at most %d. Use an API token instead", len(token), maxTokenBytes)
 	}
-	r.caller.authorization = []string{"Bearer " + token}
+	return nil
+}
+
+// startSession checks a token, stores it in the browser and opens the page that the visitor wanted.
+func (r *request) startSession(session access.Session) error {
+	if err := checkTokenSize(session.Token); err != nil {
+		return err
+	}
+	r.caller.authorization = []string{"Bearer " + session.Token}
 	who, err := call(r, r.api.Access.WhoAmI, &v1.WhoAmIRequest{})
 	key := r.console.cfg.Access.SigningKey()
 	switch {
@@ -133,12 +155,12 @@ func (r *request) startSession(token string, lifetime time.Duration) error {
 	case key == nil:
 		return errNoSessions
 	}
-	r.console.cookies.setSession(r.w, r.in, seal(key, sessionPurpose, token, time.Now().Add(lifetime)), lifetime)
+	r.storeSession(key, session, time.Now().Add(sessionLifetime))
 	redirect(r.w, ownPage(r.value("next"), "./"))
 	return nil
 }
 
 func signOut(r *request) error {
-	r.console.cookies.setSession(r.w, r.in, "", 0)
+	r.endSession()
 	return r.done("sign-in", "You have signed out.")
 }

@@ -29,7 +29,15 @@ var errNoOIDC = &problem{
 	Hint: "Every node needs the same OIDC settings.",
 }
 
-// oidcPage wraps a step of the flow. The browser is at Config.URL, which gives its scheme even if a proxy does not report that.
+// usePublicScheme is for a browser that is at Config.URL, which gives its scheme even if a proxy does not report that.
+func (r *request) usePublicScheme() {
+	if strings.HasPrefix(r.console.cfg.URL.Origin, "https:") {
+		r.in = r.in.Clone(r.in.Context())
+		r.in.Header.Set("X-Forwarded-Proto", "https")
+	}
+}
+
+// oidcPage wraps a step of the flow.
 func oidcPage(step func(r *request, clusterKey []byte) error) func(*request) error {
 	return func(r *request) error {
 		cfg := &r.console.cfg
@@ -40,10 +48,7 @@ func oidcPage(step func(r *request, clusterKey []byte) error) func(*request) err
 		if key == nil {
 			return errNoSessions
 		}
-		if strings.HasPrefix(cfg.URL.Origin, "https:") {
-			r.in = r.in.Clone(r.in.Context())
-			r.in.Header.Set("X-Forwarded-Proto", "https")
-		}
+		r.usePublicScheme()
 		if err := step(r, key); err != nil {
 			p := problemOf(err)
 			return r.renderSignIn(p.Status, signInForm{ProviderError: p.Message})
@@ -87,17 +92,20 @@ func finishOIDC(r *request, clusterKey []byte) error {
 	attempt := access.SignInAttempt{RedirectURL: c.cfg.URL.page("oidc-callback"), State: r.value("state"), Nonce: secrets[0], Verifier: secrets[1]}
 	r.form.Set("next", secrets[2])
 	if reason := r.value("error"); reason != "" {
+		if reason == "invalid_scope" {
+			reason += " (check --oidc-scope; groups usually come from a setting at the provider, not from a scope)"
+		}
 		return providerProblem(fmt.Errorf("the identity provider did not sign you in: %.300s", strings.TrimSpace(reason+". "+r.value("error_description"))))
 	}
 	if err := c.exchanges.acquire(r.ctx, "sign-ins"); err != nil {
 		return err
 	}
 	defer c.exchanges.release()
-	token, expires, err := c.cfg.SignIn.Redeem(r.ctx, attempt, r.value("code"))
+	session, err := c.cfg.SignIn.Redeem(r.ctx, attempt, r.value("code"))
 	if err != nil {
 		return providerProblem(err)
 	}
-	return r.startSession(token, min(sessionLifetime, time.Until(expires)))
+	return r.startSession(session)
 }
 
 func providerProblem(err error) *problem {

@@ -2,12 +2,15 @@ package console
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"log/slog"
 	"net/http"
 	"net/http/cookiejar"
 	"net/http/httptest"
 	"net/url"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -22,6 +25,9 @@ type signInTest struct {
 	jar     *cookiejar.Jar
 	// token is what the provider issues, and bearer what the API last received.
 	token, bearer string
+	// renewal is the only secret that the provider accepts, once. renewals counts its successes.
+	renewal  string
+	renewals int
 }
 
 func (*signInTest) Enabled() bool      { return true }
@@ -32,12 +38,21 @@ func (*signInTest) AuthorizationURL(_ context.Context, a access.SignInAttempt) (
 	return "oidc-callback?state=" + a.State, nil
 }
 
-func (s *signInTest) Redeem(_ context.Context, _ access.SignInAttempt, code string) (string, time.Time, error) {
+func (s *signInTest) Redeem(_ context.Context, _ access.SignInAttempt, code string) (access.Session, error) {
 	if code == "stall" {
 		<-s.t.Context().Done()
-		return "", time.Time{}, access.ErrUnverifiable
+		return access.Session{}, access.ErrUnverifiable
 	}
-	return s.token, time.Now().Add(time.Hour), nil
+	return access.Session{Token: s.token, Expires: time.Now().Add(time.Hour), Renewal: s.renewal}, nil
+}
+
+func (s *signInTest) Renew(ctx context.Context, renewal string) (access.Session, error) {
+	if renewal != s.renewal {
+		return access.Session{}, errors.New("refused")
+	}
+	s.renewals++
+	s.token, s.renewal = fmt.Sprint("token ", s.renewals), fmt.Sprint("renewal ", s.renewals)
+	return s.Redeem(ctx, access.SignInAttempt{}, "")
 }
 
 func withSignIn(t *testing.T, test func(*testing.T, *signInTest)) {
@@ -152,4 +167,45 @@ func TestThePublicURLIsSpelledAsABrowserSpellsIt(t *testing.T) {
 			t.Errorf("%s: got %+v, %v", address, got, err)
 		}
 	}
+}
+
+func TestASessionIsRenewedBeforeItsTokenExpiresForTwelveHours(t *testing.T) {
+	withSignIn(t, func(t *testing.T, s *signInTest) {
+		s.renewal = strings.Repeat("r", access.MaxRenewalBytes)
+		s.open(s.start(""), http.StatusSeeOther)
+		end := time.Now().Add(sessionLifetime)
+		for want := 1; want <= 12; want++ {
+			time.Sleep(time.Hour - requestTimeout)
+			s.open("search", http.StatusOK)
+			if s.open("search", http.StatusOK); s.renewals != want || s.bearer != s.token {
+				t.Fatalf("in hour %d: %d renewals, and the API received %q", want, s.renewals, s.bearer)
+			}
+		}
+		time.Sleep(time.Until(end))
+		s.open("search", http.StatusSeeOther)
+	})
+}
+
+func TestConcurrentAndLateRequestsShareARenewal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		all, calls := &renewals{bySecret: map[string]*renewal{}}, 0
+		expect := func(want string) {
+			got, _ := all.do("secret", func() (access.Session, error) {
+				calls++
+				time.Sleep(time.Second)
+				return access.Session{Token: fmt.Sprint(calls), Expires: time.Now().Add(time.Hour)}, nil
+			})
+			if got.Token != want {
+				t.Errorf("got the token of renewal %q, want %s", got.Token, want)
+			}
+		}
+		var tabs sync.WaitGroup
+		for range 3 {
+			tabs.Go(func() { expect("1") })
+		}
+		tabs.Wait()
+		expect("1")
+		time.Sleep(renewalMemory)
+		expect("2")
+	})
 }

@@ -58,7 +58,7 @@ func loadStepGraph(r *request, runID string) *stepGraph {
 func newStepNode(r *request, runID string, step *v1.StepStatus) stepNode {
 	details := []string{describeItems(step), formatElapsed(step.StartTime, step.FinishTime), describeWait(step.When, step.After), "queue " + step.Queue}
 	node := stepNode{StepStatus: step, Details: strings.Join(slices.DeleteFunc(details, func(s string) bool { return s == "" }), " · ")}
-	node.IsRedacted = step.Error == "" && (r.caller.withholdsAudited || !r.can(access.ReadPayloads, r.tenant, step.Queue))
+	node.IsRedacted = step.Error == "" && (r.caller.withholdsAudited || r.caller.isUnaudited.Load() || !r.can(access.ReadPayloads, r.tenant, step.Queue))
 	switch {
 	case step.ExecutionId != "":
 		node.Address = r.link("execution", "id", step.ExecutionId)

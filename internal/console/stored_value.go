@@ -130,15 +130,15 @@ func downloadValue(r *request) error {
 
 // protection says why payloads, results and error text are missing from a response. Its zero value means that they are not.
 type protection struct {
-	// IsHidden is set if the visitor may not read them.
-	IsHidden bool
+	// IsHidden is set if the visitor may not read them. IsUnaudited is also set if that is only because the audit log is unavailable.
+	IsHidden, IsUnaudited bool
 	// IsWithheld is set if a live refresh left them out; see caller.withholdsAudited.
 	IsWithheld bool
 }
 
 func (r *request) protectionOf(isRedacted bool, tenant, queue string) protection {
 	isWithheld := isRedacted && r.caller.withholdsAudited && r.can(access.ReadPayloads, tenant, queue)
-	return protection{IsHidden: isRedacted && !isWithheld, IsWithheld: isWithheld}
+	return protection{IsHidden: isRedacted && !isWithheld, IsUnaudited: isRedacted && r.caller.isUnaudited.Load(), IsWithheld: isWithheld}
 }
 
 // errorText is an error message as the part "errorText" shows it.

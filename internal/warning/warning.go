@@ -19,6 +19,10 @@ const Header = "Carillon-Warning"
 // the other job features. The value is the highest state machine level that the server supports.
 const FeaturesHeader = "Carillon-Max-Level"
 
+// PayloadWithheld is the code of the warning that a response is redacted because the audit log is unavailable, and not for lack of
+// permission.
+const PayloadWithheld = "payload_withheld"
+
 // wire is the JSON form of a warning.
 type wire struct {
 	Code    string `json:"code"`

@@ -156,7 +156,8 @@ export class Kind<Args = void, Result = void> {
     if (execution.state !== ExecutionState.SUCCEEDED) {
       throw new JobFailed(execution);
     }
-    const result = resultOf(execution);
+    // A producer that may not read payloads can still wait for a kind that has no result.
+    const result = resultOf({ ...execution, redacted: false });
     let value: unknown;
     try {
       value = decodeJson(result);

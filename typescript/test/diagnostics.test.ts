@@ -32,6 +32,7 @@ for (const [place, handler] of handlers) {
 
     const unencodable = await q.reaches(await q.add("bigint"), "SUCCEEDED");
     assert.throws(() => resultOf(unencodable), ResultUnavailable);
+    assert.throws(() => resultOf({ ...unencodable, result: new Uint8Array(), redacted: true }), /permission to read payloads/);
     assert.match(q.log, /result unavailable/);
   });
 

@@ -141,8 +141,8 @@ func Size(n uint64) string {
 const Hidden = "(hidden)"
 
 // HiddenRow returns the row that replaces the protected fields of a redacted job or execution.
-func HiddenRow(fields string) []string {
-	return []string{"hidden", fields + " (needs permission to read payloads)"}
+func HiddenRow(fields, reason string) []string {
+	return []string{"hidden", fields + " (" + reason + ")"}
 }
 
 // Error formats error text for a table. In a redacted item, it is unknown whether there is any.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"iter"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -17,6 +18,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/warning"
 )
 
 // defaultTimeout is the default of --timeout. It is short because the commands are mostly used interactively.
@@ -42,6 +44,8 @@ type Call struct {
 	// Stale and MaxStaleness are set for a Read action.
 	Stale        bool
 	MaxStaleness *durationpb.Duration
+	// isWithheld is set once a response has been redacted because the audit log is unavailable.
+	isWithheld atomic.Bool
 }
 
 // Remote is an action that calls a server. Its command gets the common flags. It runs with relative times resolved, and with a
@@ -83,9 +87,24 @@ func newCall(c *cli.Context, dial connection.Dialer) (*Call, error) {
 	if timeout <= 0 {
 		return nil, exit.Usagef(c, "--timeout must be positive")
 	}
-	api, err := dial.NewClient(c, server, client.WithTimeout(timeout), client.WithWarningHandler(print.WarningHandler()),
+	call, printWarning := &Call{Context: c, Server: server, Print: print, Tenant: server.Tenant}, print.WarningHandler()
+	warn := func(w client.Warning) {
+		if w.Code == warning.PayloadWithheld {
+			call.isWithheld.Store(true)
+		}
+		printWarning(w)
+	}
+	call.Client, err = dial.NewClient(c, server, client.WithTimeout(timeout), client.WithWarningHandler(warn),
 		client.WithLogger(slog.New(&retryNotice{w: print.Err, timeout: timeout})))
-	return &Call{Context: c, Server: server, Client: api, Print: print, Tenant: server.Tenant}, err
+	return call, err
+}
+
+// WhyHidden gives the reason for the redacted fields in the responses so far.
+func (c *Call) WhyHidden() string {
+	if c.isWithheld.Load() {
+		return "withheld while the audit log is unavailable"
+	}
+	return "needs permission to read payloads"
 }
 
 // Read is a Remote action that can use stale reads. Its command also gets --stale and --max-staleness, which the action must copy

@@ -19,7 +19,7 @@ import (
 
 // Show prints an execution and, in a table of their own, its attempts.
 func Show(c *cmd.Call, e *carillonv1.Execution) error {
-	if err := c.Print.Message(e, executionRows(e)); err != nil || c.Print.JSON {
+	if err := c.Print.Message(e, executionRows(e, c.WhyHidden())); err != nil || c.Print.JSON {
 		return err
 	}
 	if isRun(e) {
@@ -130,7 +130,7 @@ func showErrors(w io.Writer, e *carillonv1.Execution) error {
 	return nil
 }
 
-func executionRows(e *carillonv1.Execution) [][]string {
+func executionRows(e *carillonv1.Execution, whyHidden string) [][]string {
 	rows := [][]string{
 		{"id", e.GetId()}, {"job", e.GetJobId()}, {"tenant", e.GetTenant()}, {"queue", e.GetQueue()},
 		{"kind", statename.Of(e.GetKind())}, {"state", statename.Of(e.GetState())},
@@ -145,7 +145,7 @@ func executionRows(e *carillonv1.Execution) [][]string {
 		{"result", cell.Data(e.GetResult())}, {"error", cell.FirstLine(e.GetError())}, {"progress", cell.Data(e.GetProgress())},
 	})...)
 	if e.GetRedacted() {
-		rows = append(rows, cell.HiddenRow("payload, progress, result and error text"))
+		rows = append(rows, cell.HiddenRow("payload, progress, result and error text", whyHidden))
 	}
 	if isRun(e) {
 		rows = append(rows, []string{"steps", output.Suggest("executions steps", e.GetId())})

@@ -59,13 +59,13 @@ var jobFields = slices.Concat([]flags.Flag{
 }, retry.Flags(failure))
 
 // jobRows returns the table that shows a job. It has no rows for the fields that are unset.
-func jobRows(j *carillonv1.Job) [][]string {
+func jobRows(j *carillonv1.Job, whyHidden string) [][]string {
 	var next, redacted [][]string
 	if j.GetNextTime() != nil {
 		next = schedules.NextRows(j.GetNextTimes(), j.GetFiresPerDay(), j.GetNextTime())
 	}
 	if j.GetRedacted() {
-		redacted = [][]string{cell.HiddenRow("payload, payload ref, headers and error text")}
+		redacted = [][]string{cell.HiddenRow("payload, payload ref, headers and error text", whyHidden)}
 	}
 	return append([][]string{{"id", j.GetId()}, {"tenant", j.GetTenant()}, {"state", jobStateText(j)}}, cell.PresentRows(slices.Concat([][]string{
 		{"stopped by", strings.Join(j.GetStoppedBy(), ", ")},

@@ -72,7 +72,7 @@ func showJob(c *cmd.Call, job *carillonv1.Job, err error) error {
 	if err != nil {
 		return err
 	}
-	return c.Print.Message(job, jobRows(job))
+	return c.Print.Message(job, jobRows(job, c.WhyHidden()))
 }
 
 // runsText formats a recurring job's run count. It returns "-" for a one-shot job.

@@ -22,6 +22,8 @@ func securityFlags() []flags.Flag {
 		text("tls-key", "PEM `FILE` with the private key of --tls-cert; reloaded when it changes"),
 		text("tls-client-ca", "PEM `FILE` with the authorities whose client certificates identify callers"),
 		text("admin-token-file", "`FILE` with a bearer token that has every permission; a new cluster then enforces authentication"),
+		flags.Duration("max-access-staleness", "Refuse tokens and bindings after this `DURATION` without the control plane, except for a failover").
+			DefaultText("no limit").In(category),
 		text("oidc-issuer", "`URL` of an OpenID Connect provider whose tokens identify callers"),
 		text("oidc-audience", "`AUDIENCE` that the provider's tokens must be issued for"),
 		text("oidc-ca", "PEM `FILE` with the authorities that verify the provider's certificate; reloaded (default: the system's)"),
@@ -30,6 +32,7 @@ func securityFlags() []flags.Flag {
 		text("oidc-client-id", "Let people sign in to the console through --oidc-issuer, as the client with this `ID`; needs --console-url"),
 		text("oidc-client-secret-file", "`FILE` with the secret of --oidc-client-id, unless it is a public client; reloaded"),
 		flags.Strings("oidc-scope", "`SCOPE` to request at sign-in besides openid; repeatable (default: profile, email)").In(category),
+		flags.Strings("oidc-param", "Add `NAME=VALUE` to the authorization request of a sign-in; repeatable").In(category),
 		flags.Strings("oidc-extra-issuer", "Trust another issuer; `SPEC` is 'name=NAME url=URL audience=AUDIENCE', optionally with jwks=, ca= and token-file=; repeatable").
 			In(category),
 		text("console-url", "`URL` at which browsers reach the console, such as https://jobs.example.com/console/"),
@@ -49,6 +52,7 @@ func securityConfig(c *cli.Context) (node.Security, error) {
 		OIDCIssuer: c.String("oidc-issuer"), OIDCAudience: c.String("oidc-audience"), OIDCCAFile: c.String("oidc-ca"),
 		OIDCJWKS: c.String("oidc-jwks"), OIDCTokenFile: c.String("oidc-token-file"), OIDCScopes: c.StringSlice("oidc-scope"),
 		OIDCClientID: c.String("oidc-client-id"), OIDCClientSecretFile: c.String("oidc-client-secret-file"),
+		OIDCParams: c.StringSlice("oidc-param"), MaxAccessStaleness: c.Duration("max-access-staleness"),
 		AddressRate: c.Int("rate-limit-address"), IdentityRate: c.Int("rate-limit-identity"), TenantRate: c.Int("rate-limit-tenant"),
 		TrustedProxies: c.StringSlice("trusted-proxy"), ConsoleURL: c.String("console-url"),
 	}

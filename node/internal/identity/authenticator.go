@@ -41,7 +41,8 @@ func (a *Authenticator) Authenticate(r *http.Request) (*access.Principal, error)
 	}
 	hasNoToken := errors.Is(err, access.ErrNoCredentials) || errors.Is(err, errNotBearer)
 	if hasNoToken && r.TLS != nil && len(r.TLS.VerifiedChains) > 0 {
-		return certificatePrincipal(records, r.TLS.VerifiedChains, time.Now())
+		principal, err := certificatePrincipal(records, r.TLS.VerifiedChains, time.Now())
+		return a.markIfStale(principal), err
 	}
 	return nil, err
 }
@@ -76,7 +77,7 @@ func (a *Authenticator) bearer(ctx context.Context, records *snapshot, token str
 		if known.ExpiredAt(time.Now()) {
 			return nil, fmt.Errorf("token %q expired at %s; ask an admin for a new one", known.Name, known.Expires.UTC().Format(time.RFC3339))
 		}
-		return &known.principal, nil
+		return a.markIfStale(&known.principal), nil
 	}
 	switch {
 	case strings.Count(token, ".") != 2:
@@ -88,5 +89,5 @@ func (a *Authenticator) bearer(ctx context.Context, records *snapshot, token str
 	if err != nil {
 		return nil, err
 	}
-	return verified.principalIn(records), nil
+	return a.markIfStale(verified.principalIn(records)), nil
 }

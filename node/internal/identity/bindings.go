@@ -23,6 +23,9 @@ func applyBindings(caller *access.Principal, bindings []access.Binding, claims m
 			hint = fmt.Sprintf("the claim %q gives no grants, because the issuer has not verified it", b.Claim)
 		case matches:
 			caller.Grants = append(caller.Grants, b.Grants...)
+		case len(values) == 0 && isOmitted(claims, b.Claim):
+			hint = fmt.Sprintf("the issuer left the claim %q out of the token, as Microsoft Entra does for members of more than 200 groups "+
+				"(group overage); an admin can bind app roles instead, or have it send only the groups assigned to the application", b.Claim)
 		case b.Match == access.MatchExact:
 			hint = nearMiss(b, values)
 		}
@@ -30,6 +33,12 @@ func applyBindings(caller *access.Principal, bindings []access.Binding, claims m
 			caller.Hints = append(caller.Hints, hint)
 		}
 	}
+}
+
+// isOmitted reports whether the issuer refers to another service for a claim, instead of including it. Nodes do not follow that reference.
+func isOmitted(claims map[string]any, name string) bool {
+	elsewhere, _ := claims["_claim_names"].(map[string]any)
+	return elsewhere[name] != nil || name == "groups" && claims["hasgroups"] == true
 }
 
 func matchesAny(match access.Match, bound string, values []string) bool {

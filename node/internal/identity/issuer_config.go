@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
 )
 
@@ -21,6 +22,13 @@ type IssuerConfig struct {
 	ClientID, ClientSecretFile string
 	// Scopes are requested at sign-in, in addition to openid.
 	Scopes []string
+	// Params are added to the authorization request. Each has the form NAME=VALUE.
+	Params []string
+}
+
+// reservedParams are the parameters of an authorization request that the flow depends on.
+var reservedParams = []string{
+	"client_id", "code_challenge", "code_challenge_method", "nonce", "redirect_uri", "response_mode", "response_type", "scope", "state",
 }
 
 // settingError prefixes err with the flag, or the key of --oidc-extra-issuer, that caused it.
@@ -55,6 +63,14 @@ func (c *IssuerConfig) check() error {
 	}
 	if err := checkURL(c.JWKS); err != nil && c.hasKeysURL() {
 		return c.settingError("jwks", err)
+	}
+	for _, param := range c.Params {
+		switch name, value, _ := strings.Cut(param, "="); {
+		case name == "" || value == "":
+			return c.settingError("param", fmt.Errorf("%.60q must have the form NAME=VALUE, such as access_type=offline", param))
+		case slices.Contains(reservedParams, name):
+			return c.settingError("param", fmt.Errorf("%s cannot be set, because the sign-in depends on it", name))
+		}
 	}
 	return nil
 }

@@ -28,7 +28,7 @@ var (
 		"When an API token expires, in Unix time, for the 100 that expire next.", []string{"token"}, nil)
 )
 
-// Monitor reports unavailable issuers and expiring API tokens, as alarms and as a prometheus.Collector.
+// Monitor reports stale access records, unavailable issuers and expiring API tokens, as alarms and as a prometheus.Collector.
 type Monitor struct {
 	Store     *Store
 	Providers Providers
@@ -44,6 +44,8 @@ func (m *Monitor) Run(ctx context.Context) error {
 }
 
 func (m *Monitor) updateAlarms(now time.Time) {
+	stale := m.Store.stalenessAlarm(now)
+	m.Alarms.Set("access-stale", stale != "", stale)
 	var down, expiring []string
 	for _, p := range m.Providers {
 		if err := p.keys.Load().err; err != nil {

@@ -80,7 +80,7 @@ func OpenCopy(cfg Config, copied map[string][]byte) (*Store, error) {
 }
 
 func newStore(cfg Config) (*Store, error) {
-	s := &Store{cfg: cfg, changing: make(chan struct{}, 1)}
+	s := &Store{cfg: cfg, created: time.Now(), changing: make(chan struct{}, 1)}
 	saved, err := cfg.ModeFile.AuthMode()
 	if err != nil {
 		return nil, fmt.Errorf("read the saved authentication mode: %w", err)

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"time"
+	"strings"
 
 	"github.com/coreos/go-oidc/v3/oidc"
 	"golang.org/x/oauth2"
@@ -14,10 +14,18 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/access"
 )
 
+const (
+	// proxyTokenBytes is the largest token whose cookie fits in the 4 KiB of response headers that proxies commonly allow.
+	// secondCookieBytes is how much of that the name, attributes and seal of another cookie take.
+	proxyTokenBytes   = 2400
+	secondCookieBytes = 150
+)
+
 var (
 	errIssuerDown   = fmt.Errorf("%w: the identity provider is not available", access.ErrUnverifiable)
 	errNoEndpoints  = errors.New("the identity provider's discovery document lacks an https authorization_endpoint or token_endpoint")
 	errNoIDToken    = errors.New("the identity provider returned no ID token; allow the scope openid for the console's client")
+	errSessionEnded = errors.New("your session at the identity provider has ended")
 	errOtherAttempt = errors.New("the ID token was issued for another client or another attempt to sign in")
 )
 
@@ -57,55 +65,95 @@ func (s SignIn) AuthorizationURL(ctx context.Context, attempt access.SignInAttem
 	if err != nil {
 		return "", err
 	}
-	return config.AuthCodeURL(attempt.State, oidc.Nonce(attempt.Nonce), oauth2.S256ChallengeOption(attempt.Verifier)), nil
+	options := []oauth2.AuthCodeOption{oidc.Nonce(attempt.Nonce), oauth2.S256ChallengeOption(attempt.Verifier)}
+	for _, param := range s.Provider.issuer.Params {
+		name, value, _ := strings.Cut(param, "=")
+		options = append(options, oauth2.SetAuthURLParam(name, value))
+	}
+	return config.AuthCodeURL(attempt.State, options...), nil
 }
 
-func (s SignIn) Redeem(ctx context.Context, attempt access.SignInAttempt, code string) (string, time.Time, error) {
-	raw, err := s.exchange(ctx, attempt, code)
-	if err != nil {
-		return "", time.Time{}, err
+func (s SignIn) Redeem(ctx context.Context, attempt access.SignInAttempt, code string) (access.Session, error) {
+	session, verified, err := s.exchange(ctx, attempt, "code", func(ctx context.Context, config *oauth2.Config) (*oauth2.Token, error) {
+		return config.Exchange(ctx, code, oauth2.VerifierOption(attempt.Verifier))
+	})
+	if err == nil && verified.claims["nonce"] != attempt.Nonce {
+		return access.Session{}, errOtherAttempt
 	}
-	verified, err := s.Provider.verify(ctx, raw, access.HashOf(raw))
-	if err != nil {
-		return "", time.Time{}, err
-	}
-	clientID := s.Provider.issuer.ClientID
-	party, hasParty := verified.claims["azp"]
-	if verified.claims["nonce"] != attempt.Nonce || !slices.Contains(claimValues(verified.claims, "aud"), clientID) || hasParty && party != clientID {
-		return "", time.Time{}, errOtherAttempt
-	}
-	return raw, verified.expires, nil
+	return session, err
 }
 
-// exchange returns the unverified ID token for a code.
-func (s SignIn) exchange(ctx context.Context, attempt access.SignInAttempt, code string) (string, error) {
+func (s SignIn) Renew(ctx context.Context, renewal string) (access.Session, error) {
+	subject, refreshToken, _ := strings.Cut(renewal, "\n")
+	session, verified, err := s.exchange(ctx, access.SignInAttempt{}, "renewal", func(ctx context.Context, config *oauth2.Config) (*oauth2.Token, error) {
+		return config.TokenSource(ctx, &oauth2.Token{RefreshToken: refreshToken}).Token() // keeps the refresh token unless there is a new one
+	})
+	if err == nil && verified.subject != subject {
+		return access.Session{}, errOtherAttempt
+	}
+	return session, err
+}
+
+// exchange makes a request to the token endpoint, and verifies the ID token in the response. what names the request in errors.
+func (s SignIn) exchange(
+	ctx context.Context, attempt access.SignInAttempt, what string, request func(context.Context, *oauth2.Config) (*oauth2.Token, error),
+) (none access.Session, _ *verifiedJWT, _ error) {
 	config, err := s.oauthConfig(ctx, attempt)
 	if err != nil {
-		return "", err
+		return none, nil, err
 	}
 	if config.ClientSecret, err = s.Provider.issuer.readClientSecret(); err != nil {
-		return "", s.explain(err)
+		return none, nil, s.explain(what, err)
 	}
 	client := s.Provider.issuer.client()
 	client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse } // the request has secrets
-	response, err := config.Exchange(oidc.ClientContext(ctx, client), code, oauth2.VerifierOption(attempt.Verifier))
+	response, err := request(oidc.ClientContext(ctx, client), config)
 	if err != nil {
-		return "", s.explain(err)
+		return none, nil, s.explain(what, err)
 	}
 	raw, _ := response.Extra("id_token").(string)
 	if raw == "" {
-		return "", errNoIDToken
+		return none, nil, errNoIDToken
 	}
-	return raw, nil
+	verified, err := s.Provider.verify(ctx, raw, access.HashOf(raw))
+	if err != nil {
+		return none, nil, err
+	}
+	party, hasParty := verified.claims["azp"]
+	if !slices.Contains(claimValues(verified.claims, "aud"), config.ClientID) || hasParty && party != config.ClientID {
+		return none, nil, errOtherAttempt
+	}
+	return access.Session{Token: raw, Expires: verified.expires, Renewal: s.renewal(raw, verified.subject, response.RefreshToken)}, verified, nil
+}
+
+// renewal returns Session.Renewal. A refresh token that the operator has not asked for must not be the reason that a response
+// outgrows a proxy's default limit, because the sign-in would then fail.
+func (s SignIn) renewal(idToken, subject, refreshToken string) string {
+	renewal := subject + "\n" + refreshToken // a subject is printable
+	outgrowsProxy := len(idToken) <= proxyTokenBytes && len(idToken)+len(renewal)+secondCookieBytes > proxyTokenBytes
+	switch {
+	case refreshToken == "":
+	case len(renewal) > access.MaxRenewalBytes:
+		s.Provider.logger.Warn("a sign-in will not be renewed, because its refresh token is too long", "bytes", len(renewal), "limit", access.MaxRenewalBytes)
+	case outgrowsProxy && !slices.Contains(s.Provider.issuer.Scopes, oidc.ScopeOfflineAccess):
+		s.Provider.logger.Warn("a sign-in will not be renewed, because its cookies could exceed a proxy's limit on headers; " +
+			"raise any such limit, and add offline_access to --oidc-scope")
+	default:
+		return renewal
+	}
+	return ""
 }
 
 // explain returns what an anonymous visitor may learn about a failed exchange, and logs the rest. It drops the body of the provider's
 // response, which can quote the request.
-func (s SignIn) explain(err error) error {
+func (s SignIn) explain(what string, err error) error {
 	if refused, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
+		if what == "renewal" && refused.ErrorCode == "invalid_grant" {
+			return errSessionEnded
+		}
 		if refused.ErrorCode != "" && refused.Response.StatusCode < http.StatusInternalServerError {
-			return fmt.Errorf("the identity provider refused the code with %.60q; if this happens again, check --oidc-client-id and "+
-				"--oidc-client-secret-file", refused.ErrorCode)
+			return fmt.Errorf("the identity provider refused the %s with %.60q; if this happens again, check --oidc-client-id and "+
+				"--oidc-client-secret-file", what, refused.ErrorCode)
 		}
 		err = fmt.Errorf("status %d", refused.Response.StatusCode)
 	}

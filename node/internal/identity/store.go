@@ -58,6 +58,8 @@ type Config struct {
 	HasAdminToken bool
 	// MustEnforce makes Open fail unless the mode is enforce, and keeps this node enforcing afterwards.
 	MustEnforce bool
+	// MaxStaleness is how long the records stay valid without the control plane. Zero means no limit.
+	MaxStaleness time.Duration
 	// WrappingKeys encrypt the stored signing key, and each of them can decrypt it. Without any, it is stored in the clear.
 	// FormerKeys only decrypt it.
 	WrappingKeys, FormerKeys [][]byte
@@ -71,6 +73,9 @@ type Store struct {
 	cfg     Config
 	current atomic.Pointer[view]
 	isOpen  atomic.Bool
+	created time.Time
+	// confirmed is when the records were last known to be current. It is nil while they come from a copy.
+	confirmed atomic.Pointer[time.Time]
 	// hasOldNode is set while a node runs a binary that cannot verify signed tokens.
 	hasOldNode atomic.Bool
 	// changing is a semaphore that keeps this node's changes from conflicting with each other.
@@ -107,6 +112,7 @@ func (s *Store) SigningKey() []byte {
 // Run follows the control plane until ctx ends.
 func (s *Store) Run(ctx context.Context) error {
 	recordsChanged, storesChanged := loop.NewSignal(), loop.NewSignal()
+	recordsChanged.Notify() // the node may have taken long to start since Open
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return s.cfg.Plane.WatchAccess(ctx, recordsChanged.Notify) })
 	group.Go(func() error { return s.cfg.Plane.WatchStores(ctx, storesChanged.Notify) })
@@ -133,6 +139,7 @@ func (s *Store) followRecords(ctx context.Context, changed loop.Signal) error {
 
 // refresh brings the snapshot up to date and returns it.
 func (s *Store) refresh(ctx context.Context) (*snapshot, error) {
+	began := time.Now()
 	polling, cancel := context.WithTimeout(ctx, pollTimeout)
 	revision, err := s.cfg.Plane.AccessRevision(polling)
 	cancel()
@@ -140,13 +147,16 @@ func (s *Store) refresh(ctx context.Context) (*snapshot, error) {
 		return nil, err
 	}
 	if v := s.current.Load(); v != nil && v.records.Revision >= revision {
+		s.confirmed.Store(&began)
 		return v.snapshot, nil
 	}
 	records, err := s.cfg.Plane.ReadAccess(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return s.install(records), nil
+	installed := s.install(records)
+	s.confirmed.Store(&began)
+	return installed, nil
 }
 
 // install makes records the current snapshot unless that is newer, and returns the current one.

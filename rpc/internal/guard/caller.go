@@ -34,6 +34,8 @@ type Caller struct {
 	scope scope
 	// queues maps execution ids to queues; see NoteQueue.
 	queues map[string]string
+	// debounced keeps scope.debounced of a batch for the checks of its items.
+	debounced debouncedSteps
 	// denied is set once a denial has been reported, and hasValidLease once a lease token has been accepted.
 	denied, hasValidLease bool
 	// leaseMAC and macInput are reused for all lease tokens of the call.
@@ -96,6 +98,9 @@ func (c *Caller) reauthorize(ctx context.Context, check func(*scope) error) erro
 		return nil
 	}
 	if err := c.guard.Authenticate(c); err != nil {
+		return err
+	}
+	if err := c.requireConfirmed(); err != nil {
 		return err
 	}
 	about := c.scope

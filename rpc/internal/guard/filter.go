@@ -20,7 +20,8 @@ type filter struct {
 	caller *Caller
 	// privileged counts the items whose protected fields go to an authenticated caller other than their producer.
 	privileged int
-	// redactPrivileged removes those fields instead, as RedactHeader does.
+	// redactPrivileged removes those fields instead, as RedactHeader does. The caller does not expect that, so error text
+	// without a redacted field of its own is reported in that of its job or execution.
 	redactPrivileged bool
 }
 
@@ -83,7 +84,12 @@ func (f *filter) response(res proto.Message) error {
 			c.NoteQueue(e.Id, e.Queue)
 		}
 		res.LateAttempts = Keep(res.LateAttempts, func(late *carillonv1.LateAttempt) bool {
-			isVisible, _ := f.run(late.ExecutionId, &late.Error)
+			isVisible, isRedacted := f.run(late.ExecutionId, &late.Error)
+			if isRedacted && f.redactPrivileged {
+				for _, e := range res.Executions {
+					e.Redacted = e.Redacted || e.Id == late.ExecutionId
+				}
+			}
 			return isVisible
 		})
 	case *carillonv1.ListOccurrencesResponse:
@@ -195,8 +201,10 @@ func (f *filter) job(j *carillonv1.Job) bool {
 		}
 	}
 	if last := j.LastRun; last.GetExecutionId() != "" {
-		if isVisible, _ := f.run(last.ExecutionId, &last.Error); !isVisible {
+		if isVisible, isRedacted := f.run(last.ExecutionId, &last.Error); !isVisible {
 			j.LastRun = nil
+		} else if isRedacted && f.redactPrivileged {
+			j.Redacted = true
 		}
 	}
 	return true
@@ -227,7 +235,7 @@ func (f *filter) steps(res *carillonv1.ListStepsResponse) error {
 		if !f.caller.MayRead(run.Tenant, s.Queue) {
 			s.ExecutionId, s.Error = "", ""
 		} else if f.hides(run.Tenant, s.Queue, s.Error != "") {
-			s.Error = ""
+			s.Error, run.Redacted = "", run.Redacted || f.redactPrivileged
 		}
 	}
 	return f.caller.requireRead(run.Tenant, run.Queue)

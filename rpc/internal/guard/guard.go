@@ -9,7 +9,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 
 	"connectrpc.com/connect"
@@ -120,9 +119,23 @@ func (c *Caller) authorize(ctx context.Context, check func(*scope) error) error 
 	return check(s)
 }
 
+// recoveryCalls are what an operator needs to assess an outage and to fail over, which is when access records cannot be confirmed.
+var recoveryCalls = map[string]bool{"FailOver": true, "GetClock": true, "GetCluster": true, "GetRegions": true, "WhoAmI": true}
+
+// requireConfirmed refuses a caller whose grants come from access records that are too old. Another node may serve the call.
+func (c *Caller) requireConfirmed() error {
+	if c.Effective.Unconfirmed == nil || recoveryCalls[c.call.Name] {
+		return nil
+	}
+	return &shard.Unavailable{Reason: c.Effective.Unconfirmed.Error(), RetryAfter: securityRetryAfter}
+}
+
 // admit authorizes a decoded request and charges it to the rate limits.
 func (c *Caller) admit(ctx context.Context, r Rule, req proto.Message) error {
 	if !r.IsReport {
+		if err := c.requireConfirmed(); err != nil {
+			return err
+		}
 		calls := 1
 		if batch, ok := req.(*carillonv1.BatchCreateJobsRequest); ok {
 			calls = min(max(countJobs(batch), 1), limits.MaxBatchItems)
@@ -134,6 +147,7 @@ func (c *Caller) admit(ctx context.Context, r Rule, req proto.Message) error {
 	if err := c.authorizeAndCharge(ctx, func(s *scope) error { return r.check(s, req) }); err != nil {
 		return err
 	}
+	c.debounced = c.scope.debounced
 	return c.openPageToken(req)
 }
 
@@ -152,7 +166,9 @@ func (c *Caller) AdmitItem(ctx context.Context, job *carillonv1.JobSpec) error {
 	if job == nil {
 		return apierror.InvalidField("job", "is required")
 	}
-	return c.authorizeAndCharge(ctx, func(s *scope) error { return s.newJob(job.GetTenant(), job) })
+	return c.authorizeAndCharge(ctx, func(s *scope) error {
+		return cmp.Or(s.newJob(job.GetTenant(), job), needDebouncedSteps(s, c.debounced[job]))
+	})
 }
 
 // authorizeAndCharge charges the tenant only after the check, so that nobody can use up another tenant's rate.
@@ -195,7 +211,7 @@ func Wrap(r Rule, handle call.Handler) call.Handler {
 			err = c.reauthorize(ctx, func(s *scope) error { return s.need(access.Read, anyName, anyName) })
 		}
 		if err == nil {
-			err = c.release(ctx, r, res, finish != nil)
+			err = c.release(ctx, r, req, res, finish != nil)
 		}
 		if err != nil {
 			return nil, c.observe(err)
@@ -213,7 +229,7 @@ func (c *Caller) observe(err error) error {
 }
 
 // release removes from a response what the caller may not see, and records a privileged read of payloads before they leave.
-func (c *Caller) release(ctx context.Context, r Rule, res proto.Message, isAudited bool) error {
+func (c *Caller) release(ctx context.Context, r Rule, req, res proto.Message, isAudited bool) error {
 	if isAudited {
 		recordReplacements(ctx, c, res)
 	}
@@ -222,14 +238,7 @@ func (c *Caller) release(ctx context.Context, r Rule, res proto.Message, isAudit
 		return err
 	}
 	if isExport := isAudited && r.category == access.CategoryExport; f.privileged > 0 && !isExport {
-		read := c.action(access.CategoryPayloadRead)
-		read.Detail = fmt.Sprintf("items=%d", f.privileged)
-		err := c.recordEffect(ctx, read)
-		if err != nil && r.category == access.CategoryChange { // the change has been made, so the call must not fail
-			f.redactPrivileged = true
-			err = f.response(res)
-		}
-		if err != nil {
+		if err := c.recordPayloadRead(ctx, r, req, res, f.privileged); err != nil {
 			return err
 		}
 	}

@@ -57,6 +57,7 @@ func NewRule(method protoreflect.MethodDescriptor) (Rule, error) {
 // check authorizes a request, and describes it in s.
 func (r Rule) check(s *scope, req proto.Message) error {
 	s.kind, s.name = r.Facts.Kind, r.Facts.Name.In(req)
+	s.isStale, s.maxStaleness = stalenessOf(req)
 	describeRequest(s, req)
 	err := r.scope.run(s, demand{r.permission, r.Facts.Tenant.In(req), r.Facts.Queue.In(req)}, req)
 	if err == nil {
@@ -171,6 +172,11 @@ func claimIn(req proto.Message) (claim *v1.ClaimRequest, ok bool) {
 func checkFurtherGrants(s *scope, req proto.Message) (err error) {
 	payloads := func(queue span) error { return s.need(access.ReadPayloads, namedOrDefault(s.tenant), queue) }
 	switch r := req.(type) {
+	case *v1.CreateJobRequest:
+		readDebouncedSteps(s, r)
+		return needDebouncedSteps(s, s.debounced[r.Job])
+	case *v1.BatchCreateJobsRequest:
+		readDebouncedSteps(s, r.Items...) // AdmitItem checks them
 	case *v1.UpdateJobRequest:
 		return inspectUpdateJob(s, r)
 	case *v1.PutJobRequest, *v1.TriggerJobRequest, *v1.BackfillJobRequest, *v1.ResumeJobRequest:

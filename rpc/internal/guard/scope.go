@@ -7,12 +7,14 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"connectrpc.com/connect"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/internal/query"
+	"github.com/carillon-scheduler/carillon/internal/staleness"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
@@ -29,6 +31,9 @@ type scope struct {
 	ctx       context.Context
 	guard     *Guard
 	principal *access.Principal
+	// isStale and maxStaleness are those of the request, and also apply to the read of its job.
+	isStale      bool
+	maxStaleness time.Duration
 
 	// kind, tenant and name form the audit record's target, such as job/acme/report. tenant is charged for the call.
 	kind, tenant, name string
@@ -43,6 +48,8 @@ type scope struct {
 	changed []tenantQueue
 	// stepQueues holds where the steps of the workflows that the call affects run.
 	stepQueues map[tenantQueue]bool
+	// debounced has the workflows that the creates in the request would replace or cancel.
+	debounced debouncedSteps
 }
 
 type tenantQueue struct{ tenant, queue string }
@@ -169,7 +176,8 @@ func (s *scope) findJob(p access.Permission, tenant, id string) (found *fsm.JobV
 	if v.Job(id, tenant); len(v.List) > 0 {
 		return nil, v.Err()
 	}
-	view, err := query.FindJob(s.ctx, s.guard.state, fsm.JobRef{Tenant: s.tenant, JobID: id}, false)
+	ctx, _ := staleness.Track(s.ctx, s.maxStaleness)
+	view, err := query.FindJob(ctx, s.guard.state, fsm.JobRef{Tenant: s.tenant, JobID: id}, s.isStale)
 	if s.stored, s.queue = view.Job, access.All; view.Job == nil {
 		return nil, err
 	}
@@ -215,9 +223,7 @@ func (s *scope) executions(p access.Permission, field string, ids []string) (ten
 	_, err = query.FindExecutions(s.ctx, s.guard.state, toRead, func(i int, e *storagev1.Execution, _ []byte) {
 		if e != nil {
 			queues[i] = cmp.Or(strings.Clone(e.Template.GetQueue()), access.All)
-			for _, step := range e.Template.GetSteps() { // without keeping the whole row in memory
-				steps[i] = append(steps[i], &storagev1.Step{Name: strings.Clone(step.Name), Queue: strings.Clone(step.Queue)})
-			}
+			steps[i] = query.StepQueues(e.Template.GetSteps())
 		}
 	})
 	for i, queue := range queues {

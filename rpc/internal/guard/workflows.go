@@ -10,8 +10,10 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/idhash"
 	"github.com/carillon-scheduler/carillon/internal/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
 )
@@ -100,6 +102,49 @@ func needRunSteps(s *scope, p access.Permission, e *storagev1.Execution) error {
 	}
 	if denial, ok := errors.AsType[*connect.Error](needSteps(s, p, e.Tenant, e.Template.Steps)); ok {
 		return connect.NewError(denial.Code(), fmt.Errorf("%s, because the call would affect the workflow run %s", denial.Message(), fsm.ExecutionID(e)))
+	}
+	return nil
+}
+
+// debouncedSteps maps the jobs of a request to what their debounce keys would replace or cancel.
+type debouncedSteps map[*v1.JobSpec]query.Debounced
+
+// readDebouncedSteps fills s.debounced, with one read of each shard. It skips the creates whose outcome cannot depend on it.
+func readDebouncedSteps(s *scope, creates ...*v1.CreateJobRequest) {
+	var jobs []*v1.JobSpec
+	var keys []query.Debounce
+	for _, create := range creates[:min(len(creates), limits.MaxBatchItems)] { // the handler rejects a longer list
+		job := create.GetJob()
+		if job.GetDebounceKey() == "" {
+			continue
+		}
+		tenant, queue := cmp.Or(job.Tenant, limits.DefaultName), cmp.Or(job.Queue, limits.DefaultName)
+		if !validate.IsName(tenant) || s.principal.Allows(access.Write, tenant, access.All) || !s.principal.Allows(access.Write, tenant, queue) {
+			continue
+		}
+		jobs, keys = append(jobs, job), append(keys, query.Debounce{
+			Tenant: tenant, Queue: queue, Key: job.DebounceKey, Supersedes: job.SupersedeRetries,
+			IDPrefix: idhash.KeyPrefix(idhash.TagOf(job.DebounceKey), queue, "", job.DebounceKey),
+		})
+	}
+	if len(keys) == 0 {
+		return
+	}
+	s.debounced = debouncedSteps{}
+	for i, found := range query.FindDebounced(s.ctx, s.guard.state, keys) {
+		s.debounced[jobs[i]] = found
+	}
+}
+
+// needDebouncedSteps checks the steps of the workflows that a create would replace or cancel.
+func needDebouncedSteps(s *scope, found query.Debounced) error {
+	if found.Err != nil && !s.principal.Allows(access.Write, s.tenant, access.All) {
+		return found.Err
+	}
+	for _, steps := range found.Workflows {
+		if denial, ok := errors.AsType[*connect.Error](needSteps(s, access.Write, s.tenant, steps)); ok {
+			return connect.NewError(denial.Code(), fmt.Errorf("%s, because the debounce key would replace or cancel that workflow", denial.Message()))
+		}
 	}
 	return nil
 }

@@ -1,0 +1,90 @@
+package query
+
+import (
+	"cmp"
+	"context"
+	"strings"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// maxKeyRows covers a key's two newest jobs, and the 16 jobs with similar ids that the state machine skips before each.
+const maxKeyRows = 2 * (16 + 1)
+
+// Debounce describes a create with a debounce key.
+type Debounce struct {
+	Tenant, Queue, Key string
+	// IDPrefix starts the ids of the key's jobs, which sort newest first.
+	IDPrefix   string
+	Supersedes bool
+}
+
+// Debounced is what a Debounce would replace or cancel.
+type Debounced struct {
+	// Workflows has the names and queues of the steps of each workflow.
+	Workflows [][]*storagev1.Step
+	// Err is set if the key's shard could not be read.
+	Err error
+}
+
+// FindDebounced returns one result for each create.
+func FindDebounced(ctx context.Context, s shard.Source, creates []Debounce) []Debounced {
+	found, isRead, jobs := make([]Debounced, len(creates)), make([]bool, len(creates)), map[int]fsm.JobRef{}
+	for i, d := range creates {
+		jobs[i] = fsm.JobRef{Tenant: d.Tenant, JobID: d.IDPrefix}
+	}
+	failed, err := ofJobs(ctx, s, jobs, func(r fsm.Reader, indexes []int) {
+		for _, i := range indexes {
+			found[i].Workflows, isRead[i] = creates[i].workflows(r), true
+		}
+	})
+	for i := range found {
+		if found[i].Err = failed[i]; !isRead[i] || len(failed) == 0 {
+			found[i].Err = cmp.Or(failed[i], err)
+		}
+	}
+	return found
+}
+
+// workflows follows the state machine's rule: a create replaces the key's newest job unless that has started, and one that
+// supersedes also cancels the newest job that has started.
+func (d Debounce) workflows(r fsm.Reader) (found [][]*storagev1.Step) {
+	from, jobs := fsm.JobRef{Tenant: d.Tenant, JobID: d.IDPrefix}, 0
+	for range maxKeyRows {
+		page := fsm.JobRowsFrom(r, from, 1)
+		if len(page) == 0 || page[0].Tenant != d.Tenant || !strings.HasPrefix(page[0].JobID, d.IDPrefix) {
+			break
+		}
+		j := page[0]
+		if from.JobID = j.JobID + "\x01"; j.Job.DebounceKey != d.Key {
+			continue
+		}
+		status, isFinished := fsm.ReadFinished(r, d.Tenant, j.JobID)
+		if isFinished || j.Queue() != d.Queue {
+			break
+		}
+		e := status.Execution
+		if e == nil {
+			oneShot, _ := fsm.FindOneShot(r, d.Tenant, j.JobID)
+			e = oneShot.Execution
+		}
+		hasStarted := e.GetFirstStartedMs() != 0
+		if steps := e.GetTemplate().GetSteps(); len(steps) > 0 && (d.Supersedes || !hasStarted) {
+			found = append(found, StepQueues(steps))
+		}
+		if jobs++; jobs == 2 || hasStarted || !d.Supersedes {
+			break
+		}
+	}
+	return found
+}
+
+// StepQueues copies the names and queues of steps, so that their row need not stay in memory.
+func StepQueues(steps []*storagev1.Step) (copies []*storagev1.Step) {
+	for _, step := range steps {
+		copies = append(copies, &storagev1.Step{Name: strings.Clone(step.Name), Queue: strings.Clone(step.Queue)})
+	}
+	return copies
+}

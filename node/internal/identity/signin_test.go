@@ -1,0 +1,34 @@
+package identity
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/carillon-scheduler/carillon/internal/access"
+)
+
+func TestARefreshTokenIsKeptIfItsCookieFits(t *testing.T) {
+	for _, c := range []struct {
+		idToken, renewal int
+		scope            string
+		isKept           bool
+	}{
+		{1500, 750, "email", true}, {1500, 751, "email", false}, {1500, 751, "offline_access", true},
+		{proxyTokenBytes + 1, access.MaxRenewalBytes, "email", true}, {1500, access.MaxRenewalBytes + 1, "offline_access", false},
+	} {
+		p, err := NewProvider(IssuerConfig{URL: "http://127.0.0.1", Audience: "carillon", Scopes: []string{c.scope}}, quiet)
+		must(t, err)
+		if got := (SignIn{p}).renewal(strings.Repeat("i", c.idToken), "ann", strings.Repeat("r", c.renewal-len("ann\n"))); (got != "") != c.isKept {
+			t.Errorf("%+v: kept %d bytes", c, len(got))
+		}
+	}
+}
+
+func TestAnAuthorizationParameterCannotReplaceThoseOfTheFlow(t *testing.T) {
+	for param, want := range map[string]string{"prompt": "NAME=VALUE", "=x": "NAME=VALUE", "state=x": "oidc-param: state cannot be set"} {
+		_, err := NewProvider(IssuerConfig{URL: "http://127.0.0.1", Audience: "carillon", Params: []string{param}}, quiet)
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", param, err, want)
+		}
+	}
+}

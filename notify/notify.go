@@ -32,9 +32,12 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/grace"
+	"github.com/carillon-scheduler/carillon/internal/panics"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -90,6 +93,9 @@ type Config struct {
 	// RepeatInterval is the minimum time between messages about one incident. Default:
 	// DefaultRepeatInterval.
 	RepeatInterval time.Duration
+	// Grace is how long a delivery may continue after the context of Run has ended. Default: it
+	// is aborted, and repeated by the next run.
+	Grace time.Duration
 	// Logger receives deliveries and failures.
 	Logger *slog.Logger
 }
@@ -99,6 +105,8 @@ type Notifier struct {
 	client *client.Client
 	config Config
 	log    *slog.Logger
+	// problem holds the result of Err.
+	problem atomic.Pointer[error]
 
 	// mu guards the fields below, and is held during deliveries.
 	mu        sync.Mutex
@@ -255,11 +263,28 @@ func (n *Notifier) audienceOf(ctx context.Context, e *client.Event) (*audience, 
 func (n *Notifier) deliverDue(ctx context.Context) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for {
-		if more, err := n.deliverNext(ctx); !errors.Is(err, errConflict) && (err != nil || !more) {
-			return err
+	err := panics.Catch(n.log, func() error {
+		for ctx.Err() == nil {
+			if more, err := n.deliverNext(ctx); !errors.Is(err, errConflict) && (err != nil || !more) {
+				return err
+			}
 		}
+		return ctx.Err()
+	})
+	problem := err
+	if err == nil && slices.ContainsFunc(n.incidents.List, func(in *incident) bool { return !in.RejectedSince.IsZero() }) {
+		problem = fmt.Errorf("%w by the destination; the log has the reason", ErrRejected)
 	}
+	n.problem.Store(&problem)
+	return err
+}
+
+// Err returns why messages are waiting, or nil if none is. It does not block, and may be called during Run.
+func (n *Notifier) Err() error {
+	if problem := n.problem.Load(); problem != nil && *problem != nil {
+		return fmt.Errorf("%s: %w", n.config.Consumer, *problem)
+	}
+	return nil
 }
 
 // deliverNext sends one message, and reports whether one was due. It saves the incidents
@@ -291,6 +316,9 @@ func (n *Notifier) deliverNext(ctx context.Context) (wasDue bool, err error) {
 	} else if err := n.addOutput(ctx, m); err != nil {
 		return true, fmt.Errorf("get execution %s: %w", m.ExecutionID, err)
 	}
+	// The grace period also covers taking the lock, which an interrupted save could leave taken.
+	ctx, stop := grace.Extend(ctx, n.config.Grace)
+	defer stop()
 	if err := n.store.save(ctx, &n.incidents, true); err != nil {
 		return true, err
 	}

@@ -2,6 +2,7 @@ package notify
 
 import (
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"context"
 	"crypto/rand"
@@ -11,6 +12,7 @@ import (
 	"io"
 	"log/slog"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/client"
@@ -32,7 +34,7 @@ const (
 
 // Sharing lets several processes run a [Notifier] with the same Consumer. Each message is sent by one of them, and any of them can
 // continue the work of the others. The incidents are kept on the server, in the payload of a job that is named after the consumer and
-// is never due. The job belongs to the tenant and queue of Config.Filter, where the client must be allowed to write jobs and to read
+// is never due. In that job's tenant and queue, the client must be allowed to write jobs and to read
 // payloads. A process that may not read them continues with its own copy in memory, so messages may be repeated.
 //
 // Config.Recipients is called again by the process that sends a message, with only the job's id, tenant and queue. The stored
@@ -42,6 +44,8 @@ type Sharing struct {
 	// KnowsJob reports whether this process has the information that Config.Recipients needs for a job. If not, the job's messages are
 	// left to the others for five minutes, or for five days if Config.Recipients returns none. Default: it knows every job.
 	KnowsJob func(id string) bool
+	// Tenant and Queue place the job with the incidents. Default: those of Config.Filter.
+	Tenant, Queue string
 }
 
 // errConflict means that another process has saved the incidents since they were loaded.
@@ -74,7 +78,10 @@ type sharedState struct {
 }
 
 func newSharedStore(c *client.Client, config Config, log *slog.Logger) *sharedStore {
-	return &sharedStore{client: c, id: config.Consumer, tenant: config.Filter.GetTenant(), queue: config.Filter.GetQueue(), self: rand.Text(), log: log}
+	return &sharedStore{
+		client: c, id: config.Consumer, self: rand.Text(), log: log,
+		tenant: cmp.Or(config.Sharing.Tenant, config.Filter.GetTenant()), queue: cmp.Or(config.Sharing.Queue, config.Filter.GetQueue()),
+	}
 }
 
 func (s *sharedStore) load(ctx context.Context, into *incidents, maxAge time.Duration) error {
@@ -155,7 +162,8 @@ func (s *sharedStore) save(ctx context.Context, from *incidents, isSending bool)
 	switch {
 	case errors.Is(err, client.ErrVersionConflict), errors.Is(err, client.ErrAlreadyExists), errors.Is(err, client.ErrNotFound):
 		return errConflict
-	case errors.Is(err, client.ErrFailedPrecondition): // for example, a one-shot job has taken the id
+	case errors.Is(err, client.ErrFailedPrecondition) && !strings.Contains(err.Error(), "in quarantine"):
+		// For example, a one-shot job has taken the id. A quarantine ends, so the checkpoint waits for that instead.
 		if !s.isRefused {
 			s.log.Error("cannot save the shared incidents, so messages may be repeated; delete the job to have it replaced", "job", s.id, "error", err)
 		}

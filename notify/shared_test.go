@@ -59,7 +59,7 @@ func TestSharedNotifiersSendEachMessageOnceAndReplaceEachOther(t *testing.T) {
 }
 
 func TestTheLockOfADeadSenderExpires(t *testing.T) {
-	s, config := clienttest.Start(t), Config{Consumer: "n"}
+	s, config := clienttest.Start(t), Config{Consumer: "n", Sharing: &Sharing{}}
 	dead, other := newSharedStore(s.Client(), config, quiet), newSharedStore(s.Client(), config, quiet)
 	check(t, dead.save(t.Context(), &incidents{List: []*incident{{JobID: "a"}}}, true))
 	var got incidents
@@ -79,12 +79,12 @@ func TestTheLockOfADeadSenderExpires(t *testing.T) {
 func TestADamagedOrDeletedSharedJobIsReplaced(t *testing.T) {
 	s := clienttest.Start(t)
 	create(t, s, client.Job{ID: "n", Schedule: client.Every(time.Hour), Payload: []byte("not gzip")})
-	store, state := newSharedStore(s.Client(), Config{Consumer: "n"}, quiet), &incidents{Seen: []string{"event"}}
+	store, state := newSharedStore(s.Client(), Config{Consumer: "n", Sharing: &Sharing{}}, quiet), &incidents{Seen: []string{"event"}}
 	for range 2 {
 		var got incidents
 		check(t, store.load(t.Context(), state, 0))
 		check(t, store.save(t.Context(), state, true))
-		if check(t, newSharedStore(s.Client(), Config{Consumer: "n"}, quiet).read(t.Context(), &got)); len(got.Seen) != 1 {
+		if check(t, newSharedStore(s.Client(), Config{Consumer: "n", Sharing: &Sharing{}}, quiet).read(t.Context(), &got)); len(got.Seen) != 1 {
 			t.Errorf("the job holds %+v", got)
 		}
 		_, err := s.Client().DeleteJob(t.Context(), &carillonv1.DeleteJobRequest{Id: "n"})
@@ -335,7 +335,7 @@ func TestSharedIncidentsCannotAddRecipients(t *testing.T) {
 
 func TestOversizedSharedStateKeepsOnlyUnsentMessages(t *testing.T) {
 	c := clienttest.Start(t).Client()
-	store := newSharedStore(c, Config{Consumer: "n"}, quiet)
+	store := newSharedStore(c, Config{Consumer: "n", Sharing: &Sharing{}}, quiet)
 	state := &incidents{List: []*incident{{JobID: "unsent", Unreported: 1}, {JobID: "recovered", RecoveryID: "e"}, {RecoveryID: "e", Closed: true}}}
 	stored := func(reported int) []*incident {
 		for range reported { // each adds over 1 KiB that cannot be compressed
@@ -347,7 +347,7 @@ func TestOversizedSharedStateKeepsOnlyUnsentMessages(t *testing.T) {
 		}
 		var got incidents
 		check(t, store.save(t.Context(), state, true))
-		check(t, newSharedStore(c, Config{Consumer: "n"}, quiet).read(t.Context(), &got))
+		check(t, newSharedStore(c, Config{Consumer: "n", Sharing: &Sharing{}}, quiet).read(t.Context(), &got))
 		return got.List
 	}
 	if got := stored(200); len(got) != 203 {

@@ -65,7 +65,7 @@ func (s *Slack) Send(ctx context.Context, m *Message) error {
 		return nil
 	}
 	reply, _ := io.ReadAll(io.LimitReader(res.Body, 200))
-	err = fmt.Errorf("post to %s: %s: %q", s.url.Host, res.Status, reply)
+	err = fmt.Errorf("post to %s: %s: %q", s.url.Host, res.Status, s.withoutURL(string(reply)))
 	if res.StatusCode == http.StatusBadRequest || res.StatusCode == http.StatusRequestEntityTooLarge {
 		return fmt.Errorf("%w: %w", ErrRejected, err)
 	}
@@ -73,6 +73,20 @@ func (s *Slack) Send(ctx context.Context, m *Message) error {
 		return client.RetryAfter(err, min(delay, time.Hour))
 	}
 	return err
+}
+
+// withoutURL cuts a reply where it begins to quote the webhook's path or query, as many error pages do.
+func (s *Slack) withoutURL(reply string) string {
+	const recognizable = 6 // bytes; the reply may end within a quotation
+	for part := range strings.FieldsFuncSeq(s.url.RequestURI(), func(r rune) bool { return strings.ContainsRune("/?&=", r) }) {
+		if len(part) < recognizable || part == "services" { // Slack's replies include no_service
+			continue
+		}
+		if before, _, found := strings.Cut(reply, part[:recognizable]); found {
+			reply = before + "..."
+		}
+	}
+	return reply
 }
 
 // slackEscaper neutralizes links and mentions, and the backquotes that would end a code span or block.

@@ -36,7 +36,7 @@ func TestJobTextStaysTextInSlack(t *testing.T) {
 
 func TestSlackErrorsTellAnOutageFromARejectionAndHideTheURL(t *testing.T) {
 	for status, isRejection := range map[int]bool{400: true, 302: false, 404: false, 429: false, 500: false} {
-		hook := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }))
+		hook := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { http.Error(w, "Cannot POST "+r.URL.Path, status) }))
 		defer hook.Close()
 		slack, err := NewSlack(hook.URL + "/secret")
 		check(t, err)

@@ -38,7 +38,9 @@ func (r *Relay) EventHandler(consumer string) client.EventHandler {
 		if accepted {
 			a.err = nil // the response body is not needed
 		}
-		done(r.judge(ctx, a))
+		verdict := r.judge(ctx, a)
+		done(verdict)
+		r.recordHealth(a, verdict)
 		took := time.Since(began)
 		r.metrics.observe(a, took)
 		if !accepted {

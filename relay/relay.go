@@ -36,7 +36,7 @@ import (
 )
 
 // Config specifies where and how executions are delivered. All fields except Secrets,
-// AllowPrivate, MaxRedirects and DetectJSON are required.
+// SecretFiles, AllowPrivate, MaxRedirects and DetectJSON are required.
 type Config struct {
 	// URL is the http or https endpoint to post to.
 	URL string
@@ -44,6 +44,9 @@ type Config struct {
 	// one signature per key, and a receiver may verify any of them. Without keys,
 	// requests are not signed.
 	Secrets [][]byte
+	// SecretFiles name files with further keys, in the format of [ReadSecretFile]. Each is
+	// read again when it changes. While one is unusable, its last key stays in use.
+	SecretFiles []string
 	// Timeout limits each request, including reading the response.
 	Timeout time.Duration
 	// AllowPrivate allows requests to non-public addresses, such as loopback, private
@@ -90,6 +93,9 @@ type Relay struct {
 	breaker  *breaker
 	throttle throttle
 	metrics  *metrics
+	secrets  *secretFiles
+	// outage is the last sign that the host is down, or nil if it has worked since.
+	outage atomic.Pointer[outage]
 	// failedProbes counts the failed probes that reached the host since it last
 	// worked.
 	failedProbes atomic.Int64
@@ -106,7 +112,7 @@ func New(config Config) (*Relay, error) {
 	u, err := url.Parse(config.URL)
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("url: %w", err)
+		return nil, errors.New("url: is malformed; percent-encode spaces and special characters") // err would quote a password
 	case u.Scheme != "https" && u.Scheme != "http", u.Hostname() == "":
 		return nil, fmt.Errorf("url: want one that begins with https:// or http://, is %q", u.Redacted())
 	case u.Fragment != "":
@@ -122,6 +128,9 @@ func New(config Config) (*Relay, error) {
 		warnIfProxied(config.Logger, u)
 	}
 	r := &Relay{config: config, url: u, http: newHTTPClient(config)}
+	if r.secrets, err = openSecretFiles(config.SecretFiles, config.Logger); err != nil {
+		return nil, err
+	}
 	r.breaker = newBreaker(u.Host, config, func() bool { return r.endpointErrors.Load() >= int64(config.Failures) })
 	r.metrics = newMetrics(u.Host, r.breaker, &r.throttle)
 	return r, nil
@@ -174,6 +183,7 @@ func (r *Relay) Handle(ctx context.Context, e *client.Execution) ([]byte, error)
 		r.failedProbes.Store(0)
 	}
 	done(verdict)
+	r.recordHealth(a, verdict)
 	r.metrics.observe(a, time.Since(began))
 	result, err := r.outcome(ctx, e, a, verdict)
 	switch {
@@ -223,7 +233,8 @@ func (r *Relay) post(ctx context.Context, id string, header http.Header, body []
 		return response{err: fmt.Errorf("make request: %w", err)}
 	}
 	req.Header = header
-	sign(req.Header, r.config.Secrets, id, time.Now(), body)
+	keys, _ := r.secrets.current() // Err reports an unusable file
+	sign(req.Header, append(keys, r.config.Secrets...), id, time.Now(), body)
 	res, err := r.http.Do(req)
 	if err != nil {
 		return response{err: because(ctx, err), sent: sent.Load()}

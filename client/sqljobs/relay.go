@@ -14,6 +14,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/grace"
+	"github.com/carillon-scheduler/carillon/internal/panics"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -68,6 +70,8 @@ type Relay struct {
 	relayed prometheus.Counter
 	// encoding is read when Run starts.
 	encoding atomic.Pointer[encoding]
+	// problem holds the result of Err.
+	problem atomic.Pointer[error]
 }
 
 // NewRelay returns a relay from the outbox in db to the cluster of c. The caller closes both after [Relay.Run] has returned.
@@ -107,6 +111,14 @@ func (r *Relay) Run(ctx context.Context) error {
 	return nil
 }
 
+// Err returns the failure of the step that the relay is repeating, or nil. It does not block, and may be called during [Relay.Run].
+func (r *Relay) Err() error {
+	if problem := r.problem.Load(); problem != nil {
+		return *problem
+	}
+	return nil
+}
+
 // relayRound relays one batch or, during a backlog, several at once. It reports whether any had rows, and whether any was full.
 func (r *Relay) relayRound(ctx context.Context, hasBacklog bool) (hadRows, wasFull bool) {
 	claims := make([]*claim, 1)
@@ -115,7 +127,15 @@ func (r *Relay) relayRound(ctx context.Context, hasBacklog bool) (hadRows, wasFu
 	}
 	var batches sync.WaitGroup
 	for i := range claims {
-		batches.Go(func() { claims[i] = r.relayBatch(ctx, i == backlogBatches-1) })
+		batches.Go(func() {
+			if err := panics.Catch(r.config.Logger, func() error {
+				claims[i] = r.relayBatch(ctx, i == backlogBatches-1)
+				return nil
+			}); err != nil { // the claim expires
+				r.problem.Store(&err)
+				sleep(ctx, maxFailurePause)
+			}
+		})
 	}
 	batches.Wait()
 	for _, c := range claims {
@@ -257,9 +277,11 @@ func (r *Relay) persist(ctx context.Context, message string, step func(context.C
 		err := step(stepCtx)
 		cancel()
 		if err == nil {
+			r.problem.Store(nil)
 			return true
 		}
 		if ctx.Err() == nil {
+			r.problem.Store(new(fmt.Errorf("%s: %w", message, err)))
 			r.config.Logger.Warn(message, "error", err)
 		}
 		sleep(ctx, pause)
@@ -269,8 +291,8 @@ func (r *Relay) persist(ctx context.Context, message string, step func(context.C
 
 // withGrace returns a context that ends after timeout, or stopGrace after parent.
 func withGrace(parent context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(parent), timeout)
-	stop := context.AfterFunc(parent, func() { time.AfterFunc(stopGrace, cancel) })
+	extended, stop := grace.Extend(parent, stopGrace)
+	ctx, cancel := context.WithTimeout(extended, timeout)
 	return ctx, func() {
 		stop()
 		cancel()

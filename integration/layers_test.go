@@ -45,7 +45,7 @@ var dependencyOwners = map[string]string{
 	"connectrpc.com/...":                      "{rpc,client,cli,proto}/... bench internal/console node/route node/internal/{calls,export,failover,repair,splitter} integration/sim",
 	"github.com/urfave/cli/...":               "cli cli/internal/...",
 	"go.yaml.in/yaml/...":                     "cli/manifest cli/internal/{convert,configfile}",
-	"github.com/prometheus/...":               "node node/internal/... relay cli/internal/worker client client/sqljobs",
+	"github.com/prometheus/...":               "node node/internal/... relay cli/internal/worker internal/connector client client/sqljobs",
 	"go.opentelemetry.io/...":                 "{client,rpc}/... cli/internal/otlp internal/spans node node/internal/cluster node/route",
 	"github.com/{coreos/go-oidc,go-jose}/...": "node/internal/identity",
 	"github.com/{minio/minio-go,aws}/...":     "internal/{objstore,testminio}",
@@ -60,7 +60,7 @@ var dependencyOwners = map[string]string{
 // groupExceptions are the only imports of a command group from within cli/internal.
 var groupExceptions = map[string][]string{
 	"child": {"serve"}, "cluster": {"encryption"}, "deadletters": {"executions"}, "demo": {"executions"}, "events": {"access", "worker"},
-	"crontab": {"jobfiles", "serve", "worker"}, "outbox": {"worker"},
+	"crontab": {"jobfiles", "serve", "worker"}, "outbox": {"worker"}, "serve": {"events", "outbox", "worker"},
 	"jobs": {"executions", "jobfiles", "pauses", "schedules"}, "queues": {"pauses"}, "settings": {"pauses"}, "tenants": {"pauses"},
 }
 

@@ -25,6 +25,7 @@ import (
 	"github.com/carillon-scheduler/carillon/node/internal/admission"
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
+	"github.com/carillon-scheduler/carillon/node/internal/connectors"
 	"github.com/carillon-scheduler/carillon/node/internal/diskspace"
 	"github.com/carillon-scheduler/carillon/node/internal/gateway"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
@@ -86,6 +87,8 @@ type services struct {
 	authenticator access.Authenticator
 	// metricsPage is set by serve before the API opens.
 	metricsPage http.Handler
+	// connectors is nil without Config.Connectors.
+	connectors *connectors.Supervisor
 
 	// loops and collectors are added during assembly. serve starts and registers them.
 	loops      []namedLoop
@@ -163,6 +166,7 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 		return nil, err
 	}
 	n.assembleThroughput(s, &options)
+	n.assembleConnectors(s, &options)
 	n.assembleEvents(s, &options)
 	n.assembleBackup(s, &options)
 	n.assembleQuarantine(s, &options)

@@ -12,6 +12,7 @@ import (
 
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/carillon-scheduler/carillon/internal/connector"
 	"github.com/carillon-scheduler/carillon/internal/httpserver"
 	"github.com/carillon-scheduler/carillon/internal/tuning"
 	"github.com/carillon-scheduler/carillon/node/control"
@@ -113,6 +114,8 @@ type Config struct {
 	EtcdSocket string
 	// PprofListen, if set, is the loopback host:port at which Go's runtime profiles are served, without authentication.
 	PprofListen string
+	// Connectors run beside the node as clients of its API. Only `carillon serve` sets them; other programs use Ready to start clients.
+	Connectors []connector.Definition
 	// Ready, if set, is called once when the node becomes ready. It must not block.
 	Ready func(*Running)
 	// Exit ends the process with the given code. It is called after the cause has been logged, when storage has failed so that a

@@ -143,7 +143,7 @@ func newNode(cfg Config, secrets secretFiles) (*Node, error) {
 // run starts the node and serves until ctx ends or a part fails. It then stops in reverse order: it refuses new calls while it hands
 // its leaderships over, then stops proposing entries, and finally stops responding to peers.
 func (n *Node) run(ctx context.Context) error {
-	serving, stopServing := context.WithCancel(ctx)
+	serving, stopServing := n.afterConnectors(ctx)
 	defer stopServing()
 	for _, cause := range []context.Context{n.work.Context(), n.links.Context(), n.reopening} {
 		stop := context.AfterFunc(cause, stopServing) // a failed part or a failover stops the node

@@ -88,6 +88,13 @@ groups:
         annotations:
           summary: "A sequence runs nothing until its dead letter is requeued or purged."
           runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#sequence-stalled"
+      - alert: CarillonConnectorFailing
+        expr: max by (job) (carillon_alarm_raised{alarm="connector-failing"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A relay, notification or outbox cannot deliver. Run carillon cluster status."
+          runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#connector-failing"
       # Jobs opt in with the label carillon/expect-success. Paused jobs count too, because repeated failures can pause a job.
       - alert: CarillonJobNotSucceeding
         expr: max by (job, tenant, queue, job_id) (carillon_job_success_deadline_timestamp_seconds) < time()
@@ -293,14 +300,14 @@ groups:
           runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#a-node-is-overloaded"
       # Every alarm that has no alert of its own.
       - alert: CarillonAlarm
-        expr: max by (job, alarm) (carillon_alarm_raised{alarm!~"access-stale|archive-behind|clock|clock-offset|corrupt-row|disk|disk-forecast|disk-reserve|disk-stalled|sequence-stalled|split-blocked|split-failed|standby-behind|store-lag|verify"}) == 1
+        expr: max by (job, alarm) (carillon_alarm_raised{alarm!~"access-stale|archive-behind|clock|clock-offset|connector-failing|corrupt-row|disk|disk-forecast|disk-reserve|disk-stalled|sequence-stalled|split-blocked|split-failed|standby-behind|store-lag|verify"}) == 1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "The alarm {{ $labels.alarm }} is raised; see carillon cluster status."
           runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#{{ $labels.alarm }}"
 
-  # These metrics come from carillon outbox run. Scrape the relays of each outbox as one job, under a name such as "outbox".
+  # These metrics come from nodes with outboxes, or from carillon outbox run. Scrape the latter as one job for each outbox, such as "outbox".
   - name: carillon-outbox
     rules:
       - alert: CarillonOutboxLagging

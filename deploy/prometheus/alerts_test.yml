@@ -3,6 +3,23 @@
 rule_files: [alerts.yml]
 evaluation_interval: 1m
 tests:
+  - name: a connector fails on one node and then on another
+    interval: 1m
+    input_series:
+      - {series: 'carillon_alarm_raised{job="carillon", instance="n1", alarm="connector-failing"}', values: 1x2 0x12}
+      - {series: 'carillon_alarm_raised{job="carillon", instance="n2", alarm="connector-failing"}', values: 0x2 1x7 0x4}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: CarillonConnectorFailing, exp_alerts: []}
+      - eval_time: 6m
+        alertname: CarillonConnectorFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, job: carillon}
+            exp_annotations:
+              summary: A relay, notification or outbox cannot deliver. Run carillon cluster status.
+              runbook_url: https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#connector-failing
+      - {eval_time: 9m, alertname: CarillonAlarm, exp_alerts: []}
+      - {eval_time: 13m, alertname: CarillonConnectorFailing, exp_alerts: []}
+
   - name: a fast burn pages, ends soon after the recovery, and ignores a nearly idle queue
     interval: 1m
     input_series:

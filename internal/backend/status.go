@@ -16,6 +16,8 @@ type ClusterStatus struct {
 	Shards    []ShardStatus
 	Alarms    []Alarm
 	Version   string
+	// Connectors lists those of the nodes that responded.
+	Connectors []Connector
 	// Tenants lists the tenants with the most jobs, largest first. UncountedShards is the number of shards whose jobs were
 	// not all counted.
 	Tenants         []TenantLoad
@@ -41,6 +43,15 @@ type ArchiveStatus struct {
 	KeyChange string
 	// Problem says why archiving fails, and on which node. It is empty if archiving works.
 	Problem string
+}
+
+// Connector is a relay, notifier or outbox relay on one node.
+type Connector struct {
+	Kind, Name, Node string
+	// State is a value of carillon.v1.ConnectorState.
+	State   int32
+	Problem string
+	SinceMS int64
 }
 
 // HotSpot is the work of a tenant, or of one of its fairness keys in a queue.

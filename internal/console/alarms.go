@@ -32,6 +32,8 @@ var alarmGuides = map[string]alarmGuide{
 		"Do not stop another node. Start any node that is down, and wait until new replicas are filled."},
 	"zone-majority": {"The loss of one zone would stop the cluster or some shards",
 		"Run nodes in at least three zones, and give every node a `--locality`. Replicas and voters then spread by themselves."},
+	"connector-failing": {"A relay, notification or outbox cannot deliver",
+		"The Cluster page shows the cause. Fix the destination, database or secret file, and the connector continues by itself."},
 	"sequence-stalled": {"A sequence is waiting for a dead letter",
 		"Its later jobs stay blocked. Fix the cause and requeue the dead letter, or purge it to continue without it."},
 	"store-lag": {"A replica is far behind",

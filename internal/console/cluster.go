@@ -52,6 +52,9 @@ func (c *clusterView) SwitchoverState() string {
 	return statename.Switchover(c.Regions.GetSwitchover())
 }
 
+// ConnectorBadge presents the state of a connector.
+func (c *clusterView) ConnectorBadge(connector *v1.Connector) badge { return badgeOf(connector.State) }
+
 // StandbyLag formats the lag of the standby region.
 func (c *clusterView) StandbyLag() string { return statename.Lag(c.Regions.GetLag().AsDuration()) }
 

@@ -20,7 +20,7 @@ var tones = map[string]string{
 	"running": "violet", "draining": "violet", "poisoned": "violet", "access": "violet",
 	"paused": "warn", "retrying": "warn", "expired": "warn", "late": "warn", "restored": "warn", "purge": "warn", "recovery": "warn",
 	"dead": "bad", "failed": "bad", "failed-final": "bad", "lost": "bad", "timed-out": "bad", "denial": "bad",
-	"blocked": "warn", "step-failed": "bad",
+	"blocked": "warn", "step-failed": "bad", "failing": "bad",
 }
 
 var wordSeparators = strings.NewReplacer("-", " ", ",", ", ", ":", ": ")

@@ -70,6 +70,9 @@ func clusterStatus(ctx context.Context, c *cmd.Call) error {
 	if top > 0 {
 		blocks = append(blocks, tenantRows(res))
 	}
+	if len(res.GetConnectors()) > 0 {
+		blocks = append(blocks, connectorRows(res))
+	}
 	if hot > 0 {
 		blocks = append(blocks, hotTenantRows(res.GetHot()), hotKeyRows(res.GetHot()))
 	}
@@ -301,6 +304,16 @@ func memberText(s *carillonv1.Shard) (names, lag string) {
 		return cell.OrDash(strings.Join(s.GetReplicas(), ",")), "-"
 	}
 	return strings.Join(list, ","), fmt.Sprint(worst)
+}
+
+func connectorRows(res *carillonv1.GetClusterResponse) [][]string {
+	rows := [][]string{{"CONNECTOR", "NODE", "STATE", "SINCE", "PROBLEM"}}
+	for _, c := range res.GetConnectors() {
+		rows = append(rows, []string{
+			c.GetKind() + "/" + c.GetName(), c.GetNode(), cell.EnumOrDash(c.GetState()), cell.Time(c.GetSince()), cell.OrDash(c.GetProblem()),
+		})
+	}
+	return rows
 }
 
 func alarmRows(res *carillonv1.GetClusterResponse) [][]string {

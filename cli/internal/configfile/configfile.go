@@ -20,7 +20,7 @@ const maxBytes = 256 << 10
 // maxValueBytes limits all values together, which aliases can make much larger than the file. Each counts one byte more than its text.
 const maxValueBytes = 1 << 20
 
-// Entry is one top-level key of a file.
+// Entry is one key of a file, or of an Item.
 type Entry struct {
 	Key  string
 	Line int
@@ -28,6 +28,14 @@ type Entry struct {
 	Values []string
 	// Collection is true if the value is a list or a mapping.
 	Collection bool
+	// Items replaces Values if a top-level key has a list of mappings.
+	Items []Item
+}
+
+// Item is a mapping in a list.
+type Item struct {
+	Line    int
+	Entries []Entry
 }
 
 // Read returns the entries of a file in their order. An error about the content starts with "path:line: ".
@@ -43,26 +51,72 @@ func Read(path string) ([]Entry, error) {
 	if root.Kind != yaml.MappingNode {
 		return nil, fmt.Errorf("%s:%d: expected lines of the form \"key: value\", such as \"data: /var/lib/carillon\"", path, root.Line)
 	}
-	var entries []Entry
-	lines, size := map[string]int{}, 0
-	for pair := range slices.Chunk(root.Content, 2) {
+	r := reader{path: path}
+	return r.entries(root, r.topLevelValue)
+}
+
+// reader converts the nodes of one file, and counts their size.
+type reader struct {
+	path string
+	size int
+}
+
+// entries converts a mapping, each of whose values fill stores in its entry.
+func (r *reader) entries(mapping *yaml.Node, fill func(*Entry, *yaml.Node) error) (entries []Entry, err error) {
+	lines := map[string]int{}
+	for pair := range slices.Chunk(mapping.Content, 2) {
 		key, value := resolve(pair[0]), resolve(pair[1])
 		entry := Entry{Key: key.Value, Line: pair[0].Line, Collection: value.Kind != yaml.ScalarNode}
 		if first, repeated := lines[entry.Key]; repeated {
-			return nil, fmt.Errorf("%s:%d: %s: is already set on line %d", path, entry.Line, entry.Key, first)
+			return nil, fmt.Errorf("%s:%d: %s: is already set on line %d", r.path, entry.Line, entry.Key, first)
 		}
-		for _, item := range itemsOf(value) {
-			if size += len(resolve(item).Value) + 1; size > maxValueBytes {
-				return nil, fmt.Errorf("%s:%d: YAML aliases expand the values to more than %d bytes", path, entry.Line, maxValueBytes)
-			}
+		if err := r.count(itemsOf(value), entry.Line); err != nil {
+			return nil, err
 		}
-		if entry.Values, err = values(value); err != nil {
-			return nil, fmt.Errorf("%s:%d: %s: %w", path, entry.Line, entry.Key, err)
+		if err := fill(&entry, value); err != nil {
+			return nil, err
 		}
 		lines[entry.Key] = entry.Line
 		entries = append(entries, entry)
 	}
 	return entries, nil
+}
+
+func (r *reader) count(nodes []*yaml.Node, line int) error {
+	for _, n := range nodes {
+		if r.size += len(resolve(n).Value) + 1; r.size > maxValueBytes {
+			return fmt.Errorf("%s:%d: YAML aliases expand the values to more than %d bytes", r.path, line, maxValueBytes)
+		}
+	}
+	return nil
+}
+
+func (r *reader) topLevelValue(entry *Entry, value *yaml.Node) error {
+	isMapping := func(n *yaml.Node) bool { return resolve(n).Kind == yaml.MappingNode }
+	if value.Kind != yaml.SequenceNode || !slices.ContainsFunc(value.Content, isMapping) {
+		return r.flatValue(entry, value)
+	}
+	for _, item := range value.Content {
+		if !isMapping(item) {
+			return fmt.Errorf("%s:%d: %s: expected \"key: value\", as in the other entries of the list", r.path, item.Line, entry.Key)
+		}
+		if err := r.count(resolve(item).Content, item.Line); err != nil {
+			return err
+		}
+		entries, err := r.entries(resolve(item), r.flatValue)
+		if err != nil {
+			return err
+		}
+		entry.Items = append(entry.Items, Item{item.Line, entries})
+	}
+	return nil
+}
+
+func (r *reader) flatValue(entry *Entry, value *yaml.Node) (err error) {
+	if entry.Values, err = values(value); err != nil {
+		return fmt.Errorf("%s:%d: %s: %w", r.path, entry.Line, entry.Key, err)
+	}
+	return nil
 }
 
 // load returns the root of the only document that is not empty, or nil if there is none.

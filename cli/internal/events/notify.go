@@ -14,6 +14,8 @@ import (
 	"github.com/carillon-scheduler/carillon/notify"
 )
 
+const noDestination = "a destination is missing: give --mail-to, --slack-url or --notify-command"
+
 // NotifyCommand declares the notify command.
 func NotifyCommand(dial connection.Dialer) *cmd.Command {
 	return &cmd.Command{
@@ -52,7 +54,7 @@ func NotifyCommand(dial connection.Dialer) *cmd.Command {
 				case err != nil:
 					return err
 				case len(notifiers) == 0:
-					return c.Usagef("a destination is missing: give --mail-to, --slack-url or --notify-command")
+					return c.Usagef(noDestination)
 				case !c.Bool("test"):
 					logger.Info("sending notifications", "filter", eventFilterText(req.GetFilter()))
 					return notifiers.Run(ctx)

@@ -97,6 +97,9 @@ func (f Flag) In(category string) Flag { f.category = category; return f }
 // FromEnv lets the environment variable that is named after the flag set it.
 func (f Flag) FromEnv() Flag { f.variables = []string{Variable(f.Name)}; return f }
 
+// WithoutEnv undoes FromEnv.
+func (f Flag) WithoutEnv() Flag { f.variables = nil; return f }
+
 // Required makes the parser insist on the flag.
 func (f Flag) Required() Flag { f.required = true; return f }
 

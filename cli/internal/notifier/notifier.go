@@ -6,7 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -18,7 +18,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/certs"
+	"github.com/carillon-scheduler/carillon/internal/panics"
 	"github.com/carillon-scheduler/carillon/notify"
 )
 
@@ -27,6 +27,7 @@ func Flags() []flags.Flag {
 	const general, email = "notifications:", "email:"
 	return []flags.Flag{
 		flags.String("slack-url", "Post to this Slack-compatible webhook `URL`; it is a secret, so prefer the variable").FromEnv().In(general),
+		flags.String("slack-url-file", "`FILE` with that URL; read again for each message").In(general),
 		flags.String("notify-command", "Run this shell `COMMAND` with each notification on standard input").In(general),
 		flags.String("console-url", "`URL` of the web console in links").DefaultText("the server's address").FromEnv().In(general),
 		flags.Duration("repeat-interval", "Report a job's further problems at most once per `DURATION`").Default(notify.DefaultRepeatInterval).In(general),
@@ -69,95 +70,85 @@ func MailTo(c *cli.Context) (addresses []string) {
 }
 
 // Set holds a notifier for each destination.
-type Set []*notify.Notifier
+type Set []member
+
+type member struct {
+	*notify.Notifier
+	log *slog.Logger
+}
 
 // New returns the notifiers that Flags describe, which may be none. Each is configured as base, with -email, -slack or -command
 // appended to its consumer's name. base.Recipients applies only to email, and replaces --mail-to. base.StateDir is the default of
-// --state-dir, and may be empty. Links lead to server unless --console-url is set.
+// --state-dir, and may be empty. Links lead to --console-url, or else to base.ConsoleURL, or else to server.
 func New(c *cli.Context, api *client.Client, server connection.Settings, base notify.Config) (Set, error) {
-	configs, err := destinations(c, base)
-	if err != nil || len(configs) == 0 {
-		return nil, err
-	}
-	stateDir, err := StateDir(c, base.StateDir)
+	list, err := destinations(c, base)
 	if err != nil {
 		return nil, err
 	}
-	if c.Duration("repeat-interval") <= 0 {
-		return nil, exit.Usagef(c, "--repeat-interval must be positive, is %s", c.Duration("repeat-interval"))
+	for _, d := range list {
+		if d.unreadable != nil {
+			return nil, exit.Usagef(c, "--%s", d.unreadable)
+		}
+	}
+	return newSet(c, api, server, base, list)
+}
+
+// Check returns the number of notifiers that New would return for a base with Sharing, and any error that is not about a file.
+func Check(c *cli.Context, base notify.Config) (int, error) {
+	list, err := destinations(c, base)
+	if err == nil {
+		_, err = newSet(c, nil, connection.Settings{}, base, list)
+	}
+	return len(list), err
+}
+
+func newSet(c *cli.Context, api *client.Client, server connection.Settings, base notify.Config, list []destination) (set Set, err error) {
+	if len(list) == 0 {
+		return nil, nil
+	}
+	if base.Sharing == nil {
+		if base.StateDir, err = StateDir(c, base.StateDir); err != nil {
+			return nil, err
+		}
+	}
+	if base.RepeatInterval = c.Duration("repeat-interval"); base.RepeatInterval <= 0 {
+		return nil, exit.Usagef(c, "--repeat-interval must be positive, is %s", base.RepeatInterval)
 	}
 	address, _, _ := strings.Cut(server.Address(), ",")
 	if address = strings.TrimRight(strings.TrimSpace(address), "/"); !strings.Contains(address, "://") {
 		address = "http://" + address
 	}
-	set := make(Set, len(configs))
-	for i, config := range configs {
-		config.StateDir, config.RepeatInterval = stateDir, c.Duration("repeat-interval")
-		config.ConsoleURL = cmp.Or(c.String("console-url"), address+"/console/")
-		if set[i], err = notify.New(api, config); err != nil {
+	base.ConsoleURL = cmp.Or(c.String("console-url"), base.ConsoleURL, address+"/console/")
+	for _, d := range list {
+		config := base
+		config.Consumer, config.Destination = base.Consumer+"-"+d.name, d.to
+		if d.name != emailName {
+			config.Recipients = nil
+		}
+		n, err := notify.New(api, config)
+		if err != nil {
 			return nil, exit.Usagef(c, "--%s", err)
 		}
+		set = append(set, member{n, base.Logger})
 	}
 	return set, nil
-}
-
-// destinations returns a copy of base for each destination in the flags.
-func destinations(c *cli.Context, base notify.Config) (configs []notify.Config, err error) {
-	add := func(name string, to notify.Destination) {
-		config := base
-		config.Consumer, config.Destination = base.Consumer+"-"+name, to
-		configs = append(configs, config)
-	}
-	switch hasRecipients := c.IsSet("mail-to") || base.Recipients != nil; {
-	case c.IsSet("mail-to") && !c.IsSet("smtp-addr"):
-		return nil, exit.Usagef(c, "--mail-to needs --smtp-addr")
-	case c.IsSet("smtp-addr") && !hasRecipients:
-		return nil, exit.Usagef(c, "--smtp-addr needs --mail-to")
-	case c.IsSet("smtp-addr"):
-		email, err := newEmail(c, base)
-		if err != nil {
-			return nil, exit.Usagef(c, "--%s", err)
-		}
-		add("email", email)
-	}
-	base.Recipients = nil
-	if c.IsSet("slack-url") {
-		slack, err := notify.NewSlack(c.String("slack-url"))
-		if err != nil {
-			return nil, exit.Usagef(c, "--%s", err)
-		}
-		add("slack", slack)
-	}
-	if c.IsSet("notify-command") {
-		add("command", &notify.Command{Line: c.String("notify-command"), Output: c.App.ErrWriter})
-	}
-	return configs, nil
-}
-
-func newEmail(c *cli.Context, base notify.Config) (*notify.Email, error) {
-	config := notify.EmailConfig{
-		Addr: c.String("smtp-addr"), Security: notify.Security(c.String("smtp-tls")), Username: c.String("smtp-user"),
-		PasswordFile: c.String("smtp-password-file"), From: c.String("mail-from"), To: MailTo(c), Logger: base.Logger,
-	}
-	if c.IsSet("smtp-ca") {
-		text, err := certs.ReadFile(c.String("smtp-ca"))
-		if err == nil {
-			config.RootCAs, err = certs.ParsePool(text)
-		}
-		if err != nil {
-			return nil, fmt.Errorf("smtp-ca: %w", err)
-		}
-	}
-	return notify.NewEmail(config)
 }
 
 // Run runs the notifiers until ctx ends or one of them fails. It returns at once if there are none.
 func (s Set) Run(ctx context.Context) error {
 	running, ctx := errgroup.WithContext(ctx)
 	for _, n := range s {
-		running.Go(func() error { return n.Run(ctx) })
+		running.Go(func() error { return panics.Catch(n.log, func() error { return n.Run(ctx) }) })
 	}
 	return running.Wait()
+}
+
+// Err returns why the messages of one of the notifiers are waiting, or nil.
+func (s Set) Err() (err error) {
+	for _, n := range s {
+		err = cmp.Or(err, n.Err())
+	}
+	return err
 }
 
 // SendTest sends a sample message to every destination.

@@ -90,6 +90,7 @@ func openDatabase(c *cli.Context) (*sql.DB, *sqljobs.Jobs, error) {
 	if err != nil {
 		return nil, nil, exit.Usagef(c, "%s", err)
 	}
+	db.SetMaxIdleConns(5) // a relay's four batches and a scrape
 	return db, sqljobs.New(sqljobs.Dialect(kind)), nil
 }
 

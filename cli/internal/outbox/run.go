@@ -36,13 +36,21 @@ func runCommand(dial connection.Dialer) *cmd.Command {
 	}
 }
 
-func run(c *cli.Context, dial connection.Dialer) (err error) {
+func relayConfig(c *cli.Context) (sqljobs.RelayConfig, error) {
 	config := sqljobs.RelayConfig{PollInterval: c.Duration("poll-interval"), ClaimTimeout: c.Duration("claim-timeout")}
 	switch {
 	case config.PollInterval <= 0:
-		return exit.Usagef(c, "--poll-interval must be positive, is %s", config.PollInterval)
+		return config, exit.Usagef(c, "--poll-interval must be positive, is %s", config.PollInterval)
 	case config.ClaimTimeout < time.Second:
-		return exit.Usagef(c, "--claim-timeout must be at least 1s, is %s", config.ClaimTimeout)
+		return config, exit.Usagef(c, "--claim-timeout must be at least 1s, is %s", config.ClaimTimeout)
+	}
+	return config, nil
+}
+
+func run(c *cli.Context, dial connection.Dialer) error {
+	config, err := relayConfig(c)
+	if err != nil {
+		return err
 	}
 	if config.Logger, err = flags.NewLogger(c); err != nil {
 		return err
@@ -56,7 +64,6 @@ func run(c *cli.Context, dial connection.Dialer) (err error) {
 		return err
 	}
 	defer db.Close()
-	db.SetMaxIdleConns(5) // four batches and a scrape
 	api, err := dial.NewClient(c, server, client.WithLogger(config.Logger))
 	if err != nil {
 		return err

@@ -36,7 +36,8 @@ func command(ready func(address string, config node.Config)) *cmd.Command {
 		Name: "serve", Usage: "Run a server node",
 		Description: "Serves Connect, gRPC, gRPC-Web and REST on one port. All state is stored in the data directory, where the file\n" +
 			"\"address\" contains the listening address. SIGINT and SIGTERM shut the node down gracefully.\n\n" +
-			"A flag overrides its environment variable, which overrides the file given with --config. BYTES may have a unit, as in 2GiB.",
+			"A flag overrides its environment variable, which overrides the file given with --config. BYTES may have a unit, as in 2GiB.\n" +
+			"The file can also list relays, notifications and outboxes to run beside the node; see docs/operations/configuration.md.",
 		Examples: `# Run a single node on 127.0.0.1:7070.
 			carillon serve --data ./carillon-data
 			# Take the settings from a file, except for the log level.
@@ -173,7 +174,7 @@ func nodeConfig(c *cli.Context) (node.Config, error) {
 	}
 	config.RaiseLevelAfter, config.PackLeaders = c.Duration("raise-level-after"), c.Bool("pack-leaders")
 	config.ShutdownTimeout, config.EtcdSocket = c.Duration("shutdown-timeout"), c.String("etcd-socket")
-	config.PprofListen = c.String("pprof-listen")
+	config.PprofListen, config.Connectors = c.String("pprof-listen"), connectorsOf(c)
 	logger, err := flags.NewLogger(c)
 	if err != nil {
 		return config, err

@@ -3,6 +3,7 @@ package serve
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"os"
 	"regexp"
@@ -174,7 +175,7 @@ func (o origins) readEnvironment(c *cli.Context, settings []setting) error {
 	return nil
 }
 
-// readFile sets flags from the file that --config names, if there is one.
+// readFile takes flags and connectors from the file that --config names, if there is one.
 func (o origins) readFile(c *cli.Context, settings []setting) error {
 	path := c.String(configFlag)
 	if path == "" {
@@ -184,26 +185,41 @@ func (o origins) readFile(c *cli.Context, settings []setting) error {
 	if err != nil {
 		return err
 	}
+	for _, entry := range entries {
+		if kind, isList := connectorKinds[entry.Key]; isList {
+			err = kind.readList(c, path, entry)
+		} else {
+			err = o.setEntry(c, settings, path, entry, slices.Sorted(maps.Keys(connectorKinds))...)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// setEntry sets the flag that a key of the file at path names. For an unknown key, it may also suggest one of otherKeys.
+func (o origins) setEntry(c *cli.Context, settings []setting, path string, entry configfile.Entry, otherKeys ...string) (err error) {
 	var keys []string
 	for _, s := range settings {
 		keys = append(keys, s.name())
 	}
-	for _, entry := range entries {
-		origin := fmt.Sprintf("%s:%d", path, entry.Line)
-		switch i := slices.Index(keys, entry.Key); {
-		case i < 0:
-			spelled := strings.ToLower(strings.ReplaceAll(strings.TrimLeft(entry.Key, "-"), "_", "-"))
-			return fmt.Errorf("%s: unknown key %q%s", origin, entry.Key, spelling.DidYouMean(spelled, keys))
-		case entry.Key == configFlag:
-			err = errors.New("a configuration file cannot include another")
-		case entry.Collection && !settings[i].isList() && !slices.Contains(pairFlags, entry.Key):
-			err = errors.New("takes a single value, not a list or mapping")
-		default:
-			err = o.set(c, settings[i], strings.Join(entry.Values, ","), origin)
-		}
-		if err != nil {
-			return fmt.Errorf("%s: %s: %w", origin, entry.Key, err)
-		}
+	origin := fmt.Sprintf("%s:%d", path, entry.Line)
+	switch i := slices.Index(keys, entry.Key); {
+	case i < 0:
+		spelled := strings.ToLower(strings.ReplaceAll(strings.TrimLeft(entry.Key, "-"), "_", "-"))
+		return fmt.Errorf("%s: unknown key %q%s", origin, entry.Key, spelling.DidYouMean(spelled, append(keys, otherKeys...)))
+	case entry.Key == configFlag:
+		err = errors.New("a configuration file cannot include another")
+	case len(entry.Items) > 0:
+		err = errors.New("lists and mappings cannot be nested")
+	case entry.Collection && !settings[i].isList() && !slices.Contains(pairFlags, entry.Key):
+		err = errors.New("takes a single value, not a list or mapping")
+	default:
+		err = o.set(c, settings[i], strings.Join(entry.Values, ","), origin)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %s: %w", origin, entry.Key, err)
 	}
 	return nil
 }

@@ -67,26 +67,23 @@ func RelayFlags() []flags.Flag {
 
 // NewRelay returns the relay that RelayFlags describe. The caller closes it.
 func NewRelay(c *cli.Context, logger *slog.Logger) (*relay.Relay, error) {
+	return newRelay(c, c.StringSlice("secret-file"), logger)
+}
+
+func newRelay(c *cli.Context, secretFiles []string, logger *slog.Logger) (*relay.Relay, error) {
 	if c.String("url") == "" {
 		return nil, exit.Usagef(c, "--url is missing")
 	}
 	config := relay.Config{
 		URL: c.String("url"), Timeout: c.Duration("timeout"), AllowPrivate: c.Bool("allow-private"), DetectJSON: c.Bool("detect-json"),
 		MaxRedirects: c.Int("max-redirects"), MaxRetryAfter: c.Duration("max-retry-after"),
-		Failures: c.Int("breaker-failures"), Pause: c.Duration("breaker-pause"), Logger: logger,
-	}
-	for _, name := range c.StringSlice("secret-file") {
-		secret, err := relay.ReadSecretFile(name, logger)
-		if err != nil {
-			return nil, exit.Usagef(c, "--secret-file: %s", err)
-		}
-		config.Secrets = append(config.Secrets, secret)
+		Failures: c.Int("breaker-failures"), Pause: c.Duration("breaker-pause"), SecretFiles: secretFiles, Logger: logger,
 	}
 	r, err := relay.New(config)
 	if err != nil {
 		return nil, exit.Usagef(c, "--%s", err)
 	}
-	if len(config.Secrets) == 0 {
+	if len(secretFiles) == 0 {
 		logger.Warn("requests are not signed: see --secret-file")
 	}
 	return r, nil

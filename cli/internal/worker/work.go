@@ -124,6 +124,29 @@ func workerFlags(concurrency int) []flags.Flag {
 func runUntilSignals(
 	c *cli.Context, dial connection.Dialer, server connection.Settings, config client.WorkerConfig, handle client.Handler, others ...prometheus.Collector,
 ) error {
+	if err := readWorkerFlags(c, &config); err != nil {
+		return err
+	}
+	api, err := dial.NewClient(c, server, client.WithLogger(config.Logger))
+	if err != nil {
+		return err
+	}
+	ctx, hurry, release := untilSignals(c.Context, config.Logger)
+	defer release()
+	config.Hurry, config.Metrics = hurry, client.NewMetrics()
+	worker := client.NewWorker(api, config, handle)
+	if err := worker.Validate(); err != nil {
+		return errors.Join(err, api.Close())
+	}
+	err = WithMetrics(c.String("metrics-listen"), append(others, config.Metrics), func() error {
+		config.Logger.Info("working", "queues", config.Queues, "concurrency", config.Concurrency)
+		return worker.Run(ctx)
+	})
+	return errors.Join(err, api.Close())
+}
+
+// readWorkerFlags completes config from workerFlags.
+func readWorkerFlags(c *cli.Context, config *client.WorkerConfig) error {
 	switch {
 	case len(c.StringSlice("queue")) == 0:
 		return exit.Usagef(c, "--queue is missing")
@@ -141,23 +164,8 @@ func runUntilSignals(
 	if config.Grace = c.Duration("grace"); config.Grace == 0 {
 		config.Grace = -1 // none
 	}
-	api, err := dial.NewClient(c, server, client.WithLogger(config.Logger))
-	if err != nil {
-		return err
-	}
-	ctx, hurry, release := untilSignals(c.Context, config.Logger)
-	defer release()
-	config.Hurry, config.Metrics = hurry, client.NewMetrics()
 	config.QuietFailures = true // the handlers log failures themselves, in more detail
-	worker := client.NewWorker(api, config, handle)
-	if err := worker.Validate(); err != nil {
-		return errors.Join(err, api.Close())
-	}
-	err = WithMetrics(c.String("metrics-listen"), append(others, config.Metrics), func() error {
-		config.Logger.Info("working", "queues", config.Queues, "concurrency", config.Concurrency)
-		return worker.Run(ctx)
-	})
-	return errors.Join(err, api.Close())
+	return nil
 }
 
 // parseQueues parses queue names with optional weights, such as mail=3. The default weight is 1.

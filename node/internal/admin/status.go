@@ -32,6 +32,8 @@ type Status struct {
 	Placement *cluster.Placement
 	Router    *route.Router
 	Alarms    *alarm.Board
+	// Connectors describes this node's connectors. It is nil if there are none.
+	Connectors func() []*clusterv1.ConnectorStatus
 	// Workers holds the workers that have called this node.
 	Workers *roster.Table
 	// History holds the recent activity of the shards led here.
@@ -79,6 +81,11 @@ func (st *Status) Cluster(ctx context.Context, topTenants, topHot int) (backend.
 		for _, alarm := range a.GetAlarms() {
 			status.Alarms = append(status.Alarms, backend.Alarm{
 				Name: alarm.GetName(), Message: alarm.GetMessage(), SinceMS: alarm.GetSinceMs(), Node: a.GetNode().GetName(),
+			})
+		}
+		for _, c := range a.GetConnectors() {
+			status.Connectors = append(status.Connectors, backend.Connector{
+				Kind: c.GetKind(), Name: c.GetName(), Node: a.GetNode().GetName(), State: c.GetState(), Problem: c.GetProblem(), SinceMS: c.GetSinceMs(),
 			})
 		}
 		for _, s := range a.GetShards() {
@@ -172,6 +179,9 @@ func (st *Status) NodeStatus(ctx context.Context, req *clusterv1.NodeStatusReque
 	res.Node.Controller = st.IsController()
 	for _, a := range st.Alarms.List() {
 		res.Alarms = append(res.Alarms, &clusterv1.Alarm{Name: a.Name, Message: a.Message, SinceMs: a.SinceMS})
+	}
+	if st.Connectors != nil {
+		res.Connectors = st.Connectors()
 	}
 	oldest, deferred := st.Local.Dispatcher.OldestWaiting(), st.Local.Dispatcher.Deferred()
 	progress, err := st.Local.Host.Progress(ctx)

@@ -44,6 +44,8 @@ const (
 	KindCovered Kind = 10
 	// KindDiskStalled has no payload, and is repeated while the sender's disk stalls.
 	KindDiskStalled Kind = 11
+	// KindConnector names a connector that the sender runs, and that other nodes therefore need not run.
+	KindConnector Kind = 12
 )
 
 // Topic is a piece of this node's state that its peers need. Messages can be lost, so the whole state is sent again every Period.

@@ -11,7 +11,7 @@ import (
 
 // alarmNames are the alarms that have a series even while they are not raised, so that a graph or rule shows 0 instead of no data.
 var alarmNames = []string{
-	"access-stale",
+	"access-stale", "connector-failing",
 	"clock", "clock-offset", "control-plane", "corrupt-row", "denials", "disk", "disk-forecast", "disk-reserve", "event-consumer", "expander",
 	"archive-pruning", "disk-stalled", "foreign-peer", "isolated", "link-cut", "node-silent", "not-found", "quarantine", "restore-incomplete",
 	"slot-map", "store-lag", "tls-certificate", "two-voters", "verify",

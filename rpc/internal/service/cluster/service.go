@@ -48,7 +48,7 @@ func (s *Service) GetCluster(ctx context.Context, req *carillonv1.GetClusterRequ
 	}
 	res := &carillonv1.GetClusterResponse{
 		ClusterId: status.ClusterID, Backlog: &carillonv1.Backlog{}, Time: convert.Time(s.Clock.NowMS()),
-		UncountedShards: uint32(status.UncountedShards),
+		UncountedShards: uint32(status.UncountedShards), Connectors: connectors(status.Connectors),
 	}
 	for _, t := range status.Tenants {
 		res.Tenants = append(res.Tenants, &carillonv1.TenantLoad{Tenant: t.Tenant, Jobs: t.Jobs, More: t.More})
@@ -146,6 +146,18 @@ func addShardMap(res *carillonv1.GetClusterResponse, m *shard.Map) {
 	for _, s := range res.Shards {
 		s.Slots = ranges[s.Id]
 	}
+}
+
+func connectors(from []backend.Connector) (list []*carillonv1.Connector) {
+	for _, c := range from {
+		list = append(list, &carillonv1.Connector{
+			Kind: c.Kind, Name: c.Name, Node: c.Node, State: carillonv1.ConnectorState(c.State), Problem: c.Problem, Since: convert.OptionalTime(c.SinceMS),
+		})
+	}
+	slices.SortFunc(list, func(a, b *carillonv1.Connector) int {
+		return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Node, b.Node))
+	})
+	return list
 }
 
 func hotSpots(from []backend.HotSpot) (list []*carillonv1.HotSpot) {

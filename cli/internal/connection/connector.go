@@ -1,0 +1,11 @@
+package connection
+
+import (
+	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/connector"
+)
+
+// ForConnector returns a client of the node that runs a connector. The caller closes it.
+func ForConnector(env connector.Env) (*client.Client, error) {
+	return client.New(connector.Address, client.WithTransport(env.HTTP), client.WithoutSpreading(), client.WithLogger(env.Logger))
+}

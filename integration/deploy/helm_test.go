@@ -86,15 +86,19 @@ type volume struct {
 // release holds the rendered objects by "Kind/name".
 type release map[string]object
 
-func helmTemplate(values string) *exec.Cmd {
-	cmd := exec.Command("helm", "template", "carillon", repository+"/deploy/helm/carillon", "--namespace", "jobs", "--values", "-")
+func helmTemplate(values string) *exec.Cmd { return helmTemplateAs("carillon", values) }
+
+func helmTemplateAs(name, values string) *exec.Cmd {
+	cmd := exec.Command("helm", "template", name, repository+"/deploy/helm/carillon", "--namespace", "jobs", "--values", "-")
 	cmd.Stdin = strings.NewReader(values)
 	return cmd
 }
 
-func render(t *testing.T, values string) release {
+func render(t *testing.T, values string) release { return renderAs(t, "carillon", values) }
+
+func renderAs(t *testing.T, name, values string) release {
 	r := release{}
-	loader := must(yaml.NewLoader(strings.NewReader(output(t, helmTemplate(values)))))
+	loader := must(yaml.NewLoader(strings.NewReader(output(t, helmTemplateAs(name, values)))))
 	for {
 		var o object
 		err := loader.Load(&o)
@@ -106,7 +110,14 @@ func render(t *testing.T, values string) release {
 	}
 }
 
-func (r release) statefulSet() object { return r["StatefulSet/carillon"] }
+func (r release) statefulSet() object {
+	for _, o := range r {
+		if o.Kind == "StatefulSet" {
+			return o
+		}
+	}
+	return object{}
+}
 
 // host returns the DNS name that Kubernetes gives a pod.
 func (r release) host(ordinal int) string {
@@ -116,7 +127,7 @@ func (r release) host(ordinal int) string {
 
 // pod returns what the kubelet would run, on a machine in one of three zones.
 func (r release) pod(e *engine, ordinal int) container {
-	c := container{name: fmt.Sprint("carillon-", ordinal), host: r.host(ordinal)}
+	c := container{name: fmt.Sprint(r.statefulSet().Metadata.Name, "-", ordinal), host: r.host(ordinal)}
 	return r.container(e, r.statefulSet().Spec.Template.Spec, c, map[string]string{
 		"metadata.name": c.name,
 		"metadata.labels['topology.kubernetes.io/region']": "north",
@@ -156,6 +167,7 @@ var secretKeys = map[string]map[string]string{
 		"admin-token": "admin.token", "encryption-key": "data.key",
 	},
 	"carillon-tls": {"tls.crt": "server.pem", "tls.key": "server-key.pem", "ca.crt": "ca.pem"},
+	"connectors":   {"hook.secret": "next-cluster-secret"},
 	"archive-key":  {"archive-key": "archive.key"},
 }
 
@@ -339,6 +351,10 @@ func TestTheChartRejectsBadValues(t *testing.T) {
 		"archive: {to: 's3://b/p', s3: {useRole: true, secretName: s}}": "only one of",
 		"{serviceAccountName: a, serviceAccountAnnotations: {b: c}}":    "only one of",
 		"config: {archive-to: /tmp}":                                    "config.archive-to is set by the chart",
+		"config: {relays: []}":                                          "use connectors.relays",
+		"connectors: {outboxes: [{name: a}]}":                           "database-url-file",
+		"standby: {join: ['a:1']}":                                      "needs locality.region",
+		"{standby: {join: ['carillon-0.a:1']}, locality: {region: us}}": "another release name",
 		"replicaCount: 5":                                               "replicaCount",
 		"config: {listen: 'a:1'}":                                       "config.listen is set by the chart",
 		"locality: {perPod: [eu-west-1]}":                               "perPod",

@@ -23,6 +23,19 @@ safeguards: ""
 config:
   log-format: json
 
+# Relays, notifications and outboxes that every pod runs, as in docs/operations/configuration.md#connectors.
+connectors:
+  # A Secret whose keys become files in /etc/carillon/connectors. While it is missing, the pods run and the connectors fail.
+  secretName: ""
+  relays: []
+  notifications: []
+  outboxes: []
+
+standby:
+  # Join the cluster of the nodes at these addresses (HOST:PORT) instead of forming one. Run `carillon region set` there first.
+  # This release needs another name, the same credentials, and a locality with the standby region.
+  join: []
+
 credentials:
   # An existing Secret with the keys cluster-secret and admin-token. Default: NAME-credentials.
   secretName: ""
@@ -46,6 +59,8 @@ locality:
   fromPodLabels: false
   # Or list them in the order of the pods, as in ["region=eu-west,zone=eu-west-1a", ...].
   perPod: []
+  # The region of the pods that perPod gives none.
+  region: ""
 
 spread:
   # DoNotSchedule, or ScheduleAnyway to make the even spread over zones a preference. The latter also suits machines without zone labels.

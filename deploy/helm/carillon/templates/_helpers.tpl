@@ -80,6 +80,17 @@ tls-client-ca: /etc/carillon/tls/ca.crt
 insecure: true
 {{- end }}
 {{- include "carillon.archiveSettings" . }}
+{{- range $key := list "relays" "notifications" "outboxes" }}
+{{- if hasKey $.Values.config $key }}
+  {{- fail (printf "config.%s is set by the chart; use connectors.%s instead" $key $key) }}
+{{- end }}
+{{- with get ($.Values.connectors | default dict) $key }}
+{{ $key }}:
+  {{- range . }}
+  - {{ toJson . }}
+  {{- end }}
+{{- end }}
+{{- end }}
 {{- /* Helm reads numbers as floats. Unlike YAML, JSON prints large ones without an exponent. */}}
 {{- range $key, $value := .Values.config }}
 {{ $key }}: {{ toJson $value }}

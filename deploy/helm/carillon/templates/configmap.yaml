@@ -7,6 +7,19 @@
 {{- if and .Values.replicas (gt (len $localities) (int .Values.replicas)) }}
   {{- fail "locality.perPod has more entries than there are replicas" }}
 {{- end }}
+{{- $region := .Values.locality.region }}
+{{- if and $region .Values.locality.fromPodLabels }}
+  {{- fail "set only one of locality.fromPodLabels and locality.region" }}
+{{- end }}
+{{- $home := (.Values.standby | default dict).join }}
+{{- if and $home (not $region) (not .Values.locality.fromPodLabels) }}
+  {{- fail "standby.join needs locality.region or locality.fromPodLabels" }}
+{{- end }}
+{{- range $home }}
+  {{- if regexMatch (printf "^%s-[0-9]+[.]" $name) . }}
+    {{- fail "standby.join: the home's pods have the same names as these; install the standby under another release name" }}
+  {{- end }}
+{{- end }}
 # Each pod has its own file, because the first three form the cluster and the others join it. The spare files are for kubectl scale.
 apiVersion: v1
 kind: ConfigMap
@@ -20,17 +33,28 @@ data:
   {{ $name }}-{{ $pod }}.yaml: |
     name: {{ $name }}-{{ $pod }}
     advertise: {{ $name }}-{{ $pod }}.{{ $domain }}
+    {{- $locality := "" }}
     {{- if lt $pod (len $localities) }}
-    locality: {{ index $localities $pod | quote }}
+      {{- $locality = index $localities $pod }}
     {{- end }}
-    {{- if lt $pod 3 }}
+    {{- if and $region (not (contains "region=" $locality)) }}
+      {{- $locality = printf "region=%s,%s" $region $locality | trimSuffix "," }}
+    {{- end }}
+    {{- with $locality }}
+    locality: {{ . | quote }}
+    {{- end }}
+    {{- if and (lt $pod 3) (not $home) }}
     peers:
       {{- range until 3 }}
       {{ $name }}-{{ . }}: {{ $name }}-{{ . }}.{{ $domain }}:7070
       {{- end }}
     {{- else }}
     join:
-      {{- range until 3 }}
+      {{- range $home }}
+      - {{ . | quote }}
+      {{- end }}
+      {{- /* After a failover, a standby's new pod can only join through its own release. */}}
+      {{- range without (until 3) $pod }}
       - {{ $name }}-{{ . }}.{{ $domain }}:7070
       {{- end }}
     {{- end }}

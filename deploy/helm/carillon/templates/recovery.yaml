@@ -6,6 +6,9 @@
 {{- if or .Values.replicas (and $restore.from $rescue.pod) }}
   {{- fail "set only one of restore.from and rescue.pod, and only with replicas: 0" }}
 {{- end }}
+{{- if (.Values.standby | default dict).join }}
+  {{- fail "a restore or rescue forms a cluster of its own; clear standby.join" }}
+{{- end }}
 {{- $task := ternary "rescue" "restore" (empty $restore.from) }}
 {{- $claim := printf "data-%s" ($rescue.pod | default (printf "%s-0" $name)) }}
 {{- $keys := list }}

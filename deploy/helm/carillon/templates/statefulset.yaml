@@ -1,4 +1,5 @@
 {{- $archive := .Values.archive | default dict -}}
+{{- $connectors := .Values.connectors | default dict -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -33,7 +34,7 @@ spec:
         {{- /* The localities of further pods are left out, because that list grows when the cluster does. */}}
         {{- $localities := .Values.locality.perPod | default list }}
         {{- $localities = slice $localities 0 (min 3 (len $localities)) }}
-        checksum/settings: {{ print (include "carillon.sharedSettings" .) .Values.clusterDomain $localities | sha256sum | quote }}
+        checksum/settings: {{ print (include "carillon.sharedSettings" .) .Values.clusterDomain $localities (.Values.locality.region | default "") | sha256sum | quote }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -123,6 +124,9 @@ spec:
             {{- if and $archive.to $archive.claimName }}
             - {name: archive, mountPath: /var/lib/carillon-archive}
             {{- end }}
+            {{- if $connectors.secretName }}
+            - {name: connectors, mountPath: /etc/carillon/connectors, readOnly: true}
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -147,6 +151,13 @@ spec:
         - name: archive
           persistentVolumeClaim:
             claimName: {{ $archive.claimName | quote }}
+        {{- end }}
+        {{- with $connectors.secretName }}
+        - name: connectors
+          secret:
+            secretName: {{ . | quote }}
+            defaultMode: 288
+            optional: true
         {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}

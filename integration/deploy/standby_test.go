@@ -1,0 +1,49 @@
+//go:build deploy && linux
+
+package deploy
+
+import (
+	"net/http"
+	"regexp"
+	"testing"
+	"time"
+)
+
+func TestASecondReleaseJoinsAsTheStandbyWithTheSameConnectors(t *testing.T) {
+	t.Parallel()
+	const shared = `
+credentials: {secretName: carillon-credentials}
+tls: {secretName: carillon-tls}
+connectors:
+  secretName: connectors
+  relays: [{name: idle, queue: [idle], url: "https://hooks.invalid/?a&b", concurrency: 2, secret-file: /etc/carillon/connectors/hook.secret}]
+  notifications: [{name: ops, all-tenants: true, notify-command: "true"}]
+  outboxes: [{name: shop, database-url-file: /etc/carillon/connectors/absent}]
+`
+	home := render(t, shared+"locality: {region: eu, perPod: [zone=a, zone=b, zone=c]}")
+	standby := renderAs(t, "carillon-us", shared+"locality: {region: us}\nstandby: {join: ['"+home.host(0)+port+"']}")
+	e := newEngine(t, home.host(0), home.host(1), home.host(2), standby.host(0), standby.host(1), standby.host(2))
+	pods := []container{home.pod(e, 0), home.pod(e, 1), home.pod(e, 2), standby.pod(e, 0)}
+	for _, pod := range pods {
+		e.create(pod)
+	}
+	for _, pod := range pods[:3] {
+		e.start(pod)
+	}
+	for _, pod := range pods[:3] {
+		e.await(pod, "/readyz", http.StatusOK)
+	}
+	output(t, e.client(pods[0], "region", "set", "--home", "eu", "--standby", "us"))
+	e.start(pods[3])
+	want := regexp.MustCompile(`(?s)standby us, 1/1 shards.*notification/ops +carillon-\d +running.*outbox/shop +carillon-us-0 +failing` +
+		`.*relay/idle +carillon-0 +running.*relay/idle +carillon-us-0 +waiting`)
+	for deadline := time.Now().Add(timeout); ; time.Sleep(500 * time.Millisecond) {
+		status := output(t, e.client(pods[0], "cluster", "status"))
+		if want.MatchString(status) {
+			return
+		}
+		if time.Now().After(deadline) {
+			t.Fatalf("the status does not match %s:\n%s", want, status)
+		}
+	}
+}

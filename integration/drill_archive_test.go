@@ -137,12 +137,12 @@ func TestDrillAllDisksAreLost(t *testing.T) {
 
 	point := site.requireUnbroken(reported, reported)
 	r := newReader(t, f.nodes[0])
-	r.ports = []string{"s3://backups/prod", site.location, "archive.key", site.keyFile, "data.key", dataKey, "data-n1", f.nodes[0].dir}
-	shown := fences(t, runbook, "All disks are lost", 2)
-	r.outputs(shown[0].text, archive.FormatTime(point.UnixMilli()))
+	r.ports = []string{"s3://backups/prod", site.location, "archive.key", site.keyFile, "/etc/carillon/data.key", dataKey, "/var/lib/carillon", f.nodes[0].dir}
+	shown := fences(t, runbook, "All disks are lost", 4) // This cluster has no kit, so the test replaces the secret and starts the nodes.
+	r.outputs(shown[1].text, archive.FormatTime(point.UnixMilli()))
 	requireOK(t, os.WriteFile(f.secret, []byte("the secret of the restored cluster"), 0o600))
 	f.start()
-	r.outputs(shown[1].text, "released")
+	r.outputs(shown[3].text, "released")
 	t.Logf("the last %v were lost, and the cluster was released and verified after %v", destroyed.Sub(point), time.Since(destroyed))
 
 	old.checkRecovery(f, point)

@@ -49,6 +49,9 @@ type Config struct {
 	// Locality says where the node runs, as "region=NAME,zone=NAME". A cluster spreads each shard's replicas and the control plane's
 	// voters over zones. It may be empty, and may change between starts.
 	Locality string
+	// HomeRegion and StandbyRegion are the regions of a new cluster, whose Peers may then include the standby nodes. They never change
+	// an existing cluster. A new node outside HomeRegion waits until its cluster has regions, so that it gets no votes.
+	HomeRegion, StandbyRegion string
 	// ClusterSecretFile is the path of a file with the secret that the nodes of a cluster share. It is required with Peers or Join.
 	ClusterSecretFile string
 	// AdditionalSecretFile, if set, is the path of a second secret that this node accepts from other nodes during a rotation.
@@ -189,6 +192,9 @@ func (c *Config) Validate() error {
 	}
 	if _, err := control.ParseLocality(c.Locality); err != nil {
 		return fmt.Errorf("locality: %w", err)
+	}
+	if err := c.validateRegions(); err != nil {
+		return err
 	}
 	if err := c.validateInMemory(); err != nil {
 		return err

@@ -84,6 +84,7 @@ func (n *Node) prepareMembership() (err error) {
 	n.disk, err = membership.NewDiskGuard(membership.Config{
 		Peers: slices.Clone(n.cfg.Peers), Name: n.cfg.Name, Address: n.address(), Join: n.cfg.Join, EtcdSocket: n.cfg.EtcdSocket,
 		Shards: n.cfg.Shards, AutoSplit: n.cfg.AutoSplit, Unregistered: n.unregistered,
+		Regions:     control.Regions{Home: n.cfg.HomeRegion, Standby: n.cfg.StandbyRegion},
 		MayLackHome: n.controlCopy.MayLackHome(n.cfg.locality().Region),
 		InMemory:    n.cfg.InMemory, Version: Version, Remedy: n.cfg.remedy(), Locality: n.cfg.locality(),
 	}, n.dir, n.lineage, n.known, n.peers, n.logger)

@@ -126,3 +126,22 @@ func (k Keys) kind() Encryption {
 
 // Encrypts reports whether what is written with k is encrypted.
 func (k Keys) Encrypts() bool { return k.recipients != nil }
+
+// NewKeyFile returns the content of a key file with a new age identity.
+func NewKeyFile() ([]byte, error) {
+	identity, err := age.GenerateX25519Identity()
+	if err != nil {
+		return nil, err
+	}
+	return fmt.Appendf(nil, "# public key: %s\n%s\n", identity.Recipient(), identity), nil
+}
+
+// PublicKey returns the first age public key to which k encrypts, or "" if it has none.
+func (k Keys) PublicKey() string {
+	for _, recipient := range k.recipients {
+		if public, ok := recipient.(fmt.Stringer); ok {
+			return public.String()
+		}
+	}
+	return ""
+}

@@ -40,7 +40,7 @@ type Authority struct {
 func NewAuthority() (*Authority, error) {
 	pair, err := issue(&x509.Certificate{
 		Subject: pkix.Name{CommonName: "Carillon API CA"}, KeyUsage: x509.KeyUsageCertSign, BasicConstraintsValid: true, IsCA: true,
-	}, authorityLifetime, nil)
+	}, authorityLifetime, nil, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -69,15 +69,15 @@ func (a *Authority) Pool() *x509.CertPool {
 
 // Server issues a server certificate for host names and IP addresses.
 func (a *Authority) Server(lifetime time.Duration, hosts ...string) (Pair, error) {
-	return a.leaf(x509.ExtKeyUsageServerAuth, lifetime, hosts)
+	return a.leaf(x509.ExtKeyUsageServerAuth, lifetime, hosts, nil)
 }
 
 // Client issues a client certificate for a DNS name or a URI.
 func (a *Authority) Client(lifetime time.Duration, name string) (Pair, error) {
-	return a.leaf(x509.ExtKeyUsageClientAuth, lifetime, []string{name})
+	return a.leaf(x509.ExtKeyUsageClientAuth, lifetime, []string{name}, nil)
 }
 
-func (a *Authority) leaf(usage x509.ExtKeyUsage, lifetime time.Duration, names []string) (Pair, error) {
+func (a *Authority) leaf(usage x509.ExtKeyUsage, lifetime time.Duration, names []string, key crypto.Signer) (Pair, error) {
 	if len(names) == 0 {
 		return Pair{}, errors.New("a certificate needs at least one name")
 	}
@@ -98,14 +98,15 @@ func (a *Authority) leaf(usage x509.ExtKeyUsage, lifetime time.Duration, names [
 			template.DNSNames = append(template.DNSNames, name)
 		}
 	}
-	return issue(template, lifetime, a)
+	return issue(template, lifetime, a, key)
 }
 
-// issue generates a key and certifies it. Without an issuer, the certificate is self-signed.
-func issue(template *x509.Certificate, lifetime time.Duration, issuer *Authority) (Pair, error) {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return Pair{}, err
+// issue certifies a key, which it generates if there is none. Without an issuer, the certificate is self-signed.
+func issue(template *x509.Certificate, lifetime time.Duration, issuer *Authority, key crypto.Signer) (_ Pair, err error) {
+	if key == nil {
+		if key, err = ecdsa.GenerateKey(elliptic.P256(), rand.Reader); err != nil {
+			return Pair{}, err
+		}
 	}
 	if issuer == nil {
 		issuer = &Authority{cert: template, signer: key}

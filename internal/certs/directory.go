@@ -30,11 +30,11 @@ type Issued struct {
 // none.
 func (d Directory) IssueServer(lifetime time.Duration, hosts ...string) (Issued, error) {
 	if !d.has("ca") {
-		if err := d.createAuthority(); err != nil {
+		if err := d.CreateAuthority(); err != nil {
 			return Issued{}, fmt.Errorf("create the authority: %w", err)
 		}
 	}
-	authority, err := d.authority()
+	authority, err := d.Authority()
 	if err != nil {
 		return Issued{}, err
 	}
@@ -53,7 +53,7 @@ func (d Directory) IssueClient(lifetime time.Duration, name string) (Issued, err
 	if !d.has("ca") {
 		return Issued{}, fmt.Errorf("%s has no authority; create one with 'carillon certs create'", d)
 	}
-	authority, err := d.authority()
+	authority, err := d.Authority()
 	if err != nil {
 		return Issued{}, err
 	}
@@ -83,18 +83,15 @@ func (d Directory) has(base string) bool {
 
 // subject returns the name that a pair was issued to, or "" if it cannot be read.
 func (d Directory) subject(base string) string {
-	pair, err := ReadPair(d.paths(base))
+	leaf, err := readLeaf(d.paths(base))
 	if err != nil {
 		return ""
 	}
-	parsed, err := pair.TLS()
-	if err != nil {
-		return ""
-	}
-	return parsed.Leaf.Subject.CommonName
+	return leaf.Subject.CommonName
 }
 
-func (d Directory) createAuthority() error {
+// CreateAuthority writes a new authority, replacing an earlier one.
+func (d Directory) CreateAuthority() error {
 	if err := os.MkdirAll(string(d), 0o700); err != nil {
 		return err
 	}
@@ -106,7 +103,8 @@ func (d Directory) createAuthority() error {
 	return err
 }
 
-func (d Directory) authority() (authority *Authority, err error) {
+// Authority loads the directory's authority, and fails if that has expired.
+func (d Directory) Authority() (authority *Authority, err error) {
 	pair, err := ReadPair(d.paths("ca"))
 	if err == nil {
 		authority, err = LoadAuthority(pair)

@@ -56,13 +56,38 @@ type Object struct {
 
 // ParseLocation parses the path of a directory, or s3://bucket/prefix. It does not connect.
 func ParseLocation(text string, options S3Options) (Location, error) {
+	location, err := parseLocation(text)
+	if b, ok := location.(*bucket); ok {
+		b.warn = options.Warn
+		if b.client, err = newS3Client(options); err != nil {
+			return nil, err
+		}
+	}
+	return location, err
+}
+
+// CheckLocation checks a location and an optional S3 endpoint for use on another machine, so it needs no credentials. It returns the
+// Canonical form.
+func CheckLocation(text, endpoint string) (string, error) {
+	location, err := parseLocation(text)
+	if err == nil && endpoint != "" {
+		_, err = parseEndpoint(endpoint)
+	}
+	if err != nil {
+		return "", err
+	}
+	return Canonical(location), nil
+}
+
+// parseLocation returns a Directory, or a bucket that has no client yet.
+func parseLocation(text string) (Location, error) {
 	scheme, rest, isURL := strings.Cut(text, ":/")
 	// One letter is a Windows drive.
 	if !isURL || len(scheme) < 2 || strings.ContainsAny(scheme, `/\`) {
 		return Directory(text), nil
 	}
 	if path, ok := strings.CutPrefix(rest, "/"); ok && strings.EqualFold(scheme, "s3") {
-		return newBucket(path, options)
+		return parseBucket(path)
 	}
 	return nil, fmt.Errorf("%q is neither a directory nor s3://BUCKET/PREFIX; the address of an S3-compatible server belongs in --s3-endpoint", text)
 }

@@ -32,7 +32,7 @@ type bucket struct {
 	warn         func(format string, args ...any)
 }
 
-func newBucket(path string, options S3Options) (Location, error) {
+func parseBucket(path string) (Location, error) {
 	name, prefix, _ := strings.Cut(path, "/")
 	if err := s3utils.CheckValidBucketName(name); err != nil || strings.Contains(name, ":") {
 		return nil, fmt.Errorf("%q is not a bucket name; write s3://BUCKET/PREFIX, and give a server's address with --s3-endpoint", name)
@@ -40,11 +40,7 @@ func newBucket(path string, options S3Options) (Location, error) {
 	if prefix = strings.Trim(prefix, "/"); prefix != "" {
 		prefix += "/"
 	}
-	client, err := newS3Client(options)
-	if err != nil {
-		return nil, err
-	}
-	return &bucket{client, name, prefix, options.Warn}, nil
+	return &bucket{name: name, prefix: prefix}, nil
 }
 
 func (b *bucket) String() string { return strings.TrimSuffix("s3://"+b.name+"/"+b.prefix, "/") }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
+	"github.com/carillon-scheduler/carillon/cli/internal/clusterinit"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/internal/statename"
@@ -37,6 +38,7 @@ func Command() *cmd.Command {
 				},
 				Action: cmd.Remote(clusterStatus),
 			},
+			clusterinit.Command(),
 			verifyCommand(),
 			rescueCommand(),
 			clusterLocalCommand(),

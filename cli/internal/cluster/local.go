@@ -3,8 +3,6 @@ package cluster
 import (
 	"bufio"
 	"context"
-	"crypto/rand"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -19,11 +17,11 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/child"
+	"github.com/carillon-scheduler/carillon/cli/internal/clusterinit"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
-	"github.com/carillon-scheduler/carillon/internal/atomicfile"
 )
 
 const (
@@ -84,7 +82,7 @@ func (l *local) run(ctx context.Context, nodes, port int, level string) error {
 		return fmt.Errorf("create directory: %w", err)
 	}
 	secret := filepath.Join(l.dir, "secret")
-	if err := makeSecret(secret); err != nil {
+	if err := clusterinit.MakeSecret(secret); err != nil {
 		return err
 	}
 	binary, err := os.Executable()
@@ -113,16 +111,6 @@ func (l *local) run(ctx context.Context, nodes, port int, level string) error {
 		group.Go(func() error { return l.node(ctx, name, binary, args) })
 	}
 	return group.Wait()
-}
-
-// makeSecret writes 64 random hexadecimal digits to path unless the file already exists.
-func makeSecret(path string) error {
-	var b [32]byte
-	_, _ = rand.Read(b[:]) // it never fails, and fills b
-	if err := atomicfile.Create(path, []byte(hex.EncodeToString(b[:])+"\n"), 0o600); err != nil && !errors.Is(err, os.ErrExist) {
-		return fmt.Errorf("create secret: %w", err)
-	}
-	return nil
 }
 
 // node runs one node until ctx is cancelled or the process exits. The other nodes keep running if it exits.

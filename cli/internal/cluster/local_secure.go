@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/carillon-scheduler/carillon/cli/internal/clusterinit"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/internal/certs"
 )
@@ -42,7 +43,7 @@ func (l *local) prepareSecurity(addrs []string) (flags []string, err error) {
 		return nil, fmt.Errorf("resolve %s: %w", l.dir, err)
 	}
 	token, key := filepath.Join(dir, localAdminToken), filepath.Join(dir, localEncryptionKey)
-	if err := errors.Join(makeSecret(token), makeSecret(key)); err != nil {
+	if err := errors.Join(clusterinit.MakeSecret(token), clusterinit.MakeSecret(key)); err != nil {
 		return nil, err
 	}
 	server, err := certs.Directory(filepath.Join(dir, localCerts)).IssueServer(certs.DefaultLifetime, "localhost", "127.0.0.1")

@@ -130,7 +130,7 @@ func load(path string, content []byte) (root *yaml.Node, err error) {
 		var invalid *yaml.LoadError
 		switch err := loader.Load(&document); {
 		case errors.Is(err, io.EOF):
-			return root, nil
+			return root, expandValues(path, root)
 		case errors.As(err, &invalid) && invalid.Mark.Line > 0:
 			return nil, fmt.Errorf("%s:%d: invalid YAML: %s%s", path, invalid.Mark.Line, invalid.Message, invisibleCause(content, invalid.Mark.Line))
 		case err != nil:

@@ -14,6 +14,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/cli/internal/configfile"
 	"github.com/carillon-scheduler/carillon/cli/internal/poll"
 	"github.com/carillon-scheduler/carillon/cli/internal/spelling"
 	"github.com/carillon-scheduler/carillon/client"
@@ -56,7 +57,25 @@ func LoadContexts() (*Contexts, error) {
 	if err != nil {
 		return &Contexts{}, nil
 	}
-	return readContexts(path)
+	f, err := readContexts(path)
+	if err != nil {
+		return nil, err
+	}
+	for name, n := range f.Contexts {
+		if f.Contexts[name], err = n.Expanded(); err != nil {
+			return nil, err
+		}
+	}
+	return f, nil
+}
+
+// Expanded returns saved settings with the directory of the contexts file in place of configfile.Dir.
+func (n Settings) Expanded() (Settings, error) {
+	path, err := contextsPath()
+	if err == nil {
+		err = configfile.ExpandDir(path, &n.TokenFile, &n.CA, &n.ClientCert, &n.ClientKey)
+	}
+	return n, err
 }
 
 // readContexts reads a contexts file. One that is missing or blank has no contexts.
@@ -94,6 +113,11 @@ func ChangeContexts(ctx context.Context, change func(*Contexts) error) error {
 	if err != nil {
 		return err
 	}
+	return ChangeContextsAt(ctx, path, change)
+}
+
+// ChangeContextsAt is ChangeContexts for the file at path.
+func ChangeContextsAt(ctx context.Context, path string, change func(*Contexts) error) error {
 	if target, err := filepath.EvalSymlinks(path); err == nil {
 		if path = target; !IsRegularFile(path) {
 			return fmt.Errorf("save contexts: %s is not a regular file; set %s to the name of one", path, ConfigVariable)

@@ -91,7 +91,10 @@ func setContext(c *cli.Context, dial connection.Dialer, f *connection.Contexts) 
 	if !contextName.MatchString(name) {
 		return exit.Usagef(c, "NAME must be 1 to 128 characters of [A-Za-z0-9._:@+-]")
 	}
-	n := f.Contexts[name]
+	n, err := f.Contexts[name].Expanded()
+	if err != nil {
+		return err
+	}
 	settings := n.Fields()
 	for _, flag := range c.StringSlice("clear") {
 		switch {

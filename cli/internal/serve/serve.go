@@ -54,6 +54,8 @@ func command(ready func(address string, config node.Config)) *cmd.Command {
 			flags.String("peers", "Initial `NODES` of the cluster, identical on each node: n1=host:port,n2=host:port,n3=host:port").In(cluster),
 			flags.Strings("join", "Join an existing cluster through the node at this `ADDRESS`; repeatable").In(cluster),
 			flags.String("locality", "`LOCATION` of the node, as region=NAME,zone=NAME; replicas are spread over availability zones").In(cluster),
+			flags.String("home-region", "Create a new cluster with every vote in this `REGION`; an existing cluster is not changed").In(cluster),
+			flags.String("standby-region", "Create a new cluster with standbys in this `REGION`, whose nodes may be among --peers").In(cluster),
 			flags.String("cluster-secret-file", "`FILE` with the shared secret that authenticates nodes to each other").In(cluster),
 			flags.String("additional-cluster-secret-file", "`FILE` with a second secret to accept from other nodes while the secret is rotated").
 				In(cluster),
@@ -143,6 +145,7 @@ func nodeConfig(c *cli.Context) (node.Config, error) {
 	}
 	config.AdditionalSecretFile, config.Security = c.String("additional-cluster-secret-file"), security
 	config.AllowedHosts, config.Locality = c.StringSlice("allowed-host"), c.String("locality")
+	config.HomeRegion, config.StandbyRegion = c.String("home-region"), c.String("standby-region")
 	config.Shards, config.AutoSplit = c.Int("shards"), !c.IsSet("shards")
 	config.MaxPayloadBytes = c.Int("max-payload-bytes")
 	config.MaxFiresPerDay, config.TZData = c.Int("max-fires-per-day"), c.String("tzdata")

@@ -81,6 +81,9 @@ func (m *Member) enterCluster(ctx context.Context) error {
 	if m.guard.startsDetached {
 		return m.enterDetached(ctx)
 	}
+	if err := whileUnavailable(ctx, m.establishRegions); err != nil {
+		return err
+	}
 	if err := whileUnavailable(ctx, m.register); err != nil {
 		return err
 	}
@@ -159,9 +162,17 @@ func (m *Member) awaitMap(ctx context.Context) (*control.Map, error) {
 				live = append(live, s)
 			}
 		}
-		m.deps.WaitFor(fmt.Sprintf("the cluster's shards, which are created when %d nodes are running (now %d)", need, len(live)))
-		if err == nil && need > 0 && len(live) >= need {
-			err = m.bootstrap(ctx, control.SeedStores(live))
+		var home []control.StoreRecord
+		if err == nil {
+			home, err = m.inHome(ctx, live)
+		}
+		reason := fmt.Sprintf("the cluster's shards, which are created when %d nodes are running (now %d)", need, len(live))
+		if err == nil && len(home) < len(live) {
+			reason += fmt.Sprintf(", %d of them in the home region (now %d)", control.MaxReplicas, len(home))
+		}
+		m.deps.WaitFor(reason)
+		if err == nil && need > 0 && len(live) >= need && len(home) >= min(need, control.MaxReplicas) {
+			err = m.bootstrap(ctx, control.SeedStores(home))
 			if err == nil {
 				continue
 			}

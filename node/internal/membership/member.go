@@ -32,6 +32,8 @@ type Config struct {
 	Join    []string
 	// Locality is recorded in the control plane at every start.
 	Locality control.Locality
+	// Regions names the home and the standby region of a new cluster.
+	Regions control.Regions
 	// Shards is the number of shards of a new cluster, and AutoSplit is whether they split automatically.
 	Shards     int
 	AutoSplit  bool

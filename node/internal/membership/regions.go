@@ -2,12 +2,50 @@ package membership
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	"github.com/carillon-scheduler/carillon/node/internal/recovery"
 )
+
+// establishRegions gives a new cluster the configured regions. The node that forms it does so before it admits others. In a cluster that
+// exists without regions, a new node outside the configured home waits for them, because registering would get it votes.
+func (m *Member) establishRegions(ctx context.Context) error {
+	wanted := m.cfg.Regions
+	switch {
+	case !wanted.IsSet() || m.deps.Local.Map != nil:
+		return nil
+	case !wanted.IsHome(m.cfg.Locality):
+		return m.awaitRegions(ctx)
+	}
+	if _, err := m.plane.Map(ctx); !errors.Is(err, control.ErrNoMap) {
+		return err
+	}
+	wanted.Epoch = 1
+	if err := control.PutRegions(ctx, m.etcdPlane, wanted); !errors.Is(err, control.ErrRecordChanged) {
+		return err
+	}
+	return nil
+}
+
+// awaitRegions returns once the cluster has regions.
+func (m *Member) awaitRegions(ctx context.Context) error {
+	if regions, err := control.GetRegions(ctx, m.etcdPlane); err != nil || regions.IsSet() {
+		return err
+	}
+	reason := "the cluster to have regions; run 'carillon region set --home " + m.cfg.Regions.Home + " --standby " + m.cfg.Locality.Region + "'"
+	m.logger.Warn("waiting to register, because this node is outside --home-region and would get votes", "for", reason)
+	m.deps.WaitFor(reason)
+	return loop.Until(ctx, func() bool { return m.knownRegions().IsSet() })
+}
+
+// inHome returns the stores that may have votes.
+func (m *Member) inHome(ctx context.Context, stores []control.StoreRecord) ([]control.StoreRecord, error) {
+	regions, err := control.GetRegions(ctx, m.etcdPlane)
+	return slices.DeleteFunc(slices.Clone(stores), func(s control.StoreRecord) bool { return !regions.IsHome(s.Locality) }), err
+}
 
 // resumeRegions puts the regions of a restored backup into force.
 func (m *Member) resumeRegions(ctx context.Context) error {

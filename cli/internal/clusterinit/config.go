@@ -1,0 +1,94 @@
+package clusterinit
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io/fs"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/carillon-scheduler/carillon/cli/internal/configfile"
+	"github.com/carillon-scheduler/carillon/internal/atomicfile"
+	"github.com/carillon-scheduler/carillon/internal/usertext"
+)
+
+// marker ends the generated part of a configuration. The checksum of that part follows it, and reveals edits.
+const marker = "# Add this node's own settings below. 'carillon cluster init' maintains those above: "
+
+// documentBoundary matches the lines that would start a second YAML document in the middle of a configuration.
+var documentBoundary = regexp.MustCompile(`(?m)^(---|\.\.\.|%YAML .*)[ \t\r]*(#.*)?$`)
+
+// configOf returns the generated part of a node's configuration. The kit's settings replace generated ones.
+func configOf(m member, l layout, k *kit) string {
+	var b strings.Builder
+	set := func(key, value string) {
+		if value != "" && !slices.ContainsFunc(k.settings, func(e configfile.Entry) bool { return e.Key == key }) {
+			fmt.Fprintf(&b, "%s: %q\n", key, value)
+		}
+	}
+	set("name", m.Name)
+	set("listen", m.listen())
+	set("data", cmp.Or(l.Data, configfile.Dir+"data"))
+	set("peers", l.peers())
+	set("locality", l.localityOf(m))
+	set("home-region", l.Region)
+	set("standby-region", l.StandbyRegion)
+	set("allowed-host", strings.Join(l.Hosts, ","))
+	set("cluster-secret-file", configfile.Dir+secretFile)
+	set("tls-cert", configfile.Dir+certFile)
+	set("tls-key", configfile.Dir+certKeyFile)
+	set("admin-token-file", configfile.Dir+tokenFile)
+	set("encryption-key-file", configfile.Dir+dataKeyFile)
+	if l.Archive.To != "" {
+		set("archive-to", l.Archive.To)
+		set("archive-recipient", k.recipient)
+	}
+	for _, option := range l.Archive.s3Options() {
+		set("archive-"+option[0], option[1])
+	}
+	return b.String() + "\n" + documentBoundary.ReplaceAllString(string(k.files[settingsFile]), "") + "\n"
+}
+
+// s3Options returns the names and values of the S3 flags that are set.
+func (a archiveTarget) s3Options() [][2]string {
+	options := [][2]string{{"s3-endpoint", a.Endpoint}, {"s3-region", a.Region}, {"s3-profile", a.Profile}}
+	if a.UseRole {
+		options = append(options, [2]string{"s3-use-role", "true"})
+	}
+	return slices.DeleteFunc(options, func(option [2]string) bool { return option[1] == "" })
+}
+
+// checksum ignores white space, which editors change.
+func checksum(text string) string {
+	return fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(strings.Join(strings.Fields(text), " "))))
+}
+
+// updateConfig replaces the generated part of the file at path. If that part was edited, it leaves the result beside the file instead.
+// It returns the path that it wrote, or "".
+func updateConfig(path, generated string) (written string, err error) {
+	old, err := usertext.ReadFile(path, maxFileBytes)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return "", err
+	}
+	above, rest, _ := strings.Cut(string(old), marker)
+	sum, own, _ := strings.Cut(rest, "\n")
+	sum = strings.TrimSpace(sum)
+	edited := len(old) > 0 && sum != checksum(above)
+	if above == generated || edited && sum == checksum(generated) {
+		return "", nil
+	}
+	draft := path + ".new"
+	if err := atomicfile.Write(draft, []byte(generated+marker+checksum(generated)+"\n"+own), 0o600); err != nil {
+		return "", err
+	}
+	if _, err := configfile.Read(draft); err != nil {
+		return "", fmt.Errorf("%w; correct the kit's %s or the node's own settings, and run the command again", err, settingsFile)
+	}
+	if edited {
+		return draft, nil
+	}
+	return path, atomicfile.Rename(draft, path)
+}

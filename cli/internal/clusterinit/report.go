@@ -1,0 +1,90 @@
+package clusterinit
+
+import (
+	"fmt"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/cli/internal/cell"
+	"github.com/carillon-scheduler/carillon/cli/internal/connection"
+	"github.com/carillon-scheduler/carillon/cli/internal/output"
+)
+
+// The directories of the Debian package's systemd unit.
+const (
+	unitConfigDir = "/etc/carillon"
+	unitDataDir   = "/var/lib/carillon"
+)
+
+// report is the output of the command.
+type report struct {
+	Nodes       []nodeReport `json:"nodes"`
+	Contexts    string       `json:"contextsFile"`
+	RecoveryKit string       `json:"recoveryKit"`
+	ArchiveTo   string       `json:"archiveTo,omitempty"`
+}
+
+type nodeReport struct {
+	member
+	Region  string    `json:"region,omitempty"`
+	Config  string    `json:"configFile"`
+	Expires time.Time `json:"certificateExpireTime"`
+	// Written names the files that this run created or changed. A certificate stands for its key too.
+	Written []string `json:"written,omitempty"`
+}
+
+func (r report) tables() [][][]string {
+	nodes := [][]string{{"NODE", "ADDRESS", "REGION", "ZONE", "DIRECTORY", "CERTIFICATE EXPIRES", "WRITTEN"}}
+	for _, n := range r.Nodes {
+		written := strings.Join(n.Written, ", ")
+		if len(n.Written) == len(nodeFiles)+2 { // with the certificate and the configuration
+			written = "all files"
+		}
+		nodes = append(nodes, []string{
+			n.Name, n.Address, cell.OrDash(n.Region), cell.OrDash(n.Zone), filepath.Dir(n.Config), n.Expires.Format(time.DateOnly), cell.OrDash(written),
+		})
+	}
+	return [][][]string{nodes, {{"admin context", r.Contexts}, {"recovery kit", r.RecoveryKit}, {"archive", cell.OrDash(r.ArchiveTo)}}}
+}
+
+// explain prints what the operator has to know and do next.
+func (r report) explain(print output.Notices, before, after layout) error {
+	if after.Archive.To == "" {
+		print.Warnf("nothing is backed up; run the command again with --archive-to")
+	}
+	if n := len(after.Standbys); n > 0 && n < minNodes {
+		print.Warnf("a switchover needs %d standby nodes, and the cluster has %d", minNodes, n)
+	}
+	if before.exists() && before.Data != after.Data {
+		print.Warnf("--data has changed; move the data directory of each node that has run before you restart it")
+	}
+	contexts, err := filepath.Abs(r.Contexts)
+	if err != nil {
+		return err
+	}
+	steps := []string{"Copy each node's directory to its machine, keeping the files' modes."}
+	start := "carillon serve --config " + output.ShellWords(filepath.Join(filepath.Dir(r.RecoveryKit), "NODE", configFile))
+	if after.Data == unitDataDir {
+		steps[0] = "Copy each node's directory to its machine, and there: sudo install -o carillon -m 600 NODE/* " + unitConfigDir
+		start = "sudo systemctl enable --now carillon"
+	}
+	if after.Archive.isS3() && !after.Archive.UseRole {
+		steps = append(steps, "Give each node credentials for the bucket, and keep a way to get new ones: the kit has none.")
+	}
+	if before.exists() {
+		steps = append(steps, "Restart running nodes, one at a time, if settings other than peers have changed. They reload certificates themselves.")
+	}
+	if before.exists() && after.StandbyRegion != "" && before.StandbyRegion != after.StandbyRegion {
+		steps = append(steps, "If the cluster is running: carillon region set --home "+after.Region+" --standby "+after.StandbyRegion)
+	}
+	steps = append(steps, "Start every new node: "+start,
+		"Check the cluster: export "+connection.ConfigVariable+"="+output.ShellWords(contexts)+"; carillon cluster status",
+		"Move "+output.Escape(r.RecoveryKit)+" to offline storage. The archive cannot be read without it.")
+	text := "\nNext steps:\n"
+	for i, step := range steps {
+		text += fmt.Sprintf("  %d. %s\n", i+1, step)
+	}
+	_, err = fmt.Fprint(print.Err, text)
+	return err
+}

@@ -3,6 +3,7 @@ package control
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -33,8 +34,8 @@ func (p *Etcd) putSetting(ctx context.Context, s Setting, expected uint64) (Sett
 		if err != nil {
 			return Setting{}, err
 		}
-		if revision == 0 {
-			if err := p.checkCapacity(ctx, s.Kind()); err != nil {
+		if expected == 0 {
+			if err := p.checkCapacity(ctx, s); err != nil {
 				return Setting{}, err
 			}
 		}
@@ -70,15 +71,19 @@ func (p *Etcd) readSetting(ctx context.Context, kind SettingKind, name string) (
 
 // checkCapacity enforces MaxSettings. It is not in the same transaction as the write, so concurrent creations can each
 // exceed the limit by one.
-func (p *Etcd) checkCapacity(ctx context.Context, kind SettingKind) error {
-	response, err := p.client().Get(ctx, settingPrefix(kind), clientv3.WithPrefix(), clientv3.WithCountOnly())
+func (p *Etcd) checkCapacity(ctx context.Context, s Setting) error {
+	response, err := p.client().Get(ctx, settingPrefix(s.Kind()), clientv3.WithPrefix(), clientv3.WithCountOnly())
 	if err != nil {
 		return unavailable(err)
 	}
-	if response.Count >= MaxSettings {
-		return fmt.Errorf("%w: %d", ErrTooMany, response.Count)
+	if response.Count < MaxSettings {
+		return nil
 	}
-	return nil
+	stored, err := p.ListSettings(ctx, s.Kind()) // only its value marks a tombstone
+	if err != nil {
+		return err
+	}
+	return checkCapacity(s, slices.Values(stored))
 }
 
 func (p *Etcd) GetSetting(ctx context.Context, kind SettingKind, name string) (Setting, bool, error) {

@@ -287,8 +287,10 @@ func (p *MemoryPlane) putLocked(ctx context.Context, s Setting, expected uint64)
 	if err != nil {
 		return Setting{}, err
 	}
-	if !ok && len(all) >= MaxSettings {
-		return Setting{}, fmt.Errorf("%w: %d", ErrTooMany, len(all))
+	if expected == 0 && len(all) >= MaxSettings {
+		if err := checkCapacity(s, maps.Values(all)); err != nil {
+			return Setting{}, err
+		}
 	}
 	all[s.Name()] = next
 	return next, nil

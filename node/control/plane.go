@@ -41,8 +41,11 @@ const Slots = 4096
 const (
 	// MaxShards limits the shards in a cluster. Every shard needs at least one slot.
 	MaxShards = Slots
-	// MaxSettings limits the number of queues, of tenants and of pause rules, each including deleted ones.
+	// MaxSettings limits the number of queues, of tenants and of pause rules, not counting deleted ones.
 	MaxSettings = 20_000
+	// maxSettingNames limits each kind together with its tombstones. Those cannot be removed here, because every shard keeps its own
+	// in memory, and would ignore a re-creation whose version started again at 1.
+	maxSettingNames = 200_000
 	// shardsPerTxn keeps a nested leader transaction below etcd's limit of 128 operations.
 	shardsPerTxn = 60
 )
@@ -63,7 +66,7 @@ var (
 	ErrLapsed = fmt.Errorf("store lease lapsed: %w", ErrUnavailable)
 	// ErrNotRegistered means that the call needs the store's lease, but Register has not succeeded yet.
 	ErrNotRegistered = errors.New("store not registered")
-	// ErrTooMany means that MaxSettings has been reached.
+	// ErrTooMany means that MaxSettings has been reached, or the limit on names that includes deleted settings.
 	ErrTooMany = errors.New("too many settings")
 )
 

@@ -552,7 +552,34 @@ func TestTheNumberOfSettingsIsBounded(t *testing.T) {
 		must(t, err)
 		_, err = p.PutSetting(t.Context(), tenant("counts apart", 0), 0)
 		must(t, err)
+
+		remove := func(name string) {
+			gone := queue(name, 0, "")
+			gone.Queue.Deleted = true
+			_, err := p.PutSetting(t.Context(), gone, 1)
+			must(t, err)
+		}
+		remove("q1")
+		_, err = p.PutSetting(t.Context(), queue("in its place", 0, ""), 0)
+		must(t, err)
+		_, err = p.PutSetting(t.Context(), queue("q1", 0, "a re-creation counts"), 0)
+		wantError(t, err, ErrTooMany)
+		remove("q2")
+		again, err := p.PutSetting(t.Context(), queue("q1", 0, ""), 0)
+		must(t, err)
+		equal(t, again.Version(), 3)
 	})
+}
+
+func TestTheNumberOfTombstonesIsBounded(t *testing.T) {
+	stored := make([]Setting, maxSettingNames)
+	for i := range stored {
+		stored[i] = rule(fmt.Sprint(i), 2)
+		stored[i].Rule.Deleted = true
+	}
+	must(t, checkCapacity(rule("new", 0), slices.Values(stored[1:])))
+	wantError(t, checkCapacity(rule("new", 0), slices.Values(stored)), ErrTooMany)
+	must(t, checkCapacity(rule("7", 0), slices.Values(stored)))
 }
 
 func TestSettingsAreWatched(t *testing.T) {

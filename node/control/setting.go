@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"iter"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -32,6 +33,26 @@ func successor(stored Setting, ok bool, s Setting, expected uint64) (Setting, er
 		}
 	}
 	return next, nil
+}
+
+// checkCapacity returns ErrTooMany unless s may be created. stored has all settings of its kind, including tombstones.
+func checkCapacity(s Setting, stored iter.Seq[Setting]) error {
+	kind, existing, otherNames := s.Kind(), 0, 0
+	for other := range stored {
+		if other.Name() == s.Name() {
+			continue
+		}
+		if otherNames++; !other.Deleted() {
+			existing++
+		}
+	}
+	switch {
+	case existing >= MaxSettings:
+		return fmt.Errorf("%w: a cluster can have at most %d %ss; delete unused ones", ErrTooMany, MaxSettings, kind)
+	case otherNames >= maxSettingNames:
+		return fmt.Errorf("%w: a cluster remembers at most %d names of %ss; reuse that of a deleted one", ErrTooMany, maxSettingNames, kind)
+	}
+	return nil
 }
 
 func (s Setting) validate() error {

@@ -8,7 +8,7 @@ import (
 )
 
 // KeyLimits knows which queues limit each fairness key, so that a create can warn about them without a read. Settings keeps it up to
-// date, and control.MaxSettings bounds it. The zero value is ready to use, and it is safe for concurrent use.
+// date, and the control plane's limit on names bounds it. The zero value is ready to use, and it is safe for concurrent use.
 type KeyLimits struct {
 	mu     sync.RWMutex
 	queues map[string]keyLimit

@@ -28,6 +28,19 @@ func TestAutoSplitChangesOnlyTheGivenSettings(t *testing.T) {
 	s.wantLine("cluster auto-split -o json", exit.OK, `(?s)"enabled": +true.*"maxJobs": +"1000"`)
 }
 
+func TestTheDelayForNewNodesIsFromASecondToThirtyDays(t *testing.T) {
+	s := startReal(t)
+	s.wantLine("cluster auto-split", exit.OK, `new node delay +1h`)
+	s.wantLine("cluster auto-split --new-node-delay 2h", exit.Usage, "give on or off")
+	for _, delay := range []string{"0s", "999ms", "720h1ms", "soon"} {
+		s.wantLine("cluster auto-split on --new-node-delay "+delay, exit.Usage, "--new-node-delay")
+	}
+	s.wantLine("cluster auto-split on --new-node-delay 30d -o json", exit.OK, `"newNodeDelay": +"2592000s"`)
+	s.must(words("cluster auto-split on --new-node-delay 1s")...)
+	s.wantLine("audit list -o json", exit.OK, `"enabled=true new_node_delay=1s"`)
+	s.wantLine("cluster auto-split off", exit.OK, `new node delay +1s`)
+}
+
 // awaitStatus waits until the output of `cluster status` matches a pattern.
 func (s realServer) awaitStatus(pattern string) {
 	s.t.Helper()

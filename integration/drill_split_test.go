@@ -130,7 +130,7 @@ func (d *splitDrill) growWithKills() {
 
 // growAutomatically turns automatic splits on, and waits for two shards per node.
 func (d *splitDrill) growAutomatically() {
-	d.t.Log(d.nodes[0].cli("cluster", "auto-split", "on"))
+	d.t.Log(d.nodes[0].cli("cluster", "auto-split", "on", "--new-node-delay", "1m"))
 	var c *carillonv1.GetClusterResponse
 	if !pollLong(d.t, func() bool { c = d.nodes[0].status(); return len(c.Shards) == 2*len(d.nodes) && c.Split == nil }) {
 		d.t.Fatalf("the cluster has not reached two shards per node: %v", c)

@@ -100,3 +100,20 @@ func TestAnAutomaticSplitWaitsForALostNodeAndRunsAfterARescue(t *testing.T) {
 	nodes[1].stop()
 	rescueAlone(t, configs[0]).awaitShards(2, 3)
 }
+
+func TestSplitsForAFourthNodeWaitForTheDelay(t *testing.T) {
+	testtier.Slow(t)
+	configs := splitConfigs(t, 4)
+	for i := range configs {
+		configs[i].AutoSplit, configs[i].Peers = true, configs[i].Peers[:3]
+	}
+	configs[3].Peers, configs[3].Join = nil, []string{configs[0].Listen}
+	n := startSplitNodes(t, configs[:3]...)[0]
+	n.setAutoSplit(map[string]any{"newNodeDelay": "7200s"})
+	startSplitNodes(t, configs[3])
+	n.awaitWaiting("has 4 nodes and will grow to 8 shards from")
+	n.awaitPhase("")
+	noError(t, split.NewHold(n.records).Renew(t.Context()))
+	n.setAutoSplit(map[string]any{"newNodeDelay": "1s"})
+	n.awaitPhase(backend.SplitVerifying)
+}

@@ -24,6 +24,9 @@ func (n *Node) assembleSplits(s *services, options *rpc.Options) {
 	starter := &splitter.Starter{
 		Observer: observer, Follower: follower, Auto: auto, Viewer: s.gateway, IsController: driver.IsController, Logger: n.logger,
 	}
+	for _, p := range n.cfg.Peers {
+		starter.Peers = append(starter.Peers, p.Name)
+	}
 	s.checker.CopyChecked = n.local.Host.CopyChecked
 	s.splits = &splitter.Service{Observer: observer, Viewer: s.gateway, Follower: follower, Auto: auto}
 	options.Splitter = s.splits

@@ -33,6 +33,9 @@ func (s *script) splitAutomatically(auto *control.AutoSplitRecord) {
 		}
 		state, ok := s.plane.readSplit(n)
 		state.Placement, state.NowMS = s.plane.view, epochMS+splitClockSpeed*s.now/millisecond
+		if ok {
+			*auto = split.WithNodes(*auto, state, nil, sizes)
+		}
 		if due := policies[n].Next(state, *auto, sizes); ok && due.Shard != 0 && due.Obstacle == "" {
 			n.spawn(func() { n.startSplit(due.Shard) })
 		}
@@ -43,7 +46,7 @@ func (s *script) splitAutomatically(auto *control.AutoSplitRecord) {
 func TestAFourthNodeGetsItsShareOnlyWithAutomaticSplits(t *testing.T) {
 	playSplits(t, 4, func(s *script) {
 		var auto control.AutoSplitRecord
-		auto.MaxJobs, auto.MaxBytes = 1000, 1
+		auto.MaxJobs, auto.MaxBytes, auto.NewNodeDelayMS = 1000, 1, 60_000
 		s.splitAutomatically(&auto)
 		if s.pass(5 * second); s.plane.split.Phase != "" {
 			t.Fatalf("automatic splits are off, but there is %+v", s.plane.split)

@@ -1,6 +1,10 @@
 package backend
 
-import "context"
+import (
+	"cmp"
+	"context"
+	"time"
+)
 
 // Splitter splits shards online. A cluster runs one split at a time, which continues whatever happens to its caller.
 type Splitter interface {
@@ -95,10 +99,18 @@ type AutoSplitSettings struct {
 	MaxBytes uint64 `json:"max_bytes"`
 	// LoosenKeyLimits is SplitRequest.LoosenKeyLimits for every automatic split.
 	LoosenKeyLimits bool `json:"loosen_key_limits,omitempty"`
+	// NewNodeDelayMS is 0 unless an operator has chosen the NewNodeDelay.
+	NewNodeDelayMS int64 `json:"new_node_delay_ms,omitempty"`
+}
+
+// NewNodeDelay returns how long the splits for an added node are announced before they start.
+func (s AutoSplitSettings) NewNodeDelay() time.Duration {
+	return cmp.Or(time.Duration(s.NewNodeDelayMS)*time.Millisecond, time.Hour)
 }
 
 // AutoSplitPatch changes the AutoSplitSettings whose fields are not nil.
 type AutoSplitPatch struct {
 	Enabled, LoosenKeyLimits *bool
 	MaxJobs, MaxBytes        *uint64
+	NewNodeDelayMS           *int64
 }

@@ -29,6 +29,10 @@ func Configure(r control.AutoSplitRecord, patch backend.AutoSplitPatch, last con
 	next.AutoSplitSettings = backend.AutoSplitSettings{
 		Enabled: *cmp.Or(patch.Enabled, &r.Enabled), LoosenKeyLimits: *cmp.Or(patch.LoosenKeyLimits, &r.LoosenKeyLimits),
 		MaxJobs: *cmp.Or(patch.MaxJobs, &r.MaxJobs), MaxBytes: *cmp.Or(patch.MaxBytes, &r.MaxBytes),
+		NewNodeDelayMS: *cmp.Or(patch.NewNodeDelayMS, &r.NewNodeDelayMS),
+	}
+	if !next.Enabled {
+		next.AnnouncedNodes, next.AnnouncedMS = "", 0
 	}
 	if patch.Enabled != nil && next.Enabled && !last.IsRunning() {
 		next.ResumedAfter = last.Heir
@@ -59,8 +63,8 @@ func DecodeSettings(encoded []byte) (r control.AutoSplitRecord, err error) {
 
 // WithWaiting returns the record that reports what due is waiting for. It returns r if nothing needs to be written.
 func WithWaiting(r control.AutoSplitRecord, due Due, nowMS int64) control.AutoSplitRecord {
-	if due.Obstacle == "" {
-		r.Waiting, r.Blocked, r.WaitingSinceMS, r.ReportedMS = "", false, 0, 0
+	if due.Obstacle == "" || due.IsAnnouncement {
+		r.Waiting, r.Blocked, r.WaitingSinceMS, r.ReportedMS = due.Obstacle, false, 0, 0
 		return r
 	}
 	r.WaitingSinceMS = cmp.Or(r.WaitingSinceMS, nowMS)

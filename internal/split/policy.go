@@ -16,7 +16,7 @@ const (
 	// shardsPerNode is the target once there are more nodes than a shard has replicas. Two are the fewest with which the
 	// controller, which tolerates some imbalance, gives every node a leader.
 	shardsPerNode = 2
-	// settleTime is how long a node must be up before it counts. It leaves time to drain the node that it replaces.
+	// settleTime is how long a founder must be up before it counts. Other nodes wait for the NewNodeDelay.
 	settleTime = time.Minute
 	// firstPause follows a cancelled or failed split. It doubles with each further one, at most maxDoublings times.
 	firstPause   = time.Hour
@@ -40,25 +40,27 @@ type Due struct {
 	// Obstacle says why the split must not start yet, if so. NeedsConsent is true if that is a limit per fairness key.
 	Obstacle     string
 	NeedsConsent bool
+	// IsAnnouncement is true if the obstacle is only the delay for added nodes, which needs no operator.
+	IsAnnouncement bool
 }
 
-// Policy chooses the shards to split automatically. A new controller starts with the zero value, and so waits for the nodes to
+// Policy chooses the shards to split automatically. A new controller starts with the zero value, and so waits for the founders to
 // settle again. It is not safe for concurrent use.
 type Policy struct {
-	// upSinceMS is since when each node has been live and not draining. Nodes go by name, because one that has lost its disk
-	// briefly has two live stores.
+	// upSinceMS is since when each founder has been live and not draining.
 	upSinceMS map[string]int64
 }
 
-// Next returns the split that is due. It does not use c.Reports. sizes lacks the shards that could not be measured.
+// Next returns the split that is due. It does not use c.Reports. sizes lacks the shards that could not be measured, and auto
+// must be the result of WithNodes for c.
 func (p *Policy) Next(c *Cluster, auto control.AutoSplitRecord, sizes map[uint32]Size) Due {
-	up, settled := p.countNodes(c)
+	nodes := p.countNodes(c, auto)
 	if !auto.Enabled || c.Record.IsRunning() {
 		return Due{}
 	}
 	due := dueBySize(c.Map, auto.AutoSplitSettings, sizes)
 	if due.Shard == 0 || due.Obstacle != "" {
-		due = cmp.Or(dueByNodes(c.Map, up, settled, sizes), due)
+		due = cmp.Or(dueByNodes(c, auto, nodes, sizes), due)
 	}
 	switch resumeMS := pausedUntilMS(c, auto); {
 	case due.Shard == 0 || due.Obstacle != "":
@@ -73,38 +75,38 @@ func (p *Policy) Next(c *Cluster, auto control.AutoSplitRecord, sizes map[uint32
 	return due
 }
 
-// countNodes returns how many home nodes are up, and how many of them have been for settleTime.
-func (p *Policy) countNodes(c *Cluster) (up, settled int) {
-	since := map[string]int64{}
-	for _, s := range c.Placement.Stores {
-		if s.Live && s.State == control.StoreUp && c.Placement.Regions.IsHome(s.Locality) {
-			since[s.Name] = cmp.Or(p.upSinceMS[s.Name], c.NowMS)
-		}
-	}
-	p.upSinceMS = since
-	for _, ms := range since {
-		if c.NowMS-ms >= settleTime.Milliseconds() {
+// nodeCounts counts the home nodes that are up, the founders among them, and those founders that have been up for settleTime.
+type nodeCounts struct{ up, founders, settled int }
+
+func (p *Policy) countNodes(c *Cluster, auto control.AutoSplitRecord) nodeCounts {
+	_, up := homeNodes(c)
+	since, settled := map[string]int64{}, 0
+	for _, name := range among(up, splitNames(auto.Founders)) {
+		if since[name] = cmp.Or(p.upSinceMS[name], c.NowMS); c.NowMS-since[name] >= settleTime.Milliseconds() {
 			settled++
 		}
 	}
-	return len(since), settled
+	p.upSinceMS = since
+	return nodeCounts{up: len(up), founders: len(since), settled: settled}
 }
 
 // dueByNodes chooses the shard with the most slots, and among those the one with the most jobs. Slots predict the load even in an
 // empty cluster, and do not lead to one huge {tag} again and again.
-func dueByNodes(m *shard.Map, up, settled int, sizes map[uint32]Size) Due {
-	needsMore := func(nodes int) bool {
-		return nodes > control.MaxReplicas && len(m.Shards()) < min(shardsPerNode*nodes, maxShards)
-	}
-	if !needsMore(up) {
+func dueByNodes(c *Cluster, auto control.AutoSplitRecord, nodes nodeCounts, sizes map[uint32]Size) Due {
+	m := c.Map
+	if !needsMoreShards(m, nodes.up) {
 		return Due{}
 	}
-	due := Due{Reason: fmt.Sprintf("the cluster has %d nodes", up)}
+	due := Due{Reason: fmt.Sprintf("the cluster has %d nodes", nodes.up)}
 	due.Shard = slices.MaxFunc(m.Shards(), func(a, b uint32) int {
 		return cmp.Or(cmp.Compare(len(m.SlotsOf(a)), len(m.SlotsOf(b))), cmp.Compare(sizes[a].Jobs, sizes[b].Jobs))
 	})
-	if !needsMore(settled) {
-		due.Obstacle = "a node counts only after it has been up for a minute"
+	switch {
+	case c.NowMS >= announcedStartMS(auto) || needsMoreShards(m, nodes.settled):
+	case needsMoreShards(m, nodes.founders):
+		due.Obstacle = "a node of a new cluster counts only after it has been up for a minute"
+	default:
+		due.Obstacle, due.IsAnnouncement = announcement(auto, nodes.up), true
 	}
 	return due
 }

@@ -17,6 +17,7 @@ type growth struct {
 	Cluster
 	t      *testing.T
 	policy Policy
+	peers  []string
 	auto   control.AutoSplitRecord
 	slots  [fsm.Slots]Size
 }
@@ -39,6 +40,7 @@ func (g *growth) after(d time.Duration) Due {
 	for slot, id := range g.Map.Slots() {
 		sizes[id] = Size{sizes[id].Jobs + g.slots[slot].Jobs, sizes[id].Bytes + g.slots[slot].Bytes}
 	}
+	g.auto = WithNodes(g.auto, &g.Cluster, g.peers, sizes)
 	return g.policy.Next(&g.Cluster, g.auto, sizes)
 }
 
@@ -90,8 +92,8 @@ func TestNodesCallForNoMoreThanTheMaximumOfShards(t *testing.T) {
 	for shards, want := range map[uint32]bool{maxShards - 1: true, maxShards: false} {
 		f := newFixture(t)
 		f.setShards(shards)
-		if due := dueByNodes(f.Map, maxShards, maxShards, nil); (due.Shard != 0) != want {
-			t.Errorf("with %d shards, %+v is due", shards, due)
+		if got := needsMoreShards(f.Map, maxShards); got != want {
+			t.Errorf("with %d shards, the need for more is %t", shards, got)
 		}
 	}
 }

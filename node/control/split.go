@@ -71,6 +71,13 @@ type AutoSplitRecord struct {
 	ReportedMS     int64 `json:"reported_ms,omitempty"`
 	// ResumedAfter is the heir of the last split after whose end an operator turned automatic splits on.
 	ResumedAfter uint32 `json:"resumed_after,omitempty"`
+	// Founders are the nodes whose splits need no delay, and FoundedMS is when a controller first saw automatic splits on. The names
+	// are joined by commas, which keeps the record comparable.
+	Founders  string `json:"founders,omitempty"`
+	FoundedMS int64  `json:"founded_ms,omitempty"`
+	// AnnouncedNodes are the nodes that together call for more shards, if any, and AnnouncedMS is when the last of them was added.
+	AnnouncedNodes string `json:"announced_nodes,omitempty"`
+	AnnouncedMS    int64  `json:"announced_ms,omitempty"`
 
 	// Revision increases with every change.
 	Revision int64 `json:"-"`

@@ -26,6 +26,8 @@ func autoSplitCommand() *cmd.Command {
 				Sets("max_jobs").DefaultText("unchanged; initially 5000000"),
 			flags.String("max-bytes", "Split a shard whose jobs exceed this `SIZE` on disk, at least 1MiB").
 				Sets("max_bytes").DefaultText("unchanged; initially 8GiB"),
+			flags.String("new-node-delay", "Wait this `DURATION` before splitting for an added node, from 1s to 30d").
+				Sets("new_node_delay").DefaultText("unchanged; initially 1h"),
 			flags.Bool("loosen-key-limits", "Split even if that loosens limits per fairness key; =false withdraws the consent"),
 		},
 		Action: cmd.Remote(autoSplit),
@@ -38,7 +40,7 @@ func autoSplit(ctx context.Context, c *cmd.Call) error {
 		return updateAutoSplit(ctx, c, state == "on")
 	case c.Args().Present():
 		return c.Usagef("STATE is %q; give on or off", state)
-	case c.IsSet("max-jobs") || c.IsSet("max-bytes") || c.IsSet("loosen-key-limits"):
+	case c.IsSet("max-jobs") || c.IsSet("max-bytes") || c.IsSet("new-node-delay") || c.IsSet("loosen-key-limits"):
 		return c.Usagef("give on or off to change a setting")
 	}
 	res, err := c.Client.GetAutoSplit(ctx, &carillonv1.GetAutoSplitRequest{})
@@ -49,7 +51,11 @@ func autoSplit(ctx context.Context, c *cmd.Call) error {
 }
 
 func updateAutoSplit(ctx context.Context, c *cmd.Call, enabled bool) error {
-	req := &carillonv1.UpdateAutoSplitRequest{Enabled: &enabled}
+	delay, err := flags.ReadDuration(c.Context, "new-node-delay")
+	if err != nil {
+		return err
+	}
+	req := &carillonv1.UpdateAutoSplitRequest{Enabled: &enabled, NewNodeDelay: delay}
 	if c.IsSet("max-jobs") {
 		req.MaxJobs = new(c.Uint64("max-jobs"))
 	}
@@ -80,5 +86,5 @@ func autoSplitRows(a *carillonv1.AutoSplit) [][]string {
 
 func autoSplitDetails(a *carillonv1.AutoSplit) [][]string {
 	return append(autoSplitRows(a), []string{"max jobs", fmt.Sprint(a.GetMaxJobs())}, []string{"max bytes", cell.Size(a.GetMaxBytes())},
-		[]string{"loosen key limits", fmt.Sprint(a.GetLoosenKeyLimits())})
+		[]string{"loosen key limits", fmt.Sprint(a.GetLoosenKeyLimits())}, []string{"new node delay", cell.Duration(a.GetNewNodeDelay())})
 }

@@ -54,6 +54,10 @@ func planeBeforeTheLevel(t *testing.T) *control.MemoryPlane {
 func TestEveryCarriedKindSurvivesARestoreAndARescue(t *testing.T) {
 	ctx, old := t.Context(), planeBeforeTheLevel(t)
 	must(t, NoteEncryption(ctx, old, true))
+	auto, err := old.GetAutoSplit(ctx)
+	must(t, err)
+	auto.NewNodeDelayMS = 5000
+	must(t, old.PutAutoSplit(ctx, auto))
 	want := backUp(t, old)
 	for _, k := range kinds {
 		isOfKind := func(r *carillonv1.ControlRecord) bool { return r.Kind == k.wire && (k.name == "" || r.Name == k.name) }

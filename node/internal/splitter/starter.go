@@ -30,11 +30,13 @@ type Starter struct {
 	Viewer       shard.Viewer
 	IsController func() bool
 	Logger       *slog.Logger
+	// Peers has the names in --peers, if any.
+	Peers []string
 
 	policy split.Policy
 }
 
-// Run checks for due splits until ctx ends. It makes no requests while automatic splits are off, and no writes while none is due.
+// Run checks for due splits until ctx ends. It makes no requests while automatic splits are off, and writes only what has changed.
 func (s *Starter) Run(ctx context.Context) error {
 	for pause := checkEvery; ; {
 		select {
@@ -67,6 +69,9 @@ func (s *Starter) check(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if next := split.WithNodes(auto, c, s.Peers, sizes); next != auto {
+		return s.Observer.Plane.PutAutoSplit(ctx, next) // which causes another check
+	}
 	due := s.policy.Next(c, auto, sizes)
 	if due.Shard != 0 && due.Obstacle == "" {
 		if due.Obstacle, err = s.start(ctx, c, auto, due); err != nil {
@@ -74,6 +79,9 @@ func (s *Starter) check(ctx context.Context) error {
 		}
 	}
 	if next := split.WithWaiting(auto, due, c.NowMS); next != auto {
+		if due.IsAnnouncement {
+			s.Logger.Warn("shards will be split for added nodes", "plan", due.Obstacle)
+		}
 		return s.Observer.Plane.PutAutoSplit(ctx, next)
 	}
 	return nil

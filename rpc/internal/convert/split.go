@@ -40,5 +40,6 @@ func AutoSplit(a *backend.AutoSplit) *carillonv1.AutoSplit {
 	}
 	return &carillonv1.AutoSplit{
 		Enabled: a.Enabled, MaxJobs: a.MaxJobs, MaxBytes: a.MaxBytes, LoosenKeyLimits: a.LoosenKeyLimits, Waiting: a.Waiting, Blocked: a.Blocked,
+		NewNodeDelay: Duration(a.NewNodeDelay().Milliseconds()),
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -89,7 +90,13 @@ func describeSetFields(req proto.Message) string {
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {
 		if f := fields.Get(i); m.Has(f) {
-			parts = append(parts, fmt.Sprintf("%s=%v", f.Name(), m.Get(f)))
+			value := m.Get(f).Interface()
+			if f.Message() != nil {
+				if d, ok := m.Get(f).Message().Interface().(*durationpb.Duration); ok {
+					value = d.AsDuration()
+				}
+			}
+			parts = append(parts, fmt.Sprintf("%s=%v", f.Name(), value))
 		}
 	}
 	return strings.Join(parts, " ")

@@ -3,12 +3,16 @@ package splits
 
 import (
 	"context"
+	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/backend"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
 	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
+	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
 )
+
+const minNewNodeDelay, maxNewNodeDelay = time.Second, 30 * 24 * time.Hour
 
 // Service has a method for each call. It is safe for concurrent use.
 type Service struct{ Splitter backend.Splitter }
@@ -52,9 +56,15 @@ func (s *Service) GetAutoSplit(ctx context.Context, _ *carillonv1.GetAutoSplitRe
 }
 
 func (s *Service) UpdateAutoSplit(ctx context.Context, req *carillonv1.UpdateAutoSplitRequest) (*carillonv1.UpdateAutoSplitResponse, error) {
-	auto, err := s.Splitter.UpdateAutoSplit(ctx, backend.AutoSplitPatch{
-		Enabled: req.Enabled, LoosenKeyLimits: req.LoosenKeyLimits, MaxJobs: req.MaxJobs, MaxBytes: req.MaxBytes,
-	})
+	patch := backend.AutoSplitPatch{Enabled: req.Enabled, LoosenKeyLimits: req.LoosenKeyLimits, MaxJobs: req.MaxJobs, MaxBytes: req.MaxBytes}
+	var v validate.Violations
+	if req.NewNodeDelay != nil {
+		patch.NewNodeDelayMS = new(v.Duration("new_node_delay", req.NewNodeDelay, 0, minNewNodeDelay, maxNewNodeDelay))
+	}
+	if err := v.Err(); err != nil {
+		return nil, err
+	}
+	auto, err := s.Splitter.UpdateAutoSplit(ctx, patch)
 	if err != nil {
 		return nil, err
 	}

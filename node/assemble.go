@@ -325,7 +325,7 @@ func (n *Node) assembleAdmin(s *services) {
 		ClusterID: n.dir.Ident().ClusterID, Self: n.describeSelf, Local: n.local, Peers: n.peers, Placement: s.placement,
 		Router: s.gateway.Router, Alarms: s.alarms, NotReady: s.readiness.Reasons, Role: n.member.Role, IsController: s.controller.Active,
 		ZoneDataStale: n.zones.IsStale, Clustered: n.cfg.clustered(), VirtualClock: n.cfg.virtual(), Workers: &roster.Table{},
-		Locality: n.cfg.locality(),
+		Locality: n.cfg.locality(), ControlMembers: n.member.LocalMembers,
 	}
 	s.verifier = &admin.Verifier{
 		Local: n.local, Checker: s.checker, Proposer: s.gateway, Router: s.gateway.Router, Status: s.status, Logger: n.logger,

@@ -18,6 +18,8 @@ type ClusterStatus struct {
 	Version   string
 	// Connectors lists those of the nodes that responded.
 	Connectors []Connector
+	// ControlVoters counts the control plane's voters, reachable or not. It is 0 if the responding node is not a member.
+	ControlVoters int
 	// Tenants lists the tenants with the most jobs, largest first. UncountedShards is the number of shards whose jobs were
 	// not all counted.
 	Tenants         []TenantLoad

@@ -33,6 +33,9 @@ type clusterView struct {
 // SplitState describes the running split.
 func (c *clusterView) SplitState() string { return statename.Split(c.Split) }
 
+// ScopeLabel names what a failure destroys.
+func (*clusterView) ScopeLabel(scope v1.FailureScope) string { return labelOf(statename.Of(scope)) }
+
 // ArchiveTone rates the continuous backup.
 func (c *clusterView) ArchiveTone() string {
 	switch {

@@ -66,6 +66,9 @@ func clusterStatus(ctx context.Context, c *cmd.Call) error {
 		return err
 	}
 	blocks := [][][]string{slices.Concat(clusterRows(res), shardMapRows(res), regionRows(res.GetRegions()), archiveRows(res), zoneDataRows(res.GetNodes())), nodeRows(res)}
+	if len(res.GetSurvival()) > 0 {
+		blocks = append(blocks, survivalRows(res.Survival))
+	}
 	if c.Bool("shards") {
 		blocks = append(blocks, shardRows(res))
 	}

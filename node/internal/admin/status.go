@@ -43,6 +43,8 @@ type Status struct {
 	// Role and IsController report this node's role in the control plane.
 	Role         func() (voter, learner bool)
 	IsController func() bool
+	// ControlMembers returns the control plane's members without a request, or nil if this node is not one.
+	ControlMembers func() []control.Member
 	// ZoneDataStale reports whether this node's time zone data is out of date.
 	ZoneDataStale func(nowMS int64) bool
 	// LastVerified returns when each shard was last verified completely.
@@ -114,6 +116,11 @@ func (st *Status) Cluster(ctx context.Context, topTenants, topHot int) (backend.
 		status.Archive = st.Archive()
 	}
 	st.describeNodes(&status)
+	for _, m := range st.ControlMembers() {
+		if !m.Learner {
+			status.ControlVoters++
+		}
+	}
 	slices.SortFunc(status.Shards, func(a, b backend.ShardStatus) int { return int(a.ID) - int(b.ID) })
 	slices.SortFunc(status.Nodes, func(a, b backend.NodeStatus) int { return int(a.ID) - int(b.ID) })
 	return status, nil

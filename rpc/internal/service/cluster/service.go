@@ -14,6 +14,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/rpc/internal/survival"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
 )
 
@@ -112,6 +113,7 @@ func (s *Service) GetCluster(ctx context.Context, req *carillonv1.GetClusterRequ
 			Name: a.Name, Message: a.Message, Since: convert.OptionalTime(a.SinceMS), Node: a.Node,
 		})
 	}
+	res.Survival = survival.Assess(res, status.ControlVoters)
 	return res, nil
 }
 

@@ -44,7 +44,7 @@
 // "go doc ./fsm/internal/result Effects". Imports run down this list:
 //
 //	reports     demand
-//	commands    admin quarantine bulk deadletters jobs recurring workflows executions
+//	commands    admin undelete quarantine bulk deadletters jobs recurring workflows executions
 //	state       tasks events jobstore runs sequences permits usage txn
 //	readers     query split check partition
 //	rules       settings search filters spec series result

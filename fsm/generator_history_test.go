@@ -25,6 +25,7 @@ func (r *recorder) history(t *testing.T, mode storagev1.ReleaseMode, n int) {
 	if r.hasWorkflows() {
 		r.deferSequenceWake()
 	}
+	r.deleteAndUndelete(t, n/5)
 }
 
 // cancelNewBackfill starts a backfill and cancels it. A random cancellation seldom names one that exists.
@@ -90,8 +91,10 @@ func (r *recorder) restoreAndRelease(t *testing.T, mode storagev1.ReleaseMode) {
 }
 
 // deleteTenant deletes a tenant while other commands arrive, and then creates it again.
-func (r *recorder) deleteTenant() {
-	tenant, id := r.tenant(), fmt.Sprint("delete-", r.n)
+func (r *recorder) deleteTenant() { r.deleteNamedTenant(r.tenant()) }
+
+func (r *recorder) deleteNamedTenant(tenant string) {
+	id := fmt.Sprint("delete-", r.n)
 	put := func(deleting, deleted bool) {
 		r.n++
 		r.entry(&storagev1.Command{PutTenant: &storagev1.TenantSettings{Name: tenant, Version: uint64(r.n), Deleting: deleting, Deleted: deleted}})

@@ -166,6 +166,8 @@ func (m *Machine) run(c *storagev1.Command, index uint64, isAlone bool) Result {
 		return m.quarantine.Release(c.ReleaseQuarantine)
 	case c.Repair != nil && m.tx.HasJobFeatures():
 		return m.repairer.Repair(c.Repair)
+	case c.UndeleteJobs != nil && m.tx.Meta.Level >= bound.UndeleteLevel:
+		return m.restorer.Undelete(c.UndeleteJobs)
 	case c.BeginSplit != nil && m.tx.HasSplits():
 		return Result{Refusal: admin.BeginSplit(m.tx, c.BeginSplit.Split)}
 	case c.CancelSplit != nil && m.tx.HasSplits():

@@ -9,6 +9,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -127,6 +128,9 @@ func (m *modelTest) step(*rapid.T) {
 	}
 	if m.level >= QueueRetryLevel {
 		add(3, m.setQueueRetry)
+	}
+	if m.level >= bound.UndeleteLevel {
+		add(2, m.onJob(m.deleteAndUndelete, "active", "paused", "exhausted"))
 	}
 	add(1, m.restore)
 	choose(m, choices...)()

@@ -16,6 +16,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
 	"github.com/carillon-scheduler/carillon/fsm/internal/tasks"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
+	"github.com/carillon-scheduler/carillon/fsm/internal/undelete"
 	"github.com/carillon-scheduler/carillon/fsm/internal/usage"
 	"github.com/carillon-scheduler/carillon/fsm/internal/workflows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -53,6 +54,7 @@ type Machine struct {
 	settingsWriter *admin.SettingsWriter
 	quarantine     *quarantine.Releaser
 	repairer       *admin.Repairer
+	restorer       *undelete.Restorer
 	runs           *runs.Table
 	waker          *workflows.Waker
 }
@@ -153,8 +155,12 @@ func newMachine(tx *txn.Tx) *Machine {
 		Tx: tx, Timers: m.timers, Settings: m.settings, Meter: m.meter, Permits: m.permits, Events: m.events, Tasks: m.tasks,
 	}
 	m.quarantine = &quarantine.Releaser{
-		Tx: tx, Timers: m.timers, Status: m.status, Events: m.events, Tasks: m.tasks, Executions: m.executions, Attempts: m.attempts,
+		Tx: tx, Status: m.status, Events: m.events, Tasks: m.tasks, Executions: m.executions, Attempts: m.attempts,
 		Verdicts: verdicts, Scheduler: m.scheduler,
+	}
+	m.restorer = &undelete.Restorer{
+		Planner: &undelete.Planner{Tx: tx, Settings: m.settings, Tasks: m.tasks, UniqueKeys: uniqueKeys}, Status: m.status, Payloads: payloads,
+		Executions: m.executions, Starter: m.starter, Attempts: m.attempts, Verdicts: verdicts, Scheduler: m.scheduler,
 	}
 	m.repairer = &admin.Repairer{
 		Tx: tx, Timers: m.timers, Expiry: m.expiry, Meter: m.meter, Status: m.status, Tasks: m.tasks, Scheduler: m.scheduler, Runs: m.runs,

@@ -105,7 +105,7 @@ func watch(m *Machine, s *memState, e *storagev1.Entry) stoppedJobs {
 	jobs := stoppedJobs{}
 	for _, c := range e.Commands {
 		if c.UpdateJob != nil || c.PutJob != nil || c.DeleteJob != nil || c.CreateJobs != nil || c.PutQueue != nil || c.PutTenant != nil ||
-			c.PutPauseRule != nil || c.ReleaseQuarantine != nil {
+			c.PutPauseRule != nil || c.ReleaseQuarantine != nil || c.UndeleteJobs != nil {
 			return jobs
 		}
 	}

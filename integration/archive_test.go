@@ -93,40 +93,6 @@ func eventIDs(events []*client.Event) (ids []string) {
 	return ids
 }
 
-func TestArchiveUndoesABulkDeleteAsTheRunbookSays(t *testing.T) {
-	parallel(t)
-	site := newArchiveSite(t)
-	live := site.startNode(append(virtualMorning(), "--shards", "2")...)
-	live.createForNextYear("invoice-", 30)
-	live.create(&carillonv1.JobSpec{Id: "due", Queue: "work", Schedule: in(0)})
-	before := live.archiveNow()
-	live.must("jobs", "delete", "--prefix", "invoice-")
-	live.requireJobCount(1)
-	live.createForNextYear("afterwards-", 1)
-	live.archiveNow()
-	if log := live.must("audit", "list"); !strings.Contains(log, "DeleteJobs") {
-		t.Errorf("the audit log does not show the delete:\n%s", log)
-	}
-
-	restored, r := newRestoreTarget(t), newReader(t, live.server)
-	r.ports = []string{
-		"s3://backups/prod", site.location, "archive.key", site.keyFile, "127.0.0.1:7080", restored.addr,
-		"2027-01-10T09:00:00Z", before.Format(time.RFC3339),
-	}
-	shown := fences(t, runbook, "Undoing a mistaken bulk delete", 2)
-	process := (&reader{server: restored.server, dir: r.dir, ports: r.ports}).serves(shown[0].text)
-	restored.hasJobs("invoice-", 30)
-	restored.requireJobCount(31)
-	restored.nothing("work")
-	restored.fails(6, "carillon backup release", "jobs", "create", "--id", "new")
-	r.types(shown[1].text)
-	process.ctrlC()
-	live.requireJobCount(32)
-	if got, want := live.job("invoice-7").GetState(), carillonv1.JobState_JOB_STATE_ACTIVE; got != want {
-		t.Errorf("a job that was moved back is %v", got)
-	}
-}
-
 func TestArchiveHasNoGapAfterALeaderIsKilledDuringAnUpload(t *testing.T) {
 	parallel(t)
 	site, f := newArchiveSite(t), newFleet(t, 3, "--shards", "1")

@@ -5,6 +5,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/internal/archive"
 	"github.com/carillon-scheduler/carillon/internal/backup"
+	"github.com/carillon-scheduler/carillon/internal/undo"
 	"github.com/carillon-scheduler/carillon/node/internal/backupcheck"
 )
 
@@ -28,4 +29,17 @@ type ArchiveFinding = backupcheck.Finding
 // catalog's problems do not already explain, and an error means that the check could not be completed.
 func CheckArchive(ctx context.Context, catalog *archive.Catalog, options ArchiveCheckOptions) error {
 	return backupcheck.History(ctx, catalog, options)
+}
+
+// BackupReadOptions configures ReadBackup and ReadArchive.
+type BackupReadOptions = backupcheck.ReadOptions
+
+// ReadBackup loads a full backup into an encrypted temporary store, calls use with its shards, and removes the store again.
+func ReadBackup(ctx context.Context, source backup.Source, options BackupReadOptions, use func([]undo.Shard) error) error {
+	return backupcheck.ReadFull(ctx, source, options, use)
+}
+
+// ReadArchive is ReadBackup for a point of a continuous archive.
+func ReadArchive(ctx context.Context, point *RestorePoint, options BackupReadOptions, use func([]undo.Shard) error) error {
+	return backupcheck.ReadPoint(ctx, point, options, use)
 }

@@ -25,6 +25,10 @@ type jobModel struct {
 func (in *entry) trackJob(ev *storagev1.Event) {
 	switch j := in.s.jobs[ev.JobId]; ev.Type {
 	case storagev1.EventType_EVENT_TYPE_JOB_CREATED:
+		if ev.Reason == "restored" {
+			in.undeleted(j, ev)
+			return
+		}
 		j = &jobModel{slot: fsm.Slot(ev.Tenant, ev.JobId), incarnation: ev.Incarnation, queue: ev.Queue, created: in.number, changed: in.number}
 		in.s.jobs[ev.JobId] = j
 		in.takeKey(j)
@@ -39,6 +43,19 @@ func (in *entry) trackJob(ev *storagev1.Event) {
 		}
 	default:
 	}
+}
+
+// undeleted checks S1 for a one-shot job: only a deleted job comes back, and only an execution that its deletion cancelled before
+// it had started may continue.
+func (in *entry) undeleted(j *jobModel, ev *storagev1.Event) {
+	if j == nil || !j.deleted || j.incarnation != ev.Incarnation {
+		in.c.fail("S1: shard %d: %s was undeleted, but the job is %+v", in.shard, ev.JobId, j)
+		return
+	}
+	if x := j.run; x != nil && x.ended == storagev1.EventType_EVENT_TYPE_CANCELLED && x.endedIn >= j.changed && x.startedIn == 0 {
+		x.ended = 0
+	}
+	j.deleted, j.changed = false, in.number
 }
 
 // created checks S6: the result of a create matches its event, and every retry gets the same result. After its deadline, a

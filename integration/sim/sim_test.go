@@ -125,7 +125,9 @@ func explore(t *testing.T, run func(seed uint64)) {
 func uncovered(total *Report) (problems []string) {
 	fields := (&storagev1.Command{}).ProtoReflect().Descriptor().Fields()
 	for i := range fields.Len() {
-		if field := fields.Get(i); field.Message() != nil && total.commands[field.Number()] == 0 {
+		field := fields.Get(i)
+		isScripted := field.Name() == "undelete_jobs" // see undelete_test.go
+		if field.Message() != nil && !isScripted && total.commands[field.Number()] == 0 {
 			problems = append(problems, fmt.Sprintf("no shard accepted the command %s: make a simulated client or leader issue it", field.Name()))
 		}
 	}

@@ -288,6 +288,7 @@ func callEvents(c *checker) {
 func callOperations(c *checker) {
 	c.ok("GET /v1/cluster?topTenants=5&topHot=5", "")
 	c.ok("POST /v1/cluster/verify", "")
+	c.ok("POST /v1/undelete", `{"tenant": "default", "dryRun": true}`)
 	c.ok("POST /v1/cluster/repair/plan", "")
 	c.ok("POST /v1/cluster/repair/apply", `{"shard": 1}`)
 	c.ok("GET /v1/clock", "")

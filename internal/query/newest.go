@@ -72,7 +72,9 @@ func ListNewestJobs(ctx context.Context, s shard.Source, f fsm.JobFilter, withLa
 			}
 			one := f
 			one.IDPrefix = event.ID.JobID // the job itself is the first row with that prefix
-			if v, _ := fsm.ListJobs(r, one, nil, 1, 1); len(v) > 0 && v[0].JobID == event.ID.JobID && v[0].Job.Incarnation == event.ID.Incarnation {
+			v, _ := fsm.ListJobs(r, one, nil, 1, 1)
+			// An undeleted job has a second event, after its creation.
+			if len(v) > 0 && v[0].JobID == event.ID.JobID && v[0].Job.Incarnation == event.ID.Incarnation && v[0].Job.CreatedMs >= event.Position.AtMS {
 				found[i] = &Job{View: &v[0], StoppedBy: stoppedBy(stops, &v[0])}
 				views, jobs = append(views, v[0]), append(jobs, found[i])
 			}

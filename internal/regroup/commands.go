@@ -10,6 +10,8 @@ func slotsOf(c *storagev1.Command) []uint16 {
 	switch {
 	case c.CreateJobs != nil:
 		return each(c.CreateJobs.Items, jobSlot)
+	case c.UndeleteJobs != nil:
+		return each(c.UndeleteJobs.Items, jobSlot)
 	case c.Heartbeats != nil:
 		return each(c.Heartbeats.Items, executionSlot)
 	case c.Completions != nil:
@@ -43,6 +45,8 @@ func partOf(c *storagev1.Command, keep func(i int) bool) *storagev1.Command {
 	switch c = c.CloneVT(); {
 	case c.CreateJobs != nil:
 		filter(&c.CreateJobs.Items, keep)
+	case c.UndeleteJobs != nil:
+		filter(&c.UndeleteJobs.Items, keep)
 	case c.Heartbeats != nil:
 		filter(&c.Heartbeats.Items, keep)
 	case c.Completions != nil:

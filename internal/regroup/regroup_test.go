@@ -93,6 +93,7 @@ func batches(jobs ...string) []*storagev1.Command {
 	ids := each(jobs, executionOf)
 	return []*storagev1.Command{
 		create(jobs),
+		{UndeleteJobs: &storagev1.UndeleteJobs{Items: each(jobs, func(id string) *storagev1.SavedJob { return &storagev1.SavedJob{Tenant: "acme", JobId: id} })}},
 		{Heartbeats: &storagev1.Heartbeats{Items: each(ids, func(id string) *storagev1.Heartbeat { return &storagev1.Heartbeat{ExecutionId: id} })}},
 		{Completions: &storagev1.Completions{Items: each(ids, func(id string) *storagev1.Completion { return &storagev1.Completion{ExecutionId: id} })}},
 		{RequeueDead: &storagev1.RequeueDead{ExecutionIds: ids, RequestId: "r"}},

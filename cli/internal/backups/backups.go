@@ -18,7 +18,8 @@ func Command() *cmd.Command {
 		Name: "backup", Usage: "Back up a running cluster, and list, verify or restore backups and archives",
 		Examples: `# Back up the cluster to a new directory.
 			carillon backup create --to /backups/2026-01-31`,
-		Subcommands: append([]*cmd.Command{backupCreateCommand(), listCommand(), backupVerifyCommand(), restoreCommand()}, quarantineCommands()...),
+		Subcommands: append([]*cmd.Command{backupCreateCommand(), listCommand(), backupVerifyCommand(), restoreCommand(), undeleteCommand()},
+			quarantineCommands()...),
 	}
 }
 

@@ -34,6 +34,7 @@ var backupKeyFlag = flags.String("encryption-key-file", "`FILE` with the encrypt
 
 var (
 	fromFlag    = flags.String("from", "`LOCATION` of the backup or archive: a directory or s3://BUCKET/PREFIX")
+	atFlag      = flags.String("at", "`TIME` to restore from an archive: latest, an RFC 3339 time, or an offset from now such as -2h")
 	historyFlag = flags.String("history", "`ID` of one of an archive's histories, as 'carillon backup list' shows it")
 )
 

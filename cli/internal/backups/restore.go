@@ -50,8 +50,7 @@ func restoreCommand() *cmd.Command {
 			# Restore an encrypted backup from S3 into 64 shards.
 			carillon backup restore --from s3://backups/carillon/2026-01-31 --encryption-key-file backup.key --data /var/lib/carillon --shards 64`,
 		Flags: slices.Concat([]flags.Flag{
-			fromFlag, historyFlag, backupKeyFlag,
-			flags.String("at", "`TIME` to restore from an archive: latest, an RFC 3339 time, or an offset from now such as -2h"),
+			fromFlag, historyFlag, backupKeyFlag, atFlag,
 			flags.String("data", "New or empty data `DIRECTORY`"),
 			flags.Int("shards", "`NUMBER` of shards of the new cluster, from 1 to 1024; drops events and turns automatic splits off").
 				DefaultText("as in the backup"),

@@ -182,7 +182,7 @@ func (sw *Sweeper) sweepOneShot(e *storagev1.Execution) {
 		return
 	}
 	if j.Triggered || j.CreatedMs+bound.RecordKeptMS > sw.Tx.Stamp {
-		sw.Remover.Remove(e.Tenant, e.JobId, j, j.Triggered)
+		sw.Remover.RemoveFinished(e.Tenant, e.JobId, j)
 		return
 	}
 	sw.Status.SetMarker(e.Tenant, e.JobId, rows.Stop{DeletedTo: sw.Status.Marker(e.Tenant, e.JobId).DeletedTo})

@@ -85,3 +85,6 @@ const UnavailableResultLevel = 4
 
 // ExactKeyLimitsLevel is the level from which a queue can keep each fairness key in one shard.
 const ExactKeyLimitsLevel = 4
+
+// UndeleteLevel is the level from which deleted jobs can be restored, and a tombstone says whether its job had expired.
+const UndeleteLevel = 4

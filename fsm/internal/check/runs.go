@@ -3,7 +3,6 @@ package check
 import (
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
@@ -66,10 +65,7 @@ func mayContinue(r rows.Reader, owner keys.Identity) bool {
 
 // isProgressOf reports whether run has the steps and the state of e, which is unfinished or a dead letter.
 func isProgressOf(run *storagev1.Run, e *storagev1.Execution) bool {
-	return run != nil && run.ExpiresMs == 0 && run.Stopped == (!isRunning(e) || e.CancelRequested) &&
-		slices.EqualFunc(run.Steps, spec.PendingSteps(e.Template), func(p, want *storagev1.StepProgress) bool {
-			return p.Name == want.Name && p.Queue == want.Queue && p.Priority == want.Priority && p.FansOut == want.FansOut
-		})
+	return run != nil && run.ExpiresMs == 0 && run.Stopped == (!isRunning(e) || e.CancelRequested) && spec.IsProgressOf(run, e.Template)
 }
 
 // isIdle reports whether nothing is going to wake a run.
@@ -149,7 +145,7 @@ func (c *checker) runRow(key, value []byte) {
 
 // stepProgress compares the counters of a step with the rows of its ended items.
 func (c *checker) stepProgress(key []byte, run keys.Identity, p *storagev1.StepProgress) {
-	if !isValidProgress(p) {
+	if !rows.IsValidProgress(p) {
 		c.fail(RuleWorkflow, key, "the state and the counters of step %q contradict each other", p.Name)
 		return
 	}
@@ -165,23 +161,6 @@ func (c *checker) stepProgress(key []byte, run keys.Identity, p *storagev1.StepP
 	if succeeded != p.Succeeded || failed != p.Failed {
 		c.fail(RuleWorkflow, key, "step %q counts %d successful and %d failed items, but a recount finds %d and %d",
 			p.Name, p.Succeeded, p.Failed, succeeded, failed)
-	}
-}
-
-func isValidProgress(p *storagev1.StepProgress) bool {
-	started := rows.StartedItems(p)
-	if started > p.Items || p.Items > bound.MaxRunItems || p.Items > 1 && !p.FansOut || p.RetryFrom > p.RetryTo || !slices.IsSorted(p.Live) {
-		return false
-	}
-	switch p.State {
-	case storagev1.StepState_STEP_STATE_PENDING, storagev1.StepState_STEP_STATE_SKIPPED:
-		return p.Items == 0
-	case storagev1.StepState_STEP_STATE_SUCCEEDED:
-		return p.Succeeded == p.Items
-	case storagev1.StepState_STEP_STATE_FAILED:
-		return len(p.Live) == 0
-	default:
-		return p.State == storagev1.StepState_STEP_STATE_RUNNING
 	}
 }
 

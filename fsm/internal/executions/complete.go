@@ -200,7 +200,7 @@ func (tr *Tracker) waitUntil(e *storagev1.Execution, at *storagev1.Attempt, unti
 		return
 	}
 	at.State = storagev1.ExecutionState_EXECUTION_STATE_RETRYING
-	tr.Executions.putRetrying(e, untilMS, event)
+	tr.Executions.PutRetrying(e, untilMS, event)
 }
 
 // Readmit makes e ready for another attempt now, unless it must be cancelled.

@@ -19,7 +19,7 @@ func (s *Store) PutDead(e *storagev1.Execution) {
 	e.ExpiresMs = e.FinishedMs + s.Settings.DeadRetention(e)
 	s.Sequences.Fail(e)
 	s.Runs.Stop(e)
-	s.writeDead(e)
+	s.WriteDead(e)
 	s.Tx.Meta.DeadTotal++
 	s.Report(e, result.Activity{Kind: result.DeadLettered})
 	event := storagev1.EventType_EVENT_TYPE_DEAD
@@ -33,7 +33,8 @@ func (s *Store) PutDead(e *storagev1.Execution) {
 	}
 }
 
-func (s *Store) writeDead(e *storagev1.Execution) {
+// WriteDead stores a dead letter as it is, without an event.
+func (s *Store) WriteDead(e *storagev1.Execution) {
 	id := keys.IdentityOf(e)
 	key := keys.OfExecution(keys.KindDead, &id)
 	s.Tx.Set(key, rows.EncodeNamed(e))
@@ -65,7 +66,7 @@ func (s *Store) ReleasePosition(id keys.Identity) {
 		s.Sequences.Leave(e)
 		s.DropDead(key, e)
 		e.ExpiresMs = s.Tx.Meta.ClockMs + s.Settings.DeadRetention(e)
-		s.writeDead(e)
+		s.WriteDead(e)
 	}
 }
 
@@ -75,10 +76,7 @@ func (s *Store) PutEnded(e *storagev1.Execution, state storagev1.ExecutionState)
 	e.State = state
 	e.FinishedMs = s.Tx.Meta.ClockMs
 	if !rows.IsStep(e) {
-		id, bucket := keys.IdentityOf(e), s.HistoryBucket(e)
-		s.Tx.Set(keys.Ended(bucket, &id, keys.KindChar(e.Kind)), rows.EncodeNamed(e))
-		s.Logs.ExpireAt(e, keys.BucketEnd(bucket))
-		s.Runs.ExpireAt(e, keys.BucketEnd(bucket))
+		s.WriteEnded(e, s.HistoryBucket(e))
 		s.Sequences.Leave(e)
 	} else if !s.Runs.PutStep(e) {
 		s.Logs.ExpireAt(e, s.Tx.Stamp)
@@ -87,6 +85,14 @@ func (s *Store) PutEnded(e *storagev1.Execution, state storagev1.ExecutionState)
 	if e.Tracked {
 		s.OnEnded(e)
 	}
+}
+
+// WriteEnded stores a history row as it is, without an event. The logs and steps of e expire with it.
+func (s *Store) WriteEnded(e *storagev1.Execution, bucket uint32) {
+	id := keys.IdentityOf(e)
+	s.Tx.Set(keys.Ended(bucket, &id, keys.KindChar(e.Kind)), rows.EncodeNamed(e))
+	s.Logs.ExpireAt(e, keys.BucketEnd(bucket))
+	s.Runs.ExpireAt(e, keys.BucketEnd(bucket))
 }
 
 func endedEvent(state storagev1.ExecutionState) storagev1.EventType {

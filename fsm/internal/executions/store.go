@@ -135,8 +135,8 @@ func (s *Store) DropHeld(key []byte, e *storagev1.Execution) {
 	e.CancelRequested = false
 }
 
-// putRetrying lets e wait until an instant; event is RETRYING or SNOOZED.
-func (s *Store) putRetrying(e *storagev1.Execution, atMS int64, event storagev1.EventType) {
+// PutRetrying lets e wait until an instant; event is RETRYING or SNOOZED.
+func (s *Store) PutRetrying(e *storagev1.Execution, atMS int64, event storagev1.EventType) {
 	e.State = storagev1.ExecutionState_EXECUTION_STATE_RETRYING
 	e.ReadyMs = atMS
 	id := keys.IdentityOf(e)

@@ -117,7 +117,7 @@ func (rl *Releaser) ReleaseHeld(tenant, jobID string, j *storagev1.Job, limit in
 		return nil
 	}
 	t := &storagev1.Task{
-		Id:   resumeTaskID(tenant, jobID, j),
+		Id:   ResumeTaskID(tenant, jobID, j),
 		Kind: storagev1.TaskKind_TASK_KIND_RELEASE, Filter: &storagev1.Filter{Tenant: tenant, JobId: jobID},
 		CreatedMs: rl.Tx.Meta.ClockMs, UpdatedMs: rl.Tx.Meta.ClockMs,
 	}
@@ -129,6 +129,7 @@ func (rl *Releaser) ReleaseHeld(tenant, jobID string, j *storagev1.Job, limit in
 	return rl.Tasks.Start(t)
 }
 
-func resumeTaskID(tenant, jobID string, j *storagev1.Job) string {
+// ResumeTaskID names the task that ReleaseHeld may start for a version of a job.
+func ResumeTaskID(tenant, jobID string, j *storagev1.Job) string {
 	return fmt.Sprintf("%s~%s~%s~%d~%d", keys.TaskResume, tenant, jobID, j.Incarnation, j.Version)
 }

@@ -144,7 +144,13 @@ func (rm *Remover) RemoveOneShot(id *keys.Identity) {
 		rm.Expiry.Put(rm.Tx.Stamp+bound.HourMS, keys.ExpireOneShot, keys.OfExecution(keys.KindDead, id)[1:])
 		return
 	}
-	rm.Remove(id.Tenant, id.JobID, j, j.Triggered)
+	rm.RemoveFinished(id.Tenant, id.JobID, j)
+}
+
+// RemoveFinished is Remove for a one-shot job whose history or dead letter is gone. An undelete does not bring it back.
+func (rm *Remover) RemoveFinished(tenant, jobID string, j *storagev1.Job) {
+	j.Expired = rm.Tx.Meta.Level >= bound.UndeleteLevel
+	rm.Remove(tenant, jobID, j, j.Triggered)
 }
 
 // MayLive reports whether a job may have live executions or dead letters, which can be

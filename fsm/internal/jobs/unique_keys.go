@@ -83,14 +83,36 @@ func (u *UniqueKeys) requeued(tenant, queue string, rec *storagev1.IdempotencyRe
 	return j
 }
 
+// keyOf returns a create with the unique or debounce key of e's job, in a queue.
+func keyOf(e *storagev1.Execution, j *storagev1.Job, queue string) *storagev1.CreateJob {
+	return &storagev1.CreateJob{
+		Tenant: e.Tenant, JobId: idhash.KeyPrefix(keys.LeadingTag(e.JobId), queue, j.UniqueKey, j.DebounceKey),
+		UniqueKey: j.UniqueKey, DebounceKey: j.DebounceKey, Template: &storagev1.Template{Queue: queue},
+	}
+}
+
+// IsTaken reports whether the key of the deleted job j, whose execution is e, may belong to another job: an unfinished one with its
+// unique key, or one with its debounce key that was created after sinceMS.
+func (u *UniqueKeys) IsTaken(e *storagev1.Execution, j *storagev1.Job, sinceMS int64) bool {
+	switch {
+	case j.UniqueKey != "":
+		_, other, r := u.holder(keyOf(e, j, j.Queue))
+		return r != nil || other != nil
+	case j.DebounceKey != "":
+		_, other, r := u.newest(keyOf(e, j, j.Queue))
+		return r != nil || other != nil && other.CreatedMs > sinceMS
+	}
+	return false
+}
+
 // Retake gives j its unique key back before its dead letter e is requeued to a queue. It
 // refuses if another job has the key there.
 func (u *UniqueKeys) Retake(e *storagev1.Execution, j *storagev1.Job, queue string) *result.Refusal {
 	if j.UniqueKey == "" || !e.OneShot || u.Tx.Meta.Level < bound.RecoveryLevel {
 		return nil
 	}
-	prefix := idhash.KeyPrefix(keys.LeadingTag(e.JobId), queue, j.UniqueKey, "")
-	key := &storagev1.CreateJob{Tenant: e.Tenant, JobId: prefix, UniqueKey: j.UniqueKey, Template: &storagev1.Template{Queue: queue}}
+	key := keyOf(e, j, queue)
+	prefix := key.JobId
 	switch otherID, other, r := u.holder(key); {
 	case r != nil:
 		return r

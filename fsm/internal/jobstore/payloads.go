@@ -122,6 +122,13 @@ func (p *Payloads) SweepBlob(key []byte) {
 		// It went with its job.
 		return
 	}
+	if p.Tx.Meta.Level >= bound.UndeleteLevel {
+		// An undelete can give a job a payload back that it had replaced.
+		j := rows.ReadJob(p.Tx, tenant, jobID)
+		if j != nil && j.Incarnation == incarnation && search.TemplateOf(p.Tx, tenant, jobID, j).GetBlobVersion() == version {
+			return
+		}
+	}
 	if p.inUse(tenant, jobID, incarnation, version) {
 		p.Expiry.Put(p.Tx.Stamp+bound.DayMS, keys.ExpireBlob, key[1:])
 		return

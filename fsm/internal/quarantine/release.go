@@ -27,8 +27,8 @@ import (
 // add a verdict for each queued occurrence and skipped range, which still fits in MaxBatch.
 const MaxReleaseStep = bound.MaxBatch / 2
 
-// errorRestored is the error of an execution that a release has ended. It is stored in rows.
-const errorRestored = "restored from a backup; it may already have run"
+// ErrorRestored is the error of an execution that a release has ended. It is stored in rows.
+const ErrorRestored = "restored from a backup; it may already have run"
 
 var (
 	// endOrder is the order in which a release ends work. Backfills and queued occurrences
@@ -41,7 +41,6 @@ var (
 // Releaser ends a shard's quarantine.
 type Releaser struct {
 	Tx         *txn.Tx
-	Timers     *txn.Timers
 	Status     *jobstore.Status
 	Events     *events.Log
 	Tasks      *tasks.Registry
@@ -263,7 +262,7 @@ func (r *releaseStep) releaseLease(e *storagev1.Execution) {
 		outcome, event = storagev1.Outcome_OUTCOME_RELEASED, storagev1.EventType_EVENT_TYPE_RELEASED
 	}
 	r.Events.Emit(event, e)
-	at, cancelled := r.Attempts.Record(e, outcome, errorRestored, 0), e.CancelRequested
+	at, cancelled := r.Attempts.Record(e, outcome, ErrorRestored, 0), e.CancelRequested
 	r.Executions.DropLease(e)
 	switch {
 	case cancelled:
@@ -308,21 +307,31 @@ func (r *releaseStep) end(e *storagev1.Execution) {
 	if !rows.IsStep(e) { // its run is counted
 		r.q.Executions++
 	}
-	e.Restored, e.Error, e.BudgetStartedMs = true, errorRestored, 0
 	if state == storagev1.ExecutionState_EXECUTION_STATE_SKIPPED {
+		markRestored(e)
 		r.skip(e)
 		return
 	}
+	Hold(r.Executions, e)
+}
+
+func markRestored(e *storagev1.Execution) {
+	e.Restored, e.Error, e.BudgetStartedMs = true, ErrorRestored, 0
+}
+
+// Hold makes e, which has no row and may already have run, a dead letter for an operator to review.
+func Hold(s *executions.Store, e *storagev1.Execution) {
+	markRestored(e)
 	// Other dead letters have started, so a start deadline never stops their requeue.
 	if at, ok := rows.StartDeadline(e); ok {
 		id := keys.IdentityOf(e)
-		r.Timers.Drop(keys.ExecutionTimer(at, keys.TimerStartDeadline, &id))
+		s.Timers.Drop(keys.ExecutionTimer(at, keys.TimerStartDeadline, &id))
 		e.Template.StartDeadlineMs = 0
 	}
 	if !rows.IsStep(e) {
-		r.Tx.Meta.RestoredDeadTotal++
+		s.Tx.Meta.RestoredDeadTotal++
 	}
-	r.Executions.PutDead(e)
+	s.PutDead(e)
 }
 
 // skip records e as skipped. As in skipMissed, that exhausts an active one-shot job.

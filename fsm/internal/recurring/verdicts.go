@@ -22,17 +22,22 @@ type Verdicts struct {
 func (vs *Verdicts) Put(tenant, jobID string, j *storagev1.Job, v *storagev1.RangeVerdict) {
 	vs.Tx.Work++
 	v.RecordedMs = vs.Tx.Meta.ClockMs
+	bucket := keys.HistoryBucket(vs.Tx.Meta, vs.Settings.Retention(tenant, j.Template))
+	vs.Tx.Put(VerdictKey(bucket, tenant, jobID, j, v), v)
+	ev := vs.Events.EmitJob(storagev1.EventType_EVENT_TYPE_SKIPPED, tenant, jobID, j)
+	ev.NominalMs, ev.ToMs, ev.Count, ev.Reason = v.FromMs, v.ToMs, v.Count, v.Why
+	series.CountSkipped(vs.Tx.Meta, v.Why, v.Count)
+}
+
+// VerdictKey returns the key of a verdict of j in a history bucket.
+func VerdictKey(bucket uint32, tenant, jobID string, j *storagev1.Job, v *storagev1.RangeVerdict) []byte {
 	id := keys.Identity{Tenant: tenant, JobID: jobID, Incarnation: j.Incarnation, NominalMS: v.FromMs}
 	if v.Why == series.WhySkippedGap || v.Why == series.WhySkippedExcluded {
 		// Use a separate key, because another pattern may fire or be skipped at the
 		// same time.
 		id.Discriminator = v.Why
 	}
-	bucket := keys.HistoryBucket(vs.Tx.Meta, vs.Settings.Retention(tenant, j.Template))
-	vs.Tx.Put(keys.Ended(bucket, &id, keys.CharRange), v)
-	ev := vs.Events.EmitJob(storagev1.EventType_EVENT_TYPE_SKIPPED, tenant, jobID, j)
-	ev.NominalMs, ev.ToMs, ev.Count, ev.Reason = v.FromMs, v.ToMs, v.Count, v.Why
-	series.CountSkipped(vs.Tx.Meta, v.Why, v.Count)
+	return keys.Ended(bucket, &id, keys.CharRange)
 }
 
 // skipMissed skips those of the missed occurrences from..to that j's catch-up policy does

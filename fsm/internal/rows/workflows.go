@@ -124,3 +124,21 @@ func StepQueues(r Reader, key, value []byte) (queues []string) {
 	}
 	return queues
 }
+
+// IsValidProgress reports whether a step's state and counters agree.
+func IsValidProgress(p *storagev1.StepProgress) bool {
+	started := StartedItems(p)
+	if started > p.Items || p.Items > bound.MaxRunItems || p.Items > 1 && !p.FansOut || p.RetryFrom > p.RetryTo || !slices.IsSorted(p.Live) {
+		return false
+	}
+	switch p.State {
+	case storagev1.StepState_STEP_STATE_PENDING, storagev1.StepState_STEP_STATE_SKIPPED:
+		return p.Items == 0
+	case storagev1.StepState_STEP_STATE_SUCCEEDED:
+		return p.Succeeded == p.Items
+	case storagev1.StepState_STEP_STATE_FAILED:
+		return len(p.Live) == 0
+	default:
+		return p.State == storagev1.StepState_STEP_STATE_RUNNING
+	}
+}

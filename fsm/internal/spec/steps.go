@@ -164,3 +164,10 @@ func SetHeader(t *storagev1.Template, key, value string) {
 	}
 	t.Headers[i] = &storagev1.KeyValue{Key: key, Value: value}
 }
+
+// IsProgressOf reports whether run has the steps that t defines.
+func IsProgressOf(run *storagev1.Run, t *storagev1.Template) bool {
+	return slices.EqualFunc(run.Steps, PendingSteps(t), func(p, want *storagev1.StepProgress) bool {
+		return p.Name == want.Name && p.Queue == want.Queue && p.Priority == want.Priority && p.FansOut == want.FansOut
+	})
+}

@@ -1,4 +1,5 @@
 // Package backupcheck checks the shards of a full backup or a continuous archive without a cluster, for carillon backup verify.
+// It also loads them for carillon backup undelete.
 //
 // fsm.Check needs random access, so a shard is loaded into a temporary store on disk. That store is always encrypted, with a key that
 // exists only in memory, so that even a killed process leaves nothing readable behind. Calls are independent and may be concurrent.
@@ -43,10 +44,10 @@ type Options struct {
 // reported must be disregarded. Errors of source are wrapped.
 func Shard(ctx context.Context, source backup.Source, shard backup.Shard, options Options) error {
 	slots := source.Description().Slots
-	switch {
-	case shard.Level > fsm.MaxLevel:
-		return fmt.Errorf("it has state machine level %d, and this program supports up to level %d; use a newer carillon", shard.Level, fsm.MaxLevel)
-	case len(slots) != fsm.Slots:
+	if err := checkLevel(shard); err != nil {
+		return err
+	}
+	if len(slots) != fsm.Slots {
 		return fmt.Errorf("the backup's slot map has %d slots instead of %d", len(slots), fsm.Slots)
 	}
 	return withStore(options.TempDir, options.OnFatal, func(engine store.Engine) error {
@@ -58,6 +59,13 @@ func Shard(ctx context.Context, source backup.Source, shard backup.Shard, option
 		rows.Together(func() { check(cancelableReader{rows, ctx}, shard, slots, report) })
 		return errors.Join(rows.Err(), ctx.Err())
 	})
+}
+
+func checkLevel(shard backup.Shard) error {
+	if shard.Level > fsm.MaxLevel {
+		return fmt.Errorf("it has state machine level %d, and this program supports up to level %d; use a newer carillon", shard.Level, fsm.MaxLevel)
+	}
+	return nil
 }
 
 // withStore calls use with an empty store below tempDir, and removes that afterwards.

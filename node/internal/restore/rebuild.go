@@ -12,16 +12,34 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/archive"
-	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 	"github.com/carillon-scheduler/carillon/node/internal/replay"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
+// workDir is where a rebuild keeps its temporary file and records its progress.
+type workDir interface {
+	String() string
+	SaveRestoreNote([]byte) error
+}
+
+// scratchDir is the workDir of a rebuild that is never resumed.
+type scratchDir string
+
+func (d scratchDir) String() string { return string(d) }
+
+func (scratchDir) SaveRestoreNote([]byte) error { return nil }
+
+// Replay fills an empty engine with p.Shards as they were at the point's time, for reading. tempDir may be empty.
+func Replay(ctx context.Context, p *Point, tempDir string, engine store.Engine, progress func(done, total uint64)) error {
+	p.note = note{Finished: map[uint32]finishedShard{}}
+	return p.rebuild(ctx, scratchDir(tempDir), engine, progress)
+}
+
 // rebuilder carries out the steps of a point's plan, several at a time.
 type rebuilder struct {
 	point    *Point
-	dir      *datadir.Dir
+	dir      workDir
 	engine   store.Engine
 	log      *archive.Log
 	progress func(done, total uint64)
@@ -33,7 +51,7 @@ type rebuilder struct {
 }
 
 // rebuild makes engine hold exactly p.Shards as they were at the point's time. It continues from whatever an earlier run has left.
-func (p *Point) rebuild(ctx context.Context, dir *datadir.Dir, engine store.Engine, progress func(done, total uint64)) error {
+func (p *Point) rebuild(ctx context.Context, dir workDir, engine store.Engine, progress func(done, total uint64)) error {
 	b := &rebuilder{point: p, dir: dir, engine: engine, progress: progress}
 	all := p.Plan.StepsFor(p.Shards)
 	steps, err := b.remaining(all)

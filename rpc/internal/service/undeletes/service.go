@@ -1,16 +1,27 @@
-// Package undeletes implements UndeleteService.
+// Package undeletes implements UndeleteService. The state machine validates the jobs and decides what happens to each.
 package undeletes
 
 import (
 	"context"
 	"errors"
+	"fmt"
+	"maps"
+	"slices"
 
-	"connectrpc.com/connect"
+	"google.golang.org/protobuf/proto"
 
+	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
+	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
 )
+
+// concurrentShards is how many shards one call works on at a time.
+const concurrentShards = 8
 
 // Service has a method for each call. It is safe for concurrent use.
 type Service struct {
@@ -18,6 +29,94 @@ type Service struct {
 	Clock  backend.Clock
 }
 
-func (s *Service) UndeleteJobs(context.Context, *carillonv1.UndeleteJobsRequest) (*carillonv1.UndeleteJobsResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("this server cannot undelete jobs"))
+func (s *Service) UndeleteJobs(ctx context.Context, req *carillonv1.UndeleteJobsRequest) (*carillonv1.UndeleteJobsResponse, error) {
+	jobs, err := parseJobs(req)
+	if err != nil {
+		return nil, err
+	}
+	results := make([]*carillonv1.UndeleteResult, len(jobs))
+	isDeleted, err := shard.WithMap(s.Shards, func(m *shard.Map) ([]bool, error) {
+		indexes := map[uint32][]int{}
+		for i, job := range jobs {
+			if id := m.ShardOf(job.Tenant, job.JobId); results[i] == nil { // a split repeats this function
+				indexes[id] = append(indexes[id], i)
+			}
+		}
+		return shard.Gather(ctx, slices.Sorted(maps.Keys(indexes)), concurrentShards, func(ctx context.Context, id uint32) (bool, error) {
+			c := &storagev1.UndeleteJobs{}
+			for _, i := range indexes[id] {
+				c.Items = append(c.Items, jobs[i])
+			}
+			items, isDeleted, err := s.undelete(ctx, id, c, req.DryRun)
+			for k, item := range items {
+				results[indexes[id][k]] = resultOf(c.Items[k].JobId, item)
+			}
+			return isDeleted, err
+		})
+	})
+	if _, isRefused := errors.AsType[*shard.Refused](err); err != nil && !isRefused && !req.DryRun {
+		return nil, shard.PartlyDone(err)
+	} else if err != nil {
+		return nil, err
+	}
+	return &carillonv1.UndeleteJobsResponse{Results: results, TenantDeleted: slices.Contains(isDeleted, true)}, nil
+}
+
+// undelete previews c, and proposes it if that can change anything, so that repeating a finished undelete adds nothing to the log.
+func (s *Service) undelete(
+	ctx context.Context, id uint32, c *storagev1.UndeleteJobs, isDryRun bool,
+) (items []fsm.Item, isTenantDeleted bool, err error) {
+	preview, err := shard.Read(ctx, s.Shards, id, false, func(r fsm.Reader) (fsm.Result, error) {
+		tenant := fsm.ReadTenant(r, c.Items[0].Tenant)
+		isTenantDeleted = tenant.GetDeleting() || tenant.GetDeleted()
+		return fsm.PreviewUndelete(r, c, s.Clock.NowMS()), nil
+	})
+	mayChange := func(item fsm.Item) bool {
+		o := item.Undeleted.Outcome
+		return o == storagev1.UndeleteOutcome_UNDELETE_OUTCOME_RESTORED || o == storagev1.UndeleteOutcome_UNDELETE_OUTCOME_BUSY
+	}
+	switch {
+	case err != nil:
+		return nil, false, err
+	case preview.Refusal != nil:
+		return nil, false, &shard.Refused{Refusal: preview.Refusal}
+	case isDryRun || !slices.ContainsFunc(preview.Items, mayChange):
+		return preview.Items, isTenantDeleted, nil
+	}
+	cmd := call.NewCommand(ctx)
+	cmd.UndeleteJobs = c
+	items, err = s.Shards.ProposeItems(ctx, id, cmd, len(c.Items))
+	return items, isTenantDeleted, err
+}
+
+func parseJobs(req *carillonv1.UndeleteJobsRequest) (jobs []*storagev1.SavedJob, _ error) {
+	var v validate.Violations
+	v.Name("tenant", req.Tenant)
+	seen := map[string]bool{}
+	for i := 0; i < min(len(req.Jobs), fsm.MaxBatch) && len(v.List) == 0; i++ {
+		job, field := &storagev1.SavedJob{}, fmt.Sprintf("jobs[%d]", i)
+		switch err := (proto.UnmarshalOptions{RecursionLimit: 16, DiscardUnknown: true}).Unmarshal(req.Jobs[i], job); {
+		case err != nil || job.Job == nil:
+			v.Add(field, "is not a job from a backup; use 'carillon backup undelete'")
+		case job.Tenant != req.Tenant:
+			v.Add(field, "belongs to another tenant")
+		case seen[job.JobId]:
+			v.Add(field, "has the id of an earlier job")
+		}
+		jobs, seen[job.JobId] = append(jobs, job), true
+	}
+	if !fsm.FitsUndelete(jobs...) {
+		v.Add("jobs", "do not fit in one log entry; send fewer at a time")
+	}
+	return jobs, v.Err()
+}
+
+func resultOf(id string, item fsm.Item) *carillonv1.UndeleteResult {
+	if item.Refusal != nil { // by one child of a split
+		return &carillonv1.UndeleteResult{Id: id, Outcome: carillonv1.UndeleteOutcome_UNDELETE_OUTCOME_REFUSED, Reason: item.Refusal.Message}
+	}
+	r := item.Undeleted
+	return &carillonv1.UndeleteResult{
+		Id: id, Outcome: carillonv1.UndeleteOutcome(r.Outcome), Reason: r.Reason, Pending: r.Pending, HeldForReview: r.HeldForReview, Copied: r.Copied,
+	}
 }

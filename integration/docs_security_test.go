@@ -1,46 +1,20 @@
 package integration
 
 import (
-	"net"
 	"strings"
 	"testing"
 )
 
 const securityGuide = "../docs/security.md"
 
-// savedContext starts a block that must take its server and tenant from the current context, not from the reader's environment.
-const savedContext = "unset CARILLON_ADDR CARILLON_TENANT\n"
+// savedContext starts a block that must take its server and tenant from the admin's context, not from the reader's environment.
+const savedContext = "unset CARILLON_ADDR CARILLON_TENANT\nexport CARILLON_CONFIG=prod/admin/contexts.json\n"
 
-func TestTheSecurityGuideSecuresACluster(t *testing.T) {
-	parallel(t)
-	r := newReader(t, &server{t: t, addr: freeAddr(t), http: newHTTPClient()})
-	shown := fences(t, securityGuide, "A secured cluster", 11)
-	secrets, serve, saveContext, status := shown[0].text, shown[1:4], shown[4].text, shown[5].text
-	tokens, job, otherTenant, revoke, audit := shown[6].text, shown[7].text, shown[8].text, shown[9].text, shown[10].text
-
-	// The nodes listen on all interfaces, so that they need the same flags as on the guide's addresses.
-	var addrs []string
-	for _, host := range []string{"10.0.0.1", "10.0.0.2", "10.0.0.3"} {
-		addr := freeAddr(t)
-		_, port, _ := net.SplitHostPort(addr)
-		r.ports = append(r.ports, "--listen "+host+":7070", "--listen 0.0.0.0:"+port, host+":7070", addr, host, "127.0.0.1")
-		addrs = append(addrs, addr)
-	}
-	r.types(secrets)
-	var nodes []*programWorker
-	for _, node := range serve {
-		nodes = append(nodes, r.leaves(r.dir, node.text))
-	}
-	for i, addr := range addrs {
-		if r.addr = addr; r.waitReady() != nil {
-			t.Fatalf("n%d is not ready\n%s", i+1, nodes[i].log)
-		}
-	}
-	if out := r.types(savedContext + saveContext); !strings.Contains(out, addrs[0]) {
-		t.Fatalf("the context does not name the cluster:\n%s", out)
-	}
-	r.outputs(savedContext+status, "admin-token", "enforce", "n1", "n2", "n3")
-	r.isDenied("CARILLON_CONFIG=none.json ./carillon jobs list --tls-ca certs/ca.pem", "requires a bearer token")
+// followSecurityGuide runs the guide's examples against the cluster in the directory prod.
+func (r *reader) followSecurityGuide() {
+	t := r.t
+	shown := fences(t, securityGuide, "A secured cluster", 5)
+	tokens, job, otherTenant, revoke, audit := shown[0].text, shown[1].text, shown[2].text, shown[3].text, shown[4].text
 
 	r.types(savedContext + tokens)
 	worker := r.leaves(r.dir, savedContext+job)
@@ -61,10 +35,6 @@ func TestTheSecurityGuideSecuresACluster(t *testing.T) {
 			}
 		}
 	}
-	for _, node := range nodes {
-		node.ctrlC()
-	}
-	r.outputs("./carillon encryption status --data data-n1 --encryption-key-file data.key", "current")
 }
 
 // isDenied runs a block and checks that it prints text and exits with the code for refused credentials.

@@ -26,20 +26,16 @@ var ErrNotFinished = errors.New("not finished")
 var ErrResultTruncated = errors.New("the result was truncated")
 
 // ErrResultUnavailable is returned by [ResultOf] if the work succeeded, but the worker
-// could not encode its result, or if the server has redacted the execution.
+// could not encode its result.
 var ErrResultUnavailable = errors.New("the result is unavailable")
 
 // ResultOf returns an execution's result, in whichever payload format it was requested.
 // Call it before decoding a result: it fails with [ErrResultTruncated] if a part is missing,
-// and with [ErrResultUnavailable] if the worker could not encode it or e is redacted.
+// and with [ErrResultUnavailable] if the worker could not encode it.
 func ResultOf(e *carillonv1.Execution) ([]byte, error) {
 	result := e.GetResult()
 	if text := e.GetResultText() + e.GetResultJson(); text != "" {
 		result = []byte(text)
-	}
-	if e.GetRedacted() && len(result) == 0 {
-		return nil, fmt.Errorf("execution %s: %w: reading it needs permission to read payloads, and an audit log that accepts writes",
-			e.GetId(), ErrResultUnavailable)
 	}
 	if truncate.IsMarked(result) {
 		return nil, fmt.Errorf("execution %s: %w, because it exceeded %d bytes or a proxy's limit", e.GetId(), ErrResultTruncated, MaxResult)

@@ -1,7 +1,6 @@
 package integration
 
 import (
-	"errors"
 	"log/slog"
 	"net/http"
 	"net/url"
@@ -12,7 +11,6 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/node"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -62,8 +60,8 @@ func TestACutOffNodeWithholdsPayloadsAndLimitsTokensButAllowsAFailover(t *testin
 	if err := protojson.Unmarshal([]byte(body), &e); err != nil {
 		t.Fatal(err)
 	}
-	if result, err := client.ResultOf(&e); !errors.Is(err, client.ErrResultUnavailable) {
-		t.Errorf("the withheld result is %q, %v", result, err)
+	if !e.Redacted || len(e.Result) > 0 {
+		t.Errorf("the result is not withheld: %s", body)
 	}
 	admin := []string{"Authorization", "Bearer " + f.tokens["root"]}
 	for page, text := range map[string]string{

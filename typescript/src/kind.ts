@@ -156,8 +156,7 @@ export class Kind<Args = void, Result = void> {
     if (execution.state !== ExecutionState.SUCCEEDED) {
       throw new JobFailed(execution);
     }
-    // A producer that may not read payloads can still wait for a kind that has no result.
-    const result = resultOf({ ...execution, redacted: false });
+    const result = resultOf(execution);
     let value: unknown;
     try {
       value = decodeJson(result);

@@ -18,7 +18,7 @@ export class ResultTruncated extends Error {
   override name = "ResultTruncated";
 }
 
-/** Thrown by {@link resultOf} if the work succeeded, but the handler returned a value that could not be encoded, or it is redacted. */
+/** Thrown by {@link resultOf} if the work succeeded, but the handler returned a value that could not be encoded. */
 export class ResultUnavailable extends Error {
   override name = "ResultUnavailable";
 }
@@ -27,14 +27,11 @@ brand({ ResultTruncated, ResultUnavailable });
 
 /**
  * Returns an execution's result, in whichever payload format it was requested. Call it before decoding a result: it throws
- * {@link ResultTruncated} if a part is missing, and {@link ResultUnavailable} if the worker could not encode it or it is redacted.
+ * {@link ResultTruncated} if a part is missing, and {@link ResultUnavailable} if the worker could not encode it.
  */
 export function resultOf(execution: Execution): Uint8Array {
   const text = execution.resultText ?? execution.resultJson;
   const result = text === undefined ? execution.result : new TextEncoder().encode(text);
-  if (execution.redacted && result.length === 0) {
-    throw new ResultUnavailable(`execution ${execution.id}: reading its result needs permission to read payloads, and an audit log that accepts writes`);
-  }
   if (isMarked(result)) {
     throw new ResultTruncated(`execution ${execution.id}: the result was truncated, because it exceeded ${maxResultBytes} bytes or a proxy's limit`);
   }

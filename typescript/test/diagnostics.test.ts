@@ -32,7 +32,6 @@ for (const [place, handler] of handlers) {
 
     const unencodable = await q.reaches(await q.add("bigint"), "SUCCEEDED");
     assert.throws(() => resultOf(unencodable), ResultUnavailable);
-    assert.throws(() => resultOf({ ...unencodable, result: new Uint8Array(), redacted: true }), /permission to read payloads/);
     assert.match(q.log, /result unavailable/);
   });
 

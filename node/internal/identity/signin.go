@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 
 	"github.com/coreos/go-oidc/v3/oidc"
 	"golang.org/x/oauth2"
+	"golang.org/x/oauth2/clientcredentials"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
 )
@@ -86,12 +88,28 @@ func (s SignIn) Redeem(ctx context.Context, attempt access.SignInAttempt, code s
 func (s SignIn) Renew(ctx context.Context, renewal string) (access.Session, error) {
 	subject, refreshToken, _ := strings.Cut(renewal, "\n")
 	session, verified, err := s.exchange(ctx, access.SignInAttempt{}, "renewal", func(ctx context.Context, config *oauth2.Config) (*oauth2.Token, error) {
-		return config.TokenSource(ctx, &oauth2.Token{RefreshToken: refreshToken}).Token() // keeps the refresh token unless there is a new one
+		return redeemRefreshToken(ctx, config, refreshToken)
 	})
 	if err == nil && verified.subject != subject {
 		return access.Session{}, errOtherAttempt
 	}
 	return session, err
+}
+
+// redeemRefreshToken repeats the scopes of the sign-in, without which some providers omit the ID token or its claims. A provider that
+// granted fewer may refuse that, and is asked again without them. The result keeps the refresh token unless there is a new one.
+func redeemRefreshToken(ctx context.Context, config *oauth2.Config, refreshToken string) (*oauth2.Token, error) {
+	request := clientcredentials.Config{ // config.TokenSource cannot send scopes
+		ClientID: config.ClientID, ClientSecret: config.ClientSecret, Scopes: config.Scopes,
+		TokenURL: config.Endpoint.TokenURL, AuthStyle: config.Endpoint.AuthStyle,
+		EndpointParams: url.Values{"grant_type": {"refresh_token"}, "refresh_token": {refreshToken}},
+	}
+	token, err := request.Token(ctx)
+	if refused, ok := errors.AsType[*oauth2.RetrieveError](err); ok && (refused.ErrorCode == "invalid_scope" || refused.ErrorCode == "invalid_request") {
+		request.Scopes = nil
+		return request.Token(ctx)
+	}
+	return token, err
 }
 
 // exchange makes a request to the token endpoint, and verifies the ID token in the response. what names the request in errors.

@@ -1,8 +1,13 @@
 package identity
 
 import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
+
+	"golang.org/x/oauth2"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
 )
@@ -20,6 +25,26 @@ func TestARefreshTokenIsKeptIfItsCookieFits(t *testing.T) {
 		must(t, err)
 		if got := (SignIn{p}).renewal(strings.Repeat("i", c.idToken), "ann", strings.Repeat("r", c.renewal-len("ann\n"))); (got != "") != c.isKept {
 			t.Errorf("%+v: kept %d bytes", c, len(got))
+		}
+	}
+}
+
+func TestARenewalRepeatsTheScopesUnlessTheProviderRefusesThem(t *testing.T) {
+	provider := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		if scope := r.FormValue("scope"); strings.Contains(scope, "ungranted") {
+			w.WriteHeader(http.StatusBadRequest)
+			fmt.Fprint(w, `{"error": "invalid_scope"}`)
+		} else {
+			fmt.Fprintf(w, `{"access_token": "%s:%s"}`, r.FormValue("grant_type"), scope)
+		}
+	}))
+	defer provider.Close()
+	for scope, want := range map[string]string{"email": "refresh_token:openid email", "ungranted": "refresh_token:"} {
+		config := &oauth2.Config{Scopes: []string{"openid", scope}, Endpoint: oauth2.Endpoint{TokenURL: provider.URL, AuthStyle: oauth2.AuthStyleInParams}}
+		token, err := redeemRefreshToken(t.Context(), config, "kept")
+		if err != nil || token.AccessToken != want || token.RefreshToken != "kept" {
+			t.Errorf("%s: got %+v, %v", scope, token, err)
 		}
 	}
 }

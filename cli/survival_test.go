@@ -14,7 +14,7 @@ func TestTheStatusOfASingleNodeNamesACommandForEachGap(t *testing.T) {
 	}
 	s.wantLine("cluster status -o json", exit.OK, `(?s)"FAILURE_SCOPE_NODE".*is the only node`)
 	page, _ := s.restCall("GET", "/console/cluster", "")
-	for _, want := range []string{"All disks", "is the only node", "<code>carillon cluster init --dir DIR --archive-to LOCATION</code>"} {
+	for _, want := range []string{"All disks", "is the only node", "<code>carillon serve --data DIR --archive-to LOCATION"} {
 		if !strings.Contains(page, want) {
 			t.Errorf("the console lacks %q", want)
 		}

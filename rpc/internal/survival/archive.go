@@ -15,8 +15,8 @@ const maxRecoveryAge = time.Minute
 func diskLoss(status *v1.GetClusterResponse) *v1.Survival {
 	a := status.Archive
 	if a == nil {
-		return gap(remedy{"give every node an archive (serve --archive-to), and restart it", initCommand + " --archive-to LOCATION"},
-			"there is no continuous backup")
+		command := reconfigure(status, "--archive-to LOCATION", "--archive-to LOCATION --archive-recipient KEY")
+		return gap(remedy{"give every node an archive (serve --archive-to), and restart it", command}, "there is no continuous backup")
 	}
 	repair := remedy{"repair the archive's storage, or restart the nodes with working archive settings", serveCommand + " --archive-to LOCATION"}
 	wait := remedy{"wait for the uploads, which need a leader for every shard", statusCommand}

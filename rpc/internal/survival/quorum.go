@@ -134,7 +134,7 @@ func (c *cluster) spread(domainOf func(*v1.Node) string, add remedy) remedy {
 var weakeningAlarms = []string{"link-cut", "disk-stalled", "control-plane"}
 
 func (c *cluster) nodeLoss() *v1.Survival {
-	fix := c.spread(nameOf, remedy{"run at least three nodes", initCommand + " --node NAME=HOST:PORT"})
+	fix := c.spread(nameOf, remedy{"run at least three nodes", reconfigure(c.status, "--node NAME=HOST:PORT", peersFlags)})
 	switch node, stopped := c.worstLoss(nameOf); {
 	case len(c.leaderless) > 0:
 		return gap(fix, "no leader is reachable for %s", list(c.leaderless))
@@ -158,7 +158,7 @@ func (c *cluster) nodeLoss() *v1.Survival {
 }
 
 func (c *cluster) zoneLoss() *v1.Survival {
-	const command = initCommand + " --node NAME=HOST:PORT,zone=ZONE"
+	command := reconfigure(c.status, "--node NAME=HOST:PORT,zone=ZONE", peersFlags+" --locality zone=ZONE")
 	locate := remedy{"give every node a zone (serve --locality), and use at least three", command}
 	if names := c.unlabelled(zoneOf); len(names) > 0 {
 		return gap(locate, "no zone is set for %s", list(names))

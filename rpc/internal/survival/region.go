@@ -43,6 +43,9 @@ func (c *cluster) regionLossWithoutStandby() *v1.Survival {
 	if _, stopped := c.worstLoss(regionOf); len(stopped) == 0 && len(c.unlabelled(regionOf)) == 0 && c.nodeLoss().Survives {
 		return survives("every shard and the control plane keep a quorum without any one region")
 	}
+	if len(c.status.Nodes) == 1 {
+		return c.nodeLoss()
+	}
 	return gap(remedy{
 		"give every node a region (serve --locality), name a standby region, and then add nodes there",
 		"carillon region set --home HOME --standby REGION",
@@ -64,7 +67,8 @@ func (c *cluster) shardsWithoutStandby() (names []string) {
 
 func (c *cluster) standbyRemedy() remedy {
 	if region := c.status.Regions.Standby; !slices.ContainsFunc(c.status.Nodes, c.isInStandby) {
-		return remedy{"add nodes in " + region, initCommand + " --standby-region " + region + " --standby NAME=HOST:PORT"}
+		// After a failover the nodes' files exist, and `cluster init` would refuse this region as the standby.
+		return remedy{"start nodes in " + region + " with empty data directories, and with files from 'cluster init' or with --join", serveCommand}
 	}
 	if down := distinct(c.status.Nodes, nameOf, func(n *v1.Node) bool { return c.isInStandby(n) && c.reachable[n.Name] == nil }); len(down) > 0 {
 		return startNodes(down)

@@ -27,7 +27,17 @@ const (
 	initCommand   = "carillon cluster init --dir DIR"
 	serveCommand  = "carillon serve --config FILE"
 	statusCommand = "carillon cluster status --shards"
+	peersFlags    = "--name NAME --listen HOST:PORT --peers NODES --cluster-secret-file FILE"
 )
+
+// reconfigure returns the command that changes the nodes' settings. `cluster init` refuses fewer than three nodes, so it cannot have
+// created such a cluster.
+func reconfigure(status *v1.GetClusterResponse, initFlags, serveFlags string) string {
+	if len(status.Nodes) < fullGroup {
+		return "carillon serve --data DIR " + serveFlags
+	}
+	return initCommand + " " + initFlags
+}
 
 func startNodes(names []string) remedy {
 	return remedy{"start or reconnect " + list(names) + ", with an empty data directory if the disk is lost", serveCommand}

@@ -44,6 +44,14 @@ func (f *fixture) stop(i int) { f.Nodes[i].Unreachable, f.Nodes[i].ControlRole =
 
 func (f *fixture) raise(alarm, node string) { f.Alarms = []*v1.Alarm{{Name: alarm, Node: node}} }
 
+func TestASingleNodeIsNotGivenCommandsThatNeedACluster(t *testing.T) {
+	for _, s := range Assess(&v1.GetClusterResponse{Nodes: []*v1.Node{{Name: "n1", ControlRole: v1.ControlRole_CONTROL_ROLE_VOTER}}}, 1) {
+		if !strings.HasPrefix(s.Command, "carillon serve ") {
+			t.Errorf("%v: the command is %q", s.Scope, s.Command)
+		}
+	}
+}
+
 func TestGapsFollowTheCurrentState(t *testing.T) {
 	for name, tc := range map[string]struct {
 		change     func(*fixture)
@@ -74,7 +82,7 @@ func TestGapsFollowTheCurrentState(t *testing.T) {
 
 		"one region":      {func(f *fixture) { f.Regions = nil }, "REGION", "carillon region set"},
 		"three regions":   {func(f *fixture) { f.Regions, f.Nodes[0].Locality.Region, f.Nodes[1].Locality.Region = nil, "x", "y" }, "", "any one region"},
-		"no standby node": {func(f *fixture) { f.Regions.Standby = "asia" }, "REGION", "--standby-region asia"},
+		"no standby node": {func(f *fixture) { f.Regions.Standby = "asia" }, "REGION", "start nodes in asia"},
 		"standby down":    {func(f *fixture) { f.stop(3); f.controlVoters = 0 }, "REGION", "start or reconnect n3"},
 		"standby filling": {func(f *fixture) { f.Regions.ShardsWithStandby = 1 }, "REGION", "1 of 2"},
 		"standby behind":  {func(f *fixture) { f.Regions.Lag.Seconds++ }, "REGION", "behind"},

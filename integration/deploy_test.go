@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -73,7 +74,8 @@ func dashboardQueries(t *testing.T) (queries []dashboardQuery) {
 
 func TestEveryAlertIsTestedAndDocumented(t *testing.T) {
 	fires, isSilent := map[string]bool{}, map[string]bool{}
-	for _, name := range []string{"alerts_test.yml", "backup_test.yml", "regions_test.yml"} {
+	names, _ := filepath.Glob("../deploy/prometheus/*_test.yml") // the pattern is valid
+	for _, name := range names {
 		var file struct {
 			Tests []struct {
 				Checks []struct {
@@ -82,7 +84,7 @@ func TestEveryAlertIsTestedAndDocumented(t *testing.T) {
 				} `yaml:"alert_rule_test"`
 			}
 		}
-		if err := yaml.Unmarshal([]byte(readDoc(t, "../deploy/prometheus/"+name)), &file); err != nil {
+		if err := yaml.Unmarshal([]byte(readDoc(t, name)), &file); err != nil {
 			t.Fatal(err)
 		}
 		for _, test := range file.Tests {

@@ -54,8 +54,8 @@ func equal(x, y any) bool {
 		return proto.Equal(x, y.(proto.Message))
 	case []fsm.Item:
 		return slices.EqualFunc(x, y.([]fsm.Item), func(a, b fsm.Item) bool {
-			same := proto.Equal(a.Grants, b.Grants) && proto.Equal(a.Taken, b.Taken)
-			a.Grants, b.Grants, a.Taken, b.Taken = nil, nil, nil, nil
+			same := proto.Equal(a.Grants, b.Grants) && proto.Equal(a.Taken, b.Taken) && proto.Equal(a.Undeleted, b.Undeleted)
+			a.Grants, b.Grants, a.Taken, b.Taken, a.Undeleted, b.Undeleted = nil, nil, nil, nil, nil, nil
 			return same && reflect.DeepEqual(a, b)
 		})
 	case []*storagev1.Execution:
@@ -87,6 +87,9 @@ func fill(t *testing.T, v reflect.Value) {
 		return
 	case *storagev1.PermitsTaken:
 		v.Set(reflect.ValueOf(&storagev1.PermitsTaken{Shard: 2, Version: 5, Concurrency: 4}))
+		return
+	case *storagev1.UndeleteResult:
+		v.Set(reflect.ValueOf(&storagev1.UndeleteResult{Reason: "reason", HeldForReview: 2}))
 		return
 	case []*storagev1.Execution:
 		v.Set(reflect.ValueOf([]*storagev1.Execution{{JobId: "a", Fencing: 9, ClaimId: "c"}, {JobId: "b", Template: &storagev1.Template{Queue: "q"}}}))

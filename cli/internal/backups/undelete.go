@@ -52,6 +52,8 @@ type undeleteReport struct {
 	RecoveryPoint time.Time `json:"recoveryPoint"`
 	Tenant        string    `json:"tenant"`
 	DryRun        bool      `json:"dryRun"`
+	// Incomplete means that an error or an interruption ended the command early.
+	Incomplete bool `json:"incomplete"`
 	undo.Report
 }
 
@@ -122,15 +124,30 @@ func (r *undeleteReport) run(ctx context.Context, c *cmd.Call, shards []undo.Sha
 		Filter: &carillonv1.JobFilter{Tenant: c.Tenant, Queue: c.String("queue"), Label: c.StringSlice("label"), IdPrefix: c.String("prefix")},
 		DryRun: isDryRun, OnWait: func(id, reason string) { c.Print.Warnf("waiting for job %q: %s", id, reason) },
 	})
+	return r.finish(c, err)
+}
+
+// finish prints the result of a pass that ended with err, and returns the pass's error.
+func (r *undeleteReport) finish(c *cmd.Call, err error) error {
 	switch {
-	case err != nil && isDryRun:
+	case err != nil && r.DryRun:
 		return exit.WithProgress(err, "nothing was changed")
 	case err != nil:
+		// A repeat counts the restored jobs as not missing, so this is the only report about them.
+		r.Incomplete = true
+		if printErr := r.print(c); printErr != nil {
+			err = errors.Join(err, printErr)
+		}
+		r.warn(c)
 		return exit.WithProgress(err, "%d jobs were restored; repeat the command to continue", r.Restored)
 	case r.Selected == 0:
 		return fmt.Errorf("no job of tenant %q matched at %s; check --tenant and the filters, and choose a recovery point before the deletion",
 			r.Tenant, archive.FormatTime(r.RecoveryPoint.UnixMilli()))
 	}
+	return r.print(c)
+}
+
+func (r *undeleteReport) print(c *cmd.Call) error {
 	if err := c.Print.Report(r, r.table()); err != nil || c.Print.JSON || len(r.Jobs) == 0 {
 		return err
 	}
@@ -148,6 +165,8 @@ func (r *undeleteReport) table() [][]string {
 	}
 	if r.DryRun {
 		rows = [][]string{{"PLAN"}}
+	} else if r.Incomplete {
+		rows = [][]string{{}, {"PARTIAL RESULT"}}
 	}
 	return append(rows, [][]string{
 		{"recovery point", cell.Time(timestamppb.New(r.RecoveryPoint))}, {"tenant", tenant}, {"jobs selected", fmt.Sprint(r.Selected)},
@@ -157,12 +176,19 @@ func (r *undeleteReport) table() [][]string {
 	}...)
 }
 
-// conclude says what to do next, and returns the command's error.
-func (r *undeleteReport) conclude(c *cmd.Call) error {
+// warn names the work that is left to the operator.
+func (r *undeleteReport) warn(c *cmd.Call) {
+	c.Print.Warnf("jobs that were created, and executions that were triggered, after %s are neither restored nor counted; "+
+		"if the deletion began later than that, choose a later recovery point or submit them again", archive.FormatTime(r.RecoveryPoint.UnixMilli()))
 	if r.HeldForReview > 0 && !r.DryRun {
 		c.Print.Warnf("review the work that may have run, and requeue or purge it: carillon dead-letters list --reason restored %s",
 			output.ShellWords("--tenant", r.Tenant))
 	}
+}
+
+// conclude says what to do next, and returns the command's error.
+func (r *undeleteReport) conclude(c *cmd.Call) error {
+	r.warn(c)
 	switch {
 	case r.DryRun && !c.Bool("dry-run"):
 		return c.Usagef("nothing was changed; repeat the command with --yes to carry out this plan")

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -185,4 +186,113 @@ func TestUndeleteRespectsExactKeyLimitsAndRecreatedJobs(t *testing.T) {
 	r.undelete("REFUSED", parts...)
 	r.createJob("a", everyMinute(), nil)
 	r.undelete("RECREATED", parts...)
+}
+
+func TestUndeleteHoldsARetryThatMayHaveBeenStartedEarly(t *testing.T) {
+	r := newOrderingShard(t)
+	r.createJob("a", &storagev1.Schedule{}, func(c *storagev1.CreateJob) { c.Template.Retry.MaxAttempts = 2 })
+	r.report(r.expectLeases("a")[0], "failed", bound.HourMS)
+	parts, id := r.backUp(), r.executionOf("a")
+	_, key, _ := Find(r.s, id)
+	r.must(&storagev1.Command{RetryExecution: &storagev1.RetryExecution{ExecutionId: id, Hint: key}})
+	r.runInOrder("a")
+	r.wipeTenant()
+	r.undelete("RESTORED", parts...)
+	r.expectState(id, "dead")
+}
+
+func TestUndeleteHoldsAJobThatRanEarlyAndLeftNoRecord(t *testing.T) {
+	for ageMS, want := range map[int64]string{bound.DayMS - 1: "dead", bound.DayMS: "waiting"} {
+		r := newOrderingShard(t)
+		r.createJob("a", &storagev1.Schedule{DelayMs: 30 * bound.DayMS}, func(c *storagev1.CreateJob) { c.Template.RetentionMs = bound.HourMS })
+		r.housekeepAfter(2 * bound.DayMS)
+		parts := r.backUp()
+		r.must(&storagev1.Command{UpdateJob: &storagev1.UpdateJob{
+			Tenant: "t", JobId: "a", Fields: []string{"schedule"}, Schedule: &storagev1.Schedule{AtMs: r.now},
+		}})
+		r.runInOrder("a")
+		r.expectNoRowsAfter(3*bound.HourMS, KindJob)
+		r.now = parts[0].SavedMs + ageMS // after a day, it looks like a deleted job whose tombstone has expired
+		got := r.must(undeleteCommand(parts...)).Items[0].Undeleted
+		r.expectState(r.executionOf("a"), want)
+		if !strings.Contains(got.Reason, "no record of its deletion") {
+			t.Errorf("after %d ms, the result is %v", ageMS, got)
+		}
+	}
+}
+
+func TestUndeleteReportsTheLostOccurrencesOfAChangedJob(t *testing.T) {
+	r := newOrderingShard(t)
+	r.createJob("a", everyMinute(), withLargePayload)
+	parts := r.backUp()
+	r.must(&storagev1.Command{UpdateJob: &storagev1.UpdateJob{Tenant: "t", JobId: "a", Fields: []string{"payload"}, Template: &storagev1.Template{}}})
+	r.fireAfter(bound.MinuteMS, 0)
+	r.deleteAllJobs()
+	if got := r.must(undeleteCommand(parts...)).Items[0].Undeleted.Reason; !strings.Contains(got, "changed") || !strings.Contains(got, "do not run again") {
+		t.Errorf("the reason is %q", got)
+	}
+}
+
+func TestUndeleteAcceptsAHundredPayloadsOfDeadLetters(t *testing.T) {
+	for payloads, want := range map[int]string{100: "RESTORED", 101: "REFUSED"} {
+		r := newOrderingShard(t)
+		r.createJob("a", everyMinute(), withLargePayload)
+		parts := r.backUp()
+		r.report(r.fireAfter(bound.MinuteMS, 1)[0], "failed", 0)
+		for i := 1; i < payloads; i++ {
+			r.entry(&storagev1.Command{UpdateJob: &storagev1.UpdateJob{
+				Tenant: "t", JobId: "a", Fields: []string{"payload"}, Template: &storagev1.Template{Payload: make([]byte, bound.InlinePayloadBytes+1+i)},
+			}})
+		}
+		r.deleteAllJobs()
+		r.expectRows(KindBlob, payloads)
+		r.undelete(want, parts...)
+	}
+}
+
+func TestUndeleteCopiesARunOf248Steps(t *testing.T) {
+	for steps, want := range map[int]string{248: "", 249: "the steps"} {
+		r := startBilling(t, func(c *storagev1.CreateJob) { c.Template.Steps[1].Parallelism = 1000 })
+		r.listItems(fmt.Sprint(steps - 1))
+		r.leaseAll()
+		var got string
+		err := SaveJobs(r.s, &storagev1.Filter{Tenant: "t"}, func(_ *storagev1.SavedJob, omitted []string) (bool, error) {
+			got, _, _ = strings.Cut(strings.Join(omitted, ""), " of execution")
+			return true, nil
+		})
+		if err != nil || got != want {
+			t.Errorf("%d steps: omitted %q, want %q; error: %v", steps, got, want, err)
+		}
+	}
+}
+
+func TestUndeleteCopiesTheLargestPayloadAndRefusesALaterDeletion(t *testing.T) {
+	r := newOrderingShard(t)
+	r.createJob("a", &storagev1.Schedule{DelayMs: bound.HourMS}, func(c *storagev1.CreateJob) { c.Template.Payload = make([]byte, 1<<20) })
+	parts := r.backUp()
+	r.deleteByID("a")
+	r.undelete("RESTORED", parts...)
+	r.deleteByID("a")
+	r.createJob("a", everyMinute(), nil)
+	r.deleteByID("a")
+	r.undelete("REFUSED", parts...)
+}
+
+func TestUndeleteLosesNothingOfAJobThatWasDeletedAgainBetweenItsParts(t *testing.T) {
+	const backlog = 300
+	r := newOrderingShard(t)
+	r.createJob("a", &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: 10}}, nil)
+	for range backlog / 100 {
+		r.fireAfter(1000, 0)
+	}
+	parts := r.backUp()
+	r.deleteAllJobs()
+	r.undelete("RESTORED", parts[0])
+	r.now++
+	hints, _ := LiveExecutionKeys(r.s, "t", "a", MaxBatch)
+	r.must(&storagev1.Command{DeleteJob: &storagev1.DeleteJob{Tenant: "t", JobId: "a", Hints: hints}})
+	r.undelete("RESTORED", parts...)
+	if meta := r.m.Meta(); meta.Ready+meta.Dead != backlog {
+		t.Errorf("%d executions are ready and %d are held, want %d in all", meta.Ready, meta.Dead, backlog)
+	}
 }

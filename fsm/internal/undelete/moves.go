@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/search"
@@ -102,6 +103,9 @@ func (p *plan) planOneShot(x *storagev1.SavedExecution) *storagev1.UndeleteResul
 	}
 	if !m.e.OneShot {
 		return outcome(refused, reasonDivergent)
+	}
+	if m.action >= hold && m.from == nil && j.Undeletion.DeletedMs == 0 {
+		p.report.Reason = "the cluster has no record of its deletion; check that it did not run or get cancelled after the recovery point"
 	}
 	j.Template, j.Sequence = nil, m.e.Template.Sequence
 	rows.SetStream(j, m.e.Template)
@@ -203,10 +207,22 @@ func (p *plan) actionWithoutRow(x *storagev1.SavedExecution) action {
 		return copyFinished
 	case hasEnded(e), e.State == dead:
 		return drop
+	case e.State == retrying && !p.stayedPaused(): // RetryExecution may have started it early, which the tombstone does not show
+	case p.mayHaveExpired():
 	case canResume(e) && p.cannotHaveRun(e):
 		return resume
 	}
 	return hold
+}
+
+// mayHaveExpired reports whether the job lacks a tombstone that a deletion would still have. It may have been rescheduled, run and swept.
+func (p *plan) mayHaveExpired() bool {
+	u := p.job.Undeletion
+	return u.DeletedMs == 0 && u.RestoredMs-bound.RecordKeptMS < p.saved.SavedMs
+}
+
+func (p *plan) stayedPaused() bool {
+	return p.job.Undeletion.StayedPaused && p.job.Version == p.saved.Job.Version
 }
 
 // cannotHaveRun reports whether a saved execution was paused, or not yet due, for as long as its job has existed.
@@ -215,6 +231,5 @@ func (p *plan) cannotHaveRun(e *storagev1.Execution) bool {
 	if !p.continues {
 		untilMS = cmp.Or(u.DeletedMs, untilMS)
 	}
-	return u.StayedPaused && p.job.Version == p.saved.Job.Version ||
-		e.State == waiting && e.NominalMs > untilMS || e.State == retrying && e.ReadyMs > untilMS
+	return p.stayedPaused() || e.State == waiting && e.NominalMs > untilMS || e.State == retrying && e.ReadyMs > untilMS
 }

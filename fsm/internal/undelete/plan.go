@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
+	"strings"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/jobs"
@@ -123,6 +124,7 @@ const (
 	reasonTask      = "a bulk delete or cancellation that selects it is still running"
 	reasonLaterJob  = "a later job with this id was deleted too; choose a recovery point at which that one existed"
 	reasonPurged    = "its own execution was purged, so only triggered ones are left"
+	reasonSkipped   = "occurrences that were queued or fired after the recovery point do not run again; see 'carillon jobs occurrences'"
 	reasonDivergent = "the cluster's records of it contradict the backup"
 )
 
@@ -174,6 +176,9 @@ func (p *plan) deriveJob(tombstone *storagev1.Job) {
 		j.Undeletion.DeletedMs = tombstone.GetDeletedMs()
 	}
 	p.job, p.decidedToMS = j, max(j.WatermarkMs, tombstone.GetWatermarkMs(), cmp.Or(j.Undeletion.DeletedMs, p.Tx.Meta.ClockMs))
+	if tombstone.GetUndeletion() != nil { // an earlier deletion was undone only in part, so its cancellations are not final either
+		j.Undeletion.DeletedMs = 0
+	}
 	isUnchanged := tombstone.GetVersion() == j.Version+1
 	j.Undeletion.StayedPaused = isUnchanged && j.State == paused
 	if !isUnchanged && !series.IsOneShot(j) {
@@ -181,6 +186,9 @@ func (p *plan) deriveJob(tombstone *storagev1.Job) {
 	}
 	if tombstone == nil {
 		j.Runs += uint64(len(s.Job.QueuedMs))
+		if !series.IsOneShot(j) {
+			p.report.Reason = reasonSkipped
+		}
 		return
 	}
 	j.Runs, j.Triggered = max(j.Runs, tombstone.Runs), j.Triggered || tombstone.Triggered
@@ -188,11 +196,14 @@ func (p *plan) deriveJob(tombstone *storagev1.Job) {
 	if series.IsOneShot(j) {
 		p.reschedule(tombstone.Schedule.GetAtMs())
 	}
+	var reasons []string
 	if !isUnchanged {
-		p.report.Reason = "it was changed after the recovery point; check its definition and whether it should be paused"
-	} else if j.Runs > s.Job.Runs || len(s.Job.QueuedMs) > 0 {
-		p.report.Reason = "occurrences that were queued or fired after the recovery point do not run again; see 'carillon jobs occurrences'"
+		reasons = append(reasons, "it was changed after the recovery point; check its definition and whether it should be paused")
 	}
+	if j.Runs > s.Job.Runs || len(s.Job.QueuedMs) > 0 {
+		reasons = append(reasons, reasonSkipped)
+	}
+	p.report.Reason = strings.Join(reasons, "; ")
 	// A version must not be used again if it names another definition, or a task that the deletion started.
 	if !isUnchanged || has(p.Tx, keys.Task(jobs.ResumeTaskID(s.Tenant, s.JobId, tombstone))) {
 		j.Version = max(j.Version, tombstone.Version+1)

@@ -60,7 +60,7 @@ var dependencyOwners = map[string]string{
 // groupExceptions are the only imports of a command group from within cli/internal.
 var groupExceptions = map[string][]string{
 	"child": {"serve"}, "cluster": {"clusterinit", "encryption"}, "deadletters": {"executions"}, "demo": {"executions"}, "events": {"access", "worker"},
-	"crontab": {"jobfiles", "serve", "worker"}, "outbox": {"worker"}, "serve": {"events", "outbox", "worker"},
+	"clusterinit": {"serve"}, "crontab": {"jobfiles", "serve", "worker"}, "outbox": {"worker"}, "serve": {"events", "outbox", "worker"},
 	"jobs": {"executions", "jobfiles", "pauses", "schedules"}, "queues": {"pauses"}, "settings": {"pauses"}, "tenants": {"pauses"},
 }
 

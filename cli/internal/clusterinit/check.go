@@ -74,6 +74,7 @@ func (l layout) checkMember(m member, others []member, peers []node.Peer) error 
 	}
 	config := node.DefaultConfig()
 	config.Name, config.Listen, config.Peers, config.AllowedHosts = m.Name, m.listen(), peers, l.Hosts
+	config.Advertise = m.Address
 	config.Locality, config.HomeRegion, config.StandbyRegion = l.localityOf(m), l.Region, l.StandbyRegion
 	config.ClusterSecretFile, config.Security = secretFile, node.Security{TLSCertFile: certFile, TLSKeyFile: certKeyFile}
 	config.Logger = slog.New(slog.DiscardHandler)

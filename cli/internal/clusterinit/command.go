@@ -42,7 +42,8 @@ func Command() *cmd.Command {
 				DefaultText("data, beside the configuration"),
 			flags.Strings("host", "Another `NAME` or IP address that callers connect to, such as a load balancer's; repeatable"),
 			flags.Bool("new-cluster-secret", "Before a restore: use a new cluster secret, which shuts out the old cluster's nodes"),
-			flags.String("archive-to", "Back up continuously to this `LOCATION`, s3://BUCKET/PREFIX or a directory that all nodes share").In(backup),
+			flags.String("archive-to", "Back up continuously to this `LOCATION`, s3://BUCKET/PREFIX or a directory that all nodes share").
+				AllowEmpty().In(backup),
 			flags.String("archive-s3-endpoint", "`URL` of an S3-compatible server").AllowEmpty().In(backup),
 			flags.String("archive-s3-region", "`REGION` of the bucket").AllowEmpty().In(backup),
 			flags.String("archive-s3-profile", "Nodes take the S3 credentials from this AWS `PROFILE`").AllowEmpty().In(backup),
@@ -67,9 +68,13 @@ func run(c *cli.Context, print *output.Printer) error {
 			return err
 		}
 	}
-	k, err := openKit(dir)
+	k, err := openKit(c.Context, dir)
 	if err != nil {
 		return err
+	}
+	for _, name := range k.missing {
+		print.Warnf("the kit lacks %s, which its %s names; put it in %s and run the command again, or give it to each node yourself",
+			name, settingsFile, k.dir)
 	}
 	isRestore := before.exists() && c.Bool("new-cluster-secret")
 	if isRestore {

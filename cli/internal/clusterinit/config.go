@@ -31,6 +31,7 @@ func configOf(m member, l layout, k *kit) string {
 	}
 	set("name", m.Name)
 	set("listen", m.listen())
+	set("advertise", m.Address) // for the links in notifications
 	set("data", cmp.Or(l.Data, configfile.Dir+"data"))
 	set("peers", l.peers())
 	set("locality", l.localityOf(m))

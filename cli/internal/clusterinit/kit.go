@@ -2,6 +2,7 @@ package clusterinit
 
 import (
 	"bytes"
+	"context"
 	"crypto/rand"
 	"encoding/hex"
 	"encoding/json"
@@ -10,6 +11,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/configfile"
 	"github.com/carillon-scheduler/carillon/internal/archive"
@@ -22,24 +24,25 @@ const (
 	kitDir   = "recovery-kit"
 	adminDir = "admin"
 
-	layoutFile     = "cluster.json"
-	settingsFile   = "settings.yaml"
-	readmeFile     = "README.md"
-	archiveKeyFile = "archive.key"
-	secretFile     = "cluster-secret"
-	tokenFile      = "admin.token"
-	dataKeyFile    = "data.key"
-	authorityFile  = "ca.pem"
-	certFile       = "server.pem"
-	certKeyFile    = "server-key.pem"
-	configFile     = "carillon.yaml"
-	contextsFile   = "contexts.json"
+	layoutFile       = "cluster.json"
+	settingsFile     = "settings.yaml"
+	readmeFile       = "README.md"
+	archiveKeyFile   = "archive.key"
+	secretFile       = "cluster-secret"
+	tokenFile        = "admin.token"
+	dataKeyFile      = "data.key"
+	authorityFile    = "ca.pem"
+	authorityKeyFile = "ca-key.pem"
+	certFile         = "server.pem"
+	certKeyFile      = "server-key.pem"
+	configFile       = "carillon.yaml"
+	contextsFile     = "contexts.json"
 
 	// maxFileBytes is the limit of a configuration file, which is the largest of these.
 	maxFileBytes = 256 << 10
 )
 
-// nodeFiles are the only files of the kit that nodes get.
+// nodeFiles are the files of the kit that nodes always get.
 var nodeFiles = []string{authorityFile, secretFile, tokenFile, dataKeyFile}
 
 // kit is the content of a recovery kit, apart from its layout.
@@ -48,7 +51,9 @@ type kit struct {
 	authority *certs.Authority
 	// recipient is the archive's public key.
 	recipient string
-	// files holds nodeFiles and settingsFile, and settings the entries of the latter.
+	// shared lists nodeFiles and the files that the settings name, and missing those of the latter that the kit lacks.
+	shared, missing []string
+	// files holds the shared files and settingsFile, and settings the entries of the latter.
 	files    map[string][]byte
 	settings []configfile.Entry
 }
@@ -155,8 +160,8 @@ func createKit(dir string, l layout) error {
 }
 
 // openKit reads the kit in dir.
-func openKit(dir string) (_ *kit, err error) {
-	k := &kit{dir: filepath.Join(dir, kitDir), files: map[string][]byte{}}
+func openKit(ctx context.Context, dir string) (_ *kit, err error) {
+	k := &kit{dir: filepath.Join(dir, kitDir), shared: slices.Clone(nodeFiles), files: map[string][]byte{}}
 	if k.authority, err = certs.Directory(k.dir).Authority(); err != nil {
 		return nil, err
 	}
@@ -175,8 +180,7 @@ func openKit(dir string) (_ *kit, err error) {
 			return nil, damagedKit(fmt.Errorf("%s is empty", k.path(name)))
 		}
 	}
-	k.settings, err = configfile.Read(k.path(settingsFile))
-	return k, err
+	return k, k.readSettings(ctx)
 }
 
 func (k *kit) path(name string) string { return filepath.Join(k.dir, name) }

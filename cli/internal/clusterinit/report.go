@@ -13,8 +13,9 @@ import (
 
 // The directories of the Debian package's systemd unit.
 const (
-	unitConfigDir = "/etc/carillon"
-	unitDataDir   = "/var/lib/carillon"
+	unitConfigDir  = "/etc/carillon"
+	unitDataDir    = "/var/lib/carillon"
+	unitArchiveDir = "/var/lib/carillon-archive"
 )
 
 // report is the output of the command.
@@ -32,13 +33,14 @@ type nodeReport struct {
 	Expires time.Time `json:"certificateExpireTime"`
 	// Written names the files that this run created or changed. A certificate stands for its key too.
 	Written []string `json:"written,omitempty"`
+	isNew   bool
 }
 
 func (r report) tables() [][][]string {
 	nodes := [][]string{{"NODE", "ADDRESS", "REGION", "ZONE", "DIRECTORY", "CERTIFICATE EXPIRES", "WRITTEN"}}
 	for _, n := range r.Nodes {
 		written := strings.Join(n.Written, ", ")
-		if len(n.Written) == len(nodeFiles)+2 { // with the certificate and the configuration
+		if n.isNew {
 			written = "all files"
 		}
 		nodes = append(nodes, []string{
@@ -71,6 +73,12 @@ func (r report) explain(print output.Notices, before, after layout) error {
 	}
 	if after.Archive.isS3() && !after.Archive.UseRole {
 		steps = append(steps, "Give each node credentials for the bucket, and keep a way to get new ones: the kit has none.")
+	}
+	if to := after.Archive.To; to != "" && !after.Archive.isS3() {
+		steps = append(steps, "Mount "+output.Escape(to)+" on every machine from the same storage, which must not be a node's disk.")
+		if after.Data == unitDataDir && !strings.HasPrefix(to+"/", unitArchiveDir+"/") {
+			steps = append(steps, "Add that directory to the unit's ReadWritePaths: sudo systemctl edit carillon")
+		}
 	}
 	if before.exists() {
 		steps = append(steps, "Restart running nodes, one at a time, if settings other than peers have changed. They reload certificates themselves.")

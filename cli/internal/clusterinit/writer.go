@@ -29,7 +29,7 @@ type writer struct {
 func (w writer) writeNode(m member) (r nodeReport, err error) {
 	dir := filepath.Join(w.dir, m.Name)
 	r = nodeReport{member: m, Region: w.layout.regionOf(m), Config: filepath.Join(dir, configFile)}
-	if r.Written, err = w.copyFromKit(dir, nodeFiles...); err != nil {
+	if r.Written, err = w.copyFromKit(dir, w.kit.shared...); err != nil {
 		return r, err
 	}
 	hosts := append([]string{m.host()}, w.layout.Hosts...)
@@ -49,6 +49,7 @@ func (w writer) writeNode(m member) (r nodeReport, err error) {
 			r.Config, written, w.kit.path(settingsFile))
 	}
 	r.Written = append(r.Written, filepath.Base(written))
+	r.isNew = len(r.Written) == len(w.kit.shared)+2 // with the certificate and the configuration
 	return r, nil
 }
 

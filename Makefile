@@ -36,7 +36,7 @@ RELEASE        = 84efe05
 RELEASE_SOURCE = bin/.release-$(RELEASE)
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build build-cgo release check-install demo cluster secure-cluster test-binary test-short test check-release test-databases test-s3 test-nginx test-alerts test-deploy test-kubernetes test-race integration sim drills drill-disks drill-partitions drill-applications cases fuzz bench scale soak lint lint-python test-python test-python-versions test-sdks fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts test-console clean
+.PHONY: help setup build build-cgo release check-install demo cluster secure-cluster test-binary test-short test check-release test-databases test-s3 test-nginx test-alerts test-deploy test-kubernetes test-race integration sim drills drill-production drill-disks drill-partitions drill-applications cases fuzz bench scale soak lint lint-python test-python test-python-versions test-sdks fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts test-console clean
 
 help: ## Print this help
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  %-20s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -123,8 +123,11 @@ sim: ## Simulate clusters with injected faults and with lasting partitions, each
 	SIM_FOR=$(SIM_FOR) $(GO) test -count=1 -timeout 24h -v -run 'TestSim$$|TestPartialPartitions$$' ./integration/sim $(SIM_ARGS)
 
 DRILL_FOR ?= 10m
-drills: test-binary drill-disks drill-partitions drill-applications ## Run the disk, partition and application drills, then the crash and failover drills with fresh seeds, repeating their rounds for DRILL_FOR (10m; needs PostgreSQL)
+drills: test-binary drill-production drill-disks drill-partitions drill-applications ## Run the production, disk, partition and application drills, then the crash and failover drills with fresh seeds, repeating their rounds for DRILL_FOR (10m; needs PostgreSQL)
 	CARILLON_DRILL=$(DRILL_FOR) $(GO_TEST) -timeout 3h -v -run 'Crash|Drill' ./integration
+
+drill-production: test-binary ## Create two regions with cluster init, and run the runbook's recoveries under load (needs minio)
+	CARILLON_TEST_ARCHIVE=s3 $(GO_TEST) -tags s3 -v -run '^TestProduction' ./integration
 
 drill-disks: test-binary ## Cut the power of, fill and stall disks on loop devices (needs Linux and mkfs.ext4; skipped without root)
 	$(GO_TEST) -tags disks -v -run '^TestDisks' ./integration

@@ -21,6 +21,8 @@ type fleet struct {
 	secret string
 	peers  string
 	nodes  []*server
+	// credentials are the options with which a client reaches a secured cluster.
+	credentials []client.Option
 }
 
 // newFleet prepares n nodes that name each other as peers; nothing is started.
@@ -103,7 +105,8 @@ func (f *fleet) failoverClient() *client.Client {
 	for _, s := range f.nodes {
 		addrs = append(addrs, s.addr)
 	}
-	c, err := client.New(strings.Join(addrs, ","), client.WithTimeout(time.Minute), client.WithLogger(slog.New(slog.DiscardHandler)))
+	options := []client.Option{client.WithTimeout(time.Minute), client.WithLogger(slog.New(slog.DiscardHandler))}
+	c, err := client.New(strings.Join(addrs, ","), append(options, f.credentials...)...)
 	if err != nil {
 		f.t.Fatal(err)
 	}

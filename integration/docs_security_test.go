@@ -1,9 +1,6 @@
 package integration
 
-import (
-	"strings"
-	"testing"
-)
+import "strings"
 
 const securityGuide = "../docs/security.md"
 

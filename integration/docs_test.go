@@ -43,6 +43,8 @@ type reader struct {
 	dir string
 	// ports holds pairs of an address in the manual and the address that replaces it in the test.
 	ports []string
+	// profile has shell commands that run before each block.
+	profile string
 }
 
 func newReader(t *testing.T, s *server) *reader {
@@ -67,7 +69,7 @@ func (r *reader) shell(dir, block string) *exec.Cmd {
 		requireProgram(r.t, program)
 	}
 	block = strings.NewReplacer(append(r.ports, "localhost:7070", r.addr)...).Replace(block)
-	cmd := exec.Command("bash", "-e", "-c", block)
+	cmd := exec.Command("bash", "-e", "-c", r.profile+block)
 	cmd.Dir = dir
 	cmd.Env = append(os.Environ(), "CARILLON_LISTEN="+r.addr, "CARILLON_ADDR="+r.addr, "CARILLON_TENANT=default", "XDG_STATE_HOME="+filepath.Join(r.dir, "state"),
 		"CARILLON_CONFIG="+filepath.Join(r.dir, "contexts.json"), "PATH="+r.dir+":"+os.Getenv("PATH"))

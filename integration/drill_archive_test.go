@@ -2,6 +2,7 @@ package integration
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"os"
 	"slices"
@@ -81,7 +82,7 @@ func (l *workLedger) load(f *fleet, producers int) (stop func()) {
 	var running sync.WaitGroup
 	c := f.failoverClient()
 	for i := range producers {
-		running.Go(func() { l.produce(ctx, c, fmt.Sprint("job-", i, "-")) })
+		running.Go(func() { l.produce(ctx, c, fmt.Sprint("job-", rand.Text()[:8], "-", i, "-")) })
 	}
 	for _, s := range slices.Repeat(f.nodes, 4) {
 		running.Go(func() { l.work(ctx, s) })
@@ -149,18 +150,37 @@ func TestDrillAllDisksAreLost(t *testing.T) {
 	f.nodes[0].awaitRecoveryPoint(time.Now()) // The restored cluster continues in the same archive.
 }
 
-// checkRecovery runs the pending work of a recovered cluster. Every job that the ledger has before the recovery point must succeed, and
-// none that was completed before it may run again.
+// checkRecovery is checkWork for a recovered cluster, whose fencing numbers must also exceed the old ones.
 func (l *workLedger) checkRecovery(f *fleet, point time.Time) {
+	f.t.Helper()
+	restored := l.checkWork(f, point)
+	if before, after := slices.Max(l.fencing), slices.Min(restored.fencing); after <= before {
+		f.t.Errorf("fencing number %d was issued after %d", after, before)
+	}
+}
+
+// checkWork runs the pending work, and returns its ledger. Every job that l has before the recovery point must succeed, and none that
+// was completed before it may run again.
+func (l *workLedger) checkWork(f *fleet, point time.Time) *workLedger {
 	t := f.t
 	t.Helper()
-	restored := newWorkLedger()
+	restored, c := newWorkLedger(), f.failoverClient()
 	stopWorkers := restored.load(f, 0)
-	f.nodes[0].awaitStatus("all restored work has run", func(c *carillonv1.GetClusterResponse) bool { return whole(c) && hasRunEverything(c) })
+	f.nodes[0].awaitStatus("three voters everywhere", whole)
 	states := map[string]carillonv1.ExecutionState{}
-	for e, err := range f.failoverClient().ListExecutions(t.Context(), &carillonv1.ListExecutionsRequest{PageSize: 1000}) {
-		requireOK(t, err)
-		states[e.GetJobId()] = e.GetState()
+	if !poll(func() bool {
+		for e, err := range c.ListExecutions(t.Context(), &carillonv1.ListExecutionsRequest{PageSize: 1000}) {
+			requireOK(t, err)
+			states[e.GetJobId()] = e.GetState()
+		}
+		for job, at := range l.created {
+			if state, exists := states[job]; (exists || at.Before(point)) && state != succeededState {
+				return false
+			}
+		}
+		return true
+	}) {
+		t.Error("timed out waiting until all work has run")
 	}
 	stopWorkers()
 
@@ -183,7 +203,5 @@ func (l *workLedger) checkRecovery(f *fleet, point time.Time) {
 	if finished == 0 || len(restored.fencing) == 0 {
 		t.Fatal("the drill needs both finished and pending jobs at the recovery point")
 	}
-	if before, after := slices.Max(l.fencing), slices.Min(restored.fencing); after <= before {
-		t.Errorf("fencing number %d was issued after %d", after, before)
-	}
+	return restored
 }

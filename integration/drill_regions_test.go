@@ -41,7 +41,7 @@ func TestDrillTheHomeMovesAndIsLost(t *testing.T) {
 	r.destroy(r.eu...)
 	stopLoad()
 
-	point := r.failOverByTheRunbook()
+	point := r.failOverByTheRunbook(newReader(t, r.us[0]))
 	t.Logf("the last %v were reported as possibly lost, and the cluster was released and verified after %v", destroyed.Sub(point), time.Since(destroyed))
 	old.checkRecovery(r.only(r.us), point)
 	r.bringBackByTheRunbook()
@@ -94,8 +94,7 @@ func (r *twoRegions) switchOverAndLogPauses(to string, shards *shard.Map) {
 }
 
 // failOverByTheRunbook returns the recovery point that the command reports.
-func (r *twoRegions) failOverByTheRunbook() time.Time {
-	operator := newReader(r.t, r.us[0])
+func (r *twoRegions) failOverByTheRunbook(operator *reader) time.Time {
 	operator.ports = []string{"10.1.0.1:7070", r.us[0].addr, "10.1.0.2:7070", r.us[1].addr, "10.1.0.3:7070", r.us[2].addr}
 	shown := fences(r.t, runbook, "The home region is lost", 3)
 	var out []byte

@@ -73,7 +73,7 @@ func (r *twoRegions) start() {
 
 // only returns a fleet of some of the nodes, for clients and load that must stay in one region. It may misname them.
 func (r *twoRegions) only(nodes []*server) *fleet {
-	return &fleet{t: r.t, secret: r.secret, nodes: nodes}
+	return &fleet{t: r.t, secret: r.secret, nodes: nodes, credentials: r.credentials}
 }
 
 // delayLink sets the round trip between the regions.

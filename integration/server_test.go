@@ -33,6 +33,8 @@ type server struct {
 	dir  string
 	args []string
 	addr string
+	// config, if set, is a configuration file that replaces all flags. It must agree with dir and addr.
+	config string
 	// env has additional environment variables.
 	env []string
 	// defaultShards leaves the number of shards to serve, which starts with one and splits automatically. Otherwise a new cluster
@@ -90,6 +92,9 @@ func (s *server) launch() {
 	s.t.Helper()
 	s.log = &logTail{}
 	s.cmd = exec.Command(binary(s.t), append([]string{"serve", "--data", s.dir, "--listen", s.addr}, s.args...)...)
+	if s.config != "" {
+		s.cmd.Args = []string{s.cmd.Path, "serve", "--config", s.config}
+	}
 	if s.binary != "" {
 		s.cmd.Path = s.binary
 	}

@@ -189,6 +189,9 @@ func (r *undeleteReport) warn(c *cmd.Call) {
 // conclude says what to do next, and returns the command's error.
 func (r *undeleteReport) conclude(c *cmd.Call) error {
 	r.warn(c)
+	if r.Restored+r.Waiting+r.Failed == 0 {
+		c.Print.Warnf("there is nothing to restore; if jobs are missing, choose a recovery point before their deletion")
+	}
 	switch {
 	case r.DryRun && !c.Bool("dry-run"):
 		return c.Usagef("nothing was changed; repeat the command with --yes to carry out this plan")

@@ -21,6 +21,16 @@ func TestUndeleteSaysThatLaterJobsAreNotRestored(t *testing.T) {
 	}
 }
 
+func TestUndeleteSuggestsAnEarlierTimeIfNothingIsMissing(t *testing.T) {
+	for restored, report := range []undo.Report{{Selected: 1, Present: 1}, {Selected: 1, Restored: 1}} {
+		var out strings.Builder
+		must(t, (&undeleteReport{Report: report}).conclude(&cmd.Call{Print: &output.Printer{Notices: output.Notices{Err: &out}}}))
+		if strings.Contains(out.String(), "before their deletion") != (restored == 0) {
+			t.Errorf("after restoring %d jobs: %q", restored, &out)
+		}
+	}
+}
+
 func TestAnInterruptedUndeleteReportsWhatItHasDone(t *testing.T) {
 	for isJSON, marker := range map[bool]string{false: "PARTIAL RESULT", true: `"incomplete": true`} {
 		var out strings.Builder

@@ -23,7 +23,7 @@ func (p *Point) readNarrowedControl(ctx context.Context, fn func(*carillonv1.Con
 		return nil
 	})
 	if err != nil {
-		return fmt.Errorf("look for revoked tokens in the next control records: %w", err)
+		return fmt.Errorf("read the next control records: %w", err)
 	}
 	return p.Catalog.ReadControl(ctx, p.Plan, func(r *carillonv1.ControlRecord) error {
 		if r.Kind == carillonv1.ControlRecordKind_CONTROL_RECORD_KIND_ACCESS {

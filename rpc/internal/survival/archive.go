@@ -21,7 +21,10 @@ func diskLoss(status *v1.GetClusterResponse) *v1.Survival {
 	repair := remedy{"repair the archive's storage, or restart the nodes with working archive settings", serveCommand + " --archive-to LOCATION"}
 	wait := remedy{"wait for the uploads, which need a leader for every shard", statusCommand}
 	age := max(0, status.Time.AsTime().Sub(a.RecoveryPoint.AsTime())) // it may come from another node's clock
+	isBehind := slices.ContainsFunc(status.Alarms, func(a *v1.Alarm) bool { return a.Name == "archive-behind" })
 	switch {
+	case a.Problem != "" && a.RecoveryPoint == nil && !isBehind: // a healthy cluster starts by waiting for its nodes' reports
+		return gap(remedy{"check again in a minute", statusCommand}, "the archive has no recovery point yet: %s", a.Problem)
 	case a.Problem != "":
 		return gap(repair, "archiving fails: %s", a.Problem)
 	case a.RecoveryPoint == nil:
@@ -30,7 +33,7 @@ func diskLoss(status *v1.GetClusterResponse) *v1.Survival {
 		return gap(wait, "recent changes of shard %d cannot be restored until its next base is uploaded", a.ShardsAwaitingBase[0])
 	case age >= maxRecoveryAge:
 		return gap(wait, "a restore would lose the last %s of writes", statename.Lag(age))
-	case slices.ContainsFunc(status.Alarms, func(a *v1.Alarm) bool { return a.Name == "archive-behind" }):
+	case isBehind:
 		return gap(repair, "unknown, because the alarm archive-behind is raised")
 	}
 	s := survives("after a restore with your copy of the archive's keys, which may lose the last %s of writes", statename.Lag(age))

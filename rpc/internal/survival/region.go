@@ -47,7 +47,7 @@ func (c *cluster) regionLossWithoutStandby() *v1.Survival {
 		return c.nodeLoss()
 	}
 	return gap(remedy{
-		"give every node a region (serve --locality), name a standby region, and then add nodes there",
+		"restart any node that has no region with one (cluster init --region, or serve --locality); then name a standby region, and add nodes there",
 		"carillon region set --home HOME --standby REGION",
 	}, "there is no standby region")
 }

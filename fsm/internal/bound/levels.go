@@ -77,6 +77,9 @@ const ShortRetentionLevel = 2
 // WorkflowLevel is the level from which a job can be in a sequence or have steps.
 const WorkflowLevel = 3
 
+// RecurringIndexLevel is the level from which recurring jobs have an index.
+const RecurringIndexLevel = 4
+
 // UpgradeWaitLevel is the level from which an execution can wait for a newer worker.
 const UpgradeWaitLevel = 4
 

@@ -37,6 +37,7 @@ const (
 	KindSequence    = 'f'
 	KindRun         = 'v'
 	KindStep        = 'y'
+	KindRecurring   = 'z'
 
 	// These kinds belong to package node/replica, for its log, HardState, ConfState,
 	// applied index and truncated state.
@@ -229,6 +230,9 @@ func Expiry(ms int64, what byte, ref []byte) []byte {
 }
 
 func Parked(tenant, jobID string) []byte { return OfJob(KindParked, tenant, jobID) }
+
+// Recurring is the entry in the index of recurring jobs for the job whose key is jobKey.
+func Recurring(jobKey []byte) []byte { return append([]byte{KindRecurring}, jobKey[1:]...) }
 
 func Queue(name string) []byte { return Settings(ScopeQueue, name) }
 

@@ -86,6 +86,14 @@ const UpgradeWaitLevel = 4
 // UnavailableResultLevel is the level from which a step fails if its input is a result that the worker could not encode.
 const UnavailableResultLevel = 4
 
+// EmptyFanOutLevel is the level from which for_each finds no items in a result that is null or empty, and is skipped if the step
+// that it reads did not succeed.
+const EmptyFanOutLevel = 4
+
+// RedefineLevel is the level from which a requeue can adopt the job's definition and repeat steps, and reports warnings, and a
+// one-shot job can be updated while its execution is a dead letter.
+const RedefineLevel = 4
+
 // ExactKeyLimitsLevel is the level from which a queue can keep each fairness key in one shard.
 const ExactKeyLimitsLevel = 4
 

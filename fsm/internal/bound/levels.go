@@ -80,6 +80,10 @@ const WorkflowLevel = 3
 // RecurringIndexLevel is the level from which recurring jobs have an index.
 const RecurringIndexLevel = 4
 
+// UnstartedLevel is the level from which a workflow run counts as unstarted until one of its steps is leased, and all unstarted
+// executions follow a recurring job to a new queue.
+const UnstartedLevel = 4
+
 // UpgradeWaitLevel is the level from which an execution can wait for a newer worker.
 const UpgradeWaitLevel = 4
 

@@ -98,6 +98,10 @@ const EmptyFanOutLevel = 4
 // one-shot job can be updated while its execution is a dead letter.
 const RedefineLevel = 4
 
+// CleanupLevel is the level from which a workflow can have a time limit and cleanup steps, and a step gets headers that describe the
+// failure of an ancestor.
+const CleanupLevel = 4
+
 // ExactKeyLimitsLevel is the level from which a queue can keep each fairness key in one shard.
 const ExactKeyLimitsLevel = 4
 

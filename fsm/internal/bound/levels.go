@@ -77,6 +77,10 @@ const ShortRetentionLevel = 2
 // WorkflowLevel is the level from which a job can be in a sequence or have steps.
 const WorkflowLevel = 3
 
+// OrderedRequeueLevel is the level from which a task requeues the dead letters of a sequence in their original order, and can select
+// them by their sequence key.
+const OrderedRequeueLevel = 4
+
 // RecurringIndexLevel is the level from which recurring jobs have an index.
 const RecurringIndexLevel = 4
 

@@ -7,10 +7,12 @@ import (
 	"path"
 	"slices"
 	"strings"
+
+	"github.com/carillon-scheduler/carillon/internal/jobtitle"
 )
 
 // ScriptType is the content type of a payload that is a shell script.
-const ScriptType = "text/x-shellscript"
+const ScriptType = jobtitle.ScriptType
 
 // defaultShell is the shell of cron and of the worker that runs the scripts.
 const defaultShell = "/bin/sh"

@@ -14,6 +14,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/connection"
+	"github.com/carillon-scheduler/carillon/internal/jobtitle"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -52,7 +53,7 @@ func newSource(c *cli.Context, tenant string) (source, error) {
 	case isRemote(c):
 		s.name = fmt.Sprintf("%.31s-%s", notInHostName.ReplaceAllString(host, ""), shortHash(host+"\x00"+path))
 	}
-	if s.queue = "cron@" + s.name; tenant != connection.DefaultTenant {
+	if s.queue = jobtitle.CronQueuePrefix + s.name; tenant != connection.DefaultTenant {
 		s.queue += "@" + tenant // all tenants share the queues
 	}
 	if s.hostQueue = s.queue; isRemote(c) {

@@ -18,6 +18,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/jobfiles"
 	"github.com/carillon-scheduler/carillon/cli/manifest"
+	"github.com/carillon-scheduler/carillon/internal/jobtitle"
 )
 
 // maxLateness is how late a run may start. It is the server's own limit for an occurrence that it could not fire on time.
@@ -170,6 +171,7 @@ func (l *loader) add(t *table, line *line) {
 	job := manifest.Job{Spec: spec, File: l.name, Line: line.Line}
 	spec.Tenant, spec.Retention = l.source.tenant, durationpb.New(l.retention)
 	delete(spec.Labels, convert.SourceLabel)
+	spec.Labels[jobtitle.OriginLabel] = jobtitle.FormatOrigin(l.shownPath(), line.Line)
 	if spec.Schedule == nil {
 		spec.Id, spec.Queue, spec.StartDeadline = spec.Id+"-"+l.source.start, l.source.hostQueue, durationpb.New(maxLateness)
 		t.atStart = append(t.atStart, job)
@@ -179,6 +181,14 @@ func (l *loader) add(t *table, line *line) {
 		t.scheduled = append(t.scheduled, job)
 	}
 	t.lines[spec.Id] = line
+}
+
+// shownPath names the file for people on other hosts.
+func (l *loader) shownPath() string {
+	if l.name == "-" {
+		return "stdin"
+	}
+	return l.path
 }
 
 // cached returns a function that calls lookUp once for each name.

@@ -1,0 +1,117 @@
+package jobtitle
+
+import (
+	"bytes"
+	"cmp"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/idhash"
+	"github.com/carillon-scheduler/carillon/internal/jobid"
+	"github.com/carillon-scheduler/carillon/internal/truncate"
+	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// A crontab's command is only in its job's payload, where it is protected. These mark such a job.
+const (
+	// CronQueuePrefix begins the queues of carillon cron, whose payloads are commands.
+	CronQueuePrefix = "cron@"
+	// ScriptType is the content type of the scripts that carillon convert writes, whose last line is the command.
+	ScriptType = "text/x-shellscript"
+	// OriginLabel holds the result of FormatOrigin.
+	OriginLabel = "carillon/origin"
+)
+
+const (
+	maxTextBytes = 1024
+	maxItemBytes = 256
+	// maxPathBytes keeps an origin within the limit for a label's value.
+	maxPathBytes = 230
+	ellipsis     = "…"
+)
+
+// convertedID matches the end of an id that carillon convert has derived from a command.
+var convertedID = regexp.MustCompile(`-[0-9a-f]{8}(-[0-9]+)?$`)
+
+// Definition is what a summary is made from.
+type Definition struct {
+	ID string
+	// HasDerivedID means that the server derived the id from an idempotency key. Such an id has no recognizable form.
+	HasDerivedID bool
+	// OnceKey is the unique or debounce key.
+	OnceKey, SequenceKey, FairnessKey   string
+	Queue, ContentType, Handler, Origin string
+	// Payload is needed only if IsCommand.
+	Payload []byte
+}
+
+// IsCommand reports whether the job was made from a line of a crontab.
+func (d *Definition) IsCommand() bool {
+	return d.ContentType == "text/plain" && strings.HasPrefix(d.Queue, CronQueuePrefix) || d.ContentType == ScriptType && convertedID.MatchString(d.ID)
+}
+
+func (d *Definition) command() string {
+	if !d.IsCommand() {
+		return ""
+	}
+	script := bytes.TrimSpace(d.Payload)
+	return string(script[bytes.LastIndexByte(script, '\n')+1:])
+}
+
+// key returns the key whose tag begins the id, or "".
+func (d *Definition) key() string {
+	key := cmp.Or(d.OnceKey, d.SequenceKey)
+	if key == "" && d.FairnessKey != "" && strings.HasPrefix(d.ID, idhash.TagOf(d.FairnessKey)) {
+		return d.FairnessKey
+	}
+	return key
+}
+
+// Contains reports whether the id or a part of the summary contains text, which must be in lower case. The task and the command count
+// only if withProtected is set.
+func (d *Definition) Contains(text string, withProtected bool) bool {
+	has := func(part string) bool { return strings.Contains(strings.ToLower(part), text) }
+	return slices.ContainsFunc([]string{d.ID, d.key(), d.Origin}, has) || withProtected && (has(d.Handler) || has(d.command()))
+}
+
+// Summarize returns a job's summary, which shares no memory with d.
+func Summarize(d Definition) *v1.JobSummary {
+	s := &v1.JobSummary{
+		Task: shorten(d.Handler, maxTextBytes), Command: shorten(d.command(), maxTextBytes), Key: strings.Clone(d.key()), Origin: strings.Clone(d.Origin),
+	}
+	name := d.ID
+	if s.Key != "" {
+		name = strings.TrimPrefix(name, idhash.TagOf(s.Key))
+	}
+	if !d.HasDerivedID && d.OnceKey == "" && !d.IsCommand() && !jobid.IsGenerated(name, time.Now()) {
+		s.Name = strings.Clone(name)
+	}
+	return s
+}
+
+// ItemValue returns the start of the payload of a fan-out's item.
+func ItemValue(payload []byte) string {
+	value := strings.ToValidUTF8(string(truncate.First(payload, maxItemBytes)), "?")
+	if len(payload) > maxItemBytes {
+		value += ellipsis
+	}
+	return value
+}
+
+// FormatOrigin returns the value of OriginLabel for a line of a file.
+func FormatOrigin(path string, line int) string {
+	return shorten(path, maxPathBytes) + ":" + strconv.Itoa(line)
+}
+
+// shorten returns a copy of text as valid UTF-8. It keeps both ends of a long text, because commands and paths often begin alike.
+func shorten(text string, limit int) string {
+	b := bytes.ToValidUTF8([]byte(text), []byte("\uFFFD"))
+	if len(b) <= limit {
+		return string(b)
+	}
+	kept := (limit - len(ellipsis)) / 2
+	return string(truncate.First(b, kept)) + ellipsis + string(truncate.Last(b, kept))
+}

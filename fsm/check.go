@@ -41,7 +41,7 @@ const (
 	// in order.
 	RuleEvents = check.RuleEvents
 	// RuleJob requires that every live execution has a job, or a stop marker that
-	// cancels it.
+	// cancels it, and that every recurring job is in their index.
 	RuleJob = check.RuleJob
 	// RulePoisoned requires that an execution that reached its limit of consecutive
 	// lost leases is a dead letter.

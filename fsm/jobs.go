@@ -22,7 +22,7 @@ func DeadGroupID(reason storagev1.DeadReason, pattern string) string {
 // "sha256" are kept.
 func ErrorPattern(text string) string { return filters.ErrorPattern(text) }
 
-// HousekeepDue reports whether a Housekeep command at nowMS would remove anything, so
+// HousekeepDue reports whether a Housekeep command at nowMS would change anything, so
 // that idle shards need no log entries.
 func HousekeepDue(r Reader, nowMS, eventsMaxAgeMS int64) bool {
 	return admin.HousekeepDue(r, nowMS, eventsMaxAgeMS)

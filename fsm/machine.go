@@ -232,6 +232,7 @@ func (m *Machine) raiseLevel(c *storagev1.RaiseLevel) Result {
 		m.tx.Effects.SettingsChanged = true
 	}
 	m.tx.Meta.Level = max(m.tx.Meta.Level, c.Level)
+	m.tx.IndexOlderJobs(0) // the index of a shard without jobs is complete at once
 	return Result{}
 }
 

@@ -36,7 +36,8 @@ type Sweeper struct {
 	Runs        *runs.Table
 }
 
-// Sweep removes up to limit rows whose retention has ended at the entry's stamp.
+// Sweep removes up to limit rows whose retention has ended at the entry's stamp. It spends the rest of the limit on completing the
+// index of recurring jobs.
 func (sw *Sweeper) Sweep(c *storagev1.Housekeep) result.Result {
 	limit := bound.StepLimit(c.Limit)
 	removed, more := sw.Expiry.Sweep(limit, sw.expire)
@@ -45,6 +46,7 @@ func (sw *Sweeper) Sweep(c *storagev1.Housekeep) result.Result {
 		removed += n
 		more = more || moreHistory
 	}
+	more = sw.Tx.IndexOlderJobs(limit-removed) || more
 	removed += sw.Events.Trim(c)
 	return result.Result{Removed: removed, More: more}
 }
@@ -258,6 +260,9 @@ func (sw *Sweeper) noteRemoved(runs []*storagev1.Execution) {
 }
 
 func HousekeepDue(r rows.Reader, nowMS, eventsMaxAgeMS int64) bool {
+	if rows.IsIndexingRecurring(rows.ReadMeta(r)) {
+		return true
+	}
 	if key, _ := rows.First(r, []byte{keys.KindExpiry}, keys.AppendTime([]byte{keys.KindExpiry}, nowMS+1)); key != nil {
 		return true
 	}

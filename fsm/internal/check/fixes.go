@@ -107,6 +107,8 @@ func (d deriver) fix(rule string, key, value []byte) Fix {
 		return d.sequenceFix(key, value)
 	case RuleWorkflow:
 		return d.idleRunFix(key, value)
+	case RuleJob:
+		return d.recurringIndexFix(key, value)
 	case RuleRow:
 		return d.rowFix(key, value)
 	default:

@@ -97,6 +97,7 @@ func (c *checker) jobRow(key []byte, tenant, jobID string, j *storagev1.Job) {
 		c.fail(RuleRow, key, "the one-shot job has a next occurrence, or has a template although it is not paused")
 	case !series.IsOneShot(j):
 		c.recurringRow(key, tenant, jobID, j)
+		c.requireIndexed(key, j)
 	}
 	until := j.Pause.GetUntilMs()
 	switch {

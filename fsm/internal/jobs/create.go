@@ -133,6 +133,7 @@ func (cr *Creator) createJob(c *storagev1.CreateJob) result.Item {
 	cr.Tx.PutJob(key, j)
 	cr.Tx.Meta.Jobs++
 	cr.Tx.Meta.AcceptedTotal++
+	cr.Tx.IndexJob(key, j)
 	cr.Events.EmitJob(storagev1.EventType_EVENT_TYPE_JOB_CREATED, c.Tenant, c.JobId, j).NominalMs = series.FirstNominal(j)
 	if c.Paused {
 		cr.Events.EmitJob(storagev1.EventType_EVENT_TYPE_JOB_PAUSED, c.Tenant, c.JobId, j)

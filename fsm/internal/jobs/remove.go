@@ -127,6 +127,7 @@ func (rm *Remover) putTombstone(tenant, jobID string, j *storagev1.Job) {
 	j.Template, j.PauseReason, j.Horizon, j.LiveMs = nil, "", nil, nil
 	key := keys.Job(tenant, jobID)
 	rm.Tx.PutJob(key, j)
+	rm.Tx.IndexJob(key, j)
 	rm.Expiry.Put(j.DeletedMs+bound.RecordKeptMS, keys.ExpireJob, key[1:])
 	rm.Tx.Meta.Jobs--
 	rm.Events.EmitJob(storagev1.EventType_EVENT_TYPE_JOB_DELETED, tenant, jobID, j).Queue = queue

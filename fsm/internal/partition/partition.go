@@ -311,7 +311,7 @@ func (p *Partition) Finish() ([]*storagev1.Meta, error) {
 // the new raft group is accepted.
 func (p *Partition) combineMeta(t *target) error {
 	m, first := t.meta, t.sources[0]
-	m.ZoneVersion = first.meta.ZoneVersion
+	m.ZoneVersion, m.RecurringIndexed = first.meta.ZoneVersion, true
 	markRestored(m, first.backupMS, p.nowMicros)
 	for _, s := range t.sources {
 		if err := requireBelow(s.meta, p.nowMicros-t.renumbered); err != nil {
@@ -319,6 +319,7 @@ func (p *Partition) combineMeta(t *target) error {
 		}
 		m.ClockMs = max(m.ClockMs, s.meta.ClockMs)
 		m.ZoneVersion = min(m.ZoneVersion, s.meta.ZoneVersion)
+		m.RecurringIndexed = m.RecurringIndexed && s.meta.RecurringIndexed
 		m.PurgedToMs, m.ExpiredToMs = max(m.PurgedToMs, series.PurgedToMS(s.meta, nil)), max(m.ExpiredToMs, s.meta.ExpiredToMs)
 		m.Quarantine.BackupMs = min(m.Quarantine.BackupMs, s.backupMS)
 		if s.heir == t {

@@ -41,7 +41,7 @@ func ListJobs(r rows.Reader, filter JobFilter, cursor []byte, limit, budget int)
 	// The finder has no budget, so that each job is looked up completely or not at
 	// all.
 	f, size := search.NewFinder(r, 0), 0
-	r.Scan(start, keys.PrefixEnd(prefix), func(key, value []byte) bool {
+	filter.scan(r, start, keys.PrefixEnd(prefix), func(key, value []byte) bool {
 		if f.Spend(); len(jobs) == limit || size >= bound.MaxPageBytes || f.Spent > max(budget, 1) {
 			next = bytes.Clone(key)
 			return false
@@ -59,6 +59,15 @@ func ListJobs(r rows.Reader, filter JobFilter, cursor []byte, limit, budget int)
 		return true
 	})
 	return jobs, next
+}
+
+// scan visits the rows of the jobs in a range. It uses the index of recurring jobs if that has all that can match.
+func (f *JobFilter) scan(r rows.Reader, start, end []byte, visit func(key, value []byte) bool) {
+	if f.Recurring && f.State != storagev1.JobState_JOB_STATE_DELETED && rows.ReadMeta(r).RecurringIndexed {
+		rows.ScanIndexedJobs(r, start, end, visit)
+		return
+	}
+	r.Scan(start, end, visit)
 }
 
 // mayMatch applies the filters that need only the job's row.

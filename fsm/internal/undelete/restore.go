@@ -95,6 +95,7 @@ func (rs *Restorer) putJob(p *plan) {
 		rs.UniqueKeys.Retake(m.e, j, j.Queue) // the plan has found the key free
 	}
 	rs.Tx.PutJob(keys.Job(tenant, jobID), j)
+	rs.Tx.IndexJob(keys.Job(tenant, jobID), j)
 }
 
 // continueSchedule moves a recurring job past every occurrence that it may have accepted. Later ones follow its catch-up policy.

@@ -33,6 +33,7 @@ var rowActions = map[storagev1.RowAction]string{
 	storagev1.RowAction_ROW_ACTION_RAISE_NUMBERS:      "raise the shard's fencing number or incarnation above those in use",
 	storagev1.RowAction_ROW_ACTION_METERING:           "start or stop counting the usage of tenants, according to their quota",
 	storagev1.RowAction_ROW_ACTION_RELEASE:            "release jobs and executions that still wait for a pause that has ended",
+	storagev1.RowAction_ROW_ACTION_RECURRING_INDEX:    "restore entries in the index of recurring jobs",
 }
 
 // remedies holds the advice for each remedy. "TENANT", "JOB", "EXECUTION", "SHARD" and "ROW" are replaced.

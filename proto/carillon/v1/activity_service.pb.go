@@ -564,7 +564,9 @@ type ListUpcomingRunsRequest struct {
 	// The maximum number of items to return, up to 1,000. Default: 100.
 	PageSize int32 `protobuf:"varint,4,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	// The next_page_token of the previous page, or empty for the first page. The other fields must not change between pages.
-	PageToken     string `protobuf:"bytes,5,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	PageToken string `protobuf:"bytes,5,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	// Include each run's job_summary.
+	WithSummary   bool `protobuf:"varint,6,opt,name=with_summary,json=withSummary,proto3" json:"with_summary,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -632,6 +634,13 @@ func (x *ListUpcomingRunsRequest) GetPageToken() string {
 		return x.PageToken
 	}
 	return ""
+}
+
+func (x *ListUpcomingRunsRequest) GetWithSummary() bool {
+	if x != nil {
+		return x.WithSummary
+	}
+	return false
 }
 
 // ListUpcomingRunsResponse is one page of upcoming runs.
@@ -705,7 +714,9 @@ type UpcomingRun struct {
 	// The number of the attempt. It is above 1 for a retry.
 	Attempt uint32 `protobuf:"varint,6,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	// Whether it is an occurrence of a recurring job.
-	Recurring     bool `protobuf:"varint,7,opt,name=recurring,proto3" json:"recurring,omitempty"`
+	Recurring bool `protobuf:"varint,7,opt,name=recurring,proto3" json:"recurring,omitempty"`
+	// What identifies the job to a person. Set only with with_summary.
+	JobSummary    *JobSummary `protobuf:"bytes,8,opt,name=job_summary,json=jobSummary,proto3" json:"job_summary,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -789,6 +800,13 @@ func (x *UpcomingRun) GetRecurring() bool {
 	return false
 }
 
+func (x *UpcomingRun) GetJobSummary() *JobSummary {
+	if x != nil {
+		return x.JobSummary
+	}
+	return nil
+}
+
 // ListFailuresRequest filters the recent failures of one tenant.
 type ListFailuresRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -805,7 +823,9 @@ type ListFailuresRequest struct {
 	// The next_page_token of the previous page, or empty for the first page. The other fields must not change between pages.
 	PageToken string `protobuf:"bytes,6,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// Only failures before this time.
-	Before        *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=before,proto3" json:"before,omitempty"`
+	Before *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=before,proto3" json:"before,omitempty"`
+	// Include job_summary and item_value.
+	WithSummary   bool `protobuf:"varint,8,opt,name=with_summary,json=withSummary,proto3" json:"with_summary,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -887,6 +907,13 @@ func (x *ListFailuresRequest) GetBefore() *timestamppb.Timestamp {
 		return x.Before
 	}
 	return nil
+}
+
+func (x *ListFailuresRequest) GetWithSummary() bool {
+	if x != nil {
+		return x.WithSummary
+	}
+	return false
 }
 
 // ListFailuresResponse is one page of failures.
@@ -987,7 +1014,13 @@ type Failure struct {
 	// The execution's current state. Unspecified if it is no longer stored.
 	State ExecutionState `protobuf:"varint,10,opt,name=state,proto3,enum=carillon.v1.ExecutionState" json:"state,omitempty"`
 	// Whether error was left out because the caller may not read payloads.
-	Redacted      bool `protobuf:"varint,11,opt,name=redacted,proto3" json:"redacted,omitempty"`
+	Redacted bool `protobuf:"varint,11,opt,name=redacted,proto3" json:"redacted,omitempty"`
+	// What identifies the job to a person. Set only with with_summary.
+	JobSummary *JobSummary `protobuf:"bytes,12,opt,name=job_summary,json=jobSummary,proto3" json:"job_summary,omitempty"`
+	// The name of the workflow step, if the execution is one. Set only with with_summary.
+	Step string `protobuf:"bytes,13,opt,name=step,proto3" json:"step,omitempty"`
+	// As in Execution. Set only with with_summary.
+	ItemValue     string `protobuf:"bytes,14,opt,name=item_value,json=itemValue,proto3" json:"item_value,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1099,6 +1132,27 @@ func (x *Failure) GetRedacted() bool {
 	return false
 }
 
+func (x *Failure) GetJobSummary() *JobSummary {
+	if x != nil {
+		return x.JobSummary
+	}
+	return nil
+}
+
+func (x *Failure) GetStep() string {
+	if x != nil {
+		return x.Step
+	}
+	return ""
+}
+
+func (x *Failure) GetItemValue() string {
+	if x != nil {
+		return x.ItemValue
+	}
+	return ""
+}
+
 var File_carillon_v1_activity_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_activity_service_proto_rawDesc = "" +
@@ -1137,17 +1191,18 @@ const file_carillon_v1_activity_service_proto_rawDesc = "" +
 	"\x04node\x18\x04 \x01(\tR\x04node\x12%\n" +
 	"\x0ewaiting_claims\x18\x05 \x01(\rR\rwaitingClaims\x12.\n" +
 	"\x05state\x18\x06 \x01(\x0e2\x18.carillon.v1.WorkerStateR\x05state\x12\x18\n" +
-	"\arunning\x18\a \x01(\rR\arunning\"\xb5\x01\n" +
+	"\arunning\x18\a \x01(\rR\arunning\"\xe2\x01\n" +
 	"\x17ListUpcomingRunsRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x120\n" +
 	"\x05until\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12\x1b\n" +
 	"\tpage_size\x18\x04 \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
-	"page_token\x18\x05 \x01(\tR\tpageToken\"p\n" +
+	"page_token\x18\x05 \x01(\tR\tpageToken\x12+\n" +
+	"\fwith_summary\x18\x06 \x01(\bB\bڙ*\x04\b\x04\x10\x01R\vwithSummary\"p\n" +
 	"\x18ListUpcomingRunsResponse\x12,\n" +
 	"\x04runs\x18\x01 \x03(\v2\x18.carillon.v1.UpcomingRunR\x04runs\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xdd\x01\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\x97\x02\n" +
 	"\vUpcomingRun\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x15\n" +
@@ -1155,7 +1210,9 @@ const file_carillon_v1_activity_service_proto_rawDesc = "" +
 	"\x05queue\x18\x04 \x01(\tR\x05queue\x12!\n" +
 	"\fexecution_id\x18\x05 \x01(\tR\vexecutionId\x12\x18\n" +
 	"\aattempt\x18\x06 \x01(\rR\aattempt\x12\x1c\n" +
-	"\trecurring\x18\a \x01(\bR\trecurring\"\x84\x02\n" +
+	"\trecurring\x18\a \x01(\bR\trecurring\x128\n" +
+	"\vjob_summary\x18\b \x01(\v2\x17.carillon.v1.JobSummaryR\n" +
+	"jobSummary\"\xb1\x02\n" +
 	"\x13ListFailuresRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x15\n" +
@@ -1164,14 +1221,15 @@ const file_carillon_v1_activity_service_proto_rawDesc = "" +
 	"\tpage_size\x18\x05 \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x06 \x01(\tR\tpageToken\x12:\n" +
-	"\x06before\x18\a \x01(\v2\x1a.google.protobuf.TimestampB\x06ڙ*\x02\b\x03R\x06before\"\xe8\x01\n" +
+	"\x06before\x18\a \x01(\v2\x1a.google.protobuf.TimestampB\x06ڙ*\x02\b\x03R\x06before\x12+\n" +
+	"\fwith_summary\x18\b \x01(\bB\bڙ*\x04\b\x04\x10\x01R\vwithSummary\"\xe8\x01\n" +
 	"\x14ListFailuresResponse\x120\n" +
 	"\bfailures\x18\x01 \x03(\v2\x14.carillon.v1.FailureR\bfailures\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x129\n" +
 	"\n" +
 	"known_from\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tknownFrom\x12;\n" +
 	"\vsearched_to\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"searchedTo\"\xe8\x02\n" +
+	"searchedTo\"\xd5\x03\n" +
 	"\aFailure\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x15\n" +
@@ -1184,7 +1242,12 @@ const file_carillon_v1_activity_service_proto_rawDesc = "" +
 	"\x06worker\x18\t \x01(\tR\x06worker\x121\n" +
 	"\x05state\x18\n" +
 	" \x01(\x0e2\x1b.carillon.v1.ExecutionStateR\x05state\x12\x1a\n" +
-	"\bredacted\x18\v \x01(\bR\bredacted*\x8c\x01\n" +
+	"\bredacted\x18\v \x01(\bR\bredacted\x128\n" +
+	"\vjob_summary\x18\f \x01(\v2\x17.carillon.v1.JobSummaryR\n" +
+	"jobSummary\x12\x12\n" +
+	"\x04step\x18\r \x01(\tR\x04step\x12\x1d\n" +
+	"\n" +
+	"item_value\x18\x0e \x01(\tR\titemValue*\x8c\x01\n" +
 	"\vWorkerState\x12\x1c\n" +
 	"\x18WORKER_STATE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14WORKER_STATE_WAITING\x10\x01\x12\x15\n" +
@@ -1237,12 +1300,13 @@ var file_carillon_v1_activity_service_proto_goTypes = []any{
 	(*Execution)(nil),                // 16: carillon.v1.Execution
 	(*Explanation)(nil),              // 17: carillon.v1.Explanation
 	(*timestamppb.Timestamp)(nil),    // 18: google.protobuf.Timestamp
-	(Outcome)(0),                     // 19: carillon.v1.Outcome
-	(ExecutionState)(0),              // 20: carillon.v1.ExecutionState
-	(*GetUpcomingLoadRequest)(nil),   // 21: carillon.v1.GetUpcomingLoadRequest
-	(*GetThroughputRequest)(nil),     // 22: carillon.v1.GetThroughputRequest
-	(*GetUpcomingLoadResponse)(nil),  // 23: carillon.v1.GetUpcomingLoadResponse
-	(*GetThroughputResponse)(nil),    // 24: carillon.v1.GetThroughputResponse
+	(*JobSummary)(nil),               // 19: carillon.v1.JobSummary
+	(Outcome)(0),                     // 20: carillon.v1.Outcome
+	(ExecutionState)(0),              // 21: carillon.v1.ExecutionState
+	(*GetUpcomingLoadRequest)(nil),   // 22: carillon.v1.GetUpcomingLoadRequest
+	(*GetThroughputRequest)(nil),     // 23: carillon.v1.GetThroughputRequest
+	(*GetUpcomingLoadResponse)(nil),  // 24: carillon.v1.GetUpcomingLoadResponse
+	(*GetThroughputResponse)(nil),    // 25: carillon.v1.GetThroughputResponse
 }
 var file_carillon_v1_activity_service_proto_depIdxs = []int32{
 	14, // 0: carillon.v1.WaitJobRequest.wait:type_name -> google.protobuf.Duration
@@ -1255,33 +1319,35 @@ var file_carillon_v1_activity_service_proto_depIdxs = []int32{
 	18, // 7: carillon.v1.ListUpcomingRunsRequest.until:type_name -> google.protobuf.Timestamp
 	10, // 8: carillon.v1.ListUpcomingRunsResponse.runs:type_name -> carillon.v1.UpcomingRun
 	18, // 9: carillon.v1.UpcomingRun.time:type_name -> google.protobuf.Timestamp
-	18, // 10: carillon.v1.ListFailuresRequest.since:type_name -> google.protobuf.Timestamp
-	18, // 11: carillon.v1.ListFailuresRequest.before:type_name -> google.protobuf.Timestamp
-	13, // 12: carillon.v1.ListFailuresResponse.failures:type_name -> carillon.v1.Failure
-	18, // 13: carillon.v1.ListFailuresResponse.known_from:type_name -> google.protobuf.Timestamp
-	18, // 14: carillon.v1.ListFailuresResponse.searched_to:type_name -> google.protobuf.Timestamp
-	18, // 15: carillon.v1.Failure.time:type_name -> google.protobuf.Timestamp
-	19, // 16: carillon.v1.Failure.outcome:type_name -> carillon.v1.Outcome
-	20, // 17: carillon.v1.Failure.state:type_name -> carillon.v1.ExecutionState
-	1,  // 18: carillon.v1.ActivityService.WaitJob:input_type -> carillon.v1.WaitJobRequest
-	3,  // 19: carillon.v1.ActivityService.ExplainJob:input_type -> carillon.v1.ExplainJobRequest
-	5,  // 20: carillon.v1.ActivityService.ListWorkers:input_type -> carillon.v1.ListWorkersRequest
-	8,  // 21: carillon.v1.ActivityService.ListUpcomingRuns:input_type -> carillon.v1.ListUpcomingRunsRequest
-	21, // 22: carillon.v1.ActivityService.GetUpcomingLoad:input_type -> carillon.v1.GetUpcomingLoadRequest
-	11, // 23: carillon.v1.ActivityService.ListFailures:input_type -> carillon.v1.ListFailuresRequest
-	22, // 24: carillon.v1.ActivityService.GetThroughput:input_type -> carillon.v1.GetThroughputRequest
-	2,  // 25: carillon.v1.ActivityService.WaitJob:output_type -> carillon.v1.WaitJobResponse
-	4,  // 26: carillon.v1.ActivityService.ExplainJob:output_type -> carillon.v1.ExplainJobResponse
-	6,  // 27: carillon.v1.ActivityService.ListWorkers:output_type -> carillon.v1.ListWorkersResponse
-	9,  // 28: carillon.v1.ActivityService.ListUpcomingRuns:output_type -> carillon.v1.ListUpcomingRunsResponse
-	23, // 29: carillon.v1.ActivityService.GetUpcomingLoad:output_type -> carillon.v1.GetUpcomingLoadResponse
-	12, // 30: carillon.v1.ActivityService.ListFailures:output_type -> carillon.v1.ListFailuresResponse
-	24, // 31: carillon.v1.ActivityService.GetThroughput:output_type -> carillon.v1.GetThroughputResponse
-	25, // [25:32] is the sub-list for method output_type
-	18, // [18:25] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	19, // 10: carillon.v1.UpcomingRun.job_summary:type_name -> carillon.v1.JobSummary
+	18, // 11: carillon.v1.ListFailuresRequest.since:type_name -> google.protobuf.Timestamp
+	18, // 12: carillon.v1.ListFailuresRequest.before:type_name -> google.protobuf.Timestamp
+	13, // 13: carillon.v1.ListFailuresResponse.failures:type_name -> carillon.v1.Failure
+	18, // 14: carillon.v1.ListFailuresResponse.known_from:type_name -> google.protobuf.Timestamp
+	18, // 15: carillon.v1.ListFailuresResponse.searched_to:type_name -> google.protobuf.Timestamp
+	18, // 16: carillon.v1.Failure.time:type_name -> google.protobuf.Timestamp
+	20, // 17: carillon.v1.Failure.outcome:type_name -> carillon.v1.Outcome
+	21, // 18: carillon.v1.Failure.state:type_name -> carillon.v1.ExecutionState
+	19, // 19: carillon.v1.Failure.job_summary:type_name -> carillon.v1.JobSummary
+	1,  // 20: carillon.v1.ActivityService.WaitJob:input_type -> carillon.v1.WaitJobRequest
+	3,  // 21: carillon.v1.ActivityService.ExplainJob:input_type -> carillon.v1.ExplainJobRequest
+	5,  // 22: carillon.v1.ActivityService.ListWorkers:input_type -> carillon.v1.ListWorkersRequest
+	8,  // 23: carillon.v1.ActivityService.ListUpcomingRuns:input_type -> carillon.v1.ListUpcomingRunsRequest
+	22, // 24: carillon.v1.ActivityService.GetUpcomingLoad:input_type -> carillon.v1.GetUpcomingLoadRequest
+	11, // 25: carillon.v1.ActivityService.ListFailures:input_type -> carillon.v1.ListFailuresRequest
+	23, // 26: carillon.v1.ActivityService.GetThroughput:input_type -> carillon.v1.GetThroughputRequest
+	2,  // 27: carillon.v1.ActivityService.WaitJob:output_type -> carillon.v1.WaitJobResponse
+	4,  // 28: carillon.v1.ActivityService.ExplainJob:output_type -> carillon.v1.ExplainJobResponse
+	6,  // 29: carillon.v1.ActivityService.ListWorkers:output_type -> carillon.v1.ListWorkersResponse
+	9,  // 30: carillon.v1.ActivityService.ListUpcomingRuns:output_type -> carillon.v1.ListUpcomingRunsResponse
+	24, // 31: carillon.v1.ActivityService.GetUpcomingLoad:output_type -> carillon.v1.GetUpcomingLoadResponse
+	12, // 32: carillon.v1.ActivityService.ListFailures:output_type -> carillon.v1.ListFailuresResponse
+	25, // 33: carillon.v1.ActivityService.GetThroughput:output_type -> carillon.v1.GetThroughputResponse
+	27, // [27:34] is the sub-list for method output_type
+	20, // [20:27] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_activity_service_proto_init() }

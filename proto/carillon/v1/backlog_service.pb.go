@@ -455,7 +455,9 @@ type GroupDeadLettersRequest struct {
 	// Only the group with this id.
 	Group string `protobuf:"bytes,7,opt,name=group,proto3" json:"group,omitempty"`
 	// Examine all of the tenant's dead letters instead of at most 20,000, or 32 MiB. This takes seconds for millions.
-	CountAll      bool `protobuf:"varint,8,opt,name=count_all,json=countAll,proto3" json:"count_all,omitempty"`
+	CountAll bool `protobuf:"varint,8,opt,name=count_all,json=countAll,proto3" json:"count_all,omitempty"`
+	// Only dead letters with this sequence key.
+	SequenceKey   string `protobuf:"bytes,9,opt,name=sequence_key,json=sequenceKey,proto3" json:"sequence_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -546,6 +548,13 @@ func (x *GroupDeadLettersRequest) GetCountAll() bool {
 	return false
 }
 
+func (x *GroupDeadLettersRequest) GetSequenceKey() string {
+	if x != nil {
+		return x.SequenceKey
+	}
+	return ""
+}
+
 // GroupDeadLettersResponse lists the groups.
 type GroupDeadLettersResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -561,7 +570,12 @@ type GroupDeadLettersResponse struct {
 	DeadBefore *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=dead_before,json=deadBefore,proto3" json:"dead_before,omitempty"`
 	// Other tenants that have dead letters, whatever the filter, and all of whose queues the caller may read. It is a hint of
 	// where else to look: only the first 20 tenants by name are considered, and with job_id only those in that job's shard.
-	OtherTenants  []string `protobuf:"bytes,5,rep,name=other_tenants,json=otherTenants,proto3" json:"other_tenants,omitempty"`
+	OtherTenants []string `protobuf:"bytes,5,rep,name=other_tenants,json=otherTenants,proto3" json:"other_tenants,omitempty"`
+	// The number of jobs that the matching dead letters block, and that purging them would release; see Execution.blocked_count.
+	// Counting stops at 10,000.
+	BlockedCount uint64 `protobuf:"varint,6,opt,name=blocked_count,json=blockedCount,proto3" json:"blocked_count,omitempty"`
+	// The ids of up to 10 of those jobs.
+	BlockedJobIds []string `protobuf:"bytes,7,rep,name=blocked_job_ids,json=blockedJobIds,proto3" json:"blocked_job_ids,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -627,6 +641,20 @@ func (x *GroupDeadLettersResponse) GetDeadBefore() *timestamppb.Timestamp {
 func (x *GroupDeadLettersResponse) GetOtherTenants() []string {
 	if x != nil {
 		return x.OtherTenants
+	}
+	return nil
+}
+
+func (x *GroupDeadLettersResponse) GetBlockedCount() uint64 {
+	if x != nil {
+		return x.BlockedCount
+	}
+	return 0
+}
+
+func (x *GroupDeadLettersResponse) GetBlockedJobIds() []string {
+	if x != nil {
+		return x.BlockedJobIds
 	}
 	return nil
 }
@@ -788,7 +816,7 @@ const file_carillon_v1_backlog_service_proto_rawDesc = "" +
 	"request_id\x18\x02 \x01(\tR\trequestId\x12\x17\n" +
 	"\adry_run\x18\x03 \x01(\bR\x06dryRun\";\n" +
 	"\x12DeleteJobsResponse\x12%\n" +
-	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task\"\xa6\x02\n" +
+	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task\"\xd1\x02\n" +
 	"\x17GroupDeadLettersRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x15\n" +
@@ -798,7 +826,8 @@ const file_carillon_v1_backlog_service_proto_rawDesc = "" +
 	"\x0eerror_contains\x18\x05 \x01(\tR\rerrorContains\x12/\n" +
 	"\x06reason\x18\x06 \x01(\x0e2\x17.carillon.v1.DeadReasonR\x06reason\x12\x14\n" +
 	"\x05group\x18\a \x01(\tR\x05group\x12\x1b\n" +
-	"\tcount_all\x18\b \x01(\bR\bcountAll\"\xe8\x01\n" +
+	"\tcount_all\x18\b \x01(\bR\bcountAll\x12)\n" +
+	"\fsequence_key\x18\t \x01(\tB\x06ڙ*\x02\b\x04R\vsequenceKey\"\xb5\x02\n" +
 	"\x18GroupDeadLettersResponse\x124\n" +
 	"\x06groups\x18\x01 \x03(\v2\x1c.carillon.v1.DeadLetterGroupR\x06groups\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x04R\x05count\x12\x1e\n" +
@@ -807,7 +836,9 @@ const file_carillon_v1_backlog_service_proto_rawDesc = "" +
 	"incomplete\x12;\n" +
 	"\vdead_before\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"deadBefore\x12#\n" +
-	"\rother_tenants\x18\x05 \x03(\tR\fotherTenants\"\xf5\x02\n" +
+	"\rother_tenants\x18\x05 \x03(\tR\fotherTenants\x12#\n" +
+	"\rblocked_count\x18\x06 \x01(\x04R\fblockedCount\x12&\n" +
+	"\x0fblocked_job_ids\x18\a \x03(\tR\rblockedJobIds\"\xf5\x02\n" +
 	"\x0fDeadLetterGroup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12/\n" +
 	"\x06reason\x18\x02 \x01(\x0e2\x17.carillon.v1.DeadReasonR\x06reason\x12\x18\n" +

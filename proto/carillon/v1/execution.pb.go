@@ -637,7 +637,7 @@ type Execution struct {
 	Deadline *timestamppb.Timestamp `protobuf:"bytes,19,opt,name=deadline,proto3" json:"deadline,omitempty"`
 	// Whether cancellation was requested. The worker is notified at its next heartbeat.
 	CancelRequested bool `protobuf:"varint,20,opt,name=cancel_requested,json=cancelRequested,proto3" json:"cancel_requested,omitempty"`
-	// The version of the job when the execution was created.
+	// The version of the job when the execution was created, or when a requeue adopted its definition.
 	JobVersion uint64 `protobuf:"varint,21,opt,name=job_version,json=jobVersion,proto3" json:"job_version,omitempty"`
 	// The job's incarnation; see Job.incarnation.
 	Incarnation uint64 `protobuf:"varint,22,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
@@ -679,6 +679,11 @@ type Execution struct {
 	SequenceKey string `protobuf:"bytes,41,opt,name=sequence_key,json=sequenceKey,proto3" json:"sequence_key,omitempty"`
 	// The id of the first job of the sequence. Set while BLOCKED.
 	BlockedBy string `protobuf:"bytes,42,opt,name=blocked_by,json=blockedBy,proto3" json:"blocked_by,omitempty"`
+	// The number of jobs that wait for this one in its sequence, whether or not they are due, up to the next dead letter. Counting
+	// stops at 10,000. GetExecution sets it for the head of a sequence and for dead letters, and ListExecutions for dead letters.
+	BlockedCount uint64 `protobuf:"varint,55,opt,name=blocked_count,json=blockedCount,proto3" json:"blocked_count,omitempty"`
+	// The ids of the first 10 of those jobs, in order.
+	BlockedJobIds []string `protobuf:"bytes,56,rep,name=blocked_job_ids,json=blockedJobIds,proto3" json:"blocked_job_ids,omitempty"`
 	// The number of steps, if the execution is a workflow run; see ListSteps.
 	StepCount uint32 `protobuf:"varint,43,opt,name=step_count,json=stepCount,proto3" json:"step_count,omitempty"`
 	// For the kind STEP, the id of the run.
@@ -686,7 +691,12 @@ type Execution struct {
 	// For the kind STEP, the name of the step.
 	Step string `protobuf:"bytes,45,opt,name=step,proto3" json:"step,omitempty"`
 	// For a step with for_each, the index of the item, from 0.
-	Item          *uint32 `protobuf:"varint,46,opt,name=item,proto3,oneof" json:"item,omitempty"`
+	Item *uint32 `protobuf:"varint,46,opt,name=item,proto3,oneof" json:"item,omitempty"`
+	// For a step with for_each, the start of the item's payload: at most 256 bytes, and "…" if there is more. Set by GetExecution and
+	// ListSteps, and by ListExecutions with with_summary. It is redacted like the payload.
+	ItemValue string `protobuf:"bytes,57,opt,name=item_value,json=itemValue,proto3" json:"item_value,omitempty"`
+	// What identifies the job to a person. Set only with with_summary.
+	JobSummary    *JobSummary `protobuf:"bytes,58,opt,name=job_summary,json=jobSummary,proto3" json:"job_summary,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1001,6 +1011,20 @@ func (x *Execution) GetBlockedBy() string {
 	return ""
 }
 
+func (x *Execution) GetBlockedCount() uint64 {
+	if x != nil {
+		return x.BlockedCount
+	}
+	return 0
+}
+
+func (x *Execution) GetBlockedJobIds() []string {
+	if x != nil {
+		return x.BlockedJobIds
+	}
+	return nil
+}
+
 func (x *Execution) GetStepCount() uint32 {
 	if x != nil {
 		return x.StepCount
@@ -1027,6 +1051,112 @@ func (x *Execution) GetItem() uint32 {
 		return *x.Item
 	}
 	return 0
+}
+
+func (x *Execution) GetItemValue() string {
+	if x != nil {
+		return x.ItemValue
+	}
+	return ""
+}
+
+func (x *Execution) GetJobSummary() *JobSummary {
+	if x != nil {
+		return x.JobSummary
+	}
+	return nil
+}
+
+// JobSummary has the parts of a job that its creator wrote and would recognize. Show the first of name, task, command and key that is
+// set, or else the job's id. A task or command above 1,024 bytes has "…" in place of its middle.
+type JobSummary struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The id that the creator chose, without the {tag} of a key. Empty if the id was generated.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The header "handler".
+	Task string `protobuf:"bytes,2,opt,name=task,proto3" json:"task,omitempty"`
+	// The command of a crontab's line.
+	Command string `protobuf:"bytes,3,opt,name=command,proto3" json:"command,omitempty"`
+	// The unique, debounce or sequence key, or else the fairness key whose {tag} begins the id.
+	Key string `protobuf:"bytes,4,opt,name=key,proto3" json:"key,omitempty"`
+	// The position of a line that carillon cron runs, as FILE:LINE.
+	Origin string `protobuf:"bytes,5,opt,name=origin,proto3" json:"origin,omitempty"`
+	// Whether task and command were left out, for the same reasons as a payload.
+	Redacted      bool `protobuf:"varint,6,opt,name=redacted,proto3" json:"redacted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JobSummary) Reset() {
+	*x = JobSummary{}
+	mi := &file_carillon_v1_execution_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JobSummary) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JobSummary) ProtoMessage() {}
+
+func (x *JobSummary) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_execution_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JobSummary.ProtoReflect.Descriptor instead.
+func (*JobSummary) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *JobSummary) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *JobSummary) GetTask() string {
+	if x != nil {
+		return x.Task
+	}
+	return ""
+}
+
+func (x *JobSummary) GetCommand() string {
+	if x != nil {
+		return x.Command
+	}
+	return ""
+}
+
+func (x *JobSummary) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *JobSummary) GetOrigin() string {
+	if x != nil {
+		return x.Origin
+	}
+	return ""
+}
+
+func (x *JobSummary) GetRedacted() bool {
+	if x != nil {
+		return x.Redacted
+	}
+	return false
 }
 
 // LogLine is one line of an attempt's log. A worker sends lines with heartbeats and with the completion, oldest first, and
@@ -1058,7 +1188,7 @@ type LogLine struct {
 
 func (x *LogLine) Reset() {
 	*x = LogLine{}
-	mi := &file_carillon_v1_execution_proto_msgTypes[2]
+	mi := &file_carillon_v1_execution_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1070,7 +1200,7 @@ func (x *LogLine) String() string {
 func (*LogLine) ProtoMessage() {}
 
 func (x *LogLine) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_proto_msgTypes[2]
+	mi := &file_carillon_v1_execution_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1083,7 +1213,7 @@ func (x *LogLine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogLine.ProtoReflect.Descriptor instead.
 func (*LogLine) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{2}
+	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *LogLine) GetNumber() uint64 {
@@ -1161,13 +1291,17 @@ type Requeue struct {
 	PayloadChanged bool `protobuf:"varint,7,opt,name=payload_changed,json=payloadChanged,proto3" json:"payload_changed,omitempty"`
 	// Whether the content type was replaced.
 	ContentTypeChanged bool `protobuf:"varint,8,opt,name=content_type_changed,json=contentTypeChanged,proto3" json:"content_type_changed,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// The version of the job whose definition the execution adopted. 0 if it kept its own.
+	JobVersion uint64 `protobuf:"varint,9,opt,name=job_version,json=jobVersion,proto3" json:"job_version,omitempty"`
+	// The request's repeat_steps.
+	RepeatedSteps []string `protobuf:"bytes,10,rep,name=repeated_steps,json=repeatedSteps,proto3" json:"repeated_steps,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Requeue) Reset() {
 	*x = Requeue{}
-	mi := &file_carillon_v1_execution_proto_msgTypes[3]
+	mi := &file_carillon_v1_execution_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1179,7 +1313,7 @@ func (x *Requeue) String() string {
 func (*Requeue) ProtoMessage() {}
 
 func (x *Requeue) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_proto_msgTypes[3]
+	mi := &file_carillon_v1_execution_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1192,7 +1326,7 @@ func (x *Requeue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Requeue.ProtoReflect.Descriptor instead.
 func (*Requeue) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{3}
+	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Requeue) GetTime() *timestamppb.Timestamp {
@@ -1251,6 +1385,20 @@ func (x *Requeue) GetContentTypeChanged() bool {
 	return false
 }
 
+func (x *Requeue) GetJobVersion() uint64 {
+	if x != nil {
+		return x.JobVersion
+	}
+	return 0
+}
+
+func (x *Requeue) GetRepeatedSteps() []string {
+	if x != nil {
+		return x.RepeatedSteps
+	}
+	return nil
+}
+
 // RangeVerdict records why a range of a job's occurrences produced no executions.
 type RangeVerdict struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1279,7 +1427,7 @@ type RangeVerdict struct {
 
 func (x *RangeVerdict) Reset() {
 	*x = RangeVerdict{}
-	mi := &file_carillon_v1_execution_proto_msgTypes[4]
+	mi := &file_carillon_v1_execution_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1291,7 +1439,7 @@ func (x *RangeVerdict) String() string {
 func (*RangeVerdict) ProtoMessage() {}
 
 func (x *RangeVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_proto_msgTypes[4]
+	mi := &file_carillon_v1_execution_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1304,7 +1452,7 @@ func (x *RangeVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeVerdict.ProtoReflect.Descriptor instead.
 func (*RangeVerdict) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{4}
+	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *RangeVerdict) GetFrom() *timestamppb.Timestamp {
@@ -1378,7 +1526,7 @@ type LateAttempt struct {
 
 func (x *LateAttempt) Reset() {
 	*x = LateAttempt{}
-	mi := &file_carillon_v1_execution_proto_msgTypes[5]
+	mi := &file_carillon_v1_execution_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1390,7 +1538,7 @@ func (x *LateAttempt) String() string {
 func (*LateAttempt) ProtoMessage() {}
 
 func (x *LateAttempt) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_proto_msgTypes[5]
+	mi := &file_carillon_v1_execution_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1403,7 +1551,7 @@ func (x *LateAttempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LateAttempt.ProtoReflect.Descriptor instead.
 func (*LateAttempt) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{5}
+	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *LateAttempt) GetExecutionId() string {
@@ -1471,7 +1619,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_carillon_v1_execution_proto_msgTypes[6]
+	mi := &file_carillon_v1_execution_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1483,7 +1631,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_proto_msgTypes[6]
+	mi := &file_carillon_v1_execution_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1496,7 +1644,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{6}
+	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Task) GetId() string {
@@ -1562,7 +1710,7 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"\bend_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\aendTime\x12.\n" +
 	"\aoutcome\x18\x06 \x01(\x0e2\x14.carillon.v1.OutcomeR\aoutcome\x12\x14\n" +
 	"\x05error\x18\a \x01(\tR\x05error\x125\n" +
-	"\blateness\x18\b \x01(\v2\x19.google.protobuf.DurationR\blateness\"\xc7\r\n" +
+	"\blateness\x18\b \x01(\v2\x19.google.protobuf.DurationR\blateness\"\xed\x0e\n" +
 	"\tExecution\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12\x16\n" +
@@ -1612,17 +1760,31 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"\bhas_logs\x18( \x01(\bR\ahasLogs\x12!\n" +
 	"\fsequence_key\x18) \x01(\tR\vsequenceKey\x12\x1d\n" +
 	"\n" +
-	"blocked_by\x18* \x01(\tR\tblockedBy\x12\x1d\n" +
+	"blocked_by\x18* \x01(\tR\tblockedBy\x12#\n" +
+	"\rblocked_count\x187 \x01(\x04R\fblockedCount\x12&\n" +
+	"\x0fblocked_job_ids\x188 \x03(\tR\rblockedJobIds\x12\x1d\n" +
 	"\n" +
 	"step_count\x18+ \x01(\rR\tstepCount\x12\x15\n" +
 	"\x06run_id\x18, \x01(\tR\x05runId\x12\x12\n" +
 	"\x04step\x18- \x01(\tR\x04step\x12\x17\n" +
-	"\x04item\x18. \x01(\rH\x04R\x04item\x88\x01\x01B\x0f\n" +
+	"\x04item\x18. \x01(\rH\x04R\x04item\x88\x01\x01\x12\x1d\n" +
+	"\n" +
+	"item_value\x189 \x01(\tR\titemValue\x128\n" +
+	"\vjob_summary\x18: \x01(\v2\x17.carillon.v1.JobSummaryR\n" +
+	"jobSummaryB\x0f\n" +
 	"\r_payload_textB\x0f\n" +
 	"\r_payload_jsonB\x0e\n" +
 	"\f_result_textB\x0e\n" +
 	"\f_result_jsonB\a\n" +
-	"\x05_item\"\xaa\x02\n" +
+	"\x05_item\"\x94\x01\n" +
+	"\n" +
+	"JobSummary\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04task\x18\x02 \x01(\tR\x04task\x12\x18\n" +
+	"\acommand\x18\x03 \x01(\tR\acommand\x12\x10\n" +
+	"\x03key\x18\x04 \x01(\tR\x03key\x12\x16\n" +
+	"\x06origin\x18\x05 \x01(\tR\x06origin\x12\x1a\n" +
+	"\bredacted\x18\x06 \x01(\bR\bredacted\"\xaa\x02\n" +
 	"\aLogLine\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12+\n" +
@@ -1631,7 +1793,7 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"\x04text\x18\x05 \x01(\tR\x04text\x12\x18\n" +
 	"\aattempt\x18\x06 \x01(\rR\aattempt\x12%\n" +
 	"\x0efencing_number\x18\a \x01(\x04R\rfencingNumber\x12%\n" +
-	"\x0eomitted_before\x18\b \x01(\x04R\romittedBefore\"\xa2\x02\n" +
+	"\x0eomitted_before\x18\b \x01(\x04R\romittedBefore\"\xea\x02\n" +
 	"\aRequeue\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12#\n" +
 	"\rafter_attempt\x18\x02 \x01(\rR\fafterAttempt\x12\x0e\n" +
@@ -1642,7 +1804,11 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"from_queue\x18\x05 \x01(\tR\tfromQueue\x12\x19\n" +
 	"\bto_queue\x18\x06 \x01(\tR\atoQueue\x12'\n" +
 	"\x0fpayload_changed\x18\a \x01(\bR\x0epayloadChanged\x120\n" +
-	"\x14content_type_changed\x18\b \x01(\bR\x12contentTypeChanged\"\x89\x02\n" +
+	"\x14content_type_changed\x18\b \x01(\bR\x12contentTypeChanged\x12\x1f\n" +
+	"\vjob_version\x18\t \x01(\x04R\n" +
+	"jobVersion\x12%\n" +
+	"\x0erepeated_steps\x18\n" +
+	" \x03(\tR\rrepeatedSteps\"\x89\x02\n" +
 	"\fRangeVerdict\x12.\n" +
 	"\x04from\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04from\x12*\n" +
 	"\x02to\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02to\x12\x14\n" +
@@ -1737,7 +1903,7 @@ func file_carillon_v1_execution_proto_rawDescGZIP() []byte {
 }
 
 var file_carillon_v1_execution_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_carillon_v1_execution_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_carillon_v1_execution_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_carillon_v1_execution_proto_goTypes = []any{
 	(ExecutionKind)(0),            // 0: carillon.v1.ExecutionKind
 	(ExecutionState)(0),           // 1: carillon.v1.ExecutionState
@@ -1748,47 +1914,49 @@ var file_carillon_v1_execution_proto_goTypes = []any{
 	(PayloadFormat)(0),            // 6: carillon.v1.PayloadFormat
 	(*Attempt)(nil),               // 7: carillon.v1.Attempt
 	(*Execution)(nil),             // 8: carillon.v1.Execution
-	(*LogLine)(nil),               // 9: carillon.v1.LogLine
-	(*Requeue)(nil),               // 10: carillon.v1.Requeue
-	(*RangeVerdict)(nil),          // 11: carillon.v1.RangeVerdict
-	(*LateAttempt)(nil),           // 12: carillon.v1.LateAttempt
-	(*Task)(nil),                  // 13: carillon.v1.Task
-	(*timestamppb.Timestamp)(nil), // 14: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 15: google.protobuf.Duration
+	(*JobSummary)(nil),            // 9: carillon.v1.JobSummary
+	(*LogLine)(nil),               // 10: carillon.v1.LogLine
+	(*Requeue)(nil),               // 11: carillon.v1.Requeue
+	(*RangeVerdict)(nil),          // 12: carillon.v1.RangeVerdict
+	(*LateAttempt)(nil),           // 13: carillon.v1.LateAttempt
+	(*Task)(nil),                  // 14: carillon.v1.Task
+	(*timestamppb.Timestamp)(nil), // 15: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 16: google.protobuf.Duration
 }
 var file_carillon_v1_execution_proto_depIdxs = []int32{
-	14, // 0: carillon.v1.Attempt.start_time:type_name -> google.protobuf.Timestamp
-	14, // 1: carillon.v1.Attempt.end_time:type_name -> google.protobuf.Timestamp
+	15, // 0: carillon.v1.Attempt.start_time:type_name -> google.protobuf.Timestamp
+	15, // 1: carillon.v1.Attempt.end_time:type_name -> google.protobuf.Timestamp
 	3,  // 2: carillon.v1.Attempt.outcome:type_name -> carillon.v1.Outcome
-	15, // 3: carillon.v1.Attempt.lateness:type_name -> google.protobuf.Duration
+	16, // 3: carillon.v1.Attempt.lateness:type_name -> google.protobuf.Duration
 	0,  // 4: carillon.v1.Execution.kind:type_name -> carillon.v1.ExecutionKind
-	14, // 5: carillon.v1.Execution.nominal_time:type_name -> google.protobuf.Timestamp
+	15, // 5: carillon.v1.Execution.nominal_time:type_name -> google.protobuf.Timestamp
 	1,  // 6: carillon.v1.Execution.state:type_name -> carillon.v1.ExecutionState
 	7,  // 7: carillon.v1.Execution.attempts:type_name -> carillon.v1.Attempt
-	14, // 8: carillon.v1.Execution.start_time:type_name -> google.protobuf.Timestamp
-	14, // 9: carillon.v1.Execution.finish_time:type_name -> google.protobuf.Timestamp
-	15, // 10: carillon.v1.Execution.lateness:type_name -> google.protobuf.Duration
-	14, // 11: carillon.v1.Execution.next_time:type_name -> google.protobuf.Timestamp
-	14, // 12: carillon.v1.Execution.deadline:type_name -> google.protobuf.Timestamp
+	15, // 8: carillon.v1.Execution.start_time:type_name -> google.protobuf.Timestamp
+	15, // 9: carillon.v1.Execution.finish_time:type_name -> google.protobuf.Timestamp
+	16, // 10: carillon.v1.Execution.lateness:type_name -> google.protobuf.Duration
+	15, // 11: carillon.v1.Execution.next_time:type_name -> google.protobuf.Timestamp
+	15, // 12: carillon.v1.Execution.deadline:type_name -> google.protobuf.Timestamp
 	2,  // 13: carillon.v1.Execution.dead_reason:type_name -> carillon.v1.DeadReason
-	10, // 14: carillon.v1.Execution.requeues:type_name -> carillon.v1.Requeue
-	14, // 15: carillon.v1.Execution.attempt_deadline:type_name -> google.protobuf.Timestamp
-	14, // 16: carillon.v1.LogLine.time:type_name -> google.protobuf.Timestamp
-	4,  // 17: carillon.v1.LogLine.level:type_name -> carillon.v1.LogLevel
-	5,  // 18: carillon.v1.LogLine.stream:type_name -> carillon.v1.LogStream
-	14, // 19: carillon.v1.Requeue.time:type_name -> google.protobuf.Timestamp
-	14, // 20: carillon.v1.RangeVerdict.from:type_name -> google.protobuf.Timestamp
-	14, // 21: carillon.v1.RangeVerdict.to:type_name -> google.protobuf.Timestamp
-	14, // 22: carillon.v1.RangeVerdict.record_time:type_name -> google.protobuf.Timestamp
-	3,  // 23: carillon.v1.LateAttempt.outcome:type_name -> carillon.v1.Outcome
-	14, // 24: carillon.v1.LateAttempt.record_time:type_name -> google.protobuf.Timestamp
-	14, // 25: carillon.v1.Task.create_time:type_name -> google.protobuf.Timestamp
-	14, // 26: carillon.v1.Task.update_time:type_name -> google.protobuf.Timestamp
-	27, // [27:27] is the sub-list for method output_type
-	27, // [27:27] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	11, // 14: carillon.v1.Execution.requeues:type_name -> carillon.v1.Requeue
+	15, // 15: carillon.v1.Execution.attempt_deadline:type_name -> google.protobuf.Timestamp
+	9,  // 16: carillon.v1.Execution.job_summary:type_name -> carillon.v1.JobSummary
+	15, // 17: carillon.v1.LogLine.time:type_name -> google.protobuf.Timestamp
+	4,  // 18: carillon.v1.LogLine.level:type_name -> carillon.v1.LogLevel
+	5,  // 19: carillon.v1.LogLine.stream:type_name -> carillon.v1.LogStream
+	15, // 20: carillon.v1.Requeue.time:type_name -> google.protobuf.Timestamp
+	15, // 21: carillon.v1.RangeVerdict.from:type_name -> google.protobuf.Timestamp
+	15, // 22: carillon.v1.RangeVerdict.to:type_name -> google.protobuf.Timestamp
+	15, // 23: carillon.v1.RangeVerdict.record_time:type_name -> google.protobuf.Timestamp
+	3,  // 24: carillon.v1.LateAttempt.outcome:type_name -> carillon.v1.Outcome
+	15, // 25: carillon.v1.LateAttempt.record_time:type_name -> google.protobuf.Timestamp
+	15, // 26: carillon.v1.Task.create_time:type_name -> google.protobuf.Timestamp
+	15, // 27: carillon.v1.Task.update_time:type_name -> google.protobuf.Timestamp
+	28, // [28:28] is the sub-list for method output_type
+	28, // [28:28] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_execution_proto_init() }
@@ -1804,7 +1972,7 @@ func file_carillon_v1_execution_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_v1_execution_proto_rawDesc), len(file_carillon_v1_execution_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   7,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -41,7 +41,9 @@ type GetExecutionRequest struct {
 	PayloadFormat PayloadFormat `protobuf:"varint,4,opt,name=payload_format,json=payloadFormat,proto3,enum=carillon.v1.PayloadFormat" json:"payload_format,omitempty"`
 	// Include the payload that the execution runs with, which can differ from the job's current one. It cannot be combined
 	// with wait.
-	WithPayload   bool `protobuf:"varint,5,opt,name=with_payload,json=withPayload,proto3" json:"with_payload,omitempty"`
+	WithPayload bool `protobuf:"varint,5,opt,name=with_payload,json=withPayload,proto3" json:"with_payload,omitempty"`
+	// Include job_summary.
+	WithSummary   bool `protobuf:"varint,10,opt,name=with_summary,json=withSummary,proto3" json:"with_summary,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -114,6 +116,13 @@ func (x *GetExecutionRequest) GetPayloadFormat() PayloadFormat {
 func (x *GetExecutionRequest) GetWithPayload() bool {
 	if x != nil {
 		return x.WithPayload
+	}
+	return false
+}
+
+func (x *GetExecutionRequest) GetWithSummary() bool {
+	if x != nil {
+		return x.WithSummary
 	}
 	return false
 }
@@ -558,6 +567,9 @@ type ListExecutionsRequest struct {
 	JobId string `protobuf:"bytes,3,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
 	// Only executions in this queue.
 	Queue string `protobuf:"bytes,4,opt,name=queue,proto3" json:"queue,omitempty"`
+	// Only executions of jobs with this sequence key. Unless newest_first is set, those that have a position in a sequence are listed
+	// in that order.
+	SequenceKey string `protobuf:"bytes,25,opt,name=sequence_key,json=sequenceKey,proto3" json:"sequence_key,omitempty"`
 	// Only executions in this state.
 	State ExecutionState `protobuf:"varint,5,opt,name=state,proto3,enum=carillon.v1.ExecutionState" json:"state,omitempty"`
 	// Only executions of this kind. Finished workflow steps are listed only if it is STEP.
@@ -594,7 +606,9 @@ type ListExecutionsRequest struct {
 	Handler string `protobuf:"bytes,20,opt,name=handler,proto3" json:"handler,omitempty"`
 	// List only finished executions, the most recently finished first, across all pages. The list reaches back as far as the event log;
 	// see known_from. A page has at most 100 executions. It cannot be combined with a stale read.
-	NewestFirst   bool `protobuf:"varint,21,opt,name=newest_first,json=newestFirst,proto3" json:"newest_first,omitempty"`
+	NewestFirst bool `protobuf:"varint,21,opt,name=newest_first,json=newestFirst,proto3" json:"newest_first,omitempty"`
+	// Include job_summary and item_value.
+	WithSummary   bool `protobuf:"varint,26,opt,name=with_summary,json=withSummary,proto3" json:"with_summary,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -646,6 +660,13 @@ func (x *ListExecutionsRequest) GetJobId() string {
 func (x *ListExecutionsRequest) GetQueue() string {
 	if x != nil {
 		return x.Queue
+	}
+	return ""
+}
+
+func (x *ListExecutionsRequest) GetSequenceKey() string {
+	if x != nil {
+		return x.SequenceKey
 	}
 	return ""
 }
@@ -769,6 +790,13 @@ func (x *ListExecutionsRequest) GetNewestFirst() bool {
 	return false
 }
 
+func (x *ListExecutionsRequest) GetWithSummary() bool {
+	if x != nil {
+		return x.WithSummary
+	}
+	return false
+}
+
 // ListExecutionsResponse is one page of executions.
 type ListExecutionsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -849,7 +877,9 @@ type CancelExecutionRequest struct {
 	// The execution's id.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// A human-readable reason, which becomes the execution's error. At most 1,024 bytes.
-	Reason        string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	// For a workflow run: also cancel its cleanup steps, whether or not they have started. The run may already be stopping.
+	SkipCleanup   bool `protobuf:"varint,3,opt,name=skip_cleanup,json=skipCleanup,proto3" json:"skip_cleanup,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -896,6 +926,13 @@ func (x *CancelExecutionRequest) GetReason() string {
 		return x.Reason
 	}
 	return ""
+}
+
+func (x *CancelExecutionRequest) GetSkipCleanup() bool {
+	if x != nil {
+		return x.SkipCleanup
+	}
+	return false
 }
 
 // CancelExecutionResponse is the execution after the change.
@@ -1091,13 +1128,80 @@ func (x *DeadLetterGroupFilter) GetFilter() *DeadLetterFilter {
 	return nil
 }
 
-// RequeueDeadLettersRequest names dead letters by exactly one of execution_ids, filter and group.
+// DeadLetterSequenceFilter selects the dead letters with one sequence key. Like DeadLetterGroupFilter, it is a message of its own
+// so that an older server rejects the request.
+type DeadLetterSequenceFilter struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The sequence key. Required.
+	Key string `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	// Only those that also match this filter. Default: all of those in the tenant "default".
+	Filter *DeadLetterFilter `protobuf:"bytes,2,opt,name=filter,proto3" json:"filter,omitempty"`
+	// Only those in the group with this id.
+	GroupId       string `protobuf:"bytes,3,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeadLetterSequenceFilter) Reset() {
+	*x = DeadLetterSequenceFilter{}
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeadLetterSequenceFilter) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeadLetterSequenceFilter) ProtoMessage() {}
+
+func (x *DeadLetterSequenceFilter) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeadLetterSequenceFilter.ProtoReflect.Descriptor instead.
+func (*DeadLetterSequenceFilter) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *DeadLetterSequenceFilter) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *DeadLetterSequenceFilter) GetFilter() *DeadLetterFilter {
+	if x != nil {
+		return x.Filter
+	}
+	return nil
+}
+
+func (x *DeadLetterSequenceFilter) GetGroupId() string {
+	if x != nil {
+		return x.GroupId
+	}
+	return ""
+}
+
+// RequeueDeadLettersRequest names dead letters by exactly one of execution_ids, filter, group and sequence.
 type RequeueDeadLettersRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Up to 1,000 execution ids. Duplicates are ignored.
 	ExecutionIds []string `protobuf:"bytes,1,rep,name=execution_ids,json=executionIds,proto3" json:"execution_ids,omitempty"`
 	// Selects all matching dead letters. An empty filter selects all of those in the tenant "default".
 	Filter *DeadLetterFilter `protobuf:"bytes,2,opt,name=filter,proto3" json:"filter,omitempty"`
+	// Selects the dead letters with one sequence key.
+	Sequence *DeadLetterSequenceFilter `protobuf:"bytes,15,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	// The idempotency key of the operation, at most 128 bytes. Repeating it returns the progress of the first call
 	// instead of starting another task. With execution_ids, each execution keeps its first result for at least 24 h,
 	// whatever has happened to it since: one that was requeued counts as done and is not requeued again, and one that was
@@ -1117,14 +1221,21 @@ type RequeueDeadLettersRequest struct {
 	// An alternative to payload: JSON text; in REST and in files, the JSON value itself.
 	PayloadJson *string `protobuf:"bytes,9,opt,name=payload_json,json=payloadJson,proto3,oneof" json:"payload_json,omitempty"`
 	// Selects the dead letters of one group. It fails with failed_precondition during a rolling upgrade from the first release.
-	Group         *DeadLetterGroupFilter `protobuf:"bytes,10,opt,name=group,proto3" json:"group,omitempty"`
+	Group *DeadLetterGroupFilter `protobuf:"bytes,10,opt,name=group,proto3" json:"group,omitempty"`
+	// Gives each execution the current queue, payload, steps and other settings of its job, before the changes above. A workflow
+	// run keeps the results of the steps and items that succeeded, and is refused if the definition contradicts them. The
+	// scheduled execution of a one-shot job always takes the updates of its job.
+	UseCurrentDefinition bool `protobuf:"varint,11,opt,name=use_current_definition,json=useCurrentDefinition,proto3" json:"use_current_definition,omitempty"`
+	// Up to 100 steps of a workflow run to run again from the start, with the steps after them, even if they succeeded. They get
+	// new execution ids. A dead letter that lacks one of these steps is refused.
+	RepeatSteps   []string `protobuf:"bytes,12,rep,name=repeat_steps,json=repeatSteps,proto3" json:"repeat_steps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RequeueDeadLettersRequest) Reset() {
 	*x = RequeueDeadLettersRequest{}
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[12]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1136,7 +1247,7 @@ func (x *RequeueDeadLettersRequest) String() string {
 func (*RequeueDeadLettersRequest) ProtoMessage() {}
 
 func (x *RequeueDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[12]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1149,7 +1260,7 @@ func (x *RequeueDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequeueDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*RequeueDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{12}
+	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RequeueDeadLettersRequest) GetExecutionIds() []string {
@@ -1162,6 +1273,13 @@ func (x *RequeueDeadLettersRequest) GetExecutionIds() []string {
 func (x *RequeueDeadLettersRequest) GetFilter() *DeadLetterFilter {
 	if x != nil {
 		return x.Filter
+	}
+	return nil
+}
+
+func (x *RequeueDeadLettersRequest) GetSequence() *DeadLetterSequenceFilter {
+	if x != nil {
+		return x.Sequence
 	}
 	return nil
 }
@@ -1222,6 +1340,20 @@ func (x *RequeueDeadLettersRequest) GetGroup() *DeadLetterGroupFilter {
 	return nil
 }
 
+func (x *RequeueDeadLettersRequest) GetUseCurrentDefinition() bool {
+	if x != nil {
+		return x.UseCurrentDefinition
+	}
+	return false
+}
+
+func (x *RequeueDeadLettersRequest) GetRepeatSteps() []string {
+	if x != nil {
+		return x.RepeatSteps
+	}
+	return nil
+}
+
 // RequeueDeadLettersResponse reports the progress of the requeue.
 type RequeueDeadLettersResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1236,7 +1368,7 @@ type RequeueDeadLettersResponse struct {
 
 func (x *RequeueDeadLettersResponse) Reset() {
 	*x = RequeueDeadLettersResponse{}
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[13]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1248,7 +1380,7 @@ func (x *RequeueDeadLettersResponse) String() string {
 func (*RequeueDeadLettersResponse) ProtoMessage() {}
 
 func (x *RequeueDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[13]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1261,7 +1393,7 @@ func (x *RequeueDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequeueDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*RequeueDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{13}
+	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RequeueDeadLettersResponse) GetTask() *Task {
@@ -1278,7 +1410,7 @@ func (x *RequeueDeadLettersResponse) GetWarnings() []*Warning {
 	return nil
 }
 
-// PurgeDeadLettersRequest names dead letters by exactly one of execution_ids, filter and group.
+// PurgeDeadLettersRequest names dead letters by exactly one of execution_ids, filter, group and sequence.
 type PurgeDeadLettersRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Up to 1,000 execution ids. Duplicates are ignored.
@@ -1290,14 +1422,16 @@ type PurgeDeadLettersRequest struct {
 	// Who is making the request. It is recorded in the server's log and event log. At most 256 bytes.
 	RequestedBy string `protobuf:"bytes,4,opt,name=requested_by,json=requestedBy,proto3" json:"requested_by,omitempty"`
 	// As in RequeueDeadLettersRequest.
-	Group         *DeadLetterGroupFilter `protobuf:"bytes,5,opt,name=group,proto3" json:"group,omitempty"`
+	Group *DeadLetterGroupFilter `protobuf:"bytes,5,opt,name=group,proto3" json:"group,omitempty"`
+	// As in RequeueDeadLettersRequest.
+	Sequence      *DeadLetterSequenceFilter `protobuf:"bytes,6,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PurgeDeadLettersRequest) Reset() {
 	*x = PurgeDeadLettersRequest{}
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[14]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1309,7 +1443,7 @@ func (x *PurgeDeadLettersRequest) String() string {
 func (*PurgeDeadLettersRequest) ProtoMessage() {}
 
 func (x *PurgeDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[14]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1322,7 +1456,7 @@ func (x *PurgeDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*PurgeDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{14}
+	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *PurgeDeadLettersRequest) GetExecutionIds() []string {
@@ -1360,18 +1494,27 @@ func (x *PurgeDeadLettersRequest) GetGroup() *DeadLetterGroupFilter {
 	return nil
 }
 
+func (x *PurgeDeadLettersRequest) GetSequence() *DeadLetterSequenceFilter {
+	if x != nil {
+		return x.Sequence
+	}
+	return nil
+}
+
 // PurgeDeadLettersResponse reports the progress of the purge.
 type PurgeDeadLettersResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// As in RequeueDeadLettersResponse.
-	Task          *Task `protobuf:"bytes,1,opt,name=task,proto3" json:"task,omitempty"`
+	Task *Task `protobuf:"bytes,1,opt,name=task,proto3" json:"task,omitempty"`
+	// Warnings about the request. sequence_released names the jobs that the dead letters were blocking.
+	Warnings      []*Warning `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PurgeDeadLettersResponse) Reset() {
 	*x = PurgeDeadLettersResponse{}
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[15]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1383,7 +1526,7 @@ func (x *PurgeDeadLettersResponse) String() string {
 func (*PurgeDeadLettersResponse) ProtoMessage() {}
 
 func (x *PurgeDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[15]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1396,7 +1539,7 @@ func (x *PurgeDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*PurgeDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{15}
+	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *PurgeDeadLettersResponse) GetTask() *Task {
@@ -1406,18 +1549,27 @@ func (x *PurgeDeadLettersResponse) GetTask() *Task {
 	return nil
 }
 
+func (x *PurgeDeadLettersResponse) GetWarnings() []*Warning {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
 var File_carillon_v1_execution_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\n" +
-	"#carillon/v1/execution_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x19carillon/v1/options.proto\x1a\x1acarillon/v1/workflow.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xbb\x02\n" +
+	"#carillon/v1/execution_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x19carillon/v1/options.proto\x1a\x1acarillon/v1/workflow.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe8\x02\n" +
 	"\x13GetExecutionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05stale\x18\x02 \x01(\bR\x05stale\x12M\n" +
 	"\rmax_staleness\x18\x06 \x01(\v2\x19.google.protobuf.DurationB\rڙ*\t\b\x02\x1a\x05staleR\fmaxStaleness\x127\n" +
 	"\x04wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationB\bڙ*\x04\b\x02\x10\x01R\x04wait\x12K\n" +
 	"\x0epayload_format\x18\x04 \x01(\x0e2\x1a.carillon.v1.PayloadFormatB\bڙ*\x04\b\x02\x10\x01R\rpayloadFormat\x12)\n" +
-	"\fwith_payload\x18\x05 \x01(\bB\x06ڙ*\x02\b\x02R\vwithPayload\"L\n" +
+	"\fwith_payload\x18\x05 \x01(\bB\x06ڙ*\x02\b\x02R\vwithPayload\x12+\n" +
+	"\fwith_summary\x18\n" +
+	" \x01(\bB\bڙ*\x04\b\x04\x10\x01R\vwithSummary\"L\n" +
 	"\x14GetExecutionResponse\x124\n" +
 	"\texecution\x18\x01 \x01(\v2\x16.carillon.v1.ExecutionR\texecution\"\xc5\x01\n" +
 	"\x17GetExecutionLogsRequest\x12\x0e\n" +
@@ -1453,11 +1605,12 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\n" +
 	"executions\x18\x03 \x03(\v2\x16.carillon.v1.ExecutionR\n" +
 	"executions\x12&\n" +
-	"\x0fnext_page_token\x18\x04 \x01(\tR\rnextPageToken\"\x97\a\n" +
+	"\x0fnext_page_token\x18\x04 \x01(\tR\rnextPageToken\"\xef\a\n" +
 	"\x15ListExecutionsRequest\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x03 \x01(\tR\x05jobId\x12\x14\n" +
-	"\x05queue\x18\x04 \x01(\tR\x05queue\x121\n" +
+	"\x05queue\x18\x04 \x01(\tR\x05queue\x12)\n" +
+	"\fsequence_key\x18\x19 \x01(\tB\x06ڙ*\x02\b\x04R\vsequenceKey\x121\n" +
 	"\x05state\x18\x05 \x01(\x0e2\x1b.carillon.v1.ExecutionStateR\x05state\x12.\n" +
 	"\x04kind\x18\x06 \x01(\x0e2\x1a.carillon.v1.ExecutionKindR\x04kind\x12\x1b\n" +
 	"\tpage_size\x18\a \x01(\x05R\bpageSize\x12\x1d\n" +
@@ -1479,7 +1632,8 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\x0efinished_since\x18\x12 \x01(\v2\x1a.google.protobuf.TimestampB\x06ڙ*\x02\b\x03R\rfinishedSince\x12K\n" +
 	"\x0ffinished_before\x18\x13 \x01(\v2\x1a.google.protobuf.TimestampB\x06ڙ*\x02\b\x03R\x0efinishedBefore\x12 \n" +
 	"\ahandler\x18\x14 \x01(\tB\x06ڙ*\x02\b\x03R\ahandler\x12)\n" +
-	"\fnewest_first\x18\x15 \x01(\bB\x06ڙ*\x02\b\x03R\vnewestFirstJ\x04\b\x01\x10\x02\"\xf0\x01\n" +
+	"\fnewest_first\x18\x15 \x01(\bB\x06ڙ*\x02\b\x03R\vnewestFirst\x12+\n" +
+	"\fwith_summary\x18\x1a \x01(\bB\bڙ*\x04\b\x04\x10\x01R\vwithSummaryJ\x04\b\x01\x10\x02\"\xf0\x01\n" +
 	"\x16ListExecutionsResponse\x126\n" +
 	"\n" +
 	"executions\x18\x01 \x03(\v2\x16.carillon.v1.ExecutionR\n" +
@@ -1488,10 +1642,11 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\n" +
 	"known_from\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tknownFrom\x12;\n" +
 	"\vsearched_to\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"searchedTo\"@\n" +
+	"searchedTo\"k\n" +
 	"\x16CancelExecutionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
-	"\x06reason\x18\x02 \x01(\tR\x06reason\"O\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\x12)\n" +
+	"\fskip_cleanup\x18\x03 \x01(\bB\x06ڙ*\x02\b\x04R\vskipCleanup\"O\n" +
 	"\x17CancelExecutionResponse\x124\n" +
 	"\texecution\x18\x01 \x01(\v2\x16.carillon.v1.ExecutionR\texecution\"\xec\x01\n" +
 	"\x10DeadLetterFilter\x12\x16\n" +
@@ -1504,10 +1659,15 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\x06reason\x18\x06 \x01(\x0e2\x17.carillon.v1.DeadReasonR\x06reason\"^\n" +
 	"\x15DeadLetterGroupFilter\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x125\n" +
-	"\x06filter\x18\x02 \x01(\v2\x1d.carillon.v1.DeadLetterFilterR\x06filter\"\xfc\x03\n" +
+	"\x06filter\x18\x02 \x01(\v2\x1d.carillon.v1.DeadLetterFilterR\x06filter\"~\n" +
+	"\x18DeadLetterSequenceFilter\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x125\n" +
+	"\x06filter\x18\x02 \x01(\v2\x1d.carillon.v1.DeadLetterFilterR\x06filter\x12\x19\n" +
+	"\bgroup_id\x18\x03 \x01(\tR\agroupId\"\xb0\x05\n" +
 	"\x19RequeueDeadLettersRequest\x12#\n" +
 	"\rexecution_ids\x18\x01 \x03(\tR\fexecutionIds\x125\n" +
-	"\x06filter\x18\x02 \x01(\v2\x1d.carillon.v1.DeadLetterFilterR\x06filter\x12\x1d\n" +
+	"\x06filter\x18\x02 \x01(\v2\x1d.carillon.v1.DeadLetterFilterR\x06filter\x12I\n" +
+	"\bsequence\x18\x0f \x01(\v2%.carillon.v1.DeadLetterSequenceFilterB\x06ڙ*\x02\b\x04R\bsequence\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x03 \x01(\tR\trequestId\x12!\n" +
 	"\frequested_by\x18\x04 \x01(\tR\vrequestedBy\x12\x19\n" +
@@ -1517,7 +1677,9 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\fpayload_text\x18\b \x01(\tB\x06ڙ*\x02\b\x02H\x02R\vpayloadText\x88\x01\x01\x12.\n" +
 	"\fpayload_json\x18\t \x01(\tB\x06ڙ*\x02\b\x02H\x03R\vpayloadJson\x88\x01\x01\x12@\n" +
 	"\x05group\x18\n" +
-	" \x01(\v2\".carillon.v1.DeadLetterGroupFilterB\x06ڙ*\x02\b\x02R\x05groupB\n" +
+	" \x01(\v2\".carillon.v1.DeadLetterGroupFilterB\x06ڙ*\x02\b\x02R\x05group\x12<\n" +
+	"\x16use_current_definition\x18\v \x01(\bB\x06ڙ*\x02\b\x04R\x14useCurrentDefinition\x12)\n" +
+	"\frepeat_steps\x18\f \x03(\tB\x06ڙ*\x02\b\x04R\vrepeatStepsB\n" +
 	"\n" +
 	"\b_payloadB\x0f\n" +
 	"\r_content_typeB\x0f\n" +
@@ -1525,16 +1687,18 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\r_payload_json\"u\n" +
 	"\x1aRequeueDeadLettersResponse\x12%\n" +
 	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task\x120\n" +
-	"\bwarnings\x18\x02 \x03(\v2\x14.carillon.v1.WarningR\bwarnings\"\xf9\x01\n" +
+	"\bwarnings\x18\x02 \x03(\v2\x14.carillon.v1.WarningR\bwarnings\"\xc4\x02\n" +
 	"\x17PurgeDeadLettersRequest\x12#\n" +
 	"\rexecution_ids\x18\x01 \x03(\tR\fexecutionIds\x125\n" +
 	"\x06filter\x18\x02 \x01(\v2\x1d.carillon.v1.DeadLetterFilterR\x06filter\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x03 \x01(\tR\trequestId\x12!\n" +
 	"\frequested_by\x18\x04 \x01(\tR\vrequestedBy\x12@\n" +
-	"\x05group\x18\x05 \x01(\v2\".carillon.v1.DeadLetterGroupFilterB\x06ڙ*\x02\b\x02R\x05group\"A\n" +
+	"\x05group\x18\x05 \x01(\v2\".carillon.v1.DeadLetterGroupFilterB\x06ڙ*\x02\b\x02R\x05group\x12I\n" +
+	"\bsequence\x18\x06 \x01(\v2%.carillon.v1.DeadLetterSequenceFilterB\x06ڙ*\x02\b\x04R\bsequence\"s\n" +
 	"\x18PurgeDeadLettersResponse\x12%\n" +
-	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task2\x9b\b\n" +
+	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task\x120\n" +
+	"\bwarnings\x18\x02 \x03(\v2\x14.carillon.v1.WarningR\bwarnings2\x9b\b\n" +
 	"\x10ExecutionService\x12\x85\x01\n" +
 	"\fGetExecution\x12 .carillon.v1.GetExecutionRequest\x1a!.carillon.v1.GetExecutionResponse\"0ڙ*\x06\b\x02\x10\fP\x01\x82\xd3\xe4\x93\x02 b\texecution\x12\x13/v1/executions/{id}\x12\x8d\x01\n" +
 	"\x10GetExecutionLogs\x12$.carillon.v1.GetExecutionLogsRequest\x1a%.carillon.v1.GetExecutionLogsResponse\",ڙ*\b\b\x02\x10\f8\x03P\x01\x82\xd3\xe4\x93\x02\x1a\x12\x18/v1/executions/{id}/logs\x12y\n" +
@@ -1559,7 +1723,7 @@ func file_carillon_v1_execution_service_proto_rawDescGZIP() []byte {
 	return file_carillon_v1_execution_service_proto_rawDescData
 }
 
-var file_carillon_v1_execution_service_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_carillon_v1_execution_service_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_carillon_v1_execution_service_proto_goTypes = []any{
 	(*GetExecutionRequest)(nil),        // 0: carillon.v1.GetExecutionRequest
 	(*GetExecutionResponse)(nil),       // 1: carillon.v1.GetExecutionResponse
@@ -1573,76 +1737,81 @@ var file_carillon_v1_execution_service_proto_goTypes = []any{
 	(*CancelExecutionResponse)(nil),    // 9: carillon.v1.CancelExecutionResponse
 	(*DeadLetterFilter)(nil),           // 10: carillon.v1.DeadLetterFilter
 	(*DeadLetterGroupFilter)(nil),      // 11: carillon.v1.DeadLetterGroupFilter
-	(*RequeueDeadLettersRequest)(nil),  // 12: carillon.v1.RequeueDeadLettersRequest
-	(*RequeueDeadLettersResponse)(nil), // 13: carillon.v1.RequeueDeadLettersResponse
-	(*PurgeDeadLettersRequest)(nil),    // 14: carillon.v1.PurgeDeadLettersRequest
-	(*PurgeDeadLettersResponse)(nil),   // 15: carillon.v1.PurgeDeadLettersResponse
-	(*durationpb.Duration)(nil),        // 16: google.protobuf.Duration
-	(PayloadFormat)(0),                 // 17: carillon.v1.PayloadFormat
-	(*Execution)(nil),                  // 18: carillon.v1.Execution
-	(*LogLine)(nil),                    // 19: carillon.v1.LogLine
-	(ExecutionState)(0),                // 20: carillon.v1.ExecutionState
-	(*StepStatus)(nil),                 // 21: carillon.v1.StepStatus
-	(ExecutionKind)(0),                 // 22: carillon.v1.ExecutionKind
-	(DeadReason)(0),                    // 23: carillon.v1.DeadReason
-	(*timestamppb.Timestamp)(nil),      // 24: google.protobuf.Timestamp
-	(*Task)(nil),                       // 25: carillon.v1.Task
-	(*Warning)(nil),                    // 26: carillon.v1.Warning
+	(*DeadLetterSequenceFilter)(nil),   // 12: carillon.v1.DeadLetterSequenceFilter
+	(*RequeueDeadLettersRequest)(nil),  // 13: carillon.v1.RequeueDeadLettersRequest
+	(*RequeueDeadLettersResponse)(nil), // 14: carillon.v1.RequeueDeadLettersResponse
+	(*PurgeDeadLettersRequest)(nil),    // 15: carillon.v1.PurgeDeadLettersRequest
+	(*PurgeDeadLettersResponse)(nil),   // 16: carillon.v1.PurgeDeadLettersResponse
+	(*durationpb.Duration)(nil),        // 17: google.protobuf.Duration
+	(PayloadFormat)(0),                 // 18: carillon.v1.PayloadFormat
+	(*Execution)(nil),                  // 19: carillon.v1.Execution
+	(*LogLine)(nil),                    // 20: carillon.v1.LogLine
+	(ExecutionState)(0),                // 21: carillon.v1.ExecutionState
+	(*StepStatus)(nil),                 // 22: carillon.v1.StepStatus
+	(ExecutionKind)(0),                 // 23: carillon.v1.ExecutionKind
+	(DeadReason)(0),                    // 24: carillon.v1.DeadReason
+	(*timestamppb.Timestamp)(nil),      // 25: google.protobuf.Timestamp
+	(*Task)(nil),                       // 26: carillon.v1.Task
+	(*Warning)(nil),                    // 27: carillon.v1.Warning
 }
 var file_carillon_v1_execution_service_proto_depIdxs = []int32{
-	16, // 0: carillon.v1.GetExecutionRequest.max_staleness:type_name -> google.protobuf.Duration
-	16, // 1: carillon.v1.GetExecutionRequest.wait:type_name -> google.protobuf.Duration
-	17, // 2: carillon.v1.GetExecutionRequest.payload_format:type_name -> carillon.v1.PayloadFormat
-	18, // 3: carillon.v1.GetExecutionResponse.execution:type_name -> carillon.v1.Execution
-	16, // 4: carillon.v1.GetExecutionLogsRequest.max_staleness:type_name -> google.protobuf.Duration
-	19, // 5: carillon.v1.GetExecutionLogsResponse.lines:type_name -> carillon.v1.LogLine
-	20, // 6: carillon.v1.GetExecutionLogsResponse.state:type_name -> carillon.v1.ExecutionState
-	17, // 7: carillon.v1.ListStepsRequest.payload_format:type_name -> carillon.v1.PayloadFormat
-	16, // 8: carillon.v1.ListStepsRequest.max_staleness:type_name -> google.protobuf.Duration
-	18, // 9: carillon.v1.ListStepsResponse.run:type_name -> carillon.v1.Execution
-	21, // 10: carillon.v1.ListStepsResponse.steps:type_name -> carillon.v1.StepStatus
-	18, // 11: carillon.v1.ListStepsResponse.executions:type_name -> carillon.v1.Execution
-	20, // 12: carillon.v1.ListExecutionsRequest.state:type_name -> carillon.v1.ExecutionState
-	22, // 13: carillon.v1.ListExecutionsRequest.kind:type_name -> carillon.v1.ExecutionKind
-	16, // 14: carillon.v1.ListExecutionsRequest.max_staleness:type_name -> google.protobuf.Duration
-	23, // 15: carillon.v1.ListExecutionsRequest.dead_reason:type_name -> carillon.v1.DeadReason
-	24, // 16: carillon.v1.ListExecutionsRequest.dead_before:type_name -> google.protobuf.Timestamp
-	17, // 17: carillon.v1.ListExecutionsRequest.payload_format:type_name -> carillon.v1.PayloadFormat
-	24, // 18: carillon.v1.ListExecutionsRequest.finished_since:type_name -> google.protobuf.Timestamp
-	24, // 19: carillon.v1.ListExecutionsRequest.finished_before:type_name -> google.protobuf.Timestamp
-	18, // 20: carillon.v1.ListExecutionsResponse.executions:type_name -> carillon.v1.Execution
-	24, // 21: carillon.v1.ListExecutionsResponse.known_from:type_name -> google.protobuf.Timestamp
-	24, // 22: carillon.v1.ListExecutionsResponse.searched_to:type_name -> google.protobuf.Timestamp
-	18, // 23: carillon.v1.CancelExecutionResponse.execution:type_name -> carillon.v1.Execution
-	24, // 24: carillon.v1.DeadLetterFilter.dead_before:type_name -> google.protobuf.Timestamp
-	23, // 25: carillon.v1.DeadLetterFilter.reason:type_name -> carillon.v1.DeadReason
+	17, // 0: carillon.v1.GetExecutionRequest.max_staleness:type_name -> google.protobuf.Duration
+	17, // 1: carillon.v1.GetExecutionRequest.wait:type_name -> google.protobuf.Duration
+	18, // 2: carillon.v1.GetExecutionRequest.payload_format:type_name -> carillon.v1.PayloadFormat
+	19, // 3: carillon.v1.GetExecutionResponse.execution:type_name -> carillon.v1.Execution
+	17, // 4: carillon.v1.GetExecutionLogsRequest.max_staleness:type_name -> google.protobuf.Duration
+	20, // 5: carillon.v1.GetExecutionLogsResponse.lines:type_name -> carillon.v1.LogLine
+	21, // 6: carillon.v1.GetExecutionLogsResponse.state:type_name -> carillon.v1.ExecutionState
+	18, // 7: carillon.v1.ListStepsRequest.payload_format:type_name -> carillon.v1.PayloadFormat
+	17, // 8: carillon.v1.ListStepsRequest.max_staleness:type_name -> google.protobuf.Duration
+	19, // 9: carillon.v1.ListStepsResponse.run:type_name -> carillon.v1.Execution
+	22, // 10: carillon.v1.ListStepsResponse.steps:type_name -> carillon.v1.StepStatus
+	19, // 11: carillon.v1.ListStepsResponse.executions:type_name -> carillon.v1.Execution
+	21, // 12: carillon.v1.ListExecutionsRequest.state:type_name -> carillon.v1.ExecutionState
+	23, // 13: carillon.v1.ListExecutionsRequest.kind:type_name -> carillon.v1.ExecutionKind
+	17, // 14: carillon.v1.ListExecutionsRequest.max_staleness:type_name -> google.protobuf.Duration
+	24, // 15: carillon.v1.ListExecutionsRequest.dead_reason:type_name -> carillon.v1.DeadReason
+	25, // 16: carillon.v1.ListExecutionsRequest.dead_before:type_name -> google.protobuf.Timestamp
+	18, // 17: carillon.v1.ListExecutionsRequest.payload_format:type_name -> carillon.v1.PayloadFormat
+	25, // 18: carillon.v1.ListExecutionsRequest.finished_since:type_name -> google.protobuf.Timestamp
+	25, // 19: carillon.v1.ListExecutionsRequest.finished_before:type_name -> google.protobuf.Timestamp
+	19, // 20: carillon.v1.ListExecutionsResponse.executions:type_name -> carillon.v1.Execution
+	25, // 21: carillon.v1.ListExecutionsResponse.known_from:type_name -> google.protobuf.Timestamp
+	25, // 22: carillon.v1.ListExecutionsResponse.searched_to:type_name -> google.protobuf.Timestamp
+	19, // 23: carillon.v1.CancelExecutionResponse.execution:type_name -> carillon.v1.Execution
+	25, // 24: carillon.v1.DeadLetterFilter.dead_before:type_name -> google.protobuf.Timestamp
+	24, // 25: carillon.v1.DeadLetterFilter.reason:type_name -> carillon.v1.DeadReason
 	10, // 26: carillon.v1.DeadLetterGroupFilter.filter:type_name -> carillon.v1.DeadLetterFilter
-	10, // 27: carillon.v1.RequeueDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
-	11, // 28: carillon.v1.RequeueDeadLettersRequest.group:type_name -> carillon.v1.DeadLetterGroupFilter
-	25, // 29: carillon.v1.RequeueDeadLettersResponse.task:type_name -> carillon.v1.Task
-	26, // 30: carillon.v1.RequeueDeadLettersResponse.warnings:type_name -> carillon.v1.Warning
-	10, // 31: carillon.v1.PurgeDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
-	11, // 32: carillon.v1.PurgeDeadLettersRequest.group:type_name -> carillon.v1.DeadLetterGroupFilter
-	25, // 33: carillon.v1.PurgeDeadLettersResponse.task:type_name -> carillon.v1.Task
-	0,  // 34: carillon.v1.ExecutionService.GetExecution:input_type -> carillon.v1.GetExecutionRequest
-	2,  // 35: carillon.v1.ExecutionService.GetExecutionLogs:input_type -> carillon.v1.GetExecutionLogsRequest
-	4,  // 36: carillon.v1.ExecutionService.ListSteps:input_type -> carillon.v1.ListStepsRequest
-	6,  // 37: carillon.v1.ExecutionService.ListExecutions:input_type -> carillon.v1.ListExecutionsRequest
-	8,  // 38: carillon.v1.ExecutionService.CancelExecution:input_type -> carillon.v1.CancelExecutionRequest
-	12, // 39: carillon.v1.ExecutionService.RequeueDeadLetters:input_type -> carillon.v1.RequeueDeadLettersRequest
-	14, // 40: carillon.v1.ExecutionService.PurgeDeadLetters:input_type -> carillon.v1.PurgeDeadLettersRequest
-	1,  // 41: carillon.v1.ExecutionService.GetExecution:output_type -> carillon.v1.GetExecutionResponse
-	3,  // 42: carillon.v1.ExecutionService.GetExecutionLogs:output_type -> carillon.v1.GetExecutionLogsResponse
-	5,  // 43: carillon.v1.ExecutionService.ListSteps:output_type -> carillon.v1.ListStepsResponse
-	7,  // 44: carillon.v1.ExecutionService.ListExecutions:output_type -> carillon.v1.ListExecutionsResponse
-	9,  // 45: carillon.v1.ExecutionService.CancelExecution:output_type -> carillon.v1.CancelExecutionResponse
-	13, // 46: carillon.v1.ExecutionService.RequeueDeadLetters:output_type -> carillon.v1.RequeueDeadLettersResponse
-	15, // 47: carillon.v1.ExecutionService.PurgeDeadLetters:output_type -> carillon.v1.PurgeDeadLettersResponse
-	41, // [41:48] is the sub-list for method output_type
-	34, // [34:41] is the sub-list for method input_type
-	34, // [34:34] is the sub-list for extension type_name
-	34, // [34:34] is the sub-list for extension extendee
-	0,  // [0:34] is the sub-list for field type_name
+	10, // 27: carillon.v1.DeadLetterSequenceFilter.filter:type_name -> carillon.v1.DeadLetterFilter
+	10, // 28: carillon.v1.RequeueDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
+	12, // 29: carillon.v1.RequeueDeadLettersRequest.sequence:type_name -> carillon.v1.DeadLetterSequenceFilter
+	11, // 30: carillon.v1.RequeueDeadLettersRequest.group:type_name -> carillon.v1.DeadLetterGroupFilter
+	26, // 31: carillon.v1.RequeueDeadLettersResponse.task:type_name -> carillon.v1.Task
+	27, // 32: carillon.v1.RequeueDeadLettersResponse.warnings:type_name -> carillon.v1.Warning
+	10, // 33: carillon.v1.PurgeDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
+	11, // 34: carillon.v1.PurgeDeadLettersRequest.group:type_name -> carillon.v1.DeadLetterGroupFilter
+	12, // 35: carillon.v1.PurgeDeadLettersRequest.sequence:type_name -> carillon.v1.DeadLetterSequenceFilter
+	26, // 36: carillon.v1.PurgeDeadLettersResponse.task:type_name -> carillon.v1.Task
+	27, // 37: carillon.v1.PurgeDeadLettersResponse.warnings:type_name -> carillon.v1.Warning
+	0,  // 38: carillon.v1.ExecutionService.GetExecution:input_type -> carillon.v1.GetExecutionRequest
+	2,  // 39: carillon.v1.ExecutionService.GetExecutionLogs:input_type -> carillon.v1.GetExecutionLogsRequest
+	4,  // 40: carillon.v1.ExecutionService.ListSteps:input_type -> carillon.v1.ListStepsRequest
+	6,  // 41: carillon.v1.ExecutionService.ListExecutions:input_type -> carillon.v1.ListExecutionsRequest
+	8,  // 42: carillon.v1.ExecutionService.CancelExecution:input_type -> carillon.v1.CancelExecutionRequest
+	13, // 43: carillon.v1.ExecutionService.RequeueDeadLetters:input_type -> carillon.v1.RequeueDeadLettersRequest
+	15, // 44: carillon.v1.ExecutionService.PurgeDeadLetters:input_type -> carillon.v1.PurgeDeadLettersRequest
+	1,  // 45: carillon.v1.ExecutionService.GetExecution:output_type -> carillon.v1.GetExecutionResponse
+	3,  // 46: carillon.v1.ExecutionService.GetExecutionLogs:output_type -> carillon.v1.GetExecutionLogsResponse
+	5,  // 47: carillon.v1.ExecutionService.ListSteps:output_type -> carillon.v1.ListStepsResponse
+	7,  // 48: carillon.v1.ExecutionService.ListExecutions:output_type -> carillon.v1.ListExecutionsResponse
+	9,  // 49: carillon.v1.ExecutionService.CancelExecution:output_type -> carillon.v1.CancelExecutionResponse
+	14, // 50: carillon.v1.ExecutionService.RequeueDeadLetters:output_type -> carillon.v1.RequeueDeadLettersResponse
+	16, // 51: carillon.v1.ExecutionService.PurgeDeadLetters:output_type -> carillon.v1.PurgeDeadLettersResponse
+	45, // [45:52] is the sub-list for method output_type
+	38, // [38:45] is the sub-list for method input_type
+	38, // [38:38] is the sub-list for extension type_name
+	38, // [38:38] is the sub-list for extension extendee
+	0,  // [0:38] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_execution_service_proto_init() }
@@ -1654,14 +1823,14 @@ func file_carillon_v1_execution_service_proto_init() {
 	file_carillon_v1_execution_proto_init()
 	file_carillon_v1_options_proto_init()
 	file_carillon_v1_workflow_proto_init()
-	file_carillon_v1_execution_service_proto_msgTypes[12].OneofWrappers = []any{}
+	file_carillon_v1_execution_service_proto_msgTypes[13].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_v1_execution_service_proto_rawDesc), len(file_carillon_v1_execution_service_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   16,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

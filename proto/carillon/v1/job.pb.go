@@ -446,8 +446,11 @@ const (
 	StepCondition_STEP_CONDITION_SUCCEEDED StepCondition = 1
 	// If any ancestor failed.
 	StepCondition_STEP_CONDITION_FAILED StepCondition = 2
-	// In any case, unless the run was cancelled.
+	// In any case, unless the run was cancelled or timed out.
 	StepCondition_STEP_CONDITION_ALWAYS StepCondition = 3
+	// In any case. If the run is cancelled or times out, the step runs once the leases of its ancestors have ended, unless the job was
+	// deleted or no step has reached a worker.
+	StepCondition_STEP_CONDITION_CLEANUP StepCondition = 4
 )
 
 // Enum value maps for StepCondition.
@@ -457,12 +460,14 @@ var (
 		1: "STEP_CONDITION_SUCCEEDED",
 		2: "STEP_CONDITION_FAILED",
 		3: "STEP_CONDITION_ALWAYS",
+		4: "STEP_CONDITION_CLEANUP",
 	}
 	StepCondition_value = map[string]int32{
 		"STEP_CONDITION_UNSPECIFIED": 0,
 		"STEP_CONDITION_SUCCEEDED":   1,
 		"STEP_CONDITION_FAILED":      2,
 		"STEP_CONDITION_ALWAYS":      3,
+		"STEP_CONDITION_CLEANUP":     4,
 	}
 )
 
@@ -1177,7 +1182,10 @@ type JobSpec struct {
 	SequenceOnFailure SequenceOnFailure `protobuf:"varint,71,opt,name=sequence_on_failure,json=sequenceOnFailure,proto3,enum=carillon.v1.SequenceOnFailure" json:"sequence_on_failure,omitempty"`
 	// The steps of a workflow: at most 100, of 256 KiB in all. Each execution of the job is then a run, and workers receive
 	// its steps.
-	Steps         []*Step `protobuf:"bytes,72,rep,name=steps,proto3" json:"steps,omitempty"`
+	Steps []*Step `protobuf:"bytes,72,rep,name=steps,proto3" json:"steps,omitempty"`
+	// With steps: the time limit for a run, 1 s to 1 year, counted from when it begins or is requeued. The run then stops its steps
+	// and becomes a dead letter. Its cleanup steps get the same time again. Default: no limit.
+	RunTimeout    *durationpb.Duration `protobuf:"bytes,73,opt,name=run_timeout,json=runTimeout,proto3" json:"run_timeout,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1432,6 +1440,13 @@ func (x *JobSpec) GetSequenceOnFailure() SequenceOnFailure {
 func (x *JobSpec) GetSteps() []*Step {
 	if x != nil {
 		return x.Steps
+	}
+	return nil
+}
+
+func (x *JobSpec) GetRunTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.RunTimeout
 	}
 	return nil
 }
@@ -1718,6 +1733,8 @@ type Job struct {
 	LastSuccessTime *timestamppb.Timestamp `protobuf:"bytes,49,opt,name=last_success_time,json=lastSuccessTime,proto3" json:"last_success_time,omitempty"`
 	// The same for the latest one that became a dead letter and was not requeued.
 	LastFailureTime *timestamppb.Timestamp `protobuf:"bytes,50,opt,name=last_failure_time,json=lastFailureTime,proto3" json:"last_failure_time,omitempty"`
+	// What identifies the job to a person. Set only with with_summary.
+	Summary *JobSummary `protobuf:"bytes,55,opt,name=summary,proto3" json:"summary,omitempty"`
 	// The time limit for one attempt, 1 s to 30 days. The attempt then ends as timed out, even if its worker still sends
 	// heartbeats, and the retry policy applies. Default: the queue's attempt_timeout, or no limit.
 	AttemptTimeout *durationpb.Duration `protobuf:"bytes,60,opt,name=attempt_timeout,json=attemptTimeout,proto3" json:"attempt_timeout,omitempty"`
@@ -1740,7 +1757,9 @@ type Job struct {
 	// With sequence_key: what the later jobs do if this one becomes a dead letter.
 	SequenceOnFailure SequenceOnFailure `protobuf:"varint,71,opt,name=sequence_on_failure,json=sequenceOnFailure,proto3,enum=carillon.v1.SequenceOnFailure" json:"sequence_on_failure,omitempty"`
 	// The steps of a workflow, as they were given.
-	Steps         []*Step `protobuf:"bytes,72,rep,name=steps,proto3" json:"steps,omitempty"`
+	Steps []*Step `protobuf:"bytes,72,rep,name=steps,proto3" json:"steps,omitempty"`
+	// The time limit for a workflow run, if there is one.
+	RunTimeout    *durationpb.Duration `protobuf:"bytes,73,opt,name=run_timeout,json=runTimeout,proto3" json:"run_timeout,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2055,6 +2074,13 @@ func (x *Job) GetLastFailureTime() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *Job) GetSummary() *JobSummary {
+	if x != nil {
+		return x.Summary
+	}
+	return nil
+}
+
 func (x *Job) GetAttemptTimeout() *durationpb.Duration {
 	if x != nil {
 		return x.AttemptTimeout
@@ -2121,6 +2147,13 @@ func (x *Job) GetSequenceOnFailure() SequenceOnFailure {
 func (x *Job) GetSteps() []*Step {
 	if x != nil {
 		return x.Steps
+	}
+	return nil
+}
+
+func (x *Job) GetRunTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.RunTimeout
 	}
 	return nil
 }
@@ -2372,7 +2405,9 @@ type JobPatch struct {
 	StrictOverlap *bool `protobuf:"varint,65,opt,name=strict_overlap,json=strictOverlap,proto3,oneof" json:"strict_overlap,omitempty"`
 	// The new steps, which replace all existing ones. Runs that have started keep theirs. To remove them, name the field in
 	// update_mask and leave it empty.
-	Steps         []*Step `protobuf:"bytes,72,rep,name=steps,proto3" json:"steps,omitempty"`
+	Steps []*Step `protobuf:"bytes,72,rep,name=steps,proto3" json:"steps,omitempty"`
+	// The new time limit for a workflow run. Runs that have started keep theirs. To remove it, name it in update_mask and leave it unset.
+	RunTimeout    *durationpb.Duration `protobuf:"bytes,73,opt,name=run_timeout,json=runTimeout,proto3" json:"run_timeout,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2578,6 +2613,13 @@ func (x *JobPatch) GetStrictOverlap() bool {
 func (x *JobPatch) GetSteps() []*Step {
 	if x != nil {
 		return x.Steps
+	}
+	return nil
+}
+
+func (x *JobPatch) GetRunTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.RunTimeout
 	}
 	return nil
 }
@@ -2803,7 +2845,7 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"maxElapsed\x129\n" +
 	"\x12strict_max_elapsed\x18\b \x01(\bB\x06ڙ*\x02\b\x03H\x01R\x10strictMaxElapsed\x88\x01\x01B\x15\n" +
 	"\x13_jitter_thousandthsB\x15\n" +
-	"\x13_strict_max_elapsed\"\x9e\r\n" +
+	"\x13_strict_max_elapsed\"\xe2\r\n" +
 	"\aJobSpec\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
@@ -2839,7 +2881,9 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\x11supersede_retries\x18D \x01(\bB\x06ڙ*\x02\b\x03R\x10supersedeRetries\x12)\n" +
 	"\fsequence_key\x18F \x01(\tB\x06ڙ*\x02\b\x03R\vsequenceKey\x12V\n" +
 	"\x13sequence_on_failure\x18G \x01(\x0e2\x1e.carillon.v1.SequenceOnFailureB\x06ڙ*\x02\b\x03R\x11sequenceOnFailure\x12/\n" +
-	"\x05steps\x18H \x03(\v2\x11.carillon.v1.StepB\x06ڙ*\x02\b\x03R\x05steps\x1a9\n" +
+	"\x05steps\x18H \x03(\v2\x11.carillon.v1.StepB\x06ڙ*\x02\b\x03R\x05steps\x12B\n" +
+	"\vrun_timeout\x18I \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x04R\n" +
+	"runTimeout\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
@@ -2874,7 +2918,7 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\n" +
 	"\b_payloadB\x0f\n" +
 	"\r_payload_textB\x0f\n" +
-	"\r_payload_json\"\xe8\x12\n" +
+	"\r_payload_json\"\xd7\x13\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
@@ -2923,7 +2967,8 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\bredacted\x18/ \x01(\bR\bredacted\x120\n" +
 	"\bwarnings\x180 \x03(\v2\x14.carillon.v1.WarningR\bwarnings\x12F\n" +
 	"\x11last_success_time\x181 \x01(\v2\x1a.google.protobuf.TimestampR\x0flastSuccessTime\x12F\n" +
-	"\x11last_failure_time\x182 \x01(\v2\x1a.google.protobuf.TimestampR\x0flastFailureTime\x12B\n" +
+	"\x11last_failure_time\x182 \x01(\v2\x1a.google.protobuf.TimestampR\x0flastFailureTime\x121\n" +
+	"\asummary\x187 \x01(\v2\x17.carillon.v1.JobSummaryR\asummary\x12B\n" +
 	"\x0fattempt_timeout\x18< \x01(\v2\x19.google.protobuf.DurationR\x0eattemptTimeout\x12&\n" +
 	"\fpayload_text\x18= \x01(\tH\x01R\vpayloadText\x88\x01\x01\x12&\n" +
 	"\fpayload_json\x18> \x01(\tH\x02R\vpayloadJson\x88\x01\x01\x12\x1d\n" +
@@ -2934,7 +2979,9 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\town_retry\x18E \x01(\v2\x18.carillon.v1.RetryPolicyR\bownRetry\x12!\n" +
 	"\fsequence_key\x18F \x01(\tR\vsequenceKey\x12N\n" +
 	"\x13sequence_on_failure\x18G \x01(\x0e2\x1e.carillon.v1.SequenceOnFailureR\x11sequenceOnFailure\x12'\n" +
-	"\x05steps\x18H \x03(\v2\x11.carillon.v1.StepR\x05steps\x1a9\n" +
+	"\x05steps\x18H \x03(\v2\x11.carillon.v1.StepR\x05steps\x12:\n" +
+	"\vrun_timeout\x18I \x01(\v2\x19.google.protobuf.DurationR\n" +
+	"runTimeout\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
@@ -2961,7 +3008,7 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\rremoved_state\x18\v \x01(\x0e2\x1b.carillon.v1.ExecutionStateR\fremovedState\"P\n" +
 	"\bFireTime\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x14\n" +
-	"\x05local\x18\x02 \x01(\tR\x05local\"\xcd\f\n" +
+	"\x05local\x18\x02 \x01(\tR\x05local\"\x91\r\n" +
 	"\bJobPatch\x12\x19\n" +
 	"\x05queue\x18\x01 \x01(\tH\x00R\x05queue\x88\x01\x01\x121\n" +
 	"\bschedule\x18\x02 \x01(\v2\x15.carillon.v1.ScheduleR\bschedule\x124\n" +
@@ -2990,7 +3037,9 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\fpayload_text\x18= \x01(\tB\x06ڙ*\x02\b\x02H\fR\vpayloadText\x88\x01\x01\x12.\n" +
 	"\fpayload_json\x18> \x01(\tB\x06ڙ*\x02\b\x02H\rR\vpayloadJson\x88\x01\x01\x122\n" +
 	"\x0estrict_overlap\x18A \x01(\bB\x06ڙ*\x02\b\x02H\x0eR\rstrictOverlap\x88\x01\x01\x12/\n" +
-	"\x05steps\x18H \x03(\v2\x11.carillon.v1.StepB\x06ڙ*\x02\b\x03R\x05steps\x1a9\n" +
+	"\x05steps\x18H \x03(\v2\x11.carillon.v1.StepB\x06ڙ*\x02\b\x03R\x05steps\x12B\n" +
+	"\vrun_timeout\x18I \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x04R\n" +
+	"runTimeout\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
@@ -3065,12 +3114,13 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\x11SequenceOnFailure\x12#\n" +
 	"\x1fSEQUENCE_ON_FAILURE_UNSPECIFIED\x10\x00\x12\x1d\n" +
 	"\x19SEQUENCE_ON_FAILURE_BLOCK\x10\x01\x12 \n" +
-	"\x1cSEQUENCE_ON_FAILURE_CONTINUE\x10\x02*\x83\x01\n" +
+	"\x1cSEQUENCE_ON_FAILURE_CONTINUE\x10\x02*\xa7\x01\n" +
 	"\rStepCondition\x12\x1e\n" +
 	"\x1aSTEP_CONDITION_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18STEP_CONDITION_SUCCEEDED\x10\x01\x12\x19\n" +
 	"\x15STEP_CONDITION_FAILED\x10\x02\x12\x19\n" +
-	"\x15STEP_CONDITION_ALWAYS\x10\x03*\x83\x01\n" +
+	"\x15STEP_CONDITION_ALWAYS\x10\x03\x12\"\n" +
+	"\x16STEP_CONDITION_CLEANUP\x10\x04\x1a\x06ڙ*\x02\b\x04*\x83\x01\n" +
 	"\rCreateOutcome\x12\x1e\n" +
 	"\x1aCREATE_OUTCOME_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16CREATE_OUTCOME_CREATED\x10\x01\x12\x19\n" +
@@ -3124,8 +3174,9 @@ var file_carillon_v1_job_proto_goTypes = []any{
 	(*timestamppb.Timestamp)(nil), // 29: google.protobuf.Timestamp
 	(*durationpb.Duration)(nil),   // 30: google.protobuf.Duration
 	(*Warning)(nil),               // 31: carillon.v1.Warning
-	(ExecutionState)(0),           // 32: carillon.v1.ExecutionState
-	(Verdict)(0),                  // 33: carillon.v1.Verdict
+	(*JobSummary)(nil),            // 32: carillon.v1.JobSummary
+	(ExecutionState)(0),           // 33: carillon.v1.ExecutionState
+	(Verdict)(0),                  // 34: carillon.v1.Verdict
 }
 var file_carillon_v1_job_proto_depIdxs = []int32{
 	29, // 0: carillon.v1.Schedule.at:type_name -> google.protobuf.Timestamp
@@ -3160,67 +3211,71 @@ var file_carillon_v1_job_proto_depIdxs = []int32{
 	30, // 29: carillon.v1.JobSpec.debounce_max_wait:type_name -> google.protobuf.Duration
 	6,  // 30: carillon.v1.JobSpec.sequence_on_failure:type_name -> carillon.v1.SequenceOnFailure
 	15, // 31: carillon.v1.JobSpec.steps:type_name -> carillon.v1.Step
-	7,  // 32: carillon.v1.Step.when:type_name -> carillon.v1.StepCondition
-	24, // 33: carillon.v1.Step.headers:type_name -> carillon.v1.Step.HeadersEntry
-	13, // 34: carillon.v1.Step.retry:type_name -> carillon.v1.RetryPolicy
-	30, // 35: carillon.v1.Step.lease:type_name -> google.protobuf.Duration
-	30, // 36: carillon.v1.Step.attempt_timeout:type_name -> google.protobuf.Duration
-	9,  // 37: carillon.v1.Job.schedule:type_name -> carillon.v1.Schedule
-	4,  // 38: carillon.v1.Job.catch_up:type_name -> carillon.v1.CatchUp
-	30, // 39: carillon.v1.Job.catch_up_window:type_name -> google.protobuf.Duration
-	25, // 40: carillon.v1.Job.labels:type_name -> carillon.v1.Job.LabelsEntry
-	26, // 41: carillon.v1.Job.headers:type_name -> carillon.v1.Job.HeadersEntry
-	13, // 42: carillon.v1.Job.retry:type_name -> carillon.v1.RetryPolicy
-	30, // 43: carillon.v1.Job.lease:type_name -> google.protobuf.Duration
-	30, // 44: carillon.v1.Job.start_deadline:type_name -> google.protobuf.Duration
-	30, // 45: carillon.v1.Job.retention:type_name -> google.protobuf.Duration
-	3,  // 46: carillon.v1.Job.overlap:type_name -> carillon.v1.Overlap
-	5,  // 47: carillon.v1.Job.state:type_name -> carillon.v1.JobState
-	29, // 48: carillon.v1.Job.create_time:type_name -> google.protobuf.Timestamp
-	29, // 49: carillon.v1.Job.update_time:type_name -> google.protobuf.Timestamp
-	29, // 50: carillon.v1.Job.next_time:type_name -> google.protobuf.Timestamp
-	18, // 51: carillon.v1.Job.next_times:type_name -> carillon.v1.FireTime
-	29, // 52: carillon.v1.Job.pause_until:type_name -> google.protobuf.Timestamp
-	4,  // 53: carillon.v1.Job.resume_rule:type_name -> carillon.v1.CatchUp
-	17, // 54: carillon.v1.Job.last_run:type_name -> carillon.v1.LastRun
-	31, // 55: carillon.v1.Job.warnings:type_name -> carillon.v1.Warning
-	29, // 56: carillon.v1.Job.last_success_time:type_name -> google.protobuf.Timestamp
-	29, // 57: carillon.v1.Job.last_failure_time:type_name -> google.protobuf.Timestamp
-	30, // 58: carillon.v1.Job.attempt_timeout:type_name -> google.protobuf.Duration
-	13, // 59: carillon.v1.Job.own_retry:type_name -> carillon.v1.RetryPolicy
-	6,  // 60: carillon.v1.Job.sequence_on_failure:type_name -> carillon.v1.SequenceOnFailure
-	15, // 61: carillon.v1.Job.steps:type_name -> carillon.v1.Step
-	29, // 62: carillon.v1.LastRun.time:type_name -> google.protobuf.Timestamp
-	32, // 63: carillon.v1.LastRun.state:type_name -> carillon.v1.ExecutionState
-	33, // 64: carillon.v1.LastRun.verdict:type_name -> carillon.v1.Verdict
-	29, // 65: carillon.v1.LastRun.start_time:type_name -> google.protobuf.Timestamp
-	29, // 66: carillon.v1.LastRun.finish_time:type_name -> google.protobuf.Timestamp
-	29, // 67: carillon.v1.LastRun.removed_time:type_name -> google.protobuf.Timestamp
-	32, // 68: carillon.v1.LastRun.removed_state:type_name -> carillon.v1.ExecutionState
-	29, // 69: carillon.v1.FireTime.time:type_name -> google.protobuf.Timestamp
-	9,  // 70: carillon.v1.JobPatch.schedule:type_name -> carillon.v1.Schedule
-	4,  // 71: carillon.v1.JobPatch.catch_up:type_name -> carillon.v1.CatchUp
-	30, // 72: carillon.v1.JobPatch.catch_up_window:type_name -> google.protobuf.Duration
-	27, // 73: carillon.v1.JobPatch.labels:type_name -> carillon.v1.JobPatch.LabelsEntry
-	28, // 74: carillon.v1.JobPatch.headers:type_name -> carillon.v1.JobPatch.HeadersEntry
-	13, // 75: carillon.v1.JobPatch.retry:type_name -> carillon.v1.RetryPolicy
-	30, // 76: carillon.v1.JobPatch.lease:type_name -> google.protobuf.Duration
-	30, // 77: carillon.v1.JobPatch.start_deadline:type_name -> google.protobuf.Duration
-	30, // 78: carillon.v1.JobPatch.retention:type_name -> google.protobuf.Duration
-	3,  // 79: carillon.v1.JobPatch.overlap:type_name -> carillon.v1.Overlap
-	5,  // 80: carillon.v1.JobPatch.state:type_name -> carillon.v1.JobState
-	30, // 81: carillon.v1.JobPatch.attempt_timeout:type_name -> google.protobuf.Duration
-	15, // 82: carillon.v1.JobPatch.steps:type_name -> carillon.v1.Step
-	29, // 83: carillon.v1.JobReceipt.create_time:type_name -> google.protobuf.Timestamp
-	29, // 84: carillon.v1.JobReceipt.next_time:type_name -> google.protobuf.Timestamp
-	18, // 85: carillon.v1.JobReceipt.next_times:type_name -> carillon.v1.FireTime
-	8,  // 86: carillon.v1.JobReceipt.outcome:type_name -> carillon.v1.CreateOutcome
-	30, // 87: carillon.v1.Rate.per:type_name -> google.protobuf.Duration
-	88, // [88:88] is the sub-list for method output_type
-	88, // [88:88] is the sub-list for method input_type
-	88, // [88:88] is the sub-list for extension type_name
-	88, // [88:88] is the sub-list for extension extendee
-	0,  // [0:88] is the sub-list for field type_name
+	30, // 32: carillon.v1.JobSpec.run_timeout:type_name -> google.protobuf.Duration
+	7,  // 33: carillon.v1.Step.when:type_name -> carillon.v1.StepCondition
+	24, // 34: carillon.v1.Step.headers:type_name -> carillon.v1.Step.HeadersEntry
+	13, // 35: carillon.v1.Step.retry:type_name -> carillon.v1.RetryPolicy
+	30, // 36: carillon.v1.Step.lease:type_name -> google.protobuf.Duration
+	30, // 37: carillon.v1.Step.attempt_timeout:type_name -> google.protobuf.Duration
+	9,  // 38: carillon.v1.Job.schedule:type_name -> carillon.v1.Schedule
+	4,  // 39: carillon.v1.Job.catch_up:type_name -> carillon.v1.CatchUp
+	30, // 40: carillon.v1.Job.catch_up_window:type_name -> google.protobuf.Duration
+	25, // 41: carillon.v1.Job.labels:type_name -> carillon.v1.Job.LabelsEntry
+	26, // 42: carillon.v1.Job.headers:type_name -> carillon.v1.Job.HeadersEntry
+	13, // 43: carillon.v1.Job.retry:type_name -> carillon.v1.RetryPolicy
+	30, // 44: carillon.v1.Job.lease:type_name -> google.protobuf.Duration
+	30, // 45: carillon.v1.Job.start_deadline:type_name -> google.protobuf.Duration
+	30, // 46: carillon.v1.Job.retention:type_name -> google.protobuf.Duration
+	3,  // 47: carillon.v1.Job.overlap:type_name -> carillon.v1.Overlap
+	5,  // 48: carillon.v1.Job.state:type_name -> carillon.v1.JobState
+	29, // 49: carillon.v1.Job.create_time:type_name -> google.protobuf.Timestamp
+	29, // 50: carillon.v1.Job.update_time:type_name -> google.protobuf.Timestamp
+	29, // 51: carillon.v1.Job.next_time:type_name -> google.protobuf.Timestamp
+	18, // 52: carillon.v1.Job.next_times:type_name -> carillon.v1.FireTime
+	29, // 53: carillon.v1.Job.pause_until:type_name -> google.protobuf.Timestamp
+	4,  // 54: carillon.v1.Job.resume_rule:type_name -> carillon.v1.CatchUp
+	17, // 55: carillon.v1.Job.last_run:type_name -> carillon.v1.LastRun
+	31, // 56: carillon.v1.Job.warnings:type_name -> carillon.v1.Warning
+	29, // 57: carillon.v1.Job.last_success_time:type_name -> google.protobuf.Timestamp
+	29, // 58: carillon.v1.Job.last_failure_time:type_name -> google.protobuf.Timestamp
+	32, // 59: carillon.v1.Job.summary:type_name -> carillon.v1.JobSummary
+	30, // 60: carillon.v1.Job.attempt_timeout:type_name -> google.protobuf.Duration
+	13, // 61: carillon.v1.Job.own_retry:type_name -> carillon.v1.RetryPolicy
+	6,  // 62: carillon.v1.Job.sequence_on_failure:type_name -> carillon.v1.SequenceOnFailure
+	15, // 63: carillon.v1.Job.steps:type_name -> carillon.v1.Step
+	30, // 64: carillon.v1.Job.run_timeout:type_name -> google.protobuf.Duration
+	29, // 65: carillon.v1.LastRun.time:type_name -> google.protobuf.Timestamp
+	33, // 66: carillon.v1.LastRun.state:type_name -> carillon.v1.ExecutionState
+	34, // 67: carillon.v1.LastRun.verdict:type_name -> carillon.v1.Verdict
+	29, // 68: carillon.v1.LastRun.start_time:type_name -> google.protobuf.Timestamp
+	29, // 69: carillon.v1.LastRun.finish_time:type_name -> google.protobuf.Timestamp
+	29, // 70: carillon.v1.LastRun.removed_time:type_name -> google.protobuf.Timestamp
+	33, // 71: carillon.v1.LastRun.removed_state:type_name -> carillon.v1.ExecutionState
+	29, // 72: carillon.v1.FireTime.time:type_name -> google.protobuf.Timestamp
+	9,  // 73: carillon.v1.JobPatch.schedule:type_name -> carillon.v1.Schedule
+	4,  // 74: carillon.v1.JobPatch.catch_up:type_name -> carillon.v1.CatchUp
+	30, // 75: carillon.v1.JobPatch.catch_up_window:type_name -> google.protobuf.Duration
+	27, // 76: carillon.v1.JobPatch.labels:type_name -> carillon.v1.JobPatch.LabelsEntry
+	28, // 77: carillon.v1.JobPatch.headers:type_name -> carillon.v1.JobPatch.HeadersEntry
+	13, // 78: carillon.v1.JobPatch.retry:type_name -> carillon.v1.RetryPolicy
+	30, // 79: carillon.v1.JobPatch.lease:type_name -> google.protobuf.Duration
+	30, // 80: carillon.v1.JobPatch.start_deadline:type_name -> google.protobuf.Duration
+	30, // 81: carillon.v1.JobPatch.retention:type_name -> google.protobuf.Duration
+	3,  // 82: carillon.v1.JobPatch.overlap:type_name -> carillon.v1.Overlap
+	5,  // 83: carillon.v1.JobPatch.state:type_name -> carillon.v1.JobState
+	30, // 84: carillon.v1.JobPatch.attempt_timeout:type_name -> google.protobuf.Duration
+	15, // 85: carillon.v1.JobPatch.steps:type_name -> carillon.v1.Step
+	30, // 86: carillon.v1.JobPatch.run_timeout:type_name -> google.protobuf.Duration
+	29, // 87: carillon.v1.JobReceipt.create_time:type_name -> google.protobuf.Timestamp
+	29, // 88: carillon.v1.JobReceipt.next_time:type_name -> google.protobuf.Timestamp
+	18, // 89: carillon.v1.JobReceipt.next_times:type_name -> carillon.v1.FireTime
+	8,  // 90: carillon.v1.JobReceipt.outcome:type_name -> carillon.v1.CreateOutcome
+	30, // 91: carillon.v1.Rate.per:type_name -> google.protobuf.Duration
+	92, // [92:92] is the sub-list for method output_type
+	92, // [92:92] is the sub-list for method input_type
+	92, // [92:92] is the sub-list for extension type_name
+	92, // [92:92] is the sub-list for extension extendee
+	0,  // [0:92] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_job_proto_init() }

@@ -522,6 +522,8 @@ type GetJobRequest struct {
 	MaxStaleness *durationpb.Duration `protobuf:"bytes,5,opt,name=max_staleness,json=maxStaleness,proto3" json:"max_staleness,omitempty"`
 	// The form in which to return the payload. Default: bytes.
 	PayloadFormat PayloadFormat `protobuf:"varint,4,opt,name=payload_format,json=payloadFormat,proto3,enum=carillon.v1.PayloadFormat" json:"payload_format,omitempty"`
+	// Include the job's summary.
+	WithSummary   bool `protobuf:"varint,6,opt,name=with_summary,json=withSummary,proto3" json:"with_summary,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -589,6 +591,13 @@ func (x *GetJobRequest) GetPayloadFormat() PayloadFormat {
 		return x.PayloadFormat
 	}
 	return PayloadFormat_PAYLOAD_FORMAT_UNSPECIFIED
+}
+
+func (x *GetJobRequest) GetWithSummary() bool {
+	if x != nil {
+		return x.WithSummary
+	}
+	return false
 }
 
 // GetJobResponse is the job.
@@ -669,7 +678,13 @@ type ListJobsRequest struct {
 	Recurring bool `protobuf:"varint,13,opt,name=recurring,proto3" json:"recurring,omitempty"`
 	// List the most recently created job first, across all pages. The list reaches back as far as the event log; see known_from. A page
 	// has at most 100 jobs. It cannot be combined with a stale read.
-	NewestFirst   bool `protobuf:"varint,14,opt,name=newest_first,json=newestFirst,proto3" json:"newest_first,omitempty"`
+	NewestFirst bool `protobuf:"varint,14,opt,name=newest_first,json=newestFirst,proto3" json:"newest_first,omitempty"`
+	// Include each job's summary.
+	WithSummary bool `protobuf:"varint,15,opt,name=with_summary,json=withSummary,proto3" json:"with_summary,omitempty"`
+	// Only jobs whose id or summary contains this text, ignoring case. At most 256 bytes. It implies with_summary. Tasks and commands
+	// match only where the caller may read payloads. Unless newest_first is set, the jobs with exactly this key or id prefix come first,
+	// and are found without a scan. The search is complete when next_page_token is empty.
+	Search        string `protobuf:"bytes,16,opt,name=search,proto3" json:"search,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -793,6 +808,20 @@ func (x *ListJobsRequest) GetNewestFirst() bool {
 		return x.NewestFirst
 	}
 	return false
+}
+
+func (x *ListJobsRequest) GetWithSummary() bool {
+	if x != nil {
+		return x.WithSummary
+	}
+	return false
+}
+
+func (x *ListJobsRequest) GetSearch() string {
+	if x != nil {
+		return x.Search
+	}
+	return ""
 }
 
 // ListJobsResponse is one page of jobs.
@@ -2634,15 +2663,16 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\x05error\x18\x02 \x01(\v2\x16.carillon.v1.ItemErrorH\x00R\x05error\x12\x18\n" +
 	"\aexisted\x18\x03 \x01(\bR\aexisted\x120\n" +
 	"\bwarnings\x18\x04 \x03(\v2\x14.carillon.v1.WarningR\bwarningsB\b\n" +
-	"\x06result\"\xe9\x01\n" +
+	"\x06result\"\x96\x02\n" +
 	"\rGetJobRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05stale\x18\x03 \x01(\bR\x05stale\x12M\n" +
 	"\rmax_staleness\x18\x05 \x01(\v2\x19.google.protobuf.DurationB\rڙ*\t\b\x02\x1a\x05staleR\fmaxStaleness\x12K\n" +
-	"\x0epayload_format\x18\x04 \x01(\x0e2\x1a.carillon.v1.PayloadFormatB\bڙ*\x04\b\x02\x10\x01R\rpayloadFormat\"4\n" +
+	"\x0epayload_format\x18\x04 \x01(\x0e2\x1a.carillon.v1.PayloadFormatB\bڙ*\x04\b\x02\x10\x01R\rpayloadFormat\x12+\n" +
+	"\fwith_summary\x18\x06 \x01(\bB\bڙ*\x04\b\x04\x10\x01R\vwithSummary\"4\n" +
 	"\x0eGetJobResponse\x12\"\n" +
-	"\x03job\x18\x01 \x01(\v2\x10.carillon.v1.JobR\x03job\"\xee\x03\n" +
+	"\x03job\x18\x01 \x01(\v2\x10.carillon.v1.JobR\x03job\"\xbb\x04\n" +
 	"\x0fListJobsRequest\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05queue\x18\x03 \x01(\tR\x05queue\x12+\n" +
@@ -2659,7 +2689,9 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	" \x01(\bB\bڙ*\x04\b\x02\x10\x01R\tforExport\x12,\n" +
 	"\rwith_last_run\x18\v \x01(\bB\bڙ*\x04\b\x02\x10\x01R\vwithLastRun\x12$\n" +
 	"\trecurring\x18\r \x01(\bB\x06ڙ*\x02\b\x03R\trecurring\x12)\n" +
-	"\fnewest_first\x18\x0e \x01(\bB\x06ڙ*\x02\b\x03R\vnewestFirstJ\x04\b\x01\x10\x02\"\xd8\x01\n" +
+	"\fnewest_first\x18\x0e \x01(\bB\x06ڙ*\x02\b\x03R\vnewestFirst\x12+\n" +
+	"\fwith_summary\x18\x0f \x01(\bB\bڙ*\x04\b\x04\x10\x01R\vwithSummary\x12\x1e\n" +
+	"\x06search\x18\x10 \x01(\tB\x06ڙ*\x02\b\x04R\x06searchJ\x04\b\x01\x10\x02\"\xd8\x01\n" +
 	"\x10ListJobsResponse\x12$\n" +
 	"\x04jobs\x18\x01 \x03(\v2\x10.carillon.v1.JobR\x04jobs\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x129\n" +

@@ -139,7 +139,9 @@ type Occurrence struct {
 	// `until` in the same format. Empty for a single occurrence.
 	UntilLocal string `protobuf:"bytes,15,opt,name=until_local,json=untilLocal,proto3" json:"until_local,omitempty"`
 	// Whether error was left out because the caller may not read payloads.
-	Redacted      bool `protobuf:"varint,16,opt,name=redacted,proto3" json:"redacted,omitempty"`
+	Redacted bool `protobuf:"varint,16,opt,name=redacted,proto3" json:"redacted,omitempty"`
+	// The worker of the execution's latest attempt.
+	Worker        string `protobuf:"bytes,17,opt,name=worker,proto3" json:"worker,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -286,11 +288,18 @@ func (x *Occurrence) GetRedacted() bool {
 	return false
 }
 
+func (x *Occurrence) GetWorker() string {
+	if x != nil {
+		return x.Worker
+	}
+	return ""
+}
+
 var File_carillon_v1_occurrence_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_occurrence_proto_rawDesc = "" +
 	"\n" +
-	"\x1ccarillon/v1/occurrence.proto\x12\vcarillon.v1\x1a\x1bcarillon/v1/execution.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa1\x05\n" +
+	"\x1ccarillon/v1/occurrence.proto\x12\vcarillon.v1\x1a\x1bcarillon/v1/execution.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb9\x05\n" +
 	"\n" +
 	"Occurrence\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x120\n" +
@@ -313,7 +322,8 @@ const file_carillon_v1_occurrence_proto_rawDesc = "" +
 	"\x05local\x18\x0e \x01(\tR\x05local\x12\x1f\n" +
 	"\vuntil_local\x18\x0f \x01(\tR\n" +
 	"untilLocal\x12\x1a\n" +
-	"\bredacted\x18\x10 \x01(\bR\bredacted*\xc8\x01\n" +
+	"\bredacted\x18\x10 \x01(\bR\bredacted\x12\x16\n" +
+	"\x06worker\x18\x11 \x01(\tR\x06worker*\xc8\x01\n" +
 	"\aVerdict\x12\x17\n" +
 	"\x13VERDICT_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rVERDICT_FIRED\x10\x01\x12\x10\n" +

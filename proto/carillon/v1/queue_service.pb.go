@@ -373,9 +373,16 @@ type QueueBacklog struct {
 	RetryingIsMore bool `protobuf:"varint,9,opt,name=retrying_is_more,json=retryingIsMore,proto3" json:"retrying_is_more,omitempty"`
 	DeadIsMore     bool `protobuf:"varint,10,opt,name=dead_is_more,json=deadIsMore,proto3" json:"dead_is_more,omitempty"`
 	// When the oldest of the counts was taken. Counts are cached for a few seconds.
-	CountTime     *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=count_time,json=countTime,proto3" json:"count_time,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	CountTime *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=count_time,json=countTime,proto3" json:"count_time,omitempty"`
+	// Executions that are due, but wait for an earlier job of their sequence.
+	Blocked uint64 `protobuf:"varint,12,opt,name=blocked,proto3" json:"blocked,omitempty"`
+	// Sequences whose first job is a dead letter. They continue when it is requeued or purged.
+	StalledSequences uint64 `protobuf:"varint,13,opt,name=stalled_sequences,json=stalledSequences,proto3" json:"stalled_sequences,omitempty"`
+	// Whether counting stopped early, so that the corresponding count is only a lower bound.
+	BlockedIsMore          bool `protobuf:"varint,14,opt,name=blocked_is_more,json=blockedIsMore,proto3" json:"blocked_is_more,omitempty"`
+	StalledSequencesIsMore bool `protobuf:"varint,15,opt,name=stalled_sequences_is_more,json=stalledSequencesIsMore,proto3" json:"stalled_sequences_is_more,omitempty"`
+	unknownFields          protoimpl.UnknownFields
+	sizeCache              protoimpl.SizeCache
 }
 
 func (x *QueueBacklog) Reset() {
@@ -490,6 +497,34 @@ func (x *QueueBacklog) GetCountTime() *timestamppb.Timestamp {
 		return x.CountTime
 	}
 	return nil
+}
+
+func (x *QueueBacklog) GetBlocked() uint64 {
+	if x != nil {
+		return x.Blocked
+	}
+	return 0
+}
+
+func (x *QueueBacklog) GetStalledSequences() uint64 {
+	if x != nil {
+		return x.StalledSequences
+	}
+	return 0
+}
+
+func (x *QueueBacklog) GetBlockedIsMore() bool {
+	if x != nil {
+		return x.BlockedIsMore
+	}
+	return false
+}
+
+func (x *QueueBacklog) GetStalledSequencesIsMore() bool {
+	if x != nil {
+		return x.StalledSequencesIsMore
+	}
+	return false
 }
 
 // QueueLeft is the work that a draining queue has left, in addition to its ready executions. About 160,000 timers,
@@ -1448,7 +1483,7 @@ const file_carillon_v1_queue_service_proto_rawDesc = "" +
 	"\x0ePriorityShares\x12\x18\n" +
 	"\aweights\x18\x01 \x03(\rR\aweights\x12\x16\n" +
 	"\x06strict\x18\x02 \x01(\bR\x06strict\x12#\n" +
-	"\rfloor_percent\x18\x03 \x01(\rR\ffloorPercent\"\xdc\x03\n" +
+	"\rfloor_percent\x18\x03 \x01(\rR\ffloorPercent\"\x86\x05\n" +
 	"\fQueueBacklog\x12\x14\n" +
 	"\x05ready\x18\x01 \x01(\x04R\x05ready\x12\"\n" +
 	"\rready_is_more\x18\x02 \x01(\bR\vreadyIsMore\x12F\n" +
@@ -1464,7 +1499,11 @@ const file_carillon_v1_queue_service_proto_rawDesc = "" +
 	" \x01(\bR\n" +
 	"deadIsMore\x129\n" +
 	"\n" +
-	"count_time\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\tcountTime\"z\n" +
+	"count_time\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\tcountTime\x12\x18\n" +
+	"\ablocked\x18\f \x01(\x04R\ablocked\x12+\n" +
+	"\x11stalled_sequences\x18\r \x01(\x04R\x10stalledSequences\x12&\n" +
+	"\x0fblocked_is_more\x18\x0e \x01(\bR\rblockedIsMore\x129\n" +
+	"\x19stalled_sequences_is_more\x18\x0f \x01(\bR\x16stalledSequencesIsMore\"z\n" +
 	"\tQueueLeft\x12\x18\n" +
 	"\awaiting\x18\x01 \x01(\x04R\awaiting\x12\x18\n" +
 	"\arunning\x18\x02 \x01(\x04R\arunning\x12%\n" +

@@ -38,7 +38,7 @@ const (
 	StepState_STEP_STATE_FAILED StepState = 4
 	// Its condition was not met.
 	StepState_STEP_STATE_SKIPPED StepState = 5
-	// The run was cancelled, skipped or expired before the step finished.
+	// The run was cancelled, skipped, expired or timed out before the step finished.
 	StepState_STEP_STATE_CANCELLED StepState = 6
 )
 
@@ -98,7 +98,7 @@ type StepStatus struct {
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// The current state.
 	State StepState `protobuf:"varint,2,opt,name=state,proto3,enum=carillon.v1.StepState" json:"state,omitempty"`
-	// The steps that it waits for, in the definition that the run started with.
+	// The steps that it waits for, in the definition of the run.
 	After []string `protobuf:"bytes,3,rep,name=after,proto3" json:"after,omitempty"`
 	// The condition under which it runs.
 	When StepCondition `protobuf:"varint,4,opt,name=when,proto3,enum=carillon.v1.StepCondition" json:"when,omitempty"`

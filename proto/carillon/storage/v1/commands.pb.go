@@ -1779,7 +1779,7 @@ type UpdateJob struct {
 	ExpectedVersion uint64 `protobuf:"varint,5,opt,name=expected_version,json=expectedVersion,proto3" json:"expected_version,omitempty"`
 	// schedule, catch_up, catch_up_window, catch_up_per_minute, overlap, pause_after_failures, labels, queue, priority, fairness_key, payload (with content_type and
 	// payload_ref), headers, retry, lease, start_deadline, retention, state, pause_reason, pause. Level 2 adds
-	// attempt_timeout and strict_overlap, and level 3 adds steps.
+	// attempt_timeout and strict_overlap, level 3 adds steps, and level 4 adds run_timeout.
 	Fields             []string    `protobuf:"bytes,6,rep,name=fields,proto3" json:"fields,omitempty"`
 	Schedule           *Schedule   `protobuf:"bytes,7,opt,name=schedule,proto3" json:"schedule,omitempty"`
 	CatchUp            CatchUp     `protobuf:"varint,8,opt,name=catch_up,json=catchUp,proto3,enum=carillon.storage.v1.CatchUp" json:"catch_up,omitempty"`
@@ -2779,8 +2779,10 @@ type CancelExecution struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	ExecutionId string                 `protobuf:"bytes,1,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
 	// The execution's row key, as read before proposing.
-	Hint          []byte `protobuf:"bytes,2,opt,name=hint,proto3" json:"hint,omitempty"`
-	Reason        string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	Hint   []byte `protobuf:"bytes,2,opt,name=hint,proto3" json:"hint,omitempty"`
+	Reason string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	// Level 4. The cleanup steps of a workflow run are cancelled too.
+	SkipCleanup   bool `protobuf:"varint,4,opt,name=skip_cleanup,json=skipCleanup,proto3" json:"skip_cleanup,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2834,6 +2836,13 @@ func (x *CancelExecution) GetReason() string {
 		return x.Reason
 	}
 	return ""
+}
+
+func (x *CancelExecution) GetSkipCleanup() bool {
+	if x != nil {
+		return x.SkipCleanup
+	}
+	return false
 }
 
 // RetryExecution makes a retrying execution ready now. It needs level 2.
@@ -3773,11 +3782,12 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\x0fhas_retry_after\x18\n" +
 	" \x01(\bR\rhasRetryAfter\x120\n" +
 	"\x04logs\x18\v \x03(\v2\x1c.carillon.storage.v1.LogLineR\x04logs\x12-\n" +
-	"\x13wait_for_upgrade_ms\x18\f \x01(\x03R\x10waitForUpgradeMs\"`\n" +
+	"\x13wait_for_upgrade_ms\x18\f \x01(\x03R\x10waitForUpgradeMs\"\x83\x01\n" +
 	"\x0fCancelExecution\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x12\n" +
 	"\x04hint\x18\x02 \x01(\fR\x04hint\x12\x16\n" +
-	"\x06reason\x18\x03 \x01(\tR\x06reason\"p\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\x12!\n" +
+	"\fskip_cleanup\x18\x04 \x01(\bR\vskipCleanup\"p\n" +
 	"\x0eRetryExecution\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12'\n" +
 	"\x0fidempotency_key\x18\x02 \x01(\tR\x0eidempotencyKey\x12\x12\n" +

@@ -35,6 +35,8 @@ const (
 	StepCondition_STEP_CONDITION_SUCCEEDED   StepCondition = 1
 	StepCondition_STEP_CONDITION_FAILED      StepCondition = 2
 	StepCondition_STEP_CONDITION_ALWAYS      StepCondition = 3
+	// Level 4.
+	StepCondition_STEP_CONDITION_CLEANUP StepCondition = 4
 )
 
 // Enum value maps for StepCondition.
@@ -44,12 +46,14 @@ var (
 		1: "STEP_CONDITION_SUCCEEDED",
 		2: "STEP_CONDITION_FAILED",
 		3: "STEP_CONDITION_ALWAYS",
+		4: "STEP_CONDITION_CLEANUP",
 	}
 	StepCondition_value = map[string]int32{
 		"STEP_CONDITION_UNSPECIFIED": 0,
 		"STEP_CONDITION_SUCCEEDED":   1,
 		"STEP_CONDITION_FAILED":      2,
 		"STEP_CONDITION_ALWAYS":      3,
+		"STEP_CONDITION_CLEANUP":     4,
 	}
 )
 
@@ -565,6 +569,65 @@ func (Outcome) EnumDescriptor() ([]byte, []int) {
 	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{8}
 }
 
+type RequeueNoteKind int32
+
+const (
+	RequeueNoteKind_REQUEUE_NOTE_KIND_UNSPECIFIED RequeueNoteKind = 0
+	// A task could not requeue it. The detail is the reason.
+	RequeueNoteKind_REQUEUE_NOTE_KIND_REFUSED RequeueNoteKind = 1
+	// It keeps settings that its job has changed. The detail lists them.
+	RequeueNoteKind_REQUEUE_NOTE_KIND_OUTDATED RequeueNoteKind = 2
+	// The run keeps a result that a later step cannot use. The detail names the step that returned it.
+	RequeueNoteKind_REQUEUE_NOTE_KIND_UNUSABLE_RESULT RequeueNoteKind = 3
+	// The run keeps the result of a step whose payload or headers have changed. The detail names the step.
+	RequeueNoteKind_REQUEUE_NOTE_KIND_KEPT_RESULT RequeueNoteKind = 4
+)
+
+// Enum value maps for RequeueNoteKind.
+var (
+	RequeueNoteKind_name = map[int32]string{
+		0: "REQUEUE_NOTE_KIND_UNSPECIFIED",
+		1: "REQUEUE_NOTE_KIND_REFUSED",
+		2: "REQUEUE_NOTE_KIND_OUTDATED",
+		3: "REQUEUE_NOTE_KIND_UNUSABLE_RESULT",
+		4: "REQUEUE_NOTE_KIND_KEPT_RESULT",
+	}
+	RequeueNoteKind_value = map[string]int32{
+		"REQUEUE_NOTE_KIND_UNSPECIFIED":     0,
+		"REQUEUE_NOTE_KIND_REFUSED":         1,
+		"REQUEUE_NOTE_KIND_OUTDATED":        2,
+		"REQUEUE_NOTE_KIND_UNUSABLE_RESULT": 3,
+		"REQUEUE_NOTE_KIND_KEPT_RESULT":     4,
+	}
+)
+
+func (x RequeueNoteKind) Enum() *RequeueNoteKind {
+	p := new(RequeueNoteKind)
+	*p = x
+	return p
+}
+
+func (x RequeueNoteKind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (RequeueNoteKind) Descriptor() protoreflect.EnumDescriptor {
+	return file_carillon_storage_v1_records_proto_enumTypes[9].Descriptor()
+}
+
+func (RequeueNoteKind) Type() protoreflect.EnumType {
+	return &file_carillon_storage_v1_records_proto_enumTypes[9]
+}
+
+func (x RequeueNoteKind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use RequeueNoteKind.Descriptor instead.
+func (RequeueNoteKind) EnumDescriptor() ([]byte, []int) {
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{9}
+}
+
 // ReleaseMode says what a release does with work that may already have run. See carillon.v1.ReleaseMode.
 type ReleaseMode int32
 
@@ -602,11 +665,11 @@ func (x ReleaseMode) String() string {
 }
 
 func (ReleaseMode) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_storage_v1_records_proto_enumTypes[9].Descriptor()
+	return file_carillon_storage_v1_records_proto_enumTypes[10].Descriptor()
 }
 
 func (ReleaseMode) Type() protoreflect.EnumType {
-	return &file_carillon_storage_v1_records_proto_enumTypes[9]
+	return &file_carillon_storage_v1_records_proto_enumTypes[10]
 }
 
 func (x ReleaseMode) Number() protoreflect.EnumNumber {
@@ -615,7 +678,7 @@ func (x ReleaseMode) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ReleaseMode.Descriptor instead.
 func (ReleaseMode) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{9}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{10}
 }
 
 type TaskKind int32
@@ -631,6 +694,8 @@ const (
 	// Level 2.
 	TaskKind_TASK_KIND_CANCEL_EXECUTIONS TaskKind = 11
 	TaskKind_TASK_KIND_DELETE_JOBS       TaskKind = 12
+	// Level 4. Moves the unstarted executions of a recurring job from filter.queue to its current queue. last_incarnation is the job's.
+	TaskKind_TASK_KIND_MOVE_EXECUTIONS TaskKind = 13
 )
 
 // Enum value maps for TaskKind.
@@ -644,6 +709,7 @@ var (
 		10: "TASK_KIND_BACKFILL",
 		11: "TASK_KIND_CANCEL_EXECUTIONS",
 		12: "TASK_KIND_DELETE_JOBS",
+		13: "TASK_KIND_MOVE_EXECUTIONS",
 	}
 	TaskKind_value = map[string]int32{
 		"TASK_KIND_UNSPECIFIED":       0,
@@ -654,6 +720,7 @@ var (
 		"TASK_KIND_BACKFILL":          10,
 		"TASK_KIND_CANCEL_EXECUTIONS": 11,
 		"TASK_KIND_DELETE_JOBS":       12,
+		"TASK_KIND_MOVE_EXECUTIONS":   13,
 	}
 )
 
@@ -668,11 +735,11 @@ func (x TaskKind) String() string {
 }
 
 func (TaskKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_storage_v1_records_proto_enumTypes[10].Descriptor()
+	return file_carillon_storage_v1_records_proto_enumTypes[11].Descriptor()
 }
 
 func (TaskKind) Type() protoreflect.EnumType {
-	return &file_carillon_storage_v1_records_proto_enumTypes[10]
+	return &file_carillon_storage_v1_records_proto_enumTypes[11]
 }
 
 func (x TaskKind) Number() protoreflect.EnumNumber {
@@ -681,7 +748,7 @@ func (x TaskKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TaskKind.Descriptor instead.
 func (TaskKind) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{10}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{11}
 }
 
 // DeadReason is why an execution is a dead letter. It is not stored but derived from the execution's row.
@@ -724,11 +791,11 @@ func (x DeadReason) String() string {
 }
 
 func (DeadReason) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_storage_v1_records_proto_enumTypes[11].Descriptor()
+	return file_carillon_storage_v1_records_proto_enumTypes[12].Descriptor()
 }
 
 func (DeadReason) Type() protoreflect.EnumType {
-	return &file_carillon_storage_v1_records_proto_enumTypes[11]
+	return &file_carillon_storage_v1_records_proto_enumTypes[12]
 }
 
 func (x DeadReason) Number() protoreflect.EnumNumber {
@@ -737,7 +804,7 @@ func (x DeadReason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DeadReason.Descriptor instead.
 func (DeadReason) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{11}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{12}
 }
 
 type EventType int32
@@ -870,11 +937,11 @@ func (x EventType) String() string {
 }
 
 func (EventType) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_storage_v1_records_proto_enumTypes[12].Descriptor()
+	return file_carillon_storage_v1_records_proto_enumTypes[13].Descriptor()
 }
 
 func (EventType) Type() protoreflect.EnumType {
-	return &file_carillon_storage_v1_records_proto_enumTypes[12]
+	return &file_carillon_storage_v1_records_proto_enumTypes[13]
 }
 
 func (x EventType) Number() protoreflect.EnumNumber {
@@ -883,7 +950,7 @@ func (x EventType) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EventType.Descriptor instead.
 func (EventType) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{12}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{13}
 }
 
 // KeyValue is one label or header; lists of them are sorted by key.
@@ -1457,7 +1524,9 @@ type Template struct {
 	// Level 3. Set for a one-shot job in a sequence.
 	Sequence *Sequence `protobuf:"bytes,15,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	// Level 3. If there are steps, the execution is a workflow run.
-	Steps         []*Step `protobuf:"bytes,16,rep,name=steps,proto3" json:"steps,omitempty"`
+	Steps []*Step `protobuf:"bytes,16,rep,name=steps,proto3" json:"steps,omitempty"`
+	// Level 4. The time limit for a workflow run. 0 means no limit.
+	RunTimeoutMs  int64 `protobuf:"varint,17,opt,name=run_timeout_ms,json=runTimeoutMs,proto3" json:"run_timeout_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1602,6 +1671,13 @@ func (x *Template) GetSteps() []*Step {
 		return x.Steps
 	}
 	return nil
+}
+
+func (x *Template) GetRunTimeoutMs() int64 {
+	if x != nil {
+		return x.RunTimeoutMs
+	}
+	return 0
 }
 
 // Sequence makes a job wait for the earlier ones with the same tenant, {tag}, queue and key.
@@ -2783,6 +2859,10 @@ type Execution struct {
 	// Level 3. For a step, the kind and the discriminator of its run.
 	RunKind          ExecutionKind `protobuf:"varint,63,opt,name=run_kind,json=runKind,proto3,enum=carillon.storage.v1.ExecutionKind" json:"run_kind,omitempty"`
 	RunDiscriminator string        `protobuf:"bytes,64,opt,name=run_discriminator,json=runDiscriminator,proto3" json:"run_discriminator,omitempty"`
+	// Level 4. Set for a step with the condition CLEANUP.
+	CleansUp bool `protobuf:"varint,70,opt,name=cleans_up,json=cleansUp,proto3" json:"cleans_up,omitempty"`
+	// Level 4. Set only in the dead letter of a one-shot job that has been updated since: the job's template, which a requeue adopts.
+	UpdatedTemplate *Template `protobuf:"bytes,72,opt,name=updated_template,json=updatedTemplate,proto3" json:"updated_template,omitempty"`
 	// Level 4. When a worker first reported that it is too old for the execution. A requeue clears it, and so does a report from a worker
 	// that is not too old.
 	UpgradeWaitStartedMs int64 `protobuf:"varint,65,opt,name=upgrade_wait_started_ms,json=upgradeWaitStartedMs,proto3" json:"upgrade_wait_started_ms,omitempty"`
@@ -3149,6 +3229,20 @@ func (x *Execution) GetRunDiscriminator() string {
 	return ""
 }
 
+func (x *Execution) GetCleansUp() bool {
+	if x != nil {
+		return x.CleansUp
+	}
+	return false
+}
+
+func (x *Execution) GetUpdatedTemplate() *Template {
+	if x != nil {
+		return x.UpdatedTemplate
+	}
+	return nil
+}
+
 func (x *Execution) GetUpgradeWaitStartedMs() int64 {
 	if x != nil {
 		return x.UpgradeWaitStartedMs
@@ -3426,8 +3520,12 @@ type Requeue struct {
 	ToQueue        string `protobuf:"bytes,6,opt,name=to_queue,json=toQueue,proto3" json:"to_queue,omitempty"`
 	NewPayload     bool   `protobuf:"varint,7,opt,name=new_payload,json=newPayload,proto3" json:"new_payload,omitempty"`
 	NewContentType bool   `protobuf:"varint,8,opt,name=new_content_type,json=newContentType,proto3" json:"new_content_type,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Level 4. The version of the job whose template the execution adopted, or 0.
+	JobVersion uint64 `protobuf:"varint,9,opt,name=job_version,json=jobVersion,proto3" json:"job_version,omitempty"`
+	// Level 4. DeadLetterOrder.repeat_steps.
+	RepeatedSteps []string `protobuf:"bytes,10,rep,name=repeated_steps,json=repeatedSteps,proto3" json:"repeated_steps,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Requeue) Reset() {
@@ -3516,12 +3614,144 @@ func (x *Requeue) GetNewContentType() bool {
 	return false
 }
 
+func (x *Requeue) GetJobVersion() uint64 {
+	if x != nil {
+		return x.JobVersion
+	}
+	return 0
+}
+
+func (x *Requeue) GetRepeatedSteps() []string {
+	if x != nil {
+		return x.RepeatedSteps
+	}
+	return nil
+}
+
+// RequeueNotes holds the warnings of a requeue. Level 4.
+type RequeueNotes struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Notes         []*RequeueNote         `protobuf:"bytes,1,rep,name=notes,proto3" json:"notes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RequeueNotes) Reset() {
+	*x = RequeueNotes{}
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RequeueNotes) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RequeueNotes) ProtoMessage() {}
+
+func (x *RequeueNotes) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RequeueNotes.ProtoReflect.Descriptor instead.
+func (*RequeueNotes) Descriptor() ([]byte, []int) {
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *RequeueNotes) GetNotes() []*RequeueNote {
+	if x != nil {
+		return x.Notes
+	}
+	return nil
+}
+
+// RequeueNote counts the dead letters that one kind of warning applies to.
+type RequeueNote struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Kind  RequeueNoteKind        `protobuf:"varint,1,opt,name=kind,proto3,enum=carillon.storage.v1.RequeueNoteKind" json:"kind,omitempty"`
+	Count uint64                 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	// The first of them, and the detail that the kind describes.
+	ExecutionId   string `protobuf:"bytes,3,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
+	Detail        string `protobuf:"bytes,4,opt,name=detail,proto3" json:"detail,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RequeueNote) Reset() {
+	*x = RequeueNote{}
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RequeueNote) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RequeueNote) ProtoMessage() {}
+
+func (x *RequeueNote) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RequeueNote.ProtoReflect.Descriptor instead.
+func (*RequeueNote) Descriptor() ([]byte, []int) {
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *RequeueNote) GetKind() RequeueNoteKind {
+	if x != nil {
+		return x.Kind
+	}
+	return RequeueNoteKind_REQUEUE_NOTE_KIND_UNSPECIFIED
+}
+
+func (x *RequeueNote) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *RequeueNote) GetExecutionId() string {
+	if x != nil {
+		return x.ExecutionId
+	}
+	return ""
+}
+
+func (x *RequeueNote) GetDetail() string {
+	if x != nil {
+		return x.Detail
+	}
+	return ""
+}
+
 // DeadLetterOrder records who requested a requeue or purge, and the changes to make to requeued executions.
 type DeadLetterOrder struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	By    string                 `protobuf:"bytes,1,opt,name=by,proto3" json:"by,omitempty"`
 	// The request id as the caller knows it.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// Level 4. For a requeue by ids, the incarnations of the request's jobs that may be in a sequence, including those that other
+	// commands carry.
+	TogetherWith []uint64 `protobuf:"varint,15,rep,packed,name=together_with,json=togetherWith,proto3" json:"together_with,omitempty"`
 	// If empty, each execution stays in its queue.
 	Queue          string `protobuf:"bytes,3,opt,name=queue,proto3" json:"queue,omitempty"`
 	HasPayload     bool   `protobuf:"varint,4,opt,name=has_payload,json=hasPayload,proto3" json:"has_payload,omitempty"`
@@ -3530,13 +3760,17 @@ type DeadLetterOrder struct {
 	ContentType    string `protobuf:"bytes,7,opt,name=content_type,json=contentType,proto3" json:"content_type,omitempty"`
 	// Replaces the payload where the order is stored only to distinguish a retry from a different request.
 	PayloadDigest uint64 `protobuf:"fixed64,8,opt,name=payload_digest,json=payloadDigest,proto3" json:"payload_digest,omitempty"`
+	// Level 4. Each execution adopts its job's template, before the changes above.
+	UseCurrentDefinition bool `protobuf:"varint,9,opt,name=use_current_definition,json=useCurrentDefinition,proto3" json:"use_current_definition,omitempty"`
+	// Level 4. The steps that begin a new generation, with their descendants. Sorted.
+	RepeatSteps   []string `protobuf:"bytes,10,rep,name=repeat_steps,json=repeatSteps,proto3" json:"repeat_steps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DeadLetterOrder) Reset() {
 	*x = DeadLetterOrder{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[21]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3548,7 +3782,7 @@ func (x *DeadLetterOrder) String() string {
 func (*DeadLetterOrder) ProtoMessage() {}
 
 func (x *DeadLetterOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[21]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3561,7 +3795,7 @@ func (x *DeadLetterOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterOrder.ProtoReflect.Descriptor instead.
 func (*DeadLetterOrder) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{21}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *DeadLetterOrder) GetBy() string {
@@ -3576,6 +3810,13 @@ func (x *DeadLetterOrder) GetRequestId() string {
 		return x.RequestId
 	}
 	return ""
+}
+
+func (x *DeadLetterOrder) GetTogetherWith() []uint64 {
+	if x != nil {
+		return x.TogetherWith
+	}
+	return nil
 }
 
 func (x *DeadLetterOrder) GetQueue() string {
@@ -3620,6 +3861,20 @@ func (x *DeadLetterOrder) GetPayloadDigest() uint64 {
 	return 0
 }
 
+func (x *DeadLetterOrder) GetUseCurrentDefinition() bool {
+	if x != nil {
+		return x.UseCurrentDefinition
+	}
+	return false
+}
+
+func (x *DeadLetterOrder) GetRepeatSteps() []string {
+	if x != nil {
+		return x.RepeatSteps
+	}
+	return nil
+}
+
 // RangeVerdict records why a job's occurrences from from_ms to to_ms produced no executions.
 type RangeVerdict struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -3636,7 +3891,7 @@ type RangeVerdict struct {
 
 func (x *RangeVerdict) Reset() {
 	*x = RangeVerdict{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[22]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3648,7 +3903,7 @@ func (x *RangeVerdict) String() string {
 func (*RangeVerdict) ProtoMessage() {}
 
 func (x *RangeVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[22]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3661,7 +3916,7 @@ func (x *RangeVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeVerdict.ProtoReflect.Descriptor instead.
 func (*RangeVerdict) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{22}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RangeVerdict) GetFromMs() int64 {
@@ -3715,6 +3970,8 @@ type IdempotencyRecord struct {
 	Order *DeadLetterOrder `protobuf:"bytes,10,opt,name=order,proto3" json:"order,omitempty"`
 	// Set for a requeue or purge if the execution was not a dead letter.
 	PassedOver bool `protobuf:"varint,11,opt,name=passed_over,json=passedOver,proto3" json:"passed_over,omitempty"`
+	// Level 4. The warnings of a requeue.
+	Notes *RequeueNotes `protobuf:"bytes,24,opt,name=notes,proto3" json:"notes,omitempty"`
 	// Level 2. The receipt of a create with a unique or debounce key or, from level 3, of a deleted job whose id was reused.
 	JobId       string        `protobuf:"bytes,12,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
 	Create      CreateOutcome `protobuf:"varint,13,opt,name=create,proto3,enum=carillon.storage.v1.CreateOutcome" json:"create,omitempty"`
@@ -3730,7 +3987,7 @@ type IdempotencyRecord struct {
 
 func (x *IdempotencyRecord) Reset() {
 	*x = IdempotencyRecord{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[23]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3742,7 +3999,7 @@ func (x *IdempotencyRecord) String() string {
 func (*IdempotencyRecord) ProtoMessage() {}
 
 func (x *IdempotencyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[23]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3755,7 +4012,7 @@ func (x *IdempotencyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdempotencyRecord.ProtoReflect.Descriptor instead.
 func (*IdempotencyRecord) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{23}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *IdempotencyRecord) GetHash() []byte {
@@ -3812,6 +4069,13 @@ func (x *IdempotencyRecord) GetPassedOver() bool {
 		return x.PassedOver
 	}
 	return false
+}
+
+func (x *IdempotencyRecord) GetNotes() *RequeueNotes {
+	if x != nil {
+		return x.Notes
+	}
+	return nil
 }
 
 func (x *IdempotencyRecord) GetJobId() string {
@@ -3953,14 +4217,18 @@ type Meta struct {
 	Running          uint64 `protobuf:"varint,91,opt,name=running,proto3" json:"running,omitempty"`
 	StalledSequences uint64 `protobuf:"varint,92,opt,name=stalled_sequences,json=stalledSequences,proto3" json:"stalled_sequences,omitempty"`
 	// Level 3. Set while due timers wait for workers.
-	Deferral      *Deferral `protobuf:"bytes,93,opt,name=deferral,proto3" json:"deferral,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Deferral *Deferral `protobuf:"bytes,93,opt,name=deferral,proto3" json:"deferral,omitempty"`
+	// Level 4. Set once every recurring job is in the index. Until then, the key of the job at which housekeeping continues to add
+	// those of earlier levels.
+	RecurringIndexed     bool   `protobuf:"varint,120,opt,name=recurring_indexed,json=recurringIndexed,proto3" json:"recurring_indexed,omitempty"`
+	RecurringIndexCursor []byte `protobuf:"bytes,121,opt,name=recurring_index_cursor,json=recurringIndexCursor,proto3" json:"recurring_index_cursor,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *Meta) Reset() {
 	*x = Meta{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[24]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3972,7 +4240,7 @@ func (x *Meta) String() string {
 func (*Meta) ProtoMessage() {}
 
 func (x *Meta) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[24]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3985,7 +4253,7 @@ func (x *Meta) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Meta.ProtoReflect.Descriptor instead.
 func (*Meta) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{24}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Meta) GetLevel() uint32 {
@@ -4380,6 +4648,20 @@ func (x *Meta) GetDeferral() *Deferral {
 	return nil
 }
 
+func (x *Meta) GetRecurringIndexed() bool {
+	if x != nil {
+		return x.RecurringIndexed
+	}
+	return false
+}
+
+func (x *Meta) GetRecurringIndexCursor() []byte {
+	if x != nil {
+		return x.RecurringIndexCursor
+	}
+	return nil
+}
+
 // Deferral keeps the due timers of a saturated shard from counting as missed.
 type Deferral struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4395,7 +4677,7 @@ type Deferral struct {
 
 func (x *Deferral) Reset() {
 	*x = Deferral{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[25]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4407,7 +4689,7 @@ func (x *Deferral) String() string {
 func (*Deferral) ProtoMessage() {}
 
 func (x *Deferral) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[25]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4420,7 +4702,7 @@ func (x *Deferral) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deferral.ProtoReflect.Descriptor instead.
 func (*Deferral) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{25}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Deferral) GetClockMs() int64 {
@@ -4466,7 +4748,7 @@ type Quarantine struct {
 
 func (x *Quarantine) Reset() {
 	*x = Quarantine{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[26]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4478,7 +4760,7 @@ func (x *Quarantine) String() string {
 func (*Quarantine) ProtoMessage() {}
 
 func (x *Quarantine) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[26]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4491,7 +4773,7 @@ func (x *Quarantine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quarantine.ProtoReflect.Descriptor instead.
 func (*Quarantine) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{26}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Quarantine) GetBackupMs() int64 {
@@ -4595,7 +4877,7 @@ type QueueSettings struct {
 
 func (x *QueueSettings) Reset() {
 	*x = QueueSettings{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[27]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4607,7 +4889,7 @@ func (x *QueueSettings) String() string {
 func (*QueueSettings) ProtoMessage() {}
 
 func (x *QueueSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[27]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4620,7 +4902,7 @@ func (x *QueueSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueSettings.ProtoReflect.Descriptor instead.
 func (*QueueSettings) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{27}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *QueueSettings) GetName() string {
@@ -4770,7 +5052,7 @@ type PriorityShares struct {
 
 func (x *PriorityShares) Reset() {
 	*x = PriorityShares{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[28]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4782,7 +5064,7 @@ func (x *PriorityShares) String() string {
 func (*PriorityShares) ProtoMessage() {}
 
 func (x *PriorityShares) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[28]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4795,7 +5077,7 @@ func (x *PriorityShares) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PriorityShares.ProtoReflect.Descriptor instead.
 func (*PriorityShares) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{28}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *PriorityShares) GetWeights() []uint32 {
@@ -4846,7 +5128,7 @@ type TenantSettings struct {
 
 func (x *TenantSettings) Reset() {
 	*x = TenantSettings{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[29]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4858,7 +5140,7 @@ func (x *TenantSettings) String() string {
 func (*TenantSettings) ProtoMessage() {}
 
 func (x *TenantSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[29]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4871,7 +5153,7 @@ func (x *TenantSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantSettings.ProtoReflect.Descriptor instead.
 func (*TenantSettings) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{29}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *TenantSettings) GetName() string {
@@ -4984,7 +5266,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[30]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4996,7 +5278,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[30]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5009,7 +5291,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{30}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Quota) GetMaxPendingJobs() uint64 {
@@ -5050,7 +5332,7 @@ type Usage struct {
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[31]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5062,7 +5344,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[31]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5075,7 +5357,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{31}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Usage) GetEra() uint64 {
@@ -5131,7 +5413,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[32]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5143,7 +5425,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[32]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5156,7 +5438,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{32}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Limits) GetEra() uint64 {
@@ -5205,7 +5487,7 @@ type Rate struct {
 
 func (x *Rate) Reset() {
 	*x = Rate{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[33]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5217,7 +5499,7 @@ func (x *Rate) String() string {
 func (*Rate) ProtoMessage() {}
 
 func (x *Rate) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[33]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5230,7 +5512,7 @@ func (x *Rate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rate.ProtoReflect.Descriptor instead.
 func (*Rate) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{33}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Rate) GetStarts() uint32 {
@@ -5264,7 +5546,7 @@ type Permits struct {
 
 func (x *Permits) Reset() {
 	*x = Permits{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[34]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5276,7 +5558,7 @@ func (x *Permits) String() string {
 func (*Permits) ProtoMessage() {}
 
 func (x *Permits) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[34]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5289,7 +5571,7 @@ func (x *Permits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Permits.ProtoReflect.Descriptor instead.
 func (*Permits) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{34}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Permits) GetEra() uint64 {
@@ -5339,7 +5621,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5351,7 +5633,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5364,7 +5646,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{35}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Bucket) GetAtMs() int64 {
@@ -5398,7 +5680,7 @@ type Grants struct {
 
 func (x *Grants) Reset() {
 	*x = Grants{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[36]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5410,7 +5692,7 @@ func (x *Grants) String() string {
 func (*Grants) ProtoMessage() {}
 
 func (x *Grants) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[36]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5423,7 +5705,7 @@ func (x *Grants) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grants.ProtoReflect.Descriptor instead.
 func (*Grants) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{36}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Grants) GetEra() uint64 {
@@ -5495,7 +5777,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[37]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5507,7 +5789,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[37]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5520,7 +5802,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{37}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Grant) GetShard() uint32 {
@@ -5654,7 +5936,7 @@ type PauseRule struct {
 
 func (x *PauseRule) Reset() {
 	*x = PauseRule{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[38]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5666,7 +5948,7 @@ func (x *PauseRule) String() string {
 func (*PauseRule) ProtoMessage() {}
 
 func (x *PauseRule) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[38]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5679,7 +5961,7 @@ func (x *PauseRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseRule.ProtoReflect.Descriptor instead.
 func (*PauseRule) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{38}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *PauseRule) GetId() string {
@@ -5757,7 +6039,7 @@ type LabelSelector struct {
 
 func (x *LabelSelector) Reset() {
 	*x = LabelSelector{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[39]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5769,7 +6051,7 @@ func (x *LabelSelector) String() string {
 func (*LabelSelector) ProtoMessage() {}
 
 func (x *LabelSelector) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[39]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5782,7 +6064,7 @@ func (x *LabelSelector) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LabelSelector.ProtoReflect.Descriptor instead.
 func (*LabelSelector) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{39}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *LabelSelector) GetKey() string {
@@ -5836,6 +6118,8 @@ type Task struct {
 	Origin *Origin `protobuf:"bytes,35,opt,name=origin,proto3" json:"origin,omitempty"`
 	// Level 3. For REQUEUE_DEAD, the number of matching dead letters that could not be requeued.
 	RefusedCount uint64 `protobuf:"varint,36,opt,name=refused_count,json=refusedCount,proto3" json:"refused_count,omitempty"`
+	// Level 4. For REQUEUE_DEAD, at most one of each kind.
+	Notes *RequeueNotes `protobuf:"bytes,48,opt,name=notes,proto3" json:"notes,omitempty"`
 	// Level 3. For DELETE_JOBS, set if done_count omits jobs that the task deleted before a split or restore.
 	DeletedEarlier bool `protobuf:"varint,37,opt,name=deleted_earlier,json=deletedEarlier,proto3" json:"deleted_earlier,omitempty"`
 	unknownFields  protoimpl.UnknownFields
@@ -5844,7 +6128,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[40]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5856,7 +6140,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[40]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5869,7 +6153,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{40}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Task) GetId() string {
@@ -6005,6 +6289,13 @@ func (x *Task) GetRefusedCount() uint64 {
 	return 0
 }
 
+func (x *Task) GetNotes() *RequeueNotes {
+	if x != nil {
+		return x.Notes
+	}
+	return nil
+}
+
 func (x *Task) GetDeletedEarlier() bool {
 	if x != nil {
 		return x.DeletedEarlier
@@ -6024,7 +6315,7 @@ type Origin struct {
 
 func (x *Origin) Reset() {
 	*x = Origin{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[41]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6036,7 +6327,7 @@ func (x *Origin) String() string {
 func (*Origin) ProtoMessage() {}
 
 func (x *Origin) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[41]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6049,7 +6340,7 @@ func (x *Origin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Origin.ProtoReflect.Descriptor instead.
 func (*Origin) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{41}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Origin) GetRequestId() string {
@@ -6084,7 +6375,7 @@ type SlotIncarnation struct {
 
 func (x *SlotIncarnation) Reset() {
 	*x = SlotIncarnation{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[42]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6096,7 +6387,7 @@ func (x *SlotIncarnation) String() string {
 func (*SlotIncarnation) ProtoMessage() {}
 
 func (x *SlotIncarnation) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[42]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6109,7 +6400,7 @@ func (x *SlotIncarnation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotIncarnation.ProtoReflect.Descriptor instead.
 func (*SlotIncarnation) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{42}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *SlotIncarnation) GetFirstSlot() uint32 {
@@ -6152,7 +6443,7 @@ type Backfill struct {
 
 func (x *Backfill) Reset() {
 	*x = Backfill{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[43]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6164,7 +6455,7 @@ func (x *Backfill) String() string {
 func (*Backfill) ProtoMessage() {}
 
 func (x *Backfill) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[43]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6177,7 +6468,7 @@ func (x *Backfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backfill.ProtoReflect.Descriptor instead.
 func (*Backfill) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{43}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Backfill) GetId() string {
@@ -6294,14 +6585,16 @@ type Filter struct {
 	// Level 2. Only jobs whose id has this prefix.
 	IdPrefix string `protobuf:"bytes,8,opt,name=id_prefix,json=idPrefix,proto3" json:"id_prefix,omitempty"`
 	// Level 2. Only dead letters in the group with this id.
-	DeadGroup     string `protobuf:"bytes,9,opt,name=dead_group,json=deadGroup,proto3" json:"dead_group,omitempty"`
+	DeadGroup string `protobuf:"bytes,9,opt,name=dead_group,json=deadGroup,proto3" json:"dead_group,omitempty"`
+	// Level 4. Only dead letters with this sequence key.
+	SequenceKey   string `protobuf:"bytes,12,opt,name=sequence_key,json=sequenceKey,proto3" json:"sequence_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Filter) Reset() {
 	*x = Filter{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[44]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6313,7 +6606,7 @@ func (x *Filter) String() string {
 func (*Filter) ProtoMessage() {}
 
 func (x *Filter) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[44]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6326,7 +6619,7 @@ func (x *Filter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filter.ProtoReflect.Descriptor instead.
 func (*Filter) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{44}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Filter) GetTenant() string {
@@ -6392,6 +6685,13 @@ func (x *Filter) GetDeadGroup() string {
 	return ""
 }
 
+func (x *Filter) GetSequenceKey() string {
+	if x != nil {
+		return x.SequenceKey
+	}
+	return ""
+}
+
 // Event is one transition. Its id is (shard, offset of its record, position in the record).
 type Event struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -6430,7 +6730,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[45]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6442,7 +6742,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[45]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6455,7 +6755,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{45}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Event) GetType() EventType {
@@ -6627,7 +6927,7 @@ type EventRecord struct {
 
 func (x *EventRecord) Reset() {
 	*x = EventRecord{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[46]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6639,7 +6939,7 @@ func (x *EventRecord) String() string {
 func (*EventRecord) ProtoMessage() {}
 
 func (x *EventRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[46]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6652,7 +6952,7 @@ func (x *EventRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventRecord.ProtoReflect.Descriptor instead.
 func (*EventRecord) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{46}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *EventRecord) GetSchema() uint32 {
@@ -6717,7 +7017,7 @@ type AuditRecord struct {
 
 func (x *AuditRecord) Reset() {
 	*x = AuditRecord{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[47]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6729,7 +7029,7 @@ func (x *AuditRecord) String() string {
 func (*AuditRecord) ProtoMessage() {}
 
 func (x *AuditRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[47]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6742,7 +7042,7 @@ func (x *AuditRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRecord.ProtoReflect.Descriptor instead.
 func (*AuditRecord) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{47}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *AuditRecord) GetId() []byte {
@@ -6887,7 +7187,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\bmax_lost\x18\x06 \x01(\rR\amaxLost\x12$\n" +
 	"\x0emax_elapsed_ms\x18\a \x01(\x03R\fmaxElapsedMs\x12,\n" +
 	"\x12strict_max_elapsed\x18\b \x01(\bR\x10strictMaxElapsed\x12\x16\n" +
-	"\x06pinned\x18\t \x01(\rR\x06pinned\"\xf2\x04\n" +
+	"\x06pinned\x18\t \x01(\rR\x06pinned\"\x98\x05\n" +
 	"\bTemplate\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x1a\n" +
 	"\bpriority\x18\x02 \x01(\rR\bpriority\x12!\n" +
@@ -6906,7 +7206,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\tblob_size\x18\r \x01(\x04R\bblobSize\x12,\n" +
 	"\x12attempt_timeout_ms\x18\x0e \x01(\x03R\x10attemptTimeoutMs\x129\n" +
 	"\bsequence\x18\x0f \x01(\v2\x1d.carillon.storage.v1.SequenceR\bsequence\x12/\n" +
-	"\x05steps\x18\x10 \x03(\v2\x19.carillon.storage.v1.StepR\x05steps\"L\n" +
+	"\x05steps\x18\x10 \x03(\v2\x19.carillon.storage.v1.StepR\x05steps\x12$\n" +
+	"\x0erun_timeout_ms\x18\x11 \x01(\x03R\frunTimeoutMs\"L\n" +
 	"\bSequence\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
 	"\x13continue_on_failure\x18\x02 \x01(\bR\x11continueOnFailure\"\xb5\x04\n" +
@@ -7033,7 +7334,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\aoutcome\x18\x06 \x01(\x0e2\x1c.carillon.storage.v1.OutcomeR\aoutcome\x12\x14\n" +
 	"\x05error\x18\a \x01(\tR\x05error\x12\x16\n" +
 	"\x06digest\x18\b \x01(\x06R\x06digest\x129\n" +
-	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\"\xf1\r\n" +
+	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\"\xd8\x0e\n" +
 	"\tExecution\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12 \n" +
@@ -7091,7 +7392,9 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\n" +
 	"blocked_by\x18> \x01(\tR\tblockedBy\x12=\n" +
 	"\brun_kind\x18? \x01(\x0e2\".carillon.storage.v1.ExecutionKindR\arunKind\x12+\n" +
-	"\x11run_discriminator\x18@ \x01(\tR\x10runDiscriminator\x125\n" +
+	"\x11run_discriminator\x18@ \x01(\tR\x10runDiscriminator\x12\x1b\n" +
+	"\tcleans_up\x18F \x01(\bR\bcleansUp\x12H\n" +
+	"\x10updated_template\x18H \x01(\v2\x1d.carillon.storage.v1.TemplateR\x0fupdatedTemplate\x125\n" +
 	"\x17upgrade_wait_started_ms\x18A \x01(\x03R\x14upgradeWaitStartedMs\"\x91\x01\n" +
 	"\bLogIndex\x12;\n" +
 	"\battempts\x18\x01 \x03(\v2\x1f.carillon.storage.v1.AttemptLogR\battempts\x12)\n" +
@@ -7111,7 +7414,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x05at_ms\x18\x02 \x01(\x03R\x04atMs\x12\x14\n" +
 	"\x05level\x18\x03 \x01(\rR\x05level\x12\x16\n" +
 	"\x06stream\x18\x04 \x01(\rR\x06stream\x12\x12\n" +
-	"\x04text\x18\x05 \x01(\tR\x04text\"\xec\x01\n" +
+	"\x04text\x18\x05 \x01(\tR\x04text\"\xb4\x02\n" +
 	"\aRequeue\x12\x13\n" +
 	"\x05at_ms\x18\x01 \x01(\x03R\x04atMs\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12\x0e\n" +
@@ -7123,25 +7426,40 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\bto_queue\x18\x06 \x01(\tR\atoQueue\x12\x1f\n" +
 	"\vnew_payload\x18\a \x01(\bR\n" +
 	"newPayload\x12(\n" +
-	"\x10new_content_type\x18\b \x01(\bR\x0enewContentType\"\x85\x02\n" +
+	"\x10new_content_type\x18\b \x01(\bR\x0enewContentType\x12\x1f\n" +
+	"\vjob_version\x18\t \x01(\x04R\n" +
+	"jobVersion\x12%\n" +
+	"\x0erepeated_steps\x18\n" +
+	" \x03(\tR\rrepeatedSteps\"F\n" +
+	"\fRequeueNotes\x126\n" +
+	"\x05notes\x18\x01 \x03(\v2 .carillon.storage.v1.RequeueNoteR\x05notes\"\x98\x01\n" +
+	"\vRequeueNote\x128\n" +
+	"\x04kind\x18\x01 \x01(\x0e2$.carillon.storage.v1.RequeueNoteKindR\x04kind\x12\x14\n" +
+	"\x05count\x18\x02 \x01(\x04R\x05count\x12!\n" +
+	"\fexecution_id\x18\x03 \x01(\tR\vexecutionId\x12\x16\n" +
+	"\x06detail\x18\x04 \x01(\tR\x06detail\"\x83\x03\n" +
 	"\x0fDeadLetterOrder\x12\x0e\n" +
 	"\x02by\x18\x01 \x01(\tR\x02by\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\x02 \x01(\tR\trequestId\x12\x14\n" +
+	"request_id\x18\x02 \x01(\tR\trequestId\x12#\n" +
+	"\rtogether_with\x18\x0f \x03(\x04R\ftogetherWith\x12\x14\n" +
 	"\x05queue\x18\x03 \x01(\tR\x05queue\x12\x1f\n" +
 	"\vhas_payload\x18\x04 \x01(\bR\n" +
 	"hasPayload\x12\x18\n" +
 	"\apayload\x18\x05 \x01(\fR\apayload\x12(\n" +
 	"\x10has_content_type\x18\x06 \x01(\bR\x0ehasContentType\x12!\n" +
 	"\fcontent_type\x18\a \x01(\tR\vcontentType\x12%\n" +
-	"\x0epayload_digest\x18\b \x01(\x06R\rpayloadDigest\"\x85\x01\n" +
+	"\x0epayload_digest\x18\b \x01(\x06R\rpayloadDigest\x124\n" +
+	"\x16use_current_definition\x18\t \x01(\bR\x14useCurrentDefinition\x12!\n" +
+	"\frepeat_steps\x18\n" +
+	" \x03(\tR\vrepeatSteps\"\x85\x01\n" +
 	"\fRangeVerdict\x12\x17\n" +
 	"\afrom_ms\x18\x01 \x01(\x03R\x06fromMs\x12\x13\n" +
 	"\x05to_ms\x18\x02 \x01(\x03R\x04toMs\x12\x14\n" +
 	"\x05count\x18\x03 \x01(\x04R\x05count\x12\x10\n" +
 	"\x03why\x18\x04 \x01(\tR\x03why\x12\x1f\n" +
 	"\vrecorded_ms\x18\x05 \x01(\x03R\n" +
-	"recordedMs\"\xc6\x04\n" +
+	"recordedMs\"\xff\x04\n" +
 	"\x11IdempotencyRecord\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\fR\x04hash\x12\x1f\n" +
 	"\vrecorded_ms\x18\x02 \x01(\x03R\n" +
@@ -7153,7 +7471,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x05order\x18\n" +
 	" \x01(\v2$.carillon.storage.v1.DeadLetterOrderR\x05order\x12\x1f\n" +
 	"\vpassed_over\x18\v \x01(\bR\n" +
-	"passedOver\x12\x15\n" +
+	"passedOver\x127\n" +
+	"\x05notes\x18\x18 \x01(\v2!.carillon.storage.v1.RequeueNotesR\x05notes\x12\x15\n" +
 	"\x06job_id\x18\f \x01(\tR\x05jobId\x12:\n" +
 	"\x06create\x18\r \x01(\x0e2\".carillon.storage.v1.CreateOutcomeR\x06create\x12 \n" +
 	"\vincarnation\x18\x0e \x01(\x04R\vincarnation\x12\x18\n" +
@@ -7161,7 +7480,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\n" +
 	"created_ms\x18\x10 \x01(\x03R\tcreatedMs\x12\x19\n" +
 	"\bfirst_ms\x18\x11 \x01(\x03R\afirstMs\x12<\n" +
-	"\texecution\x18\x12 \x01(\v2\x1e.carillon.storage.v1.ExecutionR\texecution\"\xd9\x0f\n" +
+	"\texecution\x18\x12 \x01(\v2\x1e.carillon.storage.v1.ExecutionR\texecution\"\xbc\x10\n" +
 	"\x04Meta\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x1f\n" +
 	"\vleader_term\x18\x02 \x01(\x04R\n" +
@@ -7231,7 +7550,9 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\ablocked\x18Z \x01(\x04R\ablocked\x12\x18\n" +
 	"\arunning\x18[ \x01(\x04R\arunning\x12+\n" +
 	"\x11stalled_sequences\x18\\ \x01(\x04R\x10stalledSequences\x129\n" +
-	"\bdeferral\x18] \x01(\v2\x1d.carillon.storage.v1.DeferralR\bdeferral\"j\n" +
+	"\bdeferral\x18] \x01(\v2\x1d.carillon.storage.v1.DeferralR\bdeferral\x12+\n" +
+	"\x11recurring_indexed\x18x \x01(\bR\x10recurringIndexed\x124\n" +
+	"\x16recurring_index_cursor\x18y \x01(\fR\x14recurringIndexCursor\"j\n" +
 	"\bDeferral\x12\x19\n" +
 	"\bclock_ms\x18\x01 \x01(\x03R\aclockMs\x12\x1f\n" +
 	"\vadvanced_ms\x18\x02 \x01(\x03R\n" +
@@ -7368,7 +7689,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\rLabelSelector\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value\x12\x1b\n" +
-	"\tany_value\x18\x03 \x01(\bR\banyValue\"\xae\x06\n" +
+	"\tany_value\x18\x03 \x01(\bR\banyValue\"\xe7\x06\n" +
 	"\x04Task\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x121\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x1d.carillon.storage.v1.TaskKindR\x04kind\x123\n" +
@@ -7394,7 +7715,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x10last_incarnation\x18! \x01(\x04R\x0flastIncarnation\x12Q\n" +
 	"\x11slot_incarnations\x18\" \x03(\v2$.carillon.storage.v1.SlotIncarnationR\x10slotIncarnations\x123\n" +
 	"\x06origin\x18# \x01(\v2\x1b.carillon.storage.v1.OriginR\x06origin\x12#\n" +
-	"\rrefused_count\x18$ \x01(\x04R\frefusedCount\x12'\n" +
+	"\rrefused_count\x18$ \x01(\x04R\frefusedCount\x127\n" +
+	"\x05notes\x180 \x01(\v2!.carillon.storage.v1.RequeueNotesR\x05notes\x12'\n" +
 	"\x0fdeleted_earlier\x18% \x01(\bR\x0edeletedEarlier\"X\n" +
 	"\x06Origin\x12\x1d\n" +
 	"\n" +
@@ -7421,7 +7743,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\n" +
 	"pending_ms\x18\f \x03(\x03R\tpendingMs\x12\x17\n" +
 	"\alive_ms\x18\r \x01(\x03R\x06liveMs\x12\x1c\n" +
-	"\tcancelled\x18\x0e \x01(\bR\tcancelled\"\xc2\x02\n" +
+	"\tcancelled\x18\x0e \x01(\bR\tcancelled\"\xe5\x02\n" +
 	"\x06Filter\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x15\n" +
@@ -7432,7 +7754,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x06reason\x18\a \x01(\x0e2\x1f.carillon.storage.v1.DeadReasonR\x06reason\x12\x1b\n" +
 	"\tid_prefix\x18\b \x01(\tR\bidPrefix\x12\x1d\n" +
 	"\n" +
-	"dead_group\x18\t \x01(\tR\tdeadGroup\"\x9f\x05\n" +
+	"dead_group\x18\t \x01(\tR\tdeadGroup\x12!\n" +
+	"\fsequence_key\x18\f \x01(\tR\vsequenceKey\"\x9f\x05\n" +
 	"\x05Event\x122\n" +
 	"\x04type\x18\x01 \x01(\x0e2\x1e.carillon.storage.v1.EventTypeR\x04type\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x15\n" +
@@ -7482,12 +7805,13 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x04node\x18\v \x01(\tR\x04node\x12\x14\n" +
 	"\x05count\x18\f \x01(\x04R\x05count\x12\x1d\n" +
 	"\n" +
-	"expires_ms\x18\r \x01(\x03R\texpiresMs*\x83\x01\n" +
+	"expires_ms\x18\r \x01(\x03R\texpiresMs*\x9f\x01\n" +
 	"\rStepCondition\x12\x1e\n" +
 	"\x1aSTEP_CONDITION_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18STEP_CONDITION_SUCCEEDED\x10\x01\x12\x19\n" +
 	"\x15STEP_CONDITION_FAILED\x10\x02\x12\x19\n" +
-	"\x15STEP_CONDITION_ALWAYS\x10\x03*\x81\x01\n" +
+	"\x15STEP_CONDITION_ALWAYS\x10\x03\x12\x1a\n" +
+	"\x16STEP_CONDITION_CLEANUP\x10\x04*\x81\x01\n" +
 	"\bJobState\x12\x19\n" +
 	"\x15JOB_STATE_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10JOB_STATE_ACTIVE\x10\x01\x12\x14\n" +
@@ -7546,12 +7870,18 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\fOUTCOME_LOST\x10\x06\x12\x15\n" +
 	"\x11OUTCOME_CANCELLED\x10\a\x12\x10\n" +
 	"\fOUTCOME_LATE\x10\b\x12\x15\n" +
-	"\x11OUTCOME_TIMED_OUT\x10\t*w\n" +
+	"\x11OUTCOME_TIMED_OUT\x10\t*\xbd\x01\n" +
+	"\x0fRequeueNoteKind\x12!\n" +
+	"\x1dREQUEUE_NOTE_KIND_UNSPECIFIED\x10\x00\x12\x1d\n" +
+	"\x19REQUEUE_NOTE_KIND_REFUSED\x10\x01\x12\x1e\n" +
+	"\x1aREQUEUE_NOTE_KIND_OUTDATED\x10\x02\x12%\n" +
+	"!REQUEUE_NOTE_KIND_UNUSABLE_RESULT\x10\x03\x12!\n" +
+	"\x1dREQUEUE_NOTE_KIND_KEPT_RESULT\x10\x04*w\n" +
 	"\vReleaseMode\x12\x1c\n" +
 	"\x18RELEASE_MODE_UNSPECIFIED\x10\x00\x12\x1d\n" +
 	"\x19RELEASE_MODE_DEAD_LETTERS\x10\x01\x12\x15\n" +
 	"\x11RELEASE_MODE_SKIP\x10\x02\x12\x14\n" +
-	"\x10RELEASE_MODE_RUN\x10\x03*\xe3\x01\n" +
+	"\x10RELEASE_MODE_RUN\x10\x03*\x82\x02\n" +
 	"\bTaskKind\x12\x19\n" +
 	"\x15TASK_KIND_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17TASK_KIND_DELETE_TENANT\x10\x01\x12\x1a\n" +
@@ -7561,7 +7891,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x12TASK_KIND_BACKFILL\x10\n" +
 	"\x12\x1f\n" +
 	"\x1bTASK_KIND_CANCEL_EXECUTIONS\x10\v\x12\x19\n" +
-	"\x15TASK_KIND_DELETE_JOBS\x10\f*u\n" +
+	"\x15TASK_KIND_DELETE_JOBS\x10\f\x12\x1d\n" +
+	"\x19TASK_KIND_MOVE_EXECUTIONS\x10\r*u\n" +
 	"\n" +
 	"DeadReason\x12\x1b\n" +
 	"\x17DEAD_REASON_UNSPECIFIED\x10\x00\x12\x16\n" +
@@ -7615,8 +7946,8 @@ func file_carillon_storage_v1_records_proto_rawDescGZIP() []byte {
 	return file_carillon_storage_v1_records_proto_rawDescData
 }
 
-var file_carillon_storage_v1_records_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_carillon_storage_v1_records_proto_msgTypes = make([]protoimpl.MessageInfo, 48)
+var file_carillon_storage_v1_records_proto_enumTypes = make([]protoimpl.EnumInfo, 14)
+var file_carillon_storage_v1_records_proto_msgTypes = make([]protoimpl.MessageInfo, 50)
 var file_carillon_storage_v1_records_proto_goTypes = []any{
 	(StepCondition)(0),        // 0: carillon.storage.v1.StepCondition
 	(JobState)(0),             // 1: carillon.storage.v1.JobState
@@ -7627,145 +7958,153 @@ var file_carillon_storage_v1_records_proto_goTypes = []any{
 	(ExecutionKind)(0),        // 6: carillon.storage.v1.ExecutionKind
 	(ExecutionState)(0),       // 7: carillon.storage.v1.ExecutionState
 	(Outcome)(0),              // 8: carillon.storage.v1.Outcome
-	(ReleaseMode)(0),          // 9: carillon.storage.v1.ReleaseMode
-	(TaskKind)(0),             // 10: carillon.storage.v1.TaskKind
-	(DeadReason)(0),           // 11: carillon.storage.v1.DeadReason
-	(EventType)(0),            // 12: carillon.storage.v1.EventType
-	(*KeyValue)(nil),          // 13: carillon.storage.v1.KeyValue
-	(*Every)(nil),             // 14: carillon.storage.v1.Every
-	(*Cron)(nil),              // 15: carillon.storage.v1.Cron
-	(*Horizon)(nil),           // 16: carillon.storage.v1.Horizon
-	(*Schedule)(nil),          // 17: carillon.storage.v1.Schedule
-	(*RetryPolicy)(nil),       // 18: carillon.storage.v1.RetryPolicy
-	(*Template)(nil),          // 19: carillon.storage.v1.Template
-	(*Sequence)(nil),          // 20: carillon.storage.v1.Sequence
-	(*Step)(nil),              // 21: carillon.storage.v1.Step
-	(*Job)(nil),               // 22: carillon.storage.v1.Job
-	(*Undeletion)(nil),        // 23: carillon.storage.v1.Undeletion
-	(*RemovedRuns)(nil),       // 24: carillon.storage.v1.RemovedRuns
-	(*ZoneChange)(nil),        // 25: carillon.storage.v1.ZoneChange
-	(*Pause)(nil),             // 26: carillon.storage.v1.Pause
-	(*Attempt)(nil),           // 27: carillon.storage.v1.Attempt
-	(*Execution)(nil),         // 28: carillon.storage.v1.Execution
-	(*LogIndex)(nil),          // 29: carillon.storage.v1.LogIndex
-	(*AttemptLog)(nil),        // 30: carillon.storage.v1.AttemptLog
-	(*LogPage)(nil),           // 31: carillon.storage.v1.LogPage
-	(*LogLine)(nil),           // 32: carillon.storage.v1.LogLine
-	(*Requeue)(nil),           // 33: carillon.storage.v1.Requeue
-	(*DeadLetterOrder)(nil),   // 34: carillon.storage.v1.DeadLetterOrder
-	(*RangeVerdict)(nil),      // 35: carillon.storage.v1.RangeVerdict
-	(*IdempotencyRecord)(nil), // 36: carillon.storage.v1.IdempotencyRecord
-	(*Meta)(nil),              // 37: carillon.storage.v1.Meta
-	(*Deferral)(nil),          // 38: carillon.storage.v1.Deferral
-	(*Quarantine)(nil),        // 39: carillon.storage.v1.Quarantine
-	(*QueueSettings)(nil),     // 40: carillon.storage.v1.QueueSettings
-	(*PriorityShares)(nil),    // 41: carillon.storage.v1.PriorityShares
-	(*TenantSettings)(nil),    // 42: carillon.storage.v1.TenantSettings
-	(*Quota)(nil),             // 43: carillon.storage.v1.Quota
-	(*Usage)(nil),             // 44: carillon.storage.v1.Usage
-	(*Limits)(nil),            // 45: carillon.storage.v1.Limits
-	(*Rate)(nil),              // 46: carillon.storage.v1.Rate
-	(*Permits)(nil),           // 47: carillon.storage.v1.Permits
-	(*Bucket)(nil),            // 48: carillon.storage.v1.Bucket
-	(*Grants)(nil),            // 49: carillon.storage.v1.Grants
-	(*Grant)(nil),             // 50: carillon.storage.v1.Grant
-	(*PauseRule)(nil),         // 51: carillon.storage.v1.PauseRule
-	(*LabelSelector)(nil),     // 52: carillon.storage.v1.LabelSelector
-	(*Task)(nil),              // 53: carillon.storage.v1.Task
-	(*Origin)(nil),            // 54: carillon.storage.v1.Origin
-	(*SlotIncarnation)(nil),   // 55: carillon.storage.v1.SlotIncarnation
-	(*Backfill)(nil),          // 56: carillon.storage.v1.Backfill
-	(*Filter)(nil),            // 57: carillon.storage.v1.Filter
-	(*Event)(nil),             // 58: carillon.storage.v1.Event
-	(*EventRecord)(nil),       // 59: carillon.storage.v1.EventRecord
-	(*AuditRecord)(nil),       // 60: carillon.storage.v1.AuditRecord
-	(*Split)(nil),             // 61: carillon.storage.v1.Split
-	(*Seal)(nil),              // 62: carillon.storage.v1.Seal
+	(RequeueNoteKind)(0),      // 9: carillon.storage.v1.RequeueNoteKind
+	(ReleaseMode)(0),          // 10: carillon.storage.v1.ReleaseMode
+	(TaskKind)(0),             // 11: carillon.storage.v1.TaskKind
+	(DeadReason)(0),           // 12: carillon.storage.v1.DeadReason
+	(EventType)(0),            // 13: carillon.storage.v1.EventType
+	(*KeyValue)(nil),          // 14: carillon.storage.v1.KeyValue
+	(*Every)(nil),             // 15: carillon.storage.v1.Every
+	(*Cron)(nil),              // 16: carillon.storage.v1.Cron
+	(*Horizon)(nil),           // 17: carillon.storage.v1.Horizon
+	(*Schedule)(nil),          // 18: carillon.storage.v1.Schedule
+	(*RetryPolicy)(nil),       // 19: carillon.storage.v1.RetryPolicy
+	(*Template)(nil),          // 20: carillon.storage.v1.Template
+	(*Sequence)(nil),          // 21: carillon.storage.v1.Sequence
+	(*Step)(nil),              // 22: carillon.storage.v1.Step
+	(*Job)(nil),               // 23: carillon.storage.v1.Job
+	(*Undeletion)(nil),        // 24: carillon.storage.v1.Undeletion
+	(*RemovedRuns)(nil),       // 25: carillon.storage.v1.RemovedRuns
+	(*ZoneChange)(nil),        // 26: carillon.storage.v1.ZoneChange
+	(*Pause)(nil),             // 27: carillon.storage.v1.Pause
+	(*Attempt)(nil),           // 28: carillon.storage.v1.Attempt
+	(*Execution)(nil),         // 29: carillon.storage.v1.Execution
+	(*LogIndex)(nil),          // 30: carillon.storage.v1.LogIndex
+	(*AttemptLog)(nil),        // 31: carillon.storage.v1.AttemptLog
+	(*LogPage)(nil),           // 32: carillon.storage.v1.LogPage
+	(*LogLine)(nil),           // 33: carillon.storage.v1.LogLine
+	(*Requeue)(nil),           // 34: carillon.storage.v1.Requeue
+	(*RequeueNotes)(nil),      // 35: carillon.storage.v1.RequeueNotes
+	(*RequeueNote)(nil),       // 36: carillon.storage.v1.RequeueNote
+	(*DeadLetterOrder)(nil),   // 37: carillon.storage.v1.DeadLetterOrder
+	(*RangeVerdict)(nil),      // 38: carillon.storage.v1.RangeVerdict
+	(*IdempotencyRecord)(nil), // 39: carillon.storage.v1.IdempotencyRecord
+	(*Meta)(nil),              // 40: carillon.storage.v1.Meta
+	(*Deferral)(nil),          // 41: carillon.storage.v1.Deferral
+	(*Quarantine)(nil),        // 42: carillon.storage.v1.Quarantine
+	(*QueueSettings)(nil),     // 43: carillon.storage.v1.QueueSettings
+	(*PriorityShares)(nil),    // 44: carillon.storage.v1.PriorityShares
+	(*TenantSettings)(nil),    // 45: carillon.storage.v1.TenantSettings
+	(*Quota)(nil),             // 46: carillon.storage.v1.Quota
+	(*Usage)(nil),             // 47: carillon.storage.v1.Usage
+	(*Limits)(nil),            // 48: carillon.storage.v1.Limits
+	(*Rate)(nil),              // 49: carillon.storage.v1.Rate
+	(*Permits)(nil),           // 50: carillon.storage.v1.Permits
+	(*Bucket)(nil),            // 51: carillon.storage.v1.Bucket
+	(*Grants)(nil),            // 52: carillon.storage.v1.Grants
+	(*Grant)(nil),             // 53: carillon.storage.v1.Grant
+	(*PauseRule)(nil),         // 54: carillon.storage.v1.PauseRule
+	(*LabelSelector)(nil),     // 55: carillon.storage.v1.LabelSelector
+	(*Task)(nil),              // 56: carillon.storage.v1.Task
+	(*Origin)(nil),            // 57: carillon.storage.v1.Origin
+	(*SlotIncarnation)(nil),   // 58: carillon.storage.v1.SlotIncarnation
+	(*Backfill)(nil),          // 59: carillon.storage.v1.Backfill
+	(*Filter)(nil),            // 60: carillon.storage.v1.Filter
+	(*Event)(nil),             // 61: carillon.storage.v1.Event
+	(*EventRecord)(nil),       // 62: carillon.storage.v1.EventRecord
+	(*AuditRecord)(nil),       // 63: carillon.storage.v1.AuditRecord
+	(*Split)(nil),             // 64: carillon.storage.v1.Split
+	(*Seal)(nil),              // 65: carillon.storage.v1.Seal
 }
 var file_carillon_storage_v1_records_proto_depIdxs = []int32{
-	35, // 0: carillon.storage.v1.Horizon.skipped:type_name -> carillon.storage.v1.RangeVerdict
-	14, // 1: carillon.storage.v1.Schedule.every:type_name -> carillon.storage.v1.Every
-	15, // 2: carillon.storage.v1.Schedule.cron:type_name -> carillon.storage.v1.Cron
-	13, // 3: carillon.storage.v1.Template.headers:type_name -> carillon.storage.v1.KeyValue
-	18, // 4: carillon.storage.v1.Template.retry:type_name -> carillon.storage.v1.RetryPolicy
-	20, // 5: carillon.storage.v1.Template.sequence:type_name -> carillon.storage.v1.Sequence
-	21, // 6: carillon.storage.v1.Template.steps:type_name -> carillon.storage.v1.Step
+	38, // 0: carillon.storage.v1.Horizon.skipped:type_name -> carillon.storage.v1.RangeVerdict
+	15, // 1: carillon.storage.v1.Schedule.every:type_name -> carillon.storage.v1.Every
+	16, // 2: carillon.storage.v1.Schedule.cron:type_name -> carillon.storage.v1.Cron
+	14, // 3: carillon.storage.v1.Template.headers:type_name -> carillon.storage.v1.KeyValue
+	19, // 4: carillon.storage.v1.Template.retry:type_name -> carillon.storage.v1.RetryPolicy
+	21, // 5: carillon.storage.v1.Template.sequence:type_name -> carillon.storage.v1.Sequence
+	22, // 6: carillon.storage.v1.Template.steps:type_name -> carillon.storage.v1.Step
 	0,  // 7: carillon.storage.v1.Step.when:type_name -> carillon.storage.v1.StepCondition
-	13, // 8: carillon.storage.v1.Step.headers:type_name -> carillon.storage.v1.KeyValue
-	18, // 9: carillon.storage.v1.Step.retry:type_name -> carillon.storage.v1.RetryPolicy
+	14, // 8: carillon.storage.v1.Step.headers:type_name -> carillon.storage.v1.KeyValue
+	19, // 9: carillon.storage.v1.Step.retry:type_name -> carillon.storage.v1.RetryPolicy
 	1,  // 10: carillon.storage.v1.Job.state:type_name -> carillon.storage.v1.JobState
-	17, // 11: carillon.storage.v1.Job.schedule:type_name -> carillon.storage.v1.Schedule
+	18, // 11: carillon.storage.v1.Job.schedule:type_name -> carillon.storage.v1.Schedule
 	2,  // 12: carillon.storage.v1.Job.catch_up:type_name -> carillon.storage.v1.CatchUp
-	13, // 13: carillon.storage.v1.Job.labels:type_name -> carillon.storage.v1.KeyValue
-	19, // 14: carillon.storage.v1.Job.template:type_name -> carillon.storage.v1.Template
+	14, // 13: carillon.storage.v1.Job.labels:type_name -> carillon.storage.v1.KeyValue
+	20, // 14: carillon.storage.v1.Job.template:type_name -> carillon.storage.v1.Template
 	5,  // 15: carillon.storage.v1.Job.overlap:type_name -> carillon.storage.v1.Overlap
-	16, // 16: carillon.storage.v1.Job.horizon:type_name -> carillon.storage.v1.Horizon
-	25, // 17: carillon.storage.v1.Job.zone_change:type_name -> carillon.storage.v1.ZoneChange
-	26, // 18: carillon.storage.v1.Job.pause:type_name -> carillon.storage.v1.Pause
+	17, // 16: carillon.storage.v1.Job.horizon:type_name -> carillon.storage.v1.Horizon
+	26, // 17: carillon.storage.v1.Job.zone_change:type_name -> carillon.storage.v1.ZoneChange
+	27, // 18: carillon.storage.v1.Job.pause:type_name -> carillon.storage.v1.Pause
 	2,  // 19: carillon.storage.v1.Job.held_rule:type_name -> carillon.storage.v1.CatchUp
-	24, // 20: carillon.storage.v1.Job.removed_runs:type_name -> carillon.storage.v1.RemovedRuns
-	18, // 21: carillon.storage.v1.Job.queue_retry:type_name -> carillon.storage.v1.RetryPolicy
-	20, // 22: carillon.storage.v1.Job.sequence:type_name -> carillon.storage.v1.Sequence
-	23, // 23: carillon.storage.v1.Job.undeletion:type_name -> carillon.storage.v1.Undeletion
+	25, // 20: carillon.storage.v1.Job.removed_runs:type_name -> carillon.storage.v1.RemovedRuns
+	19, // 21: carillon.storage.v1.Job.queue_retry:type_name -> carillon.storage.v1.RetryPolicy
+	21, // 22: carillon.storage.v1.Job.sequence:type_name -> carillon.storage.v1.Sequence
+	24, // 23: carillon.storage.v1.Job.undeletion:type_name -> carillon.storage.v1.Undeletion
 	7,  // 24: carillon.storage.v1.RemovedRuns.last_state:type_name -> carillon.storage.v1.ExecutionState
 	2,  // 25: carillon.storage.v1.Pause.resume:type_name -> carillon.storage.v1.CatchUp
 	8,  // 26: carillon.storage.v1.Attempt.outcome:type_name -> carillon.storage.v1.Outcome
 	7,  // 27: carillon.storage.v1.Attempt.state:type_name -> carillon.storage.v1.ExecutionState
 	6,  // 28: carillon.storage.v1.Execution.kind:type_name -> carillon.storage.v1.ExecutionKind
-	19, // 29: carillon.storage.v1.Execution.template:type_name -> carillon.storage.v1.Template
+	20, // 29: carillon.storage.v1.Execution.template:type_name -> carillon.storage.v1.Template
 	7,  // 30: carillon.storage.v1.Execution.state:type_name -> carillon.storage.v1.ExecutionState
-	27, // 31: carillon.storage.v1.Execution.attempts:type_name -> carillon.storage.v1.Attempt
-	33, // 32: carillon.storage.v1.Execution.requeues:type_name -> carillon.storage.v1.Requeue
-	18, // 33: carillon.storage.v1.Execution.retry:type_name -> carillon.storage.v1.RetryPolicy
+	28, // 31: carillon.storage.v1.Execution.attempts:type_name -> carillon.storage.v1.Attempt
+	34, // 32: carillon.storage.v1.Execution.requeues:type_name -> carillon.storage.v1.Requeue
+	19, // 33: carillon.storage.v1.Execution.retry:type_name -> carillon.storage.v1.RetryPolicy
 	6,  // 34: carillon.storage.v1.Execution.run_kind:type_name -> carillon.storage.v1.ExecutionKind
-	30, // 35: carillon.storage.v1.LogIndex.attempts:type_name -> carillon.storage.v1.AttemptLog
-	32, // 36: carillon.storage.v1.LogPage.lines:type_name -> carillon.storage.v1.LogLine
-	22, // 37: carillon.storage.v1.IdempotencyRecord.job:type_name -> carillon.storage.v1.Job
-	4,  // 38: carillon.storage.v1.IdempotencyRecord.put:type_name -> carillon.storage.v1.PutOutcome
-	34, // 39: carillon.storage.v1.IdempotencyRecord.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	3,  // 40: carillon.storage.v1.IdempotencyRecord.create:type_name -> carillon.storage.v1.CreateOutcome
-	28, // 41: carillon.storage.v1.IdempotencyRecord.execution:type_name -> carillon.storage.v1.Execution
-	39, // 42: carillon.storage.v1.Meta.quarantine:type_name -> carillon.storage.v1.Quarantine
-	39, // 43: carillon.storage.v1.Meta.released:type_name -> carillon.storage.v1.Quarantine
-	61, // 44: carillon.storage.v1.Meta.split:type_name -> carillon.storage.v1.Split
-	62, // 45: carillon.storage.v1.Meta.seal:type_name -> carillon.storage.v1.Seal
-	61, // 46: carillon.storage.v1.Meta.birth:type_name -> carillon.storage.v1.Split
-	38, // 47: carillon.storage.v1.Meta.deferral:type_name -> carillon.storage.v1.Deferral
-	9,  // 48: carillon.storage.v1.Quarantine.mode:type_name -> carillon.storage.v1.ReleaseMode
-	13, // 49: carillon.storage.v1.QueueSettings.labels:type_name -> carillon.storage.v1.KeyValue
-	26, // 50: carillon.storage.v1.QueueSettings.pause:type_name -> carillon.storage.v1.Pause
-	41, // 51: carillon.storage.v1.QueueSettings.shares:type_name -> carillon.storage.v1.PriorityShares
-	45, // 52: carillon.storage.v1.QueueSettings.limits:type_name -> carillon.storage.v1.Limits
-	18, // 53: carillon.storage.v1.QueueSettings.retry:type_name -> carillon.storage.v1.RetryPolicy
-	13, // 54: carillon.storage.v1.TenantSettings.labels:type_name -> carillon.storage.v1.KeyValue
-	26, // 55: carillon.storage.v1.TenantSettings.pause:type_name -> carillon.storage.v1.Pause
-	45, // 56: carillon.storage.v1.TenantSettings.limits:type_name -> carillon.storage.v1.Limits
-	43, // 57: carillon.storage.v1.TenantSettings.quota:type_name -> carillon.storage.v1.Quota
-	46, // 58: carillon.storage.v1.Limits.rate:type_name -> carillon.storage.v1.Rate
-	46, // 59: carillon.storage.v1.Limits.key_rate:type_name -> carillon.storage.v1.Rate
-	48, // 60: carillon.storage.v1.Permits.bucket:type_name -> carillon.storage.v1.Bucket
-	50, // 61: carillon.storage.v1.Grants.shards:type_name -> carillon.storage.v1.Grant
-	52, // 62: carillon.storage.v1.PauseRule.labels:type_name -> carillon.storage.v1.LabelSelector
-	26, // 63: carillon.storage.v1.PauseRule.pause:type_name -> carillon.storage.v1.Pause
-	10, // 64: carillon.storage.v1.Task.kind:type_name -> carillon.storage.v1.TaskKind
-	57, // 65: carillon.storage.v1.Task.filter:type_name -> carillon.storage.v1.Filter
-	2,  // 66: carillon.storage.v1.Task.resume:type_name -> carillon.storage.v1.CatchUp
-	56, // 67: carillon.storage.v1.Task.backfill:type_name -> carillon.storage.v1.Backfill
-	34, // 68: carillon.storage.v1.Task.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	55, // 69: carillon.storage.v1.Task.slot_incarnations:type_name -> carillon.storage.v1.SlotIncarnation
-	54, // 70: carillon.storage.v1.Task.origin:type_name -> carillon.storage.v1.Origin
-	17, // 71: carillon.storage.v1.Backfill.schedule:type_name -> carillon.storage.v1.Schedule
-	52, // 72: carillon.storage.v1.Filter.labels:type_name -> carillon.storage.v1.LabelSelector
-	11, // 73: carillon.storage.v1.Filter.reason:type_name -> carillon.storage.v1.DeadReason
-	12, // 74: carillon.storage.v1.Event.type:type_name -> carillon.storage.v1.EventType
-	6,  // 75: carillon.storage.v1.Event.kind:type_name -> carillon.storage.v1.ExecutionKind
-	1,  // 76: carillon.storage.v1.Event.job_state:type_name -> carillon.storage.v1.JobState
-	58, // 77: carillon.storage.v1.EventRecord.events:type_name -> carillon.storage.v1.Event
-	78, // [78:78] is the sub-list for method output_type
-	78, // [78:78] is the sub-list for method input_type
-	78, // [78:78] is the sub-list for extension type_name
-	78, // [78:78] is the sub-list for extension extendee
-	0,  // [0:78] is the sub-list for field type_name
+	20, // 35: carillon.storage.v1.Execution.updated_template:type_name -> carillon.storage.v1.Template
+	31, // 36: carillon.storage.v1.LogIndex.attempts:type_name -> carillon.storage.v1.AttemptLog
+	33, // 37: carillon.storage.v1.LogPage.lines:type_name -> carillon.storage.v1.LogLine
+	36, // 38: carillon.storage.v1.RequeueNotes.notes:type_name -> carillon.storage.v1.RequeueNote
+	9,  // 39: carillon.storage.v1.RequeueNote.kind:type_name -> carillon.storage.v1.RequeueNoteKind
+	23, // 40: carillon.storage.v1.IdempotencyRecord.job:type_name -> carillon.storage.v1.Job
+	4,  // 41: carillon.storage.v1.IdempotencyRecord.put:type_name -> carillon.storage.v1.PutOutcome
+	37, // 42: carillon.storage.v1.IdempotencyRecord.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	35, // 43: carillon.storage.v1.IdempotencyRecord.notes:type_name -> carillon.storage.v1.RequeueNotes
+	3,  // 44: carillon.storage.v1.IdempotencyRecord.create:type_name -> carillon.storage.v1.CreateOutcome
+	29, // 45: carillon.storage.v1.IdempotencyRecord.execution:type_name -> carillon.storage.v1.Execution
+	42, // 46: carillon.storage.v1.Meta.quarantine:type_name -> carillon.storage.v1.Quarantine
+	42, // 47: carillon.storage.v1.Meta.released:type_name -> carillon.storage.v1.Quarantine
+	64, // 48: carillon.storage.v1.Meta.split:type_name -> carillon.storage.v1.Split
+	65, // 49: carillon.storage.v1.Meta.seal:type_name -> carillon.storage.v1.Seal
+	64, // 50: carillon.storage.v1.Meta.birth:type_name -> carillon.storage.v1.Split
+	41, // 51: carillon.storage.v1.Meta.deferral:type_name -> carillon.storage.v1.Deferral
+	10, // 52: carillon.storage.v1.Quarantine.mode:type_name -> carillon.storage.v1.ReleaseMode
+	14, // 53: carillon.storage.v1.QueueSettings.labels:type_name -> carillon.storage.v1.KeyValue
+	27, // 54: carillon.storage.v1.QueueSettings.pause:type_name -> carillon.storage.v1.Pause
+	44, // 55: carillon.storage.v1.QueueSettings.shares:type_name -> carillon.storage.v1.PriorityShares
+	48, // 56: carillon.storage.v1.QueueSettings.limits:type_name -> carillon.storage.v1.Limits
+	19, // 57: carillon.storage.v1.QueueSettings.retry:type_name -> carillon.storage.v1.RetryPolicy
+	14, // 58: carillon.storage.v1.TenantSettings.labels:type_name -> carillon.storage.v1.KeyValue
+	27, // 59: carillon.storage.v1.TenantSettings.pause:type_name -> carillon.storage.v1.Pause
+	48, // 60: carillon.storage.v1.TenantSettings.limits:type_name -> carillon.storage.v1.Limits
+	46, // 61: carillon.storage.v1.TenantSettings.quota:type_name -> carillon.storage.v1.Quota
+	49, // 62: carillon.storage.v1.Limits.rate:type_name -> carillon.storage.v1.Rate
+	49, // 63: carillon.storage.v1.Limits.key_rate:type_name -> carillon.storage.v1.Rate
+	51, // 64: carillon.storage.v1.Permits.bucket:type_name -> carillon.storage.v1.Bucket
+	53, // 65: carillon.storage.v1.Grants.shards:type_name -> carillon.storage.v1.Grant
+	55, // 66: carillon.storage.v1.PauseRule.labels:type_name -> carillon.storage.v1.LabelSelector
+	27, // 67: carillon.storage.v1.PauseRule.pause:type_name -> carillon.storage.v1.Pause
+	11, // 68: carillon.storage.v1.Task.kind:type_name -> carillon.storage.v1.TaskKind
+	60, // 69: carillon.storage.v1.Task.filter:type_name -> carillon.storage.v1.Filter
+	2,  // 70: carillon.storage.v1.Task.resume:type_name -> carillon.storage.v1.CatchUp
+	59, // 71: carillon.storage.v1.Task.backfill:type_name -> carillon.storage.v1.Backfill
+	37, // 72: carillon.storage.v1.Task.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	58, // 73: carillon.storage.v1.Task.slot_incarnations:type_name -> carillon.storage.v1.SlotIncarnation
+	57, // 74: carillon.storage.v1.Task.origin:type_name -> carillon.storage.v1.Origin
+	35, // 75: carillon.storage.v1.Task.notes:type_name -> carillon.storage.v1.RequeueNotes
+	18, // 76: carillon.storage.v1.Backfill.schedule:type_name -> carillon.storage.v1.Schedule
+	55, // 77: carillon.storage.v1.Filter.labels:type_name -> carillon.storage.v1.LabelSelector
+	12, // 78: carillon.storage.v1.Filter.reason:type_name -> carillon.storage.v1.DeadReason
+	13, // 79: carillon.storage.v1.Event.type:type_name -> carillon.storage.v1.EventType
+	6,  // 80: carillon.storage.v1.Event.kind:type_name -> carillon.storage.v1.ExecutionKind
+	1,  // 81: carillon.storage.v1.Event.job_state:type_name -> carillon.storage.v1.JobState
+	61, // 82: carillon.storage.v1.EventRecord.events:type_name -> carillon.storage.v1.Event
+	83, // [83:83] is the sub-list for method output_type
+	83, // [83:83] is the sub-list for method input_type
+	83, // [83:83] is the sub-list for extension type_name
+	83, // [83:83] is the sub-list for extension extendee
+	0,  // [0:83] is the sub-list for field type_name
 }
 
 func init() { file_carillon_storage_v1_records_proto_init() }
@@ -7779,8 +8118,8 @@ func file_carillon_storage_v1_records_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_storage_v1_records_proto_rawDesc), len(file_carillon_storage_v1_records_proto_rawDesc)),
-			NumEnums:      13,
-			NumMessages:   48,
+			NumEnums:      14,
+			NumMessages:   50,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -183,14 +183,24 @@ type Run struct {
 	// In the order of the definition.
 	Steps       []*StepProgress `protobuf:"bytes,3,rep,name=steps,proto3" json:"steps,omitempty"`
 	FairnessKey string          `protobuf:"bytes,4,opt,name=fairness_key,json=fairnessKey,proto3" json:"fairness_key,omitempty"`
-	// Set once the run has ended or is being cancelled. No step may start.
+	// Level 4. The generation of a step that a requeue adds. It is above those of all steps that requeues have removed.
+	FirstGeneration uint32 `protobuf:"varint,11,opt,name=first_generation,json=firstGeneration,proto3" json:"first_generation,omitempty"`
+	// Set once the run has ended, has timed out or is being cancelled. No step may start, except while cleaning_up is set.
 	Stopped bool `protobuf:"varint,5,opt,name=stopped,proto3" json:"stopped,omitempty"`
 	// Set once a step has been leased, which meets the run's start deadline.
 	Delivered bool `protobuf:"varint,6,opt,name=delivered,proto3" json:"delivered,omitempty"`
 	// The time of the run's wake timer, or 0.
 	WakeMs int64 `protobuf:"varint,7,opt,name=wake_ms,json=wakeMs,proto3" json:"wake_ms,omitempty"`
 	// When the run's rows are removed. 0 while it is unfinished or a dead letter.
-	ExpiresMs     int64 `protobuf:"varint,8,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"`
+	ExpiresMs int64 `protobuf:"varint,8,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"`
+	// Level 4. When the run times out or, if it already has, when its cleanup does. There is a wake timer at this time. 0 if there is none.
+	DeadlineMs int64 `protobuf:"varint,12,opt,name=deadline_ms,json=deadlineMs,proto3" json:"deadline_ms,omitempty"`
+	// Level 4. Set once the run has exceeded its time limit. A requeue clears it.
+	TimedOut bool `protobuf:"varint,13,opt,name=timed_out,json=timedOut,proto3" json:"timed_out,omitempty"`
+	// Level 4. Set while the cleanup steps of a stopped run may still run.
+	CleaningUp bool `protobuf:"varint,14,opt,name=cleaning_up,json=cleaningUp,proto3" json:"cleaning_up,omitempty"`
+	// Level 4. From this time on, the leases of steps that were asked to stop are not renewed. 0 means never.
+	RenewUntilMs  int64 `protobuf:"varint,15,opt,name=renew_until_ms,json=renewUntilMs,proto3" json:"renew_until_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -253,6 +263,13 @@ func (x *Run) GetFairnessKey() string {
 	return ""
 }
 
+func (x *Run) GetFirstGeneration() uint32 {
+	if x != nil {
+		return x.FirstGeneration
+	}
+	return 0
+}
+
 func (x *Run) GetStopped() bool {
 	if x != nil {
 		return x.Stopped
@@ -277,6 +294,34 @@ func (x *Run) GetWakeMs() int64 {
 func (x *Run) GetExpiresMs() int64 {
 	if x != nil {
 		return x.ExpiresMs
+	}
+	return 0
+}
+
+func (x *Run) GetDeadlineMs() int64 {
+	if x != nil {
+		return x.DeadlineMs
+	}
+	return 0
+}
+
+func (x *Run) GetTimedOut() bool {
+	if x != nil {
+		return x.TimedOut
+	}
+	return false
+}
+
+func (x *Run) GetCleaningUp() bool {
+	if x != nil {
+		return x.CleaningUp
+	}
+	return false
+}
+
+func (x *Run) GetRenewUntilMs() int64 {
+	if x != nil {
+		return x.RenewUntilMs
 	}
 	return 0
 }
@@ -473,17 +518,24 @@ const file_carillon_storage_v1_workflow_proto_rawDesc = "" +
 	"\bposition\x18\x03 \x01(\x04R\bposition\x12,\n" +
 	"\x12blocked_nominal_ms\x18\x04 \x01(\x03R\x10blockedNominalMs\x12\x12\n" +
 	"\x04dead\x18\x05 \x01(\bR\x04dead\x12\x17\n" +
-	"\awake_ms\x18\x06 \x01(\x03R\x06wakeMs\"\xaf\x02\n" +
+	"\awake_ms\x18\x06 \x01(\x03R\x06wakeMs\"\xdf\x03\n" +
 	"\x03Run\x126\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\".carillon.storage.v1.ExecutionKindR\x04kind\x12$\n" +
 	"\rdiscriminator\x18\x02 \x01(\tR\rdiscriminator\x127\n" +
 	"\x05steps\x18\x03 \x03(\v2!.carillon.storage.v1.StepProgressR\x05steps\x12!\n" +
-	"\ffairness_key\x18\x04 \x01(\tR\vfairnessKey\x12\x18\n" +
+	"\ffairness_key\x18\x04 \x01(\tR\vfairnessKey\x12)\n" +
+	"\x10first_generation\x18\v \x01(\rR\x0ffirstGeneration\x12\x18\n" +
 	"\astopped\x18\x05 \x01(\bR\astopped\x12\x1c\n" +
 	"\tdelivered\x18\x06 \x01(\bR\tdelivered\x12\x17\n" +
 	"\awake_ms\x18\a \x01(\x03R\x06wakeMs\x12\x1d\n" +
 	"\n" +
-	"expires_ms\x18\b \x01(\x03R\texpiresMs\"\xee\x03\n" +
+	"expires_ms\x18\b \x01(\x03R\texpiresMs\x12\x1f\n" +
+	"\vdeadline_ms\x18\f \x01(\x03R\n" +
+	"deadlineMs\x12\x1b\n" +
+	"\ttimed_out\x18\r \x01(\bR\btimedOut\x12\x1f\n" +
+	"\vcleaning_up\x18\x0e \x01(\bR\n" +
+	"cleaningUp\x12$\n" +
+	"\x0erenew_until_ms\x18\x0f \x01(\x03R\frenewUntilMs\"\xee\x03\n" +
 	"\fStepProgress\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x1a\n" +

@@ -88,8 +88,8 @@ type JobServiceClient interface {
 	// ListJobs returns a tenant's jobs in pages, without payloads. Unless newest_first is set, the order is unspecified but
 	// stable. A job that exists during the whole listing appears exactly once.
 	ListJobs(context.Context, *connect.Request[v1.ListJobsRequest]) (*connect.Response[v1.ListJobsResponse], error)
-	// UpdateJob changes the given fields of a job. A one-shot job can be changed until it starts. For a recurring job,
-	// the change applies to future occurrences.
+	// UpdateJob changes the given fields of a job. A one-shot job can be changed until it starts, and while it is a dead
+	// letter. For a recurring job, the change applies to future occurrences.
 	//
 	// It fails with not_found, with aborted if expected_version is stale, or with failed_precondition if the job's state
 	// does not allow the change.
@@ -104,7 +104,7 @@ type JobServiceClient interface {
 	//
 	// It fails with aborted and a VersionConflict if expected_version is stale or must_not_exist is violated, with
 	// not_found if expected_version is set and the job does not exist, and with failed_precondition for a change to a
-	// one-shot job that has already fired.
+	// one-shot job that has started and is not a dead letter.
 	//
 	// In REST, the request body is the job, and the other fields are query parameters.
 	PutJob(context.Context, *connect.Request[v1.PutJobRequest]) (*connect.Response[v1.PutJobResponse], error)
@@ -374,8 +374,8 @@ type JobServiceHandler interface {
 	// ListJobs returns a tenant's jobs in pages, without payloads. Unless newest_first is set, the order is unspecified but
 	// stable. A job that exists during the whole listing appears exactly once.
 	ListJobs(context.Context, *connect.Request[v1.ListJobsRequest]) (*connect.Response[v1.ListJobsResponse], error)
-	// UpdateJob changes the given fields of a job. A one-shot job can be changed until it starts. For a recurring job,
-	// the change applies to future occurrences.
+	// UpdateJob changes the given fields of a job. A one-shot job can be changed until it starts, and while it is a dead
+	// letter. For a recurring job, the change applies to future occurrences.
 	//
 	// It fails with not_found, with aborted if expected_version is stale, or with failed_precondition if the job's state
 	// does not allow the change.
@@ -390,7 +390,7 @@ type JobServiceHandler interface {
 	//
 	// It fails with aborted and a VersionConflict if expected_version is stale or must_not_exist is violated, with
 	// not_found if expected_version is set and the job does not exist, and with failed_precondition for a change to a
-	// one-shot job that has already fired.
+	// one-shot job that has started and is not a dead letter.
 	//
 	// In REST, the request body is the job, and the other fields are query parameters.
 	PutJob(context.Context, *connect.Request[v1.PutJobRequest]) (*connect.Response[v1.PutJobResponse], error)

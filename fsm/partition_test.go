@@ -393,7 +393,7 @@ func TestPartitionRefusesRowsThatItCannotPlace(t *testing.T) {
 	}{
 		{JobKey("t", foreign), nil, "belongs to shard 2"},
 		{[]byte("jno-terminator"), nil, "corrupt row"},
-		{[]byte("{unknown\x00kind\x00"), nil, "corrupt row"},
+		{[]byte("zunknown\x00kind\x00"), nil, "corrupt row"},
 		{LeasedKey(1), []byte{0xff}, "corrupt row"},
 		{QueueKey("q"), nil, "corrupt row"},
 		{MetaKey(), rows.MustEncode((&storagev1.Meta{Level: MaxLevel + 1}).MarshalVT()), "needs level"},

@@ -142,7 +142,7 @@ func (c *checker) run(maxHashes int) {
 		{keys.KindRetrying, c.retryingRow}, {keys.KindDead, c.deadRow}, {keys.KindEnded, c.endedRow}, {keys.KindBlob, c.blobRow},
 		{keys.KindIdempotency, c.recordRow}, {keys.KindAudit, c.auditRow}, {keys.KindMonitor, c.monitorRow}, {keys.KindPhase, c.phaseRow},
 		{keys.KindAttemptLog, c.logRow}, {keys.KindSequence, c.memberRow()}, {keys.KindRun, c.runRow}, {keys.KindStep, c.stepRow()},
-		{keys.KindRecurring, c.recurringEntry},
+		{keys.KindExtended, c.recurringEntry},
 	} {
 		c.each(kind.kind, kind.check)
 		if kind.kind == keys.KindSettings {
@@ -199,7 +199,7 @@ func (c *checker) unknownKinds() {
 		string(keys.KindStop) +
 		string(keys.KindIdempotency) + string(keys.KindEvent) + string(keys.KindExpiry) + string(keys.KindSettings) + string(keys.KindTask) +
 		string(keys.KindParked) + string(keys.KindPermit) + string(keys.KindAudit) + string(keys.KindMonitor) + string(keys.KindPhase) +
-		string(keys.KindAttemptLog) + string(keys.KindSequence) + string(keys.KindRun) + string(keys.KindStep) + string(keys.KindRecurring)
+		string(keys.KindAttemptLog) + string(keys.KindSequence) + string(keys.KindRun) + string(keys.KindStep) + string(keys.KindExtended)
 	for kind := keys.StateStart[0]; kind < keys.StateEnd[0]; kind++ {
 		if strings.IndexByte(known, kind) < 0 {
 			c.each(kind, func(key, _ []byte) { c.fail(RuleRow, key, "the row is of an unknown kind") })

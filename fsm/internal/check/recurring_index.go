@@ -8,7 +8,7 @@ import (
 
 // recurringEntry checks only the form of an entry in the index of recurring jobs. Readers ignore one without a job.
 func (c *checker) recurringEntry(key, _ []byte) {
-	if _, _, ok := keys.ParseJob(key, keys.KindRecurring); !ok {
+	if _, ok := keys.JobIn(key); !ok {
 		c.fail(RuleRow, key, "the row cannot be decoded")
 	}
 }

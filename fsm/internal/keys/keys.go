@@ -37,7 +37,8 @@ const (
 	KindSequence    = 'f'
 	KindRun         = 'v'
 	KindStep        = 'y'
-	KindRecurring   = 'z'
+	// KindExtended is the last free byte below StateEnd, so all later kinds of rows are its subkinds.
+	KindExtended = 'z'
 
 	// These kinds belong to package node/replica, for its log, HardState, ConfState,
 	// applied index and truncated state.
@@ -76,6 +77,9 @@ const (
 	// Level 4. The fairness key of a create that was redirected to a tagged id.
 	MethodRedirect = 'f'
 )
+
+// ExtendedRecurring is the subkind of the entries in the index of recurring jobs.
+const ExtendedRecurring = 'r'
 
 // Subkinds of permit rows.
 const (
@@ -232,7 +236,12 @@ func Expiry(ms int64, what byte, ref []byte) []byte {
 func Parked(tenant, jobID string) []byte { return OfJob(KindParked, tenant, jobID) }
 
 // Recurring is the entry in the index of recurring jobs for the job whose key is jobKey.
-func Recurring(jobKey []byte) []byte { return append([]byte{KindRecurring}, jobKey[1:]...) }
+func Recurring(jobKey []byte) []byte {
+	return append([]byte{KindExtended, ExtendedRecurring}, jobKey[1:]...)
+}
+
+// JobOfRecurring is the inverse of Recurring.
+func JobOfRecurring(entry []byte) []byte { return append([]byte{KindJob}, entry[2:]...) }
 
 func Queue(name string) []byte { return Settings(ScopeQueue, name) }
 

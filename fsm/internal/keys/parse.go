@@ -202,8 +202,11 @@ func ParsePermits(key []byte) (of storagev1.LimitOf, name string, ok bool) {
 func JobIn(key []byte) (job JobRef, ok bool) {
 	k := Read(key, key[0])
 	switch key[0] {
-	case KindJob, KindBlob, KindHeld, KindRetrying, KindDead, KindStop, KindParked, KindMonitor, KindAttemptLog, KindSequence, KindRun, KindStep,
-		KindRecurring:
+	case KindJob, KindBlob, KindHeld, KindRetrying, KindDead, KindStop, KindParked, KindMonitor, KindAttemptLog, KindSequence, KindRun, KindStep:
+	case KindExtended:
+		if k.Byte() != ExtendedRecurring {
+			return JobRef{}, false
+		}
 	case KindPhase:
 		k.Time()
 	case KindIdempotency:

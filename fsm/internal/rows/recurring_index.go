@@ -6,7 +6,7 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// From bound.RecurringIndexLevel, every recurring job that is not deleted has an empty row of keys.KindRecurring, so that a list
+// From bound.RecurringIndexLevel, every recurring job that is not deleted has an empty row at keys.Recurring, so that a list
 // need not read past the one-shot jobs. Housekeeping adds the jobs of earlier levels, and then sets Meta.RecurringIndexed.
 
 // IsIndexingRecurring reports whether housekeeping has yet to complete the index.
@@ -23,7 +23,7 @@ func BelongsInRecurringIndex(row []byte) bool {
 // ScanIndexedJobs is r.Scan for a range of one tenant's jobs, but visits only those in the index.
 func ScanIndexedJobs(r Reader, start, end []byte, visit func(key, value []byte) bool) {
 	r.Scan(keys.Recurring(start), keys.Recurring(end), func(entry, _ []byte) bool {
-		key := append([]byte{keys.KindJob}, entry[1:]...)
+		key := keys.JobOfRecurring(entry)
 		value, ok := r.Get(key)
 		return !ok || visit(key, value)
 	})

@@ -64,6 +64,8 @@ type Config struct {
 	// NoResult leaves the result empty, for a program whose standard output is only a log.
 	// Default: false.
 	NoResult bool
+	// LogStdout copies each line of standard output to Logger too. Default: false.
+	LogStdout bool
 	// Address is the server address, passed to the program in CARILLON_ADDR.
 	Address string
 	// Logger receives the program's standard error and a record of how each run ended.
@@ -151,7 +153,7 @@ func (r *Runner) run(ctx context.Context, e *client.Execution, log *slog.Logger)
 	if err != nil {
 		return nil, fmt.Errorf("start program: %w", err)
 	}
-	p, err := start(ctx, cmd, e.Payload, func(line string) { log.Info("stderr", "line", line) })
+	p, err := start(ctx, cmd, r.streams(e, log))
 	if err != nil {
 		log.Error("could not start program", "error", err)
 		return nil, fmt.Errorf("start program: %w", err)
@@ -178,6 +180,18 @@ func (r *Runner) run(ctx context.Context, e *client.Execution, log *slog.Logger)
 		log.Info("program ended")
 	}
 	return result, err
+}
+
+func (r *Runner) streams(e *client.Execution, log *slog.Logger) streams {
+	return streams{
+		stdin: e.Payload, isForOtherUser: r.config.Session != nil && r.config.Session.User != nil,
+		stderr: func(line []byte) { log.Info("stderr", "line", string(line)) },
+		stdout: func(line []byte) {
+			if r.config.LogStdout {
+				log.Info("stdout", "line", string(line))
+			}
+		},
+	}
 }
 
 // snoozes reports whether the program asked for a later attempt, and may have one.

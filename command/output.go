@@ -11,7 +11,7 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/truncate"
 )
 
-// maxLine limits the bytes of standard error in one log record. Longer lines are split.
+// maxLine limits the bytes of output in one log record. Longer lines are split.
 const maxLine = 4 << 10
 
 // These limit the output in an attempt's error. Together they leave room for the exit

@@ -1,7 +1,6 @@
 package command
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -40,12 +39,22 @@ type process struct {
 	reading sync.WaitGroup
 	drained chan struct{}
 	faults  [3]error
+	// writing counts the goroutine that writes standard input. Reaping the program closes its pipe.
+	writing sync.WaitGroup
 	reaped
 }
 
-// start starts cmd with the given standard input. It copies the program's output to the log of
-// the attempt that ctx belongs to, and calls each for every line of standard error.
-func start(ctx context.Context, cmd *exec.Cmd, stdin []byte, each func(line string)) (*process, error) {
+// streams describes a program's standard streams.
+type streams struct {
+	stdin []byte
+	// stdout and stderr are called for every line.
+	stdout, stderr func(line []byte)
+	// isForOtherUser is set if the program does not run as the user who owns the pipes.
+	isForOtherUser bool
+}
+
+// start starts cmd. It also copies the program's output to the log of the attempt that ctx belongs to.
+func start(ctx context.Context, cmd *exec.Cmd, s streams) (*process, error) {
 	p := &process{cmd: cmd, result: result{tail: tail{limit: truncate.KeptPerEnd}}, stderr: tail{limit: maxStderrTail}, drained: make(chan struct{})}
 	stdout, writeOut, err := os.Pipe()
 	if err != nil {
@@ -56,24 +65,44 @@ func start(ctx context.Context, cmd *exec.Cmd, stdin []byte, each func(line stri
 		return nil, errors.Join(err, stdout.Close(), writeOut.Close())
 	}
 	p.pipes = [2]*os.File{stdout, stderr}
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(stdin), writeOut, writeErr
-	cmd.WaitDelay = pipeDrainTimeout
-	err = cmd.Start()
+	cmd.Stdout, cmd.Stderr = writeOut, writeErr
+	stdin, err := cmd.StdinPipe()
+	if err == nil {
+		if s.isForOtherUser {
+			allowReopening(cmd)
+		}
+		err = cmd.Start()
+	}
 	p.faults[2] = errors.Join(writeOut.Close(), writeErr.Close()) // the program has its own copies
 	if err != nil {
 		return nil, errors.Join(err, p.faults[2], stdout.Close(), stderr.Close())
 	}
+	p.writing.Go(func() {
+		_, _ = stdin.Write(s.stdin) // a program need not read its input
+		_ = stdin.Close()
+	})
 	p.reading.Go(func() {
 		log := client.LogWriter(ctx, carillonv1.LogStream_LOG_STREAM_STDOUT)
 		defer log.Close()
-		_, p.faults[0] = io.Copy(io.MultiWriter(&p.result, log), stdout)
+		p.faults[0] = readLines(io.TeeReader(stdout, io.MultiWriter(&p.result, log)), s.stdout)
 	})
 	p.reading.Go(func() {
 		log := client.LogWriter(ctx, carillonv1.LogStream_LOG_STREAM_STDERR)
 		defer log.Close()
-		p.faults[1] = readLines(io.TeeReader(stderr, io.MultiWriter(&p.stderr, log)), func(line []byte) { each(string(line)) })
+		p.faults[1] = readLines(io.TeeReader(stderr, io.MultiWriter(&p.stderr, log)), s.stderr)
 	})
 	return p, nil
+}
+
+// allowReopening lets a program of another user open /dev/stdin, /dev/stdout and /dev/stderr, for which Linux checks the permissions of
+// the pipes. Third users gain nothing, because a pipe can only be reached through a process that has it open. Unlike changing the owner,
+// this needs no capability.
+func allowReopening(cmd *exec.Cmd) {
+	for _, stream := range []any{cmd.Stdin, cmd.Stdout, cmd.Stderr} {
+		if pipe, ok := stream.(*os.File); ok {
+			_ = pipe.Chmod(0o666) // it fails on systems whose pipes have no permissions
+		}
+	}
 }
 
 // end waits for the program to exit, terminating it if stop is cancelled, and then
@@ -81,6 +110,7 @@ func start(ctx context.Context, cmd *exec.Cmd, stdin []byte, each func(line stri
 // it waits for the processes that share the program's output, and leaves the others
 // running. The error concerns the pipes; the exit status is in cmd.ProcessState.
 func (p *process) end(stop context.Context, killAfter time.Duration, keepBackground bool) error {
+	defer p.writing.Wait()
 	var waiting sync.WaitGroup
 	defer waiting.Wait()
 	exited := make(chan struct{})

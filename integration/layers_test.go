@@ -44,7 +44,7 @@ var dependencyOwners = map[string]string{
 	"github.com/cockroachdb/pebble/...":       "store",
 	"connectrpc.com/...":                      "{rpc,client,cli,proto}/... bench internal/console node/route node/internal/{calls,export,failover,repair,splitter} integration/sim",
 	"github.com/urfave/cli/...":               "cli cli/internal/...",
-	"go.yaml.in/yaml/...":                     "cli/manifest cli/internal/{convert,configfile}",
+	"go.yaml.in/yaml/...":                     "cli/manifest cli/internal/{convert,configfile,yamlwidth}",
 	"github.com/prometheus/...":               "node node/internal/... relay cli/internal/worker internal/connector client client/sqljobs",
 	"go.opentelemetry.io/...":                 "{client,rpc}/... cli/internal/otlp internal/spans node node/internal/cluster node/route",
 	"github.com/{coreos/go-oidc,go-jose}/...": "node/internal/identity",

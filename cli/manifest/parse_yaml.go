@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v4"
-	"go.yaml.in/yaml/v4/plugin/loaderlimits"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/yamlwidth"
 	"github.com/carillon-scheduler/carillon/internal/usertext"
@@ -17,8 +16,8 @@ import (
 // parseYAML calls document with each document of src that is not empty.
 func parseYAML(src *source, document func(*node) error) error {
 	src.isYAML = true
-	width := yamlwidth.NewReader(usertext.NewYAMLReader(src))
-	loader, err := yaml.NewLoader(width, yaml.WithPlugin(resettingPerCollection(width)))
+	width := yamlwidth.NewReader(usertext.NewYAMLReader(src), yamlwidth.Limit)
+	loader, err := yaml.NewLoader(width, yaml.WithPlugin(width.ResetPerCollection()))
 	if err != nil {
 		return fmt.Errorf("create YAML loader: %w", err)
 	}
@@ -50,18 +49,6 @@ func parseYAML(src *source, document func(*node) error) error {
 		src.startUnit()
 		width.Reset()
 	}
-}
-
-// resettingPerCollection resets width whenever a list or mapping begins outside brackets, so that a long list of ordinary jobs is not
-// too wide. The parser's depth check is the only hook that runs while it reads.
-func resettingPerCollection(width *yamlwidth.Reader) *loaderlimits.Plugin {
-	standard := loaderlimits.New()
-	return loaderlimits.New(loaderlimits.DepthFunc(func(depth int, at *loaderlimits.DepthContext) error {
-		if at.Kind == yaml.DepthKindBlock || depth == 1 {
-			width.Reset()
-		}
-		return standard.CheckDepth(depth, at)
-	}))
 }
 
 // yamlError converts the YAML library's error to a shorter one with a line number.

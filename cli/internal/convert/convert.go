@@ -29,6 +29,12 @@ const (
 	maxEntries = 50_000
 	// maxResultBytes bounds the jobs and notes, which variables and YAML aliases can make much larger than the file.
 	maxResultBytes = 64 << 20
+	// maxNotesPerKind bounds the similar notes that are listed. Further ones are counted.
+	maxNotesPerKind = 100
+	// maxVariables bounds the different variables in a crontab that is run. Each command gets all of them.
+	maxVariables = 10_000
+	// maxCollectionWidth bounds the punctuation in a YAML collection that is flat or in brackets, whose tokens the parser may queue.
+	maxCollectionWidth = 200_000
 )
 
 // Options configures Convert.
@@ -41,10 +47,12 @@ type Options struct {
 	Zone, Queue string
 	// Source names the file's origin, such as its host. If it is set, it begins each id and is the value of the label SourceLabel.
 	Source string
+	// File tells the crontabs of one source apart. ReadCrontab derives the ids from it too.
+	File string
 	// LookUp, if set, reports whether a word names a user or a program where the commands will run. It helps to tell the two kinds
 	// of crontab apart.
 	LookUp func(word string) (isUser, isProgram bool)
-	// Now is the time before which a one-shot job is overdue.
+	// Now is the time before which a one-shot job is overdue, and after which a crontab's entry must be due.
 	Now time.Time
 	// IncludeSuspended converts suspended entries too, and gives them the label suspended=true.
 	IncludeSuspended bool
@@ -57,6 +65,9 @@ type Note struct {
 	Text string
 	// IsLeftOut reports that the entry at the line did not become a job. Text then says why.
 	IsLeftOut bool
+
+	// kind is the same for similar notes.
+	kind string
 }
 
 // String returns the text of the note, and says if its entry is left out.
@@ -73,7 +84,7 @@ type Result struct {
 	Jobs   []*carillonv1.JobSpec
 	// Notes are in the order of their lines.
 	Notes []Note
-	// LeftOut is the number of entries that did not become jobs. Each has a note.
+	// LeftOut is the number of entries that did not become jobs. The notes list or count each.
 	LeftOut int
 }
 
@@ -117,7 +128,30 @@ func (c *conversion) finish(err error) (*Result, error) {
 		return nil, err
 	}
 	slices.SortStableFunc(c.result.Notes, func(a, b Note) int { return a.Line - b.Line })
+	c.result.Notes = countRepeats(c.result.Notes)
 	return &c.result, nil
+}
+
+// countRepeats keeps the first maxNotesPerKind notes of each kind. The last of them says how many more there were.
+func countRepeats(notes []Note) (kept []Note) {
+	total, seen := map[string]int{}, map[string]int{}
+	for _, n := range notes {
+		total[n.kind]++
+	}
+	for _, n := range notes {
+		if seen[n.kind]++; seen[n.kind] > maxNotesPerKind {
+			continue
+		}
+		switch more := total[n.kind] - maxNotesPerKind; {
+		case more <= 0 || seen[n.kind] < maxNotesPerKind:
+		case n.IsLeftOut:
+			n.Text += fmt.Sprintf(" (and %d more entries are left out)", more)
+		default:
+			n.Text += fmt.Sprintf(" (and %d more warnings like this)", more)
+		}
+		kept = append(kept, n)
+	}
+	return kept
 }
 
 // conversion collects the jobs and notes of one file.
@@ -150,15 +184,15 @@ func (c *conversion) overLimit() error {
 func (c *conversion) note(line int, format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
 	if c.spent += len(text); c.spent <= maxResultBytes {
-		c.result.Notes = append(c.result.Notes, Note{Line: line, Text: text})
+		c.result.Notes = append(c.result.Notes, Note{Line: line, Text: text, kind: format})
 	}
 }
 
 // noteOnce adds a note that applies to many entries, at the first of them.
-func (c *conversion) noteOnce(line int, text string) {
-	if !c.noted[text] {
+func (c *conversion) noteOnce(line int, format string, args ...any) {
+	if text := fmt.Sprintf(format, args...); !c.noted[text] {
 		c.noted[text] = true
-		c.note(line, "%s", text)
+		c.note(line, format, args...)
 	}
 }
 

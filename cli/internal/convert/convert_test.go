@@ -202,11 +202,15 @@ func TestCellsThatAreNotTakenAsWrittenAreListed(t *testing.T) {
 
 func TestAWideYAMLDocumentIsRefused(t *testing.T) {
 	// Punctuation in a string counts like any other, and is cheap to parse.
-	atLimit := "kind: '" + strings.Repeat(",", 1_100_000-2) + "'"
-	half := atLimit[:len(atLimit)/2+100] + "'\n---\n"
-	for text, refused := range map[string]bool{atLimit: false, atLimit + " #": true, half + half: false} {
+	commas := func(n int) string { return `"` + strings.Repeat(",", n-1) + `"` }
+	items := func(n int) string { return strings.Repeat("- a: "+commas(100_000-2)+"\n", n) }
+	for text, limit := range map[string]string{
+		items(11): "", items(11) + "#": "1100000", items(6) + "---\n" + items(6): "",
+		commas(1_100_000): "", commas(1_100_001): "1100000", // JSON
+		commas(200_000-1) + " #": "", commas(200_000) + " #": "200000",
+	} {
 		_, err := Convert("-", []byte(text), Options{Format: Kubernetes})
-		if (err != nil) != refused || refused && !strings.Contains(err.Error(), "more than 1100000 punctuation") {
+		if (err != nil) != (limit != "") || err != nil && !strings.Contains(err.Error(), "more than "+limit+" punctuation") {
 			t.Errorf("%d bytes: %v", len(text), err)
 		}
 	}

@@ -104,6 +104,19 @@ func (t *crontab) scheduleOf(line int, fields []string) (*carillonv1.Schedule, e
 	return s, nil
 }
 
+// isNeverDue reports whether the result of scheduleOf is well formed, but matches no future date.
+func (t *crontab) isNeverDue(s *carillonv1.Schedule, err error) bool {
+	if err != nil {
+		return strings.Contains(err.Error(), "it never fires: ") // package cron has no error value for this
+	}
+	if s.GetCron() == nil || t.Now.IsZero() {
+		return false
+	}
+	compiled, _ := cron.Compile(cron.Spec{Lines: s.GetCron().Lines, Zone: s.GetCron().Zone}) // it has been compiled
+	_, isDue := compiled.Next(t.Now)
+	return !isDue
+}
+
 // shortestGap returns a lower bound on the time between two occurrences of a valid schedule. For a cron expression it is at most an hour.
 func shortestGap(s *carillonv1.Schedule) time.Duration {
 	if every := s.GetEvery(); every != nil {
@@ -136,7 +149,6 @@ func gapWithin(period time.Duration, expression string) time.Duration {
 // fromVixieDays rewrites five time fields so that they match the same days in Carillon as in Vixie cron, and returns the
 // weekdays to exclude. Vixie cron requires both day fields to match if one of them begins with *, and otherwise either.
 func fromVixieDays(fields []string) (rewritten []string, excluded string) {
-	const dayAt, weekdayAt = 2, 4
 	days, weekdays := fields[dayAt], cron.ShortenNames(fields[weekdayAt])
 	if _, err := cron.Parse(cron.ShortenNames(strings.Join(fields, " "))); err != nil || days == "*" || weekdays == "*" || days == "?" || weekdays == "?" {
 		return fields, ""

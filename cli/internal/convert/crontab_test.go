@@ -18,7 +18,7 @@ func TestCrontabVariablesApplyToTheLinesBelowThem(t *testing.T) {
 MAILTO=ops@example.org
 30 2 * * *	cd /srv && nice -n 5 ./backup.sh --full # all of it
 CRON_TZ = "Asia/Tokyo"
-RANDOM_DELAY=2
+RANDOM_DELAY=0
 PATH=$HOME/bin
 DB_PASSWORD=hunter2
 URL=postgres://app:hunter2@db/app
@@ -31,7 +31,7 @@ export TOKEN=hunter2 a b c d e
 	wantJobs(t, r,
 		`id: "backup-" queue: "crontab" schedule {cron {lines: "30 2 * * *" zone: "UTC"}}
 		 payload: "cd /srv && nice -n 5 ./backup.sh --full # all of it"`+cronDefaults,
-		`id: "report-" queue: "crontab" schedule {cron {lines: "@daily" zone: "Asia/Tokyo"} spread {seconds: 120}}
+		`id: "report-" queue: "crontab" schedule {cron {lines: "@daily" zone: "Asia/Tokyo"}}
 		 payload: "export PATH='$HOME/bin'\n"
 		   ': "${DB_PASSWORD?must be set in the environment of the worker}"\n'
 		   ': "${URL?must be set in the environment of the worker}"\n/bin/report'`+cronDefaults)
@@ -66,7 +66,8 @@ func TestPercentSignsFollowCronsRules(t *testing.T) {
 }
 
 func TestASystemCrontabHasAQueuePerUser(t *testing.T) {
-	r := mustConvert(t, "17 * * * * root run-parts /etc/cron.hourly\n@daily deploy /bin/clean\n@daily /bin/nobody\n", Options{Zone: "Europe/Berlin"})
+	r := mustConvert(t, "17 * * * * root run-parts /etc/cron.hourly\n@daily deploy /bin/clean\n@daily /bin/nobody\n# dow user command\n",
+		Options{Zone: "Europe/Berlin"})
 	wantJobs(t, r,
 		`id: "run-parts-" queue: "crontab-root" labels {key: "user" value: "root"} payload: "run-parts /etc/cron.hourly"
 		 schedule {cron {lines: "17 * * * *" zone: "Europe/Berlin"}}`+cronDefaults,
@@ -82,6 +83,10 @@ func TestAUserIsNeverSilentlyTakenForAProgram(t *testing.T) {
 		"0 0 3 * * * * root /bin/x":                              SystemCrontab,
 		"@daily deploy ./clean\n@daily root ./x":                 SystemCrontab,
 		"# m h dom mon dow user command\n@daily deploy ./clean":  SystemCrontab,
+		"@daily root ./x\n@daily git ./gc":                       SystemCrontab,
+		"0 2 * * * /opt/fetch\n0 3 * * * root report.C":          asks,
+		"@daily root report.C\n@daily php fetch.php":             asks,
+		"@daily root -n /bin/x":                                  asks,
 		"@daily deploy ./clean":                                  asks,
 		"@daily deploy php artisan schedule:run":                 asks,
 		"@daily node /usr/local/bin/node app.js":                 asks,
@@ -268,5 +273,57 @@ func TestIDsAreUniqueAndSurviveEdits(t *testing.T) {
 	after := ids("A=1\n@daily /bin/nëw\n5 * * * * /bin/a 2\n@weekly /bin/a 1\n")
 	if len(after) != 3 || !slices.Equal(after[1:], []string{before[1], before[0]}) {
 		t.Errorf("ids %q became %q", before, after)
+	}
+}
+
+func TestAnImpossibleDateIsOnlyAWarning(t *testing.T) {
+	r := mustConvert(t, "0 0 31 2 * /bin/a\n0 0 31 apr,jun * /bin/b\n0 0 30 February */2 /bin/c\n0 0 31 2 1 /bin/mondays", Options{})
+	if wantNotes(t, r, map[int]string{1: "never runs", 2: "never runs", 3: "never runs"}); len(r.Jobs) != 1 || r.LeftOut != 0 {
+		t.Errorf("%+v", r)
+	}
+}
+
+// The ids and keys are those that 84efe05 stores for this file.
+func TestEntriesKeepTheirReleasedIDs(t *testing.T) {
+	entries, _, err := ReadCrontab("-", []byte("RANDOM_DELAY=9\nMLS_LEVEL=s1\n0 1 * * * echo  a\n0 2 * * * echo b\n0 3 * * * echo b\nA=1\n0 3 * * * echo b\n"),
+		Options{Source: "local"})
+	var got []string
+	for _, e := range entries {
+		got = append(got, e.Job.Id+" "+e.Keys[1])
+	}
+	slices.Sort(got)
+	if want := []string{
+		"local:echo-2be98a58 echo-da0f71dc",
+		"local:echo-72c23148 echo-13bcbaed",
+		"local:echo-8d004349 echo-8d004349",
+		"local:echo-deac97fc echo-da0f71dc",
+	}; err != nil || !slices.Equal(got, want) {
+		t.Errorf("%q, %v", got, err)
+	}
+}
+
+func variableLines(n int) string {
+	var b strings.Builder
+	for i := range n {
+		fmt.Fprintf(&b, "V%d=1\n", i)
+	}
+	return b.String()
+}
+
+func TestRepeatedWarningsAreCounted(t *testing.T) {
+	for n, ending := range map[int]string{maxNotesPerKind: "can see it", maxNotesPerKind + 1: "(and 1 more warnings like this)"} {
+		r := mustConvert(t, variableLines(n)+"TOKEN=x\n"+strings.Repeat("bad\n", 150), Options{Format: Crontab})
+		wantNotes(t, r, map[int]string{n + 1: "secret", n + 101: "50 more entries"})
+		if len(r.Notes) != 2*maxNotesPerKind+1 || !strings.HasSuffix(r.Notes[maxNotesPerKind-1].Text, ending) || r.LeftOut != 150 {
+			t.Errorf("%d variables: %v", n, r.Notes)
+		}
+	}
+}
+
+func TestACrontabThatIsRunHasALimitOnVariables(t *testing.T) {
+	for n, isRefused := range map[int]bool{maxVariables: false, maxVariables + 1: true} {
+		if _, _, err := ReadCrontab("-", []byte(variableLines(n)+"V1=2"), Options{}); (err != nil) != isRefused {
+			t.Errorf("%d variables: %v", n, err)
+		}
 	}
 }

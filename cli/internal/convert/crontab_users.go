@@ -1,6 +1,7 @@
 package convert
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -41,6 +42,9 @@ const (
 // roleOf classifies the first word of what follows an entry's schedule.
 func (o *Options) roleOf(text string) role {
 	word, rest := cutWord(text)
+	if slices.Contains(usualAccounts, word) && withoutMailOption(rest) != rest {
+		return roleLikelyUser
+	}
 	if !userName.MatchString(word) || rest == "" || notACommand.MatchString(rest) {
 		return roleProgram
 	}
@@ -65,15 +69,14 @@ func (o *Options) roleOf(text string) role {
 // crontabFormat decides whether the entries of a crontab name users. A wrong guess would run the wrong program, or run it as the wrong
 // user, so it returns an error unless the file's path, its legend or its entries settle the question.
 func (o *Options) crontabFormat(name, text string) (Format, error) {
-	dir := filepath.Base(filepath.Dir(name))
-	if dir == "cron.d" || dir == "etc" && filepath.Base(name) == "crontab" || systemLegend.MatchString(text) {
+	if isSystemPath(name) || systemLegend.MatchString(text) {
 		return SystemCrontab, nil
 	}
 	if SpoolUser(name) != "" {
 		return Crontab, nil
 	}
 	first := map[role]error{} // asks about the first entry with each role
-	line, entries := 0, 0
+	line, entries, withoutUser := 0, 0, 0
 	for content := range strings.Lines(text) {
 		line++
 		if content = strings.TrimPrefix(strings.TrimSpace(content), "-"); !entryStart.MatchString(content) {
@@ -83,19 +86,35 @@ func (o *Options) crontabFormat(name, text string) (Format, error) {
 			return Crontab, nil // reading it reports the limit
 		}
 		_, rest := cutSchedule(content)
-		switch r := o.roleOf(rest); {
-		case r == roleUser:
-			return SystemCrontab, nil
-		case rest != "" && first[r] == nil:
-			word, _ := cutWord(rest)
+		if rest == "" {
+			continue
+		}
+		word, _ := cutWord(rest)
+		r := o.roleOf(rest)
+		if first[r] == nil {
 			first[r] = fmt.Errorf("line %d: %.64q may be a user or a program; use --format system-crontab if each entry names a user "+
 				"before its command, and otherwise --format crontab", line, word)
 		}
+		if r == roleProgram || r == roleLikelyProgram && !slices.Contains(programAccounts, word) {
+			withoutUser = cmp.Or(withoutUser, line)
+		}
+	}
+	if first[roleUser] != nil && withoutUser > 0 {
+		return "", fmt.Errorf("%w (line %d seems to name no user)", first[roleUser], withoutUser)
+	}
+	if first[roleUser] != nil {
+		return SystemCrontab, nil
 	}
 	if first[roleLikelyUser] != nil || first[roleProgram] != nil {
 		return Crontab, first[roleLikelyUser]
 	}
 	return Crontab, first[roleUnknown]
+}
+
+// isSystemPath reports whether cron itself would read a file as a system crontab.
+func isSystemPath(path string) bool {
+	dir := filepath.Base(filepath.Dir(path))
+	return dir == "cron.d" || dir == "etc" && filepath.Base(path) == "crontab"
 }
 
 // SpoolUser returns the user whose crontab a path is, if it is in one of the directories where crontab(1) stores them.
@@ -105,6 +124,14 @@ func SpoolUser(path string) string {
 		return filepath.Base(path)
 	}
 	return ""
+}
+
+// withoutMailOption removes cronie's -n from before a command. It limits email to failures, which Carillon always does.
+func withoutMailOption(command string) string {
+	if word, rest := cutWord(command); word == "-n" && rest != "" {
+		return rest
+	}
+	return command
 }
 
 // cutUser splits what follows the schedule into the user, which only a system crontab has, and the command.
@@ -120,10 +147,10 @@ func (t *crontab) cutUser(line int, text string) (user, command string, err erro
 	case t.result.Format == SystemCrontab:
 		user, text = first, rest
 	case t.Format == "" && t.roleOf(text) == roleUnknown:
-		t.noteOnce(line, fmt.Sprintf("%q is read as a program; if it is a user, use --format system-crontab", first))
+		t.noteOnce(line, "%q is read as a program; if it is a user, use --format system-crontab", first)
 	}
-	if text[0] == '-' {
-		return "", "", errors.New("options before the command, such as -n or -s, are not supported; remove them, and use flock in place of -s")
+	if text = withoutMailOption(text); text[0] == '-' {
+		return "", "", errors.New("the only option that may come before a command is -n; remove the others, and use flock in place of -s")
 	}
 	return user, text, nil
 }

@@ -41,10 +41,36 @@ func (c *conversion) readKubernetes(text string) error {
 	if c.Dialect >= cron.DialectQuartz {
 		return fmt.Errorf("a CronJob's schedule is never in %s syntax; remove --dialect", c.Dialect)
 	}
-	width := yamlwidth.NewReader(usertext.NewYAMLReader(strings.NewReader(text)))
-	loader, err := yaml.NewLoader(width)
+	width := yamlwidth.NewReader(usertext.NewYAMLReader(strings.NewReader(text)), yamlwidth.Limit)
+	read := c.readYAML
+	if json.Valid([]byte(text)) {
+		read = c.readJSON
+	}
+	err := read(width)
+	if width.Exceeded() {
+		return fmt.Errorf("a document has %w; shorten its lists, or convert it in parts", yamlwidth.ErrTooWide)
+	}
+	return err
+}
+
+func (c *conversion) readJSON(width *yamlwidth.Reader) error {
+	text, err := io.ReadAll(width)
+	if err != nil {
+		return err
+	}
+	root, err := parseJSON(string(text))
+	if err == nil {
+		c.readManifest(root, "", 0)
+	}
+	return err
+}
+
+func (c *conversion) readYAML(width *yamlwidth.Reader) error {
+	collection := yamlwidth.NewReader(width, maxCollectionWidth)
+	loader, err := yaml.NewLoader(collection, yaml.WithPlugin(collection.ResetPerCollection()))
 	for err == nil && c.overLimit() == nil {
 		width.Reset()
+		collection.Reset()
 		var document yaml.Node
 		if err = loader.Load(&document); err == nil {
 			for _, root := range document.Content {
@@ -55,8 +81,8 @@ func (c *conversion) readKubernetes(text string) error {
 	if err == nil || errors.Is(err, io.EOF) {
 		return nil
 	}
-	if width.Exceeded() {
-		return fmt.Errorf("a document has %w; shorten its lists, or convert it in parts", yamlwidth.ErrTooWide)
+	if collection.Exceeded() {
+		return fmt.Errorf("a list or object has more than %d punctuation characters; shorten it", maxCollectionWidth)
 	}
 	if invalid := (*yaml.LoadError)(nil); errors.As(err, &invalid) {
 		err = fmt.Errorf("line %d is not valid YAML: %s", invalid.Mark.Line, invalid.Message)
@@ -165,12 +191,12 @@ func (w *yamlWalk) readSchedule(job *carillonv1.JobSpec, spec *object) (err erro
 	if len(fields) == 0 {
 		return errors.New("it has no spec.schedule")
 	}
-	timeFields := fields
+	times := fields
 	if strings.Contains(fields[0], "TZ=") {
-		timeFields = fields[1:]
+		times = fields[1:]
 	}
-	if len(timeFields) > 5 {
-		return fmt.Errorf("spec.schedule has %d fields; Kubernetes takes 5 (line %d)", len(timeFields), line)
+	if len(times) > 5 {
+		return fmt.Errorf("spec.schedule has %d fields; Kubernetes takes 5 (line %d)", len(times), line)
 	}
 	// Kubernetes combines the two day fields as Carillon does, but allows ? for * in every field.
 	text := strings.ReplaceAll(strings.Join(fields, " "), "?", "*")
@@ -181,8 +207,29 @@ func (w *yamlWalk) readSchedule(job *carillonv1.JobSpec, spec *object) (err erro
 	if job.Overlap, known = concurrencyPolicies[policy]; !known {
 		return fmt.Errorf("spec.concurrencyPolicy is %.32q; it must be Allow, Forbid or Replace", policy)
 	}
-	job.StartDeadline = durationOf(w.seconds(spec, "startingDeadlineSeconds", maxDeadline))
+	deadline := w.seconds(spec, "startingDeadlineSeconds", maxDeadline)
+	if policy == "" || policy == "Allow" {
+		// Kubernetes makes up only for the latest run that it missed. The other policies already keep runs from piling up.
+		deadline = min(cmp.Or(deadline, maxDeadline), shortestInterval(job.Schedule))
+	}
+	job.StartDeadline = durationOf(deadline)
 	return nil
+}
+
+// shortestInterval is like shortestGap, but looks beyond an hour, so that a daily job may still start hours late.
+func shortestInterval(s *carillonv1.Schedule) time.Duration {
+	if s.GetCron() == nil {
+		return shortestGap(s)
+	}
+	t := timetableOf(s.GetCron())
+	if len(t.values(minuteAt)) > 1 {
+		return shortestGap(s)
+	}
+	period := 2 * 366 * day // includes a February of 28 days
+	if len(t.values(hourAt)) > 1 || t.fields[dayAt] == "*" && t.fields[monthAt] == "*" {
+		period = 7 * day
+	}
+	return gapWithin(period, s.GetCron().Lines[0])
 }
 
 // readRetries sets the retry policy and the time limits. A Job's deadline covers all attempts, and a pod's covers one.

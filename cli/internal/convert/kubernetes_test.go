@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 )
 
 const fullCronJob = `apiVersion: batch/v1
@@ -91,5 +92,30 @@ func TestASuspendedCronJobDoesNotBecomeActiveSilently(t *testing.T) {
 	r = mustConvert(t, text, Options{IncludeSuspended: true})
 	if wantNotes(t, r, map[int]string{1: "carillon pause create"}); len(r.Jobs) != 1 || r.Jobs[0].Labels["suspended"] != "true" {
 		t.Errorf("jobs: %v", r.Jobs)
+	}
+}
+
+func TestACronJobsRunExpiresWhenTheNextIsDue(t *testing.T) {
+	for spec, want := range map[string]time.Duration{
+		`"* * * * *"`: time.Minute, `"@hourly"`: time.Hour, `"0 9,17 * * 1-5"`: 8 * time.Hour, `"@daily", concurrencyPolicy: Allow`: day,
+		`"@weekly"`: 7 * day, `"@monthly"`: 28 * day, `"0 0 29 2 *"`: maxDeadline, `"@every 3h"`: 3 * time.Hour,
+		`"*/5 * * * *", startingDeadlineSeconds: 3600`: 5 * time.Minute, `"@daily", startingDeadlineSeconds: 60`: time.Minute,
+	} {
+		if got := mustConvert(t, smallCronJob("a", "schedule: "+spec), Options{}).Jobs[0].StartDeadline.AsDuration(); got != want {
+			t.Errorf("%s: the start deadline is %s, want %s", spec, got, want)
+		}
+	}
+}
+
+func TestJSONIsReadLikeYAML(t *testing.T) {
+	const text = `{"apiVersion": "v1", "kind": "List", "items": [
+  {"kind": "CronJob", "metadata": {"name": "a", "namespace": null, "labels": {"a": "null"}},
+   "spec": {"schedule": "@daily", "suspend": false, "startingDeadlineSeconds": 20,
+    "other": [1], "jobTemplate": {"spec": {"template": {"spec": {"containers": [
+     {"args": ["\u00e9\n", 1.50], "resources": {}}]}}}}}},
+  {"kind": "CronJob", "kind": "twice"}]}`
+	got, want := mustConvert(t, text, Options{}), mustConvert(t, text+" # only YAML has comments", Options{})
+	if len(got.Jobs) != 1 || fmt.Sprint(got) != fmt.Sprint(want) {
+		t.Errorf("got %v\nwant %v", got, want)
 	}
 }

@@ -3,7 +3,6 @@ package convert
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"path"
 	"slices"
 	"strings"
@@ -54,6 +53,9 @@ func (w *scriptWriter) variable(line int, name, value string) {
 
 // entry gives each user and each source a queue, so that a worker can run under that account and on that host.
 func (w *scriptWriter) entry(e *Entry) error {
+	if e.IsDormant {
+		return errNeverDue
+	}
 	e.Job.Id = w.unusedID(e.Line, "", e.derivedID(""))
 	if e.Job.Schedule == nil {
 		return errors.New("@reboot has no equivalent in a job file; have the machine's init system run the command, or use carillon cron")
@@ -67,8 +69,8 @@ func (w *scriptWriter) entry(e *Entry) error {
 	}
 	e.Job.Queue, e.Job.Payload, e.Job.ContentType = cmp.Or(w.Queue, queue), []byte(w.env.script(e.Command, e.Input)), ScriptType
 	if e.User != "" {
-		w.noteOnce(e.Line, fmt.Sprintf("commands run as the worker's user; to keep the user %s, run the workers of the queue %s under that account",
-			e.User, e.Job.Queue))
+		w.noteOnce(e.Line, "commands run as the worker's user; to keep the user %s, run the workers of the queue %s under that account",
+			e.User, e.Job.Queue)
 	}
 	return nil
 }

@@ -229,7 +229,7 @@ func (c *conversion) readRow(line int, h header, cells []string) {
 		case h.columns[i] != "":
 			r[h.columns[i]] = cell
 		case strings.TrimSpace(h.headings[i]) == "":
-			c.noteOnce(line, fmt.Sprintf("column %d has no heading and is not carried over", i+1))
+			c.noteOnce(line, "column %d has no heading and is not carried over", i+1)
 		}
 	}
 	notes := len(c.result.Notes)

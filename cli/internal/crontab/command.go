@@ -1,4 +1,4 @@
-// Package crontab implements the cron command, which runs a crontab. Package cli mounts it.
+// Package crontab implements the cron command, which runs a crontab or a directory of them. Package cli mounts it.
 //
 // Package convert reads the file into a table, the publisher applies the table's jobs as the apply command does, and a worker runs their
 // executions. The server decides only when a line runs. What runs, and as whom, always comes from the table, so access to the API
@@ -37,7 +37,8 @@ func Command(dial connection.Dialer) *cmd.Command {
 	return &cmd.Command{
 		Name: "cron", ArgsUsage: "FILE", Usage: "Run a crontab, with history and the web console",
 		Description: "Runs the commands in FILE by cron's rules, on an embedded server or, with --addr, on a cluster. The file is read\n" +
-			"again when it changes and on SIGHUP. If an edit has errors, they are logged and the last good schedule continues.\n\n" +
+			"again when it changes and on SIGHUP. If an edit has errors, they are logged and the last good schedule continues.\n" +
+			"FILE may be a directory of crontabs, such as /etc/cron.d.\n\n" +
 			"The first SIGINT or SIGTERM lets running commands finish within --grace, and the second stops them.\n" +
 			"See docs/guides/cron.md.",
 		Examples: `# Run a crontab, with the console at http://127.0.0.1:7070/console/.
@@ -47,6 +48,7 @@ func Command(dial connection.Dialer) *cmd.Command {
 			# Run this on several hosts. Each line then runs on one of them.
 			carillon cron --addr jobs.example.com:7070 --source billing /etc/billing/crontab`,
 		Flags: flags.Merge(slices.Concat([]flags.Flag{
+			flags.Bool("check", "Only validate FILE and print how its lines are read; needs no server"),
 			flags.String("source", "`NAME` under which the jobs are stored; hosts with the same name share the work").
 				DefaultText("local, or with --addr a name for this host and file"),
 			flags.String("format", "`FORMAT` of the file: crontab, or system-crontab with a user in each line (default: detected)"),
@@ -57,6 +59,7 @@ func Command(dial connection.Dialer) *cmd.Command {
 			flags.Duration("retention", "`DURATION` for which the history of runs is kept").Default(30 * 24 * time.Hour),
 			flags.Int("concurrency", "Run up to `N` commands at once").Default(1000).Sets("concurrency"),
 			flags.Duration("grace", "`DURATION` that commands may keep running after the first signal").Default(20 * time.Second),
+			flags.Bool("log-stdout", "Copy the commands' standard output to this process's log, like their standard error"),
 			flags.LogLevel,
 			flags.LogFormat,
 			flags.String("addr", "Use the server at this `ADDRESS`, as host:port or a URL; separate several with commas").
@@ -97,7 +100,14 @@ func run(c *cli.Context, dial connection.Dialer) error {
 	if err != nil {
 		return err
 	}
-	w := &watcher{file: &file{name: c.Args().First(), stdin: c.App.Reader, check: loader.checkWriters}, loader: loader, reload: reload, log: log}
+	crontabs, err := newFiles(loader, c.App.Reader, c.String("user"))
+	if err != nil {
+		return exit.Usagef(c, "%v", err)
+	}
+	if c.Bool("check") {
+		return checkFiles(ctx, crontabs, c.App.Writer)
+	}
+	w := &watcher{files: crontabs, loader: loader, reload: reload, log: log}
 	first, err := w.first(ctx)
 	if err != nil {
 		return unlessStopped(ctx, err)
@@ -109,7 +119,7 @@ func run(c *cli.Context, dial connection.Dialer) error {
 			return err
 		}
 		defer func() { err = errors.Join(err, api.Close()) }()
-		h := &handler{tenant: at.Tenant, address: at.Address(), log: log}
+		h := &handler{tenant: at.Tenant, address: at.Address(), logsStdout: c.Bool("log-stdout"), log: log}
 		s := service{watcher: w, log: log.With("console", at.consoleURL())}
 		s.worker = client.NewWorker(api, client.WorkerConfig{
 			Queues: first.queues(loader.source), Concurrency: c.Int("concurrency"), Grace: max(c.Duration("grace"), time.Nanosecond),

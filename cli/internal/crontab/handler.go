@@ -25,6 +25,7 @@ var errNoLine = errors.New("not run: the job is not a line of this host's cronta
 type handler struct {
 	table           atomic.Pointer[table]
 	tenant, address string
+	logsStdout      bool
 	log             *slog.Logger
 }
 
@@ -47,7 +48,7 @@ func (h *handler) handle(ctx context.Context, e *client.Execution) ([]byte, erro
 	e.Payload, e.Headers, e.PayloadRef, e.ContentType = []byte(line.Input), nil, "", ""
 	runner, err := command.New(command.Config{
 		Args: []string{line.shell(), "-c", line.Command}, Session: line.account.session(t.environment, line.Entry),
-		AtMostOnce: true, KillAfter: killAfter, Address: h.address, Logger: log,
+		AtMostOnce: true, KillAfter: killAfter, Address: h.address, Logger: log, LogStdout: h.logsStdout,
 	})
 	if err != nil {
 		log.Error("could not start the shell", "error", err)

@@ -1,11 +1,11 @@
 package crontab
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
@@ -17,7 +17,7 @@ import (
 const (
 	// requestTimeout limits one request with its retries.
 	requestTimeout = 10 * time.Second
-	// pausedBy marks the pause of a job whose line was removed.
+	// pausedBy marks the pause of a job whose line was removed or cannot run.
 	pausedBy = "carillon cron"
 )
 
@@ -113,7 +113,7 @@ func (p *publisher) retireOthers(ctx context.Context, t *table) (map[string]bool
 		if err != nil {
 			return nil, fmt.Errorf("list the crontab's jobs: %w", err)
 		}
-		id, isKept := job.GetId(), t.lines[job.GetId()] != nil
+		id, isKept, suspension := job.GetId(), t.lines[job.GetId()] != nil, t.suspension(job)
 		switch {
 		case !p.source.owns(job):
 			continue
@@ -122,46 +122,19 @@ func (p *publisher) retireOthers(ctx context.Context, t *table) (map[string]bool
 		case !isKept && job.GetState() == carillonv1.JobState_JOB_STATE_ACTIVE:
 			job, err = p.api.PauseJob(ctx, &carillonv1.PauseJobRequest{
 				Id: id, Tenant: job.GetTenant(), ExpectedVersion: job.GetVersion(), PausedBy: pausedBy,
-				Reason: "its line was removed from the crontab; the job is deleted when its last run has ended",
+				Reason: cmp.Or(suspension, "its line was removed from the crontab; the job is deleted when its last run has ended"),
 			})
 		}
 		switch {
 		case errors.Is(err, client.ErrNotFound) && !isKept: // another host has deleted it
 		case err != nil:
 			return nil, fmt.Errorf("change job %s: %w", id, err)
-		case !isKept:
+		case !isKept && suspension == "":
 			p.retired = append(p.retired, job)
 		}
 		existing[id] = true
 	}
 	return existing, nil
-}
-
-// planPauses keeps a paused line paused when its id changes, as it does when another line with the same command is added or removed.
-func (p *publisher) planPauses(t *table, existing map[string]bool) {
-	byKey := map[string][]*carillonv1.Job{}
-	for _, job := range p.retired {
-		key := job.GetLabels()[lineLabel]
-		byKey[key] = append(byKey[key], job)
-	}
-	for _, job := range t.scheduled {
-		id := job.Spec.GetId()
-		if existing[id] {
-			continue
-		}
-		line := t.lines[id]
-		former := byKey[line.Key]
-		if i := slices.IndexFunc(former, func(j *carillonv1.Job) bool { return j.GetId() == p.source.name+":"+line.LongID }); i >= 0 {
-			former = former[i : i+1]
-		}
-		for _, old := range former {
-			if old.GetState() == carillonv1.JobState_JOB_STATE_PAUSED && old.GetPausedBy() != pausedBy {
-				p.pauses[id] = &carillonv1.PauseJobRequest{
-					Id: id, Tenant: p.source.tenant, PausedBy: old.GetPausedBy(), Reason: old.GetPauseReason(), Until: old.GetPauseUntil(),
-				}
-			}
-		}
-	}
 }
 
 // deleteRetired deletes the retired jobs that have no running command. It forgets those that someone else has changed.

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"os/user"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -85,6 +86,16 @@ func baseEnvironment(keep bool) []string {
 	return append([]string{"PATH=" + defaultPath}, slices.DeleteFunc(os.Environ(), func(v string) bool {
 		return !strings.HasPrefix(v, "TZ=") && (!keep || strings.HasPrefix(v, "CARILLON_"))
 	})...)
+}
+
+// systemEnvironment is the file from which PAM adds variables to the commands of Debian's cron.
+const systemEnvironment = "/etc/environment"
+
+var assignment = regexp.MustCompile(`(?m)^[^#\n]+=`)
+
+func setsVariables(path string) bool {
+	content, _ := os.ReadFile(path) // many systems have none
+	return assignment.Match(content)
 }
 
 // session returns the environment, directory and user that cron would give an entry. A crontab can set anything but LOGNAME.

@@ -21,7 +21,7 @@ import (
 // ownerLabel marks the jobs of a source. It differs from the label of convert, so that neither command prunes the other's jobs.
 const ownerLabel = "carillon/cron"
 
-// lineLabel holds the convert.Entry.Key of a job's line, by which the line is recognized when its id changes.
+// lineLabel holds the first of the convert.Entry.Keys of a job's line, by which the line is recognized when its id changes.
 const lineLabel = "carillon/line"
 
 // source names the jobs and queues of one crontab, which several hosts may share.

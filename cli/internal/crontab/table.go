@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -19,6 +20,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/jobfiles"
 	"github.com/carillon-scheduler/carillon/cli/manifest"
 	"github.com/carillon-scheduler/carillon/internal/jobtitle"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // maxLateness is how late a run may start. It is the server's own limit for an occurrence that it could not fire on time.
@@ -32,6 +34,24 @@ type table struct {
 	scheduled, atStart []manifest.Job
 	// environment is what all commands inherit.
 	environment []string
+	// dormant has the ids of the lines that are never due, and refused the names of a directory's files that have no good version.
+	dormant map[string]bool
+	refused []string
+}
+
+func newTable(environment []string) *table {
+	return &table{lines: map[string]*line{}, dormant: map[string]bool{}, environment: environment}
+}
+
+// suspension returns why a job that is not among the lines is kept, with its history and any pause. It returns "" if its line is gone.
+func (t *table) suspension(job *carillonv1.Job) string {
+	switch file, _, _ := strings.Cut(filepath.Base(jobtitle.Origin(job)), ":"); {
+	case t.dormant[job.GetId()]:
+		return "no future date matches its line in the crontab"
+	case slices.Contains(t.refused, file):
+		return "its crontab was refused; see the log of carillon cron"
+	}
+	return ""
 }
 
 // line is an entry with the user who runs it.
@@ -96,8 +116,11 @@ func newLoader(c *cli.Context, tenant string, log *slog.Logger) (l *loader, err 
 		return nil, err
 	}
 	l.options.Source, l.options.Queue, l.options.LookUp = l.source.name, l.source.queue, lookUpWord
-	if err := l.chooseUser(c.String("user")); err != nil {
-		return nil, exit.Usagef(c, "%v", err)
+	if c.IsSet("smtp-addr") {
+		log.Info("unlike in cron, a successful run sends no email, whatever it prints")
+	}
+	if !c.Bool("keep-env") && setsVariables(systemEnvironment) {
+		log.Warn("commands do not get the variables in " + systemEnvironment + ", which cron may read through PAM; set them in the crontab, or use --keep-env")
 	}
 	return l, nil
 }
@@ -124,6 +147,7 @@ func (l *loader) chooseUser(named string) error {
 
 // load returns the table of a file, or a *jobfiles.FilesError that lists its errors by line. It logs what is merely doubtful.
 func (l *loader) load(content string) (*table, error) {
+	l.options.Now = time.Now()
 	entries, result, err := convert.ReadCrontab(l.path, []byte(content), l.options)
 	if err != nil {
 		return nil, &jobfiles.FilesError{Faults: manifest.Faults{{File: l.name, Text: err.Error()}}}
@@ -140,9 +164,13 @@ func (l *loader) load(content string) (*table, error) {
 			l.log.Warn(fault.String())
 		}
 	}
-	t := &table{lines: map[string]*line{}, environment: l.environment}
+	t := newTable(l.environment)
 	account, findShell := cached(lookUpAccount), cached(exec.LookPath)
 	for _, e := range entries {
+		if e.IsDormant {
+			t.dormant[e.Job.GetId()] = true
+			continue
+		}
 		line := &line{Entry: e}
 		if line.account, err = account(cmp.Or(e.User, l.user)); err != nil {
 			faults = append(faults, manifest.Fault{File: l.name, Line: e.Line, Text: err.Error()})
@@ -176,7 +204,7 @@ func (l *loader) add(t *table, line *line) {
 		spec.Id, spec.Queue, spec.StartDeadline = spec.Id+"-"+l.source.start, l.source.hostQueue, durationpb.New(maxLateness)
 		t.atStart = append(t.atStart, job)
 	} else {
-		spec.Labels[ownerLabel], spec.Labels[lineLabel] = l.source.name, line.Key
+		spec.Labels[ownerLabel], spec.Labels[lineLabel] = l.source.name, line.Keys[0]
 		spec.StartDeadline = durationpb.New(min(spec.StartDeadline.AsDuration(), maxLateness))
 		t.scheduled = append(t.scheduled, job)
 	}

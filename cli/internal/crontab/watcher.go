@@ -39,32 +39,34 @@ func (f *file) read(ctx context.Context) (string, error) {
 	return content, err
 }
 
-// version is the result of reading the file once.
-type version struct{ content, failure string }
-
 // watcher loads and publishes the file whenever it changes.
 type watcher struct {
-	file      *file
+	files     files
 	loader    *loader
 	publisher *publisher
 	reload    <-chan os.Signal
 	log       *slog.Logger
 
 	// seen is the last version that was read, and loaded the last that was acted on.
-	seen, loaded version
+	seen, loaded snapshot
 	// pending is a table that is not published yet, and failure the last reason for that.
 	pending *table
 	failure string
 }
 
-// first loads the file at the start.
+// first loads the files at the start. It fails if all of them are refused.
 func (w *watcher) first(ctx context.Context) (*table, error) {
-	content, err := w.file.read(ctx)
-	if err != nil {
-		return nil, err
+	w.seen = w.files.read(ctx)
+	w.loaded = w.seen
+	t, err := w.files.load(w.seen, true)
+	if invalid := (*jobfiles.FilesError)(nil); t != nil && errors.As(err, &invalid) {
+		for _, problem := range invalid.Faults.Lines() {
+			w.log.Error(problem)
+		}
+		w.log.Error("some crontabs do not run until they are corrected", "files", t.refused)
+		return t, nil
 	}
-	w.seen, w.loaded = version{content: content}, version{content: content}
-	return w.loader.load(content)
+	return t, err
 }
 
 func (w *watcher) run(ctx context.Context) {
@@ -90,25 +92,19 @@ func (w *watcher) run(ctx context.Context) {
 // check loads the file if it has changed, or if forced. A change counts once two reads agree, so that a file is not loaded while
 // it is being written.
 func (w *watcher) check(ctx context.Context, forced bool) {
-	content, err := w.file.read(ctx)
-	read := version{content: content}
-	if err != nil {
-		read.failure = err.Error()
-	}
-	isSettled := read == w.seen
-	if w.seen = read; ctx.Err() != nil || !forced && (!isSettled || read == w.loaded) {
+	read := w.files.read(ctx)
+	isSettled := read.equal(w.seen)
+	if w.seen = read; ctx.Err() != nil || !forced && (!isSettled || read.equal(w.loaded)) {
 		return
 	}
 	w.loaded = read
-	var t *table
-	if err == nil {
-		t, err = w.loader.load(content)
-	}
+	t, err := w.files.load(read, forced)
 	if err != nil {
 		w.reject(err)
-		return
 	}
-	w.pending, w.failure = t, ""
+	if t != nil {
+		w.pending, w.failure = t, ""
+	}
 }
 
 // publish tries to publish the pending table.
@@ -134,5 +130,5 @@ func (w *watcher) reject(err error) {
 	for _, problem := range problems {
 		w.log.Error(problem)
 	}
-	w.log.Error("the crontab was not reloaded; the last good schedule keeps running", "file", w.file.name)
+	w.log.Error("the crontab was not reloaded; the last good schedule keeps running", "file", w.loader.name)
 }

@@ -8,26 +8,29 @@ package yamlwidth
 import (
 	"fmt"
 	"io"
+
+	"go.yaml.in/yaml/v4"
+	"go.yaml.in/yaml/v4/plugin/loaderlimits"
 )
 
 // Limit is the most punctuation characters between two calls of Reset, with a pair of quotes counted once. Those in strings count too,
 // so it is above the size of the largest payload.
 const Limit = 1_100_000
 
-// ErrTooWide is the error of a Reader that has exceeded Limit.
+// ErrTooWide is the error of a Reader that has exceeded its limit. A caller with a lower one than Limit words its own.
 var ErrTooWide = fmt.Errorf("more than %d punctuation characters", Limit)
 
 // halves is what each character counts, times two.
 var halves = [256]int{',': 2, ':': 2, '-': 2, '?': 2, '[': 2, '{': 2, '#': 2, '&': 2, '*': 2, '!': 2, '"': 1, '\'': 1}
 
-// Reader passes text on until it exceeds Limit.
+// Reader passes text on until it exceeds its limit.
 type Reader struct {
-	in     io.Reader
-	halves int
+	in            io.Reader
+	limit, halves int
 }
 
-// NewReader returns a Reader that reads from in.
-func NewReader(in io.Reader) *Reader { return &Reader{in: in} }
+// NewReader returns a Reader that reads from in. The limit is at most Limit.
+func NewReader(in io.Reader, limit int) *Reader { return &Reader{in: in, limit: limit} }
 
 // Read implements io.Reader.
 func (r *Reader) Read(p []byte) (int, error) {
@@ -42,7 +45,19 @@ func (r *Reader) Read(p []byte) (int, error) {
 }
 
 // Exceeded reports whether Read has failed with ErrTooWide, which the parser does not pass on.
-func (r *Reader) Exceeded() bool { return r.halves > 2*Limit }
+func (r *Reader) Exceeded() bool { return r.halves > 2*r.limit }
 
 // Reset starts a new count.
 func (r *Reader) Reset() { r.halves = 0 }
+
+// ResetPerCollection returns a plugin that resets r whenever a list or mapping begins outside brackets, so that a long list of
+// ordinary jobs is not too wide. The parser's depth check is the only hook that runs while it reads.
+func (r *Reader) ResetPerCollection() *loaderlimits.Plugin {
+	standard := loaderlimits.New()
+	return loaderlimits.New(loaderlimits.DepthFunc(func(depth int, at *loaderlimits.DepthContext) error {
+		if at.Kind == yaml.DepthKindBlock || depth == 1 {
+			r.Reset()
+		}
+		return standard.CheckDepth(depth, at)
+	}))
+}

@@ -19,7 +19,13 @@ func (c *Client) GetJob(ctx context.Context, req *carillonv1.GetJobRequest) (*ca
 // them. If a page fails, the iterator yields the error and stops. A deadline on ctx
 // covers the whole iteration; without one, the default timeout applies to each page.
 func (c *Client) ListJobs(ctx context.Context, req *carillonv1.ListJobsRequest) iter.Seq2[*carillonv1.Job, error] {
-	return paging.Items(pages(ctx, c, standard, c.jobs.ListJobs, req), (*carillonv1.ListJobsResponse).GetJobs)
+	return paging.Items(paging.Pages(ctx, c.ListJobsPage, req), (*carillonv1.ListJobsResponse).GetJobs)
+}
+
+// ListJobsPage returns one page of [Client.ListJobs], which lets a caller limit the
+// effort of a search. A page can be empty without being the last.
+func (c *Client) ListJobsPage(ctx context.Context, req *carillonv1.ListJobsRequest) (*carillonv1.ListJobsResponse, error) {
+	return unary(ctx, c, standard, c.jobs.ListJobs, req)
 }
 
 // UpdateJob changes the fields named in req and returns the job without its payload.

@@ -297,6 +297,8 @@ func limitEdges() map[string][]edge {
 		"progress": {callEdge("progress", (*testServer).HeartbeatExecution, heartbeatOf(16<<10, time.Second), heartbeatOf(16<<10+1, time.Second))},
 		"reason": {callEdge("reason", (*testServer).PauseJob, &carillonv1.PauseJobRequest{Id: "j", Reason: chars(1024)},
 			&carillonv1.PauseJobRequest{Id: "j", Reason: chars(1025)})},
+		"search": {callEdge("search", (*testServer).ListJobs, &carillonv1.ListJobsRequest{Search: chars(256)},
+			&carillonv1.ListJobsRequest{Search: chars(257)})},
 		"paused_by": {callEdge("paused_by", (*testServer).PauseJob, &carillonv1.PauseJobRequest{Id: "j", PausedBy: chars(256)},
 			&carillonv1.PauseJobRequest{Id: "j", PausedBy: chars(257)}),
 			callEdge("requested_by", (*testServer).PurgeDeadLetters,

@@ -30,7 +30,7 @@ test("a failed run leads to the failed item's logs, and resumes after a requeue"
   await page.getByRole("button", { name: "Run now" }).click();
   await expect(step("charge")).toContainText("Pending");
 
-  expect(atob((await work({ succeeded: { result: btoa("3") } })).payload)).toBe(MARKUP);
+  expect(atob((await work({ succeeded: { result: btoa('["ada","<b>grace</b>","alan"]') } })).payload)).toBe(MARKUP);
   await work({ succeeded: {} });
   const failed = await work({ failed: { error: `card declined ${MARKUP}`, nonRetryable: true }, logs: [{ number: 1, text: "charging card 4242" }] });
   await work({ succeeded: {} });
@@ -44,7 +44,7 @@ test("a failed run leads to the failed item's logs, and resumes after a requeue"
   await expect(items).toHaveCount(3);
   await page.goBack();
   await link("Failed items of charge").click();
-  await expect(items).toHaveText([/Item 1.*card declined/s]);
+  await expect(items).toHaveText([/Item 1"<b>grace<\/b>".*card declined/s]);
   await checkPage("workflow-items");
   await link("Logs of item 1").click();
   await expect(page.getByRole("group", { name: "Log of attempt 1" })).toContainText("charging card 4242");

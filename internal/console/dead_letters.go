@@ -151,7 +151,7 @@ func deadLetterGroupPage(r *request) error {
 	list.Executions, err = fillPage(r, &list.listing, func(token string, size int32) ([]*v1.Execution, string, error) {
 		res, err := call(r, r.api.Executions.ListExecutions, &v1.ListExecutionsRequest{
 			Tenant: r.tenant, Queue: filter.Queue, JobId: filter.JobId, ErrorContains: filter.ErrorContains, DeadReason: filter.Reason,
-			DeadBefore: filter.DeadBefore, DeadGroup: filter.Group, PageToken: token, PageSize: size,
+			DeadBefore: filter.DeadBefore, DeadGroup: filter.Group, PageToken: token, PageSize: size, WithSummary: true,
 		})
 		return res.GetExecutions(), res.GetNextPageToken(), err
 	})

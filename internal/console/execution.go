@@ -8,6 +8,7 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/jobtitle"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -48,7 +49,7 @@ func (r *request) requestedExecution(withPayload bool) (*v1.Execution, error) {
 	if withPayload {
 		get = call
 	}
-	res, err := get(r, r.api.Executions.GetExecution, &v1.GetExecutionRequest{Id: r.value("id"), WithPayload: withPayload})
+	res, err := get(r, r.api.Executions.GetExecution, &v1.GetExecutionRequest{Id: r.value("id"), WithPayload: withPayload, WithSummary: true})
 	if connect.CodeOf(err) == connect.CodeNotFound {
 		p := problemOf(err)
 		p.Hint = "Finished executions are removed at the end of their retention period. " +
@@ -108,7 +109,7 @@ func executionPage(r *request) error {
 	if page.Logs, err = logsOf(r, e, page.Protection); err != nil {
 		return err
 	}
-	return r.render("execution", "Execution of "+e.JobId, page)
+	return r.render("execution", "Execution of "+truncate(140, jobtitle.Of(e.JobSummary, e.JobId)), page)
 }
 
 func (r *request) executionAddress() string { return r.link("execution", "id", r.value("id")) }

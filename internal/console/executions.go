@@ -33,6 +33,8 @@ type executionRow struct {
 	EventTime *timestamppb.Timestamp
 	// Origin says what created the execution, unless the schedule did.
 	Origin string
+	// LastWorker ran the latest attempt. By default, the name of a worker begins with its host.
+	LastWorker string
 }
 
 var emptyExecutionLists = map[v1.ExecutionState]string{
@@ -70,7 +72,7 @@ func executionsPage(r *request) error {
 func (l *executionList) readExecutions(r *request, state v1.ExecutionState) error {
 	l.Empty, l.IsDead = emptyExecutionLists[state], state == v1.ExecutionState_EXECUTION_STATE_DEAD
 	req := &v1.ListExecutionsRequest{
-		Tenant: r.tenant, State: state,
+		Tenant: r.tenant, State: state, WithSummary: true,
 		JobId: l.filter(r, listFilter{Name: "job", Label: "Job ID"}), Queue: l.filter(r, listFilter{Name: "queue", Label: "Queue"}),
 		Label: l.labelFilter(r),
 	}
@@ -145,7 +147,8 @@ func (l *executionList) readFailures(r *request) (err error) {
 	l.Empty = "Attempts that failed, timed out or lost their worker appear here, newest first."
 	l.searchesLong = true
 	req := &v1.ListFailuresRequest{
-		Tenant: r.tenant, JobId: l.filter(r, listFilter{Name: "job", Label: "Job ID"}), Queue: l.filter(r, listFilter{Name: "queue", Label: "Queue"}),
+		WithSummary: true,
+		Tenant:      r.tenant, JobId: l.filter(r, listFilter{Name: "job", Label: "Job ID"}), Queue: l.filter(r, listFilter{Name: "queue", Label: "Queue"}),
 	}
 	var sinceErr, beforeErr error
 	req.Since, sinceErr = l.timeFilter(r, "since", "Since")
@@ -164,6 +167,9 @@ func (l *executionList) readFailures(r *request) (err error) {
 
 func newExecutionRow(e *v1.Execution) executionRow {
 	row := executionRow{Execution: e, Event: "Ended", EventTime: e.FinishTime}
+	if n := len(e.Attempts); n > 0 {
+		row.LastWorker = e.Attempts[n-1].Worker
+	}
 	switch e.State {
 	case v1.ExecutionState_EXECUTION_STATE_WAITING, v1.ExecutionState_EXECUTION_STATE_READY, v1.ExecutionState_EXECUTION_STATE_BLOCKED:
 		row.Event, row.EventTime = "Due", cmp.Or(e.NextTime, e.NominalTime)

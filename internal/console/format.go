@@ -13,6 +13,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cron"
 	"github.com/carillon-scheduler/carillon/internal/attemptlog"
+	"github.com/carillon-scheduler/carillon/internal/jobtitle"
 	"github.com/carillon-scheduler/carillon/internal/statename"
 )
 
@@ -25,6 +26,9 @@ var templateFuncs = template.FuncMap{
 	"count":    formatCount,
 	"duration": func(d *durationpb.Duration) string { return formatDuration(d.AsDuration()) },
 	"enum":     formatEnum,
+	"jobName":  newJobName,
+	"labels":   labelChips,
+	"line":     jobtitle.Line,
 	"plain":    attemptlog.Plain,
 	"plural":   plural,
 	"sentence": sentence,

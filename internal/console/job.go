@@ -10,6 +10,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cron"
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/jobtitle"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -77,7 +78,7 @@ func jobPage(r *request) error {
 	if err != nil {
 		return err
 	}
-	return r.render("job", "Job "+job.Id, page)
+	return r.render("job", "Job "+truncate(140, jobtitle.Of(job.Summary, job.Id)), page)
 }
 
 // explainFailedRead adds the cause to the error of a job that cannot be read because its shard has no leader.
@@ -98,21 +99,15 @@ func (r *request) requestedJob() (*v1.Job, error) {
 	return res.GetJob(), err
 }
 
-// requestedJobWithPayload is requestedJob for a page that does.
-func (r *request) requestedJobWithPayload() (*v1.Job, error) {
-	res, err := call(r, r.api.Jobs.GetJob, &v1.GetJobRequest{Tenant: r.tenant, Id: r.value("id")})
-	return res.GetJob(), err
-}
-
 // jobOrTombstone returns the job for its own page, or the id and state of a deleted job whose timeline is still kept.
 func (r *request) jobOrTombstone() (*v1.Job, error) {
-	get := r.requestedJob
+	get := callForNames[v1.GetJobRequest, v1.GetJobResponse]
 	if r.value("view") == "settings" {
-		get = r.requestedJobWithPayload
+		get = call
 	}
-	job, err := get()
+	res, err := get(r, r.api.Jobs.GetJob, &v1.GetJobRequest{Tenant: r.tenant, Id: r.value("id"), WithSummary: true})
 	if connect.CodeOf(err) != connect.CodeNotFound {
-		return job, err
+		return res.GetJob(), err
 	}
 	if _, listErr := callRedacted(r, r.api.Jobs.ListOccurrences, &v1.ListOccurrencesRequest{Tenant: r.tenant, Id: r.value("id"), PageSize: 1}); listErr != nil {
 		p := problemOf(err)

@@ -1,7 +1,6 @@
 package console
 
 import (
-	"maps"
 	"slices"
 	"strings"
 
@@ -31,13 +30,12 @@ type jobRow struct {
 
 func jobRows(jobs []*v1.Job) (rows []jobRow) {
 	for _, job := range jobs {
-		row := jobRow{Job: job, Words: describeSchedule(job.Schedule), MoreLabels: max(len(job.Labels)-maxRowLabels, 0)}
+		chips := labelChips(job.Labels, false)
+		row := jobRow{Job: job, Words: describeSchedule(job.Schedule), MoreLabels: max(len(chips)-maxRowLabels, 0)}
 		if job.Schedule.GetAt() != nil {
 			row.Words = "Once" // the other columns have the time, in the visitor's zone
 		}
-		for _, key := range slices.Sorted(maps.Keys(job.Labels))[:len(job.Labels)-row.MoreLabels] {
-			row.Chips = append(row.Chips, key+"="+job.Labels[key])
-		}
+		row.Chips = chips[:len(chips)-row.MoreLabels]
 		var pauses []string
 		for _, pause := range job.StoppedBy {
 			pauses = append(pauses, strings.Replace(pause, ":", " ", 1))
@@ -57,6 +55,7 @@ func jobsPage(r *request) error {
 	list.addStateTabs(r, state, true)
 	req := &v1.ListJobsRequest{
 		Tenant: r.tenant, State: state, WithLastRun: true, Recurring: list.IsRecurring,
+		Search:      list.filter(r, listFilter{Name: "search", Label: "Contains", Placeholder: "key, task, command"}),
 		IdPrefix:    list.filter(r, listFilter{Name: "prefix", Label: "ID starts with"}),
 		Queue:       list.filter(r, listFilter{Name: "queue", Label: "Queue"}),
 		Label:       list.labelFilter(r),
@@ -71,9 +70,11 @@ func jobsPage(r *request) error {
 }
 
 func listJobs(r *request, l *listing, req *v1.ListJobsRequest) ([]*v1.Job, error) {
+	req.WithSummary, l.isTextSearch = true, req.Search != ""
+	l.searchesLong = l.searchesLong || l.isTextSearch
 	jobs, err := fillPage(r, l, func(token string, size int32) ([]*v1.Job, string, error) {
 		req.PageToken, req.PageSize = token, size
-		res, err := callRedacted(r, r.api.Jobs.ListJobs, req)
+		res, err := callForNames(r, r.api.Jobs.ListJobs, req)
 		l.noteReach(res)
 		return res.GetJobs(), res.GetNextPageToken(), err
 	})

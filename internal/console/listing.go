@@ -55,6 +55,8 @@ type listing struct {
 	SearchedTo *timestamppb.Timestamp
 	// searchesLong selects the budget longSearch. isExpensive means that the page took more than quickSearch.
 	searchesLong, isExpensive bool
+	// isTextSearch means that rows may have matched by their task or command, which a live refresh cannot do.
+	isTextSearch bool
 }
 
 // listFilter is one field of a list's filter form. It is a select if it has options.
@@ -113,7 +115,9 @@ func (l *listing) IsFiltered() bool {
 }
 
 // IsLive reports whether the list is refreshed. A search that did not fill its page quickly is too expensive to repeat.
-func (l *listing) IsLive() bool { return l.IsFirst && !l.isExpensive && l.Problem == nil }
+func (l *listing) IsLive() bool {
+	return l.IsFirst && !l.isExpensive && !l.isTextSearch && l.Problem == nil
+}
 
 // recentPage is a response of a list that can follow the event log.
 type recentPage interface {
@@ -152,7 +156,7 @@ func fillPage[T any](r *request, l *listing, read func(token string, size int32)
 var filterLabels = map[string]string{
 	"queue": "The queue", "id_prefix": "The ID prefix", "job_id": "The job ID", "label": "A label filter", "error_contains": "The error text",
 	"dead_before": "The time", "since": "The time", "before": "The end", "finished_since": "The time", "finished_before": "The end",
-	"handler": "The handler", "tenant": "The tenant",
+	"handler": "The handler", "tenant": "The tenant", "search": "The search text",
 }
 
 // render responds with a list. An error in the filters appears beside them, so that they can be corrected.

@@ -50,11 +50,11 @@ func overviewPage(r *request) error {
 		o.Throughput = throughputCharts(r, tenant, "")
 	})
 	loading.Go(func() {
-		res, err := call(&lists, r.api.Activity.ListFailures, &v1.ListFailuresRequest{Tenant: r.tenant, PageSize: overviewRows})
+		res, err := call(&lists, r.api.Activity.ListFailures, &v1.ListFailuresRequest{Tenant: r.tenant, PageSize: overviewRows, WithSummary: true})
 		o.Failures, o.FailuresProblem = res, problemOf(err)
 	})
 	loading.Go(func() {
-		res, err := call(&lists, r.api.Activity.ListUpcomingRuns, &v1.ListUpcomingRunsRequest{Tenant: r.tenant, PageSize: overviewRows})
+		res, err := call(&lists, r.api.Activity.ListUpcomingRuns, &v1.ListUpcomingRunsRequest{Tenant: r.tenant, PageSize: overviewRows, WithSummary: true})
 		o.Upcoming, o.UpcomingProblem = res, problemOf(err)
 	})
 	loading.Go(func() {

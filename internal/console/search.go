@@ -22,10 +22,10 @@ const (
 type searchResult struct {
 	listing
 	Query string
-	// IsExecutionID is set if the query has the form of an execution id.
-	IsExecutionID bool
-	// Elsewhere holds the jobs with the id in other tenants, and Prefixed the jobs of this tenant whose id starts with the query.
-	Elsewhere, Prefixed []jobRow
+	// IsExecutionID is set if the query has the form of an execution id, and IsLabel if it has that of a label.
+	IsExecutionID, IsLabel bool
+	// Elsewhere holds the jobs with the id in other tenants, and Matches the jobs of this tenant whose id or summary contains the query.
+	Elsewhere, Matches []jobRow
 	// Searched counts the other tenants that were searched, and HasUnsearched is set if the visitor may read more.
 	Searched      int
 	HasUnsearched bool
@@ -47,8 +47,11 @@ func searchPage(r *request) error {
 	switch {
 	case address != "", err != nil, query == "":
 	case strings.Contains(query, "="):
-		address = r.link("jobs", "label", query)
-	case !result.IsExecutionID:
+		// Keys and commands can look like a label.
+		if result.IsLabel = true; result.findMatches(r) != nil || len(result.Matches) == 0 && result.IsFirst {
+			address = r.link("jobs", "label", query)
+		}
+	default:
 		address, err = result.findJob(r)
 	}
 	if err != nil {
@@ -85,7 +88,8 @@ func (s *searchResult) findJob(r *request) (string, error) {
 	switch {
 	case err == nil:
 		return r.link("job", "id", s.Query), nil
-	case connect.CodeOf(err) == connect.CodeInvalidArgument: // no id starts with that
+	case connect.CodeOf(err) == connect.CodeInvalidArgument: // it is not an id
+		s.Problem = problemOf(s.findMatches(r))
 		return "", nil
 	case !isNoMatch(err):
 		return "", err
@@ -95,11 +99,7 @@ func (s *searchResult) findJob(r *request) (string, error) {
 
 	var group errgroup.Group
 	group.SetLimit(searchConcurrency)
-	group.Go(func() error {
-		jobs, err := listJobs(r, &s.listing, &v1.ListJobsRequest{Tenant: r.tenant, IdPrefix: s.Query, WithLastRun: true})
-		s.Prefixed = jobRows(jobs)
-		return unlessNoMatch(err)
-	})
+	group.Go(func() error { return s.findMatches(r) })
 	found := make([]*v1.Job, s.Searched)
 	for i := range found {
 		group.Go(func() error {
@@ -112,6 +112,15 @@ func (s *searchResult) findJob(r *request) (string, error) {
 	s.Problem = problemOf(group.Wait())
 	s.Elsewhere = jobRows(slices.DeleteFunc(found, func(job *v1.Job) bool { return job == nil }))
 	return "", nil
+}
+
+// findMatches searches the jobs of the current tenant.
+func (s *searchResult) findMatches(r *request) error {
+	jobs, err := listJobs(r, &s.listing, &v1.ListJobsRequest{Tenant: r.tenant, Search: s.Query, WithLastRun: true})
+	if s.Matches = jobRows(jobs); connect.CodeOf(err) == connect.CodePermissionDenied {
+		return nil
+	}
+	return err
 }
 
 func unlessNoMatch(err error) error {

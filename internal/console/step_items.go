@@ -38,6 +38,10 @@ func stepItemsPage(r *request) error {
 	if err != nil {
 		return err
 	}
+	// Without the summary, the page shows the job's id.
+	if res, err := callForNames(r, r.api.Executions.GetExecution, &v1.GetExecutionRequest{Id: list.Run.Id, WithSummary: true}); err == nil {
+		list.Run.JobSummary = res.Execution.GetJobSummary()
+	}
 	for _, e := range items {
 		list.Items = append(list.Items, newExecutionRow(e))
 	}

@@ -85,7 +85,7 @@ func (page *upcomingView) read(r *request, h horizon, queue string) error {
 	}
 	page.Runs, err = fillPage(r, &page.listing, func(token string, size int32) ([]*v1.UpcomingRun, string, error) {
 		res, err := call(r, r.api.Activity.ListUpcomingRuns, &v1.ListUpcomingRunsRequest{
-			Tenant: r.tenant, Queue: queue, PageToken: token, PageSize: size,
+			Tenant: r.tenant, Queue: queue, PageToken: token, PageSize: size, WithSummary: true,
 		})
 		return res.GetRuns(), res.GetNextPageToken(), err
 	})

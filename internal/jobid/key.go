@@ -8,6 +8,9 @@ const keyPrefix = "carillon-job-id."
 // KeyLevel is the state machine level at which every node of a cluster knows ordered keys.
 const KeyLevel = 3
 
+// KeyInID is the stored key hash of a job whose id was derived from its idempotency key.
+const KeyInID = 1
+
 // NewKey returns an ordered key for a new id. A server that does not know such keys hashes them like any other, so a retry there would
 // create a second job. Use them only once the cluster has said that all its nodes know them.
 func NewKey() string { return keyPrefix + New() }

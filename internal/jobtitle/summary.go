@@ -70,11 +70,18 @@ func (d *Definition) key() string {
 	return key
 }
 
-// Contains reports whether the id or a part of the summary contains text, which must be in lower case. The task and the command count
-// only if withProtected is set.
-func (d *Definition) Contains(text string, withProtected bool) bool {
-	has := func(part string) bool { return strings.Contains(strings.ToLower(part), text) }
-	return slices.ContainsFunc([]string{d.ID, d.key(), d.Origin}, has) || withProtected && (has(d.Handler) || has(d.command()))
+// PublicContains reports whether the id, the key or the origin contains text, which must be in lower case.
+func (d *Definition) PublicContains(text string) bool {
+	return anyContains(text, d.ID, d.key(), d.Origin)
+}
+
+// ProtectedContains is the same for the task and the command.
+func (d *Definition) ProtectedContains(text string) bool {
+	return anyContains(text, d.Handler, d.command())
+}
+
+func anyContains(text string, parts ...string) bool {
+	return slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(strings.ToLower(part), text) })
 }
 
 // Summarize returns a job's summary, which shares no memory with d.

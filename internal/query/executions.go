@@ -8,11 +8,14 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // Execution is a stored execution.
 type Execution struct {
 	Row *storagev1.Execution
+	// Summary is set only on request.
+	Summary *carillonv1.JobSummary
 	// Key is the key of the row, which commands take as a hint. Lists do not set it.
 	Key []byte
 	// Payload is set only on request.

@@ -90,7 +90,9 @@ func ListFailures(
 	return listRecent(ctx, s, list, q, beforeMS, p, func(r fsm.Reader, events []*fsm.FailureEvent, found []*carillonv1.Failure) {
 		fsm.FindAll(r, executionIDs(events), func(i int, e *storagev1.Execution, _ []byte) {
 			if f := failureOf(events[i], e); queue == "" || f.GetQueue() == queue {
-				found[i] = f
+				if found[i] = f; p.WithSummary && f != nil && e != nil {
+					summarizeFailure(r, f, e)
+				}
 			}
 		})
 	})

@@ -8,12 +8,15 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/schedule"
 )
 
 // Job is a job with the state that other rows hold about it.
 type Job struct {
 	View *fsm.JobView
+	// Summary is set only on request.
+	Summary *carillonv1.JobSummary
 	// StoppedBy lists the queue, tenant and rule pauses that apply to it.
 	StoppedBy []string
 	// LastRun and LastRunRemoved are the results of fsm.LastRun.

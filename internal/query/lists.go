@@ -21,6 +21,8 @@ type Paging struct {
 	// Limit is the maximum number of items, at least 1.
 	Limit int
 	Stale bool
+	// WithSummary adds the summary of its job to each job, execution or failure.
+	WithSummary bool
 }
 
 // pageReader returns up to limit items of one shard, and the key at which they continue.
@@ -102,24 +104,35 @@ func executionList(name string, f fsm.ExecutionFilter, labels []fsm.LabelFilter)
 // ListJobs lists what show makes of the matching jobs. A last run's strings share memory with its whole row, so show should copy
 // those that it keeps. If finding the last runs takes too many reads, the page ends early.
 func ListJobs[T any](
-	ctx context.Context, s shard.Source, f fsm.JobFilter, withLastRun bool, p Paging, show func(Job) T,
+	ctx context.Context, s shard.Source, f fsm.JobFilter, q Search, withLastRun bool, p Paging, show func(Job) T,
 ) (jobs []T, next string, err error) {
-	list := jobList("jobs", f)
-	return concat(ctx, s, list, fsm.JobRef{}, p, func(r fsm.Reader, from []byte, limit int) (shown []T, next []byte) {
+	if q.Text != "" {
+		return searchJobs(ctx, s, f, q, withLastRun, p, show)
+	}
+	return concat(ctx, s, jobList("jobs", f), fsm.JobRef{}, p, func(r fsm.Reader, from []byte, limit int) ([]T, []byte) {
 		views, next := fsm.ListJobs(r, f, from, limit, maxRowsPerPage)
-		stops := fsm.NewStops(r, f.Tenant)
-		add := func(i int, last *storagev1.Execution, removed bool) {
-			shown = append(shown, show(Job{View: &views[i], StoppedBy: stoppedBy(stops, &views[i]), LastRun: last, LastRunRemoved: removed}))
-		}
-		if !withLastRun {
-			for i := range views {
-				add(i, nil, false)
-			}
-		} else if n := fsm.LastRuns(r, views, maxRowsPerPage, add); n < len(views) {
-			next = fsm.JobKey(views[n].Tenant, views[n].JobID)
-		}
-		return shown, next
+		return showJobs(r, views, next, withLastRun, p, show)
 	})
+}
+
+// showJobs completes a shard's page of one tenant's jobs. It returns next, or an earlier key if it ends the page early.
+func showJobs[T any](r fsm.Reader, views []fsm.JobView, next []byte, withLastRun bool, p Paging, show func(Job) T) (shown []T, _ []byte) {
+	if len(views) == 0 {
+		return nil, next
+	}
+	stops, summaries := fsm.NewStops(r, views[0].Tenant), summarizeJobs(r, views, p)
+	add := func(i int, last *storagev1.Execution, removed bool) {
+		v := &views[i]
+		shown = append(shown, show(Job{View: v, Summary: summaries[i], StoppedBy: stoppedBy(stops, v), LastRun: last, LastRunRemoved: removed}))
+	}
+	if !withLastRun {
+		for i := range views {
+			add(i, nil, false)
+		}
+	} else if n := fsm.LastRuns(r, views, maxRowsPerPage, add); n < len(views) {
+		next = fsm.JobKey(views[n].Tenant, views[n].JobID)
+	}
+	return shown, next
 }
 
 // ListExecutions lists what show makes of the matching executions and, if withPayloads is set, their payloads.
@@ -131,7 +144,7 @@ func ListExecutions[T any](
 	return concat(ctx, s, list, only, p, func(r fsm.Reader, from []byte, limit int) (shown []T, next []byte) {
 		rows, next := fsm.ListExecutionsByLabel(r, f, labels, from, limit, maxRowsPerPage)
 		for _, e := range rows {
-			shown = append(shown, show(executionOf(r, e, nil, withPayloads)))
+			shown = append(shown, show(listedExecution(r, e, withPayloads, p)))
 		}
 		return shown, next
 	})

@@ -44,7 +44,7 @@ func ListFinishedExecutions(
 			// A dead letter that was requeued has a newer ending.
 			isCurrent := e.FinishedMs == events[i].Position.AtMS && lastFencing(e) == events[i].Fencing
 			if isCurrent && fsm.MatchesExecution(r, f, labels, e) {
-				found[i] = new(executionOf(r, e, nil, withPayloads))
+				found[i] = new(listedExecution(r, e, withPayloads, p))
 			}
 		})
 	})
@@ -59,10 +59,12 @@ func lastFencing(e *storagev1.Execution) uint64 {
 }
 
 // ListNewestJobs is ListJobs with the most recently created job first.
-func ListNewestJobs(ctx context.Context, s shard.Source, f fsm.JobFilter, withLastRun bool, p Paging) (page Recent[Job], next string, err error) {
+func ListNewestJobs(
+	ctx context.Context, s shard.Source, f fsm.JobFilter, search Search, withLastRun bool, p Paging,
+) (page Recent[Job], next string, err error) {
 	q := fsm.FailureQuery{Tenant: f.Tenant, Types: 1 << storagev1.EventType_EVENT_TYPE_JOB_CREATED}
 	p.Limit = min(p.Limit, maxNewestPage)
-	return listRecent(ctx, s, jobList("newest jobs", f), q, 0, p, func(r fsm.Reader, events []*fsm.FailureEvent, found []*Job) {
+	return listRecent(ctx, s, jobList("newest jobs"+ifSet("search", search.Text), f), q, 0, p, func(r fsm.Reader, events []*fsm.FailureEvent, found []*Job) {
 		stops := fsm.NewStops(r, f.Tenant)
 		var views []fsm.JobView
 		var jobs []*Job
@@ -73,11 +75,15 @@ func ListNewestJobs(ctx context.Context, s shard.Source, f fsm.JobFilter, withLa
 			one := f
 			one.IDPrefix = event.ID.JobID // the job itself is the first row with that prefix
 			v, _ := fsm.ListJobs(r, one, nil, 1, 1)
+			v = search.keep(r, v)
 			// An undeleted job has a second event, after its creation.
 			if len(v) > 0 && v[0].JobID == event.ID.JobID && v[0].Job.Incarnation == event.ID.Incarnation && v[0].Job.CreatedMs >= event.Position.AtMS {
 				found[i] = &Job{View: &v[0], StoppedBy: stoppedBy(stops, &v[0])}
 				views, jobs = append(views, v[0]), append(jobs, found[i])
 			}
+		}
+		for i, summary := range summarizeJobs(r, views, p) {
+			jobs[i].Summary = summary
 		}
 		for withLastRun && len(views) > 0 {
 			n := fsm.LastRuns(r, views, maxRowsPerPage, func(i int, last *storagev1.Execution, removed bool) {

@@ -152,7 +152,12 @@ func (c *Call) PageSize() int32 {
 
 // List prints items up to --limit, as output.List does, and a note if there are more.
 func List[T proto.Message](c *Call, name string, items iter.Seq2[T, error], header []string, row func(T) []string) error {
-	more, err := output.List(c.Print, name, items, c.Int("limit"), header, row)
+	return ListNamed(c, name, items, header, output.Names[T]{}, row)
+}
+
+// ListNamed is List with a column of names.
+func ListNamed[T proto.Message](c *Call, name string, items iter.Seq2[T, error], header []string, names output.Names[T], row func(T) []string) error {
+	more, err := output.ListNamed(c.Print, name, items, c.Int("limit"), header, names, row)
 	if err != nil {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
+	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/client"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -63,7 +64,9 @@ func Command() *cmd.Command {
 }
 
 func getExecution(ctx context.Context, c *cmd.Call) error {
-	e, err := c.Client.GetExecution(ctx, &carillonv1.GetExecutionRequest{Id: c.Args().First(), Stale: c.Stale, MaxStaleness: c.MaxStaleness})
+	e, err := c.Client.GetExecution(ctx, &carillonv1.GetExecutionRequest{
+		Id: c.Args().First(), Stale: c.Stale, MaxStaleness: c.MaxStaleness, WithSummary: true,
+	})
 	if err != nil {
 		return err
 	}
@@ -107,7 +110,7 @@ func List(
 	ctx context.Context, c *cmd.Call, name string, req *carillonv1.ListExecutionsRequest,
 ) error {
 	req.Tenant, req.JobId, req.Queue = c.Tenant, c.String("job"), c.String("queue")
-	req.PageSize = c.PageSize()
+	req.PageSize, req.WithSummary = c.PageSize(), true
 	stateName, stateOf := "STATE", stateText
 	if req.GetState() == carillonv1.ExecutionState_EXECUTION_STATE_DEAD {
 		stateName, stateOf = "WHY", deadReason
@@ -121,7 +124,7 @@ func List(
 	if strings.EqualFold(c.String("state"), "running") {
 		all = listRunning(ctx, c.Client, req)
 	}
-	return cmd.List(c, name, all, header,
+	return cmd.ListNamed(c, name, all, header, runNames[*carillonv1.Execution](),
 		func(e *carillonv1.Execution) []string {
 			return []string{
 				e.GetId(), e.GetQueue(), stateOf(e), cell.Time(timeOf(e)),
@@ -129,6 +132,10 @@ func List(
 				cell.Error(e.GetError(), e.GetRedacted()),
 			}
 		})
+}
+
+func runNames[T cell.Run]() output.Names[T] {
+	return output.Names[T]{Heading: "NAME", Of: cell.RunName[T]}
 }
 
 // listRunning lists the two states that are shown as running: leased executions, and then workflow runs. It changes req.

@@ -43,7 +43,7 @@ func listFailures(ctx context.Context, c *cmd.Call) error {
 		return err
 	}
 	req := &carillonv1.ListFailuresRequest{
-		Tenant: c.Tenant, Queue: c.String("queue"), JobId: c.String("job"), Since: since, Before: before, PageSize: c.PageSize(),
+		Tenant: c.Tenant, Queue: c.String("queue"), JobId: c.String("job"), Since: since, Before: before, PageSize: c.PageSize(), WithSummary: true,
 	}
 	var knownFrom, oldest *timestamppb.Timestamp
 	failures := func(yield func(*carillonv1.Failure, error) bool) {
@@ -62,7 +62,7 @@ func listFailures(ctx context.Context, c *cmd.Call) error {
 		}
 	}
 	header := []string{"TIME", "EXECUTION", "QUEUE", "ATTEMPT", "OUTCOME", "STATE", "WORKER", "ERROR"}
-	more, err := output.List(c.Print, "failures", failures, c.Int("limit"), header, failureCells)
+	more, err := output.ListNamed(c.Print, "failures", failures, c.Int("limit"), header, runNames[*carillonv1.Failure](), failureCells)
 	if err != nil {
 		return err
 	}

@@ -19,7 +19,8 @@ import (
 
 // Show prints an execution and, in a table of their own, its attempts.
 func Show(c *cmd.Call, e *carillonv1.Execution) error {
-	if err := c.Print.Message(e, executionRows(e, c.WhyHidden())); err != nil || c.Print.JSON {
+	facts := append(cell.NameRows(e.GetJobSummary(), e.GetJobId()), executionRows(e, c.WhyHidden())...)
+	if err := c.Print.Message(e, facts); err != nil || c.Print.JSON {
 		return err
 	}
 	if isRun(e) {
@@ -138,7 +139,7 @@ func executionRows(e *carillonv1.Execution, whyHidden string) [][]string {
 	}
 	rows = append(rows, cell.PresentRows([][]string{
 		{"attempt", attemptOf(e, " of ")}, {"sequence key", e.GetSequenceKey()}, {"blocked by", e.GetBlockedBy()},
-		{"run", e.GetRunId()}, {"step", e.GetStep()}, {"item", itemText(e)},
+		{"run", e.GetRunId()}, {"step", e.GetStep()}, {"item", itemText(e)}, {"item value", e.GetItemValue()},
 		{"why", deadReason(e)}, {"next", cell.Time(e.GetNextTime())}, {"started", cell.Time(e.GetStartTime())}, {"late", cell.Duration(e.GetLateness())},
 		{"finished", cell.Time(e.GetFinishTime())}, {"worker", e.GetWorker()}, {"lease ends", cell.Time(e.GetDeadline())},
 		{"times out", cell.Time(e.GetAttemptDeadline())}, {"replaced by", e.GetReplacedBy()},

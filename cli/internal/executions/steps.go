@@ -60,7 +60,11 @@ func listSteps(ctx context.Context, c *cmd.Call) error {
 	if err := c.Print.Table(slices.Concat(run, StepRows(first), [][]string{nil})); err != nil {
 		return err
 	}
-	err = cmd.List(c, "executions", all, []string{"STEP", "ITEM", "STATE", "ATTEMPT", "ID", "RESULT", "ERROR"}, func(e *carillonv1.Execution) []string {
+	header := []string{"STEP", "ITEM", "STATE", "ATTEMPT", "ID", "RESULT", "ERROR"}
+	values := output.Names[*carillonv1.Execution]{Heading: "VALUE", Of: func(e *carillonv1.Execution) (string, bool) {
+		return e.GetItemValue(), e.GetItemValue() != ""
+	}}
+	err = cmd.ListNamed(c, "executions", all, header, values, func(e *carillonv1.Execution) []string {
 		return []string{
 			e.GetStep(), itemText(e), stateText(e), attemptOf(e, "/"), e.GetId(),
 			cell.OrDash(cell.Data(e.GetResult())), cell.Error(e.GetError(), e.GetRedacted()),

@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
+	"github.com/carillon-scheduler/carillon/cli/internal/input"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
 )
 
@@ -26,7 +27,7 @@ var (
 func NewPrinter(c *cli.Context) (*output.Printer, error) {
 	switch format := c.String("output"); format {
 	case "table":
-		return &output.Printer{Out: c.App.Writer, Notices: output.NoticesOf(c)}, nil
+		return &output.Printer{Out: c.App.Writer, IsTerminal: input.IsTerminal(c.App.Writer), Notices: output.NoticesOf(c)}, nil
 	case "json":
 		return &output.Printer{Out: output.JSONWriter{W: c.App.Writer}, JSON: true, Notices: output.NoticesOf(c)}, nil
 	default:

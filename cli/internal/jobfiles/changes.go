@@ -7,6 +7,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/cli/manifest"
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/jobtitle"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -42,6 +43,11 @@ func PlanChanges(ctx context.Context, api *client.Client, jobs []manifest.Job, m
 	return &Changes{api, plan}, nil
 }
 
+// onlyMoves reports whether an update just records a line's new position, which does not count as a change of the line.
+func onlyMoves(changes []manifest.Change) bool {
+	return len(changes) == 1 && changes[0].Field == "labels."+jobtitle.OriginLabel
+}
+
 // Apply makes the changes. It tries all of them unless the server is unreachable, and returns the first failure. The counts are of the
 // changes that succeeded, even then.
 func (c *Changes) Apply(ctx context.Context) (created, updated int, err error) {
@@ -52,7 +58,7 @@ func (c *Changes) Apply(ctx context.Context) (created, updated int, err error) {
 			err = fmt.Errorf("%s: %s: %w", s.source(), s.id(), s.err)
 		case s.done && s.action == actionCreate:
 			created++
-		case s.done && s.action == actionUpdate:
+		case s.done && s.action == actionUpdate && !onlyMoves(s.changes):
 			updated++
 		}
 	}

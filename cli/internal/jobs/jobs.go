@@ -24,7 +24,7 @@ func Command() *cmd.Command {
 		Examples: `# Create an hourly job, then see how it ran.
 			carillon jobs create --id report --every 1h
 			carillon jobs history report`,
-		Subcommands: []*cmd.Command{
+		Subcommands: withSuggestions([]*cmd.Command{
 			createCommand(),
 			{
 				Name: "get", Usage: "Show a job", ArgsUsage: "ID",
@@ -75,12 +75,15 @@ func Command() *cmd.Command {
 			waitCommand(),
 			upcomingCommand(),
 			loadCommand(),
-		},
+		}),
 	}
 }
 
 func getJob(ctx context.Context, c *cmd.Call) error {
-	job, err := c.Client.GetJob(ctx, &carillonv1.GetJobRequest{Id: c.Args().First(), Tenant: c.Tenant, Stale: c.Stale, MaxStaleness: c.MaxStaleness})
+	job, err := c.Client.GetJob(ctx, &carillonv1.GetJobRequest{
+		Id: c.Args().First(), Tenant: c.Tenant, Stale: c.Stale, MaxStaleness: c.MaxStaleness,
+		WithSummary: !c.Print.JSON, // the JSON has all its parts
+	})
 	if err := showJob(c, job, err); err != nil {
 		return err
 	}

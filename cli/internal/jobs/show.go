@@ -8,6 +8,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
+	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/cli/internal/schedules"
 	"github.com/carillon-scheduler/carillon/internal/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -19,8 +20,11 @@ func listJobsCommand() *cmd.Command {
 		Examples: `# List the billing team's paused jobs.
 			carillon jobs list --state paused --label team=billing
 			# List the recurring jobs with their next run and last outcome.
-			carillon jobs list --recurring`,
+			carillon jobs list --recurring
+			# Find jobs by their key, their task or a part of their command.
+			carillon jobs list --search account-42`,
 		Flags: []flags.Flag{
+			flags.String("search", "List only jobs whose ID, key, task, or crontab command or file contains `TEXT`, ignoring case").Sets("search"),
 			flags.String("queue", "List only jobs in this `QUEUE`"),
 			flags.String("state", "List only jobs in this `STATE`: active, paused, exhausted (no occurrences left) or deleted"),
 			flags.String("prefix", "List only jobs whose ID starts with `PREFIX`"),
@@ -38,13 +42,20 @@ func listJobs(ctx context.Context, c *cmd.Call) error {
 	if err != nil {
 		return err
 	}
-	jobs := c.Client.ListJobs(ctx, &carillonv1.ListJobsRequest{
+	req := &carillonv1.ListJobsRequest{
 		Tenant: c.Tenant, Queue: c.String("queue"), State: state, IdPrefix: c.String("prefix"),
-		Recurring: c.Bool("recurring"), NewestFirst: c.Bool("newest-first"),
+		Recurring: c.Bool("recurring"), NewestFirst: c.Bool("newest-first"), Search: c.String("search"), WithSummary: true,
 		Label: c.StringSlice("label"), PageSize: c.PageSize(), WithLastRun: true, Stale: c.Stale, MaxStaleness: c.MaxStaleness,
-	})
+	}
+	jobs := c.Client.ListJobs(ctx, req)
+	if req.Search != "" {
+		jobs = searchJobs(ctx, c, req)
+	}
+	names := output.Names[*carillonv1.Job]{Heading: "NAME", Of: func(j *carillonv1.Job) (string, bool) {
+		return cell.JobName(j.GetSummary(), j.GetId())
+	}}
 	header := []string{"ID", "QUEUE", "STATE", "SCHEDULE", "NEXT", "RUNS", "LAST RUN"}
-	return cmd.List(c, "jobs", jobs, header, func(j *carillonv1.Job) []string {
+	return cmd.ListNamed(c, "jobs", jobs, header, names, func(j *carillonv1.Job) []string {
 		return []string{
 			j.GetId(), cell.OrDash(j.GetQueue()), jobStateText(j), schedules.Text(j.GetSchedule()),
 			cell.Time(j.GetNextTime()), runsText(j), lastRunCell(j.GetLastRun()),
@@ -72,7 +83,7 @@ func showJob(c *cmd.Call, job *carillonv1.Job, err error) error {
 	if err != nil {
 		return err
 	}
-	return c.Print.Message(job, jobRows(job, c.WhyHidden()))
+	return c.Print.Message(job, append(cell.NameRows(job.GetSummary(), job.GetId()), jobRows(job, c.WhyHidden())...))
 }
 
 // runsText formats a recurring job's run count. It returns "-" for a one-shot job.

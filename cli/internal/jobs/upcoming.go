@@ -7,6 +7,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
+	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -32,10 +33,13 @@ func listUpcoming(ctx context.Context, c *cmd.Call) error {
 		return err
 	}
 	runs := c.Client.ListUpcomingRuns(ctx, &carillonv1.ListUpcomingRunsRequest{
-		Tenant: c.Tenant, Queue: c.String("queue"), Until: until, PageSize: c.PageSize(),
+		Tenant: c.Tenant, Queue: c.String("queue"), Until: until, PageSize: c.PageSize(), WithSummary: true,
 	})
 	header := []string{"TIME", "JOB", "QUEUE", "KIND", "ATTEMPT", "EXECUTION"}
-	return cmd.List(c, "runs", runs, header, func(r *carillonv1.UpcomingRun) []string {
+	names := output.Names[*carillonv1.UpcomingRun]{Heading: "NAME", Of: func(r *carillonv1.UpcomingRun) (string, bool) {
+		return cell.JobName(r.GetJobSummary(), r.GetJobId())
+	}}
+	return cmd.ListNamed(c, "runs", runs, header, names, func(r *carillonv1.UpcomingRun) []string {
 		return []string{cell.Time(r.GetTime()), r.GetJobId(), r.GetQueue(), upcomingKind(r), fmt.Sprint(r.GetAttempt()), cell.OrDash(r.GetExecutionId())}
 	})
 }

@@ -25,6 +25,8 @@ type Printer struct {
 	// Out is standard output. For JSON, it escapes what a terminal would act on.
 	Out  io.Writer
 	JSON bool
+	// IsTerminal means that a person reads Out, and not a script.
+	IsTerminal bool
 	Notices
 }
 
@@ -104,7 +106,15 @@ const tableBlock = 1000
 func List[T proto.Message](
 	p *Printer, name string, items iter.Seq2[T, error], limit int, header []string, row func(T) []string,
 ) (more bool, err error) {
-	block, document, n := [][]string{header}, JSONList{Out: p.Out, Name: name}, 0
+	return ListNamed(p, name, items, limit, header, Names[T]{}, row)
+}
+
+// ListNamed is List with a column of names.
+func ListNamed[T proto.Message](
+	p *Printer, name string, items iter.Seq2[T, error], limit int, header []string, names Names[T], row func(T) []string,
+) (more bool, err error) {
+	table := namedTable[T]{Names: names, rows: [][]string{header}, names: []string{names.Heading}}
+	document, n := JSONList{Out: p.Out, Name: name}, 0
 	for item, err := range items {
 		if err != nil {
 			return false, exit.WithProgress(err, "the list is incomplete after %d results", n)
@@ -115,8 +125,8 @@ func List[T proto.Message](
 		n++
 		if p.JSON {
 			err = document.Add(item)
-		} else if block = append(block, row(item)); len(block) > tableBlock {
-			block, err = nil, p.Table(block)
+		} else if table.add(item, row(item)); len(table.rows) > tableBlock {
+			err = table.flush(p)
 		}
 		if err != nil {
 			return false, err
@@ -125,7 +135,7 @@ func List[T proto.Message](
 	if p.JSON {
 		return more, document.End("")
 	}
-	return more, p.Table(block)
+	return more, table.flush(p)
 }
 
 // JSONList prints {"Name": [...]} one item at a time. It prints nothing before the first item or the end.

@@ -34,6 +34,8 @@ type Caller struct {
 	scope scope
 	// queues maps execution ids to queues; see NoteQueue.
 	queues map[string]string
+	// searched counts the privileged reads of a search; see SearchPermit.
+	searched int
 	// debounced keeps scope.debounced of a batch for the checks of its items.
 	debounced debouncedSteps
 	// denied is set once a denial has been reported, and hasValidLease once a lease token has been accepted.

@@ -61,7 +61,7 @@ func (f *filter) response(res proto.Message) error {
 			return f.response(res.Claim)
 		}
 	case *carillonv1.ListUpcomingRunsResponse:
-		res.Runs = Keep(res.Runs, func(r *carillonv1.UpcomingRun) bool { return c.MayRead(r.Tenant, cmp.Or(r.Queue, access.All)) })
+		res.Runs = Keep(res.Runs, f.upcoming)
 	case *carillonv1.ListFailuresResponse:
 		res.Failures = Keep(res.Failures, f.failure)
 	case *carillonv1.GroupDeadLettersResponse: // the handler has left out what is hidden, but reading errors is also audited
@@ -164,6 +164,11 @@ func Keep[T any](items []T, isVisible func(T) bool) []T {
 
 // hides reports whether an item's protected fields must be removed. hasContent says whether it has any.
 func (f *filter) hides(tenant, queue string, hasContent bool) bool {
+	return f.hidesOn(tenant, queue, hasContent, redactAudited, redactExceptSummary)
+}
+
+// hidesOn is hides for fields that the given values of RedactHeader apply to.
+func (f *filter) hidesOn(tenant, queue string, hasContent bool, headerValues ...string) bool {
 	c := f.caller
 	if !c.Effective.Allows(access.ReadPayloads, tenant, queue) {
 		return true
@@ -177,7 +182,7 @@ func (f *filter) hides(tenant, queue string, hasContent bool) bool {
 	if c.Principal.AllowsAsProducer(access.ReadPayloads, tenant, queue) {
 		return false
 	}
-	if f.redactPrivileged || c.request.Header.Get(RedactHeader) == "audited" {
+	if f.redactPrivileged || slices.Contains(headerValues, c.request.Header.Get(RedactHeader)) {
 		return true
 	}
 	f.privileged++
@@ -190,6 +195,7 @@ func (f *filter) job(j *carillonv1.Job) bool {
 	if !f.caller.MayRead(j.Tenant, queue) {
 		return false
 	}
+	f.summary(j.Tenant, queue, j.Summary)
 	hasContent := func(s *carillonv1.Step) bool { return s.Payload != nil || len(s.Headers) > 0 }
 	isHidden := f.hides(j.Tenant, queue, len(j.Payload)+len(j.PayloadRef)+len(j.Headers) > 0 || slices.ContainsFunc(j.Steps, hasContent))
 	if isHidden {
@@ -216,9 +222,10 @@ func (f *filter) execution(e *carillonv1.Execution) bool {
 	if !f.caller.MayRead(e.Tenant, queue) {
 		return false
 	}
+	f.summary(e.Tenant, queue, e.JobSummary)
 	hasError := e.Error != "" || slices.ContainsFunc(e.Attempts, func(a *carillonv1.Attempt) bool { return a.Error != "" })
-	if f.hides(e.Tenant, queue, hasError || len(e.Payload)+len(e.Progress)+len(e.Result) > 0) {
-		e.Payload, e.Progress, e.Result, e.Error, e.Redacted = nil, nil, nil, "", true
+	if f.hides(e.Tenant, queue, hasError || len(e.Payload)+len(e.Progress)+len(e.Result)+len(e.ItemValue) > 0) {
+		e.Payload, e.Progress, e.Result, e.Error, e.ItemValue, e.Redacted = nil, nil, nil, "", "", true
 		for _, attempt := range e.Attempts {
 			attempt.Error = ""
 		}
@@ -262,8 +269,9 @@ func (f *filter) failure(failure *carillonv1.Failure) bool {
 	if !f.caller.MayRead(failure.Tenant, queue) {
 		return false
 	}
-	if f.hides(failure.Tenant, queue, failure.Error != "") {
-		failure.Error, failure.Redacted = "", true
+	f.summary(failure.Tenant, queue, failure.JobSummary)
+	if f.hides(failure.Tenant, queue, failure.Error != "" || failure.ItemValue != "") {
+		failure.Error, failure.ItemValue, failure.Redacted = "", "", true
 	}
 	return true
 }

@@ -237,6 +237,7 @@ func (c *Caller) release(ctx context.Context, r Rule, req, res proto.Message, is
 	if err := f.response(res); err != nil {
 		return err
 	}
+	f.privileged = max(f.privileged, c.searched)
 	if isExport := isAudited && r.category == access.CategoryExport; f.privileged > 0 && !isExport {
 		if err := c.recordPayloadRead(ctx, r, req, res, f.privileged); err != nil {
 			return err

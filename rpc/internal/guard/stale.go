@@ -42,7 +42,7 @@ func needsPayloads(req proto.Message) bool {
 // to a stale read, or to a change that has already been made. Any other call fails.
 func (c *Caller) recordPayloadRead(ctx context.Context, r Rule, req, res proto.Message, items int) error {
 	isStale, _ := stalenessOf(req)
-	mayWithhold := isStale && !needsPayloads(req)
+	mayWithhold := isStale && !needsPayloads(req) && c.searched == 0 // redaction cannot hide what a search has matched
 	if mayWithhold {
 		timeout := staleAuditTimeout
 		if deadline, ok := ctx.Deadline(); ok {

@@ -96,7 +96,7 @@ func withoutTrace(headers []*storagev1.KeyValue) []*storagev1.KeyValue {
 }
 
 // KeyInID is the key hash of a job whose id was derived from its idempotency key.
-const KeyInID = 1
+const KeyInID = jobid.KeyInID
 
 // HashKey is the hash of an idempotency key that came with an id: never 0, never KeyInID.
 func HashKey(key string) uint64 {

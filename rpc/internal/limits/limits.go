@@ -19,6 +19,7 @@ const (
 	MaxResultBytes         = 256 << 10
 	MaxProgressBytes       = 16 << 10
 	MaxErrorBytes          = 4 << 10
+	MaxSearchBytes         = 256
 	MaxReasonBytes         = 1 << 10
 	MaxByBytes             = 256 // paused_by, requested_by
 	MaxContentTypeBytes    = 256

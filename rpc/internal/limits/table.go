@@ -33,6 +33,7 @@ var Table = []Limit{
 	{"log_line", "`logs.text`", "at most 4,096 bytes of UTF-8", "", "truncated; the SDKs continue a long line in the next one"},
 	{"logs", "`logs`, the lines of an attempt", "the first 16 KiB and the last 48 KiB, counting 32 bytes more for each line, of the first four and the last four attempts that logged", "", "the rest is removed, and `omitted_before` or `attempts_omitted` is set"},
 	{"reason", "`reason`, `pause_reason`, `error_contains`", "at most 1,024 bytes of UTF-8 without NUL", "", refused},
+	{"search", "`search`", "at most 256 bytes of UTF-8 without NUL", "", refused},
 	{"paused_by", "`paused_by`, `requested_by`", "at most 256 bytes of UTF-8 without NUL", "", refused},
 	{"pause_until", "`until` and `pause_until` of a pause", "in the future, at most 100 years ahead; rounded up to the millisecond", "paused until resumed", refused},
 	{"labels", "`labels`", "at most 64 labels", "", refused},

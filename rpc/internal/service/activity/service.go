@@ -62,6 +62,11 @@ func (s *Service) ListUpcomingRuns(
 			Attempt: run.Attempt, Recurring: run.ExecutionID == "",
 		})
 	}
+	if req.WithSummary {
+		if err := query.SummarizeUpcoming(ctx, s.Shards, res.Runs); err != nil {
+			return nil, err
+		}
+	}
 	return res, nil
 }
 
@@ -76,7 +81,8 @@ func (s *Service) ListFailures(ctx context.Context, req *carillonv1.ListFailures
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	page, next, err := query.ListFailures(ctx, s.Shards, q, req.Queue, beforeMS, query.Paging{Token: req.PageToken, Limit: limit})
+	paging := query.Paging{Token: req.PageToken, Limit: limit, WithSummary: req.WithSummary}
+	page, next, err := query.ListFailures(ctx, s.Shards, q, req.Queue, beforeMS, paging)
 	if err != nil {
 		return nil, err
 	}

@@ -50,6 +50,9 @@ func (s *Service) GetExecution(ctx context.Context, req *carillonv1.GetExecution
 	} else {
 		found, err = query.GetExecution(ctx, s.Shards, id, req.Stale, req.WithPayload)
 	}
+	if err == nil && req.WithSummary {
+		found.Summary, err = query.SummarizeExecution(ctx, s.Shards, found.Row, req.Stale)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -58,6 +61,9 @@ func (s *Service) GetExecution(ctx context.Context, req *carillonv1.GetExecution
 
 func showExecution(found query.Execution, withResult bool) *carillonv1.Execution {
 	shown := convert.Execution(found.Row, fsm.ExecutionID(found.Row), withResult)
+	if shown.JobSummary = found.Summary; withResult || found.Summary != nil {
+		shown.ItemValue = query.ItemValue(found.Row)
+	}
 	shown.Payload = found.Payload
 	return shown
 }
@@ -136,7 +142,7 @@ func (s *Service) ListExecutions(
 	if filter.Tenant == "" {
 		filter.Tenant = limits.DefaultName
 	}
-	paging := query.Paging{Token: req.PageToken, Limit: limit, Stale: req.Stale}
+	paging := query.Paging{Token: req.PageToken, Limit: limit, Stale: req.Stale, WithSummary: req.WithSummary}
 	if req.NewestFirst {
 		return s.listFinished(ctx, filter, labels, req.Payloads, paging)
 	}

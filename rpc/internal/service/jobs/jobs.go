@@ -30,6 +30,9 @@ func (s *Service) GetJob(ctx context.Context, req *carillonv1.GetJobRequest) (*c
 	if err != nil {
 		return nil, err
 	}
+	if req.WithSummary {
+		found.Summary = query.SummarizeJob(found.View)
+	}
 	job := s.showJob(found).sendTo(guard.CallerOf(ctx))
 	job.Payload = found.View.Payload
 	timetable.ShowTimes(s.Eval.Calendar, job, found.View.Job)

@@ -41,6 +41,7 @@ type shownJob struct {
 // showJob converts a job. It copies the strings of the last run, because they share memory with its whole row.
 func (s *Service) showJob(found query.Job) shownJob {
 	job := jobOf(found.View)
+	job.Summary = found.Summary
 	job.StoppedBy, job.LastRun = found.StoppedBy, describeLastRun(s.Eval.Calendar, found.View, found.LastRun, found.LastRunRemoved)
 	job.LastSuccessTime, job.LastFailureTime = convert.OptionalTime(found.LastSuccessMS), convert.OptionalTime(found.LastFailureMS)
 	return shownJob{job, strings.Clone(found.LastRun.GetTemplate().GetQueue())}

@@ -23,14 +23,15 @@ func (s *Service) ListJobs(ctx context.Context, req *carillonv1.ListJobsRequest)
 	if err != nil {
 		return nil, err
 	}
-	paging := query.Paging{Token: req.PageToken, Limit: limit, Stale: req.Stale}
+	paging := query.Paging{Token: req.PageToken, Limit: limit, Stale: req.Stale, WithSummary: req.WithSummary || req.Search != ""}
+	search := query.Search{Text: req.Search, MayMatch: guard.CallerOf(ctx).SearchPermit(filter.Tenant)}
 	list := s.listJobs
 	if req.NewestFirst {
 		list = s.listNewestJobs
 	}
 	// There is no token for the middle of a page, so one that is too large is read again with a lower limit.
 	for c, earlier := call.From(ctx), len(call.From(ctx).Warnings); ; c.Warnings = c.Warnings[:earlier] {
-		res, err := list(ctx, filter, req.WithLastRun, paging)
+		res, err := list(ctx, filter, search, req.WithLastRun, paging)
 		if paging.Limit = jobsThatFit(res.GetJobs()); paging.Limit == len(res.GetJobs()) {
 			return res, err
 		}
@@ -51,8 +52,10 @@ func jobsThatFit(jobs []*carillonv1.Job) int {
 	return len(jobs)
 }
 
-func (s *Service) listJobs(ctx context.Context, filter fsm.JobFilter, withLastRun bool, paging query.Paging) (*carillonv1.ListJobsResponse, error) {
-	jobs, next, err := query.ListJobs(ctx, s.Shards, filter, withLastRun, paging, s.showJob)
+func (s *Service) listJobs(
+	ctx context.Context, filter fsm.JobFilter, search query.Search, withLastRun bool, paging query.Paging,
+) (*carillonv1.ListJobsResponse, error) {
+	jobs, next, err := query.ListJobs(ctx, s.Shards, filter, search, withLastRun, paging, s.showJob)
 	if err != nil {
 		return nil, err
 	}
@@ -63,8 +66,10 @@ func (s *Service) listJobs(ctx context.Context, filter fsm.JobFilter, withLastRu
 	return res, nil
 }
 
-func (s *Service) listNewestJobs(ctx context.Context, filter fsm.JobFilter, withLastRun bool, paging query.Paging) (*carillonv1.ListJobsResponse, error) {
-	page, next, err := query.ListNewestJobs(ctx, s.Shards, filter, withLastRun, paging)
+func (s *Service) listNewestJobs(
+	ctx context.Context, filter fsm.JobFilter, search query.Search, withLastRun bool, paging query.Paging,
+) (*carillonv1.ListJobsResponse, error) {
+	page, next, err := query.ListNewestJobs(ctx, s.Shards, filter, search, withLastRun, paging)
 	if err != nil {
 		return nil, err
 	}
@@ -85,6 +90,7 @@ func jobFilter(req *carillonv1.ListJobsRequest) (fsm.JobFilter, int, error) {
 	v.OptionalName("tenant", req.Tenant)
 	v.OptionalName("queue", req.Queue)
 	v.OptionalName("id_prefix", req.IdPrefix)
+	v.Text("search", req.Search, limits.MaxSearchBytes)
 	v.NewestFirst(req.NewestFirst, req.Stale || req.MaxStaleness != nil)
 	filter := fsm.JobFilter{Tenant: req.Tenant, Queue: req.Queue, IDPrefix: req.IdPrefix, Recurring: req.Recurring}
 	if filter.Tenant == "" {

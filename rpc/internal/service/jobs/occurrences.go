@@ -92,6 +92,9 @@ func occurrenceOf(o *fsm.Occurrence) *carillonv1.Occurrence {
 	}
 	out.ExecutionId, out.State, out.Kind, out.StartTime = e.Id, e.State, e.Kind, e.StartTime
 	out.Lateness, out.FinishTime, out.Error = e.Lateness, e.FinishTime, e.Error
+	if n := len(e.Attempts); n > 0 {
+		out.Worker = e.Attempts[n-1].Worker
+	}
 	return out
 }
 

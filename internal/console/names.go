@@ -1,0 +1,50 @@
+package console
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"connectrpc.com/connect"
+
+	"github.com/carillon-scheduler/carillon/internal/jobtitle"
+	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// callForNames is callRedacted for a response whose summaries are shown. Only a task or command in them counts as a payload read.
+func callForNames[Req, Res any](
+	r *request, method func(context.Context, *connect.Request[Req]) (*connect.Response[Res], error), req *Req,
+) (*Res, error) {
+	return call(r, func(ctx context.Context, out *connect.Request[Req]) (*connect.Response[Res], error) {
+		out.Header().Set("Carillon-Redact", "audited-except-summary")
+		return method(ctx, out)
+	}, req)
+}
+
+// jobName is a job as the parts in parts-names.html show it.
+type jobName struct {
+	// Key is unique within the page. It lets a live refresh keep a name that was redacted this time.
+	Key, Title, Details string
+	// ID is empty if it is the title.
+	ID         string
+	IsRedacted bool
+}
+
+func newJobName(key, jobID string, s *v1.JobSummary) jobName {
+	name := jobName{Key: key, Title: jobtitle.Of(s, jobID), Details: strings.Join(jobtitle.Details(s), " · "), IsRedacted: s.GetRedacted()}
+	if name.Title != jobID {
+		name.ID = jobID
+	}
+	return name
+}
+
+// labelChips returns either the internal labels or the others, as key=value.
+func labelChips(labels map[string]string, internal bool) (chips []string) {
+	for _, key := range slices.Sorted(maps.Keys(labels)) {
+		if jobtitle.IsInternalLabel(key) == internal {
+			chips = append(chips, key+"="+labels[key])
+		}
+	}
+	return chips
+}

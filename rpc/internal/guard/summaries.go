@@ -1,0 +1,46 @@
+package guard
+
+import (
+	"cmp"
+	"sync"
+
+	"github.com/carillon-scheduler/carillon/internal/access"
+	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// The values of RedactHeader. The second is private to the console, for pages that show titles and nothing else that is protected.
+const (
+	redactAudited       = "audited"
+	redactExceptSummary = "audited-except-summary"
+)
+
+// summary redacts the task and the command in a summary, which may be nil.
+func (f *filter) summary(tenant, queue string, s *v1.JobSummary) {
+	if s != nil && f.hidesOn(tenant, queue, s.Task != "" || s.Command != "", redactAudited) {
+		s.Task, s.Command, s.Redacted = "", "", true
+	}
+}
+
+// upcoming redacts an upcoming run, and reports whether the caller may see it at all.
+func (f *filter) upcoming(run *v1.UpcomingRun) bool {
+	queue := cmp.Or(run.Queue, access.All)
+	if !f.caller.MayRead(run.Tenant, queue) {
+		return false
+	}
+	f.summary(run.Tenant, queue, run.JobSummary)
+	return true
+}
+
+// SearchPermit returns a function that reports whether a search may compare its text with a task or command in a queue. A miss reveals
+// something too, so the comparison is audited like a read. The function is safe for concurrent use while c is not used otherwise.
+func (c *Caller) SearchPermit(tenant string) func(queue string) bool {
+	var mu sync.Mutex
+	return func(queue string) bool {
+		mu.Lock()
+		defer mu.Unlock()
+		f := filter{caller: c}
+		isHidden := f.hidesOn(tenant, cmp.Or(queue, access.All), true, redactAudited)
+		c.searched += f.privileged
+		return !isHidden
+	}
+}

@@ -104,7 +104,8 @@ func TestAFailedWorkflowRunIsInspectedAndRequeued(t *testing.T) {
 	s.prints("", "dead-letters requeue "+res.Executions[0].Id, exit.Precondition, "its run")
 
 	isRepaired.Store(true)
-	s.must("dead-letters", "requeue", run)
+	s.prints("", "dead-letters requeue --repeat-step nope "+run, exit.Precondition, `no step "nope"`)
+	s.must("dead-letters", "requeue", run, "--use-current-definition")
 	s.prints("", "jobs wait billing --raw", exit.OK, `^\{"count":3\}$`)
-	s.prints("", "jobs history billing", exit.OK, `succeeded .*\n +- .*requeued`)
+	s.prints("", "jobs history billing", exit.OK, `succeeded .*\n +- .*requeued.*adopted job version`)
 }

@@ -36,7 +36,8 @@ func (c *Client) CancelExecution(
 }
 
 // RequeueDeadLetters puts dead letters back in their queues and waits until the server
-// has finished that task.
+// has finished that task. A workflow run resumes from its failed steps. Set
+// UseCurrentDefinition after correcting the job, and RepeatSteps for steps whose results were wrong.
 //
 // If ctx or the default timeout expires first, the task continues on the server, and
 // its last known status, if any, is returned with the error. The task's id is stored

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -72,9 +73,28 @@ func (r *recorder) addWorkflows(cmd *storagev1.Command) {
 	if u := cmd.UpdateJob; u.GetTemplate() != nil && r.oneIn(3) {
 		u.Fields, u.Template.Steps = append(u.Fields, "steps"), pick(r, nil, r.workflow())
 	}
+	r.addRedefinition(cmd)
 	for _, c := range cmd.GetCompletions().GetItems() {
 		if id, _ := ParseExecutionID(c.ExecutionId); id.IsStep() {
 			c.Result = []byte(pick(r, stepResults...))
+		}
+	}
+}
+
+// addRedefinition makes some requeues adopt their jobs' definitions or repeat a step, and directs some updates to dead letters.
+func (r *recorder) addRedefinition(cmd *storagev1.Command) {
+	if r.m.Meta().Level < RedefineLevel {
+		return
+	}
+	if c := cmd.RequeueDead; c != nil && c.Order == nil && r.oneIn(2) {
+		c.Order = &storagev1.DeadLetterOrder{}
+	}
+	if o := cmp.Or(cmd.RequeueDead.GetOrder(), cmd.StartTask.GetOrder()); o != nil {
+		o.UseCurrentDefinition, o.RepeatSteps = r.oneIn(2), pick(r, nil, nil, nil, nil, []string{"s0"})
+	}
+	if u := cmd.UpdateJob; u.GetTemplate() != nil && r.oneIn(4) {
+		if dead, _ := ListDead(r.s, ExecutionFilter{}, nil, 1, MaxBatch); len(dead) > 0 {
+			u.Tenant, u.JobId = dead[0].Tenant, dead[0].JobId
 		}
 	}
 }

@@ -33,6 +33,11 @@ type modelExecution struct {
 	// found is what Find last returned. It is called again when the prediction changes.
 	found executionView
 
+	// isUpdated is set for the dead letter of a one-shot job that has changed since.
+	isUpdated bool
+	// firstGeneration is that of the steps that a requeue adds.
+	firstGeneration int
+
 	// run is set for a step, and progress for a run that has started.
 	run      *modelExecution
 	progress []*modelStep
@@ -129,8 +134,11 @@ func (m *modelTest) requeue(e *modelExecution) {
 
 // requeued gives a dead letter a new budget of attempts and time. It reports false if its job is deleted, or if another
 // job has its unique key.
-func (m *modelTest) requeued(e *modelExecution) bool {
-	if e.job.state == "deleted" {
+func (m *modelTest) requeued(e *modelExecution) bool { return m.requeuedWith(e, nil) }
+
+func (m *modelTest) requeuedWith(e *modelExecution, order *storagev1.DeadLetterOrder) bool {
+	redefine, fits := m.planRepair(e, order)
+	if e.job.state == "deleted" || !fits {
 		return false
 	}
 	if key := e.job.uniqueKey; key != "" && e.id == e.job.ownExecution() && m.level >= bound.RecoveryLevel {
@@ -142,6 +150,7 @@ func (m *modelTest) requeued(e *modelExecution) bool {
 	if e.job.sequence != nil {
 		m.rejoin(e.job)
 	}
+	redefine()
 	e.revive()
 	return true
 }

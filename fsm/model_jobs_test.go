@@ -232,7 +232,9 @@ func (m *modelTest) redefine(j *modelJob) {
 	if m.queueAttempts == 0 && changed.maxAttempts == j.maxAttempts && changed.maxLost == j.maxLost && changed.maxElapsed == j.maxElapsed {
 		changed.followsQueue = j.followsQueue // while the queue has no policy, a pin alone is no change
 	}
-	if j.oneShot && !j.waiting {
+	if dead := m.updatableDeadLetter(j); dead != nil && (len(dead.steps) > 0) == (len(changed.steps) > 0) {
+		dead.isUpdated = true
+	} else if j.oneShot && !j.waiting {
 		e := m.execution(j.ownExecution())
 		if m.level < JobFeaturesLevel || !e.isUnstarted() {
 			m.expect(FailedPrecondition, cmd)

@@ -119,6 +119,7 @@ func (m *modelTest) settleStep(s *modelStep) {
 func (m *modelTest) startItem(s *modelStep) {
 	if len(s.retries) > 0 {
 		s.retries[0].revive()
+		s.configure(s.retries[0], slices.Index(s.items, s.retries[0]))
 		s.retries = s.retries[1:]
 		return
 	}
@@ -127,12 +128,18 @@ func (m *modelTest) startItem(s *modelStep) {
 		id.Discriminator += fmt.Sprintf(".%05d", len(s.items))
 	}
 	e := m.add(s.run.job, id)
+	s.configure(e, len(s.items))
+	s.items = append(s.items, e)
+}
+
+// configure gives the execution of an item the current settings of its run.
+func (s *modelStep) configure(e *modelExecution, item int) {
+	inputs, _ := s.readInputs()
 	e.modelSettings, e.run = s.run.modelSettings, s.run
-	e.steps, e.startDeadline, e.payload = nil, 0, s.inputs[len(s.items)]
+	e.steps, e.startDeadline, e.payload = nil, 0, inputs[item]
 	if s.Retry != nil {
 		e.maxAttempts, e.maxLost, e.maxElapsed, e.followsQueue = s.Retry.MaxAttempts, 0, 0, false
 	}
-	s.items = append(s.items, e)
 }
 
 // resumeRun applies a requeue. Failed items are retried, the descendants of failed steps start over, and other successes stay.

@@ -65,7 +65,7 @@ var blobText = strconv.Quote(strings.Repeat("x", bound.InlinePayloadBytes))
 
 func (m *modelTest) drawResult() string {
 	return choose(m, "3", "2", "4", `["a,\"]",{"b":[1,2]},null]`, "[ 1 , [] ]", "["+blobText+",2]", "[]", "0",
-		choose(m, "", "text", "[1,2", `{"a":1}`, "-1", "100001"))
+		choose(m, "", "null", "text", "[1,2", `{"a":1}`, "-1", "100001"))
 }
 
 // ancestorsOf returns the steps that s waits for, directly or not.
@@ -110,6 +110,9 @@ func (s *modelStep) hasFailedAncestor() bool {
 }
 
 func (s *modelStep) meetsCondition() bool {
+	if s.ForEach != "" && s.sibling(s.ForEach).state != "succeeded" {
+		return false
+	}
 	switch s.When {
 	case storagev1.StepCondition_STEP_CONDITION_ALWAYS:
 		return true
@@ -162,7 +165,7 @@ func elementsOf(result string) (elements []string, ok bool) {
 		return elements, true
 	}
 	var array []json.RawMessage
-	if json.Unmarshal([]byte(result), &array) != nil || array == nil {
+	if json.Unmarshal([]byte(cmp.Or(result, "null")), &array) != nil {
 		return nil, false
 	}
 	for _, element := range array {

@@ -129,6 +129,9 @@ func (m *modelTest) step(*rapid.T) {
 	if m.level >= QueueRetryLevel {
 		add(3, m.setQueueRetry)
 	}
+	if m.level >= RedefineLevel {
+		add(2, m.onExecution(m.repairDeadLetter, "dead"))
+	}
 	if m.level >= bound.UndeleteLevel {
 		add(2, m.onJob(m.deleteAndUndelete, "active", "paused", "exhausted"))
 	}

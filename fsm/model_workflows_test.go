@@ -28,7 +28,7 @@ func TestModelOfWorkflows(t *testing.T) {
 	})
 	t.Log(reached)
 	for _, situation := range []string{
-		"follower started", "requeue in position", "requeue at the tail", "dead head outlived its retention",
+		"follower started", "requeue in position", "requeue at the tail", "dead head outlived its retention", "run redefined",
 		"run succeeded", "run dead", "run cancelled", "run expired", "lease in a cancelled run",
 		"parallelism", "invalid input", "new generation", "success kept by a requeue",
 	} {
@@ -44,6 +44,7 @@ func (m *modelTest) workflowStep(t *rapid.T) {
 	add(20, func() { m.step(t) })
 	add(14, m.onExecution(m.work(storagev1.Outcome_OUTCOME_SUCCEEDED), "ready", "leased"))
 	add(4, m.onExecution(m.work(storagev1.Outcome_OUTCOME_FAILED_FINAL), "ready", "leased"))
+	add(2, m.onExecution(m.repairDeadLetter, "dead"))
 	add(2, m.createInSequence, m.createWorkflow, m.advance, m.onExecution(m.requeue, "dead"))
 	add(1, m.onExecution(m.cancel, "running", "blocked", "ready"))
 	choose(m, choices...)()

@@ -105,7 +105,8 @@ func TestARunWithoutItsProgressCannotBeRequeued(t *testing.T) {
 	r := newOrderingShard(t)
 	r.createJob("run", &storagev1.Schedule{}, withFanOut)
 	sh := repairShard{r.recorder}
-	sh.finishWork() // an empty result is no list
+	r.succeedWith(r.expectLeases("list")[0], "no list")
+	sh.finishWork()
 	without(KindRun, anyRow)(r.s)
 	item := sh.do(&storagev1.Command{RequeueDead: &storagev1.RequeueDead{ExecutionIds: []string{r.executionOf("run")}}}).Items[0]
 	if item.Refusal == nil || !strings.Contains(item.Refusal.Message, "is lost") {

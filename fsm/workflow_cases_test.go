@@ -39,7 +39,7 @@ func (r orderingShard) listItems(items string) (runID string) {
 
 // Case W3.
 func TestAnEmptyFanOutSucceedsWithACountOfZero(t *testing.T) {
-	for _, items := range []string{"[]\n", "0"} {
+	for _, items := range []string{"[]\n", "0", "null", " null\n", "", " \t\r\n"} {
 		r := startBilling(t, nil)
 		run := r.listItems(items)
 		r.succeedWith(r.expectLeases(`report {"count":0}`)[0], "sent")
@@ -155,7 +155,7 @@ func TestEntriesStayBoundedInAWideRun(t *testing.T) {
 
 func TestInvalidItemsFailTheStep(t *testing.T) {
 	for items, want := range map[string]string{
-		"a b c": "is neither a JSON array", `{"a":1}`: "is neither a JSON array", "": "is neither a JSON array",
+		"a b c": "is neither a JSON array", `{"a":1}`: "is neither a JSON array", "null null": "is neither a JSON array",
 		fmt.Sprint(MaxRunItems + 1):                                "would give the run more than 100000 items",
 		string(truncate.Middle([]byte("[1"), []byte("2]"), 1<<20)): "was truncated",
 		string(truncate.Unavailable("not JSON")):                   "could not be encoded",

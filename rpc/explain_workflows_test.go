@@ -112,8 +112,8 @@ func TestStepsOutsideTheGrantsAreNotExplained(t *testing.T) {
 	}
 }
 
-func TestARunWithInvalidInputNeedsANewRunInsteadOfARequeue(t *testing.T) {
+func TestARunWithInvalidInputNeedsItsSourceRepeated(t *testing.T) {
 	s := newScene(t, 1)
 	s.startFanOut(-1)
-	shows(t, s.explained("flow", ""), "neither a JSON array", "jobs trigger")
+	shows(t, s.explained("flow", ""), "neither a JSON array", "dead-letters requeue --repeat-step list")
 }

@@ -363,6 +363,7 @@ func (b *fakeBackend) RunTask(ctx context.Context, task *storagev1.StartTask) (b
 		sum.Done += result.Task.DoneCount
 		sum.Seen += result.Task.SeenCount
 		sum.Refused += result.Task.RefusedCount
+		sum.Notes = fsm.AddRequeueNotes(sum.Notes, result.Task.Notes.GetNotes()...)
 	}
 	return sum, nil
 }

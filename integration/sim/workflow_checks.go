@@ -120,6 +120,9 @@ func (in *entry) runEvent(r *workflowRun, ev *storagev1.Event) {
 		r.running = false
 	case storagev1.EventType_EVENT_TYPE_REQUEUED:
 		in.runRequeued(r)
+		if slices.Contains(ev.Changed, "repeat_steps") {
+			r.repeat(repeatedStep)
+		}
 	case storagev1.EventType_EVENT_TYPE_SUCCEEDED:
 		in.c.count(RunSucceeded)
 		in.runEnded(r, ev)
@@ -169,6 +172,16 @@ func (in *entry) runRequeued(r *workflowRun) {
 			} else if item.state == stepSucceeded && isRetried {
 				in.c.count(ItemKept)
 			}
+		}
+	}
+}
+
+// repeat lets a step and its descendants start over.
+func (r *workflowRun) repeat(step string) {
+	clear(r.items[step])
+	for _, s := range workflowSteps {
+		if slices.Contains(s.After, step) {
+			r.repeat(s.Name)
 		}
 	}
 }

@@ -43,13 +43,35 @@ func (w *crew) operateWorkflows() {
 		return
 	}
 	for _, id := range c.model.resumable {
-		key, _ := w.key()
-		requeue := &storagev1.RequeueDead{ExecutionIds: []string{id.String()}, RequestId: key}
-		w.send(c.shardOf(id.Tenant, id.JobID), &storagev1.Command{RequeueDead: requeue}, ignore)
+		w.resume(id)
 	}
 	if c.model.resumable = nil; c.busy {
 		oneOf(c, w.createInSequence, w.createInSequence, w.createWorkflow, w.createWorkflow, w.cancelRunOrFollower)()
 	}
+}
+
+// repeatedStep is the step that some requeues repeat.
+const repeatedStep = "rates"
+
+// resume requeues a dead letter. For some runs it also moves the job's steps to other queues, adopts that definition and repeats a step.
+func (w *crew) resume(id fsm.Identity) {
+	c := w.c
+	key, hash := w.key()
+	shard, requeue := c.shardOf(id.Tenant, id.JobID), &storagev1.RequeueDead{ExecutionIds: []string{id.String()}, RequestId: key}
+	run := c.model.runs[runKey(&storagev1.Event{
+		Tenant: id.Tenant, JobId: id.JobID, Incarnation: id.Incarnation, Kind: id.Kind, NominalMs: id.NominalMS, Discriminator: id.Discriminator,
+	})]
+	if run != nil && c.busy && c.atLevel(fsm.RedefineLevel) && c.rng.IntN(2) == 0 {
+		w.send(shard, &storagev1.Command{UpdateJob: &storagev1.UpdateJob{
+			Tenant: id.Tenant, JobId: id.JobID, IdempotencyKey: key, Hash: hash, Fields: []string{"steps"}, Template: &storagev1.Template{Steps: w.steps()},
+		}}, ignore)
+		requeue.Order = &storagev1.DeadLetterOrder{UseCurrentDefinition: true, RepeatSteps: oneOf(c, nil, []string{repeatedStep})}
+	}
+	w.send(shard, &storagev1.Command{RequeueDead: requeue}, func(r fsm.Result) {
+		if len(r.Items) > 0 && r.Items[0].Refusal != nil && strings.Contains(r.Items[0].Refusal.Message, "try again") {
+			c.model.resumable = append(c.model.resumable, id)
+		}
+	})
 }
 
 // createInSequence adds a batch of jobs to one of three sequences. A few of them are workflows.

@@ -81,4 +81,6 @@ type TaskProgress struct {
 	Finished bool
 	// Refused counts the matching dead letters that could not be requeued.
 	Refused uint64
+	// Notes has the warnings of a requeue.
+	Notes *storagev1.RequeueNotes
 }

@@ -47,6 +47,8 @@ type confirmation struct {
 	Warning string
 	// Facts describe what is affected.
 	Facts []fact
+	// Checkboxes has the field names and the labels of options that the visitor can add.
+	Checkboxes []fact
 	// Button is the label of the button that confirms. If it is empty, there is nothing to confirm and the page only leads back.
 	Button        string
 	IsDestructive bool

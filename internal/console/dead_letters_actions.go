@@ -21,6 +21,7 @@ type deadLetterAction struct {
 	// verb and past are as in "Purge" and "purged". effect describes the action, and skipped why it may leave some dead letters.
 	verb, past, effect, skipped string
 	isDestructive               bool
+	options                     []fact
 	// run starts the task or reports its progress. Exactly one of filter and group is set.
 	run func(filter *v1.DeadLetterFilter, group *v1.DeadLetterGroupFilter) (*v1.Task, error)
 }
@@ -29,9 +30,11 @@ func requeueDeadLetters(r *request) error {
 	return deadLetterAction{
 		verb: "Requeue", past: "requeued", effect: "Each becomes ready again in its own queue, with a full set of attempts.",
 		skipped: "The others were already handled or could not be requeued.",
+		options: []fact{{currentDefinitionField, "Use the current definition of each job, including its queue"}},
 		run: func(filter *v1.DeadLetterFilter, group *v1.DeadLetterGroupFilter) (*v1.Task, error) {
 			res, err := call(r, r.api.Executions.RequeueDeadLetters, &v1.RequeueDeadLettersRequest{
 				Filter: filter, Group: group, RequestId: r.requestID(), RequestedBy: r.actorName(),
+				UseCurrentDefinition: r.value(currentDefinitionField) != "",
 			})
 			return res.GetTask(), err
 		},
@@ -112,7 +115,7 @@ func (a deadLetterAction) preview(r *request, req *v1.GroupDeadLettersRequest) e
 	}
 	amount := plural(res.Count, "dead letter")
 	c := confirmation{
-		Title: fmt.Sprintf("%s %s?", a.verb, amount), Button: a.verb + " " + amount, IsDestructive: a.isDestructive,
+		Title: fmt.Sprintf("%s %s?", a.verb, amount), Button: a.verb + " " + amount, IsDestructive: a.isDestructive, Checkboxes: a.options,
 		Text:   []string{a.effect, "Executions that become dead letters after this preview are left alone."},
 		Facts:  deadLetterFacts(r, req, res),
 		Fields: pairs("before", formatCutoff(res.DeadBefore), "previewed", strconv.FormatUint(res.Count, 10), requestIDField, rand.Text()),

@@ -27,6 +27,8 @@ type executionView struct {
 	Logs            logsView
 	// Graph is set for a workflow run, which has no attempts or logs of its own.
 	Graph *stepGraph
+	// Repair is set for a dead letter that the visitor may requeue.
+	Repair *repairView
 
 	Protection                               protection
 	PayloadValue, ProgressValue, ResultValue storedValue
@@ -94,6 +96,9 @@ func executionPage(r *request) error {
 	}
 	if isRun(e) {
 		page.Graph = loadStepGraph(r, e.Id)
+	}
+	if page.CanRequeue {
+		page.Repair = loadRepair(r, e, page.Graph)
 	}
 	if e.State == v1.ExecutionState_EXECUTION_STATE_CANCELLED || e.CancelRequested {
 		page.LastError = errorText{ID: "cancel-reason", Text: e.Error, protection: page.Protection}
@@ -163,12 +168,16 @@ func cancelEffect(e *v1.Execution) string {
 func requeueExecution(r *request) error {
 	res, err := call(r, r.api.Executions.RequeueDeadLetters, &v1.RequeueDeadLettersRequest{
 		ExecutionIds: []string{r.value("id")}, RequestId: r.requestID(), RequestedBy: r.actorName(),
+		UseCurrentDefinition: r.value(currentDefinitionField) != "", RepeatSteps: r.form["repeat_step"],
 	})
 	if err != nil {
 		return err
 	}
 	if res.Task.DoneCount == 0 {
 		return r.done(r.executionAddress(), "Nothing was requeued: the execution is no longer a dead letter, or its job was deleted.")
+	}
+	if r.value("repeat_step") != "" {
+		return r.done(r.executionAddress(), "The run was requeued, and resumes from its repeated and failed steps.")
 	}
 	if r.value("run") == "true" {
 		return r.done(r.executionAddress(), "The run was requeued, and resumes from its failed steps.")

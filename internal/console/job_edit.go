@@ -181,9 +181,9 @@ func (e *jobEditor) update(r *request) error {
 	if !ok {
 		return e.render(r, http.StatusBadRequest)
 	}
-	jobPage := r.link("job", "id", e.Job.ID)
+	exit := r.editorExit(e.Job.ID)
 	if len(mask) == 0 {
-		return r.done(jobPage, "You changed nothing, so the job is as it was.")
+		return r.done(exit, "You changed nothing, so the job is as it was.")
 	}
 	// Versions start again when a job is deleted and created, so the version alone does not identify what the form showed.
 	stored, err := callRedacted(r, r.api.Jobs.GetJob, &v1.GetJobRequest{Tenant: r.tenant, Id: e.Job.ID})
@@ -211,7 +211,7 @@ func (e *jobEditor) update(r *request) error {
 			r.caller.warnings = slices.DeleteFunc(r.caller.warnings, func(text string) bool { return text == w.Message })
 		}
 	}
-	return r.done(jobPage, "Saved the job %s.", e.Job.ID)
+	return r.done(exit, "Saved the job %s.", e.Job.ID)
 }
 
 // rebase shows the job as it is now with the user's changes on top, for the user to check and save again.

@@ -68,6 +68,12 @@ func GetRetry(ctx context.Context, s shard.Source, id fsm.Identity, idempotencyK
 func FindExecutions(
 	ctx context.Context, s shard.Source, ids []fsm.Identity, found func(i int, e *storagev1.Execution, key []byte),
 ) (map[int]error, error) {
+	return findExecutions(ctx, s, ids, func(_ fsm.Reader, i int, e *storagev1.Execution, key []byte) { found(i, e, key) })
+}
+
+func findExecutions(
+	ctx context.Context, s shard.Source, ids []fsm.Identity, found func(r fsm.Reader, i int, e *storagev1.Execution, key []byte),
+) (map[int]error, error) {
 	jobs := map[int]fsm.JobRef{}
 	for i, id := range ids {
 		jobs[i] = jobOf(id)
@@ -77,7 +83,7 @@ func FindExecutions(
 		for k, i := range indexes {
 			texts[k] = ids[i].String()
 		}
-		fsm.FindAll(r, texts, func(k int, e *storagev1.Execution, key []byte) { found(indexes[k], e, key) })
+		fsm.FindAll(r, texts, func(k int, e *storagev1.Execution, key []byte) { found(r, indexes[k], e, key) })
 	})
 }
 

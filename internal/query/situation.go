@@ -37,6 +37,8 @@ type Situation struct {
 	fsm.CurrentRuns
 	// Steps has the progress of each workflow run in CurrentRuns.
 	Steps map[*storagev1.Execution][]*storagev1.StepProgress
+	// Outdated lists, for each dead letter in CurrentRuns, the settings that its job has changed since.
+	Outdated map[*storagev1.Execution][]string
 	// Head is the job that the job's execution is blocked by, if any.
 	Head fsm.OneShot
 
@@ -113,9 +115,13 @@ func (s *Situation) narrowTo(e *storagev1.Execution) {
 // readDependencies reads the heads and the steps that the executions depend on.
 func (s *Situation) readDependencies(r fsm.Reader) {
 	s.Steps = map[*storagev1.Execution][]*storagev1.StepProgress{}
+	s.Outdated = map[*storagev1.Execution][]string{}
 	for _, e := range slices.Concat(s.Pending, s.Finished) {
 		if e.BlockedBy != "" {
 			s.Head = fsm.FindHead(r, e)
+		}
+		if e.State == storagev1.ExecutionState_EXECUTION_STATE_DEAD && e.Kind != storagev1.ExecutionKind_EXECUTION_KIND_STEP {
+			_, s.Outdated[e] = fsm.CurrentDefinition(r, e)
 		}
 		if run := fsm.ReadRun(r, e); run != nil {
 			s.Steps[run.Execution] = run.Steps

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/shard"
@@ -66,9 +67,9 @@ func stepsRefusal(e *storagev1.Execution, run *fsm.RunView, step string) error {
 	return nil
 }
 
-// CheckRuns calls check for each workflow run that matches a filter, one at a time, and returns the first error. It reads all of the
+// CheckExecutions calls check for each execution that matches a filter, one at a time, and returns the first error. It reads all of the
 // job's or tenant's executions in the filter's state, which must be RUNNING or DEAD.
-func CheckRuns(ctx context.Context, s shard.Source, f fsm.ExecutionFilter, labels []fsm.LabelFilter,
+func CheckExecutions(ctx context.Context, s shard.Source, f fsm.ExecutionFilter, labels []fsm.LabelFilter,
 	check func(fsm.Reader, *storagev1.Execution) error) error {
 	var failure error // kept apart from the errors of reading a shard
 	read := shard.Reading(s, false, func(_ uint32, r fsm.Reader) (struct{}, error) {
@@ -77,7 +78,7 @@ func CheckRuns(ctx context.Context, s shard.Source, f fsm.ExecutionFilter, label
 			var page []*storagev1.Execution
 			page, from = fsm.ListExecutionsByLabel(r, f, labels, from, fsm.MaxBatch, maxRowsPerPage)
 			for _, e := range page {
-				if failure == nil && len(e.Template.GetSteps()) > 0 {
+				if failure == nil {
 					failure = check(r, e)
 				}
 			}
@@ -88,4 +89,25 @@ func CheckRuns(ctx context.Context, s shard.Source, f fsm.ExecutionFilter, label
 		return shard.Gather(ctx, shardsFor(m, f.Tenant, f.JobID), 1, read)
 	})
 	return cmp.Or(failure, err)
+}
+
+// AdoptedQueues returns the queue and the StepQueues of the template that a requeue would give e, or nil if e would keep its own.
+func AdoptedQueues(r fsm.Reader, e *storagev1.Execution, usesCurrentDefinition bool) *storagev1.Template {
+	if e == nil || !usesCurrentDefinition && e.UpdatedTemplate == nil {
+		return nil
+	}
+	t, _ := fsm.CurrentDefinition(r, e)
+	if t == nil {
+		return nil
+	}
+	return &storagev1.Template{Queue: strings.Clone(t.Queue), Steps: StepQueues(t.Steps)}
+}
+
+// FindAdoptedQueues returns the AdoptedQueues of each execution.
+func FindAdoptedQueues(ctx context.Context, s shard.Source, ids []fsm.Identity, usesCurrentDefinition bool) ([]*storagev1.Template, error) {
+	found := make([]*storagev1.Template, len(ids))
+	_, err := findExecutions(ctx, s, ids, func(r fsm.Reader, i int, e *storagev1.Execution, _ []byte) {
+		found[i] = AdoptedQueues(r, e, usesCurrentDefinition)
+	})
+	return found, err
 }

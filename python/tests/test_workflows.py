@@ -45,6 +45,26 @@ def test_the_signature_decides_how_a_step_receives_its_payload(app, work):
     assert [item.result() for item in job.workflow_run().executions("each")] == [["each", 0, "ada"], ["each", 1, "grace"]]
 
 
+def test_a_repeated_step_replaces_an_unusable_result_and_none_has_no_items(app, work):
+    results = ["not a list", None]
+
+    @app.task
+    def source():
+        return results.pop(0)
+
+    job = app.workflow(source.step(), app.step("each", for_each="source")).enqueue()
+    work(app)
+    with pytest.raises(carillon.JobFailed, match="neither a JSON array"):
+        job.result(HANG)
+    run = app.client.workflow_run(next(job.workflow_run().executions()).id)
+    with pytest.raises(carillon.CarillonError, match='no step "sauce"'):
+        run.requeue(repeat_steps=["sauce"])
+    run.requeue(use_current_definition=True, repeat_steps="source")
+    assert job.result(HANG) == {"count": 0}
+    with pytest.raises(carillon.CarillonError, match="not a dead letter"):
+        run.requeue()
+
+
 def test_the_steps_and_items_of_a_failed_run_are_listed(app, work):
     @app.task
     def check(number: int = 105) -> int:

@@ -50,6 +50,25 @@ test("a failed item fails the run, whose steps can be listed", async () => {
   assert.deepEqual(executions.map(({ step, item }) => [step, item]), [["each", 2]]);
 });
 
+test("a failed run is repaired with the job's new payload and a repeated step", async () => {
+  const job = await workflow.enqueue(client, 3);
+  await server.advance(1);
+  const { id } = await client.waitForJob(job.id);
+  await client.jobs.updateJob({ id: job.id, job: { payloadJson: "1" } });
+  await client.executions.requeueDeadLetters({ executionIds: [id], useCurrentDefinition: true, repeatSteps: ["range"] });
+  assert.deepEqual(await job.result(), { value: { range: 1, each: { count: 1 } }, step: "echo" });
+});
+
+test("a step that returns undefined or null has no items", async (t) => {
+  t.after(server.work({ queues: ["empty"] }, route(echo.handle((n) => (n === 0 ? undefined : null)))));
+  const steps = [{ name: "echo" }, { name: "each", after: ["echo"], forEach: "echo" }];
+  for (const n of [0, 1]) {
+    const job = await workflow.enqueue(client, n, { queue: "empty", steps });
+    await server.advance(1);
+    assert.deepEqual(await job.result(), { count: 0 });
+  }
+});
+
 test("a run is not finished while a step without a handler is retried", async () => {
   const { id } = await client.jobs.createJob({ job: { steps: [{ name: "unknown" }], retry: { maxAttempts: 2 } } });
   await server.advance(1);

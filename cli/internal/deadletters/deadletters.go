@@ -66,11 +66,16 @@ func Command() *cmd.Command {
 			{
 				Name: "requeue", Usage: "Retry dead letters with a fresh set of attempts", ArgsUsage: "[ID...]",
 				Description: "Select the dead letters by ID, with filter flags, or with --all.\n\n" +
-					"A workflow run resumes from its failed steps and items, and cannot get another queue or payload. A job in a\n" +
-					"sequence cannot get another queue.",
+					"An execution keeps the settings that it failed with, unless you give --use-current-definition or have updated\n" +
+					"its one-shot job. A workflow run resumes from its failed steps and items, and can get another queue or payload\n" +
+					"only from its job. A job in a sequence cannot get another queue.",
 				Examples: `# Retry a job's dead letters in another queue.
-					carillon dead-letters requeue --job report --to-queue slow`,
+					carillon dead-letters requeue --job report --to-queue slow
+					# Resume a workflow's failed runs after correcting the job, and run its step "list" again.
+					carillon dead-letters requeue --job billing --use-current-definition --repeat-step list`,
 				Flags: append(selection,
+					flags.Bool("use-current-definition", "Adopt the job's current settings, payload and steps").Sets("use_current_definition"),
+					flags.Strings("repeat-step", "Run the step with this `NAME` and those after it again, even if they succeeded").Sets("repeat_steps"),
 					flags.String("to-queue", "Move the executions to this `QUEUE`").DefaultText("their original queue").Sets("to_queue"),
 					flags.String("payload", "Replace the payload with this `TEXT`").AllowEmpty().Sets("payload"),
 					flags.String("payload-file", "Replace the payload with the contents of `FILE`, or - for standard input"),
@@ -168,6 +173,7 @@ func requeueDeadLetters(ctx context.Context, c *cmd.Call) error {
 	}
 	req := &carillonv1.RequeueDeadLettersRequest{
 		ExecutionIds: ids, RequestId: c.String("request-id"), RequestedBy: flags.ReadBy(c.Context), ToQueue: c.String("to-queue"),
+		UseCurrentDefinition: c.Bool("use-current-definition"), RepeatSteps: c.StringSlice("repeat-step"),
 	}
 	req.Filter, req.Group = filterOrGroup(c, filter)
 	if c.IsSet("payload") || c.IsSet("payload-file") {
@@ -185,8 +191,9 @@ func requeueDeadLetters(ctx context.Context, c *cmd.Call) error {
 	if err := showDeadLetterTask(c, "requeued", req.RequestId, task, err); err != nil {
 		return err
 	}
-	if task.GetDoneCount() == 0 && task.GetSeenCount() > 0 {
-		// The task does not distinguish between no matches and matches that were all rejected.
+	if task.GetDoneCount() == 0 && task.GetSeenCount() > 0 && !req.UseCurrentDefinition && len(req.RepeatSteps) == 0 {
+		// The task does not distinguish between no matches and matches that were all rejected. A server that knows those two options
+		// gives the reason in a warning.
 		err = c.Print.Notef("No dead letter of tenant %s was requeued. If 'carillon dead-letters list' shows some with this filter, "+
 			"their queue is draining (undrain it, or give --to-queue), their job was deleted, or another job has their unique key. "+
 			"Workflow runs and jobs in a sequence cannot be moved, and runs cannot get another payload.", c.Tenant)

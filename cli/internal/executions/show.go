@@ -96,6 +96,12 @@ func requeueCells(r *carillonv1.Requeue, nominal *timestamppb.Timestamp) []strin
 	if r.GetBy() != "" {
 		notes = append(notes, "by "+cell.FirstLine(r.GetBy()))
 	}
+	if r.GetJobVersion() != 0 {
+		notes = append(notes, fmt.Sprint("adopted job version ", r.GetJobVersion()))
+	}
+	if len(r.GetRepeatedSteps()) > 0 {
+		notes = append(notes, "repeated "+strings.Join(r.GetRepeatedSteps(), " and "))
+	}
 	if r.GetToQueue() != "" {
 		notes = append(notes, "queue "+r.GetFromQueue()+" → "+r.GetToQueue())
 	}

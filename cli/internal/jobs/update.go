@@ -24,6 +24,7 @@ func updateCommand() *cmd.Command {
 		Name: "update", Usage: "Update selected fields of a job", ArgsUsage: "ID",
 		Description: "A one-shot job can be changed until it starts, and rescheduled until it is due. For a recurring job, changes\n" +
 			"apply to future occurrences, and executions that have not started follow it to a new queue.\n\n" +
+			"To repair a dead letter of any job, update the job and run 'dead-letters requeue --use-current-definition'.\n\n" +
 			"Retry and schedule flags that you omit keep their values, unless you change the kind of schedule. Labels,\n" +
 			"headers and steps are each replaced as a whole.",
 		Examples: `# Move a cron job to 03:00, keeping its time zone.

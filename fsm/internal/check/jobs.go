@@ -18,7 +18,7 @@ import (
 // its job's tombstone exists. After that the rows cannot show whether it should: a
 // lease that the deletion missed may outlive the payload and then fail.
 func (c *checker) payloadOf(key []byte, e *storagev1.Execution) {
-	if e.Template.GetBlobVersion() == 0 {
+	if e.Template.GetBlobVersion() == 0 && e.UpdatedTemplate == nil {
 		return
 	}
 	j := c.job(e.Tenant, e.JobId)
@@ -27,6 +27,7 @@ func (c *checker) payloadOf(key []byte, e *storagev1.Execution) {
 	}
 	if j.State != storagev1.JobState_JOB_STATE_DELETED || key[0] == keys.KindDead {
 		c.payload(key, e.Tenant, e.JobId, e.Incarnation, e.Template)
+		c.payload(key, e.Tenant, e.JobId, e.Incarnation, e.UpdatedTemplate)
 	}
 }
 

@@ -92,14 +92,14 @@ func (dl *Queue) once(
 		case method == keys.MethodPurge:
 			return result.Item{State: storagev1.ExecutionState_EXECUTION_STATE_DEAD, Duplicate: true}
 		default:
-			return result.Item{State: storagev1.ExecutionState_EXECUTION_STATE_READY, Duplicate: true}
+			return result.Item{State: storagev1.ExecutionState_EXECUTION_STATE_READY, Duplicate: true, Notes: first.Notes}
 		}
 	}
 	item := dl.withDead(id, do)
 	// Do not write records for a deleted tenant.
 	passedOver := item.Refusal != nil && item.Refusal.Code == result.NotFound && !dl.Settings.TenantGone(id.Tenant)
 	if item.Refusal == nil || passedOver {
-		dl.Records.Put(method, id.Tenant, id.JobID, name, &storagev1.IdempotencyRecord{Order: change, PassedOver: passedOver})
+		dl.Records.Put(method, id.Tenant, id.JobID, name, &storagev1.IdempotencyRecord{Order: change, PassedOver: passedOver, Notes: item.Notes})
 	}
 	return item
 }
@@ -159,7 +159,7 @@ func (dl *Queue) OrderRefusal(o *storagev1.DeadLetterOrder) *result.Refusal {
 	if r != nil {
 		r.Field = "to_queue"
 	}
-	return r
+	return cmp.Or(r, redefinitionRefusal(o, dl.Tx.Meta.Level))
 }
 
 // notePurge records in e's job that e may be gone before the job's retention ends. A
@@ -188,6 +188,7 @@ func (dl *Queue) StepRequeue(t *storagev1.Task, limit int) {
 	q := requeuer{Queue: dl, order: t.Order}
 	dl.step(t, limit, func(key []byte, e *storagev1.Execution) (result.Item, bool) {
 		item := q.requeue(key, e)
+		q.noteInTask(t, e, item)
 		return item, q.writtenBytes < bound.MaxPayloadBytes
 	})
 	if t.Finished {

@@ -21,7 +21,7 @@ type requeuer struct {
 	// payload, which executions of the same job share.
 	payloadOf   keys.JobIncarnation
 	blobVersion uint64
-	// writtenBytes counts the payload bytes written.
+	// writtenBytes counts the bytes of payloads and adopted templates.
 	writtenBytes int
 }
 
@@ -34,8 +34,12 @@ func (q *requeuer) requeue(key []byte, e *storagev1.Execution) result.Item {
 	if gone || q.Status.StopOf(e) == storagev1.JobState_JOB_STATE_DELETED {
 		return result.Item{State: e.State, Refusal: result.Refuse(result.FailedPrecondition, "its job was deleted")}
 	}
-	queue := cmp.Or(q.order.GetQueue(), e.Template.GetQueue())
-	if r := cmp.Or(q.Settings.DrainRefusal(queue), q.Settings.StepDrainRefusal(e.Template), q.changeRefusal(e, queue)); r != nil {
+	d, r := q.planDefinition(e, j)
+	if r != nil {
+		return result.Item{State: e.State, Refusal: r}
+	}
+	queue := cmp.Or(q.order.GetQueue(), d.template.GetQueue())
+	if r := cmp.Or(q.Settings.DrainRefusal(queue), q.Settings.StepDrainRefusal(d.template), q.changeRefusal(e, d.template, queue)); r != nil {
 		return result.Item{State: e.State, Refusal: r}
 	}
 	if q.Executions.Runs.IsLost(e) {
@@ -55,7 +59,7 @@ func (q *requeuer) requeue(key []byte, e *storagev1.Execution) result.Item {
 	// A requeued execution neither blocks the schedule nor counts towards
 	// pause_after_failures.
 	e.Blocks, e.Tracked = false, false
-	changed := q.change(e, j)
+	changed := q.change(e, j, d)
 	e.Restored = false
 	if !e.OneShot && slices.Contains(changed, "queue") {
 		q.notePurge(e, false) // the other queue may keep its history for a shorter time
@@ -70,42 +74,58 @@ func (q *requeuer) requeue(key []byte, e *storagev1.Execution) result.Item {
 		q.Tx.PutJob(jobKey, j)
 	}
 	q.emitOrder(storagev1.EventType_EVENT_TYPE_REQUEUED, e, q.order).Changed = changed
+	notes := q.notesOn(e, j, d)
 	q.Starter.Admit(e, nil)
-	return result.Item{State: e.State}
+	return result.Item{State: e.State, Notes: notes}
 }
 
 // changeRefusal refuses the changes that a job in a sequence or a workflow run cannot take, or the new queue does not accept.
-func (q *requeuer) changeRefusal(e *storagev1.Execution, queue string) *result.Refusal {
-	switch moves := queue != e.Template.GetQueue(); {
+// t is the template that they apply to.
+func (q *requeuer) changeRefusal(e *storagev1.Execution, t *storagev1.Template, queue string) *result.Refusal {
+	switch moves := queue != t.GetQueue(); {
 	case moves && e.Template.GetSequence() != nil:
 		return spec.SequenceRefusal("to_queue", "moved to another queue")
 	case rows.IsRun(e) && (moves || q.order.GetHasPayload() || q.order.GetHasContentType()):
-		return result.Refuse(result.FailedPrecondition, "a workflow run resumes with its original definition, so its queue and payload cannot be changed")
+		r := result.Refuse(result.FailedPrecondition, "a workflow run resumes with its original definition, so its queue and payload cannot be changed")
+		if q.Tx.Meta.Level >= bound.RedefineLevel {
+			r.Message += " by the request; update the job instead, and set use_current_definition (--use-current-definition)"
+		}
+		return r
 	}
-	return q.Settings.ExactKeys(q.Tx.Meta.Level).MoveRefusal(e, queue)
+	return q.Settings.ExactKeys(q.Tx.Meta.Level).MoveRefusal(&storagev1.Execution{JobId: e.JobId, Kind: e.Kind, Template: t}, queue)
 }
 
-// change applies the order's changes to e and records them in its requeue history.
-func (q *requeuer) change(e *storagev1.Execution, j *storagev1.Job) (changed []string) {
-	o := q.order
-	if o == nil {
-		return nil
+// change applies d and the order's changes to e, and records them in its requeue history.
+func (q *requeuer) change(e *storagev1.Execution, j *storagev1.Job, d definition) (changed []string) {
+	o, oldQueue := q.order, e.Template.GetQueue()
+	if changed = q.redefine(e, j, d); o == nil {
+		return changed
 	}
-	r := &storagev1.Requeue{AtMs: q.Tx.Meta.ClockMs, Attempt: e.Attempt, By: o.By, RequestId: o.RequestId}
-	if o.Queue != "" && o.Queue != e.Template.Queue {
-		r.FromQueue, r.ToQueue = e.Template.Queue, o.Queue
-		e.Template.Queue = o.Queue
-		changed = append(changed, "queue")
+	note := func(field string) {
+		if !slices.Contains(changed, field) {
+			changed = append(changed, field)
+		}
+	}
+	r := &storagev1.Requeue{AtMs: q.Tx.Meta.ClockMs, Attempt: e.Attempt, By: o.By, RequestId: o.RequestId, RepeatedSteps: o.RepeatSteps}
+	if d.isAdopted {
+		r.JobVersion = j.Version
+	}
+	if e.Template.Queue = cmp.Or(o.Queue, e.Template.Queue); e.Template.Queue != oldQueue {
+		r.FromQueue, r.ToQueue = oldQueue, e.Template.Queue
+		note("queue")
+	}
+	if len(o.RepeatSteps) > 0 {
+		note("repeat_steps")
 	}
 	if o.HasPayload {
 		r.NewPayload = true
 		q.setPayload(e, j)
-		changed = append(changed, "payload")
+		note("payload")
 	}
 	if o.HasContentType && o.ContentType != e.Template.ContentType {
 		r.NewContentType = true
 		e.Template.ContentType = o.ContentType
-		changed = append(changed, "content_type")
+		note("content_type")
 	}
 	if len(e.Requeues) >= bound.MaxKeptRequeues {
 		e.Requeues = e.Requeues[len(e.Requeues)-bound.MaxKeptRequeues+1:]

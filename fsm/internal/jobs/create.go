@@ -277,6 +277,10 @@ func (cr *Creator) putOver(want *storagev1.CreateJob, j *storagev1.Job) result.R
 	if _, due := search.Unstarted(cr.Tx, cr.Tx.Meta.Level, want.Tenant, want.JobId, j); due != nil {
 		t, unchanged.Job = due.Template, dueJobForResponse(j, due.Template)
 	}
+	if _, dead := search.DeadOneShot(cr.Tx, cr.Tx.Meta.Level, want.Tenant, want.JobId, j); dead != nil {
+		t = rows.JobTemplate(dead)
+		unchanged.Job = dueJobForResponse(j, t)
+	}
 	want = spec.KeepPins(want, t, cr.Settings.Retry(want.Template, cr.Tx.Meta.Level))
 	if spec.SameDefinition(want, j) && !(cr.Tx.HasJobFeatures() && spec.UnhashedRetryDiffers(want, t)) {
 		return unchanged

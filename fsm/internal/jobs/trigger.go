@@ -94,7 +94,7 @@ func (tr *Triggers) template(c *storagev1.TriggerJob, j *storagev1.Job) *storage
 	f := search.NewFinder(tr.Tx, bound.MaxFindRows)
 	id := keys.OneShotIdentity(c.Tenant, c.JobId, j)
 	if e, _ := f.Dead(&id); e != nil {
-		return e.Template
+		return rows.JobTemplate(e)
 	}
 	if e, _ := f.Ended(&id); e != nil {
 		return e.Template

@@ -66,6 +66,9 @@ func (up *Updater) Update(c *storagev1.UpdateJob) result.Result {
 	if u.waiting == nil && (u.hasTemplate() || u.has("schedule")) {
 		u.dueKey, u.due = search.Unstarted(up.Tx, up.Tx.Meta.Level, c.Tenant, c.JobId, j)
 	}
+	if u.template() == nil && (u.hasTemplate() || u.has("schedule")) {
+		u.deadKey, u.dead = search.DeadOneShot(up.Tx, up.Tx.Meta.Level, c.Tenant, c.JobId, j)
+	}
 	u.oldTemplate = u.template()
 	if r := u.check(); r != nil {
 		return result.Result{Refusal: r}
@@ -115,6 +118,9 @@ type update struct {
 	// The row of a one-shot that is due but has not started, if the update would change it.
 	dueKey []byte
 	due    *storagev1.Execution
+	// The row of a one-shot that is a dead letter, if the update would change its template.
+	deadKey []byte
+	dead    *storagev1.Execution
 	// oldTemplate is the template before the update.
 	oldTemplate *storagev1.Template
 
@@ -132,7 +138,7 @@ type update struct {
 }
 
 func (u *update) response() *storagev1.Job {
-	if u.due != nil {
+	if u.due != nil || u.dead != nil {
 		return dueJobForResponse(u.j, u.template())
 	}
 	return jobForResponse(u.j, u.template())
@@ -151,7 +157,7 @@ func (u *update) template() *storagev1.Template {
 	if u.due != nil {
 		return u.due.Template
 	}
-	return u.j.Template
+	return cmp.Or(rows.JobTemplate(u.dead), u.j.Template)
 }
 
 // mayLive reports whether the job has a live execution. It returns true if the bounded
@@ -172,11 +178,16 @@ func (u *update) check() *result.Refusal {
 		case c.State != storagev1.JobState_JOB_STATE_ACTIVE && c.State != storagev1.JobState_JOB_STATE_PAUSED:
 			return result.Invalid("state", "must be active or paused")
 		case c.State == storagev1.JobState_JOB_STATE_ACTIVE:
-		case fired && !u.mayLive():
+		case (fired || u.dead != nil) && !u.mayLive():
 			return &result.Refusal{Code: result.FailedPrecondition, Field: "state", Message: "the one-shot job has already ended"}
 		case j.State == storagev1.JobState_JOB_STATE_EXHAUSTED && !u.mayLive():
 			return &result.Refusal{Code: result.FailedPrecondition, Field: "state",
 				Message: "the job is exhausted: its schedule has no more occurrences"}
+		}
+	}
+	if u.dead != nil {
+		if r := spec.DeadUpdateRefusal(u.dead, c.Fields, c.Template); r != nil {
+			return r
 		}
 	}
 	if fired && (u.has("schedule") || u.hasTemplate()) {
@@ -308,8 +319,9 @@ func (u *update) changedTemplate() *storagev1.Template {
 }
 
 // setTemplate stores the new template and drops the old one's blob if it was replaced.
+// A dead letter keeps the template and the blob that it failed with until it is requeued.
 func (u *update) setTemplate(t *storagev1.Template) {
-	if old := u.template(); old.BlobVersion != 0 && old.BlobVersion != t.BlobVersion {
+	if old := u.template(); old.BlobVersion != 0 && old.BlobVersion != t.BlobVersion && old.BlobVersion != u.dead.GetTemplate().GetBlobVersion() {
 		u.Payloads.Drop(u.c.Tenant, u.c.JobId, u.j, old)
 	}
 	if series.IsOneShot(u.j) {
@@ -317,6 +329,9 @@ func (u *update) setTemplate(t *storagev1.Template) {
 		noteHandler(u.Tx, u.j, t)
 	}
 	switch {
+	case u.dead != nil:
+		u.dead.UpdatedTemplate = t
+		u.Tx.Set(u.deadKey, rows.EncodeNamed(u.dead))
 	case u.waiting != nil:
 		u.waiting.Template = t
 	case u.due != nil:

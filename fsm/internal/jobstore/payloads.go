@@ -140,7 +140,7 @@ func (p *Payloads) SweepBlob(key []byte) {
 // uses a payload. It returns true if the bounded search cannot rule that out.
 func (p *Payloads) inUse(tenant, jobID string, incarnation, version uint64) bool {
 	has := func(e *storagev1.Execution) bool {
-		return e != nil && e.Incarnation == incarnation && e.Template.GetBlobVersion() == version
+		return e != nil && e.Incarnation == incarnation && (e.Template.GetBlobVersion() == version || e.UpdatedTemplate.GetBlobVersion() == version)
 	}
 	f := search.NewFinder(p.Tx, bound.MaxFindRows)
 	rowKeys, complete := f.Live(tenant, jobID, bound.MaxBatch)

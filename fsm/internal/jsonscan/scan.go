@@ -18,6 +18,12 @@ const (
 // Trim removes the white space around a value.
 func Trim(text []byte) []byte { return bytes.Trim(text, space) }
 
+// IsNullOrEmpty reports whether text is null or nothing, apart from white space.
+func IsNullOrEmpty(text []byte) bool {
+	text = Trim(text)
+	return len(text) == 0 || string(text) == "null"
+}
+
 // Valid reports whether text is one JSON value.
 func Valid(text []byte) bool {
 	s := scanner{text: text}

@@ -96,7 +96,7 @@ func requestOf(t *storagev1.Task) string {
 func (p *Partition) combineTask(t *target, parts []taskPart) *storagev1.Task {
 	unfinished := slices.IndexFunc(parts, func(part taskPart) bool { return !part.Finished })
 	task := parts[max(unfinished, 0)].CloneVT() // only an unfinished part still has the order's payload
-	task.DoneCount, task.SeenCount, task.RefusedCount = 0, 0, 0
+	task.DoneCount, task.SeenCount, task.RefusedCount, task.Notes = 0, 0, 0, nil
 	for _, part := range parts {
 		// The earliest start, so that no dead letter that is newer than its own part matches.
 		task.CreatedMs, task.UpdatedMs = min(task.CreatedMs, part.CreatedMs), max(task.UpdatedMs, part.UpdatedMs)
@@ -104,6 +104,7 @@ func (p *Partition) combineTask(t *target, parts []taskPart) *storagev1.Task {
 			task.DoneCount += part.DoneCount
 			task.SeenCount += part.SeenCount
 			task.RefusedCount += part.RefusedCount
+			task.Notes = rows.AddNotes(task.Notes, part.Notes.GetNotes()...)
 		}
 	}
 	task.DeletedEarlier = !task.Finished && task.DoneCount == 0 &&

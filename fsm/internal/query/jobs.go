@@ -40,7 +40,7 @@ func GetJob(r rows.Reader, tenant, jobID string) (view JobView, ok bool) {
 	t := j.Template
 	view = ViewOf(search.NewFinder(r, 0), tenant, jobID, j, true)
 	if view.Execution != nil {
-		t = view.Execution.Template
+		t = rows.JobTemplate(view.Execution)
 	}
 	if t != nil {
 		view.Payload, _ = rows.Payload(r, tenant, jobID, j.Incarnation, t)
@@ -73,7 +73,7 @@ func ViewOf(f *search.Finder, tenant, jobID string, j *storagev1.Job, whole bool
 	}
 	t := j.Template
 	if v.Execution != nil {
-		t = v.Execution.Template
+		t = rows.JobTemplate(v.Execution)
 	}
 	if t == nil {
 		return v

@@ -85,7 +85,8 @@ func exactKeysRefusal(exact settings.ExactKeys, want *storagev1.CreateJob, j *st
 
 // planOver returns the outcome that a put would have on an existing job.
 func (v *JobView) planOver(want *storagev1.CreateJob, level uint32) result.Result {
-	isChangeable := !series.IsOneShot(v.Job) || v.Execution == nil || v.NextMS != 0 || rows.IsUnstarted(v.Execution)
+	isDead := level >= bound.RedefineLevel && v.Execution.GetState() == storagev1.ExecutionState_EXECUTION_STATE_DEAD
+	isChangeable := isDead || !series.IsOneShot(v.Job) || v.Execution == nil || v.NextMS != 0 || rows.IsUnstarted(v.Execution)
 	if spec.SameDefinition(want, v.Job) && !(level >= bound.JobFeaturesLevel && isChangeable && spec.UnhashedRetryDiffers(want, v.Job.Template)) {
 		return result.Result{Put: storagev1.PutOutcome_PUT_OUTCOME_UNCHANGED}
 	}
@@ -97,6 +98,10 @@ func (v *JobView) planOver(want *storagev1.CreateJob, level uint32) result.Resul
 	switch {
 	case len(fields) == 0:
 		return result.Result{Put: storagev1.PutOutcome_PUT_OUTCOME_UNCHANGED}
+	case isDead:
+		if r := spec.DeadUpdateRefusal(v.Execution, fields, want.Template); r != nil {
+			return result.Result{Refusal: r}
+		}
 	case level >= bound.JobFeaturesLevel && rows.IsUnstarted(v.Execution):
 		if slices.Contains(fields, "schedule") {
 			return result.Result{Refusal: spec.DueRefusal()}

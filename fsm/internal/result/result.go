@@ -107,6 +107,8 @@ type Item struct {
 	Taken  *storagev1.PermitsTaken
 	// Undeleted is the result of UndeleteJobs.
 	Undeleted *storagev1.UndeleteResult
+	// Notes has the warnings about a requeued dead letter.
+	Notes *storagev1.RequeueNotes
 }
 
 // Refuse makes a refusal.

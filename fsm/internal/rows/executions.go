@@ -1,6 +1,7 @@
 package rows
 
 import (
+	"cmp"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -111,4 +112,9 @@ func ExecutionIn(key, value []byte) *storagev1.Execution {
 		SetNames(e, &id)
 	}
 	return e
+}
+
+// JobTemplate returns the template of the one-shot job whose execution is e, which may be nil.
+func JobTemplate(e *storagev1.Execution) *storagev1.Template {
+	return cmp.Or(e.GetUpdatedTemplate(), e.GetTemplate())
 }

@@ -129,7 +129,7 @@ func divideTask(child side, t *storagev1.Task) {
 		t.DoneCount, t.SeenCount, t.Cursor = 0, 0, filters.ScanPrefix(t, filters.ScanOrder(t)[0])
 	case child == other:
 		t.DeletedEarlier = filters.HasDeletedJobs(t)
-		t.DoneCount, t.SeenCount, t.RefusedCount = 0, 0, 0
+		t.DoneCount, t.SeenCount, t.RefusedCount, t.Notes = 0, 0, 0, nil
 	}
 }
 

@@ -108,7 +108,7 @@ func (p *plan) planOneShot(x *storagev1.SavedExecution) *storagev1.UndeleteResul
 		p.report.Reason = "the cluster has no record of its deletion; check that it did not run or get cancelled after the recovery point"
 	}
 	j.Template, j.Sequence = nil, m.e.Template.Sequence
-	rows.SetStream(j, m.e.Template)
+	rows.SetStream(j, rows.JobTemplate(m.e))
 	if j.Sequence != nil {
 		p.placeInSequence(m)
 	}

@@ -122,7 +122,7 @@ func (rs *Restorer) continueSchedule(p *plan) {
 func (rs *Restorer) putPayloads(p *plan) {
 	s, own, versions := p.saved, p.job.Template, p.blobs
 	if series.IsOneShot(p.job) && !p.continues {
-		own = p.moves[0].e.Template
+		own = rows.JobTemplate(p.moves[0].e)
 	}
 	rs.Tx.Work += len(p.blobs)
 	keyOf := func(version uint64) []byte { return keys.Blob(s.Tenant, s.JobId, s.Job.Incarnation, version) }

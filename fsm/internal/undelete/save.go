@@ -180,6 +180,7 @@ func (sv *saver) addExecution(key []byte, e *storagev1.Execution) {
 	all := func() []*storagev1.SavedExecution { return append([]*storagev1.SavedExecution{x}, x.Steps...) }
 	change := func(s *storagev1.SavedJob) {
 		s.Executions = append(s.Executions, x)
+		sv.addPayload(s, e.UpdatedTemplate)
 		for _, one := range all() {
 			sv.addPayload(s, one.Execution.Template)
 		}

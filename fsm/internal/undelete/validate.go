@@ -107,11 +107,18 @@ func (v validator) isExecution(x *storagev1.SavedExecution) bool {
 	case v.seen[id], !isState, e.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED,
 		!bound.IsInstant(e.NominalMs), !areTimes(e.ReadyMs, e.BudgetStartedMs), !bound.IsDuration(e.OffsetMs),
 		len(e.Attempts) > bound.MaxKeptAttempts, uint64(len(e.Attempts)) > e.AttemptsTotal, e.AttemptsTotal >= 1<<62, e.BudgetBase > e.Attempt,
-		!v.isTemplate(e.Template), spec.ValidRetry(e.Retry) != nil, len(x.LogIndex.GetAttempts()) > bound.MaxKeptLogs:
+		!v.isTemplate(e.Template), !v.hasValidUpdate(e), spec.ValidRetry(e.Retry) != nil, len(x.LogIndex.GetAttempts()) > bound.MaxKeptLogs:
 		return false
 	}
 	v.seen[id] = true
 	return hasEnded(e) || rows.IsStep(e) || v.hasPayload(e.Template)
+}
+
+// hasValidUpdate reports whether e has no updated template, or one that it can adopt.
+func (v validator) hasValidUpdate(e *storagev1.Execution) bool {
+	t := e.UpdatedTemplate
+	return t == nil || e.OneShot && e.State == dead && v.isTemplate(t) && v.hasPayload(t) &&
+		t.Sequence.GetKey() == e.Template.Sequence.GetKey() && (t.Sequence == nil || t.Queue == e.Template.Queue)
 }
 
 // fitsJob reports whether the job can have e.
@@ -150,7 +157,7 @@ func (v validator) hasValidRun(x *storagev1.SavedExecution) bool {
 		switch p, item := rows.ProgressOf(run, &id); {
 		case !id.IsStep(), keys.RunIdentity(id) != runID, keys.ParseStep(id.Discriminator).Name == "", step.State < succeeded,
 			rows.IsRun(step), step.Template.Sequence != nil, step.OneShot, step.Blocks, step.Tracked,
-			step.Template.BlobVersion != 0 && !hasEnded(e) && !v.hasPayload(step.Template):
+			step.JobVersion == e.JobVersion && !hasEnded(e) && !v.hasPayload(step.Template):
 			return false
 		case p == nil: // of an earlier generation
 		case item >= rows.StartedItems(p) || keys.ItemIdentity(runID, p, item) != id:

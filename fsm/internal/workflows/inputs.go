@@ -83,6 +83,9 @@ func (ps *pass) countItems(name string) (items, offset uint32, err error) {
 	if err != nil {
 		return 0, 0, err
 	}
+	if ps.Tx.Meta.Level >= bound.EmptyFanOutLevel && jsonscan.IsNullOrEmpty(result) {
+		return 0, 0, nil
+	}
 	n, first, isArray := jsonscan.Array(result)
 	if !isArray {
 		var isCount bool

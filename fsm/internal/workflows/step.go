@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/jsonscan"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
@@ -22,7 +23,7 @@ type step struct {
 
 // begin starts, skips or fails a step whose ancestors have finished.
 func (s step) begin(hasAncestorFailed bool) {
-	if !s.isConditionMet(hasAncestorFailed) {
+	if !s.isConditionMet(hasAncestorFailed) || s.lacksItemSource() {
 		s.finish(storagev1.StepState_STEP_STATE_SKIPPED)
 		return
 	}
@@ -53,6 +54,13 @@ func (s step) isConditionMet(hasAncestorFailed bool) bool {
 			return s.run.Steps[s.graph.Index[name]].State != storagev1.StepState_STEP_STATE_SUCCEEDED
 		})
 	}
+}
+
+// lacksItemSource reports whether for_each reads a step that failed or was skipped. Its null result must not count as an empty list,
+// or the later steps would run as if there had been nothing to do.
+func (s step) lacksItemSource() bool {
+	return s.progress.FansOut && s.Tx.Meta.Level >= bound.EmptyFanOutLevel &&
+		s.run.Steps[s.graph.Index[s.definition.ForEach]].State != storagev1.StepState_STEP_STATE_SUCCEEDED
 }
 
 func (s step) finish(state storagev1.StepState) {
@@ -95,16 +103,21 @@ func (s step) advanceItems() {
 
 func (s step) freeSlots() int { return spec.Parallelism(s.definition) - len(s.progress.Live) }
 
-// startItem creates the execution of an item. input is its payload, if that comes from other steps.
-func (s step) startItem(item uint32, input []byte) {
-	run, id := s.execution, keys.ItemIdentity(s.run.ID, s.progress, item)
-	t := spec.StepTemplate(run.Template, s.definition)
+// itemTemplate returns the template of an item. input is its payload, if that comes from other steps.
+func (s step) itemTemplate(item uint32, input []byte) *storagev1.Template {
+	t := spec.StepTemplate(s.execution.Template, s.definition)
 	if input != nil {
 		t.Payload = input
 	}
 	if s.progress.FansOut {
 		spec.SetHeader(t, jobheader.Item, strconv.Itoa(int(item)))
 	}
+	return t
+}
+
+// startItem creates the execution of an item.
+func (s step) startItem(item uint32, input []byte) {
+	run, id, t := s.execution, keys.ItemIdentity(s.run.ID, s.progress, item), s.itemTemplate(item, input)
 	s.Tx.Meta.FiredTotal++
 	s.Tx.Charge(t.SizeVT())
 	s.admit(item, &storagev1.Execution{
@@ -129,6 +142,9 @@ func (s step) retryItems() {
 		}
 		if s.Tx.Charge(len(value)); rows.StateIn(value) != storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED {
 			failed = append(failed, bytes.Clone(key))
+			if s.Tx.Meta.Level >= bound.RedefineLevel {
+				s.Tx.ChargeBytes(s.itemTemplate(0, nil).SizeVT()) // the new template may be much larger
+			}
 		}
 		return true
 	})
@@ -140,7 +156,19 @@ func (s step) retryItems() {
 		s.Tx.Delete(key)
 		e.State = storagev1.ExecutionState_EXECUTION_STATE_DEAD // even if it was cancelled, so that older tasks treat it as requeued
 		e.BudgetBase, e.BudgetStartedMs, e.UpgradeWaitStartedMs, e.FinishedMs, e.Error, e.Restored = e.Attempt, 0, 0, 0, "", false
+		if s.Tx.Meta.Level >= bound.RedefineLevel {
+			s.redefineItem(e)
+		}
 		s.Events.Emit(storagev1.EventType_EVENT_TYPE_REQUEUED, e)
 		s.admit(keys.ParseStep(e.Discriminator).Item, e)
 	}
+}
+
+// redefineItem gives a failed item the settings of its run, which a requeue may have changed. It keeps its input from other steps.
+func (s step) redefineItem(e *storagev1.Execution) {
+	var input []byte
+	if s.progress.FansOut || len(s.definition.PayloadFrom) > 0 {
+		input = e.Template.GetPayload()
+	}
+	spec.Adopt(e, s.itemTemplate(keys.ParseStep(e.Discriminator).Item, input), s.execution.JobVersion)
 }

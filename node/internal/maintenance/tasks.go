@@ -301,6 +301,7 @@ func (parts shardTasks) progress(id string) backend.TaskProgress {
 		sum.Done += latest.GetDoneCount()
 		sum.Seen += latest.GetSeenCount()
 		sum.Refused += latest.GetRefusedCount()
+		sum.Notes = fsm.AddRequeueNotes(sum.Notes, latest.GetNotes().GetNotes()...)
 	}
 	return sum
 }

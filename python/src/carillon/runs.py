@@ -1,13 +1,14 @@
-"""Reads the progress of a workflow run."""
+"""Reads the progress of a workflow run, and resumes one that has failed."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Literal
 
 from . import _background
 from ._results import result_of, state_of
-from ._wire import Message
+from ._wire import Message, new_key
+from .errors import CarillonError
 
 if TYPE_CHECKING:
     from .client import AsyncClient
@@ -89,6 +90,28 @@ class WorkflowRun:
             executions, token = await self._executions(step, failed_only, token)
             for execution in executions:
                 yield execution
+
+    def requeue(self, *, use_current_definition: bool = False, repeat_steps: str | Sequence[str] = ()) -> None:
+        """Resumes a run that is a dead letter from its failed steps and items.
+
+        use_current_definition gives it the job's current steps and settings. repeat_steps run again with the steps after them, even if
+        they succeeded. Raises CarillonError if the run is not a dead letter, or the definition does not fit it.
+        """
+        _background.run(self.requeue_async(use_current_definition=use_current_definition, repeat_steps=repeat_steps))
+
+    async def requeue_async(self, *, use_current_definition: bool = False, repeat_steps: str | Sequence[str] = ()) -> None:
+        run_id = (await self._page({"pageSize": 1}))["run"]["id"]  # self.id may be that of a step.
+        request: Message = {"executionIds": [run_id], "requestId": new_key()}
+        revision = (1, "")
+        if use_current_definition:
+            request["useCurrentDefinition"], revision = True, (4, "use_current_definition")
+        if repeat_steps:
+            request["repeatSteps"] = [repeat_steps] if isinstance(repeat_steps, str) else list(repeat_steps)
+            revision = (4, "repeat_steps")
+        method = "ExecutionService/RequeueDeadLetters"
+        response = await self._client._run(lambda connection: connection.call(method, request, revision=revision))
+        if not int(response["task"].get("doneCount", 0)):
+            raise CarillonError("failed_precondition", f"run {run_id} is not a dead letter")
 
     async def _executions(self, step: str | None, failed_only: bool, token: str) -> tuple[list[StepExecution], str | None]:
         page = await self._page({"step": step, "failedOnly": failed_only, "pageToken": token})

@@ -190,7 +190,7 @@ func attemptOf(e *storagev1.Execution, a *storagev1.Attempt) *carillonv1.Attempt
 func requeueOf(r *storagev1.Requeue) *carillonv1.Requeue {
 	return &carillonv1.Requeue{
 		Time: Time(r.AtMs), AfterAttempt: r.Attempt, By: r.By, RequestId: r.RequestId, FromQueue: r.FromQueue, ToQueue: r.ToQueue,
-		PayloadChanged: r.NewPayload, ContentTypeChanged: r.NewContentType,
+		PayloadChanged: r.NewPayload, ContentTypeChanged: r.NewContentType, JobVersion: r.JobVersion, RepeatedSteps: r.RepeatedSteps,
 	}
 }
 

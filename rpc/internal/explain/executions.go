@@ -2,6 +2,7 @@ package explain
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -170,25 +171,28 @@ func (in *Input) dead(e *storagev1.Execution) finding {
 	if fsm.HoldsPosition(e) {
 		f.Message += fmt.Sprintf(" Later jobs of sequence %q wait until it is requeued and finishes, or is purged.", e.Template.GetSequence().GetKey())
 	}
-	if p := stepWithInvalidInput(in.Steps[e]); p != nil { // its error names only steps and limits, so any reader may see it
-		f.Message += fmt.Sprintf(" Step %s could not start, because %s. A requeue keeps successful results, so correct the worker and start a new run.",
-			p.Name, p.Error)
-		return f
-	}
-	return f.fix(remedy, command("dead-letters requeue", fsm.ExecutionID(e)))
+	return in.requeue(f, remedy, e)
 }
 
-// stepWithInvalidInput returns a step that failed without running, unless an execution failed too, which a requeue would repeat.
-func stepWithInvalidInput(steps []*storagev1.StepProgress) (found *storagev1.StepProgress) {
-	for _, p := range steps {
-		if p.Failed > 0 {
-			return nil
-		}
-		if p.State == storagev1.StepState_STEP_STATE_FAILED && found == nil {
-			found = p
+// requeue suggests a requeue of e with the options without which it would fail in the same way.
+func (in *Input) requeue(f finding, remedy string, e *storagev1.Execution) finding {
+	words := "dead-letters requeue"
+	if changed := in.Outdated[e]; len(changed) > 0 {
+		f.Message += " The job has changed since: " + strings.Join(changed, ", ") + "."
+		remedy, words = "Requeue it with the job's current definition", words+" --use-current-definition"
+	} else if len(in.Steps[e]) > 0 && !e.Restored {
+		f.Message += " If the definition is at fault, update the job and add --use-current-definition."
+	}
+	var sources []string
+	for _, p := range in.Steps[e] {
+		// Such an error names only steps and limits, so any reader may see it.
+		if source := fsm.UnusableSource(p); source != "" && !slices.Contains(sources, source) {
+			sources = append(sources, source)
+			f.Message += fmt.Sprintf(" Step %s could not start, because %s.", p.Name, p.Error)
+			remedy, words = "Correct the step that returned the result, and repeat it", words+" --repeat-step "+source
 		}
 	}
-	return found
+	return f.fix(remedy, command(words, fsm.ExecutionID(e)))
 }
 
 func deadCause(e *storagev1.Execution) string {

@@ -123,11 +123,17 @@ func updatedFields(mask *fieldmaskpb.FieldMask, patch proto.Message) []string {
 }
 
 // describeRequeueChanges names the fields that a requeue replaces, followed by a space, or returns "".
-func describeRequeueChanges(r *carillonv1.RequeueDeadLettersRequest) string {
-	if r.Payload == nil && r.ContentType == nil {
-		return ""
+func describeRequeueChanges(r *carillonv1.RequeueDeadLettersRequest) (text string) {
+	if r.Payload != nil || r.ContentType != nil {
+		text = describeUpdate(nil, &carillonv1.JobPatch{Payload: r.Payload, ContentType: r.ContentType}) + " "
 	}
-	return describeUpdate(nil, &carillonv1.JobPatch{Payload: r.Payload, ContentType: r.ContentType}) + " "
+	if r.UseCurrentDefinition {
+		text += "use_current_definition=true "
+	}
+	if len(r.RepeatSteps) > 0 {
+		text += fmt.Sprintf("repeat_steps=%.200q ", strings.Join(r.RepeatSteps, ",")) // they have not been validated yet
+	}
+	return text
 }
 
 func describeGrants(grants []*carillonv1.Grant) string {

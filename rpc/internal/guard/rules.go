@@ -181,6 +181,8 @@ func checkFurtherGrants(s *scope, req proto.Message) (err error) {
 		return inspectUpdateJob(s, r)
 	case *v1.PutJobRequest, *v1.TriggerJobRequest, *v1.BackfillJobRequest, *v1.ResumeJobRequest:
 		return needStoredSteps(s)
+	case *v1.RequeueDeadLettersRequest:
+		return cmp.Or(needAdoptedByID(s, r), needDeadSteps(s, r))
 	case validate.DeadLetterSelection:
 		return needDeadSteps(s, r)
 	case filterRequest:

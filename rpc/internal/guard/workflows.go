@@ -59,7 +59,7 @@ func needRunningSteps(s *scope, f *storagev1.Filter, selectsJobs bool) error {
 		labels = append(labels, fsm.LabelFilter{Key: l.Key, Value: l.Value, AnyValue: l.AnyValue})
 	}
 	running := fsm.ExecutionFilter{Tenant: f.Tenant, JobID: f.JobId, State: storagev1.ExecutionState_EXECUTION_STATE_RUNNING}
-	return query.CheckRuns(s.ctx, s.guard.state, running, labels, func(r fsm.Reader, e *storagev1.Execution) error {
+	return query.CheckExecutions(s.ctx, s.guard.state, running, labels, func(r fsm.Reader, e *storagev1.Execution) error {
 		isInQueue := f.Queue == "" || e.Template.Queue == f.Queue
 		if !isInQueue && selectsJobs {
 			j := fsm.ReadJob(r, e.Tenant, e.JobId)
@@ -72,8 +72,9 @@ func needRunningSteps(s *scope, f *storagev1.Filter, selectsJobs bool) error {
 	})
 }
 
-// needDeadSteps checks the steps of the runs that a requeue or a purge selects by a filter. The search has no limit, because other dead
-// letters must not be able to hide a run from it, and the task reads the same rows.
+// needDeadSteps checks the steps of the runs that a requeue or a purge selects by a filter, and the definitions that a requeue
+// adopts. The search has no limit, because other dead letters must not be able to hide a run from it, and the task reads the
+// same rows.
 func needDeadSteps(s *scope, req validate.DeadLetterSelection) error {
 	f := validate.DeadLetterFilter(req)
 	tenant := cmp.Or(f.GetTenant(), limits.DefaultName)
@@ -90,9 +91,45 @@ func needDeadSteps(s *scope, req validate.DeadLetterSelection) error {
 	if err := v.Err(); err != nil {
 		return err
 	}
-	return query.CheckRuns(s.ctx, s.guard.state, dead, nil, func(_ fsm.Reader, e *storagev1.Execution) error {
-		return needRunSteps(s, access.Operate, e)
+	return query.CheckExecutions(s.ctx, s.guard.state, dead, nil, func(r fsm.Reader, e *storagev1.Execution) (err error) {
+		if len(e.Template.GetSteps()) > 0 {
+			err = needRunSteps(s, access.Operate, e)
+		}
+		if requeue, ok := req.(*v1.RequeueDeadLettersRequest); ok && err == nil {
+			err = needAdopted(s, fsm.IdentityOf(e), query.AdoptedQueues(r, e, requeue.UseCurrentDefinition))
+		}
+		return err
 	})
+}
+
+// needAdoptedByID checks the definitions that the dead letters of a requeue by ids would adopt.
+func needAdoptedByID(s *scope, req *v1.RequeueDeadLettersRequest) error {
+	var ids []fsm.Identity
+	for _, text := range req.ExecutionIds[:min(len(req.ExecutionIds), limits.MaxDeadLetterIDs)] { // the handler rejects a longer list
+		if id, err := fsm.ParseExecutionID(text); err == nil && !s.principal.Allows(access.Operate, id.Tenant, access.All) {
+			ids = append(ids, id)
+		}
+	}
+	if len(ids) == 0 {
+		return nil
+	}
+	adopted, err := query.FindAdoptedQueues(s.ctx, s.guard.state, ids, req.UseCurrentDefinition)
+	for i := 0; err == nil && i < len(ids); i++ {
+		err = needAdopted(s, ids[i], adopted[i])
+	}
+	return err
+}
+
+// needAdopted checks the queues of the template, if any, that a requeue gives a dead letter.
+func needAdopted(s *scope, id fsm.Identity, t *storagev1.Template) error {
+	if t == nil {
+		return nil
+	}
+	err := cmp.Or(s.needStored(access.Operate, id.Tenant, t.Queue), needSteps(s, access.Operate, id.Tenant, t.Steps))
+	if denial, ok := errors.AsType[*connect.Error](err); ok {
+		return connect.NewError(denial.Code(), fmt.Errorf("%s, because %s would adopt the job's current definition", denial.Message(), id))
+	}
+	return err
 }
 
 // needRunSteps checks a run that a search has found. The error names it, so that the caller can narrow the filter.

@@ -46,7 +46,7 @@ var Table = []Limit{
 	{"header_value", "`headers`", "at most 4,096 bytes of UTF-8 without NUL", "", refused},
 	{"headers_total", "`headers`", "at most 16 KiB, keys and values together", "", refused},
 	{"priority", "`priority`", "0 to 9", "5", refused},
-	{"steps", "`steps`", "at most 100 steps, of 256 KiB in total and 1 MiB together with the job's `payload`; their other settings have the same limits as a job's", "", refused},
+	{"steps", "`steps`", "at most 100 steps, of 256 KiB in total and 1 MiB together with the job's `payload`; their other settings have the same limits as a job's; a requeue can name as many to repeat", "", refused},
 	{"step_name", "`steps.name`", "1 to 64 characters of `[A-Za-z0-9_-]`", "", refused},
 	{"parallelism", "`steps.parallelism`", "1 to 1,000, and 10,000 over all steps, where a step without `for_each` counts as 1", "100", refused},
 	{"step_input", "what `for_each` and `payload_from` read", "100,000 items per run; 256 KiB per payload", "", "the step fails"},

@@ -28,9 +28,11 @@ func (s *Service) RequeueDeadLetters(
 	v.OptionalName("to_queue", req.ToQueue)
 	v.Size("payload", len(req.Payload), s.MaxPayload)
 	v.Printable("content_type", req.GetContentType(), limits.MaxContentTypeBytes)
+	repeat := parseRepeatSteps(&v, req.RepeatSteps)
 	task, err := s.deadLetters(ctx, v, storagev1.TaskKind_TASK_KIND_REQUEUE_DEAD, req, &storagev1.DeadLetterOrder{
 		Queue: req.ToQueue, HasPayload: req.Payload != nil, Payload: req.Payload,
 		HasContentType: req.ContentType != nil, ContentType: req.GetContentType(),
+		UseCurrentDefinition: req.UseCurrentDefinition, RepeatSteps: repeat,
 	})
 	if err != nil {
 		return nil, err
@@ -80,6 +82,11 @@ func (s *Service) deadLetters(
 		}
 		selected.DeadGroup = group.Id
 	}
+	if redefines(order) {
+		if err := s.Level.RequireLevel(ctx, fsm.RedefineLevel, "a requeue with use_current_definition or repeat_steps"); err != nil {
+			return nil, err
+		}
+	}
 	id := req.GetRequestId()
 	if id == "" {
 		id = ident.New()
@@ -102,6 +109,7 @@ func (s *Service) deadLetters(
 	})
 	task := propose.TaskOf(progress)
 	task.Id = id
+	warnOfNotes(ctx, progress.Notes) // first, because only one warning of each code is sent, and these are more specific
 	warnNotRequeued(ctx, progress.Refused, "each conflicts with an unfinished job that has its unique key, belongs to a deleted job, "+
 		"is in a draining queue, or is part of a sequence or workflow and cannot take the change; requeue one by its id to see which")
 	if !shard.NothingDone(err) {
@@ -148,12 +156,16 @@ func (s *Service) deadLettersByID(
 	// The command carries the payload once, but the state machine writes it for every id. Scale the item size so that a full
 	// chunk writes at most fsm.MaxRequeuedBytes.
 	written := len(order.Payload) / (fsm.MaxRequeuedBytes / propose.MaxChunkBytes)
+	if redefines(order) {
+		written += propose.MaxChunkBytes / maxRedefinedPerCommand
+	}
 	parts := propose.Chunks(len(ids), func(i int) (propose.ChunkKey, int, bool) {
 		return propose.ChunkKey{Shard: shards[ids[i]]}, len(ids[i]) + written, true
 	})
 	task := &carillonv1.Task{Id: order.RequestId, SeenCount: uint64(len(ids)), Finished: true}
 	var failed error
 	var refusals []*fsm.Refusal
+	var notes *storagev1.RequeueNotes
 	open := false // set if an error leaves the outcome unknown
 	s.Shards.ProposeChunks(ctx, parts, func(c *propose.Chunk) *storagev1.Command {
 		cmd := call.NewCommand(ctx)
@@ -173,10 +185,12 @@ func (s *Service) deadLettersByID(
 			failed, open = cmp.Or(failed, err), open || !shard.NothingDone(err)
 		case item.Refusal == nil:
 			task.DoneCount++
+			notes = fsm.AddRequeueNotes(notes, item.Notes.GetNotes()...)
 		case item.Refusal.Code != fsm.NotFound:
 			refusals = append(refusals, item.Refusal)
 		}
 	})
+	warnOfNotes(ctx, notes)
 	var refused error
 	if len(refusals) > 0 {
 		refused = &shard.Refused{Refusal: refusals[0]}

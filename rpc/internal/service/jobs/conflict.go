@@ -1,6 +1,7 @@
 package jobs
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -37,7 +38,7 @@ func (s *Service) createConflict(ctx context.Context, create *storagev1.CreateJo
 	conflict := existsFromAnother(create)
 	var fields []string
 	if view.Execution != nil {
-		fields = templateDifference(create.Template, view.Execution.Template, view.Payload)
+		fields = templateDifference(create.Template, cmp.Or(view.Execution.UpdatedTemplate, view.Execution.Template), view.Payload)
 	}
 	switch conflict.Fields = fields; {
 	case len(fields) > 0:

@@ -61,6 +61,8 @@ func finishedWarning(id string, f fsm.FinishedJob) call.Warning {
 	switch {
 	case f.Job.State == storagev1.JobState_JOB_STATE_DELETED:
 		what, remedy = "was created by an earlier request and no longer exists", "use a new idempotency key"
+	case f.Execution.GetUpdatedTemplate() != nil:
+		remedy = "requeue its dead letter, which then takes the new definition"
 	case f.Job.UniqueKey != "" || f.Job.DebounceKey != "":
 		remedy = "use a new idempotency key"
 	case f.Job.Sequence != nil:

@@ -83,6 +83,10 @@ func (s *Service) UpdateJob(ctx context.Context, req *carillonv1.UpdateJobReques
 		return nil, err
 	}
 	warnOfResets(ctx, u.wholeValues(), before, job)
+	if text := replacedRetry(job.OwnRetry, job.Steps); text != "" && (slices.Contains(u.fields, "retry") || slices.Contains(u.fields, "steps")) {
+		call.Warn(ctx, "retry_replaced", "%s", text) // a retry of the request gets the same job
+	}
+	s.warnIfDead(ctx, u.ref, job)
 	if slices.Contains(u.fields, "queue") && timetable.IsRecurring(job.Schedule) {
 		s.warnOfLeftBehind(ctx, u.ref)
 	}

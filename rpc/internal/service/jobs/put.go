@@ -59,6 +59,8 @@ func (s *Service) PutJob(ctx context.Context, req *carillonv1.PutJobRequest) (*c
 	case result.Put == storagev1.PutOutcome_PUT_OUTCOME_CREATED:
 		s.warnOfOverlap(ctx, put.Job)
 		s.warnIfKeyLimitInexact(ctx, put.Job)
+	case result.Put == storagev1.PutOutcome_PUT_OUTCOME_CHANGED && !timetable.IsRecurring(job.Schedule):
+		s.warnIfDead(ctx, ref, job)
 	case result.Put == storagev1.PutOutcome_PUT_OUTCOME_UNCHANGED && job.State == carillonv1.JobState_JOB_STATE_EXHAUSTED:
 		s.warnIfFinished(ctx, ref)
 	case result.Put == storagev1.PutOutcome_PUT_OUTCOME_CHANGED && timetable.IsRecurring(job.Schedule) && job.Queue != oldQueue:

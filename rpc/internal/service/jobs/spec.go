@@ -47,6 +47,9 @@ func (s *Service) jobDefinition(v *validate.Violations, spec *carillonv1.JobSpec
 	s.payload(v, payload, spec.ContentType, spec.PayloadRef)
 	c.Template.Steps = s.parseSteps(v, spec.Steps)
 	checkWorkflow(v, c.Template)
+	if text := replacedRetry(spec.Retry, spec.Steps[:len(c.Template.Steps)]); text != "" {
+		v.Warn("retry_replaced", "%s", text)
+	}
 	return c
 }
 

@@ -116,7 +116,7 @@ func (c *Client) WaitJob(ctx context.Context, req *carillonv1.WaitJobRequest) (*
 
 // WaitExecution waits until an execution has ended, as [Client.WaitJob] does for a job.
 // Use it for a triggered execution or one occurrence of a recurring job. It returns
-// [ErrNotFound] if a one-shot job is rescheduled, because its execution's id changes.
+// [ErrNotFound] if a one-shot job is rescheduled. The message has its execution's new id.
 func (c *Client) WaitExecution(ctx context.Context, req *carillonv1.GetExecutionRequest) (*carillonv1.Execution, error) {
 	next := &carillonv1.GetExecutionRequest{}
 	proto.Merge(next, req)

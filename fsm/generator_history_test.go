@@ -26,6 +26,7 @@ func (r *recorder) history(t *testing.T, mode storagev1.ReleaseMode, n int) {
 		r.deferSequenceWake()
 	}
 	r.deleteAndUndelete(t, n/5)
+	r.moveBacklog()
 }
 
 // cancelNewBackfill starts a backfill and cancels it. A random cancellation seldom names one that exists.

@@ -21,6 +21,7 @@ type modelExecution struct {
 	attempt, base uint32
 	firstStart    int64
 	hasStarted    bool
+	wasResumed    bool
 	readyAt       int64
 	// outdatedSince is when the wait for a newer worker began.
 	outdatedSince int64
@@ -35,7 +36,7 @@ type modelExecution struct {
 
 	// isUpdated is set for the dead letter of a one-shot job that has changed since.
 	isUpdated bool
-	// firstGeneration is that of the steps that a requeue adds.
+	// firstGeneration is that of the steps that a new definition adds.
 	firstGeneration int
 
 	// run is set for a step, and progress for a run that has started.
@@ -49,7 +50,7 @@ func (e *modelExecution) isLive() bool {
 }
 
 func (e *modelExecution) isUnstarted() bool {
-	return e.state == "ready" && !e.hasStarted && e.progress == nil
+	return e.state == "ready" && !e.hasStarted && e.progress == nil || e.isUnclaimedRun()
 }
 
 func (e *modelExecution) isHeld() bool { return e.job.state == "paused" }
@@ -71,7 +72,7 @@ func (e *modelExecution) die(reason storagev1.DeadReason) {
 
 func (e *modelExecution) revive() {
 	e.state, e.base, e.firstStart, e.lost, e.reason, e.cancel, e.startDeadline = "ready", e.attempt, 0, 0, 0, false, 0
-	e.outdatedSince = 0
+	e.outdatedSince, e.wasResumed = 0, e.progress != nil
 }
 
 func (m *modelTest) executionsIn(states ...string) []*modelExecution {

@@ -240,7 +240,9 @@ func (m *modelTest) redefine(j *modelJob) {
 			m.expect(FailedPrecondition, cmd)
 			return
 		}
-		e.modelSettings = changed.modelSettings
+		if e.modelSettings = changed.modelSettings; e.state == "running" {
+			m.updateUnclaimedRun(e)
+		}
 	}
 	*j = changed
 	expectEqual(m, "outcome of the put", m.must(cmd).Put, storagev1.PutOutcome_PUT_OUTCOME_CHANGED)

@@ -29,6 +29,7 @@ func TestModelOfWorkflows(t *testing.T) {
 	t.Log(reached)
 	for _, situation := range []string{
 		"follower started", "requeue in position", "requeue at the tail", "dead head outlived its retention", "run redefined",
+		"unclaimed run changed",
 		"run succeeded", "run dead", "run cancelled", "run expired", "lease in a cancelled run",
 		"parallelism", "invalid input", "new generation", "success kept by a requeue",
 	} {
@@ -41,6 +42,7 @@ func TestModelOfWorkflows(t *testing.T) {
 func (m *modelTest) workflowStep(t *rapid.T) {
 	var choices []func()
 	add := func(weight int, actions ...func()) { choices = append(choices, slices.Repeat(actions, weight)...) }
+	add(1, m.correctWorkflow)
 	add(20, func() { m.step(t) })
 	add(14, m.onExecution(m.work(storagev1.Outcome_OUTCOME_SUCCEEDED), "ready", "leased"))
 	add(4, m.onExecution(m.work(storagev1.Outcome_OUTCOME_FAILED_FINAL), "ready", "leased"))

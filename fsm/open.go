@@ -125,9 +125,11 @@ func newMachine(tx *txn.Tx) *Machine {
 	releaser := &jobs.Releaser{
 		Tx: tx, Status: m.status, Tasks: m.tasks, Executions: m.executions, Starter: m.starter, Scheduler: m.scheduler,
 	}
+	mover := &jobs.Mover{Tx: tx, Settings: m.settings, Tasks: m.tasks, Executions: m.executions}
 	m.updater = &jobs.Updater{
 		Tx: tx, Timers: m.timers, Settings: m.settings, Records: records, Payloads: payloads, Status: m.status, Events: m.events,
 		Tasks: m.tasks, Executions: m.executions, Starter: m.starter, Verdicts: verdicts, Scheduler: m.scheduler, Releaser: releaser,
+		Mover: mover,
 	}
 	uniqueKeys := &jobs.UniqueKeys{Tx: tx, Records: records, Status: m.status}
 	m.creator = &jobs.Creator{
@@ -145,7 +147,7 @@ func newMachine(tx *txn.Tx) *Machine {
 	}
 	m.bulk = &bulk.Runner{
 		Tx: tx, Settings: m.settings, Meter: m.meter, Status: m.status, Events: m.events, Tasks: m.tasks, Executions: m.executions,
-		Backfills: m.backfills, Releaser: releaser, Remover: m.remover, DeadLetters: m.deadLetters, Runs: m.runs,
+		Backfills: m.backfills, Releaser: releaser, Mover: mover, Remover: m.remover, DeadLetters: m.deadLetters, Runs: m.runs,
 	}
 	m.sweeper = &admin.Sweeper{
 		Tx: tx, Expiry: m.expiry, Permits: m.permits, Payloads: payloads, Status: m.status, Events: m.events,

@@ -34,6 +34,10 @@ func ParseStep(discriminator string) StepRef { return keys.ParseStep(discriminat
 // RunID returns the id of the run that a step's execution belongs to.
 func RunID(step *storagev1.Execution) string { return query.RunID(step) }
 
+// IsUnstarted reports whether e, which may be nil, is due but can still be changed or replaced: it has never been leased or, if it
+// is a workflow run, none of its steps has.
+func IsUnstarted(r Reader, e *storagev1.Execution) bool { return query.IsUnstarted(r, e) }
+
 // IsLateByDesign reports whether e is a backfill or a step, or has waited in a sequence. Such a delay is not lateness.
 func IsLateByDesign(e *storagev1.Execution) bool { return rows.IsLateByDesign(e) }
 

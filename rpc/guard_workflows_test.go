@@ -116,16 +116,17 @@ func TestADebounceNeedsTheQueuesOfTheWorkflowThatItReplacesOrCancels(t *testing.
 	const key = `{"tenant":"acme","queue":"mail","debounceKey":"k"`
 	const later, steps = `,"schedule":{"delay":"60s"}`, `,"steps":[{"name":"list"},{"name":"charge","after":["list"],"queue":"billing"}]}`
 	const plain, superseding = key + later + `}`, key + later + `,"supersedeRetries":true}`
-	for _, state := range []string{"waiting", "running", "running before a successor", "finished"} {
+	for _, state := range []string{"waiting", "due", "running", "running before a successor", "finished"} {
 		t.Run(state, func(t *testing.T) {
 			g, create := newGuardedScene(t), superseding
 			g.callers["both"] = []access.Grant{grant(access.Producer, "acme", "mail"), grant(access.Producer, "acme", "billing")}
 			if g.as("both", "POST /v1/jobs", key+later+steps, 200); state != "waiting" {
-				g.b.pass(60_000)
-				g.runNext("mail", `"succeeded":{}`)
+				if g.b.pass(60_000); state != "due" {
+					g.runNext("mail", `"succeeded":{}`)
+				}
 			}
 			switch state {
-			case "waiting":
+			case "waiting", "due":
 				create = plain
 			case "running before a successor":
 				g.as("producer", "POST /v1/jobs", plain, 200) // leaves the run alone

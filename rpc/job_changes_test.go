@@ -325,9 +325,9 @@ func TestAQueueChangeAtLevel1SaysWhatBlocksTheJob(t *testing.T) {
 	s.wantWarning(warnings, "job_blocked")
 }
 
-func TestExecutionsBeyondTheLimitStayBehindWithAWarning(t *testing.T) {
+func TestAtLevel3ExecutionsBeyondTheLimitStayBehindWithAWarning(t *testing.T) {
 	for extra, warning := range [][]string{nil, {"executions_not_moved", `queue "typo"`}} {
-		s := newJobScene(t, fsm.MaxLevel)
+		s := newJobScene(t, 3)
 		s.add(minutely(`"queue": "typo"`))
 		for s.job("j").Runs < uint64(fsm.MaxMovedExecutions+extra) {
 			s.minutes(1)

@@ -215,7 +215,9 @@ func TestAWaitContinuesWhileTheJobIsPausedOrRescheduled(t *testing.T) {
 		must(s.ResumeJob(t.Context(), &carillonv1.ResumeJobRequest{Id: "a"}))
 		s.wantWaiting(job, execution)
 		must(s.UpdateJob(t.Context(), &carillonv1.UpdateJobRequest{Id: "a", Job: &carillonv1.JobPatch{Schedule: in(time.Second)}}))
-		wantCode(t, s.outcome(execution).err, connect.CodeNotFound)
+		err := s.outcome(execution).err
+		wantCode(t, err, connect.CodeNotFound)
+		shows(t, err.Error(), s.onlyExecutionID("a"))
 		s.wantWaiting(job)
 		s.b.pass(1000)
 		must(s.finish(s.claimAll()[0], &carillonv1.Succeeded{}))

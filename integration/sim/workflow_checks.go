@@ -116,6 +116,10 @@ func (in *entry) runEvent(r *workflowRun, ev *storagev1.Event) {
 	switch ev.Type {
 	case storagev1.EventType_EVENT_TYPE_RUNNING:
 		r.running = true
+	case storagev1.EventType_EVENT_TYPE_READY, storagev1.EventType_EVENT_TYPE_HELD:
+		if r.running { // a put has removed the steps of an unclaimed run
+			delete(in.c.model.runs, runKey(ev))
+		}
 	case storagev1.EventType_EVENT_TYPE_CANCEL_REQUESTED, storagev1.EventType_EVENT_TYPE_SKIPPED:
 		r.running = false
 	case storagev1.EventType_EVENT_TYPE_REQUEUED:

@@ -15,14 +15,19 @@ var workflowKinds = []Kind{
 func TestSequencesAndWorkflowsSurviveFaults(t *testing.T) {
 	testtier.Slow(t)
 	var total Report
-	for _, cfg := range []Config{
+	configs := []Config{
 		{Seed: 1, Splits: true},
 		{Seed: 2, Splits: true, SmallLimits: true},
 		{Seed: 3, Restore: true},
 		{Seed: 4, Damage: true, SmallLimits: true},
 		{Seed: 5, StartLevel: 2, Standstills: true},
 		{Seed: 12},
-	} {
+	}
+	// Any change of behaviour changes what a seed reaches, so further seeds run while a rare situation is missing.
+	isMissing := func(k Kind) bool { return total.Count(k) == 0 }
+	for i := 0; i < len(configs) || i < 30 && slices.ContainsFunc(workflowKinds, isMissing); i++ {
+		cfg := configs[i%len(configs)]
+		cfg.Seed += uint64(100 * (i / len(configs)))
 		cfg.Workflows, cfg.Steps, cfg.Log = true, 15_000, configOf(cfg.Seed).Log
 		r, err := Run(cfg)
 		if err != nil {

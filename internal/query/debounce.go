@@ -70,7 +70,7 @@ func (d Debounce) workflows(r fsm.Reader) (found [][]*storagev1.Step) {
 			oneShot, _ := fsm.FindOneShot(r, d.Tenant, j.JobID)
 			e = oneShot.Execution
 		}
-		hasStarted := e.GetFirstStartedMs() != 0
+		hasStarted := e.GetFirstStartedMs() != 0 && !fsm.IsUnstarted(r, e)
 		if steps := e.GetTemplate().GetSteps(); len(steps) > 0 && (d.Supersedes || !hasStarted) {
 			found = append(found, StepQueues(steps))
 		}

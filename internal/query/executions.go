@@ -39,7 +39,7 @@ func GetExecution(ctx context.Context, s shard.Source, id fsm.Identity, stale, w
 func findExecution(r fsm.Reader, id fsm.Identity, withPayload bool) (Execution, error) {
 	e, key, ok := fsm.Find(r, id.String())
 	if !ok {
-		return Execution{}, refuse(fsm.NotFound, "no execution %q", id.String())
+		return Execution{}, noExecution(r, id)
 	}
 	return executionOf(r, e, key, withPayload), nil
 }

@@ -67,6 +67,5 @@ func findAwaitedExecution(r fsm.Reader, id fsm.Identity) (*storagev1.Execution, 
 	if job, _ := fsm.FindOneShot(r, id.Tenant, id.JobID); job.Paused && job.ID == id {
 		return job.Execution, nil
 	}
-	return nil, refuse(fsm.NotFound,
-		"no execution %q; rescheduling a one-shot job changes its execution's id, so wait for such a job by its own id", id.String())
+	return nil, noExecution(r, id)
 }

@@ -73,6 +73,10 @@ func exportAll(ctx context.Context, c *cmd.Call, w *manifest.Writer) error {
 			warn(client.Warning{Code: "paused_job_exported", Message: "job " + job.GetId() + " is paused, which a job file cannot say; " +
 				"a job that is created from this file will be active"})
 		}
+		if job.GetUniqueKey() != "" || job.GetDebounceKey() != "" {
+			warn(client.Warning{Code: "keyed_job_exported", Message: "job " + job.GetId() + " has a unique or debounce key, which an export omits; " +
+				"a job that is created from this file will have no key"})
+		}
 		spec, err := queues.specOf(ctx, c.Client, job)
 		if err != nil {
 			return err

@@ -108,7 +108,8 @@ func Clip(s string) string {
 // can write about 15 rows.
 const MaxKeyedBatch = 64
 
-// MaxMovedExecutions is how many executions follow a recurring job to its new queue.
+// MaxMovedExecutions is how many executions follow a recurring job to its new queue at once. From
+// UnstartedLevel on, a task moves the others.
 const MaxMovedExecutions = 200
 
 // MaxRepairRows limits the rows, and the usage corrections, of one Repair command. A fix

@@ -1,7 +1,6 @@
 package bulk
 
 import (
-	"bytes"
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
@@ -42,47 +41,11 @@ func (rn *Runner) startFilterTask(c *storagev1.StartTask) result.Result {
 	return result.Result{Task: rn.Tasks.Start(t)}
 }
 
-// scanRows advances t by up to limit visits. It passes over up to bound.MaxFindRows unwanted
-// rows as well, so that it overtakes the new rows that traffic adds ahead of its cursor.
-func (rn *Runner) scanRows(t *storagev1.Task, limit int, v rowVisitor) {
-	hasBudget := func() bool { return rn.Tx.Work < bound.MaxBatch && rn.Tx.Searched < bound.MaxFindRows }
-	for skips := bound.MaxFindRows; !t.Finished && limit > 0 && skips > 0 && hasBudget(); {
-		kind := t.Cursor[0]
-		var wanted [][]byte
-		var next []byte
-		rn.Tx.Scan(t.Cursor, keys.PrefixEnd(filters.ScanPrefix(t, kind)), func(key, value []byte) bool {
-			switch {
-			case len(wanted) == limit || skips == 0:
-				next = bytes.Clone(key)
-			case v.wants(key, value):
-				wanted = append(wanted, bytes.Clone(key))
-			default:
-				skips--
-			}
-			return next == nil
-		})
-		limit -= len(wanted)
-		for _, key := range wanted {
-			if !hasBudget() {
-				next = key
-				break
-			}
-			rn.Tx.Work++
-			v.visit(key)
-		}
-		order := filters.ScanOrder(t)
-		if rest := order[bytes.IndexByte(order, kind)+1:]; next == nil && len(rest) > 0 {
-			next = filters.ScanPrefix(t, rest[0])
-		}
-		t.Cursor, t.Finished = next, next == nil
-	}
-}
-
 // stepCancel advances the task with this id, and returns a copy of it.
 func (rn *Runner) stepCancel(id string, limit int) *storagev1.Task {
 	t := rn.Tasks.Cancellation(id)
 	t.UpdatedMs = rn.Tx.Meta.ClockMs
-	rn.scanRows(t, limit, canceller{rn, t})
+	rn.Tasks.Scan(t, limit, canceller{rn, t})
 	if t.Finished {
 		rn.Tasks.Untrack(id)
 	}
@@ -90,7 +53,7 @@ func (rn *Runner) stepCancel(id string, limit int) *storagev1.Task {
 }
 
 func (rn *Runner) stepDeleteJobs(t *storagev1.Task, limit int) {
-	if rn.scanRows(t, limit, jobDeleter{rn, t, search.NewFinder(rn.Tx, 0)}); t.Finished {
+	if rn.Tasks.Scan(t, limit, jobDeleter{rn, t, search.NewFinder(rn.Tx, 0)}); t.Finished {
 		rn.Tasks.Untrack(t.Id)
 	}
 }
@@ -141,15 +104,6 @@ func filterTaskDifference(c *storagev1.StartTask, t *storagev1.Task) (fields []s
 	return fields
 }
 
-// rowVisitor is the part of a filter task that depends on its kind.
-type rowVisitor interface {
-	// wants reports whether a row is worth a visit. It reads no other row, and does not
-	// keep its arguments.
-	wants(key, value []byte) bool
-	// visit handles a wanted row, which an earlier visit may have changed.
-	visit(key []byte)
-}
-
 // jobDeleter is one step of a task that deletes jobs by filter.
 //
 // A job whose executions cannot be looked up directly gets a stop marker, which cancels
@@ -162,7 +116,7 @@ type jobDeleter struct {
 	finder *search.Finder
 }
 
-func (d jobDeleter) wants(key, value []byte) bool {
+func (d jobDeleter) Wants(key, value []byte) bool {
 	if key[0] == keys.KindJob {
 		name, j := rows.PeekJob(key, value)
 		return j.State != storagev1.JobState_JOB_STATE_DELETED && filters.CoversJob(d.task, name.Tenant, name.JobID, j.Incarnation)
@@ -171,7 +125,7 @@ func (d jobDeleter) wants(key, value []byte) bool {
 	return filters.CoversJob(d.task, e.Tenant, e.JobId, e.Incarnation) && d.Status.StopOf(e) == storagev1.JobState_JOB_STATE_DELETED
 }
 
-func (d jobDeleter) visit(key []byte) {
+func (d jobDeleter) Visit(key []byte) {
 	if key[0] != keys.KindJob {
 		if e, at := search.ReadLive(d.Tx, key); e != nil {
 			d.Executions.Cancel(at, e, "")
@@ -232,7 +186,7 @@ type canceller struct {
 	task *storagev1.Task
 }
 
-func (c canceller) wants(key, value []byte) bool {
+func (c canceller) Wants(key, value []byte) bool {
 	if key[0] != keys.KindJob {
 		return filters.CoversExecution(c.task, rows.PeekLive(key, value))
 	}
@@ -240,7 +194,7 @@ func (c canceller) wants(key, value []byte) bool {
 	return series.IsOneShot(j) && j.State != storagev1.JobState_JOB_STATE_DELETED && filters.CoversJob(c.task, name.Tenant, name.JobID, j.Incarnation)
 }
 
-func (c canceller) visit(key []byte) {
+func (c canceller) Visit(key []byte) {
 	e, at := c.unfinished(key)
 	if e == nil {
 		return

@@ -38,6 +38,7 @@ type Runner struct {
 	Executions  *executions.Store
 	Backfills   *recurring.Backfills
 	Releaser    *jobs.Releaser
+	Mover       *jobs.Mover
 	Remover     *jobs.Remover
 	DeadLetters *deadletters.Queue
 	Runs        *runs.Table
@@ -110,6 +111,8 @@ func (rn *Runner) Step(c *storagev1.StepTask) result.Result {
 		t = rn.stepCancel(t.Id, limit)
 	case storagev1.TaskKind_TASK_KIND_DELETE_JOBS:
 		rn.stepDeleteJobs(t, limit)
+	case storagev1.TaskKind_TASK_KIND_MOVE_EXECUTIONS:
+		rn.Mover.Step(t, limit)
 	case storagev1.TaskKind_TASK_KIND_BACKFILL:
 		more = rn.Backfills.Step(t, c, limit)
 	default:

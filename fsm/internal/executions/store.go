@@ -68,7 +68,8 @@ func (s *Store) putReady(e *storagev1.Execution) {
 	s.Tx.Set(key, value)
 	s.Tx.Meta.Ready++
 	s.Events.Emit(storagev1.EventType_EVENT_TYPE_READY, e)
-	if rows.IsStep(e) { // unlike other executions, a cancelled step can be requeued
+	// A cancelled step can be requeued, and a job that is updated can leave its queue as a workflow and return.
+	if rows.IsStep(e) || e.OneShot && e.JobVersion > 1 {
 		s.announceAgain(e, key, value)
 		return
 	}
@@ -182,27 +183,6 @@ func (s *Store) armStartDeadline(e *storagev1.Execution) {
 		id := keys.IdentityOf(e)
 		s.Timers.Put(at, keys.ExecutionTimer(at, keys.TimerStartDeadline, &id), keys.Ready(e), keys.TimerStartDeadline, "")
 	}
-}
-
-// ReplaceTemplate gives the unstarted execution at key a new template. It stays ready or
-// held, so no event is recorded for it. Its scheduled time decides its position in a new
-// stream.
-func (s *Store) ReplaceTemplate(key []byte, e *storagev1.Execution, t *storagev1.Template) {
-	if at, ok := rows.StartDeadline(e); ok {
-		id := keys.IdentityOf(e)
-		s.Timers.Drop(keys.ExecutionTimer(at, keys.TimerStartDeadline, &id))
-	}
-	if t.Queue != e.Template.GetQueue() {
-		// Time spent in another queue must not make this one shed load.
-		e.ReadyMs = s.Tx.Meta.ClockMs
-	}
-	e.Template = t
-	s.armStartDeadline(e)
-	if key[0] == keys.KindHeld {
-		s.Tx.Set(key, rows.EncodeNamed(e))
-		return
-	}
-	s.moveReady(key, e)
 }
 
 // Report adds an activity of e to the entry's effects.

@@ -47,6 +47,8 @@ var (
 	cancelOrder = []byte{keys.KindLeased, keys.KindRetrying, keys.KindHeld, keys.KindReady, keys.KindJob}
 	// deleteOrder deletes the jobs and then cancels the executions that they left.
 	deleteOrder = []byte{keys.KindJob, keys.KindLeased, keys.KindRetrying, keys.KindHeld, keys.KindReady}
+	// moveOrder ends with ready executions, because the end of a pause makes held ones ready.
+	moveOrder = []byte{keys.KindHeld, keys.KindReady}
 )
 
 // ScanOrder returns the kinds of rows that t scans.
@@ -54,6 +56,8 @@ func ScanOrder(t *storagev1.Task) []byte {
 	switch {
 	case t.Kind == storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS:
 		return cancelOrder
+	case t.Kind == storagev1.TaskKind_TASK_KIND_MOVE_EXECUTIONS:
+		return moveOrder
 	case !HasDeletedJobs(t):
 		return deleteOrder[:1]
 	default:
@@ -69,8 +73,10 @@ func HasDeletedJobs(t *storagev1.Task) bool {
 // ScanPrefix returns the key prefix of the rows of a kind that t scans.
 func ScanPrefix(t *storagev1.Task, kind byte) []byte {
 	switch f := t.Filter; {
-	case kind == keys.KindReady && f.Queue != "" && t.Kind == storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS:
+	case kind == keys.KindReady && f.Queue != "" && t.Kind != storagev1.TaskKind_TASK_KIND_DELETE_JOBS:
 		return keys.ReadyQueuePrefix(f.Queue)
+	case t.Kind == storagev1.TaskKind_TASK_KIND_MOVE_EXECUTIONS:
+		return keys.OfJob(kind, f.Tenant, f.JobId)
 	case kind == keys.KindReady || kind == keys.KindLeased:
 		return []byte{kind}
 	default:

@@ -274,7 +274,7 @@ func (cr *Creator) putNew(want *storagev1.CreateJob) result.Result {
 func (cr *Creator) putOver(want *storagev1.CreateJob, j *storagev1.Job) result.Result {
 	t := search.TemplateOf(cr.Tx, want.Tenant, want.JobId, j)
 	unchanged := result.Result{Job: jobForResponse(j, t), Put: storagev1.PutOutcome_PUT_OUTCOME_UNCHANGED}
-	if _, due := search.Unstarted(cr.Tx, cr.Tx.Meta.Level, want.Tenant, want.JobId, j); due != nil {
+	if _, due := cr.Executions.Unstarted(want.Tenant, want.JobId, j); due != nil {
 		t, unchanged.Job = due.Template, dueJobForResponse(j, due.Template)
 	}
 	if _, dead := search.DeadOneShot(cr.Tx, cr.Tx.Meta.Level, want.Tenant, want.JobId, j); dead != nil {

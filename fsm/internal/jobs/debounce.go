@@ -22,7 +22,7 @@ func (cr *Creator) debounce(c *storagev1.CreateJob) result.Item {
 		return cr.createNextOfKey(cr.withinMaxWait(c, cr.Tx.Stamp))
 	}
 	run := search.LocateOneShot(cr.Tx, c.Tenant, jobID, j)
-	if !run.Waiting && !run.IsDueUnstarted() {
+	if !cr.isReplaceable(&run) {
 		item := cr.createNextOfKey(cr.withinMaxWait(c, cr.Tx.Stamp))
 		if item.Refusal == nil && !run.Finished {
 			cr.succeedStarted(c, jobID, &run, &item)
@@ -32,12 +32,16 @@ func (cr *Creator) debounce(c *storagev1.CreateJob) result.Item {
 	item := cr.replaceUnstarted(c, jobID, j, &run)
 	if item.Refusal == nil && cr.supersedes(c) { // the request for the replaced job may not have asked for that
 		if oldID, old, _ := cr.UniqueKeys.newestBefore(c, jobID); old != nil {
-			if run := search.LocateOneShot(cr.Tx, c.Tenant, oldID, old); !run.Finished && !run.Waiting && !run.IsDueUnstarted() {
+			if run := search.LocateOneShot(cr.Tx, c.Tenant, oldID, old); !run.Finished && !cr.isReplaceable(&run) {
 				cr.succeedStarted(c, oldID, &run, &item)
 			}
 		}
 	}
 	return item
+}
+
+func (cr *Creator) isReplaceable(run *search.OneShotRun) bool {
+	return run.Waiting || run.IsDueUnstarted() || cr.Executions.IsUnstarted(run.Execution)
 }
 
 // replaceUnstarted replaces the job j, in place if it can.
@@ -50,7 +54,7 @@ func (cr *Creator) replaceUnstarted(c *storagev1.CreateJob, jobID string, j *sto
 	keepsTime := cr.maxWaitMS(c) > 0 && c.Template.StartDeadlineMs == 0 && (!run.Waiting || j.Schedule.GetAtMs() <= cr.Tx.Stamp)
 	c, fields := cr.withinMaxWait(c, j.CreatedMs), spec.ReplacedFields(cr.Tx.Meta.Level)
 	switch {
-	case !isTargeted && keepsTime:
+	case !isTargeted && keepsTime && cr.Executions.HasCapacityFor(run.Execution):
 		return cr.replaceInPlace(c, jobID, slices.DeleteFunc(fields, func(name string) bool { return name == "schedule" }))
 	case !isTargeted && run.Waiting:
 		return cr.replaceInPlace(c, jobID, fields)

@@ -36,6 +36,7 @@ type Updater struct {
 	Verdicts   *recurring.Verdicts
 	Scheduler  *recurring.Scheduler
 	Releaser   *Releaser
+	Mover      *Mover
 }
 
 // Update changes the named fields of a job. Existing executions keep the settings
@@ -64,7 +65,7 @@ func (up *Updater) Update(c *storagev1.UpdateJob) result.Result {
 	u := &update{Updater: up, c: c, j: j}
 	u.waitingKey, u.waiting = search.Waiting(up.Tx, c.Tenant, c.JobId, j)
 	if u.waiting == nil && (u.hasTemplate() || u.has("schedule")) {
-		u.dueKey, u.due = search.Unstarted(up.Tx, up.Tx.Meta.Level, c.Tenant, c.JobId, j)
+		u.dueKey, u.due = up.Executions.Unstarted(c.Tenant, c.JobId, j)
 	}
 	if u.template() == nil && (u.hasTemplate() || u.has("schedule")) {
 		u.deadKey, u.dead = search.DeadOneShot(up.Tx, up.Tx.Meta.Level, c.Tenant, c.JobId, j)
@@ -86,7 +87,7 @@ func (up *Updater) Update(c *storagev1.UpdateJob) result.Result {
 	u.run()
 	up.Status.Close()
 	up.Tx.PutJob(key, j)
-	u.startIfWorkflow()
+	u.readmitIfKindChanged()
 	response := u.response()
 	response.QueueRetry = up.Settings.Retry(response.Template, up.Tx.Meta.Level)
 	up.Records.Put(keys.MethodUpdate, c.Tenant, c.JobId, c.IdempotencyKey, &storagev1.IdempotencyRecord{
@@ -195,6 +196,9 @@ func (u *update) check() *result.Refusal {
 	}
 	if u.due != nil && u.has("schedule") {
 		return spec.DueRefusal()
+	}
+	if !u.Executions.HasCapacityFor(u.due) {
+		return result.Refuse(result.Moved, "the shard is too busy to change a workflow with this many ready steps; try again")
 	}
 	if u.has("queue") && c.Template.GetQueue() != u.template().GetQueue() {
 		if j.Sequence != nil {

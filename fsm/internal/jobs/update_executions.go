@@ -17,22 +17,36 @@ import (
 // never started. A one-shot job's execution takes every changed setting. The executions
 // of a recurring job follow it to a new queue and keep their other settings.
 
-// startIfWorkflow takes a ready execution out of its queue if the update has given it steps, because
-// a run must never be leased.
-func (u *update) startIfWorkflow() {
-	if rows.IsRun(u.due) && u.dueKey[0] == keys.KindReady {
+// readmitIfKindChanged takes a ready execution out of its queue if the update has given it steps, because
+// a run must never be leased, and puts a run that has lost its steps into its queue.
+func (u *update) readmitIfKindChanged() {
+	switch {
+	case rows.IsRun(u.due) && u.dueKey[0] == keys.KindReady:
 		u.Executions.DropReady(keys.Ready(u.due), false)
-		u.Starter.Admit(u.due, nil)
+	case !rows.IsRun(u.due) && u.due.GetState() == storagev1.ExecutionState_EXECUTION_STATE_RUNNING:
+		u.Executions.DropHeld(u.dueKey, u.due)
+		u.due.FirstStartedMs = 0
+	default:
+		return
 	}
+	u.Starter.Admit(u.due, nil)
 }
 
 // moveOldExecutions moves a recurring job's unstarted executions from its old queue to
 // its current one. Executions in other queues stay, because the caller may have no
 // access to those.
 func (u *update) moveOldExecutions(oldQueue string) {
-	if !u.Tx.HasJobFeatures() || series.IsOneShot(u.j) || u.j.Template.GetQueue() == oldQueue {
-		return
+	switch {
+	case series.IsOneShot(u.j):
+	case u.Tx.Meta.Level >= bound.UnstartedLevel:
+		u.Mover.Start(u.c.Tenant, u.c.JobId, u.j, u.oldTemplate)
+	case u.Tx.HasJobFeatures() && u.j.Template.GetQueue() != oldQueue:
+		u.moveFirstExecutions(oldQueue)
 	}
+}
+
+// moveFirstExecutions is the rule below UnstartedLevel: only the executions that one bounded search finds are moved.
+func (u *update) moveFirstExecutions(oldQueue string) {
 	moved := 0
 	for _, key := range u.keysInQueue(oldQueue) {
 		e := rows.ExecutionAt(u.Tx, key)

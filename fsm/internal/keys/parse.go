@@ -234,12 +234,18 @@ func JobIn(key []byte) (job JobRef, ok bool) {
 const (
 	TaskBackfill = "backfill"
 	TaskResume   = "resume"
+	taskMove     = "move"
 )
+
+// MoveTaskPrefix starts the ids of the tasks that move a job's executions. The job's version completes them.
+func MoveTaskPrefix(tenant, jobID string, incarnation uint64) string {
+	return fmt.Sprintf("%s~%s~%s~%d~", taskMove, tenant, jobID, incarnation)
+}
 
 // JobOfTask returns the job that a task's id names. ok is false for a bulk task.
 func JobOfTask(id string) (job JobRef, ok bool) {
 	parts := strings.SplitN(id, "~", 4)
-	if len(parts) < 4 || parts[0] != TaskBackfill && parts[0] != TaskResume {
+	if len(parts) < 4 || parts[0] != TaskBackfill && parts[0] != TaskResume && parts[0] != taskMove {
 		return JobRef{}, false
 	}
 	return JobRef{parts[1], parts[2]}, true

@@ -11,7 +11,7 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// A backfill, or the release of one job's executions, moves with its job. Any other task has
+// A backfill, or the release or move of one job's executions, goes with its job. Any other task has
 // a part in each shard, and a target combines the parts of its sources into one task.
 
 // addTask copies a job's task, and keeps the others for Finish. Dry runs are dropped: they
@@ -21,7 +21,7 @@ func (p *Partition) addTask(s *source, key, value []byte) error {
 	if task.UnmarshalVT(value) != nil {
 		return keys.Corrupt(key)
 	}
-	isOfJob := task.Kind == storagev1.TaskKind_TASK_KIND_BACKFILL ||
+	isOfJob := task.Kind == storagev1.TaskKind_TASK_KIND_BACKFILL || task.Kind == storagev1.TaskKind_TASK_KIND_MOVE_EXECUTIONS ||
 		task.Kind == storagev1.TaskKind_TASK_KIND_RELEASE && task.Filter.GetJobId() != ""
 	switch {
 	case isOfJob:

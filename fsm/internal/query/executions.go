@@ -130,8 +130,9 @@ func LeftBehind(r rows.Reader, tenant, jobID string) (left []*storagev1.Executio
 	if j == nil || series.IsOneShot(j) || j.Template == nil {
 		return nil
 	}
+	willMove := pendingMoves(r, tenant, jobID, j)
 	add := func(e *storagev1.Execution) {
-		if e != nil && e.Incarnation == j.Incarnation && e.Template.GetQueue() != j.Template.Queue && needsItsQueue(r, e) &&
+		if e != nil && e.Incarnation == j.Incarnation && e.Template.GetQueue() != j.Template.Queue && needsItsQueue(r, e) && !willMove(e) &&
 			!slices.ContainsFunc(left, func(seen *storagev1.Execution) bool { return keys.IdentityOf(seen) == keys.IdentityOf(e) }) {
 			left = append(left, e)
 		}

@@ -32,7 +32,7 @@ func PlanPut(r rows.Reader, c *storagev1.PutJob, nowMS int64) result.Result {
 		want = spec.KeepPins(want, j.Template, settings.ReadRetry(r, want.Template))
 		planned = j.CloneVT()
 		planned.State, planned.NextMs = view.State, view.NextMS
-		if res = view.planOver(want, level); res.Refusal != nil {
+		if res = view.planOver(r, want, level); res.Refusal != nil {
 			return res
 		}
 	}
@@ -84,9 +84,9 @@ func exactKeysRefusal(exact settings.ExactKeys, want *storagev1.CreateJob, j *st
 }
 
 // planOver returns the outcome that a put would have on an existing job.
-func (v *JobView) planOver(want *storagev1.CreateJob, level uint32) result.Result {
+func (v *JobView) planOver(r rows.Reader, want *storagev1.CreateJob, level uint32) result.Result {
 	isDead := level >= bound.RedefineLevel && v.Execution.GetState() == storagev1.ExecutionState_EXECUTION_STATE_DEAD
-	isChangeable := isDead || !series.IsOneShot(v.Job) || v.Execution == nil || v.NextMS != 0 || rows.IsUnstarted(v.Execution)
+	isChangeable := isDead || !series.IsOneShot(v.Job) || v.Execution == nil || v.NextMS != 0 || IsUnstarted(r, v.Execution)
 	if spec.SameDefinition(want, v.Job) && !(level >= bound.JobFeaturesLevel && isChangeable && spec.UnhashedRetryDiffers(want, v.Job.Template)) {
 		return result.Result{Put: storagev1.PutOutcome_PUT_OUTCOME_UNCHANGED}
 	}
@@ -102,7 +102,7 @@ func (v *JobView) planOver(want *storagev1.CreateJob, level uint32) result.Resul
 		if r := spec.DeadUpdateRefusal(v.Execution, fields, want.Template); r != nil {
 			return result.Result{Refusal: r}
 		}
-	case level >= bound.JobFeaturesLevel && rows.IsUnstarted(v.Execution):
+	case level >= bound.JobFeaturesLevel && IsUnstarted(r, v.Execution):
 		if slices.Contains(fields, "schedule") {
 			return result.Result{Refusal: spec.DueRefusal()}
 		}

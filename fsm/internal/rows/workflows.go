@@ -45,6 +45,14 @@ func ReadHead(r Reader, e *storagev1.Execution) *storagev1.SequenceMember {
 // IsRun reports whether e is a workflow run.
 func IsRun(e *storagev1.Execution) bool { return len(e.GetTemplate().GetSteps()) > 0 }
 
+// IsUnclaimedRun reports whether e is a run that has begun but counts as unstarted, because none of its steps has been leased or has
+// ended. run is its progress. Both may be nil.
+func IsUnclaimedRun(e *storagev1.Execution, run *storagev1.Run, level uint32) bool {
+	return level >= bound.UnstartedLevel && e.GetState() == storagev1.ExecutionState_EXECUTION_STATE_RUNNING &&
+		run != nil && !run.Stopped && !run.Delivered && len(run.Steps) == len(e.Template.Steps) &&
+		!slices.ContainsFunc(run.Steps, func(p *storagev1.StepProgress) bool { return p.Succeeded+p.Failed > 0 })
+}
+
 // IsStep reports whether e is the execution of a workflow step.
 func IsStep(e *storagev1.Execution) bool {
 	return e.GetKind() == storagev1.ExecutionKind_EXECUTION_KIND_STEP

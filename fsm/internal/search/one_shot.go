@@ -90,19 +90,3 @@ func PausedOneShot(name keys.JobRef, j *storagev1.Job) *storagev1.Execution {
 		Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, NominalMs: j.Schedule.AtMs, Template: j.Template,
 	}
 }
-
-// Unstarted returns the row of a one-shot job's execution if that is due but has never
-// started. Below JobFeaturesLevel it returns nil.
-func Unstarted(r rows.Reader, level uint32, tenant, jobID string, j *storagev1.Job) (key []byte, e *storagev1.Execution) {
-	if level < bound.JobFeaturesLevel || !series.IsOneShot(j) || j.Template != nil {
-		return nil, nil
-	}
-	f, id := NewFinder(r, 0), keys.OneShotIdentity(tenant, jobID, j)
-	if e, key = f.InStream(&id, j.Queue, j.Priority, j.FairnessKey); e == nil {
-		e, key = f.Held(&id)
-	}
-	if !rows.IsUnstarted(e) {
-		return nil, nil
-	}
-	return key, e
-}

@@ -104,6 +104,14 @@ func sameSteps(a, b []*storagev1.Step) bool {
 	})
 }
 
+// StepNamed returns a step of t, or nil.
+func StepNamed(t *storagev1.Template, name string) *storagev1.Step {
+	if i := slices.IndexFunc(t.GetSteps(), func(s *storagev1.Step) bool { return s.Name == name }); i >= 0 {
+		return t.Steps[i]
+	}
+	return nil
+}
+
 // Parallelism returns how many of a step's items may be live at once.
 func Parallelism(s *storagev1.Step) int {
 	if s.ForEach == "" {

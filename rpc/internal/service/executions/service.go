@@ -54,7 +54,7 @@ func (s *Service) GetExecution(ctx context.Context, req *carillonv1.GetExecution
 		found.Summary, err = query.SummarizeExecution(ctx, s.Shards, found.Row, req.Stale)
 	}
 	if err != nil {
-		return nil, err
+		return nil, explainMissing(ctx, req.Id, err)
 	}
 	return &carillonv1.GetExecutionResponse{Execution: showExecution(found, true)}, nil
 }
@@ -80,7 +80,7 @@ func (s *Service) CancelExecution(
 	err := propose.RetryIfMoved(func() error {
 		found, err := query.GetExecution(ctx, s.Shards, id, false, false)
 		if err != nil {
-			return err
+			return explainMissing(ctx, req.Id, err)
 		}
 		cmd := call.NewCommand(ctx)
 		cmd.CancelExecution = &storagev1.CancelExecution{ExecutionId: req.Id, Hint: found.Key, Reason: req.Reason}

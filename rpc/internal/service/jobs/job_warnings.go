@@ -70,6 +70,7 @@ func (s *Service) warnOfTrigger(ctx context.Context, ref validate.JobRef, execut
 	if t.job == nil || !guard.CallerOf(ctx).MayRead(ref.Tenant, cmp.Or(t.job.Queue, access.All)) {
 		return
 	}
+	warnIfTriggerIgnoresKey(ctx, t.job)
 	var until []string
 	if t.job.State == carillonv1.JobState_JOB_STATE_PAUSED {
 		until = append(until, "the job is resumed")

@@ -89,6 +89,8 @@ func (s *Service) UpdateJob(ctx context.Context, req *carillonv1.UpdateJobReques
 	s.warnIfDead(ctx, u.ref, job)
 	if slices.Contains(u.fields, "queue") && timetable.IsRecurring(job.Schedule) {
 		s.warnOfLeftBehind(ctx, u.ref)
+	} else if slices.Contains(u.fields, "queue") {
+		warnIfKeyLeftBehind(ctx, job)
 	}
 	return &carillonv1.UpdateJobResponse{Job: job}, nil
 }

@@ -65,6 +65,8 @@ func (s *Service) PutJob(ctx context.Context, req *carillonv1.PutJobRequest) (*c
 		s.warnIfFinished(ctx, ref)
 	case result.Put == storagev1.PutOutcome_PUT_OUTCOME_CHANGED && timetable.IsRecurring(job.Schedule) && job.Queue != oldQueue:
 		s.warnOfLeftBehind(ctx, ref)
+	case result.Put == storagev1.PutOutcome_PUT_OUTCOME_CHANGED:
+		warnIfKeyLeftBehind(ctx, job)
 	}
 	return &carillonv1.PutJobResponse{Job: job, Outcome: putOutcomes[result.Put]}, nil
 }

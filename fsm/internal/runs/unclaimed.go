@@ -1,0 +1,18 @@
+package runs
+
+import (
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// UpdateUnclaimed continues an unclaimed run whose steps have been fitted to e's new template, or removes it if that has none.
+func (t *Table) UpdateUnclaimed(run *Run, e *storagev1.Execution) {
+	if !rows.IsRun(e) {
+		t.Tx.Delete(keys.Run(run.ID))
+		delete(t.loaded, run.ID)
+		return
+	}
+	run.FairnessKey = e.Template.FairnessKey
+	t.Wake(run)
+}

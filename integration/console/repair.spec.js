@@ -2,7 +2,7 @@
 import { expect, test } from "./fixtures.js";
 import { STEPS, editSteps, failSecondItem, repairFromItem } from "./repair.js";
 
-const schedule = { cron: "0 2 29 2 *", zone: "UTC" };
+const schedule = { cron: { lines: ["0 2 29 2 *"], zone: "UTC" } };
 
 test("a failed item leads to its step's definition, with which the run resumes", async ({ page, open, api, tenant, createJob, work }) => {
   const { id } = await createJob({ schedule, steps: STEPS });

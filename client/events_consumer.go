@@ -44,6 +44,10 @@ type ConsumerConfig struct {
 	// Filter selects the events, and must equal the filter of an existing consumer. Nil
 	// accepts the existing filter, and selects all events for a new consumer.
 	Filter *carillonv1.EventFilter
+	// ReadFilter, if set, selects the events instead of the stored filter, which cannot
+	// change. It lets a new version of a program read further types of events from the
+	// same checkpoint. It is ignored while the server is too old to know those types.
+	ReadFilter *carillonv1.EventFilter
 	// Start is where a new consumer begins. The default is after the newest event.
 	Start *carillonv1.EventStart
 	// BatchSize is the maximum number of events in a batch, up to 1,000. The default is
@@ -187,10 +191,15 @@ func (r *consumerRun) step(ctx context.Context) error {
 func (r *consumerRun) hasProgress() bool { return r.cursor != r.stored.GetCursor() }
 
 func (r *consumerRun) read(ctx context.Context, wait time.Duration) error {
-	page, err := r.client.ReadEvents(ctx, &carillonv1.ReadEventsRequest{
-		Filter: r.stored.GetFilter(), Cursor: r.cursor, PageSize: int32(r.config.BatchSize),
+	req := &carillonv1.ReadEventsRequest{
+		Filter: cmp.Or(r.config.ReadFilter, r.stored.GetFilter()), Cursor: r.cursor, PageSize: int32(r.config.BatchSize),
 		Wait: durationpb.New(wait.Truncate(time.Millisecond) + time.Millisecond),
-	})
+	}
+	page, err := r.client.ReadEvents(ctx, req)
+	if r.config.ReadFilter != nil && errors.As(err, new(tooOldError)) {
+		req.Filter = r.stored.GetFilter()
+		page, err = r.client.ReadEvents(ctx, req)
+	}
 	if errors.Is(err, ErrCursorExpired) {
 		// The checkpoint may have been reset already, as it is by a restore.
 		moved, checkErr := r.followStored(ctx)

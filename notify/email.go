@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
-	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -20,9 +19,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/emersion/go-sasl"
-	"github.com/emersion/go-smtp"
 
 	"github.com/carillon-scheduler/carillon/internal/usertext"
 )
@@ -167,123 +163,32 @@ func (e *Email) Send(ctx context.Context, m *Message) error {
 	var to []*mail.Address
 	for _, name := range names {
 		if address, err := e.parseAddress(name); err != nil {
-			e.config.Logger.Error("recipient left out", "job", m.JobID, "error", err)
+			e.leaveOut(m, err)
 		} else {
 			to = append(to, address)
 		}
 	}
 	if len(to) == 0 {
-		e.config.Logger.Error("email has no recipient", "subject", m.Subject())
+		e.config.Logger.Error("email has no recipient", "subject", m.logSubject())
 		return nil
 	}
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", e.config.Addr)
-	if err == nil {
-		defer conn.Close()
-		defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-		err = e.transfer(conn, to, m)
-	}
-	if err != nil {
+	if err := e.transfer(ctx, to, m); err != nil {
 		return fmt.Errorf("send email through %s: %w", e.config.Addr, cmp.Or(ctx.Err(), err))
 	}
 	return nil
 }
 
-// transfer runs one SMTP session.
-func (e *Email) transfer(conn net.Conn, to []*mail.Address, m *Message) error {
-	c, err := e.open(conn)
-	if err != nil {
-		return err
+// leaveOut reports a recipient that will never get m.
+func (e *Email) leaveOut(m *Message, err error) {
+	e.config.Logger.Error("recipient left out", "job", m.JobID, "error", err)
+	if m.onLeftOut != nil {
+		m.onLeftOut(err)
 	}
-	if err := c.Mail(envelope(e.from), nil); err != nil {
-		return fmt.Errorf("sender %s: %w", e.from.Address, err)
-	}
-	var refusals, deferrals []error
-	var deferred []string
-	for _, address := range to {
-		if err := c.Rcpt(envelope(address), nil); err != nil {
-			err = fmt.Errorf("recipient %s: %w", address.Address, err)
-			switch reply, ok := errors.AsType[*smtp.SMTPError](err); {
-			case !ok || reply.Code == 421:
-				return err
-			case reply.Temporary():
-				deferrals, deferred = append(deferrals, err), append(deferred, envelope(address))
-			default:
-				refusals = append(refusals, err)
-			}
-		}
-	}
-	if len(refusals)+len(deferrals) == len(to) {
-		return rejection(errors.Join(append(deferrals, refusals...)...))
-	}
-	data, err := c.Data()
-	if err != nil {
-		return err
-	}
-	if _, err := data.Write(e.compose(to, m)); err != nil {
-		return err
-	}
-	if err := data.Close(); err != nil {
-		return rejection(err)
-	}
-	for _, err := range refusals {
-		e.config.Logger.Error("recipient left out", "job", m.JobID, "error", err)
-	}
-	_ = c.Quit() // the message has been accepted
-	if len(deferred) > 0 {
-		return &partialDelivery{deferred, rejection(errors.Join(deferrals...))}
-	}
-	return nil
-}
-
-// partialDelivery is the rejection of a message that has reached all but the deferred recipients.
-type partialDelivery struct {
-	deferred []string
-	error
-}
-
-func (p *partialDelivery) Unwrap() error { return p.error }
-
-// rejection marks a server's reply as ErrRejected, unless it is about the whole session:
-// the service is closing (421), or it requires authentication (530).
-func rejection(err error) error {
-	if reply, ok := errors.AsType[*smtp.SMTPError](err); ok && reply.Code != 421 && reply.Code != 530 {
-		return fmt.Errorf("%w: %w", ErrRejected, err)
-	}
-	return err
-}
-
-// open secures and authenticates a connection.
-func (e *Email) open(conn net.Conn) (c *smtp.Client, err error) {
-	switch config := (&tls.Config{ServerName: e.server, RootCAs: e.config.RootCAs}); e.config.Security {
-	case TLS:
-		c = smtp.NewClient(tls.Client(conn, config))
-	case StartTLS:
-		if c, err = smtp.NewClientStartTLS(conn, config); err != nil {
-			return nil, err
-		}
-	default:
-		c = smtp.NewClient(conn)
-	}
-	if err := c.Hello(e.hostname); err != nil || e.config.Username == "" {
-		return c, err
-	}
-	password, err := e.password()
-	if err != nil {
-		return nil, fmt.Errorf("read password: %w", err)
-	}
-	mechanism := sasl.NewPlainClient("", e.config.Username, password)
-	if !c.SupportsAuth(sasl.Plain) && c.SupportsAuth(sasl.Login) {
-		mechanism = sasl.NewLoginClient(e.config.Username, password)
-	}
-	if err := c.Auth(mechanism); err != nil {
-		return nil, fmt.Errorf("authenticate as %s: %w", e.config.Username, err)
-	}
-	return c, nil
 }
 
 // compose returns the email's headers and body. A repeated message has the same Message-ID,
 // by which mailboxes can drop it.
-func (e *Email) compose(to []*mail.Address, m *Message) []byte {
+func (e *Email) compose(from *mail.Address, to []*mail.Address, m *Message) []byte {
 	recipients := make([]string, len(to))
 	for i, address := range to {
 		recipients[i] = address.String()
@@ -291,9 +196,9 @@ func (e *Email) compose(to []*mail.Address, m *Message) []byte {
 	id := sha256.Sum256(fmt.Append(nil, m.Kind, m.ID, recipients))
 	var b bytes.Buffer
 	for _, header := range []field{
-		{"From", e.from.String()},
+		{"From", from.String()},
 		{"To", strings.Join(recipients, ",\r\n ")},
-		{"Subject", mime.QEncoding.Encode("utf-8", "[Carillon] "+m.Subject())},
+		{"Subject", strings.ReplaceAll(mime.QEncoding.Encode("utf-8", "[Carillon] "+m.exactSubject()), "?= =?", "?=\r\n =?")},
 		{"Date", time.Now().Format(time.RFC1123Z)},
 		{"Message-ID", fmt.Sprintf("<%x@carillon.invalid>", id[:16])},
 		{"Auto-Submitted", "auto-generated"},

@@ -65,7 +65,12 @@ func startMailServer(t *testing.T, security Security) *mailServer {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	check(t, err)
 	s := &mailServer{addr: listener.Addr().String(), roots: authority.Pool(), received: make(chan receivedMail, 100)}
-	server := smtp.NewServer(smtp.BackendFunc(func(c *smtp.Conn) (smtp.Session, error) { return &mailSession{server: s, conn: c}, nil }))
+	server := smtp.NewServer(smtp.BackendFunc(func(c *smtp.Conn) (smtp.Session, error) {
+		if c.Hostname() == "localhost" {
+			return nil, &smtp.SMTPError{Code: 550, Message: "you are not localhost"}
+		}
+		return &mailSession{server: s, conn: c}, nil
+	}))
 	server.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
 	switch config := (&tls.Config{Certificates: []tls.Certificate{certificate}}); security {
 	case TLS:
@@ -126,6 +131,9 @@ func (s *mailSession) Mail(string, *smtp.MailOptions) error {
 }
 
 func (s *mailSession) Rcpt(to string, _ *smtp.RcptOptions) error {
+	if s.conn.Hostname() == "refused-at-rcpt" {
+		return &smtp.SMTPError{Code: 504, Message: "Helo command rejected"}
+	}
 	if code, ok := map[string]int{"unknown@example.com": 550, "busy@example.com": 450}[to]; ok && (code != 450 || !s.server.idle.Load()) {
 		return &smtp.SMTPError{Code: code, Message: "refused"}
 	}

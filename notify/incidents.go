@@ -2,7 +2,6 @@ package notify
 
 import (
 	"fmt"
-	"net/url"
 	"slices"
 	"time"
 
@@ -38,14 +37,14 @@ var eventTypes = []carillonv1.EventType{
 	carillonv1.EventType_EVENT_TYPE_SKIPPED, carillonv1.EventType_EVENT_TYPE_POISONED,
 }
 
+// readTypes are those that a notifier reads. Add new types here, so that existing consumers keep their checkpoints.
+var readTypes = append(slices.Clone(eventTypes), carillonv1.EventType_EVENT_TYPE_STEP_FAILED)
+
 // kindOf returns the problem that an event reports, or "". Runs that were skipped on
-// purpose, as during a pause, are no problem. A workflow's run reports for its steps.
+// purpose, as during a pause, are no problem.
 func kindOf(e *client.Event) Kind {
-	if e.GetStep() != "" {
-		return ""
-	}
 	switch e.GetType() {
-	case carillonv1.EventType_EVENT_TYPE_DEAD, carillonv1.EventType_EVENT_TYPE_POISONED:
+	case carillonv1.EventType_EVENT_TYPE_DEAD, carillonv1.EventType_EVENT_TYPE_POISONED, carillonv1.EventType_EVENT_TYPE_STEP_FAILED:
 		return Failed
 	case carillonv1.EventType_EVENT_TYPE_EXPIRED:
 		return Missed
@@ -73,9 +72,12 @@ func reasonOf(e *client.Event) string {
 	return ""
 }
 
-type jobKey struct{ tenant, id string }
+// jobKey identifies a job, or a step of a workflow.
+type jobKey struct{ tenant, id, step string }
 
-func keyOf(e *client.Event) jobKey { return jobKey{e.GetTenant(), e.GetJobId()} }
+func keyOf(e *client.Event) jobKey { return jobKey{e.GetTenant(), e.GetJobId(), e.GetStep()} }
+
+func (in *incident) key() jobKey { return jobKey{in.Tenant, in.JobID, in.Step} }
 
 // audience is what a job's definition says about its notifications.
 type audience struct {
@@ -85,6 +87,10 @@ type audience struct {
 	isProvisional bool
 	// isUnknown means that only another process can choose the job's own recipients.
 	isUnknown bool
+	// hasTitle means that people know the job by something other than its id.
+	hasTitle bool
+	// pauseVersion is the job's version if its failures have paused it, and otherwise 0.
+	pauseVersion uint64
 }
 
 // incident is a series of problems of one kind. It is stored as JSON, so its field names
@@ -98,6 +104,14 @@ type incident struct {
 	Jobs       []string
 	Recipients []string
 	Recurring  bool
+	// Step is set if the problems are those of one step of the job.
+	Step string `json:",omitempty"`
+	// HasTitles means that a message must look up the titles of the jobs. They are not stored, because they can come from payloads.
+	HasTitles bool `json:",omitempty"`
+	// PauseVersion is the version of the job when its failures last paused it.
+	PauseVersion uint64 `json:",omitempty"`
+	// Urgent means that the next message does not wait for the repeat interval.
+	Urgent bool `json:",omitempty"`
 	// Flapping means that a success ends the incident only after a whole repeat interval
 	// without problems.
 	Flapping bool
@@ -120,6 +134,9 @@ type incident struct {
 	Opened, Updated, Reported, RejectedSince, RetryAt time.Time
 	// UnclaimedSince is when a process first left the next message to the others, or zero.
 	UnclaimedSince time.Time
+	// FailingSince is when a process first failed to send the next message. Escalated is set once Config.Undelivered has it.
+	FailingSince time.Time `json:",omitzero"`
+	Escalated    bool      `json:",omitempty"`
 }
 
 // problem is the part of an event that a message needs.
@@ -127,6 +144,8 @@ type problem struct {
 	EventID, JobID, ExecutionID, Reason string
 	Attempt                             uint32
 	Time, Scheduled                     time.Time
+	// Subject is set for the kind Refused, whose text is in Reason.
+	Subject string `json:",omitempty"`
 }
 
 // incidents decides which messages are due. It does no I/O and takes the time as an argument.
@@ -145,18 +164,18 @@ type incidents struct {
 func (s *incidents) add(events []*client.Event, audiences map[jobKey]*audience, now time.Time) {
 	affected := map[jobKey]bool{} // spares most successes a search
 	for _, in := range s.List {
-		affected[jobKey{in.Tenant, in.JobID}] = true
+		affected[in.key()] = true
 	}
 	for _, e := range events {
 		kind, to := kindOf(e), audiences[keyOf(e)]
 		isProblem := kind != "" && to != nil
-		isSuccess := e.GetType() == carillonv1.EventType_EVENT_TYPE_SUCCEEDED && e.GetStep() == "" && affected[keyOf(e)]
+		isSuccess := e.GetType() == carillonv1.EventType_EVENT_TYPE_SUCCEEDED && affected[keyOf(e)]
 		if !isProblem && !isSuccess || slices.Contains(s.Seen, e.GetId()) {
 			continue
 		}
 		if isProblem {
 			affected[keyOf(e)] = true
-			s.incidentFor(e, kind, to, now).add(e, now)
+			s.incidentFor(e, kind, to, now).add(e, to, now)
 		} else {
 			s.recover(e)
 		}
@@ -175,13 +194,13 @@ func (s *incidents) incidentFor(e *client.Event, kind Kind, to *audience, now ti
 			continue
 		}
 		switch {
-		case in.JobID == e.GetJobId() && in.RecoveryID == "":
+		case in.key() == keyOf(e) && in.RecoveryID == "":
 			return in
 		case in.JobID == "":
 			shared = in
 		case now.Sub(in.Opened) < s.interval:
 			ofQueue++
-			if in.JobID == e.GetJobId() {
+			if in.key() == keyOf(e) {
 				ofJob++
 			}
 		}
@@ -191,6 +210,7 @@ func (s *incidents) incidentFor(e *client.Event, kind Kind, to *audience, now ti
 	case ofQueue < maxNewPerQueue, to.isUnknown && ofQueue < maxUnknownPerQueue:
 		// A job whose runs overlap keeps succeeding between the runs that it skips.
 		in.JobID, in.Recurring, in.Flapping = e.GetJobId(), to.recurring, kind == Overlapped || ofJob+1 >= flappingIncidents
+		in.Step = e.GetStep()
 	case shared != nil:
 		return shared
 	}
@@ -198,7 +218,14 @@ func (s *incidents) incidentFor(e *client.Event, kind Kind, to *audience, now ti
 	return in
 }
 
-func (in *incident) add(e *client.Event, now time.Time) {
+func (in *incident) add(e *client.Event, to *audience, now time.Time) {
+	if in.Step != "" && in.Last.Scheduled.Equal(e.GetScheduledTime().AsTime()) && in.Last.ExecutionID != e.GetExecutionId() {
+		return // another item of the same run
+	}
+	if in.Kind == Failed && in.JobID != "" && to.pauseVersion != 0 && to.pauseVersion != in.PauseVersion {
+		in.PauseVersion, in.Urgent = to.pauseVersion, true
+	}
+	in.HasTitles = in.HasTitles || to.hasTitle
 	runs := max(1, e.GetSkippedCount())
 	in.Total, in.Unreported, in.Updated = in.Total+runs, in.Unreported+runs, now
 	in.Last = problem{
@@ -221,7 +248,7 @@ func (in *incident) add(e *client.Event, now time.Time) {
 // from before the problem is one that another process has already passed.
 func (s *incidents) recover(e *client.Event) {
 	for _, in := range s.List {
-		if in.Resend || in.Tenant != e.GetTenant() || in.JobID != e.GetJobId() || in.RecoveryID != "" || e.GetTime().AsTime().Before(in.Last.Time) {
+		if in.Resend || in.key() != keyOf(e) || in.RecoveryID != "" || e.GetTime().AsTime().Before(in.Last.Time) {
 			continue
 		}
 		if !in.Flapping || e.GetScheduledTime().AsTime().Sub(in.Last.Time) >= s.interval {
@@ -238,10 +265,19 @@ func (s *incidents) addGap(now time.Time) {
 	s.changed = true
 }
 
+// expedite makes the failures that were recorded since the given time due.
+func (s *incidents) expedite(since time.Time) {
+	for _, in := range s.List {
+		if in.Kind == Failed && in.Unreported > 0 && !in.Updated.Before(since) {
+			in.Urgent, s.changed = true, true
+		}
+	}
+}
+
 // due returns the oldest incident that has a message to send and that claims accepts, or nil.
 func (s *incidents) due(now time.Time, claims func(*incident) bool) *incident {
 	for _, in := range s.List {
-		isDue := in.RecoveryID != "" || in.Unreported > 0 && now.Sub(in.Reported) >= s.interval
+		isDue := in.RecoveryID != "" || in.Unreported > 0 && (in.Urgent || now.Sub(in.Reported) >= s.interval)
 		if isDue && !in.Closed && !now.Before(in.RetryAt) && claims(in) {
 			return in
 		}
@@ -253,22 +289,27 @@ func (s *incidents) due(now time.Time, claims func(*incident) bool) *incident {
 // first, even if it is over by the time that it can be sent.
 func (in *incident) reportsRecovery() bool { return in.RecoveryID != "" && !in.Reported.IsZero() }
 
-// message returns the next message about the incident, without its recipients and the attempt's output.
+// message returns the next message about the incident, without its recipients and what must be read from the server.
 func (in *incident) message(console string) *Message {
 	last := in.Last
 	m := &Message{
 		ID: last.EventID, Kind: in.Kind, Tenant: in.Tenant, Queue: in.Queue, JobID: last.JobID, Jobs: in.Jobs,
 		Count: in.Unreported, Total: in.Total, Since: in.Since, Time: last.Time, Scheduled: last.Scheduled,
-		ExecutionID: last.ExecutionID, Attempt: last.Attempt, Error: last.Reason, URL: console,
+		ExecutionID: last.ExecutionID, Attempt: last.Attempt, Error: last.Reason, URL: console, details: details{step: in.Step},
+	}
+	if in.Kind == Refused {
+		m.ID += fmt.Sprint("/", in.Opened.UnixNano()) // or a mailbox would drop the same refusal on another day
+		m.JobID, m.Error, m.Log, m.title = "", "", printable(last.Reason), oneLine(last.Subject)
+		return m
 	}
 	if in.reportsRecovery() {
 		m.ID, m.Kind, m.RecoveredFrom, m.Count = last.EventID+"/"+in.RecoveryID, Recovered, in.Kind, in.Total
 	}
 	switch {
 	case last.ExecutionID != "":
-		m.URL += "execution?" + url.Values{"id": {last.ExecutionID}, "tenant": {in.Tenant}}.Encode()
+		m.URL = pageURL(console, "execution", in.Tenant, last.ExecutionID)
 	case last.JobID != "":
-		m.URL += "job?" + url.Values{"id": {last.JobID}, "tenant": {in.Tenant}}.Encode()
+		m.URL = pageURL(console, "job", in.Tenant, last.JobID)
 	}
 	return m
 }
@@ -276,6 +317,7 @@ func (in *incident) message(console string) *Message {
 // delivered records that the destination has accepted in's message.
 func (s *incidents) delivered(in *incident, now time.Time) {
 	in.Closed, in.UnclaimedSince = in.reportsRecovery(), time.Time{}
+	in.Urgent, in.FailingSince, in.Escalated = false, time.Time{}, false
 	in.Unreported, in.Jobs, in.Reported, in.RejectedSince, in.RetryAt = 0, nil, now, time.Time{}, time.Time{}
 	s.List = slices.DeleteFunc(s.List, func(other *incident) bool { return other == in && in.Resend })
 	s.changed = true

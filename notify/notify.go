@@ -37,6 +37,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/internal/grace"
+	"github.com/carillon-scheduler/carillon/internal/jobtitle"
 	"github.com/carillon-scheduler/carillon/internal/panics"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -88,6 +89,13 @@ type Config struct {
 	// Recipients chooses [Message.Recipients] for a job that matches. If it returns none,
 	// the job is not reported. Default: the destination's own recipients.
 	Recipients func(*carillonv1.Job) []string
+	// Sender chooses the address that email about a job is from. If it returns "", or the
+	// mail server refuses the address, EmailConfig.From applies.
+	Sender func(jobID string) string
+	// Undelivered receives a message that the destination has refused permanently, for any
+	// recipient, or has not accepted within a minute, or that no process of a Sharing has
+	// recipients for. Attempts to send it continue. It can receive a message more than once.
+	Undelivered func(ctx context.Context, m *Message, cause error) error
 	// Start is where a new consumer begins. Default: after the newest event.
 	Start *carillonv1.EventStart
 	// RepeatInterval is the minimum time between messages about one incident. Default:
@@ -107,6 +115,8 @@ type Notifier struct {
 	log    *slog.Logger
 	// problem holds the result of Err.
 	problem atomic.Pointer[error]
+	// refusal holds the argument of ReportRefusal until it is recorded.
+	refusal atomic.Pointer[Refusal]
 
 	// mu guards the fields below, and is held during deliveries.
 	mu        sync.Mutex
@@ -155,10 +165,9 @@ func isHTTP(u *url.URL) bool {
 // and continues with the rest. Its errors are those of [client.Consumer.Run].
 func (n *Notifier) Run(ctx context.Context) error {
 	defer runPeriodically(ctx, n.log, n.deliverDue)()
-	filter := n.config.Filter
 	consumer := client.NewConsumer(n.client, client.ConsumerConfig{
 		Name: n.config.Consumer, Start: n.config.Start, BatchSize: batchSize, Shared: n.config.Sharing != nil, Logger: n.config.Logger,
-		Filter: &carillonv1.EventFilter{Tenant: filter.GetTenant(), Queue: filter.GetQueue(), JobId: filter.GetJobId(), Types: eventTypes},
+		Filter: n.filter(eventTypes), ReadFilter: n.filter(readTypes),
 	}, n.handle)
 	for {
 		err := consumer.Run(ctx)
@@ -174,6 +183,43 @@ func (n *Notifier) Run(ctx context.Context) error {
 			return fmt.Errorf("reset consumer %s: %w", n.config.Consumer, resetErr)
 		}
 	}
+}
+
+func (n *Notifier) filter(types []carillonv1.EventType) *carillonv1.EventFilter {
+	f := n.config.Filter
+	return &carillonv1.EventFilter{Tenant: f.GetTenant(), Queue: f.GetQueue(), JobId: f.GetJobId(), Types: types}
+}
+
+// Flush reads the remaining events and sends the messages that are due, without waiting
+// through an outage of the destination. Failures that were read after since do not wait for
+// the repeat interval. Call it after Run has returned, in a process that is about to exit.
+func (n *Notifier) Flush(ctx context.Context, since time.Time) error {
+	consumer, err := n.client.CreateEventConsumer(ctx, &carillonv1.CreateEventConsumerRequest{
+		Name: n.config.Consumer, Filter: n.filter(eventTypes), Start: n.config.Start,
+	})
+	page := &carillonv1.ReadEventsResponse{Cursor: consumer.GetCursor()}
+	for err == nil && !page.GetCaughtUp() {
+		page, err = n.client.ReadEvents(ctx, &carillonv1.ReadEventsRequest{Filter: n.filter(readTypes), Cursor: page.GetCursor(), PageSize: batchSize})
+		if err == nil {
+			err = n.record(ctx, page.GetEvents())
+		}
+	}
+	if err != nil {
+		return err
+	}
+	n.mu.Lock()
+	err = n.update(ctx, func() { n.incidents.expedite(since) })
+	n.mu.Unlock()
+	if err = cmp.Or(err, n.deliverDue(ctx)); err != nil {
+		return err
+	}
+	_, err = n.client.CommitEventConsumer(ctx, &carillonv1.CommitEventConsumerRequest{
+		Name: n.config.Consumer, Cursor: page.GetCursor(), ExpectedVersion: consumer.GetVersion(),
+	})
+	if errors.Is(err, client.ErrVersionConflict) { // another process continues
+		return nil
+	}
+	return err
 }
 
 // SendTest sends a sample message to the destination's own recipients, without calling the
@@ -210,12 +256,15 @@ func (n *Notifier) handle(ctx context.Context, events []*client.Event) error {
 func (n *Notifier) record(ctx context.Context, events []*client.Event) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	events, err := n.selectSteps(ctx, events)
+	if err != nil {
+		return fmt.Errorf("read a workflow's steps: %w", err)
+	}
 	audiences := map[jobKey]*audience{}
 	for _, e := range events {
 		if _, known := audiences[keyOf(e)]; known || kindOf(e) == "" {
 			continue
 		}
-		var err error
 		if audiences[keyOf(e)], err = n.audienceOf(ctx, e); err != nil {
 			return fmt.Errorf("get job %s: %w", e.GetJobId(), err)
 		}
@@ -238,17 +287,17 @@ func (n *Notifier) update(ctx context.Context, change func()) error {
 
 // audienceOf returns who is notified about an event's job, or nil if nobody is.
 func (n *Notifier) audienceOf(ctx context.Context, e *client.Event) (*audience, error) {
-	job, err := n.client.GetJob(ctx, &carillonv1.GetJobRequest{Tenant: e.GetTenant(), Id: e.GetJobId()})
-	switch {
-	case errors.Is(err, client.ErrNotFound), errors.Is(err, client.ErrPermissionDenied):
-		job = &carillonv1.Job{Id: e.GetJobId(), Tenant: e.GetTenant(), Queue: e.GetQueue()}
-	case err != nil:
+	job, err := n.getJob(ctx, e.GetTenant(), e.GetQueue(), e.GetJobId())
+	if err != nil {
 		return nil, err
 	}
 	if n.config.Match != nil && !n.config.Match(job) {
 		return nil, nil
 	}
 	a := &audience{recurring: job.GetSchedule().GetCron() != nil || job.GetSchedule().GetEvery() != nil}
+	if a.hasTitle = jobtitle.OfJob(job) != job.GetId() || jobtitle.Origin(job) != ""; isPausedByFailures(job) {
+		a.pauseVersion = job.GetVersion()
+	}
 	if n.config.Recipients != nil {
 		a.recipients, a.isProvisional = slices.Clone(n.config.Recipients(job)), n.config.Sharing != nil
 		a.isUnknown = !n.knows(job.GetId())
@@ -264,6 +313,9 @@ func (n *Notifier) deliverDue(ctx context.Context) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	err := panics.Catch(n.log, func() error {
+		if err := n.recordRefusal(ctx); err != nil {
+			return err
+		}
 		for ctx.Err() == nil {
 			if more, err := n.deliverNext(ctx); !errors.Is(err, errConflict) && (err != nil || !more) {
 				return err
@@ -296,6 +348,7 @@ func (n *Notifier) deliverNext(ctx context.Context) (wasDue bool, err error) {
 	for _, abandoned := range n.incidents.expire(time.Now()) {
 		n.log.Error("giving up on a rejected notification", "job", abandoned.JobID, "recipients", abandoned.Recipients)
 	}
+	n.escalateUnclaimed(ctx)
 	in := n.incidents.due(time.Now(), n.claims)
 	if in == nil {
 		return false, n.store.save(ctx, &n.incidents, false)
@@ -311,10 +364,11 @@ func (n *Notifier) deliverNext(ctx context.Context) (wasDue bool, err error) {
 	if n.config.Sharing != nil && n.outage != nil && time.Since(n.lastDelivery) < outageInterval {
 		return true, n.outage
 	}
-	if m.isAboutFailure() && !n.mayShowOutput(in) {
-		m.Error = "(hidden, because these jobs have different recipients)"
-	} else if err := n.addOutput(ctx, m); err != nil {
-		return true, fmt.Errorf("get execution %s: %w", m.ExecutionID, err)
+	if err := n.describe(ctx, in, m); err != nil {
+		return true, fmt.Errorf("describe job %s: %w", m.JobID, err)
+	}
+	if n.config.Sender != nil {
+		m.from = n.config.Sender(in.Last.JobID)
 	}
 	// The grace period also covers taking the lock, which an interrupted save could leave taken.
 	ctx, stop := grace.Extend(ctx, n.config.Grace)
@@ -332,15 +386,21 @@ func (n *Notifier) deliverNext(ctx context.Context) (wasDue bool, err error) {
 
 // deliver sends an incident's message and records the outcome. It returns an error if the destination is down.
 func (n *Notifier) deliver(ctx context.Context, in *incident, m *Message) error {
-	switch err := n.send(ctx, m); {
+	var leftOut error
+	if n.config.Undelivered != nil {
+		m.onLeftOut = func(err error) { leftOut = errors.Join(leftOut, err) }
+	}
+	err := n.send(ctx, m)
+	n.escalateFailure(ctx, in, m, err, leftOut)
+	switch {
 	case err == nil:
-		n.log.Info("notified", "subject", m.Subject())
+		n.log.Info("notified", "subject", m.logSubject())
 		n.incidents.delivered(in, time.Now())
 	case errors.Is(err, ErrRejected):
 		if partial, ok := errors.AsType[*partialDelivery](err); ok {
 			in = n.incidents.deliveredExcept(in, partial.deferred, time.Now())
 		}
-		n.log.Warn("notification will be sent again", "subject", m.Subject(), "delay", n.incidents.rejected(in, time.Now()), "error", err)
+		n.log.Warn("notification will be sent again", "subject", m.logSubject(), "delay", n.incidents.rejected(in, time.Now()), "error", err)
 	default:
 		n.renewClaims()
 		return err
@@ -352,63 +412,4 @@ func (n *Notifier) send(ctx context.Context, m *Message) error {
 	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
 	defer cancel()
 	return n.config.Destination.Send(ctx, m)
-}
-
-// addOutput fills in the error and the log of the attempt that m is about.
-func (n *Notifier) addOutput(ctx context.Context, m *Message) error {
-	if !m.isAboutFailure() {
-		return nil
-	}
-	e, err := n.client.GetExecution(ctx, &carillonv1.GetExecutionRequest{Id: m.ExecutionID})
-	switch {
-	case errors.Is(err, client.ErrNotFound):
-		m.Error = "(the execution is no longer stored)"
-		return nil
-	case errors.Is(err, client.ErrPermissionDenied), e.GetRedacted():
-		m.Error = "(hidden, because the notifier may not read payloads)"
-		return nil
-	case err != nil:
-		return err
-	}
-	text := e.GetError()
-	if e.GetState() != carillonv1.ExecutionState_EXECUTION_STATE_DEAD { // it was requeued
-		text = cmp.Or(text, "(the execution has been requeued)")
-		for _, attempt := range e.GetAttempts() {
-			if attempt.GetNumber() == m.Attempt {
-				text = attempt.GetError()
-			}
-		}
-	}
-	// Without a stored log, the rest of a program's error has the end of its output.
-	m.Error, m.Log, _ = strings.Cut(printable(text), "\n")
-	if e.GetStepCount() > 0 {
-		return n.addStepLog(ctx, m)
-	}
-	return n.addLog(ctx, m, e, m.Attempt)
-}
-
-// addStepLog fills in the log of the first failed step of a workflow run, if the notifier may read it.
-func (n *Notifier) addStepLog(ctx context.Context, m *Message) error {
-	page, err := n.client.ListStepsPage(ctx, &carillonv1.ListStepsRequest{Id: m.ExecutionID, FailedOnly: true, PageSize: 1})
-	if failed := page.GetExecutions(); len(failed) > 0 && !failed[0].GetRedacted() {
-		_, m.Log, _ = strings.Cut(printable(failed[0].GetError()), "\n") // the run's error has only its start
-		err = n.addLog(ctx, m, failed[0], failed[0].GetAttempt())
-	}
-	if errors.Is(err, client.ErrNotFound) || errors.Is(err, client.ErrPermissionDenied) {
-		return nil
-	}
-	return err
-}
-
-// addLog replaces m's log with the end of an attempt's stored log, if there is one.
-func (n *Notifier) addLog(ctx context.Context, m *Message, e *carillonv1.Execution, attempt uint32) error {
-	if !e.GetHasLogs() {
-		return nil
-	}
-	logs, err := n.client.GetExecutionLogs(ctx, &carillonv1.GetExecutionLogsRequest{Id: e.GetId(), Attempt: attempt, Tail: maxLogLines})
-	if err != nil && !errors.Is(err, client.ErrNotFound) {
-		return err
-	}
-	m.Log = cmp.Or(logText(logs.GetLines()), m.Log)
-	return nil
 }

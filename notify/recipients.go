@@ -40,14 +40,14 @@ func (n *Notifier) choose(in *incident) (to []string, isKnown bool) {
 	return to, isKnown
 }
 
-// mayShowOutput reports whether all recipients of an incident's message are recipients of the job whose error and log it would show.
+// mayShow reports whether all recipients of an incident's message are recipients of a job, and so may see its command and output.
 // The process that grouped the jobs may have had other addresses for them.
-func (n *Notifier) mayShowOutput(in *incident) bool {
+func (n *Notifier) mayShow(in *incident, id string) bool {
 	if !n.choosesOnSending(in) {
 		return true
 	}
 	to, _ := n.choose(in)
-	own := n.chooseFor(in, in.Last.JobID)
+	own := n.chooseFor(in, id)
 	return !slices.ContainsFunc(to, func(name string) bool { return !slices.Contains(own, name) })
 }
 

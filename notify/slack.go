@@ -9,19 +9,24 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
+	"unicode/utf16"
 
 	"golang.org/x/net/http/httpproxy"
 
 	"github.com/carillon-scheduler/carillon/client"
 )
 
-// Slack splits a text of over 4,000 characters, and the second part would not be in a code
-// block. These limits count characters after escaping.
+// These limits count UTF-16 code units after escaping, which no count of characters exceeds.
 const (
+	// maxSlackText is below the 2,000 of Discord, the lowest limit among compatible services, because Discord rewrites the markup.
+	maxSlackText = 1950
+	// The limit of a field falls from maxSlackField until minSlackLog is left for the log.
 	maxSlackField = 500
-	maxSlackLog   = 1500
+	minSlackLog   = 500
+	maxSlackLinks = 1000
 )
 
 // Slack is a [Destination] that posts to an incoming webhook of Slack, or of a compatible
@@ -94,12 +99,41 @@ var slackEscaper = strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;", "
 
 // slackText formats a message with every value in a code span or block, where no other markup applies.
 func slackText(m *Message) string {
-	code := func(value string) string {
-		text := []rune(slackEscaper.Replace(value))
-		if len(text) > maxSlackField {
-			text = append(text[:maxSlackField], '…')
+	const fence = "\n```"
+	links := ""
+	for _, link := range append([]field{{"Open in the console", m.URL}}, m.links...) {
+		if more := links + "\n<" + slackEscaper.Replace(link.value) + "|" + link.name + ">"; slackLength(more) <= maxSlackLinks {
+			links = more
 		}
-		return "`" + string(text) + "`"
+	}
+	available := maxSlackText - slackLength(links+fence+"\n"+fence)
+	reserved := min(slackLength(slackEscaper.Replace(m.Log)), minSlackLog)
+	text := slackFields(m, maxSlackField)
+	for limit := maxSlackField; limit > 0 && slackLength(text)+reserved > available; {
+		limit = limit * 3 / 4
+		text = slackFields(m, limit)
+	}
+	if m.Log == "" {
+		return text + links
+	}
+	log := []rune(m.Log)
+	if available -= slackLength(text); m.Kind == Refused {
+		log = slackPrefix(log, available)
+	} else {
+		slices.Reverse(log)
+		log = slackPrefix(log, available)
+		slices.Reverse(log)
+	}
+	return text + fence + "\n" + slackEscaper.Replace(string(log)) + fence + links
+}
+
+// slackFields formats the subject and the fields, with each value cut to limit.
+func slackFields(m *Message, limit int) string {
+	code := func(value string) string {
+		if start := string(slackPrefix([]rune(value), limit)); len(start) < len(value) {
+			value = start + "…"
+		}
+		return "`" + slackEscaper.Replace(value) + "`"
 	}
 	lines := []string{"*" + m.subject(code) + "*"}
 	for _, f := range m.fields() {
@@ -107,8 +141,17 @@ func slackText(m *Message) string {
 			lines = append(lines, f.name+": "+code(f.value))
 		}
 	}
-	if log := []rune(slackEscaper.Replace(m.Log)); len(log) > 0 {
-		lines = append(lines, "```", string(log[max(0, len(log)-maxSlackLog):]), "```")
-	}
-	return strings.Join(append(lines, "<"+slackEscaper.Replace(m.URL)+"|Open in the console>"), "\n")
+	return strings.Join(lines, "\n")
 }
+
+// slackPrefix returns the longest start of text that is within limit once it is escaped.
+func slackPrefix(text []rune, limit int) []rune {
+	for i, r := range text {
+		if limit -= slackLength(slackEscaper.Replace(string(r))); limit < 0 {
+			return text[:i]
+		}
+	}
+	return text
+}
+
+func slackLength(text string) int { return len(utf16.Encode([]rune(text))) }

@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"unicode/utf16"
 	"unicode/utf8"
 )
 
@@ -42,6 +43,22 @@ func TestSlackErrorsTellAnOutageFromARejectionAndHideTheURL(t *testing.T) {
 		check(t, err)
 		if err := slack.Send(t.Context(), &Message{}); err == nil || errors.Is(err, ErrRejected) != isRejection || strings.Contains(err.Error(), "secret") {
 			t.Errorf("status %d: %v", status, err)
+		}
+	}
+}
+
+func TestAWholeMessageFitsDiscord(t *testing.T) {
+	for _, character := range []string{"x", "&", "語", "😀"} {
+		for _, size := range []int{1, 128, 500, 4000} {
+			long, link := strings.Repeat(character, size), "https://jobs.example/"+strings.Repeat("x", min(size, 900))
+			text := slackText(&Message{
+				Kind: Failed, JobID: long, Tenant: long, Queue: long, ExecutionID: long, Total: 2, Error: "why" + long, Log: long + "end", URL: link,
+				details: details{title: "a" + long, item: long, sequence: long, blockedCount: 1, blockedJobs: []string{long}, links: []field{{"Step page", link}}},
+			})
+			if n := len(utf16.Encode([]rune(text))); n > 2000 {
+				t.Errorf("%d times %s makes %d characters", size, character, n)
+			}
+			contains(t, text, "Error: `why", "end\n```\n<"+link+"|Open")
 		}
 	}
 }

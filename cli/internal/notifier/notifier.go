@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/urfave/cli/v2"
 	"golang.org/x/sync/errgroup"
@@ -74,7 +75,8 @@ type Set []member
 
 type member struct {
 	*notify.Notifier
-	log *slog.Logger
+	log     *slog.Logger
+	isEmail bool
 }
 
 // New returns the notifiers that Flags describe, which may be none. Each is configured as base, with -email, -slack or -command
@@ -129,7 +131,7 @@ func newSet(c *cli.Context, api *client.Client, server connection.Settings, base
 		if err != nil {
 			return nil, exit.Usagef(c, "--%s", err)
 		}
-		set = append(set, member{n, base.Logger})
+		set = append(set, member{n, base.Logger, d.name == emailName})
 	}
 	return set, nil
 }
@@ -141,6 +143,26 @@ func (s Set) Run(ctx context.Context) error {
 		running.Go(func() error { return panics.Catch(n.log, func() error { return n.Run(ctx) }) })
 	}
 	return running.Wait()
+}
+
+// Flush calls that method of all notifiers at once, so that a destination that hangs does not use up the time of the others.
+func (s Set) Flush(ctx context.Context, since time.Time) error {
+	var running errgroup.Group
+	for _, n := range s {
+		running.Go(func() error { return n.Flush(ctx, since) })
+	}
+	return running.Wait()
+}
+
+// ReportRefusal reports forEmail by email, whose recipients may not be allowed to see everything, and full to the other destinations.
+func (s Set) ReportRefusal(full, forEmail notify.Refusal) {
+	for _, n := range s {
+		if n.isEmail {
+			n.ReportRefusal(forEmail)
+		} else {
+			n.ReportRefusal(full)
+		}
+	}
 }
 
 // Err returns why the messages of one of the notifiers are waiting, or nil.

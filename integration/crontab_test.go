@@ -436,6 +436,9 @@ func (m *mailbox) Logout() error                        { return nil }
 func (m *mailbox) Mail(string, *smtp.MailOptions) error { return nil }
 
 func (m *mailbox) Rcpt(to string, _ *smtp.RcptOptions) error {
+	if to == "unknown@example.org" {
+		return &smtp.SMTPError{Code: 550, Message: "no such mailbox"}
+	}
 	m.to = append(m.to, to)
 	return nil
 }
@@ -446,7 +449,7 @@ func (m *mailbox) Data(r io.Reader) error {
 		return err
 	}
 	body, err := io.ReadAll(quotedprintable.NewReader(message.Body))
-	m.messages <- fmt.Sprintf("%s\n%s", m.to, body)
+	m.messages <- fmt.Sprintf("%s\nFrom: %s\n%s", m.to, message.Header.Get("From"), body)
 	return err
 }
 

@@ -219,8 +219,10 @@ func (s *incidents) incidentFor(e *client.Event, kind Kind, to *audience, now ti
 }
 
 func (in *incident) add(e *client.Event, to *audience, now time.Time) {
-	if in.Step != "" && in.Last.Scheduled.Equal(e.GetScheduledTime().AsTime()) && in.Last.ExecutionID != e.GetExecutionId() {
-		return // another item of the same run
+	// The items of one run count as one failure. Much later, the run has probably been requeued.
+	isOtherItem := in.Step != "" && in.Last.Scheduled.Equal(e.GetScheduledTime().AsTime()) && in.Last.ExecutionID != e.GetExecutionId()
+	if isOtherItem && e.GetTime().AsTime().Sub(in.Last.Time) < DefaultRepeatInterval {
+		return
 	}
 	if in.Kind == Failed && in.JobID != "" && to.pauseVersion != 0 && to.pauseVersion != in.PauseVersion {
 		in.PauseVersion, in.Urgent = to.pauseVersion, true

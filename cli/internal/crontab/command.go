@@ -128,6 +128,7 @@ func run(c *cli.Context, dial connection.Dialer) error {
 		if s.notifications, err = newNotifications(c, api, at, loader.source, log); err != nil {
 			return err
 		}
+		w.refusals = s.notifications.newRefusals()
 		w.publisher = newPublisher(api, loader.source, log, func(t *table) {
 			s.notifications.recipients.update(t)
 			h.table.Store(t)
@@ -170,6 +171,5 @@ func (s service) run(ctx context.Context, first *table) error {
 	defer others.Wait()
 	defer stop()
 	others.Go(func() { s.watcher.run(ctx) })
-	others.Go(func() { s.notifications.run(ctx) })
-	return s.worker.Run(ctx)
+	return s.notifications.sendDuring(ctx, s.worker.Run)
 }

@@ -35,6 +35,8 @@ func (h *handler) handle(ctx context.Context, e *client.Execution) ([]byte, erro
 	t := h.table.Load()
 	line := t.lines[e.JobID]
 	switch {
+	case isUndelivered(e.JobID):
+		return nil, client.NonRetryable(errors.New(string(e.Payload)))
 	case line == nil && e.Tenant == h.tenant && e.Attempt < maxOffers:
 		return nil, client.SnoozeFor(offerDelay)
 	case line == nil || e.Tenant != h.tenant:

@@ -8,8 +8,11 @@ import (
 	"maps"
 	"os"
 	"slices"
+	"strings"
 	"sync"
+	"sync/atomic"
 
+	"github.com/carillon-scheduler/carillon/cli/manifest"
 	"github.com/carillon-scheduler/carillon/internal/atomicfile"
 )
 
@@ -22,6 +25,8 @@ type recipients struct {
 	// fallback is for the lines without MAILTO.
 	fallback []string
 	log      *slog.Logger
+	// current is set before the notifiers start.
+	current atomic.Pointer[table]
 
 	mu sync.Mutex
 	// path is the file that keeps lines across restarts. It is empty if no email is sent.
@@ -33,6 +38,8 @@ type recipients struct {
 // mailTo is the MAILTO of a job's line. It is stored as JSON, so its field names must not change.
 type mailTo struct {
 	Job, List string
+	// From is its MAILFROM, if that is valid.
+	From string `json:",omitempty"`
 	// IsUnset means that the line has no MAILTO.
 	IsUnset bool `json:",omitempty"`
 }
@@ -51,32 +58,61 @@ func (r *recipients) open(path string) {
 	}
 }
 
-// of returns the addresses for a job.
+// of returns the addresses for a job or a refusal.
 func (r *recipients) of(job string) []string {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if i := slices.IndexFunc(r.lines, func(m mailTo) bool { return m.Job == job }); i >= 0 && !r.lines[i].IsUnset {
-		return addresses(r.lines[i].List)
+	if parts := strings.Split(job, "\n"); len(parts) > 1 {
+		return refusalRecipients(r.current.Load(), r.fallback, parts[0], parts[1:])
+	}
+	if line := r.find(job); line.Job != "" && !line.IsUnset {
+		valid, _ := addresses(line.List)
+		return valid
 	}
 	return r.fallback
 }
 
-// knows reports whether a job is a current or removed line. If not, another host may have a newer file.
+// sender returns the MAILFROM for a job, or "". A refusal has that of its file's first scheduled line.
+func (r *recipients) sender(job string) string {
+	if parts := strings.Split(job, "\n"); len(parts) > 1 {
+		jobs := r.current.Load().scheduled
+		if i := slices.IndexFunc(jobs, func(j manifest.Job) bool { return j.File == parts[1] }); i >= 0 {
+			job = jobs[i].Spec.GetId()
+		}
+	}
+	return r.find(job).From
+}
+
+// knows reports whether a job is a current or removed line, or a refusal. If not, another host may have a newer file.
 func (r *recipients) knows(job string) bool {
+	return strings.Contains(job, "\n") || r.find(job).Job != ""
+}
+
+// find returns the line of a job, or the zero value.
+func (r *recipients) find(job string) mailTo {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return slices.ContainsFunc(r.lines, func(m mailTo) bool { return m.Job == job })
+	if i := slices.IndexFunc(r.lines, func(m mailTo) bool { return m.Job == job }); i >= 0 {
+		return r.lines[i]
+	}
+	return mailTo{}
 }
 
 // update makes the lines of t the current ones.
 func (r *recipients) update(t *table) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.current.Store(t)
 	r.lines = slices.DeleteFunc(r.lines, func(m mailTo) bool { return t.lines[m.Job] != nil })
 	r.lines = slices.Delete(r.lines, 0, max(0, len(r.lines)-maxRemovedLines))
 	for _, id := range slices.Sorted(maps.Keys(t.lines)) {
-		list, isSet := t.lines[id].LookUp("MAILTO")
-		r.lines = append(r.lines, mailTo{Job: id, List: list, IsUnset: !isSet})
+		list, isSet := t.lines[id].mailVariable("MAILTO")
+		if len(list) > maxMailBytes {
+			list, isSet = "", false
+		}
+		from, _ := t.lines[id].mailVariable("MAILFROM")
+		if len(from) > maxMailBytes || !isAddress(from) {
+			from = ""
+		}
+		r.lines = append(r.lines, mailTo{Job: id, List: list, From: from, IsUnset: !isSet})
 	}
 	if r.path == "" {
 		return

@@ -85,13 +85,13 @@ type loader struct {
 	format      convert.Format
 	environment []string
 	retention   time.Duration
-	sendsMail   bool
+	smtpAddr    string
 	log         *slog.Logger
 }
 
 func newLoader(c *cli.Context, tenant string, log *slog.Logger) (l *loader, err error) {
 	l = &loader{name: c.Args().First(), environment: baseEnvironment(c.Bool("keep-env")), retention: c.Duration("retention"), log: log}
-	l.sendsMail = c.IsSet("smtp-addr")
+	l.smtpAddr = c.String("smtp-addr")
 	if format := convert.Format(c.String("format")); !slices.Contains([]convert.Format{"", convert.Crontab, convert.SystemCrontab}, format) {
 		return nil, exit.Usagef(c, "--format must be crontab or system-crontab, is %q", format)
 	}
@@ -183,8 +183,8 @@ func (l *loader) load(content string) (*table, error) {
 		slices.SortStableFunc(faults, func(a, b manifest.Fault) int { return a.Line - b.Line })
 		return nil, &jobfiles.FilesError{Faults: faults}
 	}
-	if !l.sendsMail && slices.ContainsFunc(entries, func(e *convert.Entry) bool { return e.Variable("MAILTO") != "" }) {
-		l.log.Warn("MAILTO has no effect without --smtp-addr", "file", l.name)
+	for _, warning := range mailWarnings(l.smtpAddr, t) {
+		l.log.Warn(warning.String())
 	}
 	if l.format = result.Format; l.format == convert.SystemCrontab {
 		// No later edit may turn the users into programs, which would run as this process's user.

@@ -44,6 +44,7 @@ type watcher struct {
 	files     files
 	loader    *loader
 	publisher *publisher
+	refusals  *refusals
 	reload    <-chan os.Signal
 	log       *slog.Logger
 
@@ -52,6 +53,8 @@ type watcher struct {
 	// pending is a table that is not published yet, and failure the last reason for that.
 	pending *table
 	failure string
+	// refusedAtStart is why some files of a directory were not loaded, before there were notifiers to announce that.
+	refusedAtStart error
 }
 
 // first loads the files at the start. It fails if all of them are refused.
@@ -64,12 +67,16 @@ func (w *watcher) first(ctx context.Context) (*table, error) {
 			w.log.Error(problem)
 		}
 		w.log.Error("some crontabs do not run until they are corrected", "files", t.refused)
+		w.refusedAtStart = err
 		return t, nil
 	}
 	return t, err
 }
 
 func (w *watcher) run(ctx context.Context) {
+	if w.refusedAtStart != nil {
+		w.refusals.announce(w.loader.name, w.refusedAtStart)
+	}
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	for {
@@ -101,6 +108,8 @@ func (w *watcher) check(ctx context.Context, forced bool) {
 	t, err := w.files.load(read, forced)
 	if err != nil {
 		w.reject(err)
+	} else {
+		w.refusals.corrected()
 	}
 	if t != nil {
 		w.pending, w.failure = t, ""
@@ -121,8 +130,9 @@ func (w *watcher) publish(ctx context.Context) {
 	}
 }
 
-// reject logs why a version of the file is not used.
+// reject logs and announces why a version of the file is not used.
 func (w *watcher) reject(err error) {
+	w.refusals.announce(w.loader.name, err)
 	problems := []string{err.Error()}
 	if invalid := (*jobfiles.FilesError)(nil); errors.As(err, &invalid) {
 		problems = invalid.Faults.Lines()

@@ -44,7 +44,7 @@ func TestAStalledSequenceIsReportedUntilItsHeadIsPurged(t *testing.T) {
 	s := startReal(t)
 	follower := client.Job{Queue: "ledger", SequenceKey: "k"}
 	head := follower
-	head.Steps = []client.Step{{Name: "a", Queue: "mail"}, {Name: "b", After: []string{"a"}, ForEach: "a"}} // a returns no array
+	head.Steps = []client.Step{{Name: "a", Queue: "mail", Payload: []byte("no array")}, {Name: "b", After: []string{"a"}, ForEach: "a"}}
 	s.submit(head, follower, follower)
 	defer s.echoOrFail()()
 	s.Advance(time.Hour)

@@ -131,6 +131,9 @@ func (r *recorder) addJobFeatures(cmd *storagev1.Command) {
 			c.Reason = pick(r, "", "bad release")
 		} else if dead, _ := ListDead(r.s, ExecutionFilter{Tenant: c.Filter.Tenant}, nil, 1, 1000); len(dead) > 0 && r.oneIn(2) {
 			c.Filter.DeadGroup = DeadGroupID(DeadReason(dead[0]), ErrorPattern(dead[0].Error))
+			if r.m.Meta().Level >= OrderedRequeueLevel {
+				c.Filter.SequenceKey = dead[0].Template.GetSequence().GetKey()
+			}
 		}
 	}
 }

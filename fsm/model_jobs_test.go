@@ -61,6 +61,7 @@ type modelJob struct {
 
 	// sequence is nil unless the job is in one. continues means that it leaves when it becomes a dead letter.
 	sequence  *modelSequence
+	movedTo   uint64 // its position, if that is not its incarnation
 	continues bool
 
 	// A one-shot job is waiting until it fires.

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -71,14 +72,31 @@ func (m *modelTest) settleSequence(s *modelSequence) {
 	}
 }
 
-// rejoin puts a requeued job at the end of its sequence, unless it has kept its position.
+// orderRequeue moves the dead letters of sequences to the end of a task's list, oldest first, and notes those that it selects.
+func (m *modelTest) orderRequeue(dead []*modelExecution, reason storagev1.DeadReason) {
+	m.requeueing = map[*modelJob]uint64{}
+	for _, e := range dead {
+		if e.job.sequence != nil && (reason == 0 || e.reason == reason) {
+			m.requeueing[e.job] = e.job.inc
+		}
+	}
+	slices.SortStableFunc(dead, func(a, b *modelExecution) int { return cmp.Compare(m.requeueing[a.job], m.requeueing[b.job]) })
+}
+
+// rejoin puts a requeued job at the end of its sequence, unless it has kept its position or is requeued with a later dead head.
 func (m *modelTest) rejoin(j *modelJob) {
 	if slices.Contains(j.sequence.jobs, j) {
 		m.reached["requeue in position"]++
 		return
 	}
+	next := slices.IndexFunc(j.sequence.jobs, func(other *modelJob) bool { return cmp.Or(other.movedTo, other.inc) > j.inc })
+	if next >= 0 && m.requeueing[j.sequence.jobs[next]] > j.inc {
+		j.sequence.jobs, j.movedTo = slices.Insert(j.sequence.jobs, next, j), 0
+		return
+	}
 	m.reached["requeue at the tail"]++
 	m.incarnation++ // positions come from this counter
+	j.movedTo = m.incarnation
 	j.sequence.jobs = append(j.sequence.jobs, j)
 }
 

@@ -99,6 +99,10 @@ func (m *modelTest) deadLetterTask() {
 	slices.SortStableFunc(dead, func(a, b *modelExecution) int {
 		return cmp.Or(cmp.Compare(a.id.JobID, b.id.JobID), cmp.Compare(a.id.Kind, b.id.Kind))
 	})
+	if kind == "requeue" && m.level >= OrderedRequeueLevel {
+		m.orderRequeue(dead, reason)
+		defer clear(m.requeueing)
+	}
 	for _, e := range dead {
 		switch {
 		case reason != 0 && e.reason != reason:

@@ -86,6 +86,8 @@ type modelTest struct {
 	hasWorkflows bool
 	reached      map[string]int
 	sequences    [3]modelSequence
+	// requeueing has the incarnations of the jobs in sequences that a running task requeues.
+	requeueing map[*modelJob]uint64
 }
 
 func newModelTest(t *rapid.T, used coverage) *modelTest {

@@ -27,6 +27,8 @@ type model struct {
 	runs      map[fsm.Identity]*workflowRun
 	// resumable lists the runs and the heads of sequences that have become dead letters, until the operator takes them.
 	resumable []fsm.Identity
+	// passed are dead letters that have left their sequence, and that no task has been started for.
+	passed []*sequenceMember
 }
 
 type acceptedJob struct {
@@ -144,6 +146,8 @@ type entry struct {
 	replaced []*jobModel
 	// release is the command that ended the shard's quarantine, or nil.
 	release *storagev1.ReleaseQuarantine
+	// rows are those of the shard after it.
+	rows fsm.Reader
 }
 
 // applied updates the model with an applied entry, unless another replica has already reported it.
@@ -159,7 +163,7 @@ func (m *model) applied(by *machine, rows fsm.Reader, index uint64, e *storagev1
 	s.index, s.term = index, max(s.term, e.Term)
 	m.entries++
 	in := entry{
-		c: m.c, shard: by.shard, s: s, term: e.Term, stampMS: e.StampMs, number: m.entries, level: s.level,
+		c: m.c, shard: by.shard, s: s, term: e.Term, stampMS: e.StampMs, number: m.entries, level: s.level, rows: rows,
 		tokens: map[uint64]bool{}, given: map[jobVersion]*storagev1.Schedule{}, keyed: map[uint64]keyedCreate{},
 	}
 	for i, cmd := range e.Commands {

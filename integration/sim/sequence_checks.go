@@ -68,6 +68,7 @@ func (in *entry) sequenceEvent(ev *storagev1.Event) {
 	case storagev1.EventType_EVENT_TYPE_DEAD, storagev1.EventType_EVENT_TYPE_POISONED:
 		if m.dead = true; m.deleted || m.continues && ev.Reason != "restored" {
 			s.leave(m)
+			in.c.model.passed = append(in.c.model.passed, m)
 		} else {
 			in.c.model.resumable = append(in.c.model.resumable, identityOf(ev))
 		}
@@ -78,12 +79,26 @@ func (in *entry) sequenceEvent(ev *storagev1.Event) {
 	case storagev1.EventType_EVENT_TYPE_REQUEUED:
 		if m.dead = false; slices.Contains(s.order[m.sequence], m) {
 			in.c.count(RequeuedInPosition)
-		} else {
+		} else if !in.regainedPosition(m, ev) {
 			in.c.count(RequeuedAtTail)
 			s.join(m)
 		}
 	default:
 	}
+}
+
+// regainedPosition reports whether a requeue has put m before a dead letter that it also selects, and does the same in the model.
+func (in *entry) regainedPosition(m *sequenceMember, ev *storagev1.Event) bool {
+	order := in.c.model.sequences.order
+	i := slices.IndexFunc(order[m.sequence], func(other *sequenceMember) bool { return other.dead && other.incarnation > m.incarnation })
+	if i < 0 {
+		return false
+	}
+	if e, _, _ := fsm.Find(in.rows, identityOf(ev).String()); e.GetSequencePosition() != m.incarnation {
+		return false
+	}
+	order[m.sequence] = slices.Insert(order[m.sequence], i, m)
+	return true
 }
 
 // startedInSequence checks O1: only the head of a sequence starts. It stays the head until its execution has ended, and by S2 and F4

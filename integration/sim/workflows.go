@@ -42,6 +42,9 @@ func (w *crew) operateWorkflows() {
 	if w.waiting > maxWaiting || !c.atLevel(fsm.WorkflowLevel) {
 		return
 	}
+	if c.busy && c.atLevel(fsm.OrderedRequeueLevel) {
+		w.requeueSequences()
+	}
 	for _, id := range c.model.resumable {
 		w.resume(id)
 	}
@@ -72,6 +75,18 @@ func (w *crew) resume(id fsm.Identity) {
 			c.model.resumable = append(c.model.resumable, id)
 		}
 	})
+}
+
+// requeueSequences starts a task for each sequence that has continued after a dead letter.
+func (w *crew) requeueSequences() {
+	c := w.c
+	for _, m := range c.model.passed {
+		key, _ := w.key()
+		w.send(c.shardOf(m.sequence.tenant, m.jobID), &storagev1.Command{StartTask: &storagev1.StartTask{
+			Id: key, Kind: storagev1.TaskKind_TASK_KIND_REQUEUE_DEAD, Filter: &storagev1.Filter{Tenant: m.sequence.tenant, SequenceKey: m.sequence.key},
+		}}, ignore)
+	}
+	c.model.passed = nil
 }
 
 // createInSequence adds a batch of jobs to one of three sequences. A few of them are workflows.

@@ -14,14 +14,14 @@ var deadReasonFilter = listFilter{Name: "reason", Label: "Reason", Options: []fa
 }}
 
 // deadFilterParams are the parameters that select dead letters, in addresses and in the forms of the bulk actions.
-var deadFilterParams = []string{"queue", "job", "error", "reason", "before", "group", "count"}
+var deadFilterParams = []string{"queue", "job", "sequence", "error", "reason", "before", "group", "count"}
 
 // readDeadFilter returns the request that counts the dead letters which the parameters select.
 func readDeadFilter(r *request) (*v1.GroupDeadLettersRequest, error) {
-	// The error text is not trimmed, because that would select more.
+	// The error text and the sequence key are not trimmed, because that would select more.
 	req := &v1.GroupDeadLettersRequest{
 		Tenant: r.tenant, Queue: r.value("queue"), JobId: r.value("job"), ErrorContains: r.form.Get("error"), Group: r.value("group"),
-		CountAll: r.value("count") == "all",
+		CountAll: r.value("count") == "all", SequenceKey: r.form.Get("sequence"),
 	}
 	var reasonErr, timeErr error
 	req.Reason, reasonErr = enumFilter[v1.DeadReason](r.value("reason"), "reason")
@@ -84,6 +84,8 @@ func newDeadGroupRow(r *request, g *v1.DeadLetterGroup) deadGroupRow {
 	row.Selection = selectDead(r, changes)
 	row.Selection.Label = cmp.Or(truncate(80, row.Title), row.Badge.Label)
 	switch {
+	case g.Redacted && r.form.Get("sequence") != "":
+		row.Address = r.link("sequence", "key", r.form.Get("sequence"), "queue", r.value("queue"))
 	case g.Redacted:
 		row.Address = row.Selection.link(r, "executions", "state", "dead", "group", "", "count", "")
 	case r.can(access.ReadPayloads, r.tenant, cmp.Or(changes["queue"], r.value("queue"), access.All)):
@@ -127,6 +129,7 @@ func deadLettersPage(r *request) error {
 	r.form.Del("group") // the form has no field that would show it
 	list.filter(r, listFilter{Name: "queue", Label: "Queue"})
 	list.filter(r, listFilter{Name: "job", Label: "Job ID"})
+	list.Filters = append(list.Filters, listFilter{Name: "sequence", Label: "Sequence key", Value: r.form.Get("sequence")})
 	if r.can(access.ReadPayloads, r.tenant, access.Any) || r.form.Get("error") != "" {
 		list.Filters = append(list.Filters, listFilter{Name: "error", Label: "Error contains", Value: r.form.Get("error")})
 	}
@@ -151,7 +154,7 @@ func deadLetterGroupPage(r *request) error {
 	list.Executions, err = fillPage(r, &list.listing, func(token string, size int32) ([]*v1.Execution, string, error) {
 		res, err := call(r, r.api.Executions.ListExecutions, &v1.ListExecutionsRequest{
 			Tenant: r.tenant, Queue: filter.Queue, JobId: filter.JobId, ErrorContains: filter.ErrorContains, DeadReason: filter.Reason,
-			DeadBefore: filter.DeadBefore, DeadGroup: filter.Group, PageToken: token, PageSize: size, WithSummary: true,
+			DeadBefore: filter.DeadBefore, DeadGroup: filter.Group, SequenceKey: filter.SequenceKey, PageToken: token, PageSize: size, WithSummary: true,
 		})
 		return res.GetExecutions(), res.GetNextPageToken(), err
 	})

@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/carillon-scheduler/carillon/internal/statename"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -22,8 +23,8 @@ type deadLetterAction struct {
 	verb, past, effect, skipped string
 	isDestructive               bool
 	options                     []fact
-	// run starts the task or reports its progress. Exactly one of filter and group is set.
-	run func(filter *v1.DeadLetterFilter, group *v1.DeadLetterGroupFilter) (*v1.Task, error)
+	// run starts the task or reports its progress. Exactly one argument is set.
+	run func(filter *v1.DeadLetterFilter, group *v1.DeadLetterGroupFilter, sequence *v1.DeadLetterSequenceFilter) (*v1.Task, error)
 }
 
 func requeueDeadLetters(r *request) error {
@@ -31,9 +32,9 @@ func requeueDeadLetters(r *request) error {
 		verb: "Requeue", past: "requeued", effect: "Each becomes ready again in its own queue, with a full set of attempts.",
 		skipped: "The others were already handled or could not be requeued.",
 		options: []fact{{currentDefinitionField, "Use the current definition of each job, including its queue"}},
-		run: func(filter *v1.DeadLetterFilter, group *v1.DeadLetterGroupFilter) (*v1.Task, error) {
+		run: func(filter *v1.DeadLetterFilter, group *v1.DeadLetterGroupFilter, sequence *v1.DeadLetterSequenceFilter) (*v1.Task, error) {
 			res, err := call(r, r.api.Executions.RequeueDeadLetters, &v1.RequeueDeadLettersRequest{
-				Filter: filter, Group: group, RequestId: r.requestID(), RequestedBy: r.actorName(),
+				Filter: filter, Group: group, Sequence: sequence, RequestId: r.requestID(), RequestedBy: r.actorName(),
 				UseCurrentDefinition: r.value(currentDefinitionField) != "",
 			})
 			return res.GetTask(), err
@@ -45,9 +46,9 @@ func purgeDeadLetters(r *request) error {
 	return deadLetterAction{
 		verb: "Purge", past: "purged", isDestructive: true, skipped: "The others were already handled.",
 		effect: "They are deleted with their attempts, and so are their one-time jobs and payloads. This cannot be undone.",
-		run: func(filter *v1.DeadLetterFilter, group *v1.DeadLetterGroupFilter) (*v1.Task, error) {
+		run: func(filter *v1.DeadLetterFilter, group *v1.DeadLetterGroupFilter, sequence *v1.DeadLetterSequenceFilter) (*v1.Task, error) {
 			res, err := call(r, r.api.Executions.PurgeDeadLetters, &v1.PurgeDeadLettersRequest{
-				Filter: filter, Group: group, RequestId: r.requestID(), RequestedBy: r.actorName(),
+				Filter: filter, Group: group, Sequence: sequence, RequestId: r.requestID(), RequestedBy: r.actorName(),
 			})
 			return res.GetTask(), err
 		},
@@ -73,10 +74,13 @@ func (a deadLetterAction) serve(r *request) error {
 		Tenant: r.tenant, Queue: req.Queue, JobId: req.JobId, ErrorContains: req.ErrorContains, Reason: req.Reason, DeadBefore: req.DeadBefore,
 	}
 	var group *v1.DeadLetterGroupFilter
-	if req.Group != "" {
+	var sequence *v1.DeadLetterSequenceFilter
+	if req.SequenceKey != "" {
+		filter, sequence = nil, &v1.DeadLetterSequenceFilter{Key: req.SequenceKey, GroupId: req.Group, Filter: filter}
+	} else if req.Group != "" {
 		filter, group = nil, &v1.DeadLetterGroupFilter{Id: req.Group, Filter: filter}
 	}
-	task, err := a.run(filter, group)
+	task, err := a.run(filter, group, sequence)
 	if err != nil {
 		return err
 	}
@@ -125,13 +129,18 @@ func (a deadLetterAction) preview(r *request, req *v1.GroupDeadLettersRequest) e
 		c.Warning = fmt.Sprintf("Counting stopped at %s. Every one that matches will be %s, including those that were not counted, "+
 			"and there may be many more. %s", amount, a.past, countAll)
 	}
+	if blocked := statename.BlockedJobs(res.BlockedCount, res.BlockedJobIds); blocked != "" && a.isDestructive {
+		c.Warning = strings.TrimSpace(c.Warning + " A sequence continues without its purged dead letters. This releases " + blocked)
+	} else if blocked != "" {
+		c.Facts = append(c.Facts, fact{"Followed by", blocked})
+	}
 	return r.confirm(c)
 }
 
 // deadLetterFacts describes a selection and its largest groups.
 func deadLetterFacts(r *request, req *v1.GroupDeadLettersRequest, res *v1.GroupDeadLettersResponse) []fact {
 	facts := []fact{{"Tenant", r.tenant}, {"Queue", cmp.Or(req.Queue, "Any")}}
-	for _, f := range []fact{{"Job", req.JobId}, {"Error contains", req.ErrorContains}, {"Reason", badgeOf(req.Reason).Label}} {
+	for _, f := range []fact{{"Job", req.JobId}, {"Sequence", req.SequenceKey}, {"Error contains", req.ErrorContains}, {"Reason", badgeOf(req.Reason).Label}} {
 		if f.Value != "" {
 			facts = append(facts, f)
 		}

@@ -156,7 +156,7 @@ func fillPage[T any](r *request, l *listing, read func(token string, size int32)
 var filterLabels = map[string]string{
 	"queue": "The queue", "id_prefix": "The ID prefix", "job_id": "The job ID", "label": "A label filter", "error_contains": "The error text",
 	"dead_before": "The time", "since": "The time", "before": "The end", "finished_since": "The time", "finished_before": "The end",
-	"handler": "The handler", "tenant": "The tenant", "search": "The search text",
+	"handler": "The handler", "tenant": "The tenant", "search": "The search text", "sequence_key": "The sequence key",
 }
 
 // render responds with a list. An error in the filters appears beside them, so that they can be corrected.

@@ -24,6 +24,8 @@ type overview struct {
 	Cluster    *v1.GetClusterResponse
 	ReadyNodes int
 	Alarms     []alarmGroup
+	// Stalled are the queues that have stalled sequences.
+	Stalled []*v1.Queue
 	// Unserved are the queues that have a backlog and no worker. UnservedNotice says why they are unknown.
 	Unserved       []*v1.Queue
 	UnservedNotice string
@@ -58,8 +60,8 @@ func overviewPage(r *request) error {
 		o.Upcoming, o.UpcomingProblem = res, problemOf(err)
 	})
 	loading.Go(func() {
-		queues, err := unservedQueues(&lists)
-		o.Unserved, o.UnservedNotice = queues, missingNotice("The check for queues without a worker", err)
+		unserved, stalled, err := checkQueues(&lists)
+		o.Unserved, o.Stalled, o.UnservedNotice = unserved, stalled, missingNotice("The check for queues without a worker", err)
 	})
 	if r.can(access.Read, access.All, access.All) {
 		res, err := call(r, r.api.Cluster.GetCluster, &v1.GetClusterRequest{})

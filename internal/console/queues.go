@@ -48,10 +48,14 @@ func newQueueRow(q *v1.Queue, workers workerList) queueRow {
 		row.State = badge{Label: "Paused", Tone: "warn"}
 	case row.IsUnserved:
 		row.State = badge{Label: "No workers", Tone: "bad"}
+	case b.GetStalledSequences() > 0:
+		row.State = badge{Label: "Stalled sequence", Tone: "bad"}
 	case q.Draining:
 		row.State = badge{Label: "Draining", Tone: "violet"}
 	case q.Concurrency > 0 && b.GetReady() > 0 && b.GetRunning() >= uint64(q.Concurrency):
 		row.State = badge{Label: "At its limit", Tone: "accent"}
+	case b.GetBlocked() > 0 && b.Ready+b.Running+b.Retrying == 0:
+		row.State = badge{Label: "Blocked", Tone: "accent"}
 	case b != nil && b.Ready+b.Running+b.Retrying == 0:
 		row.State = badge{Label: "Idle", Tone: "neutral"}
 	default:
@@ -103,14 +107,15 @@ func queuesPage(r *request) error {
 	return r.render("queues", "Queues", list)
 }
 
-// unservedQueues returns the queues that have a backlog and no worker.
-func unservedQueues(r *request) ([]*v1.Queue, error) {
-	queues, err := call(r, r.api.Queues.ListQueues, &v1.ListQueuesRequest{PageSize: maxCheckedQueues, Stale: true})
+// checkQueues returns the queues that have a backlog and no worker, and those that have stalled sequences.
+func checkQueues(r *request) (unserved, stalled []*v1.Queue, err error) {
+	queues, err := call(r, r.api.Queues.ListQueues, &v1.ListQueuesRequest{PageSize: maxCheckedQueues, AllStates: true, Stale: true})
+	stalled = withStalledSequences(queues.GetQueues())
 	if !slices.ContainsFunc(queues.GetQueues(), statename.IsStalled) {
-		return nil, err
+		return nil, stalled, err
 	}
 	workers, err := call(r, r.api.Activity.ListWorkers, &v1.ListWorkersRequest{})
-	return statename.Unserved(queues.Queues, workers), err
+	return statename.Unserved(queues.Queues, workers), stalled, err
 }
 
 // withIdleQueues adds the queues that only have workers to a complete list, as far as they fit on the page. Otherwise a healthy queue
@@ -145,6 +150,8 @@ type queueView struct {
 	Demand *v1.GetQueueDemandResponse
 	// IsUnused means that neither settings nor executions were found.
 	IsUnused bool
+	// Blocking are some of the tenant's dead letters that block jobs.
+	Blocking []*v1.Execution
 }
 
 func queuePage(r *request) error {
@@ -164,7 +171,7 @@ func queuePage(r *request) error {
 	return r.render("queue", "Queue "+name, queueView{
 		Queue: newQueueRow(q, workers), Pause: pauseControls{"queue", q}, Workers: workers, Settings: queueSettings(q),
 		Throughput: throughputCharts(r, "", name), CanOperate: r.can(access.Operate, access.All, name),
-		IsUnused: isUnused && len(workers.Workers) == 0, Demand: demand,
+		IsUnused: isUnused && len(workers.Workers) == 0, Demand: demand, Blocking: blockingDeadLetters(r, q),
 	})
 }
 

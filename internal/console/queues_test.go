@@ -23,6 +23,8 @@ func TestAQueueLacksWorkersOnlyWhenNoneCanBeServingIt(t *testing.T) {
 		"a worker that is busy elsewhere": {waiting, seen(v1.WorkerState_WORKER_STATE_BUSY), "Active"},
 		"an unreachable node":             {waiting, &v1.ListWorkersResponse{UnreachableNodes: []string{"b"}}, "Active"},
 		"a long execution":                {&v1.Queue{Name: "q", Concurrency: 1, Backlog: &v1.QueueBacklog{Ready: 1, Running: 1}}, absent, "At its limit"},
+		"a dead head":                     {&v1.Queue{Name: "q", Backlog: &v1.QueueBacklog{Blocked: 5, StalledSequences: 1}}, idle, "Stalled sequence"},
+		"a delayed head":                  {&v1.Queue{Name: "q", Backlog: &v1.QueueBacklog{Blocked: 5}}, idle, "Blocked"},
 		"a pause":                         {&v1.Queue{Name: "q", Paused: true, Backlog: waiting.Backlog}, absent, "Paused"},
 	} {
 		if got := newQueueRow(c.queue, newWorkerList(c.workers, "")); got.State.Label != c.want || got.IsUnserved != (c.want == "No workers") {

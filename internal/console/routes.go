@@ -52,6 +52,7 @@ func init() {
 		"queue-resume":  {action: resumeQueue, section: "queues"},
 		"queue-limits":  {page: queueLimitsPage, action: saveQueueLimits, section: "queues"},
 		"queue-retry":   {page: queueRetryPage, action: saveQueueRetry, section: "queues"},
+		"sequence":      {page: sequencePage, section: "queues"},
 		"workers":       {page: workersPage},
 		"tenants":       {page: tenantsPage},
 		"tenant":        {page: tenantPage, section: "tenants"},

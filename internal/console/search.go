@@ -29,6 +29,8 @@ type searchResult struct {
 	// Searched counts the other tenants that were searched, and HasUnsearched is set if the visitor may read more.
 	Searched      int
 	HasUnsearched bool
+	// Sequence is the address of the sequence whose key is the query, if there is one.
+	Sequence string
 }
 
 // searchPage goes straight to what the query identifies, or else lists what comes close.
@@ -61,6 +63,7 @@ func searchPage(r *request) error {
 		redirect(r.w, address)
 		return nil
 	}
+	result.Sequence = findSequence(r, query)
 	return r.render("search", "Search", result)
 }
 

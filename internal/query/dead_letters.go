@@ -36,6 +36,8 @@ type DeadLetters struct {
 	BeforeMS int64
 	// Tenants are the first that have any dead letters.
 	Tenants []string
+	// Blocked are the jobs that wait for them.
+	Blocked Blocked
 }
 
 // GroupDeadLetters groups the dead letters that match f at nowMS by reason and error. visible says whether one is counted, and
@@ -47,7 +49,7 @@ func GroupDeadLetters(
 	// in a shard that had already been read.
 	f.DeadBeforeMS = min(nowMS+1, cmp.Or(f.DeadBeforeMS, math.MaxInt64))
 	total, err := shard.WithMap(s, func(m *shard.Map) (*deadTally, error) {
-		ids, total := shardsFor(m, f.Tenant, f.JobID), newDeadTally()
+		ids, total := shardsFor(m, f.Tenant, routingID(f)), newDeadTally()
 		maxRows, maxBytes := maxDeadScanRows/len(ids), maxDeadScanBytes/len(ids)
 		if mode.Exact {
 			maxRows, maxBytes = math.MaxInt, math.MaxInt
@@ -60,11 +62,17 @@ func GroupDeadLetters(
 					tally.add(e, !shown)
 				}
 			})
+			fsm.ScanDeadMembers(interruptibleReader{r, ctx.Err}, f, maxRows, func(e *storagev1.Execution) {
+				if counted, _ := visible(e); counted {
+					tally.blocked.addBehind(r, e)
+				}
+			})
 			return tally, ctx.Err()
 		}), total.merge)
 	})
 	dead := DeadLetters{
 		Count: total.count, Incomplete: total.incomplete, LastQueues: map[string]string{}, BeforeMS: f.DeadBeforeMS, Tenants: total.tenants,
+		Blocked: total.blocked,
 	}
 	// A complete count ends at its last death, which is earlier still, and so safer if a leader's clock is behind this node's.
 	if !total.incomplete && total.count > 0 {
@@ -85,6 +93,7 @@ type deadTally struct {
 	incomplete bool
 	// tenants are the first that have any dead letters.
 	tenants []string
+	blocked Blocked
 }
 
 type deadGroupKey struct {
@@ -135,6 +144,7 @@ func (t *deadTally) group(key deadGroupKey) *deadGroup {
 }
 
 func (t *deadTally) merge(other *deadTally) {
+	t.blocked.Add(other.blocked)
 	t.count, t.lastMS, t.incomplete = t.count+other.count, max(t.lastMS, other.lastMS), t.incomplete || other.incomplete
 	t.tenants = slices.Compact(slices.Sorted(slices.Values(slices.Concat(t.tenants, other.tenants))))
 	t.tenants = t.tenants[:min(len(t.tenants), maxDeadTenants)]

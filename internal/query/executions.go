@@ -20,11 +20,16 @@ type Execution struct {
 	Key []byte
 	// Payload is set only on request.
 	Payload []byte
+	// Blocked are the jobs that wait for it. Lists set it only for dead letters.
+	Blocked Blocked
 }
 
 func executionOf(r fsm.Reader, e *storagev1.Execution, key []byte, withPayload bool) Execution {
 	fsm.ReadNextRetry(r, e)
 	found := Execution{Row: e, Key: bytes.Clone(key)}
+	if key != nil || fsm.HoldsPosition(e) {
+		found.Blocked.addBehind(r, e)
+	}
 	if withPayload {
 		found.Payload, _ = fsm.Payload(r, e.Tenant, e.JobId, e.Incarnation, e.Template)
 	}

@@ -96,7 +96,8 @@ func jobList(name string, f fsm.JobFilter) shard.List {
 }
 
 func executionList(name string, f fsm.ExecutionFilter, labels []fsm.LabelFilter) shard.List {
-	name += f.DeadGroup + ifSet("since", f.FinishedSinceMS) + ifSet("before", f.FinishedBeforeMS) + ifSet("handler", f.Handler)
+	name += f.DeadGroup + ifSet("since", f.FinishedSinceMS) + ifSet("before", f.FinishedBeforeMS) + ifSet("handler", f.Handler) +
+		ifSet("sequence", f.SequenceKey)
 	return labelledList(labels, name, f.Tenant, f.JobID, f.Queue, decimal(f.State), decimal(f.Kind), decimal(f.Reason),
 		decimal(f.DeadBeforeMS), f.ErrorContains)
 }
@@ -140,7 +141,7 @@ func ListExecutions[T any](
 	ctx context.Context, s shard.Source, f fsm.ExecutionFilter, labels []fsm.LabelFilter, withPayloads bool, p Paging, show func(Execution) T,
 ) (executions []T, next string, err error) {
 	list := executionList("executions", f, labels)
-	only := fsm.JobRef{Tenant: f.Tenant, JobID: f.JobID}
+	only := fsm.JobRef{Tenant: f.Tenant, JobID: routingID(f)}
 	return concat(ctx, s, list, only, p, func(r fsm.Reader, from []byte, limit int) (shown []T, next []byte) {
 		rows, next := fsm.ListExecutionsByLabel(r, f, labels, from, limit, maxRowsPerPage)
 		for _, e := range rows {

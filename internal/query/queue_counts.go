@@ -19,6 +19,8 @@ const (
 	maxUncachedCount = 500
 	// countLifetime is how long a larger count is reused.
 	countLifetime = 3 * time.Second
+	// countedStates is the number of states that are counted by queue.
+	countedStates = fsm.CountedStalled + 1
 )
 
 // These limits apply to each state in each shard. shard.Budget raises the capped number of executions.
@@ -27,15 +29,15 @@ var (
 	exactCount  = fsm.CountLimits{Executions: math.MaxInt, Bytes: math.MaxInt, Queues: 100_000}
 )
 
-// QueueCounts holds the ready, running, retrying and dead executions per queue, summed over the shards.
+// QueueCounts holds the ready, running, retrying, blocked and dead executions per queue, summed over the shards.
 type QueueCounts struct {
 	// Until is the last name up to which the ready executions were counted, or empty if they were for all names.
 	Until string
 
 	ready   readySums
-	byQueue map[string][fsm.CountedStates]uint64
+	byQueue map[string][countedStates]uint64
 	// more is set for a state if some shard stopped counting it early.
-	more         [fsm.CountedStates]bool
+	more         [countedStates]bool
 	moreDeferred bool
 	// oldestMS is when the oldest of the counts was taken.
 	oldestMS int64
@@ -48,7 +50,7 @@ type queuePart struct {
 	moreReady bool
 	// moreDeferred means that any queue may have more deferred jobs.
 	moreDeferred bool
-	states       [fsm.CountedStates]*shardCount
+	states       [countedStates]*shardCount
 	// toCache holds the expensive counts that are new.
 	toCache map[countKey]*shardCount
 }
@@ -79,8 +81,8 @@ func (c *QueueCounts) InUse(allStates bool) []string {
 	return names
 }
 
-// Incomplete reports whether some deferred, running, retrying or dead executions were not counted.
-func (c *QueueCounts) Incomplete() bool { return c.moreDeferred || c.more != [fsm.CountedStates]bool{} }
+// Incomplete reports whether some deferred, running, retrying, blocked or dead executions were not counted.
+func (c *QueueCounts) Incomplete() bool { return c.moreDeferred || c.more != [countedStates]bool{} }
 
 // Backlog returns the counts of one queue.
 func (c *QueueCounts) Backlog(queue string) *carillonv1.QueueBacklog {
@@ -89,6 +91,8 @@ func (c *QueueCounts) Backlog(queue string) *carillonv1.QueueBacklog {
 	b.Running, b.RunningIsMore = n[fsm.CountedRunning], c.more[fsm.CountedRunning]
 	b.Retrying, b.RetryingIsMore = n[fsm.CountedRetrying], c.more[fsm.CountedRetrying]
 	b.Dead, b.DeadIsMore = n[fsm.CountedDead], c.more[fsm.CountedDead]
+	b.Blocked, b.BlockedIsMore = n[fsm.CountedBlocked], c.more[fsm.CountedBlocked]
+	b.StalledSequences, b.StalledSequencesIsMore = n[fsm.CountedStalled], c.more[fsm.CountedStalled]
 	b.CountTime = timeOf(c.oldestMS)
 	return b
 }
@@ -124,7 +128,7 @@ func (c *QueueCounter) count(
 	read := shard.Reading(s, mode.Stale, func(id uint32, r fsm.Reader) (queuePart, error) {
 		p, age, meta := queuePart{toCache: map[countKey]*shardCount{}}, staleness.Of(r), fsm.ReadMeta(r)
 		r = interruptibleReader{r, ctx.Err}
-		for state := range fsm.CountedStates {
+		for state := range countedStates {
 			key := countKey{shard: id, state: state, stale: mode.Stale}
 			usesCache := !mode.Exact && state.Total(meta) > maxUncachedCount
 			if p.states[state] = c.get(key, nowMS); usesCache && p.states[state] != nil && staleness.Accept(ctx, p.states[state].currentAge()) {
@@ -141,7 +145,7 @@ func (c *QueueCounter) count(
 	})
 	return shard.WithMap(s, func(m *shard.Map) (*QueueCounts, error) {
 		c.forgetRetired(m)
-		sums := &QueueCounts{ready: readySums{}, byQueue: map[string][fsm.CountedStates]uint64{}, oldestMS: nowMS}
+		sums := &QueueCounts{ready: readySums{}, byQueue: map[string][countedStates]uint64{}, oldestMS: nowMS}
 		return sums, shard.Fold(ctx, m.Shards(), mode.concurrency(), read, func(p queuePart) {
 			sums.add(p)
 			c.put(p.toCache) // only now, because a failed read finds no rows

@@ -85,10 +85,11 @@ func Command() *cmd.Command {
 			},
 			{
 				Name: "purge", Usage: "Delete dead letters permanently", ArgsUsage: "[ID...]",
-				Description: "Select the dead letters by ID, with filter flags, or with --all.",
+				Description: "Select the dead letters by ID, with filter flags, or with --all. Purging a dead letter releases the jobs that\n" +
+					"it blocks in its sequence; --dry-run names them.",
 				Examples: `# Delete the dead letters that are more than seven days old.
 					carillon dead-letters purge --before -7d`,
-				Flags:  selection,
+				Flags:  append(selection, flags.Bool("dry-run", "Count the dead letters and name the jobs that they block, without purging")),
 				Action: cmd.Remote(purgeDeadLetters),
 			},
 		},
@@ -99,6 +100,7 @@ func Command() *cmd.Command {
 var deadFilterFlags = []flags.Flag{
 	flags.String("queue", "Select dead letters in this `QUEUE`"),
 	flags.String("job", "Select dead letters of the job with this `ID`"),
+	flags.String("sequence-key", "Select dead letters with this sequence `KEY`").Sets("sequence.key", "sequence_key"),
 	flags.Time("before", "Select executions that became dead letters before this `TIME` (RFC 3339, or an offset such as -7d)").
 		Sets("filter.dead_before", "dead_before"),
 	flags.String("error-contains", "Select dead letters whose error contains `TEXT` (case-sensitive)").
@@ -122,11 +124,12 @@ func readDeadFilter(c *cmd.Call) (*carillonv1.DeadLetterFilter, error) {
 	}, nil
 }
 
-// deadListing returns a request that lists the dead letters matching f, in one group unless that is empty.
-func deadListing(f *carillonv1.DeadLetterFilter, group string) *carillonv1.ListExecutionsRequest {
+// deadListing returns a request that lists the dead letters matching f, --group and --sequence-key.
+func deadListing(c *cmd.Call, f *carillonv1.DeadLetterFilter) *carillonv1.ListExecutionsRequest {
 	return &carillonv1.ListExecutionsRequest{
 		State: carillonv1.ExecutionState_EXECUTION_STATE_DEAD, Tenant: f.GetTenant(), Queue: f.GetQueue(), JobId: f.GetJobId(),
-		DeadBefore: f.GetDeadBefore(), ErrorContains: f.GetErrorContains(), DeadReason: f.GetReason(), DeadGroup: group,
+		DeadBefore: f.GetDeadBefore(), ErrorContains: f.GetErrorContains(), DeadReason: f.GetReason(), DeadGroup: c.String("group"),
+		SequenceKey: c.String("sequence-key"),
 	}
 }
 
@@ -135,7 +138,7 @@ func listDeadLetters(ctx context.Context, c *cmd.Call) error {
 	if err != nil {
 		return err
 	}
-	return executions.List(ctx, c, "deadLetters", deadListing(filter, c.String("group")))
+	return executions.List(ctx, c, "deadLetters", deadListing(c, filter))
 }
 
 // exportDeadLetters writes every matching dead letter, without a limit, so that it can serve as a backup before a purge. The
@@ -145,7 +148,7 @@ func exportDeadLetters(ctx context.Context, c *cmd.Call) error {
 	if err != nil {
 		return err
 	}
-	req := deadListing(filter, c.String("group"))
+	req := deadListing(c, filter)
 	req.Payloads = true
 	out := bufio.NewWriter(c.App.Writer)
 	for e, err := range c.Client.ListExecutions(ctx, req) {
@@ -175,7 +178,7 @@ func requeueDeadLetters(ctx context.Context, c *cmd.Call) error {
 		ExecutionIds: ids, RequestId: c.String("request-id"), RequestedBy: flags.ReadBy(c.Context), ToQueue: c.String("to-queue"),
 		UseCurrentDefinition: c.Bool("use-current-definition"), RepeatSteps: c.StringSlice("repeat-step"),
 	}
-	req.Filter, req.Group = filterOrGroup(c, filter)
+	req.Filter, req.Group, req.Sequence = selectionOf(c, filter)
 	if c.IsSet("payload") || c.IsSet("payload-file") {
 		if req.Payload, err = flags.ReadPayload(c.Context); err != nil {
 			return err
@@ -206,10 +209,13 @@ func purgeDeadLetters(ctx context.Context, c *cmd.Call) error {
 	if err != nil {
 		return err
 	}
+	if c.Bool("dry-run") {
+		return previewPurge(ctx, c, ids, filter)
+	}
 	req := &carillonv1.PurgeDeadLettersRequest{
 		ExecutionIds: ids, RequestId: c.String("request-id"), RequestedBy: flags.ReadBy(c.Context),
 	}
-	req.Filter, req.Group = filterOrGroup(c, filter)
+	req.Filter, req.Group, req.Sequence = selectionOf(c, filter)
 	task, err := c.Client.PurgeDeadLetters(ctx, req)
 	return showDeadLetterTask(c, "purged", req.RequestId, task, err)
 }
@@ -217,7 +223,7 @@ func purgeDeadLetters(ctx context.Context, c *cmd.Call) error {
 // deadLetters returns either the IDs given as arguments or the filter built from the flags. Exactly one of them is required, so
 // that selecting everything takes an explicit --all.
 func deadLetters(c *cmd.Call) ([]string, *carillonv1.DeadLetterFilter, error) {
-	filters := []string{"queue", "job", "before", "error-contains", "reason", "group"}
+	filters := []string{"queue", "job", "before", "error-contains", "reason", "group", "sequence-key"}
 	filtered := c.Bool("all") || slices.ContainsFunc(filters, c.IsSet)
 	switch ids := c.Args().Slice(); {
 	case len(ids) > 0 && filtered:
@@ -253,10 +259,7 @@ func groupDeadLetters(ctx context.Context, c *cmd.Call) error {
 	if err != nil {
 		return err
 	}
-	res, err := c.Client.GroupDeadLetters(ctx, &carillonv1.GroupDeadLettersRequest{
-		Tenant: f.Tenant, Queue: f.Queue, JobId: f.JobId, DeadBefore: f.DeadBefore, ErrorContains: f.ErrorContains, Reason: f.Reason,
-		Group: c.String("group"), CountAll: c.Bool("count-all"),
-	})
+	res, err := c.Client.GroupDeadLetters(ctx, deadGrouping(c, f, c.Bool("count-all")))
 	if err != nil {
 		return err
 	}
@@ -288,10 +291,23 @@ func groupDeadLetters(ctx context.Context, c *cmd.Call) error {
 	return c.PrintTruncated(more)
 }
 
-// filterOrGroup returns the filter of a requeue or purge, or, with --group, the group narrowed by that filter.
-func filterOrGroup(c *cmd.Call, f *carillonv1.DeadLetterFilter) (*carillonv1.DeadLetterFilter, *carillonv1.DeadLetterGroupFilter) {
-	if !c.IsSet("group") {
-		return f, nil
+// deadGrouping is deadListing for a count by group.
+func deadGrouping(c *cmd.Call, f *carillonv1.DeadLetterFilter, countAll bool) *carillonv1.GroupDeadLettersRequest {
+	return &carillonv1.GroupDeadLettersRequest{
+		Tenant: f.Tenant, Queue: f.Queue, JobId: f.JobId, DeadBefore: f.DeadBefore, ErrorContains: f.ErrorContains, Reason: f.Reason,
+		Group: c.String("group"), SequenceKey: c.String("sequence-key"), CountAll: countAll,
 	}
-	return nil, &carillonv1.DeadLetterGroupFilter{Id: c.String("group"), Filter: f}
+}
+
+// selectionOf returns the filter of a requeue or purge, or else the group or the sequence narrowed by that filter.
+func selectionOf(
+	c *cmd.Call, f *carillonv1.DeadLetterFilter,
+) (*carillonv1.DeadLetterFilter, *carillonv1.DeadLetterGroupFilter, *carillonv1.DeadLetterSequenceFilter) {
+	switch {
+	case c.IsSet("sequence-key"):
+		return nil, nil, &carillonv1.DeadLetterSequenceFilter{Key: c.String("sequence-key"), GroupId: c.String("group"), Filter: f}
+	case c.IsSet("group"):
+		return nil, &carillonv1.DeadLetterGroupFilter{Id: c.String("group"), Filter: f}, nil
+	}
+	return f, nil, nil
 }

@@ -40,6 +40,7 @@ func Command() *cmd.Command {
 				Flags: []flags.Flag{
 					flags.String("job", "List only executions of the job with this `ID`"),
 					flags.String("queue", "List only executions in this `QUEUE`"),
+					flags.String("sequence-key", "List only executions with this sequence `KEY`, the unfinished ones in order").Sets("sequence_key"),
 					flags.String("state", "List only executions in this `STATE`: waiting, blocked, ready, running (leased, or a workflow run), "+
 						"retrying, succeeded, dead, cancelled, expired or skipped"),
 					flags.String("kind", "List only executions of this `KIND`: schedule, trigger, backfill or step; finished steps are listed only with step").Sets("kind"),
@@ -90,7 +91,7 @@ func listExecutions(ctx context.Context, c *cmd.Call) error {
 		return err
 	}
 	return List(ctx, c, "executions", &carillonv1.ListExecutionsRequest{
-		State: state, Kind: kind, Label: c.StringSlice("label"), Handler: c.String("handler"),
+		State: state, Kind: kind, Label: c.StringSlice("label"), Handler: c.String("handler"), SequenceKey: c.String("sequence-key"),
 		FinishedSince: since, FinishedBefore: before, NewestFirst: c.Bool("newest-first"),
 		Stale: c.Stale, MaxStaleness: c.MaxStaleness,
 	})
@@ -113,7 +114,7 @@ func List(
 	req.PageSize, req.WithSummary = c.PageSize(), true
 	stateName, stateOf := "STATE", stateText
 	if req.GetState() == carillonv1.ExecutionState_EXECUTION_STATE_DEAD {
-		stateName, stateOf = "WHY", deadReason
+		stateName, stateOf = "WHY", func(e *carillonv1.Execution) string { return deadReason(e) + blocksText(e) }
 	}
 	header := []string{"ID", "QUEUE", stateName, "NOMINAL", "ATTEMPT", "LATE", "WORKER", "ERROR"}
 	timeOf := (*carillonv1.Execution).GetNominalTime

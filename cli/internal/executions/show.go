@@ -61,7 +61,15 @@ func stateText(e *carillonv1.Execution) string {
 	if e.GetBlockedBy() != "" {
 		return statename.Of(e.GetState()) + " by " + e.GetBlockedBy()
 	}
-	return statename.Of(e.GetState())
+	return statename.Of(e.GetState()) + blocksText(e)
+}
+
+// blocksText is the addition to the state of an execution that blocks jobs.
+func blocksText(e *carillonv1.Execution) string {
+	if e.GetBlockedCount() == 0 {
+		return ""
+	}
+	return ", blocks " + statename.BlockedJobs(e.GetBlockedCount(), nil)
 }
 
 // attemptOf formats the number of e's attempt with the maximum, unless the two cannot be compared: requeues and snoozes allow more attempts.
@@ -144,6 +152,7 @@ func executionRows(e *carillonv1.Execution, whyHidden string) [][]string {
 		{"nominal", cell.Time(e.GetNominalTime())},
 	}
 	rows = append(rows, cell.PresentRows([][]string{
+		{"blocks", statename.BlockedJobs(e.GetBlockedCount(), e.GetBlockedJobIds())},
 		{"attempt", attemptOf(e, " of ")}, {"sequence key", e.GetSequenceKey()}, {"blocked by", e.GetBlockedBy()},
 		{"run", e.GetRunId()}, {"step", e.GetStep()}, {"item", itemText(e)}, {"item value", e.GetItemValue()},
 		{"why", deadReason(e)}, {"next", cell.Time(e.GetNextTime())}, {"started", cell.Time(e.GetStartTime())}, {"late", cell.Duration(e.GetLateness())},

@@ -10,6 +10,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
+	"github.com/carillon-scheduler/carillon/internal/shellword"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -35,16 +36,39 @@ func stateTexts(b *carillonv1.QueueBacklog) (running, retrying, dead string) {
 		cell.Count(b.GetDead(), b.GetDeadIsMore())
 }
 
+// sequenceTexts formats a queue's numbers of blocked executions and stalled sequences. It has dashes if there are none, which is
+// also how a server responds that is too old to count them.
+func sequenceTexts(b *carillonv1.QueueBacklog) (blocked, stalled string) {
+	switch {
+	case b == nil:
+		return cell.Hidden, cell.Hidden
+	case b.Blocked+b.StalledSequences == 0 && !b.BlockedIsMore && !b.StalledSequencesIsMore:
+		return "-", "-"
+	}
+	return cell.Count(b.Blocked, b.BlockedIsMore), cell.Count(b.StalledSequences, b.StalledSequencesIsMore)
+}
+
+// warnOfStalledSequences follows a table with a warning for each queue in which a dead letter has stopped a sequence.
+func warnOfStalledSequences(c *cmd.Call, queues ...*carillonv1.Queue) {
+	for _, q := range queues {
+		if q.GetBacklog().GetStalledSequences() > 0 && !c.Print.JSON {
+			c.Print.Warnf("a dead letter has stalled a sequence in queue %s; in its tenant, see 'carillon dead-letters list --queue %[2]s' and "+
+				"'carillon executions list --state blocked --queue %[2]s'", q.GetName(), shellword.Quote(q.GetName()))
+		}
+	}
+}
+
 // countRows returns the rows of queues get that show a queue's counts, if the server has sent any.
 func countRows(b *carillonv1.QueueBacklog) [][]string {
 	if b.GetCountTime() == nil {
 		return nil
 	}
 	running, retrying, dead := stateTexts(b)
-	return [][]string{
+	blocked, stalled := sequenceTexts(b)
+	return append([][]string{
 		{"ready", readyText(b)}, {"running", running}, {"retrying", retrying}, {"dead", dead},
 		{"oldest ready", cell.Time(b.GetOldestReadyTime())}, {"claims waiting", fmt.Sprint(b.GetWaitingClaims())},
-	}
+	}, cell.PresentRows([][]string{{"blocked", blocked}, {"stalled sequences", stalled}})...)
 }
 
 // countNotes collects what must be said about the counts in a table.
@@ -54,7 +78,8 @@ type countNotes struct {
 }
 
 func (n *countNotes) see(b *carillonv1.QueueBacklog) {
-	n.isCapped = n.isCapped || b.GetReadyIsMore() || b.GetRunningIsMore() || b.GetRetryingIsMore() || b.GetDeadIsMore()
+	n.isCapped = n.isCapped || b.GetReadyIsMore() || b.GetRunningIsMore() || b.GetRetryingIsMore() || b.GetDeadIsMore() ||
+		b.GetBlockedIsMore() || b.GetStalledSequencesIsMore()
 	if at := b.GetCountTime(); at != nil && (n.oldest == nil || at.AsTime().Before(n.oldest.AsTime())) {
 		n.oldest = at
 	}

@@ -134,6 +134,7 @@ func getQueue(ctx context.Context, c *cmd.Call) error {
 		return err
 	}
 	c.WarnOfUnserved(ctx, q)
+	warnOfStalledSequences(c, q)
 	var notes countNotes
 	notes.see(q.GetBacklog())
 	return printCountNotes(ctx, c, notes)
@@ -145,7 +146,7 @@ func listQueues(ctx context.Context, c *cmd.Call) error {
 	})
 	header := []string{
 		"NAME", "READY", "OLDEST READY", "CLAIMS WAITING", "PAUSED", "DRAINING", "RETENTION", "DEAD RETENTION", "VERSION", "LIMITS",
-		"RUNNING", "RETRYING", "DEAD",
+		"RUNNING", "RETRYING", "DEAD", "BLOCKED", "STALLED SEQUENCES",
 	}
 	var notes countNotes
 	var stalled []*carillonv1.Queue
@@ -159,20 +160,22 @@ func listQueues(ctx context.Context, c *cmd.Call) error {
 		if b == nil { // the caller may not read all tenants
 			ready, oldest, claims = cell.Hidden, cell.Hidden, cell.Hidden
 		}
-		if notes.see(b); statename.IsStalled(q) {
+		if notes.see(b); statename.IsStalled(q) || b.GetStalledSequences() > 0 {
 			stalled = append(stalled, q)
 		}
 		running, retrying, dead := stateTexts(b)
+		blocked, sequences := sequenceTexts(b)
 		return []string{
 			q.GetName(), ready, oldest, claims,
 			settings.PausedText(q.GetPaused(), q.GetPauseReason()), drainingText(q), cell.Duration(q.GetRetention()), cell.Duration(q.GetDeadRetention()), version,
-			queueLimitsText(q), running, retrying, dead,
+			queueLimitsText(q), running, retrying, dead, blocked, sequences,
 		}
 	})
 	if err != nil {
 		return err
 	}
 	c.WarnOfUnserved(ctx, stalled...)
+	warnOfStalledSequences(c, stalled...)
 	return errors.Join(printCountNotes(ctx, c, notes), c.PrintTruncated(more))
 }
 

@@ -57,7 +57,7 @@ func (rn *Runner) Start(c *storagev1.StartTask) result.Result {
 		filter = &storagev1.Filter{}
 	}
 	if old := rows.ReadTask(rn.Tx, c.Id); old != nil {
-		if old.Kind != c.Kind || !filters.SameFilter(old.Filter, filter) || rn.DeadLetters.GroupOf(old.Filter) != rn.DeadLetters.GroupOf(filter) {
+		if old.Kind != c.Kind || !rn.DeadLetters.SameSelection(old.Filter, filter) {
 			return result.Result{Refusal: result.Refuse(result.AlreadyExists, "task %q already exists with different parameters", c.Id)}
 		}
 		if fields := filters.ChangeDifference(filters.ChangeOf(c.Order), filters.ChangeOf(old.Order)); len(fields) > 0 {

@@ -183,64 +183,6 @@ func (dl *Queue) notePurge(e *storagev1.Execution, isRemoved bool) {
 	}
 }
 
-// StepRequeue advances a task that requeues dead letters.
-func (dl *Queue) StepRequeue(t *storagev1.Task, limit int) {
-	q := requeuer{Queue: dl, order: t.Order}
-	dl.step(t, limit, func(key []byte, e *storagev1.Execution) (result.Item, bool) {
-		item := q.requeue(key, e)
-		q.noteInTask(t, e, item)
-		return item, q.writtenBytes < bound.MaxPayloadBytes
-	})
-	if t.Finished {
-		filters.DropOrderPayload(t.Order)
-	}
-}
-
-// StepPurge advances a task that purges dead letters.
-func (dl *Queue) StepPurge(t *storagev1.Task, limit int) {
-	dl.step(t, limit, func(key []byte, e *storagev1.Execution) (result.Item, bool) { return dl.Remove(key, e, t.Order), true })
-}
-
-// step processes the next dead letters that existed when the task started. do
-// reports whether the step may continue.
-func (dl *Queue) step(t *storagev1.Task, limit int, do func([]byte, *storagev1.Execution) (item result.Item, more bool)) {
-	f := t.Filter
-	prefix := keys.RowsPrefix(keys.KindDead, f.GetTenant(), f.GetJobId())
-	start := prefix
-	if len(t.Cursor) > 0 {
-		start = t.Cursor
-	}
-	page, next := rows.Page(dl.Tx, start, keys.PrefixEnd(prefix), limit)
-	for i, row := range page {
-		id := keys.MustIdentity(row.Key)
-		t.SeenCount++
-		e := rows.DecodeNamed(row.Key, row.Value, &id)
-		if e.FinishedMs > t.CreatedMs || !filters.MatchesDead(f, e) || !filters.InDeadGroup(e, dl.GroupOf(f)) {
-			continue
-		}
-		item, more := do(row.Key, e)
-		if item.Refusal == nil {
-			t.DoneCount++
-		} else if dl.Tx.Meta.Level >= bound.RecoveryLevel {
-			t.RefusedCount++
-		}
-		if !more && i+1 < len(page) {
-			next = page[i+1].Key
-			break
-		}
-	}
-	t.Cursor, t.Finished = next, next == nil
-}
-
-// GroupOf returns the group that a task's filter selects. Replicas below JobFeaturesLevel
-// may not know the field.
-func (dl *Queue) GroupOf(f *storagev1.Filter) string {
-	if !dl.Tx.HasJobFeatures() {
-		return ""
-	}
-	return f.GetDeadGroup()
-}
-
 // recordName returns the idempotency key for a request's effect on one execution, or
 // "" without a request id.
 func recordName(requestID string, id *keys.Identity) string {

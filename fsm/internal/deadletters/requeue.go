@@ -17,6 +17,8 @@ import (
 type requeuer struct {
 	*Queue
 	order *storagev1.DeadLetterOrder
+	// taskID is empty for a requeue by ids.
+	taskID string
 	// payloadOf and blobVersion identify the blob row last written for the order's
 	// payload, which executions of the same job share.
 	payloadOf   keys.JobIncarnation
@@ -48,7 +50,7 @@ func (q *requeuer) requeue(key []byte, e *storagev1.Execution) result.Item {
 	if r := q.UniqueKeys.Retake(e, j, queue); r != nil {
 		return result.Item{State: e.State, Refusal: r}
 	}
-	q.Sequences.Rejoin(e)
+	q.Sequences.Rejoin(e, func(incarnation uint64) bool { return q.isSelected(e, incarnation) })
 	q.Executions.DropDead(key, e)
 	if e.OneShot && j.SupersededBy != "" { // the operator wants it to run all the same
 		j.SupersededBy = ""

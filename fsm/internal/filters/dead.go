@@ -21,6 +21,11 @@ func InDeadGroup(e *storagev1.Execution, id string) bool {
 	return id == "" || id == DeadGroupID(spec.DeadReason(e), ErrorPattern(e.Error))
 }
 
+// HasSequenceKey reports whether e has a sequence key. An empty key matches all.
+func HasSequenceKey(e *storagev1.Execution, key string) bool {
+	return key == "" || key == e.Template.GetSequence().GetKey()
+}
+
 // ErrorPattern implements fsm.ErrorPattern. Requeue and purge tasks depend on the result, so changing it takes a
 // new level. It looks only at ASCII, because Unicode tables change between Go releases.
 func ErrorPattern(text string) string {
@@ -143,7 +148,7 @@ func OrderConflict(fields []string) *result.Refusal {
 	return result.Conflict(fields, "the request id was already used by a requeue with different changes")
 }
 
-// SameFilter compares the fields that select dead letters, except for the group.
+// SameFilter compares the fields that select dead letters, except for the group and the sequence key.
 func SameFilter(a, b *storagev1.Filter) bool {
 	return a.GetTenant() == b.GetTenant() && a.GetQueue() == b.GetQueue() && a.GetJobId() == b.GetJobId() &&
 		a.GetBeforeMs() == b.GetBeforeMs() && a.GetErrorContains() == b.GetErrorContains() && a.GetReason() == b.GetReason()

@@ -76,6 +76,8 @@ const (
 	MethodCreate = 'c'
 	// Level 4. The fairness key of a create that was redirected to a tagged id.
 	MethodRedirect = 'f'
+	// Level 4. Not a request's record, but a dead letter that a task has yet to requeue; see deadletters.Queue.StepRequeue.
+	MethodPostponed = 'o'
 )
 
 // ExtendedRecurring is the subkind of the entries in the index of recurring jobs.

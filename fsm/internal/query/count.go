@@ -17,13 +17,19 @@ const (
 	CountedRunning CountedState = iota
 	CountedRetrying
 	CountedDead
-	// CountedStates is the number of states.
+	// CountedStates is the number of states, without those of sequences.
 	CountedStates
+)
+
+// The states of sequences that CountByQueue counts. An execution is stalled if it is a dead letter and the head of its sequence.
+const (
+	CountedBlocked = CountedStates + iota
+	CountedStalled
 )
 
 // Total returns the exact number of a shard's executions in the state.
 func (s CountedState) Total(meta *storagev1.Meta) uint64 {
-	return [CountedStates]uint64{meta.GetLeased(), meta.GetRetrying(), meta.GetDead()}[s]
+	return [...]uint64{meta.GetLeased(), meta.GetRetrying(), meta.GetDead(), meta.GetBlocked(), meta.GetStalledSequences()}[s]
 }
 
 // CountLimits bounds a count by the executions and bytes that it reads, and by the
@@ -44,22 +50,36 @@ func CountByQueue(r rows.Reader, meta *storagev1.Meta, state CountedState, limit
 		return QueueCounts{}
 	}
 	byQueue := map[string]uint64{}
-	counted, size := 0, 0
-	kind := [CountedStates]byte{keys.KindLeased, keys.KindRetrying, keys.KindDead}[state]
+	counted, read, size := 0, 0, 0
+	scanState(r, state, func(key, value []byte, isInState bool) bool {
+		if isInState {
+			queue := rows.QueueIn(key, value)
+			if len(byQueue) >= limits.Queues && byQueue[string(queue)] == 0 {
+				return false
+			}
+			byQueue[string(queue)]++
+			counted++
+		}
+		read++
+		size += len(value)
+		return uint64(counted) < total && read < limits.Executions && size < limits.Bytes
+	})
+	return QueueCounts{ByQueue: byQueue, More: uint64(counted) < total}
+}
+
+// scanState calls fn for the encoded executions that may be in a state, until it returns false.
+func scanState(r rows.Reader, state CountedState, fn func(key, value []byte, isInState bool) bool) {
+	if state == CountedStalled {
+		scanDeadMembers(r, []byte{keys.KindDead}, func(key, value []byte, e *storagev1.Execution) bool { return fn(key, value, isHead(r, e)) })
+		return
+	}
+	kind := [...]byte{keys.KindLeased, keys.KindRetrying, keys.KindDead, keys.KindHeld}[state]
 	rows.ScanKind(r, kind, func(key, value []byte) bool {
 		if kind == keys.KindRetrying {
 			value = retryingRow(r, key, value)
 		}
-		queue := rows.QueueIn(key, value)
-		if len(byQueue) >= limits.Queues && byQueue[string(queue)] == 0 {
-			return false
-		}
-		byQueue[string(queue)]++
-		counted++
-		size += len(value)
-		return uint64(counted) < total && counted < limits.Executions && size < limits.Bytes
+		return fn(key, value, kind != keys.KindHeld || rows.StateIn(value) == storagev1.ExecutionState_EXECUTION_STATE_BLOCKED)
 	})
-	return QueueCounts{ByQueue: byQueue, More: uint64(counted) < total}
 }
 
 // retryingRow returns the encoded execution that a row of the retrying index refers

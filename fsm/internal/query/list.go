@@ -114,6 +114,8 @@ type ExecutionFilter struct {
 	FinishedSinceMS, FinishedBeforeMS int64
 	// Handler is the value of the header "handler".
 	Handler string
+	// SequenceKey needs the tenant. A list then has the members of each sequence in order.
+	SequenceKey string
 }
 
 func (f *ExecutionFilter) onlyFinished() bool {
@@ -138,7 +140,7 @@ func MatchesExecution(f *ExecutionFilter, e *storagev1.Execution) bool {
 		f.matchesTime(e) && (f.Handler == "" || filters.HasLabel(e.Template.GetHeaders(), jobheader.Handler, f.Handler, false)) &&
 		filters.MatchesDead(&storagev1.Filter{
 			Tenant: f.Tenant, JobId: f.JobID, Queue: f.Queue, Reason: f.Reason, BeforeMs: f.DeadBeforeMS, ErrorContains: f.ErrorContains,
-		}, e) && filters.InDeadGroup(e, f.DeadGroup)
+		}, e) && filters.InDeadGroup(e, f.DeadGroup) && filters.HasSequenceKey(e, f.SequenceKey)
 }
 
 func ListExecutions(r rows.Reader, filter ExecutionFilter, cursor []byte, limit, budget int) (found []*storagev1.Execution, next []byte) {
@@ -255,6 +257,9 @@ func (w *walk) run(cursor []byte, fn func(e *storagev1.Execution, v *storagev1.R
 // spans returns the key ranges to read for the filter, in order.
 func (w *walk) spans() []keys.Span {
 	f := w.filter
+	if f.SequenceKey != "" {
+		return w.sequenceSpans()
+	}
 	var spans []keys.Span
 	wants := func(states ...storagev1.ExecutionState) bool {
 		return (f.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED || slices.Contains(states, f.State)) &&
@@ -313,6 +318,8 @@ func (w *walk) endedSpans() []keys.Span {
 			prefix = keys.AppendName(prefix, w.filter.Tenant)
 			if w.filter.JobID != "" {
 				prefix = keys.AppendName(prefix, w.filter.JobID)
+			} else {
+				prefix = append(prefix, w.filter.tag()...)
 			}
 		}
 		spans = append(spans, keys.PrefixSpan(prefix))
@@ -344,14 +351,19 @@ func (w *walk) decode(key, value []byte) (e *storagev1.Execution, v *storagev1.R
 		return rows.DecodeNamed(key, value, &ref.ID), nil, ref.Char == keys.CharLate
 	case keys.KindHeld, keys.KindDead, keys.KindStep:
 		id := keys.MustIdentity(key)
-		return withBlocker(w.Rows, rows.DecodeNamed(key, value, &id)), nil, false
+		if e = rows.DecodeNamed(key, value, &id); w.filter.SequenceKey != "" && rows.HoldsPosition(e) {
+			return nil, nil, false // it is listed at its position
+		}
+		return withBlocker(w.Rows, e), nil, false
+	case keys.KindSequence:
+		return w.member(key, value), nil, false
 	default:
 		return rows.DecodeExecution(key, value), nil, false
 	}
 }
 
 func ScanDead(r rows.Reader, filter ExecutionFilter, maxRows, maxBytes int, fn func(*storagev1.Execution)) (more bool) {
-	rows.ScanPrefix(r, keys.RowsPrefix(keys.KindDead, filter.Tenant, filter.JobID), func(key, value []byte) bool {
+	rows.ScanPrefix(r, filter.deadPrefix(), func(key, value []byte) bool {
 		if more = maxRows <= 0 || maxBytes <= 0; more {
 			return false
 		}

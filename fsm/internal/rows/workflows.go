@@ -2,6 +2,7 @@ package rows
 
 import (
 	"cmp"
+	"math"
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
@@ -40,6 +41,15 @@ func Position(e *storagev1.Execution) uint64 { return cmp.Or(e.SequencePosition,
 // ReadHead returns the first member of e's sequence, or nil if that is empty.
 func ReadHead(r Reader, e *storagev1.Execution) *storagev1.SequenceMember {
 	return Get[storagev1.SequenceMember](r, keys.SequenceOf(e.Tenant, e.JobId, e.Template).Key())
+}
+
+// ScanFollowers calls fn for the followers at and after a position, in order, until it returns false.
+func ScanFollowers(r Reader, from keys.SequenceRef, fn func(*storagev1.SequenceMember) bool) {
+	r.Scan(from.Key(), from.At(math.MaxUint64).Key(), func(key, value []byte) bool {
+		m := &storagev1.SequenceMember{}
+		MustDecode(key, value, m.UnmarshalVT)
+		return fn(m)
+	})
 }
 
 // IsRun reports whether e is a workflow run.

@@ -12,6 +12,7 @@ package sequences
 import (
 	"math"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
@@ -62,13 +63,45 @@ func (x *Index) Join(e *storagev1.Execution) {
 	}
 }
 
-// Rejoin is Join for a dead letter that is about to be requeued. If it has given up its position, it goes to the end.
-func (x *Index) Rejoin(e *storagev1.Execution) {
-	if isMember(e) && !rows.HoldsPosition(e) {
+// Rejoin is Join for a dead letter that is about to be requeued. If it has given up its position, it goes to the end, unless that
+// is behind a later dead letter of the same requeue. isSelected identifies those by their incarnation.
+func (x *Index) Rejoin(e *storagev1.Execution, isSelected func(incarnation uint64) bool) {
+	if isMember(e) && !rows.HoldsPosition(e) && !x.regainPosition(e, isSelected) {
 		x.Tx.Meta.Incarnation++
 		e.SequencePosition = x.Tx.Meta.Incarnation
 	}
 	x.Join(e)
+}
+
+// regainPosition gives e its original position if the next member is a selected dead letter. That is not running, so it can stop
+// being the head.
+func (x *Index) regainPosition(e *storagev1.Execution, isSelected func(incarnation uint64) bool) bool {
+	ref, head := keys.SequenceOf(e.Tenant, e.JobId, e.Template), rows.ReadHead(x.Tx, e)
+	if head == nil || x.Tx.Meta.Level < bound.OrderedRequeueLevel {
+		return false
+	}
+	next := head
+	if head.Position < e.Incarnation {
+		next = x.firstFollower(ref.At(e.Incarnation))
+	}
+	if !next.GetDead() || next.Position == e.Incarnation || !isSelected(next.Incarnation) {
+		return false
+	}
+	if next == head {
+		x.write(ref, head, nil)
+		x.write(ref.At(head.Position), nil, head)
+	}
+	e.SequencePosition = e.Incarnation
+	return true
+}
+
+// firstFollower returns the first follower at or after a position, or nil.
+func (x *Index) firstFollower(from keys.SequenceRef) (first *storagev1.SequenceMember) {
+	rows.ScanFollowers(x.Tx, from, func(m *storagev1.SequenceMember) bool {
+		first = m
+		return false
+	})
+	return first
 }
 
 // Block reports whether e must wait for an earlier job. If so, it is woken when it becomes the head.

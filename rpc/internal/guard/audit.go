@@ -152,7 +152,10 @@ func describeSelection(req validate.DeadLetterSelection) string {
 	if f == nil {
 		return fmt.Sprintf("count=%d ids=%s", len(req.GetExecutionIds()), strings.Join(req.GetExecutionIds(), ","))
 	}
-	text := fmt.Sprintf("queue=%s job=%s by_error_text=%t", f.Queue, f.JobId, f.ErrorContains != "" || req.GetGroup() != nil)
+	text := fmt.Sprintf("queue=%s job=%s by_error_text=%t", f.Queue, f.JobId, f.ErrorContains != "" || validate.DeadLetterGroup(req) != "")
+	if key := req.GetSequence().GetKey(); key != "" {
+		text += fmt.Sprintf(" sequence_key=%.128q", key)
+	}
 	if f.Reason != 0 {
 		text += " reason=" + f.Reason.String()
 	}

@@ -248,7 +248,7 @@ func (s *scope) deadLetters(req validate.DeadLetterSelection, toQueue string) er
 	if f := validate.DeadLetterFilter(req); f != nil && err == nil {
 		tenant, queue := namedOrDefault(f.Tenant), named(f.Queue, allNames)
 		tenants, err = append(tenants, tenant.name), s.need(access.Operate, tenant, queue)
-		if (f.ErrorContains != "" || req.GetGroup() != nil) && err == nil { // the count would reveal the text
+		if (f.ErrorContains != "" || validate.DeadLetterGroup(req) != "") && err == nil { // the count would reveal the text
 			err = s.need(access.ReadPayloads, tenant, queue)
 		}
 	}

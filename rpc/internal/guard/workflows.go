@@ -85,8 +85,8 @@ func needDeadSteps(s *scope, req validate.DeadLetterSelection) error {
 	v.OptionalName("filter.job_id", f.JobId)
 	dead := fsm.ExecutionFilter{
 		Tenant: tenant, JobID: f.JobId, Queue: f.Queue, State: storagev1.ExecutionState_EXECUTION_STATE_DEAD,
-		Reason: storagev1.DeadReason(f.Reason), ErrorContains: f.ErrorContains, DeadGroup: req.GetGroup().GetId(),
-		DeadBeforeMS: v.TimeBound("filter.dead_before", f.DeadBefore, 0),
+		Reason: storagev1.DeadReason(f.Reason), ErrorContains: f.ErrorContains, DeadGroup: validate.DeadLetterGroup(req),
+		DeadBeforeMS: v.TimeBound("filter.dead_before", f.DeadBefore, 0), SequenceKey: req.GetSequence().GetKey(),
 	}
 	if err := v.Err(); err != nil {
 		return err

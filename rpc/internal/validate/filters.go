@@ -48,16 +48,25 @@ type DeadLetterSelection interface {
 	GetExecutionIds() []string
 	GetFilter() *carillonv1.DeadLetterFilter
 	GetGroup() *carillonv1.DeadLetterGroupFilter
+	GetSequence() *carillonv1.DeadLetterSequenceFilter
 	GetRequestId() string
 	GetRequestedBy() string
 }
 
-// DeadLetterFilter returns the filter of a selection by filter or by group, and nil for a selection by ids.
+// DeadLetterFilter returns the filter of a selection by filter, group or sequence, and nil for a selection by ids.
 func DeadLetterFilter(req DeadLetterSelection) *carillonv1.DeadLetterFilter {
 	if group := req.GetGroup(); group != nil {
 		return cmp.Or(group.Filter, &carillonv1.DeadLetterFilter{})
 	}
+	if sequence := req.GetSequence(); sequence != nil {
+		return cmp.Or(sequence.Filter, &carillonv1.DeadLetterFilter{})
+	}
 	return req.GetFilter()
+}
+
+// DeadLetterGroup returns the id of the group that a selection is limited to, or "".
+func DeadLetterGroup(req DeadLetterSelection) string {
+	return cmp.Or(req.GetGroup().GetId(), req.GetSequence().GetGroupId())
 }
 
 // DeadLetterFilter validates and translates a filter of dead letters.

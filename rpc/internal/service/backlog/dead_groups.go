@@ -25,10 +25,12 @@ func (s *Service) GroupDeadLetters(
 	v.Text("error_contains", req.ErrorContains, limits.MaxReasonBytes)
 	v.DeadReason("reason", req.Reason)
 	v.DeadGroup("group", req.Group)
+	v.Text("sequence_key", req.SequenceKey, limits.MaxKeyBytes)
 	nowMS := s.Clock.NowMS()
 	filter := fsm.ExecutionFilter{
 		Tenant: cmp.Or(req.Tenant, limits.DefaultName), Queue: req.Queue, JobID: req.JobId, Reason: storagev1.DeadReason(req.Reason),
 		DeadBeforeMS: v.Instant("dead_before", req.DeadBefore, nowMS), ErrorContains: req.ErrorContains, DeadGroup: req.Group,
+		SequenceKey: req.SequenceKey,
 	}
 	if err := v.Err(); err != nil {
 		return nil, err
@@ -54,6 +56,7 @@ func (s *Service) GroupDeadLetters(
 	}
 	return &carillonv1.GroupDeadLettersResponse{
 		Groups: dead.Groups, Count: dead.Count, Incomplete: dead.Incomplete, DeadBefore: convert.Time(dead.BeforeMS),
+		BlockedCount: dead.Blocked.Count, BlockedJobIds: dead.Blocked.JobIDs,
 		OtherTenants: guard.Keep(dead.Tenants, func(t string) bool { return t != filter.Tenant && c.MayRead(t, access.All) }),
 	}, nil
 }

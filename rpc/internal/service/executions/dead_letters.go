@@ -3,13 +3,12 @@ package executions
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"log/slog"
-	"maps"
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/query"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -60,6 +59,7 @@ func (s *Service) deadLetters(
 	v.Text("requested_by", req.GetRequestedBy(), limits.MaxByBytes)
 	ids, filter, group := req.GetExecutionIds(), validate.DeadLetterFilter(req), req.GetGroup()
 	v.DeadGroup("group.id", group.GetId())
+	checkSequence(&v, req)
 	switch {
 	case group != nil && (len(ids) > 0 || req.GetFilter() != nil):
 		v.Add("group", "cannot be combined with execution_ids or filter; use group.filter to narrow it")
@@ -87,6 +87,12 @@ func (s *Service) deadLetters(
 			return nil, err
 		}
 	}
+	if sequence := req.GetSequence(); sequence != nil {
+		if err := s.Level.RequireLevel(ctx, fsm.OrderedRequeueLevel, "selecting dead letters by sequence key"); err != nil {
+			return nil, err
+		}
+		selected.SequenceKey, selected.DeadGroup = sequence.Key, sequence.GroupId
+	}
 	id := req.GetRequestId()
 	if id == "" {
 		id = ident.New()
@@ -104,17 +110,26 @@ func (s *Service) deadLetters(
 	}
 	// The task id has a prefix because the same request id may be used for a requeue and for a purge.
 	taskID := propose.TaskPrefix[kind] + guard.CallerOf(ctx).Owned(id)
+	var blocked query.Blocked
+	if kind == storagev1.TaskKind_TASK_KIND_PURGE_DEAD {
+		blocked = s.blockedByFilter(ctx, selected)
+	}
 	progress, err := propose.AwaitTask(ctx, func(ctx context.Context) (backend.TaskProgress, error) {
 		return s.Tasks.RunTask(ctx, &storagev1.StartTask{Id: taskID, Kind: kind, Filter: selected, Order: order, Origin: call.Origin(ctx)})
 	})
 	task := propose.TaskOf(progress)
 	task.Id = id
+	// A repeated request leaves the dead letters that are newer than its task, so their jobs are still blocked.
+	if blocked.Count > 0 && (!task.Finished || !slices.Equal(s.blockedByFilter(ctx, selected).JobIDs, blocked.JobIDs)) {
+		warnOfReleased(ctx, blocked)
+	}
 	warnOfNotes(ctx, progress.Notes) // first, because only one warning of each code is sent, and these are more specific
 	warnNotRequeued(ctx, progress.Refused, "each conflicts with an unfinished job that has its unique key, belongs to a deleted job, "+
 		"is in a draining queue, or is part of a sequence or workflow and cannot take the change; requeue one by its id to see which")
 	if !shard.NothingDone(err) {
 		s.logDeadLetterRequest(kind, order, task, slog.Group("filter", "tenant", selected.Tenant, "queue", selected.Queue, "job", selected.JobId,
-			"before_ms", selected.BeforeMs, "by_error_text", selected.ErrorContains != "" || group != nil, "reason", selected.Reason.String()))
+			"before_ms", selected.BeforeMs, "by_error_text", selected.ErrorContains != "" || selected.DeadGroup != "",
+			"reason", selected.Reason.String(), "sequence_key", selected.SequenceKey))
 	}
 	if err != nil {
 		return nil, err
@@ -144,15 +159,17 @@ func (s *Service) logDeadLetterRequest(kind storagev1.TaskKind, order *storagev1
 func (s *Service) deadLettersByID(
 	ctx context.Context, kind storagev1.TaskKind, order *storagev1.DeadLetterOrder, ids []string,
 ) (*carillonv1.Task, error) {
-	var v validate.Violations
-	shards := make(map[string]uint32, len(ids))
-	for i, executionID := range ids {
-		shards[executionID] = s.Shards.ShardOfExecution(v.Execution(fmt.Sprintf("execution_ids[%d]", i), executionID))
-	}
-	if err := v.Err(); err != nil {
+	list, err := parseIDList(ids, s.Shards.Current())
+	if err != nil {
 		return nil, err
 	}
-	ids = slices.Sorted(maps.Keys(shards)) // each once
+	ids = list.texts
+	isRequeue := kind == storagev1.TaskKind_TASK_KIND_REQUEUE_DEAD
+	isOrdered := func(i int) bool { return isRequeue && fsm.MayBeInSequence(list.ids[i]) }
+	var blocked []query.Blocked
+	if !isRequeue {
+		blocked = s.blockedByIDs(ctx, list.ids)
+	}
 	// The command carries the payload once, but the state machine writes it for every id. Scale the item size so that a full
 	// chunk writes at most fsm.MaxRequeuedBytes.
 	written := len(order.Payload) / (fsm.MaxRequeuedBytes / propose.MaxChunkBytes)
@@ -160,37 +177,47 @@ func (s *Service) deadLettersByID(
 		written += propose.MaxChunkBytes / maxRedefinedPerCommand
 	}
 	parts := propose.Chunks(len(ids), func(i int) (propose.ChunkKey, int, bool) {
-		return propose.ChunkKey{Shard: shards[ids[i]]}, len(ids[i]) + written, true
+		return propose.ChunkKey{Shard: list.shards[i], Ordered: isOrdered(i)}, len(ids[i]) + written, true
 	})
 	task := &carillonv1.Task{Id: order.RequestId, SeenCount: uint64(len(ids)), Finished: true}
 	var failed error
 	var refusals []*fsm.Refusal
 	var notes *storagev1.RequeueNotes
 	open := false // set if an error leaves the outcome unknown
-	s.Shards.ProposeChunks(ctx, parts, func(c *propose.Chunk) *storagev1.Command {
+	var released query.Blocked
+	proposing, stop := context.WithCancel(ctx)
+	defer stop()
+	s.Shards.ProposeChunks(proposing, parts, func(c *propose.Chunk) *storagev1.Command {
 		cmd := call.NewCommand(ctx)
 		part := make([]string, len(c.Items))
 		for k, i := range c.Items {
 			part[k] = ids[i]
 		}
-		if kind == storagev1.TaskKind_TASK_KIND_REQUEUE_DEAD {
-			cmd.RequeueDead = &storagev1.RequeueDead{ExecutionIds: part, RequestId: order.RequestId, Order: order}
+		if isRequeue {
+			cmd.RequeueDead = &storagev1.RequeueDead{ExecutionIds: part, RequestId: order.RequestId, Order: list.orderFor(c.Shard, order)}
 		} else {
 			cmd.PurgeDead = &storagev1.PurgeDead{ExecutionIds: part, RequestId: order.RequestId, Order: order}
 		}
 		return cmd
-	}, func(_ int, item fsm.Item, err error) {
+	}, func(i int, item fsm.Item, err error) {
 		switch {
 		case err != nil:
 			failed, open = cmp.Or(failed, err), open || !shard.NothingDone(err)
+			if isOrdered(i) {
+				stop() // the later chunks would overtake this one
+			}
 		case item.Refusal == nil:
 			task.DoneCount++
 			notes = fsm.AddRequeueNotes(notes, item.Notes.GetNotes()...)
+			if !isRequeue && !item.Duplicate {
+				released.Add(blocked[i])
+			}
 		case item.Refusal.Code != fsm.NotFound:
 			refusals = append(refusals, item.Refusal)
 		}
 	})
 	warnOfNotes(ctx, notes)
+	warnOfReleased(ctx, released)
 	var refused error
 	if len(refusals) > 0 {
 		refused = &shard.Refused{Refusal: refusals[0]}

@@ -65,6 +65,7 @@ func showExecution(found query.Execution, withResult bool) *carillonv1.Execution
 		shown.ItemValue = query.ItemValue(found.Row)
 	}
 	shown.Payload = found.Payload
+	shown.BlockedCount, shown.BlockedJobIds = found.Blocked.Count, found.Blocked.JobIDs
 	return shown
 }
 
@@ -111,6 +112,7 @@ func (s *Service) ListExecutions(
 	v.OptionalName("tenant", req.Tenant)
 	v.OptionalName("job_id", req.JobId)
 	v.OptionalName("queue", req.Queue)
+	v.Text("sequence_key", req.SequenceKey, limits.MaxKeyBytes)
 	if _, ok := carillonv1.ExecutionState_name[int32(req.State)]; !ok {
 		v.Add("state", "is %d, which is not a valid state", req.State)
 	}
@@ -136,7 +138,7 @@ func (s *Service) ListExecutions(
 	filter := fsm.ExecutionFilter{
 		Tenant: req.Tenant, JobID: req.JobId, Queue: req.Queue, State: storagev1.ExecutionState(req.State),
 		Kind: storagev1.ExecutionKind(req.Kind), Reason: storagev1.DeadReason(req.DeadReason),
-		DeadBeforeMS: before, ErrorContains: req.ErrorContains, DeadGroup: req.DeadGroup,
+		DeadBeforeMS: before, ErrorContains: req.ErrorContains, DeadGroup: req.DeadGroup, SequenceKey: req.SequenceKey,
 		FinishedSinceMS: finishedSince, FinishedBeforeMS: finishedBefore, Handler: req.Handler,
 	}
 	if filter.Tenant == "" {

@@ -1,0 +1,95 @@
+package query
+
+import (
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/search"
+	"github.com/carillon-scheduler/carillon/internal/idhash"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+func isHead(r rows.Reader, e *storagev1.Execution) bool {
+	return e.Template.GetSequence() != nil && rows.ReadHead(r, e).GetPosition() == rows.Position(e)
+}
+
+// ScanBlocked implements fsm.ScanBlocked.
+func ScanBlocked(r rows.Reader, e *storagev1.Execution, fn func(jobID string) bool) {
+	if rows.HoldsPosition(e) || isHead(r, e) {
+		rows.ScanFollowers(r, keys.SequenceOf(e.Tenant, e.JobId, e.Template).At(rows.Position(e)+1), func(m *storagev1.SequenceMember) bool {
+			return !m.Dead && fn(m.JobId)
+		})
+	}
+}
+
+// ScanDeadMembers implements fsm.ScanDeadMembers.
+func ScanDeadMembers(r rows.Reader, filter ExecutionFilter, maxRows int, fn func(*storagev1.Execution)) {
+	scanDeadMembers(r, filter.deadPrefix(), func(_, _ []byte, e *storagev1.Execution) bool {
+		if MatchesExecution(&filter, e) {
+			fn(e)
+		}
+		maxRows--
+		return maxRows > 0
+	})
+}
+
+// scanDeadMembers calls fn for the dead letters with a key prefix that hold a position, until it returns false. They are adjacent
+// in the expiry index, so other dead letters cost nothing.
+func scanDeadMembers(r rows.Reader, prefix []byte, fn func(key, value []byte, e *storagev1.Execution) bool) {
+	rows.ScanPrefix(r, keys.Expiry(rows.NeverExpires, keys.ExpireDead, prefix[1:]), func(expiry, _ []byte) bool {
+		key := keys.ExpiryTarget(expiry)
+		value, ok := r.Get(key)
+		return !ok || fn(key, value, rows.DecodeNamed(key, value, new(keys.MustIdentity(key))))
+	})
+}
+
+// tag returns the start of the ids of the jobs with the filter's sequence key, or "" if it has none.
+func (f *ExecutionFilter) tag() string {
+	if f.SequenceKey == "" {
+		return ""
+	}
+	return idhash.TagOf(f.SequenceKey)
+}
+
+// deadPrefix starts the keys of the dead letters that can match.
+func (f *ExecutionFilter) deadPrefix() []byte {
+	prefix := keys.RowsPrefix(keys.KindDead, f.Tenant, f.JobID)
+	if f.JobID == "" {
+		prefix = append(prefix, f.tag()...)
+	}
+	return prefix
+}
+
+// sequenceSpans is spans for a filter with a sequence key: the dead letters without a position, the members, and the history.
+func (w *walk) sequenceSpans() []keys.Span {
+	f := w.filter
+	dead, members := keys.PrefixSpan(f.deadPrefix()), keys.PrefixSpan(keys.OfJob(keys.KindSequence, f.Tenant, f.tag()))
+	switch {
+	case f.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED:
+		return append([]keys.Span{dead, members}, w.endedSpans()...)
+	case f.State == storagev1.ExecutionState_EXECUTION_STATE_DEAD:
+		return []keys.Span{dead, members}
+	case f.State < storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED:
+		return []keys.Span{members}
+	}
+	return w.endedSpans()
+}
+
+// member returns the execution for a row of a sequence. It may return nil for one that cannot match.
+func (w *walk) member(key, value []byte) (e *storagev1.Execution) {
+	m, tenant := &storagev1.SequenceMember{}, w.filter.Tenant
+	if rows.MustDecode(key, value, m.UnmarshalVT); !m.Dead && w.filter.State == storagev1.ExecutionState_EXECUTION_STATE_DEAD {
+		return nil
+	}
+	w.Spent += jobLookupCost
+	if found, _ := FindOneShot(w.Rows, tenant, m.JobId); found.Execution.GetIncarnation() == m.Incarnation {
+		return found.Execution
+	}
+	// The job was deleted, and remains the head until its lease ends.
+	search.ScanLeases(w.Rows, func(leased *storagev1.Execution) bool {
+		if leased.Tenant == tenant && leased.JobId == m.JobId && leased.Incarnation == m.Incarnation {
+			e = leased.CloneVT()
+		}
+		return e == nil
+	})
+	return e
+}

@@ -15,14 +15,6 @@ var workflowKinds = []Kind{
 func TestSequencesAndWorkflowsSurviveFaults(t *testing.T) {
 	testtier.Slow(t)
 	var total Report
-	run := func(cfg Config) {
-		cfg.Workflows, cfg.Steps, cfg.Log = true, 15_000, configOf(cfg.Seed).Log
-		r, err := Run(cfg)
-		if err != nil {
-			t.Errorf("seed %d: %v", cfg.Seed, err)
-		}
-		total.add(r)
-	}
 	configs := []Config{
 		{Seed: 1, Splits: true},
 		{Seed: 2, Splits: true, SmallLimits: true},
@@ -36,12 +28,12 @@ func TestSequencesAndWorkflowsSurviveFaults(t *testing.T) {
 	for i := 0; i < len(configs) || i < 30 && slices.ContainsFunc(workflowKinds, isMissing); i++ {
 		cfg := configs[i%len(configs)]
 		cfg.Seed += uint64(100 * (i / len(configs)))
-		run(cfg)
-	}
-	// Some situations are rare, and any change to the state machine changes which seeds reach them.
-	isMissing := func(k Kind) bool { return total.Count(k) == 0 }
-	for cfg := (Config{Seed: 20, Splits: true}); cfg.Seed < 50 && slices.ContainsFunc(workflowKinds, isMissing); cfg.Seed++ {
-		run(cfg)
+		cfg.Workflows, cfg.Steps, cfg.Log = true, 15_000, configOf(cfg.Seed).Log
+		r, err := Run(cfg)
+		if err != nil {
+			t.Errorf("seed %d: %v", cfg.Seed, err)
+		}
+		total.add(r)
 	}
 	for _, k := range slices.Concat(workflowKinds, []Kind{CrashedBeforeSync, Cut, LeaseLost, Restored}) {
 		if t.Logf("%s: %d", k, total.Count(k)); total.Count(k) == 0 {

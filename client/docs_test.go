@@ -27,7 +27,7 @@ func TestEveryCallOfTheAPIIsAMethodAndInTheDocs(t *testing.T) {
 			for j := range service.Methods().Len() {
 				name := string(service.Methods().Get(j).Name())
 				calls++
-				if _, ok := reflect.TypeFor[*client.Client]().MethodByName(name); !ok && service.FullName() != workers && name != "Exchange" {
+				if _, ok := reflect.TypeFor[*client.Client]().MethodByName(name); !ok && service.FullName() != workers && name != "Exchange" && name != "ListItems" {
 					t.Errorf("%s is no method of the client", name)
 				}
 				if !strings.Contains(string(body), "`"+name+"`") {

@@ -76,6 +76,12 @@ type Execution struct {
 	// Item is the index of the item, from 0, if the step has [Step.ForEach]. Otherwise it
 	// is nil.
 	Item *uint32
+	// FailedStep names the step's first ancestor that failed, if any, and StepError is the
+	// start of its error. [Execution.Items] has the whole text.
+	FailedStep, StepError string
+	// RunStopped is "cancelled" or "timed-out" in a [WhenCleanup] step that runs for that
+	// reason, and otherwise empty.
+	RunStopped string
 
 	// These are the library's own copies: a handler may change the exported fields.
 	id, jobID, queue, handlerName string
@@ -94,6 +100,8 @@ type Execution struct {
 	// hasProgress schedules an early heartbeat. It is nil in an Execution that a test
 	// built by hand.
 	hasProgress func()
+	// client is the worker's. Like hasProgress, it may be nil.
+	client *Client
 	// log is nil unless the worker captures logs.
 	log *capture.Log
 
@@ -129,6 +137,7 @@ func newExecution(l *carillonv1.Lease, now time.Time) *Execution {
 	}
 	if e.Kind == carillonv1.ExecutionKind_EXECUTION_KIND_STEP {
 		e.Step = e.Headers[jobheader.Step]
+		e.FailedStep, e.StepError, e.RunStopped = e.Headers[jobheader.FailedStep], e.Headers[jobheader.Error], e.Headers[jobheader.RunStopped]
 		if item, err := strconv.ParseUint(e.Headers[jobheader.Item], 10, 32); err == nil {
 			e.Item = new(uint32(item))
 		}

@@ -106,6 +106,9 @@ type Job struct {
 	// Steps makes the job a workflow. Each of its executions is then a run, and workers
 	// receive the run's steps. See docs/guides/workflows.md.
 	Steps []Step
+	// RunTimeout is the time limit for a run of Steps, which then stops them and becomes a
+	// dead letter. 0 means no limit.
+	RunTimeout time.Duration
 }
 
 // Request converts the job to an item for [Client.BatchCreateJobs].
@@ -128,7 +131,7 @@ func (j Job) Spec() *JobSpec {
 		AttemptTimeout: duration(j.AttemptTimeout), UniqueKey: j.UniqueKey, DebounceKey: j.DebounceKey,
 		StrictOverlap: j.StrictOverlap, TagId: j.TagID,
 		DebounceMaxWait: duration(j.DebounceMaxWait), SupersedeRetries: j.SupersedeRetries,
-		SequenceKey: j.SequenceKey, SequenceOnFailure: j.SequenceOnFailure, Steps: stepSpecs(j.Steps),
+		SequenceKey: j.SequenceKey, SequenceOnFailure: j.SequenceOnFailure, Steps: stepSpecs(j.Steps), RunTimeout: duration(j.RunTimeout),
 	}
 }
 

@@ -96,6 +96,7 @@ func (r *run) start(ctx context.Context, leases []*carillonv1.Lease, repeated bo
 	executions := make([]*Execution, len(leases))
 	for i, lease := range leases {
 		executions[i] = newExecution(lease, now)
+		executions[i].client = r.worker.client
 		d := r.deliver(executions[i])
 		r.metrics().claimedOne(d.execution)
 		r.activeLeases.add(d.execution, now)

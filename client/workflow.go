@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"iter"
 	"time"
 
@@ -15,8 +16,11 @@ const (
 	WhenSucceeded = carillonv1.StepCondition_STEP_CONDITION_SUCCEEDED
 	// WhenFailed runs a step if any of its ancestors failed.
 	WhenFailed = carillonv1.StepCondition_STEP_CONDITION_FAILED
-	// WhenAlways runs a step in any case, unless the run was cancelled.
+	// WhenAlways runs a step in any case, unless the run was cancelled or timed out.
 	WhenAlways = carillonv1.StepCondition_STEP_CONDITION_ALWAYS
+	// WhenCleanup is WhenAlways, but also runs a step after its run was cancelled or timed
+	// out, once its ancestors have stopped.
+	WhenCleanup = carillonv1.StepCondition_STEP_CONDITION_CLEANUP
 )
 
 // Step is one step of a workflow; see [Job.Steps]. Workers receive it as an ordinary
@@ -78,4 +82,37 @@ func (c *Client) ListSteps(ctx context.Context, req *carillonv1.ListStepsRequest
 // [Client.ListSteps]. A page can be empty without being the last.
 func (c *Client) ListStepsPage(ctx context.Context, req *carillonv1.ListStepsRequest) (*carillonv1.ListStepsResponse, error) {
 	return unary(ctx, c, standard, c.executions.ListSteps, req)
+}
+
+// Item is the outcome of one item of a step. A step without [Step.ForEach] has one.
+type Item struct {
+	// Index counts from 0.
+	Index uint32
+	// Value is the item's JSON. It is nil without [Step.ForEach].
+	Value []byte
+	// Succeeded is false if the item failed permanently or was cancelled. It then has no
+	// Result, and may have an Error.
+	Succeeded bool
+	Result    []byte
+	Error     string
+}
+
+// Items iterates over the items that an ancestor of this workflow step has started, in
+// order. It fetches a page at a time, and stops after the first error. It needs only the
+// worker's credentials, and works until the attempt ends.
+func (e *Execution) Items(ctx context.Context, step string) iter.Seq2[Item, error] {
+	return func(yield func(Item, error) bool) {
+		c := e.client
+		if c == nil {
+			yield(Item{}, errors.New("list items: the execution does not come from a worker; in a test, use package clienttest"))
+			return
+		}
+		req := &carillonv1.ListItemsRequest{Id: e.id, LeaseToken: e.token, Step: step}
+		for x, err := range paging.Items(pages(ctx, c, standard, c.steps.ListItems, req), (*carillonv1.ListItemsResponse).GetExecutions) {
+			succeeded := x.GetState() == carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED
+			if !yield(Item{Index: x.GetItem(), Value: x.GetPayload(), Succeeded: succeeded, Result: x.GetResult(), Error: x.GetError()}, err) {
+				return
+			}
+		}
+	}
 }

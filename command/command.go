@@ -21,6 +21,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
 	"os/exec"
 	"slices"
 	"strings"
@@ -66,6 +67,9 @@ type Config struct {
 	NoResult bool
 	// LogStdout copies each line of standard output to Logger too. Default: false.
 	LogStdout bool
+	// Items maps the name of a workflow step to ancestors whose items it gets, as JSON lines
+	// in the file CARILLON_ITEMS_FILE. Only the worker's user can read that. Default: none.
+	Items map[string][]string
 	// Address is the server address, passed to the program in CARILLON_ADDR.
 	Address string
 	// Logger receives the program's standard error and a record of how each run ended.
@@ -152,6 +156,15 @@ func (r *Runner) run(ctx context.Context, e *client.Execution, log *slog.Logger)
 	cmd, err := r.config.command(e)
 	if err != nil {
 		return nil, fmt.Errorf("start program: %w", err)
+	}
+	if ancestors := r.config.Items[e.Step]; len(ancestors) > 0 {
+		path, err := saveItems(ctx, e, ancestors)
+		if err != nil {
+			log.Error("could not fetch the items", "error", err)
+			return nil, fmt.Errorf("fetch items: %w", err)
+		}
+		defer os.Remove(path) // the program may have done that
+		cmd.Env = append(cmd.Env, prefix+"ITEMS_FILE="+path)
 	}
 	p, err := start(ctx, cmd, r.streams(e, log))
 	if err != nil {

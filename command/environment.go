@@ -42,6 +42,13 @@ func environment(base []string, e *client.Execution, address string) []string {
 	if e.Item != nil {
 		set("ITEM", strconv.FormatUint(uint64(*e.Item), 10))
 	}
+	if e.FailedStep != "" {
+		set("FAILED_STEP", e.FailedStep)
+		set("STEP_ERROR", e.StepError)
+	}
+	if e.RunStopped != "" {
+		set("RUN_STOPPED", e.RunStopped)
+	}
 	set("HEADERS", headersJSON(e.Headers))
 	for name, value := range headerVariables(e.Headers) {
 		set("HEADER_"+name, value)

@@ -63,11 +63,25 @@ func (r *recorder) addParents(s, first, second *storagev1.Step) {
 	}
 }
 
+// addCleanup gives some workflows a time limit, and makes their unconditional steps cleanup steps.
+func (r *recorder) addCleanup(t *storagev1.Template) {
+	if r.m.Meta().Level < CleanupLevel || r.n%2 == 0 {
+		return
+	}
+	t.RunTimeoutMs = int64(r.n%3) * bound.MinuteMS
+	for _, s := range t.Steps {
+		if s.When == storagev1.StepCondition_STEP_CONDITION_ALWAYS {
+			s.When = whenCleanup
+		}
+	}
+}
+
 // addWorkflows gives steps to some of the jobs that a command defines, and results to the steps that it completes.
 func (r *recorder) addWorkflows(cmd *storagev1.Command) {
 	for _, c := range definitionsOf(cmd) {
 		if r.oneIn(5) {
 			c.Template.Steps = r.workflow()
+			r.addCleanup(c.Template)
 		}
 	}
 	if u := cmd.UpdateJob; u.GetTemplate() != nil && r.oneIn(3) {
@@ -153,7 +167,8 @@ func (r *recorder) operateOnDependent() *storagev1.Command {
 		return &storagev1.Command{RequeueDead: &storagev1.RequeueDead{ExecutionIds: []string{id}}}
 	default:
 		_, hint, _ := Find(r.s, id)
-		return &storagev1.Command{CancelExecution: &storagev1.CancelExecution{ExecutionId: id, Hint: hint}}
+		skips := choice == 2 && r.m.Meta().Level >= CleanupLevel
+		return &storagev1.Command{CancelExecution: &storagev1.CancelExecution{ExecutionId: id, Hint: hint, SkipCleanup: skips}}
 	}
 }
 
@@ -172,6 +187,7 @@ func (r *recorder) driveRun() {
 	c := &storagev1.CreateJob{Tenant: r.tenant(), JobId: r.job(), Hash: rows.EncodeU64(uint64(r.n)), Schedule: &storagev1.Schedule{}}
 	c.Template = &storagev1.Template{Queue: "steps", Retry: &storagev1.RetryPolicy{MaxAttempts: 1}}
 	withFanOut(c)
+	r.addCleanup(c.Template)
 	r.entry(&storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{c}}}, &storagev1.Command{Advance: &storagev1.Advance{}})
 	for range 4 + r.rng.IntN(16) {
 		cmd := r.workOnDependents()

@@ -43,6 +43,9 @@ type modelExecution struct {
 	run      *modelExecution
 	progress []*modelStep
 	result   string
+	limit    modelRunLimit
+	// needsCleanup is set for a run once a step has been leased or it was requeued, and cleansUp for a cleanup step.
+	needsCleanup, cleansUp bool
 }
 
 func (e *modelExecution) isLive() bool {

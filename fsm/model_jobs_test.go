@@ -18,6 +18,7 @@ type modelSettings struct {
 	// followsQueue means that maxAttempts is the built-in default, and not pinned.
 	followsQueue  bool
 	startDeadline int64
+	runTimeout    int64
 	steps         []*storagev1.Step
 }
 
@@ -42,6 +43,7 @@ func (s modelSettings) template() *storagev1.Template {
 	}
 	return &storagev1.Template{
 		Queue: "q", Payload: []byte(s.payload), LeaseMs: modelLeaseMS, AttemptTimeoutMs: s.timeout, StartDeadlineMs: s.startDeadline, Steps: s.steps,
+		RunTimeoutMs: s.runTimeout,
 		Retry: &storagev1.RetryPolicy{
 			MaxAttempts: s.maxAttempts, MaxLost: s.maxLost, MaxElapsedMs: s.maxElapsed, FirstDelayMs: modelBackoffMS, FactorThousandths: 2000,
 			Pinned: pinned,

@@ -61,7 +61,7 @@ func (m *modelTest) granted(leases []*storagev1.Execution, candidates []*modelEx
 			m.fencing = max(m.fencing, got.Fencing) // the large payloads of steps take numbers too
 		}
 		if e.run != nil {
-			e.run.hasStarted = true
+			e.run.hasStarted, e.run.needsCleanup = true, true
 		}
 		l := &modelLease{execution: e, fencing: m.fencing, start: m.now, length: modelLeaseMS, deadline: m.now + modelLeaseMS}
 		if timeout := cmp.Or(e.timeout, m.queueTimeout); timeout > 0 {
@@ -104,7 +104,8 @@ func (m *modelTest) heartbeat(e *modelExecution) {
 	if extend < l.length && m.leaderSince > l.start {
 		extend = 0 // whether this would shorten the time that a new leader has added depends on the lease's timer
 	}
-	e.cancel = e.cancel || e.run != nil && e.run.isStopped()
+	before, isOverdue := *l, e.cancel && e.run != nil && e.run.limit.renewUntil != 0 && m.now >= e.run.limit.renewUntil
+	e.cancel = e.cancel || e.mustStop()
 	l.length = cmp.Or(extend, l.length)
 	l.deadline = max(l.deadline, m.now+l.length)
 	enforces := m.intN(4) == 0
@@ -114,6 +115,9 @@ func (m *modelTest) heartbeat(e *modelExecution) {
 			l.finalLimit = end
 		}
 		l.deadline = cmp.Or(l.finalLimit, min(l.deadline, l.limit))
+	}
+	if isOverdue {
+		l.deadline, l.finalLimit = before.deadline, before.finalLimit
 	}
 	item := m.must(&storagev1.Command{Heartbeats: &storagev1.Heartbeats{Items: []*storagev1.Heartbeat{{
 		ExecutionId: e.id.String(), Fencing: l.fencing, ExtendMs: extend, Logs: m.nextLines(l), WorkerEnforcesTimeout: enforces,
@@ -222,7 +226,7 @@ func (m *modelTest) report(e *modelExecution, c *storagev1.Completion) {
 		}
 		m.retry(e, e.backoff())
 	}
-	if e.run != nil && e.run.isStopped() {
+	if e.mustStop() {
 		e.stop()
 	}
 	sent := c.CloneVT() // l.report stays without lines, since a retry may have others

@@ -31,6 +31,9 @@ func (m *modelTest) settleRun(run *modelExecution) {
 	if run.state == "ready" && !run.isHeld() {
 		m.resumeRun(run)
 		run.state = "running"
+		if run.limit, run.needsCleanup = (modelRunLimit{}), run.progress != nil; run.runTimeout > 0 {
+			run.limit.deadline = m.now + run.runTimeout
+		}
 		for _, s := range run.steps[len(run.progress):] {
 			run.progress = append(run.progress, &modelStep{Step: s, run: run, state: "pending"})
 		}
@@ -59,7 +62,9 @@ func (m *modelTest) settleRun(run *modelExecution) {
 }
 
 // isStopped reports whether a run may start no steps.
-func (e *modelExecution) isStopped() bool { return e.state != "running" || e.cancel }
+func (e *modelExecution) isStopped() bool {
+	return e.state != "running" || e.cancel || e.limit.timedOut
+}
 
 // items returns the executions of a run's steps.
 func (e *modelExecution) items() (all []*modelExecution) {
@@ -77,17 +82,22 @@ func (m *modelTest) stopSteps(run *modelExecution) {
 			m.reached["lease in a cancelled run"]++
 		case run.state == "purged":
 			e.state = "purged"
-		default:
+		case e.mustStop():
 			e.stop()
 		}
 	}
+	if run.isCleaningUp() {
+		m.cleanUp(run)
+	}
 	if run.state == "running" && !slices.ContainsFunc(run.items(), (*modelExecution).isLive) {
-		run.state = "cancelled"
+		if run.state = "cancelled"; !run.cancel {
+			run.die(storagev1.DeadReason_DEAD_REASON_FAILED)
+		}
 	}
 }
 
 func (m *modelTest) settleStep(s *modelStep) {
-	if s.state == "pending" && !slices.ContainsFunc(s.After, func(name string) bool { return s.sibling(name).isUnfinished() }) {
+	if s.state == "pending" && s.mayBegin() {
 		switch inputs, ok := s.readInputs(); {
 		case !s.meetsCondition():
 			s.state = "skipped"
@@ -140,11 +150,14 @@ func (s *modelStep) configure(e *modelExecution, item int) {
 	if s.Retry != nil {
 		e.maxAttempts, e.maxLost, e.maxElapsed, e.followsQueue = s.Retry.MaxAttempts, 0, 0, false
 	}
+	e.cleansUp = s.When == whenCleanup
 }
 
 // resumeRun applies a requeue. Failed items are retried, the descendants of failed steps start over, and other successes stay.
 func (m *modelTest) resumeRun(run *modelExecution) {
-	descendants := slices.DeleteFunc(slices.Clone(run.progress), func(s *modelStep) bool { return !s.hasFailedAncestor() })
+	descendants := slices.DeleteFunc(slices.Clone(run.progress), func(s *modelStep) bool {
+		return !s.hasFailedAncestor() && (s.When != whenCleanup || !s.hasAncestor((*modelStep).isUnfinished))
+	})
 	for _, s := range run.progress {
 		switch {
 		case s.state == "pending": // after a restore, it keeps the ids that it had in the old cluster
@@ -170,13 +183,15 @@ type stepView struct {
 func (s *modelStep) view() stepView {
 	v := stepView{s.state, len(s.inputs), s.active(), s.count("succeeded"), s.failed()}
 	switch {
-	case !s.isUnfinished() || s.run.isLive():
+	case !s.isUnfinished() || s.run.isLive() && (!s.run.isCleaningUp() || s.delaysCleanup()):
 	case v.items > 0 && v.succeeded == v.items:
 		v.state = "succeeded"
 	case s.run.state != "dead":
 		v.state = "cancelled"
 	case v.failed > 0:
 		v.state = "failed"
+	case s.run.limit.timedOut:
+		v.state = "cancelled"
 	}
 	return v
 }

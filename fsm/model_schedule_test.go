@@ -36,6 +36,7 @@ func (m *modelTest) wait() {
 
 func (m *modelTest) advance() {
 	m.wait()
+	m.fireRunDeadlines()
 	wasReady := m.executionsIn("ready")
 	for _, e := range m.executions {
 		if e.state == "leased" {

@@ -39,7 +39,7 @@ func (m *modelTest) drawSteps() (steps []*storagev1.Step) {
 			s.Retry = modelSettings{maxAttempts: 1}.template().Retry
 		}
 		if ancestors := ancestorsOf(steps, s); len(ancestors) > 0 {
-			s.When = choose[storagev1.StepCondition](m, 0, 0, 1, 2, 3, 3)
+			s.When = choose[storagev1.StepCondition](m, 0, 0, 1, 2, 3, 4, 4)
 			m.drawInput(s, ancestors)
 		}
 		steps = slices.Insert(steps, m.intN(len(steps)+1), s)
@@ -114,7 +114,7 @@ func (s *modelStep) meetsCondition() bool {
 		return false
 	}
 	switch s.When {
-	case storagev1.StepCondition_STEP_CONDITION_ALWAYS:
+	case storagev1.StepCondition_STEP_CONDITION_ALWAYS, whenCleanup:
 		return true
 	case storagev1.StepCondition_STEP_CONDITION_FAILED:
 		return s.hasFailedAncestor()

@@ -81,7 +81,7 @@ func (m *modelTest) cancelAll(jobs []*modelJob, dryRun bool) (n int) {
 		}
 	}
 	for _, e := range m.executions {
-		if e.isLive() && !e.cancel && slices.Contains(jobs, e.job) {
+		if e.isLive() && !e.cancel && !e.cleansUp && slices.Contains(jobs, e.job) {
 			if n++; !dryRun {
 				e.stop()
 			}

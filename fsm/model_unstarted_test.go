@@ -58,6 +58,9 @@ func (m *modelTest) correctWorkflow() {
 // updateUnclaimedRun fits an unclaimed run to its new settings. Only the steps that still come first keep their executions.
 func (m *modelTest) updateUnclaimedRun(run *modelExecution) {
 	m.reached["unclaimed run changed"]++
+	if run.runTimeout == 0 { // the model's updates keep or remove a timeout
+		run.limit.deadline = 0
+	}
 	kept := map[string]*modelStep{}
 	for _, s := range run.progress {
 		staysFirst := slices.ContainsFunc(run.steps, func(step *storagev1.Step) bool { return step.Name == s.Name && len(step.After) == 0 })

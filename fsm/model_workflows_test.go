@@ -30,7 +30,7 @@ func TestModelOfWorkflows(t *testing.T) {
 	for _, situation := range []string{
 		"follower started", "requeue in position", "requeue at the tail", "dead head outlived its retention", "run redefined",
 		"unclaimed run changed",
-		"run succeeded", "run dead", "run cancelled", "run expired", "lease in a cancelled run",
+		"run succeeded", "run dead", "run cancelled", "run expired", "lease in a cancelled run", "run timeout", "cleanup",
 		"parallelism", "invalid input", "new generation", "success kept by a requeue",
 	} {
 		if isWholeRun && reached[situation] == 0 {
@@ -48,13 +48,14 @@ func (m *modelTest) workflowStep(t *rapid.T) {
 	add(4, m.onExecution(m.work(storagev1.Outcome_OUTCOME_FAILED_FINAL), "ready", "leased"))
 	add(2, m.onExecution(m.repairDeadLetter, "dead"))
 	add(2, m.createInSequence, m.createWorkflow, m.advance, m.onExecution(m.requeue, "dead"))
-	add(1, m.onExecution(m.cancel, "running", "blocked", "ready"))
+	add(1, m.onExecution(m.cancel, "running", "blocked", "ready"), m.onExecution(m.cancelWithoutCleanup, "running"))
 	choose(m, choices...)()
 }
 
 func (m *modelTest) createWorkflow() {
 	j := m.drawJob(fmt.Sprint("{w}", m.next()), true)
 	j.at, j.steps, j.startDeadline = m.now, m.drawSteps(), m.drawStartDeadline()
+	j.runTimeout = choose[int64](m, 0, 0, 5000, 30_000)
 	m.createJob(j)
 }
 

@@ -17,6 +17,9 @@ const (
 	MaxParallelism   = bound.MaxParallelism
 )
 
+// CleanupLevel is the level from which a workflow can have a time limit and cleanup steps.
+const CleanupLevel = bound.CleanupLevel
+
 // The arguments and results of the functions that read workflow runs.
 type (
 	RunView    = query.RunView
@@ -58,6 +61,11 @@ func WaitingSteps(r Reader, run *storagev1.Execution) (steps []*storagev1.Execut
 
 // ReadRun returns the workflow run that e is, or is a step of. It returns nil if there is none, or if its rows have expired.
 func ReadRun(r Reader, e *storagev1.Execution) *RunView { return query.ReadRun(r, e) }
+
+// ReadRunOfLease is ReadRun for a worker. It refuses unless id is a step that is leased under this fencing number and has this ancestor.
+func ReadRunOfLease(r Reader, id Identity, fencing uint64, ancestor string) (*RunView, *Refusal) {
+	return query.ReadRunOfLease(r, id, fencing, ancestor)
+}
 
 // ListItems returns up to limit executions of a run's steps, ordered by step and item. next is nil after the last page.
 func ListItems(r Reader, run *RunView, filter ItemFilter, cursor []byte, limit int) (found []*storagev1.Execution, next []byte) {

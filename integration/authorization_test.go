@@ -75,6 +75,7 @@ var allowedCallers = map[protoreflect.Name][2]string{
 	"Heartbeat":          {`{"items":[{"executionId":"DEAD",` + acmeLease + `}]}`, asWorker + andStranger},
 	"Complete":           {`{"items":[{"executionId":"DEAD",` + acmeLease + `,"released":{}}]}`, asWorker + andStranger},
 	"HeartbeatExecution": {`{"id":"DEAD",` + acmeLease + `}`, asWorker + andStranger},
+	"ListItems":          {`{"id":"DEAD",` + acmeLease + `,"step":"a"}`, asWorker + andStranger},
 	"CompleteExecution":  {`{"id":"DEAD",` + acmeLease + `,"released":{}}`, asWorker + andStranger},
 
 	"GetExecution":       {`{"id":"DEAD"}`, asViewer},

@@ -70,6 +70,9 @@ func checkCarried(t *testing.T, server *clienttest.Server, field protoreflect.Fi
 		}
 	}
 	without := fromJSON(t, &v1.JobSpec{}, `{"id": %q, "catchUp": "CATCH_UP_ALL", "schedule": {"cron": {"lines": ["0 0 1 1 *"]}}}`, name)
+	if name == "run_timeout" {
+		without.Steps = []*v1.Step{{Name: "a"}}
+	}
 	with := proto.CloneOf(without)
 	proto.Merge(with, withSample(t, &v1.JobSpec{}, field))
 	sample := with.ProtoReflect().Get(field)

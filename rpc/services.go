@@ -157,7 +157,7 @@ func (s *services) methods(opts Options) []*transport.Method {
 		transport.Unary(s.events.ReadEvents),
 
 		transport.Unary(credentials.WhoAmI),
-		transport.Unary(listItems),
+		transport.Unary(s.workers.ListItems),
 	}
 	const withoutRegions = "this server was built without regions"
 	return slices.Concat(always,

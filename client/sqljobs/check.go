@@ -41,6 +41,8 @@ func checkJob(job client.Job) error {
 		return fmt.Errorf("labels and headers may each have at most %d entries", maxPairs)
 	case len(job.Steps) > maxSteps:
 		return errTooManySteps
+	case job.RunTimeout != 0 && len(job.Steps) == 0:
+		return errors.New("run_timeout is only for a job with steps")
 	case job.UniqueKey != "" && job.DebounceKey != "":
 		return errors.New("unique_key and debounce_key cannot be used together")
 	case isKeyed && (job.ID != "" || job.Schedule.GetEvery() != nil || job.Schedule.GetCron() != nil):
@@ -51,7 +53,7 @@ func checkJob(job client.Job) error {
 		checkIdempotencyKey(job.IdempotencyKey),
 		checkSize("payload", len(job.Payload), maxPayloadBytes), checkSize("fairness_key", len(job.FairnessKey), maxKeyBytes),
 		checkDuration("lease", job.Lease, time.Second), checkDuration("attempt_timeout", job.AttemptTimeout, time.Second),
-		checkDuration("retention", job.Retention, time.Minute),
+		checkDuration("retention", job.Retention, time.Minute), checkDuration("run_timeout", job.RunTimeout, time.Second),
 		checkDuration("schedule.every.interval", job.Schedule.GetEvery().GetInterval().AsDuration(), time.Second),
 	)
 }

@@ -69,7 +69,7 @@ func (in *entry) taskStarted(cmd *storagev1.StartTask, rows fsm.Reader) {
 		for _, e := range found {
 			id, j := fsm.IdentityOf(e), fsm.ReadJob(rows, e.Tenant, e.JobId)
 			x := in.s.executions[id]
-			if (x == nil || x.ended == 0 && x.createdIn < in.number) && t.matches(e.JobId, j) && j.Incarnation == e.Incarnation {
+			if (x == nil || x.ended == 0 && x.createdIn < in.number) && t.matches(e.JobId, j) && j.Incarnation == e.Incarnation && !isCleanup(id) {
 				t.executions = append(t.executions, id)
 			}
 		}

@@ -50,6 +50,10 @@ func runKey(ev *storagev1.Event) fsm.Identity {
 	return id
 }
 
+func isCleanup(id fsm.Identity) bool {
+	return strings.HasSuffix(id.JobID, timedSuffix) && isStep(id.Kind) && fsm.ParseStep(id.Discriminator).Name == "unlock"
+}
+
 func stepNamed(name string) *storagev1.Step {
 	return workflowSteps[slices.IndexFunc(workflowSteps, func(s *storagev1.Step) bool { return s.Name == name })]
 }
@@ -140,20 +144,22 @@ func (in *entry) runEvent(r *workflowRun, ev *storagev1.Event) {
 	}
 }
 
-// runEnded checks F4: no item is unfinished. Unless the run was cancelled, neither is a step, and it is dead if one has failed.
+// runEnded checks F4: no item is unfinished. Unless the run was cancelled or may have timed out, neither is a step, and it is dead if
+// one has failed.
 func (in *entry) runEnded(r *workflowRun, ev *storagev1.Event) {
 	if r.running = false; in.s.quarantined {
 		return // a release ends runs and steps separately
 	}
-	isCancelled, hasFailed := ev.Type == storagev1.EventType_EVENT_TYPE_CANCELLED, false
+	wasStopped, hasFailed := ev.Type == storagev1.EventType_EVENT_TYPE_CANCELLED, false
+	wasStopped = wasStopped || ev.Type == storagev1.EventType_EVENT_TYPE_DEAD && strings.HasSuffix(ev.JobId, timedSuffix)
 	for _, s := range workflowSteps {
 		state := r.stateOf(s.Name)
-		if r.count(s.Name, stepActive) > 0 || !isCancelled && state <= stepActive {
+		if r.count(s.Name, stepActive) > 0 || !wasStopped && state <= stepActive {
 			in.c.fail("F4: shard %d: %s of %s, whose step %s is unfinished", in.shard, ev.Type, identityOf(ev), s.Name)
 		}
 		hasFailed = hasFailed || state == stepFailed
 	}
-	if !isCancelled && hasFailed != (ev.Type == storagev1.EventType_EVENT_TYPE_DEAD) {
+	if !wasStopped && hasFailed != (ev.Type == storagev1.EventType_EVENT_TYPE_DEAD) {
 		in.c.fail("F4: shard %d: %s of %s; a step has failed: %t", in.shard, ev.Type, identityOf(ev), hasFailed)
 	}
 	if r.shard != in.shard {
@@ -221,7 +227,7 @@ func (in *entry) stepEvent(r *workflowRun, ev *storagev1.Event) {
 // condition is met. F2: its step stays within its parallelism.
 func (in *entry) itemStarted(r *workflowRun, s *storagev1.Step, id fsm.Identity) {
 	switch active := uint32(r.count(s.Name, stepActive)); {
-	case !r.running:
+	case !r.running && !isCleanup(id):
 		in.c.fail("F1: shard %d: %s has started, but its run is stopped", in.shard, id)
 	case r.stateOf(s.Name) != stepActive:
 		in.c.fail("F1: shard %d: %s has started before its ancestors finished, or against its condition", in.shard, id)

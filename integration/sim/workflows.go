@@ -22,6 +22,9 @@ var workflowSteps = []*storagev1.Step{
 
 const fanOutItems = 4
 
+// timedSuffix ends the ids of the workflows that have a run timeout, and whose step "unlock" is a cleanup step.
+const timedSuffix = "-timed"
+
 func isStep(kind storagev1.ExecutionKind) bool {
 	return kind == storagev1.ExecutionKind_EXECUTION_KIND_STEP
 }
@@ -111,6 +114,10 @@ func (w *crew) createWorkflow() {
 	if item.Template.Steps = w.steps(); c.rng.IntN(5) == 0 {
 		item.Schedule = &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: c.between(500, 1500), MaxRuns: 2}}
 		item.Overlap = oneOf(c, storagev1.Overlap_OVERLAP_ALLOW, storagev1.Overlap_OVERLAP_SKIP)
+	}
+	if w.asked%4 == 0 && c.atLevel(fsm.CleanupLevel) {
+		t := item.Template
+		item.JobId, t.RunTimeoutMs, t.Steps[len(t.Steps)-1].When = item.JobId+timedSuffix, 3000, storagev1.StepCondition_STEP_CONDITION_CLEANUP
 	}
 	w.createAll(item)
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"connectrpc.com/connect"
 
@@ -29,6 +30,8 @@ type executionView struct {
 	Graph *stepGraph
 	// Repair is set for a dead letter that the visitor may requeue.
 	Repair *repairView
+	// CanSkipCleanup is set for a run that is being cancelled, and has unfinished cleanup steps.
+	CanSkipCleanup bool
 
 	Protection                               protection
 	PayloadValue, ProgressValue, ResultValue storedValue
@@ -96,11 +99,13 @@ func executionPage(r *request) error {
 	}
 	if isRun(e) {
 		page.Graph = loadStepGraph(r, e.Id)
+		page.CanSkipCleanup = canWrite && e.CancelRequested && slices.ContainsFunc(page.Graph.Nodes, stepNode.awaitsCleanup)
 	}
 	if page.CanRequeue {
 		page.Repair = loadRepair(r, e, page.Graph)
 	}
-	if e.State == v1.ExecutionState_EXECUTION_STATE_CANCELLED || e.CancelRequested {
+	hasTimedOut := isRun(e) && strings.HasPrefix(e.Error, "run timed out") // the graph shows a run's other errors
+	if e.State == v1.ExecutionState_EXECUTION_STATE_CANCELLED || e.CancelRequested || hasTimedOut {
 		page.LastError = errorText{ID: "cancel-reason", Text: e.Error, protection: page.Protection}
 	}
 	for _, a := range slices.Backward(e.Attempts) {
@@ -127,6 +132,13 @@ func retryExecution(r *request) error {
 }
 
 func cancelExecution(r *request) error {
+	skipsCleanup := r.value("cleanup") == "skip"
+	if skipsCleanup && !r.isConfirmed() {
+		return r.confirm(confirmation{
+			Title: "Skip the cleanup of this run?", Button: "Skip the cleanup", IsDestructive: true,
+			Text: []string{"Its cleanup steps are cancelled too. You may have to do their work by hand."},
+		})
+	}
 	if !r.isConfirmed() {
 		e, err := r.requestedExecution(false)
 		if err != nil {
@@ -141,7 +153,9 @@ func cancelExecution(r *request) error {
 			}),
 		})
 	}
-	res, err := callRedacted(r, r.api.Executions.CancelExecution, &v1.CancelExecutionRequest{Id: r.value("id"), Reason: r.value("reason")})
+	res, err := callRedacted(r, r.api.Executions.CancelExecution, &v1.CancelExecutionRequest{
+		Id: r.value("id"), Reason: r.value("reason"), SkipCleanup: skipsCleanup,
+	})
 	if err != nil {
 		return err
 	}
@@ -158,7 +172,7 @@ func cancelEffect(e *v1.Execution) string {
 	const effect = "It gets no further attempt. If it is running, its worker is asked to stop."
 	switch {
 	case isRun(e):
-		return "No further step starts, and the workers of running steps are asked to stop."
+		return "No further step starts, and the workers of running steps are asked to stop. Only cleanup steps still run."
 	case isStep(e):
 		return effect + " Its step fails, so its workflow run becomes a dead letter."
 	}

@@ -31,6 +31,10 @@ type stepNode struct {
 	IsRedacted bool
 }
 
+func (n stepNode) awaitsCleanup() bool {
+	return n.When == v1.StepCondition_STEP_CONDITION_CLEANUP && n.State <= v1.StepState_STEP_STATE_RUNNING
+}
+
 func loadStepGraph(r *request, runID string) *stepGraph {
 	res, err := call(r, r.api.Executions.ListSteps, &v1.ListStepsRequest{Id: runID, PageSize: 1})
 	if err != nil {
@@ -95,6 +99,7 @@ func describeItems(step *v1.StepStatus) string {
 
 var conditionsInWords = map[v1.StepCondition]string{
 	v1.StepCondition_STEP_CONDITION_FAILED: "on failure, ", v1.StepCondition_STEP_CONDITION_ALWAYS: "always, ",
+	v1.StepCondition_STEP_CONDITION_CLEANUP: "cleanup, ",
 }
 
 // describeWait says when a step runs. It is empty for one that starts with its run.

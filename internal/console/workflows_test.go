@@ -74,6 +74,16 @@ func TestARunShowsItsStepsInsteadOfAttempts(t *testing.T) {
 	api.expect(t, "execution?id=run", "Run for", "The cluster is not responding", "!<svg")
 }
 
+func TestARunShowsItsTimeoutAndOffersToSkipItsCleanup(t *testing.T) {
+	steps := failedRun()
+	steps.Run.State, steps.Run.Error = v1.ExecutionState_EXECUTION_STATE_RUNNING, "run timed out after 2h"
+	steps.Steps[1].When, steps.Steps[1].State = v1.StepCondition_STEP_CONDITION_CLEANUP, v1.StepState_STEP_STATE_RUNNING
+	api := cannedAPI{"GetExecution": &v1.GetExecutionResponse{Execution: steps.Run}, "ListSteps": steps}
+	api.expect(t, "execution?id=run", "run timed out after 2h", "cleanup, after", "!Skip the cleanup")
+	steps.Run.CancelRequested = true
+	api.expect(t, "execution?id=run", "Skip the cleanup")
+}
+
 func TestAStepInAForbiddenQueueShowsOnlyItsProgress(t *testing.T) {
 	steps := failedRun()
 	steps.Run.Queue, steps.Steps[1].Queue, steps.Steps[1].Error = "billing", "cards", ""

@@ -182,6 +182,10 @@ var fields = []Field{
 		Hint: `A JSON array, such as [{"name": "list"}, {"name": "charge", "after": ["list"], "forEach": "list"}].`,
 	},
 	{
+		Name: "run_timeout", path: "run_timeout", Label: "Time limit for a workflow run", Control: Line, Placeholder: "no limit",
+		Hint: "The run then stops its steps and becomes a dead letter.", fact: Fact{"Run timeout", ""},
+	},
+	{
 		Name: "sequence_key", path: "sequence_key", Kinds: onlyOnce, isImmutable: true, Label: "Sequence key", Control: Line,
 		Hint: "Jobs of one queue with the same key run one at a time, in the order in which they were created.",
 	},

@@ -261,6 +261,16 @@ func callWorkflows(c *checker) {
 	c.ok("GET /v1/jobs/flow?payloadFormat=PAYLOAD_FORMAT_JSON", "")
 	run := decode[struct{ ExecutionID string }](c.t, c.ok("POST /v1/jobs/flow/trigger", ""))
 	c.ok("GET /v1/executions/"+url.PathEscape(run.ExecutionID)+"/steps?step=a", "")
+	c.ok("POST /v1/jobs", `{"id": "items", "queue": "items", "schedule": {"delay": "3600s"}, "runTimeout": "3600s",
+		"steps": [{"name": "a"}, {"name": "b", "after": ["a"], "when": "STEP_CONDITION_CLEANUP"}]}`)
+	c.ok("POST /v1/jobs/items/trigger", "")
+	for _, call := range [][2]string{{"/complete", `"succeeded": {}`}, {"/items", `"step": "a"`}} {
+		body := c.ok("POST /v1/workers/claim", `{"worker": "w", "queues": ["items"], "wait": "30s"}`)
+		lease := decode[struct {
+			Leases [1]struct{ ExecutionID, LeaseToken string }
+		}](c.t, body).Leases[0]
+		c.ok("POST /v1/executions/"+url.PathEscape(lease.ExecutionID)+call[0], fmt.Sprintf(`{"leaseToken": %q, %s}`, lease.LeaseToken, call[1]))
+	}
 }
 
 func callViews(c *checker) {

@@ -35,8 +35,8 @@ type Situation struct {
 	OfExecution bool
 	// CurrentRuns.Pending is extended by the fsm.WaitingSteps of its workflow runs.
 	fsm.CurrentRuns
-	// Steps has the progress of each workflow run in CurrentRuns.
-	Steps map[*storagev1.Execution][]*storagev1.StepProgress
+	// Workflows has the progress of each workflow run in CurrentRuns.
+	Workflows map[*storagev1.Execution]fsm.RunView
 	// Outdated lists, for each dead letter in CurrentRuns, the settings that its job has changed since.
 	Outdated map[*storagev1.Execution][]string
 	// Head is the job that the job's execution is blocked by, if any.
@@ -114,7 +114,7 @@ func (s *Situation) narrowTo(e *storagev1.Execution) {
 
 // readDependencies reads the heads and the steps that the executions depend on.
 func (s *Situation) readDependencies(r fsm.Reader) {
-	s.Steps = map[*storagev1.Execution][]*storagev1.StepProgress{}
+	s.Workflows = map[*storagev1.Execution]fsm.RunView{}
 	s.Outdated = map[*storagev1.Execution][]string{}
 	for _, e := range slices.Concat(s.Pending, s.Finished) {
 		if e.BlockedBy != "" {
@@ -124,9 +124,9 @@ func (s *Situation) readDependencies(r fsm.Reader) {
 			_, s.Outdated[e] = fsm.CurrentDefinition(r, e)
 		}
 		if run := fsm.ReadRun(r, e); run != nil {
-			s.Steps[run.Execution] = run.Steps
+			s.Workflows[run.Execution] = *run
 		}
-		if e.State == storagev1.ExecutionState_EXECUTION_STATE_RUNNING && !e.CancelRequested {
+		if e.State == storagev1.ExecutionState_EXECUTION_STATE_RUNNING && (!e.CancelRequested || s.Workflows[e].CleaningUp) {
 			steps, complete := fsm.WaitingSteps(r, e)
 			s.Pending, s.More = append(s.Pending, steps...), s.More || !complete
 		}

@@ -52,6 +52,21 @@ func ListSteps(
 	return page, next, err
 }
 
+// ListAncestorItems lists the items of a step for the worker that has leased id, one of its descendants.
+func ListAncestorItems(
+	ctx context.Context, s shard.Source, id fsm.Identity, fencing uint64, step string, p Paging,
+) (items []*storagev1.Execution, next string, err error) {
+	list := shard.ListOf("items", id.String(), step)
+	return pageOfJob(ctx, s, jobOf(id), list, p, func(r fsm.Reader, from []byte) ([]*storagev1.Execution, []byte, error) {
+		run, refusal := fsm.ReadRunOfLease(r, id, fencing, step)
+		if refusal != nil {
+			return nil, nil, &shard.Refused{Refusal: refusal}
+		}
+		found, next := fsm.ListItems(r, run, fsm.ItemFilter{Step: step}, from, p.Limit)
+		return found, next, nil
+	})
+}
+
 // stepsRefusal returns why the steps of e cannot be listed, or nil.
 func stepsRefusal(e *storagev1.Execution, run *fsm.RunView, step string) error {
 	switch {

@@ -104,3 +104,8 @@ def resume() -> list:
 async def delegate() -> list:
     job = await length.options(queue=carillon.current().queue).enqueue_async("abc")
     return [kind.get(), await job.result_async()]
+
+
+@app.task
+def results_of(step: str) -> list:
+    return [item.result() for item in carillon.current().items(step)]

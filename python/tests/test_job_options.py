@@ -39,6 +39,7 @@ def test_every_field_of_a_job_has_an_option_that_the_server_accepts(make_app, pr
     assert app.job("a", at=SOON, fairness_key="k", tag_id=True, catch_up="all", catch_up_window=600).enqueue().id.startswith("{")
     first = app.step("a", payload=1, **attempts)
     app.workflow(first, app.step("b", for_each=first, parallelism=2), app.step("c", payload_from=first, when="always")).enqueue()
+    app.workflow(first, run_timeout=60).enqueue()
     bounds = dict(start=SOON, end=SOON + timedelta(days=30), max_runs=3, spread=5, max_fires_per_day=100)
     policies = dict(overlap="skip", strict_overlap=True, catch_up="all", catch_up_window=600, catch_up_per_minute=5, pause_after_failures=2)
     app.job("a").schedule(queue, every=3600, anchor=SOON, **bounds, **policies)

@@ -57,6 +57,12 @@ def test_a_crash_fails_only_the_guilty_job(app, start_pool, pids, tmp_path):
         job.result(HANG)
 
 
+def test_a_task_process_reads_the_items_of_an_ancestor(app, start_pool):
+    start_pool("1")
+    job = app.workflow(app.step("pid"), app.step("results_of", after="pid", payload="pid")).enqueue()
+    assert job.result(HANG) == [next(job.workflow_run().executions("pid")).result()]
+
+
 def test_a_task_is_killed_at_its_timeout_before_its_retry_starts(app, start_pool, pids):
     start_pool("2")
     job = app.job("hang", {"detach": True}, attempt_timeout=3, retry=TWO_ATTEMPTS).enqueue()

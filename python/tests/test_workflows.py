@@ -145,3 +145,51 @@ def test_an_old_server_is_sent_neither_steps_nor_sequence_keys(make_app, proxy):
     for option, job in {"steps": app.workflow(app.step("a")), "sequence_key": app.job("a", sequence_key="k")}.items():
         with pytest.raises(carillon.CarillonError, match=f"too old to support {option}"):
             job.enqueue()
+
+
+def test_a_step_reads_the_error_and_the_items_of_its_ancestor(app, work):
+    @app.task
+    def numbers() -> list[int]:
+        return list(range(10, 111))  # more than a page
+
+    @app.task
+    async def double(n: int) -> int:
+        if n == 11:
+            raise carillon.NonRetryable("no card")
+        return 2 * n
+
+    @app.task
+    def total() -> list:
+        return [[item.value, item.result()] for item in carillon.current().items("double") if item.state == "succeeded"]
+
+    @app.task
+    async def alert() -> list:
+        e = carillon.current()
+        return [e.failed_step, "no card" in e.step_error, [item.item async for item in e.items_async("double") if "no card" in item.error]]
+
+    each = double.step(for_each="numbers")
+    job = app.workflow(numbers.step(), each, total.step(after=each, when="cleanup"), alert.step(after=each, when="failed")).enqueue()
+    work(app)
+    with pytest.raises(carillon.JobFailed):
+        job.result(HANG)
+    assert next(job.workflow_run().executions("total")).result() == [[n, 2 * n] for n in range(10, 111) if n != 11]
+    assert next(job.workflow_run().executions("alert")).result() == ["double", True, [1]]
+
+
+def test_a_cancelled_run_cleans_up_until_that_is_skipped(app, work, queue):
+    @app.task
+    def why() -> str | None:
+        return carillon.current().run_stopped
+
+    unserved = queue + "-unserved"
+    steps = why.step("a"), app.step("b", after="a", queue=unserved), why.step("c", after="b", when="cleanup")
+    job = app.workflow(*steps, app.step("d", after="c", when="cleanup", queue=unserved)).enqueue()
+    work(app)
+    run = job.workflow_run()
+    eventually(lambda: run.steps()[1].active)
+    run.cancel()
+    eventually(lambda: run.steps()[3].active)
+    run.cancel(skip_cleanup=True)
+    with pytest.raises(carillon.JobFailed, match="cancelled: cleanup step d did not finish"):
+        job.result(HANG)
+    assert next(run.executions("c")).result() == "cancelled"

@@ -21,6 +21,7 @@ import { RestoreService } from "./gen/carillon/v1/restore_service_pb.js";
 import { ScalingService } from "./gen/carillon/v1/scaling_service_pb.js";
 import { ScheduleService } from "./gen/carillon/v1/schedule_service_pb.js";
 import { SplitService } from "./gen/carillon/v1/split_service_pb.js";
+import { StepService } from "./gen/carillon/v1/step_service_pb.js";
 import { TenantService } from "./gen/carillon/v1/tenant_service_pb.js";
 import { UndeleteService } from "./gen/carillon/v1/undelete_service_pb.js";
 import { WorkerService } from "./gen/carillon/v1/worker_service_pb.js";
@@ -51,6 +52,7 @@ export class Carillon {
   readonly schedules: Client<typeof ScheduleService>;
   readonly workers: Client<typeof WorkerService>;
   readonly exchanges: Client<typeof ExchangeService>;
+  readonly steps: Client<typeof StepService>;
   readonly executions: Client<typeof ExecutionService>;
   readonly queues: Client<typeof QueueService>;
   readonly scaling: Client<typeof ScalingService>;
@@ -80,6 +82,7 @@ export class Carillon {
     this.schedules = createClient(ScheduleService, transport);
     this.workers = createClient(WorkerService, transport);
     this.exchanges = createClient(ExchangeService, transport);
+    this.steps = createClient(StepService, transport);
     this.executions = createClient(ExecutionService, transport);
     this.queues = createClient(QueueService, transport);
     this.scaling = createClient(ScalingService, transport);

@@ -1,6 +1,7 @@
 import { durationMs, timestampDate } from "@bufbuild/protobuf/wkt";
 import { brand } from "./brand.js";
-import { ExecutionKind } from "./gen/carillon/v1/execution_pb.js";
+import { ExecutionKind, ExecutionState } from "./gen/carillon/v1/execution_pb.js";
+import type { ListItemsResponse } from "./gen/carillon/v1/step_service_pb.js";
 import type { Lease } from "./gen/carillon/v1/worker_service_pb.js";
 import { AttemptLog } from "./logs.js";
 import { unguarded, type GuardedLease } from "./platform.js";
@@ -67,6 +68,28 @@ export class TimedOut extends Interrupted {
   }
 }
 
+/** The outcome of one item of a step. A step without `forEach` has one. */
+export interface StepItem<Value = unknown, Result = unknown> {
+  /** From 0. */
+  readonly index: number;
+  /** The element that the item ran for. It is undefined without `forEach`. */
+  readonly value: Value;
+  /** False if the item failed permanently or was cancelled. It then has no result, and may have an error. */
+  readonly succeeded: boolean;
+  readonly error: string;
+  readonly resultBytes: Uint8Array;
+  /** Returns the result as JSON, or undefined if it is empty. Throws NonRetryable if the item failed, or its result is not JSON. */
+  result(): Result;
+}
+
+function parseItem<T>(bytes: Uint8Array, name: string): T {
+  try {
+    return (bytes.length > 0 ? JSON.parse(new TextDecoder().decode(bytes)) : undefined) as T;
+  } catch (cause) {
+    throw new NonRetryable(`${name} is not JSON: ${(cause as Error).message}`, { cause });
+  }
+}
+
 /** One delivery to a handler. */
 export class Execution {
   /** The same for all attempts. */
@@ -91,6 +114,12 @@ export class Execution {
   readonly step: string | undefined;
   /** The index of the item, from 0, if the step has `forEach`. */
   readonly item: number | undefined;
+  /** The name of the step's first ancestor that failed, if any. */
+  readonly failedStep: string | undefined;
+  /** The start of that ancestor's error. `items` has the whole text. */
+  readonly stepError: string | undefined;
+  /** "cancelled" or "timed-out" in a cleanup step that runs for that reason. */
+  readonly runStopped: string | undefined;
   readonly jobVersion: bigint;
   /** What the previous attempt reported last; empty: nothing. */
   readonly progress: Uint8Array;
@@ -111,6 +140,8 @@ export class Execution {
   /** @internal Is aborted when the worker's run has ended. */ runEnded: AbortSignal | undefined;
   /** @internal Runs out at the attempt timeout. */ timeout: Countdown | undefined;
   /** @internal Whether the handler runs in a child that is killed if it does not end. */ isKillable = false;
+  /** @internal */ listItems: (step: string, pageToken: string) => Promise<ListItemsResponse> = () =>
+    Promise.reject(new TypeError("items: the execution does not come from a worker; in a test, use the server of /testing"));
   /** When the attempt times out, on the clock of performance.now. */
   readonly #timeoutAt: number | undefined;
   readonly #lease: Lease;
@@ -136,6 +167,9 @@ export class Execution {
     const item = isStep ? lease.headers["carillon-item"] : undefined;
     this.step = isStep ? lease.headers["carillon-step"] : undefined;
     this.item = item ? Number(item) : undefined;
+    this.failedStep = isStep ? lease.headers["carillon-failed-step"] : undefined;
+    this.stepError = isStep ? lease.headers["carillon-error"] : undefined;
+    this.runStopped = isStep ? lease.headers["carillon-run-stopped"] : undefined;
     this.jobVersion = lease.jobVersion;
     this.progress = lease.progress;
     this.token = lease.leaseToken;
@@ -165,6 +199,26 @@ export class Execution {
     } catch (cause) {
       throw new NonRetryable(`payload is not JSON: ${(cause as Error).message}`, { cause });
     }
+  }
+
+  /** Iterates over the items that an ancestor of this step has started, in order. It fetches a page at a time, until the attempt ends. */
+  async *items<Value = unknown, Result = unknown>(step: string | { name: string }): AsyncGenerator<StepItem<Value, Result>, void> {
+    let pageToken = "";
+    do {
+      const page = await this.listItems(typeof step === "string" ? step : step.name, pageToken);
+      for (const { step, item: index = 0, state, payload, result: resultBytes, error } of page.executions) {
+        const name = `item ${index} of step ${step}`;
+        const succeeded = state === ExecutionState.SUCCEEDED;
+        const result = () => {
+          if (!succeeded) {
+            throw new NonRetryable(`${name} has no result: ${error || "it did not succeed"}`);
+          }
+          return parseItem<Result>(resultBytes, `the result of ${name}`);
+        };
+        yield { index, value: parseItem<Value>(payload, name), succeeded, error, resultBytes, result };
+      }
+      pageToken = page.nextPageToken;
+    } while (pageToken);
   }
 
   /**

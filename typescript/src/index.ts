@@ -4,6 +4,7 @@ export { Carillon, type ConnectOptions } from "./client.js";
 export { Consumer, type ConsumerConfig, type EventHandler } from "./consumer.js";
 export { CarillonError, Code, PermissionDeniedError, UnauthenticatedError, type Violation } from "./errors.js";
 export { Execution, Interrupted, NonRetryable, Release, RetryAfter, Snooze, TimedOut } from "./execution.js";
+export type { StepItem } from "./execution.js";
 export { JobFailed, Kind, type Enqueued, type EnqueueOptions, type JobOptions, type KindOptions } from "./kind.js";
 export { AttemptLog } from "./logs.js";
 export type { Middleware } from "./middleware.js";

@@ -213,6 +213,8 @@ export class Run {
     e.guard = this.#platform.adopt(lease);
     e.logger = this.#worker.config.logger;
     e.runEnded = this.#work.signal;
+    e.listItems = (step, pageToken) =>
+      this.#worker.carillon.steps.listItems({ id: e.id, leaseToken: e.token, step, pageToken }, { signal: e.control.signal });
     this.#beats.add(e);
     e.hasNews = () => this.#beats.soon(e);
     e.beatBy = (at) => this.#beats.expedite(e, at);

@@ -1,7 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Code, Kind, NonRetryable, route } from "@carillon-scheduler/client";
+import { durationFromMs, isolate } from "@carillon-scheduler/client/node";
 import { ExecutionState, StepCondition, StepState } from "@carillon-scheduler/client/v1";
+import readItems from "./items-handler.js";
 import { quiet, startVirtualServer } from "./server.js";
 
 const server = await startVirtualServer();
@@ -96,3 +98,17 @@ test("mistakes are found by the compiler, the kind or the server", async () => {
   assert.throws(() => workflow.step(), /cannot be a step/);
   await assert.rejects(workflow.enqueue(client, 1, { steps: [squares] }), { code: Code.InvalidArgument, message: /"each".*unknown step "range"/ });
 });
+
+for (const [mode, count] of [["worker", 101], ["process", 3], ["thread", 3]] as const) {
+  test(`a step in a ${mode} reads the error and the items of its ancestor`, async () => {
+    const handle = mode === "worker" ? readItems : isolate(new URL("./items-handler.js", import.meta.url), { mode });
+    server.work({ queues: [mode], concurrency: mode === "worker" ? 50 : 1, logger: quiet }, handle);
+    const values = Array.from({ length: count }, (_, i) => 10 + i);
+    const steps = [{ name: "list" }, { name: "each", after: ["list"], forEach: "list" }, { name: "sum", after: ["each"], when: StepCondition.CLEANUP }];
+    const job = await new Kind<number[]>("items", { queue: mode, steps, runTimeout: durationFromMs(3_600_000) }).enqueue(client, values);
+    await server.advance(1);
+    const { executions } = await client.executions.listSteps({ id: (await client.waitForJob(job.id)).id, step: "sum" });
+    const items = values.map((value, i) => [i, value, i === 1 || 2 * value]);
+    assert.deepEqual(JSON.parse(Buffer.from(executions[0]!.result).toString()), ["each", true, true, items]);
+  });
+}

@@ -22,6 +22,7 @@ func cancelCommand() *cmd.Command {
 			carillon executions cancel --queue mail --label campaign=spring`,
 		Flags: append([]flags.Flag{
 			flags.String("reason", "`TEXT` that records why the execution was cancelled").AllowEmpty(),
+			flags.Bool("skip-cleanup", "Also cancel the cleanup steps of the workflow run with this ID"),
 		}, tasks.JobFilterFlags("unfinished executions")...),
 		Action: cmd.Remote(cancelExecution),
 	}
@@ -32,11 +33,14 @@ func cancelExecution(ctx context.Context, c *cmd.Call) error {
 	if err != nil {
 		return err
 	}
+	if filter != nil && c.Bool("skip-cleanup") {
+		return c.Usagef("--skip-cleanup needs the ID of a workflow run, not a filter")
+	}
 	if filter != nil {
 		return cancelExecutions(ctx, c, filter)
 	}
 	e, err := c.Client.CancelExecution(ctx, &carillonv1.CancelExecutionRequest{
-		Id: c.Args().First(), Reason: c.String("reason"),
+		Id: c.Args().First(), Reason: c.String("reason"), SkipCleanup: c.Bool("skip-cleanup"),
 	})
 	if err != nil {
 		return err

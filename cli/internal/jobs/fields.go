@@ -56,6 +56,8 @@ var jobFields = slices.Concat([]flags.Flag{
 	flags.String("attempt-timeout", "End an attempt as timed out after this `DURATION`, even if its worker sends heartbeats; "+
 		"'carillon work' keeps the lease while it stops the program (default: the queue's, or no limit)").
 		In(failure).Sets("attempt_timeout"),
+	flags.String("run-timeout", "Stop a workflow run after this `DURATION` and make it a dead letter (default: no limit)").
+		In(failure).Sets("run_timeout"),
 }, retry.Flags(failure))
 
 // jobRows returns the table that shows a job. It has no rows for the fields that are unset.
@@ -100,6 +102,7 @@ func jobRows(j *carillonv1.Job, whyHidden string) [][]string {
 		{"retry", retry.Text(j.GetRetry())},
 		{"lease", cell.Duration(j.GetLease())},
 		{"attempt timeout", cell.Duration(j.GetAttemptTimeout())},
+		{"run timeout", cell.Duration(j.GetRunTimeout())},
 		{"start deadline", cell.Duration(j.GetStartDeadline())},
 		{"retention", cell.Duration(j.GetRetention())},
 		{"version", fmt.Sprint(j.GetVersion())},

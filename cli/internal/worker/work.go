@@ -60,6 +60,7 @@ func WorkCommand(dial connection.Dialer) *cmd.Command {
 			flags.Bool("at-most-once", "Never run an execution twice, as under cron: every failure is permanent, including exit code 75 and a shutdown"),
 			flags.Bool("capture-logs", "Store the program's standard output and error with each attempt, for 'executions logs' and the console"),
 			flags.Bool("no-result", "Do not make standard output the result; implies --capture-logs unless that is set to false"),
+			flags.Strings("items", "For `STEP=ANCESTOR`, give that workflow step the items of its ancestor as JSON lines in $CARILLON_ITEMS_FILE; repeatable"),
 		}, workerFlags(1)...),
 		Customize: func(built *cli.Command) {
 			usual := built.OnUsageError
@@ -83,10 +84,14 @@ func WorkCommand(dial connection.Dialer) *cmd.Command {
 			if err != nil {
 				return err
 			}
+			items, err := parseItems(c.StringSlice("items"))
+			if err != nil {
+				return exit.Usagef(c, "--items %s", err)
+			}
 			runner, err := command.New(command.Config{
 				Args: c.Args().Slice(), Timeout: c.Duration("timeout"), KillAfter: c.Duration("kill-after"),
 				TempFailDelay: c.Duration("tempfail-delay"), FatalCodes: c.IntSlice("fatal-exit"),
-				AtMostOnce: c.Bool("at-most-once"), NoResult: c.Bool("no-result"), Address: server.Address(), Logger: logger,
+				AtMostOnce: c.Bool("at-most-once"), NoResult: c.Bool("no-result"), Items: items, Address: server.Address(), Logger: logger,
 			})
 			switch {
 			case exit.IsNoProgram(err):
@@ -185,6 +190,21 @@ func parseQueues(list []string) (queues []string, weights map[string]int, err er
 		queues, weights[queue] = append(queues, queue), weight
 	}
 	return queues, weights, nil
+}
+
+// parseItems parses pairs such as report=charge.
+func parseItems(list []string) (map[string][]string, error) {
+	items := map[string][]string{}
+	for _, text := range list {
+		step, ancestor, _ := strings.Cut(text, "=")
+		if step == "" || ancestor == "" {
+			return nil, fmt.Errorf("%s: want STEP=ANCESTOR, the step that reads the items and the one that has them", text)
+		}
+		if !slices.Contains(items[step], ancestor) {
+			items[step] = append(items[step], ancestor)
+		}
+	}
+	return items, nil
 }
 
 // maxScrapeBytes bounds the body of a request for metrics, which nothing reads.

@@ -65,7 +65,8 @@ func mayContinue(r rows.Reader, owner keys.Identity) bool {
 
 // isProgressOf reports whether run has the steps and the state of e, which is unfinished or a dead letter.
 func isProgressOf(run *storagev1.Run, e *storagev1.Execution) bool {
-	return run != nil && run.ExpiresMs == 0 && run.Stopped == (!isRunning(e) || e.CancelRequested) && spec.IsProgressOf(run, e.Template)
+	return run != nil && run.ExpiresMs == 0 && run.Stopped == (!isRunning(e) || e.CancelRequested || run.TimedOut) &&
+		(!run.CleaningUp || run.Stopped && isRunning(e)) && spec.IsProgressOf(run, e.Template)
 }
 
 // isIdle reports whether nothing is going to wake a run.
@@ -128,8 +129,8 @@ func (c *checker) runRow(key, value []byte) {
 		return
 	}
 	eachLiveItem(id, run, func(item *keys.Identity) { c.references.add(keys.IdentityHash(item)) })
-	if run.WakeMs != 0 && !c.has(wakeTimer(run.WakeMs, id)) {
-		c.fail(RuleTimer, key, "there is no timer at %d to wake the run", run.WakeMs)
+	if atMS := missingWake(c.r, id, run); atMS != 0 {
+		c.fail(RuleTimer, key, "there is no timer at %d to wake the run", atMS)
 	}
 	if run.ExpiresMs != 0 {
 		c.requireExpiry(key, run.ExpiresMs, keys.ExpireRun)
@@ -141,6 +142,19 @@ func (c *checker) runRow(key, value []byte) {
 			c.stepProgress(key, id, p)
 		}
 	}
+}
+
+// missingWake returns the time of a timer that a run lacks, or 0. run may be nil.
+func missingWake(r rows.Reader, id keys.Identity, run *storagev1.Run) int64 {
+	for _, atMS := range [...]int64{run.GetDeadlineMs(), run.GetWakeMs()} {
+		if atMS == 0 {
+			continue
+		}
+		if _, ok := r.Get(wakeTimer(atMS, id)); !ok {
+			return atMS
+		}
+	}
+	return 0
 }
 
 // stepProgress compares the counters of a step with the rows of its ended items.

@@ -2,6 +2,7 @@ package check
 
 import (
 	"bytes"
+	"cmp"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
@@ -35,8 +36,9 @@ func (d deriver) timerFix(key, value []byte) Fix {
 			return removal(storagev1.RowAction_ROW_ACTION_REMOVE_RETRY_INDEX, key)
 		}
 	case keys.KindRun:
-		if id, run := decodeRun(key, value); run.GetWakeMs() != 0 {
-			return d.ensureTimer(actionSchedule, wakeTimer(run.WakeMs, id), []byte{})
+		id, run := decodeRun(key, value)
+		if atMS := cmp.Or(missingWake(d.r, id, run), run.GetWakeMs()); atMS != 0 {
+			return d.ensureTimer(actionSchedule, wakeTimer(atMS, id), []byte{})
 		}
 	case keys.KindReady, keys.KindHeld:
 		if e := rows.ExecutionIn(key, value); e != nil {

@@ -65,8 +65,9 @@ func (tr *Tracker) Heartbeat(h *storagev1.Heartbeat) result.Item {
 	if e == nil {
 		return tr.heartbeatStale(h, &id)
 	}
+	mayRenew := tr.Runs.MayRenew(e) // the heartbeat that delivers a request to stop always does
 	if tr.Status.Superseded(e) || tr.Status.OutlivedJob(e) || tr.Runs.HasStopped(e) {
-		tr.Executions.Cancel(keys.Leased(h.Fencing), e, "")
+		tr.Executions.Cancel(keys.Leased(h.Fencing), e, tr.Runs.StopReason(e))
 	}
 	if h.ExtendMs != 0 {
 		e.LeaseLengthMs = h.ExtendMs
@@ -74,7 +75,9 @@ func (tr *Tracker) Heartbeat(h *storagev1.Heartbeat) result.Item {
 	if h.WorkerEnforcesTimeout && e.AttemptDeadlineMs != 0 && tr.Tx.Meta.Level >= bound.WorkerTimeoutLevel {
 		e.WorkerEnforcesTimeout = true
 	}
-	e.DeadlineMs = tr.renewedDeadline(e)
+	if mayRenew {
+		e.DeadlineMs = tr.renewedDeadline(e)
+	}
 	if h.HasProgress {
 		e.Progress = h.Progress
 	}

@@ -74,6 +74,9 @@ func (s *Store) CancelExecution(c *storagev1.CancelExecution) result.Result {
 		return result.Result{Refusal: result.Refuse(result.Moved, "the execution changed state after it was looked up")}
 	}
 	state := s.Cancel(c.Hint, e, bound.Clip(c.Reason))
+	if c.SkipCleanup && state == storagev1.ExecutionState_EXECUTION_STATE_RUNNING && s.Tx.Meta.Level >= bound.CleanupLevel {
+		s.Runs.SkipCleanup(e)
+	}
 	item := result.Item{State: state, CancelRequested: e.CancelRequested}
 	if state != storagev1.ExecutionState_EXECUTION_STATE_CANCELLED && !item.CancelRequested {
 		item.Refusal = result.Refuse(result.FailedPrecondition, "the execution has ended")

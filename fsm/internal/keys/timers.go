@@ -23,7 +23,8 @@ const (
 	TimerPauseEnd TimerKind = 7
 	// TimerResume resumes a paused job: ref = tenant and job, no value.
 	TimerResume TimerKind = 8
-	// TimerWake continues a workflow run or unblocks the head of a sequence, if the entry that made that necessary was full:
+	// TimerWake continues a workflow run or unblocks the head of a sequence, if the entry that made that necessary was full. It also
+	// marks the deadline of a run:
 	// ref = RunIdentity or the head's identity, no value.
 	TimerWake TimerKind = 9
 )

@@ -241,6 +241,7 @@ func (r *releaseStep) releaseExecution(key []byte, e *storagev1.Execution) {
 	case key[0] == keys.KindReady:
 		r.Executions.DropReady(key, false)
 	case e.CancelRequested: // a workflow run
+		r.Executions.Runs.NoteFailedCleanup(e)
 		r.Executions.DropHeld(key, e)
 		r.Executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
 		return

@@ -28,6 +28,10 @@ type RunView struct {
 	Execution *storagev1.Execution
 	// Steps is in the order of the definition.
 	Steps []*storagev1.StepProgress
+	// DeadlineMS is when the run times out or, if it already has, when its cleanup does. It is 0 without a time limit.
+	DeadlineMS int64
+	// CleaningUp is set while a run that was cancelled or timed out has cleanup steps to run.
+	TimedOut, CleaningUp bool
 }
 
 // ItemID returns the id of the execution of a step's item.
@@ -55,18 +59,23 @@ func ReadRun(r rows.Reader, e *storagev1.Execution) *RunView {
 	id, v := keys.IdentityOf(e), &RunView{Execution: e}
 	if e.FirstStartedMs == 0 {
 		v.Steps = spec.PendingSteps(e.Template)
-	} else if v.Steps = rows.ReadRun(r, &id).GetSteps(); v.Steps == nil {
+	} else if run := rows.ReadRun(r, &id); len(run.GetSteps()) == len(e.Template.Steps) {
+		v.Steps, v.DeadlineMS, v.TimedOut, v.CleaningUp = run.Steps, run.DeadlineMs, run.TimedOut, run.CleaningUp
+	} else {
 		return nil
 	}
-	for _, p := range v.Steps {
+	for i, p := range v.Steps {
+		hasStopped := v.CleaningUp && len(p.Live) == 0 && !spec.IsCleanup(e.Template.Steps[i])
 		switch {
-		case rows.IsStepFinished(p), e.State < storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED:
-		case p.Items > 0 && p.Succeeded == p.Items: // a stopped run does not update its steps
+		case rows.IsStepFinished(p), e.State < storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED && !hasStopped:
+		case rows.HaveAllSucceeded(p): // a stopped run does not update its steps
 			p.State = storagev1.StepState_STEP_STATE_SUCCEEDED
 		case e.State != storagev1.ExecutionState_EXECUTION_STATE_DEAD:
 			p.State = storagev1.StepState_STEP_STATE_CANCELLED
 		case p.Failed > 0:
 			p.State = storagev1.StepState_STEP_STATE_FAILED
+		case v.TimedOut:
+			p.State = storagev1.StepState_STEP_STATE_CANCELLED
 		}
 	}
 	return v

@@ -101,6 +101,9 @@ func IsStepFinished(p *storagev1.StepProgress) bool {
 	return p.State > storagev1.StepState_STEP_STATE_RUNNING
 }
 
+// HaveAllSucceeded reports whether a step has items, and all of them have succeeded. In a stopped run, its state may not say so.
+func HaveAllSucceeded(p *storagev1.StepProgress) bool { return p.Items > 0 && p.Succeeded == p.Items }
+
 // HasLiveItems reports whether any execution of a run's steps has not ended.
 func HasLiveItems(run *storagev1.Run) bool {
 	return slices.ContainsFunc(run.Steps, func(p *storagev1.StepProgress) bool { return len(p.Live) > 0 })

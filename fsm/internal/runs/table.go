@@ -119,14 +119,18 @@ func (t *Table) Begin(e *storagev1.Execution) {
 			Kind: e.Kind, Discriminator: e.Discriminator, FairnessKey: e.Template.FairnessKey, Steps: spec.PendingSteps(e.Template),
 		})
 	}
+	t.startTimeout(run, e.Template, t.Tx.Meta.ClockMs)
 	t.Wake(run)
 }
 
 // resume has the failed items of a run started again under their old ids. The descendants of their steps begin a new generation,
 // because their conditions and inputs may change. Other steps keep their results.
 func resume(run *storagev1.Run, definition *storagev1.Template) {
-	var failed spec.StepSet
+	var failed, unfinished spec.StepSet
 	for i, p := range run.Steps {
+		if !rows.IsStepFinished(p) {
+			unfinished.Add(i)
+		}
 		if p.State == storagev1.StepState_STEP_STATE_FAILED || p.Failed > 0 {
 			failed.Add(i)
 		}
@@ -137,7 +141,8 @@ func resume(run *storagev1.Run, definition *storagev1.Template) {
 		switch hadInvalidInput := failed.Has(i) && p.Failed == 0; {
 		case p.State == storagev1.StepState_STEP_STATE_PENDING:
 			// The run was restored. The old cluster may have run this step, so workers must see the same ids.
-		case graph.Ancestors[i].Overlaps(failed), hadInvalidInput:
+		case graph.Ancestors[i].Overlaps(failed), hadInvalidInput,
+			spec.IsCleanup(definition.Steps[i]) && graph.Ancestors[i].Overlaps(unfinished): // it ran after a timeout
 			run.Steps[i], pending[i].Generation = pending[i], p.Generation+1
 		case failed.Has(i):
 			p.State, p.Error, p.FinishedMs = storagev1.StepState_STEP_STATE_RUNNING, "", 0
@@ -145,31 +150,6 @@ func resume(run *storagev1.Run, definition *storagev1.Template) {
 		}
 	}
 	run.Stopped, run.Delivered = false, true // no start deadline applies to a requeue
-}
-
-// Stop keeps the run e from starting anything further, and has its live items cancelled.
-func (t *Table) Stop(e *storagev1.Execution) {
-	if run := t.own(e); run != nil && !run.Stopped {
-		run.Stopped = true
-		t.MarkChanged(run)
-		if e.CancelRequested || rows.HasLiveItems(run.Run) {
-			t.Wake(run)
-		}
-	}
-}
-
-// HasStopped reports whether e is a step that must be cancelled, because its run has stopped or no longer waits for it.
-func (t *Table) HasStopped(e *storagev1.Execution) bool {
-	if !rows.IsStep(e) {
-		return false
-	}
-	id := keys.IdentityOf(e)
-	run := t.Get(id)
-	if run == nil || run.Stopped {
-		return true
-	}
-	p, _ := rows.ProgressOf(run.Run, &id)
-	return p == nil
 }
 
 // NoteDelivered records that the step e has been leased.

@@ -9,10 +9,12 @@ import (
 // UpdateUnclaimed continues an unclaimed run whose steps have been fitted to e's new template, or removes it if that has none.
 func (t *Table) UpdateUnclaimed(run *Run, e *storagev1.Execution) {
 	if !rows.IsRun(e) {
+		t.setDeadline(run, 0)
 		t.Tx.Delete(keys.Run(run.ID))
 		delete(t.loaded, run.ID)
 		return
 	}
 	run.FairnessKey = e.Template.FairnessKey
+	t.startTimeout(run, e.Template, e.FirstStartedMs)
 	t.Wake(run)
 }

@@ -59,6 +59,7 @@ var templateFields = []templateField{
 	scalarField("attempt_timeout", bound.JobFeaturesLevel, func(t *storagev1.Template) *int64 { return &t.AttemptTimeoutMs }),
 	scalarField("retention", 1, func(t *storagev1.Template) *int64 { return &t.RetentionMs }),
 	fieldOf("steps", bound.WorkflowLevel, sameSteps, func(t *storagev1.Template) *[]*storagev1.Step { return &t.Steps }),
+	scalarField("run_timeout", bound.CleanupLevel, func(t *storagev1.Template) *int64 { return &t.RunTimeoutMs }),
 }
 
 func validTemplate(t *storagev1.Template) *result.Refusal {
@@ -79,6 +80,8 @@ func validTemplate(t *storagev1.Template) *result.Refusal {
 		return result.Invalid("start_deadline", "out of range")
 	case !bound.IsDuration(t.AttemptTimeoutMs):
 		return result.Invalid("attempt_timeout", "out of range")
+	case !bound.IsDuration(t.RunTimeoutMs):
+		return result.Invalid("run_timeout", "out of range")
 	case !bound.IsDuration(t.RetentionMs):
 		return result.Invalid("retention", "out of range")
 	}

@@ -44,10 +44,12 @@ func validStep(i int, s *storagev1.Step) *result.Refusal {
 	switch {
 	case !isStepName(s.GetName()):
 		return stepRefusal(i, s, "name", "needs a name of 1 to %d letters, digits, hyphens or underscores", bound.MaxStepNameBytes)
-	case s.When < storagev1.StepCondition_STEP_CONDITION_UNSPECIFIED || s.When > storagev1.StepCondition_STEP_CONDITION_ALWAYS:
+	case s.When < storagev1.StepCondition_STEP_CONDITION_UNSPECIFIED || s.When > storagev1.StepCondition_STEP_CONDITION_CLEANUP:
 		return stepRefusal(i, s, "when", "has an unknown condition")
 	case s.When == storagev1.StepCondition_STEP_CONDITION_FAILED && len(s.After) == 0:
 		return stepRefusal(i, s, "when", "would never run, because it comes after no step that could fail")
+	case IsCleanup(s) && len(s.After) == 0:
+		return stepRefusal(i, s, "when", "would clean up as soon as the run begins; list the steps that it follows in after")
 	case s.HasPayload && (len(s.PayloadFrom) > 0 || s.ForEach != ""), len(s.PayloadFrom) > 0 && s.ForEach != "":
 		return stepRefusal(i, s, "", "can have only one of payload, payload_from and for_each")
 	case s.Parallelism != 0 && s.ForEach == "":
@@ -108,6 +110,19 @@ func sameSteps(a, b []*storagev1.Step) bool {
 func StepNamed(t *storagev1.Template, name string) *storagev1.Step {
 	if i := slices.IndexFunc(t.GetSteps(), func(s *storagev1.Step) bool { return s.Name == name }); i >= 0 {
 		return t.Steps[i]
+	}
+	return nil
+}
+
+// IsCleanup reports whether a step also runs after its run was cancelled or timed out.
+func IsCleanup(s *storagev1.Step) bool {
+	return s.GetWhen() == storagev1.StepCondition_STEP_CONDITION_CLEANUP
+}
+
+// ValidRunAtLevel refuses a template, which may be nil, whose run timeout or cleanup steps need a later level.
+func ValidRunAtLevel(t *storagev1.Template, level uint32) *result.Refusal {
+	if level < bound.CleanupLevel && (t.GetRunTimeoutMs() != 0 || slices.ContainsFunc(t.GetSteps(), IsCleanup)) {
+		return result.Refuse(result.FailedPrecondition, "run timeouts and cleanup steps need state machine level %d", bound.CleanupLevel)
 	}
 	return nil
 }

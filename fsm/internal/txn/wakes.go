@@ -45,6 +45,16 @@ func (w *Wakes) Next() (id keys.Identity, ok bool) {
 
 // SetTimer leaves a wake to a later entry, and returns the time of its timer, which is already due.
 func (w *Wakes) SetTimer(id keys.Identity) (atMS int64) {
-	w.Timers.Put(w.Tx.Stamp, keys.ExecutionTimer(w.Tx.Stamp, keys.TimerWake, &id), []byte{}, keys.TimerWake, "")
+	w.SetTimerAt(id, w.Tx.Stamp)
 	return w.Tx.Stamp
+}
+
+// SetTimerAt schedules a wake.
+func (w *Wakes) SetTimerAt(id keys.Identity, atMS int64) {
+	w.Timers.Put(atMS, keys.ExecutionTimer(atMS, keys.TimerWake, &id), []byte{}, keys.TimerWake, "")
+}
+
+// DropTimer undoes SetTimerAt.
+func (w *Wakes) DropTimer(id keys.Identity, atMS int64) {
+	w.Timers.Drop(keys.ExecutionTimer(atMS, keys.TimerWake, &id))
 }

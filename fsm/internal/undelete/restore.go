@@ -231,7 +231,7 @@ func (rs *Restorer) putRun(m *move) {
 		}
 	}
 	if run != nil {
-		run.Stopped, run.ExpiresMs, run.WakeMs = true, 0, 0
+		run.Stopped, run.CleaningUp, run.ExpiresMs, run.WakeMs, run.DeadlineMs = true, false, 0, 0, 0
 		rs.Tx.Put(keys.Run(keys.RunIdentity(id)), run)
 	} else if m.action == hold || m.e.State == dead {
 		m.e.FirstStartedMs = 0

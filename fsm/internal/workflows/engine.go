@@ -59,9 +59,9 @@ func (en *Engine) advance(id keys.Identity) {
 	en.Tx.Charge(e.SizeVT() + run.SizeVT())
 	ps.limit = max(bound.MaxBatch, en.Tx.Work+1)
 	if run.Stopped {
-		ps.cancelSteps()
-	} else if ps.execution != nil && len(run.Steps) == len(e.Template.Steps) { // verification reports a difference
-		ps.advanceSteps()
+		ps.windDown()
+	} else if ps.execution != nil && ps.advanceSteps() {
+		ps.finishRun()
 	}
 }
 
@@ -82,15 +82,21 @@ func (ps *pass) mayContinue() bool {
 	return ps.Tx.Work < ps.limit
 }
 
-// advanceSteps visits each step after its ancestors, and ends the run if all have finished.
-func (ps *pass) advanceSteps() {
+// advanceSteps visits each step after its ancestors, and reports whether all have finished.
+func (ps *pass) advanceSteps() bool {
 	steps := ps.execution.Template.Steps
-	if ps.graph = spec.GraphOf(steps); ps.graph == nil {
-		return
+	if ps.graph = spec.GraphOf(steps); ps.graph == nil || len(steps) != len(ps.run.Steps) { // verification reports either
+		return false
 	}
 	var failed, unfinished spec.StepSet
 	for _, i := range ps.graph.Order {
 		s := step{ps, steps[i], ps.run.Steps[i]}
+		if ps.run.Stopped && !spec.IsCleanup(s.definition) {
+			if !s.settleStopped() {
+				unfinished.Add(i)
+			}
+			continue
+		}
 		if s.progress.State == storagev1.StepState_STEP_STATE_PENDING && !ps.graph.Ancestors[i].Overlaps(unfinished) && ps.mayContinue() {
 			s.begin(ps.graph.Ancestors[i].Overlaps(failed))
 		}
@@ -103,9 +109,7 @@ func (ps *pass) advanceSteps() {
 			failed.Add(i)
 		}
 	}
-	if unfinished == (spec.StepSet{}) {
-		ps.finishRun()
-	}
+	return unfinished == spec.StepSet{}
 }
 
 // finishRun makes the run a dead letter if a step failed. Otherwise it succeeds with the result of the last listed step that did.
@@ -144,37 +148,4 @@ func runError(steps []*storagev1.StepProgress) string {
 		failures = append(failures, text)
 	}
 	return bound.Clip(strings.Join(failures, "; "))
-}
-
-// cancelSteps cancels the live items of a stopped run, and then ends the run. Leases have no index by identity, so a leased item is
-// cancelled at its worker's next report instead; see runs.Table.HasStopped.
-func (ps *pass) cancelSteps() {
-	for _, p := range ps.run.Steps {
-		for {
-			i, _ := slices.BinarySearch(p.Live, p.CancelFrom)
-			if i == len(p.Live) || !ps.mayContinue() {
-				break
-			}
-			p.CancelFrom = p.Live[i] + 1
-			ps.cancelItem(p, keys.ItemIdentity(ps.run.ID, p, p.Live[i]))
-		}
-	}
-	if ps.execution != nil && !rows.HasLiveItems(ps.run.Run) {
-		ps.Executions.DropHeld(ps.key, ps.execution)
-		ps.Executions.PutEnded(ps.execution, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
-	}
-}
-
-func (ps *pass) cancelItem(p *storagev1.StepProgress, id keys.Identity) {
-	f := search.NewFinder(ps.Tx, 0)
-	e, key := f.InStream(&id, p.Queue, p.Priority, ps.run.FairnessKey)
-	if e == nil {
-		e, key = f.Retrying(&id)
-	}
-	if e == nil {
-		e, key = f.Held(&id)
-	}
-	if ps.Tx.Charge(e.SizeVT()); e != nil {
-		ps.Executions.Cancel(key, e, ps.Tasks.CountCancelled(e).GetReason()) // a task that has not reached it yet still counts it
-	}
 }

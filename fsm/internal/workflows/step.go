@@ -45,7 +45,7 @@ func (s step) begin(hasAncestorFailed bool) {
 
 func (s step) isConditionMet(hasAncestorFailed bool) bool {
 	switch s.definition.When {
-	case storagev1.StepCondition_STEP_CONDITION_ALWAYS:
+	case storagev1.StepCondition_STEP_CONDITION_ALWAYS, storagev1.StepCondition_STEP_CONDITION_CLEANUP:
 		return true
 	case storagev1.StepCondition_STEP_CONDITION_FAILED:
 		return hasAncestorFailed
@@ -129,6 +129,8 @@ func (s step) startItem(item uint32, input []byte) {
 func (s step) admit(item uint32, e *storagev1.Execution) {
 	i, _ := slices.BinarySearch(s.progress.Live, item)
 	s.progress.Live = slices.Insert(s.progress.Live, i, item)
+	e.CleansUp = spec.IsCleanup(s.definition)
+	s.describeOutcome(e.Template)
 	s.Starter.Admit(e, nil)
 }
 

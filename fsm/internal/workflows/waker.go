@@ -50,7 +50,7 @@ func (w *Waker) DeferPending() {
 	}
 }
 
-// Fire runs a wake that an earlier entry deferred.
+// Fire runs a wake that an earlier entry deferred, or that is the deadline of a run.
 func (w *Waker) Fire(t *txn.DueTimer) {
 	w.Tx.Delete(t.Key)
 	if t.ID.IsStep() {
@@ -59,7 +59,10 @@ func (w *Waker) Fire(t *txn.DueTimer) {
 			w.Runs.MarkChanged(run)
 		}
 	}
-	w.wake(t.ID)
+	w.wake(t.ID) // first, because the run may have finished in time
+	if t.ID.IsStep() {
+		w.Engine.timeOutAt(t.ID, t.AtMS)
+	}
 }
 
 func (w *Waker) wake(id keys.Identity) {

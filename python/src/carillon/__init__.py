@@ -19,7 +19,7 @@ from .errors import BatchError, CarillonError, JobFailed, ResultTruncated, Resul
 from .execution import Execution, Interrupted, NonRetryable, RetryAfter, Snooze, current
 from .options import Options, Recurrence, Retry
 from .outbox import once, once_async
-from .runs import StepExecution, StepStatus, WorkflowRun
+from .runs import StepExecution, StepItem, StepStatus, WorkflowRun
 from .steps import Step, StepOptions
 from .worker import Worker
 
@@ -44,6 +44,7 @@ __all__ = [
     "Snooze",
     "Step",
     "StepExecution",
+    "StepItem",
     "StepOptions",
     "StepStatus",
     "Task",

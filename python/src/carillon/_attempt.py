@@ -55,6 +55,9 @@ class Attempt:
 
     def __init__(self, host: Host, number: int, lease: Message) -> None:
         self.execution = Execution(lease, lambda data: host.send(("checkpoint", number, data)))
+        self.execution._list_items = lambda request: host.app.client.aio.call(
+            "StepService/ListItems", {"id": lease["executionId"], "leaseToken": lease["leaseToken"], **request}, idempotent=True
+        )
         self.thread_calls: set[Future[Any]] = set()
         """The unfinished calls that an async task has passed to threads."""
         self.logged_error: BaseException | None = None

@@ -7,13 +7,14 @@ import contextvars
 import logging
 import re
 import threading
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from datetime import datetime
 from typing import Any, Literal
 
-from . import _values
+from . import _background, _values
 from ._granted import step_name, task_name
 from ._wire import ITEM_HEADER, Duration, Message, duration, parse_timestamp, seconds, timestamp, to_base64
+from .runs import StepItem
 
 Reason = Literal["cancelled", "timeout", "lease_lost", "shutdown"]
 
@@ -68,6 +69,13 @@ class Execution:
         item = self.headers.get(ITEM_HEADER, "")
         self.item = int(item) if self.step is not None and re.fullmatch("[0-9]{1,10}", item) else None
         """The index of the item, from 0, if the step has for_each."""
+        step_headers = {} if self.step is None else self.headers
+        self.failed_step = step_headers.get("carillon-failed-step")
+        """The name of the step's first ancestor that failed, if any."""
+        self.step_error = step_headers.get("carillon-error")
+        """The start of that ancestor's error. items has the whole text."""
+        self.run_stopped = step_headers.get("carillon-run-stopped")
+        """Is "cancelled" or "timed-out" in a cleanup step that runs for that reason."""
         self.kind = task_name(lease)
         """The name of the task: the header "handler", or else the name of the step."""
         self.nominal_time: datetime = parse_timestamp(lease["nominalTime"])
@@ -80,6 +88,7 @@ class Execution:
         """A logger at level INFO, whose records name the execution."""
         self._checkpoint: str = lease.get("progress", "")
         self._send_checkpoint = send_checkpoint
+        self._list_items: Callable[[Message], Awaitable[Message]] | None = None
 
     @property
     def checkpoint(self) -> Any:
@@ -93,6 +102,26 @@ class Execution:
             raise ValueError(f"the checkpoint has {len(data)} bytes, and the limit is 16 KiB")
         self._checkpoint = to_base64(data)
         self._send_checkpoint(self._checkpoint)
+
+    def items(self, step: str) -> Iterator[StepItem]:
+        """Iterates over the items that an ancestor of this step has started, in order. It fetches a page at a time."""
+        token: str | None = ""
+        while token is not None:
+            items, token = _background.run(self._items(step, token))
+            yield from items
+
+    async def items_async(self, step: str) -> AsyncIterator[StepItem]:
+        token: str | None = ""
+        while token is not None:
+            items, token = await self._items(step, token)
+            for item in items:
+                yield item
+
+    async def _items(self, step: str, token: str) -> tuple[list[StepItem], str | None]:
+        if self._list_items is None:
+            raise RuntimeError("items works only in a task that a worker has started; in a test, use carillon.testing")
+        page = await self._list_items({"step": step, "pageToken": token})
+        return [StepItem(execution) for execution in page.get("executions", [])], page.get("nextPageToken") or None
 
     def raise_if_cancelled(self) -> None:
         """Raises Interrupted if the task should stop. A task that returns normally has succeeded, even after it was asked to stop."""

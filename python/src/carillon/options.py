@@ -49,6 +49,8 @@ class Options(TypedDict, total=False):
     """From 0 to 9, where 9 is the highest."""
     retry: Retry | None
     attempt_timeout: Duration | None
+    run_timeout: Duration | None
+    """The time limit for a run of a workflow, which then stops its steps and becomes a dead letter."""
     start_deadline: Duration | None
     """The job expires if it has not started this long after it was due."""
     lease: Duration | None
@@ -109,7 +111,7 @@ class Recurrence(TypedDict, total=False):
 
 
 _DURATIONS = {"first_delay", "max_delay", "max_elapsed", "attempt_timeout", "start_deadline", "lease", "retention", "debounce_max_wait"}
-_DURATIONS |= {"catch_up_window", "spread"}
+_DURATIONS |= {"catch_up_window", "spread", "run_timeout"}
 _CRON_ONLY = ("zone", "gap", "repeat", "dialect", "exclude_dates", "exclude_weekdays", "exclude_cron")
 
 
@@ -234,6 +236,7 @@ def _take_every(given: dict[str, Any]) -> Message:
 _REVISIONS = {
     _camel_case(name): (revision, name)
     for revision, names in (
+        (4, ("run_timeout",)),
         (3, ("debounce_max_wait", "sequence_key", "sequence_on_failure", "steps", "supersede_retries", "strict_max_elapsed")),
         (2, ("unique_key", "debounce_key", "attempt_timeout", "max_elapsed", "strict_overlap", "tag_id", "dialect")),
     )
@@ -243,5 +246,7 @@ _REVISIONS = {
 
 def revision_needed(spec: Message) -> tuple[int, str]:
     """Returns the lowest API revision that understands all of spec, and the option that needs it."""
+    if any(step.get("when") == "STEP_CONDITION_CLEANUP" for step in spec.get("steps", ()) if isinstance(step, dict)):
+        return 4, 'when="cleanup"'
     fields = {*spec, *spec.get("retry", ()), *spec.get("schedule", {}).get("cron", ())}
     return next((needed for field, needed in _REVISIONS.items() if field in fields), (1, ""))

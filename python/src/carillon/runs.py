@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import base64
 from collections.abc import AsyncIterator, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Literal
 
-from . import _background
+from . import _background, _values
 from ._results import result_of, state_of
 from ._wire import Message, new_key
 from .errors import CarillonError
@@ -60,6 +61,15 @@ class StepExecution:
         return self.step if self.item is None else f"{self.step}[{self.item}]"
 
 
+class StepItem(StepExecution):
+    """An item as a later step of its run sees it. Get it from Execution.items."""
+
+    @property
+    def value(self) -> Any:
+        """The element that the item ran for, or None without for_each."""
+        return _values.parse(base64.b64decode(self._execution.get("payload", "")), f"the value of step {self._name()}")
+
+
 class WorkflowRun:
     """One run of a workflow. Get it from JobHandle.workflow_run or Client.workflow_run."""
 
@@ -112,6 +122,16 @@ class WorkflowRun:
         response = await self._client._run(lambda connection: connection.call(method, request, revision=revision))
         if not int(response["task"].get("doneCount", 0)):
             raise CarillonError("failed_precondition", f"run {run_id} is not a dead letter")
+
+    def cancel(self, *, skip_cleanup: bool = False) -> None:
+        """Cancels the run. Its cleanup steps still run, unless skip_cleanup is set."""
+        _background.run(self.cancel_async(skip_cleanup=skip_cleanup))
+
+    async def cancel_async(self, *, skip_cleanup: bool = False) -> None:
+        run_id = (await self._page({"pageSize": 1}))["run"]["id"]  # self.id may be that of a step.
+        request, revision = ({"skipCleanup": True}, (4, "skip_cleanup")) if skip_cleanup else ({}, (1, ""))
+        method = "ExecutionService/CancelExecution"
+        await self._client._run(lambda connection: connection.call(method, {"id": run_id, **request}, revision=revision))
 
     async def _executions(self, step: str | None, failed_only: bool, token: str) -> tuple[list[StepExecution], str | None]:
         page = await self._page({"step": step, "failedOnly": failed_only, "pageToken": token})

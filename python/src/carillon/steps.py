@@ -10,7 +10,7 @@ from . import _values
 from ._wire import HANDLER_HEADER, Duration, Message, to_base64
 from .options import Options, Retry, enum_value, reject_unknown, to_message
 
-Condition = Literal["succeeded", "failed", "always"]
+Condition = Literal["succeeded", "failed", "always", "cleanup"]
 
 
 @dataclass(frozen=True)
@@ -28,7 +28,10 @@ class StepOptions(TypedDict, total=False):
     after: Step | str | Sequence[Step | str]
     """The steps that must finish first. Default: those in payload_from or for_each."""
     when: Condition
-    """Run if all steps in after succeeded (the default), if any ancestor failed, or always."""
+    """Run if all steps in after succeeded (the default), if any ancestor failed, or always.
+
+    "cleanup" is like "always", but also runs after the run was cancelled or timed out.
+    """
     payload: object
     payload_from: Step | str | Sequence[Step | str]
     """The step whose result is the payload. The results of several form an object, keyed by their names."""

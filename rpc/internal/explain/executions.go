@@ -164,8 +164,11 @@ func (in *Input) dead(e *storagev1.Execution) finding {
 	if isStep(e) {
 		return note(v1.Reason_REASON_WORKFLOW, "%s is not retried unless its run is requeued: %s.", runName(e), cause)
 	}
-	if failed := stepsIn(in.Steps[e], storagev1.StepState_STEP_STATE_FAILED); failed != "" && !e.Restored {
+	if failed := stepsIn(in.Workflows[e].Steps, storagev1.StepState_STEP_STATE_FAILED); failed != "" && !e.Restored {
 		cause, remedy = "it failed in "+failed, "Requeue it, which resumes from the failed steps"
+	}
+	if in.Workflows[e].TimedOut && !e.Restored {
+		cause, remedy = "it exceeded its run timeout", "Requeue it, which resumes the unfinished steps with a new time limit"
 	}
 	f := note(v1.Reason_REASON_DEAD_LETTER, "%s is a dead letter: %s.", runName(e), cause)
 	if fsm.HoldsPosition(e) {
@@ -180,11 +183,11 @@ func (in *Input) requeue(f finding, remedy string, e *storagev1.Execution) findi
 	if changed := in.Outdated[e]; len(changed) > 0 {
 		f.Message += " The job has changed since: " + strings.Join(changed, ", ") + "."
 		remedy, words = "Requeue it with the job's current definition", words+" --use-current-definition"
-	} else if len(in.Steps[e]) > 0 && !e.Restored {
+	} else if len(in.Workflows[e].Steps) > 0 && !e.Restored {
 		f.Message += " If the definition is at fault, update the job and add --use-current-definition."
 	}
 	var sources []string
-	for _, p := range in.Steps[e] {
+	for _, p := range in.Workflows[e].Steps {
 		// Such an error names only steps and limits, so any reader may see it.
 		if source := fsm.UnusableSource(p); source != "" && !slices.Contains(sources, source) {
 			sources = append(sources, source)

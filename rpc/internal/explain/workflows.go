@@ -31,11 +31,11 @@ func stepName(e *storagev1.Execution) string {
 
 // workflow gives the progress of a run. Its waiting steps are in Pending, and are explained like other executions.
 func (in *Input) workflow(e *storagev1.Execution) finding {
-	if e.CancelRequested {
-		return note(v1.Reason_REASON_WORKFLOW, "%s is being cancelled, and ends when the workers of its steps have stopped.", runName(e)).
-			listSteps(fsm.ExecutionID(e))
+	run := in.Workflows[e]
+	if e.CancelRequested || run.TimedOut {
+		return stoppingWorkflow(e, run)
 	}
-	steps, finished := in.Steps[e], 0
+	steps, finished := run.Steps, 0
 	for _, p := range steps {
 		if p.State > storagev1.StepState_STEP_STATE_RUNNING {
 			finished++
@@ -48,7 +48,25 @@ func (in *Input) workflow(e *storagev1.Execution) finding {
 	if names := stepsIn(steps, storagev1.StepState_STEP_STATE_FAILED); names != "" {
 		f.Message += " Failed: " + names + "."
 	}
+	if run.DeadlineMS != 0 {
+		f.Message += " It times out at " + timeText(run.DeadlineMS) + "."
+	}
 	return f.listSteps(fsm.ExecutionID(e))
+}
+
+func stoppingWorkflow(e *storagev1.Execution, run fsm.RunView) finding {
+	subject, id := runName(e)+" has timed out, and becomes a dead letter", fsm.ExecutionID(e)
+	if e.CancelRequested {
+		subject = runName(e) + " is being cancelled, and ends"
+	}
+	if !run.CleaningUp {
+		return note(v1.Reason_REASON_WORKFLOW, "%s when the workers of its steps have stopped.", subject).listSteps(id)
+	}
+	f := note(v1.Reason_REASON_WORKFLOW, "%s when its cleanup steps have finished.", subject)
+	if names := stepsIn(run.Steps, storagev1.StepState_STEP_STATE_RUNNING); names != "" {
+		f.Message += " In progress: " + names + "."
+	}
+	return f.fix("Cancel it without cleanup", command("executions cancel --skip-cleanup", id))
 }
 
 // stepsIn lists the steps that are in a state, with the counts of their items.

@@ -14,6 +14,8 @@ func needsNoFilter(res proto.Message) bool {
 		*v1.CancelBackfillResponse, *v1.HeartbeatResponse, *v1.HeartbeatExecutionResponse, *v1.CompleteResponse,
 		*v1.CompleteExecutionResponse, *v1.RequeueDeadLettersResponse, *v1.PurgeDeadLettersResponse, *v1.CancelExecutionsResponse,
 		*v1.DeleteJobsResponse, *v1.PreviewScheduleResponse, *v1.WhoAmIResponse, *v1.GetClockResponse:
+	// The handler checks the lease that gives access.
+	case *v1.ListItemsResponse:
 	// The handler checks each item.
 	case *v1.ReadEventsResponse, *v1.CreateEventConsumerResponse, *v1.GetEventConsumerResponse, *v1.ListEventConsumersResponse,
 		*v1.CommitEventConsumerResponse, *v1.ResetEventConsumerResponse, *v1.DeleteEventConsumerResponse, *v1.ListPauseRulesResponse,

@@ -123,6 +123,8 @@ const (
 	MaxStartDeadline  = Year
 	MinAttemptTimeout = time.Second
 	MaxAttemptTimeout = 30 * 24 * time.Hour
+	MinRunTimeout     = time.Second
+	MaxRunTimeout     = Year
 	MinRetryElapsed   = time.Second
 	MaxRetryElapsed   = Year
 	MinDebounceWait   = time.Second

@@ -129,6 +129,10 @@ export class Child {
         return this.#logger.warn(message.text);
       case "progress":
         return this.#job?.e.setProgress(message.progress);
+      case "items":
+        return this.#job?.e.listItems(message.step, message.pageToken)
+          .then((page) => ({ page }), (error) => ({ error: packError(error) }))
+          .then((response) => this.isAlive && this.#spawned.send({ carillon: "page", request: message.request, ...response }));
       case "wait":
         return this.#job?.observer?.(message.change);
     }

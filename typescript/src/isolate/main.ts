@@ -15,6 +15,9 @@ const orphanWatch = (parentPid: number) => `setInterval(() => process.ppid === $
 
 let handler: Handler;
 let current: Execution | undefined;
+/** Those who wait for a page of items, by the number of the request. The worker fetches it, since it has the credentials. */
+const awaitedPages = new Map<number, (response: ToChild & { carillon: "page" }) => void>();
+let requests = 0;
 
 function send(message: FromChild): void {
   if (parentPort) {
@@ -53,6 +56,14 @@ async function run({ lease, capturesLogs }: ToChild & { carillon: "run" }): Prom
   const forward = (message: FromChild) => current === e && send(message);
   e.hasNews = () => forward({ carillon: "progress", progress: e.news! });
   e.logger = { warn: (...args: unknown[]) => send({ carillon: "warn", text: format(...args) }) };
+  e.listItems = (step, pageToken) =>
+    new Promise((resolve, reject) => {
+      if (current !== e) {
+        throw new Error("items: the attempt has ended");
+      }
+      awaitedPages.set(++requests, ({ page, error }) => (error ? reject(unpackError(error)) : resolve(page!)));
+      send({ carillon: "items", request: requests, step, pageToken });
+    });
   if (capturesLogs) {
     e.log.onLines = () => {
       for (const { number, level, text } of e.log.unsent()) {
@@ -87,6 +98,9 @@ async function respond(work: Promise<Uint8Array | undefined>, measuresMemory: bo
       return void respond(run(message), message.measuresMemory);
     case "abort":
       return current?.control.abort(unpackError(message.reason));
+    case "page":
+      awaitedPages.get(message.request)?.(message);
+      return awaitedPages.delete(message.request);
     case "exit":
       process.exit();
   }

@@ -2,6 +2,7 @@
 import { NeedsNewerWorker } from "../errors.js";
 import { Interrupted, NonRetryable, Release, RetryAfter, Snooze, TimedOut } from "../execution.js";
 import type { LogLevel } from "../gen/carillon/v1/execution_pb.js";
+import type { ListItemsResponse } from "../gen/carillon/v1/step_service_pb.js";
 import type { Lease } from "../gen/carillon/v1/worker_service_pb.js";
 import { causes, messageOf, traceOf } from "../outcome.js";
 
@@ -12,6 +13,7 @@ export type ToChild =
   | { carillon: "load"; url: string; parentPid: number; args: string[] }
   | { carillon: "run"; lease: Lease; capturesLogs: boolean; measuresMemory: boolean }
   | { carillon: "abort"; reason: PackedError[] }
+  | { carillon: "page"; request: number; page?: ListItemsResponse; error?: PackedError[] }
   | { carillon: "exit" };
 
 /** The response to "load" and to "run". */
@@ -29,6 +31,7 @@ export type FromChild =
   | { carillon: "log"; level: LogLevel; text: string }
   | { carillon: "warn"; text: string }
   | { carillon: "progress"; progress: Uint8Array }
+  | { carillon: "items"; request: number; step: string; pageToken: string }
   | { carillon: "wait"; change: 1 | -1 };
 
 /** The classes that survive the trip, subclasses first. */

@@ -83,8 +83,13 @@ func (s *Service) CancelExecution(
 		if err != nil {
 			return explainMissing(ctx, req.Id, err)
 		}
+		if req.SkipCleanup {
+			if err := s.checkSkipCleanup(ctx, found.Row); err != nil {
+				return err
+			}
+		}
 		cmd := call.NewCommand(ctx)
-		cmd.CancelExecution = &storagev1.CancelExecution{ExecutionId: req.Id, Hint: found.Key, Reason: req.Reason}
+		cmd.CancelExecution = &storagev1.CancelExecution{ExecutionId: req.Id, Hint: found.Key, Reason: req.Reason, SkipCleanup: req.SkipCleanup}
 		items, err := s.Shards.ProposeItems(ctx, s.Shards.ShardOfExecution(id), cmd, 1)
 		if err == nil && items[0].Refusal != nil {
 			err = &shard.Refused{Refusal: items[0].Refusal}

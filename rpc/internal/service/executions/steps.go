@@ -5,11 +5,21 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/query"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
 	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
 )
+
+// checkSkipCleanup refuses to skip the cleanup of anything but a run.
+func (s *Service) checkSkipCleanup(ctx context.Context, e *storagev1.Execution) error {
+	if len(e.GetTemplate().GetSteps()) == 0 {
+		return apierror.InvalidField("skip_cleanup", "is only for a workflow run; for a step, use the id of its run")
+	}
+	return s.Level.RequireLevel(ctx, fsm.CleanupLevel, "skip_cleanup")
+}
 
 func (s *Service) ListSteps(ctx context.Context, req *carillonv1.ListStepsRequest) (*carillonv1.ListStepsResponse, error) {
 	var v validate.Violations

@@ -34,6 +34,7 @@ func storeJobFields(v *validate.Violations, spec *carillonv1.JobSpec) *storagev1
 			LeaseMs:          v.Duration("job.lease", spec.Lease, limits.DefaultLease, limits.MinLease, limits.MaxLease),
 			StartDeadlineMs:  v.Positive("job.start_deadline", spec.StartDeadline, limits.MaxStartDeadline),
 			AttemptTimeoutMs: v.Duration("job.attempt_timeout", spec.AttemptTimeout, 0, limits.MinAttemptTimeout, limits.MaxAttemptTimeout),
+			RunTimeoutMs:     v.Duration("job.run_timeout", spec.RunTimeout, 0, limits.MinRunTimeout, limits.MaxRunTimeout),
 			RetentionMs:      v.Duration("job.retention", spec.Retention, 0, limits.MinJobRetention, limits.MaxRetention),
 		},
 		CatchUp:         parseCatchUp(v, spec.CatchUp, spec.Schedule),
@@ -60,7 +61,7 @@ func jobOfRow(ref validate.JobRef, j *storagev1.Job) *carillonv1.Job {
 		PausedBy: j.GetPause().GetBy(), PauseUntil: convert.OptionalTime(j.GetPause().GetUntilMs()),
 		ResumeRule: carillonv1.CatchUp(j.GetPause().GetResume()), Parked: j.Parked,
 		AttemptTimeout: convert.OptionalDuration(t.GetAttemptTimeoutMs()), StrictOverlap: j.StrictOverlap,
-		UniqueKey: j.UniqueKey, DebounceKey: j.DebounceKey, Steps: convert.Steps(t.GetSteps()),
+		UniqueKey: j.UniqueKey, DebounceKey: j.DebounceKey, Steps: convert.Steps(t.GetSteps()), RunTimeout: convert.OptionalDuration(t.GetRunTimeoutMs()),
 		SequenceKey: j.Sequence.GetKey(), SequenceOnFailure: convert.SequenceOnFailure(j.Sequence),
 	}
 	switch {
@@ -182,6 +183,10 @@ func parseHeaders(v *validate.Violations, headers map[string]string) []*storagev
 // requireLevelForJob fails unless the cluster has the features that a job's definition uses, if any.
 func (s *Service) requireLevelForJob(ctx context.Context, c *storagev1.CreateJob) error {
 	switch { // the highest level first
+	case c.Template.GetRunTimeoutMs() != 0:
+		return s.Level.RequireLevel(ctx, fsm.CleanupLevel, "run_timeout")
+	case slices.ContainsFunc(c.Template.GetSteps(), isCleanup):
+		return s.Level.RequireLevel(ctx, fsm.CleanupLevel, "a cleanup step")
 	case len(c.Template.GetSteps()) > 0:
 		return s.Level.RequireLevel(ctx, fsm.WorkflowLevel, "steps")
 	case c.Template.GetSequence() != nil:
@@ -208,7 +213,10 @@ func (s *Service) requireLevelForJob(ctx context.Context, c *storagev1.CreateJob
 
 // requireLevelForUpdate fails unless the cluster has the features that an update uses, if any.
 func (s *Service) requireLevelForUpdate(ctx context.Context, u *storagev1.UpdateJob) error {
-	if slices.Contains(u.Fields, "steps") {
+	if slices.Contains(u.Fields, "run_timeout") {
+		return s.Level.RequireLevel(ctx, fsm.CleanupLevel, "run_timeout")
+	}
+	if slices.Contains(u.Fields, "steps") && !slices.ContainsFunc(u.Template.GetSteps(), isCleanup) {
 		return s.Level.RequireLevel(ctx, fsm.WorkflowLevel, "steps")
 	}
 	for _, field := range [...]string{"attempt_timeout", "strict_overlap"} {

@@ -64,6 +64,9 @@ func (s *Service) parseStep(v *validate.Violations, step *carillonv1.Step) *stor
 // checkWorkflow checks the job's own fields against its steps, if it has any.
 func checkWorkflow(v *validate.Violations, t *storagev1.Template) {
 	if len(t.Steps) == 0 {
+		if t.RunTimeoutMs != 0 {
+			v.Add("job.run_timeout", "is only for a job with steps; remove it, and use attempt_timeout or retry.max_elapsed instead")
+		}
 		return
 	}
 	refuseStepHeaders(v, t.Headers)
@@ -79,18 +82,28 @@ func checkWorkflow(v *validate.Violations, t *storagev1.Template) {
 // checkUpdatedWorkflow is checkWorkflow for the job that an update would produce. It reads the job only if the check could fail.
 func (s *Service) checkUpdatedWorkflow(ctx context.Context, u *storagev1.UpdateJob, key string) error {
 	t := u.Template
-	if len(t.Steps) == 0 && !slices.ContainsFunc(t.Headers, isStepHeader) && len(t.Payload)+fsm.MaxWorkflowBytes <= limits.LargestMaxPayloadBytes {
+	if !slices.Contains(u.Fields, "steps") && t.RunTimeoutMs == 0 && !slices.ContainsFunc(t.Headers, isStepHeader) &&
+		len(t.Payload)+fsm.MaxWorkflowBytes <= limits.LargestMaxPayloadBytes {
 		return nil
 	}
 	merged, err := query.OfJob(ctx, s.Shards, fsm.JobRef{Tenant: u.Tenant, JobID: u.JobId}, false, func(r fsm.Reader) (*storagev1.Template, error) {
 		if fsm.RecordedUpdate(r, u.Tenant, u.JobId, recordKeyOf("update", key), u.Hash) != nil {
-			return &storagev1.Template{}, nil // a retry gets its original result, whatever the job has become
+			return nil, nil // a retry gets its original result, whatever the job has become
 		}
 		view, _ := fsm.GetJob(r, u.Tenant, u.JobId)
-		return &storagev1.Template{Steps: view.Job.GetTemplate().GetSteps(), Headers: view.Job.GetTemplate().GetHeaders(), Payload: view.Payload}, nil
+		old := view.Job.GetTemplate()
+		if old == nil {
+			return nil, nil // the update reports that the job is missing or has started
+		}
+		return &storagev1.Template{Steps: old.Steps, Headers: old.Headers, Payload: view.Payload, RunTimeoutMs: old.RunTimeoutMs}, nil
 	})
 	if err != nil {
 		return err
+	}
+	if merged == nil {
+		merged = &storagev1.Template{}
+	} else if slices.Contains(u.Fields, "run_timeout") {
+		merged.RunTimeoutMs = t.RunTimeoutMs
 	}
 	for _, field := range u.Fields {
 		switch field {
@@ -105,6 +118,10 @@ func (s *Service) checkUpdatedWorkflow(ctx context.Context, u *storagev1.UpdateJ
 	var v validate.Violations
 	checkWorkflow(&v, merged)
 	return v.Err()
+}
+
+func isCleanup(s *storagev1.Step) bool {
+	return s.When == storagev1.StepCondition_STEP_CONDITION_CLEANUP
 }
 
 // isStepHeader reports whether the server adds a header with this key to the executions of steps.

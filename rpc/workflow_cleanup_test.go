@@ -1,0 +1,77 @@
+package rpc
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+const stepsWithCleanup = `"steps":[{"name":"a"},{"name":"b","after":["a"]},{"name":"c","after":["b"],"when":"cleanup"}]`
+
+func TestARunTimeoutNeedsStepsAndCleanupNeedsAncestors(t *testing.T) {
+	g := newGuardedScene(t)
+	g.as("admin", "POST /v1/jobs", `{"id":"plain","schedule":{"every":"1h"}}`, 200)
+	g.as("admin", "POST /v1/jobs", `{"id":"flow","schedule":{"every":"1h"},"runTimeout":"1m",`+stepsWithCleanup+`}`, 200)
+	for _, call := range []string{"POST /v1/jobs", "PATCH /v1/jobs/plain"} {
+		shows(t, g.as("admin", call, `{"runTimeout":"1m"}`, 400), "only for a job with steps")
+	}
+	shows(t, g.as("admin", "PATCH /v1/jobs/flow?updateMask=steps", `{}`, 400), "only for a job with steps")
+	g.as("admin", "PATCH /v1/jobs/missing", `{"runTimeout":"1m"}`, 404)
+	shows(t, g.as("admin", "PATCH /v1/jobs/flow", `{"runTimeout":"2m"}`, 200), "120s")
+	g.as("admin", "PATCH /v1/jobs/flow?updateMask=steps,runTimeout", `{}`, 200)
+	shows(t, g.as("admin", "POST /v1/jobs", `{"steps":[{"name":"a","when":"cleanup"}]}`, 400), "as soon as the run begins")
+}
+
+func TestRunTimeoutsAndCleanupWaitForTheirLevel(t *testing.T) {
+	g := newGuardedScene(t)
+	g.b.restartAtLevel1().apply(g.b.now, &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.CleanupLevel - 1}})
+	run := g.createRun(fanOuts(0, 0))
+	for _, c := range [][2]string{
+		{"POST /v1/jobs", `"runTimeout":"1m","steps":[{"name":"a"}]`}, {"PATCH /v1/jobs/flow", `"runTimeout":"1m"`},
+		{"POST /v1/jobs", stepsWithCleanup}, {"PATCH /v1/jobs/flow", stepsWithCleanup},
+		{"POST /v1/executions/" + run + "/cancel", `"skipCleanup":true`},
+	} {
+		shows(t, g.as("admin", c[0], "{"+c[1]+"}", 412), "needs state machine level 4")
+	}
+}
+
+func TestEachStageOfARunTimeoutIsExplained(t *testing.T) {
+	g := newGuardedScene(t)
+	g.as("admin", "POST /v1/jobs", `{"id":"flow","runTimeout":"10m",`+stepsWithCleanup+`}`, 200)
+	step := g.runNext("default", `"succeeded":{}`)
+	shows(t, g.as("admin", "POST /v1/executions/"+step+"/cancel", `{"skipCleanup":true}`, 400), "only for a workflow run")
+	for _, want := range []string{"It times out at", "--skip-cleanup", "it exceeded its run timeout"} {
+		shows(t, g.explained("flow", ""), want)
+		g.b.pass(600_000)
+	}
+}
+
+func TestALeaseGivesAWorkerTheItemsOfItsAncestorsOnly(t *testing.T) {
+	g := newGuardedScene(t)
+	g.as("admin", "POST /v1/jobs", `{"queue":"billing","payloadText":"private","steps":[{"name":"list"},{"name":"other","queue":"other"},
+		{"name":"each","after":["list"],"forEach":"list","parallelism":1},{"name":"sum","after":["each"],"when":"always","queue":"mail"}]}`, 200)
+	list := g.runNext("billing", `"succeeded":{"resultJson":["ada","grace"]}`)
+	g.runNext("billing", `"succeeded":{"resultText":"paid"}`)
+	g.runNext("billing", `"failed":{"error":"no card","nonRetryable":true}`)
+	lease := g.claimAs("admin", "mail", "")[0]
+	items := func(id, fields string, status int) string {
+		t.Helper()
+		return g.as("worker", "POST /v1/executions/"+id+"/items", fmt.Sprintf(`{"leaseToken":%q,"payloadFormat":"json",%s}`, lease.LeaseToken, fields), status)
+	}
+	first := items(lease.ExecutionID, `"step":"each","pageSize":1`, 200)
+	shows(t, first, "ada", "paid", "nextPageToken")
+	_, token, _ := strings.Cut(first, `"nextPageToken":`)
+	shows(t, items(lease.ExecutionID, `"step":"each","pageToken":`+strings.TrimRight(token, "}\n"), 200), "grace", "no card")
+	if body := items(lease.ExecutionID, `"step":"list"`, 200); strings.Contains(body, "private") {
+		t.Errorf("the job's payload is shown: %s", body)
+	}
+	for _, step := range []string{"other", "sum", "missing"} {
+		shows(t, items(lease.ExecutionID, `"step":"`+step+`"`, 412), "does not come after")
+	}
+	shows(t, items(list, `"step":"each"`, 400), "lease_token")
+	g.as("admin", "POST /v1/executions/"+lease.ExecutionID+"/complete", fmt.Sprintf(`{"leaseToken":%q,"released":{}}`, lease.LeaseToken), 200)
+	shows(t, items(lease.ExecutionID, `"step":"each"`, 412), "the lease has ended")
+}

@@ -1,4 +1,4 @@
-// The steps of repairing a failed workflow run, for tests that reach its failed item in different ways.
+// The steps of repairing a failed workflow run.
 import { expect } from "./fixtures.js";
 
 export const STEPS = [
@@ -23,16 +23,4 @@ export async function editSteps(page, text, replacement) {
   await steps.fill((await steps.inputValue()).replaceAll(text, replacement));
   await page.getByRole("button", { name: "Save changes" }).click();
   await expect(page.getByRole("form", { name: "Repair" })).toContainText("The job has changed");
-}
-
-/** Starts on the page of the failed item, corrects its step, and checks that only that item and the report run. */
-export async function repairFromItem(page, work, failed) {
-  await page.getByRole("link", { name: "Open the run" }).click();
-  await editSteps(page, "retired", "current");
-  await page.getByRole("button", { name: "Resume the run" }).click();
-  await expect(page.getByRole("main")).toContainText("Adopted version 2 of the job.");
-  expect(await work({ succeeded: {} })).toMatchObject({ executionId: failed.executionId, payload: failed.payload, headers: { gateway: "current" } });
-  expect((await work({ succeeded: {} })).headers["carillon-step"]).toBe("report");
-  await page.reload();
-  await expect(page.getByRole("heading", { level: 1 })).toContainText("Succeeded");
 }

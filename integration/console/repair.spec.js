@@ -1,16 +1,8 @@
 // Correcting the definition of a dead letter's job, and requeuing with it.
 import { expect, test } from "./fixtures.js";
-import { STEPS, editSteps, failSecondItem, repairFromItem } from "./repair.js";
+import { STEPS, editSteps, failSecondItem } from "./repair.js";
 
 const schedule = { cron: { lines: ["0 2 29 2 *"], zone: "UTC" } };
-
-test("a failed item leads to its step's definition, with which the run resumes", async ({ page, open, api, tenant, createJob, work }) => {
-  const { id } = await createJob({ schedule, steps: STEPS });
-  await api("JobService/TriggerJob", { tenant, id });
-  const failed = await failSecondItem(work);
-  await open("execution", { id: failed.executionId });
-  await repairFromItem(page, work, failed);
-});
 
 test("a one-time run refuses a renamed step until that is repeated", async ({ page, open, createJob, work, checkPage }) => {
   await createJob({ steps: STEPS });

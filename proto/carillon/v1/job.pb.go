@@ -1184,7 +1184,7 @@ type JobSpec struct {
 	// its steps.
 	Steps []*Step `protobuf:"bytes,72,rep,name=steps,proto3" json:"steps,omitempty"`
 	// With steps: the time limit for a run, 1 s to 1 year, counted from when it begins or is requeued. The run then stops its steps
-	// and becomes a dead letter. Its cleanup steps get the same time again. Default: no limit.
+	// and becomes a dead letter. Its cleanup steps get the same time again, or at least 5 minutes. Default: no limit.
 	RunTimeout    *durationpb.Duration `protobuf:"bytes,73,opt,name=run_timeout,json=runTimeout,proto3" json:"run_timeout,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

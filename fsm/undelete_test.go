@@ -86,6 +86,22 @@ func TestUndeleteWaitsForTheDeletionAndItsWorkers(t *testing.T) {
 	r.runInOrder("a")
 }
 
+func TestAJobTriggeredAfterItsBackupCanBeUndeletedTwiceWithoutATombstone(t *testing.T) {
+	for _, outcome := range []storagev1.Outcome{storagev1.Outcome_OUTCOME_SUCCEEDED, storagev1.Outcome_OUTCOME_FAILED_FINAL} {
+		r := newOrderingShard(t)
+		r.createJob("a", &storagev1.Schedule{DelayMs: 30 * bound.DayMS}, func(c *storagev1.CreateJob) { c.Template.RetentionMs = 30 * bound.DayMS })
+		parts := r.backUp()
+		r.must(&storagev1.Command{TriggerJob: &storagev1.TriggerJob{Tenant: "t", JobId: "a", Discriminator: "d", Hash: []byte{1}}})
+		r.must(completeAll(r.expectLeases("a"), outcome))
+		for range 2 {
+			r.deleteAllJobs()
+			r.expectNoRowsAfter(2*bound.DayMS, KindJob)
+			r.undelete("RESTORED", parts...)
+			parts = r.backUp()
+		}
+	}
+}
+
 func TestUndeleteNeverRunsAJobThatFinishedAndExpired(t *testing.T) {
 	r := newOrderingShard(t)
 	r.createJob("a", &storagev1.Schedule{}, func(c *storagev1.CreateJob) { c.Template.RetentionMs = bound.HourMS })

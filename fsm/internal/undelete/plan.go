@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
@@ -179,6 +180,7 @@ func (p *plan) deriveJob(tombstone *storagev1.Job) {
 	if tombstone.GetUndeletion() != nil { // an earlier deletion was undone only in part, so its cancellations are not final either
 		j.Undeletion.DeletedMs = 0
 	}
+	j.Triggered = j.Triggered || tombstone.GetTriggered() || tombstone == nil && p.hasFinishedTrigger()
 	isUnchanged := tombstone.GetVersion() == j.Version+1
 	j.Undeletion.StayedPaused = isUnchanged && j.State == paused
 	if !isUnchanged && !series.IsOneShot(j) {
@@ -191,8 +193,7 @@ func (p *plan) deriveJob(tombstone *storagev1.Job) {
 		}
 		return
 	}
-	j.Runs, j.Triggered = max(j.Runs, tombstone.Runs), j.Triggered || tombstone.Triggered
-	j.SupersededBy = tombstone.SupersededBy
+	j.Runs, j.SupersededBy = max(j.Runs, tombstone.Runs), tombstone.SupersededBy
 	if series.IsOneShot(j) {
 		p.reschedule(tombstone.Schedule.GetAtMs())
 	}
@@ -208,6 +209,15 @@ func (p *plan) deriveJob(tombstone *storagev1.Job) {
 	if !isUnchanged || has(p.Tx, keys.Task(jobs.ResumeTaskID(s.Tenant, s.JobId, tombstone))) {
 		j.Version = max(j.Version, tombstone.Version+1)
 	}
+}
+
+// hasFinishedTrigger reports whether the shard has a triggered execution of the job. History and dead letters outlast a tombstone.
+func (p *plan) hasFinishedTrigger() bool {
+	return slices.ContainsFunc(finishedPrefixes(p.finder, p.saved), func(prefix []byte) bool {
+		prefix = append(prefix, keys.CharTrigger)
+		key, _ := rows.First(p.Tx, prefix, keys.PrefixEnd(prefix))
+		return key != nil
+	})
 }
 
 // reschedule gives a one-shot job the time that it last had, which is part of its execution's id.

@@ -86,6 +86,7 @@ func TestAUserIsNeverSilentlyTakenForAProgram(t *testing.T) {
 		"@daily root ./x\n@daily git ./gc":                       SystemCrontab,
 		"0 2 * * * /opt/fetch\n0 3 * * * root report.C":          asks,
 		"@daily root report.C\n@daily php fetch.php":             asks,
+		"@daily root ./x\n@daily root >/var/log/x":               SystemCrontab,
 		"@daily root -n /bin/x":                                  asks,
 		"@daily deploy ./clean":                                  asks,
 		"@daily deploy php artisan schedule:run":                 asks,

@@ -1,7 +1,6 @@
 package convert
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -39,6 +38,14 @@ const (
 	roleUser
 )
 
+// lookUp reports whether a word is known as a user, and as a program.
+func (o *Options) lookUp(word string) (isUser, isProgram bool) {
+	if isUser = slices.Contains(usualAccounts, word); o.LookUp != nil && !isUser {
+		isUser, isProgram = o.LookUp(word)
+	}
+	return isUser, isProgram || isCommonProgram(word)
+}
+
 // roleOf classifies the first word of what follows an entry's schedule.
 func (o *Options) roleOf(text string) role {
 	word, rest := cutWord(text)
@@ -48,12 +55,7 @@ func (o *Options) roleOf(text string) role {
 	if !userName.MatchString(word) || rest == "" || notACommand.MatchString(rest) {
 		return roleProgram
 	}
-	isUser, isProgram := slices.Contains(usualAccounts, word), isCommonProgram(word)
-	if o.LookUp != nil && !isUser {
-		var isInstalled bool
-		isUser, isInstalled = o.LookUp(word)
-		isProgram = isProgram || isInstalled
-	}
+	isUser, isProgram := o.lookUp(word)
 	second, _ := cutWord(rest)
 	switch isBeforeCommand := likeACommand.MatchString(rest) || second == word; {
 	case isUser && !isProgram:
@@ -89,14 +91,17 @@ func (o *Options) crontabFormat(name, text string) (Format, error) {
 		if rest == "" {
 			continue
 		}
-		word, _ := cutWord(rest)
+		word, command := cutWord(rest)
 		r := o.roleOf(rest)
 		if first[r] == nil {
 			first[r] = fmt.Errorf("line %d: %.64q may be a user or a program; use --format system-crontab if each entry names a user "+
 				"before its command, and otherwise --format crontab", line, word)
 		}
-		if r == roleProgram || r == roleLikelyProgram && !slices.Contains(programAccounts, word) {
-			withoutUser = cmp.Or(withoutUser, line)
+		if withoutUser == 0 && (r == roleProgram || r == roleLikelyProgram && !slices.Contains(programAccounts, word)) {
+			// A user's command may begin with a redirection, as in "root >/var/log/app.log".
+			if isUser, _ := o.lookUp(word); !isUser || command == "" {
+				withoutUser = line
+			}
 		}
 	}
 	if first[roleUser] != nil && withoutUser > 0 {

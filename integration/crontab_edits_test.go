@@ -5,6 +5,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -102,4 +105,27 @@ func TestCronCommandsCanReopenTheirStreamsAndLogTheirOutput(t *testing.T) {
 		t.Fatal(e)
 	}
 	cron.prints("msg=stdout", "line=one", "line=two")
+}
+
+func TestCronReplacesTheSpreadOfAnEarlierReleaseOnlyAfterItsRun(t *testing.T) {
+	parallel(t)
+	s := startCronSite(t)
+	// The id and the labels are those of 84efe05.
+	if _, err := s.api.CreateJob(t.Context(), &carillonv1.JobSpec{
+		Id: "local:echo-72c23148", Queue: "cron@local", Payload: []byte("echo  a"),
+		Labels: map[string]string{"carillon/cron": "local", "carillon/line": "echo-13bcbaed"},
+		Schedule: &carillonv1.Schedule{
+			When: &carillonv1.Schedule_Cron{Cron: &carillonv1.Cron{Lines: []string{"0 1 * * *"}, Zone: "UTC"}}, Spread: durationpb.New(9 * time.Minute),
+		},
+	}); err != nil {
+		t.Fatal(err)
+	}
+	s.advance(time.Hour)
+	cron := s.host("crontab", "RANDOM_DELAY=9\n0 1 * * * echo  a\n", "--source", "local", "--zone", "UTC")
+	cron.prints("created=0 updated=0 removed=0")
+	s.advance(10 * time.Minute)
+	cron.prints("created=0 updated=1 removed=0")
+	if job := s.cronJobs()["echo  a"]; job.GetRuns() != 1 || job.GetSchedule().GetSpread().AsDuration() != 0 || job.GetNextTime().AsTime().Day() != 2 {
+		t.Errorf("after the delay: %v", job)
+	}
 }

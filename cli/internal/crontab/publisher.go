@@ -33,6 +33,8 @@ type publisher struct {
 	// retired has the paused jobs whose lines were removed. Deleting a job would stop its running command, which an edit does not do
 	// under cron, so each is deleted only when it has none.
 	retired []*carillonv1.Job
+	// postponed is the current table if it has to be published again.
+	postponed postponement
 	// created and updated count the changes that have not been logged. A conflict with another host spreads them over several tries.
 	created, updated int
 	log              *slog.Logger
@@ -72,12 +74,16 @@ func (p *publisher) start(ctx context.Context, t *table) error {
 // publish creates and updates the jobs of t, and retires the source's other jobs. If the server rejects a line, it changes nothing and
 // returns a *jobfiles.FilesError. After any other error it can be called again.
 func (p *publisher) publish(ctx context.Context, t *table) error {
-	changes, err := jobfiles.PlanChanges(ctx, p.api, t.scheduled, p.source.owns)
+	jobs, later, err := p.postponeDelayed(ctx, t)
+	if err != nil {
+		return err
+	}
+	changes, err := jobfiles.PlanChanges(ctx, p.api, jobs, p.source.owns)
 	if err != nil {
 		return err
 	}
 	p.use(t)
-	p.retired = nil
+	p.retired, p.postponed = nil, later
 	// Retire first, so that an edited line does not run in both versions.
 	existing, err := p.retireOthers(ctx, t)
 	if err != nil {
@@ -108,8 +114,7 @@ func (p *publisher) publish(ctx context.Context, t *table) error {
 // the ids of the source's jobs.
 func (p *publisher) retireOthers(ctx context.Context, t *table) (map[string]bool, error) {
 	existing := map[string]bool{}
-	list := &carillonv1.ListJobsRequest{Tenant: p.source.tenant, Label: []string{ownerLabel + "=" + p.source.name}, PageSize: 1000}
-	for job, err := range p.api.ListJobs(ctx, list) {
+	for job, err := range p.api.ListJobs(ctx, p.source.listRequest()) {
 		if err != nil {
 			return nil, fmt.Errorf("list the crontab's jobs: %w", err)
 		}

@@ -67,6 +67,10 @@ func shortHash(text string) string {
 	return hex.EncodeToString(sum[:4])
 }
 
+func (s source) listRequest() *carillonv1.ListJobsRequest {
+	return &carillonv1.ListJobsRequest{Tenant: s.tenant, Label: []string{ownerLabel + "=" + s.name}, PageSize: 1000}
+}
+
 // owns reports whether a job was made from a line with a schedule in this source's file. The label alone is not enough, because a copy
 // of the job has it too.
 func (s source) owns(job *carillonv1.Job) bool {

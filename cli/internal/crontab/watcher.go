@@ -88,6 +88,9 @@ func (w *watcher) run(ctx context.Context) {
 		case <-tick.C:
 			w.check(ctx, false)
 		}
+		if w.pending == nil {
+			w.pending = w.publisher.takePostponed(ctx)
+		}
 		if w.pending != nil {
 			w.publish(ctx)
 		} else {

@@ -1,6 +1,8 @@
 package integration
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -53,4 +55,35 @@ func TestCronShowsUndeliverableMailAsADeadLetter(t *testing.T) {
 		t.Errorf("the console shows:\n%s", page)
 	}
 	cron.stopsCleanly()
+}
+
+func TestCronMailsTheRefusalOfADirectorysFileToItsLastMailto(t *testing.T) {
+	parallel(t)
+	s := startCronSite(t)
+	smtpAddr, messages := startMailbox(t)
+	dir := filepath.Join(s.out, "tabs")
+	if err := os.Mkdir(dir, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	start := func() *programWorker {
+		return s.startCron(s.cronCommand("--addr", s.addr, "--smtp-addr", smtpAddr, dir))
+	}
+	expect := func(position string) {
+		t.Helper()
+		await(t, "a message arrives", func() bool { return len(messages) > 0 })
+		if got := <-messages; !strings.Contains(got, "[ada@example.org]") || !strings.Contains(got, position) {
+			t.Errorf("want %q, for ada alone:\n%s", position, got)
+		}
+	}
+	s.save("tabs/a", "MAILTO=former@example.org\n@daily echo former\n")
+	s.save("tabs/b", "MAILTO=bob@example.org\n@daily echo b\n")
+	cron := start()
+	s.edit(cron, "tabs/a", "MAILTO=ada@example.org\n@daily echo a\n")
+	s.save("tabs/a", "broken\n")
+	expect("tabs/a:1: the line is neither")
+	cron.stopsCleanly()
+
+	s.save("tabs/a", "\nbroken\n")
+	start()
+	expect("tabs/a:2: the line is neither")
 }

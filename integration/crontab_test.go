@@ -259,7 +259,7 @@ func TestCronHostsShareTheWorkWithoutABurstAfterAnOutage(t *testing.T) {
 	parallel(t)
 	s := startCronSite(t)
 	const crontab = "* * * * * echo $CARILLON_NOMINAL_TIME >>OUT/runs\n"
-	first, second := s.host("one", crontab, "--source", "a"), s.host("one", crontab, "--source", "a")
+	first, second := s.host("one", crontab, "--source", "a"), s.host("two", crontab, "--source", "a")
 	first.prints("created=1 updated=0 removed=0")
 	second.prints("created=0 updated=0 removed=0")
 	for n := 1; n <= 3; n++ {

@@ -15,7 +15,7 @@ func mailTable(lines ...string) *table {
 	t := &table{lines: map[string]*line{}}
 	for i, variables := range lines {
 		id := fmt.Sprint(i + 1)
-		t.lines[id] = &line{Entry: &convert.Entry{Variables: strings.Split(variables, "\n")}, account: &account{name: "ada"}}
+		t.lines[id] = &line{Entry: &convert.Entry{Variables: strings.Split(variables, "\n")}, account: &account{name: "ada"}, file: "f"}
 		t.scheduled = append(t.scheduled, manifest.Job{Spec: &carillonv1.JobSpec{Id: id}, File: "f", Line: i + 1})
 	}
 	return t

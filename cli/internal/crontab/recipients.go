@@ -10,9 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 
-	"github.com/carillon-scheduler/carillon/cli/manifest"
 	"github.com/carillon-scheduler/carillon/internal/atomicfile"
 )
 
@@ -25,8 +23,6 @@ type recipients struct {
 	// fallback is for the lines without MAILTO.
 	fallback []string
 	log      *slog.Logger
-	// current is set before the notifiers start.
-	current atomic.Pointer[table]
 
 	mu sync.Mutex
 	// path is the file that keeps lines across restarts. It is empty if no email is sent.
@@ -40,6 +36,8 @@ type mailTo struct {
 	Job, List string
 	// From is its MAILFROM, if that is valid.
 	From string `json:",omitempty"`
+	// File is the line's file while the last good version of that has the line, and otherwise empty.
+	File string `json:",omitempty"`
 	// IsUnset means that the line has no MAILTO.
 	IsUnset bool `json:",omitempty"`
 }
@@ -61,7 +59,7 @@ func (r *recipients) open(path string) {
 // of returns the addresses for a job or a refusal.
 func (r *recipients) of(job string) []string {
 	if parts := strings.Split(job, "\n"); len(parts) > 1 {
-		return refusalRecipients(r.current.Load(), r.fallback, parts[0], parts[1:])
+		return refusalRecipients(r.linesIn(parts[1:]), r.fallback, parts[0], parts[1:])
 	}
 	if line := r.find(job); line.Job != "" && !line.IsUnset {
 		valid, _ := addresses(line.List)
@@ -70,12 +68,11 @@ func (r *recipients) of(job string) []string {
 	return r.fallback
 }
 
-// sender returns the MAILFROM for a job, or "". A refusal has that of its file's first scheduled line.
+// sender returns the MAILFROM for a job, or "". A refusal has that of one of its files' lines.
 func (r *recipients) sender(job string) string {
 	if parts := strings.Split(job, "\n"); len(parts) > 1 {
-		jobs := r.current.Load().scheduled
-		if i := slices.IndexFunc(jobs, func(j manifest.Job) bool { return j.File == parts[1] }); i >= 0 {
-			job = jobs[i].Spec.GetId()
+		if lines := r.linesIn(parts[1:]); len(lines) > 0 {
+			return lines[0].From
 		}
 	}
 	return r.find(job).From
@@ -96,13 +93,26 @@ func (r *recipients) find(job string) mailTo {
 	return mailTo{}
 }
 
+// linesIn returns the lines in the last good versions of some files.
+func (r *recipients) linesIn(files []string) []mailTo {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(r.lines), func(m mailTo) bool {
+		return m.File == "" || files[0] != itself && !slices.Contains(files, m.File)
+	})
+}
+
 // update makes the lines of t the current ones.
 func (r *recipients) update(t *table) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.current.Store(t)
 	r.lines = slices.DeleteFunc(r.lines, func(m mailTo) bool { return t.lines[m.Job] != nil })
 	r.lines = slices.Delete(r.lines, 0, max(0, len(r.lines)-maxRemovedLines))
+	for i, m := range r.lines {
+		if !slices.Contains(t.refused, m.File) {
+			r.lines[i].File = ""
+		}
+	}
 	for _, id := range slices.Sorted(maps.Keys(t.lines)) {
 		list, isSet := t.lines[id].mailVariable("MAILTO")
 		if len(list) > maxMailBytes {
@@ -112,7 +122,7 @@ func (r *recipients) update(t *table) {
 		if len(from) > maxMailBytes || !isAddress(from) {
 			from = ""
 		}
-		r.lines = append(r.lines, mailTo{Job: id, List: list, From: from, IsUnset: !isSet})
+		r.lines = append(r.lines, mailTo{Job: id, List: list, From: from, File: t.lines[id].file, IsUnset: !isSet})
 	}
 	if r.path == "" {
 		return

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -42,9 +43,13 @@ func (r *refusals) announce(name string, err error) {
 	var anywhere, positions manifest.Faults
 	var files []string
 	for _, f := range faults {
-		anywhere = append(anywhere, manifest.Fault{File: strings.TrimPrefix(f.File, name), Line: f.Line, Text: f.Text})
+		file := itself
+		if f.File != name {
+			file = filepath.Base(f.File)
+		}
+		anywhere = append(anywhere, manifest.Fault{File: file, Line: f.Line, Text: f.Text})
 		positions = append(positions, manifest.Fault{File: f.File, Line: f.Line, Text: "see the log of carillon cron"})
-		files = append(files, f.File)
+		files = append(files, file)
 	}
 	hash := shortHash(anywhere.Error())
 	if hash == r.current {
@@ -66,24 +71,19 @@ func (r *refusals) announce(name string, err error) {
 	r.notifiers.ReportRefusal(full, forEmail)
 }
 
-// refusalRecipients returns the addresses for a refusal of some files, given the table that is running and --mail-to.
-func refusalRecipients(t *table, fallback []string, audience string, files []string) []string {
-	lines, linesOf, isRunning := 0, map[string]int{}, map[string]bool{}
-	for _, job := range slices.Concat(t.scheduled, t.atStart) {
-		if !slices.Contains(files, job.File) {
-			continue
-		}
-		isRunning[job.File] = true
-		list, _ := t.lines[job.Spec.GetId()].mailVariable("MAILTO")
-		valid, _ := addresses(list)
+// refusalRecipients returns the addresses for a refusal of some files, given their last good lines and --mail-to.
+func refusalRecipients(lines []mailTo, fallback []string, audience string, files []string) []string {
+	linesOf, hasLines := map[string]int{}, map[string]bool{}
+	for _, line := range lines {
+		hasLines[line.File] = true
+		valid, _ := addresses(line.List)
 		for _, address := range valid {
 			linesOf[address]++
 		}
-		lines++
 	}
 	to := slices.Clone(fallback)
 	for address, n := range linesOf {
-		if audience == toEveryone || n == lines && len(isRunning) == len(files) {
+		if audience == toEveryone || n == len(lines) && len(hasLines) >= len(files) {
 			to = append(to, address)
 		}
 	}

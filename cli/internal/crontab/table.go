@@ -58,6 +58,8 @@ func (t *table) suspension(job *carillonv1.Job) string {
 type line struct {
 	*convert.Entry
 	account *account
+	// file is its key in a snapshot, which unlike its path is the same on every host.
+	file string
 }
 
 func (l *line) shell() string { return cmp.Or(l.Variable("SHELL"), defaultShell) }
@@ -171,7 +173,7 @@ func (l *loader) load(content string) (*table, error) {
 			t.dormant[e.Job.GetId()] = true
 			continue
 		}
-		line := &line{Entry: e}
+		line := &line{Entry: e, file: cmp.Or(l.options.File, itself)}
 		if line.account, err = account(cmp.Or(e.User, l.user)); err != nil {
 			faults = append(faults, manifest.Fault{File: l.name, Line: e.Line, Text: err.Error()})
 		} else if _, err := findShell(line.shell()); err != nil {

@@ -74,3 +74,16 @@ func TestARequeueByKeyRunsOneSequenceInOrder(t *testing.T) {
 		s.failHead(id)
 	}
 }
+
+func TestAnExportAndAPruneNameTheBlockedJobsThatTheySkip(t *testing.T) {
+	s := startReal(t)
+	s.must(words("jobs create --sequence-key a --label team=x --id open --at 2035-01-01T00:00:00Z")...)
+	s.must(words("jobs create --sequence-key a --label team=x --id close")...)
+	s.stall("b")
+	s.prints("", "jobs export", exit.OK, `omits 3 jobs`)
+	for _, filter := range []string{"-l team=x", "--prefix {a}", "--queue default"} {
+		s.prints("", "jobs export "+filter, exit.OK, `omits 1 job: .a.close;`)
+	}
+	s.prints("jobs: []", "apply -f - --prune --allow-empty -l team=x --dry-run", exit.OK, `releases 1 job: .a.close;`)
+	s.prints("jobs: []", "apply -f - --prune --allow-empty -l team=x", exit.OK, `releases 1 job: .a.close;`, "1 deleted")
+}

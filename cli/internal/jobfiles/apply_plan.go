@@ -264,7 +264,7 @@ func pruned(ctx context.Context, c *cmd.Call, jobs []manifest.Job) (deletions []
 		}
 	}
 	slices.SortFunc(deletions, func(a, b *step) int { return strings.Compare(a.id(), b.id()) })
-	return deletions, nil
+	return deletions, warnOfReleased(ctx, c, deletions)
 }
 
 // isPaused reports whether the job is paused.

@@ -115,14 +115,26 @@ func eachToExport(ctx context.Context, c *cmd.Call, do func(id string) error) (e
 	}
 	ids := &idSorter{runSize: exportSortRun}
 	defer func() { err = errors.Join(err, ids.close()) }()
-	for job, err := range c.Client.ListJobs(ctx, &carillonv1.ListJobsRequest{
+	req := &carillonv1.ListJobsRequest{
 		Tenant: c.Tenant, Queue: c.String("queue"), IdPrefix: c.String("prefix"), Label: c.StringSlice("label"), PageSize: 1000,
 		ForExport: true,
-	}) {
+	}
+	mayOmitBlocked, paused := false, map[string]bool{} // a paused job is exported even if it is blocked
+	for job, err := range c.Client.ListJobs(ctx, req) {
 		if err == nil && !isHistory(job) {
 			err = ids.add(exportKey(job))
 		}
 		if err != nil {
+			return err
+		}
+		if job.GetSequenceKey() != "" {
+			if mayOmitBlocked = mayOmitBlocked || isHistory(job); isPaused(job) {
+				paused[job.GetId()] = true
+			}
+		}
+	}
+	if mayOmitBlocked {
+		if err := warnOfOmitted(ctx, c, req, paused); err != nil {
 			return err
 		}
 	}

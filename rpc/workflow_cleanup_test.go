@@ -72,6 +72,15 @@ func TestALeaseGivesAWorkerTheItemsOfItsAncestorsOnly(t *testing.T) {
 		shows(t, items(lease.ExecutionID, `"step":"`+step+`"`, 412), "does not come after")
 	}
 	shows(t, items(list, `"step":"each"`, 400), "lease_token")
+	g.limited = true
+	items(lease.ExecutionID, `"step":"each"`, 429)
+	g.limited = false
 	g.as("admin", "POST /v1/executions/"+lease.ExecutionID+"/complete", fmt.Sprintf(`{"leaseToken":%q,"released":{}}`, lease.LeaseToken), 200)
 	shows(t, items(lease.ExecutionID, `"step":"each"`, 412), "the lease has ended")
+}
+
+func TestSkippingTheCleanupIsAudited(t *testing.T) {
+	g := newGuardedScene(t)
+	g.as("admin", "POST /v1/executions/"+g.createRun(fanOuts(0, 0))+"/cancel", `{"skipCleanup":true}`, 200)
+	shows(t, fmt.Sprint(g.details), "skip_cleanup=true")
 }

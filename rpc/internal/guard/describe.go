@@ -40,6 +40,10 @@ func describeRequest(s *scope, req proto.Message) {
 		s.detail, s.skipAudit = fmt.Sprintf("queue=%s id_prefix=%s labels=%s", f.GetQueue(), f.GetIdPrefix(), f.GetLabel()), r.GetDryRun()
 	case *v1.UpdateJobRequest:
 		s.detail = describeUpdate(r.UpdateMask, r.Job)
+	case *v1.CancelExecutionRequest:
+		if r.SkipCleanup {
+			s.detail = "skip_cleanup=true"
+		}
 	case *v1.CreateQueueRequest:
 		s.detail = describeUpdate(nil, r.Queue)
 	case *v1.UpdateQueueRequest:

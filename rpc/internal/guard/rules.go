@@ -50,7 +50,7 @@ func NewRule(method protoreflect.MethodDescriptor) (Rule, error) {
 	}
 	return Rule{
 		Facts: facts, permission: permission, category: access.Category(facts.Audit), scope: check,
-		IsReport: facts.Scope == v1.CallFacts_SCOPE_LEASE,
+		IsReport: facts.Scope == v1.CallFacts_SCOPE_LEASE && method.Name() != "ListItems", // it reads results, so the limits apply
 	}, nil
 }
 

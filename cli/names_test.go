@@ -2,6 +2,7 @@ package cli
 
 import (
 	"testing"
+	"time"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 )
@@ -20,4 +21,14 @@ func TestJobsAreListedAndFoundByWhatTheirCreatorsWrote(t *testing.T) {
 	for _, line := range []string{"jobs get first", "jobs get account-42", "jobs delete first", "jobs history first"} {
 		s.prints("", line, exit.NotFound, `did you mean '\{account-42\}first'`)
 	}
+}
+
+func TestAJobThatWasCorrectedAsADeadLetterIsListedWithItsNewDefinition(t *testing.T) {
+	s := startReal(t)
+	s.must(words("jobs create --id pay --queue ledger --header handler=mistyped")...)
+	s.Advance(time.Second)
+	s.failHead("pay")
+	s.must(words("jobs update pay --queue billing --header handler=charge")...)
+	s.prints("", "jobs list --search charge", exit.OK, `pay +billing .*\(charge\)`)
+	s.prints("", "dead-letters list", exit.OK, `ledger .*\(mistyped\)`)
 }

@@ -33,11 +33,11 @@ func valueOf(pairs []*storagev1.KeyValue, key string) string {
 	return ""
 }
 
-// readDefinition returns the definition with which an execution runs. j is its job's row, or nil.
-func readDefinition(r fsm.Reader, j *storagev1.Job, e *storagev1.Execution) jobtitle.Definition {
-	d := definitionOf(e.JobId, j, e.Template)
+// readDefinition returns the definition in t, which is one of an execution's templates. j is its job's row, or nil.
+func readDefinition(r fsm.Reader, j *storagev1.Job, e *storagev1.Execution, t *storagev1.Template) jobtitle.Definition {
+	d := definitionOf(e.JobId, j, t)
 	if d.IsCommand() {
-		d.Payload, _ = fsm.Payload(r, e.Tenant, e.JobId, e.Incarnation, e.Template)
+		d.Payload, _ = fsm.Payload(r, e.Tenant, e.JobId, e.Incarnation, t)
 	}
 	return d
 }
@@ -64,7 +64,7 @@ func readDefinitions(r fsm.Reader, views []fsm.JobView, fn func(i int, d jobtitl
 	}
 	fsm.FindAll(r, ids, func(k int, e *storagev1.Execution, _ []byte) {
 		if i := fired[k]; e != nil {
-			fn(i, readDefinition(r, views[i].Job, e))
+			fn(i, readDefinition(r, views[i].Job, e, cmp.Or(e.UpdatedTemplate, e.Template)))
 		} else {
 			fn(i, definitionOf(views[i].JobID, views[i].Job, nil))
 		}
@@ -96,7 +96,7 @@ func summarizeExecution(r fsm.Reader, e *storagev1.Execution) *carillonv1.JobSum
 	if j.GetIncarnation() != e.Incarnation {
 		j = nil
 	}
-	return jobtitle.Summarize(readDefinition(r, j, e))
+	return jobtitle.Summarize(readDefinition(r, j, e, e.Template))
 }
 
 // SummarizeExecution returns the summary of an execution's job, with the task or command that the execution itself has.

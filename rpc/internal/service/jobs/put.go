@@ -61,12 +61,11 @@ func (s *Service) PutJob(ctx context.Context, req *carillonv1.PutJobRequest) (*c
 		s.warnIfKeyLimitInexact(ctx, put.Job)
 	case result.Put == storagev1.PutOutcome_PUT_OUTCOME_CHANGED && !timetable.IsRecurring(job.Schedule):
 		s.warnIfDead(ctx, ref, job)
+		warnIfKeyLeftBehind(ctx, job)
 	case result.Put == storagev1.PutOutcome_PUT_OUTCOME_UNCHANGED && job.State == carillonv1.JobState_JOB_STATE_EXHAUSTED:
 		s.warnIfFinished(ctx, ref)
 	case result.Put == storagev1.PutOutcome_PUT_OUTCOME_CHANGED && timetable.IsRecurring(job.Schedule) && job.Queue != oldQueue:
 		s.warnOfLeftBehind(ctx, ref)
-	case result.Put == storagev1.PutOutcome_PUT_OUTCOME_CHANGED:
-		warnIfKeyLeftBehind(ctx, job)
 	}
 	return &carillonv1.PutJobResponse{Job: job, Outcome: putOutcomes[result.Put]}, nil
 }

@@ -91,7 +91,8 @@ func TestAFailedWorkflowRunIsInspectedAndRequeued(t *testing.T) {
 	})
 	s.prints("", "jobs wait billing", exit.Unsuccessful, "declined")
 	run := strings.Fields(strings.Split(s.prints("", "dead-letters list", exit.OK, "charge"), "\n")[1])[0]
-	s.prints("", "executions steps "+run, exit.OK, `charge +failed +list +default +2/3 +0 +1 `, `report +skipped`, `charge +1 +dead .*declined`)
+	s.prints("", "executions steps "+run, exit.OK, `error +step charge failed`, `charge +failed +list +default +2/3 +0 +1 `,
+		`report +skipped`, `charge +1 +dead .*declined`)
 	s.prints("", "executions steps -o json --limit 1 "+run, exit.OK, "more than 1 results")
 	s.prints("", "executions logs "+run, exit.Precondition, "carillon executions steps ")
 

@@ -57,6 +57,23 @@ func TestARequeueWarnsOfAChangedDefinitionAndCanAdoptIt(t *testing.T) {
 	}
 }
 
+func TestARequeueWarnsThatCleanupMayHaveUndoneTheStepsThatItKeeps(t *testing.T) {
+	forEachSelection(t, onceInMail+","+stepsWithCleanup, func(g *guardedScene, _, selection string) {
+		failAndCleanUp := func() {
+			g.runNext("mail", `"failed":{"nonRetryable":true}`)
+			g.runNext("mail", `"succeeded":{}`)
+		}
+		g.runNext("mail", `"succeeded":{}`)
+		failAndCleanUp()
+		shows(t, g.as("admin", "GET /v1/jobs/a/explain?tenant=acme", "", 200), "The cleanup step c has run")
+		shows(t, g.as("operator", requeueCall, "{"+selection+"}", 200), "cleanup_has_run")
+		failAndCleanUp()
+		if body := g.as("operator", requeueCall, "{"+selection+`,"repeatSteps":["a"]}`, 200); strings.Contains(body, "message") {
+			t.Errorf("got %s", body)
+		}
+	})
+}
+
 func TestARequeueWarnsOfTheResultsThatItKeeps(t *testing.T) {
 	forEachSelection(t, hourlyInMail+","+listAndEach, func(g *guardedScene, id, selection string) {
 		first := g.runNext("mail", `"succeeded":{"result":"e30="}`)

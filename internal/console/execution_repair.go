@@ -20,6 +20,8 @@ type repairView struct {
 	AlwaysAdopts bool
 	// Repeatable names the steps that have run.
 	Repeatable []string
+	// HasCleanedUp is set if one of them is a cleanup step.
+	HasCleanedUp bool
 }
 
 // loadRepair returns nil if the job is gone or cannot be read. graph is nil unless e is a workflow run.
@@ -42,6 +44,7 @@ func loadRepair(r *request, e *v1.Execution, graph *stepGraph) *repairView {
 	for _, step := range graph.Nodes {
 		if step.Items > 0 {
 			repair.Repeatable = append(repair.Repeatable, step.Name)
+			repair.HasCleanedUp = repair.HasCleanedUp || step.When == v1.StepCondition_STEP_CONDITION_CLEANUP
 		}
 	}
 	return repair

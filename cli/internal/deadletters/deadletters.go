@@ -197,7 +197,7 @@ func requeueDeadLetters(ctx context.Context, c *cmd.Call) error {
 	if task.GetDoneCount() == 0 && task.GetSeenCount() > 0 && !req.UseCurrentDefinition && len(req.RepeatSteps) == 0 {
 		// The task does not distinguish between no matches and matches that were all rejected. A server that knows those two options
 		// gives the reason in a warning.
-		err = c.Print.Notef("No dead letter of tenant %s was requeued. If 'carillon dead-letters list' shows some with this filter, "+
+		err = c.Print.Notef("No dead letter of tenant %s was requeued. Probably none matches. If 'carillon dead-letters list' shows some, "+
 			"their queue is draining (undrain it, or give --to-queue), their job was deleted, or another job has their unique key. "+
 			"Workflow runs and jobs in a sequence cannot be moved, and runs cannot get another payload.", c.Tenant)
 	}

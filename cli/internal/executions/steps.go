@@ -56,8 +56,11 @@ func listSteps(ctx context.Context, c *cmd.Call) error {
 	if c.Print.JSON {
 		return printStepsJSON(c, first, all)
 	}
-	run := [][]string{{"run", first.GetRun().GetId()}, {"state", stateText(first.GetRun())}, nil}
-	if err := c.Print.Table(slices.Concat(run, StepRows(first), [][]string{nil})); err != nil {
+	run := [][]string{{"run", first.GetRun().GetId()}, {"state", stateText(first.GetRun())}}
+	if text := first.GetRun().GetError(); text != "" { // a run that timed out may have no failed step
+		run = append(run, []string{"error", cell.FirstLine(text)})
+	}
+	if err := c.Print.Table(slices.Concat(run, [][]string{nil}, StepRows(first), [][]string{nil})); err != nil {
 		return err
 	}
 	header := []string{"STEP", "ITEM", "STATE", "ATTEMPT", "ID", "RESULT", "ERROR"}

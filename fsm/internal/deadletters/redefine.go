@@ -107,6 +107,7 @@ func (q *requeuer) notesOn(e *storagev1.Execution, j *storagev1.Job, d definitio
 	}
 	if d.steps != nil {
 		add(storagev1.RequeueNoteKind_REQUEUE_NOTE_KIND_UNUSABLE_RESULT, d.steps.UnusableResult(q.Tx))
+		add(storagev1.RequeueNoteKind_REQUEUE_NOTE_KIND_CLEANED_UP, d.steps.EarlyCleanup())
 	}
 	if d.changesSteps {
 		add(storagev1.RequeueNoteKind_REQUEUE_NOTE_KIND_KEPT_RESULT, d.steps.OutdatedResult())

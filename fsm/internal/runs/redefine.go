@@ -184,6 +184,22 @@ func (d *Redefinition) UnusableResult(r rows.Reader) string {
 	return ""
 }
 
+// EarlyCleanup returns the name of a cleanup step that has run and will run again, while some of its ancestors keep their success. It
+// returns "" if there is none, or if the requeue names steps to repeat.
+func (d *Redefinition) EarlyCleanup() string {
+	var succeeded spec.StepSet
+	for _, i := range d.before.Order {
+		switch p := d.before.progress[i]; {
+		case p.State != storagev1.StepState_STEP_STATE_SUCCEEDED || d.before.repeated != spec.StepSet{}:
+		case !d.before.startsOver(i):
+			succeeded.Add(i)
+		case spec.IsCleanup(d.before.template.Steps[i]) && d.before.Ancestors[i].Overlaps(succeeded):
+			return p.Name
+		}
+	}
+	return ""
+}
+
 // OutdatedResult returns the name of a step that keeps its success although its payload or its own headers change, or "".
 func (d *Redefinition) OutdatedResult() string {
 	for i, p := range d.after.progress {

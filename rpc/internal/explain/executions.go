@@ -186,6 +186,12 @@ func (in *Input) requeue(f finding, remedy string, e *storagev1.Execution) findi
 	} else if len(in.Workflows[e].Steps) > 0 && !e.Restored {
 		f.Message += " If the definition is at fault, update the job and add --use-current-definition."
 	}
+	for _, s := range e.Template.GetSteps() {
+		hasRun := func(p *storagev1.StepProgress) bool { return p.Name == s.Name && p.Succeeded > 0 }
+		if s.When == storagev1.StepCondition_STEP_CONDITION_CLEANUP && slices.ContainsFunc(in.Workflows[e].Steps, hasRun) {
+			f.Message += fmt.Sprintf(" The cleanup step %s has run, so add --repeat-step for the steps whose work it undoes.", s.Name)
+		}
+	}
 	var sources []string
 	for _, p := range in.Workflows[e].Steps {
 		// Such an error names only steps and limits, so any reader may see it.

@@ -581,6 +581,8 @@ const (
 	RequeueNoteKind_REQUEUE_NOTE_KIND_UNUSABLE_RESULT RequeueNoteKind = 3
 	// The run keeps the result of a step whose payload or headers have changed. The detail names the step.
 	RequeueNoteKind_REQUEUE_NOTE_KIND_KEPT_RESULT RequeueNoteKind = 4
+	// The run keeps steps whose work a cleanup step may have undone. The detail names the cleanup step.
+	RequeueNoteKind_REQUEUE_NOTE_KIND_CLEANED_UP RequeueNoteKind = 5
 )
 
 // Enum value maps for RequeueNoteKind.
@@ -591,6 +593,7 @@ var (
 		2: "REQUEUE_NOTE_KIND_OUTDATED",
 		3: "REQUEUE_NOTE_KIND_UNUSABLE_RESULT",
 		4: "REQUEUE_NOTE_KIND_KEPT_RESULT",
+		5: "REQUEUE_NOTE_KIND_CLEANED_UP",
 	}
 	RequeueNoteKind_value = map[string]int32{
 		"REQUEUE_NOTE_KIND_UNSPECIFIED":     0,
@@ -598,6 +601,7 @@ var (
 		"REQUEUE_NOTE_KIND_OUTDATED":        2,
 		"REQUEUE_NOTE_KIND_UNUSABLE_RESULT": 3,
 		"REQUEUE_NOTE_KIND_KEPT_RESULT":     4,
+		"REQUEUE_NOTE_KIND_CLEANED_UP":      5,
 	}
 )
 
@@ -7870,13 +7874,14 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\fOUTCOME_LOST\x10\x06\x12\x15\n" +
 	"\x11OUTCOME_CANCELLED\x10\a\x12\x10\n" +
 	"\fOUTCOME_LATE\x10\b\x12\x15\n" +
-	"\x11OUTCOME_TIMED_OUT\x10\t*\xbd\x01\n" +
+	"\x11OUTCOME_TIMED_OUT\x10\t*\xdf\x01\n" +
 	"\x0fRequeueNoteKind\x12!\n" +
 	"\x1dREQUEUE_NOTE_KIND_UNSPECIFIED\x10\x00\x12\x1d\n" +
 	"\x19REQUEUE_NOTE_KIND_REFUSED\x10\x01\x12\x1e\n" +
 	"\x1aREQUEUE_NOTE_KIND_OUTDATED\x10\x02\x12%\n" +
 	"!REQUEUE_NOTE_KIND_UNUSABLE_RESULT\x10\x03\x12!\n" +
-	"\x1dREQUEUE_NOTE_KIND_KEPT_RESULT\x10\x04*w\n" +
+	"\x1dREQUEUE_NOTE_KIND_KEPT_RESULT\x10\x04\x12 \n" +
+	"\x1cREQUEUE_NOTE_KIND_CLEANED_UP\x10\x05*w\n" +
 	"\vReleaseMode\x12\x1c\n" +
 	"\x18RELEASE_MODE_UNSPECIFIED\x10\x00\x12\x1d\n" +
 	"\x19RELEASE_MODE_DEAD_LETTERS\x10\x01\x12\x15\n" +

@@ -125,7 +125,7 @@ const (
 	CallFacts_SCOPE_PAUSE_RULE CallFacts_Scope = 14
 	// The claimed queues, for all tenants.
 	CallFacts_SCOPE_CLAIM CallFacts_Scope = 15
-	// Any. The call reports on leases, whose tokens authorize it and exempt it from rate limits.
+	// Any. Lease tokens authorize the call. Heartbeats and completions are also exempt from rate limits.
 	CallFacts_SCOPE_LEASE CallFacts_Scope = 16
 )
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/store"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
@@ -11,44 +12,55 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
+// applier decides when and where committed entries are applied, and reports their results.
+type applier struct {
+	cfg       *Config
+	engine    store.Engine
+	replicas  *replicaSet
+	out       *outbox
+	leaders   *leaders
+	retention *retention
+	splits    *splitter
+}
+
 // applyWaiting takes the results of an Apply that has run outside the loop, and applies the entries that belong in this turn. It
 // stops after an entry that requests a verification, because the rows must be committed exactly as that entry left them.
-func (c *Core) applyWaiting(r *replica, w *write) error {
+func (ap *applier) applyWaiting(r *replica, w *write) error {
 	if a := r.applying; a != nil && a.isDone {
 		r.applying = nil
-		if err := c.finishApply(a, w); err != nil {
+		if err := ap.finishApply(a, w); err != nil {
 			return err
 		}
 	}
-	for c.applyModeOf(r) == applyInTurn {
-		a := c.newApply(r, c.stateFor(r, w.batch))
+	for ap.applyModeOf(r) == applyInTurn {
+		a := ap.newApply(r, ap.splits.stateFor(r, w.batch))
 		a.applyEntries()
 		r.appliedDirty = true
-		if err := c.finishApply(&a, w); err != nil {
+		if err := ap.finishApply(&a, w); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (c *Core) newApply(r *replica, state fsm.State) Apply {
+func (ap *applier) newApply(r *replica, state fsm.State) Apply {
 	return Apply{
-		replica: r, engine: c.engine, faults: &c.cfg.Faults, state: state, entries: r.backlog.entries,
+		replica: r, engine: ap.engine, faults: &ap.cfg.Faults, state: state, entries: r.backlog.entries,
 		mine: r.inflight, isLeader: r.leads(), tally: r.tally, applied: r.applied,
 	}
 }
 
 // scheduleBacklog arranges for what a turn has left of the backlog. The turn's batch must be committed, so that it precedes that
 // of an Apply.
-func (c *Core) scheduleBacklog(r *replica) {
-	switch c.applyModeOf(r) {
+func (ap *applier) scheduleBacklog(r *replica) {
+	switch ap.applyModeOf(r) {
 	case applyInTurn:
-		c.markDirty(r)
+		ap.replicas.markDirty(r)
 	case applyOutside:
-		a := c.newApply(r, &r.state)
+		a := ap.newApply(r, &r.state)
 		a.meta, a.rows = &storagev1.Meta{CancelledHeir: r.meta().GetCancelledHeir()}, r.rows.Counters()
 		r.applying = &a
-		c.out.Applies = append(c.out.Applies, &a)
+		ap.out.next.Applies = append(ap.out.next.Applies, &a)
 	}
 }
 
@@ -58,43 +70,43 @@ func (c *Core) ApplyDone(a *Apply) {
 	if r := a.replica; r.gone {
 		r.rows.Release()
 	} else {
-		c.markDirty(r)
+		c.replicas.markDirty(r)
 	}
 }
 
 // finishApply brings the replica and raft up to date with the entries that a has applied.
-func (c *Core) finishApply(a *Apply, w *write) error {
+func (ap *applier) finishApply(a *Apply, w *write) error {
 	if a.err != nil {
 		return a.err
 	}
 	r, entries := a.replica, a.entries[:a.count]
 	if last := entries[a.count-1]; isConfChange(last) {
-		if err := c.applyConfChange(r, last); err != nil {
+		if err := r.applyConfChange(last); err != nil {
 			return fmt.Errorf("apply entry %d: %w", last.GetIndex(), err)
 		}
 	}
 	r.applied, r.everywhere = a.applied, max(r.everywhere, a.everywhere)
-	c.countApply(a)
+	ap.out.countApply(a)
 	for _, o := range a.outcomes {
-		c.reportApplied(r, o)
+		ap.reportApplied(r, o)
 	}
-	c.requestVerifies(r, a.verifies)
+	ap.out.requestVerifies(r, a.verifies)
 	// This replaces the responses in raft's own messages, which divide the entries differently. Raft must know the exact applied
 	// index, because it reads all later entries when it campaigns, and the log may be truncated up to there.
 	r.stepLocal(&raftpb.Message{Type: raftpb.MsgStorageApplyResp.Enum(), From: new(raft.LocalApplyThread), To: &r.id, Entries: entries})
 	if isConfChange(entries[a.count-1]) {
-		c.repeatTakeOver(r)
+		ap.leaders.repeatTakeOver(r)
 	}
 	r.backlog.drop(a.count)
 	r.backlog.writesPerEntry = a.writes / a.count
-	r.log.evict(c.evictable(r), c.keepInMemory(r))
-	return c.followSplit(r, w)
+	r.log.evict(ap.retention.evictable(r), ap.retention.keepInMemory(r))
+	return ap.splits.follow(r, w)
 }
 
 // reportApplied emits the effects of an entry that a leader has applied, and the results if it proposed the entry.
-func (c *Core) reportApplied(r *replica, o entryOutcome) {
+func (ap *applier) reportApplied(r *replica, o entryOutcome) {
 	if r.lead.established {
-		c.emitLeadership(r, Event{Kind: Applied, Shard: r.shard, Term: r.lead.term, Effects: o.effects})
+		ap.out.emitLeadership(r, Event{Kind: Applied, Effects: o.effects})
 	}
 	mine := r.takeInflight(o.entry)
 	if mine == nil {
@@ -102,17 +114,17 @@ func (c *Core) reportApplied(r *replica, o entryOutcome) {
 	}
 	r.hasResults = true
 	for i, p := range mine.proposals {
-		c.out.Results = append(c.out.Results, Delivery{done: p.Done, result: o.results[i]})
+		ap.out.next.Results = append(ap.out.next.Results, Delivery{done: p.Done, result: o.results[i]})
 	}
 	// The proposals share the queue's backing array, which may outlive them.
 	clear(mine.proposals)
 	if mine.leaderStart {
 		r.lead.started = true
-		c.establish(r)
+		ap.leaders.establish(r)
 	}
 }
 
-func (c *Core) applyConfChange(r *replica, e *raftpb.Entry) error {
+func (r *replica) applyConfChange(e *raftpb.Entry) error {
 	var change raftpb.ConfChangeI
 	var err error
 	if e.GetType() == raftpb.EntryConfChange {
@@ -131,12 +143,4 @@ func (c *Core) applyConfChange(r *replica, e *raftpb.Entry) error {
 	r.noteConf(r.node.ApplyConfChange(change), change.AsV2().GetContext())
 	r.identityDirty = true
 	return nil
-}
-
-// keepInMemory returns how many bytes of applied entries r caches for peers that are catching up.
-func (c *Core) keepInMemory(r *replica) uint64 {
-	if r.onlyVoter() && len(r.conf.Learners) == 0 {
-		return 0
-	}
-	return c.cfg.LogCacheBytes / uint64(len(c.all))
 }

@@ -86,28 +86,28 @@ const (
 	applyOutside
 )
 
-func (c *Core) applyModeOf(r *replica) applyMode {
+func (ap *applier) applyModeOf(r *replica) applyMode {
 	switch b := &r.backlog; {
 	case b.isEmpty() || r.applying != nil || r.verifying:
 		return applyLater
 	case b.confChanges > 0 || r.meta().GetSplit() != nil || r.incoming != nil:
 		// The first two change state that belongs to the loop, and a snapshot is waiting for an empty backlog.
 		return applyInTurn
-	case c.canDefer(r):
+	case ap.canDefer(r):
 		return applyLater
-	case c.cfg.HandOffWrites > 0 && b.writes() >= c.cfg.HandOffWrites:
+	case ap.cfg.HandOffWrites > 0 && b.writes() >= ap.cfg.HandOffWrites:
 		return applyOutside
 	}
 	return applyInTurn
 }
 
 // canDefer reports whether nothing needs the backlog yet. A replica that knows of no leader may soon be elected.
-func (c *Core) canDefer(r *replica) bool {
+func (ap *applier) canDefer(r *replica) bool {
 	isFollowing := r.lead == nil && r.soft.Lead != raft.None
 	// A distant learner has a read under way most of the time, so it applies for one only when the index has arrived.
 	isReading := r.reads.count() > 0 && (r.votes() || r.reads.haveIndex())
-	return isFollowing && !c.stopping && !isReading &&
-		r.applied.index >= r.backlog.dueIndex && r.backlog.writes() < c.cfg.DeferWrites
+	return isFollowing && !ap.replicas.stopping && !isReading &&
+		r.applied.index >= r.backlog.dueIndex && r.backlog.writes() < ap.cfg.DeferWrites
 }
 
 // awaitsApply reports whether raft's output must wait for entries to be applied. A leader waits so that it reports a committed entry

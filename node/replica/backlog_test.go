@@ -26,8 +26,8 @@ type backlogRig struct {
 func newBacklogRig(t *testing.T, deferWrites, handOffWrites int) *backlogRig {
 	f := newFollower(t)
 	f.core.cfg.DeferWrites, f.core.cfg.HandOffWrites = deferWrites, handOffWrites
-	f.core.byID[1].machine = writer{}
-	return &backlogRig{follower: f, r: f.core.byID[1], last: groupStart.index}
+	f.core.replicas.byID[1].machine = writer{}
+	return &backlogRig{follower: f, r: f.core.replicas.byID[1], last: groupStart.index}
 }
 
 // send delivers a message that declares its entries and all earlier ones committed.

@@ -52,7 +52,7 @@ func (r *replica) catchUpBytes() uint64 {
 
 // tickCatchUps records the progress of a leader's catch-ups. It ends those whose replica has left the group, has stopped
 // responding, or is close enough for truncatable to keep its entries.
-func (c *Core) tickCatchUps(r *replica) {
+func (rt *retention) tickCatchUps(r *replica) {
 	if r.lead == nil {
 		return
 	}
@@ -62,9 +62,9 @@ func (c *Core) tickCatchUps(r *replica) {
 		u.index = max(u.index, pr.Match)
 		switch {
 		case !isMember:
-		case pr.State == tracker.StateReplicate && r.log.bytesAfter(u.index) <= c.logShare()/2:
+		case pr.State == tracker.StateReplicate && r.log.bytesAfter(u.index) <= rt.logShare()/2:
 		case r.lead.ticks-max(u.began, r.lead.lastSeen[u.replica]) > catchUpSilenceTicks:
-			c.abandonCatchUp(r, u, "it has stopped responding")
+			rt.abandonCatchUp(r, u, "it has stopped responding")
 		default:
 			kept = append(kept, u)
 		}
@@ -73,26 +73,26 @@ func (c *Core) tickCatchUps(r *replica) {
 }
 
 // limitCatchUps abandons the largest catch-ups until the rest fit Config.CatchUpLogBytes.
-func (c *Core) limitCatchUps() {
+func (rt *retention) limitCatchUps() {
 	for {
 		total := uint64(0)
-		for _, r := range c.all {
+		for _, r := range rt.replicas.all {
 			total += r.catchUpBytes()
 		}
-		if total <= c.cfg.CatchUpLogBytes {
+		if total <= rt.cfg.CatchUpLogBytes {
 			return
 		}
-		r := slices.MaxFunc(c.all, func(a, b *replica) int { return cmp.Compare(a.catchUpBytes(), b.catchUpBytes()) })
+		r := slices.MaxFunc(rt.replicas.all, func(a, b *replica) int { return cmp.Compare(a.catchUpBytes(), b.catchUpBytes()) })
 		u, _ := r.oldestCatchUp()
-		c.abandonCatchUp(r, u, "the log has outgrown --catch-up-log-bytes; raise that or --snapshot-rate-bytes")
+		rt.abandonCatchUp(r, u, "the log has outgrown --catch-up-log-bytes; raise that or --snapshot-rate-bytes")
 		r.lead.endCatchUp(u.replica)
-		c.markDirty(r) // so that its status is published
+		rt.replicas.markDirty(r) // so that its status is published
 	}
 }
 
 // abandonCatchUp counts and logs a catch-up that is about to end without success.
-func (c *Core) abandonCatchUp(r *replica, u catchUp, reason string) {
-	c.counters.CatchUpsAbandoned++
-	c.cfg.Logger.Warn("no longer keeping the log for a replica that is catching up; it may need another snapshot",
+func (rt *retention) abandonCatchUp(r *replica, u catchUp, reason string) {
+	rt.counters.CatchUpsAbandoned++
+	rt.cfg.Logger.Warn("no longer keeping the log for a replica that is catching up; it may need another snapshot",
 		"shard", r.shard, "store", r.stores[u.replica], "bytes", r.log.bytesAfter(u.index), "reason", reason)
 }

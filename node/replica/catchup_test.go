@@ -42,7 +42,7 @@ func newCatchUpScene(t *testing.T, catchUpLogBytes uint64) *catchUpScene {
 	return s
 }
 
-func (s *catchUpScene) leading() *replica { return s.from.core.byID[1] }
+func (s *catchUpScene) leading() *replica { return s.from.core.replicas.byID[1] }
 
 // write commits n requests, one entry each.
 func (s *catchUpScene) write(n int) {
@@ -81,7 +81,7 @@ func (s *catchUpScene) wantProtected() {
 func (s *catchUpScene) wantReleased(abandoned uint64) {
 	s.t.Helper()
 	s.round()
-	if kept, protected := s.from.core.logBytes(), s.leading().catchUpBytes(); kept > s.logBytes || protected != 0 {
+	if kept, protected := s.from.core.replicas.logBytes(), s.leading().catchUpBytes(); kept > s.logBytes || protected != 0 {
 		s.t.Errorf("the leader keeps %d bytes of log, %d of them protected; the budget is %d", kept, protected, s.logBytes)
 	}
 	if got := s.from.core.Counters().CatchUpsAbandoned; got != abandoned {
@@ -170,7 +170,7 @@ func TestOtherShardsAreTruncatedInsteadOfTheProtectedLog(t *testing.T) {
 		}
 	}
 	s.wantProtected()
-	if other := s.from.core.byID[2].log; other.last < 400 || other.bytes > s.logBytes {
+	if other := s.from.core.replicas.byID[2].log; other.last < 400 || other.bytes > s.logBytes {
 		t.Errorf("shard 2 keeps %d bytes of its %d entries; the budget is %d", other.bytes, other.last, s.logBytes)
 	}
 }

@@ -65,7 +65,7 @@ func seat(shard uint32, store string) string { return fmt.Sprintf("%d on %s", sh
 
 // elected: R1, one leader in a term.
 func (k *checks) elected(c *cluster, m *member, e Event) {
-	r, at := m.core.byID[e.Shard], [2]uint64{uint64(e.Shard), e.Term}
+	r, at := m.core.replicas.byID[e.Shard], [2]uint64{uint64(e.Shard), e.Term}
 	if r == nil {
 		return
 	}
@@ -77,7 +77,7 @@ func (k *checks) elected(c *cluster, m *member, e Event) {
 
 // established checks R3: a leader has every entry that was committed in earlier terms.
 func (k *checks) established(c *cluster, m *member, e Event) {
-	r := m.core.byID[e.Shard]
+	r := m.core.replicas.byID[e.Shard]
 	if r == nil {
 		return
 	}
@@ -225,7 +225,7 @@ func (k *checks) loaded(m *member, s *ReplicaState) error {
 // majority: R5, at the moment of an acknowledgement the entry is in the synced image of a majority of the configuration in
 // force: the one before the turn, or one that the turn brought.
 func (k *checks) majority(c *cluster, m *member, shard uint32, request string) {
-	r := m.core.byID[shard]
+	r := m.core.replicas.byID[shard]
 	if r == nil {
 		return
 	}

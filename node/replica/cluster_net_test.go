@@ -100,7 +100,7 @@ func (c *cluster) deliverSnapshot() {
 
 func (c *cluster) receive(to *member, b []byte) (Received, error) {
 	return ReadSnapshot(bytes.NewReader(b), to.engine, func(shard uint32) (uint64, bool) {
-		r := to.core.byID[shard]
+		r := to.core.replicas.byID[shard]
 		if r == nil {
 			return 0, false
 		}
@@ -121,7 +121,7 @@ func (c *cluster) install(m *member) {
 	}
 	c.happened[snapshotInstalled]++
 	m.core.Installed(in.Shard, nil)
-	if r := m.core.byID[in.Shard]; r != nil {
+	if r := m.core.replicas.byID[in.Shard]; r != nil {
 		c.checks.installed(c, m, r)
 	}
 }

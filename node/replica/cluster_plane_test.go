@@ -49,7 +49,7 @@ func (p *plane) publish(e Event) {
 func (c *cluster) replace(shard uint32, from, to string) bool {
 	p := c.plane.shards[shard]
 	if p.actual.gen != p.wanted.Gen && c.member(from) != nil || p.on(from) == 0 || p.on(to) != 0 ||
-		c.member(to).core.byID[shard] != nil {
+		c.member(to).core.replicas.byID[shard] != nil {
 		return false
 	}
 	replicas := slices.Clone(p.wanted.Replicas)
@@ -86,9 +86,9 @@ func (c *cluster) place() error {
 
 func (c *cluster) placeOne(m *member, shard uint32) error {
 	p := c.plane.shards[shard]
-	r, id := m.core.byID[shard], p.on(m.name)
+	r, id := m.core.replicas.byID[shard], p.on(m.name)
 	switch {
-	case r == nil && id != 0 && m.core.removalOf(shard) == nil:
+	case r == nil && id != 0 && m.core.remover.removalOf(shard) == nil:
 		c.checks.created(c, shard, id, m.name)
 		if err := createLearner(m.engine, shard, id, p.wanted.Gen, c.faults); err != nil {
 			return err
@@ -112,7 +112,7 @@ func (c *cluster) placeOne(m *member, shard uint32) error {
 		return nil
 	}
 	// Each desired membership is passed once, and again after a restart.
-	if m.core.byID[shard] != nil && m.told[shard] != p.wanted.Gen {
+	if m.core.replicas.byID[shard] != nil && m.told[shard] != p.wanted.Gen {
 		m.told[shard] = p.wanted.Gen
 		m.core.Want(shard, p.wanted)
 	}
@@ -129,7 +129,7 @@ func (c *cluster) wipe(m *member) error {
 	if c.faults.AmnesiacVoter {
 		var seeds []Seed
 		for shard := uint32(1); shard <= simShards; shard++ {
-			if r := m.core.byID[shard]; r != nil && r.id <= 3 {
+			if r := m.core.replicas.byID[shard]; r != nil && r.id <= 3 {
 				seeds = append(seeds, Seed{Shard: shard, ID: r.id, Voters: []uint64{1, 2, 3}})
 			}
 		}

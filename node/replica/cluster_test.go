@@ -216,7 +216,7 @@ func (c *cluster) propose(m *member, shard uint32) {
 // read checks that the rows include everything that was acknowledged before the read was requested.
 func (c *cluster) read(m *member, shard uint32) {
 	expect := c.newest[shard]
-	core, r := m.core, m.core.byID[shard]
+	core, r := m.core, m.core.replicas.byID[shard]
 	core.ReadIndex(shard, func(err error) {
 		if err != nil || m.core != core {
 			return
@@ -242,7 +242,7 @@ func (c *cluster) turn(m *member) {
 	c.stamp++
 	before := m.core.Counters().TruncatedBytes
 	clear(m.before)
-	for _, r := range m.core.all {
+	for _, r := range m.core.replicas.all {
 		m.before[r.shard] = r.view
 	}
 	turn, err := m.core.Turn(c.stamp)
@@ -276,7 +276,7 @@ func (c *cluster) turn(m *member) {
 	for _, v := range turn.Verifies {
 		c.look(m, v)
 	}
-	for _, r := range m.core.worked {
+	for _, r := range m.core.replicas.worked {
 		if !r.gone {
 			c.checks.worked(c, m, r)
 		}
@@ -296,7 +296,7 @@ func (c *cluster) look(m *member, v Verify) {
 	if err != nil || index != v.Index || chain != v.Chain {
 		c.fail("%s: asked to look at %+v, the rows are those of %d, %x: %v", m.name, v, index, chain, err)
 	}
-	if !m.core.byID[v.Shard].backlog.isEmpty() {
+	if !m.core.replicas.byID[v.Shard].backlog.isEmpty() {
 		c.happened[applyHeldBack]++
 	}
 }
@@ -374,7 +374,7 @@ func (c *cluster) tick() {
 // leader returns the member that serves a shard, nil if none does.
 func (c *cluster) leader(shard uint32) *member {
 	for _, m := range c.members {
-		if r := m.core.byID[shard]; r != nil && r.lead != nil && r.lead.established && !c.isolated(m) {
+		if r := m.core.replicas.byID[shard]; r != nil && r.lead != nil && r.lead.established && !c.isolated(m) {
 			return m
 		}
 	}
@@ -426,12 +426,12 @@ func (c *cluster) settled() bool {
 		if leader == nil || p.actual.gen != p.wanted.Gen {
 			return false
 		}
-		lead := leader.core.byID[shard]
+		lead := leader.core.replicas.byID[shard]
 		if len(lead.view.Learners) != len(p.wanted.Standbys) || len(lead.view.Outgoing) > 0 || lead.applied.index != lead.log.last {
 			return false
 		}
 		for _, m := range c.members {
-			r := m.core.byID[shard]
+			r := m.core.replicas.byID[shard]
 			if wanted := p.on(m.name); (r == nil) != (wanted == 0) {
 				return false
 			}
@@ -450,10 +450,10 @@ func (c *cluster) describe() string {
 		p := c.plane.shards[shard]
 		fmt.Fprintf(&b, "\nshard %d: wanted %+v, actual %+v", shard, p.wanted, p.actual)
 		for _, m := range c.members {
-			if r := m.core.byID[shard]; r != nil {
+			if r := m.core.replicas.byID[shard]; r != nil {
 				fmt.Fprintf(&b, "\n  %s: id %d, %+v, term %d, applied %d, log (%d, %d], conf %+v, installing %v, sending %+v",
 					m.name, r.id, r.soft, r.hard.term, r.applied.index, r.log.truncated.index, r.log.last, r.view,
-					r.installing != nil, m.core.sending)
+					r.installing != nil, m.core.snapshots.sending)
 			}
 		}
 	}

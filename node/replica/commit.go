@@ -83,7 +83,7 @@ func (c *Core) commit(w *write) (wait func() error, err error) {
 		if wait == nil {
 			return nil, errors.New("engine returned no wait function for a synced batch")
 		}
-		c.counters.Syncs++
+		c.out.counters.Syncs++
 		c.unsynced = append(c.unsynced, unsynced{
 			seq: c.seq, responses: w.responses, tombstones: w.tombstones, installs: w.installs,
 		})

@@ -1,13 +1,14 @@
 package replica
 
 import (
-	"cmp"
 	"crypto/rand"
 	"fmt"
 	"math"
 	"slices"
 
+	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/store"
+	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 )
 
@@ -19,61 +20,48 @@ import (
 type Core struct {
 	cfg    Config
 	engine store.Engine
-	byID   map[uint32]*replica
-	// all is sorted by shard.
-	all   []*replica
-	dirty []*replica
+
+	// These are the parts that wire connects. Each uses only parts that are listed before it.
+	replicas  replicaSet
+	out       outbox
+	admission admission
+	proposer  proposer
+	reader    readIndexer
+	elections elections
+	leaders   leaders
+	members   reconfigurer
+	retention retention
+	snapshots snapshotter
+	splits    splitter
+	router    router
+	applier   applier
+	remover   remover
 
 	seq uint64
 	// batch is kept for the next turn if it is still empty. Most turns write nothing, and a new batch is expensive.
 	batch store.Batch
 	// unsynced are the turns that are waiting for their sync, oldest first.
 	unsynced []unsynced
-	out      Turn
-	readSeq  uint64
-	stopping bool
-	// ticks counts the ticks since the start.
-	ticks int
-	// nowMS is the timestamp of the last turn.
-	nowMS int64
-	// stalls is updated by Awake. If Awake is never called, no stall is detected.
-	stalls stallDetector
-	// acceptedMS is the timestamp of the last turn that found accepted work in a queue.
-	acceptedMS int64
-	// sheddableShare is how many bytes of new work one shard's entry may hold in this turn.
-	sheddableShare int
-	// sheddableCapacity is how many more bytes of new work all shards together may admit until the next SetRoom.
-	sheddableCapacity int
-	// reserve is how many more bytes of urgent work may be admitted until then, regardless of sheddableCapacity. Both
-	// are negative when overdrawn.
-	reserve int
-	// reserveFirst selects the replica that is offered the reserve first. It advances with each SetRoom.
-	reserveFirst int
-	// queuedBytes is the size of the commands in all queues.
-	queuedBytes int
-	counters    Counters
-	// worked are the replicas that took part in the last turn.
-	worked []*replica
-	// setVersion is incremented whenever a replica is added or removed.
-	setVersion uint64
-	// nonce distinguishes this process's read index requests from those made before a restart.
-	nonce [8]byte
+}
 
-	// suspects are the stores that are suspected to be dead or stuck.
-	suspects map[string]bool
-	// scheduledCandidacies is the number of replicas that are waiting to start a staggered candidacy.
-	scheduledCandidacies int
-	// draining is true once leaderships are being handed over. The callbacks in drained run when none is left.
-	draining bool
-	drained  []func(error)
-	removals []*removal
-	// sending tracks the one outgoing snapshot. installs holds the shards whose snapshots are being installed.
-	sending  sendGate
-	installs map[uint32]bool
-	// isDiskLow is true while the disk is at its reserve.
-	isDiskLow bool
-	// broken is a fatal error that occurred between turns. Turn returns it.
-	broken error
+// wire gives each part its dependencies.
+func (c *Core) wire() {
+	cfg, replicas, out, suspects := &c.cfg, &c.replicas, &c.out, suspects{}
+	c.replicas = replicaSet{byID: map[uint32]*replica{}}
+	c.admission = admission{cfg: cfg, replicas: replicas, sheddableCapacity: math.MaxInt}
+	c.proposer = proposer{cfg: cfg, replicas: replicas, out: out, admission: &c.admission}
+	c.reader = readIndexer{cfg: cfg, out: out}
+	c.elections = elections{replicas: replicas, suspects: suspects}
+	c.leaders = leaders{replicas: replicas, out: out, proposer: &c.proposer, reader: &c.reader, elections: &c.elections}
+	c.members = reconfigurer{replicas: replicas, out: out, suspects: suspects}
+	c.retention = retention{cfg: cfg, replicas: replicas, counters: &out.counters, suspects: suspects}
+	c.snapshots = snapshotter{cfg: cfg, replicas: replicas, out: out, installs: map[uint32]bool{}}
+	c.splits = splitter{cfg: cfg, engine: c.engine, replicas: replicas, out: out, proposer: &c.proposer, reader: &c.reader}
+	c.router = router{cfg: cfg, replicas: replicas, out: out, snapshots: &c.snapshots}
+	c.applier = applier{
+		cfg: cfg, engine: c.engine, replicas: replicas, out: out, leaders: &c.leaders, retention: &c.retention, splits: &c.splits,
+	}
+	c.remover = remover{engine: c.engine, out: out, snapshots: &c.snapshots}
 }
 
 type unsynced struct {
@@ -96,118 +84,34 @@ func New(cfg Config, engine store.Engine, replicas []ReplicaState) (_ *Core, err
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	c := &Core{
-		cfg: cfg.withDefaults(), engine: engine, byID: make(map[uint32]*replica, len(replicas)),
-		suspects: make(map[string]bool), installs: make(map[uint32]bool), sheddableCapacity: math.MaxInt,
-	}
-	if _, err := rand.Read(c.nonce[:]); err != nil {
+	c := &Core{cfg: cfg.withDefaults(), engine: engine}
+	c.wire()
+	if _, err := rand.Read(c.reader.nonce[:]); err != nil {
 		return nil, fmt.Errorf("open replicas: %w", err)
 	}
 	for _, s := range replicas {
-		if c.byID[s.Shard] != nil {
+		if c.replicas.byID[s.Shard] != nil {
 			return nil, fmt.Errorf("open replicas: shard %d is listed twice", s.Shard)
 		}
-		r, err := openReplica(c, s)
+		r, err := openReplica(&c.cfg, c.engine, &c.snapshots.sending, s)
 		if err != nil {
 			return nil, fmt.Errorf("open replica of shard %d: %w", s.Shard, err)
 		}
-		c.byID[s.Shard] = r
-		c.all = append(c.all, r)
-		c.markDirty(r)
+		c.replicas.add(r)
 	}
-	slices.SortFunc(c.all, byShard)
 	return c, nil
-}
-
-func byShard(a, b *replica) int { return cmp.Compare(a.shard, b.shard) }
-
-// Propose queues a command for the next entry of its shard. The outcome is delivered in a later turn's Results.
-func (c *Core) Propose(p Proposal) {
-	r := c.byID[p.Shard]
-	if p.Encoded == nil {
-		encoded, err := p.Command.MarshalVT()
-		if err != nil {
-			c.refuse(p, fmt.Errorf("encode command: %w", err))
-			return
-		}
-		p.Encoded = encoded
-	}
-	switch {
-	case r == nil:
-		c.refuse(p, ErrNoReplica)
-	case c.stopping:
-		c.refuse(p, ErrStopped)
-	case len(p.Encoded) > MaxCommandBytes:
-		c.refuse(p, ErrTooLarge)
-	case r.refusesAsSealed(p):
-		c.refuseAsSealed(r, p)
-	case !r.leads():
-		c.refuse(p, r.notLeader())
-	case p.Command.GetSealSplit() != nil && !r.canProposeSeal(p.Command.SealSplit.Split):
-		c.refuse(p, ErrSealNotReady)
-	case !c.enqueue(r, p):
-		c.counters.Shed++
-		c.refuse(p, ErrOverloaded)
-	default:
-		c.queuedBytes += len(p.Encoded)
-		c.markDirty(r)
-	}
-}
-
-// enqueue adds a proposal to its lane, and reports whether there was capacity for it.
-func (c *Core) enqueue(r *replica, p Proposal) bool {
-	if p.isPlannedClaim() {
-		return r.queue.push(p, 0, math.MaxInt, math.MaxInt, c.nowMS)
-	}
-	maxDelay, capacity := c.cfg.maxDelay(p.Command), c.cfg.StoreQueueBytes-c.queuedBytes
-	if maxDelay > 0 {
-		capacity -= c.cfg.StoreQueueBytes / reservedDivisor
-	}
-	isReserved := c.hasReserve(maxDelay)
-	if isReserved {
-		maxDelay = 0
-	}
-	if len(p.Encoded) > capacity || !r.queue.push(p, maxDelay, c.cfg.QueueCommands, c.cfg.laneBytes(len(c.all)), c.nowMS) {
-		return false
-	}
-	if isReserved {
-		c.spendReserve(p)
-	}
-	return true
-}
-
-// ReadIndex starts a linearizable read. It calls done, through a later turn's Results, once the applied state includes
-// everything acknowledged before the call. A follower forwards the request to its leader, and fails with a
-// NotLeaderError if no response arrives in time. A sealed shard fails with a SealedError.
-func (c *Core) ReadIndex(shard uint32, done func(error)) {
-	r := c.byID[shard]
-	switch {
-	case r == nil:
-		c.deliverDone(done, ErrNoReplica)
-	case c.stopping:
-		c.deliverDone(done, ErrStopped)
-	case c.refusalOfReads(r) != nil:
-		c.deliverDone(done, c.refusalOfReads(r))
-	case !r.leads() && r.onlyVoter():
-		c.deliverDone(done, r.notLeader())
-	case r.reads.count() >= maxWaitingReads:
-		c.deliverDone(done, ErrOverloaded)
-	default:
-		r.reads.pending = append(r.reads.pending, done)
-		c.markDirty(r)
-	}
 }
 
 // Step processes a raft message from the store named from. A message that is not addressed to a local replica, or that
 // this version cannot use, is dropped as if the network had lost it.
 func (c *Core) Step(from string, m PeerMessage) {
-	defer c.noteStorageError()
-	r := c.byID[m.Shard]
+	defer c.out.noteStorageError()
+	r := c.replicas.byID[m.Shard]
 	if r == nil {
-		c.keepForChild(from, m)
+		c.splits.keepForChild(from, m)
 		return
 	}
-	if m.Message.GetTo() != r.id || m.Message.GetType() == raftpb.MsgSnap || !c.acceptsSender(r, from, m.Message) {
+	if m.Message.GetTo() != r.id || m.Message.GetType() == raftpb.MsgSnap || !c.router.acceptsSender(r, from, m.Message) {
 		return
 	}
 	if c.cfg.Faults.NoFencing && m.Message.GetTerm() != r.hard.term && m.Message.GetTerm() != 0 {
@@ -225,17 +129,17 @@ func (c *Core) Step(from string, m PeerMessage) {
 			r.lead.noteRead(m.Message.GetFrom())
 		}
 	case raftpb.MsgTimeoutNow:
-		r.takeOver = takeOver{request: m.Message, at: c.ticks}
+		r.takeOver = takeOver{request: m.Message, at: c.leaders.ticks}
 	}
 	r.backlog.noteMessage(m.Message)
 	// An error means that raft dropped the message, which it may.
 	_ = r.node.Step(m.Message)
-	c.markDirty(r)
+	c.replicas.markDirty(r)
 }
 
 // SyncDone reports that turn seq is durable. Turns must be reported in order.
 func (c *Core) SyncDone(seq uint64) {
-	defer c.noteStorageError()
+	defer c.out.noteStorageError()
 	if len(c.unsynced) == 0 || c.unsynced[0].seq != seq {
 		panic(fmt.Sprintf("replica: sync of turn %d reported out of order", seq))
 	}
@@ -245,103 +149,59 @@ func (c *Core) SyncDone(seq uint64) {
 		gone.durable = true
 	}
 	for _, r := range done.installs {
-		if r.gone {
-			delete(c.installs, r.shard)
-			c.out.Aborts = append(c.out.Aborts, r.installing.got.rows)
-			continue
-		}
-		c.out.Installs = append(c.out.Installs, Install{Shard: r.shard, Rows: r.installing.got.rows})
+		c.snapshots.requestInstall(r)
 	}
 	for _, rs := range done.responses {
-		c.release(rs)
-	}
-}
-
-// release delivers messages that were waiting for a sync, unless their replica has been removed.
-func (c *Core) release(rs responses) {
-	if !rs.replica.gone {
-		c.pass(rs)
-		c.markDirty(rs.replica)
-	}
-}
-
-// pass delivers messages immediately, to the local replica or to its peers.
-func (c *Core) pass(rs responses) {
-	for _, m := range rs.messages {
-		if m.GetTo() == rs.replica.id {
-			rs.replica.stepLocal(m)
-		} else {
-			c.send(rs.replica, m)
-		}
+		c.router.release(rs)
 	}
 }
 
 // Tick advances time by TickInterval for the replicas that need it.
 func (c *Core) Tick() {
-	defer c.noteStorageError()
-	c.ticks++
-	for _, r := range c.all {
+	defer c.out.noteStorageError()
+	c.leaders.ticks++
+	for _, r := range c.replicas.all {
 		if r.needsTick() {
 			r.tick()
-			c.tickMembership(r)
-			c.tickCatchUps(r)
-			c.markDirty(r)
+			c.members.tick(r)
+			c.retention.tickCatchUps(r)
+			c.replicas.markDirty(r)
 		}
 	}
-	c.orderSnapshots()
+	c.snapshots.prioritize()
 }
 
 // NeedsTick reports whether any replica needs Tick to be called. It is false if every group has a single voter with an
 // established leadership and a recorded lease.
-func (c *Core) NeedsTick() bool { return slices.ContainsFunc(c.all, (*replica).needsTick) }
-
-// TransferLeader transfers the shard's leadership to replica id, if that is a voter and its store is not suspected.
-// Commands stay queued until the transfer completes or an election timeout has passed.
-func (c *Core) TransferLeader(shard uint32, id uint64) {
-	defer c.noteStorageError()
-	r := c.byID[shard]
-	if r != nil && r.leads() && id != r.id && slices.Contains(r.conf.GetVoters(), id) && !c.suspects[r.stores[id]] {
-		c.transfer(r, id)
-	}
-}
+func (c *Core) NeedsTick() bool { return slices.ContainsFunc(c.replicas.all, (*replica).needsTick) }
 
 // InFlight returns the number of turns that are waiting for their syncs.
 func (c *Core) InFlight() int { return len(c.unsynced) }
 
 // HasWork reports whether a turn would do anything.
 func (c *Core) HasWork() bool {
-	out := &c.out
-	return len(c.dirty) > 0 || len(out.Results) > 0 || len(out.Frames) > 0 || len(out.Events) > 0 ||
+	out := &c.out.next
+	return len(c.replicas.dirty) > 0 || len(out.Results) > 0 || len(out.Frames) > 0 || len(out.Events) > 0 ||
 		len(out.Snapshots) > 0 || len(out.Installs) > 0 || len(out.Aborts) > 0 ||
-		c.removalsWait() || c.broken != nil
+		c.remover.hasWork() || c.out.broken != nil
 }
 
 // Counters returns the current counters.
-func (c *Core) Counters() Counters { return c.counters }
-
-// markDirty includes r in the next turn.
-func (c *Core) markDirty(r *replica) {
-	if !r.dirty {
-		r.dirty = true
-		c.dirty = append(c.dirty, r)
-	}
-}
+func (c *Core) Counters() Counters { return c.out.counters }
 
 // Turn processes the inputs since the previous turn and commits the resulting writes as one batch. stampMS is the time
 // on the node's disciplined clock. An error means that the engine failed or a log is inconsistent: the Core must not
 // be used again and the process should exit.
 func (c *Core) Turn(stampMS int64) (turn Turn, err error) {
 	defer recoverStorageError(&err)
-	if c.broken != nil {
-		return Turn{}, c.broken
+	if c.out.broken != nil {
+		return Turn{}, c.out.broken
 	}
 	c.seq++
-	c.nowMS = stampMS
-	c.counters.Turns++
-	work := c.dirty
-	c.dirty, c.worked = c.worked[:0], work
-	slices.SortFunc(work, byShard)
-	c.shareTurn()
+	c.admission.nowMS = stampMS
+	c.out.counters.Turns++
+	work := c.replicas.takeDirty()
+	c.admission.shareTurn()
 	if c.batch == nil {
 		c.batch = c.engine.NewBatch()
 	}
@@ -353,8 +213,8 @@ func (c *Core) Turn(stampMS int64) (turn Turn, err error) {
 			return Turn{}, fmt.Errorf("turn of shard %d: %w", r.shard, err)
 		}
 	}
-	c.truncateLogs(w.batch)
-	if err := c.driveRemovals(w); err != nil {
+	c.retention.truncateLogs(w.batch)
+	if err := c.remover.advance(w); err != nil {
 		return Turn{}, err
 	}
 	wrote := w.batch.Len() > 0
@@ -364,35 +224,146 @@ func (c *Core) Turn(stampMS int64) (turn Turn, err error) {
 	}
 	for _, r := range work {
 		r.committed()
-		c.scheduleBacklog(r)
+		c.applier.scheduleBacklog(r)
 	}
 	for _, born := range w.births {
 		if err := c.startChildren(born); err != nil {
 			return Turn{}, err
 		}
 	}
-	c.finishDrain()
-	turn, c.out = c.out, Turn{}
-	turn.Seq, turn.Wait, turn.Wrote, turn.More = c.seq, wait, wrote || wait != nil, len(c.dirty) > 0
+	c.members.finishDrain()
+	turn, c.out.next = c.out.next, Turn{}
+	turn.Seq, turn.Wait, turn.Wrote, turn.More = c.seq, wait, wrote || wait != nil, len(c.replicas.dirty) > 0
 	return turn, nil
 }
 
-// shareTurn divides a turn's budget for new work among the shards that have some queued.
-func (c *Core) shareTurn() {
-	shards := 0
-	for _, r := range c.all {
-		if len(r.queue.accepted.waiting) > 0 {
-			c.acceptedMS = c.nowMS
+// drive runs one replica's part of a turn. It proposes and handles raft's output until there is none left or maxPasses
+// is reached.
+func (c *Core) drive(r *replica, w *write) error {
+	if err := c.splits.follow(r, w); err != nil {
+		return err
+	}
+	if r.campaignIn == 0 {
+		r.campaign()
+	}
+	if r.deferredAppend != nil {
+		c.appendLog(r, r.deferredAppend, w)
+		r.deferredAppend = nil
+	}
+	if err := c.applier.applyWaiting(r, w); err != nil {
+		return err
+	}
+	r.offerSnapshot()
+	r.queue.sheddable.stamp(w.stampMS)
+	for pass := 0; pass < maxPasses && !r.awaitsApply(); pass++ {
+		if r.lead != nil {
+			c.leaders.advanceLease(r)
+			c.members.advance(r)
+			c.members.advanceDrain(r)
+			if !r.hasResults {
+				c.proposer.proposeNext(r, w.stampMS)
+			}
 		}
-		if len(r.queue.sheddable.waiting) > 0 {
-			shards++
+		c.reader.request(r)
+		if r.installing != nil || !r.node.HasReady() {
+			break
+		}
+		if err := c.handle(r, r.node.Ready(), w); err != nil {
+			return err
 		}
 	}
-	bytes := sheddableTurnBytes
-	if c.nowMS-c.acceptedMS > quietMS {
-		bytes = sheddableOnlyTurnBytes
+	c.reader.release(r)
+	c.snapshots.refuseUnwanted(r)
+	if r.hasResults && r.queue.len() > 0 || r.installing == nil && !r.awaitsApply() && r.node.HasReady() {
+		c.replicas.markDirty(r)
 	}
-	c.sheddableShare = min(bytes, c.sheddableCapacity) / max(1, shards)
+	// Nothing is written to a snapshot's span during its installation, except that an applied index must be written
+	// together with the identity that belongs to it.
+	if r.identityDirty && (r.installing == nil || r.appliedDirty) {
+		r.identityDirty = false
+		// This bypasses the recorder: the row holds the replica's own id, and the hash chain must be equal on all
+		// replicas.
+		w.batch.Set(rowKey(r.shard, fsm.KindConfState), encodeIdentity(r.identity))
+	}
+	if r.appliedDirty {
+		r.appliedDirty = false
+		w.setApplied(r.shard, r.applied)
+	}
+	if lc := r.split.copy; lc != nil && lc.unsaved {
+		lc.save(w.batch)
+	}
+	if r.applying != nil {
+		return nil
+	}
+	return w.flush(r.rows)
+}
+
+// handle processes one raft.Ready.
+func (c *Core) handle(r *replica, rd raft.Ready, w *write) error {
+	term := r.hard.term
+	if !raft.IsEmptyHardState(rd.HardState) {
+		r.noteHardState(rd, w.batch)
+	}
+	if rd.SoftState != nil {
+		c.leaders.noteSoftState(r, *rd.SoftState)
+	}
+	var votes []*raftpb.Message
+	for _, m := range rd.Messages {
+		switch m.GetTo() {
+		case raft.LocalAppendThread:
+			if m.GetSnapshot() != nil {
+				c.snapshots.beginInstall(r, m, w)
+				continue
+			}
+			if r.hard.term != term || !repeatsAppend(m) {
+				c.appendLog(r, m, w)
+			}
+		case raft.LocalApplyThread:
+			r.backlog.add(m.Entries)
+			if err := c.applier.applyWaiting(r, w); err != nil {
+				return err
+			}
+		default:
+			if m.GetType() == raftpb.MsgVote {
+				// The responses to a vote request count for this term and this log, so both must be durable before it
+				// is sent. Otherwise a vote for a candidacy before a crash could be counted for a different candidacy
+				// after it.
+				votes = append(votes, m)
+				continue
+			}
+			c.router.send(r, m)
+		}
+	}
+	if len(votes) > 0 {
+		w.responses = append(w.responses, responses{replica: r, messages: votes})
+	}
+	for _, rs := range rd.ReadStates {
+		r.reads.learn(rs, c.reader.nonce)
+	}
+	return nil
+}
+
+// appendLog appends m's entries to the log and defers its responses until the turn is synced.
+func (c *Core) appendLog(r *replica, m *raftpb.Message, w *write) {
+	if len(m.GetEntries()) > 0 {
+		r.log.append(w.batch, m.GetEntries())
+		r.locateInflight(m.GetEntries())
+		r.keepCommit(m.GetEntries(), w.batch)
+	}
+	if len(m.GetResponses()) == 0 {
+		return
+	}
+	rs := responses{replica: r, messages: m.GetResponses()}
+	if c.cfg.Faults.ReplyBeforeSync {
+		w.early = true
+		c.router.release(rs)
+		return
+	}
+	if r.appendsRelaxed(m.GetEntries()) {
+		c.router.pass(rs)
+		return
+	}
+	w.responses = append(w.responses, rs)
 }
 
 // recoverStorageError converts a storage error that raft panicked with back into an error.
@@ -404,27 +375,4 @@ func recoverStorageError(err *error) {
 	default:
 		panic(p)
 	}
-}
-
-// noteStorageError is recoverStorageError for methods called between turns, in which raft may read the log to send
-// entries to a peer. It saves the error, and the next turn fails with it.
-func (c *Core) noteStorageError() {
-	switch p := recover().(type) {
-	case nil:
-	case *storageError:
-		if c.broken == nil {
-			c.broken = p
-		}
-	default:
-		panic(p)
-	}
-}
-
-func (c *Core) refuse(p Proposal, err error) {
-	c.counters.Refused++
-	c.out.Results = append(c.out.Results, Delivery{done: p.Done, err: err})
-}
-
-func (c *Core) deliverDone(done func(error), err error) {
-	c.out.Results = append(c.out.Results, Delivery{read: done, err: err})
 }

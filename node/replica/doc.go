@@ -9,6 +9,9 @@
 // sync (see [Turn]). Core reads no clock and starts no goroutine, so a simulation can drive it through any order of
 // events.
 //
+// Core itself accepts inputs, and runs and commits turns. Every other job, such as admission, elections or log retention, belongs to
+// a part with its own type. Core.wire lists the parts and their dependencies, which run one way and never include the Core.
+//
 // [Host] runs a Core in production and is safe for concurrent use. It owns the loop goroutine, the timers, the mailbox
 // through which other goroutines reach the loop, and three more goroutines that wait for syncs, install snapshots and
 // sample the engine's write pressure.

@@ -55,8 +55,8 @@ func (r *replica) stampHeartbeat(m *raftpb.Message) {
 }
 
 // noteContact records the arrival time of a message that Step has processed.
-func (c *Core) noteContact(from string, pm PeerMessage, at time.Time) {
-	r, m := c.byID[pm.Shard], pm.Message
+func (ro *router) noteContact(from string, pm PeerMessage, at time.Time) {
+	r, m := ro.replicas.byID[pm.Shard], pm.Message
 	isHeartbeat, isResponse := m.GetType() == raftpb.MsgHeartbeat, m.GetType() == raftpb.MsgHeartbeatResp
 	if !isHeartbeat && !isResponse || r == nil || m.GetTo() != r.id || r.stores[m.GetFrom()] != from {
 		return

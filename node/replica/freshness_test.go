@@ -98,7 +98,7 @@ func TestOnlyAHeartbeatWhoseCommitIndexIsAppliedMakesAFollowerCurrent(t *testing
 	}
 	leader := c.leader(1)
 	follower, other := c.others(leader)
-	r, at := follower.core.byID[1], time.Unix(1000, 0)
+	r, at := follower.core.replicas.byID[1], time.Unix(1000, 0)
 	applied, term := r.applied.index, r.hard.term
 	for _, heartbeat := range []struct {
 		name, from   string
@@ -112,8 +112,9 @@ func TestOnlyAHeartbeatWhoseCommitIndexIsAppliedMakesAFollowerCurrent(t *testing
 		{"applied", leader.name, term, applied, true},
 	} {
 		at = at.Add(time.Second)
-		follower.core.noteContact(heartbeat.from, PeerMessage{Shard: 1, Message: &raftpb.Message{
-			Type: raftpb.MsgHeartbeat.Enum(), From: &leader.core.byID[1].id, To: &r.id, Term: &heartbeat.term, Index: &heartbeat.commit,
+		follower.core.router.noteContact(heartbeat.from, PeerMessage{Shard: 1, Message: &raftpb.Message{
+			Type: raftpb.MsgHeartbeat.Enum(), From: &leader.core.replicas.byID[1].id, To: &r.id,
+			Term: &heartbeat.term, Index: &heartbeat.commit,
 		}}, at)
 		r.freshness.advance(applied)
 		if got := r.freshness.currentAt; got.Equal(at) != heartbeat.isCurrent {

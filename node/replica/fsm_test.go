@@ -72,7 +72,7 @@ func TestDecodedEntriesGiveTheLeadersState(t *testing.T) {
 				t.Fatalf("complete %d: %+v", i, item.Refusal)
 			}
 		}
-		led := s.core.all[0].applied
+		led := s.core.replicas.all[0].applied
 		s.engine = s.engine.Crash(s.engine.Unsynced())
 		states, err := loadAll(s.engine, 1)
 		if err != nil {
@@ -119,7 +119,7 @@ func updateAndRetry(t *testing.T, faults Faults) error {
 		s.engine = s.engine.Crash(keep)
 		s.open(configure)
 		s.settle()
-		s.core.LeaseHeld(1, s.core.all[0].hard.term)
+		s.core.LeaseHeld(1, s.core.replicas.all[0].hard.term)
 		s.settle()
 		if again := s.do(update); again.Refusal != nil || again.Job.GetVersion() != first.Job.GetVersion() {
 			return fmt.Errorf("%d unsynced commits kept: the retry got %+v, version %d; first was version %d",

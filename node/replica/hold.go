@@ -26,69 +26,68 @@ type Hold struct {
 
 // Archived releases a shard's entries through index, and holds the later ones.
 func (c *Core) Archived(shard uint32, index uint64) {
-	if r := c.byID[shard]; r != nil && r.hold.After != index {
+	if r := c.replicas.byID[shard]; r != nil && r.hold.After != index {
 		r.hold = Hold{After: index}
-		c.markDirty(r)
+		c.replicas.markDirty(r)
 	}
 }
 
 // SetDiskLow says whether the disk is at its reserve. Holds may then keep no more than Config.LogTailBytes, and no sealed shard.
 func (c *Core) SetDiskLow(isLow bool) {
-	c.isDiskLow = isLow
-	for _, r := range c.all {
-		c.markDirty(r)
-	}
+	c.retention.isDiskLow = isLow
+	c.replicas.markAllDirty()
 }
 
-func (c *Core) isHolding(r *replica) bool { return c.cfg.ArchiveLogBytes > 0 && !r.hold.Dropped }
+func (rt *retention) isHolding(r *replica) bool { return rt.cfg.ArchiveLogBytes > 0 && !r.hold.Dropped }
 
 // held returns the number and the size of the entries that a replica keeps for the archive.
-func (c *Core) held(r *replica) (entries, bytes uint64) {
-	if !c.isHolding(r) {
+func (rt *retention) held(r *replica) (entries, bytes uint64) {
+	if !rt.isHolding(r) {
 		return 0, 0
 	}
 	return r.log.last - min(r.log.last, max(r.hold.After, r.log.truncated.index)), r.log.bytesAfter(r.hold.After)
 }
 
-func (c *Core) heldBytes(r *replica) uint64 {
-	_, bytes := c.held(r)
+func (rt *retention) heldBytes(r *replica) uint64 {
+	_, bytes := rt.held(r)
 	return bytes
 }
 
 // limitHolds drops the largest holds until the rest fit their budget.
-func (c *Core) limitHolds() {
-	budget, reason := c.cfg.ArchiveLogBytes, "the log has outgrown --archive-log-bytes"
+func (rt *retention) limitHolds() {
+	budget, reason := rt.cfg.ArchiveLogBytes, "the log has outgrown --archive-log-bytes"
 	if budget == 0 {
 		return
 	}
-	if c.isDiskLow {
-		budget, reason = min(budget, c.cfg.LogTailBytes), "the disk is at its reserve"
-		for _, r := range c.all {
-			if r.split.sealReported && c.heldBytes(r) > 0 { // its hold keeps all of its rows on disk
-				c.dropHold(r, reason)
+	if rt.isDiskLow {
+		budget, reason = min(budget, rt.cfg.LogTailBytes), "the disk is at its reserve"
+		for _, r := range rt.replicas.all {
+			if r.split.sealReported && rt.heldBytes(r) > 0 { // its hold keeps all of its rows on disk
+				rt.dropHold(r, reason)
 			}
 		}
 	}
-	for !c.holdsFit(budget) {
-		c.dropHold(slices.MaxFunc(c.all, func(a, b *replica) int { return cmp.Compare(c.heldBytes(a), c.heldBytes(b)) }), reason)
+	for !rt.holdsFit(budget) {
+		largest := slices.MaxFunc(rt.replicas.all, func(a, b *replica) int { return cmp.Compare(rt.heldBytes(a), rt.heldBytes(b)) })
+		rt.dropHold(largest, reason)
 	}
 }
 
-func (c *Core) holdsFit(budget uint64) bool {
+func (rt *retention) holdsFit(budget uint64) bool {
 	var allEntries, allBytes uint64
-	for _, r := range c.all {
-		entries, bytes := c.held(r)
+	for _, r := range rt.replicas.all {
+		entries, bytes := rt.held(r)
 		allEntries, allBytes = allEntries+entries, allBytes+bytes
 	}
 	return allBytes <= budget && allEntries <= max(minHeldEntries, budget/heldEntryBytes)
 }
 
-func (c *Core) dropHold(r *replica, reason string) {
-	c.cfg.Logger.Warn("no longer keeping a shard's log for the archive, which may have a gap until the shard's next base",
-		"shard", r.shard, "bytes", c.heldBytes(r), "reason", reason)
+func (rt *retention) dropHold(r *replica, reason string) {
+	rt.cfg.Logger.Warn("no longer keeping a shard's log for the archive, which may have a gap until the shard's next base",
+		"shard", r.shard, "bytes", rt.heldBytes(r), "reason", reason)
 	r.hold.Dropped = true
-	c.counters.HoldsDropped++
-	c.markDirty(r) // so that its status is published
+	rt.counters.HoldsDropped++
+	rt.replicas.markDirty(r) // so that its status is published
 }
 
 // Archived releases a shard's entries through index; see Core.Archived.

@@ -27,7 +27,7 @@ func newHoldScene(t *testing.T, archiveLogBytes uint64) *catchUpScene {
 func (s *catchUpScene) eachReplica(fn func(*Core, Status)) {
 	s.passTicks(2)
 	for _, m := range s.members {
-		if r := m.core.byID[1]; r != nil {
+		if r := m.core.replicas.byID[1]; r != nil {
 			fn(m.core, m.core.statusOf(r))
 		}
 	}

@@ -111,7 +111,7 @@ type Host struct {
 
 	mu       sync.RWMutex
 	statuses map[uint32]Status
-	// setVersion is the Core's setVersion when statuses was last updated.
+	// setVersion is the version of the Core's replicaSet when statuses was last updated.
 	setVersion uint64
 	counters   Counters
 }
@@ -137,12 +137,12 @@ func NewHost(cfg HostConfig, engine store.Engine, replicas []ReplicaState) (*Hos
 		return nil, err
 	}
 	h := &Host{
-		cfg: cfg, core: core, mail: newMailbox(), statuses: make(map[uint32]Status, len(core.all)),
+		cfg: cfg, core: core, mail: newMailbox(), statuses: make(map[uint32]Status, len(core.replicas.all)),
 		syncs: make(chan Turn, maxTurnsInFlight), durable: make(chan synced, maxTurnsInFlight),
 		imports: make(chan importJob, maxImportJobs), turned: make(chan struct{}, 1), began: time.Now(),
 		pool: applyPool{queue: make(chan pooledApply, maxQueuedApplies)},
 	}
-	for _, r := range core.all {
+	for _, r := range core.replicas.all {
 		h.statuses[r.shard] = core.statusOf(r)
 	}
 	return h, nil
@@ -246,7 +246,7 @@ func (h *Host) Receive(f Frame) {
 	h.mail.frame(func(c *Core) {
 		for _, m := range f.Messages {
 			c.Step(f.From, m)
-			c.noteContact(f.From, m, arrived)
+			c.router.noteContact(f.From, m, arrived)
 		}
 	})
 }

@@ -161,7 +161,7 @@ func TestIdleHostsTickTwoAtATime(t *testing.T) {
 		ticks := func() int {
 			synctest.Wait()
 			got := make(chan int)
-			h.mail.call(func(c *Core) { got <- c.ticks })
+			h.mail.call(func(c *Core) { got <- c.leaders.ticks })
 			return <-got
 		}
 		for range 100 {

@@ -346,8 +346,8 @@ func TestAPlannedClaimIsNotRefusedForOverload(t *testing.T) {
 			t.Errorf("planned: %t: a full mailbox refused %d claims", isPlanned, len(refused))
 		}
 		core := newSolo(t, nil).established().core
-		core.queuedBytes = core.cfg.StoreQueueBytes
-		if isQueued := core.enqueue(core.byID[1], claim); isQueued != isPlanned {
+		core.admission.queuedBytes = core.cfg.StoreQueueBytes
+		if isQueued := core.admission.enqueue(core.replicas.byID[1], claim); isQueued != isPlanned {
 			t.Errorf("planned: %t: a full queue accepted the claim: %t", isPlanned, isQueued)
 		}
 	}
@@ -386,7 +386,7 @@ func TestStalledLoopRefusesAtOnce(t *testing.T) {
 		if err := rig.stopped(); err != nil {
 			t.Error(err)
 		}
-		if asked := host.core.readSeq; asked != 1 {
+		if asked := host.core.reader.seq; asked != 1 {
 			t.Errorf("%d questions were asked for one caller who waited", asked)
 		}
 	})

@@ -20,7 +20,7 @@ type Inspection struct {
 
 // Inspect returns the state of the shard's replica; ok is false if this store has none.
 func (c *Core) Inspect(shard uint32) (at Inspection, ok bool) {
-	r := c.byID[shard]
+	r := c.replicas.byID[shard]
 	if r == nil {
 		return Inspection{}, false
 	}
@@ -29,7 +29,7 @@ func (c *Core) Inspect(shard uint32) (at Inspection, ok bool) {
 
 // LogTerm returns the term of the entry at index; ok is false if the index is beyond the local log or truncated.
 func (c *Core) LogTerm(shard uint32, index uint64) (term uint64, ok bool) {
-	r := c.byID[shard]
+	r := c.replicas.byID[shard]
 	if r == nil || index < r.log.truncated.index || index > r.log.last {
 		return 0, false
 	}

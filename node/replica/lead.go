@@ -46,121 +46,145 @@ type leadership struct {
 	commits slowWrites
 }
 
+// leaders begins, establishes and ends this store's leaderships.
+type leaders struct {
+	replicas  *replicaSet
+	out       *outbox
+	proposer  *proposer
+	reader    *readIndexer
+	elections *elections
+	// ticks counts the ticks since the start.
+	ticks int
+}
+
 // noteSoftState reacts to a change of raft's role or leader.
-func (c *Core) noteSoftState(r *replica, s raft.SoftState) {
+func (ls *leaders) noteSoftState(r *replica, s raft.SoftState) {
 	r.soft = s
 	switch {
 	case s.Lead != raft.None:
-		c.cancelCandidacy(r)
+		ls.elections.cancelCandidacy(r)
 	case !r.campaigned && (s.RaftState == raft.StatePreCandidate || s.RaftState == raft.StateCandidate):
-		c.retryCandidacy(r)
+		ls.elections.retryCandidacy(r)
 	}
 	r.campaigned = false
 	leads := s.RaftState == raft.StateLeader
 	if r.lead != nil && (!leads || r.lead.term != r.hard.term) {
-		c.stepDown(r)
+		ls.stepDown(r)
 	}
 	if leads && r.lead == nil {
-		c.takeLead(r)
+		ls.takeLead(r)
 	}
 }
 
-func (c *Core) takeLead(r *replica) {
+func (ls *leaders) takeLead(r *replica) {
 	r.lead = &leadership{
 		term: r.hard.term, lastSeen: map[uint64]int{}, respondedAt: map[uint64]time.Time{}, announcements: newAnnouncements(),
 	}
 	r.tally.ledTerms = append(r.tally.ledTerms, r.lead.term)
 	r.members.reportedGen, r.members.changeIn, r.members.caughtUp, r.members.confirms = 0, 0, nil, 0
 	r.campaignIn = -1
-	r.skipTicks = (heartbeatTicks - c.ticks%heartbeatTicks) % heartbeatTicks
-	c.counters.LeadershipsGained++
+	r.skipTicks = (heartbeatTicks - ls.ticks%heartbeatTicks) % heartbeatTicks
+	ls.out.counters.LeadershipsGained++
 	if r.split.sealReported {
 		r.lead.lease = leaseHeld // a sealed shard needs none
 	}
 	if r.lead.term <= r.floor {
-		c.giveUp(r)
+		ls.giveUp(r)
 		return
 	}
-	c.emitLeadership(r, Event{Kind: LeaseWanted, Shard: r.shard, Term: r.lead.term})
+	ls.out.emitLeadership(r, Event{Kind: LeaseWanted})
 }
 
-// stepDown ends this replica's leadership. Proposed commands fail as ambiguous, and queued commands are rejected.
-func (c *Core) stepDown(r *replica) {
-	was := r.lead
-	r.lead = nil
+// stepDown ends this replica's leadership.
+func (ls *leaders) stepDown(r *replica) {
 	r.transferTicks = 0
-	c.failInflight(r)
-	c.refuseQueue(r, r.notLeader())
-	c.failReads(r, r.notLeader())
-	c.emitLeadership(r, Event{Kind: SteppedDown, Shard: r.shard, Term: was.term, WasEstablished: was.established})
+	ls.stopServing(r, r.notLeader())
 	if r.onlyVoter() && r.floor < maxFloor {
 		r.campaignIn = campaignTicks
+	}
+}
+
+// stopServing ends r's leadership, if any. Proposed commands fail as ambiguous, and queued commands and reads with err.
+func (ls *leaders) stopServing(r *replica, err error) {
+	ls.proposer.failInflight(r)
+	ls.proposer.refuseQueue(r, err)
+	ls.reader.fail(r, err)
+	if r.lead != nil {
+		ls.out.emitLeadership(r, Event{Kind: SteppedDown, WasEstablished: r.lead.established})
+		r.lead = nil
 	}
 }
 
 // giveUp makes raft abandon a leadership that a higher epoch has superseded. It raises the term to that epoch, so that
 // the next leadership has a higher one. Raft has no method for this, so giveUp steps the response that a peer in that
 // term would send.
-func (c *Core) giveUp(r *replica) {
+func (ls *leaders) giveUp(r *replica) {
 	term := max(min(r.floor, maxFloor), r.hard.term+1)
 	// An error means that this replica is no longer in its group, and so does not lead.
 	_ = r.node.Step(&raftpb.Message{Type: raftpb.MsgAppResp.Enum(), From: &r.id, To: &r.id, Term: &term})
-	c.markDirty(r)
+	ls.replicas.markDirty(r)
 }
 
 // HigherEpoch reports that another store has recorded epoch for the shard in the control plane. A leadership whose
 // term is at or below epoch ends in the next turn. If the replica is its group's only voter, it campaigns for a higher
 // term after campaignTicks.
 func (c *Core) HigherEpoch(shard uint32, epoch uint64) {
-	r := c.byID[shard]
+	r := c.replicas.byID[shard]
 	if r == nil || epoch <= r.floor {
 		return
 	}
 	r.floor = epoch
 	if r.lead != nil && r.lead.term <= epoch {
-		c.giveUp(r)
+		c.leaders.giveUp(r)
 	}
 }
 
 // LeaseHeld reports that the control plane has recorded term as the shard's epoch.
 func (c *Core) LeaseHeld(shard uint32, term uint64) {
-	r := c.byID[shard]
+	r := c.replicas.byID[shard]
 	if r == nil || r.lead == nil || r.lead.term != term {
 		return
 	}
 	r.lead.lease = leaseHeld
-	c.establish(r)
-	c.markDirty(r)
+	c.leaders.establish(r)
+	c.replicas.markDirty(r)
 }
 
 // advanceLease times out the wait for the control plane, and repeats the request until it succeeds.
-func (c *Core) advanceLease(r *replica) {
+func (ls *leaders) advanceLease(r *replica) {
 	l := r.lead
 	if l.lease == leaseWaiting && l.ticks >= leaseWaitTicks {
 		l.lease = leaseNone
-		c.establish(r)
+		ls.establish(r)
 	}
 	if l.lease == leaseNone && l.ticks-l.requestedAt >= leaseRetryTicks {
 		l.requestedAt = l.ticks
-		c.emitLeadership(r, Event{Kind: LeaseWanted, Shard: r.shard, Term: l.term})
+		ls.out.emitLeadership(r, Event{Kind: LeaseWanted})
 	}
 }
 
 // establish starts serving if the leadership meets all conditions for it.
-func (c *Core) establish(r *replica) {
+func (ls *leaders) establish(r *replica) {
 	l := r.lead
 	if l.established || !l.started || l.lease == leaseWaiting || l.term <= r.floor {
 		return
 	}
 	l.established = true
-	c.emitLeadership(r, Event{Kind: Established, Shard: r.shard, Term: l.term})
+	ls.out.emitLeadership(r, Event{Kind: Established})
 }
 
-// emitLeadership emits an event about r's leadership, unless the shard is sealed.
-func (c *Core) emitLeadership(r *replica, e Event) {
-	if !r.split.sealReported {
-		c.emit(e)
+// takeOver is a leader's request that this replica campaign at once, and the tick of the Core at which it arrived.
+type takeOver struct {
+	request *raftpb.Message
+	at      int
+}
+
+// repeatTakeOver is called when a configuration change has been applied. Raft ignores a request to take over while one is
+// unapplied, and in a switchover the request arrives together with the commit of the promotion. Commands would then wait for the
+// transfer to time out. If raft did follow the request, it ignores the repetition because of its old term.
+func (ls *leaders) repeatTakeOver(r *replica) {
+	if t := r.takeOver; t.request != nil && ls.ticks-t.at < electionTicks/2 {
+		// An error means that raft dropped the message, which it may.
+		_ = r.node.Step(t.request)
 	}
 }
-
-func (c *Core) emit(e Event) { c.out.Events = append(c.out.Events, e) }

@@ -146,7 +146,7 @@ func TestLeaderWithoutControlPlaneServesDegraded(t *testing.T) {
 	s.wantEvents()
 	s.tick(1)
 	s.wantEvents("established 6")
-	if st := s.core.statusOf(s.core.all[0]); !st.Degraded || !st.Established {
+	if st := s.core.statusOf(s.core.replicas.all[0]); !st.Degraded || !st.Established {
 		t.Fatalf("status is %+v", st)
 	}
 	s.propose("degraded")
@@ -157,7 +157,7 @@ func TestLeaderWithoutControlPlaneServesDegraded(t *testing.T) {
 	s.wantEvents("wants lease 6")
 	s.core.LeaseHeld(1, 6)
 	s.settle()
-	if st := s.core.statusOf(s.core.all[0]); st.Degraded || s.core.NeedsTick() {
+	if st := s.core.statusOf(s.core.replicas.all[0]); st.Degraded || s.core.NeedsTick() {
 		t.Fatalf("status is %+v, needs ticks: %v", st, s.core.NeedsTick())
 	}
 }
@@ -298,7 +298,7 @@ func TestTheIDsOfNewJobsAreLookedUpWhileTheirEntryWaits(t *testing.T) {
 	create.CreateJobs = &storagev1.CreateJobs{Items: []*storagev1.CreateJob{{Tenant: "t", JobId: "a"}, {Tenant: "t", JobId: "b"}}}
 	s.core.Propose(Proposal{Shard: 1, Command: create, Done: func(fsm.Result, error) {}})
 	s.turn()
-	rows := s.core.byID[1].rows
+	rows := s.core.replicas.byID[1].rows
 	before := rows.Counters().Gets
 	if first, again := s.core.CheckNewIDs(), s.core.CheckNewIDs(); !first || again {
 		t.Errorf("an entry was looked at: %t, and again: %t", first, again)
@@ -327,7 +327,7 @@ func TestReadsWaitForTheLeadership(t *testing.T) {
 
 func TestReadsOfOneMomentShareAQuestion(t *testing.T) {
 	s := newSolo(t, nil).established()
-	asked, answered := s.core.readSeq, 0
+	asked, answered := s.core.reader.seq, 0
 	for range 64 {
 		s.core.ReadIndex(1, func(err error) {
 			if err == nil {
@@ -336,7 +336,7 @@ func TestReadsOfOneMomentShareAQuestion(t *testing.T) {
 		})
 	}
 	s.settle()
-	if n := s.core.readSeq - asked; n != 1 || answered != 64 {
+	if n := s.core.reader.seq - asked; n != 1 || answered != 64 {
 		t.Fatalf("%d questions for 64 reads, %d answered", n, answered)
 	}
 }
@@ -412,9 +412,9 @@ func TestLogIsTruncated(t *testing.T) {
 	for i := range 300 {
 		s.propose(fmt.Sprintf("%0100d", i))
 		s.settle()
-		log := s.core.all[0].log
-		if log.truncated.index > s.core.all[0].applied.index {
-			t.Fatalf("truncated at %d, applied %d", log.truncated.index, s.core.all[0].applied.index)
+		log := s.core.replicas.all[0].log
+		if log.truncated.index > s.core.replicas.all[0].applied.index {
+			t.Fatalf("truncated at %d, applied %d", log.truncated.index, s.core.replicas.all[0].applied.index)
 		}
 		if log.bytes > 5<<10 {
 			t.Fatalf("log has %d bytes", log.bytes)
@@ -423,11 +423,11 @@ func TestLogIsTruncated(t *testing.T) {
 	if s.core.Counters().TruncatedBytes == 0 {
 		t.Fatal("nothing was truncated")
 	}
-	chain := s.core.all[0].applied
+	chain := s.core.replicas.all[0].applied
 	s.engine = s.engine.Crash(s.engine.Unsynced())
 	s.open(nil)
-	if s.core.all[0].applied != chain {
-		t.Fatalf("applied %+v, was %+v", s.core.all[0].applied, chain)
+	if s.core.replicas.all[0].applied != chain {
+		t.Fatalf("applied %+v, was %+v", s.core.replicas.all[0].applied, chain)
 	}
 	s.events, s.got = nil, nil
 	s.settle()

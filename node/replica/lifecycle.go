@@ -140,25 +140,6 @@ func sweep(engine store.Engine, shard uint32) error {
 	return nil
 }
 
-// abandonImports returns the received snapshots that will never be installed. It is called after the last turn.
-func (c *Core) abandonImports() []store.Import {
-	rows := c.out.Aborts
-	for _, in := range c.out.Installs {
-		rows = append(rows, in.Rows)
-	}
-	for _, turn := range c.unsynced {
-		for _, r := range turn.installs {
-			rows = append(rows, r.installing.got.rows)
-		}
-	}
-	for _, r := range c.all {
-		if r.incoming != nil {
-			rows = append(rows, r.incoming.rows)
-		}
-	}
-	return rows
-}
-
 // removal tracks a replica that is being removed. Its tombstone is written and synced, and then its rows are deleted.
 type removal struct {
 	shard uint32
@@ -170,64 +151,56 @@ type removal struct {
 	applying *Apply
 }
 
-// canDelete reports whether the tombstone is durable, and neither a snapshot nor an Apply can still write the replica's rows.
-func (c *Core) canDelete(gone *removal) bool {
-	return gone.durable && !c.installs[gone.shard] && (gone.applying == nil || gone.applying.isDone)
-}
-
 // Add starts a replica that was created at run time and read by Load.
 func (c *Core) Add(s ReplicaState) error {
-	if c.byID[s.Shard] != nil || c.removalOf(s.Shard) != nil {
+	if c.replicas.byID[s.Shard] != nil || c.remover.removalOf(s.Shard) != nil {
 		return fmt.Errorf("add replica of shard %d: %w", s.Shard, ErrReplicaStands)
 	}
-	if c.stopping {
+	if c.replicas.stopping {
 		return fmt.Errorf("add replica of shard %d: %w", s.Shard, ErrStopped)
 	}
-	r, err := openReplica(c, s)
+	r, err := openReplica(&c.cfg, c.engine, &c.snapshots.sending, s)
 	if err != nil {
 		return fmt.Errorf("add replica of shard %d: %w", s.Shard, err)
 	}
-	c.byID[s.Shard] = r
-	c.all = append(c.all, r)
-	slices.SortFunc(c.all, byShard)
-	c.setVersion++
-	c.markDirty(r)
+	c.replicas.add(r)
 	return nil
 }
 
 // Remove destroys the shard's replica: it syncs a tombstone and then deletes the rows. Pending commands and reads
 // fail. done is called when the rows are deleted. The copy for a split is deleted too, but children that have started remain.
 func (c *Core) Remove(shard uint32, done func(error)) {
-	if gone := c.removalOf(shard); gone != nil {
+	if gone := c.remover.removalOf(shard); gone != nil {
 		gone.done = append(gone.done, done)
 		return
 	}
-	r := c.byID[shard]
+	r := c.replicas.byID[shard]
 	if r == nil {
-		c.deliverDone(done, ErrNoReplica)
+		c.out.deliverDone(done, ErrNoReplica)
 		return
 	}
-	gone := &removal{shard: shard, next: r.id + 1, done: []func(error){done}, applying: r.applying}
-	c.removals = append(c.removals, gone)
-	r.gone = true
-	r.rows.Release()
-	delete(c.byID, shard)
-	c.all = slices.DeleteFunc(c.all, func(other *replica) bool { return other == r })
-	c.dirty = slices.DeleteFunc(c.dirty, func(other *replica) bool { return other == r })
-	c.setVersion++
-	c.cancelCandidacy(r)
-	c.failInflight(r)
-	c.refuseQueue(r, ErrNoReplica)
-	c.failReads(r, ErrNoReplica)
-	if r.lead != nil {
-		c.emitLeadership(r, Event{Kind: SteppedDown, Shard: shard, Term: r.lead.term, WasEstablished: r.lead.established})
-		r.lead = nil
-	}
-	c.dropTransfers(r)
+	c.remover.begin(r, done)
+	c.replicas.remove(r)
+	c.elections.cancelCandidacy(r)
+	c.leaders.stopServing(r, ErrNoReplica)
+	c.snapshots.dropTransfers(r)
 }
 
-func (c *Core) removalOf(shard uint32) *removal {
-	for _, gone := range c.removals {
+// remover destroys the stored state of removed replicas.
+type remover struct {
+	engine    store.Engine
+	out       *outbox
+	snapshots *snapshotter
+	removals  []*removal
+}
+
+func (rm *remover) begin(r *replica, done func(error)) {
+	rm.removals = append(rm.removals, &removal{shard: r.shard, next: r.id + 1, done: []func(error){done}, applying: r.applying})
+	r.rows.Release()
+}
+
+func (rm *remover) removalOf(shard uint32) *removal {
+	for _, gone := range rm.removals {
 		if gone.shard == shard {
 			return gone
 		}
@@ -235,29 +208,27 @@ func (c *Core) removalOf(shard uint32) *removal {
 	return nil
 }
 
-// driveRemovals writes the tombstones of removed replicas, and later deletes their rows.
-func (c *Core) driveRemovals(w *write) error {
-	c.removals = slices.DeleteFunc(c.removals, func(gone *removal) bool {
-		if !c.canDelete(gone) {
+// advance writes the tombstones of removed replicas, and later deletes their rows.
+func (rm *remover) advance(w *write) error {
+	rm.removals = slices.DeleteFunc(rm.removals, func(gone *removal) bool {
+		if !rm.canDelete(gone) {
 			return false
 		}
 		w.batch.DeleteRange(store.Span(gone.shard))
-		for _, done := range gone.done {
-			c.deliverDone(done, nil)
-		}
+		rm.out.deliverAll(gone.done, nil)
 		return true
 	})
-	for _, gone := range c.removals {
+	for _, gone := range rm.removals {
 		if gone.written {
 			continue
 		}
 		gone.written = true
-		next, err := loadTombstone(c.engine, gone.shard)
+		next, err := loadTombstone(rm.engine, gone.shard)
 		if err != nil {
 			return fmt.Errorf("read tombstone of shard %d: %w", gone.shard, err)
 		}
 		w.batch.Set(tombstoneKey(gone.shard), encodeTombstone(max(next, gone.next)))
-		if err := discardStoredCopy(c.engine, w.batch, gone.shard); err != nil {
+		if err := discardStoredCopy(rm.engine, w.batch, gone.shard); err != nil {
 			return fmt.Errorf("discard the copy of shard %d: %w", gone.shard, err)
 		}
 		w.tombstones = append(w.tombstones, gone)
@@ -265,9 +236,14 @@ func (c *Core) driveRemovals(w *write) error {
 	return nil
 }
 
-// removalsWait reports whether a turn could advance a removal.
-func (c *Core) removalsWait() bool {
-	return slices.ContainsFunc(c.removals, func(gone *removal) bool {
-		return !gone.written || c.canDelete(gone)
+// hasWork reports whether a turn could advance a removal.
+func (rm *remover) hasWork() bool {
+	return slices.ContainsFunc(rm.removals, func(gone *removal) bool {
+		return !gone.written || rm.canDelete(gone)
 	})
+}
+
+// canDelete reports whether the tombstone is durable, and neither a snapshot nor an Apply can still write the replica's rows.
+func (rm *remover) canDelete(gone *removal) bool {
+	return gone.durable && !rm.snapshots.installs[gone.shard] && (gone.applying == nil || gone.applying.isDone)
 }

@@ -28,7 +28,7 @@ type raftLog struct {
 	// sending and state are used when raft requests a snapshot.
 	sending *sendGate
 	state   func() (position, *raftpb.ConfState)
-	// yields is true while the snapshots of other groups go first; see orderSnapshots.
+	// yields is true while the snapshots of other groups go first; see prioritize.
 	yields bool
 	// keepsTail is Faults.TruncateByIndexAlone.
 	keepsTail bool

@@ -127,7 +127,7 @@ func (h *Host) now() int64 {
 	if stalledMS := h.core.Awake(nowMS); stalledMS > 0 {
 		h.cfg.Logger.Warn("the node stalled or its clock jumped forward; no lease expires because of this", "for", time.Duration(stalledMS)*time.Millisecond)
 	}
-	h.core.noteSlowWrites(nowMS, h.SyncAge())
+	h.core.proposer.noteSlowWrites(nowMS, h.SyncAge())
 	return nowMS
 }
 
@@ -230,13 +230,13 @@ func (h *Host) dispatch(e Event) {
 func (h *Host) publish() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for _, r := range h.core.worked {
+	for _, r := range h.core.replicas.worked {
 		h.statuses[r.shard] = h.core.statusOf(r)
-		h.core.countRows(r)
+		h.core.out.countRows(r)
 	}
-	if h.setVersion != h.core.setVersion {
-		h.setVersion = h.core.setVersion
-		maps.DeleteFunc(h.statuses, func(shard uint32, _ Status) bool { return h.core.byID[shard] == nil })
+	if h.setVersion != h.core.replicas.version {
+		h.setVersion = h.core.replicas.version
+		maps.DeleteFunc(h.statuses, func(shard uint32, _ Status) bool { return h.core.replicas.byID[shard] == nil })
 	}
 	h.counters = h.core.Counters()
 }
@@ -275,7 +275,7 @@ func (h *Host) failPending() {
 	for _, d := range h.core.Abandon() {
 		d.Deliver()
 	}
-	for _, rows := range h.core.abandonImports() {
+	for _, rows := range h.core.snapshots.abandonImports(h.core.unsynced) {
 		h.imports <- importJob{rows: rows}
 	}
 }

@@ -106,8 +106,8 @@ func (m *mailbox) drain(core *Core) {
 	m.mu.Lock()
 	proposals, calls := m.proposals, m.calls
 	m.proposals, m.calls, m.bytes = m.spareProposals, m.spareCalls, 0
-	core.counters.Refused += m.shed
-	core.counters.Shed += m.shed
+	core.out.counters.Refused += m.shed
+	core.out.counters.Shed += m.shed
 	m.frames, m.reads, m.shed = 0, 0, 0
 	m.spareProposals, m.spareCalls = nil, nil
 	m.mu.Unlock()

@@ -59,6 +59,23 @@ func confOf(cs *raftpb.ConfState) Conf {
 	}
 }
 
+// onlyVoter reports whether the group has no other voter. Such a replica elects itself and needs no heartbeats.
+func (i *identity) onlyVoter() bool {
+	return len(i.conf.Voters) == 1 && i.conf.Voters[0] == i.id && len(i.conf.VotersOutgoing) == 0
+}
+
+// votes reports whether the replica is a voter in its applied configuration.
+func (i *identity) votes() bool {
+	return slices.Contains(i.conf.GetVoters(), i.id) || slices.Contains(i.conf.GetVotersOutgoing(), i.id)
+}
+
+func (i *identity) inGroup(id uint64) bool {
+	return slices.Contains(i.conf.GetVoters(), id) || slices.Contains(i.conf.GetLearners(), id) ||
+		slices.Contains(i.conf.GetVotersOutgoing(), id)
+}
+
+func (i *identity) isLearner(id uint64) bool { return slices.Contains(i.conf.GetLearners(), id) }
+
 // membership holds a group's desired membership and, on the leader, the progress toward it.
 type membership struct {
 	wanted *Wanted
@@ -83,6 +100,16 @@ const confirmEntries = 2
 
 func (m *membership) wants(id uint64) bool { return m.wanted != nil && m.wanted.has(id) }
 
+// reconfigurer moves the groups that this store leads to their desired membership, and transfers leaderships.
+type reconfigurer struct {
+	replicas *replicaSet
+	out      *outbox
+	suspects suspects
+	// draining is true once leaderships are being handed over. The callbacks in drained run when none is left.
+	draining bool
+	drained  []func(error)
+}
+
 // Want sets the desired membership of the shard's group. Call it at startup, after Add, and on every change; extra
 // calls are harmless. An older generation or an empty list is ignored.
 //
@@ -92,7 +119,7 @@ func (m *membership) wants(id uint64) bool { return m.wanted != nil && m.wanted.
 //
 // On the first call, a replica that is first in the list and knows of no leader campaigns.
 func (c *Core) Want(shard uint32, w Wanted) {
-	r := c.byID[shard]
+	r := c.replicas.byID[shard]
 	if r == nil || len(w.Replicas) == 0 || r.members.wanted != nil && w.Gen < r.members.wanted.Gen {
 		return
 	}
@@ -104,7 +131,7 @@ func (c *Core) Want(shard uint32, w Wanted) {
 	if first && w.Replicas[0].ID == r.id && r.votes() && r.soft.Lead == raft.None {
 		r.campaignIn = 0
 	}
-	c.markDirty(r)
+	c.replicas.markDirty(r)
 }
 
 // learnStores records the stores of the placed replicas, and forgets replicas that are neither placed, desired nor in
@@ -125,16 +152,6 @@ func (r *replica) learnStores(placed []Placed) {
 	}
 }
 
-// votes reports whether the replica is a voter in its applied configuration.
-func (r *replica) votes() bool {
-	return slices.Contains(r.conf.GetVoters(), r.id) || slices.Contains(r.conf.GetVotersOutgoing(), r.id)
-}
-
-func (r *replica) inGroup(id uint64) bool {
-	return slices.Contains(r.conf.GetVoters(), id) || slices.Contains(r.conf.GetLearners(), id) ||
-		slices.Contains(r.conf.GetVotersOutgoing(), id)
-}
-
 // changing reports whether this replica leads a group that is moving to its desired membership. If the group is
 // already at a later generation than the last Want, the leader waits for a newer Want.
 func (r *replica) changing() bool {
@@ -142,8 +159,8 @@ func (r *replica) changing() bool {
 	return r.lead != nil && wanted != nil && wanted.Gen >= r.gen && r.members.reportedGen != wanted.Gen
 }
 
-// tickMembership advances the timers of a membership change on the leader.
-func (c *Core) tickMembership(r *replica) {
+// tick advances the timers of a membership change on the leader.
+func (rc *reconfigurer) tick(r *replica) {
 	if !r.changing() {
 		return
 	}
@@ -153,7 +170,7 @@ func (c *Core) tickMembership(r *replica) {
 	m.logEnds[0] = r.log.last
 	keeping := make(map[uint64]int, len(m.wanted.Replicas))
 	for _, id := range r.conf.GetLearners() {
-		if m.wanted.hasVoter(id) && r.keepsUp(id) && !c.suspects[r.stores[id]] {
+		if m.wanted.hasVoter(id) && r.keepsUp(id) && !rc.suspects[r.stores[id]] {
 			keeping[id] = m.caughtUp[id] + 1
 		}
 	}
@@ -201,7 +218,7 @@ func (r *replica) allHave(index uint64) bool {
 
 // asWanted reports whether the applied configuration has exactly the desired members.
 func (r *replica) asWanted() bool {
-	d := r.compare()
+	d := r.members.wanted.compare(r.conf)
 	return len(d.missing)+len(d.missingStandbys)+d.finalChanges()+len(r.conf.GetVotersOutgoing()) == 0
 }
 
@@ -216,9 +233,9 @@ func (r *replica) hasWantedVoters() bool {
 // destroyed once Changed has been emitted.
 func (r *replica) arrived() bool { return r.asWanted() && r.gen == r.members.wanted.Gen }
 
-// advanceMembership takes the next step toward the desired configuration. Raft processes its proposals in order, and
+// advance takes the next step toward the desired configuration. Raft processes its proposals in order, and
 // only one change is in flight at a time.
-func (c *Core) advanceMembership(r *replica) {
+func (rc *reconfigurer) advance(r *replica) {
 	m := &r.members
 	if !r.changing() || !r.lead.established || len(r.conf.GetVotersOutgoing()) > 0 {
 		return
@@ -228,25 +245,25 @@ func (c *Core) advanceMembership(r *replica) {
 			return
 		}
 		m.reportedGen = m.wanted.Gen
-		c.emit(Event{Kind: Changed, Shard: r.shard, Term: r.lead.term, Gen: m.reportedGen, Conf: confOf(r.conf)})
+		rc.out.emit(Event{Kind: Changed, Shard: r.shard, Term: r.lead.term, Gen: m.reportedGen, Conf: confOf(r.conf)})
 		return
 	}
-	if m.changeIn > 0 || r.transferTicks > 0 || c.stopping || r.isMembershipFrozen() {
+	if m.changeIn > 0 || r.transferTicks > 0 || rc.replicas.stopping || r.isMembershipFrozen() {
 		return
 	}
-	switch d := r.compare(); {
+	switch d := r.members.wanted.compare(r.conf); {
 	case len(d.missingStandbys) > 0 && r.hasWantedVoters():
 		// This waits neither for suspects nor for the removal of other learners, so a home that has lost a node can still be left.
-		c.change(r, addLearner(d.missingStandbys[0]))
-	case c.waitsForSuspects(r, d):
+		r.change(addLearner(d.missingStandbys[0]))
+	case rc.waitsForSuspects(r, d):
 	case r.asWanted():
-		c.change(r, addVoter(r.id)) // already a voter, so only the generation changes
+		r.change(addVoter(r.id)) // already a voter, so only the generation changes
 	case len(d.missing) > 0:
-		c.change(r, addLearner(d.missing[0]))
+		r.change(addLearner(d.missing[0]))
 	case !r.allCaughtUp(d.promoted):
-	case !m.wanted.hasVoter(r.id) && c.handOver(r):
+	case !m.wanted.hasVoter(r.id) && rc.handOver(r):
 	default:
-		c.change(r, r.finalChange(d)...)
+		r.change(d.finalChange(r.id)...)
 	}
 }
 
@@ -261,12 +278,11 @@ type difference struct {
 
 func (d difference) finalChanges() int { return len(d.promoted) + len(d.demoted) + len(d.surplus) }
 
-func (r *replica) compare() (d difference) {
-	w := r.members.wanted
+func (w *Wanted) compare(conf *raftpb.ConfState) (d difference) {
 	for _, p := range w.Replicas {
 		switch {
-		case slices.Contains(r.conf.GetVoters(), p.ID):
-		case slices.Contains(r.conf.GetLearners(), p.ID):
+		case slices.Contains(conf.GetVoters(), p.ID):
+		case slices.Contains(conf.GetLearners(), p.ID):
 			d.promoted = append(d.promoted, p.ID)
 		default:
 			d.missing = append(d.missing, p.ID)
@@ -274,13 +290,13 @@ func (r *replica) compare() (d difference) {
 	}
 	for _, p := range w.Standbys {
 		switch {
-		case slices.Contains(r.conf.GetVoters(), p.ID):
+		case slices.Contains(conf.GetVoters(), p.ID):
 			d.demoted = append(d.demoted, p.ID)
-		case !slices.Contains(r.conf.GetLearners(), p.ID):
+		case !slices.Contains(conf.GetLearners(), p.ID):
 			d.missingStandbys = append(d.missingStandbys, p.ID)
 		}
 	}
-	for _, ids := range [][]uint64{r.conf.GetVoters(), r.conf.GetLearners()} {
+	for _, ids := range [][]uint64{conf.GetVoters(), conf.GetLearners()} {
 		for _, id := range ids {
 			if !w.has(id) {
 				d.surplus = append(d.surplus, id)
@@ -292,10 +308,10 @@ func (r *replica) compare() (d difference) {
 
 // waitsForSuspects reports whether the next change must wait because a voter that is to remain one is suspected. The end of a
 // switchover needs only a majority of them, because until then commits may depend on both regions.
-func (c *Core) waitsForSuspects(r *replica, d difference) bool {
+func (rc *reconfigurer) waitsForSuspects(r *replica, d difference) bool {
 	suspects := 0
 	for _, id := range r.conf.GetVoters() {
-		if r.members.wanted.hasVoter(id) && c.suspects[r.stores[id]] {
+		if r.members.wanted.hasVoter(id) && rc.suspects[r.stores[id]] {
 			suspects++
 		}
 	}
@@ -314,37 +330,37 @@ func (r *replica) allCaughtUp(learners []uint64) bool {
 
 // handOver transfers the leadership to a voter that is to remain one. It returns false if there is no such voter, and true
 // if the transfer has started or must wait for one to become eligible.
-func (c *Core) handOver(r *replica) bool {
+func (rc *reconfigurer) handOver(r *replica) bool {
 	w, to := r.members.wanted, raft.None
 	if w.hasStandby(r.id) { // all of this store's leaderships are moving, and would otherwise crowd the fastest store
-		to = c.successor(r, func(id uint64) bool { return id == w.Replicas[0].ID && r.keepsUp(id) })
+		to = rc.successor(r, func(id uint64) bool { return id == w.Replicas[0].ID && r.keepsUp(id) })
 	}
 	if to == raft.None {
-		to = c.successor(r, w.hasVoter)
+		to = rc.successor(r, w.hasVoter)
 	}
 	if to == raft.None {
 		// If no remaining replica is a voter yet, the next change promotes some, and the change after it removes or demotes this
 		// replica.
 		return slices.ContainsFunc(r.conf.GetVoters(), w.hasVoter)
 	}
-	c.transfer(r, to)
+	rc.transfer(r, to)
 	return true
 }
 
 // finalChange returns the changes that promote, demote and remove replicas. A leader never removes or demotes itself: it has
 // either transferred its leadership already, or first promotes replicas that it can transfer it to.
-func (r *replica) finalChange(d difference) []*raftpb.ConfChangeSingle {
+func (d difference) finalChange(leader uint64) []*raftpb.ConfChangeSingle {
 	var changes []*raftpb.ConfChangeSingle
 	for _, id := range d.promoted {
 		changes = append(changes, addVoter(id))
 	}
 	for _, id := range d.demoted {
-		if id != r.id {
+		if id != leader {
 			changes = append(changes, addLearner(id))
 		}
 	}
 	for _, id := range d.surplus {
-		if id != r.id {
+		if id != leader {
 			changes = append(changes, &raftpb.ConfChangeSingle{Type: raftpb.ConfChangeRemoveNode.Enum(), NodeId: &id})
 		}
 	}
@@ -360,7 +376,7 @@ func addLearner(id uint64) *raftpb.ConfChangeSingle {
 }
 
 // change proposes one configuration change. With several parts it is a joint change, which raft leaves automatically.
-func (c *Core) change(r *replica, changes ...*raftpb.ConfChangeSingle) {
+func (r *replica) change(changes ...*raftpb.ConfChangeSingle) {
 	if len(changes) == 0 {
 		return
 	}
@@ -393,11 +409,11 @@ func (r *replica) progress(of uint64) (found tracker.Progress, ok bool) {
 
 // successor returns the best target for a leadership transfer: among the allowed voters that are replicating and not
 // suspected, the one with the longest log. It returns 0 if there is none.
-func (c *Core) successor(r *replica, allowed func(uint64) bool) uint64 {
+func (rc *reconfigurer) successor(r *replica, allowed func(uint64) bool) uint64 {
 	best, match := raft.None, uint64(0)
 	r.node.WithProgress(func(id uint64, kind raft.ProgressType, pr tracker.Progress) {
 		fit := kind == raft.ProgressTypePeer && id != r.id && pr.State == tracker.StateReplicate &&
-			slices.Contains(r.conf.GetVoters(), id) && !c.suspects[r.stores[id]] && allowed(id)
+			slices.Contains(r.conf.GetVoters(), id) && !rc.suspects[r.stores[id]] && allowed(id)
 		if fit && (best == raft.None || pr.Match > match || pr.Match == match && id < best) {
 			best, match = id, pr.Match
 		}

@@ -107,17 +107,17 @@ func TestLeaderThatGoesHandsOverFirst(t *testing.T) {
 	if !c.replace(1, leader.name, storeName(4)) {
 		t.Fatal("the change was not taken")
 	}
-	led := leader.core.byID[1].lead.term
+	led := leader.core.replicas.byID[1].lead.term
 	for range 10 {
 		c.propose(leader, 1)
 	}
 	if err := c.check(); err != nil {
 		t.Fatal(err)
 	}
-	if after := c.leader(1); after == leader || after.core.byID[1].lead.term != led+1 {
-		t.Fatalf("%s leads at term %d after %s at term %d", after.name, after.core.byID[1].lead.term, leader.name, led)
+	if after := c.leader(1); after == leader || after.core.replicas.byID[1].lead.term != led+1 {
+		t.Fatalf("%s leads at term %d after %s at term %d", after.name, after.core.replicas.byID[1].lead.term, leader.name, led)
 	}
-	if leader.core.byID[1] != nil {
+	if leader.core.replicas.byID[1] != nil {
 		t.Fatal("the old replica still stands")
 	}
 }
@@ -136,7 +136,7 @@ func TestChangesWaitForASuspectVoter(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if conf := leader.core.byID[1].view; len(conf.Learners) > 0 || !sameIDs(conf.Voters, []uint64{1, 2, 3}) {
+	if conf := leader.core.replicas.byID[1].view; len(conf.Learners) > 0 || !sameIDs(conf.Voters, []uint64{1, 2, 3}) {
 		t.Fatalf("configuration is %+v", conf)
 	}
 	leader.core.Suspect(others[0], false)
@@ -159,7 +159,7 @@ func TestOlderGenerationsAreIgnored(t *testing.T) {
 		c.round()
 		c.tick()
 	}
-	if conf := leader.core.byID[1].view; !sameIDs(conf.Voters, []uint64{1, 2, 4}) || len(conf.Learners) > 0 {
+	if conf := leader.core.replicas.byID[1].view; !sameIDs(conf.Voters, []uint64{1, 2, 4}) || len(conf.Learners) > 0 {
 		t.Fatalf("configuration is %+v", conf)
 	}
 }
@@ -183,7 +183,7 @@ func TestAGenerationThatChangesNothingIsInTheLog(t *testing.T) {
 	if err := c.crash(followers[0]); err != nil {
 		t.Fatal(err)
 	}
-	later := followers[0].core.byID[1]
+	later := followers[0].core.replicas.byID[1]
 	c.until(t, 100, true, func() bool {
 		leader.core.TransferLeader(1, later.id)
 		return later.leads() && later.lead.established
@@ -206,7 +206,7 @@ func TestAGenerationThatChangesNothingIsInTheLog(t *testing.T) {
 func TestMessagesOfAnotherStoreAreDropped(t *testing.T) {
 	c := calmCluster(t, 5, 0)
 	leader := c.leader(1)
-	r := leader.core.byID[1]
+	r := leader.core.replicas.byID[1]
 	term, id := r.hard.term+5, r.id%3+1
 	say := func(store string, from uint64) {
 		leader.core.Step(store, PeerMessage{Shard: 1, Message: &raftpb.Message{
@@ -230,7 +230,7 @@ func TestReplicaRemovedWithAVoteUnderWay(t *testing.T) {
 	c := calmCluster(t, 8, 0)
 	_, followers := c.followers()
 	m := followers[0]
-	r := m.core.byID[1]
+	r := m.core.replicas.byID[1]
 	if err := r.node.ForgetLeader(); err != nil {
 		t.Fatal(err)
 	}
@@ -250,7 +250,7 @@ func TestReplicaRemovedWithAVoteUnderWay(t *testing.T) {
 func TestStrangersDisplaceNobody(t *testing.T) {
 	c := calmCluster(t, 6, 1)
 	leader := c.leader(1)
-	r := leader.core.byID[1]
+	r := leader.core.replicas.byID[1]
 	leader.core.Want(1, Wanted{Gen: 2, Replicas: []Placed{{r.id, leader.name}, {4, storeName(4)}}})
 	stranger, term := uint64(77), uint64(1)
 	leader.core.Step("stranger", PeerMessage{Shard: 1, Message: &raftpb.Message{

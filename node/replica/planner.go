@@ -23,9 +23,9 @@ func (p Proposal) isPlannedClaim() bool { return p.Last && p.Command.GetClaim() 
 // NextEntries returns, by shard, the queued commands that the next turn would propose. isBusy means that the store serves shards and
 // all of them have an entry in flight, so that a command loses nothing by being proposed later.
 func (c *Core) NextEntries() (next map[uint32][]*storagev1.Command, isBusy bool) {
-	c.shareTurn()
+	c.admission.shareTurn()
 	served, busy := 0, 0
-	for _, r := range c.all {
+	for _, r := range c.replicas.all {
 		if r.lead == nil || !r.lead.established || r.split.sealReported {
 			continue
 		}
@@ -33,7 +33,7 @@ func (c *Core) NextEntries() (next map[uint32][]*storagev1.Command, isBusy bool)
 		if r.inflight != nil || r.hasResults {
 			busy++
 		} else if r.dirty && r.transferTicks == 0 {
-			for _, p := range r.queue.proposals(r.queue.next(c.sheddableShare)) {
+			for _, p := range r.queue.proposals(r.queue.next(c.admission.sheddableShare)) {
 				if next == nil {
 					next = map[uint32][]*storagev1.Command{}
 				}

@@ -23,23 +23,46 @@ const (
 	reserveBytes = 64 << 10
 )
 
+// admission decides which commands may join the queues, and how much new work an entry may take from them.
+type admission struct {
+	cfg      *Config
+	replicas *replicaSet
+	// nowMS is the timestamp of the last turn.
+	nowMS int64
+	// acceptedMS is the timestamp of the last turn that found accepted work in a queue.
+	acceptedMS int64
+	// sheddableShare is how many bytes of new work one shard's entry may hold in this turn.
+	sheddableShare int
+	// sheddableCapacity is how many more bytes of new work all shards together may admit until the next SetRoom.
+	sheddableCapacity int
+	// reserve is how many more bytes of urgent work may be admitted until then, regardless of sheddableCapacity. Both
+	// are negative when overdrawn.
+	reserve int
+	// reserveFirst selects the replica that is offered the reserve first. It advances with each SetRoom.
+	reserveFirst int
+	// queuedBytes is the size of the commands in all queues.
+	queuedBytes int
+}
+
 // SetRoom sets the capacity for new work: how many bytes may be admitted until the next call, or math.MaxInt for no
 // limit. New work is still rejected when the queue delay is too long; see Config.Patience. While any capacity remains,
 // each shard admits at least one command of any size, and the overdraft is subtracted from the next capacity.
 //
 // Half of the capacity, up to reserveBytes, is a reserve. While it lasts, urgent work is queued with accepted work,
 // and so waits neither for an overdraft nor for less urgent work. The reserve can be overdrawn in the same way.
-func (c *Core) SetRoom(bytes int) {
+func (c *Core) SetRoom(bytes int) { c.admission.setCapacity(bytes) }
+
+func (a *admission) setCapacity(bytes int) {
 	if bytes == math.MaxInt {
-		c.sheddableCapacity, c.reserve = bytes, 0
+		a.sheddableCapacity, a.reserve = bytes, 0
 	} else {
-		c.sheddableCapacity, c.reserve = bytes-overdraft(c.sheddableCapacity), min(bytes/2, reserveBytes)-overdraft(c.reserve)
+		a.sheddableCapacity, a.reserve = bytes-overdraft(a.sheddableCapacity), min(bytes/2, reserveBytes)-overdraft(a.reserve)
 	}
-	c.reserveFirst++
-	for i := range c.all {
-		if r := c.all[(c.reserveFirst+i)%len(c.all)]; len(r.queue.sheddable.waiting) > 0 {
-			c.advanceUrgent(r)
-			c.markDirty(r)
+	a.reserveFirst++
+	for i := range a.replicas.all {
+		if r := a.replicas.all[(a.reserveFirst+i)%len(a.replicas.all)]; len(r.queue.sheddable.waiting) > 0 {
+			a.advanceUrgent(r)
+			a.replicas.markDirty(r)
 		}
 	}
 }
@@ -49,28 +72,97 @@ func overdraft(left int) int { return min(max(-left, 0), maxOverdraft) }
 
 // advanceUrgent spends the reserve on a shard's queued urgent work, oldest first. No urgent work therefore waits while
 // some reserve remains, so a new arrival cannot overtake work of its own priority.
-func (c *Core) advanceUrgent(r *replica) {
-	if c.reserve <= 0 {
+func (a *admission) advanceUrgent(r *replica) {
+	if a.reserve <= 0 {
 		return
 	}
 	r.queue.advance(func(w queued) bool {
-		if !c.hasReserve(w.maxDelay) {
+		if !a.hasReserve(w.maxDelay) {
 			return false
 		}
-		c.spendReserve(w.Proposal)
+		a.spendReserve(w.Proposal)
 		return true
 	})
 }
 
 // hasReserve reports whether new work with the given maximum queue delay may use the reserve now.
-func (c *Core) hasReserve(maxDelay time.Duration) bool {
-	return c.reserve > 0 && c.cfg.UrgentPatience > 0 && maxDelay >= c.cfg.UrgentPatience
+func (a *admission) hasReserve(maxDelay time.Duration) bool {
+	return a.reserve > 0 && a.cfg.UrgentPatience > 0 && maxDelay >= a.cfg.UrgentPatience
 }
 
-func (c *Core) spendReserve(p Proposal) {
+func (a *admission) spendReserve(p Proposal) {
 	bytes := capacityUsed(p)
-	c.reserve -= bytes
-	c.sheddableCapacity -= bytes
+	a.reserve -= bytes
+	a.sheddableCapacity -= bytes
+}
+
+// enqueue adds a proposal to its lane, and reports whether there was capacity for it.
+func (a *admission) enqueue(r *replica, p Proposal) bool {
+	if p.isPlannedClaim() {
+		return a.push(r, p, 0, math.MaxInt, math.MaxInt)
+	}
+	maxDelay, capacity := a.cfg.maxDelay(p.Command), a.cfg.StoreQueueBytes-a.queuedBytes
+	if maxDelay > 0 {
+		capacity -= a.cfg.StoreQueueBytes / reservedDivisor
+	}
+	isReserved := a.hasReserve(maxDelay)
+	if isReserved {
+		maxDelay = 0
+	}
+	if len(p.Encoded) > capacity || !a.push(r, p, maxDelay, a.cfg.QueueCommands, a.cfg.laneBytes(len(a.replicas.all))) {
+		return false
+	}
+	if isReserved {
+		a.spendReserve(p)
+	}
+	return true
+}
+
+func (a *admission) push(r *replica, p Proposal, maxDelay time.Duration, maxCommands, maxBytes int) bool {
+	ok := r.queue.push(p, maxDelay, maxCommands, maxBytes, a.nowMS)
+	if ok {
+		a.queuedBytes += len(p.Encoded)
+	}
+	return ok
+}
+
+// dequeue removes the commands of a proposed entry from the queue, and charges for its new work.
+func (a *admission) dequeue(r *replica, cut cut) {
+	for _, w := range r.queue.sheddable.waiting[:cut.sheddable] {
+		a.sheddableCapacity -= capacityUsed(w.Proposal)
+	}
+	r.queue.drop(cut)
+	a.queuedBytes -= cut.bytes()
+}
+
+// takeQueue empties the replica's queue and returns its proposals.
+func (a *admission) takeQueue(r *replica) (taken []Proposal) {
+	for _, l := range []lane{r.queue.accepted, r.queue.sheddable} {
+		for _, p := range l.waiting {
+			taken = append(taken, p.Proposal)
+		}
+		a.queuedBytes -= l.bytes
+	}
+	r.queue = queue{}
+	return taken
+}
+
+// shareTurn divides a turn's budget for new work among the shards that have some queued.
+func (a *admission) shareTurn() {
+	shards := 0
+	for _, r := range a.replicas.all {
+		if len(r.queue.accepted.waiting) > 0 {
+			a.acceptedMS = a.nowMS
+		}
+		if len(r.queue.sheddable.waiting) > 0 {
+			shards++
+		}
+	}
+	bytes := sheddableTurnBytes
+	if a.nowMS-a.acceptedMS > quietMS {
+		bytes = sheddableOnlyTurnBytes
+	}
+	a.sheddableShare = min(bytes, a.sheddableCapacity) / max(1, shards)
 }
 
 // capacityUsed returns how much capacity the given new work consumes.

@@ -22,7 +22,7 @@ type Progress struct {
 // Progress returns, by shard, the progress of every replica of the groups that this store leads, including the leader.
 func (c *Core) Progress() map[uint32][]Progress {
 	all := map[uint32][]Progress{}
-	for _, r := range c.all {
+	for _, r := range c.replicas.all {
 		if r.lead == nil {
 			continue
 		}

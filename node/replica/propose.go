@@ -2,6 +2,7 @@ package replica
 
 import (
 	"encoding/binary"
+	"fmt"
 	"iter"
 	"slices"
 
@@ -26,21 +27,65 @@ type inflightEntry struct {
 	idsChecked bool
 }
 
+// proposer queues commands and turns them into log entries.
+type proposer struct {
+	cfg       *Config
+	replicas  *replicaSet
+	out       *outbox
+	admission *admission
+	// stalls is updated by Core.Awake. If that is never called, no stall is detected.
+	stalls stallDetector
+}
+
+// Propose queues a command for the next entry of its shard. The outcome is delivered in a later turn's Results.
+func (c *Core) Propose(p Proposal) { c.proposer.submit(p) }
+
+func (pr *proposer) submit(p Proposal) {
+	r := pr.replicas.byID[p.Shard]
+	if p.Encoded == nil {
+		encoded, err := p.Command.MarshalVT()
+		if err != nil {
+			pr.out.refuse(p, fmt.Errorf("encode command: %w", err))
+			return
+		}
+		p.Encoded = encoded
+	}
+	switch {
+	case r == nil:
+		pr.out.refuse(p, ErrNoReplica)
+	case pr.replicas.stopping:
+		pr.out.refuse(p, ErrStopped)
+	case len(p.Encoded) > MaxCommandBytes:
+		pr.out.refuse(p, ErrTooLarge)
+	case r.refusesAsSealed(p):
+		pr.out.refuseAsSealed(r, p)
+	case !r.leads():
+		pr.out.refuse(p, r.notLeader())
+	case p.Command.GetSealSplit() != nil && !r.canProposeSeal(p.Command.SealSplit.Split):
+		pr.out.refuse(p, ErrSealNotReady)
+	case !pr.admission.enqueue(r, p):
+		pr.out.counters.Shed++
+		pr.out.refuse(p, ErrOverloaded)
+	default:
+		pr.replicas.markDirty(r)
+	}
+}
+
 // proposeNext proposes the shard's next entry, unless one is in flight. The first entry of a leadership is
 // LeaderStart. Queued commands follow once the leadership is established.
-func (c *Core) proposeNext(r *replica, stampMS int64) {
+func (pr *proposer) proposeNext(r *replica, stampMS int64) {
 	r.queue.sheddable.stamp(stampMS)
-	if r.inflight != nil || r.transferTicks > 0 || c.stopping {
+	if r.inflight != nil || r.transferTicks > 0 || pr.replicas.stopping {
 		return
 	}
 	if !r.lead.startProposed {
-		c.proposeLeaderStart(r, stampMS)
+		pr.proposeLeaderStart(r, stampMS)
 		return
 	}
 	if !r.lead.established {
 		return
 	}
-	cut := r.queue.next(c.sheddableShare)
+	cut := r.queue.next(pr.admission.sheddableShare)
 	if cut.commands() == 0 {
 		return
 	}
@@ -48,7 +93,7 @@ func (c *Core) proposeNext(r *replica, stampMS int64) {
 	f := &inflightEntry{term: r.lead.term, proposals: batch}
 	f.entry = &storagev1.Entry{
 		Term: f.term, StampMs: stampMS, Commands: make([]*storagev1.Command, len(batch)), Everywhere: r.matched(),
-		ResumedMs: max(c.stalls.resumedMS(), r.lead.stalls.resumedMS()),
+		ResumedMs: max(pr.stalls.resumedMS(), r.lead.stalls.resumedMS()),
 	}
 	data := appendEntryHead(make([]byte, 0, cut.bytes()+len(batch)*4+32), f.term, stampMS)
 	f.relaxed = r.onlyVoter() && len(r.conf.Learners) == 0
@@ -61,16 +106,12 @@ func (c *Core) proposeNext(r *replica, stampMS int64) {
 	if !r.propose(f, data) {
 		return
 	}
-	c.readAhead(r, f.entry)
-	for _, w := range r.queue.sheddable.waiting[:cut.sheddable] {
-		c.sheddableCapacity -= capacityUsed(w.Proposal)
-	}
+	pr.readAhead(r, f.entry)
 	for i := range batch {
 		batch[i].Encoded = nil
 	}
-	r.queue.drop(cut)
-	c.queuedBytes -= cut.bytes()
-	c.countEntry(len(batch), len(data))
+	pr.admission.dequeue(r, cut)
+	pr.countEntry(len(batch), len(data))
 }
 
 // prefetchStride is about how many ready rows share one of the engine's blocks.
@@ -78,8 +119,8 @@ const prefetchStride = 32
 
 // readAhead prefetches the rows that the entry's claims select and that are not in the cache. The picks of a stream are adjacent,
 // so one in prefetchStride loads the blocks of the others.
-func (c *Core) readAhead(r *replica, e *storagev1.Entry) {
-	if c.cfg.ReadAhead == nil {
+func (pr *proposer) readAhead(r *replica, e *storagev1.Entry) {
+	if pr.cfg.ReadAhead == nil {
 		return
 	}
 	type stream struct {
@@ -95,7 +136,7 @@ func (c *Core) readAhead(r *replica, e *storagev1.Entry) {
 			ref, err := fsm.DecodeReady(key)
 			s := stream{ref.Queue, ref.Tenant, ref.FairnessKey, ref.Priority}
 			if misses[s]++; err == nil && misses[s]%prefetchStride == 1 {
-				c.cfg.ReadAhead(r.shard, key)
+				pr.cfg.ReadAhead(r.shard, key)
 			}
 		}
 	}
@@ -105,7 +146,7 @@ func (c *Core) readAhead(r *replica, e *storagev1.Entry) {
 // peers, it checks whether the ids of the new jobs are unused. It reports whether there was such an entry. This is
 // only an optimization and affects no result.
 func (c *Core) CheckNewIDs() bool {
-	for _, r := range c.worked {
+	for _, r := range c.replicas.worked {
 		if f := r.inflight; f != nil && !f.idsChecked && !r.gone && r.applying == nil && slices.ContainsFunc(f.entry.Commands, createsJobs) {
 			f.idsChecked = true
 			r.rows.NoteMissing(newJobKeys(f.entry))
@@ -136,8 +177,8 @@ func newJobKeys(e *storagev1.Entry) iter.Seq[[]byte] {
 	}
 }
 
-func (c *Core) proposeLeaderStart(r *replica, stampMS int64) {
-	start := &storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: r.lead.term, Store: c.cfg.Store}}
+func (pr *proposer) proposeLeaderStart(r *replica, stampMS int64) {
+	start := &storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: r.lead.term, Store: pr.cfg.Store}}
 	f := &inflightEntry{term: r.lead.term, leaderStart: true}
 	f.entry = &storagev1.Entry{Term: f.term, StampMs: stampMS, Commands: []*storagev1.Command{start}}
 	data, err := f.entry.MarshalVT()
@@ -147,12 +188,12 @@ func (c *Core) proposeLeaderStart(r *replica, stampMS int64) {
 	r.lead.startProposed = r.propose(f, data)
 }
 
-func (c *Core) countEntry(commands, bytes int) {
-	c.counters.EntriesProposed++
-	c.counters.CommandsProposed += uint64(commands)
-	c.counters.BytesProposed += uint64(bytes)
-	if c.cfg.Hooks.Entry != nil {
-		c.cfg.Hooks.Entry(commands, bytes)
+func (pr *proposer) countEntry(commands, bytes int) {
+	pr.out.counters.EntriesProposed++
+	pr.out.counters.CommandsProposed += uint64(commands)
+	pr.out.counters.BytesProposed += uint64(bytes)
+	if pr.cfg.Hooks.Entry != nil {
+		pr.cfg.Hooks.Entry(commands, bytes)
 	}
 }
 
@@ -199,34 +240,28 @@ func (r *replica) takeInflight(e *raftpb.Entry) *inflightEntry {
 }
 
 // failInflight fails the commands of the in-flight entry with ErrAmbiguous.
-func (c *Core) failInflight(r *replica) {
+func (pr *proposer) failInflight(r *replica) {
 	if r.inflight == nil {
 		return
 	}
 	for _, p := range r.inflight.proposals {
-		c.counters.Ambiguous++
-		c.out.Results = append(c.out.Results, Delivery{done: p.Done, err: ErrAmbiguous})
+		pr.out.counters.Ambiguous++
+		pr.out.next.Results = append(pr.out.next.Results, Delivery{done: p.Done, err: ErrAmbiguous})
 	}
 	r.inflight = nil
 }
 
 // refuseQueue fails all queued commands, none of which has been proposed, with err.
-func (c *Core) refuseQueue(r *replica, err error) {
-	for _, p := range c.takeQueue(r) {
-		c.refuse(p, err)
+func (pr *proposer) refuseQueue(r *replica, err error) {
+	for _, p := range pr.admission.takeQueue(r) {
+		pr.out.refuse(p, err)
 	}
 }
 
-// takeQueue empties the replica's queue and returns its proposals.
-func (c *Core) takeQueue(r *replica) (taken []Proposal) {
-	for _, l := range []lane{r.queue.accepted, r.queue.sheddable} {
-		for _, p := range l.waiting {
-			taken = append(taken, p.Proposal)
-		}
-		c.queuedBytes -= l.bytes
+func (pr *proposer) resubmitQueue(r *replica) {
+	for _, p := range pr.admission.takeQueue(r) {
+		pr.submit(p)
 	}
-	r.queue = queue{}
-	return taken
 }
 
 // appendEntryHead, appendEntryCommand and appendEntryTail encode a storagev1.Entry from commands that are already

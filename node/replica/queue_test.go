@@ -272,7 +272,7 @@ func TestUrgentWorkIsNotRefusedForWhatWaitsBeforeIt(t *testing.T) {
 	s.propose("new low")
 	s.settle()
 	s.stamp += 60_000
-	s.core.sheddableCapacity = -maxOverdraft
+	s.core.admission.sheddableCapacity = -maxOverdraft
 	s.core.SetRoom(10_000)
 	s.settle()
 	s.propose("new late")

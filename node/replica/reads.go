@@ -72,40 +72,69 @@ func (q *reads) learn(rs raft.ReadState, nonce [8]byte) {
 	}
 }
 
-// requestReads requests a read index for the reads that arrived since the last turn, and repeats overdue requests. A
+// readIndexer requests read indexes from raft, and completes the reads that wait for them.
+type readIndexer struct {
+	cfg *Config
+	out *outbox
+	seq uint64
+	// nonce distinguishes this process's read index requests from those made before a restart.
+	nonce [8]byte
+}
+
+// ReadIndex starts a linearizable read. It calls done, through a later turn's Results, once the applied state includes
+// everything acknowledged before the call. A follower forwards the request to its leader, and fails with a
+// NotLeaderError if no response arrives in time. A sealed shard fails with a SealedError.
+func (c *Core) ReadIndex(shard uint32, done func(error)) {
+	r := c.replicas.byID[shard]
+	switch {
+	case r == nil:
+		c.out.deliverDone(done, ErrNoReplica)
+	case c.replicas.stopping:
+		c.out.deliverDone(done, ErrStopped)
+	case c.reader.refusal(r) != nil:
+		c.out.deliverDone(done, c.reader.refusal(r))
+	case !r.leads() && r.onlyVoter():
+		c.out.deliverDone(done, r.notLeader())
+	case r.reads.count() >= maxWaitingReads:
+		c.out.deliverDone(done, ErrOverloaded)
+	default:
+		r.reads.pending = append(r.reads.pending, done)
+		c.replicas.markDirty(r)
+	}
+}
+
+// request requests a read index for the reads that arrived since the last turn, and repeats overdue requests. A
 // leader makes no request until it is established, because until then raft's commit index may be behind what was
 // acknowledged. A follower's request goes to its leader, if it has one, and expires after readTicks.
-func (c *Core) requestReads(r *replica) {
+func (ri *readIndexer) request(r *replica) {
 	if r.lead != nil && !r.lead.established || len(r.reads.pending)+len(r.reads.requested) == 0 {
 		return
 	}
 	if r.lead == nil {
-		c.expireReads(r)
+		ri.expire(r)
 	}
 	retryTicks := 1
 	if !r.votes() {
 		retryTicks = learnerReadRetryTicks
 	}
 	if r.reads.overdue(retryTicks) {
-		c.requestReadIndex(r)
+		ri.requestIndex(r)
 	}
 	if len(r.reads.pending) > 0 {
-		r.reads.requested = append(r.reads.requested, readBatch{id: c.requestReadIndex(r), dones: r.reads.pending})
+		r.reads.requested = append(r.reads.requested, readBatch{id: ri.requestIndex(r), dones: r.reads.pending})
 		r.reads.pending = nil
 	}
 }
 
-// expireReads fails a follower's reads that have waited for readTicks. A learner keeps those that have their index, because
+// expire fails a follower's reads that have waited for readTicks. A learner keeps those that have their index, because
 // they measure its lag, which may be longer.
-func (c *Core) expireReads(r *replica) {
+func (ri *readIndexer) expire(r *replica) {
 	isLearner := slices.Contains(r.view.Learners, r.id)
 	r.reads.requested = slices.DeleteFunc(r.reads.requested, func(b readBatch) bool {
 		if b.age < readTicks || b.index != 0 && (isLearner || b.index <= r.applied.index) {
 			return false
 		}
-		for _, done := range b.dones {
-			c.deliverDone(done, r.notLeader())
-		}
+		ri.out.deliverAll(b.dones, r.notLeader())
 		return true
 	})
 }
@@ -115,37 +144,40 @@ func (c *Core) expireReads(r *replica) {
 // read.
 const readContextLen = 16
 
-func (c *Core) requestReadIndex(r *replica) uint64 {
-	c.readSeq++
-	context := binary.BigEndian.AppendUint64(make([]byte, 0, readContextLen), c.readSeq)
-	r.node.ReadIndex(append(context, c.nonce[:]...))
-	return c.readSeq
+func (ri *readIndexer) requestIndex(r *replica) uint64 {
+	ri.seq++
+	context := binary.BigEndian.AppendUint64(make([]byte, 0, readContextLen), ri.seq)
+	r.node.ReadIndex(append(context, ri.nonce[:]...))
+	return ri.seq
 }
 
-// releaseReads completes the reads whose read index has been applied.
-func (c *Core) releaseReads(r *replica) {
+// release completes the reads whose read index has been applied.
+func (ri *readIndexer) release(r *replica) {
 	kept := r.reads.requested[:0]
 	for _, b := range r.reads.requested {
 		if b.index == 0 || b.index > r.applied.index {
 			kept = append(kept, b)
 			continue
 		}
-		for _, done := range b.dones {
-			c.deliverDone(done, nil)
-		}
+		ri.out.deliverAll(b.dones, nil)
 	}
 	clear(r.reads.requested[len(kept):])
 	r.reads.requested = kept
 }
 
-func (c *Core) failReads(r *replica, err error) {
+func (ri *readIndexer) fail(r *replica, err error) {
 	for _, b := range r.reads.requested {
-		for _, done := range b.dones {
-			c.deliverDone(done, err)
-		}
+		ri.out.deliverAll(b.dones, err)
 	}
-	for _, done := range r.reads.pending {
-		c.deliverDone(done, err)
-	}
+	ri.out.deliverAll(r.reads.pending, err)
 	r.reads = reads{}
+}
+
+// refusal returns a SealedError if the replica is sealed, and nil otherwise.
+func (ri *readIndexer) refusal(r *replica) error {
+	meta := r.meta()
+	if meta.GetSeal() == nil || ri.cfg.Faults.SealedParentReads {
+		return nil
+	}
+	return &SealedError{Shard: r.shard, Version: meta.Split.MapVersion}
 }

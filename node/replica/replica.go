@@ -3,7 +3,6 @@ package replica
 import (
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/store"
@@ -23,16 +22,12 @@ const (
 	maxPasses = 4
 )
 
-// replica is this store's member of one shard's raft group. It belongs to a Core and has no locks of its own.
+// replica is this store's member of one shard's raft group. It belongs to a replicaSet and has no locks of its own.
 type replica struct {
-	shard  uint32
-	id     uint64
-	stores map[uint64]string
-	// conf is the applied configuration, view is a copy that other goroutines may read, and gen is its placement
-	// generation.
-	conf *raftpb.ConfState
+	shard uint32
+	// identity holds the applied configuration. view is a copy of that which other goroutines may read.
+	identity
 	view Conf
-	gen  uint64
 
 	node  *raft.RawNode
 	log   *raftLog
@@ -98,20 +93,20 @@ type replica struct {
 	hold      Hold
 }
 
-func openReplica(c *Core, s ReplicaState) (*replica, error) {
+func openReplica(cfg *Config, engine store.Engine, sending *sendGate, s ReplicaState) (*replica, error) {
 	r := &replica{
-		shard: s.Shard, id: s.ID, stores: s.Stores, conf: s.conf, view: confOf(s.conf), gen: s.gen,
-		log: s.log, rows: store.NewShard(c.engine, s.Shard, c.cfg.Cache), hard: s.hard, applied: s.applied, campaignIn: -1,
+		shard: s.Shard, identity: identity{id: s.ID, conf: s.conf, gen: s.gen, stores: s.Stores}, view: confOf(s.conf),
+		log: s.log, rows: store.NewShard(engine, s.Shard, cfg.Cache), hard: s.hard, applied: s.applied, campaignIn: -1,
 	}
 	if r.onlyVoter() {
 		r.campaignIn = 0
 	}
-	r.log.sending = &c.sending
+	r.log.sending = sending
 	r.log.state = func() (position, *raftpb.ConfState) { return r.applied.position, r.conf }
-	r.log.keepsTail = c.cfg.Faults.TruncateByIndexAlone
+	r.log.keepsTail = cfg.Faults.TruncateByIndexAlone
 	r.state.rows = r.rows
 	r.split.copy = s.copy
-	if err := r.openMachine(c); err != nil {
+	if err := r.openMachine(cfg); err != nil {
 		return nil, err
 	}
 	node, err := raft.NewRawNode(&raft.Config{
@@ -129,7 +124,7 @@ func openReplica(c *Core, s ReplicaState) (*replica, error) {
 		CheckQuorum:               true,
 		PreVote:                   true,
 		ReadOnlyOption:            raft.ReadOnlySafe,
-		Logger:                    raftLogger{c.cfg.Logger.With("shard", s.Shard)},
+		Logger:                    raftLogger{cfg.Logger.With("shard", s.Shard)},
 		DisableProposalForwarding: true,
 		StepDownOnRemoval:         true,
 	})
@@ -141,20 +136,11 @@ func openReplica(c *Core, s ReplicaState) (*replica, error) {
 }
 
 // openMachine creates the replica's state machine from its rows.
-func (r *replica) openMachine(c *Core) error {
-	if err := guard(r.rows, func() { r.machine = c.cfg.OpenMachine(r.shard, r.rows) }); err != nil {
+func (r *replica) openMachine(cfg *Config) error {
+	if err := guard(r.rows, func() { r.machine = cfg.OpenMachine(r.shard, r.rows) }); err != nil {
 		return fmt.Errorf("open state machine: %w", err)
 	}
 	return nil
-}
-
-// onlyVoter reports whether the group has no other voter. Such a replica elects itself and needs no heartbeats.
-func (r *replica) onlyVoter() bool {
-	return len(r.conf.Voters) == 1 && r.conf.Voters[0] == r.id && len(r.conf.VotersOutgoing) == 0
-}
-
-func (r *replica) identity() identity {
-	return identity{id: r.id, conf: r.conf, gen: r.gen, stores: r.stores}
 }
 
 func (r *replica) leads() bool { return r.lead != nil }
@@ -209,67 +195,6 @@ func (r *replica) campaign() {
 	_ = r.node.Campaign()
 }
 
-// drive runs one replica's part of a turn. It proposes and handles raft's output until there is none left or maxPasses
-// is reached.
-func (c *Core) drive(r *replica, w *write) error {
-	if err := c.followSplit(r, w); err != nil {
-		return err
-	}
-	if r.campaignIn == 0 {
-		r.campaign()
-	}
-	if r.deferredAppend != nil {
-		c.appendLog(r, r.deferredAppend, w)
-		r.deferredAppend = nil
-	}
-	if err := c.applyWaiting(r, w); err != nil {
-		return err
-	}
-	r.offerSnapshot()
-	r.queue.sheddable.stamp(w.stampMS)
-	for pass := 0; pass < maxPasses && !r.awaitsApply(); pass++ {
-		if r.lead != nil {
-			c.advanceLease(r)
-			c.advanceMembership(r)
-			c.advanceDrain(r)
-			if !r.hasResults {
-				c.proposeNext(r, w.stampMS)
-			}
-		}
-		c.requestReads(r)
-		if r.installing != nil || !r.node.HasReady() {
-			break
-		}
-		if err := c.handle(r, r.node.Ready(), w); err != nil {
-			return err
-		}
-	}
-	c.releaseReads(r)
-	c.refuseUnwanted(r)
-	if r.hasResults && r.queue.len() > 0 || r.installing == nil && !r.awaitsApply() && r.node.HasReady() {
-		c.markDirty(r)
-	}
-	// Nothing is written to a snapshot's span during its installation, except that an applied index must be written
-	// together with the identity that belongs to it.
-	if r.identityDirty && (r.installing == nil || r.appliedDirty) {
-		r.identityDirty = false
-		// This bypasses the recorder: the row holds the replica's own id, and the hash chain must be equal on all
-		// replicas.
-		w.batch.Set(rowKey(r.shard, fsm.KindConfState), encodeIdentity(r.identity()))
-	}
-	if r.appliedDirty {
-		r.appliedDirty = false
-		w.setApplied(r.shard, r.applied)
-	}
-	if lc := r.split.copy; lc != nil && lc.unsaved {
-		lc.save(w.batch)
-	}
-	if r.applying != nil {
-		return nil
-	}
-	return w.flush(r.rows)
-}
-
 // committed is called when the turn's batch is visible.
 func (r *replica) committed() {
 	r.verifying, r.hasResults = false, false
@@ -277,51 +202,6 @@ func (r *replica) committed() {
 		r.rows.Committed()
 	}
 	r.freshness.advance(r.applied.index)
-}
-
-// handle processes one raft.Ready.
-func (c *Core) handle(r *replica, rd raft.Ready, w *write) error {
-	term := r.hard.term
-	if !raft.IsEmptyHardState(rd.HardState) {
-		c.noteHardState(r, rd, w.batch)
-	}
-	if rd.SoftState != nil {
-		c.noteSoftState(r, *rd.SoftState)
-	}
-	var votes []*raftpb.Message
-	for _, m := range rd.Messages {
-		switch m.GetTo() {
-		case raft.LocalAppendThread:
-			if m.GetSnapshot() != nil {
-				c.beginInstall(r, m, w)
-				continue
-			}
-			if r.hard.term != term || !repeatsAppend(m) {
-				c.appendLog(r, m, w)
-			}
-		case raft.LocalApplyThread:
-			r.backlog.add(m.Entries)
-			if err := c.applyWaiting(r, w); err != nil {
-				return err
-			}
-		default:
-			if m.GetType() == raftpb.MsgVote {
-				// The responses to a vote request count for this term and this log, so both must be durable before it
-				// is sent. Otherwise a vote for a candidacy before a crash could be counted for a different candidacy
-				// after it.
-				votes = append(votes, m)
-				continue
-			}
-			c.send(r, m)
-		}
-	}
-	if len(votes) > 0 {
-		w.responses = append(w.responses, responses{replica: r, messages: votes})
-	}
-	for _, rs := range rd.ReadStates {
-		r.reads.learn(rs, c.nonce)
-	}
-	return nil
 }
 
 // repeatsAppend reports whether m only asks again to be notified of an append whose sync is pending. Raft does that when followers
@@ -336,7 +216,7 @@ func repeatsAppend(m *raftpb.Message) bool {
 // The commit index that comes with a snapshot is ignored. It says nothing about the old log, which stays on disk until
 // the snapshot is installed and whose tail may never have been committed. After a crash before the installation, that
 // tail must not appear committed.
-func (c *Core) noteHardState(r *replica, rd raft.Ready, b store.Batch) {
+func (r *replica) noteHardState(rd raft.Ready, b store.Batch) {
 	was, hs := r.hard, rd.HardState
 	r.hard = hardState{term: hs.GetTerm(), vote: hs.GetVote(), commit: hs.GetCommit()}
 	if !raft.IsEmptySnap(rd.Snapshot) {
@@ -345,29 +225,6 @@ func (c *Core) noteHardState(r *replica, rd raft.Ready, b store.Batch) {
 	if was.term != r.hard.term || was.vote != r.hard.vote {
 		b.Set(rowKey(r.shard, fsm.KindHardState), encodeHardState(r.hard))
 	}
-}
-
-// appendLog appends m's entries to the log and defers its responses until the turn is synced.
-func (c *Core) appendLog(r *replica, m *raftpb.Message, w *write) {
-	if len(m.GetEntries()) > 0 {
-		r.log.append(w.batch, m.GetEntries())
-		r.locateInflight(m.GetEntries())
-		r.keepCommit(m.GetEntries(), w.batch)
-	}
-	if len(m.GetResponses()) == 0 {
-		return
-	}
-	rs := responses{replica: r, messages: m.GetResponses()}
-	if c.cfg.Faults.ReplyBeforeSync {
-		w.early = true
-		c.release(rs)
-		return
-	}
-	if r.appendsRelaxed(m.GetEntries()) {
-		c.pass(rs)
-		return
-	}
-	w.responses = append(w.responses, rs)
 }
 
 // keepCommit writes the commit index together with entries that change the configuration. The leader has applied the
@@ -382,31 +239,4 @@ func (r *replica) keepCommit(entries []*raftpb.Entry, b store.Batch) {
 			return
 		}
 	}
-}
-
-// send adds a message to the frame for its recipient's store.
-func (c *Core) send(r *replica, m *raftpb.Message) {
-	to, ok := r.stores[m.GetTo()]
-	if m.GetType() == raftpb.MsgSnap {
-		c.requestSnapshot(r, m, to)
-		return
-	}
-	if !ok || r.canDrop(m) {
-		return
-	}
-	r.stampHeartbeat(m)
-	if announcement := r.takeAnnouncementFor(m); announcement != nil {
-		c.addToFrame(to, PeerMessage{Shard: r.shard, Message: announcement})
-	}
-	c.addToFrame(to, PeerMessage{Shard: r.shard, Message: m})
-}
-
-func (c *Core) addToFrame(to string, m PeerMessage) {
-	at := slices.IndexFunc(c.out.Frames, func(f Frame) bool { return f.To == to })
-	if at < 0 {
-		at = len(c.out.Frames)
-		c.out.Frames = append(c.out.Frames, Frame{To: to, From: c.cfg.Store})
-	}
-	f := &c.out.Frames[at]
-	f.Messages = append(f.Messages, m)
 }

@@ -47,9 +47,9 @@ func TestTheLastOfThreeReplicasBecomesTheOnlyOne(t *testing.T) {
 		if err := c.check(); err != nil {
 			t.Fatalf("seed %d: alone: %v", seed, err)
 		}
-		term := survivor.core.byID[1].lead.term
+		term := survivor.core.replicas.byID[1].lead.term
 		c.babble(t, late)
-		if err := c.check(); err != nil || survivor.core.byID[1].lead.term != term {
+		if err := c.check(); err != nil || survivor.core.replicas.byID[1].lead.term != term {
 			t.Fatalf("seed %d: with a disk that was given up: %v", seed, err)
 		}
 		for range 2 {

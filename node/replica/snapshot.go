@@ -47,25 +47,37 @@ func newSnapshot(at position, conf *raftpb.ConfState) *raftpb.Snapshot {
 	return &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{ConfState: conf, Index: &at.index, Term: &at.term}}
 }
 
-// requestSnapshot turns raft's message into a request to stream the rows.
-func (c *Core) requestSnapshot(r *replica, m *raftpb.Message, to string) {
+// snapshotter tracks the snapshots that this store sends and receives.
+type snapshotter struct {
+	cfg      *Config
+	replicas *replicaSet
+	out      *outbox
+	sending  sendGate
+	// installs holds the shards whose snapshots are being installed.
+	installs map[uint32]bool
+}
+
+// requestSend turns raft's message into a request to stream the rows.
+func (s *snapshotter) requestSend(r *replica, m *raftpb.Message, to string) {
 	req := SnapshotRequest{Shard: r.shard, To: m.GetTo(), Store: to, from: m.GetFrom(), term: m.GetTerm()}
 	if to == "" {
-		c.SnapshotSent(req, false)
+		s.finishSend(req, false)
 		return
 	}
 	if r.lead != nil {
 		r.lead.beginCatchUp(req.To, m.GetSnapshot().GetMetadata().GetIndex())
 	}
-	c.sending.requested = true
-	c.out.Snapshots = append(c.out.Snapshots, req)
-	c.counters.SnapshotsAsked++
+	s.sending.requested = true
+	s.out.next.Snapshots = append(s.out.next.Snapshots, req)
+	s.out.counters.SnapshotsAsked++
 }
 
 // SnapshotSent reports whether a requested snapshot has reached its recipient for installation.
-func (c *Core) SnapshotSent(req SnapshotRequest, arrived bool) {
-	c.sending = sendGate{}
-	r := c.byID[req.Shard]
+func (c *Core) SnapshotSent(req SnapshotRequest, arrived bool) { c.snapshots.finishSend(req, arrived) }
+
+func (s *snapshotter) finishSend(req SnapshotRequest, arrived bool) {
+	s.sending = sendGate{}
+	r := s.replicas.byID[req.Shard]
 	if r == nil || r.id != req.from || r.lead == nil {
 		return
 	}
@@ -75,17 +87,17 @@ func (c *Core) SnapshotSent(req SnapshotRequest, arrived bool) {
 		r.lead.endCatchUp(req.To)
 	}
 	r.node.ReportSnapshot(req.To, status)
-	c.markDirty(r)
+	s.replicas.markDirty(r)
 }
 
 // dropTransfers cleans up after a removed replica. It frees the send gate if the replica took it but issued no request
 // yet, and aborts the replica's incoming snapshot.
-func (c *Core) dropTransfers(r *replica) {
-	if c.sending.taken && c.sending.shard == r.shard && !c.sending.requested {
-		c.sending = sendGate{}
+func (s *snapshotter) dropTransfers(r *replica) {
+	if s.sending.taken && s.sending.shard == r.shard && !s.sending.requested {
+		s.sending = sendGate{}
 	}
 	if r.incoming != nil {
-		c.out.Aborts = append(c.out.Aborts, r.incoming.rows)
+		s.out.next.Aborts = append(s.out.next.Aborts, r.incoming.rows)
 		r.incoming = nil
 	}
 }
@@ -99,14 +111,14 @@ type Install struct {
 // StepSnapshot offers raft a snapshot from ReadSnapshot. If raft does not accept it, its import is returned in a
 // turn's Aborts.
 func (c *Core) StepSnapshot(got Received) {
-	r := c.byID[got.Shard]
+	r := c.replicas.byID[got.Shard]
 	if r == nil || r.id != got.to || r.incoming != nil || r.installing != nil {
-		c.out.Aborts = append(c.out.Aborts, got.rows)
+		c.out.next.Aborts = append(c.out.next.Aborts, got.rows)
 		return
 	}
 	r.incoming, r.isOffered = &got, false
 	r.offerSnapshot()
-	c.markDirty(r)
+	c.replicas.markDirty(r)
 }
 
 // offerSnapshot passes the incoming snapshot to raft once the backlog is empty. Raft adopts the snapshot's configuration at once, so
@@ -131,18 +143,28 @@ func (r *replica) offerSnapshot() {
 
 // beginInstall is called when raft accepts a snapshot. The accompanying hard state must be durable before the snapshot
 // is installed. No Ready is taken from the replica until the installation is complete.
-func (c *Core) beginInstall(r *replica, m *raftpb.Message, w *write) {
+func (s *snapshotter) beginInstall(r *replica, m *raftpb.Message, w *write) {
 	at := m.GetSnapshot().GetMetadata()
 	if r.incoming == nil || r.incoming.applied.index != at.GetIndex() || r.incoming.applied.term != at.GetTerm() {
 		panic(fmt.Sprintf("replica: shard %d: raft accepted a snapshot at index %d that was never received", r.shard, at.GetIndex()))
 	}
-	if !c.cfg.Faults.SplitKeepsStaleCopy {
+	if !s.cfg.Faults.SplitKeepsStaleCopy {
 		r.split.discard(w.batch) // the entries that the snapshot skips are never mirrored
 	}
 	r.installing = &installation{got: r.incoming, append: m}
 	r.incoming = nil
-	c.installs[r.shard] = true
+	s.installs[r.shard] = true
 	w.installs = append(w.installs, r)
+}
+
+// requestInstall is called when the hard state that accompanies r's snapshot is durable.
+func (s *snapshotter) requestInstall(r *replica) {
+	if r.gone {
+		delete(s.installs, r.shard)
+		s.out.next.Aborts = append(s.out.next.Aborts, r.installing.got.rows)
+		return
+	}
+	s.out.next.Installs = append(s.out.next.Installs, Install{Shard: r.shard, Rows: r.installing.got.rows})
 }
 
 // installation is a snapshot that is being installed, with raft's append message that waits for it.
@@ -152,32 +174,29 @@ type installation struct {
 }
 
 // refuseUnwanted aborts an import that raft did not accept. An accepted one appears in the first Ready.
-func (c *Core) refuseUnwanted(r *replica) {
+func (s *snapshotter) refuseUnwanted(r *replica) {
 	if r.incoming == nil || !r.isOffered {
 		return
 	}
-	c.out.Aborts = append(c.out.Aborts, r.incoming.rows)
+	s.out.next.Aborts = append(s.out.next.Aborts, r.incoming.rows)
 	r.incoming = nil
-	c.counters.SnapshotsRefused++
+	s.out.counters.SnapshotsRefused++
 }
 
 // Installed reports that a snapshot has durably replaced the shard's rows, and resumes the replica from there. A
 // non-nil err is the engine's error, and makes the next turn fail.
 func (c *Core) Installed(shard uint32, err error) {
-	delete(c.installs, shard)
-	if err == nil {
-		err = c.resume(shard)
-	}
-	if err != nil && c.broken == nil {
-		c.broken = fmt.Errorf("install snapshot of shard %d: %w", shard, err)
+	if err = c.snapshots.finishInstall(shard, err); err != nil && c.out.broken == nil {
+		c.out.broken = fmt.Errorf("install snapshot of shard %d: %w", shard, err)
 	}
 }
 
-// resume resets a replica to the snapshot that was just installed.
-func (c *Core) resume(shard uint32) error {
-	r := c.byID[shard]
-	if r == nil || r.installing == nil {
-		return nil
+// finishInstall resets a replica to its snapshot, unless the installation failed with err.
+func (s *snapshotter) finishInstall(shard uint32, err error) error {
+	delete(s.installs, shard)
+	r := s.replicas.byID[shard]
+	if err != nil || r == nil || r.installing == nil {
+		return err
 	}
 	got, deferredAppend := r.installing.got, r.installing.append
 	r.installing = nil
@@ -189,11 +208,11 @@ func (c *Core) resume(shard uint32) error {
 	r.identityDirty = true
 	r.hard.commit = max(r.hard.commit, got.applied.index, deferredAppend.GetCommit())
 	r.rows.Forget()
-	if err := r.openMachine(c); err != nil {
+	if err := r.openMachine(s.cfg); err != nil {
 		return err
 	}
-	c.counters.SnapshotsInstalled++
-	c.markDirty(r)
+	s.out.counters.SnapshotsInstalled++
+	s.replicas.markDirty(r)
 	return nil
 }
 
@@ -213,4 +232,23 @@ func (r *Received) placed(known map[uint64]string) []Placed {
 func (l *raftLog) reset(at position) {
 	l.truncated, l.last, l.terms = at, at.index, []position{at}
 	l.offsets, l.bytes, l.recent, l.recentBytes = nil, 0, nil, 0
+}
+
+// abandonImports returns the received snapshots that will never be installed. It is called after the last turn.
+func (s *snapshotter) abandonImports(turns []unsynced) []store.Import {
+	rows := s.out.next.Aborts
+	for _, in := range s.out.next.Installs {
+		rows = append(rows, in.Rows)
+	}
+	for _, turn := range turns {
+		for _, r := range turn.installs {
+			rows = append(rows, r.installing.got.rows)
+		}
+	}
+	for _, r := range s.replicas.all {
+		if r.incoming != nil {
+			rows = append(rows, r.incoming.rows)
+		}
+	}
+	return rows
 }

@@ -102,8 +102,18 @@ func (r *replica) splitStatus() SplitStatus {
 	return s
 }
 
-// followSplit brings the local copy in line with the meta row, by the rules at the top of this file.
-func (c *Core) followSplit(r *replica, w *write) error {
+// splitter keeps the local copies of shards that are being split, and ends the service of sealed parents.
+type splitter struct {
+	cfg      *Config
+	engine   store.Engine
+	replicas *replicaSet
+	out      *outbox
+	proposer *proposer
+	reader   *readIndexer
+}
+
+// follow brings the local copy in line with the meta row, by the rules at the top of this file.
+func (sp *splitter) follow(r *replica, w *write) error {
 	meta := r.meta()
 	if r.installing != nil {
 		return nil
@@ -115,7 +125,7 @@ func (c *Core) followSplit(r *replica, w *write) error {
 		return nil
 	}
 	if r.split.copy == nil && r.split.startedHeir != meta.Split.Heir && !r.split.detached {
-		if err := r.split.begin(c.engine, meta.Split, r.applied.index); err != nil {
+		if err := r.split.begin(sp.engine, meta.Split, r.applied.index); err != nil {
 			return fmt.Errorf("begin to split: %w", err)
 		}
 	}
@@ -123,11 +133,11 @@ func (c *Core) followSplit(r *replica, w *write) error {
 		return nil
 	}
 	if lc := r.split.copy; lc != nil && lc.state != CopyRunning {
-		lc.createChildren(w.batch, meta, r.identity(), r.hard.term)
+		lc.createChildren(w.batch, meta, r.identity, r.hard.term)
 		w.births = append(w.births, birth{parent: r, copy: lc})
 		r.split.copy, r.split.startedHeir = nil, meta.Split.Heir
 	}
-	c.reportSeal(r)
+	sp.reportSeal(r)
 	return nil
 }
 
@@ -135,16 +145,16 @@ func (c *Core) followSplit(r *replica, w *write) error {
 // replicas of its descendants may be created although the parent keeps its rows. A sealed parent that is still copying is left
 // alone, and done reports ErrSplitPending.
 func (c *Core) Detach(parent uint32, done func(error)) {
-	r := c.byID[parent]
+	r := c.replicas.byID[parent]
 	switch {
 	case r == nil:
-		c.deliverDone(done, ErrNoReplica)
+		c.out.deliverDone(done, ErrNoReplica)
 	case r.meta().GetSeal() != nil && r.split.copy != nil:
-		c.deliverDone(done, ErrSplitPending)
+		c.out.deliverDone(done, ErrSplitPending)
 	default:
 		r.split.detached = true
-		c.markDirty(r)
-		c.deliverDone(done, nil)
+		c.replicas.markDirty(r)
+		c.out.deliverDone(done, nil)
 	}
 }
 
@@ -171,12 +181,12 @@ func (s *splitState) discard(b store.Batch) {
 }
 
 // stateFor returns the state to which the replica applies an entry. During a split, it mirrors the entry's writes into b.
-func (c *Core) stateFor(r *replica, b store.Batch) fsm.State {
+func (sp *splitter) stateFor(r *replica, b store.Batch) fsm.State {
 	lc := r.split.copy
 	if lc == nil {
 		return &r.state
 	}
-	if c.cfg.Faults.SplitSkipsDeletes && lc.state == CopyVerified {
+	if sp.cfg.Faults.SplitSkipsDeletes && lc.state == CopyVerified {
 		b = withoutDeletes{b}
 	}
 	lc.unsaved = true

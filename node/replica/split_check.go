@@ -73,7 +73,7 @@ func (r cancellableReader) Scan(start, end []byte, fn func(key, value []byte) bo
 
 // CopyChecked records the result of CheckCopy, unless the copy has been replaced since or has failed another check.
 func (c *Core) CopyChecked(check CopyCheck) {
-	r := c.byID[check.parent]
+	r := c.replicas.byID[check.parent]
 	if r == nil || r.meta().GetSeal() != nil {
 		return
 	}
@@ -85,7 +85,7 @@ func (c *Core) CopyChecked(check CopyCheck) {
 	if check.Problem != "" {
 		lc.state = CopyMismatch
 	}
-	c.markDirty(r)
+	c.replicas.markDirty(r)
 }
 
 // CopyChecked records the result of CheckCopy; see Core.CopyChecked. It does not block.

@@ -90,9 +90,9 @@ func (c *splitCluster) observeTurn(m *member, turn Turn) {
 			c.events[m] = append(c.events[m], e.Kind)
 		}
 	}
-	parent, heir := m.core.byID[parentShard], m.core.byID[heirShard]
-	if parent != nil && heir != nil && heir.applied.index > 0 && !slices.Contains(m.core.worked, heir) && heir.applied.chain == 0 {
-		if other := m.core.byID[otherShard]; other != nil && other.applied.chain == 0 && !childrenMatchParent(m.engine) {
+	parent, heir := m.core.replicas.byID[parentShard], m.core.replicas.byID[heirShard]
+	if parent != nil && heir != nil && heir.applied.index > 0 && !slices.Contains(m.core.replicas.worked, heir) && heir.applied.chain == 0 {
+		if other := m.core.replicas.byID[otherShard]; other != nil && other.applied.chain == 0 && !childrenMatchParent(m.engine) {
 			c.fail("the children on %s differ from their parent", m.name)
 		}
 	}
@@ -139,7 +139,7 @@ func splitOn(m *member) SplitStatus {
 // allHave reports whether the copies of all reachable replicas of the parent are in one of the states.
 func (c *splitCluster) allHave(states ...CopyState) bool {
 	return !slices.ContainsFunc(c.members, func(m *member) bool {
-		return !c.isolated(m) && m.core.byID[parentShard] != nil && !slices.Contains(states, splitOn(m).Copy)
+		return !c.isolated(m) && m.core.replicas.byID[parentShard] != nil && !slices.Contains(states, splitOn(m).Copy)
 	})
 }
 
@@ -208,7 +208,7 @@ func (c *splitCluster) prepare() {
 func (c *splitCluster) leaveBehind(m *member) {
 	c.t.Helper()
 	c.isolate(m)
-	for c.leader(parentShard).core.byID[parentShard].log.truncated.index <= m.core.byID[parentShard].log.last {
+	for c.leader(parentShard).core.replicas.byID[parentShard].log.truncated.index <= m.core.replicas.byID[parentShard].log.last {
 		c.createJobs(1)
 	}
 }
@@ -216,7 +216,7 @@ func (c *splitCluster) leaveBehind(m *member) {
 // coordinate proposes some load and the next command of the split, unless the leader of the parent is busy.
 func (c *splitCluster) coordinate() {
 	m := c.leader(parentShard)
-	if m == nil || m.core.byID[parentShard].inflight != nil || m.core.byID[parentShard].queue.len() > 0 {
+	if m == nil || m.core.replicas.byID[parentShard].inflight != nil || m.core.replicas.byID[parentShard].queue.len() > 0 {
 		return
 	}
 	c.submitJob()
@@ -257,7 +257,8 @@ func (c *splitCluster) checkChildren() {
 		for _, shard := range childrenOf(testSplit) {
 			leader := c.leader(shard)
 			if leader == nil || slices.ContainsFunc(c.members, func(m *member) bool {
-				return m.core.byID[shard] == nil || m.core.byID[shard].applied.index != leader.core.byID[shard].log.last
+				r := m.core.replicas.byID[shard]
+				return r == nil || r.applied.index != leader.core.replicas.byID[shard].log.last
 			}) {
 				return false
 			}
@@ -266,7 +267,7 @@ func (c *splitCluster) checkChildren() {
 	})
 	for _, m := range c.members {
 		for _, shard := range childrenOf(testSplit) {
-			c.checks.compare(c.cluster, m.engine, m.name, shard, m.core.byID[shard].applied)
+			c.checks.compare(c.cluster, m.engine, m.name, shard, m.core.replicas.byID[shard].applied)
 			rows := store.NewReader(m.engine, shard)
 			fsm.Check(rows, func(v fsm.Violation) { c.fail("shard %d on %s: %s", shard, m.name, v) })
 			for _, id := range c.jobs {

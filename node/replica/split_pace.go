@@ -17,34 +17,34 @@ const (
 )
 
 // Copying reports whether CopyPiece has work to do.
-func (c *Core) Copying() bool { return c.nextToCopy() != nil }
+func (c *Core) Copying() bool { return c.splits.nextToCopy() != nil }
 
-func (c *Core) nextToCopy() *replica {
-	at := slices.IndexFunc(c.all, func(r *replica) bool {
+func (sp *splitter) nextToCopy() *replica {
+	at := slices.IndexFunc(sp.replicas.all, func(r *replica) bool {
 		return r.split.copy != nil && r.split.copy.state == CopyRunning && r.installing == nil
 	})
-	if at < 0 || c.stopping || c.broken != nil {
+	if at < 0 || sp.replicas.stopping || sp.out.broken != nil {
 		return nil
 	}
-	return c.all[at]
+	return sp.replicas.all[at]
 }
 
 // CopyPiece copies a few rows of a shard that is being split. The caller sets the pace of a split by how often it calls this
 // between turns. A failure of the engine makes the next turn fail.
 func (c *Core) CopyPiece() {
-	r := c.nextToCopy()
+	r := c.splits.nextToCopy()
 	if r == nil {
 		return
 	}
 	if err := r.split.copy.step(c.engine, r.rows, c.cfg.CopyRows); err != nil {
-		c.broken = fmt.Errorf("copy rows of shard %d: %w", r.shard, err)
+		c.out.broken = fmt.Errorf("copy rows of shard %d: %w", r.shard, err)
 	}
-	c.markDirty(r)
+	c.replicas.markDirty(r)
 }
 
 // copyPieces calls CopyPiece for up to copyBetweenTurns unless the copy is paused, and reports whether it did.
 func (h *Host) copyPieces() bool {
-	r := h.core.nextToCopy()
+	r := h.core.splits.nextToCopy()
 	if r == nil || h.copyPause != nil {
 		return false
 	}

@@ -115,10 +115,10 @@ func TestSplitNeverRecreatesAChild(t *testing.T) {
 	c.isolate(c.members[2]) // the children need m's vote
 	c.prepare()
 	c.do(sealSplit)
-	voted := m.core.byID[heirShard].hard
+	voted := m.core.replicas.byID[heirShard].hard
 	c.must(c.crash(m))
 	c.quiesce()
-	if now := m.core.byID[heirShard].hard; now.vote != 1 || now.term != voted.term || m.core.Copying() {
+	if now := m.core.replicas.byID[heirShard].hard; now.vote != 1 || now.term != voted.term || m.core.Copying() {
 		t.Fatalf("a restart changed the vote from %+v to %+v; %+v", voted, now, splitOn(m))
 	}
 	m.core.Remove(heirShard, c.must)
@@ -187,7 +187,7 @@ func TestSplitIsFinishedByARescueWithTheSealInTheLog(t *testing.T) {
 			c.must(c.start(m))
 			c.checkChildren()
 			for _, shard := range childrenOf(testSplit) {
-				if r := m.core.byID[shard]; r.hard.term < rescueTerms || r.gen != 2 || r.meta().Fencing < rescuedFencing {
+				if r := m.core.replicas.byID[shard]; r.hard.term < rescueTerms || r.gen != 2 || r.meta().Fencing < rescuedFencing {
 					t.Errorf("shard %d has term %d, generation %d and fencing %d", shard, r.hard.term, r.gen, r.meta().Fencing)
 				}
 			}

@@ -69,7 +69,7 @@ type birth struct {
 
 // startChildren opens new children. The parent's leader campaigns for both in the next turn.
 func (c *Core) startChildren(born birth) error {
-	if c.stopping {
+	if c.replicas.stopping {
 		return nil
 	}
 	for i, shard := range childrenOf(born.copy.rows.Split()) {
@@ -80,12 +80,12 @@ func (c *Core) startChildren(born birth) error {
 		if err != nil {
 			return fmt.Errorf("start a child of shard %d: %w", born.parent.shard, err)
 		}
-		child := c.byID[shard]
+		child := c.replicas.byID[shard]
 		child.candidacyTries = candidacyTries
 		if born.parent.leads() {
-			c.startCandidacy(child)
+			c.elections.startCandidacy(child)
 		} else if child.votes() {
-			c.scheduleCandidacy(child, childCandidacyDelay+2*c.candidacyOrder(child))
+			c.elections.scheduleCandidacy(child, childCandidacyDelay+2*c.elections.candidacyOrder(child))
 		}
 		if early := born.copy.preVotes[i]; early.from != "" {
 			c.Step(early.from, early.message)
@@ -102,11 +102,11 @@ type earlyMessage struct {
 
 // keepForChild keeps a request for a pre-vote if it is for a future child. The request closely follows the seal's commit index, so
 // it often arrives before the turn that applies the seal. Dropping it would prolong the pause until the next candidacy.
-func (c *Core) keepForChild(from string, m PeerMessage) {
+func (sp *splitter) keepForChild(from string, m PeerMessage) {
 	if m.Message.GetType() != raftpb.MsgPreVote {
 		return
 	}
-	for _, r := range c.all {
+	for _, r := range sp.replicas.all {
 		if lc := r.split.copy; lc != nil {
 			if i := slices.Index(childrenOf(lc.rows.Split()), m.Shard); i >= 0 {
 				lc.preVotes[i] = earlyMessage{from, m}
@@ -117,23 +117,21 @@ func (c *Core) keepForChild(from string, m PeerMessage) {
 
 // reportSeal ends the parent's service, once. Its group still elects leaders so that lagging replicas learn of the seal, but those
 // leaderships are neither recorded nor reported.
-func (c *Core) reportSeal(r *replica) {
+func (sp *splitter) reportSeal(r *replica) {
 	if r.split.sealReported {
 		return
 	}
 	if l := r.lead; l != nil {
-		c.emitLeadership(r, Event{Kind: SteppedDown, Shard: r.shard, Term: l.term, WasEstablished: l.established})
+		sp.out.emitLeadership(r, Event{Kind: SteppedDown, WasEstablished: l.established})
 		l.lease = leaseHeld
 	}
 	r.split.sealReported = true
 	r.rows.Release()
-	for _, p := range c.takeQueue(r) {
-		c.Propose(p) // refused at once, unless it repeats the split
+	sp.proposer.resubmitQueue(r) // each command is refused at once, unless it repeats the split
+	if err := sp.reader.refusal(r); err != nil {
+		sp.reader.fail(r, err)
 	}
-	if err := c.refusalOfReads(r); err != nil {
-		c.failReads(r, err)
-	}
-	c.emit(Event{Kind: Sealed, Shard: r.shard, Term: r.meta().Seal.Term, Split: r.splitStatus()})
+	sp.out.emit(Event{Kind: Sealed, Shard: r.shard, Term: r.meta().Seal.Term, Split: r.splitStatus()})
 }
 
 // refusesAsSealed reports whether the state machine would refuse p because the shard is sealed. A seal is permanent, so any replica
@@ -142,17 +140,8 @@ func (r *replica) refusesAsSealed(p Proposal) bool {
 	return r.split.sealReported && p.Command.GetBeginSplit() == nil && p.Command.GetSealSplit() == nil
 }
 
-func (c *Core) refuseAsSealed(r *replica, p Proposal) {
-	c.out.Results = append(c.out.Results, Delivery{done: p.Done, result: fsm.Result{Refusal: fsm.SealedRefusal(r.meta().Split)}})
-}
-
-// refusalOfReads returns a SealedError if the replica is sealed, and nil otherwise.
-func (c *Core) refusalOfReads(r *replica) error {
-	meta := r.meta()
-	if meta.GetSeal() == nil || c.cfg.Faults.SealedParentReads {
-		return nil
-	}
-	return &SealedError{Shard: r.shard, Version: meta.Split.MapVersion}
+func (o *outbox) refuseAsSealed(r *replica, p Proposal) {
+	o.next.Results = append(o.next.Results, Delivery{done: p.Done, result: fsm.Result{Refusal: fsm.SealedRefusal(r.meta().Split)}})
 }
 
 // DeriveChildren creates the children of a sealed parent as a running store would, and returns when they are durable. It does

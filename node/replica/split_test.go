@@ -28,7 +28,7 @@ func TestSplitChildrenServeWithoutWaitingForATimer(t *testing.T) {
 		c.deliver()
 	}
 	c.quiesce()
-	seal := leader.core.byID[parentShard].meta().Seal
+	seal := leader.core.replicas.byID[parentShard].meta().Seal
 	for _, shard := range childrenOf(testSplit) {
 		if at, _ := leader.core.Inspect(shard); !at.Established || at.Term != seal.Term+1 || at.LogFirst != seal.Index+1 {
 			t.Errorf("after the seal %v, the child is %+v", seal, at)
@@ -222,7 +222,7 @@ func TestSplitThatSkipsDeletionsIsCaught(t *testing.T) {
 func TestSplitSkipsAMembershipChangeThatFollowsItsBeginning(t *testing.T) {
 	c := newSplitCluster(t, 1, Faults{})
 	leader := c.members[0]
-	parent := leader.core.byID[parentShard]
+	parent := leader.core.replicas.byID[parentShard]
 	submit(leader, beginSplit)
 	c.turn(leader)
 	leader.core.Want(parentShard, Wanted{Gen: 2, Replicas: append(slices.Clone(parent.members.wanted.Replicas), Placed{4, "new"})})
@@ -240,8 +240,8 @@ func TestSplitSkipsAMembershipChangeThatFollowsItsBeginning(t *testing.T) {
 func TestSplitIsNotSealedBeforeTheMembershipIsFinal(t *testing.T) {
 	c := newSplitCluster(t, 1, Faults{})
 	leader := c.members[0]
-	parent := leader.core.byID[parentShard]
-	leader.core.change(parent, addLearner(4), addLearner(5))
+	parent := leader.core.replicas.byID[parentShard]
+	parent.change(addLearner(4), addLearner(5))
 	submit(leader, beginSplit)
 	early := submit(leader, sealSplit)
 	for splitOn(leader).Heir == 0 {
@@ -253,7 +253,7 @@ func TestSplitIsNotSealedBeforeTheMembershipIsFinal(t *testing.T) {
 	}
 	c.do(sealSplit)
 	c.checkChildren()
-	if got := leader.core.byID[heirShard].view; !sameConf(got, Conf{Voters: []uint64{1, 2, 3}, Learners: []uint64{4, 5}}) {
+	if got := leader.core.replicas.byID[heirShard].view; !sameConf(got, Conf{Voters: []uint64{1, 2, 3}, Learners: []uint64{4, 5}}) {
 		t.Errorf("the heir has %+v", got)
 	}
 }

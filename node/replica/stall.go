@@ -28,12 +28,12 @@ const (
 
 // Awake passes the current time to stall detection. Call it before each turn and at least twice a second, or never. It
 // returns the length in milliseconds of a stall that has just ended, or 0 if there was none.
-func (c *Core) Awake(nowMS int64) (stalledMS int64) { return c.stalls.sample(nowMS) }
+func (c *Core) Awake(nowMS int64) (stalledMS int64) { return c.proposer.stalls.sample(nowMS) }
 
 // noteSlowWrites records the pending sync and commits as stalls that have lasted until nowMS.
-func (c *Core) noteSlowWrites(nowMS int64, syncAge time.Duration) {
-	c.stalls.record(nowMS, c.stalls.syncs.counted(nowMS, syncAge.Milliseconds()))
-	for _, r := range c.all {
+func (pr *proposer) noteSlowWrites(nowMS int64, syncAge time.Duration) {
+	pr.stalls.record(nowMS, pr.stalls.syncs.counted(nowMS, syncAge.Milliseconds()))
+	for _, r := range pr.replicas.all {
 		if r.lead == nil {
 			continue
 		}

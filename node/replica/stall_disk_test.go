@@ -183,7 +183,7 @@ func TestAPendingSyncExtendsTheLeasesOfEveryShard(t *testing.T) {
 		synctest.Wait()
 		var stampMS, resumedMS int64
 		err := rig.host.callAndWait(t.Context(), func(c *Core, done func(error)) {
-			entry := c.byID[2].inflight.entry
+			entry := c.replicas.byID[2].inflight.entry
 			stampMS, resumedMS = entry.StampMs, entry.ResumedMs
 			done(nil)
 		})

@@ -23,8 +23,6 @@ import (
 // restart or a brief partition, after which snapshots of every shard would have to cross between the regions.
 const standbySilenceTicks = 600
 
-func (r *replica) isLearner(id uint64) bool { return slices.Contains(r.conf.GetLearners(), id) }
-
 func (r *replica) isStandby(id uint64) bool {
 	return r.isLearner(id) && r.members.wanted != nil && r.members.wanted.hasStandby(id)
 }
@@ -40,10 +38,18 @@ func (r *replica) needsSnapshot(pr tracker.Progress) bool {
 	return pr.State != tracker.StateSnapshot && pr.Next <= r.log.truncated.index
 }
 
+// keepInMemory returns how many bytes of applied entries r caches for peers that are catching up.
+func (rt *retention) keepInMemory(r *replica) uint64 {
+	if r.onlyVoter() && len(r.conf.Learners) == 0 {
+		return 0
+	}
+	return rt.cfg.LogCacheBytes / uint64(len(rt.replicas.all))
+}
+
 // evictable returns the last entry that may leave the log cache. A distant standby fills raft's window of messages in flight, and
 // the entries that wait for the window would have to be read from the disk. They stay, in up to twice the usual budget.
-func (c *Core) evictable(r *replica) uint64 {
-	if r.lead == nil || len(r.conf.GetLearners()) == 0 || r.log.recentBytes <= c.keepInMemory(r) {
+func (rt *retention) evictable(r *replica) uint64 {
+	if r.lead == nil || len(r.conf.GetLearners()) == 0 || r.log.recentBytes <= rt.keepInMemory(r) {
 		return r.applied.index
 	}
 	sent := r.applied.index
@@ -52,25 +58,18 @@ func (c *Core) evictable(r *replica) uint64 {
 			sent = min(sent, pr.Next-1)
 		}
 	})
-	if sent < r.applied.index && c.cachedBytes() > 2*c.cfg.LogCacheBytes {
+	if sent < r.applied.index && rt.replicas.cachedBytes() > 2*rt.cfg.LogCacheBytes {
 		return r.applied.index
 	}
 	return sent
 }
 
-func (c *Core) cachedBytes() (total uint64) {
-	for _, r := range c.all {
-		total += r.log.recentBytes
-	}
-	return total
-}
-
-// orderSnapshots lets present and future voters have the store's one outgoing snapshot before standbys. Raft does not say for whom
+// prioritize lets present and future voters have the store's one outgoing snapshot before standbys. Raft does not say for whom
 // it wants a snapshot, so the groups in which only standbys can need one yield to the others.
-func (c *Core) orderSnapshots() {
+func (s *snapshotter) prioritize() {
 	hasStandbys := func(r *replica) bool { return r.members.wanted != nil && len(r.members.wanted.Standbys) > 0 }
-	isUrgent := slices.ContainsFunc(c.all, hasStandbys) && slices.ContainsFunc(c.all, (*replica).voterNeedsSnapshot)
-	for _, r := range c.all {
+	isUrgent := slices.ContainsFunc(s.replicas.all, hasStandbys) && slices.ContainsFunc(s.replicas.all, (*replica).voterNeedsSnapshot)
+	for _, r := range s.replicas.all {
 		r.log.yields = isUrgent && !r.voterNeedsSnapshot()
 	}
 }

@@ -119,7 +119,7 @@ func TestAHomeThatHasLostAVoterCanBeLeft(t *testing.T) {
 	c := regionCluster(t, 2, nil)
 	c.desire(1, []uint64{1, 2, 3}, []uint64{4})
 	c.runUntil(t, c.isPublished)
-	leader := c.leader(1).core.byID[1]
+	leader := c.leader(1).core.replicas.byID[1]
 	c.stop(int(leader.id)%3 + 1)
 	c.desire(1, []uint64{1, 2, 3}, []uint64{4, 5, 6})
 	c.runUntil(t, func() bool { return len(leader.conf.GetLearners()) == 3 })
@@ -132,7 +132,7 @@ func TestAStandbyIsReplacedWhileAVoterIsDown(t *testing.T) {
 	c := regionCluster(t, 2, nil)
 	c.desire(1, []uint64{1, 2, 3}, []uint64{4})
 	c.runUntil(t, c.isPublished)
-	leader := c.leader(1).core.byID[1]
+	leader := c.leader(1).core.replicas.byID[1]
 	c.stop(int(leader.id)%3 + 1)
 	c.desire(1, []uint64{1, 2, 3}, []uint64{7})
 	c.runUntil(t, func() bool { return slices.Contains(leader.conf.GetLearners(), 7) })
@@ -146,7 +146,7 @@ func TestDeadStandbysBlockNothing(t *testing.T) {
 		c.stop(n)
 	}
 	// The leader is replaced, so the leadership is transferred too. Standby 8 is added on a dead store.
-	gone := c.leader(1).core.byID[1].id
+	gone := c.leader(1).core.replicas.byID[1].id
 	voters := append(slices.DeleteFunc([]uint64{1, 2, 3}, func(id uint64) bool { return id == gone }), 7)
 	c.desire(1, voters, []uint64{4, 5})
 	w := &c.plane.shards[1].wanted
@@ -164,18 +164,18 @@ func TestDeadStandbysBlockNothing(t *testing.T) {
 func TestSwitchoverIsOneTransferThatDoesNotTimeOut(t *testing.T) {
 	for seed := range uint64(4) {
 		c := regionCluster(t, seed, nil)
-		old := c.leader(1).core.byID[1]
+		old := c.leader(1).core.replicas.byID[1]
 		term, snapshots := old.hard.term, c.happened[snapshotSent]
 		c.desire(1, []uint64{5, 6, 4}, []uint64{1, 2, 3})
 		c.runUntil(t, func() bool { return old.transferTicks > 0 })
 		// No tick follows, so nothing can time out or be repeated.
 		c.until(t, 100, false, func() bool {
 			l := c.leader(1)
-			return l != nil && sameIDs(l.core.byID[1].view.Voters, []uint64{4, 5, 6})
+			return l != nil && sameIDs(l.core.replicas.byID[1].view.Voters, []uint64{4, 5, 6})
 		})
 		c.runUntil(t, c.isPublished)
 		c.wantConf(t, c.plane.shards[1].actual.conf, []uint64{4, 5, 6}, []uint64{1, 2, 3})
-		if r := c.leader(1).core.byID[1]; r.id != 5 || r.hard.term != term+1 || c.happened[snapshotSent] != snapshots {
+		if r := c.leader(1).core.replicas.byID[1]; r.id != 5 || r.hard.term != term+1 || c.happened[snapshotSent] != snapshots {
 			t.Errorf("replica %d leads in term %d after %d, with %d snapshots", r.id, r.hard.term, term, c.happened[snapshotSent]-snapshots)
 		}
 	}
@@ -186,7 +186,7 @@ func TestSwitchoverIsReversedAtEveryStep(t *testing.T) {
 	for step := 0; step < 24; step++ {
 		t.Run(fmt.Sprint(step), func(t *testing.T) {
 			c := regionCluster(t, uint64(step), nil)
-			old, snapshots := c.leader(1).core.byID[1], c.happened[snapshotSent]
+			old, snapshots := c.leader(1).core.replicas.byID[1], c.happened[snapshotSent]
 			c.swap(1)
 			c.runUntil(t, func() bool { return old.members.changeIn > 0 || len(old.view.Outgoing) > 0 })
 			for range step {
@@ -214,7 +214,7 @@ func TestSwitchoverIsReversedAtEveryStep(t *testing.T) {
 
 func TestSwitchoverEndsAlthoughANewVoterDies(t *testing.T) {
 	c := regionCluster(t, 3, nil)
-	old := c.leader(1).core.byID[1]
+	old := c.leader(1).core.replicas.byID[1]
 	c.swap(1)
 	c.runUntil(t, func() bool { return len(old.view.Outgoing) > 0 })
 	c.stop(4)
@@ -236,7 +236,7 @@ func TestSwitchoverWaitsForALaggingStandby(t *testing.T) {
 	c.write(3)
 	rounds := 0
 	c.runUntil(t, func() bool { rounds++; return rounds > 8*3*caughtUpTicks })
-	c.wantConf(t, leader.core.byID[1].view, []uint64{1, 2, 3}, []uint64{4, 5, 6})
+	c.wantConf(t, leader.core.replicas.byID[1].view, []uint64{1, 2, 3}, []uint64{4, 5, 6})
 }
 
 func TestLogIsKeptForAStandbyOnlyForAWhile(t *testing.T) {
@@ -256,7 +256,7 @@ func TestLogIsKeptForAStandbyOnlyForAWhile(t *testing.T) {
 	}
 	c.write(200)
 	for _, m := range c.members[:3] {
-		if kept := m.core.logBytes(); kept > 2*tail {
+		if kept := m.core.replicas.logBytes(); kept > 2*tail {
 			t.Errorf("%s keeps %d bytes of log for a dead standby", m.name, kept)
 		}
 	}
@@ -268,15 +268,15 @@ func TestLogIsKeptForAStandbyOnlyForAWhile(t *testing.T) {
 // Entries that wait for a distant standby's window stay in memory, beyond the shard's share of the cache.
 func TestDistantStandbyIsServedFromMemory(t *testing.T) {
 	c := regionCluster(t, 6, func(cfg *Config) { cfg.LogCacheBytes = 1 << 10 * simShards })
-	r := c.leader(1).core.byID[1]
+	r := c.leader(1).core.replicas.byID[1]
 	c.member(storeName(4)).paused = 1
 	c.write(maxInflightMessages + 40)
 	pr, _ := r.progress(4)
-	if r.log.recentBytes <= c.leader(1).core.keepInMemory(r) || pr.Next < r.log.firstRecent() {
+	if r.log.recentBytes <= c.leader(1).core.retention.keepInMemory(r) || pr.Next < r.log.firstRecent() {
 		t.Errorf("the cache has %d bytes from entry %d on, and the standby needs %d", r.log.recentBytes, r.log.firstRecent(), pr.Next)
 	}
 	c.write(200)
-	if cached, limit := c.leader(1).core.cachedBytes(), 2*c.leader(1).core.cfg.LogCacheBytes; cached > limit {
+	if cached, limit := c.leader(1).core.replicas.cachedBytes(), 2*c.leader(1).core.cfg.LogCacheBytes; cached > limit {
 		t.Errorf("the cache has %d bytes, above %d", cached, limit)
 	}
 }
@@ -309,7 +309,7 @@ func TestVotersGetSnapshotsBeforeStandbys(t *testing.T) {
 	leader := c.leader(1)
 	c.until(t, 200, true, func() bool {
 		if l := c.leader(2); l != nil {
-			l.core.TransferLeader(2, leader.core.byID[1].id)
+			l.core.TransferLeader(2, leader.core.replicas.byID[1].id)
 		}
 		return c.leader(2) == leader
 	})
@@ -323,7 +323,7 @@ func TestVotersGetSnapshotsBeforeStandbys(t *testing.T) {
 	c.desire(1, []uint64{1, 2, 3}, []uint64{4, 5, 6})
 	c.runUntil(t, func() bool { return c.isPublished() && len(order) == 1 })
 	c.desire(2, []uint64{1, 2, 3, 7}, nil)
-	c.runUntil(t, func() bool { return leader.core.byID[1].log.yields })
+	c.runUntil(t, func() bool { return leader.core.replicas.byID[1].log.yields })
 	c.holdParcels = false
 	if err := c.check(); err != nil || len(order) != 4 || order[1] != 7 {
 		t.Errorf("snapshots went to %v (%v)", order, err)

@@ -53,7 +53,7 @@ func (c *Core) statusOf(r *replica) Status {
 		Shard: r.shard, ReplicaID: r.id, LeaderStore: r.stores[r.soft.Lead], Term: r.hard.term,
 		Applied: r.applied.index, Commit: max(r.hard.commit, r.applied.index),
 		LogFirst: r.log.truncated.index + 1, LogLast: r.log.last, LogBytes: r.log.bytes, CatchUpLogBytes: r.catchUpBytes(),
-		Hold: r.hold, HeldLogBytes: c.heldBytes(r), Conf: r.view, Gen: r.gen, Installing: r.installing != nil,
+		Hold: r.hold, HeldLogBytes: c.retention.heldBytes(r), Conf: r.view, Gen: r.gen, Installing: r.installing != nil,
 		Queued: r.queue.len(), Rows: r.rowCounters(), Split: r.splitStatus(), currentAt: r.freshness.currentAt,
 	}
 	if r.soft.Lead == r.id && r.soft.RaftState == raft.StateLeader {

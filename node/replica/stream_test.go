@@ -229,8 +229,8 @@ func TestSnapshotOutlivesItsSendersLeadership(t *testing.T) {
 		}
 		return c.happened[snapshotSent] > 0
 	})
-	leader.core.TransferLeader(1, followers[1].core.byID[1].id)
-	c.until(t, 100, true, func() bool { return c.leader(1) == followers[1] && fresh.core.byID[1].soft.Lead != 0 })
+	leader.core.TransferLeader(1, followers[1].core.replicas.byID[1].id)
+	c.until(t, 100, true, func() bool { return c.leader(1) == followers[1] && fresh.core.replicas.byID[1].soft.Lead != 0 })
 	c.parcels = c.parcels[:1] // the new leader's own is lost
 	c.deliverSnapshot()
 	c.until(t, 10, false, func() bool { return c.happened[snapshotInstalled] == 1 })
@@ -251,7 +251,7 @@ func TestStaleSnapshotIsDropped(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	from, to := leader.core.byID[1], followers[0].core.byID[1]
+	from, to := leader.core.replicas.byID[1], followers[0].core.replicas.byID[1]
 	var b bytes.Buffer
 	req := SnapshotRequest{Shard: 1, To: to.id, from: from.id, term: from.hard.term}
 	if err := errors.Join(WriteSnapshot(&b, source, req), source.Close()); err != nil {

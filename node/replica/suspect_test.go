@@ -19,9 +19,9 @@ func (c *cluster) followers() (leader *member, followers []*member) {
 
 // campaignNow makes a shard's replica campaign in the next turn, unless it leads already.
 func campaignNow(c *Core, shard uint32) {
-	r := c.byID[shard]
+	r := c.replicas.byID[shard]
 	r.campaignIn = 0
-	c.markDirty(r)
+	c.replicas.markDirty(r)
 }
 
 // Without a tick: the followers of a suspect store elect the first of them.
@@ -32,7 +32,7 @@ func TestSuspicionElectsTheFirstInLine(t *testing.T) {
 	for _, m := range followers {
 		m.core.Suspect(leader.name, true)
 	}
-	if !followers[1].core.Staggered() || followers[0].core.byID[1].campaignIn != 0 {
+	if !followers[1].core.Staggered() || followers[0].core.replicas.byID[1].campaignIn != 0 {
 		t.Fatal("they do not stand one after the other")
 	}
 	c.until(t, 20, false, func() bool { return c.leader(1) == followers[0] })
@@ -55,7 +55,7 @@ func TestEarlyCandidateCampaignsAgain(t *testing.T) {
 	for range 4 {
 		c.round()
 	}
-	if len(c.acked) != 1 || followers[1].core.byID[1].log.last >= followers[0].core.byID[1].log.last {
+	if len(c.acked) != 1 || followers[1].core.replicas.byID[1].log.last >= followers[0].core.replicas.byID[1].log.last {
 		t.Fatal("the second follower is not behind")
 	}
 	c.isolate(leader)
@@ -81,13 +81,13 @@ func TestEarlyCandidateCampaignsAgain(t *testing.T) {
 func TestWrongSuspicionOfOneNodeChangesNothing(t *testing.T) {
 	c := calmCluster(t, 13, 0)
 	leader, followers := c.followers()
-	term := leader.core.byID[1].lead.term
+	term := leader.core.replicas.byID[1].lead.term
 	followers[0].core.Suspect(leader.name, true)
 	for range 30 {
 		c.round()
 		c.tick()
 	}
-	if r := leader.core.byID[1]; r.lead == nil || r.lead.term != term {
+	if r := leader.core.replicas.byID[1]; r.lead == nil || r.lead.term != term {
 		t.Fatalf("it no longer leads:%s", c.describe())
 	}
 }
@@ -149,11 +149,11 @@ func TestADeadFollowerDoesNotHoldTheLogForEver(t *testing.T) {
 	for i := range 400 {
 		c.propose(leader, 1)
 		c.round()
-		r := leader.core.byID[1]
+		r := leader.core.replicas.byID[1]
 		if i%20 == 0 {
 			c.tick()
 		}
-		if total := leader.core.logBytes(); total > c.logBytes+c.logBytes/2 {
+		if total := leader.core.replicas.logBytes(); total > c.logBytes+c.logBytes/2 {
 			t.Fatalf("logs take %d bytes, shard 1's (%d, %d]", total, r.log.truncated.index, r.log.last)
 		}
 	}
@@ -211,11 +211,11 @@ func TestSplitVotesAreSettledSoon(t *testing.T) {
 		c.round() // what it has sent before arrives
 	}
 	for _, m := range followers {
-		r := m.core.byID[1]
+		r := m.core.replicas.byID[1]
 		if err := errors.Join(r.node.ForgetLeader(), r.node.Campaign()); err != nil {
 			t.Fatal(err)
 		}
-		m.core.markDirty(r)
+		m.core.replicas.markDirty(r)
 	}
 	for range 20 { // a second
 		for range 10 {

@@ -45,10 +45,10 @@ func (a *Apply) applyCounting(index, term uint64, entry *storagev1.Entry) ([]fsm
 }
 
 // countApply adds what a finished Apply has counted.
-func (c *Core) countApply(a *Apply) {
-	c.counters.EntriesApplied += a.commandEntries
-	c.counters.CommandsApplied += a.commands
-	c.counters.Events.AddGrowth(fsm.Totals{}, a.events)
+func (o *outbox) countApply(a *Apply) {
+	o.counters.EntriesApplied += a.commandEntries
+	o.counters.CommandsApplied += a.commands
+	o.counters.Events.AddGrowth(fsm.Totals{}, a.events)
 	a.replica.tally.led(a.applied.term) // forgets earlier terms
 }
 
@@ -61,8 +61,8 @@ func (r *replica) rowCounters() store.Counters {
 }
 
 // countRows adds the replica's reads and writes since the last call.
-func (c *Core) countRows(r *replica) {
-	sum, before, after := &c.counters.Rows, r.tally.rows, r.rowCounters()
+func (o *outbox) countRows(r *replica) {
+	sum, before, after := &o.counters.Rows, r.tally.rows, r.rowCounters()
 	sum.Gets += after.Gets - before.Gets
 	sum.OverlayHits += after.OverlayHits - before.OverlayHits
 	sum.CacheHits += after.CacheHits - before.CacheHits

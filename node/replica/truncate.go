@@ -1,9 +1,6 @@
 package replica
 
 import (
-	"cmp"
-	"slices"
-
 	"github.com/carillon-scheduler/carillon/store"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/tracker"
@@ -16,51 +13,61 @@ const maxTruncations = 4
 // every flush has to write it to a table.
 const maxShardTailBytes = 2 << 20
 
+// retention decides which log entries stay on disk and in memory.
+type retention struct {
+	cfg      *Config
+	replicas *replicaSet
+	counters *Counters
+	suspects suspects
+	// isDiskLow is true while the disk is at its reserve.
+	isDiskLow bool
+}
+
 // truncateLogs keeps the logs of all shards within their budgets, truncating the largest first. Above
 // Config.LogTailBytes, it removes entries that every replica is known to have. Above Config.LogBytes, it also removes
 // locally applied entries that a lost or far-behind replica may still lack. That replica will receive a snapshot.
 // The entries that follow a snapshot, and those held for the archive, are exempt from both budgets; see catchup.go and hold.go.
-func (c *Core) truncateLogs(b store.Batch) {
-	c.limitCatchUps()
-	c.limitHolds()
+func (rt *retention) truncateLogs(b store.Batch) {
+	rt.limitCatchUps()
+	rt.limitHolds()
 	protected := uint64(0)
-	for _, r := range c.all {
-		protected += r.log.bytesAfter(c.unprotected(r, r.log.last))
+	for _, r := range rt.replicas.all {
+		protected += r.log.bytesAfter(rt.unprotected(r, r.log.last))
 	}
-	c.truncateTo(b, min(c.cfg.LogTailBytes, uint64(len(c.all))*maxShardTailBytes), protected, (*Core).replicatedIndex)
-	c.truncateTo(b, c.cfg.LogBytes, protected, (*Core).truncatable)
+	rt.truncateTo(b, min(rt.cfg.LogTailBytes, uint64(len(rt.replicas.all))*maxShardTailBytes), protected, (*replica).replicatedIndex)
+	rt.truncateTo(b, rt.cfg.LogBytes, protected, rt.truncatable)
 }
 
 // truncateTo truncates the largest logs, each up to the index that limit returns, until their total size is within
 // budget. protected is the size of the entries that catch-ups and holds need, which are neither counted nor removed.
-func (c *Core) truncateTo(b store.Batch, budget, protected uint64, limit func(*Core, *replica) uint64) {
-	total := c.logBytes() - protected
+func (rt *retention) truncateTo(b store.Batch, budget, protected uint64, limit func(*replica) uint64) {
+	total := rt.replicas.logBytes() - protected
 	if total <= budget {
 		return
 	}
 	// Skip truncations smaller than half of a shard's share of the budget, which would be too frequent.
-	step, truncated := budget/uint64(2*len(c.all)+1), 0
-	for _, r := range c.largestLogs() {
+	step, truncated := budget/uint64(2*len(rt.replicas.all)+1), 0
+	for _, r := range rt.replicas.largestLogs() {
 		if total <= budget || truncated == maxTruncations {
 			return
 		}
-		before, upTo := r.log.bytes, c.unprotected(r, limit(c, r))
+		before, upTo := r.log.bytes, rt.unprotected(r, limit(r))
 		if upTo <= r.log.truncated.index || r.log.bytesTo(upTo) < step {
 			continue // whatever holds this log back need not delay the others
 		}
 		r.log.truncate(b, upTo)
 		truncated++
-		c.counters.TruncatedBytes += before - r.log.bytes
+		rt.counters.TruncatedBytes += before - r.log.bytes
 		total -= before - r.log.bytes
 	}
 }
 
 // unprotected returns index, or the last entry that neither a catch-up nor the hold needs if that is lower.
-func (c *Core) unprotected(r *replica, index uint64) uint64 {
+func (rt *retention) unprotected(r *replica, index uint64) uint64 {
 	if u, ok := r.oldestCatchUp(); ok {
 		index = min(index, u.index)
 	}
-	if c.isHolding(r) && !c.cfg.Faults.HoldIgnored {
+	if rt.isHolding(r) && !rt.cfg.Faults.HoldIgnored {
 		index = min(index, r.hold.After)
 	}
 	return index
@@ -69,7 +76,7 @@ func (c *Core) unprotected(r *replica, index uint64) uint64 {
 // replicatedIndex returns the last applied index that every replica is known to have. The leader computes it and
 // passes it to the followers in its entries, so that no follower truncates entries that it might have to send as the
 // next leader.
-func (c *Core) replicatedIndex(r *replica) uint64 {
+func (r *replica) replicatedIndex() uint64 {
 	if r.installing != nil {
 		return 0
 	}
@@ -87,25 +94,10 @@ func (r *replica) matched() uint64 {
 	return least
 }
 
-func (c *Core) logBytes() uint64 {
-	total := uint64(0)
-	for _, r := range c.all {
-		total += r.log.bytes
-	}
-	return total
-}
-
-// largestLogs returns all replicas, sorted by descending log size.
-func (c *Core) largestLogs() []*replica {
-	all := slices.Clone(c.all)
-	slices.SortStableFunc(all, func(a, b *replica) int { return cmp.Compare(b.log.bytes, a.log.bytes) })
-	return all
-}
-
 // truncatable returns the last index that no replica still needs, as far as this one knows. A follower does not know
 // the progress of the others, so if it becomes the leader it may have to send them snapshots. A leader keeps no
 // entries for replicas whose store is suspected, or that lag by more than one shard's share of the log budget.
-func (c *Core) truncatable(r *replica) uint64 {
+func (rt *retention) truncatable(r *replica) uint64 {
 	if r.installing != nil {
 		return 0
 	}
@@ -118,10 +110,10 @@ func (c *Core) truncatable(r *replica) uint64 {
 		if pr.State == tracker.StateSnapshot {
 			has = max(has, pr.PendingSnapshot)
 		}
-		if has >= limit || c.suspects[r.stores[id]] {
+		if has >= limit || rt.suspects[r.stores[id]] {
 			return
 		}
-		if has < r.log.truncated.index || r.log.bytesAfter(has) > c.logShare() {
+		if has < r.log.truncated.index || r.log.bytesAfter(has) > rt.logShare() {
 			return
 		}
 		limit = has
@@ -130,7 +122,7 @@ func (c *Core) truncatable(r *replica) uint64 {
 }
 
 // logShare returns one shard's share of Config.LogBytes.
-func (c *Core) logShare() uint64 { return c.cfg.LogBytes / uint64(len(c.all)) }
+func (rt *retention) logShare() uint64 { return rt.cfg.LogBytes / uint64(len(rt.replicas.all)) }
 
 // bytesTo returns the size of the rows up to index.
 func (l *raftLog) bytesTo(index uint64) uint64 {

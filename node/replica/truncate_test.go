@@ -40,17 +40,17 @@ func TestLogTailIsKeptForWhoLacksIt(t *testing.T) {
 	}
 	write(200)
 	for _, m := range c.members {
-		if kept := m.core.logBytes(); kept > 2*c.logTail {
+		if kept := m.core.replicas.logBytes(); kept > 2*c.logTail {
 			t.Errorf("%s keeps %d bytes of log, every replica has all of it", m.name, kept)
 		}
 	}
 	leader := c.leader(1)
 	lagging, other := c.others(leader)
-	has := lagging.core.byID[1].log.last
+	has := lagging.core.replicas.byID[1].log.last
 	c.isolate(lagging)
 	write(200)
 	for _, m := range []*member{leader, other} {
-		if truncated := m.core.byID[1].log.truncated.index; truncated > has {
+		if truncated := m.core.replicas.byID[1].log.truncated.index; truncated > has {
 			t.Errorf("%s has truncated its log at %d, %s has it up to %d", m.name, truncated, lagging.name, has)
 		}
 	}
@@ -73,7 +73,7 @@ func TestLogTailIsKeptForWhoLacksIt(t *testing.T) {
 			t.Errorf("%s has asked for %d snapshots", m.name, n)
 		}
 	}
-	if now := lagging.core.byID[1].log.last; now <= has+200 {
+	if now := lagging.core.replicas.byID[1].log.last; now <= has+200 {
 		t.Errorf("%s has the log up to %d", lagging.name, now)
 	}
 }
@@ -109,30 +109,30 @@ func TestStuckLogHoldsUpNoOther(t *testing.T) {
 		t.Fatal(err)
 	}
 	b := engine.NewBatch()
-	for _, r := range core.all {
+	for _, r := range core.replicas.all {
 		for n := range 10 * (1 + uint64(shards) - uint64(r.shard)) {
 			r.log.append(b, []*raftpb.Entry{newEntry(raftpb.EntryNormal, groupStart.term, groupStart.index+1+n, []byte("x"))})
 		}
 	}
-	limit := func(_ *Core, r *replica) uint64 {
+	limit := func(r *replica) uint64 {
 		if r.shard <= stuck {
 			return groupStart.index
 		}
 		return r.log.last
 	}
 	left := func() (shards []uint32) {
-		for _, r := range core.all {
+		for _, r := range core.replicas.all {
 			if r.log.bytes > 0 {
 				shards = append(shards, r.shard)
 			}
 		}
 		return shards
 	}
-	core.truncateTo(b, core.logBytes(), 0, limit)
+	core.retention.truncateTo(b, core.replicas.logBytes(), 0, limit)
 	if len(left()) != shards {
 		t.Errorf("within the budget: logs are left of %v", left())
 	}
-	core.truncateTo(b, 1, 0, limit)
+	core.retention.truncateTo(b, 1, 0, limit)
 	if got := left(); !slices.Equal(got, []uint32{1, 2}) {
 		t.Errorf("logs are left of %v", got)
 	}

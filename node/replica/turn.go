@@ -130,3 +130,50 @@ type Counters struct {
 	// removed.
 	Rows store.Counters
 }
+
+// outbox collects the output of the next turn.
+type outbox struct {
+	next     Turn
+	counters Counters
+	// broken is a fatal error that occurred between turns. Core.Turn returns it.
+	broken error
+}
+
+func (o *outbox) emit(e Event) { o.next.Events = append(o.next.Events, e) }
+
+// emitLeadership emits an event about r's current leadership, unless the shard is sealed.
+func (o *outbox) emitLeadership(r *replica, e Event) {
+	if !r.split.sealReported {
+		e.Shard, e.Term = r.shard, r.lead.term
+		o.emit(e)
+	}
+}
+
+func (o *outbox) refuse(p Proposal, err error) {
+	o.counters.Refused++
+	o.next.Results = append(o.next.Results, Delivery{done: p.Done, err: err})
+}
+
+func (o *outbox) deliverDone(done func(error), err error) {
+	o.next.Results = append(o.next.Results, Delivery{read: done, err: err})
+}
+
+func (o *outbox) deliverAll(dones []func(error), err error) {
+	for _, done := range dones {
+		o.deliverDone(done, err)
+	}
+}
+
+// noteStorageError is recoverStorageError for methods called between turns, in which raft may read the log to send
+// entries to a peer. It saves the error, and the next turn fails with it.
+func (o *outbox) noteStorageError() {
+	switch p := recover().(type) {
+	case nil:
+	case *storageError:
+		if o.broken == nil {
+			o.broken = p
+		}
+	default:
+		panic(p)
+	}
+}

@@ -21,10 +21,10 @@ type Verify struct {
 
 // requestVerifies emits the verifications that the last applied entry requested. If there are any, nothing more is
 // applied in this turn.
-func (c *Core) requestVerifies(r *replica, ids []string) {
+func (o *outbox) requestVerifies(r *replica, ids []string) {
 	for _, id := range ids {
 		r.verifying = true
-		c.out.Verifies = append(c.out.Verifies, Verify{
+		o.next.Verifies = append(o.next.Verifies, Verify{
 			Shard: r.shard, ID: id, Index: r.applied.index, Term: r.applied.term, Chain: r.applied.chain,
 		})
 	}

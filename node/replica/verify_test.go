@@ -255,7 +255,7 @@ func TestCandidateThatVerifiesKeepsItsLog(t *testing.T) {
 	c.create("behind")
 	c.release()
 	third := c.cores[2]
-	r := third.byID[1]
+	r := third.replicas.byID[1]
 	for r.backlog.isEmpty() {
 		if !third.HasWork() {
 			t.Fatal("nothing waits behind the entry to verify")

@@ -244,11 +244,3 @@ func (s *script) gang(most int, outcome storagev1.Outcome) *gang {
 	ask()
 	return g
 }
-
-func completions(leases []*storagev1.Execution, outcome storagev1.Outcome) *storagev1.Command {
-	all := &storagev1.Completions{}
-	for _, e := range leases {
-		all.Items = append(all.Items, &storagev1.Completion{ExecutionId: fsm.ExecutionID(e), Fencing: e.Fencing, Worker: e.Worker, Outcome: outcome})
-	}
-	return &storagev1.Command{Completions: all}
-}

@@ -17,6 +17,11 @@
 //   - The control plane is unavailable, expires leases early or late, and responds late or not at all.
 //   - Rows are damaged and repaired (repair.go), and the whole cluster is destroyed and restored (restore.go, quarantine.go).
 //
+// # Overload
+//
+// With Config.Saturated, surges of jobs fall due faster than workers take them, the nodes' busy signals switch on and off, and an
+// operator changes overdue jobs (overload.go).
+//
 // # Splits
 //
 // With Config.Splits, an operator splits shards and cancels some of the splits. The controller runs the production coordinator

@@ -117,14 +117,12 @@ func (w *crew) burst(next func(fsm.Result)) {
 func (w *crew) createMany(prefix string, shard uint32, n int, keys []string, next func(fsm.Result)) {
 	c := w.c
 	var items []*storagev1.CreateJob
-	var jobs []job
 	for len(items) < n {
 		_, hash := w.key()
 		j := job{shard: shard, tenant: tenants[c.rng.IntN(len(tenants))], id: fmt.Sprintf("%s-%d", prefix, w.asked)}
 		if c.shardOf(j.tenant, j.id) != shard {
 			continue
 		}
-		jobs = append(jobs, j)
 		items = append(items, &storagev1.CreateJob{
 			Tenant: j.tenant, JobId: j.id, Hash: hash, KeyHash: uint64(w.asked),
 			Schedule: &storagev1.Schedule{AtMs: c.trueMS()}, CatchUp: storagev1.CatchUp_CATCH_UP_ALL,
@@ -134,15 +132,19 @@ func (w *crew) createMany(prefix string, shard uint32, n int, keys []string, nex
 			},
 		})
 	}
-	w.ask(shard, func(*node) *storagev1.Command {
-		return (&storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: items}}).CloneVT()
-	}, func(r fsm.Result) {
+	w.createInShard(shard, items, next)
+}
+
+// createInShard creates jobs of one shard with one command, and requires that all are accepted.
+func (w *crew) createInShard(shard uint32, items []*storagev1.CreateJob, next func(fsm.Result)) {
+	c := w.c
+	w.send(shard, &storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: items}}, func(r fsm.Result) {
 		for i, item := range r.Items {
 			if item.Refusal != nil {
-				c.fail("create of %s refused: %+v", jobs[i].id, item.Refusal)
+				c.fail("create of %s refused: %+v", items[i].JobId, item.Refusal)
 				return
 			}
-			c.model.accepted = append(c.model.accepted, acceptedJob{jobs[i], item.Incarnation})
+			c.model.accepted = append(c.model.accepted, acceptedJob{job{shard, items[i].Tenant, items[i].JobId}, item.Incarnation})
 		}
 		next(r)
 	})

@@ -53,7 +53,8 @@ type Config struct {
 	StartLevel uint32
 	// SmallLimits replaces production settings with tiny ones, so that a short run truncates logs and fills caches and queues.
 	SmallLimits bool
-	// Saturated makes dispatchers treat any load as congestion on a busy node, and scales their delays down.
+	// Saturated adds surges of jobs to the workload. Dispatchers treat any load as congestion, have shorter delays, and are
+	// busy most of the time.
 	Saturated bool
 	// Restore destroys the cluster halfway through the steps, restores it from a backup and releases it from quarantine.
 	Restore bool

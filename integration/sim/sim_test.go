@@ -55,6 +55,7 @@ func configOf(seed uint64) Config {
 	if cfg.isWide = seed > fixedSeeds && !cfg.Splits && !cfg.Regions && oneIn(2); cfg.isWide { // and homes_test.go
 		cfg.Steps *= wideSteps
 	}
+	cfg.Saturated = seed%7 < 2
 	if *verbose {
 		cfg.Log = os.Stdout
 	}
@@ -131,10 +132,10 @@ func uncovered(total *Report) (problems []string) {
 			problems = append(problems, fmt.Sprintf("no shard accepted the command %s: make a simulated client or leader issue it", field.Name()))
 		}
 	}
-	scripted := []Kind{CopyRejected, ChildrenDerived, SealMissed, FiredAhead, BacklogBypassed} // too rare for a few seeds; see split_test.go and deferral_test.go
-	scripted = append(scripted, EntryArchived, HoldDropped)                                    // see archive_test.go
-	scripted = append(scripted, SwitchedOver, SwitchoverReversed, RegionsCut, ParentKept)      // see regions_test.go
-	scripted = append(scripted, workflowKinds...)                                              // see workflows_test.go
+	scripted := []Kind{CopyRejected, ChildrenDerived, SealMissed}                         // too rare for a few seeds; see split_test.go
+	scripted = append(scripted, EntryArchived, HoldDropped)                               // see archive_test.go
+	scripted = append(scripted, SwitchedOver, SwitchoverReversed, RegionsCut, ParentKept) // see regions_test.go
+	scripted = append(scripted, workflowKinds...)                                         // see workflows_test.go
 	for k := range allKinds {
 		if total.Count(k) == 0 && !slices.Contains(scripted, k) {
 			problems = append(problems, fmt.Sprintf("no seed had any %s", k))

@@ -84,6 +84,7 @@ const (
 	BypassLevel         = bound.BypassLevel
 	ZeroDelayLevel      = bound.ZeroDelayLevel
 	AttemptLogLevel     = bound.AttemptLogLevel
+	TimerPickLevel      = bound.TimerPickLevel
 	WorkflowLevel       = bound.WorkflowLevel
 )
 

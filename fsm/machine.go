@@ -108,7 +108,7 @@ func (m *Machine) run(c *storagev1.Command, index uint64, isAlone bool) Result {
 	case c.Advance != nil:
 		return m.advance(c.Advance)
 	case c.Claim != nil:
-		return m.starter.Claim(c.Claim)
+		return m.starter.Claim(c.Claim, m.fire)
 	case c.Completions != nil:
 		m.tx.ExpectEndedAttempts(len(c.Completions.Items))
 		return result.EachItem(c.Completions.Items, m.attempts.Complete)
@@ -250,6 +250,7 @@ func (m *Machine) finish(index uint64) {
 	m.waker.DeferPending()
 	m.runs.Save()
 	m.starter.SaveLeaseTimer()
+	m.timers.Finish()
 	m.permits.Save()
 	m.events.Save(index)
 	m.meter.Save()

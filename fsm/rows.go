@@ -41,6 +41,22 @@ func RowLeaseBytes(key, value []byte) int { return rows.LeaseBytes(key, value) }
 // DecodeTimer reads a timer row. It reads no more of the value than the queue needs.
 func DecodeTimer(key, value []byte) (TimerRef, error) { return rows.DecodeTimer(key, value) }
 
+// TimerChange is an element of Effects.TimerChanges.
+type TimerChange = rows.TimerChange
+
+// TimerWork predicts the execution that a timer starts.
+type TimerWork = rows.TimerWork
+
+// ReadTimerWork returns the work of a timer row. For a recurring job it reads one more row.
+func ReadTimerWork(r Reader, key, value []byte) (TimerWork, error) {
+	return rows.ReadTimerWork(r, key, value)
+}
+
+// NewJobWork returns the work of a one-shot job that is about to be created for atMS. Its ready key lacks the incarnation.
+func NewJobWork(c *storagev1.CreateJob, atMS int64) TimerWork {
+	return rows.ScheduledWork(Identity{Tenant: c.Tenant, JobID: c.JobId, NominalMS: atMS}, c.Template)
+}
+
 // TimerFlow describes where the execution of a job's timer will wait if it becomes ready.
 type TimerFlow = rows.TimerFlow
 

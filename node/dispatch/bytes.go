@@ -2,7 +2,6 @@ package dispatch
 
 import (
 	"math"
-	"math/bits"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -11,9 +10,8 @@ import (
 // A poll's byte limit is applied before executions are leased, so that none is leased only to be released again.
 //
 // The size of a ready execution is known. Which one is next is only known once its pick has been charged, though, so a poll
-// takes another only while the largest of the shard's queue would fit. An advance leases whatever has fallen due when it is
-// applied, so a poll's share of it is sized by the largest of the queue's recent timers. That estimate misses recurring jobs,
-// whose timers carry no size, and jobs created while the advance is in flight: releaseExcess covers those.
+// takes another only while the largest of the shard's queue would fit. A job can also grow while its claim is in flight, which
+// releaseExcess covers.
 
 // freeBytes is how much of the poll's byte limit is neither used nor reserved. The caller must hold the lock.
 func (p *poll) freeBytes() int {
@@ -52,47 +50,10 @@ func (d *Dispatcher) releaseExcess(p *poll, leases []*storagev1.Execution) []*st
 		return leases
 	}
 	for _, e := range leases[n:] {
-		if q := d.queues.byName[e.Template.GetQueue()]; q != nil {
-			q.timerSizes.add(fsm.LeaseBytes(e), d.timers.plannedMS)
-		}
 		d.leases.releaseLease(e)
 	}
 	signal(d.wakePlanner)
 	p.closing = true
 	d.polls.dequeue(p)
 	return leases[:n]
-}
-
-// largestTimer is the size to expect of an execution that falls due in any of the poll's queues. The caller must hold the lock.
-func (p *poll) largestTimer(nowMS int64) (leaseBytes int) {
-	for _, q := range p.queues {
-		leaseBytes = max(leaseBytes, q.timerSizes.largest(nowMS))
-	}
-	return leaseBytes
-}
-
-const (
-	// Size class i holds leases of up to 2^(i+minSizeBits) bytes: 512 bytes to 2 MiB.
-	minSizeBits = 9
-	sizeClasses = 13
-	// sizeMemoryMS is how long after its instant a timer is assumed not to have fired yet.
-	sizeMemoryMS = 10_000
-)
-
-// timerSizes holds, for each size class, until when a queue may have timers of that size.
-type timerSizes [sizeClasses]int64
-
-// add notes a timer that falls due at atMS.
-func (s *timerSizes) add(leaseBytes int, atMS int64) {
-	class := min(bits.Len(uint(leaseBytes-1)>>minSizeBits), sizeClasses-1)
-	s[class] = max(s[class], atMS+sizeMemoryMS)
-}
-
-// largest is an upper bound on the sizes that were noted and are not yet forgotten.
-func (s *timerSizes) largest(nowMS int64) int {
-	class := sizeClasses - 1
-	for class > 0 && s[class] <= nowMS {
-		class--
-	}
-	return 1 << (class + minSizeBits)
 }

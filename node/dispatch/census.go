@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 const (
@@ -41,18 +40,18 @@ func (c *census) defers(key []byte, exists bool) bool {
 }
 
 // countReady adds n, which is 1 or -1, to the counts of ready executions. The caller must hold the lock.
-func (lvl *priorityLevel) countReady(ref *fsm.ReadyRef, n int64) {
-	if sh := lvl.sq.shard; !sh.census.defers(ref.Key, n > 0) {
+func (sh *shard) countReady(ref *fsm.ReadyRef, n int64) {
+	if !sh.census.defers(ref.Key, n > 0) {
 		sh.addReady(ref, n)
 	}
 }
 
-// countClaimed subtracts the leases of a claim from the shard's tally. The caller must hold the lock.
-func (sh *shard) countClaimed(leases []*storagev1.Execution) {
-	if sh.census != nil {
-		leases = slices.DeleteFunc(slices.Clone(leases), func(e *storagev1.Execution) bool { return sh.census.defers(fsm.ReadyKey(e), false) })
+// countClaimed subtracts a ready row that has been leased. The caller must hold the lock.
+func (lvl *priorityLevel) countClaimed(t *taken) {
+	if sh := lvl.sq.shard; !sh.census.defers(t.key, false) {
+		lvl.depth = max(0, lvl.depth-1)
+		sh.waiting.add(lvl.sq.queue.name, t.tenant, t.fairnessKey(), -1)
 	}
-	addLeases(sh.waiting.add, leases, -1)
 }
 
 // addReady adds n executions of ref's flow to the depth of its level and to the shard's tally. The caller must hold the lock.
@@ -115,7 +114,9 @@ func (c *census) endStep(keys [][]byte, end []byte, inFlight *round) [][]byte {
 	if inFlight != nil {
 		for _, claim := range inFlight.claims {
 			for i := range claim.taken {
-				c.defers(claim.taken[i].key, true)
+				if claim.taken[i].timer == nil {
+					c.defers(claim.taken[i].key, true)
+				}
 			}
 		}
 	}

@@ -109,7 +109,9 @@ func (pl *plan) fill(p *poll) {
 		had, bytes := len(c.taken), 0
 		for n := min(p.remaining(), s.most, roundLimit-r.rows); n > 0 && s.continues(); n-- {
 			t := pl.d.ready.takeFirst(s.sq.levels[s.rank])
-			c.taken = append(c.taken, t)
+			if c.taken = append(c.taken, t); t.timer != nil {
+				r.timers = append(r.timers, t.timer)
+			}
 			if bytes += t.leaseBytes; p.freeBytes()-bytes < s.sq.largest {
 				break
 			}

@@ -175,41 +175,6 @@ func BenchmarkPlanOfReady(b *testing.B) {
 	})
 }
 
-// BenchmarkPlanOfDue is a plan when a poll waits for each of many queues and each shard has a due timer for every one.
-func BenchmarkPlanOfDue(b *testing.B) {
-	for range b.N {
-		b.StopTimer()
-		d := manyQueues(b)
-		for _, sh := range d.shards.led {
-			d.timers.addTimers(sh, timersOfManyQueues(benchmarkQueues))
-			d.timers.countDue(sh, 1, time.Now())
-		}
-		b.StartTimer()
-		if proposals, _ := d.plan(time.Now(), nil); len(proposals) != benchmarkShards {
-			b.Fatalf("%d advances", len(proposals))
-		}
-	}
-}
-
-// BenchmarkTick is when many timers of many queues of one shard fall due at the same instant.
-func BenchmarkTick(b *testing.B) {
-	for range b.N {
-		b.StopTimer()
-		d := loaded(b, 1)
-		d.timers.addTimers(d.shards.led[0], timersOfManyQueues(60_000))
-		b.StartTimer()
-		d.timers.countDue(d.shards.led[0], 1, time.Now())
-	}
-}
-
-func timersOfManyQueues(n int) []fsm.TimerRef {
-	refs := make([]fsm.TimerRef, n)
-	for i := range refs {
-		refs[i] = fsm.TimerRef{AtMS: 1, Queue: fmt.Sprint("queue-", i%benchmarkQueues)}
-	}
-	return refs
-}
-
 func TestAClaimJoinsAnEntryUnlessAnotherShardHasMuchOlderWork(t *testing.T) {
 	for lead, want := range map[int64]uint32{olderMS: 1, olderMS + 1: 0} {
 		d := loaded(t, 2)

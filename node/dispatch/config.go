@@ -34,20 +34,10 @@ const (
 	roundLimit = 1000
 	// sliceLimit is the most executions that a poll picks from one shard before the other shards are considered.
 	sliceLimit = 250
-	// commandLimit bounds the number of commands in a round, and the number of demands in its advance.
+	// commandLimit bounds the number of claims in a round.
 	commandLimit = 250
-
-	// congestedGraces is the longest that a queue stays congested after its last lease, in multiples of Config.Grace.
-	congestedGraces = 5
-	// congestionSlackGraces is how long a deferral or a bypass outlasts the congestion of a queue, which is intermittent if workers have several.
-	congestionSlackGraces = 20
-	// maxLagGraces is the age, in multiples of Config.Grace, at which a due timer fires even if no poll takes it.
-	// busyLagGraces replaces it on a busy node.
-	maxLagGraces  = 10
-	busyLagGraces = 50
-	// congestedDepth is the most ready executions that a queue may have in a shard that delays due timers, once they
-	// are older than those bounds. With a larger backlog, fair ordering matters more.
-	congestedDepth = 1000
+	// overrunDepth is the number of ready executions above which a congested queue has a backlog.
+	overrunDepth = 1000
 )
 
 // Rows reads a shard's committed rows, for use by one goroutine. After an I/O error, reads find nothing and Err returns
@@ -87,8 +77,8 @@ type Proposal struct {
 type Config struct {
 	// Horizon is how far ahead timers are kept in memory; half of it is loaded at a time. Default 60 s.
 	Horizon time.Duration
-	// MaxTimers bounds the timers in memory. If more fall inside the horizon, only the earliest are loaded. Default
-	// 1,000,000.
+	// MaxTimers bounds the due jobs that wait for a worker in memory; further ones become ready. An eighth as many timers are loaded
+	// ahead of their time. Default 1,000,000.
 	MaxTimers int
 	// MaxReady bounds the ready keys, flows and tenants in memory. The rest stay in storage. Default 131,072.
 	MaxReady int
@@ -104,11 +94,11 @@ type Config struct {
 	// SlowTick replaces Tick while few timers fall due. It should be a multiple of Tick, which is the default. ClockStands turns it off.
 	SlowTick time.Duration
 	// Grace is how long a due timer waits for a poll, provided that its queue was polled within the last second or has
-	// a poll waiting on another node, which is sent a hint. Leasing an execution as its timer fires saves one log entry
-	// and two key writes. Default 100 ms.
+	// a poll waiting on another node, which is sent a hint. Leasing an execution as its timer fires saves
+	// two key writes. Default 100 ms.
 	Grace time.Duration
 	// CongestedLeases is the average number of leases in flight to a queue's workers at which the queue counts as
-	// congested. Its due timers then wait for up to 10 times Grace, or 50 times on a busy node. Default 500.
+	// congested. Its due timers then wait for a poll beyond Grace, as they do on a busy node. Default 500.
 	CongestedLeases int
 	// Linger is how long a non-blocking poll may wait for a round to take the work that it found. Default 20 ms.
 	Linger time.Duration
@@ -158,12 +148,8 @@ type Faults struct {
 }
 
 const (
-	// retryDelay is how long a shard backs off after a rejected round.
-	retryDelay = 20 * time.Millisecond
 	// guardRecheck is how often Host.MayFire is checked while it returns false.
 	guardRecheck = 20 * time.Millisecond
-	// pollMemory is how long after its last poll a queue is assumed to have workers.
-	pollMemory = time.Second
 )
 
 func (c Config) withDefaults() Config {

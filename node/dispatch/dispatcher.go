@@ -9,7 +9,6 @@ import (
 	"math"
 	"slices"
 	"sync"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -44,10 +43,8 @@ type Dispatcher struct {
 
 	piggybacked piggybacked
 	counts      Counters
-	// busy is the value last passed to SetBusy. Until overrunUntil, due timers count as a backlog because congestion
-	// has delayed them for long.
-	busy         bool
-	overrunUntil time.Time
+	// busy is the value last passed to SetBusy.
+	busy bool
 	// stopped is set by Stop. Polls then return immediately, and rounds only release leases.
 	stopped bool
 }
@@ -93,7 +90,7 @@ func (d *Dispatcher) connect(host Host) {
 	}
 	d.timers = timerIndex{
 		cfg:    &d.cfg,
-		shards: &d.shards, queues: &d.queues, interest: &d.interest,
+		shards: &d.shards, ready: &d.ready,
 	}
 	d.interest = interestTable{
 		wakePlanner: d.wakePlanner,
@@ -130,11 +127,12 @@ func (d *Dispatcher) Takeover(id uint32, term uint64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.drop(id)
-	sh := newShard(id, term, now, d.cfg.Horizon.Milliseconds())
+	sh := newShard(id, term, now, d.cfg.Clock())
 	d.leases.inherit(sh)
 	d.shards.byID[id] = sh
 	at, _ := slices.BinarySearchFunc(d.shards.led, id, compareShard)
 	d.shards.led = slices.Insert(d.shards.led, at, sh)
+	d.timers.setLimits()
 	d.loader.pending.takeovers = append(d.loader.pending.takeovers, sh)
 	signal(d.wakeLoader)
 }
@@ -166,32 +164,20 @@ func (d *Dispatcher) drop(id uint32) {
 	for _, sq := range sh.inOrder() {
 		d.ready.removeQueue(sq)
 	}
-	d.timers.dropTimers(sh)
+	d.timers.setLimits()
 }
 
 // Applied updates a shard with the effects of a log entry. It is called on the replica loop's goroutine, in log order,
 // after the entry's rows have become visible. The caller must not modify effects afterwards.
 func (d *Dispatcher) Applied(id uint32, effects *fsm.Effects) {
 	nowMS := d.host.Now()
-	immediateMS := nowMS + 1 // due times are rounded up
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	sh := d.shards.byID[id]
 	if sh == nil {
 		return
 	}
-	timers := d.timers.settleExpected(sh, effects.Timers, nowMS)
-	d.timers.noteShort(timers, nowMS)
-	sh.arrivals.add(effects)
-	sh.deferral.noteNewTimers(effects.Timers)
-	wake := d.timers.addTimers(sh, timers)
-	if slices.ContainsFunc(timers, func(t fsm.TimerRef) bool { return t.AtMS <= immediateMS }) {
-		d.timers.ticker.hurry(immediateMS)
-		wake = true
-	}
-	for _, ref := range effects.Ready {
-		d.ready.readyAdded(sh, ref)
-	}
+	wake := d.timers.applied(sh, effects, nowMS)
 	for _, key := range effects.Unready {
 		d.ready.readyRemoved(sh, key)
 	}
@@ -245,14 +231,13 @@ func (d *Dispatcher) Quiet(shards []uint32) (nextMS int64, unknown []uint32, qui
 		if len(d.polls.byClaim) > 0 {
 			nextMS = min(nextMS, sh.limits.nextMS)
 		}
-		t := &sh.timers
-		switch {
-		case t.total > 0 || t.moreDue || t.loading:
+		switch t := sh.timers; {
+		case t.Due() > 0 || sh.loadingTimers || t.IsBehind(d.timers.plannedMS):
 			return 0, nil, false
-		case t.next == math.MaxInt64:
+		case t.Scheduled() == 0:
 			unknown = append(unknown, id)
 		}
-		nextMS = min(nextMS, t.next)
+		nextMS = min(nextMS, sh.timers.NextMS())
 	}
 	quiet = !slices.ContainsFunc(d.queues.hot, func(q *queue) bool { return len(q.offers) > 0 && q.waitList.Len() > 0 })
 	return nextMS, unknown, quiet

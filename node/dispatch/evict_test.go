@@ -3,7 +3,6 @@ package dispatch
 import (
 	"fmt"
 	"testing"
-	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -86,21 +85,5 @@ func TestALoadLeavesNothingMissed(t *testing.T) {
 	m.quiet = true
 	if err := m.d.loader.loadLevel(b); err != nil || len(b.missed.list) > 0 {
 		t.Errorf("%d keys are kept; error %v", len(b.missed.list), err)
-	}
-}
-
-func TestAWheelThatHasEmptiedGivesItsMemoryBack(t *testing.T) {
-	m := newModel(t, 0)
-	refs := make([]fsm.TimerRef, 50_000)
-	for i := range refs {
-		refs[i] = fsm.TimerRef{AtMS: int64(i + 1), Queue: "q"}
-	}
-	m.d.timers.addTimers(m.sh, refs)
-	timers := &m.sh.timers
-	for now := int64(1000); now <= 50_000; now += 1000 {
-		m.d.timers.countDue(m.sh, now, time.Time{})
-		if timers.total != int(now) || timers.wheel.Cap() > max(smallWheel, 8*timers.wheel.Len()+7) {
-			t.Fatalf("at %d: %d are due; memory for %d holds %d", now, timers.total, timers.wheel.Cap(), timers.wheel.Len())
-		}
 	}
 }

@@ -5,47 +5,59 @@ import (
 	"iter"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timers"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// A job to run now can be leased in the entry that creates it, because a round goes at the end of its entry. The plan for that entry
-// expects the job's timer: it counts the timer as due before it exists, and then treats it like any other. Backlogs, pauses and
-// limits therefore apply as usual. When the entry has been applied, its timers are matched with the expected ones, so that none is
-// counted twice. A wrong expectation, such as that of a duplicate create, costs only an advance that fires nothing.
+// A job to run now can be leased in the entry that creates it, because a round goes at the end of its entry. For the duration of the plan,
+// the job is in the due set like any other, so fair order, pauses and limits apply as usual. If no claim picks it, the entry's effects
+// report its real timer. A wrong expectation, such as that of a duplicate create, costs only a pick.
 
-// expect counts the timers of the due jobs that the shard's next entry creates, if a poll is waiting for one of them and the entry has
-// room to fire them. It counts all or none, because an advance cannot choose which timers it fires.
+// expected is the timer of a job that is not created yet.
+type expected struct {
+	shard *shard
+	timer *timers.Timer
+}
+
+// expect adds the due jobs that the shard's next entry creates, if a poll is waiting for their queue and the entry has room to lease them.
 func (pl *plan) expect(sh *shard, next []*storagev1.Command) {
-	if len(next) == 0 || len(sh.expected) > 0 || !pl.canOpen(sh) {
+	d := pl.d
+	if len(next) == 0 || d.stopped || !sh.picksTimers() || !pl.canOpen(sh) {
 		return
 	}
-	d, t := pl.d, &sh.timers
-	rows, isAwaited := t.total, false
+	var jobs []*storagev1.CreateJob
+	for job := range dueJobs(next, pl.nowMS) {
+		if q := d.queues.byName[job.Template.GetQueue()]; q != nil && q.waitList.Len() > 0 {
+			jobs = append(jobs, job)
+		}
+	}
+	rows := len(jobs)
 	for _, cmd := range next {
 		rows += fsm.CommandRows(cmd)
 	}
-	for job := range dueJobs(next, pl.nowMS) {
-		q := d.queues.byName[job.Template.GetQueue()]
-		isAwaited = isAwaited || q != nil && q.waitList.Len() > 0
-		rows++
-	}
-	if !isAwaited || rows > fsm.MaxBatch {
+	if len(jobs) == 0 || rows > fsm.MaxBatch {
 		return
 	}
-	// Earlier timers fire first, so they cannot wait for their tick.
+	// Earlier jobs must not be overtaken while they wait for their tick.
 	d.timers.ticker.hurry(pl.nowMS)
-	d.timers.noticeDue(pl.nowMS, pl.now)
-	if t.total == 0 {
-		t.since = pl.now
+	if d.timers.noticeDue(pl.nowMS, pl.now); !sh.timers.HasAdmittedAll(pl.nowMS) {
+		return
 	}
-	for job := range dueJobs(next, pl.nowMS) {
-		q := d.queues.acquire(job.Template.GetQueue())
-		q.timerSizes.add(fsm.LeaseBytes(&storagev1.Execution{Tenant: job.Tenant, JobId: job.JobId, Template: job.Template}), pl.nowMS)
-		t.count(cmp.Or(job.Schedule.GetAtMs(), pl.nowMS), q, 1)
-		d.interest.markChanged(q)
-		sh.expected[q.name]++
+	for _, job := range jobs {
+		atMS := cmp.Or(job.Schedule.GetAtMs(), pl.nowMS)
+		if t := timers.NewAt(fsm.JobKey(job.Tenant, job.JobId), atMS, fsm.NewJobWork(job, atMS)); sh.timers.Expect(t, pl.now) {
+			pl.expected = append(pl.expected, expected{sh, t})
+		}
 	}
+	d.timers.admit(sh)
 	d.piggybacked.expectedAt = pl.now
+}
+
+// forgetExpected undoes expect.
+func (pl *plan) forgetExpected() {
+	for _, e := range pl.expected {
+		pl.d.timers.remove(e.shard, e.timer)
+	}
 }
 
 // dueJobs yields the one-shot jobs that cmds create and that are due in an entry stamped nowMS or later.
@@ -61,29 +73,4 @@ func dueJobs(cmds []*storagev1.Command, nowMS int64) iter.Seq[*storagev1.CreateJ
 			}
 		}
 	}
-}
-
-// settleExpected returns those of an applied entry's timers that are not counted yet, and stops counting the expected timers that the
-// entry did not write. The caller must hold the lock.
-func (ti *timerIndex) settleExpected(sh *shard, written []fsm.TimerRef, nowMS int64) (uncounted []fsm.TimerRef) {
-	if len(sh.expected) == 0 {
-		return written
-	}
-	for _, ref := range written {
-		if ref.Kind == fsm.TimerOneShot && ref.AtMS <= nowMS && sh.expected[ref.Queue] > 0 {
-			sh.expected[ref.Queue]--
-		} else {
-			uncounted = append(uncounted, ref)
-		}
-	}
-	missing := 0
-	for _, n := range sh.expected {
-		missing += n
-	}
-	ti.removeDue(&sh.timers, missing, sh.expected)
-	if r := sh.round; r != nil && r.advance != nil {
-		r.advance.before -= missing
-	}
-	clear(sh.expected)
-	return uncounted
 }

@@ -138,14 +138,12 @@ func (d *Dispatcher) Interest() []string {
 	return list[:min(len(list), MaxInterest)]
 }
 
-// availableNow estimates how many executions a poll of the queue could get immediately. It excludes due timers promised
-// to other polls, and ready executions if all are throttled. The caller must hold the lock.
+// availableNow estimates how many executions a poll of the queue could get immediately. The caller must hold the lock.
 func (q *queue) availableNow() int {
-	due := max(0, q.due-q.promised)
 	if len(q.offers) == 0 {
-		return due
+		return 0
 	}
-	return q.heads + due
+	return q.heads
 }
 
 // Offers returns those of the given queues from which a poll might get an execution immediately.
@@ -203,27 +201,6 @@ func (it *interestTable) pollLeft(q *queue, p *poll) {
 	}
 	it.scheduleHint(q)
 	signal(it.wakePlanner)
-}
-
-// promise is the number of a queue's due timers that an advance is expected to lease directly to polls.
-type promise struct {
-	queue *queue
-	n     int
-}
-
-// promise excludes the advance's promised timers from the work that is available to other polls. The caller must hold the lock.
-func (a *advance) promise() {
-	for _, p := range a.promises {
-		p.queue.promised += p.n
-	}
-}
-
-// endPromises reverses promise when the advance ends, so that undelivered work is available again. The caller must hold the lock.
-func (it *interestTable) endPromises(a *advance) {
-	for _, p := range a.promises {
-		p.queue.promised -= p.n
-		it.scheduleHint(p.queue)
-	}
 }
 
 // interest schedules a call to Config.InterestChanged if there is unreported interest.

@@ -44,8 +44,8 @@ func (t *tally) add(queue, tenant, key string, n int64) {
 	}
 }
 
-// addLeases calls add with n for each lease. Consecutive leases of one flow, which are common in batches, are added together.
-func addLeases(add func(queue, tenant, key string, n int64), leases []*storagev1.Execution, n int64) {
+// addLeases counts leases. Consecutive leases of one flow, which are common in batches, are added together.
+func (t *tally) addLeases(leases []*storagev1.Execution) {
 	for len(leases) > 0 {
 		first, same := leases[0], 1
 		queue, key := first.Template.GetQueue(), first.Template.GetFairnessKey()
@@ -53,7 +53,7 @@ func addLeases(add func(queue, tenant, key string, n int64), leases []*storagev1
 			leases[same].Template.GetFairnessKey() == key {
 			same++
 		}
-		add(queue, first.Tenant, key, n*int64(same))
+		t.add(queue, first.Tenant, key, int64(same))
 		leases = leases[same:]
 	}
 }
@@ -90,7 +90,7 @@ func (s *starts) count(leases []*storagev1.Execution, at time.Time) {
 	if p.number != number {
 		p.number, p.tally = number, tally{}
 	}
-	addLeases(p.add, leases, 1)
+	p.addLeases(leases)
 }
 
 // Loads returns the load of each tenant and fairness key in the shards led here, and the total. It holds the lock only

@@ -1,9 +1,8 @@
 package dispatch
 
 import (
-	"bytes"
+	"cmp"
 	"context"
-	"encoding/binary"
 	"fmt"
 	"log/slog"
 	"math"
@@ -47,12 +46,9 @@ type pendingLoads struct {
 	takeovers []*shard
 	settings  []*shard
 	timers    []*shard
-	sweeps    []*shard
 	censuses  []*shard
 	// run counts the level loads since the last timer load.
 	run int
-	// isSweeping means that the latest load is a sweep. Sweeps alternate with other loads, because a deep backlog takes many.
-	isSweeping bool
 	// loadingSettings is set from when a settings load leaves its list until the settings take effect.
 	loadingSettings bool
 }
@@ -83,8 +79,6 @@ func (ld *loader) nextLoad() func(context.Context) error {
 	ld.mu.Lock()
 	defer ld.mu.Unlock()
 	j := &ld.pending
-	wasSweep := j.isSweeping
-	j.isSweeping = false
 	switch {
 	case len(j.takeovers) > 0:
 		sh := shift(&j.takeovers)
@@ -93,10 +87,6 @@ func (ld *loader) nextLoad() func(context.Context) error {
 		sh := shift(&j.settings)
 		j.loadingSettings = true
 		return func(context.Context) error { return ld.loadSettings(sh) }
-	case len(j.sweeps) > 0 && (!wasSweep || len(j.timers) == 0 && (len(ld.ready.toLoad) == 0 || ld.budget.full())):
-		sh := shift(&j.sweeps)
-		j.isSweeping = true
-		return func(context.Context) error { return ld.loadDeferral(sh) }
 	case len(j.timers) > 0 && (j.run >= longRun || len(ld.ready.toLoad) == 0 || ld.budget.full()):
 		j.run = 0
 		sh := shift(&j.timers)
@@ -127,7 +117,7 @@ func (ld *loader) loadShard(ctx context.Context, sh *shard) error {
 	if ld.isDropped(sh) {
 		return nil
 	}
-	for _, load := range []func(*shard) error{ld.loadSettings, ld.loadLeases, ld.loadTimers, ld.discover, ld.stepCensus, ld.inheritDeferral} {
+	for _, load := range []func(*shard) error{ld.loadSettings, ld.loadLeases, ld.loadTimers, ld.discover, ld.stepCensus} {
 		if err := load(sh); err != nil {
 			return err
 		}
@@ -148,7 +138,7 @@ func (ld *loader) loadShard(ctx context.Context, sh *shard) error {
 		ld.interest.markChanged(sq.queue)
 	}
 	signal(ld.wakePlanner)
-	ld.log.Debug("shard loaded", "shard", sh.id, "term", sh.term, "timers", sh.timers.wheel.Len(),
+	ld.log.Debug("shard loaded", "shard", sh.id, "term", sh.term, "timers", sh.timers.Scheduled(),
 		"leases", sh.leases, "took", ld.cfg.Clock().Sub(began))
 	return nil
 }
@@ -164,7 +154,7 @@ func (ld *loader) loadSettings(sh *shard) error {
 	rows := ld.host.Rows(sh.id)
 	loaded := settings{
 		pausedQueues: map[string]bool{}, pausedTenants: map[string]bool{}, shares: map[string]Shares{}, weights: map[string]uint32{},
-		limits: map[limitName]*storagev1.Limits{}, shedding: map[string]bool{}, readyQuotas: map[string]bool{},
+		limits: map[limitName]*storagev1.Limits{}, ruleTenants: map[string]bool{},
 		level: storedMeta(rows).GetLevel(),
 	}
 	var err error
@@ -176,9 +166,6 @@ func (ld *loader) loadSettings(sh *shard) error {
 		}
 		if fsm.QueuePaused(&s) {
 			loaded.pausedQueues[s.Name] = true
-		}
-		if s.ShedAfterMs > 0 && !s.Deleted {
-			loaded.shedding[s.Name] = true
 		}
 		if shares, ok := sharesFrom(s.Shares); ok && !s.Deleted {
 			loaded.shares[s.Name] = shares
@@ -196,14 +183,17 @@ func (ld *loader) loadSettings(sh *shard) error {
 		if fsm.TenantPaused(&s) {
 			loaded.pausedTenants[s.Name] = true
 		}
-		if s.Quota.GetMaxReadyExecutions() > 0 && !s.Deleted {
-			loaded.readyQuotas[s.Name] = true
-		}
 		if s.Weight > 1 && !s.Deleted {
 			loaded.weights[s.Name] = s.Weight
 		}
 		if l := fsm.TenantLimits(&s); l != nil {
 			loaded.limits[tenantLimit(s.Name)] = l
+		}
+	})
+	scanSettings(rows, fsm.PauseRuleKey(""), func(value []byte) {
+		var r storagev1.PauseRule
+		if err = cmp.Or(err, r.UnmarshalVT(value)); !r.Deleted && !r.Pause.GetOver() {
+			loaded.ruleTenants[r.Tenant] = true
 		}
 	})
 	permits, buckets := readPermits(rows)
@@ -219,6 +209,7 @@ func (ld *loader) loadSettings(sh *shard) error {
 	if !sh.dropped {
 		limited := len(loaded.limits)+len(sh.settings.limits) > 0
 		ld.ready.setSettings(sh, loaded)
+		ld.timers.setLimits()
 		if limited {
 			ld.ready.setLimits(sh, permits, buckets)
 		}
@@ -236,43 +227,41 @@ func scanSettings(rows fsm.Reader, unnamed []byte, fn func(value []byte)) {
 	})
 }
 
-// loadTimers reads the timers from the end of the loaded range up to the horizon, or until the wheel is full.
-func (ld *loader) loadTimers(sh *shard) error {
-	now := ld.host.Now()
-	ld.mu.Lock()
-	t := &sh.timers
-	from, until := timerKey(t.loadedUntil+1), now+ld.cfg.Horizon.Milliseconds()
-	if bytes.HasPrefix(t.resume, timerKey(t.loadedUntil)) {
-		from = t.resume
+// requestTimers queues the shard if it has timers to read or to admit, and reports whether it did. The caller must hold the lock.
+func (ld *loader) requestTimers(sh *shard, nowMS int64) bool {
+	if sh.loadingTimers || sh.timers.NextLoadMS() > nowMS && sh.timers.Arrived() == nil {
+		return false
 	}
-	first := !sh.ready
-	capacity := max(loadChunk/16, ld.timers.timerLimit()*3/4-t.wheel.Len())
-	// From now on, Applied adds new timers up to until directly. The scan may add them a second time, which is
-	// harmless.
-	t.loadedUntil, t.cut, t.loading = max(until, t.loadedUntil), false, true
-	until = t.loadedUntil
-	ld.mu.Unlock()
+	sh.loadingTimers = true
+	ld.pending.timers = append(ld.pending.timers, sh)
+	return true
+}
 
-	rows := ld.host.Rows(sh.id)
-	if first {
-		from = timerKey(lowWater(rows))
-		if ld.cfg.Faults.DueTimersLost {
-			from = timerKey(now + 1)
-		}
-	}
-	read, resume, err := ld.scanTimers(sh, rows, from, until, capacity)
-	if err != nil {
-		return fmt.Errorf("load timers of shard %d: %w", sh.id, err)
-	}
+// loadTimers reads the shard's next timers. It also admits those that are due, so that a backlog does not have to pass through the planner.
+func (ld *loader) loadTimers(sh *shard) error {
+	nowMS := ld.host.Now()
 	ld.mu.Lock()
 	defer ld.mu.Unlock()
-	ld.counts.TimerRowsRead += uint64(read)
-	t.loading, t.resume = false, resume
-	t.reloadAt = until - ld.cfg.Horizon.Milliseconds()/2
-	if resume != nil {
-		t.cut, t.loadedUntil = true, min(t.loadedUntil, nominalOf(resume, 1))
+	if sh.timers.NextLoadMS() <= nowMS {
+		load := sh.timers.BeginLoad(nowMS)
+		ld.mu.Unlock()
+		rows := ld.host.Rows(sh.id)
+		fromMS, err := lowWater(rows), error(nil)
+		if ld.cfg.Faults.DueTimersLost {
+			fromMS = nowMS + 1
+		}
+		rows.Together(func() { err = load.Read(rows, fromMS) })
+		ld.mu.Lock()
+		if err = cmp.Or(err, rows.Err()); err != nil {
+			return fmt.Errorf("load timers of shard %d: %w", sh.id, err)
+		}
+		ld.counts.TimerRowsRead += uint64(sh.timers.EndLoad())
 	}
-	signal(ld.wakePlanner)
+	if sh.loadingTimers = false; sh.ready {
+		ld.timers.notice(sh, nowMS, ld.cfg.Clock())
+		ld.requestTimers(sh, nowMS)
+		signal(ld.wakePlanner)
+	}
 	return nil
 }
 
@@ -291,47 +280,6 @@ func storedMeta(rows fsm.Reader) *storagev1.Meta {
 		return nil
 	}
 	return meta
-}
-
-// scanTimers adds at most limit timers to the wheel, from a key up to and including a time. It returns how many it read and, if
-// that is the limit, the key just after the last.
-func (ld *loader) scanTimers(sh *shard, rows Rows, from []byte, until int64, limit int) (read int, resume []byte, err error) {
-	chunk := make([]fsm.TimerRef, 0, loadChunk)
-	rows.Scan(from, timerKey(until+1), func(key, value []byte) bool {
-		ref, e := fsm.DecodeTimer(key, value)
-		if e != nil {
-			err = e
-			return false
-		}
-		chunk = append(chunk, ref)
-		if read++; read == limit {
-			resume = append(bytes.Clone(key), 0)
-		}
-		if len(chunk) == loadChunk {
-			ld.addLoaded(sh, chunk)
-			chunk = chunk[:0]
-		}
-		return read < limit
-	})
-	ld.addLoaded(sh, chunk)
-	if err == nil {
-		err = rows.Err()
-	}
-	return read, resume, err
-}
-
-// addLoaded adds timers read from storage to the wheel.
-func (ld *loader) addLoaded(sh *shard, refs []fsm.TimerRef) {
-	ld.mu.Lock()
-	defer ld.mu.Unlock()
-	if !sh.dropped {
-		ld.timers.addTimers(sh, refs)
-	}
-}
-
-// timerKey returns the key prefix of the timers that are due at ms.
-func timerKey(ms int64) []byte {
-	return binary.BigEndian.AppendUint64([]byte{fsm.KindTimer}, uint64(ms)^1<<63)
 }
 
 // loadLeases rebuilds the index of active leases by claim id, and gives waiting polls the leases that they were granted

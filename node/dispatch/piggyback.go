@@ -41,7 +41,7 @@ func (d *Dispatcher) holdForTick(proposals []Proposal, nowMS int64) bool {
 	p := &d.piggybacked
 	period := d.timers.period()
 	firesSoon := func(sh *shard) bool {
-		return sh.ready && (sh.timers.total > 0 || d.timers.tickOf(sh.timers.next) <= nowMS+period.Milliseconds())
+		return sh.ready && (sh.timers.Due() > 0 || d.timers.tickOf(sh.timers.NextMS()) <= nowMS+period.Milliseconds())
 	}
 	isUrgent := func(one Proposal) bool {
 		sh := d.shards.byID[one.Shard]

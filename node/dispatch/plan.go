@@ -38,6 +38,8 @@ type plan struct {
 	// next holds the commands that are queued for the next entry of each shard.
 	next   map[uint32][]*storagev1.Command
 	rounds []*round
+	// expected holds the timers of jobs that those commands create.
+	expected []expected
 	// sleep is how long the planner may sleep afterwards, unless it is woken.
 	sleep time.Duration
 }
@@ -63,16 +65,18 @@ func (d *Dispatcher) plan(now time.Time, next map[uint32][]*storagev1.Command) (
 	if wait, stalled := d.ready.moveWindows(now); stalled {
 		pl.wakeAfter(wait)
 	}
+	d.queues.releaseIdle(now)
 	d.timers.noticeDue(nowMS, now)
 	for _, sh := range d.shards.led {
 		pl.expect(sh, next[sh.id])
 		pl.checkShard(sh)
 	}
 	if !d.stopped {
-		pl.advances(true)
 		pl.claims()
-		pl.creditDeferrals()
-		pl.advances(false)
+		for _, sh := range d.shards.led {
+			pl.advance(sh)
+		}
+		pl.forgetExpected()
 		pl.hints()
 	}
 	proposals := pl.takePiggybacked(len(next)+len(pl.rounds) > 0)
@@ -109,18 +113,12 @@ func (pl *plan) checkShard(sh *shard) {
 		return
 	}
 	pl.reoffer(sh)
-	t := &sh.timers
-	switch {
-	case d.timers.needsTimers(sh, pl.nowMS):
-		t.loading = true
-		d.loader.pending.timers = append(d.loader.pending.timers, sh)
+	if d.loader.requestTimers(sh, pl.nowMS) {
 		signal(d.wakeLoader)
-	case !t.loading && !t.cut:
-		pl.wakeAtMS(t.reloadAt)
+	} else if !sh.loadingTimers {
+		pl.wakeAtMS(sh.timers.NextLoadMS())
 	}
-	pl.wakeAtMS(d.timers.tickOf(t.next))
-	pl.continueDeferral(sh)
-	pl.chooseBypass(sh)
+	pl.wakeAtMS(d.timers.tickOf(sh.timers.NextMS()))
 	if len(sh.releases) > 0 {
 		if r := pl.open(sh); r != nil {
 			n := min(len(sh.releases), roundLimit)

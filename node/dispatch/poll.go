@@ -185,7 +185,7 @@ func (d *Dispatcher) enter(req *PollRequest, nowMS int64, mayFire bool) (*poll, 
 	for _, name := range p.req.Queues {
 		q := d.queues.acquire(name)
 		d.noteWorker(q, now)
-		q.lastPoll = now
+		d.queues.notePoll(q, now)
 		p.queues = append(p.queues, q)
 	}
 	p.waitElems = make([]*list.Element, len(p.queues))
@@ -201,6 +201,9 @@ func (d *Dispatcher) hasWorkFor(req *PollRequest, nowMS int64, now time.Time) bo
 		d.timers.ticker.hurry(nowMS)
 	}
 	d.timers.noticeDue(nowMS, now)
+	if !req.CanWait && slices.ContainsFunc(d.shards.led, func(sh *shard) bool { return sh.ready && sh.timers.IsBehind(nowMS) }) {
+		return true // those timers may bring work, such as the steps of a workflow
+	}
 	return slices.ContainsFunc(req.Queues, func(name string) bool {
 		q := d.queues.byName[name]
 		return q != nil && (q.dormant || q.availableNow() > 0)

@@ -2,7 +2,10 @@ package dispatch
 
 import (
 	"container/list"
+	"slices"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
 )
 
 // queueTable holds the queues that are in use on this node. Queues are reference counted. Guarded by Dispatcher.mu.
@@ -12,6 +15,9 @@ type queueTable struct {
 	byName map[string]*queue
 	// hot lists the queues that may have both a ready execution and a poll to take it.
 	hot []*queue
+	// polled holds a reference to the queues that were polled recently, so that they remember it. It was last pruned at prunedAt.
+	polled   []*queue
+	prunedAt time.Time
 }
 
 // queue is the state of one queue across all shards led here. It exists while it is referenced. Guarded by
@@ -19,13 +25,11 @@ type queueTable struct {
 type queue struct {
 	name string
 	priorityScheduler
-	// refs counts the references from polls, timers, shardQueues and peers' interests.
+	// refs counts the references from polls, queueTable.polled, shardQueues and peers' interests.
 	refs int
 	// waitList holds the polls that can take more leases, in order of arrival.
 	waitList list.List
-	// timerSizes are the sizes of the executions that fall due soon.
-	timerSizes timerSizes
-	// lastPoll is when a poll last arrived or completed.
+	// lastPoll is when a poll last arrived or completed. It is zero unless the queue is in queueTable.polled.
 	lastPoll time.Time
 	// Until congestedUntil, this node is the bottleneck rather than the queue's workers. delayedUntil is the sum from which
 	// noteDelay decides that.
@@ -36,10 +40,8 @@ type queue struct {
 	timeSlice timeSlice
 	// offers lists the shardQueues that offer work.
 	offers []*shardQueue
-	// heads counts the ready keys in memory, and due the timers that are due but have not fired.
-	heads, due int
-	// promised is the number of due timers that advances in flight are leasing to polls.
-	promised int
+	// heads counts the ready keys in memory.
+	heads int
 	// waiting counts the blocking polls in waitList.
 	waiting int
 	// interests lists the peers' interests in the queue. hintPending means that the queue is in outbox.hintPending.
@@ -75,6 +77,28 @@ func (qt *queueTable) unref(q *queue, n int) {
 	if q.refs -= n; q.refs == 0 {
 		delete(qt.byName, q.name)
 	}
+}
+
+// notePoll records the arrival of a poll. The caller must hold the lock.
+func (qt *queueTable) notePoll(q *queue, now time.Time) {
+	if q.lastPoll.IsZero() {
+		qt.polled = append(qt.polled, qt.acquire(q.name))
+	}
+	q.lastPoll = now
+}
+
+// releaseIdle drops the queues that have nothing but an old poll. The caller must hold the lock.
+func (qt *queueTable) releaseIdle(now time.Time) {
+	if now.Sub(qt.prunedAt) < timing.PollMemory {
+		return
+	}
+	qt.prunedAt = now
+	qt.polled = slices.DeleteFunc(qt.polled, func(q *queue) bool {
+		if q.refs == 1 && !q.recentlyPolled(now) {
+			qt.unref(q, 1)
+		}
+		return q.refs == 0
+	})
 }
 
 // markHot adds q to the hot list if it has both work and a waiting poll. The planner removes it when that is no longer
@@ -138,9 +162,9 @@ func (ix *readyIndex) reactivate(q *queue) bool {
 	return true
 }
 
-// recentlyPolled reports whether q was polled within pollMemory or has polls waiting on another node.
+// recentlyPolled reports whether q was polled within timing.PollMemory or has polls waiting on another node.
 func (q *queue) recentlyPolled(now time.Time) bool {
-	return len(q.interests) > 0 || now.Sub(q.lastPoll) < pollMemory
+	return len(q.interests) > 0 || now.Sub(q.lastPoll) < timing.PollMemory
 }
 
 // hasWorkers reports whether q has a waiting poll or was recently polled.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timers"
 )
 
 const (
@@ -144,7 +145,7 @@ func (ix *readyIndex) readyAdded(sh *shard, ref fsm.ReadyRef) {
 		return
 	}
 	lvl := ix.levelFor(sh, ref.Queue, ref.Priority)
-	lvl.countReady(&ref, 1)
+	sh.countReady(&ref, 1)
 	ix.insert(lvl, entryOf(&ref))
 }
 
@@ -155,7 +156,13 @@ func (ix *readyIndex) readyRemoved(sh *shard, key []byte) {
 		ix.log.Error("effects hold a malformed ready key", "shard", sh.id, "err", err)
 		return
 	}
-	sq := sh.queues[ref.Queue]
+	sh.countReady(&ref, -1)
+	ix.remove(sh, &ref)
+}
+
+// remove drops a key from memory, and from the results of a load in progress. The caller must hold the lock.
+func (ix *readyIndex) remove(sh *shard, ref *fsm.ReadyRef) {
+	sq, key := sh.queues[ref.Queue], ref.Key
 	if sq == nil {
 		return
 	}
@@ -163,9 +170,8 @@ func (ix *readyIndex) readyRemoved(sh *shard, key []byte) {
 	if lvl == nil {
 		return
 	}
-	lvl.countReady(&ref, -1)
 	lvl.noteRemoved(key)
-	f := lvl.flows[string(key[:flowLen(&ref)])]
+	f := lvl.flows[string(key[:flowLen(ref)])]
 	if f == nil {
 		return
 	}
@@ -252,6 +258,7 @@ func (lvl *priorityLevel) tenantPaused(tenant string) bool {
 // noteSkipped buffers a key that is not kept in memory, because a load in progress may already have passed it. The caller must hold the lock.
 func (lvl *priorityLevel) noteSkipped(e entry) {
 	if lvl.loading {
+		delete(lvl.gone, string(e.key))
 		lvl.missed.add(e)
 	}
 }
@@ -323,6 +330,11 @@ func (ix *readyIndex) takeFirst(lvl *priorityLevel) taken {
 	f.taken++
 	f.tenant.taken++
 	t := takenKey(lvl, f)
+	if sh := lvl.sq.shard; sh.picksTimers() {
+		if t.timer = sh.timers.Find(t.key); t.timer != nil {
+			t.timer.IsPicked = true
+		}
+	}
 	f.items = f.items[1:]
 	ix.countKeys(lvl, -1)
 	lvl.inflight++
@@ -343,7 +355,12 @@ type taken struct {
 	entry
 	// counted means that the key is included in limits.picked.
 	counted bool
+	// timer is nil if the pick names a ready row.
+	timer *timers.Timer
 }
+
+// isRemoved reports whether the pick names a timer whose removal has already been recorded.
+func (t *taken) isRemoved() bool { return t.timer != nil && t.timer.IsRemoved() }
 
 func takenKey(lvl *priorityLevel, f *flow) taken {
 	return taken{level: lvl, entry: entry{f.items[0], len(f.prefix), f.tenant.name}}

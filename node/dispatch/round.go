@@ -1,10 +1,14 @@
 package dispatch
 
 import (
+	"bytes"
+	"cmp"
 	"slices"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timers"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -19,7 +23,10 @@ type round struct {
 	rows, commands int
 	releases       []*storagev1.Completion
 	claims         []*claim
-	advance        *advance
+	advance        *storagev1.Advance
+	// timers lists those that the claims and the advance are meant to fire, and fired counts those that they did.
+	timers []*timers.Timer
+	fired  int
 }
 
 // claim holds the ready executions that a round tries to lease to one poll.
@@ -28,37 +35,8 @@ type claim struct {
 	taken []taken
 	// bytes is the size of taken.
 	bytes int
-}
-
-// advance is the part of a round that fires at most limit due timers and leases their executions directly to polls.
-type advance struct {
-	limit int
-	// extra is the number of further commands, which each fire up to roundLimit timers and lease nothing.
-	extra int
-	// bypasses means that it is planned before the claims, and goes past ready executions or deferred timers; see bypass.go.
-	bypasses bool
-	// defers means that the oldest timers are deferred, and that it fires those in ahead instead.
-	defers bool
-	ahead  []aheadTimer
-	nowMS  int64
-	// before is the number of timers that were counted as due when the advance was planned.
-	before int
-	// shares holds what each poll may receive, and shareOf maps a poll to its index there. total is the sum of the
-	// shares.
-	shares  []share
-	shareOf map[*poll]int
-	total   int
-	// promises breaks total down by queue.
-	promises []promise
-}
-
-// share lets an advance lease up to n executions of the given queues to a poll.
-type share struct {
-	poll   *poll
-	queues []string
-	n      int
-	// leaseBytes is the size reserved for each of the n leases.
-	leaseBytes int
+	// order has the index in taken of each of the command's picks.
+	order []int
 }
 
 // claim returns the poll's claim in the round, creating it if necessary. A poll's picks are consecutive, so only the
@@ -87,8 +65,7 @@ func (r *round) each(lvl *priorityLevel, fn func(*taken)) {
 	}
 }
 
-// proposals builds the commands of a round. Claims precede the advance, so that a flow's ready executions go before its newly
-// fired ones. The caller must hold the lock.
+// proposals builds the commands of a round. The caller must hold the lock.
 func (d *Dispatcher) proposals(r *round) (list []Proposal) {
 	add := func(cmd *storagev1.Command, done func(fsm.Result, error)) {
 		list = append(list, Proposal{r.shard.id, cmd, done})
@@ -97,42 +74,62 @@ func (d *Dispatcher) proposals(r *round) (list []Proposal) {
 		add(&storagev1.Command{Completions: &storagev1.Completions{Items: r.releases}},
 			func(result fsm.Result, err error) { d.releasesDone(r, result, err) })
 	}
+	firstClaim := len(list)
 	for _, c := range r.claims {
-		picks := make([][]byte, len(c.taken))
-		for i := range c.taken {
-			picks[i] = c.taken[i].key
-		}
-		req := &c.poll.req
-		add(&storagev1.Command{Claim: &storagev1.Claim{
-			ClaimId: req.ClaimID, Worker: req.Worker, LeaseMs: req.LeaseMS, Picks: picks,
-		}}, func(result fsm.Result, err error) { d.claimDone(r, c, result, err) })
+		add(&storagev1.Command{Claim: c.command()}, func(result fsm.Result, err error) { d.claimDone(r, c, result, err) })
 	}
 	if r.advance != nil {
-		cmd := &storagev1.Advance{Limit: uint32(r.advance.limit), Defers: r.advance.defers}
-		for _, t := range r.advance.ahead {
-			cmd.Timers = append(cmd.Timers, t.key)
+		at := len(list)
+		if !r.shard.picksTimers() {
+			at = firstClaim // the claims have picked the rows that it writes
 		}
-		if r.advance.bypasses {
-			cmd.Backlogged = r.advance.backlogged(r.shard)
-		}
-		for i := range r.advance.shares {
-			s := &r.advance.shares[i]
-			if s.n == 0 {
-				continue
-			}
-			req := &s.poll.req
-			cmd.Demand = append(cmd.Demand, &storagev1.Demand{
-				ClaimId: req.ClaimID, Worker: req.Worker, Queues: s.queues, Max: uint32(s.n), LeaseMs: req.LeaseMS,
-			})
-		}
-		add(&storagev1.Command{Advance: cmd}, func(result fsm.Result, err error) { d.advanceDone(r, result, err) })
-		for range r.advance.extra {
-			add(&storagev1.Command{Advance: &storagev1.Advance{Limit: roundLimit}},
-				func(result fsm.Result, err error) { d.extraAdvanceDone(r, result, err) })
-		}
+		done := func(result fsm.Result, err error) { d.advanceDone(r, result, err) }
+		list = slices.Insert(list, at, Proposal{r.shard.id, &storagev1.Command{Advance: r.advance}, done})
 	}
 	r.pending = len(list)
 	return list
+}
+
+// command builds the claim's command. If it has timers, its picks are sorted by time. That keeps the order of each flow, and lets the
+// replicas read the rows as they are stored.
+func (c *claim) command() *storagev1.Claim {
+	req := &c.poll.req
+	cmd := &storagev1.Claim{ClaimId: req.ClaimID, Worker: req.Worker, LeaseMs: req.LeaseMS, Picks: make([][]byte, len(c.taken))}
+	keys := make([][]byte, len(c.taken))
+	c.order = make([]int, len(c.taken))
+	for i := range c.taken {
+		t := &c.taken[i]
+		if c.order[i], keys[i] = i, t.key; t.timer != nil {
+			keys[i] = []byte(t.timer.Key)
+			if queue := t.level.sq.queue.name; !slices.Contains(cmd.Queues, queue) {
+				cmd.Queues = append(cmd.Queues, queue)
+			}
+		}
+	}
+	if len(cmd.Queues) > 0 {
+		slices.SortFunc(c.order, func(a, b int) int {
+			if order := cmp.Compare(c.taken[a].nominal, c.taken[b].nominal); order != 0 {
+				return order
+			}
+			return bytes.Compare(keys[a], keys[b])
+		})
+	}
+	for i, at := range c.order {
+		cmd.Picks[i] = keys[at]
+	}
+	return cmd
+}
+
+// inFairOrder undoes the sorting of the picks, provided that each has its lease.
+func (c *claim) inFairOrder(leases []*storagev1.Execution) []*storagev1.Execution {
+	if len(leases) != len(c.order) {
+		return leases
+	}
+	sorted := make([]*storagev1.Execution, len(leases))
+	for i, at := range c.order {
+		sorted[at] = leases[i]
+	}
+	return sorted
 }
 
 // refused reports whether a proposal failed or was rejected, and if so makes the shard back off. The caller must hold the lock.
@@ -141,13 +138,16 @@ func (d *Dispatcher) refused(r *round, result *fsm.Result, err error) bool {
 		return false
 	}
 	d.counts.Refused++
-	r.shard.backoffUntil = d.cfg.Clock().Add(retryDelay)
+	r.shard.backoffUntil = d.cfg.Clock().Add(timing.RefusedBackoff)
 	return true
 }
 
 // finishOne counts one result of a round. After the last one, the shard can have a new round. The caller must hold the lock.
-func (d *Dispatcher) finishOne(r *round) {
+func (d *Dispatcher) finishOne(r *round, result *fsm.Result) {
+	r.fired += result.Fired
+	d.counts.Fired += uint64(result.Fired)
 	if r.pending--; r.pending == 0 {
+		d.keepUnfired(r)
 		r.shard.round = nil
 		signal(d.wakePlanner)
 	}
@@ -163,17 +163,16 @@ func (d *Dispatcher) claimDone(r *round, c *claim, result fsm.Result, err error)
 		if refused {
 			d.ready.putBack(c)
 		} else {
-			d.ready.claimed(c, result.Leases)
-			sh.countClaimed(result.Leases)
 			for _, e := range result.Leases {
 				sh.addLease(e)
 			}
+			d.ready.claimed(c, result.Leases)
 		}
 	}
-	d.finishOne(r)
+	d.finishOne(r, &result)
 	d.closeIfMalformed(c.poll, &result)
 	d.closeIfAmbiguous(r, c.poll, err)
-	leases := d.releaseExcess(c.poll, result.Leases)
+	leases := d.releaseExcess(c.poll, c.inFairOrder(result.Leases))
 	d.noteDelay(r, leases)
 	d.polls.credit(c.poll, len(c.taken), c.bytes, leases)
 	c.taken = nil // The rest of the round may be in a later entry, and a load until then must find the keys that are still ready.
@@ -195,7 +194,9 @@ func (ix *readyIndex) putBack(c *claim) {
 		lvl := c.taken[i].level
 		lvl.inflight--
 		ix.unpick(&c.taken[i])
-		ix.insert(lvl, c.taken[i].entry)
+		if !c.taken[i].isRemoved() {
+			ix.insert(lvl, c.taken[i].entry)
+		}
 		ix.dropIfEmpty(lvl)
 	}
 }
@@ -213,69 +214,21 @@ func (ix *readyIndex) claimed(c *claim, leases []*storagev1.Execution) {
 	for i := range c.taken {
 		t := &c.taken[i]
 		t.level.inflight--
-		if all || leased[string(t.key)] {
+		switch isLeased := all || leased[string(t.key)]; {
+		case t.isRemoved() && isLeased:
 			t.level.sq.shard.decided(t)
-			if !t.level.sq.shard.census.defers(t.key, false) {
-				t.level.depth = max(0, t.level.depth-1)
-			}
+		case t.isRemoved():
+			ix.unpick(t)
+		case isLeased:
+			t.level.sq.shard.decided(t)
+			t.level.countClaimed(t)
 			t.level.noteRemoved(t.key)
-		} else {
+		default:
 			ix.counts.PassedOver++
 			ix.unpick(t)
 			ix.invalidateFrom(t.level, t.entry)
 		}
 		ix.dropIfEmpty(t.level)
-	}
-}
-
-// advanceDone handles the result of an advance.
-func (d *Dispatcher) advanceDone(r *round, result fsm.Result, err error) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	sh := r.shard
-	if !d.refused(r, &result, err) {
-		d.noteAdvance(r, &result)
-	} else if df := sh.deferral; df.isActive() {
-		df.ahead = slices.Concat(r.advance.ahead, df.ahead)
-	}
-	d.interest.endPromises(r.advance)
-	d.finishOne(r)
-	byClaim := map[string][]*storagev1.Execution{}
-	for _, e := range result.Leases {
-		byClaim[e.ClaimId] = append(byClaim[e.ClaimId], e)
-	}
-	for _, s := range r.advance.shares {
-		d.closeIfMalformed(s.poll, &result)
-		d.closeIfAmbiguous(r, s.poll, err)
-		leases := d.releaseExcess(s.poll, byClaim[s.poll.req.ClaimID])
-		d.noteDelay(r, leases)
-		d.polls.credit(s.poll, s.n, s.n*s.leaseBytes, leases)
-	}
-}
-
-// noteAdvance records what the round's advance has fired and leased. The caller must hold the lock.
-func (d *Dispatcher) noteAdvance(r *round, result *fsm.Result) {
-	sh, adv := r.shard, r.advance
-	d.counts.Fired += uint64(result.Fired)
-	if adv.bypasses {
-		d.counts.Bypassed += uint64(len(result.Leases))
-	}
-	if sh.dropped {
-		return
-	}
-	for _, e := range result.Leases {
-		sh.addLease(e)
-	}
-	if adv.defers {
-		d.timers.removeAhead(&sh.timers, sh.keepUnfired(adv, result), result.Fired)
-		return
-	}
-	d.timers.advanced(sh, result, adv.before, r.began)
-	if sh.deferral != nil {
-		sh.deferral.period.fired += result.Fired
-	}
-	if adv.bypasses {
-		sh.bypass.count(&d.cfg, result)
 	}
 }
 
@@ -294,5 +247,5 @@ func (d *Dispatcher) releasesDone(r *round, result fsm.Result, err error) {
 	} else {
 		d.counts.LeasesReleased += uint64(len(r.releases))
 	}
-	d.finishOne(r)
+	d.finishOne(r, &result)
 }

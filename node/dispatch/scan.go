@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timers"
 )
 
 const (
@@ -29,7 +30,9 @@ type levelScan struct {
 	// mu is the dispatcher's lock, which guards level.
 	mu    *sync.Mutex
 	level *priorityLevel
-	rows  Rows
+	// The scan merges the stored ready rows with the due set.
+	rows Rows
+	due  timers.Snapshot
 	// resets is level.resets at the start of the scan. If that changes, the results are discarded.
 	resets int
 	nowMS  int64
@@ -104,6 +107,7 @@ func (ld *loader) beginScan(lvl *priorityLevel) (*levelScan, bool) {
 	s := &levelScan{
 		mu: ld.mu, level: lvl, resets: lvl.resets, capacity: max(newTenantCost, min(loadChunk, ld.cfg.MaxReady/8, ld.cfg.MaxReady-ld.budget.used)),
 		flowCapacity: ld.budget.flowPool().capacity(0, 0), keyCapacity: ld.budget.flowLimit(), nowMS: ld.host.Now(),
+		due: lvl.sq.shard.timers.Snapshot(),
 	}
 	if w, capacity := lvl.unloaded.begin(s.nowMS), ld.budget.tenantCapacity(lvl); capacity > 0 {
 		w.capacity = capacity
@@ -179,7 +183,7 @@ func (s *levelScan) findTenants() {
 
 // firstRow returns the first ready row in [start, end).
 func (s *levelScan) firstRow(start, end []byte) (ref fsm.ReadyRef, ok bool) {
-	s.rows.Scan(start, end, func(key, _ []byte) bool {
+	s.due.Scan(s.rows, start, end, func(key, _ []byte, _ *timers.Timer) bool {
 		ref, ok = s.decode(key)
 		return false
 	})
@@ -207,7 +211,7 @@ func (s *levelScan) findFlows(v *visit) {
 	for at := v.start; at != nil; {
 		start := at
 		at = nil
-		s.rows.Scan(start, end, func(key, value []byte) bool {
+		s.due.Scan(s.rows, start, end, func(key, value []byte, t *timers.Timer) bool {
 			if flow == nil || !bytes.HasPrefix(key, flow) {
 				ref, ok := s.decode(key)
 				if !ok {
@@ -221,7 +225,7 @@ func (s *levelScan) findFlows(v *visit) {
 				r = s.beginRun(v, flow, ref.NominalMS)
 			}
 			s.reads++
-			if r != nil && s.take(r, key, value) {
+			if r != nil && s.take(r, key, value, t) {
 				return true
 			}
 			if skips++; skips == scanSkips {
@@ -248,15 +252,19 @@ func (s *levelScan) beginRun(v *visit, prefix []byte, nominalMS int64) *run {
 // refill reads more keys of a flow, starting where its keys in memory end. It must not start at the flow's prefix:
 // until the storage engine compacts them, deleted rows cost as much to scan as live ones.
 func (s *levelScan) refill(r *run) {
-	s.rows.Scan(r.from, fsm.PrefixEnd(r.prefix), func(key, value []byte) bool { return s.take(r, key, value) })
+	s.due.Scan(s.rows, r.from, fsm.PrefixEnd(r.prefix), func(key, value []byte, t *timers.Timer) bool { return s.take(r, key, value, t) })
 }
 
 // take adds a key to the run if there is capacity, and reports whether it did.
-func (s *levelScan) take(r *run, key, value []byte) bool {
+func (s *levelScan) take(r *run, key, value []byte, t *timers.Timer) bool {
 	if r.cut = len(r.keys) == r.capacity || s.left == 0; r.cut {
 		return false
 	}
 	s.left--
+	if t != nil {
+		r.keys = append(r.keys, item{key, nominalOf(key, len(r.prefix)), int(t.LeaseBytes), t.UnblockedMS()})
+		return true
+	}
 	r.keys = append(r.keys, item{bytes.Clone(key), nominalOf(key, len(r.prefix)), fsm.RowLeaseBytes(key, value), fsm.RowUnblockedMS(value)})
 	return true
 }
@@ -271,7 +279,12 @@ func (ld *loader) endScan(s *levelScan) {
 	defer ld.mu.Unlock()
 	lvl := s.level
 	missed := lvl.missed
-	lvl.sq.shard.round.each(lvl, func(t *taken) { lvl.gone[string(t.key)] = true })
+	missed.list = slices.DeleteFunc(missed.list, func(e entry) bool { return lvl.gone[string(e.key)] })
+	lvl.sq.shard.round.each(lvl, func(t *taken) {
+		if !t.isRemoved() { // or the key may be that of a newer timer
+			lvl.gone[string(t.key)] = true
+		}
+	})
 	if !lvl.sq.shard.dropped && !lvl.sq.paused && lvl.resets == s.resets {
 		ld.mergeTenants(s, missed.over)
 		for i := range s.known {
@@ -376,7 +389,12 @@ func (lvl *priorityLevel) recount() {
 			return
 		}
 	}
-	lvl.depth = int64(lvl.items + lvl.inflight)
+	lvl.depth = int64(lvl.items)
+	lvl.sq.shard.round.each(lvl, func(t *taken) {
+		if !t.isRemoved() {
+			lvl.depth++
+		}
+	})
 }
 
 // needsLoad reports whether the level has rows in storage that should be in memory. The caller must hold the lock.
@@ -406,6 +424,9 @@ func (ix *readyIndex) setSettings(sh *shard, loaded settings) {
 	sh.settings = loaded
 	ix.fair.setWeights(ix.queues.byName, loaded.shares, loaded.weights)
 	tenants := !maps.Equal(before.pausedTenants, loaded.pausedTenants)
+	if tenants || !maps.Equal(before.pausedQueues, loaded.pausedQueues) || !maps.Equal(before.ruleTenants, loaded.ruleTenants) {
+		sh.firePaused()
+	}
 	for _, sq := range sh.inOrder() {
 		name := sq.queue.name
 		queue := loaded.pausedQueues[name] != sq.paused

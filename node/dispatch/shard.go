@@ -3,13 +3,12 @@ package dispatch
 import (
 	"cmp"
 	"maps"
-	"math"
 	"slices"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timers"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
-	"github.com/carillon-scheduler/carillon/wheel"
 )
 
 // shardSet holds the shards that this node leads. Guarded by Dispatcher.mu.
@@ -30,15 +29,12 @@ type shard struct {
 	// ambiguous means that a round's outcome is unknown because the leadership is ending.
 	ambiguous bool
 
-	timers timers
-	// deferral is nil unless the shard is trying to catch up, which it does not before retryDeferralAt.
-	deferral        *deferral
-	retryDeferralAt time.Time
-	// arrivals is nil except after a recent attempt.
-	arrivals *arrivals
-	bypass   bypass
-	// expected counts, by queue, the due timers that the next entry to be applied should write; see expect.go.
-	expected map[string]int
+	timers *timers.Index
+	// loadingTimers means that the loader has been asked for more timers.
+	loadingTimers bool
+	// lowWaterMS is that of the last entry's effects, and deferredAt is when an advance last recorded a backlog.
+	lowWaterMS int64
+	deferredAt time.Time
 
 	queues map[string]*shardQueue
 	// discovered means that all levels with rows have been found. Until then, missed buffers the executions that become
@@ -66,8 +62,7 @@ type shard struct {
 
 	// round is the round in flight, or nil.
 	round *round
-	// backoffUntil is the earliest time for the next round, after a rejected round or an advance that fired too few
-	// timers.
+	// backoffUntil is the earliest time for the next round, after a rejected round or one that came too early.
 	backoffUntil time.Time
 	// releases lists the leases that are waiting to be released.
 	releases []*storagev1.Completion
@@ -79,26 +74,20 @@ type settings struct {
 	// level is the shard's state machine level.
 	level                       uint32
 	pausedQueues, pausedTenants map[string]bool
-	// shedding holds the queues that reject new work by the age of their ready executions.
-	shedding map[string]bool
-	// readyQuotas holds the tenants with a quota on their ready executions.
-	readyQuotas map[string]bool
+	// ruleTenants holds the tenants that have a pause rule. The empty name stands for all.
+	ruleTenants map[string]bool
 	shares      map[string]Shares
 	weights     map[string]uint32
 	// limits holds the current limits of queues and tenants.
 	limits map[limitName]*storagev1.Limits
 }
 
-func newShard(id uint32, term uint64, nowMS, horizonMS int64) *shard {
+func newShard(id uint32, term uint64, nowMS int64, now time.Time) *shard {
 	return &shard{
 		id: id, term: term,
-		timers: timers{
-			wheel: wheel.New[*queue](nowMS), next: math.MaxInt64, dueAt: map[*queue]int{},
-			loadedUntil: nowMS + horizonMS, reloadAt: math.MaxInt64, loading: true,
-			repeats: repeats{extra: map[wheelEntry]int{}},
-		},
+		timers: timers.NewIndex(nowMS, now),
 		queues: map[string]*shardQueue{}, claims: map[string][]uint64{}, shared: map[string]struct{}{},
-		loadingLeases: map[uint64]struct{}{}, limits: newLimits(), expected: map[string]int{}, awaited: map[uint64]bool{},
+		loadingLeases: map[uint64]struct{}{}, limits: newLimits(), awaited: map[uint64]bool{},
 	}
 }
 

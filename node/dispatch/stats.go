@@ -14,25 +14,24 @@ type Counters struct {
 	// LeasesReleased counts the undelivered leases that were released, and ReleasesDropped those that were left to
 	// expire.
 	LeasesReleased, ReleasesDropped uint64
-	// Congested counts the advances that left due timers unfired because of congestion.
+	// Congested counts the times that a saturated node postponed making a shard's due jobs ready.
 	Congested uint64
-	// Deferrals counts the times that a shard began to catch up by deferring timers.
+	// Deferrals and Bypassed are always 0.
 	Deferrals uint64
-	// Bypassed counts the executions that a saturated node leased directly while other flows had a backlog.
-	Bypassed uint64
+	Bypassed  uint64
 	// Hints counts the queue names sent to other nodes in hints.
 	Hints uint64
 }
 
 // QueueStats describes the backlog of a queue across the shards led here.
 type QueueStats struct {
-	// Ready is the number of ready executions and deferred timers. After a takeover with a deep backlog it may be too low, until the whole
+	// Ready is the number of ready executions and due jobs. After a takeover with a deep backlog it may be too low, until the whole
 	// backlog fits in memory.
 	Ready int64
 	// OldestNominalMS is the nominal time of the oldest ready execution in memory, or 0 if there is none. A workflow step, or a
 	// job that has waited in a sequence, counts from when it became ready.
 	OldestNominalMS int64
-	// Due is the number of timers that are due but have not fired.
+	// Due is the number of those that wait for a worker as timers.
 	Due int
 	// Polls is the number of polls waiting for the queue.
 	Polls int
@@ -44,7 +43,7 @@ type Stats struct {
 	Queues map[string]QueueStats
 	// Shards is the number of shards led here, and ShardsReady the number of those that are loaded.
 	Shards, ShardsReady int
-	// Timers is the number of timers in memory. ReadyInMemory is the number of ready keys, flows and tenants in memory.
+	// Timers is the number of timers in memory that are not due yet. ReadyInMemory is the number of ready keys, flows and tenants in memory.
 	Timers, ReadyInMemory int
 	// PollsWaiting is the number of waiting polls, and Leases the number of active leases.
 	PollsWaiting, Leases int
@@ -59,22 +58,20 @@ func (d *Dispatcher) Stats() Stats {
 		Counters: d.counts, Queues: make(map[string]QueueStats, len(d.queues.byName)),
 		Shards: len(d.shards.led), ReadyInMemory: d.budget.used, PollsWaiting: len(d.polls.byClaim),
 	}
-	for name, q := range d.queues.byName {
-		if q.refs == len(q.interests) {
-			continue // only other nodes refer to the queue
-		}
-		s.Queues[name] = QueueStats{Due: q.due}
-	}
 	for _, sh := range d.shards.led {
 		if sh.ready {
 			s.ShardsReady++
 		}
-		s.Timers += sh.timers.wheel.Len() + sh.timers.repeats.total
+		s.Timers += sh.timers.Scheduled()
 		s.Leases += sh.leases
 		for name, sq := range sh.queues {
 			s.Queues[name] = sq.addTo(s.Queues[name])
 		}
-		sh.addDeferredTo(s.Queues)
+		for b := range sh.timers.Backlogs(d.cfg.Clock()) {
+			qs := s.Queues[b.Queue]
+			qs.Due += b.Jobs
+			s.Queues[b.Queue] = qs
+		}
 	}
 	for _, p := range d.polls.byClaim {
 		for _, q := range p.queues {
@@ -86,34 +83,14 @@ func (d *Dispatcher) Stats() Stats {
 	return s
 }
 
-// deferred returns the due counts of the queues whose timers the shard defers. The caller must hold the lock.
-func (sh *shard) deferred() (counts []dueCount) {
-	for _, c := range sh.timers.due {
-		if sh.deferral.isActive() && sh.deferral.flows.queues[c.queue.name] {
-			counts = append(counts, c)
-		}
-	}
-	return counts
-}
-
-// addDeferredTo counts the deferred timers as ready. The caller must hold the lock.
-func (sh *shard) addDeferredTo(queues map[string]QueueStats) {
-	for _, c := range sh.deferred() {
-		s := queues[c.queue.name]
-		s.Ready += int64(c.n)
-		s.OldestNominalMS = min(cmp.Or(s.OldestNominalMS, sh.timers.oldestMS), sh.timers.oldestMS)
-		queues[c.queue.name] = s
-	}
-}
-
-// Deferred returns, by shard, about how many jobs wait for a worker as deferred timers instead of ready executions.
+// Deferred returns, by shard, how many due jobs wait for a worker as timers instead of ready executions.
 func (d *Dispatcher) Deferred() map[uint32]int64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	byShard := map[uint32]int64{}
 	for _, sh := range d.shards.led {
-		for _, c := range sh.deferred() {
-			byShard[sh.id] += int64(c.n)
+		if n := sh.timers.Jobs(); n > 0 {
+			byShard[sh.id] = int64(n)
 		}
 	}
 	return byShard
@@ -157,9 +134,6 @@ func (d *Dispatcher) OldestWaiting() map[uint32]int64 {
 	defer d.mu.Unlock()
 	oldest := map[uint32]int64{}
 	for _, sh := range d.shards.led {
-		if len(sh.deferred()) > 0 {
-			oldest[sh.id] = sh.timers.oldestMS
-		}
 		for _, sq := range sh.queues {
 			if ms := sq.oldest(); ms != 0 && (oldest[sh.id] == 0 || ms < oldest[sh.id]) {
 				oldest[sh.id] = ms

@@ -3,8 +3,6 @@ package dispatch
 import (
 	"slices"
 	"time"
-
-	"github.com/carillon-scheduler/carillon/fsm"
 )
 
 // A commit has a fixed cost in messages, syncs and wake-ups that is many times the cost of one execution. Timers are therefore
@@ -51,13 +49,16 @@ func (ti *timerIndex) period() time.Duration {
 // hurry exempts the timers up to atMS from waiting for a tick.
 func (t *ticker) hurry(atMS int64) { t.hurryMS = max(t.hurryMS, atMS) }
 
-// noteShort exempts new timers with a short delay from slow ticks. The caller must hold the lock.
-func (ti *timerIndex) noteShort(timers []fsm.TimerRef, nowMS int64) {
-	for i := range timers {
-		if at := timers[i].AtMS; at-nowMS <= shortSlowTicks*ti.cfg.SlowTick.Milliseconds() {
-			ti.ticker.shortMS = max(ti.ticker.shortMS, at)
-		}
+// noteDelay exempts a new timer from slow ticks if its delay is short, and from all ticks if it has none. It reports the latter.
+// The caller must hold the lock.
+func (ti *timerIndex) noteDelay(atMS, nowMS int64) (isImmediate bool) {
+	if atMS-nowMS <= shortSlowTicks*ti.cfg.SlowTick.Milliseconds() {
+		ti.ticker.shortMS = max(ti.ticker.shortMS, atMS)
 	}
+	if isImmediate = atMS <= nowMS+1; isImmediate { // due times are rounded up
+		ti.ticker.hurry(nowMS + 1)
+	}
+	return isImmediate
 }
 
 // tickOf returns the time of the tick that will notice a timer for atMS. The caller must hold the lock.
@@ -72,20 +73,18 @@ func (ti *timerIndex) tickOf(atMS int64) int64 {
 	return atMS + (period-atMS%period)%period
 }
 
-// noticeDue moves the timers of all loaded shards that the latest tick covers to their due counts. It starts a new tick first, if
+// noticeDue moves the timers of all loaded shards that the latest tick covers to their due sets. It starts a new tick first, if
 // it is time for one. The caller must hold the lock.
 func (ti *timerIndex) noticeDue(nowMS int64, now time.Time) {
 	t := &ti.ticker
 	lastMS := t.dueMS
-	if slices.ContainsFunc(ti.shards.led, func(sh *shard) bool { return sh.ready && ti.tickOf(sh.timers.next) <= nowMS }) {
+	if slices.ContainsFunc(ti.shards.led, func(sh *shard) bool { return sh.ready && ti.tickOf(sh.timers.NextMS()) <= nowMS }) {
 		t.dueMS = nowMS
 	}
 	noticed := 0
 	for _, sh := range ti.shards.led {
 		if sh.ready {
-			noticed -= sh.timers.total
-			ti.countDue(sh, t.dueMS, now)
-			noticed += sh.timers.total
+			noticed += ti.notice(sh, nowMS, now)
 		}
 	}
 	if t.dueMS > lastMS {

@@ -130,7 +130,7 @@ func (pr *proposer) readAhead(r *replica, e *storagev1.Entry) {
 	misses := map[stream]int{}
 	for _, cmd := range e.Commands {
 		for _, key := range cmd.GetClaim().GetPicks() {
-			if r.rows.Holds(key) {
+			if len(key) == 0 || key[0] != fsm.KindReady || r.rows.Holds(key) {
 				continue
 			}
 			ref, err := fsm.DecodeReady(key)

@@ -111,3 +111,6 @@ const ExactKeyLimitsLevel = 4
 
 // UndeleteLevel is the level from which deleted jobs can be restored, and a tombstone says whether its job had expired.
 const UndeleteLevel = 4
+
+// TimerPickLevel is the level from which a claim can pick a due timer, and timers that fire by name move the low-water mark.
+const TimerPickLevel = 4

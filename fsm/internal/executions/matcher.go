@@ -14,6 +14,8 @@ import (
 type Matcher struct {
 	byQueue    map[string][]*pollDemand
 	backlogged [][]byte
+	// pick replaces byQueue for a timer that a claim has picked.
+	pick *pollDemand
 }
 
 type pollDemand struct {
@@ -70,4 +72,33 @@ func (m *Matcher) isBacklogged(e *storagev1.Execution) bool {
 	flow := keys.ReadyStreamPrefix(t.GetQueue(), t.GetPriority(), e.Tenant, t.GetFairnessKey())
 	at, found := slices.BinarySearchFunc(m.backlogged, flow, bytes.Compare)
 	return found || at > 0 && bytes.HasPrefix(flow, m.backlogged[at-1])
+}
+
+// match returns the claim that takes e, or nil, and reduces its demand by one. Only a claim's pick can start under limits.
+func (s *Starter) match(d *Matcher, e *storagev1.Execution) *pollDemand {
+	w := d.first(e.Template.GetQueue())
+	if w == nil || s.Settings.Paused(e) || d.isBacklogged(e) || s.Permits.Applies(e) && (d.pick == nil || !s.Permits.Admits(e)) {
+		return nil
+	}
+	w.left--
+	return w
+}
+
+// first returns the first claim that still wants an execution of a queue, or nil. m may be nil.
+func (m *Matcher) first(queue string) *pollDemand {
+	if m == nil {
+		return nil
+	}
+	if m.pick != nil && m.pick.left > 0 && slices.Contains(m.pick.Queues, queue) {
+		return m.pick
+	}
+	demands := m.byQueue[queue]
+	for len(demands) > 0 && demands[0].left == 0 {
+		demands = demands[1:]
+		m.byQueue[queue] = demands
+	}
+	if len(demands) == 0 {
+		return nil
+	}
+	return demands[0]
 }

@@ -48,6 +48,7 @@ func (s *Starter) Admit(e *storagev1.Execution, d *Matcher) {
 		return
 	}
 	if w := s.match(d, e); w != nil {
+		s.Permits.Charge(e)
 		s.lease(e, w.ClaimId, w.Worker, w.LeaseMs)
 		return
 	}
@@ -157,36 +158,6 @@ func (s *Starter) giveUp(e *storagev1.Execution, at *storagev1.Attempt, message 
 	s.Executions.PutDead(e)
 }
 
-// Claim leases the ready executions that the dispatcher picked. It skips picks that
-// are gone, paused or over a limit.
-func (s *Starter) Claim(c *storagev1.Claim) result.Result {
-	if r := validLease(c.ClaimId, c.LeaseMs); r != nil {
-		return result.Result{Refusal: r}
-	}
-	if len(c.Picks) > bound.MaxBatch {
-		return result.Result{Refusal: result.Invalid("picks", "more than %d", bound.MaxBatch)}
-	}
-	for _, key := range c.Picks {
-		if len(key) == 0 || key[0] != keys.KindReady {
-			continue
-		}
-		value, ok := s.Tx.Get(key)
-		if !ok {
-			continue
-		}
-		e := rows.DecodeExecution(key, value)
-		if s.Settings.Paused(e) || !s.Permits.Admits(e) {
-			continue
-		}
-		s.Executions.DropReady(key, true)
-		if s.mayStart(e) && !s.expireLateRun(e) {
-			s.Permits.Charge(e)
-			s.lease(e, c.ClaimId, c.Worker, c.LeaseMs)
-		}
-	}
-	return result.Result{}
-}
-
 // lease grants e to a worker under the next fencing number. The caller has dropped e's old row.
 func (s *Starter) lease(e *storagev1.Execution, claimID, worker string, leaseMS int64) {
 	if leaseMS == 0 {
@@ -253,24 +224,4 @@ func (s *Starter) SaveLeaseTimer() {
 		s.Timers.Put(s.leaseEndMS, keys.LeaseTimer(s.leaseEndMS, s.firstFencing), rows.EncodeU64(s.lastFencing), keys.TimerLeaseEnd, "")
 		s.firstFencing = 0
 	}
-}
-
-// match returns the first waiting claim that can take e and reduces its demand by one.
-// It returns nil if there is none, if e's queue or tenant is paused, if its flow has a backlog, or if limits
-// apply, which only a Claim command checks.
-func (s *Starter) match(d *Matcher, e *storagev1.Execution) *pollDemand {
-	if d == nil {
-		return nil
-	}
-	queue := e.Template.GetQueue()
-	demands := d.byQueue[queue]
-	for len(demands) > 0 && demands[0].left == 0 {
-		demands = demands[1:]
-		d.byQueue[queue] = demands
-	}
-	if len(demands) == 0 || s.Settings.Paused(e) || s.Permits.Applies(e) || d.isBacklogged(e) {
-		return nil
-	}
-	demands[0].left--
-	return demands[0]
 }

@@ -54,6 +54,7 @@ func (cr *Creator) Create(c *storagev1.CreateJobs) result.Result {
 	}
 	items := make([]result.Item, len(c.Items))
 	cr.Tx.Effects.Timers = slices.Grow(cr.Tx.Effects.Timers, len(items))
+	cr.Tx.ExpectTimerChanges(len(items))
 	refused := refusedSequences{}
 	for i, item := range c.Items {
 		switch {

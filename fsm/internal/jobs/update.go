@@ -87,6 +87,9 @@ func (up *Updater) Update(c *storagev1.UpdateJob) result.Result {
 	u.run()
 	up.Status.Close()
 	up.Tx.PutJob(key, j)
+	if j.NextMs != 0 && !j.Parked && u.hasTemplate() {
+		up.Timers.AnnounceRecurring(series.TimerAt(j), c.Tenant, c.JobId, j)
+	}
 	u.readmitIfKindChanged()
 	response := u.response()
 	response.QueueRetry = up.Settings.Retry(response.Template, up.Tx.Meta.Level)

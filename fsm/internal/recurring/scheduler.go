@@ -156,8 +156,7 @@ func (s *Scheduler) Arm(tenant, jobID string, j *storagev1.Job, next, notBefore 
 	if at != next {
 		j.TimerMs = at
 	}
-	queue := j.Template.GetQueue()
-	s.Timers.Put(at, keys.JobTimer(at, keys.TimerRecurring, tenant, jobID), rows.RecurringTimer(queue, s.Tx.PhaseOf(j)), keys.TimerRecurring, queue)
+	s.Timers.PutRecurring(at, tenant, jobID, j)
 }
 
 // Disarm removes j's timer, of either kind, or its parked row.

@@ -34,6 +34,10 @@ type Activity struct {
 type Effects struct {
 	// Timers that were added to the index.
 	Timers []rows.TimerRef
+	// TimerChanges are all writes and removals of timers, in order. A timer that a command names in vain counts as removed.
+	TimerChanges []rows.TimerChange
+	// LowWaterMS is the time before which the shard has no timers, or 0 if the entry was refused.
+	LowWaterMS int64
 	// Ready executions that were added, in the order they became ready.
 	Ready []ReadyRef
 	// Unready are the keys of ready rows that were removed other than by a claim's

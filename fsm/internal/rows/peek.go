@@ -78,27 +78,32 @@ func jobRowOfTimer(r Reader, t *keys.Timer, value []byte) []byte {
 
 // Field numbers of records.proto that are read without decoding the whole message.
 const (
-	executionTenant   protowire.Number = 1
-	ExecutionJobID    protowire.Number = 2
-	executionTemplate protowire.Number = 8
-	executionState    protowire.Number = 9
-	executionKind     protowire.Number = 4
-	executionBlocked  protowire.Number = 61
-	memberDead        protowire.Number = 5
-	ExecutionReadyMS  protowire.Number = 12
-	templateQueue     protowire.Number = 1
-	templatePriority  protowire.Number = 2
-	templateFairness  protowire.Number = 3
-	templateBlobSize  protowire.Number = 13
-	templateSteps     protowire.Number = 16
-	JobSchedule       protowire.Number = 7
-	jobTemplate       protowire.Number = 11
-	JobZoneChange     protowire.Number = 32
-	JobPhase          protowire.Number = 72
-	scheduleEvery     protowire.Number = 2
-	ScheduleCron      protowire.Number = 3
-	EventRecordAtMS   protowire.Number = 3
-	MetaSeal          protowire.Number = 81
+	executionTenant       protowire.Number = 1
+	ExecutionJobID        protowire.Number = 2
+	executionIncarnation  protowire.Number = 3
+	executionTemplate     protowire.Number = 8
+	executionState        protowire.Number = 9
+	executionKind         protowire.Number = 4
+	executionBlocked      protowire.Number = 61
+	memberDead            protowire.Number = 5
+	ExecutionReadyMS      protowire.Number = 12
+	templateQueue         protowire.Number = 1
+	templatePriority      protowire.Number = 2
+	templateFairness      protowire.Number = 3
+	templateBlobSize      protowire.Number = 13
+	templateStartDeadline protowire.Number = 10
+	templateSequence      protowire.Number = 15
+	templateSteps         protowire.Number = 16
+	JobSchedule           protowire.Number = 7
+	jobTemplate           protowire.Number = 11
+	jobIncarnation        protowire.Number = 2
+	jobNextMS             protowire.Number = 12
+	JobZoneChange         protowire.Number = 32
+	JobPhase              protowire.Number = 72
+	scheduleEvery         protowire.Number = 2
+	ScheduleCron          protowire.Number = 3
+	EventRecordAtMS       protowire.Number = 3
+	MetaSeal              protowire.Number = 81
 )
 
 var errValue = errors.New("malformed value")
@@ -150,6 +155,38 @@ func FieldVarint(message []byte, want protowire.Number) (value uint64, ok bool) 
 		message = message[n:]
 	}
 	return 0, true
+}
+
+// field is a top-level field of an encoded message.
+type field struct {
+	number protowire.Number
+	varint uint64
+	bytes  []byte
+}
+
+// eachField calls fn for the fields of a message, and reports whether it is well formed.
+func eachField(message []byte, fn func(field)) bool {
+	for len(message) > 0 {
+		number, wireType, n := protowire.ConsumeTag(message)
+		if n < 0 {
+			return false
+		}
+		f := field{number: number}
+		switch message = message[n:]; wireType {
+		case protowire.VarintType:
+			f.varint, n = protowire.ConsumeVarint(message)
+		case protowire.BytesType:
+			f.bytes, n = protowire.ConsumeBytes(message)
+		default:
+			n = protowire.ConsumeFieldValue(number, wireType, message)
+		}
+		if n < 0 {
+			return false
+		}
+		fn(f)
+		message = message[n:]
+	}
+	return true
 }
 
 // MustTimerRef is DecodeTimer for a stored row. It panics if the row is corrupt.

@@ -22,6 +22,8 @@ type Timers struct {
 	// because the advance may already have read them. It is nil until there is one.
 	advancing bool
 	dropped   map[string]bool
+	// hasNamed means that the entry has named timers, so the low-water mark may be too low.
+	hasNamed bool
 }
 
 func NewTimers(tx *Tx) *Timers {
@@ -30,6 +32,27 @@ func NewTimers(tx *Tx) *Timers {
 
 // Put writes a timer row and makes sure that scans start at or before it.
 func (x *Timers) Put(atMS int64, key, value []byte, kind keys.TimerKind, queue string) {
+	x.put(atMS, key, value, kind, queue)
+	x.report(rows.TimerWritten(key, value))
+}
+
+// PutRecurring is Put for the timer of j's next occurrence.
+func (x *Timers) PutRecurring(atMS int64, tenant, jobID string, j *storagev1.Job) {
+	key, queue := keys.JobTimer(atMS, keys.TimerRecurring, tenant, jobID), j.Template.GetQueue()
+	x.put(atMS, key, rows.RecurringTimer(queue, x.tx.PhaseOf(j)), keys.TimerRecurring, queue)
+	x.report(rows.RecurringTimerWritten(key, j))
+}
+
+// AnnounceRecurring reports j's timer to the leader again, after a change of its template.
+func (x *Timers) AnnounceRecurring(atMS int64, tenant, jobID string, j *storagev1.Job) {
+	x.report(rows.RecurringTimerWritten(keys.JobTimer(atMS, keys.TimerRecurring, tenant, jobID), j))
+}
+
+func (x *Timers) report(c rows.TimerChange) {
+	x.tx.Effects.TimerChanges = append(x.tx.Effects.TimerChanges, c)
+}
+
+func (x *Timers) put(atMS int64, key, value []byte, kind keys.TimerKind, queue string) {
 	x.tx.Set(key, value)
 	x.lower(atMS, key)
 	ref := rows.TimerRef{AtMS: atMS, Kind: kind, Queue: queue}
@@ -98,7 +121,8 @@ func (x *Timers) due(end []byte, limit int) (due []DueTimer, firing int) {
 func (x *Timers) Advance(limit int, fire func(*DueTimer)) result.Result {
 	end := keys.TimerStart(x.tx.Stamp + 1)
 	due, firing := x.due(end, limit)
-	x.advancing = true
+	x.tx.ExpectTimerChanges(firing)
+	x.advancing, x.hasNamed = true, false
 	// Assume that all due timers will fire. Any that remain or are added lower the
 	// mark again.
 	if bytes.Compare(x.from, end) < 0 {
@@ -125,21 +149,45 @@ func (x *Timers) Advance(limit int, fire func(*DueTimer)) result.Result {
 // FireAhead is Advance for the timers with the given keys, whatever older timers there are. The result has MoreDue
 // if it stopped before the last key.
 func (x *Timers) FireAhead(timerKeys [][]byte, limit int, fire func(*DueTimer)) (res result.Result) {
+	x.hasNamed = true
+	x.tx.ExpectTimerChanges(len(timerKeys))
 	for i, key := range timerKeys {
 		if i == limit || x.tx.Work >= bound.MaxBatch {
 			res.MoreDue, res.NextDueMS = true, x.tx.Meta.LowWaterMs
 			break
 		}
-		timer, ok := keys.ParseTimer(key)
-		if !ok || timer.AtMS > x.tx.Stamp {
-			continue
-		}
-		if value, ok := x.tx.Get(key); ok {
-			fire(&DueTimer{Key: key, Value: value, Timer: timer})
+		if t, ok := x.Named(key); ok {
+			fire(&t)
 			res.Fired++
 		}
 	}
 	return res
+}
+
+// Named returns the timer that a command names, if it exists and is due. From bound.TimerPickLevel on, the key of a one-shot job
+// stands for its timer, whose time the leader does not know if the same entry creates it.
+func (x *Timers) Named(key []byte) (t DueTimer, ok bool) {
+	x.hasNamed = true
+	if len(key) > 0 && key[0] == keys.KindJob && x.tx.Meta.Level >= bound.TimerPickLevel {
+		atMS := rows.JobAt(x.tx, key).GetSchedule().GetAtMs()
+		key = slices.Concat(keys.TimerStart(atMS), []byte{byte(keys.TimerOneShot)}, key[1:])
+	}
+	if t.Timer, ok = keys.ParseTimer(key); !ok || t.AtMS > x.tx.Stamp {
+		return t, false
+	}
+	t.Key = key
+	if t.Value, ok = x.tx.Get(key); !ok {
+		x.tx.reportTimerRemoved(key)
+	}
+	return t, ok
+}
+
+// Finish ends an entry. From bound.TimerPickLevel on, the low-water mark also follows timers that fired by name.
+func (x *Timers) Finish() {
+	if x.hasNamed && x.tx.Meta.Level >= bound.TimerPickLevel {
+		x.Advance(0, nil)
+	}
+	x.hasNamed, x.tx.Effects.LowWaterMS = false, x.tx.Meta.LowWaterMs
 }
 
 // Restore is Put for a row whose key and value say everything about it.
@@ -153,6 +201,7 @@ func (x *Timers) Restore(key, value []byte) {
 func (x *Timers) Announce(key, value []byte) {
 	if ref, err := rows.DecodeTimer(key, value); err == nil {
 		x.tx.Effects.Timers = append(x.tx.Effects.Timers, ref)
+		x.report(rows.TimerWritten(key, value))
 	}
 }
 

@@ -5,6 +5,7 @@
 package txn
 
 import (
+	"bytes"
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
@@ -31,6 +32,8 @@ type Tx struct {
 
 	// Work counts the executions that the current command has dealt with.
 	Work int
+	// PickedWork is the Work of the timers that all claims of the entry have fired.
+	PickedWork int
 	// Searched counts the rows that the whole entry has read to find live executions.
 	Searched int
 }
@@ -61,6 +64,23 @@ func (tx *Tx) HasSplits() bool { return tx.Meta.Level >= bound.SplitLevel }
 // Put encodes a message and stores it at key.
 func (tx *Tx) Put(key []byte, m interface{ MarshalVT() ([]byte, error) }) {
 	tx.Set(key, rows.MustEncode(m.MarshalVT()))
+}
+
+// Delete removes a row, and reports that to the leader if it is a timer.
+func (tx *Tx) Delete(key []byte) {
+	if key[0] == keys.KindTimer {
+		tx.reportTimerRemoved(key)
+	}
+	tx.State.Delete(key)
+}
+
+func (tx *Tx) reportTimerRemoved(key []byte) {
+	tx.Effects.TimerChanges = append(tx.Effects.TimerChanges, rows.TimerChange{Key: bytes.Clone(key), IsRemoved: true})
+}
+
+// ExpectTimerChanges allocates the effects of n timers at once.
+func (tx *Tx) ExpectTimerChanges(n int) {
+	tx.Effects.TimerChanges = slices.Grow(tx.Effects.TimerChanges, n)
 }
 
 // ParseExecutionID is keys.ParseExecutionID for commands. Below WorkflowLevel it rejects the id of a step, as older binaries do.

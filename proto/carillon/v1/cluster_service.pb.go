@@ -1074,7 +1074,9 @@ type Node struct {
 	// Whether the node's time zone data is more than a year old.
 	ZoneDataStale bool `protobuf:"varint,21,opt,name=zone_data_stale,json=zoneDataStale,proto3" json:"zone_data_stale,omitempty"`
 	// Where the node runs, also if it is unreachable. Unset if it was started without --locality.
-	Locality      *Locality `protobuf:"bytes,22,opt,name=locality,proto3" json:"locality,omitempty"`
+	Locality *Locality `protobuf:"bytes,22,opt,name=locality,proto3" json:"locality,omitempty"`
+	// How far the node is behind with starting jobs. Unset if it keeps up or is unreachable.
+	Behind        *NodeBacklog `protobuf:"bytes,23,opt,name=behind,proto3" json:"behind,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1242,6 +1244,77 @@ func (x *Node) GetLocality() *Locality {
 	return nil
 }
 
+func (x *Node) GetBehind() *NodeBacklog {
+	if x != nil {
+		return x.Behind
+	}
+	return nil
+}
+
+// NodeBacklog describes the due jobs that wait because a node is overloaded, rather than for workers, a limit or a pause.
+type NodeBacklog struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of jobs. It can be too low shortly after a failover.
+	Jobs uint64 `protobuf:"varint,1,opt,name=jobs,proto3" json:"jobs,omitempty"`
+	// How long the oldest has been due.
+	Lateness *durationpb.Duration `protobuf:"bytes,2,opt,name=lateness,proto3" json:"lateness,omitempty"`
+	// The recent change of jobs per second, which is negative if the node is catching up. Unset until it has been measured.
+	GrowthPerSecond *int64 `protobuf:"varint,3,opt,name=growth_per_second,json=growthPerSecond,proto3,oneof" json:"growth_per_second,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *NodeBacklog) Reset() {
+	*x = NodeBacklog{}
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeBacklog) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeBacklog) ProtoMessage() {}
+
+func (x *NodeBacklog) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeBacklog.ProtoReflect.Descriptor instead.
+func (*NodeBacklog) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *NodeBacklog) GetJobs() uint64 {
+	if x != nil {
+		return x.Jobs
+	}
+	return 0
+}
+
+func (x *NodeBacklog) GetLateness() *durationpb.Duration {
+	if x != nil {
+		return x.Lateness
+	}
+	return nil
+}
+
+func (x *NodeBacklog) GetGrowthPerSecond() int64 {
+	if x != nil && x.GrowthPerSecond != nil {
+		return *x.GrowthPerSecond
+	}
+	return 0
+}
+
 // Locality says where a node runs. Replicas are spread over nodes with different localities.
 type Locality struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1255,7 +1328,7 @@ type Locality struct {
 
 func (x *Locality) Reset() {
 	*x = Locality{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[9]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1267,7 +1340,7 @@ func (x *Locality) String() string {
 func (*Locality) ProtoMessage() {}
 
 func (x *Locality) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[9]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1280,7 +1353,7 @@ func (x *Locality) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Locality.ProtoReflect.Descriptor instead.
 func (*Locality) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{9}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Locality) GetRegion() string {
@@ -1329,7 +1402,7 @@ type Shard struct {
 
 func (x *Shard) Reset() {
 	*x = Shard{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[10]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1341,7 +1414,7 @@ func (x *Shard) String() string {
 func (*Shard) ProtoMessage() {}
 
 func (x *Shard) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[10]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1354,7 +1427,7 @@ func (x *Shard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Shard.ProtoReflect.Descriptor instead.
 func (*Shard) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{10}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Shard) GetId() uint32 {
@@ -1455,7 +1528,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[11]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1467,7 +1540,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[11]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1480,7 +1553,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{11}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Replica) GetNode() string {
@@ -1556,7 +1629,7 @@ type Backlog struct {
 
 func (x *Backlog) Reset() {
 	*x = Backlog{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[12]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1568,7 +1641,7 @@ func (x *Backlog) String() string {
 func (*Backlog) ProtoMessage() {}
 
 func (x *Backlog) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[12]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1581,7 +1654,7 @@ func (x *Backlog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backlog.ProtoReflect.Descriptor instead.
 func (*Backlog) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{12}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Backlog) GetJobs() uint64 {
@@ -1680,7 +1753,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[13]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1692,7 +1765,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[13]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1705,7 +1778,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{13}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Alarm) GetName() string {
@@ -1758,7 +1831,7 @@ type TransferLeaderRequest struct {
 
 func (x *TransferLeaderRequest) Reset() {
 	*x = TransferLeaderRequest{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[14]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1770,7 +1843,7 @@ func (x *TransferLeaderRequest) String() string {
 func (*TransferLeaderRequest) ProtoMessage() {}
 
 func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[14]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1783,7 +1856,7 @@ func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeaderRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{14}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *TransferLeaderRequest) GetShards() []uint32 {
@@ -1817,7 +1890,7 @@ type TransferLeaderResponse struct {
 
 func (x *TransferLeaderResponse) Reset() {
 	*x = TransferLeaderResponse{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[15]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1829,7 +1902,7 @@ func (x *TransferLeaderResponse) String() string {
 func (*TransferLeaderResponse) ProtoMessage() {}
 
 func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[15]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1842,7 +1915,7 @@ func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeaderResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{15}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *TransferLeaderResponse) GetTransfers() []*LeaderTransfer {
@@ -1871,7 +1944,7 @@ type LeaderTransfer struct {
 
 func (x *LeaderTransfer) Reset() {
 	*x = LeaderTransfer{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[16]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1883,7 +1956,7 @@ func (x *LeaderTransfer) String() string {
 func (*LeaderTransfer) ProtoMessage() {}
 
 func (x *LeaderTransfer) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[16]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1896,7 +1969,7 @@ func (x *LeaderTransfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderTransfer.ProtoReflect.Descriptor instead.
 func (*LeaderTransfer) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{16}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *LeaderTransfer) GetShard() uint32 {
@@ -1945,7 +2018,7 @@ type DrainNodeRequest struct {
 
 func (x *DrainNodeRequest) Reset() {
 	*x = DrainNodeRequest{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[17]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1957,7 +2030,7 @@ func (x *DrainNodeRequest) String() string {
 func (*DrainNodeRequest) ProtoMessage() {}
 
 func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[17]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1970,7 +2043,7 @@ func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*DrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{17}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *DrainNodeRequest) GetNode() string {
@@ -1991,7 +2064,7 @@ type UndrainNodeRequest struct {
 
 func (x *UndrainNodeRequest) Reset() {
 	*x = UndrainNodeRequest{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[18]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2003,7 +2076,7 @@ func (x *UndrainNodeRequest) String() string {
 func (*UndrainNodeRequest) ProtoMessage() {}
 
 func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[18]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2016,7 +2089,7 @@ func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*UndrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{18}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *UndrainNodeRequest) GetNode() string {
@@ -2037,7 +2110,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[19]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2049,7 +2122,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[19]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2062,7 +2135,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{19}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *RemoveNodeRequest) GetNode() string {
@@ -2083,7 +2156,7 @@ type ReplaceStoreRequest struct {
 
 func (x *ReplaceStoreRequest) Reset() {
 	*x = ReplaceStoreRequest{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[20]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2095,7 +2168,7 @@ func (x *ReplaceStoreRequest) String() string {
 func (*ReplaceStoreRequest) ProtoMessage() {}
 
 func (x *ReplaceStoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[20]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2108,7 +2181,7 @@ func (x *ReplaceStoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceStoreRequest.ProtoReflect.Descriptor instead.
 func (*ReplaceStoreRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{20}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ReplaceStoreRequest) GetNode() string {
@@ -2128,7 +2201,7 @@ type DrainNodeResponse struct {
 
 func (x *DrainNodeResponse) Reset() {
 	*x = DrainNodeResponse{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[21]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2140,7 +2213,7 @@ func (x *DrainNodeResponse) String() string {
 func (*DrainNodeResponse) ProtoMessage() {}
 
 func (x *DrainNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[21]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2153,7 +2226,7 @@ func (x *DrainNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeResponse.ProtoReflect.Descriptor instead.
 func (*DrainNodeResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{21}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *DrainNodeResponse) GetChange() *NodeChange {
@@ -2173,7 +2246,7 @@ type UndrainNodeResponse struct {
 
 func (x *UndrainNodeResponse) Reset() {
 	*x = UndrainNodeResponse{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[22]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2185,7 +2258,7 @@ func (x *UndrainNodeResponse) String() string {
 func (*UndrainNodeResponse) ProtoMessage() {}
 
 func (x *UndrainNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[22]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2198,7 +2271,7 @@ func (x *UndrainNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndrainNodeResponse.ProtoReflect.Descriptor instead.
 func (*UndrainNodeResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{22}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *UndrainNodeResponse) GetChange() *NodeChange {
@@ -2218,7 +2291,7 @@ type RemoveNodeResponse struct {
 
 func (x *RemoveNodeResponse) Reset() {
 	*x = RemoveNodeResponse{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[23]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2230,7 +2303,7 @@ func (x *RemoveNodeResponse) String() string {
 func (*RemoveNodeResponse) ProtoMessage() {}
 
 func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[23]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2243,7 +2316,7 @@ func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveNodeResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{23}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RemoveNodeResponse) GetChange() *NodeChange {
@@ -2263,7 +2336,7 @@ type ReplaceStoreResponse struct {
 
 func (x *ReplaceStoreResponse) Reset() {
 	*x = ReplaceStoreResponse{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[24]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2275,7 +2348,7 @@ func (x *ReplaceStoreResponse) String() string {
 func (*ReplaceStoreResponse) ProtoMessage() {}
 
 func (x *ReplaceStoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[24]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2288,7 +2361,7 @@ func (x *ReplaceStoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceStoreResponse.ProtoReflect.Descriptor instead.
 func (*ReplaceStoreResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{24}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ReplaceStoreResponse) GetChange() *NodeChange {
@@ -2323,7 +2396,7 @@ type NodeChange struct {
 
 func (x *NodeChange) Reset() {
 	*x = NodeChange{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[25]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2335,7 +2408,7 @@ func (x *NodeChange) String() string {
 func (*NodeChange) ProtoMessage() {}
 
 func (x *NodeChange) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[25]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2348,7 +2421,7 @@ func (x *NodeChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeChange.ProtoReflect.Descriptor instead.
 func (*NodeChange) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{25}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *NodeChange) GetNode() string {
@@ -2418,7 +2491,7 @@ type VerifyClusterRequest struct {
 
 func (x *VerifyClusterRequest) Reset() {
 	*x = VerifyClusterRequest{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[26]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2430,7 +2503,7 @@ func (x *VerifyClusterRequest) String() string {
 func (*VerifyClusterRequest) ProtoMessage() {}
 
 func (x *VerifyClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[26]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2443,7 +2516,7 @@ func (x *VerifyClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyClusterRequest.ProtoReflect.Descriptor instead.
 func (*VerifyClusterRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{26}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *VerifyClusterRequest) GetShards() []uint32 {
@@ -2466,7 +2539,7 @@ type VerifyClusterResponse struct {
 
 func (x *VerifyClusterResponse) Reset() {
 	*x = VerifyClusterResponse{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[27]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2478,7 +2551,7 @@ func (x *VerifyClusterResponse) String() string {
 func (*VerifyClusterResponse) ProtoMessage() {}
 
 func (x *VerifyClusterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[27]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2491,7 +2564,7 @@ func (x *VerifyClusterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyClusterResponse.ProtoReflect.Descriptor instead.
 func (*VerifyClusterResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{27}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *VerifyClusterResponse) GetResult() VerifyResult {
@@ -2530,7 +2603,7 @@ type ShardVerification struct {
 
 func (x *ShardVerification) Reset() {
 	*x = ShardVerification{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[28]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2542,7 +2615,7 @@ func (x *ShardVerification) String() string {
 func (*ShardVerification) ProtoMessage() {}
 
 func (x *ShardVerification) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[28]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2555,7 +2628,7 @@ func (x *ShardVerification) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardVerification.ProtoReflect.Descriptor instead.
 func (*ShardVerification) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{28}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ShardVerification) GetShard() uint32 {
@@ -2623,7 +2696,7 @@ type ReplicaVerification struct {
 
 func (x *ReplicaVerification) Reset() {
 	*x = ReplicaVerification{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[29]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2635,7 +2708,7 @@ func (x *ReplicaVerification) String() string {
 func (*ReplicaVerification) ProtoMessage() {}
 
 func (x *ReplicaVerification) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[29]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2648,7 +2721,7 @@ func (x *ReplicaVerification) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaVerification.ProtoReflect.Descriptor instead.
 func (*ReplicaVerification) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{29}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ReplicaVerification) GetNode() string {
@@ -2715,7 +2788,7 @@ type Violation struct {
 
 func (x *Violation) Reset() {
 	*x = Violation{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[30]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2727,7 +2800,7 @@ func (x *Violation) String() string {
 func (*Violation) ProtoMessage() {}
 
 func (x *Violation) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[30]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2740,7 +2813,7 @@ func (x *Violation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Violation.ProtoReflect.Descriptor instead.
 func (*Violation) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{30}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Violation) GetRule() string {
@@ -2773,7 +2846,7 @@ type GetClockRequest struct {
 
 func (x *GetClockRequest) Reset() {
 	*x = GetClockRequest{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[31]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2785,7 +2858,7 @@ func (x *GetClockRequest) String() string {
 func (*GetClockRequest) ProtoMessage() {}
 
 func (x *GetClockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[31]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2798,7 +2871,7 @@ func (x *GetClockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetClockRequest.ProtoReflect.Descriptor instead.
 func (*GetClockRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{31}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{32}
 }
 
 // GetClockResponse is the clock.
@@ -2814,7 +2887,7 @@ type GetClockResponse struct {
 
 func (x *GetClockResponse) Reset() {
 	*x = GetClockResponse{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[32]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2826,7 +2899,7 @@ func (x *GetClockResponse) String() string {
 func (*GetClockResponse) ProtoMessage() {}
 
 func (x *GetClockResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[32]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2839,7 +2912,7 @@ func (x *GetClockResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetClockResponse.ProtoReflect.Descriptor instead.
 func (*GetClockResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{32}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *GetClockResponse) GetClock() *Clock {
@@ -2873,7 +2946,7 @@ type Clock struct {
 
 func (x *Clock) Reset() {
 	*x = Clock{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[33]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2885,7 +2958,7 @@ func (x *Clock) String() string {
 func (*Clock) ProtoMessage() {}
 
 func (x *Clock) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[33]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2898,7 +2971,7 @@ func (x *Clock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Clock.ProtoReflect.Descriptor instead.
 func (*Clock) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{33}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Clock) GetTime() *timestamppb.Timestamp {
@@ -2938,7 +3011,7 @@ type AdvanceClockRequest struct {
 
 func (x *AdvanceClockRequest) Reset() {
 	*x = AdvanceClockRequest{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[34]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2950,7 +3023,7 @@ func (x *AdvanceClockRequest) String() string {
 func (*AdvanceClockRequest) ProtoMessage() {}
 
 func (x *AdvanceClockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[34]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2963,7 +3036,7 @@ func (x *AdvanceClockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceClockRequest.ProtoReflect.Descriptor instead.
 func (*AdvanceClockRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{34}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *AdvanceClockRequest) GetGoal() isAdvanceClockRequest_Goal {
@@ -3027,7 +3100,7 @@ type AdvanceClockResponse struct {
 
 func (x *AdvanceClockResponse) Reset() {
 	*x = AdvanceClockResponse{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[35]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3039,7 +3112,7 @@ func (x *AdvanceClockResponse) String() string {
 func (*AdvanceClockResponse) ProtoMessage() {}
 
 func (x *AdvanceClockResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[35]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3052,7 +3125,7 @@ func (x *AdvanceClockResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceClockResponse.ProtoReflect.Descriptor instead.
 func (*AdvanceClockResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{35}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *AdvanceClockResponse) GetClock() *Clock {
@@ -3151,7 +3224,7 @@ const file_carillon_v1_cluster_service_proto_rawDesc = "" +
 	"TenantLoad\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
 	"\x04jobs\x18\x02 \x01(\x04R\x04jobs\x12\x12\n" +
-	"\x04more\x18\x03 \x01(\bR\x04more\"\xe2\x05\n" +
+	"\x04more\x18\x03 \x01(\bR\x04more\"\x94\x06\n" +
 	"\x04Node\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\bstore_id\x18\x02 \x01(\tR\astoreId\x12\x18\n" +
@@ -3177,7 +3250,13 @@ const file_carillon_v1_cluster_service_proto_rawDesc = "" +
 	"\vunreachable\x18\x10 \x01(\bR\vunreachable\x12!\n" +
 	"\fzone_version\x18\x14 \x01(\tR\vzoneVersion\x12&\n" +
 	"\x0fzone_data_stale\x18\x15 \x01(\bR\rzoneDataStale\x121\n" +
-	"\blocality\x18\x16 \x01(\v2\x15.carillon.v1.LocalityR\blocality\"6\n" +
+	"\blocality\x18\x16 \x01(\v2\x15.carillon.v1.LocalityR\blocality\x120\n" +
+	"\x06behind\x18\x17 \x01(\v2\x18.carillon.v1.NodeBacklogR\x06behind\"\x9f\x01\n" +
+	"\vNodeBacklog\x12\x12\n" +
+	"\x04jobs\x18\x01 \x01(\x04R\x04jobs\x125\n" +
+	"\blateness\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\blateness\x12/\n" +
+	"\x11growth_per_second\x18\x03 \x01(\x03H\x00R\x0fgrowthPerSecond\x88\x01\x01B\x14\n" +
+	"\x12_growth_per_second\"6\n" +
 	"\bLocality\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x12\x12\n" +
 	"\x04zone\x18\x02 \x01(\tR\x04zone\"\x93\x03\n" +
@@ -3355,7 +3434,7 @@ func file_carillon_v1_cluster_service_proto_rawDescGZIP() []byte {
 }
 
 var file_carillon_v1_cluster_service_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_carillon_v1_cluster_service_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
+var file_carillon_v1_cluster_service_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_carillon_v1_cluster_service_proto_goTypes = []any{
 	(FailureScope)(0),              // 0: carillon.v1.FailureScope
 	(ConnectorState)(0),            // 1: carillon.v1.ConnectorState
@@ -3371,114 +3450,117 @@ var file_carillon_v1_cluster_service_proto_goTypes = []any{
 	(*HotSpot)(nil),                // 11: carillon.v1.HotSpot
 	(*TenantLoad)(nil),             // 12: carillon.v1.TenantLoad
 	(*Node)(nil),                   // 13: carillon.v1.Node
-	(*Locality)(nil),               // 14: carillon.v1.Locality
-	(*Shard)(nil),                  // 15: carillon.v1.Shard
-	(*Replica)(nil),                // 16: carillon.v1.Replica
-	(*Backlog)(nil),                // 17: carillon.v1.Backlog
-	(*Alarm)(nil),                  // 18: carillon.v1.Alarm
-	(*TransferLeaderRequest)(nil),  // 19: carillon.v1.TransferLeaderRequest
-	(*TransferLeaderResponse)(nil), // 20: carillon.v1.TransferLeaderResponse
-	(*LeaderTransfer)(nil),         // 21: carillon.v1.LeaderTransfer
-	(*DrainNodeRequest)(nil),       // 22: carillon.v1.DrainNodeRequest
-	(*UndrainNodeRequest)(nil),     // 23: carillon.v1.UndrainNodeRequest
-	(*RemoveNodeRequest)(nil),      // 24: carillon.v1.RemoveNodeRequest
-	(*ReplaceStoreRequest)(nil),    // 25: carillon.v1.ReplaceStoreRequest
-	(*DrainNodeResponse)(nil),      // 26: carillon.v1.DrainNodeResponse
-	(*UndrainNodeResponse)(nil),    // 27: carillon.v1.UndrainNodeResponse
-	(*RemoveNodeResponse)(nil),     // 28: carillon.v1.RemoveNodeResponse
-	(*ReplaceStoreResponse)(nil),   // 29: carillon.v1.ReplaceStoreResponse
-	(*NodeChange)(nil),             // 30: carillon.v1.NodeChange
-	(*VerifyClusterRequest)(nil),   // 31: carillon.v1.VerifyClusterRequest
-	(*VerifyClusterResponse)(nil),  // 32: carillon.v1.VerifyClusterResponse
-	(*ShardVerification)(nil),      // 33: carillon.v1.ShardVerification
-	(*ReplicaVerification)(nil),    // 34: carillon.v1.ReplicaVerification
-	(*Violation)(nil),              // 35: carillon.v1.Violation
-	(*GetClockRequest)(nil),        // 36: carillon.v1.GetClockRequest
-	(*GetClockResponse)(nil),       // 37: carillon.v1.GetClockResponse
-	(*Clock)(nil),                  // 38: carillon.v1.Clock
-	(*AdvanceClockRequest)(nil),    // 39: carillon.v1.AdvanceClockRequest
-	(*AdvanceClockResponse)(nil),   // 40: carillon.v1.AdvanceClockResponse
-	(*timestamppb.Timestamp)(nil),  // 41: google.protobuf.Timestamp
-	(*Split)(nil),                  // 42: carillon.v1.Split
-	(*AutoSplit)(nil),              // 43: carillon.v1.AutoSplit
-	(*Regions)(nil),                // 44: carillon.v1.Regions
-	(*durationpb.Duration)(nil),    // 45: google.protobuf.Duration
-	(*SlotRange)(nil),              // 46: carillon.v1.SlotRange
+	(*NodeBacklog)(nil),            // 14: carillon.v1.NodeBacklog
+	(*Locality)(nil),               // 15: carillon.v1.Locality
+	(*Shard)(nil),                  // 16: carillon.v1.Shard
+	(*Replica)(nil),                // 17: carillon.v1.Replica
+	(*Backlog)(nil),                // 18: carillon.v1.Backlog
+	(*Alarm)(nil),                  // 19: carillon.v1.Alarm
+	(*TransferLeaderRequest)(nil),  // 20: carillon.v1.TransferLeaderRequest
+	(*TransferLeaderResponse)(nil), // 21: carillon.v1.TransferLeaderResponse
+	(*LeaderTransfer)(nil),         // 22: carillon.v1.LeaderTransfer
+	(*DrainNodeRequest)(nil),       // 23: carillon.v1.DrainNodeRequest
+	(*UndrainNodeRequest)(nil),     // 24: carillon.v1.UndrainNodeRequest
+	(*RemoveNodeRequest)(nil),      // 25: carillon.v1.RemoveNodeRequest
+	(*ReplaceStoreRequest)(nil),    // 26: carillon.v1.ReplaceStoreRequest
+	(*DrainNodeResponse)(nil),      // 27: carillon.v1.DrainNodeResponse
+	(*UndrainNodeResponse)(nil),    // 28: carillon.v1.UndrainNodeResponse
+	(*RemoveNodeResponse)(nil),     // 29: carillon.v1.RemoveNodeResponse
+	(*ReplaceStoreResponse)(nil),   // 30: carillon.v1.ReplaceStoreResponse
+	(*NodeChange)(nil),             // 31: carillon.v1.NodeChange
+	(*VerifyClusterRequest)(nil),   // 32: carillon.v1.VerifyClusterRequest
+	(*VerifyClusterResponse)(nil),  // 33: carillon.v1.VerifyClusterResponse
+	(*ShardVerification)(nil),      // 34: carillon.v1.ShardVerification
+	(*ReplicaVerification)(nil),    // 35: carillon.v1.ReplicaVerification
+	(*Violation)(nil),              // 36: carillon.v1.Violation
+	(*GetClockRequest)(nil),        // 37: carillon.v1.GetClockRequest
+	(*GetClockResponse)(nil),       // 38: carillon.v1.GetClockResponse
+	(*Clock)(nil),                  // 39: carillon.v1.Clock
+	(*AdvanceClockRequest)(nil),    // 40: carillon.v1.AdvanceClockRequest
+	(*AdvanceClockResponse)(nil),   // 41: carillon.v1.AdvanceClockResponse
+	(*timestamppb.Timestamp)(nil),  // 42: google.protobuf.Timestamp
+	(*Split)(nil),                  // 43: carillon.v1.Split
+	(*AutoSplit)(nil),              // 44: carillon.v1.AutoSplit
+	(*Regions)(nil),                // 45: carillon.v1.Regions
+	(*durationpb.Duration)(nil),    // 46: google.protobuf.Duration
+	(*SlotRange)(nil),              // 47: carillon.v1.SlotRange
 }
 var file_carillon_v1_cluster_service_proto_depIdxs = []int32{
 	13, // 0: carillon.v1.GetClusterResponse.nodes:type_name -> carillon.v1.Node
-	15, // 1: carillon.v1.GetClusterResponse.shards:type_name -> carillon.v1.Shard
-	17, // 2: carillon.v1.GetClusterResponse.backlog:type_name -> carillon.v1.Backlog
-	18, // 3: carillon.v1.GetClusterResponse.alarms:type_name -> carillon.v1.Alarm
-	41, // 4: carillon.v1.GetClusterResponse.time:type_name -> google.protobuf.Timestamp
+	16, // 1: carillon.v1.GetClusterResponse.shards:type_name -> carillon.v1.Shard
+	18, // 2: carillon.v1.GetClusterResponse.backlog:type_name -> carillon.v1.Backlog
+	19, // 3: carillon.v1.GetClusterResponse.alarms:type_name -> carillon.v1.Alarm
+	42, // 4: carillon.v1.GetClusterResponse.time:type_name -> google.protobuf.Timestamp
 	12, // 5: carillon.v1.GetClusterResponse.tenants:type_name -> carillon.v1.TenantLoad
 	10, // 6: carillon.v1.GetClusterResponse.hot:type_name -> carillon.v1.HotSpots
-	42, // 7: carillon.v1.GetClusterResponse.split:type_name -> carillon.v1.Split
-	43, // 8: carillon.v1.GetClusterResponse.auto_split:type_name -> carillon.v1.AutoSplit
+	43, // 7: carillon.v1.GetClusterResponse.split:type_name -> carillon.v1.Split
+	44, // 8: carillon.v1.GetClusterResponse.auto_split:type_name -> carillon.v1.AutoSplit
 	9,  // 9: carillon.v1.GetClusterResponse.archive:type_name -> carillon.v1.ArchiveStatus
-	44, // 10: carillon.v1.GetClusterResponse.regions:type_name -> carillon.v1.Regions
+	45, // 10: carillon.v1.GetClusterResponse.regions:type_name -> carillon.v1.Regions
 	7,  // 11: carillon.v1.GetClusterResponse.survival:type_name -> carillon.v1.Survival
 	8,  // 12: carillon.v1.GetClusterResponse.connectors:type_name -> carillon.v1.Connector
 	0,  // 13: carillon.v1.Survival.scope:type_name -> carillon.v1.FailureScope
 	1,  // 14: carillon.v1.Connector.state:type_name -> carillon.v1.ConnectorState
-	41, // 15: carillon.v1.Connector.since:type_name -> google.protobuf.Timestamp
-	41, // 16: carillon.v1.ArchiveStatus.recovery_point:type_name -> google.protobuf.Timestamp
+	42, // 15: carillon.v1.Connector.since:type_name -> google.protobuf.Timestamp
+	42, // 16: carillon.v1.ArchiveStatus.recovery_point:type_name -> google.protobuf.Timestamp
 	11, // 17: carillon.v1.HotSpots.tenants:type_name -> carillon.v1.HotSpot
 	11, // 18: carillon.v1.HotSpots.fairness_keys:type_name -> carillon.v1.HotSpot
-	41, // 19: carillon.v1.Node.start_time:type_name -> google.protobuf.Timestamp
+	42, // 19: carillon.v1.Node.start_time:type_name -> google.protobuf.Timestamp
 	2,  // 20: carillon.v1.Node.state:type_name -> carillon.v1.StoreState
-	41, // 21: carillon.v1.Node.silent_since:type_name -> google.protobuf.Timestamp
+	42, // 21: carillon.v1.Node.silent_since:type_name -> google.protobuf.Timestamp
 	3,  // 22: carillon.v1.Node.control_role:type_name -> carillon.v1.ControlRole
-	45, // 23: carillon.v1.Node.clock_offset:type_name -> google.protobuf.Duration
-	14, // 24: carillon.v1.Node.locality:type_name -> carillon.v1.Locality
-	17, // 25: carillon.v1.Shard.backlog:type_name -> carillon.v1.Backlog
-	16, // 26: carillon.v1.Shard.members:type_name -> carillon.v1.Replica
-	41, // 27: carillon.v1.Shard.last_verified:type_name -> google.protobuf.Timestamp
-	46, // 28: carillon.v1.Shard.slots:type_name -> carillon.v1.SlotRange
-	41, // 29: carillon.v1.Backlog.oldest_waiting_time:type_name -> google.protobuf.Timestamp
-	41, // 30: carillon.v1.Alarm.since:type_name -> google.protobuf.Timestamp
-	21, // 31: carillon.v1.TransferLeaderResponse.transfers:type_name -> carillon.v1.LeaderTransfer
-	30, // 32: carillon.v1.DrainNodeResponse.change:type_name -> carillon.v1.NodeChange
-	30, // 33: carillon.v1.UndrainNodeResponse.change:type_name -> carillon.v1.NodeChange
-	30, // 34: carillon.v1.RemoveNodeResponse.change:type_name -> carillon.v1.NodeChange
-	30, // 35: carillon.v1.ReplaceStoreResponse.change:type_name -> carillon.v1.NodeChange
-	2,  // 36: carillon.v1.NodeChange.state:type_name -> carillon.v1.StoreState
-	4,  // 37: carillon.v1.VerifyClusterResponse.result:type_name -> carillon.v1.VerifyResult
-	33, // 38: carillon.v1.VerifyClusterResponse.shards:type_name -> carillon.v1.ShardVerification
-	4,  // 39: carillon.v1.ShardVerification.result:type_name -> carillon.v1.VerifyResult
-	34, // 40: carillon.v1.ShardVerification.replicas:type_name -> carillon.v1.ReplicaVerification
-	35, // 41: carillon.v1.ShardVerification.cluster_violations:type_name -> carillon.v1.Violation
-	35, // 42: carillon.v1.ReplicaVerification.violations:type_name -> carillon.v1.Violation
-	38, // 43: carillon.v1.GetClockResponse.clock:type_name -> carillon.v1.Clock
-	41, // 44: carillon.v1.Clock.time:type_name -> google.protobuf.Timestamp
-	41, // 45: carillon.v1.Clock.next_due_time:type_name -> google.protobuf.Timestamp
-	45, // 46: carillon.v1.AdvanceClockRequest.by:type_name -> google.protobuf.Duration
-	41, // 47: carillon.v1.AdvanceClockRequest.to:type_name -> google.protobuf.Timestamp
-	38, // 48: carillon.v1.AdvanceClockResponse.clock:type_name -> carillon.v1.Clock
-	41, // 49: carillon.v1.AdvanceClockResponse.goal:type_name -> google.protobuf.Timestamp
-	5,  // 50: carillon.v1.ClusterService.GetCluster:input_type -> carillon.v1.GetClusterRequest
-	19, // 51: carillon.v1.ClusterService.TransferLeader:input_type -> carillon.v1.TransferLeaderRequest
-	22, // 52: carillon.v1.ClusterService.DrainNode:input_type -> carillon.v1.DrainNodeRequest
-	23, // 53: carillon.v1.ClusterService.UndrainNode:input_type -> carillon.v1.UndrainNodeRequest
-	24, // 54: carillon.v1.ClusterService.RemoveNode:input_type -> carillon.v1.RemoveNodeRequest
-	25, // 55: carillon.v1.ClusterService.ReplaceStore:input_type -> carillon.v1.ReplaceStoreRequest
-	31, // 56: carillon.v1.ClusterService.VerifyCluster:input_type -> carillon.v1.VerifyClusterRequest
-	36, // 57: carillon.v1.ClusterService.GetClock:input_type -> carillon.v1.GetClockRequest
-	39, // 58: carillon.v1.ClusterService.AdvanceClock:input_type -> carillon.v1.AdvanceClockRequest
-	6,  // 59: carillon.v1.ClusterService.GetCluster:output_type -> carillon.v1.GetClusterResponse
-	20, // 60: carillon.v1.ClusterService.TransferLeader:output_type -> carillon.v1.TransferLeaderResponse
-	26, // 61: carillon.v1.ClusterService.DrainNode:output_type -> carillon.v1.DrainNodeResponse
-	27, // 62: carillon.v1.ClusterService.UndrainNode:output_type -> carillon.v1.UndrainNodeResponse
-	28, // 63: carillon.v1.ClusterService.RemoveNode:output_type -> carillon.v1.RemoveNodeResponse
-	29, // 64: carillon.v1.ClusterService.ReplaceStore:output_type -> carillon.v1.ReplaceStoreResponse
-	32, // 65: carillon.v1.ClusterService.VerifyCluster:output_type -> carillon.v1.VerifyClusterResponse
-	37, // 66: carillon.v1.ClusterService.GetClock:output_type -> carillon.v1.GetClockResponse
-	40, // 67: carillon.v1.ClusterService.AdvanceClock:output_type -> carillon.v1.AdvanceClockResponse
-	59, // [59:68] is the sub-list for method output_type
-	50, // [50:59] is the sub-list for method input_type
-	50, // [50:50] is the sub-list for extension type_name
-	50, // [50:50] is the sub-list for extension extendee
-	0,  // [0:50] is the sub-list for field type_name
+	46, // 23: carillon.v1.Node.clock_offset:type_name -> google.protobuf.Duration
+	15, // 24: carillon.v1.Node.locality:type_name -> carillon.v1.Locality
+	14, // 25: carillon.v1.Node.behind:type_name -> carillon.v1.NodeBacklog
+	46, // 26: carillon.v1.NodeBacklog.lateness:type_name -> google.protobuf.Duration
+	18, // 27: carillon.v1.Shard.backlog:type_name -> carillon.v1.Backlog
+	17, // 28: carillon.v1.Shard.members:type_name -> carillon.v1.Replica
+	42, // 29: carillon.v1.Shard.last_verified:type_name -> google.protobuf.Timestamp
+	47, // 30: carillon.v1.Shard.slots:type_name -> carillon.v1.SlotRange
+	42, // 31: carillon.v1.Backlog.oldest_waiting_time:type_name -> google.protobuf.Timestamp
+	42, // 32: carillon.v1.Alarm.since:type_name -> google.protobuf.Timestamp
+	22, // 33: carillon.v1.TransferLeaderResponse.transfers:type_name -> carillon.v1.LeaderTransfer
+	31, // 34: carillon.v1.DrainNodeResponse.change:type_name -> carillon.v1.NodeChange
+	31, // 35: carillon.v1.UndrainNodeResponse.change:type_name -> carillon.v1.NodeChange
+	31, // 36: carillon.v1.RemoveNodeResponse.change:type_name -> carillon.v1.NodeChange
+	31, // 37: carillon.v1.ReplaceStoreResponse.change:type_name -> carillon.v1.NodeChange
+	2,  // 38: carillon.v1.NodeChange.state:type_name -> carillon.v1.StoreState
+	4,  // 39: carillon.v1.VerifyClusterResponse.result:type_name -> carillon.v1.VerifyResult
+	34, // 40: carillon.v1.VerifyClusterResponse.shards:type_name -> carillon.v1.ShardVerification
+	4,  // 41: carillon.v1.ShardVerification.result:type_name -> carillon.v1.VerifyResult
+	35, // 42: carillon.v1.ShardVerification.replicas:type_name -> carillon.v1.ReplicaVerification
+	36, // 43: carillon.v1.ShardVerification.cluster_violations:type_name -> carillon.v1.Violation
+	36, // 44: carillon.v1.ReplicaVerification.violations:type_name -> carillon.v1.Violation
+	39, // 45: carillon.v1.GetClockResponse.clock:type_name -> carillon.v1.Clock
+	42, // 46: carillon.v1.Clock.time:type_name -> google.protobuf.Timestamp
+	42, // 47: carillon.v1.Clock.next_due_time:type_name -> google.protobuf.Timestamp
+	46, // 48: carillon.v1.AdvanceClockRequest.by:type_name -> google.protobuf.Duration
+	42, // 49: carillon.v1.AdvanceClockRequest.to:type_name -> google.protobuf.Timestamp
+	39, // 50: carillon.v1.AdvanceClockResponse.clock:type_name -> carillon.v1.Clock
+	42, // 51: carillon.v1.AdvanceClockResponse.goal:type_name -> google.protobuf.Timestamp
+	5,  // 52: carillon.v1.ClusterService.GetCluster:input_type -> carillon.v1.GetClusterRequest
+	20, // 53: carillon.v1.ClusterService.TransferLeader:input_type -> carillon.v1.TransferLeaderRequest
+	23, // 54: carillon.v1.ClusterService.DrainNode:input_type -> carillon.v1.DrainNodeRequest
+	24, // 55: carillon.v1.ClusterService.UndrainNode:input_type -> carillon.v1.UndrainNodeRequest
+	25, // 56: carillon.v1.ClusterService.RemoveNode:input_type -> carillon.v1.RemoveNodeRequest
+	26, // 57: carillon.v1.ClusterService.ReplaceStore:input_type -> carillon.v1.ReplaceStoreRequest
+	32, // 58: carillon.v1.ClusterService.VerifyCluster:input_type -> carillon.v1.VerifyClusterRequest
+	37, // 59: carillon.v1.ClusterService.GetClock:input_type -> carillon.v1.GetClockRequest
+	40, // 60: carillon.v1.ClusterService.AdvanceClock:input_type -> carillon.v1.AdvanceClockRequest
+	6,  // 61: carillon.v1.ClusterService.GetCluster:output_type -> carillon.v1.GetClusterResponse
+	21, // 62: carillon.v1.ClusterService.TransferLeader:output_type -> carillon.v1.TransferLeaderResponse
+	27, // 63: carillon.v1.ClusterService.DrainNode:output_type -> carillon.v1.DrainNodeResponse
+	28, // 64: carillon.v1.ClusterService.UndrainNode:output_type -> carillon.v1.UndrainNodeResponse
+	29, // 65: carillon.v1.ClusterService.RemoveNode:output_type -> carillon.v1.RemoveNodeResponse
+	30, // 66: carillon.v1.ClusterService.ReplaceStore:output_type -> carillon.v1.ReplaceStoreResponse
+	33, // 67: carillon.v1.ClusterService.VerifyCluster:output_type -> carillon.v1.VerifyClusterResponse
+	38, // 68: carillon.v1.ClusterService.GetClock:output_type -> carillon.v1.GetClockResponse
+	41, // 69: carillon.v1.ClusterService.AdvanceClock:output_type -> carillon.v1.AdvanceClockResponse
+	61, // [61:70] is the sub-list for method output_type
+	52, // [52:61] is the sub-list for method input_type
+	52, // [52:52] is the sub-list for extension type_name
+	52, // [52:52] is the sub-list for extension extendee
+	0,  // [0:52] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_cluster_service_proto_init() }
@@ -3489,8 +3571,9 @@ func file_carillon_v1_cluster_service_proto_init() {
 	file_carillon_v1_options_proto_init()
 	file_carillon_v1_region_service_proto_init()
 	file_carillon_v1_split_service_proto_init()
-	file_carillon_v1_cluster_service_proto_msgTypes[13].OneofWrappers = []any{}
-	file_carillon_v1_cluster_service_proto_msgTypes[34].OneofWrappers = []any{
+	file_carillon_v1_cluster_service_proto_msgTypes[9].OneofWrappers = []any{}
+	file_carillon_v1_cluster_service_proto_msgTypes[14].OneofWrappers = []any{}
+	file_carillon_v1_cluster_service_proto_msgTypes[35].OneofWrappers = []any{
 		(*AdvanceClockRequest_By)(nil),
 		(*AdvanceClockRequest_To)(nil),
 	}
@@ -3500,7 +3583,7 @@ func file_carillon_v1_cluster_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_v1_cluster_service_proto_rawDesc), len(file_carillon_v1_cluster_service_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   36,
+			NumMessages:   37,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -2993,6 +2993,8 @@ type NodeStatus struct {
 	ZoneVersion string `protobuf:"bytes,20,opt,name=zone_version,json=zoneVersion,proto3" json:"zone_version,omitempty"`
 	// The node's time zone data is more than a year old.
 	ZoneDataStale bool `protobuf:"varint,21,opt,name=zone_data_stale,json=zoneDataStale,proto3" json:"zone_data_stale,omitempty"`
+	// Unset unless the node is behind with starting jobs.
+	Behind        *NodeBacklog `protobuf:"bytes,22,opt,name=behind,proto3" json:"behind,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3146,6 +3148,74 @@ func (x *NodeStatus) GetZoneDataStale() bool {
 	return false
 }
 
+func (x *NodeStatus) GetBehind() *NodeBacklog {
+	if x != nil {
+		return x.Behind
+	}
+	return nil
+}
+
+// NodeBacklog corresponds to carillon.v1.NodeBacklog.
+type NodeBacklog struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Jobs            uint64                 `protobuf:"varint,1,opt,name=jobs,proto3" json:"jobs,omitempty"`
+	LatenessMs      int64                  `protobuf:"varint,2,opt,name=lateness_ms,json=latenessMs,proto3" json:"lateness_ms,omitempty"`
+	GrowthPerSecond *int64                 `protobuf:"varint,3,opt,name=growth_per_second,json=growthPerSecond,proto3,oneof" json:"growth_per_second,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *NodeBacklog) Reset() {
+	*x = NodeBacklog{}
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeBacklog) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeBacklog) ProtoMessage() {}
+
+func (x *NodeBacklog) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeBacklog.ProtoReflect.Descriptor instead.
+func (*NodeBacklog) Descriptor() ([]byte, []int) {
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *NodeBacklog) GetJobs() uint64 {
+	if x != nil {
+		return x.Jobs
+	}
+	return 0
+}
+
+func (x *NodeBacklog) GetLatenessMs() int64 {
+	if x != nil {
+		return x.LatenessMs
+	}
+	return 0
+}
+
+func (x *NodeBacklog) GetGrowthPerSecond() int64 {
+	if x != nil && x.GrowthPerSecond != nil {
+		return *x.GrowthPerSecond
+	}
+	return 0
+}
+
 // ShardStatus describes a replica. The counts reflect the entries that it has applied.
 type ShardStatus struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
@@ -3185,7 +3255,7 @@ type ShardStatus struct {
 
 func (x *ShardStatus) Reset() {
 	*x = ShardStatus{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[36]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3197,7 +3267,7 @@ func (x *ShardStatus) String() string {
 func (*ShardStatus) ProtoMessage() {}
 
 func (x *ShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[36]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3210,7 +3280,7 @@ func (x *ShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardStatus.ProtoReflect.Descriptor instead.
 func (*ShardStatus) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{36}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ShardStatus) GetId() uint32 {
@@ -3414,7 +3484,7 @@ type ShardTenants struct {
 
 func (x *ShardTenants) Reset() {
 	*x = ShardTenants{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[37]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3426,7 +3496,7 @@ func (x *ShardTenants) String() string {
 func (*ShardTenants) ProtoMessage() {}
 
 func (x *ShardTenants) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[37]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3439,7 +3509,7 @@ func (x *ShardTenants) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardTenants.ProtoReflect.Descriptor instead.
 func (*ShardTenants) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{37}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ShardTenants) GetLoads() []*TenantLoad {
@@ -3469,7 +3539,7 @@ type TenantLoad struct {
 
 func (x *TenantLoad) Reset() {
 	*x = TenantLoad{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[38]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3481,7 +3551,7 @@ func (x *TenantLoad) String() string {
 func (*TenantLoad) ProtoMessage() {}
 
 func (x *TenantLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[38]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3494,7 +3564,7 @@ func (x *TenantLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantLoad.ProtoReflect.Descriptor instead.
 func (*TenantLoad) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{38}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *TenantLoad) GetTenant() string {
@@ -3528,7 +3598,7 @@ type MeteredTenants struct {
 
 func (x *MeteredTenants) Reset() {
 	*x = MeteredTenants{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[39]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3540,7 +3610,7 @@ func (x *MeteredTenants) String() string {
 func (*MeteredTenants) ProtoMessage() {}
 
 func (x *MeteredTenants) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[39]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3553,7 +3623,7 @@ func (x *MeteredTenants) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeteredTenants.ProtoReflect.Descriptor instead.
 func (*MeteredTenants) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{39}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *MeteredTenants) GetTenants() []*MeteredTenant {
@@ -3578,7 +3648,7 @@ type MeteredTenant struct {
 
 func (x *MeteredTenant) Reset() {
 	*x = MeteredTenant{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[40]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3590,7 +3660,7 @@ func (x *MeteredTenant) String() string {
 func (*MeteredTenant) ProtoMessage() {}
 
 func (x *MeteredTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[40]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3603,7 +3673,7 @@ func (x *MeteredTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeteredTenant.ProtoReflect.Descriptor instead.
 func (*MeteredTenant) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{40}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *MeteredTenant) GetTenant() string {
@@ -3654,7 +3724,7 @@ type ReplicaProgress struct {
 
 func (x *ReplicaProgress) Reset() {
 	*x = ReplicaProgress{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[41]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3666,7 +3736,7 @@ func (x *ReplicaProgress) String() string {
 func (*ReplicaProgress) ProtoMessage() {}
 
 func (x *ReplicaProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[41]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3679,7 +3749,7 @@ func (x *ReplicaProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaProgress.ProtoReflect.Descriptor instead.
 func (*ReplicaProgress) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{41}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ReplicaProgress) GetStore() string {
@@ -3743,7 +3813,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[42]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3755,7 +3825,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[42]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3768,7 +3838,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{42}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Alarm) GetName() string {
@@ -3810,7 +3880,7 @@ type PeerStatus struct {
 
 func (x *PeerStatus) Reset() {
 	*x = PeerStatus{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[43]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3822,7 +3892,7 @@ func (x *PeerStatus) String() string {
 func (*PeerStatus) ProtoMessage() {}
 
 func (x *PeerStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[43]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3835,7 +3905,7 @@ func (x *PeerStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerStatus.ProtoReflect.Descriptor instead.
 func (*PeerStatus) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{43}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *PeerStatus) GetStore() string {
@@ -3902,7 +3972,7 @@ type VerificationRequest struct {
 
 func (x *VerificationRequest) Reset() {
 	*x = VerificationRequest{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[44]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3914,7 +3984,7 @@ func (x *VerificationRequest) String() string {
 func (*VerificationRequest) ProtoMessage() {}
 
 func (x *VerificationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[44]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3927,7 +3997,7 @@ func (x *VerificationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerificationRequest.ProtoReflect.Descriptor instead.
 func (*VerificationRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{44}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *VerificationRequest) GetStore() string {
@@ -3980,7 +4050,7 @@ type VerificationResponse struct {
 
 func (x *VerificationResponse) Reset() {
 	*x = VerificationResponse{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[45]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3992,7 +4062,7 @@ func (x *VerificationResponse) String() string {
 func (*VerificationResponse) ProtoMessage() {}
 
 func (x *VerificationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[45]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4005,7 +4075,7 @@ func (x *VerificationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerificationResponse.ProtoReflect.Descriptor instead.
 func (*VerificationResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{45}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *VerificationResponse) GetState() VerificationState {
@@ -4093,7 +4163,7 @@ type VerificationRecord struct {
 
 func (x *VerificationRecord) Reset() {
 	*x = VerificationRecord{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[46]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4105,7 +4175,7 @@ func (x *VerificationRecord) String() string {
 func (*VerificationRecord) ProtoMessage() {}
 
 func (x *VerificationRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[46]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4118,7 +4188,7 @@ func (x *VerificationRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerificationRecord.ProtoReflect.Descriptor instead.
 func (*VerificationRecord) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{46}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *VerificationRecord) GetCreatedMs() int64 {
@@ -4189,7 +4259,7 @@ type Violation struct {
 
 func (x *Violation) Reset() {
 	*x = Violation{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[47]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4201,7 +4271,7 @@ func (x *Violation) String() string {
 func (*Violation) ProtoMessage() {}
 
 func (x *Violation) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[47]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4214,7 +4284,7 @@ func (x *Violation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Violation.ProtoReflect.Descriptor instead.
 func (*Violation) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{47}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Violation) GetRule() string {
@@ -4479,7 +4549,7 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12!\n" +
 	"\ffairness_key\x18\x03 \x01(\tR\vfairnessKey\x12\x18\n" +
 	"\astarted\x18\x04 \x01(\x03R\astarted\x12\x14\n" +
-	"\x05ready\x18\x05 \x01(\x03R\x05ready\"\xdd\x03\n" +
+	"\x05ready\x18\x05 \x01(\x03R\x05ready\"\x97\x04\n" +
 	"\n" +
 	"NodeStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
@@ -4503,7 +4573,14 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"controller\x12#\n" +
 	"\rclock_virtual\x18\x0f \x01(\bR\fclockVirtual\x12!\n" +
 	"\fzone_version\x18\x14 \x01(\tR\vzoneVersion\x12&\n" +
-	"\x0fzone_data_stale\x18\x15 \x01(\bR\rzoneDataStale\"\xe8\x06\n" +
+	"\x0fzone_data_stale\x18\x15 \x01(\bR\rzoneDataStale\x128\n" +
+	"\x06behind\x18\x16 \x01(\v2 .carillon.cluster.v1.NodeBacklogR\x06behind\"\x89\x01\n" +
+	"\vNodeBacklog\x12\x12\n" +
+	"\x04jobs\x18\x01 \x01(\x04R\x04jobs\x12\x1f\n" +
+	"\vlateness_ms\x18\x02 \x01(\x03R\n" +
+	"latenessMs\x12/\n" +
+	"\x11growth_per_second\x18\x03 \x01(\x03H\x00R\x0fgrowthPerSecond\x88\x01\x01B\x14\n" +
+	"\x12_growth_per_second\"\xe8\x06\n" +
 	"\vShardStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12!\n" +
 	"\fleader_store\x18\x02 \x01(\tR\vleaderStore\x12%\n" +
@@ -4659,7 +4736,7 @@ func file_carillon_cluster_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_carillon_cluster_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_carillon_cluster_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 49)
+var file_carillon_cluster_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 50)
 var file_carillon_cluster_v1_cluster_proto_goTypes = []any{
 	(RefusalCode)(0),             // 0: carillon.cluster.v1.RefusalCode
 	(FailureKind)(0),             // 1: carillon.cluster.v1.FailureKind
@@ -4700,110 +4777,112 @@ var file_carillon_cluster_v1_cluster_proto_goTypes = []any{
 	(*Loads)(nil),                // 36: carillon.cluster.v1.Loads
 	(*PartyLoad)(nil),            // 37: carillon.cluster.v1.PartyLoad
 	(*NodeStatus)(nil),           // 38: carillon.cluster.v1.NodeStatus
-	(*ShardStatus)(nil),          // 39: carillon.cluster.v1.ShardStatus
-	(*ShardTenants)(nil),         // 40: carillon.cluster.v1.ShardTenants
-	(*TenantLoad)(nil),           // 41: carillon.cluster.v1.TenantLoad
-	(*MeteredTenants)(nil),       // 42: carillon.cluster.v1.MeteredTenants
-	(*MeteredTenant)(nil),        // 43: carillon.cluster.v1.MeteredTenant
-	(*ReplicaProgress)(nil),      // 44: carillon.cluster.v1.ReplicaProgress
-	(*Alarm)(nil),                // 45: carillon.cluster.v1.Alarm
-	(*PeerStatus)(nil),           // 46: carillon.cluster.v1.PeerStatus
-	(*VerificationRequest)(nil),  // 47: carillon.cluster.v1.VerificationRequest
-	(*VerificationResponse)(nil), // 48: carillon.cluster.v1.VerificationResponse
-	(*VerificationRecord)(nil),   // 49: carillon.cluster.v1.VerificationRecord
-	(*Violation)(nil),            // 50: carillon.cluster.v1.Violation
-	nil,                          // 51: carillon.cluster.v1.PollRequest.WeightsEntry
-	(*v1.Command)(nil),           // 52: carillon.storage.v1.Command
-	(*v1.Job)(nil),               // 53: carillon.storage.v1.Job
-	(*v1.Execution)(nil),         // 54: carillon.storage.v1.Execution
-	(*v1.Task)(nil),              // 55: carillon.storage.v1.Task
-	(v1.PutOutcome)(0),           // 56: carillon.storage.v1.PutOutcome
-	(v1.ExecutionState)(0),       // 57: carillon.storage.v1.ExecutionState
-	(*v1.Grants)(nil),            // 58: carillon.storage.v1.Grants
-	(*v1.PermitsTaken)(nil),      // 59: carillon.storage.v1.PermitsTaken
-	(v1.CreateOutcome)(0),        // 60: carillon.storage.v1.CreateOutcome
-	(*v1.UndeleteResult)(nil),    // 61: carillon.storage.v1.UndeleteResult
-	(v1.ExecutionKind)(0),        // 62: carillon.storage.v1.ExecutionKind
-	(*ThroughputQuery)(nil),      // 63: carillon.cluster.v1.ThroughputQuery
-	(*Throughput)(nil),           // 64: carillon.cluster.v1.Throughput
-	(*v1.Quota)(nil),             // 65: carillon.storage.v1.Quota
-	(*v1.Usage)(nil),             // 66: carillon.storage.v1.Usage
+	(*NodeBacklog)(nil),          // 39: carillon.cluster.v1.NodeBacklog
+	(*ShardStatus)(nil),          // 40: carillon.cluster.v1.ShardStatus
+	(*ShardTenants)(nil),         // 41: carillon.cluster.v1.ShardTenants
+	(*TenantLoad)(nil),           // 42: carillon.cluster.v1.TenantLoad
+	(*MeteredTenants)(nil),       // 43: carillon.cluster.v1.MeteredTenants
+	(*MeteredTenant)(nil),        // 44: carillon.cluster.v1.MeteredTenant
+	(*ReplicaProgress)(nil),      // 45: carillon.cluster.v1.ReplicaProgress
+	(*Alarm)(nil),                // 46: carillon.cluster.v1.Alarm
+	(*PeerStatus)(nil),           // 47: carillon.cluster.v1.PeerStatus
+	(*VerificationRequest)(nil),  // 48: carillon.cluster.v1.VerificationRequest
+	(*VerificationResponse)(nil), // 49: carillon.cluster.v1.VerificationResponse
+	(*VerificationRecord)(nil),   // 50: carillon.cluster.v1.VerificationRecord
+	(*Violation)(nil),            // 51: carillon.cluster.v1.Violation
+	nil,                          // 52: carillon.cluster.v1.PollRequest.WeightsEntry
+	(*v1.Command)(nil),           // 53: carillon.storage.v1.Command
+	(*v1.Job)(nil),               // 54: carillon.storage.v1.Job
+	(*v1.Execution)(nil),         // 55: carillon.storage.v1.Execution
+	(*v1.Task)(nil),              // 56: carillon.storage.v1.Task
+	(v1.PutOutcome)(0),           // 57: carillon.storage.v1.PutOutcome
+	(v1.ExecutionState)(0),       // 58: carillon.storage.v1.ExecutionState
+	(*v1.Grants)(nil),            // 59: carillon.storage.v1.Grants
+	(*v1.PermitsTaken)(nil),      // 60: carillon.storage.v1.PermitsTaken
+	(v1.CreateOutcome)(0),        // 61: carillon.storage.v1.CreateOutcome
+	(*v1.UndeleteResult)(nil),    // 62: carillon.storage.v1.UndeleteResult
+	(v1.ExecutionKind)(0),        // 63: carillon.storage.v1.ExecutionKind
+	(*ThroughputQuery)(nil),      // 64: carillon.cluster.v1.ThroughputQuery
+	(*Throughput)(nil),           // 65: carillon.cluster.v1.Throughput
+	(*v1.Quota)(nil),             // 66: carillon.storage.v1.Quota
+	(*v1.Usage)(nil),             // 67: carillon.storage.v1.Usage
 }
 var file_carillon_cluster_v1_cluster_proto_depIdxs = []int32{
 	5,  // 0: carillon.cluster.v1.ProbeResponse.members:type_name -> carillon.cluster.v1.Member
 	5,  // 1: carillon.cluster.v1.JoinResponse.members:type_name -> carillon.cluster.v1.Member
 	9,  // 2: carillon.cluster.v1.ProposeRequest.commands:type_name -> carillon.cluster.v1.ShardCommand
-	52, // 3: carillon.cluster.v1.ShardCommand.command:type_name -> carillon.storage.v1.Command
+	53, // 3: carillon.cluster.v1.ShardCommand.command:type_name -> carillon.storage.v1.Command
 	11, // 4: carillon.cluster.v1.ProposeResponse.outcomes:type_name -> carillon.cluster.v1.Outcome
 	12, // 5: carillon.cluster.v1.Outcome.result:type_name -> carillon.cluster.v1.Result
 	15, // 6: carillon.cluster.v1.Outcome.failure:type_name -> carillon.cluster.v1.Failure
 	14, // 7: carillon.cluster.v1.Result.refusal:type_name -> carillon.cluster.v1.Refusal
-	53, // 8: carillon.cluster.v1.Result.job:type_name -> carillon.storage.v1.Job
+	54, // 8: carillon.cluster.v1.Result.job:type_name -> carillon.storage.v1.Job
 	13, // 9: carillon.cluster.v1.Result.items:type_name -> carillon.cluster.v1.Item
-	54, // 10: carillon.cluster.v1.Result.leases:type_name -> carillon.storage.v1.Execution
-	55, // 11: carillon.cluster.v1.Result.task:type_name -> carillon.storage.v1.Task
-	56, // 12: carillon.cluster.v1.Result.put:type_name -> carillon.storage.v1.PutOutcome
+	55, // 10: carillon.cluster.v1.Result.leases:type_name -> carillon.storage.v1.Execution
+	56, // 11: carillon.cluster.v1.Result.task:type_name -> carillon.storage.v1.Task
+	57, // 12: carillon.cluster.v1.Result.put:type_name -> carillon.storage.v1.PutOutcome
 	14, // 13: carillon.cluster.v1.Item.refusal:type_name -> carillon.cluster.v1.Refusal
-	57, // 14: carillon.cluster.v1.Item.state:type_name -> carillon.storage.v1.ExecutionState
-	58, // 15: carillon.cluster.v1.Item.grants:type_name -> carillon.storage.v1.Grants
-	59, // 16: carillon.cluster.v1.Item.taken:type_name -> carillon.storage.v1.PermitsTaken
-	60, // 17: carillon.cluster.v1.Item.create:type_name -> carillon.storage.v1.CreateOutcome
-	61, // 18: carillon.cluster.v1.Item.undeleted:type_name -> carillon.storage.v1.UndeleteResult
+	58, // 14: carillon.cluster.v1.Item.state:type_name -> carillon.storage.v1.ExecutionState
+	59, // 15: carillon.cluster.v1.Item.grants:type_name -> carillon.storage.v1.Grants
+	60, // 16: carillon.cluster.v1.Item.taken:type_name -> carillon.storage.v1.PermitsTaken
+	61, // 17: carillon.cluster.v1.Item.create:type_name -> carillon.storage.v1.CreateOutcome
+	62, // 18: carillon.cluster.v1.Item.undeleted:type_name -> carillon.storage.v1.UndeleteResult
 	0,  // 19: carillon.cluster.v1.Refusal.code:type_name -> carillon.cluster.v1.RefusalCode
 	1,  // 20: carillon.cluster.v1.Failure.kind:type_name -> carillon.cluster.v1.FailureKind
-	51, // 21: carillon.cluster.v1.PollRequest.weights:type_name -> carillon.cluster.v1.PollRequest.WeightsEntry
-	54, // 22: carillon.cluster.v1.PollResponse.executions:type_name -> carillon.storage.v1.Execution
-	54, // 23: carillon.cluster.v1.HeldResponse.executions:type_name -> carillon.storage.v1.Execution
+	52, // 21: carillon.cluster.v1.PollRequest.weights:type_name -> carillon.cluster.v1.PollRequest.WeightsEntry
+	55, // 22: carillon.cluster.v1.PollResponse.executions:type_name -> carillon.storage.v1.Execution
+	55, // 23: carillon.cluster.v1.HeldResponse.executions:type_name -> carillon.storage.v1.Execution
 	21, // 24: carillon.cluster.v1.ReleaseRequest.leases:type_name -> carillon.cluster.v1.LeaseRef
-	62, // 25: carillon.cluster.v1.LeaseRef.kind:type_name -> carillon.storage.v1.ExecutionKind
+	63, // 25: carillon.cluster.v1.LeaseRef.kind:type_name -> carillon.storage.v1.ExecutionKind
 	24, // 26: carillon.cluster.v1.RowsRequest.open:type_name -> carillon.cluster.v1.RowsOpen
 	25, // 27: carillon.cluster.v1.RowsRequest.scan:type_name -> carillon.cluster.v1.RowsScan
 	27, // 28: carillon.cluster.v1.RowsResponse.rows:type_name -> carillon.cluster.v1.Row
 	29, // 29: carillon.cluster.v1.TransferRequest.handovers:type_name -> carillon.cluster.v1.Handover
-	63, // 30: carillon.cluster.v1.NodeStatusRequest.throughput:type_name -> carillon.cluster.v1.ThroughputQuery
+	64, // 30: carillon.cluster.v1.NodeStatusRequest.throughput:type_name -> carillon.cluster.v1.ThroughputQuery
 	38, // 31: carillon.cluster.v1.NodeStatusResponse.node:type_name -> carillon.cluster.v1.NodeStatus
-	39, // 32: carillon.cluster.v1.NodeStatusResponse.shards:type_name -> carillon.cluster.v1.ShardStatus
-	45, // 33: carillon.cluster.v1.NodeStatusResponse.alarms:type_name -> carillon.cluster.v1.Alarm
-	46, // 34: carillon.cluster.v1.NodeStatusResponse.peers:type_name -> carillon.cluster.v1.PeerStatus
+	40, // 32: carillon.cluster.v1.NodeStatusResponse.shards:type_name -> carillon.cluster.v1.ShardStatus
+	46, // 33: carillon.cluster.v1.NodeStatusResponse.alarms:type_name -> carillon.cluster.v1.Alarm
+	47, // 34: carillon.cluster.v1.NodeStatusResponse.peers:type_name -> carillon.cluster.v1.PeerStatus
 	36, // 35: carillon.cluster.v1.NodeStatusResponse.loads:type_name -> carillon.cluster.v1.Loads
 	34, // 36: carillon.cluster.v1.NodeStatusResponse.workers:type_name -> carillon.cluster.v1.Workers
-	64, // 37: carillon.cluster.v1.NodeStatusResponse.throughput:type_name -> carillon.cluster.v1.Throughput
+	65, // 37: carillon.cluster.v1.NodeStatusResponse.throughput:type_name -> carillon.cluster.v1.Throughput
 	33, // 38: carillon.cluster.v1.NodeStatusResponse.connectors:type_name -> carillon.cluster.v1.ConnectorStatus
 	35, // 39: carillon.cluster.v1.Workers.contacts:type_name -> carillon.cluster.v1.WorkerContact
 	37, // 40: carillon.cluster.v1.Loads.parties:type_name -> carillon.cluster.v1.PartyLoad
-	44, // 41: carillon.cluster.v1.ShardStatus.progress:type_name -> carillon.cluster.v1.ReplicaProgress
-	40, // 42: carillon.cluster.v1.ShardStatus.tenants:type_name -> carillon.cluster.v1.ShardTenants
-	41, // 43: carillon.cluster.v1.ShardTenants.loads:type_name -> carillon.cluster.v1.TenantLoad
-	43, // 44: carillon.cluster.v1.MeteredTenants.tenants:type_name -> carillon.cluster.v1.MeteredTenant
-	65, // 45: carillon.cluster.v1.MeteredTenant.quota:type_name -> carillon.storage.v1.Quota
-	66, // 46: carillon.cluster.v1.MeteredTenant.usage:type_name -> carillon.storage.v1.Usage
-	2,  // 47: carillon.cluster.v1.VerificationResponse.state:type_name -> carillon.cluster.v1.VerificationState
-	50, // 48: carillon.cluster.v1.VerificationResponse.violations:type_name -> carillon.cluster.v1.Violation
-	3,  // 49: carillon.cluster.v1.NodeService.Probe:input_type -> carillon.cluster.v1.ProbeRequest
-	6,  // 50: carillon.cluster.v1.NodeService.Join:input_type -> carillon.cluster.v1.JoinRequest
-	8,  // 51: carillon.cluster.v1.NodeService.Propose:input_type -> carillon.cluster.v1.ProposeRequest
-	16, // 52: carillon.cluster.v1.NodeService.Poll:input_type -> carillon.cluster.v1.PollRequest
-	18, // 53: carillon.cluster.v1.NodeService.Held:input_type -> carillon.cluster.v1.HeldRequest
-	20, // 54: carillon.cluster.v1.NodeService.Release:input_type -> carillon.cluster.v1.ReleaseRequest
-	23, // 55: carillon.cluster.v1.NodeService.Rows:input_type -> carillon.cluster.v1.RowsRequest
-	28, // 56: carillon.cluster.v1.NodeService.Transfer:input_type -> carillon.cluster.v1.TransferRequest
-	47, // 57: carillon.cluster.v1.NodeService.Verification:input_type -> carillon.cluster.v1.VerificationRequest
-	31, // 58: carillon.cluster.v1.NodeService.NodeStatus:input_type -> carillon.cluster.v1.NodeStatusRequest
-	4,  // 59: carillon.cluster.v1.NodeService.Probe:output_type -> carillon.cluster.v1.ProbeResponse
-	7,  // 60: carillon.cluster.v1.NodeService.Join:output_type -> carillon.cluster.v1.JoinResponse
-	10, // 61: carillon.cluster.v1.NodeService.Propose:output_type -> carillon.cluster.v1.ProposeResponse
-	17, // 62: carillon.cluster.v1.NodeService.Poll:output_type -> carillon.cluster.v1.PollResponse
-	19, // 63: carillon.cluster.v1.NodeService.Held:output_type -> carillon.cluster.v1.HeldResponse
-	22, // 64: carillon.cluster.v1.NodeService.Release:output_type -> carillon.cluster.v1.ReleaseResponse
-	26, // 65: carillon.cluster.v1.NodeService.Rows:output_type -> carillon.cluster.v1.RowsResponse
-	30, // 66: carillon.cluster.v1.NodeService.Transfer:output_type -> carillon.cluster.v1.TransferResponse
-	48, // 67: carillon.cluster.v1.NodeService.Verification:output_type -> carillon.cluster.v1.VerificationResponse
-	32, // 68: carillon.cluster.v1.NodeService.NodeStatus:output_type -> carillon.cluster.v1.NodeStatusResponse
-	59, // [59:69] is the sub-list for method output_type
-	49, // [49:59] is the sub-list for method input_type
-	49, // [49:49] is the sub-list for extension type_name
-	49, // [49:49] is the sub-list for extension extendee
-	0,  // [0:49] is the sub-list for field type_name
+	39, // 41: carillon.cluster.v1.NodeStatus.behind:type_name -> carillon.cluster.v1.NodeBacklog
+	45, // 42: carillon.cluster.v1.ShardStatus.progress:type_name -> carillon.cluster.v1.ReplicaProgress
+	41, // 43: carillon.cluster.v1.ShardStatus.tenants:type_name -> carillon.cluster.v1.ShardTenants
+	42, // 44: carillon.cluster.v1.ShardTenants.loads:type_name -> carillon.cluster.v1.TenantLoad
+	44, // 45: carillon.cluster.v1.MeteredTenants.tenants:type_name -> carillon.cluster.v1.MeteredTenant
+	66, // 46: carillon.cluster.v1.MeteredTenant.quota:type_name -> carillon.storage.v1.Quota
+	67, // 47: carillon.cluster.v1.MeteredTenant.usage:type_name -> carillon.storage.v1.Usage
+	2,  // 48: carillon.cluster.v1.VerificationResponse.state:type_name -> carillon.cluster.v1.VerificationState
+	51, // 49: carillon.cluster.v1.VerificationResponse.violations:type_name -> carillon.cluster.v1.Violation
+	3,  // 50: carillon.cluster.v1.NodeService.Probe:input_type -> carillon.cluster.v1.ProbeRequest
+	6,  // 51: carillon.cluster.v1.NodeService.Join:input_type -> carillon.cluster.v1.JoinRequest
+	8,  // 52: carillon.cluster.v1.NodeService.Propose:input_type -> carillon.cluster.v1.ProposeRequest
+	16, // 53: carillon.cluster.v1.NodeService.Poll:input_type -> carillon.cluster.v1.PollRequest
+	18, // 54: carillon.cluster.v1.NodeService.Held:input_type -> carillon.cluster.v1.HeldRequest
+	20, // 55: carillon.cluster.v1.NodeService.Release:input_type -> carillon.cluster.v1.ReleaseRequest
+	23, // 56: carillon.cluster.v1.NodeService.Rows:input_type -> carillon.cluster.v1.RowsRequest
+	28, // 57: carillon.cluster.v1.NodeService.Transfer:input_type -> carillon.cluster.v1.TransferRequest
+	48, // 58: carillon.cluster.v1.NodeService.Verification:input_type -> carillon.cluster.v1.VerificationRequest
+	31, // 59: carillon.cluster.v1.NodeService.NodeStatus:input_type -> carillon.cluster.v1.NodeStatusRequest
+	4,  // 60: carillon.cluster.v1.NodeService.Probe:output_type -> carillon.cluster.v1.ProbeResponse
+	7,  // 61: carillon.cluster.v1.NodeService.Join:output_type -> carillon.cluster.v1.JoinResponse
+	10, // 62: carillon.cluster.v1.NodeService.Propose:output_type -> carillon.cluster.v1.ProposeResponse
+	17, // 63: carillon.cluster.v1.NodeService.Poll:output_type -> carillon.cluster.v1.PollResponse
+	19, // 64: carillon.cluster.v1.NodeService.Held:output_type -> carillon.cluster.v1.HeldResponse
+	22, // 65: carillon.cluster.v1.NodeService.Release:output_type -> carillon.cluster.v1.ReleaseResponse
+	26, // 66: carillon.cluster.v1.NodeService.Rows:output_type -> carillon.cluster.v1.RowsResponse
+	30, // 67: carillon.cluster.v1.NodeService.Transfer:output_type -> carillon.cluster.v1.TransferResponse
+	49, // 68: carillon.cluster.v1.NodeService.Verification:output_type -> carillon.cluster.v1.VerificationResponse
+	32, // 69: carillon.cluster.v1.NodeService.NodeStatus:output_type -> carillon.cluster.v1.NodeStatusResponse
+	60, // [60:70] is the sub-list for method output_type
+	50, // [50:60] is the sub-list for method input_type
+	50, // [50:50] is the sub-list for extension type_name
+	50, // [50:50] is the sub-list for extension extendee
+	0,  // [0:50] is the sub-list for field type_name
 }
 
 func init() { file_carillon_cluster_v1_cluster_proto_init() }
@@ -4818,13 +4897,14 @@ func file_carillon_cluster_v1_cluster_proto_init() {
 		(*RowsRequest_Scan)(nil),
 	}
 	file_carillon_cluster_v1_cluster_proto_msgTypes[23].OneofWrappers = []any{}
+	file_carillon_cluster_v1_cluster_proto_msgTypes[36].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_cluster_v1_cluster_proto_rawDesc), len(file_carillon_cluster_v1_cluster_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   49,
+			NumMessages:   50,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

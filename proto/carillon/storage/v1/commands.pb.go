@@ -2221,9 +2221,10 @@ func (x *TriggerJob) GetOverQuota() string {
 // Advance fires up to limit timers that are due at the entry's timestamp, oldest first. Executions that match demand
 // are leased to the waiting workers in the same step.
 type Advance struct {
-	state  protoimpl.MessageState `protogen:"open.v1"`
-	Limit  uint32                 `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"`
-	Demand []*Demand              `protobuf:"bytes,2,rep,name=demand,proto3" json:"demand,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Limit uint32                 `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"`
+	// Only leaders of releases before level 4 set demand and backlogged.
+	Demand []*Demand `protobuf:"bytes,2,rep,name=demand,proto3" json:"demand,omitempty"`
 	// Level 3. If not empty, the command fires the timers with these keys instead, and ignores those that are gone or not due.
 	Timers [][]byte `protobuf:"bytes,3,rep,name=timers,proto3" json:"timers,omitempty"`
 	// Level 3. An execution whose ready key would have one of these prefixes becomes ready instead of meeting the demand. They are sorted,
@@ -2379,14 +2380,17 @@ func (x *Demand) GetLeaseMs() int64 {
 	return 0
 }
 
-// Claim leases the ready executions that the dispatcher picked. Picks that are no longer ready are skipped.
+// Claim leases the executions that the dispatcher picked. Picks that are gone are skipped.
 type Claim struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	ClaimId string                 `protobuf:"bytes,1,opt,name=claim_id,json=claimId,proto3" json:"claim_id,omitempty"`
 	Worker  string                 `protobuf:"bytes,2,opt,name=worker,proto3" json:"worker,omitempty"`
 	LeaseMs int64                  `protobuf:"varint,3,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`
-	// Keys of ready rows, at most 1,000.
-	Picks         [][]byte `protobuf:"bytes,4,rep,name=picks,proto3" json:"picks,omitempty"`
+	// Keys of ready rows, at most 1,000. From level 4, a pick can also be the key of a due timer, or of a one-shot job that has one.
+	// The timer fires, and its execution becomes ready if it cannot be leased.
+	Picks [][]byte `protobuf:"bytes,4,rep,name=picks,proto3" json:"picks,omitempty"`
+	// Level 4. The execution of a timer is leased only if it is in one of these queues, because its job may have moved since the pick.
+	Queues        []string `protobuf:"bytes,5,rep,name=queues,proto3" json:"queues,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2445,6 +2449,13 @@ func (x *Claim) GetLeaseMs() int64 {
 func (x *Claim) GetPicks() [][]byte {
 	if x != nil {
 		return x.Picks
+	}
+	return nil
+}
+
+func (x *Claim) GetQueues() []string {
+	if x != nil {
+		return x.Queues
 	}
 	return nil
 }
@@ -3748,12 +3759,13 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\x06worker\x18\x02 \x01(\tR\x06worker\x12\x16\n" +
 	"\x06queues\x18\x03 \x03(\tR\x06queues\x12\x10\n" +
 	"\x03max\x18\x04 \x01(\rR\x03max\x12\x19\n" +
-	"\blease_ms\x18\x05 \x01(\x03R\aleaseMs\"k\n" +
+	"\blease_ms\x18\x05 \x01(\x03R\aleaseMs\"\x83\x01\n" +
 	"\x05Claim\x12\x19\n" +
 	"\bclaim_id\x18\x01 \x01(\tR\aclaimId\x12\x16\n" +
 	"\x06worker\x18\x02 \x01(\tR\x06worker\x12\x19\n" +
 	"\blease_ms\x18\x03 \x01(\x03R\aleaseMs\x12\x14\n" +
-	"\x05picks\x18\x04 \x03(\fR\x05picks\"B\n" +
+	"\x05picks\x18\x04 \x03(\fR\x05picks\x12\x16\n" +
+	"\x06queues\x18\x05 \x03(\tR\x06queues\"B\n" +
 	"\n" +
 	"Heartbeats\x124\n" +
 	"\x05items\x18\x01 \x03(\v2\x1e.carillon.storage.v1.HeartbeatR\x05items\"\x8e\x02\n" +

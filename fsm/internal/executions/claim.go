@@ -1,0 +1,63 @@
+package executions
+
+import (
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/result"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// Claim leases the executions that the dispatcher picked, at most one for each pick. It passes the picks that name a due timer to fire.
+func (s *Starter) Claim(c *storagev1.Claim, fire func(*txn.DueTimer, *Matcher)) (res result.Result) {
+	if r := validLease(c.ClaimId, c.LeaseMs); r != nil {
+		return result.Result{Refusal: r}
+	}
+	if len(c.Picks) > bound.MaxBatch {
+		return result.Result{Refusal: result.Invalid("picks", "more than %d", bound.MaxBatch)}
+	}
+	var m *Matcher
+	var timer txn.DueTimer
+	for i, key := range c.Picks {
+		if len(key) > 0 && key[0] == keys.KindReady {
+			s.claimReady(c, key)
+			continue
+		}
+		if s.Tx.Meta.Level < bound.TimerPickLevel {
+			continue
+		}
+		if s.Tx.PickedWork+s.Tx.Work >= bound.MaxBatch { // one timer of a recurring job can start many executions
+			break
+		}
+		if m == nil {
+			m = &Matcher{pick: &pollDemand{Demand: &storagev1.Demand{ClaimId: c.ClaimId, Worker: c.Worker, LeaseMs: c.LeaseMs, Queues: c.Queues}}}
+			s.Tx.ExpectTimerChanges(len(c.Picks) - i + 1) // and the timer of the leases
+		}
+		var isDue bool
+		if timer, isDue = s.Timers.Named(key); isDue {
+			m.pick.left = 1
+			fire(&timer, m)
+			res.Fired++
+		}
+	}
+	s.Tx.PickedWork += s.Tx.Work
+	return res
+}
+
+// claimReady leases a ready execution, unless it is gone, paused or over a limit.
+func (s *Starter) claimReady(c *storagev1.Claim, key []byte) {
+	value, ok := s.Tx.Get(key)
+	if !ok {
+		return
+	}
+	e := rows.DecodeExecution(key, value)
+	if s.Settings.Paused(e) || !s.Permits.Admits(e) {
+		return
+	}
+	s.Executions.DropReady(key, true)
+	if s.mayStart(e) && !s.expireLateRun(e) {
+		s.Permits.Charge(e)
+		s.lease(e, c.ClaimId, c.Worker, c.LeaseMs)
+	}
+}

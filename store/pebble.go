@@ -14,6 +14,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/carillon-scheduler/carillon/fsm"
 )
 
 // ErrInUse is returned by OpenPebble if another engine, in this process or another,
@@ -410,6 +412,8 @@ type pebbleIter struct {
 	engine *Pebble
 	// interrupted is set when a move was refused, so that an incomplete scan is not taken for a complete one.
 	interrupted, closed bool
+	// limit is scratch space for Find.
+	limit []byte
 }
 
 func (i *pebbleIter) mayMove() bool {
@@ -427,7 +431,13 @@ func (i *pebbleIter) Valid() bool { return !i.interrupted && i.Iterator.Valid() 
 
 func (i *pebbleIter) Find(key []byte) bool {
 	i.engine.gets.Add(1)
-	return i.mayMove() && i.SeekPrefixGE(key)
+	if len(key) <= prefixLen || key[prefixLen] != fsm.KindTimer {
+		return i.mayMove() && i.SeekPrefixGE(key)
+	}
+	// Timers are read in key order, and nearly always exist. A plain seek then just steps forward, where one for a prefix would consult
+	// the filters of every level. The limit keeps it from skipping tombstones.
+	i.limit = append(append(i.limit[:0], key...), 0)
+	return i.mayMove() && i.SeekGEWithLimit(key, i.limit) == pebble.IterValid && bytes.Equal(i.Key(), key)
 }
 
 func (i *pebbleIter) Error() error {

@@ -197,13 +197,13 @@ func (h *fairHeap[T]) update(e T, empty bool) {
 }
 
 // first returns the entry to pick next. The heap must not be empty.
-func (h fairHeap[T]) first() T {
+func (h *fairHeap[T]) first() T {
 	for {
-		e := h[0]
+		e := (*h)[0]
 		p := e.slot()
 		if epoch := e.account().epoch(); p.epoch != epoch {
 			p.epoch = epoch
-			heap.Fix(&h, 0)
+			heap.Fix(h, 0)
 			continue
 		}
 		return e

@@ -103,6 +103,8 @@ type item struct {
 	leaseBytes int
 	// unblockedMS is fsm.ReadyRef.UnblockedMS.
 	unblockedMS int64
+	// timer is set if the job was in the due set when it entered memory. In a pick, it is set if the command names the timer.
+	timer *timers.Timer
 }
 
 // dueMS returns the time from which the item's age counts. The order of items depends only on their nominal times.
@@ -118,7 +120,7 @@ type entry struct {
 func (e *entry) flow() []byte { return e.key[:e.prefix] }
 
 func entryOf(ref *fsm.ReadyRef) entry {
-	return entry{item{ref.Key, ref.NominalMS, ref.LeaseBytes, ref.UnblockedMS}, flowLen(ref), ref.Tenant}
+	return entry{item{ref.Key, ref.NominalMS, ref.LeaseBytes, ref.UnblockedMS, nil}, flowLen(ref), ref.Tenant}
 }
 
 // missed buffers up to missedLimit executions that became ready during a load.
@@ -330,10 +332,10 @@ func (ix *readyIndex) takeFirst(lvl *priorityLevel) taken {
 	f.taken++
 	f.tenant.taken++
 	t := takenKey(lvl, f)
-	if sh := lvl.sq.shard; sh.picksTimers() {
-		if t.timer = sh.timers.Find(t.key); t.timer != nil {
-			t.timer.IsPicked = true
-		}
+	if sh := lvl.sq.shard; t.timer != nil && sh.picksTimers() {
+		t.timer = sh.timers.Pick(t.timer)
+	} else {
+		t.timer = nil
 	}
 	f.items = f.items[1:]
 	ix.countKeys(lvl, -1)
@@ -355,8 +357,6 @@ type taken struct {
 	entry
 	// counted means that the key is included in limits.picked.
 	counted bool
-	// timer is nil if the pick names a ready row.
-	timer *timers.Timer
 }
 
 // isRemoved reports whether the pick names a timer whose removal has already been recorded.

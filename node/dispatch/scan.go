@@ -262,10 +262,10 @@ func (s *levelScan) take(r *run, key, value []byte, t *timers.Timer) bool {
 	}
 	s.left--
 	if t != nil {
-		r.keys = append(r.keys, item{key, nominalOf(key, len(r.prefix)), int(t.LeaseBytes), t.UnblockedMS()})
+		r.keys = append(r.keys, item{key, nominalOf(key, len(r.prefix)), int(t.LeaseBytes), t.UnblockedMS(), t})
 		return true
 	}
-	r.keys = append(r.keys, item{bytes.Clone(key), nominalOf(key, len(r.prefix)), fsm.RowLeaseBytes(key, value), fsm.RowUnblockedMS(value)})
+	r.keys = append(r.keys, item{bytes.Clone(key), nominalOf(key, len(r.prefix)), fsm.RowLeaseBytes(key, value), fsm.RowUnblockedMS(value), nil})
 	return true
 }
 

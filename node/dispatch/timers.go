@@ -88,7 +88,7 @@ func (ti *timerIndex) admit(sh *shard) {
 		}
 		ref := t.Ref()
 		sh.timers.Admit(t, !sh.settings.mayPause(&ref, t.Kind()))
-		ti.ready.dueAdded(sh, &ref)
+		ti.ready.dueAdded(sh, t, &ref)
 	}
 }
 
@@ -118,10 +118,12 @@ func (sh *shard) firePaused() {
 }
 
 // dueAdded offers a job that has entered the due set. The caller must hold the lock.
-func (ix *readyIndex) dueAdded(sh *shard, ref *fsm.ReadyRef) {
+func (ix *readyIndex) dueAdded(sh *shard, t *timers.Timer, ref *fsm.ReadyRef) {
 	lvl := ix.levelFor(sh, ref.Queue, ref.Priority)
 	sh.addReady(ref, 1)
-	ix.insert(lvl, entryOf(ref))
+	e := entryOf(ref)
+	e.timer = t
+	ix.insert(lvl, e)
 }
 
 // dueRemoved withdraws the job of a timer that has left the due set, if it has one. The caller must hold the lock.

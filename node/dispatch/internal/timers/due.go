@@ -10,10 +10,16 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 )
 
+// maxUnsorted bounds dueSet.unsorted.
+const maxUnsorted = 4096
+
 // dueSet holds the admitted timers. Each is either urgent or waits in the list of its queue.
 type dueSet struct {
-	// byReadyKey has all that a claim can pick, including urgent ones.
+	// jobs counts those that a claim can pick, including urgent ones. Most are picked at once, so they are in unsorted, which may also
+	// have removed ones, until byReadyKey is needed.
+	jobs       int
 	byReadyKey *btreemap.BTreeMap[[]byte, *Timer]
+	unsorted   []*Timer
 	urgent     list
 	// queues has the values of byQueue in a deterministic order. Select drops the empty ones.
 	byQueue map[string]*queueList
@@ -33,7 +39,11 @@ func newDueSet() dueSet {
 
 func (s *dueSet) add(t *Timer, waits bool) {
 	if s.weight += t.weight(); t.ReadyKey != nil {
-		s.byReadyKey.ReplaceOrInsert(t.ReadyKey, t)
+		if len(s.unsorted) == maxUnsorted {
+			s.sorted()
+		}
+		s.unsorted = append(s.unsorted, t)
+		s.jobs++
 	}
 	if !waits {
 		s.urgent.push(t)
@@ -49,19 +59,47 @@ func (s *dueSet) add(t *Timer, waits bool) {
 
 func (s *dueSet) remove(t *Timer) {
 	if s.weight -= t.weight(); t.ReadyKey != nil {
+		s.jobs--
+	}
+	if t.isSorted {
 		s.byReadyKey.Delete(t.ReadyKey)
+		t.isSorted = false
 	}
 	t.unlink()
 }
 
-// Find returns the due timer with a ready key, or nil.
-func (ix *Index) Find(readyKey []byte) *Timer {
-	_, t, _ := ix.due.byReadyKey.Get(readyKey)
+// sorted completes byReadyKey and returns it.
+func (s *dueSet) sorted() *btreemap.BTreeMap[[]byte, *Timer] {
+	for _, t := range s.unsorted {
+		if t.isSorted = t.IsDue(); t.isSorted {
+			s.byReadyKey.ReplaceOrInsert(t.ReadyKey, t)
+		}
+	}
+	clear(s.unsorted)
+	s.unsorted = s.unsorted[:0]
+	return s.byReadyKey
+}
+
+// find returns the due timer with a ready key, or nil.
+func (ix *Index) find(readyKey []byte) *Timer {
+	_, t, _ := ix.due.sorted().Get(readyKey)
+	return t
+}
+
+// Pick marks and returns the due timer that has t's ready key, which is t unless that has been replaced. It returns nil if there is none.
+func (ix *Index) Pick(t *Timer) *Timer {
+	if t.IsRemoved() {
+		t = ix.find(t.ReadyKey)
+	}
+	if t == nil || !t.IsDue() {
+		return nil
+	}
+	t.IsPicked = true
 	return t
 }
 
 // Jobs returns the number of due timers that a claim can pick.
-func (ix *Index) Jobs() int { return ix.due.byReadyKey.Len() }
+func (ix *Index) Jobs() int { return ix.due.jobs }
 
 // Backlog describes the timers of one queue that wait for a worker.
 type Backlog struct {
@@ -88,8 +126,8 @@ type Snapshot struct {
 	byReadyKey *btreemap.BTreeMap[[]byte, *Timer]
 }
 
-// Snapshot takes constant time. Take it before reading ready rows, or a timer that becomes one in between could be in neither.
-func (ix *Index) Snapshot() Snapshot { return Snapshot{ix.due.byReadyKey.Clone()} }
+// Snapshot copies nothing. Take it before reading ready rows, or a timer that becomes one in between could be in neither.
+func (ix *Index) Snapshot() Snapshot { return Snapshot{ix.due.sorted().Clone()} }
 
 // Scan is rows.Scan for ready rows, merged with the timers. fn gets either a value or a timer.
 func (s Snapshot) Scan(rows fsm.Reader, start, end []byte, fn func(key, value []byte, t *Timer) bool) {

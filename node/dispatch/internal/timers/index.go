@@ -97,7 +97,7 @@ func (ix *Index) Remove(t *Timer) (wasDue bool) {
 
 // Spilled removes and returns the due timer that has become the ready row with the given key, if there is one.
 func (ix *Index) Spilled(readyKey []byte) *Timer {
-	t := ix.Find(readyKey)
+	t := ix.find(readyKey)
 	if t != nil {
 		ix.Remove(t)
 		t.state = spilled

@@ -21,9 +21,9 @@ type Timer struct {
 	// IsPicked means that a claim in flight names the timer.
 	IsPicked bool
 
-	canWait, isUnblocked bool
-	state                state
-	handle               wheel.Handle
+	canWait, isUnblocked, isSorted bool
+	state                          state
+	handle                         wheel.Handle
 	// noticed is when the timer left the wheel, counted from Index.began.
 	noticed    time.Duration
 	list       *list

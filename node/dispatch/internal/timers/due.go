@@ -25,6 +25,7 @@ type dueSet struct {
 	byQueue map[string]*queueList
 	queues  []*queueList
 	weight  int
+	counts  counts
 }
 
 type queueList struct {
@@ -34,7 +35,10 @@ type queueList struct {
 
 func newDueSet() dueSet {
 	const degree = 16
-	return dueSet{byReadyKey: btreemap.New[[]byte, *Timer](degree, bytes.Compare), byQueue: map[string]*queueList{}}
+	return dueSet{
+		byReadyKey: btreemap.New[[]byte, *Timer](degree, bytes.Compare), byQueue: map[string]*queueList{},
+		counts: counts{byTenant: map[string]*int64{}},
+	}
 }
 
 func (s *dueSet) add(t *Timer, waits bool) {
@@ -44,6 +48,7 @@ func (s *dueSet) add(t *Timer, waits bool) {
 		}
 		s.unsorted = append(s.unsorted, t)
 		s.jobs++
+		s.counts.add(t, 1)
 	}
 	if !waits {
 		s.urgent.push(t)
@@ -60,6 +65,7 @@ func (s *dueSet) add(t *Timer, waits bool) {
 func (s *dueSet) remove(t *Timer) {
 	if s.weight -= t.weight(); t.ReadyKey != nil {
 		s.jobs--
+		s.counts.add(t, -1)
 	}
 	if t.isSorted {
 		s.byReadyKey.Delete(t.ReadyKey)

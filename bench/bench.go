@@ -47,6 +47,8 @@ type Config struct {
 	Outage time.Duration
 	// Skew distributes jobs over the tenants by Zipf's law instead of evenly.
 	Skew bool
+	// QueueConcurrency is the concurrency limit of each queue of due. Zero means no limit.
+	QueueConcurrency int
 	// Keys is the number of fairness keys over which each tenant's jobs are randomly distributed. Zero means no keys.
 	Keys int
 	// Dir is where scale keeps its store and its progress. A run with the same settings continues where the last one stopped. The
@@ -107,6 +109,7 @@ func (c *Config) Validate() error {
 		{"rate", int64(c.Rate), 0, 10_000_000},
 		{"for", int64(c.For), 0, int64(maxSpan)},
 		{"outage", int64(c.Outage), 0, int64(maxOutage)},
+		{"queue-concurrency", int64(c.QueueConcurrency), 0, MaxN},
 		{"repeat", int64(c.Repeat), 0, 100},
 	} {
 		if f.value < f.min || f.value > f.max {
@@ -130,6 +133,9 @@ func (c *Config) Validate() error {
 	}
 	if c.Skew && c.Workload != "due" {
 		return errors.New("skew: applies only to due")
+	}
+	if c.QueueConcurrency != 0 && c.Workload != "due" {
+		return errors.New("queue-concurrency: applies only to due")
 	}
 	if c.Outage != 0 && c.Workload != "due" && c.Workload != recurringWorkload {
 		return errors.New("outage: applies only to due and recurring")
@@ -325,6 +331,9 @@ func settings(c *Config) map[string]string {
 	}
 	if c.Skew {
 		s["skew"] = "true"
+	}
+	if c.QueueConcurrency != 0 {
+		s["queue-concurrency"] = fmt.Sprint(c.QueueConcurrency)
 	}
 	if c.Outage != 0 {
 		s["outage"] = c.Outage.String()

@@ -4,6 +4,10 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"connectrpc.com/connect"
+
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 const (
@@ -41,6 +45,9 @@ func (s *session) duePhases(ctx context.Context, pace time.Duration, other *prob
 	if s.goWorker {
 		r.Variant = "Go worker"
 	}
+	if err := s.limitQueues(ctx); err != nil {
+		return nil, err
+	}
 	speed, err := s.warmUp(ctx)
 	if err != nil {
 		return nil, err
@@ -62,6 +69,20 @@ func (s *session) duePhases(ctx context.Context, pace time.Duration, other *prob
 		other.report(&r)
 	}
 	return []Result{r}, nil
+}
+
+// limitQueues gives each of the session's queues its concurrency limit, if it has one.
+func (s *session) limitQueues(ctx context.Context) error {
+	if s.queueConcurrency == 0 {
+		return nil
+	}
+	for _, name := range s.plan(1, at(time.Time{})).queues {
+		queue := &carillonv1.Queue{Name: name, Concurrency: uint32(s.queueConcurrency)}
+		if _, err := s.admin.queues.CreateQueue(ctx, connect.NewRequest(&carillonv1.CreateQueueRequest{Queue: queue})); err != nil {
+			return fmt.Errorf("limit the concurrency of queue %s: %w", name, err)
+		}
+	}
+	return nil
 }
 
 // foresee returns a first due time that leaves enough time to create n jobs at the given speed.
@@ -104,8 +125,9 @@ func (s *session) measureDue(ctx context.Context, r *Result, l *ledger, start ti
 	if s.goWorker {
 		workers = newGoWorkers(s.endpoints.worker, l, s.log).run
 	}
-	resume := start.Add(s.outage)
+	resume, catching := start.Add(s.outage), &catchUp{session: s}
 	if s.outage > 0 {
+		beside = append(beside, func(ctx context.Context) error { return catching.run(ctx, resume) })
 		if err := wait(ctx, time.Until(resume)); err != nil {
 			return p, err
 		}
@@ -124,7 +146,9 @@ func (s *session) measureDue(ctx context.Context, r *Result, l *ledger, start ti
 	r.JobsPerSecond = perSecond(items-r.Lost, end.Sub(start))
 	r.LatenessMS = quantiles(l.lateness())
 	if s.outage > 0 {
-		r.RecoverySeconds = rounded(recovery(l.receipts(), resume.UnixMilli(), peakLimitUS))
+		receipts := l.receipts()
+		r.RecoverySeconds = rounded(recovery(receipts, resume.UnixMilli(), peakLimitUS))
+		catching.report(r, receipts, s.span-s.outage)
 	}
 	return p, nil
 }

@@ -64,6 +64,11 @@ type Result struct {
 	ShedWithoutHint *int `json:"shed_without_hint,omitempty"`
 	// RecoverySeconds is how long after a peak or an outage the p99 lateness was still above 1 s.
 	RecoverySeconds *float64 `json:"recovery_s,omitempty"`
+	// For the window from the end of an outage until the recovery, or until the last job falls due if that is sooner: the server's CPU time
+	// per delivered job, and the due jobs that had not been delivered at its start and its end.
+	CatchUpServerCPUMicrosPerJob *float64 `json:"catch_up_server_cpu_us_per_job,omitempty"`
+	CatchUpStartBacklog          *int     `json:"catch_up_start_backlog,omitempty"`
+	CatchUpEndBacklog            *int     `json:"catch_up_end_backlog,omitempty"`
 	// For recurring, whose per-job figures are per occurrence: the number of occurrences, the lateness of the jobs' first and
 	// last occurrences, the difference between those two medians, and evenly spaced samples of the server's memory.
 	Occurrences       *int       `json:"occurrences,omitempty"`

@@ -40,6 +40,25 @@ func TestDueReportsTheRecoveryFromAnOutage(t *testing.T) {
 	if r := results[0]; r.LatenessMS.Max < 3000 || value(r.RecoverySeconds) != 1 || r.Settings["outage"] != "3s" {
 		t.Errorf("lateness %+v, recovery %v s, settings %v", r.LatenessMS, value(r.RecoverySeconds), r.Settings)
 	}
+	if r := results[0]; r.CatchUpStartBacklog == nil || *r.CatchUpStartBacklog < 290 || *r.CatchUpEndBacklog > 10 {
+		t.Errorf("the backlog went from %s to %s, want about 300 and 0", count(r.CatchUpStartBacklog), count(r.CatchUpEndBacklog))
+	}
+}
+
+func TestCatchingUpEndsAtTheRecoveryOrTheLastDueTime(t *testing.T) {
+	var c catchUp
+	var receipts []receipt
+	for i := range 10 { // one job is received in each second, and each costs more than the last
+		c.samples = append(c.samples, usage{at: time.Unix(int64(1+i), 0), serverCPU: new(time.Duration(i*i) * time.Microsecond)})
+		receipts = append(receipts, receipt{latenessUS: int32(1+i) * 1e6})
+	}
+	for lastDue, seconds := range map[time.Duration]int{time.Minute: 8, 3 * time.Second: 3, -time.Second: 8} {
+		r := Result{RecoverySeconds: new(8.0)}
+		c.report(&r, receipts, lastDue)
+		if *r.CatchUpServerCPUMicrosPerJob != float64(seconds) || *r.CatchUpStartBacklog != 10 || *r.CatchUpEndBacklog != 10-seconds {
+			t.Errorf("last job due after %v: got %v, want a window of %d s", lastDue, r.rows(), seconds)
+		}
+	}
 }
 
 func TestDueIsRightWhenAnswersAreLost(t *testing.T) {
@@ -230,6 +249,7 @@ func TestConfigNamesTheWrongField(t *testing.T) {
 		{Config{Workload: "soak", Rate: 5}, "rate: cannot be set for soak"},
 		{Config{Workload: "fair", Keys: -1}, "keys: -1"},
 		{Config{Workload: "peak", Outage: time.Second}, "outage: applies only to due"},
+		{Config{Workload: "peak", QueueConcurrency: 1}, "queue-concurrency: applies only to due"},
 		{Config{Workload: "peak", Skew: true}, "skew: applies only to due"},
 		{Config{Workload: "due", Outage: maxOutage + 1}, "outage: "},
 		{Config{Workload: "peak", GoWorker: true}, "go-worker: applies only to due"},
